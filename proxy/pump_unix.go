@@ -13,6 +13,7 @@ import (
 // pump moves what src has for now. It returns true if that was the last, with the
 // reason in d.err, and false to be called again when src has more.
 func (d *direction) pump(uintptr) bool {
+	defer d.foundEmpty.Store(true)
 	if d.useSplice && !d.splice() {
 		return d.err != nil
 	}
@@ -130,6 +131,18 @@ func (d *direction) srcEndError() error {
 // because it waits for dst or because src had sent its FIN.
 func (d *direction) srcFailed() bool {
 	return d.src.fd >= 0 && d.phase.Load() != reading && poll(d.src.fd)&unix.POLLERR != 0
+}
+
+// readAgainAtUrgentData ends the wait for src if urgent data is next. Linux lets a read there return nothing
+// if a signal is pending, although more bytes follow and epoll will not report them again. Go's runtime
+// sends signals to interrupt goroutines. It makes no system call for an idle connection.
+func (d *direction) readAgainAtUrgentData() {
+	if !d.foundEmpty.Swap(false) || d.phase.Load() != reading {
+		return
+	}
+	if at, err := unix.IoctlGetInt(d.src.fd, unix.SIOCATMARK); err == nil && at != 0 {
+		_ = d.src.SetReadDeadline(pastDeadline)
+	}
 }
 
 // poll returns the events that are pending on a socket.

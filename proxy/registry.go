@@ -123,6 +123,8 @@ func (c *session) check(now time.Time, settings *Settings) {
 	if moved := c.reportBytes(); moved || half != c.halfClosed || c.lastActive.IsZero() {
 		c.halfClosed, c.lastActive = half, time.Now()
 	}
+	c.up.readAgainAtUrgentData()
+	c.down.readAgainAtUrgentData()
 	quiet := now.Sub(c.lastActive)
 	switch {
 	case c.up.srcFailed():

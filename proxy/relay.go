@@ -1,7 +1,9 @@
 package proxy
 
 import (
+	"errors"
 	"io"
+	"os"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -47,6 +49,7 @@ type direction struct {
 	session        *session
 	src, dst       *socket
 	phase          atomic.Uint32 // reading, writing or srcEnded
+	foundEmpty     atomic.Bool   // a read found nothing since the last sweep
 	endIfSrcBreaks end           // how the session ends if src breaks
 	endIfDstBreaks end           // how the session ends if dst breaks
 	bytes          atomic.Int64  // written to dst
@@ -103,6 +106,10 @@ func (d *direction) run() {
 		return
 	}
 	err := d.src.raw.Read(d.pump)
+	for errors.Is(err, os.ErrDeadlineExceeded) && d.session.endReason.Load() == uint32(endOpen) { // see readAgainAtUrgentData
+		_ = d.src.SetReadDeadline(time.Time{})
+		err = d.src.raw.Read(d.pump) // notices if the session has ended meanwhile
+	}
 	if d.err != nil {
 		err = d.err
 	}

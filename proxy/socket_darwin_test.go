@@ -1,5 +1,12 @@
 package proxy
 
-import "golang.org/x/sys/unix"
+import (
+	"testing"
+
+	"golang.org/x/sys/unix"
+)
 
 const optionCork = unix.TCP_NOPUSH
+
+// sendSignals does nothing: only Linux needs it.
+func sendSignals(*testing.T) (stop func()) { return func() {} }

@@ -12,6 +12,7 @@ import (
 // also in a bulk transfer, where a pipe carries the bytes only up to the urgent data.
 func caseUrgent(t *testing.T, start starter) {
 	b := newBackend(t, nil)
+	defer sendSignals(t)()
 	r := start(t, setup{targets: b.targets()})
 	for _, size := range []int{3, 3 * bufferSize, 1 << 20} {
 		for _, fin := range []bool{false, true} {
