@@ -132,7 +132,7 @@ func parseFlags(args []string) (config, error) {
 	if cfg.rounds < 1 || cfg.rounds > 1000 {
 		return cfg, fmt.Errorf("-rounds %d: want 1 to 1000", cfg.rounds)
 	}
-	if seconds < 0.05 || seconds > 600 {
+	if !(seconds >= 0.05 && seconds <= 600) { // also NaN
 		return cfg, fmt.Errorf("-seconds %g: want 0.05 to 600", seconds)
 	}
 	cfg.window = time.Duration(seconds * float64(time.Second))
