@@ -29,7 +29,7 @@ func startWithBackends(b *testing.B, backends int, env ...string) manyBackends {
 	m.write("PRAGMA busy_timeout = 60000")
 	if backends > 0 {
 		m.write(`WITH RECURSIVE n(i) AS (SELECT 0 UNION ALL SELECT i + 1 FROM n WHERE i < ?)
-			INSERT INTO backends SELECT 'b-' || i, 'app-' || i % 100, 'r' || i % 5, '10.0.0.' || (i % 250), 10000 + i / 250, 1, 1, 10, 0, 0 FROM n`, backends-1)
+			INSERT INTO backends SELECT 'b-' || i, 'app-' || i % 100, 'r' || i % 5, '127.9.0.' || (1 + i % 250), 10000 + i / 250, 1, 1, 10, 0, 0 FROM n`, backends-1)
 	}
 	return m
 }

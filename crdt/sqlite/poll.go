@@ -81,6 +81,7 @@ func (s *Store) Reopen() {
 func (s *Store) reopenLocked(ctx context.Context, now identity) error {
 	s.writeMu.Lock()
 	defer s.writeMu.Unlock()
+	s.scan.closeLocked() // it would keep the log from being written back
 	err := s.switchFileLocked(ctx, now)
 	if err != nil {
 		s.closeLocked()

@@ -104,19 +104,9 @@ func (s *Store) eachChangedRowLocked(ctx context.Context, t Table, ids []string,
 
 // eachRowLocked calls add for the rows of a table that fulfil the condition.
 func (s *Store) eachRowLocked(ctx context.Context, t Table, add func(row []any), condition string, args ...any) error {
-	query := t.query()
-	if s.readOnly && t.Name != Backends.Name {
-		// A read-only file made by hand has only the table backends, and one of an earlier
-		// edgeproxy lacks columns.
-		cols, err := columnsOf(ctx, s.reader, t.Name)
-		if err != nil || len(cols) == 0 {
-			return err
-		}
-		for _, col := range t.addedColumns {
-			if !hasColumn(cols, col.name) {
-				query = strings.Replace(query, "+"+col.name, "NULL", 1)
-			}
-		}
+	query, err := selectAll(ctx, s.reader, t, s.readOnly)
+	if err != nil || query == "" {
+		return err
 	}
 	rows, err := s.reader.QueryContext(ctx, query+condition, args...)
 	if err != nil {
@@ -133,6 +123,25 @@ func (s *Store) eachRowLocked(ctx context.Context, t Table, add func(row []any),
 		add(row)
 	}
 	return rows.Err()
+}
+
+// selectAll returns the query for all rows of a table, or "" if a read-only file lacks the table. One
+// that was made by hand has only the table backends, and one of an earlier edgeproxy lacks columns.
+func selectAll(ctx context.Context, c *conn, t Table, readOnly bool) (string, error) {
+	query := t.query()
+	if !readOnly || t.Name == Backends.Name {
+		return query, nil
+	}
+	cols, err := columnsOf(ctx, c, t.Name)
+	if err != nil || len(cols) == 0 {
+		return "", err
+	}
+	for _, col := range t.addedColumns {
+		if !hasColumn(cols, col.name) {
+			query = strings.Replace(query, "+"+col.name, "NULL", 1)
+		}
+	}
+	return query, nil
 }
 
 // scanRow returns the current row. targets has one element per column; the caller can reuse it

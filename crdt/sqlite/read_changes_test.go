@@ -74,6 +74,7 @@ func TestReadChanges(t *testing.T) {
 		backup := filepath.Join(dir, "backup")
 		id := rapid.SampledFrom([]string{"'a'", "'b'", "'c'", "7", "x'00'"})
 		var f follower
+		var checksum Checksum
 		for range rapid.IntRange(1, 25).Draw(r, "steps") {
 			a, b, n := id.Draw(r, "id"), id.Draw(r, "other"), rapid.IntRange(0, 9).Draw(r, "number")
 			statement := ""
@@ -130,13 +131,20 @@ func TestReadChanges(t *testing.T) {
 			if _, err := p.Poll(t.Context()); err != nil {
 				r.Fatal(err)
 			}
-			f.follow(must(p.ReadChanges(t.Context(), f.at)))
+			img := must(p.ReadChanges(t.Context(), f.at))
+			f.follow(img)
+			checksum.Update(img)
 			want := backendRows(must(p.Read(t.Context())))
 			for table := range want {
 				if got := f.rows[table]; !maps.EqualFunc(got, want[table], func(a, b []any) bool { return SameRows([][]any{a}, [][]any{b}) }) {
 					r.Fatalf("%s: by its changes\n%v\nby all rows\n%v", table, got, want[table])
 				}
 			}
+		}
+		must(p.Poll(t.Context()))
+		checksum.Update(must(p.ReadChanges(t.Context(), f.at)))
+		if checksum.Sum() != finishScan(t, must(p.BeginScan(t.Context()))) {
+			r.Fatal("the checksum of the changes is not that of all rows")
 		}
 		partly += f.partly
 	})

@@ -66,6 +66,7 @@ type Store struct {
 	logFile          identity     // of that log
 	polledVersion    int64        // data_version at the last Poll
 	verified         verifiedRows // by the last Verify; zero if it failed
+	scan             *Scan        // the latest one, or nil
 	checkpointAt     time.Time
 	checkpointBy     time.Time
 	telemetry        storedTelemetry // content of the telemetry tables in the file
@@ -271,6 +272,7 @@ func (c *conn) Close() error {
 }
 
 func (s *Store) closeLocked() error {
+	s.scan.closeLocked()
 	var errs []error
 	for _, c := range []**conn{&s.reader, &s.writer} {
 		if *c != nil {

@@ -36,9 +36,6 @@ type verifiedRows struct {
 	version int64 // data_version of Store.reader
 }
 
-// hashSeed makes hashes of rows comparable within this process.
-var hashSeed = maphash.MakeSeed()
-
 func (s *Store) verifyLocked(ctx context.Context) (same bool, err error) {
 	version, err := dataVersion(ctx, s.reader)
 	if err != nil {
@@ -73,14 +70,8 @@ func (s *Store) hashLocked(ctx context.Context) (uint64, error) {
 	h.SetSeed(hashSeed)
 	err := s.inReadTransaction(ctx, func() error {
 		for _, part := range new(Image).tables() {
-			maphash.WriteComparable(&h, part.table.Name)
 			err := s.eachRowLocked(ctx, part.table, func(row []any) {
-				for _, value := range row {
-					if blob, isBlob := value.([]byte); isBlob {
-						value = [1]string{string(blob)} // not equal to a text with these bytes
-					}
-					maphash.WriteComparable(&h, value)
-				}
+				maphash.WriteComparable(&h, hashRow(part.table.Name, row))
 			}, "")
 			if err != nil {
 				return err

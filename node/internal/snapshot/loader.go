@@ -78,6 +78,7 @@ type Loader struct {
 	reads     uint64
 	expired   map[string]bool // registered backends whose heartbeats have stopped
 	last      lastImage
+	rows      sqlite.Checksum // of the rows that the snapshot was made from
 
 	requests       atomic.Uint64 // calls of CatchUp
 	servedRequests uint64        // calls of CatchUp that the last read covers; guarded by mu

@@ -38,8 +38,9 @@ func TestReadableAgainIsCurrent(t *testing.T) {
 		return seen
 	}
 	p := poller{
-		loader: New(Config{}, store, publish, zerolog.Nop()),
-		reload: time.Hour, verifiedAt: time.Now(), nextRead: time.Now().Add(time.Hour), // an expensive read has just ended
+		loader:   New(Config{}, store, publish, zerolog.Nop()),
+		verifier: verifier{next: time.Now().Add(time.Hour)},
+		budget:   readBudget{emptyUntil: time.Now().Add(time.Hour)}, // an expensive read has just ended
 	}
 	err = store.Write(t.Context(), func(tx *sqlite.Tx) error {
 		return tx.Put(sqlite.Backends, "sa-1", map[string]any{"app": "a", "region": "sa", "wg_ip": "10.0.0.1", "port": 80})
@@ -77,7 +78,7 @@ func TestMissedChange(t *testing.T) {
 	var seen []*mesh.Snapshot
 	l := New(Config{}, store, func(u Update) *mesh.Snapshot { seen = append(seen, u.Snapshot); return u.Snapshot }, zerolog.Nop())
 	now := time.Now()
-	p := poller{loader: l, reload: time.Minute, verifiedAt: now}
+	p := poller{loader: l, verifier: verifier{loader: l, interval: time.Minute}}
 	pollLater := func(wantSnapshots int) {
 		t.Helper()
 		now = now.Add(time.Hour)
@@ -88,7 +89,9 @@ func TestMissedChange(t *testing.T) {
 			t.Errorf("%d snapshots, want %d", len(seen), wantSnapshots)
 		}
 	}
-	pollLater(1)
+	if err := l.Refresh(t.Context()); err != nil {
+		t.Fatal(err)
+	}
 	pollLater(1)
 	err = store.Write(t.Context(), func(tx *sqlite.Tx) error {
 		return tx.Put(sqlite.Backends, "sa-1", map[string]any{"app": "a", "region": "sa", "wg_ip": "10.0.0.1", "port": 80})

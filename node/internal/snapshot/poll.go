@@ -14,10 +14,10 @@ import (
 const telemetryInterval = time.Second
 
 // Run refreshes the snapshot after every change of the database, until ctx ends. After
-// each reload interval it also verifies the file. If rows have changed since the time before, it
-// reads them all again, in case a change was missed.
+// each reload interval it also compares all rows with the snapshot, in case a change was missed.
 func (l *Loader) Run(ctx context.Context, reload time.Duration) {
-	polling := poller{loader: l, reload: reload, verifiedAt: time.Now()}
+	polling := poller{loader: l, verifier: verifier{loader: l, interval: reload, next: time.Now().Add(reload)}}
+	defer polling.verifier.end()
 	notices, stop := l.notices()
 	defer func() { stop() }()
 	schedule := newPollSchedule()
@@ -63,6 +63,9 @@ func (l *Loader) Run(ctx context.Context, reload time.Duration) {
 				wait = ticks.Next(idlePollInterval)
 			}
 		}
+		if polling.verifier.running() {
+			wait = 0
+		}
 		timer.Reset(wait)
 	}
 }
@@ -81,57 +84,35 @@ func (l *Loader) notices() (notices <-chan struct{}, stop func()) {
 // poller is the state that Run keeps between polls.
 type poller struct {
 	loader       *Loader
-	reload       time.Duration
-	verifiedAt   time.Time     // when the rows were last verified
-	nextRead     time.Time     // when they can be read again; reading uses at most a fifth of a core
-	verifyPause  time.Duration // minimum time until all rows are read again; that uses at most a twentieth of a core
-	changed      bool          // the tables have changed since the last read
-	localChanges bool          // changes by other programs are not replicated yet
-	retryLocal   time.Time     // earliest time for another try after TakeLocalChanges failed
-	telemetryAt  time.Time     // when telemetry was last written
+	verifier     verifier
+	budget       readBudget
+	changed      bool      // the tables have changed since the last read
+	localChanges bool      // changes by other programs are not replicated yet
+	retryLocal   time.Time // earliest time for another try after TakeLocalChanges failed
+	telemetryAt  time.Time // when telemetry was last written
 }
 
 // poll checks once whether the database has changed, and processes the changes.
 func (p *poller) poll(ctx context.Context, now time.Time) error {
 	ctx = progress.With(ctx, &p.loader.loop)
 	changed, err := p.loader.store.Poll(ctx)
-	due, start := now.Sub(p.verifiedAt) >= max(p.reload, p.verifyPause), time.Now()
-	reread := due
-	if due && err == nil {
-		before := p.loader.store.VerifiedRows()
-		_, err = p.loader.store.Verify(ctx) // if the file differs, the next Poll opens it again
-		if rows := p.loader.store.VerifiedRows(); rows != 0 && rows == before {
-			reread = false
-			p.loader.countVerified()
-		} else {
-			p.loader.forgetLast()
-		}
-	}
-	if due && err != nil {
-		p.loader.store.Reopen() // the file may be good and only this connection broken
-	}
 	if changed {
 		ticks.KeepActive()
 	}
-	p.changed = p.changed || changed || reread || p.loader.Err() != nil
+	p.changed = p.changed || changed || p.loader.Err() != nil
 	p.localChanges = p.localChanges || changed
 	if err == nil && p.localChanges && p.loader.replication != nil && !now.Before(p.retryLocal) {
 		err = p.takeAllLocalChanges(ctx, now)
 	}
 	progress.Step(ctx)
-	// After a failure read at once: "readable again" must mean that the snapshot is
-	// current.
-	if err == nil && p.changed && (reread || p.loader.Err() != nil || !time.Now().Before(p.nextRead)) {
-		began := time.Now()
-		if err = p.loader.Refresh(ctx); err == nil {
-			p.changed = false
-		}
-		p.nextRead = time.Now().Add(min(4*time.Since(began), time.Second))
-	}
-	if due {
-		p.verifiedAt, p.verifyPause = now, 20*time.Since(start)
+	if err == nil {
+		err = p.read(ctx, now)
 	}
 	if err != nil {
+		if p.verifier.running() || p.verifier.due(now) {
+			p.verifier.end()
+			p.loader.store.Reopen() // the file may be good and only this connection broken
+		}
 		return err
 	}
 	progress.Step(ctx)
@@ -141,6 +122,25 @@ func (p *poller) poll(ctx context.Context, now time.Time) error {
 	}
 	progress.Step(ctx)
 	return p.loader.store.Settle(ctx, changed, now)
+}
+
+// read refreshes the snapshot if the tables have changed and the budget allows it. It also begins or
+// continues a verification. After a failure it reads at once: "readable again" must mean that the snapshot
+// is current.
+func (p *poller) read(ctx context.Context, now time.Time) (err error) {
+	switch began := time.Now(); {
+	case p.verifier.due(now):
+		err = p.verifier.begin(ctx, p.changed)
+		p.changed = err != nil
+	case p.changed && (p.budget.allows(began) || p.loader.Err() != nil):
+		err = p.loader.Refresh(ctx)
+		p.changed = err != nil
+		p.budget.spend(began, time.Now())
+	}
+	if err != nil || !p.verifier.running() {
+		return err
+	}
+	return p.verifier.step(ctx)
 }
 
 // takeAllLocalChanges replicates all that other programs wrote. Its errors do not stop

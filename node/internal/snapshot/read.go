@@ -25,6 +25,13 @@ func (l *Loader) forgetLast() {
 	l.last = lastImage{}
 }
 
+// checksum returns the checksum of the rows that the snapshot was made from.
+func (l *Loader) checksum() uint64 {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.rows.Sum()
+}
+
 // readLocked reads the tables and makes a snapshot. If it can, it reads only the rows of backends
 // that have changed. The image may lack the backends.
 func (l *Loader) readLocked(ctx context.Context) (*sqlite.Image, *mesh.Snapshot, error) {
@@ -47,6 +54,7 @@ func (l *Loader) readLocked(ctx context.Context) (*sqlite.Image, *mesh.Snapshot,
 			}
 			maps.Copy(orphaned, orphanedRegistrations(img))
 			l.last = lastImage{at: img.At, snapshot: snap, expired: l.expired, orphaned: orphaned}
+			l.rows.Update(img)
 			return img, snap, nil
 		}
 		if img, err = l.store.Read(ctx); err != nil {
@@ -57,6 +65,7 @@ func (l *Loader) readLocked(ctx context.Context) (*sqlite.Image, *mesh.Snapshot,
 	rows.Expired = l.expired
 	snap := mesh.NewSnapshot(l.self, rows, at)
 	l.last = lastImage{at: img.At, snapshot: snap, expired: l.expired, orphaned: orphanedRegistrations(img)}
+	l.rows.Update(img)
 	img.Backends = nil // the snapshot has them; 100,000 take 40 MB, which publishing needs too
 	return img, snap, nil
 }

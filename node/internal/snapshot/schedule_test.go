@@ -144,3 +144,22 @@ func TestUnreadableIsLeftAlone(t *testing.T) {
 		}
 	}
 }
+
+// TestReadBudget: under constant changes the first reads follow each other at once, and in the long run
+// they take a fifth of the time.
+func TestReadBudget(t *testing.T) {
+	var b readBudget
+	var reading time.Duration
+	start := time.Now()
+	for now := start; now.Sub(start) < 100*time.Second; now = now.Add(10 * ms) {
+		if b.allows(now) {
+			b.spend(now, now.Add(10*ms))
+			reading += 10 * ms
+		} else if reading < readBurst {
+			t.Fatalf("a pause after only %v of reads", reading)
+		}
+	}
+	if reading < 19*time.Second || reading > 21*time.Second {
+		t.Errorf("reads took %v of 100 s", reading)
+	}
+}

@@ -1,0 +1,49 @@
+package snapshot
+
+import (
+	"fmt"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
+	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/rs/zerolog"
+)
+
+// TestChangeDuringVerification: a change does not wait for a verification, and does not look like a missed one.
+func TestChangeDuringVerification(t *testing.T) {
+	store, err := sqlite.Open(t.Context(), filepath.Join(t.TempDir(), "routing.db"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer store.Close()
+	var sizes []int
+	l := New(Config{}, store, func(u Update) *mesh.Snapshot { sizes = append(sizes, len(u.Snapshot.Backends)); return u.Snapshot }, zerolog.Nop())
+	p := poller{loader: l, verifier: verifier{loader: l, interval: time.Hour}}
+	addAndPoll := func(prefix string, backends int) {
+		t.Helper()
+		err := store.Write(t.Context(), func(tx *sqlite.Tx) (err error) {
+			for i := range backends {
+				err = tx.Put(sqlite.Backends, fmt.Sprint(prefix, i), map[string]any{"region": "sa", "wg_ip": "127.0.0.1", "port": 80})
+			}
+			return err
+		})
+		if err == nil {
+			err = p.poll(t.Context(), time.Now())
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	const many = 2*verifyStepRows + 10
+	addAndPoll("a", many)
+	addAndPoll("b", 1)
+	if !p.verifier.running() || len(sizes) != 2 || sizes[1] != many+1 {
+		t.Fatalf("after two of three steps: running %t, snapshots of %v backends", p.verifier.running(), sizes)
+	}
+	addAndPoll("c", 0)
+	if p.verifier.running() || len(sizes) != 2 {
+		t.Errorf("after three steps: running %t, snapshots of %v backends", p.verifier.running(), sizes)
+	}
+}
