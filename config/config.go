@@ -83,6 +83,7 @@ type Config struct {
 	Anycast     []netip.Addr // addresses that several POPs share
 
 	Relay                     string // auto, reactor or goroutine; see package proxy
+	PinWorkers                string // auto, on or off
 	MaxConnections            int    // of clients, open at the same time; 0: what the descriptors allow
 	AllowClients, DenyClients []netip.Prefix
 	AllowBackends             []netip.Prefix // addresses that backends may have although they look unsafe

@@ -28,6 +28,7 @@ var samples = map[string][]string{
 	"wg_hubs": {"sa-1", "sa-1,us-1"}, "wg_networks": {"fd00:1:2::/48", "10.60.0.0/16,fd50::/48"}, "wg_mtu": {"576", "9000"}, "sync_over": {"direct", "overlay"},
 	"dns_addr": {"127.0.0.1:53", ":5300"}, "dns_domain": {"internal", "mesh.example.net"}, "dns_forward": {"192.0.2.1", "192.0.2.1:5300,2001:db8::1"},
 	"public_zone": {"edge.example.com", "edge.example.com,example.net"}, "public_addr": {"203.0.113.10", "203.0.113.10,2001:db8::10"}, "anycast": {"192.0.2.1", "192.0.2.1,2001:db8::1"}, "dns_clients": {"192.0.2.0/24", "192.0.2.1"},
+	"pin_workers":     {"auto", "on", "off"},
 	"relay":           {"auto", "reactor", "goroutine"},
 	"max_connections": {"0", "100"}, "client_max_connections": {"0", "5"}, "client_max_rate": {"0", "0.5"}, "upgrade_drain_secs": {"0", "60"}, "client_prefix": {"1,128", "32, 64"},
 	"allow_backends": {"127.0.0.0/8", "::1,192.0.2.1"}, "heartbeat_ttl_secs": {"1", "60"}, "allow_clients": {"10.0.0.0/8", "::1,192.0.2.1"}, "deny_clients": {"10.0.0.0/8", "::1,192.0.2.1"},
@@ -152,7 +153,7 @@ func TestWhatMayChangeOnSIGHUP(t *testing.T) {
 			live = append(live, s.Key)
 		}
 	}
-	want := "binding_ttl_secs trusted_proxies max_connections client_max_connections client_max_rate client_prefix allow_clients deny_clients allow_backends heartbeat_ttl_secs drain_secs upgrade_drain_secs connect_timeout_ms connect_attempts backend_wait_secs header_timeout_ms health_check panic_threshold hard_margin " +
+	want := "binding_ttl_secs trusted_proxies pin_workers max_connections client_max_connections client_max_rate client_prefix allow_clients deny_clients allow_backends heartbeat_ttl_secs drain_secs upgrade_drain_secs connect_timeout_ms connect_attempts backend_wait_secs header_timeout_ms health_check panic_threshold hard_margin " +
 		"idle_timeout_secs linger_timeout_secs log_level access_log countries regions"
 	if got := strings.Join(live, " "); got != want {
 		t.Errorf("live are %s", got)

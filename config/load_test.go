@@ -49,7 +49,7 @@ func TestDefaults(t *testing.T) {
 		FanoutLimit: 32, WG: "off", WGInterface: "wg0", WGPort: 51820, WGTopology: "full-mesh",
 		WGNetworks: []netip.Prefix{netip.MustParsePrefix("10.50.0.0/16"), netip.MustParsePrefix("fd50:ed9e::/48")}, WGMTU: 1420, SyncOver: "direct", DNSDomain: "internal",
 		ACMEDirectory: "https://acme-v02.api.letsencrypt.org/directory", HTTPAddr: ":80", BackendMetrics: 50_000,
-		Relay: "auto", ClientPrefix: [2]int{32, 64}, HeartbeatTTL: 60, Drain: 30 * time.Second, ConnectTimeout: 2 * time.Second, ConnectAttempts: 3, BackendWait: 5 * time.Second, HeaderTimeout: 3 * time.Second,
+		Relay: "auto", PinWorkers: "auto", ClientPrefix: [2]int{32, 64}, HeartbeatTTL: 60, Drain: 30 * time.Second, ConnectTimeout: 2 * time.Second, ConnectAttempts: 3, BackendWait: 5 * time.Second, HeaderTimeout: 3 * time.Second,
 		HealthCheck: "tcp", IdleTimeout: time.Hour, LingerTimeout: 0, LogLevel: "info", LogFormat: "auto",
 		origins: map[string]origin{},
 	}
@@ -108,6 +108,7 @@ public_zone: [edge.example.com]
 public_addr: [203.0.113.10]
 anycast: 192.0.2.1
 relay: Goroutine
+pin_workers: Off
 max_connections: 1000
 backend_metrics: 7
 client_max_connections: 10
@@ -152,7 +153,7 @@ regions: {eu-west: "53.34,-6.26"}
 		GossipAddr: "10.0.0.1:1", SyncAddr: "10.0.0.1:2", AdvertiseAddr: netip.MustParseAddr("192.0.2.9"),
 		Join: []string{"sa.example.net", "[2001:db8::1]:7946"}, ClusterKey: "AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=", FanoutLimit: 3,
 		WG: "tun", WGInterface: "edge0", WGPort: 1, WGEndpoint: "192.0.2.9:2", WGTopology: "hierarchical", WGHubs: []string{"sa-1", "us-1"},
-		WGNetworks: []netip.Prefix{netip.MustParsePrefix("fd00:1:2::/48")}, WGMTU: 1280, SyncOver: "overlay", Relay: "goroutine",
+		WGNetworks: []netip.Prefix{netip.MustParsePrefix("fd00:1:2::/48")}, WGMTU: 1280, SyncOver: "overlay", Relay: "goroutine", PinWorkers: "off",
 		DNSAddr: "127.0.0.1:5300", DNSDomain: "mesh.example", DNSForward: []netip.AddrPort{netip.MustParseAddrPort("192.0.2.53:53"), netip.MustParseAddrPort("[2001:db8::53]:5300")},
 		DNSClients: []netip.Prefix{netip.MustParsePrefix("192.0.2.0/24")}, PublicZones: []string{"edge.example.com"}, PublicAddrs: []netip.Addr{netip.MustParseAddr("203.0.113.10")}, Anycast: []netip.Addr{netip.MustParseAddr("192.0.2.1")},
 		BackendMetrics: 7, MaxConnections: 1000, ClientConnections: 10, ClientRate: 2.5, ClientPrefix: [2]int{24, 48},

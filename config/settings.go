@@ -61,6 +61,7 @@ var (
 	logLevels  = []string{"trace", "debug", "info", "warn", "error"}
 	logFormats = []string{"auto", "console", "json"}
 	relays     = []string{"auto", "reactor", "goroutine"}
+	pinModes   = []string{"auto", "on", "off"}
 	overlays   = []string{"off", "auto", "kernel", "tun", "netstack"}
 	topologies = []string{"full-mesh", "hub-spoke", "hierarchical"}
 	syncOvers  = []string{"direct", "overlay"}
@@ -210,6 +211,9 @@ var settings = withFlags([]Setting{
 	{Key: "relay", Default: "auto", Unit: strings.Join(relays, "|"), Allowed: oneOfRule(relays),
 		Help:  "how bytes are relayed: by epoll (Linux), or goroutines; auto is the former where there is one",
 		field: newField(func(c *Config) *string { return &c.Relay }, parseLowerCase, checkOneOf(relays))},
+	{Key: "pin_workers", Default: "auto", Unit: strings.Join(pinModes, "|"), Allowed: oneOfRule(pinModes), Live: true,
+		Help:  "keep each worker on its own CPU while all are busy; auto: unless a seccomp filter limits system calls",
+		field: newField(func(c *Config) *string { return &c.PinWorkers }, parseLowerCase, checkOneOf(pinModes))},
 	{Key: "max_connections", Default: "0", Unit: "count", Allowed: "a whole number, 0 to 1073741824", Live: true,
 		Help:  "client connections open at the same time; more wait to be accepted; 0: what ulimit -n leaves room for, never more",
 		field: newField(func(c *Config) *int { return &c.MaxConnections }, parseInt, checkRange(0, 1<<30))},

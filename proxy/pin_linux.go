@@ -80,7 +80,10 @@ func (p *cpuPin) release() {
 		return
 	}
 	p.held = false
-	_ = unix.SchedSetaffinity(0, &p.allowed) // fails if these CPUs are gone; the kernel has then chosen others
+	var current unix.CPUSet // differs from the pin if the operator has moved the thread meanwhile
+	if unix.SchedGetaffinity(0, &current) == nil && current.Count() == 1 && current.IsSet(p.cpu) {
+		_ = unix.SchedSetaffinity(0, &p.allowed) // cannot fail: it includes the current CPU
+	}
 	p.freeCPU()
 	runtime.UnlockOSThread()
 }
@@ -94,7 +97,7 @@ func (w *worker) updatePin() {
 		return
 	}
 	w.pinDecided = w.now
-	if awake := int(w.server.awakeWorkers.Load()); awake > 1 && awake == Workers() {
+	if awake := int(w.server.awakeWorkers.Load()); w.settings.PinWorkers && awake > 1 && awake == Workers() {
 		w.pin.acquire(awake)
 	} else {
 		w.pin.release()

@@ -55,13 +55,16 @@ func TestPinnedOnlyWhileAllWorkersAreBusy(t *testing.T) {
 		name            string
 		after           time.Duration
 		awake, wantCPUs int
+		off             bool
 	}{
-		{"just woken", time.Hour, cpus, cpus},
-		{"busy for a while", pinInterval, cpus, 1},
-		{"another worker sleeps", pinInterval, cpus - 1, cpus},
-		{"busy again", pinInterval, cpus, 1},
-		{"more workers than CPUs", pinInterval, cpus + 1, cpus},
+		{"just woken", time.Hour, cpus, cpus, false},
+		{"busy for a while", pinInterval, cpus, 1, false},
+		{"another worker sleeps", pinInterval, cpus - 1, cpus, false},
+		{"busy again", pinInterval, cpus, 1, false},
+		{"more workers than CPUs", pinInterval, cpus + 1, cpus, false},
+		{"turned off", pinInterval, cpus, cpus, true},
 	} {
+		w.settings = &Settings{PinWorkers: !step.off}
 		w.now = w.now.Add(step.after)
 		w.server.awakeWorkers.Store(int32(step.awake))
 		w.updatePin()

@@ -61,6 +61,7 @@ type Settings struct {
 	// cannot take the descriptors that the rest of the process needs. 0: no limit.
 	MaxConnections int
 	Guard          guard.Rules // which clients may connect; the address in a PROXY header counts
+	PinWorkers     bool        // keep each worker of the epoll relay on its own CPU while all are busy
 }
 
 func (s Settings) withDefaults() Settings {

@@ -73,18 +73,18 @@ func serve(c *cli, cmd *cobra.Command) error {
 	// If the reader of the log is gone, lines are lost but the POP goes on.
 	signal.Ignore(syscall.SIGPIPE)
 	for {
-		told, err := serveOnce(cmd.Context(), cfg, opts, load, log)
+		signalled, err := serveOnce(cmd.Context(), cfg, opts, load, log)
 		opts.Estate = nil // the first run has taken its files
 		if renamed := errors.Is(err, node.ErrRenamed); !renamed {
 			return err
-		} else if told {
+		} else if signalled {
 			return nil
 		}
 	}
 }
 
-// serveOnce runs a POP until it ends. told is true if a signal asked for that.
-func serveOnce(ctx context.Context, cfg *config.Config, opts node.Options, load func() (*config.Config, []string, error), log zerolog.Logger) (told bool, err error) {
+// serveOnce runs a POP until it ends. signalled is true if a signal asked for that.
+func serveOnce(ctx context.Context, cfg *config.Config, opts node.Options, load func() (*config.Config, []string, error), log zerolog.Logger) (signalled bool, err error) {
 	ctx, drain := context.WithCancel(ctx)
 	defer drain()
 	n := node.New(cfg, opts, log)
@@ -95,11 +95,11 @@ func serveOnce(ctx context.Context, cfg *config.Config, opts node.Options, load 
 	signal.Notify(s.received, syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGUSR2)
 	defer signal.Stop(s.received)
 	var handler sync.WaitGroup
-	handler.Go(func() { told = s.handle() })
+	handler.Go(func() { signalled = s.handle() })
 	err = n.Run(ctx)
 	close(s.ended)
 	handler.Wait()
-	return told, err
+	return signalled, err
 }
 
 // successorCommand returns a function that makes the command for the next process of an upgrade. It has

@@ -55,6 +55,7 @@ func Proxy(cfg *config.Config, listeners int) proxy.Settings {
 		IdleTimeout: cfg.IdleTimeout, LingerTimeout: cfg.LingerTimeout,
 		Drain: cfg.Drain, AccessLog: cfg.AccessLog,
 		MaxConnections: maxConnections(cfg.MaxConnections, listeners),
+		PinWorkers:     pinsWorkers(cfg.PinWorkers, "/proc/self/status"),
 		Guard: guard.Rules{
 			Allow: cfg.AllowClients, Deny: cfg.DenyClients,
 			Connections: cfg.ClientConnections, Rate: cfg.ClientRate,
