@@ -37,7 +37,8 @@ func TestScripts(t *testing.T) {
 		RequireExplicitExec: true,
 		RequireUniqueNames:  true,
 		Setup: func(env *testscript.Env) error {
-			env.Setenv("GORACE", "atexit_sleep_ms=0") // the race detector's default makes every exit take a second
+			env.Setenv("GORACE", "atexit_sleep_ms=0")   // the race detector's default makes every exit take a second
+			env.Setenv("EDGEPROXY_HEALTH_CHECK", "off") // the backends of the scripts are made up, and must not be dialled
 			return nil
 		},
 		Cmds: map[string]func(*testscript.TestScript, bool, []string){
@@ -231,7 +232,7 @@ func TestExitCodes(t *testing.T) {
 		{"version", 0},
 		{"backend add a --region us --addr 192.0.2.1:80 --db a.db", 0},
 		{"check --db a.db", 0},
-		{"status", 1},
+		{"status --api 127.0.0.1:1", 1}, // not the default address, where a POP of this machine may answer
 		{"backend remove b --db a.db", 1},
 		{"backend add a --region us --addr 192.0.2.1:80 --db a.db", 1},
 		{"backend add b --region us --addr 192.0.2.1 --db a.db", 2},
