@@ -21,6 +21,10 @@ func TestDNSByGetaddrinfo(t *testing.T) {
 	if err != nil || os.Getuid() != 0 || exec.Command("unshare", "--mount", "true").Run() != nil {
 		t.Skip("needs root, getent and unshare")
 	}
+	const allFamilies = "--no-addrconfig" // without it, a machine that has no IPv6 address asks for none
+	if exec.Command(getent, allFamilies, "--version").Run() != nil {
+		t.Skip("needs a getent with " + allFamilies)
+	}
 	host := fmt.Sprintf("127.%d.%d.%d", 1+rand.N(254), rand.N(256), 1+rand.N(254))
 	p := startPOP(t, shopRows(), "EDGEPROXY_DNS_ADDR="+host+":53", noHealthChecks)
 	conf := filepath.Join(p.dir, "resolv.conf")
@@ -29,7 +33,7 @@ func TestDNSByGetaddrinfo(t *testing.T) {
 	}
 	find := func(args ...string) (addrs []string) {
 		t.Helper()
-		cmd := exec.Command("unshare", append([]string{"--mount", "sh", "-c", `mount --bind "$0" /etc/resolv.conf && exec "$@"`, conf, getent}, args...)...)
+		cmd := exec.Command("unshare", append([]string{"--mount", "sh", "-c", `mount --bind "$0" /etc/resolv.conf && exec "$@"`, conf, getent, allFamilies}, args...)...)
 		out, err := cmd.CombinedOutput()
 		if err != nil {
 			t.Errorf("getent %q: %v\n%s", args, err, out)
