@@ -14,7 +14,10 @@ import (
 // movedFile is a database that was moved over the open one, with a copy of its content. A program
 // that opens it at that moment finds the log of the old file beside it, and SQLite writes that into the
 // new file when the program ends.
-type movedFile struct{ path, copy string }
+type movedFile struct {
+	path, copy string
+	original   os.FileInfo // of the file that was copied
+}
 
 const movedSuffix = ".moved."
 
@@ -42,6 +45,9 @@ func copyMoved(log string) (*movedFile, error) {
 		return nil, err
 	}
 	defer from.Close() // this process has no locks on the file yet
+	if m.original, err = from.Stat(); err != nil {
+		return nil, err
+	}
 	to, err := os.CreateTemp(filepath.Dir(m.path), filepath.Base(m.path)+movedSuffix+"*")
 	if err != nil {
 		return nil, err
@@ -56,7 +62,8 @@ func copyMoved(log string) (*movedFile, error) {
 }
 
 // restore puts the copy into the place of the file if the file has changed since. Call it when the
-// log is gone. Programs that have the file open write to the old one.
+// log is gone. Programs that have the file open write to the old one. If yet another file was moved
+// there meanwhile, that one stays.
 func (m *movedFile) restore() error {
 	if m == nil {
 		return nil
@@ -67,7 +74,7 @@ func (m *movedFile) restore() error {
 		return err
 	}
 	fi, err := os.Stat(m.path)
-	if err != nil {
+	if err != nil || !os.SameFile(fi, m.original) {
 		return err
 	}
 	if st, ok := fi.Sys().(*syscall.Stat_t); ok {

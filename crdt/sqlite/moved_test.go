@@ -59,3 +59,19 @@ func TestMovedCopyIsRemoved(t *testing.T) {
 		t.Errorf("%v are left, %v; want the new one, which another process may need", left, err)
 	}
 }
+
+// TestMovedOverTwice: the copy of the first file does not replace a second one that was moved there since.
+func TestMovedOverTwice(t *testing.T) {
+	path := newPath(t)
+	write(t, path, []byte("first"))
+	write(t, path+"-wal", []byte("log"))
+	moved := must(copyMoved(path + "-wal"))
+	write(t, path+".next", []byte("second"))
+	rename(t, path+".next", path)
+	if err := moved.restore(); err != nil {
+		t.Fatal(err)
+	}
+	if got := string(must(os.ReadFile(path))); got != "second" {
+		t.Errorf("the file holds %q, want the second one", got)
+	}
+}
