@@ -42,20 +42,21 @@ with_tools='^(TestSeed.*|TestRepositorysSQL|TestStandInForSQLite|TestBackupAndRe
 with_tools+='|TestBadRows|TestNULLsAreDefaults|TestLocked.*|TestQuery.*|TestDNS.*|TestNames.*|TestOpenSSL|TestSerfAgent|TestProxyOut.*)$'
 
 # heavy_suites lists the heavy suites: the slice that each is in, its function,
-# and the directories and files of which a change calls for it.
+# and the directories and files of which a change calls for it. A slice takes
+# 9 to 11 minutes.
 heavy_suites='
 0 pure_go_driver         crdt/sqlite go.mod
-0 mixed_versions         gossip
+1 mixed_versions         gossip
 1 race_in_the_mesh       gossip node
-1 real_servers           proxy health dns
+3 real_servers           proxy health dns
 2 relays                 proxy
-2 services_and_names     dns agent api
-3 namespaces             gossip tunnel anycast
-3 properties             crdt
+0 services_and_names     dns agent api
+0 namespaces             gossip tunnel anycast
+1 properties             crdt
 4 overlay                wg
 4 containers             docker-compose.yaml Dockerfile deploy/prebuilt.Dockerfile internal/mockbackend
-5 packages               deploy cmd/edgeproxy/internal/setup
-5 nemesis_seeds          crdt
+3 packages               deploy cmd/edgeproxy/internal/setup
+2 nemesis_seeds          crdt
 5 fuzzing                none
 '
 
