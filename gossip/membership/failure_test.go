@@ -151,3 +151,20 @@ func TestOneWayLine(t *testing.T) {
 		}
 	})
 }
+
+// A probe that waits for its answer outlives Run. It must not write to the caller's log any more.
+func TestNothingIsLoggedAfterRun(t *testing.T) {
+	for delay := time.Duration(0); delay < 3*time.Second; delay += 300 * time.Millisecond {
+		bubble(t, memnet.Config{}, func(t *testing.T, net *memnet.Net) {
+			nodes := startMesh(t, net, 2, membership.Timing{})
+			nodes[1].stop()
+			time.Sleep(delay)
+			nodes[0].stop()
+			atEnd := nodes[0].log.String()
+			time.Sleep(membership.Linger)
+			if late := strings.TrimPrefix(nodes[0].log.String(), atEnd); late != "" {
+				t.Errorf("logged after Run returned: %s", late)
+			}
+		})
+	}
+}

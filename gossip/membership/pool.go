@@ -28,6 +28,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"log"
 	"maps"
 	"net/netip"
@@ -151,7 +152,7 @@ func New(cfg Config, logger zerolog.Logger) (*Pool, error) {
 // Run takes part in the mesh until ctx ends, and then returns nil. The other nodes list this one
 // as failed then, unless Leave was called before. Run returns an error if it cannot start or stop,
 // or if it was called before. When it returns, everything that it started has ended, except for
-// timers of serf and memberlist that send nothing; see Linger.
+// timers of serf and memberlist that send and log nothing; see Linger.
 func (p *Pool) Run(ctx context.Context) error {
 	p.mu.Lock()
 	calledBefore := p.runCalled
@@ -163,6 +164,7 @@ func (p *Pool) Run(ctx context.Context) error {
 	var once sync.Once
 	started := func() { once.Do(func() { close(p.started) }) }
 	defer started()
+	defer p.libraryLog.SetOutput(io.Discard) // the caller may close the log
 
 	transport, err := p.openTransport()
 	if err != nil {
