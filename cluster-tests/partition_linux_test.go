@@ -28,7 +28,7 @@ func TestPartition(t *testing.T) {
 	addr := startBackendOn(t, "sa-1", "sa", net.hostAddr())
 	rows := []row{backendRow("sa-1", "sa", addr)}
 	for i := range both {
-		rows = append(rows, row{id: fmt.Sprintf("both-%02d", i), app: "w", region: "sa", addr: netip.MustParseAddrPort("10.9.9.9:80"), healthy: 0, weight: 1, soft: 10})
+		rows = append(rows, row{id: fmt.Sprintf("both-%02d", i), app: "w", region: "sa", addr: netip.MustParseAddrPort("127.9.9.9:80"), healthy: 0, weight: 1, soft: 10})
 	}
 	m.pops[0].sql(t, insertSQL(rows...))
 	waitForEqualRows(t, convergeTimeout, m.pops...)
