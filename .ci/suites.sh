@@ -4,8 +4,29 @@
 step() { printf '\n=== %s (%ss)\n' "$*" "$SECONDS"; }
 
 # retest runs go test, and failed tests once more; flags are written as
-# -name=value. No result comes from Go's cache.
-retest() { "$work/retest" -count=1 "$@"; }
+# -name=value. No result comes from Go's cache, and vet is left to check_code.
+retest() { "$work/retest" -count=1 -vet=off "$@"; }
+
+# side_by_side runs each argument as a command, all at the same time, and prints their
+# outputs one after the other. It fails if one of them does. It is for tests that mostly wait.
+side_by_side() {
+	local command pids=() i status=0
+	for command; do
+		(eval "$command") >"$work/output.${#pids[@]}" 2>&1 &
+		pids+=($!)
+	done
+	for i in "${!pids[@]}"; do
+		wait "${pids[i]}" || status=$?
+		cat "$work/output.$i"
+	done
+	return "$status"
+}
+
+# isolated runs a function of this file in a network namespace of its own, so that
+# tests that run side by side cannot choose the same addresses.
+isolated() {
+	work=$work unshare --net bash -euc '. .ci/suites.sh; ip link set lo up; "$@"' isolated "$@"
+}
 
 # link_fresh_tools fills a directory with links to the programs that a machine
 # has on which nothing but Go, git and a C compiler was installed.
@@ -40,6 +61,20 @@ check_code() {
 # Tests that run an installed program and use a stand-in, or skip, without it.
 with_tools='^(TestSeed.*|TestRepositorysSQL|TestStandInForSQLite|TestBackupAndRestore|TestDatabase.*|TestDamaged.*|TestEveryStatementCounts'
 with_tools+='|TestBadRows|TestNULLsAreDefaults|TestLocked.*|TestQuery.*|TestDNS.*|TestNames.*|TestOpenSSL|TestSerfAgent|TestProxyOut.*)$'
+
+installed_tools() {
+	EDGEPROXY_TEST=tools retest "-run=$with_tools" ./cluster-tests
+}
+
+# race_in_packages does without the second that the race detector sleeps at the end of each process.
+race_in_packages() {
+	GORACE=atexit_sleep_ms=0 retest -race $(go list ./... | grep -v '/cluster-tests$')
+}
+
+# nemesis SEED MINUTES
+nemesis() {
+	EDGEPROXY_TEST=netns isolated retest '-run=^TestNemesis$' ./cluster-tests "-seed=$1" "-minutes=$2"
+}
 
 # heavy_suites lists the heavy suites: the slice that each is in, its function,
 # and the directories and files of which a change calls for it. A slice takes
@@ -142,7 +177,9 @@ namespaces() {
 
 overlay() {
 	EDGEPROXY_TEST=netns retest ./wg/device ./bench/overlay
-	EDGEPROXY_TEST=netns retest -timeout=15m '-run=^TestOverlayNet' ./cluster-tests
+	EDGEPROXY_TEST=netns side_by_side \
+		"isolated retest '-run=^TestOverlayNet[A-Q]' ./cluster-tests" \
+		"isolated retest '-run=^TestOverlayNet([^A-Q]|\$)' ./cluster-tests"
 }
 
 # with_docker runs a command with a Docker engine, which it starts, and ends afterwards, if none
@@ -206,18 +243,13 @@ properties() {
 }
 
 nemesis_seeds() {
-	local seed
-	for seed in 1 2 3; do
-		EDGEPROXY_TEST=netns retest '-run=^TestNemesis$' ./cluster-tests "-seed=$seed" -minutes=2
-	done
+	side_by_side 'nemesis 1 2' 'nemesis 2 2' 'nemesis 3 2'
 }
 
 # fuzzing runs each fuzz target for 20 seconds, two at a time.
 fuzzing() {
-	local pkg
-	for pkg in $(go list ./...); do
-		go test -list '^Fuzz' "$pkg" | grep '^Fuzz' | sed "s|^|$pkg |" || true
-	done | xargs -P 2 -L 1 bash -c '. .ci/suites.sh; fuzz "$@"' fuzz
+	git grep -oE '^func Fuzz\w*' -- '*_test.go' | sed -E 's|^|./|; s|/[^/]*:func | |' |
+		xargs -P 2 -L 1 bash -c '. .ci/suites.sh; fuzz "$@"' fuzz
 }
 
 # fuzz PACKAGE TARGET. Go sometimes reports the end of the time as a failure
@@ -225,7 +257,7 @@ fuzzing() {
 fuzz() {
 	local log status=0
 	log=$(mktemp)
-	go test -run '^$' -fuzz "^$2\$" -fuzztime 20s -fuzzminimizetime 1x -parallel 1 "$1" >"$log" 2>&1 || status=$?
+	go test -vet=off -run '^$' -fuzz "^$2\$" -fuzztime 20s -fuzzminimizetime 1x -parallel 1 "$1" >"$log" 2>&1 || status=$?
 	if grep -qx ' *context deadline exceeded' "$log" && ! grep -q 'Failing input' "$log"; then
 		status=0
 		echo "ok: go's fuzzer was late to end, and found nothing" >"$log"
