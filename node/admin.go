@@ -69,7 +69,15 @@ func (n *Node) Services(ctx context.Context) ([]api.Service, error) {
 	return all, err
 }
 
-// SetService implements api.POP. It also checks this POP's own listen addresses.
+// SetService implements api.POP. It also checks this POP's own listen addresses, and returns when the
+// change holds for new connections to this POP.
 func (n *Node) SetService(ctx context.Context, app string, set api.ServicePatch) (api.Service, error) {
+	defer n.listeners.CatchUp(ctx)
 	return services.Services{Router: n.router, Write: n.db.Write}.Set(ctx, app, set, reservedAddrs(n.addrs))
+}
+
+// DeleteService implements api.POP. It returns when this POP has stopped listening for the service.
+func (n *Node) DeleteService(ctx context.Context, app string) error {
+	defer n.listeners.CatchUp(ctx)
+	return n.popAdmin.DeleteService(ctx, app)
 }

@@ -20,6 +20,7 @@ func (n *Node) Undo(ctx context.Context, u api.Undo) (api.Undone, error) {
 	if _, err := n.requireReplication(); err != nil {
 		return api.Undone{}, err
 	}
+	defer n.listeners.CatchUp(ctx)
 	// The data layer may be replaced while the store writes.
 	catchUp := func(ctx context.Context) error { return n.db.Loader().CatchUp(ctx) }
 	return changes.Undo(ctx, n.db.Store(), catchUp, u)

@@ -4,6 +4,7 @@
 //	l := listeners.New(cfg, server, router, affinity, log)
 //	l.Start(serveCtx, reserved) // returns when the addresses are open
 //	go l.Run(ctx)               // follows the rows after each Signal
+//	l.CatchUp(ctx)              // after a write: returns when the addresses follow it
 //	l.Wait()                    // after serveCtx has ended: until the last connection has
 //
 // An address goes through these states:
@@ -20,6 +21,7 @@ package listeners
 
 import (
 	"context"
+	"maps"
 	"net"
 	"slices"
 	"sync"
@@ -85,7 +87,7 @@ type Listeners struct {
 	faults       []mesh.Fault // faults of this POP, which are reported to all POPs
 	reportedSize int          // last argument of OnResize
 	serving      sync.WaitGroup
-	serveCtx     context.Context // ends when the POP drains
+	serveCtx     context.Context // nil before Start; ends when the POP drains
 }
 
 // listener is an address that is served.
@@ -119,8 +121,10 @@ func defaultPort(app string) *proxy.Port {
 // Start opens the listeners for the first time. reserved are the POP's other listen addresses, with
 // their purpose. Connections are accepted until serveCtx ends, and then drain.
 func (l *Listeners) Start(serveCtx context.Context, reserved map[string]string) {
+	l.mu.Lock()
 	l.serveCtx, l.reserved = serveCtx, reserved
-	l.reconcile(serveCtx)
+	l.mu.Unlock()
+	l.reconcile()
 }
 
 // Signal makes Run read the rows again soon. It does nothing if l is nil, as during the start.
@@ -142,8 +146,33 @@ func (l *Listeners) Run(ctx context.Context) {
 		case <-l.wakeup:
 		case <-retry.C: // an address may have become free, and certificates may have changed
 		}
-		l.reconcile(ctx)
+		l.reconcile()
 	}
+}
+
+// CatchUp returns when new connections are served as the rows in the router's snapshot say, or when
+// ctx ends. An address that cannot be opened is among the Faults by then.
+func (l *Listeners) CatchUp(ctx context.Context) {
+	l.reconcile()
+	l.mu.Lock()
+	closing := maps.Clone(l.closing)
+	l.mu.Unlock()
+	for entry := range closing {
+		select {
+		case <-entry.port.Rested():
+			l.markClosed(entry)
+		case <-ctx.Done():
+			return
+		}
+	}
+	l.reconcile() // opens addresses that overlap with those that were closing
+}
+
+// markClosed records that a listener's address is free.
+func (l *Listeners) markClosed(entry *listener) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	delete(l.closing, entry)
 }
 
 // Wait returns when the last connection to a listener has ended. No new listener is
@@ -154,13 +183,13 @@ func (l *Listeners) Wait() {
 }
 
 // reconcile opens, changes and closes listeners so that they match the rows.
-func (l *Listeners) reconcile(ctx context.Context) {
-	snap := l.router.Snapshot()
+func (l *Listeners) reconcile() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.frozen || l.serveCtx.Err() != nil {
+	if l.frozen || l.serveCtx == nil || l.serveCtx.Err() != nil {
 		return
 	}
+	snap := l.router.Snapshot() // under the lock, so that no caller applies an older one after a newer one
 	changed := l.plannedFrom != snap
 	if changed {
 		l.plannedFrom = snap
@@ -175,7 +204,7 @@ func (l *Listeners) reconcile(ctx context.Context) {
 		switch {
 		case open != nil && changed:
 			l.server.Set(open.port, p.services...)
-		case open == nil && !l.openLocked(ctx, p, &faults):
+		case open == nil && !l.openLocked(p, &faults):
 			continue
 		}
 		l.addMissingCertificates(snap, p, &faults)
@@ -231,7 +260,7 @@ func (l *Listeners) configureDefault(snap *mesh.Snapshot) {
 
 // openLocked listens at an address and serves it. Inherited sockets may have
 // connections that wait already. It returns false if it cannot listen.
-func (l *Listeners) openLocked(ctx context.Context, p plannedListener, faults *faultList) bool {
+func (l *Listeners) openLocked(p plannedListener, faults *faultList) bool {
 	for _, addr := range l.closing {
 		if listenaddr.Overlap(addr, p.addr) {
 			return false // not a fault: the address is free in a moment
@@ -242,7 +271,7 @@ func (l *Listeners) openLocked(ctx context.Context, p plannedListener, faults *f
 	delete(l.broken, p.addr)
 	if err == nil && len(lns) == 0 {
 		var ln *net.TCPListener
-		if ln, err = proxy.Listen(ctx, p.addr); err == nil {
+		if ln, err = proxy.Listen(l.serveCtx, p.addr); err == nil {
 			lns = []*net.TCPListener{ln}
 		}
 	}
@@ -265,9 +294,7 @@ func (l *Listeners) openLocked(ctx context.Context, p plannedListener, faults *f
 		case <-entry.port.Rested():
 		case <-serveCtx.Done():
 		}
-		l.mu.Lock()
-		defer l.mu.Unlock()
-		delete(l.closing, entry)
+		l.markClosed(entry)
 	})
 	l.log.Info().Str("listen", p.addr).Str("app", p.services[0].App).Str("mode", string(p.services[0].Mode)).Msg("listening for a service")
 	return true
