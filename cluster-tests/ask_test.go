@@ -220,9 +220,15 @@ func (p *pop) metric(t testing.TB, name string, labels ...string) float64 {
 // waitForNoConnections waits until the POP has no open connections.
 func (p *pop) waitForNoConnections(t testing.TB) {
 	t.Helper()
+	p.waitForConnections(t, 0)
+}
+
+// waitForConnections waits until the POP's status counts this many open connections.
+func (p *pop) waitForConnections(t testing.TB, want int64) {
+	t.Helper()
 	eventually(t, waitTimeout, func() error {
-		if n := p.status(t).Connections; n != 0 {
-			return fmt.Errorf("%d connections are open", n)
+		if n := p.status(t).Connections; n != want {
+			return fmt.Errorf("%d connections are open, want %d", n, want)
 		}
 		return nil
 	})

@@ -139,9 +139,7 @@ func TestUpgrade(t *testing.T) {
 		t.Error(err)
 	}
 	counted(lasting + 3)
-	if n := p.status(t).Connections; n != lasting+3 {
-		t.Errorf("status counts %d connections, want %d", n, lasting+3)
-	}
+	p.waitForConnections(t, lasting+3) // older processes report theirs only a few times a second
 	for _, v := range kept {
 		if err := v.echo("still there?"); err != nil {
 			t.Fatal(err)
