@@ -19,7 +19,7 @@ func TestHoldOutlastsRepeatedEvents(t *testing.T) {
 				client, server = pair(t, r, b)
 				send(t, server, "full")
 				expect(t, client, "full")
-				_ = client.CloseWrite()
+				closeWrite(t, client)
 				return client, server
 			}
 			_, server := answerAndEnd() // makes the backend a suspect
