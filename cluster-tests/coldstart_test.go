@@ -15,7 +15,7 @@ func (m *mesh) writeRows(t testing.TB, prefix string) {
 			p.sql(t, insertSQL(backendRow(fmt.Sprintf("%s-%d-%d", prefix, i, j), "sa", refusingAddr(t))))
 		}
 		id := fmt.Sprintf("%s-api-%d", prefix, i)
-		if err := p.change("POST", "backends", `{"id":"`+id+`","region":"us","addr":"127.50.2.1:8080","draining":true}`); err != nil {
+		if err := p.change("POST", "backends", `{"id":"`+id+`","region":"us","addr":"`+refusingAddr(t).String()+`","draining":true}`); err != nil {
 			t.Fatal(err)
 		}
 		p.sql(t, fmt.Sprintf("DELETE FROM backends WHERE id='%s-%d-1'", prefix, i))

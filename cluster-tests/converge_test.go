@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net/netip"
 	"sync"
 	"testing"
 	"time"
@@ -197,7 +198,7 @@ func TestEditsWithTheDaemonDown(t *testing.T) {
 	a.sql(t, "UPDATE backends SET weight=20 WHERE id IN ('older', 'newer')")
 	<-time.After(clockMargin)
 	c.sql(t, "UPDATE backends SET weight=30 WHERE id='newer'")
-	if err := c.runCommand("backend", "add", "by-command", "--region", "us", "--addr", "127.50.2.1:80", "--db", c.db); err != nil {
+	if err := c.runCommand("backend", "add", "by-command", "--region", "us", "--addr", refusingAddr(t).String(), "--db", c.db); err != nil {
 		t.Fatal(err)
 	}
 	began := time.Now()
@@ -239,16 +240,16 @@ func (w *writer) run(ctx context.Context, told func()) {
 	}
 }
 
-// bySQL and byAPI return functions that insert a row on a POP, also after its restart.
-func bySQL(p *pop) func(string, int) error {
+// bySQL and byAPI return functions that insert a backend with this address on a POP, also after its restart.
+func bySQL(p *pop, addr netip.AddrPort) func(string, int) error {
 	return func(id string, weight int) error {
-		return p.write(fmt.Sprintf("INSERT INTO backends VALUES ('%s','w','sa','127.9.9.9',80,1,%d,10,0,0)", id, weight))
+		return p.write(fmt.Sprintf("INSERT INTO backends VALUES ('%s','w','sa','%s',%d,1,%d,10,0,0)", id, addr.Addr(), addr.Port(), weight))
 	}
 }
 
-func byAPI(p *pop) func(string, int) error {
+func byAPI(p *pop, addr netip.AddrPort) func(string, int) error {
 	return func(id string, weight int) error {
-		return p.change("POST", "backends", fmt.Sprintf(`{"id":"%s","app":"w","region":"sa","addr":"127.9.9.9:80","weight":%d,"soft_limit":10}`, id, weight))
+		return p.change("POST", "backends", fmt.Sprintf(`{"id":"%s","app":"w","region":"sa","addr":"%s","weight":%d,"soft_limit":10}`, id, addr, weight))
 	}
 }
 

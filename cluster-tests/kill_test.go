@@ -26,7 +26,7 @@ func TestKilledWhileWritten(t *testing.T) {
 	var all sync.WaitGroup
 	defer all.Wait()
 	defer stop()
-	writers := []*writer{{prefix: "sql", write: bySQL(p)}, {prefix: "api", write: byAPI(p)}}
+	writers := []*writer{{prefix: "sql", write: bySQL(p, refusingAddr(t))}, {prefix: "api", write: byAPI(p, refusingAddr(t))}}
 	acks := make([]atomic.Int64, len(writers))
 	for i, w := range writers {
 		all.Go(func() { w.run(ctx, func() { acks[i].Add(1) }) })

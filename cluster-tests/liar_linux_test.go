@@ -177,6 +177,7 @@ func (m *mesh) testRowFlood(t *testing.T, s *recordStream, liar *crdt.Replica, b
 		}
 	})
 	var took []time.Duration
+	dead := refusingAddr(t)
 	for flooding := true; flooding; {
 		select {
 		case <-done:
@@ -185,7 +186,7 @@ func (m *mesh) testRowFlood(t *testing.T, s *recordStream, liar *crdt.Replica, b
 		}
 		id := fmt.Sprintf("honest-%d", len(took))
 		began := time.Now()
-		other.sql(t, "INSERT INTO backends (id, region, wg_ip, port, healthy) VALUES ('"+id+"', 'us', '127.9.9.9', 80, 0)")
+		other.sql(t, fmt.Sprintf("INSERT INTO backends (id, region, wg_ip, port, healthy) VALUES ('%s', 'us', '%s', %d, 0)", id, dead.Addr(), dead.Port()))
 		waitForResult(t, "SELECT count(*) FROM backends WHERE id='"+id+"'", "1", m.pops...)
 		took = append(took, time.Since(began))
 		for _, x := range m.pops {

@@ -82,7 +82,7 @@ func TestOverlayClaims(t *testing.T) {
 	// written.
 	key := strings.TrimSpace(a.mustRun(t, "wg", "status", "--json"))
 	c.sql(t, "UPDATE wg_pops SET public_key=(SELECT public_key FROM wg_pops WHERE node='"+b.Node+"') WHERE node='"+a.Node+"'")
-	b.sql(t, "INSERT INTO backends (id, region, wg_ip, port) VALUES ('later','sa','127.9.9.9',9)") // when b has this row, it would have the change, too
+	b.sql(t, insertSQL(backendRow("later", "sa", refusingAddr(t)))) // when b has this row, it would have the change, too
 	waitForResult(t, "SELECT count(*) FROM backends", "1", m.pops...)
 	own, err := b.query("SELECT count(*) FROM wg_pops WHERE node='" + a.Node + "' AND instr('" + strings.ReplaceAll(key, "'", "") + "', public_key)>0")
 	if err != nil || strings.TrimSpace(own) != "1" {

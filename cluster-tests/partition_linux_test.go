@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/netip"
 	"strings"
 	"sync"
 	"testing"
@@ -27,8 +26,9 @@ func TestPartition(t *testing.T) {
 	sides := [][]int{{0, 1}, {2, 3, 4}}
 	addr := startBackendOn(t, "sa-1", "sa", net.hostAddr())
 	rows := []row{backendRow("sa-1", "sa", addr)}
+	dead := refusingAddr(t)
 	for i := range both {
-		rows = append(rows, row{id: fmt.Sprintf("both-%02d", i), app: "w", region: "sa", addr: netip.MustParseAddrPort("127.9.9.9:80"), healthy: 0, weight: 1, soft: 10})
+		rows = append(rows, row{id: fmt.Sprintf("both-%02d", i), app: "w", region: "sa", addr: dead, healthy: 0, weight: 1, soft: 10})
 	}
 	m.pops[0].sql(t, insertSQL(rows...))
 	waitForEqualRows(t, convergeTimeout, m.pops...)
@@ -65,11 +65,11 @@ func TestPartition(t *testing.T) {
 		case n%2 == 0 && strings.HasPrefix(id, "both"):
 			err = p.write(fmt.Sprintf("UPDATE backends SET weight=%d WHERE id='%s'", weight, id))
 		case n%2 == 0:
-			err = bySQL(p)(id, weight)
+			err = bySQL(p, dead)(id, weight)
 		case strings.HasPrefix(id, "both"):
 			err = p.change("PATCH", "backends/"+id, fmt.Sprintf(`{"weight":%d}`, weight))
 		default:
-			err = byAPI(p)(id, weight)
+			err = byAPI(p, dead)(id, weight)
 		}
 		errs = append(errs, err)
 	}

@@ -81,8 +81,8 @@ func TestKillAndRestart(t *testing.T) {
 	p := startPOP(t, startBackends(t, "sa"))
 	for round := range 3 {
 		name, pid := p.Node, p.PID
-		id := fmt.Sprintf("by-api-%d", round)
-		if a := p.mustRequest(t, "POST", "/api/v1/backends", `{"id":"`+id+`","region":"us","addr":"127.50.2.1:8080"}`); a.code != 201 {
+		id, addr := fmt.Sprintf("by-api-%d", round), refusingAddr(t).String()
+		if a := p.mustRequest(t, "POST", "/api/v1/backends", `{"id":"`+id+`","region":"us","addr":"`+addr+`"}`); a.code != 201 {
 			t.Fatalf("POST: %+v", a)
 		}
 		p.sql(t, fmt.Sprintf("UPDATE backends SET weight=%d WHERE id='sa-1'", 100+round))
@@ -103,7 +103,7 @@ func TestKillAndRestart(t *testing.T) {
 			t.Errorf("came back as %s (pid %d), was %s (pid %d)", p.Node, p.PID, name, pid)
 		}
 		b := p.backends(t)
-		if b[id].Addr != "127.50.2.1:8080" || b["sa-1"].Weight != int64(100+round) || len(b) != 2+round {
+		if b[id].Addr != addr || b["sa-1"].Weight != int64(100+round) || len(b) != 2+round {
 			t.Errorf("after kill -9 the backends are %+v", b)
 		}
 		if code, out, errs := p.run(t, "status"); code != 0 || !strings.Contains(out, name) {

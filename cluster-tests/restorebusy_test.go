@@ -21,7 +21,7 @@ func TestRestoreUnderWrites(t *testing.T) {
 	var all sync.WaitGroup
 	defer all.Wait()
 	defer stop()
-	w := &writer{prefix: "api", write: byAPI(a)}
+	w := &writer{prefix: "api", write: byAPI(a, refusingAddr(t))}
 	all.Go(func() { w.run(ctx, func() {}) })
 	for round := range rounds(4, 20) {
 		backup := filepath.Join(p.dir, fmt.Sprintf("backup-%d.db", round))

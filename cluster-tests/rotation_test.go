@@ -77,7 +77,7 @@ func TestKeyRotation(t *testing.T) {
 	var all sync.WaitGroup
 	defer all.Wait()
 	defer stop()
-	writers := []*writer{{prefix: "sql", write: bySQL(on[0])}, {prefix: "api", write: byAPI(on[1])}}
+	writers := []*writer{{prefix: "sql", write: bySQL(on[0], refusingAddr(t))}, {prefix: "api", write: byAPI(on[1], refusingAddr(t))}}
 	for _, w := range writers {
 		all.Go(func() { w.run(ctx, func() {}) })
 	}
