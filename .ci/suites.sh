@@ -76,52 +76,47 @@ nemesis() {
 	EDGEPROXY_TEST=netns isolated retest '-run=^TestNemesis$' ./cluster-tests "-seed=$1" "-minutes=$2"
 }
 
-# heavy_suites lists the heavy suites: the slice that each is in, its function,
-# and the directories and files of which a change calls for it. A slice takes
-# 9 to 11 minutes.
+# heavy_suites lists the heavy suites: the slice that each is in, its function, the seconds that
+# it takes on two cores, and the directories and files of which a change calls for it. Keep the
+# slices equally long.
 heavy_suites='
-0 pure_go_driver         crdt/sqlite go.mod
-1 mixed_versions         gossip
-1 race_in_the_mesh       gossip node
-3 real_servers           proxy health dns
-2 relays                 proxy
-0 services_and_names     dns agent api
-0 namespaces             gossip tunnel anycast
-1 properties             crdt
-4 overlay                wg
-4 containers             docker-compose.yaml Dockerfile deploy/prebuilt.Dockerfile internal/mockbackend
-3 packages               deploy cmd/edgeproxy/internal/setup
-2 nemesis_seeds          crdt
-5 fuzzing                none
+0 pure_go_driver      180  crdt/sqlite go.mod
+0 namespaces          340  gossip tunnel anycast
+1 mixed_versions       70  gossip
+1 race_in_the_mesh    470  gossip node
+2 relays              190  proxy
+2 real_servers        320  proxy health dns
+3 containers          180  docker-compose.yaml Dockerfile deploy/prebuilt.Dockerfile internal/mockbackend
+3 packages            340  deploy cmd/edgeproxy/internal/setup
+4 services_and_names  140  dns agent api node/internal/listeners
+4 nemesis_seeds       140  crdt
+4 overlay             220  wg
+5 properties           60  crdt
+5 fuzzing             500
 '
 
-# latest_start is how many seconds after its start a run begins no more suites
-# that only changes call for.
-latest_start=900
+# time_limit is the number of seconds in which a run should end.
+time_limit=1200
 
 run_heavy() {
-	step "heavy suite: ${1//_/ }"
+	step "heavy suite: $1"
 	"$1"
 }
 
-# suites_of_slice prints the suites of the slice that the number of commits
-# chooses; with --all those of every slice.
-suites_of_slice() {
-	local slice=$(($(git rev-list --count HEAD) % 6)) number suite paths
-	while read -r number suite paths; do
-		if [ -n "$suite" ] && { [ "$1" = --all ] || [ "$number" = "$slice" ]; }; then
-			echo "$suite"
-		fi
-	done <<<"$heavy_suites"
-}
+all_suites() { awk 'NF { print $2 }' <<<"$heavy_suites"; }
 
-# suites_for_changes prints the suites of other slices that changes call for.
+# suites_of_slice SLICE
+suites_of_slice() { awk -v slice="$1" 'NF && $1 == slice { print $2 }' <<<"$heavy_suites"; }
+
+# seconds_of SUITE prints nothing if there is no such suite.
+seconds_of() { awk -v suite="$1" '$2 == suite { print $3 }' <<<"$heavy_suites"; }
+
+# suites_for_changes SLICE prints the suites of other slices that changes call for.
 suites_for_changes() {
-	local slice=$(($(git rev-list --count HEAD) % 6)) changed number suite paths path
-	[ "$1" != --all ] || return 0
+	local changed slice suite paths path
 	changed=$(changed_files)
-	while read -r number suite paths; do
-		[ "$number" != "$slice" ] || continue
+	while read -r slice suite _ paths; do
+		[ "$slice" != "$1" ] || continue
 		for path in $paths; do
 			if grep -qE "^$path(/|\$)" <<<"$changed"; then
 				echo "$suite"
@@ -129,6 +124,25 @@ suites_for_changes() {
 			fi
 		done
 	done <<<"$heavy_suites"
+}
+
+# run_slice SLICE runs its suites, and then those that changes call for, as far as they fit into
+# time_limit.
+run_slice() {
+	local suite left_out=
+	for suite in $(suites_of_slice "$1"); do
+		run_heavy "$suite"
+	done
+	for suite in $(suites_for_changes "$1"); do
+		if ((SECONDS + $(seconds_of "$suite") <= time_limit)); then
+			run_heavy "$suite"
+		else
+			left_out+=" $suite"
+		fi
+	done
+	if [ -n "$left_out" ]; then
+		step "no time left for suites that the changes call for; run them with: .ci/run$left_out"
+	fi
 }
 
 # changed_files prints what the newest commits changed: all that are at most
