@@ -77,7 +77,7 @@ func compiled(t *testing.T) map[string]*types.Package {
 	}
 	for _, d := range dirs {
 		if d.IsDir() && !strings.HasPrefix(d.Name(), ".") && !slices.Contains(private, d.Name()) {
-			args = append(args, module+d.Name()+"/...")
+			args = append(args, "../../"+d.Name()+"/...") // for an import path, go would download the whole module graph
 		}
 	}
 	list := exec.Command("go", args...)
