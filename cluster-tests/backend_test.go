@@ -134,6 +134,15 @@ func listenAt(t testing.TB, host string) *net.TCPListener {
 	return ln.(*net.TCPListener)
 }
 
+// stopListening closes a TCP listener, so that its address refuses connections and is free at once.
+// Close alone is not enough: a process that another test is just starting has a copy of the socket.
+func stopListening(ln net.Listener) {
+	if raw, err := ln.(*net.TCPListener).SyscallConn(); err == nil {
+		_ = raw.Control(func(fd uintptr) { _ = syscall.Shutdown(int(fd), syscall.SHUT_RD) }) // works only on Linux
+	}
+	ln.Close()
+}
+
 func addrOf(ln net.Listener) netip.AddrPort { return ln.Addr().(*net.TCPAddr).AddrPort() }
 
 // startHandler runs a backend that calls do for each connection, and closes the

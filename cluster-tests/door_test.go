@@ -75,7 +75,7 @@ func (d *stoppableBackend) stop() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.ln != nil {
-		d.ln.Close()
+		stopListening(d.ln)
 		d.ln = nil
 	}
 	for c := range d.open {

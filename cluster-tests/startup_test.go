@@ -25,7 +25,7 @@ func freeAddress(t testing.TB) string {
 			t.Fatal(err)
 		}
 		addr := ln.Addr().String()
-		ln.Close()
+		stopListening(ln)
 		if _, given := givenAddresses.LoadOrStore(addr, true); !given {
 			return addr
 		}
