@@ -31,13 +31,22 @@ func newTempDir() (*tempDir, error) {
 		return nil, fmt.Errorf("make the lab's directory: %w", err)
 	}
 	d := &tempDir{path: path}
-	if d.lock, err = os.OpenFile(filepath.Join(path, lockName), os.O_RDWR|os.O_CREATE|os.O_EXCL, 0o600); err == nil {
-		err = syscall.Flock(int(d.lock.Fd()), syscall.LOCK_EX|syscall.LOCK_NB)
-	}
-	if err != nil {
+	if err := d.acquireLock(); err != nil {
 		return nil, errors.Join(fmt.Errorf("lock the lab's directory %s: %w", path, err), d.remove())
 	}
 	return d, nil
+}
+
+// acquireLock makes the locked file. It gets its name last: another lab that found it unlocked would
+// remove the directory.
+func (d *tempDir) acquireLock() (err error) {
+	if d.lock, err = os.CreateTemp(d.path, lockName); err != nil {
+		return err
+	}
+	if err := syscall.Flock(int(d.lock.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); err != nil {
+		return err
+	}
+	return os.Rename(d.lock.Name(), filepath.Join(d.path, lockName))
 }
 
 func (d *tempDir) remove() error {
