@@ -151,7 +151,8 @@ func (l *Listeners) Run(ctx context.Context) {
 }
 
 // CatchUp returns when new connections are served as the rows in the router's snapshot say, or when
-// ctx ends. An address that cannot be opened is among the Faults by then.
+// ctx ends. An address that cannot be opened is among the Faults by then. It changes nothing while
+// the POP upgrades or drains.
 func (l *Listeners) CatchUp(ctx context.Context) {
 	l.reconcile()
 	l.mu.Lock()
@@ -165,14 +166,16 @@ func (l *Listeners) CatchUp(ctx context.Context) {
 			return
 		}
 	}
-	l.reconcile() // opens addresses that overlap with those that were closing
+	// An address may have waited for one that overlaps with it, even if that one closed too soon to be seen here.
+	l.reconcile()
 }
 
-// markClosed records that a listener's address is free.
+// markClosed records that a listener's address is free, and wakes Run, because another may wait for it.
 func (l *Listeners) markClosed(entry *listener) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	delete(l.closing, entry)
+	l.Signal()
 }
 
 // Wait returns when the last connection to a listener has ended. No new listener is
