@@ -243,7 +243,7 @@ func (w *writer) run(ctx context.Context, told func()) {
 // bySQL and byAPI return functions that insert a backend with this address on a POP, also after its restart.
 func bySQL(p *pop, addr netip.AddrPort) func(string, int) error {
 	return func(id string, weight int) error {
-		return p.write(fmt.Sprintf("INSERT INTO backends VALUES ('%s','w','sa','%s',%d,1,%d,10,0,0)", id, addr.Addr(), addr.Port(), weight))
+		return p.write(insertSQL(row{id: id, app: "w", region: "sa", addr: addr, healthy: 1, weight: weight, soft: 10}))
 	}
 }
 
