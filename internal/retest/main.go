@@ -10,6 +10,9 @@
 // Some failures are never repeated: those of tests in .ci/never-repeated, data
 // races, panics, time-outs, and packages that fail without a failed test.
 // .ci/known-failures names the tests whose rare failures are known.
+//
+// Several of these commands may run at the same time. Tests are repeated only
+// while no other one in the directory runs tests.
 package main
 
 import (
@@ -50,7 +53,7 @@ func retest(ctx context.Context, args []string, out io.Writer) error {
 	if err != nil {
 		return err
 	}
-	first, err := goTest(ctx, out, args)
+	first, err := goTest(ctx, out, shared, args)
 	if err != nil {
 		return err
 	}
@@ -62,7 +65,7 @@ func retest(ctx context.Context, args []string, out io.Writer) error {
 	var report []string
 	for _, f := range first.failedTests() {
 		fmt.Fprintf(out, "\n=== again, alone: %s %s\n", f.pkg, f.test)
-		again, err := goTest(ctx, out, repeatArgs(args, f))
+		again, err := goTest(ctx, out, exclusive, repeatArgs(args, f))
 		if err != nil {
 			return err
 		}
@@ -102,10 +105,15 @@ func repeatArgs(args []string, f failure) []string {
 	return again
 }
 
-// goTest runs go test and prints what it prints without -v: a line for each
+// goTest takes the lock, runs go test and prints what it prints without -v: a line for each
 // package, and the output of failed tests. It returns an error only if go test
 // cannot be run; failed tests are in the results.
-func goTest(ctx context.Context, out io.Writer, args []string) (*results, error) {
+func goTest(ctx context.Context, out io.Writer, mode lockMode, args []string) (*results, error) {
+	held, err := lock(ctx, knownFile, mode)
+	if err != nil {
+		return nil, err
+	}
+	defer held.Close()
 	cmd := exec.CommandContext(ctx, "go", append([]string{"test", "-json"}, args...)...)
 	cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) }
 	cmd.Stderr = os.Stderr
