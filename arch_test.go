@@ -71,6 +71,7 @@ var rooms = map[string]room{
 	"internal/retest":      {},
 	"internal/ticks":       {},
 	"internal/tempdir":     {libraries: []string{"golang.org/x/sys"}},
+	"internal/testhost":    {},
 	"internal/varint":      {pure: true},
 	"internal/wakeup":      {pure: true},
 	"internal/listenaddr":  {},

@@ -87,7 +87,7 @@ func startKillableBackend(t testing.TB, id, region string) (b *backend, kill fun
 	if err != nil {
 		t.Fatal(err)
 	}
-	ln := listenReserved(t)
+	ln := listen(t)
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan struct{})
 	go func() {
@@ -221,7 +221,7 @@ func TestAgentRefused(t *testing.T) {
 	early := startAgent(t, b, []*pop{p}, "--token", "secret")
 	eventually(t, waitTimeout, func() error { return early.log.checkLine("no POP takes it") })
 	p.start(t)
-	early.waitForExit(t, 1, "127.0.0.1 is a loopback address") // this POP has no allowLoopback
+	early.waitForExit(t, 1, b.addr.Addr().String()+" is a loopback address") // this POP has no allowLoopback
 	startAgent(t, b, []*pop{p}).waitForExit(t, 1, "wants a token")
 	startAgent(t, b, []*pop{p}, "--token", "wrong").waitForExit(t, 1, "refuses the token")
 	startAgent(t, b, []*pop{p}, "--token", "secret", "--id", "us-1", "--addr", "10.0.0.1:80", "--check", "off").waitForExit(t, 1, "us-1 is static")

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/internal/mockbackend"
+	"github.com/edgeproxy/edgeproxy/internal/testhost"
 )
 
 // row is a row of the table backends, its fields in the order of the columns.
@@ -113,16 +114,11 @@ func startBackends(t testing.TB, regions ...string) []row {
 	return rows
 }
 
+// listen listens on an address that no other test uses on Linux. The port stays free while the
+// listener is closed, and POPs that go on checking it disturb no other test.
 func listen(t testing.TB) *net.TCPListener {
 	t.Helper()
-	return listenAt(t, "127.0.0.1")
-}
-
-// listenReserved listens on an address that no other test uses on Linux, so that
-// the port stays free while the listener is closed.
-func listenReserved(t testing.TB) *net.TCPListener {
-	t.Helper()
-	return listenAt(t, ownHost())
+	return listenAt(t, testhost.New())
 }
 
 func listenAt(t testing.TB, host string) *net.TCPListener {

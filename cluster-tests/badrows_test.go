@@ -122,7 +122,7 @@ func TestNULLsAreDefaults(t *testing.T) {
 	a := startBackend(t, "a", "sa")
 	p := newPOP(t)
 	p.seed(t)
-	p.sql(t, fmt.Sprintf("INSERT INTO backends (id, region, wg_ip, port, deleted) VALUES ('a', 'sa', '127.0.0.1', %d, NULL)", a.addr.Port()))
+	p.sql(t, fmt.Sprintf("INSERT INTO backends (id, region, wg_ip, port, deleted) VALUES ('a', 'sa', '%s', %d, NULL)", a.addr.Addr(), a.addr.Port()))
 	p.start(t)
 	if b := p.backends(t)["a"]; !b.Healthy || b.Weight != 1 || b.SoftLimit != 1 || b.HardLimit != 0 || b.State != "up" || b.App != "" {
 		t.Errorf("a row of NULLs became %+v", b)

@@ -14,7 +14,8 @@ import (
 // POP that drains still answers.
 func TestDNSThroughUpgradesAndDrain(t *testing.T) {
 	t.Parallel()
-	p := startPOP(t, startBackends(t, "sa"), withDNS, noHealthChecks, noAffinity)
+	b := startBackend(t, "sa-1", "sa")
+	p := startPOP(t, []row{b.row()}, withDNS, noHealthChecks, noAffinity)
 	var over atomic.Bool
 	var all sync.WaitGroup
 	var asked atomic.Int64
@@ -54,7 +55,7 @@ func TestDNSThroughUpgradesAndDrain(t *testing.T) {
 		t.Fatal(err)
 	}
 	eventually(t, waitTimeout, p.checkConnectRefused)
-	if err := p.checkAddresses("myapp.internal", "127.0.0.1"); err != nil {
+	if err := p.checkAddresses("myapp.internal", b.addr.Addr().String()); err != nil {
 		t.Errorf("while it drains: %v", err)
 	}
 	v.Close()

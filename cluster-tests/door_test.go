@@ -24,7 +24,7 @@ type stoppableBackend struct {
 func newStoppableBackend(t testing.TB) *stoppableBackend {
 	t.Helper()
 	d := &stoppableBackend{open: map[net.Conn]bool{}}
-	ln := listenReserved(t)
+	ln := listen(t)
 	d.addr = addrOf(ln)
 	d.serve(ln)
 	t.Cleanup(d.stop)

@@ -8,6 +8,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/testhost"
 )
 
 // checkConnectRefused returns nil once the POP refuses new connections.
@@ -119,7 +121,7 @@ func TestNobodyIsResetByADrain(t *testing.T) {
 	for round := range 4 {
 		// If the port closes when a SYN arrives, the client sends it again a
 		// second later. By then no other program may have the port.
-		p := startPOP(t, startBackends(t, "sa"), noAffinity, "EDGEPROXY_DRAIN_SECS=60", "EDGEPROXY_LOG_LEVEL=info", "EDGEPROXY_LISTEN_ADDR="+ownHost()+":0")
+		p := startPOP(t, startBackends(t, "sa"), noAffinity, "EDGEPROXY_DRAIN_SECS=60", "EDGEPROXY_LOG_LEVEL=info", "EDGEPROXY_LISTEN_ADDR="+testhost.New()+":0")
 		var all sync.WaitGroup
 		var mu sync.Mutex
 		served, lost := 0, []string{}

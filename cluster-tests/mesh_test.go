@@ -11,11 +11,11 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/internal/testhost"
 	"golang.org/x/sync/semaphore"
 )
 
@@ -101,26 +101,8 @@ func ownAddrs(t testing.TB) (gossip, sync string) {
 	if runtime.GOOS != "linux" {
 		return freeAddress(t), freeAddress(t)
 	}
-	host := ownHost()
+	host := testhost.New()
 	return host + ":7946", host + ":7947"
-}
-
-// lastNetwork is the number of the network that ownHost returned last. The first one is random, because
-// other test programs that run at the same time need networks, too.
-var lastNetwork = func() *atomic.Uint32 {
-	first := new(atomic.Uint32)
-	first.Store(mathrand.Uint32() >> 1)
-	return first
-}()
-
-// ownHost returns an address of this machine. On Linux no other test uses its network, a /24; other
-// systems have only 127.0.0.1.
-func ownHost() string {
-	if runtime.GOOS != "linux" {
-		return "127.0.0.1"
-	}
-	n := lastNetwork.Add(1)
-	return fmt.Sprintf("127.%d.%d.1", 1+n/256%254, n%256)
 }
 
 // start starts the first POP, then all others, and waits until they are a mesh.

@@ -203,7 +203,7 @@ func testEqualAnswers(t *testing.T, m *mesh) {
 // and each POP logs the problem once.
 func testUnservedApp(t *testing.T, m *mesh) {
 	t.Helper()
-	down := listenReserved(t)
+	down := listen(t)
 	down.Close()
 	if err := m.pops[0].write(insertSQL(backendRow("gone", "sa", addrOf(down)).withApp("old"))); err != nil {
 		t.Fatal(err)

@@ -75,7 +75,7 @@ func TestAgentLeavesWhatIsNotItsOwn(t *testing.T) {
 	waitForStateOnAll(t, convergeTimeout, []*pop{p}, "sa-1", "up")
 	waitForStateOnAll(t, convergeTimeout, []*pop{p}, "sa-2", "up")
 	p.register(t, successors, "")
-	p.sql(t, fmt.Sprintf("DELETE FROM registrations WHERE id = 'sa-1'; UPDATE backends SET port = %d WHERE id = 'sa-1'", operators.addr.Port()))
+	p.sql(t, fmt.Sprintf("DELETE FROM registrations WHERE id = 'sa-1'; UPDATE backends SET wg_ip = '%s', port = %d WHERE id = 'sa-1'", operators.addr.Addr(), operators.addr.Port()))
 	eventually(t, waitTimeout, func() error { return first.log.checkLine("is static") })
 	for _, a := range []*agent{first, second} {
 		if err := a.Process.Signal(syscall.SIGTERM); err != nil {

@@ -95,7 +95,7 @@ func TestRegistration(t *testing.T) {
 	waitForStateOnAll(t, convergeTimeout, m.pops, "sa-1", "up")
 	t.Logf("routed by all after %s", time.Since(began))
 	v := m.pops[1].backends(t)["sa-1"]
-	if v.Weight != 3 || v.SoftLimit != 7 || v.HardLimit != 9 || v.Country != "BR" || v.IP != "127.0.0.1" || v.Port != b.addr.Port() || v.TTL != 6 || v.LastHeartbeat == nil || v.Registered == nil {
+	if v.Weight != 3 || v.SoftLimit != 7 || v.HardLimit != 9 || v.Country != "BR" || v.IP != b.addr.Addr().String() || v.Port != b.addr.Port() || v.TTL != 6 || v.LastHeartbeat == nil || v.Registered == nil {
 		t.Errorf("another POP has %+v", v)
 	}
 	if got := m.pops[2].backendFor(t, "200.160.2.3"); got != "sa-1" {

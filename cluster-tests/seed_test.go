@@ -80,7 +80,7 @@ func TestSeedREADME(t *testing.T) {
 	}
 
 	// 10.50.1.1 is not on this machine: change the backend's address while the POP runs.
-	p.sql(t, fmt.Sprintf("UPDATE backends SET wg_ip='127.0.0.1', port=%d WHERE id='sa-node-1'", sa.addr.Port()))
+	p.sql(t, fmt.Sprintf("UPDATE backends SET wg_ip='%s', port=%d WHERE id='sa-node-1'", sa.addr.Addr(), sa.addr.Port()))
 	eventually(t, waitTimeout, func() error {
 		if b := p.backends(t)["sa-node-1"]; b.Addr != sa.addr.String() {
 			return fmt.Errorf("sa-node-1 is at %s", b.Addr)
@@ -121,7 +121,7 @@ func TestSeedMocks(t *testing.T) {
 		t.Errorf("a German goes to %q", e.Chosen)
 	}
 	us := startBackend(t, "mock-us-1", "us")
-	p.sql(t, fmt.Sprintf("UPDATE backends SET port=%d WHERE id='mock-us-1'; UPDATE backends SET healthy=0 WHERE region='eu'", us.addr.Port()))
+	p.sql(t, fmt.Sprintf("UPDATE backends SET wg_ip='%s', port=%d WHERE id='mock-us-1'; UPDATE backends SET healthy=0 WHERE region='eu'", us.addr.Addr(), us.addr.Port()))
 	eventually(t, waitTimeout, func() error { return p.checkBackend("", "mock-us-1") })
 }
 

@@ -121,7 +121,7 @@ func TestServiceOfAMesh(t *testing.T) {
 func TestTakenPort(t *testing.T) {
 	t.Parallel()
 	p := startPOP(t, []row{startBackend(t, "b", "sa").row().withApp("svc")}, noHealthChecks)
-	held := listenReserved(t)
+	held := listen(t)
 	addr := held.Addr().String()
 	p.sql(t, insertServiceSQL("svc", map[string]string{"listen": addr + "," + p.Listen}))
 	eventually(t, waitTimeout, func() error {

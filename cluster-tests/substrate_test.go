@@ -14,6 +14,7 @@ import (
 	"testing"
 
 	"github.com/edgeproxy/edgeproxy/internal/mockbackend"
+	"github.com/edgeproxy/edgeproxy/internal/testhost"
 )
 
 // substrate runs the POPs of a scenario and causes faults. It belongs to one
@@ -262,7 +263,7 @@ type loopback struct {
 
 func newLoopback(t testing.TB, seed uint64, disks bool) *loopback {
 	l := newLinks(seed)
-	return &loopback{processes{t: t, links: l, host: "127.0.0.1", backendHost: ownHost(), disks: disks}, newRelays(t, l)}
+	return &loopback{processes{t: t, links: l, host: "127.0.0.1", backendHost: testhost.New(), disks: disks}, newRelays(t, l)}
 }
 
 func (s *loopback) refuses(fault string) string {

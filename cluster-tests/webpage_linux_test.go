@@ -14,7 +14,7 @@ func TestWebPage(t *testing.T) {
 	skipUnlessEnabled(t, "servers")
 	t.Parallel()
 	const script = `<img src=x onerror=document.title=1>`
-	dying := listenReserved(t) // a backend that only accepts
+	dying := listen(t) // a backend that only accepts
 	defer dying.Close()
 	m := newMesh(t, 2, "EDGEPROXY_ALLOW_BACKENDS=127.0.0.0/8")
 	p := m.pops[0]

@@ -109,7 +109,7 @@ func benchRelay(b *testing.B, body func(b *testing.B, to unix.Sockaddr)) {
 			}
 			r := start(b, impl.make, setup{targets: targets, quiet: true, ttl: time.Minute})
 			b.ReportAllocs()
-			body(b, &unix.SockaddrInet4{Addr: [4]byte{127, 0, 0, 1}, Port: int(r.addr.Port())})
+			body(b, &unix.SockaddrInet4{Addr: r.addr.Addr().As4(), Port: int(r.addr.Port())})
 		})
 	}
 }

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/geo"
+	"github.com/edgeproxy/edgeproxy/internal/testhost"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 	"github.com/rs/zerolog"
@@ -144,7 +145,7 @@ func start(t testing.TB, impl func(Config, *route.Router, Geo, zerolog.Logger) r
 
 func listen(t testing.TB) *net.TCPListener {
 	t.Helper()
-	ln, err := Listen(context.Background(), "127.0.0.1:0")
+	ln, err := Listen(context.Background(), testhost.New()+":0")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -163,7 +163,7 @@ func TestReactorAllocatesNothing(t *testing.T) {
 	t.Cleanup(func() { stop(); serving.Wait() })
 	r := start(t, implementations[1].make, setup{targets: []target{{id: "b", addr: addr}}, quiet: true, ttl: time.Minute})
 	buf := make([]byte, requestSize)
-	to := &unix.SockaddrInet4{Addr: [4]byte{127, 0, 0, 1}, Port: int(r.addr.Port())}
+	to := &unix.SockaddrInet4{Addr: r.addr.Addr().As4(), Port: int(r.addr.Port())}
 	visit := func() {
 		fd := rawSocket(t)
 		defer unix.Close(fd)

@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/internal/testhost"
 	"golang.org/x/sys/unix"
 )
 
@@ -33,7 +34,7 @@ type backend struct {
 // nil, the case gets the connections from next.
 func newBackend(t testing.TB, handle func(*net.TCPConn)) *backend {
 	t.Helper()
-	ln, err := net.ListenTCP("tcp", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)})
+	ln, err := net.ListenTCP("tcp", &net.TCPAddr{IP: net.ParseIP(testhost.New())})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -111,7 +112,7 @@ func (b *backend) targets() []target { return []target{{id: "b", addr: b.addr}} 
 
 func echo(c *net.TCPConn) { _, _ = io.Copy(c, c) }
 
-// refusing returns an address at which nothing listens: all tests listen on 127.0.0.1.
+// refusing returns an address at which nothing listens: the kernel chooses the ports of all tests.
 func refusing() netip.AddrPort { return netip.MustParseAddrPort("127.77.0.1:9") }
 
 // silent returns an address whose kernel drops every SYN: a listener with a full queue
