@@ -97,11 +97,7 @@ func (b *backend) row() row { return backendRow(b.ID(), b.Region(), b.addr) }
 // returns the backend's address.
 func startBackendOn(t testing.TB, id, region, host string) netip.AddrPort {
 	t.Helper()
-	ln, err := net.Listen("tcp", host+":0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	return serveBackend(t, id, region, ln).addr
+	return serveBackend(t, id, region, listenAt(t, host)).addr
 }
 
 // startBackends runs a backend in each region and returns the rows. Their ids are like sa-1.

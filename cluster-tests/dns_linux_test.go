@@ -1,8 +1,6 @@
 package clustertests
 
 import (
-	"fmt"
-	"math/rand/v2"
 	"net"
 	"os"
 	"os/exec"
@@ -10,6 +8,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/edgeproxy/edgeproxy/internal/testhost"
 )
 
 // TestDNSByGetaddrinfo: the C library resolves names through a POP that
@@ -25,7 +25,7 @@ func TestDNSByGetaddrinfo(t *testing.T) {
 	if exec.Command(getent, allFamilies, "--version").Run() != nil {
 		t.Skip("needs a getent with " + allFamilies)
 	}
-	host := fmt.Sprintf("127.%d.%d.%d", 1+rand.N(254), rand.N(256), 1+rand.N(254))
+	host := testhost.New()
 	p := startPOP(t, shopRows(), "EDGEPROXY_DNS_ADDR="+host+":53", noHealthChecks)
 	conf := filepath.Join(p.dir, "resolv.conf")
 	if err := os.WriteFile(conf, []byte("nameserver "+host+"\nsearch internal\noptions timeout:5\n"), 0o644); err != nil {

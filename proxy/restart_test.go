@@ -1,13 +1,13 @@
 package proxy
 
 import (
-	"fmt"
-	"math/rand/v2"
 	"net"
 	"net/netip"
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/testhost"
 )
 
 // restartable is a server that can be ended and started again at its address.
@@ -45,8 +45,7 @@ func (s *restartable) stop() {
 // its port while it is down.
 func newRestartable(t testing.TB) *restartable {
 	t.Helper()
-	host := fmt.Sprintf("127.%d.%d.%d:0", 100+rand.N(100), rand.N(256), 1+rand.N(254))
-	s := &restartable{addr: netip.MustParseAddrPort(host)}
+	s := &restartable{addr: netip.MustParseAddrPort(testhost.New() + ":0")}
 	s.start(t)
 	t.Cleanup(s.stop)
 	return s

@@ -18,8 +18,8 @@ var (
 	networksUsed atomic.Uint32
 )
 
-// New returns an address of this machine. On Linux no other test uses its network, a /24; other
-// systems have only 127.0.0.1.
+// New returns an address of this machine. On Linux no other test of this program gets its network,
+// a /24, and one of another program rarely does. Other systems have only 127.0.0.1.
 func New() string {
 	if runtime.GOOS != "linux" {
 		return "127.0.0.1"
