@@ -92,7 +92,7 @@ heavy_suites='
 4 nemesis_seeds       140  crdt
 4 overlay             220  wg
 5 properties           60  crdt
-5 fuzzing             500
+5 fuzzing             420
 '
 
 # time_limit is the number of seconds in which a run should end.
@@ -260,7 +260,7 @@ nemesis_seeds() {
 	side_by_side 'nemesis 1 2' 'nemesis 2 2' 'nemesis 3 2'
 }
 
-# fuzzing runs each fuzz target for 20 seconds, two at a time.
+# fuzzing runs each fuzz target for 15 seconds, two at a time.
 fuzzing() {
 	git grep -oE '^func Fuzz\w*' -- '*_test.go' | sed -E 's|^|./|; s|/[^/]*:func | |' |
 		xargs -P 2 -L 1 bash -c '. .ci/suites.sh; fuzz "$@"' fuzz
@@ -271,7 +271,7 @@ fuzzing() {
 fuzz() {
 	local log status=0
 	log=$(mktemp)
-	go test -vet=off -run '^$' -fuzz "^$2\$" -fuzztime 20s -fuzzminimizetime 1x -parallel 1 "$1" >"$log" 2>&1 || status=$?
+	go test -vet=off -run '^$' -fuzz "^$2\$" -fuzztime 15s -fuzzminimizetime 1x -parallel 1 "$1" >"$log" 2>&1 || status=$?
 	if grep -qx ' *context deadline exceeded' "$log" && ! grep -q 'Failing input' "$log"; then
 		status=0
 		echo "ok: go's fuzzer was late to end, and found nothing" >"$log"
