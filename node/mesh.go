@@ -12,6 +12,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/gossip"
 	"github.com/edgeproxy/edgeproxy/gossip/membership"
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/node/internal/backup"
 	"github.com/edgeproxy/edgeproxy/node/internal/connections"
 	"github.com/edgeproxy/edgeproxy/node/internal/datalayer"
 	"github.com/edgeproxy/edgeproxy/node/internal/peers"
@@ -115,5 +116,5 @@ func (n *Node) Leave(ctx context.Context) error {
 
 // Backup implements api.Mesh.
 func (n *Node) Backup(ctx context.Context, to io.Writer) error {
-	return Backup(ctx, n.db.Store().Path(), to)
+	return backup.WriteStore(ctx, n.db.Store(), to)
 }

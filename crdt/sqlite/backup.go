@@ -12,7 +12,16 @@ import (
 
 // Backup writes a consistent copy of the database to a new file and syncs it to disk. The
 // file must not exist yet. Restoring it starts a new epoch.
-func (s *Store) Backup(ctx context.Context, path string) (err error) {
+func (s *Store) Backup(ctx context.Context, path string) error {
+	from, err := s.newReader(ctx)
+	if err != nil {
+		return err
+	}
+	return errors.Join(s.writeBackup(ctx, from, path), from.Close())
+}
+
+// writeBackup is Backup through the connection from.
+func (s *Store) writeBackup(ctx context.Context, from *conn, path string) (err error) {
 	if _, err := os.Lstat(path); err == nil {
 		return fmt.Errorf("back up %s: %s is there already: %w: name another file", s.path, path, fs.ErrExist)
 	} else if !errors.Is(err, fs.ErrNotExist) {
@@ -21,11 +30,6 @@ func (s *Store) Backup(ctx context.Context, path string) (err error) {
 	if err := checkPath(path); err != nil {
 		return err
 	}
-	from, err := connect(ctx, uri(s.path, "rw"), s.busyTimeout)
-	if err != nil {
-		return s.explain("back up", err)
-	}
-	defer func() { err = errors.Join(err, from.Close()) }()
 	// Written under another name until it is complete.
 	part := path + ".part"
 	if err := removeIfExists(part); err != nil {

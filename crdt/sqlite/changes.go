@@ -39,9 +39,9 @@ func (q *ChangeQuery) matches(r *history.Row) bool {
 // match, and changes of which no row matches.
 func (s *Store) Changes(ctx context.Context, q ChangeQuery) (found []history.Change, err error) {
 	// Not with the reader: routing must not wait until thousands of rows are decoded.
-	c, err := connect(ctx, uri(s.path, "ro"), s.busyTimeout)
+	c, err := s.newReader(ctx)
 	if err != nil {
-		return nil, s.explain("read", err)
+		return nil, err
 	}
 	defer c.Close()
 	if q.ID != "" {

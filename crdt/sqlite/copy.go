@@ -26,7 +26,11 @@ func Copy(ctx context.Context, from, to string) error {
 	if err := errors.Join(err, c.Close()); err != nil {
 		return err
 	}
-	return s.Backup(ctx, to)
+	// With mode=ro, SQLite would leave an empty log beside a file that is not in use.
+	if c, err = connect(ctx, uri(from, "rw"), busyTimeout); err != nil {
+		return s.explain("back up", err)
+	}
+	return errors.Join(s.writeBackup(ctx, c, to), c.Close())
 }
 
 // Strip removes everything but the operator's rows from a file. edgeproxy then treats it as

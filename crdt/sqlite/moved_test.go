@@ -75,3 +75,63 @@ func TestMovedOverTwice(t *testing.T) {
 		t.Errorf("the file holds %q, want the second one", got)
 	}
 }
+
+// TestMovedOverBeforeNewConnection: a method that opens a connection of its own finds another file
+// under the name, beside the old log. It fails, and the new file keeps its rows.
+func TestMovedOverBeforeNewConnection(t *testing.T) {
+	t.Parallel()
+	for name, call := range map[string]func(s *Store) error{
+		"Verify":    func(s *Store) error { _, err := s.Verify(t.Context()); return err },
+		"BeginScan": func(s *Store) error { _, err := s.BeginScan(t.Context()); return err },
+		"Changes":   func(s *Store) error { _, err := s.Changes(t.Context(), ChangeQuery{}); return err },
+		"Backup":    func(s *Store) error { return s.Backup(t.Context(), s.path+".backup") },
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := withRows(t, false)
+			rename(t, makeFile(t, s.path+".new", "new"), s.path)
+			if err := call(s); err == nil || !strings.Contains(err.Error(), "replaced") {
+				t.Errorf("got %v, want an error that says that the file was replaced", err)
+			}
+			wantPoll(t, s, true)
+			wantUsable(t, s, "new")
+		})
+	}
+}
+
+// TestMovedOverWhileConnecting: a reader that opens the new file by accident changes neither that
+// file nor the index of the old log, which the store has mapped into its memory.
+func TestMovedOverWhileConnecting(t *testing.T) {
+	s := withRows(t, false)
+	rename(t, makeFile(t, s.path+".new", "new"), s.path)
+	index := s.path + "-shm"
+	longAgo := time.Unix(1e9, 0)
+	if err := os.Chtimes(index, longAgo, longAgo); err != nil {
+		t.Fatal(err)
+	}
+	if c, err := connectReader(t.Context(), s.path, s.busyTimeout); err == nil {
+		c.Close()
+	}
+	if id, err := identify(index); err != nil || !id.modified.Equal(longAgo) {
+		t.Errorf("the index of the log was changed at %v, %v", id.modified, err)
+	}
+	wantPoll(t, s, true)
+	wantUsable(t, s, "new")
+}
+
+// TestMovedOverWhileReopened: the file is replaced after Poll has decided to open the old one again.
+// The old log is not read into the new file. It is kept, because it was not written back.
+func TestMovedOverWhileReopened(t *testing.T) {
+	s := withRows(t, false)
+	seen := must(identify(s.path))
+	rename(t, backup(t, s.path+".new", "new"), s.path)
+	s.mu.Lock()
+	err := s.reopenLocked(t.Context(), seen)
+	s.mu.Unlock()
+	if err != nil {
+		t.Fatal(err)
+	}
+	wantUsable(t, s, "new")
+	if kept, err := filepath.Glob(s.path + "-wal.*.damaged"); err != nil || len(kept) != 1 {
+		t.Errorf("kept logs: %v, %v", kept, err)
+	}
+}

@@ -126,6 +126,10 @@ func (s *Store) switchFileLocked(ctx context.Context, now identity) error {
 	}
 	s.openedFile = now
 	_ = s.closeLocked() // an unclean close means a broken connection, which is replaced anyway
+	if after, err := identify(s.path); err == nil && !replaced && !after.sameFile(now) {
+		// The file was replaced just now, so SQLite may have left its log.
+		s.openedFile, unusable, replaced = after, true, true
+	}
 	if current, err := identify(s.logPath); err != nil || !current.sameFile(s.logFile) {
 		s.logFile = identity{} // gone; another file can get its inode number
 	} else if replaced {

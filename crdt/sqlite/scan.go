@@ -26,13 +26,10 @@ type Scan struct {
 func (s *Store) BeginScan(ctx context.Context) (*Scan, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.reader == nil {
-		return nil, s.openErr
-	}
 	s.scan.closeLocked()
-	c, err := connect(ctx, uri(s.path, "rw"), s.busyTimeout)
+	c, err := s.newReaderLocked(ctx)
 	if err != nil {
-		return nil, s.explain("read", err)
+		return nil, err
 	}
 	s.scan = &Scan{store: s, conn: c, tables: new(Image).tables()}
 	if _, err = c.ExecContext(ctx, "BEGIN"); err == nil { // the first read decides which state it sees

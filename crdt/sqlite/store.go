@@ -160,7 +160,7 @@ func (s *Store) openLocked(ctx context.Context, create bool) (err error) {
 		return fmt.Errorf("open %s: %w", s.path, err)
 	}
 	if missing == nil && !before.sameFile(opened) {
-		return fmt.Errorf("open %s: it was replaced at that moment: try again", s.path)
+		return fmt.Errorf("open %s: %w", s.path, errJustReplaced)
 	}
 	s.openedFile, s.writerFile = opened, opened
 	s.checkpointAt, s.checkpointBy = time.Time{}.Add(1), time.Time{}.Add(1) // at the next Settle
@@ -196,7 +196,10 @@ func (s *Store) connectLocked(ctx context.Context, create bool) (err error) {
 	if err := s.addMissing(ctx, s.writer, complete); err != nil {
 		return err
 	}
-	if s.reader, err = connect(ctx, uri(s.path, "rw"), s.busyTimeout); err != nil {
+	if _, err := dataVersion(ctx, s.writer); err != nil { // a read opens the log, which the reader cannot create
+		return s.explain("open", err)
+	}
+	if s.reader, err = connectReader(ctx, s.path, s.busyTimeout); err != nil {
 		return s.explain("open", err)
 	}
 	return s.explain("read", s.reader.QueryRowContext(ctx, "PRAGMA data_version").Scan(&s.polledVersion))

@@ -13,13 +13,16 @@ import (
 func (s *Store) Verify(ctx context.Context) (same bool, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.reader == nil {
-		return false, s.openErr
+	c, err := s.newReaderLocked(ctx)
+	if err == nil {
+		defer c.Close()
+		same, err = s.verifyLocked(ctx, c)
+		err = s.explain("read", err)
 	}
-	if same, err = s.verifyLocked(ctx); err != nil || !same {
+	if !same {
 		s.mustReopen, s.verified = true, verifiedRows{}
 	}
-	return same, s.explain("read", err)
+	return same, err
 }
 
 // VerifiedRows returns a hash of the rows that the last Verify has read, or 0 if Verify failed or
@@ -36,16 +39,12 @@ type verifiedRows struct {
 	version int64 // data_version of Store.reader
 }
 
-func (s *Store) verifyLocked(ctx context.Context) (same bool, err error) {
+// verifyLocked compares the rows of the reader with those of c, which has nothing cached.
+func (s *Store) verifyLocked(ctx context.Context, c *conn) (same bool, err error) {
 	version, err := dataVersion(ctx, s.reader)
 	if err != nil {
 		return false, err
 	}
-	c, err := connect(ctx, uri(s.path, "rw"), s.busyTimeout) // it reads the file itself
-	if err != nil {
-		return false, err
-	}
-	defer c.Close()
 	fresh := &Store{path: s.path, readOnly: s.readOnly, reader: c}
 	current, err := fresh.hashLocked(ctx)
 	if err != nil {

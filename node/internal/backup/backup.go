@@ -21,8 +21,19 @@ import (
 	"github.com/edgeproxy/edgeproxy/node/internal/snapshot"
 )
 
-// Write writes a consistent copy of a database to to.
+// Write writes a consistent copy of a database to to. If this process has the database open, use
+// WriteStore.
 func Write(ctx context.Context, db string, to io.Writer) error {
+	return writeCopy(db, to, func(path string) error { return sqlite.Copy(ctx, db, path) })
+}
+
+// WriteStore writes a consistent copy of an open database to to.
+func WriteStore(ctx context.Context, store *sqlite.Store, to io.Writer) error {
+	return writeCopy(store.Path(), to, func(path string) error { return store.Backup(ctx, path) })
+}
+
+// writeCopy lets makeCopy create a temporary file beside the database, and writes that file to to.
+func writeCopy(db string, to io.Writer, makeCopy func(path string) error) error {
 	dir := filepath.Dir(db)
 	tmp, err := os.MkdirTemp(dir, ".edgeproxy-backup-*")
 	if pe, ok := errors.AsType[*fs.PathError](err); ok {
@@ -33,7 +44,7 @@ func Write(ctx context.Context, db string, to io.Writer) error {
 	}
 	defer os.RemoveAll(tmp)
 	copied := filepath.Join(tmp, "copy.db")
-	if err := sqlite.Copy(ctx, db, copied); err != nil {
+	if err := makeCopy(copied); err != nil {
 		return err
 	}
 	f, err := os.Open(copied)
