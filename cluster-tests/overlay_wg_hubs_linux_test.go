@@ -75,33 +75,19 @@ func TestOverlayNetHierarchical(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// The backend is at a spoke of us. One client is at a spoke of sa, and one
-	// at another spoke of us, if there is one.
-	spokes := func(from, to int) (all []int) {
-		for i := from; i < to; i++ {
-			if !slices.Contains(hubs, i) {
-				all = append(all, i)
-			}
-		}
-		return all
+	// The backend is at the only spoke, which is in us. The client is at a hub of sa.
+	const near = 1
+	far := 0
+	for slices.Contains(hubs, far) {
+		far++
 	}
-	sa, us := spokes(0, 2), spokes(2, 5)
-	if len(sa) == 0 {
-		sa = hubs[1:2] // both POPs are hubs, so the client is at one of them
-	}
-	if len(us) == 0 {
-		t.Fatalf("region us has hubs only%s", wgStates(n.pops...))
-	}
-	clients, far := []*pop{n.pops[sa[0]]}, us[0]
-	if len(us) > 1 {
-		clients = append(clients, n.pops[us[1]])
-	}
+	clients := []*pop{n.pops[near]}
 	four, _ := n.pops[far].overlayAddrs(t)
 	n.backendAt(t, far, "far", four)
 	n.routeAllTo(t, "far")
 	n.checkHubPath(t, hubs, clients[0], "far")
 	for _, hub := range hubs {
-		if hub == sa[0] {
+		if hub == near {
 			continue
 		}
 		n.testHubLoss(t, hub, clients, "far")
@@ -111,14 +97,16 @@ func TestOverlayNetHierarchical(t *testing.T) {
 	}
 }
 
-// waitForHubs waits until each spoke has tunnels with hubs of its region and with
-// no other POP, and no hub has a tunnel with a spoke of another region. It
-// returns the numbers of the hubs.
+// waitForHubs waits until each region has two hubs, each spoke has tunnels with hubs
+// of its region and with no other POP, and no hub has a tunnel with a spoke of
+// another region. It returns the numbers of the hubs. Just after the start there can
+// be more hubs, because a POP elects itself until it knows that the others are alive.
 func (n *wgNet) waitForHubs(t testing.TB) (hubs []int, err error) {
 	t.Helper()
 	err = waitFor(waitTimeout, func() error {
 		hubs = nil
 		of, at := map[string]string{}, map[string]string{} // regions by POP: only of hubs, and of all
+		hubsIn := map[string]int{}                         // by region
 		all := make([]wgStatus, len(n.pops))
 		for i, p := range n.pops {
 			var err error
@@ -129,9 +117,13 @@ func (n *wgNet) waitForHubs(t testing.TB) (hubs []int, err error) {
 			if all[i].Hub {
 				hubs = append(hubs, i)
 				of[p.Node] = at[p.Node]
+				hubsIn[at[p.Node]]++
 			}
 		}
 		for i, p := range n.pops {
+			if count := hubsIn[at[p.Node]]; count != 2 {
+				return fmt.Errorf("region %s has %d hubs, want 2; hubs are %q", at[p.Node], count, sortedKeys(of))
+			}
 			hasHub := false
 			for _, x := range all[i].names("pop") {
 				near := at[x] == at[p.Node]
