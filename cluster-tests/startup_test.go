@@ -2,28 +2,19 @@ package clustertests
 
 import (
 	"net"
-	"runtime"
 	"sync"
 	"testing"
 	"time"
 )
 
-// freeAddress returns an address where nothing listens now. On Linux it is on
-// 127.0.0.3, because a port on 127.0.0.1 may be given to another test
-// meanwhile. Clients that wait for a listener there connect from another
-// address, such as 127.0.0.2: from the same one the kernel may give them the
-// same port, and they would connect to themselves.
+// freeAddress returns an address where nothing listens now. On Linux no other
+// test gets it meanwhile, and clients that wait for a listener there connect
+// from another address: from the same one the kernel may give them the same
+// port, and they would connect to themselves.
 func freeAddress(t testing.TB) string {
 	t.Helper()
-	host := "127.0.0.1"
-	if runtime.GOOS == "linux" { // where this is an address of the machine, too
-		host = "127.0.0.3"
-	}
 	for {
-		ln, err := net.Listen("tcp", host+":0")
-		if err != nil {
-			t.Fatal(err)
-		}
+		ln := listen(t)
 		addr := ln.Addr().String()
 		stopListening(ln)
 		if _, given := givenAddresses.LoadOrStore(addr, true); !given {
@@ -32,8 +23,8 @@ func freeAddress(t testing.TB) string {
 	}
 }
 
-// givenAddresses has the addresses that freeAddress has returned, because the
-// kernel may soon choose a released port again.
+// givenAddresses has the addresses that freeAddress has returned. Where all tests
+// share 127.0.0.1, the kernel may soon choose a released port again.
 var givenAddresses sync.Map
 
 // TestStartUp measures how long after exec the first connection is accepted,
