@@ -76,15 +76,37 @@ func TestMovedOverTwice(t *testing.T) {
 	}
 }
 
-// TestMovedOverBeforeNewConnection: a method that opens a connection of its own finds another file
-// under the name, beside the old log. It fails, and the new file keeps its rows.
-func TestMovedOverBeforeNewConnection(t *testing.T) {
+// TestMovedOverThenBackedUp: without a Poll in between, the backup has the rows of the new file, and
+// the next Poll still reports the change.
+func TestMovedOverThenBackedUp(t *testing.T) {
+	s := withRows(t, false)
+	rename(t, makeFile(t, s.path+".new", "new"), s.path)
+	if err := s.Backup(t.Context(), s.path+".backup"); err != nil {
+		t.Fatal(err)
+	}
+	wantIDs(t, openStore(t, s.path+".backup"), "new")
+	wantPoll(t, s, true)
+	wantUsable(t, s, "new")
+}
+
+// TestMovedOverThenHistoryRead: without a Poll in between, the history is read from the new file.
+func TestMovedOverThenHistoryRead(t *testing.T) {
+	s := withRows(t, false)
+	rename(t, makeFile(t, s.path+".new", "new"), s.path)
+	if found, err := s.Changes(t.Context(), ChangeQuery{}); err != nil || len(found) != 0 {
+		t.Errorf("got %v, %v; want no changes", found, err)
+	}
+	wantPoll(t, s, true)
+	wantUsable(t, s, "new")
+}
+
+// TestMovedOverThenVerified: a verification finds another file under the name, beside the old log.
+// It fails, and the new file keeps its rows.
+func TestMovedOverThenVerified(t *testing.T) {
 	t.Parallel()
 	for name, call := range map[string]func(s *Store) error{
 		"Verify":    func(s *Store) error { _, err := s.Verify(t.Context()); return err },
 		"BeginScan": func(s *Store) error { _, err := s.BeginScan(t.Context()); return err },
-		"Changes":   func(s *Store) error { _, err := s.Changes(t.Context(), ChangeQuery{}); return err },
-		"Backup":    func(s *Store) error { return s.Backup(t.Context(), s.path+".backup") },
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := withRows(t, false)

@@ -10,14 +10,21 @@ import (
 // errJustReplaced means that another file got the database's name while a connection was opened.
 var errJustReplaced = errors.New("it was replaced at that moment: try again")
 
-// newReader opens one more connection to the open file, for reading. It returns an error if
-// another file has the name: the log beside that file belongs to the open one until the next Poll.
+// newReader opens one more connection, for reading. If the file was replaced, the store opens the
+// new one first.
 func (s *Store) newReader(ctx context.Context) (*conn, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if s.reader == nil || s.checkNotReplacedLocked() != nil {
+		if err := s.reopenIfNeededLocked(ctx); err != nil {
+			return nil, err
+		}
+	}
 	return s.newReaderLocked(ctx)
 }
 
+// newReaderLocked opens one more connection to the open file, for reading. It returns an error if
+// another file has the name, because the log beside that file belongs to the open one.
 func (s *Store) newReaderLocked(ctx context.Context) (*conn, error) {
 	if s.reader == nil {
 		return nil, s.openErr

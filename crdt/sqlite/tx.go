@@ -44,6 +44,17 @@ func (s *Store) ensureOpen(ctx context.Context) error {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if err := s.reopenIfNeededLocked(ctx); err != nil {
+		return err
+	}
+	if s.readOnly {
+		return fmt.Errorf("write %s: %w: give this user the right to write the file and its directory", s.path, ErrReadOnly)
+	}
+	return nil
+}
+
+// reopenIfNeededLocked opens the file that has the name now, unless it is open and unchanged.
+func (s *Store) reopenIfNeededLocked(ctx context.Context) error {
 	if s.closed {
 		return s.closedError()
 	}
@@ -56,9 +67,6 @@ func (s *Store) ensureOpen(ctx context.Context) error {
 			return err
 		}
 		s.polledVersion = -1 // so that the next Poll reports the change
-	}
-	if s.readOnly {
-		return fmt.Errorf("write %s: %w: give this user the right to write the file and its directory", s.path, ErrReadOnly)
 	}
 	return nil
 }
