@@ -182,11 +182,7 @@ func testAnycast(t *testing.T, speaker string) {
 	eventually(t, waitTimeout, r.checkRoute)
 	testAnycastUpgrade(t, p, r)
 
-	if err := ip("-n", p.netns, "link", "del", "edgeproxy0"); err != nil { // as if an operator deleted it by mistake
-		t.Fatal(err)
-	}
-	eventually(t, waitTimeout, r.checkNoRoute)
-	eventually(t, waitTimeout, r.checkRoute)
+	testAnycastInterfaceDeleted(t, p, r)
 	r.checkRouteWithdrawn(t, "a POP that hangs", 4*time.Second, func() error { return syscall.Kill(p.PID, syscall.SIGSTOP) })
 	if err := syscall.Kill(p.PID, syscall.SIGCONT); err != nil {
 		t.Fatal(err)
@@ -202,6 +198,23 @@ func testAnycast(t *testing.T, speaker string) {
 	r.checkRouteWithdrawn(t, "a cable that was cut", 9*time.Second, func() error { // BGP's hold time
 		return ip("netns", "exec", r.namespace, "nft", "add table inet cut; add chain inet cut in { type filter hook input priority 0; policy drop; }")
 	})
+}
+
+// testAnycastInterfaceDeleted deletes the interface, as an operator may by mistake. The POP must create
+// it again. The POP is paused until the route is gone, because it can be too quick for the router to notice.
+func testAnycastInterfaceDeleted(t *testing.T, p *pop, r *bgpRouter) {
+	t.Helper()
+	if err := syscall.Kill(p.PID, syscall.SIGSTOP); err != nil {
+		t.Fatal(err)
+	}
+	err := ip("-n", p.netns, "link", "del", "edgeproxy0")
+	if err == nil {
+		err = waitFor(waitTimeout, r.checkNoRoute)
+	}
+	if err := errors.Join(err, syscall.Kill(p.PID, syscall.SIGCONT)); err != nil {
+		t.Fatal(err)
+	}
+	eventually(t, waitTimeout, r.checkRoute)
 }
 
 // checkRouteWithdrawn causes a fault and checks that the route is gone within this time, plus 2 s for a busy machine.
