@@ -33,13 +33,13 @@ import (
 // certAuthority is Pebble, Let's Encrypt's test server. Its own resolver answers each query for an
 // address with the next POP in turn.
 type certAuthority struct {
-	directory        string
-	caFile           string // path of a PEM file: the CA that signed the server's own certificate
-	roots            *x509.CertPool
-	finalizeRequests atomic.Int64 // requests to finalize an order
-	pops             []netip.Addr
-	dnsQueries       atomic.Int64 // DNS queries for an address
-	txt              func(name string) []string
+	directory  string
+	caFile     string // path of a PEM file: the CA that signed the server's own certificate
+	roots      *x509.CertPool
+	orders     atomic.Int64 // that a POP has asked to finalize
+	pops       []netip.Addr
+	dnsQueries atomic.Int64 // DNS queries for an address
+	txt        func(name string) []string
 }
 
 func startCertAuthority(t *testing.T, host string, httpPort, tlsPort int, pops ...netip.Addr) *certAuthority {
@@ -64,9 +64,12 @@ func (a *certAuthority) start(t *testing.T, host string, httpPort, tlsPort int, 
 	handler := front.Handler()
 	own := newTestCA(t)
 	pair := own.issueForIP(t, host)
+	var finalized sync.Map // by path: Pebble refuses 5 % of the nonces on purpose, and the POP then repeats its request
 	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if strings.HasPrefix(r.URL.Path, "/finalize-order/") {
-			a.finalizeRequests.Add(1)
+			if _, repeated := finalized.LoadOrStore(r.URL.Path, true); !repeated {
+				a.orders.Add(1)
+			}
 		}
 		handler.ServeHTTP(w, r)
 	}))

@@ -71,7 +71,7 @@ func TestOrderedCertificatesOfAMesh(t *testing.T) {
 
 	add("myapp", "www.example.com")
 	first := allServe("www.example.com", m.pops...)
-	if n := ca.finalizeRequests.Load(); n != 1 {
+	if n := ca.orders.Load(); n != 1 {
 		t.Errorf("%d orders, want 1", n)
 	}
 
@@ -93,7 +93,9 @@ func TestOrderedCertificatesOfAMesh(t *testing.T) {
 			}
 		})
 	}
-	if err := m.pops[0].write("UPDATE certs SET renew_ms = 1, ended_ms = 1"); err != nil {
+	// With a start after its end, the order would look unfinished. If the new POP is the responsible
+	// one, it would wait for it.
+	if err := m.pops[0].write("UPDATE certs SET renew_ms = 1, started_ms = 1, ended_ms = 1"); err != nil {
 		t.Fatal(err)
 	}
 	eventually(t, waitTimeout, func() error {
