@@ -2,6 +2,7 @@ package clustertests
 
 import (
 	"fmt"
+	"net"
 	"net/netip"
 	"os"
 	"os/exec"
@@ -106,7 +107,14 @@ func (d *plainDevice) run(t testing.TB) {
 			t.Logf("wireguard-go of %s:\n%s", d.name, d.log.digest())
 		}
 	})
-	eventually(t, waitTimeout, func() error { _, err := d.runIn(d.namespace, "wg", "show", "wg0"); return err })
+	// Not with wg: it deletes a socket that exists but does not listen yet, and wireguard-go then ends.
+	eventually(t, waitTimeout, func() error {
+		c, err := net.Dial("unix", d.uapi[d.namespace]+"/wg0.sock")
+		if err != nil {
+			return err
+		}
+		return c.Close()
+	})
 }
 
 // applyConfig runs "wg setconf" or "wg syncconf" with the output of "wg-quick strip"
