@@ -19,7 +19,7 @@ import (
 // quarantine is empty.
 func TestClaims(t *testing.T) {
 	t.Parallel()
-	rapid.Check(t, func(r *rapid.T) {
+	checkProperty(t, func(t testing.TB, r *rapid.T) {
 		s := newClaimants(t, r)
 		for range rapid.IntRange(1, 40).Draw(r, "steps") {
 			s.step()
@@ -31,7 +31,7 @@ func TestClaims(t *testing.T) {
 
 // claimTest contains the POPs, and every write that any of them ever had.
 type claimTest struct {
-	t      *testing.T
+	t      testing.TB
 	r      *rapid.T
 	dir    string
 	now    int64 // real time
@@ -52,12 +52,11 @@ type claimPOP struct {
 	copy  string // of its file, if one was made
 }
 
-func newClaimants(t *testing.T, r *rapid.T) *claimTest {
-	s := &claimTest{t: t, r: r, dir: checkDir(r), now: 1_700_000_000_000, ever: map[crdt.Key][]crdt.Record{}}
+func newClaimants(t testing.TB, r *rapid.T) *claimTest {
+	s := &claimTest{t: t, r: r, dir: t.TempDir(), now: 1_700_000_000_000, ever: map[crdt.Key][]crdt.Record{}}
 	for _, node := range []string{"sa", "us", "eu"} {
 		c := &claimPOP{wires: map[*claimPOP][]crdt.Delta{}}
 		c.pop = &pop{Store: openStore(t, filepath.Join(s.dir, node)), t: t, life: Life{Node: node}}
-		r.Cleanup(func() { c.Close() })
 		c.pop.now = func() int64 {
 			if c.heard {
 				return s.now + c.wrong

@@ -227,8 +227,8 @@ func TestOwnTrigger(t *testing.T) {
 // same deltas to a replica in memory. At the end all have the same content.
 func TestConvergence(t *testing.T) {
 	t.Parallel()
-	rapid.Check(t, func(r *rapid.T) {
-		dir := checkDir(r)
+	checkProperty(t, func(t testing.TB, r *rapid.T) {
+		dir := t.TempDir()
 		now := int64(1_700_000_000_000)
 		pops := make([]*pop, 2)
 		for i, node := range []string{"sa", "us"} {

@@ -14,7 +14,6 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/internal/tempdir"
 	"go.uber.org/goleak"
-	"pgregory.net/rapid"
 )
 
 // role is the environment variable that makes the test binary run as another process.
@@ -62,7 +61,7 @@ const seedRows = `INSERT INTO backends VALUES
     ('eu-node-1', 'myapp', 'eu', '10.50.3.1', 8080, 1, 2, 50, 100, 0)`
 
 // raw executes SQL through a connection that does not use this package.
-func raw(t *testing.T, path string, statements ...string) {
+func raw(t testing.TB, path string, statements ...string) {
 	t.Helper()
 	db, err := sql.Open(Driver, uri(path, "rwc"))
 	if err != nil {
@@ -78,7 +77,7 @@ func raw(t *testing.T, path string, statements ...string) {
 }
 
 // cell returns one value as text.
-func cell(t *testing.T, path, query string) string {
+func cell(t testing.TB, path, query string) string {
 	t.Helper()
 	db, err := sql.Open(Driver, uri(path, "rw"))
 	if err != nil {
@@ -104,21 +103,11 @@ func makeFile(t *testing.T, path string, ids ...string) string {
 	return path
 }
 
-func newPath(t *testing.T) string { return filepath.Join(t.TempDir(), "routing.db") }
-
-// checkDir returns a new directory. It is removed at the end of the check.
-func checkDir(r *rapid.T) string {
-	dir, err := os.MkdirTemp("", "edgeproxy-test-")
-	if err != nil {
-		r.Fatal(err)
-	}
-	r.Cleanup(func() { os.RemoveAll(dir) })
-	return dir
-}
+func newPath(t testing.TB) string { return filepath.Join(t.TempDir(), "routing.db") }
 
 // openStore opens a store that waits 200 ms for locks, and closes it at the end of the
 // test.
-func openStore(t *testing.T, path string) *Store {
+func openStore(t testing.TB, path string) *Store {
 	t.Helper()
 	s, err := open(t.Context(), path, 200*time.Millisecond)
 	if err != nil {

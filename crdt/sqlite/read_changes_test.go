@@ -58,8 +58,8 @@ func execute(r *rapid.T, path, statements string) {
 func TestReadChanges(t *testing.T) {
 	t.Parallel()
 	partly := 0
-	rapid.Check(t, func(r *rapid.T) {
-		dir := checkDir(r)
+	checkProperty(t, func(t testing.TB, r *rapid.T) {
+		dir := t.TempDir()
 		pops := make([]*pop, 2)
 		for i, node := range []string{"sa", "us"} {
 			s, err := open(t.Context(), filepath.Join(dir, node), busyTimeout)

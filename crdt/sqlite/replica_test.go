@@ -26,7 +26,7 @@ type pop struct {
 func wall() int64 { return time.Now().UnixMilli() }
 
 // newPop opens a file, and starts replication as this node.
-func newPop(t *testing.T, path, node string) *pop {
+func newPop(t testing.TB, path, node string) *pop {
 	t.Helper()
 	p := &pop{Store: openStore(t, path), t: t, life: Life{Node: node}, now: wall}
 	p.begin()

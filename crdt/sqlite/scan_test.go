@@ -6,7 +6,7 @@ import (
 )
 
 // finishScan reads the rest of a scan, two rows at a time, closes it and returns its sum.
-func finishScan(t *testing.T, scan *Scan) uint64 {
+func finishScan(t testing.TB, scan *Scan) uint64 {
 	t.Helper()
 	defer scan.Close()
 	for {

@@ -27,14 +27,14 @@ func withFutureSchema(open func()) {
 }
 
 // newFuturePop returns a POP with that schema.
-func newFuturePop(t *testing.T, node string) (p *pop) {
+func newFuturePop(t testing.TB, node string) (p *pop) {
 	t.Helper()
 	withFutureSchema(func() { p = newPop(t, newPath(t), node) })
 	return p
 }
 
 // upgrade stops a POP, and starts a newer one with its file.
-func upgrade(t *testing.T, p *pop) (f Findings) {
+func upgrade(t testing.TB, p *pop) (f Findings) {
 	t.Helper()
 	if err := errors.Join(p.End(t.Context()), p.Close()); err != nil {
 		t.Fatal(err)
@@ -55,7 +55,7 @@ const colours = "SELECT group_concat(id || '=' || ifnull(country, '') || '=' || 
 // content.
 func TestNewerPOPs(t *testing.T) {
 	n := 0
-	rapid.Check(t, func(r *rapid.T) {
+	checkProperty(t, func(t testing.TB, r *rapid.T) {
 		if n++; testing.Short() && n > 3 || n > 10 { // each check opens three files
 			return
 		}
