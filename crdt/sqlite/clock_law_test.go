@@ -6,6 +6,7 @@ import (
 	"maps"
 	"path/filepath"
 	"testing"
+	"time"
 
 	"github.com/edgeproxy/edgeproxy/crdt"
 	"pgregory.net/rapid"
@@ -16,7 +17,7 @@ import (
 // connections. Meanwhile they write, send and pull at random. It checks that a POP has
 // every write that its heads claim, or a later one, in the row or in the quarantine, so
 // that equal heads mean equal rows. When all clocks are right again, all POPs agree and the
-// quarantine is empty.
+// quarantine is empty, except for writes from the far future that came with a copied file.
 func TestClaims(t *testing.T) {
 	t.Parallel()
 	checkProperty(t, func(t testing.TB, r *rapid.T) {
@@ -255,15 +256,29 @@ func (s *claimTest) heal() {
 	for _, c := range s.pops {
 		must(c.Release(s.t.Context()))
 	}
+	s.wantAgreement()
+}
+
+// wantAgreement fails unless all POPs have the same writes, and show the same rows if their
+// quarantine is empty.
+func (s *claimTest) wantAgreement() {
+	var complete []*claimPOP // POPs with an empty quarantine
 	for _, c := range s.pops {
 		sameHeads(s.t, s.pops[0].pop, c.pop)
-		if n := c.digest().Quarantined; n == 0 {
-			wantEqual(s.t, s.pops[0].pop, c.pop)
-		} else if !s.old { // in an old file, it may be one of another POP
-			s.r.Fatalf("%d rows wait at %s", n, c.life.Node)
-		}
 		if a, b := s.heldRecords(s.pops[0]), s.heldRecords(c); !maps.EqualFunc(a, b, crdt.Record.Equal) {
 			s.r.Fatalf("equal heads, and %s has %v\n%s has %v", s.pops[0].life.Node, a, c.life.Node, b)
+		}
+		quarantine := must(c.Quarantine(s.t.Context()))
+		for _, held := range quarantine {
+			// A copied file can bring writes from the year 2262 that no POP can give new stamps.
+			// The POP with that file shows them, and the others keep them in the quarantine.
+			if !s.old || held.Ahead < 24*time.Hour {
+				s.r.Fatalf("%v waits at %s: %s", held.Key, c.life.Node, held.Reason)
+			}
+		}
+		if len(quarantine) == 0 {
+			complete = append(complete, c)
+			wantEqual(s.t, complete[0].pop, c.pop)
 		}
 	}
 }

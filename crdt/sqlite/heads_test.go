@@ -135,6 +135,33 @@ func TestQuarantinedIsNotLost(t *testing.T) {
 	wantEqual(t, p, r)
 }
 
+// TestCopiedFileFromTheFuture: a POP starts with the file of another whose clock was in the
+// year 2262. It cannot give those writes new stamps, so its peer keeps them in the quarantine
+// and shows other rows, until the operator releases them.
+func TestCopiedFileFromTheFuture(t *testing.T) {
+	source, _ := newLonelyPop(t, year2262-wall())
+	put(t, source.Store, "row")
+	source.takeLocalChanges()
+	raw(t, source.path, "DELETE FROM backends WHERE id = 'row'")
+	source.takeLocalChanges()
+	copied := newPath(t)
+	if err := source.Backup(t.Context(), copied); err != nil {
+		t.Fatal(err)
+	}
+	p, q := newPop(t, copied, "us"), newPop(t, newPath(t), "eu")
+	put(t, q.Store, "row")
+	q.takeLocalChanges()
+	exchange(p, q)
+	sameHeads(t, p, q)
+	wantIDs(t, p.Store)
+	wantIDs(t, q.Store, "row")
+	if held := must(q.Quarantine(t.Context())); len(held) != 1 || held[0].Key != backend("row") {
+		t.Fatalf("quarantine: %+v, want the row", held)
+	}
+	must(q.ReleaseNow(t.Context(), []crdt.Key{backend("row")}))
+	wantEqual(t, p, q)
+}
+
 // restore replaces the file by a copy, between two starts.
 func (p *pop) restore(copied string) {
 	p.t.Helper()
