@@ -17,6 +17,10 @@
 // connection holds its two descriptors and no buffer; with Goroutines it also holds two
 // small goroutines. An error from accept never ends the server.
 //
+// There are two relays (see Relay). Files named reactor_* belong to the epoll relay, and files named
+// goroutine_* to the other one, which also serves the connections that the reactor hands over, such
+// as those whose TLS is terminated. Both use the remaining files.
+//
 // The package does not choose backends (package route does) and knows no database.
 package proxy
 
