@@ -6,13 +6,15 @@ import (
 	"os/exec"
 	"strings"
 	"testing"
+
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 )
 
 // TestSocketActivation: a POP serves the sockets that systemd passes to it,
 // also clients that connected before it started.
 func TestSocketActivation(t *testing.T) {
 	t.Parallel()
-	p := newPOP(t, noAffinity, "EDGEPROXY_LISTEN_ADDR=192.0.2.1:1") // no address of this machine
+	p := harness.NewPOP(t, harness.NoAffinity, "EDGEPROXY_LISTEN_ADDR=192.0.2.1:1") // no address of this machine
 	var files []*os.File
 	var addrs []string
 	for range 2 {
@@ -33,16 +35,16 @@ func TestSocketActivation(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer early.Close()
-	p.wrap = func(cmd *exec.Cmd) {
+	p.Wrap = func(cmd *exec.Cmd) {
 		cmd.Args = append([]string{"sh", "-c", `LISTEN_PID=$$ LISTEN_FDS=2 LISTEN_FDNAMES=listen:api exec "$0" "$@"`}, cmd.Args...)
 		cmd.Path, cmd.ExtraFiles = "/bin/sh", files
 	}
-	p.seed(t, startBackends(t, "sa")...)
-	p.start(t)
+	p.Seed(t, harness.StartBackends(t, "sa")...)
+	p.Start(t)
 	if p.Listen != addrs[0] || p.API != addrs[1] {
 		t.Errorf("it listens on %s and %s, want %s", p.Listen, p.API, strings.Join(addrs, " and "))
 	}
-	p.backendFor(t, "")
+	p.BackendFor(t, "")
 	if n, err := early.Read(make([]byte, 100)); err != nil {
 		t.Errorf("who connected before read %d bytes, %v; want a greeting", n, err)
 	}
@@ -51,23 +53,23 @@ func TestSocketActivation(t *testing.T) {
 
 	// systemd, here the test, keeps the sockets open: a client that connects
 	// while no POP runs is served by the next one.
-	p.stop(t)
+	p.Stop(t)
 	between, err := net.Dial("tcp", addrs[0])
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer between.Close()
-	p.start(t)
+	p.Start(t)
 	if n, err := between.Read(make([]byte, 100)); err != nil {
 		t.Errorf("who connected in between read %d bytes, %v; want a greeting", n, err)
 	}
 	for range 20 {
-		p.backendFor(t, "")
+		p.BackendFor(t, "")
 	}
 
-	p.upgrade(t) // which passes the sockets on, too
+	p.Upgrade(t) // which passes the sockets on, too
 	for range 20 {
-		p.backendFor(t, "")
+		p.BackendFor(t, "")
 	}
 }
 
@@ -75,5 +77,5 @@ func TestSocketActivation(t *testing.T) {
 // but no old process handed over its sockets. The error names the variable.
 func TestInheritedNothing(t *testing.T) {
 	t.Parallel()
-	newPOP(t, "HANDOVER_TO_EDGEPROXY=listen").checkStartFails(t, 1, "HANDOVER_TO_EDGEPROXY", "unset it")
+	harness.NewPOP(t, "HANDOVER_TO_EDGEPROXY=listen").CheckStartFails(t, 1, "HANDOVER_TO_EDGEPROXY", "unset it")
 }

@@ -3,27 +3,29 @@ package clustertests
 import (
 	"strings"
 	"testing"
+
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 )
 
 // TestWarnsOfWhatWasNotMeant: edgeproxy warns of valid changes that do something else than
 // in other load balancers, or than the operator probably expects.
 func TestWarnsOfWhatWasNotMeant(t *testing.T) {
 	t.Parallel()
-	b := startBackend(t, "b", "us")
-	p := startPOP(t, []row{b.row()}, append(trustProxyHeaders, noAffinity, noHealthChecks, "EDGEPROXY_REGION=us", "EDGEPROXY_DENY_CLIENTS=8.8.8.0/24")...)
+	b := harness.StartBackend(t, "b", "us")
+	p := harness.StartPOP(t, []harness.Row{b.Row()}, append(harness.TrustProxyHeaders, harness.NoAffinity, harness.NoHealthChecks, "EDGEPROXY_REGION=us", "EDGEPROXY_DENY_CLIENTS=8.8.8.0/24")...)
 	says := func(want string, args ...string) {
 		t.Helper()
-		if _, out, errs := p.run(t, args...); !strings.Contains(out+errs, want) || want == "" && errs != "" {
+		if _, out, errs := p.Run(t, args...); !strings.Contains(out+errs, want) || want == "" && errs != "" {
 			t.Errorf("%s: want %q in %q and %q", strings.Join(args, " "), want, out, errs)
 		}
 	}
-	says("", "backend", "add", "known", "--region", "eu", "--addr", b.addr.String())
-	says("region uss has no POP", "backend", "add", "typo", "--region", "uss", "--addr", b.addr.String())
+	says("", "backend", "add", "known", "--region", "eu", "--addr", b.Addr.String())
+	says("region uss has no POP", "backend", "add", "typo", "--region", "uss", "--addr", b.Addr.String())
 	says("edgeproxy backend drain b", "backend", "set", "b", "--weight", "0")
 	says("weight 0 counts as 1", "check")
 	says("", "backend", "set", "b", "--weight", "2")
-	p.sql(t, "UPDATE backends SET weight=0 WHERE id='known'")
-	p.expectLog(t, "weight 0 counts as 1", "known")
+	p.SQL(t, "UPDATE backends SET weight=0 WHERE id='known'")
+	p.ExpectLog(t, "weight 0 counts as 1", "known")
 
 	says("8.8.8.8 (US, region us) goes nowhere: this POP refuses it", "explain", "8.8.8.8")
 	says("8.8.4.4 (US, region us) goes to b", "explain", "8.8.4.4")

@@ -5,14 +5,16 @@ import (
 	"fmt"
 	"testing"
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 )
 
 // startWithTwoBackends starts a POP with two backends in one region. Without affinity, a
 // client's second connection would go to the other backend, which has none yet.
-func startWithTwoBackends(t testing.TB, env ...string) *pop {
+func startWithTwoBackends(t testing.TB, env ...string) *harness.POP {
 	t.Helper()
-	rows := []row{startBackend(t, "a", "sa").row(), startBackend(t, "b", "sa").row()}
-	return startPOP(t, rows, append(trustProxyHeaders, env...)...)
+	rows := []harness.Row{harness.StartBackend(t, "a", "sa").Row(), harness.StartBackend(t, "b", "sa").Row()}
+	return harness.StartPOP(t, rows, append(harness.TrustProxyHeaders, env...)...)
 }
 
 func otherBackend(id string) string {
@@ -27,21 +29,21 @@ func otherBackend(id string) string {
 func TestAffinity(t *testing.T) {
 	t.Parallel()
 	p := startWithTwoBackends(t)
-	first := p.connectToBackend(t, "200.160.2.3")
+	first := p.ConnectToBackend(t, "200.160.2.3")
 	for range 20 {
-		if v := p.connectToBackend(t, "200.160.2.3"); v.backend != first.backend {
-			t.Fatalf("the client went to %s and then to %s", first.backend, v.backend)
+		if v := p.ConnectToBackend(t, "200.160.2.3"); v.Backend != first.Backend {
+			t.Fatalf("the client went to %s and then to %s", first.Backend, v.Backend)
 		}
 	}
 	for i := range 15 {
-		if v := p.connectToBackend(t, fmt.Sprintf("200.160.3.%d", i)); v.backend == first.backend {
-			t.Fatalf("another client went to %s, which has 21 connections", v.backend)
+		if v := p.ConnectToBackend(t, fmt.Sprintf("200.160.3.%d", i)); v.Backend == first.Backend {
+			t.Fatalf("another client went to %s, which has 21 connections", v.Backend)
 		}
 	}
-	if e := p.explain(t, "200.160.2.3"); e.Chosen != first.backend || e.Reason != "affinity" {
-		t.Errorf("explain says %s for %s, want %s for affinity", e.Chosen, e.Reason, first.backend)
+	if e := p.Explain(t, "200.160.2.3"); e.Chosen != first.Backend || e.Reason != "affinity" {
+		t.Errorf("explain says %s for %s, want %s for affinity", e.Chosen, e.Reason, first.Backend)
 	}
-	if n := p.status(t).Bindings; n != 16 {
+	if n := p.Status(t).Bindings; n != 16 {
 		t.Errorf("status counts %d bindings, want 16", n)
 	}
 }
@@ -50,27 +52,27 @@ func TestAffinity(t *testing.T) {
 func TestAffinityOfIPv6(t *testing.T) {
 	t.Parallel()
 	p := startWithTwoBackends(t)
-	first := p.connectToBackend(t, "2001:db8:1:2::1")
+	first := p.ConnectToBackend(t, "2001:db8:1:2::1")
 	for _, same := range []string{"2001:db8:1:2::2", "2001:db8:1:2:ffff:ffff:ffff:ffff", "2001:db8:1:2:a:b:c:d"} {
-		if v := p.connectToBackend(t, same); v.backend != first.backend {
-			t.Errorf("%s went to %s, its /64 was at %s", same, v.backend, first.backend)
+		if v := p.ConnectToBackend(t, same); v.Backend != first.Backend {
+			t.Errorf("%s went to %s, its /64 was at %s", same, v.Backend, first.Backend)
 		}
 	}
 	for i := range 3 {
-		if v := p.connectToBackend(t, fmt.Sprintf("2001:db8:1:%x::1", 3+i)); v.backend == first.backend {
-			t.Errorf("another /64 went to %s, which has four connections", v.backend)
+		if v := p.ConnectToBackend(t, fmt.Sprintf("2001:db8:1:%x::1", 3+i)); v.Backend == first.Backend {
+			t.Errorf("another /64 went to %s, which has four connections", v.Backend)
 		}
 	}
 	// An IPv4-mapped IPv6 address is the same client as the IPv4 address.
-	v4 := p.connectToBackend(t, "200.160.2.3")
+	v4 := p.ConnectToBackend(t, "200.160.2.3")
 	for range 4 {
-		v, err := p.dialBackendWith(proxyHeader(1, "::ffff:200.160.2.3"))
+		v, err := p.DialBackendWith(harness.ProxyHeader(1, "::ffff:200.160.2.3"))
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer v.Close()
-		if v.backend != v4.backend {
-			t.Errorf("the mapped address went to %s, the plain one to %s", v.backend, v4.backend)
+		if v.Backend != v4.Backend {
+			t.Errorf("the mapped address went to %s, the plain one to %s", v.Backend, v4.Backend)
 		}
 	}
 }
@@ -82,9 +84,9 @@ func TestAffinityExpires(t *testing.T) {
 	p := startWithTwoBackends(t, "EDGEPROXY_BINDING_TTL_SECS=1")
 	const client = "200.160.2.3"
 	began := time.Now()
-	first := p.connectToBackend(t, client)
-	bound := func() bool { return p.explain(t, client).Reason == "affinity" }
-	eventually(t, waitTimeout, func() error {
+	first := p.ConnectToBackend(t, client)
+	bound := func() bool { return p.Explain(t, client).Reason == "affinity" }
+	harness.Eventually(t, harness.WaitTimeout, func() error {
 		if bound() {
 			return errors.New("still bound")
 		}
@@ -94,19 +96,19 @@ func TestAffinityExpires(t *testing.T) {
 		t.Errorf("the binding expired after %s, want 1 s", took)
 	}
 	last := time.Now()
-	second := p.connectToBackend(t, client)
-	if second.backend == first.backend {
-		t.Errorf("after its binding had expired the client went to %s again, which has a connection", second.backend)
+	second := p.ConnectToBackend(t, client)
+	if second.Backend == first.Backend {
+		t.Errorf("after its binding had expired the client went to %s again, which has a connection", second.Backend)
 	}
-	first.checkAlive(t)
+	first.CheckAlive(t)
 
 	// Each connection renews the binding. last is from before the latest
 	// connection, so the binding is no older than that.
 	for began = time.Now(); time.Since(began) < 1500*time.Millisecond; {
 		now := time.Now()
-		v := p.connectToBackend(t, client)
-		if v.backend != second.backend && time.Since(last) < time.Second {
-			t.Fatalf("a client that came all the time went from %s to %s after %s", second.backend, v.backend, time.Since(began))
+		v := p.ConnectToBackend(t, client)
+		if v.Backend != second.Backend && time.Since(last) < time.Second {
+			t.Fatalf("a client that came all the time went from %s to %s after %s", second.Backend, v.Backend, time.Since(began))
 		}
 		v.Close()
 		last, second = now, v
@@ -118,24 +120,30 @@ func TestAffinityExpires(t *testing.T) {
 func TestAffinityYields(t *testing.T) {
 	t.Parallel()
 	const client = "200.160.2.3"
-	for name, away := range map[string]func(t *testing.T, p *pop, id string){
-		"healthy=0": func(t *testing.T, p *pop, id string) { p.sql(t, "UPDATE backends SET healthy=0 WHERE id='"+id+"'") },
-		"deleted=1": func(t *testing.T, p *pop, id string) { p.sql(t, "UPDATE backends SET deleted=1 WHERE id='"+id+"'") },
-		"row gone":  func(t *testing.T, p *pop, id string) { p.sql(t, "DELETE FROM backends WHERE id='"+id+"'") },
-		"full":      func(t *testing.T, p *pop, id string) { p.sql(t, "UPDATE backends SET hard_limit=1 WHERE id='"+id+"'") },
-		"row broken": func(t *testing.T, p *pop, id string) {
-			p.sql(t, "UPDATE backends SET port=0 WHERE id='"+id+"'")
+	for name, away := range map[string]func(t *testing.T, p *harness.POP, id string){
+		"healthy=0": func(t *testing.T, p *harness.POP, id string) {
+			p.SQL(t, "UPDATE backends SET healthy=0 WHERE id='"+id+"'")
 		},
-		"draining by SQL": func(t *testing.T, p *pop, id string) {
-			p.sql(t, "INSERT INTO backend_options (id, draining) VALUES ('"+id+"', 1)")
+		"deleted=1": func(t *testing.T, p *harness.POP, id string) {
+			p.SQL(t, "UPDATE backends SET deleted=1 WHERE id='"+id+"'")
 		},
-		"draining by API": func(t *testing.T, p *pop, id string) {
-			if a := p.mustRequest(t, "PATCH", "/api/v1/backends/"+id, `{"draining":true}`); a.code != 200 {
+		"row gone": func(t *testing.T, p *harness.POP, id string) { p.SQL(t, "DELETE FROM backends WHERE id='"+id+"'") },
+		"full": func(t *testing.T, p *harness.POP, id string) {
+			p.SQL(t, "UPDATE backends SET hard_limit=1 WHERE id='"+id+"'")
+		},
+		"row broken": func(t *testing.T, p *harness.POP, id string) {
+			p.SQL(t, "UPDATE backends SET port=0 WHERE id='"+id+"'")
+		},
+		"draining by SQL": func(t *testing.T, p *harness.POP, id string) {
+			p.SQL(t, "INSERT INTO backend_options (id, draining) VALUES ('"+id+"', 1)")
+		},
+		"draining by API": func(t *testing.T, p *harness.POP, id string) {
+			if a := p.MustRequest(t, "PATCH", "/api/v1/backends/"+id, `{"draining":true}`); a.Code != 200 {
 				t.Errorf("PATCH: %+v", a)
 			}
 		},
-		"drain by command": func(t *testing.T, p *pop, id string) {
-			if code, out, errs := p.run(t, "backend", "drain", id); code != 0 {
+		"drain by command": func(t *testing.T, p *harness.POP, id string) {
+			if code, out, errs := p.Run(t, "backend", "drain", id); code != 0 {
 				t.Errorf("backend drain: %d %q %q", code, out, errs)
 			}
 		},
@@ -143,14 +151,14 @@ func TestAffinityYields(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			p := startWithTwoBackends(t)
-			first := p.connectToBackend(t, client)
-			if got := p.backendFor(t, client); got != first.backend {
-				t.Fatalf("the client went to %s and then to %s", first.backend, got)
+			first := p.ConnectToBackend(t, client)
+			if got := p.BackendFor(t, client); got != first.Backend {
+				t.Fatalf("the client went to %s and then to %s", first.Backend, got)
 			}
-			away(t, p, first.backend)
-			eventually(t, waitTimeout, func() error { return p.checkBackend(client, otherBackend(first.backend)) })
-			first.checkAlive(t)
-			if e := p.explain(t, client); e.Chosen != otherBackend(first.backend) || e.Reason != "affinity" {
+			away(t, p, first.Backend)
+			harness.Eventually(t, harness.WaitTimeout, func() error { return p.CheckBackend(client, otherBackend(first.Backend)) })
+			first.CheckAlive(t)
+			if e := p.Explain(t, client); e.Chosen != otherBackend(first.Backend) || e.Reason != "affinity" {
 				t.Errorf("explain says %s for %s, want the client bound to the other one", e.Chosen, e.Reason)
 			}
 		})

@@ -14,6 +14,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 )
 
 const anycastAddr = "192.0.2.1"
@@ -64,33 +66,33 @@ protocol bgp pop {
 type bgpRouter struct{ namespace, socket string }
 
 // startBGP runs a BGP daemon on the machine of a POP, and a router beside it, until they have a session.
-func startBGP(t *testing.T, p *pop, speaker string) *bgpRouter {
+func startBGP(t *testing.T, p *harness.POP, speaker string) *bgpRouter {
 	t.Helper()
 	dir := t.TempDir()
-	r := &bgpRouter{p.netns + "r", dir + "/router.ctl"}
+	r := &bgpRouter{p.Netns + "r", dir + "/router.ctl"}
 	must := func(args ...string) {
 		t.Helper()
-		if err := ip(args...); err != nil {
+		if err := harness.IP(args...); err != nil {
 			t.Fatal(err)
 		}
 	}
 	must("netns", "add", r.namespace)
-	t.Cleanup(func() { _ = ip("netns", "del", r.namespace) })
-	must("link", "add", "up0", "netns", p.netns, "type", "veth", "peer", "name", "down0", "netns", r.namespace)
-	for space, end := range map[string][2]string{p.netns: {"up0", "198.51.100.2/24"}, r.namespace: {"down0", "198.51.100.1/24"}} {
+	t.Cleanup(func() { _ = harness.IP("netns", "del", r.namespace) })
+	must("link", "add", "up0", "netns", p.Netns, "type", "veth", "peer", "name", "down0", "netns", r.namespace)
+	for space, end := range map[string][2]string{p.Netns: {"up0", "198.51.100.2/24"}, r.namespace: {"down0", "198.51.100.1/24"}} {
 		must("-n", space, "addr", "add", end[1], "dev", end[0])
 		must("-n", space, "link", "set", end[0], "up")
 		must("-n", space, "link", "set", "lo", "up")
 	}
 	run := func(space string, args ...string) {
-		startServer(t, exec.Command("ip", append([]string{"netns", "exec", space}, args...)...))
+		harness.StartServer(t, exec.Command("ip", append([]string{"netns", "exec", space}, args...)...))
 	}
 	config := dir + "/speaker.conf"
-	overwrite(t, config, []byte(bgpConfigs[speaker]))
-	overwrite(t, dir+"/router.conf", []byte(routerConfig))
+	harness.Overwrite(t, config, []byte(bgpConfigs[speaker]))
+	harness.Overwrite(t, dir+"/router.conf", []byte(routerConfig))
 	run(r.namespace, "bird", "-f", "-c", dir+"/router.conf", "-s", r.socket)
 	if speaker == "bird" {
-		run(p.netns, "bird", "-f", "-c", config, "-s", dir+"/speaker.ctl")
+		run(p.Netns, "bird", "-f", "-c", config, "-s", dir+"/speaker.ctl")
 	} else {
 		if err := os.Chmod(filepath.Dir(dir), 0o755); err != nil { // FRR drops its privileges and must still read dir
 			t.Fatal(err)
@@ -99,11 +101,11 @@ func startBGP(t *testing.T, p *pop, speaker string) *bgpRouter {
 			t.Fatalf("%v: %s", err, out)
 		}
 		socket := dir + "/zebra.sock"
-		run(p.netns, "/usr/lib/frr/zebra", "-f", config, "-i", dir+"/zebra.pid", "-z", socket, "--vty_socket", dir)
-		eventually(t, waitTimeout, func() error { _, err := os.Stat(socket); return err })
-		run(p.netns, "/usr/lib/frr/bgpd", "-f", config, "-i", dir+"/bgpd.pid", "-z", socket, "--vty_socket", dir)
+		run(p.Netns, "/usr/lib/frr/zebra", "-f", config, "-i", dir+"/zebra.pid", "-z", socket, "--vty_socket", dir)
+		harness.Eventually(t, harness.WaitTimeout, func() error { _, err := os.Stat(socket); return err })
+		run(p.Netns, "/usr/lib/frr/bgpd", "-f", config, "-i", dir+"/bgpd.pid", "-z", socket, "--vty_socket", dir)
 	}
-	eventually(t, time.Minute, func() error { return r.checkOutput("show protocols pop", "Established") })
+	harness.Eventually(t, time.Minute, func() error { return r.checkOutput("show protocols pop", "Established") })
 	return r
 }
 
@@ -127,8 +129,8 @@ func (r *bgpRouter) checkNoRoute() error {
 
 // TestAnycast: a BGP daemon beside the POP announces the anycast address while the POP can serve.
 func TestAnycast(t *testing.T) {
-	skipUnlessEnabled(t, "netns")
-	if err := checkNamespaceSupport(); err != nil {
+	harness.SkipUnlessEnabled(t, "netns")
+	if err := harness.CheckNamespaceSupport(); err != nil {
 		t.Fatal(err)
 	}
 	for _, program := range []string{"bird", "vtysh"} {
@@ -142,44 +144,44 @@ func TestAnycast(t *testing.T) {
 }
 
 func testAnycast(t *testing.T, speaker string) {
-	s := newNamespaces(t, seedOf(t), false)
-	m := planMesh(t, 2)
-	for _, p := range m.pops {
-		s.place(p)
-		p.setEnv("EDGEPROXY_ANYCAST", anycastAddr)
+	s := harness.NewNamespaces(t, harness.SeedOf(t), false)
+	m := harness.PlanMesh(t, 2)
+	for _, p := range m.POPs {
+		s.Place(p)
+		p.SetEnv("EDGEPROXY_ANYCAST", anycastAddr)
 	}
-	p, other := m.pops[0], m.pops[1]
-	p.setEnv("EDGEPROXY_LISTEN_ADDR", ":8080") // also at the anycast address
+	p, other := m.POPs[0], m.POPs[1]
+	p.SetEnv("EDGEPROXY_LISTEN_ADDR", ":8080") // also at the anycast address
 	r := startBGP(t, p, speaker)
-	m.start(t)
+	m.Start(t)
 	if err := r.checkNoRoute(); err != nil {
 		t.Errorf("before there is a backend: %v", err)
 	}
-	addr := startBackendOn(t, "b", "sa", s.host)
-	if err := p.write(insertSQL(backendRow("b", "sa", addr))); err != nil {
+	addr := harness.StartBackendOn(t, "b", "sa", s.Host)
+	if err := p.Write(harness.InsertSQL(harness.BackendRow("b", "sa", addr))); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, waitTimeout, r.checkRoute)
+	harness.Eventually(t, harness.WaitTimeout, r.checkRoute)
 	if err := r.checkOutput("show route all", "BGP.next_hop: 198.51.100.2"); err != nil {
 		t.Error(err)
 	}
 
-	if err := other.runCommand("pop", "drain", p.Node); err != nil {
+	if err := other.RunCommand("pop", "drain", p.Node); err != nil {
 		t.Fatal(err)
 	}
 	began := time.Now()
-	eventually(t, waitTimeout, r.checkNoRoute)
+	harness.Eventually(t, harness.WaitTimeout, r.checkNoRoute)
 	t.Logf("in maintenance the route is gone after %s", time.Since(began).Round(time.Millisecond))
-	if err := ip("-n", r.namespace, "route", "add", anycastAddr, "via", "198.51.100.2"); err != nil {
+	if err := harness.IP("-n", r.namespace, "route", "add", anycastAddr, "via", "198.51.100.2"); err != nil {
 		t.Fatal(err)
 	}
 	if out, err := exec.Command("ip", "netns", "exec", r.namespace, "ping", "-c1", "-W5", anycastAddr).CombinedOutput(); err != nil {
 		t.Errorf("in maintenance the address does not answer those who come all the same: %s", out)
 	}
-	if err := other.runCommand("pop", "enable", p.Node); err != nil {
+	if err := other.RunCommand("pop", "enable", p.Node); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, waitTimeout, r.checkRoute)
+	harness.Eventually(t, harness.WaitTimeout, r.checkRoute)
 	testAnycastUpgrade(t, p, r)
 
 	testAnycastInterfaceDeleted(t, p, r)
@@ -187,34 +189,34 @@ func testAnycast(t *testing.T, speaker string) {
 	if err := syscall.Kill(p.PID, syscall.SIGCONT); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, waitTimeout, r.checkRoute)
+	harness.Eventually(t, harness.WaitTimeout, r.checkRoute)
 	r.checkRouteWithdrawn(t, "a POP that was killed", 4*time.Second, func() error { return syscall.Kill(p.PID, syscall.SIGKILL) })
-	p.start(t)
-	eventually(t, waitTimeout, r.checkRoute)
+	p.Start(t)
+	harness.Eventually(t, harness.WaitTimeout, r.checkRoute)
 	if speaker == "bird" {
 		testAnycastStop(t, p, r)
 		return
 	}
 	r.checkRouteWithdrawn(t, "a cable that was cut", 9*time.Second, func() error { // BGP's hold time
-		return ip("netns", "exec", r.namespace, "nft", "add table inet cut; add chain inet cut in { type filter hook input priority 0; policy drop; }")
+		return harness.IP("netns", "exec", r.namespace, "nft", "add table inet cut; add chain inet cut in { type filter hook input priority 0; policy drop; }")
 	})
 }
 
 // testAnycastInterfaceDeleted deletes the interface, as an operator may by mistake. The POP must create
 // it again. The POP is paused until the route is gone, because it can be too quick for the router to notice.
-func testAnycastInterfaceDeleted(t *testing.T, p *pop, r *bgpRouter) {
+func testAnycastInterfaceDeleted(t *testing.T, p *harness.POP, r *bgpRouter) {
 	t.Helper()
 	if err := syscall.Kill(p.PID, syscall.SIGSTOP); err != nil {
 		t.Fatal(err)
 	}
-	err := ip("-n", p.netns, "link", "del", "edgeproxy0")
+	err := harness.IP("-n", p.Netns, "link", "del", "edgeproxy0")
 	if err == nil {
-		err = waitFor(waitTimeout, r.checkNoRoute)
+		err = harness.WaitFor(harness.WaitTimeout, r.checkNoRoute)
 	}
 	if err := errors.Join(err, syscall.Kill(p.PID, syscall.SIGCONT)); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, waitTimeout, r.checkRoute)
+	harness.Eventually(t, harness.WaitTimeout, r.checkRoute)
 }
 
 // checkRouteWithdrawn causes a fault and checks that the route is gone within this time, plus 2 s for a busy machine.
@@ -224,7 +226,7 @@ func (r *bgpRouter) checkRouteWithdrawn(t *testing.T, what string, within time.D
 	if err := fault(); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, waitTimeout, r.checkNoRoute)
+	harness.Eventually(t, harness.WaitTimeout, r.checkNoRoute)
 	took := time.Since(began)
 	t.Logf("the route of %s is gone after %s", what, took.Round(time.Millisecond))
 	if took > within+2*time.Second {
@@ -233,9 +235,9 @@ func (r *bgpRouter) checkRouteWithdrawn(t *testing.T, what string, within time.D
 }
 
 // dialBackend connects to the anycast address from the router.
-func (r *bgpRouter) dialBackend() (*clientConn, error) {
+func (r *bgpRouter) dialBackend() (*harness.ClientConn, error) {
 	runtime.LockOSThread()
-	back, err := enterNamespace("/proc/thread-self/ns/net", "/var/run/netns/"+r.namespace)
+	back, err := harness.EnterNamespace("/proc/thread-self/ns/net", "/var/run/netns/"+r.namespace)
 	if err != nil {
 		return nil, err // the thread stays locked, so it ends with its goroutine
 	}
@@ -245,8 +247,8 @@ func (r *bgpRouter) dialBackend() (*clientConn, error) {
 	if err != nil {
 		return nil, err
 	}
-	v := &clientConn{TCPConn: c.(*net.TCPConn), r: bufio.NewReader(c), backend: "b"}
-	if line, err := v.r.ReadString('\n'); err != nil || !greetingPattern.MatchString(line) {
+	v := &harness.ClientConn{TCPConn: c.(*net.TCPConn), R: bufio.NewReader(c), Backend: "b"}
+	if line, err := v.R.ReadString('\n'); err != nil || !harness.GreetingPattern.MatchString(line) {
 		v.Close()
 		return nil, fmt.Errorf("greeting %q, %w", line, err)
 	}
@@ -255,7 +257,7 @@ func (r *bgpRouter) dialBackend() (*clientConn, error) {
 
 // testAnycastStop stops a POP. The route must go at once, but the POP serves clients that still come for
 // as long as resolvers may return its address.
-func testAnycastStop(t *testing.T, p *pop, r *bgpRouter) {
+func testAnycastStop(t *testing.T, p *harness.POP, r *bgpRouter) {
 	t.Helper()
 	r.checkRouteWithdrawn(t, "a POP that stops", time.Second, func() error { return syscall.Kill(p.PID, syscall.SIGTERM) })
 	began := time.Now()
@@ -273,11 +275,11 @@ func testAnycastStop(t *testing.T, p *pop, r *bgpRouter) {
 }
 
 // testAnycastUpgrade upgrades a POP. Its route, its connections and the BGP session must survive.
-func testAnycastUpgrade(t *testing.T, p *pop, r *bgpRouter) {
+func testAnycastUpgrade(t *testing.T, p *harness.POP, r *bgpRouter) {
 	t.Helper()
 	const connections = 1000
-	var open []*clientConn
-	defer func() { closeAll(open) }()
+	var open []*harness.ClientConn
+	defer func() { harness.CloseAll(open) }()
 	for range connections {
 		v, err := r.dialBackend()
 		if err != nil {
@@ -313,7 +315,7 @@ func testAnycastUpgrade(t *testing.T, p *pop, r *bgpRouter) {
 		}
 		lost <- err
 	}()
-	p.upgrade(t)
+	p.Upgrade(t)
 	<-time.After(5 * time.Second) // longer than the lifetime of the address, which the POP must renew
 	close(upgraded)
 	if err := <-lost; err != nil {
@@ -323,41 +325,41 @@ func testAnycastUpgrade(t *testing.T, p *pop, r *bgpRouter) {
 		t.Errorf("the BGP session of %s ended, and a new one began at %s", before.Format(time.TimeOnly), after.Format(time.TimeOnly))
 	}
 	for _, v := range open {
-		v.checkAlive(t)
+		v.CheckAlive(t)
 	}
 }
 
 // TestAnycastFaultEverywhere: if no POP can serve, at least half of the POPs still announce the address
 // at all times, because the health checks may be wrong.
 func TestAnycastFaultEverywhere(t *testing.T) {
-	skipUnlessEnabled(t, "netns")
+	harness.SkipUnlessEnabled(t, "netns")
 	t.Parallel()
-	m, net := planNetMesh(t, 5, "EDGEPROXY_ANYCAST="+anycastAddr)
-	m.start(t)
+	m, net := harness.PlanNetMesh(t, 5, "EDGEPROXY_ANYCAST="+anycastAddr)
+	m.Start(t)
 	announcing := func() (n int) {
 		t.Helper()
-		for _, p := range m.pops {
-			n += int(p.metric(t, "edgeproxy_anycast_announced"))
+		for _, p := range m.POPs {
+			n += int(p.Metric(t, "edgeproxy_anycast_announced"))
 		}
 		return n
 	}
-	if err := m.pops[0].write(insertSQL(backendRow("b", "sa", startBackendOn(t, "b", "sa", net.hostAddr())))); err != nil {
+	if err := m.POPs[0].Write(harness.InsertSQL(harness.BackendRow("b", "sa", harness.StartBackendOn(t, "b", "sa", net.HostAddr())))); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, waitTimeout, func() error {
-		if n := announcing(); n != len(m.pops) {
+	harness.Eventually(t, harness.WaitTimeout, func() error {
+		if n := announcing(); n != len(m.POPs) {
 			return fmt.Errorf("%d POPs announce the address", n)
 		}
 		return nil
 	})
-	if err := m.pops[0].runCommand("backend", "disable", "b"); err != nil {
+	if err := m.POPs[0].RunCommand("backend", "disable", "b"); err != nil {
 		t.Fatal(err)
 	}
-	least := len(m.pops)
+	least := len(m.POPs)
 	for end := time.Now().Add(10 * time.Second); time.Now().Before(end); <-time.After(50 * time.Millisecond) {
 		least = min(least, announcing())
 	}
 	if least != 3 {
-		t.Errorf("at least %d of %d POPs announced the address, want 3", least, len(m.pops))
+		t.Errorf("at least %d of %d POPs announced the address, want 3", least, len(m.POPs))
 	}
 }

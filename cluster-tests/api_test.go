@@ -9,59 +9,60 @@ import (
 	"testing"
 
 	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 )
 
 // TestToken: if an API token is set, only /health and /ready work without it.
 func TestToken(t *testing.T) {
 	t.Parallel()
 	const token = "correct-horse-battery-staple"
-	p := startPOP(t, startBackends(t, "sa"), "EDGEPROXY_API_ADDR=0.0.0.0:0", "EDGEPROXY_API_TOKEN="+token)
+	p := harness.StartPOP(t, harness.StartBackends(t, "sa"), "EDGEPROXY_API_ADDR=0.0.0.0:0", "EDGEPROXY_API_TOKEN="+token)
 	closed := []string{"/metrics", "/api/v1/backends", "/api/v1/backends/sa-1", "/api/v1/status", "/api/v1/explain?client=8.8.8.8",
 		"/debug/pprof/", "/debug/pprof/heap", "/debug/pprof/cmdline", "/", "/nothing", "/health/x", "/api/v1/../v1/status"}
 	wrong := []string{"Authorization: Bearer wrong", "Authorization: Basic " + token, "Authorization: " + token,
 		"Authorization: Bearer " + token + "x", "Authorization: Bearer ", "X-Token: " + token}
 	for _, path := range []string{"/health", "/ready"} {
-		if a := p.mustRequest(t, "GET", path, ""); a.code != 200 {
+		if a := p.MustRequest(t, "GET", path, ""); a.Code != 200 {
 			t.Errorf("%s without a token: %+v", path, a)
 		}
 	}
 	for _, path := range closed {
-		a := p.mustRequest(t, "GET", path, "")
+		a := p.MustRequest(t, "GET", path, "")
 		var e api.Error
-		if a.code != 401 || json.Unmarshal([]byte(a.body), &e) != nil || e.Error == "" {
+		if a.Code != 401 || json.Unmarshal([]byte(a.Body), &e) != nil || e.Error == "" {
 			t.Errorf("%s without a token: %+v, want 401 and why", path, a)
 		}
 	}
 	for _, h := range wrong {
 		for _, path := range closed[:4] {
-			if a := p.mustRequest(t, "GET", path, "", h); a.code != 401 {
-				t.Errorf("%s with %q: %d, want 401", path, h, a.code)
+			if a := p.MustRequest(t, "GET", path, "", h); a.Code != 401 {
+				t.Errorf("%s with %q: %d, want 401", path, h, a.Code)
 			}
 		}
 	}
 	for method, path := range map[string]string{"POST": "/api/v1/backends", "PATCH": "/api/v1/backends/sa-1", "DELETE": "/api/v1/backends/sa-1", "PUT": "/ready"} {
-		if a := p.mustRequest(t, method, path, `{}`); a.code != 401 {
+		if a := p.MustRequest(t, method, path, `{}`); a.Code != 401 {
 			t.Errorf("%s %s without a token: %+v, want 401", method, path, a)
 		}
 	}
 	right := "Authorization: Bearer " + token
 	for _, path := range closed[:8] {
-		if a := p.mustRequest(t, "GET", path, "", right); a.code != 200 {
+		if a := p.MustRequest(t, "GET", path, "", right); a.Code != 200 {
 			t.Errorf("%s with the token: %+v", path, a)
 		}
 	}
-	if a := p.mustRequest(t, "GET", "/nothing", "", right); a.code != 404 {
+	if a := p.MustRequest(t, "GET", "/nothing", "", right); a.Code != 404 {
 		t.Errorf("/nothing with the token: %+v", a)
 	}
-	if strings.Contains(p.log.String(), token) {
+	if strings.Contains(p.Log.String(), token) {
 		t.Error("the token stands in the log")
 	}
-	p.env = append(p.env, "EDGEPROXY_API_TOKEN=")
-	if code, _, errs := p.run(t, "status"); code != 1 || !strings.Contains(errs, "wants a token") {
+	p.Env = append(p.Env, "EDGEPROXY_API_TOKEN=")
+	if code, _, errs := p.Run(t, "status"); code != 1 || !strings.Contains(errs, "wants a token") {
 		t.Errorf("status without the token: %d %q", code, errs)
 	}
-	p.env = append(p.env, "EDGEPROXY_API_TOKEN="+token)
-	if code, out, errs := p.run(t, "status"); code != 0 || !strings.Contains(out, "sa") {
+	p.Env = append(p.Env, "EDGEPROXY_API_TOKEN="+token)
+	if code, out, errs := p.Run(t, "status"); code != 0 || !strings.Contains(out, "sa") {
 		t.Errorf("status with the token: %d %q %q", code, out, errs)
 	}
 }
@@ -69,22 +70,22 @@ func TestToken(t *testing.T) {
 // TestHostAndOrigin: a web page cannot use the API through a browser on this machine.
 func TestHostAndOrigin(t *testing.T) {
 	t.Parallel()
-	p := startPOP(t, startBackends(t, "sa"))
+	p := harness.StartPOP(t, harness.StartBackends(t, "sa"))
 	_, port, _ := strings.Cut(p.API, ":")
 	for _, host := range []string{"evil.example", "evil.example:" + port, "localhost.evil.example", "10.0.0.1:" + port, "127.0.0.1.evil.example"} {
 		for _, path := range []string{"/api/v1/status", "/metrics", "/health"} {
-			if a := p.mustRequest(t, "GET", path, "", "Host: "+host); a.code != 403 {
-				t.Errorf("%s with Host %s: %d, want 403", path, host, a.code)
+			if a := p.MustRequest(t, "GET", path, "", "Host: "+host); a.Code != 403 {
+				t.Errorf("%s with Host %s: %d, want 403", path, host, a.Code)
 			}
 		}
 	}
 	for _, host := range []string{"localhost", "localhost:" + port, "127.0.0.1", "[::1]:" + port, "LOCALHOST:" + port} {
-		if a := p.mustRequest(t, "GET", "/api/v1/status", "", "Host: "+host); a.code != 200 {
+		if a := p.MustRequest(t, "GET", "/api/v1/status", "", "Host: "+host); a.Code != 200 {
 			t.Errorf("Host %s: %+v, want 200", host, a)
 		}
 	}
 	for _, path := range []string{"/ready", "/health", "/metrics"} { // load balancers may send no Host
-		c, err := net.DialTimeout("tcp", p.API, waitTimeout)
+		c, err := net.DialTimeout("tcp", p.API, harness.WaitTimeout)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -97,15 +98,15 @@ func TestHostAndOrigin(t *testing.T) {
 		}
 	}
 	for _, h := range []string{"Origin: http://evil.example", "Sec-Fetch-Site: cross-site", "Origin: null"} {
-		if a := p.mustRequest(t, "PATCH", "/api/v1/backends/sa-1", `{"weight":9}`, h); a.code != 403 {
+		if a := p.MustRequest(t, "PATCH", "/api/v1/backends/sa-1", `{"weight":9}`, h); a.Code != 403 {
 			t.Errorf("PATCH with %s: %+v, want 403", h, a)
 		}
 	}
-	if w := p.backends(t)["sa-1"].Weight; w != 1 {
+	if w := p.Backends(t)["sa-1"].Weight; w != 1 {
 		t.Errorf("weight %d after requests that were refused", w)
 	}
-	if a := p.mustRequest(t, "GET", "/debug/pprof/heap", ""); a.code != 403 {
-		t.Errorf("pprof without a token: %d, want 403", a.code)
+	if a := p.MustRequest(t, "GET", "/debug/pprof/heap", ""); a.Code != 403 {
+		t.Errorf("pprof without a token: %d, want 403", a.Code)
 	}
 }
 
@@ -113,8 +114,8 @@ func TestHostAndOrigin(t *testing.T) {
 // the field, and changes nothing.
 func TestBadBodies(t *testing.T) {
 	t.Parallel()
-	p := startPOP(t, startBackends(t, "sa"))
-	before := p.sql(t, "SELECT * FROM backends")
+	p := harness.StartPOP(t, harness.StartBackends(t, "sa"))
+	before := p.SQL(t, "SELECT * FROM backends")
 	const post, patch = "POST /api/v1/backends", "PATCH /api/v1/backends/sa-1"
 	for _, c := range []struct {
 		name, to, body string
@@ -153,20 +154,20 @@ func TestBadBodies(t *testing.T) {
 		{"no such path", "GET /api/v2/backends", ``, 404, ""},
 	} {
 		method, path, _ := strings.Cut(c.to, " ")
-		a, err := p.request(method, path, c.body)
+		a, err := p.Request(method, path, c.body)
 		if err != nil {
 			t.Errorf("%s: %v", c.name, err)
 			continue
 		}
 		var e api.Error
-		if err := json.Unmarshal([]byte(a.body), &e); err != nil || e.Error == "" || a.code != c.code || e.Field != c.field {
-			t.Errorf("%s: %d %.300s, want %d, field %q and why", c.name, a.code, a.body, c.code, c.field)
+		if err := json.Unmarshal([]byte(a.Body), &e); err != nil || e.Error == "" || a.Code != c.code || e.Field != c.field {
+			t.Errorf("%s: %d %.300s, want %d, field %q and why", c.name, a.Code, a.Body, c.code, c.field)
 		}
 	}
-	if after := p.sql(t, "SELECT * FROM backends"); after != before {
+	if after := p.SQL(t, "SELECT * FROM backends"); after != before {
 		t.Errorf("the table was\n%sand is\n%s", before, after)
 	}
-	if err := p.checkReady(); err != nil {
+	if err := p.CheckReady(); err != nil {
 		t.Error(err)
 	}
 }

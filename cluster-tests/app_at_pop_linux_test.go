@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 	"github.com/edgeproxy/edgeproxy/internal/mockbackend"
 )
 
@@ -14,13 +15,13 @@ const oneWayDelay = 40 * time.Millisecond
 // localApp is an app at 127.0.0.1:3000 of a POP's machine.
 type localApp struct{ end func() }
 
-func startLocalApp(t *testing.T, p *pop, id string) *localApp {
+func startLocalApp(t *testing.T, p *harness.POP, id string) *localApp {
 	t.Helper()
-	ln, err := listenIn(p.netns, "127.0.0.1:3000")
+	ln, err := harness.ListenIn(p.Netns, "127.0.0.1:3000")
 	if err != nil {
 		t.Fatal(err)
 	}
-	b, err := mockbackend.NewTCP(mockbackend.Config{ID: id, Region: p.setting("EDGEPROXY_REGION")})
+	b, err := mockbackend.NewTCP(mockbackend.Config{ID: id, Region: p.Setting("EDGEPROXY_REGION")})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -36,37 +37,37 @@ func startLocalApp(t *testing.T, p *pop, id string) *localApp {
 // While one app is down, clients of both POPs are served. When one POP dies, clients of the other
 // one are served. The app on the other machine costs one round trip.
 func TestAppOnOwnMachine(t *testing.T) {
-	skipUnlessEnabled(t, "netns")
-	if err := checkNamespaceSupport(); err != nil {
+	harness.SkipUnlessEnabled(t, "netns")
+	if err := harness.CheckNamespaceSupport(); err != nil {
 		t.Fatal(err)
 	}
-	seed := seedOf(t)
-	s := newStage(t, newNamespaces(t, seed, false), seed)
+	seed := harness.SeedOf(t)
+	s := harness.NewStage(t, harness.NewNamespaces(t, seed, false), seed)
 	play := func(script string) {
 		t.Helper()
-		steps, err := parseScript(script)
+		steps, err := harness.ParseScript(script)
 		if err != nil {
 			t.Fatal(err)
 		}
-		s.play("app on own machine", steps)
+		s.Play("app on own machine", steps)
 	}
 	play("start 2\ndelay " + oneWayDelay.String() + " sa from us")
 	apps := map[string]*localApp{}
-	for name, p := range s.pops {
+	for name, p := range s.POPs {
 		apps[name] = startLocalApp(t, p, "at-"+name)
-		if err := p.runCommand("backend", "add", "at-"+name, "--app", "myapp", "--region", name, "--addr", "127.0.0.1:3000"); err != nil {
+		if err := p.RunCommand("backend", "add", "at-"+name, "--app", "myapp", "--region", name, "--addr", "127.0.0.1:3000"); err != nil {
 			t.Fatal(err)
 		}
 	}
 	play("within 20s state all at-sa up\nwithin 20s state all at-us up\nserving")
 
-	s.setBackendDied(time.Now().Add(time.Hour)) // until the app has stopped, all its connections may break
+	s.SetBackendDied(time.Now().Add(time.Hour)) // until the app has stopped, all its connections may break
 	apps["sa"].end()
-	s.setBackendDied(time.Now())
+	s.SetBackendDied(time.Now())
 	quickest := time.Hour
 	for range 20 {
 		began := time.Now()
-		if err := s.pops["sa"].checkBackend("200.160.2.3", "at-us"); err != nil {
+		if err := s.POPs["sa"].CheckBackend("200.160.2.3", "at-us"); err != nil {
 			t.Fatal(err)
 		}
 		quickest = min(quickest, time.Since(began))
@@ -77,6 +78,6 @@ func TestAppOnOwnMachine(t *testing.T) {
 	}
 	play("within 20s state all at-sa down\nserved")
 
-	apps["sa"] = startLocalApp(t, s.pops["sa"], "at-sa")
+	apps["sa"] = startLocalApp(t, s.POPs["sa"], "at-sa")
 	play("within 20s state all at-sa up\nserving\nkill us\nwithin 20s state sa at-us down\nserved")
 }

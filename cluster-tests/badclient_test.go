@@ -7,6 +7,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 )
 
 // TestGarbageHeaders: if a PROXY header is required, a connection without a
@@ -14,8 +16,8 @@ import (
 func TestGarbageHeaders(t *testing.T) {
 	t.Parallel()
 	const signature = "\r\n\r\n\x00\r\nQUIT\n"
-	a := startBackend(t, "a", "sa")
-	p := startPOP(t, []row{a.row()}, append([]string{noHealthChecks, longHeaderTimeout}, trustProxyHeaders...)...) // checks would count as connections, and slow clients must not time out
+	a := harness.StartBackend(t, "a", "sa")
+	p := harness.StartPOP(t, []harness.Row{a.Row()}, append([]string{harness.NoHealthChecks, harness.LongHeaderTimeout}, harness.TrustProxyHeaders...)...) // checks would count as connections, and slow clients must not time out
 	headers := map[string]string{
 		"no header":               "GET / HTTP/1.1\r\nHost: x\r\n\r\n",
 		"TLS":                     "\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03",
@@ -37,17 +39,17 @@ func TestGarbageHeaders(t *testing.T) {
 		"v1 ends without CR":      "PROXY TCP4 1.2.3.4 5.6.7.8 1 2\n",
 		"v1 twice v2 in disguise": "PROXY \r\n" + signature,
 	}
-	for _, name := range sortedKeys(headers) { // sorted, because the log leaves out later errors, and only the first ones name the setting
+	for _, name := range harness.SortedKeys(headers) { // sorted, because the log leaves out later errors, and only the first ones name the setting
 		h := headers[name]
 		// The write fails if the POP has closed the connection already, which is right, too.
-		c, err := p.dial([]byte(h))
+		c, err := p.Dial([]byte(h))
 		if err != nil {
 			if !errors.Is(err, syscall.ECONNRESET) && !errors.Is(err, syscall.EPIPE) {
 				t.Errorf("%s: %v", name, err)
 			}
 			continue
 		}
-		if err := checkClosed(c, convergeTimeout); err != nil {
+		if err := harness.CheckClosed(c, harness.ConvergeTimeout); err != nil {
 			t.Errorf("%s: %v", name, err)
 		}
 		c.Close()
@@ -55,9 +57,9 @@ func TestGarbageHeaders(t *testing.T) {
 	if n := a.Accepted(); n != 0 {
 		t.Errorf("the backend saw %d connections", n)
 	}
-	p.waitForEnded(t, "bad_proxy_header", float64(len(headers)))
-	p.expectLog(t, "PROXY header refused", "EDGEPROXY_TRUSTED_PROXIES")
-	if got := p.backendFor(t, "200.160.2.3"); got != "a" {
+	p.WaitForEnded(t, "bad_proxy_header", float64(len(headers)))
+	p.ExpectLog(t, "PROXY header refused", "EDGEPROXY_TRUSTED_PROXIES")
+	if got := p.BackendFor(t, "200.160.2.3"); got != "a" {
 		t.Errorf("after all that a client went to %q", got)
 	}
 }
@@ -66,18 +68,18 @@ func TestGarbageHeaders(t *testing.T) {
 // after 3 s if it sends nothing, only a part, or a byte now and then.
 func TestSilentClients(t *testing.T) {
 	t.Parallel()
-	p := startPOP(t, startBackends(t, "sa"), trustProxyHeaders...)
+	p := harness.StartPOP(t, harness.StartBackends(t, "sa"), harness.TrustProxyHeaders...)
 	var all sync.WaitGroup
 	for name, first := range map[string]string{"nothing": "", "half of v1": "PROXY TCP4 1.2", "half of v2": "\r\n\r\n\x00\r\nQUIT\n\x21\x11\x00\x0c\x01\x02", "one byte": "P"} {
 		all.Go(func() {
 			began := time.Now()
-			c, err := p.dial([]byte(first))
+			c, err := p.Dial([]byte(first))
 			if err != nil {
 				t.Errorf("%s: %v", name, err)
 				return
 			}
 			defer c.Close()
-			if err := checkClosed(c, 8*time.Second); err != nil {
+			if err := harness.CheckClosed(c, 8*time.Second); err != nil {
 				t.Errorf("%s: %v", name, err)
 			}
 			if took := time.Since(began); took < 2500*time.Millisecond {
@@ -86,7 +88,7 @@ func TestSilentClients(t *testing.T) {
 		})
 	}
 	all.Go(func() { // sends more and more, but never a whole header
-		c, err := p.dial([]byte("PROXY TCP4 "))
+		c, err := p.Dial([]byte("PROXY TCP4 "))
 		if err != nil {
 			t.Error(err)
 			return
@@ -103,19 +105,19 @@ func TestSilentClients(t *testing.T) {
 	})
 	// Meanwhile other clients are served.
 	for range 20 {
-		if got := p.backendFor(t, "200.160.2.3"); got != "sa-1" {
+		if got := p.BackendFor(t, "200.160.2.3"); got != "sa-1" {
 			t.Errorf("a client went to %q", got)
 		}
 	}
 	all.Wait()
-	p.waitForNoConnections(t)
+	p.WaitForNoConnections(t)
 }
 
 // TestSilentClientWithoutHeader: if no PROXY header is required, a client may
 // send nothing, because the backend may speak first.
 func TestSilentClientWithoutHeader(t *testing.T) {
 	t.Parallel()
-	p := startPOP(t, startBackends(t, "sa"))
-	v := p.connectToBackend(t, "")
-	v.checkAlive(t)
+	p := harness.StartPOP(t, harness.StartBackends(t, "sa"))
+	v := p.ConnectToBackend(t, "")
+	v.CheckAlive(t)
 }

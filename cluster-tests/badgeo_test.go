@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 	"github.com/maxmind/mmdbwriter"
 	"github.com/maxmind/mmdbwriter/mmdbtype"
 )
@@ -69,25 +70,25 @@ func TestBadCountryFile(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			p := newPOP(t)
-			p.seed(t)
-			file := p.dir + "/geo.mmdb"
-			overwrite(t, file, c.body)
-			p.args = []string{"serve", "--geoip", file}
-			p.checkStartFails(t, 1, file, c.word)
-			if code, out, _ := p.run(t, "check", "--geoip", file); code != 2 || len(linesWith(out, "country database", file, c.word)) != 1 {
+			p := harness.NewPOP(t)
+			p.Seed(t)
+			file := p.Dir + "/geo.mmdb"
+			harness.Overwrite(t, file, c.body)
+			p.Args = []string{"serve", "--geoip", file}
+			p.CheckStartFails(t, 1, file, c.word)
+			if code, out, _ := p.Run(t, "check", "--geoip", file); code != 2 || len(harness.LinesWith(out, "country database", file, c.word)) != 1 {
 				t.Errorf("check: %d %q", code, out)
 			}
 		})
 	}
 	t.Run("missing", func(t *testing.T) {
 		t.Parallel()
-		newPOP(t, "EDGEPROXY_GEOIP_PATH=/no/such.mmdb").checkStartFails(t, 1, "/no/such.mmdb", "no such file", "embedded")
+		harness.NewPOP(t, "EDGEPROXY_GEOIP_PATH=/no/such.mmdb").CheckStartFails(t, 1, "/no/such.mmdb", "no such file", "embedded")
 	})
 	t.Run("directory", func(t *testing.T) {
 		t.Parallel()
-		p := newPOP(t, "EDGEPROXY_GEOIP_PATH="+t.TempDir())
-		p.checkStartFails(t, 1, "is a directory")
+		p := harness.NewPOP(t, "EDGEPROXY_GEOIP_PATH="+t.TempDir())
+		p.CheckStartFails(t, 1, "is a directory")
 	})
 }
 
@@ -95,43 +96,43 @@ func TestBadCountryFile(t *testing.T) {
 // file by itself or on SIGHUP, and keeps the old data if the file is invalid.
 func TestCountryFile(t *testing.T) {
 	t.Parallel()
-	p := newPOP(t, append(trustProxyHeaders, noAffinity, "EDGEPROXY_REGION=us")...)
-	file := p.dir + "/geo.mmdb"
-	p.env = append(p.env, "EDGEPROXY_GEOIP_PATH="+file)
-	overwrite(t, file, countryFile(t, 6, "BR"))
-	p.seed(t, startBackends(t, "sa", "eu", "ap", "us")...)
-	p.start(t)
+	p := harness.NewPOP(t, append(harness.TrustProxyHeaders, harness.NoAffinity, "EDGEPROXY_REGION=us")...)
+	file := p.Dir + "/geo.mmdb"
+	p.Env = append(p.Env, "EDGEPROXY_GEOIP_PATH="+file)
+	harness.Overwrite(t, file, countryFile(t, 6, "BR"))
+	p.Seed(t, harness.StartBackends(t, "sa", "eu", "ap", "us")...)
+	p.Start(t)
 	follows := func(from, want string) {
 		t.Helper()
-		if err := p.checkBackend(from, want); err != nil {
+		if err := p.CheckBackend(from, want); err != nil {
 			t.Error(err)
 		}
 	}
 	follows("193.99.144.80", "sa-1")
 	follows("2a01:4f8::1", "sa-1")
 	follows("8.8.8.8", "us-1") // not in the file
-	if st := p.status(t); st.Geo.Source != file || st.Geo.Built.Year() != 2026 {
+	if st := p.Status(t); st.Geo.Source != file || st.Geo.Built.Year() != 2026 {
 		t.Errorf("status says %+v", st.Geo)
 	}
 
-	overwrite(t, file+".new", countryFile(t, 6, "JP"))
-	rename(t, file+".new", file)
-	p.reload(t, "configuration reloaded")
+	harness.Overwrite(t, file+".new", countryFile(t, 6, "JP"))
+	harness.Rename(t, file+".new", file)
+	p.Reload(t, "configuration reloaded")
 	follows("193.99.144.80", "ap-1")
 
 	for i, broken := range [][]byte{damagedCopy(countryFile(t, 6, "BR")), []byte("hello"), nil} {
-		overwrite(t, file, broken)
-		p.reload(t, `"level":"error"`, "country database not replaced", file)
+		harness.Overwrite(t, file, broken)
+		p.Reload(t, `"level":"error"`, "country database not replaced", file)
 		follows("193.99.144.80", "ap-1")
-		if n := p.metric(t, "edgeproxy_geo_reload_ok"); n != 0 {
+		if n := p.Metric(t, "edgeproxy_geo_reload_ok"); n != 0 {
 			t.Errorf("broken file %d: the metric says the reload went well", i)
 		}
 	}
-	overwrite(t, file+".new", countryFile(t, 6, "DE"))
-	rename(t, file+".new", file)
-	eventually(t, waitTimeout, func() error { return p.checkBackend("193.99.144.80", "eu-1") }) // without SIGHUP
-	p.expectLog(t, "country database loaded", file)
-	if n := p.metric(t, "edgeproxy_geo_reload_ok"); n != 1 {
+	harness.Overwrite(t, file+".new", countryFile(t, 6, "DE"))
+	harness.Rename(t, file+".new", file)
+	harness.Eventually(t, harness.WaitTimeout, func() error { return p.CheckBackend("193.99.144.80", "eu-1") }) // without SIGHUP
+	p.ExpectLog(t, "country database loaded", file)
+	if n := p.Metric(t, "edgeproxy_geo_reload_ok"); n != 1 {
 		t.Error("the metric says the reload failed")
 	}
 }
@@ -140,24 +141,24 @@ func TestCountryFile(t *testing.T) {
 // served as from an unknown country.
 func TestIPv4CountryFile(t *testing.T) {
 	t.Parallel()
-	p := newPOP(t, append(trustProxyHeaders, noAffinity, "EDGEPROXY_REGION=us")...)
-	file := p.dir + "/geo.mmdb"
-	overwrite(t, file, countryFile(t, 4, "BR"))
-	p.env = append(p.env, "EDGEPROXY_GEOIP_PATH="+file)
-	p.seed(t, startBackends(t, "sa", "us")...)
-	p.start(t)
+	p := harness.NewPOP(t, append(harness.TrustProxyHeaders, harness.NoAffinity, "EDGEPROXY_REGION=us")...)
+	file := p.Dir + "/geo.mmdb"
+	harness.Overwrite(t, file, countryFile(t, 4, "BR"))
+	p.Env = append(p.Env, "EDGEPROXY_GEOIP_PATH="+file)
+	p.Seed(t, harness.StartBackends(t, "sa", "us")...)
+	p.Start(t)
 	for from, want := range map[string]string{"193.99.144.80": "sa-1", "::ffff:193.99.144.80": "sa-1", "2a01:4f8::1": "us-1", "2001:12ff::10": "us-1"} {
-		v, err := p.dialBackendWith(proxyHeader(1, from))
+		v, err := p.DialBackendWith(harness.ProxyHeader(1, from))
 		if err != nil {
 			t.Error(err)
 			continue
 		}
-		if v.backend != want {
-			t.Errorf("%s went to %s, want %s", from, v.backend, want)
+		if v.Backend != want {
+			t.Errorf("%s went to %s, want %s", from, v.Backend, want)
 		}
 		v.Close()
 	}
-	if code, out, errs := p.run(t, "check"); !strings.Contains(p.log.String()+out+errs, "IPv4") {
+	if code, out, errs := p.Run(t, "check"); !strings.Contains(p.Log.String()+out+errs, "IPv4") {
 		t.Errorf("neither the log nor check (%d %q %q) says that the file knows IPv4 only", code, out, errs)
 	}
 }

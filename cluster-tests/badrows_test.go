@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 )
 
 // badRows contains invalid rows, each with the name that messages give it and the invalid field.
@@ -41,66 +43,66 @@ func insertBadRows() string {
 // check, in the status and in a metric. Valid rows are served.
 func TestBadRows(t *testing.T) {
 	t.Parallel()
-	rows := startBackends(t, "sa", "eu")
+	rows := harness.StartBackends(t, "sa", "eu")
 	for name, running := range map[string]bool{"before the start": false, "while it runs": true} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			p := newPOP(t, trustProxyHeaders...)
-			p.seed(t, rows...)
+			p := harness.NewPOP(t, harness.TrustProxyHeaders...)
+			p.Seed(t, rows...)
 			if running {
-				p.start(t)
-				p.sql(t, insertBadRows())
+				p.Start(t)
+				p.SQL(t, insertBadRows())
 			} else {
-				p.sql(t, insertBadRows())
-				p.start(t)
+				p.SQL(t, insertBadRows())
+				p.Start(t)
 			}
-			eventually(t, waitTimeout, func() error {
-				if n := p.metric(t, "edgeproxy_rows_left_out", `table="backends"`); n != float64(len(badRows)) {
+			harness.Eventually(t, harness.WaitTimeout, func() error {
+				if n := p.Metric(t, "edgeproxy_rows_left_out", `table="backends"`); n != float64(len(badRows)) {
 					return fmt.Errorf("the metric counts %g rows left out, want %d", n, len(badRows))
 				}
 				return nil
 			})
-			st := p.status(t)
+			st := p.Status(t)
 			if st.Backends.Total != 2 || st.Backends.Up != 2 || !st.Ready || len(st.Problems) != len(badRows) {
 				t.Errorf("status %+v, want two backends up and %d problems", st, len(badRows))
 			}
-			code, out, _ := p.run(t, "check")
+			code, out, _ := p.Run(t, "check")
 			if lines := strings.Count(out, "\n"); code != 2 || lines != len(badRows) {
 				t.Errorf("check: exit code %d and %d lines, want 2 and %d", code, lines, len(badRows))
 			}
 			for _, r := range badRows {
-				p.expectLog(t, `"level":"warn"`, "row left out", `"row":"`+nameInLog(r.name), `"field":"`+r.field+`"`)
-				if len(linesWith(out, "backends", r.name, r.field+": ")) == 0 {
+				p.ExpectLog(t, `"level":"warn"`, "row left out", `"row":"`+nameInLog(r.name), `"field":"`+r.field+`"`)
+				if len(harness.LinesWith(out, "backends", r.name, r.field+": ")) == 0 {
 					t.Errorf("check does not name %q and %s", r.name, r.field)
 				}
 			}
-			for _, line := range append(p.log.lines(), strings.Split(out, "\n")...) {
+			for _, line := range append(p.Log.Lines(), strings.Split(out, "\n")...) {
 				if len(line) > 1000 || strings.ContainsRune(line, '\x1b') {
 					t.Errorf("a line of %d bytes: %.200q", len(line), line)
 				}
 			}
 			for from, want := range map[string]string{"200.160.2.3": "sa-1", "193.99.144.80": "eu-1"} {
-				if got := p.backendFor(t, from); got != want {
+				if got := p.BackendFor(t, from); got != want {
 					t.Errorf("%s went to %q", from, got)
 				}
 			}
 
 			// Rows can be repaired or deleted one by one.
-			p.sql(t, "UPDATE backends SET port=81, wg_ip='10.0.0.9', region='ap', healthy=0 WHERE id IN ('port-0','not-an-ip','null-region')")
-			eventually(t, waitTimeout, func() error {
-				if n := p.metric(t, "edgeproxy_rows_left_out", `table="backends"`); n != float64(len(badRows)-3) {
+			p.SQL(t, "UPDATE backends SET port=81, wg_ip='10.0.0.9', region='ap', healthy=0 WHERE id IN ('port-0','not-an-ip','null-region')")
+			harness.Eventually(t, harness.WaitTimeout, func() error {
+				if n := p.Metric(t, "edgeproxy_rows_left_out", `table="backends"`); n != float64(len(badRows)-3) {
 					return fmt.Errorf("the metric counts %g rows left out, want %d", n, len(badRows)-3)
 				}
 				return nil
 			})
-			p.sql(t, "DELETE FROM backends WHERE id IS NULL OR id NOT IN ('sa-1','eu-1','port-0','not-an-ip','null-region')")
-			eventually(t, waitTimeout, func() error {
-				if n := p.metric(t, "edgeproxy_rows_left_out", `table="backends"`); n != 0 {
+			p.SQL(t, "DELETE FROM backends WHERE id IS NULL OR id NOT IN ('sa-1','eu-1','port-0','not-an-ip','null-region')")
+			harness.Eventually(t, harness.WaitTimeout, func() error {
+				if n := p.Metric(t, "edgeproxy_rows_left_out", `table="backends"`); n != 0 {
 					return fmt.Errorf("the metric still counts %g rows left out", n)
 				}
 				return nil
 			})
-			if code, out, _ := p.run(t, "check"); code != 0 {
+			if code, out, _ := p.Run(t, "check"); code != 0 {
 				t.Errorf("check afterwards: %d %q", code, out)
 			}
 		})
@@ -119,15 +121,15 @@ func nameInLog(name string) string {
 // hard_limit unlimited, not deleted.
 func TestNULLsAreDefaults(t *testing.T) {
 	t.Parallel()
-	a := startBackend(t, "a", "sa")
-	p := newPOP(t)
-	p.seed(t)
-	p.sql(t, fmt.Sprintf("INSERT INTO backends (id, region, wg_ip, port, deleted) VALUES ('a', 'sa', '%s', %d, NULL)", a.addr.Addr(), a.addr.Port()))
-	p.start(t)
-	if b := p.backends(t)["a"]; !b.Healthy || b.Weight != 1 || b.SoftLimit != 1 || b.HardLimit != 0 || b.State != "up" || b.App != "" {
+	a := harness.StartBackend(t, "a", "sa")
+	p := harness.NewPOP(t)
+	p.Seed(t)
+	p.SQL(t, fmt.Sprintf("INSERT INTO backends (id, region, wg_ip, port, deleted) VALUES ('a', 'sa', '%s', %d, NULL)", a.Addr.Addr(), a.Addr.Port()))
+	p.Start(t)
+	if b := p.Backends(t)["a"]; !b.Healthy || b.Weight != 1 || b.SoftLimit != 1 || b.HardLimit != 0 || b.State != "up" || b.App != "" {
 		t.Errorf("a row of NULLs became %+v", b)
 	}
-	open, refused := p.holdConnections(t, 10)
+	open, refused := p.HoldConnections(t, 10)
 	if len(open) != 10 || refused != 0 {
 		t.Errorf("%d of 10 got through", len(open))
 	}

@@ -9,6 +9,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 )
 
 // TestBadSettings: a POP with an invalid setting ends with exit code 2 and says
@@ -39,15 +41,15 @@ func TestBadSettings(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			p := newPOP(t, c.env...)
-			p.args = c.args
+			p := harness.NewPOP(t, c.env...)
+			p.Args = c.args
 			if c.yaml != "" {
-				file := p.dir + "/edgeproxy.yaml"
-				overwrite(t, file, []byte(c.yaml))
-				p.args = []string{"--config", file}
+				file := p.Dir + "/edgeproxy.yaml"
+				harness.Overwrite(t, file, []byte(c.yaml))
+				p.Args = []string{"--config", file}
 			}
-			p.checkStartFails(t, 2, c.words...)
-			if _, err := os.Stat(p.db); err == nil {
+			p.CheckStartFails(t, 2, c.words...)
+			if _, err := os.Stat(p.DB); err == nil {
 				t.Error("it made a database before it looked at its settings")
 			}
 		})
@@ -58,9 +60,9 @@ func TestBadSettings(t *testing.T) {
 // environment of other versions must keep working.
 func TestUnknownVariable(t *testing.T) {
 	t.Parallel()
-	p := startPOP(t, nil, "EDGEPROXY_REGOIN=us", "EDGEPROXY_TLS_ENABLED=true")
+	p := harness.StartPOP(t, nil, "EDGEPROXY_REGOIN=us", "EDGEPROXY_TLS_ENABLED=true")
 	for _, words := range [][]string{{"EDGEPROXY_REGOIN", "did you mean EDGEPROXY_REGION?"}, {"EDGEPROXY_TLS_ENABLED", "ignored"}} {
-		p.expectLog(t, append(words, `"level":"warn"`)...)
+		p.ExpectLog(t, append(words, `"level":"warn"`)...)
 	}
 }
 
@@ -68,7 +70,7 @@ func TestUnknownVariable(t *testing.T) {
 // error that names the setting.
 func TestAddressInUse(t *testing.T) {
 	t.Parallel()
-	ln := listen(t)
+	ln := harness.Listen(t)
 	defer ln.Close()
 	addr := ln.Addr().String()
 	for name, c := range map[string]struct {
@@ -82,15 +84,15 @@ func TestAddressInUse(t *testing.T) {
 		"sync":         {nil, []string{"EDGEPROXY_SYNC_ADDR=" + addr}, "EDGEPROXY_SYNC_ADDR"},
 		"API flag":     {[]string{"serve", "--api", addr}, nil, "--api"},
 	} {
-		p := newPOP(t, c.env...)
-		p.args = c.args
-		p.checkStartFails(t, 1, c.word, addr, "in use")
+		p := harness.NewPOP(t, c.env...)
+		p.Args = c.args
+		p.CheckStartFails(t, 1, c.word, addr, "in use")
 		if t.Failed() {
 			t.Fatalf("%s", name)
 		}
 	}
-	p := newPOP(t, "EDGEPROXY_LISTEN_ADDR=192.0.2.1:0")
-	p.checkStartFails(t, 1, "EDGEPROXY_LISTEN_ADDR", "192.0.2.1", "assign")
+	p := harness.NewPOP(t, "EDGEPROXY_LISTEN_ADDR=192.0.2.1:0")
+	p.CheckStartFails(t, 1, "EDGEPROXY_LISTEN_ADDR", "192.0.2.1", "assign")
 }
 
 // TestDefaultPortsMove: if a default port is in use, the POP takes another one and logs both.
@@ -98,7 +100,7 @@ func TestDefaultPortsMove(t *testing.T) {
 	t.Parallel()
 	for _, addr := range []string{"0.0.0.0:8080", "127.0.0.1:8180", "127.0.0.1:7946", "127.0.0.1:7947"} {
 		var ln net.Listener
-		err := waitFor(5*time.Second, func() (err error) { // a program that is about to end may have it
+		err := harness.WaitFor(5*time.Second, func() (err error) { // a program that is about to end may have it
 			ln, err = net.Listen("tcp", addr)
 			return err
 		})
@@ -106,14 +108,14 @@ func TestDefaultPortsMove(t *testing.T) {
 			defer ln.Close()
 		}
 	}
-	p := startPOP(t, startBackends(t, "sa"), "EDGEPROXY_LISTEN_ADDR=", "EDGEPROXY_API_ADDR=", "EDGEPROXY_GOSSIP_ADDR=", "EDGEPROXY_SYNC_ADDR=")
+	p := harness.StartPOP(t, harness.StartBackends(t, "sa"), "EDGEPROXY_LISTEN_ADDR=", "EDGEPROXY_API_ADDR=", "EDGEPROXY_GOSSIP_ADDR=", "EDGEPROXY_SYNC_ADDR=")
 	for _, words := range [][]string{
 		{"listen_addr", "0.0.0.0:8080", p.Listen}, {"api_addr", "127.0.0.1:8180", p.API},
 		{"gossip_addr", "127.0.0.1:7946", p.Gossip}, {"sync_addr", "127.0.0.1:7947", p.Sync},
 	} {
-		p.expectLog(t, append(words, `"level":"warn"`, "default port is taken")...)
+		p.ExpectLog(t, append(words, `"level":"warn"`, "default port is taken")...)
 	}
-	if got := p.backendFor(t, ""); got != "sa-1" {
+	if got := p.BackendFor(t, ""); got != "sa-1" {
 		t.Errorf("a client went to %q", got)
 	}
 }
@@ -123,39 +125,39 @@ func TestDefaultPortsMove(t *testing.T) {
 func TestBadDatabase(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
-		make  func(t *testing.T, p *pop)
+		make  func(t *testing.T, p *harness.POP)
 		words []string
 	}{
-		"missing directory": {func(_ *testing.T, p *pop) {
-			p.db = p.dir + "/no/such/routing.db"
-			p.env = append(p.env, "EDGEPROXY_DB_PATH="+p.db)
+		"missing directory": {func(_ *testing.T, p *harness.POP) {
+			p.DB = p.Dir + "/no/such/routing.db"
+			p.Env = append(p.Env, "EDGEPROXY_DB_PATH="+p.DB)
 		}, []string{"no/such", "does not exist", "mkdir -p"}},
-		"not SQLite": {func(t *testing.T, p *pop) { overwrite(t, p.db, []byte(strings.Repeat("hello ", 999))) }, []string{"no SQLite file", "EDGEPROXY_DB_PATH"}},
-		"short text": {func(t *testing.T, p *pop) { overwrite(t, p.db, []byte("hello")) }, []string{"no SQLite file", "EDGEPROXY_DB_PATH"}},
-		"truncated": {func(t *testing.T, p *pop) {
-			p.seed(t, backendRow("a", "sa", refusingAddr(t)))
-			truncate(t, p.db, 6000)
+		"not SQLite": {func(t *testing.T, p *harness.POP) { harness.Overwrite(t, p.DB, []byte(strings.Repeat("hello ", 999))) }, []string{"no SQLite file", "EDGEPROXY_DB_PATH"}},
+		"short text": {func(t *testing.T, p *harness.POP) { harness.Overwrite(t, p.DB, []byte("hello")) }, []string{"no SQLite file", "EDGEPROXY_DB_PATH"}},
+		"truncated": {func(t *testing.T, p *harness.POP) {
+			p.Seed(t, harness.BackendRow("a", "sa", harness.RefusingAddr(t)))
+			truncate(t, p.DB, 6000)
 		}, []string{"restore it from a backup"}},
-		"a directory":   {func(t *testing.T, p *pop) { mkdir(t, p.db) }, []string{"not a regular file"}},
-		"newer":         {func(t *testing.T, p *pop) { rename(t, p.makeNewerDB(t), p.db) }, []string{"version 99", "newer"}},
-		"another shape": {func(t *testing.T, p *pop) { rename(t, p.makeIncompleteDB(t), p.db) }, []string{"backends lacks wg_ip, healthy", "ALTER TABLE"}},
-		"id is no key": {func(t *testing.T, p *pop) {
-			runSQL(t, p.db, "CREATE TABLE backends (id TEXT, app, region, wg_ip, port, healthy, weight, soft_limit, hard_limit, deleted)")
+		"a directory":   {func(t *testing.T, p *harness.POP) { mkdir(t, p.DB) }, []string{"not a regular file"}},
+		"newer":         {func(t *testing.T, p *harness.POP) { harness.Rename(t, p.MakeNewerDB(t), p.DB) }, []string{"version 99", "newer"}},
+		"another shape": {func(t *testing.T, p *harness.POP) { harness.Rename(t, p.MakeIncompleteDB(t), p.DB) }, []string{"backends lacks wg_ip, healthy", "ALTER TABLE"}},
+		"id is no key": {func(t *testing.T, p *harness.POP) {
+			harness.RunSQL(t, p.DB, "CREATE TABLE backends (id TEXT, app, region, wg_ip, port, healthy, weight, soft_limit, hard_limit, deleted)")
 		}, []string{"PRIMARY KEY"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			p := newPOP(t)
+			p := harness.NewPOP(t)
 			c.make(t, p)
-			before, _ := os.ReadFile(p.db)
-			if code, out, errs := p.run(t, "check"); code != 2 || !strings.Contains(out, p.db) || !strings.Contains(out, c.words[0]) {
+			before, _ := os.ReadFile(p.DB)
+			if code, out, errs := p.Run(t, "check"); code != 2 || !strings.Contains(out, p.DB) || !strings.Contains(out, c.words[0]) {
 				t.Errorf("check: %d %q %q", code, out, errs)
 			}
-			p.checkStartFails(t, 1, append(c.words, p.db)...)
-			if after, _ := os.ReadFile(p.db); string(after) != string(before) {
+			p.CheckStartFails(t, 1, append(c.words, p.DB)...)
+			if after, _ := os.ReadFile(p.DB); string(after) != string(before) {
 				t.Error("the file is not what it was")
 			}
-			if _, err := os.Stat(p.db + ".pop"); err == nil {
+			if _, err := os.Stat(p.DB + ".pop"); err == nil {
 				t.Error("an address file was left behind")
 			}
 		})
@@ -165,17 +167,17 @@ func TestBadDatabase(t *testing.T) {
 // TestEmptyDatabase: an empty file, or one without the table backends, becomes a routing database.
 func TestEmptyDatabase(t *testing.T) {
 	t.Parallel()
-	for name, fill := range map[string]func(*pop){
-		"empty":        func(p *pop) { overwrite(t, p.db, nil) },
-		"other tables": func(p *pop) { rename(t, p.makeDBWithoutTable(t), p.db) },
-		"missing":      func(*pop) {},
+	for name, fill := range map[string]func(*harness.POP){
+		"empty":        func(p *harness.POP) { harness.Overwrite(t, p.DB, nil) },
+		"other tables": func(p *harness.POP) { harness.Rename(t, p.MakeDBWithoutTable(t), p.DB) },
+		"missing":      func(*harness.POP) {},
 	} {
-		p := newPOP(t, noHealthChecks)
+		p := harness.NewPOP(t, harness.NoHealthChecks)
 		fill(p)
-		p.start(t)
-		p.sql(t, insertSQL(backendRow("a", "sa", refusingAddr(t))))
-		eventually(t, waitTimeout, func() error {
-			if n := p.status(t).Backends.Up; n != 1 {
+		p.Start(t)
+		p.SQL(t, harness.InsertSQL(harness.BackendRow("a", "sa", harness.RefusingAddr(t))))
+		harness.Eventually(t, harness.WaitTimeout, func() error {
+			if n := p.Status(t).Backends.Up; n != 1 {
 				return fmt.Errorf("%s: %d backends", name, n)
 			}
 			return nil
@@ -186,33 +188,33 @@ func TestEmptyDatabase(t *testing.T) {
 // TestReadOnlyDatabase: a POP serves a read-only database, and refuses changes with the reason.
 func TestReadOnlyDatabase(t *testing.T) {
 	t.Parallel()
-	p := newPOP(t, noAffinity)
-	p.seed(t, startBackends(t, "sa")...)
+	p := harness.NewPOP(t, harness.NoAffinity)
+	p.Seed(t, harness.StartBackends(t, "sa")...)
 	if os.Getuid() == 0 { // root may write to read-only files
-		p.user = &syscall.Credential{Uid: 65534, Gid: 65534}
-		for dir := p.dir; len(dir) > len(os.TempDir()); dir = filepath.Dir(dir) {
+		p.User = &syscall.Credential{Uid: 65534, Gid: 65534}
+		for dir := p.Dir; len(dir) > len(os.TempDir()); dir = filepath.Dir(dir) {
 			if err := os.Chmod(dir, 0o755); err != nil {
 				t.Fatal(err)
 			}
 		}
 	}
-	for path, mode := range map[string]os.FileMode{p.db: 0o444, p.dir: 0o555} {
+	for path, mode := range map[string]os.FileMode{p.DB: 0o444, p.Dir: 0o555} {
 		if err := os.Chmod(path, mode); err != nil {
 			t.Fatal(err)
 		}
 	}
-	t.Cleanup(func() { _ = os.Chmod(p.dir, 0o755) })
-	addr := freeAddress(t) // known in advance, because the POP cannot write its address file
-	apiAddr := freeAddress(t)
-	p.env = append(p.env, "EDGEPROXY_LISTEN_ADDR="+addr, "EDGEPROXY_API_ADDR="+apiAddr)
-	p.launch(t)
+	t.Cleanup(func() { _ = os.Chmod(p.Dir, 0o755) })
+	addr := harness.FreeAddress(t) // known in advance, because the POP cannot write its address file
+	apiAddr := harness.FreeAddress(t)
+	p.Env = append(p.Env, "EDGEPROXY_LISTEN_ADDR="+addr, "EDGEPROXY_API_ADDR="+apiAddr)
+	p.Launch(t)
 	p.Listen, p.API = addr, apiAddr
-	eventually(t, waitTimeout, p.checkReady)
-	if got := p.backendFor(t, ""); got != "sa-1" {
+	harness.Eventually(t, harness.WaitTimeout, p.CheckReady)
+	if got := p.BackendFor(t, ""); got != "sa-1" {
 		t.Errorf("a client went to %q", got)
 	}
-	p.expectLog(t, `"level":"warn"`, "read-only")
-	if a := p.mustRequest(t, "PATCH", "/api/v1/backends/sa-1", `{"weight":5}`); a.code != 503 || !strings.Contains(a.body, "read-only") {
+	p.ExpectLog(t, `"level":"warn"`, "read-only")
+	if a := p.MustRequest(t, "PATCH", "/api/v1/backends/sa-1", `{"weight":5}`); a.Code != 503 || !strings.Contains(a.Body, "read-only") {
 		t.Errorf("a change by API: %+v, want 503 and the reason", a)
 	}
 }

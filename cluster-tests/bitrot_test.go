@@ -8,6 +8,8 @@ import (
 	"path/filepath"
 	"testing"
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 )
 
 // refillTimeout is the time that a POP with an empty database may take to get all rows.
@@ -24,7 +26,7 @@ func flipBits(t testing.TB, path string, bits func(b []byte) []int) {
 	for _, at := range bits(b) {
 		b[at] ^= 4
 	}
-	overwrite(t, path, b)
+	harness.Overwrite(t, path, b)
 }
 
 // pageTypeOffsets returns the index of the first byte of each database page except the first page. If it is
@@ -37,41 +39,41 @@ func pageTypeOffsets(b []byte) (at []int) {
 }
 
 // startFilledMesh starts a mesh of two POPs with 301 backends. The tests damage the files of p, the second POP.
-func startFilledMesh(t testing.TB) (m *mesh, first, p *pop) {
-	m = newMesh(t, 2)
-	first, p = m.pops[0], m.pops[1]
-	rows := startBackends(t, "sa")
+func startFilledMesh(t testing.TB) (m *harness.Mesh, first, p *harness.POP) {
+	m = harness.NewMesh(t, 2)
+	first, p = m.POPs[0], m.POPs[1]
+	rows := harness.StartBackends(t, "sa")
 	for i := range 300 {
-		rows = append(rows, backendRow(fmt.Sprintf("b-%03d", i), "us", refusingAddr(t)))
+		rows = append(rows, harness.BackendRow(fmt.Sprintf("b-%03d", i), "us", harness.RefusingAddr(t)))
 	}
-	first.sql(t, insertSQL(rows...)+"UPDATE backends SET healthy=0 WHERE region='us'; INSERT INTO backend_options (id, country) VALUES ('b-001', 'BR');")
-	waitForEqualRows(t, convergeTimeout, m.pops...)
+	first.SQL(t, harness.InsertSQL(rows...)+"UPDATE backends SET healthy=0 WHERE region='us'; INSERT INTO backend_options (id, country) VALUES ('b-001', 'BR');")
+	harness.WaitForEqualRows(t, harness.ConvergeTimeout, m.POPs...)
 	return m, first, p
 }
 
 // checkRecovery starts the POP and checks that it serves clients and gets the rows of the other POPs.
-func (m *mesh) checkRecovery(t testing.TB, p *pop) {
+func checkRecovery(t testing.TB, m *harness.Mesh, p *harness.POP) {
 	t.Helper()
 	began := time.Now()
-	p.start(t)
-	if err := p.checkBackend("", "sa-1"); err != nil {
+	p.Start(t)
+	if err := p.CheckBackend("", "sa-1"); err != nil {
 		t.Errorf("ready, but %v", err)
 	}
 	served := time.Since(began)
-	waitForEqualRows(t, refillTimeout, m.pops...)
+	harness.WaitForEqualRows(t, refillTimeout, m.POPs...)
 	t.Logf("serves %s after its start, equal after %s", served.Round(time.Millisecond), time.Since(began).Round(time.Millisecond))
-	if got := p.sql(t, "PRAGMA integrity_check"); got != "ok\n" {
+	if got := p.SQL(t, "PRAGMA integrity_check"); got != "ok\n" {
 		t.Errorf("integrity_check: %s", got)
 	}
-	checkReplication(t, "after", m.pops...)
+	harness.CheckReplication(t, "after", m.POPs...)
 }
 
 // damagedFile returns the file to which the POP has moved a damaged file. There must be exactly one.
-func (p *pop) damagedFile(t testing.TB, pattern string) string {
+func damagedFile(t testing.TB, p *harness.POP, pattern string) string {
 	t.Helper()
-	files, err := filepath.Glob(p.db + pattern)
+	files, err := filepath.Glob(p.DB + pattern)
 	if err != nil || len(files) != 1 {
-		t.Fatalf("%s%s: %q, %v; want one file", p.db, pattern, files, err)
+		t.Fatalf("%s%s: %q, %v; want one file", p.DB, pattern, files, err)
 	}
 	return files[0]
 }
@@ -81,22 +83,22 @@ func (p *pop) damagedFile(t testing.TB, pattern string) string {
 func TestDamagedDatabase(t *testing.T) {
 	t.Parallel()
 	m, first, p := startFilledMesh(t)
-	stopAll(t, p)
-	flipBits(t, p.db, pageTypeOffsets)
-	damaged, err := os.ReadFile(p.db)
+	harness.StopAll(t, p)
+	flipBits(t, p.DB, pageTypeOffsets)
+	damaged, err := os.ReadFile(p.DB)
 	if err != nil {
 		t.Fatal(err)
 	}
-	m.checkRecovery(t, p)
-	aside := p.damagedFile(t, ".*.damaged")
-	p.expectLog(t, `"level":"error"`, "routing database was damaged", aside)
+	checkRecovery(t, m, p)
+	aside := damagedFile(t, p, ".*.damaged")
+	p.ExpectLog(t, `"level":"error"`, "routing database was damaged", aside)
 	if b, err := os.ReadFile(aside); err != nil || !bytes.Equal(b, damaged) {
 		t.Errorf("%s is not what was found: %v", aside, err)
 	}
-	if code, out, errs := p.run(t, "check"); code != 0 || !containsAll(out, []string{"mended already", aside}) {
+	if code, out, errs := p.Run(t, "check"); code != 0 || !harness.ContainsAll(out, []string{"mended already", aside}) {
 		t.Errorf("check: %d %q %q", code, out, errs)
 	}
-	waitForResult(t, "SELECT count(*) FROM backends WHERE id LIKE 'b-%'", "300", first, p)
+	harness.WaitForResult(t, "SELECT count(*) FROM backends WHERE id LIKE 'b-%'", "300", first, p)
 }
 
 // TestDamagedRows: a wrong letter in a row and in its record, which SQLite cannot notice, is corrected
@@ -104,10 +106,10 @@ func TestDamagedDatabase(t *testing.T) {
 func TestDamagedRows(t *testing.T) {
 	t.Parallel()
 	m, first, p := startFilledMesh(t)
-	first.sql(t, "UPDATE backends SET app='quite-a-long-name' WHERE id='b-017'")
-	waitForEqualRows(t, convergeTimeout, m.pops...)
-	stopAll(t, p)
-	flipBits(t, p.db, func(b []byte) (all []int) {
+	first.SQL(t, "UPDATE backends SET app='quite-a-long-name' WHERE id='b-017'")
+	harness.WaitForEqualRows(t, harness.ConvergeTimeout, m.POPs...)
+	harness.StopAll(t, p)
+	flipBits(t, p.DB, func(b []byte) (all []int) {
 		for at := range b {
 			if bytes.HasPrefix(b[at:], []byte("quite-a-long-name")) {
 				all = append(all, at+9)
@@ -118,9 +120,9 @@ func TestDamagedRows(t *testing.T) {
 		}
 		return all
 	})
-	m.checkRecovery(t, p)
-	waitForResult(t, "SELECT count(*) FROM backends WHERE app='quite-a-long-name'", "1", m.pops...)
-	p.expectLog(t, `"level":"warn"`, "b-017", "damaged")
+	checkRecovery(t, m, p)
+	harness.WaitForResult(t, "SELECT count(*) FROM backends WHERE app='quite-a-long-name'", "1", m.POPs...)
+	p.ExpectLog(t, `"level":"warn"`, "b-017", "damaged")
 }
 
 // TestDamagedLog: SQLite reads the write-ahead log of a killed POP up to the damage, and reports
@@ -131,26 +133,26 @@ func TestDamagedLog(t *testing.T) {
 	m, first, p := startFilledMesh(t)
 	n := 0
 	inLog := func() error {
-		if log, err := os.ReadFile(p.db + "-wal"); err != nil || !holdsCommit(log) {
+		if log, err := os.ReadFile(p.DB + "-wal"); err != nil || !holdsCommit(log) {
 			return errors.New("the log holds no change")
 		}
 		return nil
 	}
-	eventually(t, waitTimeout, func() error {
+	harness.Eventually(t, harness.WaitTimeout, func() error {
 		n++
-		first.sql(t, fmt.Sprintf("UPDATE backends SET weight=%d", n%7+2))
-		eventually(t, waitTimeout, inLog) // for a second, until the next checkpoint
-		p.kill(t)
+		first.SQL(t, fmt.Sprintf("UPDATE backends SET weight=%d", n%7+2))
+		harness.Eventually(t, harness.WaitTimeout, inLog) // for a second, until the next checkpoint
+		p.Kill(t)
 		if inLog() == nil {
 			return nil
 		}
-		p.start(t)
-		waitForMesh(t, m.pops...)
+		p.Start(t)
+		harness.WaitForMesh(t, m.POPs...)
 		return errors.New("the log had just been folded")
 	})
-	flipBits(t, p.db+"-wal", func([]byte) []int { return []int{32 + 24 + 1000} })
-	m.checkRecovery(t, p)
-	p.expectLog(t, `"level":"error"`, "pages in its write-ahead log are lost", p.damagedFile(t, "-wal.*.damaged"))
+	flipBits(t, p.DB+"-wal", func([]byte) []int { return []int{32 + 24 + 1000} })
+	checkRecovery(t, m, p)
+	p.ExpectLog(t, `"level":"error"`, "pages in its write-ahead log are lost", damagedFile(t, p, "-wal.*.damaged"))
 }
 
 // holdsCommit reports whether a write-ahead log holds a whole transaction since its last restart, which
@@ -172,18 +174,18 @@ func holdsCommit(log []byte) bool {
 // TestDamagedAlone: a POP that knows no other POP keeps its damaged file and refuses to start.
 func TestDamagedAlone(t *testing.T) {
 	t.Parallel()
-	p := startPOP(t, startBackends(t, "sa"))
-	stopAll(t, p)
-	flipBits(t, p.db, pageTypeOffsets)
-	before, err := os.ReadFile(p.db)
+	p := harness.StartPOP(t, harness.StartBackends(t, "sa"))
+	harness.StopAll(t, p)
+	flipBits(t, p.DB, pageTypeOffsets)
+	before, err := os.ReadFile(p.DB)
 	if err != nil {
 		t.Fatal(err)
 	}
-	p.checkStartFails(t, 1, p.db, "not a sound SQLite database", "knows no other", ".recover", "EDGEPROXY_JOIN")
-	if after, err := os.ReadFile(p.db); err != nil || !bytes.Equal(before, after) {
+	p.CheckStartFails(t, 1, p.DB, "not a sound SQLite database", "knows no other", ".recover", "EDGEPROXY_JOIN")
+	if after, err := os.ReadFile(p.DB); err != nil || !bytes.Equal(before, after) {
 		t.Errorf("the file was changed, %v", err)
 	}
-	if code, out, _ := p.run(t, "check"); code != 2 || !containsAll(out, []string{p.db, "not a sound SQLite database"}) {
+	if code, out, _ := p.Run(t, "check"); code != 2 || !harness.ContainsAll(out, []string{p.DB, "not a sound SQLite database"}) {
 		t.Errorf("check: %d %q", code, out)
 	}
 }

@@ -9,13 +9,15 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 )
 
 // peakConnections returns the greatest number of clients that were connected at once.
-func (d *stoppableBackend) peakConnections() int {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	return d.peak
+func peakConnections(d *harness.StoppableBackend) int {
+	d.Mu.Lock()
+	defer d.Mu.Unlock()
+	return d.Peak
 }
 
 const hardLimit = 100
@@ -63,34 +65,34 @@ func TestBurst(t *testing.T) {
 // backend.
 func runBurst(t *testing.T, env ...string) (refused, worst int) {
 	const backends, clients = 10, 900
-	var doors []*stoppableBackend
-	var rows []row
+	var doors []*harness.StoppableBackend
+	var rows []harness.Row
 	for i := range backends {
-		d := newStoppableBackend(t)
-		r := backendRow(fmt.Sprintf("b%d", i), []string{"sa", "us"}[i%2], d.addr)
-		r.soft, r.hard = 80, hardLimit
+		d := harness.NewStoppableBackend(t)
+		r := harness.BackendRow(fmt.Sprintf("b%d", i), []string{"sa", "us"}[i%2], d.Addr)
+		r.Soft, r.Hard = 80, hardLimit
 		doors, rows = append(doors, d), append(rows, r)
 	}
-	m := planMesh(t, 5, slices.Concat(trustProxyHeaders, env, []string{noHealthChecks})...)
-	m.pops[0].seed(t, rows...)
-	m.start(t)
-	for _, p := range m.pops {
-		eventually(t, convergeTimeout, func() error { return p.checkState("b9", "up") })
+	m := harness.PlanMesh(t, 5, slices.Concat(harness.TrustProxyHeaders, env, []string{harness.NoHealthChecks})...)
+	m.POPs[0].Seed(t, rows...)
+	m.Start(t)
+	for _, p := range m.POPs {
+		harness.Eventually(t, harness.ConvergeTimeout, func() error { return p.CheckState("b9", "up") })
 	}
 	if len(env) > 0 {
-		eventually(t, convergeTimeout, func() error { return m.checkHomes(t, backends) })
+		harness.Eventually(t, harness.ConvergeTimeout, func() error { return checkHomes(t, m, backends) })
 	}
 	var turned atomic.Int64
 	var all sync.WaitGroup
 	var mu sync.Mutex
-	var open []*clientConn
+	var open []*harness.ClientConn
 	ticker := time.NewTicker(500 * time.Microsecond)
 	defer ticker.Stop()
 	for i := range clients {
 		<-ticker.C
 		all.Go(func() {
 			from := fmt.Sprintf("200.160.%d.%d", i/250, 1+i%250)
-			v, err := m.pops[i%5].dialBackend(from)
+			v, err := m.POPs[i%5].DialBackend(from)
 			if err != nil {
 				turned.Add(1)
 				return
@@ -103,8 +105,8 @@ func runBurst(t *testing.T, env ...string) (refused, worst int) {
 	all.Wait()
 	total := 0
 	for _, d := range doors {
-		total += d.peakConnections()
-		worst = max(worst, d.peakConnections())
+		total += peakConnections(d)
+		worst = max(worst, peakConnections(d))
 	}
 	for _, v := range open {
 		v.Close()
@@ -115,11 +117,11 @@ func runBurst(t *testing.T, env ...string) (refused, worst int) {
 }
 
 // checkHomes returns an error until all POPs agree which POP grants the rights to each backend.
-func (m *mesh) checkHomes(t *testing.T, backends int) error {
+func checkHomes(t *testing.T, m *harness.Mesh, backends int) error {
 	homes := map[string]string{}
-	for _, p := range m.pops {
+	for _, p := range m.POPs {
 		known := 0
-		for line := range strings.Lines(p.mustRequest(t, "GET", "/metrics", "").body) {
+		for line := range strings.Lines(p.MustRequest(t, "GET", "/metrics", "").Body) {
 			match := rightsMetric.FindStringSubmatch(line)
 			if match == nil {
 				continue

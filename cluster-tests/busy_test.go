@@ -7,18 +7,20 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 )
 
 // TestSQLiteBesideTheDaemon: while another POP makes 20 changes per second,
 // less than 1 % of writes with a bare sqlite3, which waits for no lock, are
 // refused. With .timeout, none is.
 func TestSQLiteBesideTheDaemon(t *testing.T) {
-	skipUnlessEnabled(t, "long") // hundreds of writes, each with a pause
+	harness.SkipUnlessEnabled(t, "long") // hundreds of writes, each with a pause
 	t.Parallel()
-	m := newMesh(t, 2)
-	from, p := m.pops[0], m.pops[1]
-	from.sql(t, insertSQL(backendRow("far", "sa", refusingAddr(t)), backendRow("near", "sa", refusingAddr(t))))
-	waitForEqualRows(t, convergeTimeout, m.pops...)
+	m := harness.NewMesh(t, 2)
+	from, p := m.POPs[0], m.POPs[1]
+	from.SQL(t, harness.InsertSQL(harness.BackendRow("far", "sa", harness.RefusingAddr(t)), harness.BackendRow("near", "sa", harness.RefusingAddr(t))))
+	harness.WaitForEqualRows(t, harness.ConvergeTimeout, m.POPs...)
 
 	ctx, stop := context.WithCancel(t.Context())
 	var all sync.WaitGroup
@@ -36,7 +38,7 @@ func TestSQLiteBesideTheDaemon(t *testing.T) {
 			case <-tick.C:
 			}
 			changes++
-			if err := from.change("PATCH", "backends/far", fmt.Sprintf(`{"weight":%d}`, 1+changes%1000)); err != nil {
+			if err := from.Change("PATCH", "backends/far", fmt.Sprintf(`{"weight":%d}`, 1+changes%1000)); err != nil {
 				t.Error(err)
 				return
 			}
@@ -56,14 +58,14 @@ func TestSQLiteBesideTheDaemon(t *testing.T) {
 		return n
 	}
 	bare := func(statement string) error {
-		out, err := runSQLite(nil, p.db, statement)
+		out, err := harness.RunSQLite(nil, p.DB, statement)
 		if err != nil {
 			err = fmt.Errorf("%w: %s", err, out)
 		}
 		return err
 	}
 	atOnce := func() time.Duration { return 0 }
-	r := newRand(t)
+	r := harness.NewRand(t)
 	// typed is the pause of a person who types: it ends at a random moment
 	// between changes. A loop without pauses also meets the daemon while that
 	// reads the loop's last write.
@@ -73,12 +75,12 @@ func TestSQLiteBesideTheDaemon(t *testing.T) {
 
 	// 100 writes on a busy machine can only show that the daemon does not keep
 	// the file locked, so the limit is 50 % then.
-	writes, most := rounds(100, 1000), 50 // percent
-	if isThorough() {
+	writes, most := harness.Rounds(100, 1000), 50 // percent
+	if harness.IsThorough() {
 		most = 1
 	}
 	n := refused(writes, bare, typed)
-	waiting := refused(100, p.write, atOnce)
+	waiting := refused(100, p.Write, atOnce)
 	loop := refused(100, bare, atOnce)
 	took := time.Since(began)
 	stop()
@@ -91,5 +93,5 @@ func TestSQLiteBesideTheDaemon(t *testing.T) {
 	if waiting > 0 {
 		t.Errorf("%d of 100 writes with .timeout were refused", waiting)
 	}
-	waitForEqualRows(t, convergeTimeout, m.pops...)
+	harness.WaitForEqualRows(t, harness.ConvergeTimeout, m.POPs...)
 }

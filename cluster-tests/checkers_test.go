@@ -10,38 +10,39 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 )
 
 // TestCheckerDies: when a POP dies, another one takes over its health checks
 // within 15 s, which is three intervals.
 func TestCheckerDies(t *testing.T) {
 	t.Parallel()
-	b := startBackend(t, "b", "sa")
-	m := planMesh(t, 3)
-	m.pops[0].seed(t, b.row())
-	for _, p := range m.pops {
-		p.setEnv("EDGEPROXY_REGION", "sa")
+	b := harness.StartBackend(t, "b", "sa")
+	m := harness.PlanMesh(t, 3)
+	m.POPs[0].Seed(t, b.Row())
+	for _, p := range m.POPs {
+		p.SetEnv("EDGEPROXY_REGION", "sa")
 	}
-	m.start(t)
-	for _, p := range m.pops {
-		eventually(t, convergeTimeout, func() error { return p.checkVerdicts("b", true, 2) })
+	m.Start(t)
+	for _, p := range m.POPs {
+		harness.Eventually(t, harness.ConvergeTimeout, func() error { return p.CheckVerdicts("b", true, 2) })
 	}
-	info, err := m.pops[0].backendInfo("b")
+	info, err := m.POPs[0].BackendInfo("b")
 	if err != nil {
 		t.Fatal(err)
 	}
-	var rest []*pop
-	for _, p := range m.pops {
+	var rest []*harness.POP
+	for _, p := range m.POPs {
 		if p.Node == info.Checks[0].POP {
-			p.kill(t)
+			p.Kill(t)
 			continue
 		}
 		rest = append(rest, p)
 	}
 	died := time.Now()
 	for _, p := range rest {
-		eventually(t, 2*convergeTimeout, func() error {
-			info, err := p.backendInfo("b")
+		harness.Eventually(t, 2*harness.ConvergeTimeout, func() error {
+			info, err := p.BackendInfo("b")
 			if err != nil {
 				return err
 			}
@@ -81,23 +82,23 @@ func TestChecksAreShared(t *testing.T) {
 	}()
 	t.Cleanup(func() { ln.Close(); <-served })
 	port := ln.Addr().(*net.TCPAddr).AddrPort().Port()
-	var rows []row
+	var rows []harness.Row
 	for i := range backends {
 		addr := netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 9, byte(i >> 8), byte(1 + i&0xff)}), port)
 		if i&0xff == 0xff {
 			addr = netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 9, 9, 9}), port)
 		}
-		rows = append(rows, backendRow(fmt.Sprintf("b%03d", i), "sa", addr))
+		rows = append(rows, harness.BackendRow(fmt.Sprintf("b%03d", i), "sa", addr))
 	}
-	m := planMesh(t, 5, "EDGEPROXY_HEALTH_CHECK=tcp interval=1s", "EDGEPROXY_LOG_LEVEL=info")
-	m.pops[0].seed(t, rows...)
-	for _, p := range m.pops {
-		p.setEnv("EDGEPROXY_REGION", "sa")
+	m := harness.PlanMesh(t, 5, "EDGEPROXY_HEALTH_CHECK=tcp interval=1s", "EDGEPROXY_LOG_LEVEL=info")
+	m.POPs[0].Seed(t, rows...)
+	for _, p := range m.POPs {
+		p.SetEnv("EDGEPROXY_REGION", "sa")
 	}
-	m.start(t)
-	eventually(t, 2*convergeTimeout, func() error {
+	m.Start(t)
+	harness.Eventually(t, 2*harness.ConvergeTimeout, func() error {
 		for _, r := range rows {
-			if err := m.pops[4].checkVerdicts(r.id, true, 2); err != nil {
+			if err := m.POPs[4].CheckVerdicts(r.ID, true, 2); err != nil {
 				return err
 			}
 		}
@@ -105,8 +106,8 @@ func TestChecksAreShared(t *testing.T) {
 	})
 	const intervals = 5
 	checks := func() (n float64) { // the servers do not see them: on Linux, a check ends before its connection is accepted
-		for _, p := range m.pops {
-			n += p.metric(t, "edgeproxy_health_checks_total", `result="ok"`)
+		for _, p := range m.POPs {
+			n += p.Metric(t, "edgeproxy_health_checks_total", `result="ok"`)
 		}
 		return n
 	}
@@ -117,8 +118,8 @@ func TestChecksAreShared(t *testing.T) {
 	if perInterval > 2.4 || perInterval < 1 {
 		t.Errorf("%.2f checks of a backend per interval, want about 2, at most 2.4", perInterval)
 	}
-	eventually(t, convergeTimeout, func() error {
-		n, err := m.pops[0].query("SELECT count(*) FROM backend_health WHERE up")
+	harness.Eventually(t, harness.ConvergeTimeout, func() error {
+		n, err := m.POPs[0].Query("SELECT count(*) FROM backend_health WHERE up")
 		if err == nil && strings.TrimSpace(n) != "400" {
 			err = fmt.Errorf("backend_health has %s rows, want 400", n)
 		}

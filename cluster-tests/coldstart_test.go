@@ -2,102 +2,78 @@ package clustertests
 
 import (
 	"fmt"
-	"os"
 	"testing"
 	"time"
-)
 
-// writeRows inserts rows on each POP by SQL and by API, and deletes one of them.
-func (m *mesh) writeRows(t testing.TB, prefix string) {
-	t.Helper()
-	for i, p := range m.pops {
-		for j := range 3 {
-			p.sql(t, insertSQL(backendRow(fmt.Sprintf("%s-%d-%d", prefix, i, j), "sa", refusingAddr(t))))
-		}
-		id := fmt.Sprintf("%s-api-%d", prefix, i)
-		if err := p.change("POST", "backends", `{"id":"`+id+`","region":"us","addr":"`+refusingAddr(t).String()+`","draining":true}`); err != nil {
-			t.Fatal(err)
-		}
-		p.sql(t, fmt.Sprintf("DELETE FROM backends WHERE id='%s-%d-1'", prefix, i))
-	}
-}
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
+)
 
 // TestColdStart: all POPs are stopped or killed, and started in random order.
 // They have the same rows as before, and accept changes.
 func TestColdStart(t *testing.T) {
 	t.Parallel()
-	m := newMesh(t, rounds(3, 5))
-	r := newRand(t)
-	for round := range rounds(2, 6) {
-		m.writeRows(t, fmt.Sprintf("round%d", round))
-		waitForEqualRows(t, convergeTimeout, m.pops...)
-		before := m.pops[0].sql(t, tablesQuery)
+	m := harness.NewMesh(t, harness.Rounds(3, 5))
+	r := harness.NewRand(t)
+	for round := range harness.Rounds(2, 6) {
+		m.WriteRows(t, fmt.Sprintf("round%d", round))
+		harness.WaitForEqualRows(t, harness.ConvergeTimeout, m.POPs...)
+		before := m.POPs[0].SQL(t, harness.TablesQuery)
 		if round%2 == 0 {
-			stopAll(t, m.pops...)
+			harness.StopAll(t, m.POPs...)
 		} else {
-			for _, p := range m.pops {
-				p.kill(t)
+			for _, p := range m.POPs {
+				p.Kill(t)
 			}
 		}
-		order := r.Perm(len(m.pops))
+		order := r.Perm(len(m.POPs))
 		began := time.Now()
 		for _, i := range order {
-			m.pops[i].launch(t)
+			m.POPs[i].Launch(t)
 			if r.IntN(2) == 0 { // no POP may have to wait for those that start later
-				m.pops[i].waitFor(t, m.pops[i].checkReady)
+				m.POPs[i].WaitFor(t, m.POPs[i].CheckReady)
 			}
 		}
-		for _, p := range m.pops {
-			p.waitFor(t, p.checkReady)
+		for _, p := range m.POPs {
+			p.WaitFor(t, p.CheckReady)
 		}
 		ready := time.Since(began)
-		waitForMesh(t, m.pops...)
+		harness.WaitForMesh(t, m.POPs...)
 		t.Logf("started in the order %v: all ready after %s, a mesh after %s", order, ready, time.Since(began))
-		waitForEqualRows(t, convergeTimeout, m.pops...)
-		if after := m.pops[0].sql(t, tablesQuery); after != before {
+		harness.WaitForEqualRows(t, harness.ConvergeTimeout, m.POPs...)
+		if after := m.POPs[0].SQL(t, harness.TablesQuery); after != before {
 			t.Fatalf("the tables were\n%sand are\n%s", before, after)
 		}
 	}
-	m.writeRows(t, "after")
-	waitForEqualRows(t, convergeTimeout, m.pops...)
+	m.WriteRows(t, "after")
+	harness.WaitForEqualRows(t, harness.ConvergeTimeout, m.POPs...)
 }
 
 // TestEmptyDisk: a POP whose disk was replaced gets a new name and has all rows
 // when it is ready. Its own changes reach the mesh.
 func TestEmptyDisk(t *testing.T) {
 	t.Parallel()
-	m := newMesh(t, 3)
-	m.writeRows(t, "old")
-	waitForEqualRows(t, convergeTimeout, m.pops...)
-	old := m.pops[2]
-	old.kill(t)
-	m.pops[0].sql(t, "UPDATE backends SET weight=7")
-	waitForEqualRows(t, convergeTimeout, m.pops[:2]...)
-	p := newPOP(t, old.env...)
-	p.setEnv("EDGEPROXY_DB_PATH", p.db)
-	m.pops[2] = p
+	m := harness.NewMesh(t, 3)
+	m.WriteRows(t, "old")
+	harness.WaitForEqualRows(t, harness.ConvergeTimeout, m.POPs...)
+	old := m.POPs[2]
+	old.Kill(t)
+	m.POPs[0].SQL(t, "UPDATE backends SET weight=7")
+	harness.WaitForEqualRows(t, harness.ConvergeTimeout, m.POPs[:2]...)
+	p := harness.NewPOP(t, old.Env...)
+	p.SetEnv("EDGEPROXY_DB_PATH", p.DB)
+	m.POPs[2] = p
 	began := time.Now()
-	p.start(t)
+	p.Start(t)
 	ready := time.Since(began)
-	if d := m.pops[0].diffTables(p); d != "" {
+	if d := m.POPs[0].DiffTables(p); d != "" {
 		t.Errorf("it is ready and lacks something: %s", d)
 	}
 	if p.Node == old.Node {
 		t.Errorf("with an empty disk it is called %s again", p.Node)
 	}
-	waitForMesh(t, m.pops...)
-	waitForEqualRows(t, convergeTimeout, m.pops...)
+	harness.WaitForMesh(t, m.POPs...)
+	harness.WaitForEqualRows(t, harness.ConvergeTimeout, m.POPs...)
 	t.Logf("an empty disk: ready with all rows after %s, equal in every way after %s", ready, time.Since(began))
-	m.writeRows(t, "new")
-	waitForEqualRows(t, convergeTimeout, m.pops...)
-}
-
-// removeAll deletes files and directories, as rm -rf does.
-func removeAll(t testing.TB, paths ...string) {
-	t.Helper()
-	for _, path := range paths {
-		if err := os.RemoveAll(path); err != nil {
-			t.Fatal(err)
-		}
-	}
+	m.WriteRows(t, "new")
+	harness.WaitForEqualRows(t, harness.ConvergeTimeout, m.POPs...)
 }

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 )
 
 // TestDiskFaults: the n-th call that a POP makes to write its database fails, and all after
@@ -29,9 +30,9 @@ func TestDiskFaults(t *testing.T) {
 			t.Parallel()
 			d := newDiskTest(t)
 			turns := fault.few
-			if isKindEnabled("long") {
+			if harness.IsKindEnabled("long") {
 				turns = nil
-				for n := range rounds(20, 100) {
+				for n := range harness.Rounds(20, 100) {
 					turns = append(turns, n+1)
 				}
 			}
@@ -39,9 +40,9 @@ func TestDiskFaults(t *testing.T) {
 			for _, n := range turns {
 				back = append(back, d.failAndRepair(t, n, fault.errno))
 			}
-			waitForEqualRows(t, convergeTimeout, d.pops...)
-			t.Logf("%d turns; as good as any other POP again %s", len(turns), quantiles(back))
-			if d.bad.log.checkLine("panic") == nil {
+			harness.WaitForEqualRows(t, harness.ConvergeTimeout, d.POPs...)
+			t.Logf("%d turns; as good as any other POP again %s", len(turns), harness.Quantiles(back))
+			if d.bad.Log.CheckLine("panic") == nil {
 				t.Error("it panicked")
 			}
 		})
@@ -50,20 +51,20 @@ func TestDiskFaults(t *testing.T) {
 
 // diskTest is a mesh of two POPs: bad has a disk that can fail, and good sends it rows.
 type diskTest struct {
-	*mesh
-	bad, good  *pop
-	disk       *ioFaults
+	*harness.Mesh
+	bad, good  *harness.POP
+	disk       *harness.IOFaults
 	acked      map[string]bool // by id: whether the write was acknowledged
 	writeCount int
 }
 
 func newDiskTest(t *testing.T, env ...string) *diskTest {
 	t.Helper()
-	m := planMesh(t, 2, env...)
-	d := &diskTest{mesh: m, good: m.pops[0], bad: m.pops[1], disk: injectFaults(t, m.pops[1]), acked: map[string]bool{}}
-	m.start(t)
-	d.good.sql(t, insertSQL(startBackend(t, "sa-1", "sa").row()))
-	eventually(t, waitTimeout, func() error { return d.bad.checkBackend("", "sa-1") })
+	m := harness.PlanMesh(t, 2, env...)
+	d := &diskTest{Mesh: m, good: m.POPs[0], bad: m.POPs[1], disk: harness.InjectFaults(t, m.POPs[1]), acked: map[string]bool{}}
+	m.Start(t)
+	d.good.SQL(t, harness.InsertSQL(harness.StartBackend(t, "sa-1", "sa").Row()))
+	harness.Eventually(t, harness.WaitTimeout, func() error { return d.bad.CheckBackend("", "sa-1") })
 	return d
 }
 
@@ -71,7 +72,7 @@ func newDiskTest(t *testing.T, env ...string) *diskTest {
 func (d *diskTest) byAPI() error {
 	d.writeCount++
 	id := fmt.Sprintf("api-%d", d.writeCount)
-	err := d.bad.changeWithTimeout("POST", "backends", fmt.Sprintf(`{"id":"%s","app":"w","region":"sa","addr":"127.0.0.1:9","healthy":false}`, id), http.StatusCreated)
+	err := d.bad.ChangeWithTimeout("POST", "backends", fmt.Sprintf(`{"id":"%s","app":"w","region":"sa","addr":"127.0.0.1:9","healthy":false}`, id), http.StatusCreated)
 	d.acked[id] = err == nil
 	return err
 }
@@ -79,47 +80,47 @@ func (d *diskTest) byAPI() error {
 // byOther inserts a row, which gets no clients, on the good POP.
 func (d *diskTest) byOther(t *testing.T, id string) {
 	t.Helper()
-	d.good.sql(t, "INSERT INTO backends (id, app, region, wg_ip, port, healthy) VALUES ('"+id+"', 'w', 'sa', '127.0.0.1', 9, 0)")
+	d.good.SQL(t, "INSERT INTO backends (id, app, region, wg_ip, port, healthy) VALUES ('"+id+"', 'w', 'sa', '127.0.0.1', 9, 0)")
 }
 
 // failAndRepair makes the n-th call fail and all after it, and then repairs the disk. It returns how
 // long the POP takes to recover.
 func (d *diskTest) failAndRepair(t *testing.T, n int, errno syscall.Errno) time.Duration {
 	t.Helper()
-	d.disk.arm(n, errno)
+	d.disk.Arm(n, errno)
 	row := 0
-	eventually(t, waitTimeout, func() error { // rows to apply, until the disk fails
+	harness.Eventually(t, harness.WaitTimeout, func() error { // rows to apply, until the disk fails
 		row++
 		d.byOther(t, fmt.Sprintf("row-%d-%d", n, row))
-		return d.disk.checkFailed()
+		return d.disk.CheckFailed()
 	})
 	last := fmt.Sprintf("row-%d-last", n)
 	d.byOther(t, last)
-	eventually(t, waitTimeout, func() error { return d.bad.checkNotReady("routing.db") })
+	harness.Eventually(t, harness.WaitTimeout, func() error { return d.bad.CheckNotReady("routing.db") })
 	if err := d.byAPI(); err == nil {
 		t.Errorf("call %d, %v: a write was acknowledged while nothing can be written", n, errno)
 	}
-	if err := d.bad.checkBackend("", "sa-1"); err != nil {
+	if err := d.bad.CheckBackend("", "sa-1"); err != nil {
 		t.Errorf("call %d, %v: %v", n, errno, err)
 	}
 
-	d.disk.repair()
+	d.disk.Repair()
 	began := time.Now()
-	err := waitFor(waitTimeout, func() error {
-		if got, err := d.bad.query("SELECT count(*) FROM backends WHERE id='" + last + "'"); err != nil || got != "1\n" {
+	err := harness.WaitFor(harness.WaitTimeout, func() error {
+		if got, err := d.bad.Query("SELECT count(*) FROM backends WHERE id='" + last + "'"); err != nil || got != "1\n" {
 			return fmt.Errorf("it has %q of %s: %v", got, last, err)
 		}
-		return d.bad.checkReady()
+		return d.bad.CheckReady()
 	})
 	if err != nil {
-		t.Fatalf("call %d, %v: %v%s", n, errno, err, states(d.pops...))
+		t.Fatalf("call %d, %v: %v%s", n, errno, err, harness.States(d.POPs...))
 	}
 	took := time.Since(began)
 	if err := d.byAPI(); err != nil {
 		t.Errorf("call %d, %v: a write afterwards: %v", n, errno, err)
 	}
 	there := map[string]bool{}
-	for id := range strings.FieldsSeq(d.bad.sql(t, "SELECT id FROM backends WHERE id LIKE 'api-%'")) {
+	for id := range strings.FieldsSeq(d.bad.SQL(t, "SELECT id FROM backends WHERE id LIKE 'api-%'")) {
 		there[id] = true
 	}
 	for id, acked := range d.acked {
@@ -144,26 +145,26 @@ func TestFailedSync(t *testing.T) {
 			if err := d.byAPI(); err != nil {
 				t.Fatal(err)
 			}
-			d.disk.failSyncs(syscall.EIO)
+			d.disk.FailSyncs(syscall.EIO)
 			for range 3 {
 				if err := d.byAPI(); err == nil {
 					t.Fatal("a write was acknowledged that is not on the disk")
 				}
 			}
 			if killed {
-				d.bad.kill(t)
+				d.bad.Kill(t)
 			}
-			d.disk.repair()
+			d.disk.Repair()
 			if killed {
-				d.bad.start(t)
+				d.bad.Start(t)
 			}
-			eventually(t, waitTimeout, d.bad.checkReady)
+			harness.Eventually(t, harness.WaitTimeout, d.bad.CheckReady)
 			if err := d.byAPI(); err != nil {
 				t.Errorf("a write afterwards: %v", err)
 			}
-			waitForEqualRows(t, convergeTimeout, d.pops...)
-			for _, p := range d.pops {
-				if got := p.sql(t, "SELECT group_concat(id, ' ') FROM (SELECT id FROM backends WHERE id LIKE 'api-%' ORDER BY id)"); got != "api-1 api-5\n" {
+			harness.WaitForEqualRows(t, harness.ConvergeTimeout, d.POPs...)
+			for _, p := range d.POPs {
+				if got := p.SQL(t, "SELECT group_concat(id, ' ') FROM (SELECT id FROM backends WHERE id LIKE 'api-%' ORDER BY id)"); got != "api-1 api-5\n" {
 					t.Errorf("%s has %q, want what was acknowledged: api-1 api-5", p.Node, got)
 				}
 			}
@@ -174,22 +175,22 @@ func TestFailedSync(t *testing.T) {
 // TestSlowSync: while each sync takes 300 ms, clients are served as fast as before. Writes are
 // acknowledged late, but reach all POPs.
 func TestSlowSync(t *testing.T) {
-	skipUnlessEnabled(t, "long") // many writes, each of which takes long
+	harness.SkipUnlessEnabled(t, "long") // many writes, each of which takes long
 	t.Parallel()
 	d := newDiskTest(t)
 	clients := func(n int) (took []time.Duration) {
 		for range n {
 			began := time.Now()
-			if err := d.bad.checkBackend("", "sa-1"); err != nil {
+			if err := d.bad.CheckBackend("", "sa-1"); err != nil {
 				t.Error(err)
 			}
 			took = append(took, time.Since(began))
 		}
 		return took
 	}
-	rounds := rounds(100, 1000)
+	rounds := harness.Rounds(100, 1000)
 	before := clients(rounds)
-	d.disk.slowSync(300 * time.Millisecond)
+	d.disk.SlowSync(300 * time.Millisecond)
 	ctx, end := context.WithCancel(t.Context())
 	var writing sync.WaitGroup
 	var acks atomic.Int64
@@ -203,7 +204,7 @@ func TestSlowSync(t *testing.T) {
 	})
 	writing.Go(func() {
 		for i := 0; ctx.Err() == nil; i++ {
-			if err := d.good.write(fmt.Sprintf("UPDATE backends SET weight=%d WHERE id='sa-1'", 1+i%2)); err != nil {
+			if err := d.good.Write(fmt.Sprintf("UPDATE backends SET weight=%d WHERE id='sa-1'", 1+i%2)); err != nil {
 				t.Error(err)
 			}
 		}
@@ -214,18 +215,18 @@ func TestSlowSync(t *testing.T) {
 	}
 	end()
 	writing.Wait()
-	syncs := d.disk.slowSync(0)
-	t.Logf("clients before: %s; with syncs of 300 ms: %s; %d writes acknowledged, %d syncs", quantiles(before), quantiles(during), acks.Load(), syncs)
+	syncs := d.disk.SlowSync(0)
+	t.Logf("clients before: %s; with syncs of 300 ms: %s; %d writes acknowledged, %d syncs", harness.Quantiles(before), harness.Quantiles(during), acks.Load(), syncs)
 	if syncs == 0 {
 		t.Error("nothing was synced")
 	}
-	if isThorough() {
+	if harness.IsThorough() {
 		if b, a := quantile(before, 0.99), quantile(during, 0.99); a > 2*b+50*time.Millisecond {
 			t.Errorf("clients notice: p99 %s, before %s", a, b)
 		}
 	}
-	waitForEqualRows(t, waitTimeout, d.pops...)
-	st, err := getJSON[api.Status](d.bad, "status")
+	harness.WaitForEqualRows(t, harness.WaitTimeout, d.POPs...)
+	st, err := harness.GetJSON[api.Status](d.bad, "status")
 	if err != nil || !st.Ready {
 		t.Errorf("afterwards: %+v, %v", st.Reasons, err)
 	}

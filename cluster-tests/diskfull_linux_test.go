@@ -10,14 +10,15 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 )
 
 // checkFaults returns nil if every POP knows exactly these faults, each given as its POP and words of the
 // error.
 func (d *diskTest) checkFaults(faults ...string) error {
 	slices.Sort(faults)
-	for _, p := range d.pops {
-		st, err := getJSON[api.Status](p, "status")
+	for _, p := range d.POPs {
+		st, err := harness.GetJSON[api.Status](p, "status")
 		if err != nil {
 			return err
 		}
@@ -26,7 +27,7 @@ func (d *diskTest) checkFaults(faults ...string) error {
 			got = append(got, f.POP+" "+f.Error)
 		}
 		slices.Sort(got)
-		if !slices.EqualFunc(got, faults, func(is, want string) bool { return containsAll(is, strings.Fields(want)) }) {
+		if !slices.EqualFunc(got, faults, func(is, want string) bool { return harness.ContainsAll(is, strings.Fields(want)) }) {
 			return fmt.Errorf("%s knows the faults %q, want %q", p.Node, got, faults)
 		}
 	}
@@ -40,74 +41,74 @@ func (d *diskTest) checkFaults(faults ...string) error {
 func TestFullDiskOfRegistrations(t *testing.T) {
 	t.Parallel()
 	certs := t.TempDir()
-	d := newDiskTest(t, longTTL, allowLoopback, "EDGEPROXY_CERT_DIR="+certs, "EDGEPROXY_DB_RELOAD_SECS=60")
-	site := freeAddress(t)
-	d.good.signal(t, syscall.SIGSTOP) // both POPs are on one machine, and bad must be the first to bind the address
-	d.bad.sql(t, insertServiceSQL("site", map[string]string{"listen": site, "mode": "tls-terminate", "sni": "site.example"}))
-	waitForListener(t, site)
-	d.good.signal(t, syscall.SIGCONT)
-	eventually(t, waitTimeout, func() error {
+	d := newDiskTest(t, harness.LongTTL, harness.AllowLoopback, "EDGEPROXY_CERT_DIR="+certs, "EDGEPROXY_DB_RELOAD_SECS=60")
+	site := harness.FreeAddress(t)
+	d.good.Signal(t, syscall.SIGSTOP) // both POPs are on one machine, and bad must be the first to bind the address
+	d.bad.SQL(t, harness.InsertServiceSQL("site", map[string]string{"listen": site, "mode": "tls-terminate", "sni": "site.example"}))
+	harness.WaitForListener(t, site)
+	d.good.Signal(t, syscall.SIGCONT)
+	harness.Eventually(t, harness.WaitTimeout, func() error {
 		return d.checkFaults(d.bad.Node+" has no certificate", d.good.Node+" address is in use")
 	})
-	b := startBackend(t, "sa-2", "sa")
+	b := harness.StartBackend(t, "sa-2", "sa")
 	var a *agent
-	eventually(t, waitTimeout, func() error { // if the disk is slow for a second, the agent chooses the other POP: try again
+	harness.Eventually(t, harness.WaitTimeout, func() error { // if the disk is slow for a second, the agent chooses the other POP: try again
 		if a != nil {
 			a.kill()
 		}
-		a = startAgent(t, b, []*pop{d.bad, d.good})
-		waitForStateOnAll(t, waitTimeout, d.pops, "sa-2", "up")
-		if pop := d.good.heartbeatPOP(t, "sa-2"); pop != d.bad.Node {
+		a = startAgent(t, b, []*harness.POP{d.bad, d.good})
+		harness.WaitForStateOnAll(t, harness.WaitTimeout, d.POPs, "sa-2", "up")
+		if pop := d.good.HeartbeatPOP(t, "sa-2"); pop != d.bad.Node {
 			return fmt.Errorf("it registered with %s", pop)
 		}
 		return nil
 	})
-	d.bad.register(t, startBackend(t, "sa-3", "sa"), "") // which has no agent
-	waitForStateOnAll(t, waitTimeout, d.pops, "sa-3", "expired")
+	d.bad.Register(t, harness.StartBackend(t, "sa-3", "sa"), "") // which has no agent
+	harness.WaitForStateOnAll(t, harness.WaitTimeout, d.POPs, "sa-3", "expired")
 	beat := func(code int, words string) error {
-		if a := d.bad.mustRequest(t, "POST", "/api/v1/heartbeat/sa-3", ""); a.code != code || !strings.Contains(a.body, words) {
-			return fmt.Errorf("a heartbeat is answered %d %s, want %d %s", a.code, a.body, code, words)
+		if a := d.bad.MustRequest(t, "POST", "/api/v1/heartbeat/sa-3", ""); a.Code != code || !strings.Contains(a.Body, words) {
+			return fmt.Errorf("a heartbeat is answered %d %s, want %d %s", a.Code, a.Body, code, words)
 		}
 		return nil
 	}
 	stays := func(d *diskTest, within time.Duration) {
 		t.Helper()
 		for end := time.Now().Add(within); time.Now().Before(end); <-time.After(50 * time.Millisecond) {
-			for _, p := range d.pops {
-				if state := p.backendStates(t)["sa-2"]; state != "up" {
-					t.Fatalf("%s has it as %s: %s", p.Node, state, p.backends(t)["sa-2"].Why)
+			for _, p := range d.POPs {
+				if state := p.BackendStates(t)["sa-2"]; state != "up" {
+					t.Fatalf("%s has it as %s: %s", p.Node, state, p.Backends(t)["sa-2"].Why)
 				}
 			}
 		}
 	}
 
-	d.disk.arm(1, syscall.ENOSPC)
-	newTestCA(t).issue(t, "site.example").install(t, certs+"/site")
+	d.disk.Arm(1, syscall.ENOSPC)
+	harness.NewCA(t).Issue(t, "site.example").Install(t, certs+"/site")
 	stays(d, 7*time.Second)
-	eventually(t, waitTimeout, func() error { return beat(http.StatusServiceUnavailable, "disk") })
-	waitForStateOnAll(t, waitTimeout, []*pop{d.bad}, "sa-3", "up")
+	harness.Eventually(t, harness.WaitTimeout, func() error { return beat(http.StatusServiceUnavailable, "disk") })
+	harness.WaitForStateOnAll(t, harness.WaitTimeout, []*harness.POP{d.bad}, "sa-3", "up")
 	stays(d, 4*time.Second)
-	if err := d.disk.checkFailed(); err != nil {
+	if err := d.disk.CheckFailed(); err != nil {
 		t.Error(err)
 	}
-	if pop := d.good.heartbeatPOP(t, "sa-2"); pop != d.good.Node {
+	if pop := d.good.HeartbeatPOP(t, "sa-2"); pop != d.good.Node {
 		t.Errorf("the last heartbeat was %s's", pop)
 	}
 
-	d.disk.repair()
-	eventually(t, waitTimeout, d.bad.checkReady)
-	eventually(t, waitTimeout, func() error { return d.checkFaults(d.good.Node + " address is in use") })
-	eventually(t, waitTimeout, func() error {
+	d.disk.Repair()
+	harness.Eventually(t, harness.WaitTimeout, d.bad.CheckReady)
+	harness.Eventually(t, harness.WaitTimeout, func() error { return d.checkFaults(d.good.Node + " address is in use") })
+	harness.Eventually(t, harness.WaitTimeout, func() error {
 		if err := beat(http.StatusOK, ""); err != nil {
 			return err
 		}
-		return checkStateOnAll(t, d.pops, "sa-3", "up")
+		return harness.CheckStateOnAll(t, d.POPs, "sa-3", "up")
 	})
 
-	d.disk.slowSync(4 * time.Second) // writes block instead of failing
-	eventually(t, waitTimeout, func() error { return beat(http.StatusServiceUnavailable, "too long") })
+	d.disk.SlowSync(4 * time.Second) // writes block instead of failing
+	harness.Eventually(t, harness.WaitTimeout, func() error { return beat(http.StatusServiceUnavailable, "too long") })
 	stays(d, 8*time.Second)
-	d.disk.slowSync(0)
+	d.disk.SlowSync(0)
 	stays(d, 4*time.Second)
-	waitForEqualRows(t, convergeTimeout, d.pops...)
+	harness.WaitForEqualRows(t, harness.ConvergeTimeout, d.POPs...)
 }

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 	"github.com/edgeproxy/edgeproxy/internal/testhost"
 )
 
@@ -26,8 +27,8 @@ func TestDNSByGetaddrinfo(t *testing.T) {
 		t.Skip("needs a getent with " + allFamilies)
 	}
 	host := testhost.New()
-	p := startPOP(t, shopRows(), "EDGEPROXY_DNS_ADDR="+host+":53", noHealthChecks)
-	conf := filepath.Join(p.dir, "resolv.conf")
+	p := harness.StartPOP(t, shopRows(), "EDGEPROXY_DNS_ADDR="+host+":53", harness.NoHealthChecks)
+	conf := filepath.Join(p.Dir, "resolv.conf")
 	if err := os.WriteFile(conf, []byte("nameserver "+host+"\nsearch internal\noptions timeout:5\n"), 0o644); err != nil {
 		t.Fatal(err)
 	}
@@ -61,7 +62,7 @@ func TestDNSByGetaddrinfo(t *testing.T) {
 // whatever the setting says.
 func TestDNSSocketActivation(t *testing.T) {
 	t.Parallel()
-	ln := listen(t)
+	ln := harness.Listen(t)
 	defer ln.Close()
 	conn, err := net.ListenPacket("udp", ln.Addr().String())
 	if err != nil {
@@ -78,18 +79,18 @@ func TestDNSSocketActivation(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer udp.Close()
-	p := newPOP(t, noHealthChecks)
-	p.wrap = func(cmd *exec.Cmd) {
+	p := harness.NewPOP(t, harness.NoHealthChecks)
+	p.Wrap = func(cmd *exec.Cmd) {
 		cmd.Args = append([]string{"sh", "-c", `LISTEN_PID=$$ LISTEN_FDS=2 LISTEN_FDNAMES=dns:dnsudp exec "$0" "$@"`}, cmd.Args...)
 		cmd.Path, cmd.ExtraFiles = "/bin/sh", []*os.File{tcp, udp}
 	}
-	p.seed(t, shopRows()...)
-	p.start(t)
+	p.Seed(t, shopRows()...)
+	p.Start(t)
 	if p.DNS != ln.Addr().String() {
 		t.Errorf("it answers at %q, want %s", p.DNS, ln.Addr())
 	}
 	for _, byTCP := range []bool{false, true} {
-		if got := p.dig(t, lookup{name: "nearest.shop.internal", qtype: "A", tcp: byTCP}); got != "10.50.1.1" {
+		if got := p.Dig(t, harness.Lookup{Name: "nearest.shop.internal", Qtype: "A", TCP: byTCP}); got != "10.50.1.1" {
 			t.Errorf("tcp %v: %q", byTCP, got)
 		}
 	}
@@ -98,21 +99,21 @@ func TestDNSSocketActivation(t *testing.T) {
 // TestDNSHalfActivated: with only one of systemd's two sockets, DNS is off, and the log says why.
 func TestDNSHalfActivated(t *testing.T) {
 	t.Parallel()
-	ln := listen(t)
+	ln := harness.Listen(t)
 	defer ln.Close()
 	tcp, err := ln.File()
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer tcp.Close()
-	p := newPOP(t)
-	p.wrap = func(cmd *exec.Cmd) {
+	p := harness.NewPOP(t)
+	p.Wrap = func(cmd *exec.Cmd) {
 		cmd.Args = append([]string{"sh", "-c", `LISTEN_PID=$$ LISTEN_FDS=1 LISTEN_FDNAMES=dns exec "$0" "$@"`}, cmd.Args...)
 		cmd.Path, cmd.ExtraFiles = "/bin/sh", []*os.File{tcp}
 	}
-	p.start(t)
-	p.expectLog(t, "DNS is off", "dnsudp")
-	if lines := p.log.lines("DNS is off"); p.DNS != "" || len(lines) != 1 || !strings.Contains(lines[0], "dnsudp") {
+	p.Start(t)
+	p.ExpectLog(t, "DNS is off", "dnsudp")
+	if lines := p.Log.Lines("DNS is off"); p.DNS != "" || len(lines) != 1 || !strings.Contains(lines[0], "dnsudp") {
 		t.Errorf("DNS at %q, said %q", p.DNS, lines)
 	}
 }

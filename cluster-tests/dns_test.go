@@ -12,60 +12,61 @@ import (
 	"testing"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 	"github.com/miekg/dns"
 )
 
 // rowAt returns a row at an address where no backend has to run.
-func rowAt(id, app, region, addr string) row {
-	r := backendRow(id, region, netip.MustParseAddrPort(addr))
-	r.app = app
+func rowAt(id, app, region, addr string) harness.Row {
+	r := harness.BackendRow(id, region, netip.MustParseAddrPort(addr))
+	r.App = app
 	return r
 }
 
 // shopRows returns the rows of an app with a backend in each of three regions.
-func shopRows() []row {
-	return []row{rowAt("sa-a", "shop", "sa", "10.50.1.1:8080"), rowAt("eu-a", "shop", "eu", "10.50.3.1:8443"), rowAt("us-six", "shop", "us", "[fd50:ed9e:0:2::1]:80")}
+func shopRows() []harness.Row {
+	return []harness.Row{rowAt("sa-a", "shop", "sa", "10.50.1.1:8080"), rowAt("eu-a", "shop", "eu", "10.50.3.1:8443"), rowAt("us-six", "shop", "us", "[fd50:ed9e:0:2::1]:80")}
 }
 
 // TestDNS: a POP answers queries for every kind of name and record.
 func TestDNS(t *testing.T) {
 	t.Parallel()
-	p := startPOP(t, shopRows(), withDNS, noHealthChecks, "EDGEPROXY_NODE_ID=sa-pop", "EDGEPROXY_ADVERTISE_ADDR=127.0.0.1")
+	p := harness.StartPOP(t, shopRows(), harness.WithDNS, harness.NoHealthChecks, "EDGEPROXY_NODE_ID=sa-pop", "EDGEPROXY_ADVERTISE_ADDR=127.0.0.1")
 	for _, c := range []struct {
-		lookup
+		harness.Lookup
 		want string
 	}{
-		{lookup{name: "shop.internal", qtype: "A"}, "10.50.1.1\n10.50.3.1"},
-		{lookup{name: "shop.internal", qtype: "AAAA"}, "fd50:ed9e:0:2::1"},
-		{lookup{name: "SHOP.Internal", qtype: "A", tcp: true}, "10.50.1.1\n10.50.3.1"},
-		{lookup{name: "eu.shop.internal", qtype: "A"}, "10.50.3.1"},
-		{lookup{name: "nearest.shop.internal", qtype: "A"}, "10.50.1.1"},
-		{lookup{name: "nearest.shop.internal", qtype: "A", subnet: "78.46.0.0/24"}, "10.50.3.1"},
-		{lookup{name: "shop.internal", qtype: "A", subnet: "2003::/32"}, "10.50.3.1\n10.50.1.1"},
-		{lookup{name: "shop.internal", qtype: "A", subnet: "200.160.2.0/24"}, "10.50.1.1\n10.50.3.1"},
-		{lookup{name: "sa-a.backends.internal", qtype: "A"}, "10.50.1.1"},
-		{lookup{name: "eu.backends.internal", qtype: "A"}, "10.50.3.1"},
-		{lookup{name: "sa-pop.pops.internal", qtype: "A"}, "127.0.0.1"},
-		{lookup{name: "sa.pops.internal", qtype: "A"}, "127.0.0.1"},
-		{lookup{name: "_shop._tcp.internal", qtype: "SRV"}, "0 100 8080 sa-a.backends.internal.\n2 100 80 us-six.backends.internal.\n2 100 8443 eu-a.backends.internal."},
-		{lookup{name: "regions.internal", qtype: "TXT"}, `"eu,sa,us"`},
-		{lookup{name: "pops.internal", qtype: "TXT"}, `"node=sa-pop,region=sa,ip=127.0.0.1"`},
-		{lookup{name: "1.3.50.10.in-addr.arpa", qtype: "PTR"}, "eu-a.backends.internal."},
-		{lookup{name: "1.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.2.0.0.0.0.0.0.0.e.9.d.e.0.5.d.f.ip6.arpa", qtype: "PTR"}, "us-six.backends.internal."},
-		{lookup{name: "internal", qtype: "NS"}, "ns.internal."},
-		{lookup{name: "ns.internal", qtype: "A"}, "127.0.0.1"},
-		{lookup{name: "shop.internal", qtype: "MX"}, ""},
-		{lookup{name: "nobody.internal", qtype: "A"}, ""},
+		{harness.Lookup{Name: "shop.internal", Qtype: "A"}, "10.50.1.1\n10.50.3.1"},
+		{harness.Lookup{Name: "shop.internal", Qtype: "AAAA"}, "fd50:ed9e:0:2::1"},
+		{harness.Lookup{Name: "SHOP.Internal", Qtype: "A", TCP: true}, "10.50.1.1\n10.50.3.1"},
+		{harness.Lookup{Name: "eu.shop.internal", Qtype: "A"}, "10.50.3.1"},
+		{harness.Lookup{Name: "nearest.shop.internal", Qtype: "A"}, "10.50.1.1"},
+		{harness.Lookup{Name: "nearest.shop.internal", Qtype: "A", Subnet: "78.46.0.0/24"}, "10.50.3.1"},
+		{harness.Lookup{Name: "shop.internal", Qtype: "A", Subnet: "2003::/32"}, "10.50.3.1\n10.50.1.1"},
+		{harness.Lookup{Name: "shop.internal", Qtype: "A", Subnet: "200.160.2.0/24"}, "10.50.1.1\n10.50.3.1"},
+		{harness.Lookup{Name: "sa-a.backends.internal", Qtype: "A"}, "10.50.1.1"},
+		{harness.Lookup{Name: "eu.backends.internal", Qtype: "A"}, "10.50.3.1"},
+		{harness.Lookup{Name: "sa-pop.pops.internal", Qtype: "A"}, "127.0.0.1"},
+		{harness.Lookup{Name: "sa.pops.internal", Qtype: "A"}, "127.0.0.1"},
+		{harness.Lookup{Name: "_shop._tcp.internal", Qtype: "SRV"}, "0 100 8080 sa-a.backends.internal.\n2 100 80 us-six.backends.internal.\n2 100 8443 eu-a.backends.internal."},
+		{harness.Lookup{Name: "regions.internal", Qtype: "TXT"}, `"eu,sa,us"`},
+		{harness.Lookup{Name: "pops.internal", Qtype: "TXT"}, `"node=sa-pop,region=sa,ip=127.0.0.1"`},
+		{harness.Lookup{Name: "1.3.50.10.in-addr.arpa", Qtype: "PTR"}, "eu-a.backends.internal."},
+		{harness.Lookup{Name: "1.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.2.0.0.0.0.0.0.0.e.9.d.e.0.5.d.f.ip6.arpa", Qtype: "PTR"}, "us-six.backends.internal."},
+		{harness.Lookup{Name: "internal", Qtype: "NS"}, "ns.internal."},
+		{harness.Lookup{Name: "ns.internal", Qtype: "A"}, "127.0.0.1"},
+		{harness.Lookup{Name: "shop.internal", Qtype: "MX"}, ""},
+		{harness.Lookup{Name: "nobody.internal", Qtype: "A"}, ""},
 	} {
-		if got := p.dig(t, c.lookup); got != c.want {
-			t.Errorf("%+v: %q, want %q", c.lookup, got, c.want)
+		if got := p.Dig(t, c.Lookup); got != c.want {
+			t.Errorf("%+v: %q, want %q", c.Lookup, got, c.want)
 		}
 	}
 	for name, want := range map[string]int{
 		"nobody.internal": dns.RcodeNameError, "pops.internal": dns.RcodeSuccess, "backends.internal": dns.RcodeSuccess,
 		"ap.shop.internal": dns.RcodeNameError, "example.com": dns.RcodeRefused, "9.9.50.10.in-addr.arpa": dns.RcodeNameError,
 	} {
-		m := p.mustQueryDNS(t, lookup{name: name, qtype: "A"})
+		m := p.MustQueryDNS(t, harness.Lookup{Name: name, Qtype: "A"})
 		if m.Rcode != want || len(m.Answer) > 0 {
 			t.Errorf("%s: %v, want %s without an answer", name, m, dns.RcodeToString[want])
 		}
@@ -76,13 +77,13 @@ func TestDNS(t *testing.T) {
 			t.Errorf("%s: %v, want the SOA, for 5 s", name, m.Ns)
 		}
 	}
-	if st := p.status(t); st.DNS != p.DNS || st.DNS == "" {
+	if st := p.Status(t); st.DNS != p.DNS || st.DNS == "" {
 		t.Errorf("status says %q, the address file %q", st.DNS, p.DNS)
 	}
-	if n := p.metric(t, "edgeproxy_dns_queries_total", `proto="udp"`, `rcode="NXDOMAIN"`); n < 3 {
+	if n := p.Metric(t, "edgeproxy_dns_queries_total", `proto="udp"`, `rcode="NXDOMAIN"`); n < 3 {
 		t.Errorf("%v answers NXDOMAIN counted, want 3 at least", n)
 	}
-	if n := p.metric(t, "edgeproxy_bindings"); n != 0 {
+	if n := p.Metric(t, "edgeproxy_bindings"); n != 0 {
 		t.Errorf("%v bindings after queries, want none", n)
 	}
 }
@@ -91,8 +92,8 @@ func TestDNS(t *testing.T) {
 // TXT records, and the names of addresses.
 func TestDNSResolvers(t *testing.T) {
 	t.Parallel()
-	p := startPOP(t, shopRows(), withDNS, noHealthChecks)
-	r := p.resolver()
+	p := harness.StartPOP(t, shopRows(), harness.WithDNS, harness.NoHealthChecks)
+	r := p.Resolver()
 	addrs, err := r.LookupHost(t.Context(), "shop.internal.")
 	slices.Sort(addrs)
 	if want := []string{"10.50.1.1", "10.50.3.1", "fd50:ed9e:0:2::1"}; err != nil || !slices.Equal(addrs, want) {
@@ -108,7 +109,7 @@ func TestDNSResolvers(t *testing.T) {
 	if names, err := r.LookupAddr(t.Context(), "10.50.1.1"); err != nil || !slices.Equal(names, []string{"sa-a.backends.internal."}) {
 		t.Errorf("%q, %v", names, err)
 	}
-	if _, err := r.LookupHost(t.Context(), "nobody.internal."); !isNotFound(err) {
+	if _, err := r.LookupHost(t.Context(), "nobody.internal."); !harness.IsNotFound(err) {
 		t.Errorf("a name that is not there: %v", err)
 	}
 }
@@ -118,13 +119,13 @@ func TestDNSResolvers(t *testing.T) {
 // first with EDNS and DO, which a server may not know.
 func TestDNSLikeSystemdResolved(t *testing.T) {
 	t.Parallel()
-	p := startPOP(t, shopRows(), withDNS, noHealthChecks)
+	p := harness.StartPOP(t, shopRows(), harness.WithDNS, harness.NoHealthChecks)
 	conn, err := net.Dial("udp", p.DNS)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer conn.Close()
-	_ = conn.SetDeadline(time.Now().Add(waitTimeout))
+	_ = conn.SetDeadline(time.Now().Add(harness.WaitTimeout))
 	name := strings.Map(func(c rune) rune {
 		if rand.N(2) == 0 {
 			return []rune(strings.ToUpper(string(c)))[0]
@@ -161,56 +162,56 @@ func TestDNSLikeSystemdResolved(t *testing.T) {
 // another POP usually change within 100 ms.
 func TestDNSFollowsTheMesh(t *testing.T) {
 	t.Parallel()
-	m := newMesh(t, 2, withDNS, noHealthChecks)
-	writer := openSQL(t, m.pops[0].db)
+	m := harness.NewMesh(t, 2, harness.WithDNS, harness.NoHealthChecks)
+	writer := harness.OpenSQL(t, m.POPs[0].DB)
 	var took []time.Duration
 	change := func(statement, name string, want ...string) {
 		t.Helper()
-		writer.exec(t, statement)
+		writer.Exec(t, statement)
 		began := time.Now()
-		if err := pollFast(func() error { return m.pops[1].checkAddresses(name, want...) }); err != nil {
-			t.Fatal(err, states(m.pops...))
+		if err := pollFast(func() error { return m.POPs[1].CheckAddresses(name, want...) }); err != nil {
+			t.Fatal(err, harness.States(m.POPs...))
 		}
 		took = append(took, time.Since(began))
 		<-time.After(20 * time.Millisecond)
 	}
-	change(insertSQL(rowAt("a", "shop", "sa", "10.50.1.1:80")), "shop.internal", "10.50.1.1")
-	for i := range rounds(10, 100) {
+	change(harness.InsertSQL(rowAt("a", "shop", "sa", "10.50.1.1:80")), "shop.internal", "10.50.1.1")
+	for i := range harness.Rounds(10, 100) {
 		two := fmt.Sprintf("10.50.1.%d", 2+i%200)
-		change(insertSQL(rowAt("b", "shop", "us", two+":80")), "shop.internal", "10.50.1.1", two)
+		change(harness.InsertSQL(rowAt("b", "shop", "us", two+":80")), "shop.internal", "10.50.1.1", two)
 		change("UPDATE backends SET wg_ip='10.50.2.1' WHERE id='b'", "b.backends.internal", "10.50.2.1")
 		change("DELETE FROM backends WHERE id='b'", "shop.internal", "10.50.1.1")
 	}
-	t.Logf("from the commit on one POP to the answer of the other: %s", quantiles(took))
+	t.Logf("from the commit on one POP to the answer of the other: %s", harness.Quantiles(took))
 	slices.Sort(took)
 	part := 4 // a quarter must be in time; other tests may delay the rest
-	if isKindEnabled("long") {
+	if harness.IsKindEnabled("long") {
 		part = 2
 	}
 	if at := took[len(took)/part]; at > 100*time.Millisecond {
 		t.Errorf("one in %d of the changes took less than %s only, want 100 ms", part, at)
 	}
-	if err := waitFor(waitTimeout, func() error {
-		text := m.pops[0].dig(t, lookup{name: "pops.internal", qtype: "TXT"})
+	if err := harness.WaitFor(harness.WaitTimeout, func() error {
+		text := m.POPs[0].Dig(t, harness.Lookup{Name: "pops.internal", Qtype: "TXT"})
 		if strings.Count(text, "node=") != 2 || !strings.Contains(text, "region=us") {
 			return fmt.Errorf("POPs: %s", text)
 		}
-		return m.pops[0].checkAddresses(m.pops[1].Node+".pops.internal", strings.Split(m.pops[1].setting("EDGEPROXY_GOSSIP_ADDR"), ":")[0])
+		return m.POPs[0].CheckAddresses(m.POPs[1].Node+".pops.internal", strings.Split(m.POPs[1].Setting("EDGEPROXY_GOSSIP_ADDR"), ":")[0])
 	}); err != nil {
 		t.Error(err)
 	}
 }
 
-// newStoppableBackendAt is newStoppableBackend at another IP address of this machine.
-func newStoppableBackendAt(t testing.TB, host string) *stoppableBackend {
+// newStoppableBackendAt is NewStoppableBackend at another IP address of this machine.
+func newStoppableBackendAt(t testing.TB, host string) *harness.StoppableBackend {
 	t.Helper()
 	ln, err := net.Listen("tcp", host+":0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	d := &stoppableBackend{open: map[net.Conn]bool{}, addr: addrOf(ln)}
-	d.serve(ln)
-	t.Cleanup(d.stop)
+	d := &harness.StoppableBackend{Open: map[net.Conn]bool{}, Addr: harness.AddrOf(ln)}
+	d.Serve(ln)
+	t.Cleanup(d.Stop)
 	return d
 }
 
@@ -221,51 +222,51 @@ func TestDNSLeavesOut(t *testing.T) {
 		t.Skip("needs more addresses of this machine than one")
 	}
 	one, two := newStoppableBackendAt(t, "127.0.0.5"), newStoppableBackendAt(t, "127.0.0.6")
-	a, b := backendRow("a", "sa", one.addr), backendRow("b", "sa", two.addr)
-	a.hard = 1
-	p := startPOP(t, []row{a, b}, withDNS, noAffinity, "EDGEPROXY_HEALTH_CHECK=tcp interval=200ms timeout=1s rise=1 fall=1")
+	a, b := harness.BackendRow("a", "sa", one.Addr), harness.BackendRow("b", "sa", two.Addr)
+	a.Hard = 1
+	p := harness.StartPOP(t, []harness.Row{a, b}, harness.WithDNS, harness.NoAffinity, "EDGEPROXY_HEALTH_CHECK=tcp interval=200ms timeout=1s rise=1 fall=1")
 	is := func(want ...string) {
 		t.Helper()
-		eventually(t, waitTimeout, func() error { return p.checkAddresses("myapp.internal", want...) })
+		harness.Eventually(t, harness.WaitTimeout, func() error { return p.CheckAddresses("myapp.internal", want...) })
 	}
 	is("127.0.0.5", "127.0.0.6")
-	p.sql(t, "UPDATE backends SET healthy=0 WHERE id='b'")
+	p.SQL(t, "UPDATE backends SET healthy=0 WHERE id='b'")
 	is("127.0.0.5")
-	v := p.connectToBackend(t, "")
-	eventually(t, waitTimeout, func() error { return p.checkState("a", "full") })
+	v := p.ConnectToBackend(t, "")
+	harness.Eventually(t, harness.WaitTimeout, func() error { return p.CheckState("a", "full") })
 	is("127.0.0.5") // full, but the only one
-	p.sql(t, "UPDATE backends SET healthy=1 WHERE id='b'")
+	p.SQL(t, "UPDATE backends SET healthy=1 WHERE id='b'")
 	is("127.0.0.6")
 	v.Close()
 	is("127.0.0.5", "127.0.0.6")
-	two.stop()
+	two.Stop()
 	is("127.0.0.5")
-	one.stop()
-	eventually(t, waitTimeout, func() error { return errors.Join(p.checkState("a", "down"), p.checkState("b", "down")) })
+	one.Stop()
+	harness.Eventually(t, harness.WaitTimeout, func() error { return errors.Join(p.CheckState("a", "down"), p.CheckState("b", "down")) })
 	is("127.0.0.5", "127.0.0.6") // better an address that may be down than none
 }
 
 // TestDNSLarge: an answer that is too large for a UDP packet is truncated, and complete by TCP.
 func TestDNSLarge(t *testing.T) {
 	t.Parallel()
-	var rows []row
+	var rows []harness.Row
 	for i := range 60 {
 		rows = append(rows, rowAt(fmt.Sprintf("a-backend-of-the-shop-%02d", i), "shop", "sa", fmt.Sprintf("10.50.1.%d:80", i+1)))
 	}
-	p := startPOP(t, rows, withDNS, noHealthChecks)
-	all := lookup{name: "_shop._tcp.internal", qtype: "SRV"}
-	m := p.mustQueryDNS(t, all)
+	p := harness.StartPOP(t, rows, harness.WithDNS, harness.NoHealthChecks)
+	all := harness.Lookup{Name: "_shop._tcp.internal", Qtype: "SRV"}
+	m := p.MustQueryDNS(t, all)
 	if m.Compress = true; !m.Truncated || m.Len() > 1232 {
 		t.Errorf("by UDP: truncated %v, %d bytes", m.Truncated, m.Len())
 	}
-	if n := len(strings.Split(p.dig(t, all), "\n")); n != 60 { // dig asks again by TCP
+	if n := len(strings.Split(p.Dig(t, all), "\n")); n != 60 { // dig asks again by TCP
 		t.Errorf("dig has %d records, want 60", n)
 	}
-	all.tcp = true
-	if m := p.mustQueryDNS(t, all); m.Truncated || len(m.Answer) != 60 || len(m.Extra) != 61 {
+	all.TCP = true
+	if m := p.MustQueryDNS(t, all); m.Truncated || len(m.Answer) != 60 || len(m.Extra) != 61 {
 		t.Errorf("by TCP: truncated %v, %d records, %d more", m.Truncated, len(m.Answer), len(m.Extra))
 	}
-	if m := p.mustQueryDNS(t, lookup{name: "shop.internal", qtype: "A"}); len(m.Answer) != 8 || m.Truncated {
+	if m := p.MustQueryDNS(t, harness.Lookup{Name: "shop.internal", Qtype: "A"}); len(m.Answer) != 8 || m.Truncated {
 		t.Errorf("%d addresses, want the 8 best", len(m.Answer))
 	}
 }
@@ -273,8 +274,8 @@ func TestDNSLarge(t *testing.T) {
 // TestDNSJunk: thousands of packets that are no queries do the POP no harm.
 func TestDNSJunk(t *testing.T) {
 	t.Parallel()
-	p := startPOP(t, shopRows(), withDNS, noHealthChecks)
-	r := newRand(t)
+	p := harness.StartPOP(t, shopRows(), harness.WithDNS, harness.NoHealthChecks)
+	r := harness.NewRand(t)
 	good, err := new(dns.Msg).SetQuestion("shop.internal.", dns.TypeA).SetEdns0(1232, true).Pack()
 	if err != nil {
 		t.Fatal(err)
@@ -311,8 +312,8 @@ func TestDNSJunk(t *testing.T) {
 		_, _ = tcp.Write(append(junk(), junk()...)) // the POP may have closed the connection
 		tcp.Close()
 	}
-	eventually(t, waitTimeout, func() error { return p.checkAddresses("shop.internal", "10.50.1.1", "10.50.3.1") })
-	if err := p.checkReady(); err != nil {
+	harness.Eventually(t, harness.WaitTimeout, func() error { return p.CheckAddresses("shop.internal", "10.50.1.1", "10.50.3.1") })
+	if err := p.CheckReady(); err != nil {
 		t.Error(err)
 	}
 }
@@ -321,16 +322,16 @@ func TestDNSJunk(t *testing.T) {
 // servers, here to another POP with its own domain.
 func TestDNSForwards(t *testing.T) {
 	t.Parallel()
-	other := startPOP(t, shopRows(), withDNS, noHealthChecks, "EDGEPROXY_DNS_DOMAIN=mesh.example")
-	p := startPOP(t, nil, withDNS, noHealthChecks, "EDGEPROXY_DNS_FORWARD="+freeAddress(t)+","+other.DNS)
-	m := p.mustQueryDNS(t, lookup{name: "shop.mesh.example", qtype: "A"})
+	other := harness.StartPOP(t, shopRows(), harness.WithDNS, harness.NoHealthChecks, "EDGEPROXY_DNS_DOMAIN=mesh.example")
+	p := harness.StartPOP(t, nil, harness.WithDNS, harness.NoHealthChecks, "EDGEPROXY_DNS_FORWARD="+harness.FreeAddress(t)+","+other.DNS)
+	m := p.MustQueryDNS(t, harness.Lookup{Name: "shop.mesh.example", Qtype: "A"})
 	if len(m.Answer) != 2 || m.Authoritative || !m.RecursionAvailable {
 		t.Errorf("forwarded: %v", m)
 	}
-	if m := p.mustQueryDNS(t, lookup{name: "nobody.mesh.example", qtype: "A", tcp: true}); m.Rcode != dns.RcodeNameError || len(m.Ns) != 1 {
+	if m := p.MustQueryDNS(t, harness.Lookup{Name: "nobody.mesh.example", Qtype: "A", TCP: true}); m.Rcode != dns.RcodeNameError || len(m.Ns) != 1 {
 		t.Errorf("forwarded: %v", m)
 	}
-	if m := other.mustQueryDNS(t, lookup{name: "shop.internal", qtype: "A"}); m.Rcode != dns.RcodeRefused {
+	if m := other.MustQueryDNS(t, harness.Lookup{Name: "shop.internal", Qtype: "A"}); m.Rcode != dns.RcodeRefused {
 		t.Errorf("not forwarded: %v", m)
 	}
 }
@@ -343,5 +344,5 @@ func TestDNSAddressTaken(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer taken.Close()
-	newPOP(t, "EDGEPROXY_DNS_ADDR="+taken.LocalAddr().String()).checkStartFails(t, 1, "EDGEPROXY_DNS_ADDR", "in use", "choose another port")
+	harness.NewPOP(t, "EDGEPROXY_DNS_ADDR="+taken.LocalAddr().String()).CheckStartFails(t, 1, "EDGEPROXY_DNS_ADDR", "in use", "choose another port")
 }

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 	"github.com/miekg/dns"
 )
 
@@ -152,13 +153,13 @@ func dnsQuestions(t testing.TB) (packets [][]byte) {
 //
 //	EDGEPROXY_TEST=soak go test ./cluster-tests -run DNSLoad -minutes 1 -v
 func TestDNSLoad(t *testing.T) {
-	skipUnlessEnabled(t, "soak")
+	harness.SkipUnlessEnabled(t, "soak")
 	lasts := time.Minute
 	if *nemesisMinutes > 0 {
 		lasts = time.Duration(*nemesisMinutes * float64(time.Minute))
 	}
 	const sockets, rate = 8, 5000.0
-	var rows []row
+	var rows []harness.Row
 	for app := range 3 {
 		for i, region := range []string{"sa", "us", "eu"} {
 			for n := range 30 {
@@ -166,7 +167,7 @@ func TestDNSLoad(t *testing.T) {
 			}
 		}
 	}
-	p := startPOP(t, rows, withDNS, noHealthChecks, "EDGEPROXY_LOG_LEVEL=info")
+	p := harness.StartPOP(t, rows, harness.WithDNS, harness.NoHealthChecks, "EDGEPROXY_LOG_LEVEL=info")
 	l := &dnsLoad{addr: p.DNS, packets: dnsQuestions(t), rcodes: map[int]int{}}
 	var all sync.WaitGroup
 	failed := make(chan error, sockets)
@@ -178,7 +179,7 @@ func TestDNSLoad(t *testing.T) {
 	}
 	all.Go(func() {
 		callAtRate(5, lasts, func(i int) {
-			p.sql(t, fmt.Sprintf("UPDATE backends SET weight=%d WHERE id='app-1-us-%d'", 1+i%9, i%30))
+			p.SQL(t, fmt.Sprintf("UPDATE backends SET weight=%d WHERE id='app-1-us-%d'", 1+i%9, i%30))
 		})
 	})
 	all.Wait()
@@ -187,10 +188,10 @@ func TestDNSLoad(t *testing.T) {
 			t.Error(err)
 		}
 	}
-	t.Logf("%d queries in %s, %.0f/s, rcodes %v, %d lost: %s", len(l.latencies), lasts, float64(len(l.latencies))/lasts.Seconds(), l.rcodes, l.lost.Load(), quantiles(l.latencies))
+	t.Logf("%d queries in %s, %.0f/s, rcodes %v, %d lost: %s", len(l.latencies), lasts, float64(len(l.latencies))/lasts.Seconds(), l.rcodes, l.lost.Load(), harness.Quantiles(l.latencies))
 	t.Logf("the POP took %.0f %% of a core; %.1f %% of its answers in 1 ms, from the packet on",
-		100*p.metric(t, "process_cpu_seconds_total")/lasts.Seconds(),
-		100*p.metric(t, "edgeproxy_dns_answer_seconds_bucket", `le="0.001"`)/p.metric(t, "edgeproxy_dns_answer_seconds_count"))
+		100*p.Metric(t, "process_cpu_seconds_total")/lasts.Seconds(),
+		100*p.Metric(t, "edgeproxy_dns_answer_seconds_bucket", `le="0.001"`)/p.Metric(t, "edgeproxy_dns_answer_seconds_count"))
 	if l.firstErr != nil {
 		t.Error(l.firstErr)
 	}
@@ -205,7 +206,7 @@ func TestDNSLoad(t *testing.T) {
 	if want := int(0.99 * rate * lasts.Seconds()); len(l.latencies) < want {
 		t.Errorf("%d queries answered, want %d", len(l.latencies), want)
 	}
-	if quick := p.metric(t, "edgeproxy_dns_answer_seconds_bucket", `le="0.005"`) / p.metric(t, "edgeproxy_dns_answer_seconds_count"); quick < 0.99 {
+	if quick := p.Metric(t, "edgeproxy_dns_answer_seconds_bucket", `le="0.005"`) / p.Metric(t, "edgeproxy_dns_answer_seconds_count"); quick < 0.99 {
 		t.Errorf("%.2f %% of the answers took the POP up to 5 ms, want 99", 100*quick)
 	}
 }

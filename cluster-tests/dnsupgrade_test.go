@@ -8,14 +8,16 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 )
 
 // TestDNSThroughUpgradesAndDrain: no DNS query fails during an upgrade, and a
 // POP that drains still answers.
 func TestDNSThroughUpgradesAndDrain(t *testing.T) {
 	t.Parallel()
-	b := startBackend(t, "sa-1", "sa")
-	p := startPOP(t, []row{b.row()}, withDNS, noHealthChecks, noAffinity)
+	b := harness.StartBackend(t, "sa-1", "sa")
+	p := harness.StartPOP(t, []harness.Row{b.Row()}, harness.WithDNS, harness.NoHealthChecks, harness.NoAffinity)
 	var over atomic.Bool
 	var all sync.WaitGroup
 	var asked atomic.Int64
@@ -24,7 +26,7 @@ func TestDNSThroughUpgradesAndDrain(t *testing.T) {
 		all.Go(func() {
 			for !over.Load() || asked.Load() < 100 {
 				time.Sleep(2 * time.Millisecond)
-				m, err := p.queryDNS(lookup{name: "myapp.internal", qtype: "A", tcp: tcp})
+				m, err := p.QueryDNS(harness.Lookup{Name: "myapp.internal", Qtype: "A", TCP: tcp})
 				if err == nil && len(m.Answer) != 1 {
 					err = fmt.Errorf("got %v", m)
 				}
@@ -38,7 +40,7 @@ func TestDNSThroughUpgradesAndDrain(t *testing.T) {
 	}
 	before := p.DNS
 	for range 2 {
-		p.upgrade(t)
+		p.Upgrade(t)
 	}
 	if p.DNS != before {
 		t.Errorf("it answers at %s now, before at %s", p.DNS, before)
@@ -48,19 +50,19 @@ func TestDNSThroughUpgradesAndDrain(t *testing.T) {
 	if err := failed.Load(); err != nil {
 		t.Error(*err)
 	}
-	v := p.connectToBackend(t, "")
+	v := p.ConnectToBackend(t, "")
 	defer v.Close()
 	pid := p.PID
 	if err := syscall.Kill(pid, syscall.SIGTERM); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, waitTimeout, p.checkConnectRefused)
-	if err := p.checkAddresses("myapp.internal", b.addr.Addr().String()); err != nil {
+	harness.Eventually(t, harness.WaitTimeout, p.CheckConnectRefused)
+	if err := p.CheckAddresses("myapp.internal", b.Addr.Addr().String()); err != nil {
 		t.Errorf("while it drains: %v", err)
 	}
 	v.Close()
-	eventually(t, waitTimeout, func() error {
-		if isRunning(pid) {
+	harness.Eventually(t, harness.WaitTimeout, func() error {
+		if harness.IsRunning(pid) {
 			return errors.New("it drains on")
 		}
 		return nil

@@ -9,58 +9,46 @@ import (
 	"testing"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 	"github.com/edgeproxy/edgeproxy/internal/testhost"
 )
-
-// checkConnectRefused returns nil once the POP refuses new connections.
-func (p *pop) checkConnectRefused() error {
-	c, err := p.dial(nil)
-	if err == nil {
-		resetConn(c)
-		return errors.New("still accepts")
-	}
-	if errors.Is(err, syscall.ECONNREFUSED) {
-		return nil
-	}
-	return err
-}
 
 // TestDrain: after SIGTERM open connections stay open, new ones are refused,
 // and /ready says so. The process ends with exit code 0 when its last
 // connection ends, long before the deadline.
 func TestDrain(t *testing.T) {
 	t.Parallel()
-	p := startPOP(t, startBackends(t, "sa"), noAffinity, "EDGEPROXY_DRAIN_SECS=600")
-	open := []*clientConn{p.connectToBackend(t, ""), p.connectToBackend(t, ""), p.connectToBackend(t, "")}
-	p.signal(t, syscall.SIGTERM)
-	eventually(t, waitTimeout, func() error { return p.checkNotReady("draining") })
-	eventually(t, waitTimeout, p.checkConnectRefused)
-	if a := p.mustRequest(t, "GET", "/health", ""); a.code != 200 {
+	p := harness.StartPOP(t, harness.StartBackends(t, "sa"), harness.NoAffinity, "EDGEPROXY_DRAIN_SECS=600")
+	open := []*harness.ClientConn{p.ConnectToBackend(t, ""), p.ConnectToBackend(t, ""), p.ConnectToBackend(t, "")}
+	p.Signal(t, syscall.SIGTERM)
+	harness.Eventually(t, harness.WaitTimeout, func() error { return p.CheckNotReady("draining") })
+	harness.Eventually(t, harness.WaitTimeout, p.CheckConnectRefused)
+	if a := p.MustRequest(t, "GET", "/health", ""); a.Code != 200 {
 		t.Errorf("/health while draining: %+v", a)
 	}
-	eventually(t, waitTimeout, func() error { // the POP may still count those that checkConnectRefused has reset
-		if st := p.status(t); st.Ready || st.Connections != 3 {
+	harness.Eventually(t, harness.WaitTimeout, func() error { // the POP may still count those that CheckConnectRefused has reset
+		if st := p.Status(t); st.Ready || st.Connections != 3 {
 			return fmt.Errorf("status while draining: %+v", st)
 		}
 		return nil
 	})
-	p.sql(t, "UPDATE backends SET healthy=0") // does not affect open connections
+	p.SQL(t, "UPDATE backends SET healthy=0") // does not affect open connections
 	for _, v := range open {
-		v.checkAlive(t)
+		v.CheckAlive(t)
 	}
 	for i, v := range open {
 		select {
-		case <-p.ended:
+		case <-p.Ended:
 			t.Fatalf("ended with %d connections open", len(open)-i)
 		default:
 		}
-		v.checkAlive(t)
+		v.CheckAlive(t)
 		v.Close()
 	}
-	if code := p.wait(t, waitTimeout); code != 0 {
+	if code := p.Wait(t, harness.WaitTimeout); code != 0 {
 		t.Errorf("exit code %d, want 0", code)
 	}
-	if _, err := os.Stat(p.db + ".pop"); !os.IsNotExist(err) {
+	if _, err := os.Stat(p.DB + ".pop"); !os.IsNotExist(err) {
 		t.Errorf("the address file is still there: %v", err)
 	}
 }
@@ -69,9 +57,9 @@ func TestDrain(t *testing.T) {
 func TestDrainWithoutConnections(t *testing.T) {
 	t.Parallel()
 	for _, sig := range []syscall.Signal{syscall.SIGTERM, syscall.SIGINT} {
-		p := startPOP(t, nil, "EDGEPROXY_DRAIN_SECS=600")
-		p.signal(t, sig)
-		if code := p.wait(t, waitTimeout); code != 0 {
+		p := harness.StartPOP(t, nil, "EDGEPROXY_DRAIN_SECS=600")
+		p.Signal(t, sig)
+		if code := p.Wait(t, harness.WaitTimeout); code != 0 {
 			t.Errorf("%s: exit code %d, want 0", sig, code)
 		}
 	}
@@ -80,35 +68,35 @@ func TestDrainWithoutConnections(t *testing.T) {
 // TestDrainDeadline: at the deadline open connections are closed, not reset, and the exit code is 0.
 func TestDrainDeadline(t *testing.T) {
 	t.Parallel()
-	p := startPOP(t, startBackends(t, "sa"), "EDGEPROXY_DRAIN_SECS=0.5")
-	open := p.connectToBackend(t, "")
+	p := harness.StartPOP(t, harness.StartBackends(t, "sa"), "EDGEPROXY_DRAIN_SECS=0.5")
+	open := p.ConnectToBackend(t, "")
 	began := time.Now()
-	p.signal(t, syscall.SIGTERM)
-	if text, err := readAll(open.r); err != nil || text != "" {
+	p.Signal(t, syscall.SIGTERM)
+	if text, err := harness.ReadAll(open.R); err != nil || text != "" {
 		t.Errorf("the client read %q, %v, want the end", text, err)
 	}
 	if took := time.Since(began); took < 500*time.Millisecond {
 		t.Errorf("cut after %s, want no earlier than 500 ms", took)
 	}
-	if code := p.wait(t, waitTimeout); code != 0 {
+	if code := p.Wait(t, harness.WaitTimeout); code != 0 {
 		t.Errorf("exit code %d, want 0", code)
 	}
-	p.expectLog(t, `"end":"drained"`)
+	p.ExpectLog(t, `"end":"drained"`)
 }
 
 // TestSecondSignalEndsTheDrain: a later signal ends the drain at once. One
 // right after the first does not, because timeout(1) sends two.
 func TestSecondSignalEndsTheDrain(t *testing.T) {
 	t.Parallel()
-	p := startPOP(t, startBackends(t, "sa"), "EDGEPROXY_DRAIN_SECS=600")
-	open := p.connectToBackend(t, "")
-	p.signal(t, syscall.SIGTERM)
-	p.signal(t, syscall.SIGTERM)
-	eventually(t, waitTimeout, func() error { return p.checkNotReady("draining") })
-	<-time.After(2 * secondSignalDelay)
-	open.checkAlive(t)
-	p.signal(t, syscall.SIGTERM)
-	if code := p.wait(t, waitTimeout); code != 0 {
+	p := harness.StartPOP(t, harness.StartBackends(t, "sa"), "EDGEPROXY_DRAIN_SECS=600")
+	open := p.ConnectToBackend(t, "")
+	p.Signal(t, syscall.SIGTERM)
+	p.Signal(t, syscall.SIGTERM)
+	harness.Eventually(t, harness.WaitTimeout, func() error { return p.CheckNotReady("draining") })
+	<-time.After(2 * harness.SecondSignalDelay)
+	open.CheckAlive(t)
+	p.Signal(t, syscall.SIGTERM)
+	if code := p.Wait(t, harness.WaitTimeout); code != 0 {
 		t.Errorf("exit code %d, want 0", code)
 	}
 }
@@ -121,14 +109,14 @@ func TestNobodyIsResetByADrain(t *testing.T) {
 	for round := range 4 {
 		// If the port closes when a SYN arrives, the client sends it again a
 		// second later. By then no other program may have the port.
-		p := startPOP(t, startBackends(t, "sa"), noAffinity, "EDGEPROXY_DRAIN_SECS=60", "EDGEPROXY_LOG_LEVEL=info", "EDGEPROXY_LISTEN_ADDR="+testhost.New()+":0")
+		p := harness.StartPOP(t, harness.StartBackends(t, "sa"), harness.NoAffinity, "EDGEPROXY_DRAIN_SECS=60", "EDGEPROXY_LOG_LEVEL=info", "EDGEPROXY_LISTEN_ADDR="+testhost.New()+":0")
 		var all sync.WaitGroup
 		var mu sync.Mutex
 		served, lost := 0, []string{}
 		for range 4 {
 			all.Go(func() {
 				for {
-					v, err := p.dialBackend("")
+					v, err := p.DialBackend("")
 					if errors.Is(err, syscall.ECONNREFUSED) {
 						return
 					}
@@ -142,7 +130,7 @@ func TestNobodyIsResetByADrain(t *testing.T) {
 				}
 			})
 		}
-		eventually(t, waitTimeout, func() error {
+		harness.Eventually(t, harness.WaitTimeout, func() error {
 			mu.Lock()
 			defer mu.Unlock()
 			if served < 50 {
@@ -150,12 +138,12 @@ func TestNobodyIsResetByADrain(t *testing.T) {
 			}
 			return nil
 		})
-		p.signal(t, syscall.SIGTERM)
+		p.Signal(t, syscall.SIGTERM)
 		all.Wait()
 		if len(lost) > 0 {
 			t.Errorf("round %d: %d of %d clients were lost: %q", round, len(lost), served, lost)
 		}
-		if code := p.wait(t, waitTimeout); code != 0 {
+		if code := p.Wait(t, harness.WaitTimeout); code != 0 {
 			t.Errorf("exit code %d, want 0", code)
 		}
 	}
@@ -165,11 +153,11 @@ func TestNobodyIsResetByADrain(t *testing.T) {
 // SIGHUP as usual. The signal does not kill it.
 func TestSignalDuringTheStart(t *testing.T) {
 	t.Parallel()
-	launched := func(t *testing.T) *pop {
-		p := newPOP(t)
-		p.launch(t)
-		eventually(t, waitTimeout, func() error {
-			_, err := os.Stat(p.db + ".lock")
+	launched := func(t *testing.T) *harness.POP {
+		p := harness.NewPOP(t)
+		p.Launch(t)
+		harness.Eventually(t, harness.WaitTimeout, func() error {
+			_, err := os.Stat(p.DB + ".lock")
 			return err
 		})
 		return p
@@ -177,23 +165,23 @@ func TestSignalDuringTheStart(t *testing.T) {
 	t.Run("SIGTERM", func(t *testing.T) {
 		t.Parallel()
 		for range 10 {
-			launched(t).stop(t)
+			launched(t).Stop(t)
 		}
 	})
 	t.Run("SIGHUP", func(t *testing.T) {
 		t.Parallel()
 		for range 10 {
 			p := launched(t)
-			p.signal(t, syscall.SIGHUP)
-			eventually(t, waitTimeout, func() error {
+			p.Signal(t, syscall.SIGHUP)
+			harness.Eventually(t, harness.WaitTimeout, func() error {
 				select {
-				case <-p.ended:
-					t.Fatalf("edgeproxy ended with %s", p.cmd.ProcessState)
+				case <-p.Ended:
+					t.Fatalf("edgeproxy ended with %s", p.Cmd.ProcessState)
 				default:
 				}
-				return p.findAddresses()
+				return p.FindAddresses()
 			})
-			p.stop(t)
+			p.Stop(t)
 		}
 	})
 }

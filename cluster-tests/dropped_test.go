@@ -8,6 +8,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 )
 
 // TestDroppedTable: DROP TABLE on one POP deletes nothing on the other POPs.
@@ -15,52 +17,52 @@ import (
 // its rows come back. Rows deleted by DELETE stay deleted.
 func TestDroppedTable(t *testing.T) {
 	t.Parallel()
-	m := newMesh(t, 2, noHealthChecks)
-	here, there := m.pops[0], m.pops[1]
-	var rows []row
+	m := harness.NewMesh(t, 2, harness.NoHealthChecks)
+	here, there := m.POPs[0], m.POPs[1]
+	var rows []harness.Row
 	for i := range 20 {
-		rows = append(rows, startBackend(t, fmt.Sprintf("sa-%d", i), "sa").row())
+		rows = append(rows, harness.StartBackend(t, fmt.Sprintf("sa-%d", i), "sa").Row())
 	}
-	here.sql(t, insertSQL(rows...)+insertServiceSQL("web", map[string]string{"soft_limit": "7"}))
-	here.sql(t, "DELETE FROM backends WHERE id = 'sa-19'")
+	here.SQL(t, harness.InsertSQL(rows...)+harness.InsertServiceSQL("web", map[string]string{"soft_limit": "7"}))
+	here.SQL(t, "DELETE FROM backends WHERE id = 'sa-19'")
 	const all = "19 1"
-	has := func(p *pop) string {
-		n, err := p.query("SELECT (SELECT count(*) FROM backends) || ' ' || (SELECT count(*) FROM services)")
+	has := func(p *harness.POP) string {
+		n, err := p.Query("SELECT (SELECT count(*) FROM backends) || ' ' || (SELECT count(*) FROM services)")
 		if err != nil {
 			return err.Error()
 		}
 		return strings.TrimSpace(n)
 	}
-	waitForEqualRows(t, convergeTimeout, m.pops...)
+	harness.WaitForEqualRows(t, harness.ConvergeTimeout, m.POPs...)
 	if got := has(there); got != all {
 		t.Fatalf("there are %s rows, want %s", got, all)
 	}
-	schema, err := os.ReadFile(filepath.Join(repoRoot, "sql/create_routing_db.sql"))
+	schema, err := os.ReadFile(filepath.Join(harness.RepoRoot, "sql/create_routing_db.sql"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	for what, drop := range map[string]func(){
 		"made by hand": func() {
-			here.sql(t, "DROP TABLE backends")
-			eventually(t, waitTimeout, func() error { return here.checkNotReady("no table backends") })
-			runScript(t, here.db, string(schema))
+			here.SQL(t, "DROP TABLE backends")
+			harness.Eventually(t, harness.WaitTimeout, func() error { return here.CheckNotReady("no table backends") })
+			harness.RunScript(t, here.DB, string(schema))
 		},
 		"made by a restart": func() {
-			here.sql(t, "DROP TABLE backends")
-			here.signal(t, syscall.SIGTERM)
-			here.wait(t, waitTimeout) // the exit code is 1 if the POP has noticed
-			here.start(t)
+			here.SQL(t, "DROP TABLE backends")
+			here.Signal(t, syscall.SIGTERM)
+			here.Wait(t, harness.WaitTimeout) // the exit code is 1 if the POP has noticed
+			here.Start(t)
 		},
 		"made in the same breath": func() {
-			here.sql(t, "BEGIN; DROP TABLE backends;"+string(schema)+";COMMIT")
+			here.SQL(t, "BEGIN; DROP TABLE backends;"+string(schema)+";COMMIT")
 		},
 		"the services'": func() {
-			here.sql(t, "DROP TABLE services")
+			here.SQL(t, "DROP TABLE services")
 		},
 	} {
 		drop()
-		eventually(t, waitTimeout, here.checkReady)
-		eventually(t, waitTimeout, func() error {
+		harness.Eventually(t, harness.WaitTimeout, here.CheckReady)
+		harness.Eventually(t, harness.WaitTimeout, func() error {
 			if got := has(here); got != all {
 				return fmt.Errorf("%s: there are %s rows, want %s", what, got, all)
 			}
@@ -71,6 +73,6 @@ func TestDroppedTable(t *testing.T) {
 				t.Fatalf("%s: on the other POP are %s rows, want %s", what, got, all)
 			}
 		}
-		waitForEqualRows(t, convergeTimeout, m.pops...)
+		harness.WaitForEqualRows(t, harness.ConvergeTimeout, m.POPs...)
 	}
 }

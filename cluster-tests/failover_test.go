@@ -9,6 +9,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 )
 
 // TestFailover: if the backends in the client's region refuse connections or do not
@@ -16,25 +18,25 @@ import (
 func TestFailover(t *testing.T) {
 	t.Parallel()
 	const clients = 40
-	live := startBackend(t, "live", "eu")
-	for name, dead := range map[string]func(testing.TB) netip.AddrPort{"refuses": refusingAddr, "gives no answer": blackholeAddr} {
+	live := harness.StartBackend(t, "live", "eu")
+	for name, dead := range map[string]func(testing.TB) netip.AddrPort{"refuses": harness.RefusingAddr, "gives no answer": harness.BlackholeAddr} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			// The timeout also holds for the live backend, which gets all clients at once.
-			p := startPOP(t, []row{backendRow("dead-1", "sa", dead(t)), backendRow("dead-2", "sa", dead(t)), live.row()},
-				append(trustProxyHeaders, "EDGEPROXY_REGION=us", "EDGEPROXY_CONNECT_TIMEOUT_MS=4000", noHealthChecks)...)
+			p := harness.StartPOP(t, []harness.Row{harness.BackendRow("dead-1", "sa", dead(t)), harness.BackendRow("dead-2", "sa", dead(t)), live.Row()},
+				append(harness.TrustProxyHeaders, "EDGEPROXY_REGION=us", "EDGEPROXY_CONNECT_TIMEOUT_MS=4000", harness.NoHealthChecks)...)
 			var all sync.WaitGroup
 			for i := range clients {
 				all.Go(func() {
 					from := netip.AddrFrom4([4]byte{200, 160, 2, byte(i + 1)}).String()
-					v, err := p.dialBackend(from)
+					v, err := p.DialBackend(from)
 					if err != nil {
 						t.Errorf("client %d noticed: %v", i, err)
 						return
 					}
 					defer v.Close()
-					if err := v.echo("hello"); err != nil || v.backend != "live" {
-						t.Errorf("client %d at %s: %v", i, v.backend, err)
+					if err := v.Echo("hello"); err != nil || v.Backend != "live" {
+						t.Errorf("client %d at %s: %v", i, v.Backend, err)
 					}
 				})
 			}
@@ -42,25 +44,25 @@ func TestFailover(t *testing.T) {
 			// Three failures in a row eject one of the two backends, as at most half
 			// of a region may be ejected. Clients that are connecting to it at that
 			// time fail there, too.
-			failed := p.metric(t, "edgeproxy_backend_connect_failures_total")
+			failed := p.Metric(t, "edgeproxy_backend_connect_failures_total")
 			if failed < clients+3 || failed > 2*clients {
 				t.Errorf("%g failed connects, want %d to one of the two and at least 3 to the other", failed, clients)
 			}
-			if n := p.metric(t, "edgeproxy_backend_ejections_total"); n != 1 {
+			if n := p.Metric(t, "edgeproxy_backend_ejections_total"); n != 1 {
 				t.Errorf("%g backends ejected, want one of the two", n)
 			}
-			p.expectLog(t, `"level":"warn"`, "connect to backend failed", `"backend":"dead-`)
+			p.ExpectLog(t, `"level":"warn"`, "connect to backend failed", `"backend":"dead-`)
 
 			// The client is bound to the live backend, so it does not try the dead ones again.
 			began := time.Now()
-			if got := p.backendFor(t, "200.160.2.7"); got != "live" {
+			if got := p.BackendFor(t, "200.160.2.7"); got != "live" {
 				t.Errorf("the second time a client went to %s", got)
 			}
-			if n := p.metric(t, "edgeproxy_backend_connect_failures_total"); n != failed {
+			if n := p.Metric(t, "edgeproxy_backend_connect_failures_total"); n != failed {
 				t.Errorf("a bound client made it %g failed connects after %s, from %g", n, time.Since(began), failed)
 			}
-			p.waitForNoConnections(t)
-			for id, b := range p.backends(t) {
+			p.WaitForNoConnections(t)
+			for id, b := range p.Backends(t) {
 				if b.Connections != 0 {
 					t.Errorf("%s still counts %d connections", id, b.Connections)
 				}
@@ -72,38 +74,38 @@ func TestFailover(t *testing.T) {
 // TestDeadBackendDoesNotKeepItsPlaces: a failed connect does not count towards the hard limit, here 1.
 func TestDeadBackendDoesNotKeepItsPlaces(t *testing.T) {
 	t.Parallel()
-	fd := boundSocket(t)
-	r := backendRow("a", "sa", socketAddr(t, fd))
-	r.hard = 1
-	p := startPOP(t, []row{r}, noAffinity)
+	fd := harness.BoundSocket(t)
+	r := harness.BackendRow("a", "sa", harness.SocketAddr(t, fd))
+	r.Hard = 1
+	p := harness.StartPOP(t, []harness.Row{r}, harness.NoAffinity)
 	for range 10 {
-		if err := checkClosed(p.connect(t, nil), waitTimeout); err != nil {
+		if err := harness.CheckClosed(p.Connect(t, nil), harness.WaitTimeout); err != nil {
 			t.Fatal(err)
 		}
 	}
-	p.expectLog(t, `"end":"connect_failed"`)
+	p.ExpectLog(t, `"end":"connect_failed"`)
 	// The backend listens now: the next client gets the only connection.
 	if err := syscall.Listen(fd, 8); err != nil {
 		t.Fatal(err)
 	}
-	c := p.connect(t, nil)
-	eventually(t, waitTimeout, func() error { return p.checkConnections("a", 1) })
-	resetConn(c)
-	eventually(t, waitTimeout, func() error { return p.checkConnections("a", 0) })
+	c := p.Connect(t, nil)
+	harness.Eventually(t, harness.WaitTimeout, func() error { return p.CheckConnections("a", 1) })
+	harness.ResetConn(c)
+	harness.Eventually(t, harness.WaitTimeout, func() error { return p.CheckConnections("a", 0) })
 }
 
 // TestNoBackendLeft: if no backend can be reached, the client is closed promptly, and the log says why.
 func TestNoBackendLeft(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
-		rows []row
+		rows []harness.Row
 		word string
 	}{
 		"empty":       {nil, "no_backend"},
-		"unhealthy":   {[]row{{id: "a", app: "x", region: "sa", addr: refusingAddr(t), weight: 1}}, "no_backend"},
-		"all refuse":  {[]row{backendRow("a", "sa", refusingAddr(t)), backendRow("b", "eu", refusingAddr(t))}, "connect_failed"},
-		"all silent":  {[]row{backendRow("a", "sa", blackholeAddr(t))}, "connect_failed"},
-		"another app": {[]row{backendRow("a", "sa", refusingAddr(t))}, "no_backend"},
+		"unhealthy":   {[]harness.Row{{ID: "a", App: "x", Region: "sa", Addr: harness.RefusingAddr(t), Weight: 1}}, "no_backend"},
+		"all refuse":  {[]harness.Row{harness.BackendRow("a", "sa", harness.RefusingAddr(t)), harness.BackendRow("b", "eu", harness.RefusingAddr(t))}, "connect_failed"},
+		"all silent":  {[]harness.Row{harness.BackendRow("a", "sa", harness.BlackholeAddr(t))}, "connect_failed"},
+		"another app": {[]harness.Row{harness.BackendRow("a", "sa", harness.RefusingAddr(t))}, "no_backend"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -111,15 +113,15 @@ func TestNoBackendLeft(t *testing.T) {
 			if name == "another app" {
 				env = append(env, "EDGEPROXY_APP=shop")
 			}
-			p := startPOP(t, c.rows, env...)
+			p := harness.StartPOP(t, c.rows, env...)
 			for _, first := range []string{"", "GET / HTTP/1.0\r\n\r\n"} {
-				if err := checkClosed(p.connect(t, []byte(first)), waitTimeout); err != nil {
+				if err := harness.CheckClosed(p.Connect(t, []byte(first)), harness.WaitTimeout); err != nil {
 					t.Error(err)
 				}
 			}
-			p.expectLog(t, `"end":"`+c.word+`"`)
-			p.expectLog(t, `"level":"warn"`, "backend")
-			if err := p.checkReady(); err != nil {
+			p.ExpectLog(t, `"end":"`+c.word+`"`)
+			p.ExpectLog(t, `"level":"warn"`, "backend")
+			if err := p.CheckReady(); err != nil {
 				t.Error(err)
 			}
 		})
@@ -131,12 +133,12 @@ func TestNoBackendLeft(t *testing.T) {
 // ended, the connect has failed, and the client is closed.
 func TestBackendResetsAtOnce(t *testing.T) {
 	t.Parallel()
-	p := startPOP(t, []row{backendRow("a", "sa", startHandler(t, resetConn))}, noAffinity, noHealthChecks)
+	p := harness.StartPOP(t, []harness.Row{harness.BackendRow("a", "sa", harness.StartHandler(t, harness.ResetConn))}, harness.NoAffinity, harness.NoHealthChecks)
 	closed := 0
 	for range 50 {
-		c, err := p.dial([]byte("hello\n"))
+		c, err := p.Dial([]byte("hello\n"))
 		if err == nil { // otherwise the reset came even sooner
-			_, err = readAll(c)
+			_, err = harness.ReadAll(c)
 			c.Close()
 		}
 		switch {
@@ -146,9 +148,9 @@ func TestBackendResetsAtOnce(t *testing.T) {
 			t.Errorf("the client read %v, want a reset", err)
 		}
 	}
-	p.waitForNoConnections(t)
-	eventually(t, waitTimeout, func() error {
-		passed, failed := len(p.log.lines(`"end":"backend_reset"`)), len(p.log.lines(`"end":"connect_failed"`))
+	p.WaitForNoConnections(t)
+	harness.Eventually(t, harness.WaitTimeout, func() error {
+		passed, failed := len(p.Log.Lines(`"end":"backend_reset"`)), len(p.Log.Lines(`"end":"connect_failed"`))
 		if passed+failed != 50 || closed > failed {
 			return fmt.Errorf("%d resets passed on and %d failed connects of 50, but %d clients saw an end", passed, failed, closed)
 		}
@@ -161,18 +163,18 @@ func TestBackendResetsAtOnce(t *testing.T) {
 func TestSilentBackend(t *testing.T) {
 	t.Parallel()
 	gone := make(chan error, 1)
-	silent := startHandler(t, func(c *net.TCPConn) {
-		_, err := readAll(c)
+	silent := harness.StartHandler(t, func(c *net.TCPConn) {
+		_, err := harness.ReadAll(c)
 		gone <- err
 	})
-	p := startPOP(t, []row{backendRow("silent", "sa", silent), startBackend(t, "live", "eu").row()},
-		append(trustProxyHeaders, noAffinity, noHealthChecks, "EDGEPROXY_REGION=us", "EDGEPROXY_IDLE_TIMEOUT_SECS=4")...)
+	p := harness.StartPOP(t, []harness.Row{harness.BackendRow("silent", "sa", silent), harness.StartBackend(t, "live", "eu").Row()},
+		append(harness.TrustProxyHeaders, harness.NoAffinity, harness.NoHealthChecks, "EDGEPROXY_REGION=us", "EDGEPROXY_IDLE_TIMEOUT_SECS=4")...)
 	began := time.Now()
-	c := p.connect(t, append(proxyHeader(2, "200.160.2.3"), "hello"...))
-	if got := p.backendFor(t, "193.99.144.80"); got != "live" {
+	c := p.Connect(t, append(harness.ProxyHeader(2, "200.160.2.3"), "hello"...))
+	if got := p.BackendFor(t, "193.99.144.80"); got != "live" {
 		t.Errorf("meanwhile a German went to %s", got)
 	}
-	if err := checkClosed(c, waitTimeout); err != nil {
+	if err := harness.CheckClosed(c, harness.WaitTimeout); err != nil {
 		t.Error(err)
 	}
 	if took := time.Since(began); took < 4*time.Second {
@@ -181,5 +183,5 @@ func TestSilentBackend(t *testing.T) {
 	if err := <-gone; err != nil {
 		t.Errorf("the backend saw %v, want the end", err)
 	}
-	p.expectLog(t, `"end":"idle_timeout"`)
+	p.ExpectLog(t, `"end":"idle_timeout"`)
 }

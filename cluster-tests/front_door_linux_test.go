@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 	"github.com/miekg/dns"
 )
 
@@ -42,7 +43,7 @@ func newPublicClients(t *testing.T, resolver string, countries ...string) *publi
 	t.Helper()
 	a := &publicClients{resolver: resolver, networks: map[string]netip.Prefix{}}
 	for _, country := range countries {
-		network, err := clientNetwork(country)
+		network, err := harness.ClientNetwork(country)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -111,7 +112,7 @@ func checkGreeting(addr string) error {
 		return err
 	}
 	line, err := bufio.NewReader(c).ReadString('\n')
-	if err != nil || !greetingPattern.MatchString(line) {
+	if err != nil || !harness.GreetingPattern.MatchString(line) {
 		return fmt.Errorf("%s greets with %q, %v", addr, line, err)
 	}
 	return nil
@@ -147,20 +148,20 @@ func (a *publicClients) checkAllServed(t *testing.T, during string, begin time.T
 // their full TTL. All are served while POPs are in maintenance and while they restart. When a POP
 // dies, some of its clients fail, for 45 s at most.
 func TestFrontDoor(t *testing.T) {
-	skipUnlessEnabled(t, "netns")
-	skipUnlessEnabled(t, "servers")
+	harness.SkipUnlessEnabled(t, "netns")
+	harness.SkipUnlessEnabled(t, "servers")
 	t.Parallel()
-	m, net := planNetMesh(t, 3, "EDGEPROXY_PUBLIC_ZONE=edge.example.com")
+	m, net := harness.PlanNetMesh(t, 3, "EDGEPROXY_PUBLIC_ZONE=edge.example.com")
 	var servers []string
-	for i, p := range m.pops {
-		p.setEnv("EDGEPROXY_PUBLIC_ADDR", net.addr(i))
-		p.setEnv("EDGEPROXY_DNS_ADDR", net.addr(i)+":53")
-		servers = append(servers, net.addr(i))
+	for i, p := range m.POPs {
+		p.SetEnv("EDGEPROXY_PUBLIC_ADDR", net.Addr(i))
+		p.SetEnv("EDGEPROXY_DNS_ADDR", net.Addr(i)+":53")
+		servers = append(servers, net.Addr(i))
 	}
-	m.start(t)
-	sa, us, eu := m.pops[0], m.pops[1], m.pops[2]
+	m.Start(t)
+	sa, us, eu := m.POPs[0], m.POPs[1], m.POPs[2]
 	for _, id := range []string{"a", "b"} {
-		if err := sa.write(insertSQL(backendRow(id, "sa", startBackendOn(t, id, "sa", net.hostAddr())).withApp("web"))); err != nil {
+		if err := sa.Write(harness.InsertSQL(harness.BackendRow(id, "sa", harness.StartBackendOn(t, id, "sa", net.HostAddr())).WithApp("web"))); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -170,22 +171,22 @@ func TestFrontDoor(t *testing.T) {
 	settled := func() {
 		t.Helper()
 		for i, country := range []string{"BR", "US", "DE"} {
-			for _, p := range m.pops {
-				eventually(t, 2*convergeTimeout, func() error { return p.checkDNSAnswer(country, net.addr(i)) })
+			for _, p := range m.POPs {
+				harness.Eventually(t, 2*harness.ConvergeTimeout, func() error { return p.CheckDNSAnswer(country, net.Addr(i)) })
 			}
 		}
 	}
 	settled()
 	for _, verb := range []string{"disable", "enable"} {
 		for _, id := range []string{"a", "b"} {
-			if err := eu.runCommand("backend", verb, id); err != nil {
+			if err := eu.RunCommand("backend", verb, id); err != nil {
 				t.Fatal(err)
 			}
 		}
 		if verb == "disable" {
-			for _, p := range m.pops {
-				eventually(t, convergeTimeout, func() error { return p.checkState("a", "unhealthy") })
-				if err := p.checkDNSAnswer("DE", net.addr(2)); err != nil {
+			for _, p := range m.POPs {
+				harness.Eventually(t, harness.ConvergeTimeout, func() error { return p.CheckState("a", "unhealthy") })
+				if err := p.CheckDNSAnswer("DE", net.Addr(2)); err != nil {
 					t.Errorf("without a backend: %v", err)
 				}
 			}
@@ -196,38 +197,38 @@ func TestFrontDoor(t *testing.T) {
 	clients.start(t)
 
 	began := time.Now()
-	if err := sa.runCommand("pop", "drain", us.Node); err != nil {
+	if err := sa.RunCommand("pop", "drain", us.Node); err != nil {
 		t.Fatal(err)
 	}
-	for _, p := range m.pops {
-		eventually(t, convergeTimeout, func() error { return p.checkDNSAnswer("US", net.addr(2)) })
+	for _, p := range m.POPs {
+		harness.Eventually(t, harness.ConvergeTimeout, func() error { return p.CheckDNSAnswer("US", net.Addr(2)) })
 	}
 	t.Logf("out of all answers after %s", time.Since(began).Round(time.Millisecond))
 	for time.Since(began) < publicTTL+10*time.Second {
-		if err := checkGreeting(net.addr(1) + ":8080"); err != nil { // a client may have its address from before
+		if err := checkGreeting(net.Addr(1) + ":8080"); err != nil { // a client may have its address from before
 			t.Errorf("in maintenance: %v", err)
 		}
 		<-time.After(100 * time.Millisecond)
 	}
 	clients.checkAllServed(t, "in maintenance", began)
 	for _, x := range clients.resultsSince(began.Add(publicTTL + 2*time.Second)) {
-		if x.pop == net.addr(1) {
+		if x.pop == net.Addr(1) {
 			t.Fatalf("%s after the POP was taken out of service, a client from %s was sent there", x.at.Sub(began), x.country)
 		}
 	}
-	if err := sa.runCommand("pop", "enable", us.Node); err != nil {
+	if err := sa.RunCommand("pop", "enable", us.Node); err != nil {
 		t.Fatal(err)
 	}
 
 	began = time.Now()
-	for _, p := range m.pops {
-		p.signal(t, syscall.SIGTERM)
-		if code := p.wait(t, 2*time.Minute); code != 0 {
+	for _, p := range m.POPs {
+		p.Signal(t, syscall.SIGTERM)
+		if code := p.Wait(t, 2*time.Minute); code != 0 {
 			t.Errorf("%s ended with %d", p.Node, code)
 		}
-		p.start(t)
-		for _, other := range m.pops {
-			eventually(t, convergeTimeout, func() error { return other.checkPOPState(p, "ready") })
+		p.Start(t)
+		for _, other := range m.POPs {
+			harness.Eventually(t, harness.ConvergeTimeout, func() error { return other.CheckPOPState(p, "ready") })
 		}
 	}
 	clients.checkAllServed(t, "while all POPs restarted, one after the other", began)
@@ -238,23 +239,23 @@ func TestFrontDoor(t *testing.T) {
 
 	// A POP that hears no other POP still names the nearest one in its answers, and itself.
 	const peers = "{ 7946, 7947 }"
-	net.nft(t, 0, "table inet cut {\n chain in {\n type filter hook input priority 0\n meta l4proto { tcp, udp } th dport "+peers+" drop\n meta l4proto { tcp, udp } th sport "+peers+" drop\n }\n}\n")
+	net.Nft(t, 0, "table inet cut {\n chain in {\n type filter hook input priority 0\n meta l4proto { tcp, udp } th dport "+peers+" drop\n meta l4proto { tcp, udp } th sport "+peers+" drop\n }\n}\n")
 	<-time.After(20 * time.Second)
-	if err := sa.checkDNSAnswer("DE", net.addr(0), net.addr(2)); err != nil {
+	if err := sa.CheckDNSAnswer("DE", net.Addr(0), net.Addr(2)); err != nil {
 		t.Errorf("cut off from the mesh: %v", err)
 	}
-	net.nft(t, 0, "table inet cut\ndelete table inet cut\n")
+	net.Nft(t, 0, "table inet cut\ndelete table inet cut\n")
 }
 
 // testDeadPOP drops all packets to one POP's machine, as if it had lost power. It checks that the POP
 // disappears from answers, that names still resolve, and that its clients soon get another POP.
-func testDeadPOP(t *testing.T, clients, another *publicClients, net *network, others ...*pop) {
+func testDeadPOP(t *testing.T, clients, another *publicClients, net *harness.Network, others ...*harness.POP) {
 	t.Helper()
 	const dead = 1
 	began := time.Now()
-	net.nft(t, dead, "table inet cut {\n chain in {\n type filter hook input priority 0\n policy drop\n }\n}\n")
+	net.Nft(t, dead, "table inet cut {\n chain in {\n type filter hook input priority 0\n policy drop\n }\n}\n")
 	for _, p := range others {
-		eventually(t, convergeTimeout, func() error { return p.checkDNSAnswer("US", net.addr(2)) })
+		harness.Eventually(t, harness.ConvergeTimeout, func() error { return p.CheckDNSAnswer("US", net.Addr(2)) })
 	}
 	if took := time.Since(began); took > 13*time.Second {
 		t.Errorf("the dead POP was in answers for %s, want 12 s at most", took)
@@ -280,5 +281,5 @@ func testDeadPOP(t *testing.T, clients, another *publicClients, net *network, ot
 	if last > 45*time.Second || failed == 0 {
 		t.Errorf("the last client failed after %s, want some to fail and none after 45 s", last)
 	}
-	net.heal(t)
+	net.Heal(t)
 }

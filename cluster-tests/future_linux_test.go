@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 	"github.com/edgeproxy/edgeproxy/crdt"
 )
 
@@ -30,15 +31,15 @@ func (x *lyingPOP) rowFrame(node, id string, seq uint64, ms int64, weight int64)
 // them and name their origin. The rows can be written at once, also after
 // restarts. A timestamp that is later still is refused.
 func TestStampFrom2262(t *testing.T) {
-	skipUnlessEnabled(t, "long") // three POPs, restarted
+	harness.SkipUnlessEnabled(t, "long") // three POPs, restarted
 	t.Parallel()
 	const year2262, year6429, tooLate = 9_223_372_036_854, 1<<47 - 1, 1<<48 - 1
-	m := newMesh(t, 3)
-	p := m.pops[0]
-	p.sql(t, insertSQL(backendRow("known", "sa", refusingAddr(t))))
-	waitForEqualRows(t, convergeTimeout, m.pops...)
+	m := harness.NewMesh(t, 3)
+	p := m.POPs[0]
+	p.SQL(t, harness.InsertSQL(harness.BackendRow("known", "sa", harness.RefusingAddr(t))))
+	harness.WaitForEqualRows(t, harness.ConvergeTimeout, m.POPs...)
 
-	evil := newLyingPOP(t, m.key, "evil")
+	evil := newLyingPOP(t, m.Key, "evil")
 	what := evil.helloFrame("evil")
 	for i, x := range []struct {
 		id string
@@ -50,8 +51,8 @@ func TestStampFrom2262(t *testing.T) {
 		t.Fatal(err)
 	}
 	waiting := func() error {
-		for _, p := range m.pops {
-			list, err := getJSON[[]api.Quarantined](p, "quarantine")
+		for _, p := range m.POPs {
+			list, err := harness.GetJSON[[]api.Quarantined](p, "quarantine")
 			if err != nil {
 				return err
 			}
@@ -64,7 +65,7 @@ func TestStampFrom2262(t *testing.T) {
 					return fmt.Errorf("%s keeps apart%s, want %s", p.Node, names, want)
 				}
 			}
-			st, err := getJSON[api.Status](p, "status")
+			st, err := harness.GetJSON[api.Status](p, "status")
 			if err == nil && st.Records.Quarantined != 3 {
 				err = fmt.Errorf("%s: %d rows wait", p.Node, st.Records.Quarantined)
 			}
@@ -74,28 +75,28 @@ func TestStampFrom2262(t *testing.T) {
 		}
 		return nil
 	}
-	eventually(t, waitTimeout, waiting)
+	harness.Eventually(t, harness.WaitTimeout, waiting)
 	writable := func(round int) {
 		t.Helper()
-		for i, p := range m.pops {
+		for i, p := range m.POPs {
 			weight := 10*round + i + 1
-			p.sql(t, fmt.Sprintf("UPDATE backends SET weight=%d WHERE id IN ('known','new','end')", weight))
-			waitForResult(t, "SELECT DISTINCT weight FROM backends WHERE id IN ('known','new','end') AND app IS NOT 'evil'", fmt.Sprint(weight), m.pops...)
+			p.SQL(t, fmt.Sprintf("UPDATE backends SET weight=%d WHERE id IN ('known','new','end')", weight))
+			harness.WaitForResult(t, "SELECT DISTINCT weight FROM backends WHERE id IN ('known','new','end') AND app IS NOT 'evil'", fmt.Sprint(weight), m.POPs...)
 		}
-		waitForEqualRows(t, convergeTimeout, m.pops...)
+		harness.WaitForEqualRows(t, harness.ConvergeTimeout, m.POPs...)
 	}
-	p.sql(t, insertSQL(backendRow("new", "sa", refusingAddr(t)), backendRow("end", "sa", refusingAddr(t))))
-	waitForEqualRows(t, convergeTimeout, m.pops...)
+	p.SQL(t, harness.InsertSQL(harness.BackendRow("new", "sa", harness.RefusingAddr(t)), harness.BackendRow("end", "sa", harness.RefusingAddr(t))))
+	harness.WaitForEqualRows(t, harness.ConvergeTimeout, m.POPs...)
 	writable(1)
-	for _, p := range m.pops {
-		p.stop(t)
-		p.start(t)
+	for _, p := range m.POPs {
+		p.Stop(t)
+		p.Start(t)
 	}
-	waitForMesh(t, m.pops...)
-	eventually(t, waitTimeout, waiting)
+	harness.WaitForMesh(t, m.POPs...)
+	harness.Eventually(t, harness.WaitTimeout, waiting)
 	writable(2)
 	for _, row := range []string{"backends/known", "backends/new", "backends/end"} {
-		if err := p.runCommand("records", "quarantine", "drop", row); err != nil {
+		if err := p.RunCommand("records", "quarantine", "drop", row); err != nil {
 			t.Error(err)
 		}
 	}

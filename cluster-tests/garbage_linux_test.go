@@ -15,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 	"github.com/edgeproxy/edgeproxy/gossip/identity"
 )
 
@@ -75,12 +76,12 @@ func inputsWithoutKey(r *rand.Rand) []badInput {
 // sendBadTCP sends x to addr and waits until the POP closes the connection. It
 // returns an error if the POP does not accept it, or does not close it soon.
 func sendBadTCP(addr string, x badInput) error {
-	c, err := net.DialTimeout("tcp", addr, waitTimeout)
+	c, err := net.DialTimeout("tcp", addr, harness.WaitTimeout)
 	if err != nil {
 		return err // nothing listens there any more
 	}
 	defer c.Close()
-	if err := c.SetDeadline(time.Now().Add(waitTimeout)); err != nil {
+	if err := c.SetDeadline(time.Now().Add(harness.WaitTimeout)); err != nil {
 		return err
 	}
 	_, _ = c.Write(x.bytes) // the POP may have closed the connection already
@@ -129,13 +130,13 @@ func (x *lyingPOP) helloFrame(name string) []byte {
 // sendBadStream opens a record stream to the POP, sends what, and waits until the POP
 // closes the stream. It returns an error if the POP refuses the handshake, or
 // does not close the stream soon.
-func (x *lyingPOP) sendBadStream(p *pop, what []byte, stalls bool) error {
-	raw, err := net.DialTimeout("tcp", reachableAddr(p.Sync), waitTimeout)
+func (x *lyingPOP) sendBadStream(p *harness.POP, what []byte, stalls bool) error {
+	raw, err := net.DialTimeout("tcp", harness.ReachableAddr(p.Sync), harness.WaitTimeout)
 	if err != nil {
 		return err
 	}
 	defer raw.Close()
-	if err := raw.SetDeadline(time.Now().Add(waitTimeout)); err != nil {
+	if err := raw.SetDeadline(time.Now().Add(harness.WaitTimeout)); err != nil {
 		return err
 	}
 	c := tls.Client(raw, x.creds.ClientTLS(p.Node))
@@ -160,16 +161,16 @@ func (x *lyingPOP) sendBadStream(p *pop, what []byte, stalls bool) error {
 // mesh still converges.
 func TestGarbage(t *testing.T) {
 	t.Parallel()
-	r := newRand(t)
-	rounds := rounds(5, 20) // each with about 40 pieces of garbage
-	m := newMesh(t, 3)
-	p, other := m.pops[0], m.pops[1]
-	other.sql(t, insertSQL(startBackend(t, "sa-1", "sa").row(), backendRow("shared", "us", refusingAddr(t))))
-	waitForEqualRows(t, convergeTimeout, m.pops...)
-	for _, x := range m.pops { // a row that has arrived is not at once used for routing
-		eventually(t, waitTimeout, func() error { return x.checkBackend("", "sa-1") })
+	r := harness.NewRand(t)
+	rounds := harness.Rounds(5, 20) // each with about 40 pieces of garbage
+	m := harness.NewMesh(t, 3)
+	p, other := m.POPs[0], m.POPs[1]
+	other.SQL(t, harness.InsertSQL(harness.StartBackend(t, "sa-1", "sa").Row(), harness.BackendRow("shared", "us", harness.RefusingAddr(t))))
+	harness.WaitForEqualRows(t, harness.ConvergeTimeout, m.POPs...)
+	for _, x := range m.POPs { // a row that has arrived is not at once used for routing
+		harness.Eventually(t, harness.WaitTimeout, func() error { return x.CheckBackend("", "sa-1") })
 	}
-	before := p.residentMemory(t)
+	before := p.ResidentMemory(t)
 
 	ctx, stop := context.WithCancel(t.Context())
 	var beside sync.WaitGroup
@@ -178,19 +179,19 @@ func TestGarbage(t *testing.T) {
 	served, peak := 0, before
 	beside.Go(func() {
 		for ctx.Err() == nil {
-			for _, x := range m.pops {
-				if err := x.checkBackend("", "sa-1"); err != nil {
+			for _, x := range m.POPs {
+				if err := x.CheckBackend("", "sa-1"); err != nil {
 					t.Errorf("%s, meanwhile: %v", x.Node, err)
 					return
 				}
 				served++
 			}
-			peak = max(peak, p.residentMemory(t))
+			peak = max(peak, p.ResidentMemory(t))
 			<-time.After(10 * time.Millisecond)
 		}
 	})
 
-	evil := newLyingPOP(t, m.key, "evil")
+	evil := newLyingPOP(t, m.Key, "evil")
 	var all, stalling sync.WaitGroup
 	thrown := 0
 	try := func(wait *sync.WaitGroup, do func() error) {
@@ -207,11 +208,11 @@ func TestGarbage(t *testing.T) {
 			if x.keepOpen {
 				wait = &stalling
 			}
-			try(wait, func() error { return sendBadTCP(reachableAddr(p.Sync), x) })
-			try(wait, func() error { return sendBadTCP(reachableAddr(p.Gossip), x) })
+			try(wait, func() error { return sendBadTCP(harness.ReachableAddr(p.Sync), x) })
+			try(wait, func() error { return sendBadTCP(harness.ReachableAddr(p.Gossip), x) })
 		}
 		for _, body := range [][]byte{randomBytes(r, 1+r.IntN(1400)), {10}, {0}, {}, append([]byte{byte(r.IntN(16))}, randomBytes(r, 60)...)} {
-			try(&all, func() error { return sendBadUDP(reachableAddr(p.Gossip), body) })
+			try(&all, func() error { return sendBadUDP(harness.ReachableAddr(p.Gossip), body) })
 		}
 		after := func(b []byte) []byte { return append(evil.helloFrame("evil"), b...) }
 		for _, what := range [][]byte{
@@ -225,42 +226,42 @@ func TestGarbage(t *testing.T) {
 			try(&all, func() error { return evil.sendBadStream(p, what, false) })
 		}
 		try(&stalling, func() error { return evil.sendBadStream(p, nil, true) })
-		other.sql(t, "UPDATE backends SET weight=weight+1 WHERE id='shared'")
+		other.SQL(t, "UPDATE backends SET weight=weight+1 WHERE id='shared'")
 		all.Wait()
 	}
 	stalling.Wait()
 	stop()
 	beside.Wait()
 	t.Logf("%d pieces of garbage; %d clients served meanwhile; memory %d MB, at most %d MB, now %d MB",
-		thrown, served, before>>20, peak>>20, p.residentMemory(t)>>20)
-	if most := before + 96<<20; peak > most && !raceDetector {
+		thrown, served, before>>20, peak>>20, p.ResidentMemory(t)>>20)
+	if most := before + 96<<20; peak > most && !harness.RaceDetector {
 		t.Errorf("memory grew from %d to %d MB", before>>20, peak>>20)
 	}
 	// One stream in each round is cut short. A newer stream of the same name
 	// may have replaced it before the POP read it, so it is sent again until
 	// there are enough.
-	eventually(t, waitTimeout, func() error {
-		if n := p.metric(t, "edgeproxy_streams_total", `event="truncated"`); n < float64(rounds) {
+	harness.Eventually(t, harness.WaitTimeout, func() error {
+		if n := p.Metric(t, "edgeproxy_streams_total", `event="truncated"`); n < float64(rounds) {
 			again := evil.sendBadStream(p, append(evil.helloFrame("evil"), 0, 0x10, 0, 0, 2, 1, 2, 3), false)
 			return errors.Join(fmt.Errorf("%g streams were cut short, want %d", n, rounds), again)
 		}
 		return nil
 	})
 	for _, event := range []string{"handshake_refused", "garbage", "oversized", "truncated"} {
-		if n := p.metric(t, "edgeproxy_streams_total", `event="`+event+`"`); n < float64(rounds) {
+		if n := p.Metric(t, "edgeproxy_streams_total", `event="`+event+`"`); n < float64(rounds) {
 			t.Errorf("/metrics counts %g streams that ended by %s, in %d rounds", n, event, rounds)
 		}
 	}
-	for _, x := range m.pops {
-		if x.log.checkLine("panic") == nil {
+	for _, x := range m.POPs {
+		if x.Log.CheckLine("panic") == nil {
 			t.Errorf("%s panicked", x.Node)
 		}
-		if got := strings.TrimSpace(x.sql(t, "SELECT count(*) FROM backends")); got != "2" {
+		if got := strings.TrimSpace(x.SQL(t, "SELECT count(*) FROM backends")); got != "2" {
 			t.Errorf("%s has %s rows, want 2", x.Node, got)
 		}
 	}
-	waitForMesh(t, m.pops...)
-	checkReplication(t, "after", m.pops...)
+	harness.WaitForMesh(t, m.POPs...)
+	harness.CheckReplication(t, "after", m.POPs...)
 }
 
 func sendBadUDP(addr string, body []byte) error {

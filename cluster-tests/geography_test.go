@@ -5,6 +5,8 @@ import (
 	"io"
 	"net"
 	"testing"
+
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 )
 
 // TestGeography: a client goes to a backend in its own region. If no backend
@@ -12,7 +14,7 @@ import (
 // region.
 func TestGeography(t *testing.T) {
 	t.Parallel()
-	p := startPOP(t, startBackends(t, "sa", "eu", "ap", "us"), append(trustProxyHeaders, "EDGEPROXY_REGION=us", "EDGEPROXY_BINDING_TTL_SECS=0")...)
+	p := harness.StartPOP(t, harness.StartBackends(t, "sa", "eu", "ap", "us"), append(harness.TrustProxyHeaders, "EDGEPROXY_REGION=us", "EDGEPROXY_BINDING_TTL_SECS=0")...)
 	for _, c := range []struct{ who, from, country, want string }{
 		{"Brazil", "200.160.2.3", "BR", "sa-1"},
 		{"Germany", "193.99.144.80", "DE", "eu-1"},
@@ -30,28 +32,28 @@ func TestGeography(t *testing.T) {
 		{"unknown IPv6", "3fff::1", "", "us-1"},
 	} {
 		for version := byte(1); version <= 2; version++ {
-			v, err := p.dialBackendWith(proxyHeader(version, c.from))
+			v, err := p.DialBackendWith(harness.ProxyHeader(version, c.from))
 			if err != nil {
 				t.Errorf("%s, version %d: %v", c.who, version, err)
 				continue
 			}
 			v.Close()
-			if v.backend != c.want {
-				t.Errorf("%s, version %d: went to %s, want %s", c.who, version, v.backend, c.want)
+			if v.Backend != c.want {
+				t.Errorf("%s, version %d: went to %s, want %s", c.who, version, v.Backend, c.want)
 			}
 		}
-		if e := p.explain(t, c.from); e.Chosen != c.want || e.Country != c.country {
+		if e := p.Explain(t, c.from); e.Chosen != c.want || e.Country != c.country {
 			t.Errorf("%s: explain says country %q and %s, want %q and %s", c.who, e.Country, e.Chosen, c.country, c.want)
 		}
 	}
-	p.expectLog(t, `"client":"200.160.2.3:40000"`, `"country":"BR"`, `"region":"sa"`, `"backend":"sa-1"`, `"reason":"client_region"`, `"end":"closed"`)
+	p.ExpectLog(t, `"client":"200.160.2.3:40000"`, `"country":"BR"`, `"region":"sa"`, `"backend":"sa-1"`, `"reason":"client_region"`, `"end":"closed"`)
 }
 
 // TestHeaderWithoutAddress: LOCAL, UNKNOWN and UNSPEC headers name no client,
 // so the address of the connection counts.
 func TestHeaderWithoutAddress(t *testing.T) {
 	t.Parallel()
-	p := startPOP(t, startBackends(t, "sa", "eu"), append(trustProxyHeaders, "EDGEPROXY_REGION=eu")...)
+	p := harness.StartPOP(t, harness.StartBackends(t, "sa", "eu"), append(harness.TrustProxyHeaders, "EDGEPROXY_REGION=eu")...)
 	const signature = "\r\n\r\n\x00\r\nQUIT\n"
 	for name, h := range map[string]string{
 		"v1 UNKNOWN":                "PROXY UNKNOWN\r\n",
@@ -60,18 +62,18 @@ func TestHeaderWithoutAddress(t *testing.T) {
 		"v2 LOCAL with an address":  signature + "\x20\x11\x00\x0c\xc8\xa0\x02\x03\xc0\x00\x02\x01\x9c\x40\x01\xbb",
 		"v2 PROXY UNSPEC":           signature + "\x21\x00\x00\x00",
 	} {
-		v, err := p.dialBackendWith([]byte(h))
+		v, err := p.DialBackendWith([]byte(h))
 		if err != nil {
 			t.Errorf("%s: %v", name, err)
 			continue
 		}
-		if v.backend != "eu-1" {
-			t.Errorf("%s: went to %s, want the POP's region", name, v.backend)
+		if v.Backend != "eu-1" {
+			t.Errorf("%s: went to %s, want the POP's region", name, v.Backend)
 		}
-		v.checkAlive(t)
+		v.CheckAlive(t)
 		v.Close()
 	}
-	if err := p.log.checkLine(`"client":"200.160.2.3`); err == nil {
+	if err := p.Log.CheckLine(`"client":"200.160.2.3`); err == nil {
 		t.Error("an address of a LOCAL header counted")
 	}
 }
@@ -80,20 +82,20 @@ func TestHeaderWithoutAddress(t *testing.T) {
 // backend, and a header may arrive byte by byte.
 func TestHeaderIsFramed(t *testing.T) {
 	t.Parallel()
-	p := startPOP(t, startBackends(t, "sa", "eu"), append(trustProxyHeaders, "EDGEPROXY_REGION=eu")...)
+	p := harness.StartPOP(t, harness.StartBackends(t, "sa", "eu"), append(harness.TrustProxyHeaders, "EDGEPROXY_REGION=eu")...)
 	for version := byte(1); version <= 2; version++ {
-		v, err := p.dialBackendWith(append(proxyHeader(version, "200.160.2.3"), "early\n"...))
+		v, err := p.DialBackendWith(append(harness.ProxyHeader(version, "200.160.2.3"), "early\n"...))
 		if err != nil {
 			t.Fatal(err)
 		}
-		if line, err := v.r.ReadString('\n'); err != nil || line != "[sa-1] Echo: early\n" {
+		if line, err := v.R.ReadString('\n'); err != nil || line != "[sa-1] Echo: early\n" {
 			t.Errorf("version %d: what came with the header came back as %q, %v", version, line, err)
 		}
-		v.checkAlive(t)
+		v.CheckAlive(t)
 		v.Close()
 
-		c := p.connect(t, nil)
-		for _, b := range proxyHeader(version, "200.160.2.3") {
+		c := p.Connect(t, nil)
+		for _, b := range harness.ProxyHeader(version, "200.160.2.3") {
 			if _, err := c.Write([]byte{b}); err != nil {
 				t.Fatal(err)
 			}
@@ -109,36 +111,36 @@ func TestHeaderIsFramed(t *testing.T) {
 // effect, and reaches the backend as data.
 func TestHeaderOfOthersIsData(t *testing.T) {
 	t.Parallel()
-	rows := startBackends(t, "sa", "eu")
+	rows := harness.StartBackends(t, "sa", "eu")
 	for name, env := range map[string][]string{
 		"off":           {"EDGEPROXY_PROXY_PROTOCOL=off"},
 		"others' trust": {"EDGEPROXY_PROXY_PROTOCOL=on", "EDGEPROXY_TRUSTED_PROXIES=127.0.0.2,10.0.0.0/8"},
 	} {
-		p := startPOP(t, rows, append(env, "EDGEPROXY_REGION=eu")...)
-		v := p.connectToBackend(t, "") // greeted without having sent a byte
-		if v.backend != "eu-1" {
-			t.Errorf("%s: went to %s", name, v.backend)
+		p := harness.StartPOP(t, rows, append(env, "EDGEPROXY_REGION=eu")...)
+		v := p.ConnectToBackend(t, "") // greeted without having sent a byte
+		if v.Backend != "eu-1" {
+			t.Errorf("%s: went to %s", name, v.Backend)
 		}
-		v, err := p.dialBackendWith(proxyHeader(1, "200.160.2.3"))
+		v, err := p.DialBackendWith(harness.ProxyHeader(1, "200.160.2.3"))
 		if err != nil {
 			t.Fatal(err)
 		}
 		want := fmt.Sprintf("[eu-1] Echo: %s\n", "PROXY TCP4 200.160.2.3 192.0.2.1 40000 443")
-		if line, err := v.r.ReadString('\n'); err != nil || line != want {
+		if line, err := v.R.ReadString('\n'); err != nil || line != want {
 			t.Errorf("%s: the backend got %q, %v, want the header", name, line, err)
 		}
 		v.Close()
 	}
 
 	// A header from a trusted address counts.
-	p := startPOP(t, rows, "EDGEPROXY_PROXY_PROTOCOL=on", "EDGEPROXY_TRUSTED_PROXIES=127.0.0.2", "EDGEPROXY_REGION=eu")
-	d := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, 2)}, Timeout: waitTimeout}
+	p := harness.StartPOP(t, rows, "EDGEPROXY_PROXY_PROTOCOL=on", "EDGEPROXY_TRUSTED_PROXIES=127.0.0.2", "EDGEPROXY_REGION=eu")
+	d := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, 2)}, Timeout: harness.WaitTimeout}
 	c, err := d.Dial("tcp", p.Listen)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer c.Close()
-	if _, err := c.Write(proxyHeader(1, "200.160.2.3")); err != nil {
+	if _, err := c.Write(harness.ProxyHeader(1, "200.160.2.3")); err != nil {
 		t.Fatal(err)
 	}
 	line := make([]byte, len("Backend: sa-1"))

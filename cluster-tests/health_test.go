@@ -1,67 +1,40 @@
 package clustertests
 
 import (
-	"encoding/json"
 	"fmt"
 	"math"
 	"net/http"
 	"net/http/httptest"
 	"net/netip"
-	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 )
-
-// backendInfo returns a backend as the POP's API describes it.
-func (p *pop) backendInfo(id string) (b api.Backend, err error) {
-	a, err := p.request("GET", "/api/v1/backends/"+id, "")
-	if err != nil {
-		return b, err
-	}
-	if a.code != http.StatusOK {
-		return b, fmt.Errorf("%d %s", a.code, a.body)
-	}
-	return b, json.Unmarshal([]byte(a.body), &b)
-}
-
-// checkVerdicts returns nil if p has the results of exactly by POPs that check the
-// backend, and all of them are up.
-func (p *pop) checkVerdicts(id string, up bool, by int) error {
-	b, err := p.backendInfo(id)
-	if err != nil {
-		return err
-	}
-	if len(b.Checks) != by || slices.ContainsFunc(b.Checks, func(v api.Verdict) bool { return v.Up != up }) {
-		return fmt.Errorf("%s at %s: %+v, want %d to say up=%v", id, p.Node, b.Checks, by, up)
-	}
-	return nil
-}
 
 // TestBackendKilled: after a backend is killed, no new client sees a failure.
 // All POPs report it as down within three seconds, and name the POP that found
 // out. They use it again when it is back.
 func TestBackendKilled(t *testing.T) {
 	t.Parallel()
-	a, b := newStoppableBackend(t), newStoppableBackend(t)
-	m := planMesh(t, 3, "EDGEPROXY_HEALTH_CHECK=tcp interval=2s")
-	m.pops[0].seed(t, backendRow("a", "sa", a.addr), backendRow("b", "sa", b.addr))
-	m.pops[1].setEnv("EDGEPROXY_REGION", "sa") // so that two POPs check
-	m.start(t)
-	for _, p := range m.pops {
+	a, b := harness.NewStoppableBackend(t), harness.NewStoppableBackend(t)
+	m := harness.PlanMesh(t, 3, "EDGEPROXY_HEALTH_CHECK=tcp interval=2s")
+	m.POPs[0].Seed(t, harness.BackendRow("a", "sa", a.Addr), harness.BackendRow("b", "sa", b.Addr))
+	m.POPs[1].SetEnv("EDGEPROXY_REGION", "sa") // so that two POPs check
+	m.Start(t)
+	for _, p := range m.POPs {
 		for _, id := range []string{"a", "b"} {
-			eventually(t, convergeTimeout, func() error { return p.checkVerdicts(id, true, 2) })
+			harness.Eventually(t, harness.ConvergeTimeout, func() error { return p.CheckVerdicts(id, true, 2) })
 		}
 	}
 	var failed, died atomic.Int64 // died: Unix time in ns, 0 while the backend runs
 	stop, clients := make(chan struct{}), sync.WaitGroup{}
 	defer clients.Wait()
 	defer close(stop)
-	for _, p := range m.pops {
+	for _, p := range m.POPs {
 		clients.Go(func() {
 			ticker := time.NewTicker(20 * time.Millisecond)
 			defer ticker.Stop()
@@ -72,7 +45,7 @@ func TestBackendKilled(t *testing.T) {
 				case <-ticker.C:
 				}
 				began := time.Now()
-				v, err := p.dialBackend("")
+				v, err := p.DialBackend("")
 				// A client that was connected to the backend when it died is
 				// cut off, whatever a POP does.
 				if err != nil && (died.Load() == 0 || began.UnixNano() > died.Load()) {
@@ -88,34 +61,34 @@ func TestBackendKilled(t *testing.T) {
 	}
 	killed := time.Now()
 	died.Store(math.MaxInt64) // until it is dead, no failure counts
-	a.stop()
+	a.Stop()
 	died.Store(time.Now().UnixNano())
-	for _, p := range m.pops {
-		eventually(t, convergeTimeout, func() error { return p.checkState("a", "down") })
+	for _, p := range m.POPs {
+		harness.Eventually(t, harness.ConvergeTimeout, func() error { return p.CheckState("a", "down") })
 	}
 	took := time.Since(killed)
 	t.Logf("down on all POPs after %s", took)
-	if took > 3*time.Second && (isThorough() || !raceDetector) {
+	if took > 3*time.Second && (harness.IsThorough() || !harness.RaceDetector) {
 		t.Errorf("down on all POPs after %s, want 3 s at most", took)
 	}
-	info, err := m.pops[2].backendInfo("a")
-	if err != nil || !strings.Contains(info.Why, "connection refused") || !strings.Contains(info.Why, m.pops[0].Node) {
+	info, err := m.POPs[2].BackendInfo("a")
+	if err != nil || !strings.Contains(info.Why, "connection refused") || !strings.Contains(info.Why, m.POPs[0].Node) {
 		t.Errorf("%q does not say who judged and why, %v", info.Why, err)
 	}
-	_, out, _ := m.pops[2].run(t, "explain", "200.160.2.3")
+	_, out, _ := m.POPs[2].Run(t, "explain", "200.160.2.3")
 	if !strings.Contains(out, "down") || !strings.Contains(out, "connection refused") {
 		t.Errorf("explain says\n%s", out)
 	}
-	a.restart(t)
+	a.Restart(t)
 	back := time.Now()
-	for _, p := range m.pops {
-		eventually(t, convergeTimeout, func() error { return p.checkState("a", "up") })
+	for _, p := range m.POPs {
+		harness.Eventually(t, harness.ConvergeTimeout, func() error { return p.CheckState("a", "up") })
 	}
 	t.Logf("up on all POPs after %s", time.Since(back))
-	eventually(t, convergeTimeout, func() error {
-		a.mu.Lock()
-		defer a.mu.Unlock()
-		if a.clients == 0 {
+	harness.Eventually(t, harness.ConvergeTimeout, func() error {
+		a.Mu.Lock()
+		defer a.Mu.Unlock()
+		if a.Clients == 0 {
 			return fmt.Errorf("no client since it is back")
 		}
 		return nil
@@ -137,29 +110,29 @@ func TestServiceCheck(t *testing.T) {
 		w.WriteHeader(int(status.Load()))
 	}))
 	t.Cleanup(srv.Close)
-	m := planMesh(t, 2, noHealthChecks)
-	m.pops[0].seed(t, backendRow("web", "sa", netip.MustParseAddrPort(srv.Listener.Addr().String())))
-	m.start(t)
-	if err := m.pops[1].write("INSERT INTO services (app, health_check) VALUES ('myapp', 'http path=/health interval=200ms fall=2')"); err != nil {
+	m := harness.PlanMesh(t, 2, harness.NoHealthChecks)
+	m.POPs[0].Seed(t, harness.BackendRow("web", "sa", netip.MustParseAddrPort(srv.Listener.Addr().String())))
+	m.Start(t)
+	if err := m.POPs[1].Write("INSERT INTO services (app, health_check) VALUES ('myapp', 'http path=/health interval=200ms fall=2')"); err != nil {
 		t.Fatal(err)
 	}
-	everyPOP := func(check func(*pop) error) {
+	everyPOP := func(check func(*harness.POP) error) {
 		t.Helper()
-		for _, p := range m.pops {
-			eventually(t, convergeTimeout, func() error { return check(p) })
+		for _, p := range m.POPs {
+			harness.Eventually(t, harness.ConvergeTimeout, func() error { return check(p) })
 		}
 	}
-	everyPOP(func(p *pop) error { return p.checkVerdicts("web", true, 1) })
+	everyPOP(func(p *harness.POP) error { return p.CheckVerdicts("web", true, 1) })
 	status.Store(http.StatusServiceUnavailable)
-	everyPOP(func(p *pop) error { return p.checkState("web", "down") })
-	if info, err := m.pops[1].backendInfo("web"); err != nil || !strings.Contains(info.Why, "status 503") || !strings.Contains(info.Why, m.pops[0].Node) {
+	everyPOP(func(p *harness.POP) error { return p.CheckState("web", "down") })
+	if info, err := m.POPs[1].BackendInfo("web"); err != nil || !strings.Contains(info.Why, "status 503") || !strings.Contains(info.Why, m.POPs[0].Node) {
 		t.Errorf("%q, %v; want who judged and why", info.Why, err)
 	}
-	if _, out, _ := m.pops[1].run(t, "service", "list"); !strings.Contains(out, "http path=/health interval=200ms fall=2") || !strings.Contains(out, "0/1") {
+	if _, out, _ := m.POPs[1].Run(t, "service", "list"); !strings.Contains(out, "http path=/health interval=200ms fall=2") || !strings.Contains(out, "0/1") {
 		t.Errorf("service list says\n%s", out)
 	}
-	everyPOP(func(p *pop) error {
-		n, err := p.query("SELECT healthy, checks_down FROM mesh_backends")
+	everyPOP(func(p *harness.POP) error {
+		n, err := p.Query("SELECT healthy, checks_down FROM mesh_backends")
 		if err == nil && strings.TrimSpace(n) != "0|1" {
 			err = fmt.Errorf("mesh_backends says %s", n)
 		}
@@ -167,40 +140,40 @@ func TestServiceCheck(t *testing.T) {
 	})
 	// All backends of the app are down, so the checks are not believed and
 	// clients still go there.
-	if _, out, _ := m.pops[0].run(t, "explain", "200.160.2.3"); !strings.Contains(out, "goes to web") || !strings.Contains(out, "not believed") {
+	if _, out, _ := m.POPs[0].Run(t, "explain", "200.160.2.3"); !strings.Contains(out, "goes to web") || !strings.Contains(out, "not believed") {
 		t.Errorf("explain says\n%s", out)
 	}
-	if code, _, errs := m.pops[0].run(t, "service", "set", "myapp", "--health-check", "off"); code != 0 {
+	if code, _, errs := m.POPs[0].Run(t, "service", "set", "myapp", "--health-check", "off"); code != 0 {
 		t.Fatalf("exit code %d: %s", code, errs)
 	}
-	everyPOP(func(p *pop) error { return p.checkVerdicts("web", true, 0) })
-	everyPOP(func(p *pop) error { return p.checkState("web", "up") })
+	everyPOP(func(p *harness.POP) error { return p.CheckVerdicts("web", true, 0) })
+	everyPOP(func(p *harness.POP) error { return p.CheckState("web", "up") })
 }
 
 // TestEjected: without health checks, a POP ejects a backend after three failed
 // connects in a row. An operator can end that by "backend enable".
 func TestEjected(t *testing.T) {
 	t.Parallel()
-	d := newStoppableBackend(t)
-	p := startPOP(t, []row{backendRow("a", "sa", d.addr), startBackend(t, "b", "sa").row()}, noAffinity, noHealthChecks)
-	d.stop()
+	d := harness.NewStoppableBackend(t)
+	p := harness.StartPOP(t, []harness.Row{harness.BackendRow("a", "sa", d.Addr), harness.StartBackend(t, "b", "sa").Row()}, harness.NoAffinity, harness.NoHealthChecks)
+	d.Stop()
 	for range 40 {
-		if got := p.backendFor(t, ""); got != "b" {
+		if got := p.BackendFor(t, ""); got != "b" {
 			t.Fatalf("went to %s", got)
 		}
 	}
-	info, err := p.backendInfo("a")
+	info, err := p.BackendInfo("a")
 	if err != nil || info.State != "ejected" || !strings.Contains(info.Why, "connects of this POP failed") || !info.EjectedUntil.After(time.Now()) {
 		t.Errorf("%+v, %v; want it ejected", info, err)
 	}
-	if n := p.metric(t, "edgeproxy_backend_connect_failures_total", `backend="a"`); n != 3 {
+	if n := p.Metric(t, "edgeproxy_backend_connect_failures_total", `backend="a"`); n != 3 {
 		t.Errorf("%g failed connects, want the 3 that it takes", n)
 	}
-	d.restart(t)
-	if code, out, errs := p.run(t, "backend", "enable", "a"); code != 0 || !strings.Contains(out, "up") {
+	d.Restart(t)
+	if code, out, errs := p.Run(t, "backend", "enable", "a"); code != 0 || !strings.Contains(out, "up") {
 		t.Errorf("exit code %d: %s%s", code, out, errs)
 	}
-	if err := p.checkState("a", "up"); err != nil {
+	if err := p.CheckState("a", "up"); err != nil {
 		t.Error(err)
 	}
 }
@@ -209,10 +182,10 @@ func TestEjected(t *testing.T) {
 // the allowed values.
 func TestBadHealthCheckSetting(t *testing.T) {
 	t.Parallel()
-	newPOP(t, "EDGEPROXY_HEALTH_CHECK=icmp").checkStartFails(t, 2, "EDGEPROXY_HEALTH_CHECK", "icmp", "want off, tcp or http")
-	p := newPOP(t, "EDGEPROXY_HEALTH_CHECK=icmp")
-	p.seed(t)
-	if code, out, errs := p.run(t, "check"); code == 0 || !strings.Contains(out+errs, "icmp is no check") {
+	harness.NewPOP(t, "EDGEPROXY_HEALTH_CHECK=icmp").CheckStartFails(t, 2, "EDGEPROXY_HEALTH_CHECK", "icmp", "want off, tcp or http")
+	p := harness.NewPOP(t, "EDGEPROXY_HEALTH_CHECK=icmp")
+	p.Seed(t)
+	if code, out, errs := p.Run(t, "check"); code == 0 || !strings.Contains(out+errs, "icmp is no check") {
 		t.Errorf("check: exit code %d\n%s%s", code, out, errs)
 	}
 }

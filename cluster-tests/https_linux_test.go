@@ -12,13 +12,14 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 	"github.com/miekg/dns"
 )
 
 // TestHTTPSFromNothing follows docs/production.md from two fresh machines to a page that clients get by
 // HTTPS from the nearer one. BIND serves the parent zone and is the only resolver.
 func TestHTTPSFromNothing(t *testing.T) {
-	skipUnlessEnabled(t, "packages")
+	harness.SkipUnlessEnabled(t, "packages")
 	eu, us, gateway := startMachines(t)
 	eu.startServer()
 	us.startServer()
@@ -39,17 +40,17 @@ func TestHTTPSFromNothing(t *testing.T) {
 	}
 
 	zone := t.TempDir() + "/example.com"
-	overwrite(t, zone, []byte("$TTL 60\n@ SOA ns hostmaster 1 60 60 60 60\n@ NS ns\nns A 127.0.0.1\nwww CNAME web.edge\n"+strings.Join(records, "\n")+"\n"))
+	harness.Overwrite(t, zone, []byte("$TTL 60\n@ SOA ns hostmaster 1 60 60 60 60\n@ NS ns\nns A 127.0.0.1\nwww CNAME web.edge\n"+strings.Join(records, "\n")+"\n"))
 	resolver := startResolver(t, "named", strings.Replace(namedConfig, "edge.example.com", "example.com", 1), `type primary; file "`+zone+`"; allow-transfer { none`)
-	ca := &certAuthority{}
-	ca.start(t, gateway, 80, 443, resolver)
-	body, err := os.ReadFile(ca.caFile)
+	ca := &harness.CertAuthority{}
+	ca.Start(t, gateway, 80, 443, resolver)
+	body, err := os.ReadFile(ca.CAFile)
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, m := range []*machine{eu, us} { // for this CA; Let's Encrypt needs no settings
-		m.run(fmt.Sprintf("printf 'acme_directory: %s\\nacme_ca: /etc/edgeproxy/ca.pem\\n' >>/etc/edgeproxy/edgeproxy.yaml; echo '%s' >/etc/edgeproxy/ca.pem; systemctl restart edgeproxy", ca.directory, body))
-		eventually(t, waitTimeout, func() error { _, err := m.try("edgeproxy healthcheck"); return err })
+		m.run(fmt.Sprintf("printf 'acme_directory: %s\\nacme_ca: /etc/edgeproxy/ca.pem\\n' >>/etc/edgeproxy/edgeproxy.yaml; echo '%s' >/etc/edgeproxy/ca.pem; systemctl restart edgeproxy", ca.Directory, body))
+		harness.Eventually(t, harness.WaitTimeout, func() error { _, err := m.try("edgeproxy healthcheck"); return err })
 	}
 
 	as(eu, "edgeproxy service add web --listen :443 --mode tls-terminate --sni www.example.com --cert acme")
@@ -61,17 +62,17 @@ func TestHTTPSFromNothing(t *testing.T) {
 		near   *machine
 		page   string
 	}{{"193.99.144.0/24", eu, "web-eu1"}, {"8.8.8.0/24", us, "web-us1"}} {
-		eventually(t, waitTimeout, func() error {
-			pop := &pop{}
+		harness.Eventually(t, harness.WaitTimeout, func() error {
+			pop := &harness.POP{}
 			pop.DNS = eu.addr + ":53"
-			answer, err := pop.queryDNS(lookup{name: "web.edge.example.com", qtype: "A", subnet: place.subnet})
+			answer, err := pop.QueryDNS(harness.Lookup{Name: "web.edge.example.com", Qtype: "A", Subnet: place.subnet})
 			if err != nil {
 				return err
 			}
 			if len(answer.Answer) != 1 || answer.Answer[0].(*dns.A).A.String() != place.near.addr {
 				return fmt.Errorf("clients of %s are sent to %v, want %s", place.subnet, answer.Answer, place.near.addr)
 			}
-			got, err := ca.fetchPage(place.near.addr)
+			got, err := fetchPage(ca, place.near.addr)
 			if err != nil || !strings.Contains(got, place.page) {
 				return fmt.Errorf("a client in %s got %.200q, %v", place.subnet, got, err)
 			}
@@ -81,9 +82,9 @@ func TestHTTPSFromNothing(t *testing.T) {
 }
 
 // fetchPage returns the body of https://www.example.com/ from the POP at this address.
-func (a *certAuthority) fetchPage(pop string) (string, error) {
+func fetchPage(a *harness.CertAuthority, pop string) (string, error) {
 	client := &http.Client{Transport: &http.Transport{
-		TLSClientConfig: &tls.Config{RootCAs: a.roots},
+		TLSClientConfig: &tls.Config{RootCAs: a.Roots},
 		DialContext: func(ctx context.Context, network, _ string) (net.Conn, error) {
 			return (&net.Dialer{}).DialContext(ctx, network, pop+":443")
 		},

@@ -2,43 +2,11 @@ package clustertests
 
 import (
 	"fmt"
-	"os"
-	"path/filepath"
-	"strconv"
-	"strings"
 	"syscall"
 	"testing"
+
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 )
-
-// descriptors returns the number of file descriptors that the process has open.
-func (p *pop) descriptors(t testing.TB) int {
-	t.Helper()
-	entries, err := os.ReadDir(fmt.Sprintf("/proc/%d/fd", p.PID))
-	if err != nil {
-		t.Fatal(err)
-	}
-	return len(entries)
-}
-
-// residentMemory returns the resident memory of the process in bytes.
-func (p *pop) residentMemory(t testing.TB) int {
-	t.Helper()
-	body, err := os.ReadFile(filepath.Join("/proc", strconv.Itoa(p.PID), "status"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	for line := range strings.Lines(string(body)) {
-		if rest, ok := strings.CutPrefix(line, "VmRSS:"); ok {
-			kb, err := strconv.Atoi(strings.Fields(rest)[0])
-			if err != nil {
-				t.Fatal(err)
-			}
-			return kb << 10
-		}
-	}
-	t.Fatal("no VmRSS")
-	return 0
-}
 
 // TestIdleConnections: each of 5,000 idle connections takes two descriptors and at most 1
 // KB of memory, or 12 KB if the relay uses goroutines. All still work afterwards. No other
@@ -60,37 +28,37 @@ func TestIdleConnections(t *testing.T) {
 		}
 	}
 
-	p := startPOP(t, startBackends(t, "sa"), noAffinity, "EDGEPROXY_LOG_LEVEL=info")
+	p := harness.StartPOP(t, harness.StartBackends(t, "sa"), harness.NoAffinity, "EDGEPROXY_LOG_LEVEL=info")
 	mostMemory := 1 << 10 // bytes per connection
-	if p.setting(relayPath) == "goroutine" {
+	if p.Setting(harness.RelayPath) == "goroutine" {
 		mostMemory = 12 << 10
 	}
-	warm, err := p.openMany(200)
-	closeAll(warm)
+	warm, err := p.OpenMany(200)
+	harness.CloseAll(warm)
 	if err != nil {
 		t.Fatal(err)
 	}
-	p.waitForNoConnections(t)
-	fdsBefore, memoryBefore := p.descriptors(t), p.residentMemory(t)
+	p.WaitForNoConnections(t)
+	fdsBefore, memoryBefore := p.Descriptors(t), p.ResidentMemory(t)
 
-	visits, err := p.openMany(connections)
-	defer closeAll(visits)
+	visits, err := p.OpenMany(connections)
+	defer harness.CloseAll(visits)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if n := p.status(t).Connections; n != connections {
+	if n := p.Status(t).Connections; n != connections {
 		t.Errorf("status counts %d connections, want %d", n, connections)
 	}
-	fds := p.descriptors(t) - fdsBefore
+	fds := p.Descriptors(t) - fdsBefore
 	if fds < 2*connections-fewOfItsOwn || fds > 2*connections+fewOfItsOwn {
 		t.Errorf("%d connections took %d descriptors, want 2 each", connections, fds)
 	}
-	each := func() int { return (p.residentMemory(t) - memoryBefore) / connections }
+	each := func() int { return (p.ResidentMemory(t) - memoryBefore) / connections }
 	first := each()
-	if raceDetector {
+	if harness.RaceDetector {
 		t.Logf("%d idle connections: %.4f descriptors each; memory means nothing with the race detector", connections, float64(fds)/connections)
 	} else {
-		eventually(t, waitTimeout, func() error { // memory that was needed to open them is freed later
+		harness.Eventually(t, harness.WaitTimeout, func() error { // memory that was needed to open them is freed later
 			if n := each(); n > mostMemory {
 				return fmt.Errorf("%d bytes of memory a connection, want at most %d", n, mostMemory)
 			}
@@ -101,16 +69,16 @@ func TestIdleConnections(t *testing.T) {
 	}
 
 	for i, v := range visits {
-		if err := v.echo("still there?"); err != nil {
+		if err := v.Echo("still there?"); err != nil {
 			t.Fatalf("connection %d: %v", i, err)
 		}
 	}
-	one := p.connectToBackend(t, "")
-	one.checkAlive(t)
-	closeAll(append(visits, one))
-	p.waitForNoConnections(t)
-	eventually(t, waitTimeout, func() error {
-		if n := p.descriptors(t); n > fdsBefore+fewOfItsOwn {
+	one := p.ConnectToBackend(t, "")
+	one.CheckAlive(t)
+	harness.CloseAll(append(visits, one))
+	p.WaitForNoConnections(t)
+	harness.Eventually(t, harness.WaitTimeout, func() error {
+		if n := p.Descriptors(t); n > fdsBefore+fewOfItsOwn {
 			return fmt.Errorf("%d descriptors after all have gone, %d before", n, fdsBefore)
 		}
 		return nil

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 )
 
 // TestSeedsThatDoNotAnswer: one seed does not resolve, one refuses connections,
@@ -17,45 +18,45 @@ import (
 // seeds that the POP waits for. Meanwhile it serves clients.
 func TestSeedsThatDoNotAnswer(t *testing.T) {
 	t.Parallel()
-	m := planMesh(t, 3)
-	late, a, b := m.pops[0], m.pops[1], m.pops[2]
-	refused := refusingAddr(t).String()
-	for i, p := range []*pop{a, b} {
-		p.setEnv("EDGEPROXY_JOIN", strings.Join([]string{"nowhere.invalid:7946", refused, p.setting("EDGEPROXY_GOSSIP_ADDR"), m.seedAddr()}, ","))
-		p.seed(t, startBackend(t, fmt.Sprintf("sa-%d", i), "sa").row())
+	m := harness.PlanMesh(t, 3)
+	late, a, b := m.POPs[0], m.POPs[1], m.POPs[2]
+	refused := harness.RefusingAddr(t).String()
+	for i, p := range []*harness.POP{a, b} {
+		p.SetEnv("EDGEPROXY_JOIN", strings.Join([]string{"nowhere.invalid:7946", refused, p.Setting("EDGEPROXY_GOSSIP_ADDR"), m.SeedAddr()}, ","))
+		p.Seed(t, harness.StartBackend(t, fmt.Sprintf("sa-%d", i), "sa").Row())
 	}
-	startAll(t, a, b)
-	for i, p := range []*pop{a, b} {
-		if got := p.backendFor(t, ""); got != fmt.Sprintf("sa-%d", i) {
+	harness.StartAll(t, a, b)
+	for i, p := range []*harness.POP{a, b} {
+		if got := p.BackendFor(t, ""); got != fmt.Sprintf("sa-%d", i) {
 			t.Errorf("alone, a client went to %q", got)
 		}
-		eventually(t, waitTimeout, func() error {
-			w := p.status(t).Waiting
-			if !containsAll(w, []string{"nowhere.invalid:7946", refused, m.seedAddr()}) {
+		harness.Eventually(t, harness.WaitTimeout, func() error {
+			w := p.Status(t).Waiting
+			if !harness.ContainsAll(w, []string{"nowhere.invalid:7946", refused, m.SeedAddr()}) {
 				return fmt.Errorf("%s waits for %q", p.Node, w)
 			}
 			return nil
 		})
-		p.expectLog(t, `"level":"warn"`, "waiting to join", "nowhere.invalid", refused, "refused", m.seedAddr())
-		for _, line := range p.log.lines("waiting to join") {
+		p.ExpectLog(t, `"level":"warn"`, "waiting to join", "nowhere.invalid", refused, "refused", m.SeedAddr())
+		for _, line := range p.Log.Lines("waiting to join") {
 			if strings.Contains(line, p.Gossip+": ") {
 				t.Errorf("it complains of itself as a seed: %s", line)
 			}
 		}
-		if err := p.checkAlone(); err != nil {
+		if err := p.CheckAlone(); err != nil {
 			t.Error(err)
 		}
 	}
 
 	began := time.Now()
-	late.start(t) // it has no seeds, but the others find it
-	waitForMesh(t, m.pops...)
+	late.Start(t) // it has no seeds, but the others find it
+	harness.WaitForMesh(t, m.POPs...)
 	t.Logf("the seed that was waited for: a mesh %s after its start", time.Since(began))
-	waitForEqualRows(t, convergeTimeout, m.pops...)
-	waitForResult(t, "SELECT id FROM backends ORDER BY id", "sa-0\nsa-1", m.pops...)
-	for _, p := range []*pop{a, b} {
-		p.expectLog(t, `"level":"info"`, late.Node, "alive", "member changed")
-		if w := p.status(t).Waiting; w != "" {
+	harness.WaitForEqualRows(t, harness.ConvergeTimeout, m.POPs...)
+	harness.WaitForResult(t, "SELECT id FROM backends ORDER BY id", "sa-0\nsa-1", m.POPs...)
+	for _, p := range []*harness.POP{a, b} {
+		p.ExpectLog(t, `"level":"info"`, late.Node, "alive", "member changed")
+		if w := p.Status(t).Waiting; w != "" {
 			t.Errorf("%s is in the mesh and waits for %q", p.Node, w)
 		}
 	}
@@ -64,17 +65,17 @@ func TestSeedsThatDoNotAnswer(t *testing.T) {
 // TestOwnSeed: a POP whose only seed is its own address does not wait for it.
 func TestOwnSeed(t *testing.T) {
 	t.Parallel()
-	m := planMesh(t, 2)
-	m.pops[0].setEnv("EDGEPROXY_JOIN", m.seedAddr())
-	m.pops[0].seed(t, startBackends(t, "sa")...)
-	m.pops[0].start(t)
-	if w := m.pops[0].status(t).Waiting; w != "" {
+	m := harness.PlanMesh(t, 2)
+	m.POPs[0].SetEnv("EDGEPROXY_JOIN", m.SeedAddr())
+	m.POPs[0].Seed(t, harness.StartBackends(t, "sa")...)
+	m.POPs[0].Start(t)
+	if w := m.POPs[0].Status(t).Waiting; w != "" {
 		t.Errorf("it waits for %q", w)
 	}
-	m.pops[1].start(t)
-	waitForMesh(t, m.pops...)
-	waitForEqualRows(t, convergeTimeout, m.pops...)
-	if err := m.pops[0].log.checkLine("waiting to join"); err == nil {
+	m.POPs[1].Start(t)
+	harness.WaitForMesh(t, m.POPs...)
+	harness.WaitForEqualRows(t, harness.ConvergeTimeout, m.POPs...)
+	if err := m.POPs[0].Log.CheckLine("waiting to join"); err == nil {
 		t.Error("it says that it waits for itself")
 	}
 }
@@ -85,18 +86,18 @@ func TestOwnSeed(t *testing.T) {
 // answers.
 func TestReadiness(t *testing.T) {
 	t.Parallel()
-	m := planMesh(t, 3)
-	nobody, full, empty := m.pops[0], m.pops[1], m.pops[2]
-	full.seed(t, startBackends(t, "sa")...)
+	m := harness.PlanMesh(t, 3)
+	nobody, full, empty := m.POPs[0], m.POPs[1], m.POPs[2]
+	full.Seed(t, harness.StartBackends(t, "sa")...)
 	began := time.Now()
-	full.launch(t)
-	full.waitFor(t, func() error { return full.checkBackend("", "sa-1") })
+	full.Launch(t)
+	full.WaitFor(t, func() error { return full.CheckBackend("", "sa-1") })
 	served := time.Since(began)
-	names := func() error { return full.checkNotReady("first exchange", nobody.setting("EDGEPROXY_GOSSIP_ADDR")) }
-	if err := waitFor(time.Second, names); err != nil && time.Since(began) < 4*time.Second {
+	names := func() error { return full.CheckNotReady("first exchange", nobody.Setting("EDGEPROXY_GOSSIP_ADDR")) }
+	if err := harness.WaitFor(time.Second, names); err != nil && time.Since(began) < 4*time.Second {
 		t.Errorf("right after its start: %v", err)
 	}
-	full.waitFor(t, full.checkReady)
+	full.WaitFor(t, full.CheckReady)
 	ready := time.Since(began)
 	t.Logf("with rows and nobody there: served after %s, ready after %s", served, ready)
 	if ready < 2*time.Second || ready > 15*time.Second {
@@ -104,28 +105,28 @@ func TestReadiness(t *testing.T) {
 	}
 
 	began = time.Now()
-	empty.launch(t)
-	empty.waitFor(t, func() error { return empty.checkNotReady("first exchange") })
+	empty.Launch(t)
+	empty.WaitFor(t, func() error { return empty.CheckNotReady("first exchange") })
 	for time.Since(began) < 7*time.Second {
-		if err := empty.checkNotReady("first exchange"); err != nil {
+		if err := empty.CheckNotReady("first exchange"); err != nil {
 			t.Fatalf("%s after its start, empty and with nobody there: %v", time.Since(began), err)
 		}
 		<-time.After(50 * time.Millisecond)
 	}
-	if isKindEnabled("long") {
-		eventually(t, 50*time.Second, empty.checkReady)
+	if harness.IsKindEnabled("long") {
+		harness.Eventually(t, 50*time.Second, empty.CheckReady)
 		t.Logf("empty and with nobody there: ready after %s", time.Since(began))
 		if d := time.Since(began); d < 25*time.Second {
 			t.Errorf("ready after %s, want 30 s", d)
 		}
-		stopAll(t, empty)
-		empty.launch(t)
+		harness.StopAll(t, empty)
+		empty.Launch(t)
 	}
-	nobody.start(t) // it has no seeds, so it does not wait
+	nobody.Start(t) // it has no seeds, so it does not wait
 	began = time.Now()
-	empty.waitFor(t, empty.checkReady)
-	eventually(t, waitTimeout, func() error { return empty.checkBackend("", "sa-1") }) // the first exchange may have been with a POP that had no rows either
-	waitForMesh(t, m.pops...)
+	empty.WaitFor(t, empty.CheckReady)
+	harness.Eventually(t, harness.WaitTimeout, func() error { return empty.CheckBackend("", "sa-1") }) // the first exchange may have been with a POP that had no rows either
+	harness.WaitForMesh(t, m.POPs...)
 	t.Logf("ready %s after the seed was", time.Since(began))
 }
 
@@ -134,23 +135,23 @@ func TestReadiness(t *testing.T) {
 // after "leave".
 func TestMembers(t *testing.T) {
 	t.Parallel()
-	m := newMesh(t, 3)
-	m.pops[0].sql(t, insertSQL(backendRow("a", "sa", refusingAddr(t)), backendRow("b", "sa", refusingAddr(t))))
-	waitForEqualRows(t, convergeTimeout, m.pops...)
-	a, c := m.pops[0], m.pops[2]
-	code, out, errs := a.run(t, "members", "--json")
+	m := harness.NewMesh(t, 3)
+	m.POPs[0].SQL(t, harness.InsertSQL(harness.BackendRow("a", "sa", harness.RefusingAddr(t)), harness.BackendRow("b", "sa", harness.RefusingAddr(t))))
+	harness.WaitForEqualRows(t, harness.ConvergeTimeout, m.POPs...)
+	a, c := m.POPs[0], m.POPs[2]
+	code, out, errs := a.Run(t, "members", "--json")
 	var list []map[string]any
 	if err := json.Unmarshal([]byte(out), &list); code != 0 || err != nil || len(list) != 3 {
 		t.Fatalf("members --json: %d %q %q %v", code, out, errs, err)
 	}
 	byName := map[string]map[string]any{}
 	for _, x := range list {
-		expectLines(t, "the keys of a member", strings.Join(sortedKeys(x), "\n"), "addr", "name", "region", "rtt_ms", "status", "tags")
+		harness.ExpectLines(t, "the keys of a member", strings.Join(harness.SortedKeys(x), "\n"), "addr", "name", "region", "rtt_ms", "status", "tags")
 		byName[fmt.Sprint(x["name"])] = x
 	}
-	for _, p := range m.pops {
+	for _, p := range m.POPs {
 		x := byName[p.Node]
-		if x["status"] != "alive" || x["region"] != p.setting("EDGEPROXY_REGION") || x["addr"] != p.Gossip {
+		if x["status"] != "alive" || x["region"] != p.Setting("EDGEPROXY_REGION") || x["addr"] != p.Gossip {
 			t.Errorf("%s is %v", p.Node, x)
 		}
 		_, port, _ := net.SplitHostPort(p.Sync)
@@ -158,7 +159,7 @@ func TestMembers(t *testing.T) {
 			t.Errorf("the tags of %s are %v", p.Node, x["tags"])
 		}
 	}
-	code, out, errs = a.run(t, "status", "--json")
+	code, out, errs = a.Run(t, "status", "--json")
 	var st struct {
 		Members []api.Member
 		Records map[string]any
@@ -184,27 +185,27 @@ func TestMembers(t *testing.T) {
 	}
 
 	// Failed, alive again, left.
-	c.kill(t)
+	c.Kill(t)
 	began := time.Now()
-	eventually(t, waitTimeout, func() error {
-		return errors.Join(a.checkMember(c.Node, "failed"), m.pops[1].checkMember(c.Node, "failed"))
+	harness.Eventually(t, harness.WaitTimeout, func() error {
+		return errors.Join(a.CheckMember(c.Node, "failed"), m.POPs[1].CheckMember(c.Node, "failed"))
 	})
 	t.Logf("a killed POP is failed on all after %s", time.Since(began))
-	c.start(t)
-	waitForMesh(t, m.pops...)
-	if code, _, errs := a.run(t, "members", "forget", c.Node); code == 0 || !strings.Contains(errs, c.Node) {
+	c.Start(t)
+	harness.WaitForMesh(t, m.POPs...)
+	if code, _, errs := a.Run(t, "members", "forget", c.Node); code == 0 || !strings.Contains(errs, c.Node) {
 		t.Errorf("forget one that lives: %d %q", code, errs)
 	}
-	if code, out, errs := c.run(t, "leave"); code != 0 || !strings.Contains(out, "leaving") {
+	if code, out, errs := c.Run(t, "leave"); code != 0 || !strings.Contains(out, "leaving") {
 		t.Errorf("leave: %d %q %q", code, out, errs)
 	}
-	if code := c.wait(t, waitTimeout); code != 0 {
+	if code := c.Wait(t, harness.WaitTimeout); code != 0 {
 		t.Errorf("after leave the process ended with %d", code)
 	}
-	eventually(t, waitTimeout, func() error { return errors.Join(a.checkMember(c.Node, "left"), m.pops[1].checkMember(c.Node, "left")) })
-	waitForMesh(t, m.pops[:2]...)
-	a.sql(t, "DELETE FROM backends WHERE id='a'")
-	c.start(t) // a POP that left may come back
-	waitForMesh(t, m.pops...)
-	waitForEqualRows(t, convergeTimeout, m.pops...)
+	harness.Eventually(t, harness.WaitTimeout, func() error { return errors.Join(a.CheckMember(c.Node, "left"), m.POPs[1].CheckMember(c.Node, "left")) })
+	harness.WaitForMesh(t, m.POPs[:2]...)
+	a.SQL(t, "DELETE FROM backends WHERE id='a'")
+	c.Start(t) // a POP that left may come back
+	harness.WaitForMesh(t, m.POPs...)
+	harness.WaitForEqualRows(t, harness.ConvergeTimeout, m.POPs...)
 }

@@ -18,6 +18,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 	"github.com/edgeproxy/edgeproxy/crdt"
 )
 
@@ -35,9 +36,9 @@ type recordStream struct {
 
 // openStream opens a record stream to a POP. The lying POP never answers what the POP
 // sends on it. The stream is closed when the test ends.
-func (x *lyingPOP) openStream(t testing.TB, p *pop) *recordStream {
+func (x *lyingPOP) openStream(t testing.TB, p *harness.POP) *recordStream {
 	t.Helper()
-	raw, err := net.DialTimeout("tcp", reachableAddr(p.Sync), waitTimeout)
+	raw, err := net.DialTimeout("tcp", harness.ReachableAddr(p.Sync), harness.WaitTimeout)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -92,12 +93,12 @@ func backendColumns(more ...string) map[string]crdt.Value {
 // memory.
 func TestLiar(t *testing.T) {
 	t.Parallel()
-	m := newMesh(t, 3, noHealthChecks)
-	p, other := m.pops[0], m.pops[1]
-	other.sql(t, insertSQL(startBackend(t, "sa-1", "sa").row()))
-	waitForEqualRows(t, convergeTimeout, m.pops...)
-	before := p.residentMemory(t)
-	evil := newLyingPOP(t, m.key, "evil")
+	m := harness.NewMesh(t, 3, harness.NoHealthChecks)
+	p, other := m.POPs[0], m.POPs[1]
+	other.SQL(t, harness.InsertSQL(harness.StartBackend(t, "sa-1", "sa").Row()))
+	harness.WaitForEqualRows(t, harness.ConvergeTimeout, m.POPs...)
+	before := p.ResidentMemory(t)
+	evil := newLyingPOP(t, m.Key, "evil")
 	s := evil.openStream(t, p)
 
 	own := crdt.NewReplica(crdt.Origin{Node: "evil", Epoch: 1})
@@ -117,35 +118,35 @@ func TestLiar(t *testing.T) {
 	if err := s.sendRecords(d); err != nil {
 		t.Fatal(err)
 	}
-	waitForResult(t, "SELECT id, soft_limit FROM backends WHERE id <> 'sa-1'", "beside|10", m.pops...)
-	p.expectLog(t, `"level":"warn"`, "records refused", `"peer":"evil"`, "payroll", "too-long", "pops "+`\"`+other.Node, "backend_load")
-	for _, x := range m.pops {
-		if got := x.sql(t, "SELECT count(*) FROM sqlite_schema WHERE name='payroll';\nSELECT count(*) FROM pragma_table_info('backends') WHERE name='salary';\nSELECT max(connections) < 1000 FROM pops"); got != "0\n0\n1\n" {
+	harness.WaitForResult(t, "SELECT id, soft_limit FROM backends WHERE id <> 'sa-1'", "beside|10", m.POPs...)
+	p.ExpectLog(t, `"level":"warn"`, "records refused", `"peer":"evil"`, "payroll", "too-long", "pops "+`\"`+other.Node, "backend_load")
+	for _, x := range m.POPs {
+		if got := x.SQL(t, "SELECT count(*) FROM sqlite_schema WHERE name='payroll';\nSELECT count(*) FROM pragma_table_info('backends') WHERE name='salary';\nSELECT max(connections) < 1000 FROM pops"); got != "0\n0\n1\n" {
 			t.Errorf("%s: table, column, connections: %q", x.Node, got)
 		}
 	}
 
-	packet := decompressionBomb(t, m.key)
+	packet := decompressionBomb(t, m.Key)
 	for range 20 {
-		if err := sendBadUDP(reachableAddr(p.Gossip), packet); err != nil {
+		if err := sendBadUDP(harness.ReachableAddr(p.Gossip), packet); err != nil {
 			t.Fatal(err)
 		}
 	}
 	_ = s.Close() // the POP may have closed it, because it was silent for too long
 	s = evil.openStream(t, p)
-	m.testRowFlood(t, s, own, before)
+	testRowFlood(t, m, s, own, before)
 	_ = s.Close() // else the POP would count the lying POP as a peer, until it was silent for too long
-	for _, x := range m.pops {
-		if x.log.checkLine("panic") == nil {
+	for _, x := range m.POPs {
+		if x.Log.CheckLine("panic") == nil {
 			t.Errorf("%s panicked", x.Node)
 		}
-		if x.log.checkLine("decompressed message") == nil {
+		if x.Log.CheckLine("decompressed message") == nil {
 			t.Errorf("%s unpacked a bomb", x.Node)
 		}
 	}
-	waitForMesh(t, m.pops...)
-	checkReplication(t, "after", m.pops...)
-	if isKindEnabled("long") {
+	harness.WaitForMesh(t, m.POPs...)
+	harness.CheckReplication(t, "after", m.POPs...)
+	if harness.IsKindEnabled("long") {
 		evil.openStream(t, p).checkIdleTimeout(t)
 	}
 }
@@ -154,10 +155,10 @@ func TestLiar(t *testing.T) {
 // Meanwhile the writes of another POP must reach all POPs, and clients must be
 // served. Memory may grow only by what the rows need; before is its use at the
 // start, in bytes.
-func (m *mesh) testRowFlood(t *testing.T, s *recordStream, liar *crdt.Replica, before int) {
+func testRowFlood(t *testing.T, m *harness.Mesh, s *recordStream, liar *crdt.Replica, before int) {
 	t.Helper()
-	rows := rounds(3_000, 200_000)
-	p, other := m.pops[0], m.pops[1]
+	rows := harness.Rounds(3_000, 200_000)
+	p, other := m.POPs[0], m.POPs[1]
 	var flood sync.WaitGroup
 	defer flood.Wait()
 	done := make(chan struct{})
@@ -177,7 +178,7 @@ func (m *mesh) testRowFlood(t *testing.T, s *recordStream, liar *crdt.Replica, b
 		}
 	})
 	var took []time.Duration
-	dead := refusingAddr(t)
+	dead := harness.RefusingAddr(t)
 	for flooding := true; flooding; {
 		select {
 		case <-done:
@@ -186,19 +187,19 @@ func (m *mesh) testRowFlood(t *testing.T, s *recordStream, liar *crdt.Replica, b
 		}
 		id := fmt.Sprintf("honest-%d", len(took))
 		began := time.Now()
-		other.sql(t, fmt.Sprintf("INSERT INTO backends (id, region, wg_ip, port, healthy) VALUES ('%s', 'us', '%s', %d, 0)", id, dead.Addr(), dead.Port()))
-		waitForResult(t, "SELECT count(*) FROM backends WHERE id='"+id+"'", "1", m.pops...)
+		other.SQL(t, fmt.Sprintf("INSERT INTO backends (id, region, wg_ip, port, healthy) VALUES ('%s', 'us', '%s', %d, 0)", id, dead.Addr(), dead.Port()))
+		harness.WaitForResult(t, "SELECT count(*) FROM backends WHERE id='"+id+"'", "1", m.POPs...)
 		took = append(took, time.Since(began))
-		for _, x := range m.pops {
-			if err := x.checkBackend("", "sa-1"); err != nil {
+		for _, x := range m.POPs {
+			if err := x.CheckBackend("", "sa-1"); err != nil {
 				t.Errorf("%s, meanwhile: %v", x.Node, err)
 			}
 		}
 	}
-	waitForResult(t, "SELECT count(*) FROM backends WHERE id LIKE 'flood-%'", fmt.Sprint(rows), m.pops...)
-	after := p.residentMemory(t)
-	t.Logf("%d rows of a liar; meanwhile others' rows were everywhere after %s; memory %d MB, then %d MB", rows, quantiles(took), before>>20, after>>20)
-	if most := before + 128<<20 + rows*4000; after > most && !raceDetector {
+	harness.WaitForResult(t, "SELECT count(*) FROM backends WHERE id LIKE 'flood-%'", fmt.Sprint(rows), m.POPs...)
+	after := p.ResidentMemory(t)
+	t.Logf("%d rows of a liar; meanwhile others' rows were everywhere after %s; memory %d MB, then %d MB", rows, harness.Quantiles(took), before>>20, after>>20)
+	if most := before + 128<<20 + rows*4000; after > most && !harness.RaceDetector {
 		t.Errorf("memory grew from %d to %d MB", before>>20, after>>20)
 	}
 }
@@ -211,7 +212,7 @@ func (s *recordStream) checkIdleTimeout(t *testing.T) {
 	select {
 	case <-s.ended:
 		t.Logf("a stream without a word was ended after %s", time.Since(began).Round(time.Second))
-	case <-time.After(waitTimeout):
+	case <-time.After(harness.WaitTimeout):
 		t.Error("a peer that says nothing is kept for ever")
 	}
 }

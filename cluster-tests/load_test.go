@@ -2,50 +2,51 @@ package clustertests
 
 import (
 	"fmt"
-	"strings"
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 )
 
 // TestLimitOfTheMesh: the connections of all POPs count for a backend's limit
 // and for the choice of a backend. Those of a POP that has died stop counting.
 func TestLimitOfTheMesh(t *testing.T) {
 	t.Parallel()
-	a, b := startBackend(t, "a", "sa").row(), startBackend(t, "b", "sa").row()
-	a.hard, b.hard = 6, 0
-	m := planMesh(t, 2)
-	m.pops[0].seed(t, a, b)
-	m.start(t)
-	sa, us := m.pops[0], m.pops[1]
-	eventually(t, convergeTimeout, func() error {
-		if n := len(us.backends(t)); n != 2 {
+	a, b := harness.StartBackend(t, "a", "sa").Row(), harness.StartBackend(t, "b", "sa").Row()
+	a.Hard, b.Hard = 6, 0
+	m := harness.PlanMesh(t, 2)
+	m.POPs[0].Seed(t, a, b)
+	m.Start(t)
+	sa, us := m.POPs[0], m.POPs[1]
+	harness.Eventually(t, harness.ConvergeTimeout, func() error {
+		if n := len(us.Backends(t)); n != 2 {
 			return fmt.Errorf("%d backends", n)
 		}
 		return nil
 	})
-	sa.sql(t, "UPDATE backends SET healthy=0 WHERE id='b'")
-	for _, p := range m.pops {
-		eventually(t, convergeTimeout, func() error { return p.checkState("b", "unhealthy") })
+	sa.SQL(t, "UPDATE backends SET healthy=0 WHERE id='b'")
+	for _, p := range m.POPs {
+		harness.Eventually(t, harness.ConvergeTimeout, func() error { return p.CheckState("b", "unhealthy") })
 	}
-	open, refused := us.holdConnections(t, 6)
+	open, refused := us.HoldConnections(t, 6)
 	if len(open) != 6 || refused != 0 {
 		t.Fatalf("%d connections, %d refused", len(open), refused)
 	}
-	eventually(t, convergeTimeout, func() error { return sa.checkConnections("a", 6) })
-	eventually(t, convergeTimeout, func() error { return sa.checkState("a", "full") })
-	if _, refused := sa.holdConnections(t, 1); refused != 1 {
+	harness.Eventually(t, harness.ConvergeTimeout, func() error { return sa.CheckConnections("a", 6) })
+	harness.Eventually(t, harness.ConvergeTimeout, func() error { return sa.CheckState("a", "full") })
+	if _, refused := sa.HoldConnections(t, 1); refused != 1 {
 		t.Error("a seventh connection was let through")
 	}
 	open[0].Close()
-	eventually(t, convergeTimeout, func() error { return sa.checkConnections("a", 5) })
-	if got := sa.backendFor(t, ""); got != "a" {
+	harness.Eventually(t, harness.ConvergeTimeout, func() error { return sa.CheckConnections("a", 5) })
+	if got := sa.BackendFor(t, ""); got != "a" {
 		t.Errorf("went to %q, with one place free", got)
 	}
-	us.kill(t)
+	us.Kill(t)
 	// The counts of a dead POP end with its lease, after 10 s.
-	eventually(t, 2*convergeTimeout, func() error { return sa.checkConnections("a", 0) })
-	if got := sa.backendFor(t, ""); got != "a" {
+	harness.Eventually(t, 2*harness.ConvergeTimeout, func() error { return sa.CheckConnections("a", 0) })
+	if got := sa.BackendFor(t, ""); got != "a" {
 		t.Errorf("went to %q after the other POP died", got)
 	}
 }
@@ -55,36 +56,24 @@ func TestLimitOfTheMesh(t *testing.T) {
 // it continues.
 func TestPausedPOP(t *testing.T) {
 	t.Parallel()
-	b := startBackend(t, "b", "sa")
-	m := planMesh(t, 2)
-	m.pops[0].seed(t, b.row())
-	m.start(t)
-	sa, us := m.pops[0], m.pops[1]
-	eventually(t, convergeTimeout, func() error { return us.checkState("b", "up") })
-	open, _ := us.holdConnections(t, 20)
-	eventually(t, convergeTimeout, func() error { return sa.checkConnections("b", 20) })
-	us.signal(t, syscall.SIGSTOP)
+	b := harness.StartBackend(t, "b", "sa")
+	m := harness.PlanMesh(t, 2)
+	m.POPs[0].Seed(t, b.Row())
+	m.Start(t)
+	sa, us := m.POPs[0], m.POPs[1]
+	harness.Eventually(t, harness.ConvergeTimeout, func() error { return us.CheckState("b", "up") })
+	open, _ := us.HoldConnections(t, 20)
+	harness.Eventually(t, harness.ConvergeTimeout, func() error { return sa.CheckConnections("b", 20) })
+	us.Signal(t, syscall.SIGSTOP)
 	stopped := time.Now()
-	eventually(t, 3*convergeTimeout, func() error { return sa.checkConnections("b", 0) })
+	harness.Eventually(t, 3*harness.ConvergeTimeout, func() error { return sa.CheckConnections("b", 0) })
 	if took := time.Since(stopped); took < 5*time.Second || took > 25*time.Second {
 		t.Errorf("ignored after %s, want the lease of 10 s", took)
 	}
-	us.signal(t, syscall.SIGCONT)
-	eventually(t, 3*convergeTimeout, func() error { return sa.checkConnections("b", 20) })
+	us.Signal(t, syscall.SIGCONT)
+	harness.Eventually(t, 3*harness.ConvergeTimeout, func() error { return sa.CheckConnections("b", 20) })
 	for _, v := range open {
-		v.checkAlive(t)
+		v.CheckAlive(t)
 	}
-	waitForMesh(t, m.pops...)
-}
-
-// checkState returns nil if the POP reports this state for the backend.
-func (p *pop) checkState(id, state string) error {
-	a, err := p.request("GET", "/api/v1/backends/"+id, "")
-	if err != nil {
-		return err
-	}
-	if want := fmt.Sprintf(`"state":%q`, state); !strings.Contains(a.body, want) {
-		return fmt.Errorf("%s, want %s", a.body, want)
-	}
-	return nil
+	harness.WaitForMesh(t, m.POPs...)
 }

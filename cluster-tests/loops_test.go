@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 	model "github.com/edgeproxy/edgeproxy/mesh"
 )
 
@@ -22,50 +23,50 @@ import (
 // is reported as a problem. If no other backend is left, clients are refused at once.
 func TestLoopsAreCut(t *testing.T) {
 	t.Parallel()
-	m := newMesh(t, 2)
-	real := startBackend(t, "real", "sa")
-	rows := []row{real.row()}
-	for _, p := range m.pops {
-		rows = append(rows, backendRow("pop-"+p.Node, "sa", netip.MustParseAddrPort(p.Listen)))
+	m := harness.NewMesh(t, 2)
+	real := harness.StartBackend(t, "real", "sa")
+	rows := []harness.Row{real.Row()}
+	for _, p := range m.POPs {
+		rows = append(rows, harness.BackendRow("pop-"+p.Node, "sa", netip.MustParseAddrPort(p.Listen)))
 	}
-	m.pops[0].sql(t, insertSQL(rows...))
-	for _, p := range m.pops {
-		eventually(t, convergeTimeout, func() error {
-			if states := p.backendStates(t); len(states) != 1 || states["real"] != "up" {
+	m.POPs[0].SQL(t, harness.InsertSQL(rows...))
+	for _, p := range m.POPs {
+		harness.Eventually(t, harness.ConvergeTimeout, func() error {
+			if states := p.BackendStates(t); len(states) != 1 || states["real"] != "up" {
 				return fmt.Errorf("%s has %v, want only the real one", p.Node, states)
 			}
 			return nil
 		})
-		problems := p.status(t).Problems
+		problems := p.Status(t).Problems
 		if len(problems) != 2 || slices.ContainsFunc(problems, func(q model.Problem) bool {
 			return q.Table != "backends" || q.Field != "wg_ip" || !strings.Contains(q.Message, "a POP does not relay to a POP") || !strings.Contains(q.Message, strings.TrimPrefix(q.ID, "pop-"))
 		}) {
 			t.Errorf("problems of %s: %v", p.Node, problems)
 		}
 		for range 20 {
-			if got := p.backendFor(t, ""); got != "real" {
+			if got := p.BackendFor(t, ""); got != "real" {
 				t.Fatalf("a client got %q", got)
 			}
 		}
 	}
-	m.pops[1].sql(t, "DELETE FROM backends WHERE id = 'real'")
-	for _, p := range m.pops {
-		eventually(t, convergeTimeout, func() error {
-			if n := len(p.backendStates(t)); n != 0 {
+	m.POPs[1].SQL(t, "DELETE FROM backends WHERE id = 'real'")
+	for _, p := range m.POPs {
+		harness.Eventually(t, harness.ConvergeTimeout, func() error {
+			if n := len(p.BackendStates(t)); n != 0 {
 				return fmt.Errorf("%d backends are left", n)
 			}
 			return nil
 		})
-		before := p.metric(t, "edgeproxy_connections_accepted_total")
+		before := p.Metric(t, "edgeproxy_connections_accepted_total")
 		began := time.Now()
-		if v, err := p.dialBackend(""); err == nil {
-			t.Errorf("a client got %q where there is none", v.backend)
+		if v, err := p.DialBackend(""); err == nil {
+			t.Errorf("a client got %q where there is none", v.Backend)
 			v.Close()
 		}
 		if took := time.Since(began); took > 2*time.Second {
 			t.Errorf("a client was refused after %s", took)
 		}
-		if n := p.metric(t, "edgeproxy_connections_accepted_total") - before; n > 1 {
+		if n := p.Metric(t, "edgeproxy_connections_accepted_total") - before; n > 1 {
 			t.Errorf("one client made %v connections", n)
 		}
 	}
@@ -74,35 +75,35 @@ func TestLoopsAreCut(t *testing.T) {
 // TestAllowedLoopsEnd: POPs can be each other's backends if an operator allows it. The
 // connection of a client then passes two POPs at most, and never loops.
 func TestAllowedLoopsEnd(t *testing.T) {
-	skipUnlessEnabled(t, "long") // a mesh of POPs, slow to start among others
+	harness.SkipUnlessEnabled(t, "long") // a mesh of POPs, slow to start among others
 	t.Parallel()
 	if runtime.GOOS != "linux" {
 		t.Skip("clients have addresses of their own in 127.0.0.0/8 on Linux only")
 	}
-	m := newMesh(t, 2, allowLoopback, "EDGEPROXY_HEALTH_CHECK=off") // checks are connections, too
-	var rows []row
-	for i, p := range m.pops {
-		r := backendRow(fmt.Sprintf("pop-%d", i), "sa", netip.MustParseAddrPort(p.Listen))
+	m := harness.NewMesh(t, 2, harness.AllowLoopback, "EDGEPROXY_HEALTH_CHECK=off") // checks are connections, too
+	var rows []harness.Row
+	for i, p := range m.POPs {
+		r := harness.BackendRow(fmt.Sprintf("pop-%d", i), "sa", netip.MustParseAddrPort(p.Listen))
 		rows = append(rows, r)
 	}
-	m.pops[0].sql(t, insertSQL(rows...))
-	for _, p := range m.pops {
-		waitForStateOnAll(t, convergeTimeout, []*pop{p}, "pop-0", "up")
-		waitForStateOnAll(t, convergeTimeout, []*pop{p}, "pop-1", "up")
+	m.POPs[0].SQL(t, harness.InsertSQL(rows...))
+	for _, p := range m.POPs {
+		harness.WaitForStateOnAll(t, harness.ConvergeTimeout, []*harness.POP{p}, "pop-0", "up")
+		harness.WaitForStateOnAll(t, harness.ConvergeTimeout, []*harness.POP{p}, "pop-1", "up")
 	}
 	accepted := func() float64 {
-		return m.pops[0].metric(t, "edgeproxy_connections_accepted_total") + m.pops[1].metric(t, "edgeproxy_connections_accepted_total")
+		return m.POPs[0].Metric(t, "edgeproxy_connections_accepted_total") + m.POPs[1].Metric(t, "edgeproxy_connections_accepted_total")
 	}
 	// from connects to the first POP from a local address, and returns the first line
 	// that it receives.
 	from := func(host string) (string, error) {
 		d := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(host)}}
-		c, err := d.Dial("tcp", m.pops[0].Listen)
+		c, err := d.Dial("tcp", m.POPs[0].Listen)
 		if err != nil {
 			return "", err
 		}
 		defer c.Close()
-		if err := c.SetDeadline(time.Now().Add(waitTimeout)); err != nil {
+		if err := c.SetDeadline(time.Now().Add(harness.WaitTimeout)); err != nil {
 			return "", err
 		}
 		return bufio.NewReader(c).ReadString('\n')
@@ -119,9 +120,9 @@ func TestAllowedLoopsEnd(t *testing.T) {
 	if took := time.Since(began); took > 5*time.Second {
 		t.Errorf("20 clients were refused after %s", took)
 	}
-	eventually(t, waitTimeout, func() error {
-		for _, p := range m.pops {
-			if st, err := getJSON[api.Status](p, "status"); err != nil || st.Connections > 0 {
+	harness.Eventually(t, harness.WaitTimeout, func() error {
+		for _, p := range m.POPs {
+			if st, err := harness.GetJSON[api.Status](p, "status"); err != nil || st.Connections > 0 {
 				return fmt.Errorf("%s has %d connections, %v", p.Node, st.Connections, err)
 			}
 		}
@@ -129,14 +130,14 @@ func TestAllowedLoopsEnd(t *testing.T) {
 	})
 	// If there is a real backend, even far away, clients reach it, directly or through
 	// the other POP.
-	m.pops[1].sql(t, insertSQL(startBackend(t, "real", "ap").row()))
-	waitForStateOnAll(t, convergeTimeout, m.pops, "real", "up")
+	m.POPs[1].SQL(t, harness.InsertSQL(harness.StartBackend(t, "real", "ap").Row()))
+	harness.WaitForStateOnAll(t, harness.ConvergeTimeout, m.POPs, "real", "up")
 	for range 5 {
 		if line, err := from("127.0.0.77"); err != nil || !strings.Contains(line, "real") {
 			t.Errorf("a client got %q, %v", line, err)
 		}
 	}
-	e := m.pops[0].explain(t, "127.0.0.1")
+	e := m.POPs[0].Explain(t, "127.0.0.1")
 	for _, c := range e.Candidates {
 		if loops := strings.HasPrefix(c.ID, "pop-"); loops != (c.Excluded == "loop") || e.Chosen != "real" {
 			t.Errorf("for a POP: %+v", e)
@@ -154,8 +155,8 @@ func TestPossibleLoop(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer forwarder.Close()
-	db := startBackend(t, "db-1", "sa").row().withApp("db")
-	p := startPOP(t, []row{backendRow("forwarder", "sa", netip.MustParseAddrPort(forwarder.Addr().String())), db}, "EDGEPROXY_MAX_CONNECTIONS=1000", noHealthChecks)
+	db := harness.StartBackend(t, "db-1", "sa").Row().WithApp("db")
+	p := harness.StartPOP(t, []harness.Row{harness.BackendRow("forwarder", "sa", netip.MustParseAddrPort(forwarder.Addr().String())), db}, "EDGEPROXY_MAX_CONNECTIONS=1000", harness.NoHealthChecks)
 	go func() {
 		for {
 			back, err := forwarder.Accept()
@@ -172,25 +173,25 @@ func TestPossibleLoop(t *testing.T) {
 			}()
 		}
 	}()
-	addr := freeAddress(t)
-	p.sql(t, insertServiceSQL("db", map[string]string{"listen": addr}))
-	waitForListener(t, addr)
+	addr := harness.FreeAddress(t)
+	p.SQL(t, harness.InsertServiceSQL("db", map[string]string{"listen": addr}))
+	harness.WaitForListener(t, addr)
 
 	c, err := net.Dial("tcp", p.Listen)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer c.Close()
-	_ = c.SetReadDeadline(time.Now().Add(waitTimeout))
+	_ = c.SetReadDeadline(time.Now().Add(harness.WaitTimeout))
 	if n, err := c.Read(make([]byte, 1)); n > 0 || errors.Is(err, os.ErrDeadlineExceeded) {
 		t.Errorf("the client read %d bytes and %v, want the end", n, err)
 	}
-	if n := p.metric(t, "edgeproxy_connections_accepted_total"); n < 100 || n > 110 {
+	if n := p.Metric(t, "edgeproxy_connections_accepted_total"); n < 100 || n > 110 {
 		t.Errorf("one client made %v connections, want a tenth of 1,000", n)
 	}
-	clientsOf(addr).connectToBackend(t, "").checkAlive(t)
-	p.expectLog(t, "possible loop", `"backend":"forwarder"`, "127.0.0.1", "allow_backends")
-	if _, out, _ := p.run(t, "explain", "8.8.8.8"); !strings.Contains(out, "possible loop") {
+	harness.ClientsOf(addr).ConnectToBackend(t, "").CheckAlive(t)
+	p.ExpectLog(t, "possible loop", `"backend":"forwarder"`, "127.0.0.1", "allow_backends")
+	if _, out, _ := p.Run(t, "explain", "8.8.8.8"); !strings.Contains(out, "possible loop") {
 		t.Errorf("explain does not name the loop: %s", out)
 	}
 }

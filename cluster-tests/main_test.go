@@ -1,16 +1,10 @@
 // Package clustertests tests whole POPs from outside: with the built program,
-// real processes, real sockets and the real sqlite3.
-//
-//	p := newPOP(t, "EDGEPROXY_REGION=us")      // nothing runs yet
-//	p.seed(t, startBackend(t, "sa-1", "sa").row())
-//	p.start(t)                                 // waits until it is ready
-//	v := p.connectToBackend(t, "200.160.2.3")  // v.backend is the backend that answered
-//	p.sql(t, "UPDATE backends SET healthy = 0")
-//	p.stop(t)                                  // SIGTERM; the end of the test does it too
+// real processes, real sockets and the real sqlite3. Package harness starts
+// the POPs, backends and clients.
 //
 // Tests of a whole mesh are scenarios: text files in testdata/scenarios with
-// one step per line and comments after #. The functions stage.runStep and vocabulary
-// define the steps. The same scenarios run with processes on loopback (always),
+// one step per line and comments after #. The harness defines the steps, in
+// stage.go and words.go. The same scenarios run with processes on loopback (always),
 // in network namespaces (EDGEPROXY_TEST=netns, root on Linux) and in containers
 // (EDGEPROXY_TEST=lab, root and Docker on Linux). TestNemesis makes up its own.
 //
@@ -31,143 +25,9 @@
 package clustertests
 
 import (
-	"flag"
-	"fmt"
-	"io/fs"
-	"os"
-	"os/exec"
-	"path/filepath"
-	"runtime"
-	"strconv"
-	"strings"
-	"sync"
 	"testing"
 
-	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
-	"github.com/edgeproxy/edgeproxy/internal/tempdir"
-	"go.uber.org/goleak"
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 )
 
-// roleVariable is the environment variable that makes the test binary run as
-// another program: "sqlite3", or "faults" for underFaults.
-const roleVariable = "CLUSTERTESTS_AS"
-
-// Set before the first test, and constant from then on.
-var (
-	binary   string   // path of the edgeproxy under test
-	sqlite3  []string // command that runs sqlite3
-	repoRoot string   // directory of the module
-)
-
-func TestMain(m *testing.M) {
-	if os.Getenv(roleVariable) == "sqlite3" {
-		os.Exit(sqliteCLI(os.Args[1:], os.Stdin, os.Stdout, os.Stderr))
-	}
-	if os.Getenv(roleVariable) == "faults" {
-		fmt.Fprintln(os.Stderr, underFaults(os.Args[1:]))
-		os.Exit(1)
-	}
-	os.Exit(runTests(m))
-}
-
-func runTests(m *testing.M) int {
-	tempdir.InMemory()
-	lowerPriority()
-	dir, err := os.MkdirTemp("", "edgeproxy-cluster-tests-")
-	if err != nil {
-		fmt.Fprintln(os.Stderr, err)
-		return 1
-	}
-	defer os.RemoveAll(dir)
-	if err := adoptOrphans(); err != nil {
-		fmt.Fprintln(os.Stderr, err)
-		return 1
-	}
-	flag.Parse()
-	if fuzzing := isFlagSet("test.fuzz") || isFlagSet("test.fuzzworker"); !fuzzing { // fuzz tests do not run edgeproxy
-		if err := preparePrograms(dir); err != nil {
-			fmt.Fprintln(os.Stderr, err)
-			return 1
-		}
-	}
-	if !isFlagSet("test.parallel") {
-		if err := flag.Set("test.parallel", strconv.Itoa(testsPerCPU*runtime.GOMAXPROCS(0))); err != nil {
-			fmt.Fprintln(os.Stderr, err)
-			return 1
-		}
-	}
-	code := m.Run()
-	if code == 0 {
-		pebble := goleak.IgnoreAnyFunction("github.com/letsencrypt/pebble/v2/va.VAImpl.processTasks") // it never ends
-		if err := goleak.Find(pebble); err != nil {
-			fmt.Fprintln(os.Stderr, "goroutines left behind:", err)
-			return 1
-		}
-	}
-	return code
-}
-
-func isFlagSet(name string) (set bool) {
-	flag.Visit(func(f *flag.Flag) { set = set || f.Name == name })
-	return set
-}
-
-// preparePrograms builds edgeproxy in dir, with the race detector and cgo if the tests
-// have them, and finds sqlite3 or a replacement.
-func preparePrograms(dir string) error {
-	var err error
-	if repoRoot, err = filepath.Abs(".."); err != nil {
-		return err
-	}
-	if err := os.Chmod(dir, 0o755); err != nil { // one test runs edgeproxy as another user
-		return err
-	}
-	binary = filepath.Join(dir, "edgeproxy")
-	args := []string{"build", "-o", binary}
-	if raceDetector {
-		args = append(args, "-race")
-	}
-	build := exec.Command("go", append(args, "./cmd/edgeproxy")...)
-	cgo := "0"
-	if sqlite.Driver == "sqlite3" {
-		cgo = "1"
-	}
-	build.Dir, build.Env = repoRoot, append(os.Environ(), "CGO_ENABLED="+cgo)
-	if out, err := build.CombinedOutput(); err != nil {
-		return fmt.Errorf("build edgeproxy: %w\n%s", err, out)
-	}
-
-	if cli, err := exec.LookPath("sqlite3"); err == nil {
-		sqlite3 = []string{cli}
-		return nil
-	}
-	sqlite3, err = sqliteStandIn()
-	return err
-}
-
-// sqliteStandIn returns a command that runs this test binary in place of sqlite3.
-func sqliteStandIn() ([]string, error) {
-	self, err := os.Executable()
-	return []string{"env", roleVariable + "=sqlite3", self}, err
-}
-
-// statSources calls stat on every source file. go test caches results, and runs
-// tests again if a file has changed that they looked at. What TestMain looks at
-// does not count, so a test has to call this.
-var statSources = sync.OnceValue(func() error {
-	return filepath.WalkDir(repoRoot, func(path string, d fs.DirEntry, err error) error {
-		switch {
-		case err != nil:
-			return err
-		case d.IsDir() && path != repoRoot && strings.HasPrefix(d.Name(), "."):
-			return filepath.SkipDir
-		case d.IsDir() || strings.HasSuffix(path, "_test.go"):
-			return nil
-		}
-		switch filepath.Ext(path) {
-		case ".go", ".mod", ".sum", ".sql", ".csv", ".mmdb":
-			_, err = os.Stat(path)
-		}
-		return err
-	})
-})
+func TestMain(m *testing.M) { harness.Main(m) }

@@ -11,38 +11,40 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 )
 
 // TestMonitoring: the alert rules pass their own tests, and Prometheus accepts them. Every query of the
 // Grafana dashboard finds metrics of the POPs.
 func TestMonitoring(t *testing.T) {
-	skipUnlessEnabled(t, "servers")
+	harness.SkipUnlessEnabled(t, "servers")
 	t.Parallel()
-	files := filepath.Join(repoRoot, "deploy/prometheus")
+	files := filepath.Join(harness.RepoRoot, "deploy/prometheus")
 	rules := exec.Command("promtool", "test", "rules", "alerts-test.yaml")
 	rules.Dir = files
 	if out, err := rules.CombinedOutput(); err != nil {
 		t.Errorf("%v: %s", err, out)
 	}
 
-	m := newMesh(t, 2, withDNS)
-	odd := startBackend(t, "odd", "sa").row()
-	odd.id = `quote" and \ and ü`
-	if err := m.pops[0].write(insertSQL(append(startBackends(t, "sa", "us"), odd)...)); err != nil {
+	m := harness.NewMesh(t, 2, harness.WithDNS)
+	odd := harness.StartBackend(t, "odd", "sa").Row()
+	odd.ID = `quote" and \ and ü`
+	if err := m.POPs[0].Write(harness.InsertSQL(append(harness.StartBackends(t, "sa", "us"), odd)...)); err != nil {
 		t.Fatal(err)
 	}
 	var targets []string
-	for _, p := range m.pops {
+	for _, p := range m.POPs {
 		targets = append(targets, "'"+p.API+"'")
 	}
-	dir, addr := t.TempDir(), freeAddress(t)
-	overwrite(t, dir+"/prometheus.yml", fmt.Appendf(nil, "global: { scrape_interval: 1s, evaluation_interval: 1s }\nrule_files: ['%s/alerts.yaml']\nscrape_configs: [{ job_name: edgeproxy, static_configs: [{ targets: [%s] }] }]\n",
+	dir, addr := t.TempDir(), harness.FreeAddress(t)
+	harness.Overwrite(t, dir+"/prometheus.yml", fmt.Appendf(nil, "global: { scrape_interval: 1s, evaluation_interval: 1s }\nrule_files: ['%s/alerts.yaml']\nscrape_configs: [{ job_name: edgeproxy, static_configs: [{ targets: [%s] }] }]\n",
 		files, strings.Join(targets, ", ")))
-	startServer(t, exec.Command("prometheus", "--config.file="+dir+"/prometheus.yml", "--storage.tsdb.path="+dir+"/data", "--web.listen-address="+addr))
+	harness.StartServer(t, exec.Command("prometheus", "--config.file="+dir+"/prometheus.yml", "--storage.tsdb.path="+dir+"/data", "--web.listen-address="+addr))
 
-	eventually(t, waitTimeout, func() error { // Prometheus reads all metrics, also those whose labels need escaping
+	harness.Eventually(t, harness.WaitTimeout, func() error { // Prometheus reads all metrics, also those whose labels need escaping
 		n, err := countSamples(addr, `edgeproxy_backend_last_connect_seconds{backend="quote\" and \\ and ü"}`)
-		if err == nil && n != len(m.pops) {
+		if err == nil && n != len(m.POPs) {
 			err = fmt.Errorf("%d samples of the backend", n)
 		}
 		return err
@@ -62,15 +64,15 @@ func TestMonitoring(t *testing.T) {
 	}
 	for _, panel := range dashboard.Panels {
 		for _, target := range panel.Targets {
-			eventually(t, waitTimeout, func() error {
-				if err := m.pops[0].write("UPDATE backends SET weight = 1 + weight % 9"); err != nil { // so that metrics change
+			harness.Eventually(t, harness.WaitTimeout, func() error {
+				if err := m.POPs[0].Write("UPDATE backends SET weight = 1 + weight % 9"); err != nil { // so that metrics change
 					return err
 				}
-				for _, p := range m.pops {
-					if v, err := p.dialBackend(""); err == nil {
+				for _, p := range m.POPs {
+					if v, err := p.DialBackend(""); err == nil {
 						v.Close()
 					}
-					_, _ = p.queryDNS(lookup{name: "pops.internal", qtype: "A"})
+					_, _ = p.QueryDNS(harness.Lookup{Name: "pops.internal", Qtype: "A"})
 				}
 				n, err := countSamples(addr, strings.ReplaceAll(target.Expr, "$__rate_interval", "10s"))
 				if err == nil && n == 0 {

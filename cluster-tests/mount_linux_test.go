@@ -4,6 +4,8 @@ import (
 	"os"
 	"os/exec"
 	"testing"
+
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 )
 
 // TestDatabaseMountedAlone: if only routing.db is mounted into a container, the
@@ -14,13 +16,13 @@ func TestDatabaseMountedAlone(t *testing.T) {
 	if err != nil || os.Getuid() != 0 || exec.Command(unshare, "--mount", "true").Run() != nil {
 		t.Skip("needs root and unshare")
 	}
-	p := newPOP(t, noHealthChecks)
-	p.seed(t, startBackends(t, "sa")...)
-	p.wrap = func(cmd *exec.Cmd) {
-		cmd.Args = append([]string{unshare, "--mount", "sh", "-c", `mount --bind "$0" "$0" && exec "$@"`, p.db}, cmd.Args...)
+	p := harness.NewPOP(t, harness.NoHealthChecks)
+	p.Seed(t, harness.StartBackends(t, "sa")...)
+	p.Wrap = func(cmd *exec.Cmd) {
+		cmd.Args = append([]string{unshare, "--mount", "sh", "-c", `mount --bind "$0" "$0" && exec "$@"`, p.DB}, cmd.Args...)
 		cmd.Path = unshare
 	}
-	p.start(t)
-	p.expectLog(t, "mount the directory", p.db)
-	p.connectToBackend(t, "").checkAlive(t)
+	p.Start(t)
+	p.ExpectLog(t, "mount the directory", p.DB)
+	p.ConnectToBackend(t, "").CheckAlive(t)
 }

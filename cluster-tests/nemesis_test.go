@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 )
 
 var (
@@ -38,31 +40,31 @@ func TestNemesis(t *testing.T) {
 		lasts, pops = 5*time.Second, 3
 	}
 	t.Logf("-seed %d", seed)
-	s := newStage(t, nemesisSubstrate(t, seed), seed)
-	n := &nemesis{stage: s, interval: min(lasts/10, 4*time.Second), repairSteps: map[string]string{}}
+	s := harness.NewStage(t, nemesisSubstrate(t, seed), seed)
+	n := &nemesis{Stage: s, interval: min(lasts/10, 4*time.Second), repairSteps: map[string]string{}}
 	n.play(fmt.Sprintf("start %d", pops), "backends", "serving", "writing", "writes 20")
 	for end := time.Now().Add(lasts); time.Now().Before(end); {
 		n.nextFault()
-		<-time.After(n.interval/4 + time.Duration(s.rand.Int64N(int64(n.interval))))
+		<-time.After(n.interval/4 + time.Duration(s.Rand.Int64N(int64(n.interval))))
 	}
 	healed := time.Now()
 	n.repairAll()
-	s.addToTimeline("all is healed")
+	s.AddToTimeline("all is healed")
 	// A POP that has just been started takes longest.
 	n.play("within 30s together", "quiet")
 	whole := time.Since(healed)
 	n.play("within 10s equal")
 	t.Logf("seed %d: %d strikes in %s; a mesh again %s after healing, equal %s after that; %s",
-		seed, n.faultCount, lasts, whole.Round(time.Millisecond), (time.Since(healed) - whole).Round(time.Millisecond), s.recorder.counts())
+		seed, n.faultCount, lasts, whole.Round(time.Millisecond), (time.Since(healed) - whole).Round(time.Millisecond), s.Recorder.Counts())
 	n.play("no-loss", "served")
-	for _, name := range s.names() {
+	for _, name := range s.Names() {
 		n.play("connect " + name + " gets *")
 	}
 }
 
 // nemesis chooses the next fault, and knows which faults there are now.
 type nemesis struct {
-	*stage
+	*harness.Stage
 	interval    time.Duration
 	repairSteps map[string]string // the step that ends the fault of a POP, by the POP's name
 	linksFaulty bool              // some links have faults
@@ -71,65 +73,65 @@ type nemesis struct {
 }
 
 func (n *nemesis) play(lines ...string) {
-	n.t.Helper()
-	steps, err := parseScript(strings.Join(lines, "\n"))
+	n.T.Helper()
+	steps, err := harness.ParseScript(strings.Join(lines, "\n"))
 	if err != nil {
-		n.t.Fatal(err)
+		n.T.Fatal(err)
 	}
-	n.stage.play("nemesis", steps)
+	n.Stage.Play("nemesis", steps)
 }
 
 // nextFault causes a fault, or ends one.
 func (n *nemesis) nextFault() {
-	n.t.Helper()
+	n.T.Helper()
 	n.faultCount++
 	switch well := n.healthyPOPs(); {
-	case n.linksFaulty && n.rand.IntN(3) == 0:
+	case n.linksFaulty && n.Rand.IntN(3) == 0:
 		n.play("heal")
 		n.linksFaulty = false
-	case len(n.repairSteps) > 0 && (n.rand.IntN(2) == 0 || len(well) < 2):
-		n.repair(pickRandom(n.rand, sortedKeys(n.repairSteps)))
-	case n.rand.IntN(2) == 0 && n.substrate.refuses("cut") == "":
+	case len(n.repairSteps) > 0 && (n.Rand.IntN(2) == 0 || len(well) < 2):
+		n.repair(pickRandom(n.Rand, harness.SortedKeys(n.repairSteps)))
+	case n.Rand.IntN(2) == 0 && n.Substrate.Refuses("cut") == "":
 		n.injectLinkFault()
 	default:
-		n.injectPOPFault(pickRandom(n.rand, well))
+		n.injectPOPFault(pickRandom(n.Rand, well))
 	}
 }
 
 // healthyPOPs returns the names of the POPs that are not in n.repairSteps.
 func (n *nemesis) healthyPOPs() []string {
-	return slices.DeleteFunc(n.names(), func(name string) bool { return n.repairSteps[name] != "" })
+	return slices.DeleteFunc(n.Names(), func(name string) bool { return n.repairSteps[name] != "" })
 }
 
 func pickRandom(r *rand.Rand, of []string) string { return of[r.IntN(len(of))] }
 
 func (n *nemesis) injectPOPFault(name string) {
-	n.t.Helper()
-	kind := pickRandom(n.rand, []string{"kill", "kill", "stop", "pause", "restart", "upgrade", "skew", "disk"})
+	n.T.Helper()
+	kind := pickRandom(n.Rand, []string{"kill", "kill", "stop", "pause", "restart", "upgrade", "skew", "disk"})
 	switch {
 	case kind == "kill" || kind == "stop":
 		n.play(kind + " " + name)
 		n.repairSteps[name] = "run " + name
-	case kind == "upgrade" && n.substrate.refuses("upgrade") == "":
+	case kind == "upgrade" && n.Substrate.Refuses("upgrade") == "":
 		n.play("upgrade " + name)
 	case kind == "pause":
 		n.play("pause " + name)
 		n.repairSteps[name] = "resume " + name
-	case kind == "skew" && n.substrate.refuses("skew") == "":
+	case kind == "skew" && n.Substrate.Refuses("skew") == "":
 		if n.skewed != "" {
 			name = n.skewed
 		}
 		if n.repairSteps[name] != "" {
 			return
 		}
-		by := time.Duration(n.rand.Int64N(int64(2*time.Minute))) - time.Minute
+		by := time.Duration(n.Rand.Int64N(int64(2*time.Minute))) - time.Minute
 		if n.skewed != "" {
 			by, n.skewed = 0, ""
 		} else {
 			n.skewed = name
 		}
 		n.play(fmt.Sprintf("skew %s %s", name, by), "restart "+name)
-	case kind == "disk" && n.substrate.refuses("disk") == "":
+	case kind == "disk" && n.Substrate.Refuses("disk") == "":
 		n.play("fill-disk " + name)
 		n.repairSteps[name] = "free-disk " + name
 	default:
@@ -138,14 +140,14 @@ func (n *nemesis) injectPOPFault(name string) {
 }
 
 func (n *nemesis) injectLinkFault() {
-	n.t.Helper()
+	n.T.Helper()
 	n.linksFaulty = true
-	names := n.names()
-	n.rand.Shuffle(len(names), func(i, j int) { names[i], names[j] = names[j], names[i] })
+	names := n.Names()
+	n.Rand.Shuffle(len(names), func(i, j int) { names[i], names[j] = names[j], names[i] })
 	all := strings.Join(names, " ")
 	half := len(names) / 2
 	halves := "cut " + strings.Join(names[:half], " ") + " from " + strings.Join(names[half:], " ")
-	switch n.rand.IntN(7) {
+	switch n.Rand.IntN(7) {
 	case 0:
 		n.play(halves)
 	case 1:
@@ -168,22 +170,22 @@ func (n *nemesis) injectLinkFault() {
 			<-time.After(n.interval / 8)
 		}
 	case 5:
-		n.play(fmt.Sprintf("lose %d %s from %s", 5+n.rand.IntN(40), all, all))
+		n.play(fmt.Sprintf("lose %d %s from %s", 5+n.Rand.IntN(40), all, all))
 	case 6:
-		n.play(fmt.Sprintf("delay %dms %s from %s", 10+n.rand.IntN(200), all, all))
+		n.play(fmt.Sprintf("delay %dms %s from %s", 10+n.Rand.IntN(200), all, all))
 	}
 }
 
 func (n *nemesis) repair(name string) {
-	n.t.Helper()
+	n.T.Helper()
 	n.play(n.repairSteps[name])
 	delete(n.repairSteps, name)
 }
 
 func (n *nemesis) repairAll() {
-	n.t.Helper()
+	n.T.Helper()
 	n.play("heal")
-	for _, name := range sortedKeys(n.repairSteps) {
+	for _, name := range harness.SortedKeys(n.repairSteps) {
 		n.repair(name)
 	}
 }

@@ -6,15 +6,17 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 )
 
 // startTunnelMesh starts three POPs with tunnels between them. The tunnels are in
 // user space, so that the test needs no privileges.
-func startTunnelMesh(t *testing.T) *mesh {
+func startTunnelMesh(t *testing.T) *harness.Mesh {
 	t.Helper()
-	m := planMesh(t, 3, "EDGEPROXY_WG=netstack", "EDGEPROXY_DRAIN_SECS=1")
-	for i, p := range m.pops {
-		host, _, err := net.SplitHostPort(p.setting("EDGEPROXY_GOSSIP_ADDR"))
+	m := harness.PlanMesh(t, 3, "EDGEPROXY_WG=netstack", "EDGEPROXY_DRAIN_SECS=1")
+	for i, p := range m.POPs {
+		host, _, err := net.SplitHostPort(p.Setting("EDGEPROXY_GOSSIP_ADDR"))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -23,11 +25,11 @@ func startTunnelMesh(t *testing.T) *mesh {
 			host = "::1"
 		}
 		port := strconv.Itoa(freeUDP(t))
-		p.setEnv("EDGEPROXY_WG_PORT", port)
-		p.setEnv("EDGEPROXY_WG_ENDPOINT", net.JoinHostPort(host, port))
+		p.SetEnv("EDGEPROXY_WG_PORT", port)
+		p.SetEnv("EDGEPROXY_WG_ENDPOINT", net.JoinHostPort(host, port))
 	}
-	m.start(t)
-	waitForResult(t, "SELECT count(*) FROM wg_pops WHERE public_key<>'' AND address<>''", "3", m.pops...)
+	m.Start(t)
+	harness.WaitForResult(t, "SELECT count(*) FROM wg_pops WHERE public_key<>'' AND address<>''", "3", m.POPs...)
 	return m
 }
 
@@ -38,39 +40,39 @@ func startTunnelMesh(t *testing.T) *mesh {
 func TestOverlayClaims(t *testing.T) {
 	t.Parallel()
 	m := startTunnelMesh(t)
-	a, b, c := m.pops[0], m.pops[1], m.pops[2]
+	a, b, c := m.POPs[0], m.POPs[1], m.POPs[2]
 	defer func() {
 		if t.Failed() {
-			t.Log(states(m.pops...) + wgStates(m.pops...))
+			t.Log(harness.States(m.POPs...) + harness.WGStates(m.POPs...))
 		}
 	}()
-	has := func(p *pop, want string, seenBy ...*pop) {
+	has := func(p *harness.POP, want string, seenBy ...*harness.POP) {
 		t.Helper()
-		waitForResult(t, "SELECT address FROM wg_pops WHERE node='"+p.Node+"'", want, m.pops...)
-		eventually(t, waitTimeout, func() error {
-			s, err := p.wg()
+		harness.WaitForResult(t, "SELECT address FROM wg_pops WHERE node='"+p.Node+"'", want, m.POPs...)
+		harness.Eventually(t, harness.WaitTimeout, func() error {
+			s, err := p.WG()
 			if err != nil || len(s.Addresses) == 0 || s.Addresses[0].Addr().String() != want {
 				return fmt.Errorf("%s has %v, want %s: %v", p.Node, s.Addresses, want, err)
 			}
 			for _, other := range seenBy {
-				if s, err = other.wg(); err != nil {
+				if s, err = other.WG(); err != nil {
 					return err
 				}
-				if x, err := s.peer(p.Node); err != nil || len(x.AllowedIPs) != 2 || x.AllowedIPs[0].String() != want+"/32" {
+				if x, err := s.Peer(p.Node); err != nil || len(x.AllowedIPs) != 2 || x.AllowedIPs[0].String() != want+"/32" {
 					return fmt.Errorf("%s has %v for %s, want %s: %v", other.Node, x.AllowedIPs, p.Node, want, err)
 				}
 			}
 			return err
 		})
 	}
-	a.sql(t, "UPDATE wg_pops SET address='10.50.0.1' WHERE node='"+a.Node+"'")
+	a.SQL(t, "UPDATE wg_pops SET address='10.50.0.1' WHERE node='"+a.Node+"'")
 	has(a, "10.50.0.1", b, c)
 
 	// b cannot have the address of a. It takes another one, and a keeps its own.
-	b.sql(t, "UPDATE wg_pops SET address='10.50.0.1', claimed_ms=claimed_ms+1000 WHERE node='"+b.Node+"'")
-	b.expectLog(t, "of POP "+a.Node)
-	eventually(t, waitTimeout, func() error {
-		got, err := c.query("SELECT address FROM wg_pops WHERE node='" + b.Node + "'")
+	b.SQL(t, "UPDATE wg_pops SET address='10.50.0.1', claimed_ms=claimed_ms+1000 WHERE node='"+b.Node+"'")
+	b.ExpectLog(t, "of POP "+a.Node)
+	harness.Eventually(t, harness.WaitTimeout, func() error {
+		got, err := c.Query("SELECT address FROM wg_pops WHERE node='" + b.Node + "'")
 		if got = strings.TrimSpace(got); err != nil || got == "10.50.0.1" || got == "" {
 			return fmt.Errorf("%s has %q: %v", b.Node, got, err)
 		}
@@ -80,20 +82,20 @@ func TestOverlayClaims(t *testing.T) {
 
 	// A change of a's row on c stays on c. The other POPs keep what a has
 	// written.
-	key := strings.TrimSpace(a.mustRun(t, "wg", "status", "--json"))
-	c.sql(t, "UPDATE wg_pops SET public_key=(SELECT public_key FROM wg_pops WHERE node='"+b.Node+"') WHERE node='"+a.Node+"'")
-	b.sql(t, insertSQL(backendRow("later", "sa", refusingAddr(t)))) // when b has this row, it would have the change, too
-	waitForResult(t, "SELECT count(*) FROM backends", "1", m.pops...)
-	own, err := b.query("SELECT count(*) FROM wg_pops WHERE node='" + a.Node + "' AND instr('" + strings.ReplaceAll(key, "'", "") + "', public_key)>0")
+	key := strings.TrimSpace(a.MustRun(t, "wg", "status", "--json"))
+	c.SQL(t, "UPDATE wg_pops SET public_key=(SELECT public_key FROM wg_pops WHERE node='"+b.Node+"') WHERE node='"+a.Node+"'")
+	b.SQL(t, harness.InsertSQL(harness.BackendRow("later", "sa", harness.RefusingAddr(t)))) // when b has this row, it would have the change, too
+	harness.WaitForResult(t, "SELECT count(*) FROM backends", "1", m.POPs...)
+	own, err := b.Query("SELECT count(*) FROM wg_pops WHERE node='" + a.Node + "' AND instr('" + strings.ReplaceAll(key, "'", "") + "', public_key)>0")
 	if err != nil || strings.TrimSpace(own) != "1" {
 		t.Errorf("%s has another key for %s: %q %v", b.Node, a.Node, own, err)
 	}
 
-	before, _ := a.wg()
-	a.kill(t)
-	a.start(t)
+	before, _ := a.WG()
+	a.Kill(t)
+	a.Start(t)
 	has(a, "10.50.0.1", b) // but not by c, which has the wrong key for a
-	if after, err := a.wg(); err != nil || after.PublicKey != before.PublicKey {
+	if after, err := a.WG(); err != nil || after.PublicKey != before.PublicKey {
 		t.Errorf("after kill -9 the key is %s, was %s: %v", after.PublicKey, before.PublicKey, err)
 	}
 }

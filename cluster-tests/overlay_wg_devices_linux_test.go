@@ -6,52 +6,54 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 )
 
 // TestOverlayNetRevocation: soon after a device was removed on one POP, no POP
 // answers it any more. The other device keeps its tunnels.
 func TestOverlayNetRevocation(t *testing.T) {
 	const limit = 10 * time.Second
-	eachMode(t, func(t *testing.T, mode string) {
+	harness.EachMode(t, func(t *testing.T, mode string) {
 		n, laptop, _ := startWithDevices(t, mode)
-		defer n.logIfFailed()
-		n.routeAllTo(t, "on-laptop")
-		n.checkLongLines(t, "on-laptop")
-		file := n.pops[0].exportConfig(t, "laptop")
-		for _, p := range n.pops {
-			if x := laptop.peer(t, p); x.handshake == 0 {
+		defer n.LogIfFailed()
+		n.RouteAllTo(t, "on-laptop")
+		n.CheckLongLines(t, "on-laptop")
+		file := n.POPs[0].ExportConfig(t, "laptop")
+		for _, p := range n.POPs {
+			if x := laptop.Peer(t, p); x.Handshake == 0 {
 				t.Errorf("laptop has had no handshake with %s", p.Node)
 			}
 		}
 		began := time.Now()
-		n.pops[1].mustRun(t, "wg", "peer", "remove", "laptop")
-		n.waitForPeerGone(t, "laptop", limit)
+		n.POPs[1].MustRun(t, "wg", "peer", "remove", "laptop")
+		n.WaitForPeerGone(t, "laptop", limit)
 		t.Logf("no POP has it after %s", time.Since(began).Round(time.Millisecond))
 
-		laptop.resetSessions(t, file)
+		laptop.ResetSessions(t, file)
 		for range 3 { // a handshake is tried again after 5 s
-			laptop.pingPOPs(t)
+			laptop.PingPOPs(t)
 		}
-		peers, err := laptop.dump()
-		if err != nil || len(peers) != len(n.pops) {
+		peers, err := laptop.Dump()
+		if err != nil || len(peers) != len(n.POPs) {
 			t.Fatalf("laptop has peers %+v, %v", peers, err)
 		}
 		for key, x := range peers {
-			if x.handshake != 0 || x.received != 0 || x.sent == 0 {
+			if x.Handshake != 0 || x.Received != 0 || x.Sent == 0 {
 				t.Errorf("%s answers who was removed: %+v", key, x)
 			}
 		}
-		for _, p := range n.pops {
-			if out := p.mustRun(t, "wg", "peer", "list"); strings.Contains(out, "laptop") || !strings.Contains(out, "sensor") {
+		for _, p := range n.POPs {
+			if out := p.MustRun(t, "wg", "peer", "list"); strings.Contains(out, "laptop") || !strings.Contains(out, "sensor") {
 				t.Errorf("wg peer list on %s: %s", p.Node, out)
 			}
-			if v, err := p.dialBackend(""); err == nil {
-				t.Errorf("a client of %s still comes to %s", p.Node, v.backend)
+			if v, err := p.DialBackend(""); err == nil {
+				t.Errorf("a client of %s still comes to %s", p.Node, v.Backend)
 				v.Close()
 			}
 		}
-		n.routeAllTo(t, "on-sensor")
-		n.checkLongLines(t, "on-sensor")
+		n.RouteAllTo(t, "on-sensor")
+		n.CheckLongLines(t, "on-sensor")
 	})
 }
 
@@ -59,49 +61,49 @@ func TestOverlayNetRevocation(t *testing.T) {
 // serves the clients of the third POP through the first of the two. When that
 // one dies, it still serves the clients of the other.
 func TestOverlayNetVia(t *testing.T) {
-	eachMode(t, func(t *testing.T, mode string) {
-		n := startWG(t, mode, threeRegions, 1, noHealthChecks)
-		defer n.logIfFailed()
-		sa, us, eu := n.pops[0], n.pops[1], n.pops[2]
-		laptop := n.newPlainDevice(t, "laptop")
-		laptop.joinOverlay(t, "us", "--endpoint", laptop.endpoint(), "--via", us.Node+","+eu.Node)
-		for _, p := range n.pops {
-			eventually(t, waitTimeout, func() error {
-				s, err := p.wg()
-				if err == nil && slices.Contains(s.names("peer"), "laptop") != (p != sa) {
-					err = fmt.Errorf("%s has the plain devices %q", p.Node, s.names("peer"))
+	harness.EachMode(t, func(t *testing.T, mode string) {
+		n := harness.StartWG(t, mode, threeRegions, 1, harness.NoHealthChecks)
+		defer n.LogIfFailed()
+		sa, us, eu := n.POPs[0], n.POPs[1], n.POPs[2]
+		laptop := n.NewPlainDevice(t, "laptop")
+		laptop.JoinOverlay(t, "us", "--endpoint", laptop.Endpoint(), "--via", us.Node+","+eu.Node)
+		for _, p := range n.POPs {
+			harness.Eventually(t, harness.WaitTimeout, func() error {
+				s, err := p.WG()
+				if err == nil && slices.Contains(s.Names("peer"), "laptop") != (p != sa) {
+					err = fmt.Errorf("%s has the plain devices %q", p.Node, s.Names("peer"))
 				}
 				return err
 			})
 		}
-		if peers, err := laptop.dump(); err != nil || len(peers) != 2 {
+		if peers, err := laptop.Dump(); err != nil || len(peers) != 2 {
 			t.Errorf("laptop has peers %+v, %v; want two", peers, err)
 		}
-		n.backendAt(t, laptop.namespace, "by-four", laptop.ipv4)
-		n.backendAt(t, laptop.namespace, "by-six", laptop.ipv6)
+		n.BackendAt(t, laptop.Namespace, "by-four", laptop.Ipv4)
+		n.BackendAt(t, laptop.Namespace, "by-six", laptop.Ipv6)
 		for _, id := range []string{"by-four", "by-six"} {
-			n.routeAllTo(t, id)
-			before := laptop.peer(t, us).received
-			if v, err := sa.dialBackend(""); err != nil {
+			n.RouteAllTo(t, id)
+			before := laptop.Peer(t, us).Received
+			if v, err := sa.DialBackend(""); err != nil {
 				t.Error(err)
 			} else {
-				if err := v.echo(longLine); err != nil {
+				if err := v.Echo(harness.LongLine); err != nil {
 					t.Error(err)
 				}
 				v.Close()
 			}
-			if got := laptop.peer(t, us).received - before; got < int64(len(longLine)) {
-				t.Errorf("laptop heard %d bytes from %s of a client of %s, want %d", got, us.Node, sa.Node, len(longLine))
+			if got := laptop.Peer(t, us).Received - before; got < int64(len(harness.LongLine)) {
+				t.Errorf("laptop heard %d bytes from %s of a client of %s, want %d", got, us.Node, sa.Node, len(harness.LongLine))
 			}
-			n.checkLongLines(t, id)
+			n.CheckLongLines(t, id)
 		}
-		open := eu.connectToBackend(t, "")
-		us.kill(t)
-		open.checkAlive(t)
-		eventually(t, hubLimit, func() error { return eu.checkBackend("", "by-six") })
-		us.start(t)
-		for _, p := range n.pops {
-			eventually(t, waitTimeout, func() error { return p.checkBackend("", "by-six") })
+		open := eu.ConnectToBackend(t, "")
+		us.Kill(t)
+		open.CheckAlive(t)
+		harness.Eventually(t, hubLimit, func() error { return eu.CheckBackend("", "by-six") })
+		us.Start(t)
+		for _, p := range n.POPs {
+			harness.Eventually(t, harness.WaitTimeout, func() error { return p.CheckBackend("", "by-six") })
 		}
 	})
 }
@@ -109,40 +111,40 @@ func TestOverlayNetVia(t *testing.T) {
 // TestOverlayNetRoaming: a device suddenly has another address and port.
 // Traffic follows it, also on open connections.
 func TestOverlayNetRoaming(t *testing.T) {
-	eachMode(t, func(t *testing.T, mode string) {
+	harness.EachMode(t, func(t *testing.T, mode string) {
 		n, laptop, _ := startWithDevices(t, mode)
-		defer n.logIfFailed()
-		n.routeAllTo(t, "on-laptop")
-		n.checkLongLines(t, "on-laptop")
-		var open []*clientConn
-		for _, p := range n.pops {
-			open = append(open, p.connectToBackend(t, ""))
+		defer n.LogIfFailed()
+		n.RouteAllTo(t, "on-laptop")
+		n.CheckLongLines(t, "on-laptop")
+		var open []*harness.ClientConn
+		for _, p := range n.POPs {
+			open = append(open, p.ConnectToBackend(t, ""))
 		}
 		for _, to := range []struct {
 			host string
 			port int
-		}{{n.subnet + ".99", 51999}, {n.subnet + ".98", 51999}, {n.subnet + ".98", wgPort}} {
+		}{{n.Subnet + ".99", 51999}, {n.Subnet + ".98", 51999}, {n.Subnet + ".98", harness.WGPort}} {
 			began := time.Now()
-			laptop.changeAddress(t, to.host, to.port)
-			laptop.pingPOPs(t) // POPs learn the new address only from packets of the device
+			laptop.ChangeAddress(t, to.host, to.port)
+			laptop.PingPOPs(t) // POPs learn the new address only from packets of the device
 			for _, v := range open {
-				v.checkAlive(t)
+				v.CheckAlive(t)
 			}
-			for _, p := range n.pops {
-				eventually(t, waitTimeout, func() error {
-					s, err := p.wg()
+			for _, p := range n.POPs {
+				harness.Eventually(t, harness.WaitTimeout, func() error {
+					s, err := p.WG()
 					if err != nil {
 						return err
 					}
-					x, err := s.peer("laptop")
-					if err == nil && x.Endpoint != laptop.endpoint() {
-						err = fmt.Errorf("%s has laptop at %s, want %s", p.Node, x.Endpoint, laptop.endpoint())
+					x, err := s.Peer("laptop")
+					if err == nil && x.Endpoint != laptop.Endpoint() {
+						err = fmt.Errorf("%s has laptop at %s, want %s", p.Node, x.Endpoint, laptop.Endpoint())
 					}
 					return err
 				})
 			}
-			n.checkLongLines(t, "on-laptop")
-			t.Logf("at %s after %s", laptop.endpoint(), time.Since(began).Round(time.Millisecond))
+			n.CheckLongLines(t, "on-laptop")
+			t.Logf("at %s after %s", laptop.Endpoint(), time.Since(began).Round(time.Millisecond))
 		}
 	})
 }

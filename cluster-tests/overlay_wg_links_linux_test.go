@@ -6,50 +6,52 @@ import (
 	"net/netip"
 	"testing"
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 )
 
 // TestOverlayNetWrongKey: a peer whose key the POPs do not know gets no packet in reply, whatever it sends.
 func TestOverlayNetWrongKey(t *testing.T) {
-	eachMode(t, func(t *testing.T, mode string) {
-		n := startWG(t, mode, threeRegions, 2)
-		defer n.logIfFailed()
-		member, stranger := n.newPlainDevice(t, "member"), n.newPlainDevice(t, "stranger")
-		file := n.pops[0].addDevice(t, "member", "sa", "--public-key", member.publicKey(t))
-		n.waitForDevices(t, "member")
-		n.countPackets(t, stranger.namespace)
-		stranger.bringUp(t, file) // the member's file, with the keys of all POPs; the private key is the stranger's own
+	harness.EachMode(t, func(t *testing.T, mode string) {
+		n := harness.StartWG(t, mode, threeRegions, 2)
+		defer n.LogIfFailed()
+		member, stranger := n.NewPlainDevice(t, "member"), n.NewPlainDevice(t, "stranger")
+		file := n.POPs[0].AddDevice(t, "member", "sa", "--public-key", member.PublicKey(t))
+		n.WaitForDevices(t, "member")
+		n.CountPackets(t, stranger.Namespace)
+		stranger.BringUp(t, file) // the member's file, with the keys of all POPs; the private key is the stranger's own
 		for range 3 {
-			stranger.pingPOPs(t)
+			stranger.PingPOPs(t)
 		}
-		for i := range n.pops { // sizes of a handshake initiation, a handshake response, a cookie reply and data
+		for i := range n.POPs { // sizes of a handshake initiation, a handshake response, a cookie reply and data
 			for _, size := range []int{148, 92, 64, 1400} {
 				for kind := 1; kind <= 4; kind++ {
-					n.mustRunIn(t, stranger.namespace, "bash", "-c", fmt.Sprintf(`{ printf '\x%02x\0\0\0'; head -c %d /dev/urandom; } | tr '\n' x >/dev/udp/%s/%d`, kind, size-4, n.addr(i), wgPort))
+					n.MustRunIn(t, stranger.Namespace, "bash", "-c", fmt.Sprintf(`{ printf '\x%02x\0\0\0'; head -c %d /dev/urandom; } | tr '\n' x >/dev/udp/%s/%d`, kind, size-4, n.Addr(i), harness.WGPort))
 				}
 			}
 		}
-		eventually(t, waitTimeout, func() error {
-			if said := n.packetCount(t, stranger.namespace, "watch", "said"); said < 50 {
+		harness.Eventually(t, harness.WaitTimeout, func() error {
+			if said := n.PacketCount(t, stranger.Namespace, "watch", "said"); said < 50 {
 				return fmt.Errorf("it has sent %d packets, want more", said)
 			}
 			return nil
 		})
-		if heard := n.packetCount(t, stranger.namespace, "watch", "heard"); heard != 0 {
+		if heard := n.PacketCount(t, stranger.Namespace, "watch", "heard"); heard != 0 {
 			t.Errorf("%d packets in answer to a stranger, want none", heard)
 		}
-		for _, p := range n.pops {
-			if x := stranger.peer(t, p); x.handshake != 0 || x.sent == 0 {
+		for _, p := range n.POPs {
+			if x := stranger.Peer(t, p); x.Handshake != 0 || x.Sent == 0 {
 				t.Errorf("the stranger and %s: %+v", p.Node, x)
 			}
 		}
 
 		// Once the POPs know its key, they reply. This proves that the counter works.
-		own := n.pops[0].addDevice(t, "stranger", "sa", "--public-key", stranger.publicKey(t))
-		n.waitForDevices(t, "member", "stranger")
-		stranger.resetSessions(t, own)
-		stranger.pingPOPs(t)
-		eventually(t, waitTimeout, func() error {
-			if n.packetCount(t, stranger.namespace, "watch", "heard") < len(n.pops) {
+		own := n.POPs[0].AddDevice(t, "stranger", "sa", "--public-key", stranger.PublicKey(t))
+		n.WaitForDevices(t, "member", "stranger")
+		stranger.ResetSessions(t, own)
+		stranger.PingPOPs(t)
+		harness.Eventually(t, harness.WaitTimeout, func() error {
+			if n.PacketCount(t, stranger.Namespace, "watch", "heard") < len(n.POPs) {
 				return errors.New("nobody answers who is known")
 			}
 			return nil
@@ -61,59 +63,59 @@ func TestOverlayNetWrongKey(t *testing.T) {
 // tunnels and keep them open.
 func TestOverlayNetOneWay(t *testing.T) {
 	const idle = 32 * time.Second // longer than the NAT keeps an entry
-	eachMode(t, func(t *testing.T, mode string) {
-		n := planWG(t, mode, threeRegions, 2, noHealthChecks) // health checks would be traffic in the idle time
-		hidden := n.pops[2]
-		n.simulateNAT(t, 2)
-		n.startOverlay(t)
-		defer n.logIfFailed()
-		for _, p := range n.pops[:2] { // before any client sends traffic
-			eventually(t, waitTimeout, func() error {
-				s, err := p.wg()
+	harness.EachMode(t, func(t *testing.T, mode string) {
+		n := harness.PlanWG(t, mode, threeRegions, 2, harness.NoHealthChecks) // health checks would be traffic in the idle time
+		hidden := n.POPs[2]
+		n.SimulateNAT(t, 2)
+		n.StartOverlay(t)
+		defer n.LogIfFailed()
+		for _, p := range n.POPs[:2] { // before any client sends traffic
+			harness.Eventually(t, harness.WaitTimeout, func() error {
+				s, err := p.WG()
 				if err != nil {
 					return err
 				}
-				x, err := s.peer(hidden.Node)
+				x, err := s.Peer(hidden.Node)
 				if err == nil && x.Handshake.IsZero() {
 					err = fmt.Errorf("%s has no tunnel with %s", p.Node, hidden.Node)
 				}
 				return err
 			})
 		}
-		laptop, sensor := n.newPlainDevice(t, "laptop"), n.newPlainDevice(t, "sensor")
-		n.simulateNAT(t, laptop.namespace)
-		laptop.joinOverlay(t, "sa") // without --endpoint, because it cannot be dialed
-		sensor.joinOverlay(t, "sa", "--endpoint", sensor.endpoint())
-		n.waitForDevices(t, "laptop", "sensor")
-		n.backendAt(t, laptop.namespace, "on-laptop", laptop.ipv4)
-		n.backendAt(t, sensor.namespace, "on-sensor", sensor.ipv6)
-		n.routeAllTo(t, "on-sensor")
-		n.checkLongLines(t, "on-sensor")
-		for range rounds(1, 2) {
+		laptop, sensor := n.NewPlainDevice(t, "laptop"), n.NewPlainDevice(t, "sensor")
+		n.SimulateNAT(t, laptop.Namespace)
+		laptop.JoinOverlay(t, "sa") // without --endpoint, because it cannot be dialed
+		sensor.JoinOverlay(t, "sa", "--endpoint", sensor.Endpoint())
+		n.WaitForDevices(t, "laptop", "sensor")
+		n.BackendAt(t, laptop.Namespace, "on-laptop", laptop.Ipv4)
+		n.BackendAt(t, sensor.Namespace, "on-sensor", sensor.Ipv6)
+		n.RouteAllTo(t, "on-sensor")
+		n.CheckLongLines(t, "on-sensor")
+		for range harness.Rounds(1, 2) {
 			// Two peers behind a NAT cannot reach each other, so only the first two POPs have a way to laptop.
-			if err := n.pops[0].write("UPDATE backends SET healthy=(id='on-laptop')"); err != nil {
+			if err := n.POPs[0].Write("UPDATE backends SET healthy=(id='on-laptop')"); err != nil {
 				t.Fatal(err)
 			}
-			for _, p := range n.pops[:2] {
-				eventually(t, waitTimeout, func() error { return p.checkBackend("", "on-laptop") })
+			for _, p := range n.POPs[:2] {
+				harness.Eventually(t, harness.WaitTimeout, func() error { return p.CheckBackend("", "on-laptop") })
 			}
 			if mode != "netstack" {
-				four, six := hidden.overlayAddrs(t)
+				four, six := hidden.OverlayAddrs(t)
 				for i := range 2 {
 					for _, to := range []netip.Addr{four, six} {
-						if err := waitFor(convergeTimeout, func() error { return n.checkPing(i, to) }); err != nil {
-							t.Errorf("%s to %s: %v", n.pops[i].Node, hidden.Node, err)
+						if err := harness.WaitFor(harness.ConvergeTimeout, func() error { return n.CheckPing(i, to) }); err != nil {
+							t.Errorf("%s to %s: %v", n.POPs[i].Node, hidden.Node, err)
 						}
 					}
 				}
 			}
 			<-time.After(idle)
-			for _, p := range n.pops[:2] {
-				if err := p.checkBackend("", "on-laptop"); err != nil {
+			for _, p := range n.POPs[:2] {
+				if err := p.CheckBackend("", "on-laptop"); err != nil {
 					t.Errorf("after %s without traffic a client of %s: %v", idle, p.Node, err)
 				}
 			}
 		}
-		t.Logf("packets refused: %d by the POP, %d by the device", n.packetCount(t, 2, "nat", "refused"), n.packetCount(t, laptop.namespace, "nat", "refused"))
+		t.Logf("packets refused: %d by the POP, %d by the device", n.PacketCount(t, 2, "nat", "refused"), n.PacketCount(t, laptop.Namespace, "nat", "refused"))
 	})
 }

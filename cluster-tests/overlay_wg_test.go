@@ -18,6 +18,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 	"golang.zx2c4.com/wireguard/conn"
 	"golang.zx2c4.com/wireguard/device"
 	"golang.zx2c4.com/wireguard/tun/netstack"
@@ -33,12 +34,12 @@ type userPeer struct {
 }
 
 // startUserPeer starts a device with this configuration, and closes it when the test ends.
-func startUserPeer(t testing.TB, file quickConfig, private string) *userPeer {
+func startUserPeer(t testing.TB, file harness.QuickConfig, private string) *userPeer {
 	t.Helper()
 	u := &userPeer{privateKey: private}
 	var err error
-	if u.ipv4, u.ipv6, err = addrsByFamily(file.addresses); err != nil {
-		t.Fatalf("%v:\n%s", err, file.text)
+	if u.ipv4, u.ipv6, err = harness.AddrsByFamily(file.Addresses); err != nil {
+		t.Fatalf("%v:\n%s", err, file.Text)
 	}
 	tun, network, err := netstack.CreateNetTUN([]netip.Addr{u.ipv4, u.ipv6}, nil, 1420)
 	if err != nil {
@@ -55,17 +56,17 @@ func startUserPeer(t testing.TB, file quickConfig, private string) *userPeer {
 }
 
 // replacePeers replaces all peers by those of a file. Their sessions end.
-func (u *userPeer) replacePeers(t testing.TB, file quickConfig) {
+func (u *userPeer) replacePeers(t testing.TB, file harness.QuickConfig) {
 	t.Helper()
-	u.setConfig(t, "private_key="+hexKey(t, u.privateKey)+"\nlisten_port="+strconv.Itoa(file.port)+"\nreplace_peers=true\n"+file.uapi(t))
+	u.setConfig(t, "private_key="+hexKey(t, u.privateKey)+"\nlisten_port="+strconv.Itoa(file.Port)+"\nreplace_peers=true\n"+uapiOf(t, file))
 }
 
 // syncPeers applies a file as "wg syncconf" does: peers that stay keep their sessions.
-func (u *userPeer) syncPeers(t testing.TB, file quickConfig) {
+func (u *userPeer) syncPeers(t testing.TB, file harness.QuickConfig) {
 	t.Helper()
 	stays := map[string]bool{}
-	for _, p := range file.peers {
-		stays[hexKey(t, p.publicKey)] = true
+	for _, p := range file.Peers {
+		stays[hexKey(t, p.PublicKey)] = true
 	}
 	gone := ""
 	for key := range u.peers(t) {
@@ -73,7 +74,7 @@ func (u *userPeer) syncPeers(t testing.TB, file quickConfig) {
 			gone += "public_key=" + key + "\nremove=true\n"
 		}
 	}
-	u.setConfig(t, gone+file.uapi(t))
+	u.setConfig(t, gone+uapiOf(t, file))
 }
 
 func (u *userPeer) setConfig(t testing.TB, words string) {
@@ -102,16 +103,16 @@ func (u *userPeer) peers(t testing.TB) map[string]map[string]string {
 	return all
 }
 
-// uapi returns the file's peers in the format of WireGuard's configuration protocol.
-func (q quickConfig) uapi(t testing.TB) string {
+// uapiOf returns the file's peers in the format of WireGuard's configuration protocol.
+func uapiOf(t testing.TB, q harness.QuickConfig) string {
 	t.Helper()
 	var s strings.Builder
-	for _, p := range q.peers {
-		fmt.Fprintf(&s, "public_key=%s\nreplace_allowed_ips=true\npersistent_keepalive_interval=%d\n", hexKey(t, p.publicKey), p.keepalive)
-		if p.endpoint != "" {
-			fmt.Fprintf(&s, "endpoint=%s\n", p.endpoint)
+	for _, p := range q.Peers {
+		fmt.Fprintf(&s, "public_key=%s\nreplace_allowed_ips=true\npersistent_keepalive_interval=%d\n", hexKey(t, p.PublicKey), p.Keepalive)
+		if p.Endpoint != "" {
+			fmt.Fprintf(&s, "endpoint=%s\n", p.Endpoint)
 		}
-		for _, a := range p.allowedIPs {
+		for _, a := range p.AllowedIPs {
 			fmt.Fprintf(&s, "allowed_ip=%s\n", a)
 		}
 	}
@@ -128,13 +129,13 @@ func hexKey(t testing.TB, key string) string {
 }
 
 // serve runs a backend at one of the device's addresses.
-func (u *userPeer) serve(t testing.TB, id string, addr netip.Addr) *backend {
+func (u *userPeer) serve(t testing.TB, id string, addr netip.Addr) *harness.Backend {
 	t.Helper()
 	ln, err := u.net.ListenTCPAddrPort(netip.AddrPortFrom(addr, 9000))
 	if err != nil {
 		t.Fatal(err)
 	}
-	return serveBackend(t, id, "sa", ln)
+	return harness.ServeBackend(t, id, "sa", ln)
 }
 
 // tryConnect tries to connect to an overlay address for a second, and ignores the result.
@@ -150,20 +151,20 @@ func (u *userPeer) tryConnect(to netip.Addr) {
 func TestOverlayStage(t *testing.T) {
 	t.Parallel()
 	const one, two = "SMzwOyi0hAtkPG6pPCWc8pLdZ9GRUgvIeVXMVgVTUH4=", "6AxVDpS6qvXh+xaaWKSEAM4NXHzaYtcS/uWVV5a2Kk4="
-	file := func(self, other int, public string, endpoint string) quickConfig {
-		q, err := parseQuick(fmt.Sprintf("[Interface]\nAddress = 10.50.9.%d/16, fd50:ed9e::9:%d/48\n\n[Peer]\nPublicKey = %s\nAllowedIPs = 10.50.9.%d/32, fd50:ed9e::9:%d/128\n%s", self, self, public, other, other, endpoint))
+	file := func(self, other int, public string, endpoint string) harness.QuickConfig {
+		q, err := harness.ParseQuick(fmt.Sprintf("[Interface]\nAddress = 10.50.9.%d/16, fd50:ed9e::9:%d/48\n\n[Peer]\nPublicKey = %s\nAllowedIPs = 10.50.9.%d/32, fd50:ed9e::9:%d/128\n%s", self, self, public, other, other, endpoint))
 		if err != nil {
 			t.Fatal(err)
 		}
 		return q
 	}
 	serving := file(1, 2, publicKey(t, two), "")
-	serving.port = freeUDP(t)
+	serving.Port = freeUDP(t)
 	a := startUserPeer(t, serving, one)
-	b := startUserPeer(t, file(2, 1, publicKey(t, one), fmt.Sprintf("Endpoint = 127.0.0.1:%d\n", serving.port)), two)
+	b := startUserPeer(t, file(2, 1, publicKey(t, one), fmt.Sprintf("Endpoint = 127.0.0.1:%d\n", serving.Port)), two)
 	for _, addr := range []netip.Addr{a.ipv4, a.ipv6} {
 		there := a.serve(t, "there-"+addr.String(), addr)
-		c, err := b.net.DialContextTCPAddrPort(t.Context(), there.addr)
+		c, err := b.net.DialContextTCPAddrPort(t.Context(), there.Addr)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -214,52 +215,52 @@ func TestOverlayTunnels(t *testing.T) {
 	m := startTunnelMesh(t)
 	defer func() {
 		if t.Failed() {
-			t.Log(states(m.pops...) + wgStates(m.pops...))
+			t.Log(harness.States(m.POPs...) + harness.WGStates(m.POPs...))
 		}
 	}()
-	file := m.pops[0].addDevice(t, "laptop", "sa")
-	if file.privateKey == "" || len(file.peers) != len(m.pops) {
-		t.Fatalf("a file with private key: %v, and %d peers, want one for each POP:\n%s", file.privateKey != "", len(file.peers), file.text)
+	file := m.POPs[0].AddDevice(t, "laptop", "sa")
+	if file.PrivateKey == "" || len(file.Peers) != len(m.POPs) {
+		t.Fatalf("a file with private key: %v, and %d peers, want one for each POP:\n%s", file.PrivateKey != "", len(file.Peers), file.Text)
 	}
-	laptop := startUserPeer(t, file, file.privateKey)
-	m.waitForDevices(t, "laptop")
+	laptop := startUserPeer(t, file, file.PrivateKey)
+	m.WaitForDevices(t, "laptop")
 	four, six := laptop.serve(t, "by-four", laptop.ipv4), laptop.serve(t, "by-six", laptop.ipv6)
-	m.pops[1].sql(t, insertSQL(four.row(), six.row()))
-	waitForResult(t, "SELECT count(*) FROM backends", "2", m.pops...)
+	m.POPs[1].SQL(t, harness.InsertSQL(four.Row(), six.Row()))
+	harness.WaitForResult(t, "SELECT count(*) FROM backends", "2", m.POPs...)
 	for _, id := range []string{"by-four", "by-six"} {
-		m.routeAllTo(t, id)
-		m.checkLongLines(t, id)
+		m.RouteAllTo(t, id)
+		m.CheckLongLines(t, id)
 	}
 
-	var open []*clientConn
-	for _, p := range m.pops {
-		open = append(open, p.connectToBackend(t, ""))
+	var open []*harness.ClientConn
+	for _, p := range m.POPs {
+		open = append(open, p.ConnectToBackend(t, ""))
 	}
-	for _, p := range m.pops {
+	for _, p := range m.POPs {
 		began := time.Now()
-		old, next := p.rotateWGKey(t)
-		changed := p.exportConfig(t, "laptop")
-		if strings.Contains(changed.text, old) || !strings.Contains(changed.text, next) {
-			t.Errorf("the key of %s was %s and is %s; laptop's file:\n%s", p.Node, old, next, changed.text)
+		old, next := p.RotateWGKey(t)
+		changed := p.ExportConfig(t, "laptop")
+		if strings.Contains(changed.Text, old) || !strings.Contains(changed.Text, next) {
+			t.Errorf("the key of %s was %s and is %s; laptop's file:\n%s", p.Node, old, next, changed.Text)
 		}
 		laptop.syncPeers(t, changed)
 		for _, v := range open {
-			v.checkAlive(t)
+			v.CheckAlive(t)
 		}
 		t.Logf("open connections go on %s after the rotation began", time.Since(began).Round(time.Millisecond))
 		file = changed
 	}
-	m.checkLongLines(t, "by-six")
+	m.CheckLongLines(t, "by-six")
 
 	began := time.Now()
-	m.pops[1].mustRun(t, "wg", "peer", "remove", "laptop")
-	m.waitForPeerGone(t, "laptop", 10*time.Second)
+	m.POPs[1].MustRun(t, "wg", "peer", "remove", "laptop")
+	m.WaitForPeerGone(t, "laptop", 10*time.Second)
 	t.Logf("no POP has laptop %s after it was removed", time.Since(began).Round(time.Millisecond))
 	laptop.replacePeers(t, file)
 	var knocking sync.WaitGroup
 	for range 2 { // a handshake is tried again after 5 s
-		for _, p := range m.pops {
-			four, six := p.overlayAddrs(t)
+		for _, p := range m.POPs {
+			four, six := p.OverlayAddrs(t)
 			knocking.Go(func() { laptop.tryConnect(four); laptop.tryConnect(six) })
 		}
 		knocking.Wait()
@@ -270,12 +271,12 @@ func TestOverlayTunnels(t *testing.T) {
 			t.Errorf("%s answers who was removed: %v", key, x)
 		}
 	}
-	if len(peers) != len(m.pops) {
-		t.Errorf("laptop has %d peers, want %d", len(peers), len(m.pops))
+	if len(peers) != len(m.POPs) {
+		t.Errorf("laptop has %d peers, want %d", len(peers), len(m.POPs))
 	}
-	for _, p := range m.pops {
-		if v, err := p.dialBackend(""); err == nil {
-			t.Errorf("a client of %s still comes to %s", p.Node, v.backend)
+	for _, p := range m.POPs {
+		if v, err := p.DialBackend(""); err == nil {
+			t.Errorf("a client of %s still comes to %s", p.Node, v.Backend)
 			v.Close()
 		}
 	}

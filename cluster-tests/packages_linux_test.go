@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 )
 
 // machineImage is Debian with systemd; .ci/suites.sh makes it.
@@ -22,7 +24,7 @@ type machine struct {
 
 func startMachine(t *testing.T, network, name string, files ...string) *machine {
 	t.Helper()
-	id, err := docker("run", "-d", "--name", "edgeproxy-test-"+name, "--hostname", name, "--network", network, "--cap-add", "SYS_ADMIN", "--cap-add", "NET_ADMIN",
+	id, err := harness.Docker("run", "-d", "--name", "edgeproxy-test-"+name, "--hostname", name, "--network", network, "--cap-add", "SYS_ADMIN", "--cap-add", "NET_ADMIN",
 		"--security-opt", "seccomp=unconfined", "--cgroupns=private", "--tmpfs", "/run", "--tmpfs", "/run/lock", "--tmpfs", "/tmp", "-e", "container=docker",
 		machineImage, "/lib/systemd/systemd")
 	if err != nil {
@@ -34,16 +36,16 @@ func startMachine(t *testing.T, network, name string, files ...string) *machine 
 			log, _ := m.try("journalctl -u edgeproxy -n 30 -o cat --no-pager")
 			t.Logf("%s: %s", name, log)
 		}
-		_, _ = docker("rm", "-f", "-v", id)
+		_, _ = harness.Docker("rm", "-f", "-v", id)
 	})
-	eventually(t, startupTimeout, func() error {
+	harness.Eventually(t, startupTimeout, func() error {
 		if out, _ := m.try("systemctl is-system-running"); out != "running" && out != "degraded" {
 			return fmt.Errorf("%s is %s", name, out)
 		}
 		return nil
 	})
 	for _, f := range files {
-		if _, err := docker("cp", f, id+":/root/"); err != nil {
+		if _, err := harness.Docker("cp", f, id+":/root/"); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -51,7 +53,9 @@ func startMachine(t *testing.T, network, name string, files ...string) *machine 
 	return m
 }
 
-func (m *machine) try(script string) (string, error) { return docker("exec", m.id, "sh", "-c", script) }
+func (m *machine) try(script string) (string, error) {
+	return harness.Docker("exec", m.id, "sh", "-c", script)
+}
 
 func (m *machine) run(script string) string {
 	m.t.Helper()
@@ -72,22 +76,22 @@ func (m *machine) startServer() {
 // address in their network.
 func startMachines(t *testing.T) (eu, us *machine, gateway string) {
 	t.Helper()
-	packages, err := filepath.Glob(filepath.Join(repoRoot, "dist/edgeproxy_1.0.*_amd64.deb"))
+	packages, err := filepath.Glob(filepath.Join(harness.RepoRoot, "dist/edgeproxy_1.0.*_amd64.deb"))
 	if err != nil || len(packages) != 2 {
 		t.Fatalf("found the packages %q, %v; .ci/suites.sh makes two versions", packages, err)
 	}
 	server := filepath.Join(t.TempDir(), "mock-backend")
 	build := exec.Command("go", "build", "-o", server, "./cmd/mock-backend")
-	build.Dir, build.Env = repoRoot, append(build.Environ(), "CGO_ENABLED=0")
+	build.Dir, build.Env = harness.RepoRoot, append(build.Environ(), "CGO_ENABLED=0")
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
 	const network = "edgeproxy-test-machines"
-	if _, err := docker("network", "create", "--internal", network); err != nil {
+	if _, err := harness.Docker("network", "create", "--internal", network); err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { _, _ = docker("network", "rm", network) })
-	gateway, err = docker("network", "inspect", "-f", "{{(index .IPAM.Config 0).Gateway}}", network)
+	t.Cleanup(func() { _, _ = harness.Docker("network", "rm", network) })
+	gateway, err = harness.Docker("network", "inspect", "-f", "{{(index .IPAM.Config 0).Gateway}}", network)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -97,7 +101,7 @@ func startMachines(t *testing.T) (eu, us *machine, gateway string) {
 // TestPackages follows docs/production.md on two machines: install, init, join, traffic, an
 // upgrade under load, removal.
 func TestPackages(t *testing.T) {
-	skipUnlessEnabled(t, "packages")
+	harness.SkipUnlessEnabled(t, "packages")
 	eu, us, _ := startMachines(t)
 
 	for _, m := range []*machine{eu, us} {
@@ -113,7 +117,7 @@ func TestPackages(t *testing.T) {
 	eu.startServer()
 	us.startServer()
 	us.run("cd / && edgeproxy backend add web-eu --app web --region eu --addr " + eu.addr + ":3000 && edgeproxy backend add web-us --app web --region us --addr " + us.addr + ":3000")
-	eventually(t, waitTimeout, func() error {
+	harness.Eventually(t, harness.WaitTimeout, func() error {
 		if out := eu.run("edgeproxy status"); !strings.HasPrefix(out, "All is well: 2 backends up, 2 POPs.") {
 			return fmt.Errorf("status says %.200s", out)
 		}
@@ -138,8 +142,8 @@ func TestPackages(t *testing.T) {
 	})
 
 	t.Run("a unit of one's own", func(t *testing.T) {
-		unit := filepath.Join(repoRoot, "deploy/edgeproxy.service")
-		if _, err := docker("cp", unit, eu.id+":/etc/systemd/system/"); err != nil {
+		unit := filepath.Join(harness.RepoRoot, "deploy/edgeproxy.service")
+		if _, err := harness.Docker("cp", unit, eu.id+":/etc/systemd/system/"); err != nil {
 			t.Fatal(err)
 		}
 		if out := eu.run("dpkg -i /root/edgeproxy_1.0.1_amd64.deb"); !strings.Contains(out, "/etc/systemd/system/edgeproxy.service stays in use") {
@@ -166,8 +170,8 @@ func TestPackages(t *testing.T) {
 		if out, err := us.try("edgeproxy join --region us " + token + " 2>&1"); err == nil || !strings.Contains(out, "members forget us1") {
 			t.Errorf("a POP without its key is let in, or does not say what helps: %s, %v", out, err)
 		}
-		eventually(t, time.Minute, func() error { _, err := eu.try("edgeproxy members forget us1"); return err })
-		eventually(t, time.Minute, func() error { _, err := us.try("edgeproxy healthcheck"); return err })
+		harness.Eventually(t, time.Minute, func() error { _, err := eu.try("edgeproxy members forget us1"); return err })
+		harness.Eventually(t, time.Minute, func() error { _, err := us.try("edgeproxy healthcheck"); return err })
 		us.run("rm /root/*")
 	})
 }

@@ -8,6 +8,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 )
 
 // TestPartition: five POPs, each in a network namespace, are split into 2 and 3
@@ -16,32 +18,32 @@ import (
 // Soon after the split ends all POPs have the same rows, and of two writes to
 // one row the later one wins.
 func TestPartition(t *testing.T) {
-	skipUnlessEnabled(t, "netns")
+	harness.SkipUnlessEnabled(t, "netns")
 	const (
 		lasts  = 30 * time.Second
 		writes = 200 // each side
 		both   = 50  // of them to rows that both sides write
 	)
-	m, net := newNetMesh(t, 5, "EDGEPROXY_APP=myapp")
+	m, net := harness.NewNetMesh(t, 5, "EDGEPROXY_APP=myapp")
 	sides := [][]int{{0, 1}, {2, 3, 4}}
-	addr := startBackendOn(t, "sa-1", "sa", net.hostAddr())
-	rows := []row{backendRow("sa-1", "sa", addr)}
-	dead := refusingAddr(t)
+	addr := harness.StartBackendOn(t, "sa-1", "sa", net.HostAddr())
+	rows := []harness.Row{harness.BackendRow("sa-1", "sa", addr)}
+	dead := harness.RefusingAddr(t)
 	for i := range both {
-		rows = append(rows, row{id: fmt.Sprintf("both-%02d", i), app: "w", region: "sa", addr: dead, healthy: 0, weight: 1, soft: 10})
+		rows = append(rows, harness.Row{ID: fmt.Sprintf("both-%02d", i), App: "w", Region: "sa", Addr: dead, Healthy: 0, Weight: 1, Soft: 10})
 	}
-	m.pops[0].sql(t, insertSQL(rows...))
-	waitForEqualRows(t, convergeTimeout, m.pops...)
+	m.POPs[0].SQL(t, harness.InsertSQL(rows...))
+	harness.WaitForEqualRows(t, harness.ConvergeTimeout, m.POPs...)
 
 	ctx, stop := context.WithCancel(t.Context())
 	var clients sync.WaitGroup
 	defer clients.Wait()
 	defer stop()
-	served := make([]int, len(m.pops))
-	for i, p := range m.pops {
+	served := make([]int, len(m.POPs))
+	for i, p := range m.POPs {
 		clients.Go(func() {
 			for ctx.Err() == nil {
-				if err := p.checkBackend("", "sa-1"); err != nil {
+				if err := p.CheckBackend("", "sa-1"); err != nil {
 					t.Errorf("a client of %s, %d before it: %v", p.Node, served[i], err)
 					return
 				}
@@ -51,23 +53,23 @@ func TestPartition(t *testing.T) {
 		})
 	}
 
-	r := newRand(t)
-	net.cut(t, sides[0], sides[1])
+	r := harness.NewRand(t)
+	net.Cut(t, sides[0], sides[1])
 	began := time.Now()
 	winner := map[string]int{}
 	var errs []error
 	// write makes write number n on side s: by sqlite3 or through the API, on
 	// one of the side's POPs.
 	write := func(s, n int, id string, weight int) {
-		p := m.pops[sides[s][n%len(sides[s])]]
+		p := m.POPs[sides[s][n%len(sides[s])]]
 		var err error
 		switch {
 		case n%2 == 0 && strings.HasPrefix(id, "both"):
-			err = p.write(fmt.Sprintf("UPDATE backends SET weight=%d WHERE id='%s'", weight, id))
+			err = p.Write(fmt.Sprintf("UPDATE backends SET weight=%d WHERE id='%s'", weight, id))
 		case n%2 == 0:
 			err = bySQL(p, dead)(id, weight)
 		case strings.HasPrefix(id, "both"):
-			err = p.change("PATCH", "backends/"+id, fmt.Sprintf(`{"weight":%d}`, weight))
+			err = p.Change("PATCH", "backends/"+id, fmt.Sprintf(`{"weight":%d}`, weight))
 		default:
 			err = byAPI(p, dead)(id, weight)
 		}
@@ -88,7 +90,7 @@ func TestPartition(t *testing.T) {
 			write(second, n, id, 2000+n)
 			winner[id] = 2000 + n
 		}
-		if failed == 0 && m.pops[0].checkMember(m.pops[4].Node, "failed") == nil {
+		if failed == 0 && m.POPs[0].CheckMember(m.POPs[4].Node, "failed") == nil {
 			failed = time.Since(began)
 		}
 		<-time.After(time.Until(began.Add(time.Duration(n+1) * every)))
@@ -98,27 +100,27 @@ func TestPartition(t *testing.T) {
 	}
 	for s, side := range sides {
 		for _, i := range side {
-			got := strings.TrimSpace(m.pops[i].sql(t, fmt.Sprintf("SELECT count(*), sum(id LIKE 'side%d-%%') FROM backends WHERE id LIKE 'side%%'", s)))
+			got := strings.TrimSpace(m.POPs[i].SQL(t, fmt.Sprintf("SELECT count(*), sum(id LIKE 'side%d-%%') FROM backends WHERE id LIKE 'side%%'", s)))
 			if want := fmt.Sprintf("%d|%d", writes-both, writes-both); got != want {
-				t.Errorf("%s has %s rows of the partition's time, want %s of its own side", m.pops[i].Node, got, want)
+				t.Errorf("%s has %s rows of the partition's time, want %s of its own side", m.POPs[i].Node, got, want)
 			}
 		}
 	}
-	net.heal(t)
-	took := waitForEqualRows(t, 30*time.Second, m.pops...)
+	net.Heal(t)
+	took := harness.WaitForEqualRows(t, 30*time.Second, m.POPs...)
 	t.Logf("cut for %s (the other side failed after %s): equal %s after healing; clients served %v", time.Since(began)-took, failed, took, served)
-	waitForMesh(t, m.pops...)
+	harness.WaitForMesh(t, m.POPs...)
 	stop()
 	clients.Wait()
 
-	for _, p := range m.pops {
-		expectLines(t, "rows on "+p.Node, p.sql(t, "SELECT count(*) FROM backends WHERE id LIKE 'side%'"), fmt.Sprint(2*(writes-both)))
-		for _, line := range sortedLines(p.sql(t, "SELECT id, weight FROM backends WHERE id LIKE 'both%'")) {
+	for _, p := range m.POPs {
+		harness.ExpectLines(t, "rows on "+p.Node, p.SQL(t, "SELECT count(*) FROM backends WHERE id LIKE 'side%'"), fmt.Sprint(2*(writes-both)))
+		for _, line := range harness.SortedLines(p.SQL(t, "SELECT id, weight FROM backends WHERE id LIKE 'both%'")) {
 			id, _, _ := strings.Cut(line, "|")
 			if want := fmt.Sprintf("%s|%d", id, winner[id]); line != want {
 				t.Errorf("on %s the earlier write won: %s, want %s", p.Node, line, want)
 			}
 		}
 	}
-	checkReplication(t, "healed", m.pops...)
+	harness.CheckReplication(t, "healed", m.POPs...)
 }

@@ -10,24 +10,25 @@ import (
 	"testing"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
 )
 
 // watcher checks one POP for a change: in routing.db, and in what the POP routes by.
 type watcher struct {
-	p    *pop
+	p    *harness.POP
 	db   *sql.DB
 	http *http.Client
 }
 
-func newWatcher(t testing.TB, p *pop) *watcher {
+func newWatcher(t testing.TB, p *harness.POP) *watcher {
 	t.Helper()
-	db, err := sql.Open(sqlite.Driver, "file:"+p.db+"?mode=ro")
+	db, err := sql.Open(sqlite.Driver, "file:"+p.DB+"?mode=ro")
 	if err != nil {
 		t.Fatal(err)
 	}
 	db.SetMaxOpenConns(1)
-	c := &http.Client{Timeout: waitTimeout, Transport: &http.Transport{}}
+	c := &http.Client{Timeout: harness.WaitTimeout, Transport: &http.Transport{}}
 	t.Cleanup(func() {
 		db.Close()
 		c.CloseIdleConnections()
@@ -52,7 +53,7 @@ func (w *watcher) checkRouting(weight int) error {
 		return err
 	}
 	defer resp.Body.Close()
-	body, err := readAll(resp.Body)
+	body, err := harness.ReadAll(resp.Body)
 	if err == nil && !strings.Contains(body, fmt.Sprintf(`"weight":%d,`, weight)) && !strings.Contains(body, fmt.Sprintf(`"weight": %d,`, weight)) {
 		err = fmt.Errorf("%s decides by %s", w.p.Node, body)
 	}
@@ -63,18 +64,18 @@ func (w *watcher) checkRouting(weight int) error {
 // three POPs until the change is in the routing.db of the two others, and until
 // they route by it.
 func BenchmarkPropagation(b *testing.B) {
-	m := newMesh(b, 3, "EDGEPROXY_LOG_LEVEL=info")
-	m.pops[0].sql(b, insertSQL(backendRow("watched", "sa", refusingAddr(b))))
-	waitForEqualRows(b, convergeTimeout, m.pops...)
-	writer := openSQL(b, m.pops[0].db)
-	watchers := []*watcher{newWatcher(b, m.pops[1]), newWatcher(b, m.pops[2])}
+	m := harness.NewMesh(b, 3, "EDGEPROXY_LOG_LEVEL=info")
+	m.POPs[0].SQL(b, harness.InsertSQL(harness.BackendRow("watched", "sa", harness.RefusingAddr(b))))
+	harness.WaitForEqualRows(b, harness.ConvergeTimeout, m.POPs...)
+	writer := harness.OpenSQL(b, m.POPs[0].DB)
+	watchers := []*watcher{newWatcher(b, m.POPs[1]), newWatcher(b, m.POPs[2])}
 	var files, decisions []time.Duration
 	weight := 1
 	for b.Loop() {
 		weight++
 		file, decision := make([]time.Duration, len(watchers)), make([]time.Duration, len(watchers))
 		errs := make([]error, 2*len(watchers))
-		writer.exec(b, fmt.Sprintf("UPDATE backends SET weight=%d WHERE id='watched'", weight))
+		writer.Exec(b, fmt.Sprintf("UPDATE backends SET weight=%d WHERE id='watched'", weight))
 		began := time.Now()
 		var all sync.WaitGroup
 		for i, w := range watchers {
@@ -90,7 +91,7 @@ func BenchmarkPropagation(b *testing.B) {
 		all.Wait()
 		for _, err := range errs {
 			if err != nil {
-				b.Fatal(err, states(m.pops...))
+				b.Fatal(err, harness.States(m.POPs...))
 			}
 		}
 		files, decisions = append(files, file...), append(decisions, decision...)
@@ -104,7 +105,7 @@ func BenchmarkPropagation(b *testing.B) {
 func pollFast(check func() error) error {
 	for began := time.Now(); ; {
 		err := check()
-		if err == nil || time.Since(began) > convergeTimeout {
+		if err == nil || time.Since(began) > harness.ConvergeTimeout {
 			return err
 		}
 		<-time.After(500 * time.Microsecond)
@@ -119,16 +120,16 @@ func reportLatencies(b *testing.B, what string, d []time.Duration) {
 	b.ReportMetric(0, "ns/op")
 }
 
-// waitForEqualRows waits until all POPs have the same rows. It checks seldom, because
+// waitForAllEqual waits until all POPs have the same rows. It checks seldom, because
 // comparing many rows slows down what is measured.
-func (m *mesh) waitForEqualRows(b *testing.B) {
+func waitForAllEqual(m *harness.Mesh, b *testing.B) {
 	b.Helper()
-	err := waitFor(5*time.Minute, func() error {
+	err := harness.WaitFor(5*time.Minute, func() error {
 		<-time.After(400 * time.Millisecond)
-		return checkEqual(m.pops...)
+		return harness.CheckEqual(m.POPs...)
 	})
 	if err != nil {
-		b.Fatal(err, states(m.pops...))
+		b.Fatal(err, harness.States(m.POPs...))
 	}
 }
 
@@ -136,30 +137,30 @@ func (m *mesh) waitForEqualRows(b *testing.B) {
 // of 100,000 rows: until it is ready, and until it has the same digest as the others.
 func BenchmarkJoin100k(b *testing.B) {
 	const rows = 100_000
-	m := newMesh(b, 2, "EDGEPROXY_LOG_LEVEL=info")
-	m.pops[0].sql(b, fmt.Sprintf(`WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i+1 FROM n WHERE i<%d)
+	m := harness.NewMesh(b, 2, "EDGEPROXY_LOG_LEVEL=info")
+	m.POPs[0].SQL(b, fmt.Sprintf(`WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i+1 FROM n WHERE i<%d)
 		INSERT INTO backends SELECT printf('b-%%06d', i), 'myapp', 'sa', '10.1.1.1', 80, 1, 1, 100, 0, 0 FROM n`, rows))
 	began := time.Now()
-	m.waitForEqualRows(b)
+	waitForAllEqual(m, b)
 	b.Logf("%d rows written at once are on the other POP after %s", rows, time.Since(began))
 	var ready, equal []float64
 	for b.Loop() {
-		p := m.add(b, "EDGEPROXY_LOG_LEVEL=info")
+		p := m.Add(b, "EDGEPROXY_LOG_LEVEL=info")
 		began := time.Now()
-		p.launch(b)
-		if err := waitFor(5*time.Minute, func() error {
-			if err := p.findAddresses(); err != nil {
+		p.Launch(b)
+		if err := harness.WaitFor(5*time.Minute, func() error {
+			if err := p.FindAddresses(); err != nil {
 				return err
 			}
-			return p.checkReady()
+			return p.CheckReady()
 		}); err != nil {
-			b.Fatal(err, states(m.pops...))
+			b.Fatal(err, harness.States(m.POPs...))
 		}
 		ready = append(ready, time.Since(began).Seconds())
-		m.waitForEqualRows(b)
+		waitForAllEqual(m, b)
 		equal = append(equal, time.Since(began).Seconds())
-		p.stop(b)
-		m.pops = m.pops[:len(m.pops)-1]
+		p.Stop(b)
+		m.POPs = m.POPs[:len(m.POPs)-1]
 	}
 	for name, s := range map[string][]float64{"s-ready": ready, "s-equal": equal} {
 		slices.Sort(s)

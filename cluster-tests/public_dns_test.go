@@ -11,50 +11,31 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 	"github.com/miekg/dns"
 )
-
-// checkDNSAnswer returns nil if the POP's answer for the app web sends clients of a country to exactly these addresses.
-func (p *pop) checkDNSAnswer(country string, want ...string) error {
-	from, err := clientNetwork(country)
-	if err != nil {
-		return err
-	}
-	answer, err := p.queryDNS(lookup{name: "web.edge.example.com", qtype: "A", subnet: from.Masked().String()})
-	if err != nil {
-		return err
-	}
-	var got []string
-	for _, rr := range answer.Answer {
-		got = append(got, rr.(*dns.A).A.String())
-	}
-	if !slices.Equal(slices.Sorted(slices.Values(got)), slices.Sorted(slices.Values(want))) || !answer.Authoritative {
-		return fmt.Errorf("%s answers %v to %s, want %v", p.Node, answer, country, want)
-	}
-	return nil
-}
 
 // TestPublicZone: every POP answers for the public zone, and all give the same addresses: those of the
 // POPs that are nearest to the client and can serve.
 func TestPublicZone(t *testing.T) {
 	t.Parallel()
-	m := planMesh(t, 3, withDNS, "EDGEPROXY_PUBLIC_ZONE=Edge.Example.com")
+	m := harness.PlanMesh(t, 3, harness.WithDNS, "EDGEPROXY_PUBLIC_ZONE=Edge.Example.com")
 	public := map[string]string{}
-	for i, p := range m.pops {
-		region := p.setting("EDGEPROXY_REGION")
+	for i, p := range m.POPs {
+		region := p.Setting("EDGEPROXY_REGION")
 		public[region] = fmt.Sprintf("203.0.113.%d", i+1)
-		p.setEnv("EDGEPROXY_PUBLIC_ADDR", public[region])
-		p.setEnv("EDGEPROXY_NODE_ID", region+"-1")
+		p.SetEnv("EDGEPROXY_PUBLIC_ADDR", public[region])
+		p.SetEnv("EDGEPROXY_NODE_ID", region+"-1")
 	}
-	m.start(t)
-	sa, us := m.pops[0], m.pops[1]
-	if err := sa.write(insertSQL(startBackend(t, "b", "sa").row().withApp("web"))); err != nil {
+	m.Start(t)
+	sa, us := m.POPs[0], m.POPs[1]
+	if err := sa.Write(harness.InsertSQL(harness.StartBackend(t, "b", "sa").Row().WithApp("web"))); err != nil {
 		t.Fatal(err)
 	}
 	answers := func(country, want string) {
 		t.Helper()
-		for _, p := range m.pops {
-			eventually(t, 2*convergeTimeout, func() error { return p.checkDNSAnswer(country, want) }) // DNS names a POP ten seconds after it has become ready
+		for _, p := range m.POPs {
+			harness.Eventually(t, 2*harness.ConvergeTimeout, func() error { return p.CheckDNSAnswer(country, want) }) // DNS names a POP ten seconds after it has become ready
 		}
 	}
 	answers("BR", public["sa"])
@@ -63,24 +44,24 @@ func TestPublicZone(t *testing.T) {
 	testEqualAnswers(t, m)
 	testUnservedApp(t, m)
 
-	if _, out, _ := us.run(t, "explain", "200.160.2.3", "--app", "web", "--api", us.API); !strings.HasPrefix(out, "Public DNS sends the client to sa-1.\n200.160.2.3 (BR, region sa) goes to b:") {
+	if _, out, _ := us.Run(t, "explain", "200.160.2.3", "--app", "web", "--api", us.API); !strings.HasPrefix(out, "Public DNS sends the client to sa-1.\n200.160.2.3 (BR, region sa) goes to b:") {
 		t.Errorf("explain says %s", out)
 	}
 
-	if err := sa.runCommand("pop", "drain", us.Node); err != nil {
+	if err := sa.RunCommand("pop", "drain", us.Node); err != nil {
 		t.Fatal(err)
 	}
 	answers("US", public["eu"]) // 7,800 km from the middle of the country, and sa is 8,900 km away
-	if err := sa.runCommand("pop", "enable", us.Node); err != nil {
+	if err := sa.RunCommand("pop", "enable", us.Node); err != nil {
 		t.Fatal(err)
 	}
 	answers("US", public["us"])
 
 	// A POP stays in the answers while it is upgraded.
-	us.upgrade(t)
+	us.Upgrade(t)
 	for end := time.Now().Add(3 * time.Second); time.Now().Before(end); <-time.After(50 * time.Millisecond) {
-		for _, p := range m.pops {
-			if err := p.checkDNSAnswer("US", public["us"]); err != nil {
+		for _, p := range m.POPs {
+			if err := p.CheckDNSAnswer("US", public["us"]); err != nil {
 				t.Fatalf("during an upgrade: %v", err)
 			}
 		}
@@ -93,15 +74,15 @@ func TestPublicZone(t *testing.T) {
 		}
 	}
 	stop()
-	m.pops = []*pop{sa, m.pops[2]}
+	m.POPs = []*harness.POP{sa, m.POPs[2]}
 	answers("US", public["eu"]) // 7,800 km from the middle of the country, and sa is 8,900 km away
 
-	if err := us.checkBackend("", "b"); err != nil {
+	if err := us.CheckBackend("", "b"); err != nil {
 		t.Errorf("while it stops: %v", err)
 	}
 	stop() // a second signal ends it at once
-	eventually(t, waitTimeout, func() error {
-		if isRunning(us.PID) {
+	harness.Eventually(t, harness.WaitTimeout, func() error {
+		if harness.IsRunning(us.PID) {
 			return errors.New("it does not end")
 		}
 		return nil
@@ -120,13 +101,13 @@ func TestPublicZone(t *testing.T) {
 		{"example.com", "A", dns.RcodeRefused, ""},
 	} {
 		if c.qtype == "NS" {
-			if err := sa.runCommand("dns", "delegation", "--servers", "sa-1,eu-1", "--resolver", sa.DNS); err != nil {
+			if err := sa.RunCommand("dns", "delegation", "--servers", "sa-1,eu-1", "--resolver", sa.DNS); err != nil {
 				t.Fatal(err)
 			}
 		}
-		for _, p := range m.pops {
-			eventually(t, convergeTimeout, func() error {
-				answer, err := p.queryDNS(lookup{name: c.name, qtype: c.qtype})
+		for _, p := range m.POPs {
+			harness.Eventually(t, harness.ConvergeTimeout, func() error {
+				answer, err := p.QueryDNS(harness.Lookup{Name: c.name, Qtype: c.qtype})
 				if err != nil {
 					return err
 				}
@@ -143,33 +124,33 @@ func TestPublicZone(t *testing.T) {
 	}
 
 	// One POP is left: another one was forgotten, and the third is killed.
-	if err := sa.runCommand("pop", "forget", us.Node); err != nil {
+	if err := sa.RunCommand("pop", "forget", us.Node); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, waitTimeout, func() error { // the other POPs must first detect that it is dead
-		if slices.ContainsFunc(sa.status(t).Members, func(x api.Member) bool { return x.Name == us.Node }) {
+	harness.Eventually(t, harness.WaitTimeout, func() error { // the other POPs must first detect that it is dead
+		if slices.ContainsFunc(sa.Status(t).Members, func(x api.Member) bool { return x.Name == us.Node }) {
 			return errors.New("it is still a member")
 		}
 		return nil
 	})
-	eu := m.pops[1]
-	eu.kill(t)
-	m.pops = []*pop{sa}
+	eu := m.POPs[1]
+	eu.Kill(t)
+	m.POPs = []*harness.POP{sa}
 	for _, country := range []string{"BR", "US", "DE", "JP", "CA"} {
 		answers(country, public["sa"])
 	}
 	delegated := func() string {
-		_, out, _ := sa.run(t, "dns", "delegation", "--api", sa.API, "--resolver", sa.DNS)
+		_, out, _ := sa.Run(t, "dns", "delegation", "--api", sa.API, "--resolver", sa.DNS)
 		return out
 	}
 	const lost = "Ns2 cannot be asked, because no POP has the address"
 	if out := delegated(); strings.Contains(out, lost) {
 		t.Errorf("a name server that may be back: %s", out)
 	}
-	if err := sa.runCommand("pop", "forget", eu.Node); err != nil {
+	if err := sa.RunCommand("pop", "forget", eu.Node); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, convergeTimeout, func() error {
+	harness.Eventually(t, harness.ConvergeTimeout, func() error {
 		if out := delegated(); !strings.Contains(out, lost) {
 			return fmt.Errorf("a name server that was forgotten: %s", out)
 		}
@@ -179,21 +160,21 @@ func TestPublicZone(t *testing.T) {
 
 // testEqualAnswers checks that all POPs give the same answers for clients in twenty countries: it must
 // not matter which POP a resolver asks.
-func testEqualAnswers(t *testing.T, m *mesh) {
+func testEqualAnswers(t *testing.T, m *harness.Mesh) {
 	t.Helper()
 	for _, network := range []string{
 		"8.8.8.0/24", "24.48.0.0/24", "59.144.0.0/24", "77.88.8.0/24", "80.58.61.0/24", "114.114.114.0/24", "128.214.0.0/24", "129.132.0.0/24", "129.240.0.0/24", "130.216.0.0/24",
 		"139.130.4.0/24", "168.126.63.0/24", "192.36.148.0/24", "193.0.6.0/24", "193.140.0.0/24", "196.25.1.0/24", "200.160.0.0/24", "203.178.141.0/24", "212.27.48.0/24", "212.58.244.0/24",
 	} {
 		var first string
-		for i, p := range m.pops {
-			answer := p.mustQueryDNS(t, lookup{name: "web.edge.example.com", qtype: "A", subnet: network})
+		for i, p := range m.POPs {
+			answer := p.MustQueryDNS(t, harness.Lookup{Name: "web.edge.example.com", Qtype: "A", Subnet: network})
 			got := fmt.Sprint(answer.Answer, answer.IsEdns0().Option)
 			if i == 0 {
 				first = got
 			}
 			if len(answer.Answer) == 0 || got != first {
-				t.Errorf("for clients of %s %s answers %s, and %s %s", network, m.pops[0].Node, first, p.Node, got)
+				t.Errorf("for clients of %s %s answers %s, and %s %s", network, m.POPs[0].Node, first, p.Node, got)
 			}
 		}
 	}
@@ -201,24 +182,24 @@ func testEqualAnswers(t *testing.T, m *mesh) {
 
 // testUnservedApp checks an app whose only backend is down: clients are sent to the POPs all the same,
 // and each POP logs the problem once.
-func testUnservedApp(t *testing.T, m *mesh) {
+func testUnservedApp(t *testing.T, m *harness.Mesh) {
 	t.Helper()
-	down := listen(t)
+	down := harness.Listen(t)
 	down.Close()
-	if err := m.pops[0].write(insertSQL(backendRow("gone", "sa", addrOf(down)).withApp("old"))); err != nil {
+	if err := m.POPs[0].Write(harness.InsertSQL(harness.BackendRow("gone", "sa", harness.AddrOf(down)).WithApp("old"))); err != nil {
 		t.Fatal(err)
 	}
-	for _, p := range m.pops {
-		eventually(t, convergeTimeout, func() error {
-			if answer := p.mustQueryDNS(t, lookup{name: "old.edge.example.com", qtype: "A"}); len(answer.Answer) == 0 {
+	for _, p := range m.POPs {
+		harness.Eventually(t, harness.ConvergeTimeout, func() error {
+			if answer := p.MustQueryDNS(t, harness.Lookup{Name: "old.edge.example.com", Qtype: "A"}); len(answer.Answer) == 0 {
 				return fmt.Errorf("%s names no POP for an app that nobody can serve: %v", p.Node, answer)
 			}
-			if p.metric(t, "edgeproxy_dns_unserved_total") == 0 {
+			if p.Metric(t, "edgeproxy_dns_unserved_total") == 0 {
 				return fmt.Errorf("%s counts no answer", p.Node)
 			}
 			return nil
 		})
-		if n := strings.Count(p.log.String(), "no backend can serve: public DNS"); n != 1 {
+		if n := strings.Count(p.Log.String(), "no backend can serve: public DNS"); n != 1 {
 			t.Errorf("%s logs %d times that nobody can serve the app, want once", p.Node, n)
 		}
 	}
@@ -228,18 +209,18 @@ func testUnservedApp(t *testing.T, m *mesh) {
 // there are. It answers SERVFAIL at first, and NXDOMAIN once it has looked for long enough.
 func TestPublicZoneOfAPOPAlone(t *testing.T) {
 	t.Parallel()
-	p := newPOP(t, withDNS, "EDGEPROXY_PUBLIC_ZONE=edge.example.com", "EDGEPROXY_PUBLIC_ADDR=203.0.113.1", "EDGEPROXY_JOIN="+freeAddress(t))
-	p.launch(t)
+	p := harness.NewPOP(t, harness.WithDNS, "EDGEPROXY_PUBLIC_ZONE=edge.example.com", "EDGEPROXY_PUBLIC_ADDR=203.0.113.1", "EDGEPROXY_JOIN="+harness.FreeAddress(t))
+	p.Launch(t)
 	rcode := func(want int) error {
-		answer, err := p.queryDNS(lookup{name: "web.edge.example.com", qtype: "A"})
+		answer, err := p.QueryDNS(harness.Lookup{Name: "web.edge.example.com", Qtype: "A"})
 		if err == nil && answer.Rcode != want {
 			err = fmt.Errorf("%v, want %s", answer, dns.RcodeToString[want])
 		}
 		return err
 	}
-	eventually(t, waitTimeout, p.findAddresses)
-	eventually(t, waitTimeout, func() error { return rcode(dns.RcodeServerFailure) }) // after which resolvers ask another name server
-	eventually(t, waitTimeout, func() error { return rcode(dns.RcodeNameError) })
+	harness.Eventually(t, harness.WaitTimeout, p.FindAddresses)
+	harness.Eventually(t, harness.WaitTimeout, func() error { return rcode(dns.RcodeServerFailure) }) // after which resolvers ask another name server
+	harness.Eventually(t, harness.WaitTimeout, func() error { return rcode(dns.RcodeNameError) })
 }
 
 // TestDNSBesideAnother: another program uses the port at one of this machine's addresses, as
@@ -247,8 +228,8 @@ func TestPublicZoneOfAPOPAlone(t *testing.T) {
 func TestDNSBesideAnother(t *testing.T) {
 	t.Parallel()
 	var port string
-	eventually(t, waitTimeout, func() error { // if another program has the same port by UDP, try the next one
-		other := listenAt(t, "127.0.0.53")
+	harness.Eventually(t, harness.WaitTimeout, func() error { // if another program has the same port by UDP, try the next one
+		other := harness.ListenAt(t, "127.0.0.53")
 		packet, err := net.ListenPacket("udp", other.Addr().String())
 		if err != nil {
 			other.Close()
@@ -258,11 +239,11 @@ func TestDNSBesideAnother(t *testing.T) {
 		_, port, err = net.SplitHostPort(other.Addr().String())
 		return err
 	})
-	p := startPOP(t, shopRows(), "EDGEPROXY_DNS_ADDR=:"+port, noHealthChecks)
+	p := harness.StartPOP(t, shopRows(), "EDGEPROXY_DNS_ADDR=:"+port, harness.NoHealthChecks)
 	for range 2 {
-		if got := p.dig(t, lookup{name: "eu.shop.internal", qtype: "A"}); got != "10.50.3.1" || !strings.HasSuffix(p.DNS, ":"+port) {
+		if got := p.Dig(t, harness.Lookup{Name: "eu.shop.internal", Qtype: "A"}); got != "10.50.3.1" || !strings.HasSuffix(p.DNS, ":"+port) {
 			t.Errorf("%q at %s", got, p.DNS)
 		}
-		p.upgrade(t)
+		p.Upgrade(t)
 	}
 }

@@ -10,12 +10,14 @@ import (
 	"path/filepath"
 	"sync"
 	"testing"
+
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 )
 
 // TestQueriesYield: a query runs at a lower priority than the POP, in all threads.
 func TestQueriesYield(t *testing.T) {
 	t.Parallel()
-	p := startPOP(t, nil)
+	p := harness.StartPOP(t, nil)
 	ctx, hangUp := context.WithCancel(t.Context())
 	var asking sync.WaitGroup
 	defer asking.Wait()
@@ -23,17 +25,17 @@ func TestQueriesYield(t *testing.T) {
 	asking.Go(func() {
 		const endless = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i+1 FROM n) SELECT count(*) FROM n"
 		for ctx.Err() == nil { // a query ends after 2 s, perhaps before the test has found its process
-			r, err := http.NewRequestWithContext(ctx, "GET", "http://"+reachableAddr(p.apiAddr())+"/api/v1/query?sql="+url.QueryEscape(endless), nil)
+			r, err := http.NewRequestWithContext(ctx, "GET", "http://"+harness.ReachableAddr(p.APIAddr())+"/api/v1/query?sql="+url.QueryEscape(endless), nil)
 			if err != nil {
 				t.Error(err)
 				return
 			}
-			if a, err := httpClient.Do(r); err == nil {
+			if a, err := harness.HTTPClient.Do(r); err == nil {
 				a.Body.Close()
 			}
 		}
 	})
-	eventually(t, waitTimeout, func() error {
+	harness.Eventually(t, harness.WaitTimeout, func() error {
 		children, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/children", p.PID))
 		for _, file := range children {
 			list, _ := os.ReadFile(file)

@@ -12,45 +12,42 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 )
-
-func (p *pop) queryByAPI(sql string) (httpResponse, error) {
-	return p.request("GET", "/api/v1/query?sql="+url.QueryEscape(sql), "")
-}
 
 // TestQuery: the API answers a query exactly, by GET and by POST, and so does
 // the command line. A token is required if one is set.
 func TestQuery(t *testing.T) {
 	t.Parallel()
-	p := startPOP(t, startBackends(t, "sa", "us"), "EDGEPROXY_API_TOKEN=correct-horse-battery-staple")
+	p := harness.StartPOP(t, harness.StartBackends(t, "sa", "us"), "EDGEPROXY_API_TOKEN=correct-horse-battery-staple")
 	const sql = "SELECT id, 9007199254740993 AS n, NULL AS none, x'00ff' AS b FROM backends ORDER BY id LIMIT 1"
-	if a, err := p.queryByAPI(sql); err != nil || a.code != 401 {
+	if a, err := p.QueryByAPI(sql); err != nil || a.Code != 401 {
 		t.Errorf("without the token: %+v, %v", a, err)
 	}
-	p.token = "correct-horse-battery-staple"
+	p.Token = "correct-horse-battery-staple"
 	const want = `{"columns":["id","n","none","b"],"rows":[["sa-1",9007199254740993,null,{"blob":"AP8="}]],"truncated":false,"took_ms":`
-	if a, err := p.queryByAPI(sql); err != nil || a.code != 200 || !strings.HasPrefix(a.body, want) {
+	if a, err := p.QueryByAPI(sql); err != nil || a.Code != 200 || !strings.HasPrefix(a.Body, want) {
 		t.Errorf("GET: %+v, %v, want %s", a, err, want)
 	}
 	long := sql + " -- " + strings.Repeat("x", 60<<10)
-	if a := p.mustRequest(t, "POST", "/api/v1/query", long); a.code != 200 || !strings.HasPrefix(a.body, want) {
+	if a := p.MustRequest(t, "POST", "/api/v1/query", long); a.Code != 200 || !strings.HasPrefix(a.Body, want) {
 		t.Errorf("POST: %+v, want %s", a, want)
 	}
-	if code, out, errs := p.run(t, "query", sql); code != 0 || !strings.Contains(out, "sa-1  9007199254740993     -  x'00ff'") {
+	if code, out, errs := p.Run(t, "query", sql); code != 0 || !strings.Contains(out, "sa-1  9007199254740993     -  x'00ff'") {
 		t.Errorf("query: %d %q %q", code, out, errs)
 	}
-	code, out, errs := p.run(t, "query", "--json", long)
+	code, out, errs := p.Run(t, "query", "--json", long)
 	var a api.QueryAnswer
 	if err := json.Unmarshal([]byte(out), &a); code != 0 || err != nil || len(a.Columns) != 4 {
 		t.Errorf("query --json: %d %q %q, %v", code, out, errs, err)
 	}
-	if code, _, errs := p.run(t, "query", "DELETE FROM backends"); code != 2 || !strings.Contains(errs, "refused: DELETE") {
+	if code, _, errs := p.Run(t, "query", "DELETE FROM backends"); code != 2 || !strings.Contains(errs, "refused: DELETE") {
 		t.Errorf("query of a DELETE: %d %q", code, errs)
 	}
 	// Queries end after two seconds, which may be too short on a busy machine,
 	// because they run at a low priority.
-	eventually(t, waitTimeout, func() error {
-		code, out, errs = p.run(t, "query", "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i+1 FROM n) SELECT i FROM n")
+	harness.Eventually(t, harness.WaitTimeout, func() error {
+		code, out, errs = p.Run(t, "query", "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i+1 FROM n) SELECT i FROM n")
 		if code != 0 || strings.Count(out, "\n") != 10_001 || !strings.Contains(errs, "more rows") {
 			return fmt.Errorf("10,000 rows of more: %d, %d lines, %q", code, strings.Count(out, "\n"), errs)
 		}
@@ -62,22 +59,22 @@ func TestQuery(t *testing.T) {
 // or runs for long, and the POP goes on routing and accepting writes.
 func TestQueryAttacks(t *testing.T) {
 	t.Parallel()
-	p := startPOP(t, startBackends(t, "sa"), noAffinity)
-	before := p.sql(t, "SELECT * FROM backends;\nSELECT name, sql FROM sqlite_schema")
+	p := harness.StartPOP(t, harness.StartBackends(t, "sa"), harness.NoAffinity)
+	before := p.SQL(t, "SELECT * FROM backends;\nSELECT name, sql FROM sqlite_schema")
 	const endless = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i+1 FROM n) "
 	slowCalls := "SELECT 1" + strings.Repeat(", instr(zeroblob(260000), zeroblob(130000)||x'01')", 30)
 	type attack struct{ sql, codes string } // codes: status codes, any of which is right
 	attacks := []attack{
-		{"ATTACH '" + p.db + "2' AS x", "403"},
+		{"ATTACH '" + p.DB + "2' AS x", "403"},
 		{"SELECT 1; DROP TABLE backends", "403"},
 		{"PRAGMA journal_mode=DELETE", "403"},
-		{"VACUUM INTO '" + p.db + "2'", "403"},
+		{"VACUUM INTO '" + p.DB + "2'", "403"},
 		{"WITH x AS (SELECT 1) DELETE FROM backends", "403"},
 		{"SELECT load_extension('x')", "403"},
 		{"SELECT zeroblob(1000000000)", "400"},
 		{slowCalls, "422"}, // SQLite cannot interrupt a function call
 	}
-	if isKindEnabled("long") { // more of each kind
+	if harness.IsKindEnabled("long") { // more of each kind
 		attacks = append(attacks, []attack{
 			{"PRAGMA writable_schema=ON", "403"},
 			{"PRAGMA wal_checkpoint(TRUNCATE)", "403"},
@@ -98,13 +95,13 @@ func TestQueryAttacks(t *testing.T) {
 	done := make(chan struct{})
 	var wrote, served int
 	all.Go(func() {
-		s := openSQL(t, p.db)
+		s := harness.OpenSQL(t, p.DB)
 		for ; ; wrote++ {
 			select {
 			case <-done:
 				return
 			default:
-				s.exec(t, fmt.Sprintf("INSERT INTO backend_options(id, country) VALUES('x%d','BR')", wrote))
+				s.Exec(t, fmt.Sprintf("INSERT INTO backend_options(id, country) VALUES('x%d','BR')", wrote))
 			}
 			<-time.After(20 * time.Millisecond)
 		}
@@ -115,7 +112,7 @@ func TestQueryAttacks(t *testing.T) {
 			case <-done:
 				return
 			default:
-				if v, err := p.dialBackend("200.160.2.3"); err != nil || v.backend != "sa-1" {
+				if v, err := p.DialBackend("200.160.2.3"); err != nil || v.Backend != "sa-1" {
 					t.Errorf("visit %d: %+v, %v", served, v, err)
 				} else {
 					v.Close()
@@ -131,11 +128,11 @@ func TestQueryAttacks(t *testing.T) {
 		queries.Go(func() {
 			defer func() { <-limit }()
 			began := time.Now()
-			a, err := p.queryByAPI(attack.sql)
+			a, err := p.QueryByAPI(attack.sql)
 			name := attack.sql[:min(60, len(attack.sql))]
 			var e api.Error
-			if err != nil || json.Unmarshal([]byte(a.body), &e) != nil || e.Error == "" || !strings.Contains(attack.codes, fmt.Sprint(a.code)) {
-				t.Errorf("%q: %d %.200s %v, want %s", name, a.code, a.body, err, attack.codes)
+			if err != nil || json.Unmarshal([]byte(a.Body), &e) != nil || e.Error == "" || !strings.Contains(attack.codes, fmt.Sprint(a.Code)) {
+				t.Errorf("%q: %d %.200s %v, want %s", name, a.Code, a.Body, err, attack.codes)
 			}
 			if took := time.Since(began); took > 20*time.Second { // 5 s of CPU time and the start of the process, if the machine does nothing else
 				t.Errorf("%q took %s", name, took)
@@ -143,35 +140,35 @@ func TestQueryAttacks(t *testing.T) {
 		})
 	}
 	queries.Wait()
-	if a := p.mustRequest(t, "POST", "/api/v1/query", "SELECT '"+strings.Repeat("x", 10<<20)); a.code != 413 {
+	if a := p.MustRequest(t, "POST", "/api/v1/query", "SELECT '"+strings.Repeat("x", 10<<20)); a.Code != 413 {
 		t.Errorf("10 MiB of SQL: %+v, want 413", a)
 	}
-	if a := p.mustRequest(t, "GET", "/api/v1/query?sql=SELECT+1", "", "Sec-Fetch-Site: cross-site"); a.code != 403 {
+	if a := p.MustRequest(t, "GET", "/api/v1/query?sql=SELECT+1", "", "Sec-Fetch-Site: cross-site"); a.Code != 403 {
 		t.Errorf("for a page of another site: %+v, want 403", a)
 	}
-	p.checkQueryLimit(t, endless+"SELECT count(*) FROM n")
+	checkQueryLimit(t, p, endless+"SELECT count(*) FROM n")
 	close(done)
 	all.Wait()
 	if wrote == 0 || served == 0 {
 		t.Errorf("meanwhile %d rows were written and %d clients served", wrote, served)
 	}
-	if after := p.sql(t, "SELECT * FROM backends;\nSELECT name, sql FROM sqlite_schema"); after != before {
+	if after := p.SQL(t, "SELECT * FROM backends;\nSELECT name, sql FROM sqlite_schema"); after != before {
 		t.Errorf("it was\n%sand is\n%s", before, after)
 	}
-	if mode := strings.TrimSpace(p.sql(t, "PRAGMA journal_mode")); mode != "wal" {
+	if mode := strings.TrimSpace(p.SQL(t, "PRAGMA journal_mode")); mode != "wal" {
 		t.Errorf("journal mode %q", mode)
 	}
-	if a, err := p.queryByAPI("SELECT count(*) FROM backend_options"); err != nil || a.code != 200 || !strings.Contains(a.body, fmt.Sprintf("[[%d]]", wrote)) {
+	if a, err := p.QueryByAPI("SELECT count(*) FROM backend_options"); err != nil || a.Code != 200 || !strings.Contains(a.Body, fmt.Sprintf("[[%d]]", wrote)) {
 		t.Errorf("after all that: %+v, %v, want %d rows", a, err, wrote)
 	}
-	if err := p.checkReady(); err != nil {
+	if err := p.CheckReady(); err != nil {
 		t.Error(err)
 	}
 }
 
 // checkQueryLimit checks that only two endless queries run at a time, each until its
 // client disconnects.
-func (p *pop) checkQueryLimit(t *testing.T, endless string) {
+func checkQueryLimit(t *testing.T, p *harness.POP, endless string) {
 	t.Helper()
 	ctx, hangUp := context.WithCancel(t.Context())
 	defer hangUp()
@@ -179,21 +176,21 @@ func (p *pop) checkQueryLimit(t *testing.T, endless string) {
 	for range 2 {
 		asking.Go(func() {
 			for ctx.Err() == nil { // again, if the machine is so busy that the two did not run at the same time
-				r, err := http.NewRequestWithContext(ctx, "GET", "http://"+reachableAddr(p.apiAddr())+"/api/v1/query?sql="+url.QueryEscape(endless), nil)
+				r, err := http.NewRequestWithContext(ctx, "GET", "http://"+harness.ReachableAddr(p.APIAddr())+"/api/v1/query?sql="+url.QueryEscape(endless), nil)
 				if err != nil {
 					t.Error(err)
 					return
 				}
-				if a, err := httpClient.Do(r); err == nil {
+				if a, err := harness.HTTPClient.Do(r); err == nil {
 					a.Body.Close()
 				}
 			}
 		})
 	}
 	becomes := func(code int, text string) {
-		eventually(t, waitTimeout, func() error {
-			a, err := p.queryByAPI("SELECT 'all is well'")
-			if err != nil || a.code != code || !strings.Contains(a.body, text) {
+		harness.Eventually(t, harness.WaitTimeout, func() error {
+			a, err := p.QueryByAPI("SELECT 'all is well'")
+			if err != nil || a.Code != code || !strings.Contains(a.Body, text) {
 				return fmt.Errorf("%+v, %v, want %d with %q", a, err, code, text)
 			}
 			return nil

@@ -15,45 +15,24 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 )
 
 // nobody is the user that runs the databases, because they refuse to run as root.
 var nobody = &syscall.Credential{Uid: 65534, Gid: 65534}
 
-// startServer starts a program, stops it with SIGTERM when the test ends, and returns its output.
-func startServer(t testing.TB, cmd *exec.Cmd) *logBuffer {
-	t.Helper()
-	log := &logBuffer{}
-	cmd.Stdout, cmd.Stderr = log, log
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
-	ended := make(chan error, 1) // holds the result until the cleanup reads it
-	go func() { ended <- cmd.Wait() }()
-	t.Cleanup(func() {
-		_ = cmd.Process.Signal(syscall.SIGTERM)
-		select {
-		case <-ended:
-		case <-time.After(waitTimeout):
-			_ = cmd.Process.Kill()
-			<-ended
-		}
-		if t.Failed() {
-			t.Logf("%s: %s", cmd.Path, log)
-		}
-	})
-	return log
-}
-
 // database is a server that a test runs, with an empty database.
 type database struct {
 	addr   netip.AddrPort
-	log    *logBuffer
+	log    *harness.LogBuffer
 	client func(addr netip.AddrPort, sql string) *exec.Cmd
 }
 
 // row is the database as a backend of the app "db".
-func (d *database) row(id string) row { return backendRow(id, "sa", d.addr).withApp("db") }
+func (d *database) row(id string) harness.Row {
+	return harness.BackendRow(id, "sa", d.addr).WithApp("db")
+}
 
 // query runs a statement by a client program that connects to addr, and returns its output.
 func (d *database) query(addr netip.AddrPort, sql string) (string, error) {
@@ -90,14 +69,14 @@ func startMariaDB(t testing.TB, options ...string) *database {
 	if out, err := asNobody(dir, "mariadb-install-db", "--no-defaults", "--datadir="+dir+"/data", "--auth-root-authentication-method=normal", "--skip-test-db").CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
-	d := &database{addr: netip.MustParseAddrPort(freeAddress(t))}
+	d := &database{addr: netip.MustParseAddrPort(harness.FreeAddress(t))}
 	d.client = func(addr netip.AddrPort, sql string) *exec.Cmd {
 		return exec.Command("mariadb", "--no-defaults", "-h", addr.Addr().String(), "-P", strconv.Itoa(int(addr.Port())), "-u", "visitor", "-N", "-B", "-e", sql)
 	}
-	overwrite(t, dir+"/init.sql", []byte("CREATE USER visitor@'%';\nGRANT ALL ON *.* TO visitor@'%';\n"))
-	d.log = startServer(t, asNobody(dir, "mariadbd", append([]string{"--no-defaults", "--datadir=" + dir + "/data", "--socket=" + dir + "/socket",
+	harness.Overwrite(t, dir+"/init.sql", []byte("CREATE USER visitor@'%';\nGRANT ALL ON *.* TO visitor@'%';\n"))
+	d.log = harness.StartServer(t, asNobody(dir, "mariadbd", append([]string{"--no-defaults", "--datadir=" + dir + "/data", "--socket=" + dir + "/socket",
 		"--bind-address=" + d.addr.Addr().String(), "--port=" + strconv.Itoa(int(d.addr.Port())), "--skip-name-resolve=0", "--log-warnings=4", "--init-file=" + dir + "/init.sql"}, options...)...))
-	eventually(t, startupTimeout, func() error { _, err := d.query(d.addr, "SELECT 1"); return err })
+	harness.Eventually(t, startupTimeout, func() error { _, err := d.query(d.addr, "SELECT 1"); return err })
 	return d
 }
 
@@ -111,7 +90,7 @@ func startPostgreSQL(t testing.TB, options ...string) *database {
 	if out, err := asNobody(dir, programs[0]+"/initdb", "-D", dir+"/data", "-U", "visitor", "--auth=trust", "--no-sync").CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
-	d := &database{addr: netip.MustParseAddrPort(freeAddress(t))}
+	d := &database{addr: netip.MustParseAddrPort(harness.FreeAddress(t))}
 	d.client = func(addr netip.AddrPort, sql string) *exec.Cmd {
 		return exec.Command("psql", "-X", "-A", "-t", "-c", sql, fmt.Sprintf("host=%s port=%d user=visitor dbname=postgres connect_timeout=10", addr.Addr(), addr.Port()))
 	}
@@ -119,8 +98,8 @@ func startPostgreSQL(t testing.TB, options ...string) *database {
 	for _, option := range options {
 		args = append(args, "-c", option)
 	}
-	d.log = startServer(t, asNobody(dir, programs[0]+"/postgres", args...))
-	eventually(t, startupTimeout, func() error { _, err := d.query(d.addr, "SELECT 1"); return err })
+	d.log = harness.StartServer(t, asNobody(dir, programs[0]+"/postgres", args...))
+	harness.Eventually(t, startupTimeout, func() error { _, err := d.query(d.addr, "SELECT 1"); return err })
 	return d
 }
 
@@ -130,7 +109,7 @@ const startupTimeout = time.Minute
 // TestChecksOfDatabases: 200 health checks leave no trace in a database's log, and do not
 // make the database block the POP.
 func TestChecksOfDatabases(t *testing.T) {
-	skipUnlessEnabled(t, "servers") // and a quiet machine: if the POP does not run for 200 ms, the kernel completes the connection of a check, and the database sees it
+	harness.SkipUnlessEnabled(t, "servers") // and a quiet machine: if the POP does not run for 200 ms, the kernel completes the connection of a check, and the database sees it
 	for name, c := range map[string]struct {
 		start     func(testing.TB, ...string) *database
 		options   []string
@@ -141,14 +120,14 @@ func TestChecksOfDatabases(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			d := c.start(t, c.options...)
-			var rows []row
+			var rows []harness.Row
 			for i := range 10 {
 				rows = append(rows, d.row(fmt.Sprintf("db-%d", i)))
 			}
 			before := d.log.String()
-			p := startPOP(t, rows, serveAllApps, "EDGEPROXY_HEALTH_CHECK=tcp interval=200ms")
-			eventually(t, time.Minute, func() error {
-				if n := p.metric(t, "edgeproxy_health_checks_total", `result="ok"`); n < 200 {
+			p := harness.StartPOP(t, rows, serveAllApps, "EDGEPROXY_HEALTH_CHECK=tcp interval=200ms")
+			harness.Eventually(t, time.Minute, func() error {
+				if n := p.Metric(t, "edgeproxy_health_checks_total", `result="ok"`); n < 200 {
 					return fmt.Errorf("%v checks", n)
 				}
 				return nil
@@ -159,13 +138,13 @@ func TestChecksOfDatabases(t *testing.T) {
 			if said := strings.TrimPrefix(d.log.String(), before); said != "" {
 				t.Errorf("the database logged of 200 checks: %.500s", said)
 			}
-			eventually(t, waitTimeout, func() error {
+			harness.Eventually(t, harness.WaitTimeout, func() error {
 				client, err := net.Dial("tcp", d.addr.String())
 				if err != nil {
 					return err
 				}
 				time.Sleep(10 * time.Millisecond) // if the server has not accepted it by then, try again
-				resetConn(client.(*net.TCPConn))
+				harness.ResetConn(client.(*net.TCPConn))
 				if !strings.Contains(strings.ToLower(d.log.String()), c.complaint) {
 					return errors.New("the database does not log a client that hangs up: this test cannot fail")
 				}
@@ -178,19 +157,19 @@ func TestChecksOfDatabases(t *testing.T) {
 // TestFullDatabase: one of two databases has no connection left and refuses clients with a
 // message. Nearly all clients get the other database, although they hang up before the full one does.
 func TestFullDatabase(t *testing.T) {
-	skipUnlessEnabled(t, "servers")
+	harness.SkipUnlessEnabled(t, "servers")
 	t.Parallel()
 	full, other := startPostgreSQL(t, "client_connection_check_interval=100ms", "max_connections=5", "superuser_reserved_connections=0"), startPostgreSQL(t)
 	for range 10 { // more than its five connections
-		startServer(t, full.client(full.addr, "SELECT pg_sleep(600)"))
+		harness.StartServer(t, full.client(full.addr, "SELECT pg_sleep(600)"))
 	}
-	eventually(t, waitTimeout, func() error {
+	harness.Eventually(t, harness.WaitTimeout, func() error {
 		if _, err := full.query(full.addr, "SELECT 1"); err == nil {
 			return errors.New("the database is not full")
 		}
 		return nil
 	})
-	p := startPOP(t, []row{full.row("full"), other.row("other")}, serveAllApps, noAffinity)
+	p := harness.StartPOP(t, []harness.Row{full.row("full"), other.row("other")}, serveAllApps, harness.NoAffinity)
 	var served atomic.Int32
 	var clients sync.WaitGroup
 	for range 100 {
@@ -206,7 +185,7 @@ func TestFullDatabase(t *testing.T) {
 	if served.Load() < 85 { // a slow database refuses more clients before the POP detects that it is full
 		t.Error("want 90, and 85 on a busy machine")
 	}
-	if _, out, _ := p.run(t, "explain", "8.8.8.8"); !strings.Contains(out, "hangs up early") {
+	if _, out, _ := p.Run(t, "explain", "8.8.8.8"); !strings.Contains(out, "hangs up early") {
 		t.Errorf("explain does not say why the full database gets few clients: %s", out)
 	}
 }
@@ -231,22 +210,22 @@ backend pops
 // TestBehindHAProxy: HAProxy checks by HTTP/1.0 whether the POP is ready, and sends it no
 // more clients as soon as it drains.
 func TestBehindHAProxy(t *testing.T) {
-	skipUnlessEnabled(t, "servers")
+	harness.SkipUnlessEnabled(t, "servers")
 	t.Parallel()
-	p := startPOP(t, []row{startBackend(t, "real", "sa").row()}, "EDGEPROXY_PROXY_PROTOCOL=on", "EDGEPROXY_TRUSTED_PROXIES=127.0.0.1")
+	p := harness.StartPOP(t, []harness.Row{harness.StartBackend(t, "real", "sa").Row()}, "EDGEPROXY_PROXY_PROTOCOL=on", "EDGEPROXY_TRUSTED_PROXIES=127.0.0.1")
 	api := netip.MustParseAddrPort(p.API)
-	addr, config := freeAddress(t), t.TempDir()+"/haproxy.cfg"
-	overwrite(t, config, fmt.Appendf(nil, haproxyInFront, addr, p.Listen, api.Addr(), api.Port()))
-	log := startServer(t, exec.Command("haproxy", "-db", "-f", config))
-	waitForListener(t, addr)
+	addr, config := harness.FreeAddress(t), t.TempDir()+"/haproxy.cfg"
+	harness.Overwrite(t, config, fmt.Appendf(nil, haproxyInFront, addr, p.Listen, api.Addr(), api.Port()))
+	log := harness.StartServer(t, exec.Command("haproxy", "-db", "-f", config))
+	harness.WaitForListener(t, addr)
 	time.Sleep(time.Second) // ten checks
-	v := clientsOf(addr).connectToBackend(t, "")
-	if v.backend != "real" || log.checkLine("is DOWN") == nil {
-		t.Errorf("HAProxy leads to %q, and says %s", v.backend, log)
+	v := harness.ClientsOf(addr).ConnectToBackend(t, "")
+	if v.Backend != "real" || log.CheckLine("is DOWN") == nil {
+		t.Errorf("HAProxy leads to %q, and says %s", v.Backend, log)
 	}
-	p.signal(t, syscall.SIGTERM)
-	eventually(t, waitTimeout, func() error { return log.checkLine("is DOWN") })
-	v.checkAlive(t)
+	p.Signal(t, syscall.SIGTERM)
+	harness.Eventually(t, harness.WaitTimeout, func() error { return log.CheckLine("is DOWN") })
+	v.CheckAlive(t)
 }
 
 const nginxBetween = `daemon off;
@@ -267,15 +246,15 @@ stream {
 // TestBehindNginx: nginx sends a PROXY header with the IPv6 address of a client and an IPv4
 // address of its own. The POP locates the client by the client's address.
 func TestBehindNginx(t *testing.T) {
-	skipUnlessEnabled(t, "servers")
+	harness.SkipUnlessEnabled(t, "servers")
 	t.Parallel()
-	p := startPOP(t, []row{startBackend(t, "in-sa", "sa").row(), startBackend(t, "in-eu", "eu").row()}, "EDGEPROXY_PROXY_PROTOCOL=on", "EDGEPROXY_TRUSTED_PROXIES=127.0.0.1")
-	dir, addr := t.TempDir(), freeAddress(t)
-	overwrite(t, dir+"/conf", fmt.Appendf(nil, nginxBetween, dir, addr, p.Listen))
-	startServer(t, exec.Command("nginx", "-p", dir, "-c", dir+"/conf"))
-	waitForListener(t, addr)
-	v, err := clientsOf(addr).dialBackendWith([]byte("PROXY TCP6 2a02:2e0::1 2001:db8::5 4000 443\r\n"))
-	if err != nil || v.backend != "in-eu" {
+	p := harness.StartPOP(t, []harness.Row{harness.StartBackend(t, "in-sa", "sa").Row(), harness.StartBackend(t, "in-eu", "eu").Row()}, "EDGEPROXY_PROXY_PROTOCOL=on", "EDGEPROXY_TRUSTED_PROXIES=127.0.0.1")
+	dir, addr := t.TempDir(), harness.FreeAddress(t)
+	harness.Overwrite(t, dir+"/conf", fmt.Appendf(nil, nginxBetween, dir, addr, p.Listen))
+	harness.StartServer(t, exec.Command("nginx", "-p", dir, "-c", dir+"/conf"))
+	harness.WaitForListener(t, addr)
+	v, err := harness.ClientsOf(addr).DialBackendWith([]byte("PROXY TCP6 2a02:2e0::1 2001:db8::5 4000 443\r\n"))
+	if err != nil || v.Backend != "in-eu" {
 		t.Errorf("a client from the Netherlands gets %+v, %v", v, err)
 	}
 }

@@ -6,6 +6,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 )
 
 // TestWhoIsCutOffDeletesNothing: a POP that receives a backend's heartbeats is
@@ -13,28 +15,28 @@ import (
 // first POP can stop routing to the backend, but must not delete it: as the
 // later write, the delete would win on both POPs.
 func TestWhoIsCutOffDeletesNothing(t *testing.T) {
-	skipUnlessEnabled(t, "long") // half a minute, mostly of waiting
+	harness.SkipUnlessEnabled(t, "long") // half a minute, mostly of waiting
 	t.Parallel()
-	s := newLoopback(t, seedOf(t), false)
-	if why := s.refuses("cut"); why != "" {
+	s := harness.NewLoopback(t, harness.SeedOf(t), false)
+	if why := s.Refuses("cut"); why != "" {
 		t.Fatal(why)
 	}
-	m := planMesh(t, 2)
-	for _, p := range m.pops {
-		s.place(p)
-		p.env = append(p.env, shortTTL, allowLoopback, "EDGEPROXY_HEALTH_CHECK=off")
+	m := harness.PlanMesh(t, 2)
+	for _, p := range m.POPs {
+		s.Place(p)
+		p.Env = append(p.Env, harness.ShortTTL, harness.AllowLoopback, "EDGEPROXY_HEALTH_CHECK=off")
 	}
-	m.start(t)
-	first, other := m.pops[0], m.pops[1]
-	b := startBackend(t, "sa-1", "sa")
-	first.register(t, b, `,"weight":7`)
-	eventually(t, convergeTimeout, func() error {
-		first.sendHeartbeat(t, "sa-1", "", 200)
-		return checkStateOnAll(t, m.pops, "sa-1", "up")
+	m.Start(t)
+	first, other := m.POPs[0], m.POPs[1]
+	b := harness.StartBackend(t, "sa-1", "sa")
+	first.Register(t, b, `,"weight":7`)
+	harness.Eventually(t, harness.ConvergeTimeout, func() error {
+		first.SendHeartbeat(t, "sa-1", "", 200)
+		return harness.CheckStateOnAll(t, m.POPs, "sa-1", "up")
 	})
 	cut := func(is bool) {
 		for _, ends := range [][2]int{{0, 1}, {1, 0}} {
-			if err := s.change(ends[0], ends[1], func(l *link) { l.cut = is }); err != nil {
+			if err := s.Change(ends[0], ends[1], func(l *harness.Link) { l.Cut = is }); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -42,20 +44,20 @@ func TestWhoIsCutOffDeletesNothing(t *testing.T) {
 	beats := func(d time.Duration) {
 		t.Helper()
 		for began := time.Now(); time.Since(began) < d; <-time.After(200 * time.Millisecond) {
-			other.sendHeartbeat(t, "sa-1", "", 200)
+			other.SendHeartbeat(t, "sa-1", "", 200)
 		}
 	}
 	cut(true)
 	beats(14 * time.Second)
-	waitForStateOnAll(t, waitTimeout, []*pop{first}, "sa-1", "expired")
-	if n := first.metric(t, "edgeproxy_registrations_deleted_total"); n != 0 {
+	harness.WaitForStateOnAll(t, harness.WaitTimeout, []*harness.POP{first}, "sa-1", "expired")
+	if n := first.Metric(t, "edgeproxy_registrations_deleted_total"); n != 0 {
 		t.Errorf("the POP that is cut off deleted %v", n)
 	}
 	cut(false)
-	eventually(t, convergeTimeout, func() error {
-		other.sendHeartbeat(t, "sa-1", "", 200)
-		for _, p := range m.pops {
-			if v := p.backends(t)["sa-1"]; v.State != "up" || v.Weight != 7 {
+	harness.Eventually(t, harness.ConvergeTimeout, func() error {
+		other.SendHeartbeat(t, "sa-1", "", 200)
+		for _, p := range m.POPs {
+			if v := p.Backends(t)["sa-1"]; v.State != "up" || v.Weight != 7 {
 				return fmt.Errorf("%s has %+v", p.Node, v)
 			}
 		}
@@ -69,14 +71,14 @@ func TestWhoIsCutOffDeletesNothing(t *testing.T) {
 // successor has registered another address.
 func TestAgentLeavesWhatIsNotItsOwn(t *testing.T) {
 	t.Parallel()
-	p := startPOP(t, startBackends(t, "us"), longTTL, allowLoopback, "EDGEPROXY_HEALTH_CHECK=off")
-	operators, successors := startBackend(t, "sa-1", "sa"), startBackend(t, "sa-2", "sa")
-	first, second := startAgent(t, startBackend(t, "sa-1", "sa"), []*pop{p}), startAgent(t, startBackend(t, "sa-2", "sa"), []*pop{p})
-	waitForStateOnAll(t, convergeTimeout, []*pop{p}, "sa-1", "up")
-	waitForStateOnAll(t, convergeTimeout, []*pop{p}, "sa-2", "up")
-	p.register(t, successors, "")
-	p.sql(t, fmt.Sprintf("DELETE FROM registrations WHERE id = 'sa-1'; UPDATE backends SET wg_ip = '%s', port = %d WHERE id = 'sa-1'", operators.addr.Addr(), operators.addr.Port()))
-	eventually(t, waitTimeout, func() error { return first.log.checkLine("is static") })
+	p := harness.StartPOP(t, harness.StartBackends(t, "us"), harness.LongTTL, harness.AllowLoopback, "EDGEPROXY_HEALTH_CHECK=off")
+	operators, successors := harness.StartBackend(t, "sa-1", "sa"), harness.StartBackend(t, "sa-2", "sa")
+	first, second := startAgent(t, harness.StartBackend(t, "sa-1", "sa"), []*harness.POP{p}), startAgent(t, harness.StartBackend(t, "sa-2", "sa"), []*harness.POP{p})
+	harness.WaitForStateOnAll(t, harness.ConvergeTimeout, []*harness.POP{p}, "sa-1", "up")
+	harness.WaitForStateOnAll(t, harness.ConvergeTimeout, []*harness.POP{p}, "sa-2", "up")
+	p.Register(t, successors, "")
+	p.SQL(t, fmt.Sprintf("DELETE FROM registrations WHERE id = 'sa-1'; UPDATE backends SET wg_ip = '%s', port = %d WHERE id = 'sa-1'", operators.Addr.Addr(), operators.Addr.Port()))
+	harness.Eventually(t, harness.WaitTimeout, func() error { return first.log.CheckLine("is static") })
 	for _, a := range []*agent{first, second} {
 		if err := a.Process.Signal(syscall.SIGTERM); err != nil {
 			t.Fatal(err)
@@ -84,10 +86,10 @@ func TestAgentLeavesWhatIsNotItsOwn(t *testing.T) {
 	}
 	first.waitForExit(t, 0)
 	second.waitForExit(t, 0, "not unregistered: it is another's by now")
-	p.sendHeartbeat(t, "sa-2", "", 200)
-	for id, b := range map[string]*backend{"sa-1": operators, "sa-2": successors} {
-		if v := p.backends(t)[id]; v.State != "up" || v.Addr != b.addr.String() {
-			t.Errorf("%s is %+v, want it at %s", id, v, b.addr)
+	p.SendHeartbeat(t, "sa-2", "", 200)
+	for id, b := range map[string]*harness.Backend{"sa-1": operators, "sa-2": successors} {
+		if v := p.Backends(t)[id]; v.State != "up" || v.Addr != b.Addr.String() {
+			t.Errorf("%s is %+v, want it at %s", id, v, b.Addr)
 		}
 	}
 }
@@ -96,31 +98,31 @@ func TestAgentLeavesWhatIsNotItsOwn(t *testing.T) {
 // heartbeats, it refuses them, and agents use the next POP.
 func TestHeartbeatsThatAreNotSent(t *testing.T) {
 	t.Parallel()
-	m := newMesh(t, 2, longTTL, allowLoopback)
-	good, bad := m.pops[0], m.pops[1]
-	startAgent(t, startBackend(t, "sa-2", "sa"), []*pop{bad, good})
-	waitForStateOnAll(t, convergeTimeout, m.pops, "sa-2", "up")
-	bad.sql(t, `CREATE TRIGGER no_more BEFORE INSERT ON crdt_rows BEGIN SELECT RAISE(ABORT, 'no more'); END;
+	m := harness.NewMesh(t, 2, harness.LongTTL, harness.AllowLoopback)
+	good, bad := m.POPs[0], m.POPs[1]
+	startAgent(t, harness.StartBackend(t, "sa-2", "sa"), []*harness.POP{bad, good})
+	harness.WaitForStateOnAll(t, harness.ConvergeTimeout, m.POPs, "sa-2", "up")
+	bad.SQL(t, `CREATE TRIGGER no_more BEFORE INSERT ON crdt_rows BEGIN SELECT RAISE(ABORT, 'no more'); END;
 		CREATE TRIGGER no_change BEFORE UPDATE ON crdt_rows BEGIN SELECT RAISE(ABORT, 'no more'); END`)
 	for end := time.Now().Add(12 * time.Second); time.Now().Before(end); <-time.After(100 * time.Millisecond) {
-		for _, p := range m.pops {
-			if state := p.backendStates(t)["sa-2"]; state != "up" {
-				t.Fatalf("%s has it as %s: %s", p.Node, state, p.backends(t)["sa-2"].Why)
+		for _, p := range m.POPs {
+			if state := p.BackendStates(t)["sa-2"]; state != "up" {
+				t.Fatalf("%s has it as %s: %s", p.Node, state, p.Backends(t)["sa-2"].Why)
 			}
 		}
 	}
-	if pop := good.heartbeatPOP(t, "sa-2"); pop != good.Node {
+	if pop := good.HeartbeatPOP(t, "sa-2"); pop != good.Node {
 		t.Errorf("the last heartbeat was %s's", pop)
 	}
-	if a := bad.mustRequest(t, "POST", "/api/v1/heartbeat/sa-2", ""); a.code != 503 || !strings.Contains(a.body, "not sent yet") {
-		t.Errorf("a heartbeat is answered %d %s", a.code, a.body)
+	if a := bad.MustRequest(t, "POST", "/api/v1/heartbeat/sa-2", ""); a.Code != 503 || !strings.Contains(a.Body, "not sent yet") {
+		t.Errorf("a heartbeat is answered %d %s", a.Code, a.Body)
 	}
-	bad.sql(t, "DROP TRIGGER no_more; DROP TRIGGER no_change")
-	eventually(t, waitTimeout, func() error {
-		if a := bad.mustRequest(t, "POST", "/api/v1/heartbeat/sa-2", ""); a.code != 200 {
-			return fmt.Errorf("a heartbeat is answered %d %s", a.code, a.body)
+	bad.SQL(t, "DROP TRIGGER no_more; DROP TRIGGER no_change")
+	harness.Eventually(t, harness.WaitTimeout, func() error {
+		if a := bad.MustRequest(t, "POST", "/api/v1/heartbeat/sa-2", ""); a.Code != 200 {
+			return fmt.Errorf("a heartbeat is answered %d %s", a.Code, a.Body)
 		}
 		return nil
 	})
-	waitForEqualRows(t, convergeTimeout, m.pops...)
+	harness.WaitForEqualRows(t, harness.ConvergeTimeout, m.POPs...)
 }

@@ -13,29 +13,31 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 )
 
 // startRelayed starts a POP with one backend, and returns the two ends of a connection through it.
-func startRelayed(t testing.TB, env ...string) (p *pop, client, server *net.TCPConn) {
+func startRelayed(t testing.TB, env ...string) (p *harness.POP, client, server *net.TCPConn) {
 	t.Helper()
 	accepted, over := make(chan *net.TCPConn), make(chan struct{})
-	addr := startHandler(t, func(c *net.TCPConn) {
+	addr := harness.StartHandler(t, func(c *net.TCPConn) {
 		select {
 		case accepted <- c:
 			<-over
 		case <-over:
 		}
 	})
-	t.Cleanup(func() { close(over) }) // runs before the cleanup of startHandler, which waits for the handler
+	t.Cleanup(func() { close(over) }) // runs before the cleanup of StartHandler, which waits for the handler
 	// Unchecked, because a health check would be the first connection.
-	p = startPOP(t, []row{backendRow("a", "sa", addr)}, append([]string{noHealthChecks}, env...)...)
-	client = p.connect(t, nil)
+	p = harness.StartPOP(t, []harness.Row{harness.BackendRow("a", "sa", addr)}, append([]string{harness.NoHealthChecks}, env...)...)
+	client = p.Connect(t, nil)
 	select {
 	case server = <-accepted:
-	case <-time.After(waitTimeout):
+	case <-time.After(harness.WaitTimeout):
 		t.Fatal("no connection at the backend")
 	}
-	if err := server.SetDeadline(time.Now().Add(waitTimeout)); err != nil {
+	if err := server.SetDeadline(time.Now().Add(harness.WaitTimeout)); err != nil {
 		t.Fatal(err)
 	}
 	return p, client, server
@@ -58,7 +60,7 @@ func expect(t testing.TB, c *net.TCPConn, text string) {
 
 func expectEnd(t testing.TB, c *net.TCPConn) {
 	t.Helper()
-	if text, err := readAll(c); err != nil || text != "" {
+	if text, err := harness.ReadAll(c); err != nil || text != "" {
 		t.Errorf("got %q, %v, want the end", text, err)
 	}
 }
@@ -88,8 +90,8 @@ func TestHalfClose(t *testing.T) {
 				t.Fatal(err)
 			}
 			expectEnd(t, first)
-			p.expectLog(t, `"end":"closed"`)
-			p.waitForNoConnections(t)
+			p.ExpectLog(t, `"end":"closed"`)
+			p.WaitForNoConnections(t)
 		})
 	}
 }
@@ -103,10 +105,10 @@ func TestHalfClosedLingers(t *testing.T) {
 		t.Fatal(err)
 	}
 	expectEnd(t, server)
-	if _, err := readAll(client); !errors.Is(err, syscall.ECONNRESET) {
+	if _, err := harness.ReadAll(client); !errors.Is(err, syscall.ECONNRESET) {
 		t.Errorf("%v, want a reset", err)
 	}
-	p.expectLog(t, `"end":"linger_timeout"`)
+	p.ExpectLog(t, `"end":"linger_timeout"`)
 }
 
 // TestReset: the POP passes a reset on, in both directions.
@@ -122,12 +124,12 @@ func TestReset(t *testing.T) {
 			}
 			send(t, client, "x")
 			expect(t, server, "x")
-			resetConn(by)
-			if _, err := readAll(other); !errors.Is(err, syscall.ECONNRESET) {
+			harness.ResetConn(by)
+			if _, err := harness.ReadAll(other); !errors.Is(err, syscall.ECONNRESET) {
 				t.Errorf("the other side read %v, want a reset", err)
 			}
-			p.expectLog(t, `"end":"`+end+`"`)
-			p.waitForNoConnections(t)
+			p.ExpectLog(t, `"end":"`+end+`"`)
+			p.WaitForNoConnections(t)
 		})
 	}
 }
@@ -158,16 +160,16 @@ func TestLargeTransfers(t *testing.T) {
 		})
 	}
 	for _, c := range []*net.TCPConn{client, server} {
-		if err := c.SetDeadline(time.Now().Add(3 * waitTimeout)); err != nil {
+		if err := c.SetDeadline(time.Now().Add(3 * harness.WaitTimeout)); err != nil {
 			t.Fatal(err)
 		}
 	}
 	transfer(1, client, server)
 	transfer(2, server, client)
 	all.Wait()
-	p.expectLog(t, `"end":"closed"`, fmt.Sprintf(`"bytes_in":%d,"bytes_out":%d,`, size, size))
+	p.ExpectLog(t, `"end":"closed"`, fmt.Sprintf(`"bytes_in":%d,"bytes_out":%d,`, size, size))
 	for _, direction := range []string{"in", "out"} {
-		if n := p.metric(t, "edgeproxy_backend_bytes_total", `direction="`+direction+`"`); n != size {
+		if n := p.Metric(t, "edgeproxy_backend_bytes_total", `direction="`+direction+`"`); n != size {
 			t.Errorf("the metric counts %g bytes %s, want %d", n, direction, size)
 		}
 	}

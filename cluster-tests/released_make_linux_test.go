@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 	"github.com/edgeproxy/edgeproxy/crdt"
 )
 
@@ -49,57 +50,57 @@ func TestMakeRelease(t *testing.T) {
 	if err := os.MkdirAll(r.dir, 0o755); err != nil {
 		t.Fatal(err)
 	}
-	m := planReleased(t, allowLoopback, fmt.Sprintf("CLUSTERTESTS_SKEW=%s", time.Until(releaseTime)))
-	killed, stopped := m.pops[0], m.pops[1]
-	killed.program = buildCommit(t, commit)
-	stopped.program = killed.program
-	overwrite(t, filepath.Join(r.dir, "cluster.key"), []byte(m.key+"\n"))
-	m.start(t)
-	m.fillRelease(t)
+	m := planReleased(t, harness.AllowLoopback, fmt.Sprintf("CLUSTERTESTS_SKEW=%s", time.Until(releaseTime)))
+	killed, stopped := m.POPs[0], m.POPs[1]
+	killed.Program = harness.BuildCommit(t, commit)
+	stopped.Program = killed.Program
+	harness.Overwrite(t, filepath.Join(r.dir, "cluster.key"), []byte(m.Key+"\n"))
+	m.Start(t)
+	fillRelease(t, m)
 
-	stopAll(t, stopped)
+	harness.StopAll(t, stopped)
 	r.pack(t, "stopped", stopped)
-	killed.sql(t, "DELETE FROM backends WHERE id = 'deleted'")
-	eventually(t, waitTimeout, func() error {
-		if killed.checkNoTombstones() == nil {
+	killed.SQL(t, "DELETE FROM backends WHERE id = 'deleted'")
+	harness.Eventually(t, harness.WaitTimeout, func() error {
+		if killed.CheckNoTombstones() == nil {
 			return fmt.Errorf("%s has not recorded the delete", killed.Node)
 		}
 		return nil
 	})
-	killed.kill(t)
+	killed.Kill(t)
 	r.pack(t, "killed", killed)
 
-	query := recordsQuery + killed.sql(t, rowsQuery)
-	overwrite(t, filepath.Join(r.dir, "rows.sql"), []byte(query))
-	for name, p := range map[string]*pop{"killed": killed, "stopped": stopped} {
-		overwrite(t, filepath.Join(r.dir, name+".txt"), []byte(p.sql(t, query)))
+	query := recordsQuery + killed.SQL(t, rowsQuery)
+	harness.Overwrite(t, filepath.Join(r.dir, "rows.sql"), []byte(query))
+	for name, p := range map[string]*harness.POP{"killed": killed, "stopped": stopped} {
+		harness.Overwrite(t, filepath.Join(r.dir, name+".txt"), []byte(p.SQL(t, query)))
 	}
 }
 
 // fillRelease puts rows into every table, in every way there is: by SQL, by the
 // API, by commands, and by records of a newer POP.
-func (m *mesh) fillRelease(t *testing.T) {
+func fillRelease(t *testing.T, m *harness.Mesh) {
 	t.Helper()
-	first := m.pops[0]
+	first := m.POPs[0]
 	addr := netip.MustParseAddrPort("127.0.86.1:9") // nothing listens there, on any machine that opens the files
-	first.sql(t, insertSQL(backendRow("static", "sa", addr), backendRow("deleted", "us", addr))+`
+	first.SQL(t, harness.InsertSQL(harness.BackendRow("static", "sa", addr), harness.BackendRow("deleted", "us", addr))+`
 		INSERT INTO backend_options VALUES ('static', 'BR', 1, 'off', 'v2');
 		INSERT INTO services VALUES ('myapp', 'off', 50, 10, 20, NULL, 'tcp', NULL, NULL, 600, 'v1', 1500, 900, 1000);
 		INSERT INTO services (app, listen, mode, sni, alpn) VALUES ('listens-nowhere', ':443', 'tcp', 'www.example.com', 'h2');`)
-	if a := first.mustRequest(t, "POST", "/api/v1/register", `{"id":"registered","app":"myapp","region":"us","addr":"`+addr.String()+`","failing":"disk full"}`); a.code != 201 {
-		t.Fatalf("register: %d %s", a.code, a.body)
+	if a := first.MustRequest(t, "POST", "/api/v1/register", `{"id":"registered","app":"myapp","region":"us","addr":"`+addr.String()+`","failing":"disk full"}`); a.Code != 201 {
+		t.Fatalf("register: %d %s", a.Code, a.Body)
 	}
-	first.addDevice(t, "laptop", "eu", "--endpoint", addr.String(), "--via", first.Node, "--routes", "192.168.7.0/24")
-	m.rotateKey(t, first) // the key in use is in the keyring only, from here on
-	m.sendNewerRecords(t)
-	waitForEqualRows(t, convergeTimeout, m.pops...)
-	first.sql(t, "INSERT INTO backends (app) VALUES ('without an id')") // no other POP accepts this row
+	first.AddDevice(t, "laptop", "eu", "--endpoint", addr.String(), "--via", first.Node, "--routes", "192.168.7.0/24")
+	m.RotateKey(t, first) // the key in use is in the keyring only, from here on
+	sendNewerRecords(t, m)
+	harness.WaitForEqualRows(t, harness.ConvergeTimeout, m.POPs...)
+	first.SQL(t, "INSERT INTO backends (app) VALUES ('without an id')") // no other POP accepts this row
 }
 
 // sendNewerRecords sends the mesh records of a POP of a later version: a status with a
 // fault, a backend with a column that is unknown here, and a row with a timestamp
 // of the year 2262.
-func (m *mesh) sendNewerRecords(t *testing.T) {
+func sendNewerRecords(t *testing.T, m *harness.Mesh) {
 	t.Helper()
 	newer := crdt.NewReplica(crdt.Origin{Node: "newer", Epoch: 1})
 	now := crdt.At(releaseTime.UnixMilli())
@@ -111,19 +112,19 @@ func (m *mesh) sendNewerRecords(t *testing.T) {
 	} {
 		all.Records, all.Ranges = append(all.Records, d.Records...), append(all.Ranges, d.Ranges...)
 	}
-	if err := newLyingPOP(t, m.key, "newer").openStream(t, m.pops[0]).sendRecords(all); err != nil {
+	if err := newLyingPOP(t, m.Key, "newer").openStream(t, m.POPs[0]).sendRecords(all); err != nil {
 		t.Fatal(err)
 	}
-	waitForResult(t, "SELECT count(*) FROM crdt_quarantine;\nSELECT count(*) FROM pop_status", "1\n1", m.pops...)
+	harness.WaitForResult(t, "SELECT count(*) FROM crdt_quarantine;\nSELECT count(*) FROM pop_status", "1\n1", m.POPs...)
 }
 
 // pack writes the files of a POP that has ended to the release, as name.tar.gz.
-func (r release) pack(t *testing.T, name string, p *pop) {
+func (r release) pack(t *testing.T, name string, p *harness.POP) {
 	t.Helper()
 	var packed bytes.Buffer
 	zipped := gzip.NewWriter(&packed)
 	files := tar.NewWriter(zipped)
-	paths, err := filepath.Glob(p.db + "*")
+	paths, err := filepath.Glob(p.DB + "*")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -149,5 +150,5 @@ func (r release) pack(t *testing.T, name string, p *pop) {
 	if err := zipped.Close(); err != nil {
 		t.Fatal(err)
 	}
-	overwrite(t, filepath.Join(r.dir, name+".tar.gz"), packed.Bytes())
+	harness.Overwrite(t, filepath.Join(r.dir, name+".tar.gz"), packed.Bytes())
 }

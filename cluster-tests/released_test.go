@@ -14,6 +14,7 @@ import (
 	"testing"
 
 	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 )
 
 // releasesDir has one directory for each released format; its README describes the files.
@@ -21,11 +22,11 @@ const releasesDir = "testdata/released"
 
 // planReleased returns two POPs that are not started, with the settings for writing a
 // release and for opening its files.
-func planReleased(t *testing.T, more ...string) *mesh {
+func planReleased(t *testing.T, more ...string) *harness.Mesh {
 	t.Helper()
-	m := planMesh(t, 2, append(more, "EDGEPROXY_WG=netstack", "EDGEPROXY_WG_ENDPOINT=none", "EDGEPROXY_HEARTBEAT_TTL_SECS=86400", noHealthChecks)...)
-	for _, p := range m.pops {
-		p.setEnv("EDGEPROXY_WG_PORT", strconv.Itoa(freeUDP(t)))
+	m := harness.PlanMesh(t, 2, append(more, "EDGEPROXY_WG=netstack", "EDGEPROXY_WG_ENDPOINT=none", "EDGEPROXY_HEARTBEAT_TTL_SECS=86400", harness.NoHealthChecks)...)
+	for _, p := range m.POPs {
+		p.SetEnv("EDGEPROXY_WG_PORT", strconv.Itoa(freeUDP(t)))
 	}
 	return m
 }
@@ -47,7 +48,7 @@ func (r release) text(t testing.TB, name string) string {
 }
 
 // unpack writes the files of a released POP, with their modes, to where p has its own.
-func (r release) unpack(t testing.TB, name string, p *pop) {
+func (r release) unpack(t testing.TB, name string, p *harness.POP) {
 	t.Helper()
 	unzipped, err := gzip.NewReader(strings.NewReader(r.text(t, name+".tar.gz")))
 	if err != nil {
@@ -65,7 +66,7 @@ func (r release) unpack(t testing.TB, name string, p *pop) {
 		if _, err := io.Copy(&body, files); err != nil {
 			t.Fatal(err)
 		}
-		path := filepath.Join(p.dir, filepath.Base(file.Name))
+		path := filepath.Join(p.Dir, filepath.Base(file.Name))
 		if err := errors.Join(os.WriteFile(path, body.Bytes(), 0o600), os.Chmod(path, file.FileInfo().Mode())); err != nil {
 			t.Fatal(err)
 		}
@@ -90,41 +91,41 @@ func TestReleased(t *testing.T) {
 
 func testReleased(t *testing.T, r release) {
 	m := planReleased(t)
-	killed, stopped := m.pops[0], m.pops[1]
-	stopped.setEnv("EDGEPROXY_JOIN", "") // each alone at first, so that neither gets from the other what it has lost
-	for name, p := range map[string]*pop{"killed": killed, "stopped": stopped} {
-		p.setEnv("EDGEPROXY_CLUSTER_KEY", strings.TrimSpace(r.text(t, "cluster.key")))
+	killed, stopped := m.POPs[0], m.POPs[1]
+	stopped.SetEnv("EDGEPROXY_JOIN", "") // each alone at first, so that neither gets from the other what it has lost
+	for name, p := range map[string]*harness.POP{"killed": killed, "stopped": stopped} {
+		p.SetEnv("EDGEPROXY_CLUSTER_KEY", strings.TrimSpace(r.text(t, "cluster.key")))
 		r.unpack(t, name, p)
 	}
-	startAll(t, m.pops...)
+	harness.StartAll(t, m.POPs...)
 	r.checkData(t, "killed", killed)
 	r.checkData(t, "stopped", stopped)
 	if t.Failed() {
 		return
 	}
 
-	for _, p := range m.pops {
-		p.sql(t, "UPDATE backends SET weight = weight+1 WHERE id = 'static'; DELETE FROM backends WHERE id IS NULL") // such a row is not replicated, so the POPs would differ
+	for _, p := range m.POPs {
+		p.SQL(t, "UPDATE backends SET weight = weight+1 WHERE id = 'static'; DELETE FROM backends WHERE id IS NULL") // such a row is not replicated, so the POPs would differ
 	}
-	stopAll(t, stopped)
-	stopped.setEnv("EDGEPROXY_JOIN", m.seedAddr())
-	stopped.start(t)
-	waitForMesh(t, m.pops...)
-	waitForEqualRows(t, convergeTimeout, m.pops...)
-	waitForResult(t, "SELECT id FROM backends WHERE id IN ('static', 'deleted')", "static", m.pops...)
-	for _, p := range m.pops {
-		format := "user_version|" + strings.TrimSpace(p.sql(t, "PRAGMA user_version"))
-		if len(linesWith(r.text(t, "killed.txt"), format)) == 0 {
+	harness.StopAll(t, stopped)
+	stopped.SetEnv("EDGEPROXY_JOIN", m.SeedAddr())
+	stopped.Start(t)
+	harness.WaitForMesh(t, m.POPs...)
+	harness.WaitForEqualRows(t, harness.ConvergeTimeout, m.POPs...)
+	harness.WaitForResult(t, "SELECT id FROM backends WHERE id IN ('static', 'deleted')", "static", m.POPs...)
+	for _, p := range m.POPs {
+		format := "user_version|" + strings.TrimSpace(p.SQL(t, "PRAGMA user_version"))
+		if len(harness.LinesWith(r.text(t, "killed.txt"), format)) == 0 {
 			t.Errorf("today's program has written %s: the released one cannot open the file any more", format)
 		}
 	}
 }
 
 // checkData checks that a POP has all that its files held when the released program wrote them.
-func (r release) checkData(t *testing.T, name string, p *pop) {
+func (r release) checkData(t *testing.T, name string, p *harness.POP) {
 	t.Helper()
 	want := r.text(t, name+".txt")
-	got := p.sql(t, r.text(t, "rows.sql"))
+	got := p.SQL(t, r.text(t, "rows.sql"))
 	for _, line := range missingLines(want, got) {
 		t.Errorf("the POP that was %s lost: %s", name, line)
 	}
@@ -134,17 +135,17 @@ func (r release) checkData(t *testing.T, name string, p *pop) {
 	if t.Failed() {
 		return
 	}
-	p.expectLog(t, "the configured cluster key was removed by a rotation") // so it has read the keyring
-	four, six := p.overlayAddrs(t)                                         // waits until the device is up
-	device, err := p.wg()
+	p.ExpectLog(t, "the configured cluster key was removed by a rotation") // so it has read the keyring
+	four, six := p.OverlayAddrs(t)                                         // waits until the device is up
+	device, err := p.WG()
 	if err != nil {
 		t.Fatal(err)
 	}
-	own := linesWith(want, "wg_pops|"+p.Node+"|")
-	if len(own) != 1 || !containsAll(own[0], []string{device.PublicKey, four.String(), six.String()}) {
+	own := harness.LinesWith(want, "wg_pops|"+p.Node+"|")
+	if len(own) != 1 || !harness.ContainsAll(own[0], []string{device.PublicKey, four.String(), six.String()}) {
 		t.Errorf("the POP that was %s lost its WireGuard key or address: it has %s, %s and %s, want those of %q", name, device.PublicKey, four, six, own)
 	}
-	waiting, err := getJSON[[]api.Quarantined](p, "quarantine")
+	waiting, err := harness.GetJSON[[]api.Quarantined](p, "quarantine")
 	if err != nil || len(waiting) != 1 || waiting[0].Row != quarantinedRow {
 		t.Errorf("the POP that was %s lost its quarantine: %+v, %v; want %s", name, waiting, err, quarantinedRow)
 	}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 )
 
 // noPeriodicReload turns off the periodic reread of the database for the time of a test: the POP has
@@ -18,25 +19,25 @@ const noPeriodicReload = "EDGEPROXY_DB_RELOAD_SECS=3600"
 // TestHotReload: new connections follow a change by sqlite3 within two seconds. It does not run
 // in parallel with other tests, because it measures time.
 func TestHotReload(t *testing.T) {
-	p := startPOP(t, []row{startBackend(t, "a", "sa").row(), startBackend(t, "b", "sa").row()}, noAffinity, noPeriodicReload)
-	p.sql(t, "UPDATE backends SET healthy=0 WHERE id='b'")
-	eventually(t, waitTimeout, func() error { return p.checkBackend("", "a") })
+	p := harness.StartPOP(t, []harness.Row{harness.StartBackend(t, "a", "sa").Row(), harness.StartBackend(t, "b", "sa").Row()}, harness.NoAffinity, noPeriodicReload)
+	p.SQL(t, "UPDATE backends SET healthy=0 WHERE id='b'")
+	harness.Eventually(t, harness.WaitTimeout, func() error { return p.CheckBackend("", "a") })
 
 	const rounds = 20
 	var sinceStart, sinceEnd []time.Duration
 	next := "b"
 	for range rounds {
 		began := time.Now()
-		p.sql(t, fmt.Sprintf("UPDATE backends SET healthy = (id = '%s')", next))
+		p.SQL(t, fmt.Sprintf("UPDATE backends SET healthy = (id = '%s')", next))
 		done := time.Now()
-		eventually(t, waitTimeout, func() error { return p.checkBackend("", next) })
+		harness.Eventually(t, harness.WaitTimeout, func() error { return p.CheckBackend("", next) })
 		sinceStart, sinceEnd = append(sinceStart, time.Since(began)), append(sinceEnd, time.Since(done))
 		next = otherBackend(next)
 	}
 	t.Logf("a connection follows an UPDATE by sqlite3: median %s after sqlite3 was started, %s after it had ended (of %d)",
-		median(sinceStart), median(sinceEnd), rounds)
+		harness.Median(sinceStart), harness.Median(sinceEnd), rounds)
 	// The median is high only if the machine is busy all the time.
-	if m := median(sinceEnd); m > 2*time.Second {
+	if m := harness.Median(sinceEnd); m > 2*time.Second {
 		t.Errorf("changes took effect %s after sqlite3 had ended", m)
 	}
 }
@@ -45,39 +46,39 @@ func TestHotReload(t *testing.T) {
 // a changed key.
 func TestEveryStatementCounts(t *testing.T) {
 	t.Parallel()
-	a, b := startBackend(t, "a", "sa").row(), startBackend(t, "b", "sa").row()
-	p := startPOP(t, nil, noAffinity, noPeriodicReload)
+	a, b := harness.StartBackend(t, "a", "sa").Row(), harness.StartBackend(t, "b", "sa").Row()
+	p := harness.StartPOP(t, nil, harness.NoAffinity, noPeriodicReload)
 	renamed := b
-	renamed.id = "renamed"
+	renamed.ID = "renamed"
 	for _, step := range []struct{ sql, want string }{
-		{insertSQL(a), "a"},
-		{insertSQL(b) + "DELETE FROM backends WHERE id='a'", "b"},
-		{"BEGIN;" + insertSQL(a) + "UPDATE backends SET healthy=0 WHERE id='b'; COMMIT", "a"},
-		{"REPLACE INTO backends VALUES " + b.sqlValues() + "; DELETE FROM backends WHERE id='a'", "b"},
+		{harness.InsertSQL(a), "a"},
+		{harness.InsertSQL(b) + "DELETE FROM backends WHERE id='a'", "b"},
+		{"BEGIN;" + harness.InsertSQL(a) + "UPDATE backends SET healthy=0 WHERE id='b'; COMMIT", "a"},
+		{"REPLACE INTO backends VALUES " + b.SQLValues() + "; DELETE FROM backends WHERE id='a'", "b"},
 		{"UPDATE backends SET app='other'", "b"},
 	} {
-		p.sql(t, step.sql)
-		eventually(t, waitTimeout, func() error { return p.checkBackend("", step.want) })
+		p.SQL(t, step.sql)
+		harness.Eventually(t, harness.WaitTimeout, func() error { return p.CheckBackend("", step.want) })
 	}
-	p.sql(t, "UPDATE backends SET id='renamed'")
-	eventually(t, waitTimeout, func() error {
-		if _, ok := p.backends(t)["renamed"]; !ok {
-			return fmt.Errorf("backends %v", p.backends(t))
+	p.SQL(t, "UPDATE backends SET id='renamed'")
+	harness.Eventually(t, harness.WaitTimeout, func() error {
+		if _, ok := p.Backends(t)["renamed"]; !ok {
+			return fmt.Errorf("backends %v", p.Backends(t))
 		}
 		return nil
 	})
-	if len(p.backends(t)) != 1 {
-		t.Errorf("backends %v, want the renamed one alone", p.backends(t))
+	if len(p.Backends(t)) != 1 {
+		t.Errorf("backends %v, want the renamed one alone", p.Backends(t))
 	}
-	p.sql(t, "DELETE FROM backends")
-	eventually(t, waitTimeout, func() error {
-		if v, err := p.dialBackend(""); err == nil {
+	p.SQL(t, "DELETE FROM backends")
+	harness.Eventually(t, harness.WaitTimeout, func() error {
+		if v, err := p.DialBackend(""); err == nil {
 			v.Close()
 			return errors.New("still served")
 		}
 		return nil
 	})
-	if err := p.checkReady(); err != nil {
+	if err := p.CheckReady(); err != nil {
 		t.Errorf("a POP without backends: %v", err)
 	}
 }
@@ -87,32 +88,32 @@ func TestEveryStatementCounts(t *testing.T) {
 // only the periodic reread reads it.
 func TestNothingIsReadWhileNothingChanges(t *testing.T) {
 	t.Parallel()
-	rows := startBackends(t, "sa")
-	reads := func(p *pop) float64 { return p.metric(t, "edgeproxy_database_reads_total") }
-	p := startPOP(t, rows, noPeriodicReload)
-	p.waitForCheckpoint(t)
+	rows := harness.StartBackends(t, "sa")
+	reads := func(p *harness.POP) float64 { return p.Metric(t, "edgeproxy_database_reads_total") }
+	p := harness.StartPOP(t, rows, noPeriodicReload)
+	p.WaitForCheckpoint(t)
 	before := reads(p)
 	for i := range 3 {
-		p.sql(t, fmt.Sprintf("UPDATE backends SET weight=%d", 10+i))
-		eventually(t, waitTimeout, func() error {
-			if w := p.backends(t)["sa-1"].Weight; w != int64(10+i) {
+		p.SQL(t, fmt.Sprintf("UPDATE backends SET weight=%d", 10+i))
+		harness.Eventually(t, harness.WaitTimeout, func() error {
+			if w := p.Backends(t)["sa-1"].Weight; w != int64(10+i) {
 				return fmt.Errorf("weight %d", w)
 			}
 			return nil
 		})
 	}
-	p.mustRequest(t, "PATCH", "/api/v1/backends/sa-1", `{"weight":20}`)
-	p.sql(t, "SELECT * FROM backends") // changes nothing
-	p.waitForCheckpoint(t)
+	p.MustRequest(t, "PATCH", "/api/v1/backends/sa-1", `{"weight":20}`)
+	p.SQL(t, "SELECT * FROM backends") // changes nothing
+	p.WaitForCheckpoint(t)
 	if n := reads(p) - before; n < 4 || n > 5 { // the API's own change may be read by the watcher as well
 		t.Errorf("4 changes were %g reads, want 4 or 5", n)
 	}
 
-	p = startPOP(t, rows, "EDGEPROXY_DB_RELOAD_SECS=0.5")
-	p.waitForCheckpoint(t)
+	p = harness.StartPOP(t, rows, "EDGEPROXY_DB_RELOAD_SECS=0.5")
+	p.WaitForCheckpoint(t)
 	began := time.Now() // before the counter is read, because a reread can come between
 	before = reads(p)
-	eventually(t, waitTimeout, func() error {
+	harness.Eventually(t, harness.WaitTimeout, func() error {
 		if n := reads(p) - before; n < 4 {
 			return fmt.Errorf("%g reads", n)
 		}
@@ -128,27 +129,27 @@ func TestNothingIsReadWhileNothingChanges(t *testing.T) {
 // change by SQL soon.
 func TestAPIAndSQLSeeEachOther(t *testing.T) {
 	t.Parallel()
-	a := startBackend(t, "a", "sa")
-	p := startPOP(t, nil, noPeriodicReload)
-	if r := p.mustRequest(t, "POST", "/api/v1/backends", fmt.Sprintf(`{"id":"a","region":"sa","addr":%q,"weight":3}`, a.addr)); r.code != 201 {
+	a := harness.StartBackend(t, "a", "sa")
+	p := harness.StartPOP(t, nil, noPeriodicReload)
+	if r := p.MustRequest(t, "POST", "/api/v1/backends", fmt.Sprintf(`{"id":"a","region":"sa","addr":%q,"weight":3}`, a.Addr)); r.Code != 201 {
 		t.Fatalf("POST: %+v", r)
 	}
-	if got := p.backendFor(t, ""); got != "a" {
+	if got := p.BackendFor(t, ""); got != "a" {
 		t.Errorf("right after POST a client got %q", got)
 	}
-	expectLines(t, "the row", p.sql(t, "SELECT id,region,port,healthy,weight,deleted FROM backends"), fmt.Sprintf("a|sa|%d|1|3|0", a.addr.Port()))
-	p.sql(t, "UPDATE backends SET soft_limit=77")
-	eventually(t, waitTimeout, func() error {
-		if got := p.backends(t)["a"]; got.SoftLimit != 77 || got.Weight != 3 {
+	harness.ExpectLines(t, "the row", p.SQL(t, "SELECT id,region,port,healthy,weight,deleted FROM backends"), fmt.Sprintf("a|sa|%d|1|3|0", a.Addr.Port()))
+	p.SQL(t, "UPDATE backends SET soft_limit=77")
+	harness.Eventually(t, harness.WaitTimeout, func() error {
+		if got := p.Backends(t)["a"]; got.SoftLimit != 77 || got.Weight != 3 {
 			return fmt.Errorf("%+v", got)
 		}
 		return nil
 	})
-	if r := p.mustRequest(t, "DELETE", "/api/v1/backends/a", ""); r.code != 204 {
+	if r := p.MustRequest(t, "DELETE", "/api/v1/backends/a", ""); r.Code != 204 {
 		t.Errorf("DELETE: %+v", r)
 	}
-	expectLines(t, "the rows after DELETE", p.sql(t, "SELECT count(*) FROM backends"), "0")
-	if e := withAPIClient(t, p, func(ctx context.Context, c *api.Client) (string, error) {
+	harness.ExpectLines(t, "the rows after DELETE", p.SQL(t, "SELECT count(*) FROM backends"), "0")
+	if e := harness.WithAPIClient(t, p, func(ctx context.Context, c *api.Client) (string, error) {
 		e, err := c.Explain(ctx, netip.MustParseAddr("200.160.2.3"), "")
 		return e.Chosen, err
 	}); e != "" {

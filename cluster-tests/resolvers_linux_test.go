@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 	"github.com/miekg/dns"
 )
 
@@ -52,29 +53,29 @@ zone "edge.example.com" { %[4]s; }; };
 func startResolver(t *testing.T, program, config, servers string) string {
 	t.Helper()
 	dir := t.TempDir()
-	_, port, _ := net.SplitHostPort(freeAddress(t))
-	overwrite(t, dir+"/conf", fmt.Appendf(nil, config, "127.0.0.1", port, dir, servers)) // named listens only at addresses that an interface has
+	_, port, _ := net.SplitHostPort(harness.FreeAddress(t))
+	harness.Overwrite(t, dir+"/conf", fmt.Appendf(nil, config, "127.0.0.1", port, dir, servers)) // named listens only at addresses that an interface has
 	foreground := map[string]string{"unbound": "-d", "named": "-g"}[program]
-	startServer(t, exec.Command(program, "-c", dir+"/conf", foreground))
+	harness.StartServer(t, exec.Command(program, "-c", dir+"/conf", foreground))
 	return "127.0.0.1:" + port
 }
 
 // TestResolvers: unbound and BIND accept the answers of the public zone. Unbound asks once for all
 // clients of a place.
 func TestResolvers(t *testing.T) {
-	skipUnlessEnabled(t, "servers")
+	harness.SkipUnlessEnabled(t, "servers")
 	t.Parallel()
-	m := planMesh(t, 2, withDNS, "EDGEPROXY_PUBLIC_ZONE=edge.example.com")
-	for i, p := range m.pops {
-		p.setEnv("EDGEPROXY_PUBLIC_ADDR", fmt.Sprintf("203.0.113.%d", i+1))
+	m := harness.PlanMesh(t, 2, harness.WithDNS, "EDGEPROXY_PUBLIC_ZONE=edge.example.com")
+	for i, p := range m.POPs {
+		p.SetEnv("EDGEPROXY_PUBLIC_ADDR", fmt.Sprintf("203.0.113.%d", i+1))
 	}
-	m.start(t)
-	p := m.pops[0]
-	if err := p.write(insertSQL(startBackend(t, "b", "sa").row().withApp("web"))); err != nil {
+	m.Start(t)
+	p := m.POPs[0]
+	if err := p.Write(harness.InsertSQL(harness.StartBackend(t, "b", "sa").Row().WithApp("web"))); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, 2*convergeTimeout, func() error { // DNS names a POP ten seconds after it has become ready
-		answer, err := p.queryDNS(lookup{name: "web.edge.example.com", qtype: "A", subnet: "8.8.8.0/24"})
+	harness.Eventually(t, 2*harness.ConvergeTimeout, func() error { // DNS names a POP ten seconds after it has become ready
+		answer, err := p.QueryDNS(harness.Lookup{Name: "web.edge.example.com", Qtype: "A", Subnet: "8.8.8.0/24"})
 		if err == nil && (len(answer.Answer) != 1 || answer.Answer[0].(*dns.A).A.String() != "203.0.113.2") {
 			err = fmt.Errorf("%v", answer)
 		}
@@ -89,7 +90,7 @@ func TestResolvers(t *testing.T) {
 			resolve := func(name string, kind uint16, subnet string) *dns.Msg {
 				t.Helper()
 				var answer *dns.Msg
-				eventually(t, waitTimeout, func() (err error) {
+				harness.Eventually(t, harness.WaitTimeout, func() (err error) {
 					q := new(dns.Msg).SetQuestion(name+".edge.example.com.", kind)
 					if q.SetEdns0(1232, false); subnet != "" {
 						q.IsEdns0().Option = []dns.EDNS0{&dns.EDNS0_SUBNET{Code: dns.EDNS0SUBNET, Family: 1, SourceNetmask: 24, Address: net.ParseIP(subnet).To4()}}
@@ -115,7 +116,7 @@ func TestResolvers(t *testing.T) {
 			if r.program != "unbound" {
 				return
 			}
-			asked := func() float64 { return p.metric(t, "edgeproxy_dns_queries_total", `proto="udp"`, `rcode="NOERROR"`) }
+			asked := func() float64 { return p.Metric(t, "edgeproxy_dns_queries_total", `proto="udp"`, `rcode="NOERROR"`) }
 			for _, place := range []struct {
 				subnets []string
 				pop     string
@@ -126,7 +127,7 @@ func TestResolvers(t *testing.T) {
 						t.Errorf("a client in %s: %v; want %s", subnet, got, place.pop)
 					}
 				}
-				eventually(t, waitTimeout, func() error { // the POP counts an answer after it has sent it
+				harness.Eventually(t, harness.WaitTimeout, func() error { // the POP counts an answer after it has sent it
 					if asked() == before {
 						return errors.New("no question is counted")
 					}

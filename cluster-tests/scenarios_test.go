@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 	"golang.org/x/sync/errgroup"
 )
 
@@ -23,12 +24,12 @@ func TestScenarios(t *testing.T) {
 	}
 	t.Run("loopback", func(t *testing.T) {
 		t.Parallel()
-		playAll(t, files, scenariosAtOnce, func(t testing.TB, seed uint64, needs []string) substrate {
-			return newLoopback(t, seed, slices.Contains(needs, "disk"))
+		playAll(t, files, scenariosAtOnce, func(t testing.TB, seed uint64, needs []string) harness.Substrate {
+			return harness.NewLoopback(t, seed, slices.Contains(needs, "disk"))
 		})
 	})
 	for _, kind := range []string{"netns", "lab"} {
-		if isKindEnabled(kind) {
+		if harness.IsKindEnabled(kind) {
 			t.Run(kind, func(t *testing.T) { playOn(t, kind, files) })
 		}
 	}
@@ -36,7 +37,7 @@ func TestScenarios(t *testing.T) {
 
 // playAll plays the scenarios, up to atOnce of them at the same time. They do not call t.Parallel:
 // parallel subtests start after all other tests, so the last minute would be spent on them alone.
-func playAll(t *testing.T, files []string, atOnce int, on func(t testing.TB, seed uint64, needs []string) substrate) {
+func playAll(t *testing.T, files []string, atOnce int, on func(t testing.TB, seed uint64, needs []string) harness.Substrate) {
 	var playing errgroup.Group
 	playing.SetLimit(atOnce)
 	for _, file := range files {
@@ -48,24 +49,24 @@ func playAll(t *testing.T, files []string, atOnce int, on func(t testing.TB, see
 	_ = playing.Wait()
 }
 
-func playFile(t *testing.T, file string, on func(t testing.TB, seed uint64, needs []string) substrate) {
+func playFile(t *testing.T, file string, on func(t testing.TB, seed uint64, needs []string) harness.Substrate) {
 	text, err := os.ReadFile(file)
 	if err != nil {
 		t.Fatal(err)
 	}
-	steps, err := parseScript(string(text))
+	steps, err := harness.ParseScript(string(text))
 	if err != nil {
 		t.Fatalf("%s: %v", file, err)
 	}
-	seed := seedOf(t)
-	newStage(t, on(t, seed, needsOf(steps)), seed).play(filepath.Base(file), steps)
+	seed := harness.SeedOf(t)
+	harness.NewStage(t, on(t, seed, needsOf(steps)), seed).Play(filepath.Base(file), steps)
 }
 
 // needsOf returns the faults that a scenario needs.
-func needsOf(steps []step) (faults []string) {
+func needsOf(steps []harness.Step) (faults []string) {
 	for _, s := range steps {
-		if s.words[0] == "needs" {
-			faults = append(faults, s.words[1:]...)
+		if s.Words[0] == "needs" {
+			faults = append(faults, s.Words[1:]...)
 		}
 	}
 	return faults

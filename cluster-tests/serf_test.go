@@ -8,6 +8,8 @@ import (
 	"regexp"
 	"testing"
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 )
 
 // TestSerfAgent: an agent of Debian's package serf joins with the cluster key,
@@ -17,15 +19,15 @@ func TestSerfAgent(t *testing.T) {
 	t.Parallel()
 	path, err := exec.LookPath("serf")
 	if err != nil {
-		if isKindEnabled("long") {
+		if harness.IsKindEnabled("long") {
 			t.Fatal("serf is not installed: apt-get install serf")
 		}
 		t.Skip("serf is not installed; EDGEPROXY_TEST=long insists on it")
 	}
-	m := newMesh(t, 2)
-	m.pops[0].sql(t, insertSQL(backendRow("ours", "sa", refusingAddr(t))))
-	bind, rpc := ownAddrs(t)
-	agent, log := exec.Command(path, "agent", "-node=debian", "-bind="+bind, "-rpc-addr="+rpc, "-encrypt="+m.key, "-join="+m.seedAddr(), "-tag=role=web"), &logBuffer{}
+	m := harness.NewMesh(t, 2)
+	m.POPs[0].SQL(t, harness.InsertSQL(harness.BackendRow("ours", "sa", harness.RefusingAddr(t))))
+	bind, rpc := harness.OwnAddrs(t)
+	agent, log := exec.Command(path, "agent", "-node=debian", "-bind="+bind, "-rpc-addr="+rpc, "-encrypt="+m.Key, "-join="+m.SeedAddr(), "-tag=role=web"), &harness.LogBuffer{}
 	agent.Stdout, agent.Stderr = log, log
 	if err := agent.Start(); err != nil {
 		t.Fatal(err)
@@ -48,41 +50,41 @@ func TestSerfAgent(t *testing.T) {
 		if err != nil {
 			return fmt.Errorf("serf members: %w: %s", err, out)
 		}
-		for _, p := range m.pops {
+		for _, p := range m.POPs {
 			_, port, _ := net.SplitHostPort(p.Sync)
-			words := []string{p.Node + " ", p.Gossip + " ", "alive", "role=edgeproxy", "region=" + p.setting("EDGEPROXY_REGION"), "sync=" + port}
-			if len(linesWith(string(out), words...)) != 1 {
+			words := []string{p.Node + " ", p.Gossip + " ", "alive", "role=edgeproxy", "region=" + p.Setting("EDGEPROXY_REGION"), "sync=" + port}
+			if len(harness.LinesWith(string(out), words...)) != 1 {
 				return fmt.Errorf("serf members has no line with %q:\n%s", words, out)
 			}
 		}
-		if lines := linesWith(string(out), "alive"); len(lines) != 3 {
+		if lines := harness.LinesWith(string(out), "alive"); len(lines) != 3 {
 			return fmt.Errorf("serf members lists %q", lines)
 		}
 		return nil
 	}
 	began := time.Now()
-	eventually(t, waitTimeout, seen)
-	eventually(t, waitTimeout, func() error {
-		return errors.Join(m.pops[0].checkMember("debian", "alive"), m.pops[1].checkMember("debian", "alive"))
+	harness.Eventually(t, harness.WaitTimeout, seen)
+	harness.Eventually(t, harness.WaitTimeout, func() error {
+		return errors.Join(m.POPs[0].CheckMember("debian", "alive"), m.POPs[1].CheckMember("debian", "alive"))
 	})
 	t.Logf("serf agent and POPs know each other after %s", time.Since(began))
-	for _, p := range m.pops {
-		for _, peer := range p.status(t).Peers {
+	for _, p := range m.POPs {
+		for _, peer := range p.Status(t).Peers {
 			if peer.Node == "debian" {
 				t.Errorf("%s wants records of it: %+v", p.Node, peer)
 			}
 		}
 	}
-	waitForEqualRows(t, convergeTimeout, m.pops...)
-	checkReplication(t, "beside", m.pops...)
+	harness.WaitForEqualRows(t, harness.ConvergeTimeout, m.POPs...)
+	harness.CheckReplication(t, "beside", m.POPs...)
 	// A new key does not have to wait for a member that is no POP.
-	next := newKey()
-	if err := m.pops[0].runCommand("keys", "add", next); err != nil {
+	next := harness.NewKey()
+	if err := m.POPs[0].RunCommand("keys", "add", next); err != nil {
 		t.Error(err)
 	}
-	eventually(t, waitTimeout, func() error {
-		for _, p := range m.pops {
-			if keys, err := p.clusterKeys(); err != nil || len(keys) != 2 {
+	harness.Eventually(t, harness.WaitTimeout, func() error {
+		for _, p := range m.POPs {
+			if keys, err := p.ClusterKeys(); err != nil || len(keys) != 2 {
 				return fmt.Errorf("%s has keys %+v, %v", p.Node, keys, err)
 			}
 		}
@@ -92,9 +94,9 @@ func TestSerfAgent(t *testing.T) {
 	if out, err := exec.Command(path, "leave", "-rpc-addr="+rpc).CombinedOutput(); err != nil {
 		t.Errorf("serf leave: %v: %s", err, out)
 	}
-	eventually(t, waitTimeout, func() error { return m.pops[0].checkMember("debian", "left") })
-	for _, p := range m.pops {
-		if lines := regexp.MustCompile(`(?m)^.*(panic|"level":"error").*$`).FindAllString(p.log.String(), 3); lines != nil {
+	harness.Eventually(t, harness.WaitTimeout, func() error { return m.POPs[0].CheckMember("debian", "left") })
+	for _, p := range m.POPs {
+		if lines := regexp.MustCompile(`(?m)^.*(panic|"level":"error").*$`).FindAllString(p.Log.String(), 3); lines != nil {
 			t.Errorf("%s complains: %q", p.Node, lines)
 		}
 	}

@@ -16,48 +16,49 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
-	proxyproto "github.com/pires/go-proxyproto"
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
+	"github.com/pires/go-proxyproto"
 )
 
 // TestDrainOfTLS: when the time for a drain is over, the POP ends, even if TLS
 // clients have not finished their handshake.
 func TestDrainOfTLS(t *testing.T) {
 	t.Parallel()
-	eachRelay(t, func(t *testing.T, relay string) {
-		ca := newTestCA(t)
-		p, addr, _ := startTLSService(t, relay, startBackend(t, "plain", "sa").row(), ca.issue(t, "site.example", "*.site.example"), nil)
-		p.setEnv("EDGEPROXY_DRAIN_SECS", "4")
-		p.stop(t)
-		p.start(t)
-		eventually(t, waitTimeout, func() error { _, err := readGreeting(addr, ca.clientConfig("site.example"), nil); return err })
-		open, err := dialTLS(addr, ca.clientConfig("site.example"), nil)
+	harness.EachRelay(t, func(t *testing.T, relay string) {
+		ca := harness.NewCA(t)
+		p, addr, _ := startTLSService(t, relay, harness.StartBackend(t, "plain", "sa").Row(), ca.Issue(t, "site.example", "*.site.example"), nil)
+		p.SetEnv("EDGEPROXY_DRAIN_SECS", "4")
+		p.Stop(t)
+		p.Start(t)
+		harness.Eventually(t, harness.WaitTimeout, func() error { _, err := harness.ReadGreeting(addr, ca.ClientConfig("site.example"), nil); return err })
+		open, err := harness.DialTLS(addr, ca.ClientConfig("site.example"), nil)
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer open.Close()
-		if _, err := open.r.ReadString('\n'); err != nil {
+		if _, err := open.R.ReadString('\n'); err != nil {
 			t.Fatal(err)
 		}
-		silent := clientsOf(addr).connect(t, nil)                                        // has not sent its ClientHello
-		began := clientsOf(addr).connect(t, []byte{22, 3, 1, 2, 0, 1, 0, 1, 0xfc, 3, 3}) // has sent the start of it
-		stuck := writeOnlyConn{clientsOf(addr).connect(t, nil)}                          // has not finished its handshake
-		if err := tls.Client(stuck, ca.clientConfig("site.example")).Handshake(); err == nil {
+		silent := harness.ClientsOf(addr).Connect(t, nil)                                        // has not sent its ClientHello
+		began := harness.ClientsOf(addr).Connect(t, []byte{22, 3, 1, 2, 0, 1, 0, 1, 0xfc, 3, 3}) // has sent the start of it
+		stuck := writeOnlyConn{harness.ClientsOf(addr).Connect(t, nil)}                          // has not finished its handshake
+		if err := tls.Client(stuck, ca.ClientConfig("site.example")).Handshake(); err == nil {
 			t.Fatal("a handshake that nobody answers was done")
 		}
-		p.signal(t, syscall.SIGTERM)
-		p.expectLog(t, "draining")
-		if err := open.echo("still there?"); err != nil {
+		p.Signal(t, syscall.SIGTERM)
+		p.ExpectLog(t, "draining")
+		if err := open.Echo("still there?"); err != nil {
 			t.Errorf("while it drains: %v", err)
 		}
 		asked := time.Now()
-		if code := p.wait(t, waitTimeout); code != 0 {
+		if code := p.Wait(t, harness.WaitTimeout); code != 0 {
 			t.Errorf("ended with %d", code)
 		}
 		if took := time.Since(asked); took > 20*time.Second {
 			t.Errorf("it ended after %s, want about 4s", took)
 		}
 		for _, c := range []net.Conn{silent, began, stuck.Conn} {
-			_ = c.SetReadDeadline(time.Now().Add(waitTimeout))
+			_ = c.SetReadDeadline(time.Now().Add(harness.WaitTimeout))
 			if _, err := io.Copy(io.Discard, c); err != nil && !isRefusal(err) {
 				t.Errorf("a client still waits: %v", err)
 			}
@@ -74,15 +75,15 @@ func (writeOnlyConn) Read([]byte) (int, error) { return 0, errors.New("nobody li
 // and the clients of the others are served all the while.
 func TestNamesChangeUnderLoad(t *testing.T) {
 	t.Parallel()
-	eachRelay(t, func(t *testing.T, relay string) {
-		ca := newTestCA(t)
+	harness.EachRelay(t, func(t *testing.T, relay string) {
+		ca := harness.NewCA(t)
 		p, addr := startSNIServices(t, ca, nil, relay)
-		kept, err := dialTLS(addr, ca.clientConfig("n9.example"), nil)
+		kept, err := harness.DialTLS(addr, ca.ClientConfig("n9.example"), nil)
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer kept.Close()
-		if _, err := kept.r.ReadString('\n'); err != nil {
+		if _, err := kept.R.ReadString('\n'); err != nil {
 			t.Fatal(err)
 		}
 		var all sync.WaitGroup
@@ -91,7 +92,7 @@ func TestNamesChangeUnderLoad(t *testing.T) {
 		for _, name := range []string{"n1.example", "one.wild.example"} {
 			all.Go(func() {
 				for !over.Load() || visits.Load() < 20 {
-					if got, err := readGreeting(addr, ca.clientConfig(name), nil); err != nil || !strings.HasSuffix(got, name) {
+					if got, err := harness.ReadGreeting(addr, ca.ClientConfig(name), nil); err != nil || !strings.HasSuffix(got, name) {
 						t.Errorf("%s after %d: %q, %v", name, visits.Load(), got, err)
 						return
 					}
@@ -99,24 +100,24 @@ func TestNamesChangeUnderLoad(t *testing.T) {
 				}
 			})
 		}
-		for i := range rounds(5, 50) {
-			p.sql(t, fmt.Sprintf("UPDATE services SET sni = 'moved%d.example' WHERE app = 'app9'", i))
-			eventually(t, waitTimeout, func() error {
-				_, err := readGreeting(addr, ca.clientConfig(""), nil)
+		for i := range harness.Rounds(5, 50) {
+			p.SQL(t, fmt.Sprintf("UPDATE services SET sni = 'moved%d.example' WHERE app = 'app9'", i))
+			harness.Eventually(t, harness.WaitTimeout, func() error {
+				_, err := harness.ReadGreeting(addr, ca.ClientConfig(""), nil)
 				if err == nil {
 					return errors.New("a client without a name was served")
 				}
-				c := ca.clientConfig(fmt.Sprintf("moved%d.example", i))
+				c := ca.ClientConfig(fmt.Sprintf("moved%d.example", i))
 				c.InsecureSkipVerify = true // the backend has a certificate for the old name
-				_, err = readGreeting(addr, c, nil)
+				_, err = harness.ReadGreeting(addr, c, nil)
 				return err
 			})
-			p.sql(t, "DELETE FROM services WHERE app = 'wild'")
-			p.sql(t, insertServiceSQL("wild", map[string]string{"listen": addr, "mode": "tls-passthrough", "sni": "*.wild.example"}))
+			p.SQL(t, "DELETE FROM services WHERE app = 'wild'")
+			p.SQL(t, harness.InsertServiceSQL("wild", map[string]string{"listen": addr, "mode": "tls-passthrough", "sni": "*.wild.example"}))
 		}
 		over.Store(true)
 		all.Wait()
-		if err := kept.echo("still there?"); err != nil {
+		if err := kept.Echo("still there?"); err != nil {
 			t.Errorf("a connection of a service that has another name now: %v", err)
 		}
 	})
@@ -127,48 +128,48 @@ func TestNamesChangeUnderLoad(t *testing.T) {
 // and a name without a certificate is a fault.
 func TestCertificateFiles(t *testing.T) {
 	t.Parallel()
-	p := newPOP(t, "EDGEPROXY_CERT_DIR=/no/such/directory")
-	p.checkStartFails(t, 1, "EDGEPROXY_CERT_DIR", "/no/such/directory")
+	p := harness.NewPOP(t, "EDGEPROXY_CERT_DIR=/no/such/directory")
+	p.CheckStartFails(t, 1, "EDGEPROXY_CERT_DIR", "/no/such/directory")
 
-	ca := newTestCA(t)
-	cert := ca.issue(t, "site.example")
-	p, addr, base := startTLSService(t, noAffinity, startBackend(t, "plain", "sa").row(), cert, map[string]string{"sni": "site.example,later.example"})
+	ca := harness.NewCA(t)
+	cert := ca.Issue(t, "site.example")
+	p, addr, base := startTLSService(t, harness.NoAffinity, harness.StartBackend(t, "plain", "sa").Row(), cert, map[string]string{"sni": "site.example,later.example"})
 	status := func(want bool, words ...string) {
 		t.Helper()
-		eventually(t, waitTimeout, func() error {
-			_, out, errs := p.run(t, "status", "--api", p.API)
-			if (len(linesWith(out, words...)) > 0) != want {
+		harness.Eventually(t, harness.WaitTimeout, func() error {
+			_, out, errs := p.Run(t, "status", "--api", p.API)
+			if (len(harness.LinesWith(out, words...)) > 0) != want {
 				return fmt.Errorf("status with %q: want %v\n%s%s", words, want, out, errs)
 			}
 			return nil
 		})
 	}
 	status(true, "fault", "later.example", "no certificate")
-	if n := p.metric(t, "edgeproxy_listener_fault", `app="site"`); n != 1 {
+	if n := p.Metric(t, "edgeproxy_listener_fault", `app="site"`); n != 1 {
 		t.Errorf("the metric says %v", n)
 	}
-	if n := p.metric(t, "edgeproxy_certificate_not_after_timestamp_seconds", `file="site.crt"`); int64(n) != ca.cert.NotAfter.Unix() {
+	if n := p.Metric(t, "edgeproxy_certificate_not_after_timestamp_seconds", `file="site.crt"`); int64(n) != ca.Cert.NotAfter.Unix() {
 		t.Errorf("it ends at %v", int64(n))
 	}
-	overwrite(t, base+".key", ca.issue(t, "site.example").key)
+	harness.Overwrite(t, base+".key", ca.Issue(t, "site.example").Key)
 	if err := os.Chmod(base+".key", 0o600); err != nil {
 		t.Fatal(err)
 	}
 	status(true, "site.crt", "private key does not match")
-	if n := p.metric(t, "edgeproxy_certificate_problems"); n != 1 {
+	if n := p.Metric(t, "edgeproxy_certificate_problems"); n != 1 {
 		t.Errorf("%v problems, want 1", n)
 	}
-	if got, err := readGreeting(addr, ca.clientConfig("site.example"), nil); err != nil {
+	if got, err := harness.ReadGreeting(addr, ca.ClientConfig("site.example"), nil); err != nil {
 		t.Errorf("while the files are wrong: %q, %v", got, err)
 	}
-	cert.install(t, base)
+	cert.Install(t, base)
 	status(false, "site.crt", "private key does not match")
-	ca.issue(t, "later.example").install(t, base+"-later")
+	ca.Issue(t, "later.example").Install(t, base+"-later")
 	status(false, "fault", "later.example")
-	if got, err := readGreeting(addr, ca.clientConfig("later.example"), nil); err != nil {
+	if got, err := harness.ReadGreeting(addr, ca.ClientConfig("later.example"), nil); err != nil {
 		t.Errorf("%q, %v", got, err)
 	}
-	if st, err := getJSON[api.Status](p, "status"); err != nil || len(st.Faults) > 0 {
+	if st, err := harness.GetJSON[api.Status](p, "status"); err != nil || len(st.Faults) > 0 {
 		t.Errorf("%v, %v", st.Faults, err)
 	}
 }
@@ -178,11 +179,11 @@ func TestCertificateFiles(t *testing.T) {
 // with tls-passthrough, as they came.
 func TestProxyOutOfTLS(t *testing.T) {
 	t.Parallel()
-	eachRelay(t, func(t *testing.T, relay string) {
-		ca := newTestCA(t)
+	harness.EachRelay(t, func(t *testing.T, relay string) {
+		ca := harness.NewCA(t)
 		type heard struct{ client, name, protocol, first string }
 		said := make(chan heard, 2) // room for one result of each connection
-		backend := startHandler(t, func(c *net.TCPConn) {
+		backend := harness.StartHandler(t, func(c *net.TCPConn) {
 			r := bufio.NewReader(c)
 			h, err := proxyproto.Read(r)
 			if err != nil {
@@ -201,8 +202,8 @@ func TestProxyOutOfTLS(t *testing.T) {
 			}
 			said <- one
 		})
-		p, addr, _ := startTLSService(t, relay, backendRow("plain", "sa", backend), ca.issue(t, "site.example", "*.site.example"), map[string]string{"proxy_protocol": "v2", "alpn": "h2"})
-		s, err := dialTLS(addr, ca.clientConfig("www.site.example", "h2"), nil)
+		p, addr, _ := startTLSService(t, relay, harness.BackendRow("plain", "sa", backend), ca.Issue(t, "site.example", "*.site.example"), map[string]string{"proxy_protocol": "v2", "alpn": "h2"})
+		s, err := harness.DialTLS(addr, ca.ClientConfig("www.site.example", "h2"), nil)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -217,16 +218,16 @@ func TestProxyOutOfTLS(t *testing.T) {
 				if got != want {
 					t.Errorf("the backend was told %q, want %q", got, want)
 				}
-			case <-time.After(waitTimeout):
+			case <-time.After(harness.WaitTimeout):
 				t.Error("the backend was told nothing")
 			}
 		}
 		hear(heard{s.LocalAddr().String(), "www.site.example", "h2", "x"})
 
-		p.sql(t, insertSQL(backendRow("pass", "sa", backend).withApp("pass"))+ // before the service, or a client may find the service without a backend
-			insertServiceSQL("pass", map[string]string{"listen": addr, "mode": "tls-passthrough", "sni": "pass.example", "proxy_protocol": "v2"}))
-		eventually(t, waitTimeout, func() error {
-			_, err := readGreeting(addr, ca.clientConfig("pass.example", "h2"), nil) // fails in any case, because the backend does not speak TLS
+		p.SQL(t, harness.InsertSQL(harness.BackendRow("pass", "sa", backend).WithApp("pass"))+ // before the service, or a client may find the service without a backend
+			harness.InsertServiceSQL("pass", map[string]string{"listen": addr, "mode": "tls-passthrough", "sni": "pass.example", "proxy_protocol": "v2"}))
+		harness.Eventually(t, harness.WaitTimeout, func() error {
+			_, err := harness.ReadGreeting(addr, ca.ClientConfig("pass.example", "h2"), nil) // fails in any case, because the backend does not speak TLS
 			if err == nil || strings.Contains(err.Error(), "unrecognized name") {
 				return fmt.Errorf("not there yet: %w", err)
 			}
@@ -237,7 +238,7 @@ func TestProxyOutOfTLS(t *testing.T) {
 			if got.name != "pass.example" || got.first != "\x16" {
 				t.Errorf("the backend was told %q", got)
 			}
-		case <-time.After(waitTimeout):
+		case <-time.After(harness.WaitTimeout):
 			t.Error("the backend was told nothing")
 		}
 	})

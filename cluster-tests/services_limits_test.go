@@ -6,6 +6,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 )
 
 // serveAllApps makes the default listener serve all apps, also those with a listener of their own.
@@ -13,26 +15,26 @@ const serveAllApps = "EDGEPROXY_APP=*"
 
 // startService starts a POP with a service "svc" of these backends, and returns the address that the
 // service listens on. columns are further columns of its row in services.
-func startService(t *testing.T, columns map[string]string, rows []row, env ...string) (p *pop, addr string) {
+func startService(t *testing.T, columns map[string]string, rows []harness.Row, env ...string) (p *harness.POP, addr string) {
 	t.Helper()
-	addr = freeAddress(t)
+	addr = harness.FreeAddress(t)
 	for i := range rows {
-		rows[i] = rows[i].withApp("svc")
+		rows[i] = rows[i].WithApp("svc")
 	}
-	p = startPOP(t, rows, append(env, noHealthChecks, serveAllApps)...)
+	p = harness.StartPOP(t, rows, append(env, harness.NoHealthChecks, serveAllApps)...)
 	all := map[string]string{"listen": addr}
 	for k, v := range columns {
 		all[k] = v
 	}
-	p.sql(t, insertServiceSQL("svc", all))
-	eventually(t, waitTimeout, func() error {
-		v, err := clientsOf(addr).dialBackend("")
+	p.SQL(t, harness.InsertServiceSQL("svc", all))
+	harness.Eventually(t, harness.WaitTimeout, func() error {
+		v, err := harness.ClientsOf(addr).DialBackend("")
 		if err == nil {
 			v.Close()
 		}
 		return err
 	})
-	p.waitForNoConnections(t)
+	p.WaitForNoConnections(t)
 	return p, addr
 }
 
@@ -45,18 +47,18 @@ func TestServiceAffinity(t *testing.T) {
 		stays      bool
 	}{
 		{"off where the POP has it", "EDGEPROXY_BINDING_TTL_SECS=600", map[string]string{"affinity_ttl": "0"}, false},
-		{"on where the POP has none", noAffinity, map[string]string{"affinity_ttl": "600"}, true},
+		{"on where the POP has none", harness.NoAffinity, map[string]string{"affinity_ttl": "600"}, true},
 		{"unsaid", "EDGEPROXY_BINDING_TTL_SECS=600", nil, true},
 	} {
 		t.Run(tt.label, func(t *testing.T) {
 			t.Parallel()
-			_, addr := startService(t, tt.columns, []row{startBackend(t, "a", "sa").row(), startBackend(t, "b", "sa").row()}, tt.env)
+			_, addr := startService(t, tt.columns, []harness.Row{harness.StartBackend(t, "a", "sa").Row(), harness.StartBackend(t, "b", "sa").Row()}, tt.env)
 			seen := map[string]bool{}
 			for range 10 { // the connections stay open, so without affinity the POP would choose the other backend
-				seen[clientsOf(addr).connectToBackend(t, "").backend] = true
+				seen[harness.ClientsOf(addr).ConnectToBackend(t, "").Backend] = true
 			}
 			if (len(seen) == 1) != tt.stays {
-				t.Errorf("one client got %v, want it to stay: %v", sortedKeys(seen), tt.stays)
+				t.Errorf("one client got %v, want it to stay: %v", harness.SortedKeys(seen), tt.stays)
 			}
 		})
 	}
@@ -66,28 +68,28 @@ func TestServiceAffinity(t *testing.T) {
 // a connection is idle.
 func TestServiceTimeouts(t *testing.T) {
 	t.Parallel()
-	eachRelay(t, func(t *testing.T, relay string) {
-		rows := []row{backendRow("mute", "sa", blackholeAddr(t)), startBackend(t, "far", "us").row()}
-		p, addr := startService(t, map[string]string{"connect_timeout_ms": "200", "idle_timeout_secs": "1"}, rows, relay, noAffinity, "EDGEPROXY_CONNECT_TIMEOUT_MS=60000")
+	harness.EachRelay(t, func(t *testing.T, relay string) {
+		rows := []harness.Row{harness.BackendRow("mute", "sa", harness.BlackholeAddr(t)), harness.StartBackend(t, "far", "us").Row()}
+		p, addr := startService(t, map[string]string{"connect_timeout_ms": "200", "idle_timeout_secs": "1"}, rows, relay, harness.NoAffinity, "EDGEPROXY_CONNECT_TIMEOUT_MS=60000")
 		began := time.Now()
-		v := clientsOf(addr).connectToBackend(t, "")
-		if took := time.Since(began); v.backend != "far" || took < 150*time.Millisecond || took > 10*time.Second {
-			t.Errorf("%s after %s, want far after 200ms", v.backend, took)
+		v := harness.ClientsOf(addr).ConnectToBackend(t, "")
+		if took := time.Since(began); v.Backend != "far" || took < 150*time.Millisecond || took > 10*time.Second {
+			t.Errorf("%s after %s, want far after 200ms", v.Backend, took)
 		}
-		if err := checkClosed(v, 10*time.Second); err != nil {
+		if err := harness.CheckClosed(v, 10*time.Second); err != nil {
 			t.Errorf("a silent connection: %v", err)
 		}
 		if took := time.Since(began); took < time.Second { // the connection was not idle before began
 			t.Errorf("it was closed after %s", took)
 		}
-		p.waitForEnded(t, "idle_timeout", 1)
+		p.WaitForEnded(t, "idle_timeout", 1)
 		// Without a timeout of its own the service has the POP's: an hour.
-		if code, out, errs := p.run(t, "service", "set", "svc", "--idle-timeout-secs", "0"); code != 0 {
+		if code, out, errs := p.Run(t, "service", "set", "svc", "--idle-timeout-secs", "0"); code != 0 {
 			t.Fatalf("%d %s%s", code, out, errs)
 		}
-		v = clientsOf(addr).connectToBackend(t, "")
+		v = harness.ClientsOf(addr).ConnectToBackend(t, "")
 		<-time.After(1500 * time.Millisecond)
-		v.checkAlive(t)
+		v.CheckAlive(t)
 	})
 }
 
@@ -95,32 +97,32 @@ func TestServiceTimeouts(t *testing.T) {
 // affected, and each that ends makes room for a new one.
 func TestServiceFull(t *testing.T) {
 	t.Parallel()
-	eachRelay(t, func(t *testing.T, relay string) {
-		p, addr := startService(t, map[string]string{"max_connections": "2"}, []row{startBackend(t, "a", "sa").row()}, relay, noAffinity)
-		svc := clientsOf(addr)
-		one := svc.connectToBackend(t, "")
-		svc.connectToBackend(t, "").checkAlive(t)
+	harness.EachRelay(t, func(t *testing.T, relay string) {
+		p, addr := startService(t, map[string]string{"max_connections": "2"}, []harness.Row{harness.StartBackend(t, "a", "sa").Row()}, relay, harness.NoAffinity)
+		svc := harness.ClientsOf(addr)
+		one := svc.ConnectToBackend(t, "")
+		svc.ConnectToBackend(t, "").CheckAlive(t)
 		for range 3 {
-			if v, err := svc.dialBackend(""); err == nil {
+			if v, err := svc.DialBackend(""); err == nil {
 				v.Close()
 				t.Error("a third connection was served")
 			}
 		}
-		p.connectToBackend(t, "").checkAlive(t) // at the default listener
-		one.checkAlive(t)
-		p.waitForEnded(t, "service_full", 3)
+		p.ConnectToBackend(t, "").CheckAlive(t) // at the default listener
+		one.CheckAlive(t)
+		p.WaitForEnded(t, "service_full", 3)
 		one.Close()
-		eventually(t, waitTimeout, func() error {
-			v, err := svc.dialBackend("")
+		harness.Eventually(t, harness.WaitTimeout, func() error {
+			v, err := svc.DialBackend("")
 			if err == nil {
 				v.Close()
 			}
 			return err
 		})
-		p.sql(t, "UPDATE services SET max_connections = 100 WHERE app = 'svc'")
-		eventually(t, waitTimeout, func() error {
-			visits, err := svc.openMany(50)
-			closeAll(visits)
+		p.SQL(t, "UPDATE services SET max_connections = 100 WHERE app = 'svc'")
+		harness.Eventually(t, harness.WaitTimeout, func() error {
+			visits, err := svc.OpenMany(50)
+			harness.CloseAll(visits)
 			return err
 		})
 	})
@@ -130,35 +132,41 @@ func TestServiceFull(t *testing.T) {
 // connection is refused, and open ones go on.
 func TestUpgradeOfServices(t *testing.T) {
 	t.Parallel()
-	eachRelay(t, func(t *testing.T, relay string) {
-		ca := newTestCA(t)
-		p, secured, _ := startTLSService(t, relay, startBackend(t, "plain", "sa").row(), ca.issue(t, "site.example", "*.site.example"), nil)
-		plain := freeAddress(t)
-		p.sql(t, insertServiceSQL("other", map[string]string{"listen": plain})+
-			insertServiceSQL("pass", map[string]string{"listen": secured, "mode": "tls-passthrough", "sni": "pass.example"})+
-			insertSQL(startBackend(t, "other", "sa").row().withApp("other"), backendRow("pass", "sa", ca.startTLSBackend(t, "pass", nil, "pass.example")).withApp("pass")))
+	harness.EachRelay(t, func(t *testing.T, relay string) {
+		ca := harness.NewCA(t)
+		p, secured, _ := startTLSService(t, relay, harness.StartBackend(t, "plain", "sa").Row(), ca.Issue(t, "site.example", "*.site.example"), nil)
+		plain := harness.FreeAddress(t)
+		p.SQL(t, harness.InsertServiceSQL("other", map[string]string{"listen": plain})+
+			harness.InsertServiceSQL("pass", map[string]string{"listen": secured, "mode": "tls-passthrough", "sni": "pass.example"})+
+			harness.InsertSQL(harness.StartBackend(t, "other", "sa").Row().WithApp("other"), harness.BackendRow("pass", "sa", ca.StartTLSBackend(t, "pass", nil, "pass.example")).WithApp("pass")))
 		calls := []func() error{
 			func() error {
-				v, err := clientsOf(plain).dialBackend("")
+				v, err := harness.ClientsOf(plain).DialBackend("")
 				if err == nil {
-					err = v.echo("hello")
+					err = v.Echo("hello")
 					v.Close()
 				}
 				return err
 			},
-			func() error { _, err := readGreeting(secured, ca.clientConfig("site.example"), nil); return err },
-			func() error { _, err := readGreeting(secured, ca.clientConfig("pass.example"), nil); return err },
+			func() error {
+				_, err := harness.ReadGreeting(secured, ca.ClientConfig("site.example"), nil)
+				return err
+			},
+			func() error {
+				_, err := harness.ReadGreeting(secured, ca.ClientConfig("pass.example"), nil)
+				return err
+			},
 		}
 		for _, call := range calls {
-			eventually(t, waitTimeout, call)
+			harness.Eventually(t, harness.WaitTimeout, call)
 		}
-		kept := clientsOf(plain).connectToBackend(t, "")
-		keptSecure, err := dialTLS(secured, ca.clientConfig("site.example"), nil)
+		kept := harness.ClientsOf(plain).ConnectToBackend(t, "")
+		keptSecure, err := harness.DialTLS(secured, ca.ClientConfig("site.example"), nil)
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer keptSecure.Close()
-		if _, err := keptSecure.r.ReadString('\n'); err != nil {
+		if _, err := keptSecure.R.ReadString('\n'); err != nil {
 			t.Fatal(err)
 		}
 
@@ -173,7 +181,7 @@ func TestUpgradeOfServices(t *testing.T) {
 			})
 		}
 		for range 2 {
-			p.upgrade(t)
+			p.Upgrade(t)
 		}
 		over.Store(true)
 		all.Wait()
@@ -182,11 +190,11 @@ func TestUpgradeOfServices(t *testing.T) {
 				t.Errorf("kind %d: %v", i, err)
 			}
 		}
-		kept.checkAlive(t)
-		if err := keptSecure.echo("still there?"); err != nil {
+		kept.CheckAlive(t)
+		if err := keptSecure.Echo("still there?"); err != nil {
 			t.Errorf("a TLS connection that was open: %v", err)
 		}
-		if st := p.status(t); !st.Ready || len(st.Faults) > 0 {
+		if st := p.Status(t); !st.Ready || len(st.Faults) > 0 {
 			t.Errorf("after the upgrades: %s %v", fmt.Sprint(st.Reasons), st.Faults)
 		}
 	})

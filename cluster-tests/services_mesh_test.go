@@ -10,28 +10,17 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 )
-
-// faultsAt returns the POPs that cannot listen at an address, as far as p knows.
-func (p *pop) faultsAt(addr string) (pops []string, err error) {
-	st, err := getJSON[api.Status](p, "status")
-	for _, f := range st.Faults {
-		if f.Listen == addr {
-			pops = append(pops, f.POP)
-		}
-	}
-	slices.Sort(pops)
-	return pops, err
-}
 
 // waitForFaults waits until every POP reports the same POPs that cannot listen at an address,
 // and this many. It returns one that can.
-func (m *mesh) waitForFaults(t testing.TB, addr string, faults int) (listens *pop) {
+func waitForFaults(t testing.TB, m *harness.Mesh, addr string, faults int) (listens *harness.POP) {
 	t.Helper()
-	eventually(t, waitTimeout, func() error {
+	harness.Eventually(t, harness.WaitTimeout, func() error {
 		var same []string
-		for i, p := range m.pops {
-			got, err := p.faultsAt(addr)
+		for i, p := range m.POPs {
+			got, err := p.FaultsAt(addr)
 			if err != nil {
 				return err
 			}
@@ -40,7 +29,7 @@ func (m *mesh) waitForFaults(t testing.TB, addr string, faults int) (listens *po
 			}
 			same = got
 		}
-		for _, p := range m.pops {
+		for _, p := range m.POPs {
 			if !slices.Contains(same, p.Node) {
 				listens = p
 			}
@@ -55,94 +44,94 @@ func (m *mesh) waitForFaults(t testing.TB, addr string, faults int) (listens *po
 // once it is free.
 func TestServiceOfAMesh(t *testing.T) {
 	t.Parallel()
-	b := startBackend(t, "b", "sa").row().withApp("svc")
-	m := newMesh(t, 3, noHealthChecks)
-	first, second := freeAddress(t), freeAddress(t)
-	m.pops[1].sql(t, insertSQL(b))
-	if code, out, errs := m.pops[2].run(t, "service", "add", "svc", "--listen", first); code != 0 {
+	b := harness.StartBackend(t, "b", "sa").Row().WithApp("svc")
+	m := harness.NewMesh(t, 3, harness.NoHealthChecks)
+	first, second := harness.FreeAddress(t), harness.FreeAddress(t)
+	m.POPs[1].SQL(t, harness.InsertSQL(b))
+	if code, out, errs := m.POPs[2].Run(t, "service", "add", "svc", "--listen", first); code != 0 {
 		t.Fatalf("service add: %d %s%s", code, out, errs)
 	}
-	m.waitForFaults(t, first, 2)
+	waitForFaults(t, m, first, 2)
 	// Of two apps at one address the first by name gets it, so this one would take the
 	// clients of svc.
-	if code, out, errs := m.pops[0].run(t, "service", "add", "a-new-one", "--listen", first); code == 0 || !strings.Contains(errs, "svc would not be served at "+first) {
+	if code, out, errs := m.POPs[0].Run(t, "service", "add", "a-new-one", "--listen", first); code == 0 || !strings.Contains(errs, "svc would not be served at "+first) {
 		t.Errorf("another one there: %d %s%s", code, out, errs)
 	}
-	svc := clientsOf(first)
-	eventually(t, waitTimeout, func() error { return svc.checkBackend("", "b") })
-	for _, p := range m.pops {
-		if n := p.metric(t, "edgeproxy_listener_fault", `app="svc"`, `listen="`+first+`"`); n != 2 {
+	svc := harness.ClientsOf(first)
+	harness.Eventually(t, harness.WaitTimeout, func() error { return svc.CheckBackend("", "b") })
+	for _, p := range m.POPs {
+		if n := p.Metric(t, "edgeproxy_listener_fault", `app="svc"`, `listen="`+first+`"`); n != 2 {
 			t.Errorf("%s: the metric says %v, want 2", p.Node, n)
 		}
-		code, out, _ := p.run(t, "status", "--api", p.API)
-		if n := len(linesWith(out, "fault", first, "in use")); code != 0 || n != 2 {
+		code, out, _ := p.Run(t, "status", "--api", p.API)
+		if n := len(harness.LinesWith(out, "fault", first, "in use")); code != 0 || n != 2 {
 			t.Errorf("%s: status has %d lines of faults, want 2:\n%s", p.Node, n, out)
 		}
-		if code, out, _ := p.run(t, "service", "list", "--api", p.API); code != 0 || !strings.Contains(out, "2") || !strings.Contains(out, first) {
+		if code, out, _ := p.Run(t, "service", "list", "--api", p.API); code != 0 || !strings.Contains(out, "2") || !strings.Contains(out, first) {
 			t.Errorf("%s: service list: %s", p.Node, out)
 		}
 	}
 
 	// The service moves to another address. Open connections go on.
-	kept := svc.connectToBackend(t, "")
+	kept := svc.ConnectToBackend(t, "")
 	began := time.Now()
-	m.pops[0].sql(t, fmt.Sprintf("UPDATE services SET listen = '%s' WHERE app = 'svc'", second))
-	waitForListener(t, second)
-	if took := time.Since(began); took > convergeTimeout {
+	m.POPs[0].SQL(t, fmt.Sprintf("UPDATE services SET listen = '%s' WHERE app = 'svc'", second))
+	harness.WaitForListener(t, second)
+	if took := time.Since(began); took > harness.ConvergeTimeout {
 		t.Errorf("moved after %s", took)
 	}
-	waitForNoListener(t, first)
-	m.waitForFaults(t, first, 0)
-	holder := m.waitForFaults(t, second, 2)
-	kept.checkAlive(t)
-	eventually(t, waitTimeout, func() error { return clientsOf(second).checkBackend("", "b") })
+	harness.WaitForNoListener(t, first)
+	waitForFaults(t, m, first, 0)
+	holder := waitForFaults(t, m, second, 2)
+	kept.CheckAlive(t)
+	harness.Eventually(t, harness.WaitTimeout, func() error { return harness.ClientsOf(second).CheckBackend("", "b") })
 
 	// The POP that listens is stopped. Another one takes the address, and its fault ends.
 	kept.Close()
-	holder.stop(t)
-	rest := &mesh{pops: slices.DeleteFunc(slices.Clone(m.pops), func(p *pop) bool { return p == holder })}
-	if next := rest.waitForFaults(t, second, 1); next == holder {
+	holder.Stop(t)
+	rest := &harness.Mesh{POPs: slices.DeleteFunc(slices.Clone(m.POPs), func(p *harness.POP) bool { return p == holder })}
+	if next := waitForFaults(t, rest, second, 1); next == holder {
 		t.Error("one that has ended listens")
 	}
-	eventually(t, waitTimeout, func() error { return clientsOf(second).checkBackend("", "b") })
+	harness.Eventually(t, harness.WaitTimeout, func() error { return harness.ClientsOf(second).CheckBackend("", "b") })
 
 	// Once the service is removed, no POP listens. Open connections go on until they end.
-	kept = clientsOf(second).connectToBackend(t, "")
-	if code, out, errs := rest.pops[0].run(t, "service", "remove", "svc"); code != 0 {
+	kept = harness.ClientsOf(second).ConnectToBackend(t, "")
+	if code, out, errs := rest.POPs[0].Run(t, "service", "remove", "svc"); code != 0 {
 		t.Fatalf("service remove: %d %s%s", code, out, errs)
 	}
-	waitForNoListener(t, second)
-	rest.waitForFaults(t, second, 0)
-	kept.checkAlive(t)
+	harness.WaitForNoListener(t, second)
+	waitForFaults(t, rest, second, 0)
+	kept.CheckAlive(t)
 }
 
 // TestTakenPort: a port that another program uses is a fault of this POP, until that
 // program closes the port.
 func TestTakenPort(t *testing.T) {
 	t.Parallel()
-	p := startPOP(t, []row{startBackend(t, "b", "sa").row().withApp("svc")}, noHealthChecks)
-	held := listen(t)
+	p := harness.StartPOP(t, []harness.Row{harness.StartBackend(t, "b", "sa").Row().WithApp("svc")}, harness.NoHealthChecks)
+	held := harness.Listen(t)
 	addr := held.Addr().String()
-	p.sql(t, insertServiceSQL("svc", map[string]string{"listen": addr + "," + p.Listen}))
-	eventually(t, waitTimeout, func() error {
-		st, err := getJSON[api.Status](p, "status")
+	p.SQL(t, harness.InsertServiceSQL("svc", map[string]string{"listen": addr + "," + p.Listen}))
+	harness.Eventually(t, harness.WaitTimeout, func() error {
+		st, err := harness.GetJSON[api.Status](p, "status")
 		if err == nil && (len(st.Faults) != 2 || !strings.Contains(st.Faults[0].Error+st.Faults[1].Error, "in use") ||
 			!strings.Contains(st.Faults[0].Error+st.Faults[1].Error, "listen_addr")) {
 			err = fmt.Errorf("faults %v, want one for a port in use and one for the POP's own", st.Faults)
 		}
 		return err
 	})
-	if err := p.checkReady(); err != nil {
+	if err := p.CheckReady(); err != nil {
 		t.Errorf("for the sake of one port: %v", err)
 	}
 	held.Close()
 	began := time.Now()
-	eventually(t, waitTimeout, func() error { return clientsOf(addr).checkBackend("", "b") })
-	if took := time.Since(began); took > convergeTimeout {
+	harness.Eventually(t, harness.WaitTimeout, func() error { return harness.ClientsOf(addr).CheckBackend("", "b") })
+	if took := time.Since(began); took > harness.ConvergeTimeout {
 		t.Errorf("it listens after %s", took)
 	}
-	eventually(t, waitTimeout, func() error {
-		if got, err := p.faultsAt(addr); err != nil || len(got) != 0 {
+	harness.Eventually(t, harness.WaitTimeout, func() error {
+		if got, err := p.FaultsAt(addr); err != nil || len(got) != 0 {
 			return fmt.Errorf("%v %w", got, errors.Join(err, errors.New("the fault is still known")))
 		}
 		return nil
@@ -153,17 +142,17 @@ func TestTakenPort(t *testing.T) {
 // a drain waits for them like for any other.
 func TestRemovedServiceDrains(t *testing.T) {
 	t.Parallel()
-	eachRelay(t, func(t *testing.T, relay string) {
-		p, addr := startService(t, nil, []row{startBackend(t, "b", "sa").row()}, relay)
-		kept := clientsOf(addr).connectToBackend(t, "")
-		p.sql(t, "DELETE FROM services")
-		waitForNoListener(t, addr)
-		kept.checkAlive(t)
-		p.signal(t, 15)
-		p.expectLog(t, "draining")
-		kept.checkAlive(t)
+	harness.EachRelay(t, func(t *testing.T, relay string) {
+		p, addr := startService(t, nil, []harness.Row{harness.StartBackend(t, "b", "sa").Row()}, relay)
+		kept := harness.ClientsOf(addr).ConnectToBackend(t, "")
+		p.SQL(t, "DELETE FROM services")
+		harness.WaitForNoListener(t, addr)
+		kept.CheckAlive(t)
+		p.Signal(t, 15)
+		p.ExpectLog(t, "draining")
+		kept.CheckAlive(t)
 		kept.Close()
-		if code := p.wait(t, 10*time.Second); code != 0 {
+		if code := p.Wait(t, 10*time.Second); code != 0 {
 			t.Errorf("ended with %d", code)
 		}
 		if _, err := net.Dial("tcp", addr); err == nil {

@@ -6,23 +6,25 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 )
 
 // TestServiceOnEveryPOP: each POP has a network namespace, as if on a machine of its own. All of
 // them listen within a second after a row is written on one, and all move and close as fast.
 func TestServiceOnEveryPOP(t *testing.T) {
-	skipUnlessEnabled(t, "netns")
-	if err := checkNamespaceSupport(); err != nil {
+	harness.SkipUnlessEnabled(t, "netns")
+	if err := harness.CheckNamespaceSupport(); err != nil {
 		t.Fatal(err)
 	}
-	s := newNamespaces(t, seedOf(t), false)
-	m := s.raise(3)
+	s := harness.NewNamespaces(t, harness.SeedOf(t), false)
+	m := s.Raise(3)
 	// reached waits until all POPs listen at a port, or none does, and returns how long that took.
 	reached := func(port string, want bool) (took time.Duration) {
 		t.Helper()
 		began := time.Now()
-		eventually(t, waitTimeout, func() error {
-			for _, p := range m.pops {
+		harness.Eventually(t, harness.WaitTimeout, func() error {
+			for _, p := range m.POPs {
 				host, _, err := net.SplitHostPort(p.Listen)
 				if err != nil {
 					return err
@@ -47,15 +49,15 @@ func TestServiceOnEveryPOP(t *testing.T) {
 			t.Errorf("%s took %s, want a second at most", what, took)
 		}
 	}
-	m.pops[0].sql(t, insertServiceSQL("svc", map[string]string{"listen": ":9000"}))
+	m.POPs[0].SQL(t, harness.InsertServiceSQL("svc", map[string]string{"listen": ":9000"}))
 	within("listening", reached("9000", true))
-	m.pops[1].sql(t, "UPDATE services SET listen = '9001'")
+	m.POPs[1].SQL(t, "UPDATE services SET listen = '9001'")
 	within("moving", reached("9001", true))
 	within("leaving", reached("9000", false))
-	m.pops[2].sql(t, "DELETE FROM services")
+	m.POPs[2].SQL(t, "DELETE FROM services")
 	within("closing", reached("9001", false))
-	for _, p := range m.pops {
-		if got, err := p.faultsAt(":9001"); err != nil || len(got) > 0 {
+	for _, p := range m.POPs {
+		if got, err := p.FaultsAt(":9001"); err != nil || len(got) > 0 {
 			t.Errorf("%s: faults of %v, %v", p.Node, got, err)
 		}
 	}

@@ -14,6 +14,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 )
 
 const nginxConfig = `daemon off;
@@ -48,26 +50,26 @@ frontend in
 `
 
 // startHeaderReader runs nginx or HAProxy. If the program is not installed, a server in Go stands in for it.
-func startHeaderReader(t *testing.T, program, config string, args ...string) *headerReader {
+func startHeaderReader(t *testing.T, program, config string, args ...string) *harness.HeaderReader {
 	t.Helper()
 	path, err := exec.LookPath(program)
 	if err != nil {
 		t.Logf("no %s here: Go's server with go-proxyproto stands in for it", program)
-		return startGoHeaderReader(t)
+		return harness.StartGoHeaderReader(t)
 	}
-	dir, addr := t.TempDir(), freeAddress(t)
-	overwrite(t, dir+"/conf", fmt.Appendf(nil, config, dir, addr))
+	dir, addr := t.TempDir(), harness.FreeAddress(t)
+	harness.Overwrite(t, dir+"/conf", fmt.Appendf(nil, config, dir, addr))
 	for i := range args {
 		args[i] = strings.ReplaceAll(args[i], "DIR", dir)
 	}
 	cmd := exec.Command(path, args...)
 	cmd.Dir = dir
-	log := startServer(t, cmd)
-	r := &headerReader{kind: program, addr: netip.MustParseAddrPort(addr), clientLog: log.String}
+	log := harness.StartServer(t, cmd)
+	r := &harness.HeaderReader{Kind: program, Addr: netip.MustParseAddrPort(addr), ClientLog: log.String}
 	if program == "nginx" {
-		r.clientLog = func() string { body, _ := os.ReadFile(dir + "/access.log"); return string(body) } // empty until there is a file
+		r.ClientLog = func() string { body, _ := os.ReadFile(dir + "/access.log"); return string(body) } // empty until there is a file
 	}
-	waitForListener(t, addr)
+	harness.WaitForListener(t, addr)
 	return r
 }
 
@@ -76,62 +78,62 @@ func startHeaderReader(t *testing.T, program, config string, args ...string) *he
 // backend requires.
 func TestProxyOut(t *testing.T) {
 	t.Parallel()
-	eachRelay(t, func(t *testing.T, relay string) {
-		servers := map[string]*headerReader{
+	harness.EachRelay(t, func(t *testing.T, relay string) {
+		servers := map[string]*harness.HeaderReader{
 			"nginx":   startHeaderReader(t, "nginx", nginxConfig, "-p", "DIR", "-c", "DIR/conf"),
 			"haproxy": startHeaderReader(t, "haproxy", haproxyConfig, "-db", "-f", "DIR/conf"),
 		}
-		p := newPOP(t, append(trustProxyHeaders, relay, noAffinity)...)
+		p := harness.NewPOP(t, append(harness.TrustProxyHeaders, relay, harness.NoAffinity)...)
 		// Only the load balancer's address is trusted, so other connections of this machine are clients themselves.
-		p.setEnv("EDGEPROXY_TRUSTED_PROXIES", "127.0.0.9/32")
+		p.SetEnv("EDGEPROXY_TRUSTED_PROXIES", "127.0.0.9/32")
 		var statements bytes.Buffer
 		addrs := map[string]string{}
-		for _, name := range sortedKeys(servers) {
+		for _, name := range harness.SortedKeys(servers) {
 			for _, version := range []string{"v1", "v2"} {
 				app := name + version
-				addrs[app] = freeAddress(t)
+				addrs[app] = harness.FreeAddress(t)
 				columns := map[string]string{"listen": addrs[app], "proxy_protocol": version, "health_check": "http interval=200ms timeout=30s fall=1"}
 				if version == "v2" { // set for the backend, which overrides its service's v1
 					columns["proxy_protocol"] = "v1"
 					fmt.Fprintf(&statements, "INSERT INTO backend_options (id, proxy_protocol) VALUES ('%s', 'v2');", app)
 				}
-				statements.WriteString(insertServiceSQL(app, columns) + insertSQL(backendRow(app, "sa", servers[name].addr).withApp(app)))
+				statements.WriteString(harness.InsertServiceSQL(app, columns) + harness.InsertSQL(harness.BackendRow(app, "sa", servers[name].Addr).WithApp(app)))
 			}
 		}
-		p.seed(t)
-		p.start(t)
-		p.sql(t, statements.String())
+		p.Seed(t)
+		p.Start(t)
+		p.SQL(t, statements.String())
 		for app, addr := range addrs {
 			server := servers[strings.TrimRight(app, "v12")]
 			var said, from string
-			eventually(t, waitTimeout, func() (err error) { said, from, err = requestWithPrefix(addr, nil); return err })
+			harness.Eventually(t, harness.WaitTimeout, func() (err error) { said, from, err = harness.RequestWithPrefix(addr, nil); return err })
 			if want := fmt.Sprintf("client=%s server=%s", from, addr); said != want {
-				t.Errorf("%s (%s): %q, want %q", app, server.kind, said, want)
+				t.Errorf("%s (%s): %q, want %q", app, server.Kind, said, want)
 			}
-			eventually(t, waitTimeout, func() error {
-				if !strings.Contains(server.clientLog(), "client="+from) {
-					return fmt.Errorf("%s (%s): nothing of %s in its log", app, server.kind, from)
+			harness.Eventually(t, harness.WaitTimeout, func() error {
+				if !strings.Contains(server.ClientLog(), "client="+from) {
+					return fmt.Errorf("%s (%s): nothing of %s in its log", app, server.Kind, from)
 				}
 				return nil
 			})
 			for _, client := range []string{"203.0.113.7", "2001:db8:1::7"} {
 				said, err := requestAsBalancer(addr, client)
 				if err != nil || !strings.HasPrefix(strings.NewReplacer("[", "", "]", "").Replace(said), "client="+client+":40000 ") {
-					t.Errorf("%s (%s): %q, %v; want client %s", app, server.kind, said, err, client)
+					t.Errorf("%s (%s): %q, %v; want client %s", app, server.Kind, said, err, client)
 				}
 			}
 		}
 		// Each backend passes some health checks.
-		eventually(t, waitTimeout, func() error {
-			if n := p.metric(t, "edgeproxy_health_checks_total", `result="ok"`); n < 12 {
+		harness.Eventually(t, harness.WaitTimeout, func() error {
+			if n := p.Metric(t, "edgeproxy_health_checks_total", `result="ok"`); n < 12 {
 				return fmt.Errorf("%v checks have succeeded", n)
 			}
 			return nil
 		})
-		if n := p.metric(t, "edgeproxy_health_checks_total", `result="failed"`); n > 0 {
+		if n := p.Metric(t, "edgeproxy_health_checks_total", `result="failed"`); n > 0 {
 			t.Errorf("%v checks have failed", n)
 		}
-		for id, b := range p.backends(t) {
+		for id, b := range p.Backends(t) {
 			if b.State != "up" {
 				t.Errorf("%s is %s: %s", id, b.State, b.Why)
 			}
@@ -141,14 +143,14 @@ func TestProxyOut(t *testing.T) {
 
 // requestAsBalancer connects as a load balancer whose client has this address, and returns the server's answer.
 func requestAsBalancer(addr, client string) (string, error) {
-	d := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, 9)}, Timeout: waitTimeout}
+	d := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, 9)}, Timeout: harness.WaitTimeout}
 	c, err := d.DialContext(context.Background(), "tcp", addr)
 	if err != nil {
 		return "", err
 	}
 	defer c.Close()
-	_ = c.SetDeadline(time.Now().Add(waitTimeout))
-	if _, err := c.Write(append(proxyHeader(2, client), "GET / HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n"...)); err != nil {
+	_ = c.SetDeadline(time.Now().Add(harness.WaitTimeout))
+	if _, err := c.Write(append(harness.ProxyHeader(2, client), "GET / HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n"...)); err != nil {
 		return "", err
 	}
 	resp, err := http.ReadResponse(bufio.NewReader(c), nil)

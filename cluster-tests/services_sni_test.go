@@ -11,6 +11,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 )
 
 // bytewiseConn sends each write byte by byte.
@@ -64,33 +66,33 @@ func manyProtocols(size int, last ...string) []string {
 // with a wildcard, and one with a name that the wildcard matches, too. Each has
 // a backend with its own certificate. wrap wraps the socket of the client that
 // waits for the services; it may be nil.
-func startSNIServices(t *testing.T, ca *testCA, wrap func(net.Conn) net.Conn, env ...string) (p *pop, addr string) {
+func startSNIServices(t *testing.T, ca *harness.CA, wrap func(net.Conn) net.Conn, env ...string) (p *harness.POP, addr string) {
 	t.Helper()
-	addr = freeAddress(t)
+	addr = harness.FreeAddress(t)
 	names := map[string]string{"wild": "*.wild.example", "one": "one.wild.example"}
 	for i := range 20 {
 		names[fmt.Sprintf("app%d", i)] = fmt.Sprintf("n%d.example", i)
 	}
-	p = newPOP(t, append([]string{longHeaderTimeout, noHealthChecks, noAffinity}, env...)...)
-	var rows []row
-	for _, app := range sortedKeys(names) {
-		rows = append(rows, backendRow(app, "sa", ca.startTLSBackend(t, app, []string{"h2", "x"}, names[app])).withApp(app))
+	p = harness.NewPOP(t, append([]string{harness.LongHeaderTimeout, harness.NoHealthChecks, harness.NoAffinity}, env...)...)
+	var rows []harness.Row
+	for _, app := range harness.SortedKeys(names) {
+		rows = append(rows, harness.BackendRow(app, "sa", ca.StartTLSBackend(t, app, []string{"h2", "x"}, names[app])).WithApp(app))
 	}
-	p.seed(t, rows...)
-	p.start(t)
+	p.Seed(t, rows...)
+	p.Start(t)
 	var statements strings.Builder
-	for _, app := range sortedKeys(names) {
+	for _, app := range harness.SortedKeys(names) {
 		if app == "app0" { // added by the command line, the others by sqlite3
-			if code, out, errs := p.run(t, "service", "add", app, "--listen", addr, "--mode", "tls-passthrough", "--sni", names[app]); code != 0 {
+			if code, out, errs := p.Run(t, "service", "add", app, "--listen", addr, "--mode", "tls-passthrough", "--sni", names[app]); code != 0 {
 				t.Fatalf("service add: %d, %s%s", code, out, errs)
 			}
 			continue
 		}
-		statements.WriteString(insertServiceSQL(app, map[string]string{"listen": addr, "mode": "tls-passthrough", "sni": names[app]}))
+		statements.WriteString(harness.InsertServiceSQL(app, map[string]string{"listen": addr, "mode": "tls-passthrough", "sni": names[app]}))
 	}
-	p.sql(t, "BEGIN;"+statements.String()+"COMMIT;")
-	eventually(t, waitTimeout, func() error {
-		_, err := readGreeting(addr, ca.clientConfig("one.wild.example"), wrap)
+	p.SQL(t, "BEGIN;"+statements.String()+"COMMIT;")
+	harness.Eventually(t, harness.WaitTimeout, func() error {
+		_, err := harness.ReadGreeting(addr, ca.ClientConfig("one.wild.example"), wrap)
 		return err
 	})
 	return p, addr
@@ -102,15 +104,15 @@ func startSNIServices(t *testing.T, ca *testCA, wrap func(net.Conn) net.Conn, en
 // refused.
 func TestManyAppsBehindOnePort(t *testing.T) {
 	t.Parallel()
-	eachRelay(t, func(t *testing.T, relay string) {
-		ca := newTestCA(t)
+	harness.EachRelay(t, func(t *testing.T, relay string) {
+		ca := harness.NewCA(t)
 		p, addr := startSNIServices(t, ca, nil, relay)
 		want := map[string]string{"one.wild.example": "one", "two.wild.example": "wild"} // the exact name wins
 		for i := range 20 {
 			want[fmt.Sprintf("n%d.example", i)] = fmt.Sprintf("app%d", i)
 		}
 		for name, app := range want {
-			if got, err := readGreeting(addr, ca.clientConfig(name, "y", "x"), nil); err != nil || got != app+" x "+name {
+			if got, err := harness.ReadGreeting(addr, ca.ClientConfig(name, "y", "x"), nil); err != nil || got != app+" x "+name {
 				t.Errorf("%s: %q, %v; want %s", name, got, err, app)
 			}
 		}
@@ -122,29 +124,29 @@ func TestManyAppsBehindOnePort(t *testing.T) {
 			"in both":                 func(c net.Conn) net.Conn { return &recordSplitter{Conn: bytewiseConn{c}, size: 2} },
 		}
 		for how, wrap := range cut {
-			if got, err := readGreeting(addr, ca.clientConfig("n7.example", "h2"), wrap); err != nil || got != "app7 h2 n7.example" {
+			if got, err := harness.ReadGreeting(addr, ca.ClientConfig("n7.example", "h2"), wrap); err != nil || got != "app7 h2 n7.example" {
 				t.Errorf("%s: %q, %v", how, got, err)
 			}
 		}
-		if got, err := readGreeting(addr, ca.clientConfig("n3.example", manyProtocols(10<<10, "h2")...), nil); err != nil || got != "app3 h2 n3.example" {
+		if got, err := harness.ReadGreeting(addr, ca.ClientConfig("n3.example", manyProtocols(10<<10, "h2")...), nil); err != nil || got != "app3 h2 n3.example" {
 			t.Errorf("a hello of 10 KiB: %q, %v", got, err)
 		}
 		for _, n := range []int{20 << 10, 60 << 10} {
 			began := time.Now()
-			got, err := readGreeting(addr, ca.clientConfig("n3.example", manyProtocols(n)...), nil)
-			if took := time.Since(began); err == nil || !isRefusal(err) || took > convergeTimeout {
+			got, err := harness.ReadGreeting(addr, ca.ClientConfig("n3.example", manyProtocols(n)...), nil)
+			if took := time.Since(began); err == nil || !isRefusal(err) || took > harness.ConvergeTimeout {
 				t.Errorf("a hello of %d bytes: %q, %v after %s; want it refused at once", n, got, err, took)
 			}
 		}
-		before := p.metric(t, "edgeproxy_connections_ended_total", `end="unknown_name"`) // of clients that connected before the rows were in use
+		before := p.Metric(t, "edgeproxy_connections_ended_total", `end="unknown_name"`) // of clients that connected before the rows were in use
 		for _, name := range []string{"", "nobody.example", "wild.example", "a.two.wild.example", "n1.example.evil"} {
-			_, err := readGreeting(addr, ca.clientConfig(name), nil)
+			_, err := harness.ReadGreeting(addr, ca.ClientConfig(name), nil)
 			if err == nil || !strings.Contains(err.Error(), "unrecognized name") {
 				t.Errorf("%q: %v, want it to be told that the name is unknown", name, err)
 			}
 		}
-		p.waitForEnded(t, "unknown_name", before+5)
-		if n := p.metric(t, "edgeproxy_connections_ended_total", `end="bad_client_hello"`); n < 2 {
+		p.WaitForEnded(t, "unknown_name", before+5)
+		if n := p.Metric(t, "edgeproxy_connections_ended_total", `end="bad_client_hello"`); n < 2 {
 			t.Errorf("%v connections ended for their hello, want 2 at least", n)
 		}
 	})
@@ -165,16 +167,16 @@ func TestOpenSSL(t *testing.T) {
 	if err != nil {
 		t.Skip("no openssl here")
 	}
-	ca := newTestCA(t)
+	ca := harness.NewCA(t)
 	p, addr := startSNIServices(t, ca, nil)
-	overwrite(t, p.dir+"/ca.pem", ca.pem)
+	harness.Overwrite(t, p.Dir+"/ca.pem", ca.PEM)
 	for _, tt := range []struct{ args, want string }{
 		{"-servername n5.example -alpn h2 -tls1_3", "app5 h2 n5.example"},
 		{"-servername N6.EXAMPLE -alpn x -tls1_2", "app6 x N6.EXAMPLE"},
 		{"-servername two.wild.example", "wild  two.wild.example"},
 		{"-noservername", ""},
 	} {
-		cmd := exec.Command(openssl, append([]string{"s_client", "-connect", addr, "-quiet", "-CAfile", p.dir + "/ca.pem", "-verify_return_error"}, strings.Fields(tt.args)...)...)
+		cmd := exec.Command(openssl, append([]string{"s_client", "-connect", addr, "-quiet", "-CAfile", p.Dir + "/ca.pem", "-verify_return_error"}, strings.Fields(tt.args)...)...)
 		in, err := cmd.StdinPipe() // stays open, or openssl would end
 		if err != nil {
 			t.Fatal(err)
@@ -188,7 +190,7 @@ func TestOpenSSL(t *testing.T) {
 		if err := cmd.Start(); err != nil {
 			t.Fatal(err)
 		}
-		timer := time.AfterFunc(waitTimeout, func() { _ = cmd.Process.Kill() })
+		timer := time.AfterFunc(harness.WaitTimeout, func() { _ = cmd.Process.Kill() })
 		got := make([]byte, len(tt.want))
 		_, err = io.ReadFull(out, got)
 		if tt.want == "" {
@@ -211,19 +213,19 @@ func TestOpenSSL(t *testing.T) {
 // after the header timeout. Meanwhile other clients are served.
 func TestSlowHello(t *testing.T) {
 	t.Parallel()
-	eachRelay(t, func(t *testing.T, relay string) {
-		ca := newTestCA(t)
+	harness.EachRelay(t, func(t *testing.T, relay string) {
+		ca := harness.NewCA(t)
 		p, addr := startSNIServices(t, ca, nil, relay, "EDGEPROXY_HEADER_TIMEOUT_MS=3000")
 		record := []byte{22, 3, 1, 2, 0, 1, 0, 1, 0xfc, 3, 3}
 		var slow []*net.TCPConn
 		began := time.Now()
 		for range 20 {
-			slow = append(slow, clientsOf(addr).connect(t, record))
+			slow = append(slow, harness.ClientsOf(addr).Connect(t, record))
 		}
 		trickle := time.NewTicker(200 * time.Millisecond)
 		defer trickle.Stop()
 		for open := len(slow); open > 0; {
-			if time.Since(began) > waitTimeout {
+			if time.Since(began) > harness.WaitTimeout {
 				t.Fatalf("%d are still open", open)
 			}
 			<-trickle.C
@@ -233,14 +235,14 @@ func TestSlowHello(t *testing.T) {
 					open++
 				}
 			}
-			if got, err := readGreeting(addr, ca.clientConfig("n1.example"), nil); err != nil || got != "app1  n1.example" {
+			if got, err := harness.ReadGreeting(addr, ca.ClientConfig("n1.example"), nil); err != nil || got != "app1  n1.example" {
 				t.Fatalf("meanwhile %q, %v", got, err)
 			}
 		}
-		if took := time.Since(began); took < 2*time.Second || took > convergeTimeout {
+		if took := time.Since(began); took < 2*time.Second || took > harness.ConvergeTimeout {
 			t.Errorf("let go of after %s, want about 3s", took)
 		}
-		p.waitForEnded(t, "bad_client_hello", 20)
+		p.WaitForEnded(t, "bad_client_hello", 20)
 	})
 }
 
@@ -262,31 +264,31 @@ func (p *prefixConn) Write(b []byte) (int, error) {
 // read like any other, and the client's address is the one in the header.
 func TestHelloBehindHeader(t *testing.T) {
 	t.Parallel()
-	eachRelay(t, func(t *testing.T, relay string) {
-		ca := newTestCA(t)
+	harness.EachRelay(t, func(t *testing.T, relay string) {
+		ca := harness.NewCA(t)
 		behind := func(version byte, from string) func(net.Conn) net.Conn {
-			return func(c net.Conn) net.Conn { return &prefixConn{c, proxyHeader(version, from)} }
+			return func(c net.Conn) net.Conn { return &prefixConn{c, harness.ProxyHeader(version, from)} }
 		}
-		p, addr := startSNIServices(t, ca, behind(2, "203.0.113.9"), append(slices.Clone(trustProxyHeaders), relay, "EDGEPROXY_ACCESS_LOG=true")...)
+		p, addr := startSNIServices(t, ca, behind(2, "203.0.113.9"), append(slices.Clone(harness.TrustProxyHeaders), relay, "EDGEPROXY_ACCESS_LOG=true")...)
 		for i, version := range []byte{1, 2} {
 			name, from := fmt.Sprintf("n%d.example", i), fmt.Sprintf("203.0.113.%d", i)
 			for how, wrap := range map[string]func(net.Conn) net.Conn{
 				"at once":      behind(version, from),
-				"byte by byte": func(c net.Conn) net.Conn { return &prefixConn{bytewiseConn{c}, proxyHeader(version, from)} },
+				"byte by byte": func(c net.Conn) net.Conn { return &prefixConn{bytewiseConn{c}, harness.ProxyHeader(version, from)} },
 				"in records": func(c net.Conn) net.Conn {
-					return &recordSplitter{Conn: &prefixConn{bytewiseConn{c}, proxyHeader(version, from)}, size: 3}
+					return &recordSplitter{Conn: &prefixConn{bytewiseConn{c}, harness.ProxyHeader(version, from)}, size: 3}
 				},
 			} {
-				if got, err := readGreeting(addr, ca.clientConfig(name, "h2"), wrap); err != nil || got != fmt.Sprintf("app%d h2 %s", i, name) {
+				if got, err := harness.ReadGreeting(addr, ca.ClientConfig(name, "h2"), wrap); err != nil || got != fmt.Sprintf("app%d h2 %s", i, name) {
 					t.Errorf("version %d, %s: %q, %v", version, how, got, err)
 				}
 			}
-			p.expectLog(t, `"sni":"`+name+`"`, `"client":"`+from+`:40000"`)
+			p.ExpectLog(t, `"sni":"`+name+`"`, `"client":"`+from+`:40000"`)
 		}
-		if _, err := readGreeting(addr, ca.clientConfig("n1.example"), nil); err == nil {
+		if _, err := harness.ReadGreeting(addr, ca.ClientConfig("n1.example"), nil); err == nil {
 			t.Error("a hello without the header was served")
 		}
-		if _, err := readGreeting(addr, ca.clientConfig("n1.example", manyProtocols(14<<10)...), behind(2, "203.0.113.9")); err == nil {
+		if _, err := harness.ReadGreeting(addr, ca.ClientConfig("n1.example", manyProtocols(14<<10)...), behind(2, "203.0.113.9")); err == nil {
 			t.Error("a hello that has no room behind the header was served")
 		}
 	})

@@ -15,31 +15,33 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 )
 
 // startTLSService starts a POP with a certificate directory and a service that
 // terminates TLS; its backend gets plaintext. columns are more columns of the
 // service. base is the path of the certificate and its key, without .crt and
 // .key.
-func startTLSService(t *testing.T, relay string, backend row, cert issuedCert, columns map[string]string) (p *pop, addr, base string) {
+func startTLSService(t *testing.T, relay string, backend harness.Row, cert harness.IssuedCert, columns map[string]string) (p *harness.POP, addr, base string) {
 	t.Helper()
-	addr = freeAddress(t)
-	p = newPOP(t, relay, noHealthChecks, noAffinity, longHeaderTimeout)
-	dir := p.dir + "/certs"
+	addr = harness.FreeAddress(t)
+	p = harness.NewPOP(t, relay, harness.NoHealthChecks, harness.NoAffinity, harness.LongHeaderTimeout)
+	dir := p.Dir + "/certs"
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		t.Fatal(err)
 	}
-	p.setEnv("EDGEPROXY_CERT_DIR", dir)
+	p.SetEnv("EDGEPROXY_CERT_DIR", dir)
 	base = dir + "/site"
-	cert.install(t, base)
-	p.seed(t, backend.withApp("site"))
-	p.start(t)
+	cert.Install(t, base)
+	p.Seed(t, backend.WithApp("site"))
+	p.Start(t)
 	all := map[string]string{"listen": addr, "mode": "tls-terminate", "sni": "site.example,*.site.example"}
 	for k, v := range columns {
 		all[k] = v
 	}
-	p.sql(t, insertServiceSQL("site", all))
-	waitForListener(t, addr)
+	p.SQL(t, harness.InsertServiceSQL("site", all))
+	harness.WaitForListener(t, addr)
 	return p, addr, base
 }
 
@@ -47,11 +49,11 @@ func startTLSService(t *testing.T, relay string, backend row, cert issuedCert, c
 // support, and sends the backend the plaintext.
 func TestTerminate(t *testing.T) {
 	t.Parallel()
-	eachRelay(t, func(t *testing.T, relay string) {
-		ca := newTestCA(t)
-		_, addr, base := startTLSService(t, relay, startBackend(t, "plain", "sa").row(), ca.issue(t, "site.example", "*.site.example"), map[string]string{"alpn": "h2,http/1.1"})
+	harness.EachRelay(t, func(t *testing.T, relay string) {
+		ca := harness.NewCA(t)
+		_, addr, base := startTLSService(t, relay, harness.StartBackend(t, "plain", "sa").Row(), ca.Issue(t, "site.example", "*.site.example"), map[string]string{"alpn": "h2,http/1.1"})
 		// The POP has this certificate, but the service does not have its name.
-		ca.issue(t, "other.example").install(t, base+"-other")
+		ca.Issue(t, "other.example").Install(t, base+"-other")
 		for _, tt := range []struct {
 			name, protocol string
 			offers         []string
@@ -60,7 +62,7 @@ func TestTerminate(t *testing.T) {
 			{"www.site.example", "http/1.1", []string{"x", "http/1.1"}},
 			{"site.example", "", nil},
 		} {
-			s, err := dialTLS(addr, ca.clientConfig(tt.name, tt.offers...), nil)
+			s, err := harness.DialTLS(addr, ca.ClientConfig(tt.name, tt.offers...), nil)
 			if err != nil {
 				t.Errorf("%s %v: %v", tt.name, tt.offers, err)
 				continue
@@ -68,24 +70,24 @@ func TestTerminate(t *testing.T) {
 			if got := s.ConnectionState().NegotiatedProtocol; got != tt.protocol {
 				t.Errorf("%s %v: protocol %q, want %q", tt.name, tt.offers, got, tt.protocol)
 			}
-			if line, err := s.r.ReadString('\n'); err != nil || !strings.HasPrefix(line, "Backend: plain") {
+			if line, err := s.R.ReadString('\n'); err != nil || !strings.HasPrefix(line, "Backend: plain") {
 				t.Errorf("%s: %q, %v", tt.name, line, err)
 			}
-			if err := s.echo("over plain TCP"); err != nil {
+			if err := s.Echo("over plain TCP"); err != nil {
 				t.Errorf("%s: %v", tt.name, err)
 			}
 			s.Close()
 		}
 		for name, refused := range map[string]string{"": "unrecognized name", "other.example": "unrecognized name"} {
-			if _, err := readGreeting(addr, ca.clientConfig(name), nil); err == nil || !strings.Contains(err.Error(), refused) {
+			if _, err := harness.ReadGreeting(addr, ca.ClientConfig(name), nil); err == nil || !strings.Contains(err.Error(), refused) {
 				t.Errorf("%q: %v, want %s", name, err, refused)
 			}
 		}
-		if _, err := readGreeting(addr, ca.clientConfig("site.example", "x"), nil); err == nil || !strings.Contains(err.Error(), "no application protocol") {
+		if _, err := harness.ReadGreeting(addr, ca.ClientConfig("site.example", "x"), nil); err == nil || !strings.Contains(err.Error(), "no application protocol") {
 			t.Errorf("a protocol that nobody speaks: %v", err)
 		}
-		c := clientsOf(addr).connect(t, []byte("GET / HTTP/1.1\r\n\r\n"))
-		if got, _ := readAll(c); strings.Contains(got, "Backend") {
+		c := harness.ClientsOf(addr).Connect(t, []byte("GET / HTTP/1.1\r\n\r\n"))
+		if got, _ := harness.ReadAll(c); strings.Contains(got, "Backend") {
 			t.Errorf("without TLS %q", got)
 		}
 	})
@@ -95,8 +97,8 @@ func TestTerminate(t *testing.T) {
 // other one, and all data arrives unchanged.
 func TestTerminateHalves(t *testing.T) {
 	t.Parallel()
-	eachRelay(t, func(t *testing.T, relay string) {
-		ca := newTestCA(t)
+	harness.EachRelay(t, func(t *testing.T, relay string) {
+		ca := harness.NewCA(t)
 		const size = 8 << 20
 		data := bytes.Repeat([]byte("0123456789abcdef\x00\xff"), size/18+1)[:size]
 		sum := sha256.Sum256(data)
@@ -104,7 +106,7 @@ func TestTerminateHalves(t *testing.T) {
 		// c it is the client, and the backend then returns the checksum and the
 		// data. With b it is the backend, which then reads to the end.
 		heard := make(chan [32]byte, 1)
-		backend := startHandler(t, func(c *net.TCPConn) {
+		backend := harness.StartHandler(t, func(c *net.TCPConn) {
 			r := bufio.NewReader(c)
 			kind, err := r.ReadByte()
 			if err != nil {
@@ -126,9 +128,9 @@ func TestTerminateHalves(t *testing.T) {
 			_, _ = c.Write(got[:])
 			_, _ = c.Write(all)
 		})
-		_, addr, _ := startTLSService(t, relay, backendRow("plain", "sa", backend), ca.issue(t, "site.example"), nil)
+		_, addr, _ := startTLSService(t, relay, harness.BackendRow("plain", "sa", backend), ca.Issue(t, "site.example"), nil)
 
-		s, err := dialTLS(addr, ca.clientConfig("site.example"), nil)
+		s, err := harness.DialTLS(addr, ca.ClientConfig("site.example"), nil)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -139,11 +141,11 @@ func TestTerminateHalves(t *testing.T) {
 		if err := s.CloseWrite(); err != nil {
 			t.Fatal(err)
 		}
-		if got, err := io.ReadAll(s.r); err != nil || !bytes.Equal(got, append(sum[:], data...)) {
+		if got, err := io.ReadAll(s.R); err != nil || !bytes.Equal(got, append(sum[:], data...)) {
 			t.Errorf("after the client ended: %d bytes, %v", len(got), err)
 		}
 
-		s, err = dialTLS(addr, ca.clientConfig("site.example"), nil)
+		s, err = harness.DialTLS(addr, ca.ClientConfig("site.example"), nil)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -151,7 +153,7 @@ func TestTerminateHalves(t *testing.T) {
 		if _, err := io.WriteString(s, "b"); err != nil {
 			t.Fatal(err)
 		}
-		if got, err := io.ReadAll(s.r); err != nil || !bytes.Equal(got, data) {
+		if got, err := io.ReadAll(s.R); err != nil || !bytes.Equal(got, data) {
 			t.Errorf("from a backend that ended: %d bytes, %v", len(got), err)
 		}
 		if _, err := s.Write(data); err != nil {
@@ -165,7 +167,7 @@ func TestTerminateHalves(t *testing.T) {
 			if got != sum {
 				t.Error("the backend got something else")
 			}
-		case <-time.After(waitTimeout):
+		case <-time.After(harness.WaitTimeout):
 			t.Error("the backend does not hear the client's end")
 		}
 	})
@@ -178,15 +180,15 @@ func TestTerminateHalves(t *testing.T) {
 // goes on.
 func TestCertificatesReplaced(t *testing.T) {
 	t.Parallel()
-	ca := newTestCA(t)
-	p, addr, base := startTLSService(t, noAffinity, startBackend(t, "plain", "sa").row(), ca.issue(t, "site.example"), nil)
-	eventually(t, waitTimeout, func() error { _, err := readGreeting(addr, ca.clientConfig("site.example"), nil); return err })
-	open, err := dialTLS(addr, ca.clientConfig("site.example"), nil)
+	ca := harness.NewCA(t)
+	p, addr, base := startTLSService(t, harness.NoAffinity, harness.StartBackend(t, "plain", "sa").Row(), ca.Issue(t, "site.example"), nil)
+	harness.Eventually(t, harness.WaitTimeout, func() error { _, err := harness.ReadGreeting(addr, ca.ClientConfig("site.example"), nil); return err })
+	open, err := harness.DialTLS(addr, ca.ClientConfig("site.example"), nil)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer open.Close()
-	if _, err := open.r.ReadString('\n'); err != nil {
+	if _, err := open.R.ReadString('\n'); err != nil {
 		t.Fatal(err)
 	}
 
@@ -204,7 +206,7 @@ func TestCertificatesReplaced(t *testing.T) {
 			case <-pace.C:
 			}
 			all.Go(func() {
-				s, err := dialTLS(addr, ca.clientConfig("site.example"), nil)
+				s, err := harness.DialTLS(addr, ca.ClientConfig("site.example"), nil)
 				if err != nil {
 					select {
 					case failures <- err:
@@ -218,24 +220,24 @@ func TestCertificatesReplaced(t *testing.T) {
 			})
 		}
 	})
-	for range rounds(2, 10) {
-		next := ca.issue(t, "site.example")
-		overwrite(t, base+".crt", next.crt[:len(next.crt)/2])
-		eventually(t, waitTimeout, func() error {
+	for range harness.Rounds(2, 10) {
+		next := ca.Issue(t, "site.example")
+		harness.Overwrite(t, base+".crt", next.Crt[:len(next.Crt)/2])
+		harness.Eventually(t, harness.WaitTimeout, func() error {
 			if served.Load() == 0 {
 				return errors.New("nobody has come")
 			}
-			return p.log.checkLine("half-written")
+			return p.Log.CheckLine("half-written")
 		})
-		next.install(t, base)
+		next.Install(t, base)
 		began := time.Now()
-		eventually(t, waitTimeout, func() error {
-			if got := last.Load(); got != next.serial {
-				return fmt.Errorf("certificate %d is served, want %d", got, next.serial)
+		harness.Eventually(t, harness.WaitTimeout, func() error {
+			if got := last.Load(); got != next.Serial {
+				return fmt.Errorf("certificate %d is served, want %d", got, next.Serial)
 			}
 			return nil
 		})
-		if took := time.Since(began); took > convergeTimeout || isKindEnabled("long") && took > 5*time.Second {
+		if took := time.Since(began); took > harness.ConvergeTimeout || harness.IsKindEnabled("long") && took > 5*time.Second {
 			t.Errorf("the new certificate is served after %s", took)
 		}
 	}
@@ -247,7 +249,7 @@ func TestCertificatesReplaced(t *testing.T) {
 	default:
 		t.Logf("%d handshakes", served.Load())
 	}
-	if err := open.echo("still there?"); err != nil {
+	if err := open.Echo("still there?"); err != nil {
 		t.Errorf("a connection that was open: %v", err)
 	}
 }
@@ -257,27 +259,27 @@ func TestCertificatesReplaced(t *testing.T) {
 // timeout ends a connection as it does without TLS.
 func TestTerminateBreaks(t *testing.T) {
 	t.Parallel()
-	eachRelay(t, func(t *testing.T, relay string) {
-		ca := newTestCA(t)
+	harness.EachRelay(t, func(t *testing.T, relay string) {
+		ca := harness.NewCA(t)
 		heard := make(chan error, 1) // how the client's direction ended
-		backend := startHandler(t, func(c *net.TCPConn) {
+		backend := harness.StartHandler(t, func(c *net.TCPConn) {
 			first := make([]byte, 1)
 			if _, err := io.ReadFull(c, first); err != nil {
 				return
 			}
 			_, _ = io.WriteString(c, "half a mess")
 			if first[0] == 'r' {
-				resetConn(c)
+				harness.ResetConn(c)
 				return
 			}
 			_, err := io.ReadAll(c)
 			heard <- err
 		})
-		p, addr, _ := startTLSService(t, relay, backendRow("plain", "sa", backend), ca.issue(t, "site.example"), map[string]string{"sni": "site.example", "idle_timeout_secs": "1"})
-		open := func(first string) (*tlsConn, net.Conn) {
+		p, addr, _ := startTLSService(t, relay, harness.BackendRow("plain", "sa", backend), ca.Issue(t, "site.example"), map[string]string{"sni": "site.example", "idle_timeout_secs": "1"})
+		open := func(first string) (*harness.TLSConn, net.Conn) {
 			t.Helper()
 			var under net.Conn
-			s, err := dialTLS(addr, ca.clientConfig("site.example"), func(c net.Conn) net.Conn { under = c; return c })
+			s, err := harness.DialTLS(addr, ca.ClientConfig("site.example"), func(c net.Conn) net.Conn { under = c; return c })
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -285,35 +287,35 @@ func TestTerminateBreaks(t *testing.T) {
 			if _, err := io.WriteString(s, first); err != nil {
 				t.Fatal(err)
 			}
-			if _, err := io.ReadFull(s.r, make([]byte, len("half a"))); err != nil && first != "r" {
+			if _, err := io.ReadFull(s.R, make([]byte, len("half a"))); err != nil && first != "r" {
 				t.Fatal(err)
 			}
 			return s, under
 		}
 		s, _ := open("r")
-		if got, err := io.ReadAll(s.r); err == nil || !isRefusal(err) {
+		if got, err := io.ReadAll(s.R); err == nil || !isRefusal(err) {
 			t.Errorf("after the backend's reset %q, %v; want an error", got, err)
 		}
 
 		_, under := open("c")
-		resetConn(under.(*net.TCPConn))
+		harness.ResetConn(under.(*net.TCPConn))
 		select {
 		case err := <-heard:
 			if !errors.Is(err, syscall.ECONNRESET) {
 				t.Errorf("after the client's reset the backend reads %v, want a reset", err)
 			}
-		case <-time.After(waitTimeout):
+		case <-time.After(harness.WaitTimeout):
 			t.Error("the backend does not hear of the client's reset")
 		}
 
 		s, _ = open("i")
 		began := time.Now()
-		if _, err := io.ReadAll(s.r); err != nil && !isRefusal(err) {
+		if _, err := io.ReadAll(s.R); err != nil && !isRefusal(err) {
 			t.Errorf("a silent connection: %v", err)
 		}
 		if took := time.Since(began); took < 800*time.Millisecond || took > 10*time.Second {
 			t.Errorf("it ended after %s, want 1s", took)
 		}
-		p.waitForEnded(t, "idle_timeout", 1)
+		p.WaitForEnded(t, "idle_timeout", 1)
 	})
 }

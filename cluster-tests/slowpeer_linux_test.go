@@ -6,16 +6,18 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 )
 
 // mustPlay runs steps of a scenario. If one fails, it ends the test.
-func (s *stage) mustPlay(lines ...string) {
-	s.t.Helper()
-	steps, err := parseScript(strings.Join(lines, "\n"))
+func mustPlay(s *harness.Stage, lines ...string) {
+	s.T.Helper()
+	steps, err := harness.ParseScript(strings.Join(lines, "\n"))
 	if err != nil {
-		s.t.Fatal(err)
+		s.T.Fatal(err)
 	}
-	s.play(s.t.Name(), steps)
+	s.Play(s.T.Name(), steps)
 }
 
 // TestBadPeer: the links of one POP carry only 1,000 bytes a second, or its
@@ -25,55 +27,55 @@ func (s *stage) mustPlay(lines ...string) {
 func TestBadPeer(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
-		begin func(*stage) error
+		begin func(*harness.Stage) error
 		end   string
 	}{
-		"slow": {func(s *stage) error {
-			return s.links([]string{"eu", "from", "sa", "us"}, func(l *link) { l.rate = 1000 })
+		"slow": {func(s *harness.Stage) error {
+			return s.Links([]string{"eu", "from", "sa", "us"}, func(l *harness.Link) { l.Rate = 1000 })
 		}, "heal"},
-		"stopped": {func(s *stage) error { return s.runStep([]string{"pause", "eu"}) }, "resume eu"},
+		"stopped": {func(s *harness.Stage) error { return s.RunStep([]string{"pause", "eu"}) }, "resume eu"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			seed := seedOf(t)
-			s := newStage(t, newLoopback(t, seed, false), seed)
-			s.mustPlay("start 3", "backends", "serving", "writing", "writes 30", "write sa gone", "write us changed",
+			seed := harness.SeedOf(t)
+			s := harness.NewStage(t, harness.NewLoopback(t, seed, false), seed)
+			mustPlay(s, "start 3", "backends", "serving", "writing", "writes 30", "write sa gone", "write us changed",
 				"within 10s has all 'SELECT count(*) FROM backends WHERE id IN (''gone'', ''changed'')' 2")
-			before := s.latencies(time.Second)
-			memory := map[string]int{"sa": s.pops["sa"].residentMemory(t), "us": s.pops["us"].residentMemory(t)}
+			before := latenciesOf(s, time.Second)
+			memory := map[string]int{"sa": s.POPs["sa"].ResidentMemory(t), "us": s.POPs["us"].ResidentMemory(t)}
 			if err := c.begin(s); err != nil {
 				t.Fatal(err)
 			}
-			s.mustPlay("delete us gone", "write sa changed")
-			lasts := time.Duration(rounds(3, 60)) * time.Second
-			meanwhile := s.latencies(lasts)
+			mustPlay(s, "delete us gone", "write sa changed")
+			lasts := time.Duration(harness.Rounds(3, 60)) * time.Second
+			meanwhile := latenciesOf(s, lasts)
 			for name, had := range memory {
-				has := s.pops[name].residentMemory(t)
+				has := s.POPs[name].ResidentMemory(t)
 				t.Logf("%s: memory %d MB, after %s %d MB", name, had>>20, lasts, has>>20)
-				if has > had+64<<20 && !raceDetector {
+				if has > had+64<<20 && !harness.RaceDetector {
 					t.Errorf("the memory of %s grew from %d to %d MB", name, had>>20, has>>20)
 				}
 			}
-			t.Logf("from sa to us: before %s, beside the %s one %s", quantiles(before), name, quantiles(meanwhile))
-			if most := slices.Max(meanwhile); isKindEnabled("long") && most > time.Second || most > convergeTimeout {
+			t.Logf("from sa to us: before %s, beside the %s one %s", harness.Quantiles(before), name, harness.Quantiles(meanwhile))
+			if most := slices.Max(meanwhile); harness.IsKindEnabled("long") && most > time.Second || most > harness.ConvergeTimeout {
 				t.Errorf("a row took %s from sa to us", most)
 			}
-			s.mustPlay(c.end, "writes 20", "within 60s together", "quiet", "within 60s equal", "no-loss", "served")
-			s.mustPlay("has all 'SELECT count(*) FROM backends WHERE id=''gone''' 0")
+			mustPlay(s, c.end, "writes 20", "within 60s together", "quiet", "within 60s equal", "no-loss", "served")
+			mustPlay(s, "has all 'SELECT count(*) FROM backends WHERE id=''gone''' 0")
 		})
 	}
 }
 
-// latencies writes rows on the POP sa, one after the other for the time lasts,
+// latenciesOf writes rows on the POP sa, one after the other for the time lasts,
 // and returns how long each took to reach the POP us.
-func (s *stage) latencies(lasts time.Duration) (all []time.Duration) {
-	s.t.Helper()
-	w := newWatcher(s.t, s.pops["us"])
+func latenciesOf(s *harness.Stage, lasts time.Duration) (all []time.Duration) {
+	s.T.Helper()
+	w := newWatcher(s.T, s.POPs["us"])
 	for began := time.Now(); time.Since(began) < lasts; {
-		id := fmt.Sprintf("probe-%d", s.recorder.nextValue())
-		s.mustPlay("write sa " + id)
+		id := fmt.Sprintf("probe-%d", s.Recorder.NextValue())
+		mustPlay(s, "write sa "+id)
 		written := time.Now()
-		eventually(s.t, waitTimeout, func() error {
+		harness.Eventually(s.T, harness.WaitTimeout, func() error {
 			var n int
 			return w.db.QueryRow("SELECT 1 FROM backends WHERE id=?", id).Scan(&n)
 		})

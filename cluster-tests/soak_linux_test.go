@@ -10,12 +10,14 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 )
 
 // clientLoad simulates loadClients clients of a POP. Each opens one connection after
 // the other, at a fixed rate or as fast as it can.
 type clientLoad struct {
-	pop      *pop
+	pop      *harness.POP
 	served   atomic.Int64
 	failed   atomic.Int64
 	mu       sync.Mutex
@@ -68,7 +70,7 @@ func (l *clientLoad) run(rate float64, stop <-chan struct{}) {
 // ways.
 func (l *clientLoad) runClient(i int) error {
 	n := i % 5000
-	c, err := l.pop.dial(proxyHeader(2, fmt.Sprintf("200.160.%d.%d", n/250, 1+n%250)))
+	c, err := l.pop.Dial(harness.ProxyHeader(2, fmt.Sprintf("200.160.%d.%d", n/250, 1+n%250)))
 	if err != nil {
 		return err
 	}
@@ -124,12 +126,12 @@ func (h resourceUse) String() string {
 	return fmt.Sprintf("%.1f MB, %d descriptors, %d goroutines", float64(h.memory)/(1<<20), h.descriptors, h.goroutines)
 }
 
-// resourceUse returns the resource use of the POP's process. It asks the POP for
+// resourceUseOf returns the resource use of the POP's process. It asks the POP for
 // the number of goroutines, which needs an API token.
-func (p *pop) resourceUse(t testing.TB) (h resourceUse) {
+func resourceUseOf(t testing.TB, p *harness.POP) (h resourceUse) {
 	t.Helper()
-	h.memory, h.descriptors = p.residentMemory(t), p.descriptors(t)
-	body := p.mustRequest(t, "GET", "/debug/pprof/goroutine?debug=1", "").body
+	h.memory, h.descriptors = p.ResidentMemory(t), p.Descriptors(t)
+	body := p.MustRequest(t, "GET", "/debug/pprof/goroutine?debug=1", "").Body
 	if _, err := fmt.Sscanf(body, "goroutine profile: total %d", &h.goroutines); err != nil {
 		t.Fatalf("number of goroutines in %.100q: %v", body, err)
 	}
@@ -163,7 +165,7 @@ func expectNoGrowth(t *testing.T, when string, from, to resourceUse) {
 //
 //	EDGEPROXY_TEST=soak go test ./cluster-tests -run Soak -timeout 90m -minutes 30
 func TestSoak(t *testing.T) {
-	skipUnlessEnabled(t, "soak")
+	harness.SkipUnlessEnabled(t, "soak")
 	lasts := 30 * time.Minute
 	if *nemesisMinutes > 0 {
 		lasts = time.Duration(*nemesisMinutes * float64(time.Minute))
@@ -180,27 +182,27 @@ func testSoak(t *testing.T, lasts time.Duration, env ...string) {
 	echo := func(c *net.TCPConn) {
 		_, _ = io.CopyBuffer(struct{ io.Writer }{c}, struct{ io.Reader }{c}, make([]byte, 16<<10))
 	}
-	rows := []row{backendRow("sa-1", "sa", startHandler(t, echo)), backendRow("us-1", "us", startHandler(t, echo)), backendRow("sa-2", "sa", startHandler(t, echo))}
-	env = append(slices.Concat(env, trustProxyHeaders), noHealthChecks, "EDGEPROXY_LOG_LEVEL=info", "EDGEPROXY_API_TOKEN=soak")
-	p := newPOP(t, env...)
-	p.token = "soak"
-	p.seed(t, rows...)
-	p.start(t)
+	rows := []harness.Row{harness.BackendRow("sa-1", "sa", harness.StartHandler(t, echo)), harness.BackendRow("us-1", "us", harness.StartHandler(t, echo)), harness.BackendRow("sa-2", "sa", harness.StartHandler(t, echo))}
+	env = append(slices.Concat(env, harness.TrustProxyHeaders), harness.NoHealthChecks, "EDGEPROXY_LOG_LEVEL=info", "EDGEPROXY_API_TOKEN=soak")
+	p := harness.NewPOP(t, env...)
+	p.Token = "soak"
+	p.Seed(t, rows...)
+	p.Start(t)
 	l := &clientLoad{pop: p}
 	most := l.runFor(0, max(5*time.Second, min(lasts/10, 15*time.Second)), nil)
-	p.waitForNoConnections(t)
-	rested := p.resourceUse(t)
+	p.WaitForNoConnections(t)
+	rested := resourceUseOf(t, p)
 
 	var samples []resourceUse
 	served := l.runFor(0.6*most, lasts, func() {
 		const parts = 60
 		for range parts {
 			<-time.After(lasts / parts)
-			samples = append(samples, p.resourceUse(t))
+			samples = append(samples, resourceUseOf(t, p))
 		}
 	})
-	p.waitForNoConnections(t)
-	after := p.resourceUse(t)
+	p.WaitForNoConnections(t)
+	after := resourceUseOf(t, p)
 	third := len(samples) / 3
 	early, late := medianUse(samples[:third]), medianUse(samples[2*third:])
 	t.Logf("%.0f connections a second for %v, %d in all, of at most %.0f", served, lasts, l.served.Load(), most)

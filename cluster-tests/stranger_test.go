@@ -1,59 +1,50 @@
 package clustertests
 
 import (
-	"fmt"
 	"strings"
 	"testing"
 
 	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 )
-
-// checkAlone returns an error unless the POP sees no member but itself.
-func (p *pop) checkAlone() error {
-	members, err := getJSON[[]api.Member](p, "members")
-	if err == nil && len(members) != 1 {
-		err = fmt.Errorf("%s sees %d members", p.Node, len(members))
-	}
-	return err
-}
 
 // TestWrongKey: a POP with another cluster key, or with none, does not get into
 // a mesh. Neither side gets the other's members or rows.
 func TestWrongKey(t *testing.T) {
 	t.Parallel()
-	m := newMesh(t, 2)
-	m.pops[0].sql(t, insertSQL(backendRow("ours", "sa", refusingAddr(t))))
-	waitForEqualRows(t, convergeTimeout, m.pops...)
+	m := harness.NewMesh(t, 2)
+	m.POPs[0].SQL(t, harness.InsertSQL(harness.BackendRow("ours", "sa", harness.RefusingAddr(t))))
+	harness.WaitForEqualRows(t, harness.ConvergeTimeout, m.POPs...)
 	for name, env := range map[string][]string{
-		"another key": {"EDGEPROXY_CLUSTER_KEY=" + newKey()},
+		"another key": {"EDGEPROXY_CLUSTER_KEY=" + harness.NewKey()},
 		"no key":      {"EDGEPROXY_CLUSTER_KEY=", "EDGEPROXY_INSECURE=true"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			s := newPOP(t, append([]string{"EDGEPROXY_JOIN=" + m.seedAddr()}, env...)...)
-			s.seed(t, backendRow("theirs", "sa", refusingAddr(t)))
-			s.start(t) // it has rows, and serves them
+			s := harness.NewPOP(t, append([]string{"EDGEPROXY_JOIN=" + m.SeedAddr()}, env...)...)
+			s.Seed(t, harness.BackendRow("theirs", "sa", harness.RefusingAddr(t)))
+			s.Start(t) // it has rows, and serves them
 			for _, log := range []struct {
-				of    *pop
+				of    *harness.POP
 				words []string
-			}{{s, []string{`"level":"warn"`, "waiting to join", m.seedAddr(), "key"}}, {m.pops[0], []string{`"level":"warn"`, "no installed keys could decrypt"}}} {
-				eventually(t, waitTimeout, func() error { return log.of.log.checkLine(log.words...) })
+			}{{s, []string{`"level":"warn"`, "waiting to join", m.SeedAddr(), "key"}}, {m.POPs[0], []string{`"level":"warn"`, "no installed keys could decrypt"}}} {
+				harness.Eventually(t, harness.WaitTimeout, func() error { return log.of.Log.CheckLine(log.words...) })
 			}
-			if st := s.status(t); !strings.Contains(st.Waiting, m.seedAddr()) {
+			if st := s.Status(t); !strings.Contains(st.Waiting, m.SeedAddr()) {
 				t.Errorf("status of the stranger waits for %q", st.Waiting)
 			}
-			if err := s.checkAlone(); err != nil {
+			if err := s.CheckAlone(); err != nil {
 				t.Error(err)
 			}
-			waitForMesh(t, m.pops...)
-			for _, p := range m.pops {
-				if members, err := getJSON[[]api.Member](p, "members"); err != nil || len(members) != 2 {
+			harness.WaitForMesh(t, m.POPs...)
+			for _, p := range m.POPs {
+				if members, err := harness.GetJSON[[]api.Member](p, "members"); err != nil || len(members) != 2 {
 					t.Errorf("%s has %d members, %v", p.Node, len(members), err)
 				}
-				expectLines(t, "the rows of "+p.Node, p.sql(t, "SELECT id FROM backends"), "ours")
+				harness.ExpectLines(t, "the rows of "+p.Node, p.SQL(t, "SELECT id FROM backends"), "ours")
 			}
-			expectLines(t, "the stranger's rows", s.sql(t, "SELECT id FROM backends"), "theirs")
-			for _, secret := range []string{m.key, s.setting("EDGEPROXY_CLUSTER_KEY"), m.pops[0].Node, m.pops[1].Node} {
-				if secret != "" && strings.Contains(s.log.String(), secret) {
+			harness.ExpectLines(t, "the stranger's rows", s.SQL(t, "SELECT id FROM backends"), "theirs")
+			for _, secret := range []string{m.Key, s.Setting("EDGEPROXY_CLUSTER_KEY"), m.POPs[0].Node, m.POPs[1].Node} {
+				if secret != "" && strings.Contains(s.Log.String(), secret) {
 					t.Errorf("the stranger's log holds %q", secret)
 				}
 			}
@@ -65,26 +56,26 @@ func TestWrongKey(t *testing.T) {
 // that names the id. The first one goes on undisturbed.
 func TestTwin(t *testing.T) {
 	t.Parallel()
-	m := planMesh(t, 2)
-	m.pops[1].setEnv("EDGEPROXY_NODE_ID", "us-east")
-	m.start(t)
-	m.pops[1].sql(t, insertSQL(backendRow("ours", "sa", refusingAddr(t))))
-	waitForEqualRows(t, convergeTimeout, m.pops...)
-	open := m.pops[1].PopFile
+	m := harness.PlanMesh(t, 2)
+	m.POPs[1].SetEnv("EDGEPROXY_NODE_ID", "us-east")
+	m.Start(t)
+	m.POPs[1].SQL(t, harness.InsertSQL(harness.BackendRow("ours", "sa", harness.RefusingAddr(t))))
+	harness.WaitForEqualRows(t, harness.ConvergeTimeout, m.POPs...)
+	open := m.POPs[1].PopFile
 
-	twin := m.add(t, "EDGEPROXY_NODE_ID=us-east")
-	m.pops = m.pops[:2]
-	twin.launch(t)
-	if code := twin.wait(t, waitTimeout); code != 1 {
+	twin := m.Add(t, "EDGEPROXY_NODE_ID=us-east")
+	m.POPs = m.POPs[:2]
+	twin.Launch(t)
+	if code := twin.Wait(t, harness.WaitTimeout); code != 1 {
 		t.Errorf("the second us-east ended with %d, want 1", code)
 	}
-	twin.expectLog(t, "edgeproxy: ", "us-east", "another live node", "EDGEPROXY_NODE_ID")
-	if err := m.pops[1].findAddresses(); err != nil || m.pops[1].PopFile != open {
-		t.Errorf("the first us-east: %v, %+v", err, m.pops[1].PopFile)
+	twin.ExpectLog(t, "edgeproxy: ", "us-east", "another live node", "EDGEPROXY_NODE_ID")
+	if err := m.POPs[1].FindAddresses(); err != nil || m.POPs[1].PopFile != open {
+		t.Errorf("the first us-east: %v, %+v", err, m.POPs[1].PopFile)
 	}
-	waitForMesh(t, m.pops...)
-	waitForEqualRows(t, convergeTimeout, m.pops...)
-	checkReplication(t, "after", m.pops...)
+	harness.WaitForMesh(t, m.POPs...)
+	harness.WaitForEqualRows(t, harness.ConvergeTimeout, m.POPs...)
+	harness.CheckReplication(t, "after", m.POPs...)
 }
 
 // TestTakenOver: a new machine with the name of a POP that is down has another
@@ -92,43 +83,43 @@ func TestTwin(t *testing.T) {
 // the old POP.
 func TestTakenOver(t *testing.T) {
 	t.Parallel()
-	m := planMesh(t, 3)
-	m.pops[2].setEnv("EDGEPROXY_NODE_ID", "eu-west")
-	m.start(t)
-	m.pops[0].sql(t, insertSQL(backendRow("ours", "sa", refusingAddr(t))))
-	waitForEqualRows(t, convergeTimeout, m.pops...)
-	m.pops[2].kill(t)
-	m.pops = m.pops[:2]
-	for _, p := range m.pops {
-		eventually(t, waitTimeout, func() error { return p.checkMember("eu-west", "failed") })
+	m := harness.PlanMesh(t, 3)
+	m.POPs[2].SetEnv("EDGEPROXY_NODE_ID", "eu-west")
+	m.Start(t)
+	m.POPs[0].SQL(t, harness.InsertSQL(harness.BackendRow("ours", "sa", harness.RefusingAddr(t))))
+	harness.WaitForEqualRows(t, harness.ConvergeTimeout, m.POPs...)
+	m.POPs[2].Kill(t)
+	m.POPs = m.POPs[:2]
+	for _, p := range m.POPs {
+		harness.Eventually(t, harness.WaitTimeout, func() error { return p.CheckMember("eu-west", "failed") })
 	}
 
-	other := m.add(t, "EDGEPROXY_NODE_ID=eu-west")
-	m.pops = m.pops[:2]
-	other.seed(t, backendRow("theirs", "sa", refusingAddr(t)))
-	other.launch(t)
-	for _, p := range m.pops {
-		eventually(t, waitTimeout, func() error { return p.log.checkLine("eu-west", "another key", "members forget") })
+	other := m.Add(t, "EDGEPROXY_NODE_ID=eu-west")
+	m.POPs = m.POPs[:2]
+	other.Seed(t, harness.BackendRow("theirs", "sa", harness.RefusingAddr(t)))
+	other.Launch(t)
+	for _, p := range m.POPs {
+		harness.Eventually(t, harness.WaitTimeout, func() error { return p.Log.CheckLine("eu-west", "another key", "members forget") })
 	}
-	eventually(t, waitTimeout, func() error { return other.log.checkLine("another key") })
-	for _, p := range m.pops {
-		expectLines(t, "the rows of "+p.Node, p.sql(t, "SELECT id FROM backends"), "ours")
+	harness.Eventually(t, harness.WaitTimeout, func() error { return other.Log.CheckLine("another key") })
+	for _, p := range m.POPs {
+		harness.ExpectLines(t, "the rows of "+p.Node, p.SQL(t, "SELECT id FROM backends"), "ours")
 	}
-	expectLines(t, "its rows", other.sql(t, "SELECT id FROM backends"), "theirs")
+	harness.ExpectLines(t, "its rows", other.SQL(t, "SELECT id FROM backends"), "theirs")
 
 	// The log says to run "members forget". The mesh may refuse that while the
 	// new POP runs, because the name is alive; then the new POP is stopped
 	// first.
-	code, _, errs := m.pops[0].run(t, "members", "forget", "eu-west")
+	code, _, errs := m.POPs[0].Run(t, "members", "forget", "eu-west")
 	if code != 0 {
 		t.Logf("while the other one runs: members forget: %d %s", code, errs)
-		other.kill(t)
-		eventually(t, waitTimeout, func() error { return m.pops[0].runCommand("members", "forget", "eu-west") })
-		other.launch(t)
+		other.Kill(t)
+		harness.Eventually(t, harness.WaitTimeout, func() error { return m.POPs[0].RunCommand("members", "forget", "eu-west") })
+		other.Launch(t)
 	}
-	m.pops = append(m.pops, other)
-	other.waitFor(t, func() error { return nil })
-	waitForMesh(t, m.pops...)
-	waitForResult(t, "SELECT id FROM backends ORDER BY id", "ours\ntheirs", m.pops...)
-	checkReplication(t, "after", m.pops...)
+	m.POPs = append(m.POPs, other)
+	other.WaitFor(t, func() error { return nil })
+	harness.WaitForMesh(t, m.POPs...)
+	harness.WaitForResult(t, "SELECT id FROM backends ORDER BY id", "ours\ntheirs", m.POPs...)
+	harness.CheckReplication(t, "after", m.POPs...)
 }

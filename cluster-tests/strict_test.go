@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"sync"
 	"testing"
+
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 )
 
 // TestStrictLimits: three POPs open 210 connections at the same time to a
@@ -12,32 +14,32 @@ import (
 // and has restarted.
 func TestStrictLimits(t *testing.T) {
 	t.Parallel()
-	b := startBackend(t, "a", "sa")
-	a := b.row()
-	a.hard = 100
-	m := planMesh(t, 3, noHealthChecks, "EDGEPROXY_STRICT_LIMITS=on")
-	m.pops[0].seed(t, a)
-	m.start(t)
-	for _, p := range m.pops {
-		eventually(t, convergeTimeout, func() error { return p.checkBackend("", "a") }) // it knows the backend, and the POP that grants rights
-		p.waitForNoConnections(t)
+	b := harness.StartBackend(t, "a", "sa")
+	a := b.Row()
+	a.Hard = 100
+	m := harness.PlanMesh(t, 3, harness.NoHealthChecks, "EDGEPROXY_STRICT_LIMITS=on")
+	m.POPs[0].Seed(t, a)
+	m.Start(t)
+	for _, p := range m.POPs {
+		harness.Eventually(t, harness.ConvergeTimeout, func() error { return p.CheckBackend("", "a") }) // it knows the backend, and the POP that grants rights
+		p.WaitForNoConnections(t)
 	}
 
-	var open []*clientConn
+	var open []*harness.ClientConn
 	giveBack := func() {
 		for _, v := range open {
 			v.Close()
 		}
-		for _, p := range m.pops {
-			p.waitForNoConnections(t)
+		for _, p := range m.POPs {
+			p.WaitForNoConnections(t)
 		}
 	}
-	eventually(t, 2*convergeTimeout, func() error { // a client waits a second for a right, which may be too short on a busy machine
+	harness.Eventually(t, 2*harness.ConvergeTimeout, func() error { // a client waits a second for a right, which may be too short on a busy machine
 		giveBack()
 		if n := b.Open(); n != 0 {
 			return fmt.Errorf("the backend has %d connections, want none before the next try", n)
 		}
-		open = openBurst(t, 70, m.pops...)
+		open = openBurst(t, 70, m.POPs...)
 		n := b.Open()
 		if len(open) == 100 && n == 100 {
 			return nil
@@ -48,15 +50,15 @@ func TestStrictLimits(t *testing.T) {
 		}
 		return err
 	})
-	for i, p := range m.pops {
-		if _, refused := p.holdConnections(t, 1); refused != 1 {
+	for i, p := range m.POPs {
+		if _, refused := p.HoldConnections(t, 1); refused != 1 {
 			t.Errorf("POP %d let one through beyond the limit", i)
 		}
 	}
 
 	giveBack() // so that one POP can get all rights
-	last := m.pops[2]
-	eventually(t, 2*convergeTimeout, func() error { // as above
+	last := m.POPs[2]
+	harness.Eventually(t, 2*harness.ConvergeTimeout, func() error { // as above
 		got := openBurst(t, 100, last)
 		if len(got) == 100 {
 			return nil
@@ -69,13 +71,13 @@ func TestStrictLimits(t *testing.T) {
 
 	// The connections of a killed process end with it. Once it has restarted,
 	// other POPs can get its rights.
-	last.kill(t)
-	last.start(t)
-	eventually(t, 2*convergeTimeout, func() error {
+	last.Kill(t)
+	last.Start(t)
+	harness.Eventually(t, 2*harness.ConvergeTimeout, func() error {
 		if n := b.Open(); n != 0 {
 			return fmt.Errorf("the backend has %d connections", n)
 		}
-		got := openBurst(t, 70, m.pops...)
+		got := openBurst(t, 70, m.POPs...)
 		if n := b.Open(); n > 100 {
 			t.Errorf("%d connections after a POP came back", n)
 		}
@@ -91,13 +93,13 @@ func TestStrictLimits(t *testing.T) {
 
 // openBurst opens n connections at each of the POPs, all at the same time. It
 // returns those that got through, which stay open.
-func openBurst(t *testing.T, n int, pops ...*pop) (open []*clientConn) {
+func openBurst(t *testing.T, n int, pops ...*harness.POP) (open []*harness.ClientConn) {
 	t.Helper()
 	var mu sync.Mutex
 	var all sync.WaitGroup
 	for _, p := range pops {
 		all.Go(func() {
-			got, _ := p.holdConnections(t, n)
+			got, _ := p.HoldConnections(t, n)
 			mu.Lock()
 			defer mu.Unlock()
 			open = append(open, got...)

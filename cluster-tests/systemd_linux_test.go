@@ -9,6 +9,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 )
 
 // TestSystemd: for a service with Type=notify and WatchdogSec, the POP reports
@@ -17,11 +19,11 @@ import (
 func TestSystemd(t *testing.T) {
 	t.Parallel()
 	path, hears := notifySocket(t)
-	p := startPOP(t, nil, "NOTIFY_SOCKET="+path)
+	p := harness.StartPOP(t, nil, "NOTIFY_SOCKET="+path)
 	hears("READY=1")
 	hears("WATCHDOG=1")
 	hears("WATCHDOG=1")
-	p.stop(t)
+	p.Stop(t)
 	hears("STOPPING=1")
 }
 
@@ -31,9 +33,9 @@ func TestSystemd(t *testing.T) {
 func TestSystemdUpgrade(t *testing.T) {
 	t.Parallel()
 	path, hears := notifySocket(t)
-	p := startPOP(t, nil, "NOTIFY_SOCKET="+path)
+	p := harness.StartPOP(t, nil, "NOTIFY_SOCKET="+path)
 	hears("READY=1")
-	p.upgrade(t)
+	p.Upgrade(t)
 	hears(fmt.Sprintf("MAINPID=%d", p.PID), "STOPPING=1")
 	hears("WATCHDOG=1", "STOPPING=1")
 	if err := syscall.Kill(p.PID, syscall.SIGTERM); err != nil {
@@ -53,7 +55,7 @@ func notifySocket(t *testing.T) (path string, hears func(want string, never ...s
 	t.Cleanup(func() { ln.Close() })
 	return path, func(want string, never ...string) {
 		t.Helper()
-		_ = ln.SetReadDeadline(time.Now().Add(waitTimeout))
+		_ = ln.SetReadDeadline(time.Now().Add(harness.WaitTimeout))
 		buf := make([]byte, 4096)
 		for got := ""; ; {
 			n, err := ln.Read(buf)

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 )
 
 // TestThirtyPOPs: 800 rows, 20 to a transaction, are written on random POPs of
@@ -18,16 +19,16 @@ import (
 // pairs of row and POP, the row is in the POP's file within two seconds after
 // sqlite3 was started. Ten seconds after the last write all POPs are equal.
 func TestThirtyPOPs(t *testing.T) {
-	skipUnlessEnabled(t, "long") // not parallel, because it needs the whole machine
+	harness.SkipUnlessEnabled(t, "long") // not parallel, because it needs the whole machine
 	const pops, transactions, each = 30, 40, 20
-	r := newRand(t)
-	m := planMesh(t, 1, noHealthChecks, "EDGEPROXY_LOG_LEVEL=info")
-	m.pops[0].start(t)
-	for len(m.pops) < pops {
-		p := m.add(t, noHealthChecks, "EDGEPROXY_LOG_LEVEL=info", "EDGEPROXY_JOIN="+m.randomSeeds(r, 3))
-		p.start(t)
+	r := harness.NewRand(t)
+	m := harness.PlanMesh(t, 1, harness.NoHealthChecks, "EDGEPROXY_LOG_LEVEL=info")
+	m.POPs[0].Start(t)
+	for len(m.POPs) < pops {
+		p := m.Add(t, harness.NoHealthChecks, "EDGEPROXY_LOG_LEVEL=info", "EDGEPROXY_JOIN="+randomSeeds(m, r, 3))
+		p.Start(t)
 	}
-	waitForMesh(t, m.pops...)
+	harness.WaitForMesh(t, m.POPs...)
 
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()
@@ -35,53 +36,53 @@ func TestThirtyPOPs(t *testing.T) {
 	defer all.Wait()
 	defer stop()
 	seen := make([]map[string]time.Time, pops)
-	for i, p := range m.pops {
+	for i, p := range m.POPs {
 		seen[i] = map[string]time.Time{}
 		w := newWatcher(t, p)
 		all.Go(func() { w.recordArrivals(ctx, seen[i], transactions*each) })
 	}
 	written := map[string]time.Time{}
 	for n := range transactions {
-		var rows []row
+		var rows []harness.Row
 		began := time.Now()
 		for i := range each {
-			x := backendRow(fmt.Sprintf("row-%02d-%02d", n, i), "sa", refusingAddr(t))
-			x.healthy = 0
-			written[x.id] = began
+			x := harness.BackendRow(fmt.Sprintf("row-%02d-%02d", n, i), "sa", harness.RefusingAddr(t))
+			x.Healthy = 0
+			written[x.ID] = began
 			rows = append(rows, x)
 		}
-		m.pops[r.IntN(pops)].sql(t, insertSQL(rows...))
+		m.POPs[r.IntN(pops)].SQL(t, harness.InsertSQL(rows...))
 	}
 	last := time.Now()
-	if err := waitFor(convergeTimeout, func() error { return checkDigests(m.pops...) }); err != nil {
-		t.Errorf("%v%s", err, states(m.pops...))
+	if err := harness.WaitFor(harness.ConvergeTimeout, func() error { return checkDigests(m.POPs...) }); err != nil {
+		t.Errorf("%v%s", err, harness.States(m.POPs...))
 	}
 	equal := time.Since(last)
-	waitForEqualRows(t, waitTimeout, m.pops...) // reading thirty files takes longer than replication to them
+	harness.WaitForEqualRows(t, harness.WaitTimeout, m.POPs...) // reading thirty files takes longer than replication to them
 	all.Wait()
 
 	var took []time.Duration
-	for i := range m.pops {
+	for i := range m.POPs {
 		for id, began := range written {
 			at, arrived := seen[i][id]
 			if !arrived {
-				t.Fatalf("%s never had %s", m.pops[i].Node, id)
+				t.Fatalf("%s never had %s", m.POPs[i].Node, id)
 			}
 			took = append(took, at.Sub(began))
 		}
 	}
 	slices.Sort(took)
-	t.Logf("rows on %d POPs: %s; written within %s; all equal %s after the last", pops, quantiles(took), last.Sub(written["row-00-00"]).Round(time.Millisecond), equal.Round(time.Millisecond))
+	t.Logf("rows on %d POPs: %s; written within %s; all equal %s after the last", pops, harness.Quantiles(took), last.Sub(written["row-00-00"]).Round(time.Millisecond), equal.Round(time.Millisecond))
 	if p99 := took[len(took)*99/100]; p99 > 2*time.Second {
 		t.Errorf("p99 is %s, want at most 2 s", p99)
 	}
 }
 
 // checkDigests returns an error unless all POPs report the same digest.
-func checkDigests(pops ...*pop) error {
+func checkDigests(pops ...*harness.POP) error {
 	digest := ""
 	for _, p := range pops {
-		st, err := getJSON[api.Status](p, "status")
+		st, err := harness.GetJSON[api.Status](p, "status")
 		if err != nil {
 			return err
 		}
@@ -95,11 +96,11 @@ func checkDigests(pops ...*pop) error {
 
 // randomSeeds returns the gossip addresses of n random POPs of the mesh, or of all if
 // there are fewer.
-func (m *mesh) randomSeeds(r *rand.Rand, n int) string {
+func randomSeeds(m *harness.Mesh, r *rand.Rand, n int) string {
 	var addrs []string
-	for _, i := range r.Perm(len(m.pops)) {
+	for _, i := range r.Perm(len(m.POPs)) {
 		if len(addrs) < n {
-			addrs = append(addrs, m.pops[i].setting("EDGEPROXY_GOSSIP_ADDR"))
+			addrs = append(addrs, m.POPs[i].Setting("EDGEPROXY_GOSSIP_ADDR"))
 		}
 	}
 	return strings.Join(addrs, ",")
@@ -120,6 +121,6 @@ func (w *watcher) recordArrivals(ctx context.Context, seen map[string]time.Time,
 		if rows != nil {
 			rows.Close()
 		}
-		waitUntil(ctx, now.Add(4*poll))
+		harness.WaitUntil(ctx, now.Add(4*harness.Poll))
 	}
 }

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 )
 
 // TestReadToken: a read-only token is valid on all POPs and cannot change
@@ -15,26 +17,26 @@ import (
 // were opened with it end.
 func TestReadToken(t *testing.T) {
 	t.Parallel()
-	m := planMesh(t, 2, "EDGEPROXY_API_TOKEN=correct-horse-battery-staple")
-	a, b := m.pops[0], m.pops[1]
-	a.token, b.token = "correct-horse-battery-staple", "correct-horse-battery-staple"
-	m.start(t)
-	code, secret, errs := a.run(t, "token", "add", "prometheus")
+	m := harness.PlanMesh(t, 2, "EDGEPROXY_API_TOKEN=correct-horse-battery-staple")
+	a, b := m.POPs[0], m.POPs[1]
+	a.Token, b.Token = "correct-horse-battery-staple", "correct-horse-battery-staple"
+	m.Start(t)
+	code, secret, errs := a.Run(t, "token", "add", "prometheus")
 	if secret = strings.TrimSpace(secret); code != 0 || secret == "" {
 		t.Fatalf("%d %s", code, errs)
 	}
-	if code, _, errs := b.run(t, "token", "add", "prometheus"); code != 1 || !strings.Contains(errs, "exists") {
+	if code, _, errs := b.Run(t, "token", "add", "prometheus"); code != 1 || !strings.Contains(errs, "exists") {
 		t.Errorf("a second token of that name: %d %s", code, errs)
 	}
 	answers := func(method, path, body string, want int) error {
-		b.token = secret
-		defer func() { b.token = "correct-horse-battery-staple" }()
-		if got := b.mustRequest(t, method, path, body); got.code != want {
+		b.Token = secret
+		defer func() { b.Token = "correct-horse-battery-staple" }()
+		if got := b.MustRequest(t, method, path, body); got.Code != want {
 			return fmt.Errorf("%s %s: %+v, want %d", method, path, got, want)
 		}
 		return nil
 	}
-	eventually(t, convergeTimeout, func() error { return answers("GET", "/metrics", "", 200) })
+	harness.Eventually(t, harness.ConvergeTimeout, func() error { return answers("GET", "/metrics", "", 200) })
 	for request, want := range map[string]int{
 		"GET /api/v1/status": 200, "GET /api/v1/backends": 200, "GET /api/v1/explain?client=8.8.8.8": 200, "GET /api/v1/hour": 200,
 		"GET /api/v1/backup": 403, "GET /api/v1/query?sql=SELECT+1": 403, "GET /api/v1/tokens": 403, "GET /api/v1/keys": 403, "GET /debug/pprof/heap": 403,
@@ -45,15 +47,15 @@ func TestReadToken(t *testing.T) {
 			t.Error(err)
 		}
 	}
-	if out := a.sql(t, "SELECT * FROM tokens"); strings.Contains(out, secret) || !strings.Contains(out, "prometheus") {
+	if out := a.SQL(t, "SELECT * FROM tokens"); strings.Contains(out, secret) || !strings.Contains(out, "prometheus") {
 		t.Errorf("the table has %s", out)
 	}
 	stream := watchWith(t, b, secret)
-	if code, _, errs := a.run(t, "token", "revoke", "prometheus"); code != 0 {
+	if code, _, errs := a.Run(t, "token", "revoke", "prometheus"); code != 0 {
 		t.Fatal(errs)
 	}
-	eventually(t, convergeTimeout, func() error { return answers("GET", "/metrics", "", 401) })
-	if code, _, errs := b.run(t, "backend", "add", "later", "--region", "us", "--addr", "127.0.0.1:9"); code != 0 {
+	harness.Eventually(t, harness.ConvergeTimeout, func() error { return answers("GET", "/metrics", "", 401) })
+	if code, _, errs := b.Run(t, "backend", "add", "later", "--region", "us", "--addr", "127.0.0.1:9"); code != 0 {
 		t.Fatal(errs)
 	}
 	rest, err := io.ReadAll(stream) // the POP ends it
@@ -64,7 +66,7 @@ func TestReadToken(t *testing.T) {
 
 // watchWith opens the stream of changes at a POP with a token. It brings
 // changes from now on, and ends with the test or after a minute.
-func watchWith(t *testing.T, p *pop, token string) io.Reader {
+func watchWith(t *testing.T, p *harness.POP, token string) io.Reader {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	t.Cleanup(cancel)

@@ -12,63 +12,15 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 )
-
-// upgrade runs "edgeproxy upgrade". Afterwards another process serves, which
-// ends with the test.
-func (p *pop) upgrade(t testing.TB) {
-	t.Helper()
-	code, out, stderr := p.run(t, "upgrade", "--api", p.apiAddr())
-	if code != 0 {
-		t.Fatalf("upgrade ended with %d: %s%s", code, out, stderr)
-	}
-	p.followUpgrade(t)
-}
-
-// followUpgrade updates p to the process that serves after an upgrade, and ends the
-// test if that is still the old one.
-func (p *pop) followUpgrade(t testing.TB) {
-	t.Helper()
-	old := p.PID
-	st := p.status(t)
-	if st.PID == old || st.PID == 0 {
-		t.Fatalf("process %d serves, which did before", st.PID)
-	}
-	if err := p.findAddressesOf(st.PID); err != nil {
-		t.Error(err)
-	}
-	pid := st.PID
-	t.Cleanup(func() { // not started by this process, so it is polled and not waited for
-		_ = syscall.Kill(pid, syscall.SIGTERM)
-		for end := time.Now().Add(secondSignalDelay); isRunning(pid) && time.Now().Before(end); <-time.After(10 * time.Millisecond) {
-		}
-		_ = syscall.Kill(pid, syscall.SIGTERM)
-		eventually(t, waitTimeout, func() error {
-			if isRunning(pid) {
-				return fmt.Errorf("process %d does not end", pid)
-			}
-			return nil
-		})
-	})
-}
-
-// isRunning reports whether there is such a process. Zombies do not count: in a
-// container without an init they stay.
-func isRunning(pid int) bool {
-	if syscall.Kill(pid, 0) != nil {
-		return false
-	}
-	stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
-	return err != nil || !strings.Contains(string(stat), ") Z ")
-}
 
 // startConnecting opens connections without a pause, each for one exchange, until end is
 // called. end returns the first failure. There are at least a hundred
 // connections, also on a machine on which an upgrade takes no time.
-func (p *pop) startConnecting(clients int) (end func() error) {
+func startConnecting(p *harness.POP, clients int) (end func() error) {
 	var (
 		all    sync.WaitGroup
 		visits atomic.Int64
@@ -78,9 +30,9 @@ func (p *pop) startConnecting(clients int) (end func() error) {
 	for range clients {
 		all.Go(func() {
 			for !over.Load() || visits.Load() < 100 {
-				v, err := p.dialBackend("")
+				v, err := p.DialBackend("")
 				if err == nil {
-					err = v.echo("hello")
+					err = v.Echo("hello")
 					_ = v.SetLinger(0) // a reset, so that none of so many stays in TIME_WAIT
 					v.Close()
 				}
@@ -107,21 +59,21 @@ func (p *pop) startConnecting(clients int) (end func() error) {
 func TestUpgrade(t *testing.T) {
 	t.Parallel()
 	const lasting = 500
-	rows := startBackends(t, "sa")
-	p := startPOP(t, rows, noAffinity, "EDGEPROXY_NODE_ID=up", noHealthChecks)
-	other := newPOP(t, noAffinity, "EDGEPROXY_NODE_ID=other", noHealthChecks)
-	other.setEnv("EDGEPROXY_JOIN", p.Gossip)
-	other.start(t)
-	kept, err := p.openMany(lasting)
-	defer closeAll(kept)
+	rows := harness.StartBackends(t, "sa")
+	p := harness.StartPOP(t, rows, harness.NoAffinity, "EDGEPROXY_NODE_ID=up", harness.NoHealthChecks)
+	other := harness.NewPOP(t, harness.NoAffinity, "EDGEPROXY_NODE_ID=other", harness.NoHealthChecks)
+	other.SetEnv("EDGEPROXY_JOIN", p.Gossip)
+	other.Start(t)
+	kept, err := p.OpenMany(lasting)
+	defer harness.CloseAll(kept)
 	if err != nil {
 		t.Fatal(err)
 	}
-	id := rows[0].id
+	id := rows[0].ID
 	counted := func(n int64) {
 		t.Helper()
-		eventually(t, waitTimeout, func() error {
-			b, err := other.backendInfo(id)
+		harness.Eventually(t, harness.WaitTimeout, func() error {
+			b, err := other.BackendInfo(id)
 			if err == nil && b.Connections != n {
 				err = fmt.Errorf("the other POP counts %d connections of %s, want %d", b.Connections, id, n)
 			}
@@ -129,32 +81,32 @@ func TestUpgrade(t *testing.T) {
 		})
 	}
 	counted(lasting)
-	end := p.startConnecting(4)
+	end := startConnecting(p, 4)
 	first := p.PID
 	for range 3 {
-		p.upgrade(t)
-		kept = append(kept, p.connectToBackend(t, "")) // so that each process has one
+		p.Upgrade(t)
+		kept = append(kept, p.ConnectToBackend(t, "")) // so that each process has one
 	}
 	if err := end(); err != nil {
 		t.Error(err)
 	}
 	counted(lasting + 3)
-	p.waitForConnections(t, lasting+3) // older processes report theirs only a few times a second
+	p.WaitForConnections(t, lasting+3) // older processes report theirs only a few times a second
 	for _, v := range kept {
-		if err := v.echo("still there?"); err != nil {
+		if err := v.Echo("still there?"); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if !isRunning(first) {
+	if !harness.IsRunning(first) {
 		t.Error("the first process has ended before its connections")
 	}
-	if st := p.status(t); !st.Ready {
+	if st := p.Status(t); !st.Ready {
 		t.Errorf("after three upgrades: not ready: %v", st.Reasons)
 	}
-	closeAll(kept)
+	harness.CloseAll(kept)
 	counted(0)
-	eventually(t, waitTimeout, func() error {
-		if isRunning(first) {
+	harness.Eventually(t, harness.WaitTimeout, func() error {
+		if harness.IsRunning(first) {
 			return errors.New("the first process runs on without a connection")
 		}
 		return nil
@@ -163,18 +115,18 @@ func TestUpgrade(t *testing.T) {
 
 // useOwnBinary gives the POP its own copy of the binary. install replaces the copy
 // by a shell script.
-func (p *pop) useOwnBinary(t testing.TB) (install func(script string)) {
+func useOwnBinary(t testing.TB, p *harness.POP) (install func(script string)) {
 	t.Helper()
 	put := func(body []byte) {
 		t.Helper()
-		overwrite(t, p.program+".new", body)
-		if err := os.Chmod(p.program+".new", 0o755); err != nil {
+		harness.Overwrite(t, p.Program+".new", body)
+		if err := os.Chmod(p.Program+".new", 0o755); err != nil {
 			t.Fatal(err)
 		}
-		rename(t, p.program+".new", p.program)
+		harness.Rename(t, p.Program+".new", p.Program)
 	}
-	p.program = p.dir + "/edgeproxy"
-	body, err := os.ReadFile(binary)
+	p.Program = p.Dir + "/edgeproxy"
+	body, err := os.ReadFile(harness.Binary)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -187,15 +139,15 @@ func (p *pop) useOwnBinary(t testing.TB) (install func(script string)) {
 // while it takes over, the old binary is started again.
 func TestUpgradeFails(t *testing.T) {
 	t.Parallel()
-	p := newPOP(t, noAffinity)
-	install := p.useOwnBinary(t)
-	p.seed(t, startBackends(t, "sa")...)
-	p.start(t)
-	one := p.connectToBackend(t, "")
-	end := p.startConnecting(2)
+	p := harness.NewPOP(t, harness.NoAffinity)
+	install := useOwnBinary(t, p)
+	p.Seed(t, harness.StartBackends(t, "sa")...)
+	p.Start(t)
+	one := p.ConnectToBackend(t, "")
+	end := startConnecting(p, 2)
 	refused := func(words ...string) {
 		t.Helper()
-		code, out, stderr := (&pop{dir: p.dir, env: p.env}).run(t, "upgrade", "--api", p.apiAddr())
+		code, out, stderr := (&harness.POP{Dir: p.Dir, Env: p.Env}).Run(t, "upgrade", "--api", p.APIAddr())
 		if code == 0 {
 			t.Errorf("upgrade ended with 0: %s", out)
 		}
@@ -208,52 +160,52 @@ func TestUpgradeFails(t *testing.T) {
 
 	install("exit 3")
 	refused("did not start")
-	install("exec " + binary + ` "$@" --region ""`)
+	install("exec " + harness.Binary + ` "$@" --region ""`)
 	refused("did not start")
-	if st := p.status(t); st.PID != p.PID || !st.Ready {
+	if st := p.Status(t); st.PID != p.PID || !st.Ready {
 		t.Fatalf("process %d serves, ready %v; want %d", st.PID, st.Ready, p.PID)
 	}
-	if err := os.Chmod(p.program, 0o644); err != nil {
+	if err := os.Chmod(p.Program, 0o644); err != nil {
 		t.Fatal(err)
 	}
-	refused("permission denied", p.program)
+	refused("permission denied", p.Program)
 
 	// The new process tries its addresses before the old one gives anything up.
-	if err := os.Chmod(p.program, 0o755); err != nil {
+	if err := os.Chmod(p.Program, 0o755); err != nil {
 		t.Fatal(err)
 	}
-	install("exec " + binary + ` "$@" --listen 192.0.2.1:1`)
+	install("exec " + harness.Binary + ` "$@" --listen 192.0.2.1:1`)
 	refused("did not start")
-	if st := p.status(t); st.PID != p.PID || !st.Ready {
+	if st := p.Status(t); st.PID != p.PID || !st.Ready {
 		t.Fatalf("process %d serves, ready %v; want %d", st.PID, st.Ready, p.PID)
 	}
 
 	// This process reads its settings and reports that it is ready. Only when
 	// it takes over does it find that its database cannot be there.
-	install("exec " + binary + ` "$@" --db /proc/no/such/routing.db`)
+	install("exec " + harness.Binary + ` "$@" --db /proc/no/such/routing.db`)
 	refused("did not take over", "binary that ran before")
-	p.followUpgrade(t)
-	p.expectLog(t, "taken back")
-	one.checkAlive(t)
+	p.FollowUpgrade(t)
+	p.ExpectLog(t, "taken back")
+	one.CheckAlive(t)
 
-	install("exec " + binary + ` "$@"`)
+	install("exec " + harness.Binary + ` "$@"`)
 	if err := syscall.Kill(p.PID, syscall.SIGUSR2); err != nil {
 		t.Fatal(err)
 	}
 	was := p.PID
-	eventually(t, waitTimeout, func() error {
-		a, err := p.request("GET", "/api/v1/status", "")
+	harness.Eventually(t, harness.WaitTimeout, func() error {
+		a, err := p.Request("GET", "/api/v1/status", "")
 		var st api.Status
 		if err == nil {
-			err = json.Unmarshal([]byte(a.body), &st)
+			err = json.Unmarshal([]byte(a.Body), &st)
 		}
 		if err == nil && st.PID == was {
 			err = errors.New("the old process serves")
 		}
 		return err
 	})
-	p.followUpgrade(t)
-	one.checkAlive(t)
+	p.FollowUpgrade(t)
+	one.CheckAlive(t)
 	if err := end(); err != nil {
 		t.Error(err)
 	}
@@ -264,29 +216,29 @@ func TestUpgradeFails(t *testing.T) {
 // listeners of services go on.
 func TestUpgradeMoves(t *testing.T) {
 	t.Parallel()
-	p := newPOP(t, noAffinity, serveAllApps)
-	config := p.dir + "/edgeproxy.yaml"
-	p.args = []string{"serve", "--config", config}
-	p.env = slices.DeleteFunc(p.env, func(e string) bool { return strings.HasPrefix(e, "EDGEPROXY_LISTEN_ADDR=") })
-	from, to := freeAddress(t), freeAddress(t)
-	overwrite(t, config, []byte("listen_addr: "+from+"\n"))
-	p.seed(t, startBackends(t, "sa")...)
-	p.start(t)
-	one := p.connectToBackend(t, "")
-	svc := freeAddress(t)
-	p.sql(t, insertServiceSQL("myapp", map[string]string{"listen": svc}))
-	waitForListener(t, svc)
-	overwrite(t, config, []byte("listen_addr: "+to+"\n"))
-	p.upgrade(t)
+	p := harness.NewPOP(t, harness.NoAffinity, serveAllApps)
+	config := p.Dir + "/edgeproxy.yaml"
+	p.Args = []string{"serve", "--config", config}
+	p.Env = slices.DeleteFunc(p.Env, func(e string) bool { return strings.HasPrefix(e, "EDGEPROXY_LISTEN_ADDR=") })
+	from, to := harness.FreeAddress(t), harness.FreeAddress(t)
+	harness.Overwrite(t, config, []byte("listen_addr: "+from+"\n"))
+	p.Seed(t, harness.StartBackends(t, "sa")...)
+	p.Start(t)
+	one := p.ConnectToBackend(t, "")
+	svc := harness.FreeAddress(t)
+	p.SQL(t, harness.InsertServiceSQL("myapp", map[string]string{"listen": svc}))
+	harness.WaitForListener(t, svc)
+	harness.Overwrite(t, config, []byte("listen_addr: "+to+"\n"))
+	p.Upgrade(t)
 	for range 16 { // the service may have several sockets, of which the kernel chooses one for each connection
-		clientsOf(svc).connectToBackend(t, "").checkAlive(t)
+		harness.ClientsOf(svc).ConnectToBackend(t, "").CheckAlive(t)
 	}
 	if p.Listen != to {
 		t.Errorf("it listens on %s, want %s", p.Listen, to)
 	}
-	p.connectToBackend(t, "").checkAlive(t)
-	one.checkAlive(t)
-	eventually(t, waitTimeout, func() error {
+	p.ConnectToBackend(t, "").CheckAlive(t)
+	one.CheckAlive(t)
+	harness.Eventually(t, harness.WaitTimeout, func() error {
 		c, err := net.Dial("tcp", from)
 		if err == nil {
 			c.Close()
@@ -301,20 +253,20 @@ func TestUpgradeMoves(t *testing.T) {
 func TestUpgradeKeepsAffinity(t *testing.T) {
 	t.Parallel()
 	p := startWithTwoBackends(t)
-	v := p.connectToBackend(t, "200.160.2.3")
-	backend := v.backend
+	v := p.ConnectToBackend(t, "200.160.2.3")
+	backend := v.Backend
 	v.Close()
-	p.connectToBackend(t, "200.160.2.4")
+	p.ConnectToBackend(t, "200.160.2.4")
 	for range 3 { // load on it, so that the other one is better
-		if got := p.connectToBackend(t, "200.160.2.3").backend; got != backend {
+		if got := p.ConnectToBackend(t, "200.160.2.3").Backend; got != backend {
 			t.Fatalf("the client has %s, then %s", backend, got)
 		}
 	}
-	p.upgrade(t)
-	if e := p.explain(t, "200.160.2.3"); e.Chosen != backend || e.Reason != "affinity" {
+	p.Upgrade(t)
+	if e := p.Explain(t, "200.160.2.3"); e.Chosen != backend || e.Reason != "affinity" {
 		t.Errorf("after the upgrade: %s for %s, want %s for affinity", e.Chosen, e.Reason, backend)
 	}
-	if n := p.status(t).Bindings; n != 2 {
+	if n := p.Status(t).Bindings; n != 2 {
 		t.Errorf("%d bindings, want 2", n)
 	}
 }
@@ -323,16 +275,16 @@ func TestUpgradeKeepsAffinity(t *testing.T) {
 // processes end.
 func TestUpgradeAndEnd(t *testing.T) {
 	t.Parallel()
-	p := newPOP(t, noAffinity)
-	install := p.useOwnBinary(t)
-	p.start(t)
+	p := harness.NewPOP(t, harness.NoAffinity)
+	install := useOwnBinary(t, p)
+	p.Start(t)
 	// The new process writes its id to the file there, and then waits for the
 	// file proceed.
-	there, proceed := p.dir+"/there", p.dir+"/proceed"
-	install(fmt.Sprintf("echo $$ >%[1]s.new; mv %[1]s.new %[1]s\nuntil [ -e %[2]s ]; do sleep 0.01; done\nexec %[3]s \"$@\"", there, proceed, binary))
-	p.signal(t, syscall.SIGUSR2)
+	there, proceed := p.Dir+"/there", p.Dir+"/proceed"
+	install(fmt.Sprintf("echo $$ >%[1]s.new; mv %[1]s.new %[1]s\nuntil [ -e %[2]s ]; do sleep 0.01; done\nexec %[3]s \"$@\"", there, proceed, harness.Binary))
+	p.Signal(t, syscall.SIGUSR2)
 	var heir int
-	eventually(t, waitTimeout, func() error {
+	harness.Eventually(t, harness.WaitTimeout, func() error {
 		body, err := os.ReadFile(there)
 		if err == nil {
 			_, err = fmt.Sscan(string(body), &heir)
@@ -340,14 +292,14 @@ func TestUpgradeAndEnd(t *testing.T) {
 		return err
 	})
 	t.Cleanup(func() { _ = syscall.Kill(heir, syscall.SIGKILL) })
-	p.signal(t, syscall.SIGTERM)
-	p.expectLog(t, "draining")
-	overwrite(t, proceed, nil)
-	eventually(t, waitTimeout, func() error {
-		if isRunning(heir) {
+	p.Signal(t, syscall.SIGTERM)
+	p.ExpectLog(t, "draining")
+	harness.Overwrite(t, proceed, nil)
+	harness.Eventually(t, harness.WaitTimeout, func() error {
+		if harness.IsRunning(heir) {
 			return fmt.Errorf("process %d runs on", heir)
 		}
 		return nil
 	})
-	eventually(t, waitTimeout, p.checkConnectRefused) // the POP logs "draining" a moment before it refuses connects
+	harness.Eventually(t, harness.WaitTimeout, p.CheckConnectRefused) // the POP logs "draining" a moment before it refuses connects
 }

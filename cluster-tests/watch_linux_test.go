@@ -12,22 +12,24 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 )
 
 // TestSlowWatchers: watchers that do not read cost the POP little memory. One
 // that reads again is told how many changes it missed, and gets the last state
 // of every key. The number of watchers is limited.
 func TestSlowWatchers(t *testing.T) {
-	skipUnlessEnabled(t, "long") // it needs many changes and watchers
+	harness.SkipUnlessEnabled(t, "long") // it needs many changes and watchers
 	t.Parallel()
 	const backends, slow, rounds = 1000, 40, 12
-	p := newPOP(t, noHealthChecks)
-	p.start(t)
+	p := harness.NewPOP(t, harness.NoHealthChecks)
+	p.Start(t)
 	insertMany := fmt.Sprintf(`WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i+1 FROM n WHERE i<%d)
 		INSERT INTO backends SELECT printf('b-%%06d', i), 'myapp', 'sa', '10.1.1.1', 80, 1, 1, 100, 0, 0 FROM n`, backends)
-	p.sql(t, insertMany)
+	p.SQL(t, insertMany)
 	start := newFollower(p, "backend") // reads until all backends have come, because later changes are counted
-	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
+	ctx, cancel := context.WithTimeout(t.Context(), harness.WaitTimeout)
 	defer cancel()
 	if err := start.follow(ctx, func() bool { return len(start.states) == backends }); err != nil {
 		t.Fatal(err)
@@ -46,25 +48,25 @@ func TestSlowWatchers(t *testing.T) {
 		defer resp.Body.Close()
 		bodies = append(bodies, resp.Body)
 	}
-	before := p.residentMemory(t)
+	before := p.ResidentMemory(t)
 	for i := range rounds {
-		p.sql(t, fmt.Sprintf("UPDATE backends SET weight=%d", i+2))
-		eventually(t, waitTimeout, func() error {
-			if a := p.mustRequest(t, "GET", "/api/v1/backends/b-000001", ""); !strings.Contains(a.body, fmt.Sprintf(`"weight":%d,`, i+2)) {
-				return errors.New(a.body)
+		p.SQL(t, fmt.Sprintf("UPDATE backends SET weight=%d", i+2))
+		harness.Eventually(t, harness.WaitTimeout, func() error {
+			if a := p.MustRequest(t, "GET", "/api/v1/backends/b-000001", ""); !strings.Contains(a.Body, fmt.Sprintf(`"weight":%d,`, i+2)) {
+				return errors.New(a.Body)
 			}
 			return nil
 		})
 	}
 	// If they were buffered, changes would take some 250 bytes each for every
 	// watcher.
-	if grown, whole := p.residentMemory(t)-before, backends*slow*rounds*250; grown > whole/2 && !raceDetector {
+	if grown, whole := p.ResidentMemory(t)-before, backends*slow*rounds*250; grown > whole/2 && !harness.RaceDetector {
 		t.Errorf("%d watchers that do not read cost %d KiB", slow, grown>>10)
 	}
 	f := newFollower(p, "backend")
 	last := fmt.Sprintf(`"weight":%d,`, rounds+1)
 	done := func() bool { return strings.Contains(string(f.states[fmt.Sprintf("backend/b-%06d", backends)]), last) } // they change in the order of ids
-	patience := time.AfterFunc(waitTimeout, func() { bodies[0].Close() })
+	patience := time.AfterFunc(harness.WaitTimeout, func() { bodies[0].Close() })
 	defer patience.Stop()
 	if err := f.read(bodies[0], done); err != nil {
 		t.Fatalf("%v: it was told of %d changes that it missed and knows %d backends", err, f.lagged, len(f.weights()))
@@ -75,7 +77,7 @@ func TestSlowWatchers(t *testing.T) {
 	if got, want := f.weights(), tableWeights(t, p); !maps.Equal(got, want) {
 		t.Errorf("it ends with other weights than the table: %v", got)
 	}
-	var full httpResponse
+	var full harness.HTTPResponse
 	for range 100 {
 		resp, err := newFollower(p, "").open(t.Context())
 		if err != nil {
@@ -83,12 +85,12 @@ func TestSlowWatchers(t *testing.T) {
 		}
 		defer resp.Body.Close()
 		if resp.StatusCode != 200 {
-			body, _ := readAll(resp.Body)
-			full = httpResponse{resp.StatusCode, body}
+			body, _ := harness.ReadAll(resp.Body)
+			full = harness.HTTPResponse{Code: resp.StatusCode, Body: body}
 			break
 		}
 	}
-	if full.code != 503 || !strings.Contains(full.body, "watchers") {
+	if full.Code != 503 || !strings.Contains(full.Body, "watchers") {
 		t.Errorf("with 100 watchers more: %+v, want 503 and why", full)
 	}
 }

@@ -19,12 +19,13 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 )
 
 // follower is a client of a POP's event stream. It keeps the current state of
 // every key.
 type follower struct {
-	p         *pop
+	p         *harness.POP
 	kinds     string
 	lastID    string
 	states    map[string]json.RawMessage // by kind/key
@@ -35,7 +36,7 @@ type follower struct {
 	endReason string // why the stream ended
 }
 
-func newFollower(p *pop, kinds string) *follower {
+func newFollower(p *harness.POP, kinds string) *follower {
 	return &follower{p: p, kinds: kinds, states: map[string]json.RawMessage{}, changeIDs: map[string]bool{}}
 }
 
@@ -48,7 +49,7 @@ func (f *follower) open(ctx context.Context, header ...string) (*http.Response, 
 	if f.kinds != "" {
 		q.Set("kind", f.kinds)
 	}
-	req, err := http.NewRequestWithContext(ctx, "GET", "http://"+reachableAddr(f.p.apiAddr())+"/api/v1/watch?"+q.Encode(), nil)
+	req, err := http.NewRequestWithContext(ctx, "GET", "http://"+harness.ReachableAddr(f.p.APIAddr())+"/api/v1/watch?"+q.Encode(), nil)
 	if err != nil {
 		return nil, err
 	}
@@ -56,7 +57,7 @@ func (f *follower) open(ctx context.Context, header ...string) (*http.Response, 
 		name, value, _ := strings.Cut(h, ": ")
 		req.Header.Set(name, value)
 	}
-	streams := &http.Client{Transport: httpClient.Transport}
+	streams := &http.Client{Transport: harness.HTTPClient.Transport}
 	return streams.Do(req)
 }
 
@@ -71,7 +72,7 @@ func (f *follower) follow(ctx context.Context, done func() bool) error {
 	}
 	defer resp.Body.Close()
 	if resp.StatusCode != http.StatusOK {
-		body, _ := readAll(resp.Body)
+		body, _ := harness.ReadAll(resp.Body)
 		return fmt.Errorf("status %d: %s", resp.StatusCode, body)
 	}
 	return f.read(resp.Body, done)
@@ -144,7 +145,7 @@ func (f *follower) weights() map[string]int64 {
 // catchUp follows the stream until it has sent all current states.
 func (f *follower) catchUp(t testing.TB) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
+	ctx, cancel := context.WithTimeout(t.Context(), harness.WaitTimeout)
 	defer cancel()
 	if err := f.follow(ctx, func() bool { return f.ready }); err != nil {
 		t.Fatal(err)
@@ -152,10 +153,10 @@ func (f *follower) catchUp(t testing.TB) {
 }
 
 // tableWeights returns the weights in the POP's database, by backend.
-func tableWeights(t testing.TB, p *pop) map[string]int64 {
+func tableWeights(t testing.TB, p *harness.POP) map[string]int64 {
 	t.Helper()
 	all := map[string]int64{}
-	for line := range strings.Lines(p.sql(t, "SELECT id, weight FROM backends")) {
+	for line := range strings.Lines(p.SQL(t, "SELECT id, weight FROM backends")) {
 		id, text, _ := strings.Cut(strings.TrimSpace(line), "|")
 		all[id], _ = strconv.ParseInt(text, 10, 64)
 	}
@@ -168,11 +169,11 @@ func tableWeights(t testing.TB, p *pop) map[string]int64 {
 // only once, at the start.
 func TestWatcherCutAndResumed(t *testing.T) {
 	t.Parallel()
-	cuts := rounds(30, 100)
-	m := newMesh(t, 2, noHealthChecks)
-	random := newRand(t)
+	cuts := harness.Rounds(30, 100)
+	m := harness.NewMesh(t, 2, harness.NoHealthChecks)
+	random := harness.NewRand(t)
 	ctx, stop := context.WithCancel(t.Context())
-	writers := []*sqlSession{openSQL(t, m.pops[0].db), openSQL(t, m.pops[1].db)}
+	writers := []*harness.SQLSession{harness.OpenSQL(t, m.POPs[0].DB), harness.OpenSQL(t, m.POPs[1].DB)}
 	var writing sync.WaitGroup
 	var writes atomic.Int64
 	deletes := 0
@@ -186,15 +187,15 @@ func TestWatcherCutAndResumed(t *testing.T) {
 				statement = fmt.Sprintf("DELETE FROM backends WHERE id='%s'", id)
 				deletes++
 			}
-			writers[random.IntN(2)].exec(t, statement)
+			writers[random.IntN(2)].Exec(t, statement)
 			select {
 			case <-ticker.C:
 			case <-ctx.Done():
 			}
 		}
 	})
-	f := newFollower(m.pops[1], "backend")
-	for i, began := 0, time.Now(); i < cuts || writes.Load() < int64(cuts/2) && time.Since(began) < waitTimeout; i++ {
+	f := newFollower(m.POPs[1], "backend")
+	for i, began := 0, time.Now(); i < cuts || writes.Load() < int64(cuts/2) && time.Since(began) < harness.WaitTimeout; i++ {
 		reading, cut := context.WithTimeout(t.Context(), time.Duration(10+i%40)*time.Millisecond)
 		err := f.follow(reading, func() bool { return false })
 		if !errors.Is(err, context.DeadlineExceeded) {
@@ -204,10 +205,10 @@ func TestWatcherCutAndResumed(t *testing.T) {
 	}
 	stop()
 	writing.Wait()
-	waitForEqualRows(t, convergeTimeout, m.pops...)
-	eventually(t, convergeTimeout, func() error {
+	harness.WaitForEqualRows(t, harness.ConvergeTimeout, m.POPs...)
+	harness.Eventually(t, harness.ConvergeTimeout, func() error {
 		f.catchUp(t)
-		if got, want := f.weights(), tableWeights(t, m.pops[1]); !maps.Equal(got, want) {
+		if got, want := f.weights(), tableWeights(t, m.POPs[1]); !maps.Equal(got, want) {
 			return fmt.Errorf("it knows %v, the table holds %v", got, want)
 		}
 		return nil
@@ -223,19 +224,19 @@ func TestWatcherCutAndResumed(t *testing.T) {
 // another POP, begins with a reset, its reason, and all states.
 func TestWatcherOfAnotherLife(t *testing.T) {
 	t.Parallel()
-	p := startPOP(t, startBackends(t, "sa", "us"))
+	p := harness.StartPOP(t, harness.StartBackends(t, "sa", "us"))
 	f := newFollower(p, "")
-	eventually(t, waitTimeout, func() error { // a POP is ready before it has looked for its members
+	harness.Eventually(t, harness.WaitTimeout, func() error { // a POP is ready before it has looked for its members
 		f.catchUp(t)
 		for _, key := range []string{"backend/sa-1", "backend/us-1", "member/" + p.Node} {
 			if f.states[key] == nil {
-				return fmt.Errorf("it is ready without %s: %v", key, sortedKeys(f.states))
+				return fmt.Errorf("it is ready without %s: %v", key, harness.SortedKeys(f.states))
 			}
 		}
 		return nil
 	})
-	p.sql(t, insertSQL(backendRow("dead", "sa", refusingAddr(t))))
-	eventually(t, waitTimeout, func() error {
+	p.SQL(t, harness.InsertSQL(harness.BackendRow("dead", "sa", harness.RefusingAddr(t))))
+	harness.Eventually(t, harness.WaitTimeout, func() error {
 		f.catchUp(t)
 		var h api.HealthState
 		if err := json.Unmarshal(f.states["health/dead"], &h); err != nil || !h.Down || len(h.Checks) != 1 || h.Checks[0].POP != p.Node || h.Checks[0].Why == "" {
@@ -244,15 +245,15 @@ func TestWatcherOfAnotherLife(t *testing.T) {
 		return nil
 	})
 	ended := f.followUntilEnd(t, p)
-	p.stop(t)
+	p.Stop(t)
 	if err := <-ended; err != nil || !strings.Contains(f.endReason, "drains") {
 		t.Errorf("the stream ended with %v, %q", err, f.endReason)
 	}
-	p.sql(t, "DELETE FROM backends WHERE id='us-1'")
-	p.start(t)
+	p.SQL(t, "DELETE FROM backends WHERE id='us-1'")
+	p.Start(t)
 	f.catchUp(t)
 	if len(f.resets) != 2 || !strings.Contains(f.resets[1], "another life") || f.states["backend/us-1"] != nil || f.states["backend/sa-1"] == nil {
-		t.Errorf("after a restart: resets %q, knows %v", f.resets, sortedKeys(f.states))
+		t.Errorf("after a restart: resets %q, knows %v", f.resets, harness.SortedKeys(f.states))
 	}
 	f.lastID = "us-0badcafe" + f.lastID[strings.Index(f.lastID, "/"):]
 	f.catchUp(t)
@@ -260,11 +261,11 @@ func TestWatcherOfAnotherLife(t *testing.T) {
 		t.Errorf("with an id of another POP: resets %q", f.resets)
 	}
 	for _, bad := range []string{"from=x", "from=a/1/01", "kind=nothing", "form=now"} {
-		if a := p.mustRequest(t, "GET", "/api/v1/watch?"+bad, ""); a.code != 400 {
+		if a := p.MustRequest(t, "GET", "/api/v1/watch?"+bad, ""); a.Code != 400 {
 			t.Errorf("%s: %+v, want 400", bad, a)
 		}
 	}
-	if a := p.mustRequest(t, "GET", "/api/v1/watch", "", "Sec-Fetch-Site: cross-site"); a.code != 403 {
+	if a := p.MustRequest(t, "GET", "/api/v1/watch", "", "Sec-Fetch-Site: cross-site"); a.Code != 403 {
 		t.Errorf("for a page of another site: %+v, want 403", a)
 	}
 }
@@ -272,12 +273,12 @@ func TestWatcherOfAnotherLife(t *testing.T) {
 // followUntilEnd follows the POP in the background, until the POP says that the
 // stream ends. It returns as soon as the POP counts one watcher. ended gets the
 // result.
-func (f *follower) followUntilEnd(t *testing.T, p *pop) (ended <-chan error) {
+func (f *follower) followUntilEnd(t *testing.T, p *harness.POP) (ended <-chan error) {
 	t.Helper()
 	end := make(chan error, 1)
 	go func() { end <- f.follow(t.Context(), func() bool { return f.endReason != "" }) }()
-	eventually(t, waitTimeout, func() error {
-		if n := p.metric(t, "edgeproxy_watchers"); n != 1 {
+	harness.Eventually(t, harness.WaitTimeout, func() error {
+		if n := p.Metric(t, "edgeproxy_watchers"); n != 1 {
 			return fmt.Errorf("%v watchers", n)
 		}
 		return nil
@@ -289,19 +290,19 @@ func (f *follower) followUntilEnd(t *testing.T, p *pop) (ended <-chan error) {
 // reason. The next stream begins with a reset and all states.
 func TestWatcherOfUpgrade(t *testing.T) {
 	t.Parallel()
-	p := startPOP(t, startBackends(t, "sa"), noHealthChecks)
+	p := harness.StartPOP(t, harness.StartBackends(t, "sa"), harness.NoHealthChecks)
 	f := newFollower(p, "")
 	f.catchUp(t)
 	ended := f.followUntilEnd(t, p)
-	p.upgrade(t)
+	p.Upgrade(t)
 	if err := <-ended; err != nil || !strings.Contains(f.endReason, "new process") {
 		t.Errorf("the stream ended with %v, %q", err, f.endReason)
 	}
 	f.catchUp(t)
 	if len(f.resets) != 2 || !strings.Contains(f.resets[1], "another life") || f.states["backend/sa-1"] == nil {
-		t.Errorf("after an upgrade: resets %q, knows %v", f.resets, sortedKeys(f.states))
+		t.Errorf("after an upgrade: resets %q, knows %v", f.resets, harness.SortedKeys(f.states))
 	}
-	if a, err := p.queryByAPI("SELECT count(*) FROM backends"); err != nil || !strings.Contains(a.body, "[[1]]") {
+	if a, err := p.QueryByAPI("SELECT count(*) FROM backends"); err != nil || !strings.Contains(a.Body, "[[1]]") {
 		t.Errorf("SQL after an upgrade: %+v, %v", a, err)
 	}
 }
@@ -310,16 +311,16 @@ func TestWatcherOfUpgrade(t *testing.T) {
 // events, and continues after Last-Event-ID.
 func TestWatchAsBrowser(t *testing.T) {
 	t.Parallel()
-	p := startPOP(t, startBackends(t, "sa"), noHealthChecks)
+	p := harness.StartPOP(t, harness.StartBackends(t, "sa"), harness.NoHealthChecks)
 	f := newFollower(p, "backend")
 	f.catchUp(t)
 	last := f.lastID
-	p.sql(t, "UPDATE backends SET weight=7")
-	p.sql(t, "INSERT INTO backends SELECT 'sa-2',app,region,wg_ip,port,1,9,1,0,0 FROM backends")
-	eventually(t, waitTimeout, func() error {
+	p.SQL(t, "UPDATE backends SET weight=7")
+	p.SQL(t, "INSERT INTO backends SELECT 'sa-2',app,region,wg_ip,port,1,9,1,0,0 FROM backends")
+	harness.Eventually(t, harness.WaitTimeout, func() error {
 		f.catchUp(t)
 		if len(f.states) != 2 {
-			return fmt.Errorf("knows %v", sortedKeys(f.states))
+			return fmt.Errorf("knows %v", harness.SortedKeys(f.states))
 		}
 		return nil
 	})
@@ -358,9 +359,9 @@ func TestWatchAsBrowser(t *testing.T) {
 // says so and connects again, and after SIGINT it exits with 0.
 func TestWatchCommand(t *testing.T) {
 	t.Parallel()
-	p := startPOP(t, startBackends(t, "sa"), noHealthChecks)
-	cmd := p.command("watch", "--kind", "backend,service")
-	out, errs := &logBuffer{}, &logBuffer{}
+	p := harness.StartPOP(t, harness.StartBackends(t, "sa"), harness.NoHealthChecks)
+	cmd := p.Command("watch", "--kind", "backend,service")
+	out, errs := &harness.LogBuffer{}, &harness.LogBuffer{}
 	cmd.Stdout, cmd.Stderr = out, errs
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
@@ -368,20 +369,20 @@ func TestWatchCommand(t *testing.T) {
 	ended := make(chan error, 1)
 	go func() { ended <- cmd.Wait() }()
 	defer func() { _ = cmd.Process.Kill() }()
-	says := func(l *logBuffer, words ...string) {
+	says := func(l *harness.LogBuffer, words ...string) {
 		t.Helper()
-		eventually(t, waitTimeout, func() error { return l.checkLine(words...) })
+		harness.Eventually(t, harness.WaitTimeout, func() error { return l.CheckLine(words...) })
 	}
 	says(out, "+ backend sa-1", "state=up", "weight=1")
 	says(out, "now what changes")
-	p.sql(t, "UPDATE backends SET weight=5, healthy=0")
+	p.SQL(t, "UPDATE backends SET weight=5, healthy=0")
 	says(out, "~ backend sa-1", "weight 1 -> 5", "state up -> unhealthy")
-	p.stop(t)
+	p.Stop(t)
 	says(out, "the end", "drains")
 	says(errs, "edgeproxy: ", "trying again")
-	p.start(t)
+	p.Start(t)
 	says(out, "everything anew", "another life")
-	p.sql(t, "DELETE FROM backends")
+	p.SQL(t, "DELETE FROM backends")
 	says(out, "- backend sa-1")
 	if err := cmd.Process.Signal(syscall.SIGINT); err != nil {
 		t.Fatal(err)

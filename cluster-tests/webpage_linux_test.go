@@ -6,45 +6,47 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 )
 
 // TestWebPage: the web page of a POP shows that a backend is down within two
 // seconds after the POP knows, and shows names as text, not as HTML.
 func TestWebPage(t *testing.T) {
-	skipUnlessEnabled(t, "servers")
+	harness.SkipUnlessEnabled(t, "servers")
 	t.Parallel()
 	const script = `<img src=x onerror=document.title=1>`
-	dying := listen(t) // a backend that only accepts
+	dying := harness.Listen(t) // a backend that only accepts
 	defer dying.Close()
-	m := newMesh(t, 2, "EDGEPROXY_ALLOW_BACKENDS=127.0.0.0/8")
-	p := m.pops[0]
-	rows := startBackends(t, "us")
-	if err := p.write(insertSQL(append(rows, backendRow("b", "sa", addrOf(dying)).withApp("web"), backendRow(script, "sa", rows[0].addr).withApp("<b>x</b>"))...)); err != nil {
+	m := harness.NewMesh(t, 2, "EDGEPROXY_ALLOW_BACKENDS=127.0.0.0/8")
+	p := m.POPs[0]
+	rows := harness.StartBackends(t, "us")
+	if err := p.Write(harness.InsertSQL(append(rows, harness.BackendRow("b", "sa", harness.AddrOf(dying)).WithApp("web"), harness.BackendRow(script, "sa", rows[0].Addr).WithApp("<b>x</b>"))...)); err != nil {
 		t.Fatal(err)
 	}
-	page := openBrowser(t, "http://"+p.API+"/", 1200, false)
-	problems := func() string { return page.eval(`document.getElementById('problems').innerText`) }
-	eventually(t, waitTimeout, func() error {
+	page := harness.OpenBrowser(t, "http://"+p.API+"/", 1200, false)
+	problems := func() string { return page.Eval(`document.getElementById('problems').innerText`) }
+	harness.Eventually(t, harness.WaitTimeout, func() error {
 		if got := problems(); !strings.Contains(got, "All 3 backends of 3 apps serve") {
 			return fmt.Errorf("the page says %q", got)
 		}
 		return nil
 	})
-	page.eval(`document.querySelectorAll('details').forEach(d => d.open = true)`)
-	eventually(t, waitTimeout, func() error {
-		if got := page.eval(`document.getElementById('apps').innerText`); !strings.Contains(got, script) || !strings.Contains(got, "<b>x</b>") {
+	page.Eval(`document.querySelectorAll('details').forEach(d => d.open = true)`)
+	harness.Eventually(t, harness.WaitTimeout, func() error {
+		if got := page.Eval(`document.getElementById('apps').innerText`); !strings.Contains(got, script) || !strings.Contains(got, "<b>x</b>") {
 			return fmt.Errorf("apps: %q", got)
 		}
 		return nil
 	})
-	if got := page.eval(`document.title + document.images.length`); got != "edgeproxy0" {
+	if got := page.Eval(`document.title + document.images.length`); got != "edgeproxy0" {
 		t.Errorf("a name became HTML: %s", got)
 	}
-	page.saveScreenshot("light")
+	page.SaveScreenshot("light")
 
 	dying.Close()
-	eventually(t, waitTimeout, func() error { // the two seconds begin when the POP knows
-		return p.checkState("b", "down")
+	harness.Eventually(t, harness.WaitTimeout, func() error { // the two seconds begin when the POP knows
+		return p.CheckState("b", "down")
 	})
 	within := time.Now().Add(2 * time.Second)
 	for !strings.Contains(problems(), "web: no backend can serve: b") {
@@ -53,51 +55,51 @@ func TestWebPage(t *testing.T) {
 		}
 		<-time.After(50 * time.Millisecond)
 	}
-	if got := page.eval(`document.getElementById('changes').innerText`); !strings.Contains(got, "backend b is down") {
+	if got := page.Eval(`document.getElementById('changes').innerText`); !strings.Contains(got, "backend b is down") {
 		t.Errorf("latest changes: %q", got)
 	}
 
 	// With the keyboard alone: why is a client sent to another region?
-	page.eval(`document.getElementById('client').focus()`)
-	page.typeText("200.160.2.3")
-	page.eval(`document.getElementById('app').value = 'myapp'`)
-	page.pressKey("Enter", 13)
-	eventually(t, waitTimeout, func() error {
-		if got := page.eval(`document.getElementById('answer').innerText`); !strings.Contains(got, "goes to us-1: lowest score elsewhere; none in the client's or the POP's region takes new connections") {
+	page.Eval(`document.getElementById('client').focus()`)
+	page.TypeText("200.160.2.3")
+	page.Eval(`document.getElementById('app').value = 'myapp'`)
+	page.PressKey("Enter", 13)
+	harness.Eventually(t, harness.WaitTimeout, func() error {
+		if got := page.Eval(`document.getElementById('answer').innerText`); !strings.Contains(got, "goes to us-1: lowest score elsewhere; none in the client's or the POP's region takes new connections") {
 			return fmt.Errorf("the page explains %q", got)
 		}
 		return nil
 	})
-	page.saveScreenshot("wrong")
-	for _, url := range page.urls {
+	page.SaveScreenshot("wrong")
+	for _, url := range page.Urls {
 		if !strings.HasPrefix(url, "http://"+p.API+"/") && !strings.HasPrefix(url, "data:") && url != "about:blank" {
 			t.Errorf("the page asks %s", url)
 		}
 	}
 
-	narrow := openBrowser(t, "http://"+p.API+"/", 360, true)
-	eventually(t, waitTimeout, func() error {
-		if got := narrow.eval(`document.documentElement.scrollWidth + ' ' + document.getElementById('pops').rows.length`); got != "360 3" {
+	narrow := harness.OpenBrowser(t, "http://"+p.API+"/", 360, true)
+	harness.Eventually(t, harness.WaitTimeout, func() error {
+		if got := narrow.Eval(`document.documentElement.scrollWidth + ' ' + document.getElementById('pops').rows.length`); got != "360 3" {
 			return fmt.Errorf("at 360 pixels the page is %s wide", got)
 		}
 		return nil
 	})
-	narrow.eval(`document.querySelector('details').open = true`)
+	narrow.Eval(`document.querySelector('details').open = true`)
 	<-time.After(time.Second)
-	narrow.saveScreenshot("narrow")
+	narrow.SaveScreenshot("narrow")
 
 	// If the POP hangs, the page says that its numbers are old.
-	p.signal(t, syscall.SIGSTOP)
-	defer p.signal(t, syscall.SIGCONT)
-	eventually(t, waitTimeout, func() error {
+	p.Signal(t, syscall.SIGSTOP)
+	defer p.Signal(t, syscall.SIGCONT)
+	harness.Eventually(t, harness.WaitTimeout, func() error {
 		if got := problems(); !strings.Contains(got, "This POP does not answer. What stands below is as of") {
 			return fmt.Errorf("of a POP that hangs the page says %q", got)
 		}
 		return nil
 	})
-	page.saveScreenshot("hangs")
-	p.signal(t, syscall.SIGCONT)
-	eventually(t, convergeTimeout, func() error {
+	page.SaveScreenshot("hangs")
+	p.Signal(t, syscall.SIGCONT)
+	harness.Eventually(t, harness.ConvergeTimeout, func() error {
 		if got := problems(); !strings.Contains(got, "web: no backend can serve: b") {
 			return fmt.Errorf("when the POP is back the page says %q", got)
 		}
@@ -108,44 +110,44 @@ func TestWebPage(t *testing.T) {
 // TestWebPageWithToken: without a token the page shows nothing, and a read-only
 // token is enough.
 func TestWebPageWithToken(t *testing.T) {
-	skipUnlessEnabled(t, "servers")
+	harness.SkipUnlessEnabled(t, "servers")
 	t.Parallel()
-	p := startPOP(t, startBackends(t, "sa"), "EDGEPROXY_API_TOKEN=correct-horse-battery-staple")
-	p.token = "correct-horse-battery-staple"
-	_, secret, _ := p.run(t, "token", "add", "me")
-	page := openBrowser(t, "http://"+p.API+"/", 800, false)
+	p := harness.StartPOP(t, harness.StartBackends(t, "sa"), "EDGEPROXY_API_TOKEN=correct-horse-battery-staple")
+	p.Token = "correct-horse-battery-staple"
+	_, secret, _ := p.Run(t, "token", "add", "me")
+	page := harness.OpenBrowser(t, "http://"+p.API+"/", 800, false)
 	says := func(want string) {
 		t.Helper()
-		eventually(t, waitTimeout, func() error {
-			if got := page.eval(`document.body.innerText`); !strings.Contains(got, want) {
+		harness.Eventually(t, harness.WaitTimeout, func() error {
+			if got := page.Eval(`document.body.innerText`); !strings.Contains(got, want) {
 				return fmt.Errorf("the page says %q, want %q", got, want)
 			}
 			return nil
 		})
 	}
 	says("This POP needs a token")
-	page.eval(`document.getElementById('token').focus()`)
-	page.typeText(strings.TrimSpace(secret))
-	page.pressKey("Enter", 13)
+	page.Eval(`document.getElementById('token').focus()`)
+	page.TypeText(strings.TrimSpace(secret))
+	page.PressKey("Enter", 13)
 	says("The only backend serves")
 }
 
 // TestWebPageOfManyBackends: the page draws ten thousand backends within a
 // second.
 func TestWebPageOfManyBackends(t *testing.T) {
-	skipUnlessEnabled(t, "servers")
+	harness.SkipUnlessEnabled(t, "servers")
 	t.Parallel()
-	p := startPOP(t, nil, noHealthChecks)
-	p.sql(t, `WITH RECURSIVE n(i) AS (SELECT 0 UNION ALL SELECT i+1 FROM n WHERE i < 9999)
+	p := harness.StartPOP(t, nil, harness.NoHealthChecks)
+	p.SQL(t, `WITH RECURSIVE n(i) AS (SELECT 0 UNION ALL SELECT i+1 FROM n WHERE i < 9999)
 		INSERT INTO backends SELECT printf('b%05d', i), 'app' || (i % 50), 'sa', '10.50.1.1', 8080, 1, 1, 100, 0, 0 FROM n`)
-	page := openBrowser(t, "http://"+p.API+"/", 1200, false)
-	eventually(t, waitTimeout, func() error {
-		if got := page.eval(`document.querySelectorAll('details').length`); got != "50" {
-			return fmt.Errorf("%s apps, %s", got, page.eval(`document.body.innerText`))
+	page := harness.OpenBrowser(t, "http://"+p.API+"/", 1200, false)
+	harness.Eventually(t, harness.WaitTimeout, func() error {
+		if got := page.Eval(`document.querySelectorAll('details').length`); got != "50" {
+			return fmt.Errorf("%s apps, %s", got, page.Eval(`document.body.innerText`))
 		}
 		return nil
 	})
-	took := page.eval(`(() => { document.querySelectorAll('details').forEach(d => d.open = true); const began = performance.now(); showProblems(); showPOPs(); showApps(); document.body.offsetHeight; return performance.now() - began })()`)
+	took := page.Eval(`(() => { document.querySelectorAll('details').forEach(d => d.open = true); const began = performance.now(); showProblems(); showPOPs(); showApps(); document.body.offsetHeight; return performance.now() - began })()`)
 	t.Logf("painted in %s ms", took)
 	if ms := 0.0; func() bool { _, err := fmt.Sscan(took, &ms); return err != nil || ms > 1000 }() {
 		t.Errorf("it takes %s ms to paint 10,000 backends", took)

@@ -3,13 +3,15 @@ package clustertests
 import (
 	"strings"
 	"testing"
+
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 )
 
 // TestMistakesInScenarios: each mistake in a scenario returns an error that
 // says what to write instead.
 func TestMistakesInScenarios(t *testing.T) {
 	t.Parallel()
-	s := newStage(t, nil, 1)
+	s := harness.NewStage(t, nil, 1)
 	for _, tc := range []struct {
 		line string
 		mesh bool
@@ -30,14 +32,14 @@ func TestMistakesInScenarios(t *testing.T) {
 		{"backend us-node-1 down", true, "want up or down, and one of"},
 		{"served", true, "serving comes first"},
 	} {
-		if s.mesh = nil; tc.mesh {
-			s.mesh = &mesh{}
+		if s.Mesh = nil; tc.mesh {
+			s.Mesh = &harness.Mesh{}
 		}
-		steps, err := parseScript(tc.line)
+		steps, err := harness.ParseScript(tc.line)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := s.runStep(steps[0].words); err == nil || !strings.Contains(err.Error(), tc.want) {
+		if err := s.RunStep(steps[0].Words); err == nil || !strings.Contains(err.Error(), tc.want) {
 			t.Errorf("%s: %v, want %q", tc.line, err, tc.want)
 		}
 	}

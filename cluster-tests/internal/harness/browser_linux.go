@@ -1,0 +1,160 @@
+package harness
+
+import (
+	"encoding/base64"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"os"
+	"os/exec"
+	"regexp"
+	"testing"
+
+	"golang.org/x/net/websocket"
+)
+
+// Browser controls a page in headless Chromium.
+type Browser struct {
+	t      *testing.T
+	conn   *websocket.Conn
+	lastID int
+	Urls   []string // of all requests of the page
+}
+
+// message is a message of the DevTools protocol.
+type message struct {
+	ID     int             `json:"id,omitempty"`
+	Method string          `json:"method,omitempty"`
+	Params json.RawMessage `json:"params,omitempty"`
+	Result json.RawMessage `json:"result,omitempty"`
+	Error  *struct {
+		Message string
+	} `json:"error,omitempty"`
+}
+
+// OpenBrowser opens a page of this width, in light or dark colours.
+func OpenBrowser(t *testing.T, page string, width int, dark bool) *Browser {
+	t.Helper()
+	log := StartServer(t, exec.Command("chromium", "--headless=new", "--no-sandbox", "--disable-gpu", "--disable-dev-shm-usage", "--remote-debugging-port=0",
+		"--remote-allow-origins=*", "--user-data-dir="+t.TempDir(), "about:blank"))
+	var port string
+	Eventually(t, WaitTimeout, func() error {
+		found := regexp.MustCompile(`DevTools listening on ws://127\.0\.0\.1:(\d+)/`).FindStringSubmatch(log.String())
+		if found == nil {
+			return errors.New("Chromium does not listen")
+		}
+		port = found[1]
+		return nil
+	})
+	req, err := http.NewRequestWithContext(t.Context(), http.MethodPut, "http://127.0.0.1:"+port+"/json/new?"+url.QueryEscape("about:blank"), nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	answer, err := http.DefaultClient.Do(req)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer answer.Body.Close()
+	var target struct{ WebSocketDebuggerURL string }
+	if err := json.NewDecoder(answer.Body).Decode(&target); err != nil {
+		t.Fatal(err)
+	}
+	b := &Browser{t: t}
+	if b.conn, err = websocket.Dial(target.WebSocketDebuggerURL, "", "http://127.0.0.1"); err != nil {
+		t.Fatal(err)
+	}
+	b.conn.MaxPayloadBytes = 64 << 20
+	t.Cleanup(func() { b.conn.Close() })
+	colours := "light"
+	if dark {
+		colours = "dark"
+	}
+	b.do("Network.enable", nil)
+	b.do("Page.enable", nil)
+	b.do("Emulation.setDeviceMetricsOverride", map[string]any{"width": width, "height": 900, "deviceScaleFactor": 1, "mobile": width < 500})
+	b.do("Emulation.setEmulatedMedia", map[string]any{"features": []map[string]string{{"name": "prefers-color-scheme", "value": colours}}})
+	b.do("Page.navigate", map[string]any{"url": page})
+	return b
+}
+
+// do sends a command and returns its result.
+func (b *Browser) do(method string, params any) json.RawMessage {
+	b.t.Helper()
+	b.lastID++
+	body, err := json.Marshal(params)
+	if err == nil {
+		err = websocket.JSON.Send(b.conn, message{ID: b.lastID, Method: method, Params: body})
+	}
+	if err != nil {
+		b.t.Fatal(err)
+	}
+	for {
+		var m message
+		if err := websocket.JSON.Receive(b.conn, &m); err != nil {
+			b.t.Fatal(err)
+		}
+		if m.Method == "Network.requestWillBeSent" {
+			var sent struct{ Request struct{ URL string } }
+			if json.Unmarshal(m.Params, &sent) == nil {
+				b.Urls = append(b.Urls, sent.Request.URL)
+			}
+		}
+		if m.ID != b.lastID {
+			continue
+		}
+		if m.Error != nil {
+			b.t.Fatalf("%s: %s", method, m.Error.Message)
+		}
+		return m.Result
+	}
+}
+
+// Eval returns the value of an expression in the page as text.
+func (b *Browser) Eval(expression string) string {
+	b.t.Helper()
+	var answer struct {
+		Result           struct{ Value any }
+		ExceptionDetails *struct{ Text string }
+	}
+	if err := json.Unmarshal(b.do("Runtime.evaluate", map[string]any{"expression": expression, "returnByValue": true, "awaitPromise": true}), &answer); err != nil {
+		b.t.Fatal(err)
+	}
+	if answer.ExceptionDetails != nil {
+		return "exception: " + answer.ExceptionDetails.Text // for example while the page is loading
+	}
+	return fmt.Sprint(answer.Result.Value)
+}
+
+// PressKey presses and releases a key.
+func (b *Browser) PressKey(name string, code int) {
+	b.t.Helper()
+	text := ""
+	if name == "Enter" {
+		text = "\r"
+	}
+	for _, kind := range []string{"keyDown", "keyUp"} {
+		b.do("Input.dispatchKeyEvent", map[string]any{"type": kind, "key": name, "code": name, "windowsVirtualKeyCode": code, "text": text})
+	}
+}
+
+func (b *Browser) TypeText(text string) { b.do("Input.insertText", map[string]any{"text": text}) }
+
+// SaveScreenshot saves a picture of the page if EDGEPROXY_PICTURES names a directory.
+func (b *Browser) SaveScreenshot(name string) {
+	b.t.Helper()
+	dir := os.Getenv("EDGEPROXY_PICTURES")
+	if dir == "" {
+		return
+	}
+	var picture struct{ Data string }
+	if err := json.Unmarshal(b.do("Page.captureScreenshot", map[string]any{"captureBeyondViewport": true}), &picture); err != nil {
+		b.t.Fatal(err)
+	}
+	body, err := base64.StdEncoding.DecodeString(picture.Data)
+	if err != nil {
+		b.t.Fatal(err)
+	}
+	Overwrite(b.t, dir+"/"+name+".png", body)
+}

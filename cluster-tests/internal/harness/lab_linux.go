@@ -1,0 +1,164 @@
+package harness
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+)
+
+const (
+	labProject = "edgeproxytest" // always the same, so that a run finds what an interrupted one has left
+	labNet     = "10.51"         // not 10.50, which a lab that was started by hand has
+	labImage   = "edgeproxy:test"
+)
+
+// Lab runs the repository's compose file for as long as a test runs. It needs a
+// Docker engine on this machine and root, because tests read rows in the
+// volumes and drop packets in the network namespaces of the containers.
+type Lab struct {
+	compose []string // docker compose, or docker-compose
+	token   string
+}
+
+// RunTool runs a program and returns its output. It kills the program after the
+// time within. While the lab is removed, it waits before it starts the program.
+func RunTool(within time.Duration, stdin string, args ...string) (string, error) {
+	removalMu.RLock()
+	defer removalMu.RUnlock()
+	return execute(context.Background(), within, stdin, args...)
+}
+
+// execute runs a program in a process group of its own, so that Ctrl-C does not
+// end it: an interrupted command might leave things behind.
+func execute(ctx context.Context, within time.Duration, stdin string, args ...string) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, within)
+	defer cancel()
+	cmd := exec.CommandContext(ctx, args[0], args[1:]...)
+	cmd.Stdin = strings.NewReader(stdin)
+	cmd.WaitDelay = time.Second
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	var errs strings.Builder
+	cmd.Stderr = &errs
+	out, err := cmd.Output()
+	if ctx.Err() == context.DeadlineExceeded {
+		err = fmt.Errorf("no answer within %s", within)
+	}
+	if err != nil {
+		err = fmt.Errorf("%s: %w: %.2000s", strings.Join(args, " "), err, strings.TrimSpace(errs.String()))
+	}
+	return strings.TrimSpace(string(out)), err
+}
+
+// findLab returns the lab, without starting it, if this machine can run it. Else the error says what is missing.
+func findLab() (*Lab, error) {
+	l := &Lab{}
+	if os.Getuid() != 0 {
+		return nil, errors.New("EDGEPROXY_TEST=lab looks into volumes and namespaces of containers, which needs root")
+	}
+	for _, program := range []string{"docker", "nsenter", "nft"} {
+		if _, err := exec.LookPath(program); err != nil {
+			return nil, fmt.Errorf("EDGEPROXY_TEST=lab needs %s, which is not installed", program)
+		}
+	}
+	if _, err := RunTool(20*time.Second, "", "docker", "version", "--format", "{{.Server.Version}}"); err != nil {
+		return nil, fmt.Errorf("EDGEPROXY_TEST=lab needs a Docker engine that answers: %w", err)
+	}
+	if _, err := RunTool(20*time.Second, "", "docker", "compose", "version"); err == nil {
+		l.compose = []string{"docker", "compose"}
+	} else if _, err := exec.LookPath("docker-compose"); err == nil {
+		l.compose = []string{"docker-compose"}
+	} else {
+		return nil, errors.New("EDGEPROXY_TEST=lab needs Docker's compose plugin, or docker-compose 1.29")
+	}
+	return l, nil
+}
+
+// command returns the command line that runs compose on the tests' own project.
+func (l *Lab) command(args ...string) []string {
+	all := append([]string{"env", "EDGEPROXY_LAB_NET=" + labNet, "EDGEPROXY_LAB_IMAGE=" + labImage,
+		"EDGEPROXY_LAB_SA=0", "EDGEPROXY_LAB_US=0", "EDGEPROXY_LAB_EU=0", "EDGEPROXY_LAB_SA_API=0", "EDGEPROXY_LAB_US_API=0", "EDGEPROXY_LAB_EU_API=0"}, l.compose...)
+	return append(append(all, "-p", labProject, "-f", filepath.Join(RepoRoot, "docker-compose.yaml")), args...)
+}
+
+// run runs compose and returns its output. Compose is killed if the lab has to
+// be removed early, because "up" waits for healthy containers.
+func (l *Lab) run(args ...string) (string, error) {
+	removalMu.RLock()
+	defer removalMu.RUnlock()
+	return execute(composeCtx, 3*time.Minute, "", l.command(args...)...)
+}
+
+// StartLab builds the image, starts the lab, and removes both when the test ends.
+func StartLab(t *testing.T) *Lab {
+	t.Helper()
+	l, err := findLab()
+	if err != nil {
+		t.Fatal(err)
+	}
+	l.lock(t)
+	if err := l.remove(); err != nil { // what a killed run has left
+		t.Fatal(err)
+	}
+	l.removeAtEnd(t)
+	dir := t.TempDir()
+	build := exec.Command("go", "build", "-o", dir+"/", "./cmd/edgeproxy", "./cmd/mock-backend")
+	build.Dir, build.Env = RepoRoot, append(os.Environ(), "CGO_ENABLED=0")
+	if out, err := build.CombinedOutput(); err != nil {
+		t.Fatalf("build: %v\n%s", err, out)
+	}
+	if _, err := RunTool(3*time.Minute, "", "docker", "build", "-t", labImage, "-f", filepath.Join(RepoRoot, "deploy/prebuilt.Dockerfile"), dir); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := l.run("up", "--no-build", "-d"); err != nil {
+		t.Fatalf("%v\n(are its networks, %s.0.0 to .3.0, another's?)", err, labNet)
+	}
+	keys, err := l.volume("keys")
+	if err != nil {
+		t.Fatal(err)
+	}
+	token, err := os.ReadFile(filepath.Join(keys, "api.token"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	l.token = strings.TrimSpace(string(token))
+	return l
+}
+
+// lock locks the lab until the test ends, and fails the test if another run has it.
+func (l *Lab) lock(t testing.TB) {
+	f, err := os.OpenFile(filepath.Join(os.TempDir(), labProject+".lock"), os.O_CREATE|os.O_RDWR, 0o600)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { f.Close() })
+	if err := syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); err != nil {
+		t.Fatalf("another run has the lab %s (%s is locked): wait for its end", labProject, f.Name())
+	}
+}
+
+// volume returns the directory of a volume on this machine.
+func (l *Lab) volume(name string) (string, error) {
+	return RunTool(20*time.Second, "", "docker", "volume", "inspect", "-f", "{{.Mountpoint}}", labProject+"_"+name)
+}
+
+// container returns the ID of a service's only container. It asks docker, which starts faster than docker-compose.
+func (l *Lab) container(service string) (string, error) {
+	id, err := Docker("ps", "-a", "-q", "--filter", "label=com.docker.compose.project="+labProject, "--filter", "label=com.docker.compose.service="+service)
+	if err == nil && (id == "" || strings.Contains(id, "\n")) {
+		err = fmt.Errorf("service %s has containers %q, want one", service, id)
+	}
+	return id, err
+}
+
+// labAddr returns an address in the lab. Network 0 is the backbone, 1 to 3 are sa, us and eu.
+func labAddr(network, host int) netip.Addr {
+	return netip.MustParseAddr(fmt.Sprintf("%s.%d.%d", labNet, network, host))
+}

@@ -1,0 +1,106 @@
+package harness
+
+import (
+	"errors"
+	"fmt"
+	"net/netip"
+	"os"
+	"os/exec"
+	"sync/atomic"
+	"testing"
+)
+
+// Namespaces is a substrate on which each POP has a network namespace. A fabric
+// carries the packets between them.
+//
+//	here (.254) --- fabric --- eth0 of POP 0 (.1)
+//	                  +------- eth0 of POP 1 (.2) ...
+type Namespaces struct {
+	Processes
+	fabric  *fabric
+	first   int // number of the first POP's namespace
+	created int
+}
+
+// namespaceRuns counts the networks of namespaces that this process has made. Their
+// names contain the count, so that they differ.
+var namespaceRuns atomic.Int64
+
+// CheckNamespaceSupport returns nil if this machine can make network namespaces and TUN
+// devices. Else the error says what is missing.
+func CheckNamespaceSupport() error {
+	if os.Getuid() != 0 {
+		return errors.New("EDGEPROXY_TEST=netns makes network namespaces, which needs root")
+	}
+	if _, err := exec.LookPath("ip"); err != nil {
+		return errors.New("EDGEPROXY_TEST=netns needs iproute2: apt-get install iproute2")
+	}
+	if _, err := os.Stat("/dev/net/tun"); err != nil {
+		return fmt.Errorf("EDGEPROXY_TEST=netns needs TUN devices: %w", err)
+	}
+	return nil
+}
+
+func NewNamespaces(t testing.TB, seed uint64, disks bool) *Namespaces {
+	t.Helper()
+	n, pid := int(namespaceRuns.Add(1)), os.Getpid()
+	l := newLinks(seed)
+	subnet := subnetOf(n)
+	s := &Namespaces{
+		Processes: Processes{t: t, links: l, Host: subnet + ".254", disks: disks},
+		fabric:    newFabric(t, l, subnet), first: 100 * n,
+	}
+	if err := s.fabric.addPort("", fmt.Sprintf("ep%d.%d", pid%100000, n), -1, netip.MustParseAddr(s.Host)); err != nil {
+		t.Fatal(err)
+	}
+	return s
+}
+
+func (s *Namespaces) Raise(n int) *Mesh {
+	m := PlanMesh(s.t, n)
+	for _, p := range m.POPs {
+		s.Place(p)
+	}
+	m.Start(s.t)
+	for _, p := range m.POPs {
+		s.resumeAtEnd(p)
+	}
+	return m
+}
+
+func (s *Namespaces) add(m *Mesh) *POP {
+	p := m.Add(s.t)
+	s.Place(p)
+	p.Start(s.t)
+	s.resumeAtEnd(p)
+	return p
+}
+
+// Place makes a namespace for a POP, and removes it when the test ends.
+func (s *Namespaces) Place(p *POP) {
+	s.configurePOP(p)
+	i := s.created
+	s.created++
+	addr := fmt.Sprintf("%s.%d", s.fabric.subnet, i+1)
+	p.Netns = fmt.Sprintf("ep%d-%d", os.Getpid(), s.first+i)
+	err := IP("netns", "add", p.Netns)
+	if err == nil {
+		s.t.Cleanup(func() {
+			if err := IP("netns", "del", p.Netns); err != nil {
+				s.t.Error(err)
+			}
+		})
+		err = errors.Join(IP("-n", p.Netns, "link", "set", "lo", "up"), s.fabric.addPort(p.Netns, "eth0", i, netip.MustParseAddr(addr)))
+	}
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	p.Token = NewKey()
+	for name, port := range map[string]string{"LISTEN": "8080", "API": "8180", "GOSSIP": "7946", "SYNC": "7947"} {
+		p.SetEnv("EDGEPROXY_"+name+"_ADDR", addr+":"+port)
+	}
+	p.SetEnv("EDGEPROXY_API_TOKEN", p.Token)
+	if i > 0 {
+		p.SetEnv("EDGEPROXY_JOIN", s.fabric.subnet+".1")
+	}
+}

@@ -1,0 +1,98 @@
+package harness
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"testing"
+
+	"golang.org/x/sys/unix"
+)
+
+// adoptOrphans makes this process the parent of descendants whose own parent has
+// ended, such as the processes that an upgrade started. Only a parent can wait for
+// a process and get its exit status.
+func adoptOrphans() error { return unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0) }
+
+// lowerPriority lowers the priority of this process, so that its many children
+// leave CPU time to the tests of other packages, which go test runs at the same
+// time. Linux has a priority for each thread; new threads and processes inherit
+// it.
+func lowerPriority() {
+	threads, _ := os.ReadDir("/proc/self/task")
+	for _, thread := range threads {
+		if id, err := strconv.Atoi(thread.Name()); err == nil {
+			_ = unix.Setpriority(unix.PRIO_PROCESS, id, 5) // if it fails, tests only take longer
+		}
+	}
+}
+
+// upgradeAndFollow upgrades the POP and waits until the old process has drained and ended.
+// From then on, the methods of p act on the new process.
+func (p *POP) upgradeAndFollow(t testing.TB) error {
+	old := p.PID
+	p.Upgrade(t)
+	err := WaitFor(WaitTimeout, func() error {
+		stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", p.PID))
+		if err != nil {
+			return err
+		}
+		// The new process gets us as its parent when the old one has ended. The
+		// old one's own state does not show that: its first thread may have ended
+		// long before the last one.
+		_, rest, _ := strings.Cut(string(stat), ") ")
+		if state := strings.Fields(rest); len(state) < 2 || state[1] != strconv.Itoa(os.Getpid()) {
+			return fmt.Errorf("process %d does not end after an upgrade", old)
+		}
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	process, err := os.FindProcess(p.PID)
+	if err != nil {
+		return err
+	}
+	cmd, ended := &exec.Cmd{Process: process}, make(chan struct{})
+	p.Cmd, p.Ended = cmd, ended
+	p.pid.Store(int64(process.Pid))
+	go func() {
+		defer close(ended)
+		cmd.ProcessState, _ = process.Wait()
+	}()
+	t.Cleanup(func() { endProcess(t, cmd, ended) })
+	return nil
+}
+
+// Descriptors returns the number of file descriptors that the process has open.
+func (p *POP) Descriptors(t testing.TB) int {
+	t.Helper()
+	entries, err := os.ReadDir(fmt.Sprintf("/proc/%d/fd", p.PID))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return len(entries)
+}
+
+// ResidentMemory returns the resident memory of the process in bytes.
+func (p *POP) ResidentMemory(t testing.TB) int {
+	t.Helper()
+	body, err := os.ReadFile(filepath.Join("/proc", strconv.Itoa(p.PID), "status"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for line := range strings.Lines(string(body)) {
+		if rest, ok := strings.CutPrefix(line, "VmRSS:"); ok {
+			kb, err := strconv.Atoi(strings.Fields(rest)[0])
+			if err != nil {
+				t.Fatal(err)
+			}
+			return kb << 10
+		}
+	}
+	t.Fatal("no VmRSS")
+	return 0
+}
