@@ -18,12 +18,16 @@ const conflictWindow = time.Minute
 
 // resolveNameConflict ends this POP if it has just started and another live POP has its
 // name.
-func (n *Node) resolveNameConflict(ctx context.Context, conflicts <-chan string) error {
+func (n *Node) resolveNameConflict(ctx context.Context) error {
+	r := n.db.Replication()
+	if r == nil {
+		return nil
+	}
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
-		case addr := <-conflicts:
+		case addr := <-r.Membership.NameConflicts():
 			if time.Since(n.started) > conflictWindow {
 				n.log.Error().Str("node", n.installation.Node).Str("addr", addr).Msg("another live POP has this POP's name: end one of the two")
 				continue
@@ -36,18 +40,6 @@ func (n *Node) resolveNameConflict(ctx context.Context, conflicts <-chan string)
 				return fmt.Errorf("forget the name %s, which is another's: %w", n.installation.Node, err)
 			}
 			return ErrRenamed
-		}
-	}
-}
-
-// sweepAffinity removes expired bindings once a minute until ctx ends.
-func (n *Node) sweepAffinity(ctx context.Context) {
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case now := <-time.After(time.Minute):
-			n.affinity.Sweep(now)
 		}
 	}
 }

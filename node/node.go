@@ -16,21 +16,16 @@ package node
 
 import (
 	"context"
-	"errors"
-	"os"
 	"os/exec"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"github.com/coreos/go-systemd/v22/daemon"
-	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/config"
 	"github.com/edgeproxy/edgeproxy/geo"
 	"github.com/edgeproxy/edgeproxy/geo/mmdb"
 	"github.com/edgeproxy/edgeproxy/internal/handover"
 	"github.com/edgeproxy/edgeproxy/mesh"
-	"github.com/edgeproxy/edgeproxy/node/internal/admin"
 	"github.com/edgeproxy/edgeproxy/node/internal/announcer"
 	"github.com/edgeproxy/edgeproxy/node/internal/certificates"
 	"github.com/edgeproxy/edgeproxy/node/internal/clientrules"
@@ -59,9 +54,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/node/internal/wgoverlay"
 	"github.com/edgeproxy/edgeproxy/proxy"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
-	"github.com/edgeproxy/edgeproxy/webpage"
 	"github.com/rs/zerolog"
-	"golang.org/x/sync/errgroup"
 )
 
 // Options are the settings that do not come from the configuration.
@@ -175,174 +168,3 @@ func (n *Node) Name() string { return n.installation.Node }
 
 // Abort ends a drain at once and closes the connections that are open.
 func (n *Node) Abort() { n.abort.Do(func() { close(n.aborted) }) }
-
-// Run serves until ctx ends, then drains. It returns nil after an orderly shutdown, and
-// otherwise the error that prevented the start or ended the POP.
-func (n *Node) Run(ctx context.Context) (err error) {
-	defer func() { err = errors.Join(err, n.stop()) }()
-	ctx, n.shutDown = context.WithCancel(ctx)
-	defer n.shutDown()
-	if err := n.start(ctx); err != nil {
-		if ctx.Err() != nil {
-			return nil // told to shut down before the start was complete
-		}
-		return err
-	}
-
-	// The tasks in background run until the drain is complete.
-	support, stopSupport := context.WithCancel(context.WithoutCancel(ctx))
-	defer stopSupport()
-	var background sync.WaitGroup
-	data := n.db.Current()
-	if m := data.Replication; m != nil {
-		membershipEnded, err := m.Membership.Join(support, n.previous.Addr("gossip_addr", n.cfg.GossipAddr), n.readiness.State())
-		if err != nil {
-			return err
-		}
-		n.addrs.Gossip = m.Membership.Addr()
-		background.Go(func() {
-			if err := <-membershipEnded; err != nil {
-				n.log.Error().Err(err).Msg("out of the mesh: serving with what is known")
-			}
-		})
-		background.Go(func() { n.tunnels.Run(support) })
-	}
-	if n.rightsClient != nil {
-		background.Go(func() { n.rightsClient.Run(support) })
-	}
-	background.Go(func() { n.overlay.Run(support) })
-	n.loopGuard.SetListenAddrs(n.addrs.Listen, n.addrs.API, n.addrs.Gossip, n.addrs.Sync, n.addrs.DNS)
-	n.router.Update(n.loopGuard.ExcludePOPs(n.router.Snapshot()), time.Now()) // the first snapshot is older than these addresses
-	if err := n.announce(); err != nil {
-		stopSupport()
-		background.Wait()
-		return err
-	}
-	data.Start(support, n.cfg.DBReload)
-	background.Go(func() {
-		n.watchdog.Run(support)
-		n.db.Current().WaitStopped(n.limits.StopTimeout)
-	})
-	background.Go(func() { _ = n.geo.Run(support) }) // returns only when support ends
-	background.Go(func() { n.sweepAffinity(support) })
-	background.Go(func() { n.readiness.Announce(support) })
-	background.Go(func() { n.announcer.Run(support) })
-	background.Go(func() { _ = n.certs.Run(support) }) // returns only when support ends
-	background.Go(func() { n.orderCertificates(support) })
-	background.Go(func() { n.connections.Record(support) })
-	background.Go(func() { n.eventFeed.Follow(support, n.losses.Check) })
-	background.Go(func() { n.eventFeed.Follow(support, losses.NewEnder(n.router, n.server, n.log).End) })
-	background.Go(func() { n.health.Run(support) })
-	background.Go(func() { admin.LogLoops(support, n.router, n.log) })
-	// This is not a background task: a process that drains after an upgrade can be aborted,
-	// too.
-	served, killer := make(chan struct{}), sync.WaitGroup{}
-	killer.Go(func() {
-		select {
-		case <-n.aborted:
-			n.server.Kill()
-		case <-served:
-		}
-	})
-	if n.previous.Kept {
-		n.server.GiveAway(n.sockets.Clients)
-	}
-
-	g, gctx := errgroup.WithContext(n.untilCachesExpire(ctx))
-	n.listeners.Start(gctx, reservedAddrs(n.addrs))
-	background.Go(func() { n.listeners.Run(support) })
-	g.Go(func() error {
-		defer stopSupport() // the API answers until the last connection has ended
-		var forPeers sync.WaitGroup
-		forPeers.Go(func() { n.drainTunnels(gctx) })
-		defer forPeers.Wait()
-		defer n.listeners.Wait()
-		if n.sockets.Clients == nil {
-			<-gctx.Done()
-			return nil
-		}
-		return n.server.Serve(gctx, n.sockets.Clients, n.listeners.DefaultPort(), n.sockets.Shared...)
-	})
-	if n.dnsServer != nil {
-		background.Go(func() { n.dnsServer.Run(support) })
-		g.Go(func() error { return n.serveDNS(gctx, support) })
-	}
-	apiEnded := make(chan struct{})
-	g.Go(func() error {
-		defer close(apiEnded)
-		cfg := api.Config{Token: string(n.cfg.APIToken), Ready: n.readiness.NotReady, Metrics: n.metrics(), Mesh: n, FrontDoor: n, Watches: n.eventFeed, Queries: n, Registry: n, Recent: n, History: n, Clients: n, Certificate: n.certs.ForAPI, Tokens: n, Page: webpage.Handler()}
-		return api.New(cfg, n, n.log.With().Str("component", "api").Logger()).Serve(support, n.sockets.API)
-	})
-	g.Go(func() error {
-		return n.handOver(gctx, func() {
-			n.eventFeed.End("a new process takes this POP over")
-			stopSupport()
-			background.Wait()
-			<-apiEnded
-		})
-	})
-	if data.Replication != nil {
-		g.Go(func() error { return n.resolveNameConflict(gctx, data.Replication.Membership.NameConflicts()) })
-	}
-	g.Go(func() error {
-		<-gctx.Done()
-		n.readiness.SetDraining()
-		n.eventFeed.End("this POP drains")
-		if n.upgrader.Retired() {
-			return nil // the successor serves the POP
-		}
-		n.health.SetStopping()
-		notify(daemon.SdNotifyStopping)
-		n.log.Info().Int64("connections", n.server.Active()).Msg("draining")
-		return nil
-	})
-	if n.sockets.Clients != nil {
-		select {
-		case <-n.server.Serving(n.sockets.Clients):
-		case <-gctx.Done():
-		}
-	}
-	n.readiness.SetReady()
-	notify(daemon.SdNotifyReady)
-	if n.opts.Estate.Succeeds() {
-		if n.dnsServer != nil { // until then the process before this one answers
-			select {
-			case <-n.dnsServer.Ready():
-			case <-gctx.Done():
-			}
-		}
-		if err := n.opts.Estate.Serving(n.sockets.Unserved...); err != nil {
-			n.log.Warn().Err(err).Msg("the process before this one does not hear that it is over")
-		}
-	}
-	n.log.Info().Str("node", n.installation.Node).Str("region", n.cfg.Region).Str("listen", n.addrs.Listen).Str("api", n.addrs.API).
-		Str("dns", n.addrs.DNS).Str("db", n.db.Store().Path()).Int("backends", len(n.router.Snapshot().Backends)).
-		Dur("start_ms", time.Since(n.started)).Msg("serving")
-	err = g.Wait()
-	n.tunnels.Close()
-	close(served)
-	killer.Wait()
-	n.upgrader.Close()
-	stopSupport()
-	background.Wait()
-	return err
-}
-
-// stop closes everything that start opened, even if start failed.
-func (n *Node) stop() error {
-	var errs []error
-	n.sockets.Close()
-	n.clientRules.Stop()
-	if n.upgrader.Retired() {
-		return nil // handOver has closed the rest, or the successor has it
-	}
-	if n.overlay != nil {
-		n.overlay.Close() // closed already after an orderly shutdown
-	}
-	errs = append(errs, n.db.Close(n.limits.StopTimeout))
-	if n.addrs != (Addrs{}) {
-		_ = os.Remove(popFile(n.cfg.DBPath)) // fails if the disk is read-only
-	}
-	n.lock.Release()
-	return errors.Join(errs...)
-}

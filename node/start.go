@@ -4,12 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/api"
-	"github.com/edgeproxy/edgeproxy/config"
-	"github.com/edgeproxy/edgeproxy/internal/atomicfile"
 	"github.com/edgeproxy/edgeproxy/node/internal/admin"
 	"github.com/edgeproxy/edgeproxy/node/internal/clientrules"
 	"github.com/edgeproxy/edgeproxy/node/internal/connections"
@@ -37,12 +33,29 @@ import (
 )
 
 // start opens everything in the order of Node's fields.
-func (n *Node) start(ctx context.Context) (err error) {
+func (n *Node) start(ctx context.Context) error {
 	n.started = time.Now()
-	cfg := n.cfg
-	if err := n.takeOver(ctx); err != nil {
-		return err
+	for _, step := range []func(context.Context) error{
+		n.takeOver, // from the old process, in an upgrade
+		n.openDatabase,
+		n.buildRouter,
+		n.buildMonitors,
+		n.loadSnapshot,
+		n.buildProxy,
+		n.openSockets,
+		n.buildListeners,
+		n.openReplication,
+	} {
+		if err := step(ctx); err != nil {
+			return err
+		}
 	}
+	return nil
+}
+
+// openDatabase takes the lock, finds this POP's name and opens the database.
+func (n *Node) openDatabase(ctx context.Context) (err error) {
+	cfg := n.cfg
 	var lockErr error // why there is no lock; ignored if the directory is read-only
 	if n.lock, lockErr = lock.Acquire(cfg.DBPath); errors.Is(lockErr, lock.ErrHeld) {
 		return lockErr
@@ -55,22 +68,24 @@ func (n *Node) start(ctx context.Context) (err error) {
 		return err
 	}
 	n.db.Replace(data)
-	readOnly := data.Store.ReadOnly()
-	if readOnly {
+	if data.Store.ReadOnly() {
 		n.log.Warn().Str("db", cfg.DBPath).Msg("database is read-only: serving it, refusing changes")
 	}
 	if installation.MountedAlone(cfg.DBPath) {
 		n.log.Warn().Str("db", cfg.DBPath).Msg("only this file is mounted and not its directory: what is written to it outside of the container is not seen here; mount the directory")
 	}
-	if err := n.saveIdentity(cfg, lockErr); err != nil {
-		return err
-	}
+	return n.saveIdentity(lockErr)
+}
+
+// buildRouter creates the router, without a snapshot yet. In an upgrade, takeOver has provided the
+// countries and the affinity.
+func (n *Node) buildRouter(context.Context) error {
+	cfg := n.cfg
 	if n.geo == nil {
 		if err := n.openGeo(cfg); err != nil {
 			return err
 		}
 	}
-
 	if n.affinity == nil {
 		n.affinity = route.NewAffinity(cfg.BindingTTL, cfg.BindingMax)
 	}
@@ -79,6 +94,13 @@ func (n *Node) start(ctx context.Context) (err error) {
 		n.router.Strict()
 	}
 	n.router.Tune(settings.Router(cfg))
+	return nil
+}
+
+// buildMonitors creates the parts that watch this POP, the other POPs and the backends, and those that
+// must exist before the first snapshot is published.
+func (n *Node) buildMonitors(context.Context) error {
+	cfg := n.cfg
 	n.popTokens = tokens.New(n.router, n.db.Write, n.meshTime)
 	n.watchdog = watchdog.New(n.limits, watchedPOP{n}, n.log)
 	n.self = settings.Self(cfg, n.installation.Node)
@@ -98,10 +120,21 @@ func (n *Node) start(ctx context.Context) (err error) {
 	n.loopGuard = loopguard.New(n.installation.Node, cfg.AllowBackends)
 	n.health = health.New(health.Config{Self: n.self, Incarnation: n.installation.Incarnation, DefaultCheck: check}, n.router, n.overlay, n.eventFeed, n.log)
 	n.popAdmin = admin.New(admin.Config{App: cfg.App, Countries: n.geo, Health: n.health, LoopGuard: n.loopGuard, EmptyRegion: n.regionIsEmpty}, n.router, &n.db)
-	if err := n.startLoader(ctx, data); err != nil {
+	return nil
+}
+
+// loadSnapshot reads the routing tables, and opens the overlay with its rows.
+func (n *Node) loadSnapshot(ctx context.Context) error {
+	if err := n.startLoader(ctx, n.db.Current()); err != nil {
 		return err
 	}
 	n.overlay.Open(time.Now())
+	return nil
+}
+
+// buildProxy creates the proxy with its certificates, tunnels, limits and rules.
+func (n *Node) buildProxy(context.Context) (err error) {
+	cfg := n.cfg
 	proxyCfg := proxy.Config{Settings: settings.Proxy(cfg, 0), Relay: proxy.Relay(cfg.Relay), Overlay: n.overlay}
 	if n.certs, err = openCertificates(cfg, n.log); err != nil {
 		return err
@@ -116,19 +149,23 @@ func (n *Node) start(ctx context.Context) (err error) {
 	if !proxyCfg.Relay.Available() {
 		return fmt.Errorf("%s: this system has no epoll: choose goroutine, or auto", cfg.Origin("relay"))
 	}
-	if cfg.StrictLimits && readOnly {
+	if cfg.StrictLimits && n.db.Store().ReadOnly() {
 		return errStrictReadOnly
 	}
 	if cfg.StrictLimits {
 		n.rightsClient = permits.New(n.installation.Node, n.installation.Incarnation, n.router, meshview.Rights{View: n.view, Router: n.router})
 		proxyCfg.Rights = n.rightsClient
 	}
-	n.server = proxy.New(proxyCfg, n.router, n.geo,
-		n.log.With().Str("component", "proxy").Logger())
+	n.server = proxy.New(proxyCfg, n.router, n.geo, n.log.With().Str("component", "proxy").Logger())
 	n.connections = connections.New(n.installation.Node, n.server, n.router, &n.drainingProcesses, meshview.Connections{View: n.view}, n.log)
 	n.configure()
 	n.clientRules = clientrules.New(clientrules.Config{App: cfg.App, Now: n.meshTime, Write: n.db.Write}, n.router, n.server)
+	return nil
+}
 
+// openSockets opens the sockets for clients, the API and DNS, and prepares the anycast addresses.
+func (n *Node) openSockets(ctx context.Context) error {
+	cfg := n.cfg
 	if n.sockets.API == nil { // otherwise takeOver has opened them
 		if err := n.sockets.Open(ctx, cfg); err != nil {
 			return err
@@ -148,6 +185,12 @@ func (n *Node) start(ctx context.Context) (err error) {
 		n.addrs.Listen = n.sockets.Clients.Addr().String()
 	}
 	n.loopGuard.SetListenAddrs(n.addrs.Listen)
+	return nil
+}
+
+// buildListeners creates the listeners of the services. They open when the POP begins to serve.
+func (n *Node) buildListeners(context.Context) error {
+	cfg := n.cfg
 	n.listeners = listeners.New(listeners.Config{
 		Node: n.installation.Node, App: cfg.App, Inherited: n.sockets.Services, Certificates: n.certs.Store, CertDir: cfg.CertDir,
 		OnResize: func(count int) {
@@ -155,32 +198,28 @@ func (n *Node) start(ctx context.Context) (err error) {
 			n.configure()
 		},
 	}, n.server, n.router, n.affinity, n.log)
-	if !readOnly {
-		if err := n.startReplication(ctx, data, nil); err != nil {
-			return err
-		}
-		data.Loader.WriteTelemetry(ctx, time.Now()) // replaces the telemetry of a process that was killed
-		n.addrs.Sync = data.Replication.SyncAddr()
-	}
 	return nil
 }
 
-// popFile returns the name of the address file of a database.
-func popFile(db string) string { return db + ".pop" }
-
-// announce writes the address file, with which the command line finds the POP.
-func (n *Node) announce() error {
-	err := atomicfile.WriteJSON(popFile(n.cfg.DBPath), api.PopFile{Node: n.installation.Node, PID: os.Getpid(),
-		Listen: n.addrs.Listen, API: n.addrs.API, Gossip: n.addrs.Gossip, Sync: n.addrs.Sync, DNS: n.addrs.DNS})
-	if err != nil && !n.db.Store().ReadOnly() {
-		return fmt.Errorf("write the address file: %w", err)
+// openReplication makes the database a replica, unless it is read-only.
+func (n *Node) openReplication(ctx context.Context) error {
+	data := n.db.Current()
+	if data.Store.ReadOnly() {
+		return nil
 	}
+	if err := n.startReplication(ctx, data, nil); err != nil {
+		return err
+	}
+	data.Loader.WriteTelemetry(ctx, time.Now()) // replaces the telemetry of a process that was killed
+	n.addrs.Sync = data.Replication.SyncAddr()
 	return nil
 }
+
+var errStrictReadOnly = errors.New("strict_limits: the database is read-only, so this POP would take no part in the mesh that counts its connections")
 
 // saveIdentity writes the name of this POP to the lock file and to its own file. Errors are
 // ignored only if the database is read-only.
-func (n *Node) saveIdentity(cfg *config.Config, lockErr error) error {
+func (n *Node) saveIdentity(lockErr error) error {
 	errs := []error{lockErr}
 	if lockErr == nil {
 		errs = append(errs, n.lock.SetHolder(n.installation.Node))

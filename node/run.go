@@ -1,0 +1,235 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"sync"
+	"time"
+
+	"github.com/coreos/go-systemd/v22/daemon"
+	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/internal/atomicfile"
+	"github.com/edgeproxy/edgeproxy/node/internal/admin"
+	"github.com/edgeproxy/edgeproxy/node/internal/losses"
+	"github.com/edgeproxy/edgeproxy/webpage"
+	"golang.org/x/sync/errgroup"
+)
+
+// Run serves until ctx ends, then drains. It returns nil after an orderly shutdown, and
+// otherwise the error that prevented the start or ended the POP.
+func (n *Node) Run(ctx context.Context) (err error) {
+	defer func() { err = errors.Join(err, n.stop()) }()
+	ctx, n.shutDown = context.WithCancel(ctx)
+	defer n.shutDown()
+	if err := n.start(ctx); err != nil {
+		if ctx.Err() != nil {
+			return nil // told to shut down before the start was complete
+		}
+		return err
+	}
+
+	// support ends when the drain is complete, or when a successor takes over.
+	support, background := newTaskGroup(context.WithoutCancel(ctx))
+	defer background.stop()
+	if err := n.joinMesh(support, background); err != nil {
+		return err
+	}
+	if err := n.publishAddrs(); err != nil {
+		return err
+	}
+	n.db.Current().Start(support, n.cfg.DBReload)
+	background.run(support, n.backgroundTasks()...)
+
+	stopWaitingForAbort := n.killOnAbort()
+	err = n.serve(ctx, support, background)
+	n.tunnels.Close()
+	stopWaitingForAbort()
+	n.upgrader.Close()
+	return err
+}
+
+// backgroundTasks returns the tasks that run beside the proxy.
+func (n *Node) backgroundTasks() []task {
+	return []task{
+		n.runWatchdog,
+		func(ctx context.Context) { _ = n.geo.Run(ctx) }, // it never fails
+		n.sweepAffinity,
+		n.readiness.Announce,
+		n.announcer.Run,
+		func(ctx context.Context) { _ = n.certs.Run(ctx) }, // it never fails
+		n.orderCertificates,
+		n.connections.Record,
+		func(ctx context.Context) { n.eventFeed.Follow(ctx, n.losses.Check) },
+		func(ctx context.Context) { n.eventFeed.Follow(ctx, losses.NewEnder(n.router, n.server, n.log).End) },
+		n.health.Run,
+		func(ctx context.Context) { admin.LogLoops(ctx, n.router, n.log) },
+	}
+}
+
+// serve answers clients, DNS and the API. It returns when ctx has ended or one of them has failed, and
+// the drain is complete.
+func (n *Node) serve(ctx, support context.Context, background *taskGroup) error {
+	if n.previous.Kept {
+		n.server.GiveAway(n.sockets.Clients)
+	}
+	g, accepting := errgroup.WithContext(n.untilCachesExpire(ctx))
+	n.listeners.Start(accepting, reservedAddrs(n.addrs))
+	background.run(support, n.listeners.Run)
+	g.Go(func() error {
+		defer background.cancel() // the API answers until the last connection has ended
+		return n.serveClients(accepting)
+	})
+	if n.dnsServer != nil {
+		background.run(support, n.dnsServer.Run)
+		g.Go(func() error { return n.serveDNS(accepting, support) })
+	}
+	apiEnded := make(chan struct{})
+	g.Go(func() error {
+		defer close(apiEnded)
+		return n.serveAPI(support)
+	})
+	g.Go(func() error {
+		return n.handOver(accepting, func() {
+			n.eventFeed.End("a new process takes this POP over")
+			background.stop()
+			<-apiEnded
+		})
+	})
+	g.Go(func() error { return n.resolveNameConflict(accepting) })
+	g.Go(func() error {
+		<-accepting.Done()
+		n.reportDraining()
+		return nil
+	})
+	n.reportReady(accepting)
+	return g.Wait()
+}
+
+// joinMesh starts the membership, and the tasks that talk to other POPs.
+func (n *Node) joinMesh(ctx context.Context, background *taskGroup) error {
+	if r := n.db.Replication(); r != nil {
+		ended, err := r.Membership.Join(ctx, n.previous.Addr("gossip_addr", n.cfg.GossipAddr), n.readiness.State())
+		if err != nil {
+			return err
+		}
+		n.addrs.Gossip = r.Membership.Addr()
+		background.run(ctx, n.tunnels.Run, func(context.Context) {
+			if err := <-ended; err != nil {
+				n.log.Error().Err(err).Msg("out of the mesh: serving with what is known")
+			}
+		})
+	}
+	if n.rightsClient != nil {
+		background.run(ctx, n.rightsClient.Run)
+	}
+	background.run(ctx, n.overlay.Run)
+	return nil
+}
+
+// publishAddrs gives the listen addresses to the loop guard, and writes the address file, with which the
+// command line finds the POP.
+func (n *Node) publishAddrs() error {
+	n.loopGuard.SetListenAddrs(n.addrs.Listen, n.addrs.API, n.addrs.Gossip, n.addrs.Sync, n.addrs.DNS)
+	n.router.Update(n.loopGuard.ExcludePOPs(n.router.Snapshot()), time.Now()) // the first snapshot is older than these addresses
+	err := atomicfile.WriteJSON(popFile(n.cfg.DBPath), api.PopFile{Node: n.installation.Node, PID: os.Getpid(),
+		Listen: n.addrs.Listen, API: n.addrs.API, Gossip: n.addrs.Gossip, Sync: n.addrs.Sync, DNS: n.addrs.DNS})
+	if err != nil && !n.db.Store().ReadOnly() {
+		return fmt.Errorf("write the address file: %w", err)
+	}
+	return nil
+}
+
+// popFile returns the name of the address file of a database.
+func popFile(db string) string { return db + ".pop" }
+
+// killOnAbort closes all connections if Abort is called before stop. It is not a background task, because
+// a process that drains after an upgrade can be aborted too.
+func (n *Node) killOnAbort() (stop func()) {
+	ctx, g := newTaskGroup(context.Background())
+	g.run(ctx, func(ctx context.Context) {
+		select {
+		case <-n.aborted:
+			n.server.Kill()
+		case <-ctx.Done():
+		}
+	})
+	return g.stop
+}
+
+// serveClients accepts clients until ctx ends. Then it waits for the connections of the default listener,
+// of the services and of other POPs.
+func (n *Node) serveClients(ctx context.Context) error {
+	var forPeers sync.WaitGroup
+	forPeers.Go(func() { n.drainTunnels(ctx) })
+	defer forPeers.Wait()
+	defer n.listeners.Wait()
+	if n.sockets.Clients == nil {
+		<-ctx.Done()
+		return nil
+	}
+	return n.server.Serve(ctx, n.sockets.Clients, n.listeners.DefaultPort(), n.sockets.Shared...)
+}
+
+func (n *Node) serveAPI(ctx context.Context) error {
+	cfg := api.Config{Token: string(n.cfg.APIToken), Ready: n.readiness.NotReady, Metrics: n.metrics(), Mesh: n, FrontDoor: n, Watches: n.eventFeed, Queries: n, Registry: n, Recent: n, History: n, Clients: n, Certificate: n.certs.ForAPI, Tokens: n, Page: webpage.Handler()}
+	return api.New(cfg, n, n.log.With().Str("component", "api").Logger()).Serve(ctx, n.sockets.API)
+}
+
+// reportReady waits until clients are accepted. Then it tells systemd, the old process and the log.
+func (n *Node) reportReady(ctx context.Context) {
+	await := func(done <-chan struct{}) {
+		select {
+		case <-done:
+		case <-ctx.Done():
+		}
+	}
+	if n.sockets.Clients != nil {
+		await(n.server.Serving(n.sockets.Clients))
+	}
+	n.readiness.SetReady()
+	notify(daemon.SdNotifyReady)
+	if n.opts.Estate.Succeeds() {
+		if n.dnsServer != nil {
+			await(n.dnsServer.Ready()) // until then the old process answers
+		}
+		if err := n.opts.Estate.Serving(n.sockets.Unserved...); err != nil {
+			n.log.Warn().Err(err).Msg("the process before this one does not hear that it is over")
+		}
+	}
+	n.log.Info().Str("node", n.installation.Node).Str("region", n.cfg.Region).Str("listen", n.addrs.Listen).Str("api", n.addrs.API).
+		Str("dns", n.addrs.DNS).Str("db", n.db.Store().Path()).Int("backends", len(n.router.Snapshot().Backends)).
+		Dur("start_ms", time.Since(n.started)).Msg("serving")
+}
+
+// reportDraining tells watchers, the other POPs and systemd that this process accepts no more clients.
+func (n *Node) reportDraining() {
+	n.readiness.SetDraining()
+	n.eventFeed.End("this POP drains")
+	if n.upgrader.Retired() {
+		return // the successor serves the POP
+	}
+	n.health.SetStopping()
+	notify(daemon.SdNotifyStopping)
+	n.log.Info().Int64("connections", n.server.Active()).Msg("draining")
+}
+
+// stop closes everything that start opened, even if start failed.
+func (n *Node) stop() error {
+	var errs []error
+	n.sockets.Close()
+	n.clientRules.Stop()
+	if n.upgrader.Retired() {
+		return nil // handOver has closed the rest, or the successor has it
+	}
+	if n.overlay != nil {
+		n.overlay.Close() // closed already after an orderly shutdown
+	}
+	errs = append(errs, n.db.Close(n.limits.StopTimeout))
+	if n.addrs != (Addrs{}) {
+		_ = os.Remove(popFile(n.cfg.DBPath)) // fails if the disk is read-only
+	}
+	n.lock.Release()
+	return errors.Join(errs...)
+}

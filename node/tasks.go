@@ -1,0 +1,53 @@
+package node
+
+import (
+	"context"
+	"sync"
+	"time"
+)
+
+// task runs until ctx ends.
+type task func(ctx context.Context)
+
+// taskGroup is a set of tasks that end together.
+type taskGroup struct {
+	cancel  context.CancelFunc
+	running sync.WaitGroup
+}
+
+// newTaskGroup returns a group and the context for its tasks.
+func newTaskGroup(parent context.Context) (context.Context, *taskGroup) {
+	ctx, cancel := context.WithCancel(parent)
+	return ctx, &taskGroup{cancel: cancel}
+}
+
+// run starts a goroutine for each task.
+func (g *taskGroup) run(ctx context.Context, tasks ...task) {
+	for _, t := range tasks {
+		g.running.Go(func() { t(ctx) })
+	}
+}
+
+// stop ends the tasks and waits for them.
+func (g *taskGroup) stop() {
+	g.cancel()
+	g.running.Wait()
+}
+
+// runWatchdog runs the watchdog, and then waits for the data layer, which the watchdog may have replaced.
+func (n *Node) runWatchdog(ctx context.Context) {
+	n.watchdog.Run(ctx)
+	n.db.Current().WaitStopped(n.limits.StopTimeout)
+}
+
+// sweepAffinity removes expired bindings once a minute until ctx ends.
+func (n *Node) sweepAffinity(ctx context.Context) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case now := <-time.After(time.Minute):
+			n.affinity.Sweep(now)
+		}
+	}
+}
