@@ -63,7 +63,7 @@ var pure = patterns{
 	"capacity", "crdt", "crdt/internal/...", "frontdoor", "geo", "gossip/overlay", "health", "history", "mesh/...", "wg",
 	"proxy/access", "proxy/guard", "proxy/reactor", "proxy/route/...", "proxy/sni",
 	"internal/progress", "internal/shellword", "internal/varint", "internal/wakeup",
-	"node/internal/expiry", "node/internal/poptags",
+	"node/internal/expiry", "node/internal/poplist", "node/internal/poptags",
 }
 
 var (

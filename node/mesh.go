@@ -9,6 +9,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
 	"github.com/edgeproxy/edgeproxy/frontdoor"
+	"github.com/edgeproxy/edgeproxy/geo"
 	"github.com/edgeproxy/edgeproxy/gossip"
 	"github.com/edgeproxy/edgeproxy/gossip/membership"
 	"github.com/edgeproxy/edgeproxy/mesh"
@@ -68,6 +69,9 @@ func (p replicatedPOP) SetMembers(members []membership.Member) {
 		}
 	}
 }
+
+// RegionPositions implements replication.POP.
+func (p replicatedPOP) RegionPositions() map[geo.Region]geo.Vector { return *p.n.positions.Load() }
 
 // Receive implements replication.POP.
 func (p replicatedPOP) Receive(peer string, message gossip.DirectMessage) error {

@@ -22,6 +22,7 @@ import (
 	"os"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/gossip"
@@ -42,6 +43,7 @@ const maxKnown = 4096
 type Known struct {
 	path  string
 	write WriteFunc
+	names atomic.Pointer[[]string] // sorted keys of peers
 
 	mu    sync.Mutex
 	peers map[string]peer
@@ -61,6 +63,7 @@ type peer struct {
 // membership finds the POPs again.
 func Open(path string, write WriteFunc) (*Known, error) {
 	k := &Known{path: path, write: write, peers: map[string]peer{}}
+	defer k.updateNamesLocked()
 	body, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return k, nil
@@ -143,6 +146,7 @@ func (k *Known) Remove(node string) error {
 
 // saveLocked writes the file if its content has changed.
 func (k *Known) saveLocked() error {
+	k.updateNamesLocked()
 	if maps.Equal(k.saved, k.peers) {
 		return nil
 	}
@@ -172,9 +176,7 @@ func (k *Known) Contains(node string) bool {
 	return ok
 }
 
-// Names returns the names of all known POPs, sorted.
-func (k *Known) Names() []string {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	return slices.Sorted(maps.Keys(k.peers))
-}
+// Names returns the names of all known POPs, sorted. It does not wait while the file is written.
+func (k *Known) Names() []string { return slices.Clone(*k.names.Load()) }
+
+func (k *Known) updateNamesLocked() { k.names.Store(new(slices.Sorted(maps.Keys(k.peers)))) }

@@ -15,7 +15,7 @@ import (
 	"strings"
 )
 
-// Tags of a member. Serf allows 512 bytes for all of them.
+// Tags of a member.
 const (
 	Role     = "role"     // "edgeproxy"; other agents in the same Serf cluster do not have it
 	Region   = "region"   // region code
@@ -34,6 +34,23 @@ const (
 	MTU      = "mtu"      // largest packets that reach the other POPs, if they are smaller than those of Ethernet
 	State    = "state"    // a frontdoor.State; none if it is ready
 )
+
+// Abilities is the tag with the abilities of a POP; see poplist.AddAbilities.
+const Abilities = "can"
+
+// MaxSize is the number of bytes that Serf allows for all tags of a member.
+const MaxSize = 512
+
+// Size returns an upper bound for the size of tags as Serf encodes them, in MessagePack.
+func Size(tags map[string]string) int {
+	size := 4
+	for name, value := range tags {
+		if size += 2 + len(name) + len(value); len(value) >= 32 {
+			size += 2
+		}
+	}
+	return size
+}
 
 // Edgeproxy is the role of a POP.
 const Edgeproxy = "edgeproxy"

@@ -17,6 +17,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/internal/wakeup"
 	"github.com/edgeproxy/edgeproxy/node/internal/announcer"
 	"github.com/edgeproxy/edgeproxy/node/internal/loopguard"
+	"github.com/edgeproxy/edgeproxy/node/internal/poplist"
 	"github.com/edgeproxy/edgeproxy/node/internal/poptags"
 	"github.com/rs/zerolog"
 )
@@ -34,6 +35,8 @@ type Membership struct {
 	pool          *membership.Pool // set by Join
 	joinedAt      time.Time        // when the membership started
 	nameConflicts chan string      // size 1: address of another live POP with this POP's name
+
+	popList atomic.Pointer[cachedList] // see Replication.POPs
 
 	tagsChanged chan struct{}                   // size 1: the tags must change
 	state       atomic.Pointer[frontdoor.State] // as the tags show it
@@ -156,6 +159,7 @@ func (m *Membership) tags() map[string]string {
 	if p := settings.Position; p != nil {
 		tags[poptags.Position] = fmt.Sprintf("%g,%g", p[0], p[1])
 	}
+	poplist.AddAbilities(tags, poplist.Own)
 	return tags
 }
 

@@ -23,6 +23,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/config"
 	"github.com/edgeproxy/edgeproxy/crdt"
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
+	"github.com/edgeproxy/edgeproxy/geo"
 	"github.com/edgeproxy/edgeproxy/gossip"
 	"github.com/edgeproxy/edgeproxy/gossip/identity"
 	"github.com/edgeproxy/edgeproxy/gossip/membership"
@@ -73,6 +74,8 @@ type POP interface {
 	SaveLife(next sqlite.Life) error
 	// SetMembers is called with the members of the mesh when they may have changed.
 	SetMembers(members []membership.Member)
+	// RegionPositions returns the positions of regions that the configuration sets.
+	RegionPositions() map[geo.Region]geo.Vector
 	// Receive handles a message of another POP. It must not block.
 	Receive(peer string, message gossip.DirectMessage) error
 	// ServeTunnel connects another POP to a backend of this one, and returns when the connection has ended.
@@ -225,6 +228,7 @@ func (r *Replication) awaitInitialSync(ctx context.Context) {
 
 // onMembers passes changes of the membership to everything that depends on it.
 func (r *Replication) onMembers(members []membership.Member) {
+	r.buildPOPs(members)
 	r.forgetter.ForgetDead(r.Membership.pool, members, time.Now())
 	alive, left := poptags.StreamPeers(members)
 	if err := r.knownPeers.Update(alive, left, time.Now()); err != nil {

@@ -1,0 +1,66 @@
+package poplist
+
+import (
+	"crypto/sha256"
+	"encoding/base64"
+	"slices"
+
+	"github.com/edgeproxy/edgeproxy/node/internal/poptags"
+)
+
+// Ability names something that older versions cannot do, such as an option that they do not know. The
+// name must never change, because POPs compare its hash.
+type Ability string
+
+const (
+	Tunnels      Ability = poptags.Tunnel // reaches backends through other POPs, and knows maintenance
+	Certificates Ability = poptags.Certs  // orders certificates
+	Expel        Ability = "expel"        // refuses a POP that was expelled
+)
+
+// Own has the abilities of this version, except Tunnels and Certificates, which have tags of their own.
+var Own = []Ability{}
+
+// codeLength is the number of bytes for an ability in the tag. The names would not fit.
+const codeLength = 3
+
+func (a Ability) code() string {
+	sum := sha256.Sum256([]byte(a))
+	return base64.RawURLEncoding.EncodeToString(sum[:])[:codeLength]
+}
+
+// AddAbilities adds abilities to the other tags of a POP, as many as fit. The POP seems to lack the rest,
+// which is better than tags that are too long to join the mesh.
+func AddAbilities(tags map[string]string, all []Ability) {
+	room := poptags.MaxSize - poptags.Size(tags) - poptags.Size(map[string]string{poptags.Abilities: ""})
+	for _, a := range all[:min(len(all), max(room, 0)/codeLength)] {
+		tags[poptags.Abilities] += a.code()
+	}
+}
+
+// Can reports whether the POP has announced an ability.
+func (p POP) Can(a Ability) bool {
+	if a == Tunnels || a == Certificates {
+		return p.Tags[string(a)] != ""
+	}
+	code := a.code()
+	for rest := p.Tags[poptags.Abilities]; len(rest) >= codeLength; rest = rest[codeLength:] {
+		if rest[:codeLength] == code {
+			return true
+		}
+	}
+	return false
+}
+
+// Lacking returns the sorted names of the other POPs that are not known to have an ability. POPs that do
+// not answer and missing POPs count, because they may come back.
+func (l *List) Lacking(a Ability) []string {
+	names := slices.Clone(l.Missing)
+	for _, p := range l.Peers {
+		if !p.Can(a) {
+			names = append(names, p.Name)
+		}
+	}
+	slices.Sort(names)
+	return names
+}

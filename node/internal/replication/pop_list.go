@@ -1,0 +1,36 @@
+package replication
+
+import (
+	"slices"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/gossip/membership"
+	"github.com/edgeproxy/edgeproxy/node/internal/poplist"
+)
+
+// maxListAge is the longest time for which a list of POPs is used. Round trips change without an event.
+const maxListAge = 250 * time.Millisecond
+
+type cachedList struct {
+	list     *poplist.List
+	builtAt  time.Time
+	expected []string // the known peers at that time
+}
+
+// POPs implements poplist.Source.
+func (r *Replication) POPs() *poplist.List {
+	if c := r.Membership.popList.Load(); c != nil && time.Since(c.builtAt) < maxListAge && slices.Equal(c.expected, r.knownPeers.Names()) {
+		return c.list
+	}
+	return r.buildPOPs(r.Membership.Members())
+}
+
+// buildPOPs makes the current list of POPs from the members.
+func (r *Replication) buildPOPs(members []membership.Member) *poplist.List {
+	expected := r.knownPeers.Names()
+	list := poplist.New(members, expected, r.cfg.POP.RegionPositions())
+	if len(members) > 0 { // there are none before Join
+		r.Membership.popList.Store(&cachedList{list, time.Now(), expected})
+	}
+	return list
+}
