@@ -64,10 +64,18 @@ type Problem struct {
 
 // Info describes a certificate that is in use.
 type Info struct {
-	File     string // of the certificate, relative to the directory
-	Names    []string
-	Key      string // algorithm, such as "ECDSA P-256"
-	NotAfter time.Time
+	File      string // of the certificate, relative to the directory
+	Names     []string
+	Key       string // algorithm, such as "ECDSA P-256"
+	NotAfter  time.Time
+	NotBefore time.Time
+	Issuer    string // name of the authority
+}
+
+// EndsSoon reports whether it is time to warn of the end of a certificate: in its last 14 days, or in the last
+// quarter of its lifetime if that is shorter. Renewals are due before that.
+func EndsSoon(notBefore, notAfter, now time.Time) bool {
+	return notAfter.Sub(now) <= min(warnBefore, notAfter.Sub(notBefore)/4)
 }
 
 // Open loads the certificates in dir. It returns an error only if it cannot read the directory.
@@ -119,7 +127,8 @@ func (s *Store) Problems() []Problem {
 func (s *Store) Info() []Info {
 	var all []Info
 	for _, c := range s.index.Load().all {
-		all = append(all, Info{File: c.file, Names: slices.Clone(c.cert.Leaf.DNSNames), Key: c.algorithm(), NotAfter: c.cert.Leaf.NotAfter})
+		all = append(all, Info{File: c.file, Names: slices.Clone(c.cert.Leaf.DNSNames), Key: c.algorithm(),
+			NotAfter: c.cert.Leaf.NotAfter, NotBefore: c.cert.Leaf.NotBefore, Issuer: c.cert.Leaf.Issuer.CommonName})
 	}
 	return all
 }
@@ -213,7 +222,7 @@ func (s *Store) checkExpiry(p *pair, now time.Time) (changed bool) {
 // warnExpiry logs a warning, at most once a day, if the certificate has expired or expires soon.
 func (s *Store) warnExpiry(p *pair, now time.Time) {
 	end := p.active.cert.Leaf.NotAfter
-	if end.Sub(now) > warnBefore || !p.warnedAt.IsZero() && now.Sub(p.warnedAt) < warnInterval {
+	if p.spareFor != nil || !EndsSoon(p.active.cert.Leaf.NotBefore, end, now) || !p.warnedAt.IsZero() && now.Sub(p.warnedAt) < warnInterval {
 		return
 	}
 	p.warnedAt = now

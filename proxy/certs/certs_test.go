@@ -259,7 +259,7 @@ func TestCertificateWhoseKeyIsGone(t *testing.T) {
 func TestEnd(t *testing.T) {
 	dir := t.TempDir()
 	start := time.Now()
-	good := makeCert(t, certOptions{end: start.Add(16 * 24 * time.Hour)}, "a.example")
+	good := makeCert(t, certOptions{start: start.AddDate(0, 0, -74), end: start.Add(16 * 24 * time.Hour)}, "a.example")
 	writePair(t, dir, "a", good)
 	var log bytes.Buffer
 	now := start

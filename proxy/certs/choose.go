@@ -18,32 +18,43 @@ type index struct {
 }
 
 // newIndex returns an index of the active certificates. For each name, valid certificates come
-// first, then those with ECDSA keys, then those that expire last.
+// first, then those with ECDSA keys, then those that expire last. A spare certificate is only there
+// for the names that no valid one has. An expired one gives way to a valid wildcard.
 func newIndex(pairs []*pair) *index {
 	x := &index{exact: map[string][]*certificate{}, wildcard: map[string][]*certificate{}}
-	var ranked []*pair
-	for _, p := range pairs {
-		if p.active != nil {
-			ranked = append(ranked, p)
-			x.all = append(x.all, p.active)
-		}
-	}
-	slices.SortFunc(x.all, func(a, b *certificate) int { return strings.Compare(a.file, b.file) })
+	ranked := slices.DeleteFunc(slices.Clone(pairs), func(p *pair) bool { return p.active == nil })
 	slices.SortFunc(ranked, func(a, b *pair) int {
-		return cmp.Or(compareBools(!a.valid, !b.valid), compareBools(!a.active.isECDSA(), !b.active.isECDSA()),
+		return cmp.Or(compareBools(!a.valid, !b.valid), compareBools(a.spareFor != nil, b.spareFor != nil), compareBools(!a.active.isECDSA(), !b.active.isECDSA()),
 			b.active.cert.Leaf.NotAfter.Compare(a.active.cert.Leaf.NotAfter), strings.Compare(a.file, b.file))
 	})
+	valid := map[string]bool{} // names and wildcards
 	for _, p := range ranked {
-		for _, name := range p.active.cert.Leaf.DNSNames {
+		names := p.active.cert.Leaf.DNSNames
+		if p.spareFor != nil {
+			names = slices.DeleteFunc(slices.Clone(p.spareFor), func(name string) bool { return valid[name] || valid[wildcardOf(name)] })
+			if len(names) == 0 {
+				continue
+			}
+		}
+		x.all = append(x.all, p.active)
+		for _, name := range names {
 			name = normalize(name)
+			valid[name] = valid[name] || p.valid
 			if rest, ok := strings.CutPrefix(name, "*"); ok {
 				x.wildcard[rest] = append(x.wildcard[rest], p.active)
-			} else {
+			} else if p.valid || !valid[wildcardOf(name)] {
 				x.exact[name] = append(x.exact[name], p.active)
 			}
 		}
 	}
+	slices.SortStableFunc(x.all, func(a, b *certificate) int { return strings.Compare(a.file, b.file) })
 	return x
+}
+
+// wildcardOf returns the wildcard that matches a name.
+func wildcardOf(name string) string {
+	_, parent, _ := strings.Cut(name, ".")
+	return "*." + parent
 }
 
 // compareBools orders false before true.
@@ -91,9 +102,9 @@ func (s *Store) Until(name string) (end time.Time, ok bool) {
 
 // GetCertificate chooses the certificate for a handshake. It prefers an exact match for the name
 // that the client requests to a wildcard, and among equals one whose algorithm the client
-// supports. If the client requests no name, it tries names in order: those of the service, or "*"
-// for any certificate. No names also means any. If there is no certificate, it returns nil and no
-// error, and crypto/tls sends the alert unrecognized_name.
+// supports. If the client requests no name, it tries the names of the service in order. If
+// they include "*" or are empty, it then takes any certificate. If there is no certificate, it
+// returns nil and no error, and crypto/tls sends the alert unrecognized_name.
 func (s *Store) GetCertificate(hello *tls.ClientHelloInfo, names []string) (*tls.Certificate, error) {
 	x := s.index.Load()
 	if name := normalize(hello.ServerName); name != "" {
@@ -101,11 +112,14 @@ func (s *Store) GetCertificate(hello *tls.ClientHelloInfo, names []string) (*tls
 		return firstSupported(hello, exact, wildcard), nil
 	}
 	for _, name := range names {
+		if name == "*" {
+			continue
+		}
 		if c := firstSupported(hello, x.forService(normalize(name))...); c != nil {
 			return c, nil
 		}
 	}
-	if len(names) == 0 {
+	if len(names) == 0 || slices.Contains(names, "*") {
 		return firstSupported(hello, x.all), nil
 	}
 	return nil, nil

@@ -16,6 +16,9 @@ func New(log zerolog.Logger) *Store { return newStore("", log, time.Now) }
 type Ordered struct {
 	Name string // shown instead of a file name
 	Cert tls.Certificate
+	// SpareFor, if it is not nil, makes this a spare certificate: it serves only these names, in lower
+	// case, and only while no other valid certificate has them.
+	SpareFor []string
 }
 
 // SetOrdered replaces the certificates that do not come from files. Cert.Leaf must be set in each.
@@ -25,17 +28,20 @@ func (s *Store) SetOrdered(all []Ordered) {
 	next := make([]*pair, len(all))
 	for i, o := range all {
 		same := func(p *pair) bool {
-			return p.file == o.Name && slices.EqualFunc(p.active.cert.Certificate, o.Cert.Certificate, slices.Equal)
+			return p.file == o.Name && slices.Equal(p.spareFor, o.SpareFor) &&
+				slices.EqualFunc(p.active.cert.Certificate, o.Cert.Certificate, slices.Equal)
 		}
 		if known := slices.IndexFunc(s.ordered, same); known >= 0 {
 			next[i] = s.ordered[known]
 			continue
 		}
-		next[i] = &pair{file: o.Name, active: &certificate{file: o.Name, cert: o.Cert}}
+		next[i] = &pair{file: o.Name, spareFor: o.SpareFor, active: &certificate{file: o.Name, cert: o.Cert}}
 		next[i].valid = next[i].active.isValid(s.now())
-		s.log.Info().Str("file", o.Name).Strs("names", o.Cert.Leaf.DNSNames).Time("not_after", o.Cert.Leaf.NotAfter).Msg("certificate loaded")
+		if o.SpareFor == nil {
+			s.log.Info().Str("file", o.Name).Strs("names", o.Cert.Leaf.DNSNames).Time("not_after", o.Cert.Leaf.NotAfter).Msg("certificate loaded")
+		}
 	}
-	slices.SortFunc(next, func(a, b *pair) int { return strings.Compare(a.file, b.file) })
+	slices.SortStableFunc(next, func(a, b *pair) int { return strings.Compare(a.file, b.file) })
 	if !slices.Equal(next, s.ordered) {
 		s.ordered = next
 		s.index.Store(s.newIndexLocked())

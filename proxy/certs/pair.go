@@ -33,6 +33,7 @@ type pair struct {
 	valid     bool         // whether active was valid at the last check
 	warnedAt  time.Time    // when its expiry was last logged
 	missing   bool         // from the directory at the last scan
+	spareFor  []string     // as in Ordered
 }
 
 // certificate is a certificate in use. It is immutable.
