@@ -6,6 +6,7 @@ import (
 	"os"
 	"strings"
 
+	"github.com/edgeproxy/edgeproxy/internal/pasted"
 	"github.com/spf13/pflag"
 )
 
@@ -66,6 +67,9 @@ func (l *loader) set(s Setting, layers ...map[string]raw) {
 	} else {
 		r = raw{text: s.Default}
 	}
+	if s.secret && !strings.HasPrefix(strings.TrimSpace(r.text), "@") {
+		r.text = pasted.Secret(r.text)
+	}
 	text, err := clean(r.text)
 	if path, isFile := strings.CutPrefix(text, "@"); isFile && s.secret && err == nil {
 		text, err = l.readSecret(path)
@@ -84,7 +88,7 @@ func (l *loader) readSecret(path string) (string, error) {
 	if err != nil {
 		return "", fault{what: "cannot be read: " + err.Error()}
 	}
-	text, err := clean(string(data))
+	text, err := clean(pasted.Secret(string(data)))
 	if err == nil && text == "" {
 		// Not the same as no secret: the operator asked for one.
 		err = fault{what: "names a file without content: " + quote(path)}

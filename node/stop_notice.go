@@ -19,7 +19,7 @@ func (n *Node) untilCachesExpire(ctx context.Context) context.Context {
 	serving, stop := context.WithCancel(context.WithoutCancel(ctx))
 	context.AfterFunc(ctx, func() {
 		defer stop()
-		if n.upgrader.Retired() || len(n.cfg.PublicAddrs) == 0 && len(n.cfg.Anycast) == 0 || !n.hasOthers() {
+		if n.upgrader.Retired() || !n.inPublicZone() && len(n.cfg.Anycast) == 0 || !n.hasOthers() {
 			return
 		}
 		n.readiness.SetStopping()
@@ -32,6 +32,16 @@ func (n *Node) untilCachesExpire(ctx context.Context) context.Context {
 		}
 	})
 	return serving
+}
+
+// inPublicZone reports whether DNS can bring clients to this POP: it has a public address, and a POP answers for
+// a public zone.
+func (n *Node) inPublicZone() bool {
+	answers := len(n.cfg.PublicZones) > 0
+	for _, m := range n.view.Members() {
+		answers = answers || m.Tags[poptags.Zones] != ""
+	}
+	return answers && len(n.cfg.PublicAddrs) > 0
 }
 
 // hasOthers reports whether another POP is alive.

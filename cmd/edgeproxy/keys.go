@@ -8,6 +8,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/config"
+	"github.com/edgeproxy/edgeproxy/internal/pasted"
 	"github.com/spf13/cobra"
 )
 
@@ -99,10 +100,10 @@ file: other users of this machine can see arguments.`,
 				if err != nil {
 					return fmt.Errorf("read the key: %w", err)
 				}
-				key = strings.TrimSpace(string(text))
+				key = string(text)
 			}
 			return t.callPOP(cmd, func(ctx context.Context, pop *api.Client) error {
-				added, err := pop.AddKey(ctx, key)
+				added, err := pop.AddKey(ctx, pasted.Secret(key))
 				if err != nil {
 					return err
 				}

@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/edgeproxy/edgeproxy/api"
@@ -143,30 +144,58 @@ func (t *target) find(cmd *cobra.Command) (*popClient, error) {
 		}
 		addr = r.pop.API
 	}
-	if r.Client, err = api.Dial(addr, string(cfg.APIToken)); err != nil {
+	if r.Client, err = t.dial(addr, cfg); err != nil {
 		return nil, usageError{err}
 	}
-	r.SetTerminal(t.cli.user(), t.cli.printStderr)
 	return r, nil
 }
 
-// dialDefault returns a client of the POP at the default address, or nil if no healthy one answers there.
-// That is the service of this machine, which people ask from any directory.
+// dial returns a client of the API at addr. If no token is given and addr is that of this machine's service,
+// the client uses the service's token. No other address gets it, because any user can write an address file.
+func (t *target) dial(addr string, cfg *config.Config) (*api.Client, error) {
+	token := string(cfg.APIToken)
+	if token == "" {
+		if serviceAddr, serviceToken := setup.ServiceAPI(); sameAPI(addr, serviceAddr) {
+			token = serviceToken
+		}
+	}
+	c, err := api.Dial(addr, token)
+	if err == nil {
+		c.SetTerminal(t.cli.user(), t.cli.printStderr)
+	}
+	return c, err
+}
+
+// sameAPI reports whether clients of two API addresses connect to the same host and port.
+func sameAPI(a, b string) bool {
+	clientA, errA := api.Dial(a, "") // does not connect
+	clientB, errB := api.Dial(b, "")
+	return errA == nil && errB == nil && clientA.Addr() == clientB.Addr()
+}
+
+// withTokenHint adds the remedy to an error about a token, if this user cannot read the token of the service.
+func withTokenHint(err error) error {
+	if errors.Is(err, api.ErrToken) {
+		if _, openErr := setup.Open(setup.DefaultFile); errors.Is(openErr, fs.ErrPermission) {
+			return fmt.Errorf("%w\nfor the POP of this machine, run the command with sudo: root can read its token", err)
+		}
+	}
+	return err
+}
+
+// dialDefault returns a client of the POP at the address of this machine's service or else at the default
+// address, or nil if no healthy one answers. People ask the service from any directory.
 func (t *target) dialDefault(ctx context.Context, cfg *config.Config) *api.Client {
-	defaults, _, err := config.Load(nil, nil, nil)
-	if err != nil {
-		return nil
+	serviceAddr, _ := setup.ServiceAPI()
+	for _, addr := range slices.Compact([]string{serviceAddr, setup.DefaultAPI}) {
+		if c, err := t.dial(addr, cfg); err == nil {
+			if c.Health(ctx) == nil {
+				return c
+			}
+			c.Close()
+		}
 	}
-	c, err := api.Dial(defaults.APIAddr, string(cfg.APIToken))
-	if err != nil {
-		return nil
-	}
-	c.SetTerminal(t.cli.user(), t.cli.printStderr)
-	if c.Health(ctx) != nil {
-		c.Close()
-		return nil
-	}
-	return c
+	return nil
 }
 
 // printDone prints what was done to one thing. As JSON it prints a list with the name, as commands do that

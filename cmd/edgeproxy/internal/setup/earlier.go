@@ -5,8 +5,10 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"slices"
 
 	"github.com/edgeproxy/edgeproxy/gossip/identity"
+	"github.com/edgeproxy/edgeproxy/internal/pasted"
 )
 
 // serviceData is the database of the packages' service.
@@ -21,7 +23,7 @@ func CheckEarlier(file, key string) error {
 	}
 	secret := keyFileOf(file)
 	if old, err := os.ReadFile(secret); err == nil {
-		if earlier, err := identity.ParseKey(string(old)); err != nil || earlier.ID() != k.ID() {
+		if earlier, err := identity.ParseKey(pasted.Secret(string(old))); err != nil || earlier.ID() != k.ID() {
 			return fmt.Errorf("%s is the secret of another mesh, which %s does not name: go back to that mesh with \"edgeproxy join\" and its token, or move the file away", secret, file)
 		}
 	}
@@ -39,4 +41,33 @@ func CheckEarlier(file, key string) error {
 		return fmt.Errorf("/var/lib/edgeproxy holds the data of a POP of another mesh: go back to that mesh with \"edgeproxy join\" and its token, or move that directory away first")
 	}
 	return nil
+}
+
+// InMesh reports whether a configured machine belongs to the mesh of the token, also if the secret was changed
+// before or after the token was made.
+func (m *Machine) InMesh(t Token) (bool, error) {
+	key, err := identity.ParseKey(t.Key)
+	if err != nil {
+		return false, err
+	}
+	ring, err := m.keyring()
+	return hasHad(ring, key), err
+}
+
+// keyring returns the keys that the POP uses: the stored ones, unless the configured key is new to them.
+func (m *Machine) keyring() (identity.Keyring, error) {
+	key, err := identity.ParseKey(string(m.Config.ClusterKey))
+	if err != nil {
+		return identity.Keyring{}, err
+	}
+	ring, err := identity.LoadKeyring(m.database() + ".keys")
+	if errors.Is(err, fs.ErrNotExist) || err == nil && !hasHad(ring, key) {
+		return identity.NewKeyring(key), nil
+	}
+	return ring, err
+}
+
+// hasHad reports whether the keyring accepts the key or has removed it.
+func hasHad(ring identity.Keyring, key identity.Key) bool {
+	return slices.ContainsFunc(ring.List(), func(k identity.KeyInfo) bool { return k.ID == key.ID() })
 }

@@ -11,18 +11,23 @@
 # Name of this POP, unique in the mesh.
 #node_id: us-1
 
-# Where clients connect.
+# The default listener. It publishes every app that has no service with an address of its
+# own. off: only a service publishes an app.
 #listen_addr: 0.0.0.0:8080
 
 # Address at which the other POPs reach this one, by TCP and UDP on port 7946 and by TCP
 # on port 7947.
 #advertise_addr: 203.0.113.10
 
+# Address at which clients reach this POP, for the DNS answers of a public zone.
+#public_addr: 203.0.113.10
+
 # The secret that all POPs of the mesh share, and POPs to find the mesh by.
 #cluster_key: "@/etc/edgeproxy/cluster.key"
 #join: 203.0.113.10:7946
 
-# Admin API and metrics. An address that other machines reach needs a token too.
+# Admin API and metrics. Without a token, every user of this machine can change the mesh.
+# An address that other machines reach needs a token.
 #api_addr: 127.0.0.1:8180
 #api_token: "@/etc/edgeproxy/api.token"
 

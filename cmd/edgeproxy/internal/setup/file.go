@@ -2,11 +2,15 @@ package setup
 
 import (
 	_ "embed"
+	"errors"
+	"io/fs"
 	"os"
 	"os/user"
+	"path/filepath"
 	"regexp"
 	"strconv"
 	"strings"
+	"syscall"
 
 	"github.com/edgeproxy/edgeproxy/internal/atomicfile"
 )
@@ -56,6 +60,20 @@ func yamlText(text string) string {
 		return text
 	}
 	return strconv.Quote(text)
+}
+
+// CheckWritable returns an error that wraps fs.ErrPermission if this user cannot create the file.
+func CheckWritable(file string) error {
+	const writable = 2 // W_OK
+	dir := filepath.Dir(file)
+	err := syscall.Access(dir, writable)
+	if errors.Is(err, fs.ErrNotExist) && dir != file {
+		return CheckWritable(dir)
+	}
+	if err != nil {
+		return &fs.PathError{Op: "write to", Path: dir, Err: err}
+	}
+	return nil
 }
 
 // writeFile replaces a file atomically. Only root and the service can read it, or only its owner

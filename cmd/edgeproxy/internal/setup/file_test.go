@@ -25,7 +25,7 @@ func TestFill(t *testing.T) {
 // configuration.
 func TestTemplateShowsDefaults(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "edgeproxy.yaml")
-	m, err := New(file, Answers{Region: "eu", Name: "eu-1", PublicAddr: "192.0.2.1"}, aKey, "")
+	m, err := New(file, Answers{Region: "eu", Name: "eu-1", PublicAddr: "192.0.2.1"}, Token{Key: aKey})
 	if err != nil {
 		t.Fatal(err)
 	}

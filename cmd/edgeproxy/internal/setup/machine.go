@@ -2,7 +2,7 @@ package setup
 
 import (
 	"cmp"
-	"context"
+	"encoding/base64"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -25,22 +25,21 @@ const DefaultFile = "/etc/edgeproxy/edgeproxy.yaml"
 // keyName is the file of the mesh's secret, beside the configuration file.
 const keyName = "cluster.key"
 
-// ErrConfigured is returned if the configuration file has the settings of a mesh already.
-var ErrConfigured = errors.New("this machine is configured already")
-
 // Answers are the settings that a person chooses. Empty ones keep the value of the file, or
 // the default.
 type Answers struct {
 	Region, Name, PublicAddr, Listen string
 	PublicZone                       string // domain that is delegated to the POPs
+	Secure                           bool   // no default listener, and a token for the API
+
+	guessedAddr bool // PublicAddr was only suggested
 }
 
-// Or returns the answers. Empty ones are taken from other.
-func (a Answers) Or(other Answers) Answers {
-	return Answers{
-		Region: cmp.Or(a.Region, other.Region), Name: cmp.Or(a.Name, other.Name),
-		PublicAddr: cmp.Or(a.PublicAddr, other.PublicAddr), Listen: cmp.Or(a.Listen, other.Listen), PublicZone: cmp.Or(a.PublicZone, other.PublicZone),
-	}
+// Or returns the answers, with the suggested name and address if they have none.
+func (a Answers) Or(suggested Answers) Answers {
+	a.guessedAddr = a.PublicAddr == ""
+	a.Name, a.PublicAddr = cmp.Or(a.Name, suggested.Name), cmp.Or(a.PublicAddr, suggested.PublicAddr)
+	return a
 }
 
 // Suggest returns a name and an address for this machine.
@@ -55,13 +54,12 @@ func Suggest() Answers {
 // CheckAnswers returns an error if an answer is no value for its setting.
 func CheckAnswers(a Answers) error {
 	m := Machine{file: DefaultFile}
-	_, err := m.load(Fill("", a.values()), "")
-	return byFlags(err)
+	return m.set(a.values())
 }
 
 func (a Answers) values() []Value {
 	all := []Value{{"region", a.Region}, {"node_id", a.Name}, {"advertise_addr", a.PublicAddr}, {"listen_addr", a.Listen}, {"public_zone", a.PublicZone}}
-	if a.PublicZone != "" {
+	if a.PublicZone != "" || !a.guessedAddr {
 		all = append(all, Value{"public_addr", a.PublicAddr})
 	}
 	return all
@@ -72,13 +70,13 @@ type Machine struct {
 	Config *config.Config // with the new settings
 
 	file, content string
-	key           string
+	secrets       map[string]string // content of the files that Write creates, by path
 }
 
 // New prepares the configuration file of a POP. Settings that the file has already are kept, unless
-// there is an answer for them. key is the mesh's secret, and seed the address of a POP of the mesh,
-// or "" for the first one. The error says what is wrong with an answer.
-func New(file string, a Answers, key, seed string) (*Machine, error) {
+// there is an answer for them. The token of the first POP has only a key. The error says what is wrong
+// with an answer.
+func New(file string, a Answers, t Token) (*Machine, error) {
 	old, err := config.ReadFile(file)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
@@ -86,10 +84,31 @@ func New(file string, a Answers, key, seed string) (*Machine, error) {
 	if len(old) == 0 {
 		old = []byte(Template)
 	}
-	m := &Machine{file: file, key: key}
-	m.content = Fill(string(old), append(a.values(), Value{"cluster_key", "@" + m.keyFile()}, Value{"join", seed}))
-	m.Config, err = m.load(m.content, key)
-	return m, byFlags(err)
+	var seeds []string
+	for _, s := range t.Seeds {
+		seeds = append(seeds, s.String())
+	}
+	m := &Machine{file: file, content: string(old), secrets: map[string]string{keyFileOf(file): t.Key}}
+	err = m.set(append(a.values(), Value{"cluster_key", "@" + keyFileOf(file)}, Value{"join", strings.Join(seeds, ",")}))
+	if err == nil && a.Secure {
+		err = m.makeSecure()
+	}
+	return m, err
+}
+
+// set changes settings, and loads the result with the secrets that are not written yet.
+func (m *Machine) set(values []Value) (err error) {
+	m.content = Fill(m.content, values)
+	m.Config, _, err = config.Load(nil, []string{"EDGEPROXY_CONFIG=" + m.file}, func(path string) ([]byte, error) {
+		if path == m.file {
+			return []byte(m.content), nil
+		}
+		if secret, ok := m.secrets[path]; ok {
+			return []byte(secret), nil
+		}
+		return config.ReadFile(path)
+	})
+	return byFlags(err)
 }
 
 // byFlags makes an error name the flags of wrong answers, not the lines of the file, because that
@@ -106,58 +125,45 @@ func byFlags(err error) error {
 	return problems
 }
 
-// CheckConfigured returns ErrConfigured if the configuration file has the secret of a mesh.
-func CheckConfigured(file string) error {
-	m, err := Open(file)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
-	if err == nil && m.key != "" {
-		return fmt.Errorf("%w, by %s", ErrConfigured, file)
-	}
-	return err
-}
-
-// Open reads the configuration of a machine that is a POP already.
+// Open reads the configuration of a machine. The error wraps fs.ErrNotExist if there is no such file, and
+// fs.ErrPermission if this user cannot read the file or a secret that it names.
 func Open(file string) (*Machine, error) {
-	if _, err := os.Stat(file); err != nil {
-		return nil, err
-	}
-	cfg, _, err := config.Load(nil, []string{"EDGEPROXY_CONFIG=" + file}, config.ReadFile)
+	var readErr error
+	cfg, _, err := config.Load(nil, []string{"EDGEPROXY_CONFIG=" + file}, func(path string) ([]byte, error) {
+		body, err := config.ReadFile(path)
+		if errors.Is(err, fs.ErrPermission) || path == file && errors.Is(err, fs.ErrNotExist) {
+			readErr = err
+		}
+		return body, err
+	})
 	if err != nil {
-		return nil, err
+		return nil, cmp.Or(readErr, err)
 	}
-	return &Machine{Config: cfg, file: file, key: string(cfg.ClusterKey)}, nil
+	return &Machine{Config: cfg, file: file}, nil
 }
-
-func (m *Machine) keyFile() string { return keyFileOf(m.file) }
 
 // keyFileOf returns the file of the secret beside a configuration file.
 func keyFileOf(file string) string { return filepath.Join(filepath.Dir(file), keyName) }
 
-// load reads the content as the configuration file, with the secret that is not written yet.
-func (m *Machine) load(content, key string) (*config.Config, error) {
-	cfg, _, err := config.Load(nil, []string{"EDGEPROXY_CONFIG=" + m.file}, func(path string) ([]byte, error) {
-		switch {
-		case path == m.file:
-			return []byte(content), nil
-		case path == m.keyFile() && key != "":
-			return []byte(key), nil
-		}
-		return config.ReadFile(path)
-	})
-	return cfg, err
+// database returns the path of the POP's database. The packages' service has it from its unit.
+func (m *Machine) database() string {
+	if m.file == DefaultFile && !m.Config.Explicit("db_path") {
+		return serviceData
+	}
+	return m.Config.DBPath
 }
 
-// Write writes the secret and then the configuration file.
+// Write writes the secrets and then the configuration file.
 func (m *Machine) Write() error {
-	if err := writeFile(m.keyFile(), m.key+"\n"); err != nil {
-		return fmt.Errorf("write the mesh's secret: %w", err)
+	if err := os.MkdirAll(filepath.Dir(m.file), 0o755); err != nil {
+		return err
 	}
-	if err := writeFile(m.file, m.content); err != nil {
-		return fmt.Errorf("write the configuration: %w", err)
+	for path, secret := range m.secrets {
+		if err := writeFile(path, secret+"\n"); err != nil {
+			return err
+		}
 	}
-	return nil
+	return writeFile(m.file, m.content)
 }
 
 // Ports returns the addresses that the POP will listen on.
@@ -199,15 +205,6 @@ func listenAddr(text string) (netip.AddrPort, error) {
 	return netip.AddrPortFrom(addr, uint16(n)), nil
 }
 
-// CheckSeed returns an error unless the POP of the token answers by TCP and UDP, and belongs to the token's mesh.
-func (m *Machine) CheckSeed(ctx context.Context, t Token) error {
-	gossip, err := listenAddr(m.Config.GossipAddr)
-	if err != nil {
-		return err
-	}
-	return checkSeed(ctx, t, gossip, m.Config.AdvertiseAddr)
-}
-
 // Firewall returns lines with the ports that must be open and what connects to them, or none if all
 // ports are on loopback.
 func (m *Machine) Firewall() []string {
@@ -227,7 +224,8 @@ func (m *Machine) Firewall() []string {
 	return lines
 }
 
-// Token returns what the next machine needs to join.
+// Token returns what the next machine needs to join through this POP. It has the key that is in use, which is
+// not the configured one after a change of the secret.
 func (m *Machine) Token() (Token, error) {
 	gossip, err := listenAddr(m.Config.GossipAddr)
 	if err != nil {
@@ -240,8 +238,10 @@ func (m *Machine) Token() (Token, error) {
 	if !m.Config.AdvertiseAddr.IsValid() {
 		return Token{}, fmt.Errorf("%s does not say at which address the other POPs reach this one: set advertise_addr", m.file)
 	}
-	if m.key == "" {
-		return Token{}, fmt.Errorf("%s has no cluster_key, so this POP is alone: make one with \"edgeproxy keygen\"", m.file)
+	ring, err := m.keyring()
+	if err != nil {
+		return Token{}, err
 	}
-	return Token{Host: m.Config.AdvertiseAddr.String(), GossipPort: gossip.Port(), SyncPort: sync.Port(), Key: m.key}, nil
+	self := Seed{Host: m.Config.AdvertiseAddr.String(), GossipPort: gossip.Port(), SyncPort: sync.Port()}
+	return Token{Key: base64.StdEncoding.EncodeToString(ring.Primary().Gossip()), Seeds: []Seed{self}, Secure: m.Secure()}, nil
 }

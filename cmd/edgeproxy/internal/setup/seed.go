@@ -17,29 +17,34 @@ import (
 // seedTimeout is the time limit for an answer on each port of the other POP.
 const seedTimeout = 5 * time.Second
 
-// checkSeed returns an error unless the POP of the token answers on its ports by TCP and UDP, and
-// belongs to the token's mesh. gossip is the gossip address of this machine, which must be free, and
-// advertise the address where other POPs reach it. The error names every port that does not answer.
-func checkSeed(ctx context.Context, t Token, gossip netip.AddrPort, advertise netip.Addr) error {
-	key, err := identity.ParseKey(t.Key)
+// CheckSeed returns an error unless the POP answers on its ports by TCP and UDP, and accepts this machine's
+// secret. The error names every port that does not answer. It is ErrNameTaken if the mesh has a POP of this
+// machine's name. The gossip address of this machine must be free.
+func (m *Machine) CheckSeed(ctx context.Context, s Seed) error {
+	key, err := identity.ParseKey(string(m.Config.ClusterKey))
 	if err != nil {
 		return err
 	}
-	addr, err := resolve(ctx, t.Host)
+	bind, err := listenAddr(m.Config.GossipAddr)
 	if err != nil {
 		return err
 	}
-	errs := []error{
-		checkTCP(ctx, netip.AddrPortFrom(addr, t.GossipPort)),
-		checkSync(ctx, netip.AddrPortFrom(addr, t.SyncPort), key),
+	addr, err := resolve(ctx, s.Host)
+	if err != nil {
+		return err
 	}
+	seed, advertise := netip.AddrPortFrom(addr, s.GossipPort), netip.AddrPortFrom(m.Config.AdvertiseAddr, bind.Port())
+	errs := []error{checkTCP(ctx, seed), checkSync(ctx, netip.AddrPortFrom(addr, s.SyncPort), key)}
 	if errors.Is(errs[1], errSecret) {
 		return errs[1] // it would not answer by UDP either
 	}
 	if errs[0] == nil {
-		errs = append(errs, checkUDP(ctx, netip.AddrPortFrom(addr, t.GossipPort), gossip, advertise, key))
+		errs = append(errs, checkUDP(ctx, seed, bind, advertise, key))
 	}
-	return errors.Join(errs...)
+	if err := errors.Join(errs...); err != nil {
+		return err
+	}
+	return m.checkName(seed, bind, advertise, key)
 }
 
 // errSecret is returned if the other POP has another secret than the token.
@@ -111,13 +116,13 @@ func checkSync(ctx context.Context, addr netip.AddrPort, key identity.Key) error
 	return nil
 }
 
-func checkUDP(ctx context.Context, addr, gossip netip.AddrPort, advertise netip.Addr, key identity.Key) error {
+func checkUDP(ctx context.Context, addr, bind, advertise netip.AddrPort, key identity.Key) error {
 	ctx, cancel := context.WithTimeout(ctx, seedTimeout)
 	defer cancel()
-	err := ping(ctx, addr, gossip, netip.AddrPortFrom(advertise, gossip.Port()), key.Gossip())
+	err := ping(ctx, addr, probeConfig(bind, advertise, key))
 	if err != nil {
 		return fmt.Errorf("%s answers by TCP, but not by UDP: open UDP port %d in the firewalls of both machines, and see that %s is this machine's address (%w)",
-			addr, addr.Port(), advertise, err)
+			addr, addr.Port(), advertise.Addr(), err)
 	}
 	return nil
 }

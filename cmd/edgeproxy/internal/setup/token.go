@@ -13,73 +13,127 @@ import (
 	"unicode"
 
 	"github.com/edgeproxy/edgeproxy/gossip/identity"
+	"github.com/edgeproxy/edgeproxy/internal/pasted"
 )
 
-// tokenPrefix begins every token. The number is the format's.
-const tokenPrefix = "EPX1-"
-
-var tokenFormat = regexp.MustCompile(`(?i)EPX[0-9]+-`)
-
+// A token is a prefix and base64 of these bytes, followed by their CRC-32:
+//
+//	EPX1-  key, gossip port, sync port, host
+//	EPX2-  key, flags, and for each POP: gossip port, sync port, length of the host, host
+//
+// Versions that know only the first format reject the second and say which version to install. So they
+// cannot join a private mesh as an open POP.
 const (
+	prefix1 = "EPX1-"
+	prefix2 = "EPX2-"
+
 	keyBytes    = 32
 	portBytes   = 4 // two ports
 	sumBytes    = 4
 	maxHostName = 253
+	flagSecure  = 1
 )
 
-// Token has what a machine needs to join a mesh: the address of one of its POPs, and the secret
-// that all of them share. Its text is one word that can be copied to the next machine.
+// MaxSeeds is the number of POPs that a token can name.
+const MaxSeeds = 3
+
+var tokenFormat = regexp.MustCompile(`(?i)EPX[0-9]+-`)
+
+var errDamaged = errors.New("the token is not complete or has a wrong character: copy it again, as a whole")
+
+// Token has what a machine needs to join a mesh. Its text is one word that can be copied to the next machine.
 type Token struct {
-	Host       string // IP address or name of the POP
-	GossipPort uint16 // TCP and UDP
-	SyncPort   uint16 // TCP
-	Key        string // the mesh's secret, in base64 as "edgeproxy keygen" prints it
+	Key    string // the mesh's secret, in base64 as "edgeproxy keygen" prints it
+	Seeds  []Seed // 1 to MaxSeeds
+	Secure bool   // the mesh is private
 }
 
-// Seed returns the POP's address for the setting "join".
-func (t Token) Seed() string { return net.JoinHostPort(t.Host, strconv.Itoa(int(t.GossipPort))) }
+// Seed is a POP through which a machine can join.
+type Seed struct {
+	Host       string // IP address or name
+	GossipPort uint16 // TCP and UDP
+	SyncPort   uint16 // TCP
+}
 
-// Encode returns the token as text, which contains the secret.
+// String returns the address for the setting "join".
+func (s Seed) String() string { return net.JoinHostPort(s.Host, strconv.Itoa(int(s.GossipPort))) }
+
+// Encode returns the token as text, which contains the secret. It uses the first format if that can hold the token.
 func (t Token) Encode() (string, error) {
 	key, err := identity.ParseKey(t.Key)
 	if err != nil {
 		return "", err
 	}
-	if t.Host == "" || len(t.Host) > maxHostName {
-		return "", fmt.Errorf("%q is no address of a POP", t.Host)
+	prefix, data := prefix2, key.Gossip()
+	switch {
+	case t.Secure:
+		data = append(data, flagSecure)
+	case len(t.Seeds) > 1:
+		data = append(data, 0)
+	default:
+		prefix = prefix1
 	}
-	data := binary.BigEndian.AppendUint16(key.Gossip(), t.GossipPort)
-	data = binary.BigEndian.AppendUint16(data, t.SyncPort)
-	data = append(data, t.Host...)
+	for _, s := range t.Seeds {
+		if s.Host == "" || len(s.Host) > maxHostName {
+			return "", fmt.Errorf("%q is no address of a POP", s.Host)
+		}
+		data = binary.BigEndian.AppendUint16(data, s.GossipPort)
+		data = binary.BigEndian.AppendUint16(data, s.SyncPort)
+		if prefix == prefix2 {
+			data = append(data, byte(len(s.Host)))
+		}
+		data = append(data, s.Host...)
+	}
 	data = binary.BigEndian.AppendUint32(data, crc32.ChecksumIEEE(data))
-	return tokenPrefix + base64.RawURLEncoding.EncodeToString(data), nil
+	return prefix + base64.RawURLEncoding.EncodeToString(data), nil
 }
 
-// ParseToken reads a token as people paste it: line breaks, blanks and quotes do not count, nor
-// does what is before it, such as the command.
-func ParseToken(text string) (Token, error) {
+// ParseToken reads a token as people paste it. It ignores line breaks, blanks, quotes and text before the
+// token, such as the command. A typographic dash can stand for up to three hyphens: the checksum decides.
+func ParseToken(text string) (t Token, err error) {
+	for _, dash := range []string{"-", "--", "---"} {
+		if t, err = parseToken(pasted.WithDash(text, dash)); !errors.Is(err, errDamaged) {
+			break
+		}
+	}
+	return t, err
+}
+
+func parseToken(text string) (Token, error) {
 	text = strings.Map(func(r rune) rune {
-		if unicode.IsSpace(r) || !unicode.IsPrint(r) || strings.ContainsRune("\"'`“”‘’", r) {
+		if unicode.IsSpace(r) || !unicode.IsPrint(r) || strings.ContainsRune("\"'`", r) {
 			return -1
 		}
 		return r
 	}, text)
 	format := tokenFormat.FindStringIndex(text)
 	if format == nil {
-		return Token{}, fmt.Errorf("a token begins with %s: \"edgeproxy init\" prints it on a machine of the mesh", tokenPrefix)
+		return Token{}, fmt.Errorf("a token begins with %s or %s: \"edgeproxy init\" prints it on a machine of the mesh", prefix1, prefix2)
 	}
-	if !strings.EqualFold(text[format[0]:format[1]], tokenPrefix) {
+	prefix := strings.ToUpper(text[format[0]:format[1]])
+	if prefix != prefix1 && prefix != prefix2 {
 		return Token{}, errors.New("the token is of another version of edgeproxy: install the version that the other machine has")
 	}
 	data, err := base64.RawURLEncoding.DecodeString(strings.TrimRight(text[format[1]:], "=."))
 	n := len(data) - sumBytes
 	if err != nil || n <= keyBytes+portBytes || binary.BigEndian.Uint32(data[n:]) != crc32.ChecksumIEEE(data[:n]) {
-		return Token{}, errors.New("the token is not complete or has a wrong character: copy it again, as a whole")
+		return Token{}, errDamaged
 	}
-	return Token{
-		Key:        base64.StdEncoding.EncodeToString(data[:keyBytes]),
-		GossipPort: binary.BigEndian.Uint16(data[keyBytes:]),
-		SyncPort:   binary.BigEndian.Uint16(data[keyBytes+2:]),
-		Host:       string(data[keyBytes+portBytes : n]),
-	}, nil
+	t, rest := Token{Key: base64.StdEncoding.EncodeToString(data[:keyBytes])}, data[keyBytes:n]
+	if prefix == prefix1 {
+		t.Seeds = []Seed{decodeSeed(rest, rest[portBytes:])}
+		return t, nil
+	}
+	for t.Secure, rest = rest[0]&flagSecure != 0, rest[1:]; len(rest) > 0; {
+		if len(rest) <= portBytes || len(rest) <= portBytes+int(rest[portBytes]) || len(t.Seeds) == MaxSeeds {
+			return Token{}, errDamaged
+		}
+		end := portBytes + 1 + int(rest[portBytes])
+		t.Seeds, rest = append(t.Seeds, decodeSeed(rest, rest[portBytes+1:end])), rest[end:]
+	}
+	return t, nil
+}
+
+func decodeSeed(ports, host []byte) Seed {
+	return Seed{Host: string(host), GossipPort: binary.BigEndian.Uint16(ports), SyncPort: binary.BigEndian.Uint16(ports[2:])}
 }

@@ -1,6 +1,7 @@
 package setup
 
 import (
+	"reflect"
 	"strings"
 	"testing"
 
@@ -10,7 +11,7 @@ import (
 const aKey = "Mh9mUQ2yc0pQxJ3v2b0ZbN8C1cT1H4R6s9wYk5u0aVg="
 
 func TestTokenSurvivesPasting(t *testing.T) {
-	want := Token{Host: "203.0.113.10", GossipPort: 7946, SyncPort: 7947, Key: aKey}
+	want := Token{Key: aKey, Seeds: []Seed{{"203.0.113.10", 7946, 7947}}}
 	text, err := want.Encode()
 	if err != nil {
 		t.Fatal(err)
@@ -23,17 +24,18 @@ func TestTokenSurvivesPasting(t *testing.T) {
 		"no-break space":       text + "\u00a0",
 		"the whole command":    "$ edgeproxy join " + text,
 		"byte order mark":      "\ufeff" + text,
+		"non-breaking hyphens": strings.ReplaceAll(text, "-", "\u2011"),
 		"lower-case prefix":    strings.Replace(text, "EPX1", "epx1", 1),
 		"a full stop after it": text + ".",
 	} {
-		if got, err := ParseToken(pasted); err != nil || got != want {
+		if got, err := ParseToken(pasted); err != nil || !reflect.DeepEqual(got, want) {
 			t.Errorf("%s: %+v, %v", name, got, err)
 		}
 	}
 	for name, c := range map[string]struct{ pasted, says string }{
 		"nothing":         {"", "begins with EPX1-"},
 		"another word":    {"SWMTKN-1-abc", "begins with EPX1-"},
-		"a later version": {strings.Replace(text, "EPX1", "EPX2", 1), "another version"},
+		"a later version": {strings.Replace(text, "EPX1", "EPX3", 1), "another version"},
 		"cut off":         {text[:len(text)-1], "copy it again"},
 		"one letter":      {text[:half] + string(text[half]^1) + text[half+1:], "copy it again"},
 		"only the prefix": {"EPX1-", "copy it again"},
@@ -46,16 +48,41 @@ func TestTokenSurvivesPasting(t *testing.T) {
 
 func TestTokenOfAnyPOP(t *testing.T) {
 	rapid.Check(t, func(r *rapid.T) {
-		want := Token{
-			Host:       rapid.StringMatching(`[a-z0-9:.-]{1,253}`).Draw(r, "host"),
-			GossipPort: rapid.Uint16().Draw(r, "gossip"), SyncPort: rapid.Uint16().Draw(r, "sync"), Key: aKey,
+		want := Token{Key: aKey, Secure: rapid.Bool().Draw(r, "secure")}
+		for range rapid.IntRange(1, MaxSeeds).Draw(r, "seeds") {
+			host := rapid.StringMatching(`[a-z0-9:.-]{1,253}`).Draw(r, "host")
+			want.Seeds = append(want.Seeds, Seed{host, rapid.Uint16().Draw(r, "gossip"), rapid.Uint16().Draw(r, "sync")})
 		}
 		text, err := want.Encode()
 		if err != nil {
 			r.Fatal(err)
 		}
-		if got, err := ParseToken(text); err != nil || got != want {
+		if got, err := ParseToken(text); err != nil || !reflect.DeepEqual(got, want) {
 			r.Fatalf("%+v, %v; want %+v", got, err, want)
 		}
 	})
+}
+
+// Two hyphens are valid in a token, and word processors make one dash of them.
+func TestTokenWithDashForTwoHyphens(t *testing.T) {
+	want := Token{Key: "AA++" + aKey[4:], Seeds: []Seed{{"192.0.2.1", 7946, 7947}}, Secure: true}
+	text, err := want.Encode()
+	if err != nil || !strings.HasPrefix(text, "EPX2-AA--") {
+		t.Fatal(text, err)
+	}
+	if got, err := ParseToken(strings.ReplaceAll(text, "--", "—")); err != nil || !reflect.DeepEqual(got, want) {
+		t.Errorf("%+v, %v", got, err)
+	}
+}
+
+// The text is what a released version has printed.
+func TestTokenOfFirstFormat(t *testing.T) {
+	const text = "EPX1-Mh9mUQ2yc0pQxJ3v2b0ZbN8C1cT1H4R6s9wYk5u0aVgfCh8LMTkyLjAuMi4xtFg_eQ"
+	want := Token{Key: aKey, Seeds: []Seed{{"192.0.2.1", 7946, 7947}}}
+	if got, err := ParseToken(text); err != nil || !reflect.DeepEqual(got, want) {
+		t.Errorf("read %+v, %v", got, err)
+	}
+	if got, err := want.Encode(); err != nil || got != text {
+		t.Errorf("wrote %s, %v", got, err)
+	}
 }

@@ -1,0 +1,51 @@
+package setup
+
+import (
+	"crypto/rand"
+	"errors"
+	"io/fs"
+	"path/filepath"
+
+	"github.com/edgeproxy/edgeproxy/config"
+	"github.com/edgeproxy/edgeproxy/internal/pasted"
+)
+
+// DefaultAPI is the default of the setting api_addr.
+const DefaultAPI = "127.0.0.1:8180"
+
+// apiTokenFile returns the file of the API token beside a configuration file.
+func apiTokenFile(file string) string { return filepath.Join(filepath.Dir(file), "api.token") }
+
+// Secure reports whether the POP is private: it has no default listener, and its API needs a token.
+func (m *Machine) Secure() bool { return m.Config.Listen == config.Off && m.Config.APIToken != "" }
+
+// makeSecure changes the settings to those of a private POP. It keeps a token that the settings or the token
+// file have already.
+func (m *Machine) makeSecure() error {
+	// If api_addr is not set and its port is taken, the POP moves to another one. Commands would then send the
+	// token to the program that has the port.
+	values := []Value{{"listen_addr", config.Off}, {"api_addr", m.Config.APIAddr}}
+	if m.Config.APIToken == "" {
+		path := apiTokenFile(m.file)
+		old, err := config.ReadFile(path)
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+		if m.secrets[path] = pasted.Secret(string(old)); m.secrets[path] == "" {
+			m.secrets[path] = rand.Text()
+		}
+		values = append(values, Value{"api_token", "@" + path})
+	}
+	return m.set(values)
+}
+
+// ServiceAPI returns the address and the token of the API of this machine's service. The token is empty if there
+// is none, or if this user cannot read it. If the configuration file is invalid, the result is what --secure
+// writes by default, because the POP runs on with its earlier settings.
+func ServiceAPI() (addr, token string) {
+	if m, err := Open(DefaultFile); err == nil {
+		return m.Config.APIAddr, string(m.Config.APIToken)
+	}
+	text, _ := config.ReadFile(apiTokenFile(DefaultFile))
+	return DefaultAPI, pasted.Secret(string(text))
+}

@@ -1,0 +1,100 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/edgeproxy/edgeproxy/cmd/edgeproxy/internal/setup"
+	"github.com/edgeproxy/edgeproxy/config"
+	"github.com/spf13/cobra"
+)
+
+func newJoin(c *cli) *cobra.Command {
+	s := &setupCommand{cli: c}
+	cmd := &cobra.Command{
+		Use:     "join token",
+		GroupID: groupPOP,
+		Short:   "Make this machine a POP of a mesh that runs",
+		Long: `Takes the token that "edgeproxy init" printed on a POP of the mesh. Asks for region,
+name and public address. Checks that a POP of the token answers by TCP and UDP,
+and that the name is free. Then it writes the configuration file and the secrets
+beside it, and starts the service. If the mesh is private, so is this POP.
+
+With --region it asks nothing, for scripts and cloud-init. On a POP of the same
+mesh it changes no file and succeeds. The token holds the mesh's secret: @file
+reads it from a file, so that other users cannot see it in the list of processes.`,
+		Example: `  edgeproxy join EPX2-…
+  edgeproxy join @token --region us --name us-1 --public-addr 198.51.100.7`,
+		Args:              checkArgs("the token that \"edgeproxy init\" printed..."),
+		ValidArgsFunction: cobra.NoFileCompletions,
+		RunE:              func(cmd *cobra.Command, args []string) error { return withSudoHint(s.join(cmd, args)) },
+	}
+	s.addFlags(cmd.Flags())
+	cmd.Flag("secure").Usage += " (default as the mesh)"
+	return cmd
+}
+
+func (s *setupCommand) join(cmd *cobra.Command, args []string) error {
+	text := strings.Join(args, "") // a line break in a pasted token makes two words of it
+	if path, isFile := strings.CutPrefix(text, "@"); isFile {
+		body, err := config.ReadFile(path)
+		if err != nil {
+			return err
+		}
+		text = string(body)
+	}
+	token, err := setup.ParseToken(text)
+	if err != nil {
+		return usageError{err}
+	}
+	m, err := s.configured()
+	if err != nil {
+		return err
+	}
+	if m != nil {
+		return s.joinAgain(cmd.Context(), m, token)
+	}
+	if !cmd.Flags().Changed("secure") {
+		s.answers.Secure = token.Secure
+	}
+	_, err = s.setUp(cmd, token)
+	return err
+}
+
+// joinAgain returns an error if the configured machine belongs to another mesh than the token. It starts the
+// service, because an earlier join may have failed to.
+func (s *setupCommand) joinAgain(ctx context.Context, m *setup.Machine, token setup.Token) error {
+	same, err := m.InMesh(token)
+	if err != nil {
+		return err
+	}
+	if !same {
+		return fmt.Errorf("this machine is configured already, by %s, with another secret; to move it to this mesh, run \"edgeproxy leave\", "+
+			"stop the service, and remove that file, the secret beside it and the POP's data", s.file)
+	}
+	if err := s.reportUnchanged(m); err != nil {
+		return err
+	}
+	if s.wantsService() && setup.CheckService(ctx) == nil {
+		return setup.StartService(ctx)
+	}
+	return nil
+}
+
+// checkSeeds asks the POPs in turn, and returns nil when one has answered and the machine's name is free.
+func (s *setupCommand) checkSeeds(ctx context.Context, m *setup.Machine, seeds []setup.Seed) error {
+	var errs []error
+	for _, seed := range seeds {
+		if err := s.cli.print(printable(fmt.Sprintf("Asking %s by TCP and UDP … ", seed))); err != nil {
+			return err
+		}
+		err := m.CheckSeed(ctx, seed)
+		if err == nil || errors.Is(err, setup.ErrNameTaken) {
+			return errors.Join(err, s.cli.print("it answers.\n"))
+		}
+		errs = append(errs, err, s.cli.print("failed.\n"))
+	}
+	return errors.Join(errs...)
+}

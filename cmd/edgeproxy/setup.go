@@ -1,0 +1,257 @@
+package main
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/cmd/edgeproxy/internal/setup"
+	"github.com/edgeproxy/edgeproxy/config"
+	"github.com/edgeproxy/edgeproxy/internal/shellword"
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+)
+
+// setupCommand has what init and join share.
+type setupCommand struct {
+	cli     *cli
+	file    string
+	answers setup.Answers
+	noStart bool
+}
+
+func (s *setupCommand) addFlags(fs *pflag.FlagSet) {
+	fs.StringVar(&s.answers.Region, "region", "", "`region` of this machine: us, eu, ap, sa, or a code of your own")
+	fs.StringVar(&s.answers.Name, "name", "", "`name` of this POP, unique in the mesh (default the machine's)")
+	fs.StringVar(&s.answers.PublicAddr, "public-addr", "", "IP `address` at which clients and the other POPs reach this machine (default that of the default route)")
+	fs.StringVar(&s.answers.Listen, "listen", "", "`host:port` of the default listener (default 0.0.0.0:8080)")
+	fs.StringVar(&s.answers.PublicZone, "public-zone", "", "`domain` that you delegate to the POPs, so that clients find the nearest one; the same on every machine")
+	fs.BoolVar(&s.answers.Secure, "secure", false, "private: no default listener, and the API needs a token that sudo finds")
+	fs.StringVar(&s.file, "config", setup.DefaultFile, "configuration `file`")
+	fs.BoolVar(&s.noStart, "no-start", false, "do not start the service")
+}
+
+// withSudoHint adds the remedy to an error about permissions.
+func withSudoHint(err error) error {
+	if errors.Is(err, fs.ErrPermission) && os.Geteuid() != 0 {
+		return fmt.Errorf("%w: run this command with sudo", err)
+	}
+	return err
+}
+
+// wantsService reports whether the command is to start the packages' service.
+func (s *setupCommand) wantsService() bool { return !s.noStart && s.file == setup.DefaultFile }
+
+// configured returns the machine if it has the secret of a mesh already, else nil.
+func (s *setupCommand) configured() (*setup.Machine, error) {
+	m, err := setup.Open(s.file)
+	if errors.Is(err, fs.ErrNotExist) || err == nil && m.Config.ClusterKey == "" {
+		return nil, nil
+	}
+	return m, err
+}
+
+// reportUnchanged says that a configured machine stays as it is, and warns of a name or region that it does not
+// get. It returns an error if --secure is given and the POP is not private.
+func (s *setupCommand) reportUnchanged(m *setup.Machine) error {
+	a, c := s.answers, m.Config
+	if a.Secure && !m.Secure() {
+		return fmt.Errorf("this machine is configured already, and is not private: set \"listen_addr: off\" and api_token in %s, and restart the service", s.file)
+	}
+	if a.Name != "" && a.Name != c.NodeID || a.Region != "" && !strings.EqualFold(a.Region, c.Region) {
+		s.cli.printStderr(fmt.Sprintf("warning: this POP stays %q in the region %s; edit %s to change that", c.NodeID, c.Region, s.file))
+	}
+	return s.cli.print(fmt.Sprintf("this machine is configured already, by %s; nothing is changed.\n", s.file))
+}
+
+// setUp makes this machine a POP. The token of the first machine has only a key.
+func (s *setupCommand) setUp(cmd *cobra.Command, token setup.Token) (*setup.Machine, error) {
+	ctx, service := cmd.Context(), s.wantsService()
+	if service {
+		if err := setup.CheckService(ctx); errors.Is(err, setup.ErrNoService) {
+			service = false
+		} else if err != nil {
+			return nil, err
+		}
+	}
+	if err := setup.CheckWritable(s.file); err != nil {
+		return nil, err
+	}
+	if err := setup.CheckEarlier(s.file, token.Key); err != nil {
+		return nil, err
+	}
+	if err := s.ask(cmd, token); err != nil {
+		return nil, err
+	}
+	m, err := setup.New(s.file, s.answers, token)
+	if err != nil {
+		return nil, err
+	}
+	if err := setup.CheckFree(m.Ports()); err != nil {
+		return nil, err
+	}
+	if err := s.checkSeeds(ctx, m, token.Seeds); err != nil {
+		return nil, err
+	}
+	if err := m.Write(); err != nil {
+		return nil, err
+	}
+	return m, s.start(ctx, m, service)
+}
+
+// ask asks for the answers that no flag gave, unless --region is given. It returns an error if it
+// would have to ask and input is no terminal. Other answers that are missing get the suggested values.
+func (s *setupCommand) ask(cmd *cobra.Command, token setup.Token) error {
+	suggested, in := setup.Suggest(), cmd.InOrStdin()
+	a := &s.answers
+	if err := setup.CheckAnswers(*a); err != nil { // those of the flags, which no question can correct
+		return err
+	}
+	listens := a.Listen != "" && a.Listen != config.Off
+	if a.Secure && listens {
+		return usagef("a private POP has no default listener: leave out --listen and publish apps with \"edgeproxy service add\", or give --secure=false")
+	}
+	if a.Region == "" {
+		if !isTerminal(in) {
+			return usagef("nobody is there to answer: say with --region where this machine is")
+		}
+		lines := bufio.NewReader(in)
+		for _, q := range []struct {
+			text, suggested string
+			answer          *string
+		}{
+			{"Region of this machine (us, eu, ap, sa, or a code of your own)", "", &a.Region},
+			{"Name of this POP, unique in the mesh", suggested.Name, &a.Name},
+			{"IP address at which the other POPs reach it", suggested.PublicAddr, &a.PublicAddr},
+		} {
+			if err := s.askOne(lines, q.text, q.suggested, q.answer); err != nil {
+				return err
+			}
+		}
+		if !cmd.Flags().Changed("secure") && !listens {
+			if err := s.askSecure(lines, token); err != nil {
+				return err
+			}
+		}
+	}
+	*a = a.Or(suggested)
+	return nil
+}
+
+// askSecure asks whether the POP is private, until the answer is yes or no. It suggests yes, unless the
+// machine joins a mesh that is not private.
+func (s *setupCommand) askSecure(in *bufio.Reader, token setup.Token) error {
+	suggested := "yes"
+	if len(token.Seeds) > 0 && !token.Secure {
+		suggested = "no"
+	}
+	for {
+		answer := ""
+		if err := s.askOne(in, "Private, so that only services publish apps and commands need sudo", suggested, &answer); err != nil {
+			return err
+		}
+		if answer = strings.ToLower(answer); strings.HasPrefix("yes", answer) || strings.HasPrefix("no", answer) {
+			s.answers.Secure = answer[0] == 'y'
+			return nil
+		}
+		s.cli.printStderr("answer yes or no")
+	}
+}
+
+func (s *setupCommand) askOne(in *bufio.Reader, question, suggested string, answer *string) error {
+	for *answer == "" {
+		if suggested != "" {
+			question = fmt.Sprintf("%s [%s]", strings.TrimSuffix(question, " ["+suggested+"]"), suggested)
+		}
+		if err := s.cli.print(question + ": "); err != nil {
+			return err
+		}
+		line, err := in.ReadString('\n')
+		if err != nil {
+			return fmt.Errorf("no answer to %q: %w", question, err)
+		}
+		if *answer = strings.TrimSpace(line); *answer == "" {
+			*answer = suggested
+		}
+		if err := setup.CheckAnswers(s.answers); err != nil {
+			*answer = ""
+			s.cli.printStderr(err.Error())
+		}
+	}
+	return nil
+}
+
+// start starts the service, and prints what else is to do.
+func (s *setupCommand) start(ctx context.Context, m *setup.Machine, service bool) error {
+	text := fmt.Sprintf("%s and the mesh's secret beside it are written.\n", s.file)
+	if service {
+		if err := s.cli.print(text); err != nil {
+			return err
+		}
+		if err := setup.StartService(ctx); err != nil {
+			return err
+		}
+		if err := waitUntilReady(ctx, m.Config.APIAddr); err != nil {
+			return err
+		}
+		text = fmt.Sprintf("%s serves clients, now and after each boot.\n", m.Config.NodeID)
+	} else {
+		text += fmt.Sprintf("Start the POP: edgeproxy serve --config %s\n", shellword.Quote(s.file))
+	}
+	text += "\n" + describeAccess(m.Config)
+	if ports := m.Firewall(); len(ports) > 0 {
+		text += "\nOpen in this machine's firewall:\n  " + strings.Join(ports, "\n  ") + "\n"
+	}
+	return s.cli.print(text)
+}
+
+// describeAccess returns lines that say who can reach the apps and the API of a POP.
+func describeAccess(c *config.Config) string {
+	text := fmt.Sprintf("Every client that reaches %s reaches each app that has no\nlistener of its own, also a database on 127.0.0.1.\n", c.Listen)
+	if c.Listen == config.Off {
+		text = "Only a service publishes an app: edgeproxy service add APP --listen :PORT\n"
+	}
+	if c.APIToken == "" {
+		return text + fmt.Sprintf("Every user and program of this machine can change the mesh at %s.\n"+
+			"To prevent that, set api_token. A mesh made with --secure has one.\n", c.APIAddr)
+	}
+	return text + fmt.Sprintf("The API needs a token, which \"sudo edgeproxy …\" finds. To open the web page:\n"+
+		"  sudo edgeproxy token add NAME    # here: prints a token that can only read\n"+
+		"  ssh -L 8180:%s HOST  # on your computer\n"+
+		"  http://localhost:8180            # asks for that token\n", c.APIAddr)
+}
+
+// readyTimeout is longer than a POP without rows waits for the mesh.
+const readyTimeout = 45 * time.Second
+
+// waitUntilReady returns when the POP takes clients. After readyTimeout it returns an error that
+// says why it does not.
+func waitUntilReady(ctx context.Context, addr string) error {
+	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
+	defer cancel()
+	pop, err := api.Dial(addr, "")
+	if err != nil {
+		return err
+	}
+	defer pop.Close()
+	for {
+		ready, reasons, err := pop.Ready(ctx)
+		if err == nil && ready {
+			return nil
+		}
+		select {
+		case <-time.After(200 * time.Millisecond):
+		case <-ctx.Done():
+			if err != nil {
+				return fmt.Errorf("the POP was started, but does not answer at %s: %w: see journalctl -u edgeproxy", addr, err)
+			}
+			return fmt.Errorf("the POP was started, but takes no clients: %w", notReady(reasons))
+		}
+	}
+}

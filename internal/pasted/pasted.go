@@ -1,0 +1,49 @@
+// Package pasted restores keys and tokens that an editor, a wiki or a Windows shell has changed.
+//
+//	key := pasted.Secret(string(file))
+//
+// Keys and tokens are ASCII, so a valid one is never changed.
+package pasted
+
+import (
+	"encoding/binary"
+	"strings"
+	"unicode"
+	"unicode/utf16"
+)
+
+// Secret returns text without surrounding white space, typographic quotes and invisible characters such as a
+// byte order mark, and with a hyphen for each typographic dash. It decodes UTF-16 that has a byte order mark.
+func Secret(text string) string { return WithDash(text, "-") }
+
+// WithDash is like Secret, but replaces each typographic dash by dash. Some editors make one dash of "--".
+func WithDash(text, dash string) string {
+	var b strings.Builder
+	for _, r := range decode(text) {
+		switch {
+		case r > unicode.MaxASCII && unicode.Is(unicode.Dash, r):
+			b.WriteString(dash)
+		case !unicode.In(r, unicode.Cf, unicode.Pi, unicode.Pf) && r != '„':
+			b.WriteRune(r)
+		}
+	}
+	return strings.TrimSpace(b.String())
+}
+
+// decode returns the characters of UTF-16 with a byte order mark, or else of UTF-8.
+func decode(text string) []rune {
+	var order binary.ByteOrder
+	switch {
+	case strings.HasPrefix(text, "\xff\xfe"):
+		order = binary.LittleEndian
+	case strings.HasPrefix(text, "\xfe\xff"):
+		order = binary.BigEndian
+	default:
+		return []rune(text)
+	}
+	units := make([]uint16, len(text)/2)
+	for i := range units {
+		units[i] = order.Uint16([]byte(text[2*i : 2*i+2]))
+	}
+	return utf16.Decode(units)
+}
