@@ -8,7 +8,6 @@ import (
 	"github.com/edgeproxy/edgeproxy/config"
 	"github.com/edgeproxy/edgeproxy/frontdoor"
 	"github.com/edgeproxy/edgeproxy/node/internal/announcer"
-	"github.com/edgeproxy/edgeproxy/node/internal/meshview"
 )
 
 // openAnycast prepares the addresses if there are any.
@@ -20,7 +19,7 @@ func (n *Node) openAnycast(cfg *config.Config) error {
 	if err != nil {
 		return fmt.Errorf("%s: %w", cfg.Origin("anycast"), err)
 	}
-	n.announcer = announcer.New(announcer.Config{Self: n.installation.Node, Upgraded: n.opts.Estate.Succeeds(), Now: n.meshTime}, addrs, anycastPOP{n}, meshview.Anycast{View: n.view, POPs: n.pops}, n.log)
+	n.announcer = announcer.New(announcer.Config{Self: n.installation.Node, Upgraded: n.opts.Estate.Succeeds(), Now: n.meshTime}, addrs, anycastPOP{n}, &n.db, n.log)
 	return nil
 }
 
@@ -29,6 +28,12 @@ type anycastPOP struct{ n *Node }
 
 func (p anycastPOP) State() frontdoor.State { return p.n.readiness.State() }
 func (p anycastPOP) Retired() bool          { return p.n.upgrader.Retired() }
+
+// InMaintenance implements announcer.POP.
+func (p anycastPOP) InMaintenance(pop string) bool {
+	_, out := p.n.pops.Maintenance(pop)
+	return out
+}
 
 // ServesApp implements announcer.POP.
 func (p anycastPOP) ServesApp(now time.Time) bool {

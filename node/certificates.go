@@ -7,7 +7,6 @@ import (
 	"github.com/edgeproxy/edgeproxy/acme"
 	"github.com/edgeproxy/edgeproxy/config"
 	"github.com/edgeproxy/edgeproxy/node/internal/certificates"
-	"github.com/edgeproxy/edgeproxy/node/internal/meshview"
 	"github.com/rs/zerolog"
 )
 
@@ -35,5 +34,5 @@ func (n *Node) orderCertificates(ctx context.Context) {
 		server.Addr = ""
 	}
 	cfg := acme.Config{Node: n.installation.Node, Email: n.cfg.ACMEEmail, Directory: n.cfg.ACMEDirectory, Version: n.opts.Version}
-	n.certs.Order(ctx, cfg, meshview.Certificates{View: n.view, Router: n.router, HTTP: server, MeshTime: n.meshTime, WriteRows: n.db.Write}, m.Key(), server, n.log)
+	n.certs.Order(ctx, cfg, acmeMesh{n, server}, m.Key(), server, n.log)
 }

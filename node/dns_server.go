@@ -15,9 +15,9 @@ func (n *Node) openDNS(cfg *config.Config) (err error) {
 		return nil
 	}
 	n.dnsServer, err = dnsserver.New(dnsserver.Config{
-		Self: n.installation.Node, Upgraded: n.opts.Estate.Succeeds(),
+		Self: n.configuredPOP(), Upgraded: n.opts.Estate.Succeeds(),
 		DNS: dns.Config{Domain: cfg.DNSDomain, Overlay: cfg.WGNetworks, Forward: cfg.DNSForward, Public: cfg.PublicZones, Clients: cfg.DNSClients},
-	}, n.dnsMesh(), n.router, n.geo, n.log)
+	}, dnsserver.Parts{Mesh: &n.db, Router: n.router, Countries: n.geo, Health: n.health, Overlay: n.overlay, POPs: n.pops, Readiness: n.readiness}, n.log)
 	if err != nil {
 		return fmt.Errorf("%s: %w", cfg.Origin("dns_domain"), err)
 	}

@@ -1,19 +1,13 @@
 package node
 
-import (
-	"github.com/edgeproxy/edgeproxy/gossip/membership"
-	"github.com/edgeproxy/edgeproxy/mesh"
-)
+import "github.com/edgeproxy/edgeproxy/mesh"
 
 // faults returns this POP's current faults, and those that other live POPs have published.
 func (n *Node) faults() []mesh.Fault {
 	all := append([]mesh.Fault{}, n.listeners.Faults()...)
-	alive := map[string]bool{}
-	for _, x := range n.view.Members() {
-		alive[x.Name] = x.Status == membership.StatusAlive && !x.Self
-	}
+	list := n.db.POPs()
 	for _, f := range n.router.Snapshot().Faults {
-		if alive[f.POP] {
+		if f.POP != n.self.Node && list.IsAlive(f.POP) {
 			all = append(all, f)
 		}
 	}

@@ -7,11 +7,9 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
-	"github.com/edgeproxy/edgeproxy/dns"
 	"github.com/edgeproxy/edgeproxy/geo"
 	"github.com/edgeproxy/edgeproxy/node/internal/dnsserver"
-	"github.com/edgeproxy/edgeproxy/node/internal/meshview"
-	"github.com/edgeproxy/edgeproxy/node/internal/poptags"
+	"github.com/edgeproxy/edgeproxy/node/internal/poplist"
 )
 
 // meshTime returns mesh time, or this machine's time without a mesh.
@@ -35,21 +33,21 @@ func (n *Node) EnablePOP(ctx context.Context, name string) error { return n.pops
 
 // Zones implements api.FrontDoor.
 func (n *Node) Zones(context.Context) (api.Zones, error) {
-	known := slices.Clone(n.cfg.PublicAddrs)
-	for _, x := range n.view.Members() {
-		known = append(known, poptags.PublicAddrs(x.Tags)...)
+	known, list := slices.Clone(n.cfg.PublicAddrs), n.db.POPs()
+	for _, p := range slices.Concat(list.Peers, list.Left) {
+		known = append(known, p.PublicAddrs...)
 	}
 	return api.Zones{Zones: append([]string{}, n.cfg.PublicZones...), Servers: dnsserver.NameServers(n.router.Snapshot().DNSRecords, known)}, nil
 }
 
 // SetNameServers implements api.FrontDoor. It replaces the name servers of the public zones.
 func (n *Node) SetNameServers(ctx context.Context, names []string) error {
-	public := n.dnsMesh().PublicPOPs(n.opts.Now())
-	rows, err := dnsserver.NameServerRows(names, func(name string) (dnsserver.POP, error) {
-		if at := slices.IndexFunc(public, func(p dnsserver.POP) bool { return p.Node == name }); at >= 0 {
+	public := append([]poplist.POP{n.configuredPOP()}, n.db.POPs().Peers...)
+	rows, err := dnsserver.NameServerRows(names, func(name string) (poplist.POP, error) {
+		if at := slices.IndexFunc(public, func(p poplist.POP) bool { return p.Name == name }); at >= 0 {
 			return public[at], nil
 		}
-		return dnsserver.POP{}, n.pops.NotFound(ctx, name)
+		return poplist.POP{}, n.pops.NotFound(ctx, name)
 	})
 	if err != nil {
 		return err
@@ -59,13 +57,13 @@ func (n *Node) SetNameServers(ctx context.Context, names []string) error {
 	})
 }
 
-// dnsMesh returns the mesh with the methods that the DNS server needs.
-func (n *Node) dnsMesh() meshview.DNS {
-	return meshview.DNS{View: n.view, POPs: n.pops, Health: n.health, Overlay: n.overlay, Positions: &n.positions}
+// configuredPOP returns this POP as its configuration describes it, which needs no mesh.
+func (n *Node) configuredPOP() poplist.POP {
+	return poplist.POP{Name: n.self.Node, Region: n.self.Region, Position: n.self.Position, Addr: n.cfg.AdvertiseAddr, PublicAddrs: n.cfg.PublicAddrs, NameServer: len(n.cfg.PublicZones) > 0}
 }
 
 // regionIsEmpty reports whether a region has no POP, no country and no position.
 func (n *Node) regionIsEmpty(region geo.Region) bool {
-	at := func(p dns.POP) bool { return p.Region == region }
-	return !n.router.Snapshot().Positions[region].Known() && !n.geo.HasRegion(region) && !slices.ContainsFunc(n.dnsMesh().Roster().POPs, at)
+	at := func(p poplist.POP) bool { return p.Region == region }
+	return !n.router.Snapshot().Positions[region].Known() && !n.geo.HasRegion(region) && region != n.self.Region && !slices.ContainsFunc(n.db.POPs().Peers, at)
 }

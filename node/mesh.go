@@ -6,18 +6,15 @@ import (
 	"net"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
-	"github.com/edgeproxy/edgeproxy/frontdoor"
 	"github.com/edgeproxy/edgeproxy/geo"
 	"github.com/edgeproxy/edgeproxy/gossip"
-	"github.com/edgeproxy/edgeproxy/gossip/membership"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/backup"
 	"github.com/edgeproxy/edgeproxy/node/internal/connections"
 	"github.com/edgeproxy/edgeproxy/node/internal/datalayer"
 	"github.com/edgeproxy/edgeproxy/node/internal/peers"
-	"github.com/edgeproxy/edgeproxy/node/internal/poptags"
+	"github.com/edgeproxy/edgeproxy/node/internal/poplist"
 	"github.com/edgeproxy/edgeproxy/node/internal/replication"
 )
 
@@ -53,20 +50,22 @@ func (p replicatedPOP) SaveLife(next sqlite.Life) error {
 	return p.n.installation.Save(next)
 }
 
-// SetMembers implements replication.POP.
-func (p replicatedPOP) SetMembers(members []membership.Member) {
+// SetPOPs implements replication.POP.
+func (p replicatedPOP) SetPOPs(list *poplist.List) {
 	n := p.n
-	n.health.SetMembers(poptags.OtherPOPs(members, *n.positions.Load()))
+	var checkers []mesh.POP
+	for _, x := range list.Alive {
+		checkers = append(checkers, mesh.POP{Node: x.Name, Region: x.Region, Position: x.Position})
+	}
+	n.health.SetMembers(checkers)
 	n.overlay.Signal()
 	n.eventFeed.SetMembers(p.d.Replication.Members(), time.Now())
-	if n.loopGuard.SetPOPs(poptags.ListeningPOPs(members, n.overlay.POPs())) {
+	if n.loopGuard.SetPOPs(list.Peers, n.overlay.POPs()) { // POPs that do not answer may come back
 		p.d.Loader.Signal()
 	}
-	for _, member := range members {
-		if member.Status == membership.StatusLeft {
-			n.router.Forget(member.Name, time.Now())
-			n.health.RemovePOP(member.Name, time.Now())
-		}
+	for _, x := range list.Left {
+		n.router.Forget(x.Name, time.Now())
+		n.health.RemovePOP(x.Name, time.Now())
 	}
 }
 
@@ -97,13 +96,6 @@ func (n *Node) requireReplication() (*replication.Replication, error) {
 	}
 	return nil, replication.ErrNoMesh
 }
-
-// viewedPOP implements meshview.POP.
-type viewedPOP struct{ n *Node }
-
-func (p viewedPOP) Replication() *replication.Replication      { return p.n.db.Replication() }
-func (p viewedPOP) State() frontdoor.State                     { return p.n.readiness.State() }
-func (p viewedPOP) Load(ctx context.Context) (api.Load, error) { return p.n.Load(ctx) }
 
 // Leave implements api.Mesh.
 func (n *Node) Leave(ctx context.Context) error {

@@ -40,7 +40,6 @@ import (
 	"github.com/edgeproxy/edgeproxy/node/internal/lock"
 	"github.com/edgeproxy/edgeproxy/node/internal/loopguard"
 	"github.com/edgeproxy/edgeproxy/node/internal/losses"
-	"github.com/edgeproxy/edgeproxy/node/internal/meshview"
 	"github.com/edgeproxy/edgeproxy/node/internal/permits"
 	"github.com/edgeproxy/edgeproxy/node/internal/pops"
 	"github.com/edgeproxy/edgeproxy/node/internal/readiness"
@@ -108,7 +107,6 @@ type Node struct {
 	affinity         *route.Affinity
 	registryCounts   registry.Counts
 	self             mesh.POP // this POP as the configuration describes it
-	view             *meshview.View
 	db               datalayer.Database
 	geo              *mmdb.Resolver
 	router           *route.Router

@@ -17,7 +17,6 @@ import (
 	"github.com/edgeproxy/edgeproxy/node/internal/lock"
 	"github.com/edgeproxy/edgeproxy/node/internal/loopguard"
 	"github.com/edgeproxy/edgeproxy/node/internal/losses"
-	"github.com/edgeproxy/edgeproxy/node/internal/meshview"
 	"github.com/edgeproxy/edgeproxy/node/internal/permits"
 	"github.com/edgeproxy/edgeproxy/node/internal/pops"
 	"github.com/edgeproxy/edgeproxy/node/internal/services"
@@ -104,8 +103,7 @@ func (n *Node) buildMonitors(context.Context) error {
 	n.popTokens = tokens.New(n.router, n.db.Write, n.meshTime)
 	n.watchdog = watchdog.New(n.limits, watchedPOP{n}, n.log)
 	n.self = settings.Self(cfg, n.installation.Node)
-	n.view = meshview.New(cfg, n.self, n.opts.Version, viewedPOP{n})
-	n.pops = pops.New(pops.Config{Self: n.installation.Node, Now: n.meshTime, Write: n.db.Write}, meshview.POPs{View: n.view}, n.router, n.log)
+	n.pops = pops.New(pops.Config{Self: n.installation.Node, Version: n.opts.Version, Now: n.meshTime, State: n.readiness.State, Load: n.Load, Write: n.db.Write}, &n.db, n.router, n.log)
 	n.readiness.Watch(n.installation.Node, n.pops, n.watchdog)
 	check, err := settings.DefaultCheck(cfg)
 	if err != nil {
@@ -140,7 +138,7 @@ func (n *Node) buildProxy(context.Context) (err error) {
 		return err
 	}
 	proxyCfg.Certificates = n.certs
-	n.tunnels = tunnels.New(tunnels.Config{ConnectTimeout: func() time.Duration { return n.latest.Load().ConnectTimeout }}, meshview.Tunnels{View: n.view}, n.router, n.loopGuard, n.log)
+	n.tunnels = tunnels.New(tunnels.Config{ConnectTimeout: func() time.Duration { return n.latest.Load().ConnectTimeout }}, &n.db, n.router, n.loopGuard, n.log)
 	proxyCfg.Tunnels = n.tunnels
 	n.warnings = warnings.New(n.router, n.health, n.tunnels)
 	if n.overlay.Userspace() {
@@ -153,11 +151,11 @@ func (n *Node) buildProxy(context.Context) (err error) {
 		return errStrictReadOnly
 	}
 	if cfg.StrictLimits {
-		n.rightsClient = permits.New(n.installation.Node, n.installation.Incarnation, n.router, meshview.Rights{View: n.view, Router: n.router})
+		n.rightsClient = permits.New(n.installation.Node, n.installation.Incarnation, n.router, &n.db)
 		proxyCfg.Rights = n.rightsClient
 	}
 	n.server = proxy.New(proxyCfg, n.router, n.geo, n.log.With().Str("component", "proxy").Logger())
-	n.connections = connections.New(n.installation.Node, n.server, n.router, &n.drainingProcesses, meshview.Connections{View: n.view}, n.log)
+	n.connections = connections.New(n.installation.Node, n.server, n.router, &n.drainingProcesses, &n.db, n.log)
 	n.configure()
 	n.clientRules = clientrules.New(clientrules.Config{App: cfg.App, Now: n.meshTime, Write: n.db.Write}, n.router, n.server)
 	return nil

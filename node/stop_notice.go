@@ -3,9 +3,10 @@ package node
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/node/internal/poptags"
+	"github.com/edgeproxy/edgeproxy/node/internal/poplist"
 )
 
 // cacheTime is the time for which resolvers may still return a POP after the other POPs have left it out
@@ -19,7 +20,7 @@ func (n *Node) untilCachesExpire(ctx context.Context) context.Context {
 	serving, stop := context.WithCancel(context.WithoutCancel(ctx))
 	context.AfterFunc(ctx, func() {
 		defer stop()
-		if n.upgrader.Retired() || !n.inPublicZone() && len(n.cfg.Anycast) == 0 || !n.hasOthers() {
+		if n.upgrader.Retired() || !n.inPublicZone() && len(n.cfg.Anycast) == 0 || len(n.db.POPs().Alive) == 0 {
 			return
 		}
 		n.readiness.SetStopping()
@@ -37,14 +38,6 @@ func (n *Node) untilCachesExpire(ctx context.Context) context.Context {
 // inPublicZone reports whether DNS can bring clients to this POP: it has a public address, and a POP answers for
 // a public zone.
 func (n *Node) inPublicZone() bool {
-	answers := len(n.cfg.PublicZones) > 0
-	for _, m := range n.view.Members() {
-		answers = answers || m.Tags[poptags.Zones] != ""
-	}
+	answers := len(n.cfg.PublicZones) > 0 || slices.ContainsFunc(n.db.POPs().Peers, func(p poplist.POP) bool { return p.NameServer })
 	return answers && len(n.cfg.PublicAddrs) > 0
-}
-
-// hasOthers reports whether another POP is alive.
-func (n *Node) hasOthers() bool {
-	return len(poptags.OtherPOPs(n.view.Members(), nil)) > 0
 }

@@ -45,6 +45,8 @@ type POP interface {
 	// Retired reports whether a new process has taken the POP over. The new process continues to
 	// announce.
 	Retired() bool
+	// InMaintenance reports whether an operator has taken another POP out of service.
+	InMaintenance(pop string) bool
 }
 
 // Announcer announces the addresses of a POP. A nil Announcer is for a POP without anycast addresses.

@@ -6,6 +6,8 @@ import (
 	"strings"
 
 	"github.com/edgeproxy/edgeproxy/frontdoor"
+	"github.com/edgeproxy/edgeproxy/node/internal/poplist"
+	"github.com/edgeproxy/edgeproxy/node/internal/poptags"
 )
 
 // Values of the tag with which a POP reports whether it announces the address.
@@ -19,24 +21,15 @@ const (
 
 // Mesh exchanges the tags of the POPs.
 type Mesh interface {
-	// Peers returns the other POPs that have such an address, including those that do not answer.
-	Peers() []Peer
-	// Tag returns the last tag of this POP, or "".
-	Tag() string
-	SetTag(tag string)
-}
-
-// Peer is another POP that has an anycast address.
-type Peer struct {
-	Name      string
-	Tag       string
-	Alive     bool
-	InService bool // it is neither stopping nor in maintenance
+	poplist.Source
+	// AnycastTag returns the last tag of this POP, or "".
+	AnycastTag() string
+	SetAnycastTag(tag string)
 }
 
 // updateTag updates this POP's tag: whether it announces the address, and since when it is faulty.
 func (a *Announcer) updateTag(faulty bool) {
-	old, tag := a.mesh.Tag(), TagOff
+	old, tag := a.mesh.AnycastTag(), TagOff
 	switch {
 	case !a.Announced():
 	case faulty && strings.HasPrefix(old, tagFaulty):
@@ -47,7 +40,7 @@ func (a *Announcer) updateTag(faulty bool) {
 		tag = tagOn
 	}
 	if tag != old {
-		a.mesh.SetTag(tag)
+		a.mesh.SetAnycastTag(tag)
 	}
 }
 
@@ -55,22 +48,26 @@ func (a *Announcer) updateTag(faulty bool) {
 // addresses.
 func (a *Announcer) situation(serves bool) frontdoor.Situation {
 	s := frontdoor.Situation{State: a.pop.State(), Serves: serves, InService: 1}
-	own := a.mesh.Tag()
+	own := a.mesh.AnycastTag()
 	all, heard := 1, 1
-	for _, p := range a.mesh.Peers() {
+	for _, p := range a.mesh.POPs().Peers {
+		tag := p.Tags[poptags.Anycast]
+		if tag == "" {
+			continue // it has no anycast address
+		}
 		all++
 		if !p.Alive {
 			continue
 		}
 		heard++
-		if !p.InService {
+		if p.State == frontdoor.Stopping || a.pop.InMaintenance(p.Name) {
 			continue
 		}
 		s.InService++
-		if p.Tag != TagOff {
+		if tag != TagOff {
 			s.Announcing++
 		}
-		if strings.HasPrefix(p.Tag, tagFaulty) && cmp.Or(cmp.Compare(p.Tag, own), cmp.Compare(p.Name, a.cfg.Self)) < 0 {
+		if strings.HasPrefix(tag, tagFaulty) && cmp.Or(cmp.Compare(tag, own), cmp.Compare(p.Name, a.cfg.Self)) < 0 {
 			s.Before++
 		}
 	}

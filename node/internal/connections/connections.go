@@ -25,6 +25,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/draining"
+	"github.com/edgeproxy/edgeproxy/node/internal/poplist"
 	"github.com/edgeproxy/edgeproxy/proxy"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 	"github.com/rs/zerolog"
@@ -37,8 +38,7 @@ const (
 
 // Peers are the other POPs.
 type Peers interface {
-	// Names returns the POPs that are alive, and those that do not answer.
-	Names() (alive, silent []string)
+	poplist.Source
 	// Send sends a message to the Connections of a POP. It can be lost.
 	Send(peer, key string, body []byte)
 }

@@ -45,10 +45,13 @@ func (c *Connections) ask(ctx context.Context, r request) (answers []answer, sil
 	if err != nil {
 		return nil, nil // its types can always be encoded
 	}
-	alive, silent := c.peers.Names()
 	asked := map[string]bool{}
-	for _, name := range alive {
-		asked[name] = true
+	for _, p := range c.peers.POPs().Peers {
+		if p.Alive {
+			asked[p.Name] = true
+		} else {
+			silent = append(silent, p.Name)
+		}
 	}
 	id, received := rand.Text(), make(chan answer, len(asked))
 	c.mu.Lock()

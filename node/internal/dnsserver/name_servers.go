@@ -9,6 +9,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/node/internal/poplist"
 )
 
 // minNameServers is the number of name servers that a zone needs, so that one of them can be down.
@@ -57,7 +58,7 @@ func serverProblem(addrs []string, known []netip.Addr) string {
 
 // NameServerRows returns the rows of dns_records that make POPs the name servers of the public zones, by
 // id. find returns the POP of a name.
-func NameServerRows(names []string, find func(name string) (POP, error)) (map[string]map[string]any, error) {
+func NameServerRows(names []string, find func(name string) (poplist.POP, error)) (map[string]map[string]any, error) {
 	if len(names) < minNameServers || len(names) > maxNameServers {
 		return nil, &mesh.FieldError{Field: "pops", Message: fmt.Sprintf("name %d to %d POPs, in different places", minNameServers, maxNameServers)}
 	}
@@ -70,7 +71,7 @@ func NameServerRows(names []string, find func(name string) (POP, error)) (map[st
 		if err != nil {
 			return nil, err
 		}
-		if len(pop.Addrs) == 0 {
+		if len(pop.PublicAddrs) == 0 {
 			return nil, fmt.Errorf("%w: %s has no public address: start it with --public-addr", api.ErrConflict, name)
 		}
 		if !pop.NameServer {
@@ -78,7 +79,7 @@ func NameServerRows(names []string, find func(name string) (POP, error)) (map[st
 		}
 		server := "ns" + strconv.Itoa(i+1)
 		rows[server] = map[string]any{"name": nil, "type": "NS", "value": server}
-		for _, a := range pop.Addrs {
+		for _, a := range pop.PublicAddrs {
 			kind := "A"
 			if a.Is6() {
 				kind = "AAAA"

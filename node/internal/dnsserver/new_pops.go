@@ -12,27 +12,27 @@ import (
 // for a moment.
 const newPOPDuration = 10 * time.Second
 
-// readiness is the state of a POP that is ready, as this POP has seen it.
-type readiness struct {
+// readyPOP is the state of a POP that is ready, as this POP has seen it.
+type readyPOP struct {
 	since time.Time // zero: since before this process started
 	new   bool      // it counts as new for newPOPDuration
 }
 
 // newPOPs finds the POPs that have become ready a short time ago.
 type newPOPs struct {
-	ready        map[string]readiness // the POPs that are ready, by name
-	started      string               // this POP, unless this process has taken it over
-	isolatedAt   time.Time            // when this POP last heard fewer than half of the other POPs
-	membersKnown bool                 // the POPs that were there before the start have been seen
+	ready        map[string]readyPOP // the POPs that are ready, by name
+	started      string              // this POP, unless this process has taken it over
+	isolatedAt   time.Time           // when this POP last heard fewer than half of the other POPs
+	membersKnown bool                // the POPs that were there before the start have been seen
 }
 
 // markNew sets New in the POPs that have become ready a short time ago. A POP that was silent only while
 // this POP was probably cut off itself does not become new.
-func (n *newPOPs) markNew(all []POP, now time.Time) {
+func (n *newPOPs) markNew(all []frontdoor.POP, now time.Time) {
 	if isIsolated(all) {
 		n.isolatedAt = now
 	}
-	ready, added, established := map[string]readiness{}, []string{}, false
+	ready, added, established := map[string]readyPOP{}, []string{}, false
 	for i := range all {
 		p := &all[i]
 		r, known := n.ready[p.Node]
@@ -51,7 +51,7 @@ func (n *newPOPs) markNew(all []POP, now time.Time) {
 		established = established || now.Sub(r.since) >= newPOPDuration
 	}
 	for _, node := range added {
-		ready[node] = readiness{ready[node].since, established}
+		ready[node] = readyPOP{ready[node].since, established}
 	}
 	for i := range all {
 		r := ready[all[i].Node]

@@ -15,9 +15,9 @@ func TestMarkNew(t *testing.T) {
 	s := &newPOPs{}
 	look := func(after time.Duration, silent ...bool) (isNew []bool) {
 		now = now.Add(after)
-		all := make([]POP, len(silent))
+		all := make([]frontdoor.POP, len(silent))
 		for i := range all {
-			all[i].POP = frontdoor.POP{Node: string(rune('a' + i)), State: frontdoor.Ready, Silent: silent[i]}
+			all[i] = frontdoor.POP{Node: string(rune('a' + i)), State: frontdoor.Ready, Silent: silent[i]}
 		}
 		s.markNew(all, now)
 		for _, p := range all {
@@ -52,12 +52,12 @@ func TestMarkNewAtFirstStart(t *testing.T) {
 	began := time.Unix(0, 0)
 	s := &newPOPs{started: "a"}
 	for after := time.Duration(0); after < 30*time.Second; after += time.Second / 2 {
-		all := []POP{{POP: frontdoor.POP{Node: "a", State: frontdoor.Ready}}}
+		all := []frontdoor.POP{{Node: "a", State: frontdoor.Ready}}
 		if after >= time.Second {
-			all = append(all, POP{POP: frontdoor.POP{Node: "b", State: frontdoor.Ready}})
+			all = append(all, frontdoor.POP{Node: "b", State: frontdoor.Ready})
 		}
 		if after >= 25*time.Second {
-			all = append(all, POP{POP: frontdoor.POP{Node: "c", State: frontdoor.Ready}})
+			all = append(all, frontdoor.POP{Node: "c", State: frontdoor.Ready})
 		}
 		s.markNew(all, began.Add(after))
 		for _, p := range all {

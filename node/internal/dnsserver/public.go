@@ -5,14 +5,9 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/frontdoor"
+	"github.com/edgeproxy/edgeproxy/node/internal/poplist"
+	"github.com/edgeproxy/edgeproxy/node/internal/pops"
 )
-
-// POP is a POP to which the public zones can send clients.
-type POP struct {
-	frontdoor.POP
-	Addrs      []netip.Addr // public addresses, one of each kind at most
-	NameServer bool         // it answers for the public zones
-}
 
 // publicPOPs has the data for answers of the public zones. It is immutable.
 type publicPOPs struct {
@@ -34,19 +29,23 @@ func familyIndex(v6 bool) int {
 // updatePublic updates the data for answers of the public zones.
 func (s *Server) updatePublic(now time.Time) {
 	next := &publicPOPs{faults: map[popApp]bool{}}
-	all := s.mesh.PublicPOPs(now)
+	listed := append([]poplist.POP{s.cfg.Self}, s.parts.Mesh.POPs().Peers...)
+	all := make([]frontdoor.POP, len(listed))
+	for i, p := range listed {
+		all[i] = s.candidate(p, now)
+	}
 	isolated := isIsolated(all)
 	for i := range next.views {
-		next.views[i].Self, next.views[i].Isolated, next.addrs[i] = s.cfg.Self, isolated, map[string]netip.Addr{}
+		next.views[i].Self, next.views[i].Isolated, next.addrs[i] = s.cfg.Self.Name, isolated, map[string]netip.Addr{}
 	}
-	for _, f := range s.router.Snapshot().Faults {
+	for _, f := range s.parts.Router.Snapshot().Faults {
 		next.faults[popApp{f.POP, f.App}] = true
 	}
 	s.newPOPs.markNew(all, now)
-	for _, p := range all {
-		for _, a := range p.Addrs {
+	for at, p := range all {
+		for _, a := range listed[at].PublicAddrs {
 			i := familyIndex(a.Is6())
-			next.views[i].POPs = append(next.views[i].POPs, p.POP)
+			next.views[i].POPs = append(next.views[i].POPs, p)
 			next.addrs[i][p.Node] = a
 		}
 	}
@@ -54,8 +53,20 @@ func (s *Server) updatePublic(now time.Time) {
 	s.updateUnserved(now)
 }
 
+// candidate returns a POP with the state by which package frontdoor chooses.
+func (s *Server) candidate(p poplist.POP, now time.Time) frontdoor.POP {
+	if p.Name == s.cfg.Self.Name {
+		return frontdoor.POP{Node: p.Name, Position: p.Position, State: s.parts.Readiness.State()}
+	}
+	if _, out := s.parts.POPs.Maintenance(p.Name); out {
+		p.State = frontdoor.Of(p.State, frontdoor.Maintenance)
+	}
+	heard, known := s.parts.Health.LastHeard(p.Name)
+	return frontdoor.POP{Node: p.Name, Position: p.Position, State: p.State, Silent: !p.Alive || known && now.Sub(heard) > pops.SilentAfter}
+}
+
 // isIsolated reports whether this POP hears so few other POPs that it is probably cut off itself.
-func isIsolated(all []POP) bool {
+func isIsolated(all []frontdoor.POP) bool {
 	heard := 0
 	for _, p := range all {
 		if !p.Silent {
@@ -82,7 +93,7 @@ func (s *Server) choose(app string, client netip.Prefix, v6 bool) (names []strin
 	}
 	c := frontdoor.Client{}
 	if client.IsValid() {
-		c = frontdoor.Client{Position: s.geo.Lookup(client.Addr()).At, Network: client.String()}
+		c = frontdoor.Client{Position: s.parts.Countries.Lookup(client.Addr()).At, Network: client.String()}
 	}
 	i := familyIndex(v6)
 	chosen, settled := public.views[i].Choose(c, func(node string) bool { return !public.faults[popApp{node, app}] })
@@ -101,7 +112,7 @@ func (s *Server) network(addr netip.Addr) netip.Prefix {
 	if addr.Is4() {
 		longest = maxNetwork4
 	}
-	p, _ := addr.Prefix(min(s.geo.Network(addr).Bits(), longest)) // fails for no length that an address has
+	p, _ := addr.Prefix(min(s.parts.Countries.Network(addr).Bits(), longest)) // fails for no length that an address has
 	return p
 }
 
@@ -119,4 +130,4 @@ func (f frontDoor) PublicPOPs(app string, client netip.Prefix, v6 bool) (addrs [
 func (f frontDoor) PublicNetwork(addr netip.Addr) netip.Prefix { return f.network(addr) }
 
 // PublicReady implements dns.FrontDoor.
-func (f frontDoor) PublicReady() bool { return f.mesh.AppsKnown() }
+func (f frontDoor) PublicReady() bool { return f.parts.Mesh.HasRows() }

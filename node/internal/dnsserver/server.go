@@ -2,7 +2,7 @@
 // which POPs the public zones send new clients.
 //
 //	sockets, err := dnsserver.Listen(ctx, ":53", log)
-//	s, err := dnsserver.New(cfg, mesh, router, resolver, log)
+//	s, err := dnsserver.New(cfg, parts, log)
 //	go s.Run(ctx)
 //	<-s.Ready() // the POPs that were there before the start are known
 //	err = s.Serve(ctx, sockets)
@@ -11,10 +11,12 @@
 package dnsserver
 
 import (
+	"cmp"
 	"context"
 	"math/rand/v2"
 	"net/netip"
 	"reflect"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -23,6 +25,11 @@ import (
 	"github.com/edgeproxy/edgeproxy/geo/mmdb"
 	"github.com/edgeproxy/edgeproxy/internal/ticks"
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/node/internal/health"
+	"github.com/edgeproxy/edgeproxy/node/internal/poplist"
+	"github.com/edgeproxy/edgeproxy/node/internal/pops"
+	"github.com/edgeproxy/edgeproxy/node/internal/readiness"
+	"github.com/edgeproxy/edgeproxy/node/internal/wgoverlay"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 	"github.com/rs/zerolog"
 )
@@ -38,31 +45,33 @@ const (
 
 // Config configures a Server.
 type Config struct {
-	Self     string     // name of this POP
-	Upgraded bool       // this process has taken the POP over, so the POP is not new
-	DNS      dns.Config // without a FrontDoor
+	Self     poplist.POP // as the configuration describes it
+	Upgraded bool        // this process has taken the POP over, so the POP is not new
+	DNS      dns.Config  // without a FrontDoor
 }
 
-// Mesh knows the POPs and devices of the mesh.
+// Mesh knows the other POPs.
 type Mesh interface {
-	// Roster returns the POPs and devices that have names.
-	Roster() *dns.Roster
-	// PublicPOPs returns all POPs with their public addresses.
-	PublicPOPs(now time.Time) []POP
-	// MembersKnown reports whether as many POPs were found as were known before the start.
-	MembersKnown() bool
-	// AppsKnown returns false while this POP does not know the apps of the mesh.
-	AppsKnown() bool
-	// UnservedApps returns the apps of which no backend can serve.
-	UnservedApps(now time.Time) []string
+	poplist.Source
+	// HasRows returns false while this POP does not know the apps of the mesh.
+	HasRows() bool
+}
+
+// Parts are the parts of the POP from which the answers come.
+type Parts struct {
+	Mesh      Mesh
+	Router    *route.Router
+	Countries *mmdb.Resolver
+	Health    *health.Monitor
+	Overlay   *wgoverlay.Overlay
+	POPs      *pops.POPs
+	Readiness *readiness.Readiness
 }
 
 // Server is the DNS server of a POP.
 type Server struct {
 	cfg    Config
-	mesh   Mesh
-	router *route.Router
-	geo    *mmdb.Resolver
+	parts  Parts
 	log    zerolog.Logger
 	server *dns.Server
 	ready  chan struct{}
@@ -73,11 +82,11 @@ type Server struct {
 	unserved unservedApps
 }
 
-// New returns a server with the current POPs and devices of m.
-func New(cfg Config, m Mesh, router *route.Router, resolver *mmdb.Resolver, log zerolog.Logger) (*Server, error) {
-	s := &Server{cfg: cfg, mesh: m, router: router, geo: resolver, log: log, ready: make(chan struct{})}
+// New returns a server with the current POPs and devices.
+func New(cfg Config, parts Parts, log zerolog.Logger) (*Server, error) {
+	s := &Server{cfg: cfg, parts: parts, log: log, ready: make(chan struct{})}
 	if !cfg.Upgraded {
-		s.newPOPs.started = cfg.Self
+		s.newPOPs.started = cfg.Self.Name
 	}
 	cfg.DNS.FrontDoor = frontDoor{s}
 	var err error
@@ -113,7 +122,7 @@ func (s *Server) Run(ctx context.Context) {
 func (s *Server) awaitMembers(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, membersTimeout)
 	defer cancel()
-	for !s.mesh.MembersKnown() {
+	for len(s.parts.Mesh.POPs().Missing) > 0 {
 		select {
 		case <-ctx.Done():
 			return
@@ -144,10 +153,40 @@ func (s *Server) update(now time.Time) {
 	if s.hasPublicZones() {
 		s.updatePublic(now)
 	}
-	next := s.mesh.Roster()
+	next := s.currentRoster()
 	if old := s.roster.Load(); old == nil || !reflect.DeepEqual(*old, *next) {
 		s.roster.Store(next)
 	}
+}
+
+// currentRoster returns the POPs and plain devices that have names.
+func (s *Server) currentRoster() *dns.Roster {
+	r, list, overlay := &dns.Roster{}, s.parts.Mesh.POPs(), s.parts.Overlay.Roster()
+	overlayAddrs := map[string][]netip.Addr{}
+	for _, p := range overlay.POPs {
+		overlayAddrs[p.Name] = validAddrs(p.Four, p.Six)
+	}
+	for _, d := range overlay.Devices {
+		r.Devices = append(r.Devices, dns.Device{Name: d.Name, Addrs: validAddrs(d.Four, d.Six)})
+	}
+	self := s.cfg.Self
+	if list.Self.Name == "" { // there is no mesh
+		r.POPs = append(r.POPs, dns.POP{Node: self.Name, Region: self.Region, Alive: true, Addrs: validAddrs(self.Addr)})
+	}
+	for _, p := range list.WithSelf(list.Peers) {
+		named := dns.POP{Node: p.Name, Region: p.Region, Alive: p.Alive || p.Name == self.Name, Overlay: overlayAddrs[p.Name], Sources: slices.Concat(p.PublicAddrs, validAddrs(p.Addr))}
+		if named.Addrs = named.Overlay; len(named.Addrs) == 0 {
+			named.Addrs = validAddrs(p.Addr)
+		}
+		r.POPs = append(r.POPs, named)
+	}
+	slices.SortFunc(r.POPs, func(a, b dns.POP) int { return cmp.Compare(a.Node, b.Node) })
+	return r
+}
+
+// validAddrs returns the addresses that are set.
+func validAddrs(all ...netip.Addr) []netip.Addr {
+	return slices.DeleteFunc(all, func(a netip.Addr) bool { return !a.IsValid() })
 }
 
 // dnsMesh implements dns.Mesh.
@@ -155,18 +194,18 @@ type dnsMesh struct{ *Server }
 
 // Picture implements dns.Mesh.
 func (m dnsMesh) Picture() (*mesh.Snapshot, *dns.Roster) {
-	return m.router.Snapshot(), m.roster.Load()
+	return m.parts.Router.Snapshot(), m.roster.Load()
 }
 
 // Rank implements dns.Mesh.
 func (m dnsMesh) Rank(q route.Query, only geo.Region, most int) []route.Ranked {
-	return m.router.Rank(q, only, most, time.Now(), rand.Uint64())
+	return m.parts.Router.Rank(q, only, most, time.Now(), rand.Uint64())
 }
 
 // Standing implements dns.Mesh.
 func (m dnsMesh) Standing(app string, only geo.Region) uint64 {
-	return m.router.Standing(app, only, time.Now())
+	return m.parts.Router.Standing(app, only, time.Now())
 }
 
 // Place implements dns.Mesh.
-func (m dnsMesh) Place(a netip.Addr) geo.Place { return m.geo.Lookup(a) }
+func (m dnsMesh) Place(a netip.Addr) geo.Place { return m.parts.Countries.Lookup(a) }

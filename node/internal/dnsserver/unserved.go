@@ -29,8 +29,12 @@ func (s *Server) updateUnserved(now time.Time) {
 	if known := u.apps.Load(); known != nil {
 		before = *known
 	}
-	apps := s.mesh.UnservedApps(now)
-	for _, app := range apps {
+	var apps []string
+	for app, h := range s.parts.Health.Apps(now) {
+		if app == "" || h.Serving > 0 || len(h.Down) == 0 {
+			continue
+		}
+		apps = append(apps, app)
 		if !slices.Contains(before, app) {
 			s.log.Error().Str("app", app).Msg("no backend can serve: public DNS sends clients to the POPs all the same")
 		}

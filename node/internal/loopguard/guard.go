@@ -13,6 +13,7 @@ package loopguard
 
 import (
 	"fmt"
+	"maps"
 	"net"
 	"net/netip"
 	"slices"
@@ -20,6 +21,8 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/node/internal/poplist"
+	"github.com/edgeproxy/edgeproxy/wg"
 )
 
 // Guard has the listen addresses of all POPs, and finds the backends at these addresses. It is
@@ -31,21 +34,10 @@ type Guard struct {
 	clientAddr    string   // listen address for clients
 	internalAddrs []string // listen addresses for everything else
 	allow         []netip.Prefix
-	peers         []POP
-	local         []netip.Addr // addresses of this machine
+	peers         []poplist.POP
+	peerAddrs     map[string][]netip.Addr // by name, with those in the overlay
+	local         []netip.Addr            // addresses of this machine
 	localReadAt   time.Time
-}
-
-// POP is another POP with its listen addresses.
-type POP struct {
-	Name          string
-	Addrs         []netip.Addr // at which other POPs reach it
-	Listen        string       // for clients, see ListenTag; "" if not known
-	InternalPorts []string     // for other POPs and administrators
-}
-
-func (p POP) equal(q POP) bool {
-	return p.Name == q.Name && p.Listen == q.Listen && slices.Equal(p.Addrs, q.Addrs) && slices.Equal(p.InternalPorts, q.InternalPorts)
 }
 
 // localInterval is the time for which the addresses of this machine are cached.
@@ -77,12 +69,24 @@ func (g *Guard) SetListenAddrs(clients string, internal ...string) {
 	g.clientAddr, g.internalAddrs = clients, internal
 }
 
-// SetPOPs sets the other POPs. It returns true if they have changed.
-func (g *Guard) SetPOPs(peers []POP) (changed bool) {
+// SetPOPs sets the other POPs, and their addresses in the overlay. It returns true if their listeners
+// have changed.
+func (g *Guard) SetPOPs(peers []poplist.POP, overlay []wg.POP) (changed bool) {
+	addrs := map[string][]netip.Addr{}
+	for _, p := range peers {
+		addrs[p.Name] = []netip.Addr{p.Addr}
+	}
+	for _, p := range overlay {
+		if addrs[p.Name] != nil {
+			addrs[p.Name] = append(addrs[p.Name], p.Four, p.Six)
+		}
+	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	changed = !slices.EqualFunc(g.peers, peers, POP.equal)
-	g.peers = peers
+	changed = !maps.EqualFunc(g.peerAddrs, addrs, slices.Equal) || !slices.EqualFunc(g.peers, peers, func(p, q poplist.POP) bool {
+		return p.ClientAddr == q.ClientAddr && slices.Equal(p.InternalPorts, q.InternalPorts)
+	})
+	g.peers, g.peerAddrs = peers, addrs
 	return changed
 }
 
@@ -93,10 +97,11 @@ func (g *Guard) index(services []mesh.Service, now time.Time) *listenerIndex {
 	defer g.mu.Unlock()
 	g.readLocalLocked(now)
 	index := newListenerIndex(g.allow, g.local)
-	index.addInternal(g.self, g.internalAddrs, g.peers)
-	index.addPOP(POP{Name: g.self, Addrs: g.local, Listen: ListenTag(g.clientAddr)}, true)
+	index.addInternal(g.self, g.internalAddrs, g.peers, g.peerAddrs)
+	index.addPOP(g.self, ListenTag(g.clientAddr), g.local, true)
 	for _, p := range g.peers {
-		index.addPOP(p, slices.ContainsFunc(p.Addrs, index.isLocal))
+		addrs := g.peerAddrs[p.Name]
+		index.addPOP(p.Name, p.ClientAddr, addrs, slices.ContainsFunc(addrs, index.isLocal))
 	}
 	for i := range services {
 		for _, addr := range services[i].Listen {

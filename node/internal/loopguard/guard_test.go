@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/node/internal/poplist"
+	"github.com/edgeproxy/edgeproxy/wg"
 )
 
 func prefixesOf(texts ...string) (list []netip.Prefix) {
@@ -17,8 +19,8 @@ func prefixesOf(texts ...string) (list []netip.Prefix) {
 }
 
 // pop returns another POP, as its membership tags describe it.
-func pop(name, addr, listen string, ports ...string) POP {
-	return POP{Name: name, Addrs: []netip.Addr{netip.MustParseAddr(addr)}, Listen: listen, InternalPorts: ports}
+func pop(name, addr, listen string, ports ...string) poplist.POP {
+	return poplist.POP{Name: name, Addr: netip.MustParseAddr(addr), ClientAddr: listen, InternalPorts: ports}
 }
 
 // newTestGuard returns the guard of a POP with two addresses, among other POPs.
@@ -27,16 +29,14 @@ func newTestGuard(clients string, allow ...string) *Guard {
 	g.localReadAt = time.Now()
 	g.local = []netip.Addr{netip.MustParseAddr("127.0.0.1"), netip.MustParseAddr("::1"), netip.MustParseAddr("10.0.0.1"), netip.MustParseAddr("2001:db8::1")}
 	g.SetListenAddrs(clients, "0.0.0.0:8180", "10.0.0.1:7946", "[::]:7947")
-	eu := pop("eu", "10.0.0.2", ":8080", "8180", "8153", "7947", "7946")
-	eu.Addrs = append(eu.Addrs, netip.MustParseAddr("10.50.0.2"), netip.MustParseAddr("fd50:ed9e::2"))
-	g.SetPOPs([]POP{
-		eu,
+	g.SetPOPs([]poplist.POP{
+		pop("eu", "10.0.0.2", ":8080", "8180", "8153", "7947", "7946"),
 		pop("inside", "10.0.0.4", "127.0.0.1:8082", "7946"), // loopback address of another machine
 		pop("next", "10.0.0.1", "127.0.0.1:8083", "7949"),   // loopback address of this machine
 		pop("ap", "10.0.0.3", "10.9.9.9:9000", "7946"),
 		pop("beside", "10.0.0.1", ":8081", "", "7948"), // same machine
 		pop("old", "10.0.0.6", "", "", "7946"),         // an earlier version, which does not report its listener
-	})
+	}, []wg.POP{{Name: "eu", Four: netip.MustParseAddr("10.50.0.2"), Six: netip.MustParseAddr("fd50:ed9e::2")}})
 	return g
 }
 

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/edgeproxy/edgeproxy/node/internal/poplist"
 )
 
 // listenerIndex finds the POP that listens at an address.
@@ -62,23 +64,23 @@ func (x *listenerIndex) isLocal(a netip.Addr) bool {
 func (x *listenerIndex) allowed(a netip.Addr) bool { return contains(x.allow, a) }
 
 // addPOP adds the client listener of a POP. onThisMachine is true if the POP runs on this machine.
-func (x *listenerIndex) addPOP(p POP, onThisMachine bool) {
+func (x *listenerIndex) addPOP(name, listen string, addrs []netip.Addr, onThisMachine bool) {
 	port := uint16(0)
 	// A loopback address of another machine cannot be reached from here.
-	if at, err := netip.ParseAddrPort(p.Listen); err == nil && (onThisMachine || !at.Addr().IsLoopback()) {
-		x.exact[netip.AddrPortFrom(canonical(at.Addr()), at.Port())] = "POP " + p.Name
-	} else if anyPort, ok := strings.CutPrefix(p.Listen, ":"); ok {
+	if at, err := netip.ParseAddrPort(listen); err == nil && (onThisMachine || !at.Addr().IsLoopback()) {
+		x.exact[netip.AddrPortFrom(canonical(at.Addr()), at.Port())] = "POP " + name
+	} else if anyPort, ok := strings.CutPrefix(listen, ":"); ok {
 		n, _ := strconv.ParseUint(anyPort, 10, 16)
 		port = uint16(n)
 	}
 	if onThisMachine {
-		x.localPOPs[p.Name] = port
+		x.localPOPs[name] = port
 	}
-	for _, a := range p.Addrs {
+	for _, a := range addrs {
 		if x.popsAt[a] == nil {
 			x.popsAt[a] = map[string]uint16{}
 		}
-		x.popsAt[a][p.Name] = port
+		x.popsAt[a][name] = port
 	}
 }
 
@@ -136,7 +138,7 @@ func (x *listenerIndex) internalListener(at netip.AddrPort) string {
 
 // addInternal adds the listeners for everything but clients: this POP's own, and the ports
 // of the others, which count at all addresses of their POP.
-func (x *listenerIndex) addInternal(self string, own []string, peers []POP) {
+func (x *listenerIndex) addInternal(self string, own []string, peers []poplist.POP, addrs map[string][]netip.Addr) {
 	for _, addr := range own {
 		at, err := netip.ParseAddrPort(addr)
 		switch {
@@ -150,7 +152,7 @@ func (x *listenerIndex) addInternal(self string, own []string, peers []POP) {
 	for _, p := range peers {
 		for _, text := range p.InternalPorts {
 			port, err := strconv.ParseUint(text, 10, 16)
-			for _, a := range p.Addrs {
+			for _, a := range addrs[p.Name] {
 				if err == nil {
 					x.internal[netip.AddrPortFrom(a, uint16(port))] = "POP " + p.Name
 				}

@@ -8,7 +8,7 @@ import (
 )
 
 // ListenTag returns the tag for a POP's client listener: ip:port, or :port if it listens at
-// every address. POP.Listen has this form.
+// every address. poplist.POP.ClientAddr has this form.
 func ListenTag(addr string) string {
 	at, err := netip.ParseAddrPort(addr)
 	if err != nil || at.Addr().IsUnspecified() {

@@ -26,8 +26,8 @@ const updateInterval = 250 * time.Millisecond
 
 // Peers are the other POPs.
 type Peers interface {
-	// Mesh returns the POPs that can have rights.
-	Mesh() rights.Mesh
+	// RightsMesh returns the POPs that can have rights.
+	RightsMesh() rights.Mesh
 	// Send sends a message to a POP, where Receive takes the body. While the message waits, a later one
 	// with the same key replaces it. It may be lost. Send does not block.
 	Send(peer, key string, body []byte)
@@ -92,7 +92,7 @@ func (c *Client) request(now time.Time) {
 
 // update calculates which rights this POP needs, and requests or returns the difference.
 func (c *Client) update(now time.Time) {
-	mesh, needs := c.peers.Mesh(), c.router.Needs(now)
+	mesh, needs := c.peers.RightsMesh(), c.router.Needs(now)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.rights.SetMesh(mesh)

@@ -23,7 +23,7 @@ type pop struct {
 	other  *pop
 }
 
-func (p *pop) Mesh() rights.Mesh {
+func (p *pop) RightsMesh() rights.Mesh {
 	return rights.Mesh{Roster: []string{p.other.name}, Alive: map[string]uint64{p.other.name: 1}, Met: true}
 }
 

@@ -125,3 +125,9 @@ func (l *List) WithSelf(pops []POP) []POP {
 	}
 	return append([]POP{l.Self}, pops...)
 }
+
+// Knows reports whether a POP is a member of the mesh or expected back.
+func (l *List) Knows(name string) bool {
+	_, member := l.Get(name)
+	return member || slices.Contains(l.Missing, name)
+}

@@ -12,6 +12,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/frontdoor"
 	"github.com/edgeproxy/edgeproxy/internal/shellword"
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/node/internal/poplist"
 )
 
 // maxDrain is the longest time of a maintenance that ends by itself, in seconds.
@@ -56,7 +57,7 @@ func (p *POPs) Drain(ctx context.Context, name string, d api.Drain) error {
 	if !contains(all, name) {
 		return notFoundError(name, all)
 	}
-	if p.mesh.Members()[name].TooOld {
+	if pop, _ := p.mesh.POPs().Get(name); pop.Alive && !pop.Can(poplist.Tunnels) {
 		return fmt.Errorf("%w: the version of %s is too old to know what a maintenance is: upgrade it first", api.ErrConflict, name)
 	}
 	if !d.Force && !slices.ContainsFunc(all, func(p api.POPInfo) bool { return p.Node != name && p.State == string(frontdoor.Ready) }) {

@@ -18,6 +18,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
 	"github.com/edgeproxy/edgeproxy/frontdoor"
+	"github.com/edgeproxy/edgeproxy/node/internal/poplist"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 	"github.com/rs/zerolog"
 )
@@ -27,53 +28,43 @@ const SilentAfter = 10 * time.Second
 
 // Config configures POPs.
 type Config struct {
-	Self string           // name of this POP
-	Now  func() time.Time // returns mesh time
+	Self    string                                      // name of this POP
+	Version string                                      // of this program
+	Now     func() time.Time                            // returns mesh time
+	State   func() frontdoor.State                      // returns the state of this POP
+	Load    func(ctx context.Context) (api.Load, error) // returns the connections of each POP
 
 	// Write runs fn in a transaction, and returns when the change is in the routing snapshot. Its
 	// errors are for clients of the API.
 	Write func(ctx context.Context, fn func(tx *sqlite.Tx) error) error
 }
 
-// Mesh knows all POPs, including this one.
-type Mesh interface {
-	// Load returns the connections of each POP.
-	Load(ctx context.Context) (api.Load, error)
-	// Members returns the report of each POP about itself, by name.
-	Members() map[string]Member
-}
-
-// Member is the report of a POP about itself.
-type Member struct {
-	Version string
-	State   frontdoor.State
-	Alive   bool
-	TooOld  bool // its version does not know maintenance
-}
-
 // POPs are the POPs of the mesh. It is safe for concurrent use.
 type POPs struct {
 	cfg    Config
-	mesh   Mesh
+	mesh   poplist.Source
 	router *route.Router
 	log    zerolog.Logger
 }
 
 // New returns the POPs of m.
-func New(cfg Config, m Mesh, router *route.Router, log zerolog.Logger) *POPs {
+func New(cfg Config, m poplist.Source, router *route.Router, log zerolog.Logger) *POPs {
 	return &POPs{cfg: cfg, mesh: m, router: router, log: log}
 }
 
 // List returns all POPs with their states.
 func (p *POPs) List(ctx context.Context) ([]api.POPInfo, error) {
-	l, err := p.mesh.Load(ctx)
+	l, err := p.cfg.Load(ctx)
 	if err != nil {
 		return nil, err
 	}
-	members := p.mesh.Members()
+	list := p.mesh.POPs()
 	var all []api.POPInfo
 	for _, load := range l.POPs {
-		m := members[load.Node]
+		m, _ := list.Get(load.Node)
+		if load.Node == p.cfg.Self {
+			m.Version, m.State = p.cfg.Version, p.cfg.State()
+		}
 		info := api.POPInfo{POPLoad: load, Version: m.Version}
 		states := []frontdoor.State{m.State}
 		if load.Node != p.cfg.Self && (!m.Alive || load.Lag == nil || *load.Lag > float64(SilentAfter.Milliseconds())) {

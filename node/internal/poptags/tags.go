@@ -1,10 +1,5 @@
-// Package poptags has the membership tags by which the POPs of a mesh describe themselves to each other,
-// and converts them for the parts of a POP.
-//
-//	alive, left := poptags.StreamPeers(pool.Members())
-//	if poptags.IsPOP(member.Tags) {
-//		addrs := poptags.PublicAddrs(member.Tags)
-//	}
+// Package poptags has the membership tags by which the POPs of a mesh describe themselves to each other.
+// Package replication writes them, and package poplist reads them.
 //
 // A tag comes from another machine, which may run another version, so it can be missing or invalid.
 package poptags

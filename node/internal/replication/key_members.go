@@ -4,36 +4,27 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/edgeproxy/edgeproxy/gossip/membership"
 	"github.com/edgeproxy/edgeproxy/node/internal/poptags"
 )
 
 // acceptance implements keyMembers.
 func (r *Replication) acceptance(id string) (yes, no []string) {
-	for _, x := range r.Membership.Members() {
-		switch {
-		case !poptags.IsPOP(x.Tags) || x.Status != membership.StatusAlive:
-		case slices.Contains(strings.Split(x.Tags[poptags.Keys], ","), id):
-			yes = append(yes, x.Name)
-		default:
-			no = append(no, x.Name)
+	list := r.POPs()
+	for _, p := range list.WithSelf(list.Alive) {
+		if slices.Contains(strings.Split(p.Tags[poptags.Keys], ","), id) {
+			yes = append(yes, p.Name)
+		} else {
+			no = append(no, p.Name)
 		}
 	}
+	slices.Sort(yes)
+	slices.Sort(no)
 	return yes, no
 }
 
 // absent implements keyMembers.
-func (r *Replication) absent() (names []string) {
-	alive := map[string]bool{}
-	for _, x := range r.Membership.Members() {
-		alive[x.Name] = x.Status == membership.StatusAlive
-	}
-	for _, name := range r.knownPeers.Names() {
-		if !alive[name] {
-			names = append(names, name)
-		}
-	}
-	return names
+func (r *Replication) absent() []string {
+	return slices.DeleteFunc(r.knownPeers.Names(), r.POPs().IsAlive)
 }
 
 // keysChanged implements keyMembers.

@@ -6,7 +6,6 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/internal/ticks"
 	"github.com/edgeproxy/edgeproxy/node/internal/clientrules"
-	"github.com/edgeproxy/edgeproxy/node/internal/poptags"
 )
 
 const (
@@ -73,7 +72,7 @@ func (r *Replication) trimHistory(ctx context.Context) {
 
 // deleteEndedRules deletes rules that ended some time ago. Only the first of the live POPs does so.
 func (r *Replication) deleteEndedRules(ctx context.Context) {
-	if others := poptags.OtherPOPs(r.Membership.Members(), nil); len(others) > 0 && others[0].Node < r.cfg.Life.Node {
+	if alive := r.POPs().Alive; len(alive) > 0 && alive[0].Name < r.cfg.Life.Node {
 		return
 	}
 	err := clientrules.DeleteEnded(ctx, r.db.Store, r.db.Router.Snapshot().ClientRules, r.Now())

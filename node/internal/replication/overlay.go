@@ -4,7 +4,7 @@ import (
 	"context"
 	"net"
 
-	"github.com/edgeproxy/edgeproxy/node/internal/poptags"
+	"github.com/edgeproxy/edgeproxy/node/internal/poplist"
 	"github.com/edgeproxy/edgeproxy/node/internal/wgoverlay"
 )
 
@@ -14,12 +14,17 @@ func (r *Replication) ForOverlay() wgoverlay.Replication { return forOverlay{r} 
 // forOverlay implements wgoverlay.Replication.
 type forOverlay struct{ r *Replication }
 
-func (o forOverlay) Members() []wgoverlay.Member {
-	return poptags.OverlayMembers(o.r.Membership.Members(), o.r.streams.Peers())
+func (o forOverlay) Disconnected() map[string]bool {
+	all := map[string]bool{}
+	for _, p := range o.r.streams.Peers() {
+		all[p.Node] = !p.Connected
+	}
+	return all
 }
 
-func (o forOverlay) UpdateTags()   { o.r.Membership.UpdateTags() }
-func (o forOverlay) Joining() bool { return len(o.r.Waiting()) > 0 }
+func (o forOverlay) POPs() *poplist.List { return o.r.POPs() }
+func (o forOverlay) UpdateTags()         { o.r.Membership.UpdateTags() }
+func (o forOverlay) Joining() bool       { return len(o.r.Waiting()) > 0 }
 
 func (o forOverlay) Now() (ms int64, known bool) {
 	known = !o.r.timeUnknown() // before now, which may use another POP's clock a moment later

@@ -11,13 +11,18 @@ import (
 	"github.com/edgeproxy/edgeproxy/gossip"
 	"github.com/edgeproxy/edgeproxy/gossip/identity"
 	"github.com/edgeproxy/edgeproxy/internal/progress"
+	"github.com/edgeproxy/edgeproxy/proxy/route/rights"
 )
 
 // Peers returns the other POPs that are there or expected to come back, sorted.
 func (r *Replication) Peers() []string { return r.knownPeers.Names() }
 
-// HasPeer reports whether a POP is one of Peers.
-func (r *Replication) HasPeer(pop string) bool { return r.knownPeers.Contains(pop) }
+// RightsMesh returns the POPs that can have rights to connections. If seeds are configured and this POP has
+// never met another one, it does not know the mesh yet.
+func (r *Replication) RightsMesh() rights.Mesh {
+	names := r.Peers()
+	return rights.Mesh{Roster: names, Alive: r.db.Router.Lives(), Met: len(names) > 0 || len(r.cfg.Settings.Join) == 0}
+}
 
 // SyncAddr returns the address at which other POPs open record streams.
 func (r *Replication) SyncAddr() string { return r.listener.Addr().String() }

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/gossip"
 	"github.com/edgeproxy/edgeproxy/gossip/membership"
 	"github.com/edgeproxy/edgeproxy/node/internal/poplist"
 )
@@ -33,4 +34,27 @@ func (r *Replication) buildPOPs(members []membership.Member) *poplist.List {
 		r.Membership.popList.Store(&cachedList{list, time.Now(), expected})
 	}
 	return list
+}
+
+// streamPeers returns the POPs that are alive, with their addresses for record streams, and the names of
+// those that left.
+func streamPeers(list *poplist.List) (alive []gossip.Peer, left []string) {
+	for _, p := range list.Alive {
+		if p.SyncAddr != "" {
+			alive = append(alive, gossip.Peer{Node: p.Name, Addr: p.SyncAddr})
+		}
+	}
+	for _, p := range list.Left {
+		left = append(left, p.Name)
+	}
+	return alive, left
+}
+
+// addStatus adds to each peer its round-trip time, and whether it has failed.
+func addStatus(peers []gossip.Peer, list *poplist.List) []gossip.Peer {
+	for i := range peers {
+		p, _ := list.Get(peers[i].Node)
+		peers[i].Down, peers[i].RTT = p.Failed, p.RTT
+	}
+	return peers
 }

@@ -32,7 +32,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/node/internal/health"
 	"github.com/edgeproxy/edgeproxy/node/internal/listeners"
 	"github.com/edgeproxy/edgeproxy/node/internal/peers"
-	"github.com/edgeproxy/edgeproxy/node/internal/poptags"
+	"github.com/edgeproxy/edgeproxy/node/internal/poplist"
 	"github.com/edgeproxy/edgeproxy/node/internal/snapshot"
 	"github.com/edgeproxy/edgeproxy/node/internal/wgoverlay"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
@@ -72,8 +72,8 @@ type Database struct {
 type POP interface {
 	// SaveLife writes the identity of the database to a file beside it.
 	SaveLife(next sqlite.Life) error
-	// SetMembers is called with the members of the mesh when they may have changed.
-	SetMembers(members []membership.Member)
+	// SetPOPs is called with the POPs of the mesh when they may have changed.
+	SetPOPs(list *poplist.List)
 	// RegionPositions returns the positions of regions that the configuration sets.
 	RegionPositions() map[geo.Region]geo.Vector
 	// Receive handles a message of another POP. It must not block.
@@ -228,33 +228,15 @@ func (r *Replication) awaitInitialSync(ctx context.Context) {
 
 // onMembers passes changes of the membership to everything that depends on it.
 func (r *Replication) onMembers(members []membership.Member) {
-	r.buildPOPs(members)
+	list := r.buildPOPs(members)
 	r.forgetter.ForgetDead(r.Membership.pool, members, time.Now())
-	alive, left := poptags.StreamPeers(members)
+	alive, left := streamPeers(list)
 	if err := r.knownPeers.Update(alive, left, time.Now()); err != nil {
 		r.log.Error().Err(err).Msg("the POPs known cannot be kept")
 	}
-	r.streams.SetPeers(addStatus(r.knownPeers.List(), members))
-	r.db.Loader.SetReportedPositions(poptags.RegionPositions(members))
-	r.cfg.POP.SetMembers(members)
-}
-
-// addStatus adds to each peer what the membership knows: its round-trip time, and whether
-// it has failed.
-func addStatus(peers []gossip.Peer, members []membership.Member) []gossip.Peer {
-	seen := make(map[string]membership.Member, len(members))
-	for _, m := range members {
-		seen[m.Name] = m
-	}
-	for i := range peers {
-		p := &peers[i]
-		m := seen[p.Node]
-		p.Down = m.Status == membership.StatusFailed
-		if m.HasRTT {
-			p.RTT = m.RTT
-		}
-	}
-	return peers
+	r.streams.SetPeers(addStatus(r.knownPeers.List(), list))
+	r.db.Loader.SetReportedPositions(list.RegionPositions())
+	r.cfg.POP.SetPOPs(list)
 }
 
 // TakeLocalChanges implements snapshot.Replication.

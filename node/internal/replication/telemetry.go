@@ -2,11 +2,11 @@ package replication
 
 import (
 	"math"
+	"slices"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
 	"github.com/edgeproxy/edgeproxy/gossip"
-	"github.com/edgeproxy/edgeproxy/node/internal/poptags"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 )
 
@@ -21,8 +21,9 @@ func (r *Replication) Reported(now time.Time) []route.Reported {
 // Telemetry implements snapshot.Replication.
 func (r *Replication) Telemetry(now time.Time) sqlite.Telemetry {
 	regions := map[string]string{r.cfg.Life.Node: r.cfg.Settings.Region}
-	for _, member := range r.Membership.Members() { // none yet when the first telemetry is written
-		regions[member.Name] = member.Tags[poptags.Region]
+	list := r.POPs()
+	for _, p := range slices.Concat(list.Peers, list.Left) {
+		regions[p.Name] = string(p.Region)
 	}
 	return r.load.Telemetry(now, r.streams.LoadSeq(), regions)
 }

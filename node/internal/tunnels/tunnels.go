@@ -11,6 +11,7 @@ package tunnels
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"net/netip"
@@ -18,6 +19,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/internal/ticks"
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/node/internal/poplist"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 	"github.com/edgeproxy/edgeproxy/tunnel"
 	"github.com/rs/zerolog"
@@ -38,18 +40,9 @@ type Config struct {
 
 // Mesh connects to the other POPs.
 type Mesh interface {
-	// Open opens a connection to another POP for clients of this one.
-	Open(ctx context.Context, pop string) (net.Conn, error)
-	// POPs returns the POPs that are alive, this one included.
-	POPs() []POP
-	// Knows reports whether a POP is a member of the mesh or expected back.
-	Knows(pop string) bool
-}
-
-// POP is a POP that is alive.
-type POP struct {
-	Name   string
-	TooOld bool // its version reaches no backend through another POP
+	poplist.Source
+	// OpenTunnel opens a connection to another POP for clients of this one.
+	OpenTunnel(ctx context.Context, pop string) (net.Conn, error)
 }
 
 // LoopGuard knows which addresses an operator has allowed for backends.
@@ -71,8 +64,15 @@ type Tunnels struct {
 // New returns tunnels that are not open yet.
 func New(cfg Config, m Mesh, router *route.Router, guard LoopGuard, log zerolog.Logger) *Tunnels {
 	t := &Tunnels{cfg: cfg, mesh: m, router: router, loopGuard: guard, log: log}
-	t.Tunnels = tunnel.New(tunnel.Config{Open: m.Open, Backend: t.awaitBackend}, log)
+	t.Tunnels = tunnel.New(tunnel.Config{Open: t.open, Backend: t.awaitBackend}, log)
 	return t
+}
+
+func (t *Tunnels) open(ctx context.Context, pop string) (net.Conn, error) {
+	if p, known := t.mesh.POPs().Get(pop); known && !p.Can(poplist.Tunnels) {
+		return nil, errors.New("its version is too old to connect others to its backends: upgrade it")
+	}
+	return t.mesh.OpenTunnel(ctx, pop)
 }
 
 // awaitBackend is ownBackend for a row that this POP may not have read yet.
@@ -106,7 +106,7 @@ func (t *Tunnels) Run(ctx context.Context) {
 			return
 		case <-every.C:
 		}
-		t.Keep(t.mesh.Knows)
+		t.Keep(t.mesh.POPs().Knows)
 		now := map[string]bool{}
 		for _, w := range t.Warnings() {
 			if now[w.Text] = true; !logged[w.Text] {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/node/internal/poplist"
 )
 
 // tunnelSnapshot is what the POP us-1 knows.
@@ -39,10 +40,10 @@ func TestOwnBackend(t *testing.T) {
 func TestFindProblems(t *testing.T) {
 	noneAllowed := func(netip.Addr) bool { return false }
 	snap := tunnelSnapshot()
-	if all := findProblems(snap, []POP{{Name: "us-1"}}, noneAllowed); len(all) > 0 {
+	if all := findProblems(snap, nil, noneAllowed); len(all) > 0 {
 		t.Errorf("alone: %v", all)
 	}
-	all := findProblems(snap, []POP{{Name: "us-1"}, {Name: "old-1", TooOld: true}}, noneAllowed)
+	all := findProblems(snap, []poplist.POP{{Name: "old-1"}}, noneAllowed)
 	if len(all) != 2 || !strings.Contains(all[0].String(), `backend set 'nobody'\''s' --pop us-1`) || !strings.Contains(all[1].Text, "old-1") {
 		t.Errorf("beside an older POP: %v", all)
 	}

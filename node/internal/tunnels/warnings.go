@@ -7,22 +7,23 @@ import (
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/internal/shellword"
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/node/internal/poplist"
 	"github.com/edgeproxy/edgeproxy/node/internal/warnings"
 )
 
 // Warnings returns warnings about backends that only one POP reaches: rows without the name of that POP,
 // and POPs of a version that does not support such rows.
 func (t *Tunnels) Warnings() []api.Warning {
-	return findProblems(t.router.Snapshot(), t.mesh.POPs(), t.loopGuard.Allows)
+	return findProblems(t.router.Snapshot(), t.mesh.POPs().Alive, t.loopGuard.Allows)
 }
 
-func findProblems(snap *mesh.Snapshot, alive []POP, allowed func(netip.Addr) bool) (all []api.Warning) {
+func findProblems(snap *mesh.Snapshot, alive []poplist.POP, allowed func(netip.Addr) bool) (all []api.Warning) {
 	through := false
 	var unclear []string // backends at a loopback address whose rows name no POP
 	for i := range snap.Backends {
 		b := &snap.Backends[i]
 		through = through || b.At != ""
-		if b.At == "" && b.Addr.Addr().IsLoopback() && len(alive) > 1 && !b.Deleted && !allowed(b.Addr.Addr()) {
+		if b.At == "" && b.Addr.Addr().IsLoopback() && len(alive) > 0 && !b.Deleted && !allowed(b.Addr.Addr()) {
 			unclear = append(unclear, b.ID)
 		}
 	}
@@ -34,7 +35,7 @@ func findProblems(snap *mesh.Snapshot, alive []POP, allowed func(netip.Addr) boo
 	}
 	var old []string
 	for _, p := range alive {
-		if p.TooOld {
+		if !p.Can(poplist.Tunnels) {
 			old = append(old, p.Name)
 		}
 	}

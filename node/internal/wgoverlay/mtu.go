@@ -5,6 +5,8 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/node/internal/poplist"
+	"github.com/edgeproxy/edgeproxy/node/internal/poptags"
 	"github.com/edgeproxy/edgeproxy/wg"
 	"github.com/edgeproxy/edgeproxy/wg/device"
 )
@@ -28,20 +30,17 @@ func mtuOver(underlay int) int {
 
 // updateMTU sets the MTU of the device, unless the operator has. All POPs use the smallest
 // network's, because a packet can go from any of them to any other.
-func (o *Overlay) updateMTU(r Replication, members []Member, now time.Time) error {
+func (o *Overlay) updateMTU(r Replication, alive []poplist.POP, now time.Time) error {
 	if o.cfg.Explicit("wg_mtu") || now.Sub(o.mtuCheckedAt) < mtuInterval {
 		return nil
 	}
 	var others []netip.Addr
 	smallest := 0
-	for _, x := range members {
-		if x.Self || !x.Alive {
-			continue
-		}
+	for _, x := range alive {
 		if x.Addr.IsValid() {
 			others = append(others, x.Addr)
 		}
-		if mtu, err := strconv.Atoi(x.MTUTag); err == nil && mtu > 0 && (smallest == 0 || mtu < smallest) {
+		if mtu, err := strconv.Atoi(x.Tags[poptags.MTU]); err == nil && mtu > 0 && (smallest == 0 || mtu < smallest) {
 			smallest = mtu
 		}
 	}

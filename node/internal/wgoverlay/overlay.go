@@ -195,9 +195,9 @@ func (o *Overlay) reconcile(ctx context.Context, now time.Time) {
 // followPlan calculates the plan and applies it to the device.
 func (o *Overlay) followPlan(ctx context.Context, r Replication, now time.Time) error {
 	rows := o.rows.Load()
-	members := r.Members()
+	list := r.POPs()
 	o.detectNewKeys(rows)
-	pops := o.dropEarlierNames(o.currentPOPs(rows, members, now), members, now)
+	pops := o.dropEarlierNames(o.currentPOPs(rows, list, r.Disconnected(), now), list.WithSelf(list.Alive), now)
 	roster, problems := wg.Settle(pops, rows.devices, o.networks, o.previousOwners())
 	problems = append(slices.Clone(rows.problems), problems...)
 	for _, p := range roster.POPs {
@@ -206,13 +206,13 @@ func (o *Overlay) followPlan(ctx context.Context, r Replication, now time.Time) 
 		}
 	}
 	o.logProblems(problems)
-	o.updateOwnRow(r, rows, roster, members)
-	if err := o.updateMTU(r, members, now); err != nil {
+	o.updateOwnRow(r, rows, roster, list.Self.Addr)
+	if err := o.updateMTU(r, list.Alive, now); err != nil {
 		return err
 	}
 	o.roster, o.problems = roster, problems
 	plan := o.layout.Plan(o.node, roster)
-	o.setStreamAddrs(roster, members)
+	o.setStreamAddrs(roster, list.Peers)
 	if len(plan.Addresses) == 0 {
 		return errors.New("this POP has no address in the overlay: neither IPv6 on this machine nor a free IPv4 address")
 	}

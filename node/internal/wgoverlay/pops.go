@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/node/internal/poplist"
 	"github.com/edgeproxy/edgeproxy/wg"
 )
 
@@ -73,15 +74,13 @@ func (o *Overlay) detectNewKeys(rows *tables) {
 // currentPOPs returns the POPs in the rows, with their current state. POPs that have left
 // the mesh are missing. A POP without a row is added from its tags, because otherwise
 // record streams could not go through the overlay.
-func (o *Overlay) currentPOPs(rows *tables, members []Member, now time.Time) (pops []wg.POP) {
+func (o *Overlay) currentPOPs(rows *tables, list *poplist.List, disconnected map[string]bool, now time.Time) (pops []wg.POP) {
 	heard := map[string]time.Time{}
 	for _, r := range o.router.Reported(now) {
 		heard[r.POP] = r.At
 	}
-	byName := make(map[string]Member, len(members))
-	for _, x := range members {
-		byName[x.Name] = x
-		if _, exists := rows.pop(x.Name); !exists && !x.Self {
+	for _, x := range list.Peers {
+		if _, exists := rows.pop(x.Name); !exists {
 			if p, ok := o.popFromTag(x); ok {
 				pops = append(pops, p)
 			}
@@ -89,23 +88,26 @@ func (o *Overlay) currentPOPs(rows *tables, members []Member, now time.Time) (po
 	}
 	pops = append(pops, rows.pops...)
 	if o.cfg.SyncOver == "overlay" {
-		o.expectTagKeys(pops, members)
+		o.expectTagKeys(pops, list.Peers)
 	}
 	if _, exists := rows.pop(o.node); !exists { // the row is not written yet
-		own := wg.POP{Name: o.node, Region: o.cfg.Region, Topology: o.layout.Topology, Endpoint: o.endpoint(members), Claimed: math.MaxInt64}
+		own := wg.POP{Name: o.node, Region: o.cfg.Region, Topology: o.layout.Topology, Endpoint: o.endpoint(list.Self.Addr), Claimed: math.MaxInt64}
 		own.Key, own.Next = o.keys.public()
 		own.Six = o.ownIPv6()
 		pops = append(pops, own)
 	}
-	pops = slices.DeleteFunc(pops, func(p wg.POP) bool { return byName[p.Name].Left })
+	pops = slices.DeleteFunc(pops, func(p wg.POP) bool {
+		x, _ := list.Get(p.Name)
+		return x.Left
+	})
 	for i := range pops {
 		p := &pops[i]
 		lease := carrierLease
-		if byName[p.Name].Disconnected {
+		if disconnected[p.Name] {
 			lease = disconnectedLease
 		}
 		at, known := heard[p.Name]
-		p.Alive = p.Name == o.node || byName[p.Name].Alive && (!known || now.Sub(at) < lease)
+		p.Alive = p.Name == o.node || list.IsAlive(p.Name) && (!known || now.Sub(at) < lease)
 		p.Changed = p.Next != (wg.Key{}) && o.newKeys[p.Name] == p.Next
 	}
 	return pops

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/node/internal/poplist"
 	"github.com/edgeproxy/edgeproxy/wg"
 )
 
@@ -18,11 +19,10 @@ const handshakeLife = 180 * time.Second
 //
 // Any member can claim any key, so the new name needs a proof: the key has made a handshake
 // from its address after the last sign of life of the old name.
-func (o *Overlay) dropEarlierNames(pops []wg.POP, members []Member, now time.Time) []wg.POP {
-	for _, m := range members {
-		if m.Alive {
-			o.lastAlive[m.Name] = now
-		}
+func (o *Overlay) dropEarlierNames(pops []wg.POP, alivePOPs []poplist.POP, now time.Time) []wg.POP {
+	alive := map[string]netip.Addr{}
+	for _, p := range alivePOPs {
+		alive[p.Name], o.lastAlive[p.Name] = p.Addr, now
 	}
 	// Only a handshake that is not older than that is a proof.
 	maps.DeleteFunc(o.lastAlive, func(_ string, at time.Time) bool { return now.Sub(at) > handshakeLife })
@@ -32,12 +32,6 @@ func (o *Overlay) dropEarlierNames(pops []wg.POP, members []Member, now time.Tim
 	}
 	if len(claims) == len(pops) {
 		return pops
-	}
-	alive := map[string]netip.Addr{}
-	for _, m := range members {
-		if m.Alive {
-			alive[m.Name] = m.Addr
-		}
 	}
 	proven, oldNames := map[wg.Key]netip.Addr{}, map[wg.Key]time.Time{}
 	for _, p := range pops {

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"testing"
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/node/internal/poplist"
 )
 
 // TestForgetsSignsOfLife: names of POPs that come and go, as those of containers, do not pile up.
@@ -12,7 +14,7 @@ func TestForgetsSignsOfLife(t *testing.T) {
 	now := time.Now()
 	for i := range 1000 {
 		now = now.Add(time.Minute)
-		o.dropEarlierNames(nil, []Member{{Name: fmt.Sprint("pop-", i), Alive: true}}, now)
+		o.dropEarlierNames(nil, []poplist.POP{{Name: fmt.Sprint("pop-", i), Alive: true}}, now)
 	}
 	if n := len(o.lastAlive); n > 4 {
 		t.Errorf("%d names remembered, want those of the last three minutes", n)

@@ -3,15 +3,16 @@ package wgoverlay
 import (
 	"context"
 	"net"
-	"net/netip"
 
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
+	"github.com/edgeproxy/edgeproxy/node/internal/poplist"
 )
 
 // Replication is the exchange of rows with the other POPs, as the overlay uses it.
 type Replication interface {
-	// Members returns the members of the mesh, with this POP.
-	Members() []Member
+	poplist.Source
+	// Disconnected returns the POPs whose record streams have ended.
+	Disconnected() map[string]bool
 	// UpdateTags announces this POP's tags again.
 	UpdateTags()
 	// Joining reports whether this POP still waits for the rows of the others.
@@ -26,20 +27,6 @@ type Replication interface {
 	StreamPort() uint16
 	// ServeStreams accepts record streams at another listener until ctx ends.
 	ServeStreams(ctx context.Context, ln net.Listener) error
-}
-
-// Member is a member of the mesh, usually a POP.
-type Member struct {
-	Name         string
-	Region       string
-	Addr         netip.Addr
-	Self         bool
-	Alive        bool
-	Left         bool
-	Disconnected bool   // its record stream has ended
-	StreamAddr   string // for record streams, ip:port; "" if it is no POP
-	Tag          string // what Overlay.Tag returns there; "" if it is no POP
-	MTUTag       string // what Overlay.MTUTag returns there
 }
 
 // WriteFunc runs fn in a transaction of the database.

@@ -22,12 +22,12 @@ func (o *Overlay) removeOwnRow() {
 }
 
 // updateOwnRow requests a write of this POP's row if it is not up to date.
-func (o *Overlay) updateOwnRow(r Replication, rows *tables, roster wg.Roster, members []Member) {
+func (o *Overlay) updateOwnRow(r Replication, rows *tables, roster wg.Roster, selfAddr netip.Addr) {
 	current, next := o.keys.public()
 	previous, exists := rows.pop(o.node)
 	own := previous
 	own.Name, own.Region, own.Key, own.Next = o.node, o.cfg.Region, current, next
-	own.Six, own.Topology, own.Endpoint = o.ownIPv6(), o.layout.Topology, o.endpoint(members)
+	own.Six, own.Topology, own.Endpoint = o.ownIPv6(), o.layout.Topology, o.endpoint(selfAddr)
 	own.Alive, own.Changed = false, false
 	if !r.Joining() { // otherwise this POP does not know the others' addresses yet
 		hasIPv4 := slices.ContainsFunc(roster.POPs, func(p wg.POP) bool { return p.Name == o.node && p.Four.IsValid() })
@@ -51,18 +51,15 @@ func (o *Overlay) updateOwnRow(r Replication, rows *tables, roster wg.Roster, me
 
 // endpoint returns the address to which other POPs send: the configured one, or the one
 // that the membership has for this POP.
-func (o *Overlay) endpoint(members []Member) netip.AddrPort {
+func (o *Overlay) endpoint(selfAddr netip.Addr) netip.AddrPort {
 	switch {
 	case o.cfg.WGEndpoint == "none":
 		return netip.AddrPort{}
 	case o.cfg.WGEndpoint != "":
 		at, _ := netip.ParseAddrPort(o.cfg.WGEndpoint) // package config has validated it
 		return netip.AddrPortFrom(at.Addr().Unmap(), at.Port())
-	}
-	for _, x := range members {
-		if x.Self && x.Addr.IsValid() {
-			return netip.AddrPortFrom(x.Addr, o.device.Port())
-		}
+	case selfAddr.IsValid():
+		return netip.AddrPortFrom(selfAddr, o.device.Port())
 	}
 	return netip.AddrPort{}
 }

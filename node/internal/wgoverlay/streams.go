@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/config"
+	"github.com/edgeproxy/edgeproxy/node/internal/poplist"
+	"github.com/edgeproxy/edgeproxy/node/internal/poptags"
 	"github.com/edgeproxy/edgeproxy/wg"
 )
 
@@ -30,13 +32,13 @@ func (o *Overlay) Tag() string {
 	return key.String() + "," + port
 }
 
-// popFromTag returns a member as its tag describes it.
-func (o *Overlay) popFromTag(x Member) (p wg.POP, ok bool) {
-	key, at, found := strings.Cut(x.Tag, ",")
-	if !found || !config.IsNodeName(x.Name) || !config.IsRegion(x.Region) {
+// popFromTag returns a POP as its tag describes it.
+func (o *Overlay) popFromTag(x poplist.POP) (p wg.POP, ok bool) {
+	key, at, found := strings.Cut(x.Tags[poptags.WG], ",")
+	if !found || !config.IsNodeName(x.Name) || !config.IsRegion(string(x.Region)) {
 		return p, false
 	}
-	p = wg.POP{Name: x.Name, Region: x.Region, Six: o.networks.POPSix(x.Name), Claimed: 1<<63 - 1}
+	p = wg.POP{Name: x.Name, Region: string(x.Region), Six: o.networks.POPSix(x.Name), Claimed: 1<<63 - 1}
 	var err error
 	if p.Key, err = wg.ParseKey(key); err != nil {
 		return p, false
@@ -52,10 +54,10 @@ func (o *Overlay) popFromTag(x Member) (p wg.POP, ok bool) {
 
 // expectTagKeys also accepts the key in a POP's tag if its row has another one. The new row
 // may only arrive through the tunnel that needs this key.
-func (o *Overlay) expectTagKeys(pops []wg.POP, members []Member) {
-	tags := make(map[string]wg.Key, len(members))
-	for _, x := range members {
-		if p, ok := o.popFromTag(x); ok && !x.Self {
+func (o *Overlay) expectTagKeys(pops []wg.POP, peers []poplist.POP) {
+	tags := make(map[string]wg.Key, len(peers))
+	for _, x := range peers {
+		if p, ok := o.popFromTag(x); ok {
 			tags[x.Name] = p.Key
 		}
 	}
@@ -69,7 +71,7 @@ func (o *Overlay) expectTagKeys(pops []wg.POP, members []Member) {
 
 // setStreamAddrs updates the addresses that record streams use in the overlay. POPs without
 // an address in the overlay are reached outside.
-func (o *Overlay) setStreamAddrs(roster wg.Roster, members []Member) {
+func (o *Overlay) setStreamAddrs(roster wg.Roster, peers []poplist.POP) {
 	if o.cfg.SyncOver != "overlay" {
 		return
 	}
@@ -79,10 +81,10 @@ func (o *Overlay) setStreamAddrs(roster wg.Roster, members []Member) {
 			overlayAddrs[p.Name] = p.Four
 		}
 	}
-	addrs := make(map[string]string, len(members))
-	for _, x := range members {
-		addr := x.StreamAddr
-		if addr == "" || x.Self {
+	addrs := make(map[string]string, len(peers))
+	for _, x := range peers {
+		addr := x.SyncAddr
+		if addr == "" {
 			continue
 		}
 		addrs[addr] = addr
