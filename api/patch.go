@@ -7,26 +7,15 @@ import (
 	"net/netip"
 	"strings"
 
+	"github.com/edgeproxy/edgeproxy/internal/schema"
 	"github.com/edgeproxy/edgeproxy/mesh"
 )
 
 // Columns returns the columns of the tables backends and backend_options that the patch sets. The
 // error is a *mesh.FieldError.
 func (p Patch) Columns() (backend, options map[string]any, err error) {
-	backend, options = map[string]any{}, map[string]any{}
-	setColumn(backend, "app", p.App)
-	setColumn(backend, "region", p.Region)
-	setColumn(backend, "wg_ip", p.IP)
-	setColumn(backend, "port", p.Port)
-	setColumn(backend, "weight", p.Weight)
-	setColumn(backend, "soft_limit", p.SoftLimit)
-	setColumn(backend, "hard_limit", p.HardLimit)
-	setBoolColumn(backend, "healthy", p.Healthy)
-	setBoolColumn(backend, "deleted", p.Deleted)
-	setBoolColumn(options, "draining", p.Draining)
-	setColumn(options, "country", p.Country)
-	setColumn(options, "health_check", p.HealthCheck)
-	setColumn(options, "proxy_protocol", p.ProxyProtocol)
+	values := schema.Given(p)
+	backend, options = mesh.Tables.Get("backends").Changes(values), mesh.Tables.Get("backend_options").Changes(values)
 	if p.Addr != nil {
 		a, err := netip.ParseAddrPort(strings.TrimSpace(*p.Addr))
 		if err != nil {
@@ -71,7 +60,15 @@ func (p Patch) withRequestField(err error, isNew bool) error {
 // contains all options, because the new row may replace a deleted one with the same ID, whose
 // options must not apply.
 func NewBackend(set, options map[string]any, service mesh.Service) (columns, optionColumns map[string]any) {
-	columns = map[string]any{"app": "", "healthy": int64(1), "weight": int64(1), "soft_limit": int64(100), "hard_limit": int64(0), "deleted": int64(0)}
+	columns, optionColumns = map[string]any{}, map[string]any{}
+	for _, c := range mesh.Tables.Get("backends").Columns[1:] {
+		if c.New != nil {
+			columns[c.Name] = c.New
+		}
+	}
+	for _, c := range mesh.Tables.Get("backend_options").Columns[1:] {
+		optionColumns[c.Name] = c.New
+	}
 	if service.SoftLimit > 0 {
 		columns["soft_limit"] = nil
 	}
@@ -79,25 +76,6 @@ func NewBackend(set, options map[string]any, service mesh.Service) (columns, opt
 		columns["hard_limit"] = nil
 	}
 	maps.Copy(columns, set)
-	optionColumns = map[string]any{"draining": int64(0), "country": nil, "health_check": nil, "proxy_protocol": nil}
 	maps.Copy(optionColumns, options)
 	return columns, optionColumns
-}
-
-// setColumn sets a column to *v. It does nothing if v is nil.
-func setColumn[T any](columns map[string]any, name string, v *T) {
-	if v != nil {
-		columns[name] = *v
-	}
-}
-
-// setBoolColumn sets a column to 0 or 1, as SQLite has no booleans. It does nothing if v is nil.
-func setBoolColumn(columns map[string]any, name string, v *bool) {
-	if v == nil {
-		return
-	}
-	columns[name] = int64(0)
-	if *v {
-		columns[name] = int64(1)
-	}
 }

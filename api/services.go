@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/internal/schema"
 	"github.com/edgeproxy/edgeproxy/mesh"
 )
 
@@ -44,6 +45,8 @@ type Service struct {
 
 	Cert      string     `json:"cert,omitempty"`       // acme: ordered from a certificate authority; empty: from files
 	CertUntil *time.Time `json:"cert_until,omitempty"` // earliest expiry of its certificates; null: there is no certificate
+
+	Private bool `json:"private,omitempty"` // no listener serves the app
 }
 
 // ServicePatch contains the fields of a service to set. A field that is nil does not change. An
@@ -67,38 +70,16 @@ type ServicePatch struct {
 	Cert           *string `json:"cert,omitempty"`            // acme, or empty for files
 	EndConnections *string `json:"end_connections,omitempty"` // down, drained or both; empty: connections stay open
 
-	// New makes SetService fail if the service exists.
-	New bool `json:"new,omitempty"`
+	Private *bool `json:"private,omitempty"` // no listener serves the app
+
+	New   bool `json:"new,omitempty"`   // fail if the service exists
+	Force bool `json:"force,omitempty"` // set options although a POP does not know them
 }
 
-// Columns returns the columns of the table services that the patch sets. It ignores Cert and
-// EndConnections, which have tables of their own.
+// Columns returns the columns of the table services that the patch sets. It ignores the fields that are stored in
+// other tables.
 func (p ServicePatch) Columns() map[string]any {
-	columns := map[string]any{}
-	for name, v := range map[string]*string{
-		"health_check": p.HealthCheck, "listen": p.Listen, "mode": p.Mode, "sni": p.SNI, "alpn": p.ALPN, "proxy_protocol": p.ProxyProtocol,
-	} {
-		if v != nil && *v == "" {
-			columns[name] = nil
-		} else {
-			setColumn(columns, name, v)
-		}
-	}
-	number := func(name string, v *int64, unset int64) {
-		if v != nil && *v == unset {
-			columns[name] = nil
-		} else {
-			setColumn(columns, name, v)
-		}
-	}
-	number("panic_threshold", p.PanicThreshold, -1)
-	number("affinity_ttl", p.AffinityTTL, -1)
-	number("soft_limit", p.SoftLimit, 0)
-	number("hard_limit", p.HardLimit, 0)
-	number("connect_timeout_ms", p.ConnectTimeout, 0)
-	number("idle_timeout_secs", p.IdleTimeout, 0)
-	number("max_connections", p.MaxConnections, 0)
-	return columns
+	return mesh.Tables.Get("services").Changes(schema.Given(p))
 }
 
 // NotFound returns an error that wraps ErrNotFound. kind is the type of the object, such as

@@ -127,6 +127,8 @@ type Patch struct {
 	HealthCheck   *string `json:"health_check,omitempty"`   // empty: as the service has it
 	ProxyProtocol *string `json:"proxy_protocol,omitempty"` // off, v1 or v2; empty: as the service has it
 	POP           *string `json:"pop,omitempty"`            // the only POP that can reach it directly; empty: every POP can
+
+	Force bool `json:"force,omitempty"` // set options although a POP does not know them
 }
 
 // Status is the response to GET /api/v1/status. The command line also reads it from a database

@@ -1,16 +1,15 @@
 package mesh
 
 import (
+	"errors"
 	"fmt"
 	"math"
 	"net/netip"
-	"slices"
-	"strconv"
 	"strings"
 	"unicode"
-	"unicode/utf8"
 
 	"github.com/edgeproxy/edgeproxy/geo"
+	"github.com/edgeproxy/edgeproxy/internal/schema"
 )
 
 // Limits for the values of a row. Any POP can write rows, and every POP keeps them in memory.
@@ -18,13 +17,6 @@ const (
 	MaxName   = 255           // bytes of an id or app
 	MaxNumber = math.MaxInt32 // of weight, soft_limit and hard_limit
 )
-
-// BackendColumns are the columns of the table backends, in the order in which ParseBackend reads
-// them. Statements such as INSERT INTO backends VALUES (...) depend on this order.
-var BackendColumns = [...]string{
-	"id", "app", "region", "wg_ip", "port", "healthy",
-	"weight", "soft_limit", "hard_limit", "deleted",
-}
 
 // Backend is a valid row of the table backends, with what backend_options, backend_pops,
 // registrations and services add to it.
@@ -67,43 +59,59 @@ func (b *Backend) Routable() bool {
 // Failing reports whether the agent that registered the backend says that it is down.
 func (b *Backend) Failing() bool { return b.Registration != nil && b.Registration.Failing != "" }
 
+var backends = &schema.Table{Name: "backends", Help: "The servers that clients are sent to. A row with an invalid value is ignored.", Columns: []schema.Column{
+	keyColumn("id", "name of the backend", func(b *Backend) *string { return &b.ID }),
+	{Name: "app", Flag: "app", New: "", Help: "`name` of its app", Default: "none",
+		Field: field(anyName, func(b *Backend) *string { return &b.App })},
+	{Name: "region", Flag: "region", Help: "its region, a `code` such as sa, us, eu or ap",
+		Field: field(region, func(b *Backend) *geo.Region { return &b.Region })},
+	{Name: "wg_ip", JSON: "ip", Help: "its IP address",
+		Field: setter(convert(anyText, "IPv4 or IPv6", parseBackendIP), func(b *Backend, ip netip.Addr) { b.Addr = netip.AddrPortFrom(ip, b.Addr.Port()) })},
+	{Name: "port", Help: "its TCP port",
+		Field: setter(integer(0, 1, 65535), func(b *Backend, port int64) { b.Addr = netip.AddrPortFrom(b.Addr.Addr(), uint16(port)) })},
+	{Name: "healthy", New: int64(1), Help: "0 switches it off", Default: "1",
+		Field: field(boolean(1), func(b *Backend) *bool { return &b.Healthy })},
+	{Name: "weight", Flag: "weight", New: int64(1), Help: "its share of the load, a `number`; 0 counts as 1", Default: "1",
+		Field: field(integer(1, 0, MaxNumber), func(b *Backend) *int64 { return &b.Weight })},
+	{Name: "soft_limit", Flag: "soft", New: int64(100), Help: "comfortable `number` of connections, per weight", Default: "the service's, or 1",
+		Field: field(integer(1, 0, MaxNumber), func(b *Backend) *int64 { return &b.SoftLimit })},
+	{Name: "hard_limit", Flag: "hard", New: int64(0), Help: "maximum `number` of connections, 0 for no limit", Default: "the service's, or 0",
+		Field: field(integer(0, 0, MaxNumber), func(b *Backend) *int64 { return &b.HardLimit })},
+	{Name: "deleted", SQL: "DEFAULT 0", New: int64(0), Help: "1 keeps the row, but it gets no connections", Default: "0",
+		Field: field(boolean(0), func(b *Backend) *bool { return &b.Deleted })},
+}}
+
+var backendOptions = &schema.Table{Name: "backend_options", Extends: "backends", Help: "More columns of a backend. An invalid value is ignored, and the others apply.", Columns: []schema.Column{
+	unreadKey("id", "name of the backend"),
+	{Name: "country", Flag: "country", Help: "its country, a two-letter `code`, for display only",
+		Field: field(convert(anyName, "ISO 3166-1 alpha-2", parseCountry), func(b *Backend) *string { return &b.Country })},
+	{Name: "draining", SQL: "DEFAULT 0", New: int64(0), Help: "1 lets open connections finish and sends it no new ones", Default: "0",
+		Field: field(boolean(0), func(b *Backend) *bool { return &b.Draining })},
+	{Name: "health_check", Flag: "health-check", Added: true, Help: "its health `check`", Default: "the service's",
+		Field: override(field(healthCheck, func(b *Backend) **Check { return &b.Check }))},
+	{Name: "proxy_protocol", Flag: "proxy-protocol", Added: true, Help: "`version` of the PROXY header that it is sent: off, v1 or v2", Default: "the service's",
+		Field: override(field(proxyVersion, func(b *Backend) *ProxyVersion { return &b.ProxyOut }))},
+}}
+
+var backendPops = &schema.Table{Name: "backend_pops", Extends: "backends", Sparse: true, Help: "Backends that only one POP can connect to. The other POPs reach them through that POP.", Columns: []schema.Column{
+	unreadKey("id", "name of the backend"),
+	{Name: "pop", Flag: "pop", Help: "`name` of the only POP that reaches it; '': every POP does",
+		Field: field(anyName, func(b *Backend) *string { return &b.At })},
+}}
+
+// The positions of the columns whose NULL stands for the value of the service.
+var softLimitAt, hardLimitAt = backends.Index("soft_limit"), backends.Index("hard_limit")
+
 // applyService sets the backend's check and PROXY protocol to those of its service, and the limits
 // that are NULL in row, the backend's row of the table backends.
-func (b *Backend) applyService(s Service, row []any) {
+func (b *Backend) applyService(s *Service, row []any) {
 	b.Check, b.ProxyOut = s.Check, s.ProxyOut
-	if row[7] == nil && s.SoftLimit > 0 {
+	if row[softLimitAt] == nil && s.SoftLimit > 0 {
 		b.SoftLimit = s.SoftLimit
 	}
-	if row[8] == nil {
+	if row[hardLimitAt] == nil {
 		b.HardLimit = s.HardLimit
 	}
-}
-
-// FieldError is the error of one column of a row.
-type FieldError struct {
-	Field   string // name of the column
-	Message string // what is wrong and what is allowed
-}
-
-func (e *FieldError) Error() string { return e.Field + ": " + e.Message }
-
-// FieldErrors are the errors of a row with several invalid columns, about in the order of the
-// columns. It is never empty. errors.As finds the first one.
-type FieldErrors []*FieldError
-
-func (e FieldErrors) Error() string { return fmt.Sprintf("%v (and %d more)", e[0], len(e)-1) }
-
-// Unwrap returns the errors for errors.Is and errors.As.
-func (e FieldErrors) Unwrap() []error {
-	list := make([]error, len(e))
-	for i := range e {
-		list[i] = e[i]
-	}
-	return list
-}
-
-func fieldErrorf(field, format string, args ...any) *FieldError {
-	return &FieldError{Field: field, Message: fmt.Sprintf(format, args...)}
 }
 
 // ParseBackend reads a row of the table backends, with the values in the order of BackendColumns
@@ -111,199 +119,56 @@ func fieldErrorf(field, format string, args ...any) *FieldError {
 // defaults for NULL are: healthy 1, weight 1, soft_limit 1, hard_limit unlimited, app empty,
 // deleted 0. It returns a *FieldError if one column is invalid, and FieldErrors if several are.
 func ParseBackend(row []any) (Backend, error) {
-	if len(row) != len(BackendColumns) {
-		return Backend{}, fieldErrorf("id", "row has %d columns, want %d", len(row), len(BackendColumns))
-	}
-	p := parser{}
-	b := Backend{
-		ID:        p.key("id", row[0]),
-		App:       p.name("app", row[1]),
-		Region:    p.region("region", row[2]),
-		Addr:      netip.AddrPortFrom(p.addr("wg_ip", row[3]), uint16(p.integer("port", row[4], 0, 1, 65535))),
-		Healthy:   p.integer("healthy", row[5], 1, math.MinInt64, math.MaxInt64) != 0,
-		Weight:    p.integer("weight", row[6], 1, 0, MaxNumber),
-		SoftLimit: p.integer("soft_limit", row[7], 1, 0, MaxNumber),
-		HardLimit: p.integer("hard_limit", row[8], 0, 0, MaxNumber),
-		Deleted:   p.integer("deleted", row[9], 0, math.MinInt64, math.MaxInt64) != 0,
-	}
-	return b, p.err()
+	return parseRow[Backend](backends, row)
 }
-
-// BackendOptionColumns are the columns of the table backend_options that ApplyOptions reads.
-var BackendOptionColumns = [...]string{"id", "country", "draining", "health_check", "proxy_protocol"}
 
 // ApplyOptions sets the fields of the backend that a row of backend_options contains, with the
 // values in the order of BackendOptionColumns. NULL means: no country, not draining, the service's
 // check and PROXY protocol. It returns a *FieldError or FieldErrors if columns are invalid, and
 // still applies the valid ones: a misspelt country must not end a drain.
 func (b *Backend) ApplyOptions(row []any) error {
-	if len(row) != len(BackendOptionColumns) {
-		return fieldErrorf("id", "row has %d columns, want %d", len(row), len(BackendOptionColumns))
-	}
-	var p parser
-	country := p.name("country", row[1])
-	if country != "" && !isCountry(country) {
-		p.fail("country", "%q is not a two-letter country code", clip(country))
-	}
-	if !p.hasError("country") {
-		b.Country = strings.ToUpper(country)
-	}
-	draining := p.integer("draining", row[2], 0, math.MinInt64, math.MaxInt64)
-	if !p.hasError("draining") {
-		b.Draining = draining != 0
-	}
-	if check := p.check("health_check", row[3]); check != nil {
-		b.Check = check
-	}
-	if version, isSet := p.proxyVersion("proxy_protocol", row[4]); isSet {
-		b.ProxyOut = version
-	}
-	return p.err()
+	return readRow(backendOptions, b, row).err()
 }
-
-// BackendPopColumns are the columns of the table backend_pops.
-var BackendPopColumns = [...]string{"id", "pop"}
 
 // ParseBackendPop reads a row of backend_pops, with the values in the order of BackendPopColumns. pop
 // is "" if it is NULL. The error is a *FieldError or FieldErrors.
 func ParseBackendPop(row []any) (id, pop string, err error) {
-	if len(row) != len(BackendPopColumns) {
-		return "", "", fieldErrorf("id", "row has %d columns, want %d", len(row), len(BackendPopColumns))
-	}
-	var p parser
-	id, pop = p.key("id", row[0]), p.name("pop", row[1])
-	return id, pop, p.err()
+	b, err := parseRow[Backend](backendPops, row)
+	return keyOf(row), b.At, err
 }
 
-// isCountry reports whether s consists of two ASCII letters. It does not check that the country
-// exists.
-func isCountry(s string) bool {
-	letter := func(c byte) bool { c |= 0x20; return 'a' <= c && c <= 'z' }
-	return len(s) == 2 && letter(s[0]) && letter(s[1])
+// parseCountry converts two ASCII letters to upper case. It does not check that the country exists.
+func parseCountry(s string) (string, error) {
+	if s != "" && (len(s) != 2 || !isLetter(s[0]) || !isLetter(s[1])) {
+		return "", fmt.Errorf("%q is not a two-letter country code", clip(s))
+	}
+	return strings.ToUpper(s), nil
 }
 
-// parser converts the values of a row and collects the first error of each column. The value of a
-// column with an error must not be used.
-type parser struct{ errs FieldErrors }
-
-// fail records an error of a column, unless the column already has one.
-func (p *parser) fail(field, format string, args ...any) {
-	if !p.hasError(field) {
-		p.errs = append(p.errs, fieldErrorf(field, format, args...))
+// region is the type of the code of a region. NULL is an error.
+var region = valueType[geo.Region]{Type: anyText.Type, parse: func(value any) (geo.Region, error) {
+	if value == nil {
+		return "", errors.New("is NULL; name the region of the backend, such as sa, us, eu or ap")
 	}
-}
-
-// hasError reports whether the column has an error.
-func (p *parser) hasError(field string) bool {
-	return slices.ContainsFunc(p.errs, func(e *FieldError) bool { return e.Field == field })
-}
-
-// err returns nil if all columns are valid, a *FieldError if one is not, and FieldErrors if several
-// are not.
-func (p *parser) err() error {
-	switch len(p.errs) {
-	case 0:
-		return nil
-	case 1:
-		return p.errs[0]
-	}
-	return p.errs
-}
-
-// text returns a text, blob or integer as a string. It returns false if the value is NULL or
-// invalid, and records an error if it is invalid.
-func (p *parser) text(field string, v any) (string, bool) {
-	var s string
-	switch v := v.(type) {
-	case nil:
-		return "", false
-	case string:
-		s = v
-	case []byte:
-		s = string(v)
-	case int64:
-		s = strconv.FormatInt(v, 10)
-	default:
-		p.fail(field, "%v is not text", v)
-		return "", false
-	}
-	if !utf8.ValidString(s) {
-		p.fail(field, "%q is not valid UTF-8", clip(s))
-		return "", false
-	}
-	return s, true
-}
-
-// key reads the primary key of a row. It must be stored as text, because the API and other tables
-// look rows up by text: SQLite does not find a blob or a number that way.
-func (p *parser) key(field string, v any) string {
-	kind := ""
-	switch v.(type) {
-	case nil:
-		p.fail(field, "is NULL; give the row a name")
-		return ""
-	case []byte:
-		kind = "blob"
-	case int64:
-		kind = "number"
-	}
-	if kind != "" {
-		p.fail(field, "is a %s, not text: set it to CAST(%s AS TEXT), or delete the row", kind, field)
-		return ""
-	}
-	s := p.name(field, v)
-	if s == "" {
-		p.fail(field, "is empty; give the row a name")
-	}
-	return s
-}
-
-// name reads a text of at most MaxName bytes without control characters. NULL is "".
-func (p *parser) name(field string, v any) string {
-	s, _ := p.text(field, v)
-	switch {
-	case p.hasError(field):
-	case len(s) > MaxName:
-		p.fail(field, "is %d bytes long, at most %d are allowed", len(s), MaxName)
-	case strings.ContainsFunc(s, unicode.IsControl):
-		p.fail(field, "%q contains control characters", clip(s))
-	}
-	return s
-}
-
-// region reads the code of a region. NULL is an error.
-func (p *parser) region(field string, v any) geo.Region {
-	s, ok := p.text(field, v)
-	if p.hasError(field) {
-		return ""
-	}
-	if !ok {
-		p.fail(field, "is NULL; name the region of the backend, such as sa, us, eu or ap")
-		return ""
-	}
-	r, err := geo.ParseRegion(s)
+	s, err := parseText(value)
 	if err != nil {
-		p.fail(field, "%v", err)
+		return "", err
 	}
-	return r
-}
+	return geo.ParseRegion(s)
+}}
 
-// addr reads the IP address of a backend. Addresses that no host can have, such as 0.0.0.0 or
+// parseBackendIP reads the IP address of a backend. Addresses that no host can have, such as 0.0.0.0 or
 // multicast, are errors. An IPv4 address in IPv6 form becomes IPv4.
-func (p *parser) addr(field string, v any) netip.Addr {
-	s, _ := p.text(field, v)
-	if p.hasError(field) {
-		return netip.Addr{}
-	}
+func parseBackendIP(s string) (netip.Addr, error) {
 	a, err := netip.ParseAddr(strings.TrimSpace(s))
 	a = a.Unmap()
 	switch {
 	case err != nil || len(a.Zone()) > maxZoneBytes || strings.ContainsFunc(a.Zone(), isNotGraphic):
-		p.fail(field, "%q is not an IP address", clip(s))
+		return a, fmt.Errorf("%q is not an IP address", clip(s))
 	case a.IsUnspecified() || a.IsMulticast() || a == netip.AddrFrom4([4]byte{255, 255, 255, 255}):
-		p.fail(field, "%s is no address that a backend can have", a)
+		return a, fmt.Errorf("%s is no address that a backend can have", a)
 	}
-	return a
+	return a, nil
 }
 
 // maxZoneBytes is the length of the longest name of a network interface in Linux: IFNAMSIZ without
@@ -311,66 +176,3 @@ func (p *parser) addr(field string, v any) netip.Addr {
 const maxZoneBytes = 15
 
 func isNotGraphic(r rune) bool { return r <= ' ' || !unicode.IsGraphic(r) }
-
-// integer reads a whole number from lowest to highest. It also accepts floats without a fraction,
-// booleans, and digits as text, because SQLite does not convert everything that a person typed.
-// NULL and empty text count as ifNull, which must be in the range too.
-func (p *parser) integer(field string, v any, ifNull, lowest, highest int64) int64 {
-	var n int64
-	switch v := v.(type) {
-	case nil:
-		n = ifNull
-	case int64:
-		n = v
-	case float64:
-		if v != math.Trunc(v) || math.Abs(v) > 1<<53 {
-			p.fail(field, "%v is not a whole number", v)
-			return 0
-		}
-		n = int64(v)
-	case bool:
-		if v {
-			n = 1
-		}
-	default:
-		s, _ := p.text(field, v)
-		if s = strings.TrimSpace(s); s == "" && !p.hasError(field) {
-			n = ifNull // an empty field of an imported CSV file
-			break
-		}
-		var err error
-		if n, err = strconv.ParseInt(strings.TrimSpace(s), 10, 64); err != nil {
-			p.fail(field, "%q is not a whole number", clip(s))
-			return 0
-		}
-	}
-	if n < lowest || n > highest {
-		p.fail(field, "%d is out of range %d to %d", n, lowest, highest)
-	}
-	return n
-}
-
-// clip shortens s to about 64 bytes for an error message.
-func clip(s string) string { return clipTo(s, 64) }
-
-// Shorten returns s, cut to maxBytes bytes if it is longer. The last of these bytes are then an
-// ellipsis, so a shortened text is not shortened again.
-func Shorten(s string, maxBytes int) string {
-	if len(s) <= maxBytes {
-		return s
-	}
-	return clipTo(s, maxBytes-len("…"))
-}
-
-// clipTo returns s if it has at most maxBytes bytes. Otherwise it cuts s there, or before the
-// character that the cut would split, and appends an ellipsis.
-func clipTo(s string, maxBytes int) string {
-	if len(s) <= maxBytes {
-		return s
-	}
-	cut := maxBytes
-	for cut > maxBytes-utf8.UTFMax && !utf8.RuneStart(s[cut]) {
-		cut--
-	}
-	return s[:cut] + "…"
-}

@@ -5,37 +5,61 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
+	"errors"
+	"fmt"
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/schema"
 )
 
 // SourceACME is the value of service_certs.source for certificates that the POPs order from a
 // certificate authority.
 const SourceACME = "acme"
 
-// ServiceCertColumns are the columns of the table service_certs.
-var ServiceCertColumns = [...]string{"app", "source"}
+var serviceCerts = &schema.Table{Name: "service_certs", Extends: "services", Sparse: true, Help: "Services whose certificates do not come from files.", Columns: []schema.Column{
+	unreadKey("app", "name of the app"),
+	{Name: "source", JSON: "cert", Flag: "cert", Help: "`source` of its certificates with tls-terminate: acme orders them from an authority", Default: "files in --cert-dir",
+		Field: field(convert(anyText, SourceACME, parseCertSource), func(s *Service) *string { return &s.Cert })},
+}}
+
+func parseCertSource(s string) (string, error) {
+	source := strings.ToLower(strings.TrimSpace(s))
+	if source != "" && source != SourceACME {
+		return "", fmt.Errorf("%q is not acme; leave it empty for certificates from files", clip(s))
+	}
+	return source, nil
+}
 
 // ParseServiceCert reads a row of service_certs, with the values in the order of ServiceCertColumns.
 // source is SourceACME, or "" for certificates from files. The error is a *FieldError or FieldErrors.
 func ParseServiceCert(row []any) (app, source string, err error) {
-	if len(row) != len(ServiceCertColumns) {
-		return "", "", fieldErrorf("app", "row has %d columns, want %d", len(row), len(ServiceCertColumns))
-	}
-	var p parser
-	app = p.key("app", row[0])
-	text, _ := p.text("source", row[1])
-	switch source = strings.ToLower(strings.TrimSpace(text)); source {
-	case "", SourceACME:
-	default:
-		p.fail("source", "%q is not acme; leave it empty for certificates from files", clip(text))
-	}
-	return app, source, p.err()
+	s, err := parseRow[Service](serviceCerts, row)
+	return keyOf(row), s.Cert, err
 }
 
-// CertColumns are the columns of the table certs.
-var CertColumns = [...]string{"id", "names", "chain", "challenges", "pop", "started_ms", "ended_ms", "failures", "problem", "renew_ms"}
+var certs = &schema.Table{Name: "certs", ByPOPs: true, Help: "The certificates that the POPs order, each with its last order.", Columns: []schema.Column{
+	keyColumn("id", "a hash of the names", func(c *Cert) *string { return &c.ID }),
+	{Name: "names", Help: "sorted, separated by commas",
+		Field: override(setter(anyText, func(c *Cert, names string) { c.Names = strings.Split(names, ",") }))},
+	{Name: "chain", Help: "the certificates in PEM", Default: "none was issued yet",
+		Field: field(anyText, func(c *Cert) *string { return &c.Chain })},
+	{Name: "challenges", Help: "what the authority looks for now",
+		Field: field(convert(anyText, "JSON", parseChallenges), func(c *Cert) *[]Challenge { return &c.Challenges })},
+	{Name: "pop", Help: "the POP that made the last order",
+		Field: field(anyName, func(c *Cert) *string { return &c.POP })},
+	{Name: "started_ms", Help: "start of the last order",
+		Field: field(unixTime(time.Millisecond), func(c *Cert) *time.Time { return &c.Started })},
+	{Name: "ended_ms", Help: "end of the last order that has ended",
+		Field: field(unixTime(time.Millisecond), func(c *Cert) *time.Time { return &c.Ended })},
+	{Name: "failures", Help: "failed orders since the last success",
+		Field: field(integer(0, 0, MaxNumber), func(c *Cert) *int64 { return &c.Failures })},
+	{Name: "problem", Help: "why the last order failed",
+		Field: field(anyText, func(c *Cert) *string { return &c.Problem })},
+	{Name: "renew_ms", Help: "when the next order is due",
+		Field: field(unixTime(time.Millisecond), func(c *Cert) *time.Time { return &c.Renew })},
+}}
 
 // Cert is a certificate that the POPs order by ACME, with the state of its last order.
 type Cert struct {
@@ -73,38 +97,20 @@ const maxChallenges = 1000
 // the names are invalid or do not belong to the id, Names is nil and the certificate must not be
 // used.
 func ParseCert(row []any) (Cert, error) {
-	if len(row) != len(CertColumns) {
-		return Cert{}, fieldErrorf("id", "row has %d columns, want %d", len(row), len(CertColumns))
-	}
-	var p parser
-	textColumn := func(i int) string {
-		s, _ := p.text(CertColumns[i], row[i])
-		return s
-	}
-	timeColumn := func(i int) time.Time {
-		if ms := p.integer(CertColumns[i], row[i], 0, 0, maxUnixTime*1000); ms > 0 {
-			return time.UnixMilli(ms)
-		}
-		return time.Time{}
-	}
-	c := Cert{
-		ID: p.key("id", row[0]), Chain: textColumn(2), POP: p.name("pop", row[4]), Started: timeColumn(5), Ended: timeColumn(6),
-		Failures: p.integer("failures", row[7], 0, 0, MaxNumber), Problem: textColumn(8), Renew: timeColumn(9),
-	}
-	if names := textColumn(1); names != "" {
-		c.Names = strings.Split(names, ",")
-	}
-	if CertID(c.Names) != c.ID {
+	var c Cert
+	errs := readRow(certs, &c, row)
+	if len(row) == len(certs.Columns) && CertID(c.Names) != c.ID {
 		c.Names = nil
-		p.fail("names", "do not belong to this id")
+		errs.add("names", "do not belong to this id")
 	}
-	if list := textColumn(3); list != "" {
-		if err := json.Unmarshal([]byte(list), &c.Challenges); err != nil || len(c.Challenges) > maxChallenges {
-			c.Challenges = nil
-			p.fail("challenges", "are not a list of challenges")
-		}
+	return c, errs.err()
+}
+
+func parseChallenges(s string) (list []Challenge, err error) {
+	if s != "" && (json.Unmarshal([]byte(s), &list) != nil || len(list) > maxChallenges) {
+		return nil, errors.New("are not a list of challenges")
 	}
-	return c, p.err()
+	return list, nil
 }
 
 // Columns returns the values of the row by column, without the id.
@@ -128,8 +134,11 @@ func (c Cert) Columns() map[string]any {
 	return row
 }
 
-// CertKeyColumns are the columns of the table cert_keys.
-var CertKeyColumns = [...]string{"id", "sealed"}
+var certKeys = &schema.Table{Name: "cert_keys", ByPOPs: true, Help: "The private keys of these certificates, each encrypted for one POP.", Columns: []schema.Column{
+	unreadKey("id", "fingerprint of the public key, a space, and the name of the POP"),
+	{Name: "sealed", Help: "the key, encrypted with age, in base64",
+		Field: field(anyText, func(sealed *string) *string { return sealed })},
+}}
 
 // CertKey identifies the copy of a private key that is encrypted for one POP.
 type CertKey struct {
@@ -143,32 +152,17 @@ func (k CertKey) ID() string { return k.Key + " " + k.POP }
 // ParseCertKey reads a row of cert_keys, with the values in the order of CertKeyColumns. sealed is
 // the encrypted private key. The error is a *FieldError or FieldErrors.
 func ParseCertKey(row []any) (k CertKey, sealed string, err error) {
-	if len(row) != len(CertKeyColumns) {
-		return k, "", fieldErrorf("id", "row has %d columns, want %d", len(row), len(CertKeyColumns))
+	errs := readRow(certKeys, &sealed, row)
+	if k.Key, k.POP, _ = strings.Cut(keyOf(row), " "); k.POP == "" {
+		errs.add("id", "%q is not a fingerprint and the name of a POP", clip(keyOf(row)))
 	}
-	var p parser
-	id := p.key("id", row[0])
-	k.Key, k.POP, _ = strings.Cut(id, " ")
-	if k.POP == "" && !p.hasError("id") {
-		p.fail("id", "%q is not a fingerprint and the name of a POP", clip(id))
-	}
-	sealed, _ = p.text("sealed", row[1])
-	return k, sealed, p.err()
+	return k, sealed, errs.err()
 }
 
 // addCertificates adds the rows of service_certs, certs and cert_keys. The services must have been
 // added before. Invalid rows are added to Problems.
 func (s *Snapshot) addCertificates(rows Rows) {
-	for i, row := range rows.ServiceCerts {
-		app, source, err := ParseServiceCert(row)
-		if err != nil {
-			s.addProblem("service_certs", rowName(row, i), err)
-			continue
-		}
-		if service := s.findService(app); service != nil {
-			service.Cert = source
-		}
-	}
+	extend(s, serviceCerts, rows.ServiceCerts, s.findService)
 	for i, row := range rows.Certs {
 		c, err := ParseCert(row)
 		s.addProblems("certs", rowName(row, i), len(c.Names) > 0, err)

@@ -63,6 +63,24 @@ func ParseCheck(text string) (Check, error) {
 	return c, nil
 }
 
+// healthCheck is the type of the columns health_check. NULL and empty text are nil.
+var healthCheck = func() valueType[*Check] {
+	t := convert(anyText, "off, tcp or http, with parameters", func(s string) (*Check, error) {
+		if s == "" {
+			return nil, nil
+		}
+		c, err := ParseCheck(s)
+		return &c, err
+	})
+	t.show = func(c *Check) any {
+		if c == nil {
+			return nil
+		}
+		return c.String()
+	}
+	return t
+}()
+
 // parseCheck is ParseCheck without the syntax at the end of its errors.
 func parseCheck(text string) (Check, error) {
 	words := strings.Fields(text)

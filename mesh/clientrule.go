@@ -1,13 +1,29 @@
 package mesh
 
 import (
+	"fmt"
 	"net/netip"
 	"strings"
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/schema"
 )
 
-// ClientRuleColumns are the columns of the table client_rules.
-var ClientRuleColumns = [...]string{"id", "clients", "app", "action", "until_ms", "author", "created_ms"}
+var clientRules = &schema.Table{Name: "client_rules", Help: "Which clients may connect. `edgeproxy client deny` and `client allow` write these rows. A row with an invalid value is ignored.", Columns: []schema.Column{
+	keyColumn("id", "the clients, and the app if there is one", func(r *ClientRule) *string { return &r.ID }),
+	{Name: "clients", Help: "a network such as 203.0.113.0/24, an address, a country such as BR, or all",
+		Field: field(convert(anyText, "", parseClients), func(r *ClientRule) *Clients { return &r.Clients })},
+	{Name: "app", Help: "the app that they connect to", Default: "any",
+		Field: field(anyName, func(r *ClientRule) *string { return &r.App })},
+	{Name: "action", Help: "what happens to them",
+		Field: field(convert(anyText, "allow or deny", parseAction), func(r *ClientRule) *bool { return &r.Allow })},
+	{Name: "until_ms", Help: "when the rule expires", Default: "never",
+		Field: field(unixTime(time.Millisecond), func(r *ClientRule) *time.Time { return &r.Until })},
+	{Name: "author", Help: "the user or token that added it",
+		Field: field(anyName, func(r *ClientRule) *string { return &r.Author })},
+	{Name: "created_ms", Help: "when it was added",
+		Field: field(unixTime(time.Millisecond), func(r *ClientRule) *time.Time { return &r.Created })},
+}}
 
 // ClientRule allows or denies clients at all POPs.
 type ClientRule struct {
@@ -39,6 +55,14 @@ func (c Clients) String() string {
 // ParseClients reads a network such as 203.0.113.0/24, an IP address, a country such as BR, or "all".
 // Any other text is a *FieldError.
 func ParseClients(text string) (Clients, error) {
+	c, err := parseClients(text)
+	if err != nil {
+		return c, fieldErrorf("clients", "%v", err)
+	}
+	return c, nil
+}
+
+func parseClients(text string) (Clients, error) {
 	text = strings.TrimSpace(text)
 	if strings.EqualFold(text, "all") {
 		return Clients{}, nil
@@ -54,13 +78,13 @@ func ParseClients(text string) (Clients, error) {
 	if err != nil {
 		addr, failed := netip.ParseAddr(text)
 		if failed != nil || addr.Zone() != "" {
-			return Clients{}, fieldErrorf("clients", "%q is no network such as 203.0.113.0/24, no address, no country such as BR, and not all", clip(text))
+			return Clients{}, fmt.Errorf("%q is no network such as 203.0.113.0/24, no address, no country such as BR, and not all", clip(text))
 		}
 		p = netip.PrefixFrom(addr, addr.BitLen())
 	}
 	if a := p.Addr(); a.Is4In6() {
 		if p.Bits() < 96 {
-			return Clients{}, fieldErrorf("clients", "%s is neither an IPv4 nor an IPv6 network", p)
+			return Clients{}, fmt.Errorf("%s is neither an IPv4 nor an IPv6 network", p)
 		}
 		p = netip.PrefixFrom(a.Unmap(), p.Bits()-96)
 	}
@@ -77,42 +101,13 @@ func ClientRuleID(c Clients, app string) string {
 // ParseClientRule reads a row of client_rules, with the values in the order of ClientRuleColumns. The
 // error is a *FieldError or FieldErrors.
 func ParseClientRule(row []any) (ClientRule, error) {
-	if len(row) != len(ClientRuleColumns) {
-		return ClientRule{}, fieldErrorf("id", "row has %d columns, want %d", len(row), len(ClientRuleColumns))
-	}
-	var p parser
-	r := ClientRule{ID: p.key("id", row[0]), App: p.name("app", row[2]), Author: p.name("author", row[5])}
-	clients, _ := p.text("clients", row[1])
-	var err error
-	if r.Clients, err = ParseClients(clients); err != nil && !p.hasError("clients") {
-		p.fail("clients", "%s", err.(*FieldError).Message)
-	}
-	action, _ := p.text("action", row[3])
-	switch strings.ToLower(strings.TrimSpace(action)) {
-	case "allow":
-		r.Allow = true
-	case "deny":
-	default:
-		p.fail("action", "%q is neither allow nor deny", clip(action))
-	}
-	if ms := p.integer("until_ms", row[4], 0, 0, maxUnixTime*1000); ms > 0 {
-		r.Until = time.UnixMilli(ms)
-	}
-	if ms := p.integer("created_ms", row[6], 0, 0, maxUnixTime*1000); ms > 0 {
-		r.Created = time.UnixMilli(ms)
-	}
-	return r, p.err()
+	return parseRow[ClientRule](clientRules, row)
 }
 
-// addClientRules adds the rows of client_rules. A row with any invalid column is left out and added
-// to Problems: without the invalid column the rule could deny all clients.
-func (s *Snapshot) addClientRules(rows [][]any) {
-	for i, row := range rows {
-		r, err := ParseClientRule(row)
-		if err != nil {
-			s.addProblem("client_rules", rowName(row, i), err)
-			continue
-		}
-		s.ClientRules = append(s.ClientRules, r)
+func parseAction(s string) (allow bool, err error) {
+	action := strings.ToLower(strings.TrimSpace(s))
+	if action != "allow" && action != "deny" {
+		err = fmt.Errorf("%q is neither allow nor deny", clip(s))
 	}
+	return action == "allow", err
 }

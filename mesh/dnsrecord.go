@@ -2,15 +2,25 @@ package mesh
 
 import (
 	"cmp"
+	"fmt"
 	"net/netip"
 	"regexp"
 	"slices"
 	"strings"
 	"sync"
+
+	"github.com/edgeproxy/edgeproxy/internal/schema"
 )
 
-// DNSRecordColumns are the columns of the table dns_records.
-var DNSRecordColumns = [...]string{"id", "name", "type", "value"}
+var dnsRecords = &schema.Table{Name: "dns_records", Help: "Records of the public zones, beside those of the apps. A row with an invalid value is ignored.", Columns: []schema.Column{
+	keyColumn("id", "any name for the row", func(r *DNSRecord) *string { return &r.ID }),
+	{Name: "name", Help: "the name without its zone, such as ns1", Default: "@, the zone itself",
+		Field: field(convert(anyText, "up to 100 bytes", parseRecordName), func(r *DNSRecord) *string { return &r.Name })},
+	{Name: "type", Help: "NS, A, AAAA, TXT, CAA or ALIAS",
+		Field: field(anyText, func(r *DNSRecord) *string { return &r.Type })},
+	{Name: "value", Help: "as in a zone file; for NS a name without its zone, for ALIAS the name of an app",
+		Field: field(anyText, func(r *DNSRecord) *string { return &r.Value })},
+}}
 
 // DNSRecord is a record that an operator has added to the public DNS zones.
 type DNSRecord struct {
@@ -36,62 +46,55 @@ var (
 // ParseDNSRecord reads a row of dns_records, with the values in the order of DNSRecordColumns. The
 // error is a *FieldError or FieldErrors.
 func ParseDNSRecord(row []any) (DNSRecord, error) {
-	if len(row) != len(DNSRecordColumns) {
-		return DNSRecord{}, fieldErrorf("id", "row has %d columns, want %d", len(row), len(DNSRecordColumns))
-	}
-	var p parser
-	r := DNSRecord{ID: p.key("id", row[0])}
-	name, _ := p.text("name", row[1])
-	if r.Name = cmp.Or(strings.ToLower(strings.TrimSpace(name)), "@"); !p.hasError("name") && (!dnsName().MatchString(r.Name) || len(r.Name) > 100) {
-		p.fail("name", "%q is not a name without its zone, such as ns1, or @ for the zone itself", clip(name))
-	}
-	kind, _ := p.text("type", row[2])
-	r.Type = strings.ToUpper(strings.TrimSpace(kind))
-	value, _ := p.text("value", row[3])
-	if r.Value = strings.TrimSpace(value); p.hasError("value") {
-		return r, p.err()
+	var r DNSRecord
+	errs := readRow(dnsRecords, &r, row)
+	kind, value := r.Type, r.Value
+	r.Type, r.Value = strings.ToUpper(strings.TrimSpace(kind)), strings.TrimSpace(value)
+	if len(row) != len(dnsRecords.Columns) || errs.has("value") {
+		return r, errs.err()
 	}
 	addr, err := netip.ParseAddr(r.Value)
 	switch r.Type {
 	case "A", "AAAA":
 		if err != nil || addr.Is4() != (r.Type == "A") || addr.Is4In6() || addr.Zone() != "" {
-			p.fail("value", "%q is not an %s address", clip(value), map[string]string{"A": "IPv4", "AAAA": "IPv6"}[r.Type])
+			errs.add("value", "%q is not an %s address", clip(value), map[string]string{"A": "IPv4", "AAAA": "IPv6"}[r.Type])
 		}
 		r.Value = addr.String()
 	case "NS":
 		if r.Value = strings.ToLower(r.Value); !dnsName().MatchString(r.Value) || r.Value == "@" {
-			p.fail("value", "%q is not a name without its zone, such as ns1", clip(value))
+			errs.add("value", "%q is not a name without its zone, such as ns1", clip(value))
 		}
 		if r.Name != "@" {
-			p.fail("name", "%q cannot have name servers of its own; use @", clip(name))
+			errs.add("name", "%q cannot have name servers of its own; use @", clip(r.Name))
 		}
 	case "TXT":
 		if r.Value == "" || len(r.Value) > maxDNSText {
-			p.fail("value", "has %d bytes, want 1 to %d", len(r.Value), maxDNSText)
+			errs.add("value", "has %d bytes, want 1 to %d", len(r.Value), maxDNSText)
 		}
 	case "CAA":
 		if !dnsCAA().MatchString(r.Value) {
-			p.fail("value", `%q is not like 0 issue "letsencrypt.org"`, clip(value))
+			errs.add("value", `%q is not like 0 issue "letsencrypt.org"`, clip(value))
 		}
 	case "ALIAS":
 		if r.Value == "" {
-			p.fail("value", "is empty, want the name of an app")
+			errs.add("value", "is empty, want the name of an app")
 		}
 	default:
-		p.fail("type", "%q is none of NS, A, AAAA, TXT, CAA and ALIAS", clip(kind))
+		errs.add("type", "%q is none of NS, A, AAAA, TXT, CAA and ALIAS", clip(kind))
 	}
-	return r, p.err()
+	return r, errs.err()
+}
+
+func parseRecordName(s string) (string, error) {
+	name := cmp.Or(strings.ToLower(strings.TrimSpace(s)), "@")
+	if !dnsName().MatchString(name) || len(name) > 100 {
+		return "", fmt.Errorf("%q is not a name without its zone, such as ns1, or @ for the zone itself", clip(s))
+	}
+	return name, nil
 }
 
 // addDNSRecords adds the rows of dns_records, sorted by ID. Invalid rows are added to Problems.
 func (s *Snapshot) addDNSRecords(rows [][]any) {
-	for i, row := range rows {
-		r, err := ParseDNSRecord(row)
-		if err != nil {
-			s.addProblem("dns_records", rowName(row, i), err)
-			continue
-		}
-		s.DNSRecords = append(s.DNSRecords, r)
-	}
+	s.DNSRecords = validRows(s, dnsRecords, rows, ParseDNSRecord)
 	slices.SortFunc(s.DNSRecords, func(a, b DNSRecord) int { return cmp.Compare(a.ID, b.ID) })
 }

@@ -8,10 +8,15 @@ import (
 	"slices"
 	"strings"
 	"unicode"
+
+	"github.com/edgeproxy/edgeproxy/internal/schema"
 )
 
-// PopStatusColumns are the columns of the table pop_status.
-var PopStatusColumns = [...]string{"node", "faults"}
+var popStatus = &schema.Table{Name: "pop_status", ByPOPs: true, Help: "The status of each POP. Each POP writes its own row.", Columns: []schema.Column{
+	unreadKey("node", "name of the POP"),
+	{Name: "faults", Help: "what it cannot do, such as listen for a service",
+		Field: field(valueType[[]Fault]{Type: schema.Type{Limits: "JSON"}, parse: parseFaultList}, func(list *[]Fault) *[]Fault { return list })},
+}}
 
 // Fault is a problem that prevents a POP from doing what the rows ask for.
 type Fault struct {
@@ -75,28 +80,24 @@ func FormatFaults(faults []Fault) any {
 // ParseFaults reads a row of pop_status, with the values in the order of PopStatusColumns. The
 // faults are sorted. The error is a *FieldError or FieldErrors.
 func ParseFaults(row []any) ([]Fault, error) {
-	if len(row) != len(PopStatusColumns) {
-		return nil, fieldErrorf("node", "row has %d columns, want %d", len(row), len(PopStatusColumns))
-	}
-	var p parser
-	pop := p.key("node", row[0])
-	text, ok := p.text("faults", row[1])
-	if err := p.err(); err != nil {
+	list, err := parseRow[[]Fault](popStatus, row)
+	if err != nil {
 		return nil, err
-	}
-	if !ok {
-		return nil, nil
-	}
-	var list []Fault
-	if err := json.Unmarshal([]byte(text), &list); err != nil || len(list) > MaxFaults {
-		return nil, fieldErrorf("faults", "%q is not a list of faults", clip(text))
 	}
 	for i := range list {
 		f := &list[i]
-		f.POP, f.App, f.Listen, f.Error = pop, makePrintable(f.App), makePrintable(f.Listen), makePrintable(f.Error)
+		f.POP, f.App, f.Listen, f.Error = keyOf(row), makePrintable(f.App), makePrintable(f.Listen), makePrintable(f.Error)
 	}
 	sortFaults(list)
 	return list, nil
+}
+
+func parseFaultList(value any) (list []Fault, err error) {
+	text, err := parseText(value)
+	if err == nil && value != nil && (json.Unmarshal([]byte(text), &list) != nil || len(list) > MaxFaults) {
+		err = fmt.Errorf("%q is not a list of faults", clip(text))
+	}
+	return list, err
 }
 
 // makePrintable returns s for display: without control characters and with at most maxFaultText bytes.
@@ -111,13 +112,7 @@ func makePrintable(s string) string {
 
 // addFaults adds the rows of pop_status. Invalid rows are added to Problems.
 func (s *Snapshot) addFaults(rows [][]any) {
-	for i, row := range rows {
-		faults, err := ParseFaults(row)
-		if err != nil {
-			s.addProblem("pop_status", rowName(row, i), err)
-		}
-		s.Faults = append(s.Faults, faults...)
-	}
+	s.Faults = slices.Concat(validRows(s, popStatus, rows, ParseFaults)...)
 	sortFaults(s.Faults)
 }
 

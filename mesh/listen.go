@@ -2,7 +2,6 @@ package mesh
 
 import (
 	"net/netip"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -31,6 +30,9 @@ const (
 
 var proxyVersions = [...]string{"off", "v1", "v2"}
 
+// proxyVersion is the type of the columns proxy_protocol.
+var proxyVersion = oneOf(ProxyOff, ProxyV1, ProxyV2)
+
 func (v ProxyVersion) String() string { return proxyVersions[v] }
 
 // Local returns the header for a connection that edgeproxy makes for itself, such as a health
@@ -54,96 +56,6 @@ const (
 
 	maxDuration = 365 * 24 * time.Hour // for time to live and idle timeouts
 )
-
-// parseListeners reads the columns about listeners and their connections into s. Invalid columns keep
-// their default, and invalid elements of a list are left out. Listen is empty if the mode or the PROXY
-// protocol is invalid, or if the mode needs names for SNI and there are none: no service is better than
-// one that the operator did not want.
-func (s *Service) parseListeners(p *parser, row []any) {
-	s.Listen = p.list("listen", row[5], maxListen, parseListenAddr)
-	s.Mode = p.mode("mode", row[6])
-	s.SNI = p.list("sni", row[7], maxSNI, parseSNI)
-	s.ALPN = p.list("alpn", row[8], maxALPN, parseALPN)
-	if n := p.integer("affinity_ttl", row[9], 0, 0, int64(maxDuration/time.Second)); row[9] != nil && !p.hasError("affinity_ttl") {
-		s.AffinityTTL = new(time.Duration(n) * time.Second)
-	}
-	s.ProxyOut, _ = p.proxyVersion("proxy_protocol", row[10])
-	if n := p.integer("connect_timeout_ms", row[11], 0, 0, int64(10*time.Minute/time.Millisecond)); !p.hasError("connect_timeout_ms") {
-		s.ConnectTimeout = time.Duration(n) * time.Millisecond
-	}
-	if n := p.integer("idle_timeout_secs", row[12], 0, 0, int64(maxDuration/time.Second)); !p.hasError("idle_timeout_secs") {
-		s.IdleTimeout = time.Duration(n) * time.Second
-	}
-	if n := p.integer("max_connections", row[13], 0, 0, MaxNumber); !p.hasError("max_connections") {
-		s.MaxConnections = n
-	}
-	if !p.hasError("mode") && len(s.Listen) > 0 && s.Mode.TLS() != (len(s.SNI) > 0) {
-		if s.Mode.TLS() {
-			p.fail("sni", "is empty: with mode %s name the clients' names for it, or * for all of them", s.Mode)
-		} else {
-			p.fail("sni", "needs mode tls-passthrough or tls-terminate: with mode tcp no name is read")
-		}
-		s.Listen = nil
-	}
-	if p.hasError("mode") || p.hasError("proxy_protocol") {
-		s.Listen = nil
-	}
-}
-
-// mode reads a Mode. NULL and empty text are TCP.
-func (p *parser) mode(field string, v any) Mode {
-	s, ok := p.text(field, v)
-	s = strings.ToLower(strings.TrimSpace(s))
-	switch m := Mode(s); {
-	case p.hasError(field) || !ok || s == "":
-	case m == TCP || m.TLS():
-		return m
-	default:
-		p.fail(field, "%q is none of tcp, tls-passthrough and tls-terminate", clip(s))
-	}
-	return TCP
-}
-
-// proxyVersion reads a ProxyVersion. It returns false if the value is NULL, empty or invalid.
-func (p *parser) proxyVersion(field string, v any) (ProxyVersion, bool) {
-	s, ok := p.text(field, v)
-	s = strings.ToLower(strings.TrimSpace(s))
-	if p.hasError(field) || !ok || s == "" {
-		return ProxyOff, false
-	}
-	i := slices.Index(proxyVersions[:], s)
-	if i < 0 {
-		p.fail(field, "%q is none of off, v1 and v2", clip(s))
-		return ProxyOff, false
-	}
-	return ProxyVersion(i), true
-}
-
-// list reads words that are separated by commas or white space, without duplicates. parse converts
-// a word or returns what is wrong with it. Invalid words are left out, and the first one is
-// recorded as an error. More than maxWords words are an error, and the list is nil.
-func (p *parser) list(field string, v any, maxWords int, parse func(string) (string, string)) (list []string) {
-	s, _ := p.text(field, v)
-	if p.hasError(field) {
-		return nil
-	}
-	words := strings.FieldsFunc(s, func(r rune) bool { return r == ',' || r == ' ' || r == '\t' || r == '\n' || r == '\r' })
-	if len(words) > maxWords {
-		p.fail(field, "has %d entries, at most %d are allowed", len(words), maxWords)
-		return nil
-	}
-	for _, raw := range words {
-		word, problem := parse(raw)
-		if problem != "" {
-			p.fail(field, "%q %s", clip(raw), problem)
-			continue
-		}
-		if !slices.Contains(list, word) {
-			list = append(list, word)
-		}
-	}
-	return list
-}
 
 // parseListenAddr converts an address to listen on to the form that net.Listen takes. 443, :443,
 // *:443, 0.0.0.0:443 and [::]:443 all become :443, which is every address of the machine. If s is

@@ -1,9 +1,16 @@
 package mesh
 
-import "time"
+import (
+	"time"
 
-// PopMaintenanceColumns are the columns of the table pop_maintenance.
-var PopMaintenanceColumns = [...]string{"pop", "until"}
+	"github.com/edgeproxy/edgeproxy/internal/schema"
+)
+
+var popMaintenance = &schema.Table{Name: "pop_maintenance", Help: "POPs that an operator has taken out of service. Load balancers are told to send them no new clients; clients that still come are served.", Columns: []schema.Column{
+	keyColumn("pop", "name of the POP", func(m *Maintenance) *string { return &m.POP }),
+	{Name: "until", Help: "when the maintenance ends by itself", Default: "never",
+		Field: field(unixTime(time.Second), func(m *Maintenance) *time.Time { return &m.Until })},
+}}
 
 // Maintenance is the maintenance of a POP, which an operator has taken out of service.
 type Maintenance struct {
@@ -14,19 +21,8 @@ type Maintenance struct {
 // ParsePopMaintenance reads a row of pop_maintenance, with the values in the order of
 // PopMaintenanceColumns. The error is a *FieldError or FieldErrors.
 func ParsePopMaintenance(row []any) (Maintenance, error) {
-	if len(row) != len(PopMaintenanceColumns) {
-		return Maintenance{}, fieldErrorf("pop", "row has %d columns, want %d", len(row), len(PopMaintenanceColumns))
-	}
-	var p parser
-	m := Maintenance{POP: p.key("pop", row[0])}
-	if seconds := p.integer("until", row[1], 0, 0, maxUnixTime); seconds > 0 {
-		m.Until = time.Unix(seconds, 0)
-	}
-	return m, p.err()
+	return parseRow[Maintenance](popMaintenance, row)
 }
-
-// maxUnixTime is the last second of the year 9999 in Unix time.
-const maxUnixTime = 253402300799
 
 // MaintenanceOf returns the maintenance of a POP. It returns false if the POP is in service at the
 // time now.

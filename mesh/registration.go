@@ -3,10 +3,28 @@ package mesh
 import (
 	"math"
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/schema"
 )
 
-// RegistrationColumns are the columns of the table registrations.
-var RegistrationColumns = [...]string{"id", "pop", "heartbeat_ms", "registered_ms", "ttl_secs", "failing"}
+var registrations = &schema.Table{Name: "registrations", Extends: "backends", ByPOPs: true, Help: "Backends that registered themselves. A backend without a row here is static and never expires.", Columns: []schema.Column{
+	unreadKey("id", "name of the backend"),
+	{Name: "pop", Help: "the POP that received the last heartbeat",
+		Field: field(anyName, func(r *Registration) *string { return &r.POP })},
+	{Name: "heartbeat_ms", Help: "time of the last heartbeat",
+		Field: field(registrationTime, func(r *Registration) *time.Time { return &r.Heartbeat })},
+	{Name: "registered_ms", Help: "time of the registration",
+		Field: field(registrationTime, func(r *Registration) *time.Time { return &r.Registered })},
+	{Name: "ttl_secs", Help: "it expires after this time without a heartbeat, and is deleted after ten times as long", Default: "60",
+		Field: field(duration(time.Second, DefaultTTL, time.Second, maxDuration), func(r *Registration) *time.Duration { return &r.TTL })},
+	{Name: "failing", Help: "why its agent reports it as down", Default: "it is up",
+		Field: setter(anyText, func(r *Registration, why string) { r.Failing = Shorten(why, MaxFailing) })},
+}}
+
+// registrationTime is a time whose NULL is Unix time 0, and whose distance from that fits into a Duration.
+var registrationTime = convert(integer(0, 0, math.MaxInt64/int64(time.Millisecond)), "ms since 1970", func(ms int64) (time.Time, error) {
+	return time.UnixMilli(ms), nil
+})
 
 // Registration is a row of the table registrations: a backend that registered itself and sends
 // heartbeats.
@@ -29,29 +47,17 @@ const DefaultTTL = time.Minute
 // ParseRegistration reads a row of registrations, with the values in the order of
 // RegistrationColumns. The error is a *FieldError or FieldErrors.
 func ParseRegistration(row []any) (id string, r Registration, err error) {
-	if len(row) != len(RegistrationColumns) {
-		return "", r, fieldErrorf("id", "row has %d columns, want %d", len(row), len(RegistrationColumns))
-	}
-	p := parser{}
-	id = p.key("id", row[0])
-	r = Registration{
-		POP:        p.name("pop", row[1]),
-		Heartbeat:  time.UnixMilli(p.integer("heartbeat_ms", row[2], 0, 0, math.MaxInt64/int64(time.Millisecond))),
-		Registered: time.UnixMilli(p.integer("registered_ms", row[3], 0, 0, math.MaxInt64/int64(time.Millisecond))),
-		TTL:        time.Duration(p.integer("ttl_secs", row[4], int64(DefaultTTL/time.Second), 1, int64(maxDuration/time.Second))) * time.Second,
-	}
-	failing, _ := p.text("failing", row[5])
-	r.Failing = Shorten(failing, MaxFailing)
-	return id, r, p.err()
+	r, err = parseRow[Registration](registrations, row)
+	return keyOf(row), r, err
 }
 
 // addRegistration adds a row of registrations to its backend. It returns an error if the row is
 // invalid or the backend already has one. The backend then counts as static: an invalid row must
 // not take it out of routing.
 func (s *Snapshot) addRegistration(row []any, expired map[string]bool) error {
-	id, r, err := ParseRegistration(row)
-	if err != nil {
-		return err
+	id, r := keyOf(row), new(Registration)
+	if errs := readRow(registrations, r, row); errs != nil {
+		return errs.err()
 	}
 	b, ok := s.Backend(id)
 	if !ok {
@@ -60,7 +66,7 @@ func (s *Snapshot) addRegistration(row []any, expired map[string]bool) error {
 	if b.Registration != nil {
 		return errDuplicateID
 	}
-	b.Registration, b.Expired = &r, expired[id]
+	b.Registration, b.Expired = r, expired[id]
 	return nil
 }
 

@@ -4,11 +4,9 @@ import (
 	"cmp"
 	"slices"
 	"time"
-)
 
-// ServiceColumns are the columns of the table services that ParseService reads.
-var ServiceColumns = [...]string{"app", "health_check", "panic_threshold", "soft_limit", "hard_limit",
-	"listen", "mode", "sni", "alpn", "affinity_ttl", "proxy_protocol", "connect_timeout_ms", "idle_timeout_secs", "max_connections"}
+	"github.com/edgeproxy/edgeproxy/internal/schema"
+)
 
 // Service is a row of the table services: the listeners of an app, and defaults for its backends.
 type Service struct {
@@ -31,74 +29,118 @@ type Service struct {
 	EndConnections EndConnections // when open connections to its backends are closed
 
 	Cert string // source of the certificate for TLSTerminate: SourceACME, or "" for files
+
+	Private bool // no listener serves the app; see Snapshot.Closed
 }
+
+var services = &schema.Table{Name: "services", Sparse: true, Help: "Where every POP listens for an app, and the defaults for its backends. An invalid value is ignored, but never in a way that opens an app.", Columns: []schema.Column{
+	keyColumn("app", "name of the app", func(s *Service) *string { return &s.App }),
+	{Name: "health_check", Flag: "health-check", Help: "health `check` of its backends", Default: "the POP's",
+		Field: field(healthCheck, func(s *Service) **Check { return &s.Check })},
+	{Name: "panic_threshold", Flag: "panic-threshold", Help: "health checks are ignored if less than this `percent` of its backends are up", Default: "the POP's",
+		Field: field(optional(integer(0, 0, 100)), func(s *Service) **int64 { return &s.Panic })},
+	{Name: "soft_limit", Flag: "soft", Help: "soft limit of backends without their own, a `number` of connections",
+		Field: field(integer(0, 0, MaxNumber), func(s *Service) *int64 { return &s.SoftLimit })},
+	{Name: "hard_limit", Flag: "hard", Help: "hard limit of backends without their own, a `number` of connections",
+		Field: field(integer(0, 0, MaxNumber), func(s *Service) *int64 { return &s.HardLimit })},
+	{Name: "listen", Flag: "listen", Added: true, Help: "`addresses` at which every POP listens for it, such as :443,192.0.2.1:8443", Default: "the default listener",
+		Field: field(listOf(maxListen, parseListenAddr), func(s *Service) *[]string { return &s.Listen })},
+	{Name: "mode", Flag: "mode", Added: true, Help: "`mode` of its listeners: tcp, tls-passthrough or tls-terminate", Default: "tcp",
+		Field: field(oneOf(TCP, TLSPassthrough, TLSTerminate), func(s *Service) *Mode { return &s.Mode })},
+	{Name: "sni", Flag: "sni", Added: true, Help: "`names` that its TLS clients ask for, such as www.example.com,*.example.com; * is any other name, or none",
+		Field: field(listOf(maxSNI, parseSNI), func(s *Service) *[]string { return &s.SNI })},
+	{Name: "alpn", Flag: "alpn", Added: true, Help: "`protocols` that tls-terminate offers, the preferred one first, such as h2,http/1.1", Default: "none",
+		Field: field(listOf(maxALPN, parseALPN), func(s *Service) *[]string { return &s.ALPN })},
+	{Name: "affinity_ttl", Flag: "affinity-ttl", Added: true, Help: "`seconds` for which a client keeps its backend, 0 for no affinity", Default: "the POP's",
+		Field: field(optional(duration(time.Second, 0, 0, maxDuration)), func(s *Service) **time.Duration { return &s.AffinityTTL })},
+	{Name: "proxy_protocol", Flag: "proxy-protocol", Added: true, Help: "`version` of the PROXY header that its backends are sent: off, v1 or v2", Default: "off",
+		Field: field(proxyVersion, func(s *Service) *ProxyVersion { return &s.ProxyOut })},
+	{Name: "connect_timeout_ms", Flag: "connect-timeout-ms", Added: true, Help: "`milliseconds` that one connect to a backend may take", Default: "the POP's",
+		Field: field(duration(time.Millisecond, 0, 0, 10*time.Minute), func(s *Service) *time.Duration { return &s.ConnectTimeout })},
+	{Name: "idle_timeout_secs", Flag: "idle-timeout-secs", Added: true, Help: "`seconds` without a byte after which a connection is closed", Default: "the POP's",
+		Field: field(duration(time.Second, 0, 0, maxDuration), func(s *Service) *time.Duration { return &s.IdleTimeout })},
+	{Name: "max_connections", Flag: "max-connections", Added: true, Help: "maximum `number` of open connections through one POP; more are reset", Default: "no limit",
+		Field: field(integer(0, 0, MaxNumber), func(s *Service) *int64 { return &s.MaxConnections })},
+}, Options: []schema.Column{
+	{Name: "restrict_private", Flag: "private", Help: "serve the app at no listener, not even the default one", Default: "off",
+		Field: field(onOff, func(s *Service) *bool { return &s.Private })},
+}}
 
 // ParseService reads a row of services, with the values in the order of ServiceColumns. NULL means
 // the default. It returns a *FieldError or FieldErrors if columns are invalid, and the service with
 // the valid ones: a misspelt check must not remove a limit. Only if the app itself is invalid, the
 // service is empty.
 func ParseService(row []any) (Service, error) {
-	if len(row) != len(ServiceColumns) {
-		return Service{}, fieldErrorf("app", "row has %d columns, want %d", len(row), len(ServiceColumns))
-	}
-	var p parser
-	s := Service{App: p.key("app", row[0])}
-	if err := p.err(); err != nil {
-		return Service{}, err
-	}
-	s.Check = p.check("health_check", row[1])
-	if n := p.integer("panic_threshold", row[2], 0, 0, 100); row[2] != nil && !p.hasError("panic_threshold") {
-		s.Panic = &n
-	}
-	if n := p.integer("soft_limit", row[3], 0, 0, MaxNumber); !p.hasError("soft_limit") {
-		s.SoftLimit = n
-	}
-	if n := p.integer("hard_limit", row[4], 0, 0, MaxNumber); !p.hasError("hard_limit") {
-		s.HardLimit = n
-	}
-	s.parseListeners(&p, row)
-	return s, p.err()
+	s, errs := readService(row)
+	return s, errs.err()
 }
 
-// check reads a column health_check. It returns nil if the value is NULL, empty or invalid.
-func (p *parser) check(field string, v any) *Check {
-	s, ok := p.text(field, v)
-	if p.hasError(field) || !ok || s == "" {
-		return nil
+// readService is ParseService. Listen is empty if the mode or the PROXY protocol is invalid, or if the names for
+// SNI do not fit the mode: no listener is better than one that the operator did not want.
+func readService(row []any) (Service, FieldErrors) {
+	s := Service{Mode: TCP}
+	errs := readRow(services, &s, row)
+	if errs.has("app") {
+		return Service{}, errs[:1]
 	}
-	c, err := ParseCheck(s)
-	if err != nil {
-		p.fail(field, "%v", err)
-		return nil
+	if !errs.has("mode") && len(s.Listen) > 0 && s.Mode.TLS() != (len(s.SNI) > 0) {
+		if s.Mode.TLS() {
+			errs.add("sni", "is empty: with mode %s name the clients' names for it, or * for all of them", s.Mode)
+		} else {
+			errs.add("sni", "needs mode tls-passthrough or tls-terminate: with mode tcp no name is read")
+		}
+		s.Listen = nil
 	}
-	return &c
+	if errs.has("mode", "proxy_protocol") {
+		s.Listen = nil
+	}
+	return s, errs
 }
 
 // Service returns the service of an app. If there is no row for it, all fields except App are zero.
 func (s *Snapshot) Service(app string) Service {
-	if service := s.findService(app); service != nil {
+	if service, ok := s.findService(app); ok {
 		return *service
 	}
 	return Service{App: app}
 }
 
-// findService returns the service of an app, or nil if there is no row for it.
-func (s *Snapshot) findService(app string) *Service {
-	i, ok := slices.BinarySearchFunc(s.Services, app, func(v Service, app string) int { return cmp.Compare(v.App, app) })
+// findService returns the service of an app, or false if there is no row for it.
+func (s *Snapshot) findService(app string) (*Service, bool) {
+	i, ok := slices.BinarySearchFunc(s.Services, app, compareApp)
 	if !ok {
-		return nil
+		return nil, false
 	}
-	return &s.Services[i]
+	return &s.Services[i], true
+}
+
+func compareApp(s Service, app string) int { return cmp.Compare(s.App, app) }
+
+// close keeps an app away from every listener.
+func (s *Snapshot) close(app, why string) {
+	if s.Closed == nil {
+		s.Closed = map[string]string{}
+	}
+	s.Closed[app] = why
+	if service, ok := s.findService(app); ok {
+		service.Listen = nil
+	}
 }
 
 // addServices adds the rows of services, sorted by App. If two rows have the same app, the first
-// one is used. Invalid and duplicate rows are added to Problems.
+// one is used. Invalid and duplicate rows are added to Problems. If a row does not say
+// validly how to listen, its app is closed.
 func (s *Snapshot) addServices(rows [][]any) {
+	var unusable []string
 	for i, row := range rows {
-		v, err := ParseService(row)
-		s.addProblems("services", rowName(row, i), v.App != "", err)
+		v, errs := readService(row)
+		s.addProblems("services", rowName(row, i), v.App != "", errs.err())
 		if v.App != "" {
 			s.Services = append(s.Services, v)
+		}
+		if len(v.Listen) == 0 && len(row) > 0 && errs.has("app", "listen", "mode", "sni", "proxy_protocol") {
+			app, _ := parseText(row[0]) // also if it is stored as a blob
+			unusable = append(unusable, app)
 		}
 	}
 	slices.SortStableFunc(s.Services, func(a, b Service) int { return cmp.Compare(a.App, b.App) })
@@ -108,4 +150,9 @@ func (s *Snapshot) addServices(rows [][]any) {
 		}
 		return a.App == b.App
 	})
+	for _, app := range unusable {
+		if app != "" {
+			s.close(app, "its row in services is invalid")
+		}
+	}
 }

@@ -3,10 +3,26 @@ package mesh
 import (
 	"slices"
 	"strings"
+
+	"github.com/edgeproxy/edgeproxy/internal/schema"
 )
 
-// ServiceOptionColumns are the columns of the table service_options.
-var ServiceOptionColumns = [...]string{"app", "end_connections"}
+var serviceOptions = &schema.Table{Name: "service_options", Extends: "services", Sparse: true, Help: "One more column of a service.", Columns: []schema.Column{
+	unreadKey("app", "name of the app"),
+	{Name: "end_connections", Flag: "end-connections", Help: "close the open connections of a backend that is `down`, drained or both (down,drained)", Default: "they stay open",
+		Field: field(endConnections, func(s *Service) *EndConnections { return &s.EndConnections })},
+}}
+
+var endConnections = convert(listOf(2, parseEndReason), "down, drained or down,drained", func(words []string) (EndConnections, error) {
+	return EndConnections{Down: slices.Contains(words, "down"), Drained: slices.Contains(words, "drained")}, nil
+})
+
+func parseEndReason(word string) (reason, problem string) {
+	if reason = strings.ToLower(word); reason != "down" && reason != "drained" {
+		return "", "is neither down nor drained"
+	}
+	return reason, ""
+}
 
 // EndConnections determines when open connections to a backend are closed.
 type EndConnections struct {
@@ -29,33 +45,6 @@ func (e EndConnections) String() string {
 // ParseServiceOption reads a row of service_options, with the values in the order of
 // ServiceOptionColumns. The error is a *FieldError or FieldErrors.
 func ParseServiceOption(row []any) (app string, endConnections EndConnections, err error) {
-	if len(row) != len(ServiceOptionColumns) {
-		return "", endConnections, fieldErrorf("app", "row has %d columns, want %d", len(row), len(ServiceOptionColumns))
-	}
-	var p parser
-	app = p.key("app", row[0])
-	words := p.list("end_connections", row[1], 2, func(word string) (string, string) {
-		word = strings.ToLower(word)
-		if word != "down" && word != "drained" {
-			return "", "is neither down nor drained"
-		}
-		return word, ""
-	})
-	endConnections.Down, endConnections.Drained = slices.Contains(words, "down"), slices.Contains(words, "drained")
-	return app, endConnections, p.err()
-}
-
-// addServiceOptions applies the rows of service_options to their services. Invalid rows are added
-// to Problems.
-func (s *Snapshot) addServiceOptions(rows [][]any) {
-	for i, row := range rows {
-		app, endConnections, err := ParseServiceOption(row)
-		if err != nil {
-			s.addProblem("service_options", rowName(row, i), err)
-			continue
-		}
-		if service := s.findService(app); service != nil {
-			service.EndConnections = endConnections
-		}
-	}
+	s, err := parseRow[Service](serviceOptions, row)
+	return keyOf(row), s.EndConnections, err
 }

@@ -60,6 +60,12 @@ type Snapshot struct {
 	ClientRules []ClientRule           // which clients may connect, at all POPs
 	Maintenance map[string]Maintenance // by POP; may be nil
 	POPs        map[netip.Addr]bool    // addresses of POPs; clients with these addresses get no backend that is a POP; may be nil
+
+	// Closed has the apps that no listener serves, not even the default one, each with the reason. Their services
+	// have no Listen. It may be nil.
+	Closed map[string]string
+
+	backendOptions []option // Update compares them
 }
 
 // Rows contains the rows of the tables as a database driver returns them.
@@ -77,6 +83,7 @@ type Rows struct {
 	Tokens        [][]any         // columns as TokenColumns
 	ClientRules   [][]any         // columns as ClientRuleColumns
 	ServiceOpts   [][]any         // columns as ServiceOptionColumns
+	NamedOptions  [][]any         // of the table options: id and value
 	PopStatus     [][]any         // columns as PopStatusColumns
 	Registrations [][]any         // columns as RegistrationColumns
 	Expired       map[string]bool // ids of the registered backends whose heartbeats have stopped for too long
@@ -86,86 +93,74 @@ type Rows struct {
 // the same id, the first one is used. positions override self's position for its region, which
 // overrides the defaults of geo.RegionPosition.
 func NewSnapshot(self POP, rows Rows, positions map[geo.Region]geo.Vector) *Snapshot {
-	s := &Snapshot{
-		Self:      self,
-		Backends:  make([]Backend, 0, len(rows.Backends)),
-		Positions: make(map[geo.Region]geo.Vector),
-	}
+	s := &Snapshot{Self: self, Positions: make(map[geo.Region]geo.Vector)}
+	named := s.readOptions(rows.NamedOptions)
 	s.addServices(rows.Services)
+	s.addServiceOptions(named[services])
 	s.addFaults(rows.PopStatus)
 	s.addMaintenance(rows.Maintenance)
 	s.addDNSRecords(rows.DNSRecords)
 	s.addCertificates(rows)
-	s.addServiceOptions(rows.ServiceOpts)
-	s.addTokens(rows.Tokens)
-	s.addClientRules(rows.ClientRules)
-	for i, row := range rows.Backends {
-		b, err := ParseBackend(row)
-		if err != nil {
-			s.addProblem("backends", rowName(row, i), err)
-			continue
-		}
-		b.applyService(s.Service(b.App), row)
-		s.Backends = append(s.Backends, b)
-	}
-	slices.SortStableFunc(s.Backends, func(a, b Backend) int { return cmp.Compare(a.ID, b.ID) })
-	s.Backends = slices.CompactFunc(s.Backends, func(a, b Backend) bool {
-		if a.ID == b.ID {
-			s.addProblem("backends", b.ID, errDuplicateID)
-		}
-		return a.ID == b.ID
-	})
-
-	seen := make(map[string]bool, len(rows.Options))
-	for i, row := range rows.Options {
-		s.addBackendOptions(row, rowName(row, i), seen)
-	}
-
-	for i, row := range rows.Pops {
-		id, pop, err := ParseBackendPop(row)
-		if err != nil {
-			s.addProblem("backend_pops", rowName(row, i), err)
-		} else if b, ok := s.Backend(id); ok {
-			b.At = pop
-			if pop != self.Node {
-				b.Through = pop
-			}
-		}
-	}
-
-	for i, row := range rows.Registrations {
-		if err := s.addRegistration(row, rows.Expired); err != nil {
-			s.addProblem("registrations", rowName(row, i), err)
-		}
-	}
-
+	extend(s, serviceOptions, rows.ServiceOpts, s.findService)
+	s.addTokens(rows.Tokens, named[tokens])
+	// A rule with an invalid column is left out as a whole: without that column it could deny all clients.
+	s.ClientRules = validRows(s, clientRules, rows.ClientRules, ParseClientRule)
+	s.addBackends(rows.Backends)
+	s.extendBackends(rows, named[backends])
 	s.setPositions(positions)
 	return s
 }
 
-// addBackendOptions applies a row of backend_options to its backend. Only the first row for an id
-// counts; seen contains the ids that had one. name is the name of the row in Problems.
-func (s *Snapshot) addBackendOptions(row []any, name string, seen map[string]bool) {
-	const table = "backend_options"
-	var p parser
-	var id string
-	if len(row) > 0 { // ApplyOptions returns an error for a short row
-		id = p.key("id", row[0])
+// addBackends adds the rows of backends, sorted by ID. The services must have been added before.
+func (s *Snapshot) addBackends(rows [][]any) {
+	s.Backends = make([]Backend, 0, len(rows))
+	for i, row := range rows {
+		s.Backends = append(s.Backends, Backend{})
+		last := len(s.Backends) - 1
+		b := &s.Backends[last] // read in place, so that it is not allocated
+		if errs := readRow(backends, b, row); errs != nil {
+			s.addProblem(backends.Name, rowName(row, i), errs)
+			s.Backends = s.Backends[:last]
+		} else if service, ok := s.findService(b.App); ok {
+			b.applyService(service, row)
+		}
 	}
-	if err := p.err(); err != nil {
-		s.addProblem(table, name, err)
-		return
+	slices.SortStableFunc(s.Backends, func(a, b Backend) int { return cmp.Compare(a.ID, b.ID) })
+	s.Backends = slices.CompactFunc(s.Backends, func(a, b Backend) bool {
+		if a.ID == b.ID {
+			s.addProblem(backends.Name, b.ID, errDuplicateID)
+		}
+		return a.ID == b.ID
+	})
+}
+
+// extendBackends applies the other tables about backends, and their options. It removes a backend with an option
+// that restricts access and cannot be used.
+func (s *Snapshot) extendBackends(rows Rows, named []option) {
+	seen := make(map[string]bool, len(rows.Options))
+	extend(s, backendOptions, rows.Options, func(id string) (*Backend, bool) {
+		if seen[id] && id != "" { // only the first row counts
+			s.addProblem(backendOptions.Name, clip(id), errDuplicateID)
+			return nil, false
+		}
+		seen[id] = true
+		return s.Backend(id)
+	})
+	extend(s, backendPops, rows.Pops, s.Backend)
+	for i := range s.Backends {
+		if b := &s.Backends[i]; b.At != s.Self.Node {
+			b.Through = b.At
+		}
 	}
-	if seen[id] {
-		s.addProblem(table, name, errDuplicateID)
-		return
+	for i, row := range rows.Registrations {
+		if err := s.addRegistration(row, rows.Expired); err != nil {
+			s.addProblem(registrations.Name, rowName(row, i), err)
+		}
 	}
-	seen[id] = true
-	b, ok := s.Backend(id)
-	if !ok {
-		b = new(Backend) // the options may be written before their backend, and are still validated
+	s.backendOptions = named
+	if unusable := applyOptions(named, s.Backend); len(unusable) > 0 {
+		s.Backends = slices.DeleteFunc(s.Backends, func(b Backend) bool { return unusable[b.ID] != "" })
 	}
-	s.addProblems(table, name, len(row) == len(BackendOptionColumns), b.ApplyOptions(row))
 }
 
 var errDuplicateID = &FieldError{Field: "id", Message: "stands twice; the table's id is not a primary key"}

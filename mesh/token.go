@@ -1,12 +1,27 @@
 package mesh
 
 import (
+	"errors"
+	"fmt"
 	"slices"
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/schema"
 )
 
-// TokenColumns are the columns of the table tokens.
-var TokenColumns = [...]string{"name", "hash", "role", "created_ms", "app", "revoked_ms"}
+var tokens = &schema.Table{Name: "tokens", Help: "Tokens of the API, beside the one in each POP's settings. `edgeproxy token` writes these rows. A row with an invalid value grants nothing.", Columns: []schema.Column{
+	keyColumn("name", "name of the token", func(t *Token) *string { return &t.Name }),
+	{Name: "hash", Help: "SHA-256 of the token",
+		Field: field(convert(anyText, "64 hex digits", parseHash), func(t *Token) *string { return &t.Hash })},
+	{Name: "role", Help: "read changes nothing, agent registers backends, admin may do everything",
+		Field: field(convert(anyText, enumerate(TokenRoles, "or"), parseRole), func(t *Token) *string { return &t.Role })},
+	{Name: "created_ms", Help: "when it was added",
+		Field: field(unixTime(time.Millisecond), func(t *Token) *time.Time { return &t.Created })},
+	{Name: "app", Added: true, Help: "the only app whose backends an agent may register", Default: "any",
+		Field: field(anyName, func(t *Token) *string { return &t.App })},
+	{Name: "revoked_ms", Added: true, Help: "when it was revoked; the row stays, because a deleted one could come back", Default: "it is valid",
+		Field: field(unixTime(time.Millisecond), func(t *Token) *time.Time { return &t.Revoked })},
+}}
 
 // Token is an API token that is valid at all POPs.
 type Token struct {
@@ -24,36 +39,31 @@ var TokenRoles = []string{"read", "agent", "admin"}
 // ParseToken reads a row of tokens, with the values in the order of TokenColumns. The error is a
 // *FieldError or FieldErrors.
 func ParseToken(row []any) (Token, error) {
-	if len(row) != len(TokenColumns) {
-		return Token{}, fieldErrorf("name", "row has %d columns, want %d", len(row), len(TokenColumns))
-	}
-	var p parser
-	t := Token{Name: p.key("name", row[0])}
-	if t.Hash, _ = p.text("hash", row[1]); len(t.Hash) != 64 {
-		p.fail("hash", "is not a SHA-256 hash in hex")
-	}
-	if t.Role, _ = p.text("role", row[2]); !slices.Contains(TokenRoles, t.Role) {
-		p.fail("role", "%q is none of read, agent and admin", clip(t.Role))
-	}
-	if ms := p.integer("created_ms", row[3], 0, 0, maxUnixTime*1000); ms > 0 {
-		t.Created = time.UnixMilli(ms)
-	}
-	t.App = p.name("app", row[4])
-	if ms := p.integer("revoked_ms", row[5], 0, 0, maxUnixTime*1000); ms > 0 {
-		t.Revoked = time.UnixMilli(ms)
-	}
-	return t, p.err()
+	return parseRow[Token](tokens, row)
 }
 
-// addTokens adds the rows of tokens. A row with any invalid column is left out and added to
-// Problems, so it grants nothing.
-func (s *Snapshot) addTokens(rows [][]any) {
-	for i, row := range rows {
-		t, err := ParseToken(row)
-		if err != nil {
-			s.addProblem("tokens", rowName(row, i), err)
-			continue
-		}
-		s.Tokens = append(s.Tokens, t)
+func parseHash(s string) (string, error) {
+	if len(s) != 64 {
+		return "", errors.New("is not a SHA-256 hash in hex")
 	}
+	return s, nil
+}
+
+func parseRole(s string) (string, error) {
+	if !slices.Contains(TokenRoles, s) {
+		return "", fmt.Errorf("%q is none of %s", clip(s), enumerate(TokenRoles, "and"))
+	}
+	return s, nil
+}
+
+// addTokens adds the rows of tokens with their options. A token grants nothing if it has an invalid column, or
+// an option that restricts access and cannot be used.
+func (s *Snapshot) addTokens(rows [][]any, named []option) {
+	s.Tokens = validRows(s, tokens, rows, ParseToken)
+	byName := make(map[string]*Token, len(s.Tokens))
+	for i := range s.Tokens {
+		byName[s.Tokens[i].Name] = &s.Tokens[i]
+	}
+	unusable := applyOptions(named, func(name string) (*Token, bool) { return byName[name], byName[name] != nil })
+	s.Tokens = slices.DeleteFunc(s.Tokens, func(t Token) bool { return unusable[t.Name] != "" })
 }

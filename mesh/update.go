@@ -16,7 +16,7 @@ import (
 // NewSnapshot or Update, not of Without.
 func (s *Snapshot) Update(rows Rows, ids []string, positions map[geo.Region]geo.Vector) (*Snapshot, bool) {
 	next := NewSnapshot(s.Self, rows, nil)
-	if !reflect.DeepEqual(next.Services, s.Services) {
+	if !reflect.DeepEqual(next.Services, s.Services) || !slices.Equal(next.backendOptions, s.backendOptions) {
 		return nil, false
 	}
 	changed := func(id string) bool {
@@ -67,5 +67,5 @@ func replaceBackends(all, changed []Backend, ids []string) []Backend {
 
 // isOfBackend reports whether the problem is in one of the tables about backends.
 func isOfBackend(p Problem) bool {
-	return slices.Contains([]string{"backends", "backend_options", "backend_pops", "registrations"}, p.Table)
+	return p.Table == backends.Name || Tables.Get(p.Table).Extends == backends.Name
 }

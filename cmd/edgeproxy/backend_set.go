@@ -1,27 +1,15 @@
 package main
 
 import (
-	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"net/netip"
 	"strings"
 
 	"github.com/edgeproxy/edgeproxy/api"
-	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 )
-
-// backendFlags are the fields of a backend as flags of add and set.
-type backendFlags struct {
-	fs                         *pflag.FlagSet
-	app, region, addr, country string
-	check, proxy, pop          string
-	weight, soft, hard         int64
-	disabled                   bool
-}
 
 const limitsHelp = `
 
@@ -30,7 +18,7 @@ its connections are to soft limit x weight, and takes none beyond its hard
 limit, not even from clients that it served before.` + checkHelp
 
 func newBackendAdd(t *target) *cobra.Command {
-	f := &backendFlags{}
+	var patch func() api.Patch
 	cmd := &cobra.Command{
 		Use:        "add ID",
 		SuggestFor: []string{"create", "new", "insert"},
@@ -49,13 +37,13 @@ only one POP reaches, and of another POP.` + limitsHelp,
 		Args:              checkArgs("an ID"),
 		ValidArgsFunction: cobra.NoFileCompletions,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if f.region == "" || f.addr == "" {
+			set := patch()
+			if set.Region == nil || *set.Region == "" || set.Addr == nil || *set.Addr == "" {
 				return usagef("backend add needs --region and --addr; for example: %s", firstExample(cmd))
 			}
 			return t.callPOPOrFile(cmd, true, func(ctx context.Context, pop api.POP) error {
-				set := f.patch()
 				set.ID = &args[0]
-				if set.POP == nil && isLoopback(f.addr) {
+				if set.POP == nil && isLoopback(*set.Addr) {
 					st, err := pop.Status(ctx)
 					if err != nil {
 						return err
@@ -69,12 +57,12 @@ only one POP reaches, and of another POP.` + limitsHelp,
 			})
 		},
 	}
-	f.addFlags(cmd.Flags())
+	patch = addBackendFlags(cmd.Flags())
 	return cmd
 }
 
 func newBackendSet(t *target) *cobra.Command {
-	f := &backendFlags{}
+	var patch func() api.Patch
 	cmd := &cobra.Command{
 		Use:        "set ID",
 		SuggestFor: []string{"update", "change", "edit"},
@@ -86,8 +74,8 @@ func newBackendSet(t *target) *cobra.Command {
 		Args:              checkArgs("an ID"),
 		ValidArgsFunction: cobra.NoFileCompletions,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			set := f.patch()
-			if set == (api.Patch{}) {
+			set := patch()
+			if set == (api.Patch{Force: set.Force}) {
 				return usagef("nothing to set; for example: %s", firstExample(cmd))
 			}
 			return t.callPOPOrFile(cmd, false, func(ctx context.Context, pop api.POP) error {
@@ -96,7 +84,7 @@ func newBackendSet(t *target) *cobra.Command {
 			})
 		},
 	}
-	f.addFlags(cmd.Flags())
+	patch = addBackendFlags(cmd.Flags())
 	return cmd
 }
 
@@ -106,58 +94,21 @@ func isLoopback(addr string) bool {
 	return err == nil && a.Addr().Unmap().IsLoopback()
 }
 
-func (f *backendFlags) addFlags(fs *pflag.FlagSet) {
-	f.fs = fs
-	fs.StringVar(&f.app, "app", "", "app that it belongs to, a `name` (default none)")
-	fs.StringVar(&f.region, "region", "", "region it stands in, a `code` such as sa, us, eu or ap")
-	fs.StringVar(&f.addr, "addr", "", "where it listens, `ip:port`")
-	fs.StringVar(&f.country, "country", "", "country it stands in, a two-letter `code`, for people only")
-	fs.StringVar(&f.check, "health-check", "", "how it is checked, a `check`; empty: as its service says")
-	fs.StringVar(&f.proxy, "proxy-protocol", "", "what it is sent before the client's bytes, a PROXY `version` off, v1 or v2; empty: as its service says")
-	fs.StringVar(&f.pop, "pop", "", "the only POP that reaches it, a `name`; '': every POP does")
-	fs.Int64Var(&f.weight, "weight", 1, "share of the load compared to others, a `number`")
-	fs.Int64Var(&f.soft, "soft", 100, "comfortable `number` of connections, per weight")
-	fs.Int64Var(&f.hard, "hard", 0, "greatest `number` of connections, 0 for no limit")
-	fs.BoolVar(&f.disabled, "disabled", false, "switch it off (healthy = 0); --disabled=false switches it on")
-}
-
-// patch returns the fields whose flags are on the command line.
-func (f *backendFlags) patch() api.Patch {
-	var set api.Patch
-	healthy := !f.disabled
-	applyGivenFlags(f.fs, map[string]func(){
-		"app": func() { set.App = &f.app }, "region": func() { set.Region = &f.region },
-		"addr": func() { set.Addr = &f.addr }, "country": func() { set.Country = &f.country },
-		"health-check": func() { set.HealthCheck = &f.check }, "proxy-protocol": func() { set.ProxyProtocol = &f.proxy },
-		"pop": func() { set.POP = &f.pop }, "weight": func() { set.Weight = &f.weight }, "soft": func() { set.SoftLimit = &f.soft },
-		"hard": func() { set.HardLimit = &f.hard }, "disabled": func() { set.Healthy = &healthy },
-	})
-	return set
-}
-
-// applyGivenFlags calls the functions whose flags are on the command line. The keys of take are names of flags.
-func applyGivenFlags(fs *pflag.FlagSet, take map[string]func()) {
-	for name, f := range take {
-		if fs.Changed(name) {
-			f()
+// addBackendFlags adds the flags of add and set. patch returns the fields whose flags are on the command line.
+func addBackendFlags(fs *pflag.FlagSet) (patch func() api.Patch) {
+	declared := addTableFlags(fs, "backends")
+	addr := fs.String("addr", "", "its address, `ip:port`")
+	disabled := fs.Bool("disabled", false, "switch it off (healthy = 0); --disabled=false switches it on")
+	return func() (set api.Patch) {
+		declared(&set)
+		if fs.Changed("addr") {
+			set.Addr = addr
 		}
+		if fs.Changed("disabled") {
+			set.Healthy = new(!*disabled)
+		}
+		return set
 	}
-}
-
-// flagOf maps fields to the flags that set them, if their names differ.
-var flagOf = map[string]string{
-	"id": "ID", "wg_ip": "--addr", "port": "--addr", "ip": "--addr",
-	"soft_limit": "--soft", "hard_limit": "--hard", "healthy": "--disabled",
-}
-
-// withFlagName returns an error of a field as a usage error that names the flag instead. It returns other
-// errors as they are.
-func withFlagName(err error) error {
-	fe, ok := errors.AsType[*mesh.FieldError](err)
-	if !ok {
-		return err
-	}
-	return usagef("%s: %s", cmp.Or(flagOf[fe.Field], "--"+strings.ReplaceAll(fe.Field, "_", "-")), fe.Message)
 }
 
 // printBackend prints what was done to a backend, and its warnings. If err is set, it only returns err.

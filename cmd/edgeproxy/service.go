@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/internal/schema"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/spf13/cobra"
-	"github.com/spf13/pflag"
 )
 
 func newService(c *cli) *cobra.Command {
@@ -54,9 +54,8 @@ settings hold (check, panic), or the documented defaults.
   conns    open now through this POP's listeners for it
   up       backends that take new connections, of all
   faults   POPs that cannot listen for it; "edgeproxy status" says why
-  options  what else its row says: cert, alpn, proxy_protocol, affinity_ttl,
-           connect_timeout, idle_timeout, max_connections and end_connections;
-           cert_until is the day on which its certificate ends`,
+  options  its other settings, if they are set; cert_until is the day on which
+           its certificate expires`,
 		Example: `  edgeproxy service list
   edgeproxy service list --json`,
 		Args:              checkArgs(),
@@ -115,26 +114,13 @@ func (c *cli) printServices(all []api.Service) error {
 
 // serviceOptions returns the settings that have no column of their own, if they are set.
 func serviceOptions(s api.Service) string {
-	var said []string
-	option := func(is bool, name string, value any) {
-		if is {
-			said = append(said, fmt.Sprintf("%s=%v", name, value))
-		}
-	}
-	option(s.Cert != "", "cert", s.Cert)
+	words := listOptions(s, slices.DeleteFunc(mesh.Tables.Settings("services"), func(c schema.Column) bool {
+		return slices.Contains([]string{"listen", "mode", "sni", "health_check", "panic_threshold", "soft_limit", "hard_limit"}, c.Name)
+	}))
 	if s.CertUntil != nil {
-		option(true, "cert_until", s.CertUntil.UTC().Format(time.DateOnly))
+		words = append(words, "cert_until="+s.CertUntil.UTC().Format(time.DateOnly))
 	}
-	option(len(s.ALPN) > 0, "alpn", strings.Join(s.ALPN, ","))
-	option(s.ProxyProtocol != "" && s.ProxyProtocol != "off", "proxy_protocol", s.ProxyProtocol)
-	if s.AffinityTTL != nil {
-		option(true, "affinity_ttl", fmt.Sprintf("%ds", *s.AffinityTTL))
-	}
-	option(s.ConnectTimeout != 0, "connect_timeout", fmt.Sprintf("%dms", s.ConnectTimeout))
-	option(s.IdleTimeout != 0, "idle_timeout", fmt.Sprintf("%ds", s.IdleTimeout))
-	option(s.MaxConnections != 0, "max_connections", s.MaxConnections)
-	option(s.EndConnections != "", "end_connections", s.EndConnections)
-	return strings.Join(said, " ")
+	return strings.Join(words, " ")
 }
 
 // checkHelp is part of the help of services and of backends.
@@ -153,39 +139,6 @@ leaves the handshake to the backend; for the latter each POP has certificates in
 its --cert-dir, or with --cert acme the POPs order one from Let's Encrypt, whose
 terms you accept by that, and renew it.`
 
-// addServiceFlags adds the flags for the columns of a service. patch returns those that are on the command line.
-func addServiceFlags(fs *pflag.FlagSet) (patch func() api.ServicePatch) {
-	var set api.ServicePatch
-	take := map[string]func(){}
-	text := func(name, help string, to **string) {
-		v := fs.String(name, "", help)
-		take[name] = func() { *to = v }
-	}
-	number := func(name, help string, to **int64) {
-		v := fs.Int64(name, 0, help)
-		take[name] = func() { *to = v }
-	}
-	text("listen", "where every POP listens for it, separated by commas: `addresses` such as :443 or 192.0.2.1:443", &set.Listen)
-	text("mode", "what is done there: `mode` tcp, tls-passthrough or tls-terminate", &set.Mode)
-	text("sni", "`names` by which TLS clients ask for it, separated by commas", &set.SNI)
-	text("cert", "`source` of its certificate with tls-terminate: acme, or empty for files in --cert-dir", &set.Cert)
-	text("end-connections", "end the open connections of a backend that is `down`, drained or both (down,drained); empty: they go on", &set.EndConnections)
-	text("alpn", "`protocols` that tls-terminate offers, separated by commas: h2,http/1.1", &set.ALPN)
-	text("proxy-protocol", "what its backends are sent first: `version` off, v1 or v2", &set.ProxyProtocol)
-	number("affinity-ttl", "`seconds` for which a client keeps its backend; 0: it does not; -1: as the POP says", &set.AffinityTTL)
-	number("connect-timeout-ms", "how long one connect to a backend may take, in `milliseconds`", &set.ConnectTimeout)
-	number("idle-timeout-secs", "after how many `seconds` without a byte a connection ends", &set.IdleTimeout)
-	number("max-connections", "`number` of connections open at a time through one POP; more are reset", &set.MaxConnections)
-	text("health-check", "how its backends are checked, a `check`", &set.HealthCheck)
-	number("panic-threshold", "`percent` of its backends that must be up, or checks are not believed", &set.PanicThreshold)
-	number("soft", "soft limit of its backends that have none of their own, a `number` of connections", &set.SoftLimit)
-	number("hard", "hard limit of its backends that have none of their own, a `number` of connections", &set.HardLimit)
-	return func() api.ServicePatch {
-		applyGivenFlags(fs, take)
-		return set
-	}
-}
-
 func newServiceAdd(t *target) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:        "add APP",
@@ -194,7 +147,8 @@ func newServiceAdd(t *target) *cobra.Command {
 		Long:       `Adds a service; one that exists is not changed.` + serviceHelp + checkHelp,
 		Example: `  edgeproxy service add web --listen :443 --mode tls-passthrough --sni www.example.com
   edgeproxy service add web --listen :443 --mode tls-terminate --sni www.example.com --cert acme
-  edgeproxy service add db --listen :5432 --proxy-protocol v2 --affinity-ttl 0`,
+  edgeproxy service add db --listen :5432 --affinity-ttl 0
+  edgeproxy service add cache --private`,
 	}
 	return serviceCommand(t, cmd, "added", true)
 }
@@ -216,10 +170,11 @@ number of 0 take back what was said. Connections that are open go on as they beg
 
 func serviceCommand(t *target, cmd *cobra.Command, done string, isNew bool) *cobra.Command {
 	cmd.Args, cmd.ValidArgsFunction = checkArgs("an APP"), cobra.NoFileCompletions
-	patch := addServiceFlags(cmd.Flags())
+	patch := addTableFlags(cmd.Flags(), "services")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		set := patch()
-		if set == (api.ServicePatch{}) && !isNew { // add needs no settings: a row alone keeps the name of the app
+		var set api.ServicePatch
+		patch(&set)
+		if set == (api.ServicePatch{Force: set.Force}) && !isNew { // add needs no settings: a row alone keeps the name of the app
 			return usagef("nothing to set; for example: %s", firstExample(cmd))
 		}
 		set.New = isNew

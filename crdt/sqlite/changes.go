@@ -13,6 +13,8 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/crdt"
 	"github.com/edgeproxy/edgeproxy/history"
+	"github.com/edgeproxy/edgeproxy/internal/schema"
+	"github.com/edgeproxy/edgeproxy/mesh"
 )
 
 // NoChange is the error about the id of a change that is not in the history.
@@ -198,7 +200,7 @@ func (s *Store) planUndoLocked(ctx context.Context, ids []string) (u Undone, err
 	var keys []crdt.Key
 	for _, c := range changes {
 		for _, r := range c.Rows {
-			if r.Table == Tokens.Name {
+			if ownerOf(r).Table == Tokens.Name {
 				u.Skipped = append(u.Skipped, history.Skipped{Table: r.Table, Key: r.Key, Reason: history.NeverUndone})
 				continue
 			}
@@ -229,18 +231,23 @@ func (s *Store) planUndoLocked(ctx context.Context, ids []string) (u Undone, err
 		}
 	}
 	for _, w := range writes {
-		if owner := ownerTable[w.Table]; owner == "" || !stays[crdt.Key{Table: owner, PK: crdt.PK(w.Key)}] {
+		if owner := ownerOf(w); owner.Table == w.Table || !stays[owner] {
 			u.Writes = append(u.Writes, w)
 		}
 	}
 	return u, nil
 }
 
-// ownerTable maps a table to the one that it belongs to: its rows belong to the rows with the same key
-// there.
-var ownerTable = map[string]string{
-	BackendOptions.Name: Backends.Name, BackendPops.Name: Backends.Name, Registrations.Name: Backends.Name,
-	ServiceCerts.Name: Services.Name, ServiceOptions.Name: Services.Name,
+// ownerOf returns the backend, service or token that a row belongs to. For other rows it returns their own key.
+func ownerOf(r history.Row) crdt.Key {
+	if id, ok := r.Key.Any().(string); ok && r.Table == Options.Name {
+		table, key, _ := schema.CutOptionID(id)
+		return crdt.Key{Table: table, PK: crdt.PK(crdt.TextValue(key))}
+	}
+	if t := mesh.Tables.Get(r.Table); t != nil && t.Extends != "" {
+		return crdt.Key{Table: t.Extends, PK: crdt.PK(r.Key)}
+	}
+	return crdt.Key{Table: r.Table, PK: crdt.PK(r.Key)}
 }
 
 // undo writes rows as a program of the operator's would. Rows that are deleted come first, because

@@ -26,6 +26,7 @@ type Image struct {
 	Tokens         [][]any
 	ClientRules    [][]any
 	ServiceOptions [][]any
+	Options        [][]any
 	Registrations  [][]any
 	PopStatus      [][]any
 	PopKeys        [][]any
@@ -46,7 +47,7 @@ func (img *Image) tables() []imageTable {
 	return []imageTable{
 		{Backends, &img.Backends}, {BackendOptions, &img.BackendOptions}, {BackendPops, &img.BackendPops}, {Services, &img.Services},
 		{PopMaintenance, &img.PopMaintenance}, {DNSRecords, &img.DNSRecords}, {ServiceCerts, &img.ServiceCerts}, {Certs, &img.Certs},
-		{CertKeys, &img.CertKeys}, {Tokens, &img.Tokens}, {ClientRules, &img.ClientRules}, {ServiceOptions, &img.ServiceOptions},
+		{CertKeys, &img.CertKeys}, {Tokens, &img.Tokens}, {ClientRules, &img.ClientRules}, {ServiceOptions, &img.ServiceOptions}, {Options, &img.Options},
 		{Registrations, &img.Registrations}, {PopStatus, &img.PopStatus}, {PopKeys, &img.PopKeys}, {WGPops, &img.WGPops}, {WGPeers, &img.WGPeers},
 	}
 }

@@ -9,11 +9,12 @@ import (
 	"strings"
 
 	"github.com/edgeproxy/edgeproxy/history"
+	"github.com/edgeproxy/edgeproxy/mesh"
 )
 
 // KeepAccess prepares a copy of a database to take the place of the file current. It copies from there what
-// must not go back in time: the tokens, so that a token that was revoked since does not work again, and the
-// history of this POP, with a new entry for the restore. If asWritten is set, the copy's own tokens and history
+// must not go back in time: the tokens with their options, so that a token that was revoked since does not
+// work again, and the history of this POP, with a new entry for the restore. If asWritten is set, the copy's own tokens and history
 // are removed, because they would count as written now on every POP.
 func KeepAccess(ctx context.Context, copied, current string, asWritten bool) error {
 	s := &Store{path: copied, busyTimeout: busyTimeout}
@@ -23,7 +24,10 @@ func KeepAccess(ctx context.Context, copied, current string, asWritten bool) err
 	}
 	defer c.Close()
 	_, missing := os.Stat(current)
-	for _, t := range []Table{Tokens, Changes} {
+	if _, err := c.ExecContext(ctx, mesh.Tables.Get(Options.Name).DDL()); err != nil { // a copy of an earlier version lacks it
+		return s.explain("write", err)
+	}
+	for _, t := range []Table{Tokens, Options, Changes} {
 		have, err := columnsOf(ctx, c, t.Name)
 		if err != nil {
 			return s.explain("read", err)
@@ -39,7 +43,7 @@ func KeepAccess(ctx context.Context, copied, current string, asWritten bool) err
 			}
 		}
 		if asWritten {
-			if _, err := c.ExecContext(ctx, "DELETE FROM "+t.Name); err != nil {
+			if _, err := c.ExecContext(ctx, "DELETE FROM "+t.Name+" WHERE "+keptRows(t)); err != nil {
 				return s.explain("write", err)
 			}
 		}
@@ -51,6 +55,14 @@ func KeepAccess(ctx context.Context, copied, current string, asWritten bool) err
 		}
 	}
 	return nil
+}
+
+// keptRows returns the condition for the rows of a table that KeepAccess keeps.
+func keptRows(t Table) string {
+	if t.Name == Options.Name {
+		return "id GLOB 'tokens/*'"
+	}
+	return "true"
 }
 
 // copyRows copies the rows of one table from the file current to c. A damaged file counts as empty.
@@ -70,7 +82,7 @@ func copyRows(ctx context.Context, c *conn, t Table, current string) error {
 			columns, sets = append(columns, column), append(sets, column+" = excluded."+column)
 		}
 	}
-	condition, self, args := "true", "", []any{}
+	condition, self, args := keptRows(t), "", []any{}
 	if t.Name == Changes.Name { // other POPs have their own history
 		if _, err := from.queryRow(ctx, []any{&self}, "SELECT node FROM crdt_control"); err != nil || self == "" {
 			return unlessDamaged(ctx, err)

@@ -2,21 +2,18 @@ package sqlite
 
 import (
 	"context"
-	_ "embed"
 	"fmt"
 	"slices"
 	"strings"
 
 	"github.com/edgeproxy/edgeproxy/crdt"
 	"github.com/edgeproxy/edgeproxy/history"
+	"github.com/edgeproxy/edgeproxy/mesh"
 )
 
 // schemaVersion is the file's user_version. A file with a higher one was written by a newer
 // edgeproxy, and this version does not know what its columns mean.
 const schemaVersion = 1
-
-//go:embed schema.sql
-var schemaSQL string
 
 // Table is a replicated table. Its first column is the primary key.
 type Table struct {
@@ -48,42 +45,57 @@ func (t Table) Changed(row []any, key string, columns map[string]any) []any {
 	return next
 }
 
+// Value returns a column of a row of the table. It panics if the table has no such column.
+func (t Table) Value(row []any, column string) any { return row[slices.Index(t.Columns, column)] }
+
 // query returns a SELECT of the columns. The + stops the drivers from converting values by
 // the declared type of their column (BOOLEAN, DATE).
 func (t Table) query() string {
 	return "SELECT +" + strings.Join(t.Columns, ", +") + " FROM " + t.Name
 }
 
-// The operator's tables.
+// The replicated tables. Package mesh declares them.
 var (
-	Backends = Table{Name: "backends", Columns: []string{
-		"id", "app", "region", "wg_ip", "port", "healthy", "weight", "soft_limit", "hard_limit", "deleted"}}
-	BackendOptions = Table{Name: "backend_options", Columns: []string{"id", "country", "draining", "health_check", "proxy_protocol"},
-		addedColumns: []addedColumn{{"health_check", "TEXT"}, {"proxy_protocol", "TEXT"}}}
-	BackendPops = Table{Name: "backend_pops", Columns: []string{"id", "pop"}}
-	Services    = Table{Name: "services", Columns: []string{"app", "health_check", "panic_threshold", "soft_limit", "hard_limit",
-		"listen", "mode", "sni", "alpn", "affinity_ttl", "proxy_protocol", "connect_timeout_ms", "idle_timeout_secs", "max_connections"},
-		addedColumns: []addedColumn{{"listen", "TEXT"}, {"mode", "TEXT"}, {"sni", "TEXT"}, {"alpn", "TEXT"}, {"affinity_ttl", "INTEGER"}, {"proxy_protocol", "TEXT"},
-			{"connect_timeout_ms", "INTEGER"}, {"idle_timeout_secs", "INTEGER"}, {"max_connections", "INTEGER"}}}
-	PopMaintenance = Table{Name: "pop_maintenance", Columns: []string{"pop", "until"}}
-	DNSRecords     = Table{Name: "dns_records", Columns: []string{"id", "name", "type", "value"}}
-	ServiceCerts   = Table{Name: "service_certs", Columns: []string{"app", "source"}}
-	Certs          = Table{Name: "certs", Columns: []string{"id", "names", "chain", "challenges", "pop", "started_ms", "ended_ms", "failures", "problem", "renew_ms"}}
-	CertKeys       = Table{Name: "cert_keys", Columns: []string{"id", "sealed"}}
-	Tokens         = Table{Name: "tokens", Columns: []string{"name", "hash", "role", "created_ms", "app", "revoked_ms"},
-		addedColumns: []addedColumn{{"app", "TEXT"}, {"revoked_ms", "INTEGER"}}}
-	ClientRules    = Table{Name: "client_rules", Columns: []string{"id", "clients", "app", "action", "until_ms", "author", "created_ms"}}
-	ServiceOptions = Table{Name: "service_options", Columns: []string{"app", "end_connections"}}
-	Changes        = Table{Name: "changes", Columns: []string{"id", "at_ms", "author", "via", "undoes", "changed", "complete"}}
-	Registrations  = Table{Name: "registrations", Columns: []string{"id", "pop", "heartbeat_ms", "registered_ms", "ttl_secs", "failing"}}
-	PopStatus      = Table{Name: "pop_status", Columns: []string{"node", "faults"}}
-	PopKeys        = Table{Name: "pop_keys", Columns: []string{"node", "public_key"}}
-	WGPops         = Table{Name: "wg_pops", Columns: []string{"node", "region", "public_key", "next_key", "address", "address6", "endpoint", "topology", "claimed_ms"}}
-	WGPeers        = Table{Name: "wg_peers", Columns: []string{"name", "region", "public_key", "address", "address6", "endpoint", "via", "routes", "claimed_ms"}}
+	Backends       = declared("backends")
+	BackendOptions = declared("backend_options")
+	BackendPops    = declared("backend_pops")
+	Services       = declared("services")
+	PopMaintenance = declared("pop_maintenance")
+	DNSRecords     = declared("dns_records")
+	ServiceCerts   = declared("service_certs")
+	Certs          = declared("certs")
+	CertKeys       = declared("cert_keys")
+	Tokens         = declared("tokens")
+	ClientRules    = declared("client_rules")
+	ServiceOptions = declared("service_options")
+	Options        = declared("options")
+	Changes        = declared("changes")
+	Registrations  = declared("registrations")
+	PopStatus      = declared("pop_status")
+	PopKeys        = declared("pop_keys")
+	WGPops         = declared("wg_pops")
+	WGPeers        = declared("wg_peers")
 )
 
-// tables are in the order in which they are checked.
-var tables = []Table{Backends, BackendOptions, BackendPops, Services, PopMaintenance, DNSRecords, ServiceCerts, Certs, CertKeys, Tokens, ClientRules, ServiceOptions, Changes, Registrations, PopStatus, PopKeys, WGPops, WGPeers}
+// tables are in the order in which they are checked. schemaSQL creates those that do not exist.
+var tables, schemaSQL = func() (all []Table, ddl string) {
+	for _, t := range mesh.Tables {
+		all, ddl = append(all, declared(t.Name)), ddl+t.DDL()
+	}
+	return all, ddl
+}()
+
+// declared returns the table of this name in mesh.Tables.
+func declared(name string) Table {
+	d := mesh.Tables.Get(name)
+	t := Table{Name: name, Columns: d.Names()}
+	for _, c := range d.Columns {
+		if c.Added {
+			t.addedColumns = append(t.addedColumns, addedColumn{c.Name, c.Field.Kind.SQL()})
+		}
+	}
+	return t
+}
 
 // KeyColumn returns the name of a table's primary key.
 func KeyColumn(table string) string {

@@ -57,6 +57,9 @@ const (
 	// app has a listener of its own.
 	OwnListener Exclusion = "own listener"
 
+	// Closed applies to a backend of an app that no listener serves, see mesh.Snapshot.Closed.
+	Closed Exclusion = "closed"
+
 	// HangsUp applies to a backend that ends its connections within a second, unlike the
 	// others of its app. It still gets a tenth of its share.
 	HangsUp Exclusion = "hangs up early"
@@ -130,7 +133,9 @@ func (r *Router) Explain(q Query, now time.Time, random uint64) Explanation {
 			continue
 		}
 		own, n, why := r.Load(b, now)
-		if !serves {
+		if t.Snapshot.Closed[b.App] != "" {
+			why = Closed
+		} else if !serves {
 			why = OwnListener
 		}
 		if why == Included && b.POP != "" && t.withoutPOPs == nil {
@@ -148,6 +153,9 @@ func (r *Router) Explain(q Query, now time.Time, random uint64) Explanation {
 	slices.SortStableFunc(e.Candidates, func(a, b Candidate) int {
 		return cmp.Or(cmp.Compare(regionScores[a.ID], regionScores[b.ID]), cmp.Compare(a.Score, b.Score))
 	})
+	if t.Snapshot.Closed[q.App] != "" {
+		return e
+	}
 	if p := t.backendsFor(q); p != nil {
 		e.Panic = p.trustDownBefore.Load() != trustAlways
 	}

@@ -94,7 +94,7 @@ type mergedKey struct {
 // Table is a snapshot prepared for picking. It never changes; the counts in the Slots do.
 type Table struct {
 	Snapshot    *mesh.Snapshot
-	all         *appBackends    // of every app, for queries without an app
+	all         *appBackends    // of every app that is not closed, for queries without an app
 	noListener  *appBackends    // of the apps that have no listener of their own
 	listeners   map[string]bool // apps that have a listener of their own
 	apps        map[string]*appBackends
@@ -153,9 +153,11 @@ func (t *Table) fill(est *estimate, margin float64, include func(*mesh.Backend) 
 		if counts[i] == 0 {
 			continue
 		}
-		groups[i] = append(groups[i], t.all.group("", home.Region, snap, est))
-		if t.noListener != t.all && !t.listeners[home.App] {
-			groups[i] = append(groups[i], t.noListener.group("", home.Region, snap, est))
+		if snap.Closed[home.App] == "" {
+			groups[i] = append(groups[i], t.all.group("", home.Region, snap, est))
+			if t.noListener != t.all && !t.listeners[home.App] {
+				groups[i] = append(groups[i], t.noListener.group("", home.Region, snap, est))
+			}
 		}
 		if home.App != "" {
 			if t.apps[home.App] == nil {
@@ -255,7 +257,7 @@ func (t *Table) allBackends() []*appBackends {
 // serves reports whether the backend may serve the client.
 func (t *Table) serves(b *mesh.Backend, q Query) bool {
 	if q.App == "" {
-		return !q.NoListener || !t.listeners[b.App]
+		return (!q.NoListener || !t.listeners[b.App]) && t.Snapshot.Closed[b.App] == ""
 	}
 	return b.App == q.App
 }

@@ -20,6 +20,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/health"
 	"github.com/edgeproxy/edgeproxy/node/internal/loopguard"
+	"github.com/edgeproxy/edgeproxy/node/internal/options"
 	"github.com/edgeproxy/edgeproxy/node/internal/registry"
 	"github.com/edgeproxy/edgeproxy/node/internal/services"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
@@ -34,6 +35,7 @@ type Config struct {
 	Health      *health.Monitor
 	LoopGuard   *loopguard.Guard
 	EmptyRegion func(geo.Region) bool // reports whether a region has no POP, no country and no position
+	Lacking     options.Lacking
 }
 
 // Database is the routing database of a POP, which can be opened anew.

@@ -8,8 +8,10 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
+	"github.com/edgeproxy/edgeproxy/internal/schema"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/backendrows"
+	"github.com/edgeproxy/edgeproxy/node/internal/options"
 	"github.com/edgeproxy/edgeproxy/node/internal/warnings"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 )
@@ -56,12 +58,21 @@ func (a *Admin) view(b *mesh.Backend) api.Backend {
 	if b.ProxyOut != mesh.ProxyOff {
 		v.ProxyProtocol = b.ProxyOut.String()
 	}
+	if declared := mesh.Tables.Get(sqlite.Backends.Name).Options; len(declared) > 0 {
+		v = withOptions(v, b, declared)
+	}
 	until := a.router.EjectedUntil(b.ID)
 	if why == route.Ejected {
 		v.EjectedUntil = until.UTC()
 	}
 	v.Why = a.exclusionReason(why, b, now)
 	a.db.Registry().Describe(&v, b)
+	return v
+}
+
+// withOptions returns v with the options of b.
+func withOptions(v api.Backend, b *mesh.Backend, declared []schema.Column) api.Backend {
+	schema.Show(&v, b, declared)
 	return v
 }
 
@@ -94,7 +105,7 @@ func (a *Admin) UpdateBackend(ctx context.Context, id string, set api.Patch) (ap
 // savePatch writes the fields that are set. check is called with the existing row, or nil,
 // and can refuse the change. The changed row must be valid.
 func (a *Admin) savePatch(ctx context.Context, id string, set api.Patch, create bool, check func(old *mesh.Backend) error) (api.Backend, error) {
-	columns, options, err := set.Columns()
+	columns, extra, err := set.Columns()
 	if err != nil {
 		return api.Backend{}, err
 	}
@@ -112,16 +123,17 @@ func (a *Admin) savePatch(ctx context.Context, id string, set api.Patch, create 
 			return err
 		}
 		if create {
-			if columns, options, err = backendrows.WithDefaults(tx, columns, options); err != nil {
+			if columns, extra, err = backendrows.WithDefaults(tx, columns, extra); err != nil {
 				return err
 			}
 			row = nil // a new row does not keep anything of a deleted one
 		}
-		next, err := backendrows.Parse(id, row, columns, options)
+		next, err := backendrows.Parse(id, row, columns, extra)
 		if err != nil {
 			return err
 		}
-		if err := a.putPOP(tx, id, set.POP, create); err != nil {
+		change := options.Change{Values: schema.Given(set), New: create, Force: set.Force, Lacking: a.cfg.Lacking}
+		if err := options.Put(tx, sqlite.Backends, id, change); err != nil {
 			return err
 		}
 		elsewhere := set.POP != nil && *set.POP != "" && *set.POP != a.router.Snapshot().Self.Node
@@ -135,7 +147,7 @@ func (a *Admin) savePatch(ctx context.Context, id string, set api.Patch, create 
 				return err
 			}
 		}
-		return backendrows.Put(tx, id, columns, options)
+		return backendrows.Put(tx, id, columns, extra)
 	})
 	if err != nil {
 		return api.Backend{}, err
@@ -146,19 +158,6 @@ func (a *Admin) savePatch(ctx context.Context, id string, set api.Patch, create 
 	b, err := a.Backend(ctx, id)
 	b.Warnings = warnings.Advice(a.router.Snapshot(), id, set, a.cfg.EmptyRegion)
 	return b, err
-}
-
-// putPOP writes the POP that alone can reach a backend. A new backend does not keep the POP of an
-// older row.
-func (a *Admin) putPOP(tx *sqlite.Tx, id string, pop *string, create bool) error {
-	if pop != nil && *pop != "" {
-		return tx.Put(sqlite.BackendPops, id, map[string]any{"pop": *pop})
-	}
-	if pop == nil && !create {
-		return nil
-	}
-	_, err := tx.Delete(sqlite.BackendPops, id)
-	return err
 }
 
 // DeleteBackend implements api.POP.

@@ -49,6 +49,8 @@ func (a *Admin) exclusionReason(exclusion route.Exclusion, b *mesh.Backend, now 
 		return a.db.Registry().ExpiryReason(b)
 	}
 	switch exclusion {
+	case route.Closed:
+		return "no listener serves its app: " + a.router.Snapshot().Closed[b.App]
 	case route.Ejected:
 		return fmt.Sprintf("connects of this POP failed, tried again in %s", formatAge(a.router.EjectedUntil(b.ID).Sub(now)))
 	case route.Down:

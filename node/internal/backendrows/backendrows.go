@@ -17,6 +17,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/node/internal/options"
 )
 
 // CheckNewID returns an error if people could not type the id of a new backend or distinguish it
@@ -57,7 +58,7 @@ func Parse(id string, row []any, columns, options map[string]any) (mesh.Backend,
 	if id == "." || id == ".." {
 		return b, &mesh.FieldError{Field: "id", Message: "cannot be a path's . or ..: the API could not name it"}
 	}
-	return b, b.ApplyOptions([]any{id, options["country"], options["draining"], options["health_check"], options["proxy_protocol"]})
+	return b, b.ApplyOptions(sqlite.BackendOptions.Changed(nil, id, options))
 }
 
 // Put writes the given columns of a backend.
@@ -70,10 +71,11 @@ func Put(tx *sqlite.Tx, id string, columns, options map[string]any) error {
 
 // Delete deletes all rows of a backend, with its registration if it has one.
 func Delete(tx *sqlite.Tx, id string) error {
-	for _, t := range []sqlite.Table{sqlite.Registrations, sqlite.Backends, sqlite.BackendOptions, sqlite.BackendPops} {
+	for _, t := range []sqlite.Table{sqlite.Registrations, sqlite.Backends, sqlite.BackendOptions} {
 		if _, err := tx.Delete(t, id); err != nil {
 			return err
 		}
 	}
-	return nil
+	_, err := options.Delete(tx, sqlite.Backends, id)
+	return err
 }

@@ -256,6 +256,10 @@ func (l *Listeners) configureDefault(snap *mesh.Snapshot) {
 	if l.cfg.App == "" || l.cfg.App == AllApps {
 		return
 	}
+	if snap.Closed[l.cfg.App] != "" {
+		l.server.Set(l.defaultPort)
+		return
+	}
 	s := snap.Service(l.cfg.App)
 	s.Mode, s.Listen, s.SNI, s.ALPN = mesh.TCP, nil, nil, nil
 	l.server.Set(l.defaultPort, s)

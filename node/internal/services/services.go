@@ -9,16 +9,18 @@
 package services
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
+	"github.com/edgeproxy/edgeproxy/internal/schema"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/listeners"
+	"github.com/edgeproxy/edgeproxy/node/internal/options"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 )
 
@@ -29,6 +31,8 @@ type Services struct {
 	// Write runs fn in a transaction, and returns when the change is in the routing snapshot. Its
 	// errors are for clients of the API.
 	Write func(ctx context.Context, fn func(tx *sqlite.Tx) error) error
+
+	Lacking options.Lacking // nil without a daemon
 }
 
 // List returns all services.
@@ -60,21 +64,10 @@ func (s Services) view(service *mesh.Service) api.Service {
 
 // Row returns the fields of a service's row.
 func Row(s *mesh.Service) api.Service {
-	v := api.Service{
-		App: s.App, PanicThreshold: s.Panic, SoftLimit: s.SoftLimit, HardLimit: s.HardLimit,
-		Listen: orEmpty(s.Listen), Mode: string(s.Mode), SNI: orEmpty(s.SNI), ALPN: orEmpty(s.ALPN), ProxyProtocol: s.ProxyOut.String(),
-		ConnectTimeout: s.ConnectTimeout.Milliseconds(), IdleTimeout: int64(s.IdleTimeout / time.Second), MaxConnections: s.MaxConnections, Cert: s.Cert, EndConnections: s.EndConnections.String(),
-	}
-	if s.Check != nil {
-		v.HealthCheck = s.Check.String()
-	}
-	if s.AffinityTTL != nil {
-		v.AffinityTTL = new(int64(*s.AffinityTTL / time.Second))
-	}
+	v := api.Service{App: s.App}
+	schema.Show(&v, s, mesh.Tables.Settings(sqlite.Services.Name))
 	return v
 }
-
-func orEmpty(s []string) []string { return append([]string{}, s...) }
 
 // Set writes a service's row if it is valid and takes no address or name from another service. That check is
 // needed because if two services want an address, the first one by app gets it, which may be the new one.
@@ -93,14 +86,14 @@ func (s Services) Set(ctx context.Context, app string, set api.ServicePatch, res
 		if err != nil {
 			return err
 		}
-		if set.New { // rows may be left of an earlier service of that name
-			set.Cert, set.EndConnections = cmp.Or(set.Cert, new("")), cmp.Or(set.EndConnections, new(""))
-		}
-		if err := setCert(tx, set.Cert, &service); err != nil {
+		change := options.Change{Values: schema.Given(set), New: set.New, Force: set.Force, Lacking: s.Lacking}
+		if err := options.Put(tx, sqlite.Services, app, change); err != nil {
 			return err
 		}
-		if err := setOptions(tx, app, set.EndConnections); err != nil {
-			return err
+		if set.Cert != nil && strings.TrimSpace(*set.Cert) != "" {
+			if err := checkOrdering(&service); err != nil {
+				return err
+			}
 		}
 		if f := listeners.Conflict(s.Router.Snapshot().Services, service, reserved); f != nil {
 			return fmt.Errorf("%w: app %s would not be served at %s: %s; choose another address or name, or change the other service first", api.ErrConflict, f.App, f.Listen, f.Error)
@@ -114,53 +107,26 @@ func (s Services) Set(ctx context.Context, app string, set api.ServicePatch, res
 	return s.view(&service), nil
 }
 
-// setCert writes the source of a service's certificate, unless set is nil.
-func setCert(tx *sqlite.Tx, set *string, s *mesh.Service) error {
-	if set == nil {
-		return nil
-	}
-	_, source, err := mesh.ParseServiceCert([]any{s.App, *set})
-	if err != nil {
-		return err
-	}
-	if source == "" {
-		_, err := tx.Delete(sqlite.ServiceCerts, s.App)
-		return err
-	}
-	if s.Mode != mesh.TLSTerminate {
+// checkOrdering returns an error if no certificate can be ordered for the service.
+func checkOrdering(s *mesh.Service) error {
+	switch {
+	case s.Mode != mesh.TLSTerminate:
 		return &mesh.FieldError{Field: "cert", Message: "needs mode tls-terminate: with others the backend has the certificate"}
-	}
-	if slices.Contains(s.SNI, "*") {
+	case slices.Equal(s.SNI, []string{"*"}):
 		return &mesh.FieldError{Field: "cert", Message: "needs the names in sni: an authority signs no certificate for *"}
 	}
-	return tx.Put(sqlite.ServiceCerts, s.App, map[string]any{"source": source})
-}
-
-// setOptions writes which connections of a service are ended, unless set is nil.
-func setOptions(tx *sqlite.Tx, app string, set *string) error {
-	if set == nil {
-		return nil
-	}
-	if _, _, err := mesh.ParseServiceOption([]any{app, *set}); err != nil {
-		return err
-	}
-	if *set == "" {
-		_, err := tx.Delete(sqlite.ServiceOptions, app)
-		return err
-	}
-	return tx.Put(sqlite.ServiceOptions, app, map[string]any{"end_connections": *set})
+	return nil
 }
 
 // Delete deletes a service.
 func (s Services) Delete(ctx context.Context, app string) error {
 	return s.Write(ctx, func(tx *sqlite.Tx) error {
-		for _, t := range []sqlite.Table{sqlite.ServiceCerts, sqlite.ServiceOptions} {
-			if _, err := tx.Delete(t, app); err != nil {
-				return err
-			}
+		hadOptions, err := options.Delete(tx, sqlite.Services, app)
+		if err != nil {
+			return err
 		}
 		found, err := tx.Delete(sqlite.Services, app)
-		if err == nil && !found {
+		if err == nil && !found && !hadOptions {
 			return api.NotFound("service", app)
 		}
 		return err

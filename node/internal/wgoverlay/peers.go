@@ -116,9 +116,8 @@ func parsePeer(p api.WGPeer) (d wg.Device, err error) {
 		}
 	}
 	if p.Endpoint != "" {
-		r := rowReader{row: []any{p.Endpoint}}
-		if d.Endpoint = r.addrPort(0); r.err != nil {
-			return bad("endpoint", "%v", r.err)
+		if d.Endpoint, err = parseEndpoint(p.Endpoint); err != nil {
+			return bad("endpoint", "%v", err)
 		}
 	}
 	for _, name := range p.Via {

@@ -45,25 +45,25 @@ func (r *tables) madeFrom(pops, peers [][]any) bool {
 func readTables(pops, peers [][]any) *tables {
 	r := &tables{rawPOPs: pops, rawPeers: peers}
 	for _, row := range pops {
-		p := rowReader{row: row}
+		p := rowReader{table: sqlite.WGPops, row: row}
 		pop := wg.POP{
-			Name: p.name(), Region: p.text(1), Key: p.key(2, true), Next: p.key(3, false), Four: p.addr(4), Six: p.addr(5),
-			Endpoint: p.addrPort(6), Topology: wg.Topology(p.text(7)), Claimed: p.integer(8),
+			Name: p.name(), Region: p.text("region"), Key: p.key("public_key", true), Next: p.key("next_key", false), Four: p.addr("address"), Six: p.addr("address6"),
+			Endpoint: p.addrPort("endpoint"), Topology: wg.Topology(p.text("topology")), Claimed: p.integer("claimed_ms"),
 		}
 		if r.valid(pop.Name, pop.Region, p.err) {
 			r.pops = append(r.pops, pop)
 		}
 	}
 	for _, row := range peers {
-		p := rowReader{row: row}
+		p := rowReader{table: sqlite.WGPeers, row: row}
 		d := wg.Device{
-			Name: p.name(), Region: p.text(1), Key: p.key(2, true), Four: p.addr(3), Six: p.addr(4),
-			Endpoint: p.addrPort(5), Via: p.list(6), Claimed: p.integer(8),
+			Name: p.name(), Region: p.text("region"), Key: p.key("public_key", true), Four: p.addr("address"), Six: p.addr("address6"),
+			Endpoint: p.addrPort("endpoint"), Via: p.list("via"), Claimed: p.integer("claimed_ms"),
 		}
 		if d.Claimed == 0 {
 			d.Claimed = math.MaxInt64 // without a time the claim comes after all others
 		}
-		for _, text := range p.list(7) {
+		for _, text := range p.list("routes") {
 			route, err := netip.ParsePrefix(text)
 			p.fail(err)
 			d.Routes = append(d.Routes, route)
@@ -118,8 +118,9 @@ func (r *tables) claimedByOthers(node string) func(netip.Addr) bool {
 
 // rowReader parses the columns of one row and keeps the first error.
 type rowReader struct {
-	row []any
-	err error
+	table sqlite.Table
+	row   []any
+	err   error
 }
 
 func (p *rowReader) fail(err error) { p.err = cmp.Or(p.err, err) }
@@ -132,16 +133,20 @@ func (p *rowReader) name() string {
 			p.fail(fmt.Errorf("its name is %T, want text", p.row[0]))
 		}
 	}
-	return p.text(0)
+	return p.text(p.table.Columns[0])
+}
+
+func (p *rowReader) value(column string) any {
+	if len(p.row) < len(p.table.Columns) {
+		p.fail(fmt.Errorf("row has %d columns", len(p.row)))
+		return nil
+	}
+	return p.table.Value(p.row, column)
 }
 
 // text returns a text column, or "" for NULL.
-func (p *rowReader) text(i int) string {
-	if i >= len(p.row) {
-		p.fail(fmt.Errorf("row has %d columns", len(p.row)))
-		return ""
-	}
-	switch v := p.row[i].(type) {
+func (p *rowReader) text(column string) string {
+	switch v := p.value(column).(type) {
 	case nil:
 		return ""
 	case string:
@@ -149,24 +154,22 @@ func (p *rowReader) text(i int) string {
 	case []byte:
 		return string(v)
 	default:
-		p.fail(fmt.Errorf("column %d is %T, want text", i+1, v))
+		p.fail(fmt.Errorf("%s is %T, want text", column, v))
 		return ""
 	}
 }
 
-func (p *rowReader) integer(i int) int64 {
-	if i >= len(p.row) || p.row[i] == nil {
-		return 0
-	}
-	n, ok := p.row[i].(int64)
-	if !ok {
-		p.fail(fmt.Errorf("column %d is %T, want an integer", i+1, p.row[i]))
+func (p *rowReader) integer(column string) int64 {
+	v := p.value(column)
+	n, ok := v.(int64)
+	if !ok && v != nil {
+		p.fail(fmt.Errorf("%s is %T, want an integer", column, v))
 	}
 	return n
 }
 
-func (p *rowReader) key(i int, required bool) wg.Key {
-	text := p.text(i)
+func (p *rowReader) key(column string, required bool) wg.Key {
+	text := p.text(column)
 	if text == "" && !required {
 		return wg.Key{}
 	}
@@ -175,8 +178,8 @@ func (p *rowReader) key(i int, required bool) wg.Key {
 	return key
 }
 
-func (p *rowReader) addr(i int) netip.Addr {
-	text := p.text(i)
+func (p *rowReader) addr(column string) netip.Addr {
+	text := p.text(column)
 	if text == "" {
 		return netip.Addr{}
 	}
@@ -190,8 +193,8 @@ func (p *rowReader) addr(i int) netip.Addr {
 
 // addrPort returns an endpoint. Broadcast, multicast and similar addresses are errors,
 // because a row could otherwise make the POPs send packets to many machines.
-func (p *rowReader) addrPort(i int) netip.AddrPort {
-	text := p.text(i)
+func (p *rowReader) addrPort(column string) netip.AddrPort {
+	text := p.text(column)
 	if text == "" {
 		return netip.AddrPort{}
 	}
@@ -213,8 +216,8 @@ func parseEndpoint(text string) (netip.AddrPort, error) {
 	return netip.AddrPortFrom(a.Addr().Unmap(), a.Port()), nil
 }
 
-func (p *rowReader) list(i int) (list []string) {
-	for item := range strings.SplitSeq(p.text(i), ",") {
+func (p *rowReader) list(column string) (list []string) {
+	for item := range strings.SplitSeq(p.text(column), ",") {
 		if item = strings.TrimSpace(item); item != "" {
 			list = append(list, item)
 		}

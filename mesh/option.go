@@ -1,0 +1,89 @@
+package mesh
+
+import (
+	"slices"
+
+	"github.com/edgeproxy/edgeproxy/internal/schema"
+)
+
+var options = &schema.Table{Name: "options", Help: "Options of services, backends and tokens, one row for each value.", Columns: []schema.Column{
+	{Name: "id", Help: "table, key and option, such as services/db/restrict_private", Field: unread(primaryKey("id", anyText))},
+	{Name: "value", Help: "value of the option", Default: "that of the option",
+		Field: field(anyText, func(o *option) *string { return &o.value })},
+}}
+
+// option is a row of the table options.
+type option struct {
+	table, key, name string
+	value            string
+	declared         *schema.Column // nil if this version does not know the option, or the value is invalid
+}
+
+// readOptions returns the rows of options by the table that they belong to. Unknown options and invalid values
+// are added to Problems. They are in the result only if they restrict access.
+func (s *Snapshot) readOptions(rows [][]any) map[*schema.Table][]option {
+	byTable := map[*schema.Table][]option{}
+	for i, row := range rows {
+		var o option
+		errs := readRow(options, &o, row)
+		if len(row) > 0 {
+			id, _ := parseText(row[0]) // a restriction also holds if its id is stored as a blob
+			o.table, o.key, o.name = schema.CutOptionID(id)
+		}
+		t := schema.Tables{services, backends, tokens}.Get(o.table)
+		if t == nil {
+			errs.add("id", "is not like services/APP/OPTION, backends/ID/OPTION or tokens/NAME/OPTION")
+		} else if o.declared = t.Option(o.name); o.declared == nil {
+			errs.add("id", "this POP does not know the option %q of %s: correct the name, or upgrade the POP", clip(o.name), t.Name)
+		} else if err := o.declared.Field.Check(o.valueOrNull()); err != nil {
+			errs.add("value", "%v", err)
+		}
+		if errs != nil {
+			s.addProblem(options.Name, rowName(row, i), errs)
+			o.declared = nil
+		}
+		if t != nil && (errs == nil || schema.Restricts(o.name)) {
+			byTable[t] = append(byTable[t], o)
+		}
+	}
+	return byTable
+}
+
+func (o *option) valueOrNull() any {
+	if o.value == "" {
+		return nil
+	}
+	return o.value
+}
+
+// applyOptions sets options in the values that find returns for their keys. It returns the keys that have an option
+// that restricts access and cannot be used, each with the name of that option.
+func applyOptions[T any](list []option, find func(key string) (*T, bool)) (unusable map[string]string) {
+	unusable = map[string]string{}
+	for _, o := range list {
+		if o.declared == nil {
+			unusable[o.key] = o.name
+		} else if v, ok := find(o.key); ok {
+			_ = o.declared.Field.Read(v, o.valueOrNull()) // readOptions has checked the value
+		}
+	}
+	return unusable
+}
+
+// addServiceOptions applies the options of services, and closes the apps that they keep away from listeners. An
+// option that restricts access holds without a row in services too, which may arrive later or be deleted.
+func (s *Snapshot) addServiceOptions(list []option) {
+	for _, o := range list {
+		if i, ok := slices.BinarySearchFunc(s.Services, o.key, compareApp); !ok && schema.Restricts(o.name) {
+			s.Services = slices.Insert(s.Services, i, Service{App: o.key, Mode: TCP})
+		}
+	}
+	for app, name := range applyOptions(list, s.findService) {
+		s.close(app, "this POP cannot use its option "+makePrintable(name))
+	}
+	for i := range s.Services {
+		if s.Services[i].Private {
+			s.close(s.Services[i].App, "it is private")
+		}
+	}
+}

@@ -1,0 +1,84 @@
+package mesh_test
+
+import (
+	"flag"
+	"fmt"
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/edgeproxy/edgeproxy/internal/schema"
+	"github.com/edgeproxy/edgeproxy/mesh"
+)
+
+var update = flag.Bool("update", false, "rewrite docs/reference/tables.md")
+
+const referenceIntro = `# Tables
+
+These tables of ~routing.db~ are replicated to every POP (point of presence). Commands, the API and ~sqlite3~ all write the
+same rows. The first column of a table is its primary key. ~edgeproxy status~ and ~edgeproxy check~ name invalid values.
+
+This page is generated from the declarations in ~mesh/~: ~go test ./mesh -run TestReference -update~.
+
+## How options work
+
+A released table never gets another column. Later settings of services, backends and tokens are rows of the table
+~options~. History and undo cover them.
+
+~~~console
+$ sqlite3 -cmd '.timeout 5000' routing.db "REPLACE INTO options VALUES ('services/db/restrict_private', 'on')"
+$ sqlite3 -cmd '.timeout 5000' routing.db "DELETE FROM options WHERE id = 'services/db/restrict_private'"
+~~~
+
+A POP ignores an option that it does not know or whose value is invalid, and names it in ~status~. Options whose name begins
+with ~restrict_~ fail closed instead: the POP serves the app at no listener, leaves the backend out, or rejects the token.
+In the API, an option has its name without ~restrict_~.
+
+Commands and the API refuse to set an option that a POP of the mesh does not know. ~--force~, or ~"force": true~, sets it
+anyway. Before a rollback, see [upgrading.md](../upgrading.md).
+`
+
+// TestReference checks that the page about tables is the one that follows from their declarations.
+func TestReference(t *testing.T) {
+	const path = "../docs/reference/tables.md"
+	var page strings.Builder
+	page.WriteString(strings.ReplaceAll(referenceIntro, "~", "`"))
+	for _, byPOPs := range []bool{false, true} {
+		page.WriteString(map[bool]string{false: "\n## Tables that operators write\n", true: "\n## Tables that POPs write\n"}[byPOPs])
+		for _, table := range mesh.Tables {
+			if table.ByPOPs == byPOPs {
+				fmt.Fprintf(&page, "\n### %s\n\n%s\n", table.Name, table.Help)
+				writeColumns(&page, "column", table.Columns)
+				writeColumns(&page, "option", table.Options)
+			}
+		}
+	}
+	if *update {
+		if err := os.WriteFile(path, []byte(page.String()), 0o644); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if have, err := os.ReadFile(path); err != nil || string(have) != page.String() {
+		t.Errorf("%s is out of date (%v): run go test ./mesh -run TestReference -update", path, err)
+	}
+}
+
+func writeColumns(page *strings.Builder, title string, columns []schema.Column) {
+	if len(columns) == 0 {
+		return
+	}
+	fmt.Fprintf(page, "\n| %s | type | meaning | values | NULL | flag |\n|---|---|---|---|---|---|\n", title)
+	for _, c := range columns {
+		kind, help, flag := c.Field.Kind.SQL(), strings.NewReplacer("`", "", "*", `\*`).Replace(c.Help), ""
+		if title == "option" {
+			kind = schema.Text.SQL()
+		}
+		if c.Flag != "" {
+			flag = "`--" + c.Flag + "`"
+		}
+		if c.Flag != "" && c.New != nil && c.New != "" {
+			flag += fmt.Sprintf(", default %v", c.New)
+		}
+		fmt.Fprintf(page, "| `%s` | %s | %s | %s | %s | %s |\n", c.Name, kind, help, c.Field.Limits, c.Default, flag)
+	}
+}
