@@ -15,6 +15,9 @@ getent passwd edgeproxy >/dev/null ||
 	useradd --system --gid edgeproxy --home-dir /var/lib/edgeproxy --no-create-home --shell /usr/sbin/nologin edgeproxy
 if [ ! -e "$config" ]; then
 	install -m 640 -g edgeproxy /usr/share/edgeproxy/edgeproxy.yaml "$config"
+fi
+# RPM gives the directory back to root in every upgrade. Another group is the operator's choice.
+if [ "$(stat -L -c %g "$dir")" = 0 ]; then
 	chgrp edgeproxy "$dir"
 fi
 
