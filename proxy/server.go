@@ -168,6 +168,7 @@ func New(cfg Config, router *route.Router, geo Geo, log zerolog.Logger) *Server 
 	s.sampledLog = log.Sample(&zerolog.BurstSampler{Burst: 10, Period: time.Second})
 	s.dialer = net.Dialer{KeepAlive: -1, Control: func(_, _ string, c syscall.RawConn) error { return keepAlive(c) }}
 	s.Configure(cfg.Settings)
+	router.AllowBursts(s.hasRoom)
 	return s
 }
 
@@ -192,6 +193,12 @@ func (s *Server) countryOf(client netip.Addr) string { return s.geo.Lookup(clien
 
 // Active returns the number of open connections.
 func (s *Server) Active() int64 { return s.Metrics.Active() }
+
+// hasRoom reports whether at least a tenth of MaxConnections is free.
+func (s *Server) hasRoom() bool {
+	limit := int64(s.settings.Load().MaxConnections)
+	return limit == 0 || s.Active() <= limit-limit/10
+}
 
 // Listen opens a TCP listener whose connections have keep-alive on and Nagle's algorithm off.
 func Listen(ctx context.Context, addr string) (*net.TCPListener, error) {

@@ -12,6 +12,13 @@ import (
 // for other clients. Two signs tell it from a busy backend: it sends nothing on any of these
 // connections, and their clients have one address, the forwarder's. A backend that shows both
 // is a possible loop, and gets only a part of the POP's connections.
+//
+// A burst of slow requests through a load balancer shows both signs, too. So a backend that has
+// answered before becomes a possible loop only when the POP is nearly full. If it has turned into
+// a loop, it gets that far once: it stays a possible loop until it answers again.
+
+// burstFactor times the limit of a possible loop is the maximum of silent connections in a burst.
+const burstFactor = 9
 
 // loopLimit holds the arguments of Router.LimitLoops.
 type loopLimit struct {
@@ -22,6 +29,7 @@ type loopLimit struct {
 // loopSigns holds the signs that a backend is a loop. They count once many connections are silent.
 type loopSigns struct {
 	silent       atomic.Int64 // connections on which the backend has sent nothing yet
+	hasAnswered  atomic.Bool  // the backend has sent something on an earlier connection
 	manySilent   atomic.Bool  // there were many silent connections, and the backend has sent nothing since
 	possibleLoop atomic.Bool  // the backend is a possible loop; reset when it sends something
 	reported     atomic.Bool  // by NewLoops
@@ -35,6 +43,16 @@ type loopSigns struct {
 // an exempt address are never taken for a loop.
 func (r *Router) LimitLoops(connections int64, exempt []netip.Prefix) {
 	r.loopLimit.Store(&loopLimit{connections, exempt})
+}
+
+// AllowBursts lets a backend that has answered before exceed the limit of LimitLoops while hasRoom
+// reports that the POP has room for more connections. hasRoom must not block.
+func (r *Router) AllowBursts(hasRoom func() bool) { r.hasRoom.Store(&hasRoom) }
+
+// mayBeBurst reports whether many silent connections with a backend are taken for a burst.
+func (r *Router) mayBeBurst(s *loopSigns, limit int64) bool {
+	hasRoom := r.hasRoom.Load()
+	return s.hasAnswered.Load() && !s.possibleLoop.Load() && s.silent.Load() < burstFactor*limit && hasRoom != nil && (*hasRoom)()
 }
 
 // countAndCheckLoop reports whether the target is a possible loop that already has as many connections as
@@ -62,6 +80,9 @@ func (r *Router) countAndCheckLoop(t *Target, client netip.Addr) bool {
 	if silent < limit.connections || s.lead < limit.connections/4 || slices.ContainsFunc(limit.exempt, func(p netip.Prefix) bool { return p.Contains(t.Backend.Addr.Addr()) }) {
 		return false
 	}
+	if r.mayBeBurst(s, limit.connections) {
+		return false
+	}
 	s.possibleLoop.Store(true)
 	return true
 }
@@ -71,6 +92,9 @@ func (r *Router) countAndCheckLoop(t *Target, client netip.Addr) bool {
 func (s *Slot) Answered(sent bool) {
 	l := &s.ensureUsage().loop
 	l.silent.Add(-1)
+	if sent && !l.hasAnswered.Load() {
+		l.hasAnswered.Store(true)
+	}
 	if sent && l.manySilent.Load() {
 		l.manySilent.Store(false)
 		l.possibleLoop.Store(false)

@@ -86,3 +86,43 @@ func TestLoopBesideOthers(t *testing.T) {
 		t.Errorf("served %v, want a 100 and far 200", served)
 	}
 }
+
+// TestBurstOrLoop: a backend that has answered gets a burst from one address while the POP has room.
+// If it has become a loop, it gets that many connections only once.
+func TestBurstOrLoop(t *testing.T) {
+	for name, c := range map[string]struct {
+		hasAnswered bool
+		room        int   // connections that the POP has room for
+		want        []int // connections that the backend gets in each burst of 1,000 without an answer
+	}{
+		"it has never answered":    {false, 5000, []int{100, 100}},
+		"the POP is nearly full":   {true, 400, []int{400, 100}},
+		"the POP has no room":      {true, 0, []int{100, 100}},
+		"the POP has a high limit": {true, 5000, []int{900, 100}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r, open := newRouter(snapshot("sa", backend("a", "sa"))), 0
+			r.LimitLoops(100, nil)
+			r.AllowBursts(func() bool { return open < c.room })
+			q := from("BR")
+			q.Client = netip.MustParseAddr("10.9.9.9")
+			slot := r.Pick(q, nil, noon, 0).Slot
+			slot.Connected(1)
+			slot.Answered(c.hasAnswered)
+			for burst, want := range c.want {
+				for i := range 1000 {
+					if r.Pick(q, nil, noon, uint64(i)).Backend != nil {
+						slot.Connected(1)
+						open++
+					}
+				}
+				if open != want {
+					t.Errorf("burst %d: the backend got %d connections, want %d", burst, open, want)
+				}
+				for ; open > 0; open-- {
+					slot.Answered(false)
+				}
+			}
+		})
+	}
+}

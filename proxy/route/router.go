@@ -43,6 +43,7 @@ type Router struct {
 	updateMu  sync.Mutex // serializes updates, so that none deletes slots of another's table
 	tuning    Tuning     // guarded by updating
 	loopLimit atomic.Pointer[loopLimit]
+	hasRoom   atomic.Pointer[func() bool]   // see AllowBursts
 	opened    atomic.Pointer[chan struct{}] // closed and removed by the next Pick; see WhenOpened
 }
 
