@@ -129,6 +129,9 @@ func (d *direction) finish(err error) {
 		}
 		d.phase.Store(srcEnded)
 		if c.openDirections.Load() == 1 {
+			if secure, ok := d.dst.connection.(*tlsConn); ok {
+				_ = secure.CloseWrite() // fails if the client has gone, which is a normal end
+			}
 			return // the other direction ended before: closing the sockets sends the FIN
 		}
 		if d == &c.down {

@@ -86,7 +86,15 @@ func (c *session) terminate(received []byte, timeout time.Duration) end {
 // replayConn is a connection whose Read first returns the bytes that were read already.
 type replayConn struct {
 	connection
-	unread []byte
+	unread             []byte
+	keepsWriteDeadline bool // SetWriteDeadline does nothing, see tlsConn.CloseWrite
+}
+
+func (r *replayConn) SetWriteDeadline(t time.Time) error {
+	if r.keepsWriteDeadline {
+		return nil
+	}
+	return r.connection.SetWriteDeadline(t)
 }
 
 func (r *replayConn) Read(b []byte) (int, error) {
@@ -117,6 +125,15 @@ func (d *tlsConn) SetLinger(seconds int) error {
 func (d *tlsConn) SetDeadline(t time.Time) error {
 	d.aborted.Store(true)
 	return d.Conn.SetDeadline(t)
+}
+
+// CloseWrite sends a close_notify. Like any other write, it waits for a slow client until the
+// session is ended from outside. crypto/tls alone would give up after 5 s.
+func (d *tlsConn) CloseWrite() error {
+	d.plain.keepsWriteDeadline = true
+	err := d.Conn.CloseWrite()
+	_ = d.plain.connection.SetWriteDeadline(pastDeadline) // nothing may follow it; fails only if the socket is closed
+	return err
 }
 
 // Close sends a close_notify first, unless the connection was aborted: truncated data
