@@ -7,11 +7,9 @@
 //		return store.GetCertificate(hello, []string{"www.example.com"})
 //	}}
 //
-// A certificate, with its chain, is in name.crt or name.pem. Its key is in name.key or in the same
-// file. The names of certbot, fullchain.pem and privkey.pem, work too. The files are in the
-// directory or in its direct subdirectories, so certbot's live directory and mounted Kubernetes
-// secrets can be used as they are. The certificate itself determines which names it serves, not
-// the file's name. Files and directories whose names begin with a dot are ignored.
+// The files are in the directory or in its direct subdirectories, as certbot, acme.sh, HAProxy and
+// Kubernetes keep them. Their content determines which key and chain belong to a certificate, and
+// which names it serves. Files and directories whose names begin with a dot are ignored.
 //
 // If a file is broken, half-written or does not match its key, the certificate that it contained
 // before stays in use, and Problems returns the error. A handshake takes no lock and never waits
@@ -22,7 +20,6 @@ package certs
 import (
 	"context"
 	"fmt"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -51,6 +48,7 @@ type Store struct {
 	problems atomic.Pointer[[]Problem] // sorted by file
 
 	mu      sync.Mutex // held during a scan, however long reading the files takes; guards the fields below
+	finder  finder
 	pairs   map[string]*pair
 	ordered []*pair // from SetOrdered, sorted by name
 }
@@ -138,14 +136,15 @@ func (s *Store) Info() []Info {
 func (s *Store) scan() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	var found []files
+	var found []candidate
 	var err error
 	if s.dir != "" {
-		if found, err = findFiles(s.dir); err != nil {
+		if found, err = s.finder.find(s.dir, s.now()); err != nil {
 			return err
 		}
 	}
 	now := s.now()
+	found = withoutCopies(found, s.pairs)
 	changed := s.removeMissing(found)
 	var problems []Problem
 	for _, f := range found {
@@ -155,7 +154,7 @@ func (s *Store) scan() error {
 			s.pairs[f.file] = p
 		}
 		p.missing = false
-		if !p.isUpToDate(f, now) && p.load(f, now) {
+		if p.load(f) {
 			changed = true
 			s.log.Info().Str("file", p.file).Strs("names", p.active.cert.Leaf.DNSNames).Time("not_after", p.active.cert.Leaf.NotAfter).Msg("certificate loaded")
 		}
@@ -177,7 +176,7 @@ func (s *Store) scan() error {
 
 // removeMissing removes certificates whose files are missing for the second time in a row: a file
 // that is being replaced can be missing for a moment. It returns true if it has removed any.
-func (s *Store) removeMissing(found []files) (changed bool) {
+func (s *Store) removeMissing(found []candidate) (changed bool) {
 	exists := make(map[string]bool, len(found))
 	for _, f := range found {
 		exists[f.file] = true
@@ -201,6 +200,7 @@ func (s *Store) removeMissing(found []files) (changed bool) {
 // report replaces the problems and logs the new ones.
 func (s *Store) report(problems []Problem) {
 	slices.SortFunc(problems, func(a, b Problem) int { return strings.Compare(a.File+a.Message, b.File+b.Message) })
+	problems = slices.Compact(problems) // certificates can share a key file
 	known := *s.problems.Load()
 	for _, p := range problems {
 		if !slices.Contains(known, p) {
@@ -231,10 +231,4 @@ func (s *Store) warnExpiry(p *pair, now time.Time) {
 		message = "certificate has expired"
 	}
 	s.log.Warn().Str("file", p.file).Strs("names", p.active.cert.Leaf.DNSNames).Time("not_after", end).Msg(message)
-}
-
-// readVisible is like os.ReadDir without entries whose names begin with a dot.
-func readVisible(dir string) ([]os.DirEntry, error) {
-	entries, err := os.ReadDir(dir)
-	return slices.DeleteFunc(entries, func(e os.DirEntry) bool { return strings.HasPrefix(e.Name(), ".") }), err
 }

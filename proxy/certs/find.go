@@ -4,86 +4,74 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
+	"time"
+	"unicode/utf8"
 )
 
-// files are the files of one certificate and its key.
-type files struct {
-	file     string // of the certificate, relative to the directory
-	keyFile  string // of the key; the same as file if that contains both
-	certPath string
-	keyPath  string
-	certInfo os.FileInfo // nil if os.Stat failed
-	keyInfo  os.FileInfo
-	keyOnly  bool // a key without a certificate
+// extensions are those of the files that are read. The last two are for HAProxy's name.pem.rsa.
+var extensions = []string{".pem", ".crt", ".cer", ".cert", ".der", ".key", ".rsa", ".ecdsa"}
+
+// finder finds the certificates in a directory. It reads only files that are new or have changed.
+type finder struct {
+	known map[string]*file // from the last search, by name
 }
 
-// findFiles returns the certificates and keys in dir and its direct subdirectories, sorted by file.
-func findFiles(dir string) ([]files, error) {
-	entries, err := readVisible(dir)
+// find returns the certificates in dir and its direct subdirectories, and the files that cannot be used.
+func (x *finder) find(dir string, now time.Time) ([]candidate, error) {
+	read := map[string]*file{}
+	all, subdirs, err := x.findIn(dir, "", read, now)
 	if err != nil {
 		return nil, err
 	}
-	var names []string
-	var all []files
-	for _, e := range entries {
-		info, err := os.Stat(filepath.Join(dir, e.Name()))
-		if err != nil || !info.IsDir() {
-			names = append(names, e.Name())
-			continue
+	for _, subdir := range subdirs {
+		found, _, err := x.findIn(dir, subdir, read, now)
+		if err != nil && subdir != "lost+found" {
+			found = []candidate{{file: printable(subdir), err: withoutPath(err)}}
 		}
-		children, err := readVisible(filepath.Join(dir, e.Name()))
-		if err != nil {
-			continue // such as lost+found
-		}
-		var inside []string
-		for _, e := range children {
-			inside = append(inside, e.Name())
-		}
-		all = append(all, matchFiles(dir, e.Name(), inside)...)
+		all = append(all, found...)
 	}
-	all = append(all, matchFiles(dir, "", names)...)
-	slices.SortFunc(all, func(a, b files) int { return strings.Compare(a.file, b.file) })
+	x.known = read
 	return all, nil
 }
 
-// matchFiles matches certificates and keys among the names in one directory. subdir is its path in
-// dir.
-func matchFiles(dir, subdir string, names []string) []files {
-	all := make(map[string]bool, len(names))
-	for _, name := range names {
-		all[name] = true
+// findIn returns the candidates and the subdirectories of one directory, and adds its files to read.
+func (x *finder) findIn(dir, subdir string, read map[string]*file, now time.Time) (found []candidate, subdirs []string, err error) {
+	entries, err := os.ReadDir(filepath.Join(dir, subdir))
+	if err != nil {
+		return nil, nil, err
 	}
-	has := func(name string) bool { return all[name] }
-	var pairs []files
-	add := func(cert, key string) {
-		s := files{file: filepath.Join(subdir, cert), keyFile: filepath.Join(subdir, key), keyOnly: cert == key && strings.HasSuffix(key, ".key")}
-		s.certPath, s.keyPath = filepath.Join(dir, s.file), filepath.Join(dir, s.keyFile)
-		s.certInfo, _ = os.Stat(s.certPath) // if it fails, so does reading the file, with the error
-		s.keyInfo, _ = os.Stat(s.keyPath)
-		pairs = append(pairs, s)
-	}
-	certbot := has("fullchain.pem") && has("privkey.pem")
-	if certbot {
-		add("fullchain.pem", "privkey.pem")
-	}
-	for _, name := range names {
-		ext := filepath.Ext(name)
-		base := strings.TrimSuffix(name, ext)
-		switch {
-		case certbot && slices.Contains([]string{"cert.pem", "chain.pem", "fullchain.pem", "privkey.pem"}, name):
-		case ext == ".crt" && has(base+".key"), ext == ".pem" && has(base+".key") && !has(base+".crt"):
-			add(name, base+".key")
-		case ext == ".crt", ext == ".pem":
-			add(name, name)
-		case ext == ".key" && !has(base+".crt") && !has(base+".pem"):
-			add(name, name)
+	var files []*file
+	var archives []candidate
+	for _, e := range entries {
+		path, name := filepath.Join(dir, subdir, e.Name()), printable(filepath.Join(subdir, e.Name()))
+		switch ext := strings.ToLower(filepath.Ext(path)); {
+		case strings.HasPrefix(e.Name(), "."):
+		case e.IsDir() || e.Type()&os.ModeSymlink != 0 && isDir(path):
+			subdirs = append(subdirs, e.Name())
+		case slices.Contains(extensions, ext):
+			read[name] = readFile(path, name, x.known[name], now)
+			files = append(files, read[name])
+		case ext == ".pfx" || ext == ".p12":
+			archives = append(archives, candidate{file: name, err: errPKCS12})
 		}
 	}
-	return pairs
+	if len(files) == 0 { // otherwise the archives are probably copies for other programs
+		return archives, subdirs, nil
+	}
+	return matchFiles(files), subdirs, nil
 }
 
-// isSameFile reports whether a and b describe the same file without changes in between.
-func isSameFile(a, b os.FileInfo) bool {
-	return a != nil && b != nil && os.SameFile(a, b) && a.ModTime().Equal(b.ModTime()) && a.Size() == b.Size() && a.Mode() == b.Mode()
+func isDir(path string) bool {
+	info, err := os.Stat(path)
+	return err == nil && info.IsDir()
+}
+
+// printable returns a file's name, quoted if it is not UTF-8: JSON and metrics allow nothing else.
+func printable(name string) string {
+	if utf8.ValidString(name) {
+		return name
+	}
+	return strconv.Quote(name)
 }
