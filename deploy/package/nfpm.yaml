@@ -17,6 +17,7 @@ contents:
   - { src: cmd/edgeproxy/internal/setup/edgeproxy.yaml, dst: /usr/share/edgeproxy/edgeproxy.yaml }
   - { src: deploy/edgeproxy-overlay.conf, dst: /usr/share/edgeproxy/edgeproxy-overlay.conf }
   - { src: deploy/edgeproxy-agent.service, dst: /usr/share/edgeproxy/edgeproxy-agent.service }
+  - { src: deploy/package/certbot-hook, dst: /usr/share/edgeproxy/certbot-hook, file_info: { mode: 0755 } }
   - { src: dist/package/man/, dst: /usr/share/man/man1/ }
   - { src: dist/package/edgeproxy.bash, dst: /usr/share/bash-completion/completions/edgeproxy }
   - { src: dist/package/edgeproxy.fish, dst: /usr/share/fish/vendor_completions.d/edgeproxy.fish }
