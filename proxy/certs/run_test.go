@@ -2,7 +2,6 @@ package certs
 
 import (
 	"context"
-	"os"
 	"path/filepath"
 	"testing"
 	"testing/synctest"
@@ -41,18 +40,15 @@ func FuzzFiles(f *testing.F) {
 	f.Add(makeCert(f, certOptions{ca: true, key: ecdsaKey()}).cert, []byte("-----BEGIN "))
 	dir := f.TempDir()
 	f.Fuzz(func(t *testing.T, cert, key []byte) {
-		s := files{file: "a.crt", keyFile: "a.key", certPath: filepath.Join(dir, "a.crt"), keyPath: filepath.Join(dir, "a.key")}
-		if key == nil {
-			s.keyPath, s.keyFile = s.certPath, s.file
-		} else if err := os.WriteFile(s.keyPath, key, 0o600); err != nil {
+		writePair(t, dir, "a", pemPair{cert, key})
+		found, err := new(finder).find(dir, time.Now())
+		if err != nil {
 			t.Fatal(err)
 		}
-		if err := os.WriteFile(s.certPath, cert, 0o600); err != nil {
-			t.Fatal(err)
-		}
-		got, err := readPair(s)
-		if (err == nil) != (got.PrivateKey != nil) || err != nil && err.Error() == "" {
-			t.Errorf("%v, %v", got.Leaf, err)
+		for _, c := range found {
+			if (c.err == nil) != (c.cert.PrivateKey != nil) || c.err != nil && c.err.Error() == "" {
+				t.Errorf("%v, %v", c.cert.Leaf, c.err)
+			}
 		}
 	})
 }
