@@ -9,8 +9,10 @@ import (
 	"go/ast"
 	"go/parser"
 	"go/token"
+	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -163,6 +165,18 @@ func TestEveryPackageHasOnePackageComment(t *testing.T) {
 		})
 		if len(p.GoFiles) > 0 && len(with) != 1 {
 			t.Errorf("%s: package comment in %v, want it in exactly one file", p.name(), with)
+		}
+	}
+}
+
+func TestArchitecturePageNamesFilesThatExist(t *testing.T) {
+	page, err := os.ReadFile("docs/internals/architecture.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, m := range regexp.MustCompile("`([\\w/]+\\.go|\\w+/[\\w/]+)`").FindAllSubmatch(page, -1) {
+		if _, err := os.Stat(string(m[1])); err != nil {
+			t.Errorf("docs/internals/architecture.md is out of date: %v", err)
 		}
 	}
 }
