@@ -14,6 +14,7 @@ import (
 	"unicode"
 	"unicode/utf8"
 
+	"github.com/edgeproxy/edgeproxy/internal/duration"
 	"github.com/edgeproxy/edgeproxy/mesh"
 )
 
@@ -81,9 +82,21 @@ func parseFloat(r raw) (float64, error) {
 	return f, nil
 }
 
-// parseDurationIn returns a parser for durations in this unit. The unit is part of the setting's name, so values have none.
+// parseWholeSeconds parses a whole number of seconds, or days.
+func parseWholeSeconds(r raw) (int, error) {
+	if d, ok := duration.ParseDays(r.text); ok && d%time.Second == 0 {
+		return int(d / time.Second), nil
+	}
+	return parseInt(r)
+}
+
+// parseDurationIn returns a parser for durations in this unit. The unit is part of the setting's name, so values have none,
+// unless they are days.
 func parseDurationIn(unit time.Duration) func(raw) (time.Duration, error) {
 	return func(r raw) (time.Duration, error) {
+		if d, ok := duration.ParseDays(r.text); ok {
+			return d, nil
+		}
 		f, err := strconv.ParseFloat(r.text, 64)
 		if d, derr := time.ParseDuration(r.text); err != nil && derr == nil {
 			n := strconv.FormatFloat(float64(d)/float64(unit), 'f', -1, 64)

@@ -49,7 +49,7 @@ func TestValues(t *testing.T) {
 		"REGION": {[]string{"sa", "EU", "us-east_1", long[:32]}, []string{" ", "s a", "é", "\u212A", long[:33], "a.b"}},
 		"DB_RELOAD_SECS": {[]string{"5", "0.1", "1e2"},
 			[]string{"0", "-1", "5s", "NaN", "inf", "1e400", "-1e400", "31536001", "1e-12", "five", "1,5"}},
-		"BINDING_TTL_SECS": {[]string{"0", "600"}, []string{"-1", "-0.1", "10m"}},
+		"BINDING_TTL_SECS": {[]string{"0", "600", "7d", "1d12h"}, []string{"-1", "-0.1", "10m", "366d", "d"}},
 		"BINDING_MAX":      {[]string{"1", "1073741824"}, []string{"0", "-1", "1.5", "1073741825", "99999999999999999999", "1e3"}},
 		"POSITION":         {[]string{"0,0", "-90,-180", "90, 180"}, []string{"91,0", "0,181", "NaN,0", "1", "1,2,3", "a,b", "1;2", ","}},
 		"NODE_ID":          {[]string{"sa-1", "A.b_c", long[:63]}, []string{long, "a b", "é", "a/b"}},

@@ -240,7 +240,7 @@ var settings = withFlags([]Setting{
 		field:   newField(func(c *Config) *[]netip.Prefix { return &c.AllowBackends }, parsePrefixes, checkPrefixes)},
 	{Key: "heartbeat_ttl_secs", Default: "60", Unit: "seconds", Allowed: "a whole number, 1 to 86400", Live: true,
 		Help:  "how long a backend that registered itself stays in routing without a heartbeat; after ten times that it is removed",
-		field: newField(func(c *Config) *int { return &c.HeartbeatTTL }, parseInt, checkRange(1, 86400))},
+		field: newField(func(c *Config) *int { return &c.HeartbeatTTL }, parseWholeSeconds, checkRange(1, 86400))},
 	{Key: "drain_secs", Default: "30", Unit: "seconds", Allowed: secondsRule, Live: true,
 		Help:  "how long open connections may finish after SIGTERM",
 		field: newField(func(c *Config) *time.Duration { return &c.Drain }, parseDurationIn(time.Second), checkRange(0, year))},

@@ -1,0 +1,36 @@
+package main
+
+import (
+	"strconv"
+
+	"github.com/edgeproxy/edgeproxy/internal/duration"
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+)
+
+// allowDays makes the flags of the command that args name accept days, as in --for 90d: those for a duration, and
+// those for a whole number of seconds.
+func allowDays(root *cobra.Command, args []string) {
+	cmd, _, _ := root.Find(args) // an error is reported when the command runs
+	cmd.LocalFlags().VisitAll(func(f *pflag.Flag) {
+		if unit, _ := pflag.UnquoteUsage(f); f.Value.Type() == "duration" || f.Value.Type() == "int64" && unit == "seconds" {
+			f.Value = daysValue{f.Value}
+			if f.DefValue == "0s" {
+				f.DefValue = "0" // which the help does not show
+			}
+		}
+	})
+}
+
+// daysValue is a flag that also accepts days.
+type daysValue struct{ pflag.Value }
+
+func (v daysValue) Set(text string) error {
+	switch d, ok := duration.ParseDays(text); {
+	case ok && v.Type() == "duration":
+		text = d.String()
+	case ok:
+		text = strconv.FormatFloat(d.Seconds(), 'f', -1, 64)
+	}
+	return v.Value.Set(text)
+}

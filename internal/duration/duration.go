@@ -1,0 +1,33 @@
+// Package duration parses durations that can have days.
+//
+//	d, err := duration.Parse("1d12h")
+package duration
+
+import (
+	"fmt"
+	"math"
+	"regexp"
+	"time"
+)
+
+var withDays = regexp.MustCompile(`^([0-9.]+)d([0-9.].*)?$`)
+
+// Parse is like time.ParseDuration, but the text can begin with a number of days, as in "90d". A day has 24 hours.
+func Parse(text string) (time.Duration, error) {
+	parts := withDays.FindStringSubmatch(text)
+	if parts == nil {
+		return time.ParseDuration(text)
+	}
+	hours, daysErr := time.ParseDuration(parts[1] + "h")
+	rest, restErr := time.ParseDuration("0s" + parts[2])
+	if daysErr != nil || restErr != nil || hours > (math.MaxInt64-rest)/24 {
+		return 0, fmt.Errorf("invalid duration %q", text)
+	}
+	return 24*hours + rest, nil
+}
+
+// ParseDays is like Parse, but returns false unless text is a duration with days.
+func ParseDays(text string) (time.Duration, bool) {
+	d, err := Parse(text)
+	return d, err == nil && withDays.MatchString(text)
+}
