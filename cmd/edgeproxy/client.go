@@ -154,8 +154,11 @@ func (t *target) ruleCommand(action string) *cobra.Command {
 		Short:      map[string]string{"deny": "Keep clients out, on all POPs", "allow": "Let clients in that another rule keeps out"}[action],
 		Long: `CLIENTS are a network such as 203.0.113.0/24, an address, a country such as BR, or
 all. The longest network counts, then the country, then all; of two that are equal
-in that, the one for the client's app. There is one rule for the same clients and
-app: a new one replaces it. Open connections go on until "edgeproxy client end".
+in that, the one for the client's app. Open connections go on until "edgeproxy
+client end".
+
+A new rule replaces the one for the same clients and app. A rule with --for never
+replaces a lasting one: that applies again when the time is over.
 
 To let in only one network: deny all, and allow that network.`,
 		Example: map[string]string{"deny": `  edgeproxy client deny 203.0.113.0/24 --for 1h
@@ -178,9 +181,6 @@ To let in only one network: deny all, and allow that network.`,
 				if t.json {
 					return t.cli.printJSON(made)
 				}
-				for _, text := range made.Warnings {
-					t.cli.printStderr(text)
-				}
 				if made.Connected > 0 {
 					t.cli.printStderr(openConnsWarning(made))
 				}
@@ -189,7 +189,7 @@ To let in only one network: deny all, and allow that network.`,
 		},
 	}
 	cmd.Flags().StringVar(&rule.App, "app", "", "only for this app, a `name`")
-	cmd.Flags().DurationVar(&lasts, "for", 0, "how long, a `duration` such as 1h (default until the rule is removed)")
+	cmd.Flags().DurationVar(&lasts, "for", 0, "how long, a `duration` such as 1h or 7d (default until the rule is removed)")
 	return cmd
 }
 
@@ -233,6 +233,9 @@ func (t *target) listRules() *cobra.Command {
 func (c *cli) printRules(all []api.ClientRule) error {
 	var rows [][]cell
 	for _, r := range all {
+		for _, text := range r.Warnings {
+			c.printStderr(text)
+		}
 		paint, until := red, ""
 		if r.Action == "allow" {
 			paint = green
@@ -251,7 +254,8 @@ func (t *target) removeRule() *cobra.Command {
 		Use:        "forget CLIENTS",
 		SuggestFor: []string{"remove", "delete", "rm"},
 		Short:      "Remove a rule about who may connect",
-		Long:       `Removes the rule for these clients, as "edgeproxy client rules" shows them.`,
+		Long: `Removes the rules for these clients, as "edgeproxy client rules" shows them: the
+lasting one and the one with an end.`,
 		Example: `  edgeproxy client forget 203.0.113.0/24
   edgeproxy client forget all --app admin`,
 		Args: checkArgs("the CLIENTS"), ValidArgsFunction: cobra.NoFileCompletions,

@@ -3,6 +3,7 @@ package clientrules
 import (
 	"context"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
@@ -24,7 +25,8 @@ func (r *Rules) List() []api.ClientRule {
 }
 
 func ruleView(r mesh.ClientRule) api.ClientRule {
-	v := api.ClientRule{ID: r.ID, Clients: r.Clients.String(), App: r.App, Action: "deny", By: r.Author}
+	v := api.ClientRule{ID: strings.TrimPrefix(r.ID, temporaryPrefix), Clients: r.Clients.String(), App: r.App, Action: "deny", By: r.Author}
+	v.Warnings = countryWarnings(r.Clients.Country)
 	if r.Allow {
 		v.Action = "allow"
 	}
@@ -37,7 +39,8 @@ func ruleView(r mesh.ClientRule) api.ClientRule {
 	return v
 }
 
-// Set writes a rule. It replaces one for the same clients and app.
+// Set writes a rule. It replaces those for the same clients and app, but a rule that ends never replaces a
+// lasting one. If that has the same action, Set returns it instead.
 func (r *Rules) Set(ctx context.Context, set api.ClientRule) (api.ClientRule, error) {
 	clients, err := mesh.ParseClients(set.Clients)
 	if err != nil {
@@ -49,26 +52,67 @@ func (r *Rules) Set(ctx context.Context, set api.ClientRule) (api.ClientRule, er
 	}
 	now := r.cfg.Now()
 	author, _ := history.AuthorOf(ctx)
-	row := []any{mesh.ClientRuleID(clients, set.App), clients.String(), nullIfEmpty(set.App), set.Action, nil, nullIfEmpty(author.Name), now.UnixMilli()}
+	id := mesh.ClientRuleID(clients, set.App)
+	columns := map[string]any{"clients": clients.String(), "app": nullIfEmpty(set.App), "action": set.Action,
+		"until_ms": nil, "author": nullIfEmpty(author.Name), "created_ms": now.UnixMilli()}
+	row := []any{id}
 	if set.For > 0 {
-		row[4] = now.Add(time.Duration(set.For) * time.Second).UnixMilli()
+		row[0], columns["until_ms"] = temporaryPrefix+id, now.Add(time.Duration(set.For)*time.Second).UnixMilli()
+	}
+	for _, name := range mesh.ClientRuleColumns[1:] {
+		row = append(row, columns[name])
 	}
 	rule, err := mesh.ParseClientRule(row)
 	if err != nil {
 		return api.ClientRule{}, err
 	}
-	columns := map[string]any{}
-	for i, name := range mesh.ClientRuleColumns[1:] {
-		columns[name] = row[i+1]
-	}
-	if err := r.cfg.Write(ctx, func(tx *sqlite.Tx) error { return tx.Put(sqlite.ClientRules, rule.ID, columns) }); err != nil {
+	var lasting *mesh.ClientRule
+	err = r.cfg.Write(ctx, func(tx *sqlite.Tx) (err error) {
+		lasting, err = put(tx, id, rule, columns)
+		return err
+	})
+	if err != nil {
 		return api.ClientRule{}, err
 	}
 	v := ruleView(rule)
+	switch {
+	case lasting != nil && lasting.Allow == rule.Allow:
+		rule, v = *lasting, ruleView(*lasting)
+		v.Warnings = append(v.Warnings, "a rule without an end says the same, and stays: "+Text(lasting))
+	case lasting != nil:
+		v.Warnings = append(v.Warnings, "when this rule ends, an earlier one applies again: "+Text(lasting))
+	}
+	if set.Clients == "sa" {
+		v.Warnings = append(v.Warnings, "SA is Saudi Arabia: for the region sa add a rule for each of its countries, such as BR and AR")
+	}
 	if !rule.Allow {
 		v.Connected = r.countDenied(ctx, rule.ID)
 	}
 	return v, nil
+}
+
+// put writes a rule for the clients and the app that id names. It returns the lasting rule that stays, if any.
+func put(tx *sqlite.Tx, id string, rule mesh.ClientRule, columns map[string]any) (*mesh.ClientRule, error) {
+	row, _, err := tx.Get(sqlite.ClientRules, id)
+	if err != nil {
+		return nil, err
+	}
+	old, invalid := mesh.ParseClientRule(row)
+	replaced := temporaryPrefix + id
+	switch {
+	case rule.Until.IsZero():
+	case invalid != nil || !old.Until.IsZero(): // none, or one with an end that an earlier version wrote
+		replaced = id
+	case old.Allow == rule.Allow:
+		_, err := tx.Delete(sqlite.ClientRules, replaced)
+		return &old, err
+	default:
+		return &old, tx.Put(sqlite.ClientRules, rule.ID, columns)
+	}
+	if _, err := tx.Delete(sqlite.ClientRules, replaced); err != nil {
+		return nil, err
+	}
+	return nil, tx.Put(sqlite.ClientRules, rule.ID, columns)
 }
 
 // countDenied returns the number of open connections that a rule would have denied.
@@ -83,11 +127,15 @@ func (r *Rules) countDenied(ctx context.Context, id string) int {
 	return len(denied)
 }
 
-// Delete deletes a rule. It returns api.ErrNotFound if there is none with this id.
+// Delete deletes the lasting and the temporary rule with this id. It returns api.ErrNotFound if there is neither.
 func (r *Rules) Delete(ctx context.Context, id string) error {
 	return r.cfg.Write(ctx, func(tx *sqlite.Tx) error {
-		found, err := tx.Delete(sqlite.ClientRules, id)
-		if err == nil && !found {
+		lasting, err := tx.Delete(sqlite.ClientRules, id)
+		if err != nil {
+			return err
+		}
+		temporary, err := tx.Delete(sqlite.ClientRules, temporaryPrefix+id)
+		if err == nil && !lasting && !temporary {
 			err = api.NotFound("rule", id)
 		}
 		return err

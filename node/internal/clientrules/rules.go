@@ -6,13 +6,17 @@
 //	rule, err := r.Set(ctx, api.ClientRule{Clients: "203.0.113.0/24", Action: "deny", For: 3600})
 //	r.Stop()
 //
-// Package proxy/access decides which rule applies to a client.
+// The same clients and app can have two rows: a lasting rule, and a temporary one whose id begins with
+// temporaryPrefix. The temporary one applies until it ends. As they are separate rows, it cannot erase the
+// lasting one, even at a POP that does not know of that yet. Package proxy/access decides
+// which rule applies to a client.
 package clientrules
 
 import (
 	"context"
 	"net/netip"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -25,6 +29,9 @@ import (
 
 // maxWait is the longest time between two checks for rules that have ended, because mesh time can change.
 const maxWait = time.Minute
+
+// temporaryPrefix begins the id of the row of a rule that ends. The API shows ids without it.
+const temporaryPrefix = "temporary "
 
 // Config configures Rules.
 type Config struct {
@@ -81,7 +88,7 @@ func (r *Rules) applyLocked() {
 		r.timer = nil
 	}
 	now := r.cfg.Now()
-	rules := access.New(r.known, now)
+	rules := access.New(inForce(r.known, now), now)
 	r.server.SetAccess(rules)
 	if r.stopped || !slices.ContainsFunc(r.known, func(rule mesh.ClientRule) bool { return !rule.Until.IsZero() }) {
 		return
@@ -91,6 +98,17 @@ func (r *Rules) applyLocked() {
 		wait = min(wait, next.Sub(now)+time.Millisecond)
 	}
 	r.timer = time.AfterFunc(wait, r.apply)
+}
+
+// inForce returns the rules without those that a temporary rule overrides now.
+func inForce(rules []mesh.ClientRule, now time.Time) []mesh.ClientRule {
+	overridden := map[string]bool{}
+	for _, rule := range rules {
+		if id, ok := strings.CutPrefix(rule.ID, temporaryPrefix); ok && now.Before(rule.Until) {
+			overridden[id] = true
+		}
+	}
+	return slices.DeleteFunc(slices.Clone(rules), func(rule mesh.ClientRule) bool { return overridden[rule.ID] })
 }
 
 // Stop ends the timer. It does nothing if r is nil.
