@@ -313,6 +313,8 @@ func (c *Client) responseError(code int, body []byte) error {
 		return &mesh.FieldError{Field: e.Field, Message: e.Error}
 	case code == http.StatusUnauthorized && c.token == "":
 		return remoteError{ErrToken, fmt.Sprintf("%s wants a token: set EDGEPROXY_API_TOKEN to the one that its edgeproxy was started with", c.Addr())}
+	case code == http.StatusUnauthorized && e.Field == "token":
+		return remoteError{ErrToken, fmt.Sprintf("%s refuses the token: %s", c.Addr(), e.Error)}
 	case code == http.StatusUnauthorized:
 		return remoteError{ErrToken, fmt.Sprintf("%s refuses the token: EDGEPROXY_API_TOKEN must be the one that its edgeproxy was started with", c.Addr())}
 	case code == http.StatusNotFound:

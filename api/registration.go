@@ -48,6 +48,10 @@ type Registration struct {
 	ProxyProtocol *string `json:"proxy_protocol,omitempty"` // off, v1 or v2; empty: as the service has it
 
 	Failing string `json:"failing,omitempty"` // why it cannot take connections; empty: it can
+
+	// OwnAppOnly is set by the server if the token is for one app. The registration must then not
+	// replace a backend of another app that has the same address.
+	OwnAppOnly bool `json:"-"`
 }
 
 // Columns returns the columns of the tables backends and backend_options that the registration
@@ -96,7 +100,7 @@ func (s *Server) register(w http.ResponseWriter, r *http.Request) {
 		s.respond(w, 0, nil, err)
 		return
 	}
-	set.Failing = PlainReason(set.Failing)
+	set.Failing, set.OwnAppOnly = PlainReason(set.Failing), agentApp(r.Context()) != ""
 	b, err := s.cfg.Registry.Register(r.Context(), set)
 	if err == nil {
 		s.log.Info().Str("backend", b.ID).Str("addr", b.Addr).Str("app", b.App).Msg("backend registered itself")

@@ -92,23 +92,31 @@ func (t Token) mayUse(route string) bool {
 // have none.
 type tokenKey struct{}
 
+// agentApp returns the only app that the request's token is for, or "" if it is not limited to one.
+func agentApp(ctx context.Context) string {
+	if t, _ := ctx.Value(tokenKey{}).(Token); t.Role == RoleAgent {
+		return t.App
+	}
+	return ""
+}
+
 // checkAgentApp returns an error if the request's token is for agents of another app than the
 // backend's, or if the backend's app cannot be read. app is the app that the request sets for the
 // backend, or nil.
 func (s *Server) checkAgentApp(ctx context.Context, id string, app *string) error {
-	t, _ := ctx.Value(tokenKey{}).(Token)
-	if t.Role != RoleAgent || t.App == "" {
+	own := agentApp(ctx)
+	if own == "" {
 		return nil
 	}
-	if app != nil && *app != t.App {
-		return forbiddenError(fmt.Sprintf("this token is for backends of the app %s, not of %q", t.App, *app))
+	if app != nil && *app != own {
+		return forbiddenError(fmt.Sprintf("this token is for backends of the app %s, not of %q", own, *app))
 	}
 	b, err := s.pop.Backend(ctx, id)
 	if errors.Is(err, ErrNotFound) {
 		return nil
 	}
-	if err == nil && b.App != t.App {
-		err = forbiddenError(fmt.Sprintf("this token is for backends of the app %s, and %s belongs to %q", t.App, id, b.App))
+	if err == nil && b.App != own {
+		err = forbiddenError(fmt.Sprintf("this token is for backends of the app %s, and %s belongs to %q", own, id, b.App))
 	}
 	return err
 }

@@ -2,7 +2,6 @@ package api
 
 import (
 	"context"
-	"crypto/subtle"
 	"crypto/tls"
 	"errors"
 	"fmt"
@@ -28,8 +27,9 @@ const (
 
 // Config configures a Server. The handler of a route panics if the field that it uses is nil.
 type Config struct {
-	// Token is a bearer token that permits everything. If it is empty, no request needs a token.
-	// The listener must then be on loopback, which package config ensures.
+	// Token is a bearer token that permits everything. If it is empty, no request needs a token,
+	// but one that has a token of the mesh is limited by it. The listener must then be on loopback,
+	// which package config ensures.
 	Token string
 	// Ready returns why the POP is not ready, or nothing if it is. It must not block.
 	Ready     func() (reasons []string)
@@ -188,13 +188,7 @@ func (s *Server) handler() http.Handler {
 	protected.HandleFunc("GET /debug/pprof/symbol", s.requireToken(pprof.Symbol))
 	protected.HandleFunc("GET /debug/pprof/trace", s.requireToken(pprof.Trace))
 
-	protectedHandler := jsonErrors(protected)
-	if s.cfg.Token != "" {
-		protectedHandler = s.authorize(protected, protectedHandler)
-	} else {
-		next := protectedHandler
-		protectedHandler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { next.ServeHTTP(w, withAuthor(r, "")) })
-	}
+	protectedHandler := s.authorize(protected, jsonErrors(protected))
 	crossOrigin := http.NewCrossOriginProtection()
 	crossOrigin.SetDenyHandler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		writeError(w, http.StatusForbidden, "", "refused: a browser sent this for another site ("+r.Header.Get("Origin")+")")
@@ -244,46 +238,6 @@ func isLoopback(hostport string) bool {
 	}
 	ip, err := netip.ParseAddr(strings.Trim(host, "[]"))
 	return err == nil && ip.Unmap().IsLoopback()
-}
-
-// authorize returns a handler that passes requests to next if their token permits the route: the
-// token of the settings permits all, a token of the mesh what its role permits. It rejects other
-// requests with status 401 or 403. routes is used only to find the pattern of a request's route.
-func (s *Server) authorize(routes *http.ServeMux, next http.Handler) http.Handler {
-	settingsHash := hashToken(s.cfg.Token) // all hashes have the same length, so the comparison does not reveal the token's
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		scheme, token, _ := strings.Cut(r.Header.Get("Authorization"), " ")
-		hash := hashToken(strings.TrimSpace(token))
-		isBearer := strings.EqualFold(scheme, "Bearer")
-		if isBearer {
-			s.warnPlaintextToken(r)
-		}
-		if isBearer && subtle.ConstantTimeCompare([]byte(hash), []byte(settingsHash)) == 1 {
-			next.ServeHTTP(w, withAuthor(r, ""))
-			return
-		}
-		findToken := func() (t Token, ok bool) {
-			if !isBearer || s.cfg.Tokens == nil {
-				return t, false
-			}
-			return s.cfg.Tokens.FindToken(hash)
-		}
-		_, route := routes.Handler(r)
-		switch t, ok := findToken(); {
-		case !ok:
-			w.Header().Set("WWW-Authenticate", `Bearer realm="edgeproxy"`)
-			writeError(w, http.StatusUnauthorized, "", "missing or wrong token: send Authorization: Bearer with the POP's EDGEPROXY_API_TOKEN")
-		case !t.mayUse(route):
-			writeError(w, http.StatusForbidden, "", fmt.Sprintf("the token %s has the role %s, which may not do this: use one with the role admin, or the POP's EDGEPROXY_API_TOKEN", t.Name, t.Role))
-		default:
-			ctx := context.WithValue(r.Context(), tokenKey{}, t)
-			ctx = context.WithValue(ctx, revokedKey{}, func() bool {
-				current, ok := findToken()
-				return !ok || !current.mayUse(route)
-			})
-			next.ServeHTTP(w, withAuthor(r.WithContext(ctx), t.Name))
-		}
-	})
 }
 
 // requireToken returns a handler for a profiling route that rejects all requests if no token is

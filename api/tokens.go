@@ -33,6 +33,9 @@ type Token struct {
 	Secret  string    `json:"token,omitempty"`  // only in the response to POST /api/v1/tokens
 }
 
+// secretPrefix begins the secret of every token of the mesh.
+const secretPrefix = "edgeproxy_"
+
 // revokedKey is the context key for a func() bool that reports whether the request's token has been
 // revoked since the request started. Requests with the token of the settings have none.
 type revokedKey struct{}
@@ -54,7 +57,7 @@ func (s *Server) addToken(w http.ResponseWriter, r *http.Request) {
 	if err == nil {
 		t.Created, t.Revoked = time.Time{}, time.Time{} // cannot be set by a request
 		t.Role = cmp.Or(t.Role, RoleRead)
-		t.Secret = "edgeproxy_" + strings.ToLower(rand.Text())
+		t.Secret = secretPrefix + strings.ToLower(rand.Text())
 		err = s.cfg.Tokens.AddToken(r.Context(), t, hashToken(t.Secret))
 	}
 	if err == nil {

@@ -59,6 +59,9 @@ func (r *Registry) Register(ctx context.Context, set api.Registration) error {
 		if newest := r.newestRegistrations(r.router.Snapshot())[b.Addr]; b.Addr != before.Addr || newest.Backend != id { // it is the newest there
 			registration["registered_ms"] = now.at.UnixMilli()
 		}
+		if set.OwnAppOnly && sharesAddr(r.router.Snapshot(), b) {
+			registration["registered_ms"] = nil // a registration without a time replaces no other one
+		}
 		if !exists && set.App == nil {
 			return &mesh.FieldError{Field: "app", Message: "is missing; name the app that the backend serves, \"\" for one of POPs that serve every backend"}
 		}
@@ -83,6 +86,16 @@ func (r *Registry) Register(ctx context.Context, set api.Registration) error {
 		return r.refreshSnapshot(ctx)
 	}
 	return nil
+}
+
+// sharesAddr reports whether a backend of another app has registered at the address of b.
+func sharesAddr(snap *mesh.Snapshot, b mesh.Backend) bool {
+	for other := range snap.All() {
+		if other.Addr == b.Addr && other.App != b.App && other.Registration != nil {
+			return true
+		}
+	}
+	return false
 }
 
 // Unregister deletes a registered backend if it has the address at, or any address if at is the zero

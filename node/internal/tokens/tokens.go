@@ -101,6 +101,16 @@ func (a *Tokens) FindToken(hash string) (api.Token, bool) {
 	return viewToken(all[i]), true
 }
 
+// InvalidReason returns why the token with this hash is not valid, or "" if it is valid or unknown.
+func (a *Tokens) InvalidReason(hash string) string {
+	for _, t := range a.router.Snapshot().Tokens {
+		if t.Hash == hash && !t.Revoked.IsZero() {
+			return fmt.Sprintf("the token %s was revoked at %s UTC", t.Name, t.Revoked.UTC().Format(time.DateTime))
+		}
+	}
+	return ""
+}
+
 // nullIfEmpty returns s, or nil for NULL if it is empty.
 func nullIfEmpty(s string) any {
 	if s == "" {

@@ -1,0 +1,96 @@
+package api
+
+import (
+	"context"
+	"crypto/subtle"
+	"fmt"
+	"net/http"
+	"regexp"
+	"strings"
+)
+
+// tokenRecords is implemented by Tokens that also know the tokens that are no longer valid.
+type tokenRecords interface {
+	// InvalidReason returns why the token with this hash is not valid, or "" if it is valid or unknown.
+	InvalidReason(hash string) string
+}
+
+// madeByMesh matches the secrets that addToken makes.
+var madeByMesh = regexp.MustCompile(`^` + secretPrefix + `[a-z2-7]{26,}$`)
+
+// authorize returns a handler that passes requests to next if their token permits the route: the
+// token of the settings permits all, a token of the mesh what its role permits. If the settings
+// have no token, it also passes requests without a token of the mesh. It rejects the others with
+// status 401 or 403. routes is used only to find the pattern of a request's route.
+func (s *Server) authorize(routes *http.ServeMux, next http.Handler) http.Handler {
+	settingsHash := hashToken(s.cfg.Token) // all hashes have the same length, so the comparison does not reveal the token's
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		secret := bearerToken(r)
+		if secret != "" {
+			s.warnPlaintextToken(r)
+		}
+		hash := hashToken(secret)
+		t, valid := s.findToken(hash)
+		reason := ""
+		if !valid {
+			reason = s.invalidReason(secret, hash)
+		}
+		_, route := routes.Handler(r)
+		switch {
+		case subtle.ConstantTimeCompare([]byte(hash), []byte(settingsHash)) == 1, s.cfg.Token == "" && !valid && reason == "":
+			next.ServeHTTP(w, withAuthor(r, ""))
+		case !valid:
+			writeUnauthorized(w, reason)
+		case !t.mayUse(route):
+			writeError(w, http.StatusForbidden, "", fmt.Sprintf("the token %s has the role %s, which may not do this: use one with the role admin, or the POP's EDGEPROXY_API_TOKEN", t.Name, t.Role))
+		default:
+			ctx := context.WithValue(r.Context(), tokenKey{}, t)
+			ctx = context.WithValue(ctx, revokedKey{}, func() bool {
+				current, valid := s.findToken(hash)
+				return !valid || !current.mayUse(route)
+			})
+			next.ServeHTTP(w, withAuthor(r.WithContext(ctx), t.Name))
+		}
+	})
+}
+
+// bearerToken returns the bearer token of a request, or "" if it has none.
+func bearerToken(r *http.Request) string {
+	scheme, token, _ := strings.Cut(r.Header.Get("Authorization"), " ")
+	if !strings.EqualFold(scheme, "Bearer") {
+		return ""
+	}
+	return strings.TrimSpace(token)
+}
+
+// findToken returns the valid token of the mesh that has this hash. The empty secret is never one.
+func (s *Server) findToken(hash string) (Token, bool) {
+	if s.cfg.Tokens == nil || hash == hashToken("") {
+		return Token{}, false
+	}
+	return s.cfg.Tokens.FindToken(hash)
+}
+
+// invalidReason returns why a secret is not valid, or "" if nothing shows that it was a token of a mesh. Its
+// form counts too, because the mesh forgets a revoked token when its name is used again.
+func (s *Server) invalidReason(secret, hash string) string {
+	if records, ok := s.cfg.Tokens.(tokenRecords); ok {
+		if reason := records.InvalidReason(hash); reason != "" {
+			return reason
+		}
+	}
+	if madeByMesh.MatchString(secret) {
+		return "this POP does not know the token: it was replaced, is of another mesh, or has not arrived yet"
+	}
+	return ""
+}
+
+// writeUnauthorized answers with status 401. If there is a reason, it is sent for the field "token".
+func writeUnauthorized(w http.ResponseWriter, reason string) {
+	w.Header().Set("WWW-Authenticate", `Bearer realm="edgeproxy"`)
+	if reason != "" {
+		writeError(w, http.StatusUnauthorized, "token", reason+`; "edgeproxy token add" makes a new one`)
+		return
+	}
+	writeError(w, http.StatusUnauthorized, "", "missing or wrong token: send Authorization: Bearer with the POP's EDGEPROXY_API_TOKEN")
+}

@@ -1,0 +1,84 @@
+package clustertests
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
+)
+
+// addToken makes a token at a POP and returns its secret.
+func addToken(t *testing.T, p *harness.POP, args ...string) string {
+	t.Helper()
+	return strings.TrimSpace(p.MustRun(t, append([]string{"token", "add"}, args...)...))
+}
+
+// checkAnswer sends a request with a token. It returns an error unless the answer has this status and text.
+func checkAnswer(t *testing.T, p *harness.POP, token, request, body string, code int, text string) error {
+	t.Helper()
+	defer func(own string) { p.Token = own }(p.Token)
+	p.Token = token
+	method, path, _ := strings.Cut(request, " ")
+	if got := p.MustRequest(t, method, path, body); got.Code != code || !strings.Contains(got.Body, text) {
+		return fmt.Errorf("%s at %s: %+v, want %d and %q", request, p.Node, got, code, text)
+	}
+	return nil
+}
+
+// TestTokensWithoutAPIToken: a POP that needs no token still limits a request by the token that it has.
+func TestTokensWithoutAPIToken(t *testing.T) {
+	t.Parallel()
+	p := harness.NewPOP(t)
+	p.Start(t)
+	reader, revoked, replaced := addToken(t, p, "grafana"), addToken(t, p, "ben", "--role", "admin"), addToken(t, p, "ci", "--role", "admin")
+	p.MustRun(t, "token", "revoke", "ben")
+	p.MustRun(t, "token", "revoke", "ci")
+	admin := addToken(t, p, "ci", "--role", "admin")
+	const request, rule = "POST /api/v1/client-rules", `{"clients":"192.0.2.0/24","action":"deny"}`
+	for _, err := range []error{
+		checkAnswer(t, p, reader, "GET /api/v1/status", "", 200, ""),
+		checkAnswer(t, p, reader, request, rule, 403, "role read"),
+		checkAnswer(t, p, revoked, request, rule, 401, "the token ben was revoked at"),
+		checkAnswer(t, p, replaced, request, rule, 401, "it was replaced"),
+		checkAnswer(t, p, admin, request, rule, 201, `"by":"ci"`),
+		checkAnswer(t, p, "", request, rule, 201, ""),
+		checkAnswer(t, p, "the-api-token-of-another-pop", request, rule, 201, ""),
+	} {
+		if err != nil {
+			t.Error(err)
+		}
+	}
+	if code, _, errs := p.Run(t, "status", "--token", revoked); code != 1 || !strings.Contains(errs, "ben was revoked") {
+		t.Errorf("the command exits with %d: %s", code, errs)
+	}
+}
+
+// TestAgentTokenLeavesOtherApps: a registration replaces the backend at its address only if its token is
+// for that backend's app.
+func TestAgentTokenLeavesOtherApps(t *testing.T) {
+	t.Parallel()
+	p := harness.NewPOP(t, harness.NoHealthChecks)
+	p.Start(t)
+	tokens := map[string]string{}
+	for _, app := range []string{"queue", "shop"} {
+		tokens[app] = addToken(t, p, app, "--role", "agent", "--app", app)
+	}
+	register := func(id, app, addr string) {
+		t.Helper()
+		body := fmt.Sprintf(`{"id":%q,"app":%q,"region":"eu","addr":%q}`, id, app, addr)
+		if err := checkAnswer(t, p, tokens[app], "POST /api/v1/register", body, 201, ""); err != nil {
+			t.Fatal(err)
+		}
+	}
+	register("queue-1", "queue", "192.0.2.1:5672")
+	register("shop-old", "shop", "192.0.2.2:80")
+	register("shop-moved", "shop", "192.0.2.3:80")
+	register("shop-moved", "shop", "192.0.2.1:5672")
+	register("shop-new", "shop", "192.0.2.2:80")
+	harness.WaitForStateOnAll(t, harness.WaitTimeout, []*harness.POP{p}, "shop-old", "expired")
+	if b, err := harness.GetJSON[api.Backend](p, "backends/queue-1"); err != nil || b.State != "up" {
+		t.Errorf("the backend of the other app: %+v, %v", b, err)
+	}
+}
