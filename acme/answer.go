@@ -4,8 +4,10 @@ import (
 	"crypto/tls"
 	"net"
 	"net/http"
+	"slices"
 	"strings"
 
+	"github.com/edgeproxy/edgeproxy/internal/listenaddr"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/mholt/acmez/v3"
 	"github.com/mholt/acmez/v3/acme"
@@ -57,7 +59,8 @@ func (m *Manager) currentAnswers() *answers {
 
 const challengePath = "/.well-known/acme-challenge/"
 
-// ServeHTTP answers the checks of authorities at port 80. It redirects all other requests to https.
+// ServeHTTP answers the checks of authorities at port 80. It redirects all other requests to HTTPS, at the
+// port of the host's service.
 func (m *Manager) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if token, ok := strings.CutPrefix(r.URL.Path, challengePath); ok {
 		if proof := m.currentAnswers().http[token]; proof != "" {
@@ -73,11 +76,16 @@ func (m *Manager) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		host = name
 	}
 	if host == "" || strings.ContainsAny(host, "/\\@?# ") {
-		http.Error(w, "which host?", http.StatusBadRequest)
+		http.Error(w, "the request has no valid Host header", http.StatusBadRequest)
 		return
 	}
 	if strings.Contains(host, ":") && !strings.HasPrefix(host, "[") {
 		host = "[" + host + "]"
+	}
+	if p, _ := m.mesh.Picture(); p.Snapshot != nil {
+		if port := httpsPort(p.Snapshot.Services, host); port != defaultHTTPSPort {
+			host += ":" + port
+		}
 	}
 	w.Header().Set("Connection", "close")
 	status := http.StatusPermanentRedirect
@@ -85,4 +93,34 @@ func (m *Manager) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		status = http.StatusMovedPermanently
 	}
 	http.Redirect(w, r, "https://"+host+r.URL.RequestURI(), status)
+}
+
+const defaultHTTPSPort = "443"
+
+// httpsPort returns the port at which clients reach a host by TLS. That is 443 if a service has the host or
+// its wildcard there, or if no service has the host. Otherwise it is the first port of the service that
+// names the host most exactly.
+func httpsPort(services []mesh.Service, host string) string {
+	host = strings.ToLower(strings.TrimSuffix(host, "."))
+	_, parent, _ := strings.Cut(host, ".")
+	ports := slices.Concat(tlsPorts(services, host), tlsPorts(services, "*."+parent))
+	if len(ports) == 0 {
+		ports = tlsPorts(services, "*")
+	}
+	if len(ports) == 0 || slices.Contains(ports, defaultHTTPSPort) {
+		return defaultHTTPSPort
+	}
+	return ports[0]
+}
+
+// tlsPorts returns the ports of the services with TLS that have this name or pattern.
+func tlsPorts(services []mesh.Service, pattern string) (ports []string) {
+	for i := range services {
+		if s := &services[i]; s.Mode.TLS() && slices.Contains(s.SNI, pattern) {
+			for _, addr := range s.Listen {
+				ports = append(ports, listenaddr.Port(addr))
+			}
+		}
+	}
+	return ports
 }

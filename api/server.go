@@ -50,6 +50,9 @@ type Config struct {
 	Tokens Tokens
 	// Page serves the web page: GET / for browsers, and everything below /page/. nil: no web page.
 	Page http.Handler
+	// MaxConnections limits the open connections. A new one replaces the one that has waited longest
+	// for a request. 0: no limit.
+	MaxConnections int
 }
 
 // Server is the HTTP server of the admin API.
@@ -78,6 +81,7 @@ func New(cfg Config, pop POP, logger zerolog.Logger) *Server {
 		IdleTimeout:       idleTimeout,
 		MaxHeaderBytes:    64 << 10,
 		ConnContext:       withConn,
+		ConnState:         newConnectionLimit(cfg.MaxConnections).onStateChange,
 		ErrorLog:          log.New(debugWriter{logger}, "", 0),
 	}
 	return s

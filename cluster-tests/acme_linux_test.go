@@ -40,7 +40,7 @@ func TestOrderedCertificate(t *testing.T) {
 		t.Fatal(err)
 	}
 	answer.Body.Close()
-	if to := answer.Header.Get("Location"); answer.StatusCode != http.StatusMovedPermanently || to != "https://www.example.com/a?b=c" {
+	if to := answer.Header.Get("Location"); answer.StatusCode != http.StatusMovedPermanently || to != "https://www.example.com"+addr[strings.LastIndex(addr, ":"):]+"/a?b=c" {
 		t.Errorf("%s leads to %q", answer.Status, to)
 	}
 

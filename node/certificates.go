@@ -29,10 +29,14 @@ func (n *Node) orderCertificates(ctx context.Context) {
 	if m == nil {
 		return // a read-only database
 	}
-	server := &certificates.HTTPServer{Addr: n.cfg.HTTPAddr, DefaultListener: n.addrs.Listen, Router: n.router}
-	if n.cfg.HTTPAddr == config.Off {
-		server.Addr = ""
-	}
 	cfg := acme.Config{Node: n.installation.Node, Email: n.cfg.ACMEEmail, Directory: n.cfg.ACMEDirectory, Version: n.opts.Version}
-	n.certs.Order(ctx, cfg, acmeMesh{n, server}, m.Key(), server, n.log)
+	n.certs.Order(ctx, cfg, acmeMesh{n, n.httpServer}, m.Key(), n.httpServer, n.log)
+}
+
+// httpAddr returns the address for plain HTTP, or "" if this POP must not listen there.
+func (n *Node) httpAddr() string {
+	if n.cfg.HTTPAddr == config.Off || n.db.Store().ReadOnly() { // a read-only POP takes no part in orders
+		return ""
+	}
+	return n.cfg.HTTPAddr
 }

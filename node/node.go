@@ -120,6 +120,7 @@ type Node struct {
 	listeners        *listeners.Listeners
 	serviceListeners atomic.Int64 // number of service listeners
 	certs            *certificates.Certificates
+	httpServer       *certificates.HTTPServer
 	losses           *losses.Monitor
 	warnings         *warnings.Warnings
 	watchdog         *watchdog.Watchdog

@@ -13,6 +13,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/internal/atomicfile"
 	"github.com/edgeproxy/edgeproxy/node/internal/admin"
 	"github.com/edgeproxy/edgeproxy/node/internal/losses"
+	"github.com/edgeproxy/edgeproxy/node/internal/settings"
 	"github.com/edgeproxy/edgeproxy/webpage"
 	"golang.org/x/sync/errgroup"
 )
@@ -174,6 +175,7 @@ func (n *Node) serveClients(ctx context.Context) error {
 
 func (n *Node) serveAPI(ctx context.Context) error {
 	cfg := api.Config{Token: string(n.cfg.APIToken), Ready: n.readiness.NotReady, Metrics: n.metrics(), Mesh: n, FrontDoor: n, Watches: n.eventFeed, Queries: n, Registry: n, Recent: n, History: n, Clients: n, Certificate: n.certs.ForAPI, Tokens: n, Page: webpage.Handler()}
+	cfg.MaxConnections = settings.APIConnections()
 	return api.New(cfg, n, n.log.With().Str("component", "api").Logger()).Serve(ctx, n.sockets.API)
 }
 

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/node/internal/admin"
+	"github.com/edgeproxy/edgeproxy/node/internal/certificates"
 	"github.com/edgeproxy/edgeproxy/node/internal/clientrules"
 	"github.com/edgeproxy/edgeproxy/node/internal/connections"
 	"github.com/edgeproxy/edgeproxy/node/internal/datalayer"
@@ -189,8 +190,10 @@ func (n *Node) openSockets(ctx context.Context) error {
 // buildListeners creates the listeners of the services. They open when the POP begins to serve.
 func (n *Node) buildListeners(context.Context) error {
 	cfg := n.cfg
+	n.httpServer = certificates.NewHTTPServer(n.router)
 	n.listeners = listeners.New(listeners.Config{
 		Node: n.installation.Node, App: cfg.App, Inherited: n.sockets.Services, Certificates: n.certs.Store, CertDir: cfg.CertDir,
+		HTTPAddr: n.httpAddr(), HTTP: n.httpServer,
 		OnResize: func(count int) {
 			n.serviceListeners.Store(int64(count))
 			n.configure()

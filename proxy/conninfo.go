@@ -86,6 +86,9 @@ func (c *connInfo) admit() end {
 	if c.admission, verdict = c.server.guard.Admit(c.peer.Addr(), c.started); verdict == guard.Admitted {
 		return endOpen
 	}
+	if verdict == guard.Denied && c.service.admitsDenied() {
+		return endOpen
+	}
 	why := [...]end{guard.Denied: endDenied, guard.TooMany: endTooMany, guard.TooFast: endTooFast}[verdict]
 	c.server.sampledLog.Warn().Stringer("client", c.peer).Stringer("end", why).Msg("connection refused")
 	return why
@@ -95,7 +98,7 @@ func (c *connInfo) admit() end {
 // or the rules that all POPs share deny the client.
 func (c *connInfo) enterService() end {
 	if rules := c.server.access.Load(); rules != nil {
-		if r := rules.Find(c.peer.Addr(), c.service.App, c.server.countryOf); r != nil && !r.Allow {
+		if r := rules.Find(c.peer.Addr(), c.service.App, c.server.countryOf); r != nil && !r.Allow && !c.service.admitsDenied() {
 			c.server.sampledLog.Warn().Stringer("client", c.peer).Str("rule", r.ID).Stringer("end", endDenied).Msg("connection refused")
 			return endDenied
 		}

@@ -85,6 +85,10 @@ func (c *session) serve(routes *routes, pre *preread, settings *Settings) {
 // begin chooses a backend and relays. received holds the bytes that were read from the client
 // already.
 func (c *session) begin(received []byte, settings *Settings) {
+	if c.service.handler != nil {
+		c.runHandler(received)
+		return
+	}
 	if c.service.tls != nil {
 		if why := c.terminate(received, settings.HeaderTimeout); why != endOpen {
 			c.refuse(why)

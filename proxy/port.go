@@ -88,6 +88,7 @@ func (s *Server) Set(p *Port, services ...mesh.Service) {
 type service struct {
 	mesh.Service
 	tls         *tls.Config // for mode TLSTerminate, otherwise nil
+	handler     Handler     // serves the clients in the place of backends; usually nil
 	noListener  bool        // stands for every app without a listener of its own
 	connections *atomic.Int64
 }

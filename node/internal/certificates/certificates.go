@@ -16,7 +16,6 @@ import (
 	"fmt"
 	"os"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -59,17 +58,14 @@ func (c *Certificates) TrustAuthority(file string) error {
 	return nil
 }
 
-// Order orders the certificates of services that want it, and runs the HTTP server that they need, until
-// ctx ends.
+// Order orders the certificates of services that want it, until ctx ends. It gives server its handler.
 func (c *Certificates) Order(ctx context.Context, cfg acme.Config, m acme.Mesh, own acme.Identity, server *HTTPServer, log zerolog.Logger) {
 	log = log.With().Str("component", "acme").Logger()
 	cfg.Authority = c.authority
 	manager := acme.New(cfg, m, own, c.Store, log)
 	c.manager.Store(manager)
-	var all sync.WaitGroup
-	all.Go(func() { server.run(ctx, manager, log) })
+	server.SetHandler(manager)
 	_ = manager.Run(ctx) // returns only when ctx ends
-	all.Wait()
 }
 
 // ChallengeCertificate implements proxy.ChallengeCertificates.

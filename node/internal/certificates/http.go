@@ -2,101 +2,92 @@ package certificates
 
 import (
 	"context"
-	"errors"
 	"net"
 	"net/http"
 	"slices"
+	"sync"
 	"sync/atomic"
-	"syscall"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/listenaddr"
-	"github.com/edgeproxy/edgeproxy/internal/ticks"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
-	"github.com/rs/zerolog"
-	"golang.org/x/sys/unix"
 )
 
-// httpInterval is the time between two tries to listen for HTTP.
-const httpInterval = time.Second
+// Limits for a request at port 80.
+const (
+	httpTimeout    = 10 * time.Second // for reading it, and for writing the response
+	maxHeaderBytes = 16 << 10
+)
 
-// HTTPServer redirects clients from http to https, and answers an authority that checks names by HTTP. It
-// listens while a service has a certificate from an authority.
+// HTTPServer answers plain HTTP at port 80, one request for each connection. Package listeners opens
+// the port, and the proxy accepts its connections. It implements listeners.HTTPServer.
 type HTTPServer struct {
-	Addr            string // host:port, or "" if there must be no such server
-	DefaultListener string // address of the default listener, or ""
-	Router          *route.Router
-	listening       atomic.Bool
+	router     *route.Router
+	server     *http.Server
+	hasHandler chan struct{} // closed by SetHandler
+	listening  atomic.Bool
 }
 
-// Listening reports whether the server answers.
+// NewHTTPServer returns a server whose clients wait until SetHandler is called.
+func NewHTTPServer(router *route.Router) *HTTPServer {
+	server := &http.Server{ReadTimeout: httpTimeout, WriteTimeout: httpTimeout, MaxHeaderBytes: maxHeaderBytes}
+	server.SetKeepAlivesEnabled(false)
+	return &HTTPServer{router: router, server: server, hasHandler: make(chan struct{})}
+}
+
+// SetHandler sets the handler for all requests. Call it once.
+func (h *HTTPServer) SetHandler(handler http.Handler) {
+	h.server.Handler = handler
+	close(h.hasHandler)
+}
+
+// Listening reports whether the port is open.
 func (h *HTTPServer) Listening() bool { return h.listening.Load() }
 
-// run answers requests with handler until ctx ends.
-func (h *HTTPServer) run(ctx context.Context, handler http.Handler, log zerolog.Logger) {
-	if h.Addr == "" {
+// SetListening implements listeners.HTTPServer.
+func (h *HTTPServer) SetListening(open bool) { h.listening.Store(open) }
+
+// AdmitsDenied implements proxy.Handler. It reports whether an authority is checking a name: its
+// addresses are unknown, so an allow list would prevent every renewal.
+func (h *HTTPServer) AdmitsDenied() bool {
+	return slices.ContainsFunc(h.router.Snapshot().Certs, func(c mesh.Cert) bool { return len(c.Challenges) > 0 })
+}
+
+// ServeConn implements proxy.Handler.
+func (h *HTTPServer) ServeConn(ctx context.Context, conn net.Conn) {
+	select {
+	case <-h.hasHandler:
+	case <-ctx.Done():
 		return
 	}
-	every := ticks.NewTicker(httpInterval)
-	defer every.Stop()
-	var server *http.Server
-	stop := func() {
-		if server != nil {
-			_ = server.Close()
-			server = nil
-			h.listening.Store(false)
-		}
-	}
-	defer stop()
-	failed := false
-	for {
-		switch wanted := h.isNeeded(h.Router.Snapshot()); {
-		case !wanted:
-			stop()
-		case server == nil:
-			ln, err := (&net.ListenConfig{Control: shareAddress}).Listen(ctx, "tcp", h.Addr)
-			if err != nil && !failed && ctx.Err() == nil {
-				log.Warn().Err(err).Msg("nobody is led from http to https here, and a certificate authority must check the names at port 443")
-			}
-			if failed = err != nil; !failed {
-				server = &http.Server{Handler: handler, ReadHeaderTimeout: 10 * time.Second, ReadTimeout: 10 * time.Second, WriteTimeout: 10 * time.Second, MaxHeaderBytes: 16 << 10}
-				go func(s *http.Server) { _ = s.Serve(ln) }(server) // until stop
-				h.listening.Store(true)
-				log.Info().Stringer("addr", ln.Addr()).Msg("leading clients from http to https")
-			}
-		}
-		select {
-		case <-ctx.Done():
-			return
-		case <-every.C:
-		}
-	}
+	served, done := context.WithCancel(ctx)
+	defer done()
+	_ = h.server.Serve(&oneConnListener{conn: notifyingConn{conn, done}}) // returns at its second Accept
+	<-served.Done()
 }
 
-// isNeeded reports whether a service has a certificate from an authority, and Addr is not the address of a
-// service or of the default listener: they would share it.
-func (h *HTTPServer) isNeeded(snap *mesh.Snapshot) bool {
-	taken := func(addr string) bool { return addr != "" && listenaddr.Overlap(addr, h.Addr) }
-	if taken(h.DefaultListener) {
-		return false
-	}
-	wanted := false
-	for i := range snap.Services {
-		s := &snap.Services[i]
-		if slices.ContainsFunc(s.Listen, taken) {
-			return false
-		}
-		wanted = wanted || s.Cert == mesh.SourceACME && s.Mode == mesh.TLSTerminate && len(s.Listen) > 0
-	}
-	return wanted
+// oneConnListener is a listener with one connection, because http.Server takes nothing else.
+type oneConnListener struct {
+	conn     net.Conn
+	accepted sync.Once
 }
 
-// shareAddress sets SO_REUSEPORT, so that the process that takes over can listen before this one ends.
-func shareAddress(_, _ string, conn syscall.RawConn) error {
-	var failed error
-	err := conn.Control(func(fd uintptr) {
-		failed = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_REUSEPORT, 1)
-	})
-	return errors.Join(err, failed)
+func (l *oneConnListener) Accept() (conn net.Conn, err error) {
+	err = net.ErrClosed
+	l.accepted.Do(func() { conn, err = l.conn, nil })
+	return conn, err
+}
+
+func (l *oneConnListener) Addr() net.Addr { return l.conn.LocalAddr() }
+func (l *oneConnListener) Close() error   { return nil }
+
+// notifyingConn is a connection that calls onClose when it is closed.
+type notifyingConn struct {
+	net.Conn
+	onClose func()
+}
+
+func (c notifyingConn) Close() error {
+	defer c.onClose()
+	return c.Conn.Close()
 }

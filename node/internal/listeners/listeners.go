@@ -13,7 +13,8 @@
 //	          └─ not bound: a fault, reported to all POPs; tried again
 //
 // The default listener is not among them, because the caller serves it, but its app has the settings
-// in the app's row. During an upgrade Freeze returns the sockets for the next process.
+// in the app's row. The address for plain HTTP (port 80) is among them while a service has an ordered
+// certificate. During an upgrade Freeze returns the sockets for the next process.
 //
 // The plan of the addresses is a pure function of the rows: PlanFaults and Conflict return its faults
 // before a row is written.
@@ -54,6 +55,9 @@ type Config struct {
 	Certificates Certificates
 	CertDir      string // setting cert_dir, for messages
 
+	HTTPAddr string // setting http_addr; "" if it is off
+	HTTP     HTTPServer
+
 	OnResize func(n int) // called with the number of listeners when it changes
 }
 
@@ -81,6 +85,7 @@ type Listeners struct {
 	open         map[string]*listener
 	closing      map[*listener]string // addresses that are being closed
 	broken       map[string]error     // errors of addresses that stopped serving and were not tried again yet
+	httpInUseAt  time.Time            // when another program last had the address for HTTP
 	plannedFrom  *mesh.Snapshot       // snapshot that plan was made from
 	plan         []plannedListener
 	planFaults   faultList    // faults in the plan
@@ -197,21 +202,25 @@ func (l *Listeners) reconcile() {
 	if changed {
 		l.plannedFrom = snap
 		l.plan, l.planFaults = planListeners(snap.Services, l.reserved)
+		l.planHTTPLocked(snap)
 		l.affinity.SetAppTTLs(appTTLs(snap.Services))
 		l.configureDefault(snap)
 		l.closeUnplannedLocked()
 	}
 	faults := faultList{slices.Clone(l.planFaults.all), l.planFaults.more}
+	servesHTTP := false
 	for _, p := range l.plan {
 		open := l.open[p.addr]
 		switch {
 		case open != nil && changed:
-			l.server.Set(open.port, p.services...)
+			l.configurePort(open.port, p)
 		case open == nil && !l.openLocked(p, &faults):
 			continue
 		}
 		l.addMissingCertificates(snap, p, &faults)
+		servesHTTP = servesHTTP || p.http
 	}
+	l.cfg.HTTP.SetListening(servesHTTP)
 	for _, lns := range l.inherited { // of services that have been removed
 		for _, ln := range lns {
 			ln.Close()
@@ -278,18 +287,21 @@ func (l *Listeners) openLocked(p plannedListener, faults *faultList) bool {
 	delete(l.broken, p.addr)
 	if err == nil && len(lns) == 0 {
 		var ln *net.TCPListener
-		if ln, err = proxy.Listen(l.serveCtx, p.addr); err == nil {
+		if ln, err = l.listenLocked(p); err == nil {
 			lns = []*net.TCPListener{ln}
 		}
 	}
 	if err != nil {
+		if p.http {
+			faults.addHTTP(p.addr, listenErrorText(err))
+		}
 		for _, s := range p.services {
 			faults.add(s.App, p.addr, listenErrorText(err))
 		}
 		return false
 	}
 	entry := &listener{ln: lns[0], port: proxy.NewPort()}
-	l.server.Set(entry.port, p.services...)
+	l.configurePort(entry.port, p)
 	l.open[p.addr] = entry
 	serveCtx := l.serveCtx
 	l.serving.Go(func() {
@@ -303,8 +315,21 @@ func (l *Listeners) openLocked(p plannedListener, faults *faultList) bool {
 		}
 		l.markClosed(entry)
 	})
-	l.log.Info().Str("listen", p.addr).Str("app", p.services[0].App).Str("mode", string(p.services[0].Mode)).Msg("listening for a service")
+	if p.http {
+		l.log.Info().Stringer("addr", entry.ln.Addr()).Msg("redirecting clients from HTTP to HTTPS")
+	} else {
+		l.log.Info().Str("listen", p.addr).Str("app", p.services[0].App).Str("mode", string(p.services[0].Mode)).Msg("listening for a service")
+	}
 	return true
+}
+
+// configurePort makes a port serve new connections as planned.
+func (l *Listeners) configurePort(port *proxy.Port, p plannedListener) {
+	if p.http {
+		l.server.SetHandler(port, l.cfg.HTTP)
+	} else {
+		l.server.Set(port, p.services...)
+	}
 }
 
 // serveEnded removes a listener that is not served any more. An error becomes a fault

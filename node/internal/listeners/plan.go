@@ -20,6 +20,7 @@ const (
 // plannedListener is one address with the services that listen there.
 type plannedListener struct {
 	addr     string
+	http     bool // the address for plain HTTP, which has no services
 	services []mesh.Service
 	names    map[string]string // server names of TLS clients, with the app that has them
 }

@@ -9,19 +9,28 @@ import (
 // maxConnections returns the maximum number of open client connections: the configured
 // number (0: no limit), but not more than the file descriptors of this process allow. Each
 // connection needs two. Some are reserved for the services' listeners, the API, the database
-// and everything else that must work when clients use the rest. Go raises the soft limit to
-// the hard one at start.
+// and everything else that must work when clients use the rest.
 func maxConnections(configured, listeners int) int {
-	var limit syscall.Rlimit
-	if syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit) != nil {
-		return configured
-	}
-	total := min(uint64(limit.Cur), 1<<30)
+	total := descriptors()
 	const perWorker = 4 // a listener, two epoll descriptors and the descriptor that wakes it
-	reserve := min(512+uint64(listeners*(1+perWorker*proxy.Workers())), total/4)
-	available := int(max((total-reserve)/2, 1))
+	reserve := min(512+APIConnections()+listeners*(1+perWorker*proxy.Workers()), total/4)
+	available := max((total-reserve)/2, 1)
 	if configured > 0 && configured < available {
 		return configured
 	}
 	return available
+}
+
+// APIConnections returns the maximum number of open connections to the API.
+func APIConnections() int { return min(descriptors()/8, 4096) }
+
+// descriptors returns how many file descriptors this process may have. Go raises the soft limit to
+// the hard one at start.
+func descriptors() int {
+	const unlimited = 1 << 30
+	var limit syscall.Rlimit
+	if syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit) != nil {
+		return unlimited
+	}
+	return int(min(uint64(limit.Cur), unlimited))
 }
