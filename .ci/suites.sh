@@ -93,6 +93,7 @@ heavy_suites='
 4 overlay             220  wg
 5 properties           60  crdt
 5 fuzzing             420
+6 life_cycle          330  acme node proxy tunnel
 '
 
 # time_limit is the number of seconds in which a run should end.
@@ -181,6 +182,11 @@ services_and_names() {
 	EDGEPROXY_TEST=netns,long retest -timeout=15m '-run=^(TestService.*|TestManyApps.*|TestHello.*|TestSlowHello|TestOpenSSL|TestTerminate.*|TestDrainOfTLS|TestUpgradeOfServices|TestManyAgents|TestAllowedLoopsEnd|TestRegistrationOutlivesItsPOP|TestSlowWatchers|TestRegistrationsEnd|TestWhoIsCutOffDeletesNothing|TestWatcherCutAndResumed|TestQueryAttacks|TestCertificatesReplaced|TestOrderedCertificatesOfAMesh|TestNamesChangeUnderLoad)$' ./cluster-tests
 	EDGEPROXY_TEST=long retest '-run=^TestDNSFollowsTheMesh$' ./cluster-tests # alone: half of its answers in 100 ms
 	EDGEPROXY_TEST=soak retest '-run=^TestDNSLoad$' ./cluster-tests -minutes=1
+}
+
+# life_cycle plays all groups of events. Each takes at most six minutes.
+life_cycle() {
+	EDGEPROXY_TEST=netns isolated retest -timeout=20m '-run=^TestLifeCycle$' ./cluster-tests/lifecycle
 }
 
 namespaces() {

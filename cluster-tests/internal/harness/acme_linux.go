@@ -36,6 +36,7 @@ type CertAuthority struct {
 	pops       []netip.Addr
 	dnsQueries atomic.Int64 // DNS queries for an address
 	TXT        func(name string) []string
+	A          func(name string) []netip.Addr // the addresses of a name; nil: those of the POPs
 }
 
 func StartCertAuthority(t *testing.T, host string, httpPort, tlsPort int, pops ...netip.Addr) *CertAuthority {
@@ -97,7 +98,14 @@ func (a *CertAuthority) startDNS(t *testing.T) string {
 		name := q.Question[0].Name
 		switch q.Question[0].Qtype {
 		case dns.TypeA:
-			addr := a.pops[int(a.dnsQueries.Add(1))%len(a.pops)]
+			addrs := a.pops
+			if a.A != nil {
+				addrs = a.A(name)
+			}
+			if len(addrs) == 0 {
+				break
+			}
+			addr := addrs[int(a.dnsQueries.Add(1))%len(addrs)]
 			m.Answer = []dns.RR{&dns.A{Hdr: dns.RR_Header{Name: name, Rrtype: dns.TypeA, Class: dns.ClassINET}, A: addr.AsSlice()}}
 		case dns.TypeTXT:
 			if a.TXT != nil {

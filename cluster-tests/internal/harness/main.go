@@ -86,10 +86,11 @@ func isFlagSet(name string) (set bool) {
 // preparePrograms builds edgeproxy in dir, with the race detector and cgo if the tests
 // have them, and finds sqlite3 or a replacement.
 func preparePrograms(dir string) error {
-	var err error
-	if RepoRoot, err = filepath.Abs(".."); err != nil {
-		return err
+	goMod, err := exec.Command("go", "env", "GOMOD").Output()
+	if err != nil {
+		return fmt.Errorf("find the module: %w", err)
 	}
+	RepoRoot = filepath.Dir(string(goMod))
 	if err := os.Chmod(dir, 0o755); err != nil { // one test runs edgeproxy as another user
 		return err
 	}

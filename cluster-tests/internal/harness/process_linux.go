@@ -33,8 +33,14 @@ func lowerPriority() {
 // upgradeAndFollow upgrades the POP and waits until the old process has drained and ended.
 // From then on, the methods of p act on the new process.
 func (p *POP) upgradeAndFollow(t testing.TB) error {
-	old := p.PID
 	p.Upgrade(t)
+	return p.AdoptNewProcess(t)
+}
+
+// AdoptNewProcess waits until the process from before an upgrade has drained and ended. From
+// then on, Stop, Kill and Signal act on the new process.
+func (p *POP) AdoptNewProcess(t testing.TB) error {
+	old := p.Cmd.Process.Pid
 	err := WaitFor(WaitTimeout, func() error {
 		stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", p.PID))
 		if err != nil {

@@ -7,6 +7,10 @@ import (
 	"testing"
 )
 
+// Releases are the commits of the released versions, the oldest first. Later versions stay
+// compatible with their files, commands and gossip.
+var Releases = []string{"b44e68d", "716e1d9"}
+
 // BuildCommit builds edgeproxy from a commit of this repository, and returns the path
 // of the program.
 func BuildCommit(t testing.TB, commit string) string {

@@ -33,11 +33,18 @@ func (p *POP) FollowUpgrade(t testing.TB) {
 		t.Error(err)
 	}
 	pid := st.PID
+	process, err := os.FindProcess(pid) // on Linux, signals to it cannot reach a later process with this id
+	if err != nil {
+		t.Fatal(err)
+	}
 	t.Cleanup(func() { // not started by this process, so it is polled and not waited for
-		_ = syscall.Kill(pid, syscall.SIGTERM)
+		defer process.Release()
+		if process.Signal(syscall.SIGTERM) != nil {
+			return // it has ended
+		}
 		for end := time.Now().Add(SecondSignalDelay); IsRunning(pid) && time.Now().Before(end); <-time.After(10 * time.Millisecond) {
 		}
-		_ = syscall.Kill(pid, syscall.SIGTERM)
+		_ = process.Signal(syscall.SIGTERM)
 		Eventually(t, WaitTimeout, func() error {
 			if IsRunning(pid) {
 				return fmt.Errorf("process %d does not end", pid)

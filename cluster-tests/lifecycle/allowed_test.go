@@ -1,0 +1,113 @@
+package lifecycle
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// allowedFailures says what the clients of each kind of service may notice during an event: at
+// the POP to which it happens, and at the other POPs. Between events they may notice nothing.
+//
+//	cut    open connections are cut
+//	down   open connections are cut, and new ones are refused
+//	late   open connections go on, and new ones fail until the first is served
+//	any    open and new connections fail in any way
+//
+// The apps of tunnel run on the machines of all POPs but the first, so the connections to an app
+// end with its POP, and the first POP has none while it is cut off. "crash" and "links fail" are
+// moments: they affect only the connections that are open then. The release 716e1d9 takes clients
+// before it has loaded its ordered certificates and opened port 80, so a rollback to it is late.
+const allowedFailures = `
+event                   | at     | tcp  | passthrough | ordered | files | tunnel | port80
+upgrade                 | all    | none | none        | none    | none  | none   | none
+option changed          | all    | none | none        | none    | none  | none   | none
+service added, removed  | all    | none | none        | none    | none  | none   | none
+restart                 | it     | down | down        | down    | down  | down   | down
+restart                 | others | none | none        | none    | none  | cut    | none
+crash                   | it     | any  | any         | any     | any   | any    | any
+crash                   | others | none | none        | none    | none  | any    | none
+links fail              | all    | none | none        | none    | none  | any    | none
+cut off                 | it     | none | none        | none    | none  | any    | none
+cut off                 | others | none | none        | none    | none  | none   | none
+restart while cut off   | it     | down | down        | down    | down  | any    | down
+restart while cut off   | others | none | none        | none    | none  | none   | none
+POP added               | all    | none | none        | none    | none  | none   | none
+POP forgotten           | all    | none | none        | none    | none  | none   | none
+rollback                | it     | none | none        | late    | none  | none   | late
+rollback                | others | none | none        | none    | none  | none   | none
+`
+
+// symptom is what a client notices of a failure.
+type symptom string
+
+const (
+	refused  symptom = "refused"
+	cut      symptom = "cut"
+	unserved symptom = "accepted and not served"
+	mixedUp  symptom = "served by another app" // never allowed
+)
+
+// cellMeanings has the symptoms that each word of the table allows.
+var cellMeanings = map[string][]symptom{
+	"none": nil,
+	"cut":  {cut},
+	"down": {refused, cut},
+	"late": {refused, unserved},
+	"any":  {refused, cut, unserved},
+}
+
+// cell is a place in the table.
+type cell struct {
+	event, service string
+	atTarget       bool // at the POP to which the event happens
+}
+
+// allowances is a parsed table of allowed failures.
+type allowances map[cell][]symptom
+
+func parseAllowances(table string) (allowances, error) {
+	var rows [][]string
+	for line := range strings.Lines(strings.TrimSpace(table)) {
+		row := strings.Split(line, "|")
+		for i := range row {
+			row[i] = strings.TrimSpace(row[i])
+		}
+		rows = append(rows, row)
+	}
+	all, head := allowances{}, rows[0]
+	for _, row := range rows[1:] {
+		if len(row) != len(head) {
+			return nil, fmt.Errorf("row %q has %d cells, want %d", row, len(row), len(head))
+		}
+		places, ok := map[string][]bool{"it": {true}, "others": {false}, "all": {true, false}}[row[1]]
+		if !ok {
+			return nil, fmt.Errorf("row %q is at %q, want it, others or all", row, row[1])
+		}
+		for i, service := range head[2:] {
+			symptoms, ok := cellMeanings[row[2+i]]
+			if !ok {
+				return nil, fmt.Errorf("row %q has the unknown word %q", row, row[2+i])
+			}
+			for _, atTarget := range places {
+				all[cell{row[0], service, atTarget}] = symptoms
+			}
+		}
+	}
+	return all, nil
+}
+
+func (a allowances) allows(c cell, s symptom) bool { return slices.Contains(a[c], s) }
+
+func TestUpgradesAndOptionsMayCauseNoFailure(t *testing.T) {
+	table, err := parseAllowances(allowedFailures)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for c, symptoms := range table {
+		if (c.event == "upgrade" || c.event == "option changed") && len(symptoms) > 0 {
+			t.Errorf("%+v allows %q", c, symptoms)
+		}
+	}
+}

@@ -1,0 +1,116 @@
+package lifecycle
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"net"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"time"
+)
+
+const (
+	clientPause = 25 * time.Millisecond // between two attempts of a client
+	// clientTimeout is the limit of an attempt. It is longer than a POP waits for a backend.
+	clientTimeout = 15 * time.Second
+)
+
+// client uses one service at one POP steadily, and records its failures. It connects for each
+// exchange, or it keeps one connection open.
+type client struct {
+	pop, addr string
+	service   service
+	tls       *tls.Config // nil: no TLS
+	keepsOpen bool
+	timeline  *timeline
+
+	attempts  atomic.Int64 // that have ended
+	reconnect atomic.Bool  // asks it to close the connection that it keeps open
+}
+
+// clientGroup is the clients at one POP.
+type clientGroup struct {
+	clients []*client
+	cancel  context.CancelFunc
+	running sync.WaitGroup
+}
+
+func startClients(ctx context.Context, clients []*client) *clientGroup {
+	ctx, cancel := context.WithCancel(ctx)
+	g := &clientGroup{clients: clients, cancel: cancel}
+	for _, c := range clients {
+		g.running.Go(func() {
+			for ctx.Err() == nil {
+				c.visit(ctx)
+			}
+		})
+	}
+	return g
+}
+
+// stop waits for the attempts that have begun.
+func (g *clientGroup) stop() {
+	g.cancel()
+	g.running.Wait()
+}
+
+// visit makes one connection, and uses it as long as the client keeps it.
+func (c *client) visit(ctx context.Context) {
+	c.reconnect.Store(false)
+	began := time.Now()
+	conn, err := c.connect()
+	if err == nil {
+		defer conn.Close()
+	}
+	c.finish(began, unserved, err)
+	for err == nil && c.keepsOpen && !c.reconnect.Load() && ctx.Err() == nil {
+		previous := began // the connection may have broken at any time since it last worked
+		began = time.Now()
+		err = c.use(conn)
+		c.finish(previous, cut, err)
+	}
+}
+
+// connect returns a connection on which one exchange has succeeded.
+func (c *client) connect() (net.Conn, error) {
+	conn, err := net.DialTimeout("tcp", c.addr, clientTimeout)
+	if err != nil {
+		return nil, err
+	}
+	if c.tls != nil {
+		conn = tls.Client(conn, c.tls)
+	}
+	if err := c.use(conn); err != nil {
+		conn.Close()
+		return nil, err
+	}
+	return conn, nil
+}
+
+func (c *client) use(conn net.Conn) error {
+	if err := conn.SetDeadline(time.Now().Add(clientTimeout)); err != nil {
+		return err
+	}
+	if c.service.request != nil {
+		return c.service.request(conn)
+	}
+	return exchange(conn, c.service.name)
+}
+
+// finish ends an attempt and pauses. It records an error with the symptom s, unless the error
+// shows another one.
+func (c *client) finish(began time.Time, s symptom, err error) {
+	switch {
+	case errors.Is(err, syscall.ECONNREFUSED):
+		s = refused
+	case errors.Is(err, errMixedUp):
+		s = mixedUp
+	}
+	if err != nil {
+		c.timeline.record(failure{from: began, to: time.Now(), pop: c.pop, service: c.service.name, symptom: s, err: err})
+	}
+	c.attempts.Add(1)
+	<-time.After(clientPause)
+}

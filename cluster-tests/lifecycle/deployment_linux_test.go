@@ -1,0 +1,274 @@
+package lifecycle
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"fmt"
+	"net"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
+)
+
+// popNames are the names and regions of the POPs. The first three form the mesh, and events add the others.
+var popNames = []string{"sa", "us", "eu", "ap"}
+
+// nameWithoutAddress is a name that does not lead to the POPs, so that its orders fail.
+const nameWithoutAddress = "nowhere.example.com"
+
+// pop is a POP on a machine of its own.
+type pop struct {
+	*harness.POP
+	name    string
+	machine int // its number in the network
+	clients *clientGroup
+}
+
+// deployment is a mesh with all kinds of services, their apps and clients, and a certificate authority.
+type deployment struct {
+	t        *testing.T
+	network  *harness.Network
+	pops     []*pop // in service
+	spare    []*pop // not started yet
+	timeline *timeline
+
+	authority   *harness.CertAuthority
+	publicAddrs atomic.Pointer[[]netip.Addr] // what DNS answers to the authority
+	fileCA      *harness.CA
+	fileCert    harness.IssuedCert // in the directories of the POPs, and at the apps
+}
+
+// deploy starts a mesh of three, and starts the clients when all services work at all POPs.
+func deploy(t *testing.T) *deployment {
+	table, err := parseAllowances(allowedFailures)
+	if err != nil {
+		t.Fatal(err)
+	}
+	m, network := harness.PlanNetMesh(t, len(popNames), "EDGEPROXY_LOG_LEVEL=info", "EDGEPROXY_DRAIN_SECS=2", "EDGEPROXY_HTTP_ADDR=:80")
+	d := &deployment{t: t, network: network, timeline: &timeline{table: table}, fileCA: harness.NewCA(t)}
+	d.fileCert = d.fileCA.Issue(t, filesName, passthroughName)
+	d.startAuthority()
+	for i, p := range m.POPs {
+		d.spare = append(d.spare, d.prepare(p, i))
+	}
+	for range 3 {
+		d.startSparePOP()
+	}
+	d.addServices()
+	for _, p := range d.pops {
+		d.addAppsBeside(p)
+	}
+	d.waitUntilSettled()
+	for _, p := range d.pops {
+		d.waitUntilServed(p)
+	}
+
+	d.timeline.begin(period{began: time.Now(), title: "before any event"})
+	for _, p := range d.pops {
+		d.startClientsAt(p)
+	}
+	return d
+}
+
+// finish stops the clients, and reports their last failures. Call it before the test ends, which
+// stops the apps and the POPs.
+func (d *deployment) finish() {
+	for _, p := range d.pops {
+		p.clients.stop()
+	}
+	d.report()
+}
+
+func (d *deployment) startAuthority() {
+	d.publish()
+	d.authority = harness.StartCertAuthority(d.t, d.network.HostAddr(), 80, 443)
+	d.authority.A = func(name string) []netip.Addr {
+		if strings.HasPrefix(name, nameWithoutAddress) {
+			return nil
+		}
+		return *d.publicAddrs.Load()
+	}
+}
+
+// publish makes the names of the services lead to the POPs that are in service.
+func (d *deployment) publish() {
+	var addrs []netip.Addr
+	for _, p := range d.pops {
+		addrs = append(addrs, netip.MustParseAddr(d.network.Addr(p.machine)))
+	}
+	d.publicAddrs.Store(&addrs)
+}
+
+// prepare gives a POP its settings, its certificate files and today's program.
+func (d *deployment) prepare(planned *harness.POP, machine int) *pop {
+	p := &pop{POP: planned, name: popNames[machine], machine: machine}
+	certDir := d.t.TempDir()
+	d.fileCert.Install(d.t, filepath.Join(certDir, "site"))
+	p.SetEnv("EDGEPROXY_CERT_DIR", certDir)
+	p.SetEnv("EDGEPROXY_NODE_ID", p.name)
+	d.authority.Configure(p.POP)
+	p.Program = filepath.Join(p.Dir, "edgeproxy")
+	d.install(p, harness.Binary)
+	return p
+}
+
+// install replaces the program of a POP, as a package manager does.
+func (d *deployment) install(p *pop, program string) {
+	if err := os.Symlink(program, p.Program+".new"); err != nil {
+		d.t.Fatal(err)
+	}
+	harness.Rename(d.t, p.Program+".new", p.Program)
+}
+
+// startSparePOP starts another POP, and puts it into service when it is ready.
+func (d *deployment) startSparePOP() *pop {
+	p := d.spare[0]
+	p.Start(d.t)
+	d.pops, d.spare = append(d.pops, p), d.spare[1:]
+	d.publish()
+	return p
+}
+
+// retire takes a POP out of service: no client and no authority comes to it any more.
+func (d *deployment) retire(p *pop) {
+	d.pops = d.others(p)
+	d.publish()
+	p.clients.stop()
+}
+
+func (d *deployment) others(p *pop) []*pop {
+	return slices.DeleteFunc(slices.Clone(d.pops), func(q *pop) bool { return q == p })
+}
+
+// run runs a command at the first POP.
+func (d *deployment) run(args ...string) {
+	d.t.Helper()
+	if err := d.pops[0].RunCommand(args...); err != nil {
+		d.t.Fatal(err)
+	}
+}
+
+func (d *deployment) addServices() {
+	for _, s := range services {
+		if s.backends == builtIn {
+			continue
+		}
+		args := append([]string{"service", "add", s.name, "--listen", ":" + s.port}, s.flags...)
+		if s.serverName != "" {
+			args = append(args, "--sni", s.serverName)
+		}
+		d.run(args...)
+		if s.backends == ownMachine {
+			ln := harness.ListenAt(d.t, d.network.HostAddr())
+			serveApp(d.t, ln, s.name, d.fileCert.Certificate)
+			d.run("backend", "add", s.name, "--app", s.name, "--region", "us", "--addr", ln.Addr().String())
+		}
+	}
+}
+
+// addAppsBeside starts the apps that only this POP reaches. The first POP gets none.
+func (d *deployment) addAppsBeside(p *pop) {
+	for _, s := range services {
+		if s.backends != besidePOPs || p == d.pops[0] {
+			continue
+		}
+		ln, err := harness.ListenIn(p.Netns, "127.0.0.1:0")
+		if err != nil {
+			d.t.Fatal(err)
+		}
+		serveApp(d.t, ln, s.name, d.fileCert.Certificate)
+		d.run("backend", "add", s.name+"-"+p.name, "--app", s.name, "--region", p.name, "--addr", ln.Addr().String(), "--pop", p.name)
+	}
+}
+
+// waitUntilSettled waits until the POPs in service are a mesh, and each sees the backends as up
+// that these POPs reach.
+func (d *deployment) waitUntilSettled() {
+	d.t.Helper()
+	var members []*harness.POP
+	var backends []string
+	for _, p := range d.pops {
+		members = append(members, p.POP)
+	}
+	for _, s := range services {
+		switch s.backends {
+		case ownMachine:
+			backends = append(backends, s.name)
+		case besidePOPs:
+			for _, p := range d.pops[1:] {
+				backends = append(backends, s.name+"-"+p.name)
+			}
+		}
+	}
+	harness.WaitForMesh(d.t, members...)
+	d.waitForAll(func(p *pop) error {
+		for _, id := range backends {
+			if b, err := p.BackendInfo(id); err != nil || b.State != "up" {
+				return fmt.Errorf("backend %s is %s (%s), %v", id, b.State, b.Why, err)
+			}
+		}
+		return nil
+	})
+}
+
+// waitForAll waits until check returns nil for each POP in service.
+func (d *deployment) waitForAll(check func(*pop) error) {
+	d.t.Helper()
+	for _, p := range d.pops {
+		if err := harness.WaitFor(harness.WaitTimeout, func() error { return check(p) }); err != nil {
+			d.t.Fatalf("at %s: %v", p.name, err)
+		}
+	}
+}
+
+// waitUntilServed waits until every service works at a POP.
+func (d *deployment) waitUntilServed(p *pop) {
+	for _, s := range services {
+		harness.Eventually(d.t, harness.WaitTimeout, func() error {
+			conn, err := d.newClient(p, s).connect()
+			if err != nil {
+				return fmt.Errorf("%s at %s: %w", s.name, p.name, err)
+			}
+			return conn.Close()
+		})
+	}
+}
+
+func (d *deployment) newClient(p *pop, s service) *client {
+	c := &client{pop: p.name, addr: d.addr(p, s.port), service: s, timeline: d.timeline}
+	if s.serverName != "" {
+		c.tls = &tls.Config{ServerName: s.serverName, RootCAs: d.roots()}
+	}
+	return c
+}
+
+func (d *deployment) addr(p *pop, port string) string {
+	return net.JoinHostPort(d.network.Addr(p.machine), port)
+}
+
+// roots returns the authorities that clients trust.
+func (d *deployment) roots() *x509.CertPool {
+	roots := d.authority.Roots.Clone()
+	roots.AddCert(d.fileCA.Cert)
+	return roots
+}
+
+func (d *deployment) startClientsAt(p *pop) {
+	var clients []*client
+	for _, s := range services {
+		clients = append(clients, d.newClient(p, s))
+		if s.request == nil {
+			c := d.newClient(p, s)
+			c.keepsOpen = true
+			clients = append(clients, c)
+		}
+	}
+	p.clients = startClients(d.t.Context(), clients)
+}

@@ -1,0 +1,21 @@
+// Package lifecycle tests that clients are served whatever an operator does. Three POPs have a
+// service of each kind, and steady clients use each service at each POP. Then events happen, one
+// after the other: upgrades, restarts, changed options and so on. One table says which failures an
+// event may cause. Any other failure of any client fails the test.
+//
+// It needs root, iproute2 and nftables on Linux:
+//
+//	EDGEPROXY_TEST=netns go test -v ./cluster-tests/lifecycle
+//	EDGEPROXY_TEST=netns go test -v ./cluster-tests/lifecycle -run /basics -events 'upgrade|restart'
+//
+// To add
+//
+//   - a group: list its events in groups (lifecycle_linux_test.go). A group has a mesh of its own,
+//     and takes at most 6 minutes.
+//   - an event: write a function (events_linux_test.go), and give it rows in the table (allowed_test.go).
+//   - a kind of service: add it to services (services_linux_test.go), and give it a column in the table.
+//   - an option of services: add it to optionChanges (options_linux_test.go).
+//
+// The table allows only what follows from the event itself, such as a refused connection at a POP
+// that does not run. A fault of the product is mended, and never gets a cell.
+package lifecycle

@@ -1,0 +1,131 @@
+package lifecycle
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
+)
+
+// upgradeEach upgrades one POP after the other to today's program.
+func upgradeEach(d *deployment) {
+	for _, p := range d.pops {
+		replaceProgram(d, "upgrade", p, harness.Binary)
+	}
+}
+
+// rollBackEach takes one POP after the other back to the last release.
+func rollBackEach(d *deployment) {
+	released := harness.BuildCommit(d.t, harness.Releases[len(harness.Releases)-1])
+	for _, p := range d.pops {
+		replaceProgram(d, "rollback", p, released)
+	}
+}
+
+// replaceProgram installs a program and runs "edgeproxy upgrade". Open connections go on in the
+// old process. When the clients close them, it must end.
+func replaceProgram(d *deployment, event string, p *pop, program string) {
+	d.begin(event, p)
+	d.install(p, program)
+	p.Upgrade(d.t)
+	d.waitUntilServed(p)
+	d.end()
+	d.reconnectClients()
+	if err := p.AdoptNewProcess(d.t); err != nil {
+		d.t.Fatal(err)
+	}
+}
+
+// addAndRemoveService adds a service with an ordered certificate at the port of the others, and removes it.
+func addAndRemoveService(d *deployment) {
+	const name = "blog.example.com"
+	d.begin("service added, removed", nil)
+	d.run("service", "add", "blog", "--listen", ":443", "--mode", "tls-terminate", "--sni", name, "--cert", "acme")
+	certificateFor(name)(d)
+	d.run("service", "remove", "blog")
+	d.end()
+}
+
+// restartEach stops and starts one POP after the other. The event ends when the POP says that it is ready.
+func restartEach(d *deployment) {
+	for _, p := range d.pops {
+		d.begin("restart", p)
+		p.Stop(d.t)
+		p.Start(d.t)
+		d.end()
+	}
+}
+
+// crashOne kills a POP that has an app beside it, and starts it again.
+func crashOne(d *deployment) {
+	p := d.pops[1]
+	d.begin("crash", p)
+	p.Kill(d.t)
+	d.begin("restart", p, "after a crash")
+	p.Start(d.t)
+	d.end()
+}
+
+// restartCutOff restarts a POP while it reaches no other POP: first one without an app beside it,
+// then one with.
+func restartCutOff(d *deployment) {
+	for _, p := range d.pops[:2] {
+		var machines []int
+		for _, other := range d.others(p) {
+			machines = append(machines, other.machine)
+		}
+		d.begin("links fail", p)
+		d.network.Cut(d.t, []int{p.machine}, machines)
+		d.begin("cut off", p)
+		waitUntilFailed(d, p)
+		d.watch()
+
+		d.begin("restart while cut off", p)
+		p.Stop(d.t)
+		p.Start(d.t)
+		d.begin("cut off", p, "after its restart")
+		d.watch()
+
+		d.network.Heal(d.t)
+		d.waitUntilSettled()
+		d.end()
+	}
+}
+
+// waitUntilFailed waits until all other POPs see p as failed.
+func waitUntilFailed(d *deployment, p *pop) {
+	for _, other := range d.others(p) {
+		harness.Eventually(d.t, harness.WaitTimeout, func() error { return other.CheckMember(p.name, "failed") })
+	}
+}
+
+// addPOP starts a POP with an empty disk. Clients come as soon as it says that it is ready.
+func addPOP(d *deployment) {
+	d.begin("POP added", d.spare[0])
+	p := d.startSparePOP()
+	d.startClientsAt(p)
+	d.addAppsBeside(p)
+	d.end()
+}
+
+// forgetPOP loses a machine for good, and has the mesh forget its POP.
+func forgetPOP(d *deployment) {
+	p := popToLose(d)
+	d.retire(p)
+	d.begin("crash", p, "for good")
+	p.Kill(d.t)
+	waitUntilFailed(d, p)
+	d.end()
+
+	d.begin("POP forgotten", p)
+	d.run("pop", "forget", p.name)
+	d.waitForAll(func(other *pop) error { return other.CheckMember(p.name, "") })
+	d.end()
+}
+
+// popToLose returns the POP that has ordered the certificate, since its loss matters most. The
+// first POP has to stay, because its clients are those that use tunnels.
+func popToLose(d *deployment) *pop {
+	orderer := strings.TrimSpace(d.pops[0].SQL(d.t, "SELECT pop FROM certs WHERE names = '"+orderedName+"'"))
+	return d.pops[max(1, slices.IndexFunc(d.pops, func(p *pop) bool { return p.name == orderer }))]
+}

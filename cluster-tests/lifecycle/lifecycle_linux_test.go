@@ -1,0 +1,61 @@
+package lifecycle
+
+import (
+	"flag"
+	"os"
+	"regexp"
+	"testing"
+
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
+)
+
+var onlyEvents = flag.String("events", "", "play only the events whose names match this regular expression")
+
+// event is something that an operator or the world does to a mesh that serves.
+type event struct {
+	name string
+	play func(*deployment)
+}
+
+// groups has the events that happen to one mesh, in their order.
+var groups = map[string][]event{
+	"basics": {
+		{"upgrade", upgradeEach},
+		{"restart", restartEach},
+		{"crash", crashOne},
+		{"restart while cut off", restartCutOff},
+		{"options", changeEachOption},
+		{"service added and removed", addAndRemoveService},
+		{"POP added", addPOP},
+		{"POP forgotten", forgetPOP},
+		{"rollback", rollBackEach},
+		{"upgrade after the rollback", upgradeEach},
+	},
+}
+
+func TestMain(m *testing.M) {
+	if !harness.IsKindEnabled("netns") {
+		os.Exit(m.Run()) // without building edgeproxy
+	}
+	harness.Main(m)
+}
+
+func TestLifeCycle(t *testing.T) {
+	harness.SkipUnlessEnabled(t, "netns")
+	chosen, err := regexp.Compile(*onlyEvents)
+	if err != nil {
+		t.Fatalf("-events: %v", err)
+	}
+	for _, name := range harness.SortedKeys(groups) {
+		t.Run(name, func(t *testing.T) {
+			d := deploy(t)
+			defer d.finish()
+			d.watch()
+			for _, e := range groups[name] {
+				if chosen.MatchString(e.name) {
+					e.play(d)
+				}
+			}
+		})
+	}
+}

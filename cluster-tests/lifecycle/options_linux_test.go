@@ -1,0 +1,127 @@
+package lifecycle
+
+import (
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
+)
+
+// optionChange sets an option of services to a value, and then back.
+type optionChange struct {
+	flag     string
+	to, back string
+	apps     []string // nil: all services
+
+	// wait waits for what follows from the new value, if that takes longer than the row.
+	wait func(*deployment)
+}
+
+// unusedApp has a service without clients, for the options whose purpose is to keep clients out.
+const unusedApp = "unused"
+
+// optionChanges has a change for each flag of "service set". No client has a reason to fail with
+// any of these values.
+var optionChanges = []optionChange{
+	{flag: "affinity-ttl", to: "60", back: "-1"},
+	{flag: "connect-timeout-ms", to: "4000", back: "0"},
+	{flag: "end-connections", to: "down,drained", back: ""},
+	{flag: "hard", to: "1000", back: "0"},
+	{flag: "health-check", to: "tcp interval=1s", back: ""},
+	{flag: "idle-timeout-secs", to: "600", back: "0"},
+	{flag: "max-connections", to: "1000", back: "0"},
+	{flag: "panic-threshold", to: "50", back: "-1"},
+	{flag: "proxy-protocol", to: "v2", back: "off"},
+	{flag: "soft", to: "50", back: "0"},
+	{flag: "private", to: "true", back: "false", apps: []string{unusedApp}},
+	{flag: "alpn", to: "h2,http/1.1", back: "", apps: []string{"ordered", "files"}},
+	{flag: "listen", to: ":5432,:5433", back: ":5432", apps: []string{"tcp"}},
+	{flag: "listen", to: ":8443,:443", back: ":443", apps: []string{"passthrough", "ordered", "files"}},
+	{flag: "mode", to: "tls-terminate", back: "tls-passthrough", apps: []string{"passthrough"}},
+	{flag: "mode", to: "tls-passthrough", back: "tls-terminate", apps: []string{"files"}},
+	{flag: "cert", to: "acme", back: "", apps: []string{"files"}},
+	{flag: "sni", to: passthroughName + ",*.example.net", back: passthroughName, apps: []string{"passthrough"}},
+	{flag: "sni", to: orderedName + ",shop.example.com", back: orderedName, apps: []string{"ordered"}, wait: certificateFor("shop.example.com")},
+	{flag: "sni", to: orderedName + "," + nameWithoutAddress, back: orderedName, apps: []string{"ordered"}},
+}
+
+// certificateFor waits until all POPs serve an ordered certificate for a name.
+func certificateFor(name string) func(*deployment) {
+	return func(d *deployment) {
+		d.waitForAll(func(p *pop) error {
+			_, err := d.authority.CertSerial(d.addr(p, "443"), name)
+			return err
+		})
+	}
+}
+
+func changeEachOption(d *deployment) {
+	checkEachFlagIsChanged(d)
+	d.run("service", "add", unusedApp)
+	for _, c := range optionChanges {
+		c.set(d, c.to)
+		if c.wait != nil {
+			c.wait(d)
+		}
+		d.end()
+		c.set(d, c.back)
+		d.end()
+	}
+	d.run("service", "remove", unusedApp) // the last release does not know all its options
+}
+
+// checkEachFlagIsChanged fails the test if "service set" has a flag that optionChanges lacks.
+func checkEachFlagIsChanged(d *deployment) {
+	own, _, _ := strings.Cut(d.pops[0].MustRun(d.t, "service", "set", "--help"), "Global Flags:")
+	flags := regexp.MustCompile(`(?m)^ +--([a-z-]+)`).FindAllStringSubmatch(own, -1)
+	if len(flags) == 0 {
+		d.t.Errorf("found no flags in the help of service set:\n%s", own)
+	}
+	for _, flag := range flags {
+		if name := flag[1]; name != "force" && !slices.ContainsFunc(optionChanges, func(c optionChange) bool { return c.flag == name }) {
+			d.t.Errorf("optionChanges has no change of --%s", name)
+		}
+	}
+}
+
+// set gives the option a value, and waits until all POPs have it.
+func (c optionChange) set(d *deployment, value string) {
+	arg := "--" + c.flag + "=" + value
+	d.begin("option changed", nil, append([]string{arg}, c.apps...)...)
+	before, err := serviceOptions(d.pops[0])
+	if err != nil {
+		d.t.Fatal(err)
+	}
+	for _, app := range harness.SortedKeys(before) {
+		if c.apps == nil || slices.Contains(c.apps, app) {
+			d.run("service", "set", app, arg)
+		}
+	}
+	want, err := serviceOptions(d.pops[0])
+	if err != nil || maps.Equal(want, before) {
+		d.t.Fatalf("%s has changed nothing: %v, %v", arg, want, err)
+	}
+	d.waitForAll(func(p *pop) error {
+		got, err := serviceOptions(p)
+		if err == nil && !maps.Equal(got, want) {
+			err = fmt.Errorf("services are %v, want %v", got, want)
+		}
+		return err
+	})
+}
+
+// serviceOptions returns the options that a POP has for each service, as text.
+func serviceOptions(p *pop) (map[string]string, error) {
+	list, err := harness.GetJSON[struct{ Services []map[string]any }](p.POP, "services")
+	options := map[string]string{}
+	for _, s := range list.Services {
+		for _, state := range []string{"backends", "up", "connections", "faults", "cert_until"} {
+			delete(s, state)
+		}
+		options[fmt.Sprint(s["app"])] = fmt.Sprint(s)
+	}
+	return options, err
+}
