@@ -47,6 +47,11 @@ type Service struct {
 	CertUntil *time.Time `json:"cert_until,omitempty"` // earliest expiry of its certificates; null: there is no certificate
 
 	Private bool `json:"private,omitempty"` // no listener serves the app
+
+	// Only in the response to a change.
+	Created  bool     `json:"created,omitempty"`  // the service did not exist
+	Reach    string   `json:"reach,omitempty"`    // where clients reach the app now, in a sentence
+	Warnings []string `json:"warnings,omitempty"` // probable mistakes
 }
 
 // ServicePatch contains the fields of a service to set. A field that is nil does not change. An
@@ -94,6 +99,11 @@ func Exists(kind, name string) error {
 	return remoteError{ErrExists, kind + " " + name + " exists: change it, or remove it first"}
 }
 
+// reacher is a POP that can say where clients reach an app.
+type reacher interface {
+	Reach(app string) (sentence string, warnings []string)
+}
+
 type serviceList struct {
 	Services []Service `json:"services"`
 }
@@ -137,6 +147,10 @@ func (s *Server) deleteService(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	s.log.Info().Str("app", app).Msg("service removed by API")
+	if pop, ok := s.pop.(reacher); ok {
+		sentence, warnings := pop.Reach(app)
+		w.Header()[warningHeader] = append([]string{sentence}, warnings...)
+	}
 	w.WriteHeader(http.StatusNoContent)
 }
 

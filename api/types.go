@@ -84,6 +84,7 @@ type Backend struct {
 	EjectedUntil time.Time `json:"ejected_until,omitzero"` // by this POP
 
 	Warnings []string `json:"warnings,omitempty"` // only in the response to a change: probable mistakes
+	Reach    string   `json:"reach,omitempty"`    // only in the response to a change that sets the app: where clients reach it, in a sentence
 
 	// Only for backends that registered themselves.
 	LastHeartbeat *int64 `json:"last_heartbeat_secs,omitempty"` // seconds ago

@@ -20,6 +20,8 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
+	"sort"
+	"strings"
 
 	"github.com/edgeproxy/edgeproxy/geo"
 )
@@ -125,7 +127,7 @@ func (s *Snapshot) addBackends(rows [][]any) {
 			b.applyService(service, row)
 		}
 	}
-	slices.SortStableFunc(s.Backends, func(a, b Backend) int { return cmp.Compare(a.ID, b.ID) })
+	slices.SortStableFunc(s.Backends, func(a, b Backend) int { return strings.Compare(a.ID, b.ID) })
 	s.Backends = slices.CompactFunc(s.Backends, func(a, b Backend) bool {
 		if a.ID == b.ID {
 			s.addProblem(backends.Name, b.ID, errDuplicateID)
@@ -147,7 +149,7 @@ func (s *Snapshot) extendBackends(rows Rows, named []option) {
 		return s.Backend(id)
 	})
 	extend(s, backendPops, rows.Pops, s.Backend)
-	for i := range s.Backends {
+	for i := 0; len(rows.Pops) > 0 && i < len(s.Backends); i++ {
 		if b := &s.Backends[i]; b.At != s.Self.Node {
 			b.Through = b.At
 		}
@@ -229,7 +231,8 @@ func (s *Snapshot) All() iter.Seq[*Backend] {
 // Backend returns the backend with this id, or false if there is none. The backend must not be
 // changed.
 func (s *Snapshot) Backend(id string) (*Backend, bool) {
-	i, ok := slices.BinarySearchFunc(s.Backends, id, func(b Backend, id string) int { return cmp.Compare(b.ID, id) })
+	// By index, because slices.BinarySearchFunc would copy each backend that it compares.
+	i, ok := sort.Find(len(s.Backends), func(i int) int { return strings.Compare(id, s.Backends[i].ID) })
 	if !ok {
 		return nil, false
 	}

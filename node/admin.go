@@ -10,8 +10,9 @@ import (
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/admin"
 	"github.com/edgeproxy/edgeproxy/node/internal/dnsserver"
-	"github.com/edgeproxy/edgeproxy/node/internal/services"
+	"github.com/edgeproxy/edgeproxy/node/internal/poplist"
 	"github.com/edgeproxy/edgeproxy/node/internal/tokens"
+	"github.com/edgeproxy/edgeproxy/node/internal/warnings"
 )
 
 // popAdmin implements the methods of api.POP that need only a database and a router.
@@ -42,7 +43,8 @@ func (n *Node) Status(ctx context.Context) (api.Status, error) {
 	for _, w := range n.losses.Warnings() {
 		st.Warnings = append(st.Warnings, w.Warning)
 	}
-	st.Warnings = slices.Concat(st.Warnings, n.warnings.List(st, time.Now()), n.pops.Warnings())
+	listener := warnings.DefaultListener{Addr: n.addrs.Listen, App: n.cfg.App}
+	st.Warnings = slices.Concat(st.Warnings, n.warnings.List(st, time.Now()), warnings.Listeners(n.router.Snapshot(), listener), n.pops.Warnings())
 	if zones, _ := n.Zones(ctx); len(zones.Zones) > 0 { // it never fails
 		st.Warnings = append(st.Warnings, dnsserver.Warnings(zones.Servers)...)
 	}
@@ -69,15 +71,19 @@ func (n *Node) Services(ctx context.Context) ([]api.Service, error) {
 	return all, err
 }
 
-// SetService implements api.POP. It also checks this POP's own listen addresses, and returns when the
-// change holds for new connections to this POP.
+// SetService implements api.POP. It returns when the change holds for new connections to this POP.
 func (n *Node) SetService(ctx context.Context, app string, set api.ServicePatch) (api.Service, error) {
 	defer n.listeners.CatchUp(ctx)
-	return services.Services{Router: n.router, Write: n.db.Write}.Set(ctx, app, set, reservedAddrs(n.addrs))
+	return n.popAdmin.SetService(ctx, app, set)
 }
 
 // DeleteService implements api.POP. It returns when this POP has stopped listening for the service.
 func (n *Node) DeleteService(ctx context.Context, app string) error {
 	defer n.listeners.CatchUp(ctx)
 	return n.popAdmin.DeleteService(ctx, app)
+}
+
+// popsWithoutOption implements options.Lacking.
+func (n *Node) popsWithoutOption(ability string) []string {
+	return n.db.POPs().Lacking(poplist.Ability(ability))
 }

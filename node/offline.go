@@ -57,7 +57,13 @@ func OpenFile(ctx context.Context, cfg *config.Config) (*File, error) {
 	}
 	f := &File{}
 	f.db.Replace(&datalayer.Layer{Store: store, Loader: loader})
-	f.popAdmin = admin.New(admin.Config{App: cfg.App, Countries: countries}, router, &f.db)
+	listen := func() string {
+		if cfg.Listen == config.Off {
+			return ""
+		}
+		return cfg.Listen
+	}
+	f.popAdmin = admin.New(admin.Config{App: cfg.App, Countries: countries, Listen: listen}, router, &f.db)
 	return f, nil
 }
 

@@ -16,8 +16,8 @@ func newBackend(c *cli) *cobra.Command {
 		Short:   "List and change backends",
 		Long: `Lists and changes the backends: the servers that connections go to, one row
 each of the table backends in the routing database. A change takes effect at
-once, and never cuts a connection that is open. The same can be done with SQL
-on the file itself, while edgeproxy runs or not.` + targetHelp,
+once. Open connections stay, unless their service has --end-connections.
+The same can be done with SQL on the file itself, while edgeproxy runs or not.` + targetHelp,
 		Example: `  edgeproxy backend add sa-node-1 --app myapp --region sa --addr 10.50.1.1:8080
   edgeproxy backend list
   edgeproxy backend drain sa-node-1

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net/netip"
+	"slices"
 	"strings"
 
 	"github.com/edgeproxy/edgeproxy/api"
@@ -116,12 +117,16 @@ func (t *target) printBackend(b api.Backend, done string, err error) error {
 	if err != nil {
 		return err
 	}
-	for _, w := range b.Warnings {
+	return t.printChange(b, b.Warnings, fmt.Sprintf("%s %s: %s, %s, %s", b.ID, done, b.Region, b.Addr, b.State), b.Reach)
+}
+
+// printChange prints the warnings about a change, and then its result as JSON, or the lines that are not empty.
+func (t *target) printChange(result any, warnings []string, lines ...string) error {
+	for _, w := range warnings {
 		t.cli.printStderr("warning: " + w)
 	}
 	if t.json {
-		return t.cli.printJSON(b)
+		return t.cli.printJSON(result)
 	}
-	_, err = fmt.Fprintln(t.cli.stdout, printable(fmt.Sprintf("%s %s: %s, %s, %s", b.ID, done, b.Region, b.Addr, b.State)))
-	return err
+	return t.cli.printLines(slices.DeleteFunc(lines, func(line string) bool { return line == "" }))
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/internal/schema"
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/node"
 	"github.com/spf13/cobra"
 )
 
@@ -22,10 +23,9 @@ func newService(c *cli) *cobra.Command {
 		GroupID:    groupAsk,
 		SuggestFor: []string{"services", "app", "apps"},
 		Short:      "Apps: where all POPs listen for them, and what holds for their backends",
-		Long: `Lists and changes the services, one row each of the table services: at which
-addresses every POP listens for an app, and what holds for all of its backends
-that do not say otherwise. The same can be done with SQL on the file itself, while
-edgeproxy runs or not.` + targetHelp,
+		Long: `Lists and changes the services. A service says where every POP listens for an app,
+and has the defaults for its backends. Each is a row of the table services, which
+SQL can change too, while edgeproxy runs or not.` + targetHelp,
 		Example: `  edgeproxy service add web --listen :443 --mode tls-passthrough --sni www.example.com,*.shop.example.com
   edgeproxy service set web --health-check 'http path=/health interval=2s'
   edgeproxy service list
@@ -132,12 +132,14 @@ Two POPs of the backend's region ask; it is down while all who ask say so.`
 
 const serviceHelp = `
 
-With --mode tls-passthrough or tls-terminate any number of services share an
-address: clients name whom they want (SNI), in full or by a *.example.com, which
-stands for one label; * is everybody else, also who names nobody. The former
-leaves the handshake to the backend; for the latter each POP has certificates in
-its --cert-dir, or with --cert acme the POPs order one from Let's Encrypt, whose
-terms you accept by that, and renew it.`
+Without --listen, the default listener of each POP serves the app. With --private,
+no listener does.
+
+Services with --mode tls-passthrough or tls-terminate can share an address, because
+their clients ask for a name (SNI). *.example.com stands for one label, and * for any
+other name, or none. tls-passthrough leaves the handshake to the backend. For
+tls-terminate each POP has certificates in its --cert-dir. With --cert acme the POPs
+order and renew them at Let's Encrypt, whose terms you accept by that.`
 
 func newServiceAdd(t *target) *cobra.Command {
 	cmd := &cobra.Command{
@@ -157,10 +159,10 @@ func newServiceSet(t *target) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:        "set APP",
 		SuggestFor: []string{"update", "change"},
-		Short:      "Set what holds for an app",
-		Long: `Sets what the flags say and leaves the rest of the service as it is; a service
-that does not exist is made. An empty text, a threshold or TTL of -1 and any other
-number of 0 take back what was said. Connections that are open go on as they began.` + serviceHelp + checkHelp,
+		Short:      "Change the service of an app",
+		Long: `Changes the settings that the flags name. It creates the service if there is none.
+An empty text restores the default, as do -1 for --panic-threshold and --affinity-ttl,
+and 0 for other numbers. Open connections do not change.` + serviceHelp + checkHelp,
 		Example: `  edgeproxy service set myapp --health-check 'http path=/health interval=2s'
   edgeproxy service set myapp --soft 50 --hard 100 --panic-threshold 50
   sqlite3 -cmd '.timeout 5000' routing.db "INSERT INTO services (app, health_check) VALUES ('myapp', 'tcp interval=2s')"`,
@@ -183,10 +185,11 @@ func serviceCommand(t *target, cmd *cobra.Command, done string, isNew bool) *cob
 			if err != nil {
 				return withServiceArgName(err)
 			}
-			if t.json {
-				return t.cli.printJSON(s)
+			created := ""
+			if s.Created && !isNew {
+				created = "there was no service " + s.App + ", so it was created"
 			}
-			return t.cli.print(printable(args[0]+" "+done) + "\n")
+			return t.printChange(s, s.Warnings, args[0]+" "+done, created, s.Reach)
 		})
 	}
 	return cmd
@@ -204,15 +207,22 @@ func newServiceRemove(t *target) *cobra.Command {
 	return &cobra.Command{
 		Use:        "remove APP",
 		SuggestFor: []string{"rm", "delete", "del"},
-		Short:      "Remove what is said of an app",
-		Long: `Removes a service: no POP listens for it any more, and for its backends hold
-the POP's settings again. They stay, as do connections that are open.`,
+		Short:      "Remove the service of an app",
+		Long: `Removes a service with its options. The POPs close its listeners. Its backends stay,
+and the default listener serves them from then on, even if the app was private: remove
+them first if that is not wanted. Open connections stay open.`,
 		Example: `  edgeproxy service remove myapp`,
 		Args:    checkArgs("an APP"), ValidArgsFunction: cobra.NoFileCompletions,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return t.callPOPOrFile(cmd, false, func(ctx context.Context, pop api.POP) error {
 				if err := pop.DeleteService(ctx, args[0]); err != nil {
 					return withServiceArgName(err)
+				}
+				if file, ok := pop.(*node.File); ok { // the client of a running POP has printed this
+					sentence, warnings := file.Reach(args[0])
+					for _, line := range append([]string{sentence}, warnings...) {
+						t.cli.printStderr(line)
+					}
 				}
 				return t.printDone(args[0], "removed")
 			})

@@ -280,6 +280,24 @@ func TestUndoKeepsWholeBackends(t *testing.T) {
 	}
 }
 
+// TestUndoOfOptions: options stay with a service that stays, and those of tokens are never taken back.
+func TestUndoOfOptions(t *testing.T) {
+	p := newRecordingPop(t, filepath.Join(t.TempDir(), "routing.db"), "us-1")
+	for _, s := range []string{
+		"INSERT INTO services (app) VALUES ('a/b'), ('c'); INSERT INTO options VALUES ('services/a/b/x', 1), ('services/c/x', 1), ('tokens/t/x', 1)",
+		"UPDATE services SET hard_limit = 5 WHERE app = 'a/b'",
+	} {
+		raw(t, p.path, s)
+		p.takeLocalChanges()
+	}
+	if _, err := p.Undo(t.Context(), []string{"us-1:1"}, history.Author{}, true); err != nil {
+		t.Fatal(err)
+	}
+	if got := cell(t, p.path, "SELECT group_concat(id) FROM (SELECT id FROM options ORDER BY id)"); got != "services/a/b/x,tokens/t/x" {
+		t.Errorf("left: %s", got)
+	}
+}
+
 // TestPartOfAChange: what is not here completely cannot be taken back.
 func TestPartOfAChange(t *testing.T) {
 	p := newRecordingPop(t, filepath.Join(t.TempDir(), "routing.db"), "us-1")
@@ -323,13 +341,16 @@ func TestKeepAccess(t *testing.T) {
 		if err := p.Backup(t.Context(), old); err != nil {
 			t.Fatal(err)
 		}
-		raw(t, old, "DROP TRIGGER crdt_tokens_update", "DROP TRIGGER crdt_tokens_insert", "DROP TRIGGER crdt_tokens_delete", "DROP TRIGGER crdt_tokens_rename", "ALTER TABLE tokens DROP COLUMN revoked_ms", "ALTER TABLE tokens DROP COLUMN app", "DROP TABLE changes")
-		raw(t, p.path, "UPDATE tokens SET revoked_ms = 5")
+		raw(t, old, "DROP TRIGGER crdt_tokens_update", "DROP TRIGGER crdt_tokens_insert", "DROP TRIGGER crdt_tokens_delete", "DROP TRIGGER crdt_tokens_rename", "ALTER TABLE tokens DROP COLUMN revoked_ms", "ALTER TABLE tokens DROP COLUMN app", "DROP TABLE changes", "DROP TABLE options")
+		raw(t, p.path, "UPDATE tokens SET revoked_ms = 5", "INSERT INTO options VALUES ('tokens/anna/x', 1), ('services/web/x', 1)")
 		if err := KeepAccess(t.Context(), old, p.path, asWritten); err != nil {
 			t.Fatal(err)
 		}
 		if got := cell(t, old, "SELECT group_concat(name || coalesce(revoked_ms, ' valid')) FROM tokens"); got != "anna5" {
 			t.Errorf("as written %v: %s", asWritten, got)
+		}
+		if got := cell(t, old, "SELECT group_concat(id) FROM options"); got != "tokens/anna/x" {
+			t.Errorf("as written %v: options %s, want only those of tokens", asWritten, got)
 		}
 		if err := KeepAccess(t.Context(), old, filepath.Join(dir, "none.db"), asWritten); err != nil {
 			t.Fatal(err)

@@ -23,6 +23,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/node/internal/options"
 	"github.com/edgeproxy/edgeproxy/node/internal/registry"
 	"github.com/edgeproxy/edgeproxy/node/internal/services"
+	"github.com/edgeproxy/edgeproxy/node/internal/warnings"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 )
 
@@ -30,12 +31,14 @@ import (
 type Config struct {
 	App       string // of the default listener; empty: all backends
 	Countries *mmdb.Resolver
+	Listen    func() string // returns the address of the default listener, or "" if there is none
 
 	// These are nil without a daemon.
 	Health      *health.Monitor
 	LoopGuard   *loopguard.Guard
 	EmptyRegion func(geo.Region) bool // reports whether a region has no POP, no country and no position
 	Lacking     options.Lacking
+	Reserved    func() map[string]string // returns the addresses that services cannot have, with their purpose
 }
 
 // Database is the routing database of a POP, which can be opened anew.
@@ -86,7 +89,20 @@ func (a *Admin) Services(context.Context) ([]api.Service, error) { return a.serv
 
 // SetService implements api.POP.
 func (a *Admin) SetService(ctx context.Context, app string, set api.ServicePatch) (api.Service, error) {
-	return a.services().Set(ctx, app, set, nil)
+	var reserved map[string]string
+	if a.cfg.Reserved != nil {
+		reserved = a.cfg.Reserved()
+	}
+	s, err := a.services().Set(ctx, app, set, reserved)
+	if err == nil {
+		s.Reach, s.Warnings = a.Reach(app)
+	}
+	return s, err
+}
+
+// Reach returns a sentence that says where clients reach an app, and warnings about that.
+func (a *Admin) Reach(app string) (sentence string, list []string) {
+	return warnings.Reach(a.router.Snapshot(), warnings.DefaultListener{Addr: a.cfg.Listen(), App: a.cfg.App}, app)
 }
 
 // DeleteService implements api.POP.
@@ -95,5 +111,5 @@ func (a *Admin) DeleteService(ctx context.Context, app string) error {
 }
 
 func (a *Admin) services() services.Services {
-	return services.Services{Router: a.router, Write: a.db.Write}
+	return services.Services{Router: a.router, Write: a.db.Write, Lacking: a.cfg.Lacking}
 }

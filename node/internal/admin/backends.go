@@ -157,6 +157,10 @@ func (a *Admin) savePatch(ctx context.Context, id string, set api.Patch, create 
 	}
 	b, err := a.Backend(ctx, id)
 	b.Warnings = warnings.Advice(a.router.Snapshot(), id, set, a.cfg.EmptyRegion)
+	if err == nil && (create || set.App != nil) {
+		sentence, more := a.Reach(b.App)
+		b.Reach, b.Warnings = sentence, append(b.Warnings, more...)
+	}
 	return b, err
 }
 

@@ -151,7 +151,7 @@ func (c *collector) Collect(out chan<- prometheus.Metric) {
 	}
 	out <- histogram(descConnect, proxy.ConnectBounds[:], st.Connects[:], st.ConnectSum)
 
-	left := map[string]int{sqlite.Backends.Name: 0, sqlite.BackendOptions.Name: 0, sqlite.BackendPops.Name: 0, sqlite.Services.Name: 0, sqlite.PopMaintenance.Name: 0, sqlite.DNSRecords.Name: 0, sqlite.ServiceCerts.Name: 0, sqlite.ServiceOptions.Name: 0, sqlite.ClientRules.Name: 0, sqlite.Registrations.Name: 0}
+	left := map[string]int{sqlite.Backends.Name: 0, sqlite.BackendOptions.Name: 0, sqlite.BackendPops.Name: 0, sqlite.Services.Name: 0, sqlite.PopMaintenance.Name: 0, sqlite.DNSRecords.Name: 0, sqlite.ServiceCerts.Name: 0, sqlite.ServiceOptions.Name: 0, sqlite.Options.Name: 0, sqlite.ClientRules.Name: 0, sqlite.Registrations.Name: 0}
 	last := mesh.Problem{}
 	for _, p := range c.parts.Router.Snapshot().Problems {
 		if p.Table != last.Table || p.ID != last.ID { // otherwise it is another problem of the same row

@@ -5,6 +5,7 @@ import (
 	"encoding/base64"
 	"slices"
 
+	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/poptags"
 )
 
@@ -19,7 +20,15 @@ const (
 )
 
 // Own has the abilities of this version, except Tunnels and Certificates, which have tags of their own.
-var Own = []Ability{}
+var Own = append([]Ability{}, options()...)
+
+// options returns an ability for each option of services, backends and tokens.
+func options() (all []Ability) {
+	for _, name := range mesh.Tables.Abilities() {
+		all = append(all, Ability(name))
+	}
+	return all
+}
 
 // codeLength is the number of bytes for an ability in the tag. The names would not fit.
 const codeLength = 3

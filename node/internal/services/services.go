@@ -73,13 +73,13 @@ func Row(s *mesh.Service) api.Service {
 // needed because if two services want an address, the first one by app gets it, which may be the new one.
 // reserved are the POP's other listen addresses, with their purpose.
 func (s Services) Set(ctx context.Context, app string, set api.ServicePatch, reserved map[string]string) (api.Service, error) {
-	columns := set.Columns()
+	columns, created := set.Columns(), false
 	err := s.Write(ctx, func(tx *sqlite.Tx) error {
 		row, found, err := tx.Get(sqlite.Services, app)
 		if err != nil {
 			return err
 		}
-		if found && set.New {
+		if created = !found; found && set.New {
 			return api.Exists("service", app)
 		}
 		service, err := mesh.ParseService(sqlite.Services.Changed(row, app, columns))
@@ -104,7 +104,9 @@ func (s Services) Set(ctx context.Context, app string, set api.ServicePatch, res
 		return api.Service{}, err
 	}
 	service := s.Router.Snapshot().Service(app)
-	return s.view(&service), nil
+	v := s.view(&service)
+	v.Created = created
+	return v, nil
 }
 
 // checkOrdering returns an error if no certificate can be ordered for the service.

@@ -3,6 +3,7 @@
 //	w := warnings.New(router, health, tunnels)
 //	status.Warnings = w.List(status, now)
 //	advice := warnings.Advice(snap, id, patch, emptyRegion) // about a change that is valid
+//	sentence, list := warnings.Reach(snap, listener, "db")  // where clients reach an app
 //
 // Package losses reports lost backends, with the change that took them away.
 package warnings

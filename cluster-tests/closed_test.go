@@ -1,0 +1,140 @@
+package clustertests
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
+)
+
+// waitUntilServed waits until the listeners serve clients, or until they refuse them.
+func waitUntilServed(t *testing.T, want bool, listeners ...*harness.POP) {
+	t.Helper()
+	for _, p := range listeners {
+		harness.Eventually(t, harness.ConvergeTimeout, func() error {
+			v, err := p.DialBackend("")
+			if err == nil {
+				v.Close()
+			}
+			if (err == nil) != want {
+				return fmt.Errorf("a client of %s: %v; want it served: %v", p.Listen, err, want)
+			}
+			return nil
+		})
+	}
+}
+
+// expectOutput runs a command that must succeed, and looks for words in what it prints.
+func expectOutput(t *testing.T, p *harness.POP, command string, words ...string) (stderr string) {
+	t.Helper()
+	code, stdout, stderr := p.Run(t, strings.Fields(command)...)
+	for _, word := range words {
+		if code != 0 || !strings.Contains(stdout+stderr, word) {
+			t.Errorf("%s: exit code %d, want %q in\n%s%s", command, code, word, stdout, stderr)
+		}
+	}
+	return stderr
+}
+
+// TestClosedApp: no listener serves an app that is private, or whose rows the POP cannot use, whichever apps the
+// default listener is set to serve.
+func TestClosedApp(t *testing.T) {
+	t.Parallel()
+	for _, app := range []string{"", "*", "db"} {
+		t.Run("app="+app, func(t *testing.T) {
+			t.Parallel()
+			p := harness.StartPOP(t, []harness.Row{harness.StartBackend(t, "db-1", "sa").Row().WithApp("db")}, harness.NoHealthChecks, "EDGEPROXY_APP="+app)
+			for _, c := range []struct{ closes, status string }{
+				{"INSERT INTO services (app, listen) VALUES ('db', 'localhost:5432')", "no listener serves app db: its row in services is invalid"},
+				{"INSERT INTO options VALUES ('services/db/restrict_from', '10.0.0.0/8')", `does not know the option "restrict_from"`},
+				{"INSERT INTO options VALUES ('services/db/restrict_private', 'on')", "All is well"},
+			} {
+				waitUntilServed(t, true, p) // the client now has affinity to the backend
+				p.SQL(t, c.closes)
+				waitUntilServed(t, false, p)
+				expectOutput(t, p, "status", c.status)
+				expectOutput(t, p, "explain 8.8.8.8", "goes nowhere", "no listener serves its app")
+				expectOutput(t, p, "service remove db", "app db is open to every client that connects to the default listener")
+			}
+		})
+	}
+}
+
+// TestPrivateApp: the option holds on all POPs and after a restart, and undo takes it back.
+func TestPrivateApp(t *testing.T) {
+	t.Parallel()
+	m := harness.NewMesh(t, 2, harness.NoHealthChecks)
+	p := m.POPs[0]
+	p.SQL(t, harness.InsertSQL(harness.StartBackend(t, "db-1", "sa").Row().WithApp("db")))
+	waitUntilServed(t, true, m.POPs...)
+	expectOutput(t, p, "service set db --private", "there was no service db", "no listener serves app db: it is private")
+	waitUntilServed(t, false, m.POPs...)
+	expectOutput(t, p, "service list", " private")
+	expectOutput(t, p, "history --table options", "services/db/restrict_private")
+
+	other := m.POPs[1]
+	other.Stop(t)
+	other.Start(t)
+	if v, err := other.DialBackend(""); err == nil {
+		v.Close()
+		t.Error("the app is served after a restart")
+	}
+	expectOutput(t, p, "undo --yes "+p.LatestChange(t).Change, "options deleted")
+	waitUntilServed(t, true, m.POPs...)
+}
+
+// TestCommandsSayWhereClientsConnect follows an operator who adds a second app.
+func TestCommandsSayWhereClientsConnect(t *testing.T) {
+	t.Parallel()
+	b, addr := harness.StartBackend(t, "b", "sa"), harness.FreeAddress(t)
+	p := harness.StartPOP(t, nil, harness.NoHealthChecks)
+	add := "backend add --region sa --addr " + b.Addr.String()
+	if warnings := expectOutput(t, p, add+" shop-1 --app shop", "app shop is open to every client that connects to the default listener", p.Listen); warnings != "" {
+		t.Errorf("one app: %s", warnings)
+	}
+	expectOutput(t, p, add+" cache-1 --app cache", "warning: the default listener mixes the apps cache, shop", "edgeproxy service set cache --listen")
+	expectOutput(t, p, "status", "mixes the apps cache, shop")
+	if warnings := expectOutput(t, p, "service set cache --listen "+addr, "connects to "+addr+" of any POP"); warnings != "" {
+		t.Errorf("after the remedy: %s", warnings)
+	}
+	expectOutput(t, p, "status", "All is well")
+	expectOutput(t, p, "service add Shop --json", `\"Shop\" and \"shop\" differ only by case`, `"reach": "app Shop is open`)
+	expectOutput(t, p, "service remove cache", "app cache is open", "mixes the apps cache, shop")
+}
+
+// TestReleasedPOPAndOptions: an option that a POP does not know needs --force. That POP keeps the row, and obeys
+// it after its upgrade.
+func TestReleasedPOPAndOptions(t *testing.T) {
+	harness.SkipUnlessEnabled(t, "long") // it builds the released program
+	t.Parallel()
+	m := harness.PlanMesh(t, 2, harness.NoHealthChecks)
+	old, today := m.POPs[0], m.POPs[1]
+	old.Program = harness.BuildCommit(t, lastRelease)
+	m.Start(t)
+	today.SQL(t, harness.InsertSQL(harness.StartBackend(t, "db-1", "sa").Row().WithApp("db")))
+	waitUntilServed(t, true, m.POPs...)
+	if code, _, stderr := today.Run(t, "service", "add", "db", "--private"); code == 0 || !strings.Contains(stderr, "unknown to POP "+old.Node) {
+		t.Errorf("without --force: exit code %d, %s", code, stderr)
+	}
+	expectOutput(t, today, "service add db --private --force", "db added")
+	waitUntilServed(t, false, today)
+	harness.CheckReplication(t, "mixed", m.POPs...)
+
+	released := old.Program
+	old.Stop(t)
+	old.Program = today.Program
+	old.Start(t)
+	waitUntilServed(t, false, old)
+	harness.Eventually(t, harness.ConvergeTimeout, func() error {
+		return errors.Join(today.RunCommand("service", "set", "db", "--private"), harness.CheckEqual(m.POPs...))
+	})
+
+	today.Stop(t) // a rollback, with the table options in the file
+	today.Program = released
+	today.Start(t)
+	harness.CheckReplication(t, "rolled back", m.POPs...)
+	expectOutput(t, old, "service set db --private=false", "db set")
+	waitUntilServed(t, true, m.POPs...)
+}

@@ -1,0 +1,135 @@
+package warnings
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/internal/shellword"
+	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/node/internal/listeners"
+)
+
+// DefaultListener is the default listener of a POP.
+type DefaultListener struct {
+	Addr string // "" if the POP has none
+	App  string // the setting app: "" for the apps without a listener of their own, one app, or listeners.AllApps
+}
+
+// serves reports whether the listener serves an app that is not closed.
+func (d DefaultListener) serves(snap *mesh.Snapshot, app string) bool {
+	if d.App == "" {
+		return d.Addr != "" && len(snap.Service(app).Listen) == 0
+	}
+	return d.Addr != "" && (d.App == app || d.App == listeners.AllApps)
+}
+
+// Reach returns a sentence that says where clients reach an app, and warnings if that is probably not what
+// the operator meant.
+func Reach(snap *mesh.Snapshot, d DefaultListener, app string) (sentence string, warnings []string) {
+	apps := backendApps(snap)
+	// A backend without an app beside one app is usually a backend of that app.
+	if mixed := d.mixedApps(snap, apps); len(mixed) > 2 || len(mixed) == 2 && app != "" {
+		warnings = append(warnings, mixWarning(mixed, app).String())
+	}
+	for _, s := range snap.Services {
+		apps[s.App] = true
+	}
+	for _, other := range slices.Sorted(maps.Keys(apps)) {
+		if other != app && strings.EqualFold(withoutBlanks(other), withoutBlanks(app)) {
+			warnings = append(warnings, fmt.Sprintf("the apps %q and %q differ only by case or blanks, and do not share a service or backends: is one misspelt?", app, other))
+			break
+		}
+	}
+	return d.reachSentence(snap, app), warnings
+}
+
+func withoutBlanks(s string) string { return strings.Join(strings.Fields(s), "") }
+
+func (d DefaultListener) reachSentence(snap *mesh.Snapshot, app string) string {
+	subject := "app " + app
+	if app == "" {
+		subject = "a backend without an app"
+	}
+	if why := snap.Closed[app]; why != "" {
+		return fmt.Sprintf("no listener serves %s: %s", subject, why)
+	}
+	var places []string
+	if s := snap.Service(app); len(s.Listen) > 0 {
+		place := Names(s.Listen) + " of any POP"
+		if len(s.SNI) > 0 && !slices.Contains(s.SNI, "*") {
+			place += " and asks for " + Names(s.SNI)
+		}
+		places = append(places, place)
+	}
+	if d.serves(snap, app) {
+		places = append(places, "the default listener of a POP ("+d.Addr+" here)")
+	}
+	switch {
+	case len(places) == 0 && app == "":
+		return "no listener of this POP serves " + subject + "; give it one with --app"
+	case len(places) == 0:
+		return fmt.Sprintf("no listener of this POP serves %s; to publish it: %s", subject, listenCommand(app))
+	}
+	sentence := subject + " is open to every client that connects to " + strings.Join(places, ", or to ")
+	if slices.ContainsFunc(snap.ClientRules, func(r mesh.ClientRule) bool { return !r.Allow && (r.App == "" || r.App == app) }) {
+		sentence += ", unless a client rule denies it"
+	}
+	return sentence
+}
+
+// Listeners returns the warnings of status about apps that are closed by mistake, and about apps that the default
+// listener mixes.
+func Listeners(snap *mesh.Snapshot, d DefaultListener) []api.Warning {
+	var all []api.Warning
+	for _, app := range slices.Sorted(maps.Keys(snap.Closed)) {
+		if !snap.Service(app).Private {
+			all = append(all, api.Warning{Text: d.reachSentence(snap, app), Command: "edgeproxy check"})
+		}
+	}
+	if mixed := d.mixedApps(snap, backendApps(snap)); len(mixed) > 1 {
+		all = append(all, mixWarning(mixed, ""))
+	}
+	return all
+}
+
+// backendApps returns the apps that have backends.
+func backendApps(snap *mesh.Snapshot) map[string]bool {
+	apps := map[string]bool{}
+	var last *mesh.Backend
+	for i := range snap.Backends {
+		if b := &snap.Backends[i]; !b.Deleted && (last == nil || b.App != last.App) { // saves most writes to the map
+			apps[b.App], last = true, b
+		}
+	}
+	return apps
+}
+
+// mixedApps returns those of apps that the listener serves, sorted. It returns none if the operator has chosen
+// the apps of the listener.
+func (d DefaultListener) mixedApps(snap *mesh.Snapshot, apps map[string]bool) []string {
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(apps)), func(app string) bool {
+		return d.App != "" || snap.Closed[app] != "" || !d.serves(snap, app)
+	})
+}
+
+// mixWarning returns the warning about two or more apps at the default listener. Its command moves the app that
+// was changed, if that is one of them.
+func mixWarning(mixed []string, changed string) api.Warning {
+	if changed == "" || !slices.Contains(mixed, changed) {
+		changed = mixed[len(mixed)-1]
+	}
+	names := slices.Clone(mixed)
+	names[0] = cmp.Or(names[0], "(no app)")
+	return api.Warning{
+		Text:    "the default listener mixes the apps " + Names(names) + ", so a client of one can get a backend of another; give all but one a listener of their own, or --private",
+		Command: listenCommand(changed),
+	}
+}
+
+func listenCommand(app string) string {
+	return "edgeproxy service set " + shellword.Quote(app) + " --listen :PORT"
+}
