@@ -142,8 +142,7 @@ func TestBadHello(t *testing.T) {
 	}
 }
 
-// TestSilentConnections checks that connections on which nothing arrives end after five seconds, and
-// that they do not keep peers out for longer.
+// TestSilentConnections checks that connections on which nothing arrives do not keep peers out.
 func TestSilentConnections(t *testing.T) {
 	bubble(t, memnet.Config{Latency: region}, "a b", func(c *Config) { c.Handshakes = 2 }, func(t *testing.T, l *lab) {
 		l.pops["b"].start()
@@ -155,7 +154,7 @@ func TestSilentConnections(t *testing.T) {
 			defer conn.Close()
 		}
 		l.pops["a"].start()
-		took := l.within(40*time.Second, "connected", func() bool { return l.connected() == 2 })
+		took := l.within(2*time.Second, "connected", func() bool { return l.connected() == 2 })
 		t.Logf("after %v", took)
 	})
 }

@@ -30,19 +30,19 @@ func (m *Replicator) Serve(ctx context.Context, ln net.Listener) error {
 		_ = ln.Close()
 	})
 	config := m.cfg.Credentials.ServerTLS()
-	handshakes := make(chan struct{}, m.cfg.Handshakes) // one entry per handshake in progress
+	slots := &handshakeSlots{taken: make(chan struct{}, m.cfg.Handshakes)}
+	slots.watchHellos(config)
 	for retry := minAcceptPause; ; {
-		select {
-		case handshakes <- struct{}{}:
-		case <-ctx.Done():
-			return nil
-		}
 		conn, err := ln.Accept()
 		if err == nil {
 			retry = minAcceptPause
+			if !slots.acquire(ctx, conn) {
+				_ = conn.Close()
+				return nil
+			}
 			wg.Go(func() {
 				s, err := m.acceptPeer(ctx, conn, config)
-				<-handshakes
+				slots.release(conn)
 				if err != nil {
 					m.logHandshakeError(ctx, conn.RemoteAddr().String(), err)
 					return
@@ -53,7 +53,6 @@ func (m *Replicator) Serve(ctx context.Context, ln net.Listener) error {
 			})
 			continue
 		}
-		<-handshakes
 		if ctx.Err() != nil {
 			return nil
 		}
