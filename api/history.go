@@ -2,6 +2,7 @@ package api
 
 import (
 	"context"
+	"fmt"
 	"net/http"
 	"net/url"
 	"strconv"
@@ -127,10 +128,16 @@ func (s *Server) changes(w http.ResponseWriter, r *http.Request) {
 	s.respond(w, http.StatusOK, orEmpty(changes), err)
 }
 
+// maxUndone is the number of changes that the store can undo at once.
+const maxUndone = 100
+
 func (s *Server) undo(w http.ResponseWriter, r *http.Request) {
 	body, err := decode[Undo](http.MaxBytesReader(w, r.Body, maxBody))
 	if err == nil && len(body.Changes) == 0 {
 		err = &mesh.FieldError{Field: "changes", Message: "is empty; GET /api/v1/history lists them"}
+	}
+	if n := len(body.Changes); n > maxUndone {
+		err = &mesh.FieldError{Field: "changes", Message: fmt.Sprintf("%d are too many for one undo: name at most %d", n, maxUndone)}
 	}
 	var undone Undone
 	start := time.Now()
