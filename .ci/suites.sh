@@ -164,7 +164,7 @@ pure_go_driver() {
 }
 
 mixed_versions() {
-	EDGEPROXY_TEST=long retest -timeout=20m '-run=^(TestReleased.*)$' ./cluster-tests
+	EDGEPROXY_TEST=long retest -timeout=20m '-run=^(TestReleased.*|TestExpel.*|TestNewKeyInSettings|TestForgetSeveral)$' ./cluster-tests
 }
 
 race_in_the_mesh() {

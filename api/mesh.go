@@ -69,14 +69,15 @@ type Quarantined struct {
 
 // MeshStatus is the part of Status about the mesh.
 type MeshStatus struct {
-	Members []Member     `json:"members"`
-	Records RecordStatus `json:"records"`
-	Peers   []PeerStatus `json:"peers"`
-	Waiting string       `json:"waiting,omitempty"` // what the POP waits for before it joins
-	Error   string       `json:"error,omitempty"`   // why local writes are not replicated
-	Offset  float64      `json:"clock_offset_ms"`   // mesh time minus this machine's clock
-	Overlay string       `json:"overlay,omitempty"` // summary of the WireGuard overlay; GET /api/v1/wg returns the details
-	Repairs []string     `json:"repairs,omitempty"` // problems that this process has found and repaired, the latest last
+	Members     []Member     `json:"members"`
+	Records     RecordStatus `json:"records"`
+	Peers       []PeerStatus `json:"peers"`
+	Waiting     string       `json:"waiting,omitempty"`     // what the POP waits for before it joins
+	Error       string       `json:"error,omitempty"`       // why local writes are not replicated
+	Offset      float64      `json:"clock_offset_ms"`       // mesh time minus this machine's clock
+	Overlay     string       `json:"overlay,omitempty"`     // summary of the WireGuard overlay; GET /api/v1/wg returns the details
+	Fingerprint string       `json:"fingerprint,omitempty"` // of this POP's own key
+	Repairs     []string     `json:"repairs,omitempty"`     // problems that this process has found and repaired, the latest last
 }
 
 // RecordStatus describes the replicated rows.

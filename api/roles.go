@@ -56,6 +56,10 @@ var allowedRoles = map[string][]string{
 	"GET /api/v1/query":               nil, // can read hashes of tokens
 	"POST /api/v1/query":              nil,
 	"DELETE /api/v1/members/{node}":   nil,
+	"POST /api/v1/members/forget":     nil,
+	"POST /api/v1/expel/cut-off":      nil,
+	"POST /api/v1/expel/cancel":       nil,
+	"POST /api/v1/expel":              nil,
 	"POST /api/v1/pops/{node}/drain":  nil,
 	"POST /api/v1/pops/{node}/enable": nil,
 	"GET /api/v1/zones":               nil,

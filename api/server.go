@@ -35,6 +35,7 @@ type Config struct {
 	Ready     func() (reasons []string)
 	Metrics   http.Handler // serves GET /metrics
 	Mesh      Mesh
+	Removals  Removals
 	FrontDoor FrontDoor
 	Watches   Watches
 	Queries   Queries
@@ -165,6 +166,10 @@ func (s *Server) handler() http.Handler {
 	protected.HandleFunc("POST /api/v1/query", s.query)
 	protected.HandleFunc("GET /api/v1/members", s.members)
 	protected.HandleFunc("DELETE /api/v1/members/{node}", s.forget)
+	protected.HandleFunc("POST /api/v1/members/forget", s.forgetAll)
+	protected.HandleFunc("POST /api/v1/expel/cut-off", s.cutOff)
+	protected.HandleFunc("POST /api/v1/expel/cancel", s.cancelCutOff)
+	protected.HandleFunc("POST /api/v1/expel", s.expel)
 	protected.HandleFunc("GET /api/v1/pops", s.pops)
 	protected.HandleFunc("POST /api/v1/pops/{node}/drain", s.drainPOP)
 	protected.HandleFunc("POST /api/v1/pops/{node}/enable", s.enablePOP)

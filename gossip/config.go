@@ -39,6 +39,11 @@ type Config struct {
 	Keyring      func() []byte
 	MergeKeyring func(document []byte) error
 
+	// Revoked reports whether streams under the cluster key with this id must end, and get no
+	// further keyring. It must be true before Keyring returns such a keyring. Default: streams
+	// outlast the removal of their key.
+	Revoked func(clusterKey string) bool
+
 	// Admit returns an error if a peer with the right key must be rejected all the same. Both
 	// sides log it. It must not block. Default: no peer is rejected.
 	Admit func(Hello) error
@@ -65,6 +70,10 @@ type Config struct {
 	// Tunnel takes over a connection that a peer has opened with OpenTunnel. It must not
 	// block. Default: peers cannot open tunnels.
 	Tunnel func(peer string, conn net.Conn)
+
+	// Called handles the request of a peer's Call. It may block. The peer gets the text of its
+	// error. Default: peers cannot call.
+	Called func(peer identity.Peer, request []byte) error
 
 	// Conflict is called whenever a stream fails because two running nodes use one name. That may
 	// be this POP's name. It must not block. It may be nil.
@@ -104,6 +113,9 @@ type Hello struct {
 	Key   ed25519.PublicKey // the node's own key, which never changes
 	Nonce string
 	Addr  string // the remote address of the stream, or the address that was dialed
+
+	ClusterKey string // id of the cluster key that the peer has proved
+	Keyring    []byte // its document, not merged yet; empty for a tunnel
 }
 
 // Conflict reports that two running nodes use one name, for example because a disk was copied.

@@ -13,13 +13,14 @@ import (
 
 // Errors with which this side ends a stream.
 var (
-	errRemoved   = errors.New("no longer a peer")
-	errIdle      = errors.New("neither side needs the stream")
-	errReplaced  = errors.New("replaced by another stream")
-	errDuplicate = errors.New("there is a stream already")
-	errOlderNode = errors.New("it has had this id for longer")
-	errConflict  = errors.New("another live node has this id: give one of the two another (EDGEPROXY_NODE_ID), and a database of its own")
-	errSelf      = errors.New("it is this POP itself")
+	errRemoved    = errors.New("no longer a peer")
+	errIdle       = errors.New("neither side needs the stream")
+	errReplaced   = errors.New("replaced by another stream")
+	errDuplicate  = errors.New("there is a stream already")
+	errOlderNode  = errors.New("it has had this id for longer")
+	errConflict   = errors.New("another live node has this id: give one of the two another (EDGEPROXY_NODE_ID), and a database of its own")
+	errKeyRemoved = errors.New("the cluster key of this connection was removed")
+	errSelf       = errors.New("it is this POP itself")
 )
 
 // byeError is the error with which the peer has ended a stream.
@@ -47,7 +48,7 @@ func byeFor(err error) byeFrame {
 		return byeFrame{byeDuplicate, err.Error()}
 	case errors.Is(err, errConflict):
 		return byeFrame{byeConflict, err.Error()}
-	case errors.Is(err, errRemoved), errors.Is(err, errIdle):
+	case errors.Is(err, errRemoved), errors.Is(err, errIdle), errors.Is(err, errKeyRemoved):
 		return byeFrame{byeEnd, err.Error()}
 	}
 	return byeFrame{byeRefused, err.Error()}
@@ -73,7 +74,7 @@ func (m *Replicator) dialPeer(ctx context.Context, p *peer, addr string) (*strea
 
 // acceptPeer does the handshake for an incoming connection and registers the stream. It closes the
 // connection if it returns an error. It returns neither a stream nor an error if the
-// peer has opened a tunnel.
+// peer has opened a tunnel or made a call.
 func (m *Replicator) acceptPeer(ctx context.Context, raw net.Conn, config *tls.Config) (*stream, error) {
 	ctx, cancel := context.WithTimeout(ctx, m.cfg.Handshake)
 	defer cancel()
@@ -83,13 +84,16 @@ func (m *Replicator) acceptPeer(ctx context.Context, raw net.Conn, config *tls.C
 	}
 	if err != nil {
 		_ = raw.Close()
-		return nil, err
 	}
-	return s, nil
+	if errors.Is(err, errCall) {
+		return nil, nil
+	}
+	return s, err
 }
 
 // handshake proves both identities by TLS, exchanges hellos and registers the stream. If this side
-// rejects the peer, it sends the reason. It returns errTunnel if conn is now a tunnel.
+// rejects the peer, it sends the reason. It returns errTunnel if conn is now a tunnel, and
+// errCall if it was for a call.
 func (m *Replicator) handshake(ctx context.Context, conn *tls.Conn, addr string, dialed bool) (*stream, error) {
 	deadline, _ := ctx.Deadline()
 	if err := conn.SetDeadline(deadline); err != nil {
@@ -108,19 +112,28 @@ func (m *Replicator) handshake(ctx context.Context, conn *tls.Conn, addr string,
 		return nil, err
 	}
 	s := newStream(m, conn, id.Node, addr, dialed)
+	s.proved = id
 	if dialed {
 		if err := m.sendHello(s); err != nil {
 			return nil, err
 		}
 	}
-	h, err := readHello(s.frames)
+	k, body, err := s.frames.next()
+	if err == nil && k == kindCall && !dialed && m.cfg.Called != nil {
+		m.answerCall(conn, id, body)
+		return nil, errCall
+	}
+	var h hello
+	if err == nil {
+		h, err = decodeFirstFrame(k, body)
+	}
 	if errors.Is(err, errTunnel) && !dialed {
 		if err = m.acceptTunnel(conn, id); err == nil {
 			return nil, errTunnel
 		}
 	}
 	if err == nil {
-		err = m.acceptHello(h, Hello{Node: id.Node, Key: id.Key, Nonce: h.nonce, Addr: addr})
+		err = m.acceptHello(h, Hello{Node: id.Node, Key: id.Key, Nonce: h.nonce, Addr: addr, ClusterKey: id.ClusterKey, Keyring: h.keyring})
 	}
 	if err == nil {
 		err = m.register(ctx, s, h, rtt)
@@ -149,6 +162,9 @@ func (m *Replicator) sendHello(s *stream) error {
 		h.keyring = m.cfg.Keyring()
 		s.setSentKeyring(h.keyring)
 	}
+	if err := m.checkClusterKey(s.proved.ClusterKey); err != nil { // after the keyring was read, which may be the one without that key
+		return err
+	}
 	m.mu.Lock()
 	h.heads, h.horizon = m.local.heads.Clone(), m.local.horizon.Clone()
 	s.announced.heads = m.local.heads.Clone()
@@ -173,6 +189,11 @@ func readHello(frames *frameReader) (h hello, err error) {
 	if err != nil {
 		return h, err
 	}
+	return decodeFirstFrame(k, body)
+}
+
+// decodeFirstFrame is readHello for a frame that was read already.
+func decodeFirstFrame(k kind, body []byte) (h hello, err error) {
 	switch k {
 	case kindHello:
 		if h, err = decodeHello(body); err != nil && !errors.Is(err, errVersion) {
@@ -200,12 +221,27 @@ func (m *Replicator) acceptHello(h hello, peer Hello) error {
 	if err := checkName(m.cfg.Node, m.cfg.Nonce, peer); err != nil {
 		return err
 	}
-	if m.cfg.Admit != nil {
-		if err := m.cfg.Admit(peer); err != nil {
-			return err
-		}
+	if err := m.admit(peer); err != nil {
+		return err
 	}
 	return m.mergeKeyring(h.keyring)
+}
+
+// admit returns an error if the peer's cluster key was removed during the handshake, or if Config.Admit
+// rejects the peer.
+func (m *Replicator) admit(peer Hello) error {
+	if err := m.checkClusterKey(peer.ClusterKey); err != nil || m.cfg.Admit == nil {
+		return err
+	}
+	return m.cfg.Admit(peer)
+}
+
+// checkClusterKey returns errKeyRemoved unless the cluster key with this id is accepted.
+func (m *Replicator) checkClusterKey(id string) error {
+	if !m.cfg.Credentials.Accepts(id) {
+		return errKeyRemoved
+	}
+	return nil
 }
 
 // mergeKeyring merges a peer's keyring. If that changes this POP's keyring, it sends the new one to

@@ -2,12 +2,15 @@ package gossip
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"sync"
 	"sync/atomic"
 	"time"
+	"weak"
 
 	"github.com/edgeproxy/edgeproxy/crdt"
+	"github.com/edgeproxy/edgeproxy/gossip/identity"
 	"github.com/edgeproxy/edgeproxy/gossip/overlay"
 	"github.com/edgeproxy/edgeproxy/internal/progress"
 	"github.com/edgeproxy/edgeproxy/internal/wakeup"
@@ -40,7 +43,8 @@ type Replicator struct {
 
 	mu           sync.Mutex // guards all fields below: one frame may change several of them
 	peers        map[string]*peer
-	unknownPeers peer // limits the log messages about peers that are not in peers
+	tunnels      map[weak.Pointer[tls.Conn]]identity.Peer // see trackTunnel
+	unknownPeers peer                                     // limits the log messages about peers that are not in peers
 	steadyClock  steadyClock
 	local        localHeads
 	unconfirmed  writeTimes // local writes that not every peer has
@@ -62,6 +66,7 @@ func New(cfg Config, log zerolog.Logger) (*Replicator, error) {
 		wakeup:  make(chan struct{}, 1), refreshSlot: make(chan struct{}, 1),
 		stopped: make(chan struct{}), synced: make(chan struct{}),
 		peers:       map[string]*peer{},
+		tunnels:     map[weak.Pointer[tls.Conn]]identity.Peer{},
 		steadyClock: newSteadyClock(cfg.Now().UnixMicro()),
 		local:       localHeads{heads: crdt.VersionVector{}, horizon: crdt.VersionVector{}},
 		topology:    topology{popCount: 1, trees: overlay.NewTrees(cfg.Node)},
@@ -156,7 +161,8 @@ func (m *Replicator) Publish(d crdt.Delta) {
 // when rows are known to be damaged; otherwise this happens every Config.Digest.
 func (m *Replicator) Compare(ctx context.Context) { m.compareRandomPeer(ctx) }
 
-// KeyringChanged sends Config.Keyring to every connected peer that does not have it yet.
+// KeyringChanged sends Config.Keyring to every connected peer that does not have it yet. It closes the
+// streams whose cluster key is revoked.
 func (m *Replicator) KeyringChanged() {
 	if m.cfg.Keyring == nil {
 		return

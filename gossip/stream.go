@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/crdt"
+	"github.com/edgeproxy/edgeproxy/gossip/identity"
 	"github.com/edgeproxy/edgeproxy/internal/wakeup"
 )
 
@@ -24,6 +25,7 @@ type stream struct {
 	m        *Replicator
 	peer     *peer // set by Replicator.tryRegister
 	node     string
+	proved   identity.Peer // in the TLS handshake
 	addr     string
 	dialed   bool   // by this POP
 	protocol uint64 // the highest version that both sides support
@@ -174,8 +176,13 @@ func (s *stream) sendControl(frame []byte) {
 	wakeup.Send(s.wakeup)
 }
 
-// sendKeyring queues the document unless this POP has already sent it to the peer.
+// sendKeyring queues the document unless this POP has already sent it to the peer. If the stream's
+// cluster key is revoked, it closes the stream instead: a peer with a current key connects again.
 func (s *stream) sendKeyring(document []byte) {
+	if revoked := s.m.cfg.Revoked; revoked != nil && revoked(s.proved.ClusterKey) {
+		s.close(errKeyRemoved)
+		return
+	}
 	if s.setSentKeyring(document) {
 		s.sendControl(appendFrame(nil, kindKeyring, func(b []byte) []byte { return append(b, document...) }))
 	}

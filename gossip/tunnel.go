@@ -52,7 +52,7 @@ func (m *Replicator) askForTunnel(ctx context.Context, conn *tls.Conn) error {
 	if err != nil {
 		return err
 	}
-	if err := m.admit(id); err != nil {
+	if err := m.admitTunnel(conn, id); err != nil {
 		return err
 	}
 	deadline, _ := ctx.Deadline()
@@ -71,12 +71,10 @@ func (m *Replicator) askForTunnel(ctx context.Context, conn *tls.Conn) error {
 	return conn.SetDeadline(time.Time{})
 }
 
-// admit returns an error if Config.Admit rejects the peer, for example because its key has changed.
-func (m *Replicator) admit(id identity.Peer) error {
-	if m.cfg.Admit == nil {
-		return nil
-	}
-	return m.cfg.Admit(Hello{Node: id.Node, Key: id.Key})
+// admitTunnel returns an error if the peer is rejected, for example because its key has changed.
+func (m *Replicator) admitTunnel(conn *tls.Conn, id identity.Peer) error {
+	m.trackTunnel(conn, id) // first, so that either admit or a concurrent Disconnect stops it
+	return m.admit(Hello{Node: id.Node, Key: id.Key, ClusterKey: id.ClusterKey})
 }
 
 // acceptTunnel answers the peer and passes the connection to Config.Tunnel.
@@ -84,7 +82,7 @@ func (m *Replicator) acceptTunnel(conn *tls.Conn, id identity.Peer) error {
 	if m.cfg.Tunnel == nil {
 		return errors.New("this POP takes no tunnels")
 	}
-	if err := m.admit(id); err != nil {
+	if err := m.admitTunnel(conn, id); err != nil {
 		return err
 	}
 	if _, err := conn.Write(appendFrame(nil, kindTunnel, nil)); err != nil {

@@ -51,6 +51,7 @@ const (
 	kindHeartbeat                     // a POP's load, clock and progress, forwarded to all
 	kindStability                     // a stability round, forwarded to all
 	kindTunnel                        // the only frame: the connection is for Config.Tunnel
+	kindCall                          // the only frame in each direction: a request for Config.Called, and its answer
 )
 
 const (

@@ -38,6 +38,7 @@ func (n *Node) Status(ctx context.Context) (api.Status, error) {
 		if st.MeshStatus, err = n.db.Replication().Status(ctx); err != nil {
 			st.Reasons = append(st.Reasons, "records: "+err.Error())
 		}
+		st.Warnings = append(st.Warnings, n.db.Replication().Warnings()...)
 		st.Overlay = n.overlay.Summary(time.Now())
 	}
 	for _, w := range n.losses.Warnings() {

@@ -2,12 +2,14 @@ package main
 
 import (
 	"context"
+	"encoding/base64"
 	"fmt"
 	"strings"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/config"
+	"github.com/edgeproxy/edgeproxy/gossip/identity"
 	"github.com/edgeproxy/edgeproxy/internal/pasted"
 	"github.com/spf13/cobra"
 )
@@ -28,7 +30,9 @@ the secret of a running mesh, on any one POP:
   edgeproxy keys remove OLD-ID      nobody accepts the old one any more
 
 Put the new key into the settings of every POP afterwards. A POP that was off
-comes back by itself until the old key is removed; later it needs the new one.` + runningHelp,
+comes back by itself until the old key is removed; later it needs the new one.
+
+Every running POP gets the new key. To shut one out, use "edgeproxy pop expel".` + runningHelp,
 		Example: `  edgeproxy keys add @new.key
   edgeproxy keys list`,
 	})
@@ -43,7 +47,7 @@ not accept it yet; --force does it all the same, and cuts that member off.`,
 while a member that is expected back has not heard of the others; --force cuts
 that member off until it is started with the new key.`,
 		(*api.Client).RemoveKey)
-	cmd.AddCommand(t.listKeys(), t.addKey(), use, remove)
+	cmd.AddCommand(t.listKeys(), t.showKey(), t.addKey(), use, remove)
 	return cmd
 }
 
@@ -82,6 +86,52 @@ the live members that say they accept the key.`,
 			})
 		},
 	}
+}
+
+func (t *target) showKey() *cobra.Command {
+	return &cobra.Command{
+		Use:   "show",
+		Short: "Print the secret of the key in use",
+		Long: `Prints the cluster key that the POP of this machine uses, for the settings of POPs.
+It reads the file routing.db.keys, so it needs root or the user of the service.
+The API never returns a key.`,
+		Example:           `  (umask 077; sudo edgeproxy keys show > new.key)`,
+		Args:              checkArgs(),
+		ValidArgsFunction: cobra.NoFileCompletions,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			return t.callPOP(cmd, func(ctx context.Context, pop *api.Client) error {
+				key, err := keyInUse(ctx, pop)
+				if err != nil {
+					return err
+				}
+				text := base64.StdEncoding.EncodeToString(key.Gossip())
+				if t.json {
+					return t.cli.printJSON(text)
+				}
+				return t.cli.print(text + "\n")
+			})
+		},
+	}
+}
+
+// keyInUse reads the primary cluster key of a POP on this machine from its file.
+func keyInUse(ctx context.Context, pop *api.Client) (identity.Key, error) {
+	st, err := pop.Status(ctx)
+	if err != nil {
+		return identity.Key{}, err
+	}
+	listed, err := pop.Keys(ctx)
+	if err != nil {
+		return identity.Key{}, err
+	}
+	ring, err := identity.LoadKeyring(st.DB + ".keys")
+	if err == nil && (len(listed) == 0 || listed[0].ID != ring.Primary().ID()) {
+		err = fmt.Errorf("%s.keys does not have the key that %s uses", st.DB, st.Node)
+	}
+	if err != nil {
+		return identity.Key{}, fmt.Errorf("%w: run this command with sudo, on the machine of a POP that has a cluster key", err)
+	}
+	return ring.Primary(), nil
 }
 
 func (t *target) addKey() *cobra.Command {

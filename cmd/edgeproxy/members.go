@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"strings"
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/spf13/cobra"
@@ -46,20 +47,26 @@ func newMembers(c *cli) *cobra.Command {
 
 func (t *target) forget() *cobra.Command {
 	return &cobra.Command{
-		Use:   "forget NODE",
-		Short: "Forget a POP that will not come back",
-		Long: `Removes a failed or left member from the mesh, on every POP: nobody waits for it
-any more, and its name may be taken by another machine. A POP that is alive is
-not forgotten; stop it first, or use "edgeproxy leave" on it.`,
+		Use:   "forget NAME...",
+		Short: "Forget POPs that will not come back",
+		Long: `Removes POPs that have failed or left from the mesh. The other POPs stop waiting
+for them, and other machines can take their names. If one name is unknown or its
+POP is alive, none is forgotten: stop that POP, or use "edgeproxy leave" on it.
+
+A forgotten POP still has the cluster key. For a machine that was stolen or broken
+into, use "edgeproxy pop expel".`,
 		Example:           `  edgeproxy members forget us-0badcafe`,
-		Args:              checkArgs("a NODE"),
+		Args:              checkArgs("a NAME..."),
 		ValidArgsFunction: cobra.NoFileCompletions,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return t.callPOP(cmd, func(ctx context.Context, pop *api.Client) error {
-				if err := pop.Forget(ctx, args[0]); err != nil {
+				if err := pop.ForgetAll(ctx, args); err != nil {
 					return err
 				}
-				return t.printDone(args[0], "forgotten")
+				if t.json {
+					return t.cli.printJSON(args)
+				}
+				return t.cli.print(printable(strings.Join(args, ", ")) + " forgotten\n")
 			})
 		},
 	}

@@ -28,12 +28,13 @@ send it no new clients.`,
 	leave.GroupID, upgrade.GroupID = "", ""
 	leave.Example, upgrade.Example = "  edgeproxy pop leave", "  edgeproxy pop upgrade"
 	forget := t.forget()
-	forget.Example = "  edgeproxy pop forget us-0badcafe"
+	forget.Example = "  edgeproxy pop forget us-0badcafe\n  edgeproxy pop forget ap-1 ap-2"
 	list, drain, enable := t.listPOPs(), t.drainPOP(), t.enablePOP()
-	for _, sub := range []*cobra.Command{list, drain, enable, forget} {
+	expel, fingerprint := t.expelPOP(), t.fingerprint()
+	for _, sub := range []*cobra.Command{list, drain, enable, forget, expel, fingerprint} {
 		t.addRunningFlags(sub.Flags())
 	}
-	cmd.AddCommand(list, drain, enable, forget, leave, upgrade)
+	cmd.AddCommand(list, drain, enable, forget, expel, fingerprint, leave, upgrade)
 	return cmd
 }
 

@@ -71,6 +71,10 @@ var exchanges = []exchange{
 	{"GET /api/v1/watch", "", "", nil, api.Event{}},
 	{"GET /api/v1/query", "", "", nil, api.QueryAnswer{}},
 	{"POST /api/v1/query", "", "", nil, api.QueryAnswer{}},
+	{"POST /api/v1/members/forget", "", "", nodes{}, nil},
+	{"POST /api/v1/expel/cut-off", "", "", nodes{}, api.Expulsion{}},
+	{"POST /api/v1/expel/cancel", "", "", nodes{}, nil},
+	{"POST /api/v1/expel", "", "", api.Expulsion{}, api.Expulsion{}},
 	{"POST /api/v1/upgrade", "", "", nil, api.Upgrade{}},
 	{"POST /api/v1/keys", "", "", struct {
 		Key string `json:"key"`
@@ -99,6 +103,10 @@ var exchanges = []exchange{
 	{route: "GET /debug/pprof/profile"},
 	{route: "GET /debug/pprof/symbol"},
 	{route: "GET /debug/pprof/trace"},
+}
+
+type nodes struct {
+	Nodes []string `json:"nodes"`
 }
 
 type row struct {
@@ -164,6 +172,9 @@ var printed = map[string]struct {
 	"edgeproxy pop drain":                  {"-", []string{}},
 	"edgeproxy pop enable":                 {"-", []string{}},
 	"edgeproxy pop forget":                 {"-", []string{}},
+	"edgeproxy pop expel":                  {"-", api.Expulsion{}},
+	"edgeproxy pop fingerprint":            {"-", ""},
+	"edgeproxy keys show":                  {"-", ""},
 	"edgeproxy pop upgrade":                {"-", api.Upgrade{}},
 	"edgeproxy upgrade":                    {"-", api.Upgrade{}},
 	"edgeproxy keys list":                  {"", []api.ClusterKey{}},

@@ -31,7 +31,7 @@ type Credentials struct {
 // credentialState is immutable.
 type credentialState struct {
 	keyring   Keyring
-	perKey    []*keyCredentials // in the order of keyring.Live
+	perKey    []*keyCredentials // in the order of keyring.Live, then the further keys
 	protocols []string          // of perKey
 }
 
@@ -62,14 +62,18 @@ func (c *Credentials) Keyring() Keyring { return c.current.Load().keyring }
 
 // SetKeyring replaces the keyring for all later handshakes. Existing connections stay open. It
 // returns an error if the keyring is empty.
-func (c *Credentials) SetKeyring(keyring Keyring) error {
+func (c *Credentials) SetKeyring(keyring Keyring) error { return c.SetKeys(keyring) }
+
+// SetKeys is SetKeyring with further keys that are accepted but are not part of the keyring. A server
+// selects one of them only if the client offers no key of the keyring.
+func (c *Credentials) SetKeys(keyring Keyring, further ...Key) error {
 	if keyring.Empty() {
 		return errors.New("credentials: the keyring holds no cluster key")
 	}
 	c.setMu.Lock()
 	defer c.setMu.Unlock()
 	next := &credentialState{keyring: keyring}
-	for _, k := range keyring.Live() {
+	for _, k := range append(keyring.Live(), further...) {
 		i := c.current.Load().find(protocolPrefix + k.ID())
 		if i == nil {
 			var err error
@@ -83,6 +87,9 @@ func (c *Credentials) SetKeyring(keyring Keyring) error {
 	c.current.Store(next)
 	return nil
 }
+
+// Accepts reports whether handshakes can use the cluster key with this id.
+func (c *Credentials) Accepts(id string) bool { return c.current.Load().find(protocolPrefix+id) != nil }
 
 // issue derives the CA of a cluster key, and this POP's certificate and server configuration.
 func (c *Credentials) issue(k Key) (*keyCredentials, error) {

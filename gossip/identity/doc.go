@@ -40,6 +40,6 @@
 // encrypted.
 //
 // The package opens no sockets and reads no clock. It does not detect node ids that are used twice.
-// It cannot revoke a single POP: replace the cluster key for that. Removing a key does not close
-// connections that use it.
+// It cannot revoke a single POP: replace the cluster key for that (Keyring.Replace). It does not close
+// the connections of a key that is removed.
 package identity

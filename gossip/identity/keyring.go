@@ -85,6 +85,12 @@ func (r Keyring) Key(id string) (Key, bool) {
 	return r.keys[i].secret, true
 }
 
+// Knows reports whether the key with this id is accepted or was removed.
+func (r Keyring) Knows(id string) bool {
+	_, ok := r.find(id)
+	return ok
+}
+
 // Live returns the accepted keys, in order of preference: the primary, then the others, newest
 // first.
 func (r Keyring) Live() []Key {
@@ -199,6 +205,18 @@ func (r Keyring) Remove(id string, now int64) (Keyring, error) {
 		return r, err
 	}
 	return r.withEntry(entry{id: id, stamp: stamp, removed: true}).pruneTo(maxKeys), nil
+}
+
+// Replace returns a keyring that accepts only k, and knows all other keys of r as removed. It does not
+// depend on the timestamps of r, which a hostile POP can have set. So it must replace r on all POPs, and
+// must not be merged with it.
+func (r Keyring) Replace(k Key, now int64) Keyring {
+	stamp := min(max(now, firstStamp), maxStamp-1)
+	next := Keyring{primary: k.ID(), primarySince: stamp + 1}
+	for _, e := range r.keys {
+		next.keys = append(next.keys, entry{id: e.id, stamp: stamp, removed: true})
+	}
+	return next.withEntry(entry{id: k.ID(), stamp: stamp + 1, secret: k}).pruneTo(maxKeys)
 }
 
 // Equal reports whether both have the same keys, timestamps and primary.

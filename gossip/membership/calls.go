@@ -88,7 +88,8 @@ func (p *Pool) isLeaving() bool {
 }
 
 // Forget deletes a failed or left member, on this node and on all that can be reached now. Nodes
-// that cannot be reached keep it; call Forget again when they are back. It returns ErrUnknownMember
+// that cannot be reached keep it; call Forget again when they are back. It waits at most two seconds
+// until the others are told. It returns ErrUnknownMember
 // if there is no such member, and ErrAlive if the member is alive or still leaving.
 func (p *Pool) Forget(node string) error {
 	s, done, err := p.acquire()
@@ -105,8 +106,11 @@ func (p *Pool) Forget(node string) error {
 		return fmt.Errorf("forget %s: %w: stop it first", node, ErrAlive)
 	}
 	if err := s.RemoveFailedNodePrune(node); err != nil {
-		return fmt.Errorf("forget %s: %w", node, err)
+		// The member is deleted here, and the broadcast continues. With few nodes it always takes
+		// longer than serf waits.
+		p.log.Debug().Err(err).Str("peer", node).Msg("removal not yet sent")
 	}
+	p.changeCount.Add(1)
 	return nil
 }
 

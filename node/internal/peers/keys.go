@@ -76,6 +76,13 @@ func (k *Keys) PublicKeys() map[string]ed25519.PublicKey {
 	return keys
 }
 
+// Contains reports whether a key is known for a name.
+func (k *Keys) Contains(node string) bool {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.known[node] != "" || k.unsaved[node] != ""
+}
+
 // TakeForgotten returns the POPs whose rows were deleted since the last call.
 func (k *Keys) TakeForgotten() (pops []string) {
 	k.mu.Lock()

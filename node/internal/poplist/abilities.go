@@ -16,7 +16,6 @@ type Ability string
 const (
 	Tunnels      Ability = poptags.Tunnel // reaches backends through other POPs, and knows maintenance
 	Certificates Ability = poptags.Certs  // orders certificates
-	Expel        Ability = "expel"        // refuses a POP that was expelled
 )
 
 // Own has the abilities of this version, except Tunnels and Certificates, which have tags of their own.

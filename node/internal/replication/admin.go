@@ -41,11 +41,17 @@ func (a *Admin) Members(context.Context) ([]api.Member, error) {
 
 // Forget implements api.Mesh.
 func (a *Admin) Forget(ctx context.Context, name string) error {
+	return a.ForgetAll(ctx, []string{name})
+}
+
+// ForgetAll implements api.Removals.
+func (a *Admin) ForgetAll(ctx context.Context, names []string) error {
 	r, err := a.current()
 	if err != nil {
 		return err
 	}
-	return r.forgetter.Forget(ctx, r.Membership.pool, name)
+	defer r.Membership.Refresh()
+	return r.forgetter.Forget(ctx, r.Membership.pool, names)
 }
 
 // Keys implements api.Mesh.

@@ -3,8 +3,11 @@ package replication
 import (
 	"errors"
 	"fmt"
+	"os"
+	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
@@ -27,6 +30,9 @@ type keyMembers interface {
 
 // clusterKeys are the keys that let POPs into the mesh. Every change is in the file and in the
 // credentials before it is sent to the members. clusterKeys is safe for concurrent use.
+//
+// In two states the keyring does not change as usual: while the configured key is unconfirmed
+// (unconfirmed_key.go), and while an expulsion has staged the next keyring (staged_keys.go).
 type clusterKeys struct {
 	Credentials *identity.Credentials // of this POP, always with the current keys
 
@@ -34,11 +40,16 @@ type clusterKeys struct {
 	file    string
 	members keyMembers
 	log     zerolog.Logger
-	mu      sync.Mutex // held during a change
+
+	mu       sync.Mutex                       // held during a change
+	stored   atomic.Pointer[identity.Keyring] // of the file, while the configured key is unconfirmed; else nil
+	staged   atomic.Pointer[identity.Keyring] // or nil
+	switched atomic.Bool                      // to a staged keyring, by this process
 }
 
-// openClusterKeys merges the configured cluster key with the keyring in the file, which the mesh
-// may have changed since. own is the key of this POP, node.
+// openClusterKeys returns the keyring in the file, which the mesh may have changed since the key was
+// configured. If the file does not know the configured key, it returns that key alone. own is the key
+// of this POP, node.
 func openClusterKeys(cfg *config.Config, node string, own *identity.Node, members keyMembers, log zerolog.Logger) (*clusterKeys, error) {
 	k := &clusterKeys{node: node, file: cfg.DBPath + ".keys", members: members, log: log}
 	configured := identity.Insecure
@@ -50,19 +61,30 @@ func openClusterKeys(cfg *config.Config, node string, own *identity.Node, member
 	} else if cfg.Insecure {
 		log.Warn().Msg("no cluster key and --insecure: whoever reaches the gossip ports can change routing")
 	}
-	keys, start, err := identity.OpenKeyring(k.file, configured, time.Now().UnixMilli())
+	keys, err := k.load(configured)
 	if err != nil {
 		return nil, err
 	}
-	if start == identity.StartAdded {
-		log.Info().Str("key", configured.ID()).Msg("the configured cluster key is new here and used from now on")
+	if k.Credentials, err = identity.NewCredentials(node, own, keys); err != nil {
+		return nil, err
 	}
+	return k, k.loadStaged()
+}
+
+// load returns the keyring to start with.
+func (k *clusterKeys) load(configured identity.Key) (identity.Keyring, error) {
+	if stored, err := identity.LoadKeyring(k.file); err == nil && configured != identity.Insecure && !stored.Knows(configured.ID()) {
+		k.stored.Store(&stored)
+		k.log.Warn().Str("key", configured.ID()).Str("stored", stored.Primary().ID()).Str("remedy", k.unconfirmedRemedy()).
+			Msg("the configured cluster key is unknown to the data directory: using it alone")
+		return identity.NewKeyring(configured), nil
+	}
+	keys, start, err := identity.OpenKeyring(k.file, configured, time.Now().UnixMilli())
 	if start == identity.StartRemoved {
-		log.Warn().Str("key", configured.ID()).Str("in_use", keys.Primary().ID()).
-			Msg("the configured cluster key was removed by a rotation: put the new one into the settings")
+		k.log.Warn().Str("key", configured.ID()).Str("in_use", keys.Primary().ID()).
+			Msg("the configured cluster key was removed by a rotation: put the new one into the settings (edgeproxy keys show)")
 	}
-	k.Credentials, err = identity.NewCredentials(node, own, keys)
-	return k, err
+	return keys, err
 }
 
 // IDs returns the ids of the accepted keys, the primary one first.
@@ -78,19 +100,35 @@ func (k *clusterKeys) Gossip() (keys [][]byte) {
 	for _, key := range k.Credentials.Keyring().Live() {
 		keys = append(keys, key.Gossip())
 	}
+	if next := k.staged.Load(); next != nil && !k.Credentials.Keyring().Knows(next.Primary().ID()) {
+		keys = append(keys, next.Primary().Gossip())
+	}
 	return keys
 }
 
-// Encode returns the keyring for a peer.
-func (k *clusterKeys) Encode() []byte { return k.Credentials.Keyring().Encode() }
+// Encode returns the keyring for a peer, or nothing while the next one is staged.
+func (k *clusterKeys) Encode() []byte {
+	if k.staged.Load() != nil {
+		return nil
+	}
+	return k.Credentials.Keyring().Encode()
+}
 
-// Merge merges the keyring of a peer.
+// Merge merges the keyring of a peer. It ignores a keyring that has no accepted key, because its sender
+// may have been expelled a moment ago, and all keyrings while the next one is staged.
 func (k *clusterKeys) Merge(doc []byte) error {
 	remote, err := identity.DecodeKeyring(doc)
 	if err != nil {
 		return err
 	}
-	return k.change(func(local identity.Keyring) (identity.Keyring, error) { return local.Merge(remote), nil })
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	local := k.Credentials.Keyring()
+	shared := slices.ContainsFunc(remote.Live(), func(key identity.Key) bool { return slices.Contains(local.Live(), key) })
+	if !shared || k.frozen() != nil {
+		return nil
+	}
+	return k.updateLocked(local.Merge(remote))
 }
 
 // List returns the accepted keys, and which POPs accept them.
@@ -140,23 +178,53 @@ func (k *clusterKeys) Remove(id string, force bool, now int64) error {
 	return apiError(k.change(func(ring identity.Keyring) (identity.Keyring, error) { return ring.Remove(id, now) }))
 }
 
-// change changes the keyring everywhere: in the file, in the credentials and at the members.
+// change changes the keyring by command.
 func (k *clusterKeys) change(change func(identity.Keyring) (identity.Keyring, error)) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	current := k.Credentials.Keyring()
-	next, err := change(current)
-	if err != nil || next.Equal(current) {
+	if err := k.frozen(); err != nil {
 		return err
 	}
+	next, err := change(k.Credentials.Keyring())
+	if err != nil {
+		return err
+	}
+	return k.updateLocked(next)
+}
+
+// frozen returns an error for clients of the API if the keyring must not change now.
+func (k *clusterKeys) frozen() error {
+	switch {
+	case k.stored.Load() != nil:
+		return fmt.Errorf("%w: %s", api.ErrConflict, k.unconfirmedText())
+	case k.staged.Load() != nil:
+		return fmt.Errorf("%w: an expulsion is incomplete: run \"edgeproxy pop expel\" again", api.ErrConflict)
+	}
+	return nil
+}
+
+// updateLocked calls replaceLocked if the keyring differs from the current one.
+func (k *clusterKeys) updateLocked(next identity.Keyring) error {
+	if next.Equal(k.Credentials.Keyring()) {
+		return nil
+	}
+	return k.replaceLocked(next)
+}
+
+// replaceLocked replaces the keyring everywhere: in the file, in the credentials and at the members. It
+// ends the states "unconfirmed" and "staged".
+func (k *clusterKeys) replaceLocked(next identity.Keyring) error {
 	if !next.Insecure() {
 		if err := next.Save(k.file); err != nil {
 			return err
 		}
 	}
+	_ = os.Remove(k.stagedFile()) // if it stays, loadStaged ignores it
 	if err := k.Credentials.SetKeyring(next); err != nil {
 		return err
 	}
+	k.stored.Store(nil)
+	k.staged.Store(nil) // after SetKeyring, so that Encode never returns the old keyring again
 	k.members.keysChanged()
 	k.log.Info().Strs("keys", k.IDs()).Msg("cluster keys changed")
 	return nil

@@ -33,61 +33,75 @@ type forgetter struct {
 	dying sync.Map // names of POPs that seemed to be alive when they were forgotten, and when that was
 }
 
-// Forget removes a POP by command. Its errors are for clients of the API.
-func (f *forgetter) Forget(ctx context.Context, pool *membership.Pool, name string) error {
-	if name == f.Self {
-		return fmt.Errorf("%w: %s is this POP itself: \"edgeproxy leave\" takes it out of the mesh", api.ErrConflict, name)
+// Forget removes POPs by command: all of them, or none if it returns an error. Its errors are for clients
+// of the API.
+func (f *forgetter) Forget(ctx context.Context, pool *membership.Pool, names []string) error {
+	members := pool.Members()
+	for _, name := range names {
+		if err := f.check(members, name); err != nil {
+			return err
+		}
 	}
-	err := pool.Forget(name)
-	known := err == nil || f.Peers.Contains(name)
-	switch {
-	case errors.Is(err, membership.ErrAlive) && !f.Streams.Heard(name):
-		// Another machine uses the name, and is refused because its key is not that of the
-		// first one. Or the POP has died a moment ago.
-		f.dying.Store(name, time.Now())
-	case errors.Is(err, membership.ErrAlive):
-		return fmt.Errorf("%w: %w", api.ErrConflict, err)
-	case err != nil && !errors.Is(err, membership.ErrUnknownMember):
-		return err
-	}
-	if err := f.Peers.Remove(name); err != nil {
-		return err
-	}
-	f.Streams.SetPeers(f.Peers.List())
-	f.Keys.Forget(name)
-	hadKey, err := f.deleteRows(ctx, name)
-	if err != nil {
+	if err := f.Store.Write(ctx, func(tx *sqlite.Tx) error { return f.deleteRows(tx, names) }); err != nil {
 		return fmt.Errorf("%w: %w", api.ErrUnavailable, err)
 	}
-	if !known && !hadKey { // after a restart only its key may be left of the POP
-		return api.NotFound("member", name)
+	var broadcasts sync.WaitGroup
+	for _, name := range names {
+		f.Keys.Forget(name)
+		broadcasts.Go(func() {
+			if errors.Is(pool.Forget(name), membership.ErrAlive) {
+				f.dying.Store(name, time.Now())
+			}
+		})
 	}
-	f.Log.Info().Str("peer", name).Msg("member forgotten")
+	broadcasts.Wait()
+	for _, name := range names {
+		if err := f.Peers.Remove(name); err != nil { // Update tries it again
+			f.Log.Error().Err(err).Msg("the POPs known cannot be kept")
+		}
+		f.Log.Info().Str("peer", name).Msg("member forgotten")
+	}
 	return nil
 }
 
-// deleteRows deletes the rows about a POP. It returns true if they had its key.
-func (f *forgetter) deleteRows(ctx context.Context, name string) (hadKey bool, err error) {
-	err = f.Store.Write(ctx, func(tx *sqlite.Tx) (err error) {
-		if hadKey, err = tx.Delete(sqlite.PopKeys, name); err != nil {
-			return err
-		}
-		for _, table := range []sqlite.Table{sqlite.WGPops, sqlite.PopStatus, sqlite.PopMaintenance} {
+// check returns an error if a POP cannot be forgotten.
+func (f *forgetter) check(members []membership.Member, name string) error {
+	i := slices.IndexFunc(members, func(x membership.Member) bool { return x.Name == name })
+	switch {
+	case name == f.Self:
+		return fmt.Errorf("%w: %s is this POP itself: \"edgeproxy leave\" takes it out of the mesh", api.ErrConflict, name)
+	case i < 0 && !f.Peers.Contains(name) && !f.Keys.Contains(name): // after a restart only its key may be left of the POP
+		return api.NotFound("member", name)
+	case i >= 0 && isRunning(members[i]) && f.Streams.Heard(name):
+		// A live member that is not heard has died a moment ago, or is another machine that uses
+		// the name and is refused.
+		return fmt.Errorf("%w: forget %s: %w: stop it first", api.ErrConflict, name, membership.ErrAlive)
+	}
+	return nil
+}
+
+func isRunning(x membership.Member) bool {
+	return x.Status == membership.StatusAlive || x.Status == membership.StatusLeaving
+}
+
+// deleteRows deletes the rows about POPs.
+func (f *forgetter) deleteRows(tx *sqlite.Tx, names []string) error {
+	for _, name := range names {
+		for _, table := range []sqlite.Table{sqlite.PopKeys, sqlite.WGPops, sqlite.PopStatus, sqlite.PopMaintenance} {
 			if _, err := tx.Delete(table, name); err != nil {
 				return err
 			}
 		}
-		for k := range f.Router.Snapshot().CertKeys { // a new machine of that name cannot read them
-			if k.POP != name {
-				continue
-			}
-			if _, err := tx.Delete(sqlite.CertKeys, k.ID()); err != nil {
-				return err
-			}
+	}
+	for k := range f.Router.Snapshot().CertKeys { // a new machine of that name cannot read them
+		if !slices.Contains(names, k.POP) {
+			continue
 		}
-		return nil
-	})
-	return hadKey, err
+		if _, err := tx.Delete(sqlite.CertKeys, k.ID()); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // ForgetDead removes the members that have died since they were forgotten. Call it after each change
@@ -112,9 +126,7 @@ func (f *forgetter) ForgetDead(pool *membership.Pool, members []membership.Membe
 // their keys shows.
 func (f *forgetter) Follow(pool *membership.Pool) {
 	for _, name := range f.Keys.TakeForgotten() {
-		alive := func(x membership.Member) bool {
-			return x.Name == name && (x.Status == membership.StatusAlive || x.Status == membership.StatusLeaving)
-		}
+		alive := func(x membership.Member) bool { return x.Name == name && isRunning(x) }
 		if name == f.Self || slices.ContainsFunc(pool.Members(), alive) {
 			continue
 		}

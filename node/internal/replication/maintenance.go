@@ -26,6 +26,7 @@ func (r *Replication) runMaintenance(ctx context.Context) {
 			return
 		case <-release.C:
 			r.forgetter.Follow(r.Membership.pool)
+			r.logRetry(ctx, "rows of expelled POPs", r.expulsion.CleanUp(ctx))
 			if r.timeUnknown() { // a release would make records of local writes, and so would the check
 				continue
 			}

@@ -28,6 +28,7 @@ type Membership struct {
 	cfg         Config
 	nonce       string // of two POPs with the same name, the one with the greater nonce gives way
 	clusterKeys *clusterKeys
+	screen      func([]membership.Member) []membership.Member // see Replication.screenMembers
 	syncPort    int
 	log         zerolog.Logger
 	base        zerolog.Logger // without a component field
@@ -38,6 +39,7 @@ type Membership struct {
 
 	popList atomic.Pointer[cachedList] // see Replication.POPs
 
+	refresh     chan struct{}                   // size 1: see Refresh
 	tagsChanged chan struct{}                   // size 1: the tags must change
 	state       atomic.Pointer[frontdoor.State] // as the tags show it
 	anycast     atomic.Value                    // string: value of the tag of that name
@@ -46,7 +48,7 @@ type Membership struct {
 func newMembership(cfg Config, nonce string, keys *clusterKeys, streams net.Listener, log, base zerolog.Logger) *Membership {
 	return &Membership{
 		cfg: cfg, nonce: nonce, clusterKeys: keys, syncPort: streams.Addr().(*net.TCPAddr).Port, log: log, base: base,
-		nameConflicts: make(chan string, 1), tagsChanged: make(chan struct{}, 1),
+		nameConflicts: make(chan string, 1), tagsChanged: make(chan struct{}, 1), refresh: make(chan struct{}, 1),
 	}
 }
 
@@ -80,12 +82,13 @@ func (m *Membership) Join(ctx context.Context, addr string, state frontdoor.Stat
 // Addr returns the address at which the membership listens.
 func (m *Membership) Addr() string { return m.pool.Addr().String() }
 
-// Members returns the members of the mesh, with this POP, or none before Join.
+// Members returns the members of the mesh, with this POP, or none before Join. Expelled POPs have the
+// status "left".
 func (m *Membership) Members() []membership.Member {
 	if m.pool == nil {
 		return nil
 	}
-	return m.pool.Members()
+	return m.screen(m.pool.Members())
 }
 
 // NameConflicts receives the address of another live POP that has this POP's name and was first. So this POP
@@ -126,11 +129,18 @@ func (m *Membership) SetAnycast(tag string) {
 // UpdateTags sends this POP's tags again. It does not wait for that.
 func (m *Membership) UpdateTags() { wakeup.Send(m.tagsChanged) }
 
+// Refresh passes the members to the other parts of this POP again, after POPs were forgotten or the
+// result of screen has changed. It does not wait for that.
+func (m *Membership) Refresh() { wakeup.Send(m.refresh) }
+
 func (m *Membership) tags() map[string]string {
 	settings := m.cfg.Settings
 	tags := map[string]string{
 		poptags.Role: poptags.Edgeproxy, poptags.Region: settings.Region, poptags.Version: m.cfg.Version, membership.NonceTag: m.nonce,
 		poptags.Listen: loopguard.ListenTag(m.cfg.ClientAddr), poptags.Sync: strconv.Itoa(m.syncPort), poptags.Keys: strings.Join(m.clusterKeys.IDs(), ","), poptags.Tunnel: "1", poptags.Certs: "1",
+	}
+	if id := m.clusterKeys.StoredID(); id != "" {
+		tags[storedKeyTag] = id
 	}
 	if s := m.state.Load(); s != nil && *s != frontdoor.Ready {
 		tags[poptags.State] = string(*s)
@@ -163,7 +173,7 @@ func (m *Membership) tags() map[string]string {
 	return tags
 }
 
-// watch calls onMembers with the members at once, after each change and at intervals, until ctx ends. It
+// watch calls onMembers with serf's members at once, after each change and at intervals, until ctx ends. It
 // also sends changed tags and finds other POPs with this POP's name.
 func (m *Membership) watch(ctx context.Context, onMembers func([]membership.Member)) {
 	for {
@@ -180,6 +190,7 @@ func (m *Membership) watch(ctx context.Context, onMembers func([]membership.Memb
 			if err := m.pool.SetTags(m.tags()); err != nil && !errors.Is(err, membership.ErrNotRunning) {
 				m.log.Error().Err(err).Msg("the new cluster keys or the state of this POP cannot be announced")
 			}
+		case <-m.refresh:
 		case <-m.pool.Changed():
 		case <-time.After(10 * time.Second):
 		}

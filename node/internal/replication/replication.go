@@ -96,6 +96,7 @@ type Replication struct {
 	forgetter   *forgetter
 	knownPeers  *peers.Known
 	clusterKeys *clusterKeys
+	expulsion   *expulsion
 	key         *identity.Node // of this POP
 	streams     *gossip.Replicator
 	listener    *net.TCPListener // for record streams
@@ -137,6 +138,9 @@ func Open(ctx context.Context, cfg Config, db Database, before *Replication, bas
 	if r.clusterKeys, err = openClusterKeys(settings, cfg.Life.Node, key, r, log); err != nil {
 		return nil, err
 	}
+	if r.expulsion, err = openExpulsion(r); err != nil {
+		return nil, err
+	}
 	if r.knownPeers, err = peers.Open(settings.DBPath+".peers", atomicfile.WriteJSON); err != nil {
 		log.Warn().Err(err).Msg("starting without the POPs known before")
 	}
@@ -147,6 +151,7 @@ func Open(ctx context.Context, cfg Config, db Database, before *Replication, bas
 		return nil, err
 	}
 	r.Membership = newMembership(cfg, nonce, r.clusterKeys, r.listener, log, base)
+	r.Membership.screen = r.screenMembers
 	if before != nil {
 		r.Membership.continueFrom(before.Membership)
 	}
@@ -154,7 +159,7 @@ func Open(ctx context.Context, cfg Config, db Database, before *Replication, bas
 		Node: cfg.Life.Node, Nonce: nonce, Credentials: r.clusterKeys.Credentials, Store: db.Store, Via: cfg.Via,
 		Tables:  db.Store.Tables,
 		Keyring: r.clusterKeys.Encode, MergeKeyring: r.clusterKeys.Merge,
-		Admit: db.KnownKeys.Verify, Applied: r.onApplied, Conflict: r.Membership.onNameConflict,
+		Admit: r.admit, Called: r.expulsion.Handle, Revoked: r.clusterKeys.Revoked, Applied: r.onApplied, Conflict: r.Membership.onNameConflict,
 		Tunnel:    func(peer string, conn net.Conn) { go cfg.POP.ServeTunnel(peer, conn) },
 		WholeLoad: r.load.Full, TookLoad: r.load.Receive, TookNote: cfg.POP.Receive, Now: cfg.Now, LoadSeq: loadSeq,
 		FanoutLimit: settings.FanoutLimit, Life: cfg.Incarnation, Dial: cfg.Overlay.DialPeer,
@@ -228,15 +233,21 @@ func (r *Replication) awaitInitialSync(ctx context.Context) {
 
 // onMembers passes changes of the membership to everything that depends on it.
 func (r *Replication) onMembers(members []membership.Member) {
-	list := r.buildPOPs(members)
+	r.confirmKeyByTags(members)
+	list := r.buildPOPs(r.screenMembers(members))
 	r.forgetter.ForgetDead(r.Membership.pool, members, time.Now())
 	alive, left := streamPeers(list)
 	if err := r.knownPeers.Update(alive, left, time.Now()); err != nil {
 		r.log.Error().Err(err).Msg("the POPs known cannot be kept")
 	}
-	r.streams.SetPeers(addStatus(r.knownPeers.List(), list))
+	dialed := r.knownPeers.List()
+	if r.clusterKeys.StoredID() != "" { // the hello of a member can confirm the configured key
+		dialed = append(dialed, livePeers(members)...)
+	}
+	r.streams.SetPeers(addStatus(dialed, list))
 	r.db.Loader.SetReportedPositions(list.RegionPositions())
 	r.cfg.POP.SetPOPs(list)
+	r.expulsion.ForgetFailed(members) // last, because it can take seconds
 }
 
 // TakeLocalChanges implements snapshot.Replication.

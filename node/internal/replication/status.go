@@ -30,6 +30,7 @@ func (r *Replication) Status(ctx context.Context) (api.MeshStatus, error) {
 	st := api.MeshStatus{
 		Members: r.Members(), Peers: []api.PeerStatus{}, Waiting: r.Membership.pool.Waiting(),
 		Offset: milliseconds(r.streams.Offset()), Repairs: r.records.Repairs(), Error: r.records.Unsent(),
+		Fingerprint: fingerprint(r.key.Public()),
 		Records: api.RecordStatus{
 			Digest: digest.Sum.String(), Rows: digest.Rows, Tombstones: digest.Tombstones, Quarantined: digest.Quarantined,
 			Missing: r.missingWrites(),

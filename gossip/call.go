@@ -1,0 +1,76 @@
+package gossip
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"net"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/gossip/identity"
+)
+
+// ErrNoCalls is returned by Call if the peer's version is too old for calls.
+var ErrNoCalls = errors.New("the peer runs an older version")
+
+// errCall means that a connection was for a call, which is answered.
+var errCall = errors.New("the connection is a call")
+
+// callTimeout limits a call after its handshake.
+const callTimeout = 15 * time.Second
+
+// Call sends one request to a peer's Config.Called on a connection of its own, and returns the error
+// of that function as text. request is called after the handshake, with the identity that the peer has
+// proved. Neither side asks Config.Admit.
+func (m *Replicator) Call(ctx context.Context, peer Peer, request func(identity.Peer) ([]byte, error)) error {
+	dialing, cancel := context.WithTimeout(ctx, m.cfg.Handshake)
+	defer cancel()
+	raw, err := m.cfg.Dial(dialing, m.cfg.Via(peer.Addr))
+	if err != nil {
+		return err
+	}
+	defer raw.Close()
+	defer context.AfterFunc(ctx, func() { _ = raw.Close() })()
+	conn := tls.Client(raw, m.cfg.Credentials.ClientTLS(peer.Node))
+	if err := conn.HandshakeContext(dialing); err != nil {
+		return identity.Explain(err)
+	}
+	id, err := identity.PeerOf(conn.ConnectionState())
+	if err != nil {
+		return err
+	}
+	body, err := request(id)
+	if err != nil {
+		return err
+	}
+	_ = conn.SetDeadline(time.Now().Add(callTimeout))
+	if err := writeCall(conn, body); err != nil {
+		return err
+	}
+	switch k, answer, err := newFrameReader(conn, maxByeText+frameHeader).next(); {
+	case err != nil:
+		return err
+	case k != kindCall:
+		return ErrNoCalls
+	case len(answer) > 0:
+		return fmt.Errorf("it says: %s", answer)
+	}
+	return nil
+}
+
+// answerCall passes a request to Config.Called and sends the text of its error, which is empty if
+// there is none.
+func (m *Replicator) answerCall(conn net.Conn, id identity.Peer, request []byte) {
+	var answer []byte
+	if err := m.cfg.Called(id, request); err != nil {
+		answer = []byte(err.Error())
+	}
+	_ = conn.SetDeadline(time.Now().Add(closeTimeout))
+	_ = writeCall(conn, answer[:min(len(answer), maxByeText)]) // the caller notices a missing answer
+}
+
+func writeCall(conn net.Conn, body []byte) error {
+	_, err := conn.Write(appendFrame(nil, kindCall, func(b []byte) []byte { return append(b, body...) }))
+	return err
+}

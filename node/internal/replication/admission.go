@@ -1,0 +1,57 @@
+package replication
+
+import (
+	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/gossip"
+	"github.com/edgeproxy/edgeproxy/gossip/membership"
+	"github.com/edgeproxy/edgeproxy/node/internal/poplist"
+)
+
+// admit returns an error if a peer that has proved a cluster key must get no stream and no tunnel.
+func (r *Replication) admit(peer gossip.Hello) error {
+	if err := r.expulsion.Admit(peer.Node, peer.ClusterKey); err != nil {
+		return err
+	}
+	if err := r.clusterKeys.Confirm(peer); err != nil {
+		return err
+	}
+	for _, x := range r.Membership.pool.Members() {
+		if x.Name == peer.Node && x.Status == membership.StatusAlive && r.clusterKeys.isForeign(x) {
+			return errForeign
+		}
+	}
+	if r.expulsion.isRemoved(peer.Node) {
+		defer r.Membership.Refresh() // it has joined again
+	}
+	return r.db.KnownKeys.Verify(peer)
+}
+
+// screenMembers returns serf's members as the other parts of this POP must see them. Those of another mesh
+// are missing, and expelled ones have left. While the configured key is unconfirmed, this POP is alone.
+func (r *Replication) screenMembers(members []membership.Member) (screened []membership.Member) {
+	unconfirmed := r.clusterKeys.StoredID() != ""
+	for _, x := range members {
+		if !x.Self && (unconfirmed || r.clusterKeys.isForeign(x)) {
+			continue
+		}
+		if !x.Self && r.expulsion.Excludes(x.Name) {
+			x.Status = membership.StatusLeft
+		}
+		screened = append(screened, x)
+	}
+	return screened
+}
+
+// livePeers returns the other POPs that are alive among members that are not screened.
+func livePeers(members []membership.Member) []gossip.Peer {
+	alive, _ := streamPeers(poplist.New(members, nil, nil))
+	return alive
+}
+
+// Warnings returns the problems of the cluster keys that an operator must solve.
+func (r *Replication) Warnings() (warnings []api.Warning) {
+	if r.clusterKeys.StoredID() != "" {
+		warnings = append(warnings, api.Warning{Text: r.clusterKeys.unconfirmedText()})
+	}
+	return append(warnings, r.expulsion.Warnings()...)
+}

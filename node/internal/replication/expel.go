@@ -1,0 +1,296 @@
+package replication
+
+import (
+	"context"
+	"crypto/ed25519"
+	"crypto/rand"
+	"crypto/sha256"
+	"encoding/base64"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/gossip"
+	"github.com/edgeproxy/edgeproxy/gossip/identity"
+	"github.com/edgeproxy/edgeproxy/gossip/membership"
+	"github.com/edgeproxy/edgeproxy/mesh"
+	"golang.org/x/sync/errgroup"
+)
+
+// maxCalls is the number of POPs that are called at the same time.
+const maxCalls = 128
+
+// expeller runs "edgeproxy pop expel" on this POP. It sends each step to the other POPs on connections of
+// their own, because the expelled POP can write to rows and to the membership. Type expulsion takes the steps.
+type expeller struct {
+	r     *Replication
+	names []string          // of the expelled POPs
+	addrs map[string]string // of the record streams of all other POPs that have one
+	alive map[string]bool   // the POPs that the membership lists as alive
+}
+
+// withExpeller calls do with an expeller for these names. Only one runs at a time.
+func (a *Admin) withExpeller(names []string, do func(*expeller) error) error {
+	r, err := a.current()
+	if err != nil {
+		return err
+	}
+	if r.clusterKeys.Credentials.Keyring().Insecure() {
+		return apiError(identity.ErrInsecure)
+	}
+	known := append(r.allNames(), r.expulsion.record.Load().Names...)
+	for _, name := range names {
+		if name == r.cfg.Life.Node {
+			return fmt.Errorf("%w: %s is this POP itself: run the command on a POP that stays", api.ErrConflict, name)
+		}
+		if !slices.Contains(known, name) {
+			return api.NotFound("POP", name)
+		}
+	}
+	if r.expulsion.leading.Swap(true) {
+		return fmt.Errorf("%w: \"edgeproxy pop expel\" is running already", api.ErrConflict)
+	}
+	defer r.expulsion.leading.Store(false)
+	e := &expeller{r: r, names: names, addrs: map[string]string{}, alive: map[string]bool{}}
+	members := slices.DeleteFunc(r.Membership.pool.Members(), func(x membership.Member) bool {
+		return r.expulsion.isRemoved(x.Name) || r.clusterKeys.isForeign(x)
+	})
+	alive := livePeers(members)
+	for _, p := range append(r.knownPeers.List(), alive...) {
+		if !slices.Contains(names, p.Node) {
+			e.addrs[p.Node], e.alive[p.Node] = p.Addr, slices.Contains(alive, p)
+		}
+	}
+	return do(e)
+}
+
+// CutOff implements api.Removals.
+func (a *Admin) CutOff(ctx context.Context, names []string) (plan api.Expulsion, err error) {
+	err = a.withExpeller(names, func(e *expeller) error {
+		plan, err = e.cutOff(ctx)
+		return err
+	})
+	return plan, err
+}
+
+// CancelCutOff implements api.Removals.
+func (a *Admin) CancelCutOff(ctx context.Context, names []string) error {
+	return a.withExpeller(names, func(e *expeller) error {
+		e.cancel(ctx)
+		return nil
+	})
+}
+
+// Expel implements api.Removals.
+func (a *Admin) Expel(ctx context.Context, plan api.Expulsion) (done api.Expulsion, err error) {
+	err = a.withExpeller(plan.Nodes, func(e *expeller) error {
+		done, err = e.expel(context.WithoutCancel(ctx), plan.Staying) // each call has a time limit
+		return err
+	})
+	return done, err
+}
+
+// cutOff makes all POPs reject the expelled ones, and returns the POPs that have answered.
+func (e *expeller) cutOff(ctx context.Context) (api.Expulsion, error) {
+	request := expelRequest{Step: stepCutOff, Names: e.names}
+	if err := e.r.expulsion.take(request); err != nil {
+		return api.Expulsion{}, fmt.Errorf("%w: %w", api.ErrConflict, err)
+	}
+	proved, failed := e.callAll(ctx, request, nil, nil)
+	var older, silent []string
+	for name, err := range failed {
+		if errors.Is(err, gossip.ErrNoCalls) {
+			older = append(older, name)
+		} else if e.alive[name] {
+			silent = append(silent, fmt.Sprintf("%s is alive but does not take part (%v)", name, err))
+		}
+	}
+	if len(older) > 0 {
+		e.cancel(ctx)
+		slices.Sort(older)
+		return api.Expulsion{}, fmt.Errorf("%w: an older version runs on %s, which would pass the new key on: upgrade it, stop it or expel it too; nothing is changed", api.ErrConflict, strings.Join(older, ", "))
+	}
+	if len(silent) > 0 {
+		slices.Sort(silent)
+		return api.Expulsion{}, fmt.Errorf("%w: %s: try again, or expel it too; %s is cut off for %.0f minutes", api.ErrConflict, strings.Join(silent, "; "), strings.Join(e.names, ", "), cutOffDuration.Minutes())
+	}
+	proved[e.r.cfg.Life.Node] = e.r.key.Public()
+	return e.describe(proved), nil
+}
+
+// cancel ends the cut-off. On POPs that do not answer it ends after cutOffDuration.
+func (e *expeller) cancel(ctx context.Context) {
+	request := expelRequest{Step: stepCancel, Names: e.names}
+	_ = e.r.expulsion.take(request)
+	e.callAll(ctx, request, nil, nil)
+}
+
+// expel gives a new cluster key to the confirmed POPs, and removes all others.
+func (e *expeller) expel(ctx context.Context, confirmed []api.ProvedPOP) (api.Expulsion, error) {
+	staying, err := e.parseStaying(confirmed)
+	if err != nil {
+		return api.Expulsion{}, err
+	}
+	done, key := e.describe(staying), newClusterKey()
+	if err := e.replaceKey(ctx, staying, key); err != nil {
+		return api.Expulsion{}, fmt.Errorf("%w: the expulsion is incomplete: %w; run the command again", api.ErrUnavailable, err)
+	}
+	done.KeyID, done.Checks = key.ID(), checksAfterExpulsion
+	return done, nil
+}
+
+// replaceKey takes the steps after the confirmation. No POP switches to the key before all have it, so the
+// mesh stays connected wherever this stops.
+func (e *expeller) replaceKey(ctx context.Context, staying map[string]ed25519.PublicKey, key identity.Key) error {
+	// The cut-off is repeated, because it fails on a POP that runs the same command.
+	if err := e.everywhere(ctx, expelRequest{Step: stepCutOff, Names: e.names}, staying, nil); err != nil {
+		return err
+	}
+	next := e.r.clusterKeys.Credentials.Keyring().Replace(key, e.r.now())
+	if err := e.everywhere(ctx, expelRequest{Step: stepStage, Names: e.names, Staying: staying}, staying, next.Encode()); err != nil {
+		return err
+	}
+	if err := e.r.clusterKeys.Switch(key.ID()); err != nil {
+		return err
+	}
+	return e.everywhere(ctx, expelRequest{Step: stepFinish, Names: e.names}, staying, nil)
+}
+
+// parseStaying returns the keys of the POPs that the operator has confirmed, by name.
+func (e *expeller) parseStaying(confirmed []api.ProvedPOP) (map[string]ed25519.PublicKey, error) {
+	self, staying := e.r.cfg.Life.Node, map[string]ed25519.PublicKey{}
+	for _, p := range confirmed {
+		key, err := base64.RawStdEncoding.DecodeString(p.PublicKey)
+		if err != nil || len(key) != ed25519.PublicKeySize || p.Node != self && e.addrs[p.Node] == "" {
+			return nil, &mesh.FieldError{Field: "staying", Message: fmt.Sprintf("%.64q is expelled, unknown or has an invalid key: send the answer of the cut-off", p.Node)}
+		}
+		staying[p.Node] = key
+	}
+	if !e.r.key.Public().Equal(staying[self]) {
+		return nil, &mesh.FieldError{Field: "staying", Message: "lacks this POP with its key: send the answer of the cut-off"}
+	}
+	return staying, nil
+}
+
+// everywhere takes a step on this POP and then on the others that stay. If secret is not nil, each gets it
+// sealed for its key.
+func (e *expeller) everywhere(ctx context.Context, request expelRequest, staying map[string]ed25519.PublicKey, secret []byte) error {
+	local, err := request.sealedFor(e.r.key.Public(), secret)
+	if err == nil {
+		err = e.r.expulsion.take(local)
+	}
+	if err != nil {
+		return err
+	}
+	_, failed := e.callAll(ctx, request, staying, secret)
+	for name, err := range failed {
+		return fmt.Errorf("%s: %w", name, err)
+	}
+	return nil
+}
+
+// callAll sends a request to the other POPs, and returns for each the key that it has proved or an error.
+// If staying is not nil, it calls only those POPs, and each must prove the key that it has there.
+func (e *expeller) callAll(ctx context.Context, request expelRequest, staying map[string]ed25519.PublicKey, secret []byte) (proved map[string]ed25519.PublicKey, failed map[string]error) {
+	proved, failed = map[string]ed25519.PublicKey{}, map[string]error{}
+	var mu sync.Mutex
+	var calls errgroup.Group
+	calls.SetLimit(maxCalls)
+	for name, addr := range e.addrs {
+		if staying != nil && staying[name] == nil {
+			continue
+		}
+		calls.Go(func() error {
+			var key ed25519.PublicKey
+			err := e.r.streams.Call(ctx, gossip.Peer{Node: name, Addr: addr}, func(peer identity.Peer) ([]byte, error) {
+				if err := e.r.expulsion.Admit(peer.Node, peer.ClusterKey); err != nil { // completes an earlier expulsion
+					return nil, err
+				}
+				if key = peer.Key; staying != nil && !key.Equal(staying[name]) {
+					return nil, fmt.Errorf("it proves another key than was confirmed, with the fingerprint %s", fingerprint(key))
+				}
+				sealed, err := request.sealedFor(key, secret)
+				if err != nil {
+					return nil, err
+				}
+				return json.Marshal(sealed)
+			})
+			mu.Lock()
+			defer mu.Unlock()
+			if err != nil {
+				failed[name] = err
+			} else {
+				proved[name] = key
+			}
+			return nil
+		})
+	}
+	_ = calls.Wait()
+	return proved, failed
+}
+
+// sealedFor returns the request with a secret that only the POP with this key can read, if there is one.
+func (request expelRequest) sealedFor(key ed25519.PublicKey, secret []byte) (_ expelRequest, err error) {
+	if secret != nil {
+		request.Sealed, err = identity.Seal(key, secret)
+	}
+	return request, err
+}
+
+// describe returns the expulsion in which the POPs with these keys stay.
+func (e *expeller) describe(staying map[string]ed25519.PublicKey) api.Expulsion {
+	plan := api.Expulsion{Nodes: e.names, Absent: []string{}}
+	pinned := e.r.db.KnownKeys.PublicKeys()
+	for _, name := range e.r.allNames() {
+		key := staying[name]
+		if key == nil {
+			if !slices.Contains(e.names, name) && !e.r.expulsion.isRemoved(name) {
+				plan.Absent = append(plan.Absent, name)
+			}
+			continue
+		}
+		p := api.ProvedPOP{Node: name, PublicKey: base64.RawStdEncoding.EncodeToString(key), Fingerprint: fingerprint(key)}
+		if i := slices.IndexFunc(e.names, func(expelled string) bool { return key.Equal(pinned[expelled]) }); i >= 0 {
+			p.Doubt = "has the key of " + e.names[i]
+		} else if pinned[name] != nil && !key.Equal(pinned[name]) {
+			p.Doubt = "has another key in pop_keys"
+		}
+		plan.Staying = append(plan.Staying, p)
+	}
+	return plan
+}
+
+// fingerprint returns the first half of the SHA-256 hash of a key, in groups of four hex digits.
+func fingerprint(key ed25519.PublicKey) string {
+	sum := sha256.Sum256(key)
+	var groups []string
+	for group := range slices.Chunk(sum[:sha256.Size/2], 2) {
+		groups = append(groups, fmt.Sprintf("%x", group))
+	}
+	return strings.Join(groups, "-")
+}
+
+func newClusterKey() identity.Key {
+	var secret [32]byte
+	rand.Read(secret[:])
+	key, _ := identity.ParseKey(base64.StdEncoding.EncodeToString(secret[:])) // 32 random bytes are always valid
+	return key
+}
+
+// checksAfterExpulsion are the things that the expelled POP knew or could change, and that only the operator
+// can judge.
+var checksAfterExpulsion = []api.Warning{
+	{Text: "Settings: put the new cluster key into those of every POP.", Command: "edgeproxy keys show"},
+	{Text: "Tokens: revoke unknown ones and those used on that machine, also api_token.", Command: "edgeproxy token list"},
+	{Text: "Devices of the overlay: remove unknown ones.", Command: "edgeproxy wg peer list"},
+	{Text: "Recent changes: undo those that are not yours.", Command: "edgeproxy history"},
+	{Text: "Backends and services: check them, because the history can be forged.", Command: "edgeproxy backend list; edgeproxy service list"},
+	{Text: "Changes dated in the future: drop them on every POP.", Command: "edgeproxy records quarantine list"},
+	{Text: "The delegation: remove that machine at your registrar or DNS provider.", Command: "edgeproxy dns delegation"},
+	{Text: "Old certificates: revoke each when \"edgeproxy cert list\" shows the new one.", Command: "edgeproxy cert revoke NAME --previous --compromised"},
+	{Text: "Certificates from files: replace and revoke them yourself."},
+}

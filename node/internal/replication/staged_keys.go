@@ -1,0 +1,60 @@
+package replication
+
+import (
+	"errors"
+	"io/fs"
+
+	"github.com/edgeproxy/edgeproxy/gossip/identity"
+)
+
+// An expulsion stages the next keyring on every POP that stays. The POP then accepts the new key besides
+// its current ones. The key is in no keyring that streams send, and the POP neither sends nor merges
+// keyrings, because the expelled POP can still write them. Switch ends this state.
+
+func (k *clusterKeys) stagedFile() string { return k.file + ".next" }
+
+// loadStaged continues with the keyring that was staged before a restart.
+func (k *clusterKeys) loadStaged() error {
+	current := k.Credentials.Keyring()
+	next, err := identity.LoadKeyring(k.stagedFile())
+	switch {
+	case errors.Is(err, fs.ErrNotExist), current.Insecure():
+		return nil
+	case err != nil:
+		return err
+	case current.Knows(next.Primary().ID()), k.StoredID() != "":
+		return nil // the POP has switched already, or must use the configured key alone
+	}
+	k.staged.Store(&next)
+	return k.Credentials.SetKeys(current, next.Primary())
+}
+
+// Stage stages a keyring, in the place of one that was staged before.
+func (k *clusterKeys) Stage(next identity.Keyring) error {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if err := next.Save(k.stagedFile()); err != nil {
+		return err
+	}
+	k.staged.Store(&next)
+	if err := k.Credentials.SetKeys(k.Credentials.Keyring(), next.Primary()); err != nil {
+		return err
+	}
+	k.members.keysChanged()
+	return nil
+}
+
+// Switch replaces the keyring by the staged one if id is that of its key. The connections under all other
+// keys fail from then on.
+func (k *clusterKeys) Switch(id string) error {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if next := k.staged.Load(); next != nil && next.Primary().ID() == id {
+		k.switched.Store(true)
+		return k.replaceLocked(*next)
+	}
+	return nil
+}
+
+// Revoked reports whether streams under a key must end. Until a Switch they outlast their key.
+func (k *clusterKeys) Revoked(id string) bool { return k.switched.Load() && !k.Credentials.Accepts(id) }
