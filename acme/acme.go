@@ -1,13 +1,17 @@
 // Package acme orders the certificates of services from a certificate authority, and shares them
 // between the POPs.
 //
-//	m, err := acme.New(acme.Config{Node: "us-1", Directory: acme.LetsEncrypt}, pop, key, store, log)
+//	m := acme.New(acme.Config{Node: "us-1", Directory: acme.LetsEncrypt}, pop, key, store, log)
+//	m.Load() // before the first handshake
 //	go m.Run(ctx)
 //
-// For each set of names one POP places the order. The authority may send its checks of the names to
-// any POP. So the challenges are in a replicated row, from which ChallengeCertificate, ServeHTTP and
-// the public DNS zones answer. The certificate is in the same row. Its private key is encrypted once
-// for each POP, with the POP's own key. Unencrypted, it is only in memory.
+// Each set of names has one replicated row, and one POP at a time places its order. The authority may send
+// its checks of the names to any POP. So the challenges are in the row, from which ChallengeCertificate,
+// ServeHTTP and the public DNS zones answer. The certificate is in the same row. Its private key is encrypted
+// once for each POP, with the POP's own key. Unencrypted, it is only in memory.
+//
+// A name that fails is left out of the certificate and tried again. A valid certificate is served until
+// another one has its names. Serving needs only the POP's own rows.
 //
 // The package does not configure services and opens no listener.
 package acme
@@ -15,8 +19,8 @@ package acme
 import (
 	"context"
 	"crypto/ed25519"
-	"crypto/tls"
 	"crypto/x509"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -29,22 +33,23 @@ import (
 // LetsEncrypt is the directory of the default authority.
 const LetsEncrypt = "https://acme-v02.api.letsencrypt.org/directory"
 
-// staging maps the directory of an authority to its directory for trial orders, which do not count
-// towards its limits.
-var staging = map[string]string{LetsEncrypt: "https://acme-staging-v02.api.letsencrypt.org/directory"}
-
 // Config configures a Manager.
 type Config struct {
 	Node      string         // name of this POP
 	Email     string         // at which the authority can contact the operator; "": none
 	Directory string         // URL of the authority
-	Authority *x509.CertPool // authorities for the TLS certificate of that URL; nil: the system's
+	Authority *x509.CertPool // authorities for the TLS certificate of that URL; nil: the system's, or else Mozilla's
 	Version   string         // of the program
+
+	// EABKeyID and EABKey bind the POP's account to one that the operator has at the authority (external
+	// account binding). EABKey is in base64url. "": no binding.
+	EABKeyID, EABKey string
 }
 
 // Mesh is the part of the POP that this package needs. It is safe for concurrent use.
 type Mesh interface {
-	// Picture returns the current state of the mesh. ok is false while this POP waits for other POPs.
+	// Picture returns the current state of the mesh. ok is false while this POP waits for other POPs. If
+	// the Snapshot is set then, its certificates are served, but nothing is written.
 	Picture() (p Picture, ok bool)
 	// Now returns the time of the mesh.
 	Now() time.Time
@@ -54,15 +59,18 @@ type Mesh interface {
 
 // Picture is the state of the mesh at one moment, as this POP knows it. It is immutable.
 type Picture struct {
-	Snapshot *mesh.Snapshot
-	Keys     map[string]ed25519.PublicKey // of the POPs that may have private keys, by name
-	Alive    []string                     // POPs that can place orders, this one included
-	HTTP     bool                         // this POP answers with ServeHTTP
+	Snapshot         *mesh.Snapshot
+	Keys             map[string]ed25519.PublicKey // of the POPs that may have private keys, by name
+	Alive            []string                     // POPs that can place orders, this one included
+	Away             []string                     // POPs that do not answer, but may come back
+	HTTP             bool                         // this POP answers with ServeHTTP
+	MixedDirectories bool                         // a POP of Alive may use another directory than this one
 }
 
 // Change is a set of rows to write.
 type Change struct {
-	Certs       []mesh.Cert
+	Certs       []mesh.Cert                // without their Orders
+	Orders      map[string]mesh.CertOrders // by the id of the certificate
 	Keys        map[mesh.CertKey]string
 	Renewals    map[string]time.Time // of certificates, by id
 	DeletedCert string               // id, or ""
@@ -75,57 +83,53 @@ type Identity interface {
 	Derive(purpose string) []byte
 }
 
-const (
-	interval             = time.Second   // between two checks of the rows
-	renewalCheckInterval = 6 * time.Hour // between two requests to the authority for the renewal time of a certificate
-)
+// interval is the time between two checks of the rows.
+const interval = time.Second
 
-// Manager orders certificates. Make one with New.
+// Manager orders certificates. Make one with New. It is safe for concurrent use.
 type Manager struct {
-	cfg   Config
-	mesh  Mesh
-	own   Identity
-	store *certs.Store
-	log   zerolog.Logger
+	cfg  Config
+	mesh Mesh
+	own  Identity
+	log  zerolog.Logger
 
-	orderer    *orderer
+	held       *held
 	answers    atomic.Pointer[answers]
 	writeFails atomic.Bool // the last write has failed
+	tasks      sync.WaitGroup
+	busy       atomic.Bool                                      // a task runs
+	lookup     func(ctx context.Context, names []string) string // lookupNames; tests replace it
 
-	// These are used by Run only.
-	heldCerts         map[string]heldCert  // by the row's id
-	lastRead          map[string]string    // chains of the certificates in held, by id
-	invalidPublicKeys map[string]bool      // POPs with invalid public keys
-	unusableSince     map[string]time.Time // when this POP first could not use a row's certificate
-	undecryptable     map[string]bool      // private keys of which this POP's copy could not be decrypted, by fingerprint
-	renewalCheckedAt  map[string]time.Time // time of the last request for the renewal time, by the row's id
+	// These are used by Run only, and by its task while it runs.
+	watches           map[string]*watch // by the row's id
+	invalidPublicKeys map[string]bool   // POPs with invalid public keys
+	deletedCopies     map[string]bool   // fingerprints of the keys of which this POP has deleted its copy
 }
 
-// heldCert is a certificate whose private key this POP has.
-type heldCert struct {
-	key  string // fingerprint of the public key
-	der  []byte // private key, PKCS #8
-	cert tls.Certificate
-}
-
-// New returns a Manager that does nothing until Run. It puts the certificates into the store.
+// New returns a Manager that orders nothing until Run. It puts the certificates into the store. If own is
+// nil, it can decrypt none.
 func New(cfg Config, m Mesh, own Identity, store *certs.Store, log zerolog.Logger) *Manager {
-	a := &Manager{cfg: cfg, mesh: m, own: own, store: store, log: log, heldCerts: map[string]heldCert{}, lastRead: map[string]string{}, invalidPublicKeys: map[string]bool{},
-		unusableSince: map[string]time.Time{}, undecryptable: map[string]bool{}, renewalCheckedAt: map[string]time.Time{}}
-	a.orderer = &orderer{Manager: a}
+	a := &Manager{cfg: cfg, mesh: m, own: own, log: log, held: &held{self: cfg.Node, own: own, store: store, log: log}, lookup: lookupNames,
+		watches: map[string]*watch{}, invalidPublicKeys: map[string]bool{}, deletedCopies: map[string]bool{}}
 	a.answers.Store(&answers{})
 	return a
+}
+
+// Load puts the certificates of the current rows into the store. Run does that every second. Load is
+// cheap if the rows have not changed.
+func (m *Manager) Load() {
+	if p, _ := m.mesh.Picture(); p.Snapshot != nil {
+		m.held.load(p.Snapshot, m.mesh.Now())
+	}
 }
 
 // Run keeps the certificates up to date until ctx ends.
 func (m *Manager) Run(ctx context.Context) error {
 	tick := ticks.NewTicker(interval)
 	defer tick.Stop()
-	defer m.orderer.wait()
+	defer m.tasks.Wait()
 	for {
-		if p, ok := m.mesh.Picture(); ok {
-			m.step(ctx, p)
-		}
+		m.step(ctx)
 		select {
 		case <-ctx.Done():
 			return nil
@@ -134,27 +138,35 @@ func (m *Manager) Run(ctx context.Context) error {
 	}
 }
 
-// step does everything that is due now. Orders run in the background.
-func (m *Manager) step(ctx context.Context, p Picture) {
-	now := m.mesh.Now()
-	all := p.neededCerts()
-	m.answers.Store(newAnswers(p.Snapshot.Certs))
-	m.loadCerts(ctx, p, all, now)
-	m.shareKeys(ctx, p)
-	if id := p.obsoleteCert(m.cfg.Node, now); id != "" {
-		m.delete(ctx, p, id)
+// step does everything that is due now. What needs the network runs in the background, one task at a time.
+func (m *Manager) step(ctx context.Context) {
+	idle := !m.busy.Load() // before the rows are read, so that they have the result of the last task
+	p, ok := m.mesh.Picture()
+	if p.Snapshot == nil {
+		return
 	}
-	for _, w := range all {
-		row := p.cert(w.names)
-		switch held := m.heldCerts[row.ID]; {
-		case !p.mayOrder(m.cfg.Node, row, now):
-		case m.isDue(row, now):
-			m.orderer.start(ctx, func(ctx context.Context) { m.orderer.order(ctx, w, row, held) })
-		case held.key != "" && now.Sub(m.renewalCheckedAt[row.ID]) > renewalCheckInterval:
-			if m.orderer.start(ctx, func(ctx context.Context) { m.orderer.updateRenewal(ctx, row, held.cert.Leaf) }) {
-				m.renewalCheckedAt[row.ID] = now
-			}
-		}
+	now := m.mesh.Now()
+	m.answers.Store(newAnswers(p.Snapshot.Certs))
+	state := m.held.load(p.Snapshot, now)
+	if !ok {
+		return
+	}
+	m.shareKeys(ctx, p, state)
+	if !idle {
+		return
+	}
+	if row, found := p.obsoleteCert(m.cfg.Node, state, now); found {
+		_ = m.write(ctx, p.deletion(row))
+	}
+	m.recordIssuers(ctx, p, state, now)
+	if task := m.nextTask(p, state, now); task != nil {
+		m.busy.Store(true)
+		m.tasks.Go(func() {
+			defer m.busy.Store(false)
+			ctx, cancel := context.WithTimeout(ctx, orderTimeout)
+			defer cancel()
+			task(ctx)
+		})
 	}
 }
 
@@ -175,13 +187,20 @@ func (m *Manager) write(ctx context.Context, c Change) error {
 	return err
 }
 
-// delete removes a certificate that no service needs.
-func (m *Manager) delete(ctx context.Context, p Picture, id string) {
-	c := Change{DeletedCert: id}
-	for _, x := range p.Snapshot.Certs {
-		if x.ID == id {
-			c.DeletedKeys = p.keyCopies(x.Chain)
-		}
+// currentRow returns a row as it is now. Others may have changed it while a task was running.
+func (m *Manager) currentRow(row mesh.Cert) mesh.Cert {
+	if p, _ := m.mesh.Picture(); p.Snapshot != nil {
+		return p.cert(row.Names)
 	}
-	_ = m.write(ctx, c)
+	return row
+}
+
+// sleep waits for d. It returns an error if ctx ends first.
+func sleep(ctx context.Context, d time.Duration) error {
+	select {
+	case <-ctx.Done():
+		return ctx.Err()
+	case <-time.After(d):
+		return nil
+	}
 }

@@ -2,115 +2,58 @@ package acme
 
 import (
 	"context"
-	"crypto/sha256"
-	"crypto/tls"
-	"crypto/x509"
 	"encoding/base64"
-	"encoding/hex"
-	"encoding/pem"
-	"errors"
+	"maps"
 	"slices"
-	"strings"
-	"time"
 
 	"github.com/edgeproxy/edgeproxy/gossip/identity"
 	"github.com/edgeproxy/edgeproxy/mesh"
-	"github.com/edgeproxy/edgeproxy/proxy/certs"
 )
 
-// parseLeaf returns the server's own certificate of a chain.
-func parseLeaf(chain string) (*x509.Certificate, error) {
-	block, _ := pem.Decode([]byte(chain))
-	if block == nil {
-		return nil, errors.New("there is no certificate")
-	}
-	return x509.ParseCertificate(block.Bytes)
-}
-
-// fingerprint returns a hash of the certificate's public key. It identifies the rows with the private
-// key.
-func fingerprint(cert *x509.Certificate) string {
-	sum := sha256.Sum256(cert.RawSubjectPublicKeyInfo)
-	return hex.EncodeToString(sum[:16])
-}
-
-// newHeldCert joins a chain and its private key.
-func newHeldCert(chain string, der []byte) (h heldCert, err error) {
-	key := pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der})
-	if h.cert, err = tls.X509KeyPair([]byte(chain), key); err != nil {
-		return h, err
-	}
-	h.key, h.der = fingerprint(h.cert.Leaf), der
-	return h, nil
-}
-
-// loadCerts puts the certificates that services need into the store, if this POP can decrypt their private
-// keys. Until then, the previous certificate stays.
-func (m *Manager) loadCerts(ctx context.Context, p Picture, all []neededCert, now time.Time) {
-	changed, needed := false, map[string]bool{}
-	for _, w := range all {
-		c := p.cert(w.names)
-		needed[c.ID] = true
-		if c.Chain == "" || m.lastRead[c.ID] == c.Chain {
+// shareKeys encrypts the private keys that this POP has for the POPs that have no copy, such as a new one. If
+// several POPs could do that, only one of them does. If this POP cannot decrypt its own copy, it deletes the
+// copy once, so that another POP makes a new one.
+func (m *Manager) shareKeys(ctx context.Context, p Picture, state *heldState) {
+	change := Change{Keys: map[mesh.CertKey]string{}}
+	for _, c := range state.chains {
+		if c.der == nil {
+			if c.sealed != "" && !m.deletedCopies[c.key] {
+				change.DeletedKeys = append(change.DeletedKeys, mesh.CertKey{Key: c.key, POP: m.cfg.Node})
+			}
 			continue
 		}
-		h, err := m.decryptCert(ctx, p, c)
-		if err == nil {
-			m.heldCerts[c.ID], m.lastRead[c.ID], changed = h, c.Chain, true
-			delete(m.unusableSince, c.ID)
+		lack := slices.DeleteFunc(slices.Collect(maps.Keys(p.Keys)), func(pop string) bool { return p.hasCopy(pop, c.key) })
+		able := slices.DeleteFunc(slices.Clone(p.Alive), func(pop string) bool { return !p.hasCopy(pop, c.key) })
+		if len(lack) == 0 || len(able) > 0 && rankPOPs(c.key, able)[0] != m.cfg.Node {
 			continue
 		}
-		if _, known := m.unusableSince[c.ID]; !known { // a new POP gets its copy in a moment
-			m.unusableSince[c.ID] = now
-			m.log.Info().Err(err).Strs("names", c.Names).Msg("certificate cannot be used yet")
+		for _, pop := range lack {
+			if err := p.addCopy(c, pop, change.Keys); err != nil && !m.invalidPublicKeys[pop] {
+				m.log.Error().Err(err).Str("pop", pop).Msg("this POP gets no private keys")
+				m.invalidPublicKeys[pop] = true
+			}
 		}
 	}
-	for id := range m.heldCerts {
-		if !needed[id] {
-			delete(m.heldCerts, id)
-			delete(m.lastRead, id)
-			changed = true
+	if len(change.Keys)+len(change.DeletedKeys) > 0 && m.write(ctx, change) == nil {
+		for _, k := range change.DeletedKeys {
+			m.deletedCopies[k.Key] = true
 		}
-	}
-	if changed {
-		var ordered []certs.Ordered
-		for _, h := range m.heldCerts {
-			ordered = append(ordered, certs.Ordered{Name: "acme " + strings.Join(h.cert.Leaf.DNSNames, ","), Cert: h.cert})
-		}
-		m.store.SetOrdered(ordered)
 	}
 }
 
-var errNoKey = errors.New("this POP has no copy of the private key")
+// hasCopy reports whether a POP that is not forgotten has a copy of the private key with this fingerprint.
+func (p *Picture) hasCopy(pop, key string) bool {
+	_, ok := p.Snapshot.CertKeys[mesh.CertKey{Key: key, POP: pop}]
+	return ok && p.Keys[pop] != nil
+}
 
-// decryptCert returns a certificate with its private key. If this POP's copy of the key cannot be decrypted, it
-// deletes the copy once, so that another POP makes a new one.
-func (m *Manager) decryptCert(ctx context.Context, p Picture, c mesh.Cert) (none heldCert, err error) {
-	leaf, err := parseLeaf(c.Chain)
-	if err != nil {
-		return none, err
-	}
-	key := fingerprint(leaf)
-	if h := m.heldCerts[c.ID]; h.key == key {
-		return newHeldCert(c.Chain, h.der)
-	}
-	own := mesh.CertKey{Key: key, POP: m.cfg.Node}
-	text, ok := p.Snapshot.CertKeys[own]
-	if !ok {
-		return none, errNoKey
-	}
-	sealed, err := base64.StdEncoding.DecodeString(text)
-	var der []byte
+// addCopy encrypts a private key for a POP and adds the copy to into.
+func (p *Picture) addCopy(c heldCert, pop string, into map[mesh.CertKey]string) error {
+	sealed, err := identity.Seal(p.Keys[pop], c.der)
 	if err == nil {
-		der, err = m.own.Unseal(sealed)
+		into[mesh.CertKey{Key: c.key, POP: pop}] = base64.StdEncoding.EncodeToString(sealed)
 	}
-	if err != nil {
-		if !m.undecryptable[key] && m.write(ctx, Change{DeletedKeys: []mesh.CertKey{own}}) == nil {
-			m.undecryptable[key] = true
-		}
-		return none, err
-	}
-	return newHeldCert(c.Chain, der)
+	return err
 }
 
 // keyCopies returns the rows with the private key of a chain.
@@ -128,41 +71,7 @@ func (p *Picture) keyCopies(chain string) (all []mesh.CertKey) {
 	return all
 }
 
-// shareKeys encrypts the private keys that this POP has for the POPs that have no copy, such as a new one. If
-// several POPs could do that, only one of them does.
-func (m *Manager) shareKeys(ctx context.Context, p Picture) {
-	change := Change{Keys: map[mesh.CertKey]string{}}
-	for _, h := range m.heldCerts {
-		var have, lack []string
-		for pop := range p.Keys {
-			if _, ok := p.Snapshot.CertKeys[mesh.CertKey{Key: h.key, POP: pop}]; ok {
-				have = append(have, pop)
-			} else {
-				lack = append(lack, pop)
-			}
-		}
-		able := slices.DeleteFunc(slices.Clone(p.Alive), func(pop string) bool { return !slices.Contains(have, pop) })
-		if len(lack) > 0 && (len(able) == 0 || responsiblePOP(h.key, able) == m.cfg.Node) {
-			m.encryptKey(p, h, lack, change.Keys)
-		}
-	}
-	if len(change.Keys) > 0 {
-		_ = m.write(ctx, change)
-	}
-}
-
-// encryptKey encrypts a private key for each of the POPs and adds the copies to into. It skips POPs with an
-// invalid public key.
-func (m *Manager) encryptKey(p Picture, h heldCert, pops []string, into map[mesh.CertKey]string) {
-	for _, pop := range pops {
-		sealed, err := identity.Seal(p.Keys[pop], h.der)
-		if err != nil {
-			if !m.invalidPublicKeys[pop] {
-				m.log.Error().Err(err).Str("pop", pop).Msg("this POP gets no private keys")
-			}
-			m.invalidPublicKeys[pop] = true
-			continue
-		}
-		into[mesh.CertKey{Key: h.key, POP: pop}] = base64.StdEncoding.EncodeToString(sealed)
-	}
+// deletion returns the change that removes a row with its private keys.
+func (p *Picture) deletion(row mesh.Cert) Change {
+	return Change{DeletedCert: row.ID, DeletedKeys: append(p.keyCopies(row.Chain), p.keyCopies(row.Orders.Previous)...)}
 }

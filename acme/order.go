@@ -5,274 +5,232 @@ import (
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/rand"
-	"crypto/tls"
 	"crypto/x509"
-	"encoding/base64"
 	"errors"
 	"fmt"
-	"net/http"
+	"maps"
 	"slices"
-	"sync"
-	"sync/atomic"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/gossip/identity"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/mholt/acmez/v3"
-	"github.com/mholt/acmez/v3/acme"
 )
 
-// propagationTime is the time that a POP waits after it has written a challenge, so that all POPs have received
-// it.
-const propagationTime = 2 * time.Second
+// staging maps the directory of an authority to its directory for trial orders, which do not count
+// towards its limits.
+var staging = map[string]string{LetsEncrypt: "https://acme-staging-v02.api.letsencrypt.org/directory"}
 
-// orderer places the orders of this POP, one after the other.
-type orderer struct {
-	*Manager
-	running sync.WaitGroup
-	busy    atomic.Bool
-}
-
-func (o *orderer) wait() { o.running.Wait() }
-
-// start runs a task in the background. It returns false if another task is running.
-func (o *orderer) start(ctx context.Context, task func(context.Context)) bool {
-	if !o.busy.CompareAndSwap(false, true) {
-		return false
-	}
-	o.running.Go(func() {
-		ctx, cancel := context.WithTimeout(ctx, orderTimeout)
-		defer cancel()
-		task(ctx)
-		o.busy.Store(false)
-	})
-	return true
-}
-
-// updateRenewal requests the renewal time of a certificate from the authority, and writes it if it has
-// changed. That happens, for example, if the authority has to revoke the certificate.
-func (o *orderer) updateRenewal(ctx context.Context, row mesh.Cert, leaf *x509.Certificate) {
-	hint, err := o.client(o.cfg.Directory).GetRenewalInfo(ctx, leaf)
-	if err != nil || !hint.HasWindow() || !row.Renew.Before(hint.SuggestedWindow.Start) && !row.Renew.After(hint.SuggestedWindow.End) {
-		return
-	}
-	p, ok := o.mesh.Picture()
-	if !ok {
-		return
-	}
-	if current := p.cert(row.Names); current.Chain != row.Chain || !current.Renew.Equal(row.Renew) {
-		return // an operator has asked for a renewal in the meantime, or it is done
-	}
-	_ = o.write(ctx, Change{Renewals: map[string]time.Time{row.ID: hint.SelectedTime}})
-}
-
-// client returns a client of an authority, without solvers for challenges.
-func (o *orderer) client(directory string) *acme.Client {
-	return &acme.Client{Directory: directory, UserAgent: "edgeproxy/" + o.cfg.Version, HTTPClient: &http.Client{
-		Timeout:   time.Minute,
-		Transport: &http.Transport{Proxy: http.ProxyFromEnvironment, TLSClientConfig: &tls.Config{RootCAs: o.cfg.Authority}, ForceAttemptHTTP2: true},
-	}}
-}
-
-// order places an order and writes the result: the certificate or the error.
-func (o *orderer) order(ctx context.Context, w neededCert, row mesh.Cert, old heldCert) {
-	x := &order{orderer: o, needed: w, row: row}
-	x.row.POP, x.row.Started, x.row.Challenges = o.cfg.Node, o.mesh.Now(), nil
-	if o.write(ctx, Change{Certs: []mesh.Cert{x.row}}) != nil {
-		return
-	}
-	o.log.Info().Strs("names", w.names).Msg("ordering a certificate")
-	change, err := x.place(ctx, old)
-	if err != nil && errors.Is(ctx.Err(), context.Canceled) {
-		return // the POP ends, and another one places the order
-	}
-	x.row.Challenges, x.row.Ended = nil, o.mesh.Now()
-	if err != nil {
-		x.row.Failures++
-		x.row.Problem = mesh.Shorten(explain(err), maxProblem)
-		o.log.Error().Strs("names", w.names).Str("reason", x.row.Problem).Dur("retry_ms", retryPause(x.row.Failures)).Msg("certificate not ordered")
-		change = Change{}
-	} else {
-		x.row.Failures, x.row.Problem = 0, ""
-		o.log.Info().Strs("names", w.names).Time("renewed", x.row.Renew).Msg("certificate ordered")
-	}
-	change.Certs = []mesh.Cert{x.row}
-	for o.write(context.WithoutCancel(ctx), change) != nil && ctx.Err() == nil { // a certificate must not get lost
-		select {
-		case <-ctx.Done():
-		case <-time.After(time.Second):
-		}
-	}
-}
-
-// maxProblem is the length of the reason in a row, in bytes.
-const maxProblem = 400
+const (
+	trialTimeout = 45 * time.Second
+	maxTrials    = 6 // failures in a row; later orders are too rare to reach a limit, and need no trial
+	keptIssued   = 6 // entries of CertOrders.Issued
+)
 
 // order is an order in progress.
 type order struct {
-	*orderer
-	needed neededCert
-	row    mesh.Cert
+	*Manager
+	needed    neededCert
+	row       mesh.Cert
+	current   heldCert
+	replace   bool // the current certificate has to be replaced, and does not just lack names
+	requested bool // by an operator
 
-	mu          sync.Mutex // guards row.Challenges and the following
-	presentedAt time.Time  // when the last challenge was written
+	methods    map[string][]string // the types of challenges that are left for each name, the next one first
+	failed     map[string]error    // why the first method of a name has failed
+	retryAfter time.Time
 }
 
-// place orders the certificate. It first places a trial order if the authority has a directory for that,
-// and if there is no certificate yet or the last order failed. It sets the row's chain and renewal time,
-// and returns the encrypted copies of the private key.
-func (x *order) place(ctx context.Context, old heldCert) (Change, error) {
-	trial := staging[x.cfg.Directory]
-	if trial != "" && (x.row.Chain == "" || x.row.Failures > 0) {
-		if _, _, _, err := x.obtain(ctx, trial, nil); err != nil {
-			return Change{}, err
-		}
+// order places an order and writes the result: a certificate, the reasons why names have failed, or both.
+func (m *Manager) order(ctx context.Context, needed neededCert, row mesh.Cert, current heldCert, replace bool) {
+	x := &order{Manager: m, needed: needed, row: row, current: current, replace: replace, requested: isRequested(row, m.mesh.Now()),
+		methods: map[string][]string{}, failed: map[string]error{}}
+	x.row.POP, x.row.Started, x.row.Challenges = m.cfg.Node, m.mesh.Now(), nil
+	if x.requested && x.row.Started.Before(row.Orders.Requested) { // the other POP's time was a little ahead
+		x.row.Started = row.Orders.Requested
 	}
-	client, chain, der, err := x.obtain(ctx, x.cfg.Directory, old.cert.Leaf)
-	if err != nil {
-		return Change{}, err
+	if m.write(ctx, Change{Certs: []mesh.Cert{x.row}}) != nil {
+		return
 	}
-	h, err := newHeldCert(chain, der)
-	if err != nil {
-		return Change{}, fmt.Errorf("the authority's certificate: %w", err)
+	m.log.Info().Strs("names", row.Names).Msg("ordering a certificate")
+	issued, err := x.place(ctx)
+	if err != nil && errors.Is(ctx.Err(), context.Canceled) {
+		return // the POP ends, and another one places the order
 	}
-	before := x.row.Chain
-	x.row.Chain = chain
-	x.row.Renew = renewalTime(ctx, client, h.cert.Leaf)
-	p, ok := x.mesh.Picture()
-	for !ok && ctx.Err() == nil { // the POP has opened another database
-		_ = sleep(ctx, interval)
-		p, ok = x.mesh.Picture()
+	change := x.result(ctx, issued, err)
+	for m.write(context.WithoutCancel(ctx), change) != nil && sleep(ctx, interval) == nil { // a certificate must not get lost
 	}
-	change := Change{Keys: map[mesh.CertKey]string{}, DeletedKeys: p.keyCopies(before)}
-	for pop, key := range p.Keys {
-		if sealed, err := identity.Seal(key, der); err == nil { // else shareKeys reports it
-			change.Keys[mesh.CertKey{Key: h.key, POP: pop}] = base64.StdEncoding.EncodeToString(sealed)
-		}
-	}
-	return change, nil
 }
 
-// renewalTime returns the time to order the next certificate: the one that the authority suggests, or else
-// after two thirds of the lifetime.
-func renewalTime(ctx context.Context, client *acmez.Client, leaf *x509.Certificate) time.Time {
-	if hint, err := client.GetRenewalInfo(ctx, leaf); err == nil && hint.SelectedTime.After(leaf.NotBefore) && hint.SelectedTime.Before(leaf.NotAfter) {
-		return hint.SelectedTime
-	}
-	return defaultRenewalTime(leaf)
+// issuedCert is a new certificate. The zero value is none.
+type issuedCert struct {
+	heldCert
+	chain string // PEM
+	renew time.Time
 }
 
-// obtain orders a certificate in a directory. It returns the chain in PEM and the new private key.
-func (x *order) obtain(ctx context.Context, directory string, old *x509.Certificate) (client *acmez.Client, chain string, der []byte, err error) {
-	x.row.Challenges = nil // those of the trial
-	client = &acmez.Client{Client: x.client(directory), ChallengeSolvers: x.solvers()}
-	if len(client.ChallengeSolvers) == 0 { // for a new service the POP begins to listen for HTTP in this moment
-		_ = sleep(ctx, propagationTime)
-		client.ChallengeSolvers = x.solvers()
+// place orders a certificate for the names that can be proved.
+func (x *order) place(ctx context.Context) (issuedCert, error) {
+	x.setMethods(ctx)
+	x.trial(ctx)
+	ca := x.newAuthority(x.cfg.Directory)
+	defer ca.close()
+	issued, err := x.obtain(ctx, ca)
+	if after := x.mesh.Now().Add(ca.retryAfter); ca.retryAfter > 0 && after.After(x.retryAfter) {
+		x.retryAfter = after
 	}
-	if len(client.ChallengeSolvers) == 0 {
-		return client, "", nil, errors.New("the authority cannot check the names: let the service listen at port 443, or see that port 80 is free (http_addr)")
+	return issued, err
+}
+
+// trial finds out at the authority's staging directory which names fail, so that they do not use up its limits.
+// A renewal that has not failed needs none. Faults of the staging directory itself are ignored.
+func (x *order) trial(ctx context.Context) {
+	directory := staging[x.cfg.Directory]
+	if directory == "" || x.row.Chain != "" && x.row.Failures == 0 || x.row.Failures > maxTrials {
+		return
 	}
-	account, err := x.account(ctx, client)
-	if err != nil {
-		return client, "", nil, err
+	ctx, cancel := context.WithTimeout(ctx, trialTimeout)
+	defer cancel()
+	ca := x.newAuthority(directory)
+	defer ca.close()
+	methods, failed := maps.Clone(x.methods), maps.Clone(x.failed)
+	err := ca.logIn(ctx, x.cfg, x.own)
+	if err == nil {
+		_, err = x.prove(ctx, ca, nil)
+	}
+	if err != nil && !errors.Is(err, errNothingNew) && !errors.Is(err, errLimit) {
+		x.log.Warn().Str("reason", explain(err)).Msg("the staging directory does not work, ordering without a trial")
+		x.methods, x.failed = methods, failed
+	}
+}
+
+// obtain proves the names, and gets a certificate for them with a new private key.
+func (x *order) obtain(ctx context.Context, ca *authority) (none issuedCert, err error) {
+	if !x.isUseful() {
+		return none, errNothingNew
+	}
+	if err := ca.logIn(ctx, x.cfg, x.own); err != nil {
+		return none, err
 	}
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
-		return client, "", nil, err
+		return none, err
 	}
-	csr, err := acmez.NewCSR(key, x.needed.names)
+	for {
+		placed, err := x.prove(ctx, ca, x.current.leaf)
+		if err != nil {
+			return none, err
+		}
+		csr, err := acmez.NewCSR(key, x.names())
+		if err != nil {
+			return none, err
+		}
+		if placed, err = ca.client.FinalizeOrder(ctx, ca.account, placed, csr.Raw); err == nil {
+			return download(ctx, ca, placed.Certificate, key)
+		}
+		if !x.dropRejected(err) { // the authority checks CAA records once more
+			return none, err
+		}
+	}
+}
+
+// download fetches a certificate and the time to renew it: the one that the authority suggests, or else after
+// two thirds of the lifetime.
+func download(ctx context.Context, ca *authority, url string, key *ecdsa.PrivateKey) (c issuedCert, err error) {
+	found, err := ca.client.GetCertificateChain(ctx, ca.account, url)
 	if err != nil {
-		return client, "", nil, err
-	}
-	params, err := acmez.OrderParametersFromCSR(account, csr)
-	if err != nil {
-		return client, "", nil, err
-	}
-	params.Replaces = old
-	found, err := client.ObtainCertificate(ctx, params)
-	if problem, ok := errors.AsType[acme.Problem](err); ok && old != nil && problem.Resource == nil {
-		params.Replaces = nil // another POP, with an account of its own, has ordered the old one
-		found, err = client.ObtainCertificate(ctx, params)
-	}
-	if err != nil {
-		return client, "", nil, err
+		return c, err
 	}
 	if len(found) == 0 {
-		return client, "", nil, errors.New("the authority has sent no certificate")
+		return c, errors.New("the authority has sent no certificate")
 	}
-	der, err = x509.MarshalPKCS8PrivateKey(key)
-	return client, string(found[0].ChainPEM), der, err
-}
-
-// account returns this POP's account, and makes one if there is none. Its key is derived from the POP's
-// own.
-func (x *order) account(ctx context.Context, client *acmez.Client) (acme.Account, error) {
-	key, err := ecdsa.ParseRawPrivateKey(elliptic.P256(), x.own.Derive("acme account"))
+	der, err := x509.MarshalPKCS8PrivateKey(key)
 	if err != nil {
-		return acme.Account{}, err
+		return c, err
 	}
-	account := acme.Account{TermsOfServiceAgreed: true, PrivateKey: key}
-	if x.cfg.Email != "" {
-		account.Contact = []string{"mailto:" + x.cfg.Email}
+	c.chain = string(found[0].ChainPEM)
+	if c.heldCert, err = newHeldCert(c.chain, der); err != nil {
+		return issuedCert{}, fmt.Errorf("the authority's certificate: %w", err)
 	}
-	contact := slices.Clone(account.Contact) // NewAccount overwrites the original with the answer
-	found, err := client.NewAccount(ctx, account)
-	if err != nil || len(contact) == 0 || slices.Equal(found.Contact, contact) {
-		return found, err
+	ctx, cancel := context.WithTimeout(ctx, upkeepTimeout)
+	defer cancel()
+	c.renew = defaultRenewalTime(c.leaf)
+	if hint, err := ca.client.GetRenewalInfo(ctx, c.leaf); err == nil && hint.SelectedTime.After(c.leaf.NotBefore) && hint.SelectedTime.Before(c.leaf.NotAfter) {
+		c.renew = hint.SelectedTime
 	}
-	found.Contact = contact // acme_email has changed since the account was made
-	_, err = client.UpdateAccount(ctx, found)
-	return found, err
+	return c, nil
 }
 
-// solvers returns the types of challenges that can prove the names. Only DNS can prove a wildcard.
-func (x *order) solvers() map[string]acmez.Solver {
-	if x.needed.hasWildcard() {
-		return map[string]acmez.Solver{acme.ChallengeTypeDNS01: x}
-	}
-	all := map[string]acmez.Solver{}
-	if p, _ := x.mesh.Picture(); p.HTTP {
-		all[acme.ChallengeTypeHTTP01] = x
-	}
-	if x.needed.onPort443 {
-		all[acme.ChallengeTypeTLSALPN01] = x
-	}
-	return all
-}
+var errLimit = errors.New("these names have had three certificates within a week, and the POPs order no more by themselves")
 
-// Present implements acmez.Solver. It writes the challenge to the mesh, so that every POP can answer it.
-func (x *order) Present(ctx context.Context, c acme.Challenge) error {
-	proof := c.KeyAuthorization
-	if c.Type == acme.ChallengeTypeDNS01 {
-		proof = c.DNS01KeyAuthorization()
-	}
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	x.row.Challenges = append(x.row.Challenges, mesh.Challenge{Type: c.Type, Name: c.Identifier.Value, Token: c.Token, Proof: proof})
-	err := x.mesh.Write(ctx, Change{Certs: []mesh.Cert{x.row}})
-	x.presentedAt = time.Now()
-	return err
-}
-
-// Wait implements acmez.Waiter. It waits until all POPs have the challenges, which were all presented
-// before.
-func (x *order) Wait(ctx context.Context, _ acme.Challenge) error {
-	x.mu.Lock()
-	until := x.presentedAt.Add(propagationTime)
-	x.mu.Unlock()
-	return sleep(ctx, time.Until(until))
-}
-
-// sleep waits for d. It returns an error if ctx ends first.
-func sleep(ctx context.Context, d time.Duration) error {
-	select {
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-time.After(d):
+// checkLimit returns errLimit if the POPs have ordered too many certificates for the names.
+func (x *order) checkLimit(names []string) error {
+	p, _ := x.mesh.Picture()
+	if x.requested || p.Snapshot == nil {
 		return nil
 	}
+	end := limitEnd(p.Snapshot, names, x.current, x.mesh.Now())
+	if end.IsZero() {
+		return nil
+	}
+	x.retryAfter = end
+	return errLimit
 }
 
-// CleanUp implements acmez.Solver. The end of the order removes all challenges.
-func (x *order) CleanUp(context.Context, acme.Challenge) error { return nil }
+// result logs how the order has ended, and returns the rows that say so.
+func (x *order) result(ctx context.Context, issued issuedCert, err error) Change {
+	p, ok := x.mesh.Picture()
+	for !ok && sleep(ctx, interval) == nil { // the POP has opened another database
+		p, ok = x.mesh.Picture()
+	}
+	row := x.row
+	row.Challenges, row.Ended, row.Orders = nil, x.mesh.Now(), x.currentRow(row).Orders
+	if row.Ended.Before(row.Started) {
+		row.Ended = row.Started
+	}
+	change := Change{Keys: map[mesh.CertKey]string{}}
+	if err == nil {
+		for pop := range p.Keys {
+			_ = p.addCopy(issued.heldCert, pop, change.Keys) // shareKeys reports an error
+		}
+		var dropped string
+		row.Orders.Previous, dropped = choosePrevious(row, issued.leaf, row.Ended)
+		if p.Snapshot != nil {
+			change.DeletedKeys = p.keyCopies(dropped)
+		}
+		row.Orders = withIssued(row.Orders, issued.heldCert, x.cfg.Directory, row.Ended)
+		row.Chain, row.Renew, row.Failures = issued.chain, issued.renew, 0
+		x.log.Info().Strs("names", issued.leaf.DNSNames).Time("renewed", row.Renew).Msg("certificate ordered")
+	}
+	row.Orders.RetryAfter = time.Time{}
+	if row.Problem = x.problem(err); row.Problem == "" {
+		row.Failures = 0
+	} else {
+		row.Failures++
+		row.Orders.RetryAfter = x.retryAfter
+		x.log.Error().Strs("names", row.Names).Str("reason", row.Problem).Dur("retry_ms", max(retryPause(row.Failures), x.retryAfter.Sub(row.Ended))).Msg("certificate not ordered")
+	}
+	change.Certs, change.Orders = []mesh.Cert{row}, map[string]mesh.CertOrders{row.ID: row.Orders}
+	return change
+}
+
+// choosePrevious decides which of a row's two chains is kept beside a new certificate. That is the later one,
+// unless it is revoked or only the earlier one still serves a name.
+func choosePrevious(row mesh.Cert, issued *x509.Certificate, now time.Time) (kept, dropped string) {
+	later, err := parseLeaf(row.Chain)
+	if err != nil || fingerprint(later) == row.Orders.RevokedKey {
+		return row.Orders.Previous, row.Chain
+	}
+	lacking := missingNames(issued, row.Names)
+	earlier, err := parseLeaf(row.Orders.Previous)
+	if err == nil && now.Before(earlier.NotAfter) && len(missingNames(earlier, lacking)) < len(missingNames(later, lacking)) {
+		return row.Orders.Previous, row.Chain
+	}
+	return row.Chain, row.Orders.Previous
+}
+
+// withIssued returns orders with one more certificate among the latest.
+func withIssued(orders mesh.CertOrders, c heldCert, directory string, at time.Time) mesh.CertOrders {
+	all := append(slices.Clone(orders.Issued), mesh.Issued{At: at.UTC().Truncate(time.Second), Names: mesh.CertID(c.leaf.DNSNames), Key: c.key, Directory: directory})
+	orders.Issued = all[max(0, len(all)-keptIssued):]
+	return orders
+}

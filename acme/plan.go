@@ -1,56 +1,29 @@
 package acme
 
 import (
+	"bytes"
 	"crypto/sha256"
 	"crypto/x509"
-	"encoding/binary"
-	"net"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/mesh"
 )
 
 const (
-	orderTimeout  = 10 * time.Minute // after which an order counts as given up
-	firstRetry    = time.Minute      // after an order that failed; twice as long after each further one
-	longestRetry  = 12 * time.Hour
-	keyTimeout    = time.Minute    // for the copy of a private key from another POP
-	minOrderPause = 36 * time.Hour // between two certificates for the same names; Let's Encrypt gives five a week
+	orderTimeout = 10 * time.Minute // after which an order counts as given up
+	firstRetry   = time.Minute      // after an order that failed; twice as long after each further one
+	longestRetry = 12 * time.Hour
+	turnTime     = 30 * time.Second // after which the next POP places an order that is due
+
+	// The POPs order at most maxIssued certificates for the same names in a week, or in the lifetime of one if
+	// that is shorter. Let's Encrypt gives five a week, so two are left for the operator.
+	maxIssued = 3
+	week      = 7 * 24 * time.Hour
 )
 
-// neededCert is a certificate that a service needs.
-type neededCert struct {
-	names     []string // sorted
-	onPort443 bool     // the service listens at port 443, so the authority's TLS check reaches it
-}
-
-// neededCerts returns the certificates that services need, each one once.
-func (p *Picture) neededCerts() (list []neededCert) {
-	for i := range p.Snapshot.Services {
-		s := &p.Snapshot.Services[i]
-		if s.Cert != mesh.SourceACME || s.Mode != mesh.TLSTerminate || len(s.Listen) == 0 || len(s.SNI) == 0 || slices.Contains(s.SNI, "*") {
-			continue
-		}
-		w := neededCert{names: slices.Compact(slices.Sorted(slices.Values(s.SNI)))}
-		w.onPort443 = slices.ContainsFunc(s.Listen, func(addr string) bool {
-			_, port, _ := net.SplitHostPort(addr)
-			return port == "443"
-		})
-		if known := slices.IndexFunc(list, func(o neededCert) bool { return slices.Equal(o.names, w.names) }); known >= 0 {
-			list[known].onPort443 = list[known].onPort443 || w.onPort443
-		} else {
-			list = append(list, w)
-		}
-	}
-	return list
-}
-
-// hasWildcard reports whether one of the names is a wildcard, which only DNS can prove.
-func (w neededCert) hasWildcard() bool {
-	return slices.ContainsFunc(w.names, func(name string) bool { return strings.HasPrefix(name, "*.") })
-}
+// atOnce is a time that has always come.
+var atOnce = time.UnixMilli(1)
 
 // cert returns the row for some names, or a new one.
 func (p *Picture) cert(names []string) mesh.Cert {
@@ -61,27 +34,34 @@ func (p *Picture) cert(names []string) mesh.Cert {
 	return mesh.Cert{ID: id, Names: names}
 }
 
-// responsiblePOP returns the POP that is responsible for what. The result is the same on all POPs that know the
-// same POPs.
-func responsiblePOP(what string, pops []string) (best string) {
-	var highest uint64
-	for _, pop := range pops {
-		sum := sha256.Sum256([]byte(what + "\x00" + pop))
-		if weight := binary.BigEndian.Uint64(sum[:]); best == "" || weight > highest {
-			best, highest = pop, weight
-		}
-	}
-	return best
+// rankPOPs sorts POPs by how responsible they are for something. The result is the same on all POPs that
+// know the same POPs.
+func rankPOPs(what string, pops []string) []string {
+	return slices.SortedFunc(slices.Values(pops), func(a, b string) int {
+		x, y := sha256.Sum256([]byte(what+"\x00"+a)), sha256.Sum256([]byte(what+"\x00"+b))
+		return bytes.Compare(y[:], x[:])
+	})
 }
 
-// mayOrder reports whether this POP is responsible for the order, and no other POP is placing it now.
-func (p *Picture) mayOrder(self string, c mesh.Cert, now time.Time) bool {
-	started := unlessFuture(c.Started, now)
-	running := started.After(unlessFuture(c.Ended, now)) && now.Sub(started) < orderTimeout
-	if running && c.POP != self && slices.Contains(p.Alive, c.POP) {
-		return false
+// isResponsible reports whether a POP looks after a row between its orders.
+func (p *Picture) isResponsible(self string, c mesh.Cert) bool {
+	return slices.Index(rankPOPs(c.ID, p.Alive), self) == 0
+}
+
+// turn returns how many POPs come before self when an order is due. A POP whose order has failed comes last.
+func (p *Picture) turn(self string, c mesh.Cert) int {
+	ranked := rankPOPs(c.ID, p.Alive)
+	if c.Failures > 0 {
+		next := slices.Index(ranked, c.POP) + 1
+		ranked = slices.Concat(ranked[next:], ranked[:next])
 	}
-	return responsiblePOP(c.ID, p.Alive) == self
+	return slices.Index(ranked, self)
+}
+
+// isRunning reports whether a living POP is placing the order of a row.
+func (p *Picture) isRunning(c mesh.Cert, now time.Time) bool {
+	started := unlessFuture(c.Started, now)
+	return started.After(unlessFuture(c.Ended, now)) && now.Sub(started) < orderTimeout && slices.Contains(p.Alive, c.POP)
 }
 
 // unlessFuture returns at, or the zero time if that is more than a minute after now, because a clock was wrong.
@@ -92,51 +72,98 @@ func unlessFuture(at, now time.Time) time.Time {
 	return at
 }
 
-// isDue reports whether a certificate has to be ordered now. There is always a pause after an order, so
-// that no fault can use up the authority's limits.
-func (m *Manager) isDue(c mesh.Cert, now time.Time) bool {
-	ended := unlessFuture(c.Ended, now)
-	if c.Failures > 0 && now.Before(ended.Add(retryPause(c.Failures))) {
-		return false
+// isRequested reports whether an operator has asked for an order, and none that began later has ended.
+func isRequested(c mesh.Cert, now time.Time) bool {
+	requested := unlessFuture(c.Orders.Requested, now)
+	return requested.After(unlessFuture(c.Started, now)) || requested.After(unlessFuture(c.Ended, now))
+}
+
+// replaceTime returns the time from which the certificate of a row has to be replaced. unusable is the time
+// from which this POP has a reason of its own for that, or zero.
+func replaceTime(c mesh.Cert, current heldCert, unusable time.Time) time.Time {
+	if current.leaf == nil || current.key == c.Orders.ReplaceKey {
+		return atOnce
 	}
-	if c.Chain == "" {
-		return true
+	at := c.Renew
+	if at.IsZero() || at.After(current.leaf.NotAfter) {
+		at = defaultRenewalTime(current.leaf)
 	}
-	h, held := m.heldCerts[c.ID]
-	if !held {
-		lackedAt, lacks := m.unusableSince[c.ID]
-		return lacks && now.Sub(lackedAt) > keyTimeout // no POP has given this one the private key
+	if !unusable.IsZero() && unusable.Before(at) {
+		return unusable
 	}
-	leaf := h.cert.Leaf
-	life, renew := leaf.NotAfter.Sub(leaf.NotBefore), c.Renew
-	if renew.IsZero() || renew.After(leaf.NotAfter) {
-		renew = defaultRenewalTime(leaf)
-	}
-	return !now.Before(renew) && !now.Before(ended.Add(min(minOrderPause, life/3)))
+	return at
 }
 
 // defaultRenewalTime returns the time to renew a certificate if the authority does not suggest one.
 func defaultRenewalTime(leaf *x509.Certificate) time.Time {
-	return leaf.NotBefore.Add(leaf.NotAfter.Sub(leaf.NotBefore) * 2 / 3)
+	return leaf.NotBefore.Add(lifetime(leaf) * 2 / 3)
+}
+
+// nextOrder returns the time at which the next order of a row is due. replace is its replaceTime.
+func nextOrder(c mesh.Cert, current heldCert, replace, now time.Time) time.Time {
+	if isRequested(c, now) {
+		return atOnce
+	}
+	if c.Failures == 0 {
+		return replace
+	}
+	ended, pause := unlessFuture(c.Ended, now), retryPause(c.Failures)
+	if current.leaf != nil { // a short-lived certificate gets several tries before its end
+		pause = min(pause, lifetime(current.leaf)/24)
+	}
+	if replace.After(c.Started) { // a reason that the failed order did not have
+		pause = min(pause, replace.Sub(ended))
+	}
+	at := ended.Add(max(pause, firstRetry))
+	if after := c.Orders.RetryAfter; after.After(at) && after.Before(now.Add(week+time.Minute)) {
+		return after
+	}
+	return at
 }
 
 func retryPause(failures int64) time.Duration {
 	return min(firstRetry<<min(failures-1, 20), longestRetry)
 }
 
-// obsoleteCert returns a certificate that no service needs and that this POP has to delete, or "". A
-// certificate is kept until it expires, because an operator may change a service back.
-func (p *Picture) obsoleteCert(self string, now time.Time) string {
-	all := p.neededCerts()
-	for _, c := range p.Snapshot.Certs {
-		needed := slices.ContainsFunc(all, func(w neededCert) bool { return mesh.CertID(w.names) == c.ID })
-		if needed || !p.mayOrder(self, c, now) {
-			continue
-		}
-		leaf, err := parseLeaf(c.Chain)
-		if err != nil || now.After(leaf.NotAfter) {
-			return c.ID
+// limitEnd returns the time until which the POPs order no further certificate for some names, or zero if they
+// may. Rows of other names count too, because their failed names were left out.
+func limitEnd(snap *mesh.Snapshot, names []string, current heldCert, now time.Time) time.Time {
+	period := week
+	if current.leaf != nil {
+		period = min(period, lifetime(current.leaf))
+	}
+	id := mesh.CertID(names)
+	var ends []time.Time
+	for _, row := range snap.Certs {
+		for _, x := range row.Orders.Issued {
+			if end := unlessFuture(x.At, now).Add(period); x.Names == id && end.After(now) {
+				ends = append(ends, end)
+			}
 		}
 	}
+	if len(ends) < maxIssued {
+		return time.Time{}
+	}
+	slices.SortFunc(ends, time.Time.Compare)
+	return ends[len(ends)-maxIssued]
+}
+
+// issuer returns the directory that has issued the certificate with this key, or "" if that is not known.
+func issuer(c mesh.Cert, key string) string {
+	if i := slices.IndexFunc(c.Orders.Issued, func(x mesh.Issued) bool { return x.Key == key }); i >= 0 {
+		return c.Orders.Issued[i].Directory
+	}
 	return ""
+}
+
+// obsoleteCert returns a row that no service needs and that this POP has to delete. A certificate is kept
+// until it expires, because it may serve some names, and an operator may change a service back.
+func (p *Picture) obsoleteCert(self string, state *heldState, now time.Time) (row mesh.Cert, found bool) {
+	for _, c := range p.Snapshot.Certs {
+		leaf := state.chains[c.Chain].leaf
+		if !state.needs(c) && (leaf == nil || now.After(leaf.NotAfter)) && p.isResponsible(self, c) && (c.POP == self || !p.isRunning(c, now)) {
+			return c, true
+		}
+	}
+	return row, false
 }

@@ -2,55 +2,124 @@ package acme
 
 import (
 	"errors"
-	"net"
 	"net/url"
+	"slices"
 	"strings"
 
+	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/mholt/acmez/v3/acme"
 )
+
+// maxProblem is the length of the reasons in a row, in bytes.
+const maxProblem = 1000
+
+var errNoMethod = errors.New("the authority cannot check the name: let the service listen at port 443, or make sure that port 80 is free (http_addr)")
 
 // remedies maps the last part of an ACME problem's type to what the operator can do
 // about it.
 var remedies = map[string]string{
 	"dns":                     "let the name lead to the POPs, or add the CNAME that a wildcard needs",
-	"connection":              "open port 80 of every POP, and 443, to everybody",
+	"connection":              "let the name lead to the POPs, and open port 80 and 443 of each to everybody",
 	"unauthorized":            "let the name lead to the POPs and nowhere else",
 	"tls":                     "let the name lead to the POPs and nowhere else",
 	"incorrectResponse":       "let the name lead to the POPs and nowhere else",
 	"caa":                     "add a CAA record that allows this authority, or remove the one that forbids it",
 	"rateLimited":             "wait: the authority's limit is used up",
 	"rejectedIdentifier":      "use another name, or another authority (acme_directory)",
-	"externalAccountRequired": "use another authority (acme_directory): this one needs an account that you make there",
+	"externalAccountRequired": bindingRemedy,
 	"invalidContact":          "correct acme_email",
 	"unsupportedContact":      "correct acme_email",
 }
 
+const bindingRemedy = "set acme_eab_key_id and acme_eab_key to the values from your account at this authority"
+
+// accountError is an error in making an account.
+type accountError struct{ error }
+
+func (e accountError) Unwrap() error { return e.error }
+
+// problem returns why an order has not given a certificate for all names, or "" if it has. err is the error
+// that has ended it, or nil.
+func (x *order) problem(err error) string {
+	var failed, reasons []string
+	for _, name := range x.needed.names {
+		if len(x.methods[name]) > 0 {
+			continue
+		}
+		failed = append(failed, name)
+		reason := explain(x.failed[name])
+		if !slices.Contains(words(reason), name) {
+			reason = name + ": " + reason
+		}
+		reasons = append(reasons, reason)
+	}
+	if len(failed) > 1 { // all names are seen, even if the reasons are cut
+		reasons = slices.Insert(slices.Compact(reasons), 0, strings.Join(failed, ", ")+" have failed")
+	}
+	if err != nil && !errors.Is(err, errNothingNew) {
+		reasons = slices.Insert(reasons, 0, explain(err))
+	}
+	return mesh.Shorten(strings.Join(reasons, "; "), maxProblem)
+}
+
 // explain returns the reason of a refusal and what to do about it.
 func explain(err error) string {
-	var problem acme.Problem
-	if errors.As(err, &problem) {
-		return explainProblem(problem)
+	if problem, ok := errors.AsType[acme.Problem](err); ok {
+		_, ofAccount := errors.AsType[accountError](err)
+		return explainProblem(problem, ofAccount)
 	}
-	var request *url.Error
-	var network net.Error
-	if errors.As(err, &request) && errors.As(err, &network) {
+	if errors.Is(err, errOverloaded) {
+		return "the certificate authority is out of order and asks for a pause"
+	}
+	if request, ok := errors.AsType[*url.Error](err); ok {
 		return "the certificate authority cannot be asked: " + request.Err.Error() + "; let this POP reach " + request.URL
 	}
 	return err.Error()
 }
 
-func explainProblem(p acme.Problem) string {
+func explainProblem(p acme.Problem, ofAccount bool) string {
 	text := strings.TrimSuffix(p.Detail, ".")
 	if authz, ok := p.Resource.(acme.Authorization); ok && !strings.Contains(text, authz.IdentifierValue()) {
 		text = authz.IdentifierValue() + ": " + text
 	}
-	kind := p.Type
-	for _, sub := range p.Subproblems {
-		text += "; " + sub.Identifier.Value + ": " + strings.TrimSuffix(sub.Detail, ".")
-		kind = sub.Type
+	remedy := remedies[p.Type[strings.LastIndexByte(p.Type, ':')+1:]]
+	if ofAccount && p.Type == acme.ProblemTypeUnauthorized {
+		remedy = bindingRemedy
 	}
-	if remedy := remedies[kind[strings.LastIndexByte(kind, ':')+1:]]; remedy != "" {
+	if remedy != "" {
 		text += "; " + remedy
 	}
 	return text
+}
+
+// rejectedNames returns those of the names that a refusal of the authority is about, each with its reason. If
+// there is only one, authorities name it in the text and not in a subproblem.
+func rejectedNames(err error, names []string) map[string]error {
+	problem, ok := errors.AsType[acme.Problem](err)
+	if !ok || problem.Status >= 500 {
+		return nil
+	}
+	rejected := map[string]error{}
+	for _, sub := range problem.Subproblems {
+		if slices.Contains(names, sub.Identifier.Value) {
+			rejected[sub.Identifier.Value] = sub.Problem
+		}
+	}
+	if len(problem.Subproblems) == 0 {
+		for _, word := range words(problem.Detail) {
+			if slices.Contains(names, word) {
+				rejected[word] = problem
+			}
+		}
+	}
+	return rejected
+}
+
+// words splits a text so that each host name in it is one word.
+func words(text string) []string {
+	all := strings.FieldsFunc(text, func(r rune) bool { return strings.ContainsRune(" \t\n\"',;:()[]/", r) })
+	for i := range all {
+		all[i] = strings.TrimSuffix(all[i], ".")
+	}
+	return all
 }

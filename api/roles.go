@@ -49,6 +49,10 @@ var allowedRoles = map[string][]string{
 	"POST /api/v1/client-rules":        nil,
 	"DELETE /api/v1/client-rules/{id}": nil,
 
+	"GET /api/v1/certificates":         {RoleRead},
+	"POST /api/v1/certificates/renew":  nil,
+	"POST /api/v1/certificates/revoke": nil,
+
 	"GET /api/v1/tokens":           nil,
 	"POST /api/v1/tokens":          nil,
 	"DELETE /api/v1/tokens/{name}": nil,

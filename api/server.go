@@ -42,6 +42,8 @@ type Config struct {
 	Registry  Registry
 	Recent    Recent
 	Clients   Clients
+	// Certificates lists, renews and revokes certificates.
+	Certificates Certificates
 	// Certificate returns the certificate for a TLS client. nil: the API supports plain HTTP only.
 	Certificate func(*tls.ClientHelloInfo) (*tls.Certificate, error)
 	// History contains the changes by operators. nil: responses to changes do not warn about lost
@@ -158,6 +160,9 @@ func (s *Server) handler() http.Handler {
 	protected.HandleFunc("GET /api/v1/client-rules", s.clientRules)
 	protected.HandleFunc("POST /api/v1/client-rules", s.setClientRule)
 	protected.HandleFunc("DELETE /api/v1/client-rules/{id}", s.deleteClientRule)
+	protected.HandleFunc("GET /api/v1/certificates", s.certificates)
+	protected.HandleFunc("POST /api/v1/certificates/renew", s.renewCertificates)
+	protected.HandleFunc("POST /api/v1/certificates/revoke", s.revokeCertificates)
 	protected.HandleFunc("GET /api/v1/tokens", s.tokens)
 	protected.HandleFunc("POST /api/v1/tokens", s.addToken)
 	protected.HandleFunc("DELETE /api/v1/tokens/{name}", s.revokeToken)

@@ -182,10 +182,15 @@ func (w Warning) String() string {
 // Certificate is a certificate file of a POP, for services that terminate TLS. The file is in use
 // or has a problem.
 type Certificate struct {
-	File     string    `json:"file"`
-	Names    []string  `json:"names,omitempty"`
-	NotAfter time.Time `json:"not_after,omitzero"`
-	Problem  string    `json:"problem,omitempty"` // if set, the previous content of the file stays in use
+	File      string    `json:"file"`
+	Names     []string  `json:"names,omitempty"`
+	NotBefore time.Time `json:"not_before,omitzero"`
+	NotAfter  time.Time `json:"not_after,omitzero"`
+	Problem   string    `json:"problem,omitempty"` // if set, the previous content of the file stays in use
+
+	// Only for an order that has failed.
+	App       string    `json:"app,omitempty"`       // whose service needs the certificate
+	NextOrder time.Time `json:"next_order,omitzero"` // zero while an order runs
 }
 
 // BackendCounts contains numbers of backends.

@@ -1,6 +1,7 @@
 package config
 
 import (
+	"encoding/base64"
 	"net/mail"
 	"net/url"
 	"strings"
@@ -22,6 +23,14 @@ func checkEmail(s string) error {
 	}
 	if a, err := mail.ParseAddress(s); err != nil || a.Address != s || !strings.Contains(s[strings.LastIndexByte(s, '@'):], ".") {
 		return fault{what: "is no mail address", hint: "e.g. admin@example.com"}
+	}
+	return nil
+}
+
+// checkBindingKey checks the key of an external account binding.
+func checkBindingKey(s Secret) error {
+	if _, err := base64.RawURLEncoding.DecodeString(strings.TrimRight(string(s), "=")); err != nil {
+		return fault{what: "is not in base64url", hint: "copy the HMAC key as the certificate authority shows it"}
 	}
 	return nil
 }

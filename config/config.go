@@ -48,6 +48,8 @@ type Config struct {
 	ACMEEmail     string // "": none
 	ACMEDirectory string // URL of the authority that services with ordered certificates use
 	ACMEAuthority string // PEM file with the certificate authorities for that URL; "": the system's
+	ACMEKeyID     string // of an external account binding; "": none
+	ACMEKey       Secret // of that binding, in base64url
 	HTTPAddr      string // host:port, or Off
 
 	ProxyProtocol  bool           // never true without TrustedProxies
@@ -182,6 +184,12 @@ func (l *loader) crossCheck() {
 			Key: "proxy_protocol", Source: c.source("proxy_protocol"), Value: quote("on"),
 			Message: "needs trusted_proxies: without them any client could claim any address",
 			Hint:    "set " + envName("trusted_proxies") + " to the addresses of the load balancers in front, e.g. 192.0.2.0/24",
+		})
+	}
+	if (c.ACMEKeyID == "") != (c.ACMEKey == "") && !l.hasProblem["acme_eab_key_id"] && !l.hasProblem["acme_eab_key"] {
+		l.problems = append(l.problems, Problem{
+			Key: "acme_eab_key_id", Source: c.source("acme_eab_key_id"), Value: quote(c.ACMEKeyID),
+			Message: "and acme_eab_key work only together", Hint: "set both to the values from your account at the certificate authority",
 		})
 	}
 	if !isLoopback(c.APIAddr) && c.APIToken == "" && !l.hasProblem["api_addr"] && !l.hasProblem["api_token"] {

@@ -18,6 +18,7 @@ var samples = map[string][]string{
 	"region": {"sa", "us", "x-1"}, "db_reload_secs": {"5", "0.5", "60"}, "binding_ttl_secs": {"0", "600", "1"},
 	"binding_max": {"1", "2"}, "position": {"0,0", "1.5,-2"}, "node_id": {"a", "b.c"}, "app": {"a", "b"},
 	"geoip_path": {"a", "b"}, "cert_dir": {"a", "b"}, "acme_email": {"a@example.com", "b@example.com"}, "acme_directory": {"https://ca.example", "https://ca.example/dir"}, "acme_ca": {"a", "b"},
+	"acme_eab_key_id": {"a", "b"}, "acme_eab_key": {"YQ", "Yg=="},
 	"http_addr": {"off", ":80"}, "proxy_protocol": {"on", "off"}, "trusted_proxies": {"10.0.0.0/8", "::1,192.0.2.1"},
 	"api_addr": {"127.0.0.1:1", "[::1]:2"}, "api_token": {"a", "b"}, "drain_secs": {"0", "30", "7"},
 	"gossip_addr": {"127.0.0.1:1", "[::1]:2"}, "sync_addr": {"127.0.0.1:1", "localhost:2"}, "advertise_addr": {"192.0.2.1", "2001:db8::1"},
@@ -53,6 +54,10 @@ func (g given) load(t *rapid.T) *Config {
 	}
 	if g.s.Key == "sync_over" {
 		env = append(env, "EDGEPROXY_WG=auto") // through what is off nothing goes
+	}
+	partner := map[string]string{"acme_eab_key": "EDGEPROXY_ACME_EAB_KEY_ID=a", "acme_eab_key_id": "EDGEPROXY_ACME_EAB_KEY=YQ"}[g.s.Key]
+	if partner != "" && (g.flag != nil || g.env != nil || g.file != nil) {
+		env = append(env, partner)
 	}
 	if g.s.Key != configKey {
 		env = append(env, "EDGEPROXY_CONFIG=c.yaml")

@@ -73,6 +73,7 @@ type Cert struct {
 	Failures   int64       // failed orders since the last success
 	Problem    string      // why the last order failed; "" if it did not
 	Renew      time.Time   // when the next order is due; zero if that is not known
+	Orders     CertOrders  // from the table cert_orders
 }
 
 // Challenge is a proof to a certificate authority that the POPs control a DNS name.
@@ -115,23 +116,8 @@ func parseChallenges(s string) (list []Challenge, err error) {
 
 // Columns returns the values of the row by column, without the id.
 func (c Cert) Columns() map[string]any {
-	row := map[string]any{"names": strings.Join(c.Names, ","), "pop": c.POP, "failures": c.Failures, "chain": nil, "challenges": nil, "problem": nil}
-	for column, text := range map[string]string{"chain": c.Chain, "problem": c.Problem} {
-		if text != "" {
-			row[column] = text
-		}
-	}
-	if len(c.Challenges) > 0 {
-		text, _ := json.Marshal(c.Challenges) // cannot fail: strings only
-		row["challenges"] = string(text)
-	}
-	for column, at := range map[string]time.Time{"started_ms": c.Started, "ended_ms": c.Ended, "renew_ms": c.Renew} {
-		row[column] = nil
-		if !at.IsZero() {
-			row[column] = at.UnixMilli()
-		}
-	}
-	return row
+	return map[string]any{"names": strings.Join(c.Names, ","), "chain": textOrNull(c.Chain), "challenges": jsonOrNull(c.Challenges), "pop": c.POP,
+		"started_ms": millisOrNull(c.Started), "ended_ms": millisOrNull(c.Ended), "failures": c.Failures, "problem": textOrNull(c.Problem), "renew_ms": millisOrNull(c.Renew)}
 }
 
 var certKeys = &schema.Table{Name: "cert_keys", ByPOPs: true, Help: "The private keys of these certificates, each encrypted for one POP.", Columns: []schema.Column{
@@ -159,7 +145,7 @@ func ParseCertKey(row []any) (k CertKey, sealed string, err error) {
 	return k, sealed, errs.err()
 }
 
-// addCertificates adds the rows of service_certs, certs and cert_keys. The services must have been
+// addCertificates adds the rows of service_certs, certs, cert_orders and cert_keys. The services must have been
 // added before. Invalid rows are added to Problems.
 func (s *Snapshot) addCertificates(rows Rows) {
 	extend(s, serviceCerts, rows.ServiceCerts, s.findService)
@@ -173,6 +159,7 @@ func (s *Snapshot) addCertificates(rows Rows) {
 		s.addChallengeRecords(c)
 	}
 	slices.SortFunc(s.Certs, func(a, b Cert) int { return cmp.Compare(a.ID, b.ID) })
+	extend(s, certOrders, rows.CertOrders, s.findOrders)
 	for i, row := range rows.CertKeys {
 		k, sealed, err := ParseCertKey(row)
 		if err != nil {

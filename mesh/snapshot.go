@@ -81,6 +81,7 @@ type Rows struct {
 	DNSRecords    [][]any         // columns as DNSRecordColumns
 	ServiceCerts  [][]any         // columns as ServiceCertColumns
 	Certs         [][]any         // columns as CertColumns
+	CertOrders    [][]any         // of the table cert_orders
 	CertKeys      [][]any         // columns as CertKeyColumns
 	Tokens        [][]any         // columns as TokenColumns
 	ClientRules   [][]any         // columns as ClientRuleColumns

@@ -5,7 +5,7 @@ import "github.com/edgeproxy/edgeproxy/internal/schema"
 // Tables declares the replicated tables of the routing database. It must not be changed. Its types are internal
 // to edgeproxy; docs/reference/tables.md describes the tables for other programs.
 var Tables = schema.Tables{
-	backends, backendOptions, backendPops, services, popMaintenance, dnsRecords, serviceCerts, certs, certKeys, tokens,
+	backends, backendOptions, backendPops, services, popMaintenance, dnsRecords, serviceCerts, certs, certOrders, certKeys, tokens,
 	clientRules, serviceOptions, options, changes, registrations, popStatus, popKeys, wgPops, wgPeers,
 }
 

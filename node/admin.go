@@ -33,7 +33,7 @@ func (n *Node) Status(ctx context.Context) (api.Status, error) {
 	st.Connections = n.server.Active() + n.drainingProcesses.Active()
 	st.PID = os.Getpid()
 	st.Bindings = n.router.Bindings()
-	st.Faults, st.Certs = n.faults(), n.certs.List(n.router.Snapshot())
+	st.Faults, st.Certs = n.faults(), n.certs.List()
 	if n.db.Replication() != nil {
 		if st.MeshStatus, err = n.db.Replication().Status(ctx); err != nil {
 			st.Reasons = append(st.Reasons, "records: "+err.Error())

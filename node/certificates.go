@@ -3,9 +3,11 @@ package node
 import (
 	"context"
 	"fmt"
+	"os"
 
 	"github.com/edgeproxy/edgeproxy/acme"
 	"github.com/edgeproxy/edgeproxy/config"
+	"github.com/edgeproxy/edgeproxy/gossip/identity"
 	"github.com/edgeproxy/edgeproxy/node/internal/certificates"
 	"github.com/rs/zerolog"
 )
@@ -23,14 +25,30 @@ func openCertificates(cfg *config.Config, log zerolog.Logger) (*certificates.Cer
 	return c, nil
 }
 
-// orderCertificates orders the certificates of services that want it, until ctx ends.
-func (n *Node) orderCertificates(ctx context.Context) {
-	m := n.db.Replication()
-	if m == nil {
-		return // a read-only database
+// loadOrderedCertificates reads the ordered certificates, so that the first client gets one.
+func (n *Node) loadOrderedCertificates(context.Context) error {
+	cfg := acme.Config{Node: n.installation.Node, Email: n.cfg.ACMEEmail, Directory: n.cfg.ACMEDirectory, Version: n.opts.Version,
+		EABKeyID: n.cfg.ACMEKeyID, EABKey: string(n.cfg.ACMEKey)}
+	mesh := &certificates.Mesh{Router: n.router, DB: &n.db, HTTP: n.httpServer, Time: n.meshTime, Started: n.started}
+	n.certs.LoadOrdered(cfg, mesh, n.ownKey(), n.log)
+	return nil
+}
+
+// ownKey returns the key of this POP, or nil if a POP with a read-only database has none.
+func (n *Node) ownKey() acme.Identity {
+	if r := n.db.Replication(); r != nil {
+		return r.Key()
 	}
-	cfg := acme.Config{Node: n.installation.Node, Email: n.cfg.ACMEEmail, Directory: n.cfg.ACMEDirectory, Version: n.opts.Version}
-	n.certs.Order(ctx, cfg, acmeMesh{n, n.httpServer}, m.Key(), n.httpServer, n.log)
+	file := n.cfg.DBPath + ".key"
+	if _, err := os.Stat(file); err != nil {
+		return nil
+	}
+	key, _, err := identity.LoadNode(file)
+	if err != nil {
+		n.log.Warn().Err(err).Msg("cannot read this POP's key, ordered certificates are not served")
+		return nil
+	}
+	return key
 }
 
 // httpAddr returns the address for plain HTTP, or "" if this POP must not listen there.

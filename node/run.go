@@ -59,8 +59,7 @@ func (n *Node) backgroundTasks() []task {
 		n.sweepAffinity,
 		n.readiness.Announce,
 		n.announcer.Run,
-		func(ctx context.Context) { _ = n.certs.Run(ctx) }, // it never fails
-		n.orderCertificates,
+		n.certs.Run,
 		n.connections.Record,
 		func(ctx context.Context) { n.eventFeed.Follow(ctx, n.losses.Check) },
 		func(ctx context.Context) { n.eventFeed.Follow(ctx, losses.NewEnder(n.router, n.server, n.log).End) },
@@ -174,7 +173,9 @@ func (n *Node) serveClients(ctx context.Context) error {
 }
 
 func (n *Node) serveAPI(ctx context.Context) error {
-	cfg := api.Config{Token: string(n.cfg.APIToken), Ready: n.readiness.NotReady, Metrics: n.metrics(), Mesh: n, Removals: n, FrontDoor: n, Watches: n.eventFeed, Queries: n, Registry: n, Recent: n, History: n, Clients: n, Certificate: n.certs.ForAPI, Tokens: n, Page: webpage.Handler()}
+	cfg := api.Config{Token: string(n.cfg.APIToken), Ready: n.readiness.NotReady, Metrics: n.metrics(),
+		Mesh: n, Removals: n, FrontDoor: n, Watches: n.eventFeed, Queries: n, Registry: n, Recent: n, History: n, Clients: n,
+		Certificates: n.certs, Certificate: n.certs.ForAPI, Tokens: n, Page: webpage.Handler()}
 	cfg.MaxConnections = settings.APIConnections()
 	return api.New(cfg, n, n.log.With().Str("component", "api").Logger()).Serve(ctx, n.sockets.API)
 }

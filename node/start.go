@@ -45,6 +45,7 @@ func (n *Node) start(ctx context.Context) error {
 		n.openSockets,
 		n.buildListeners,
 		n.openReplication,
+		n.loadOrderedCertificates,
 	} {
 		if err := step(ctx); err != nil {
 			return err

@@ -3,6 +3,7 @@ package main
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/edgeproxy/edgeproxy/config"
@@ -46,7 +47,7 @@ Without a command it serves: "edgeproxy --region us" is "edgeproxy serve
 		&cobra.Group{ID: groupMesh, Title: "The mesh:"})
 	root.AddCommand(
 		newInit(c), newJoin(c), newServe(c), newAgent(c), newLab(c), newCheck(c), newHealthcheck(c), newKeygen(c),
-		newBackend(c), newService(c), newClient(c), newHistory(c), newUndo(c), newExplain(c), newDNS(c), newStatus(c), newTop(c), newWatch(c), newQuery(c), newQueryWorker(c),
+		newBackend(c), newService(c), newCert(c), newClient(c), newHistory(c), newUndo(c), newExplain(c), newDNS(c), newStatus(c), newTop(c), newWatch(c), newQuery(c), newQueryWorker(c),
 		newPOP(c), newMembers(c), newLeave(c), newUpgrade(c), newKeys(c), newToken(c), newWG(c), newRecords(c), newBackup(c), newRestore(c),
 		newVersion(c), newManual(),
 	)
@@ -64,6 +65,10 @@ func checkNoCommand(cmd *cobra.Command, args []string) error {
 	}
 	cmd.SuggestionsMinimumDistance = 2
 	if near := cmd.SuggestionsFor(args[0]); len(near) > 0 {
+		otherStart := func(name string) bool { return !strings.HasPrefix(name, args[0]) }
+		if begun := slices.DeleteFunc(slices.Clone(near), otherStart); len(begun) > 0 {
+			near = begun // "serv" is not a mistake for "cert"
+		}
 		for i := range near {
 			near[i] = fmt.Sprintf("%q", cmd.CommandPath()+" "+near[i])
 		}

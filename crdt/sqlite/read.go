@@ -22,6 +22,7 @@ type Image struct {
 	DNSRecords     [][]any
 	ServiceCerts   [][]any
 	Certs          [][]any
+	CertOrders     [][]any
 	CertKeys       [][]any
 	Tokens         [][]any
 	ClientRules    [][]any
@@ -46,7 +47,7 @@ type imageTable struct {
 func (img *Image) tables() []imageTable {
 	return []imageTable{
 		{Backends, &img.Backends}, {BackendOptions, &img.BackendOptions}, {BackendPops, &img.BackendPops}, {Services, &img.Services},
-		{PopMaintenance, &img.PopMaintenance}, {DNSRecords, &img.DNSRecords}, {ServiceCerts, &img.ServiceCerts}, {Certs, &img.Certs},
+		{PopMaintenance, &img.PopMaintenance}, {DNSRecords, &img.DNSRecords}, {ServiceCerts, &img.ServiceCerts}, {Certs, &img.Certs}, {CertOrders, &img.CertOrders},
 		{CertKeys, &img.CertKeys}, {Tokens, &img.Tokens}, {ClientRules, &img.ClientRules}, {ServiceOptions, &img.ServiceOptions}, {Options, &img.Options},
 		{Registrations, &img.Registrations}, {PopStatus, &img.PopStatus}, {PopKeys, &img.PopKeys}, {WGPops, &img.WGPops}, {WGPeers, &img.WGPeers},
 	}

@@ -64,6 +64,7 @@ var (
 	DNSRecords     = declared("dns_records")
 	ServiceCerts   = declared("service_certs")
 	Certs          = declared("certs")
+	CertOrders     = declared("cert_orders")
 	CertKeys       = declared("cert_keys")
 	Tokens         = declared("tokens")
 	ClientRules    = declared("client_rules")
@@ -110,14 +111,14 @@ func KeyColumn(table string) string {
 // managedByPOPs reports whether POPs write the table, and not the operator. It is
 // replicated like the others.
 func managedByPOPs(table string) bool {
-	return table == PopKeys.Name || table == Tokens.Name || table == Registrations.Name || table == Certs.Name || table == CertKeys.Name || ownerOnly(table)
+	return table == PopKeys.Name || table == Registrations.Name || isLaterTable(table) || ownerOnly(table)
 }
 
 // isLaterTable reports whether POPs write the table, and the first release does not know it. That release
 // counts its rows in the digest like an operator's. All POPs must do the same, or the digests would differ in a
 // mesh with both.
 func isLaterTable(table string) bool {
-	return table == Tokens.Name || table == Certs.Name || table == CertKeys.Name || table == Changes.Name
+	return table == Tokens.Name || table == Certs.Name || table == CertOrders.Name || table == CertKeys.Name || table == Changes.Name
 }
 
 // ownerOnly reports whether each POP may write only its own rows in the table.

@@ -43,7 +43,10 @@ groups:
           description: '"edgeproxy status" says why: an address in use, or no certificate.'
 
       - alert: EdgeproxyCertificateEnds
-        expr: (edgeproxy_certificate_not_after_timestamp_seconds - time()) / 86400 < 14
+        expr: >-
+          (edgeproxy_certificate_not_after_timestamp_seconds - time()) / 86400 < 14
+          unless edgeproxy_certificate_not_after_timestamp_seconds - time()
+          > (edgeproxy_certificate_not_after_timestamp_seconds - edgeproxy_certificate_not_before_timestamp_seconds) / 4
         for: 1h
         labels: { severity: warning }
         annotations:

@@ -18,7 +18,9 @@
 package certs
 
 import (
+	"cmp"
 	"context"
+	"crypto/x509"
 	"fmt"
 	"path/filepath"
 	"slices"
@@ -68,6 +70,11 @@ type Info struct {
 	NotAfter  time.Time
 	NotBefore time.Time
 	Issuer    string // name of the authority
+}
+
+// IssuerName returns the name of the authority that has signed a certificate, such as "Let's Encrypt".
+func IssuerName(leaf *x509.Certificate) string {
+	return cmp.Or(strings.Join(leaf.Issuer.Organization, " "), leaf.Issuer.CommonName)
 }
 
 // EndsSoon reports whether it is time to warn of the end of a certificate: in its last 14 days, or in the last
@@ -126,7 +133,7 @@ func (s *Store) Info() []Info {
 	var all []Info
 	for _, c := range s.index.Load().all {
 		all = append(all, Info{File: c.file, Names: slices.Clone(c.cert.Leaf.DNSNames), Key: c.algorithm(),
-			NotAfter: c.cert.Leaf.NotAfter, NotBefore: c.cert.Leaf.NotBefore, Issuer: c.cert.Leaf.Issuer.CommonName})
+			NotAfter: c.cert.Leaf.NotAfter, NotBefore: c.cert.Leaf.NotBefore, Issuer: IssuerName(c.cert.Leaf)})
 	}
 	return all
 }

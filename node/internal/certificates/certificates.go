@@ -2,8 +2,8 @@
 // an authority for services.
 //
 //	c, err := certificates.Open(dir, log)
-//	go c.Run(ctx)                                // follows the files
-//	go c.Order(ctx, cfg, mesh, key, server, log) // unless the database is read-only
+//	c.LoadOrdered(cfg, mesh, key, log) // before the first client
+//	go c.Run(ctx)                      // follows the files and orders
 //	cert, err := c.ForAPI(hello)
 //
 // Package proxy/certs reads the files, and package acme places the orders.
@@ -15,23 +15,22 @@ import (
 	"crypto/x509"
 	"fmt"
 	"os"
-	"strings"
-	"sync/atomic"
+	"sync"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/acme"
-	"github.com/edgeproxy/edgeproxy/api"
-	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/node/internal/poptags"
 	"github.com/edgeproxy/edgeproxy/proxy/certs"
 	"github.com/rs/zerolog"
 )
 
-// Certificates has the certificates of a POP. It implements proxy.Certificates and
-// proxy.ChallengeCertificates.
+// Certificates has the certificates of a POP. It implements proxy.Certificates,
+// proxy.ChallengeCertificates and api.Certificates.
 type Certificates struct {
 	*certs.Store
 	authority *x509.CertPool // see TrustAuthority
-	manager   atomic.Pointer[acme.Manager]
+	mesh      *Mesh
+	manager   *acme.Manager
 }
 
 // Open reads the certificates in a directory, or none if dir is "".
@@ -58,22 +57,35 @@ func (c *Certificates) TrustAuthority(file string) error {
 	return nil
 }
 
-// Order orders the certificates of services that want it, until ctx ends. It gives server its handler.
-func (c *Certificates) Order(ctx context.Context, cfg acme.Config, m acme.Mesh, own acme.Identity, server *HTTPServer, log zerolog.Logger) {
-	log = log.With().Str("component", "acme").Logger()
-	cfg.Authority = c.authority
-	manager := acme.New(cfg, m, own, c.Store, log)
-	c.manager.Store(manager)
-	server.SetHandler(manager)
-	_ = manager.Run(ctx) // returns only when ctx ends
+// LoadOrdered adds the ordered certificates in the POP's rows. Call it once, before the methods below.
+func (c *Certificates) LoadOrdered(cfg acme.Config, m *Mesh, own acme.Identity, log zerolog.Logger) {
+	cfg.Authority, m.self, m.directory = c.authority, cfg.Node, poptags.DirectoryHash(cfg.Directory)
+	c.mesh, c.manager = m, acme.New(cfg, m, own, c.Store, log.With().Str("component", "acme").Logger())
+	m.HTTP.server.Handler = c.manager
+	c.manager.Load()
+}
+
+// Run follows the files, and orders the certificates that services need, until ctx ends.
+func (c *Certificates) Run(ctx context.Context) {
+	var all sync.WaitGroup
+	all.Go(func() { _ = c.Store.Run(ctx) })   // it never fails
+	all.Go(func() { _ = c.manager.Run(ctx) }) // it never fails
+	all.Wait()
+}
+
+// GetCertificate implements proxy.Certificates. Before it gives up, it reads the newest rows: a service may
+// have got a name in this moment for which there is an ordered certificate.
+func (c *Certificates) GetCertificate(client *tls.ClientHelloInfo, names []string) (*tls.Certificate, error) {
+	if cert, err := c.Store.GetCertificate(client, names); cert != nil || err != nil {
+		return cert, err
+	}
+	c.manager.Load()
+	return c.Store.GetCertificate(client, names)
 }
 
 // ChallengeCertificate implements proxy.ChallengeCertificates.
 func (c *Certificates) ChallengeCertificate(name string) *tls.Certificate {
-	if m := c.manager.Load(); m != nil {
-		return m.ChallengeCertificate(name)
-	}
-	return nil
+	return c.manager.ChallengeCertificate(name)
 }
 
 // FirstEnd returns the time at which the first of the certificates for these names expires, or nil if
@@ -99,20 +111,4 @@ func (c *Certificates) ForAPI(client *tls.ClientHelloInfo) (*tls.Certificate, er
 		err = fmt.Errorf("this POP has no certificate for %q: EDGEPROXY_CERT_DIR or a service with one from an authority gives it one", client.ServerName)
 	}
 	return cert, err
-}
-
-// List returns all certificates, and the problems of files and of the orders in the snapshot.
-func (c *Certificates) List(snap *mesh.Snapshot) (all []api.Certificate) {
-	for _, x := range c.Info() {
-		all = append(all, api.Certificate{File: x.File, Names: x.Names, NotAfter: x.NotAfter})
-	}
-	for _, p := range c.Problems() {
-		all = append(all, api.Certificate{File: p.File, Problem: p.Message})
-	}
-	for _, x := range snap.Certs {
-		if x.Problem != "" {
-			all = append(all, api.Certificate{File: "acme " + strings.Join(x.Names, ","), Problem: "not ordered: " + x.Problem})
-		}
-	}
-	return all
 }

@@ -22,23 +22,16 @@ const (
 // HTTPServer answers plain HTTP at port 80, one request for each connection. Package listeners opens
 // the port, and the proxy accepts its connections. It implements listeners.HTTPServer.
 type HTTPServer struct {
-	router     *route.Router
-	server     *http.Server
-	hasHandler chan struct{} // closed by SetHandler
-	listening  atomic.Bool
+	router    *route.Router
+	server    *http.Server
+	listening atomic.Bool
 }
 
-// NewHTTPServer returns a server whose clients wait until SetHandler is called.
+// NewHTTPServer returns a server that gets its handler from LoadOrdered.
 func NewHTTPServer(router *route.Router) *HTTPServer {
 	server := &http.Server{ReadTimeout: httpTimeout, WriteTimeout: httpTimeout, MaxHeaderBytes: maxHeaderBytes}
 	server.SetKeepAlivesEnabled(false)
-	return &HTTPServer{router: router, server: server, hasHandler: make(chan struct{})}
-}
-
-// SetHandler sets the handler for all requests. Call it once.
-func (h *HTTPServer) SetHandler(handler http.Handler) {
-	h.server.Handler = handler
-	close(h.hasHandler)
+	return &HTTPServer{router: router, server: server}
 }
 
 // Listening reports whether the port is open.
@@ -55,11 +48,6 @@ func (h *HTTPServer) AdmitsDenied() bool {
 
 // ServeConn implements proxy.Handler.
 func (h *HTTPServer) ServeConn(ctx context.Context, conn net.Conn) {
-	select {
-	case <-h.hasHandler:
-	case <-ctx.Done():
-		return
-	}
 	served, done := context.WithCancel(ctx)
 	defer done()
 	_ = h.server.Serve(&oneConnListener{conn: notifyingConn{conn, done}}) // returns at its second Accept

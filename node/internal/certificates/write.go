@@ -5,10 +5,15 @@ import (
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
 )
 
-// Write writes the rows of certificates and of their private keys.
-func Write(tx *sqlite.Tx, c acme.Change) error {
+// write writes the rows of certificates and of their private keys.
+func write(tx *sqlite.Tx, c acme.Change) error {
 	for _, x := range c.Certs {
 		if err := tx.Put(sqlite.Certs, x.ID, x.Columns()); err != nil {
+			return err
+		}
+	}
+	for id, orders := range c.Orders {
+		if err := tx.Put(sqlite.CertOrders, id, orders.Columns()); err != nil {
 			return err
 		}
 	}
@@ -29,6 +34,9 @@ func Write(tx *sqlite.Tx, c acme.Change) error {
 	}
 	if c.DeletedCert == "" {
 		return nil
+	}
+	if _, err := tx.Delete(sqlite.CertOrders, c.DeletedCert); err != nil {
+		return err
 	}
 	_, err := tx.Delete(sqlite.Certs, c.DeletedCert)
 	return err

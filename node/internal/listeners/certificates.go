@@ -21,7 +21,7 @@ func (l *Listeners) addMissingCertificates(snap *mesh.Snapshot, p plannedListene
 		switch {
 		case len(missing) == 0:
 		case s.Cert == mesh.SourceACME:
-			faults.add(s.App, p.addr, orderState(snap, s))
+			faults.add(s.App, p.addr, orderState(snap, s, missing))
 		case l.cfg.CertDir == "":
 			faults.add(s.App, p.addr, "there are no certificates: set EDGEPROXY_CERT_DIR to a directory that has them")
 		default:
@@ -30,16 +30,16 @@ func (l *Listeners) addMissingCertificates(snap *mesh.Snapshot, p plannedListene
 	}
 }
 
-// orderState returns why a service whose certificate is ordered has none yet.
-func orderState(snap *mesh.Snapshot, s mesh.Service) string {
-	if slices.Contains(s.SNI, "*") {
+// orderState returns why a service whose certificate is ordered has none for some names. The warning about the
+// order has its reason.
+func orderState(snap *mesh.Snapshot, s mesh.Service, missing []string) string {
+	names := slices.DeleteFunc(slices.Clone(s.SNI), func(name string) bool { return name == "*" })
+	if len(names) == 0 {
 		return "an authority signs no certificate for *: give the names in sni"
 	}
-	id := mesh.CertID(s.SNI)
-	for _, c := range snap.Certs {
-		if c.ID == id && c.Problem != "" {
-			return "the certificate could not be ordered: " + c.Problem
-		}
+	text := "no certificate for " + summarize(missing)
+	if slices.ContainsFunc(snap.Certs, func(c mesh.Cert) bool { return c.ID == mesh.CertID(names) && c.Problem != "" }) {
+		return text + ": the order has failed"
 	}
-	return "the certificate is being ordered"
+	return text + " yet: it is being ordered"
 }

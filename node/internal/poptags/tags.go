@@ -5,8 +5,10 @@
 package poptags
 
 import (
+	"hash/crc32"
 	"net/netip"
 	"slices"
+	"strconv"
 	"strings"
 )
 
@@ -22,6 +24,7 @@ const (
 	Keys     = "keys"     // ids of the cluster keys that the member accepts
 	Tunnel   = "tunnel"   // "1": it reaches backends through other POPs
 	Certs    = "certs"    // "1": it orders certificates
+	ACME     = "acme"     // a hash of the setting acme_directory
 	Zones    = "zones"    // "1" if the POP answers for the public zones
 	Public   = "public"   // addresses by which clients from everywhere reach the POP, separated by commas
 	Anycast  = "anycast"  // whether the POP announces its anycast address
@@ -72,4 +75,9 @@ func FormatAddrs(addrs []netip.Addr) string {
 		texts[i] = a.String()
 	}
 	return strings.Join(texts, ",")
+}
+
+// DirectoryHash returns the value of the tag ACME.
+func DirectoryHash(url string) string {
+	return strconv.FormatUint(uint64(crc32.ChecksumIEEE([]byte(url))), 36)
 }

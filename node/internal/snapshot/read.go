@@ -77,7 +77,7 @@ func FromImage(self mesh.POP, img *sqlite.Image, positions map[geo.Region]geo.Ve
 
 func rowsOf(img *sqlite.Image) mesh.Rows {
 	return mesh.Rows{Backends: img.Backends, Options: img.BackendOptions, Pops: img.BackendPops, Services: img.Services, Registrations: img.Registrations, PopStatus: img.PopStatus, Maintenance: img.PopMaintenance, DNSRecords: img.DNSRecords,
-		ServiceCerts: img.ServiceCerts, Certs: img.Certs, CertKeys: img.CertKeys, Tokens: img.Tokens, ClientRules: img.ClientRules, ServiceOpts: img.ServiceOptions, NamedOptions: img.Options}
+		ServiceCerts: img.ServiceCerts, Certs: img.Certs, CertOrders: img.CertOrders, CertKeys: img.CertKeys, Tokens: img.Tokens, ClientRules: img.ClientRules, ServiceOpts: img.ServiceOptions, NamedOptions: img.Options}
 }
 
 // orphanedRegistrations returns the registrations without a backend, each with the POP that

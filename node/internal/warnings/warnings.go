@@ -20,14 +20,12 @@ import (
 	"github.com/edgeproxy/edgeproxy/frontdoor"
 	"github.com/edgeproxy/edgeproxy/internal/shellword"
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/node/internal/certificates"
 	"github.com/edgeproxy/edgeproxy/node/internal/health"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 )
 
-const (
-	certificateWarning = 14 * 24 * time.Hour // before a certificate ends
-	clockWarning       = 500                 // ms between this machine's clock and mesh time
-)
+const clockWarning = 500 // ms between this machine's clock and mesh time
 
 // Health knows which backends and POPs answer.
 type Health interface {
@@ -84,16 +82,7 @@ func (w *Warnings) List(st api.Status, now time.Time) []api.Warning {
 	for _, f := range st.Faults {
 		add("", "%s", f)
 	}
-	for _, c := range st.Certs {
-		switch left := c.NotAfter.Sub(now); {
-		case c.Problem != "":
-			add("", "certificate %s: %s", c.File, c.Problem)
-		case left < 0:
-			add("", "certificate %s has ended on %s", c.File, c.NotAfter.UTC().Format(time.DateOnly))
-		case left < certificateWarning:
-			add("", "certificate %s ends on %s", c.File, c.NotAfter.UTC().Format(time.DateOnly))
-		}
-	}
+	all = append(all, certificates.Warnings(st.Certs, now)...)
 	for _, r := range snap.DNSRecords {
 		if r.Type == "ALIAS" && !hasApp(snap, r.Value) {
 			add("", "the DNS name %s leads to the app %s, which does not exist", r.Name, r.Value)

@@ -1,0 +1,116 @@
+package acme
+
+import (
+	"context"
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/mholt/acmez/v3/acme"
+	"golang.org/x/crypto/x509roots/fallback/bundle"
+)
+
+// authority is one conversation with a certificate authority. It is not safe for concurrent use.
+type authority struct {
+	client     *acme.Client
+	transport  *http.Transport
+	account    acme.Account  // set by logIn
+	retryAfter time.Duration // the longest pause that the authority has asked for with a refusal
+	overloaded bool          // it has asked for that pause because it is out of order
+}
+
+// newAuthority returns a client of a directory. The caller closes it.
+func (m *Manager) newAuthority(directory string) *authority {
+	roots := m.cfg.Authority
+	if roots == nil {
+		roots = publicRoots()
+	}
+	a := &authority{transport: &http.Transport{Proxy: http.ProxyFromEnvironment, TLSClientConfig: &tls.Config{RootCAs: roots}, ForceAttemptHTTP2: true}}
+	a.client = &acme.Client{Directory: directory, UserAgent: "edgeproxy/" + m.cfg.Version, HTTPClient: &http.Client{Timeout: time.Minute, Transport: a}}
+	return a
+}
+
+func (a *authority) close() { a.transport.CloseIdleConnections() }
+
+// publicRoots returns the system's root certificates, or Mozilla's if it has none, as in the container image.
+// They are parsed only if a certificate is ordered.
+var publicRoots = sync.OnceValue(func() *x509.CertPool {
+	pool := x509.NewCertPool()
+	if system, err := x509.SystemCertPool(); err == nil && !system.Equal(pool) {
+		return system
+	}
+	for root := range bundle.Roots() {
+		if cert, err := x509.ParseCertificate(root.Certificate); err == nil {
+			pool.AddCertWithConstraint(cert, root.Constraint)
+		}
+	}
+	return pool
+})
+
+var errOverloaded = errors.New("it is out of order and asks for a pause")
+
+// RoundTrip implements http.RoundTripper. It records Retry-After, and keeps the client from repeating a
+// request before that time.
+func (a *authority) RoundTrip(r *http.Request) (*http.Response, error) {
+	if a.overloaded {
+		return nil, errOverloaded
+	}
+	answer, err := a.transport.RoundTrip(r)
+	if err != nil || answer.StatusCode != http.StatusTooManyRequests && answer.StatusCode != http.StatusServiceUnavailable {
+		return answer, err
+	}
+	var pause time.Duration
+	header := answer.Header.Get("Retry-After")
+	if seconds, err := strconv.ParseInt(header, 10, 32); err == nil {
+		pause = time.Duration(seconds) * time.Second
+	} else if at, err := http.ParseTime(header); err == nil {
+		pause = time.Until(at)
+	}
+	a.retryAfter = max(a.retryAfter, min(pause, week))
+	a.overloaded = pause > 0 && answer.StatusCode == http.StatusServiceUnavailable
+	return answer, nil
+}
+
+// logIn finds this POP's account, and makes one if there is none. Its key is derived from the POP's own.
+func (a *authority) logIn(ctx context.Context, cfg Config, own Identity) error {
+	key, err := ecdsa.ParseRawPrivateKey(elliptic.P256(), own.Derive("acme account"))
+	if err != nil {
+		return err
+	}
+	var contact []string
+	if cfg.Email != "" {
+		contact = []string{"mailto:" + cfg.Email}
+	}
+	a.account, err = a.client.GetAccount(ctx, acme.Account{PrivateKey: key})
+	if _, unknown := errors.AsType[acme.Problem](err); unknown && a.retryAfter == 0 {
+		return a.register(ctx, acme.Account{TermsOfServiceAgreed: true, PrivateKey: key, Contact: contact}, cfg)
+	}
+	if err != nil || contact == nil || slices.Equal(a.account.Contact, contact) {
+		return err
+	}
+	// acme_email has changed since the account was made.
+	_, err = a.client.UpdateAccount(ctx, acme.Account{PrivateKey: key, Location: a.account.Location, Contact: contact})
+	return err
+}
+
+// register makes an account. Some authorities accept an external account binding only once.
+func (a *authority) register(ctx context.Context, account acme.Account, cfg Config) (err error) {
+	if cfg.EABKeyID != "" {
+		binding := acme.EAB{KeyID: cfg.EABKeyID, MACKey: strings.TrimRight(cfg.EABKey, "=")}
+		if err := account.SetExternalAccountBinding(ctx, a.client, binding); err != nil {
+			return err
+		}
+	}
+	if a.account, err = a.client.NewAccount(ctx, account); err != nil {
+		return accountError{err}
+	}
+	return nil
+}

@@ -1,0 +1,85 @@
+package acme
+
+import (
+	"crypto/x509"
+	"net"
+	"slices"
+	"strings"
+
+	"github.com/edgeproxy/edgeproxy/mesh"
+)
+
+// neededCert is a certificate that a service needs.
+type neededCert struct {
+	names     []string // of the service, sorted and without "*"; they identify the row
+	apps      []string
+	onPort443 bool // the service listens at port 443, so the authority's TLS check reaches it
+}
+
+// neededCerts returns the certificates that services need, each one once.
+func neededCerts(snap *mesh.Snapshot) (list []neededCert) {
+	for i := range snap.Services {
+		s := &snap.Services[i]
+		if s.Cert != mesh.SourceACME || s.Mode != mesh.TLSTerminate || len(s.Listen) == 0 {
+			continue
+		}
+		names := slices.Compact(slices.Sorted(slices.Values(s.SNI)))
+		if names = slices.DeleteFunc(names, func(name string) bool { return name == "*" }); len(names) == 0 {
+			continue
+		}
+		at := slices.IndexFunc(list, func(o neededCert) bool { return slices.Equal(o.names, names) })
+		if at < 0 {
+			at, list = len(list), append(list, neededCert{names: names})
+		}
+		list[at].apps = append(list[at].apps, s.App)
+		list[at].onPort443 = list[at].onPort443 || slices.ContainsFunc(s.Listen, func(addr string) bool {
+			_, port, _ := net.SplitHostPort(addr)
+			return port == "443"
+		})
+	}
+	return list
+}
+
+func isWildcard(name string) bool { return strings.HasPrefix(name, "*.") }
+
+// covers reports whether a name of a certificate, which may be a wildcard, is good for another name.
+func covers(pattern, name string) bool {
+	_, parent, _ := strings.Cut(name, ".")
+	return pattern == name || isWildcard(pattern) && pattern[2:] == parent
+}
+
+// missingNames returns the names for which a certificate is not good. leaf may be nil.
+func missingNames(leaf *x509.Certificate, names []string) []string {
+	return slices.DeleteFunc(slices.Clone(names), func(name string) bool {
+		return leaf != nil && slices.ContainsFunc(leaf.DNSNames, func(pattern string) bool { return covers(pattern, name) })
+	})
+}
+
+// withoutCovered returns the names that no wildcard among them covers. Let's Encrypt rejects an order with
+// the others.
+func withoutCovered(names []string) []string {
+	return slices.DeleteFunc(slices.Clone(names), func(name string) bool {
+		return slices.ContainsFunc(names, func(pattern string) bool { return pattern != name && covers(pattern, name) })
+	})
+}
+
+// servedNames returns the names under which a certificate can serve the clients of any service.
+func servedNames(leaf *x509.Certificate, snap *mesh.Snapshot) (names []string) {
+	for i := range snap.Services {
+		s := &snap.Services[i]
+		if s.Mode != mesh.TLSTerminate {
+			continue
+		}
+		for _, name := range s.SNI {
+			for _, has := range leaf.DNSNames {
+				if covers(has, name) {
+					names = append(names, name)
+				} else if covers(name, has) || name == "*" && s.Cert == mesh.SourceACME {
+					names = append(names, has)
+				}
+			}
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}

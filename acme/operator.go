@@ -1,0 +1,223 @@
+package acme
+
+import (
+	"cmp"
+	"context"
+	"crypto"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/mholt/acmez/v3/acme"
+)
+
+// ErrNoCertificate means that no ordered certificate has the name that an operator gave.
+var ErrNoCertificate = errors.New("no ordered certificate has this name")
+
+// Status describes the certificate that a service needs, and its orders.
+type Status struct {
+	Names   []string          // of the service
+	Apps    []string          // whose services have these names
+	Leaf    *x509.Certificate // nil if there is none yet
+	Missing []string          // those of Names that Leaf lacks
+	Revoked bool
+	Step    string    // what the order does now; "" if none runs or is due
+	Problem string    // why the last order failed; "" if it did not
+	Next    time.Time // of the next order; zero if there is a Step
+}
+
+// List returns the certificates that services need, of an app or with a host name, or all if name is "".
+func (m *Manager) List(name string) (all []Status) {
+	p, _ := m.mesh.Picture()
+	if p.Snapshot == nil {
+		return nil
+	}
+	now := m.mesh.Now()
+	state := m.held.load(p.Snapshot, now)
+	for _, needed := range state.needed {
+		if !needed.matches(name) {
+			continue
+		}
+		row := p.cert(needed.names)
+		current := state.chains[row.Chain]
+		s := Status{Names: needed.names, Apps: needed.apps, Leaf: current.leaf, Missing: missingNames(current.leaf, needed.names),
+			Problem: row.Problem, Revoked: current.leaf != nil && current.key == row.Orders.RevokedKey}
+		switch next := nextOrder(row, current, replaceTime(row, current, time.Time{}), now); {
+		case p.isRunning(row, now) && len(row.Challenges) > 0:
+			s.Step = "the authority checks " + describeChallenges(row.Challenges)
+		case p.isRunning(row, now):
+			s.Step = "POP " + row.POP + " places the order"
+		case !now.Before(next):
+			s.Step = "waiting for a POP to place the order"
+		default:
+			s.Next = next
+		}
+		if current.leaf != nil && current.der == nil && s.Problem == "" {
+			s.Problem = "this POP lacks the private key; it orders a new certificate within an hour unless another POP sends the key"
+		}
+		all = append(all, s)
+	}
+	return all
+}
+
+// matches reports whether name is "", one of the apps, or a host name that the certificate is for.
+func (w neededCert) matches(name string) bool {
+	return name == "" || slices.Contains(w.apps, name) || hasName(w.names, name)
+}
+
+// hasName reports whether one of the patterns is good for a name as people type it.
+func hasName(patterns []string, name string) bool {
+	name = strings.ToLower(strings.TrimSuffix(name, "."))
+	return slices.ContainsFunc(patterns, func(pattern string) bool { return covers(pattern, name) })
+}
+
+func describeChallenges(all []mesh.Challenge) string {
+	var texts []string
+	for _, c := range all {
+		texts = append(texts, c.Name+" by "+c.Type)
+	}
+	return mesh.Shorten(strings.Join(texts, ", "), maxProblem)
+}
+
+// Renew makes the POPs order the certificates that List(name) returns now, whatever pause or limit holds. If an
+// order has failed, it is tried again. If one is running, no second one follows. Renew does not wait.
+func (m *Manager) Renew(ctx context.Context, name string) error {
+	p, state, err := m.readRows()
+	if err != nil {
+		return err
+	}
+	now, found, orders := m.mesh.Now(), false, map[string]mesh.CertOrders{}
+	for _, needed := range state.needed {
+		if !needed.matches(name) {
+			continue
+		}
+		found = true
+		row := p.cert(needed.names)
+		current := state.chains[row.Chain]
+		if p.isRunning(row, now) || row.Started.IsZero() && current.leaf == nil {
+			continue
+		}
+		if row.Orders.Requested = requestTime(row, now); row.Failures == 0 || current.der == nil {
+			row.Orders.ReplaceKey = current.key
+		}
+		orders[row.ID] = row.Orders
+	}
+	if !found {
+		return ErrNoCertificate
+	}
+	return m.mesh.Write(ctx, Change{Orders: orders})
+}
+
+// requestTime returns the time to write for an operator's request. It is after the last order, even if the time
+// of that order's POP was a little ahead.
+func requestTime(row mesh.Cert, now time.Time) time.Time {
+	return slices.MaxFunc([]time.Time{now, unlessFuture(row.Started, now), unlessFuture(row.Ended, now)}, time.Time.Compare).Add(time.Millisecond)
+}
+
+// ReplaceAll makes the POPs replace every certificate by one with a new private key. One that no service needs
+// now is replaced when a service needs it again. ReplaceAll does not wait.
+func (m *Manager) ReplaceAll(ctx context.Context) error {
+	p, state, err := m.readRows()
+	if err != nil {
+		return err
+	}
+	orders := map[string]mesh.CertOrders{}
+	for _, row := range p.Snapshot.Certs {
+		if current := state.chains[row.Chain]; current.leaf != nil {
+			row.Orders.Requested, row.Orders.ReplaceKey = requestTime(row, m.mesh.Now()), current.key
+			orders[row.ID] = row.Orders
+		}
+	}
+	return m.mesh.Write(ctx, Change{Orders: orders})
+}
+
+// Revocation says which certificates to revoke, and why.
+type Revocation struct {
+	Name        string // an app, or a host name of the certificates
+	Previous    bool   // only those that other certificates have replaced
+	Compromised bool   // somebody else has their private keys
+}
+
+// Revoke asks the authority to revoke the valid certificates with a name, and returns them. The POPs then
+// replace those that services need, and delete the others. With an error, it returns those that were revoked
+// before.
+func (m *Manager) Revoke(ctx context.Context, r Revocation) (revoked []*x509.Certificate, err error) {
+	p, state, err := m.readRows()
+	if err != nil {
+		return nil, err
+	}
+	names := []string{r.Name}
+	for _, needed := range state.needed {
+		if slices.Contains(needed.apps, r.Name) {
+			names = append(names, needed.names...)
+		}
+	}
+	for _, row := range p.Snapshot.Certs {
+		for _, chain := range []string{row.Orders.Previous, row.Chain} {
+			c, inUse := state.chains[chain], chain == row.Chain && state.needs(row)
+			if c.leaf == nil || m.mesh.Now().After(c.leaf.NotAfter) || c.key == row.Orders.RevokedKey || inUse && r.Previous ||
+				!slices.ContainsFunc(names, func(name string) bool { return hasName(c.leaf.DNSNames, name) }) {
+				continue
+			}
+			if err := m.revoke(ctx, c, cmp.Or(issuer(row, c.key), m.cfg.Directory), r.Compromised); err != nil {
+				return revoked, fmt.Errorf("revoke the certificate for %s: %w", strings.Join(c.leaf.DNSNames, ", "), err)
+			}
+			revoked = append(revoked, c.leaf)
+			if err := m.mesh.Write(ctx, p.afterRevocation(m.currentRow(row), chain, c.key, inUse, m.mesh.Now())); err != nil {
+				return revoked, err
+			}
+		}
+	}
+	if len(revoked) == 0 {
+		return nil, ErrNoCertificate
+	}
+	return revoked, nil
+}
+
+// revoke signs the request with the certificate's own key, so any POP can send it.
+func (m *Manager) revoke(ctx context.Context, c heldCert, directory string, compromised bool) error {
+	key, ok := c.cert.PrivateKey.(crypto.Signer)
+	if !ok {
+		return errors.New("this POP lacks the private key: run the command on another POP")
+	}
+	reason := acme.ReasonUnspecified
+	if compromised {
+		reason = acme.ReasonKeyCompromise
+	}
+	ca := m.newAuthority(directory)
+	defer ca.close()
+	err := ca.client.RevokeCertificate(ctx, acme.Account{}, c.leaf, key, reason)
+	if problem, _ := errors.AsType[acme.Problem](err); err != nil && problem.Type != acme.ProblemTypeAlreadyRevoked {
+		return errors.New(explain(err))
+	}
+	return nil
+}
+
+// afterRevocation returns the change that follows when a chain of a row is revoked. A certificate that is in
+// use is served until the next one is there, because most clients still accept it.
+func (p *Picture) afterRevocation(row mesh.Cert, chain, key string, inUse bool, now time.Time) Change {
+	var deleted []mesh.CertKey
+	switch {
+	case chain == row.Orders.Previous:
+		row.Orders.Previous, deleted = "", p.keyCopies(chain)
+	case chain != row.Chain: // a POP has replaced it in the meantime
+	case inUse:
+		row.Orders.Requested, row.Orders.ReplaceKey, row.Orders.RevokedKey = requestTime(row, now), key, key
+	default:
+		return p.deletion(row)
+	}
+	return Change{Orders: map[string]mesh.CertOrders{row.ID: row.Orders}, DeletedKeys: deleted}
+}
+
+// readRows returns the current rows for a change by an operator.
+func (m *Manager) readRows() (Picture, *heldState, error) {
+	p, _ := m.mesh.Picture()
+	if p.Snapshot == nil {
+		return p, nil, errors.New("this POP has not read its rows yet: try again")
+	}
+	return p, m.held.load(p.Snapshot, m.mesh.Now()), nil
+}

@@ -1,0 +1,178 @@
+package acme
+
+import (
+	"context"
+	"crypto/x509"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/mholt/acmez/v3/acme"
+)
+
+// propagationTime is the time that a POP waits after it has written challenges, so that all POPs have received
+// them. Tests shorten it.
+var propagationTime = 2 * time.Second
+
+// errNothingNew means that the names that are left would give no better certificate than the current one.
+var errNothingNew = errors.New("no further name could be proved")
+
+// setMethods decides by which types of challenges each name can be proved. Only DNS can prove a wildcard. Other
+// names of such a service try DNS first, because they may not lead to the POPs yet.
+func (x *order) setMethods(ctx context.Context) {
+	p, _ := x.mesh.Picture()
+	if !p.HTTP && !x.needed.onPort443 && sleep(ctx, propagationTime) == nil { // for a new service the POP begins to listen for HTTP in this moment
+		p, _ = x.mesh.Picture()
+	}
+	var methods []string
+	if slices.ContainsFunc(x.needed.names, isWildcard) {
+		methods = append(methods, acme.ChallengeTypeDNS01)
+	}
+	if p.HTTP {
+		methods = append(methods, acme.ChallengeTypeHTTP01)
+	}
+	if x.needed.onPort443 {
+		methods = append(methods, acme.ChallengeTypeTLSALPN01)
+	}
+	for _, name := range x.needed.names {
+		if x.methods[name] = methods; isWildcard(name) {
+			x.methods[name] = methods[:1]
+		} else if len(methods) == 0 {
+			x.failed[name] = errNoMethod
+		}
+	}
+}
+
+// names returns the names for the next request: those that have not failed by all methods.
+func (x *order) names() []string {
+	return withoutCovered(slices.DeleteFunc(slices.Clone(x.needed.names), func(name string) bool { return len(x.methods[name]) == 0 }))
+}
+
+// isUseful reports whether the names that are left would give a better certificate than the current one.
+func (x *order) isUseful() bool {
+	names := x.names()
+	return len(names) > 0 && (x.replace || len(missingNames(x.current.leaf, names)) > 0)
+}
+
+// prove returns an order of the authority whose names are all proved. If a name fails, prove asks again with
+// the next method, and at last without that name. replaces is the certificate that the order replaces, or nil.
+func (x *order) prove(ctx context.Context, ca *authority, replaces *x509.Certificate) (acme.Order, error) {
+	for {
+		if !x.isUseful() {
+			return acme.Order{}, errNothingNew
+		}
+		names := x.names()
+		if err := x.checkLimit(names); err != nil {
+			return acme.Order{}, err
+		}
+		placed, err := newOrder(ctx, ca, names, replaces)
+		if err != nil {
+			if x.dropRejected(err) {
+				continue
+			}
+			return placed, err
+		}
+		if proved, err := x.authorize(ctx, ca, placed); proved || err != nil {
+			return placed, err
+		}
+	}
+}
+
+// newOrder places an order. The authority may refuse to let it replace a certificate that another POP has
+// ordered with an account of its own. It is then placed without that.
+func newOrder(ctx context.Context, ca *authority, names []string, replaces *x509.Certificate) (acme.Order, error) {
+	var request acme.Order
+	for _, name := range names {
+		request.Identifiers = append(request.Identifiers, acme.Identifier{Type: "dns", Value: name})
+	}
+	if replaces != nil {
+		request.Replaces, _ = acme.ARIUniqueIdentifier(replaces) // "" if the certificate has none
+	}
+	placed, err := ca.client.NewOrder(ctx, ca.account, request)
+	if _, refused := errors.AsType[acme.Problem](err); refused && request.Replaces != "" && ca.retryAfter == 0 {
+		return newOrder(ctx, ca, names, nil)
+	}
+	return placed, err
+}
+
+// dropRejected leaves out the names that a refusal of the authority is about. It reports whether there are any.
+func (x *order) dropRejected(err error) bool {
+	rejected := rejectedNames(err, x.names())
+	for name, problem := range rejected {
+		x.methods[name], x.failed[name] = nil, problem
+	}
+	return len(rejected) > 0
+}
+
+// authorize lets the authority check all names of an order, and reports whether all are proved. A name that
+// fails loses its first method. The error is a fault of the authority or of the way to it.
+func (x *order) authorize(ctx context.Context, ca *authority, placed acme.Order) (proved bool, err error) {
+	var pending []acme.Authorization
+	var challenges []acme.Challenge
+	proved = true
+	fail := func(name string, err error) {
+		proved, x.methods[name] = false, x.methods[name][1:]
+		if x.failed[name] == nil { // the first method's reason is the one that operators can act on
+			x.failed[name] = err
+		}
+	}
+	names := x.names()
+	for _, url := range placed.Authorizations {
+		authz, err := ca.client.GetAuthorization(ctx, ca.account, url)
+		if err != nil {
+			return false, err
+		}
+		at := slices.Index(names, authz.IdentifierValue())
+		if at < 0 || authz.Status == acme.StatusValid {
+			continue
+		}
+		name := names[at]
+		names = slices.Delete(names, at, at+1)
+		if i := slices.IndexFunc(authz.Challenges, func(c acme.Challenge) bool { return c.Type == x.methods[name][0] }); i >= 0 {
+			pending, challenges = append(pending, authz), append(challenges, authz.Challenges[i])
+		} else {
+			fail(name, errors.New("the authority does not offer the check "+x.methods[name][0]))
+		}
+	}
+	if err := x.present(ctx, challenges); err != nil {
+		return false, err
+	}
+	for i, c := range challenges {
+		if pending[i].Status != acme.StatusPending || c.Status != acme.StatusPending {
+			continue // an order that was interrupted has started it
+		}
+		if _, err := ca.client.InitiateChallenge(ctx, ca.account, c); err != nil {
+			return false, err
+		}
+	}
+	for _, authz := range pending {
+		name := authz.IdentifierValue()
+		_, err := ca.client.PollAuthorization(ctx, ca.account, authz)
+		if problem, ok := errors.AsType[acme.Problem](err); ok && problem.Resource != nil && problem.Type != acme.ProblemTypeServerInternal {
+			fail(name, err)
+		} else if err != nil {
+			return false, err
+		}
+	}
+	return proved, nil
+}
+
+// present writes challenges to the row, and waits until every POP can answer them.
+func (x *order) present(ctx context.Context, challenges []acme.Challenge) error {
+	if len(challenges) == 0 {
+		return nil
+	}
+	x.row.Challenges = nil
+	for _, c := range challenges {
+		proof := c.KeyAuthorization
+		if c.Type == acme.ChallengeTypeDNS01 {
+			proof = c.DNS01KeyAuthorization()
+		}
+		x.row.Challenges = append(x.row.Challenges, mesh.Challenge{Type: c.Type, Name: c.Identifier.Value, Token: c.Token, Proof: proof})
+	}
+	if err := x.write(ctx, Change{Certs: []mesh.Cert{x.row}}); err != nil {
+		return err
+	}
+	return sleep(ctx, propagationTime)
+}

@@ -1,0 +1,179 @@
+package acme
+
+import (
+	"cmp"
+	"context"
+	"crypto/x509"
+	"net"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/mesh"
+)
+
+const (
+	keyTimeout    = time.Hour        // for the copy of a private key from a POP that has it
+	settleTime    = 5 * time.Second  // for rows and members that are on their way
+	hintInterval  = 6 * time.Hour    // between two requests for the renewal time of a certificate
+	dnsInterval   = time.Minute      // between two looks at the names of an order that fails
+	upkeepTimeout = 10 * time.Second // for each of these two, which orders have to wait for
+	maxAnswers    = 20               // different answers of DNS that cause an order; some servers answer differently each time
+)
+
+// watch is what this POP has observed of a row that a service needs.
+type watch struct {
+	dueSince      time.Time // an order is due; zero if none is
+	keylessSince  time.Time // this POP lacks the private key; zero if it has it
+	foreignSince  time.Time // the certificate is from an authority that no POP names; zero if it is not
+	hintAt, dnsAt time.Time // of the last request for the renewal time, and of the last look at DNS
+	answers       []string  // of DNS, since the orders began to fail
+}
+
+// nextTask returns what this POP has to do for the rows that services need, or nil. Orders come first.
+func (m *Manager) nextTask(p Picture, state *heldState, now time.Time) func(context.Context) {
+	var order, other func(context.Context)
+	watches := make(map[string]*watch, len(state.needed))
+	for _, needed := range state.needed {
+		row := p.cert(needed.names)
+		current := state.chains[row.Chain]
+		w := m.watches[row.ID]
+		if w == nil {
+			w = &watch{}
+		}
+		watches[row.ID] = w
+		replace := replaceTime(row, current, m.unusableTime(p, row, current, w, now))
+		runsElsewhere := row.POP != m.cfg.Node && p.isRunning(row, now)
+		track(&w.dueSince, !runsElsewhere && !now.Before(nextOrder(row, current, replace, now)), now)
+		switch {
+		case runsElsewhere:
+		case !w.dueSince.IsZero():
+			if order == nil && now.Sub(w.dueSince) >= time.Duration(p.turn(m.cfg.Node, row))*turnTime {
+				order = func(ctx context.Context) {
+					w.dueSince = time.Time{}
+					m.order(ctx, needed, row, current, !now.Before(replace))
+				}
+			}
+		case other == nil && p.isResponsible(m.cfg.Node, row):
+			other = m.upkeep(row, current, w, now)
+		}
+	}
+	if m.watches = watches; order != nil {
+		return order
+	}
+	return other
+}
+
+// track sets since to the time from which a condition has held without a break, or to zero if it does not hold.
+func track(since *time.Time, holds bool, now time.Time) {
+	if !holds {
+		*since = time.Time{}
+	} else if since.IsZero() {
+		*since = now
+	}
+}
+
+// unusableTime returns the time from which a certificate has to be replaced because its private key is lost
+// or its authority is not the configured one. It returns zero if neither is the case.
+func (m *Manager) unusableTime(p Picture, row mesh.Cert, current heldCert, w *watch, now time.Time) time.Time {
+	directory := issuer(row, current.key)
+	track(&w.foreignSince, directory != "" && directory != m.cfg.Directory && !p.MixedDirectories, now)
+	track(&w.keylessSince, current.leaf != nil && current.der == nil, now)
+	switch {
+	case !w.foreignSince.IsZero():
+		return w.foreignSince.Add(settleTime)
+	case w.keylessSince.IsZero():
+		return time.Time{}
+	case slices.ContainsFunc(slices.Concat(p.Alive, p.Away), func(pop string) bool { return pop != m.cfg.Node && p.hasCopy(pop, current.key) }):
+		return w.keylessSince.Add(keyTimeout)
+	}
+	return w.keylessSince.Add(settleTime)
+}
+
+// upkeep returns what the responsible POP has to do between the orders of a row, or nil.
+func (m *Manager) upkeep(row mesh.Cert, current heldCert, w *watch, now time.Time) func(context.Context) {
+	if row.Failures == 0 {
+		w.answers = nil
+	}
+	switch {
+	case row.Failures > 0 && now.Sub(w.dnsAt) >= dnsInterval:
+		return func(ctx context.Context) {
+			w.dnsAt = now
+			m.retryIfNamesMoved(ctx, row, w)
+		}
+	case current.leaf != nil && now.Sub(w.hintAt) >= min(hintInterval, lifetime(current.leaf)/24):
+		return func(ctx context.Context) {
+			w.hintAt = now
+			m.updateRenewal(ctx, row, current.leaf)
+		}
+	}
+	return nil
+}
+
+// recordIssuers writes down the authority of the certificates that older POPs have ordered: the one that all
+// POPs name now. Without that, a later change of the authority would not be noticed.
+func (m *Manager) recordIssuers(ctx context.Context, p Picture, state *heldState, now time.Time) {
+	orders := map[string]mesh.CertOrders{}
+	for _, row := range p.Snapshot.Certs {
+		current := state.chains[row.Chain]
+		if current.leaf != nil && issuer(row, current.key) == "" && now.Sub(row.Ended) > settleTime && p.isResponsible(m.cfg.Node, row) {
+			orders[row.ID] = withIssued(row.Orders, current, m.cfg.Directory, current.leaf.NotBefore)
+		}
+	}
+	if len(orders) > 0 && !p.MixedDirectories {
+		_ = m.write(ctx, Change{Orders: orders})
+	}
+}
+
+// updateRenewal requests the renewal time of a certificate from the authority (RFC 9773), and writes it if it
+// has changed. For a certificate that is revoked, that time is in the past.
+func (m *Manager) updateRenewal(ctx context.Context, row mesh.Cert, leaf *x509.Certificate) {
+	ctx, cancel := context.WithTimeout(ctx, upkeepTimeout)
+	defer cancel()
+	ca := m.newAuthority(cmp.Or(issuer(row, fingerprint(leaf)), m.cfg.Directory))
+	defer ca.close()
+	hint, err := ca.client.GetRenewalInfo(ctx, leaf)
+	if err != nil || !hint.HasWindow() || !row.Renew.Before(hint.SuggestedWindow.Start) && !row.Renew.After(hint.SuggestedWindow.End) {
+		return
+	}
+	if current := m.currentRow(row); current.Chain != row.Chain || !current.Renew.Equal(row.Renew) {
+		return // an operator has asked for a renewal in the meantime, or it is done
+	}
+	_ = m.write(ctx, Change{Renewals: map[string]time.Time{row.ID: hint.SelectedTime}})
+}
+
+// retryIfNamesMoved looks up the names of an order that fails. If the answer is new, the pauses between the
+// orders begin again with the shortest: the authority's resolver may need some time to see the change. The
+// first answer after a start is new, too, so corrected settings are tried at once.
+func (m *Manager) retryIfNamesMoved(ctx context.Context, row mesh.Cert, w *watch) {
+	lookupCtx, cancel := context.WithTimeout(ctx, upkeepTimeout)
+	defer cancel()
+	answer := m.lookup(lookupCtx, row.Names)
+	if slices.Contains(w.answers, answer) || len(w.answers) >= maxAnswers {
+		return
+	}
+	w.answers = append(w.answers, answer)
+	if now := m.currentRow(row); now.Failures > 1 && now.Started.Equal(row.Started) {
+		now.Failures = 1
+		m.log.Info().Strs("names", row.Names).Str("answer", answer).Msg("new answer of DNS, the certificate is ordered again")
+		_ = m.write(ctx, Change{Certs: []mesh.Cert{now}})
+	}
+}
+
+// lookupNames returns what DNS says about the names, as one text: their addresses, or for a wildcard the CNAME
+// by which it is proved. An error counts as no record.
+func lookupNames(ctx context.Context, names []string) string {
+	var answers []string
+	for _, name := range names {
+		var values []string
+		if isWildcard(name) {
+			target, _ := net.DefaultResolver.LookupCNAME(ctx, "_acme-challenge."+name[2:])
+			values = []string{target}
+		} else {
+			values, _ = net.DefaultResolver.LookupHost(ctx, name)
+		}
+		slices.Sort(values)
+		answers = append(answers, name+"="+strings.Join(values, ","))
+	}
+	return strings.Join(answers, " ")
+}

@@ -1,0 +1,87 @@
+package api
+
+import (
+	"context"
+	"net/http"
+	"time"
+)
+
+// revokeTimeout is how long a POP waits for the authority when it revokes certificates.
+const revokeTimeout = time.Minute
+
+// Certificates contains the operations on certificates. Implementations are safe for concurrent use.
+type Certificates interface {
+	// Certificates returns the certificate files of this POP and the ordered certificates that services need.
+	Certificates(ctx context.Context) ([]CertificateState, error)
+	// RenewCertificates starts orders and returns their certificates. It does not wait for the results.
+	RenewCertificates(ctx context.Context, r Renewal) ([]CertificateState, error) // ErrNotFound
+	// RevokeCertificates returns the certificates that the authority has revoked.
+	RevokeCertificates(ctx context.Context, r Revocation) ([]CertificateState, error) // ErrNotFound, ErrUnavailable
+}
+
+// CertificateState describes a certificate file, or an ordered certificate with its orders.
+type CertificateState struct {
+	Names     []string  `json:"names"`             // of an ordered certificate: those of its service
+	Missing   []string  `json:"missing,omitempty"` // those of Names that it lacks
+	File      string    `json:"file,omitempty"`    // empty: it is ordered
+	Apps      []string  `json:"apps,omitempty"`    // whose services order it
+	Issuer    string    `json:"issuer,omitempty"`  // name of the authority; empty: there is no certificate
+	Serial    string    `json:"serial,omitempty"`  // of an ordered certificate, hexadecimal
+	NotAfter  time.Time `json:"not_after,omitzero"`
+	Revoked   bool      `json:"revoked,omitempty"`
+	Problem   string    `json:"problem,omitempty"`   // of the file, or of the last order
+	Step      string    `json:"step,omitempty"`      // what the order does now; empty: none runs or is due
+	NextOrder time.Time `json:"next_order,omitzero"` // zero for files, and while there is a Step
+}
+
+// Renewal asks for new orders.
+type Renewal struct {
+	Name string `json:"name,omitempty"` // a host name or an app; empty: all ordered certificates
+}
+
+// Revocation asks to revoke ordered certificates.
+type Revocation struct {
+	Name        string `json:"name"`                  // a host name or an app
+	Previous    bool   `json:"previous,omitempty"`    // only those that other certificates have replaced
+	Compromised bool   `json:"compromised,omitempty"` // tell the authority that the private keys were stolen
+}
+
+func (s *Server) certificates(w http.ResponseWriter, r *http.Request) {
+	all, err := s.cfg.Certificates.Certificates(r.Context())
+	s.respond(w, http.StatusOK, orEmpty(all), err)
+}
+
+func (s *Server) renewCertificates(w http.ResponseWriter, r *http.Request) {
+	var all []CertificateState
+	renewal, err := decode[Renewal](http.MaxBytesReader(w, r.Body, maxBody))
+	if err == nil {
+		all, err = s.cfg.Certificates.RenewCertificates(r.Context(), renewal)
+	}
+	s.respond(w, http.StatusAccepted, orEmpty(all), err)
+}
+
+func (s *Server) revokeCertificates(w http.ResponseWriter, r *http.Request) {
+	var all []CertificateState
+	revocation, err := decode[Revocation](http.MaxBytesReader(w, r.Body, maxBody))
+	if err == nil {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), revokeTimeout) // what is revoked must be replaced
+		defer cancel()
+		all, err = s.cfg.Certificates.RevokeCertificates(ctx, revocation)
+	}
+	s.respond(w, http.StatusOK, orEmpty(all), err)
+}
+
+// Certificates implements Certificates.
+func (c *Client) Certificates(ctx context.Context) ([]CertificateState, error) {
+	return call[[]CertificateState](ctx, c, http.MethodGet, "/api/v1/certificates", nil, nil)
+}
+
+// RenewCertificates implements Certificates.
+func (c *Client) RenewCertificates(ctx context.Context, r Renewal) ([]CertificateState, error) {
+	return call[[]CertificateState](ctx, c, http.MethodPost, "/api/v1/certificates/renew", nil, r)
+}
+
+// RevokeCertificates implements Certificates.
+func (c *Client) RevokeCertificates(ctx context.Context, r Revocation) ([]CertificateState, error) {
+	return call[[]CertificateState](ctx, c.withTimeout(revokeTimeout+clientTimeout), http.MethodPost, "/api/v1/certificates/revoke", nil, r)
+}

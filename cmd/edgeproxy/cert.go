@@ -1,0 +1,217 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/internal/shellword"
+	"github.com/spf13/cobra"
+)
+
+const (
+	orderPoll    = 200 * time.Millisecond // between two looks at an order
+	orderTimeout = 10 * time.Minute       // after which the POPs give an order up, too
+	minuteFormat = "2006-01-02 15:04 MST"
+)
+
+func newCert(c *cli) *cobra.Command {
+	t := &target{cli: c}
+	cmd := makeGroup(&cobra.Command{
+		Use:        "cert",
+		GroupID:    groupAsk,
+		SuggestFor: []string{"certs", "certificate", "certificates", "acme", "tls"},
+		Short:      "List, renew and revoke certificates",
+		Long: `Shows the certificates of services that terminate TLS. The POPs order and renew
+those of services with --cert acme by themselves.` + runningHelp,
+		Example: `  edgeproxy cert list
+  edgeproxy cert renew www.example.com`,
+	})
+	t.addRunningFlags(cmd.PersistentFlags())
+	cmd.AddCommand(t.listCerts(), t.renewCerts(), t.revokeCerts())
+	return cmd
+}
+
+func (t *target) listCerts() *cobra.Command {
+	return &cobra.Command{
+		Use:   "list",
+		Short: "List the certificates",
+		Long: `Lists the ordered certificates of the mesh and the certificate files of this POP,
+with the authority, the end, the next order and the last error.`,
+		Example: `  edgeproxy cert list`,
+		Args:    checkArgs(), ValidArgsFunction: cobra.NoFileCompletions,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			return t.callPOP(cmd, func(ctx context.Context, pop *api.Client) error {
+				all, err := pop.Certificates(ctx)
+				if err != nil {
+					return err
+				}
+				if len(all) == 0 && !t.json {
+					t.cli.printStderr("there are no certificates: give a service --cert acme, or set cert_dir")
+				}
+				return t.printCerts(all)
+			})
+		},
+	}
+}
+
+func (t *target) printCerts(all []api.CertificateState) error {
+	if t.json {
+		return t.cli.printJSON(all)
+	}
+	var rows [][]cell
+	for _, x := range all {
+		var end, next cell
+		if !x.NotAfter.IsZero() {
+			end.text = x.NotAfter.UTC().Format(time.DateOnly)
+		}
+		if x.Revoked {
+			end = cell{"revoked", red}
+		}
+		problem := x.Problem
+		switch {
+		case x.File != "" && problem != "":
+			next.text, problem = "file", x.File+": "+problem
+		case x.File != "":
+			next.text = "file"
+		case x.Step != "":
+			next = cell{"now", yellow}
+		default:
+			next.text = x.NextOrder.Local().Format(minuteFormat)
+		}
+		rows = append(rows, []cell{{text: strings.Join(x.Names, ",")}, {text: x.Issuer}, end, next, {problem, red}})
+	}
+	return t.cli.printTable([]column{{name: "names"}, {name: "authority"}, {name: "ends"}, {name: "next order"}, {name: "error"}}, rows)
+}
+
+func (t *target) renewCerts() *cobra.Command {
+	return &cobra.Command{
+		Use:   "renew [NAME]",
+		Short: "Order a certificate now",
+		Long: `Orders the certificate of a host name or an app now, or without NAME all ordered
+certificates. It shows the steps and fails if a name gets no certificate. Clients
+get the old certificate until the new one is there.
+
+If the last order has failed, it is tried again. Let's Encrypt gives five
+certificates a week for the same names.`,
+		Example: `  edgeproxy cert renew www.example.com
+  edgeproxy cert renew`,
+		Args: func(cmd *cobra.Command, args []string) error {
+			return checkArgs()(cmd, args[min(1, len(args)):])
+		},
+		ValidArgsFunction: cobra.NoFileCompletions,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return t.callPOP(cmd, func(ctx context.Context, pop *api.Client) error {
+				all, err := pop.RenewCertificates(ctx, api.Renewal{Name: strings.Join(args, "")})
+				if err != nil {
+					return err
+				}
+				if err := t.followOrders(ctx, pop, all); err != nil {
+					return err
+				}
+				return t.printOrders(all)
+			})
+		},
+	}
+}
+
+// followOrders prints the steps of orders until all have ended. It updates orders.
+func (t *target) followOrders(ctx context.Context, pop *api.Client, orders []api.CertificateState) error {
+	printed := make([]string, len(orders))
+	for deadline := time.Now().Add(orderTimeout); time.Now().Before(deadline); {
+		for i, x := range orders {
+			if x.Step != "" && x.Step != printed[i] {
+				printed[i] = x.Step
+				t.cli.printStderr(x.Names[0] + ": " + x.Step)
+			}
+		}
+		if !slices.ContainsFunc(orders, func(x api.CertificateState) bool { return x.Step != "" }) {
+			return nil
+		}
+		select {
+		case <-ctx.Done():
+			return errors.New(`the order goes on: "edgeproxy cert list" shows its result`)
+		case <-time.After(orderPoll):
+		}
+		all, err := pop.Certificates(ctx)
+		if err != nil {
+			return err
+		}
+		for i, x := range orders {
+			at := slices.IndexFunc(all, func(y api.CertificateState) bool { return y.File == "" && slices.Equal(y.Names, x.Names) })
+			if at < 0 {
+				return fmt.Errorf("no service has the names %s any more", strings.Join(x.Names, ","))
+			}
+			orders[i] = all[at]
+		}
+	}
+	return fmt.Errorf(`no result after %s: "edgeproxy status" and the logs of the POPs may say why`, orderTimeout)
+}
+
+// printOrders prints the results of orders, and returns an error if one has failed.
+func (t *target) printOrders(orders []api.CertificateState) error {
+	var errs []error
+	var text string
+	for _, x := range orders {
+		names := slices.DeleteFunc(slices.Clone(x.Names), func(name string) bool { return slices.Contains(x.Missing, name) })
+		if len(names) > 0 && (x.Problem == "" || len(x.Missing) > 0) {
+			text += printable(fmt.Sprintf("%s: certificate from %s, valid until %s", strings.Join(names, ","), x.Issuer, x.NotAfter.UTC().Format(minuteFormat))) + "\n"
+		}
+		if x.Problem != "" {
+			errs = append(errs, fmt.Errorf("the order for %s has failed: %s; the POPs try again at %s", x.Apps[0], printable(x.Problem), x.NextOrder.Local().Format(minuteFormat)))
+		}
+	}
+	if t.json {
+		return cmp.Or(t.cli.printJSON(orders), errors.Join(errs...))
+	}
+	return cmp.Or(t.cli.print(text), errors.Join(errs...))
+}
+
+func (t *target) revokeCerts() *cobra.Command {
+	var r api.Revocation
+	var yes bool
+	cmd := &cobra.Command{
+		Use:   "revoke NAME",
+		Short: "Revoke ordered certificates",
+		Long: `Asks the authority to revoke the ordered certificates of a host name or an app:
+the one in use, and those that it has replaced. This cannot be undone. The POPs
+then order a new certificate with a new private key, if a service needs one.
+
+To lose no client, run "edgeproxy cert renew" first, and then use --previous.`,
+		Example: `  edgeproxy cert revoke www.example.com --yes
+  edgeproxy cert revoke www.example.com --previous --compromised --yes`,
+		Args: checkArgs("a NAME"), ValidArgsFunction: cobra.NoFileCompletions,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			r.Name = args[0]
+			if !yes {
+				return usagef("a revocation cannot be undone: add --yes to revoke the certificates of %s", shellword.Quote(r.Name))
+			}
+			return t.callPOP(cmd, func(ctx context.Context, pop *api.Client) error {
+				revoked, err := pop.RevokeCertificates(ctx, r)
+				if err != nil {
+					return err
+				}
+				if t.json {
+					return t.cli.printJSON(revoked)
+				}
+				var text string
+				for _, x := range revoked {
+					text += printable(fmt.Sprintf("%s: revoked the certificate with serial number %s", strings.Join(x.Names, ","), x.Serial)) + "\n"
+				}
+				if !r.Previous {
+					text += "The POPs replace a certificate that is in use: \"edgeproxy cert list\" shows it.\n"
+				}
+				return t.cli.print(text)
+			})
+		},
+	}
+	cmd.Flags().BoolVar(&r.Previous, "previous", false, "only certificates that others have replaced")
+	cmd.Flags().BoolVar(&r.Compromised, "compromised", false, "tell the authority that the private key was stolen")
+	cmd.Flags().BoolVar(&yes, "yes", false, "revoke them")
+	return cmd
+}

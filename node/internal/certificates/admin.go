@@ -1,0 +1,143 @@
+package certificates
+
+import (
+	"context"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/acme"
+	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/internal/shellword"
+	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/proxy/certs"
+)
+
+// orderedPrefix begins the name by which the store and the status know an ordered certificate.
+const orderedPrefix = "acme "
+
+// List returns the certificates in use, and the problems of files and orders, for the status and the metrics.
+func (c *Certificates) List() (all []api.Certificate) {
+	for _, x := range c.Info() {
+		all = append(all, api.Certificate{File: x.File, Names: x.Names, NotBefore: x.NotBefore, NotAfter: x.NotAfter})
+	}
+	for _, p := range c.Problems() {
+		all = append(all, api.Certificate{File: p.File, Problem: p.Message})
+	}
+	ordered := c.manager.List("")
+	for _, x := range ordered {
+		if x.Problem != "" {
+			all = append(all, api.Certificate{File: orderedPrefix + strings.Join(x.Names, ","), Problem: "not ordered: " + x.Problem, NextOrder: x.Next.UTC(), App: x.Apps[0]})
+		}
+	}
+	if pops := c.mesh.otherDirectories(); len(pops) > 0 && len(ordered) > 0 {
+		all = append(all, api.Certificate{File: "acme", Problem: "acme_directory differs from this POP's at " + strings.Join(pops, ", ") + ": set the same on all POPs"})
+	}
+	return all
+}
+
+// Warnings returns what an operator has to know about the result of List.
+func Warnings(list []api.Certificate, now time.Time) (all []api.Warning) {
+	for _, c := range list {
+		w := api.Warning{Text: "certificate " + c.File}
+		switch end := c.NotAfter.UTC().Format(timeFormat); {
+		case c.Problem != "":
+			w.Text += ": " + c.Problem
+		case now.After(c.NotAfter):
+			w.Text += " has ended on " + end
+		case certs.EndsSoon(c.NotBefore, c.NotAfter, now):
+			w.Text += " ends on " + end
+		default:
+			continue
+		}
+		if !c.NextOrder.IsZero() {
+			w.Text += "; next try at " + c.NextOrder.Format(timeFormat) + ", or now with"
+			w.Command = "edgeproxy cert renew " + shellword.Quote(c.App)
+		}
+		all = append(all, w)
+	}
+	return all
+}
+
+const timeFormat = "2006-01-02 15:04 MST"
+
+// Certificates implements api.Certificates.
+func (c *Certificates) Certificates(context.Context) ([]api.CertificateState, error) {
+	all := orderStates(c.manager.List(""))
+	for _, x := range c.Info() {
+		if !strings.HasPrefix(x.File, orderedPrefix) {
+			all = append(all, api.CertificateState{File: x.File, Names: x.Names, Issuer: x.Issuer, NotAfter: x.NotAfter})
+		}
+	}
+	for _, p := range c.Problems() {
+		if i := slices.IndexFunc(all, func(x api.CertificateState) bool { return x.File == p.File && x.Problem == "" }); i >= 0 {
+			all[i].Problem = p.Message
+		} else if !strings.HasPrefix(p.File, orderedPrefix) {
+			all = append(all, api.CertificateState{File: p.File, Names: []string{}, Problem: p.Message})
+		}
+	}
+	return all, nil
+}
+
+func orderStates(list []acme.Status) (all []api.CertificateState) {
+	for _, x := range list {
+		s := leafState(x.Leaf)
+		s.Names, s.Missing, s.Apps, s.Revoked = x.Names, x.Missing, x.Apps, x.Revoked
+		s.Problem, s.Step, s.NextOrder = x.Problem, x.Step, x.Next.UTC()
+		all = append(all, s)
+	}
+	return all
+}
+
+func leafState(leaf *x509.Certificate) api.CertificateState {
+	if leaf == nil {
+		return api.CertificateState{}
+	}
+	return api.CertificateState{Names: leaf.DNSNames, Issuer: certs.IssuerName(leaf), Serial: leaf.SerialNumber.Text(16), NotAfter: leaf.NotAfter}
+}
+
+// RenewCertificates implements api.Certificates.
+func (c *Certificates) RenewCertificates(ctx context.Context, r api.Renewal) ([]api.CertificateState, error) {
+	err := c.manager.Renew(ctx, r.Name)
+	switch {
+	case errors.Is(err, acme.ErrNoCertificate) && r.Name == "":
+		return nil, fmt.Errorf("ordered certificates %w: no service has --cert acme", api.ErrNotFound)
+	case errors.Is(err, acme.ErrNoCertificate):
+		return nil, fmt.Errorf("ordered certificate for %q %w: \"edgeproxy cert list\" shows the names", mesh.Shorten(r.Name, maxName), api.ErrNotFound)
+	}
+	return orderStates(c.manager.List(r.Name)), err
+}
+
+// maxName is the length of the longest host name.
+const maxName = 253
+
+// RevokeCertificates implements api.Certificates.
+func (c *Certificates) RevokeCertificates(ctx context.Context, r api.Revocation) (all []api.CertificateState, err error) {
+	if r.Name == "" {
+		return nil, &mesh.FieldError{Field: "name", Message: "is empty: give a host name or an app"}
+	}
+	revoked, err := c.manager.Revoke(ctx, acme.Revocation(r))
+	for _, leaf := range revoked {
+		s := leafState(leaf)
+		s.Revoked = true
+		all = append(all, s)
+	}
+	switch {
+	case errors.Is(err, acme.ErrNoCertificate):
+		return nil, fmt.Errorf("ordered certificate for %q %w that is valid and not revoked yet: \"edgeproxy cert list\" shows the names", mesh.Shorten(r.Name, maxName), api.ErrNotFound)
+	case err != nil:
+		return all, unavailableError{err}
+	}
+	return all, nil
+}
+
+// unavailableError is an error for which the API answers that the caller should try again.
+type unavailableError struct{ error }
+
+func (unavailableError) Is(target error) bool { return target == api.ErrUnavailable }
+
+// ReplaceAll makes the POPs replace every ordered certificate by one with a new private key. It does not wait.
+func (c *Certificates) ReplaceAll(ctx context.Context) error { return c.manager.ReplaceAll(ctx) }
