@@ -11,11 +11,12 @@ import (
 
 const (
 	maxRemovals  = 256             // POPs in one request
+	maxNodeName  = 128             // bytes, as in the membership
 	expelTimeout = 2 * time.Minute // three steps, in each of which POPs can be slow
 )
 
-// Removals contains the operations that remove other POPs from the mesh. All return ErrNotFound if a
-// name is unknown, and ErrConflict if it is that of the POP that responds.
+// Removals contains the operations that remove other POPs from the mesh. All return ErrConflict if a
+// name is that of the POP that responds.
 type Removals interface {
 	// ForgetAll is Mesh.Forget for several POPs. If it returns an error, none is forgotten.
 	ForgetAll(ctx context.Context, nodes []string) error
@@ -32,11 +33,12 @@ type Removals interface {
 
 // Expulsion describes the removal of hostile POPs.
 type Expulsion struct {
-	Nodes   []string    `json:"nodes"`            // the expelled POPs
-	Staying []ProvedPOP `json:"staying"`          // get the new key
-	Absent  []string    `json:"absent"`           // do not answer, so they must join again
-	KeyID   string      `json:"key_id,omitempty"` // of the new cluster key; set by Expel
-	Checks  []Warning   `json:"checks,omitempty"` // what the operator must check now; set by Expel
+	Nodes   []string    `json:"nodes"`             // the expelled POPs
+	Staying []ProvedPOP `json:"staying"`           // get the new key
+	Absent  []string    `json:"absent"`            // do not answer, so they must join again
+	Unknown []string    `json:"unknown,omitempty"` // those of Nodes that the mesh does not know: mistyped, or hidden by the thief
+	KeyID   string      `json:"key_id,omitempty"`  // of the new cluster key; set by Expel
+	Checks  []Warning   `json:"checks,omitempty"`  // what the operator must check now; set by Expel
 }
 
 // ProvedPOP is a POP with the key that it has proved in a direct handshake.
@@ -64,6 +66,11 @@ func decodeNodes(w http.ResponseWriter, r *http.Request) ([]string, error) {
 func checkNodes(nodes []string) error {
 	if len(nodes) == 0 || len(nodes) > maxRemovals {
 		return &mesh.FieldError{Field: "nodes", Message: fmt.Sprintf("has %d names: give 1 to %d", len(nodes), maxRemovals)}
+	}
+	for _, name := range nodes {
+		if name == "" || len(name) > maxNodeName {
+			return &mesh.FieldError{Field: "nodes", Message: fmt.Sprintf("%.64q is no name of a POP: want 1 to %d bytes", name, maxNodeName)}
+		}
 	}
 	return nil
 }

@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os"
+	"os/signal"
 	"strings"
 
 	"github.com/edgeproxy/edgeproxy/api"
@@ -69,6 +71,10 @@ func (t *target) confirmExpulsion(ctx context.Context, pop *api.Client, plan api
 			return err
 		}
 	}
+	if yes && len(plan.Unknown) > 0 {
+		err := fmt.Errorf("the mesh knows no POP %s: check the name, or run the command without --yes", strings.Join(plan.Unknown, ", "))
+		return errors.Join(err, pop.CancelCutOff(ctx, plan.Nodes))
+	}
 	if yes {
 		for _, p := range plan.Staying {
 			if p.Doubt != "" {
@@ -77,6 +83,8 @@ func (t *target) confirmExpulsion(ctx context.Context, pop *api.Client, plan api
 		}
 		return nil
 	}
+	ctx, stop := signal.NotifyContext(ctx, os.Interrupt) // Ctrl-C means no
+	defer stop()
 	if err := t.cli.print("\nDoes \"edgeproxy pop fingerprint\" print the same on each machine? [y/N] "); err != nil {
 		return err
 	}
@@ -106,6 +114,9 @@ func (t *target) printStaying(plan api.Expulsion) error {
 		if p.Doubt != "" {
 			notes += printable("Warning: "+p.Node+" "+p.Doubt+".") + "\n"
 		}
+	}
+	if len(plan.Unknown) > 0 {
+		notes += printable("Warning: the mesh knows no POP "+strings.Join(plan.Unknown, ", ")+". Is the name right?") + "\n"
 	}
 	if len(plan.Absent) > 0 {
 		notes += printable("No answer, so no new key: "+strings.Join(plan.Absent, ", ")) + "\n"

@@ -36,10 +36,11 @@ type keyMembers interface {
 type clusterKeys struct {
 	Credentials *identity.Credentials // of this POP, always with the current keys
 
-	node    string
-	file    string
-	members keyMembers
-	log     zerolog.Logger
+	node       string
+	file       string
+	configured identity.Key
+	members    keyMembers
+	log        zerolog.Logger
 
 	mu       sync.Mutex                       // held during a change
 	stored   atomic.Pointer[identity.Keyring] // of the file, while the configured key is unconfirmed; else nil
@@ -61,6 +62,7 @@ func openClusterKeys(cfg *config.Config, node string, own *identity.Node, member
 	} else if cfg.Insecure {
 		log.Warn().Msg("no cluster key and --insecure: whoever reaches the gossip ports can change routing")
 	}
+	k.configured = configured
 	keys, err := k.load(configured)
 	if err != nil {
 		return nil, err

@@ -42,14 +42,8 @@ func (a *Admin) withExpeller(names []string, do func(*expeller) error) error {
 	if r.clusterKeys.Credentials.Keyring().Insecure() {
 		return apiError(identity.ErrInsecure)
 	}
-	known := append(r.allNames(), r.expulsion.record.Load().Names...)
-	for _, name := range names {
-		if name == r.cfg.Life.Node {
-			return fmt.Errorf("%w: %s is this POP itself: run the command on a POP that stays", api.ErrConflict, name)
-		}
-		if !slices.Contains(known, name) {
-			return api.NotFound("POP", name)
-		}
+	if slices.Contains(names, r.cfg.Life.Node) {
+		return fmt.Errorf("%w: %s is this POP itself: run the command on a POP that stays", api.ErrConflict, r.cfg.Life.Node)
 	}
 	if r.expulsion.leading.Swap(true) {
 		return fmt.Errorf("%w: \"edgeproxy pop expel\" is running already", api.ErrConflict)
@@ -244,8 +238,13 @@ func (request expelRequest) sealedFor(key ed25519.PublicKey, secret []byte) (_ e
 // describe returns the expulsion in which the POPs with these keys stay.
 func (e *expeller) describe(staying map[string]ed25519.PublicKey) api.Expulsion {
 	plan := api.Expulsion{Nodes: e.names, Absent: []string{}}
-	pinned := e.r.db.KnownKeys.PublicKeys()
-	for _, name := range e.r.allNames() {
+	pinned, known := e.r.db.KnownKeys.PublicKeys(), e.r.allNames()
+	for _, name := range e.names {
+		if !slices.Contains(known, name) && !slices.Contains(e.r.expulsion.record.Load().Names, name) {
+			plan.Unknown = append(plan.Unknown, name)
+		}
+	}
+	for _, name := range known {
 		key := staying[name]
 		if key == nil {
 			if !slices.Contains(e.names, name) && !e.r.expulsion.isRemoved(name) {

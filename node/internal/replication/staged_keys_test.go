@@ -42,7 +42,7 @@ func TestStagedKeyring(t *testing.T) {
 	}
 
 	keys := open()
-	if err := keys.Stage(keys.Credentials.Keyring().Replace(next, 1000)); err != nil {
+	if err := keys.Stage(identity.NewKeyring(theirs).Replace(next, 1000)); err != nil { // it lacks the configured key
 		t.Fatal(err)
 	}
 	expect("staged", keys, true, false)
