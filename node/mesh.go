@@ -86,6 +86,11 @@ func (p replicatedPOP) Receive(peer string, message gossip.DirectMessage) error 
 func (p replicatedPOP) ServeTunnel(peer string, conn net.Conn) { p.n.tunnels.Serve(peer, conn) }
 func (p replicatedPOP) Faults() []mesh.Fault                   { return p.n.listeners.Faults() }
 
+// ReplaceCertificates implements replication.POP.
+func (p replicatedPOP) ReplaceCertificates(ctx context.Context) error {
+	return p.n.certs.ReplaceAll(ctx)
+}
+
 // meshAdmin implements the methods of api.Mesh that need only the replication.
 type meshAdmin = replication.Admin
 

@@ -151,7 +151,10 @@ func (e *expeller) replaceKey(ctx context.Context, staying map[string]ed25519.Pu
 	if err := e.r.clusterKeys.Switch(key.ID()); err != nil {
 		return err
 	}
-	return e.everywhere(ctx, expelRequest{Step: stepFinish, Names: e.names}, staying, nil)
+	if err := e.everywhere(ctx, expelRequest{Step: stepFinish, Names: e.names}, staying, nil); err != nil {
+		return err
+	}
+	return e.r.cfg.POP.ReplaceCertificates(ctx)
 }
 
 // parseStaying returns the keys of the POPs that the operator has confirmed, by name.
@@ -291,5 +294,6 @@ var checksAfterExpulsion = []api.Warning{
 	{Text: "Changes dated in the future: drop them on every POP.", Command: "edgeproxy records quarantine list"},
 	{Text: "The delegation: remove that machine at your registrar or DNS provider.", Command: "edgeproxy dns delegation"},
 	{Text: "Old certificates: revoke each when \"edgeproxy cert list\" shows the new one.", Command: "edgeproxy cert revoke NAME --previous --compromised"},
+	{Text: "That machine can still order certificates for some weeks: watch for them."},
 	{Text: "Certificates from files: replace and revoke them yourself."},
 }

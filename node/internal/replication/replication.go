@@ -82,6 +82,8 @@ type POP interface {
 	ServeTunnel(peer string, conn net.Conn)
 	// Faults returns the addresses at which this POP cannot serve a service.
 	Faults() []mesh.Fault
+	// ReplaceCertificates makes the mesh order all its certificates again, with new private keys.
+	ReplaceCertificates(ctx context.Context) error
 }
 
 // Replication exchanges the records of a database with the other POPs. It is safe for concurrent use.
