@@ -54,7 +54,7 @@ func TestCertCommands(t *testing.T) {
 	}) {
 		t.Errorf("warnings: %v", w)
 	}
-	run(1, "cert renew "+late, "the authority checks "+late+" by http-01")
+	run(1, "cert renew "+late, "the authority checks", late+" by http-01")
 	if serial(good) != first {
 		t.Error("a try for the other name has cost a certificate")
 	}
