@@ -45,7 +45,8 @@ func TestClosedApp(t *testing.T) {
 	for _, app := range []string{"", "*", "db"} {
 		t.Run("app="+app, func(t *testing.T) {
 			t.Parallel()
-			p := harness.StartPOP(t, []harness.Row{harness.StartBackend(t, "db-1", "sa").Row().WithApp("db")}, harness.NoHealthChecks, "EDGEPROXY_APP="+app)
+			p := harness.StartPOP(t, []harness.Row{harness.StartBackend(t, "db-1", "sa").Row().WithApp("db")}, harness.NoHealthChecks,
+				"EDGEPROXY_APP="+app, "EDGEPROXY_HEADER_TIMEOUT_MS=200")
 			for _, c := range []struct{ closes, status string }{
 				{"INSERT INTO services (app, listen) VALUES ('db', 'localhost:5432')", "no listener serves app db: its row in services is invalid"},
 				{"INSERT INTO options VALUES ('services/db/restrict_from', '10.0.0.0/8')", `does not know the option "restrict_from"`},
