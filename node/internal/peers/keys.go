@@ -6,6 +6,7 @@ import (
 	"encoding/base64"
 	"fmt"
 	"maps"
+	"slices"
 	"sync"
 	"time"
 
@@ -55,7 +56,7 @@ func (k *Keys) Load(rows [][]any) {
 	for _, row := range rows {
 		node, _ := row[0].(string)
 		delete(k.missing, node) // the row exists, even if its key was removed
-		if key, _ := row[1].(string); key != "" {
+		if key, _ := sqlite.PopKeys.Value(row, "public_key").(string); key != "" {
 			known[node] = key
 		}
 	}
@@ -142,7 +143,7 @@ func (k *Keys) Run(ctx context.Context) {
 			for node, key := range unsaved {
 				if row, found, err := tx.Get(sqlite.PopKeys, node); err != nil {
 					return err
-				} else if found && row[1] != nil && row[1] != "" {
+				} else if found && !slices.Contains([]any{nil, ""}, sqlite.PopKeys.Value(row, "public_key")) {
 					continue // another POP was faster, and its key counts in the whole mesh
 				}
 				if err := tx.Put(sqlite.PopKeys, node, map[string]any{"public_key": key}); err != nil {

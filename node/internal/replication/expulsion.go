@@ -251,7 +251,7 @@ func putKeys(tx *sqlite.Tx, keys map[string]ed25519.PublicKey) error {
 	for name, key := range keys {
 		text := base64.RawStdEncoding.EncodeToString(key)
 		row, found, err := tx.Get(sqlite.PopKeys, name)
-		if err == nil && (!found || row[1] != text) {
+		if err == nil && (!found || sqlite.PopKeys.Value(row, "public_key") != text) {
 			err = tx.Put(sqlite.PopKeys, name, map[string]any{"public_key": text})
 		}
 		if err != nil {

@@ -154,7 +154,7 @@ func (p *rowReader) text(column string) string {
 	case []byte:
 		return string(v)
 	default:
-		p.fail(fmt.Errorf("%s is %T, want text", column, v))
+		p.fail(fmt.Errorf("column %d is %T, want text", slices.Index(p.table.Columns, column)+1, v))
 		return ""
 	}
 }
@@ -163,7 +163,7 @@ func (p *rowReader) integer(column string) int64 {
 	v := p.value(column)
 	n, ok := v.(int64)
 	if !ok && v != nil {
-		p.fail(fmt.Errorf("%s is %T, want an integer", column, v))
+		p.fail(fmt.Errorf("column %d is %T, want an integer", slices.Index(p.table.Columns, column)+1, v))
 	}
 	return n
 }
