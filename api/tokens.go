@@ -29,15 +29,20 @@ type Token struct {
 	Role    string    `json:"role"`          // read, agent or admin
 	App     string    `json:"app,omitempty"` // for the role agent: the only app whose backends it can register; empty: any
 	Created time.Time `json:"created,omitzero"`
-	Revoked time.Time `json:"revoked,omitzero"` // zero: the token is valid
+	Revoked time.Time `json:"revoked,omitzero"` // zero: the token is not revoked
+	Until   time.Time `json:"until,omitzero"`   // when the token ends; zero: never
 	Secret  string    `json:"token,omitempty"`  // only in the response to POST /api/v1/tokens
+
+	// Only in a request.
+	For   int64 `json:"for_secs,omitempty"` // how long the token is valid; 0: until it is revoked
+	Force bool  `json:"force,omitempty"`    // set For although a POP runs an earlier version, which then refuses the token
 }
 
 // secretPrefix begins the secret of every token of the mesh.
 const secretPrefix = "edgeproxy_"
 
 // revokedKey is the context key for a func() bool that reports whether the request's token has been
-// revoked since the request started. Requests with the token of the settings have none.
+// revoked or has ended since the request started. Requests with the token of the settings have none.
 type revokedKey struct{}
 
 // hashToken returns the SHA-256 hash of a token in hexadecimal.
@@ -62,6 +67,8 @@ func (s *Server) addToken(w http.ResponseWriter, r *http.Request) {
 	}
 	if err == nil {
 		s.log.Info().Str("token", t.Name).Str("role", t.Role).Msg("token added by API")
+		stored, _ := s.cfg.Tokens.FindToken(hashToken(t.Secret))
+		t.Until, t.For, t.Force = stored.Until, 0, false
 	}
 	s.respond(w, http.StatusCreated, t, err)
 }
@@ -81,8 +88,8 @@ func (c *Client) Tokens(ctx context.Context) ([]Token, error) {
 	return orEmpty(tokens), err
 }
 
-// AddToken creates a token with the name, role and app of t. The result contains its Secret, which
-// cannot be read later.
+// AddToken creates a token with the name, role, app and duration of t. The result contains its
+// Secret, which cannot be read later.
 func (c *Client) AddToken(ctx context.Context, t Token) (Token, error) {
 	return call[Token](ctx, c, http.MethodPost, "/api/v1/tokens", nil, t)
 }

@@ -173,7 +173,7 @@ func (s *Server) stream(ctx context.Context, stream Stream, out eventWriter) err
 			return err
 		}
 		if revoked != nil && revoked() {
-			return out.write(endWriteTimeout, Event{ID: stream.At(), Type: "end", Reason: "the token was revoked"})
+			return out.write(endWriteTimeout, Event{ID: stream.At(), Type: "end", Reason: "the token was revoked or has ended"})
 		}
 		timeout := watchWriteTimeout
 		ended := slices.ContainsFunc(events, func(e Event) bool { return e.Type == "end" })

@@ -98,8 +98,8 @@ func startMachines(t *testing.T) (eu, us *machine, gateway string) {
 	return startMachine(t, network, "eu1", append(packages, server)...), startMachine(t, network, "us1", append(packages, server)...), gateway
 }
 
-// TestPackages follows docs/production.md on two machines: install, init, join, traffic, an
-// upgrade under load, removal.
+// TestPackages follows docs/production.md on two machines: install, init and join of a private mesh,
+// traffic, an upgrade under load, removal.
 func TestPackages(t *testing.T) {
 	harness.SkipUnlessEnabled(t, "packages")
 	eu, us, _ := startMachines(t)
@@ -112,8 +112,10 @@ func TestPackages(t *testing.T) {
 			t.Errorf("before it is configured the service is %s", out)
 		}
 	}
-	token := regexp.MustCompile(`EPX1-\S+`).FindString(eu.run("edgeproxy init --region eu"))
+	token := regexp.MustCompile(`EPX2-\S+`).FindString(eu.run("edgeproxy init --secure --region eu"))
 	us.run("edgeproxy join --region us " + token)
+	us.run("edgeproxy join --region us " + token) // as a playbook does
+	eu.run("edgeproxy service add web --listen :8000")
 	eu.startServer()
 	us.startServer()
 	us.run("cd / && edgeproxy backend add web-eu --app web --region eu --addr " + eu.addr + ":3000 && edgeproxy backend add web-us --app web --region us --addr " + us.addr + ":3000")
@@ -123,12 +125,22 @@ func TestPackages(t *testing.T) {
 		}
 		return nil
 	})
-	if out := eu.run("curl -s localhost:8080"); !strings.Contains(out, "web-eu1") {
+	if out := eu.run("curl -s localhost:8000"); !strings.Contains(out, "web-eu1") {
 		t.Errorf("a client at eu1 got %s", out)
 	}
 
+	t.Run("private", func(t *testing.T) {
+		if out, err := us.try("curl -s localhost:8080"); err == nil {
+			t.Errorf("the default listener answers: %s", out)
+		}
+		if out, err := us.try("runuser -u nobody -- edgeproxy backend remove web-us 2>&1"); err == nil || !strings.Contains(out, "sudo") {
+			t.Errorf("another user changes the mesh, or is not told of sudo: %s, %v", out, err)
+		}
+		us.run("systemctl reload edgeproxy && edgeproxy backend list | grep web-us")
+	})
+
 	t.Run("upgrade", func(t *testing.T) {
-		const load = `end=$(($(date +%s) + 8)); while [ $(date +%s) -lt $end ]; do curl -s -m 5 localhost:8080 >/dev/null || echo failed; done`
+		const load = `end=$(($(date +%s) + 8)); while [ $(date +%s) -lt $end ]; do curl -s -m 5 localhost:8000 >/dev/null || echo failed; done`
 		failed := make(chan string, 1)
 		go func() { out, err := us.try(load); failed <- fmt.Sprint(out, err) }()
 		time.Sleep(time.Second) // some clients connect before the upgrade
@@ -136,7 +148,7 @@ func TestPackages(t *testing.T) {
 		if out := <-failed; out != "<nil>" {
 			t.Errorf("clients failed: %s", out)
 		}
-		if out := us.run("curl -s localhost:8180/api/v1/status"); !strings.Contains(out, `"version":"1.0.1"`) {
+		if out := us.run(`curl -s -H "Authorization: Bearer $(cat /etc/edgeproxy/api.token)" localhost:8180/api/v1/status`); !strings.Contains(out, `"version":"1.0.1"`) {
 			t.Errorf("the old version still runs: %.300s", out)
 		}
 	})
@@ -171,7 +183,8 @@ func TestPackages(t *testing.T) {
 			t.Errorf("a POP without its key is let in, or does not say what helps: %s, %v", out, err)
 		}
 		harness.Eventually(t, time.Minute, func() error { _, err := eu.try("edgeproxy members forget us1"); return err })
-		harness.Eventually(t, time.Minute, func() error { _, err := us.try("edgeproxy healthcheck"); return err })
+		harness.Eventually(t, time.Minute, func() error { _, err := us.try("edgeproxy join --region us " + token); return err })
+		us.run("edgeproxy healthcheck")
 		us.run("rm /root/*")
 	})
 }

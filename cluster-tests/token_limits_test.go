@@ -1,9 +1,11 @@
 package clustertests
 
 import (
+	"errors"
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
@@ -80,5 +82,53 @@ func TestAgentTokenLeavesOtherApps(t *testing.T) {
 	harness.WaitForStateOnAll(t, harness.WaitTimeout, []*harness.POP{p}, "shop-old", "expired")
 	if b, err := harness.GetJSON[api.Backend](p, "backends/queue-1"); err != nil || b.State != "up" {
 		t.Errorf("the backend of the other app: %+v, %v", b, err)
+	}
+}
+
+// TestTokenEnds: a token is valid on all POPs until its end, also after a restart. Then its name is free.
+func TestTokenEnds(t *testing.T) {
+	t.Parallel()
+	m := harness.NewMesh(t, 2)
+	a, b := m.POPs[0], m.POPs[1]
+	const request = "GET /api/v1/status"
+	short, long := addToken(t, a, "intern/1", "--for", "1s"), addToken(t, a, "audit", "--for", "30d")
+	harness.Eventually(t, harness.ConvergeTimeout, func() error { return checkAnswer(t, b, long, request, "", 200, "") })
+	harness.Eventually(t, harness.ConvergeTimeout, func() error { return checkAnswer(t, b, short, request, "", 401, "intern/1 ended at") })
+	tokens, err := harness.GetJSON[[]api.Token](b, "tokens")
+	if err != nil || tokens[0].Until.Sub(tokens[0].Created) != 30*24*time.Hour || !tokens[0].Revoked.IsZero() {
+		t.Errorf("%+v, %v", tokens, err)
+	}
+	if list := b.MustRun(t, "token", "list"); !harness.ContainsAll(list, []string{"valid until 2", "ended 2"}) {
+		t.Errorf("the list is %s", list)
+	}
+	if code, _, errs := b.Run(t, "token", "add", "audit"); code != 1 || !strings.Contains(errs, "exists") {
+		t.Errorf("the name of a valid token: %d %s", code, errs)
+	}
+	renewed := addToken(t, b, "intern/1")
+	b.MustRun(t, "token", "revoke", "audit")
+	a.Stop(t)
+	a.Start(t)
+	harness.Eventually(t, harness.ConvergeTimeout, func() error {
+		return errors.Join(checkAnswer(t, a, renewed, request, "", 200, ""), checkAnswer(t, a, short, request, "", 401, ""),
+			checkAnswer(t, a, long, request, "", 401, "audit was revoked"))
+	})
+}
+
+// TestReleasedPOPRefusesEndingToken: a POP of a version that knows no end of tokens never accepts one that ends.
+func TestReleasedPOPRefusesEndingToken(t *testing.T) {
+	harness.SkipUnlessEnabled(t, "long")
+	const settings = "correct-horse-battery-staple"
+	m := harness.PlanMesh(t, 2, "EDGEPROXY_API_TOKEN="+settings)
+	current, released := m.POPs[0], m.POPs[1]
+	current.Token, released.Token, released.Program = settings, settings, harness.BuildCommit(t, "716e1d9")
+	m.Start(t)
+	if code, _, errs := current.Run(t, "token", "add", "audit", "--for", "1d"); code != 1 || !strings.Contains(errs, released.Node) {
+		t.Errorf("without --force: %d %s", code, errs)
+	}
+	const request = "GET /api/v1/status"
+	ending, lasting := addToken(t, current, "audit", "--for", "1d", "--force"), addToken(t, current, "grafana")
+	harness.Eventually(t, harness.ConvergeTimeout, func() error { return checkAnswer(t, released, lasting, request, "", 200, "") })
+	if err := errors.Join(checkAnswer(t, released, ending, request, "", 401, ""), checkAnswer(t, current, ending, request, "", 200, "")); err != nil {
+		t.Error(err)
 	}
 }

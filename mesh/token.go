@@ -19,8 +19,11 @@ var tokens = &schema.Table{Name: "tokens", Help: "Tokens of the API, beside the 
 		Field: field(unixTime(time.Millisecond), func(t *Token) *time.Time { return &t.Created })},
 	{Name: "app", Added: true, Help: "the only app whose backends an agent may register", Default: "any",
 		Field: field(anyName, func(t *Token) *string { return &t.App })},
-	{Name: "revoked_ms", Added: true, Help: "when it was revoked; the row stays, because a deleted one could come back", Default: "it is valid",
+	{Name: "revoked_ms", Added: true, Help: "when it was revoked; the row stays, because a deleted one could come back. A token that ends has its `restrict_until_ms` here, so that POPs without options refuse it", Default: "it is valid",
 		Field: field(unixTime(time.Millisecond), func(t *Token) *time.Time { return &t.Revoked })},
+}, Options: []schema.Column{
+	{Name: "restrict_until_ms", Help: "when the token ends", Default: "never",
+		Field: field(unixTime(time.Millisecond), func(t *Token) *time.Time { return &t.Until })},
 }}
 
 // Token is an API token that is valid at all POPs.
@@ -30,7 +33,8 @@ type Token struct {
 	Role    string    // read, agent or admin
 	App     string    // for agents: the only app whose backends the token may register; "": all apps
 	Created time.Time // zero if not known
-	Revoked time.Time // zero if the token is valid
+	Revoked time.Time // zero if the token is not revoked
+	Until   time.Time // when the token ends; zero: never
 }
 
 // TokenRoles are the valid values of Token.Role.
@@ -65,5 +69,10 @@ func (s *Snapshot) addTokens(rows [][]any, named []option) {
 		byName[s.Tokens[i].Name] = &s.Tokens[i]
 	}
 	unusable := applyOptions(named, func(name string) (*Token, bool) { return byName[name], byName[name] != nil })
+	for _, t := range byName {
+		if t.Revoked.Equal(t.Until) { // revoked only for POPs that do not know the option
+			t.Revoked = time.Time{}
+		}
+	}
 	s.Tokens = slices.DeleteFunc(s.Tokens, func(t Token) bool { return unusable[t.Name] != "" })
 }

@@ -102,7 +102,7 @@ func (n *Node) buildRouter(context.Context) error {
 // must exist before the first snapshot is published.
 func (n *Node) buildMonitors(context.Context) error {
 	cfg := n.cfg
-	n.popTokens = tokens.New(n.router, n.db.Write, n.meshTime)
+	n.popTokens = tokens.New(n.router, n.db.Write, n.meshTime, n.popsWithoutOption)
 	n.watchdog = watchdog.New(n.limits, watchedPOP{n}, n.log)
 	n.self = settings.Self(cfg, n.installation.Node)
 	n.pops = pops.New(pops.Config{Self: n.installation.Node, Version: n.opts.Version, Now: n.meshTime, State: n.readiness.State, Load: n.Load, Write: n.db.Write}, &n.db, n.router, n.log)
