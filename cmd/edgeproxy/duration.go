@@ -8,16 +8,24 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// allowDays makes the flags of the command that args name accept days, as in --for 90d: those for a duration, and
-// those for a whole number of seconds.
-func allowDays(root *cobra.Command, args []string) {
-	cmd, _, _ := root.Find(args) // an error is reported when the command runs
-	cmd.LocalFlags().VisitAll(func(f *pflag.Flag) {
+// allowDays makes flags of cmd and its subcommands accept days, as in --for 90d: those for a duration, and those
+// for a whole number of seconds.
+func allowDays(cmd *cobra.Command) {
+	cmd.Flags().VisitAll(func(f *pflag.Flag) {
 		if unit, _ := pflag.UnquoteUsage(f); f.Value.Type() == "duration" || f.Value.Type() == "int64" && unit == "seconds" {
 			f.Value = daysValue{f.Value}
-			if f.DefValue == "0s" {
-				f.DefValue = "0" // which the help does not show
-			}
+		}
+	})
+	for _, sub := range cmd.Commands() {
+		allowDays(sub)
+	}
+}
+
+// hideZeroDurations keeps "(default 0s)" out of the help of cmd. Package pflag does that only for its own types.
+func hideZeroDurations(cmd *cobra.Command) {
+	cmd.Flags().VisitAll(func(f *pflag.Flag) {
+		if f.DefValue == "0s" {
+			f.DefValue = "0"
 		}
 	})
 }

@@ -43,7 +43,6 @@ func run(args []string, stdin io.Reader, stdout, stderr io.Writer, environ []str
 	c := &cli{stdout: stdout, stderr: stderr, environ: environ}
 	root := newRoot(c)
 	root.SetArgs(append([]string{}, args...)) // cobra takes nil for os.Args
-	allowDays(root, args)
 	root.SetIn(stdin)
 	root.SetOut(stdout)
 	root.SetErr(stderr)

@@ -54,6 +54,7 @@ Without a command it serves: "edgeproxy --region us" is "edgeproxy serve
 	root.SetHelpCommand(newHelp())
 	root.SetHelpFunc(withArgsCheck(c, root.HelpFunc()))
 	addCompletion(root)
+	allowDays(root)
 	return root
 }
 
@@ -134,6 +135,7 @@ func withArgsCheck(c *cli, show func(*cobra.Command, []string)) func(*cobra.Comm
 				return
 			}
 		}
+		hideZeroDurations(cmd)
 		show(cmd, args)
 	}
 }
