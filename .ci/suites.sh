@@ -186,7 +186,7 @@ services_and_names() {
 
 # life_cycle plays all groups of events. Each takes at most six minutes.
 life_cycle() {
-	EDGEPROXY_TEST=netns isolated retest -timeout=20m '-run=^TestLifeCycle$' ./cluster-tests/lifecycle
+	EDGEPROXY_TEST=netns retest -timeout=20m '-run=^TestLifeCycle$' ./cluster-tests/lifecycle
 }
 
 namespaces() {

@@ -112,7 +112,7 @@ func TestReleasedPOPAndOptions(t *testing.T) {
 	t.Parallel()
 	m := harness.PlanMesh(t, 2, harness.NoHealthChecks)
 	old, today := m.POPs[0], m.POPs[1]
-	old.Program = harness.BuildCommit(t, lastRelease)
+	old.Program = harness.BuildCommit(t, "716e1d9")
 	m.Start(t)
 	today.SQL(t, harness.InsertSQL(harness.StartBackend(t, "db-1", "sa").Row().WithApp("db")))
 	waitUntilServed(t, true, m.POPs...)

@@ -7,20 +7,25 @@ import (
 	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 )
 
-// lastRelease is the commit of the last release. Later versions stay compatible with
-// its files, commands and gossip.
-const lastRelease = "b44e68d"
-
-// TestReleasedPOP: a POP of the last release and one of today form a mesh. Each has
+// TestReleasedPOP: a POP of each release and one of today form a mesh. Each has
 // the other's rows, checks and connection counts, and either can change the cluster
 // key. Another old POP joins through the new one. The new one can go back to the
 // released program, and the old one is upgraded while its connections stay open.
 func TestReleasedPOP(t *testing.T) {
 	harness.SkipUnlessEnabled(t, "long") // it builds the released program
 	t.Parallel()
+	for _, commit := range harness.Releases {
+		t.Run(commit, func(t *testing.T) {
+			t.Parallel()
+			testReleasedPOP(t, commit)
+		})
+	}
+}
+
+func testReleasedPOP(t *testing.T, commit string) {
 	m := harness.PlanMesh(t, 2, "EDGEPROXY_HEALTH_CHECK=tcp interval=1s", "EDGEPROXY_REGION=sa") // one region, so that both check
 	old, today := m.POPs[0], m.POPs[1]
-	old.Program = harness.BuildCommit(t, lastRelease)
+	old.Program = harness.BuildCommit(t, commit)
 	m.Start(t)
 
 	old.SQL(t, harness.InsertSQL(harness.StartBackend(t, "kept", "sa").Row()))

@@ -25,10 +25,13 @@ var newRelease = flag.String("release", "", "NAME=COMMIT: TestMakeRelease writes
 var releaseTime = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 
 // rowsQuery prints a SELECT for each table whose rows the POPs keep. It finds the
-// tables that later versions add.
-const rowsQuery = `SELECT 'SELECT ''' || m.name || ''', ' || group_concat(c.name, ', ') || ' FROM ' || m.name || ' ORDER BY 2;'
+// tables that later versions add. It leaves out what a POP rewrites as soon as it runs: its own
+// faults, and the state of its orders.
+const rowsQuery = `SELECT 'SELECT ''' || m.name || ''', ' || group_concat(iif(c.type = 'BLOB', 'hex(' || c.name || ')', c.name), ', ')
+		|| ' FROM ' || m.name || iif(m.name = 'pop_status', ' WHERE node = ''newer''', '') || ' ORDER BY 2;'
 	FROM sqlite_schema m JOIN pragma_table_info(m.name) c
 	WHERE m.type = 'table' AND m.name NOT LIKE 'crdt_%' AND m.name NOT IN ('pops', 'backend_load', 'backend_health')
+		AND (m.name != 'certs' OR c.name IN ('id', 'names', 'chain'))
 	GROUP BY m.name ORDER BY m.name`
 
 // recordsQuery prints what the POPs keep besides the rows: the format, the POP's
@@ -56,6 +59,9 @@ func TestMakeRelease(t *testing.T) {
 	stopped.Program = killed.Program
 	harness.Overwrite(t, filepath.Join(r.dir, "cluster.key"), []byte(m.Key+"\n"))
 	m.Start(t)
+	orderCertificate(t, m, "lasting", 30*365*24*time.Hour)
+	orderCertificate(t, m, "expired", time.Minute) // the clocks of these POPs say that it is not due
+	r.fillAccess(t, killed)
 	fillRelease(t, m)
 
 	harness.StopAll(t, stopped)
@@ -75,6 +81,45 @@ func TestMakeRelease(t *testing.T) {
 	for name, p := range map[string]*harness.POP{"killed": killed, "stopped": stopped} {
 		harness.Overwrite(t, filepath.Join(r.dir, name+".txt"), []byte(p.SQL(t, query)))
 	}
+	for line := range strings.Lines(query) {
+		if killed.SQL(t, line) == "" {
+			t.Errorf("fillRelease writes no row for: %s", line)
+		}
+	}
+}
+
+// orderCertificate restarts the POPs with an authority whose certificates last so long, and adds
+// a service with a certificate for app.example.com.
+func orderCertificate(t *testing.T, m *harness.Mesh, app string, lifetime time.Duration) {
+	t.Helper()
+	const httpPort = 8880
+	harness.StopAll(t, m.POPs...)
+	var hosts []netip.Addr
+	for _, p := range m.POPs {
+		host := netip.MustParseAddrPort(p.Gossip).Addr()
+		hosts = append(hosts, host)
+		p.SetEnv("EDGEPROXY_HTTP_ADDR", netip.AddrPortFrom(host, httpPort).String())
+	}
+	ca := &harness.CertAuthority{Lifetime: lifetime}
+	ca.StartFor(t, "127.0.0.1", httpPort, 1, hosts...)
+	for _, p := range m.POPs {
+		ca.Configure(p)
+	}
+	m.Start(t)
+	m.POPs[0].MustRun(t, "service", "add", app, "--listen", "127.0.86.1:8443", "--mode", "tls-terminate", "--sni", app+".example.com", "--cert", "acme")
+	harness.WaitForResult(t, "SELECT count(*) = 2 * (SELECT count(*) FROM service_certs) FROM cert_keys", "1", m.POPs...)
+}
+
+// fillAccess adds tokens and client rules, and writes the secrets of the tokens to the release.
+func (r release) fillAccess(t *testing.T, p *harness.POP) {
+	t.Helper()
+	for name, flags := range map[string][]string{"reader": nil, "revoked": {"--role", "admin"}, "agent": {"--role", "agent", "--app", "myapp"}} {
+		secret := p.MustRun(t, append([]string{"token", "add", name}, flags...)...)
+		harness.Overwrite(t, filepath.Join(r.dir, name+".token"), []byte(secret))
+	}
+	p.MustRun(t, "token", "revoke", "revoked")
+	p.MustRun(t, "client", "deny", "203.0.113.0/24")
+	p.MustRun(t, "client", "allow", "203.0.113.7", "--app", "myapp")
 }
 
 // fillRelease puts rows into every table, in every way there is: by SQL, by the
@@ -86,7 +131,12 @@ func fillRelease(t *testing.T, m *harness.Mesh) {
 	first.SQL(t, harness.InsertSQL(harness.BackendRow("static", "sa", addr), harness.BackendRow("deleted", "us", addr))+`
 		INSERT INTO backend_options VALUES ('static', 'BR', 1, 'off', 'v2');
 		INSERT INTO services VALUES ('myapp', 'off', 50, 10, 20, NULL, 'tcp', NULL, NULL, 600, 'v1', 1500, 900, 1000);
-		INSERT INTO services (app, listen, mode, sni, alpn) VALUES ('listens-nowhere', ':443', 'tcp', 'www.example.com', 'h2');`)
+		INSERT INTO services (app, listen, mode, sni, alpn) VALUES ('listens-nowhere', ':443', 'tcp', 'www.example.com', 'h2');
+		INSERT INTO backend_pops VALUES ('static', 'newer');
+		INSERT INTO dns_records VALUES ('note', 'www', 'TXT', 'released');
+		INSERT INTO pop_maintenance (pop) VALUES ('newer');`)
+	first.MustRun(t, "service", "set", "myapp", "--end-connections", "down")
+	first.MustRun(t, "backend", "add", "undone", "--region", "eu", "--addr", addr.String()) // TestReleased takes this back
 	if a := first.MustRequest(t, "POST", "/api/v1/register", `{"id":"registered","app":"myapp","region":"us","addr":"`+addr.String()+`","failing":"disk full"}`); a.Code != 201 {
 		t.Fatalf("register: %d %s", a.Code, a.Body)
 	}
@@ -115,7 +165,7 @@ func sendNewerRecords(t *testing.T, m *harness.Mesh) {
 	if err := newLyingPOP(t, m.Key, "newer").openStream(t, m.POPs[0]).sendRecords(all); err != nil {
 		t.Fatal(err)
 	}
-	harness.WaitForResult(t, "SELECT count(*) FROM crdt_quarantine;\nSELECT count(*) FROM pop_status", "1\n1", m.POPs...)
+	harness.WaitForResult(t, "SELECT count(*) FROM crdt_quarantine;\nSELECT count(*) FROM pop_status WHERE node = 'newer'", "1\n1", m.POPs...)
 }
 
 // pack writes the files of a POP that has ended to the release, as name.tar.gz.

@@ -6,8 +6,10 @@ import (
 	"compress/gzip"
 	"errors"
 	"io"
+	"net/http"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -27,6 +29,8 @@ func planReleased(t *testing.T, more ...string) *harness.Mesh {
 	m := harness.PlanMesh(t, 2, append(more, "EDGEPROXY_WG=netstack", "EDGEPROXY_WG_ENDPOINT=none", "EDGEPROXY_HEARTBEAT_TTL_SECS=86400", harness.NoHealthChecks)...)
 	for _, p := range m.POPs {
 		p.SetEnv("EDGEPROXY_WG_PORT", strconv.Itoa(freeUDP(t)))
+		p.SetEnv("EDGEPROXY_HTTP_ADDR", "off")
+		p.SetEnv("EDGEPROXY_ACME_DIRECTORY", "https://"+harness.RefusingAddr(t).String()+"/directory") // an expired certificate is ordered again
 	}
 	return m
 }
@@ -90,11 +94,14 @@ func TestReleased(t *testing.T) {
 }
 
 func testReleased(t *testing.T, r release) {
+	t.Parallel()
 	m := planReleased(t)
 	killed, stopped := m.POPs[0], m.POPs[1]
 	stopped.SetEnv("EDGEPROXY_JOIN", "") // each alone at first, so that neither gets from the other what it has lost
 	for name, p := range map[string]*harness.POP{"killed": killed, "stopped": stopped} {
 		p.SetEnv("EDGEPROXY_CLUSTER_KEY", strings.TrimSpace(r.text(t, "cluster.key")))
+		p.Token = harness.NewKey()
+		p.SetEnv("EDGEPROXY_API_TOKEN", p.Token)
 		r.unpack(t, name, p)
 	}
 	harness.StartAll(t, m.POPs...)
@@ -102,6 +109,12 @@ func testReleased(t *testing.T, r release) {
 	r.checkData(t, "stopped", stopped)
 	if t.Failed() {
 		return
+	}
+	isV1 := filepath.Base(r.dir) == "v1" // it has no tokens, rules, certificates or history
+	if !isV1 {
+		for _, p := range m.POPs {
+			r.checkAccess(t, p)
+		}
 	}
 
 	for _, p := range m.POPs {
@@ -113,6 +126,9 @@ func testReleased(t *testing.T, r release) {
 	harness.WaitForMesh(t, m.POPs...)
 	harness.WaitForEqualRows(t, harness.ConvergeTimeout, m.POPs...)
 	harness.WaitForResult(t, "SELECT id FROM backends WHERE id IN ('static', 'deleted')", "static", m.POPs...)
+	if !isV1 {
+		checkReleasedHistory(t, killed)
+	}
 	for _, p := range m.POPs {
 		format := "user_version|" + strings.TrimSpace(p.SQL(t, "PRAGMA user_version"))
 		if len(harness.LinesWith(r.text(t, "killed.txt"), format)) == 0 {
@@ -149,6 +165,40 @@ func (r release) checkData(t *testing.T, name string, p *harness.POP) {
 	if err != nil || len(waiting) != 1 || waiting[0].Row != quarantinedRow {
 		t.Errorf("the POP that was %s lost its quarantine: %+v, %v; want %s", name, waiting, err, quarantinedRow)
 	}
+}
+
+// checkAccess checks that the tokens and client rules of the release are in force.
+func (r release) checkAccess(t *testing.T, p *harness.POP) {
+	t.Helper()
+	for _, c := range []struct {
+		token, method, path string
+		want                int
+	}{
+		{"reader", "GET", "backends", http.StatusOK},
+		{"reader", "DELETE", "backends/static", http.StatusForbidden},
+		{"agent", "DELETE", "services/myapp", http.StatusForbidden},
+		{"revoked", "GET", "backends", http.StatusUnauthorized},
+	} {
+		header := "Authorization: Bearer " + strings.TrimSpace(r.text(t, c.token+".token"))
+		if a := p.MustRequest(t, c.method, "/api/v1/"+c.path, "", header); a.Code != c.want {
+			t.Errorf("%s %s with the token %s: %d %s, want %d", c.method, c.path, c.token, a.Code, a.Body, c.want)
+		}
+	}
+	if _, out, errs := p.Run(t, "explain", "203.0.113.8"); !strings.Contains(out+errs, "203.0.113.0/24") {
+		t.Errorf("explain does not name the rule that denies the client: %s%s", out, errs)
+	}
+}
+
+// checkReleasedHistory takes back a change that the released program has recorded.
+func checkReleasedHistory(t *testing.T, p *harness.POP) {
+	t.Helper()
+	out := p.MustRun(t, "history", "--table", "backends", "--id", "undone")
+	change := regexp.MustCompile(`\S+-\w+:\d+`).FindString(out)
+	if change == "" {
+		t.Fatalf("the history has no change of the backend undone:\n%s", out)
+	}
+	p.MustRun(t, "undo", change, "--yes")
+	harness.WaitForResult(t, "SELECT count(*) FROM backends WHERE id = 'undone'", "0", p)
 }
 
 // missingLines returns the lines of a that b lacks.

@@ -29,6 +29,7 @@ import (
 // CertAuthority is Pebble, Let's Encrypt's test server. Its own resolver answers each query for an
 // address with the next POP in turn.
 type CertAuthority struct {
+	Lifetime   time.Duration // of the certificates that it issues, read by Start; 0: 90 days
 	Directory  string
 	CAFile     string // path of a PEM file: the CA that signed the server's own certificate
 	Roots      *x509.CertPool
@@ -41,9 +42,16 @@ type CertAuthority struct {
 
 func StartCertAuthority(t *testing.T, host string, httpPort, tlsPort int, pops ...netip.Addr) *CertAuthority {
 	t.Helper()
-	a := &CertAuthority{pops: pops}
-	a.Start(t, host, httpPort, tlsPort, a.startDNS(t))
+	a := &CertAuthority{}
+	a.StartFor(t, host, httpPort, tlsPort, pops...)
 	return a
+}
+
+// StartFor is Start with a resolver that answers each name with the addresses of POPs.
+func (a *CertAuthority) StartFor(t *testing.T, host string, httpPort, tlsPort int, pops ...netip.Addr) {
+	t.Helper()
+	a.pops = pops
+	a.Start(t, host, httpPort, tlsPort, a.startDNS(t))
 }
 
 // Start runs the authority until the test ends. To validate a name, it connects to these ports of the
@@ -55,7 +63,7 @@ func (a *CertAuthority) Start(t *testing.T, host string, httpPort, tlsPort int, 
 	}
 	a.Roots, a.CAFile = x509.NewCertPool(), t.TempDir()+"/ca.pem"
 	quiet, store := log.New(io.Discard, "", 0), db.NewMemoryStore()
-	signer := ca.New(quiet, store, "", "ecdsa", 0, 1, map[string]ca.Profile{"default": {}})
+	signer := ca.New(quiet, store, "", "ecdsa", 0, 1, map[string]ca.Profile{"default": {ValidityPeriod: uint64(a.Lifetime.Seconds())}})
 	a.Roots.AddCert(signer.GetRootCert(0).Cert)
 	front := wfe.New(quiet, store, va.New(quiet, httpPort, tlsPort, true, resolver, store), signer, nil, true, false, 0, 0)
 	handler := front.Handler()
