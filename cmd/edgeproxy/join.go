@@ -71,8 +71,9 @@ func (s *setupCommand) joinAgain(ctx context.Context, m *setup.Machine, token se
 		return err
 	}
 	if !same {
-		return fmt.Errorf("this machine is configured already, by %s, with another secret; to move it to this mesh, run \"edgeproxy leave\", "+
-			"stop the service, and remove that file, the secret beside it and the POP's data", s.file)
+		return fmt.Errorf("this machine is configured already, by %s, with another secret\n"+
+			"if it has missed a change of the secret: put the output of \"edgeproxy keys show\" on another POP into its cluster.key, and restart the service\n"+
+			"to move it to another mesh: run \"edgeproxy leave\", stop the service, and remove that file, the secret beside it and the POP's data", s.file)
 	}
 	if err := s.reportUnchanged(m); err != nil {
 		return err
