@@ -202,6 +202,21 @@ func TestExpelSurvivesKill(t *testing.T) {
 	}
 }
 
+// TestExpelHub: the command also works if it reaches the other POPs only through the expelled one.
+func TestExpelHub(t *testing.T) {
+	harness.SkipUnlessEnabled(t, "long")
+	t.Parallel()
+	m := harness.PlanMesh(t, 4, "EDGEPROXY_WG=netstack", "EDGEPROXY_SYNC_OVER=overlay", "EDGEPROXY_WG_TOPOLOGY=hub-spoke", "EDGEPROXY_WG_HUBS=hub")
+	for i, name := range []string{"hub", "spoke-1", "spoke-2", "spoke-3"} {
+		m.POPs[i].SetEnv("EDGEPROXY_NODE_ID", name)
+		m.POPs[i].SetEnv("EDGEPROXY_WG_PORT", strconv.Itoa(freeUDP(t)))
+	}
+	m.Start(t)
+	m.POPs[2].MustRun(t, "pop", "expel", "hub", "--yes")
+	harness.WaitForMesh(t, m.POPs[1:]...)
+	harness.CheckReplication(t, "afterwards", m.POPs[1:]...)
+}
+
 // TestExpelWithAbsentPOP: a POP that was off has no key afterwards, and is back once its settings have the new one.
 func TestExpelWithAbsentPOP(t *testing.T) {
 	harness.SkipUnlessEnabled(t, "long")

@@ -27,6 +27,10 @@ import (
 const (
 	cutOffDuration = 10 * time.Minute // for the operator to compare fingerprints
 	cleanUpTimeout = 4 * time.Second  // within a handshake
+
+	// hubGrace is the time for which a POP that is cut off stays in the overlay. It may be the hub through
+	// which the cut-off reaches the other POPs, and packets flow only if all use the same hub.
+	hubGrace = time.Second
 )
 
 // Steps of an expulsion. The POP that runs the command takes each on all POPs before it begins the next.
@@ -57,7 +61,16 @@ type expelRecord struct {
 // cutOff is the first step of an expulsion. A restart ends it.
 type cutOff struct {
 	names []string
+	since time.Time
 	until time.Time
+}
+
+// activeNames returns the POPs that are cut off now. c may be nil.
+func (c *cutOff) activeNames() []string {
+	if c == nil || time.Now().After(c.until) {
+		return nil
+	}
+	return c.names
 }
 
 // expulsion is this POP's part in expelling others, whichever POP runs the command. It is safe for
@@ -123,8 +136,7 @@ func (e *expulsion) takeLocked(request expelRequest) error {
 	defer e.r.Membership.Refresh()
 	switch request.Step {
 	case stepCutOff:
-		e.cutOff.Store(&cutOff{request.Names, time.Now().Add(cutOffDuration)})
-		e.r.streams.Disconnect(func(p identity.Peer) bool { return slices.Contains(request.Names, p.Node) })
+		e.cutOffLocked(request.Names)
 		return nil
 	case stepCancel:
 		e.cutOff.Store(nil)
@@ -135,6 +147,16 @@ func (e *expulsion) takeLocked(request expelRequest) error {
 		return e.finishLocked()
 	}
 	return fmt.Errorf("unknown step %.32q: upgrade this POP", request.Step)
+}
+
+func (e *expulsion) cutOffLocked(names []string) {
+	next := &cutOff{names: names, since: time.Now(), until: time.Now().Add(cutOffDuration)}
+	if last := e.cutOff.Load(); last != nil && slices.Equal(last.activeNames(), names) {
+		next.since = last.since
+	}
+	e.cutOff.Store(next)
+	e.r.streams.Disconnect(func(p identity.Peer) bool { return slices.Contains(names, p.Node) })
+	time.AfterFunc(hubGrace, e.r.Membership.Refresh)
 }
 
 func (e *expulsion) stageLocked(request expelRequest) error {
@@ -184,21 +206,25 @@ func (e *expulsion) Admit(name, clusterKey string) error {
 		defer cancel()
 		_ = e.CleanUp(ctx) // the maintenance tries again, and logs
 	}
-	if e.isCutOff(name) {
+	if slices.Contains(e.cutOff.Load().activeNames(), name) || slices.Contains(e.stagedNames(), name) {
 		return fmt.Errorf("%s is expelled from the mesh", name)
 	}
 	return nil
 }
 
-func (e *expulsion) isCutOff(name string) bool {
-	if c := e.cutOff.Load(); c != nil && time.Now().Before(c.until) && slices.Contains(c.names, name) {
-		return true
+// stagedNames returns the POPs that are expelled by the staged keyring, if there is one.
+func (e *expulsion) stagedNames() []string {
+	if e.r.clusterKeys.staged.Load() == nil {
+		return nil
 	}
-	return e.r.clusterKeys.staged.Load() != nil && slices.Contains(e.record.Load().Names, name)
+	return e.record.Load().Names
 }
 
-// Excludes reports whether a POP is cut off, or was removed and has not joined again.
-func (e *expulsion) Excludes(name string) bool { return e.isCutOff(name) || e.isRemoved(name) }
+// Excludes reports whether a POP counts as left: it is cut off, or was removed and has not joined again.
+func (e *expulsion) Excludes(name string) bool {
+	c := e.cutOff.Load()
+	return slices.Contains(c.activeNames(), name) && time.Since(c.since) >= hubGrace || slices.Contains(e.stagedNames(), name) || e.isRemoved(name)
+}
 
 func (e *expulsion) isRemoved(name string) bool {
 	return slices.Contains(e.record.Load().Removed, name) && !e.r.db.KnownKeys.Contains(name)
@@ -287,11 +313,9 @@ func (e *expulsion) ForgetFailed(members []membership.Member) {
 
 // Warnings returns a warning if an expulsion has begun and is not complete.
 func (e *expulsion) Warnings() []api.Warning {
-	var names []string
-	if c := e.cutOff.Load(); c != nil && time.Now().Before(c.until) {
-		names = c.names
-	} else if e.r.clusterKeys.staged.Load() != nil {
-		names = e.record.Load().Names
+	names := e.cutOff.Load().activeNames()
+	if len(names) == 0 {
+		names = e.stagedNames()
 	}
 	if len(names) == 0 {
 		return nil
