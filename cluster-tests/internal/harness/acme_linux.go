@@ -31,9 +31,10 @@ import (
 type CertAuthority struct {
 	Lifetime   time.Duration // of the certificates that it issues, read by Start; 0: 90 days
 	Directory  string
-	CAFile     string // path of a PEM file: the CA that signed the server's own certificate
-	Roots      *x509.CertPool
-	Orders     atomic.Int64 // that a POP has asked to finalize
+	CAFile     string            // path of a PEM file: the CA that signed the server's own certificate
+	Root       *x509.Certificate // of the certificates that it issues
+	Roots      *x509.CertPool    // has only Root
+	Orders     atomic.Int64      // that a POP has asked to finalize
 	pops       []netip.Addr
 	dnsQueries atomic.Int64 // DNS queries for an address
 	TXT        func(name string) []string
@@ -64,7 +65,8 @@ func (a *CertAuthority) Start(t *testing.T, host string, httpPort, tlsPort int, 
 	a.Roots, a.CAFile = x509.NewCertPool(), t.TempDir()+"/ca.pem"
 	quiet, store := log.New(io.Discard, "", 0), db.NewMemoryStore()
 	signer := ca.New(quiet, store, "", "ecdsa", 0, 1, map[string]ca.Profile{"default": {ValidityPeriod: uint64(a.Lifetime.Seconds())}})
-	a.Roots.AddCert(signer.GetRootCert(0).Cert)
+	a.Root = signer.GetRootCert(0).Cert
+	a.Roots.AddCert(a.Root)
 	front := wfe.New(quiet, store, va.New(quiet, httpPort, tlsPort, true, resolver, store), signer, nil, true, false, 0, 0)
 	handler := front.Handler()
 	own := NewCA(t)
