@@ -41,7 +41,7 @@ func readFile(path, name string, known *file, now time.Time) *file {
 		err = f.read(path)
 	}
 	if err != nil {
-		return &file{name: name, err: withoutPath(err)}
+		return &file{name: name, info: info, err: withoutPath(err)}
 	}
 	return f
 }

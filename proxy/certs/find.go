@@ -15,12 +15,14 @@ var extensions = []string{".pem", ".crt", ".cer", ".cert", ".der", ".key", ".rsa
 
 // finder finds the certificates in a directory. It reads only files that are new or have changed.
 type finder struct {
-	known map[string]*file // from the last search, by name
+	known  map[string]*file // from the last search, by name
+	others []*file          // files with another extension, without those in subdirectories
 }
 
 // find returns the certificates in dir and its direct subdirectories, and the files that cannot be used.
 func (x *finder) find(dir string, now time.Time) ([]candidate, error) {
 	read := map[string]*file{}
+	x.others = nil
 	all, subdirs, err := x.findIn(dir, "", read, now)
 	if err != nil {
 		return nil, err
@@ -33,7 +35,33 @@ func (x *finder) find(dir string, now time.Time) ([]candidate, error) {
 		all = append(all, found...)
 	}
 	x.known = read
-	return all, nil
+	return append(all, x.misnamed(all, now)...), nil
+}
+
+// misnamed returns the files that are ignored for their extension although only they have a certificate
+// for a name. Backups and temporary files are not among them.
+func (x *finder) misnamed(found []candidate, now time.Time) (all []candidate) {
+	for _, f := range x.others {
+		if f.leaf == nil || len(f.leaf.DNSNames) == 0 || now.Sub(f.info.ModTime()) < stableAge {
+			continue
+		}
+		hasName := func(c candidate) bool {
+			return c.cert.Leaf != nil && slices.Contains(c.cert.Leaf.DNSNames, f.leaf.DNSNames[0])
+		}
+		if !slices.ContainsFunc(found, hasName) {
+			all = append(all, candidate{file: f.name, err: errExtension})
+		}
+	}
+	return all
+}
+
+// readOther is readFile for a file that need not have certificates. It is not read again after an error.
+func readOther(path, name string, known *file, now time.Time) *file {
+	f := readFile(path, name, known, now)
+	if f.err != nil {
+		return &file{name: name, info: f.info, readAt: now}
+	}
+	return f
 }
 
 // findIn returns the candidates and the subdirectories of one directory, and adds its files to read.
@@ -55,6 +83,9 @@ func (x *finder) findIn(dir, subdir string, read map[string]*file, now time.Time
 			files = append(files, read[name])
 		case ext == ".pfx" || ext == ".p12":
 			archives = append(archives, candidate{file: name, err: errPKCS12})
+		case subdir == "":
+			read[name] = readOther(path, name, x.known[name], now)
+			x.others = append(x.others, read[name])
 		}
 	}
 	if len(files) == 0 { // otherwise the archives are probably copies for other programs

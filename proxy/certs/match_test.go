@@ -152,3 +152,15 @@ func TestNamesThatAreNotUTF8(t *testing.T) {
 		t.Errorf("%+v, want two different names in UTF-8", info)
 	}
 }
+
+func TestFileWithAnotherExtension(t *testing.T) {
+	c := issue(t)
+	s, dir := openFiles(t, map[string]string{"a.example": c.leaf + c.ca + c.key, "README": "x"})
+	s.now = func() time.Time { return time.Now().Add(stableAge) }
+	s.Reload()
+	wantProblem(t, s, "a.example", "end in .pem")
+	writeFile(t, filepath.Join(dir, "a.pem"), []byte(c.leaf+c.ca+c.key))
+	s.Reload()
+	wantNoProblems(t, s)
+	wantChain(t, s, c, "a.pem")
+}
