@@ -94,6 +94,7 @@ heavy_suites='
 5 properties           60  crdt
 5 fuzzing             420
 6 life_cycle          330  acme node proxy tunnel
+6 guides              360  deploy cmd/edgeproxy
 '
 
 # time_limit is the number of seconds in which a run should end.
@@ -179,7 +180,7 @@ relays() {
 }
 
 services_and_names() {
-	EDGEPROXY_TEST=netns,long retest -timeout=15m '-run=^(TestService.*|TestManyApps.*|TestHello.*|TestSlowHello|TestOpenSSL|TestTerminate.*|TestDrainOfTLS|TestUpgradeOfServices|TestManyAgents|TestAllowedLoopsEnd|TestRegistrationOutlivesItsPOP|TestSlowWatchers|TestRegistrationsEnd|TestWhoIsCutOffDeletesNothing|TestWatcherCutAndResumed|TestQueryAttacks|TestCertificatesReplaced|TestOrderedCertificatesOfAMesh|TestCertCommands|TestNamesChangeUnderLoad)$' ./cluster-tests
+	EDGEPROXY_TEST=netns,long retest -timeout=15m '-run=^(TestService.*|TestManyApps.*|TestHello.*|TestSlowHello|TestOpenSSL|TestTerminate.*|TestDrainOfTLS|TestUpgradeOfServices|TestManyAgents|TestPort80.*|TestAllowedLoopsEnd|TestRegistrationOutlivesItsPOP|TestSlowWatchers|TestRegistrationsEnd|TestWhoIsCutOffDeletesNothing|TestWatcherCutAndResumed|TestQueryAttacks|TestCertificatesReplaced|TestOrderedCertificatesOfAMesh|TestCertCommands|TestNamesChangeUnderLoad)$' ./cluster-tests
 	EDGEPROXY_TEST=long retest '-run=^TestDNSFollowsTheMesh$' ./cluster-tests # alone: half of its answers in 100 ms
 	EDGEPROXY_TEST=soak retest '-run=^TestDNSLoad$' ./cluster-tests -minutes=1
 }
@@ -228,7 +229,20 @@ containers() {
 
 # packages installs, upgrades and removes the packages on machines with systemd, and gets a page by HTTPS.
 packages() {
-	apt-get install -y -qq debootstrap bind9 >/dev/null
+	apt-get install -y -qq bind9 >/dev/null
+	make_packages
+	EDGEPROXY_TEST=packages with_docker retest '-run=^(TestPackages|TestHTTPSFromNothing)$' ./cluster-tests
+}
+
+# guides runs the commands of the manual's guides on machines with systemd.
+guides() {
+	make_packages
+	EDGEPROXY_TEST=packages with_docker retest -timeout=20m '-run=^TestGuides$' ./cluster-tests
+}
+
+# make_packages makes two versions of the packages, and the image of a machine for them.
+make_packages() {
+	apt-get install -y -qq debootstrap >/dev/null
 	mkdir -p dist
 	local version
 	for version in 1.0.0 1.0.1; do
@@ -237,14 +251,13 @@ packages() {
 		deploy/package/package.sh $version amd64
 	done
 	with_docker make_machine_image
-	EDGEPROXY_TEST=packages with_docker retest '-run=^(TestPackages|TestHTTPSFromNothing)$' ./cluster-tests
 }
 
 # make_machine_image makes the image of a Debian machine with systemd.
 make_machine_image() {
 	local mirror
 	mirror=$(apt-get indextargets --format '$(SITE) $(CREATED_BY) $(RELEASE)' | awk '$2=="Packages" && $3=="bookworm"{print $1}' | grep '/debian/\?$' | head -n 1)
-	debootstrap --variant=minbase --include=systemd,systemd-sysv,dbus,iproute2,curl,procps bookworm "$work/machine" "$mirror" >/dev/null
+	debootstrap --variant=minbase --include=systemd,systemd-sysv,dbus,iproute2,curl,procps,sudo bookworm "$work/machine" "$mirror" >/dev/null
 	tar -C "$work/machine" -c . | docker import - edgeproxy-test-machine >/dev/null
 	rm -rf "$work/machine"
 }

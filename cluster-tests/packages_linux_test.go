@@ -76,6 +76,13 @@ func (m *machine) startServer() {
 // address in their network.
 func startMachines(t *testing.T) (eu, us *machine, gateway string) {
 	t.Helper()
+	network, gateway, files := prepareMachines(t)
+	return startMachine(t, network, "eu1", files...), startMachine(t, network, "us1", files...), gateway
+}
+
+// prepareMachines creates a network for machines, and returns the files that they need: the packages and a server.
+func prepareMachines(t *testing.T) (network, gateway string, files []string) {
+	t.Helper()
 	packages, err := filepath.Glob(filepath.Join(harness.RepoRoot, "dist/edgeproxy_1.0.*_amd64.deb"))
 	if err != nil || len(packages) != 2 {
 		t.Fatalf("found the packages %q, %v; .ci/suites.sh makes two versions", packages, err)
@@ -86,7 +93,7 @@ func startMachines(t *testing.T) (eu, us *machine, gateway string) {
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
-	const network = "edgeproxy-test-machines"
+	network = "edgeproxy-test-machines"
 	if _, err := harness.Docker("network", "create", "--internal", network); err != nil {
 		t.Fatal(err)
 	}
@@ -95,10 +102,10 @@ func startMachines(t *testing.T) (eu, us *machine, gateway string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return startMachine(t, network, "eu1", append(packages, server)...), startMachine(t, network, "us1", append(packages, server)...), gateway
+	return network, gateway, append(packages, server)
 }
 
-// TestPackages follows docs/production.md on two machines: install, init and join of a private mesh,
+// TestPackages checks the package on two machines: install, init and join of a private mesh,
 // traffic, an upgrade under load, removal.
 func TestPackages(t *testing.T) {
 	harness.SkipUnlessEnabled(t, "packages")

@@ -1,0 +1,219 @@
+package clustertests
+
+import (
+	"cmp"
+	"encoding/pem"
+	"fmt"
+	"maps"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
+)
+
+// guide says how the commands of a page are run. The zero value runs them on the mesh that the section
+// "Start" of production.md sets up.
+type guide struct {
+	fresh   bool                // the page begins with machines on which nothing is installed
+	prepare func(s *guideStage) // does what the page expects of its reader, before its first command
+}
+
+// guides are the pages in docs that are not in docs/guides, or need more than the zero value.
+var guides = map[string]guide{
+	"production.md":                  {fresh: true},
+	"guides/install.md":              {fresh: true},
+	"reference/certificate-files.md": {prepare: (*guideStage).runCertbot},
+}
+
+// guideMachines are the machines of the manual, with the addresses that it gives them.
+var guideMachines = []struct{ name, addr string }{{"eu", "203.0.113.10"}, {"us", "198.51.100.7"}, {"ap", "192.0.2.44"}}
+
+// TestGuides runs the commands in the console blocks of every page in docs/guides, and of the other
+// guides, in order, as a user with sudo.
+//
+// The prompt names the machine: eu$, us$ or ap$; $ is eu. A command without output on the page must
+// succeed at once. One with output is repeated until it succeeds and prints each of these lines, in which
+// "..." and "…" match any text. Blocks of other languages, such as sh, are not run.
+func TestGuides(t *testing.T) {
+	harness.SkipUnlessEnabled(t, "packages")
+	for page, g := range allGuides(t) {
+		t.Run(strings.TrimSuffix(filepath.Base(page), ".md"), func(t *testing.T) {
+			s := newGuideStage(t)
+			if !g.fresh {
+				s.run(readSteps(t, "production.md", "Start"))
+			}
+			if g.prepare != nil {
+				g.prepare(s)
+			}
+			s.run(readSteps(t, page, ""))
+		})
+	}
+}
+
+// TestGuidesHaveCommands: each guide has commands, and TestGuides can read them.
+func TestGuidesHaveCommands(t *testing.T) {
+	for page := range allGuides(t) {
+		readSteps(t, page, "")
+	}
+}
+
+func allGuides(t *testing.T) map[string]guide {
+	t.Helper()
+	all := maps.Clone(guides)
+	files, _ := filepath.Glob(filepath.Join(harness.RepoRoot, "docs/guides/*.md")) // the pattern is valid
+	for _, file := range files {
+		page := "guides/" + filepath.Base(file)
+		all[page] = guides[page]
+	}
+	return all
+}
+
+// guideStep is one command of a page.
+type guideStep struct {
+	place, machine, command string
+	output                  []string
+}
+
+var promptLine = regexp.MustCompile(`^(\w*)\$ (.*)`)
+
+// readSteps returns the commands in one section of a page, or in all if section is "".
+func readSteps(t *testing.T, page, section string) (steps []guideStep) {
+	t.Helper()
+	text, err := os.ReadFile(filepath.Join(harness.RepoRoot, "docs", page))
+	if err != nil {
+		t.Fatal(err)
+	}
+	var heading, fence string
+	for i, line := range strings.Split(string(text), "\n") {
+		line = strings.TrimSpace(line)
+		place, prompt := fmt.Sprintf("docs/%s:%d", page, i+1), promptLine.FindStringSubmatch(line)
+		switch {
+		case fence == "" && strings.HasPrefix(line, "```"):
+			fence = line
+		case line == "```":
+			fence = ""
+		case fence == "" && strings.HasPrefix(line, "## "):
+			heading = line[len("## "):]
+		case fence != "```console" || section != "" && heading != section:
+		case prompt != nil:
+			steps = append(steps, guideStep{place: place, machine: cmp.Or(prompt[1], "eu"), command: prompt[2]})
+		case len(steps) == 0:
+			t.Fatalf("%s: output without a command", place)
+		case strings.HasSuffix(steps[len(steps)-1].command, `\`):
+			steps[len(steps)-1].command += "\n" + line
+		default:
+			steps[len(steps)-1].output = append(steps[len(steps)-1].output, line)
+		}
+	}
+	if len(steps) == 0 {
+		t.Fatalf("docs/%s has no commands in a console block", page)
+	}
+	return steps
+}
+
+// guideStage is what the manual takes for granted: three machines, each with the packages and an app at
+// 127.0.0.1:3000, a certificate authority, and names below example.com that lead to the machines.
+type guideStage struct {
+	t        *testing.T
+	machines map[string]*machine
+	addrs    *strings.Replacer // from the addresses in the manual to the real ones
+	token    string            // the last join token that a command has printed
+}
+
+func newGuideStage(t *testing.T) *guideStage {
+	t.Helper()
+	s := &guideStage{t: t, machines: map[string]*machine{}}
+	network, gateway, files := prepareMachines(t)
+	var replacements []string
+	var addrs []netip.Addr
+	for _, m := range guideMachines {
+		s.machines[m.name] = startMachine(t, network, m.name, files...)
+		replacements = append(replacements, m.addr, s.machines[m.name].addr)
+		addrs = append(addrs, netip.MustParseAddr(s.machines[m.name].addr))
+	}
+	s.addrs = strings.NewReplacer(replacements...)
+	ca := harness.StartCertAuthority(t, gateway, 80, 443, addrs...)
+	serverRoot, err := os.ReadFile(ca.CAFile)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, m := range s.machines {
+		m.run(fmt.Sprintf(prepareGuideMachine, ca.Directory, serverRoot, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: ca.Root.Raw}), addrs[len(addrs)-1]))
+	}
+	return s
+}
+
+// prepareGuideMachine is a script that takes the authority's directory, the root certificates of its server
+// and of what it issues, and the address for www.example.com.
+const prepareGuideMachine = `set -e
+useradd --create-home reader
+echo 'reader ALL=NOPASSWD: ALL' >/etc/sudoers.d/reader
+cp /root/*.deb /home/reader
+cd /home/reader
+sha256sum *.deb >SHA256SUMS
+mkdir -p /etc/systemd/system/edgeproxy.service.d /etc/ssl/certs
+printf '[Service]\nEnvironment=EDGEPROXY_ACME_DIRECTORY=%s EDGEPROXY_ACME_CA=/etc/ssl/acme.pem\n' >/etc/systemd/system/edgeproxy.service.d/acme.conf
+echo '%s' >/etc/ssl/acme.pem
+echo '%s' >/etc/ssl/certs/ca-certificates.crt
+echo '%s www.example.com shop.example.com' >>/etc/hosts
+setsid /root/mock-backend -id web-$(hostname) -region x -addr 127.0.0.1 -port 3000 >/dev/null 2>&1 &`
+
+// runCertbot leaves the files of certbot on eu, with its permissions.
+func (s *guideStage) runCertbot() {
+	eu, dir := s.machines["eu"], s.t.TempDir()
+	harness.NewCA(s.t).Issue(s.t, "www.example.com").Install(s.t, dir+"/site")
+	if _, err := harness.Docker("cp", dir, eu.id+":/root/issued"); err != nil {
+		s.t.Fatal(err)
+	}
+	eu.run(`set -e; mkdir -p /etc/letsencrypt/renewal-hooks/deploy; cd /etc/letsencrypt; umask 077
+mkdir -p archive/www.example.com live/www.example.com
+cp /root/issued/site.crt archive/www.example.com/fullchain1.pem
+cp /root/issued/site.key archive/www.example.com/privkey1.pem
+for name in fullchain privkey; do ln -s ../../archive/www.example.com/${name}1.pem live/www.example.com/$name.pem; done`)
+}
+
+func (s *guideStage) run(steps []guideStep) {
+	s.t.Helper()
+	for _, step := range steps {
+		s.t.Logf("%s: %s$ %s", step.place, step.machine, step.command)
+		err := s.try(step)
+		if err != nil && len(step.output) > 0 {
+			err = harness.WaitFor(time.Minute, func() error { return s.try(step) })
+		}
+		if err != nil {
+			s.t.Fatalf("%s: %v", step.place, err)
+		}
+	}
+}
+
+var (
+	joinToken  = regexp.MustCompile(`EPX\d-\S+`)
+	anyText    = regexp.MustCompile(` ?(\\\.\\\.\\\.|…) ?`) // in a quoted pattern
+	whiteSpace = regexp.MustCompile(`\s+`)
+)
+
+// try runs a command once, and compares what it prints with the page.
+func (s *guideStage) try(step guideStep) error {
+	m := s.machines[step.machine]
+	if m == nil {
+		return fmt.Errorf("there is no machine %q", step.machine)
+	}
+	command := joinToken.ReplaceAllLiteralString(s.addrs.Replace(step.command), s.token)
+	out, err := harness.Docker("exec", "--user", "reader", "--workdir", "/home/reader", m.id, "bash", "-o", "pipefail", "-c", "exec 2>&1; "+command)
+	if err != nil {
+		return fmt.Errorf("%w\n%s", err, out)
+	}
+	s.token = cmp.Or(joinToken.FindString(out), s.token)
+	for _, line := range step.output {
+		pattern := anyText.ReplaceAllString(regexp.QuoteMeta(whiteSpace.ReplaceAllString(s.addrs.Replace(line), " ")), ".*")
+		if !regexp.MustCompile(`(^| )` + pattern + `( |$)`).MatchString(whiteSpace.ReplaceAllString(out, " ")) {
+			return fmt.Errorf("the output lacks %q:\n%s", line, out)
+		}
+	}
+	return nil
+}
