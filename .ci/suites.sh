@@ -93,6 +93,7 @@ heavy_suites='
 4 overlay             220  wg
 5 properties           60  crdt
 5 fuzzing             420
+6 cluster_keys        120  gossip node/internal/replication
 6 life_cycle          330  acme node proxy tunnel
 6 guides              360  deploy cmd/edgeproxy
 '
@@ -165,7 +166,11 @@ pure_go_driver() {
 }
 
 mixed_versions() {
-	EDGEPROXY_TEST=long retest -timeout=20m '-run=^(TestReleased.*|TestExpel.*|TestNewKeyInSettings|TestForgetSeveral)$' ./cluster-tests
+	EDGEPROXY_TEST=long retest -timeout=20m '-run=^(TestReleased.*)$' ./cluster-tests
+}
+
+cluster_keys() {
+	EDGEPROXY_TEST=long,netns retest '-run=^(TestExpel.*|TestNewKeyInSettings|TestForgetSeveral)$' ./cluster-tests
 }
 
 race_in_the_mesh() {
