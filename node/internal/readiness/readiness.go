@@ -2,13 +2,14 @@
 // returns the reasons if clients should not come.
 //
 //	r := readiness.New(db, upgraded)
-//	r.Watch("us-1", p, w)
+//	r.Watch("us-1", p, w, router)
 //	go r.Announce(ctx)
 //	r.SetReady()
 package readiness
 
 import (
 	"context"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -17,6 +18,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/node/internal/datalayer"
 	"github.com/edgeproxy/edgeproxy/node/internal/pops"
 	"github.com/edgeproxy/edgeproxy/node/internal/watchdog"
+	"github.com/edgeproxy/edgeproxy/proxy/route"
 )
 
 const announceInterval = 250 * time.Millisecond // between two checks of the state
@@ -26,9 +28,12 @@ type Readiness struct {
 	db       *datalayer.Database
 	upgraded bool
 
-	self     string // set by Watch, as the next two
+	self     string // set by Watch, as the next three
 	pops     *pops.POPs
 	watchdog *watchdog.Watchdog
+	router   *route.Router
+
+	rowsSince func() time.Time // time of its first call
 
 	ready    chan struct{} // closed once traffic is served
 	stopping atomic.Bool
@@ -38,12 +43,12 @@ type Readiness struct {
 // New returns the readiness of a POP that starts. upgraded means that this process takes over from another one,
 // and continues its state.
 func New(db *datalayer.Database, upgraded bool) *Readiness {
-	return &Readiness{db: db, upgraded: upgraded, ready: make(chan struct{})}
+	return &Readiness{db: db, upgraded: upgraded, rowsSince: sync.OnceValue(time.Now), ready: make(chan struct{})}
 }
 
 // Watch sets further sources of reasons. self is the name of this POP. Call it before State, NotReady and Announce.
-func (r *Readiness) Watch(self string, p *pops.POPs, w *watchdog.Watchdog) {
-	r.self, r.pops, r.watchdog = self, p, w
+func (r *Readiness) Watch(self string, p *pops.POPs, w *watchdog.Watchdog, router *route.Router) {
+	r.self, r.pops, r.watchdog, r.router = self, p, w, router
 }
 
 // SetReady records that traffic is served. It is called once.
@@ -123,14 +128,20 @@ func (r *Readiness) faults() (reasons []string) {
 	return reasons
 }
 
-// waitingReason returns a reason while this POP waits for its first exchange with another one. A process that takes over
-// does not wait, because the one before it has done so.
+// waitingReason returns a reason while this POP waits for its first exchange with another one, or for
+// private keys. A process that takes over does not wait, because the one before it has done so.
 func (r *Readiness) waitingReason() []string {
 	m := r.db.Replication()
 	if m == nil || r.upgraded {
 		return nil
 	}
-	return m.Waiting()
+	if reasons := m.Waiting(); len(reasons) > 0 {
+		return reasons
+	}
+	if r.awaitsKeys() {
+		return []string{"waiting for the private keys of the ordered certificates"}
+	}
+	return nil
 }
 
 // Announce sends each change of the state to the other POPs, until ctx ends. It also ends the maintenance of this
