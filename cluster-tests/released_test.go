@@ -4,6 +4,9 @@ import (
 	"archive/tar"
 	"bytes"
 	"compress/gzip"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/pem"
 	"errors"
 	"io"
 	"net/http"
@@ -14,6 +17,7 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
@@ -114,6 +118,7 @@ func testReleased(t *testing.T, r release) {
 	if !isV1 {
 		for _, p := range m.POPs {
 			r.checkAccess(t, p)
+			checkReleasedCertificate(t, p)
 		}
 	}
 
@@ -187,6 +192,36 @@ func (r release) checkAccess(t *testing.T, p *harness.POP) {
 	if _, out, errs := p.Run(t, "explain", "203.0.113.8"); !strings.Contains(out+errs, "203.0.113.0/24") {
 		t.Errorf("explain does not name the rule that denies the client: %s%s", out, errs)
 	}
+}
+
+// checkReleasedCertificate checks that a POP serves the certificate in its files, without another
+// POP and without an authority. It checks nothing at a time when the certificate is not valid.
+func checkReleasedCertificate(t *testing.T, p *harness.POP) {
+	t.Helper()
+	const name = "lasting.example.com"
+	block, _ := pem.Decode([]byte(p.SQL(t, "SELECT chain FROM certs WHERE names = '"+name+"'")))
+	if block == nil {
+		t.Fatalf("%s has no certificate for %s", p.Node, name)
+	}
+	leaf, err := x509.ParseCertificate(block.Bytes)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if now := time.Now(); now.Before(leaf.NotBefore) || now.After(leaf.NotAfter) {
+		t.Logf("the certificate for %s is not valid today", name)
+		return
+	}
+	pinned := x509.NewCertPool()
+	pinned.AddCert(leaf)
+	addr := harness.FreeAddress(t)
+	p.MustRun(t, "service", "set", "lasting", "--listen", addr)
+	harness.Eventually(t, harness.WaitTimeout, func() error {
+		c, err := harness.DialTLS(addr, &tls.Config{ServerName: name, RootCAs: pinned}, nil)
+		if err == nil {
+			c.Close()
+		}
+		return err
+	})
 }
 
 // checkReleasedHistory takes back a change that the released program has recorded.

@@ -15,10 +15,13 @@ import (
 //	late   open connections go on, and new ones fail until the first is served
 //	any    open and new connections fail in any way
 //
-// The apps of tunnel run on the machines of all POPs but the first, so the connections to an app
-// end with its POP, and the first POP has none while it is cut off. "crash" and "links fail" are
-// moments: they affect only the connections that are open then. The release 716e1d9 takes clients
-// before it has loaded its ordered certificates and opened port 80, so a rollback to it is late.
+// The apps of tunnel run on the machines of all POPs but the first. So the connections to an app
+// end with its POP, and the first POP has no app while it is cut off. "crash" and "links fail" are
+// moments: they affect only the connections that are open then.
+//
+// The cells "late" are faults of the release 716e1d9, which today's program cannot make up for. It
+// takes clients before it has loaded its ordered certificates, and it neither takes port 80 over
+// nor hands it on. They go when the last release is a later one.
 const allowedFailures = `
 event                   | at     | tcp  | passthrough | ordered | files | tunnel | port80
 upgrade                 | all    | none | none        | none    | none  | none   | none
@@ -35,8 +38,11 @@ restart while cut off   | it     | down | down        | down    | down  | any   
 restart while cut off   | others | none | none        | none    | none  | none   | none
 POP added               | all    | none | none        | none    | none  | none   | none
 POP forgotten           | all    | none | none        | none    | none  | none   | none
+POP expelled            | all    | none | none        | none    | none  | none   | none
 rollback                | it     | none | none        | late    | none  | none   | late
 rollback                | others | none | none        | none    | none  | none   | none
+return from rollback    | it     | none | none        | none    | none  | none   | late
+return from rollback    | others | none | none        | none    | none  | none   | none
 `
 
 // symptom is what a client notices of a failure.

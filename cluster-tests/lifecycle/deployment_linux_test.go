@@ -26,9 +26,10 @@ const nameWithoutAddress = "nowhere.example.com"
 // pop is a POP on a machine of its own.
 type pop struct {
 	*harness.POP
-	name    string
-	machine int // its number in the network
-	clients *clientGroup
+	name     string
+	machine  int // its number in the network
+	clients  *clientGroup
+	backends []string // ids of those that only this POP reaches
 }
 
 // deployment is a mesh with all kinds of services, their apps and clients, and a certificate authority.
@@ -184,7 +185,9 @@ func (d *deployment) addAppsBeside(p *pop) {
 			d.t.Fatal(err)
 		}
 		serveApp(d.t, ln, s.name, d.fileCert.Certificate)
-		d.run("backend", "add", s.name+"-"+p.name, "--app", s.name, "--region", p.name, "--addr", ln.Addr().String(), "--pop", p.name)
+		id := s.name + "-" + p.name
+		p.backends = append(p.backends, id)
+		d.run("backend", "add", id, "--app", s.name, "--region", p.name, "--addr", ln.Addr().String(), "--pop", p.name)
 	}
 }
 
@@ -195,16 +198,11 @@ func (d *deployment) waitUntilSettled() {
 	var members []*harness.POP
 	var backends []string
 	for _, p := range d.pops {
-		members = append(members, p.POP)
+		members, backends = append(members, p.POP), append(backends, p.backends...)
 	}
 	for _, s := range services {
-		switch s.backends {
-		case ownMachine:
+		if s.backends == ownMachine {
 			backends = append(backends, s.name)
-		case besidePOPs:
-			for _, p := range d.pops[1:] {
-				backends = append(backends, s.name+"-"+p.name)
-			}
 		}
 	}
 	harness.WaitForMesh(d.t, members...)

@@ -1,6 +1,9 @@
 package lifecycle
 
 import (
+	"bytes"
+	"crypto/tls"
+	"errors"
 	"slices"
 	"strings"
 
@@ -19,6 +22,13 @@ func rollBackEach(d *deployment) {
 	released := harness.BuildCommit(d.t, harness.Releases[len(harness.Releases)-1])
 	for _, p := range d.pops {
 		replaceProgram(d, "rollback", p, released)
+	}
+}
+
+// returnFromRollback upgrades one POP after the other from the last release to today's program.
+func returnFromRollback(d *deployment) {
+	for _, p := range d.pops {
+		replaceProgram(d, "return from rollback", p, harness.Binary)
 	}
 }
 
@@ -128,4 +138,42 @@ func forgetPOP(d *deployment) {
 func popToLose(d *deployment) *pop {
 	orderer := strings.TrimSpace(d.pops[0].SQL(d.t, "SELECT pop FROM certs WHERE names = '"+orderedName+"'"))
 	return d.pops[max(1, slices.IndexFunc(d.pops, func(p *pop) bool { return p.name == orderer }))]
+}
+
+// expelPOP expels a fourth POP, which runs on and tries to join again. The event lasts until the
+// others serve an ordered certificate with a private key that it never had.
+func expelPOP(d *deployment) {
+	d.begin("POP added", d.spare[0])
+	p := d.startSparePOP()
+	d.startClientsAt(p)
+	d.end()
+	stolen, err := orderedKeyAt(d, p)
+	if err != nil {
+		d.t.Fatal(err)
+	}
+
+	d.retire(p)
+	d.begin("POP expelled", p)
+	d.run("pop", "expel", p.name, "--yes")
+	p.Stop(d.t)
+	p.Launch(d.t)
+	d.waitForAll(func(other *pop) error {
+		key, err := orderedKeyAt(d, other)
+		if err == nil && bytes.Equal(key, stolen) {
+			err = errors.New("the ordered certificate still has the key that the expelled POP has")
+		}
+		return err
+	})
+	d.waitForAll(func(other *pop) error { return other.CheckMember(p.name, "") })
+	d.end()
+}
+
+// orderedKeyAt returns the public key of the ordered certificate that a POP serves.
+func orderedKeyAt(d *deployment, p *pop) ([]byte, error) {
+	c, err := harness.DialTLS(d.addr(p, "443"), &tls.Config{ServerName: orderedName, RootCAs: d.roots()}, nil)
+	if err != nil {
+		return nil, err
+	}
+	defer c.Close()
+	return c.ConnectionState().PeerCertificates[0].RawSubjectPublicKeyInfo, nil
 }

@@ -29,7 +29,12 @@ var groups = map[string][]event{
 		{"POP added", addPOP},
 		{"POP forgotten", forgetPOP},
 		{"rollback", rollBackEach},
-		{"upgrade after the rollback", upgradeEach},
+		{"return from the rollback", returnFromRollback},
+	},
+	"expel": {
+		{"POP expelled", expelPOP},
+		{"upgrade after the expulsion", upgradeEach},
+		{"restart after the expulsion", restartEach},
 	},
 }
 

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
+	"golang.org/x/sync/errgroup"
 )
 
 // optionChange sets an option of services to a value, and then back.
@@ -95,10 +96,14 @@ func (c optionChange) set(d *deployment, value string) {
 	if err != nil {
 		d.t.Fatal(err)
 	}
-	for _, app := range harness.SortedKeys(before) {
+	var commands errgroup.Group
+	for app := range before {
 		if c.apps == nil || slices.Contains(c.apps, app) {
-			d.run("service", "set", app, arg)
+			commands.Go(func() error { return d.pops[0].RunCommand("service", "set", app, arg) })
 		}
+	}
+	if err := commands.Wait(); err != nil {
+		d.t.Fatal(err)
 	}
 	want, err := serviceOptions(d.pops[0])
 	if err != nil || maps.Equal(want, before) {
