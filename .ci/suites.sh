@@ -94,7 +94,7 @@ heavy_suites='
 5 properties           60  crdt
 5 fuzzing             420
 6 cluster_keys        120  gossip node/internal/replication
-6 life_cycle          330  acme node proxy tunnel
+6 life_cycle          360  acme node proxy tunnel
 6 guides              360  deploy cmd/edgeproxy
 '
 

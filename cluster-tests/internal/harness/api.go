@@ -20,7 +20,7 @@ import (
 // HTTPClient opens a new connection for each request, as curl does, so that none stays open.
 var HTTPClient = &http.Client{Timeout: WaitTimeout, Transport: &http.Transport{DisableKeepAlives: true}}
 
-// shortTimeoutClient is web with a short timeout, for POPs that may be paused.
+// shortTimeoutClient is HTTPClient with a short timeout, for POPs that may be paused.
 var shortTimeoutClient = &http.Client{Timeout: 5 * time.Second, Transport: HTTPClient.Transport}
 
 // HTTPResponse is the response to an HTTP request.
@@ -83,7 +83,7 @@ func (p *POP) RequestBy(client *http.Client, method, path, body string, header .
 	return HTTPResponse{resp.StatusCode, string(b)}, err
 }
 
-// MustRequest is request that ends the test on an error.
+// MustRequest is Request that ends the test on an error.
 func (p *POP) MustRequest(t testing.TB, method, path, body string, header ...string) HTTPResponse {
 	t.Helper()
 	a, err := p.Request(method, path, body, header...)
@@ -145,7 +145,7 @@ func WithAPIClient[T any](t testing.TB, p *POP, do func(context.Context, *api.Cl
 	return v
 }
 
-// GetJSON returns the API's answer to a GET. Unlike ask, it never ends the test.
+// GetJSON returns the API's answer to a GET. Unlike WithAPIClient, it never ends the test.
 func GetJSON[T any](p *POP, path string) (v T, err error) {
 	a, err := p.Request("GET", "/api/v1/"+path, "")
 	if err == nil && a.Code != http.StatusOK {
@@ -193,7 +193,7 @@ func (p *POP) WaitForEnded(t testing.TB, why string, want float64) {
 }
 
 // Metric returns the sum of the samples that have all the labels, as in
-// metric(t, "edgeproxy_rows_left_out", `table="backends"`). The test ends if
+// Metric(t, "edgeproxy_rows_left_out", `table="backends"`). The test ends if
 // there is none.
 func (p *POP) Metric(t testing.TB, name string, labels ...string) float64 {
 	t.Helper()

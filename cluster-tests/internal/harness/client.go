@@ -67,7 +67,7 @@ func (p *POP) Dial(first []byte) (*net.TCPConn, error) {
 	return tcp, nil
 }
 
-// Connect is dial that ends the test on an error. The connection is closed when the test ends.
+// Connect is Dial that ends the test on an error. The connection is closed when the test ends.
 func (p *POP) Connect(t testing.TB, first []byte) *net.TCPConn {
 	t.Helper()
 	c, err := p.Dial(first)
@@ -108,7 +108,7 @@ func (p *POP) DialBackendWith(first []byte) (*ClientConn, error) {
 	return v, nil
 }
 
-// ConnectToBackend is call that ends the test on an error. The connection is closed when the test ends.
+// ConnectToBackend is DialBackend that ends the test on an error. The connection is closed when the test ends.
 func (p *POP) ConnectToBackend(t testing.TB, from string) *ClientConn {
 	t.Helper()
 	v, err := p.DialBackend(from)

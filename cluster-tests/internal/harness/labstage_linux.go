@@ -77,7 +77,7 @@ func (c *Containers) Raise(n int) *Mesh {
 	return c.mesh
 }
 
-// find returns a pop that stands for the container of a region's POP.
+// find returns a POP that stands for the container of a region's POP.
 func (c *Containers) find(region string, addr netip.Addr) (*POP, error) {
 	id, err := c.lab.container("pop-" + region)
 	if err != nil {

@@ -108,7 +108,7 @@ func WaitForMesh(t testing.TB, pops ...*POP) {
 // TablesQuery selects backends and their options, which must be equal on all POPs.
 const TablesQuery = "SELECT 'backend', * FROM backends ORDER BY id;\nSELECT 'options', * FROM backend_options ORDER BY id" // one query per line, see sqliteCLI
 
-// Query runs sqlite3 on the POP's database, as sql does. It returns an error
+// Query runs sqlite3 on the POP's database, as SQL does. It returns an error
 // instead of ending the test.
 func (p *POP) Query(statements string) (string, error) {
 	out, err := RunSQLite(nil, "-cmd", BusyTimeout, p.DB, statements)
@@ -118,7 +118,7 @@ func (p *POP) Query(statements string) (string, error) {
 	return string(out), err
 }
 
-// Write is query without the output.
+// Write is Query without the output.
 func (p *POP) Write(statements string) error {
 	_, err := p.Query(statements)
 	return err

@@ -2,6 +2,7 @@
 
 package harness
 
+// RaceDetector is false in this build. See race.go.
 const RaceDetector = false
 
 // More tests run than there are CPUs, because they wait more than they compute.

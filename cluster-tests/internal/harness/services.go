@@ -36,7 +36,7 @@ func EachRelay(t *testing.T, test func(t *testing.T, relay string)) {
 	}
 }
 
-// ClientsOf returns a pop whose clients connect to addr, such as the address of
+// ClientsOf returns a POP whose clients connect to addr, such as the address of
 // a service. It has nothing else.
 func ClientsOf(addr string) *POP { return &POP{PopFile: api.PopFile{Listen: addr}} }
 

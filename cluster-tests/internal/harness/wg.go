@@ -68,7 +68,7 @@ func (p *POP) MustRun(t testing.TB, args ...string) string {
 }
 
 // Peer returns the peer with this name. A POP that changes its key is there
-// twice; then peer returns the entry with the latest handshake.
+// twice; then Peer returns the entry with the latest handshake.
 func (s WGStatus) Peer(name string) (found WGPeer, err error) {
 	err = fmt.Errorf("no peer %s in %q", name, s.Names(""))
 	for _, p := range s.Peers {

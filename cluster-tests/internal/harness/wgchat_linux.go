@@ -25,7 +25,7 @@ type echoResult struct {
 	err     error         // error that ended it
 }
 
-// StartEchoTraffic starts a chat, which runs until stop is called or the test ends.
+// StartEchoTraffic starts a chat, which runs until Stop is called or the test ends.
 func StartEchoTraffic(t testing.TB, visits []*ClientConn) *EchoTraffic {
 	ctx, end := context.WithCancel(context.Background())
 	c := &EchoTraffic{end: end, results: make([]echoResult, len(visits))}

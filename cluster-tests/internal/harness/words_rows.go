@@ -150,7 +150,7 @@ func (s *Stage) checkNoLoss([]string) error {
 		}
 		for i, fault := range s.Recorder.Check(rows) {
 			if i == 5 {
-				all = append(all, errors.New("..."))
+				all = append(all, errors.New("and more"))
 				break
 			}
 			all = append(all, fmt.Errorf("%s: %s", p.Node, fault))
