@@ -95,7 +95,7 @@ heavy_suites='
 5 fuzzing             420
 6 cluster_keys        120  gossip node/internal/replication
 6 life_cycle          360  acme node proxy tunnel
-6 guides              360  deploy cmd/edgeproxy
+7 guides              360  deploy cmd/edgeproxy
 '
 
 # time_limit is the number of seconds in which a run should end.
@@ -107,6 +107,8 @@ run_heavy() {
 }
 
 all_suites() { awk 'NF { print $2 }' <<<"$heavy_suites"; }
+
+slice_count() { awk 'NF { last = $1 } END { print last + 1 }' <<<"$heavy_suites"; }
 
 # suites_of_slice SLICE
 suites_of_slice() { awk -v slice="$1" 'NF && $1 == slice { print $2 }' <<<"$heavy_suites"; }
