@@ -7,9 +7,8 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"sync"
 	"time"
-
-	"github.com/libp2p/go-yamux/v5"
 )
 
 // A connection starts with a request: the length of the backend's ID in 2 bytes, and the ID. The
@@ -18,140 +17,136 @@ import (
 const (
 	answerConnected = iota
 	answerFailed
-	answerTakenOver // another process serves this POP now: open a new tunnel to reach it
+	answerTakenOver // another process serves this POP now: open a new link to reach it
 )
 
 const maxText = 1024 // bytes of an ID or an error message
 
-// errTakenOver means that the peer accepts no new connections through this tunnel.
+const (
+	maxFirst    = 64 << 10 // bytes that DialEarly sends with the request
+	maxAttempts = 3        // links that one Dial tries
+)
+
+// errTakenOver means that the link takes no new connections.
 var errTakenOver = errors.New("another process of that POP has taken over")
 
-// peerSession holds the current tunnel to another POP.
-type peerSession struct {
-	// lockSlot guards session, also while a tunnel is opened, so that other clients wait for it. It is a
-	// channel of size 1 instead of a mutex, because clients stop waiting when their context ends.
-	lockSlot chan struct{}
-	session  *yamux.Session // nil if there is none
-}
+// refusedError is the answer of a peer that has not connected to the backend.
+type refusedError string
 
-// lock locks the session. It returns an error if ctx ends first.
-func (p *peerSession) lock(ctx context.Context) error {
-	select {
-	case p.lockSlot <- struct{}{}:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-}
+func (e refusedError) Error() string { return string(e) }
 
-func (p *peerSession) unlock() { <-p.lockSlot }
+// unansweredError means that early data may have reached the backend.
+type unansweredError struct{ error }
+
+func (unansweredError) MaybeDelivered() {}
 
 // Dial connects to a backend through a peer. It returns when the backend has accepted the
 // connection. The connection has the methods CloseWrite and SetLinger of a *net.TCPConn. If the
-// tunnel has ended, or another process has taken over at the peer, Dial tries once more with a new
-// tunnel.
+// link ends or is silent, or another process has taken over at the peer, Dial tries a new link.
 func (t *Tunnels) Dial(ctx context.Context, peer, backend string) (net.Conn, error) {
-	for attempt := 0; ; attempt++ {
-		s, err := t.openSession(ctx, peer)
+	return t.DialEarly(ctx, peer, backend, nil, nil)
+}
+
+// DialEarly is Dial, but sends data without waiting for the peer's answer, which saves a round trip.
+//
+// first, at most 64 KB, must be safe to repeat: it may reach the backend more than once, and also if
+// DialEarly fails.
+//
+// more may be nil. It runs while DialEarly waits, writes at most 32 KB that must not be repeated, and
+// returns when its context ends. If the peer refuses them, more may be called again and must then
+// write them again. If the peer does not answer, DialEarly waits a little beyond the deadline of
+// ctx, and then returns an error with the method MaybeDelivered().
+func (t *Tunnels) DialEarly(ctx context.Context, peer, backend string, first []byte, more func(context.Context, io.Writer)) (net.Conn, error) {
+	if len(first) > maxFirst {
+		return nil, fmt.Errorf("%d bytes of early data, at most %d are allowed", len(first), maxFirst)
+	}
+	if t.memory.isFull() {
+		return nil, errMemory
+	}
+	request := append(appendText(nil, backend), first...)
+	for attempt := 1; ; attempt++ {
+		l, err := t.awaitLink(ctx, peer)
 		if err != nil {
 			return nil, fmt.Errorf("reach POP %s: %w", peer, err)
 		}
-		c, err := t.connect(ctx, s, backend)
+		c, err := l.connect(ctx, request, more)
 		if err == nil {
 			t.opened.Add(1)
+			t.bytesOut.Add(uint64(len(first)))
 			return c, nil
 		}
-		if takenOver := errors.Is(err, errTakenOver); !takenOver && !s.IsClosed() || attempt == 1 {
+		if linkFailed := err == errTakenOver || err == errSilent || errors.Is(err, errLinkEnded); !linkFailed || attempt == maxAttempts {
 			return nil, fmt.Errorf("through POP %s: %w", peer, err)
 		}
-		t.dropSession(ctx, peer, s)
 	}
 }
 
-// openSession returns the tunnel to a peer. It opens a new one if there is none, or if the current
-// one is closed or full.
-func (t *Tunnels) openSession(ctx context.Context, peer string) (*yamux.Session, error) {
-	t.mu.Lock()
-	entry := t.peers[peer]
-	if entry == nil {
-		entry = &peerSession{lockSlot: make(chan struct{}, 1)}
-		t.peers[peer] = entry
-	}
-	t.mu.Unlock()
-	if err := entry.lock(ctx); err != nil {
-		return nil, err
-	}
-	defer entry.unlock()
-	if entry.session != nil && !entry.session.IsClosed() {
-		if entry.session.NumStreams() < maxStreams {
-			return entry.session, nil
-		}
-		go closeWhenIdle(entry.session)
-	}
-	conn, err := t.cfg.Open(ctx, peer)
+// connect asks the peer to connect to a backend, and waits for the answer.
+func (l *link) connect(ctx context.Context, request []byte, more func(context.Context, io.Writer)) (*clientConn, error) {
+	s, err := l.open(ctx, request)
 	if err != nil {
 		return nil, err
 	}
-	s, err := t.startSession(peer, conn, true)
-	if err != nil {
-		return nil, err
-	}
-	go refuseStreams(s)
-	entry.session = s
-	return s, nil
-}
+	c := &clientConn{stream: s, chunked: true}
+	stopEarlyData := c.startEarlyData(ctx, more)
+	stopTimer := context.AfterFunc(ctx, func() { s.giveUp(ctx.Err()) })
+	err = readAnswer(s)
+	expired := !stopTimer()
+	stopEarlyData()
 
-// dropSession makes the next Dial open a new tunnel to the peer. Open connections continue in the
-// old tunnel s, which is closed after the last of them. It does nothing if ctx ends while another
-// client opens a tunnel.
-func (t *Tunnels) dropSession(ctx context.Context, peer string, s *yamux.Session) {
-	t.mu.Lock()
-	entry := t.peers[peer]
-	t.mu.Unlock()
-	if entry.lock(ctx) != nil {
-		return
+	l.mu.Lock()
+	s.answered = true
+	sentOnce := s.onlyOnce
+	l.draining = l.draining || err == errTakenOver
+	l.mu.Unlock()
+	if err == nil && expired && !sentOnce {
+		err = ctx.Err() // giveUp may have aborted the stream
 	}
-	defer entry.unlock()
-	if entry.session == s {
-		entry.session = nil
-		go closeWhenIdle(s)
-	}
-}
-
-// closeWhenIdle waits until a tunnel has no connections, and closes it.
-func closeWhenIdle(s *yamux.Session) {
-	ticker := time.NewTicker(time.Second)
-	defer ticker.Stop()
-	for s.NumStreams() > 0 {
-		select {
-		case <-ticker.C:
-		case <-s.CloseChan():
-			return
-		}
-	}
-	_ = s.Close()
-}
-
-// connect asks the peer to connect to a backend, and waits for the answer. It returns
-// errTakenOver if another process serves that POP now.
-func (t *Tunnels) connect(ctx context.Context, s *yamux.Session, backend string) (*clientConn, error) {
-	stream, err := s.OpenStream(ctx)
-	if err != nil {
-		return nil, err
-	}
-	stopTimer := context.AfterFunc(ctx, func() { _ = stream.SetDeadline(pastDeadline) })
-	_, err = stream.Write(appendText(nil, backend))
 	if err == nil {
-		err = readAnswer(stream)
+		return c, nil
 	}
-	if !stopTimer() && err == nil {
-		err = ctx.Err()
+	s.close()
+	if _, refused := err.(refusedError); sentOnce && !refused && err != errTakenOver {
+		return nil, unansweredError{err}
 	}
-	if err != nil {
-		go func() { _ = stream.Reset() }() // in the background, because it blocks if the tunnel does not send
-		return nil, err
+	return nil, err
+}
+
+// giveUp aborts a stream whose Dial has not returned. If it has early data, it first waits for an
+// answer that may be on its way: the peer's timeout for the backend ends just after the caller's, and
+// only its refusal lets the client go on to another backend.
+func (s *stream) giveUp(why error) {
+	s.link.mu.Lock()
+	defer s.link.mu.Unlock()
+	switch {
+	case s.answered:
+	case s.onlyOnce && why == context.DeadlineExceeded:
+		time.AfterFunc(s.link.activity.patience(), func() { s.giveUp(errSilent) })
+	default:
+		s.abortLocked(why)
 	}
-	return &clientConn{Stream: stream, tunnels: t, chunked: true}, nil
+}
+
+// startEarlyData runs more, if it is not nil. stop returns when it has ended.
+func (c *clientConn) startEarlyData(ctx context.Context, more func(context.Context, io.Writer)) (stop func()) {
+	if more == nil {
+		return func() {}
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	var running sync.WaitGroup
+	running.Go(func() { more(ctx, earlyWriter{c}) })
+	return func() { cancel(); running.Wait() }
+}
+
+// earlyWriter writes data that must not be repeated.
+type earlyWriter struct{ conn *clientConn }
+
+func (w earlyWriter) Write(b []byte) (int, error) {
+	s := w.conn.stream
+	s.link.mu.Lock()
+	s.onlyOnce = s.onlyOnce || len(b) > 0 && !s.broken
+	s.link.mu.Unlock()
+	return w.conn.Write(b)
 }
 
 // appendText appends a text with its length in front. It cuts texts that are longer than maxText.
@@ -191,7 +186,7 @@ func readAnswer(r io.Reader) error {
 	if answer[0] == answerTakenOver {
 		return errTakenOver
 	}
-	return errors.New(text)
+	return refusedError(text)
 }
 
 // pastDeadline is a deadline in the past. It ends all calls that wait.

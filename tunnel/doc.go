@@ -1,12 +1,16 @@
 // Package tunnel connects clients of one POP to backends that only another POP can reach, such
 // as an app at 127.0.0.1 on the other POP's machine.
 //
-//	t := tunnel.New(tunnel.Config{Open: openTunnel, Backend: localBackend}, log)
+//	t := tunnel.New(tunnel.Config{Open: openConn, Backend: localBackend}, log)
 //	conn, err := t.Dial(ctx, "us-1", "web-us")   // on the POP that has the client
-//	t.Serve(peer, conn)                          // on the POP that reaches the backend
+//	t.Serve(peer, conn)                          // on the POP that another has dialled
 //
-// All connections from one POP through another share one encrypted connection, the tunnel. It is
-// opened for the first client. yamux divides it into a stream for each client.
+// Two POPs share a link, with a stream for each client. A link works in both directions, whichever
+// POP has dialled it. It begins as one encrypted connection. If large transfers have to wait, they
+// move to further connections, which close again. Streams take turns, and small writes come first.
+//
+// A link that does not answer gets no new streams and is dialled anew. All links together hold at
+// most 1 GB, whatever the peers send.
 //
 // A peer asks for a backend by its ID, never by an address. So it reaches only backends that
 // Config.Backend returns.

@@ -83,15 +83,14 @@ func (c pausedConn) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// TestOutage checks that connections survive if no packet passes between the POPs for longer than
-// the keepalive interval. A TCP connection without a tunnel survives that too.
+// TestOutage checks that connections survive if no packet passes between the POPs for so long
+// that the link counts as silent. A TCP connection without a tunnel survives that too.
 func TestOutage(t *testing.T) {
 	t.Parallel()
 	local, remote := pair(t, map[string]netip.AddrPort{
 		"echo": listen(t, echo),
 		"sink": listen(t, func(c *net.TCPConn) { _, _ = io.Copy(io.Discard, c) }),
 	})
-	local.keepAlive, remote.keepAlive = time.Second, time.Second
 	var until atomic.Int64
 	addr := listen(t, func(c *net.TCPConn) { remote.Serve("local", pausedConn{c, &until}) })
 	local.cfg.Open = openTo(addr)
@@ -104,7 +103,7 @@ func TestOutage(t *testing.T) {
 			}
 		}()
 	}
-	until.Store(time.Now().Add(1100 * time.Millisecond).UnixNano())
+	until.Store(time.Now().Add(2 * time.Second).UnixNano())
 	_, _ = io.WriteString(idle, "still here")
 	_ = idle.CloseWrite()
 	if got, err := io.ReadAll(idle); string(got) != "still here" || err != nil {
@@ -118,14 +117,10 @@ func TestCloseFullTunnel(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		conn, peer := net.Pipe()
 		local := New(Config{Open: func(context.Context, string) (net.Conn, error) { return conn, nil }}, zerolog.Nop())
-		s, err := local.openSession(t.Context(), "remote")
-		if err != nil {
-			t.Fatal(err)
-		}
-		for err == nil { // until the queue of yamux is full
-			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-			_, err = s.OpenStream(ctx)
-			cancel()
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		if _, err := local.Dial(ctx, "remote", "x"); err == nil {
+			t.Fatal("a peer that reads nothing has answered")
 		}
 		time.AfterFunc(flushTimeout-time.Second, func() { _, _ = peer.Read(make([]byte, 100)) })
 		start := time.Now()
@@ -134,25 +129,4 @@ func TestCloseFullTunnel(t *testing.T) {
 			t.Errorf("Close took %s, want at most %s", took, flushTimeout)
 		}
 	})
-}
-
-// TestWindowMemory checks that the limit for all connections holds, and that a connection that both
-// sides have ended releases its memory and reserves none, even if the rest of its data is read
-// later.
-func TestWindowMemory(t *testing.T) {
-	var total windowMemory
-	w, _ := total.newStream()
-	for _, size := range []int{256 << 10, 1 << 20, maxWindowMemory} {
-		if err := w.ReserveMemory(size, 0); (err != nil) != (size == maxWindowMemory) {
-			t.Errorf("%d bytes: %v", size, err)
-		}
-	}
-	if n := total.reserved.Load(); n != 1<<20 {
-		t.Errorf("%d bytes are reserved beyond the first window, want 1 MB", n)
-	}
-	w.Done()
-	_ = w.ReserveMemory(1<<20, 0)
-	if n := total.reserved.Load(); n != 0 {
-		t.Errorf("%d bytes stay reserved", n)
-	}
 }

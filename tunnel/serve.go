@@ -3,41 +3,26 @@ package tunnel
 import (
 	"errors"
 	"net"
-	"os"
 	"sync"
 	"syscall"
 	"time"
 
+	pool "github.com/libp2p/go-buffer-pool"
 	"golang.org/x/sys/unix"
 )
 
-const requestTimeout = 5 * time.Second // until the ID of the backend has arrived
+const (
+	requestTimeout  = 5 * time.Second // until the ID of the backend has arrived
+	lastDataTimeout = 3 * time.Second // for a backend to read the rest from a client that has gone
+)
 
-// Serve serves a tunnel that a peer has opened: it connects the peer's clients to backends of this
-// POP. It takes ownership of conn, and returns when the tunnel has ended.
-func (t *Tunnels) Serve(peer string, conn net.Conn) {
-	s, err := t.startSession(peer, conn, false)
-	if err != nil {
-		t.log.Warn().Err(err).Str("peer", peer).Msg("tunnel not served")
-		return
-	}
-	t.log.Debug().Str("peer", peer).Msg("tunnel opened by a peer")
-	for {
-		stream, err := s.AcceptStream()
-		if err != nil {
-			return
-		}
-		go t.serveClient(peer, &clientConn{Stream: stream, tunnels: t})
-	}
-}
-
-// serveClient connects one client to its backend, and copies data until the connection ends.
-func (t *Tunnels) serveClient(peer string, c *clientConn) {
-	t.active.Add(1) // before connectBackend checks t.retired, so that the process does not exit meanwhile
+// serveClient connects one client to its backend, and copies data until the connection ends. The
+// caller has added it to t.active.
+func (t *Tunnels) serveClient(c *clientConn) {
 	defer t.active.Add(-1)
 	backend, err := t.connectBackend(c)
 	if err != nil {
-		t.log.Debug().Err(err).Str("peer", peer).Msg("connection of a peer refused")
+		t.log.Debug().Err(err).Str("peer", c.link.peer.name).Msg("connection of a peer refused")
 		_ = c.Close()
 		return
 	}
@@ -48,16 +33,13 @@ func (t *Tunnels) serveClient(peer string, c *clientConn) {
 // connectBackend reads the request of a client, connects to the backend and sends the answer. If it
 // cannot connect, the answer has the reason.
 func (t *Tunnels) connectBackend(c *clientConn) (*net.TCPConn, error) {
-	_ = c.SetDeadline(time.Now().Add(requestTimeout))
+	_ = c.SetReadDeadline(time.Now().Add(requestTimeout))
 	id, err := readText(c)
 	if err != nil {
 		return nil, err
 	}
-	_ = c.SetDeadline(time.Time{})
-	t.mu.Lock()
-	retired := t.retired
-	t.mu.Unlock()
-	if retired {
+	_ = c.SetReadDeadline(time.Time{})
+	if !t.isServing(c.link) {
 		_, _ = c.Write(appendText([]byte{answerTakenOver}, ""))
 		return nil, errTakenOver
 	}
@@ -78,12 +60,26 @@ func (t *Tunnels) connectBackend(c *clientConn) (*net.TCPConn, error) {
 	return conn.(*net.TCPConn), nil
 }
 
+// isServing reports whether new streams of a link are connected to backends.
+func (t *Tunnels) isServing(l *link) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return !t.retired && !l.closing
+}
+
 // relay copies data in both directions until both sides have ended. If one side resets its
 // connection, relay resets the other one. It closes both connections.
 func relay(c *clientConn, backend *net.TCPConn) {
+	c.afterBreak(func() { // both copies may wait for the backend and not notice
+		if !c.resetOnClose.Load() {
+			_ = backend.SetDeadline(time.Now().Add(lastDataTimeout))
+		}
+	})
 	var copies sync.WaitGroup
 	copies.Go(func() { resetOnError(c, backend, copyToBackend(c, backend)) })
-	copies.Go(func() { resetOnError(c, backend, copyToPeer(backend, c)) })
+	resetOnError(c, backend, copyToPeer(backend, c))
 	copies.Wait()
 	_ = backend.Close()
 	_ = c.Close()
@@ -95,7 +91,7 @@ func resetOnError(c *clientConn, backend *net.TCPConn, err error) {
 	if err == nil {
 		return
 	}
-	_ = c.SetLinger(0) // before the deadlines: copyToPeer checks it after it has set its own
+	_ = c.SetLinger(0) // before the deadlines, so that relay does not replace them
 	_ = c.SetDeadline(pastDeadline)
 	_ = backend.SetLinger(0)
 	_ = backend.SetDeadline(pastDeadline)
@@ -139,11 +135,6 @@ func isBackendReset(fd int, c *clientConn) bool {
 	return err == nil && fds[0].Revents&(unix.POLLHUP|unix.POLLERR) == unix.POLLHUP && !c.clientEnded.Load()
 }
 
-// clientCheckInterval is the time between two checks by copyToPeer whether the client's connection
-// still exists. copyToBackend does not notice a reset while the backend reads no data, or after the
-// client has closed its writing side.
-const clientCheckInterval = 5 * time.Second
-
 // copyToPeer copies data from the backend to the client. When the backend has closed its writing
 // side, it closes the writing side to the client and returns nil. If the backend has reset its
 // connection, it tells the peer so and returns an error. It holds no buffer while it waits.
@@ -152,30 +143,28 @@ func copyToPeer(backend *net.TCPConn, c *clientConn) error {
 	if err != nil {
 		return err
 	}
-	_ = backend.SetReadDeadline(time.Now().Add(clientCheckInterval))
 	for {
+		room, err := c.awaitRoom()
+		if err != nil {
+			return err
+		}
 		var n int
 		var readErr, writeErr error
-		err := raw.Read(func(fd uintptr) bool {
-			buf := buffers.Get().(*[]byte)
-			defer buffers.Put(buf)
-			if n, readErr = syscall.Read(int(fd), (*buf)[chunkHeader:]); readErr == syscall.EAGAIN {
+		err = raw.Read(func(fd uintptr) bool {
+			buf := pool.Get(max(room, chunkHeader+1))
+			defer pool.Put(buf)
+			if n, readErr = syscall.Read(int(fd), buf[chunkHeader:]); readErr == syscall.EAGAIN {
 				return false // Read waits for data and then calls this function again
 			}
 			if n == 0 && readErr == nil && isBackendReset(int(fd), c) {
 				readErr = syscall.ECONNRESET
 			}
 			if n > 0 {
-				writeErr = c.writeChunk((*buf)[:chunkHeader+n])
+				writeErr = c.writeChunk(buf[:chunkHeader+n])
 			}
 			return true
 		})
 		switch {
-		case errors.Is(err, os.ErrDeadlineExceeded) && !c.isBroken():
-			_ = backend.SetReadDeadline(time.Now().Add(clientCheckInterval))
-			if c.resetOnClose.Load() {
-				return err // resetOnError has set its deadline just before the line above, which has replaced it
-			}
 		case err != nil:
 			return err
 		case readErr == syscall.EINTR:

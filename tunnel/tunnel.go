@@ -3,21 +3,20 @@ package tunnel
 import (
 	"context"
 	"errors"
-	"io"
 	"net"
 	"net/netip"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"github.com/libp2p/go-yamux/v5"
 	"github.com/rs/zerolog"
 )
 
 // Config has the functions that connect to peers and find backends. They must be safe for
 // concurrent use.
 type Config struct {
-	// Open opens an encrypted connection to a peer. The peer must call Serve with its end.
+	// Open opens an encrypted connection to a peer. The peer must call Serve with its end. A link
+	// may have several.
 	Open func(ctx context.Context, peer string) (net.Conn, error)
 	// Backend returns the address of a backend and the timeout to connect to it. It returns an
 	// error if peers may not reach a backend with this ID through this POP.
@@ -33,30 +32,34 @@ type Stats struct {
 // Tunnels opens connections through other POPs, and serves connections for them. Its methods are
 // safe for concurrent use.
 type Tunnels struct {
-	cfg       Config
-	log       zerolog.Logger
-	keepAlive time.Duration // between two keep-alive pings to a peer; the answer may take three times as long
+	cfg             Config
+	log, sampledLog zerolog.Logger
 
 	opened, served, bytesIn, bytesOut atomic.Uint64
 	active                            atomic.Int64 // connections that are served for peers now
 
-	windows windowMemory
+	memory memory
 
-	mu       sync.Mutex
-	peers    map[string]*peerSession
-	retired  bool                      // set by Retire
-	sessions map[*yamux.Session]string // all open tunnels, with the name of the peer
+	mu       sync.Mutex // is locked before the mutex of a link
+	peers    map[string]*peer
+	keptOpen []string // set by KeepOpen
+	retired  bool     // set by Retire
 }
-
-// keepAliveInterval lets a busy tunnel survive 15 s without any packet. A dead peer is noticed
-// within 40 s.
-const keepAliveInterval = 10 * time.Second
 
 // New returns Tunnels without connections. It opens nothing.
 func New(cfg Config, log zerolog.Logger) *Tunnels {
+	if cfg.Open == nil {
+		cfg.Open = func(context.Context, string) (net.Conn, error) { return nil, errors.New("this POP dials no links") }
+	}
+	if cfg.Backend == nil {
+		cfg.Backend = func(string) (netip.AddrPort, time.Duration, error) {
+			return netip.AddrPort{}, 0, errors.New("this POP serves no backends")
+		}
+	}
+	log = log.With().Str("component", "tunnel").Logger()
 	return &Tunnels{
-		cfg: cfg, log: log.With().Str("component", "tunnel").Logger(), keepAlive: keepAliveInterval,
-		peers: map[string]*peerSession{}, sessions: map[*yamux.Session]string{},
+		cfg: cfg, log: log, sampledLog: log.Sample(&zerolog.BurstSampler{Burst: 1, Period: time.Minute}),
+		memory: memory{limit: maxMemory}, peers: map[string]*peer{},
 	}
 }
 
@@ -68,103 +71,36 @@ func (t *Tunnels) Stats() Stats {
 // Active returns the number of connections that are served for peers now.
 func (t *Tunnels) Active() int64 { return t.active.Load() }
 
-// Retire refuses new connections of peers, because another process takes over. The peers then open
-// a new tunnel, which reaches that process. Open connections continue.
+// Retire refuses new connections of peers, because another process takes over. The peers then use
+// a new link, which reaches that process. Open connections continue.
 func (t *Tunnels) Retire() {
 	t.mu.Lock()
-	defer t.mu.Unlock()
 	t.retired = true
+	t.mu.Unlock()
+	for _, l := range t.allLinks() {
+		l.announceRetirement()
+	}
 }
 
-// Close closes all tunnels and their connections. Data that was written before still arrives, unless
-// a peer takes too long to receive it: see flush.
-func (t *Tunnels) Close() { t.closeIf(func(string) bool { return true }) }
+// Close closes all links and their connections. What a connection has written before it was closed
+// still arrives, unless the peer needs more than 5 s to receive it.
+func (t *Tunnels) Close() {
+	t.Keep(func(string) bool { return false })
+}
 
-// Keep closes the tunnels with all peers for which known returns false: they are no longer in the
+// Keep closes the links with all peers for which known returns false: they are no longer in the
 // mesh.
 func (t *Tunnels) Keep(known func(peer string) bool) {
-	t.closeIf(func(peer string) bool { return !known(peer) })
-}
-
-func (t *Tunnels) closeIf(match func(peer string) bool) {
-	t.mu.Lock()
 	var closing sync.WaitGroup
-	for s, peer := range t.sessions {
-		if match(peer) {
-			closing.Go(func() {
-				flush(s)
-				_ = s.Close() // also ends the stream of flush
-			})
-		}
-	}
-	t.mu.Unlock()
-	closing.Wait()
-}
-
-const flushTimeout = 5 * time.Second
-
-// flush waits until the peer has received all data that was written, but not longer than
-// flushTimeout. It asks for a backend without an ID, which the peer refuses. When that answer
-// arrives, the peer has received everything that was sent before.
-//
-// The caller must close the session. flush does not reset its stream, because that blocks if the
-// tunnel does not send.
-func flush(s *yamux.Session) {
-	deadline := time.Now().Add(flushTimeout)
-	ctx, cancel := context.WithDeadline(context.Background(), deadline)
-	defer cancel()
-	stream, err := s.OpenStream(ctx)
-	if err != nil {
-		return
-	}
-	_ = stream.SetDeadline(deadline)
-	if _, err := stream.Write(appendText(nil, "")); err == nil {
-		_, _ = stream.Read(make([]byte, 1))
-	}
-}
-
-// refuseStreams resets all streams that the peer opens in a tunnel of ours. Only flush opens such
-// streams. It returns when the tunnel is closed.
-func refuseStreams(s *yamux.Session) {
-	for {
-		stream, err := s.AcceptStream()
-		if err != nil {
-			return
-		}
-		_ = stream.Reset()
-	}
-}
-
-// startSession starts yamux on a connection with a peer. client is true on the side that has opened
-// the connection. If startSession fails it closes the connection.
-func (t *Tunnels) startSession(peer string, conn net.Conn, client bool) (*yamux.Session, error) {
-	cfg := yamux.DefaultConfig()
-	cfg.LogOutput = io.Discard
-	cfg.KeepAliveInterval, cfg.ConnectionWriteTimeout = t.keepAlive, 3*t.keepAlive
-	cfg.MaxIncomingStreams = maxStreams
-	cfg.MaxStreamWindowSize = maxWindow
-	cfg.WriteCoalesceDelay = 0
-	start := yamux.Server
-	if client {
-		start = yamux.Client
-	}
-	s, err := start(conn, cfg, t.windows.newStream)
-	if err != nil {
-		return nil, errors.Join(err, conn.Close())
-	}
+	defer closing.Wait()
 	t.mu.Lock()
-	t.sessions[s] = peer
-	t.mu.Unlock()
-	go func() {
-		<-s.CloseChan()
-		t.mu.Lock()
-		delete(t.sessions, s)
-		t.mu.Unlock()
-	}()
-	return s, nil
+	defer t.mu.Unlock()
+	for name, p := range t.peers {
+		if !known(name) {
+			delete(t.peers, name)
+			for _, l := range p.links {
+				closing.Go(l.close)
+			}
+		}
+	}
 }
-
-const (
-	maxStreams = 1 << 14 // connections in one tunnel
-	maxWindow  = 4 << 20 // bytes: receive window of one connection
-)

@@ -125,13 +125,13 @@ func TestPause(t *testing.T) {
 	t.Parallel()
 	local, _ := pair(t, map[string]netip.AddrPort{"pauses": listen(t, func(c *net.TCPConn) {
 		for range 3 {
-			_, _ = c.Write(make([]byte, 10*smallRead))
-			time.Sleep(3 * maxPause)
+			_, _ = c.Write(make([]byte, 5000))
+			time.Sleep(100 * time.Millisecond)
 		}
 		_ = c.Close()
 	})})
 	var got bytes.Buffer
-	if n, err := dial(t, local, "pauses").WriteTo(&got); err != nil || n != 30*smallRead || got.Len() != 30*smallRead {
+	if n, err := dial(t, local, "pauses").WriteTo(&got); err != nil || n != 15000 || got.Len() != 15000 {
 		t.Errorf("%d bytes, %v", n, err)
 	}
 }

@@ -1,0 +1,33 @@
+// Package sockopt sets options of the TCP socket below a connection that many clients share. Its
+// functions do nothing if there is no such socket, or on other systems than Linux.
+package sockopt
+
+import (
+	"net"
+	"syscall"
+)
+
+// PreferBBR chooses the congestion control BBR, which does not take a lost packet for a full line.
+// It reports whether the kernel has accepted that.
+func PreferBBR(conn net.Conn) (ok bool) {
+	control(conn, func(fd int) { ok = setBBR(fd) == nil })
+	return ok
+}
+
+// LimitUnsent limits the bytes that the socket takes although it cannot send them yet. No later
+// write can pass them.
+func LimitUnsent(conn net.Conn, bytes int) {
+	control(conn, func(fd int) { _ = setUnsentLimit(fd, bytes) })
+}
+
+// control calls fn with the descriptor of conn, or of the connection below its TLS.
+func control(conn net.Conn, fn func(fd int)) {
+	switch c := conn.(type) {
+	case interface{ NetConn() net.Conn }:
+		control(c.NetConn(), fn)
+	case syscall.Conn:
+		if raw, err := c.SyscallConn(); err == nil {
+			_ = raw.Control(func(fd uintptr) { fn(int(fd)) })
+		}
+	}
+}

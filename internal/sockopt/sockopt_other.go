@@ -1,0 +1,8 @@
+//go:build !linux
+
+package sockopt
+
+import "errors"
+
+func setBBR(int) error              { return errors.ErrUnsupported }
+func setUnsentLimit(int, int) error { return errors.ErrUnsupported }
