@@ -18,11 +18,11 @@ import (
 )
 
 // Tag returns the tag with this POP's WireGuard key and port, or "" if the overlay is off.
-// Other POPs need it until they have this POP's row: if record streams go through the
-// overlay, the row itself arrives through it.
+// The port is "none" behind NAT. Other POPs need the tag until they have this POP's row: if record
+// streams go through the overlay, the row itself arrives through it.
 func (o *Overlay) Tag() string {
 	key, _ := o.keys.public()
-	if o.isOff() || key == (wg.Key{}) || o.cfg.WGEndpoint == "none" {
+	if o.isOff() || key == (wg.Key{}) {
 		return ""
 	}
 	port := strconv.Itoa(o.cfg.WGPort)
@@ -42,6 +42,9 @@ func (o *Overlay) popFromTag(x poplist.POP) (p wg.POP, ok bool) {
 	var err error
 	if p.Key, err = wg.ParseKey(key); err != nil {
 		return p, false
+	}
+	if at == "none" { // it sends the first packet
+		return p, true
 	}
 	if port, err := strconv.ParseUint(at, 10, 16); err == nil && port > 0 {
 		at = netip.AddrPortFrom(x.Addr, uint16(port)).String()
