@@ -2,7 +2,7 @@
 // other POPs reach the backends of this one.
 //
 //	t := tunnels.New(cfg, mesh, router, loopGuard, log)
-//	go t.Run(ctx)                // ends the tunnels of POPs that were forgotten
+//	go t.Run(ctx)                // keeps links to the nearest POPs, and ends those of POPs that were forgotten
 //	t.Wait(limit, aborted)       // for the connections of other POPs, before the process ends
 //
 // Package tunnel makes the connections.
@@ -15,6 +15,8 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/internal/ticks"
@@ -30,6 +32,8 @@ const (
 	rowTimeout = 250 * time.Millisecond
 	// checkInterval is the time between two checks of the POPs.
 	checkInterval = 5 * time.Second
+	// keepOpenInterval is the time between two checks that the links to the nearest POPs are open.
+	keepOpenInterval = 250 * time.Millisecond
 )
 
 // Config configures Tunnels.
@@ -59,6 +63,8 @@ type Tunnels struct {
 	router    *route.Router
 	loopGuard LoopGuard
 	log       zerolog.Logger
+
+	wasDialled atomic.Bool // another POP has opened a link to this process
 }
 
 // New returns tunnels that are not open yet.
@@ -73,6 +79,12 @@ func (t *Tunnels) open(ctx context.Context, pop string) (net.Conn, error) {
 		return nil, errors.New("its version is too old to connect others to its backends: upgrade it")
 	}
 	return t.mesh.OpenTunnel(ctx, pop)
+}
+
+// Serve serves a connection that another POP has dialled, and returns when it has ended.
+func (t *Tunnels) Serve(pop string, conn net.Conn) {
+	t.wasDialled.Store(true)
+	t.Tunnels.Serve(pop, conn)
 }
 
 // awaitBackend is ownBackend for a row that this POP may not have read yet.
@@ -95,8 +107,40 @@ func ownBackend(snap *mesh.Snapshot, id string, timeout time.Duration) (netip.Ad
 	return b.Addr, cmp.Or(snap.Service(b.App).ConnectTimeout, timeout), nil
 }
 
-// Run ends the tunnels of POPs that were forgotten, and logs each of the warnings once, until ctx ends.
+// Run keeps links open and ends those of POPs that were forgotten, until ctx ends.
 func (t *Tunnels) Run(ctx context.Context) {
+	var tasks sync.WaitGroup
+	tasks.Go(func() { t.keepOpen(ctx) })
+	t.checkPOPs(ctx)
+	tasks.Wait()
+}
+
+// keepOpen keeps links to the POPs of peersToKeepOpen until ctx ends.
+func (t *Tunnels) keepOpen(ctx context.Context) {
+	type inputs struct {
+		snap       *mesh.Snapshot
+		list       *poplist.List
+		wasDialled bool
+	}
+	var last inputs
+	var peers []string
+	every := ticks.NewTicker(keepOpenInterval)
+	defer every.Stop()
+	for {
+		if now := (inputs{t.router.Snapshot(), t.mesh.POPs(), t.wasDialled.Load()}); now != last {
+			last, peers = now, peersToKeepOpen(now.snap, now.list, now.wasDialled)
+		}
+		t.KeepOpen(peers)
+		select {
+		case <-ctx.Done():
+			return
+		case <-every.C:
+		}
+	}
+}
+
+// checkPOPs ends the links of POPs that were forgotten, and logs each of the warnings once, until ctx ends.
+func (t *Tunnels) checkPOPs(ctx context.Context) {
 	logged := map[string]bool{}
 	every := ticks.NewTicker(checkInterval)
 	defer every.Stop()
