@@ -46,7 +46,8 @@ type Service struct {
 	Cert      string     `json:"cert,omitempty"`       // acme: ordered from a certificate authority; empty: from files
 	CertUntil *time.Time `json:"cert_until,omitempty"` // earliest expiry of its certificates; null: there is no certificate
 
-	Private bool `json:"private,omitempty"` // no listener serves the app
+	Private   bool `json:"private,omitempty"`    // no listener serves the app
+	EarlyData bool `json:"early_data,omitempty"` // first bytes go to another POP with the request to connect
 
 	// Only in the response to a change.
 	Created  bool     `json:"created,omitempty"`  // the service did not exist
@@ -75,7 +76,8 @@ type ServicePatch struct {
 	Cert           *string `json:"cert,omitempty"`            // acme, or empty for files
 	EndConnections *string `json:"end_connections,omitempty"` // down, drained or both; empty: connections stay open
 
-	Private *bool `json:"private,omitempty"` // no listener serves the app
+	Private   *bool `json:"private,omitempty"`    // no listener serves the app
+	EarlyData *bool `json:"early_data,omitempty"` // first bytes go to another POP with the request to connect
 
 	New   bool `json:"new,omitempty"`   // fail if the service exists
 	Force bool `json:"force,omitempty"` // set options although a POP does not know them

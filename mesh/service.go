@@ -31,6 +31,8 @@ type Service struct {
 	Cert string // source of the certificate for TLSTerminate: SourceACME, or "" for files
 
 	Private bool // no listener serves the app; see Snapshot.Closed
+
+	EarlyData bool // a client's first bytes go to another POP before that has connected to the backend
 }
 
 var services = &schema.Table{Name: "services", Sparse: true, Help: "Where every POP listens for an app, and the defaults for its backends. An invalid value is ignored, but never in a way that opens an app.", Columns: []schema.Column{
@@ -64,6 +66,8 @@ var services = &schema.Table{Name: "services", Sparse: true, Help: "Where every 
 }, Options: []schema.Column{
 	{Name: "restrict_private", Flag: "private", Help: "serve the app at no listener, not even the default one", Default: "off",
 		Field: field(onOff, func(s *Service) *bool { return &s.Private })},
+	{Name: "early_data", Flag: "early-data", Help: "save a round trip to backends behind other POPs; a new client is reset if that POP falls silent", Default: "off",
+		Field: field(onOff, func(s *Service) *bool { return &s.EarlyData })},
 }}
 
 // ParseService reads a row of services, with the values in the order of ServiceColumns. NULL means

@@ -55,12 +55,18 @@ func (s *Server) dial(ctx context.Context, b *mesh.Backend, timeout time.Duratio
 	if err != nil {
 		return nil, time.Since(began), err
 	}
+	halfCloser, err := asConnection(conn)
+	return halfCloser, time.Since(began), err
+}
+
+// asConnection closes conn and returns an error if it lacks the methods of a connection.
+func asConnection(conn net.Conn) (connection, error) {
 	halfCloser, ok := conn.(connection)
 	if !ok {
 		conn.Close()
-		return nil, time.Since(began), fmt.Errorf("%T cannot be half-closed", conn)
+		return nil, fmt.Errorf("%T cannot be half-closed", conn)
 	}
-	return halfCloser, time.Since(began), nil
+	return halfCloser, nil
 }
 
 // copyInProcess is pump for a src without a descriptor. It holds a buffer while it waits for src,

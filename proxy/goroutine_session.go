@@ -2,6 +2,7 @@ package proxy
 
 import (
 	"context"
+	"errors"
 	"io"
 	"math/rand/v2"
 	"net"
@@ -96,15 +97,12 @@ func (c *session) begin(received []byte, settings *Settings) {
 		}
 		received = nil
 	}
-	if why := c.connectBackend(c.query(), settings); why != endOpen {
+	first := &firstBytes{received: received}
+	if why := c.connectBackend(c.query(), settings, first); why != endOpen {
 		c.refuse(why)
 		return
 	}
-	if v := c.backendProxy; v != mesh.ProxyOff {
-		local, _ := c.client.LocalAddr().(*net.TCPAddr)
-		received = append(c.backendHeader(v, unmap(local.AddrPort())), received...)
-	}
-	c.relay(received)
+	c.relayAfter(first)
 }
 
 // readPreread reads what the client must send before a backend is chosen.
@@ -135,8 +133,8 @@ func (c *session) readPreread(p *preread, routes *routes, timeout time.Duration)
 
 // connectBackend connects to a backend, and waits for one that is being restarted if there
 // is no other.
-func (c *session) connectBackend(q route.Query, settings *Settings) end {
-	why := c.tryBackends(q, settings)
+func (c *session) connectBackend(q route.Query, settings *Settings, first *firstBytes) end {
+	why := c.tryBackends(q, settings, first)
 	for why == endNoBackend && c.mayWait(q, settings, time.Now()) {
 		select {
 		case <-c.listener.cutoff.Done():
@@ -144,7 +142,7 @@ func (c *session) connectBackend(q route.Query, settings *Settings) end {
 		case now := <-time.After(retryCheckInterval):
 			if c.server.router.MayRetry(q, now) {
 				c.attempts = 0
-				why = c.tryBackends(q, settings)
+				why = c.tryBackends(q, settings, first)
 			}
 		}
 	}
@@ -156,7 +154,7 @@ func (c *session) connectBackend(q route.Query, settings *Settings) end {
 
 // tryBackends picks, reserves and dials backends until one answers. It returns endNoBackend
 // if none does.
-func (c *session) tryBackends(q route.Query, settings *Settings) end {
+func (c *session) tryBackends(q route.Query, settings *Settings, first *firstBytes) end {
 	s := c.server
 	var failed [maxAttempts]*route.Slot
 	tried := append(failed[:0], c.tried...)
@@ -181,7 +179,7 @@ func (c *session) tryBackends(q route.Query, settings *Settings) end {
 			break
 		}
 		c.startAttempt(choice, began)
-		conn, rtt, err := s.dial(c.listener.cutoff, choice.Backend, c.service.connectTimeout(settings))
+		conn, rtt, err := c.dialBackend(choice.Backend, c.service.connectTimeout(settings), first)
 		if err == nil {
 			c.backend.connection, c.backendProxy = conn, choice.Backend.ProxyOut
 			c.recordConnect(q, choice, rtt)
@@ -192,6 +190,10 @@ func (c *session) tryBackends(q route.Query, settings *Settings) end {
 			return endDrained // the dial was cancelled, which is not the backend's failure
 		}
 		c.recordConnectFailure(choice, err, time.Now())
+		if _, ok := errors.AsType[maybeDelivered](err); ok {
+			_ = c.client.SetLinger(0)
+			return endBackendReset // its early data must not reach a second backend
+		}
 		tried = append(tried, choice.Slot)
 	}
 	return endNoBackend

@@ -29,6 +29,7 @@ const unusedApp = "unused"
 var optionChanges = []optionChange{
 	{flag: "affinity-ttl", to: "60", back: "-1"},
 	{flag: "connect-timeout-ms", to: "4000", back: "0"},
+	{flag: "early-data", to: "true", back: "false"},
 	{flag: "end-connections", to: "down,drained", back: ""},
 	{flag: "hard", to: "1000", back: "0"},
 	{flag: "health-check", to: "tcp interval=1s", back: ""},
