@@ -1,0 +1,156 @@
+//go:build linux
+
+// Command links measures an app behind another POP, on long lines and on loopback, beside two
+// HAProxies with TLS between them.
+//
+//	sudo go run ./bench/links                          # 3 rounds, about 7 minutes
+//	sudo go run ./bench/links -measures visit,narrow   # some of it
+//
+// It makes three network namespaces without names, which end with it:
+//
+//	visitor ── 10 ms ── near ── 100 ms ── far, with the app
+//
+// The lines, the app and the clients are in this process. Each measurement has fresh proxies.
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"os/signal"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/bench/internal/figures"
+)
+
+// config has the command-line flags.
+type config struct {
+	rounds         int
+	warmUp, window time.Duration
+	measures       []measure
+	targets        []string
+	edgeproxy      string
+	noBBR, json    bool
+}
+
+func main() {
+	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP)
+	err := run(ctx, os.Args[1:])
+	stop()
+	if err != nil && !errors.Is(err, flag.ErrHelp) {
+		fmt.Fprintln(os.Stderr, "links:", err)
+		os.Exit(1)
+	}
+}
+
+// run measures and prints the results. If it ends early, it prints the results so far and returns an error.
+func run(ctx context.Context, args []string) error {
+	cfg, err := parseFlags(args)
+	if err != nil {
+		return err
+	}
+	dir, err := os.MkdirTemp("", "edgeproxy-links-")
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(dir)
+	if cfg.edgeproxy == "" {
+		cfg.edgeproxy = filepath.Join(dir, "edgeproxy")
+		if out, err := exec.CommandContext(ctx, "go", "build", "-o", cfg.edgeproxy, "github.com/edgeproxy/edgeproxy/cmd/edgeproxy").CombinedOutput(); err != nil {
+			return fmt.Errorf("build edgeproxy: %w\n%s", err, out)
+		}
+	}
+	w, err := newWorld(cfg, dir)
+	if err != nil {
+		return err
+	}
+	values := figures.Values{}
+	err = w.measureAll(ctx, values)
+	if cfg.json {
+		return errors.Join(err, figures.WriteJSON(os.Stdout, values))
+	}
+	return errors.Join(err, writeTable(os.Stdout, values))
+}
+
+func parseFlags(args []string) (cfg config, err error) {
+	var all []string
+	for _, m := range measures {
+		all = append(all, m.name)
+	}
+	flags := flag.NewFlagSet("links", flag.ContinueOnError)
+	flags.IntVar(&cfg.rounds, "rounds", 3, "rounds; in each every target is measured once")
+	flags.DurationVar(&cfg.warmUp, "warm-up", 4*time.Second, "time before a measurement on a long line")
+	flags.DurationVar(&cfg.window, "window", 6*time.Second, "length of a measurement on a long line; a third of it on loopback")
+	names := flags.String("measures", strings.Join(all, ","), "what to measure")
+	targets := flags.String("targets", "edgeproxy,haproxy", "the proxies")
+	flags.StringVar(&cfg.edgeproxy, "edgeproxy", "", "path of a built edgeproxy (default: build ./cmd/edgeproxy)")
+	flags.BoolVar(&cfg.noBBR, "no-bbr", false, "allow only cubic on the lines, like a kernel without BBR")
+	flags.BoolVar(&cfg.json, "json", false, "print JSON with the figures of every round instead of the table")
+	if err := flags.Parse(args); err != nil {
+		return cfg, err
+	}
+	if flags.NArg() > 0 || cfg.rounds < 1 || cfg.window < time.Second || cfg.warmUp < 0 {
+		return cfg, errors.New("want only flags, at least 1 round, and a window of at least 1s; see -help")
+	}
+	for name := range strings.SplitSeq(*names, ",") {
+		i := slices.Index(all, name)
+		if i < 0 {
+			return cfg, fmt.Errorf("unknown measure %q: want some of %s", name, strings.Join(all, ","))
+		}
+		cfg.measures = append(cfg.measures, measures[i])
+	}
+	for name := range strings.SplitSeq(*targets, ",") {
+		if name != "edgeproxy" && name != "haproxy" {
+			return cfg, fmt.Errorf("unknown target %q: want edgeproxy or haproxy", name)
+		}
+		cfg.targets = append(cfg.targets, name)
+	}
+	return cfg, nil
+}
+
+// measureAll measures in rounds. Each round begins with another target.
+func (w *world) measureAll(ctx context.Context, values figures.Values) error {
+	for round := range w.cfg.rounds {
+		for _, m := range w.cfg.measures {
+			for i := range w.cfg.targets {
+				target := w.cfg.targets[(round+i)%len(w.cfg.targets)]
+				fmt.Fprintf(os.Stderr, "round %d of %d: %s, %s\n", round+1, w.cfg.rounds, m.name, target)
+				got, err := w.measure(ctx, m, target)
+				if err = errors.Join(err, ctx.Err()); err != nil {
+					return fmt.Errorf("%s, %s: %w", m.name, target, err)
+				}
+				for figure, value := range got {
+					values.Add(m.name+": "+figure, target, value)
+				}
+			}
+		}
+	}
+	return nil
+}
+
+// writeTable prints the medians, with the ratio to HAProxy and its goal.
+func writeTable(out io.Writer, values figures.Values) error {
+	lines := [][]string{{"measure", "figure", "edgeproxy", "haproxy", "ratio", "goal"}}
+	for _, m := range measures {
+		for _, figure := range allFigures {
+			got := values[m.name+": "+figure]
+			if got == nil {
+				continue
+			}
+			line := []string{m.name, figure}
+			for _, target := range lines[0][2:4] {
+				line = append(line, strings.Replace(fmt.Sprintf("%.2f", figures.Median(got[target])), "NaN", "-", 1))
+			}
+			lines = append(lines, append(line, figures.Times(figures.Ratio(got["edgeproxy"], got["haproxy"])), m.goals[figure]))
+		}
+	}
+	return figures.WriteAligned(out, lines)
+}
