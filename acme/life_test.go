@@ -99,6 +99,9 @@ func TestOneNameFails(t *testing.T) {
 	if !m.mustServe(shop).Equal(first) {
 		t.Errorf("after a second renewal, %s has lost its certificate", shop)
 	}
+	if _, err := m.pops["b"].Revoke(t.Context(), Revocation{Name: "web", Previous: true}); !errors.Is(err, ErrNotReplaced) {
+		t.Errorf("the only certificate for %s is revoked as a previous one: %v", shop, err)
+	}
 }
 
 // setRenewalTime sets the renewal time of the service's certificate.

@@ -18,6 +18,9 @@ import (
 // ErrNoCertificate means that no ordered certificate has the name that an operator gave.
 var ErrNoCertificate = errors.New("no ordered certificate has this name")
 
+// ErrNotReplaced means that a certificate that Revocation.Previous selects is the only one for a name.
+var ErrNotReplaced = errors.New("the previous certificate is still the only one")
+
 // Status describes the certificate that a service needs, and its orders.
 type Status struct {
 	Names   []string          // of the service
@@ -163,6 +166,9 @@ func (m *Manager) Revoke(ctx context.Context, r Revocation) (revoked []*x509.Cer
 				!slices.ContainsFunc(names, func(name string) bool { return hasName(c.leaf.DNSNames, name) }) {
 				continue
 			}
+			if only := p.servedOnlyBy(c.leaf, state); r.Previous && len(only) > 0 {
+				return revoked, fmt.Errorf("%w for %s: renew first, or leave out --previous", ErrNotReplaced, strings.Join(only, ", "))
+			}
 			if err := m.revoke(ctx, c, cmp.Or(issuer(row, c.key), m.cfg.Directory), r.Compromised); err != nil {
 				return revoked, fmt.Errorf("revoke the certificate for %s: %w", strings.Join(c.leaf.DNSNames, ", "), err)
 			}
@@ -176,6 +182,15 @@ func (m *Manager) Revoke(ctx context.Context, r Revocation) (revoked []*x509.Cer
 		return nil, ErrNoCertificate
 	}
 	return revoked, nil
+}
+
+// servedOnlyBy returns the names of services that an earlier certificate has and their current one lacks.
+func (p *Picture) servedOnlyBy(earlier *x509.Certificate, state *heldState) (names []string) {
+	for _, needed := range state.needed {
+		lacking := missingNames(state.chains[p.cert(needed.names).Chain].leaf, needed.names)
+		names = append(names, slices.DeleteFunc(lacking, func(name string) bool { return !hasName(earlier.DNSNames, name) })...)
+	}
+	return names
 }
 
 // revoke signs the request with the certificate's own key, so any POP can send it.

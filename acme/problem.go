@@ -3,6 +3,7 @@ package acme
 import (
 	"errors"
 	"net/url"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -18,8 +19,8 @@ var errNoMethod = errors.New("the authority cannot check the name: let the servi
 // remedies maps the last part of an ACME problem's type to what the operator can do
 // about it.
 var remedies = map[string]string{
-	"dns":                     "let the name lead to the POPs, or add the CNAME that a wildcard needs",
-	"connection":              "let the name lead to the POPs, and open port 80 and 443 of each to everybody",
+	"dns":                     "let the name lead to the POPs by a DNS record, or add the CNAME that a wildcard needs",
+	"connection":              "let the name lead to the POPs by a DNS record, and open port 80 and 443 of each POP",
 	"unauthorized":            "let the name lead to the POPs and nowhere else",
 	"tls":                     "let the name lead to the POPs and nowhere else",
 	"incorrectResponse":       "let the name lead to the POPs and nowhere else",
@@ -77,8 +78,11 @@ func explain(err error) string {
 	return err.Error()
 }
 
+// challengeToken matches the long path of a challenge's URL, which says nothing to an operator.
+var challengeToken = regexp.MustCompile(regexp.QuoteMeta(challengePath) + `[\w-]+`)
+
 func explainProblem(p acme.Problem, ofAccount bool) string {
-	text := strings.TrimSuffix(p.Detail, ".")
+	text := challengeToken.ReplaceAllString(strings.TrimSuffix(p.Detail, "."), "/…")
 	if authz, ok := p.Resource.(acme.Authorization); ok && !strings.Contains(text, authz.IdentifierValue()) {
 		text = authz.IdentifierValue() + ": " + text
 	}

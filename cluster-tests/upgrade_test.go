@@ -170,11 +170,13 @@ func TestUpgradeFails(t *testing.T) {
 	}
 	refused("permission denied", p.Program)
 
-	// The new process tries its addresses before the old one gives anything up.
+	// The new process tries its addresses and certificates before the old one gives anything up.
 	if err := os.Chmod(p.Program, 0o755); err != nil {
 		t.Fatal(err)
 	}
 	install("exec " + harness.Binary + ` "$@" --listen 192.0.2.1:1`)
+	refused("did not start")
+	install("exec " + harness.Binary + ` "$@" --cert-dir no-such-directory`)
 	refused("did not start")
 	if st := p.Status(t); st.PID != p.PID || !st.Ready {
 		t.Fatalf("process %d serves, ready %v; want %d", st.PID, st.Ready, p.PID)

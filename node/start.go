@@ -139,8 +139,10 @@ func (n *Node) loadSnapshot(ctx context.Context) error {
 func (n *Node) buildProxy(context.Context) (err error) {
 	cfg := n.cfg
 	proxyCfg := proxy.Config{Settings: settings.Proxy(cfg, 0), Relay: proxy.Relay(cfg.Relay), Overlay: n.overlay}
-	if n.certs, err = openCertificates(cfg, n.log); err != nil {
-		return err
+	if n.certs == nil { // otherwise takeOver has read them
+		if n.certs, err = openCertificates(cfg, n.log); err != nil {
+			return err
+		}
 	}
 	proxyCfg.Certificates = n.certs
 	n.tunnels = tunnels.New(tunnels.Config{ConnectTimeout: func() time.Duration { return n.latest.Load().ConnectTimeout }}, &n.db, n.router, n.loopGuard, n.log)

@@ -167,7 +167,7 @@ func (n *Node) openConnections() (counts map[string]int64, open bool) {
 // takeOver prepares everything that the old and the new process can hold at the same time. If a step
 // fails, this process exits and the old one keeps serving. Then takeOver notifies the old process and
 // waits until it has released the rest. Without an old process it does nothing.
-func (n *Node) takeOver(ctx context.Context) error {
+func (n *Node) takeOver(ctx context.Context) (err error) {
 	estate := n.opts.Estate
 	if !estate.Succeeds() {
 		return nil
@@ -185,6 +185,9 @@ func (n *Node) takeOver(ctx context.Context) error {
 		return err
 	}
 	if err := n.openGeo(n.cfg); err != nil {
+		return err
+	}
+	if n.certs, err = openCertificates(n.cfg, n.log); err != nil {
 		return err
 	}
 	if err := upgrade.CheckDiskSpace(n.cfg.DBPath); err != nil {

@@ -74,6 +74,9 @@ func (t *target) printCerts(all []api.CertificateState) error {
 			end = cell{"revoked", red}
 		}
 		problem := x.Problem
+		if problem != "" && len(x.Missing) > 0 {
+			problem = "lacks " + strings.Join(x.Missing, ", ") + ": " + problem
+		}
 		switch {
 		case x.File != "" && problem != "":
 			next.text, problem = "file", x.File+": "+problem

@@ -129,7 +129,7 @@ func keyInUse(ctx context.Context, pop *api.Client) (identity.Key, error) {
 		err = fmt.Errorf("%s.keys does not have the key that %s uses", st.DB, st.Node)
 	}
 	if err != nil {
-		return identity.Key{}, fmt.Errorf("%w: run this command with sudo, on the machine of a POP that has a cluster key", err)
+		return identity.Key{}, fmt.Errorf("%w: run this command with sudo, on the machine of a POP that has a cluster key, and in its working directory if db_path is relative", err)
 	}
 	return ring.Primary(), nil
 }

@@ -127,7 +127,9 @@ func (c *Certificates) RevokeCertificates(ctx context.Context, r api.Revocation)
 	}
 	switch {
 	case errors.Is(err, acme.ErrNoCertificate):
-		return nil, fmt.Errorf("ordered certificate for %q %w that is valid and not revoked yet: \"edgeproxy cert list\" shows the names", mesh.Shorten(r.Name, maxName), api.ErrNotFound)
+		return nil, fmt.Errorf("%w: %q has no such certificate, or it is revoked or expired already", api.ErrNotFound, mesh.Shorten(r.Name, maxName))
+	case errors.Is(err, acme.ErrNotReplaced):
+		return all, fmt.Errorf("%w: %w", api.ErrConflict, err)
 	case err != nil:
 		return all, unavailableError{err}
 	}
