@@ -43,11 +43,16 @@ type Service struct {
 
 	EndConnections string `json:"end_connections,omitempty"` // close the connections of backends that are down, drained or both
 
-	Cert      string     `json:"cert,omitempty"`       // acme: ordered from a certificate authority; empty: from files
+	Cert      string     `json:"cert,omitempty"`       // acme: ordered from a certificate authority; self-signed; empty: from files
 	CertUntil *time.Time `json:"cert_until,omitempty"` // earliest expiry of its certificates; null: there is no certificate
 
 	Private   bool `json:"private,omitempty"`    // no listener serves the app
 	EarlyData bool `json:"early_data,omitempty"` // first bytes go to another POP with the request to connect
+
+	HTTP      string `json:"http,omitempty"`          // 1.1 or h2c, to its backends; empty: it relays bytes
+	Plain     string `json:"plain,omitempty"`         // serve; empty: port 80 redirects
+	KeepAlive int64  `json:"keep_alive_ms,omitempty"` // for idle connections to backends; 0: 1000
+	Replay    bool   `json:"replay,omitempty"`        // the header Fly-Replay of an answer is followed
 
 	// Only in the response to a change.
 	Created  bool     `json:"created,omitempty"`  // the service did not exist
@@ -73,11 +78,16 @@ type ServicePatch struct {
 	IdleTimeout    *int64  `json:"idle_timeout_secs,omitempty"`
 	MaxConnections *int64  `json:"max_connections,omitempty"`
 
-	Cert           *string `json:"cert,omitempty"`            // acme, or empty for files
+	Cert           *string `json:"cert,omitempty"`            // acme, self-signed, or empty for files
 	EndConnections *string `json:"end_connections,omitempty"` // down, drained or both; empty: connections stay open
 
 	Private   *bool `json:"private,omitempty"`    // no listener serves the app
 	EarlyData *bool `json:"early_data,omitempty"` // first bytes go to another POP with the request to connect
+
+	HTTP      *string `json:"http,omitempty"`  // 1.1, h2c or off; for a service without addresses it implies :443 and tls-terminate
+	Plain     *string `json:"plain,omitempty"` // redirect or serve
+	KeepAlive *int64  `json:"keep_alive_ms,omitempty"`
+	Replay    *bool   `json:"replay,omitempty"`
 
 	New   bool `json:"new,omitempty"`   // fail if the service exists
 	Force bool `json:"force,omitempty"` // set options although a POP does not know them

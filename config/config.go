@@ -52,6 +52,8 @@ type Config struct {
 	ACMEKey       Secret // of that binding, in base64url
 	HTTPAddr      string // host:port, or Off
 
+	TrustedForwarders []netip.Prefix // as TrustedProxies
+
 	ProxyProtocol  bool           // never true without TrustedProxies
 	TrustedProxies []netip.Prefix // masked; IPv4-mapped ones as IPv4
 	APIAddr        string         // host:port, as Listen; not loopback only with APIToken

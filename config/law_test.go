@@ -19,7 +19,7 @@ var samples = map[string][]string{
 	"binding_max": {"1", "2"}, "position": {"0,0", "1.5,-2"}, "node_id": {"a", "b.c"}, "app": {"a", "b"},
 	"geoip_path": {"a", "b"}, "cert_dir": {"a", "b"}, "acme_email": {"a@example.com", "b@example.com"}, "acme_directory": {"https://ca.example", "https://ca.example/dir"}, "acme_ca": {"a", "b"},
 	"acme_eab_key_id": {"a", "b"}, "acme_eab_key": {"YQ", "Yg=="},
-	"http_addr": {"off", ":80"}, "proxy_protocol": {"on", "off"}, "trusted_proxies": {"10.0.0.0/8", "::1,192.0.2.1"},
+	"http_addr": {"off", ":80"}, "proxy_protocol": {"on", "off"}, "trusted_proxies": {"10.0.0.0/8", "::1,192.0.2.1"}, "trusted_forwarders": {"10.0.0.0/8", "::1,192.0.2.1"},
 	"api_addr": {"127.0.0.1:1", "[::1]:2"}, "api_token": {"a", "b"}, "drain_secs": {"0", "30", "7"},
 	"gossip_addr": {"127.0.0.1:1", "[::1]:2"}, "sync_addr": {"127.0.0.1:1", "localhost:2"}, "advertise_addr": {"192.0.2.1", "2001:db8::1"},
 	"join": {"a.example", "192.0.2.1:7946,[::1]:1"}, "cluster_key": {"AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA=", "BBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBA="}, "insecure": {"true", "false"}, "fanout_limit": {"2", "4096"},
@@ -158,7 +158,7 @@ func TestWhatMayChangeOnSIGHUP(t *testing.T) {
 			live = append(live, s.Key)
 		}
 	}
-	want := "binding_ttl_secs trusted_proxies pin_workers max_connections client_max_connections client_max_rate client_prefix allow_clients deny_clients allow_backends heartbeat_ttl_secs drain_secs upgrade_drain_secs connect_timeout_ms connect_attempts backend_wait_secs header_timeout_ms health_check panic_threshold hard_margin " +
+	want := "binding_ttl_secs trusted_proxies trusted_forwarders pin_workers max_connections client_max_connections client_max_rate client_prefix allow_clients deny_clients allow_backends heartbeat_ttl_secs drain_secs upgrade_drain_secs connect_timeout_ms connect_attempts backend_wait_secs header_timeout_ms health_check panic_threshold hard_margin " +
 		"idle_timeout_secs linger_timeout_secs log_level access_log countries regions"
 	if got := strings.Join(live, " "); got != want {
 		t.Errorf("live are %s", got)

@@ -18,22 +18,25 @@ import (
 // certificate authority.
 const SourceACME = "acme"
 
+// SourceSelfSigned is the value for a certificate that each POP makes by itself, and no client trusts.
+const SourceSelfSigned = "self-signed"
+
 var serviceCerts = &schema.Table{Name: "service_certs", Extends: "services", Sparse: true, Help: "Services whose certificates do not come from files.", Columns: []schema.Column{
 	unreadKey("app", "name of the app"),
-	{Name: "source", JSON: "cert", Flag: "cert", Help: "`source` of its certificates with tls-terminate: acme orders them from an authority", Default: "files in --cert-dir",
-		Field: field(convert(anyText, SourceACME, parseCertSource), func(s *Service) *string { return &s.Cert })},
+	{Name: "source", JSON: "cert", Flag: "cert", Help: "`source` of its certificates with tls-terminate: acme orders them from an authority, self-signed is for trying", Default: "files in --cert-dir",
+		Field: field(convert(anyText, "acme or self-signed", parseCertSource), func(s *Service) *string { return &s.Cert })},
 }}
 
 func parseCertSource(s string) (string, error) {
 	source := strings.ToLower(strings.TrimSpace(s))
-	if source != "" && source != SourceACME {
-		return "", fmt.Errorf("%q is not acme; leave it empty for certificates from files", clip(s))
+	if source != "" && source != SourceACME && source != SourceSelfSigned {
+		return "", fmt.Errorf("%q is not acme or self-signed; leave it empty for certificates from files", clip(s))
 	}
 	return source, nil
 }
 
 // ParseServiceCert reads a row of service_certs, with the values in the order of ServiceCertColumns.
-// source is SourceACME, or "" for certificates from files. The error is a *FieldError or FieldErrors.
+// source is SourceACME, SourceSelfSigned, or "" for certificates from files. The error is a *FieldError or FieldErrors.
 func ParseServiceCert(row []any) (app, source string, err error) {
 	s, err := parseRow[Service](serviceCerts, row)
 	return keyOf(row), s.Cert, err

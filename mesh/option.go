@@ -86,4 +86,5 @@ func (s *Snapshot) addServiceOptions(list []option) {
 			s.close(s.Services[i].App, "it is private")
 		}
 	}
+	s.checkHTTP()
 }

@@ -28,9 +28,14 @@ type Service struct {
 
 	EndConnections EndConnections // when open connections to its backends are closed
 
-	Cert string // source of the certificate for TLSTerminate: SourceACME, or "" for files
+	Cert string // source of the certificate for TLSTerminate: SourceACME, SourceSelfSigned, or "" for files
 
 	Private bool // no listener serves the app; see Snapshot.Closed
+
+	HTTP       HTTPVersion   // "" if the service does not speak HTTP; the fields below then have no effect
+	ServePlain bool          // port 80 serves its names instead of redirecting
+	KeepAlive  time.Duration // for idle connections to backends; 0: 1 s
+	Replay     bool          // the app can send a request elsewhere by the header Fly-Replay
 
 	EarlyData bool // a client's first bytes go to another POP before that has connected to the backend
 }
@@ -63,12 +68,12 @@ var services = &schema.Table{Name: "services", Sparse: true, Help: "Where every 
 		Field: field(duration(time.Second, 0, 0, maxDuration), func(s *Service) *time.Duration { return &s.IdleTimeout })},
 	{Name: "max_connections", Flag: "max-connections", Added: true, Help: "maximum `number` of open connections through one POP; more are reset", Default: "no limit",
 		Field: field(integer(0, 0, MaxNumber), func(s *Service) *int64 { return &s.MaxConnections })},
-}, Options: []schema.Column{
+}, Options: append([]schema.Column{
 	{Name: "restrict_private", Flag: "private", Help: "serve the app at no listener, not even the default one", Default: "off",
 		Field: field(onOff, func(s *Service) *bool { return &s.Private })},
 	{Name: "early_data", Flag: "early-data", Help: "save a round trip to backends behind other POPs; a new client is reset if that POP falls silent", Default: "off",
 		Field: field(onOff, func(s *Service) *bool { return &s.EarlyData })},
-}}
+}, httpOptions...)}
 
 // ParseService reads a row of services, with the values in the order of ServiceColumns. NULL means
 // the default. It returns a *FieldError or FieldErrors if columns are invalid, and the service with

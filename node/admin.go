@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/internal/schema"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/admin"
 	"github.com/edgeproxy/edgeproxy/node/internal/dnsserver"
@@ -46,6 +47,7 @@ func (n *Node) Status(ctx context.Context) (api.Status, error) {
 	}
 	listener := warnings.DefaultListener{Addr: n.addrs.Listen, App: n.cfg.App}
 	st.Warnings = slices.Concat(st.Warnings, n.warnings.List(st, time.Now()), warnings.Listeners(n.router.Snapshot(), listener), n.pops.Warnings())
+	st.Warnings = append(st.Warnings, warnings.HTTP(n.router.Snapshot(), listener, n.popsWithoutOption(schema.Ability("services", "http")), n.server.AppsWithHTTPClients())...)
 	if zones, _ := n.Zones(ctx); len(zones.Zones) > 0 { // it never fails
 		st.Warnings = append(st.Warnings, dnsserver.Warnings(zones.Servers)...)
 	}

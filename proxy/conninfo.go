@@ -18,6 +18,7 @@ type connInfo struct {
 	counters         *counters
 	service          *service // that the client connects to
 	countedByService bool
+	verdict          guard.Verdict   // about a trusted forwarder, see admit
 	hello            *hello          // of a TLS client, otherwise nil
 	local            netip.AddrPort  // the address that the client connected to, if a PROXY header names it
 	slot             *route.Slot     // the backend's, while a connection is reserved there; otherwise nil
@@ -89,6 +90,19 @@ func (c *connInfo) admit() end {
 	if verdict == guard.Denied && c.service.admitsDenied() {
 		return endOpen
 	}
+	if c.isForwarder() {
+		c.verdict = verdict // until its service is known
+		return endOpen
+	}
+	return c.refuseFor(verdict)
+}
+
+// isForwarder reports whether the client is a trusted forwarder. If its service speaks HTTP, rules and limits
+// apply to the clients that it names instead.
+func (c *connInfo) isForwarder() bool { return c.server.web.Settings().Forwards(c.peer.Addr()) }
+
+// refuseFor logs that the guard has refused the client, and returns how the connection ends.
+func (c *connInfo) refuseFor(verdict guard.Verdict) end {
 	why := [...]end{guard.Denied: endDenied, guard.TooMany: endTooMany, guard.TooFast: endTooFast}[verdict]
 	c.server.sampledLog.Warn().Stringer("client", c.peer).Stringer("end", why).Msg("connection refused")
 	return why
@@ -97,7 +111,10 @@ func (c *connInfo) admit() end {
 // enterService counts the connection at its service. It returns endOpen unless the service is full
 // or the rules that all POPs share deny the client.
 func (c *connInfo) enterService() end {
-	if rules := c.server.access.Load(); rules != nil {
+	if c.verdict != guard.Admitted && !c.service.speaksHTTP() {
+		return c.refuseFor(c.verdict)
+	}
+	if rules := c.server.access.Load(); rules != nil && !(c.service.speaksHTTP() && c.isForwarder()) {
 		if r := rules.Find(c.peer.Addr(), c.service.App, c.server.countryOf); r != nil && !r.Allow && !c.service.admitsDenied() {
 			c.server.sampledLog.Warn().Stringer("client", c.peer).Str("rule", r.ID).Stringer("end", endDenied).Msg("connection refused")
 			return endDenied
@@ -178,12 +195,18 @@ func (c *connInfo) releaseSlot(now time.Time) {
 func (c *connInfo) recordConnectFailure(choice route.Choice, err error, now time.Time) {
 	s := c.server
 	c.releaseSlot(now)
-	if !exhausted.Is(err) { // running out of descriptors here is not the backend's failure
-		if out := s.router.Failed(choice, now); out > 0 {
-			s.log.Warn().Err(err).Str("backend", choice.Backend.ID).Dur("for_ms", out).Msg("backend ejected: its last connects failed")
-		}
-	}
+	s.countConnectFailure(choice, err, now)
 	s.sampledLog.Warn().Err(err).Str("backend", choice.Backend.ID).Stringer("client", c.peer).Int("attempt", c.attempts).Msg("connect to backend failed")
+}
+
+// countConnectFailure tells the router that a backend did not answer.
+func (s *Server) countConnectFailure(choice route.Choice, err error, now time.Time) {
+	if exhausted.Is(err) {
+		return // running out of descriptors here is not the backend's failure
+	}
+	if out := s.router.Failed(choice, now); out > 0 {
+		s.log.Warn().Err(err).Str("backend", choice.Backend.ID).Dur("for_ms", out).Msg("backend ejected: its last connects failed")
+	}
 }
 
 // endWithoutBackend returns how a connection ends if no backend is left to try.
@@ -241,7 +264,7 @@ func (c *connInfo) finish(why end, backendFirst bool, in, out int64, now time.Ti
 	c.counters.ended[why].Add(1)
 
 	level := s.log.Debug
-	if s.settings.Load().AccessLog {
+	if s.settings.Load().AccessLog && !(c.service.speaksHTTP() && why == endClosed) { // requests have lines of their own
 		level = s.log.Info
 	}
 	e := level()

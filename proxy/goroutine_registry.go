@@ -118,6 +118,10 @@ func (s *Settings) sweepInterval() time.Duration {
 // session. A half-closed session is reset: the side that waits for an answer must not take the
 // timeout for the end of the answer.
 func (c *session) check(now time.Time, settings *Settings) {
+	if c.http != nil {
+		c.checkHTTP(now)
+		return
+	}
 	c.reportAge(now)
 	half := c.openDirections.Load() < 2
 	if moved := c.reportBytes(); moved || half != c.halfClosed || c.lastActive.IsZero() {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/proxy/internal/web"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 )
 
@@ -23,6 +24,7 @@ type session struct {
 	listener *clientListener
 	client   socket
 	backend  socket
+	http     *web.Client // serves the client instead of backend, if its service speaks HTTP
 
 	up, down       direction         // client → backend, backend → client
 	tried          []*route.Slot     // backends that failed before goroutines served the connection
@@ -86,8 +88,8 @@ func (c *session) serve(routes *routes, pre *preread, settings *Settings) {
 // begin chooses a backend and relays. received holds the bytes that were read from the client
 // already.
 func (c *session) begin(received []byte, settings *Settings) {
-	if c.service.handler != nil {
-		c.runHandler(received)
+	if c.service.speaksHTTP() {
+		c.serveHTTP(received, settings)
 		return
 	}
 	if c.service.tls != nil {
@@ -239,6 +241,10 @@ func (c *session) relay(received []byte) {
 // waiting to write to one while it reads the other.
 func (c *session) end(why end, reset bool) {
 	if !c.endReason.CompareAndSwap(uint32(endOpen), uint32(why)) {
+		return
+	}
+	if c.http != nil {
+		c.endHTTP(reset)
 		return
 	}
 	for _, s := range [...]*socket{&c.client, &c.backend} {

@@ -6,6 +6,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -46,12 +47,18 @@ func (s *Server) challengeConfig(client *tls.ClientHelloInfo) (*tls.Config, erro
 var errNoCertificates = errors.New("this POP has no certificates: set EDGEPROXY_CERT_DIR")
 
 // tlsConfig returns the server configuration for a service's handshakes.
-func (s *Server) tlsConfig(v mesh.Service) *tls.Config {
+func (s *Server) tlsConfig(svc *service) *tls.Config {
+	v := &svc.Service
+	own := sync.OnceValues(func() (*tls.Certificate, error) { return selfSigned(v.SNI) })
 	return &tls.Config{
 		MinVersion:         tls.VersionTLS12,
-		NextProtos:         v.ALPN,
+		NextProtos:         protocols(v),
 		GetConfigForClient: s.challengeConfig,
 		GetCertificate: func(client *tls.ClientHelloInfo) (*tls.Certificate, error) {
+			s.noteHTTPClient(svc, client)
+			if v.Cert == mesh.SourceSelfSigned {
+				return own()
+			}
 			if s.certs == nil {
 				return nil, errNoCertificates
 			}
@@ -65,6 +72,15 @@ func (s *Server) tlsConfig(v mesh.Service) *tls.Config {
 func (c *session) terminate(received []byte, timeout time.Duration) end {
 	plain := &replayConn{connection: c.client.connection, unread: bytes.Clone(received)}
 	secure := tls.Server(plain, c.service.tls)
+	why := c.handshake(secure, timeout)
+	if why == endOpen {
+		c.client.connection = &tlsConn{Conn: secure, plain: plain}
+	}
+	return why
+}
+
+// handshake returns endOpen if the handshake succeeds and the client wants more than that.
+func (c *session) handshake(secure *tls.Conn, timeout time.Duration) end {
 	ctx, cancel := context.WithTimeout(c.listener.cutoff, timeout)
 	defer cancel()
 	if err := secure.HandshakeContext(ctx); err != nil {
@@ -79,7 +95,6 @@ func (c *session) terminate(received []byte, timeout time.Duration) end {
 		_ = secure.Close() // the handshake was all that the authority wanted
 		return endHandshake
 	}
-	c.client.connection = &tlsConn{Conn: secure, plain: plain}
 	return endOpen
 }
 
@@ -100,7 +115,9 @@ func (r *replayConn) SetWriteDeadline(t time.Time) error {
 func (r *replayConn) Read(b []byte) (int, error) {
 	if len(r.unread) > 0 {
 		n := copy(b, r.unread)
-		r.unread = r.unread[n:]
+		if r.unread = r.unread[n:]; len(r.unread) == 0 {
+			r.unread = nil // frees the buffer
+		}
 		return n, nil
 	}
 	return r.connection.Read(b)

@@ -76,7 +76,9 @@ func (s *Server) inspect(ctx context.Context, v *inspection) ([]Connection, erro
 	}
 	s.groups.inspect(v)
 	s.sessions.each(func(c *session) {
-		if found := c.connection(c.up.bytes.Load(), c.down.bytes.Load()); v.matches(&found) {
+		if c.http != nil {
+			c.inspectHTTP(v)
+		} else if found := c.connection(c.up.bytes.Load(), c.down.bytes.Load()); v.matches(&found) {
 			v.add([]Connection{found})
 			if v.endReason != endOpen {
 				c.end(v.endReason, true)

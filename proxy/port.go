@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/proxy/internal/web"
 	"github.com/edgeproxy/edgeproxy/proxy/sni"
 )
 
@@ -42,7 +43,7 @@ func NewPort() *Port {
 // routes is an immutable state of a Port.
 type routes struct {
 	tcp    *service             // serves every client; nil if clients name the service in a TLS handshake
-	byName *sni.Table[*service] // used if tcp is nil
+	byName *sni.Table[*service] // used if tcp is nil or has a handler
 }
 
 // App returns a Port that serves an app without any service settings. An empty name
@@ -74,9 +75,7 @@ func (s *Server) Set(p *Port, services ...mesh.Service) {
 			r.tcp = svc
 			break
 		}
-		for _, name := range v.SNI {
-			entries = append(entries, sni.Entry[*service]{Pattern: name, Value: svc})
-		}
+		entries = append(entries, svc.entries()...)
 	}
 	if r.tcp == nil {
 		r.byName = sni.NewTable(entries)
@@ -88,9 +87,19 @@ func (s *Server) Set(p *Port, services ...mesh.Service) {
 type service struct {
 	mesh.Service
 	tls         *tls.Config // for mode TLSTerminate, otherwise nil
-	handler     Handler     // serves the clients in the place of backends; usually nil
+	site        *web.Site   // if it speaks HTTP, otherwise nil
+	handler     Handler     // only at the port for plain HTTP
 	noListener  bool        // stands for every app without a listener of its own
 	connections *atomic.Int64
+	httpClients atomic.Bool // it does not speak HTTP, but a client has offered that in its handshake
+}
+
+// entries returns the names of the service for a table.
+func (v *service) entries() (entries []sni.Entry[*service]) {
+	for _, name := range v.SNI {
+		entries = append(entries, sni.Entry[*service]{Pattern: name, Value: v})
+	}
+	return entries
 }
 
 // services holds the services of a server. The zero value is ready.
@@ -127,7 +136,10 @@ func (all *services) get(v mesh.Service, s *Server) *service {
 	}
 	svc := &service{Service: v, connections: all.connections[v.App]}
 	if v.Mode == mesh.TLSTerminate {
-		svc.tls = s.tlsConfig(v)
+		svc.tls = s.tlsConfig(svc)
+	}
+	if v.HTTP != "" {
+		svc.site = s.web.NewSite(v)
 	}
 	all.byKey[key] = svc
 	return svc
@@ -140,6 +152,7 @@ func (s *Server) Keep(apps map[string]bool) {
 	defer s.services.mu.Unlock()
 	maps.DeleteFunc(s.services.byKey, func(key serviceKey, _ *service) bool { return !apps[key.app] })
 	maps.DeleteFunc(s.services.connections, func(app string, connections *atomic.Int64) bool { return !apps[app] && connections.Load() == 0 })
+	s.web.Keep(apps)
 }
 
 // Denies reports whether deny_clients and allow_clients refuse a client.

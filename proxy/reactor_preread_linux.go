@@ -54,15 +54,15 @@ func (w *worker) enterService(c *conn) {
 		w.end(c, why, true)
 		return
 	}
-	if c.service.tls != nil || c.service.handler != nil {
+	if c.service.tls != nil || c.service.speaksHTTP() {
 		w.handToGoroutines(c, route.Choice{})
 		return
 	}
 	w.choose(c)
 }
 
-// handToGoroutines has goroutines serve the connection, because the proxy terminates its TLS, has a
-// Handler for it, or reaches the choice through another POP. Without a choice they pick a backend themselves.
+// handToGoroutines has goroutines serve the connection, because the proxy terminates its TLS, speaks
+// HTTP with it, or reaches the choice through another POP. Without a choice they pick a backend themselves.
 func (w *worker) handToGoroutines(c *conn, choice route.Choice) {
 	fd := c.pair.FD(reactor.Client)
 	w.control(unix.EPOLL_CTL_DEL, fd, 0, unix.EpollEvent{})

@@ -21,6 +21,8 @@
 // goroutine_* to the other one, which also serves the connections that the reactor hands over, such
 // as those whose TLS is terminated. Both use the remaining files.
 //
+// Files named http_* hand the clients of services that speak HTTP to package internal/web, after step 3.
+//
 // The package does not choose backends (package route does) and knows no database.
 package proxy
 
@@ -39,6 +41,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/access"
 	"github.com/edgeproxy/edgeproxy/proxy/guard"
+	"github.com/edgeproxy/edgeproxy/proxy/internal/web"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 	"github.com/rs/zerolog"
 	"golang.org/x/sync/errgroup"
@@ -60,6 +63,7 @@ type Settings struct {
 	HeaderTimeout  time.Duration  // for reading a PROXY header and a TLS ClientHello, and for a TLS handshake; 0: 3 s
 	Drain          time.Duration  // how long open connections may go on after Serve's context has ended
 	Trusted        []netip.Prefix // clients that must send a PROXY header; from other clients it counts as data
+	Forwarders     []netip.Prefix // clients of services that speak HTTP whose X-Forwarded-For counts
 	AccessLog      bool           // log connections at level info instead of debug
 	// MaxConnections pauses accepting while this many connections are open, so that clients
 	// cannot take the descriptors that the rest of the process needs. 0: no limit.
@@ -146,6 +150,7 @@ type Server struct {
 	tunnels      Tunnels
 	certs        Certificates
 	services     services
+	web          *web.Server
 	reactor      bool
 	groups       groups       // the reactor's workers
 	awakeWorkers atomic.Int32 // number of workers that are not parked
@@ -167,6 +172,7 @@ func New(cfg Config, router *route.Router, geo Geo, log zerolog.Logger) *Server 
 	s.reactor = hasReactor && cfg.Relay != Goroutines
 	s.sampledLog = log.Sample(&zerolog.BurstSampler{Burst: 10, Period: time.Second})
 	s.dialer = net.Dialer{KeepAlive: -1, Control: func(_, _ string, c syscall.RawConn) error { return keepAlive(c) }}
+	s.web = web.NewServer(web.Config{Router: router, Dialer: webParts{s}, Gate: webParts{s}, Guard: s.guard, Rights: cfg.Rights}, log)
 	s.Configure(cfg.Settings)
 	router.AllowBursts(s.hasRoom)
 	return s
@@ -178,6 +184,8 @@ func (s *Server) Configure(settings Settings) {
 	settings = settings.withDefaults()
 	s.settings.Store(&settings)
 	s.guard.Set(settings.Guard)
+	s.web.Configure(web.Settings{ConnectTimeout: settings.ConnectTimeout, Attempts: min(settings.Attempts, maxAttempts), BackendWait: settings.BackendWait,
+		IdleTimeout: settings.IdleTimeout, AccessLog: settings.AccessLog, Forwarders: settings.Forwarders})
 	s.groups.wake()
 }
 
@@ -225,6 +233,9 @@ type clientListener struct {
 	serving sync.WaitGroup    // goroutines that serve its connections
 	jobs    chan *net.TCPConn // to an idle worker, if there is one
 	idle    atomic.Int32      // number of idle workers
+
+	startWeb sync.Once
+	web      *web.Listener // nil until the first HTTP client
 }
 
 // Serve accepts connections on ln and serves them as the port defines, until ctx ends

@@ -135,6 +135,10 @@ const serviceHelp = `
 Without --listen, the default listener of each POP serves the app. With --private,
 no listener does.
 
+A web app needs --http and --host. The POPs then serve HTTPS at port 443, redirect
+port 80, choose a backend for each request, and set X-Forwarded-For and -Proto.
+Write --http=h2c for gRPC, and --mode tcp with a --listen for HTTP without TLS.
+
 Services with --mode tls-passthrough or tls-terminate can share an address, because
 their clients ask for a name (SNI). *.example.com stands for one label, and * for any
 other name, or none. tls-passthrough leaves the handshake to the backend. For
@@ -147,8 +151,9 @@ func newServiceAdd(t *target) *cobra.Command {
 		SuggestFor: []string{"create", "new"},
 		Short:      "Have all POPs listen for an app",
 		Long:       `Adds a service; one that exists is not changed.` + serviceHelp + checkHelp,
-		Example: `  edgeproxy service add web --listen :443 --mode tls-passthrough --sni www.example.com
-  edgeproxy service add web --listen :443 --mode tls-terminate --sni www.example.com --cert acme
+		Example: `  edgeproxy service add web --http --host www.example.com --cert acme
+  edgeproxy service add web --http --cert self-signed
+  edgeproxy service add web --listen :443 --mode tls-passthrough --sni www.example.com
   edgeproxy service add db --listen :5432 --affinity-ttl 0
   edgeproxy service add cache --private`,
 	}
@@ -173,15 +178,30 @@ and 0 for other numbers. Open connections do not change.` + serviceHelp + checkH
 func serviceCommand(t *target, cmd *cobra.Command, done string, isNew bool) *cobra.Command {
 	cmd.Args, cmd.ValidArgsFunction = checkArgs("an APP"), cobra.NoFileCompletions
 	patch := addTableFlags(cmd.Flags(), "services")
+	flags := cmd.Flags()
+	flags.Lookup("http").NoOptDefVal = string(mesh.HTTP1)
+	hosts := flags.StringArray("host", nil, "`names` of a site, separated by commas; another name for --sni")
+	keepAlive := flags.Duration("keep-alive", 0, "--keep-alive-ms as a `duration`, such as 4s")
+	cmd.MarkFlagsMutuallyExclusive("host", "sni")
+	cmd.MarkFlagsMutuallyExclusive("keep-alive", "keep-alive-ms")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		var set api.ServicePatch
 		patch(&set)
+		if flags.Changed("host") {
+			set.SNI = new(strings.Join(*hosts, ","))
+		}
+		if flags.Changed("keep-alive") {
+			set.KeepAlive = new(keepAlive.Milliseconds())
+		}
 		if set == (api.ServicePatch{Force: set.Force}) && !isNew { // add needs no settings: a row alone keeps the name of the app
 			return usagef("nothing to set; for example: %s", firstExample(cmd))
 		}
 		set.New = isNew
 		return t.callPOPOrFile(cmd, true, func(ctx context.Context, pop api.POP) error {
 			s, err := pop.SetService(ctx, args[0], set)
+			if fe, ok := errors.AsType[*mesh.FieldError](err); ok && fe.Field == "sni" && flags.Changed("host") {
+				return usagef("--host: %s", fe.Message)
+			}
 			if err != nil {
 				return withServiceArgName(err)
 			}

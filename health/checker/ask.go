@@ -31,7 +31,7 @@ func (c *Checker) runCheck(ctx context.Context, t Target) error {
 	}
 	var err error
 	if t.Check.Kind == mesh.CheckHTTP {
-		err = c.checkHTTP(ctx, addr, t.Check)
+		err = c.checkHTTP(ctx, addr, t)
 	} else {
 		err = c.checkTCP(ctx, addr)
 	}
@@ -87,14 +87,21 @@ func (c *Checker) checkTCP(ctx context.Context, addr netip.AddrPort) error {
 	return errors.Join(sendHeader(ctx, conn), conn.Close())
 }
 
-func (c *Checker) checkHTTP(ctx context.Context, addr netip.AddrPort, check mesh.Check) error {
+func (c *Checker) checkHTTP(ctx context.Context, addr netip.AddrPort, t Target) error {
+	check, transport := t.Check, c.http1
+	if t.H2C && addr == t.Addr && t.Proxy == mesh.ProxyOff {
+		transport = c.h2c
+	}
 	u, err := url.ParseRequestURI(check.Path)
 	if err != nil {
 		return err
 	}
 	u.Scheme, u.Host = "http", addr.String()
 	req := &http.Request{Method: http.MethodGet, URL: u, Host: check.Host, Header: http.Header{"User-Agent": {"edgeproxy-health"}}}
-	resp, err := c.client.Do(req.WithContext(ctx))
+	if t.HTTPS {
+		req.Header.Set("X-Forwarded-Proto", "https")
+	}
+	resp, err := transport.RoundTrip(req.WithContext(ctx))
 	if err != nil {
 		return err
 	}

@@ -49,13 +49,17 @@ type Target struct {
 	Check mesh.Check        // not off
 	Proxy mesh.ProxyVersion // PROXY header that the backend expects on its own port
 	Start health.State
+
+	// For an HTTP check.
+	H2C   bool // the backend's own port speaks HTTP/2 without TLS
+	HTTPS bool // send X-Forwarded-Proto: https, as the requests of clients have it
 }
 
 // Checker checks backends. Its methods may be called by any goroutine.
 type Checker struct {
-	dial   func(ctx context.Context, network, addr string) (net.Conn, error)
-	client *http.Client
-	log    zerolog.Logger
+	dial       func(ctx context.Context, network, addr string) (net.Conn, error)
+	http1, h2c *http.Transport
+	log        zerolog.Logger
 
 	// OK and Failed count the checks.
 	OK, Failed atomic.Uint64
@@ -93,14 +97,14 @@ func New(cfg Config, log zerolog.Logger) *Checker {
 	if c.dial == nil {
 		c.dial = (&net.Dialer{KeepAlive: -1, ControlContext: DelayACK}).DialContext
 	}
-	c.client = &http.Client{
-		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
-		Transport: &http.Transport{
-			DialContext:       c.connect,
-			DisableKeepAlives: true, DisableCompression: true, MaxResponseHeaderBytes: 64 << 10,
-		},
-	}
+	c.http1, c.h2c = c.newTransport(), c.newTransport()
+	c.h2c.Protocols = new(http.Protocols)
+	c.h2c.Protocols.SetUnencryptedHTTP2(true)
 	return c
+}
+
+func (c *Checker) newTransport() *http.Transport {
+	return &http.Transport{DialContext: c.connect, DisableKeepAlives: true, DisableCompression: true, MaxResponseHeaderBytes: 64 << 10}
 }
 
 // Changed receives a value when the result of States has changed.
@@ -128,7 +132,7 @@ func (c *Checker) Assign(targets []Target) {
 	for _, t := range targets {
 		keep[t.ID] = true
 		old := c.backends[t.ID]
-		if old != nil && old.Addr == t.Addr && old.Check == t.Check && old.Proxy == t.Proxy {
+		if old != nil && old.Addr == t.Addr && old.Check == t.Check && old.Proxy == t.Proxy && old.H2C == t.H2C && old.HTTPS == t.HTTPS {
 			continue
 		}
 		if old != nil {
@@ -188,7 +192,6 @@ func (c *Checker) Suspect(ids []string) {
 // Run checks backends until ctx ends. It returns when the last check has ended.
 func (c *Checker) Run(ctx context.Context) error {
 	defer c.checks.Wait()
-	defer c.client.CloseIdleConnections()
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for {

@@ -61,7 +61,7 @@ func (c *Certificates) TrustAuthority(file string) error {
 func (c *Certificates) LoadOrdered(cfg acme.Config, m *Mesh, own acme.Identity, log zerolog.Logger) {
 	cfg.Authority, m.self, m.directory = c.authority, cfg.Node, poptags.DirectoryHash(cfg.Directory)
 	c.mesh, c.manager = m, acme.New(cfg, m, own, c.Store, log.With().Str("component", "acme").Logger())
-	m.HTTP.server.Handler = c.manager
+	m.HTTP.handler = c.manager
 	c.manager.Load()
 }
 

@@ -1,37 +1,25 @@
 package certificates
 
 import (
-	"context"
-	"net"
 	"net/http"
 	"slices"
-	"sync"
 	"sync/atomic"
-	"time"
 
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 )
 
-// Limits for a request at port 80.
-const (
-	httpTimeout    = 10 * time.Second // for reading it, and for writing the response
-	maxHeaderBytes = 16 << 10
-)
-
-// HTTPServer answers plain HTTP at port 80, one request for each connection. Package listeners opens
-// the port, and the proxy accepts its connections. It implements listeners.HTTPServer.
+// HTTPServer answers certificate authorities at port 80, and redirects clients. Package listeners opens
+// the port, and the proxy reads its requests. It implements listeners.HTTPServer.
 type HTTPServer struct {
 	router    *route.Router
-	server    *http.Server
+	handler   http.Handler
 	listening atomic.Bool
 }
 
 // NewHTTPServer returns a server that gets its handler from LoadOrdered.
 func NewHTTPServer(router *route.Router) *HTTPServer {
-	server := &http.Server{ReadTimeout: httpTimeout, WriteTimeout: httpTimeout, MaxHeaderBytes: maxHeaderBytes}
-	server.SetKeepAlivesEnabled(false)
-	return &HTTPServer{router: router, server: server}
+	return &HTTPServer{router: router}
 }
 
 // Listening reports whether the port is open.
@@ -46,36 +34,5 @@ func (h *HTTPServer) AdmitsDenied() bool {
 	return slices.ContainsFunc(h.router.Snapshot().Certs, func(c mesh.Cert) bool { return len(c.Challenges) > 0 })
 }
 
-// ServeConn implements proxy.Handler.
-func (h *HTTPServer) ServeConn(ctx context.Context, conn net.Conn) {
-	served, done := context.WithCancel(ctx)
-	defer done()
-	_ = h.server.Serve(&oneConnListener{conn: notifyingConn{conn, done}}) // returns at its second Accept
-	<-served.Done()
-}
-
-// oneConnListener is a listener with one connection, because http.Server takes nothing else.
-type oneConnListener struct {
-	conn     net.Conn
-	accepted sync.Once
-}
-
-func (l *oneConnListener) Accept() (conn net.Conn, err error) {
-	err = net.ErrClosed
-	l.accepted.Do(func() { conn, err = l.conn, nil })
-	return conn, err
-}
-
-func (l *oneConnListener) Addr() net.Addr { return l.conn.LocalAddr() }
-func (l *oneConnListener) Close() error   { return nil }
-
-// notifyingConn is a connection that calls onClose when it is closed.
-type notifyingConn struct {
-	net.Conn
-	onClose func()
-}
-
-func (c notifyingConn) Close() error {
-	defer c.onClose()
-	return c.Conn.Close()
-}
+// ServeHTTP implements proxy.Handler.
+func (h *HTTPServer) ServeHTTP(w http.ResponseWriter, r *http.Request) { h.handler.ServeHTTP(w, r) }

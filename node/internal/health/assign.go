@@ -1,6 +1,7 @@
 package health
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -40,7 +41,12 @@ func (m *Monitor) assignChecks(now time.Time) {
 		if b.Through != "" || b.At == "" && !slices.Contains(assignment.Checkers(b.ID, b.Region, snap.Positions[b.Region]), m.self.Node) {
 			continue
 		}
-		targets = append(targets, checker.Target{ID: b.ID, Addr: b.Addr, Check: check, Proxy: b.ProxyOut, Start: m.knownStateLocked(b.ID, now)})
+		target := checker.Target{ID: b.ID, Addr: b.Addr, Check: check, Proxy: b.ProxyOut, Start: m.knownStateLocked(b.ID, now)}
+		if s := snap.Service(b.App); s.HTTP != "" && check.Kind == mesh.CheckHTTP {
+			target.Check.Host = cmp.Or(check.Host, s.Host())
+			target.H2C, target.HTTPS = s.HTTP == mesh.H2C, s.Mode.TLS()
+		}
+		targets = append(targets, target)
 	}
 	m.checker.Assign(targets)
 }

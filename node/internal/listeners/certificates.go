@@ -9,7 +9,7 @@ import (
 // addMissingCertificates adds a fault for each service whose TLS cannot be terminated.
 func (l *Listeners) addMissingCertificates(snap *mesh.Snapshot, p plannedListener, faults *faultList) {
 	for _, s := range p.services {
-		if s.Mode != mesh.TLSTerminate {
+		if s.Mode != mesh.TLSTerminate || s.Cert == mesh.SourceSelfSigned {
 			continue
 		}
 		var missing []string

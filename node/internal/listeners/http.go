@@ -1,6 +1,7 @@
 package listeners
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net"
@@ -26,11 +27,11 @@ type HTTPServer interface {
 	SetListening(open bool)
 }
 
-// planHTTPLocked adds the address for plain HTTP to the plan if a service has an ordered certificate.
-// Services, the POP's other listeners and backends come first.
+// planHTTPLocked adds the address for plain HTTP to the plan if a service with TLS speaks HTTP or has an
+// ordered certificate. Services, the POP's other listeners and backends come first.
 func (l *Listeners) planHTTPLocked(snap *mesh.Snapshot) {
 	addr := l.cfg.HTTPAddr
-	if addr == "" || !slices.ContainsFunc(snap.Services, ordersCertificate) {
+	if addr == "" || !slices.ContainsFunc(snap.Services, needsPlainHTTP) {
 		return
 	}
 	// An operator who gives the address to a listener of this POP needs no warning.
@@ -49,8 +50,18 @@ func (l *Listeners) planHTTPLocked(snap *mesh.Snapshot) {
 	l.plan = append(l.plan, plannedListener{addr: addr, http: true})
 }
 
-func ordersCertificate(s mesh.Service) bool {
-	return s.Cert == mesh.SourceACME && s.Mode == mesh.TLSTerminate && len(s.Listen) > 0
+// addUnservedPlainLocked adds a fault for each service that should be served at the address for plain HTTP,
+// which is not open.
+func (l *Listeners) addUnservedPlainLocked(snap *mesh.Snapshot, faults *faultList) {
+	for _, s := range snap.Services {
+		if s.ServePlain && s.HTTP != "" && needsPlainHTTP(s) {
+			faults.add(s.App, cmp.Or(l.cfg.HTTPAddr, "http_addr"), "plain HTTP is not served: http_addr is off, or its address is taken")
+		}
+	}
+}
+
+func needsPlainHTTP(s mesh.Service) bool {
+	return (s.Cert == mesh.SourceACME || s.HTTP != "") && s.Mode == mesh.TLSTerminate && len(s.Listen) > 0
 }
 
 // localBackendAt returns a backend on this machine that could not listen if the POP listened at addr,

@@ -13,8 +13,8 @@
 //	          └─ not bound: a fault, reported to all POPs; tried again
 //
 // The default listener is not among them, because the caller serves it, but its app has the settings
-// in the app's row. The address for plain HTTP (port 80) is among them while a service has an ordered
-// certificate. During an upgrade Freeze returns the sockets for the next process.
+// in the app's row. The address for plain HTTP (port 80) is among them while a service needs it.
+// During an upgrade Freeze returns the sockets for the next process.
 //
 // The plan of the addresses is a pure function of the rows: PlanFaults and Conflict return its faults
 // before a row is written.
@@ -220,7 +220,9 @@ func (l *Listeners) reconcile() {
 		l.addMissingCertificates(snap, p, &faults)
 		servesHTTP = servesHTTP || p.http
 	}
-	l.cfg.HTTP.SetListening(servesHTTP)
+	if l.cfg.HTTP.SetListening(servesHTTP); !servesHTTP {
+		l.addUnservedPlainLocked(snap, &faults)
+	}
 	for _, lns := range l.inherited { // of services that have been removed
 		for _, ln := range lns {
 			ln.Close()
@@ -326,7 +328,8 @@ func (l *Listeners) openLocked(p plannedListener, faults *faultList) bool {
 // configurePort makes a port serve new connections as planned.
 func (l *Listeners) configurePort(port *proxy.Port, p plannedListener) {
 	if p.http {
-		l.server.SetHandler(port, l.cfg.HTTP)
+		listening := slices.DeleteFunc(slices.Clone(l.plannedFrom.Services), func(s mesh.Service) bool { return len(s.Listen) == 0 })
+		l.server.SetHandler(port, l.cfg.HTTP, listening...)
 	} else {
 		l.server.Set(port, p.services...)
 	}

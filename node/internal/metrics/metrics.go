@@ -151,6 +151,7 @@ func (c *collector) Collect(out chan<- prometheus.Metric) {
 		counter(descEnded, float64(count), how)
 	}
 	out <- histogram(descConnect, proxy.ConnectBounds[:], st.Connects[:], st.ConnectSum)
+	c.requests(counter, out)
 
 	left := map[string]int{sqlite.Backends.Name: 0, sqlite.BackendOptions.Name: 0, sqlite.BackendPops.Name: 0, sqlite.Services.Name: 0, sqlite.PopMaintenance.Name: 0, sqlite.DNSRecords.Name: 0, sqlite.ServiceCerts.Name: 0, sqlite.ServiceOptions.Name: 0, sqlite.Options.Name: 0, sqlite.ClientRules.Name: 0, sqlite.Registrations.Name: 0}
 	last := mesh.Problem{}
@@ -200,13 +201,13 @@ func (c *collector) Collect(out chan<- prometheus.Metric) {
 
 // histogram converts counts to a histogram. counts has one value for each bound, and one
 // more for everything above the last.
-func histogram(desc *prometheus.Desc, bounds []time.Duration, counts []uint64, sum time.Duration) prometheus.Metric {
+func histogram(desc *prometheus.Desc, bounds []time.Duration, counts []uint64, sum time.Duration, labels ...string) prometheus.Metric {
 	buckets, total := make(map[float64]uint64, len(bounds)), uint64(0)
 	for i, bound := range bounds {
 		total += counts[i]
 		buckets[bound.Seconds()] = total
 	}
-	return prometheus.MustNewConstHistogram(desc, total+counts[len(bounds)], sum.Seconds(), buckets)
+	return prometheus.MustNewConstHistogram(desc, total+counts[len(bounds)], sum.Seconds(), buckets, labels...)
 }
 
 func boolValue(b bool) float64 {

@@ -9,10 +9,11 @@
 package services
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
@@ -73,6 +74,8 @@ func Row(s *mesh.Service) api.Service {
 // needed because if two services want an address, the first one by app gets it, which may be the new one.
 // reserved are the POP's other listen addresses, with their purpose.
 func (s Services) Set(ctx context.Context, app string, set api.ServicePatch, reserved map[string]string) (api.Service, error) {
+	old := s.Router.Snapshot().Service(app)
+	set = withDefaults(set, old)
 	columns, created := set.Columns(), false
 	err := s.Write(ctx, func(tx *sqlite.Tx) error {
 		row, found, err := tx.Get(sqlite.Services, app)
@@ -83,17 +86,24 @@ func (s Services) Set(ctx context.Context, app string, set api.ServicePatch, res
 			return api.Exists("service", app)
 		}
 		service, err := mesh.ParseService(sqlite.Services.Changed(row, app, columns))
-		if err != nil {
+		service.HTTP = httpAfter(set, old)
+		if e, ok := errors.AsType[*mesh.FieldError](err); ok && e.Field == "sni" && set.SNI == nil && set.HTTP != nil && service.Mode == mesh.TLSTerminate {
+			return errNoHost
+		}
+		if err := cmp.Or(err, checkHTTP(&service, set)); err != nil {
 			return err
 		}
 		change := options.Change{Values: schema.Given(set), New: set.New, Force: set.Force, Lacking: s.Lacking}
 		if err := options.Put(tx, sqlite.Services, app, change); err != nil {
 			return err
 		}
-		if set.Cert != nil && strings.TrimSpace(*set.Cert) != "" {
-			if err := checkOrdering(&service); err != nil {
-				return err
-			}
+		if isCert(set, mesh.SourceACME) {
+			err = checkOrdering(&service)
+		} else if isCert(set, mesh.SourceSelfSigned) {
+			err = s.checkSelfSigned(&service, set.Force)
+		}
+		if err != nil {
+			return err
 		}
 		if f := listeners.Conflict(s.Router.Snapshot().Services, service, reserved); f != nil {
 			return fmt.Errorf("%w: app %s would not be served at %s: %s; choose another address or name, or change the other service first", api.ErrConflict, f.App, f.Listen, f.Error)

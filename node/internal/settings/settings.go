@@ -53,7 +53,7 @@ func Proxy(cfg *config.Config, listeners int) proxy.Settings {
 	s := proxy.Settings{
 		ConnectTimeout: cfg.ConnectTimeout, Attempts: cfg.ConnectAttempts, BackendWait: cfg.BackendWait, HeaderTimeout: cfg.HeaderTimeout,
 		IdleTimeout: cfg.IdleTimeout, LingerTimeout: cfg.LingerTimeout,
-		Drain: cfg.Drain, AccessLog: cfg.AccessLog,
+		Drain: cfg.Drain, AccessLog: cfg.AccessLog, Forwarders: cfg.TrustedForwarders,
 		MaxConnections: maxConnections(cfg.MaxConnections, listeners),
 		PinWorkers:     pinsWorkers(cfg.PinWorkers, "/proc/self/status"),
 		Guard: guard.Rules{

@@ -1,0 +1,76 @@
+package mesh
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/schema"
+)
+
+// HTTPVersion is the protocol that the backends of a service speak. It is "" if the service relays bytes.
+type HTTPVersion string
+
+const (
+	HTTP1 HTTPVersion = "1.1"
+	H2C   HTTPVersion = "h2c" // HTTP/2 without TLS, as gRPC servers speak it
+)
+
+var httpOptions = []schema.Column{
+	{Name: "http", Flag: "http", Help: "speak HTTP, with this `version` to its backends: 1.1, or h2c for gRPC", Default: "off",
+		Field: field(convert(anyText, "1.1, h2c or off", ParseHTTPVersion), func(s *Service) *HTTPVersion { return &s.HTTP })},
+	{Name: "plain", Flag: "plain", Help: "with http, the `action` at port 80: redirect to HTTPS, or serve", Default: "redirect",
+		Field: field(plainAction, func(s *Service) *bool { return &s.ServePlain })},
+	{Name: "keep_alive_ms", Flag: "keep-alive-ms", Help: "with http, `milliseconds` for which an idle connection to a backend is kept", Default: "1000",
+		Field: field(duration(time.Millisecond, 0, 0, time.Hour), func(s *Service) *time.Duration { return &s.KeepAlive })},
+	{Name: "replay", Flag: "replay", Help: "with http, send a request where the header Fly-Replay of its answer says", Default: "off",
+		Field: field(onOff, func(s *Service) *bool { return &s.Replay })},
+}
+
+// ParseHTTPVersion reads the value of the option http. The words for on mean HTTP1.
+func ParseHTTPVersion(s string) (HTTPVersion, error) {
+	word := strings.ToLower(strings.TrimSpace(s))
+	if v := HTTPVersion(word); v == HTTP1 || v == H2C {
+		return v, nil
+	}
+	on, err := onOff.parse(word)
+	switch {
+	case err != nil:
+		return "", fmt.Errorf("%q is none of 1.1, h2c and off", clip(s))
+	case on:
+		return HTTP1, nil
+	}
+	return "", nil
+}
+
+// plainAction is the type of the option plain. It is true for serve.
+var plainAction = func() valueType[bool] {
+	t := convert(oneOf("redirect", "serve"), "", func(s string) (bool, error) { return s == "serve", nil })
+	t.show = func(serve bool) any {
+		if serve {
+			return "serve"
+		}
+		return ""
+	}
+	return t
+}()
+
+// checkHTTP turns HTTP off for services whose requests the POP cannot read, and adds them to Problems.
+func (s *Snapshot) checkHTTP() {
+	for i := range s.Services {
+		if v := &s.Services[i]; v.HTTP != "" && v.Mode == TLSPassthrough {
+			v.HTTP = ""
+			s.addProblem(options.Name, schema.OptionID(services.Name, v.App, "http"),
+				&FieldError{Field: "value", Message: "needs mode tls-terminate or tcp: with tls-passthrough the POP cannot read requests"})
+		}
+	}
+}
+
+// Host returns the first name of a service that is not a pattern, or "".
+func (s *Service) Host() string {
+	if i := slices.IndexFunc(s.SNI, func(name string) bool { return !strings.HasPrefix(name, "*") }); i >= 0 {
+		return s.SNI[i]
+	}
+	return ""
+}

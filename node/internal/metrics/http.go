@@ -1,0 +1,27 @@
+package metrics
+
+import (
+	"strconv"
+
+	"github.com/edgeproxy/edgeproxy/proxy"
+	"github.com/prometheus/client_golang/prometheus"
+)
+
+var (
+	descRequests    = desc("http_requests_total", "Requests to a service that speaks HTTP, by class of status, 1xx to 5xx. A client that left counts as 4xx.", "app", "class")
+	descRequestTime = desc("http_request_duration_seconds", "Time from the header of a request to the header of its answer.", "app")
+	descRetries     = desc("http_retries_total", "Times that a request was tried again after a backend had failed.", "app")
+	descReplays     = desc("http_replays_total", "Requests that the app has sent elsewhere with the header Fly-Replay.", "app")
+)
+
+// requests collects the counts of the services that speak HTTP.
+func (c *collector) requests(counter func(*prometheus.Desc, float64, ...string), out chan<- prometheus.Metric) {
+	for app, st := range c.parts.Server.Requests() {
+		for i, count := range st.Classes {
+			counter(descRequests, float64(count), app, strconv.Itoa(i+1)+"xx")
+		}
+		counter(descRetries, float64(st.Retries), app)
+		counter(descReplays, float64(st.Replays), app)
+		out <- histogram(descRequestTime, proxy.RequestBounds[:], st.Durations[:], st.DurationSum, app)
+	}
+}

@@ -1,0 +1,88 @@
+package services
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
+	"github.com/edgeproxy/edgeproxy/internal/schema"
+	"github.com/edgeproxy/edgeproxy/mesh"
+)
+
+// withDefaults returns the patch with what --http and --cert self-signed imply. old is the service before it.
+// A service that listens already keeps its addresses, and its mode unless it gets its first names.
+func withDefaults(set api.ServicePatch, old mesh.Service) api.ServicePatch {
+	if isCert(set, mesh.SourceSelfSigned) && set.SNI == nil && len(old.SNI) == 0 {
+		set.SNI = new("*")
+	}
+	if set.HTTP == nil {
+		return set
+	}
+	version, err := mesh.ParseHTTPVersion(*set.HTTP)
+	if err != nil {
+		return set // options.Put reports it
+	}
+	if set.HTTP = new(string(version)); version == "" {
+		return set
+	}
+	if set.Mode == nil && !old.Mode.TLS() && (len(old.Listen) == 0 || set.SNI != nil) {
+		set.Mode = new(string(mesh.TLSTerminate))
+	}
+	if set.Listen == nil && len(old.Listen) == 0 && (set.Mode == nil || !strings.EqualFold(*set.Mode, string(mesh.TCP))) {
+		set.Listen = new(":443")
+	}
+	return set
+}
+
+func isCert(set api.ServicePatch, source string) bool {
+	return set.Cert != nil && strings.EqualFold(strings.TrimSpace(*set.Cert), source)
+}
+
+// httpAfter returns the protocol that a service speaks after a patch from withDefaults.
+func httpAfter(set api.ServicePatch, old mesh.Service) mesh.HTTPVersion {
+	if set.HTTP != nil {
+		return mesh.HTTPVersion(*set.HTTP)
+	}
+	return old.HTTP
+}
+
+// errNoHost replaces the error about empty names if a patch turns HTTP on.
+var errNoHost = &mesh.FieldError{Field: "host", Message: "is missing: name the site, such as www.example.com; " +
+	"to try HTTPS without a domain use --cert self-signed, and for HTTP without TLS --mode tcp"}
+
+// checkHTTP returns an error if the options for HTTP do not fit the service s, which has the patch applied.
+func checkHTTP(s *mesh.Service, set api.ServicePatch) error {
+	needsHTTP := func(field string) error { return &mesh.FieldError{Field: field, Message: "needs --http"} }
+	servesPlain := set.Plain != nil && strings.EqualFold(strings.TrimSpace(*set.Plain), "serve")
+	switch {
+	case s.HTTP != "" && s.Mode == mesh.TLSPassthrough:
+		return &mesh.FieldError{Field: "http", Message: "needs mode tls-terminate or tcp: with tls-passthrough the POP cannot read requests"}
+	case s.HTTP == mesh.H2C && s.ProxyOut != mesh.ProxyOff:
+		return &mesh.FieldError{Field: "proxy_protocol", Message: "must be off with --http=h2c: one connection carries the requests of many clients; the app gets X-Forwarded-For"}
+	case s.HTTP != "" && servesPlain && !s.Mode.TLS():
+		return &mesh.FieldError{Field: "plain", Message: "needs mode tls-terminate: with mode tcp all addresses of the service serve plain HTTP"}
+	case s.HTTP != "":
+	case servesPlain:
+		return needsHTTP("plain")
+	case set.KeepAlive != nil && *set.KeepAlive != 0:
+		return needsHTTP("keep_alive_ms")
+	case set.Replay != nil && *set.Replay:
+		return needsHTTP("replay")
+	}
+	return nil
+}
+
+// checkSelfSigned returns an error if a POP could not serve the service with a self-signed certificate.
+func (s Services) checkSelfSigned(service *mesh.Service, force bool) error {
+	if service.Mode != mesh.TLSTerminate {
+		return &mesh.FieldError{Field: "cert", Message: "needs --http or mode tls-terminate"}
+	}
+	if force || s.Lacking == nil {
+		return nil
+	}
+	if pops := s.Lacking(schema.Ability(sqlite.Services.Name, "http")); len(pops) > 0 { // the same version brought both
+		return fmt.Errorf("%w: POP %s cannot make a self-signed certificate: upgrade there first, or use --force", api.ErrConflict, strings.Join(pops, ", "))
+	}
+	return nil
+}

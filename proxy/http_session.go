@@ -1,0 +1,181 @@
+package proxy
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/tls"
+	"io"
+	"net"
+	"net/netip"
+	"sync"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/geo"
+	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/proxy/internal/web"
+	"github.com/edgeproxy/edgeproxy/proxy/route"
+)
+
+// httpStallTime ends a connection without requests on which no byte moves. It is longer than the time for which
+// package web keeps an idle one, so it only ends those whose client does not read.
+const httpStallTime = 90 * time.Second
+
+// serveHTTP hands the connection to package web, and returns. received holds the bytes that were read from the
+// client already.
+func (c *session) serveHTTP(received []byte, settings *Settings) {
+	plain := &httpConn{replayConn: replayConn{connection: c.client.connection, unread: bytes.Clone(received)}, session: c}
+	var conn net.Conn = plain
+	if c.service.tls != nil {
+		secure := tls.Server(plain, c.service.tls)
+		if why := c.handshake(secure, settings.HeaderTimeout); why != endOpen {
+			c.refuse(why)
+			return
+		}
+		conn = secure
+	}
+	c.query() // for the country in lists and in the log
+	cl := c.listener
+	cl.startWeb.Do(func() { cl.web = c.server.web.NewListener(webPort{cl.port}) })
+	c.http = cl.web.NewClient(c.peer, cmp.Or(c.local, unmap(conn.LocalAddr().(*net.TCPAddr).AddrPort())))
+	cl.serving.Add(1)
+	c.server.sessions.add(c)
+	if cl.cutoff.Err() != nil {
+		c.end(endDrained, false) // endSessions may have run before the session was registered
+	}
+	c.http.Serve(conn)
+}
+
+// httpConn is the connection of an HTTP client, below TLS. Closing it finishes the session.
+type httpConn struct {
+	replayConn
+	session *session
+	closed  sync.Once
+}
+
+func (h *httpConn) Read(b []byte) (int, error) {
+	n, err := h.replayConn.Read(b)
+	h.session.up.bytes.Add(int64(n))
+	return n, err
+}
+
+func (h *httpConn) Write(b []byte) (int, error) {
+	n, err := h.replayConn.Write(b)
+	h.session.down.bytes.Add(int64(n))
+	return n, err
+}
+
+func (h *httpConn) Close() error {
+	err := h.replayConn.Close()
+	if c := h.session; c.http != nil { // otherwise the handshake has failed, and refuse finishes the session
+		h.closed.Do(func() {
+			c.endReason.CompareAndSwap(uint32(endOpen), uint32(endClosed))
+			c.http.Closed(c.finishHTTP)
+		})
+	}
+	return err
+}
+
+func (c *session) finishHTTP() {
+	c.server.sessions.remove(c)
+	c.finish()
+	c.listener.serving.Done()
+}
+
+// endHTTP is end for an HTTP client. It closes the socket, because net/http would replace a deadline.
+func (c *session) endHTTP(reset bool) {
+	if reset {
+		_ = c.client.SetLinger(0)
+	}
+	c.client.Close()
+	c.http.Cancel()
+}
+
+// checkHTTP is check for an HTTP client.
+func (c *session) checkHTTP(now time.Time) {
+	moved := c.up.takeUnreported()|c.down.takeUnreported() != 0
+	if c.http.Check(now) || moved || c.lastActive.IsZero() {
+		c.lastActive = now
+	}
+	if now.Sub(c.lastActive) > httpStallTime {
+		c.end(endIdle, true)
+	}
+}
+
+// inspectHTTP adds an HTTP client to an inspection. It is listed once, with the backend of a request. It is
+// reset if it matches whatever its backend. Otherwise only the requests that match are ended.
+func (c *session) inspectHTTP(v *inspection) {
+	whole := c.connection(c.up.bytes.Load(), c.down.bytes.Load())
+	view := func(r web.Route) Connection {
+		found := whole
+		found.Client, found.Country, found.App, found.Backend, found.Reason = r.Client, r.Country, r.App, r.Backend, r.Reason
+		return found
+	}
+	matches := func(r web.Route) bool {
+		return (r.Backend != "" || v.endReason != endBackendOut) && v.matches(new(view(r)))
+	}
+	switch {
+	case v.endReason == endOpen:
+		if r, ok := c.http.Find(matches); ok {
+			v.add([]Connection{view(r)})
+		} else if v.matches(&whole) {
+			v.add([]Connection{whole})
+		}
+	case v.endReason == endByOperator && v.matches(&whole):
+		v.add([]Connection{whole})
+		c.end(v.endReason, true)
+	default:
+		for _, r := range c.http.End(matches) {
+			v.add([]Connection{view(r)})
+		}
+	}
+}
+
+// webParts implements web.Dialer and web.Gate.
+type webParts struct{ server *Server }
+
+func (p webParts) Dial(ctx context.Context, b *mesh.Backend, timeout time.Duration, early web.Early) (conn net.Conn, rtt time.Duration, err error) {
+	began, sent := time.Now(), 0
+	if tunnels, ok := p.server.tunnels.(earlyTunnels); ok && len(early.Bytes) > 0 {
+		ctx, cancel := context.WithTimeout(ctx, timeout)
+		defer cancel()
+		if early.Safe {
+			conn, err = tunnels.DialEarly(ctx, b.Through, b.ID, early.Bytes, nil)
+			sent = len(early.Bytes)
+		} else {
+			conn, err = tunnels.DialEarly(ctx, b.Through, b.ID, nil, func(_ context.Context, w io.Writer) { sent, _ = w.Write(early.Bytes) })
+		}
+	} else {
+		conn, _, err = p.server.dial(ctx, b, timeout)
+	}
+	if err != nil {
+		return nil, 0, err
+	}
+	rtt = time.Since(began)
+	p.server.Metrics.observeConnect(rtt)
+	if sent < len(early.Bytes) {
+		_, _ = conn.Write(early.Bytes[sent:]) // if it fails, so does reading the answer
+	}
+	return conn, rtt, nil
+}
+
+func (p webParts) DialFailed(choice route.Choice, client netip.AddrPort, err error) {
+	p.server.countConnectFailure(choice, err, time.Now())
+	p.server.sampledLog.Warn().Err(err).Str("backend", choice.Backend.ID).Stringer("client", client).Msg("connect to backend failed")
+}
+
+func (p webParts) Locate(client netip.Addr) geo.Place { return p.server.geo.Lookup(client) }
+
+func (p webParts) Denies(client netip.Addr, app string) bool {
+	rule := p.server.AccessRule(client, app)
+	return rule != nil && !rule.Allow || p.server.Denies(client)
+}
+
+// RequestStats are the counts of the requests to one app. Its Durations are by RequestBounds.
+type RequestStats = web.Stats
+
+// RequestBounds are the upper bounds of the histogram buckets for the time until the header of an answer.
+var RequestBounds = web.DurationBounds
+
+// Requests returns the counts of the services that speak HTTP, by app.
+func (s *Server) Requests() map[string]RequestStats { return s.web.Stats() }

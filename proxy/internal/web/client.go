@@ -1,0 +1,142 @@
+package web
+
+import (
+	"context"
+	"crypto/tls"
+	"net"
+	"net/netip"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/proxy/route"
+)
+
+// Route says whose request goes where.
+type Route struct {
+	Client  netip.AddrPort // with port 0 behind a trusted forwarder
+	Country string
+	App     string
+	Backend string // "" until one is picked
+	Reason  route.Reason
+}
+
+// Client is one connection of a client, with its requests in flight. It is safe for concurrent use.
+type Client struct {
+	listener    *Listener
+	peer, local netip.AddrPort
+	secure      bool       // the connection has TLS
+	http1       *http1Conn // nil if TLS has negotiated HTTP/2
+	ctx         context.Context
+	cancel      context.CancelFunc
+
+	mu       sync.Mutex
+	inFlight []*exchange
+	last     Route  // of the last request that has ended
+	onEnd    func() // see Closed
+}
+
+type clientKey struct{}
+
+// NewClient returns the client of a connection from peer to local.
+func (l *Listener) NewClient(peer, local netip.AddrPort) *Client {
+	c := &Client{listener: l, peer: peer, local: local}
+	c.ctx, c.cancel = context.WithCancel(context.WithValue(context.Background(), clientKey{}, c))
+	return c
+}
+
+// Serve serves the connection in other goroutines, which close it in the end. conn is a *tls.Conn after its
+// handshake, or a connection without TLS.
+func (c *Client) Serve(conn net.Conn) {
+	secure, ok := conn.(*tls.Conn)
+	if c.secure = ok; !ok || secure.ConnectionState().NegotiatedProtocol != "h2" { // HTTP/2 needs the bare *tls.Conn
+		c.http1 = &http1Conn{Conn: conn}
+		conn = c.http1
+	}
+	ln := &oneConnListener{ctx: c.ctx, conn: conn}
+	_ = c.listener.http.Serve(ln) // returns at its second Accept
+	if !ln.accepted {             // the listener has shed its clients
+		conn.Close()
+	}
+}
+
+// Cancel cancels all requests. The caller closes the socket.
+func (c *Client) Cancel() { c.cancel() }
+
+// Closed is called once, when the connection has been closed. It cancels the requests in flight, and calls
+// onEnd when the last one has ended.
+func (c *Client) Closed(onEnd func()) {
+	c.cancel()
+	c.mu.Lock()
+	c.onEnd = onEnd
+	c.unlockAndEnd()
+}
+
+// unlockAndEnd unlocks c.mu, and calls onEnd if it is due.
+func (c *Client) unlockAndEnd() {
+	var onEnd func()
+	if len(c.inFlight) == 0 {
+		onEnd, c.onEnd = c.onEnd, nil
+	}
+	c.mu.Unlock()
+	if onEnd != nil {
+		onEnd()
+	}
+}
+
+// Check ends the requests that have been silent for too long. It reports whether there are any requests.
+func (c *Client) Check(now time.Time) (busy bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, x := range c.inFlight {
+		x.checkLocked(now)
+	}
+	return len(c.inFlight) > 0
+}
+
+// Find returns the route of a request in flight that matches. If none is in flight, the last request counts.
+func (c *Client) Find(matches func(Route) bool) (r Route, found bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, x := range slices.Backward(c.inFlight) {
+		if matches(x.route) {
+			return x.route, true
+		}
+	}
+	return c.last, len(c.inFlight) == 0 && c.last.Client.IsValid() && matches(c.last)
+}
+
+// End ends the requests in flight that match, and returns their routes. The others go on.
+func (c *Client) End(matches func(Route) bool) (ended []Route) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, x := range c.inFlight {
+		if x.ctx.Err() == nil && matches(x.route) {
+			x.abortLocked(errEnded)
+			ended = append(ended, x.route)
+		}
+	}
+	return ended
+}
+
+// add adds a request to those in flight, and returns their number.
+func (c *Client) add(x *exchange) int {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.inFlight = append(c.inFlight, x)
+	return len(c.inFlight)
+}
+
+func (c *Client) remove(x *exchange) {
+	c.mu.Lock()
+	i := slices.Index(c.inFlight, x)
+	c.inFlight, c.last = slices.Delete(c.inFlight, i, i+1), x.route
+	c.unlockAndEnd()
+}
+
+// setBackend records the backend of a request.
+func (c *Client) setBackend(x *exchange, choice route.Choice) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	x.route.Backend, x.route.Reason = choice.Backend.ID, choice.Reason
+}

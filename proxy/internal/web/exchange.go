@@ -1,0 +1,189 @@
+package web
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/proxy/guard"
+	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/rs/zerolog"
+)
+
+// exchange is one request with its answer.
+type exchange struct {
+	server   *Server
+	settings *Settings
+	client   *Client
+	site     *Site // nil if the host has none
+	request  *http.Request
+	ctx      context.Context
+	cancel   context.CancelCauseFunc // the cause is a *failure
+	id       string
+	scheme   string // that the client has used
+	started  time.Time
+	body     body
+	response response
+	search   search
+	err      error // why the POP has answered by itself, or has cut the answer
+
+	// Changed under client.mu while the request is in flight.
+	route      Route
+	lastBytes  int64     // bytes of both bodies at the last check
+	lastActive time.Time // of the check that last found more of them
+}
+
+// acmePath begins the paths at which certificate authorities check a name.
+const acmePath = "/.well-known/acme-challenge/"
+
+// serveRequest is the handler of all listeners.
+func serveRequest(w http.ResponseWriter, r *http.Request) {
+	c := r.Context().Value(clientKey{}).(*Client)
+	if c.http1 != nil {
+		c.http1.state.Store(answering)
+	}
+	s := c.listener.server
+	x := &exchange{server: s, settings: s.Settings(), client: c, request: r, id: newRequestID(), started: time.Now()}
+	x.response.init(x, w)
+	x.body.init(x)
+	x.route.Client, x.scheme = x.origin()
+	host, valid := hostName(r.Host)
+	target := c.listener.port.Find(host)
+	redirects := target.Redirect != nil &&
+		(target.Site == nil || !target.Site.service.ServePlain && x.scheme != "https" || strings.HasPrefix(r.URL.Path, acmePath))
+	if target.Site != nil && !redirects {
+		x.site, x.route.App = target.Site, target.Site.service.App
+	}
+	x.search.query = route.Query{App: x.route.App, Client: x.route.Client.Addr(), Place: s.cfg.Gate.Locate(x.route.Client.Addr())}
+	x.route.Country = x.search.query.Place.Country
+	x.ctx, x.cancel = context.WithCancelCause(r.Context())
+	x.search.unbound = c.add(x) > maxBoundRequests
+	defer x.finish()
+
+	switch {
+	case headerSize(r) > maxHeaderBytes:
+		x.fail(errHeaderSize)
+	case r.Method == http.MethodConnect:
+		x.fail(errConnect)
+	case !valid || strings.Contains(r.RequestURI, " "): // HTTP/2 can carry a space, which HTTP/1.1 cannot
+		x.fail(errMalformed)
+	case redirects:
+		w.Header().Set("Connection", "close")
+		target.Redirect.ServeHTTP(&x.response, r)
+	case target.Taken:
+		x.fail(errMisdirected)
+	case x.site == nil:
+		x.fail(errUnknownHost)
+	case s.cfg.Gate.Denies(x.route.Client.Addr(), x.route.App):
+		x.fail(errDenied)
+	case x.route.Client != c.peer:
+		x.forwardWithinLimits()
+	default:
+		x.forward()
+	}
+}
+
+// forwardWithinLimits is forward for a client behind a trusted forwarder. Its connections are unknown, so
+// each request counts as one.
+func (x *exchange) forwardWithinLimits() {
+	limits, client := x.server.cfg.Guard, x.route.Client.Addr()
+	admission, verdict := limits.Admit(client, x.started)
+	if verdict != guard.Admitted {
+		x.fail(errTooMany)
+		return
+	}
+	defer limits.Leave(client, admission)
+	x.forward()
+}
+
+// forward sends the request to a backend, and its answer to the client.
+func (x *exchange) forward() {
+	if err := x.body.prepare(); err != nil {
+		x.fail(err)
+		return
+	}
+	out := x.outgoing()
+	res, err := x.send(out)
+	if err == nil && x.site.service.Replay && res.Header[replayHeader] != nil {
+		res, err = x.replay(out, res)
+	}
+	if err != nil {
+		x.fail(err)
+		return
+	}
+	defer res.Body.Close()
+	if res.StatusCode == http.StatusSwitchingProtocols {
+		x.upgrade(res)
+	} else if err := x.answer(res); err != nil {
+		x.err = cmp.Or(x.cause(), fmt.Errorf("the answer broke off: %w", err))
+		panic(http.ErrAbortHandler) // the client must not take it for complete
+	}
+}
+
+// finish releases what the request holds, and writes the access log.
+func (x *exchange) finish() {
+	x.releaseBackend()
+	x.cancel(nil)
+	x.body.close()
+	x.logRequest()
+	x.client.remove(x)
+}
+
+// checkLocked ends the request if no byte of either body has moved for too long.
+func (x *exchange) checkLocked(now time.Time) {
+	if x.site == nil {
+		return
+	}
+	if moved := x.body.bytes.Load() + x.response.bytes.Load(); moved != x.lastBytes || x.lastActive.IsZero() {
+		x.lastBytes, x.lastActive = moved, now
+	}
+	quiet, limit := now.Sub(x.lastActive), cmp.Or(x.site.service.IdleTimeout, x.settings.IdleTimeout)
+	switch {
+	case x.request.ContentLength > 0 && x.body.waitedFor() > min(limit, bodyTimeout) && !x.response.begun.Load():
+		x.abortLocked(errSlowBody)
+	case quiet > limit && x.request.ContentLength < 0 && x.body.waitedFor() > 0:
+		x.abortLocked(errSlowBody)
+	case quiet > limit:
+		x.abortLocked(errSilent)
+	}
+}
+
+// pastDeadline is a deadline that ends every wait, present and future.
+var pastDeadline = time.Unix(1, 0)
+
+// abortLocked ends the request from outside. If its answer has not begun, the client gets an error page.
+func (x *exchange) abortLocked(why *failure) {
+	x.cancel(why)
+	begun := x.response.begun.Load()
+	if begun || !x.body.complete.Load() {
+		_ = x.response.control.SetReadDeadline(pastDeadline) // fails only if the connection is closed
+	}
+	if begun {
+		_ = x.response.control.SetWriteDeadline(pastDeadline)
+	}
+}
+
+// maxLogged limits the texts in the access log that a client chooses.
+const maxLogged = 256
+
+func clip(s string) string { return s[:min(len(s), maxLogged)] }
+
+// logRequest writes the access log. It leaves out the query, which often holds secrets.
+func (x *exchange) logRequest() {
+	level := zerolog.DebugLevel
+	if x.settings.AccessLog {
+		level = zerolog.InfoLevel
+	}
+	e, r := x.server.log.WithLevel(level), x.request
+	if !e.Enabled() {
+		return
+	}
+	e.Str("app", x.route.App).Str("id", x.id).Stringer("client", x.route.Client.Addr()).Str("country", x.route.Country).
+		Str("method", clip(r.Method)).Str("host", clip(r.Host)).Str("path", clip(r.URL.EscapedPath())).Str("proto", r.Proto).
+		Int("status", x.response.status).Str("backend", x.route.Backend).Str("reason", string(x.route.Reason)).Int("attempts", x.search.attempts).
+		Int64("bytes_in", x.body.bytes.Load()).Int64("bytes_out", x.response.bytes.Load()).
+		Dur("took_ms", time.Since(x.started)).Err(x.err).Msg("request")
+}

@@ -1,0 +1,74 @@
+package web
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"strconv"
+)
+
+// failure is a reason why the POP answers a request by itself. Its text is for the client, so it names no backend.
+type failure struct {
+	status int
+	text   string
+}
+
+func (f *failure) Error() string { return f.text }
+
+// statusClientLeft is logged and counted, as by nginx, but never sent.
+const statusClientLeft = 499
+
+var (
+	errMalformed   = &failure{http.StatusBadRequest, "the request is malformed"}
+	errDenied      = &failure{http.StatusForbidden, "this address is denied"}
+	errUnknownHost = &failure{http.StatusNotFound, "no site has this name"}
+	errConnect     = &failure{http.StatusMethodNotAllowed, "CONNECT is not supported"}
+	errSlowBody    = &failure{http.StatusRequestTimeout, "the body of the request did not arrive in time"}
+	errMisdirected = &failure{http.StatusMisdirectedRequest, "this name needs a connection of its own"}
+	errTooMany     = &failure{http.StatusTooManyRequests, "this address sends too many requests"}
+	errHeaderSize  = &failure{http.StatusRequestHeaderFieldsTooLarge, fmt.Sprintf("the header of the request is larger than %d KB", maxHeaderBytes>>10)}
+	errClientLeft  = &failure{statusClientLeft, "the client has left"}
+	errBroke       = &failure{http.StatusBadGateway, "the app gave no valid answer"}
+	errReplay      = &failure{http.StatusBadGateway, "the request could not be replayed"}
+	errEnded       = &failure{http.StatusBadGateway, "the request was ended"}
+	errNoBackend   = &failure{http.StatusServiceUnavailable, "no server of the app is available"}
+	errSilent      = &failure{http.StatusGatewayTimeout, "the app did not answer in time"}
+)
+
+// because returns the failure with details for the log.
+func (f *failure) because(err error) error { return fmt.Errorf("%w: %v", f, err) }
+
+// cause returns why the request's context has ended, or nil.
+func (x *exchange) cause() error {
+	err := context.Cause(x.ctx)
+	if err == context.Canceled {
+		return errClientLeft
+	}
+	return err
+}
+
+// fail answers with the error page of the failure in err. Other errors are the backend's.
+func (x *exchange) fail(err error) {
+	err = cmp.Or(x.cause(), err)
+	f, ok := errors.AsType[*failure](err)
+	if !ok {
+		f, err = errBroke, errBroke.because(err)
+	}
+	x.err = err
+	if f == errClientLeft {
+		x.response.begin(f.status)
+		panic(http.ErrAbortHandler)
+	}
+	if f.status >= http.StatusInternalServerError {
+		x.server.sampledLog.Warn().Err(err).Str("app", x.route.App).Str("backend", x.route.Backend).Str("id", x.id).Int("status", f.status).Msg("request failed")
+	}
+	page := fmt.Sprintf("%d %s: %s.\nRequest ID: %s\n", f.status, http.StatusText(f.status), f.text, x.id)
+	h := x.response.Header()
+	h.Set("Content-Type", "text/plain; charset=utf-8")
+	h.Set("Content-Length", strconv.Itoa(len(page)))
+	h.Set("Cache-Control", "no-store")
+	x.response.WriteHeader(f.status)
+	_, _ = x.response.Write([]byte(page)) // if it fails, the client has left
+}

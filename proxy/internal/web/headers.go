@@ -1,0 +1,178 @@
+package web
+
+import (
+	"encoding/binary"
+	"encoding/hex"
+	"maps"
+	"math/rand/v2"
+	"net/http"
+	"net/netip"
+	"net/url"
+	"slices"
+	"strings"
+)
+
+const requestIDHeader = "X-Request-Id"
+
+// A client's headers with these names, or these beginnings, never reach the app. CGI turns Proxy into the
+// variable HTTP_PROXY.
+var (
+	reservedNames    = []string{"forwarded", "x-forwarded", "x-real-ip", "x-request-id", "fly-replay-src", "proxy"}
+	reservedPrefixes = []string{"x-forwarded-", "edgeproxy-"}
+)
+
+// isReserved reports whether only a POP may set a header. CGI, WSGI and PHP read other punctuation, such as
+// that of X_Forwarded_For, as a hyphen.
+func isReserved(name string) bool {
+	var buf [16]byte // longer than all reserved names
+	start := buf[:copy(buf[:], name)]
+	for i, c := range start {
+		switch {
+		case 'A' <= c && c <= 'Z':
+			start[i] += 'a' - 'A'
+		case (c < 'a' || c > 'z') && (c < '0' || c > '9'):
+			start[i] = '-'
+		}
+	}
+	return slices.Contains(reservedNames, string(start)) ||
+		slices.ContainsFunc(reservedPrefixes, func(p string) bool { return string(start[:min(len(p), len(start))]) == p })
+}
+
+// hopByHop are the headers that are about one connection, besides those that Connection names (RFC 9110, 7.6.1).
+var hopByHop = []string{"Connection", "Keep-Alive", "Proxy-Authenticate", "Proxy-Authorization", "Proxy-Connection", "Te", "Trailer", "Transfer-Encoding", "Upgrade"}
+
+func removeHopByHop(h http.Header) {
+	for _, name := range listItems(h, "Connection") {
+		h.Del(name)
+	}
+	for _, name := range hopByHop {
+		delete(h, name)
+	}
+}
+
+// outgoing returns the request for backends, without its body. It takes over the header of the client's request.
+func (x *exchange) outgoing() *http.Request {
+	in, h := x.request, x.request.Header
+	out := &http.Request{Method: in.Method, Host: in.Host, Header: h, ContentLength: in.ContentLength,
+		URL: &url.URL{Path: in.URL.Path, RawPath: in.URL.RawPath, RawQuery: in.URL.RawQuery, ForceQuery: in.URL.ForceQuery}}
+	if path := in.URL.RawPath; path != "" && !strings.HasPrefix(path, "//") {
+		out.URL.Opaque = path // otherwise a path with an unusual character is decoded and encoded again
+	}
+	if out.Host == "" { // HTTP/1.0
+		out.Host = x.client.local.String()
+	}
+	upgrade, trailers := h["Upgrade"], hasItem(h, "Te", "trailers")
+	// After an upgrade to HTTP/2 the client could send requests that the POP does not see.
+	upgrades := len(upgrade) == 1 && hasItem(h, "Connection", "upgrade") && x.body.complete.Load() && !strings.Contains(strings.ToLower(upgrade[0]), "h2")
+	removeHopByHop(h) // before ours are set, which a client could name in Connection
+	maps.DeleteFunc(h, func(name string, _ []string) bool { return isReserved(name) })
+	if upgrades {
+		h["Connection"], h["Upgrade"] = []string{"Upgrade"}, upgrade
+	}
+	if trailers {
+		h["Te"] = []string{"trailers"}
+	}
+	if h["User-Agent"] == nil {
+		h["User-Agent"] = nil // otherwise net/http sends its own
+	}
+	values := make([]string, 0, 6) // one allocation for all
+	set := func(name, value string) {
+		if value != "" {
+			values = append(values, value)
+			h[name] = slices.Clip(values[len(values)-1:])
+		}
+	}
+	set("X-Forwarded-For", x.route.Client.Addr().WithZone("").String())
+	set("X-Forwarded-Proto", x.scheme)
+	set("X-Forwarded-Host", out.Host)
+	set(requestIDHeader, x.id)
+	set("Edgeproxy-Country", x.route.Country)
+	set("Edgeproxy-Pop", x.server.cfg.Router.Snapshot().Self.Node)
+	return out
+}
+
+// origin returns the client of the request and the scheme that it has used. Behind trusted forwarders that is
+// the last address in X-Forwarded-For that is not a forwarder's: the client may have forged those before it.
+func (x *exchange) origin() (client netip.AddrPort, scheme string) {
+	client, scheme = x.client.peer, "http"
+	if x.client.secure {
+		scheme = "https"
+	}
+	if !x.settings.Forwards(client.Addr()) {
+		return client, scheme
+	}
+	for _, item := range listItems(x.request.Header, "X-Forwarded-Proto") {
+		if item = strings.ToLower(item); item == "http" || item == "https" {
+			scheme = item
+		}
+	}
+	for _, item := range slices.Backward(listItems(x.request.Header, "X-Forwarded-For")) {
+		addr, err := netip.ParseAddr(item)
+		if err != nil {
+			withPort, _ := netip.ParseAddrPort(item) // as Azure's gateways write it
+			addr = withPort.Addr()
+		}
+		if !addr.IsValid() {
+			break
+		}
+		if client = netip.AddrPortFrom(addr.Unmap().WithZone(""), 0); !x.settings.Forwards(client.Addr()) {
+			break
+		}
+	}
+	return client, scheme
+}
+
+// listItems returns the items of a header that is a list.
+func listItems(h http.Header, name string) []string {
+	if h[name] == nil {
+		return nil
+	}
+	items := strings.Split(strings.Join(h[name], ","), ",")
+	for i := range items {
+		items[i] = strings.TrimSpace(items[i])
+	}
+	return items
+}
+
+func hasItem(h http.Header, name, item string) bool {
+	return slices.ContainsFunc(listItems(h, name), func(s string) bool { return strings.EqualFold(s, item) })
+}
+
+// hostName returns the name in a header Host as Port.Find expects it, and whether the header is valid.
+func hostName(host string) (name string, valid bool) {
+	if i := strings.LastIndexByte(host, ':'); i > strings.LastIndexByte(host, ']') {
+		if strings.Trim(host[i+1:], "0123456789") != "" {
+			return "", false
+		}
+		host = host[:i]
+	}
+	if inner, ok := strings.CutPrefix(host, "["); ok {
+		addr, err := netip.ParseAddr(strings.TrimSuffix(inner, "]"))
+		return "", err == nil && addr.Zone() == ""
+	}
+	if strings.Trim(host, "0123456789.") == "" {
+		return "", true
+	}
+	return strings.TrimSuffix(strings.ToLower(host), "."), !strings.ContainsFunc(host, func(r rune) bool {
+		return !('a' <= r && r <= 'z' || 'A' <= r && r <= 'Z' || '0' <= r && r <= '9' || r == '-' || r == '.' || r == '_')
+	})
+}
+
+// headerSize returns about the size that the header of a request has in HTTP/1.1.
+func headerSize(r *http.Request) int {
+	size := len(r.Method) + len(r.RequestURI) + len(r.Host)
+	for name, values := range r.Header {
+		for _, v := range values {
+			size += len(name) + len(v) + len(": \r\n")
+		}
+	}
+	return size
+}
+
+// newRequestID returns 32 random hexadecimal digits.
+func newRequestID() string {
+	var id [16]byte
+	binary.BigEndian.PutUint64(id[:], rand.Uint64())
+	binary.BigEndian.PutUint64(id[8:], rand.Uint64())
+	return hex.EncodeToString(id[:])
+}

@@ -1,0 +1,191 @@
+package web
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"io"
+	"math"
+	"net"
+	"net/http"
+	"net/netip"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/mesh"
+	proxyproto "github.com/pires/go-proxyproto"
+)
+
+const (
+	maxEarly        = 32 << 10    // bytes that a link takes with the request to connect
+	continueTimeout = time.Second // until a body with Expect is sent although the backend has not asked for it
+)
+
+var messages = sync.Pool{New: func() any { return new(bytes.Buffer) }}
+
+// sendHTTP1 sends a request over a kept connection or a new one, and reads the header of its answer. Unless the
+// body is streamed, that takes one write and no other goroutine.
+func (x *exchange) sendHTTP1(to destination, out *http.Request) (*http.Response, error) {
+	b, message := to.choice.Backend, messages.Get().(*bytes.Buffer)
+	defer messages.Put(message)
+	message.Reset()
+	key, keep := poolKey{to.choice.Slot, b.Addr, b.Through}, b.ProxyOut == mesh.ProxyOff
+	if !keep {
+		if _, err := proxyproto.HeaderProxyFromAddrs(byte(b.ProxyOut), tcpAddr(to.client), tcpAddr(x.client.local)).WriteTo(message); err != nil {
+			return nil, err
+		}
+	}
+	if !x.isStreamed() {
+		if err := out.Write(message); err != nil {
+			return nil, errMalformed.because(err)
+		}
+	}
+	if keep {
+		if c := x.site.http1.take(key); c != nil {
+			res, err := x.roundTrip(c, message.Bytes(), out, keep)
+			if err == nil || !isSafe(out) || x.ctx.Err() != nil {
+				return res, err
+			} // the backend may have closed it in that moment
+		}
+	}
+	var early Early
+	if b.Through != "" && message.Len() <= maxEarly && (isSafe(out) || x.site.service.EarlyData) {
+		early = Early{message.Next(message.Len()), isSafe(out)}
+	}
+	conn, err := x.site.dial(x.ctx, to, early)
+	if err != nil {
+		return nil, err
+	}
+	return x.roundTrip(newKeptConn(conn, key), message.Bytes(), out, keep)
+}
+
+func (x *exchange) isStreamed() bool { return x.request.ContentLength != 0 && !x.body.prefetched }
+
+func tcpAddr(a netip.AddrPort) *net.TCPAddr {
+	return &net.TCPAddr{IP: a.Addr().AsSlice(), Port: int(a.Port())}
+}
+
+// roundTrip writes message, and then the request if it is streamed. It closes c if it fails.
+func (x *exchange) roundTrip(c *keptConn, message []byte, out *http.Request, keep bool) (*http.Response, error) {
+	body := &keptBody{conn: c, detach: context.AfterFunc(x.ctx, func() { c.Close() })}
+	var err error
+	if len(message) > 0 {
+		_, err = c.Write(message) // if it fails, the backend may have answered all the same
+	}
+	body.sent.Store(err == nil && !x.isStreamed())
+	proceed := func() {}
+	if x.isStreamed() {
+		proceed = stream(x.ctx, body, out)
+	}
+	res, err := x.readAnswer(c, out, proceed)
+	if err != nil {
+		body.Close()
+		return nil, err
+	}
+	if keep && !res.Close && res.StatusCode != http.StatusSwitchingProtocols {
+		body.pool = &x.site.http1
+	}
+	body.from, res.Body = res.Body, body
+	return res, nil
+}
+
+// readAnswer reads the header of the final answer. It calls proceed if the backend asks for the body.
+func (x *exchange) readAnswer(c *keptConn, out *http.Request, proceed func()) (*http.Response, error) {
+	if c.watch != nil {
+		if err := <-c.watch; err != nil {
+			return nil, err
+		}
+	}
+	c.limit.N = maxAnswerHeader
+	for {
+		res, err := http.ReadResponse(c.in, out)
+		switch {
+		case err != nil:
+			return nil, err
+		case res.StatusCode >= http.StatusOK,
+			res.StatusCode == http.StatusSwitchingProtocols && hasItem(out.Header, "Upgrade", res.Header.Get("Upgrade")):
+			c.limit.N = math.MaxInt64
+			return res, nil
+		case res.StatusCode == http.StatusContinue:
+			proceed() // net/http tells the client when the body is read
+		case res.StatusCode > http.StatusSwitchingProtocols:
+			x.response.inform(res)
+		default:
+			return nil, fmt.Errorf("unexpected status %d", res.StatusCode)
+		}
+	}
+}
+
+// stream writes a request in another goroutine. If it has the header Expect, its body waits for proceed.
+func stream(ctx context.Context, answer *keptBody, out *http.Request) (proceed func()) {
+	w := &requestWriter{conn: answer.conn}
+	proceed = func() {}
+	if out.Header["Expect"] != nil {
+		var asked context.Context
+		asked, proceed = context.WithTimeout(ctx, continueTimeout)
+		out.Body = io.NopCloser(io.MultiReader(waitReader(asked.Done()), out.Body))
+	}
+	go func() {
+		err := out.Write(w)
+		if answer.sent.Store(err == nil); err != nil && !w.failed {
+			w.conn.Close() // the client has failed, and the backend must not wait for the rest
+		}
+	}()
+	return proceed
+}
+
+// waitReader is an empty reader that waits until it is closed.
+type waitReader <-chan struct{}
+
+func (r waitReader) Read([]byte) (int, error) {
+	<-r
+	return 0, io.EOF
+}
+
+// requestWriter writes a streamed request.
+type requestWriter struct {
+	conn   net.Conn
+	failed bool
+}
+
+func (w *requestWriter) Write(b []byte) (int, error) {
+	n, err := w.conn.Write(b)
+	w.failed = err != nil
+	return n, err
+}
+
+// ReadFrom lets a body pass the buffer that Request.Write puts in front.
+func (w *requestWriter) ReadFrom(r io.Reader) (int64, error) {
+	return io.Copy(struct{ io.Writer }{w}, r)
+}
+
+// keptBody is the body of an answer. At its end it gives the connection back.
+type keptBody struct {
+	from   io.Reader
+	conn   *keptConn   // nil after the end
+	pool   *pool       // nil if the connection cannot be kept
+	sent   atomic.Bool // all of the request was written
+	detach func() bool // stops the closing of conn at the end of the request's context
+}
+
+// isPending reports whether a Read has to wait for the backend.
+func (b *keptBody) isPending() bool { return b.from != http.NoBody && b.conn.in.Buffered() == 0 }
+
+func (b *keptBody) Read(p []byte) (int, error) {
+	n, err := b.from.Read(p)
+	if err == io.EOF && b.conn != nil && b.pool != nil && b.sent.Load() && b.detach() {
+		b.pool.put(b.conn)
+		b.conn = nil
+	}
+	return n, err
+}
+
+// Close closes the connection, unless it was kept.
+func (b *keptBody) Close() error {
+	if b.conn == nil {
+		return nil
+	}
+	b.detach()
+	return b.conn.Close()
+}

@@ -1,0 +1,121 @@
+package web
+
+import (
+	"bufio"
+	"io"
+	"net"
+	"net/netip"
+	"slices"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/proxy/route"
+)
+
+// maxIdleConns is the number of idle connections that a site keeps with one backend.
+const maxIdleConns = 1024
+
+// pool keeps the idle HTTP/1.1 connections of a site.
+type pool struct {
+	keepAlive time.Duration
+
+	mu   sync.Mutex
+	idle map[poolKey][]*keptConn // the latest last
+}
+
+// poolKey identifies a backend and the way to it.
+type poolKey struct {
+	slot    *route.Slot
+	addr    netip.AddrPort
+	through string
+}
+
+// keptConn is an HTTP/1.1 connection with a backend. One request uses it at a time.
+type keptConn struct {
+	net.Conn
+	key    poolKey
+	limit  io.LimitedReader // of Conn, below in
+	in     *bufio.Reader
+	expiry *time.Timer     // runs while it is idle
+	socket syscall.RawConn // nil if it has no descriptor, as through another POP
+	watch  chan error      // without a socket: gets the result of a Peek that began when it became idle
+}
+
+func newKeptConn(conn net.Conn, key poolKey) *keptConn {
+	c := &keptConn{Conn: conn, key: key, limit: io.LimitedReader{R: conn}}
+	c.in = bufio.NewReader(&c.limit)
+	if tcp, ok := conn.(*backendConn).Conn.(*net.TCPConn); ok {
+		c.socket, _ = tcp.SyscallConn() // fails only for a nil connection
+	}
+	return c
+}
+
+// take returns an idle connection that the backend has not closed, or nil.
+func (p *pool) take(key poolKey) *keptConn {
+	for {
+		p.mu.Lock()
+		idle := p.idle[key]
+		if len(idle) == 0 {
+			p.mu.Unlock()
+			return nil
+		}
+		c := idle[len(idle)-1]
+		p.removeLocked(key, len(idle)-1)
+		p.mu.Unlock()
+		if c.expiry.Stop() && c.isSilent() {
+			return c
+		}
+		c.Close()
+	}
+}
+
+// put keeps a connection whose answer has ended.
+func (p *pool) put(c *keptConn) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if c.in.Buffered() > 0 || len(p.idle[c.key]) >= maxIdleConns {
+		go c.Close()
+		return
+	}
+	if c.socket == nil {
+		watch := make(chan error, 1)
+		c.watch = watch
+		go func() { _, err := c.in.Peek(1); watch <- err }()
+	}
+	if c.expiry == nil {
+		c.expiry = time.AfterFunc(p.keepAlive, func() { p.expire(c) })
+	} else {
+		c.expiry.Reset(p.keepAlive)
+	}
+	p.idle[c.key] = append(p.idle[c.key], c)
+}
+
+func (p *pool) expire(c *keptConn) {
+	defer c.Close()
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if i := slices.Index(p.idle[c.key], c); i >= 0 {
+		p.removeLocked(c.key, i)
+	}
+}
+
+func (p *pool) removeLocked(key poolKey, i int) {
+	if p.idle[key] = slices.Delete(p.idle[key], i, i+1); len(p.idle[key]) == 0 {
+		delete(p.idle, key)
+	}
+}
+
+// isSilent reports whether nothing has arrived since the last answer: no end, and no bytes that the next
+// client would take for its answer.
+func (c *keptConn) isSilent() (silent bool) {
+	if c.socket == nil {
+		return len(c.watch) == 0
+	}
+	_ = c.socket.Control(func(fd uintptr) { // fails if the socket is closed
+		var b [1]byte
+		_, err := syscall.Read(int(fd), b[:]) // the socket does not block
+		silent = err == syscall.EAGAIN
+	})
+	return silent
+}

@@ -1,0 +1,77 @@
+package web
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/geo"
+	"github.com/edgeproxy/edgeproxy/proxy/route"
+)
+
+// The headers have the names that Fly.io gave them, so that libraries written for it work.
+const (
+	replayHeader       = "Fly-Replay"     // of an answer: where to send the request
+	replaySourceHeader = "Fly-Replay-Src" // of the replayed request: where it was before
+)
+
+// replay drops an answer that asks for a replay, and sends the request where it says.
+func (x *exchange) replay(out *http.Request, first *http.Response) (*http.Response, error) {
+	s := &x.search
+	from := s.choice.Backend
+	if first.ContentLength >= 0 && first.ContentLength <= maxPrefetch {
+		_, _ = io.Copy(io.Discard, first.Body) // so that its connection can be kept
+	}
+	first.Body.Close()
+	x.releaseBackend()
+	only, state, err := parseReplay(first.Header.Get(replayHeader))
+	if err != nil {
+		return nil, errReplay.because(err)
+	}
+	if x.request.ContentLength > maxReplayed { // even if none of it was read yet: the result must not depend on timing
+		return nil, errReplay.because(errBodyGone)
+	}
+	source := fmt.Sprintf("instance=%s;region=%s;t=%d", from.ID, from.Region, time.Now().UnixMicro())
+	if state != "" {
+		source += ";state=" + state
+	}
+	out = out.Clone(x.ctx) // the first attempt may still read the header
+	out.Header.Set(replaySourceHeader, source)
+	x.site.counters.replays.Add(1)
+	s.only, s.unbound, s.tried = only, true, nil
+	res, err := x.send(out)
+	if err != nil {
+		return nil, fmt.Errorf("replay to %s: %w", clip(first.Header.Get(replayHeader)), err)
+	}
+	if res.Header[replayHeader] != nil {
+		res.Body.Close()
+		return nil, errReplay.because(errors.New("the app has asked for a second replay"))
+	}
+	return res, nil
+}
+
+// parseReplay reads a value such as "region=eu;state=write".
+func parseReplay(value string) (only route.Only, state string, err error) {
+	for field := range strings.SplitSeq(value, ";") {
+		name, text, _ := strings.Cut(field, "=")
+		text = strings.Trim(text, ` "`)
+		switch name = strings.ToLower(strings.TrimSpace(name)); name {
+		case "region":
+			only.Region = geo.Region(strings.ToLower(text))
+		case "instance":
+			only.Backend = text
+		case "state":
+			state = text
+		case "":
+		default:
+			return only, "", fmt.Errorf("%s has the unknown field %q: want region, instance or state", replayHeader, clip(name))
+		}
+	}
+	if only == (route.Only{}) {
+		return only, "", errors.New(replayHeader + " names no region and no instance")
+	}
+	return only, state, nil
+}

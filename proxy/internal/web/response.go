@@ -1,0 +1,144 @@
+package web
+
+import (
+	"bytes"
+	"io"
+	"maps"
+	"net"
+	"net/http"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// response is the http.ResponseWriter of an exchange. It counts the answer.
+type response struct {
+	http.ResponseWriter
+	x       *exchange
+	control *http.ResponseController
+	status  int
+	begun   atomic.Bool  // the final status is set
+	bytes   atomic.Int64 // of the body, or sent after an upgrade
+}
+
+func (w *response) init(x *exchange, to http.ResponseWriter) {
+	w.x, w.ResponseWriter, w.control = x, to, http.NewResponseController(to)
+}
+
+// begin records the final status.
+func (w *response) begin(status int) {
+	w.status = status
+	w.begun.Store(true)
+	w.Header()[requestIDHeader] = []string{w.x.id}
+	if site := w.x.site; site != nil {
+		site.counters.observe(status, time.Since(w.x.started))
+	}
+}
+
+// WriteHeader sends the final status.
+func (w *response) WriteHeader(status int) {
+	x, h := w.x, w.Header()
+	// In HTTP/2 this header becomes a GOAWAY. In HTTP/1 the rest of a body must not be read as the next request.
+	if x.client.listener.shedding.Load() || x.request.ProtoMajor == 1 && (!x.body.complete.Load() || x.ctx.Err() != nil) {
+		h.Set("Connection", "close")
+	}
+	if h["Content-Type"] == nil {
+		h["Content-Type"] = nil // otherwise net/http guesses one
+	}
+	w.begin(status)
+	w.ResponseWriter.WriteHeader(status)
+}
+
+func (w *response) Write(b []byte) (int, error) {
+	if w.status == 0 {
+		w.WriteHeader(http.StatusOK)
+	}
+	return counted{w.ResponseWriter, &w.bytes}.Write(b)
+}
+
+// inform passes on an answer that precedes the final one, such as 103 Early Hints.
+func (w *response) inform(res *http.Response) {
+	if w.x.request.ProtoAtLeast(1, 1) {
+		removeHopByHop(res.Header)
+		maps.Copy(w.Header(), res.Header)
+		w.ResponseWriter.WriteHeader(res.StatusCode)
+		clear(w.Header())
+	}
+}
+
+var buffers = sync.Pool{New: func() any { return new([32 << 10]byte) }}
+
+// answer passes an answer on. It flushes before each wait for the backend, so nothing stays in a buffer.
+func (x *exchange) answer(res *http.Response) error {
+	w, h := &x.response, x.response.Header()
+	removeHopByHop(res.Header)
+	maps.Copy(h, res.Header)
+	for name := range res.Trailer {
+		h.Add("Trailer", name)
+	}
+	w.WriteHeader(res.StatusCode)
+	if kept, ok := res.Body.(*keptBody); res.ContentLength != 0 && (!ok || kept.isPending()) {
+		_ = w.control.Flush() // if it fails, so does the next write
+	}
+	buf := buffers.Get().(*[32 << 10]byte)
+	defer buffers.Put(buf)
+	for {
+		n, err := res.Body.Read(buf[:])
+		if n > 0 {
+			if _, err := w.Write(buf[:n]); err != nil {
+				return err
+			}
+		}
+		if err != io.EOF || len(res.Trailer) > 0 { // HTTP/1 sends trailers only after chunks
+			_ = w.control.Flush()
+		}
+		if err == io.EOF {
+			break
+		} else if err != nil {
+			return err
+		}
+	}
+	for name, values := range res.Trailer {
+		h[http.TrailerPrefix+name] = values
+	}
+	return nil
+}
+
+// upgrade relays bytes both ways after the backend has accepted an upgrade, such as to a WebSocket.
+func (x *exchange) upgrade(res *http.Response) {
+	backend := res.Body.(*keptBody).conn
+	client, buffered, err := x.response.control.Hijack()
+	if err != nil {
+		x.fail(err)
+		return
+	}
+	defer client.Close()
+	x.response.begin(res.StatusCode)
+	res.Header.Set(requestIDHeader, x.id)
+	header := bytes.NewBufferString("HTTP/1.1 101 Switching Protocols\r\n")
+	_ = res.Header.Write(header) // a buffer takes everything
+	header.WriteString("\r\n")
+	early, _ := buffered.Peek(buffered.Reader.Buffered())
+	relay := func(to net.Conn, from io.Reader, count *atomic.Int64) {
+		if _, err := io.Copy(counted{to, count}, from); err != nil || closeWrite(to) != nil {
+			_ = client.SetDeadline(pastDeadline) // ends the other direction
+			backend.Close()
+		}
+	}
+	var toBackend sync.WaitGroup
+	toBackend.Go(func() { relay(backend.Conn, io.MultiReader(bytes.NewReader(early), client), &x.body.bytes) })
+	relay(client, io.MultiReader(header, backend.in), &x.response.bytes)
+	toBackend.Wait()
+}
+
+// counted is a writer that counts its bytes.
+type counted struct {
+	to    io.Writer
+	bytes *atomic.Int64
+}
+
+func (c counted) Write(b []byte) (int, error) {
+	n, err := c.to.Write(b)
+	c.bytes.Add(int64(n))
+	return n, err
+}

@@ -1,0 +1,129 @@
+// Package web serves the clients of services that speak HTTP. It chooses a backend for each request.
+//
+//	s := web.NewServer(router, proxy, log)
+//	site := s.NewSite(service)       // for each service, again when it changes
+//	l := s.NewListener(port)         // for each port; the port finds the site of a host
+//	client := l.NewClient(peer, local)
+//	client.Serve(conn)               // returns at once; conn is closed when the client is done
+//	client.Check(now)                // about once a second, for timeouts
+//
+// A request goes through these steps:
+//
+//  1. Find its site by the header Host, and its client behind trusted forwarders (exchange.go).
+//  2. Remove the headers that only a POP may set, and set them (headers.go).
+//  3. Pick a backend and send the request. If that fails and it is safe, try the next (send.go).
+//  4. If the app asks for it, send the request to another backend (replay.go).
+//  5. Pass the answer on as it arrives (response.go).
+//
+// A request holds its place at a backend until its answer has ended. The package opens no socket,
+// and leaves all parsing to net/http. It uses neither httputil.ReverseProxy nor, for HTTP/1.1,
+// http.Transport: these take a quarter more CPU, and the transport repeats requests by rules of its own.
+package web
+
+import (
+	"context"
+	"net"
+	"net/netip"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/geo"
+	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/proxy/guard"
+	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/rs/zerolog"
+)
+
+// Limits. docs/reference/http.md states them.
+const (
+	maxHeaderBytes  = 32 << 10  // of a request, with its first line
+	maxParsedHeader = 128 << 10 // net/http reads no more, and may then close an HTTP/2 connection without a 431
+	maxAnswerHeader = 256 << 10
+	maxStreams      = 500     // of one HTTP/2 connection
+	streamWindow    = 1 << 20 // bytes of one HTTP/2 stream that may wait in memory
+	maxWaiting      = 10000   // requests of all sites that wait for a backend
+
+	headerTimeout = 10 * time.Second
+	bodyTimeout   = 30 * time.Second // without a byte of a request's body whose length is known
+	clientIdle    = 75 * time.Second // between two requests of a connection
+	shedTime      = 5 * time.Second  // until idle connections of a port that has stopped listening are closed
+)
+
+// Dialer connects to backends.
+type Dialer interface {
+	// Dial returns a connection with the method CloseWrite, on which it has sent early, and the time that
+	// connecting took. If it fails although bytes that are not safe may have arrived, the error has the
+	// method MaybeDelivered.
+	Dial(ctx context.Context, b *mesh.Backend, timeout time.Duration, early Early) (net.Conn, time.Duration, error)
+	// DialFailed counts a failed Dial against the backend.
+	DialFailed(choice route.Choice, client netip.AddrPort, err error)
+}
+
+// Early is data that goes to another POP together with the request to connect, which saves a round trip.
+type Early struct {
+	Bytes []byte
+	Safe  bool // they may arrive twice
+}
+
+// Gate knows the clients.
+type Gate interface {
+	// Locate returns the location of a client, or the zero Place.
+	Locate(client netip.Addr) geo.Place
+	// Denies reports whether a rule or an access list keeps a client away from an app.
+	Denies(client netip.Addr, app string) bool
+}
+
+// Rights is proxy.Rights.
+type Rights interface {
+	Wait(ctx context.Context, backend string, urgent bool) error
+}
+
+// Config has the parts of the proxy that a Server uses.
+type Config struct {
+	Router *route.Router
+	Dialer Dialer
+	Gate   Gate
+	Guard  *guard.Guard // limits the clients behind trusted forwarders
+	Rights Rights       // nil without strict limits
+}
+
+// Settings can change while the server runs. They are those of proxy.Settings, after its defaults.
+type Settings struct {
+	ConnectTimeout time.Duration
+	Attempts       int
+	BackendWait    time.Duration
+	IdleTimeout    time.Duration
+	AccessLog      bool
+	Forwarders     []netip.Prefix
+}
+
+// Forwards reports whether an address is that of a trusted forwarder.
+func (s *Settings) Forwards(addr netip.Addr) bool {
+	return slices.ContainsFunc(s.Forwarders, func(p netip.Prefix) bool { return p.Contains(addr.WithZone("")) })
+}
+
+// Server holds what all sites and listeners of a POP share. It is safe for concurrent use.
+type Server struct {
+	cfg        Config
+	settings   atomic.Pointer[Settings]
+	log        zerolog.Logger
+	sampledLog zerolog.Logger // for events that any client can cause
+	waiting    atomic.Int64   // requests that wait for a backend
+	heldBytes  atomic.Int64   // of the bodies of all requests
+
+	mu       sync.Mutex
+	counters map[string]*counters // by app
+}
+
+// NewServer returns a server. Call Configure before its first client.
+func NewServer(cfg Config, log zerolog.Logger) *Server {
+	return &Server{cfg: cfg, log: log, sampledLog: log.Sample(&zerolog.BurstSampler{Burst: 10, Period: time.Second}), counters: map[string]*counters{}}
+}
+
+// Configure changes the settings for requests that begin from now on.
+func (s *Server) Configure(settings Settings) { s.settings.Store(&settings) }
+
+// Settings returns the current settings, which must not be changed.
+func (s *Server) Settings() *Settings { return s.settings.Load() }

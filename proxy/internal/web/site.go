@@ -1,0 +1,130 @@
+package web
+
+import (
+	"cmp"
+	"context"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"net/netip"
+	"sync/atomic"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/proxy/route"
+)
+
+// defaultKeepAlive is shorter than that of common servers (gunicorn 2 s, Node 5 s). If a server closed a
+// connection while a POST is on its way, the request would fail.
+const defaultKeepAlive = time.Second
+
+// Site is a service that speaks HTTP, with its connections to backends. They close by themselves
+// when they are idle, so a Site needs no Close.
+type Site struct {
+	service  mesh.Service
+	server   *Server
+	counters *counters
+	http1    pool
+	h2c      *http.Transport // nil unless the backends speak that
+	released chan struct{}   // wakes one waiting request when another leaves its backend
+}
+
+// NewSite returns the site of a service.
+func (s *Server) NewSite(service mesh.Service) *Site {
+	site := &Site{service: service, server: s, counters: s.countersOf(service.App), released: make(chan struct{})}
+	site.http1.keepAlive, site.http1.idle = cmp.Or(service.KeepAlive, defaultKeepAlive), map[poolKey][]*keptConn{}
+	if service.HTTP == mesh.H2C {
+		site.h2c = &http.Transport{
+			DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+				return site.dial(ctx, ctx.Value(destinationKey{}).(destination), Early{})
+			},
+			Protocols:              new(http.Protocols),
+			DisableCompression:     true,
+			IdleConnTimeout:        site.http1.keepAlive,
+			MaxResponseHeaderBytes: maxAnswerHeader,
+			ExpectContinueTimeout:  continueTimeout,
+			HTTP2:                  &http.HTTP2Config{MaxReceiveBufferPerStream: streamWindow},
+		}
+		site.h2c.Protocols.SetUnencryptedHTTP2(true)
+	}
+	return site
+}
+
+// destination is the backend of a request.
+type destination struct {
+	choice route.Choice
+	client netip.AddrPort
+}
+
+type destinationKey struct{}
+
+// sendH2C sends a request by HTTP/2.
+func (s *Site) sendH2C(ctx context.Context, to destination, out *http.Request) (*http.Response, error) {
+	// The transport keeps connections by this host. Backends behind different POPs can have the same address.
+	url, b := *out.URL, to.choice.Backend
+	url.Scheme, url.Host = "http", hex.EncodeToString(fmt.Append(nil, b.ID, "\x00", b.Through, "\x00", b.Addr))
+	out = out.WithContext(context.WithValue(ctx, destinationKey{}, to))
+	out.URL = &url
+	return s.h2c.RoundTrip(out)
+}
+
+// dialError means that a request has not reached the backend.
+type dialError struct{ error }
+
+// dial connects to a backend, and tells the router the result.
+func (s *Site) dial(ctx context.Context, to destination, early Early) (net.Conn, error) {
+	dialer, slot := s.server.cfg.Dialer, to.choice.Slot
+	conn, rtt, err := dialer.Dial(ctx, to.choice.Backend, cmp.Or(s.service.ConnectTimeout, s.server.Settings().ConnectTimeout), early)
+	if err == nil {
+		slot.Connected(rtt)
+		slot.Relayed(int64(len(early.Bytes)), 0)
+		return &backendConn{Conn: conn, slot: slot}, nil
+	}
+	if ctx.Err() == nil {
+		dialer.DialFailed(to.choice, to.client, err)
+	}
+	if errors.As(err, new(interface{ MaybeDelivered() })) {
+		return nil, err
+	}
+	return nil, dialError{err}
+}
+
+// backendConn is a connection with a backend that reports to the backend's slot.
+type backendConn struct {
+	net.Conn
+	slot     *route.Slot
+	reported atomic.Bool // Slot.Answered was called
+}
+
+func (c *backendConn) Read(b []byte) (int, error) {
+	n, err := c.Conn.Read(b)
+	if n > 0 {
+		c.reportAnswer(true)
+		c.slot.Relayed(0, int64(n))
+	}
+	return n, err
+}
+
+func (c *backendConn) Write(b []byte) (int, error) {
+	n, err := c.Conn.Write(b)
+	c.slot.Relayed(int64(n), 0)
+	return n, err
+}
+
+func (c *backendConn) CloseWrite() error { return closeWrite(c.Conn) }
+
+func (c *backendConn) Close() error {
+	c.reportAnswer(false)
+	return c.Conn.Close()
+}
+
+func (c *backendConn) reportAnswer(sent bool) {
+	if !c.reported.Load() && !c.reported.Swap(true) {
+		c.slot.Answered(sent)
+	}
+}
+
+// closeWrite passes a half-close on. All connections of the proxy have that method.
+func closeWrite(c net.Conn) error { return c.(interface{ CloseWrite() error }).CloseWrite() }

@@ -1,0 +1,72 @@
+package web
+
+import (
+	"maps"
+	"slices"
+	"sync/atomic"
+	"time"
+)
+
+// DurationBounds are the upper bounds of the histogram buckets for the time until the header of an answer.
+var DurationBounds = [...]time.Duration{
+	time.Millisecond, 5 * time.Millisecond, 10 * time.Millisecond, 25 * time.Millisecond, 50 * time.Millisecond, 100 * time.Millisecond,
+	250 * time.Millisecond, 500 * time.Millisecond, time.Second, 2500 * time.Millisecond, 10 * time.Second, time.Minute,
+}
+
+// Stats are the counts of one app.
+type Stats struct {
+	Classes          [5]uint64                       // answers with the status 1xx to 5xx
+	Durations        [len(DurationBounds) + 1]uint64 // by DurationBounds; the last bucket has no upper bound
+	DurationSum      time.Duration
+	Retries, Replays uint64
+}
+
+// counters are the source of Stats. They outlive the changes of a service.
+type counters struct {
+	classes          [5]atomic.Uint64
+	durations        [len(DurationBounds) + 1]atomic.Uint64
+	durationSum      atomic.Int64
+	retries, replays atomic.Uint64
+}
+
+// observe counts an answer. A status above 599 counts as 5xx.
+func (c *counters) observe(status int, took time.Duration) {
+	bucket, _ := slices.BinarySearch(DurationBounds[:], took)
+	c.classes[min(status/100, 5)-1].Add(1)
+	c.durations[bucket].Add(1)
+	c.durationSum.Add(int64(took))
+}
+
+func (s *Server) countersOf(app string) *counters {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.counters[app] == nil {
+		s.counters[app] = new(counters)
+	}
+	return s.counters[app]
+}
+
+// Keep forgets the counts of all apps except these.
+func (s *Server) Keep(apps map[string]bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	maps.DeleteFunc(s.counters, func(app string, _ *counters) bool { return !apps[app] })
+}
+
+// Stats returns the counts by app.
+func (s *Server) Stats() map[string]Stats {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	all := make(map[string]Stats, len(s.counters))
+	for app, c := range s.counters {
+		st := Stats{DurationSum: time.Duration(c.durationSum.Load()), Retries: c.retries.Load(), Replays: c.replays.Load()}
+		for i := range st.Classes {
+			st.Classes[i] = c.classes[i].Load()
+		}
+		for i := range st.Durations {
+			st.Durations[i] = c.durations[i].Load()
+		}
+		all[app] = st
+	}
+	return all
+}

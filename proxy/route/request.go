@@ -1,0 +1,88 @@
+package route
+
+import (
+	"slices"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/geo"
+)
+
+// For a service that speaks HTTP, each request is picked and counted as a connection.
+
+// Only limits a pick to some backends of an app. The zero value allows all.
+type Only struct {
+	Region  geo.Region
+	Backend string // id
+}
+
+// PickUnbound is like Pick, but ignores the client's affinity and takes only a backend that only allows.
+func (r *Router) PickUnbound(q Query, only Only, tried []*Slot, now time.Time, random uint64) Choice {
+	s := r.newSelection(tried, now, random)
+	s.waitsForRight = q.Waits
+	for {
+		target, tier := r.tableFor(q).pickOnly(q, only, &s)
+		switch {
+		case target != nil && r.countAndCheckLoop(target, q.Client):
+			s.tried = append(slices.Clip(s.tried), target.Slot)
+		case target != nil && target.Reserve(s.retention):
+			return r.countPick(target, tier, tierReasons[tier])
+		case target != nil: // another pick has taken the last place
+			s.random = mix(s.random)
+		case s.ignoreEjection || q.Waits && s.obtainable.target != nil:
+			return s.emptyChoice(q)
+		case s.ignoreEstimate:
+			s.ignoreEjection = true
+		default:
+			s.ignoreEstimate = true
+		}
+	}
+}
+
+// pickOnly is pick among the backends that only allows.
+func (t *Table) pickOnly(q Query, only Only, s *selection) (*Target, int) {
+	if only.Backend == "" {
+		return t.pickIn(q, only.Region, s)
+	}
+	target := t.named(q, only)
+	if target == nil || wasTried(target.Slot, s.tried) {
+		return nil, 0
+	}
+	s.trustDownBefore = t.backendsFor(q).trustDownBefore.Load()
+	own := target.Slot.Connections()
+	if s.unavailable(target.Slot) || target.strict && s.lacksRight(target, own, true) || !target.strict && own >= target.limit(s.retention) {
+		return nil, 0
+	}
+	tier, _ := t.regionScore(q.Place, target.Backend.Region, t.Snapshot.Positions[target.Backend.Region])
+	return target, tier
+}
+
+// named returns the target that only names, or nil if it does not serve the client or is in another region.
+func (t *Table) named(q Query, only Only) *Target {
+	target := t.target(only.Backend)
+	if target == nil || !t.serves(target.Backend, q) || only.Region != "" && only.Region != target.Backend.Region {
+		return nil
+	}
+	return target
+}
+
+// WorthWaiting reports whether a request that found no backend can expect one soon. Unlike for MayWait, a
+// full backend counts, because requests are short.
+func (r *Router) WorthWaiting(q Query, only Only, now time.Time) bool {
+	t := r.tableFor(q)
+	promising := func(s *Slot, _ bool) bool { return s.isWorking() || s.workedLately(now) }
+	switch p := t.backendsFor(q); {
+	case only.Backend != "":
+		target := t.named(q, only)
+		return target != nil && promising(target.Slot, false)
+	case only.Region != "" && (p == nil || p.byRegion[only.Region] == nil):
+		return false
+	}
+	return r.anyBackend(q, now, promising)
+}
+
+// Served records that the backend has answered a request. Like a successful connect, that ends a row of failures.
+func (s *Slot) Served() {
+	if s.failedInRow.Load() != 0 {
+		s.failedInRow.Store(0)
+	}
+}
