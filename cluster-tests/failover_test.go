@@ -41,15 +41,14 @@ func TestFailover(t *testing.T) {
 				})
 			}
 			all.Wait()
-			// Three failures in a row eject one of the two backends, as at most half
-			// of a region may be ejected. Clients that are connecting to it at that
-			// time fail there, too.
+			// Three failures in a row eject one of the two backends, and six the other.
+			// Clients that are connecting to it at that time fail there, too.
 			failed := p.Metric(t, "edgeproxy_backend_connect_failures_total")
-			if failed < clients+3 || failed > 2*clients {
-				t.Errorf("%g failed connects, want %d to one of the two and at least 3 to the other", failed, clients)
+			if failed < 3+6 || failed > 2*clients {
+				t.Errorf("%g failed connects, want 9 to %d", failed, 2*clients)
 			}
-			if n := p.Metric(t, "edgeproxy_backend_ejections_total"); n != 1 {
-				t.Errorf("%g backends ejected, want one of the two", n)
+			if n := p.Metric(t, "edgeproxy_backend_ejections_total"); n != 2 {
+				t.Errorf("%g backends ejected, want both", n)
 			}
 			p.ExpectLog(t, `"level":"warn"`, "connect to backend failed", `"backend":"dead-`)
 

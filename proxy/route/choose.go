@@ -36,6 +36,8 @@ type selection struct {
 
 	waitsForRight            bool         // Query.Waits
 	obtainable, unobtainable missingRight // with strict limits: the best targets for which only a right is missing
+
+	avoidedPOP string // see Table.failingPOP
 }
 
 // uniform returns the next random number in [0, 1).
@@ -110,7 +112,7 @@ func (p *quotaPlan) leastLoaded(s *selection) *Target {
 		// Divided, not multiplied by an inverse, so that equal loads of different
 		// capacities compare as equal.
 		load := (float64(own) + s.retention*float64(t.Slot.peerConnections.Load())) / t.capacityAt(s.now)
-		if best != nil && load > bestLoad || wasTried(t.Slot, s.tried) {
+		if best != nil && load > bestLoad || s.skips(t) {
 			continue
 		}
 		if best == nil || load < bestLoad || s.endsEarly && t.Slot.compareEarlyEnds(best.Slot) < 0 {
@@ -152,7 +154,7 @@ func (p *quotaPlan) pickByQuota(s *selection) (int, int) {
 		}
 		t, quota := &p.targets[j], &p.quotas[j]
 		own := t.Slot.ownConnections.Load()
-		if isPruned(own) || own >= t.limit(s.retention) && !t.strict || s.unavailable(t.Slot) || wasTried(t.Slot, s.tried) {
+		if isPruned(own) || own >= t.limit(s.retention) && !t.strict || s.unavailable(t.Slot) || s.skips(t) {
 			continue
 		}
 		left := min(quota.quota.Load(), quota.room.Load()-float64(own))

@@ -5,6 +5,7 @@ import "time"
 // Passive ejection: this POP avoids a backend to which its own connects failed.
 const (
 	ejectAfter    = 3                // failed connects in a row
+	ejectAnyAfter = 6                // the same, if half of the app's backends are ejected
 	firstEjection = 10 * time.Second // doubles with every further ejection
 	maxEjection   = 5 * time.Minute  // longest ejection; after as long without one, the next lasts firstEjection again
 )
@@ -36,8 +37,8 @@ func (r *Router) EjectedUntil(id string) time.Time {
 
 // Failed records a failed connect to the choice. After three in a row the backend is
 // ejected for a while, longer each time, and Failed returns for how long. It returns 0 if
-// the backend is not ejected, as when half of the region's backends for the app already
-// are: the fault may then lie elsewhere.
+// the backend is not ejected, as when half of the app's backends already are: the fault
+// may then lie elsewhere.
 func (r *Router) Failed(c Choice, now time.Time) time.Duration {
 	s := c.Slot
 	u := s.ensureUsage()
@@ -63,21 +64,43 @@ func (r *Router) Failed(c Choice, now time.Time) time.Duration {
 	return last
 }
 
-// mayEject reports whether at most half of the region's backends for the app would be ejected.
+// mayEject reports whether at most half of the app's backends would be ejected. A backend that
+// keeps failing is ejected beyond that, if the app has another one that does not fail.
 func (r *Router) mayEject(c Choice, now time.Time) bool {
-	t := r.table.Load()
-	p := t.backendsOf(c.Backend.App)
+	p := r.table.Load().backendsOf(c.Backend.App)
 	if p == nil || p.byRegion[c.Backend.Region] == nil {
 		return false // it is not routed to any more
 	}
-	targets := p.byRegion[c.Backend.Region].targets
-	out := 1
-	for i := range targets {
-		if targets[i].Slot.isEjected(now) {
-			out++
+	out, all, otherWorks := 1, 0, false
+	for _, group := range p.groups {
+		all += len(group.targets)
+		for i := range group.targets {
+			if s := group.targets[i].Slot; s.isEjected(now) {
+				out++
+			} else if s.failedInRow.Load() == 0 && s.downSince.Load() == 0 {
+				otherWorks = true
+			}
 		}
 	}
-	return 2*out <= len(targets)
+	return 2*out <= all || otherWorks && c.Slot.failedInRow.Load() >= ejectAnyAfter
+}
+
+// failingPOP returns the POP through which the last two of a client's connects have failed, or "". The
+// link to it may be down, so that its other backends would use up the client's attempts.
+func (t *Table) failingPOP(tried []*Slot) string {
+	if len(tried) < 2 {
+		return ""
+	}
+	a, b := t.target(tried[len(tried)-2].ID), t.target(tried[len(tried)-1].ID)
+	if a == nil || b == nil || a.Backend.Through != b.Backend.Through {
+		return ""
+	}
+	return a.Backend.Through
+}
+
+// skips reports whether the client has tried the target, or avoids the POP that reaches it.
+func (s *selection) skips(t *Target) bool {
+	return wasTried(t.Slot, s.tried) || s.avoidedPOP != "" && !s.ignoreEjection && t.Backend.Through == s.avoidedPOP
 }
 
 // Readmit ends a backend's ejection and reports whether there was one.

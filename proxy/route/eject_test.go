@@ -3,6 +3,9 @@ package route
 import (
 	"testing"
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/geo"
+	"github.com/edgeproxy/edgeproxy/mesh"
 )
 
 // fails has so many connects to the backend not succeed, and returns for how
@@ -58,23 +61,46 @@ func TestEjection(t *testing.T) {
 	}
 }
 
-// TestEjectsAtMostHalf of a region's backends of the app; others do not count.
+// TestEjectsAtMostHalf of the app's backends at first, in whatever region; other apps do not count.
 func TestEjectsAtMostHalf(t *testing.T) {
-	r := newRouter(snapshot("sa", backend("a", "sa"), backend("b", "sa"), backend("c", "sa"), backend("d", "sa"), backend("e", "sa"),
+	r := newRouter(snapshot("sa", backend("a", "sa"), backend("b", "sa"), backend("c", "sa"), backend("d", "sa"),
 		backend("alone", "us"), backend("other", "sa", app("other")), backend("other2", "sa", app("other"))))
-	for id, want := range map[string]time.Duration{"a": firstEjection, "alone": 0, "other": firstEjection} {
-		if out := r.fails(id, 3, noon); out != want {
-			t.Errorf("%s is out for %v, want %v", id, out, want)
+	for _, id := range []string{"a", "alone", "other"} {
+		if out := r.fails(id, 3, noon); out != firstEjection {
+			t.Errorf("%s is out for %v, want %v", id, out, firstEjection)
 		}
-	}
-	if out := r.fails("b", 3, noon); out != firstEjection {
-		t.Errorf("b is out for %v, the second of five", out)
 	}
 	if out := r.fails("c", 3, noon); out != 0 {
 		t.Errorf("c is out for %v, the third of five", out)
 	}
 	if out := r.fails("c", 1, noon.Add(firstEjection)); out != firstEjection {
-		t.Errorf("c is out for %v, when a and b are back", out)
+		t.Errorf("c is out for %v, when the others are back", out)
+	}
+}
+
+func TestBackendsThatKeepFailingAreEjectedWhileAnotherWorks(t *testing.T) {
+	r := newRouter(snapshot("sa", backend("a", "sa"), backend("b", "sa"), backend("c", "sa"), backend("works", "us")))
+	for _, id := range []string{"a", "b", "c"} {
+		r.fails(id, ejectAnyAfter, noon)
+	}
+	if c := r.Pick(from("BR"), nil, noon, 1); c.Backend == nil || c.Backend.ID != "works" {
+		t.Errorf("picked %+v, want the one that works", c)
+	}
+	if out := r.fails("works", 20, noon); out != 0 {
+		t.Errorf("the last backend is out for %v", out)
+	}
+}
+
+func TestThirdAttemptAvoidsAFailingPOP(t *testing.T) {
+	behindHome := func(b *mesh.Backend) { b.At, b.Through = "home", "home" }
+	r := newRouter(snapshot("sa", backend("a", "sa", behindHome), backend("b", "sa", behindHome), backend("c", "sa", behindHome), backend("far", "us")))
+	var tried []*Slot
+	for i, region := range []geo.Region{"sa", "sa", "us", "sa"} {
+		c := r.Pick(from("BR"), tried, noon, 1)
+		if c.Backend == nil || c.Backend.Region != region {
+			t.Fatalf("attempt %d picked %+v, want one in %s", i+1, c, region)
+		}
+		tried = append(tried, c.Slot)
 	}
 }
 

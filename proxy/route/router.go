@@ -120,7 +120,7 @@ func (r *Router) Bindings() int { return r.bindings.Len() }
 func (r *Router) Pick(q Query, tried []*Slot, now time.Time, random uint64) Choice {
 	t := r.tableFor(q)
 	s := r.newSelection(tried, now, random)
-	s.waitsForRight = q.Waits
+	s.waitsForRight, s.avoidedPOP = q.Waits, t.failingPOP(tried)
 	if len(tried) == 0 {
 		if target := t.boundTarget(r.bindings, q, &s); target != nil && !r.countAndCheckLoop(target, q.Client) && target.Reserve(s.retention) {
 			tier, _ := t.regionScore(q.Place, target.Backend.Region, t.Snapshot.Positions[target.Backend.Region])
