@@ -2,7 +2,6 @@ package gossip
 
 import (
 	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
 	"net"
@@ -26,16 +25,13 @@ const callTimeout = 15 * time.Second
 func (m *Replicator) Call(ctx context.Context, peer Peer, request func(identity.Peer) ([]byte, error)) error {
 	dialing, cancel := context.WithTimeout(ctx, m.cfg.Handshake)
 	defer cancel()
-	raw, err := m.cfg.Dial(dialing, m.cfg.Via(peer.Addr))
-	if err != nil {
-		return err
+	r := m.dialCurrentPath(dialing, peer.Node, peer.Addr)
+	if r.err != nil {
+		return r.err
 	}
+	conn, raw := r.conn, r.conn.NetConn()
 	defer raw.Close()
 	defer context.AfterFunc(ctx, func() { _ = raw.Close() })()
-	conn := tls.Client(raw, m.cfg.Credentials.ClientTLS(peer.Node))
-	if err := conn.HandshakeContext(dialing); err != nil {
-		return identity.Explain(err)
-	}
 	id, err := identity.PeerOf(conn.ConnectionState())
 	if err != nil {
 		return err

@@ -71,6 +71,10 @@ type Config struct {
 	// block. Default: peers cannot open tunnels.
 	Tunnel func(peer string, conn net.Conn)
 
+	// PathChanged is called when a peer is reached through another third POP, or directly again. Open
+	// tunnels stay on the old path. It must not block. It may be nil.
+	PathChanged func(peer string)
+
 	// Called handles the request of a peer's Call. It may block. The peer gets the text of its
 	// error. Default: peers cannot call.
 	Called func(peer identity.Peer, request []byte) error
@@ -94,6 +98,7 @@ type Config struct {
 	Grace       time.Duration // time for announced records to arrive before they are pulled; 200 ms
 	Ping        time.Duration // between two pings; 5 s
 	Dead        time.Duration // a stream ends if nothing arrives for this long; 15 s
+	Silence     time.Duration // a new stream is dialed if nothing arrives for this long, not even the answer to a ping; never
 	Write       time.Duration // a stream ends if a write takes this long; 30 s
 	Handshake   time.Duration // limit from connecting to the end of the handshake; 5 s
 	AntiEntropy time.Duration // between two rounds of anti-entropy, ± 50 %; 10 s

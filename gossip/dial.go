@@ -19,7 +19,7 @@ func (m *Replicator) keepConnected(ctx context.Context, p *peer) {
 		case !immediately && m.cfg.Node > p.node && waitForWakeup(ctx, p.wakeup, largerIDDialDelay):
 			continue // the peer has changed: check again
 		}
-		s, err := m.dialPeer(ctx, p, addr)
+		s, err := m.openStream(ctx, m.dialAnyPath(ctx, p.node, addr), addr)
 		if err == nil {
 			began := time.Now()
 			m.logStreamEnd(s, s.run(ctx))

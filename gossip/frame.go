@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"sync/atomic"
 	"time"
 )
 
@@ -74,6 +75,16 @@ type timeoutReader struct {
 	timeout  time.Duration
 	deadline time.Time // if set, it replaces timeout
 	onRead   func(n int)
+
+	waitingSince atomic.Pointer[time.Time] // nil outside of Read
+}
+
+// waited returns for how long a Read has been waiting, or 0. It is safe for concurrent use.
+func (p *timeoutReader) waited() time.Duration {
+	if since := p.waitingSince.Load(); since != nil {
+		return time.Since(*since)
+	}
+	return 0
 }
 
 func (p *timeoutReader) Read(b []byte) (int, error) {
@@ -84,7 +95,9 @@ func (p *timeoutReader) Read(b []byte) (int, error) {
 	if err := p.conn.SetReadDeadline(deadline); err != nil {
 		return 0, err
 	}
+	p.waitingSince.Store(new(time.Now()))
 	n, err := p.conn.Read(b)
+	p.waitingSince.Store(nil)
 	if n > 0 {
 		p.onRead(n)
 	}

@@ -28,6 +28,9 @@
 //	heartbeat  a POP's load, clock and progress, forwarded to all
 //	stability  report in your heartbeats when you have everything up to these heads
 //
+// If a peer cannot be dialed, a third POP connects the two and copies their encrypted bytes. Streams,
+// tunnels and calls take this detour until the direct path works again.
+//
 // Invariants:
 //   - A head moves only after the records below it are stored, whatever is lost: a frame, a full
 //     queue, a write to disk or a stream.

@@ -54,19 +54,23 @@ func byeFor(err error) byeFrame {
 	return byeFrame{byeRefused, err.Error()}
 }
 
-// dialPeer opens a stream to a peer and registers it. The peer decides first whether it accepts the
-// stream, and then sends its hello. dialPeer closes the connection if it returns an error.
-func (m *Replicator) dialPeer(ctx context.Context, p *peer, addr string) (*stream, error) {
+// sendBye tells the peer why a connection ends that has no stream.
+func sendBye(conn net.Conn, reason error) {
+	_ = conn.SetWriteDeadline(time.Now().Add(closeTimeout))
+	_, _ = conn.Write(appendFrame(nil, kindBye, byeFor(reason).append))
+}
+
+// openStream opens a stream on a dialed connection and registers it. The peer decides first whether it
+// accepts the stream, and then sends its hello. openStream closes the connection if it returns an error.
+func (m *Replicator) openStream(ctx context.Context, r dialResult, addr string) (*stream, error) {
+	if r.err != nil {
+		return nil, r.err
+	}
 	ctx, cancel := context.WithTimeout(ctx, m.cfg.Handshake)
 	defer cancel()
-	raw, err := m.cfg.Dial(ctx, m.cfg.Via(addr))
+	s, err := m.handshake(ctx, r.conn, addr, true, r.rtt)
 	if err != nil {
-		return nil, err
-	}
-	conn := tls.Client(raw, m.cfg.Credentials.ClientTLS(p.node))
-	s, err := m.handshake(ctx, conn, addr, true)
-	if err != nil {
-		_ = raw.Close()
+		_ = r.conn.NetConn().Close()
 		return nil, identity.Explain(err)
 	}
 	return s, nil
@@ -74,15 +78,20 @@ func (m *Replicator) dialPeer(ctx context.Context, p *peer, addr string) (*strea
 
 // acceptPeer does the handshake for an incoming connection and registers the stream. It closes the
 // connection if it returns an error. It returns neither a stream nor an error if the
-// peer has opened a tunnel or made a call.
+// peer has opened a tunnel or made a call. The connection of a forwardRequest stays open.
 func (m *Replicator) acceptPeer(ctx context.Context, raw net.Conn, config *tls.Config) (*stream, error) {
 	ctx, cancel := context.WithTimeout(ctx, m.cfg.Handshake)
 	defer cancel()
-	s, err := m.handshake(ctx, tls.Server(raw, config), raw.RemoteAddr().String(), false)
+	conn, began := tls.Server(raw, config), time.Now()
+	if err := conn.HandshakeContext(ctx); err != nil {
+		_ = raw.Close()
+		return nil, err
+	}
+	s, err := m.handshake(ctx, conn, raw.RemoteAddr().String(), false, time.Since(began))
 	if errors.Is(err, errTunnel) {
 		return nil, nil
 	}
-	if err != nil {
+	if _, forward := err.(*forwardRequest); err != nil && !forward {
 		_ = raw.Close()
 	}
 	if errors.Is(err, errCall) {
@@ -91,19 +100,14 @@ func (m *Replicator) acceptPeer(ctx context.Context, raw net.Conn, config *tls.C
 	return s, err
 }
 
-// handshake proves both identities by TLS, exchanges hellos and registers the stream. If this side
-// rejects the peer, it sends the reason. It returns errTunnel if conn is now a tunnel, and
-// errCall if it was for a call.
-func (m *Replicator) handshake(ctx context.Context, conn *tls.Conn, addr string, dialed bool) (*stream, error) {
+// handshake exchanges hellos and registers the stream, after a TLS handshake that took rtt. If this
+// side rejects the peer, it sends the reason. It returns errTunnel if conn is now a tunnel,
+// errCall if it was for a call, and a forwardRequest if it is for a detour.
+func (m *Replicator) handshake(ctx context.Context, conn *tls.Conn, addr string, dialed bool, rtt time.Duration) (*stream, error) {
 	deadline, _ := ctx.Deadline()
 	if err := conn.SetDeadline(deadline); err != nil {
 		return nil, err
 	}
-	began := time.Now()
-	if err := conn.HandshakeContext(ctx); err != nil {
-		return nil, err
-	}
-	rtt := time.Since(began)
 	id, err := identity.PeerOf(conn.ConnectionState())
 	if err != nil {
 		return nil, err
@@ -112,7 +116,7 @@ func (m *Replicator) handshake(ctx context.Context, conn *tls.Conn, addr string,
 		return nil, err
 	}
 	s := newStream(m, conn, id.Node, addr, dialed)
-	s.proved = id
+	s.proved, s.via = id, detourOf(conn)
 	if dialed {
 		if err := m.sendHello(s); err != nil {
 			return nil, err
@@ -122,6 +126,9 @@ func (m *Replicator) handshake(ctx context.Context, conn *tls.Conn, addr string,
 	if err == nil && k == kindCall && !dialed && m.cfg.Called != nil {
 		m.answerCall(conn, id, body)
 		return nil, errCall
+	}
+	if err == nil && k == kindForward && !dialed {
+		return nil, &forwardRequest{conn: conn, from: id, target: string(body)}
 	}
 	var h hello
 	if err == nil {
@@ -147,8 +154,7 @@ func (m *Replicator) handshake(ctx context.Context, conn *tls.Conn, addr string,
 	if err != nil {
 		var bye *byeError
 		if !errors.As(err, &bye) {
-			_ = conn.SetWriteDeadline(time.Now().Add(closeTimeout))
-			_, _ = conn.Write(appendFrame(nil, kindBye, byeFor(err).append))
+			sendBye(conn, err)
 		}
 		return nil, &peerError{node: id.Node, err: err}
 	}

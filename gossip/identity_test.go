@@ -45,9 +45,9 @@ func TestBothDial(t *testing.T) {
 		var race sync.WaitGroup // both POPs start at the same time
 		race.Go(func() {
 			b.mesh.mu.Lock()
-			p := b.mesh.ensurePeerLocked("a")
+			b.mesh.ensurePeerLocked("a")
 			b.mesh.mu.Unlock()
-			s, err := b.mesh.dialPeer(t.Context(), p, a.ip+":7947")
+			s, err := b.mesh.openStream(t.Context(), b.mesh.dialAnyPath(t.Context(), "a", a.ip+":7947"), a.ip)
 			if err == nil {
 				_ = s.run(t.Context())
 			}
@@ -135,7 +135,7 @@ func TestOneIDTwice(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		s, err := copied.mesh.handshake(t.Context(), tlsClient(conn, copied, "b"), b.ip, true)
+		s, err := copied.mesh.openStream(t.Context(), copied.mesh.startTLS(t.Context(), conn, "b", ""), b.ip)
 		if s != nil || !errors.Is(err, errConflict) {
 			t.Errorf("b let itself in: %v", err)
 		}

@@ -27,12 +27,14 @@ type peer struct {
 	heads         crdt.VersionVector // that it has confirmed, kept after a disconnect; nil if it was never connected
 	horizon       crdt.VersionVector // up to which it has purged tombstones
 	clock         clockSamples
+	path          path
 	err           string               // why there is no stream
 	refusal       string               // why the peer rejects this POP
 	lastWarned    map[string]time.Time // by subject, see mayLog
 
 	rtt          time.Duration  // from SetPeers, 0 if unknown
 	down         bool           // from SetPeers
+	forwards     bool           // from SetPeers
 	fullMesh     bool           // its last stream used the full mesh: it has a higher FanoutLimit or an older version
 	wantStream   bool           // keepConnected dials it
 	chosen       bool           // as a neighbour by this POP
@@ -48,6 +50,8 @@ type Peer struct {
 	Addr string        // sync address, host:port
 	RTT  time.Duration // approximate; 0 if unknown
 	Down bool          // membership considers it unreachable
+
+	Forwards bool // its version can be the third POP of a detour
 }
 
 // SetPeers replaces the list of POPs in the mesh. The list may include this POP. A peer that
@@ -68,7 +72,7 @@ func (m *Replicator) SetPeers(peers []Peer) {
 		if p.down && !listed.Down {
 			p.err = "" // that error is out of date
 		}
-		p.listed, p.down = true, listed.Down
+		p.listed, p.down, p.forwards = true, listed.Down, listed.Forwards
 		if rtt, previous := listed.RTT, p.rtt; rtt > 0 && (previous == 0 || rtt > 2*previous || rtt < previous/2) {
 			p.rtt = rtt // small changes do not lead to other neighbours
 		}

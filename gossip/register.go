@@ -40,12 +40,7 @@ func (m *Replicator) register(ctx context.Context, s *stream, h hello, rtt time.
 func (m *Replicator) tryRegister(s *stream, h hello, rtt time.Duration) (old *stream) {
 	m.mu.Lock()
 	p := m.ensurePeerLocked(s.node)
-	var oldID *streamID
-	if p.stream != nil {
-		oldID = &p.stream.id
-	}
-	decision := chooseStream(oldID, s.id, min(m.cfg.Node, s.node))
-	if decision == probeOld {
+	if s.decideAgainst(p.stream) == probeOld {
 		old = p.stream
 		m.mu.Unlock()
 		return old
@@ -56,6 +51,7 @@ func (m *Replicator) tryRegister(s *stream, h hello, rtt time.Duration) (old *st
 	}
 	s.peer = p
 	p.stream, p.err, p.unlistedSince = s, "", time.Time{}
+	pathChanged := p.path.set(s.via)
 	p.heads, p.horizon = h.heads, h.horizon
 	p.clock = clockSamples{}
 	p.clock.add(newClockSample(h.clock, m.clockMicrosLocked(), rtt))
@@ -82,7 +78,23 @@ func (m *Replicator) tryRegister(s *stream, h hello, rtt time.Duration) (old *st
 	} else {
 		m.log.Info().Str("peer", s.node).Str("addr", s.addr).Bool("dialed", s.dialed).Msg("peer connected")
 	}
+	if pathChanged {
+		m.reportPath(s.node, s.via)
+	}
 	return nil
+}
+
+// decideAgainst is chooseStream with regard to the paths. A detour replaces a direct stream and the
+// reverse, because the dialer has a reason for the change. A silent detour gives way to any other.
+// old may be nil.
+func (s *stream) decideAgainst(old *stream) decision {
+	if old == nil {
+		return accept
+	}
+	if old.id.nonce == s.id.nonce && old.via != s.via && (old.via == "" || s.via == "" || old.isSilent()) {
+		return replaceOld
+	}
+	return chooseStream(&old.id, s.id, min(s.m.cfg.Node, s.node))
 }
 
 // unregister removes s from its peer and records why it ended. It does nothing if another stream

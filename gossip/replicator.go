@@ -44,6 +44,7 @@ type Replicator struct {
 	mu           sync.Mutex // guards all fields below: one frame may change several of them
 	peers        map[string]*peer
 	tunnels      map[weak.Pointer[tls.Conn]]identity.Peer // see trackTunnel
+	forwards     map[string]int                           // connections of detours through this POP, by the peer that opened them
 	unknownPeers peer                                     // limits the log messages about peers that are not in peers
 	steadyClock  steadyClock
 	local        localHeads
@@ -67,6 +68,7 @@ func New(cfg Config, log zerolog.Logger) (*Replicator, error) {
 		stopped: make(chan struct{}), synced: make(chan struct{}),
 		peers:       map[string]*peer{},
 		tunnels:     map[weak.Pointer[tls.Conn]]identity.Peer{},
+		forwards:    map[string]int{},
 		steadyClock: newSteadyClock(cfg.Now().UnixMicro()),
 		local:       localHeads{heads: crdt.VersionVector{}, horizon: crdt.VersionVector{}},
 		topology:    topology{popCount: 1, trees: overlay.NewTrees(cfg.Node)},
@@ -93,6 +95,7 @@ func (m *Replicator) Run(ctx context.Context) error {
 	wg.Go(func() { m.runEvery(ctx, m.cfg.Digest, m.compareRandomPeer) })
 	wg.Go(func() { m.runEvery(ctx, m.cfg.Stray, m.connectRandom) })
 	wg.Go(func() { m.sendHeartbeats(ctx) })
+	wg.Go(func() { m.watchPaths(ctx) })
 	for {
 		var retry <-chan time.Time
 		m.Exchanging.Begin()

@@ -43,11 +43,12 @@ func (m *Replicator) Serve(ctx context.Context, ln net.Listener) error {
 			wg.Go(func() {
 				s, err := m.acceptPeer(ctx, conn, config)
 				slots.release(conn)
-				if err != nil {
+				switch req, forward := err.(*forwardRequest); {
+				case forward:
+					m.serveForward(ctx, req)
+				case err != nil:
 					m.logHandshakeError(ctx, conn.RemoteAddr().String(), err)
-					return
-				}
-				if s != nil {
+				case s != nil:
 					m.logStreamEnd(s, s.run(ctx))
 				}
 			})

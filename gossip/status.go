@@ -14,6 +14,7 @@ type PeerStatus struct {
 	Node      string
 	Addr      string // to dial it; for a peer that is not listed, the address from which it connected
 	Connected bool
+	Via       string             // the third POP if the stream takes a detour
 	Neighbour bool               // in a mesh above Config.FanoutLimit: new records are forwarded to it
 	Since     time.Time          // when the stream began or was lost
 	Lag       time.Duration      // for how long it has lacked a write of this POP
@@ -45,7 +46,7 @@ func (m *Replicator) Peers() []PeerStatus {
 			RecordsIn: p.traffic.recordsIn.Load(), RecordsOut: p.traffic.recordsOut.Load(),
 		}
 		if s := p.stream; s != nil {
-			st.Queued, st.Neighbour = s.queue.len(), s.link.role == roleNeighbour
+			st.Queued, st.Neighbour, st.Via = s.queue.len(), s.link.role == roleNeighbour, s.via
 			if st.Addr == "" {
 				st.Addr = s.addr
 			}
@@ -56,6 +57,14 @@ func (m *Replicator) Peers() []PeerStatus {
 		all = append(all, st)
 	}
 	return all
+}
+
+// Answers reports whether the process of a peer with this nonce has a stream that is not silent.
+func (m *Replicator) Answers(node, nonce string) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	p := m.peers[node]
+	return p != nil && p.stream != nil && p.stream.id.nonce == nonce && !p.stream.isSilent()
 }
 
 // counters are the counters behind Stats.

@@ -27,6 +27,7 @@ type stream struct {
 	node     string
 	proved   identity.Peer // in the TLS handshake
 	addr     string
+	via      string // the third POP of a detour; "" for the direct path
 	dialed   bool   // by this POP
 	protocol uint64 // the highest version that both sides support
 	id       streamID

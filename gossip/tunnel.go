@@ -24,6 +24,7 @@ func (m *Replicator) OpenTunnel(ctx context.Context, node string) (net.Conn, err
 	addr := ""
 	if p := m.peers[node]; p != nil {
 		addr = p.addr
+		m.requestStreamLocked(p, time.Now()) // above Config.FanoutLimit, so that the stream finds the path
 	}
 	m.mu.Unlock()
 	if addr == "" {
@@ -31,23 +32,19 @@ func (m *Replicator) OpenTunnel(ctx context.Context, node string) (net.Conn, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, m.cfg.Handshake)
 	defer cancel()
-	raw, err := m.cfg.Dial(ctx, m.cfg.Via(addr))
-	if err != nil {
-		return nil, err
+	r := m.dialCurrentPath(ctx, node, addr)
+	if r.err != nil {
+		return nil, r.err
 	}
-	conn := tls.Client(raw, m.cfg.Credentials.ClientTLS(node))
-	if err := m.askForTunnel(ctx, conn); err != nil {
-		_ = raw.Close()
+	if err := m.askForTunnel(ctx, r.conn); err != nil {
+		_ = r.conn.NetConn().Close()
 		return nil, identity.Explain(err)
 	}
-	return conn, nil
+	return r.conn, nil
 }
 
 // askForTunnel does the handshake for a tunnel. It returns an error if either side rejects the other.
 func (m *Replicator) askForTunnel(ctx context.Context, conn *tls.Conn) error {
-	if err := conn.HandshakeContext(ctx); err != nil {
-		return err
-	}
 	id, err := identity.PeerOf(conn.ConnectionState())
 	if err != nil {
 		return err

@@ -52,6 +52,7 @@ const (
 	kindStability                     // a stability round, forwarded to all
 	kindTunnel                        // the only frame: the connection is for Config.Tunnel
 	kindCall                          // the only frame in each direction: a request for Config.Called, and its answer
+	kindForward                       // the only frame in each direction: the name of a POP to connect to, and the consent
 )
 
 const (

@@ -1,0 +1,268 @@
+package gossip
+
+import (
+	"bytes"
+	"context"
+	"io"
+	"net"
+	"runtime"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/gossip/identity"
+	"github.com/edgeproxy/edgeproxy/gossip/memnet"
+)
+
+// detourLab has POPs that echo in tunnels and can carry detours.
+type detourLab struct {
+	*lab
+	mu     sync.Mutex
+	moves  []string // "a>b" for each call of PathChanged
+	dialed map[string][]byte
+}
+
+// recordingConn records what a POP writes to the connections that it has dialed.
+type recordingConn struct {
+	net.Conn
+	lab  *detourLab
+	node string
+}
+
+func (c recordingConn) Write(b []byte) (int, error) {
+	c.lab.mu.Lock()
+	c.lab.dialed[c.node] = append(c.lab.dialed[c.node], b...)
+	c.lab.mu.Unlock()
+	return c.Conn.Write(b)
+}
+
+func detourBubble(t *testing.T, names string, f func(*testing.T, *detourLab)) {
+	l := &detourLab{dialed: map[string][]byte{}}
+	bubble(t, memnet.Config{Latency: 50 * time.Millisecond}, names, func(c *Config) {
+		node, dial := c.Node, c.Dial
+		c.Silence = 2 * time.Second
+		c.Tunnel = func(_ string, conn net.Conn) {
+			go func() {
+				defer conn.Close()
+				_, _ = io.Copy(conn, conn)
+			}()
+		}
+		c.PathChanged = func(peer string) {
+			l.mu.Lock()
+			defer l.mu.Unlock()
+			l.moves = append(l.moves, node+">"+peer)
+		}
+		c.Dial = func(ctx context.Context, addr string) (net.Conn, error) {
+			conn, err := dial(ctx, addr)
+			if err != nil {
+				return nil, err
+			}
+			return recordingConn{conn, l, node}, nil
+		}
+	}, func(t *testing.T, base *lab) {
+		l.lab = base
+		for _, name := range l.names {
+			l.pops[name].start()
+		}
+		l.list(func(*Peer) {})
+		time.Sleep(10 * time.Second)
+		f(t, l)
+	})
+}
+
+// list gives all POPs the list of peers, each changed by edit.
+func (l *detourLab) list(edit func(*Peer)) {
+	peers := l.peerList()
+	for i := range peers {
+		peers[i].Forwards = true
+		edit(&peers[i])
+	}
+	for _, p := range l.pops {
+		p.mesh.SetPeers(peers)
+	}
+}
+
+func (l *detourLab) cutPair(a, b string) { l.net.Cut(l.pops[a].ip, l.pops[b].ip) }
+
+// path returns "direct", the third POP, or "none".
+func (l *detourLab) path(from, to string) string {
+	for _, p := range l.pops[from].mesh.Peers() {
+		if p.Node == to && p.Connected {
+			if p.Via == "" {
+				return "direct"
+			}
+			return p.Via
+		}
+	}
+	return "none"
+}
+
+// expectPath fails unless both ends use this path between a and b after the wait.
+func (l *detourLab) expectPath(wait time.Duration, want string) {
+	l.t.Helper()
+	time.Sleep(wait)
+	if ab, ba := l.path("a", "b"), l.path("b", "a"); ab != want || ba != want {
+		l.t.Fatalf("after %v the path is %s at a and %s at b, want %s", wait, ab, ba, want)
+	}
+}
+
+func (l *detourLab) openTunnel(from, to string) net.Conn {
+	l.t.Helper()
+	conn, err := l.pops[from].mesh.OpenTunnel(l.t.Context(), to)
+	if err != nil {
+		l.t.Fatal(err)
+	}
+	l.t.Cleanup(func() { conn.Close() })
+	return conn
+}
+
+const tunnelSecret = "for the two ends alone"
+
+func echo(conn net.Conn) error {
+	_ = conn.SetDeadline(time.Now().Add(time.Second))
+	if _, err := io.WriteString(conn, tunnelSecret); err != nil {
+		return err
+	}
+	_, err := io.ReadFull(conn, make([]byte, len(tunnelSecret)))
+	return err
+}
+
+func TestDetourCarriesRecordsAndTunnelsUntilTheDirectPathIsBack(t *testing.T) {
+	for name, cut := range map[string]func(n *memnet.Net, a, b string){
+		"both ways": (*memnet.Net).Cut,
+		"a to b":    (*memnet.Net).CutOneWay,
+		"b to a":    func(n *memnet.Net, a, b string) { n.CutOneWay(b, a) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			detourBubble(t, "a b c", func(t *testing.T, l *detourLab) {
+				cut(l.net, l.pops["a"].ip, l.pops["b"].ip)
+				l.expectPath(6*time.Second, "c")
+				l.pops["a"].write("row", 7)
+				time.Sleep(120 * time.Millisecond) // too short for a pull from c
+				if got := l.pops["b"].weight("row"); got != 7 {
+					t.Errorf("b has weight %d, want 7", got)
+				}
+				tunnels := []net.Conn{l.openTunnel("a", "b"), l.openTunnel("b", "a")}
+				l.expectPath(time.Minute, "c")
+				l.net.HealAll()
+				l.expectPath(5*time.Second, "c")
+				l.expectPath(20*time.Second, "direct")
+				for _, conn := range tunnels {
+					if err := echo(conn); err != nil {
+						t.Errorf("a tunnel on the detour: %v", err)
+					}
+				}
+				l.mu.Lock()
+				defer l.mu.Unlock()
+				if len(l.moves) != 4 {
+					t.Errorf("paths changed %v, want twice at each end", l.moves)
+				}
+				if bytes.Contains(l.dialed["c"], []byte(tunnelSecret)) {
+					t.Error("the third POP has seen plain text")
+				}
+			})
+		})
+	}
+}
+
+func TestTunnelThatHangsOnTheOldPathMoves(t *testing.T) {
+	detourBubble(t, "a b c", func(t *testing.T, l *detourLab) {
+		l.cutPair("a", "b")
+		time.Sleep(3 * time.Second)
+		if err := echo(l.openTunnel("a", "b")); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+func TestFlappingPathIsNotUsed(t *testing.T) {
+	detourBubble(t, "a b c", func(t *testing.T, l *detourLab) {
+		for range 6 {
+			l.cutPair("a", "b")
+			l.expectPath(10*time.Second, "c")
+			l.net.HealAll()
+			l.expectPath(6*time.Second, "c")
+		}
+	})
+}
+
+func TestAnotherThirdPOPIsTaken(t *testing.T) {
+	detourBubble(t, "a b c d e", func(t *testing.T, l *detourLab) {
+		l.list(func(p *Peer) { p.Forwards = p.Node != "e" })
+		l.cutPair("a", "b")
+		time.Sleep(6 * time.Second)
+		first := l.path("a", "b")
+		l.net.Partition(l.pops[first].ip)
+		l.expectPath(8*time.Second, map[string]string{"c": "d", "d": "c"}[first])
+	})
+}
+
+func TestNoDetour(t *testing.T) {
+	for name, edit := range map[string]func(*Peer){
+		"through an older POP":       func(p *Peer) { p.Forwards = p.Node != "c" },
+		"to a POP that has failed":   func(p *Peer) { p.Down = p.Node != "c" },
+		"through an unlisted member": func(p *Peer) { p.Node = strings.TrimSuffix(p.Node, "c") },
+	} {
+		t.Run(name, func(t *testing.T) {
+			detourBubble(t, "a b c", func(t *testing.T, l *detourLab) {
+				l.list(edit)
+				l.cutPair("a", "b")
+				l.expectPath(20*time.Second, "none")
+			})
+		})
+	}
+}
+
+func TestRestartCausesNoDetour(t *testing.T) {
+	detourBubble(t, "a b c", func(t *testing.T, l *detourLab) {
+		for off := time.Duration(0); off < 3*time.Second; off += 170 * time.Millisecond {
+			l.pops["b"].stop()
+			time.Sleep(off)
+			l.pops["b"].start()
+			l.list(func(*Peer) {})
+			l.expectPath(8*time.Second, "direct")
+		}
+		if len(l.moves) > 0 {
+			t.Errorf("paths changed: %v", l.moves)
+		}
+	})
+}
+
+func TestThirdPOPConnectsOnlyMembers(t *testing.T) {
+	detourBubble(t, "a b c", func(t *testing.T, l *detourLab) {
+		refused := func(target, want string) {
+			t.Helper()
+			if _, err := l.pops["a"].mesh.requestForward(t.Context(), "c", target); err == nil || !strings.Contains(err.Error(), want) {
+				t.Errorf("to %.20q: %v, want %q", target, err, want)
+			}
+		}
+		for _, target := range []string{l.pops["b"].ip + ":7947", "", "c", "nobody", strings.Repeat("x", 100_000)} {
+			refused(target, "is not in the mesh")
+		}
+		l.pops["c"].mesh.countForwards("a", maxForwards)
+		refused("b", "at most 128 connections")
+		l.pops["c"].mesh.countForwards("a", -maxForwards)
+		l.pops["c"].mesh.SetPeers(l.peerList()[:1])
+		refused("b", `"b" is not in the mesh`)
+		l.pops["c"].mesh.SetPeers(l.peerList()[1:])
+		refused("b", `"a" is not in the mesh`)
+	})
+}
+
+func TestDisconnectEndsDetours(t *testing.T) {
+	for at, expelled := range map[string]string{"c": "a", "a": "c"} {
+		detourBubble(t, "a b c", func(t *testing.T, l *detourLab) {
+			l.cutPair("a", "b")
+			l.expectPath(6*time.Second, "c")
+			conn := l.openTunnel("a", "b")
+			runtime.GC()
+			l.pops[at].mesh.Disconnect(func(p identity.Peer) bool { return p.Node == expelled })
+			synctest.Wait()
+			if echo(conn) == nil {
+				t.Errorf("the tunnel works after %s has disconnected %s", at, expelled)
+			}
+		})
+	}
+}
