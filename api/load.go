@@ -16,7 +16,7 @@ type POPLoad struct {
 	Node        string   `json:"node"`
 	Region      string   `json:"region"`
 	Status      string   `json:"status"`      // see Member
-	RTT         *float64 `json:"rtt_ms"`      // see Member
+	RTT         *float64 `json:"rtt_ms"`      // see Member; in a POPInfo it is measured, if there is a record stream
 	Lag         *float64 `json:"lag_ms"`      // age of its last report; null: too old, so its connections are not counted
 	Connections int64    `json:"connections"` // to backends, including those that are being opened
 	Rate        float64  `json:"rate"`        // new connections per second

@@ -97,4 +97,5 @@ type PeerStatus struct {
 	Queued    int     `json:"queued"` // number of records that wait to be sent
 	Offset    float64 `json:"clock_offset_ms"`
 	Error     string  `json:"error,omitempty"` // why it is not connected
+	Via       string  `json:"via,omitempty"`   // the third POP, if the peer is reached by a detour
 }

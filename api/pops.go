@@ -24,6 +24,7 @@ type POPInfo struct {
 	State   string    `json:"state"`          // ready, maintenance, starting, stopping, failing or silent
 	Until   time.Time `json:"until,omitzero"` // end of the maintenance; zero: none is planned
 	Version string    `json:"version"`
+	Via     string    `json:"via,omitempty"` // the third POP, if the POP that responds reaches this one by a detour
 }
 
 // Drain is the body of POST /api/v1/pops/{node}/drain.

@@ -35,6 +35,11 @@ func (n *Node) DeleteClientRule(ctx context.Context, id string) error {
 // POPs DNS sends the client.
 func (n *Node) Explain(ctx context.Context, client netip.Addr, app string) (route.Explanation, error) {
 	e, err := n.popAdmin.Explain(ctx, client, app)
+	paths := n.paths()
+	for i := range e.Candidates {
+		c := &e.Candidates[i]
+		c.Via, c.RTT = paths[c.Through].Via, paths[c.Through].RTT
+	}
 	if err == nil && e.App != "" && n.dnsServer != nil {
 		client = client.Unmap()
 		e.POPs = n.dnsServer.Choose(e.App, client)

@@ -84,6 +84,7 @@ func (p replicatedPOP) Receive(peer string, message gossip.DirectMessage) error 
 }
 
 func (p replicatedPOP) ServeTunnel(peer string, conn net.Conn) { p.n.tunnels.Serve(peer, conn) }
+func (p replicatedPOP) RenewLinks(peer string)                 { p.n.tunnels.Renew(peer) }
 func (p replicatedPOP) Faults() []mesh.Fault                   { return p.n.listeners.Faults() }
 
 // ReplaceCertificates implements replication.POP.
@@ -100,6 +101,14 @@ func (n *Node) requireReplication() (*replication.Replication, error) {
 		return r, nil
 	}
 	return nil, replication.ErrNoMesh
+}
+
+// paths returns the path to each connected POP, or nil without a mesh.
+func (n *Node) paths() map[string]poplist.Path {
+	if r := n.db.Replication(); r != nil {
+		return r.Paths()
+	}
+	return nil
 }
 
 // Leave implements api.Mesh.

@@ -105,7 +105,7 @@ func (n *Node) buildMonitors(context.Context) error {
 	n.popTokens = tokens.New(n.router, n.db.Write, n.meshTime, n.popsWithoutOption)
 	n.watchdog = watchdog.New(n.limits, watchedPOP{n}, n.log)
 	n.self = settings.Self(cfg, n.installation.Node)
-	n.pops = pops.New(pops.Config{Self: n.installation.Node, Version: n.opts.Version, Now: n.meshTime, State: n.readiness.State, Load: n.Load, Write: n.db.Write}, &n.db, n.router, n.log)
+	n.pops = pops.New(pops.Config{Self: n.installation.Node, Version: n.opts.Version, Now: n.meshTime, State: n.readiness.State, Load: n.Load, Paths: n.paths, Write: n.db.Write}, &n.db, n.router, n.log)
 	n.readiness.Watch(n.installation.Node, n.pops, n.watchdog, n.router)
 	check, err := settings.DefaultCheck(cfg)
 	if err != nil {

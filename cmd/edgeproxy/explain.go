@@ -91,7 +91,22 @@ func (c *cli) printExplanation(e route.Explanation) error {
 			{text: strconv.FormatFloat(b.Score, 'f', 2, 64)}, {text: string(b.Excluded), paint: exclusionColours[b.Excluded]},
 		})
 	}
-	return c.printTable(withWhy(columns, rows, func(i int) string { return e.Candidates[i].Why }))
+	if err := c.printTable(withWhy(columns, rows, func(i int) string { return e.Candidates[i].Why })); err != nil {
+		return err
+	}
+	return c.print(describePaths(e.Candidates))
+}
+
+// describePaths returns a line for each connected POP through which candidates are reached.
+func describePaths(candidates []route.Candidate) (lines string) {
+	seen := map[string]bool{}
+	for _, b := range candidates {
+		if b.RTT != nil && !seen[b.Through] {
+			seen[b.Through] = true
+			lines += printable("Path to POP "+b.Through+": "+pathCell(b.RTT, b.Via).text) + "\n"
+		}
+	}
+	return lines
 }
 
 var exclusionColours = map[route.Exclusion]colour{

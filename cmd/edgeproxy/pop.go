@@ -50,7 +50,9 @@ func (t *target) listPOPs() *cobra.Command {
            failing      has a fault: "edgeproxy status" on it says which
            silent       does not answer
   clients  open connections
-  new/min  new connections per minute, estimated`,
+  new/min  new connections per minute, estimated
+  path     round trip from the POP that answers; "via NAME" means that the direct
+           path is down, and traffic takes a detour through that POP`,
 		Example: `  edgeproxy pop list
   edgeproxy pop list --json`,
 		Args:              checkArgs(),
@@ -73,7 +75,7 @@ func (t *target) listPOPs() *cobra.Command {
 var popColours = map[string]colour{"ready": green, "maintenance": yellow, "starting": yellow, "stopping": yellow, "failing": red, "silent": red}
 
 func (t *target) popTable(all []api.POPInfo) error {
-	columns := []column{{name: "name"}, {name: "region"}, {name: "state"}, {"clients", true}, {"new/min", true}, {name: "version"}}
+	columns := []column{{name: "name"}, {name: "region"}, {name: "state"}, {"clients", true}, {"new/min", true}, {name: "version"}, {name: "path"}}
 	rows := make([][]cell, len(all))
 	for i, p := range all {
 		state := p.State
@@ -81,9 +83,20 @@ func (t *target) popTable(all []api.POPInfo) error {
 			state += " until " + untilText(p.Until, time.Now())
 		}
 		rows[i] = []cell{{text: p.Node}, {text: p.Region}, {text: state, paint: popColours[p.State]}, {text: fmt.Sprint(p.Connections)},
-			{text: fmt.Sprint(math.Round(60 * p.Rate))}, {text: p.Version}}
+			{text: fmt.Sprint(math.Round(60 * p.Rate))}, {text: p.Version}, pathCell(p.RTT, p.Via)}
 	}
 	return t.cli.printTable(columns, rows)
+}
+
+// pathCell shows a round trip in milliseconds and the third POP of a detour. Both may be missing.
+func pathCell(rtt *float64, via string) (c cell) {
+	if rtt != nil && *rtt > 0 {
+		c.text = fmt.Sprintf("%.0f ms", math.Ceil(*rtt))
+	}
+	if via != "" {
+		c.text, c.paint = c.text+" via "+via, yellow
+	}
+	return c
 }
 
 // untilText returns the time of day in UTC, with the date if that is not today's.

@@ -35,6 +35,8 @@ type Candidate struct {
 	Score       float64   `json:"score"`
 	Excluded    Exclusion `json:"excluded"`
 	Through     string    `json:"through,omitempty"` // POP through which this one connects to the backend; empty if it connects directly
+	Via         string    `json:"via,omitempty"`     // third POP of a detour to Through; filled in by the caller
+	RTT         *float64  `json:"rtt_ms,omitempty"`  // round trip to Through; filled in by the caller
 	Why         string    `json:"why,omitempty"`     // details of Excluded, such as which POPs report it as down; filled in by the caller
 }
 

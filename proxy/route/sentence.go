@@ -18,6 +18,9 @@ func (e *Explanation) Sentence() string {
 	for _, b := range e.Candidates {
 		if b.ID == e.Chosen && b.Through != "" {
 			chosen += " through " + b.Through
+			if b.Via != "" {
+				chosen += ", by a detour via " + b.Via
+			}
 		}
 	}
 	switch e.Reason {

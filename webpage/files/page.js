@@ -74,6 +74,12 @@ function showProblems () {
   box.querySelectorAll('li > .faint').forEach((e, i) => { e.textContent = warnings[i].since ? ', for ' + age(warnings[i].since) : '' })
 }
 
+// path shows the round trip to a POP, and the third POP if the direct path is down.
+function path ({ rtt_ms: ms, via }) {
+  const roundTrip = ms ? Math.ceil(ms) + ' ms' : ''
+  return via ? state(`${roundTrip} via ${via}`, false) : roundTrip
+}
+
 function showPOPs () {
   const more = table(byID('pops'), [
     { name: 'POP', cell: p => p.node },
@@ -82,6 +88,7 @@ function showPOPs () {
     { name: 'Connections', number: true, cell: p => p.connections },
     { name: 'New per minute', number: true, cell: p => Math.round(p.rate * 60) },
     { name: 'Last report', number: true, cell: p => p.node === last.status.node ? 'this POP' : p.lag_ms === null ? 'none' : (p.lag_ms / 1000).toFixed(1) + ' s ago' },
+    { name: 'Path', cell: path },
     { name: 'Version', cell: p => p.version }
   ], last.pops)
   byID('more-pops').textContent = more ? `${more} more POPs: “edgeproxy members” lists all.` : ''
@@ -290,6 +297,7 @@ async function explain (submitted) {
       { name: 'Backend', cell: c => c.id },
       { name: 'Region', cell: c => c.region },
       { name: 'Place', cell: c => ['client’s region', 'POP’s region', 'elsewhere'][c.tier] },
+      { name: 'Path', cell: path },
       { name: 'Connections', number: true, cell: c => c.connections },
       { name: 'Score (the lowest wins)', number: true, cell: c => c.score.toFixed(2) },
       { name: 'Takes new clients', cell: c => c.excluded ? state('no: ' + c.excluded + (c.why ? ', ' + c.why : ''), false) : state('yes', true) }

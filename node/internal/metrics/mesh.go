@@ -28,6 +28,8 @@ var (
 	descPeerLag     = desc("peer_lag_seconds", "How long the POP has been behind what was written here.", "peer")
 	descPeerQueue   = desc("peer_queue_records", "Records that wait to be sent to the POP.", "peer")
 	descPeerOffset  = desc("peer_clock_offset_seconds", "The POP's clock minus this machine's.", "peer")
+	descPeerRTT     = desc("peer_round_trip_seconds", "Least round trip of the last pings to the POP, on the path in use.", "peer")
+	descPeerDetour  = desc("peer_detour", "1 while the POP is reached through a third one.", "peer")
 	descPeerBytes   = desc("peer_bytes_total", "Bytes of record streams, by direction seen from here.", "peer", "direction")
 	descPeerRecords = desc("peer_records_total", "Records exchanged, by direction seen from here.", "peer", "direction")
 	descStream      = desc("streams_total", "What happened on the record streams, by event.", "event")
@@ -62,6 +64,10 @@ func (c *collector) mesh(gauge, counter func(*prometheus.Desc, float64, ...strin
 		gauge(descPeerLag, p.Lag.Seconds(), p.Node)
 		gauge(descPeerQueue, float64(p.Queued), p.Node)
 		gauge(descPeerOffset, p.Offset.Seconds(), p.Node)
+		gauge(descPeerDetour, boolValue(p.Via != ""), p.Node)
+		if p.Connected {
+			gauge(descPeerRTT, p.RTT.Seconds(), p.Node)
+		}
 		counter(descPeerBytes, float64(p.BytesIn), p.Node, "in")
 		counter(descPeerBytes, float64(p.BytesOut), p.Node, "out")
 		counter(descPeerRecords, float64(p.RecordsIn), p.Node, "in")

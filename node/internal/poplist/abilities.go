@@ -17,10 +17,11 @@ const (
 	Tunnels      Ability = poptags.Tunnel  // reaches backends through other POPs, and knows maintenance
 	Certificates Ability = poptags.Certs   // orders certificates
 	TwoWayLinks  Ability = "two-way-links" // sends its clients through links that the other POP has dialled
+	Detours      Ability = "detours"       // connects two other POPs that cannot reach each other
 )
 
 // Own has the abilities of this version, except Tunnels and Certificates, which have tags of their own.
-var Own = append([]Ability{TwoWayLinks}, options()...)
+var Own = append([]Ability{TwoWayLinks, Detours}, options()...)
 
 // options returns an ability for each option of services, backends and tokens.
 func options() (all []Ability) {

@@ -58,6 +58,12 @@ type POP struct {
 	Tags map[string]string // for the tags that only one package understands; see package poptags
 }
 
+// Path is the way from this POP to another one.
+type Path struct {
+	Via string   // the third POP of a detour; "" if the path is direct
+	RTT *float64 // milliseconds, the least of the last pings; nil if unknown
+}
+
 // New returns the list of members, which must be sorted by name. expected has the sorted names of the
 // POPs that this one remembers. regions has the positions that the configuration sets.
 func New(members []membership.Member, expected []string, regions map[geo.Region]geo.Vector) *List {

@@ -33,6 +33,7 @@ type Config struct {
 	Now     func() time.Time                            // returns mesh time
 	State   func() frontdoor.State                      // returns the state of this POP
 	Load    func(ctx context.Context) (api.Load, error) // returns the connections of each POP
+	Paths   func() map[string]poplist.Path              // returns the paths to the connected POPs
 
 	// Write runs fn in a transaction, and returns when the change is in the routing snapshot. Its
 	// errors are for clients of the API.
@@ -58,7 +59,7 @@ func (p *POPs) List(ctx context.Context) ([]api.POPInfo, error) {
 	if err != nil {
 		return nil, err
 	}
-	list := p.mesh.POPs()
+	list, paths := p.mesh.POPs(), p.cfg.Paths()
 	var all []api.POPInfo
 	for _, load := range l.POPs {
 		m, _ := list.Get(load.Node)
@@ -66,6 +67,9 @@ func (p *POPs) List(ctx context.Context) ([]api.POPInfo, error) {
 			m.Version, m.State = p.cfg.Version, p.cfg.State()
 		}
 		info := api.POPInfo{POPLoad: load, Version: m.Version}
+		if path, connected := paths[load.Node]; connected {
+			info.Via, info.RTT = path.Via, path.RTT
+		}
 		states := []frontdoor.State{m.State}
 		if load.Node != p.cfg.Self && (!m.Alive || load.Lag == nil || *load.Lag > float64(SilentAfter.Milliseconds())) {
 			states = append(states, frontdoor.Silent)

@@ -1,6 +1,8 @@
 package replication
 
 import (
+	"slices"
+
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/gossip"
 	"github.com/edgeproxy/edgeproxy/gossip/membership"
@@ -27,12 +29,16 @@ func (r *Replication) admit(peer gossip.Hello) error {
 }
 
 // screenMembers returns serf's members as the other parts of this POP must see them. Those of another mesh
-// are missing, and expelled ones have left. While the configured key is unconfirmed, this POP is alone.
+// are missing, and expelled ones have left. One whose record stream works has not failed. While the
+// configured key is unconfirmed, this POP is alone.
 func (r *Replication) screenMembers(members []membership.Member) (screened []membership.Member) {
 	unconfirmed := r.clusterKeys.StoredID() != ""
 	for _, x := range members {
 		if !x.Self && (unconfirmed || r.clusterKeys.isForeign(x)) {
 			continue
+		}
+		if x.Status == membership.StatusFailed && r.streams.Answers(x.Name, x.Tags[membership.NonceTag]) {
+			x.Status = membership.StatusAlive // serf's probes do not pass its NAT
 		}
 		if !x.Self && r.expulsion.Excludes(x.Name) {
 			x.Status = membership.StatusLeft
@@ -48,10 +54,10 @@ func livePeers(members []membership.Member) []gossip.Peer {
 	return alive
 }
 
-// Warnings returns the problems of the cluster keys that an operator must solve.
+// Warnings returns the problems of the cluster keys and of the paths that an operator must solve.
 func (r *Replication) Warnings() (warnings []api.Warning) {
 	if r.clusterKeys.StoredID() != "" {
 		warnings = append(warnings, api.Warning{Text: r.clusterKeys.unconfirmedText()})
 	}
-	return append(warnings, r.expulsion.Warnings()...)
+	return slices.Concat(warnings, r.expulsion.Warnings(), r.detourWarnings())
 }

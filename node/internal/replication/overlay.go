@@ -22,9 +22,10 @@ func (o forOverlay) Disconnected() map[string]bool {
 	return all
 }
 
-func (o forOverlay) POPs() *poplist.List { return o.r.POPs() }
-func (o forOverlay) UpdateTags()         { o.r.Membership.UpdateTags() }
-func (o forOverlay) Joining() bool       { return len(o.r.Waiting()) > 0 }
+func (o forOverlay) POPs() *poplist.List            { return o.r.POPs() }
+func (o forOverlay) Paths() map[string]poplist.Path { return o.r.Paths() }
+func (o forOverlay) UpdateTags()                    { o.r.Membership.UpdateTags() }
+func (o forOverlay) Joining() bool                  { return len(o.r.Waiting()) > 0 }
 
 func (o forOverlay) Now() (ms int64, known bool) {
 	known = !o.r.timeUnknown() // before now, which may use another POP's clock a moment later

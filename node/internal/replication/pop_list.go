@@ -50,11 +50,11 @@ func streamPeers(list *poplist.List) (alive []gossip.Peer, left []string) {
 	return alive, left
 }
 
-// addStatus adds to each peer its round-trip time, and whether it has failed.
+// addStatus adds to each peer its round-trip time, whether it has failed, and whether it can carry detours.
 func addStatus(peers []gossip.Peer, list *poplist.List) []gossip.Peer {
 	for i := range peers {
 		p, _ := list.Get(peers[i].Node)
-		peers[i].Down, peers[i].RTT = p.Failed, p.RTT
+		peers[i].Down, peers[i].RTT, peers[i].Forwards = p.Failed, p.RTT, p.Can(poplist.Detours)
 	}
 	return peers
 }

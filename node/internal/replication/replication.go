@@ -80,6 +80,8 @@ type POP interface {
 	Receive(peer string, message gossip.DirectMessage) error
 	// ServeTunnel connects another POP to a backend of this one, and returns when the connection has ended.
 	ServeTunnel(peer string, conn net.Conn)
+	// RenewLinks makes new clients use new connections to another POP. It must not block.
+	RenewLinks(peer string)
 	// Faults returns the addresses at which this POP cannot serve a service.
 	Faults() []mesh.Fault
 	// ReplaceCertificates makes the mesh order all its certificates again, with new private keys.
@@ -165,6 +167,7 @@ func Open(ctx context.Context, cfg Config, db Database, before *Replication, bas
 		Tunnel:    func(peer string, conn net.Conn) { go cfg.POP.ServeTunnel(peer, conn) },
 		WholeLoad: r.load.Full, TookLoad: r.load.Receive, TookNote: cfg.POP.Receive, Now: cfg.Now, LoadSeq: loadSeq,
 		FanoutLimit: settings.FanoutLimit, Life: cfg.Incarnation, Dial: cfg.Overlay.DialPeer,
+		Silence: silenceLimit, PathChanged: r.onPathChanged,
 	}, log)
 	r.forgetter = &forgetter{Self: cfg.Life.Node, Store: db.Store, Router: db.Router, Peers: r.knownPeers, Keys: db.KnownKeys, Streams: r.streams, Log: log}
 	return r, err

@@ -38,7 +38,7 @@ func (r *Replication) Status(ctx context.Context) (api.MeshStatus, error) {
 	}
 	for _, p := range r.streams.Peers() {
 		st.Peers = append(st.Peers, api.PeerStatus{Node: p.Node, Connected: p.Connected, Lag: milliseconds(p.Lag), Queued: p.Queued,
-			Offset: milliseconds(p.Offset), Error: p.Err})
+			Offset: milliseconds(p.Offset), Error: p.Err, Via: p.Via})
 	}
 	return st, nil
 }

@@ -197,7 +197,7 @@ func (o *Overlay) followPlan(ctx context.Context, r Replication, now time.Time) 
 	rows := o.rows.Load()
 	list := r.POPs()
 	o.detectNewKeys(rows)
-	pops := o.dropEarlierNames(o.currentPOPs(rows, list, r.Disconnected(), now), list.WithSelf(list.Alive), now)
+	pops := o.dropEarlierNames(o.currentPOPs(rows, list, r, now), list.WithSelf(list.Alive), now)
 	roster, problems := wg.Settle(pops, rows.devices, o.networks, o.previousOwners())
 	problems = append(slices.Clone(rows.problems), problems...)
 	for _, p := range roster.POPs {

@@ -74,10 +74,10 @@ func (o *Overlay) detectNewKeys(rows *tables) {
 // currentPOPs returns the POPs in the rows, with their current state. POPs that have left
 // the mesh are missing. A POP without a row is added from its tags, because otherwise
 // record streams could not go through the overlay.
-func (o *Overlay) currentPOPs(rows *tables, list *poplist.List, disconnected map[string]bool, now time.Time) (pops []wg.POP) {
-	heard := map[string]time.Time{}
-	for _, r := range o.router.Reported(now) {
-		heard[r.POP] = r.At
+func (o *Overlay) currentPOPs(rows *tables, list *poplist.List, r Replication, now time.Time) (pops []wg.POP) {
+	heard, disconnected, paths := map[string]time.Time{}, r.Disconnected(), r.Paths()
+	for _, report := range o.router.Reported(now) {
+		heard[report.POP] = report.At
 	}
 	for _, x := range list.Peers {
 		if _, exists := rows.pop(x.Name); !exists {
@@ -107,7 +107,8 @@ func (o *Overlay) currentPOPs(rows *tables, list *poplist.List, disconnected map
 			lease = disconnectedLease
 		}
 		at, known := heard[p.Name]
-		p.Alive = p.Name == o.node || list.IsAlive(p.Name) && (!known || now.Sub(at) < lease)
+		direct := paths[p.Name].Via == "" // the overlay's packets take no detour
+		p.Alive = p.Name == o.node || list.IsAlive(p.Name) && direct && (!known || now.Sub(at) < lease)
 		p.Changed = p.Next != (wg.Key{}) && o.newKeys[p.Name] == p.Next
 	}
 	return pops

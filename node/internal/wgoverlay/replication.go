@@ -13,6 +13,8 @@ type Replication interface {
 	poplist.Source
 	// Disconnected returns the POPs whose record streams have ended.
 	Disconnected() map[string]bool
+	// Paths returns the path to each connected POP.
+	Paths() map[string]poplist.Path
 	// UpdateTags announces this POP's tags again.
 	UpdateTags()
 	// Joining reports whether this POP still waits for the rows of the others.

@@ -1,0 +1,54 @@
+package replication
+
+import (
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/node/internal/poplist"
+)
+
+// silenceLimit is the time without data after which a record stream is checked. A peer reports its
+// load at least once a second.
+const silenceLimit = 2 * time.Second
+
+// Paths returns the path to each POP with which this one has a record stream.
+func (r *Replication) Paths() map[string]poplist.Path {
+	paths := map[string]poplist.Path{}
+	for _, p := range r.streams.Peers() {
+		if p.Connected {
+			paths[p.Node] = poplist.Path{Via: p.Via, RTT: new(milliseconds(p.RTT))}
+		}
+	}
+	return paths
+}
+
+// onPathChanged gives the backends behind a POP a new chance, and moves new clients to the new path.
+func (r *Replication) onPathChanged(peer string) {
+	snap := r.db.Router.Snapshot()
+	for i := range snap.Backends {
+		if b := &snap.Backends[i]; b.Through == peer {
+			r.db.Router.Readmit(b.ID)
+		}
+	}
+	r.cfg.POP.RenewLinks(peer)
+}
+
+// detourWarnings returns a warning if POPs are reached only through a third one.
+func (r *Replication) detourWarnings() []api.Warning {
+	var detours []string
+	for _, p := range r.streams.Peers() {
+		if p.Via != "" {
+			detours = append(detours, p.Node+" via "+p.Via)
+		}
+	}
+	if len(detours) == 0 {
+		return nil
+	}
+	if len(detours) > 3 {
+		detours = append(detours[:3], fmt.Sprint(len(detours)-3, " more"))
+	}
+	text := "no direct path, so traffic takes a detour: " + strings.Join(detours, ", ") + "; check the network and the firewalls"
+	return []api.Warning{{Text: text, Command: "edgeproxy pop list"}}
+}
