@@ -32,6 +32,10 @@ restart                 | others | none | none        | none    | none  | cut   
 crash                   | it     | any  | any         | any     | any   | any    | any
 crash                   | others | none | none        | none    | none  | any    | none
 links fail              | all    | none | none        | none    | none  | any    | none
+pair cut                | all    | none | none        | none    | none  | cut    | none
+only server cut off     | all    | none | none        | none    | none  | any    | none
+detour                  | all    | none | none        | none    | none  | none   | none
+behind NAT              | all    | none | none        | none    | none  | none   | none
 cut off                 | it     | none | none        | none    | none  | any    | none
 cut off                 | others | none | none        | none    | none  | none   | none
 restart while cut off   | it     | down | down        | down    | down  | any    | down

@@ -36,6 +36,12 @@ var groups = map[string][]event{
 		{"upgrade after the expulsion", upgradeEach},
 		{"restart after the expulsion", restartEach},
 	},
+	"paths": {
+		{"cut", cutBothWays},
+		{"one-way cut", cutOneWay},
+		{"cut from the only server", cutFromOnlyServer},
+		{"NAT", moveBehindNAT},
+	},
 }
 
 func TestMain(m *testing.M) {
