@@ -2,6 +2,7 @@ package proxy
 
 import (
 	"bufio"
+	"bytes"
 	"fmt"
 	"io"
 	"net"
@@ -16,6 +17,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/proxy/access"
 	"github.com/edgeproxy/edgeproxy/proxy/guard"
 	proxyproto "github.com/pires/go-proxyproto"
+	"golang.org/x/net/http2/hpack"
 )
 
 // describing answers with the request's first line, host and headers.
@@ -83,6 +85,26 @@ func TestRequestsAsTheyAreTyped(t *testing.T) {
 			if got := sendRaw(t, r.addr, c.request).expect(t, c.status, c.has); c.lacks != "" && strings.Contains(got.text, c.lacks) {
 				t.Errorf("the app got %q:\n%s", c.lacks, got.text)
 			}
+		})
+	}
+}
+
+func TestSpacesInAnHTTP2RequestGet400(t *testing.T) {
+	r := startSites(t, setup{targets: []target{webBackend(t, "a", describing)}}, plainSite)
+	for line, status := range map[[2]string]string{{"GET", "/"}: "200", {"GET", "/a HTTP/1.0"}: "400", {"GET", "/?a b"}: "400", {"GET /admin", "/"}: "400"} {
+		var block bytes.Buffer
+		fields := hpack.NewEncoder(&block)
+		for _, f := range [][2]string{{":method", line[0]}, {":path", line[1]}, {":scheme", "http"}, {":authority", "h"}} {
+			_ = fields.WriteField(hpack.HeaderField{Name: f[0], Value: f[1]})
+		}
+		c := dial(t, r.addr)
+		fmt.Fprint(c, "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", "\x00\x00\x00\x04\x00\x00\x00\x00\x00")   // the preface, and empty SETTINGS
+		_, _ = c.Write(append([]byte{0, 0, byte(block.Len()), 1, 5, 0, 0, 0, 1}, block.Bytes()...)) // HEADERS that end stream 1
+		eventually(t, fmt.Sprint(line, " gets ", status), func() bool {
+			return slices.ContainsFunc(strings.Split(r.log.String(), "\n"), func(l string) bool {
+				path, _, _ := strings.Cut(strings.ReplaceAll(line[1], " ", "%20"), "?")
+				return strings.Contains(l, `"method":"`+line[0]+`","host":"h","path":"`+path+`","proto":"HTTP/2.0","status":`+status)
+			})
 		})
 	}
 }

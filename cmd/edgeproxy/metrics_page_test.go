@@ -32,6 +32,8 @@ func TestMetricsPage(t *testing.T) {
 		kind := "gauge"
 		if strings.HasSuffix(name, "_total") {
 			kind = "counter"
+		} else if strings.HasSuffix(name, "_duration_seconds") {
+			kind = "histogram"
 		}
 		if said := regexp.MustCompile(`(?m)^# TYPE ` + name + ` (\w+)$`).FindStringSubmatch(answer); said != nil {
 			kind = said[1]

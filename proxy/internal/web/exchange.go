@@ -68,7 +68,7 @@ func serveRequest(w http.ResponseWriter, r *http.Request) {
 		x.fail(errHeaderSize)
 	case r.Method == http.MethodConnect:
 		x.fail(errConnect)
-	case !valid || strings.Contains(r.RequestURI, " "): // HTTP/2 can carry a space, which HTTP/1.1 cannot
+	case !valid || strings.Contains(r.RequestURI, " ") || strings.ContainsAny(r.Method, " \t"): // HTTP/2 can carry these, HTTP/1.1 cannot
 		x.fail(errMalformed)
 	case redirects:
 		w.Header().Set("Connection", "close")
@@ -156,8 +156,9 @@ var pastDeadline = time.Unix(1, 0)
 
 // abortLocked ends the request from outside. If its answer has not begun, the client gets an error page.
 func (x *exchange) abortLocked(why *failure) {
+	begun := x.response.begun.Load() // before the error page can begin
 	x.cancel(why)
-	begun := x.response.begun.Load()
+	x.lastActive = time.Now() // the page gets its time
 	if begun || !x.body.complete.Load() {
 		_ = x.response.control.SetReadDeadline(pastDeadline) // fails only if the connection is closed
 	}

@@ -278,3 +278,19 @@ func TestKeptConnectionThatTheBackendHasSpoiltIsNotUsed(t *testing.T) {
 		})
 	}
 }
+
+func TestBusyConnectionThroughAnotherPOPIsReplacedEachMinute(t *testing.T) {
+	for through, dials := range map[string]int64{"": 1, "us-1": 3} {
+		inBubble(t, mesh.Service{}, through, func(r *rig) {
+			c := r.connect()
+			for range 300 {
+				c.send(get)
+				c.expect(200, 0)
+				time.Sleep(500 * time.Millisecond)
+			}
+			if n := r.dials.Load(); n != dials {
+				r.t.Errorf("%d connections through %q in 150 s, want %d", n, through, dials)
+			}
+		})
+	}
+}
