@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"strings"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -66,4 +68,63 @@ func TestEarlyDataReachesOneBackend(t *testing.T) {
 		return nil
 	})
 	waitFor("spare got POST") // the link is known to be silent, so nothing is sent early
+}
+
+// TestOverlayWithoutEndpoint: a POP that has no WireGuard endpoint, as behind NAT, joins a mesh whose
+// records go through the overlay, and serves its app to the other POP.
+func TestOverlayWithoutEndpoint(t *testing.T) {
+	t.Parallel()
+	m := harness.PlanMesh(t, 2, "EDGEPROXY_WG=netstack", "EDGEPROXY_SYNC_OVER=overlay")
+	front, home := m.POPs[0], m.POPs[1]
+	for _, p := range m.POPs {
+		_, port, _ := net.SplitHostPort(harness.FreeAddress(t))
+		p.SetEnv("EDGEPROXY_WG_PORT", port)
+	}
+	home.SetEnv("EDGEPROXY_WG_ENDPOINT", "none")
+	m.Start(t)
+	app := harness.StartBackend(t, "at-home", "us")
+	home.MustRun(t, "backend", "add", app.ID(), "--region", "us", "--addr", app.Addr.String())
+	harness.Eventually(t, harness.WaitTimeout, func() error { return front.CheckBackend("", app.ID()) })
+}
+
+// TestReleasedLinks: a POP of the last release and one of this version each send clients to an app
+// behind the other, with early data and with transfers that are larger than a window.
+func TestReleasedLinks(t *testing.T) {
+	harness.SkipUnlessEnabled(t, "long")
+	m := harness.PlanMesh(t, 2, harness.NoHealthChecks)
+	old, current := m.POPs[0], m.POPs[1]
+	old.Program = harness.BuildCommit(t, "716e1d9")
+	m.Start(t)
+	echo := harness.StartHandler(t, func(c *net.TCPConn) {
+		_, _ = io.Copy(c, c)
+		c.Close()
+	})
+	current.MustRun(t, "service", "add", "web", "--early-data", "--force")
+	for _, way := range [][2]*harness.POP{{old, current}, {current, old}} {
+		front, back := way[0], way[1]
+		current.MustRun(t, "backend", "add", back.Node, "--app", "web", "--region", "us", "--addr", echo.String(), "--pop", back.Node)
+		for _, p := range m.POPs {
+			harness.Eventually(t, harness.ConvergeTimeout, func() error { return p.CheckState(back.Node, "up") })
+		}
+		var clients sync.WaitGroup
+		for i := range 20 {
+			c, sent := front.Connect(t, nil), strings.Repeat("0123456789abcde", 1<<i)
+			_ = c.SetDeadline(time.Now().Add(harness.WaitTimeout))
+			clients.Go(func() {
+				_, _ = io.WriteString(c, sent)
+				_ = c.CloseWrite()
+			})
+			clients.Go(func() {
+				if got, err := harness.ReadAll(c); got != sent || err != nil {
+					t.Errorf("at %s, %d of %d bytes came back, %v", front.Node, len(got), len(sent), err)
+				}
+			})
+		}
+		clients.Wait()
+		if n := back.Metric(t, "edgeproxy_tunnel_connections_total", `direction="in"`); n != 20 {
+			t.Errorf("%s served %v of 20 clients for %s", back.Node, n, front.Node)
+		}
+		current.MustRun(t, "backend", "remove", back.Node)
+		harness.WaitForResult(t, "SELECT count(*) FROM backends WHERE NOT deleted", "0", m.POPs...)
+	}
 }

@@ -102,6 +102,19 @@ func TestLinkFromBehindFirewall(t *testing.T) {
 	}
 }
 
+// TestFirstClientWaitsForPeersLink checks the moment after a start at which this side's dial fails, and the
+// link from behind the firewall is on its way.
+func TestFirstClientWaitsForPeersLink(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newLine(t, roundTrip, 1<<20)
+		l.far.KeepOpen(nil)
+		time.AfterFunc(time.Second, func() { l.near.KeepOpen([]string{"far"}) })
+		if !reaches(l.far, "near") {
+			t.Error("the client failed")
+		}
+	})
+}
+
 func setNextID(t *Tunnels, id uint32) {
 	l := t.allLinks()[0]
 	l.mu.Lock()

@@ -14,7 +14,7 @@ import (
 const (
 	dialTimeout   = 10 * time.Second
 	redialAfter   = 2 * time.Second // a dial that takes longer gets another beside it, and one that has failed is repeated
-	redialTimeout = 5 * time.Second // for the link that a peer has announced with willRedial
+	expectTimeout = 3 * time.Second // clients wait for a link that the peer is about to dial, also if their own dial fails
 )
 
 // peer is another POP. Tunnels.mu guards its fields, except for name and expectedUntil.
@@ -22,7 +22,6 @@ type peer struct {
 	name          string
 	links         []*link       // the oldest first
 	lastDial      *dialAttempt  // nil before the first
-	wasKept       bool          // KeepOpen has named it
 	changed       chan struct{} // closed and replaced when there may be a new link, or a dial has ended
 	expectedUntil atomic.Pointer[time.Time]
 }
@@ -34,7 +33,7 @@ type dialAttempt struct {
 	err   error
 }
 
-func (p *peer) expectLink() { p.expectedUntil.Store(new(time.Now().Add(redialTimeout))) }
+func (p *peer) expectLink() { p.expectedUntil.Store(new(time.Now().Add(expectTimeout))) }
 
 func (p *peer) isLinkExpected() bool {
 	until := p.expectedUntil.Load()
@@ -69,6 +68,9 @@ func (t *Tunnels) linkChanged(p *peer) {
 func (t *Tunnels) peerLocked(name string) *peer {
 	if t.peers[name] == nil {
 		t.peers[name] = &peer{name: name, changed: make(chan struct{})}
+		if t.keptOpen != nil { // the peer keeps links open too; behind NAT its own is the only one
+			t.peers[name].expectLink()
+		}
 	}
 	return t.peers[name]
 }
@@ -79,14 +81,9 @@ func (t *Tunnels) peerLocked(name string) *peer {
 func (t *Tunnels) KeepOpen(peers []string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.keptOpen = slices.Clone(peers)
+	t.keptOpen = append([]string{}, peers...)
 	for _, name := range peers {
-		p := t.peerLocked(name)
-		if !p.wasKept && len(p.links) == 0 {
-			p.expectLink() // if it is behind NAT, this side's dial may fail before its link arrives
-		}
-		p.wasKept = true
-		t.refreshLocked(p)
+		t.refreshLocked(t.peerLocked(name))
 	}
 }
 

@@ -42,7 +42,7 @@ type Tunnels struct {
 
 	mu       sync.Mutex // is locked before the mutex of a link
 	peers    map[string]*peer
-	keptOpen []string // set by KeepOpen
+	keptOpen []string // set by KeepOpen; nil before its first call
 	retired  bool     // set by Retire
 }
 
