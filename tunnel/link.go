@@ -17,7 +17,11 @@ const (
 	lastStreamID = math.MaxUint32 - 2
 
 	maxUnsent     = 32 << 10  // bytes that wait in a socket
-	maxUnsentBulk = 128 << 10 // the same for a bulk connection with BBR, which rarely stalls
+	maxUnsentBulk = 128 << 10 // the same for a bulk connection that rarely stalls
+
+	// maxLocalRTT is the round trip below which bulk connections keep the system's congestion control. BBR
+	// gains nothing there, and its timers cost CPU.
+	maxLocalRTT = 2 * time.Millisecond
 
 	// Limits of older POPs, which reset the streams beyond them.
 	oldMaxStreams = 1 << 14
@@ -61,7 +65,8 @@ type link struct {
 // linkConn is one connection of a link.
 type linkConn struct {
 	net.Conn
-	hasBBR bool
+	hasBBR    bool
+	batchSize int // bytes after which a write takes no further piece
 
 	control   []byte    // frames that are sent before any data
 	hasWork   sync.Cond // wakes writeFrames
@@ -97,8 +102,11 @@ func newLink(t *Tunnels, p *peer, conn net.Conn, id uint32, dialled bool) *link 
 
 // addConnLocked adds a connection and starts to write to it.
 func (l *link) addConnLocked(conn net.Conn) *linkConn {
-	c := &linkConn{Conn: conn, hasBBR: sockopt.PreferBBR(conn), lastRead: time.Now()}
-	if c.hasBBR && l.main != nil {
+	c := &linkConn{Conn: conn, batchSize: maxPiece, lastRead: time.Now()}
+	isBulk := l.main != nil
+	isLocal := isBulk && l.activity.rtt < maxLocalRTT
+	if c.hasBBR = !isLocal && sockopt.PreferBBR(conn); isLocal || isBulk && c.hasBBR {
+		c.batchSize = maxWrite
 		sockopt.LimitUnsent(conn, maxUnsentBulk)
 	} else {
 		sockopt.LimitUnsent(conn, maxUnsent)

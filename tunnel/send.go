@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/internal/sockopt"
 	pool "github.com/libp2p/go-buffer-pool"
 )
 
@@ -67,7 +68,7 @@ func (l *link) nextLocked(c *linkConn) *stream {
 	return s
 }
 
-// fillLocked appends the frames that c sends next, about one TLS record of them.
+// fillLocked appends the frames that c sends next.
 func (l *link) fillLocked(c *linkConn, batch []byte) []byte {
 	n := min(len(c.control), maxPiece/headerSize*headerSize)
 	batch = append(batch, c.control[:n]...)
@@ -75,7 +76,7 @@ func (l *link) fillLocked(c *linkConn, batch []byte) []byte {
 	if c.control = c.control[n:]; len(c.control) > 0 {
 		return batch
 	}
-	for c.control = nil; len(batch) < maxPiece; {
+	for c.control = nil; len(batch) < c.batchSize; {
 		s := l.nextLocked(c)
 		if s == nil {
 			break
@@ -90,6 +91,15 @@ func (l *link) fillLocked(c *linkConn, batch []byte) []byte {
 	return batch
 }
 
+func (c *linkConn) write(batch []byte) (err error) {
+	if len(batch) > 2*maxPiece {
+		_, err = sockopt.WriteCorked(c.Conn, batch)
+	} else {
+		_, err = c.Write(batch)
+	}
+	return err
+}
+
 // writeFrames writes to c until it is dropped. The socket takes little more than it can send at
 // once, so the order of the streams is decided here, as late as possible.
 func (l *link) writeFrames(c *linkConn) {
@@ -102,7 +112,7 @@ func (l *link) writeFrames(c *linkConn) {
 			continue
 		}
 		l.mu.Unlock()
-		_, err := c.Write(batch)
+		err := c.write(batch)
 		l.mu.Lock()
 		if err != nil {
 			_ = c.SetReadDeadline(time.Now().Add(time.Second)) // readFrames takes what has arrived, and then ends the link

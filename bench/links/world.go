@@ -53,6 +53,11 @@ func newWorld(cfg config, dir string) (*world, error) {
 	if err := cmp.Or(errs[:]...); err != nil {
 		return nil, err
 	}
+	for _, addr := range []string{"127.0.0.1", w.far.addr} { // for the measure on loopback
+		if err := w.far.shell("ip route flush table local " + addr + "; ip route add local " + addr + " dev lo congctl " + congestion); err != nil {
+			return nil, err
+		}
+	}
 	newLine(ends[0], ends[1], quality{roundTrip: shortRoundTrip, mbit: 1000})
 	w.long = newLine(ends[2], ends[3], quality{roundTrip: longRoundTrip, mbit: 1000})
 	return w, errors.Join(w.writeCertificate(), w.far.do(func() error {

@@ -20,6 +20,13 @@ func LimitUnsent(conn net.Conn, bytes int) {
 	control(conn, func(fd int) { _ = setUnsentLimit(fd, bytes) })
 }
 
+// WriteCorked writes b in as few packets as possible. TLS alone would send each record by itself.
+func WriteCorked(conn net.Conn, b []byte) (int, error) {
+	control(conn, func(fd int) { _ = setCork(fd, 1) })
+	defer control(conn, func(fd int) { _ = setCork(fd, 0) })
+	return conn.Write(b)
+}
+
 // control calls fn with the descriptor of conn, or of the connection below its TLS.
 func control(conn net.Conn, fn func(fd int)) {
 	switch c := conn.(type) {

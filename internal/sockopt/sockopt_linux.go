@@ -9,3 +9,5 @@ func setBBR(fd int) error {
 func setUnsentLimit(fd, bytes int) error {
 	return unix.SetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_NOTSENT_LOWAT, bytes)
 }
+
+func setCork(fd, on int) error { return unix.SetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_CORK, on) }
