@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"strconv"
 	"strings"
 	"sync"
 	"syscall"
@@ -77,8 +78,7 @@ func TestOverlayWithoutEndpoint(t *testing.T) {
 	m := harness.PlanMesh(t, 2, "EDGEPROXY_WG=netstack", "EDGEPROXY_SYNC_OVER=overlay")
 	front, home := m.POPs[0], m.POPs[1]
 	for _, p := range m.POPs {
-		_, port, _ := net.SplitHostPort(harness.FreeAddress(t))
-		p.SetEnv("EDGEPROXY_WG_PORT", port)
+		p.SetEnv("EDGEPROXY_WG_PORT", strconv.Itoa(freeUDP(t)))
 	}
 	home.SetEnv("EDGEPROXY_WG_ENDPOINT", "none")
 	m.Start(t)

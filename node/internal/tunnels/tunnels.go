@@ -54,7 +54,7 @@ type LoopGuard interface {
 	Allows(addr netip.Addr) bool
 }
 
-// Tunnels has the tunnels between a POP and all others. It implements proxy.Tunnels and
+// Tunnels has the links between a POP and all others. It implements proxy.Tunnels and
 // warnings.Tunnels.
 type Tunnels struct {
 	*tunnel.Tunnels
@@ -67,7 +67,7 @@ type Tunnels struct {
 	wasDialled atomic.Bool // another POP has opened a link to this process
 }
 
-// New returns tunnels that are not open yet.
+// New returns Tunnels without links.
 func New(cfg Config, m Mesh, router *route.Router, guard LoopGuard, log zerolog.Logger) *Tunnels {
 	t := &Tunnels{cfg: cfg, mesh: m, router: router, loopGuard: guard, log: log}
 	t.Tunnels = tunnel.New(tunnel.Config{Open: t.open, Backend: t.awaitBackend}, log)
