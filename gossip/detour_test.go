@@ -177,6 +177,22 @@ func TestTunnelThatHangsOnTheOldPathMoves(t *testing.T) {
 	})
 }
 
+func TestOnlyTheProcessOfALiveStreamAnswers(t *testing.T) {
+	detourBubble(t, "a b", func(t *testing.T, l *detourLab) {
+		a, b := l.pops["a"], l.pops["b"]
+		b.write("row", 1)
+		time.Sleep(time.Second)
+		if !a.mesh.Answers("b", b.cfg.Nonce) || a.mesh.Answers("b", "an earlier process") {
+			t.Error("want an answer of the running process alone")
+		}
+		l.cutPair("a", "b")
+		time.Sleep(3 * time.Second)
+		if a.mesh.Answers("b", b.cfg.Nonce) {
+			t.Error("a peer that is cut off answers")
+		}
+	})
+}
+
 func TestFlappingPathIsNotUsed(t *testing.T) {
 	detourBubble(t, "a b c", func(t *testing.T, l *detourLab) {
 		for range 6 {

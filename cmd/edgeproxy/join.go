@@ -32,6 +32,7 @@ reads it from a file, so that other users cannot see it in the list of processes
 		RunE:              func(cmd *cobra.Command, args []string) error { return withSudoHint(s.join(cmd, args)) },
 	}
 	s.addFlags(cmd.Flags())
+	cmd.Flags().BoolVar(&s.answers.BehindNAT, "behind-nat", false, "no POP or client can connect to this machine: it dials the other POPs")
 	cmd.Flag("secure").Usage += " (default as the mesh)"
 	return cmd
 }
@@ -87,8 +88,12 @@ func (s *setupCommand) joinAgain(ctx context.Context, m *setup.Machine, token se
 // checkSeeds asks the POPs in turn, and returns nil when one has answered and the machine's name is free.
 func (s *setupCommand) checkSeeds(ctx context.Context, m *setup.Machine, seeds []setup.Seed) error {
 	var errs []error
+	protocols := "TCP and UDP"
+	if s.answers.BehindNAT {
+		protocols = "TCP"
+	}
 	for _, seed := range seeds {
-		if err := s.cli.print(printable(fmt.Sprintf("Asking %s by TCP and UDP … ", seed))); err != nil {
+		if err := s.cli.print(printable(fmt.Sprintf("Asking %s by %s … ", seed, protocols))); err != nil {
 			return err
 		}
 		err := m.CheckSeed(ctx, seed)

@@ -205,7 +205,7 @@ func (s *setupCommand) start(ctx context.Context, m *setup.Machine, service bool
 		text += fmt.Sprintf("Start the POP: edgeproxy serve --config %s\n", shellword.Quote(s.file))
 	}
 	text += "\n" + describeAccess(m.Config)
-	if ports := m.Firewall(); len(ports) > 0 {
+	if ports := m.Firewall(); len(ports) > 0 && !s.answers.BehindNAT {
 		text += "\nOpen in this machine's firewall:\n  " + strings.Join(ports, "\n  ") + "\n"
 	}
 	return s.cli.print(text)

@@ -31,6 +31,7 @@ type Answers struct {
 	Region, Name, PublicAddr, Listen string
 	PublicZone                       string // domain that is delegated to the POPs
 	Secure                           bool   // no default listener, and a token for the API
+	BehindNAT                        bool   // the machine accepts no connections
 
 	guessedAddr bool // PublicAddr was only suggested
 }
@@ -59,7 +60,7 @@ func CheckAnswers(a Answers) error {
 
 func (a Answers) values() []Value {
 	all := []Value{{"region", a.Region}, {"node_id", a.Name}, {"advertise_addr", a.PublicAddr}, {"listen_addr", a.Listen}, {"public_zone", a.PublicZone}}
-	if a.PublicZone != "" || !a.guessedAddr {
+	if !a.BehindNAT && (a.PublicZone != "" || !a.guessedAddr) {
 		all = append(all, Value{"public_addr", a.PublicAddr})
 	}
 	return all
@@ -71,6 +72,7 @@ type Machine struct {
 
 	file, content string
 	secrets       map[string]string // content of the files that Write creates, by path
+	behindNAT     bool
 }
 
 // New prepares the configuration file of a POP. Settings that the file has already are kept, unless
@@ -88,7 +90,7 @@ func New(file string, a Answers, t Token) (*Machine, error) {
 	for _, s := range t.Seeds {
 		seeds = append(seeds, s.String())
 	}
-	m := &Machine{file: file, content: string(old), secrets: map[string]string{keyFileOf(file): t.Key}}
+	m := &Machine{file: file, content: string(old), secrets: map[string]string{keyFileOf(file): t.Key}, behindNAT: a.BehindNAT}
 	err = m.set(append(a.values(), Value{"cluster_key", "@" + keyFileOf(file)}, Value{"join", strings.Join(seeds, ",")}))
 	if err == nil && a.Secure {
 		err = m.makeSecure()

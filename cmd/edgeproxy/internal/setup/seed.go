@@ -38,7 +38,7 @@ func (m *Machine) CheckSeed(ctx context.Context, s Seed) error {
 	if errors.Is(errs[1], errSecret) {
 		return errs[1] // it would not answer by UDP either
 	}
-	if errs[0] == nil {
+	if errs[0] == nil && !m.behindNAT { // the answer by UDP goes to the advertised address
 		errs = append(errs, checkUDP(ctx, seed, bind, advertise, key))
 	}
 	if err := errors.Join(errs...); err != nil {
@@ -121,7 +121,7 @@ func checkUDP(ctx context.Context, addr, bind, advertise netip.AddrPort, key ide
 	defer cancel()
 	err := ping(ctx, addr, probeConfig(bind, advertise, key))
 	if err != nil {
-		return fmt.Errorf("%s answers by TCP, but not by UDP: open UDP port %d in the firewalls of both machines, and see that %s is this machine's address (%w)",
+		return fmt.Errorf("%s answers by TCP, but not by UDP: open UDP port %d in the firewalls of both machines, and see that %s is this machine's address; if it can have no open port, give --behind-nat (%w)",
 			addr, addr.Port(), advertise.Addr(), err)
 	}
 	return nil
