@@ -18,7 +18,7 @@ func TestWebPage(t *testing.T) {
 	const script = `<img src=x onerror=document.title=1>`
 	dying := harness.Listen(t) // a backend that only accepts
 	defer dying.Close()
-	m := harness.NewMesh(t, 2, "EDGEPROXY_ALLOW_BACKENDS=127.0.0.0/8")
+	m := harness.NewMesh(t, 2, "EDGEPROXY_ALLOW_BACKENDS=127.0.0.0/8", "EDGEPROXY_APP=*")
 	p := m.POPs[0]
 	rows := harness.StartBackends(t, "us")
 	if err := p.Write(harness.InsertSQL(append(rows, harness.BackendRow("b", "sa", harness.AddrOf(dying)).WithApp("web"), harness.BackendRow(script, "sa", rows[0].Addr).WithApp("<b>x</b>"))...)); err != nil {
@@ -29,6 +29,12 @@ func TestWebPage(t *testing.T) {
 	harness.Eventually(t, harness.WaitTimeout, func() error {
 		if got := problems(); !strings.Contains(got, "All 3 backends of 3 apps serve") {
 			return fmt.Errorf("the page says %q", got)
+		}
+		return nil
+	})
+	harness.Eventually(t, harness.WaitTimeout, func() error {
+		if got := page.Eval(`document.getElementById('pops').innerText`); !strings.Contains(got, " ms") {
+			return fmt.Errorf("the POPs have no round trip: %q", got)
 		}
 		return nil
 	})
