@@ -114,6 +114,9 @@ func TestRound(t *testing.T) {
 		"curve.800", "curve.80", "curve.8", "curve.1", "many.few", "many.many", "many.times"}
 	mayBeZero := []string{"idle.rss", "latency.added", "latency.p99", "latency.p999"}
 	for _, m := range allMeasures() {
+		if m.https {
+			continue // see TestHTTPS
+		}
 		for _, f := range m.figures {
 			for _, name := range []string{direct, "copy", haproxy} {
 				v, ok := found[f.Key+" "+name]

@@ -1,8 +1,8 @@
 //go:build linux
 
-// Command bench measures edgeproxy beside HAProxy and nginx (stream) on this machine's loopback.
+// Command bench measures edgeproxy beside HAProxy, nginx and Caddy on this machine's loopback, as proxies for TCP and for HTTPS.
 //
-//	go run ./bench                                          # everything, about ten minutes
+//	go run ./bench                                          # everything, about 15 minutes
 //	go run ./bench -measures requests,latency -rounds 3     # some of it
 //	go run ./bench -targets haproxy,nginx -json > peers.json
 //
@@ -16,7 +16,7 @@
 // it fails or is interrupted; if bench is killed, the kernel ends them. All targets have the same load generator. Each has
 // nine backend addresses of its own, so that its connections in TIME_WAIT do not affect the others.
 //
-// It does not tune the kernel, and it does not measure TLS, routing quality or gossip.
+// It does not tune the kernel, and it does not measure TLS handshakes, routing quality or gossip.
 package main
 
 import (

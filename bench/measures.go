@@ -28,6 +28,7 @@ type outcome struct {
 type measure struct {
 	name       string
 	windowed   bool // lasts config.window; other measures take about a second
+	https      bool // measures the targets' twins for HTTPS
 	figures    []figures.Figure
 	measureOne func(context.Context, *rig, *instance) (outcome, error)
 	measureAll func(context.Context, *rig, []*instance) (map[string]outcome, error)
@@ -35,7 +36,7 @@ type measure struct {
 
 // allMeasures returns the measures in the order in which they run and are printed.
 func allMeasures() []measure {
-	return []measure{
+	return append([]measure{
 		{
 			name: "connections", windowed: true, measureOne: churnMeasure("connections", false),
 			figures: churnFigures("connections", "connect, request, reply, close"),
@@ -101,7 +102,7 @@ func allMeasures() []measure {
 				{Key: "start.reply", Title: "  exec to first reply", Unit: "ms", Digits: 1},
 			},
 		},
-	}
+	}, httpsMeasures()...)
 }
 
 func churnFigures(key, title string) []figures.Figure {

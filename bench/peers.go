@@ -28,6 +28,7 @@ func (t *target) useHAProxy(ctx context.Context) error {
 		}
 		return exec.Command(bin, "-db", "-f", conf), nil // -db: one process, in the foreground
 	}
+	t.useConfigForHTTPS(haproxyHTTPS, bin, "-db", "-f", "config")
 	return nil
 }
 
@@ -85,7 +86,16 @@ func (t *target) useNginx(ctx context.Context) error {
 		}
 		return exec.Command(bin, "-p", dir, "-c", conf, "-e", filepath.Join(dir, "error.log")), nil
 	}
+	t.useConfigForHTTPS(nginxUser()+nginxHTTPS, bin, "-p", ".", "-c", "config", "-e", "stderr")
 	return nil
+}
+
+// nginxUser returns the line that keeps root's workers from switching to the user nobody, which a user namespace may not have.
+func nginxUser() string {
+	if os.Geteuid() == 0 {
+		return "user root;\n"
+	}
+	return ""
 }
 
 // nginxConf returns nginx's configuration. Each worker has its own listening socket and counts only its own connections for
@@ -95,9 +105,7 @@ func nginxConf(module, dir string, listen netip.AddrPort, backends []netip.AddrP
 	if module != "" {
 		fmt.Fprintf(&b, "load_module %s;\n", module)
 	}
-	if os.Geteuid() == 0 { // otherwise the workers switch to the user nobody, which a user namespace may not have
-		b.WriteString("user root;\n")
-	}
+	b.WriteString(nginxUser())
 	fmt.Fprintf(&b, `daemon off;
 worker_processes %d;
 worker_rlimit_nofile %d;

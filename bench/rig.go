@@ -31,6 +31,7 @@ type rig struct {
 	progress io.Writer
 	load     *child.Helper
 	backend  *child.Helper
+	webApp   *child.Helper // nil without measures of HTTPS
 	ports    *ports
 	running  []*instance
 }
@@ -78,6 +79,9 @@ func (r *rig) close() {
 	}
 	_ = r.load.Stop()
 	_ = r.backend.Stop()
+	if r.webApp != nil {
+		_ = r.webApp.Stop()
+	}
 }
 
 // placeBackends gives every target its addresses and has the backend process listen on them.
@@ -155,7 +159,7 @@ func (in *instance) awaitReply(ctx context.Context, begin time.Time) error {
 			if in.acceptTime == 0 {
 				in.acceptTime = time.Since(begin)
 			}
-			err = exchange(c)
+			err = in.exchange(ctx, c)
 		}
 		if err == nil {
 			in.replyTime = time.Since(begin)
@@ -175,8 +179,11 @@ func (in *instance) awaitReply(ctx context.Context, begin time.Time) error {
 }
 
 // exchange sends one request over c, waits for the reply and closes c.
-func exchange(c net.Conn) error {
+func (t *target) exchange(ctx context.Context, c net.Conn) error {
 	defer c.Close()
+	if t.speaksHTTPS {
+		return getPage(ctx, c, 1)
+	}
 	msg := [messageSize]byte{wantEcho}
 	if err := c.SetDeadline(time.Now().Add(time.Second)); err != nil {
 		return err

@@ -15,6 +15,7 @@ import (
 const (
 	roleLoad    = "load"
 	roleBackend = "backend"
+	roleWebApp  = "web-app"
 )
 
 // helperEnv turns off preemption. The Go runtime does not see that a loop waits in the kernel, and would interrupt it.
@@ -26,8 +27,10 @@ func workerCount() int { return min(max(runtime.NumCPU()/2, 1), 4) }
 
 // runRole is the main function of a helper process. It returns the exit code.
 func runRole(role string) int {
-	debug.SetGCPercent(-1)                  // because garbage collection cannot stop a loop that waits in the kernel
-	runtime.GOMAXPROCS(2*workerCount() + 2) // every loop keeps its P while it waits
+	if role != roleWebApp {
+		debug.SetGCPercent(-1)                  // because garbage collection cannot stop a loop that waits in the kernel
+		runtime.GOMAXPROCS(2*workerCount() + 2) // every loop keeps its P while it waits
+	}
 	var err error
 	switch role {
 	case roleLoad:
@@ -39,6 +42,8 @@ func runRole(role string) int {
 			}
 			return backendReply{}
 		})
+	case roleWebApp:
+		err = child.AnswerEach(startWebApp)
 	default:
 		err = fmt.Errorf("unknown role %q", role)
 	}

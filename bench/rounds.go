@@ -17,18 +17,33 @@ func (r *rig) measure(ctx context.Context, targets []*target) (*results, error) 
 	if err := r.placeBackends(ctx, targets); err != nil {
 		return nil, err
 	}
+	onlyHTTPS := len(r.cfg.measures) > 0 && r.cfg.measures[0].https // they come last
 	var ins []*instance
 	for _, t := range targets {
+		if onlyHTTPS || t.name == caddy {
+			continue
+		}
 		in, err := r.launch(ctx, t, "main")
 		if err != nil {
 			return nil, err
 		}
 		ins = append(ins, in)
 	}
+	httpsIns, err := r.launchHTTPS(ctx, targets)
+	if err != nil {
+		return nil, err
+	}
 	res := newResults(r.cfg.measures, newEnvironment(r.cfg, targets))
 	for round := range r.cfg.rounds {
 		for _, m := range r.cfg.measures {
-			if err := r.runMeasure(ctx, res, m, rotate(ins, round), round); err != nil {
+			measured := ins
+			if m.https {
+				measured = httpsIns
+			}
+			if len(measured) == 0 {
+				continue
+			}
+			if err := r.runMeasure(ctx, res, m, rotate(measured, round), round); err != nil {
 				return res, fmt.Errorf("round %d: %s: %w", round+1, m.name, err)
 			}
 		}

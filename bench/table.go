@@ -54,6 +54,7 @@ func (r *results) lines(f figures.Figure) (out [][]string) {
 func (r *results) notes() string {
 	var b strings.Builder
 	b.WriteString("\nRates and GB/s: more is better, all else: less is. A ratio is the median over the rounds of own value / the other's.\n")
+	b.WriteString(r.ratiosToCaddy())
 	for _, t := range r.errorCounts {
 		fmt.Fprintf(&b, "%s, %s: %d errors, the first: %s\n", t.Measure, t.Target, t.Errors, t.First)
 	}

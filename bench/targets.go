@@ -26,10 +26,11 @@ const (
 	edgeproxyGoroutine = "edgeproxy-goroutine" // the same binary with two goroutines per connection
 	haproxy            = "haproxy"
 	nginx              = "nginx"
+	caddy              = "caddy"
 	direct             = "direct" // no proxy: shows the limit of the load generator and the backends
 )
 
-var defaultTargets = []string{edgeproxy, edgeproxyGoroutine, haproxy, nginx}
+var defaultTargets = []string{edgeproxy, edgeproxyGoroutine, haproxy, nginx, caddy}
 
 // threads is the number of threads or workers of each proxy.
 const threads = 2
@@ -40,11 +41,14 @@ type target struct {
 	version  string
 	backends []netip.AddrPort // nine that no other target uses; the measure many repeats them
 	sources  []netip.Addr     // addresses of its clients; no other target has them
+	command  commandFunc      // nil for direct: clients connect to the backends
 
-	// command prepares dir and returns the command that serves on listen and forwards to backends. It is nil for direct:
-	// clients connect to the backends.
-	command func(ctx context.Context, dir string, listen netip.AddrPort, backends []netip.AddrPort, free *ports) (*exec.Cmd, error)
+	https       *target // the same program as a proxy for HTTPS; nil if it is none
+	speaksHTTPS bool    // set in such a twin
 }
+
+// commandFunc prepares dir and returns the command that serves on listen and forwards to backends.
+type commandFunc func(ctx context.Context, dir string, listen netip.AddrPort, backends []netip.AddrPort, free *ports) (*exec.Cmd, error)
 
 // setAddrs gives the n-th target its addresses: 127.20+n.0.1–9 for backends, 127.120+n.0.1–64 for clients.
 func (t *target) setAddrs(n int, port uint16) {
@@ -84,6 +88,8 @@ func findTargets(ctx context.Context, cfg config, dir string) ([]*target, error)
 			err = t.useHAProxy(ctx)
 		case nginx:
 			err = t.useNginx(ctx)
+		case caddy:
+			err = t.useCaddy(ctx)
 		case direct:
 		default:
 			err = fmt.Errorf("unknown target %q; there are %s and %s", name, strings.Join(defaultTargets, ", "), direct)
@@ -161,6 +167,9 @@ func (t *target) useEdgeproxy(ctx context.Context, path, dir, relay string) erro
 			"EDGEPROXY_HEALTH_CHECK=off", // as for the other proxies
 			fmt.Sprintf("GOMAXPROCS=%d", threads))
 		return cmd, nil
+	}
+	if t.name == edgeproxy { // HTTP services do not use the relay
+		t.useEdgeproxyForHTTPS(ctx, bin)
 	}
 	return nil
 }

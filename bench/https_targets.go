@@ -1,0 +1,169 @@
+//go:build linux
+
+package main
+
+import (
+	"bytes"
+	"context"
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
+	"crypto/x509"
+	"encoding/pem"
+	"fmt"
+	"net/netip"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"time"
+)
+
+// As proxies for HTTPS, all targets do the same work: TLS 1.3 with an ECDSA certificate, HTTP/2 and 1.1 for clients, the
+// headers X-Forwarded-For, -Proto and -Host, and kept connections to one backend. None writes an access log.
+
+// siteName is the host that clients ask for.
+const siteName = "bench.example.com"
+
+// serveHTTPS gives t a twin that is a proxy for HTTPS. Its command finds the certificate and its key in dir/certs/site.pem.
+func (t *target) serveHTTPS(command commandFunc) {
+	t.https = &target{name: t.name, speaksHTTPS: true}
+	t.https.command = func(ctx context.Context, dir string, listen netip.AddrPort, backends []netip.AddrPort, free *ports) (*exec.Cmd, error) {
+		if err := writeCertificate(filepath.Join(dir, "certs")); err != nil {
+			return nil, err
+		}
+		return command(ctx, dir, listen, backends, free)
+	}
+}
+
+func writeCertificate(dir string) error {
+	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	if err != nil {
+		return err
+	}
+	template := &x509.Certificate{DNSNames: []string{siteName}, NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().AddDate(0, 3, 0)}
+	cert, err := x509.CreateCertificate(rand.Reader, template, template, &key.PublicKey, key)
+	if err != nil {
+		return err
+	}
+	private, err := x509.MarshalPKCS8PrivateKey(key)
+	if err != nil {
+		return err
+	}
+	if err := os.MkdirAll(dir, 0o755); err != nil {
+		return err
+	}
+	both := append(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert}), pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: private})...)
+	return os.WriteFile(filepath.Join(dir, "site.pem"), both, 0o600)
+}
+
+// useEdgeproxyForHTTPS adds an HTTP service to t's command. It does nothing if bin is a release without such services.
+func (t *target) useEdgeproxyForHTTPS(ctx context.Context, bin string) {
+	if help, _ := exec.CommandContext(ctx, bin, "service", "add", "--help").Output(); !bytes.Contains(help, []byte("--http")) {
+		return
+	}
+	t.serveHTTPS(func(ctx context.Context, dir string, listen netip.AddrPort, backends []netip.AddrPort, free *ports) (*exec.Cmd, error) {
+		serve, err := t.command(ctx, dir, listen, backends, free)
+		if err != nil {
+			return nil, err
+		}
+		serve.Env = append(serve.Env, "EDGEPROXY_LISTEN_ADDR=off", "EDGEPROXY_HTTP_ADDR=off", "EDGEPROXY_CERT_DIR="+filepath.Join(dir, "certs"))
+		add := exec.CommandContext(ctx, bin, "service", "set", "bench", "--db", filepath.Join(dir, "routing.db"),
+			"--http", "--mode", "tls-terminate", "--listen", listen.String(), "--host", siteName)
+		add.Env = serve.Env
+		if out, err := add.CombinedOutput(); err != nil {
+			return nil, fmt.Errorf("%s: %w: %s", add, err, out)
+		}
+		return serve, nil
+	})
+}
+
+// useConfigForHTTPS runs a program with a configuration that it reads from the file "config". In the template, %[1]s is the
+// address to listen on, %[2]s the backend, %[3]s the directory, %[4]d the number of threads and %[5]d the limit of connections.
+func (t *target) useConfigForHTTPS(template, bin string, args ...string) {
+	t.serveHTTPS(func(_ context.Context, dir string, listen netip.AddrPort, backends []netip.AddrPort, _ *ports) (*exec.Cmd, error) {
+		cmd := exec.Command(bin, args...)
+		cmd.Env = []string{"HOME=" + dir, fmt.Sprintf("GOMAXPROCS=%d", threads)}
+		return cmd, os.WriteFile(filepath.Join(dir, "config"), fmt.Appendf(nil, template, listen, backends[0], dir, threads, maxConns()), 0o644)
+	})
+}
+
+// useCaddy makes t a target of only the measures of HTTPS: Debian's Caddy has no proxy for TCP.
+func (t *target) useCaddy(ctx context.Context) error {
+	bin, err := findProgram(caddy)
+	if err != nil {
+		return err
+	}
+	t.version = versionOf(ctx, bin, "version")
+	t.useConfigForHTTPS(caddyHTTPS, bin, "run", "--config", "config")
+	return nil
+}
+
+const caddyHTTPS = `{
+  "admin": {"disabled": true},
+  "apps": {
+    "tls": {"certificates": {"load_files": [{"certificate": "%[3]s/certs/site.pem", "key": "%[3]s/certs/site.pem"}]}},
+    "http": {"grace_period": "1s", "servers": {"bench": {
+      "listen": ["%[1]s"],
+      "protocols": ["h1", "h2"],
+      "automatic_https": {"disable": true},
+      "tls_connection_policies": [{}],
+      "routes": [{"handle": [{
+        "handler": "reverse_proxy",
+        "upstreams": [{"dial": "%[2]s"}],
+        "transport": {"protocol": "http", "compression": false, "keep_alive": {"max_idle_conns_per_host": 256}}
+      }]}]
+    }}}
+  }
+}`
+
+const haproxyHTTPS = `global
+    nbthread %[4]d
+    maxconn %[5]d
+defaults
+    mode http
+    timeout connect 2s
+    timeout client 75s
+    timeout server 75s
+listen bench
+    bind %[1]s ssl crt %[3]s/certs/site.pem alpn h2,http/1.1
+    http-request set-header X-Forwarded-For %%[src]
+    http-request set-header X-Forwarded-Proto https
+    http-request set-header X-Forwarded-Host %%[req.hdr(host)]
+    http-reuse always
+    server app %[2]s
+`
+
+const nginxHTTPS = `daemon off;
+worker_processes %[4]d;
+pid %[3]s/nginx.pid;
+events { worker_connections %[5]d; }
+http {
+    access_log off;
+    client_body_temp_path %[3]s/temp;
+    proxy_temp_path %[3]s/temp;
+    fastcgi_temp_path %[3]s/temp;
+    uwsgi_temp_path %[3]s/temp;
+    scgi_temp_path %[3]s/temp;
+    keepalive_requests 100000000;
+    upstream app {
+        server %[2]s;
+        keepalive 256;
+        keepalive_requests 100000000;
+    }
+    server {
+        listen %[1]s ssl http2 reuseport backlog=4096;
+        ssl_protocols TLSv1.3;
+        ssl_certificate %[3]s/certs/site.pem;
+        ssl_certificate_key %[3]s/certs/site.pem;
+        location / {
+            proxy_pass http://app;
+            proxy_http_version 1.1;
+            proxy_set_header Connection "";
+            proxy_set_header Host $host;
+            proxy_set_header X-Forwarded-For $remote_addr;
+            proxy_set_header X-Forwarded-Proto $scheme;
+            proxy_set_header X-Forwarded-Host $host;
+        }
+    }
+}
+`

@@ -1,0 +1,44 @@
+//go:build linux
+
+package main
+
+import (
+	"io"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+)
+
+// TestHTTPS: one tiny round of the measures of HTTPS has every figure of every proxy, and no errors.
+func TestHTTPS(t *testing.T) {
+	if !slices.Contains(strings.Split(os.Getenv("EDGEPROXY_TEST"), ","), "servers") {
+		t.Skip("EDGEPROXY_TEST=servers runs this")
+	}
+	cfg := config{rounds: 1, window: time.Second, measures: httpsMeasures(), idleConns: 50, targets: []string{edgeproxy, haproxy, nginx, caddy}}
+	dir := t.TempDir()
+	targets, err := findTargets(t.Context(), cfg, dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	rig, err := newRig(cfg, dir, io.Discard)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer rig.close()
+	res, err := rig.measure(t.Context(), targets)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, m := range cfg.measures {
+		for _, f := range m.figures {
+			if rows := res.rows(f); len(rows) != len(targets) {
+				t.Errorf("%s: %+v, want a value of each of %s", f.Key, rows, targetNames(targets))
+			}
+		}
+	}
+	if notes := res.notes(); len(res.errorCounts) > 0 || strings.Count(notes, "edgeproxy to caddy") != len(cfg.measures) {
+		t.Errorf("want no errors, and ratios to Caddy:%s", notes)
+	}
+}
