@@ -45,6 +45,20 @@ install_packages() {
 		haproxy nginx-light openssl dnsutils >/dev/null
 }
 
+# install_without_starting installs packages, and keeps their servers from starting.
+install_without_starting() {
+	local policy=/usr/sbin/policy-rc.d status=0
+	if [ ! -e $policy ]; then
+		printf '#!/bin/sh\nexit 101\n' >"$work/policy-rc.d"
+		install "$work/policy-rc.d" $policy
+	fi
+	apt-get install -y -qq --no-install-recommends "$@" >/dev/null || status=$?
+	if [ -e "$work/policy-rc.d" ]; then
+		rm "$work/policy-rc.d" $policy
+	fi
+	return "$status"
+}
+
 check_code() {
 	go vet ./...
 	local unformatted
@@ -92,6 +106,7 @@ heavy_suites='
 4 nemesis_seeds       140  crdt
 4 overlay             220  wg
 5 properties           60  crdt
+5 web_apps            180  proxy
 5 fuzzing             420
 6 cluster_keys        120  gossip node/internal/replication
 6 life_cycle          360  acme node proxy tunnel
@@ -276,6 +291,14 @@ real_servers() {
 	apt-get install -y -qq --no-install-recommends -o Dpkg::Options::=--force-confold \
 		mariadb-server-core mariadb-client-core postgresql libnginx-mod-stream bind9 unbound prometheus chromium >/dev/null
 	EDGEPROXY_TEST=servers,netns retest '-run=^(TestChecksOfDatabases|TestFullDatabase|TestBehindHAProxy|TestBehindNginx|TestResolvers|TestFrontDoor|TestMonitoring|TestWebPage.*)$' ./cluster-tests
+}
+
+# web_apps puts real web apps behind HTTP services, and tries the benchmark's measures of HTTPS.
+web_apps() {
+	install_without_starting caddy chromium curl gunicorn mariadb-server-core nghttp2-client nodejs php-cli php-mysql \
+		python3-django python3-grpcio python3-websockets wordpress wordpress-theme-twentytwentythree
+	EDGEPROXY_TEST=servers isolated retest -parallel=16 ./cluster-tests/webapps
+	EDGEPROXY_TEST=servers isolated retest '-run=^TestHTTPS$' ./bench
 }
 
 properties() {

@@ -34,11 +34,11 @@ type message struct {
 	} `json:"error,omitempty"`
 }
 
-// OpenBrowser opens a page of this width, in light or dark colours.
-func OpenBrowser(t *testing.T, page string, width int, dark bool) *Browser {
+// OpenBrowser opens a page of this width, in light or dark colours. The flags are for Chromium.
+func OpenBrowser(t *testing.T, page string, width int, dark bool, flags ...string) *Browser {
 	t.Helper()
-	log := StartServer(t, exec.Command("chromium", "--headless=new", "--no-sandbox", "--disable-gpu", "--disable-dev-shm-usage", "--remote-debugging-port=0",
-		"--remote-allow-origins=*", "--user-data-dir="+t.TempDir(), "about:blank"))
+	log := StartServer(t, exec.Command("chromium", append(flags, "--headless=new", "--no-sandbox", "--disable-gpu", "--disable-dev-shm-usage", "--remote-debugging-port=0",
+		"--remote-allow-origins=*", "--user-data-dir="+t.TempDir(), "about:blank")...))
 	var port string
 	Eventually(t, WaitTimeout, func() error {
 		found := regexp.MustCompile(`DevTools listening on ws://127\.0\.0\.1:(\d+)/`).FindStringSubmatch(log.String())

@@ -1,0 +1,11 @@
+// Package webapps tests HTTP services with real apps and real clients from Debian: Django under
+// gunicorn, Node, WordPress and Python's servers for gRPC and WebSockets; curl, h2load and Chromium.
+// Each app has only the proxy setting that its own manual names. The apps are in testdata.
+//
+// The POPs listen at the ports 80 and 443 of loopback addresses, so the tests need root on Linux.
+// The suite installs the programs, and runs the tests in a network namespace of their own:
+//
+//	.ci/run web_apps
+//
+// With -short, the long streams last 3 s instead of 90 s, and the uploads have 200 MB instead of 2 GB.
+package webapps

@@ -1,0 +1,63 @@
+package webapps
+
+import (
+	"io"
+	"net"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
+)
+
+// TestPausesBetweenPosts: no POST fails because a distant server closes an idle connection while the
+// request is on its way. gunicorn closes it after 2 to 3 s, and Node after 5 to 6 s.
+func TestPausesBetweenPosts(t *testing.T) {
+	s := newSite(t)
+	s.serve("shop", farAway(t, startDjango(t)))
+	s.serve("www", farAway(t, startNode(t, "www").addr))
+
+	client := s.client()
+	var all sync.WaitGroup
+	for url, pauses := range map[string][]time.Duration{
+		"https://shop.example.com/": {0, 900, 990, 1010, 1850, 1950, 2050, 2850, 2950, 3050},
+		"https://www.example.com/":  {0, 900, 1000, 4850, 4950, 5100, 5850, 5950},
+	} {
+		all.Go(func() {
+			for _, pause := range pauses {
+				<-time.After(pause * time.Millisecond)
+				if _, err := fetch(client, "POST", url, "an order"); err != nil {
+					t.Errorf("%s after %d ms: %v", url, pause, err)
+				}
+			}
+		})
+	}
+	all.Wait()
+}
+
+// farAway returns an address at which a server is a round trip of 100 ms away.
+func farAway(t *testing.T, addr string) string {
+	return harness.StartHandler(t, func(near *net.TCPConn) {
+		far, err := net.Dial("tcp", addr)
+		if err != nil {
+			return
+		}
+		var both sync.WaitGroup
+		both.Go(func() { copyLate(far, near) })
+		both.Go(func() { copyLate(near, far) })
+		both.Wait()
+	}).String()
+}
+
+// copyLate passes on data, and the end of the connection, 50 ms after it has read them.
+func copyLate(to io.WriteCloser, from io.Reader) {
+	defer to.Close()
+	buf := make([]byte, 32<<10)
+	for {
+		n, err := from.Read(buf)
+		<-time.After(50 * time.Millisecond)
+		if _, writeErr := to.Write(buf[:n]); err != nil || writeErr != nil {
+			return
+		}
+	}
+}
