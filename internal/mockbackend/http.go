@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"strings"
 	"sync"
 	"time"
 )
@@ -15,7 +16,7 @@ const readHeaderTimeout = 10 * time.Second
 
 // HTTP is the backend of the seed's integration tests:
 //
-//	GET /             text about the backend
+//	GET /             text about the backend, and what a proxy says about the client
 //	GET /health       OK - {id} ({region})
 //	GET /api/info     JSON with all data about the backend, and the client's address
 //	GET /api/latency  short JSON with the backend's name and time
@@ -76,6 +77,11 @@ func (b *HTTP) root(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 	fmt.Fprintf(w, "Backend: %s\nRegion: %s\nHost: %s\nPort: %d\nYour IP: %s\n",
 		b.cfg.ID, b.cfg.Region, b.cfg.Hostname, b.cfg.Port, r.RemoteAddr)
+	for _, name := range []string{"X-Forwarded-For", "X-Forwarded-Proto", "Edgeproxy-Country", "Edgeproxy-Pop"} {
+		if values := r.Header.Values(name); values != nil {
+			fmt.Fprintf(w, "%s: %s\n", name, strings.Join(values, ", "))
+		}
+	}
 }
 
 func (b *HTTP) health(w http.ResponseWriter, _ *http.Request) {

@@ -15,6 +15,7 @@
 //	testbed   POPs, backends, and the network between the POPs
 //	history   what the lab has done to the backends, and so which region must serve a client
 //	traffic   clients; stats counts their connections, and probe measures times
+//	website   an HTTP service and its visitors
 //	scenario  the steps with their checks
 //	report    all results, for programs and for people
 //
@@ -200,6 +201,7 @@ func (r *labRun) prepare() error {
 func (r *labRun) play(ctx context.Context) error {
 	r.say("%d POPs and %d backends are up; clients of %d countries come, seed %d",
 		len(r.testbed.allPOPs()), len(r.testbed.allBackends()), len(r.probe.traffic.clients), r.cfg.Seed)
+	r.say("a web app is at: curl -k --haproxy-protocol https://%s", r.testbed.website.addr)
 	trafficCtx, stopTraffic := context.WithCancel(ctx)
 	var g sync.WaitGroup
 	defer g.Wait()
@@ -207,6 +209,7 @@ func (r *labRun) play(ctx context.Context) error {
 	g.Go(func() { r.probe.traffic.run(trafficCtx, r.cfg.Users) })
 	g.Go(func() { r.probe.measureLatency(trafficCtx) })
 	g.Go(func() { r.probe.measurePropagation(trafficCtx) })
+	g.Go(func() { r.testbed.website.run(trafficCtx, r.probe.traffic.clients) })
 	g.Go(func() { r.show(trafficCtx) })
 
 	end := time.NewTimer(r.cfg.Duration)
@@ -220,6 +223,7 @@ func (r *labRun) play(ctx context.Context) error {
 		r.scenario.finish(ctx)
 		r.probe.finish(ctx)
 		r.probe.traffic.finish(ctx)
+		r.testbed.website.visit(ctx, r.probe.traffic.clients[0]) // so that a short lab has a result too
 	}
 	stopTraffic()
 	g.Wait()

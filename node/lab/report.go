@@ -82,6 +82,7 @@ func (r *labRun) report() *Report {
 	hasWrites := writes > 0 || r.interrupted // a lab that is interrupted early may have none
 	out.Invariants = append(out.Invariants, newInvariant(hasWrites && writeErr == nil || len(out.POPs) == 1, "every write reached every POP that was not cut off",
 		"%d writes%s", writes, errorSuffix(writeErr)))
+	out.Invariants = append(out.Invariants, r.testbed.website.invariant(r.interrupted))
 	out.Invariants = append(out.Invariants, invariants...)
 	return out
 }

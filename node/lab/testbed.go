@@ -18,11 +18,13 @@ type testbed struct {
 	network *network
 
 	// These functions start a POP or a backend, which runs until the end of the lab.
-	startPOP     func(i int, join string) (*pop, error)
-	startBackend func(*backend) error
+	startPOP        func(i int, join string) (*pop, error)
+	startBackend    func(*backend) error
+	startWebBackend func(*backend) error
 
 	history stateHistory
 	written writtenRows
+	website website
 
 	mu       sync.Mutex
 	pops     []*pop
@@ -49,10 +51,11 @@ func newTestbed(ctx context.Context, cfg Config, dir string, running *sync.WaitG
 	network := newNetwork(running)
 	config := popConfig{dir: dir, key: newClusterKey(), network: network, log: cfg.Log}
 	return &testbed{
-		network:      network,
-		startPOP:     func(i int, join string) (*pop, error) { return config.start(ctx, running, i, join, fail) },
-		startBackend: func(b *backend) error { return b.start(ctx, running) },
-		history:      stateHistory{backends: map[string]*backendState{}}, written: writtenRows{rows: map[string]map[string]any{}},
+		network:         network,
+		startPOP:        func(i int, join string) (*pop, error) { return config.start(ctx, running, i, join, fail) },
+		startBackend:    func(b *backend) error { return b.start(ctx, running) },
+		startWebBackend: func(b *backend) error { return b.serveHTTP(ctx, running) },
+		history:         stateHistory{backends: map[string]*backendState{}}, written: writtenRows{rows: map[string]map[string]any{}},
 	}
 }
 
@@ -74,6 +77,9 @@ func (t *testbed) build(ctx context.Context, pops, backends int) error {
 		ids = append(ids, id)
 	}
 	if err := t.addBeacon(ctx, first); err != nil {
+		return err
+	}
+	if err := t.addWebsite(ctx, first, regions[:min(pops, len(regions))]); err != nil {
 		return err
 	}
 	errs := make([]error, pops-1)

@@ -1,0 +1,137 @@
+package lab
+
+import (
+	"context"
+	"crypto/tls"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/geo"
+	"github.com/edgeproxy/edgeproxy/internal/mockbackend"
+)
+
+const (
+	webApp        = "web"
+	visitInterval = 100 * time.Millisecond
+)
+
+// website is an HTTP service with a self-signed certificate and one backend in each region. All POPs
+// of the lab share one machine, so only the first gets the address of the service.
+type website struct {
+	addr    string
+	regions []geo.Region // that have a backend
+
+	mu             sync.Mutex
+	served, failed int
+	lastErr        error
+}
+
+// addWebsite starts the backends of the website, and adds them and its service at a POP.
+func (t *testbed) addWebsite(ctx context.Context, p *pop, in []geo.Region) error {
+	var ids []string
+	for _, region := range in {
+		b, err := newBackend(t.startWebBackend, webApp+"-"+string(region), region)
+		if err != nil {
+			return err
+		}
+		if err := t.insert(ctx, p, b.id, webApp, region, int64(b.addr.Port), 1, 1); err != nil {
+			return err
+		}
+		ids = append(ids, b.id)
+	}
+	free, err := newBackend(checkPortIsFree, webApp, "")
+	if err != nil {
+		return err
+	}
+	t.website.addr, t.website.regions = free.addr.String(), in
+	service := api.ServicePatch{Listen: &t.website.addr, Mode: new("tls-terminate"), HTTP: new("1.1"), Cert: new("self-signed")}
+	if _, err := p.node.SetService(ctx, webApp, service); err != nil {
+		return fmt.Errorf("add the service %s: %w", webApp, err)
+	}
+	_, err = waitUntil(ctx, maxWait, func() bool { return t.allPOPsSee(ids, isUp(ctx), true) })
+	return err
+}
+
+func checkPortIsFree(b *backend) error {
+	ln, err := net.ListenTCP("tcp", b.addr)
+	if err != nil {
+		return err
+	}
+	return ln.Close()
+}
+
+// serveHTTP listens on b.addr, and answers requests until ctx ends. The goroutine is added to running.
+func (b *backend) serveHTTP(ctx context.Context, running *sync.WaitGroup) error {
+	mock, err := mockbackend.New(mockbackend.Config{ID: b.id, Region: string(b.region), Port: b.addr.Port})
+	if err != nil {
+		return err
+	}
+	ln, err := net.ListenTCP("tcp", b.addr)
+	if err == nil {
+		running.Go(func() { _ = mock.Serve(ctx, ln) }) // returns when ctx ends
+	}
+	return err
+}
+
+// run lets one client after the other visit the website, until ctx ends.
+func (w *website) run(ctx context.Context, clients []client) {
+	for i := 0; sleep(ctx, visitInterval); i++ {
+		w.visit(ctx, clients[i*7%len(clients)]) // neighbours in the list are of one region
+	}
+}
+
+// visit gets the page as a client, and counts the result unless ctx has ended meanwhile.
+func (w *website) visit(ctx context.Context, c client) {
+	want := fmt.Sprintf("X-Forwarded-For: %s\nX-Forwarded-Proto: https\nEdgeproxy-Country: %s\n", c.addr, c.place.Country)
+	page, err := w.get(ctx, c)
+	inRegion := !slices.Contains(w.regions, c.place.Region) || strings.Contains(page, "Region: "+string(c.place.Region))
+	if err == nil && !(inRegion && strings.Contains(page, want)) {
+		err = fmt.Errorf("%s from %s got %q", c.addr, c.place.Country, page)
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if err == nil {
+		w.served++
+	} else if ctx.Err() == nil {
+		w.failed, w.lastErr = w.failed+1, err
+	}
+}
+
+// get returns the page that a client gets by HTTP/2 if it claims another address in a header.
+func (w *website) get(ctx context.Context, c client) (string, error) {
+	conn, err := dial(ctx, w.addr)
+	if err != nil {
+		return "", err
+	}
+	defer conn.Close()
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "https://"+w.addr, nil)
+	if err != nil {
+		return "", err
+	}
+	req.Header.Set("X-Forwarded-For", "192.0.2.66")
+	answer, err := (&http.Transport{
+		DialContext:     func(context.Context, string, string) (net.Conn, error) { return conn, writeProxyHeader(conn, c.addr) },
+		TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, ForceAttemptHTTP2: true,
+	}).RoundTrip(req)
+	if err != nil {
+		return "", err
+	}
+	defer answer.Body.Close()
+	page, err := io.ReadAll(answer.Body)
+	return string(page), err
+}
+
+// invariant returns the result of all visits so far. A lab that is interrupted early may have none.
+func (w *website) invariant(interrupted bool) Invariant {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return newInvariant(w.failed == 0 && (w.served > 0 || interrupted), "the web app in the visitor's region got its true address, country and protocol",
+		"%d HTTPS requests, %d failed%s", w.served+w.failed, w.failed, errorSuffix(w.lastErr))
+}
