@@ -33,6 +33,8 @@ func TestMonitoring(t *testing.T) {
 	if err := m.POPs[0].Write(harness.InsertSQL(append(harness.StartBackends(t, "sa", "us"), odd)...)); err != nil {
 		t.Fatal(err)
 	}
+	site := harness.FreeAddress(t)
+	m.POPs[0].MustRun(t, "service", "add", "web", "--http", "--mode", "tcp", "--listen", site) // its answer, 503, counts too
 	var targets []string
 	for _, p := range m.POPs {
 		targets = append(targets, "'"+p.API+"'")
@@ -67,6 +69,9 @@ func TestMonitoring(t *testing.T) {
 			harness.Eventually(t, harness.WaitTimeout, func() error {
 				if err := m.POPs[0].Write("UPDATE backends SET weight = 1 + weight % 9"); err != nil { // so that metrics change
 					return err
+				}
+				if answer, err := http.Get("http://" + site); err == nil {
+					answer.Body.Close()
 				}
 				for _, p := range m.POPs {
 					if v, err := p.DialBackend(""); err == nil {

@@ -18,8 +18,15 @@ tests:
       - { series: 'edgeproxy_disk_problem{instance="a"}', values: '0x120' }
       - { series: 'edgeproxy_clock_offset_seconds{instance="a"}', values: '-0.01x120' }
       - { series: 'edgeproxy_peer_lag_seconds{instance="a",peer="b"}', values: '0x120' }
+      - { series: 'edgeproxy_http_requests_total{app="web",class="2xx",instance="a"}', values: '0+1000x120' }
+      - { series: 'edgeproxy_http_requests_total{app="web",class="4xx",instance="a"}', values: '0+500x120' }
+      - { series: 'edgeproxy_http_requests_total{app="web",class="5xx",instance="a"}', values: '0+20x120' }
+      - { series: 'edgeproxy_http_requests_total{app="quiet",class="2xx",instance="a"}', values: '0+1x120' }
+      - { series: 'edgeproxy_http_requests_total{app="quiet",class="5xx",instance="a"}', values: '0+1x120' }
+      - { series: 'edgeproxy_http_requests_total{app="unused",class="5xx",instance="a"}', values: '0+0x120' }
     alert_rule_test:
       - { eval_time: 2h, alertname: EdgeproxyAppDown }
+      - { eval_time: 2h, alertname: EdgeproxyHTTPErrors }
       - { eval_time: 2h, alertname: EdgeproxyPOPNotReady }
       - { eval_time: 2h, alertname: EdgeproxyPOPAway }
       - { eval_time: 2h, alertname: EdgeproxyRowsLeftOut }
@@ -46,7 +53,16 @@ tests:
       - { series: 'edgeproxy_disk_problem{instance="a"}', values: '1x120' }
       - { series: 'edgeproxy_clock_offset_seconds{instance="a"}', values: '-2x120' }
       - { series: 'edgeproxy_peer_lag_seconds{instance="a",peer="b"}', values: '90x120' }
+      - { series: 'edgeproxy_http_requests_total{app="web",class="2xx",instance="a"}', values: '0+90x120' }
+      - { series: 'edgeproxy_http_requests_total{app="web",class="5xx",instance="a"}', values: '0+10x120' }
     alert_rule_test:
+      - eval_time: 2h
+        alertname: EdgeproxyHTTPErrors
+        exp_alerts:
+          - exp_labels: { severity: critical, app: web }
+            exp_annotations:
+              summary: 10% of the requests to web fail
+              description: The access log has the status and the backend of each request, and the cause if the POP made the error.
       - eval_time: 2h
         alertname: EdgeproxyAppDown
         exp_alerts:

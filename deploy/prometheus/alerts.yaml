@@ -10,6 +10,17 @@ groups:
           summary: No backend of {{ $labels.app }} takes new connections
           description: '"edgeproxy backend list" says why for each backend.'
 
+      # The second condition keeps a few errors of a quiet app from raising the alert.
+      - alert: EdgeproxyHTTPErrors
+        expr: >-
+          sum by (app) (rate(edgeproxy_http_requests_total{class="5xx"}[5m])) / sum by (app) (rate(edgeproxy_http_requests_total[5m])) > 0.05
+          and sum by (app) (increase(edgeproxy_http_requests_total{class="5xx"}[5m])) >= 10
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: '{{ $value | humanizePercentage }} of the requests to {{ $labels.app }} fail'
+          description: The access log has the status and the backend of each request, and the cause if the POP made the error.
+
       - alert: EdgeproxyPOPNotReady
         expr: edgeproxy_ready == 0
         for: 5m
