@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"net"
+	"net/http"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -25,6 +26,10 @@ type client struct {
 	tls       *tls.Config // nil: no TLS
 	keepsOpen bool
 	timeline  *timeline
+
+	// Only for HTTP services.
+	transport  *http.Transport
+	rolledBack *atomic.Bool // that of its POP
 
 	attempts  atomic.Int64 // that have ended
 	reconnect atomic.Bool  // asks it to close the connection that it keeps open
@@ -59,6 +64,10 @@ func (g *clientGroup) stop() {
 // visit makes one connection, and uses it as long as the client keeps it.
 func (c *client) visit(ctx context.Context) {
 	c.reconnect.Store(false)
+	if c.transport != nil {
+		c.visitByHTTP(ctx)
+		return
+	}
 	began := time.Now()
 	conn, err := c.connect()
 	if err == nil {
@@ -71,6 +80,19 @@ func (c *client) visit(ctx context.Context) {
 		err = c.use(conn)
 		c.finish(previous, cut, err)
 	}
+}
+
+// try makes one exchange on a new connection, and records nothing.
+func (c *client) try() error {
+	if c.transport != nil {
+		_, err := c.sendRequest()
+		return err
+	}
+	conn, err := c.connect()
+	if err != nil {
+		return err
+	}
+	return conn.Close()
 }
 
 // connect returns a connection on which one exchange has succeeded.

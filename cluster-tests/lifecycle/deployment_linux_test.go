@@ -30,6 +30,9 @@ type pop struct {
 	machine  int // its number in the network
 	clients  *clientGroup
 	backends []string // ids of those that only this POP reaches
+
+	// rolledBack is set while the last release may serve its clients. That one sets no HTTP headers.
+	rolledBack atomic.Bool
 }
 
 // deployment is a mesh with all kinds of services, their apps and clients, and a certificate authority.
@@ -54,7 +57,7 @@ func deploy(t *testing.T) *deployment {
 	}
 	m, network := harness.PlanNetMesh(t, len(popNames), "EDGEPROXY_LOG_LEVEL=info", "EDGEPROXY_DRAIN_SECS=2", "EDGEPROXY_HTTP_ADDR=:80")
 	d := &deployment{t: t, network: network, timeline: &timeline{table: table}, fileCA: harness.NewCA(t)}
-	d.fileCert = d.fileCA.Issue(t, filesName, passthroughName)
+	d.fileCert = d.fileCA.Issue(t, filesName, passthroughName, httpTunnelName)
 	d.startAuthority()
 	for i, p := range m.POPs {
 		d.spare = append(d.spare, d.prepare(p, i))
@@ -168,7 +171,7 @@ func (d *deployment) addServices() {
 		d.run(args...)
 		if s.backends == ownMachine {
 			ln := harness.ListenAt(d.t, d.network.HostAddr())
-			serveApp(d.t, ln, s.name, d.fileCert.Certificate)
+			s.serve(d.t, ln, d.fileCert.Certificate)
 			d.run("backend", "add", s.name, "--app", s.name, "--region", "us", "--addr", ln.Addr().String())
 		}
 	}
@@ -184,7 +187,7 @@ func (d *deployment) addAppsBeside(p *pop) {
 		if err != nil {
 			d.t.Fatal(err)
 		}
-		serveApp(d.t, ln, s.name, d.fileCert.Certificate)
+		s.serve(d.t, ln, d.fileCert.Certificate)
 		id := s.name + "-" + p.name
 		p.backends = append(p.backends, id)
 		d.run("backend", "add", id, "--app", s.name, "--region", p.name, "--addr", ln.Addr().String(), "--pop", p.name)
@@ -230,13 +233,25 @@ func (d *deployment) waitForAll(check func(*pop) error) {
 func (d *deployment) waitUntilServed(p *pop) {
 	for _, s := range services {
 		harness.Eventually(d.t, harness.WaitTimeout, func() error {
-			conn, err := d.newClient(p, s).connect()
-			if err != nil {
+			if err := d.newClients(p, s)[0].try(); err != nil {
 				return fmt.Errorf("%s at %s: %w", s.name, p.name, err)
 			}
-			return conn.Close()
+			return nil
 		})
 	}
+}
+
+// newClients returns the clients of a service at a POP. The first connects for each exchange.
+func (d *deployment) newClients(p *pop, s service) []*client {
+	switch {
+	case s.http:
+		return d.newHTTPClients(p, s)
+	case s.request != nil:
+		return []*client{d.newClient(p, s)}
+	}
+	kept := d.newClient(p, s)
+	kept.keepsOpen = true
+	return []*client{d.newClient(p, s), kept}
 }
 
 func (d *deployment) newClient(p *pop, s service) *client {
@@ -261,12 +276,7 @@ func (d *deployment) roots() *x509.CertPool {
 func (d *deployment) startClientsAt(p *pop) {
 	var clients []*client
 	for _, s := range services {
-		clients = append(clients, d.newClient(p, s))
-		if s.request == nil {
-			c := d.newClient(p, s)
-			c.keepsOpen = true
-			clients = append(clients, c)
-		}
+		clients = append(clients, d.newClients(p, s)...)
 	}
 	p.clients = startClients(d.t.Context(), clients)
 }

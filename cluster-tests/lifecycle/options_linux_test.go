@@ -24,6 +24,8 @@ type optionChange struct {
 // unusedApp has a service without clients, for the options whose purpose is to keep clients out.
 const unusedApp = "unused"
 
+var httpApps = []string{"http", "httptunnel"}
+
 // optionChanges has a change for each flag of "service set". No client has a reason to fail with
 // any of these values.
 var optionChanges = []optionChange{
@@ -39,6 +41,12 @@ var optionChanges = []optionChange{
 	{flag: "proxy-protocol", to: "v2", back: "off"},
 	{flag: "soft", to: "50", back: "0"},
 	{flag: "private", to: "true", back: "false", apps: []string{unusedApp}},
+	{flag: "http", to: "h2c", back: "1.1", apps: httpApps},
+	{flag: "keep-alive", to: "5s", back: "0s", apps: httpApps},
+	{flag: "keep-alive-ms", to: "20", back: "0", apps: httpApps},
+	{flag: "plain", to: "serve", back: "redirect", apps: httpApps},
+	{flag: "replay", to: "true", back: "false", apps: httpApps},
+	{flag: "host", to: httpTunnelName + ",*.example.org", back: httpTunnelName, apps: []string{"httptunnel"}},
 	{flag: "alpn", to: "h2,http/1.1", back: "", apps: []string{"ordered", "files"}},
 	{flag: "listen", to: ":5432,:5433", back: ":5432", apps: []string{"tcp"}},
 	{flag: "listen", to: ":8443,:443", back: ":443", apps: []string{"passthrough", "ordered", "files"}},

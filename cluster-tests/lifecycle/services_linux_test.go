@@ -22,6 +22,7 @@ type service struct {
 	serverName string   // that its clients ask for by TLS; empty: they use no TLS
 	flags      []string // of "service add", besides --listen and --sni
 	backends   placement
+	http       bool // it has --http, and its clients send requests
 
 	// request replaces the exchange of lines with the app. Such a service has no client that
 	// keeps its connection open.
@@ -41,6 +42,8 @@ const (
 	orderedName     = "www.example.com"
 	filesName       = "files.example.com"
 	passthroughName = "pass.example.com"
+	httpName        = "app.example.com"
+	httpTunnelName  = "far.example.com"
 )
 
 var services = []service{
@@ -50,6 +53,17 @@ var services = []service{
 	{name: "files", port: "443", serverName: filesName, flags: []string{"--mode", "tls-terminate"}},
 	{name: "tunnel", port: "6379", backends: besidePOPs},
 	{name: "port80", port: "80", backends: builtIn, request: requestRedirect},
+	{name: "http", port: "443", serverName: httpName, http: true, flags: []string{"--http", "--cert", "acme"}},
+	{name: "httptunnel", port: "443", serverName: httpTunnelName, http: true, flags: []string{"--http"}, backends: besidePOPs},
+}
+
+// serve runs an app of the service until the test ends.
+func (s service) serve(t testing.TB, ln net.Listener, cert tls.Certificate) {
+	if s.http {
+		serveWebApp(t, ln, s.name)
+	} else {
+		serveApp(t, ln, s.name, cert)
+	}
 }
 
 // requestRedirect checks that a plain HTTP request is sent on to HTTPS.
