@@ -53,7 +53,7 @@ func TestHTTPSFromNothing(t *testing.T) {
 		harness.Eventually(t, harness.WaitTimeout, func() error { _, err := m.try("edgeproxy healthcheck"); return err })
 	}
 
-	as(eu, "edgeproxy service add web --listen :443 --mode tls-terminate --sni www.example.com --cert acme")
+	as(eu, "edgeproxy service add web --http --host www.example.com --cert acme")
 	if commands > 10 {
 		t.Errorf("it took %d commands, want 10 at most", commands)
 	}
