@@ -164,6 +164,13 @@ func (p webParts) DialFailed(choice route.Choice, client netip.AddrPort, err err
 	p.server.sampledLog.Warn().Err(err).Str("backend", choice.Backend.ID).Stringer("client", client).Msg("connect to backend failed")
 }
 
+func (p webParts) LinkID(pop string) uint32 {
+	if tunnels, ok := p.server.tunnels.(interface{ LinkID(string) uint32 }); ok {
+		return tunnels.LinkID(pop)
+	}
+	return 0
+}
+
 func (p webParts) Locate(client netip.Addr) geo.Place { return p.server.geo.Lookup(client) }
 
 func (p webParts) Denies(client netip.Addr, app string) bool {

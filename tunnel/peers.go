@@ -101,6 +101,19 @@ func (t *Tunnels) Renew(peer string) {
 	}
 }
 
+// LinkID returns a number for the link that a new client of a peer would get, or 0 if there is none. A
+// caller that keeps connections for later requests stops using them when it changes, so that the old link can end.
+func (t *Tunnels) LinkID(peer string) uint32 {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if p := t.peers[peer]; p != nil {
+		if l := p.bestLinkLocked(); l != nil {
+			return l.id
+		}
+	}
+	return 0
+}
+
 // refreshLocked dials a link in the background if p has none that is good, unless it has just tried.
 func (t *Tunnels) refreshLocked(p *peer) {
 	if best := p.bestLinkLocked(); t.retired || best != nil && !best.outdated {

@@ -30,7 +30,7 @@ func (x *exchange) sendHTTP1(to destination, out *http.Request) (*http.Response,
 	b, message := to.choice.Backend, messages.Get().(*bytes.Buffer)
 	defer messages.Put(message)
 	message.Reset()
-	key, keep := poolKey{to.choice.Slot, b.Addr, b.Through, to.epoch()}, b.ProxyOut == mesh.ProxyOff
+	key, keep := poolKey{to.choice.Slot, b.Addr, b.Through, x.site.epochOf(b)}, b.ProxyOut == mesh.ProxyOff
 	if !keep {
 		if _, err := proxyproto.HeaderProxyFromAddrs(byte(b.ProxyOut), tcpAddr(to.client), tcpAddr(x.client.local)).WriteTo(message); err != nil {
 			return nil, err

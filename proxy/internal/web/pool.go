@@ -29,7 +29,7 @@ type poolKey struct {
 	slot    *route.Slot
 	addr    netip.AddrPort
 	through string
-	epoch   int64
+	epoch   epoch
 }
 
 // keptConn is an HTTP/1.1 connection with a backend. One request uses it at a time.

@@ -59,6 +59,8 @@ type Dialer interface {
 	Dial(ctx context.Context, b *mesh.Backend, timeout time.Duration, early Early) (net.Conn, time.Duration, error)
 	// DialFailed counts a failed Dial against the backend.
 	DialFailed(choice route.Choice, client netip.AddrPort, err error)
+	// LinkID returns a number that changes when the link with another POP is replaced or takes no more clients.
+	LinkID(pop string) uint32
 }
 
 // Early is data that goes to another POP together with the request to connect, which saves a round trip.

@@ -60,20 +60,27 @@ type destination struct {
 
 type destinationKey struct{}
 
-// epoch returns a number that connections share if they may replace each other. Through another POP it changes
-// each minute. Otherwise a busy connection would keep that POP's old process alive after an upgrade.
-func (d destination) epoch() int64 {
-	if d.choice.Backend.Through == "" {
-		return 0
+// epoch is what connections with a backend share if they may replace each other.
+type epoch struct {
+	link   uint32
+	minute int64
+}
+
+// epochOf returns the epoch of a new connection. Through another POP it changes with the link. Otherwise a busy
+// connection would keep that POP's old process alive after an upgrade, and lose a request when the POP stops.
+// It also changes each minute, because an older POP does not announce its end.
+func (s *Site) epochOf(b *mesh.Backend) epoch {
+	if b.Through == "" {
+		return epoch{}
 	}
-	return time.Now().Unix() / 60
+	return epoch{s.server.cfg.Dialer.LinkID(b.Through), time.Now().Unix() / 60}
 }
 
 // sendH2C sends a request by HTTP/2.
 func (s *Site) sendH2C(ctx context.Context, to destination, out *http.Request) (*http.Response, error) {
 	// The transport keeps connections by this host. Backends behind different POPs can have the same address.
 	url, b := *out.URL, to.choice.Backend
-	url.Scheme, url.Host = "http", hex.EncodeToString(fmt.Append(nil, b.ID, "\x00", b.Through, "\x00", b.Addr, to.epoch()))
+	url.Scheme, url.Host = "http", hex.EncodeToString(fmt.Append(nil, b.ID, "\x00", b.Through, "\x00", b.Addr, s.epochOf(b)))
 	out = out.WithContext(context.WithValue(ctx, destinationKey{}, to))
 	out.URL = &url
 	return s.h2c.RoundTrip(out)

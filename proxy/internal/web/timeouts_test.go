@@ -73,6 +73,8 @@ func (r *rig) Locate(netip.Addr) geo.Place                    { return geo.Place
 func (r *rig) Denies(netip.Addr, string) bool                 { return false }
 func (r *rig) DialFailed(route.Choice, netip.AddrPort, error) {}
 
+func (r *rig) LinkID(string) uint32 { return 1 }
+
 func (r *rig) Dial(_ context.Context, _ *mesh.Backend, _ time.Duration, early web.Early) (net.Conn, time.Duration, error) {
 	r.dials.Add(1)
 	r.early = early
