@@ -133,6 +133,7 @@ func TestStatusSuggestsHTTP(t *testing.T) {
 	p.Start(t)
 	p.MustRun(t, "service", "add", "web", "--mode", "tls-terminate", "--cert", "self-signed", "--listen", addr)
 	p.MustRun(t, "backend", "add", "web-1", "--app", "web", "--region", "eu", "--addr", startWebApp(t, "web-1", nil))
+	expectWords(t, p.MustRun(t, "explain", "8.8.8.8"), "goes to web-1") // the only app
 	warnings := func() string { return fmt.Sprint(p.Status(t).Warnings) }
 	newVisitor(t, addr, true).expect(t, "https://localhost/", "", "HTTP/1.1 200", " ://localhost")
 	expectWords(t, warnings(), "edgeproxy service set web --http")
@@ -142,6 +143,39 @@ func TestStatusSuggestsHTTP(t *testing.T) {
 	if got := warnings(); strings.Contains(got, "--http") || !strings.Contains(got, "plain HTTP is not served") {
 		t.Errorf("warnings: %s", got)
 	}
+}
+
+// A POP of the last release relays the service as bytes, with the certificate from files.
+func TestReleasedPOPAndHTTP(t *testing.T) {
+	harness.SkipUnlessEnabled(t, "long") // it builds the released program
+	t.Parallel()
+	m := harness.PlanMesh(t, 2, "EDGEPROXY_HTTP_ADDR=off")
+	old, today, addr, certs := m.POPs[0], m.POPs[1], harness.FreeAddress(t), t.TempDir()
+	harness.NewCA(t).Issue(t, "www.example.com").Install(t, certs+"/www")
+	old.Program = harness.BuildCommit(t, "716e1d9")
+	old.SetEnv("EDGEPROXY_CERT_DIR", certs)
+	today.SetEnv("EDGEPROXY_LISTEN_ADDR", "off")
+	m.Start(t)
+	add := []string{"service", "add", "web", "--http", "--host", "www.example.com"}
+	for _, args := range [][]string{add, {"service", "add", "web", "--mode", "tls-terminate", "--cert", "self-signed"}} {
+		if code, _, stderr := today.Run(t, args...); code == 0 || !strings.Contains(stderr, old.Node) {
+			t.Errorf("%v without --force: exit code %d, %s", args, code, stderr)
+		}
+	}
+	today.MustRun(t, append(add, "--listen", "", "--force")...)
+	old.MustRun(t, "backend", "add", "web-1", "--app", "web", "--region", "eu", "--addr", startWebApp(t, "web-1", nil))
+	expectWords(t, fmt.Sprint(today.Status(t).Warnings), "POP "+old.Node+" does not know --http")
+	harness.CheckReplication(t, "mixed", m.POPs...)
+
+	today.Stop(t) // the two share this machine's addresses
+	old.MustRun(t, "service", "set", "web", "--listen", addr)
+	old.WaitFor(t, func() error {
+		return newVisitor(t, addr, true).check("https://www.example.com/", "", "HTTP/1.1 200", "for=203.0.113.7")
+	})
+	old.Stop(t)
+	old.Program = today.Program
+	old.Start(t)
+	newVisitor(t, addr, true).expect(t, "https://www.example.com/", "", "HTTP/2.0 200", "for=127.")
 }
 
 // The apps are behind a second POP, so each new connection with them goes through a link.

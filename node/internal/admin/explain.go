@@ -22,7 +22,8 @@ func (a *Admin) Explain(_ context.Context, client netip.Addr, app string) (route
 	q := route.Query{App: cmp.Or(app, a.cfg.App), Client: client, Place: a.cfg.Countries.Lookup(client)}
 	if q.App == listeners.AllApps {
 		q.App = ""
-	} else {
+	} else if q.App == "" {
+		q.App = onlyListeningApp(a.router.Snapshot())
 		q.NoListener = q.App == ""
 	}
 	now := time.Now()
@@ -34,6 +35,21 @@ func (a *Admin) Explain(_ context.Context, client netip.Addr, app string) (route
 		}
 	}
 	return e, nil
+}
+
+// onlyListeningApp returns the app of all backends if it has a listener of its own, and otherwise "". The
+// default listener then serves nothing, so a question can only be about that app.
+func onlyListeningApp(snap *mesh.Snapshot) (app string) {
+	for i := range snap.Backends {
+		switch b := &snap.Backends[i]; {
+		case b.Deleted || b.App == app && app != "":
+		case app == "" && len(snap.Service(b.App).Listen) > 0:
+			app = b.App
+		default:
+			return ""
+		}
+	}
+	return app
 }
 
 // exclusionReason describes in one line why a backend takes no new connections: the POP or
