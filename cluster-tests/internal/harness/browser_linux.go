@@ -43,7 +43,7 @@ func OpenBrowser(t *testing.T, page string, width int, dark bool, flags ...strin
 	Eventually(t, WaitTimeout, func() error {
 		found := regexp.MustCompile(`DevTools listening on ws://127\.0\.0\.1:(\d+)/`).FindStringSubmatch(log.String())
 		if found == nil {
-			return errors.New("Chromium does not listen")
+			return errors.New("the browser does not listen")
 		}
 		port = found[1]
 		return nil
