@@ -3,6 +3,7 @@ package tunnel
 import (
 	"errors"
 	"net"
+	"os"
 	"sync"
 	"syscall"
 	"time"
@@ -114,7 +115,8 @@ func copyToBackend(c *clientConn, backend *net.TCPConn) error {
 	return nil
 }
 
-// backendWriter records whether the last write has failed.
+// backendWriter records whether the backend has made the last write fail. A deadline is not its fault: the
+// backend must then get a reset, or it would take the data for complete.
 type backendWriter struct {
 	*net.TCPConn
 	failed bool
@@ -122,7 +124,7 @@ type backendWriter struct {
 
 func (w *backendWriter) Write(b []byte) (int, error) {
 	n, err := w.TCPConn.Write(b)
-	w.failed = err != nil
+	w.failed = err != nil && !errors.Is(err, os.ErrDeadlineExceeded)
 	return n, err
 }
 

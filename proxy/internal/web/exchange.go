@@ -119,6 +119,9 @@ func (x *exchange) forward() {
 		x.upgrade(res)
 	} else if err := x.answer(res); err != nil {
 		x.err = cmp.Or(x.cause(), fmt.Errorf("the answer broke off: %w", err))
+		if !x.request.ProtoAtLeast(1, 1) {
+			x.client.http1.reset() // closing is the regular end of its answers
+		}
 		panic(http.ErrAbortHandler) // the client must not take it for complete
 	}
 }

@@ -2,6 +2,7 @@ package web
 
 import (
 	"context"
+	"crypto/tls"
 	"io"
 	"log"
 	"net"
@@ -138,6 +139,18 @@ func (c *http1Conn) Write(b []byte) (int, error) {
 }
 
 func (c *http1Conn) CloseWrite() error { return closeWrite(c.Conn) }
+
+// reset closes the socket with a reset, and without the close_notify of TLS.
+func (c *http1Conn) reset() {
+	conn := c.Conn
+	if secure, ok := conn.(*tls.Conn); ok {
+		conn = secure.NetConn()
+	}
+	if socket, ok := conn.(interface{ SetLinger(int) error }); ok {
+		_ = socket.SetLinger(0) // fails only if it is closed
+	}
+	conn.Close()
+}
 
 func (c *http1Conn) Close() error {
 	if c.state.Swap(answering) == inHeader {

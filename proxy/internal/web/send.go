@@ -89,7 +89,7 @@ func (x *exchange) try(out *http.Request) (res *http.Response, err error) {
 	// A PROXY header names one client, and HTTP/2 has no upgrades.
 	to := destination{x.search.choice, x.route.Client}
 	if x.site.h2c != nil && to.choice.Backend.ProxyOut == mesh.ProxyOff && out.Header["Upgrade"] == nil {
-		return x.site.sendH2C(x.ctx, to, out)
+		return x.sendH2C(to, out)
 	}
 	return x.sendHTTP1(to, out)
 }

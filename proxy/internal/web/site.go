@@ -3,9 +3,7 @@ package web
 import (
 	"cmp"
 	"context"
-	"encoding/hex"
 	"errors"
-	"fmt"
 	"net"
 	"net/http"
 	"net/netip"
@@ -74,16 +72,6 @@ func (s *Site) epochOf(b *mesh.Backend) epoch {
 		return epoch{}
 	}
 	return epoch{s.server.cfg.Dialer.LinkID(b.Through), time.Now().Unix() / 60}
-}
-
-// sendH2C sends a request by HTTP/2.
-func (s *Site) sendH2C(ctx context.Context, to destination, out *http.Request) (*http.Response, error) {
-	// The transport keeps connections by this host. Backends behind different POPs can have the same address.
-	url, b := *out.URL, to.choice.Backend
-	url.Scheme, url.Host = "http", hex.EncodeToString(fmt.Append(nil, b.ID, "\x00", b.Through, "\x00", b.Addr, s.epochOf(b)))
-	out = out.WithContext(context.WithValue(ctx, destinationKey{}, to))
-	out.URL = &url
-	return s.h2c.RoundTrip(out)
 }
 
 // dialError means that a request has not reached the backend.

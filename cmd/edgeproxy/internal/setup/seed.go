@@ -121,7 +121,7 @@ func checkUDP(ctx context.Context, addr, bind, advertise netip.AddrPort, key ide
 	defer cancel()
 	err := ping(ctx, addr, probeConfig(bind, advertise, key))
 	if err != nil {
-		return fmt.Errorf("%s answers by TCP, but not by UDP: open UDP port %d in the firewalls of both machines, and see that %s is this machine's address; if it can have no open port, give --behind-nat (%w)",
+		return fmt.Errorf("%s answers by TCP, but not by UDP: open UDP port %d in the firewalls of both machines, and see that %s is this machine's address; if this machine is behind NAT and you cannot open a port, give --behind-nat (%w)",
 			addr, addr.Port(), advertise.Addr(), err)
 	}
 	return nil
