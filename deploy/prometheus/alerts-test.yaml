@@ -13,8 +13,8 @@ tests:
       - { series: 'edgeproxy_members{instance="a",status="failed"}', values: '0x120' }
       - { series: 'edgeproxy_rows_left_out{instance="a",table="backends"}', values: '0x120' }
       - { series: 'edgeproxy_certificate_not_after_timestamp_seconds{instance="a",file="x"}', values: '8640000x120' }
-      - { series: 'edgeproxy_certificate_not_after_timestamp_seconds{instance="a",file="for one day"}', values: '86400x120' }
-      - { series: 'edgeproxy_certificate_not_before_timestamp_seconds{instance="a",file="for one day"}', values: '0x120' }
+      - { series: 'edgeproxy_certificate_not_after_timestamp_seconds{instance="a",file="acme for.one.day"}', values: '86400x120' }
+      - { series: 'edgeproxy_certificate_not_before_timestamp_seconds{instance="a",file="acme for.one.day"}', values: '0x120' }
       - { series: 'edgeproxy_disk_problem{instance="a"}', values: '0x120' }
       - { series: 'edgeproxy_clock_offset_seconds{instance="a"}', values: '-0.01x120' }
       - { series: 'edgeproxy_peer_lag_seconds{instance="a",peer="b"}', values: '0x120' }

@@ -16,8 +16,8 @@ import (
 	"github.com/edgeproxy/edgeproxy/proxy/certs"
 )
 
-// orderedPrefix begins the name by which the store and the status know an ordered certificate.
-const orderedPrefix = "acme "
+// OrderedPrefix begins the name by which the store and the status know an ordered certificate.
+const OrderedPrefix = "acme "
 
 // List returns the certificates in use, and the problems of files and orders, for the status and the metrics.
 func (c *Certificates) List() (all []api.Certificate) {
@@ -30,7 +30,7 @@ func (c *Certificates) List() (all []api.Certificate) {
 	ordered := c.manager.List("")
 	for _, x := range ordered {
 		if x.Problem != "" {
-			all = append(all, api.Certificate{File: orderedPrefix + strings.Join(x.Names, ","), Problem: "not ordered: " + x.Problem, NextOrder: x.Next.UTC(), App: x.Apps[0]})
+			all = append(all, api.Certificate{File: OrderedPrefix + strings.Join(x.Names, ","), Problem: "not ordered: " + x.Problem, NextOrder: x.Next.UTC(), App: x.Apps[0]})
 		}
 	}
 	if pops := c.mesh.otherDirectories(); len(pops) > 0 && len(ordered) > 0 {
@@ -68,14 +68,14 @@ const timeFormat = "2006-01-02 15:04 MST"
 func (c *Certificates) Certificates(context.Context) ([]api.CertificateState, error) {
 	all := orderStates(c.manager.List(""))
 	for _, x := range c.Info() {
-		if !strings.HasPrefix(x.File, orderedPrefix) {
+		if !strings.HasPrefix(x.File, OrderedPrefix) {
 			all = append(all, api.CertificateState{File: x.File, Names: x.Names, Issuer: x.Issuer, NotAfter: x.NotAfter})
 		}
 	}
 	for _, p := range c.Problems() {
 		if i := slices.IndexFunc(all, func(x api.CertificateState) bool { return x.File == p.File && x.Problem == "" }); i >= 0 {
 			all[i].Problem = p.Message
-		} else if !strings.HasPrefix(p.File, orderedPrefix) {
+		} else if !strings.HasPrefix(p.File, OrderedPrefix) {
 			all = append(all, api.CertificateState{File: p.File, Names: []string{}, Problem: p.Message})
 		}
 	}

@@ -107,7 +107,7 @@ var (
 	descBindings = desc("bindings", "Clients bound to a backend, expired ones until the next sweep included.")
 	descService  = desc("service_connections", "Client connections open now through this POP's listeners for the service.", "app")
 	descCert     = desc("certificate_not_after_timestamp_seconds", "When the certificate ends.", "file")
-	descCertFrom = desc("certificate_not_before_timestamp_seconds", "When the certificate became valid.", "file")
+	descCertFrom = desc("certificate_not_before_timestamp_seconds", "When an ordered certificate became valid.", "file")
 	descCertBad  = desc("certificate_problems", "Certificate files with a problem, and orders that fail. The status has the reasons.")
 	descFault    = desc("listener_fault", "1 for each address at which a POP cannot serve a service as its row says, of all POPs that live.", "pop", "app", "listen")
 	descProblems = desc("rows_left_out", "Rows of the routing database that make no sense, or of which a field makes none.", "table")
@@ -177,7 +177,9 @@ func (c *collector) Collect(out chan<- prometheus.Metric) {
 		} else if !listed[c.File] { // a spare certificate can have the names of another one
 			listed[c.File] = true
 			gauge(descCert, float64(c.NotAfter.Unix()), c.File)
-			gauge(descCertFrom, float64(c.NotBefore.Unix()), c.File)
+			if strings.HasPrefix(c.File, certificates.OrderedPrefix) {
+				gauge(descCertFrom, float64(c.NotBefore.Unix()), c.File)
+			}
 		}
 	}
 	gauge(descCertBad, float64(bad))
