@@ -1,4 +1,4 @@
-# The parts of .ci/run. Each heavy suite is a function that takes at most ten
+# The parts of .ci/run. Each heavy suite is a function that takes at most twelve
 # minutes on two cores.
 
 step() { printf '\n=== %s (%ss)\n' "$*" "$SECONDS"; }
@@ -108,9 +108,9 @@ heavy_suites='
 5 properties           60  crdt
 5 web_apps            180  proxy
 5 fuzzing             420
-6 cluster_keys        120  gossip node/internal/replication
-6 life_cycle          360  acme node proxy tunnel
-7 guides              360  deploy cmd/edgeproxy
+6 life_cycle          720  acme node proxy tunnel
+7 cluster_keys         60  gossip node/internal/replication
+7 guides              480  deploy cmd/edgeproxy
 '
 
 # time_limit is the number of seconds in which a run should end.

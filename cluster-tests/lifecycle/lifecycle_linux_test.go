@@ -24,12 +24,14 @@ var groups = map[string][]event{
 		{"restart", restartEach},
 		{"crash", crashOne},
 		{"restart while cut off", restartCutOff},
-		{"options", changeEachOption},
-		{"service added and removed", addAndRemoveService},
 		{"POP added", addPOP},
 		{"POP forgotten", forgetPOP},
 		{"rollback", rollBackEach},
 		{"return from the rollback", returnFromRollback},
+	},
+	"changes": {
+		{"options", changeEachOption},
+		{"service added and removed", addAndRemoveService},
 	},
 	"expel": {
 		{"POP expelled", expelPOP},
