@@ -42,9 +42,11 @@ func (m *Monitor) assignChecks(now time.Time) {
 			continue
 		}
 		target := checker.Target{ID: b.ID, Addr: b.Addr, Check: check, Proxy: b.ProxyOut, Start: m.knownStateLocked(b.ID, now)}
-		if s := snap.Service(b.App); s.HTTP != "" && check.Kind == mesh.CheckHTTP {
-			target.Check.Host = cmp.Or(check.Host, s.Host())
-			target.H2C, target.HTTPS = s.HTTP == mesh.H2C, s.Mode.TLS()
+		if check.Kind == mesh.CheckHTTP {
+			if s := snap.Service(b.App); s.HTTP != "" {
+				target.Check.Host = cmp.Or(check.Host, s.Host())
+				target.H2C, target.HTTPS = s.HTTP == mesh.H2C, s.Mode.TLS()
+			}
 		}
 		targets = append(targets, target)
 	}

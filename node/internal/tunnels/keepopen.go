@@ -16,13 +16,7 @@ const (
 
 // peersToKeepOpen returns the POPs to which this one keeps links. If it serves backends and no POP
 // has dialled it, it is probably behind NAT, and only its own links bring it clients.
-func peersToKeepOpen(snap *mesh.Snapshot, list *poplist.List, wasDialled bool) (names []string) {
-	hasBackends := map[string]bool{}
-	for i := range snap.Backends {
-		if b := &snap.Backends[i]; b.At != "" && !b.Deleted {
-			hasBackends[b.At] = true
-		}
-	}
+func peersToKeepOpen(self string, hasBackends map[string]bool, list *poplist.List, wasDialled bool) (names []string) {
 	distance := func(p poplist.POP) float64 { return list.Self.Position.Distance(p.Position) }
 	nearest := slices.SortedStableFunc(slices.Values(list.Alive), func(a, b poplist.POP) int {
 		return cmp.Compare(distance(a), distance(b))
@@ -34,7 +28,7 @@ func peersToKeepOpen(snap *mesh.Snapshot, list *poplist.List, wasDialled bool) (
 			serving++
 			keep = serving <= nearestServing
 		}
-		if hasBackends[snap.Self.Node] && p.Can(poplist.TwoWayLinks) {
+		if hasBackends[self] && p.Can(poplist.TwoWayLinks) {
 			served++
 			keep = keep || served <= nearestServed || !wasDialled
 		}
@@ -43,4 +37,15 @@ func peersToKeepOpen(snap *mesh.Snapshot, list *poplist.List, wasDialled bool) (
 		}
 	}
 	return names
+}
+
+// popsWithBackends returns the POPs that alone reach a backend.
+func popsWithBackends(snap *mesh.Snapshot) map[string]bool {
+	hasBackends := map[string]bool{}
+	for i := range snap.Backends {
+		if b := &snap.Backends[i]; b.At != "" && !b.Deleted {
+			hasBackends[b.At] = true
+		}
+	}
+	return hasBackends
 }

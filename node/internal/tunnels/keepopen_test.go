@@ -34,7 +34,7 @@ func TestPeersToKeepOpen(t *testing.T) {
 		for at := range strings.FieldsSeq(test.backendsAt) {
 			snap.Backends = append(snap.Backends, mesh.Backend{At: at})
 		}
-		if got := strings.Join(peersToKeepOpen(snap, list, test.wasDialled), " "); got != test.want {
+		if got := strings.Join(peersToKeepOpen("self", popsWithBackends(snap), list, test.wasDialled), " "); got != test.want {
 			t.Errorf("%+v: got %q", test, got)
 		}
 	}

@@ -117,20 +117,16 @@ func (t *Tunnels) Run(ctx context.Context) {
 
 // keepOpen keeps links to the POPs of peersToKeepOpen until ctx ends.
 func (t *Tunnels) keepOpen(ctx context.Context) {
-	type inputs struct {
-		snap       *mesh.Snapshot
-		list       *poplist.List
-		wasDialled bool
-	}
-	var last inputs
-	var peers []string
+	var scanned *mesh.Snapshot // a large table takes milliseconds to scan
+	var hasBackends map[string]bool
 	every := ticks.NewTicker(keepOpenInterval)
 	defer every.Stop()
 	for {
-		if now := (inputs{t.router.Snapshot(), t.mesh.POPs(), t.wasDialled.Load()}); now != last {
-			last, peers = now, peersToKeepOpen(now.snap, now.list, now.wasDialled)
+		snap, list := t.router.Snapshot(), t.mesh.POPs()
+		if snap != scanned && len(list.Alive) > 0 {
+			scanned, hasBackends = snap, popsWithBackends(snap)
 		}
-		t.KeepOpen(peers)
+		t.KeepOpen(peersToKeepOpen(snap.Self.Node, hasBackends, list, t.wasDialled.Load()))
 		select {
 		case <-ctx.Done():
 			return
