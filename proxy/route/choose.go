@@ -2,6 +2,7 @@ package route
 
 import (
 	"math"
+	"math/bits"
 	"time"
 )
 
@@ -88,10 +89,10 @@ func (p *quotaPlan) choose(s *selection, lastOption bool) *Target {
 }
 
 // leastLoaded returns the target below its hard limit with the fewest connections for its
-// capacity, or nil if all are full. Among equal targets the choice is random.
+// capacity, or nil if all are full. Among equal targets chance decides, in proportion to weight.
 func (p *quotaPlan) leastLoaded(s *selection) *Target {
 	n := len(p.targets)
-	next, ties := 0, uint64(0)
+	next, tiedWeight := 0, uint64(0)
 	if n > sampleSize {
 		next = int(s.random % uint64(n))
 	}
@@ -116,17 +117,16 @@ func (p *quotaPlan) leastLoaded(s *selection) *Target {
 			continue
 		}
 		if best == nil || load < bestLoad || s.endsEarly && t.Slot.compareEarlyEnds(best.Slot) < 0 {
-			best, bestLoad, ties = t, load, 1
+			best, bestLoad, tiedWeight = t, load, uint64(t.weight)
 			continue
 		}
 		if s.endsEarly && t.Slot.compareEarlyEnds(best.Slot) > 0 {
 			continue
 		}
-		// Take an equal with probability 1/ties, which gives each of them the
-		// same chance (reservoir sampling).
-		ties++
+		// Take an equal with probability weight/tiedWeight (weighted reservoir sampling).
+		tiedWeight += uint64(t.weight)
 		s.random = mix(s.random)
-		if s.random%ties == 0 {
+		if draw, _ := bits.Mul64(s.random, tiedWeight); draw < uint64(t.weight) {
 			best = t
 		}
 	}

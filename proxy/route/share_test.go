@@ -86,7 +86,7 @@ func TestTiesAreSpreadEvenly(t *testing.T) {
 	for i := range 20 {
 		same = append(same, backend(fmt.Sprint("b", i), "sa"))
 		// 1 of 1 is as loaded as 49 of 49: an inverse multiplied would not say so.
-		thirds = append(thirds, backend(fmt.Sprint("b", i), "sa", soft(int64(1+i*12)), weight(int64(1+i%3))))
+		thirds = append(thirds, backend(fmt.Sprint("b", i), "sa", soft(int64(1+i*12)), weight(3)))
 		others = append(others, backend(fmt.Sprint("b", i), geo.Region(fmt.Sprint("r", i%5)))) // of no known place
 	}
 	for name, c := range map[string]struct {
@@ -105,6 +105,17 @@ func TestTiesAreSpreadEvenly(t *testing.T) {
 		seen := spread(r, from("BR"), n)
 		if x := chiSquare(seen, 20, n); x > 60 {
 			t.Errorf("%s: chi-square %.1f, %v", name, x, seen)
+		}
+	}
+}
+
+// TestTiesFollowWeight: on a quiet site every backend is idle, so only the weights decide.
+func TestTiesFollowWeight(t *testing.T) {
+	r := newRouter(snapshot("sa", backend("a", "sa", weight(0)), backend("b", "sa", weight(90)), backend("c", "sa", weight(9), soft(500))))
+	seen := spread(r, from("BR"), 20_000)
+	for id, want := range map[string]int{"a": 200, "b": 18_000, "c": 1800} {
+		if got := seen[id]; got < want*8/10 || got > want*12/10 {
+			t.Errorf("%s got %d clients, want about %d", id, got, want)
 		}
 	}
 }

@@ -20,6 +20,7 @@ type Target struct {
 	capacity  float64 // soft_limit·weight
 	hardLimit int64   // hard_limit, 0 if there is none
 	meshLimit int64   // hard_limit less the margin, for the connections of all POPs
+	weight    uint32  // at least 1
 	strict    bool    // a connection needs a right
 }
 
@@ -144,7 +145,7 @@ func (t *Table) fill(est *estimate, margin float64, include func(*mesh.Backend) 
 	for i := range snap.Backends {
 		b := &snap.Backends[i]
 		if b.Routable() && include(b) {
-			t.targets[i] = Target{Backend: b, Slot: l.slots[i], capacity: b.Capacity(), hardLimit: b.HardLimit, meshLimit: b.HardLimit - int64(margin*float64(b.HardLimit)), strict: est.slots.strict && b.HardLimit > 0}
+			t.targets[i] = Target{Backend: b, Slot: l.slots[i], capacity: b.Capacity(), weight: uint32(max(b.Weight, 1)), hardLimit: b.HardLimit, meshLimit: b.HardLimit - int64(margin*float64(b.HardLimit)), strict: est.slots.strict && b.HardLimit > 0}
 			counts[l.appRegionOf[i]]++
 		}
 	}
