@@ -35,6 +35,10 @@ type Delta struct {
 	// the local one although the heads are equal. It is not encoded.
 	Repair bool
 
+	// Atomic is true if the records must become visible together, because they are whole transactions
+	// of a peer. It is not encoded.
+	Atomic bool
+
 	// Declared contains the tables that the sender has. Rows of such a table are stored even if the
 	// table does not exist here, so that they can be sent to other POPs. It is not encoded.
 	Declared map[string]bool

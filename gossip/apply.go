@@ -47,6 +47,7 @@ func (m *Replicator) applyDeltas(ctx context.Context, s *stream, items []inboxIt
 	for n := range items {
 		i := &items[n]
 		d.Records = append(d.Records, i.delta.Records...)
+		d.Atomic = d.Atomic || i.delta.Atomic
 		d.Ranges = append(d.Ranges, m.usableRanges(s, i)...)
 		refused = append(refused, i.refused...)
 	}

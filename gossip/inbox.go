@@ -27,9 +27,12 @@ type inbox struct {
 	space     chan struct{} // size 1: wakes enqueue
 }
 
-// enqueue adds an item to the inbox. It waits while the inbox is full, and returns an error if
-// ctx ends first.
-func (s *stream) enqueue(ctx context.Context, i inboxItem) error {
+// enqueue adds items to the inbox, all at once. It waits while the inbox is full, and returns an error
+// if ctx ends first.
+func (s *stream) enqueue(ctx context.Context, items ...inboxItem) error {
+	if len(items) == 0 {
+		return nil
+	}
 	for {
 		s.mu.Lock()
 		if s.inbox.bytes < maxInboxBytes {
@@ -42,8 +45,10 @@ func (s *stream) enqueue(ctx context.Context, i inboxItem) error {
 			return ctx.Err()
 		}
 	}
-	s.inbox.items = append(s.inbox.items, i)
-	s.inbox.bytes += i.size
+	s.inbox.items = append(s.inbox.items, items...)
+	for _, i := range items {
+		s.inbox.bytes += i.size
+	}
 	scheduled := s.inbox.scheduled
 	s.inbox.scheduled = true
 	s.mu.Unlock()

@@ -75,8 +75,13 @@ func (s *stream) handleDelta(ctx context.Context, f deltaFrame, size int) error 
 		}
 		s.schedulePullIfBehindLocked(s.m.cfg.Grace)
 	}
+	large := f.pull != 0 && (f.snapshot || s.pulls.active.isLarge)
 	s.m.mu.Unlock()
-	return s.enqueue(ctx, inboxItem{deltaFrame: f, size: size})
+	item := inboxItem{deltaFrame: f, size: size}
+	if large { // it cannot be stored at once, and must not delay pushes
+		return s.enqueue(ctx, item)
+	}
+	return s.enqueue(ctx, s.held.add(item, time.Now())...)
 }
 
 // handlePulled queues the end of a pull for the applier. It returns an error if the pull is not in
@@ -88,7 +93,7 @@ func (s *stream) handlePulled(ctx context.Context, f pulledFrame, size int) erro
 	if !expected {
 		return malformedError(fmt.Errorf("the end of pull %d, which is not in progress", f.id))
 	}
-	return s.enqueue(ctx, inboxItem{pulled: &f, size: size})
+	return s.enqueue(ctx, s.held.add(inboxItem{pulled: &f, size: size}, time.Now())...)
 }
 
 // appendPullIfDue appends a pull request to b if one is due and the missing records have not

@@ -22,6 +22,7 @@ type pull struct {
 	id          uint64
 	localHeads  crdt.VersionVector // this POP's heads when it sent the request
 	lastPartAt  time.Time
+	isLarge     bool         // more than maxHeldRecords writes are missing
 	done        bool         // the peer has sent everything, but not all of it is stored
 	failed      bool         // a part could not be stored
 	otherRanges []crdt.Range // of other deltas during the pull; they may continue ranges of the pull
@@ -45,6 +46,11 @@ func (p *pullState) start(localHeads crdt.VersionVector, now time.Time) pullFram
 	p.lastID++
 	p.nextAt = time.Time{}
 	p.active = &pull{id: p.lastID, localHeads: localHeads.Clone(), lastPartAt: now}
+	var missing uint64
+	for _, r := range localHeads.Missing(p.wanted) {
+		missing += r.To - r.From
+	}
+	p.active.isLarge = missing > maxHeldRecords
 	return pullFrame{id: p.lastID, heads: p.active.localHeads}
 }
 

@@ -68,6 +68,8 @@ type stream struct {
 	sentTables []string        // used by runWriter: tables declared to the peer
 	peerTables map[string]bool // declared by the peer, nil if it did not; guarded by mu
 
+	held heldFrames // used by runReader
+
 	deltaContinues bool // used by runApplier: the last delta had no ranges, so the next one continues it
 }
 

@@ -14,10 +14,10 @@ import (
 // that an operator added, and those of newer versions, which are stored but not shown.
 const maxColumns = 64
 
-// Apply merges a delta from a peer and advances the heads over its ranges. Each transaction
-// takes about 10 ms, and the last one contains the heads. Apply first makes records of
-// local changes, so that a later local write does not lose to an earlier remote one.
-// Changes with timestamps too far ahead go to the quarantine.
+// Apply merges a delta from a peer and advances the heads over its ranges. An Atomic delta
+// takes one transaction. Otherwise each takes about 10 ms, and the last one contains the heads.
+// Apply first makes records of local changes, so that a later local write does not lose to an
+// earlier remote one. Changes with timestamps too far ahead go to the quarantine.
 func (s *Store) Apply(ctx context.Context, peer string, d crdt.Delta) (a crdt.Applied, err error) {
 	if err := s.makeAllRecords(ctx); err != nil {
 		return a, err
@@ -29,6 +29,9 @@ func (s *Store) Apply(ctx context.Context, peer string, d crdt.Delta) (a crdt.Ap
 				rest, filtered = p.crashGuard.filter(rest, &a), true
 			}
 			chunk := rest[:min(len(rest), p.batchSize)]
+			if d.Atomic && p.crashGuard.allowsLargeBatch() {
+				chunk = rest
+			}
 			chunk = chunk[:p.crashGuard.nextBatch(chunk)]
 			if err := s.checkOwnHeadLocked(ctx, crdt.Delta{Ranges: d.Ranges, Records: chunk}); err != nil {
 				return err

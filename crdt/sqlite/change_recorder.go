@@ -23,6 +23,7 @@ type changeRecorder struct {
 	// Changes of which entries can still be in crdt_inbox.
 	attributed   []*recordedChange // by first
 	unattributed []*recordedChange // by last
+	interrupted  []*recordedChange // by the end of an earlier process, and not resumed yet
 }
 
 // recordedChange is a change with the entries from first to last in crdt_inbox.
@@ -152,6 +153,10 @@ func (b *batch) writeChanges() error {
 	for _, c := range slices.Concat(r.attributed, r.unattributed) {
 		b.writeChange(c, isComplete(c))
 	}
+	for _, c := range r.interrupted { // the rest of its entries changed nothing
+		b.writeChange(c, isComplete(c))
+	}
+	r.interrupted = slices.DeleteFunc(r.interrupted, isComplete)
 	r.unattributed = slices.DeleteFunc(r.unattributed, isComplete)
 	if !slices.ContainsFunc(r.attributed, isComplete) {
 		return nil
@@ -169,6 +174,9 @@ func (b *batch) writeChanges() error {
 func (b *batch) writeChange(c *recordedChange, complete bool) {
 	if !c.hasRows && (c.parts == 0 || !complete) {
 		return
+	}
+	if c.id == "" {
+		b.recorder.resume(c)
 	}
 	if c.id == "" {
 		c.id = b.self.Node + ":" + strconv.FormatUint(b.nextChange(), 10)
@@ -253,6 +261,9 @@ func (p *replica) nextChange() uint64 {
 // loadLastChange makes sure that new changes get higher numbers than those in the file.
 func (p *replica) loadLastChange(ctx context.Context, c *conn) error {
 	p.recorder.attributed, p.recorder.unattributed = nil, nil
+	if err := p.loadInterrupted(ctx, c); err != nil {
+		return err
+	}
 	return c.eachRow(ctx, func(rows *sql.Rows) error {
 		var id string
 		if err := rows.Scan(&id); err != nil {

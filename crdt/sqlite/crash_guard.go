@@ -42,6 +42,10 @@ type crashGuard struct {
 	file    *os.File
 	crashes map[uint64]uint32 // weight by hash of the record
 	buf     []byte
+
+	// unchecked is the number of records to apply in small batches, because the previous process ended
+	// in a batch that is too large to apply one by one.
+	unchecked int
 }
 
 // openCrashGuard opens or creates the file beside the database, and reads what the previous process
@@ -60,6 +64,10 @@ func openCrashGuard(path string) (s *crashGuard, found int, err error) {
 	weight := uint32(killWeight)
 	if hasCrashed(path + ".crash") {
 		weight = crashWeight
+	}
+	if len(applying) > maxBatchSize {
+		s.unchecked = len(applying)
+		return s, len(applying), s.write(nil)
 	}
 	for _, hash := range applying {
 		s.crashes[hash] += weight
@@ -124,6 +132,9 @@ func (s *crashGuard) write(records []crdt.Record) error {
 	return err
 }
 
+// allowsLargeBatch reports whether a transaction may have more than maxBatchSize records.
+func (s *crashGuard) allowsLargeBatch() bool { return s == nil || s.unchecked <= 0 }
+
 // nextBatch returns how many of the records can be applied in one transaction.
 func (s *crashGuard) nextBatch(records []crdt.Record) int {
 	if s == nil || len(s.crashes) == 0 {
@@ -149,6 +160,7 @@ func (s *crashGuard) done(records []crdt.Record) {
 	if s == nil || len(records) == 0 {
 		return
 	}
+	s.unchecked = max(0, s.unchecked-len(records))
 	if len(s.crashes) > 0 {
 		for i := range records {
 			delete(s.crashes, recordHash(&records[i]))

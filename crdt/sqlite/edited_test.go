@@ -221,6 +221,7 @@ func TestReloadedTable(t *testing.T) {
 // left for additions among them.
 func TestManyDeletesTakeLinearTime(t *testing.T) {
 	p := newPop(t, newPath(t), "sa")
+	p.replica.maxAtomic = 100
 	put(t, p.Store, manyIDs("a", 3000)...) // several batches
 	p.takeLocalChanges()
 	execElsewhere(t, p.path, "DELETE FROM backends")
@@ -324,6 +325,7 @@ func TestAddressPassedOn(t *testing.T) {
 	execElsewhere(t, q.path, "INSERT INTO backends (id, wg_ip) VALUES ('old', '10.0.0.1')")
 	q.takeLocalChanges()
 	p.pull(q, 1000)
+	q.replica.maxAtomic = 1
 	execElsewhere(t, q.path, "BEGIN; DELETE FROM backends; INSERT INTO backends (id, wg_ip) VALUES ('new', '10.0.0.1'); COMMIT")
 	for _, want := range []string{"old", "new"} {
 		must(p.Apply(t.Context(), "us", must(q.Fold(t.Context()))))

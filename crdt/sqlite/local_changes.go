@@ -7,6 +7,13 @@ import (
 	"github.com/edgeproxy/edgeproxy/crdt"
 )
 
+const (
+	// maxAtomicChanges is the number of captured changes that become records in one transaction, so that
+	// peers never see a part of them. It allows for 10,000 backends with rows in four tables.
+	maxAtomicChanges = 40_000
+	maxFoldBytes     = 16 << 20 // of the records that Fold returns at once
+)
+
 // Fold takes the local changes that the triggers captured, makes records of them, with
 // stamps of this POP, and returns them to be sent. They are on disk when Fold returns. Each
 // call handles a limited number of rows; the delta is empty when there are no more. Records
@@ -49,7 +56,7 @@ func (s *Store) foldBatch(ctx context.Context) (d crdt.Delta, more bool, err err
 			return nil
 		}
 		own := crdt.Range{Origin: p.self, From: p.returnedSeq, To: p.seq()}
-		part := &deltaBuilder{limit: 1 << 20, sent: map[sentKey]bool{}}
+		part := &deltaBuilder{limit: maxFoldBytes, sent: map[sentKey]bool{}}
 		if err := part.add(ctx, s.writer, p, own); err != nil {
 			return s.explain("read", err)
 		}
@@ -60,8 +67,8 @@ func (s *Store) foldBatch(ctx context.Context) (d crdt.Delta, more bool, err err
 	return d, more, err
 }
 
-// makeRecordsLocked makes records of some captured changes, and returns the number of
-// changes.
+// makeRecordsLocked makes records of all captured changes, or of one batch if there are more than
+// maxAtomicChanges. It returns the number of changes.
 func (s *Store) makeRecordsLocked(ctx context.Context) (taken int, err error) {
 	p := s.replica
 	if err := s.restampLocked(); err != nil {
@@ -75,6 +82,9 @@ func (s *Store) makeRecordsLocked(ctx context.Context) (taken int, err error) {
 	}
 	begin := time.Now()
 	err = s.commitLocked(ctx, true, func(b *batch) (err error) {
+		if taken, err = b.countPending(); err == nil && taken <= p.maxAtomic {
+			return b.makePendingRecords()
+		}
 		taken, err = b.makeRecords(p.batchSize)
 		return err
 	})
@@ -151,6 +161,12 @@ func (b *batch) makePendingRecords() error {
 		}
 	}
 	return nil
+}
+
+// countPending returns an upper bound of the number of captured changes, without reading them.
+func (b *batch) countPending() (n int, err error) {
+	_, err = b.c.queryRow(b.ctx, []any{&n}, "SELECT coalesce((SELECT max(n) FROM crdt_inbox) - (SELECT min(n) FROM crdt_inbox) + 1, 0)")
+	return n, err
 }
 
 func hasPending(ctx context.Context, c *conn) (yes bool, err error) {

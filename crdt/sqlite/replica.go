@@ -50,6 +50,7 @@ type replica struct {
 	statesVersion                 int64              // the version for which states were computed
 	statesHorizon                 crdt.VersionVector // the horizon for which they were computed
 	batchSize                     int                // records per transaction in Apply
+	maxAtomic                     int                // maxAtomicChanges; less in tests
 	crashGuard                    *crashGuard        // nil if its file cannot be used
 	maxRows                       int                // maximum number of records of one other POP
 	rowQuotas                     map[string]*rowQuota
@@ -283,11 +284,13 @@ func (b *batch) nameID(name string) (int64, error) {
 	return id, b.c.exec(b.ctx, "INSERT INTO crdt_names (id, name) VALUES (?, ?)", id, name)
 }
 
+const maxBatchSize = 2000
+
 // adjustBatchSize sets the number of records for the next transaction so that it locks the
 // file for about 10 ms. A plain sqlite3 does not wait for locks at all.
 func (p *replica) adjustBatchSize(n int, duration time.Duration) {
 	const aim = 8 * time.Millisecond
 	if duration > 0 && (n >= p.batchSize || duration > aim) {
-		p.batchSize = min(max(int(float64(n)*float64(aim)/float64(duration)), 32), p.batchSize*2, 2000)
+		p.batchSize = min(max(int(float64(n)*float64(aim)/float64(duration)), 32), p.batchSize*2, maxBatchSize)
 	}
 }

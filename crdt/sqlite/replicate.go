@@ -64,7 +64,7 @@ func (s *Store) Replicate(ctx context.Context, r Replication) (Begun, error) {
 	}
 	removeMovedCopies(s.path)
 	s.writeMu.Lock()
-	s.replica = &replica{Replication: r, batchSize: 256, maxRows: maxRowsPerPOP, recorder: changeRecorder{last: r.Life.Changes}}
+	s.replica = &replica{Replication: r, batchSize: 256, maxAtomic: maxAtomicChanges, maxRows: maxRowsPerPOP, recorder: changeRecorder{last: r.Life.Changes}}
 	crashed := 0
 	var err error
 	if s.replica.crashGuard, crashed, err = openCrashGuard(s.path); err != nil {

@@ -1,0 +1,42 @@
+package gossip
+
+import "time"
+
+// Limits for the frames that a stream holds back. Beyond them, records are stored as they arrive.
+const (
+	maxHeldRecords = 50_000
+	maxHeldBytes   = 16 << 20
+	maxHeldTime    = 10 * time.Second // so that a pull makes progress on a slow link that breaks often
+)
+
+// heldFrames holds back the frames of a push or a pull until the last one has arrived, so that a
+// transaction of the peer is stored in one transaction. Only runReader uses it. If the stream ends
+// first, the frames are dropped and pulled again.
+type heldFrames struct {
+	items          []inboxItem
+	records, bytes int
+	since          time.Time
+	inPush, inPull bool // its last frame has not arrived
+}
+
+// add adds a frame, and returns the frames that can be stored now.
+func (h *heldFrames) add(i inboxItem, now time.Time) []inboxItem {
+	if len(h.items) == 0 {
+		h.since = now
+	}
+	h.items, h.records, h.bytes = append(h.items, i), h.records+len(i.delta.Records), h.bytes+i.size
+	switch {
+	case i.pull != 0 || i.pulled != nil:
+		h.inPull = i.pulled == nil
+	case !i.repair:
+		h.inPush = len(i.delta.Ranges) == 0 // see crdt.Delta.Split
+	}
+	complete := !h.inPush && !h.inPull
+	if !complete && h.records <= maxHeldRecords && h.bytes <= maxHeldBytes && now.Sub(h.since) <= maxHeldTime {
+		return nil
+	}
+	items := h.items
+	items[0].delta.Atomic = complete && !items[0].repair
+	h.items, h.records, h.bytes = nil, 0, 0
+	return items
+}
