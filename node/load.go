@@ -25,5 +25,7 @@ func (n *Node) Load(ctx context.Context) (api.Load, error) {
 	} else {
 		reported = replication.NewLoad(n.installation.Node, n.installation.Incarnation, n.router, n.health).Reported(now, 0)
 	}
-	return admin.Load(n.installation.Node, list.Backends, n.router.SlotRates(now), reported, members, now), nil
+	load := admin.Load(n.installation.Node, list.Backends, n.router.SlotRates(now), reported, members, now)
+	n.outcomes.AddNewClients(load.POPs, now)
+	return load, nil
 }

@@ -40,6 +40,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/node/internal/lock"
 	"github.com/edgeproxy/edgeproxy/node/internal/loopguard"
 	"github.com/edgeproxy/edgeproxy/node/internal/losses"
+	"github.com/edgeproxy/edgeproxy/node/internal/outcomes"
 	"github.com/edgeproxy/edgeproxy/node/internal/permits"
 	"github.com/edgeproxy/edgeproxy/node/internal/pops"
 	"github.com/edgeproxy/edgeproxy/node/internal/readiness"
@@ -127,6 +128,7 @@ type Node struct {
 	pops             *pops.POPs
 	clientRules      *clientrules.Rules
 	connections      *connections.Connections
+	outcomes         *outcomes.Monitor
 	dnsServer        *dnsserver.Server    // nil if DNS is off
 	announcer        *announcer.Announcer // nil without an anycast address
 	addrs            Addrs

@@ -18,6 +18,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/node/internal/lock"
 	"github.com/edgeproxy/edgeproxy/node/internal/loopguard"
 	"github.com/edgeproxy/edgeproxy/node/internal/losses"
+	"github.com/edgeproxy/edgeproxy/node/internal/outcomes"
 	"github.com/edgeproxy/edgeproxy/node/internal/permits"
 	"github.com/edgeproxy/edgeproxy/node/internal/pops"
 	"github.com/edgeproxy/edgeproxy/node/internal/services"
@@ -162,6 +163,7 @@ func (n *Node) buildProxy(context.Context) (err error) {
 		proxyCfg.Rights = n.rightsClient
 	}
 	n.server = proxy.New(proxyCfg, n.router, n.geo, n.log.With().Str("component", "proxy").Logger())
+	n.outcomes = outcomes.New(n.installation.Node, n.server, n.router, n.log)
 	n.connections = connections.New(n.installation.Node, n.server, n.router, &n.drainingProcesses, &n.db, n.log)
 	n.configure()
 	n.clientRules = clientrules.New(clientrules.Config{App: cfg.App, Now: n.meshTime, Write: n.db.Write}, n.router, n.server)

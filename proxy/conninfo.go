@@ -243,7 +243,8 @@ func (c *connInfo) logBadHeader(err error) end {
 // in and out are all bytes that it relayed. backendFirst is true if the backend ended it before the
 // client did. finish is called exactly once.
 func (c *connInfo) finish(why end, backendFirst bool, in, out int64, now time.Time) {
-	s := c.server
+	s, byBackend := c.server, backendFirst || why == endBackendReset
+	c.countEnd(why, byBackend, in, out, now)
 	if c.slot != nil {
 		if c.checkingRefusal {
 			c.recordRefusal(false, now)
@@ -252,7 +253,7 @@ func (c *connInfo) finish(why end, backendFirst bool, in, out int64, now time.Ti
 			c.slot.Answered(out > 0)
 		}
 		goodbye := out > 0 && out <= maxRefusal && !c.onlyRefused(in, out)
-		c.reportEnd((backendFirst || why == endBackendReset) && !goodbye || c.refused, now)
+		c.reportEnd(byBackend && !goodbye || c.refused, now)
 		c.slot.Release(now.Sub(c.pickedAt))
 	}
 	c.stopWaiting()

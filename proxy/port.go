@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/internal/outcome"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/web"
 	"github.com/edgeproxy/edgeproxy/proxy/sni"
@@ -91,7 +92,8 @@ type service struct {
 	handler     Handler     // only at the port for plain HTTP
 	noListener  bool        // stands for every app without a listener of its own
 	connections *atomic.Int64
-	httpClients atomic.Bool // it does not speak HTTP, but a client has offered that in its handshake
+	outcomes    *outcome.Counter // nil if the port was not made by Server.Set
+	httpClients atomic.Bool      // it does not speak HTTP, but a client has offered that in its handshake
 }
 
 // entries returns the names of the service for a table.
@@ -122,7 +124,7 @@ func (all *services) get(v mesh.Service, s *Server) *service {
 	all.mu.Lock()
 	defer all.mu.Unlock()
 	if reflect.DeepEqual(v, mesh.Service{App: v.App, Mode: v.Mode}) {
-		return &service{Service: v} // no settings: nothing to count
+		return &service{Service: v, outcomes: s.web.Outcomes.Of(v.App)} // no settings: no limit of connections
 	}
 	key := serviceKey{v.App, v.Mode.TLS()}
 	if old := all.byKey[key]; old != nil && reflect.DeepEqual(old.Service, v) {
@@ -134,7 +136,7 @@ func (all *services) get(v mesh.Service, s *Server) *service {
 	if all.connections[v.App] == nil {
 		all.connections[v.App] = new(atomic.Int64)
 	}
-	svc := &service{Service: v, connections: all.connections[v.App]}
+	svc := &service{Service: v, connections: all.connections[v.App], outcomes: s.web.Outcomes.Of(v.App)}
 	if v.Mode == mesh.TLSTerminate {
 		svc.tls = s.tlsConfig(svc)
 	}
@@ -153,6 +155,7 @@ func (s *Server) Keep(apps map[string]bool) {
 	maps.DeleteFunc(s.services.byKey, func(key serviceKey, _ *service) bool { return !apps[key.app] })
 	maps.DeleteFunc(s.services.connections, func(app string, connections *atomic.Int64) bool { return !apps[app] && connections.Load() == 0 })
 	s.web.Keep(apps)
+	s.web.Outcomes.Keep(apps)
 }
 
 // Denies reports whether deny_clients and allow_clients refuse a client.

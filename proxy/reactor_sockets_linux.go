@@ -22,8 +22,8 @@ type sockets struct {
 	scratch [bufferSize]byte
 }
 
-// outcome translates the result n and the error of a system call.
-func outcome(n uintptr, errno syscall.Errno) (int, reactor.Outcome) {
+// outcomeOf translates the result n and the error of a system call.
+func outcomeOf(n uintptr, errno syscall.Errno) (int, reactor.Outcome) {
 	switch errno {
 	case 0:
 		return int(n), reactor.Moved
@@ -44,7 +44,7 @@ func (s *sockets) Read(fd int32, b []byte) (int, reactor.Outcome) {
 		if n == 0 && errno == 0 {
 			return 0, reactor.End
 		}
-		return outcome(n, errno)
+		return outcomeOf(n, errno)
 	}
 }
 
@@ -58,7 +58,7 @@ func (s *sockets) Write(fd int32, b []byte) (int, reactor.Outcome) {
 		if errno == 0 && int(n) < len(b) || errno == unix.EAGAIN {
 			s.watchWritable(fd)
 		}
-		return outcome(n, errno)
+		return outcomeOf(n, errno)
 	}
 }
 
@@ -68,7 +68,7 @@ func (s *sockets) Fill(p reactor.Pipe, fd int32) (int, reactor.Outcome) {
 	if n == 0 && errno == 0 {
 		return 0, reactor.End
 	}
-	return outcome(n, errno)
+	return outcomeOf(n, errno)
 }
 
 func (s *sockets) Drain(p reactor.Pipe, n int, fd int32) (int, reactor.Outcome) {
@@ -77,7 +77,7 @@ func (s *sockets) Drain(p reactor.Pipe, n int, fd int32) (int, reactor.Outcome) 
 	if errno == unix.EAGAIN {
 		s.watchWritable(fd)
 	}
-	return outcome(m, errno)
+	return outcomeOf(m, errno)
 }
 
 func splice(from, to int32, n int) (uintptr, syscall.Errno) {

@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/internal/outcome"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 )
 
@@ -26,6 +27,7 @@ func (c *connInfo) onBackendData(in, out int64) {
 	if !c.answered {
 		c.answered = true
 		c.slot.Answered(true)
+		c.countOutcome(outcome.Served)
 	}
 }
 

@@ -41,6 +41,10 @@ type outcomes struct {
 	leftFrom     atomic.Int64 // value of known at the last outcome other than an early end by a client
 	trustedUntil atomic.Int64 // unix ns, see Slot.Trust
 	watched      atomic.Bool  // the relay is checking which side ends a connection
+
+	unanswered      atomic.Uint64 // connections that the backend ended without a byte
+	unansweredInRow atomic.Int32  // of these, since its last answer or the last SetHollow
+	hollow          atomic.Bool   // see SetHollow
 }
 
 func (o *outcomes) add(to *atomic.Int32) {
@@ -53,7 +57,10 @@ func (o *outcomes) add(to *atomic.Int32) {
 }
 
 // hangsUp reports whether the backend is known to hang up early.
-func (s *Slot) hangsUp() bool { return s.readUsage().outcomes.trialEvery.Load() != 0 }
+func (s *Slot) hangsUp() bool {
+	o := &s.readUsage().outcomes
+	return o.trialEvery.Load() != 0 || o.hollow.Load()
+}
 
 // compareEarlyEnds compares the early ends in a row of s and t, up to earlyInRow. Of two idle
 // backends, a pick prefers the one with fewer.

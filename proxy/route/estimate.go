@@ -85,6 +85,7 @@ type estimate struct {
 	alone     atomic.Bool  // no other POP is known, so that the counts are exact
 	hangingUp atomic.Int64 // number of backends that hang up early
 	endsEarly atomic.Bool  // a backend has ended a connection early
+	notes     sync.Map     // of this POP: []AppRegion by topic, see SetNotes
 
 	mu            sync.Mutex // guards all below, usage.recent and the making of plans
 	slots         *Slots

@@ -92,6 +92,9 @@ func (r *Router) countAndCheckLoop(t *Target, client netip.Addr) bool {
 func (s *Slot) Answered(sent bool) {
 	l := &s.ensureUsage().loop
 	l.silent.Add(-1)
+	if inRow := &s.readUsage().outcomes.unansweredInRow; sent && inRow.Load() != 0 {
+		inRow.Store(0)
+	}
 	if sent && !l.hasAnswered.Load() {
 		l.hasAnswered.Store(true)
 	}

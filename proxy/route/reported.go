@@ -15,6 +15,8 @@ type Reported struct {
 	At          time.Time // of its last report
 	Counts      map[string]int64
 	Rate        float64 // picks per second
+
+	rates map[AppRegion]float64 // with its notes; never changed
 }
 
 // Connections returns the POP's connections with all backends.
@@ -37,7 +39,7 @@ func (r *Router) Reported(now time.Time) []Reported {
 		if p.expired {
 			continue
 		}
-		rep := Reported{POP: name, Incarnation: p.incarnation, Seq: p.seq, At: p.at, Counts: maps.Clone(p.counts)}
+		rep := Reported{POP: name, Incarnation: p.incarnation, Seq: p.seq, At: p.at, Counts: maps.Clone(p.counts), rates: p.rates}
 		for _, rate := range p.rates {
 			rep.Rate += rate
 		}

@@ -22,13 +22,15 @@ const (
 
 // request asks a POP for its connections, or to end them.
 type request struct {
-	Query api.ConnectionQuery `json:"query"`
-	End   bool                `json:"end,omitempty"`
+	Query   api.ConnectionQuery `json:"query"`
+	End     bool                `json:"end,omitempty"`
+	Traffic bool                `json:"traffic,omitempty"` // instead of connections
 }
 
 type answer struct {
 	Connections api.Connections `json:"connections"`
 	Ended       int             `json:"ended,omitempty"`
+	Traffic     *api.Traffic    `json:"traffic,omitempty"`
 	peer        string
 }
 
@@ -113,7 +115,9 @@ func (c *Connections) reply(peer, id string, r request) {
 	defer cancel()
 	var a answer
 	var err error
-	if r.End {
+	if r.Traffic {
+		a.Traffic = new(c.ownTraffic())
+	} else if r.End {
 		var ended api.Ended
 		ended, err = c.endOwn(ctx, r.Query)
 		a.Ended, a.Connections.Draining = ended.Ended, ended.Draining

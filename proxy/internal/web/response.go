@@ -32,6 +32,7 @@ func (w *response) begin(status int) {
 	w.Header()[requestIDHeader] = []string{w.x.id}
 	if site := w.x.site; site != nil {
 		site.counters.observe(status, time.Since(w.x.started))
+		site.outcomes.Add(w.x.outcome(status), w.x.route.Client.Addr())
 	}
 }
 

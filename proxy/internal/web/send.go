@@ -47,8 +47,11 @@ func (x *exchange) send(out *http.Request) (*http.Response, error) {
 			return res, nil
 		}
 		s.tried = append(s.tried, s.choice.Slot)
-		x.releaseBackend()
 		_, unsent := errors.AsType[dialError](err)
+		if !unsent && x.ctx.Err() == nil {
+			s.choice.Slot.CountUnanswered()
+		}
+		x.releaseBackend()
 		switch {
 		case x.ctx.Err() != nil:
 			return nil, err

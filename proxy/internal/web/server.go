@@ -30,6 +30,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/geo"
+	"github.com/edgeproxy/edgeproxy/internal/outcome"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/guard"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
@@ -108,6 +109,8 @@ func (s *Settings) Forwards(addr netip.Addr) bool {
 
 // Server holds what all sites and listeners of a POP share. It is safe for concurrent use.
 type Server struct {
+	Outcomes outcome.Apps // of requests; package proxy adds those of connections
+
 	cfg        Config
 	settings   atomic.Pointer[Settings]
 	log        zerolog.Logger

@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/internal/outcome"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 )
@@ -24,6 +25,7 @@ type Site struct {
 	service  mesh.Service
 	server   *Server
 	counters *counters
+	outcomes *outcome.Counter
 	http1    pool
 	h2c      *http.Transport // nil unless the backends speak that
 	released chan struct{}   // wakes one waiting request when another leaves its backend
@@ -31,7 +33,7 @@ type Site struct {
 
 // NewSite returns the site of a service.
 func (s *Server) NewSite(service mesh.Service) *Site {
-	site := &Site{service: service, server: s, counters: s.countersOf(service.App), released: make(chan struct{})}
+	site := &Site{service: service, server: s, counters: s.countersOf(service.App), outcomes: s.Outcomes.Of(service.App), released: make(chan struct{})}
 	site.http1.keepAlive, site.http1.idle = cmp.Or(service.KeepAlive, defaultKeepAlive), map[poolKey][]*keptConn{}
 	if service.HTTP == mesh.H2C {
 		site.h2c = &http.Transport{

@@ -1,0 +1,173 @@
+// Package outcomes judges whether the clients of each app are served, at this POP and at the others.
+//
+//	m := outcomes.New("us-1", server, router, log)
+//	go m.Run(ctx)
+//	go m.CheckHollow(ctx)
+//	failing := m.Failing(now) // of all POPs
+//
+// Each POP judges its own counts once a second. It puts the apps that fail, and the number of its new
+// clients, into its load reports as notes. A POP without clients adds nothing.
+package outcomes
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/outcome"
+	"github.com/edgeproxy/edgeproxy/internal/ticks"
+	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/proxy"
+	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/rs/zerolog"
+)
+
+const (
+	shortWindow = 10 * time.Second
+	longWindow  = time.Minute // for an app with fewer than minClients in the short one
+	minClients  = 3           // that must fail for a warning
+)
+
+// Monitor judges the outcomes of a POP. Its methods are safe for concurrent use.
+type Monitor struct {
+	self   string
+	server *proxy.Server
+	router *route.Router
+	log    zerolog.Logger
+	latest atomic.Pointer[report]
+}
+
+// New returns the monitor of the POP self.
+func New(self string, server *proxy.Server, router *route.Router, log zerolog.Logger) *Monitor {
+	m := &Monitor{self: self, server: server, router: router, log: log}
+	m.latest.Store(&report{})
+	return m
+}
+
+// Run judges once a second until ctx ends.
+func (m *Monitor) Run(ctx context.Context) {
+	ticker := ticks.NewTicker(time.Second)
+	defer ticker.Stop()
+	var h history
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case now := <-ticker.C:
+			h.add(m.server.Outcomes(), now)
+			snap := m.router.Snapshot()
+			m.publish(judge(byApp(h.sum(shortWindow, now), snap), byApp(h.sum(longWindow, now), snap)))
+		}
+	}
+}
+
+// publish makes r this POP's report, and logs the changes.
+func (m *Monitor) publish(r report) {
+	before := m.latest.Swap(&r)
+	r.setNotes(m.router)
+	for app, f := range r.failing {
+		if _, known := before.failing[app]; !known {
+			m.log.Warn().Str("app", app).Str("reason", f.Reason).Uint64("failed", f.Failed).Uint64("served", f.Served).Msg("most clients of an app fail")
+		}
+	}
+	for app := range before.failing {
+		if _, still := r.failing[app]; !still {
+			m.log.Info().Str("app", app).Msg("clients of an app no longer fail")
+		}
+	}
+}
+
+// Totals returns the counts of each app since this process started.
+func Totals(server *proxy.Server, snap *mesh.Snapshot) map[string]outcome.Counts {
+	return byApp(server.Outcomes(), snap)
+}
+
+// byApp moves the counts of the default listener to its app, if it has only one. It drops them if it has none,
+// because its clients are scanners then.
+func byApp(counts map[string]outcome.Counts, snap *mesh.Snapshot) map[string]outcome.Counts {
+	mixed, found := counts[""]
+	if !found {
+		return counts
+	}
+	apps := defaultApps(snap)
+	if len(apps) < 2 {
+		delete(counts, "")
+	}
+	if len(apps) == 1 {
+		counts[apps[0]] = counts[apps[0]].Plus(mixed)
+	}
+	return counts
+}
+
+// defaultApps returns up to two apps that have backends and no listener of their own.
+func defaultApps(snap *mesh.Snapshot) (apps []string) {
+	for i := 0; i < len(snap.Backends) && len(apps) < 2; i++ {
+		b := &snap.Backends[i]
+		if !b.Deleted && !slices.Contains(apps, b.App) && snap.Closed[b.App] == "" && len(snap.Service(b.App).Listen) == 0 {
+			apps = append(apps, b.App)
+		}
+	}
+	return apps
+}
+
+// judge returns the report for the counts of the two windows.
+func judge(short, long map[string]outcome.Counts) report {
+	r := report{failing: map[string]Failure{}}
+	for _, app := range slices.Sorted(maps.Keys(long)) {
+		r.lastMinute += newClients(long[app])
+		r.lastSeconds += newClients(short[app])
+		f := judgeWindow(short[app], shortWindow)
+		if f.Served+f.Failed < minClients {
+			f = judgeWindow(long[app], longWindow)
+		}
+		if f.Failed >= minClients && f.Failed > f.Served && len(r.failing) < maxFailing {
+			r.failing[app] = f
+		}
+	}
+	return r
+}
+
+func judgeWindow(c outcome.Counts, window time.Duration) Failure {
+	served, failed, reason := c.Judge()
+	return Failure{Served: served, Failed: failed, Reason: reason.String(), Seconds: int(window.Seconds())}
+}
+
+func newClients(c outcome.Counts) uint64 { return c.Sum(outcome.Served) - c[outcome.Stranger] }
+
+// history has the growth of the counts during the last longWindow.
+type history struct {
+	totals map[string]outcome.Counts
+	steps  []step // the oldest first; only for apps that had clients
+}
+
+type step struct {
+	at     time.Time
+	app    string
+	counts outcome.Counts
+}
+
+// add records the growth since its last call. It forgets the apps that are not in totals.
+func (h *history) add(totals map[string]outcome.Counts, now time.Time) {
+	h.steps = slices.DeleteFunc(h.steps, func(s step) bool {
+		_, served := totals[s.app]
+		return !served || now.Sub(s.at) >= longWindow
+	})
+	for app, counts := range totals {
+		if counts != h.totals[app] {
+			h.steps = append(h.steps, step{now, app, counts.Since(h.totals[app])})
+		}
+	}
+	h.totals = totals
+}
+
+func (h *history) sum(window time.Duration, now time.Time) map[string]outcome.Counts {
+	sums := map[string]outcome.Counts{}
+	for _, s := range h.steps {
+		if now.Sub(s.at) < window-time.Second/2 { // ticks are not exact
+			sums[s.app] = sums[s.app].Plus(s.counts)
+		}
+	}
+	return sums
+}

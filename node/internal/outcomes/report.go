@@ -1,0 +1,94 @@
+package outcomes
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/proxy/route"
+)
+
+// Failure says that most clients of an app have failed at a POP.
+type Failure struct {
+	POP, App       string
+	Reason         string // the name of the most frequent outcome
+	Served, Failed uint64
+	Seconds        int // in which they were counted
+}
+
+// report is what a POP tells the others.
+type report struct {
+	lastSeconds, lastMinute uint64             // new clients in the two windows
+	failing                 map[string]Failure // by app; without POP and App
+}
+
+// The topics and formats of notes. Later versions may append to the texts.
+const (
+	clientsTopic, clientsFormat = "new", "%d %d"
+	failingTopic, failingFormat = "fail", "%d %d %d %s"
+
+	maxFailing = 32 // apps in a report
+)
+
+func (r report) setNotes(router *route.Router) {
+	var clients, failing []route.Note
+	if r.lastMinute > 0 {
+		clients = append(clients, route.Note{Text: fmt.Sprintf(clientsFormat, r.lastSeconds, r.lastMinute)})
+	}
+	for app, f := range r.failing {
+		failing = append(failing, route.Note{App: app, Text: fmt.Sprintf(failingFormat, f.Served, f.Failed, f.Seconds, f.Reason)})
+	}
+	router.SetNotes(clientsTopic, clients)
+	router.SetNotes(failingTopic, failing)
+}
+
+// parseReport returns the report in the notes of a peer. It ignores invalid notes.
+func parseReport(peer route.Reported) report {
+	r := report{failing: map[string]Failure{}}
+	for _, n := range peer.Notes(clientsTopic) {
+		_, _ = fmt.Sscanf(n.Text, clientsFormat, &r.lastSeconds, &r.lastMinute) // invalid numbers stay 0
+	}
+	for _, n := range peer.Notes(failingTopic) {
+		var f Failure
+		if _, err := fmt.Sscanf(n.Text, failingFormat, &f.Served, &f.Failed, &f.Seconds, &f.Reason); err == nil && len(r.failing) < maxFailing {
+			r.failing[strings.ToValidUTF8(n.App, "\uFFFD")] = f
+		}
+	}
+	return r
+}
+
+// reports returns the current report of each POP, by name.
+func (m *Monitor) reports(now time.Time) map[string]report {
+	all := map[string]report{m.self: *m.latest.Load()}
+	for _, peer := range m.router.Reported(now) {
+		all[peer.POP] = parseReport(peer)
+	}
+	return all
+}
+
+// Failing returns the failures of all POPs, sorted by app, reason and POP.
+func (m *Monitor) Failing(now time.Time) (all []Failure) {
+	for pop, r := range m.reports(now) {
+		for app, f := range r.failing {
+			f.POP, f.App = pop, app
+			all = append(all, f)
+		}
+	}
+	slices.SortFunc(all, func(a, b Failure) int {
+		return cmp.Or(cmp.Compare(a.App, b.App), cmp.Compare(a.Reason, b.Reason), cmp.Compare(a.POP, b.POP))
+	})
+	return all
+}
+
+// AddNewClients adds the numbers of new clients to the loads of the POPs. The router's rate, which they have
+// already, follows changes sooner, but leaves out clients with affinity.
+func (m *Monitor) AddNewClients(pops []api.POPLoad, now time.Time) {
+	reports := m.reports(now)
+	for i := range pops {
+		p, r := &pops[i], reports[pops[i].Node]
+		p.Rate, p.LastMinute = max(p.Rate, float64(r.lastSeconds)/shortWindow.Seconds()), r.lastMinute
+	}
+}

@@ -1,0 +1,58 @@
+package route
+
+// A hollow backend accepts connections and closes them without a byte, as a published port of Docker does if
+// its app is dead. Healthy backends treat garbage in the same way. So such ends only make a backend a suspect,
+// and the caller decides with a connection on which it sends nothing.
+
+// unansweredInRow is the number of connections in a row that a suspect has closed without a byte.
+const unansweredInRow = 2
+
+// CountUnanswered records that the backend has ended a connection without a byte. It reports whether the
+// backend is known to be hollow.
+func (s *Slot) CountUnanswered() bool {
+	o := &s.ensureUsage().outcomes
+	o.unanswered.Add(1)
+	o.unansweredInRow.Add(1)
+	return o.hollow.Load()
+}
+
+// Unanswered returns how many connections a backend has ended without a byte.
+func (r *Router) Unanswered(id string) uint64 {
+	if s := r.Slots.find(id); s != nil {
+		return s.readUsage().outcomes.unanswered.Load()
+	}
+	return 0
+}
+
+// MayBeHollow returns the backends that are hollow or are suspected of it. It leaves out possible loops, in which
+// one more connection would start a flood.
+func (r *Router) MayBeHollow() (ids []string) {
+	for _, s := range r.Slots.list() {
+		u := s.readUsage()
+		if o := &u.outcomes; o.hollow.Load() || o.unansweredInRow.Load() >= unansweredInRow && !u.loop.possibleLoop.Load() {
+			ids = append(ids, s.ID)
+		}
+	}
+	return ids
+}
+
+// SetHollow ends the suspicion against a backend, and reports whether its state has changed. A hollow backend
+// gets clients only if no other one takes them.
+func (r *Router) SetHollow(id string, hollow bool) bool {
+	s := r.Slots.find(id)
+	if s == nil {
+		return false
+	}
+	o := &s.ensureUsage().outcomes
+	if o.unansweredInRow.Store(0); o.hollow.Swap(hollow) == hollow {
+		return false
+	}
+	if hollow {
+		r.estimate.hangingUp.Add(1)
+		return true
+	}
+	r.estimate.hangingUp.Add(-1)
+	o.inRow.Store(0) // its early ends have had this cause
+	r.setTrials(s, 0)
+	return true
+}
