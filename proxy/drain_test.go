@@ -115,16 +115,17 @@ func caseDrainBurst(t *testing.T, start starter) {
 	r.waitServed(t)
 }
 
-// Connections that are open at the drain deadline are closed.
+// Connections that are open at the drain deadline are reset, so that neither side takes that for the end of the data.
 func caseDrainDeadline(t *testing.T, start starter) {
 	const drain = 300 * time.Millisecond
-	b := newBackend(t, echo)
+	b := newBackend(t, nil)
 	r := start(t, setup{Config: draining(drain), targets: b.targets()})
-	client := dial(t, r.addr)
-	roundTrip(t, client)
+	client, server := pair(t, r, b)
+	send(t, client, "half of an upload")
 	began := time.Now()
 	r.end()
-	expectClosed(t, client)
+	expectReset(t, client)
+	expectReset(t, server)
 	if elapsed := time.Since(began); elapsed < drain {
 		t.Errorf("closed after %v, want no earlier than the deadline of %v", elapsed, drain)
 	}

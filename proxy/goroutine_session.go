@@ -223,7 +223,7 @@ func (c *session) relay(received []byte) {
 	c.openDirections.Store(2)
 	c.server.sessions.add(c)
 	if c.listener.cutoff.Err() != nil {
-		c.end(endDrained, false) // endSessions may have run before the session was registered
+		c.end(endDrained, true) // endSessions may have run before the session was registered
 	}
 	if len(received) > 0 && c.up.write(received) != nil {
 		c.end(endBackendReset, true)

@@ -41,7 +41,7 @@ func (c *session) serveHTTP(received []byte, settings *Settings) {
 	cl.serving.Add(1)
 	c.server.sessions.add(c)
 	if cl.cutoff.Err() != nil {
-		c.end(endDrained, false) // endSessions may have run before the session was registered
+		c.end(endDrained, true) // endSessions may have run before the session was registered
 	}
 	c.http.Serve(conn)
 }

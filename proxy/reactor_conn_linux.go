@@ -84,7 +84,7 @@ func (w *worker) begin(fd int32, peer netip.AddrPort) {
 	}
 	c.pair.Init(fd)
 	if w.stage == aborting { // the message arrived after the deadline
-		w.end(c, endDrained, false)
+		w.end(c, endDrained, true)
 		return
 	}
 	header := len(w.settings.Trusted) > 0 && w.settings.trusts(peer.Addr())

@@ -231,6 +231,6 @@ func (w *worker) startStage(stage int32) {
 	}
 	w.listeners.close()
 	if stage == aborting {
-		w.conns.Each(func(_ uint32, c *conn) { w.end(c, endDrained, false) })
+		w.conns.Each(func(_ uint32, c *conn) { w.end(c, endDrained, true) })
 	}
 }

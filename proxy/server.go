@@ -243,7 +243,7 @@ type clientListener struct {
 // Files. Serve closes all of them.
 //
 // After ctx has ended, open connections may finish until Settings.Drain has passed or
-// Kill is called; the rest are closed. Closing only the port sets no deadline for them.
+// Kill is called; the rest are reset. Closing only the port sets no deadline for them.
 // Serve returns when all have ended. The error is nil unless the listener broke.
 func (s *Server) Serve(ctx context.Context, ln *net.TCPListener, port *Port, siblings ...*net.TCPListener) error {
 	defer port.markUnserved()
@@ -335,7 +335,7 @@ func (s *Server) drain(ctx context.Context, ended <-chan struct{}, cut func()) {
 func (s *Server) endSessions(cl *clientListener) {
 	s.sessions.each(func(c *session) {
 		if c.listener == cl {
-			c.end(endDrained, false)
+			c.end(endDrained, true)
 		}
 	})
 }
