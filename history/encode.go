@@ -123,11 +123,37 @@ var errDamaged = errors.New("the changed rows cannot be read")
 
 // Decode returns the rows of a part. It returns an error if the part is damaged.
 func Decode(part []byte) ([]Row, error) {
-	text, err := io.ReadAll(io.LimitReader(flate.NewReader(bytes.NewReader(part)), maxDecodedBytes))
+	text, err := new(Searcher).decompress(part)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", errDamaged, err)
 	}
 	return decodeRows(text)
+}
+
+// Searcher searches many parts with the same memory. The zero value is ready to use.
+type Searcher struct {
+	compressed bytes.Reader
+	reader     io.Reader
+	text       bytes.Buffer
+}
+
+// Contains reports whether v may be a table, a key or a value in the rows of a part.
+func (s *Searcher) Contains(part []byte, v crdt.Value) bool {
+	rows, err := s.decompress(part)
+	return err == nil && bytes.Contains(rows, v.Append(make([]byte, 0, 64)))
+}
+
+// decompress returns the encoded rows of a part. They are valid until the next call.
+func (s *Searcher) decompress(part []byte) ([]byte, error) {
+	s.compressed.Reset(part)
+	s.text.Reset()
+	if s.reader == nil {
+		s.reader = flate.NewReader(&s.compressed)
+	} else if err := s.reader.(flate.Resetter).Reset(&s.compressed, nil); err != nil {
+		return nil, err
+	}
+	_, err := s.text.ReadFrom(io.LimitReader(s.reader, maxDecodedBytes))
+	return s.text.Bytes(), err
 }
 
 // decodeRows decodes rows that append has encoded.

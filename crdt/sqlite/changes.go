@@ -50,16 +50,7 @@ func (s *Store) Changes(ctx context.Context, q ChangeQuery) (found []history.Cha
 		change, err := readChange(ctx, c, q.ID)
 		return []history.Change{change}, s.explainHistory(err)
 	}
-	var ids []string
-	seen := map[string]bool{}
-	err = c.eachRow(ctx, func(rows *sql.Rows) error {
-		var id string
-		err := rows.Scan(&id)
-		if id, _, _ = strings.Cut(id, "/"); !seen[id] {
-			seen[id], ids = true, append(ids, id)
-		}
-		return err
-	}, "SELECT id FROM changes WHERE at_ms >= ? ORDER BY at_ms DESC, length(id) DESC, id DESC", q.Since)
+	ids, err := listChanges(ctx, c, q)
 	for _, id := range ids {
 		if q.Limit > 0 && len(found) == q.Limit || err != nil {
 			break
@@ -76,6 +67,24 @@ func (s *Store) Changes(ctx context.Context, q ChangeQuery) (found []history.Cha
 		}
 	}
 	return found, s.explain("read", err)
+}
+
+// listChanges returns the ids of the changes that q may select, the latest first. It reads the history once
+// and decodes no rows.
+func listChanges(ctx context.Context, c *conn, q ChangeQuery) (ids []string, err error) {
+	text, search := cmp.Or(q.Key, q.Table), history.Searcher{}
+	seen := map[string]bool{}
+	var id, part sql.RawBytes
+	err = c.eachRow(ctx, func(rows *sql.Rows) error {
+		if err := rows.Scan(&id, &part); err != nil || text != "" && !search.Contains(part, crdt.TextValue(text)) {
+			return err
+		}
+		if change, _, _ := strings.Cut(string(id), "/"); !seen[change] {
+			seen[change], ids = true, append(ids, change)
+		}
+		return nil
+	}, "SELECT id, iif(?, changed, NULL) FROM changes WHERE at_ms >= ? ORDER BY at_ms DESC, length(id) DESC, id DESC", text != "", q.Since)
+	return ids, err
 }
 
 func (s *Store) explainHistory(err error) error {
