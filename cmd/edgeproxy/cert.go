@@ -11,13 +11,13 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/internal/shellword"
+	"github.com/edgeproxy/edgeproxy/internal/timetext"
 	"github.com/spf13/cobra"
 )
 
 const (
 	orderPoll    = 200 * time.Millisecond // between two looks at an order
 	orderTimeout = 10 * time.Minute       // after which the POPs give an order up, too
-	minuteFormat = "2006-01-02 15:04 MST"
 )
 
 func newCert(c *cli) *cobra.Command {
@@ -85,7 +85,7 @@ func (t *target) printCerts(all []api.CertificateState) error {
 		case x.Step != "":
 			next = cell{"now", yellow}
 		default:
-			next.text = x.NextOrder.Local().Format(minuteFormat)
+			next.text = timetext.Format(x.NextOrder)
 		}
 		rows = append(rows, []cell{{text: strings.Join(x.Names, ",")}, {text: x.Issuer}, end, next, {problem, red}})
 	}
@@ -163,10 +163,10 @@ func (t *target) printOrders(orders []api.CertificateState) error {
 	for _, x := range orders {
 		names := slices.DeleteFunc(slices.Clone(x.Names), func(name string) bool { return slices.Contains(x.Missing, name) })
 		if len(names) > 0 && (x.Problem == "" || len(x.Missing) > 0) {
-			text += printable(fmt.Sprintf("%s: certificate from %s, valid until %s", strings.Join(names, ","), x.Issuer, x.NotAfter.UTC().Format(minuteFormat))) + "\n"
+			text += printable(fmt.Sprintf("%s: certificate from %s, valid until %s", strings.Join(names, ","), x.Issuer, timetext.Format(x.NotAfter))) + "\n"
 		}
 		if x.Problem != "" {
-			errs = append(errs, fmt.Errorf("the order for %s has failed: %s; the POPs try again at %s", x.Apps[0], printable(x.Problem), x.NextOrder.Local().Format(minuteFormat)))
+			errs = append(errs, fmt.Errorf("the order for %s has failed: %s; the POPs try again at %s", x.Apps[0], printable(x.Problem), timetext.Format(x.NextOrder)))
 		}
 	}
 	if t.json {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/internal/timetext"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -241,7 +242,7 @@ func (c *cli) printRules(all []api.ClientRule) error {
 			paint = green
 		}
 		if !r.Until.IsZero() {
-			until = r.Until.Local().Format(time.DateTime)
+			until = timetext.Format(r.Until)
 		}
 		rows = append(rows, []cell{{text: r.Action, paint: paint}, {text: r.Clients}, {text: r.App}, {text: until}, {text: r.By}})
 	}

@@ -3,16 +3,17 @@ package main
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"os"
 	"os/user"
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
+	"github.com/edgeproxy/edgeproxy/internal/timetext"
 	"github.com/spf13/cobra"
 )
 
@@ -88,7 +89,8 @@ func newUndo(c *cli) *cobra.Command {
 		GroupID: groupAsk,
 		Short:   "Take a change back, on all POPs",
 		Long: `Shows what would be written to take changes back, and what would stay because
-somebody has written it again since. --yes writes it.
+somebody has written it again since. --yes writes it. The exit code is 1 if
+--yes finds nothing to write.
 
 An undo is a change like any other: "edgeproxy history" shows it, and an undo of
 it brings the first change again. Tokens are never brought back.` + runningHelp,
@@ -103,9 +105,14 @@ it brings the first change again. Tokens are never brought back.` + runningHelp,
 					return err
 				}
 				if t.json {
-					return c.printJSON(done)
+					err = c.printJSON(done)
+				} else {
+					err = c.printUndone(done, args, write)
 				}
-				return c.printUndone(done, args, write)
+				if err == nil && write && done.Rows == 0 {
+					return errors.New(`nothing was taken back; "edgeproxy history" shows the later changes`)
+				}
+				return err
 			})
 		},
 	}
@@ -127,7 +134,7 @@ func (c *cli) printUndone(done api.Undone, changes []string, write bool) error {
 			line += " at " + s.POP
 		}
 		if !s.At.IsZero() {
-			line += ", " + s.At.Local().Format(time.DateTime)
+			line += ", " + timetext.Format(s.At)
 		}
 		lines = append(lines, line)
 	}
@@ -152,7 +159,7 @@ func (c *cli) printChanges(all []api.Change, whole bool) error {
 	}
 	var lines []string
 	for _, change := range all {
-		head := change.Change + "  " + change.At.Local().Format(time.DateTime) + "  "
+		head := change.Change + "  " + timetext.Format(change.At) + "  "
 		if change.By != "" {
 			head += change.By + ", "
 		}

@@ -5,12 +5,12 @@ import (
 	"encoding/base64"
 	"fmt"
 	"strings"
-	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/config"
 	"github.com/edgeproxy/edgeproxy/gossip/identity"
 	"github.com/edgeproxy/edgeproxy/internal/pasted"
+	"github.com/edgeproxy/edgeproxy/internal/timetext"
 	"github.com/spf13/cobra"
 )
 
@@ -78,7 +78,7 @@ the live members that say they accept the key.`,
 					}
 					var added cell
 					if !k.Added.IsZero() {
-						added.text = k.Added.UTC().Format(time.RFC3339)
+						added.text = timetext.Format(k.Added)
 					}
 					rows = append(rows, []cell{{text: k.ID}, state, added, {text: strings.Join(k.Members, ",")}})
 				}

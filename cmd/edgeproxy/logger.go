@@ -4,6 +4,7 @@ import (
 	"io"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/internal/timetext"
 	"github.com/rs/zerolog"
 )
 
@@ -14,7 +15,7 @@ func (c *cli) newLogger(w io.Writer, format string) zerolog.Logger {
 	zerolog.TimeFieldFormat = "2006-01-02T15:04:05.000Z07:00"
 	zerolog.TimestampFunc = func() time.Time { return time.Now().UTC() }
 	if format == "console" || format == "auto" && isTerminal(w) {
-		w = zerolog.ConsoleWriter{Out: w, TimeFormat: "15:04:05.000", NoColor: !c.hasColours(w)}
+		w = zerolog.ConsoleWriter{Out: w, TimeFormat: timetext.ClockLayout, TimeLocation: time.UTC, NoColor: !c.hasColours(w)}
 	}
 	return zerolog.New(w).With().Timestamp().Logger()
 }

@@ -4,9 +4,11 @@ import (
 	"context"
 	"fmt"
 	"math"
+	"strings"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/internal/timetext"
 	"github.com/spf13/cobra"
 )
 
@@ -101,10 +103,7 @@ func pathCell(rtt *float64, via string) (c cell) {
 
 // untilText returns the time of day in UTC, with the date if that is not today's.
 func untilText(until, now time.Time) string {
-	if until.UTC().Format(time.DateOnly) == now.UTC().Format(time.DateOnly) {
-		return until.UTC().Format("15:04 UTC")
-	}
-	return until.UTC().Format("2006-01-02 15:04 UTC")
+	return strings.TrimPrefix(timetext.Format(until), now.UTC().Format(time.DateOnly)+" ")
 }
 
 func (t *target) drainPOP() *cobra.Command {

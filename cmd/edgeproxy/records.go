@@ -2,9 +2,9 @@ package main
 
 import (
 	"context"
-	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/internal/timetext"
 	"github.com/spf13/cobra"
 )
 
@@ -59,7 +59,7 @@ func (t *target) listQuarantine() *cobra.Command {
 				}
 				var rows [][]cell
 				for _, q := range all {
-					rows = append(rows, []cell{{text: q.Row}, {text: q.Time.UTC().Format(time.RFC3339)}, {text: q.From}, {text: q.Reason}})
+					rows = append(rows, []cell{{text: q.Row}, {text: timetext.Format(q.Time)}, {text: q.From}, {text: q.Reason}})
 				}
 				return t.cli.printTable([]column{{name: "row"}, {name: "time"}, {name: "from"}, {name: "reason"}}, rows)
 			})

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/internal/timetext"
 	"github.com/spf13/cobra"
 )
 
@@ -111,7 +112,7 @@ func statusLines(st api.Status, now time.Time) [][2]string {
 			[2]string{"api", st.API},
 			[2]string{"dns", cmp.Or(st.DNS, "off")},
 			[2]string{"version", st.Version},
-			[2]string{"started", fmt.Sprintf("%s, %s ago", st.Started.UTC().Format(time.RFC3339), now.Sub(st.Started).Truncate(time.Second))},
+			[2]string{"started", fmt.Sprintf("%s, %s ago", timetext.Format(st.Started), now.Sub(st.Started).Truncate(time.Second))},
 		)
 	}
 	lines = append(lines, meshLines(st)...)

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/internal/timetext"
 	"github.com/spf13/cobra"
 )
 
@@ -96,9 +97,9 @@ func (t *target) listTokens() *cobra.Command {
 
 // tokenState returns a cell that says whether a token is valid, and when that changes or has changed.
 func tokenState(t api.Token) cell {
-	switch until := t.Until.Local().Format(time.DateTime); {
+	switch until := timetext.Format(t.Until); {
 	case !t.Revoked.IsZero():
-		return cell{"revoked " + t.Revoked.Local().Format(time.DateTime), yellow}
+		return cell{"revoked " + timetext.Format(t.Revoked), yellow}
 	case t.Until.IsZero():
 		return cell{text: "valid"}
 	case time.Now().Before(t.Until):

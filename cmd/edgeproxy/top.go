@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/internal/timetext"
 	"github.com/spf13/cobra"
 )
 
@@ -160,7 +161,7 @@ func screenLines(l api.Load, order string, failed error, coloured bool, width, h
 		connections += p.Connections
 		rate += p.Rate
 	}
-	title := fmt.Sprintf("%s  %s  POPs %d  backends %d  connections %d  new/s %.1f", l.Node, l.Time.Format(time.RFC3339), len(l.POPs), len(l.Backends), connections, rate)
+	title := fmt.Sprintf("%s  %s  POPs %d  backends %d  connections %d  new/s %.1f", l.Node, timetext.Format(l.Time), len(l.POPs), len(l.Backends), connections, rate)
 	lines := []string{clip(printable(title), width) + "\n"}
 	if failed != nil {
 		lines = append(lines, colourText(clip(printable("no answer: "+failed.Error()), width), red, coloured)+"\n")

@@ -161,7 +161,7 @@ func TestTopOnATerminal(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			addr, fail := loadServer(t)
 			term := onTerminal(t, 60, 20, "top", "--api", addr, "--interval", "100ms")
-			term.shows(enterScreen + cursorHome + "sa-1  2026-01-02T03:04:05Z")
+			term.shows(enterScreen + cursorHome + "sa-1  2026-01-02 03:04:05 UTC")
 			term.shows("\x1b[32malive\x1b[0m")
 			term.shows("… 18 more backends" + eraseLine + eraseBelow)
 			if term.mode() == term.before {

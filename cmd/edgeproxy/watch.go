@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/internal/timetext"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/spf13/cobra"
 )
@@ -113,7 +114,7 @@ func (w *watchRun) print(e api.Event) error {
 	if w.json {
 		return w.cli.printJSONLine(e)
 	}
-	at := time.Now().Format("15:04:05.000") + "  "
+	at := time.Now().UTC().Format(timetext.ClockLayout) + "  "
 	switch e.Type {
 	case "reset":
 		w.lastStates = map[string]map[string]json.RawMessage{}

@@ -9,6 +9,8 @@ import (
 	"fmt"
 	"slices"
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/timetext"
 )
 
 // pair is a certificate with its key, as last read and as last loaded without an error.
@@ -58,10 +60,10 @@ func (p *pair) problems(now time.Time) (all []Problem) {
 	if p.active != nil {
 		leaf := p.active.cert.Leaf
 		if now.After(leaf.NotAfter) {
-			add(p.file, "expired on %s; it is still served", leaf.NotAfter.UTC().Format(time.DateTime))
+			add(p.file, "expired on %s; it is still served", timetext.Format(leaf.NotAfter))
 		}
 		if now.Before(leaf.NotBefore) {
-			add(p.file, "not valid before %s; it is served anyway", leaf.NotBefore.UTC().Format(time.DateTime))
+			add(p.file, "not valid before %s; it is served anyway", timetext.Format(leaf.NotBefore))
 		}
 	}
 	if p.keyFile != nil && p.keyFile.info.Mode().Perm()&0o004 != 0 {

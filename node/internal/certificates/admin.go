@@ -12,6 +12,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/acme"
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/internal/shellword"
+	"github.com/edgeproxy/edgeproxy/internal/timetext"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/certs"
 )
@@ -43,7 +44,7 @@ func (c *Certificates) List() (all []api.Certificate) {
 func Warnings(list []api.Certificate, now time.Time) (all []api.Warning) {
 	for _, c := range list {
 		w := api.Warning{Text: "certificate " + c.File}
-		switch end := c.NotAfter.UTC().Format(timeFormat); {
+		switch end := timetext.Format(c.NotAfter); {
 		case c.Problem != "":
 			w.Text += ": " + c.Problem
 		case now.After(c.NotAfter):
@@ -54,15 +55,13 @@ func Warnings(list []api.Certificate, now time.Time) (all []api.Warning) {
 			continue
 		}
 		if !c.NextOrder.IsZero() {
-			w.Text += "; next try at " + c.NextOrder.Format(timeFormat) + ", or now with"
+			w.Text += "; next try at " + timetext.Format(c.NextOrder) + ", or now with"
 			w.Command = "edgeproxy cert renew " + shellword.Quote(c.App)
 		}
 		all = append(all, w)
 	}
 	return all
 }
-
-const timeFormat = "2006-01-02 15:04 MST"
 
 // Certificates implements api.Certificates.
 func (c *Certificates) Certificates(context.Context) ([]api.CertificateState, error) {

@@ -9,6 +9,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
 	"github.com/edgeproxy/edgeproxy/history"
+	"github.com/edgeproxy/edgeproxy/internal/timetext"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy"
 )
@@ -156,7 +157,7 @@ func Text(r *mesh.ClientRule) string {
 		text += ", added by " + r.Author
 	}
 	if !r.Until.IsZero() {
-		text += ", until " + r.Until.UTC().Format(time.DateTime) + " UTC"
+		text += ", until " + timetext.Format(r.Until)
 	}
 	return text
 }

@@ -5,12 +5,12 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
 	"github.com/edgeproxy/edgeproxy/frontdoor"
 	"github.com/edgeproxy/edgeproxy/internal/shellword"
+	"github.com/edgeproxy/edgeproxy/internal/timetext"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/poplist"
 )
@@ -32,7 +32,7 @@ func MaintenanceText(m mesh.Maintenance) string {
 	if m.Until.IsZero() {
 		return "in maintenance"
 	}
-	return "in maintenance until " + m.Until.UTC().Format(time.DateTime) + " UTC"
+	return "in maintenance until " + timetext.Format(m.Until)
 }
 
 // Warnings returns a warning for each POP in maintenance.

@@ -12,6 +12,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/crdt"
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
+	"github.com/edgeproxy/edgeproxy/internal/timetext"
 	"github.com/rs/zerolog"
 )
 
@@ -103,7 +104,7 @@ func (r *records) logRepair(repair string) {
 func (r *records) AddRepair(text string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.repairs = append(r.repairs, time.Now().UTC().Format(time.RFC3339)+" "+text)
+	r.repairs = append(r.repairs, timetext.Format(time.Now())+" "+text)
 	r.repairs = r.repairs[max(0, len(r.repairs)-maxRepairs):]
 }
 

@@ -19,6 +19,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
 	"github.com/edgeproxy/edgeproxy/internal/schema"
+	"github.com/edgeproxy/edgeproxy/internal/timetext"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/options"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
@@ -148,9 +149,9 @@ func (a *Tokens) InvalidReason(hash string) string {
 func (a *Tokens) invalidReason(t mesh.Token) string {
 	switch {
 	case !t.Revoked.IsZero():
-		return fmt.Sprintf("the token %s was revoked at %s UTC", t.Name, t.Revoked.UTC().Format(time.DateTime))
+		return fmt.Sprintf("the token %s was revoked at %s", t.Name, timetext.Format(t.Revoked))
 	case !t.Until.IsZero() && !a.now().Before(t.Until):
-		return fmt.Sprintf("the token %s ended at %s UTC", t.Name, t.Until.UTC().Format(time.DateTime))
+		return fmt.Sprintf("the token %s ended at %s", t.Name, timetext.Format(t.Until))
 	}
 	return ""
 }
