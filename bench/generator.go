@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/bench/internal/child"
 	"golang.org/x/sys/unix"
 )
 
@@ -252,10 +253,7 @@ func cpuTimes(groups map[string][]int) (map[string]time.Duration, error) {
 	out := make(map[string]time.Duration)
 	for group, pids := range groups {
 		for _, pid := range pids {
-			// The clock of another process, see clock_getcpuclockid(3). It is exact to the nanosecond, while
-			// /proc/<pid>/stat counts ticks of 10 ms, and it includes threads that have ended.
-			const cpuClockSched = 2
-			d, err := readClock(int32(^pid)<<3 | cpuClockSched)
+			d, err := child.CPUTime(pid)
 			if err != nil {
 				return nil, fmt.Errorf("cpu time of process %d (%s), which has ended?: %w", pid, group, err)
 			}

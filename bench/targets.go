@@ -3,7 +3,6 @@
 package main
 
 import (
-	"bytes"
 	"context"
 	"database/sql"
 	"errors"
@@ -17,6 +16,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/edgeproxy/edgeproxy/bench/internal/child"
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite" // for the driver of this build, to write routing.db
 )
 
@@ -135,7 +135,7 @@ func (t *target) useEdgeproxy(ctx context.Context, path, dir, relay string) erro
 	if path == "" {
 		bin = filepath.Join(dir, edgeproxy)
 		if _, err = os.Stat(bin); err != nil {
-			err = buildEdgeproxy(ctx, bin)
+			err = child.BuildEdgeproxy(ctx, bin)
 		}
 	} else if err == nil {
 		_, err = os.Stat(bin)
@@ -170,21 +170,6 @@ func (t *target) useEdgeproxy(ctx context.Context, path, dir, relay string) erro
 	}
 	if t.name == edgeproxy { // HTTP services do not use the relay
 		t.useEdgeproxyForHTTPS(ctx, bin)
-	}
-	return nil
-}
-
-func buildEdgeproxy(ctx context.Context, bin string) error {
-	mod, err := exec.CommandContext(ctx, "go", "env", "GOMOD").Output()
-	if err != nil {
-		return fmt.Errorf("go env GOMOD: %w; give a built binary with -edgeproxy", err)
-	}
-	root := filepath.Dir(strings.TrimSpace(string(mod)))
-	fmt.Fprintln(os.Stderr, "go build ./cmd/edgeproxy")
-	cmd := exec.CommandContext(ctx, "go", "build", "-o", bin, "./cmd/edgeproxy")
-	cmd.Dir = root
-	if out, err := cmd.CombinedOutput(); err != nil {
-		return fmt.Errorf("./cmd/edgeproxy in %s does not build: %w\n%s", root, err, bytes.TrimSpace(out))
 	}
 	return nil
 }

@@ -1,0 +1,188 @@
+//go:build linux
+
+// Command cost measures from outside how the cost of a POP grows with the mesh and with its tables.
+//
+//	go run ./bench/cost mesh                          # meshes of 3, 10 and 40 POPs
+//	go run ./bench/cost table                         # 100 and 100,000 backends; 100,000 client rules
+//	go run ./bench/cost -edgeproxy ./older mesh       # any binary
+//
+// Each takes less than two minutes. The POPs are processes of the binary. They run in a network namespace of
+// their own, so that its loopback interface counts only their traffic.
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"os"
+	"os/exec"
+	"os/signal"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/bench/internal/child"
+	"github.com/edgeproxy/edgeproxy/bench/internal/figures"
+)
+
+// dirVariable is set for the process that measures inside the namespace. It names the directory for its files.
+const dirVariable = "EDGEPROXY_BENCH_DIR"
+
+const maxPOPs = 200
+
+// config has the settings of a run.
+type config struct {
+	measure   string // "mesh" or "table"
+	edgeproxy string // path of the binary
+	pops      []int  // sizes of the meshes
+	rows      int    // of the large tables
+	window    time.Duration
+	json      bool
+	dir       string
+}
+
+func main() {
+	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP)
+	err := run(ctx, os.Args[1:])
+	stop()
+	if exit, ok := errors.AsType[*exec.ExitError](err); ok && err == error(exit) {
+		os.Exit(1) // the process in the namespace has printed the reason
+	}
+	if err != nil && !errors.Is(err, flag.ErrHelp) {
+		fmt.Fprintln(os.Stderr, "cost:", err)
+		os.Exit(1)
+	}
+}
+
+func run(ctx context.Context, args []string) error {
+	cfg, err := parseFlags(args)
+	if err != nil {
+		return err
+	}
+	if cfg.dir = os.Getenv(dirVariable); cfg.dir == "" {
+		return runInNamespace(ctx, cfg, args)
+	}
+	if err := child.SetLoopbackUp(); err != nil {
+		return err
+	}
+	measure := measureMeshes
+	if cfg.measure == "table" {
+		measure = measureTables
+	}
+	r, err := measure(ctx, cfg)
+	if err != nil {
+		return err
+	}
+	if cfg.json {
+		return figures.WriteJSON(os.Stdout, r.values)
+	}
+	return figures.WriteAligned(os.Stdout, r.lines())
+}
+
+func parseFlags(args []string) (cfg config, err error) {
+	flags := flag.NewFlagSet("cost [flags] mesh|table", flag.ContinueOnError)
+	flags.StringVar(&cfg.edgeproxy, "edgeproxy", "", "path of a built edgeproxy (default: build ./cmd/edgeproxy)")
+	pops := flags.String("pops", "3,10,40", "sizes of the meshes, comma-separated")
+	flags.IntVar(&cfg.rows, "rows", 100_000, "backends, and client rules, in the large tables")
+	flags.DurationVar(&cfg.window, "window", 6*time.Second, "length of one measurement")
+	flags.BoolVar(&cfg.json, "json", false, "print JSON with the figures of every round instead of the table")
+	if err := flags.Parse(args); err != nil {
+		return cfg, err
+	}
+	switch cfg.measure = flags.Arg(0); {
+	case flags.NArg() != 1 || cfg.measure != "mesh" && cfg.measure != "table":
+		return cfg, errors.New("want mesh or table after the flags; run with -help for the flags")
+	case cfg.rows <= fewBackends || cfg.rows > 120_000:
+		return cfg, fmt.Errorf("-rows %d: want %d to 120000", cfg.rows, fewBackends+1)
+	case cfg.window < 100*time.Millisecond || cfg.window > 10*time.Minute:
+		return cfg, fmt.Errorf("-window %s: want 100ms to 10m", cfg.window)
+	}
+	for text := range strings.SplitSeq(*pops, ",") {
+		n, err := strconv.Atoi(text)
+		if err != nil || n < 2 || n > maxPOPs {
+			return cfg, fmt.Errorf("-pops %q: want numbers from 2 to %d", text, maxPOPs)
+		}
+		cfg.pops = append(cfg.pops, n)
+	}
+	return cfg, nil
+}
+
+// runInNamespace builds the binary if there is none, and runs this program again in a new network namespace.
+func runInNamespace(ctx context.Context, cfg config, args []string) error {
+	dir, err := os.MkdirTemp("", "edgeproxy-cost-")
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(dir)
+	if cfg.edgeproxy == "" {
+		bin := filepath.Join(dir, "edgeproxy")
+		if err := child.BuildEdgeproxy(ctx, bin); err != nil {
+			return err
+		}
+		args = append([]string{"-edgeproxy", bin}, args...)
+	}
+	cmd := exec.CommandContext(ctx, "/proc/self/exe", args...)
+	cmd.Env, cmd.Stdout, cmd.Stderr = append(os.Environ(), dirVariable+"="+dir), os.Stdout, os.Stderr
+	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
+	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNET, Pdeathsig: syscall.SIGTERM}
+	if err = cmd.Run(); errors.Is(err, syscall.EPERM) {
+		return errors.New("no right to make a network namespace: run it as root, or under unshare -r")
+	}
+	return err
+}
+
+// report is a table of figures with a column for each case.
+type report struct {
+	figures []figures.Figure
+	cases   []string
+	values  figures.Values
+}
+
+// lines returns the cells of the table: the median of each figure in each case.
+func (r report) lines() [][]string {
+	lines := [][]string{append([]string{"", ""}, r.cases...)}
+	for _, f := range r.figures {
+		line := []string{f.Title, f.Unit}
+		for _, name := range r.cases {
+			cell := ""
+			if s, ok := r.values.Summary(f.Key, name); ok {
+				cell = strconv.FormatFloat(s.Median, 'f', f.Digits, 64)
+			}
+			line = append(line, cell)
+		}
+		lines = append(lines, line)
+	}
+	return lines
+}
+
+func progress(format string, args ...any) { fmt.Fprintf(os.Stderr, format+"\n", args...) }
+
+// pause waits for d. It returns an error if ctx ends first.
+func pause(ctx context.Context, d time.Duration) error {
+	select {
+	case <-time.After(d):
+		return nil
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+}
+
+// await calls check at this interval until it succeeds, for a minute at most.
+func await(ctx context.Context, interval time.Duration, check func() error) error {
+	ctx, cancel := context.WithTimeoutCause(ctx, time.Minute, errors.New("not within a minute"))
+	defer cancel()
+	for {
+		err := check()
+		if err == nil {
+			return nil
+		}
+		if ended := pause(ctx, interval); ended != nil {
+			return fmt.Errorf("%w: %w", ended, err)
+		}
+	}
+}
+
+func milliseconds(d time.Duration) float64 { return d.Seconds() * 1000 }
