@@ -117,9 +117,9 @@ func (n *Node) buildMonitors(context.Context) error {
 		return err
 	}
 	n.eventFeed = events.New(n.installation.Node, n.installation.Incarnation, services.Row)
-	n.losses = losses.New(n.router, n.eventFeed, n.recentChanges, n.log)
 	n.loopGuard = loopguard.New(n.installation.Node, cfg.AllowBackends)
 	n.health = health.New(health.Config{Self: n.self, Incarnation: n.installation.Incarnation, DefaultCheck: check}, n.router, n.overlay, n.eventFeed, n.log)
+	n.losses = losses.New(n.router, n.health, n.eventFeed, n.recentChanges, n.log)
 	n.popAdmin = admin.New(admin.Config{
 		App: cfg.App, Countries: n.geo, Health: n.health, LoopGuard: n.loopGuard, EmptyRegion: n.regionIsEmpty, Lacking: n.popsWithoutOption,
 		Listen: func() string { return n.addrs.Listen }, Reserved: func() map[string]string { return reservedAddrs(n.addrs) },

@@ -1,70 +1,111 @@
 package losses
 
 import (
-	"time"
+	"slices"
 
-	"github.com/edgeproxy/edgeproxy/capacity"
 	"github.com/edgeproxy/edgeproxy/crdt"
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
 	"github.com/edgeproxy/edgeproxy/history"
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/proxy/route"
 )
 
-// maxCauseDelay is the longest time between a change and a loss that it causes.
-const maxCauseDelay = 2 * time.Minute
-
-// findCause returns the ids of the latest changes that explain a loss, or at least half of it. changes
-// are sorted, the latest first.
-func findCause(changes []history.Change, snap *mesh.Snapshot, loss capacity.Loss) (ids []string) {
-	touched, lost := map[crdt.Value]bool{}, loss.Before-loss.Left // touched are ids of backends
-	for _, c := range changes {
-		before, all := len(touched), false
-		for i := range c.Rows {
-			if r := &c.Rows[i]; canEndService(r, snap, loss.App) {
-				touched[r.Key] = true
-			} else if r.Table == sqlite.Services.Name && r.Key == crdt.TextValue(loss.App) {
-				all = true // a change of the service can affect all its backends, for example by its health check
-			}
-		}
-		if all || len(touched) > before {
-			ids = append(ids, c.ID)
-		}
-		if all || len(touched) >= lost {
-			return ids
-		}
-	}
-	if 2*len(touched) < lost {
-		return nil
-	}
-	return ids
+// columns has the columns that can take a backend out of service, by the reason that the router then gives.
+var columns = map[route.Exclusion][]string{
+	route.Unhealthy: {"healthy"},
+	route.Deleted:   {"deleted"},
+	route.Draining:  {"draining"},
+	route.Down:      {"wg_ip", "port", "pop", "health_check", "proxy_protocol"},
+	gone:            {"app"},
 }
 
-// canEndService reports whether the change of a row can end the service of a backend of the app.
-func canEndService(r *history.Row, snap *mesh.Snapshot, app string) bool {
-	switch r.Table {
-	case sqlite.Backends.Name:
-		if !r.Existed {
+// rowChange is the change of one row.
+type rowChange struct {
+	*history.Row
+	change history.Change // without its rows
+	order  int            // 0 for the latest change
+}
+
+// recentRows has the changes of the rows of backends and of services, the latest first.
+type recentRows struct {
+	byBackend, byApp map[string][]rowChange
+	invalid          map[string]bool // ids of the backends whose rows are ignored now
+}
+
+// newRecentRows indexes changes, which are sorted with the latest first.
+func newRecentRows(changes []history.Change, snap *mesh.Snapshot) *recentRows {
+	all := &recentRows{map[string][]rowChange{}, map[string][]rowChange{}, map[string]bool{}}
+	for order, c := range changes {
+		rows := c.Rows
+		c.Rows = nil
+		for i := range slices.Backward(rows) {
+			switch key, _ := rows[i].Key.Any().(string); rows[i].Table {
+			case sqlite.Services.Name:
+				all.byApp[key] = append(all.byApp[key], rowChange{&rows[i], c, order})
+			case sqlite.Backends.Name, sqlite.BackendOptions.Name, sqlite.BackendPops.Name:
+				all.byBackend[key] = append(all.byBackend[key], rowChange{&rows[i], c, order})
+			}
+		}
+	}
+	for _, p := range snap.Problems {
+		all.invalid[p.ID] = all.invalid[p.ID] || p.Table == sqlite.Backends.Name
+	}
+	return all
+}
+
+// causeOf returns the changes that must be undone to bring a backend back. It returns nil if the history
+// does not have them, or not yet.
+func (all *recentRows) causeOf(b *backend) (cause []history.Change) {
+	rows, wanted := all.byBackend[b.id], 1
+	if b.why == route.Down {
+		rows, wanted = slices.Concat(rows, all.byApp[b.app]), b.edits
+		slices.SortStableFunc(rows, func(x, y rowChange) int { return x.order - y.order })
+	}
+	for _, r := range rows {
+		if r.Table == sqlite.Backends.Name && !r.Existed { // undoing this would delete the backend
+			return slices.DeleteFunc(cause, func(c history.Change) bool { return c.ID == r.change.ID })
+		}
+		if len(cause) < wanted && all.excludes(r.Row, b) && (cause == nil || cause[len(cause)-1].ID != r.change.ID) {
+			cause = append(cause, r.change)
+		}
+	}
+	return cause
+}
+
+// excludes reports whether the change of a row leads to the reason for which a backend does not serve.
+func (all *recentRows) excludes(r *history.Row, b *backend) bool {
+	if b.why == gone && r.Table == sqlite.Backends.Name && (!r.Exists || all.invalid[b.id]) {
+		return true
+	}
+	return slices.ContainsFunc(r.Cells, func(c history.Cell) bool {
+		return slices.Contains(columns[b.why], c.Column) && !putsInService(c, b.app)
+	})
+}
+
+// putsInService reports whether the new value of a cell lets a backend serve the app.
+func putsInService(c history.Cell, app string) bool {
+	switch c.Column {
+	case "healthy":
+		return c.New == crdt.IntValue(1) || c.New == crdt.Value{}
+	case "deleted", "draining":
+		return c.New == crdt.IntValue(0) || c.New == crdt.Value{}
+	}
+	return c.Column == "app" && c.New == crdt.TextValue(app)
+}
+
+// removedOnPurpose reports whether an app has neither a backend nor a service any more. It returns false if
+// SQL has removed the backends of all apps, as a statement without WHERE does.
+func removedOnPurpose(snap *mesh.Snapshot, app string, cause []history.Change) bool {
+	otherApps := false
+	for b := range snap.All() {
+		if !b.Deleted && b.App == app {
 			return false
 		}
-	case sqlite.BackendOptions.Name, sqlite.BackendPops.Name:
-	default:
+		otherApps = otherApps || !b.Deleted
+	}
+	if slices.ContainsFunc(snap.Services, func(s mesh.Service) bool { return s.App == app }) {
 		return false
 	}
-	ofApp := false
-	id, _ := r.Key.Any().(string)
-	if b, ok := snap.Backend(id); ok && b.App == app {
-		ofApp = true
-	}
-	relevant := !r.Exists
-	for _, c := range r.Cells {
-		switch c.Column {
-		case "app":
-			text, _ := c.Old.Any().(string)
-			ofApp = ofApp || text == app
-			relevant = true
-		case "healthy", "deleted", "draining", "wg_ip", "port", "health_check", "hard_limit", "proxy_protocol", "pop":
-			relevant = true
-		}
-	}
-	return relevant && ofApp
+	bySQL := cause[0].Author.Via == history.ViaSQL
+	return !bySQL || otherApps && len(snap.Problems) == 0
 }

@@ -2,7 +2,7 @@
 // serving backends away, with the command that undoes the change. And it ends the open connections
 // to lost backends, for the services that want it.
 //
-//	m := losses.New(router, feed, recentChanges, log)
+//	m := losses.New(router, health, feed, recentChanges, log)
 //	go feed.Follow(ctx, m.Check) // calls it after each change
 //	warnings := m.Warnings()
 //
@@ -10,13 +10,15 @@
 //	go feed.Follow(ctx, e.End)
 //
 // Package capacity decides which apps have lost backends. This package looks for the cause in the
-// history of the rows. A loss without a change, as when a region fails, is not reported here.
+// history of the rows. It blames a change only if the backend served until then, and the change fits the
+// reason why it does not serve now. A loss without a change, as when a region fails, is not reported here.
 package losses
 
 import (
+	"cmp"
 	"context"
 	"fmt"
-	"strings"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -24,7 +26,6 @@ import (
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/capacity"
 	"github.com/edgeproxy/edgeproxy/history"
-	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 	"github.com/rs/zerolog"
 )
@@ -45,10 +46,16 @@ type EventFeed interface {
 // the latest first.
 type ChangesFunc func(ctx context.Context, within time.Duration) ([]history.Change, error)
 
+// Health has the results of health checks.
+type Health interface {
+	Verdicts(id string) []api.Verdict
+}
+
 // Monitor warns about changes that have taken most of an app's serving backends away. It is safe for
 // concurrent use.
 type Monitor struct {
 	router  *route.Router
+	health  Health
 	feed    EventFeed
 	changes ChangesFunc
 	log     zerolog.Logger
@@ -56,24 +63,14 @@ type Monitor struct {
 
 	mu       sync.Mutex
 	capacity capacity.Monitor
-	causes   map[string]cause // of the current losses, by app
+	backends map[backendKey]*backend
+	round    uint64    // number of checks
+	pending  time.Time // of the latest loss whose cause may still be found; zero if there is none
 }
-
-// cause is the result of the search for the cause of a loss.
-type cause struct {
-	since     time.Time // of the loss
-	remaining int       // backends that served when the loss was greatest
-	complete  bool      // changes is the cause of all of it
-	searches  int       // in the history for all of it, without a result
-	changes   []string  // ids, the latest first; none: no change is the cause, or none is known yet
-	warning   api.Warning
-}
-
-func (c *cause) found() bool { return len(c.changes) > 0 }
 
 // New returns a monitor that has not seen any backends yet.
-func New(router *route.Router, feed EventFeed, changes ChangesFunc, log zerolog.Logger) *Monitor {
-	return &Monitor{router: router, feed: feed, changes: changes, log: log}
+func New(router *route.Router, h Health, feed EventFeed, changes ChangesFunc, log zerolog.Logger) *Monitor {
+	return &Monitor{router: router, health: h, feed: feed, changes: changes, log: log, backends: map[backendKey]*backend{}}
 }
 
 // Check counts the serving backends, and looks for the causes of losses. It reports whether it must be
@@ -82,67 +79,84 @@ func (m *Monitor) Check(ctx context.Context) (again bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	now, snap := time.Now(), m.router.Snapshot()
-	m.capacity.Update(m.serving(snap, now), now)
-	causes, warnings := map[string]cause{}, []api.AppWarning(nil)
+	m.capacity.Update(m.track(snap, now), now)
+	recent := sync.OnceValue(func() *recentRows {
+		changes, _ := m.changes(ctx, maxCauseDelay) // the next search may succeed
+		return newRecentRows(changes, snap)
+	})
+	suspects := m.suspects()
+	var warnings []api.AppWarning
+	m.pending = time.Time{}
 	for _, loss := range m.capacity.Losses() {
-		c := m.causes[loss.App]
-		if c.since != loss.Since {
-			c = cause{since: loss.Since, remaining: loss.Left}
-		}
-		if loss.Left < c.remaining { // there may be another cause; the one that is known stays until it is found
-			c.remaining, c.searches, c.complete = loss.Left, 0, false
-		}
-		if !c.complete && c.searches < maxSearches {
-			m.search(ctx, snap, loss, &c)
-			again = again || !c.complete
-		}
-		if c.found() {
-			warnings = append(warnings, api.AppWarning{App: loss.App, Lost: loss.Before - loss.Left, Warning: c.warning})
-		}
-		causes[loss.App] = c
-	}
-	for app, before := range m.causes {
-		if c := causes[app]; before.found() && !c.found() {
-			m.log.Info().Str("app", app).Msg("the backends that a change took away are back, or are not expected any more")
+		if cause := m.explain(loss, suspects[loss.App], recent); cause != nil && !removedOnPurpose(snap, loss.App, cause) {
+			warnings = append(warnings, m.warn(loss, cause))
 		}
 	}
-	m.causes = causes
+	m.publish(warnings, now)
+	return !m.pending.IsZero()
+}
+
+// suspects returns the backends that a change may have taken away, by app.
+func (m *Monitor) suspects() map[string][]*backend {
+	byApp := map[string][]*backend{}
+	for _, b := range m.backends {
+		if m.maybeChanged(b) {
+			byApp[b.app] = append(byApp[b.app], b)
+		}
+	}
+	return byApp
+}
+
+// explain returns the changes whose undoing brings back at least half of the lost backends, the latest first.
+func (m *Monitor) explain(loss capacity.Loss, suspects []*backend, recent func() *recentRows) (cause []history.Change) {
+	explained := 0
+	for _, b := range suspects {
+		if len(b.cause) == 0 && b.searches < maxSearches {
+			b.searches++
+			if b.cause = recent().causeOf(b); len(b.cause) == 0 && loss.Since.After(m.pending) {
+				m.pending = loss.Since
+			}
+		}
+		if len(b.cause) > 0 && loss.Since.Sub(b.lostAt) <= maxCauseDelay {
+			explained, cause = explained+1, append(cause, b.cause...)
+		}
+	}
+	if 2*explained < loss.Before-loss.Left {
+		return nil
+	}
+	slices.SortFunc(cause, func(a, b history.Change) int { return cmp.Or(cmp.Compare(b.At, a.At), cmp.Compare(b.ID, a.ID)) })
+	return slices.CompactFunc(cause, func(a, b history.Change) bool { return a.ID == b.ID })
+}
+
+// warn returns the warning about a loss, and logs it if it is new.
+func (m *Monitor) warn(loss capacity.Loss, cause []history.Change) api.AppWarning {
+	w := api.AppWarning{App: loss.App, Lost: loss.Before - loss.Left, Warning: newWarning(loss, cause)}
+	if !slices.ContainsFunc(m.Warnings(), func(old api.AppWarning) bool { return old.App == w.App && old.Command == w.Command }) {
+		m.log.Warn().Str("app", loss.App).Int("before", loss.Before).Int("left", loss.Left).Str("undo", w.Command).Msg("a change has taken most of an app's serving backends away")
+	}
+	return w
+}
+
+// publish replaces the warnings, and logs those that end.
+func (m *Monitor) publish(warnings []api.AppWarning, now time.Time) {
+	for _, old := range m.Warnings() {
+		if !slices.ContainsFunc(warnings, func(w api.AppWarning) bool { return w.App == old.App }) {
+			m.log.Info().Str("app", old.App).Msg("the backends that a change took away are back, or are not expected any more")
+		}
+	}
 	m.current.Store(&warnings)
 	m.feed.SetWarnings(warnings, now)
-	return again
 }
 
-// serving returns the number of serving backends of each app.
-func (m *Monitor) serving(snap *mesh.Snapshot, now time.Time) map[string]int {
-	counts := map[string]int{}
-	for i := range snap.Backends {
-		b := &snap.Backends[i]
-		if _, _, why := m.router.Load(b, now); why == route.Included || why == route.Full {
-			counts[b.App]++
-		}
-	}
-	return counts
-}
-
-// search looks for the cause of a loss in the history, and logs it if it is found.
-func (m *Monitor) search(ctx context.Context, snap *mesh.Snapshot, loss capacity.Loss, c *cause) {
-	c.searches++
-	changes, err := m.changes(ctx, maxCauseDelay)
-	if err != nil {
-		return // the next search may succeed
-	}
-	if found := findCause(changes, snap, loss); len(found) > 0 {
-		c.changes, c.warning, c.complete = found, newWarning(loss, found), true
-		m.log.Warn().Str("app", loss.App).Int("before", loss.Before).Int("left", loss.Left).Str("undo", c.warning.Command).Msg("a change has taken most of an app's serving backends away")
-	}
-}
-
-func newWarning(loss capacity.Loss, changes []string) api.Warning {
+func newWarning(loss capacity.Loss, changes []history.Change) api.Warning {
 	app := loss.App
 	if app == "" {
 		app = "(no app)"
 	}
-	w := api.Warning{Since: loss.Since.UTC(), Command: "edgeproxy undo " + strings.Join(changes, " ")}
+	w := api.Warning{Since: loss.Since.UTC(), Command: "edgeproxy undo"}
+	for _, c := range changes {
+		w.Command += " " + c.ID
+	}
 	w.Text = fmt.Sprintf("%s: a change has taken %d of %d serving backends away", app, loss.Before-loss.Left, loss.Before)
 	if len(changes) > maxUndone {
 		w.Command = "edgeproxy history --since 5m"
@@ -183,10 +197,5 @@ func (m *Monitor) WarningsSince(ctx context.Context, begin time.Time) (texts []s
 func (m *Monitor) searchesSince(begin time.Time) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	for _, c := range m.causes {
-		if !c.since.Before(begin) && !c.found() && c.searches < maxSearches {
-			return true
-		}
-	}
-	return false
+	return !m.pending.Before(begin)
 }

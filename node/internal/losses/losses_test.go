@@ -3,6 +3,7 @@ package losses_test
 import (
 	"context"
 	"fmt"
+	"net/netip"
 	"slices"
 	"strings"
 	"testing"
@@ -23,6 +24,11 @@ type noFeed struct{}
 
 func (noFeed) SetWarnings([]api.AppWarning, time.Time) {}
 
+// refused has a verdict for every backend, so they count as checked.
+type refused struct{}
+
+func (refused) Verdicts(string) []api.Verdict { return []api.Verdict{{Why: "connection refused"}} }
+
 // backends returns five backends of the app shop, b0 to b4, of which the first few are disabled.
 func backends(disabled int) []mesh.Backend {
 	all := make([]mesh.Backend, 5)
@@ -42,7 +48,7 @@ func newRouter() *route.Router {
 func change(id, table, column string, keys ...string) history.Change {
 	c := history.Change{ID: id}
 	for _, key := range keys {
-		c.Rows = append(c.Rows, history.Row{Table: table, Key: crdt.TextValue(key), Existed: true, Exists: true, Cells: []history.Cell{{Column: column}}})
+		c.Rows = append(c.Rows, history.Row{Table: table, Key: crdt.TextValue(key), Existed: true, Exists: true, Cells: []history.Cell{{Column: column, New: crdt.IntValue(0)}}})
 	}
 	return c
 }
@@ -55,10 +61,10 @@ func TestCause(t *testing.T) {
 		command string // "": no warning
 	}{
 		"one change":           {[]history.Change{change("us:2", "backends", "healthy", "b0", "b1", "b2", "b3"), change("us:1", "backends", "healthy", "b4")}, "edgeproxy undo us:2"},
-		"two changes":          {[]history.Change{change("us:2", "backends", "healthy", "b0", "b1"), change("us:1", "backend_options", "draining", "b2", "b3")}, "edgeproxy undo us:2 us:1"},
-		"half of it":           {[]history.Change{change("us:1", "backends", "port", "b0", "b1")}, "edgeproxy undo us:1"},
+		"two changes":          {[]history.Change{change("us:2", "backends", "healthy", "b0", "b1"), change("us:1", "backends", "healthy", "b2", "b3")}, "edgeproxy undo us:2 us:1"},
+		"half of it":           {[]history.Change{change("us:1", "backends", "healthy", "b0", "b1")}, "edgeproxy undo us:1"},
 		"less than half of it": {[]history.Change{change("us:1", "backends", "healthy", "b0")}, ""},
-		"the service":          {[]history.Change{change("us:1", "services", "health_check", "shop")}, "edgeproxy undo us:1"},
+		"the service":          {[]history.Change{change("us:1", "services", "health_check", "shop")}, ""},
 		"another service":      {[]history.Change{change("us:1", "services", "health_check", "mail")}, ""},
 		"a harmless column":    {[]history.Change{change("us:1", "backends", "weight", "b0", "b1", "b2", "b3")}, ""},
 		"other backends":       {[]history.Change{change("us:1", "backends", "healthy", "m0", "m1", "m2", "m3")}, ""},
@@ -66,7 +72,7 @@ func TestCause(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			router := newRouter()
-			m := losses.New(router, noFeed{}, func(context.Context, time.Duration) ([]history.Change, error) { return test.changes, nil }, zerolog.Nop())
+			m := losses.New(router, refused{}, noFeed{}, func(context.Context, time.Duration) ([]history.Change, error) { return test.changes, nil }, zerolog.Nop())
 			if again := m.Check(t.Context()); again || len(m.Warnings()) > 0 {
 				t.Fatalf("%v before the loss", m.Warnings())
 			}
@@ -77,7 +83,7 @@ func TestCause(t *testing.T) {
 					t.Errorf("%d lost: %s", w.Lost, w.Text)
 				}
 			}
-			if command != test.command || again != (command == "") {
+			if command != test.command || again != (name != "one change" && name != "two changes") {
 				t.Errorf("command %q, again %v; want %q", command, again, test.command)
 			}
 			router.Update(&mesh.Snapshot{Backends: backends(0)}, time.Now())
@@ -89,14 +95,14 @@ func TestCause(t *testing.T) {
 }
 
 // TestGreaterLoss: a warning stays if one more backend fails when its cause is too old to be looked
-// at again. A newer cause takes its place.
+// at again. A newer cause is added.
 func TestGreaterLoss(t *testing.T) {
 	for want, newer := range map[string][]history.Change{
-		"edgeproxy undo us:1": nil,
-		"edgeproxy undo us:2": {change("us:2", "services", "health_check", "shop")},
+		"edgeproxy undo us:1":      nil,
+		"edgeproxy undo us:2 us:1": {change("us:2", "backends", "healthy", "b4")},
 	} {
 		router, recent := newRouter(), []history.Change{change("us:1", "backends", "healthy", "b0", "b1", "b2", "b3")}
-		m := losses.New(router, noFeed{}, func(context.Context, time.Duration) ([]history.Change, error) { return recent, nil }, zerolog.Nop())
+		m := losses.New(router, refused{}, noFeed{}, func(context.Context, time.Duration) ([]history.Change, error) { return recent, nil }, zerolog.Nop())
 		m.Check(t.Context())
 		router.Update(&mesh.Snapshot{Backends: backends(4)}, time.Now())
 		m.Check(t.Context())
@@ -109,16 +115,99 @@ func TestGreaterLoss(t *testing.T) {
 	}
 }
 
+// TestBlame: a change is blamed only if undoing it would bring the backend back.
+func TestBlame(t *testing.T) {
+	for script, want := range map[string]string{
+		"add crash":                           "",
+		"add wait weight crash":               "",
+		"add wait port crash":                 "us:2",
+		"add wait port wait crash":            "",
+		"add wait port wait port crash":       "us:3",
+		"add wait port crash wait port":       "us:3 us:2",
+		"add wait check crash interval":       "",
+		"add wait crash port":                 "",
+		"add wait crash disable":              "",
+		"add wait check crash":                "us:2",
+		"add wait check wait crash":           "",
+		"add wait interval crash":             "",
+		"add wait port crash disable":         "",
+		"add wait disable port":               "us:2",
+		"add wait disable remove":             "",
+		"add wait remove":                     "",
+		"add wait delete-all":                 "us:2",
+		"add service wait remove":             "us:3",
+		"add service wait remove del-service": "",
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			s := scene{router: route.NewRouter(route.NewAffinity(0, 0))}
+			m := losses.New(s.router, refused{}, noFeed{}, func(context.Context, time.Duration) ([]history.Change, error) { return s.changes, nil }, zerolog.Nop())
+			for step := range strings.FieldsSeq(script) {
+				s.play(step)
+				m.Check(t.Context())
+			}
+			got := ""
+			for _, w := range m.Warnings() {
+				got = strings.TrimPrefix(w.Command, "edgeproxy undo ")
+			}
+			if got != want {
+				t.Errorf("%s: blames %q, want %q", script, got, want)
+			}
+		})
+	}
+}
+
+// scene is an app with one backend, and its history.
+type scene struct {
+	router   *route.Router
+	backends []mesh.Backend
+	services []mesh.Service
+	changes  []history.Change
+}
+
+func (s *scene) play(step string) {
+	c := change(fmt.Sprint("us:", len(s.changes)+1), "backends", step, "b0")
+	row := &c.Rows[0]
+	s.backends = slices.Clone(s.backends)
+	switch step {
+	case "wait":
+		time.Sleep(6 * time.Second)
+		return
+	case "crash":
+		s.router.Judge([]route.HealthStatus{{Backend: "b0", Down: true}}, time.Now())
+		return
+	case "add":
+		s.backends, row.Existed, row.Cells[0].Column = backends(0)[:1], false, "port"
+	case "port":
+		s.backends[0].Addr = netip.AddrPortFrom(netip.IPv6Loopback(), s.backends[0].Addr.Port()+1)
+	case "check", "interval":
+		check, _ := mesh.ParseCheck(map[string]string{"check": "http path=/up", "interval": "tcp interval=1s"}[step])
+		s.backends[0].Check, c = &check, change(c.ID, "services", "health_check", "shop")
+	case "disable":
+		s.backends[0].Healthy, row.Cells[0].Column = false, "healthy"
+	case "delete-all":
+		c.Author.Via = history.ViaSQL
+		fallthrough
+	case "remove":
+		s.backends, row.Exists = nil, false
+	case "service":
+		s.services = []mesh.Service{{App: "shop"}}
+	case "del-service":
+		s.services = nil
+	}
+	s.changes = slices.Insert(s.changes, 0, c)
+	s.router.Update(&mesh.Snapshot{Backends: s.backends, Services: s.services}, time.Now())
+}
+
 // TestAnswer: the answer to a change waits for its entry in the history, but not for long.
 func TestAnswer(t *testing.T) {
 	for delay, warned := range map[time.Duration]bool{0: true, 500 * time.Millisecond: true, time.Minute: false} {
 		synctest.Test(t, func(t *testing.T) {
 			router, begin := newRouter(), time.Now()
-			m := losses.New(router, noFeed{}, func(context.Context, time.Duration) ([]history.Change, error) {
+			m := losses.New(router, refused{}, noFeed{}, func(context.Context, time.Duration) ([]history.Change, error) {
 				if time.Since(begin) < delay {
 					return nil, nil
 				}
-				return []history.Change{change("us:1", "services", "health_check", "shop")}, nil
+				return []history.Change{change("us:1", "backends", "healthy", "b0", "b1", "b2", "b3", "b4")}, nil
 			}, zerolog.Nop())
 			m.Check(t.Context())
 			router.Update(&mesh.Snapshot{Backends: backends(5)}, begin)

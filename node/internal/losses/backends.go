@@ -1,0 +1,165 @@
+package losses
+
+import (
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/history"
+	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/proxy/route"
+)
+
+const (
+	gone route.Exclusion = "gone" // the backend is not in the snapshot, or has another app
+
+	// maxCauseDelay is the longest time between a change and a loss that it causes.
+	maxCauseDelay = 2 * time.Minute
+	// maxLossAge is the time after which package capacity has forgotten a loss.
+	maxLossAge = time.Hour + maxCauseDelay
+	// verdictDelay is the time for the first check after a change, and for the report of the result.
+	verdictDelay = 3 * time.Second
+	// recheckPause is the time between two checks of a backend that has begun to fail.
+	recheckPause = 500 * time.Millisecond
+)
+
+type backendKey struct{ app, id string }
+
+// backend is a backend that serves, or has served until recently.
+type backend struct {
+	backendKey
+	round uint64 // of the last update that found it in the snapshot
+
+	access   access
+	worked   access    // the last one that is known to work
+	edits    int       // changes of access since then
+	editedAt time.Time // of the last one before the loss
+
+	why    route.Exclusion // Included while it serves; Down for every failure of checks and connections
+	lostAt time.Time
+
+	searches int              // in the history, without a result
+	cause    []history.Change // without their rows; undoing them brings the backend back
+}
+
+// access has the settings with which checks of a working backend, or connections to it, can fail.
+type access struct {
+	addr  netip.AddrPort
+	pop   string
+	proxy mesh.ProxyVersion
+	check mesh.Check
+}
+
+func accessOf(b *mesh.Backend) access {
+	check := mesh.DefaultCheck
+	if b.Check != nil {
+		check = *b.Check
+	}
+	check.Interval, check.Rise = 0, 0
+	return access{b.Addr, b.At, b.ProxyOut, check}
+}
+
+// track updates m.backends, and returns the number of serving backends of each app.
+func (m *Monitor) track(snap *mesh.Snapshot, now time.Time) map[string]int {
+	m.round++
+	serving := map[string]int{}
+	for i := range snap.Backends {
+		row := &snap.Backends[i]
+		key, why := backendKey{row.App, row.ID}, m.exclusion(row, now)
+		b := m.backends[key]
+		if why == route.Included {
+			serving[row.App]++
+			if b == nil || b.why != why {
+				b = b.revived(key, accessOf(row))
+				m.backends[key] = b
+			}
+		}
+		if b != nil {
+			b.round = m.round
+			b.setAccess(accessOf(row), now)
+			m.setExclusion(b, why, now)
+		}
+	}
+	for key, b := range m.backends {
+		if b.round != m.round {
+			m.setExclusion(b, gone, now)
+		}
+		if age := now.Sub(b.lostAt); b.why != route.Included && (age > maxLossAge || age > maxCauseDelay && len(b.cause) == 0) {
+			delete(m.backends, key)
+		}
+	}
+	return serving
+}
+
+// exclusion returns why a backend does not serve.
+func (m *Monitor) exclusion(b *mesh.Backend, now time.Time) route.Exclusion {
+	switch _, _, why := m.router.Load(b, now); why {
+	case route.Full:
+		return route.Included
+	case route.Ejected, route.HangsUp, route.PossibleLoop:
+		return route.Down
+	default:
+		return why
+	}
+}
+
+// revived returns the state of a backend that begins to serve. b is nil if it is new. Edits still count if
+// they are the same, because an ejected backend gets clients again without having worked.
+func (b *backend) revived(key backendKey, a access) *backend {
+	if b != nil && b.access == a {
+		return &backend{backendKey: key, access: a, worked: b.worked, edits: b.edits, editedAt: b.editedAt}
+	}
+	return &backend{backendKey: key, access: a}
+}
+
+// setAccess counts a change of access, unless the backend has failed without one.
+func (b *backend) setAccess(a access, now time.Time) {
+	if a == b.access {
+		return
+	}
+	switch {
+	case b.why == route.Included && now.Sub(b.editedAt) > b.detectionTime(false):
+		b.worked, b.edits, b.editedAt = b.access, 1, now
+	case a == b.worked:
+		b.edits = 0
+	case b.why == route.Included:
+		b.edits, b.editedAt = b.edits+1, now
+	case b.why == route.Down && b.edits > 0:
+		b.edits, b.cause, b.searches = b.edits+1, nil, 0
+	}
+	b.access = a
+}
+
+// setExclusion records why a backend does not serve. It forgets a backend that is out for a second reason,
+// because undoing one change would not bring it back.
+func (m *Monitor) setExclusion(b *backend, why route.Exclusion, now time.Time) {
+	if b.why == route.Included && why != b.why {
+		b.why, b.lostAt = why, now
+	} else if why != b.why {
+		delete(m.backends, b.backendKey)
+	}
+}
+
+// detectionTime returns the time in which health checks notice a wrong access.
+func (b *backend) detectionTime(timesOut bool) time.Duration {
+	each := recheckPause
+	if timesOut {
+		each += b.access.check.Timeout
+	}
+	return verdictDelay + time.Duration(b.access.check.Fall)*each
+}
+
+// maybeChanged reports whether a change can be the reason why a backend does not serve. One that has
+// passed its checks after the last change of its access has failed by itself.
+func (m *Monitor) maybeChanged(b *backend) bool {
+	if b.why != route.Down || b.edits == 0 {
+		return b.why != route.Down && columns[b.why] != nil
+	}
+	verdicts, limit := m.health.Verdicts(b.id), maxCauseDelay // without checks, only clients notice
+	if len(verdicts) > 0 {
+		limit = b.detectionTime(slices.ContainsFunc(verdicts, func(v api.Verdict) bool { return strings.HasPrefix(v.Why, "no answer") }))
+	}
+	return b.lostAt.Sub(b.editedAt) <= limit
+}
