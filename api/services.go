@@ -41,13 +41,17 @@ type Service struct {
 	Connections    int64        `json:"connections"`        // through this POP's listeners for the service
 	Faults         []mesh.Fault `json:"faults,omitempty"`   // POPs that cannot listen for it
 
-	EndConnections string `json:"end_connections,omitempty"` // close the connections of backends that are down, drained or both
+	EndConnections string `json:"end_connections,omitempty"` // close the connections of backends for these reasons: down, drained, fallback
 
 	Cert      string     `json:"cert,omitempty"`       // acme: ordered from a certificate authority; self-signed; empty: from files
 	CertUntil *time.Time `json:"cert_until,omitempty"` // earliest expiry of its certificates; null: there is no certificate
 
 	Private   bool `json:"private,omitempty"`    // no listener serves the app
 	EarlyData bool `json:"early_data,omitempty"` // first bytes go to another POP with the request to connect
+
+	Checks   string `json:"checks,omitempty"`   // strict or primary; empty: checks are ignored if too many fail
+	SendTo   string `json:"send_to,omitempty"`  // the apps that get its clients, such as web=95,web-next=5; empty: its own
+	Fallback string `json:"fallback,omitempty"` // the app that gets its clients while no other backend is up
 
 	HTTP      string `json:"http,omitempty"`          // 1.1 or h2c, to its backends; empty: it relays bytes
 	Plain     string `json:"plain,omitempty"`         // serve; empty: port 80 redirects
@@ -79,10 +83,14 @@ type ServicePatch struct {
 	MaxConnections *int64  `json:"max_connections,omitempty"`
 
 	Cert           *string `json:"cert,omitempty"`            // acme, self-signed, or empty for files
-	EndConnections *string `json:"end_connections,omitempty"` // down, drained or both; empty: connections stay open
+	EndConnections *string `json:"end_connections,omitempty"` // any of down, drained and fallback; empty: connections stay open
 
 	Private   *bool `json:"private,omitempty"`    // no listener serves the app
 	EarlyData *bool `json:"early_data,omitempty"` // first bytes go to another POP with the request to connect
+
+	Checks   *string `json:"checks,omitempty"`   // strict, primary or empty
+	SendTo   *string `json:"send_to,omitempty"`  // one app, or up to four with percentages
+	Fallback *string `json:"fallback,omitempty"` // an app
 
 	HTTP      *string `json:"http,omitempty"`  // 1.1, h2c or off; for a service without addresses it implies :443 and tls-terminate
 	Plain     *string `json:"plain,omitempty"` // redirect or serve

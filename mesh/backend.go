@@ -31,9 +31,10 @@ type Backend struct {
 	HardLimit int64 // maximum number of connections; 0 means no limit
 	Deleted   bool  // the row is kept, but gets no connections
 
-	Draining bool   // no new connections, not even from clients with affinity to it
-	Country  string // ISO 3166-1 alpha-2, or empty; for display, not for routing
-	Check    *Check // from backend_options, otherwise from the service; nil: the POP's default
+	Draining bool        // no new connections, not even from clients with affinity to it
+	Country  string      // ISO 3166-1 alpha-2, or empty; for display, not for routing
+	Check    *Check      // from backend_options, otherwise from the service; nil: the POP's default
+	Checks   CheckPolicy // from the service
 
 	ProxyOut     ProxyVersion  // PROXY protocol header that the backend is sent; from backend_options, otherwise from the service
 	Registration *Registration // nil if the backend did not register itself
@@ -105,7 +106,7 @@ var softLimitAt, hardLimitAt = backends.Index("soft_limit"), backends.Index("har
 // applyService sets the backend's check and PROXY protocol to those of its service, and the limits
 // that are NULL in row, the backend's row of the table backends.
 func (b *Backend) applyService(s *Service, row []any) {
-	b.Check, b.ProxyOut = s.Check, s.ProxyOut
+	b.Check, b.Checks, b.ProxyOut = s.Check, s.Checks, s.ProxyOut
 	if row[softLimitAt] == nil && s.SoftLimit > 0 {
 		b.SoftLimit = s.SoftLimit
 	}

@@ -26,6 +26,10 @@ type Service struct {
 	IdleTimeout    time.Duration  // 0: the POP's default
 	MaxConnections int64          // maximum number of open connections through one POP; 0: no limit
 
+	Checks   CheckPolicy
+	SendTo   Shares // the apps that get its clients; nil: App gets all
+	Fallback string // the app that gets its clients while no other backend is up, or ""
+
 	EndConnections EndConnections // when open connections to its backends are closed
 
 	Cert string // source of the certificate for TLSTerminate: SourceACME, SourceSelfSigned, or "" for files
@@ -68,12 +72,12 @@ var services = &schema.Table{Name: "services", Sparse: true, Help: "Where every 
 		Field: field(duration(time.Second, 0, 0, maxDuration), func(s *Service) *time.Duration { return &s.IdleTimeout })},
 	{Name: "max_connections", Flag: "max-connections", Added: true, Help: "maximum `number` of open connections through one POP; more are reset", Default: "no limit",
 		Field: field(integer(0, 0, MaxNumber), func(s *Service) *int64 { return &s.MaxConnections })},
-}, Options: append([]schema.Column{
+}, Options: slices.Concat([]schema.Column{
 	{Name: "restrict_private", Flag: "private", Help: "serve the app at no listener, not even the default one", Default: "off",
 		Field: field(onOff, func(s *Service) *bool { return &s.Private })},
 	{Name: "early_data", Flag: "early-data", Help: "save a round trip to backends behind other POPs; a new client is reset if that POP falls silent", Default: "off",
 		Field: field(onOff, func(s *Service) *bool { return &s.EarlyData })},
-}, httpOptions...)}
+}, httpOptions, policyOptions)}
 
 // ParseService reads a row of services, with the values in the order of ServiceColumns. NULL means
 // the default. It returns a *FieldError or FieldErrors if columns are invalid, and the service with

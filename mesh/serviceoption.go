@@ -9,25 +9,26 @@ import (
 
 var serviceOptions = &schema.Table{Name: "service_options", Extends: "services", Sparse: true, Help: "One more column of a service.", Columns: []schema.Column{
 	unreadKey("app", "name of the app"),
-	{Name: "end_connections", Flag: "end-connections", Help: "close the open connections of a backend that is `down`, drained or both (down,drained)", Default: "they stay open",
+	{Name: "end_connections", Flag: "end-connections", Help: "`reasons` to close open connections, such as down,drained: the backend is down, is drained, or is a fallback that is no longer needed", Default: "they stay open",
 		Field: field(endConnections, func(s *Service) *EndConnections { return &s.EndConnections })},
 }}
 
-var endConnections = convert(listOf(2, parseEndReason), "down, drained or down,drained", func(words []string) (EndConnections, error) {
-	return EndConnections{Down: slices.Contains(words, "down"), Drained: slices.Contains(words, "drained")}, nil
+var endConnections = convert(listOf(3, parseEndReason), "down, drained and fallback, separated by commas", func(words []string) (EndConnections, error) {
+	return EndConnections{Down: slices.Contains(words, "down"), Drained: slices.Contains(words, "drained"), Fallback: slices.Contains(words, "fallback")}, nil
 })
 
 func parseEndReason(word string) (reason, problem string) {
-	if reason = strings.ToLower(word); reason != "down" && reason != "drained" {
-		return "", "is neither down nor drained"
+	if reason = strings.ToLower(word); reason != "down" && reason != "drained" && reason != "fallback" {
+		return "", "is none of down, drained and fallback"
 	}
 	return reason, ""
 }
 
 // EndConnections determines when open connections to a backend are closed.
 type EndConnections struct {
-	Down    bool // when health checks or its agent report the backend as down, or its heartbeats stop
-	Drained bool // when an operator drains, disables or deletes the backend
+	Down     bool // when health checks or its agent report the backend as down, or its heartbeats stop
+	Drained  bool // when an operator drains, disables or deletes the backend
+	Fallback bool // when the backend belongs to the fallback, and another backend is up again
 }
 
 // String returns the value in the syntax of the column end_connections.
@@ -38,6 +39,9 @@ func (e EndConnections) String() string {
 	}
 	if e.Drained {
 		words = append(words, "drained")
+	}
+	if e.Fallback {
+		words = append(words, "fallback")
 	}
 	return strings.Join(words, ",")
 }

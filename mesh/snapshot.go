@@ -67,6 +67,10 @@ type Snapshot struct {
 	// have no Listen. It may be nil.
 	Closed map[string]string
 
+	// NamedBy has the apps that serve another service by its SendTo or Fallback, each with the first such service.
+	// They count as having a listener. It may be nil.
+	NamedBy map[string]string
+
 	backendOptions []option // Update compares them
 }
 
@@ -100,6 +104,7 @@ func NewSnapshot(self POP, rows Rows, positions map[geo.Region]geo.Vector) *Snap
 	named := s.readOptions(rows.NamedOptions)
 	s.addServices(rows.Services)
 	s.addServiceOptions(named[services])
+	s.setNamedBy()
 	s.addFaults(rows.PopStatus)
 	s.addMaintenance(rows.Maintenance)
 	s.addDNSRecords(rows.DNSRecords)
@@ -124,7 +129,7 @@ func (s *Snapshot) addBackends(rows [][]any) {
 		if errs := readRow(backends, b, row); errs != nil {
 			s.addProblem(backends.Name, rowName(row, i), errs)
 			s.Backends = s.Backends[:last]
-		} else if service, ok := s.findService(b.App); ok {
+		} else if service, ok := s.BackendService(b.App); ok {
 			b.applyService(service, row)
 		}
 	}

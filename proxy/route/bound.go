@@ -12,8 +12,10 @@ const maxAboveShare = 20
 //   - if a nearer region has room, for example after a drain or an outage there;
 //   - if the target is crowded, for example by the hundreds of clients of an office that share
 //     one address.
-func (t *Table) boundTarget(bindings Bindings, q Query, s *selection) *Target {
-	id, ok := bindings.Get(KeyOf(q.App, q.Client), s.now)
+//
+// service is the App that the client asked for, and q.App the one that chooseApp returned.
+func (t *Table) boundTarget(bindings Bindings, service string, q Query, s *selection) *Target {
+	id, ok := bindings.Get(KeyOf(service, q.Client), s.now)
 	if !ok {
 		return nil
 	}

@@ -20,6 +20,7 @@ type Explanation struct {
 	Text       string      `json:"text,omitempty"`  // the decision in words; filled in by the caller
 	Panic      bool        `json:"panic,omitempty"` // so many backends of the app are down that health checks are not believed
 	POPs       []string    `json:"pops,omitempty"`  // POPs to which public DNS sends the client, the nearest first; filled in by the caller
+	Split      string      `json:"split,omitempty"` // why a canary or a fallback does or does not get the client, in words
 	Candidates []Candidate `json:"candidates"`      // in the order in which they would be taken
 }
 
@@ -55,6 +56,10 @@ const (
 	Failing   Exclusion = "failing" // its own agent reports it as down
 	Loop      Exclusion = "loop"    // the backend is a POP, and so is the client
 
+	// These apply to backends with a mesh.CheckPolicy.
+	Unchecked Exclusion = "unchecked" // it has no verdict
+	Ambiguous Exclusion = "ambiguous" // it passes the check for a primary, and so does another backend
+
 	// OwnListener applies to a backend that the default listener does not serve, because its
 	// app has a listener of its own.
 	OwnListener Exclusion = "own listener"
@@ -85,6 +90,8 @@ func (r *Router) Load(b *mesh.Backend, now time.Time) (own, all int64, why Exclu
 	case why != Included && why != Full:
 	case s.downSince.Load() != 0:
 		why = Down
+	case b.Checks != "" && r.table.Load().target(b.ID) == nil:
+		why = cmp.Or(r.table.Load().withheld[b.ID], Unchecked)
 	case s.isEjected(now):
 		why = Ejected
 	case why == Included && s.hangsUp():
@@ -127,6 +134,11 @@ func (r *Router) Explain(q Query, now time.Time, random uint64) Explanation {
 		Reason:     ReasonNone,
 		Candidates: []Candidate{},
 	}
+	s := r.newSelection(nil, now, random)
+	s.dryRun = true
+	chosen := t.chooseApp(&q, Only{}, &s)
+	e.Split = t.explainApp(q, chosen, random)
+	q.App = chosen
 	regionScores := make(map[string]float64) // by id
 	for i := range t.Snapshot.Backends {
 		b := &t.Snapshot.Backends[i]
@@ -161,9 +173,7 @@ func (r *Router) Explain(q Query, now time.Time, random uint64) Explanation {
 	if p := t.backendsFor(q); p != nil {
 		e.Panic = p.trustDownBefore.Load() != trustAlways
 	}
-	s := r.newSelection(nil, now, random)
-	s.dryRun = true
-	if target := t.boundTarget(r.bindings, q, &s); target != nil {
+	if target := t.boundTarget(r.bindings, e.App, q, &s); target != nil {
 		e.Chosen, e.Reason = target.Backend.ID, ReasonAffinity
 		return e
 	}

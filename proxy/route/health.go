@@ -9,6 +9,7 @@ import (
 type HealthStatus struct {
 	Backend string
 	Down    bool
+	Unknown bool // there is no verdict; the backend counts as up unless it has a mesh.CheckPolicy
 }
 
 // panicWindow limits which backends are tried in a panic: those that went down within
@@ -29,6 +30,7 @@ func (r *Router) Judge(list []HealthStatus, now time.Time) {
 		if s == nil {
 			continue
 		}
+		s.passesCheck.Store(!j.Down && !j.Unknown)
 		if !j.Down {
 			s.passedCheck.Store(true)
 		}
@@ -43,7 +45,7 @@ func (r *Router) Judge(list []HealthStatus, now time.Time) {
 		}
 	}
 	if len(list) > 0 {
-		r.table.Load().updatePanic(r.tuning.Panic)
+		r.applyVerdictsLocked()
 	}
 }
 
@@ -71,8 +73,8 @@ func (t *Table) updatePanic(byDefault int64) {
 	t.noListener.updatePanic(byDefault)
 	for app, p := range t.apps {
 		percent := byDefault
-		if at := t.Snapshot.Service(app).Panic; at != nil {
-			percent = *at
+		if s, ok := t.Snapshot.BackendService(app); ok && s.Panic != nil {
+			percent = *s.Panic
 		}
 		p.updatePanic(percent)
 	}

@@ -11,7 +11,7 @@ import (
 func (r *Router) judge(now time.Time, down bool, ids ...string) {
 	var list []HealthStatus
 	for _, id := range ids {
-		list = append(list, HealthStatus{id, down})
+		list = append(list, HealthStatus{Backend: id, Down: down})
 	}
 	r.Judge(list, now)
 }

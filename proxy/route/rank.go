@@ -26,19 +26,22 @@ type Ranked struct {
 // Backends that a pick would not take are left out. If that leaves none, Rank returns the first of
 // these groups that is not empty: backends that are full, because a busy address is better than
 // none; backends that this POP ejected or that hang up early; backends that are down or expired.
-// Backends that the operator took out (deleted, draining, not healthy) are never returned.
+// Backends that the operator took out (deleted, draining, not healthy) are never returned, nor are those that their
+// check policy keeps clients from. All backends are of the one app that Pick would choose for the client.
 //
 // It reserves nothing, binds nothing, and does not count as demand.
 func (r *Router) Rank(q Query, only geo.Region, most int, now time.Time, random uint64) []Ranked {
 	t := r.table.Load()
 	s := r.newSelection(nil, now, random)
 	s.dryRun, s.ranking = true, true
+	service := q.App
+	q.App = t.chooseApp(&q, Only{Region: only}, &s)
 	var ranked []Ranked
 	add := func(target *Target, tier int) {
 		s.tried = append(s.tried, target.Slot)
 		ranked = append(ranked, newRanked(target.Backend, tier, target.Slot.Connections()+target.Slot.peerConnections.Load()))
 	}
-	if target := t.boundToAnyApp(r.bindings, q, &s); target != nil && most > 0 && (only == "" || only == target.Backend.Region) {
+	if target := t.boundToAnyApp(r.bindings, service, q, &s); target != nil && most > 0 && (only == "" || only == target.Backend.Region) {
 		tier, _ := t.regionScore(q.Place, target.Backend.Region, t.Snapshot.Positions[target.Backend.Region])
 		add(target, tier)
 	}
@@ -76,14 +79,14 @@ func (t *Table) pickIn(q Query, only geo.Region, s *selection) (*Target, int) {
 }
 
 // boundToAnyApp is boundTarget, but also finds a binding that was made without an app.
-func (t *Table) boundToAnyApp(bindings Bindings, q Query, s *selection) *Target {
+func (t *Table) boundToAnyApp(bindings Bindings, service string, q Query, s *selection) *Target {
 	if !q.Client.IsValid() || t.backendsFor(q) == nil {
 		return nil
 	}
-	if target := t.boundTarget(bindings, q, s); target != nil || q.App == "" {
+	if target := t.boundTarget(bindings, service, q, s); target != nil || q.App == "" {
 		return target
 	}
-	target := t.boundTarget(bindings, Query{Client: q.Client, Place: q.Place}, s)
+	target := t.boundTarget(bindings, "", Query{Client: q.Client, Place: q.Place}, s)
 	if target == nil || !t.serves(target.Backend, q) {
 		return nil
 	}
@@ -125,7 +128,9 @@ func (r *Router) lastResort(t *Table, q Query, only geo.Region, most int, now ti
 	}
 	if len(all) == 0 { // the table has none: take those that are expired or that their agent reports as down
 		for i := range t.Snapshot.Backends {
-			add(&t.Snapshot.Backends[i])
+			if b := &t.Snapshot.Backends[i]; b.Checks == "" {
+				add(b)
+			}
 		}
 	}
 	slices.SortFunc(all, func(a, b candidate) int {
@@ -159,7 +164,13 @@ func exclusionClass(b *mesh.Backend, why Exclusion) int {
 // addresses, for an app in one region or in all.
 func (r *Router) Standing(app string, only geo.Region, now time.Time) (sum uint64) {
 	t := r.table.Load()
-	p := t.backendsOf(app)
+	for _, app := range t.servingApps(Query{App: app}) {
+		sum += r.standing(t.backendsOf(app), only, now)
+	}
+	return sum
+}
+
+func (r *Router) standing(p *appBackends, only geo.Region, now time.Time) (sum uint64) {
 	if p == nil {
 		return 0
 	}

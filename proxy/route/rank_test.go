@@ -24,7 +24,7 @@ func named(ranked []Ranked) string {
 // down has the checks say that backends are down, each a while after the one before.
 func (r *Router) down(after time.Duration, ids ...string) {
 	for i, id := range ids {
-		r.Judge([]HealthStatus{{id, true}}, noon.Add(time.Duration(i)*after))
+		r.Judge([]HealthStatus{{Backend: id, Down: true}}, noon.Add(time.Duration(i)*after))
 	}
 }
 

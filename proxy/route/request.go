@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/geo"
+	"github.com/edgeproxy/edgeproxy/mesh"
 )
 
 // For a service that speaks HTTP, each request is picked and counted as a connection.
@@ -15,10 +16,15 @@ type Only struct {
 	Backend string // id
 }
 
+func (o Only) allows(b *mesh.Backend) bool {
+	return (o.Region == "" || o.Region == b.Region) && (o.Backend == "" || o.Backend == b.ID)
+}
+
 // PickUnbound is like Pick, but ignores the client's affinity and takes only a backend that only allows.
 func (r *Router) PickUnbound(q Query, only Only, tried []*Slot, now time.Time, random uint64) Choice {
 	s := r.newSelection(tried, now, random)
 	s.waitsForRight = q.Waits
+	q.App = r.tableFor(q).chooseApp(&q, only, &s)
 	for {
 		target, tier := r.tableFor(q).pickOnly(q, only, &s)
 		switch {
@@ -59,7 +65,7 @@ func (t *Table) pickOnly(q Query, only Only, s *selection) (*Target, int) {
 // named returns the target that only names, or nil if it does not serve the client or is in another region.
 func (t *Table) named(q Query, only Only) *Target {
 	target := t.target(only.Backend)
-	if target == nil || !t.serves(target.Backend, q) || only.Region != "" && only.Region != target.Backend.Region {
+	if target == nil || !t.serves(target.Backend, q) || !only.allows(target.Backend) {
 		return nil
 	}
 	return target
@@ -70,11 +76,16 @@ func (t *Table) named(q Query, only Only) *Target {
 func (r *Router) WorthWaiting(q Query, only Only, now time.Time) bool {
 	t := r.tableFor(q)
 	promising := func(s *Slot, _ bool) bool { return s.isWorking() || s.workedLately(now) }
-	switch p := t.backendsFor(q); {
+	if only == (Only{}) {
+		return t.awaitsVerdict(q) || r.anyBackend(q, now, promising)
+	}
+	chosen := q
+	chosen.App = t.chooseApp(&q, only, &selection{now: now})
+	switch p := t.backendsFor(chosen); {
 	case only.Backend != "":
-		target := t.named(q, only)
+		target := t.named(chosen, only)
 		return target != nil && promising(target.Slot, false)
-	case only.Region != "" && (p == nil || p.byRegion[only.Region] == nil):
+	case p == nil || p.byRegion[only.Region] == nil:
 		return false
 	}
 	return r.anyBackend(q, now, promising)

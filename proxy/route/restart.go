@@ -11,9 +11,9 @@ const (
 
 // MayWait reports whether a client that found no backend can expect one soon: its app has a
 // backend that worked within the last minute, and no operator has taken it out. A backend
-// that is full is not worth the wait.
+// that is full is not worth the wait. A client also waits for a verdict that a check policy needs.
 func (r *Router) MayWait(q Query, now time.Time) bool {
-	return r.anyBackend(q, now, func(s *Slot, hasRoom bool) bool {
+	return r.tableFor(q).awaitsVerdict(q) || r.anyBackend(q, now, func(s *Slot, hasRoom bool) bool {
 		return !s.isWorking() && hasRoom && s.workedLately(now)
 	})
 }
@@ -26,10 +26,19 @@ func (r *Router) MayRetry(q Query, now time.Time) bool {
 	})
 }
 
-// anyBackend reports whether the condition is true for a backend of the client's app. It
+// anyBackend reports whether the condition is true for a backend of the client's apps. It
 // looks at a sample if there are many.
 func (r *Router) anyBackend(q Query, now time.Time, condition func(s *Slot, hasRoom bool) bool) bool {
-	p := r.tableFor(q).backendsFor(q)
+	t := r.tableFor(q)
+	for _, q.App = range t.servingApps(q) {
+		if t.backendsFor(q).anyBackend(now, condition) {
+			return true
+		}
+	}
+	return false
+}
+
+func (p *appBackends) anyBackend(now time.Time, condition func(s *Slot, hasRoom bool) bool) bool {
 	if p == nil {
 		return false
 	}

@@ -121,8 +121,12 @@ func (r *Router) Pick(q Query, tried []*Slot, now time.Time, random uint64) Choi
 	t := r.tableFor(q)
 	s := r.newSelection(tried, now, random)
 	s.waitsForRight, s.avoidedPOP = q.Waits, t.failingPOP(tried)
+	service := q.App
+	if t.splits != nil {
+		q.App = t.chooseApp(&q, Only{}, &s)
+	}
 	if len(tried) == 0 {
-		if target := t.boundTarget(r.bindings, q, &s); target != nil && !r.countAndCheckLoop(target, q.Client) && target.Reserve(s.retention) {
+		if target := t.boundTarget(r.bindings, service, q, &s); target != nil && !r.countAndCheckLoop(target, q.Client) && target.Reserve(s.retention) {
 			tier, _ := t.regionScore(q.Place, target.Backend.Region, t.Snapshot.Positions[target.Backend.Region])
 			return r.countPick(target, tier, ReasonAffinity)
 		}
@@ -136,7 +140,8 @@ func (r *Router) Pick(q Query, tried []*Slot, now time.Time, random uint64) Choi
 				return s.emptyChoice(q)
 			}
 			if newer := r.tableFor(q); newer != t {
-				t = newer
+				t, q.App = newer, service
+				q.App = t.chooseApp(&q, Only{}, &s)
 				continue
 			}
 			if !s.ignoreEstimate {

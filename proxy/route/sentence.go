@@ -1,9 +1,14 @@
 package route
 
-import "fmt"
+import (
+	"fmt"
+	"strings"
+)
 
 // Sentence returns the decision in words.
-func (e *Explanation) Sentence() string {
+func (e *Explanation) Sentence() string { return strings.TrimSpace(e.decision() + " " + e.Split) }
+
+func (e *Explanation) decision() string {
 	from := fmt.Sprintf("%s (%s, region %s)", e.Client, e.Country, e.Region)
 	if e.Country == "" {
 		from = fmt.Sprintf("%s (country unknown, so region %s as this POP)", e.Client, e.Region)

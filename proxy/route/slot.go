@@ -23,6 +23,7 @@ type Slot struct {
 	downSince       atomic.Int64 // unix ns, 0 if health checks succeed
 	failedInRow     atomic.Int32 // failed connects in a row
 	passedCheck     atomic.Bool  // a health check succeeded once
+	passesCheck     atomic.Bool  // it has a verdict, and that says up
 	suspect         atomic.Bool  // a connect failed since the last call of Suspects
 	strict          bool         // every connection uses a right, see Router.Strict
 	rights          slotRights

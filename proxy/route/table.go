@@ -94,14 +94,18 @@ type mergedKey struct {
 
 // Table is a snapshot prepared for picking. It never changes; the counts in the Slots do.
 type Table struct {
-	Snapshot    *mesh.Snapshot
-	all         *appBackends    // of every app that is not closed, for queries without an app
-	noListener  *appBackends    // of the apps that have no listener of their own
-	listeners   map[string]bool // apps that have a listener of their own
-	apps        map[string]*appBackends
-	layout      *layout
-	targets     []Target // of the snapshot's backends, in their order; Backend is nil if it may not be picked
-	withoutPOPs *Table   // the same without backends that are POPs, for clients that are POPs; nil if Snapshot.POPs is
+	Snapshot     *mesh.Snapshot
+	all          *appBackends    // of every app that is not closed, for queries without an app
+	noListener   *appBackends    // of the apps that have no listener of their own
+	listeners    map[string]bool // apps that have a listener of their own
+	apps         map[string]*appBackends
+	layout       *layout
+	targets      []Target             // of the snapshot's backends, in their order; Backend is nil if it may not be picked
+	splits       map[string]*split    // by service; nil if there are none
+	defaultSplit *split               // for the default listener, or nil
+	withheld     map[string]Exclusion // routable backends that their check policy keeps out of the table, by id
+	awaited      []*mesh.Backend      // one of each app that has only withheld backends
+	withoutPOPs  *Table               // the same without backends that are POPs, for clients that are POPs; nil if Snapshot.POPs is
 }
 
 // newTable prepares a snapshot for picking. old is the table before, or nil.
@@ -112,10 +116,10 @@ func newTable(snap *mesh.Snapshot, old *Table, est *estimate, margin float64) *T
 	} else {
 		l = newLayout(snap.Backends, est)
 	}
-	t := &Table{Snapshot: snap, layout: l}
+	t := &Table{Snapshot: snap, layout: l, splits: newSplits(snap), withheld: withheldBackends(snap, l)}
 	t.fill(est, margin, func(*mesh.Backend) bool { return true })
 	if snap.POPs != nil {
-		t.withoutPOPs = &Table{Snapshot: snap, layout: l}
+		t.withoutPOPs = &Table{Snapshot: snap, layout: l, splits: t.splits, withheld: t.withheld}
 		t.withoutPOPs.fill(est, margin, func(b *mesh.Backend) bool { return b.POP == "" })
 	}
 	return t
@@ -137,14 +141,19 @@ func (t *Table) fill(est *estimate, margin float64, include func(*mesh.Backend) 
 	for i := range snap.Services {
 		if s := &snap.Services[i]; len(s.Listen) > 0 {
 			t.listeners[s.App] = true
-			t.noListener = newAppBackends()
 		}
+	}
+	for app := range snap.NamedBy {
+		t.listeners[app] = true
+	}
+	if len(t.listeners) > 0 {
+		t.noListener = newAppBackends()
 	}
 	t.targets = make([]Target, len(snap.Backends))
 	counts := make([]int, len(l.appRegions))
 	for i := range snap.Backends {
 		b := &snap.Backends[i]
-		if b.Routable() && include(b) {
+		if b.Routable() && t.withheld[b.ID] == Included && include(b) {
 			t.targets[i] = Target{Backend: b, Slot: l.slots[i], capacity: b.Capacity(), weight: uint32(max(b.Weight, 1)), hardLimit: b.HardLimit, meshLimit: b.HardLimit - int64(margin*float64(b.HardLimit)), strict: est.slots.strict && b.HardLimit > 0}
 			counts[l.appRegionOf[i]]++
 		}
@@ -184,6 +193,8 @@ func (t *Table) fill(est *estimate, margin float64, include func(*mesh.Backend) 
 	for _, p := range t.apps {
 		p.buildPlans()
 	}
+	t.addDefaultSplit()
+	t.findAwaited()
 }
 
 func newAppBackends() *appBackends {

@@ -50,7 +50,7 @@ func (m *Monitor) updateRouter(ids []string, now time.Time) {
 	defer m.mu.Unlock() // hold the lock until the router has it, so that updates stay in order
 	list := make([]route.HealthStatus, len(ids))
 	for i, id := range ids {
-		list[i] = route.HealthStatus{Backend: id, Down: m.downLocked(id)}
+		list[i] = route.HealthStatus{Backend: id, Down: m.downLocked(id), Unknown: len(m.board.Verdicts(id)) == 0}
 	}
 	m.router.Judge(list, now)
 }

@@ -1,0 +1,178 @@
+package route
+
+import (
+	"encoding/binary"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/mesh"
+)
+
+// A service can send its clients to other apps than its own: a canary, or a fallback. The app is chosen
+// before the backend, so everything else in this package works within one app.
+
+// split holds the apps of a service that has mesh.Service.SendTo or Fallback.
+type split struct {
+	service string
+	shares  mesh.Shares // at least one
+	apps    []string    // those of shares in their order, and then the fallback
+}
+
+// closedApp replaces an app that no listener may serve. No backend can have this name.
+const closedApp = "\x00"
+
+func newSplit(s *mesh.Service, closed map[string]string) *split {
+	sp := &split{service: s.App, shares: s.SendTo, apps: s.ServingApps()}
+	if s.SendTo == nil {
+		sp.shares = mesh.Shares{{App: s.App, Parts: mesh.AllParts}}
+	}
+	for i, app := range sp.apps {
+		if closed[app] != "" && closed[s.App] == "" { // only DNS asks for a closed service
+			sp.apps[i] = closedApp
+		}
+	}
+	return sp
+}
+
+// newSplits returns the splits by the App of a Query, or nil if there are none.
+func newSplits(snap *mesh.Snapshot) (splits map[string]*split) {
+	for i := range snap.Services {
+		s := &snap.Services[i]
+		if s.SendTo == nil && s.Fallback == "" {
+			continue
+		}
+		if splits == nil {
+			splits = map[string]*split{}
+		}
+		splits[s.App] = newSplit(s, snap.Closed)
+	}
+	return splits
+}
+
+// addDefaultSplit makes the default listener follow the split of a service if it serves no other app.
+func (t *Table) addDefaultSplit() {
+	var only *split
+	for app, sp := range t.splits {
+		if t.listeners[app] || t.Snapshot.Closed[app] != "" {
+			continue
+		}
+		if only != nil {
+			return
+		}
+		only = sp
+	}
+	isOther := func(b mesh.Backend) bool {
+		return !b.Deleted && b.App != only.service && t.serves(&b, Query{NoListener: true})
+	}
+	if only != nil && !slices.ContainsFunc(t.Snapshot.Backends, isOther) {
+		t.defaultSplit = only
+	}
+}
+
+// splitFor returns the split that applies to the client, or nil.
+func (t *Table) splitFor(q *Query) *split {
+	if q.App == "" && q.NoListener {
+		return t.defaultSplit
+	}
+	return t.splits[q.App]
+}
+
+// servingApps returns the values of Query.App for all backends that may serve the client.
+func (t *Table) servingApps(q Query) []string {
+	if sp := t.splitFor(&q); sp != nil {
+		return sp.apps
+	}
+	return []string{q.App}
+}
+
+// shareOf returns the index of the share that the client belongs to. It depends only on the service and the address, so all
+// POPs agree. The last share begins at 0, so that it keeps its clients when it grows.
+func (sp *split) shareOf(client netip.Addr, random uint64) int {
+	if client.IsValid() { // a DNS query may have none
+		b := KeyOf("", client).Client.As16()
+		random = mix(fingerprint(sp.service)^binary.BigEndian.Uint64(b[:8])) ^ binary.BigEndian.Uint64(b[8:])
+	}
+	n := int(mix(random) % mesh.AllParts)
+	for i, share := range slices.Backward(sp.shares) {
+		if n -= share.Parts; n < 0 {
+			return i
+		}
+	}
+	return 0
+}
+
+// chooseApp returns the app whose backends get the client: the one of its share if that has a backend that is up
+// and answers, or else the first other one that has. If none has, it chooses in the same order among the
+// backends that the client has not tried. A full backend counts as up.
+func (t *Table) chooseApp(q *Query, only Only, s *selection) string {
+	sp := t.splitFor(q)
+	if sp == nil {
+		return q.App
+	}
+	own := sp.apps[sp.shareOf(q.Client, s.random)]
+	for _, lastResort := range [...]bool{false, true} {
+		usable := func(target *Target) bool {
+			return only.allows(target.Backend) && !wasTried(target.Slot, s.tried) && (lastResort || target.Slot.answers(s))
+		}
+		if t.hasTarget(own, usable) {
+			return own
+		}
+		for _, app := range sp.apps {
+			if app != own && t.hasTarget(app, usable) {
+				return app
+			}
+		}
+	}
+	return own
+}
+
+// answers reports whether the backend is up and worth a connect. The failures of other clients count only after a
+// failure of this client. So one failure does not move all clients, and they return as soon as a connect succeeds.
+func (s *Slot) answers(sel *selection) bool {
+	failedLately := s.failedInRow.Load() != 0 && sel.now.UnixNano()-s.readUsage().failedAt.Load() < int64(firstEjection)
+	return s.downSince.Load() == 0 && !s.isEjected(sel.now) && !(failedLately && len(sel.tried) > 0)
+}
+
+// hasTarget reports whether the condition is true for a backend of the app.
+func (t *Table) hasTarget(app string, condition func(*Target) bool) bool {
+	p := t.apps[app]
+	if p == nil {
+		return false
+	}
+	for _, g := range p.groups {
+		for i := range g.targets {
+			if condition(&g.targets[i]) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// NeedsFallback reports whether a service has a fallback, and none of its other backends is known to work.
+func (r *Router) NeedsFallback(service string, now time.Time) bool {
+	t := r.table.Load()
+	sp := t.splits[service]
+	works := func(target *Target) bool { return target.Slot.isWorking() && !target.Slot.isEjected(now) }
+	return sp != nil && len(sp.apps) > len(sp.shares) &&
+		!slices.ContainsFunc(sp.apps[:len(sp.shares)], func(app string) bool { return t.hasTarget(app, works) })
+}
+
+// explainApp returns a sentence that says why the client goes to the app chosen, or "" if there is no choice.
+func (t *Table) explainApp(q Query, chosen string, random uint64) string {
+	sp := t.splitFor(&q)
+	if sp == nil {
+		return ""
+	}
+	share, text := sp.shares[sp.shareOf(q.Client, random)], ""
+	if share.Parts < mesh.AllParts || share.App != sp.service {
+		text = fmt.Sprintf(" This client is among the %g %% of %s that go to %s.", share.Percent(), sp.service, share.App)
+	}
+	if chosen != share.App && chosen != closedApp {
+		text += fmt.Sprintf(" No backend of %s is up, so %s serves it.", share.App, chosen)
+	}
+	return strings.TrimSpace(text)
+}

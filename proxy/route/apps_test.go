@@ -1,0 +1,175 @@
+package route
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/edgeproxy/edgeproxy/geo"
+	"github.com/edgeproxy/edgeproxy/mesh"
+)
+
+// routerWith returns a router for the service web with options such as "fallback=sorry" or "sorry/restrict_private=1".
+// The app of each backend is its id without the last two characters.
+func routerWith(t testing.TB, self geo.Region, options []string, ids ...string) *Router {
+	t.Helper()
+	service := make([]any, len(mesh.ServiceColumns))
+	service[0] = "web"
+	rows := mesh.Rows{Services: [][]any{service}}
+	for _, o := range options {
+		name, value, _ := strings.Cut(o, "=")
+		if !strings.Contains(name, "/") {
+			name = "web/" + name
+		}
+		rows.NamedOptions = append(rows.NamedOptions, []any{"services/" + name, value})
+	}
+	for _, id := range ids {
+		rows.Backends = append(rows.Backends, []any{id, id[:len(id)-2], "eu", "10.0.0.1", int64(80), nil, nil, nil, int64(100_000), nil})
+	}
+	snap := mesh.NewSnapshot(mesh.POP{Node: string(self), Region: self}, rows, nil)
+	if len(snap.Problems) > 0 {
+		t.Fatal(snap.Problems)
+	}
+	return newRouter(snap)
+}
+
+var webClient = Query{App: "web", Client: client}
+
+// served returns the backend that Pick chooses, or "". It checks that Rank, PickUnbound and Explain choose the same app.
+func (r *Router) served(t *testing.T, q Query) string {
+	t.Helper()
+	c, unbound := r.Pick(q, nil, noon, 1), r.PickUnbound(q, Only{}, nil, noon, 1)
+	explained, ranked := r.Explain(q, noon, 1), r.Rank(q, "", 1, noon, 1)
+	if c.Backend == nil {
+		if unbound.Backend != nil || explained.Chosen != "" {
+			t.Errorf("Pick finds nothing, PickUnbound %v, Explain %q", unbound.Backend, explained.Chosen)
+		}
+		return ""
+	}
+	if app := c.Backend.App; unbound.Backend.App != app || !strings.HasPrefix(explained.Chosen, app) || ranked[0].Backend.App != app {
+		t.Errorf("Pick chooses %s, PickUnbound %s, Explain %s, Rank %s", c.Backend.ID, unbound.Backend.ID, explained.Chosen, ranked[0].Backend.ID)
+	}
+	c.Slot.Release(0)
+	unbound.Slot.Release(0)
+	r.Bind(q, c, noon)
+	return c.Backend.ID
+}
+
+func TestCanaryGetsTheSameClientsEverywhere(t *testing.T) {
+	for _, format := range []string{"85.%d.%d.1", "10.0.%d.%d", "2001:db8:%x:%x::1"} {
+		canaryClients := func(self geo.Region, to string, holdsConnections bool) (all []int) {
+			r := routerWith(t, self, []string{"send_to=" + to}, "web-1", "web-2", "next-1")
+			for i := range 20_000 {
+				c := r.Pick(Query{App: "web", Client: netip.MustParseAddr(fmt.Sprintf(format, i>>8, i&255))}, nil, noon, mix(uint64(i)+uint64(self[0])))
+				if c.Backend.App == "next" {
+					all = append(all, i)
+				}
+				if !holdsConnections {
+					c.Slot.Release(0)
+				}
+			}
+			return all
+		}
+		idle, loaded, more := canaryClients("eu", "web=95,next=5", false), canaryClients("us", "web=95,next=5", true), canaryClients("eu", "web=75,next=25", false)
+		t.Logf("%s: %d of 20,000 at 5 %%, %d at 25 %%", format, len(idle), len(more))
+		if len(idle) < 900 || len(idle) > 1100 || len(more) < 4800 || len(more) > 5200 || !slices.Equal(idle, loaded) {
+			t.Errorf("%s: the canary has %d clients at an idle POP, %d at another under load, and %d at 25 %%", format, len(idle), len(loaded), len(more))
+		}
+		if i := slices.IndexFunc(idle, func(c int) bool { _, stays := slices.BinarySearch(more, c); return !stays }); i >= 0 {
+			t.Errorf("%s: client %d has left the canary as it grew", format, idle[i])
+		}
+	}
+}
+
+func TestAppsAreTriedInOrder(t *testing.T) {
+	for _, q := range []Query{webClient, {NoListener: true, Client: client}} {
+		r := routerWith(t, "eu", []string{"send_to=web=0,next=100", "fallback=sorry"}, "web-1", "next-1", "sorry-1")
+		for _, step := range []struct {
+			down     bool
+			id, want string
+		}{{false, "next-1", "next-1"}, {true, "next-1", "web-1"}, {true, "web-1", "sorry-1"}, {true, "sorry-1", "next-1"},
+			{false, "sorry-1", "sorry-1"}, {false, "web-1", "web-1"}, {false, "next-1", "next-1"}} {
+			if r.judge(noon, step.down, step.id); r.served(t, q) != step.want {
+				t.Errorf("app %q, after %+v: got %q", q.App, step, r.served(t, q))
+			}
+		}
+	}
+}
+
+func TestFallbackServesOnlyIfNothingAnswers(t *testing.T) {
+	r := routerWith(t, "eu", []string{"fallback=sorry"}, "web-1", "web-2", "sorry-1")
+	first := r.Pick(webClient, nil, noon, 1)
+	r.Failed(first, noon)
+	second := r.Pick(webClient, []*Slot{first.Slot}, noon, 1)
+	if second.Backend.App != "web" || r.NeedsFallback("web", noon) {
+		t.Fatalf("after one failed connect: %s", second.Backend.ID)
+	}
+	r.Failed(second, noon)
+	if c := r.Pick(webClient, []*Slot{second.Slot}, noon, 1); c.Backend.ID != "sorry-1" || !r.NeedsFallback("web", noon) {
+		t.Errorf("after both have failed: %s", c.Backend.ID)
+	}
+	r.load("web-1", 100_000)
+	r.load("web-2", 100_000)
+	if got := r.served(t, webClient); got != "" {
+		t.Errorf("while they are full: %s", got)
+	}
+}
+
+func TestNamedAppsStayAwayFromOtherListeners(t *testing.T) {
+	r := routerWith(t, "eu", []string{"fallback=sorry"}, "other-1", "sorry-1")
+	r.judge(noon, true, "other-1")
+	if got := r.served(t, Query{NoListener: true}); got != "other-1" {
+		t.Errorf("the default listener serves %q", got)
+	}
+	r = routerWith(t, "eu", []string{"send_to=next", "fallback=sorry", "next/restrict_private=1", "sorry/restrict_private=1"}, "next-1", "sorry-1")
+	if got := r.served(t, webClient); got != "" {
+		t.Errorf("a listener serves the private %s", got)
+	}
+}
+
+func TestOnlyTheOnePrimaryServes(t *testing.T) {
+	for _, q := range []Query{webClient, {Client: client}} {
+		r := routerWith(t, "eu", []string{"checks=primary"}, "web-1", "web-2")
+		for _, step := range []struct {
+			verdict HealthStatus
+			want    string
+		}{
+			{HealthStatus{Backend: "web-1", Unknown: true}, ""},
+			{HealthStatus{Backend: "web-1"}, "web-1"},
+			{HealthStatus{Backend: "web-2"}, ""},
+			{HealthStatus{Backend: "web-1", Down: true}, "web-2"},
+			{HealthStatus{Backend: "web-2", Down: true}, ""},
+			{HealthStatus{Backend: "web-2"}, "web-2"},
+			{HealthStatus{Backend: "web-2", Unknown: true}, ""},
+		} {
+			r.Judge([]HealthStatus{step.verdict}, noon)
+			none := step.want == ""
+			if got := r.served(t, q); got != step.want || r.Primary("web") != got || r.MayWait(q, noon) != none || none && !r.WorthWaiting(q, Only{}, noon) {
+				t.Errorf("app %q, after %+v: got %q, may wait: %t", q.App, step, got, r.MayWait(q, noon))
+			}
+			if ranked := r.Rank(q, "", 5, noon, 1); none && len(ranked) > 0 {
+				t.Errorf("after %+v: DNS names %s", step, ranked[0].Backend.ID)
+			}
+		}
+	}
+}
+
+func TestStrictChecksNeverPanic(t *testing.T) {
+	r := routerWith(t, "eu", []string{"checks=strict", "send_to=next"}, "next-1", "next-2", "next-3")
+	r.judge(noon, false, "next-1", "next-2")
+	if ranked := r.Rank(webClient, "", 5, noon, 1); len(ranked) != 2 {
+		t.Errorf("%d backends serve, want the two that have a verdict", len(ranked))
+	}
+	if r.judge(noon, true, "next-1", "next-2"); r.served(t, webClient) != "" || r.Doubts("next") {
+		t.Error("a backend that is down serves")
+	}
+}
+
+func TestSplitAllocatesNothing(t *testing.T) {
+	r := routerWith(t, "eu", []string{"send_to=web=50,next=50", "fallback=sorry"}, "sorry-1")
+	if n := testing.AllocsPerRun(100, func() { r.Pick(webClient, nil, noon, 1).Slot.Release(0) }); n != 0 {
+		t.Errorf("%v allocations", n)
+	}
+}

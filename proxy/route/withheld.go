@@ -1,0 +1,78 @@
+package route
+
+import (
+	"maps"
+	"slices"
+
+	"github.com/edgeproxy/edgeproxy/mesh"
+)
+
+// Backends with a mesh.CheckPolicy are in a table only while their checks allow clients. So no panic, affinity or
+// last resort can choose them, and a pick has nothing more to check.
+
+// withheldBackends returns the routable backends that get no clients because of their check policy, by id.
+func withheldBackends(snap *mesh.Snapshot, l *layout) map[string]Exclusion {
+	withheld, primaries := map[string]Exclusion{}, map[string]string{} // primaries are ids by app
+	for i := range snap.Backends {
+		switch b := &snap.Backends[i]; {
+		case b.Checks == "" || !b.Routable():
+		case !l.slots[i].passesCheck.Load():
+			withheld[b.ID] = Unchecked // or Down, which Load knows
+		case b.Checks != mesh.ChecksPrimary:
+		case primaries[b.App] != "":
+			withheld[b.ID], withheld[primaries[b.App]] = Ambiguous, Ambiguous
+		default:
+			primaries[b.App] = b.ID
+		}
+	}
+	return withheld
+}
+
+// applyVerdictsLocked makes the table follow the current verdicts.
+func (r *Router) applyVerdictsLocked() {
+	if t := r.table.Load(); maps.Equal(t.withheld, withheldBackends(t.Snapshot, t.layout)) {
+		t.updatePanic(r.tuning.Panic)
+	} else {
+		r.table.Store(r.newTableLocked(t.Snapshot))
+	}
+}
+
+// findAwaited sets awaited. The apps of the table must be filled.
+func (t *Table) findAwaited() {
+	for id := range t.withheld {
+		b := &t.Snapshot.Backends[t.layout.indexByID[id]]
+		if t.apps[b.App] == nil && !slices.ContainsFunc(t.awaited, func(other *mesh.Backend) bool { return other.App == b.App }) {
+			t.awaited = append(t.awaited, b)
+		}
+	}
+}
+
+// awaitsVerdict reports whether an app that serves the client has only withheld backends, as during a failover.
+func (t *Table) awaitsVerdict(q Query) bool {
+	for _, q.App = range t.servingApps(q) {
+		if slices.ContainsFunc(t.awaited, func(b *mesh.Backend) bool { return t.serves(b, q) }) {
+			return true
+		}
+	}
+	return false
+}
+
+// Primary returns the id of the backend that gets the clients of an app with mesh.ChecksPrimary. It returns ""
+// if there is none, or if the app has another policy.
+func (r *Router) Primary(app string) string {
+	if p := r.table.Load().apps[app]; p != nil && p.groups[0].targets[0].Backend.Checks == mesh.ChecksPrimary {
+		return p.groups[0].targets[0].Backend.ID
+	}
+	return ""
+}
+
+// Passing returns the ids of the backends with a check policy whose verdict is up.
+func (r *Router) Passing() (ids []string) {
+	t := r.table.Load()
+	for i := range t.Snapshot.Backends {
+		if b := &t.Snapshot.Backends[i]; b.Checks != "" && t.layout.slots[i].passesCheck.Load() {
+			ids = append(ids, b.ID)
+		}
+	}
+	return ids
+}
