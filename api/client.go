@@ -224,7 +224,10 @@ func call[T any](ctx context.Context, c *Client, method, path string, query url.
 // empty.
 func (c *Client) request(ctx context.Context, method, path string, query url.Values, body any) (*http.Request, error) {
 	var payload io.Reader
-	if body != nil {
+	contentType := "application/json"
+	if file, ok := body.(yamlBody); ok {
+		payload, contentType = bytes.NewReader(file), "application/yaml"
+	} else if body != nil {
 		b, err := json.Marshal(body)
 		if err != nil {
 			return nil, err
@@ -241,7 +244,7 @@ func (c *Client) request(ctx context.Context, method, path string, query url.Val
 	}
 	req.Header.Set("Accept", "application/json")
 	if body != nil {
-		req.Header.Set("Content-Type", "application/json")
+		req.Header.Set("Content-Type", contentType)
 	}
 	if c.user != "" {
 		req.Header.Set(userHeader, c.user)

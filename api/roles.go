@@ -42,6 +42,8 @@ var allowedRoles = map[string][]string{
 	"GET /api/v1/pops":    {RoleRead},
 	"GET /api/v1/history": nil, // contains addresses of clients
 	"POST /api/v1/undo":   nil,
+	"GET /api/v1/export":  nil, // contains addresses of clients
+	"POST /api/v1/apply":  nil,
 
 	"GET /api/v1/clients":              nil, // addresses are personal data
 	"POST /api/v1/clients/end":         nil,

@@ -42,6 +42,7 @@ type Config struct {
 	Registry  Registry
 	Recent    Recent
 	Clients   Clients
+	MeshFile  MeshFile
 	// Certificates lists, renews and revokes certificates.
 	Certificates Certificates
 	// Certificate returns the certificate for a TLS client. nil: the API supports plain HTTP only.
@@ -155,6 +156,8 @@ func (s *Server) handler() http.Handler {
 	protected.HandleFunc("GET /api/v1/hour", s.hour)
 	protected.HandleFunc("GET /api/v1/history", s.changes)
 	protected.HandleFunc("POST /api/v1/undo", s.undo)
+	protected.HandleFunc("GET /api/v1/export", s.export)
+	protected.HandleFunc("POST /api/v1/apply", s.apply)
 	protected.HandleFunc("GET /api/v1/clients", s.clients)
 	protected.HandleFunc("POST /api/v1/clients/end", s.endClients)
 	protected.HandleFunc("GET /api/v1/client-rules", s.clientRules)

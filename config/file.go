@@ -1,20 +1,15 @@
 package config
 
 import (
-	"bytes"
-	"errors"
 	"fmt"
-	"io"
-	"regexp"
-	"strings"
 	"unicode/utf8"
 
+	"github.com/edgeproxy/edgeproxy/internal/yamldoc"
 	"go.yaml.in/yaml/v3"
 )
 
 // fileLayer reads the YAML file at path. from is the origin of the path. complete is false if the file is unreadable or
-// has so many problems that the rest was skipped. It reads nodes, not Go values, because a node keeps its line and its
-// text as written (NO is Norway, 007 is a token), and duplicate keys are visible.
+// has so many problems that the rest was skipped.
 func (l *loader) fileLayer(path string, from origin) (layer map[string]raw, complete bool) {
 	data, err := l.readFile(path)
 	if err != nil {
@@ -50,7 +45,7 @@ func (l *loader) addKey(layer map[string]raw, lines map[string]int, path string,
 		f := asFault(err) // without the value: under a misspelt key it may be a secret
 		l.problems = append(l.problems, Problem{Source: at.withLine(), Message: f.what, Hint: f.hint})
 	}
-	name, err := scalarText(key)
+	name, err := yamldoc.Scalar(key)
 	if err != nil {
 		at.name = "a key"
 		unusable(err)
@@ -66,17 +61,17 @@ func (l *loader) addKey(layer map[string]raw, lines map[string]int, path string,
 		unusable(fault{what: "unknown key", hint: unknownHint(name, Setting.FileKey)})
 		return
 	}
-	if value.Kind == yaml.ScalarNode && value.ShortTag() == "!!null" {
+	if yamldoc.IsNull(value) {
 		return // "region:" without a value counts as not set, like an empty variable
 	}
 	r := raw{from: at}
 	switch {
 	case s.shape == mapping:
 		r.pairs, err = mappingPairs(value)
-	case s.shape == list && value.Kind == yaml.SequenceNode:
-		r.text, err = listText(value)
+	case s.shape == list:
+		r.text, err = yamldoc.List(value)
 	default:
-		r.text, err = scalarText(value)
+		r.text, err = yamldoc.Scalar(value)
 	}
 	if err != nil {
 		f := asFault(err)
@@ -97,88 +92,18 @@ func byFileKey(name string) (Setting, bool) {
 }
 
 // parseYAML returns the top mapping of the only document in data, nil if there is none.
-func parseYAML(data []byte) (root *yaml.Node, err error) {
+func parseYAML(data []byte) (*yaml.Node, error) {
 	if len(data) > MaxFile {
 		return nil, fault{what: "is larger than 1 MiB", hint: "is this the right file?"}
 	}
 	if !utf8.Valid(data) {
 		return nil, fault{what: "is not UTF-8 text", hint: "save it as UTF-8; is this the right file?"}
 	}
-	defer func() {
-		// The parser panics if it finds its own state wrong ("please report"). A file must not end the process.
-		if p := recover(); p != nil {
-			root, err = nil, fault{what: fmt.Sprintf("cannot be parsed as YAML: %v", p)}
-		}
-	}()
-	var doc, more yaml.Node
-	dec := yaml.NewDecoder(bytes.NewReader(data))
-	if err := dec.Decode(&doc); errors.Is(err, io.EOF) {
-		return nil, nil
-	} else if err != nil {
-		return nil, syntaxFault(data, err)
-	}
-	if err := dec.Decode(&more); err == nil {
-		return nil, fault{what: fmt.Sprintf("has a second YAML document in line %d", more.Line), hint: "remove the --- line"}
-	} else if !errors.Is(err, io.EOF) {
-		return nil, syntaxFault(data, err)
-	}
-	root = doc.Content[0]
-	switch {
-	case root.Kind == yaml.ScalarNode && root.ShortTag() == "!!null":
-		return nil, nil
-	case root.Kind != yaml.MappingNode:
+	root, err := yamldoc.Parse(data)
+	if root != nil && root.Kind != yaml.MappingNode {
 		return nil, fault{what: "does not hold settings", hint: "write one \"key: value\" a line, e.g. region: sa"}
 	}
-	return root, nil
-}
-
-// needsQuotes matches a value that needs quotes, because YAML takes it for its own syntax: @file, [::1]:80.
-var needsQuotes = regexp.MustCompile(`:\s+(@|\[[^\]]*\]:)`)
-
-// syntaxFault returns the parser's error, with a hint if the file has a common mistake.
-func syntaxFault(data []byte, err error) fault {
-	f := fault{what: "cannot be parsed as YAML: " + strings.TrimPrefix(err.Error(), "yaml: ")}
-	for i, line := range strings.Split(string(data), "\n") {
-		indent := line[:len(line)-len(strings.TrimLeft(line, " \t"))]
-		if strings.Contains(indent, "\t") {
-			f.hint = fmt.Sprintf("line %d is indented by a tab: use spaces", i+1)
-			break
-		}
-		if needsQuotes.MatchString(line) {
-			f.hint = fmt.Sprintf("put the value in line %d in quotes", i+1)
-			break
-		}
-	}
-	return f
-}
-
-// scalarText returns a scalar as written. Aliases are errors, because a few of them can stand for billions of values; no
-// setting is long enough to need one.
-func scalarText(n *yaml.Node) (string, error) {
-	switch {
-	case n.Kind == yaml.AliasNode || n.Anchor != "":
-		return "", fault{what: "uses a YAML anchor or alias", hint: "write the value itself"}
-	case n.Kind == yaml.MappingNode:
-		return "", fault{what: "is a mapping"}
-	case n.Kind == yaml.SequenceNode:
-		return "", fault{what: "is a list"}
-	case n.Style&yaml.TaggedStyle != 0:
-		return "", fault{what: "has the YAML tag " + quote(n.Tag), hint: "remove it"}
-	case n.ShortTag() == "!!null":
-		return "", nil
-	}
-	return n.Value, nil
-}
-
-func listText(n *yaml.Node) (string, error) {
-	items := make([]string, len(n.Content))
-	for i, item := range n.Content {
-		var err error
-		if items[i], err = scalarText(item); err != nil {
-			return "", err
-		}
-	}
-	return strings.Join(items, ","), nil
+	return root, err
 }
 
 func mappingPairs(n *yaml.Node) ([]pair, error) {
@@ -187,11 +112,11 @@ func mappingPairs(n *yaml.Node) ([]pair, error) {
 	}
 	var out []pair
 	for i := 0; i+1 < len(n.Content); i += 2 {
-		k, err := scalarText(n.Content[i])
+		k, err := yamldoc.Scalar(n.Content[i])
 		if err != nil {
 			return nil, err
 		}
-		v, err := scalarText(n.Content[i+1])
+		v, err := yamldoc.Scalar(n.Content[i+1])
 		if err != nil {
 			return nil, err
 		}

@@ -6,6 +6,8 @@ import (
 	"strconv"
 	"strings"
 	"unicode"
+
+	"github.com/edgeproxy/edgeproxy/internal/yamldoc"
 )
 
 // Problem is one mistake in the configuration, described for the person who made it.
@@ -62,6 +64,9 @@ type fault struct {
 func (f fault) Error() string { return f.what }
 
 func asFault(err error) fault {
+	if e, ok := errors.AsType[yamldoc.Error](err); ok {
+		return fault{what: e.What, hint: e.Hint}
+	}
 	var f fault
 	if !errors.As(err, &f) {
 		f.what = err.Error()

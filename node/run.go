@@ -174,7 +174,7 @@ func (n *Node) serveClients(ctx context.Context) error {
 
 func (n *Node) serveAPI(ctx context.Context) error {
 	cfg := api.Config{Token: string(n.cfg.APIToken), Ready: n.readiness.NotReady, Metrics: n.metrics(),
-		Mesh: n, Removals: n, FrontDoor: n, Watches: n.eventFeed, Queries: n, Registry: n, Recent: n, History: n, Clients: n,
+		Mesh: n, Removals: n, FrontDoor: n, Watches: n.eventFeed, Queries: n, Registry: n, Recent: n, History: n, Clients: n, MeshFile: n,
 		Certificates: n.certs, Certificate: n.certs.ForAPI, Tokens: n, Page: webpage.Handler()}
 	cfg.MaxConnections = settings.APIConnections()
 	return api.New(cfg, n, n.log.With().Str("component", "api").Logger()).Serve(ctx, n.sockets.API)

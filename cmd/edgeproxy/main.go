@@ -7,7 +7,8 @@
 //
 // There is one file per command, and none has logic of its own: they read flags, ask an api.POP (a
 // running one or a file) and print. Results go to stdout, everything else to stderr as lines that begin
-// with "edgeproxy: ". Exit codes: 0 done, 1 failed, 2 bad usage, bad configuration or findings of check.
+// with "edgeproxy: ". Exit codes: 0 done, 1 failed, 2 bad usage, bad configuration or findings of check,
+// 3 differences that apply --dry-run has found.
 package main
 
 import (
@@ -97,6 +98,8 @@ func exitCode(err error) int {
 	switch {
 	case err == nil:
 		return 0
+	case errors.Is(err, errDifferent):
+		return 3
 	case errors.Is(err, errFindings), errors.As(err, new(usageError)),
 		errors.As(err, new(config.Problems)), errors.As(err, new(*mesh.FieldError)):
 		return 2

@@ -58,6 +58,7 @@ var exchanges = []exchange{
 	{"POST /api/v1/client-rules", "/api/v1/client-rules", `{"clients":"192.0.2.1","action":"deny"}`, api.ClientRule{}, api.ClientRule{}},
 	{"GET /api/v1/client-rules", "/api/v1/client-rules", "", nil, []api.ClientRule{}},
 	{"GET /api/v1/history", "/api/v1/history", "", nil, []api.Change{}},
+	{"POST /api/v1/apply", "/api/v1/apply?dry_run=true", `{"services":{"new":{"hard_limit":7}}}`, nil, api.Applied{}},
 	{"POST /api/v1/undo", "", "", api.Undo{}, api.Undone{}},
 	{"POST /api/v1/tokens", "/api/v1/tokens", `{"name":"a","role":"read"}`, api.Token{}, api.Token{}},
 	{"GET /api/v1/tokens", "/api/v1/tokens", "", nil, []api.Token{}},
@@ -89,6 +90,7 @@ var exchanges = []exchange{
 	{"POST /api/v1/wg/peers", "", "", api.WGPeer{}, api.WGPeer{}},
 
 	{route: "GET /metrics"},
+	{route: "GET /api/v1/export"},
 	{route: "DELETE /api/v1/backends/{id}"},
 	{route: "DELETE /api/v1/services/{app}"},
 	{route: "DELETE /api/v1/members/{node}"},
@@ -162,6 +164,7 @@ var printed = map[string]struct {
 	"edgeproxy client rules":               {"", []api.ClientRule{}},
 	"edgeproxy client forget":              {"-", []string{}},
 	"edgeproxy history":                    {"", []api.Change{}},
+	"edgeproxy apply":                      {"-", api.Applied{}},
 	"edgeproxy undo":                       {"-", api.Undone{}},
 	"edgeproxy cert list":                  {"", []api.CertificateState{}},
 	"edgeproxy cert renew":                 {"-", []api.CertificateState{}},

@@ -91,3 +91,9 @@ func (b *batch) changeOf(n int64, at float64) *recordedChange {
 	r.unattributed = append(r.unattributed, c)
 	return c
 }
+
+// UpdateHistory adds all earlier writes to the history now, and not with the next Fold. It does nothing while mesh
+// time is not known.
+func (s *Store) UpdateHistory(ctx context.Context) error {
+	return s.withReplica(ctx, func(*replica) error { return s.makeTimedRecordsLocked(ctx) })
+}

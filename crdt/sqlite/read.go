@@ -3,6 +3,7 @@ package sqlite
 import (
 	"context"
 	"database/sql"
+	"errors"
 	"strings"
 
 	"github.com/edgeproxy/edgeproxy/internal/progress"
@@ -37,6 +38,16 @@ type Image struct {
 
 // Read reads the tables in one transaction.
 func (s *Store) Read(ctx context.Context) (*Image, error) { return s.ReadChanges(ctx, Moment{}) }
+
+// Rows returns the rows of a table. It returns an error if the table is not part of an image.
+func (img *Image) Rows(t Table) ([][]any, error) {
+	for _, part := range img.tables() {
+		if part.table.Name == t.Name {
+			return *part.rows, nil
+		}
+	}
+	return nil, errors.New("an image has no table " + t.Name)
+}
 
 // imageTable is a table with its rows in an image.
 type imageTable struct {

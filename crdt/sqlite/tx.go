@@ -177,6 +177,19 @@ func (tx *Tx) Get(t Table, id string) (row []any, found bool, err error) {
 	return row, found, nil
 }
 
+// Rows returns all rows of a table, with their values in the order of t.Columns.
+func (tx *Tx) Rows(t Table) (all [][]any, err error) {
+	targets := make([]any, len(t.Columns))
+	err = tx.run(func() error {
+		return tx.conn.eachRow(tx.ctx, func(rows *sql.Rows) error {
+			row, err := scanRow(rows, targets)
+			all = append(all, row)
+			return err
+		}, t.query())
+	})
+	return all, err
+}
+
 // Keys returns the primary keys that begin with prefix.
 func (tx *Tx) Keys(t Table, prefix string) (keys []string, err error) {
 	err = tx.run(func() error {
@@ -208,16 +221,19 @@ func (tx *Tx) Put(t Table, id string, set map[string]any) error {
 		conflict = "DO UPDATE SET " + strings.Join(sets, ", ")
 	}
 	return tx.run(func() error {
-		_, err := tx.conn.ExecContext(tx.ctx, fmt.Sprintf("INSERT INTO %s (%s) VALUES (%s) ON CONFLICT (%s) %s",
+		return tx.conn.exec(tx.ctx, fmt.Sprintf("INSERT INTO %s (%s) VALUES (%s) ON CONFLICT (%s) %s",
 			t.Name, strings.Join(cols, ", "), strings.Join(marks, ", "), t.Columns[0], conflict), args...)
-		return err
 	})
 }
 
 // Delete deletes one row, and reports whether it existed.
 func (tx *Tx) Delete(t Table, id string) (found bool, err error) {
 	err = tx.run(func() error {
-		res, err := tx.conn.ExecContext(tx.ctx, "DELETE FROM "+t.Name+" WHERE "+t.Columns[0]+" = ?", id)
+		st, err := tx.conn.prepare(tx.ctx, "DELETE FROM "+t.Name+" WHERE "+t.Columns[0]+" = ?")
+		if err != nil {
+			return err
+		}
+		res, err := st.ExecContext(context.WithoutCancel(tx.ctx), id)
 		if err != nil {
 			return err
 		}

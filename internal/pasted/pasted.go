@@ -1,4 +1,4 @@
-// Package pasted restores keys and tokens that an editor, a wiki or a Windows shell has changed.
+// Package pasted restores keys, tokens and files that an editor, a wiki or a Windows shell has changed.
 //
 //	key := pasted.Secret(string(file))
 //
@@ -7,6 +7,7 @@ package pasted
 
 import (
 	"encoding/binary"
+	"regexp"
 	"strings"
 	"unicode"
 	"unicode/utf16"
@@ -28,6 +29,17 @@ func WithDash(text, dash string) string {
 		}
 	}
 	return strings.TrimSpace(b.String())
+}
+
+// File returns a text file in UTF-8, with plain spaces for the no-break spaces that web pages put into indentation,
+// after colons and at the ends of lines. It decodes UTF-16 that has a byte order mark. Invalid bytes become U+FFFD.
+func File(text string) string {
+	text = string(decode(text))
+	if !strings.Contains(text, "\u00a0") {
+		return text
+	}
+	layout := regexp.MustCompile(`(?m)(^|[:-])[ \x{a0}]+|[ \x{a0}]+\r?$`)
+	return layout.ReplaceAllStringFunc(text, strings.NewReplacer("\u00a0", " ").Replace)
 }
 
 // decode returns the characters of UTF-16 with a byte order mark, or else of UTF-8.

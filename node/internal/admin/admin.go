@@ -46,8 +46,8 @@ type Database interface {
 	// Write runs fn in a transaction, and returns when the change is in the routing snapshot. Its errors
 	// are for clients of the API.
 	Write(ctx context.Context, fn func(tx *sqlite.Tx) error) error
-	// Path returns the name of the file.
-	Path() string
+	// Store returns the open file.
+	Store() *sqlite.Store
 	// Registry returns the backends that register themselves, or nil if there is no daemon or the
 	// database is read-only.
 	Registry() *registry.Registry
@@ -71,7 +71,7 @@ func (a *Admin) Status(context.Context) (api.Status, error) {
 		Reasons: []string{}, Problems: append([]mesh.Problem{}, snap.Problems...), Faults: []mesh.Fault{},
 		Backends:   api.BackendCounts{Total: len(snap.Backends)},
 		Geo:        api.GeoStatus{Source: info.Source, Built: info.Built},
-		DB:         a.db.Path(),
+		DB:         a.db.Store().Path(),
 		MeshStatus: api.MeshStatus{Members: []api.Member{}, Peers: []api.PeerStatus{}},
 	}
 	for i := range snap.Backends {
@@ -89,15 +89,18 @@ func (a *Admin) Services(context.Context) ([]api.Service, error) { return a.serv
 
 // SetService implements api.POP.
 func (a *Admin) SetService(ctx context.Context, app string, set api.ServicePatch) (api.Service, error) {
-	var reserved map[string]string
-	if a.cfg.Reserved != nil {
-		reserved = a.cfg.Reserved()
-	}
-	s, err := a.services().Set(ctx, app, set, reserved)
+	s, err := a.services().Set(ctx, app, set, a.reserved())
 	if err == nil {
 		s.Reach, s.Warnings = a.Reach(app)
 	}
 	return s, err
+}
+
+func (a *Admin) reserved() map[string]string {
+	if a.cfg.Reserved == nil {
+		return nil
+	}
+	return a.cfg.Reserved()
 }
 
 // Reach returns a sentence that says where clients reach an app, and warnings about that.

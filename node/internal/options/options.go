@@ -38,6 +38,9 @@ func Put(tx *sqlite.Tx, owner sqlite.Table, key string, change Change) error {
 			return err
 		}
 	}
+	if err := change.CheckKnown(owner); err != nil {
+		return err
+	}
 	for _, t := range extensions(owner) {
 		c := &mesh.Tables.Get(t.Name).Columns[1]
 		if err := change.put(tx, c, t, key); err != nil {
@@ -45,9 +48,6 @@ func Put(tx *sqlite.Tx, owner sqlite.Table, key string, change Change) error {
 		}
 	}
 	for _, c := range mesh.Tables.Get(owner.Name).Options {
-		if err := change.checkKnown(owner, &c); err != nil {
-			return err
-		}
 		if err := change.put(tx, &c, sqlite.Options, schema.OptionID(owner.Name, key, c.Name)); err != nil {
 			return err
 		}
@@ -55,14 +55,16 @@ func Put(tx *sqlite.Tx, owner sqlite.Table, key string, change Change) error {
 	return nil
 }
 
-// checkKnown returns an error if the change sets an option that a POP does not know. Removing one is always allowed.
-func (change Change) checkKnown(owner sqlite.Table, c *schema.Column) error {
-	if c.Stored(change.Values[c.Key()], true) == nil || change.Force || change.Lacking == nil {
-		return nil
-	}
-	if pops := change.Lacking(schema.Ability(owner.Name, c.Name)); len(pops) > 0 {
-		return fmt.Errorf(`%w: the option %s is unknown to POP %s: upgrade there first, or use --force ("force": true in the API)`,
-			api.ErrConflict, c.Name, strings.Join(pops, ", "))
+// CheckKnown returns an error if the change sets an option that a POP does not know. Removing one is always allowed.
+func (change Change) CheckKnown(owner sqlite.Table) error {
+	for _, c := range mesh.Tables.Get(owner.Name).Options {
+		if c.Stored(change.Values[c.Key()], true) == nil || change.Force || change.Lacking == nil {
+			continue
+		}
+		if pops := change.Lacking(schema.Ability(owner.Name, c.Name)); len(pops) > 0 {
+			return fmt.Errorf(`%w: the option %s is unknown to POP %s: upgrade there first, or use --force ("force": true in the API)`,
+				api.ErrConflict, c.Name, strings.Join(pops, ", "))
+		}
 	}
 	return nil
 }

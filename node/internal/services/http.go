@@ -10,9 +10,9 @@ import (
 	"github.com/edgeproxy/edgeproxy/mesh"
 )
 
-// withDefaults returns the patch with what --http and --cert self-signed imply. old is the service before it.
+// WithDefaults returns the patch with what --http and --cert self-signed imply. old is the service before it.
 // A service that listens already keeps its addresses, and its mode unless it gets its first names.
-func withDefaults(set api.ServicePatch, old mesh.Service) api.ServicePatch {
+func WithDefaults(set api.ServicePatch, old mesh.Service) api.ServicePatch {
 	if isCert(set, mesh.SourceSelfSigned) && set.SNI == nil && len(old.SNI) == 0 {
 		set.SNI = new("*")
 	}
@@ -39,7 +39,7 @@ func isCert(set api.ServicePatch, source string) bool {
 	return set.Cert != nil && strings.EqualFold(strings.TrimSpace(*set.Cert), source)
 }
 
-// httpAfter returns the protocol that a service speaks after a patch from withDefaults.
+// httpAfter returns the protocol that a service speaks after a patch from WithDefaults.
 func httpAfter(set api.ServicePatch, old mesh.Service) mesh.HTTPVersion {
 	if set.HTTP != nil {
 		return mesh.HTTPVersion(*set.HTTP)

@@ -75,7 +75,7 @@ func Row(s *mesh.Service) api.Service {
 // reserved are the POP's other listen addresses, with their purpose.
 func (s Services) Set(ctx context.Context, app string, set api.ServicePatch, reserved map[string]string) (api.Service, error) {
 	old := s.Router.Snapshot().Service(app)
-	set = withDefaults(set, old)
+	set = WithDefaults(set, old)
 	columns, created := set.Columns(), false
 	err := s.Write(ctx, func(tx *sqlite.Tx) error {
 		row, found, err := tx.Get(sqlite.Services, app)
@@ -87,22 +87,11 @@ func (s Services) Set(ctx context.Context, app string, set api.ServicePatch, res
 		}
 		service, err := mesh.ParseService(sqlite.Services.Changed(row, app, columns))
 		service.HTTP = httpAfter(set, old)
-		if e, ok := errors.AsType[*mesh.FieldError](err); ok && e.Field == "sni" && set.SNI == nil && set.HTTP != nil && service.Mode == mesh.TLSTerminate {
-			return errNoHost
-		}
-		if err := cmp.Or(err, checkHTTP(&service, set)); err != nil {
+		if err := s.Check(&service, set, err); err != nil {
 			return err
 		}
 		change := options.Change{Values: schema.Given(set), New: set.New, Force: set.Force, Lacking: s.Lacking}
 		if err := options.Put(tx, sqlite.Services, app, change); err != nil {
-			return err
-		}
-		if isCert(set, mesh.SourceACME) {
-			err = checkOrdering(&service)
-		} else if isCert(set, mesh.SourceSelfSigned) {
-			err = s.checkSelfSigned(&service, set.Force)
-		}
-		if err != nil {
 			return err
 		}
 		if f := listeners.Conflict(s.Router.Snapshot().Services, service, reserved); f != nil {
@@ -117,6 +106,23 @@ func (s Services) Set(ctx context.Context, app string, set api.ServicePatch, res
 	v := s.view(&service)
 	v.Created = created
 	return v, nil
+}
+
+// Check returns an error if the settings of a service do not fit together. The service has the patch applied, and
+// rowErr is the error of mesh.ParseService for it.
+func (s Services) Check(service *mesh.Service, set api.ServicePatch, rowErr error) error {
+	if e, ok := errors.AsType[*mesh.FieldError](rowErr); ok && e.Field == "sni" && set.SNI == nil && set.HTTP != nil && service.Mode == mesh.TLSTerminate {
+		return errNoHost
+	}
+	switch err := cmp.Or(rowErr, checkHTTP(service, set)); {
+	case err != nil:
+		return err
+	case isCert(set, mesh.SourceACME):
+		return checkOrdering(service)
+	case isCert(set, mesh.SourceSelfSigned):
+		return s.checkSelfSigned(service, set.Force)
+	}
+	return nil
 }
 
 // checkOrdering returns an error if no certificate can be ordered for the service.

@@ -1,0 +1,145 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+
+	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/spf13/cobra"
+)
+
+func newExport(c *cli) *cobra.Command {
+	t := &target{cli: c}
+	cmd := &cobra.Command{
+		Use:     "export",
+		GroupID: groupAsk,
+		Short:   "Print the set-up of the mesh as a file for apply",
+		Long: `Prints the services, backends, client rules and DNS records as YAML. Backends
+that agents register and client rules that end are left out. The file has no
+keys, tokens or certificates.` + targetHelp,
+		Example: `  edgeproxy export > mesh.yaml`,
+		Args:    checkArgs(), ValidArgsFunction: cobra.NoFileCompletions,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			return t.callPOPOrFile(cmd, false, func(ctx context.Context, pop api.POP) error {
+				file, err := pop.(api.MeshFile).Export(ctx)
+				if err != nil {
+					return err
+				}
+				return c.print(string(file))
+			})
+		},
+	}
+	t.addAPIFlags(cmd.Flags(), "db_path")
+	cmd.Flags().Lookup("db").Usage = "read this database file, whether edgeproxy runs or not"
+	return cmd
+}
+
+// errDifferent is returned by apply --dry-run after it has printed the differences.
+var errDifferent = errors.New("the file differs from the mesh; nothing was written")
+
+func newApply(c *cli) *cobra.Command {
+	t := &target{cli: c}
+	var opts api.ApplyOptions
+	cmd := &cobra.Command{
+		Use:        "apply FILE",
+		GroupID:    groupAsk,
+		SuggestFor: []string{"import", "diff", "plan"},
+		Short:      "Make the mesh match a file",
+		Long: `Adds and changes services, backends, client rules and DNS records until they
+match a YAML file of at most 8 MiB. "edgeproxy export" prints such a file, and
+FILE - is the standard input. A key that an entry lacks gets its default.
+
+A file with a mistake changes nothing. Otherwise all is written as one change,
+which "edgeproxy undo" takes back.
+
+Exit codes: 0 done or no difference, 1 failed, 2 the file has mistakes,
+3 --dry-run has found a difference.` + targetHelp,
+		Example: `  edgeproxy apply mesh.yaml --dry-run
+  edgeproxy apply mesh.yaml --prune`,
+		Args: checkArgs("a FILE"),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			file, err := readMeshFile(args[0], cmd.InOrStdin())
+			if err != nil {
+				return usageError{err}
+			}
+			return t.callPOPOrFile(cmd, !opts.DryRun, func(ctx context.Context, pop api.POP) error {
+				applied, err := pop.(api.MeshFile).Apply(ctx, file, opts)
+				if fe, ok := errors.AsType[*mesh.FieldError](err); ok {
+					return usagef("%s: %s\nnothing was written", args[0], strings.ReplaceAll(fe.Message, "\n", "\n"+args[0]+": "))
+				} else if err != nil {
+					return err
+				}
+				if err := t.printApplied(applied); err != nil || !opts.DryRun || len(applied.Differences) == 0 {
+					return err
+				}
+				return errDifferent
+			})
+		},
+	}
+	t.addFlags(cmd.Flags())
+	cmd.Flags().BoolVar(&opts.DryRun, "dry-run", false, "show the differences and write nothing")
+	cmd.Flags().BoolVar(&opts.Prune, "prune", false, "also remove what the sections of the file lack, except registered backends")
+	cmd.Flags().BoolVar(&opts.Force, "force", false, "set options although a POP of an older version does not know them")
+	return cmd
+}
+
+func readMeshFile(name string, from io.Reader) ([]byte, error) {
+	if name != "-" {
+		f, err := os.Open(name)
+		if err != nil {
+			return nil, fmt.Errorf(`%w; "edgeproxy export" prints a file to begin with`, err)
+		}
+		defer f.Close()
+		from = f
+	}
+	file, err := io.ReadAll(io.LimitReader(from, api.MaxMeshFile+1))
+	if len(file) > api.MaxMeshFile {
+		return nil, fmt.Errorf("%s is larger than %d MiB: split it, and apply the parts without --prune", name, api.MaxMeshFile>>20)
+	}
+	return file, err
+}
+
+func (t *target) printApplied(applied api.Applied) error {
+	for _, text := range applied.Warnings {
+		t.cli.printStderr(text)
+	}
+	if t.json {
+		return t.cli.printJSON(applied)
+	}
+	var lines []string
+	for _, d := range applied.Differences {
+		lines = append(lines, d.Action+" "+d.Section+" "+d.Name)
+		for _, v := range d.Values {
+			change := describeSetting(v.New)
+			if d.Action == api.ActionChange {
+				change = describeSetting(v.Old) + " → " + change
+			}
+			lines = append(lines, "  "+v.Key+": "+change)
+		}
+	}
+	if len(lines) == 0 {
+		lines = append(lines, "no difference")
+	}
+	if applied.Unlisted > 0 {
+		lines = append(lines, fmt.Sprintf("entries that the file lacks: %d; --prune removes them", applied.Unlisted))
+	}
+	if applied.Change != "" {
+		lines = append(lines, "to take this back: edgeproxy undo "+applied.Change+" --yes")
+	}
+	return t.cli.printLines(lines)
+}
+
+func describeSetting(value any) string {
+	switch v := value.(type) {
+	case nil:
+		return "default"
+	case string:
+		return v
+	}
+	return formatValue(value)
+}

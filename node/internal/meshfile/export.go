@@ -1,0 +1,85 @@
+package meshfile
+
+import (
+	"bytes"
+	"fmt"
+	"net"
+	"strings"
+
+	"github.com/edgeproxy/edgeproxy/internal/schema"
+	"go.yaml.in/yaml/v3"
+)
+
+// Export returns the file for the rows. It leaves out values that are the default.
+func Export(db Rows) ([]byte, error) {
+	current, err := read(db)
+	if err != nil {
+		return nil, err
+	}
+	byApp := servicesOf(current[serviceSection])
+	out := bytes.NewBufferString("# Apply this file with \"edgeproxy apply FILE\".\n")
+	for _, s := range sections {
+		fmt.Fprintf(out, "\n%s:\n", s.table.Name)
+		for _, e := range current[s] {
+			if !e.exists || e.registered {
+				continue
+			}
+			if err := writeIndented(out, s.node(e, s.defaults(e.values, byApp))); err != nil {
+				return nil, fmt.Errorf("export %s %q: %w", s.table.Name, e.name, err)
+			}
+		}
+	}
+	return out.Bytes(), nil
+}
+
+// node returns an entry as a mapping or list with one element.
+func (s *section) node(e *entry, defaults values) *yaml.Node {
+	keys := &yaml.Node{Kind: yaml.MappingNode}
+	for _, c := range s.settings {
+		key, value := c.Key(), e.values[c.Key()]
+		if value == defaults[key] || s == backendSection && key == "port" {
+			continue
+		}
+		if s == backendSection && key == "ip" {
+			key, value = "addr", net.JoinHostPort(fmt.Sprint(value), fmt.Sprint(e.values["port"]))
+		}
+		keys.Content = append(keys.Content, scalar(key), scalar(c.shown(value)))
+	}
+	if s.identify != nil {
+		return &yaml.Node{Kind: yaml.SequenceNode, Content: []*yaml.Node{keys}}
+	}
+	return &yaml.Node{Kind: yaml.MappingNode, Content: []*yaml.Node{scalar(e.name), keys}}
+}
+
+// shown returns a normal value as people write it.
+func (c *setting) shown(value any) any {
+	if n, ok := value.(int64); ok && c.Field.Kind == schema.Bool {
+		return n != 0
+	}
+	return value
+}
+
+func scalar(value any) *yaml.Node {
+	n := &yaml.Node{Kind: yaml.ScalarNode, Value: "null"}
+	if text, ok := value.(string); ok {
+		n.SetString(text)
+	} else if value != nil {
+		n.Value = fmt.Sprint(value)
+	}
+	return n
+}
+
+// writeIndented writes one entry. The encoder would keep all events of a whole file in memory.
+func writeIndented(out *bytes.Buffer, n *yaml.Node) error {
+	var text strings.Builder
+	enc := yaml.NewEncoder(&text)
+	enc.SetIndent(2)
+	if err := enc.Encode(n); err != nil {
+		return err
+	}
+	err := enc.Close()
+	for line := range strings.Lines(text.String()) {
+		out.WriteString("  " + line)
+	}
+	return err
+}

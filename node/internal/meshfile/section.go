@@ -1,0 +1,148 @@
+// Package meshfile reads and writes the mesh file: the services, static backends, lasting client rules and DNS
+// records of a mesh as YAML.
+//
+//	text, err := meshfile.Export(rows)
+//	file := meshfile.Parse(text)
+//	plan, err := file.Plan(tx, cfg) // in a transaction
+//	err = plan.Write(tx)
+//
+// The keys of an entry follow from the declarations in mesh.Tables, so a new column or option needs no change here.
+// An entry describes its whole row: a key that it lacks has its default. The result of Export has no differences
+// from the rows that it was made from.
+package meshfile
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+
+	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
+	"github.com/edgeproxy/edgeproxy/internal/schema"
+	"github.com/edgeproxy/edgeproxy/mesh"
+)
+
+// section is a top-level key of the file. It has the name of its table.
+type section struct {
+	table    sqlite.Table
+	settings []setting
+
+	// identify is set for a section that is a list. It gives the values their usual spelling, and returns the name
+	// of the entry. The other sections are mappings from the primary key.
+	identify func(values) (name string, err error)
+}
+
+var (
+	serviceSection = newSection(sqlite.Services, nil)
+	backendSection = newSection(sqlite.Backends, nil)
+	ruleSection    = newSection(sqlite.ClientRules, identifyRule, "until_ms", "author", "created_ms")
+	recordSection  = newSection(sqlite.DNSRecords, identifyRecord)
+
+	sections = []*section{serviceSection, backendSection, ruleSection, recordSection}
+)
+
+// newSection returns the section with the columns and options of a table and of the tables that extend it.
+func newSection(table sqlite.Table, identify func(values) (string, error), without ...string) *section {
+	s := &section{table: table, identify: identify}
+	for _, t := range mesh.Tables {
+		if t.Name != table.Name && (t.Extends != table.Name || t.ByPOPs) {
+			continue
+		}
+		for _, c := range t.Columns[1:] {
+			if !slices.Contains(without, c.Name) {
+				s.settings = append(s.settings, setting{c, sqlite.Table{Name: t.Name, Columns: t.Names()}, t.Sparse})
+			}
+		}
+	}
+	for _, c := range mesh.Tables.Get(table.Name).Options {
+		s.settings = append(s.settings, setting{c, sqlite.Options, true})
+	}
+	return s
+}
+
+// setting returns the setting with this key or column name, or nil.
+func (s *section) setting(name string) *setting {
+	if i := slices.IndexFunc(s.settings, func(c setting) bool { return c.Key() == name || c.Name == name }); i >= 0 {
+		return &s.settings[i]
+	}
+	return nil
+}
+
+// row returns an entry's row in the table of the section.
+func (s *section) row(id string, v values) []any {
+	columns := map[string]any{}
+	for _, c := range s.settings {
+		if c.table.Name == s.table.Name {
+			columns[c.Name] = v[c.Key()]
+		}
+	}
+	return s.table.Changed(nil, id, columns)
+}
+
+// setting is a key of an entry, with the table that stores it.
+type setting struct {
+	schema.Column
+	table  sqlite.Table
+	sparse bool // the column's Unset is stored as NULL
+}
+
+// normal returns a value from the file or the database in the form in which it is compared and stored.
+func (c *setting) normal(value any) any {
+	if blob, ok := value.([]byte); ok {
+		value = string(blob)
+	}
+	if text, ok := value.(string); ok && c.Field.Kind != schema.Text {
+		if on, ok := onOffWords[text]; ok && c.Field.Kind == schema.Bool {
+			value = on
+		} else if n, err := strconv.ParseInt(text, 10, 64); err == nil {
+			value = n
+		}
+	}
+	if value = c.Stored(value, c.sparse); value != nil && value != "" {
+		return value
+	}
+	if c.New == "" || c.New != nil && c.Default == fmt.Sprint(c.New) { // NULL means the same
+		return c.New
+	}
+	return nil
+}
+
+var onOffWords = map[string]bool{
+	"1": true, "true": true, "True": true, "TRUE": true, "yes": true, "on": true,
+	"0": false, "false": false, "False": false, "FALSE": false, "no": false, "off": false,
+}
+
+// values are the settings of an entry by key, in their normal form. A key that has nil is null in the file.
+type values map[string]any
+
+// entry is a service, backend, client rule or DNS record in the file or in the database.
+type entry struct {
+	name   string // unique in its section of a file
+	values values
+
+	// Only in the database.
+	id         string // primary key
+	exists     bool   // false if only other tables have rows of this id
+	registered bool   // an agent has registered the backend
+
+	// Only in the file.
+	line  int
+	lines map[string]int // of each key
+}
+
+func identifyRule(v values) (string, error) {
+	rule, err := mesh.ParseClientRule(sqlite.ClientRules.Changed(nil, "-", v))
+	if err != nil {
+		return "", err
+	}
+	v["clients"], v["action"] = rule.Clients.String(), map[bool]string{true: "allow", false: "deny"}[rule.Allow]
+	return mesh.ClientRuleID(rule.Clients, rule.App), nil
+}
+
+func identifyRecord(v values) (string, error) {
+	record, err := mesh.ParseDNSRecord(sqlite.DNSRecords.Changed(nil, "-", v))
+	if err != nil {
+		return "", err
+	}
+	v["name"], v["type"], v["value"] = record.Name, record.Type, record.Value
+	return record.Name + " " + record.Type + " " + record.Value, nil
+}

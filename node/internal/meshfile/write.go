@@ -1,0 +1,86 @@
+package meshfile
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
+	"github.com/edgeproxy/edgeproxy/internal/schema"
+	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/node/internal/backendrows"
+	"github.com/edgeproxy/edgeproxy/node/internal/options"
+)
+
+// Write makes the changes. tx is the transaction in which the plan was made. Client rules get the author and the time.
+func (p *Plan) Write(tx *sqlite.Tx, author string, now time.Time) (err error) {
+	for _, c := range p.changes {
+		switch {
+		case c.wanted == nil:
+			err = c.remove(tx)
+		case c.section == ruleSection:
+			err = c.put(tx, map[string]any{"until_ms": nil, "author": author, "created_ms": now.UnixMilli()})
+		default:
+			err = c.put(tx, map[string]any{})
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// put writes the changed keys. columns are further ones for the table of the section.
+func (c change) put(tx *sqlite.Tx, columns map[string]any) error {
+	id, own := c.old.id, c.section.table
+	if c.old.registered { // left over; it would make the backend expire
+		if _, err := tx.Delete(sqlite.Registrations, id); err != nil {
+			return err
+		}
+	}
+	for _, s := range c.section.settings {
+		if s.table.Name == own.Name && !c.old.exists {
+			columns[s.Name] = c.wanted.values[s.Key()]
+		}
+	}
+	for _, s := range c.keys {
+		if value := c.wanted.values[s.Key()]; s.table.Name == own.Name {
+			columns[s.Name] = value
+		} else if err := s.put(tx, own, id, value); err != nil {
+			return err
+		}
+	}
+	return tx.Put(own, id, columns)
+}
+
+// put writes a setting that is not a column of the table owner. If it has a row of its own, nil deletes that.
+func (s *setting) put(tx *sqlite.Tx, owner sqlite.Table, id string, value any) error {
+	column := s.Name
+	if s.table.Name == sqlite.Options.Name {
+		id, column = schema.OptionID(owner.Name, id, s.Name), s.table.Columns[1]
+	}
+	if value == nil && len(s.table.Columns) == 2 {
+		_, err := tx.Delete(s.table, id)
+		return err
+	}
+	return tx.Put(s.table, id, map[string]any{column: value})
+}
+
+func (c change) remove(tx *sqlite.Tx) error {
+	if c.section == backendSection {
+		return backendrows.Delete(tx, c.old.id)
+	}
+	if _, err := options.Delete(tx, c.section.table, c.old.id); err != nil {
+		return err
+	}
+	_, err := tx.Delete(c.section.table, c.old.id)
+	return err
+}
+
+// newID returns the primary key of a new entry. POPs that apply the same file at the same time write the same row.
+func (s *section) newID(e *entry) string {
+	if s.identify == nil || len(e.name) <= mesh.MaxName {
+		return e.name
+	}
+	return fmt.Sprintf("%s %.8x", mesh.Shorten(e.name, 128), sha256.Sum256([]byte(e.name)))
+}
