@@ -40,7 +40,7 @@ type firstBytes struct {
 func (c *session) dialBackend(b *mesh.Backend, timeout time.Duration, f *firstBytes) (connection, time.Duration, error) {
 	f.sent, f.headerSent = 0, false
 	tunnels, ok := c.server.tunnels.(earlyTunnels)
-	if !ok || b.Through == "" || !c.hasEarlyData(b) && c.service.Mode != mesh.TLSPassthrough {
+	if !ok || b.Through == "" || c.passesPostgres() || !c.hasEarlyData(b) && c.service.Mode != mesh.TLSPassthrough {
 		return c.server.dial(c.listener.cutoff, b, timeout)
 	}
 	began := time.Now()

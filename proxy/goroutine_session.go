@@ -100,7 +100,11 @@ func (c *session) begin(received []byte, settings *Settings) {
 		received = nil
 	}
 	first := &firstBytes{received: received}
-	if why := c.connectBackend(c.query(), settings, first); why != endOpen {
+	why := c.connectBackend(c.query(), settings, first)
+	if why == endOpen && c.passesPostgres() {
+		why = c.startPostgresTLS(first, settings.HeaderTimeout)
+	}
+	if why != endOpen {
 		c.refuse(why)
 		return
 	}
@@ -120,7 +124,11 @@ func (c *session) readPreread(p *preread, routes *routes, timeout time.Duration)
 		n, err := c.client.Read(p.freeSpace())
 		p.length += n
 		if n > 0 {
-			if done, why := c.parsePreread(p, routes, nil); done {
+			done, why := c.parsePreread(p, routes, nil)
+			if reply := p.takeReply(); reply != "" {
+				_, _ = io.WriteString(c.client, reply) // if it fails, so does the next read
+			}
+			if done {
 				return why
 			}
 		}

@@ -20,6 +20,8 @@ type preread struct {
 	payloadStart int // where the bytes for the backend begin
 	length       int
 	headerDue    bool // a PROXY header must come first
+	postgres     postgresStage
+	reply        string // for a PostgreSQL client, not sent yet
 	parser       sni.Parser
 	small        [smallPreread]byte
 }
@@ -36,6 +38,7 @@ var prereads = sync.Pool{New: func() any { return new(preread) }}
 func newPreread(header bool) *preread {
 	p := prereads.Get().(*preread)
 	p.bytes, p.payloadStart, p.length, p.headerDue, p.parser = p.small[:], 0, 0, header, sni.Parser{}
+	p.postgres, p.reply = noPostgresRequest, ""
 	return p
 }
 
@@ -65,6 +68,8 @@ func (p *preread) payload() []byte { return p.bytes[p.payloadStart:p.length] }
 type hello struct {
 	name string // the server name that the client asked for
 	alpn string // the negotiated protocol, if the proxy terminates TLS
+
+	postgres bool // the client asked for TLS as PostgreSQL clients do
 }
 
 var errHelloRoom = fmt.Errorf("ClientHello, with the PROXY header before it if there is one, longer than %d bytes", maxPreread)
@@ -91,7 +96,9 @@ func (c *connInfo) parsePreread(p *preread, r *routes, scratch []byte) (done boo
 		c.service = r.tcp // even if the port had names when the connection began
 		return true, endOpen
 	}
-	if p.length == p.payloadStart {
+	if wait, err := p.answerPostgres(); err != nil {
+		return true, c.logBadHello(err)
+	} else if wait {
 		return false, endOpen
 	}
 	h, need, err := p.parser.Parse(p.payload(), scratch)
@@ -104,18 +111,18 @@ func (c *connInfo) parsePreread(p *preread, r *routes, scratch []byte) (done boo
 	case need > 0:
 		return false, endOpen
 	}
-	return true, c.selectService(h.Name, r)
+	return true, c.selectService(h.Name, p.postgres == postgresAskedSSL, r)
 }
 
 // selectService finds the service with the name that the client asks for.
-func (c *connInfo) selectService(name string, r *routes) end {
+func (c *connInfo) selectService(name string, postgres bool, r *routes) end {
 	var ok bool
 	if c.service, ok = r.byName.Lookup(name); !ok {
 		c.service = &noService
 		c.server.sampledLog.Warn().Stringer("client", c.peer).Str("name", name).Msg("no service has the name that a TLS client asks for")
 		return endUnknownName
 	}
-	c.hello = &hello{name: name}
+	c.hello = &hello{name: name, postgres: postgres}
 	return endOpen
 }
 

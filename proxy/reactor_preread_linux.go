@@ -25,6 +25,10 @@ func (w *worker) readPreread(c *conn) {
 		if n > 0 {
 			done, why = c.parsePreread(c.preread, w.group.listener.port.routes.Load(), w.sockets.scratch[:0])
 		}
+		if reply := c.preread.takeReply(); reply != "" {
+			w.sockets.conn = c
+			_, _ = w.sockets.Write(c.pair.FD(reactor.Client), []byte(reply)) // if it fails, so does the next read
+		}
 		if !done && out != reactor.Moved {
 			done, why = true, c.logIncompletePreread(c.preread, io.EOF)
 		}
@@ -54,7 +58,7 @@ func (w *worker) enterService(c *conn) {
 		w.end(c, why, true)
 		return
 	}
-	if c.service.tls != nil || c.service.speaksHTTP() {
+	if c.service.tls != nil || c.service.speaksHTTP() || c.passesPostgres() {
 		w.handToGoroutines(c, route.Choice{})
 		return
 	}
@@ -62,7 +66,8 @@ func (w *worker) enterService(c *conn) {
 }
 
 // handToGoroutines has goroutines serve the connection, because the proxy terminates its TLS, speaks
-// HTTP with it, or reaches the choice through another POP. Without a choice they pick a backend themselves.
+// HTTP or PostgreSQL's request for TLS, or reaches the choice through another POP. Without a choice they
+// pick a backend themselves.
 func (w *worker) handToGoroutines(c *conn, choice route.Choice) {
 	fd := c.pair.FD(reactor.Client)
 	w.control(unix.EPOLL_CTL_DEL, fd, 0, unix.EpollEvent{})
