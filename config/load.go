@@ -140,6 +140,9 @@ func environLayer(environ []string) (layer map[string]raw, warnings []string) {
 				warnings = append(warnings, name+": ignored, Kubernetes sets it for a Service; enableServiceLinks: false in the pod's spec ends that")
 				continue
 			}
+			if isQuoted(value) {
+				warnings = append(warnings, name+": the quotes count as part of the value; remove them (docker run --env-file keeps them)")
+			}
 			layer[key] = raw{text: value, from: origin{name: name}}
 			continue
 		}
@@ -148,4 +151,8 @@ func environLayer(environ []string) (layer map[string]raw, warnings []string) {
 		warnings = append(warnings, printable(name+": unknown variable, ignored; "+unknownHint(name, Setting.Env)))
 	}
 	return layer, warnings
+}
+
+func isQuoted(s string) bool {
+	return len(s) > 1 && (s[0] == '"' || s[0] == '\'') && s[len(s)-1] == s[0]
 }

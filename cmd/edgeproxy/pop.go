@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"math"
@@ -85,7 +86,7 @@ func (t *target) popTable(all []api.POPInfo) error {
 			state += " until " + untilText(p.Until, time.Now())
 		}
 		rows[i] = []cell{{text: p.Node}, {text: p.Region}, {text: state, paint: popColours[p.State]}, {text: fmt.Sprint(p.Connections)},
-			{text: fmt.Sprint(math.Round(60 * p.Rate))}, {text: p.Version}, pathCell(p.RTT, p.Via)}
+			{text: fmt.Sprint(cmp.Or(p.LastMinute, uint64(math.Round(60*p.Rate))))}, {text: p.Version}, pathCell(p.RTT, p.Via)}
 	}
 	return t.cli.printTable(columns, rows)
 }

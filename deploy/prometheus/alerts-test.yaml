@@ -24,7 +24,11 @@ tests:
       - { series: 'edgeproxy_http_requests_total{app="quiet",class="2xx",instance="a"}', values: '0+1x120' }
       - { series: 'edgeproxy_http_requests_total{app="quiet",class="5xx",instance="a"}', values: '0+1x120' }
       - { series: 'edgeproxy_http_requests_total{app="unused",class="5xx",instance="a"}', values: '0+0x120' }
+      - { series: 'edgeproxy_service_unusable{app="web",instance="a"}', values: '0x120' }
     alert_rule_test:
+      - { eval_time: 2h, alertname: EdgeproxyNoPOPReports }
+      - { eval_time: 2h, alertname: EdgeproxyClientsFail }
+      - { eval_time: 2h, alertname: EdgeproxyServiceUnusable }
       - { eval_time: 2h, alertname: EdgeproxyAppDown }
       - { eval_time: 2h, alertname: EdgeproxyHTTPErrors }
       - { eval_time: 2h, alertname: EdgeproxyPOPNotReady }
@@ -35,6 +39,36 @@ tests:
       - { eval_time: 2h, alertname: EdgeproxyDiskProblem }
       - { eval_time: 2h, alertname: EdgeproxyClockWrong }
       - { eval_time: 2h, alertname: EdgeproxyPOPBehind }
+
+  - name: backends and then all POPs vanish
+    interval: 1m
+    input_series:
+      - { series: 'edgeproxy_ready{instance="a"}', values: '1x20 stale' }
+      - { series: 'edgeproxy_service_unusable{app="web",instance="a"}', values: '0x9 1x10 stale' }
+      - { series: 'edgeproxy_app_clients_failing{pop="b",app="web",reason="connect_failed",instance="a"}', values: '_x10 1x1 stale' }
+      - { series: 'edgeproxy_app_clients_failing{pop="b",app="web",reason="no_backend",instance="a"}', values: '_x12 1x8 stale' }
+    alert_rule_test:
+      - eval_time: 13m
+        alertname: EdgeproxyClientsFail
+        exp_alerts:
+          - exp_labels: { severity: critical, pop: b, app: web }
+            exp_annotations:
+              summary: Most clients of web fail at the POP b
+              description: '"edgeproxy status" has the most frequent reason.'
+      - eval_time: 13m
+        alertname: EdgeproxyServiceUnusable
+        exp_alerts:
+          - exp_labels: { severity: critical, app: web }
+            exp_annotations:
+              summary: No client can use web
+              description: It has no backend in use, or every client is denied. "edgeproxy status" says which.
+      - eval_time: 24m
+        alertname: EdgeproxyNoPOPReports
+        exp_alerts:
+          - exp_labels: { severity: critical }
+            exp_annotations:
+              summary: Prometheus gets metrics from no POP
+              description: All POPs are down, or Prometheus cannot read them. Its page "Targets" has the error.
 
   - name: everything is wrong
     interval: 1m

@@ -2,6 +2,30 @@
 groups:
   - name: edgeproxy
     rules:
+      - alert: EdgeproxyNoPOPReports
+        expr: absent(edgeproxy_ready)
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: Prometheus gets metrics from no POP
+          description: All POPs are down, or Prometheus cannot read them. Its page "Targets" has the error.
+
+      - alert: EdgeproxyClientsFail
+        expr: max by (pop, app) (edgeproxy_app_clients_failing) > 0
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: Most clients of {{ $labels.app }} fail at the POP {{ $labels.pop }}
+          description: '"edgeproxy status" has the most frequent reason.'
+
+      - alert: EdgeproxyServiceUnusable
+        expr: max by (app) (edgeproxy_service_unusable) > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: No client can use {{ $labels.app }}
+          description: It has no backend in use, or every client is denied. "edgeproxy status" says which.
+
       - alert: EdgeproxyAppDown
         expr: max by (app) (sum by (app, instance) (edgeproxy_app_backends_up)) == 0 and max by (app) (sum by (app, instance) (edgeproxy_app_backends)) > 0
         for: 1m

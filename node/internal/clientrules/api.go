@@ -89,6 +89,9 @@ func (r *Rules) Set(ctx context.Context, set api.ClientRule) (api.ClientRule, er
 	if !rule.Allow {
 		v.Connected = r.countDenied(ctx, rule.ID)
 	}
+	if !rule.Allow && NewDenials(r.router.Snapshot().ClientRules, now).Of(set.App) != nil {
+		v.Warnings = append(v.Warnings, "no rule allows any client, so none is served now; add exceptions with: edgeproxy client allow")
+	}
 	return v, nil
 }
 

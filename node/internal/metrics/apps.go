@@ -21,15 +21,19 @@ type appSums struct {
 }
 
 // apps collects the sums. Unlike the metrics of single backends, they exist however many backends
-// there are.
+// there are. A service without backends has them with the region "".
 func (c *collector) apps(gauge func(*prometheus.Desc, float64, ...string)) {
 	snap, now, sums := c.parts.Router.Snapshot(), time.Now(), map[route.AppRegion]*appSums{}
+	for _, s := range snap.Services {
+		sums[route.AppRegion{App: s.App}] = &appSums{}
+	}
 	for i := range snap.Backends {
 		b := &snap.Backends[i]
 		place := route.AppRegion{App: b.App, Region: b.Region}
 		s := sums[place]
 		if s == nil {
 			s = &appSums{}
+			delete(sums, route.AppRegion{App: b.App})
 			sums[place] = s
 		}
 		own, _, why := c.parts.Router.Load(b, now)

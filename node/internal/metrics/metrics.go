@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
 	"github.com/edgeproxy/edgeproxy/geo/mmdb"
 	"github.com/edgeproxy/edgeproxy/mesh"
@@ -19,6 +20,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/node/internal/events"
 	"github.com/edgeproxy/edgeproxy/node/internal/health"
 	"github.com/edgeproxy/edgeproxy/node/internal/losses"
+	"github.com/edgeproxy/edgeproxy/node/internal/outcomes"
 	"github.com/edgeproxy/edgeproxy/node/internal/permits"
 	"github.com/edgeproxy/edgeproxy/node/internal/registry"
 	"github.com/edgeproxy/edgeproxy/node/internal/replication"
@@ -48,6 +50,7 @@ type Parts struct {
 	Certificates  *certificates.Certificates
 	Events        *events.Feed
 	Losses        *losses.Monitor
+	Outcomes      *outcomes.Monitor
 	Overlay       *wgoverlay.Overlay
 	Tunnels       *tunnels.Tunnels
 	Registrations *registry.Counts
@@ -62,6 +65,8 @@ type POP interface {
 	NotReady() []string
 	// Faults returns the faults of the listeners of all live POPs.
 	Faults() []mesh.Fault
+	// Unusable returns the apps that have a listener, each with a warning if no client can use it.
+	Unusable() map[string]api.Warning
 	// Reads returns the number of times that the routing tables were read.
 	Reads() uint64
 	// Replication returns the replication of the database, or nil if the database is
@@ -152,6 +157,7 @@ func (c *collector) Collect(out chan<- prometheus.Metric) {
 	}
 	out <- histogram(descConnect, proxy.ConnectBounds[:], st.Connects[:], st.ConnectSum)
 	c.requests(counter, out)
+	c.outcomes(gauge, counter)
 
 	left := map[string]int{sqlite.Backends.Name: 0, sqlite.BackendOptions.Name: 0, sqlite.BackendPops.Name: 0, sqlite.Services.Name: 0, sqlite.PopMaintenance.Name: 0, sqlite.DNSRecords.Name: 0, sqlite.ServiceCerts.Name: 0, sqlite.ServiceOptions.Name: 0, sqlite.Options.Name: 0, sqlite.ClientRules.Name: 0, sqlite.Registrations.Name: 0}
 	last := mesh.Problem{}

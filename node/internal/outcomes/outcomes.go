@@ -28,6 +28,7 @@ const (
 	shortWindow = 10 * time.Second
 	longWindow  = time.Minute // for an app with fewer than minClients in the short one
 	minClients  = 3           // that must fail for a warning
+	busyClients = 30          // that a busy app serves in the long window
 )
 
 // Monitor judges the outcomes of a POP. Its methods are safe for concurrent use.
@@ -105,7 +106,7 @@ func byApp(counts map[string]outcome.Counts, snap *mesh.Snapshot) map[string]out
 func defaultApps(snap *mesh.Snapshot) (apps []string) {
 	for i := 0; i < len(snap.Backends) && len(apps) < 2; i++ {
 		b := &snap.Backends[i]
-		if !b.Deleted && !slices.Contains(apps, b.App) && snap.Closed[b.App] == "" && len(snap.Service(b.App).Listen) == 0 {
+		if !b.Deleted && !slices.Contains(apps, b.App) && snap.Closed[b.App] == "" && snap.NamedBy[b.App] == "" && len(snap.Service(b.App).Listen) == 0 {
 			apps = append(apps, b.App)
 		}
 	}
@@ -118,15 +119,24 @@ func judge(short, long map[string]outcome.Counts) report {
 	for _, app := range slices.Sorted(maps.Keys(long)) {
 		r.lastMinute += newClients(long[app])
 		r.lastSeconds += newClients(short[app])
-		f := judgeWindow(short[app], shortWindow)
-		if f.Served+f.Failed < minClients {
-			f = judgeWindow(long[app], longWindow)
-		}
-		if f.Failed >= minClients && f.Failed > f.Served && len(r.failing) < maxFailing {
+		if f, fails := judgeApp(short[app], long[app]); fails && len(r.failing) < maxFailing {
 			r.failing[app] = f
 		}
 	}
 	return r
+}
+
+// judgeApp reports whether most clients of an app fail.
+func judgeApp(short, long outcome.Counts) (f Failure, fails bool) {
+	f = judgeWindow(short, shortWindow)
+	// Clients that wait for a timeout come seldom. So one failure is enough if a busy app has stopped serving.
+	if f.Served == 0 && long[outcome.Served] >= busyClients && short.Sum(outcome.NoBackend) > short.Sum(outcome.Unanswered) {
+		return f, true
+	}
+	if f.Served+f.Failed < minClients {
+		f = judgeWindow(long, longWindow)
+	}
+	return f, f.Failed >= minClients && f.Failed > f.Served
 }
 
 func judgeWindow(c outcome.Counts, window time.Duration) Failure {

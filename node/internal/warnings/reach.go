@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/internal/shellword"
@@ -43,6 +44,9 @@ func Reach(snap *mesh.Snapshot, d DefaultListener, app string) (sentence string,
 			warnings = append(warnings, fmt.Sprintf("the apps %q and %q differ only by case or blanks, and do not share a service or backends: is one misspelt?", app, other))
 			break
 		}
+	}
+	if w := Unusable(snap, d, time.Now())[app]; w.Text != "" {
+		warnings = append(warnings, w.Text)
 	}
 	return d.reachSentence(snap, app), warnings
 }

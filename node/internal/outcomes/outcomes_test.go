@@ -1,0 +1,81 @@
+package outcomes
+
+import (
+	"net/netip"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/outcome"
+	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/rs/zerolog"
+)
+
+// visits are clients with one address and one outcome, some seconds before the judgement.
+type visits struct {
+	ago, n  int
+	client  string
+	outcome outcome.Outcome
+}
+
+func TestJudgement(t *testing.T) {
+	const regular, scanner = "192.0.2.1", "2001:db8::1"
+	busyBefore := visits{20, 1000, regular, outcome.Served}
+	for name, c := range map[string]struct {
+		visits []visits
+		want   string // the reason; empty: no warning
+	}{
+		"most fail in the last seconds":  {[]visits{busyBefore, {2, 5, regular, outcome.Served}, {1, 2, regular, outcome.Timeout}, {1, 4, regular, outcome.NoBackend}}, "no_backend"},
+		"half fail":                      {[]visits{{2, 5, regular, outcome.Served}, {1, 5, regular, outcome.NoBackend}}, ""},
+		"repaired":                       {[]visits{{12, 1000, regular, outcome.NoBackend}, {1, 3, regular, outcome.Served}}, ""},
+		"a quiet site fails":             {[]visits{{55, 1, regular, outcome.Closed}, {30, 1, regular, outcome.Closed}, {5, 1, regular, outcome.Closed}}, "backend_closed"},
+		"a quiet site fails twice":       {[]visits{{30, 2, regular, outcome.Closed}}, ""},
+		"failures over a minute ago":     {[]visits{{61, 100, regular, outcome.NoBackend}}, ""},
+		"a busy site hangs":              {[]visits{busyBefore, {3, 1, regular, outcome.ConnectFailed}}, "connect_failed"},
+		"only a scanner comes":           {[]visits{busyBefore, {1, 100, scanner, outcome.Unanswered}, {1, 100, scanner, outcome.Handshake}, {1, 100, scanner, outcome.Denied}}, ""},
+		"a scanner got one answer":       {[]visits{{20, 1, scanner, outcome.Served}, {1, 100, scanner, outcome.Handshake}}, ""},
+		"garbage from a regular address": {[]visits{busyBefore, {2, 1, regular, outcome.Served}, {1, 100, regular, outcome.Unanswered}}, ""},
+		"regular clients get no answer":  {[]visits{busyBefore, {1, 3, regular, outcome.Unanswered}}, "unanswered"},
+	} {
+		var apps outcome.Apps
+		var h history
+		now := time.Now()
+		for _, v := range c.visits {
+			for range v.n {
+				apps.Of("web").Add(v.outcome, netip.MustParseAddr(v.client))
+			}
+			h.add(apps.Counts(), now.Add(-time.Duration(v.ago)*time.Second))
+		}
+		if got := judge(h.sum(shortWindow, now), h.sum(longWindow, now)).failing["web"]; got.Reason != c.want {
+			t.Errorf("%s: %+v, want the reason %q", name, got, c.want)
+		}
+	}
+}
+
+func TestReportsCarryFailuresAndNothingIfIdle(t *testing.T) {
+	newRouter := func() *route.Router { return route.NewRouter(route.NewAffinity(time.Minute, 1)) }
+	sender, receiver, now := newRouter(), newRouter(), time.Now()
+	send := func(r report, seq uint64) route.Report {
+		r.setNotes(sender)
+		sent := sender.Whole(new(route.Reporter), now)
+		sent.POP, sent.Seq = "eu", seq
+		receiver.Learn(sent, now)
+		return sent
+	}
+	m := New("us", nil, receiver, zerolog.Nop())
+	f := Failure{Reason: "of_a_later_version", Served: 1, Failed: 9, Seconds: 10}
+	send(report{lastMinute: 10, failing: map[string]Failure{strings.Repeat("x", 1000): f}}, 1)
+	f.POP, f.App = "eu", strings.Repeat("x", 250)
+	if got := m.Failing(now); len(got) != 1 || got[0] != f {
+		t.Errorf("got %+v, want %+v", got, f)
+	}
+	if rate := receiver.Reported(now)[0].Rate; rate != 0 {
+		t.Errorf("notes add %v to the rate", rate)
+	}
+	if got := m.Failing(now.Add(route.Lease + time.Second)); len(got) > 0 {
+		t.Errorf("a silent POP still has the failures %+v", got)
+	}
+	if idle := send(report{}, 2); len(idle.Rates) > 0 {
+		t.Errorf("an idle POP sends %v", idle.Rates)
+	}
+}

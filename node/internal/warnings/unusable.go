@@ -1,0 +1,75 @@
+package warnings
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/internal/shellword"
+	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/node/internal/clientrules"
+	"github.com/edgeproxy/edgeproxy/node/internal/listeners"
+)
+
+// Unusable returns the apps that have a listener, each with the reason why its rows let no client use it, or
+// with the zero Warning. The app of a default listener for several apps is "".
+func Unusable(snap *mesh.Snapshot, d DefaultListener, now time.Time) map[string]api.Warning {
+	inUse := map[string]bool{}
+	for i := range snap.Backends {
+		if b := &snap.Backends[i]; b.Healthy && !b.Deleted && !b.Draining {
+			inUse[b.App] = true
+		}
+	}
+	all, denials := map[string]api.Warning{}, clientrules.NewDenials(snap.ClientRules, now)
+	for app, place := range d.listened(snap, inUse) {
+		if rule := denials.Of(app); rule != nil {
+			all[app] = deniedWarning(app, place, rule)
+		} else if app != "" && !slices.ContainsFunc(snap.Service(app).ServingApps(), func(a string) bool { return inUse[a] }) {
+			all[app] = api.Warning{Text: fmt.Sprintf("app %q has no backend in use, so clients of %s are not served; add or enable one, or check the app's name", app, place), Command: "edgeproxy backend list"}
+		} else {
+			all[app] = api.Warning{}
+		}
+	}
+	return all
+}
+
+// listened returns the apps that have a listener, with a description of it.
+func (d DefaultListener) listened(snap *mesh.Snapshot, inUse map[string]bool) map[string]string {
+	places := map[string]string{}
+	if d.App == "" || d.App == listeners.AllApps {
+		if slices.ContainsFunc(slices.Collect(maps.Keys(inUse)), func(app string) bool { return d.serves(snap, app) }) {
+			places[""] = "the default listener"
+		}
+	} else if d.Addr != "" && len(snap.Backends) > 0 && snap.Closed[d.App] == "" { // status has a line for a mesh without backends
+		places[d.App] = "the default listener (EDGEPROXY_APP)"
+	}
+	for _, s := range snap.Services {
+		if len(s.Listen) > 0 && snap.Closed[s.App] == "" {
+			places[s.App] = Names(s.Listen)
+		}
+	}
+	return places
+}
+
+func deniedWarning(app, place string, rule *mesh.ClientRule) api.Warning {
+	command := "edgeproxy client forget " + rule.Clients.String()
+	if rule.App != "" {
+		command += " --app " + shellword.Quote(rule.App)
+	}
+	if app != "" {
+		place = "app " + app
+	}
+	return api.Warning{Text: fmt.Sprintf("every client of %s is denied, and no rule allows any: %s", place, clientrules.Text(rule)), Command: command}
+}
+
+// Sorted returns the warnings in the result of Unusable, by app.
+func Sorted(unusable map[string]api.Warning) (all []api.Warning) {
+	for _, app := range slices.Sorted(maps.Keys(unusable)) {
+		if w := unusable[app]; w.Text != "" {
+			all = append(all, w)
+		}
+	}
+	return all
+}
