@@ -39,8 +39,8 @@ const (
 	retryPreferredAfter = time.Minute     // until a failed POP that is earlier in the list is tried again
 )
 
-// Config configures an Agent. It needs the ID, region and address of the backend, and at least one
-// POP.
+// Config configures an Agent. It needs the ID and address of the backend, and at least one POP.
+// A backend without a region gets that of the POP that registers it.
 type Config struct {
 	Backend  api.Registration
 	POPs     []string       // addresses of admin APIs, as host:port or URL; the preferred one first
@@ -68,8 +68,8 @@ type Agent struct {
 
 // New returns an agent. It connects to no POP before Run.
 func New(cfg Config, log zerolog.Logger) (*Agent, error) {
-	if cfg.Backend.ID == nil || cfg.Backend.Region == nil || cfg.Backend.Addr == nil {
-		return nil, errors.New("the backend needs an id, a region and an address")
+	if cfg.Backend.ID == nil || cfg.Backend.Addr == nil {
+		return nil, errors.New("the backend needs an id and an address")
 	}
 	addr, err := netip.ParseAddrPort(*cfg.Backend.Addr)
 	if err != nil {

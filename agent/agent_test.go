@@ -289,7 +289,7 @@ func TestDelays(t *testing.T) {
 func TestConfig(t *testing.T) {
 	valid := configOf(&fakePOP{Server: &httptest.Server{URL: "10.0.0.1:8180"}})
 	for what, invalidate := range map[string]func(*Config){
-		"no id": func(c *Config) { c.Backend.ID = nil }, "no region": func(c *Config) { c.Backend.Region = nil }, "no address": func(c *Config) { c.Backend.Addr = nil },
+		"no id": func(c *Config) { c.Backend.ID = nil }, "no address": func(c *Config) { c.Backend.Addr = nil },
 		"a host name as address": func(c *Config) { c.Backend.Addr = new("web:80") }, "no POP": func(c *Config) { c.POPs = nil }, "invalid POP": func(c *Config) { c.POPs = []string{"x"} },
 		"invalid token": func(c *Config) { c.Token = "\n" },
 	} {

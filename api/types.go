@@ -20,6 +20,7 @@ import (
 	"context"
 	"errors"
 	"net/netip"
+	"strings"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/mesh"
@@ -161,7 +162,7 @@ type Status struct {
 // Warning describes a problem in a sentence.
 type Warning struct {
 	Text    string    `json:"text"`
-	Command string    `json:"command,omitempty"` // shows details or solves the problem
+	Command string    `json:"command,omitempty"` // shows details or solves the problem; one on each line
 	Since   time.Time `json:"since,omitzero"`    // zero: unknown
 }
 
@@ -175,6 +176,9 @@ type AppWarning struct {
 func (w Warning) String() string {
 	if w.Command == "" {
 		return w.Text
+	}
+	if strings.Contains(w.Command, "\n") {
+		return w.Text + ": edgeproxy status"
 	}
 	return w.Text + ": " + w.Command
 }

@@ -118,6 +118,9 @@ type Config struct {
 
 	Countries map[string]string     // ISO 3166-1 alpha-2, upper case, to region code
 	Regions   map[string][2]float64 // region code to latitude, longitude in degrees
+	Networks  map[string]string     // prefix, as netip.Prefix prints it, to region code
+
+	RegionOrder string // round-trip or distance
 
 	// origins has an entry for each setting that a flag, variable or file sets.
 	origins map[string]origin

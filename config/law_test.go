@@ -35,6 +35,7 @@ var samples = map[string][]string{
 	"allow_backends": {"127.0.0.0/8", "::1,192.0.2.1"}, "heartbeat_ttl_secs": {"1", "60"}, "allow_clients": {"10.0.0.0/8", "::1,192.0.2.1"}, "deny_clients": {"10.0.0.0/8", "::1,192.0.2.1"},
 	"linger_timeout_secs": {"1", "60"}, "log_level": {"info", "trace"}, "log_format": {"json", "auto"},
 	"access_log": {"true", "false"}, "backend_metrics": {"0", "100000"}, "countries": {"{BR: eu}", "{NO: us}"}, "regions": {`{eu: "1,2"}`, `{eu: "3,4"}`},
+	"networks": {"{10.8.0.0/16: eu}", `{"fd00::/8": us}`}, "region_order": {"round-trip", "distance"},
 }
 
 // given is one setting as its three places have it; nil where one has not.
@@ -159,7 +160,7 @@ func TestWhatMayChangeOnSIGHUP(t *testing.T) {
 		}
 	}
 	want := "binding_ttl_secs trusted_proxies trusted_forwarders pin_workers max_connections client_max_connections client_max_rate client_prefix allow_clients deny_clients allow_backends heartbeat_ttl_secs drain_secs upgrade_drain_secs connect_timeout_ms connect_attempts backend_wait_secs header_timeout_ms health_check panic_threshold hard_margin " +
-		"idle_timeout_secs linger_timeout_secs log_level access_log countries regions"
+		"idle_timeout_secs linger_timeout_secs log_level access_log countries regions networks region_order"
 	if got := strings.Join(live, " "); got != want {
 		t.Errorf("live are %s", got)
 	}

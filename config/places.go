@@ -1,6 +1,7 @@
 package config
 
 import (
+	"cmp"
 	"maps"
 	"net"
 	"net/netip"
@@ -194,6 +195,30 @@ var regionTable = table[[2]float64]{
 		}
 		return checkLatLon(at)
 	},
+}
+
+var networkTable = table[string]{
+	foldKey: func(network string) string {
+		if p, err := parsePrefix(network); err == nil {
+			return p.String()
+		}
+		return network
+	},
+	parseValue: countryTable.parseValue,
+	checkEntry: func(network, region string) error {
+		_, err := parsePrefix(network)
+		return cmp.Or(err, checkRegion(region))
+	},
+}
+
+// maxNetworks is small because each client's address is compared with all networks.
+const maxNetworks = 1000
+
+func checkNetworks(networks map[string]string) error {
+	if len(networks) > maxNetworks {
+		return fault{what: "has too many networks", hint: "merge them, or put them into the file of geoip_path"}
+	}
+	return networkTable.checkAll(networks)
 }
 
 func (t table[V]) parse(r raw) (map[string]V, error) {

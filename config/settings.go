@@ -58,13 +58,14 @@ const (
 )
 
 var (
-	logLevels  = []string{"trace", "debug", "info", "warn", "error"}
-	logFormats = []string{"auto", "console", "json"}
-	relays     = []string{"auto", "reactor", "goroutine"}
-	pinModes   = []string{"auto", "on", "off"}
-	overlays   = []string{"off", "auto", "kernel", "tun", "netstack"}
-	topologies = []string{"full-mesh", "hub-spoke", "hierarchical"}
-	syncOvers  = []string{"direct", "overlay"}
+	logLevels    = []string{"trace", "debug", "info", "warn", "error"}
+	logFormats   = []string{"auto", "console", "json"}
+	regionOrders = []string{"round-trip", "distance"}
+	relays       = []string{"auto", "reactor", "goroutine"}
+	pinModes     = []string{"auto", "on", "off"}
+	overlays     = []string{"off", "auto", "kernel", "tun", "netstack"}
+	topologies   = []string{"full-mesh", "hub-spoke", "hierarchical"}
+	syncOvers    = []string{"direct", "overlay"}
 )
 
 // settings is the table. It is in the order of the reference, and never changes.
@@ -310,6 +311,13 @@ var settings = withFlags([]Setting{
 		Allowed: "region codes, each with " + latLonRule,
 		Help:    "position of a region none of whose POPs says its own",
 		field:   newField(func(c *Config) *map[string][2]float64 { return &c.Regions }, regionTable.parse, regionTable.checkAll)},
+	{Key: "networks", Empty: "by country; private addresses are in the POP's region", Unit: "map", Live: true, shape: mapping,
+		Allowed: "up to 1000 prefixes, each with a region of " + regionRule,
+		Help:    "region of the clients of a network, such as 10.8.0.0/16: eu; the longest prefix counts",
+		field:   newField(func(c *Config) *map[string]string { return &c.Networks }, networkTable.parse, checkNetworks)},
+	{Key: "region_order", Default: "round-trip", Unit: strings.Join(regionOrders, "|"), Allowed: oneOfRule(regionOrders), Live: true,
+		Help:  "order of regions: by round trip from this POP, with us-sjc inside us, or by distance from the client",
+		field: newField(func(c *Config) *string { return &c.RegionOrder }, parseLowerCase, checkOneOf(regionOrders))},
 })
 
 // withFlags sets the flag of each setting that has none: its key with dashes.

@@ -1,14 +1,14 @@
 // Package geo maps countries to regions of the mesh, and computes distances between places on the Earth.
 //
 //	table, err := geo.NewTable(map[string]geo.Region{"TR": geo.EU}) // nil: the defaults
-//	place, ok := table.Place("br")                                  // {Country: "BR", Region: "sa", At: its centre}
+//	place, ok := table.Place("br")                                  // {Country: "BR", Region: "sa", At: near São Paulo}
 //	home, err := geo.ParsePosition("-23.55,-46.63")                 // EDGEPROXY_POSITION
 //	if at := home.Vector(); at.Known() && place.At.Known() {
 //		km := at.Distance(place.At)
 //	}
 //
-// Results depend only on the arguments and on the embedded countries.csv. A Table is immutable after NewTable, so
-// goroutines can share it. Place and Distance do not allocate. A zero Region, Vector or Place means "unknown". The
+// Results depend only on the arguments and on the embedded countries.csv and places.csv. A Table is immutable,
+// so goroutines can share it. Place and Distance do not allocate. A zero Region, Vector or Place means "unknown". The
 // distance to an unknown Vector is infinite.
 //
 // The package does not map addresses to countries (geo/mmdb does), does not know which POPs exist, and does not choose
@@ -65,7 +65,8 @@ func regionError(s string) error {
 }
 
 // RegionPosition returns the default position of a region, for use if no POP in it has a position: the city that most
-// networks of the region reach fastest. It returns false if the region has none; only SA, US, EU and AP do.
+// networks of the region reach fastest. It returns false if the region has none; only SA, US, EU, AP and the
+// regions of Cities do.
 func RegionPosition(r Region) (Position, bool) {
 	switch r {
 	case SA:
@@ -76,6 +77,11 @@ func RegionPosition(r Region) (Position, bool) {
 		return Position{Lat: 50.11, Lon: 8.68}, true // Frankfurt
 	case AP:
 		return Position{Lat: 1.35, Lon: 103.82}, true // Singapore
+	}
+	for _, city := range cities() {
+		if city.Region == r {
+			return city.Position, true
+		}
 	}
 	return Position{}, false
 }

@@ -14,7 +14,7 @@ import (
 var countriesCSV string
 
 // seedCountries is the table of the seed program, with the region first. It takes precedence over the continents, so
-// that meshes that used that program route as before: by continent Russia, whose centre is in Asia, would not be in eu.
+// that meshes that used that program route as before: by continent Russia would not be in eu.
 const seedCountries = `
 sa BR AR CL PE CO UY PY BO EC VE
 us US CA MX
@@ -25,7 +25,7 @@ ap JP KR TW HK SG MY TH VN ID PH AU NZ CN IN`
 type Place struct {
 	Country string // ISO 3166-1 alpha-2, upper case
 	Region  Region // "" if the country's clients belong to no region
-	At      Vector // its own position if that is known, else the centre of the country's main land mass
+	At      Vector // its own position if that is known, else the middle of the country's people
 }
 
 // Table maps countries to regions and positions. It is immutable. Its methods are safe for concurrent use and treat

@@ -55,15 +55,46 @@ func TestTableRegions(t *testing.T) {
 	}
 }
 
-// TestTablePositions guards against swapped or shifted columns: each of these centres is known well enough.
+// TestTablePositions checks that a country lies near its largest city. The US lies in its middle.
 func TestTablePositions(t *testing.T) {
 	table := table(t, nil)
 	for code, near := range map[string]Position{
-		"BR": {-10.7, -53}, "DE": {51, 10.4}, "JP": {36.5, 138}, "KE": {0.5, 37.9}, "US": {39.8, -98.6}, "FJ": {-17.8, 178}, "NZ": {-44, 170.5},
+		"AU": {-33.9, 151.2}, "RU": {55.8, 37.6}, "CA": {43.7, -79.4}, "CN": {31.2, 121.5}, "BR": {-23.5, -46.6}, "MY": {3.1, 101.7},
+		"ID": {-6.2, 106.8}, "DZ": {36.7, 3.1}, "KZ": {43.3, 76.9}, "NZ": {-36.9, 174.8}, "FJ": {-18.1, 178.4}, "US": {39.8, -98.6},
 	} {
-		if p, _ := table.Place(code); p.At.Distance(near.Vector()) > 100 {
+		if p, _ := table.Place(code); p.At.Distance(near.Vector()) > 500 {
 			t.Errorf("%s lies %.0f km from where it should", code, p.At.Distance(near.Vector()))
 		}
+	}
+}
+
+// TestCities checks places.csv: a city is in the region of its country's clients, and its names are unique.
+func TestCities(t *testing.T) {
+	table, seen := table(t, nil), map[string]bool{}
+	for _, city := range Cities() {
+		country, _ := table.Place(city.Country)
+		_, code, _ := strings.Cut(string(city.Region), "-")
+		if at, _ := RegionPosition(city.Region); at != city.Position || at.Vector().Distance(country.At) > 6000 {
+			t.Errorf("%v is not in its country", city)
+		}
+		if city.Region.Parent() != country.Region || len(code) != 3 || seen[code] || seen[city.Name] {
+			t.Errorf("%v has a wrong name or region", city)
+		}
+		seen[code], seen[city.Name] = true, true
+	}
+	if len(seen) < 2*80 {
+		t.Errorf("%d names", len(seen))
+	}
+}
+
+func TestParent(t *testing.T) {
+	for region, want := range map[Region]Region{"us": "us", "us-sjc": "us", "us-west-2": "us", "us-": "us", "-a": "-a", "": ""} {
+		if got := region.Parent(); got != want {
+			t.Errorf("%q belongs to %q, want %q", region, got, want)
+		}
+	}
+	if Region("us-west").Locate(nil) != US.Locate(nil) || Region("us-sjc").Locate(nil) == US.Locate(nil) || Region("mars-1").Locate(nil).Known() {
+		t.Error("a region lies at its city, or else where its parent does")
 	}
 }
 

@@ -48,6 +48,7 @@ func (n *Node) Status(ctx context.Context) (api.Status, error) {
 	listener := warnings.DefaultListener{Addr: n.addrs.Listen, App: n.cfg.App}
 	st.Warnings = slices.Concat(st.Warnings, warnings.Clients(n.outcomes.Failing(time.Now())), n.warnings.List(st, time.Now()), warnings.Listeners(n.router.Snapshot(), listener), n.pops.Warnings())
 	st.Warnings = append(st.Warnings, warnings.HTTP(n.router.Snapshot(), listener, n.popsWithoutOption(schema.Ability("services", "http")), n.server.AppsWithHTTPClients())...)
+	st.Warnings = append(st.Warnings, n.placeWarnings()...)
 	if zones, _ := n.Zones(ctx); len(zones.Zones) > 0 { // it never fails
 		st.Warnings = append(st.Warnings, dnsserver.Warnings(zones.Servers)...)
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/geo"
 	"github.com/edgeproxy/edgeproxy/node/internal/dnsserver"
 	"github.com/edgeproxy/edgeproxy/node/internal/poplist"
+	"github.com/edgeproxy/edgeproxy/node/internal/warnings"
 )
 
 // meshTime returns mesh time, or this machine's time without a mesh.
@@ -60,6 +61,17 @@ func (n *Node) SetNameServers(ctx context.Context, names []string) error {
 // configuredPOP returns this POP as its configuration describes it, which needs no mesh.
 func (n *Node) configuredPOP() poplist.POP {
 	return poplist.POP{Name: n.self.Node, Region: n.self.Region, Position: n.self.Position, Addr: n.cfg.AdvertiseAddr, PublicAddrs: n.cfg.PublicAddrs, NameServer: len(n.cfg.PublicZones) > 0}
+}
+
+// placeWarnings returns the warnings about POPs that are far apart.
+func (n *Node) placeWarnings() (all []api.Warning) {
+	if n.latest.Load().RegionOrder != "distance" { // else a region cannot be parted
+		all = warnings.FarApart(n.db.POPs(), n.paths(), n.router.Snapshot(), time.Now())
+	}
+	if len(n.cfg.PublicZones) > 0 && !n.geo.HasPositions() {
+		all = append(all, warnings.CityFile(n.db.POPs())...)
+	}
+	return all
 }
 
 // regionIsEmpty reports whether a region has no POP, no country and no position.

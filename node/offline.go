@@ -41,11 +41,13 @@ func OpenFile(ctx context.Context, cfg *config.Config) (*File, error) {
 	if err != nil {
 		return nil, err
 	}
+	countries.SetNetworks(settings.Networks(cfg))
 	store, err := sqlite.Open(ctx, cfg.DBPath)
 	if err != nil {
 		return nil, err
 	}
 	router := route.NewRouter(route.NewAffinity(0, 0))
+	router.Tune(settings.Router(cfg))
 	publish := func(u snapshot.Update) *mesh.Snapshot {
 		router.Update(u.Snapshot, time.Now())
 		return u.Snapshot

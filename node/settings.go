@@ -16,6 +16,9 @@ func (n *Node) openGeo(cfg *config.Config) error {
 	}
 	log := n.log.With().Str("component", "geo").Logger()
 	n.geo, err = mmdb.New(mmdb.Config{Path: cfg.GeoIPPath, OnReload: func(info mmdb.Info, err error) { logGeo(log, info, err) }}, table)
+	if err == nil {
+		n.geo.SetNetworks(settings.Networks(cfg))
+	}
 	return err
 }
 
@@ -63,6 +66,7 @@ func (n *Node) Reload(ctx context.Context, cfg *config.Config) {
 	n.router.Tune(settings.Router(cfg))
 	n.loopGuard.SetAllowed(cfg.AllowBackends)
 	n.geo.SetTable(table)
+	n.geo.SetNetworks(settings.Networks(cfg))
 	if err := n.geo.Reload(); err != nil {
 		logGeo(n.log, n.geo.Info(), err)
 	}

@@ -47,7 +47,7 @@ exit code is 1 where the first POP that answers refuses: the backend makes no
 sense, an operator has a backend of that name, or the token is wrong.
 
 The token is that of the POPs' API, from EDGEPROXY_API_TOKEN.`,
-		Example: `  edgeproxy agent --app myapp --region us --addr 10.50.2.1:8080 --pop 10.50.0.1:8180,10.50.0.2:8180
+		Example: `  edgeproxy agent --app myapp --addr 10.50.2.1:8080 --pop 10.50.0.1:8180,10.50.0.2:8180
   edgeproxy agent --id us-node-1 --app myapp --region us --addr 10.50.2.1:8080 --weight 2 --pop 10.50.0.1:8180 --check 'http path=/health interval=2s'`,
 		Args:              checkArgs(),
 		ValidArgsFunction: cobra.NoFileCompletions,
@@ -56,7 +56,7 @@ The token is that of the POPs' API, from EDGEPROXY_API_TOKEN.`,
 	fs := cmd.Flags()
 	fs.StringVar(&f.id, "id", "", "`name` of the backend (default this machine's name and the port)")
 	fs.StringVar(&f.app, "app", "", "`name` of the app that it serves")
-	fs.StringVar(&f.region, "region", "", "its region, a `code`")
+	fs.StringVar(&f.region, "region", "", "its region, a `code` (default that of the POP that registers it)")
 	fs.StringVar(&f.addr, "addr", "", "its address as the POPs reach it, `ip:port`")
 	fs.StringVar(&f.country, "country", "", "its country, a two-letter `code`")
 	fs.Int64Var(&f.weight, "weight", 0, "its weight, a `number`")
@@ -98,8 +98,6 @@ func (f *agentFlags) config(cmd *cobra.Command) (c agent.Config, err error) {
 		return c, missing("addr")
 	case !cmd.Flags().Changed("app"):
 		return c, missing("app")
-	case f.region == "":
-		return c, missing("region")
 	case len(f.pops) == 0:
 		return c, missing("pop")
 	}
@@ -139,7 +137,7 @@ func (f *agentFlags) config(cmd *cobra.Command) (c agent.Config, err error) {
 		return &v
 	}
 	c.Backend = api.Registration{
-		ID: &id, App: &f.app, Region: &f.region, Addr: new(at.String()), Country: text(f.country),
+		ID: &id, App: &f.app, Region: text(f.region), Addr: new(at.String()), Country: text(f.country),
 		Weight: given("weight", &f.weight), SoftLimit: given("soft", &f.soft), HardLimit: given("hard", &f.hard),
 		HealthCheck: text(f.backendCheck), ProxyProtocol: text(f.proxied),
 	}

@@ -30,28 +30,25 @@ created.
 
 An address such as 127.0.0.1:3000 means the machine of the POP that is asked. The
 other POPs reach that backend through this one. --pop says so of other addresses that
-only one POP reaches, and of another POP.` + limitsHelp,
+only one POP reaches, and of another POP.
+
+Without --region the backend is in the region of the POP that --pop names, or
+else of the POP that is asked.` + limitsHelp,
 		Example: `  edgeproxy backend add sa-node-1 --app myapp --region sa --addr 10.50.1.1:8080 --weight 2 --soft 50 --hard 100
-  edgeproxy backend add web-us --app web --region us --addr 127.0.0.1:3000
+  edgeproxy backend add web-us --app web --addr 127.0.0.1:3000
   edgeproxy backend add us-1 --region us --addr '[fd00::1]:8080' --db routing.db
   sqlite3 -cmd '.timeout 5000' routing.db "INSERT INTO backends VALUES ('eu-1','myapp','eu','10.50.3.1',8080,1,2,50,100,0)"`,
 		Args:              checkArgs("an ID"),
 		ValidArgsFunction: cobra.NoFileCompletions,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			set := patch()
-			if set.Region == nil || *set.Region == "" || set.Addr == nil || *set.Addr == "" {
-				return usagef("backend add needs --region and --addr; for example: %s", firstExample(cmd))
+			if set.Addr == nil || *set.Addr == "" {
+				return usagef("backend add needs --addr; for example: %s", firstExample(cmd))
 			}
 			return t.callPOPOrFile(cmd, true, func(ctx context.Context, pop api.POP) error {
 				set.ID = &args[0]
-				if set.POP == nil && isLoopback(*set.Addr) {
-					st, err := pop.Status(ctx)
-					if err != nil {
-						return err
-					}
-					if !st.Started.IsZero() { // else a file was asked, of which no POP is known
-						set.POP = &st.Node
-					}
+				if err := addPOPDefaults(ctx, pop, &set); err != nil {
+					return err
 				}
 				b, err := pop.CreateBackend(ctx, set)
 				return t.printBackend(b, "added", withFlagName(err))
@@ -60,6 +57,32 @@ only one POP reaches, and of another POP.` + limitsHelp,
 	}
 	patch = addBackendFlags(cmd.Flags())
 	return cmd
+}
+
+// addPOPDefaults gives a new backend on loopback the POP that is asked, and a backend without a region that of its POP.
+func addPOPDefaults(ctx context.Context, pop api.POP, set *api.Patch) error {
+	local := set.POP == nil && isLoopback(*set.Addr)
+	if !local && set.Region != nil {
+		return nil
+	}
+	st, err := pop.Status(ctx)
+	if err != nil {
+		return err
+	}
+	running := !st.Started.IsZero() // else a file was asked, of which no POP is known
+	if local && running {
+		set.POP = &st.Node
+	}
+	switch i := slices.IndexFunc(st.Members, func(m api.Member) bool { return set.POP != nil && m.Name == *set.POP }); {
+	case set.Region != nil:
+	case i >= 0:
+		set.Region = &st.Members[i].Region
+	case running && (set.POP == nil || *set.POP == "" || *set.POP == st.Node):
+		set.Region = &st.Region
+	default:
+		return usagef("backend add needs --region: the backend has no running POP to take it from")
+	}
+	return nil
 }
 
 func newBackendSet(t *target) *cobra.Command {

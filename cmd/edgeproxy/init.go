@@ -19,7 +19,7 @@ func newInit(c *cli) *cobra.Command {
 		Use:     "init",
 		GroupID: groupPOP,
 		Short:   "Make this machine the first POP of a mesh",
-		Long: `Asks for region, name and public address, and whether the mesh is private. Checks
+		Long: `Asks for city, name and public address, and whether the mesh is private. Checks
 that the ports are free, writes the configuration file and the secrets beside it,
 and starts the service. Then it prints the command that joins the next machine.
 
@@ -27,10 +27,10 @@ A private mesh (--secure) has no default listener, so only a service publishes a
 app. Its API needs a token that only root and the service can read: run commands
 with sudo.
 
-With --region it asks nothing, for scripts and cloud-init. On a configured machine
+With --place or --region it asks nothing, as in a script. On a configured machine
 it changes nothing and prints a new join command, with up to three POPs.`,
 		Example: `  edgeproxy init
-  edgeproxy init --secure --region eu --name eu-1 --public-addr 203.0.113.10`,
+  edgeproxy init --secure --place frankfurt --name eu-1 --public-addr 203.0.113.10`,
 		Args:              checkArgs(),
 		ValidArgsFunction: cobra.NoFileCompletions,
 		RunE:              func(cmd *cobra.Command, _ []string) error { return withSudoHint(s.init(cmd)) },

@@ -17,16 +17,16 @@ func newJoin(c *cli) *cobra.Command {
 		Use:     "join token",
 		GroupID: groupPOP,
 		Short:   "Make this machine a POP of a mesh that runs",
-		Long: `Takes the token that "edgeproxy init" printed on a POP of the mesh. Asks for region,
+		Long: `Takes the token that "edgeproxy init" printed on a POP of the mesh. Asks for city,
 name and public address. Checks that a POP of the token answers by TCP and UDP,
 and that the name is free. Then it writes the configuration file and the secrets
 beside it, and starts the service. If the mesh is private, so is this POP.
 
-With --region it asks nothing, for scripts and cloud-init. On a POP of the same
+With --place or --region it asks nothing, as in a script. On a POP of the same
 mesh it changes no file and succeeds. The token holds the mesh's secret: @file
 reads it from a file, so that other users cannot see it in the list of processes.`,
 		Example: `  edgeproxy join EPX2-…
-  edgeproxy join @token --region us --name us-1 --public-addr 198.51.100.7`,
+  edgeproxy join @token --place san-jose --name us-1 --public-addr 198.51.100.7`,
 		Args:              checkArgs("the token that \"edgeproxy init\" printed..."),
 		ValidArgsFunction: cobra.NoFileCompletions,
 		RunE:              func(cmd *cobra.Command, args []string) error { return withSudoHint(s.join(cmd, args)) },

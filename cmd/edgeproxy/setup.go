@@ -27,6 +27,7 @@ type setupCommand struct {
 }
 
 func (s *setupCommand) addFlags(fs *pflag.FlagSet) {
+	fs.StringVar(&s.answers.Place, "place", "", "nearest `city`, such as frankfurt or sjc; sets region and position; ? lists all")
 	fs.StringVar(&s.answers.Region, "region", "", "`region` of this machine: us, eu, ap, sa, or a code of your own")
 	fs.StringVar(&s.answers.Name, "name", "", "`name` of this POP, unique in the mesh (default the machine's)")
 	fs.StringVar(&s.answers.PublicAddr, "public-addr", "", "IP `address` at which clients and the other POPs reach this machine (default that of the default route)")
@@ -64,7 +65,7 @@ func (s *setupCommand) reportUnchanged(m *setup.Machine) error {
 	if a.Secure && !m.Secure() {
 		return fmt.Errorf("this machine is configured already, and is not private: set \"listen_addr: off\" and api_token in %s, and restart the service", s.file)
 	}
-	if a.Name != "" && a.Name != c.NodeID || a.Region != "" && !strings.EqualFold(a.Region, c.Region) {
+	if a.Name != "" && a.Name != c.NodeID || a.RegionCode() != "" && !strings.EqualFold(a.RegionCode(), c.Region) {
 		s.cli.printStderr(fmt.Sprintf("warning: this POP stays %q in the region %s; edit %s to change that", c.NodeID, c.Region, s.file))
 	}
 	return s.cli.print(fmt.Sprintf("this machine is configured already, by %s; nothing is changed.\n", s.file))
@@ -105,7 +106,7 @@ func (s *setupCommand) setUp(cmd *cobra.Command, token setup.Token) (*setup.Mach
 	return m, s.start(ctx, m, service)
 }
 
-// ask asks for the answers that no flag gave, unless --region is given. It returns an error if it
+// ask asks for the answers that no flag gave, unless --place or --region is given. It returns an error if it
 // would have to ask and input is no terminal. Other answers that are missing get the suggested values.
 func (s *setupCommand) ask(cmd *cobra.Command, token setup.Token) error {
 	suggested, in := setup.Suggest(), cmd.InOrStdin()
@@ -117,16 +118,16 @@ func (s *setupCommand) ask(cmd *cobra.Command, token setup.Token) error {
 	if a.Secure && listens {
 		return usagef("a private POP has no default listener: leave out --listen and publish apps with \"edgeproxy service add\", or give --secure=false")
 	}
-	if a.Region == "" {
+	if a.RegionCode() == "" {
 		if !isTerminal(in) {
-			return usagef("nobody is there to answer: say with --region where this machine is")
+			return usagef("nobody is there to answer: say with --region where this machine is, or name its city with --place")
 		}
 		lines := bufio.NewReader(in)
 		for _, q := range []struct {
 			text, suggested string
 			answer          *string
 		}{
-			{"Region of this machine (us, eu, ap, sa, or a code of your own)", "", &a.Region},
+			{"Nearest city, such as frankfurt or san-jose (? lists all)", "", &a.Place},
 			{"Name of this POP, unique in the mesh", suggested.Name, &a.Name},
 			{"IP address at which the other POPs reach it", suggested.PublicAddr, &a.PublicAddr},
 		} {

@@ -77,8 +77,8 @@ func summary(st api.Status) string {
 			break
 		}
 		text += "  " + printable(w.Text) + "\n"
-		if w.Command != "" {
-			text += "    " + printable(w.Command) + "\n"
+		for command := range strings.Lines(w.Command) {
+			text += "    " + printable(strings.TrimSuffix(command, "\n")) + "\n"
 		}
 	}
 	return text + "\n"

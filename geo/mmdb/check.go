@@ -54,6 +54,7 @@ func (d *database) findCountry() (records int, found bool, err error) {
 			var rec record
 			err := rec.read(d.records.CursorAt(uint(result.Offset())))
 			if err != nil || rec.country.known() {
+				d.hasPositions = rec.hasPosition
 				return records, err == nil, err
 			}
 		}
@@ -77,7 +78,7 @@ func (d *database) probe() (found bool, err error) {
 			if err := d.find(addr, &rec); err != nil {
 				return found, err
 			}
-			found = found || rec.country.known()
+			found, d.hasPositions = found || rec.country.known(), d.hasPositions || rec.hasPosition
 		}
 	}
 	return found, nil

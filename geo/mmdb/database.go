@@ -15,6 +15,8 @@ import (
 
 // database is an opened file. It is immutable and safe for concurrent use.
 type database struct {
+	hasPositions bool // check has seen a record with a position
+
 	info    Info
 	reader  *maxminddb.Reader
 	records *mmdbdata.Decoder // of the data section; only CursorAt is used, which does not change it

@@ -37,3 +37,28 @@ func TestNetwork(t *testing.T) {
 		t.Errorf("a private address is in %s", p)
 	}
 }
+
+func TestNetworksWithRegions(t *testing.T) {
+	table, _ := geo.NewTable(nil)
+	r, err := New(Config{}, table)
+	if err != nil {
+		t.Fatal(err)
+	}
+	network := func(prefix string, region geo.Region) Network {
+		return Network{netip.MustParsePrefix(prefix), region, region.Locate(nil)}
+	}
+	r.SetNetworks([]Network{network("10.0.0.0/8", "us"), network("10.8.0.0/16", "eu"), network("fd00::/8", "ap"), network("1.128.5.0/24", "eu")})
+	for addr, want := range map[string]string{
+		"10.1.0.1": " us", "10.8.0.1": " eu", "::ffff:10.8.0.1": " eu", "fd00::1%eth0": " ap", "192.168.0.1": " ", "1.128.5.1": "AU eu", "1.128.6.1": "AU ap",
+	} {
+		if p := r.Lookup(netip.MustParseAddr(addr)); p.Country+" "+string(p.Region) != want || p.At.Known() != (p.Region != "") {
+			t.Errorf("%s: %+v, want %q", addr, p, want)
+		}
+	}
+	if p := r.Network(netip.MustParseAddr("1.128.6.1")); p.Contains(netip.MustParseAddr("1.128.5.1")) {
+		t.Errorf("%s has clients of two regions", p)
+	}
+	if r.HasPositions() {
+		t.Error("the embedded database has no positions")
+	}
+}

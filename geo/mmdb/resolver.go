@@ -18,6 +18,7 @@
 package mmdb
 
 import (
+	"cmp"
 	"context"
 	_ "embed" // country.mmdb
 	"errors"
@@ -63,6 +64,8 @@ type Resolver struct {
 	cfg   Config
 	table atomic.Pointer[geo.Table]
 	state atomic.Pointer[state] // never nil after New
+
+	networks atomic.Pointer[[]Network] // the smallest first
 
 	mu    sync.Mutex  // held while a file is read, so that an older one never replaces a newer
 	tried os.FileInfo // of the file as it was last read; nil when reading failed
@@ -118,9 +121,17 @@ func (r *Resolver) open() (*database, error) {
 // Lookup returns the country, region and position of a client. IPv4-mapped IPv6 addresses count as IPv4 and zones are
 // ignored. Addresses that are not on the public internet (private, loopback, link-local, 100.64.0.0/10, multicast,
 // unspecified) and those that the database does not know give the zero Place. At is the client's own position if the
-// file has it, else its country's.
+// file has it, else its country's. SetNetworks overrides region and position, also of private addresses.
 func (r *Resolver) Lookup(addr netip.Addr) geo.Place {
-	addr = addr.Unmap() // a zone can stay: neither public nor the reader uses it
+	addr = addr.Unmap() // a zone can stay: nothing below uses it
+	place := r.lookupInDatabase(addr)
+	if n := r.networkIn(netip.PrefixFrom(addr, addr.BitLen())); n != nil {
+		place.Region, place.At = n.Region, cmp.Or(n.At, place.At)
+	}
+	return place
+}
+
+func (r *Resolver) lookupInDatabase(addr netip.Addr) geo.Place {
 	if !isPublic(addr) {
 		return geo.Place{}
 	}
@@ -147,11 +158,14 @@ func isPublic(addr netip.Addr) bool {
 	return true
 }
 
-// Network returns the network around addr whose addresses all have the same record. It is the
+// Network returns the network around addr whose addresses all have the same place. It is the
 // address alone if the file does not know the address.
 func (r *Resolver) Network(addr netip.Addr) netip.Prefix {
 	addr = addr.Unmap().WithZone("")
 	if p := r.state.Load().db.network(addr); p.Contains(addr) {
+		if n := r.networkIn(p); n != nil && n.Prefix.Bits() > p.Bits() {
+			return netip.PrefixFrom(addr, n.Prefix.Bits()).Masked()
+		}
 		return p
 	}
 	return netip.PrefixFrom(addr, addr.BitLen())
@@ -184,6 +198,9 @@ func (r *Resolver) Reload() error {
 
 // Err returns the error of the last reload, or nil if it succeeded or there was none.
 func (r *Resolver) Err() error { return r.state.Load().err }
+
+// HasPositions reports whether the database knows where in a country its clients are.
+func (r *Resolver) HasPositions() bool { return r.state.Load().db.hasPositions }
 
 // Info describes the database in use.
 func (r *Resolver) Info() Info { return r.state.Load().db.info }

@@ -60,8 +60,9 @@ type POP struct {
 
 // Path is the way from this POP to another one.
 type Path struct {
-	Via string   // the third POP of a detour; "" if the path is direct
-	RTT *float64 // milliseconds, the least of the last pings; nil if unknown
+	Via   string    // the third POP of a detour; "" if the path is direct
+	RTT   *float64  // milliseconds, the least of the last pings; nil if unknown
+	Since time.Time // when the record stream began
 }
 
 // New returns the list of members, which must be sorted by name. expected has the sorted names of the

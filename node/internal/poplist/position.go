@@ -16,14 +16,7 @@ func (p POP) position(regions map[geo.Region]geo.Vector) geo.Vector {
 	if at, err := parsePosition(p.Tags[poptags.Position]); err == nil {
 		return at.Vector()
 	}
-	if at, ok := regions[p.Region]; ok {
-		return at
-	}
-	at, ok := geo.RegionPosition(p.Region)
-	if !ok {
-		return geo.Vector{}
-	}
-	return at.Vector()
+	return p.Region.Locate(regions)
 }
 
 // RegionPositions returns the positions of the regions as their POPs report them: the middle of

@@ -47,6 +47,9 @@ func (r *Registry) Register(ctx context.Context, set api.Registration) error {
 			if err := backendrows.CheckNewID(id); err != nil {
 				return err
 			}
+			if set.Region == nil && set.App != nil {
+				columns["region"] = string(r.router.Snapshot().Self.Region)
+			}
 			if columns, options, err = backendrows.WithDefaults(tx, columns, options); err != nil {
 				return err
 			}

@@ -18,10 +18,19 @@ func (r *Replication) Paths() map[string]poplist.Path {
 	paths := map[string]poplist.Path{}
 	for _, p := range r.streams.Peers() {
 		if p.Connected {
-			paths[p.Node] = poplist.Path{Via: p.Via, RTT: new(milliseconds(p.RTT))}
+			paths[p.Node] = poplist.Path{Via: p.Via, RTT: new(milliseconds(p.RTT)), Since: p.Since}
 		}
 	}
 	return paths
+}
+
+// Pings returns the round trip to each POP with which this one keeps a record stream, or 0 if it is not known.
+func (r *Replication) Pings() map[string]time.Duration {
+	pings := map[string]time.Duration{}
+	for _, p := range r.streams.Peers() {
+		pings[p.Node] = p.RTT
+	}
+	return pings
 }
 
 // onPathChanged gives the backends behind a POP a new chance, and moves new clients to the new path.

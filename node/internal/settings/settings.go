@@ -7,6 +7,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/config"
 	"github.com/edgeproxy/edgeproxy/geo"
+	"github.com/edgeproxy/edgeproxy/geo/mmdb"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy"
 	"github.com/edgeproxy/edgeproxy/proxy/guard"
@@ -26,15 +27,21 @@ func Countries(cfg *config.Config) (*geo.Table, error) {
 	return t, nil
 }
 
+// Networks returns the networks that have a region.
+func Networks(cfg *config.Config) (all []mmdb.Network) {
+	positions := Positions(cfg)
+	for network, region := range cfg.Networks {
+		prefix, _ := netip.ParsePrefix(network) // the configuration is valid
+		all = append(all, mmdb.Network{Prefix: prefix, Region: geo.Region(region), At: geo.Region(region).Locate(positions)})
+	}
+	return all
+}
+
 // Self returns this POP as the configuration describes it.
 func Self(cfg *config.Config, node string) mesh.POP {
-	p := mesh.POP{Node: node, Region: geo.Region(cfg.Region)}
+	p := mesh.POP{Node: node, Region: geo.Region(cfg.Region), Position: geo.Region(cfg.Region).Locate(Positions(cfg))}
 	if cfg.Position != nil {
 		p.Position = geo.Position{Lat: cfg.Position[0], Lon: cfg.Position[1]}.Vector()
-	} else if at, ok := Positions(cfg)[p.Region]; ok {
-		p.Position = at
-	} else if at, ok := geo.RegionPosition(p.Region); ok {
-		p.Position = at.Vector()
 	}
 	return p
 }

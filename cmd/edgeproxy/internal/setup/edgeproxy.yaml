@@ -4,9 +4,10 @@
 #
 # After a change: systemctl reload edgeproxy. The log names settings that need a restart.
 
-# Where this machine is: us, eu, ap, sa, or a code of your own. Clients go to the
-# backends of the nearest region.
+# Where this machine is: us, eu, ap, sa, a part of one such as us-sjc, or a code of your
+# own. Clients go to the backends of the nearest region. DNS goes by the position.
 #region: sa
+#position: -23.55,-46.63
 
 # Name of this POP, unique in the mesh.
 #node_id: us-1

@@ -29,6 +29,7 @@ const keyName = "cluster.key"
 // the default.
 type Answers struct {
 	Region, Name, PublicAddr, Listen string
+	Place                            string // a city: it gives the position, and the region if Region is empty
 	PublicZone                       string // domain that is delegated to the POPs
 	Secure                           bool   // no default listener, and a token for the API
 	BehindNAT                        bool   // the machine accepts no connections
@@ -54,12 +55,22 @@ func Suggest() Answers {
 
 // CheckAnswers returns an error if an answer is no value for its setting.
 func CheckAnswers(a Answers) error {
+	if _, _, err := locate(a.Place); err != nil {
+		return err
+	}
 	m := Machine{file: DefaultFile}
 	return m.set(a.values())
 }
 
+// RegionCode returns the region that the answers give, or "" if they give none.
+func (a Answers) RegionCode() string {
+	region, _, _ := locate(a.Place)
+	return cmp.Or(a.Region, region)
+}
+
 func (a Answers) values() []Value {
-	all := []Value{{"region", a.Region}, {"node_id", a.Name}, {"advertise_addr", a.PublicAddr}, {"listen_addr", a.Listen}, {"public_zone", a.PublicZone}}
+	_, position, _ := locate(a.Place) // CheckAnswers reports the error
+	all := []Value{{"region", a.RegionCode()}, {"position", position}, {"node_id", a.Name}, {"advertise_addr", a.PublicAddr}, {"listen_addr", a.Listen}, {"public_zone", a.PublicZone}}
 	if !a.BehindNAT && (a.PublicZone != "" || !a.guessedAddr) {
 		all = append(all, Value{"public_addr", a.PublicAddr})
 	}
