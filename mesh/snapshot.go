@@ -176,11 +176,13 @@ var errDuplicateID = &FieldError{Field: "id", Message: "stands twice; the table'
 // setPositions sets Positions for the regions of all backends: from positions, otherwise for self's
 // region its own position, otherwise the default of the region.
 func (s *Snapshot) setPositions(positions map[geo.Region]geo.Vector) {
+	done := map[geo.Region]bool{}
 	for i := range s.Backends {
 		r := s.Backends[i].Region
-		if _, done := s.Positions[r]; done {
+		if done[r] {
 			continue
 		}
+		done[r] = true
 		if p, ok := geo.RegionPosition(r); ok {
 			s.Positions[r] = p.Vector()
 		}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net/netip"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -22,13 +23,15 @@ func newExplain(c *cli) *cobra.Command {
 		Long: `Says where a POP would send a client with this address now, and lists the
 backends it looked at, best first. Nothing is reserved and nothing changes.
 
-  tier         0 the client's region, 1 the POP's own, 2 any other; a nearer
-               tier always goes first
+  tier         0 the client's region and those inside it (us-sjc is in us),
+               1 the POP's own and its siblings, 2 any other
+  rtt          round trip from the POP to the region, rounded to 10 ms, if it
+               orders the tier; ~ marks an estimate by distance
   connections  open now, through all POPs
   load         connections / soft limit
-  score        100 x region score (the tier, in tier 2 plus the distance divided
-               by 20,000 km) + load / weight; the lowest wins, among equal ones
-               chance decides
+  score        100 x region score (the tier plus rtt in seconds; without rtt, in
+               tier 2 plus distance / 20,000 km) + load / weight; the lowest
+               wins, among equal ones chance decides
   excluded     why a backend takes no new connections: unhealthy (healthy = 0),
                down (checks say so), ejected (connects failed), expired (its
                heartbeats have ended), failing (its agent says so), deleted,
@@ -91,10 +94,29 @@ func (c *cli) printExplanation(e route.Explanation) error {
 			{text: strconv.FormatFloat(b.Score, 'f', 2, 64)}, {text: string(b.Excluded), paint: exclusionColours[b.Excluded]},
 		})
 	}
+	columns, rows = withRoundTrips(columns, rows, e.Candidates)
 	if err := c.printTable(withWhy(columns, rows, func(i int) string { return e.Candidates[i].Why })); err != nil {
 		return err
 	}
 	return c.print(describePaths(e.Candidates))
+}
+
+// withRoundTrips adds a column after the tier if round trips order the regions.
+func withRoundTrips(columns []column, rows [][]cell, candidates []route.Candidate) ([]column, [][]cell) {
+	if !slices.ContainsFunc(candidates, func(b route.Candidate) bool { return b.RegionRTT != nil }) {
+		return columns, rows
+	}
+	for i, b := range candidates {
+		text := ""
+		if b.RegionRTT != nil {
+			text = fmt.Sprint(*b.RegionRTT, " ms")
+		}
+		if b.Estimated {
+			text = "~" + text
+		}
+		rows[i] = slices.Insert(rows[i], 3, cell{text: text})
+	}
+	return slices.Insert(columns, 3, column{"rtt", true}), rows
 }
 
 // describePaths returns a line for each connected POP through which candidates are reached.

@@ -70,11 +70,14 @@ func (s *scenario) checkShare(ctx context.Context, b *backend, name string, prop
 func (s *scenario) sendCrowd(ctx context.Context, region geo.Region, round int, sample func()) {
 	var candidates []client
 	for _, c := range s.traffic.clients {
-		if c.place.Region == region {
+		if c.place.Region == region.Parent() {
 			candidates = append(candidates, c)
 		}
 	}
 	pops := slices.DeleteFunc(s.testbed.allPOPs(), func(p *pop) bool { return s.testbed.network.isCut(p.name) })
+	if own := s.testbed.pop(string(region)); own != nil && slices.ContainsFunc(pops, func(p *pop) bool { return p.region != region && p.region.Parent() == region.Parent() }) {
+		pops = []*pop{own} // the others would send a part of the crowd to the sibling
+	}
 	var g sync.WaitGroup
 	for i := range crowdSize {
 		c := candidates[i%len(candidates)]

@@ -111,14 +111,14 @@ func (h *stateHistory) since(first int) []snapshot {
 }
 
 // allows reports whether the region served may serve a client in region client that has connected
-// to a POP in region pop. The client's own region comes first, then the POP's region, then all
-// others. While a region is changing, both answers are correct.
+// to a POP in region pop. The client's continent comes first, then the POP's, then all others. In
+// each the POP's own region comes first. While a region is changing, both answers are correct.
 func (s snapshot) allows(client, pop, served geo.Region) bool {
-	for _, tier := range []geo.Region{client, pop} {
-		if s[tier] != notServing && served == tier {
-			return true
-		}
-		if s[tier] == serving {
+	rank := func(r geo.Region) int {
+		return slices.Index([]bool{r == pop && r.Parent() == client, r.Parent() == client, r == pop, r.Parent() == pop.Parent(), true}, true)
+	}
+	for r, state := range s {
+		if state == serving && rank(r) < rank(served) {
 			return false
 		}
 	}

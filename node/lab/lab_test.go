@@ -62,7 +62,7 @@ func TestRun(t *testing.T) {
 	t.Parallel()
 	tableBytes := 0
 	report, err := Run(t.Context(), Config{
-		Script: mustParse(t, "kill, revive, cut, heal, weight, drain, undrain, join"), Log: zerolog.Nop(),
+		Script: mustParse(t, "kill, revive, cut, heal, weight, drain, undrain, join us-sjc"), Log: zerolog.Nop(),
 		Say:  func(at time.Duration, line string) { t.Logf("%6.2fs  %s", at.Seconds(), line) },
 		Show: func(r *Report) { tableBytes += len(r.Table()) },
 	})

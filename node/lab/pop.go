@@ -54,8 +54,11 @@ func newClusterKey() string {
 }
 
 // popName returns the name and the region of the i-th POP: pop-sa for the first one in a region,
-// pop-sa-2 for the second one.
-func popName(i int) (string, geo.Region) {
+// pop-sa-2 for the second one. If place is not empty, the POP is the only one of that region.
+func popName(i int, place geo.Region) (string, geo.Region) {
+	if place != "" {
+		return "pop-" + string(place), place
+	}
 	region := regions[i%len(regions)]
 	name := "pop-" + string(region)
 	if i >= len(regions) {
@@ -66,9 +69,9 @@ func popName(i int) (string, geo.Region) {
 
 // start starts the i-th POP and returns when it serves. It runs until ctx ends. If it ends before
 // that, start calls fail with the reason. join is the gossip address of another POP, or "" for the
-// first one.
-func (p popConfig) start(ctx context.Context, running *sync.WaitGroup, i int, join string, fail func(error)) (*pop, error) {
-	name, region := popName(i)
+// first one. place is as for popName.
+func (p popConfig) start(ctx context.Context, running *sync.WaitGroup, i int, place geo.Region, join string, fail func(error)) (*pop, error) {
+	name, region := popName(i, place)
 	dir := filepath.Join(p.dir, name)
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		return nil, fmt.Errorf("start %s: %w", name, err)

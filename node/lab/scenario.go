@@ -90,7 +90,7 @@ func (s *scenario) execute(ctx context.Context, step Step) (what string, err err
 	case "enable":
 		return s.enable(ctx, step.arg(0))
 	case "join":
-		return s.join(ctx)
+		return s.join(ctx, step.arg(0))
 	}
 	d, err := step.duration()
 	sleep(ctx, d)

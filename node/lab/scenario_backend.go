@@ -47,7 +47,7 @@ func (s *scenario) kill(ctx context.Context, id string) (string, error) {
 	snapshot := s.testbed.history.latest()
 	killedAt := time.Now()
 	clients := s.stats.newCounter(func(sess *session) bool {
-		return sess.snapshot >= snapshot && sess.start.After(killedAt) && sess.client.place.Region == b.region
+		return sess.snapshot >= snapshot && sess.start.After(killedAt) && sess.client.place.Region == b.region.Parent()
 	})
 	err = waitServed(ctx, clients, minClients)
 	sleep(ctx, minDeadTime-time.Since(killedAt))

@@ -33,7 +33,7 @@ func (s *scenario) maintain(ctx context.Context, name string) (string, error) {
 	p.inMaintenance.Store(true)
 	start := time.Now()
 	elsewhere := s.stats.newCounter(func(sess *session) bool {
-		return sess.start.After(start) && sess.pop != p && sess.client.place.Region == p.region
+		return sess.start.After(start) && sess.pop != p && sess.client.place.Region == p.region.Parent()
 	})
 	atDrainedPOP := s.stats.newCounter(func(sess *session) bool { return sess.start.After(start) && sess.pop == p })
 	err = waitServed(ctx, elsewhere, minClients)

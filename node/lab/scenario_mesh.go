@@ -155,7 +155,9 @@ func (s *scenario) drain(ctx context.Context, name string) (string, error) {
 	s.drained[region] = s.stats.newCounter(func(sess *session) bool {
 		return sess.region == region && s.testbed.history.at(sess.snapshot)[region] == notServing
 	})
-	clients := s.stats.newCounter(func(sess *session) bool { return sess.start.After(start) && sess.client.place.Region == region })
+	clients := s.stats.newCounter(func(sess *session) bool {
+		return sess.start.After(start) && sess.client.place.Region == region.Parent()
+	})
 	err = waitServed(ctx, clients, minClients)
 	n, failed := clients.totals()
 	clients.stop()
@@ -194,7 +196,7 @@ func (s *scenario) undrain(ctx context.Context, name string) (string, error) {
 	}
 	alive := slices.DeleteFunc(slices.Clone(ids), func(id string) bool { return !s.testbed.backend(id).alive() })
 	propagationErr := s.testbed.waitPropagated(ctx, alive, func(p *pop, id string) bool { return p.backend(ctx, id).State == "up" })
-	clients := s.stats.newCounter(func(sess *session) bool { return sess.region == region && sess.client.place.Region == region })
+	clients := s.stats.newCounter(func(sess *session) bool { return sess.region == region && sess.client.place.Region == region.Parent() })
 	err = waitServed(ctx, clients, minClients)
 	n, failed := clients.totals()
 	clients.stop()
@@ -219,14 +221,17 @@ func (s *scenario) endDrain(region geo.Region) {
 	s.record(fmt.Sprintf("region %s got nobody while it was drained", region), n == 0, "%d connections", n)
 }
 
-// join starts one more POP, in the next region. It also starts backends there if that region has
-// none. It checks that the POP gets clients.
-func (s *scenario) join(ctx context.Context) (string, error) {
+// join starts one more POP, in a city's region such as us-sjc, or else in the next region. It also
+// starts backends there if that region has none. It checks that the POP gets clients.
+func (s *scenario) join(ctx context.Context, place string) (string, error) {
+	if place != "" && (s.testbed.pop(place) != nil || !slices.ContainsFunc(geo.Cities(), func(c geo.City) bool { return string(c.Region) == place })) {
+		return "", fmt.Errorf("%q is not the region of a city without a POP, such as us-sjc or eu-mad", place)
+	}
 	seed, err := s.chooseWriter("")
 	if err != nil {
 		return "", err
 	}
-	p, err := s.testbed.join(ctx, seed, s.backendsPerPOP)
+	p, err := s.testbed.join(ctx, seed, geo.Region(place), s.backendsPerPOP)
 	if err != nil {
 		return "", err
 	}

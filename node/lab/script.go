@@ -36,7 +36,7 @@ var verbs = []verb{
 	{"undrain", "[REGION]", 1, "the drain ends; clients must return"},
 	{"maintain", "[POP]", 1, "a POP is taken out of service; its clients must be served by others"},
 	{"enable", "[POP]", 1, "it is back in service; it must get clients"},
-	{"join", "", 0, "one more POP joins; it must serve"},
+	{"join", "[PLACE]", 1, "one more POP joins, as in us-sjc; it must serve"},
 	{"wait", "DURATION", 1, "nothing, for a while: 500ms, 2s"},
 }
 
@@ -142,7 +142,7 @@ var defaultParts = []scriptPart{
 	{"a POP is cut off and put back", []Step{{Verb: "cut"}, {Verb: "heal"}}, 4 * time.Second, 0, 2, 1},
 	{"a weight changes", []Step{{Verb: "weight"}}, 3 * time.Second, 0, 1, 1},
 	{"a region is drained", []Step{{Verb: "drain"}, {Verb: "undrain"}}, 3 * time.Second, 0, 2, 2},
-	{"another POP joins", []Step{{Verb: "join"}}, 3 * time.Second, 0, 1, 1},
+	{"another POP joins", []Step{{"join", []string{"us-sjc"}}}, 3 * time.Second, 0, 1, 1},
 	{"a POP is taken out of service", []Step{{Verb: "maintain"}, {Verb: "enable"}}, 2 * time.Second, 0, 2, 1},
 }
 

@@ -18,7 +18,7 @@ type testbed struct {
 	network *network
 
 	// These functions start a POP or a backend, which runs until the end of the lab.
-	startPOP        func(i int, join string) (*pop, error)
+	startPOP        func(i int, place geo.Region, join string) (*pop, error)
 	startBackend    func(*backend) error
 	startWebBackend func(*backend) error
 
@@ -51,8 +51,10 @@ func newTestbed(ctx context.Context, cfg Config, dir string, running *sync.WaitG
 	network := newNetwork(running)
 	config := popConfig{dir: dir, key: newClusterKey(), network: network, log: cfg.Log}
 	return &testbed{
-		network:         network,
-		startPOP:        func(i int, join string) (*pop, error) { return config.start(ctx, running, i, join, fail) },
+		network: network,
+		startPOP: func(i int, place geo.Region, join string) (*pop, error) {
+			return config.start(ctx, running, i, place, join, fail)
+		},
 		startBackend:    func(b *backend) error { return b.start(ctx, running) },
 		startWebBackend: func(b *backend) error { return b.serveHTTP(ctx, running) },
 		history:         stateHistory{backends: map[string]*backendState{}}, written: writtenRows{rows: map[string]map[string]any{}},
@@ -61,7 +63,7 @@ func newTestbed(ctx context.Context, cfg Config, dir string, running *sync.WaitG
 
 // build starts POPs and backends, and returns when all POPs are ready and know the backends.
 func (t *testbed) build(ctx context.Context, pops, backends int) error {
-	first, err := t.startPOP(0, "")
+	first, err := t.startPOP(0, "", "")
 	if err != nil {
 		return err
 	}
@@ -85,7 +87,7 @@ func (t *testbed) build(ctx context.Context, pops, backends int) error {
 	errs := make([]error, pops-1)
 	var starting sync.WaitGroup
 	for i := range errs {
-		starting.Go(func() { errs[i] = t.addReadyPOP(ctx, i+1, first.gossip) })
+		starting.Go(func() { errs[i] = t.addReadyPOP(ctx, i+1, "", first.gossip) })
 	}
 	starting.Wait()
 	if err := errors.Join(errs...); err != nil {
@@ -96,8 +98,8 @@ func (t *testbed) build(ctx context.Context, pops, backends int) error {
 }
 
 // addReadyPOP starts the i-th POP, and adds it to the testbed when it is ready.
-func (t *testbed) addReadyPOP(ctx context.Context, i int, join string) error {
-	p, err := t.startPOP(i, join)
+func (t *testbed) addReadyPOP(ctx context.Context, i int, place geo.Region, join string) error {
+	p, err := t.startPOP(i, place, join)
 	if err != nil {
 		return err
 	}
@@ -110,12 +112,12 @@ func (t *testbed) addReadyPOP(ctx context.Context, i int, join string) error {
 
 // join adds one more POP, which joins through seed. If its region has no backends, join starts some
 // there.
-func (t *testbed) join(ctx context.Context, seed *pop, backends int) (*pop, error) {
+func (t *testbed) join(ctx context.Context, seed *pop, place geo.Region, backends int) (*pop, error) {
 	i := len(t.allPOPs())
 	if i >= maxPOPs {
 		return nil, fmt.Errorf("there are %d POPs: that is enough for one machine", i)
 	}
-	if err := t.addReadyPOP(ctx, i, seed.gossip); err != nil {
+	if err := t.addReadyPOP(ctx, i, place, seed.gossip); err != nil {
 		return nil, err
 	}
 	p := t.allPOPs()[i]

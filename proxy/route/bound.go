@@ -38,8 +38,8 @@ func (t *Table) boundTarget(bindings Bindings, service string, q Query, s *selec
 // hasRoomNearer reports whether a region that is nearer to the client than the backend's
 // has a target below its capacity.
 func (t *Table) hasRoomNearer(p *appBackends, q Query, b *mesh.Backend, s *selection) bool {
-	tier, score := t.regionScore(q.Place, b.Region, t.Snapshot.Positions[b.Region])
-	if tier == 0 {
+	_, score := t.regionScore(q.Place, b.Region, t.Snapshot.Positions[b.Region])
+	if score == 0 {
 		return false
 	}
 	for _, group := range p.groups {

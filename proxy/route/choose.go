@@ -38,7 +38,8 @@ type selection struct {
 	waitsForRight            bool         // Query.Waits
 	obtainable, unobtainable missingRight // with strict limits: the best targets for which only a right is missing
 
-	avoidedPOP string // see Table.failingPOP
+	avoidedPOP string       // see Table.failingPOP
+	overflowed *regionGroup // had no room, so that a near region got the client
 }
 
 // uniform returns the next random number in [0, 1).

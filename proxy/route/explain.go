@@ -11,8 +11,10 @@ import (
 // Explanation is a decision with everything that went into it.
 type Explanation struct {
 	Client     string      `json:"client"`
-	Country    string      `json:"country"` // ISO 3166-1 alpha-2, empty if unknown
-	Region     string      `json:"region"`  // where the client counts as being
+	Country    string      `json:"country"`              // ISO 3166-1 alpha-2, empty if unknown
+	Region     string      `json:"region"`               // where the client counts as being
+	ByNetwork  bool        `json:"by_network,omitempty"` // the country is unknown, and Region is that of the client's network
+	Overflow   string      `json:"overflow,omitempty"`   // a nearer region than that of Chosen, which has no room below its soft limits
 	App        string      `json:"app"`
 	Chosen     string      `json:"chosen"` // backend id, empty if there is none
 	Reason     Reason      `json:"reason"`
@@ -34,6 +36,8 @@ type Candidate struct {
 	LoadFactor  float64   `json:"load_factor"` // connections / soft_limit
 	Weight      int64     `json:"weight"`
 	Score       float64   `json:"score"`
+	RegionRTT   *int64    `json:"region_rtt_ms,omitempty"` // round trip from this POP that is part of Score
+	Estimated   bool      `json:"estimated,omitempty"`     // RegionRTT was not measured
 	Excluded    Exclusion `json:"excluded"`
 	Through     string    `json:"through,omitempty"` // POP through which this one connects to the backend; empty if it connects directly
 	Via         string    `json:"via,omitempty"`     // third POP of a detour to Through; filled in by the caller
@@ -130,6 +134,7 @@ func (r *Router) Explain(q Query, now time.Time, random uint64) Explanation {
 		Client:     q.Client.String(),
 		Country:    q.Place.Country,
 		Region:     string(t.clientRegion(q.Place)),
+		ByNetwork:  q.Place.Country == "" && q.Place.Region != "",
 		App:        q.App,
 		Reason:     ReasonNone,
 		Candidates: []Candidate{},
@@ -162,6 +167,7 @@ func (r *Router) Explain(q Query, now time.Time, random uint64) Explanation {
 			LoadFactor: float64(n) / float64(max(b.SoftLimit, 1)), Weight: b.Weight,
 			Score: score*100 + float64(n)/b.Capacity(), Excluded: why, Through: b.Through,
 		})
+		t.order.describe(&e.Candidates[len(e.Candidates)-1])
 	}
 	// Not by Score alone, because a high load/weight can outweigh a nearer region in it.
 	slices.SortStableFunc(e.Candidates, func(a, b Candidate) int {
@@ -187,6 +193,9 @@ func (r *Router) Explain(q Query, now time.Time, random uint64) Explanation {
 	}
 	if target != nil {
 		e.Chosen, e.Reason = target.Backend.ID, tierReasons[tier]
+	}
+	if s.overflowed != nil {
+		e.Overflow = string(s.overflowed.region)
 	}
 	return e
 }

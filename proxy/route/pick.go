@@ -4,7 +4,9 @@
 //	score = region_score·100 + (connections/soft_limit)/weight        lowest wins
 //	region_score = 0  the client's region
 //	               1  the POP's own region
-//	               2  any other, plus distance/20,000 km
+//	               2  any other
+//	               plus the round trip from this POP in seconds (see regionOrder),
+//	               or else in tier 2 the distance from the client/20,000 km
 //
 //	router := route.NewRouter(bindings)
 //	router.Update(snapshot, now)
@@ -13,7 +15,8 @@
 //	choice.Slot.Release(held)                      // when the connection has ended
 //
 // Regions come strictly before load: a backend of a nearer region is taken until it is
-// at its hard limit. Among equal backends the choice is random, never by the order of a list.
+// at its hard limit. Only nested regions, such as us-sjc in us, overflow to a near one at
+// their capacity. Among equal backends the choice is random, never by the order of a list.
 // Other POPs' connections are known with a delay. Each POP therefore plans where the
 // whole mesh should put its next connections, and opens only its own part (see
 // quotaPlan). Pick, Rank and Explain share this code.
@@ -49,19 +52,22 @@ const (
 
 var tierReasons = [tiers]Reason{ReasonClientRegion, ReasonPOPRegion, ReasonOtherRegion}
 
-// clientRegion returns the client's region, or the POP's own if the client's country is
-// not known. A known country without a region, such as Antarctica, has none.
+// clientRegion returns the client's region, or the POP's own if nothing is known of the
+// client. A known country without a region, such as Antarctica, has none.
 func (t *Table) clientRegion(client geo.Place) geo.Region {
-	if client.Country == "" {
+	if client.Country == "" && client.Region == "" {
 		return t.Snapshot.Self.Region
 	}
 	return client.Region
 }
 
-// regionScore returns the tier of a region for a client, and its region_score. A client
-// whose position is unknown counts as being at the POP. If the POP's is unknown too, all
-// other regions are equally far away. A region without a position is the farthest.
+// regionScore returns the tier of a region for a client, and its region_score. In the order by
+// distance, a client whose position is unknown counts as being at the POP. If the POP's is unknown
+// too, all other regions are equally far away. A region without a position is the farthest.
 func (t *Table) regionScore(client geo.Place, region geo.Region, at geo.Vector) (tier int, score float64) {
+	if t.order != nil {
+		return t.order.score(t.clientRegion(client), region)
+	}
 	switch region {
 	case t.clientRegion(client):
 		return 0, 0
@@ -92,6 +98,9 @@ func (t *Table) pick(q Query, s *selection) (*Target, int) {
 		return nil, 0
 	}
 	s.trustDownBefore = p.trustDownBefore.Load()
+	if t.order != nil {
+		return t.pickNearest(p, q, s)
+	}
 	own, clients := t.Snapshot.Self.Region, t.clientRegion(q.Place)
 	left := len(p.groups)
 	for tier, r := range [...]geo.Region{clients, own} {

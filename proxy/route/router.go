@@ -39,9 +39,10 @@ type Router struct {
 	estimate  estimate
 	bindings  Bindings
 	table     atomic.Pointer[Table]
-	ejectMu   sync.Mutex // serializes ejections, so that mayEject counts all
-	updateMu  sync.Mutex // serializes updates, so that none deletes slots of another's table
-	tuning    Tuning     // guarded by updating
+	ejectMu   sync.Mutex                   // serializes ejections, so that mayEject counts all
+	updateMu  sync.Mutex                   // serializes updates, so that none deletes slots of another's table
+	tuning    Tuning                       // guarded by updating
+	measured  map[geo.Region]time.Duration // see SetRoundTrips; guarded by updateMu
 	loopLimit atomic.Pointer[loopLimit]
 	hasRoom   atomic.Pointer[func() bool]   // see AllowBursts
 	opened    atomic.Pointer[chan struct{}] // closed and removed by the next Pick; see WhenOpened
@@ -55,6 +56,8 @@ type Tuning struct {
 	// HardMargin lowers every hard limit by this share, 0 to 0.5, while other POPs have
 	// connections too, because their counts are an estimate.
 	HardMargin float64
+	// ByDistance orders regions by their distance from the client, and gives none of them a parent.
+	ByDistance bool
 }
 
 // Tune applies the tuning.
@@ -95,6 +98,9 @@ func (r *Router) Update(snap *mesh.Snapshot, now time.Time) {
 func (r *Router) newTableLocked(snap *mesh.Snapshot) *Table {
 	t := newTable(snap, r.table.Load(), &r.estimate, r.tuning.HardMargin)
 	t.updatePanic(r.tuning.Panic)
+	if !r.tuning.ByDistance {
+		t.orderRegions(r.measured)
+	}
 	return t
 }
 

@@ -10,7 +10,9 @@ func (e *Explanation) Sentence() string { return strings.TrimSpace(e.decision() 
 
 func (e *Explanation) decision() string {
 	from := fmt.Sprintf("%s (%s, region %s)", e.Client, e.Country, e.Region)
-	if e.Country == "" {
+	if e.ByNetwork {
+		from = fmt.Sprintf("%s (region %s by its network)", e.Client, e.Region)
+	} else if e.Country == "" {
 		from = fmt.Sprintf("%s (country unknown, so region %s as this POP)", e.Client, e.Region)
 	} else if e.Region == "" {
 		from = fmt.Sprintf("%s (%s, no region)", e.Client, e.Country)
@@ -27,6 +29,9 @@ func (e *Explanation) decision() string {
 				chosen += ", by a detour via " + b.Via
 			}
 		}
+	}
+	if e.Overflow != "" && e.Chosen != "" {
+		return fmt.Sprintf("%s goes to %s: the nearer region %s has no room below its soft limits.", from, chosen, e.Overflow)
 	}
 	switch e.Reason {
 	case ReasonAffinity:

@@ -83,6 +83,7 @@ type appBackends struct {
 
 	mergeMu sync.Mutex
 	merged  atomic.Pointer[map[mergedKey]*quotaPlan] // plans over several regions that are equally far away
+	steps   atomic.Pointer[map[geo.Region][]*step]   // by the clients' region, see stepsFor
 }
 
 // mergedKey identifies a plan over all regions that have this score, except the POP's own and the
@@ -100,6 +101,7 @@ type Table struct {
 	listeners    map[string]bool // apps that have a listener of their own
 	apps         map[string]*appBackends
 	layout       *layout
+	order        *regionOrder         // nil: regions are ordered by their distance from the client
 	targets      []Target             // of the snapshot's backends, in their order; Backend is nil if it may not be picked
 	splits       map[string]*split    // by service; nil if there are none
 	defaultSplit *split               // for the default listener, or nil
@@ -201,6 +203,7 @@ func newAppBackends() *appBackends {
 	p := &appBackends{byRegion: map[geo.Region]*regionGroup{}}
 	p.trustDownBefore.Store(trustAlways)
 	p.merged.Store(&map[mergedKey]*quotaPlan{})
+	p.steps.Store(&map[geo.Region][]*step{})
 	return p
 }
 

@@ -105,6 +105,7 @@ type Replication struct {
 	streams     *gossip.Replicator
 	listener    *net.TCPListener // for record streams
 	counts      counts
+	roundTrips  poplist.RoundTrips // only onMembers uses it
 
 	timeKnown       atomic.Bool   // mesh time has been known at least once
 	startedEmpty    bool          // there were no rows at the start
@@ -251,6 +252,7 @@ func (r *Replication) onMembers(members []membership.Member) {
 	}
 	r.streams.SetPeers(addStatus(dialed, list))
 	r.db.Loader.SetReportedPositions(list.RegionPositions())
+	r.db.Router.SetRoundTrips(r.roundTrips.Update(list, r.Pings(), time.Now()))
 	r.cfg.POP.SetPOPs(list)
 	r.expulsion.ForgetFailed(members) // last, because it can take seconds
 }

@@ -1,0 +1,187 @@
+package route
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/geo"
+)
+
+const (
+	// roundTripStep is the precision of round trips. Regions that are about equally far away share their clients.
+	roundTripStep = 10 * time.Millisecond
+	// maxRoundTrip keeps a region's score within its tier. A region without a POP and a position has it too.
+	maxRoundTrip = time.Second - roundTripStep
+	// overflowReach is how much farther a region may be to get the clients of one that is at its capacity.
+	overflowReach = 30 * time.Millisecond
+	// roundTripPerKm is the estimate for a region to which nothing was measured.
+	roundTripPerKm = 15 * time.Microsecond
+)
+
+// SetRoundTrips sets the measured round trips from this POP to other regions. They order the regions of a
+// tier. The caller keeps them steady, and must not change the map.
+func (r *Router) SetRoundTrips(measured map[geo.Region]time.Duration) {
+	r.updateMu.Lock()
+	defer r.updateMu.Unlock()
+	if !maps.Equal(r.measured, measured) {
+		r.measured = measured
+		r.table.Store(r.newTableLocked(r.table.Load().Snapshot))
+	}
+}
+
+// regionOrder orders the regions of a table by their round trips from this POP.
+type regionOrder struct {
+	own        geo.Region
+	measured   map[geo.Region]time.Duration
+	roundTrips map[geo.Region]time.Duration // to the regions of all backends: measured or estimated, and rounded
+	nested     bool                         // one of these regions, or own, has a parent
+}
+
+// orderRegions makes the table order its regions by round trip. Without nested regions it keeps the order by
+// distance while no round trip can tell two regions apart, as for a single POP.
+func (t *Table) orderRegions(measured map[geo.Region]time.Duration) {
+	self := t.Snapshot.Self
+	o := &regionOrder{self.Region, measured, map[geo.Region]time.Duration{self.Region: 0}, isNested(self.Region)}
+	far := false
+	for _, home := range t.layout.appRegions {
+		if _, done := o.roundTrips[home.Region]; done {
+			continue
+		}
+		rtt, ok := measured[home.Region]
+		if !ok {
+			km := self.Position.Distance(t.Snapshot.Positions[home.Region])
+			rtt = time.Duration(min(km*float64(roundTripPerKm), float64(maxRoundTrip)))
+		}
+		rtt = min(max(rtt.Round(roundTripStep), roundTripStep), maxRoundTrip) // never as near as the own region
+		o.roundTrips[home.Region] = rtt
+		o.nested, far = o.nested || isNested(home.Region), far || ok && rtt > roundTripStep
+	}
+	if o.nested || far {
+		t.order = o
+	}
+	if t.withoutPOPs != nil {
+		t.withoutPOPs.order = t.order
+	}
+}
+
+func isNested(r geo.Region) bool { return r != r.Parent() }
+
+// score returns the tier of a region for the clients of a region, and its region_score.
+func (o *regionOrder) score(clients, region geo.Region) (tier int, score float64) {
+	switch parent := region.Parent(); {
+	case region == clients || parent == clients:
+		tier = 0
+	case parent == o.own.Parent():
+		tier = 1
+	default:
+		tier = 2
+	}
+	if tier < 2 && (!o.nested || region == o.own) {
+		return tier, float64(tier)
+	}
+	return tier, float64(tier) + o.roundTrips[region].Seconds()
+}
+
+// step holds the regions of an app that are equally near for the clients of one region.
+type step struct {
+	groups   []*regionGroup
+	key      mergedKey
+	tier     int
+	overflow []*step // later steps that get the clients if this one has no room
+}
+
+// stepsFor returns the app's regions in the order for the clients of a region. Only the first call allocates.
+func (p *appBackends) stepsFor(o *regionOrder, clients geo.Region) []*step {
+	if steps, ok := (*p.steps.Load())[clients]; ok {
+		return steps
+	}
+	p.mergeMu.Lock()
+	defer p.mergeMu.Unlock()
+	all := maps.Clone(*p.steps.Load())
+	all[clients] = o.newSteps(p.groups, clients)
+	p.steps.Store(&all)
+	return all[clients]
+}
+
+func (o *regionOrder) newSteps(groups []*regionGroup, clients geo.Region) []*step {
+	byScore := map[float64]*step{}
+	for _, g := range groups {
+		tier, score := o.score(clients, g.region)
+		if byScore[score] == nil {
+			byScore[score] = &step{key: mergedKey{o.own, clients, score}, tier: tier}
+		}
+		byScore[score].groups = append(byScore[score].groups, g)
+	}
+	steps := slices.SortedFunc(maps.Values(byScore), func(a, b *step) int { return cmp.Compare(a.key.score, b.key.score) })
+	for i, from := range steps {
+		from.overflow = slices.DeleteFunc(slices.Clone(steps[i+1:]), func(to *step) bool { return !o.overflows(from, to) })
+	}
+	return steps
+}
+
+// overflows reports whether clients move to a later step before the hard limits force them. The two must be near,
+// and share a tier or a parent. Regions without a parent never overflow to each other.
+func (o *regionOrder) overflows(from, to *step) bool {
+	a, b := from.groups[0].region, to.groups[0].region
+	related := a.Parent() == b.Parent() || from.tier == to.tier && isNested(a)
+	return related && o.roundTrips[b]-o.roundTrips[a] <= overflowReach
+}
+
+// pickNearest is pick for a table that orders its regions by round trip.
+func (t *Table) pickNearest(p *appBackends, q Query, s *selection) (*Target, int) {
+	steps := p.stepsFor(t.order, t.clientRegion(q.Place))
+	for i, st := range steps {
+		if near := st.overflowTo(s); near != nil {
+			if target := near.choose(p, s, false); target != nil {
+				s.overflowed = st.groups[0]
+				return target, near.tier
+			}
+		}
+		if target := st.choose(p, s, i == len(steps)-1); target != nil || q.Waits && s.obtainable.target != nil {
+			return target, st.tier
+		}
+	}
+	return nil, 2
+}
+
+// overflowTo returns the first near step with room if this one has none, and otherwise nil.
+func (st *step) overflowTo(s *selection) *step {
+	if len(st.overflow) == 0 || st.hasRoom(s) {
+		return nil
+	}
+	if i := slices.IndexFunc(st.overflow, func(near *step) bool { return near.hasRoom(s) }); i >= 0 {
+		return st.overflow[i]
+	}
+	return nil
+}
+
+func (st *step) hasRoom(s *selection) bool {
+	return slices.ContainsFunc(st.groups, func(g *regionGroup) bool { return g.hasRoom(s) })
+}
+
+// choose returns a target of the step, or nil. It counts the demand as the order by distance does.
+func (st *step) choose(p *appBackends, s *selection, lastOption bool) *Target {
+	plan, demand := st.groups[0].plan, st.groups[0].demand
+	if len(st.groups) > 1 {
+		plan = p.mergedPlan(st.key, func() []*regionGroup { return st.groups })
+	}
+	target := plan.choose(s, lastOption)
+	if target != nil {
+		demand = target.demand
+	}
+	if !s.dryRun && (target != nil || st.tier < 2 && len(st.groups) == 1) {
+		demand.picks.Add(1)
+	}
+	return target
+}
+
+// describe adds the round trip that orders the candidate's region, if one does.
+func (o *regionOrder) describe(c *Candidate) {
+	region := geo.Region(c.Region)
+	if o != nil && (o.nested || c.Tier == 2) {
+		_, measured := o.measured[region]
+		c.RegionRTT, c.Estimated = new(o.roundTrips[region].Milliseconds()), !measured && region != o.own
+	}
+}
