@@ -59,6 +59,10 @@ var allowedRoles = map[string][]string{
 	"POST /api/v1/tokens":          nil,
 	"DELETE /api/v1/tokens/{name}": nil,
 
+	"GET /api/v1/zones/records":         nil,
+	"POST /api/v1/zones/records":        nil,
+	"POST /api/v1/zones/records/remove": nil,
+
 	"GET /api/v1/query":               nil, // can read hashes of tokens
 	"POST /api/v1/query":              nil,
 	"DELETE /api/v1/members/{node}":   nil,

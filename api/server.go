@@ -43,6 +43,8 @@ type Config struct {
 	Recent    Recent
 	Clients   Clients
 	MeshFile  MeshFile
+	// DNSRecords lists and changes the records of the public zones.
+	DNSRecords DNSRecords
 	// Certificates lists, renews and revokes certificates.
 	Certificates Certificates
 	// Certificate returns the certificate for a TLS client. nil: the API supports plain HTTP only.
@@ -183,6 +185,9 @@ func (s *Server) handler() http.Handler {
 	protected.HandleFunc("POST /api/v1/pops/{node}/enable", s.enablePOP)
 	protected.HandleFunc("GET /api/v1/zones", s.zones)
 	protected.HandleFunc("PUT /api/v1/zones/servers", s.setNameServers)
+	protected.HandleFunc("GET /api/v1/zones/records", s.dnsRecords)
+	protected.HandleFunc("POST /api/v1/zones/records", changeDNSRecords(s, DNSRecords.AddDNSRecord))
+	protected.HandleFunc("POST /api/v1/zones/records/remove", changeDNSRecords(s, DNSRecords.RemoveDNSRecords))
 	protected.HandleFunc("POST /api/v1/leave", s.leave)
 	protected.HandleFunc("POST /api/v1/upgrade", s.upgrade)
 	protected.HandleFunc("GET /api/v1/keys", s.keys)

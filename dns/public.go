@@ -7,10 +7,10 @@ import (
 	"hash/fnv"
 	"net/netip"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/internal/listenaddr"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/miekg/dns"
 )
@@ -50,6 +50,7 @@ type publicIndex struct {
 type publicEntry struct {
 	app     *string // nil if the name belongs to no app
 	records []mesh.DNSRecord
+	lasting bool // false if it exists only for challenges of a certificate authority, and so hides no wildcard
 }
 
 // apexLabel stands for the name of the zone itself.
@@ -57,7 +58,7 @@ const apexLabel = "@"
 
 // newPublicIndex builds the index from the apps of a snapshot and from the operator's records.
 func newPublicIndex(snap *mesh.Snapshot, roster *Roster, now time.Time) *publicIndex {
-	x := &publicIndex{snap: snap, roster: roster, builtAt: now, meshAddrs: map[netip.Addr]bool{}, names: map[string]*publicEntry{apexLabel: {}}}
+	x := &publicIndex{snap: snap, roster: roster, builtAt: now, meshAddrs: map[netip.Addr]bool{}, names: map[string]*publicEntry{apexLabel: {lasting: true}}}
 	for _, p := range roster.POPs {
 		for _, addr := range slices.Concat(p.Addrs, p.Sources) {
 			x.meshAddrs[addr] = true
@@ -80,7 +81,7 @@ func newPublicIndex(snap *mesh.Snapshot, roster *Roster, now time.Time) *publicI
 		}
 		for _, form := range forms(app) {
 			// Of two apps that differ in letter case only, the one in lower case has the name.
-			if entry := x.entry(form); entry.app == nil || cmp.Or(cmp.Compare(upperCaseOrder(app), upperCaseOrder(*entry.app)), cmp.Compare(app, *entry.app)) < 0 {
+			if entry := x.entry(form, true); entry.app == nil || cmp.Or(cmp.Compare(upperCaseOrder(app), upperCaseOrder(*entry.app)), cmp.Compare(app, *entry.app)) < 0 {
 				entry.app = &app
 			}
 		}
@@ -88,7 +89,7 @@ func newPublicIndex(snap *mesh.Snapshot, roster *Roster, now time.Time) *publicI
 	aliases := map[string]*string{} // apps of the ALIAS records, by name
 	serial := fnv.New32a()          // the same on all POPs that have the same records
 	for _, r := range snap.DNSRecords {
-		entry := x.entry(r.Name)
+		entry := x.entry(r.Name, !strings.HasPrefix(r.Name, "_acme-challenge"))
 		entry.records = append(entry.records, r)
 		if r.Type == "ALIAS" && apps[r.Value] {
 			aliases[r.Name] = &r.Value
@@ -110,16 +111,31 @@ func newPublicIndex(snap *mesh.Snapshot, roster *Roster, now time.Time) *publicI
 
 // entry returns the entry of a name. If there is none, it adds entries for the name and for those
 // above it.
-func (x *publicIndex) entry(name string) *publicEntry {
+func (x *publicIndex) entry(name string, lasting bool) *publicEntry {
 	e := x.names[name]
 	if e == nil {
 		e = &publicEntry{}
 		x.names[name] = e
-		if ancestor := parent(name); ancestor != "." && ancestor != "" {
-			x.entry(ancestor)
-		}
+	}
+	e.lasting = e.lasting || lasting
+	if ancestor := parent(name); ancestor != "." && ancestor != "" {
+		x.entry(ancestor, lasting)
 	}
 	return e
+}
+
+// find returns the entry of a name, or else that of the wildcard below its nearest ancestor (RFC 4592), or nil.
+func (x *publicIndex) find(name string) *publicEntry {
+	own := x.names[name]
+	if own != nil && (own.lasting || len(own.records) > 0) {
+		return own
+	}
+	for name = parent(name); name != "."; name = parent(name) {
+		if e := x.names[name]; e != nil && e.lasting {
+			return cmp.Or(x.names["*."+name], own)
+		}
+	}
+	return cmp.Or(x.names["*"], own)
 }
 
 // publicClient is the client that an answer is for.
@@ -132,8 +148,8 @@ type publicClient struct {
 // resolver itself.
 func (s *Server) publicClient(r *request) publicClient {
 	addr, limit := r.from, r.from.BitLen()
-	hasSubnet := r.subnet != nil && r.subnet.SourceNetmask > 0
-	if hasSubnet {
+	hasSubnet, ignored := r.subnet != nil && r.subnet.SourceNetmask > 0, s.ignoresSubnet(r)
+	if hasSubnet && !ignored {
 		addr, limit = subnetAddr(r.subnet.Address, r.subnet.Family).Unmap(), int(r.subnet.SourceNetmask)
 	}
 	if !addr.IsValid() {
@@ -141,115 +157,19 @@ func (s *Server) publicClient(r *request) publicClient {
 	}
 	network := netip.PrefixFrom(addr, min(s.frontDoor.PublicNetwork(addr).Bits(), limit)).Masked()
 	c := publicClient{network: network}
-	if hasSubnet {
+	if ignored {
+		c.scope = r.subnet.SourceNetmask // 0 would hold for the resolver's public clients, too
+	} else if hasSubnet {
 		c.scope = uint8(network.Bits())
 	}
 	return c
 }
 
-// answer answers a question about a name in a public zone. scope is the number of bits of the
-// client's subnet that the answer depends on.
-func (x *publicIndex) answer(q dns.Question, zone string, c publicClient, frontDoor FrontDoor) (a answer, scope uint8) {
-	name := apexLabel
-	if full := dns.CanonicalName(q.Name); full != zone {
-		name = strings.TrimSuffix(full, "."+zone)
-	}
-	entry := x.names[name]
-	if entry == nil {
-		return answer{rcode: dns.RcodeNameError, authority: []dns.RR{x.soa(zone)}}, 0
-	}
-	switch {
-	case q.Qtype == dns.TypeANY && (entry.app != nil || len(entry.records) > 0 || name == apexLabel): // RFC 8482
-		a.records = []dns.RR{&dns.HINFO{Hdr: header(q.Name, dns.TypeHINFO, stableTTL), Cpu: "RFC8482"}}
-	case q.Qtype == dns.TypeSOA && name == apexLabel:
-		soa := x.soa(zone)
-		soa.Hdr.Name = q.Name
-		a.records = []dns.RR{soa}
-	default:
-		a.records = publicRecords(q, zone, entry.records)
-	}
-	if q.Qtype == dns.TypeNS {
-		a.additional = x.glue(a.records, zone)
-	}
-	if v6 := q.Qtype == dns.TypeAAAA; entry.app != nil && !hasAddress(entry.records) && (v6 || q.Qtype == dns.TypeA) {
-		addrs, settled := frontDoor.PublicPOPs(*entry.app, c.network, v6)
-		ttl := uint32(publicTTL)
-		if !settled {
-			ttl = unsettledTTL
-		}
-		for _, addr := range addrs {
-			a.records = append(a.records, addressRecord(q.Name, q.Qtype, addr, ttl))
-		}
-		if len(addrs) > 0 {
-			scope = c.scope
-		}
-	}
-	if len(a.records) == 0 {
-		a.authority = []dns.RR{x.soa(zone)}
-	}
-	return a, scope
-}
-
-// hasAddress reports whether the operator has set addresses for a name. Such a name gets no
-// addresses of POPs.
-func hasAddress(records []mesh.DNSRecord) bool {
-	return slices.ContainsFunc(records, func(r mesh.DNSRecord) bool { return r.Type == "A" || r.Type == "AAAA" })
-}
-
-// publicRecords returns those of the operator's records that have the type of the question.
-func publicRecords(q dns.Question, zone string, all []mesh.DNSRecord) (list []dns.RR) {
-	for _, r := range all {
-		if r.Type != dns.TypeToString[q.Qtype] {
-			continue
-		}
-		ttl := uint32(defaultTTL)
-		switch r.Type {
-		case "NS":
-			list = append(list, &dns.NS{Hdr: header(q.Name, q.Qtype, stableTTL), Ns: r.Value + "." + zone})
-			continue
-		case "A", "AAAA":
-			list = append(list, addressRecord(q.Name, q.Qtype, netip.MustParseAddr(r.Value), stableTTL)) // package mesh has checked it
-			continue
-		case "TXT":
-			list = append(list, &dns.TXT{Hdr: header(q.Name, q.Qtype, ttl), Txt: []string{escapeText(r.Value)}})
-			continue
-		}
-		caa := strings.SplitN(r.Value, " ", 3) // package mesh has checked it
-		flag, _ := strconv.ParseUint(caa[0], 10, 8)
-		list = append(list, &dns.CAA{Hdr: header(q.Name, q.Qtype, ttl), Flag: uint8(flag), Tag: caa[1], Value: strings.Trim(caa[2], `"`)})
-	}
-	return list
-}
-
-// glue returns the addresses of the name servers in the given NS records.
-func (x *publicIndex) glue(servers []dns.RR, zone string) (list []dns.RR) {
-	for _, rr := range servers {
-		ns, ok := rr.(*dns.NS)
-		if !ok {
-			continue
-		}
-		entry := x.names[strings.TrimSuffix(ns.Ns, "."+zone)]
-		if entry == nil {
-			continue
-		}
-		for _, kind := range []uint16{dns.TypeA, dns.TypeAAAA} {
-			list = append(list, publicRecords(dns.Question{Name: ns.Ns, Qtype: kind}, zone, entry.records)...)
-		}
-	}
-	return list
-}
-
-func (x *publicIndex) soa(zone string) *dns.SOA {
-	server := "ns1"
-	i := slices.IndexFunc(x.snap.DNSRecords, func(r mesh.DNSRecord) bool { return r.Type == "NS" })
-	if i >= 0 {
-		server = x.snap.DNSRecords[i].Value
-	}
-	return &dns.SOA{
-		Hdr: header(zone, dns.TypeSOA, defaultTTL),
-		Ns:  server + "." + zone, Mbox: "hostmaster." + zone, Serial: cmp.Or(x.serial, 1),
-		Refresh: 3600, Retry: 600, Expire: 604800, Minttl: defaultTTL,
-	}
+// ignoresSubnet reports whether a request names a private client subnet, which says nothing about the client's place
+// (RFC 7871, 11.3). The subnet counts only if it has a region and the resolver is internal.
+func (s *Server) ignoresSubnet(r *request) bool {
+	addr := r.client().addr
+	return r.subnet != nil && addr.IsValid() && listenaddr.IsPrivate(addr) && !(s.isInternal(r.from) && s.mesh.Place(addr).Region != "")
 }
 
 // publicZoneOf returns the name of the public zone that contains a name, or "" if there is none.

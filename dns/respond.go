@@ -266,6 +266,9 @@ func (s *Server) respond(packet []byte, from netip.Addr, udp bool, now time.Time
 		s.metrics.limited.Add(1)
 	default:
 		asker := req.client()
+		if !internal && s.ignoresSubnet(req) {
+			asker.addr = from
+		}
 		if req.subnet != nil && !internal {
 			asker.singleHost = false // external resolvers must not learn which backend a client is bound to
 		}

@@ -61,7 +61,7 @@ func (v *View) Choose(c Client, serves func(node string) bool) (chosen []POP, se
 	}
 	chosen = usable.pops()
 	settled = slices.Equal(chosen, ideal.pops())
-	if v.Isolated && self >= 0 && !slices.Contains(chosen, v.POPs[self]) {
+	if v.Isolated && self >= 0 && !slices.Contains(chosen, v.POPs[self]) && v.POPs[self].usability(true, serves) <= justReady {
 		chosen = append(chosen, v.POPs[self]) // the only POP that is certainly alive
 	}
 	return chosen, settled
@@ -84,7 +84,7 @@ const (
 
 func (p *POP) usability(isolated bool, serves func(string) bool) int {
 	switch {
-	case p.Silent && !isolated:
+	case p.Silent && !isolated, p.State == Silent:
 		return isSilent
 	case p.State == Failing:
 		return hasFault

@@ -62,6 +62,7 @@ func TestChoose(t *testing.T) {
 		{"all are in maintenance", "frankfurt:maintenance paris:maintenance", "berlin", "", "frankfurt paris", true},
 		{"one fails, one stops", "frankfurt:failing paris:stopping", "berlin", "", "frankfurt", false},
 		{"cut off from most POPs", "tokyo frankfurt:silent paris:silent", "berlin", "", "frankfurt paris tokyo", true},
+		{"cut off from the backends, too", "tokyo frankfurt:silent paris:silent", "berlin", "tokyo", "frankfurt paris", true},
 		{"half of the POPs are silent", "tokyo frankfurt:silent", "berlin", "", "tokyo", false},
 	} {
 		v := view(test.pops)

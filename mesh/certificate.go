@@ -193,7 +193,7 @@ func (s *Snapshot) addChallengeRecords(c Cert) {
 			if label != "" {
 				name += "." + strings.ToLower(label)
 			}
-			if len(name) > maxDNSText {
+			if len(name) > maxDNSName {
 				break
 			}
 			r, err := ParseDNSRecord([]any{"acme " + x.Token + " " + name, name, "TXT", x.Proof})

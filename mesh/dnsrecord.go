@@ -6,6 +6,7 @@ import (
 	"net/netip"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 
@@ -14,11 +15,11 @@ import (
 
 var dnsRecords = &schema.Table{Name: "dns_records", Help: "Records of the public zones, beside those of the apps. A row with an invalid value is ignored.", Columns: []schema.Column{
 	keyColumn("id", "any name for the row", func(r *DNSRecord) *string { return &r.ID }),
-	{Name: "name", Help: "the name without its zone, such as ns1", Default: "@, the zone itself",
+	{Name: "name", Help: "the name without its zone, such as www or *.shop", Default: "@, the zone itself",
 		Field: field(convert(anyText, "up to 100 bytes", parseRecordName), func(r *DNSRecord) *string { return &r.Name })},
-	{Name: "type", Help: "NS, A, AAAA, TXT, CAA or ALIAS",
+	{Name: "type", Help: "A, AAAA, ALIAS, CAA, CNAME, MX, NS, SRV or TXT",
 		Field: field(anyText, func(r *DNSRecord) *string { return &r.Type })},
-	{Name: "value", Help: "as in a zone file; for NS a name without its zone, for ALIAS the name of an app",
+	{Name: "value", Help: "as in a zone file, but a host name with a dot is complete; for TXT up to 4000 bytes without quotes, for NS a name without its zone, for ALIAS the name of an app",
 		Field: field(anyText, func(r *DNSRecord) *string { return &r.Value })},
 }}
 
@@ -26,12 +27,12 @@ var dnsRecords = &schema.Table{Name: "dns_records", Help: "Records of the public
 type DNSRecord struct {
 	ID    string
 	Name  string // lower case, relative to the zone; "@" is the zone itself
-	Type  string // NS, A, AAAA, TXT, CAA or ALIAS
+	Type  string // A, AAAA, ALIAS, CAA, CNAME, MX, NS, SRV or TXT
 	Value string // as in a zone file; for NS a name relative to the zone, for ALIAS the name of an app
 }
 
 // maxDNSText is the maximum length of a TXT record in bytes.
-const maxDNSText = 255
+const maxDNSText = 4000
 
 // dnsName and dnsCAA are compiled when a row needs them, because few meshes have such rows.
 var (
@@ -75,20 +76,51 @@ func ParseDNSRecord(row []any) (DNSRecord, error) {
 		if !dnsCAA().MatchString(r.Value) {
 			errs.add("value", `%q is not like 0 issue "letsencrypt.org"`, clip(value))
 		}
+	case "CNAME", "MX", "SRV":
+		example := map[string]string{"CNAME": "host.example.net", "MX": "10 mail.example.net", "SRV": "0 5 5060 sip.example.net"}[r.Type]
+		if r.Value = parseTarget(r.Value, strings.Count(example, " ")); r.Value == "" {
+			errs.add("value", "%q is not like %q", clip(value), example)
+		}
+		if r.Type == "CNAME" && r.Name == "@" {
+			errs.add("name", "the zone itself cannot have a CNAME; use ALIAS and the name of an app")
+		}
 	case "ALIAS":
 		if r.Value == "" {
 			errs.add("value", "is empty, want the name of an app")
 		}
 	default:
-		errs.add("type", "%q is none of NS, A, AAAA, TXT, CAA and ALIAS", clip(kind))
+		errs.add("type", "%q is none of A, AAAA, ALIAS, CAA, CNAME, MX, NS, SRV and TXT", clip(kind))
 	}
 	return r, errs.err()
 }
 
+// parseTarget returns so many numbers and a host name as a zone file has them, or "" if the value is something
+// else. A name of several labels gets a final dot. One label is in the zone, and "." means that there is no such service.
+func parseTarget(value string, numbers int) string {
+	fields := strings.Fields(strings.ToLower(value))
+	if len(fields) != numbers+1 {
+		return ""
+	}
+	for i, f := range fields[:numbers] {
+		n, err := strconv.ParseUint(f, 10, 16)
+		if fields[i] = strconv.FormatUint(n, 10); err != nil {
+			return ""
+		}
+	}
+	host := strings.TrimSuffix(fields[numbers], ".")
+	if _, err := netip.ParseAddr(host); err == nil || len(host) > maxDNSName || fields[numbers] == "@." || !dnsName().MatchString(host) && (host != "" || numbers == 0) {
+		return ""
+	}
+	if strings.Contains(host, ".") {
+		fields[numbers] = host + "."
+	}
+	return strings.Join(fields, " ")
+}
+
 func parseRecordName(s string) (string, error) {
 	name := cmp.Or(strings.ToLower(strings.TrimSpace(s)), "@")
-	if !dnsName().MatchString(name) || len(name) > 100 {
-		return "", fmt.Errorf("%q is not a name without its zone, such as ns1, or @ for the zone itself", clip(s))
+	if name != "*" && !dnsName().MatchString(strings.TrimPrefix(name, "*.")) || name == "*.@" || len(name) > 100 {
+		return "", fmt.Errorf("%q is not a name without its zone, such as www or *.shop, or @ for the zone itself", clip(s))
 	}
 	return name, nil
 }

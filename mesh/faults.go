@@ -24,6 +24,9 @@ type Fault struct {
 	App    string `json:"app,omitempty"`
 	Listen string `json:"listen,omitempty"` // the address at which the POP should listen for the app
 	Error  string `json:"error"`
+
+	// Unreached is "backends" if the POP reaches none of the app's, or a public address that it reaches no more.
+	Unreached string `json:"unreached,omitempty"`
 }
 
 func (f Fault) String() string {
@@ -53,9 +56,10 @@ func FormatFaults(faults []Fault) any {
 		return nil
 	}
 	type faultJSON struct {
-		App    string `json:"app,omitempty"`
-		Listen string `json:"listen,omitempty"`
-		Error  string `json:"error"`
+		App       string `json:"app,omitempty"`
+		Listen    string `json:"listen,omitempty"`
+		Error     string `json:"error"`
+		Unreached string `json:"unreached,omitempty"`
 	}
 	var b bytes.Buffer
 	encoder := json.NewEncoder(&b)
@@ -66,7 +70,7 @@ func FormatFaults(faults []Fault) any {
 			f = Fault{Error: fmt.Sprintf("and %d more faults", len(faults)-i)}
 			faults = nil
 		}
-		if err := encoder.Encode(faultJSON{f.App, f.Listen, f.Error}); err != nil {
+		if err := encoder.Encode(faultJSON{f.App, f.Listen, f.Error, f.Unreached}); err != nil {
 			return nil // cannot happen: strings only
 		}
 		if faults == nil {
@@ -87,6 +91,7 @@ func ParseFaults(row []any) ([]Fault, error) {
 	for i := range list {
 		f := &list[i]
 		f.POP, f.App, f.Listen, f.Error = keyOf(row), makePrintable(f.App), makePrintable(f.Listen), makePrintable(f.Error)
+		f.Unreached = makePrintable(f.Unreached)
 	}
 	sortFaults(list)
 	return list, nil
@@ -118,6 +123,6 @@ func (s *Snapshot) addFaults(rows [][]any) {
 
 func sortFaults(list []Fault) {
 	slices.SortFunc(list, func(a, b Fault) int {
-		return cmp.Or(cmp.Compare(a.POP, b.POP), cmp.Compare(a.Listen, b.Listen), cmp.Compare(a.App, b.App), cmp.Compare(a.Error, b.Error))
+		return cmp.Or(cmp.Compare(a.POP, b.POP), cmp.Compare(a.Listen, b.Listen), cmp.Compare(a.App, b.App), cmp.Compare(a.Error, b.Error), cmp.Compare(a.Unreached, b.Unreached))
 	})
 }

@@ -28,6 +28,7 @@ type anycastPOP struct{ n *Node }
 
 func (p anycastPOP) State() frontdoor.State { return p.n.readiness.State() }
 func (p anycastPOP) Retired() bool          { return p.n.upgrader.Retired() }
+func (p anycastPOP) Dead() map[string]bool  { return p.n.health.Dead(p.n.db.POPs().Peers, time.Now()) }
 
 // InMaintenance implements announcer.POP.
 func (p anycastPOP) InMaintenance(pop string) bool {

@@ -1,15 +1,32 @@
 package node
 
-import "github.com/edgeproxy/edgeproxy/mesh"
+import (
+	"context"
+	"slices"
+
+	"github.com/edgeproxy/edgeproxy/mesh"
+)
 
 // faults returns this POP's current faults, and those that other live POPs have published.
 func (n *Node) faults() []mesh.Fault {
 	all := append([]mesh.Fault{}, n.listeners.Faults()...)
 	list := n.db.POPs()
 	for _, f := range n.router.Snapshot().Faults {
-		if f.POP != n.self.Node && list.IsAlive(f.POP) {
+		if f.POP != n.self.Node && f.Unreached == "" && list.IsAlive(f.POP) {
 			all = append(all, f)
 		}
 	}
 	return all
+}
+
+// isPublic reports whether public DNS may send clients to this POP, or depends on its probes.
+func (n *Node) isPublic() bool { return len(n.cfg.PublicAddrs) > 0 || len(n.cfg.PublicZones) > 0 }
+
+// watchReach probes the way to the backends and to the public addresses until ctx ends.
+func (n *Node) watchReach(ctx context.Context) { n.health.WatchReach(ctx, &n.db, n.isPublic()) }
+
+// publishedFaults returns the faults for this POP's row of pop_status.
+func (n *Node) publishedFaults() []mesh.Fault {
+	unreached := slices.DeleteFunc(slices.Clone(n.health.Unreached()), func(f mesh.Fault) bool { return f.App != "" && !n.isPublic() })
+	return slices.Concat(n.listeners.Faults(), unreached)
 }

@@ -85,7 +85,7 @@ func (p replicatedPOP) Receive(peer string, message gossip.DirectMessage) error 
 
 func (p replicatedPOP) ServeTunnel(peer string, conn net.Conn) { p.n.tunnels.Serve(peer, conn) }
 func (p replicatedPOP) RenewLinks(peer string)                 { p.n.tunnels.Renew(peer) }
-func (p replicatedPOP) Faults() []mesh.Fault                   { return p.n.listeners.Faults() }
+func (p replicatedPOP) Faults() []mesh.Fault                   { return p.n.publishedFaults() }
 
 // ReplaceCertificates implements replication.POP.
 func (p replicatedPOP) ReplaceCertificates(ctx context.Context) error {

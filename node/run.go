@@ -12,6 +12,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/internal/atomicfile"
 	"github.com/edgeproxy/edgeproxy/node/internal/admin"
+	"github.com/edgeproxy/edgeproxy/node/internal/dnsserver"
 	"github.com/edgeproxy/edgeproxy/node/internal/losses"
 	"github.com/edgeproxy/edgeproxy/node/internal/settings"
 	"github.com/edgeproxy/edgeproxy/webpage"
@@ -64,6 +65,7 @@ func (n *Node) backgroundTasks() []task {
 		func(ctx context.Context) { n.eventFeed.Follow(ctx, n.losses.Check) },
 		func(ctx context.Context) { n.eventFeed.Follow(ctx, losses.NewEnder(n.router, n.server, n.log).End) },
 		n.health.Run,
+		n.watchReach,
 		func(ctx context.Context) { admin.LogLoops(ctx, n.router, n.log) },
 	}
 }
@@ -176,6 +178,7 @@ func (n *Node) serveAPI(ctx context.Context) error {
 	cfg := api.Config{Token: string(n.cfg.APIToken), Ready: n.readiness.NotReady, Metrics: n.metrics(),
 		Mesh: n, Removals: n, FrontDoor: n, Watches: n.eventFeed, Queries: n, Registry: n, Recent: n, History: n, Clients: n, MeshFile: n,
 		Certificates: n.certs, Certificate: n.certs.ForAPI, Tokens: n, Page: webpage.Handler()}
+	cfg.DNSRecords = dnsserver.Records{Zones: n.cfg.PublicZones, Router: n.router, DB: &n.db}
 	cfg.MaxConnections = settings.APIConnections()
 	return api.New(cfg, n, n.log.With().Str("component", "api").Logger()).Serve(ctx, n.sockets.API)
 }

@@ -35,7 +35,7 @@ address (EDGEPROXY_DNS_ADDR):
 and by PTR the addresses of the overlay.`,
 		Example: `  edgeproxy dns query shop.internal`,
 	})
-	cmd.AddCommand(newDNSQuery(c), newDNSDelegation(c))
+	cmd.AddCommand(newDNSQuery(c), newDNSDelegation(c), newDNSRecord(c))
 	return cmd
 }
 

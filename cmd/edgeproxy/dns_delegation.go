@@ -94,7 +94,11 @@ func delegationText(all []delegation) string {
 	var b strings.Builder
 	for _, d := range all {
 		parent := d.Zone[strings.Index(d.Zone, ".")+1:]
-		fmt.Fprintf(&b, "Add these records to %s, at the provider of the domain:\n\n%s\n\n", parent, strings.Join(d.Records, "\n"))
+		where := "Add these records to " + parent + ", at the provider of the domain"
+		if !strings.Contains(parent, ".") {
+			where = "Give these name servers and their addresses (glue) to the domain's registrar"
+		}
+		fmt.Fprintf(&b, "%s:\n\n%s\n\n", where, strings.Join(d.Records, "\n"))
 		if d.Found {
 			b.WriteString("They are there.\n")
 		} else {

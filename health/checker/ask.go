@@ -18,8 +18,8 @@ import (
 
 var errStatus = errors.New("status")
 
-// runCheck makes one check. It returns nil if the backend passes.
-func (c *Checker) runCheck(ctx context.Context, t Target) error {
+// Check makes one check, which is not counted. It returns nil if the backend passes.
+func (c *Checker) Check(ctx context.Context, t Target) error {
 	ctx, cancel := context.WithTimeout(ctx, t.Check.Timeout)
 	defer cancel()
 	addr := t.Addr

@@ -76,7 +76,7 @@ func TestHTTP(t *testing.T) {
 			check.Timeout = time.Minute // whatever keeps this machine busy
 		}
 		began := time.Now()
-		err = c.runCheck(t.Context(), Target{ID: "b", Addr: ask, Check: check})
+		err = c.Check(t.Context(), Target{ID: "b", Addr: ask, Check: check})
 		got := ""
 		if err != nil {
 			got = errorReason(err)
@@ -112,7 +112,7 @@ func TestNoHTTP(t *testing.T) {
 				}
 			}()
 			check, _ := mesh.ParseCheck("http timeout=200ms")
-			err = New(Config{}, zerolog.Nop()).runCheck(t.Context(), Target{ID: "b", Addr: netip.MustParseAddrPort(ln.Addr().String()), Check: check})
+			err = New(Config{}, zerolog.Nop()).Check(t.Context(), Target{ID: "b", Addr: netip.MustParseAddrPort(ln.Addr().String()), Check: check})
 			if err == nil || len(errorReason(err)) == 0 || len(errorReason(err)) > 120 {
 				t.Errorf("%v", err)
 			}
@@ -131,11 +131,11 @@ func TestTCP(t *testing.T) {
 			t.Fatal(err)
 		}
 		addr := netip.MustParseAddrPort(ln.Addr().String())
-		if err := c.runCheck(t.Context(), Target{Addr: addr, Check: mesh.DefaultCheck}); err != nil {
+		if err := c.Check(t.Context(), Target{Addr: addr, Check: mesh.DefaultCheck}); err != nil {
 			t.Errorf("%s: %v", addr, err)
 		}
 		ln.Close()
-		if err := c.runCheck(t.Context(), Target{Addr: addr, Check: mesh.DefaultCheck}); err == nil || errorReason(err) != "connection refused" {
+		if err := c.Check(t.Context(), Target{Addr: addr, Check: mesh.DefaultCheck}); err == nil || errorReason(err) != "connection refused" {
 			t.Errorf("%s closed: %v", addr, err)
 		}
 	}
@@ -166,7 +166,7 @@ func TestTCPIsNoBrokenClient(t *testing.T) {
 	target := Target{Addr: netip.MustParseAddrPort(ln.Addr().String()), Check: mesh.DefaultCheck}
 	const checks = 50
 	for range checks {
-		if err := c.runCheck(t.Context(), target); err != nil {
+		if err := c.Check(t.Context(), target); err != nil {
 			t.Error(err)
 		}
 	}

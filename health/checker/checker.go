@@ -223,7 +223,7 @@ func (c *Checker) startDueLocked(ctx context.Context, l *lane, now time.Time) ti
 		b.checkStartedAt = now
 		l.running++
 		c.checks.Go(func() {
-			err := c.runCheck(ctx, b.Target)
+			err := c.Check(ctx, b.Target)
 			c.applyResult(b, err, ctx.Err() != nil || exhausted.Is(err))
 		})
 	}

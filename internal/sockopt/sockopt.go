@@ -1,4 +1,4 @@
-// Package sockopt sets options of the TCP socket below a connection that many clients share. Its
+// Package sockopt sets options of sockets, mostly of those below a connection that many clients share. Its
 // functions do nothing if there is no such socket, or on other systems than Linux.
 package sockopt
 
@@ -25,6 +25,11 @@ func WriteCorked(conn net.Conn, b []byte) (int, error) {
 	control(conn, func(fd int) { _ = setCork(fd, 1) })
 	defer control(conn, func(fd int) { _ = setCork(fd, 0) })
 	return conn.Write(b)
+}
+
+// FreeBind lets a socket bind to an address that the machine does not have yet. It is a net.ListenConfig's Control.
+func FreeBind(_, _ string, c syscall.RawConn) error {
+	return c.Control(func(fd uintptr) { _ = setFreeBind(int(fd)) })
 }
 
 // control calls fn with the descriptor of conn, or of the connection below its TLS.

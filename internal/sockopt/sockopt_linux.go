@@ -11,3 +11,5 @@ func setUnsentLimit(fd, bytes int) error {
 }
 
 func setCork(fd, on int) error { return unix.SetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_CORK, on) }
+
+func setFreeBind(fd int) error { return unix.SetsockoptInt(fd, unix.IPPROTO_IP, unix.IP_FREEBIND, 1) }

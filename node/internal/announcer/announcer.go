@@ -47,6 +47,8 @@ type POP interface {
 	Retired() bool
 	// InMaintenance reports whether an operator has taken another POP out of service.
 	InMaintenance(pop string) bool
+	// Dead returns the names of the POPs whose silence is no sign that this POP is cut off.
+	Dead() map[string]bool
 }
 
 // Announcer announces the addresses of a POP. A nil Announcer is for a POP without anycast addresses.

@@ -23,6 +23,7 @@ type fakePOP struct {
 }
 
 func (p *fakePOP) State() frontdoor.State         { return frontdoor.Ready }
+func (p *fakePOP) Dead() map[string]bool          { return nil }
 func (p *fakePOP) ServesApp(time.Time) bool       { return p.serves.Load() }
 func (p *fakePOP) Retired() bool                  { return p.retired.Load() }
 func (p *fakePOP) Announce() error                { p.announced = true; return nil }

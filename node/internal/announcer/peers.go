@@ -49,11 +49,11 @@ func (a *Announcer) updateTag(faulty bool) {
 func (a *Announcer) situation(serves bool) frontdoor.Situation {
 	s := frontdoor.Situation{State: a.pop.State(), Serves: serves, InService: 1}
 	own := a.mesh.AnycastTag()
-	all, heard := 1, 1
+	all, heard, dead := 1, 1, a.pop.Dead()
 	for _, p := range a.mesh.POPs().Peers {
 		tag := p.Tags[poptags.Anycast]
-		if tag == "" {
-			continue // it has no anycast address
+		if tag == "" || !p.Alive && dead[p.Name] {
+			continue // it has no anycast address, or does not count
 		}
 		all++
 		if !p.Alive {

@@ -2,9 +2,11 @@ package dnsserver
 
 import (
 	"net/netip"
+	"slices"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/frontdoor"
+	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/poplist"
 	"github.com/edgeproxy/edgeproxy/node/internal/pops"
 )
@@ -13,7 +15,40 @@ import (
 type publicPOPs struct {
 	views  [2]frontdoor.View // of the POPs with a public IPv4 address, and with an IPv6 address
 	addrs  [2]map[string]netip.Addr
-	faults map[popApp]bool // POPs that do not listen for an app
+	faults map[popApp]bool         // POPs that do not listen for an app, or reach none of its backends
+	lostBy map[netip.Addr][]string // the POPs that have reached a public address before, and reach it no more
+}
+
+// minWitnesses is the number of POPs that must have lost an address before it is left out. Its own POP can be one.
+const minWitnesses = 2
+
+// serves reports whether a POP of one of the views can serve an app, or is ready if app is "".
+func (x *publicPOPs) serves(p frontdoor.POP, app string) bool {
+	return p.State == frontdoor.Ready && (!p.Silent || x.views[0].Isolated) && !x.faults[popApp{p.Node, app}]
+}
+
+// anyServes reports whether a POP can serve an app at an address of either family.
+func (x *publicPOPs) anyServes(app string) bool {
+	serves := func(p frontdoor.POP) bool { return x.serves(p, app) }
+	return slices.ContainsFunc(x.views[0].POPs, serves) || slices.ContainsFunc(x.views[1].POPs, serves)
+}
+
+// addFaults adds the faults that the POPs have published. A POP that is silent or has lost its own address of
+// a family is no witness against others.
+func (x *publicPOPs) addFaults(faults []mesh.Fault, list *poplist.List) {
+	for _, f := range faults {
+		if f.App != "" {
+			x.faults[popApp{f.POP, f.App}] = true
+		}
+		addr, err := netip.ParseAddr(f.Unreached)
+		witness, _ := list.Get(f.POP)
+		cutOff := func(own netip.Addr) bool {
+			return own != addr && own.Is4() == addr.Is4() && slices.ContainsFunc(faults, func(g mesh.Fault) bool { return g.POP == f.POP && g.Unreached == own.String() })
+		}
+		if err == nil && witness.Alive && !slices.ContainsFunc(witness.PublicAddrs, cutOff) && !slices.Contains(x.lostBy[addr], f.POP) {
+			x.lostBy[addr] = append(x.lostBy[addr], f.POP)
+		}
+	}
 }
 
 type popApp struct{ pop, app string }
@@ -28,23 +63,27 @@ func familyIndex(v6 bool) int {
 
 // updatePublic updates the data for answers of the public zones.
 func (s *Server) updatePublic(now time.Time) {
-	next := &publicPOPs{faults: map[popApp]bool{}}
-	listed := append([]poplist.POP{s.cfg.Self}, s.parts.Mesh.POPs().Peers...)
+	next := &publicPOPs{faults: map[popApp]bool{}, lostBy: map[netip.Addr][]string{}}
+	list := s.parts.Mesh.POPs()
+	listed, dead := append([]poplist.POP{s.cfg.Self}, list.Peers...), s.parts.Health.Dead(list.Peers, now)
 	all := make([]frontdoor.POP, len(listed))
 	for i, p := range listed {
-		all[i] = s.candidate(p, now)
+		if all[i] = s.candidate(p, now); all[i].Silent && dead[p.Name] {
+			all[i].State = frontdoor.Silent // also if this POP is cut off later
+		}
 	}
 	isolated := isIsolated(all)
 	for i := range next.views {
 		next.views[i].Self, next.views[i].Isolated, next.addrs[i] = s.cfg.Self.Name, isolated, map[string]netip.Addr{}
 	}
-	for _, f := range s.parts.Router.Snapshot().Faults {
-		next.faults[popApp{f.POP, f.App}] = true
-	}
+	next.addFaults(s.parts.Router.Snapshot().Faults, list)
 	s.newPOPs.markNew(all, now)
 	for at, p := range all {
 		for _, a := range listed[at].PublicAddrs {
-			i := familyIndex(a.Is6())
+			i, p := familyIndex(a.Is6()), p
+			if len(next.lostBy[a]) >= minWitnesses {
+				p.State = frontdoor.Of(p.State, frontdoor.Failing)
+			}
 			next.views[i].POPs = append(next.views[i].POPs, p)
 			next.addrs[i][p.Node] = a
 		}
@@ -65,15 +104,18 @@ func (s *Server) candidate(p poplist.POP, now time.Time) frontdoor.POP {
 	return frontdoor.POP{Node: p.Name, Position: p.Position, State: p.State, Silent: !p.Alive || known && now.Sub(heard) > pops.SilentAfter}
 }
 
-// isIsolated reports whether this POP hears so few other POPs that it is probably cut off itself.
+// isIsolated reports whether this POP hears so few other POPs that it is probably cut off itself. Dead POPs do
+// not count.
 func isIsolated(all []frontdoor.POP) bool {
-	heard := 0
+	heard, dead := 0, 0
 	for _, p := range all {
 		if !p.Silent {
 			heard++
+		} else if p.State == frontdoor.Silent {
+			dead++
 		}
 	}
-	return frontdoor.Isolated(heard, len(all))
+	return frontdoor.Isolated(heard, len(all)-dead)
 }
 
 // Choose returns the POPs to which the clients in the network of a client should go for an app, the best
@@ -97,6 +139,9 @@ func (s *Server) choose(app string, client netip.Prefix, v6 bool) (names []strin
 	}
 	i := familyIndex(v6)
 	chosen, settled := public.views[i].Choose(c, func(node string) bool { return !public.faults[popApp{node, app}] })
+	if len(chosen) > 0 && !public.serves(chosen[0], app) && public.anyServes(app) {
+		return nil, nil, false // clients use the other family
+	}
 	for _, p := range chosen {
 		names, addrs = append(names, p.Node), append(addrs, public.addrs[i][p.Node])
 	}

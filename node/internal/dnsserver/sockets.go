@@ -9,6 +9,7 @@ import (
 	"syscall"
 
 	"github.com/edgeproxy/edgeproxy/internal/descriptor"
+	"github.com/edgeproxy/edgeproxy/internal/sockopt"
 	"github.com/rs/zerolog"
 )
 
@@ -20,9 +21,9 @@ type Sockets struct {
 
 // Listen opens the sockets at host:port. If the host means all addresses of this machine, and another
 // program uses one of them, as systemd-resolved uses 127.0.0.53:53, it opens the others one by one.
-// Addresses that the machine gets later are then served after the next start.
+// Addresses that the machine gets later are then served after the next start; see AddAnycast.
 func Listen(ctx context.Context, addr string, log zerolog.Logger) (*Sockets, error) {
-	ln, packet, err := bindPair(ctx, addr)
+	ln, packet, err := bindPair(ctx, net.ListenConfig{}, addr)
 	if err == nil {
 		return &Sockets{UDP: []net.PacketConn{packet}, TCP: []net.Listener{ln}}, nil
 	}
@@ -40,7 +41,7 @@ func Listen(ctx context.Context, addr string, log zerolog.Logger) (*Sockets, err
 		if !ok || ip.IP.IsLinkLocalUnicast() || host == "0.0.0.0" && ip.IP.To4() == nil {
 			continue
 		}
-		ln, packet, bindErr := bindPair(ctx, net.JoinHostPort(ip.IP.String(), port))
+		ln, packet, bindErr := bindPair(ctx, net.ListenConfig{}, net.JoinHostPort(ip.IP.String(), port))
 		if errors.Is(bindErr, syscall.EADDRINUSE) || errors.Is(bindErr, syscall.EADDRNOTAVAIL) { // the latter for some seconds after an IPv6 address is set
 			log.Info().Stringer("addr", ip.IP).Msg("no DNS at this address: another program has it, or it is not ready")
 			continue
@@ -57,13 +58,29 @@ func Listen(ctx context.Context, addr string, log zerolog.Logger) (*Sockets, err
 	return s, nil
 }
 
+// AddAnycast opens the anycast addresses, which the machine may not have yet, if listen means all addresses and Listen
+// has opened them one by one.
+func (s *Sockets) AddAnycast(ctx context.Context, listen string, addrs []netip.Addr, log zerolog.Logger) {
+	host, port, _ := net.SplitHostPort(listen)
+	if ip, _ := netip.ParseAddr(host); s == nil || port == "" || host != "" && !ip.IsUnspecified() {
+		return
+	}
+	for _, a := range addrs {
+		ln, packet, err := bindPair(ctx, net.ListenConfig{Control: sockopt.FreeBind}, net.JoinHostPort(a.String(), port))
+		if err == nil {
+			s.TCP, s.UDP = append(s.TCP, ln), append(s.UDP, packet)
+		} else if !errors.Is(err, syscall.EADDRINUSE) { // by one of these sockets
+			log.Warn().Err(err).Stringer("addr", a).Msg("no DNS at the anycast address")
+		}
+	}
+}
+
 // maxPortTries is the maximum number of ports to try if any port will do, because a port
 // can be free for TCP but not for UDP.
 const maxPortTries = 16
 
 // bindPair opens the same address for TCP and UDP.
-func bindPair(ctx context.Context, addr string) (ln net.Listener, packet net.PacketConn, err error) {
-	var lc net.ListenConfig
+func bindPair(ctx context.Context, lc net.ListenConfig, addr string) (ln net.Listener, packet net.PacketConn, err error) {
 	for range maxPortTries {
 		if ln, err = lc.Listen(ctx, "tcp", addr); err != nil {
 			return nil, nil, err

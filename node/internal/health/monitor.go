@@ -20,6 +20,7 @@ import (
 	"net"
 	"net/netip"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
@@ -64,6 +65,10 @@ type Monitor struct {
 	feed        EventFeed
 	checker     *checker.Checker
 	wakeup      chan struct{} // size 1: the snapshot, the members or a setting changed
+
+	unreached atomic.Pointer[[]mesh.Fault]
+	apps      map[string]bool // of appsFrom; both are used by WatchReach only
+	appsFrom  *mesh.Snapshot
 
 	mu           sync.Mutex
 	defaultCheck mesh.Check

@@ -18,10 +18,11 @@ const (
 	Certificates Ability = poptags.Certs   // orders certificates
 	TwoWayLinks  Ability = "two-way-links" // sends its clients through links that the other POP has dialled
 	Detours      Ability = "detours"       // connects two other POPs that cannot reach each other
+	WholeDomains Ability = "whole-domains" // answers with CNAME, MX, SRV, wildcard and long TXT records
 )
 
 // Own has the abilities of this version, except Tunnels and Certificates, which have tags of their own.
-var Own = append([]Ability{TwoWayLinks, Detours}, options()...)
+var Own = append([]Ability{TwoWayLinks, Detours, WholeDomains}, options()...)
 
 // options returns an ability for each option of services, backends and tokens.
 func options() (all []Ability) {

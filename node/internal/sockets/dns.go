@@ -33,6 +33,7 @@ func (s *Sockets) openDNS(ctx context.Context, cfg *config.Config) error {
 		fromSystemd := !s.estate.Succeeds() // systemd's unit decides the address, not the setting
 		if fromSystemd || cfg.DNSListen() != "" && s.previous.Addr("dns_addr", cfg.DNSListen()) == held {
 			s.DNS = inherited
+			s.DNS.AddAnycast(ctx, cfg.DNSListen(), cfg.Anycast, s.log)
 			return nil
 		}
 		s.log.Info().Str("setting", "dns_addr").Str("from", held).Str("to", cfg.DNSListen()).Msg("address changed with the upgrade")
@@ -60,6 +61,7 @@ func (s *Sockets) openDNS(ctx context.Context, cfg *config.Config) error {
 	if err != nil {
 		return fmt.Errorf("%s %s: %w", dnsOrigin(cfg), cfg.DNSListen(), err)
 	}
+	s.DNS.AddAnycast(ctx, cfg.DNSListen(), cfg.Anycast, s.log)
 	if host, _, _ := net.SplitHostPort(cfg.DNSListen()); len(cfg.PublicZones) > 0 && (host == "localhost" || strings.HasPrefix(host, "127.") || host == "::1") {
 		s.log.Warn().Str("dns_addr", cfg.DNSListen()).Msg("nobody outside of this machine reaches the public zone: set dns_addr to :53")
 	}

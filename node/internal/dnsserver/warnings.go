@@ -1,0 +1,50 @@
+package dnsserver
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/frontdoor"
+	"github.com/edgeproxy/edgeproxy/internal/listenaddr"
+)
+
+// Warnings returns which POPs the public zones leave out and why, and which private addresses they give out.
+func (s *Server) Warnings() (all []api.Warning) {
+	if s == nil || !s.hasPublicZones() {
+		return nil
+	}
+	public := s.public.Load()
+	add := func(command, format string, args ...any) {
+		if w := (api.Warning{Text: "public DNS " + fmt.Sprintf(format, args...), Command: command}); !slices.Contains(all, w) {
+			all = append(all, w)
+		}
+	}
+	anyReady := public.anyServes("")
+	for i, view := range public.views {
+		for _, p := range view.POPs {
+			addr := public.addrs[i][p.Node]
+			if listenaddr.IsPrivate(addr) {
+				add("", "gives out the private address %s of POP %s: set its public_addr to the address that clients reach", addr, p.Node)
+			}
+			switch {
+			case !anyReady, p.State == frontdoor.Starting:
+			case len(public.lostBy[addr]) >= minWitnesses:
+				add("", "leaves out %s of POP %s: %s no longer reach it at TCP port 53; check its link and firewall", addr, p.Node, strings.Join(public.lostBy[addr], " and "))
+			case p.Silent && !public.serves(p, ""):
+				add("edgeproxy pop list", "leaves out POP %s: it does not answer", p.Node)
+			case p.State != frontdoor.Ready:
+				add("edgeproxy pop list", "leaves out POP %s: its state is %s", p.Node, p.State)
+			}
+		}
+	}
+	for _, f := range s.parts.Router.Snapshot().Faults {
+		_, v4 := public.addrs[0][f.POP]
+		_, v6 := public.addrs[1][f.POP]
+		if (v4 || v6) && f.App != "" && public.anyServes(f.App) {
+			add("edgeproxy backend list", "leaves out POP %s for %s: %s", f.POP, f.App, f.Error)
+		}
+	}
+	return append(all, outdated(s.parts.Router.Snapshot().DNSRecords, s.parts.Mesh.POPs())...)
+}
