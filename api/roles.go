@@ -37,6 +37,7 @@ var allowedRoles = map[string][]string{
 	"GET /api/v1/status":  {RoleRead},
 	"GET /api/v1/load":    {RoleRead},
 	"GET /api/v1/hour":    {RoleRead},
+	"GET /api/v1/traffic": {RoleRead},
 	"GET /api/v1/watch":   {RoleRead},
 	"GET /api/v1/members": {RoleRead},
 	"GET /api/v1/pops":    {RoleRead},

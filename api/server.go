@@ -41,6 +41,7 @@ type Config struct {
 	Queries   Queries
 	Registry  Registry
 	Recent    Recent
+	Traffic   TrafficSource
 	Clients   Clients
 	MeshFile  MeshFile
 	// DNSRecords lists and changes the records of the public zones.
@@ -156,6 +157,7 @@ func (s *Server) handler() http.Handler {
 	protected.HandleFunc("GET /api/v1/status", s.status)
 	protected.HandleFunc("GET /api/v1/load", s.load)
 	protected.HandleFunc("GET /api/v1/hour", s.hour)
+	protected.HandleFunc("GET /api/v1/traffic", s.traffic)
 	protected.HandleFunc("GET /api/v1/history", s.changes)
 	protected.HandleFunc("POST /api/v1/undo", s.undo)
 	protected.HandleFunc("GET /api/v1/export", s.export)

@@ -1,6 +1,9 @@
 package api
 
-import "context"
+import (
+	"context"
+	"net/http"
+)
 
 // TrafficSource adds up the traffic of all POPs. Implementations are safe for concurrent use.
 type TrafficSource interface {
@@ -30,4 +33,8 @@ type BackendTraffic struct {
 	Failed   uint64 `json:"failed"`  // it could not be connected, or ended the connection without an answer
 	BytesIn  uint64 `json:"bytes_in"`
 	BytesOut uint64 `json:"bytes_out"`
+}
+
+func (s *Server) traffic(w http.ResponseWriter, r *http.Request) {
+	writeJSON(w, http.StatusOK, s.cfg.Traffic.Traffic(r.Context()))
 }

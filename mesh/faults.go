@@ -29,7 +29,13 @@ type Fault struct {
 	Unreached string `json:"unreached,omitempty"`
 }
 
+// InPart begins the Error of a fault that affects only some names of a service.
+const InPart = "only in part: "
+
 func (f Fault) String() string {
+	if strings.HasPrefix(f.Error, InPart) {
+		return fmt.Sprintf("%s serves %s on %s %s", f.POP, f.App, f.Listen, f.Error)
+	}
 	if f.Listen == "" {
 		return f.POP + ": " + f.Error
 	}

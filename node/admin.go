@@ -4,6 +4,7 @@ import (
 	"context"
 	"os"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
@@ -11,6 +12,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/admin"
 	"github.com/edgeproxy/edgeproxy/node/internal/dnsserver"
+	"github.com/edgeproxy/edgeproxy/node/internal/listeners"
 	"github.com/edgeproxy/edgeproxy/node/internal/poplist"
 	"github.com/edgeproxy/edgeproxy/node/internal/tokens"
 	"github.com/edgeproxy/edgeproxy/node/internal/warnings"
@@ -46,7 +48,7 @@ func (n *Node) Status(ctx context.Context) (api.Status, error) {
 		st.Warnings = append(st.Warnings, w.Warning)
 	}
 	listener := warnings.DefaultListener{Addr: n.addrs.Listen, App: n.cfg.App}
-	st.Warnings = slices.Concat(st.Warnings, warnings.Clients(n.outcomes.Failing(time.Now())), n.warnings.List(st, time.Now()), warnings.Listeners(n.router.Snapshot(), listener), n.pops.Warnings())
+	st.Warnings = slices.Concat(st.Warnings, n.clientWarnings(), n.warnings.List(st, time.Now()), warnings.Listeners(n.router.Snapshot(), listener), n.pops.Warnings())
 	st.Warnings = append(st.Warnings, warnings.HTTP(n.router.Snapshot(), listener, n.popsWithoutOption(schema.Ability("services", "http")), n.server.AppsWithHTTPClients())...)
 	st.Warnings = append(st.Warnings, n.placeWarnings()...)
 	if zones, _ := n.Zones(ctx); len(zones.Zones) > 0 { // it never fails
@@ -77,8 +79,14 @@ func (n *Node) Services(ctx context.Context) ([]api.Service, error) {
 
 // SetService implements api.POP. It returns when the change holds for new connections to this POP.
 func (n *Node) SetService(ctx context.Context, app string, set api.ServicePatch) (api.Service, error) {
-	defer n.listeners.CatchUp(ctx)
-	return n.popAdmin.SetService(ctx, app, set)
+	s, err := n.popAdmin.SetService(ctx, app, set)
+	n.listeners.CatchUp(ctx)
+	for _, f := range n.listeners.Faults() {
+		if err == nil && f.App == app && !strings.HasSuffix(f.Error, listeners.BeingOrdered) {
+			s.Warnings = append(s.Warnings, f.String())
+		}
+	}
+	return s, err
 }
 
 // DeleteService implements api.POP. It returns when this POP has stopped listening for the service.

@@ -15,5 +15,13 @@ func (n *Node) unusable() map[string]api.Warning {
 
 // clientWarnings returns the warnings about clients that fail, and about apps that no client could use.
 func (n *Node) clientWarnings() []api.Warning {
-	return slices.Concat(warnings.Clients(n.outcomes.Failing(time.Now())), warnings.Sorted(n.unusable()))
+	now := time.Now()
+	all := slices.Concat(warnings.Clients(n.outcomes.Failing(now)), warnings.Sorted(n.unusable()))
+	apps := n.health.Apps(now)
+	for _, f := range n.health.Unreached() {
+		if a := apps[f.App]; f.App != "" && (a.Serving > 0 || len(a.Down) == 0) { // otherwise there is a warning about its backends
+			all = append(all, api.Warning{Text: n.self.Node + " serves no client of " + f.App + ": " + f.Error + "; check routes and firewalls", Command: "edgeproxy backend list"})
+		}
+	}
+	return all
 }

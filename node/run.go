@@ -62,6 +62,8 @@ func (n *Node) backgroundTasks() []task {
 		n.announcer.Run,
 		n.certs.Run,
 		n.connections.Record,
+		n.outcomes.Run,
+		n.outcomes.CheckHollow,
 		func(ctx context.Context) { n.eventFeed.Follow(ctx, n.losses.Check) },
 		func(ctx context.Context) { n.eventFeed.Follow(ctx, losses.NewEnder(n.router, n.server, n.log).End) },
 		n.health.Run,
@@ -176,7 +178,7 @@ func (n *Node) serveClients(ctx context.Context) error {
 
 func (n *Node) serveAPI(ctx context.Context) error {
 	cfg := api.Config{Token: string(n.cfg.APIToken), Ready: n.readiness.NotReady, Metrics: n.metrics(),
-		Mesh: n, Removals: n, FrontDoor: n, Watches: n.eventFeed, Queries: n, Registry: n, Recent: n, History: n, Clients: n, MeshFile: n,
+		Mesh: n, Removals: n, FrontDoor: n, Watches: n.eventFeed, Queries: n, Registry: n, Recent: n, Traffic: n.connections, History: n, Clients: n, MeshFile: n,
 		Certificates: n.certs, Certificate: n.certs.ForAPI, Tokens: n, Page: webpage.Handler()}
 	cfg.DNSRecords = dnsserver.Records{Zones: n.cfg.PublicZones, Router: n.router, DB: &n.db}
 	cfg.MaxConnections = settings.APIConnections()

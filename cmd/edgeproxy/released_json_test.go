@@ -53,6 +53,7 @@ var exchanges = []exchange{
 	{"GET /api/v1/pops", "/api/v1/pops", "", nil, []api.POPInfo{}},
 	{"POST /api/v1/pops/{node}/drain", "", "", api.Drain{}, nil},
 	{"GET /api/v1/hour", "/api/v1/hour", "", nil, api.Hour{}},
+	{"GET /api/v1/traffic", "/api/v1/traffic", "", nil, api.Traffic{}},
 	{"GET /api/v1/clients", "/api/v1/clients", "", nil, api.Connections{}},
 	{"POST /api/v1/clients/end", "/api/v1/clients/end", `{"client":"192.0.2.1"}`, api.ConnectionQuery{}, api.Ended{}},
 	{"POST /api/v1/client-rules", "/api/v1/client-rules", `{"clients":"192.0.2.1","action":"deny"}`, api.ClientRule{}, api.ClientRule{}},

@@ -65,7 +65,7 @@ func (p *probe) update(ctx context.Context, now time.Time) {
 }
 
 // WatchReach keeps Unreached up to date until ctx ends. If always is false, an app is probed only after a client has
-// failed to connect.
+// failed to connect or a check of this POP has failed.
 func (m *Monitor) WatchReach(ctx context.Context, pops poplist.Source, always bool) {
 	all := probes{}
 	for _, f := range m.Unreached() {
@@ -146,7 +146,7 @@ func (m *Monitor) probeApp(ctx context.Context, app string, always, suspected bo
 		if failures == 0 && now.Sub(at) < time.Second {
 			return nil
 		}
-		suspected = suspected || failures > 0 && now.Sub(at) < 2*probeInterval
+		suspected = suspected || failures > 0 && now.Sub(at) < 2*probeInterval || m.failsOwnCheck(b.ID)
 	}
 	if len(backends) == 0 || !always && !suspected {
 		return nil
@@ -165,6 +165,13 @@ func (m *Monitor) probeApp(ctx context.Context, app string, always, suspected bo
 		}
 	}
 	return fmt.Errorf("it reaches none of the backends of %s (%w)", app, err)
+}
+
+func (m *Monitor) failsOwnCheck(id string) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	verdict, checked := m.own[id]
+	return checked && !verdict.Up
 }
 
 // probeBackend connects to a backend. If its checks are off or it is behind another POP, the clients' connects of

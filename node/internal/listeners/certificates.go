@@ -18,14 +18,15 @@ func (l *Listeners) addMissingCertificates(snap *mesh.Snapshot, p plannedListene
 				missing = append(missing, name)
 			}
 		}
+		prefix := extent(missing, s)
 		switch {
 		case len(missing) == 0:
 		case s.Cert == mesh.SourceACME:
-			faults.add(s.App, p.addr, orderState(snap, s, missing))
+			faults.add(s.App, p.addr, prefix+orderState(snap, s, missing))
 		case l.cfg.CertDir == "":
 			faults.add(s.App, p.addr, "there are no certificates: set EDGEPROXY_CERT_DIR to a directory that has them")
 		default:
-			faults.add(s.App, p.addr, "EDGEPROXY_CERT_DIR has no certificate for "+summarize(missing))
+			faults.add(s.App, p.addr, prefix+"EDGEPROXY_CERT_DIR has no certificate for "+summarize(missing))
 		}
 	}
 }
@@ -41,5 +42,16 @@ func orderState(snap *mesh.Snapshot, s mesh.Service, missing []string) string {
 	if slices.ContainsFunc(snap.Certs, func(c mesh.Cert) bool { return c.ID == mesh.CertID(names) && c.Problem != "" }) {
 		return text + ": the order has failed"
 	}
-	return text + " yet: it is being ordered"
+	return text + BeingOrdered
+}
+
+// BeingOrdered ends the text of a fault that needs no action.
+const BeingOrdered = " yet: it is being ordered"
+
+// extent returns the beginning of a fault about these names of a service.
+func extent(names []string, s mesh.Service) string {
+	if len(names) < len(s.SNI) {
+		return mesh.InPart
+	}
+	return ""
 }

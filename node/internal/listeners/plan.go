@@ -127,7 +127,7 @@ func (p *plannedListener) add(service mesh.Service) (problem string) {
 	if app, ok := p.names[unavailable[0]]; ok {
 		reason = "it is app " + app + "'s there"
 	}
-	return fmt.Sprintf("clients do not find it by the name %s: %s", summarize(unavailable), reason)
+	return extent(unavailable, service) + fmt.Sprintf("clients do not find it by the name %s: %s", summarize(unavailable), reason)
 }
 
 // summarize returns the first name and the number of the others.

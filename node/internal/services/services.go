@@ -21,6 +21,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/internal/schema"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/listeners"
+	"github.com/edgeproxy/edgeproxy/node/internal/loopguard"
 	"github.com/edgeproxy/edgeproxy/node/internal/options"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 )
@@ -33,7 +34,8 @@ type Services struct {
 	// errors are for clients of the API.
 	Write func(ctx context.Context, fn func(tx *sqlite.Tx) error) error
 
-	Lacking options.Lacking // nil without a daemon
+	Lacking   options.Lacking  // nil without a daemon
+	LoopGuard *loopguard.Guard // nil without a daemon
 }
 
 // List returns all services.
@@ -96,6 +98,9 @@ func (s Services) Set(ctx context.Context, app string, set api.ServicePatch, res
 		}
 		if f := listeners.Conflict(s.Router.Snapshot().Services, service, reserved); f != nil {
 			return fmt.Errorf("%w: app %s would not be served at %s: %s; choose another address or name, or change the other service first", api.ErrConflict, f.App, f.Listen, f.Error)
+		}
+		if why := s.LoopGuard.ListenRefusal(s.Router.Snapshot(), app, service.Listen); why != "" {
+			return fmt.Errorf("%w: %s", api.ErrConflict, why)
 		}
 		return tx.Put(sqlite.Services, app, columns)
 	})
