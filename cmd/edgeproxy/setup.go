@@ -7,12 +7,14 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/cmd/edgeproxy/internal/setup"
 	"github.com/edgeproxy/edgeproxy/config"
+	"github.com/edgeproxy/edgeproxy/internal/listenaddr"
 	"github.com/edgeproxy/edgeproxy/internal/shellword"
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -93,6 +95,9 @@ func (s *setupCommand) setUp(cmd *cobra.Command, token setup.Token) (*setup.Mach
 	m, err := setup.New(s.file, s.answers, token)
 	if err != nil {
 		return nil, err
+	}
+	if c := m.Config; len(c.PublicZones) > 0 && slices.ContainsFunc(c.PublicAddrs, listenaddr.IsPrivate) {
+		s.cli.printStderr(fmt.Sprintf("warning: public DNS will give out the private address %s; set public_addr in %s to the address that clients reach", s.answers.PublicAddr, s.file))
 	}
 	if err := setup.CheckFree(m.Ports()); err != nil {
 		return nil, err
