@@ -284,6 +284,13 @@ func (x *index) addApps() {
 		}
 		apps[b.App][b.Region] |= familyOf(b.Addr.Addr())
 	}
+	for _, service := range x.snap.Services {
+		for _, other := range service.ServingApps() {
+			for region, families := range apps[other] {
+				apps[service.App][region] |= families
+			}
+		}
+	}
 	sorted := slices.Sorted(maps.Keys(apps))
 	slices.SortStableFunc(sorted, func(a, b string) int { return cmp.Compare(upperCaseOrder(a), upperCaseOrder(b)) })
 	// Single labels come first, so that a name with dots never takes another one's place.

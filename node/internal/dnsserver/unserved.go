@@ -5,6 +5,8 @@ import (
 	"strings"
 	"sync/atomic"
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/node/internal/health"
 )
 
 // unservedInterval is the time between two checks of all backends, for the public zones.
@@ -30,8 +32,16 @@ func (s *Server) updateUnserved(now time.Time) {
 		before = *known
 	}
 	var apps []string
-	for app, h := range s.parts.Health.Apps(now) {
-		if app == "" || h.Serving > 0 || len(h.Down) == 0 {
+	snap, states := s.parts.Router.Snapshot(), s.parts.Health.Apps(now)
+	for _, service := range snap.Services {
+		if _, hasBackends := states[service.App]; !hasBackends {
+			states[service.App] = health.App{}
+		}
+	}
+	serves := func(app string) bool { return states[app].Serving > 0 }
+	isDown := func(app string) bool { return len(states[app].Down) > 0 }
+	for app := range states {
+		if from := snap.Service(app).ServingApps(); app == "" || slices.ContainsFunc(from, serves) || !slices.ContainsFunc(from, isDown) {
 			continue
 		}
 		apps = append(apps, app)

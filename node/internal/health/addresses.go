@@ -81,6 +81,9 @@ func isOnDeadLink(addr netip.Addr) bool {
 // Dead returns the names of the peers that went silent while this POP went on hearing at least half of the rest. Their
 // silence is no sign that this POP is cut off.
 func (m *Monitor) Dead(peers []poplist.POP, now time.Time) map[string]bool {
+	if !slices.ContainsFunc(peers, func(p poplist.POP) bool { return !p.Alive }) {
+		return nil
+	}
 	heardAt, names, dead := map[string]time.Time{}, []string{}, map[string]bool{}
 	for _, p := range peers {
 		at, known := m.LastHeard(p.Name)
