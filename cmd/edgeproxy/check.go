@@ -5,6 +5,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
+	"os"
+	"strings"
+	"syscall"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
@@ -18,16 +22,18 @@ func newCheck(c *cli) *cobra.Command {
 		Use:     "check",
 		GroupID: groupPOP,
 		Short:   "Say what is wrong with settings, database and country file",
-		Long: `Reads the settings as serve would (flags, environment, YAML file), the routing
-database and the country database, and prints one line for each problem:
+		Long: `Reads the settings as serve would (flags, environment, YAML file) and the routing
+database. Then it runs the start of serve in a temporary directory, which reads
+certificates and keys and opens the ports for a moment. It prints one line for
+each problem:
 
   where: what is wrong and what to do
 
-and what the POP that runs on the database, if one does, found there and mended, and
-warns of.
+It finds a running POP as "edgeproxy status" does, and adds its repairs and
+warnings. That POP is not disturbed, and its ports count as free. The database
+need not exist yet, unless --db names it.
 
-Exit code 2 if there are any problems. Nothing is written, and a running POP is not
-disturbed. Variables that mean nothing are warnings on stderr only.`,
+The exit code is 2 if there is a problem. Warnings do not count.`,
 		Example: `  edgeproxy check
   edgeproxy check --config /etc/edgeproxy/edgeproxy.yaml && systemctl reload edgeproxy`,
 		Args:              checkArgs(),
@@ -44,6 +50,8 @@ func check(c *cli, cmd *cobra.Command) error {
 		c.printStderr("warning: " + w)
 	}
 	var lines []string
+	var running api.Status
+	database := ""
 	if problems, ok := errors.AsType[config.Problems](err); ok {
 		for _, p := range problems {
 			lines = append(lines, p.String())
@@ -51,8 +59,11 @@ func check(c *cli, cmd *cobra.Command) error {
 	} else if err != nil {
 		return err
 	} else {
-		for _, f := range node.Check(cmd.Context(), cfg) {
-			lines = append(lines, f.Where+": "+f.Problem)
+		running = c.runningPOP(cmd, cfg)
+		lines, database = checkRows(cmd, cfg, running)
+		err := node.TryStart(cmd.Context(), cfg, addrsInUse(cfg, running))
+		if err != nil && !strings.Contains(strings.Join(lines, "\n"), err.Error()) {
+			lines = append(lines, "start: "+err.Error())
 		}
 	}
 	for _, line := range lines {
@@ -60,7 +71,6 @@ func check(c *cli, cmd *cobra.Command) error {
 			return err
 		}
 	}
-	running := statusOf(cmd.Context(), cfg)
 	for _, what := range running.Repairs {
 		if _, err := fmt.Fprintln(c.stdout, printable("mended already: "+what)); err != nil {
 			return err
@@ -78,30 +88,65 @@ func check(c *cli, cmd *cobra.Command) error {
 		return errFindings
 	}
 	_, err = fmt.Fprintf(c.stdout, "ok: %s, %s, %s\n",
-		cmp.Or(cfg.File, "settings"), cfg.DBPath, cmp.Or(cfg.GeoIPPath, "embedded country database"))
+		cmp.Or(cfg.File, "settings"), database, cmp.Or(cfg.GeoIPPath, "embedded country database"))
 	return err
 }
 
-// statusOf returns the status of the POP that runs on the database, or an empty one if none answers
-// within 2 seconds.
-func statusOf(ctx context.Context, cfg *config.Config) api.Status {
-	if cfg == nil {
-		return api.Status{}
+// checkRows returns the problems of the database, and its name. That is the file of cfg, or else the database
+// of the running POP.
+func checkRows(cmd *cobra.Command, cfg *config.Config, running api.Status) (lines []string, database string) {
+	if usesDatabase(cmd, cfg) {
+		for _, f := range node.Check(cmd.Context(), cfg) {
+			lines = append(lines, f.Where+": "+f.Problem)
+		}
+		return lines, cfg.DBPath
 	}
-	pop, err := readPop(cfg.DBPath + ".pop")
+	for _, p := range running.Problems {
+		lines = append(lines, fmt.Sprintf("%s %q: %s: %s", p.Table, p.ID, p.Field, p.Message))
+	}
+	if running.Node != "" {
+		return lines, "the database of " + running.Node
+	}
+	return nil, "no database yet"
+}
+
+// usesDatabase reports whether the database of cfg exists, has existed, or was named on the command line.
+func usesDatabase(cmd *cobra.Command, cfg *config.Config) bool {
+	_, dbErr := os.Stat(cfg.DBPath)
+	_, nameErr := os.Stat(cfg.DBPath + ".node")
+	return cmd.Flags().Changed("db") || !errors.Is(dbErr, fs.ErrNotExist) || nameErr == nil
+}
+
+// runningPOP returns the status of the POP that runs here, or an empty one if none answers within 2 seconds.
+// If cfg has a database, only the POP on that one counts.
+func (c *cli) runningPOP(cmd *cobra.Command, cfg *config.Config) api.Status {
+	pop, err := (&target{cli: c}).find(cmd)
 	if err != nil {
 		return api.Status{}
 	}
-	client, err := api.Dial(pop.API, string(cfg.APIToken))
-	if err != nil {
-		return api.Status{}
-	}
-	defer client.Close()
-	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
+	defer pop.Close()
+	ctx, cancel := context.WithTimeout(cmd.Context(), 2*time.Second)
 	defer cancel()
-	st, err := client.Status(ctx)
-	if err != nil || st.Node != pop.Node {
+	st, err := pop.Status(ctx)
+	if errors.Is(err, api.ErrToken) {
+		c.printStderr("warning: the running POP is not checked: " + withTokenHint(err).Error())
+	}
+	if err != nil || st.Node != pop.pop.Node && usesDatabase(cmd, cfg) {
 		return api.Status{}
 	}
 	return st
+}
+
+// addrsInUse returns the listen addresses of the running POP. One that does not answer still has them, if its
+// process exists.
+func addrsInUse(cfg *config.Config, running api.Status) []string {
+	if p, err := readPop(cfg.DBPath + ".pop"); err == nil && (running.Node != "" || syscall.Kill(p.PID, 0) != syscall.ESRCH) {
+		return []string{p.Listen, p.API, p.DNS, p.Gossip, p.Sync}
+	}
+	for _, m := range running.Members {
+		if m.Name == running.Node {
+			return []string{running.Listen, running.API, running.DNS, m.Addr, ":" + m.Tags["sync"]}
+		}
+	}
+	return nil
 }
