@@ -1,8 +1,11 @@
 package membership
 
 import (
+	"context"
 	"net"
 	"net/netip"
+	"slices"
+	"time"
 )
 
 // GuessAdvertise returns the address at which other machines can probably reach a socket that is
@@ -69,4 +72,44 @@ func localAddrs() []netip.Addr {
 		}
 	}
 	return all
+}
+
+// addressCheckInterval is the time between two checks whether a guessed address is still right.
+const addressCheckInterval = 2 * time.Second
+
+// awaitNewAddress returns when ctx ends, or when the machine has a better address than the advertised one.
+// It never replaces an address that was configured.
+func (p *Pool) awaitNewAddress(ctx context.Context) {
+	if p.cfg.Advertise.Addr().IsValid() || p.cfg.Transport != nil || !p.Addr().Addr().IsUnspecified() {
+		<-ctx.Done()
+		return
+	}
+	old := p.Advertised().Addr()
+	source, _ := routeSource()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(addressCheckInterval):
+		}
+		if isOutdated(old, source == old) && !p.isLeaving() {
+			return
+		}
+	}
+}
+
+// isOutdated reports whether a guessed address must be replaced. hadRoute is true if it was the source of the
+// default route. Such an address stays while the machine has it, so that a VPN does not take the node out of the
+// mesh. It also stays until there is a new route of its family, as between two DHCP leases.
+func isOutdated(old netip.Addr, hadRoute bool) bool {
+	source, hasRoute := routeSource()
+	switch {
+	case source == old:
+		return false
+	case hasRoute && !hadRoute:
+		return true
+	case hadRoute && (!hasRoute || source.Is4() != old.Is4()):
+		return false
+	}
+	return (old.IsLoopback() || !slices.Contains(localAddrs(), old)) && !GuessAdvertise(netip.IPv4Unspecified()).IsLoopback()
 }

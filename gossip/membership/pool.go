@@ -112,7 +112,7 @@ type Pool struct {
 	waitReason     string
 	runCalled      bool
 	leaving        bool
-	stopping       bool // Run is ending: acquire returns ErrNotRunning
+	stopping       bool // serf is ending: acquire returns ErrNotRunning
 	calls          sync.WaitGroup
 }
 
@@ -166,7 +166,19 @@ func (p *Pool) Run(ctx context.Context) error {
 	defer started()
 	defer p.libraryLog.SetOutput(io.Discard) // the caller may close the log
 
-	transport, err := p.openTransport()
+	for bind := p.cfg.Bind; ; bind = netip.AddrPortFrom(bind.Addr(), p.Addr().Port()) {
+		if err := p.runSerf(ctx, bind, started); err != nil || ctx.Err() != nil {
+			return err
+		}
+		p.log.Info().Stringer("was", p.Advertised()).Msg("this machine has a new address, joining again")
+	}
+}
+
+// runSerf runs serf until ctx ends or the machine has a new address, which serf cannot change while it runs.
+func (p *Pool) runSerf(ctx context.Context, bind netip.AddrPort, started func()) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	transport, err := p.openTransport(bind)
 	if err != nil {
 		return err
 	}
@@ -177,7 +189,7 @@ func (p *Pool) Run(ctx context.Context) error {
 		return errors.Join(fmt.Errorf("start membership: %w", err), transport.Shutdown())
 	}
 	p.mu.Lock()
-	p.serf = s
+	p.serf, p.stopping = s, false
 	p.mu.Unlock()
 	transport.start()
 	started()
@@ -191,7 +203,8 @@ func (p *Pool) Run(ctx context.Context) error {
 	tasks.Go(func() error { p.recordChanges(taskCtx); return nil })
 	tasks.Go(func() error { p.detectConflicts(taskCtx, s); return nil })
 	tasks.Go(func() error { p.reconcileMembers(taskCtx, s, cfg.MemberlistConfig.Events); return nil })
-	<-ctx.Done()
+	p.awaitNewAddress(ctx)
+	cancel()
 
 	p.mu.Lock()
 	p.stopping = true
@@ -207,13 +220,13 @@ func (p *Pool) Run(ctx context.Context) error {
 	return nil
 }
 
-// openTransport returns Config.Transport, or sockets that it opens on Config.Bind, behind a
+// openTransport returns Config.Transport, or sockets that it opens on bind, behind a
 // filter. It sets p.bound and p.advertised.
-func (p *Pool) openTransport() (*filter, error) {
+func (p *Pool) openTransport(bind netip.AddrPort) (*filter, error) {
 	transport := p.cfg.Transport
-	bound := p.cfg.Bind
+	bound := bind
 	if transport == nil {
-		s, err := listenSockets(p.cfg.Bind, p.cfg.Via)
+		s, err := listenSockets(bind, p.cfg.Via)
 		if err != nil {
 			return nil, err
 		}
