@@ -2,9 +2,11 @@ package main
 
 import (
 	"context"
+	"slices"
 	"strings"
 
 	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/internal/shellword"
 	"github.com/spf13/cobra"
 )
 
@@ -63,12 +65,27 @@ into, use "edgeproxy pop expel".`,
 				if err := pop.ForgetAll(ctx, args); err != nil {
 					return err
 				}
+				t.cli.warnOfBackends(ctx, pop, args...)
 				if t.json {
 					return t.cli.printJSON(args)
 				}
 				return t.cli.print(printable(strings.Join(args, ", ")) + " forgotten\n")
 			})
 		},
+	}
+}
+
+// warnOfBackends names the backends that only these POPs reach.
+func (c *cli) warnOfBackends(ctx context.Context, pop *api.Client, gone ...string) {
+	list, _ := pop.Backends(ctx) // status warns of them, too
+	var ids []string
+	for _, b := range list.Backends {
+		if b.POP != "" && slices.Contains(gone, b.POP) {
+			ids = append(ids, shellword.Quote(b.ID))
+		}
+	}
+	if ids != nil {
+		c.printStderr("warning: no other POP reaches these backends; remove them at a POP that stays: edgeproxy backend remove " + strings.Join(ids, " "))
 	}
 }
 
@@ -99,6 +116,9 @@ is for a restart: the others then expect the POP back.` + runningHelp,
 		ValidArgsFunction: cobra.NoFileCompletions,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return t.callPOP(cmd, func(ctx context.Context, pop *api.Client) error {
+				if st, err := pop.Status(ctx); err == nil { // now, because it may not answer afterwards
+					c.warnOfBackends(ctx, pop, st.Node)
+				}
 				if err := pop.Leave(ctx); err != nil {
 					return err
 				}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"strings"
@@ -121,6 +122,9 @@ func (s *Store) saveDamagedLog(at time.Time) {
 	if err != nil {
 		return // no file yet
 	}
+	if isLogRemoved(log) {
+		s.lostLog = "its write-ahead log was removed, with the changes of the last seconds before the POP ended"
+	}
 	lost, err := lostFrames(log)
 	if err != nil || lost == 0 {
 		return
@@ -130,6 +134,13 @@ func (s *Store) saveDamagedLog(at time.Time) {
 		aside = "nowhere: " + err.Error()
 	}
 	s.lostLog = fmt.Sprintf("%d of the pages in its write-ahead log are lost, from the first on that is damaged; the log is kept at %s", lost, aside)
+}
+
+// isLogRemoved reports whether the index of a log exists without the log. SQLite removes the index first.
+func isLogRemoved(log string) bool {
+	_, logErr := os.Stat(log)
+	_, indexErr := os.Stat(strings.TrimSuffix(log, "-wal") + "-shm")
+	return errors.Is(logErr, fs.ErrNotExist) && indexErr == nil
 }
 
 func copyLog(from, to string) (err error) {

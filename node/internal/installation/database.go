@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
+	"os"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/config"
@@ -19,10 +21,14 @@ import (
 // damage, if there was any. now is this machine's clock.
 func (i *Installation) OpenDatabase(ctx context.Context, cfg *config.Config, now func() time.Time, log zerolog.Logger) (store *sqlite.Store, repaired string, err error) {
 	path := cfg.DBPath
+	_, logErr := os.Stat(path + "-wal")
 	if store, err = sqlite.Open(ctx, path); err == nil {
 		lost := store.LostLog()
 		if lost != "" {
 			log.Error().Str("db", path).Str("lost", lost).Msg("log of the routing database was damaged: the other POPs have what they were sent of it")
+		} else if i.Dirty && !i.Clean && errors.Is(logErr, fs.ErrNotExist) {
+			lost = "the last stop was not clean, and the write-ahead log is gone: the last changes are lost, unless a program such as sqlite3 has written the log back"
+			log.Warn().Str("db", path).Msg(lost)
 		}
 		return store, lost, nil
 	}

@@ -59,5 +59,8 @@ func (r *Replication) Warnings() (warnings []api.Warning) {
 	if r.clusterKeys.StoredID() != "" {
 		warnings = append(warnings, api.Warning{Text: r.clusterKeys.unconfirmedText()})
 	}
-	return slices.Concat(warnings, r.expulsion.Warnings(), r.detourWarnings())
+	for _, text := range r.cfg.Overlay.HubProblems() {
+		warnings = append(warnings, api.Warning{Text: text})
+	}
+	return slices.Concat(warnings, r.expulsion.Warnings(), r.lostLogWarnings(), r.detourWarnings())
 }

@@ -138,7 +138,7 @@ func (m *Membership) tags() map[string]string {
 	tags := map[string]string{
 		poptags.Role: poptags.Edgeproxy, poptags.Region: settings.Region, poptags.Version: m.cfg.Version, membership.NonceTag: m.nonce,
 		poptags.Listen: loopguard.ListenTag(m.cfg.ClientAddr), poptags.Sync: strconv.Itoa(m.syncPort), poptags.Keys: strings.Join(m.clusterKeys.IDs(), ","), poptags.Tunnel: "1", poptags.Certs: "1",
-		poptags.ACME: poptags.DirectoryHash(settings.ACMEDirectory),
+		poptags.ACME: poptags.DirectoryHash(settings.ACMEDirectory), poptags.Settings: poptags.HashSettings(sharedSettings(settings)),
 	}
 	if id := m.clusterKeys.StoredID(); id != "" {
 		tags[storedKeyTag] = id

@@ -12,9 +12,28 @@ import (
 )
 
 // Warnings returns warnings about backends that only one POP reaches: rows without the name of that POP,
-// and POPs of a version that does not support such rows.
+// POPs that are gone, and POPs of a version that does not support such rows.
 func (t *Tunnels) Warnings() []api.Warning {
-	return findProblems(t.router.Snapshot(), t.mesh.POPs().Alive, t.loopGuard.Allows)
+	snap, list := t.router.Snapshot(), t.mesh.POPs()
+	return append(findStranded(snap, list), findProblems(snap, list.Alive, t.loopGuard.Allows)...)
+}
+
+// findStranded returns a warning about backends whose POP has left the mesh, or was never in it.
+func findStranded(snap *mesh.Snapshot, list *poplist.List) []api.Warning {
+	var names []string
+	var last string
+	for i := range snap.Backends {
+		if b := &snap.Backends[i]; b.Through != "" && !b.Deleted && list.Self.Name != "" {
+			if p, _ := list.Get(b.Through); p.Left || !list.Knows(b.Through) {
+				names, last = append(names, b.ID+" (POP "+b.Through+")"), b.ID
+			}
+		}
+	}
+	if names == nil {
+		return nil
+	}
+	text := "these backends are behind a POP that is not in the mesh: " + warnings.Names(names) + "; remove them, or give them another --pop"
+	return []api.Warning{{Text: text, Command: "edgeproxy backend remove " + shellword.Quote(last)}}
 }
 
 func findProblems(snap *mesh.Snapshot, alive []poplist.POP, allowed func(netip.Addr) bool) (all []api.Warning) {

@@ -78,7 +78,7 @@ func (w *Warnings) List(st api.Status, now time.Time) []api.Warning {
 			}
 		}
 	}
-	all = append(all, w.tunnels.Warnings()...)
+	all = slices.Concat(all, setup(st), w.tunnels.Warnings())
 	for _, f := range st.Faults {
 		add("", "%s", f)
 	}

@@ -56,6 +56,8 @@ func (o *Overlay) runEchoes(ctx context.Context) {
 		}
 		d, targets := o.neighbours()
 		var all sync.WaitGroup
+		all.Go(func() { o.probeHub(ctx, &o.hubProbes[0], false) })
+		all.Go(func() { o.probeHub(ctx, &o.hubProbes[1], true) })
 		slots := make(chan struct{}, maxEchoes)
 		for name, addr := range targets {
 			slots <- struct{}{}

@@ -12,6 +12,7 @@ import (
 
 // Status returns the state of the overlay, for the API.
 func (o *Overlay) Status() (api.WG, error) {
+	hubProblems := o.HubProblems()
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	v := api.WG{Mode: "off", Addresses: []string{}, Problems: []string{}, Peers: []api.WGPeerStatus{}}
@@ -35,7 +36,7 @@ func (o *Overlay) Status() (api.WG, error) {
 		return v, nil
 	}
 	v.Mode = string(o.mode)
-	v.Problems = append(v.Problems, o.tunnelProblems()...)
+	v.Problems = append(append(v.Problems, o.tunnelProblems()...), hubProblems...)
 	v.Addresses = texts(o.addrs)
 	peers, err := o.device.Peers()
 	if err != nil {

@@ -1,0 +1,66 @@
+package clustertests
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
+)
+
+func mustIP(t *testing.T, namespace string, commands ...string) {
+	t.Helper()
+	for _, c := range commands {
+		if err := harness.IP(append([]string{"-n", namespace}, strings.Fields(c)...)...); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+// TestNewAddress: a POP that has guessed its address follows the machine, here that of the only seed.
+func TestNewAddress(t *testing.T) {
+	harness.SkipUnlessEnabled(t, "netns")
+	m, net := harness.PlanNetMesh(t, 2)
+	seed, next := m.POPs[0], net.Subnet+".99"
+	seed.SetEnv("EDGEPROXY_GOSSIP_ADDR", "0.0.0.0:7946")
+	seed.SetEnv("EDGEPROXY_SYNC_ADDR", "0.0.0.0:7947")
+	m.Start(t)
+	mustIP(t, seed.Netns, "addr flush dev eth0", "addr add "+next+"/24 dev eth0")
+	harness.Eventually(t, 40*time.Second, func() error {
+		all := m.POPs[1].Status(t).Members
+		if !slices.ContainsFunc(all, func(m api.Member) bool { return m.Addr == next+":7946" && m.Status == "alive" }) {
+			return fmt.Errorf("members: %v", all)
+		}
+		return nil
+	})
+	mustIP(t, seed.Netns, "addr add "+net.Addr(0)+"/24 dev eth0") // for its API
+	m.WriteRows(t, "moved")
+	harness.WaitForEqualRows(t, harness.ConvergeTimeout, m.POPs...)
+}
+
+// TestPeerOfOtherFamily: a POP without IPv6 names the POP that advertises an IPv6 address.
+func TestPeerOfOtherFamily(t *testing.T) {
+	harness.SkipUnlessEnabled(t, "netns")
+	m, _ := harness.PlanNetMesh(t, 2)
+	m.POPs[1].SetEnv("EDGEPROXY_ADVERTISE_ADDR", "2001:db8:7::2")
+	harness.StartAll(t, m.POPs...)
+	waitForWarning(t, m.POPs[0], true, "no IPv6 route", "2001:db8:7::2")
+	mustIP(t, m.POPs[0].Netns, "addr add 2001:db8:7::1/64 dev eth0 nodad")
+	waitForWarning(t, m.POPs[0], false, "no IPv6 route")
+}
+
+// TestOverlayNetHubDrops: a POP names the hub whose firewall drops its packets, until that ends.
+func TestOverlayNetHubDrops(t *testing.T) {
+	n := harness.StartWG(t, "tun", threeRegions, 0, "EDGEPROXY_WG_TOPOLOGY=hub-spoke", "EDGEPROXY_WG_HUBS=pop-"+threeRegions[0])
+	defer n.LogIfFailed()
+	n.MustRunIn(t, 0, "sh", "-c", "echo 1 >/proc/sys/net/ipv6/conf/all/forwarding")
+	n.PingAll(t)
+	n.Nft(t, 0, "table ip6 strict {\n chain out {\n type filter hook forward priority 0; policy drop\n }\n}\n")
+	waitForWarning(t, n.POPs[1], true, "the hub "+n.POPs[0].Node, n.POPs[2].Node, "ip6tables")
+	waitForWarning(t, n.POPs[1], false, "Docker")
+	n.Nft(t, 0, "delete table ip6 strict\n")
+	waitForWarning(t, n.POPs[1], false, "the hub")
+}
