@@ -79,12 +79,12 @@ func coversRecord(heads crdt.VersionVector, rec crdt.Record) bool {
 }
 
 // deleteRecordsLocked deletes rows and their records if still returns true for the current
-// record. It keeps rows with new local changes and rows with changes in the quarantine.
+// record, which includes the latest local changes. It keeps rows with changes in the quarantine.
 func (s *Store) deleteRecordsLocked(ctx context.Context, records []crdt.Record, raiseHorizon bool, still func(crdt.Record) bool, n *int) error {
-	return s.commitLocked(ctx, false, func(b *batch) error {
+	return s.commitLocked(ctx, true, func(b *batch) error {
 		*n = 0
-		if yes, err := hasPending(b.ctx, b.c); err != nil || yes {
-			return err // retried at the next call
+		if err := b.makePendingRecords(); err != nil { // under constant writes there always are some
+			return err
 		}
 		keys := make([]crdt.Key, len(records))
 		for i, rec := range records {

@@ -94,3 +94,25 @@ func TestNotCollectedWhileQuarantined(t *testing.T) {
 		t.Errorf("weight, port: %s", got)
 	}
 }
+
+// TestCollectDuringWrites: writes that have no records yet do not keep tombstones, and are not lost.
+func TestCollectDuringWrites(t *testing.T) {
+	p, q := newPop(t, newPath(t), "sa"), newPop(t, newPath(t), "us")
+	raw(t, p.path, "INSERT INTO backends (id) VALUES ('gone'), ('back')")
+	p.takeLocalChanges()
+	raw(t, p.path, "DELETE FROM backends")
+	p.takeLocalChanges()
+	q.pull(p, 1000)
+	confirmed := must(q.Heads(t.Context()))
+
+	raw(t, p.path, "INSERT INTO backends (id) VALUES ('back'), ('new')")
+	if n := must(p.Collect(t.Context(), confirmed)); n != 1 {
+		t.Errorf("collected %d tombstones, want 1", n)
+	}
+	if d := must(p.Fold(t.Context())); len(d.Records) < 2 {
+		t.Errorf("%d records to send, want those of both rows", len(d.Records))
+	}
+	if q.pull(p, 1000); len(ids(t, q.Store)) != 2 {
+		t.Errorf("the other POP has %v, want back and new", ids(t, q.Store))
+	}
+}
