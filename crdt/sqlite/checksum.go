@@ -1,6 +1,10 @@
 package sqlite
 
-import "hash/maphash"
+import (
+	"hash/maphash"
+
+	"github.com/edgeproxy/edgeproxy/internal/same"
+)
 
 // Checksum sums up the rows that a reader has received, in a complete image and the changes after it.
 // If a Scan has the same sum, the reader has missed nothing. The zero value is ready to use.
@@ -8,12 +12,19 @@ type Checksum struct {
 	byBackend map[uint64]uint64 // sum of the rows of each backend, by the hash of its id
 	backends  uint64            // sum of byBackend
 	rest      uint64            // sum of the rows of the other tables
+	byTable   map[string]tableSum
+}
+
+// tableSum is the sum of the rows of a table that is not of backends.
+type tableSum struct {
+	rows [][]any
+	sum  uint64
 }
 
 // Update replaces the rows that the image has read again: all of them if it is complete.
 func (c *Checksum) Update(img *Image) {
 	if img.Changed == nil || c.byBackend == nil {
-		*c = Checksum{byBackend: make(map[uint64]uint64, len(img.Backends))}
+		*c = Checksum{byBackend: make(map[uint64]uint64, len(img.Backends)), byTable: map[string]tableSum{}}
 	}
 	for _, id := range img.Changed {
 		key := hashRow("", []any{id})
@@ -22,16 +33,28 @@ func (c *Checksum) Update(img *Image) {
 	}
 	c.rest = 0
 	for _, part := range img.tables() {
+		if !isOfBackends(part.table.Name) {
+			c.rest += c.sumOf(part.table.Name, *part.rows)
+			continue
+		}
 		for _, row := range *part.rows {
 			hash := hashRow(part.table.Name, row)
-			if isOfBackends(part.table.Name) {
-				c.byBackend[hashRow("", row[:1])] += hash
-				c.backends += hash
-			} else {
-				c.rest += hash
-			}
+			c.byBackend[hashRow("", row[:1])] += hash
+			c.backends += hash
 		}
 	}
+}
+
+// sumOf returns the sum of a table's rows. It does not hash rows again that ReadChanges has reused.
+func (c *Checksum) sumOf(table string, rows [][]any) (sum uint64) {
+	if last := c.byTable[table]; same.Slice(last.rows, rows) {
+		return last.sum
+	}
+	for _, row := range rows {
+		sum += hashRow(table, row)
+	}
+	c.byTable[table] = tableSum{rows, sum}
+	return sum
 }
 
 // Sum returns the checksum. It does not depend on the order of rows, and is valid only in this process.

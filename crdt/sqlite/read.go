@@ -69,15 +69,15 @@ func (s *Store) readLocked(ctx context.Context, since Moment) (img *Image, err e
 	img = &Image{}
 	err = s.inReadTransaction(ctx, func() error {
 		img.At = s.momentLocked(ctx)
-		changed, known := s.changedLocked(ctx, since, img.At)
-		if known {
-			img.Changed = append([]string{}, changed...)
+		changed := s.changedLocked(ctx, since, img.At)
+		if !changed.unknown {
+			img.Changed = append([]string{}, changed.ids...)
 		}
-		for _, part := range img.tables() {
+		for i, part := range img.tables() {
 			add := func(row []any) { *part.rows = append(*part.rows, row) }
-			if known && isOfBackends(part.table.Name) {
-				err = s.eachChangedRowLocked(ctx, part.table, changed, add)
-			} else {
+			if !changed.unknown && isOfBackends(part.table.Name) {
+				err = s.eachChangedRowLocked(ctx, part.table, changed.ids, add)
+			} else if *part.rows = since.reusable(i, changed); *part.rows == nil {
 				err = s.eachRowLocked(ctx, part.table, add, "")
 			}
 			if err != nil {
@@ -89,16 +89,17 @@ func (s *Store) readLocked(ctx context.Context, since Moment) (img *Image, err e
 	if err != nil {
 		return nil, err
 	}
+	img.At.large = img.largeTables()
 	return img, nil
 }
 
 // inReadTransaction runs read while the reader sees one state of the tables.
 func (s *Store) inReadTransaction(ctx context.Context, read func() error) error {
-	defer func() {
-		// Also after a failed BEGIN: a cancelled one may have started a transaction.
-		_, _ = s.reader.ExecContext(context.WithoutCancel(ctx), "ROLLBACK")
-	}()
-	if _, err := s.reader.ExecContext(ctx, "BEGIN"); err != nil {
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+	defer func() { _ = s.reader.exec(ctx, "ROLLBACK") }()
+	if err := s.reader.exec(ctx, "BEGIN"); err != nil {
 		return err
 	}
 	return read()
@@ -121,21 +122,16 @@ func (s *Store) eachRowLocked(ctx context.Context, t Table, add func(row []any),
 	if err != nil || query == "" {
 		return err
 	}
-	rows, err := s.reader.QueryContext(ctx, query+condition, args...)
-	if err != nil {
-		return err
-	}
-	defer rows.Close()
 	targets := make([]any, len(t.Columns))
-	for rows.Next() {
+	return s.reader.eachRow(ctx, func(rows *sql.Rows) error {
 		progress.Step(ctx)
 		row, err := scanRow(rows, targets)
 		if err != nil {
 			return err
 		}
 		add(row)
-	}
-	return rows.Err()
+		return ctx.Err()
+	}, query+condition, args...)
 }
 
 // selectAll returns the query for all rows of a table, or "" if a read-only file lacks the table. One

@@ -1,7 +1,9 @@
 package sqlite
 
 import (
+	"cmp"
 	"context"
+	"database/sql"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -10,7 +12,7 @@ import (
 )
 
 // isOfBackends reports whether a table has at most one row for each backend, whose id is its key.
-// These tables are the only ones that grow with the mesh, so ReadChanges reads only parts of them.
+// ReadChanges reads only parts of these tables.
 func isOfBackends(table string) bool {
 	switch table {
 	case Backends.Name, BackendOptions.Name, BackendPops.Name, Registrations.Name:
@@ -23,23 +25,29 @@ func isOfBackends(table string) bool {
 // reading the whole tables is faster.
 const maxChangedBackends = 10_000
 
+// minReusedRows is the size from which one of the other tables is read only if it has changed.
+const minReusedRows = 100
+
 // Moment identifies a state of the tables that was read. The zero value stands for none.
 type Moment struct {
 	opening uint64 // number of the file's opening
 	nonce   string // of the replica, which is new after a restore and after each attachment
 	version int64  // of the replica, increased by each transaction that changes records
 	schema  int64
+	large   *Image // has the tables that the next read can reuse, see minReusedRows; nil if there are none
 }
 
-// changedBackends are the backends that a transaction changed.
+// changedBackends are the backends and the other tables that a transaction changed.
 type changedBackends struct {
 	ids     []string
-	unknown bool // it may have changed any backend
+	tables  []string // those that are not of backends
+	unknown bool     // it may have changed anything
 }
 
-// add adds the backend to which the row with this key belongs. It does nothing for other tables.
+// add adds the backend to which the row with this key belongs, or else its table.
 func (c *changedBackends) add(key crdt.Key) {
 	if !isOfBackends(key.Table) {
+		c.addTable(key.Table)
 		return
 	}
 	id, err := rawPrimaryKey(key)
@@ -51,7 +59,16 @@ func (c *changedBackends) add(key crdt.Key) {
 	c.ids = append(c.ids, text)
 }
 
+func (c *changedBackends) addTable(name string) {
+	if !slices.Contains(c.tables, name) {
+		c.tables = append(c.tables, name)
+	}
+}
+
 func (c *changedBackends) merge(other changedBackends) {
+	for _, name := range other.tables {
+		c.addTable(name)
+	}
 	c.ids = append(c.ids, other.ids...)
 	c.unknown = c.unknown || other.unknown || len(c.ids) > maxChangedBackends
 }
@@ -90,30 +107,28 @@ func (l *commitLog) add(version int64, changed changedBackends) {
 	}
 }
 
-// between returns the ids of the backends that changed after version from, up to version to. ok is
-// false if they are not known.
-func (l *commitLog) between(from, to int64) (ids []string, ok bool) {
+// between returns the changes after version from, up to version to.
+func (l *commitLog) between(from, to int64) (changed changedBackends) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if from == to {
-		return nil, true
+		return changed
 	}
 	if from > to || from+1 < l.first || to >= l.first+int64(len(l.commits)) {
-		return nil, false
+		return changedBackends{unknown: true}
 	}
 	for _, c := range l.commits[from+1-l.first : to+1-l.first] {
-		if ids = append(ids, c.ids...); c.unknown || len(ids) > maxChangedBackends {
-			return nil, false
-		}
+		changed.merge(c)
 	}
-	return ids, true
+	return changed
 }
 
 // ReadChanges is Read for a caller that has read the tables before, at the moment since. If the
 // changes since then are known and few, the image has a list in Changed, and in the tables
 // backends, backend_options, backend_pops and registrations only the rows with these ids. The
-// other tables are complete. The triggers do not capture rows whose id is NULL, so changes of these
-// show only in the next complete image.
+// other tables are complete. A large one that has not changed is the same slice as before, so the
+// caller must not change the rows. The triggers do not capture rows whose id is NULL, so changes of
+// these may show only in the next complete image.
 func (s *Store) ReadChanges(ctx context.Context, since Moment) (*Image, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -132,9 +147,9 @@ func (s *Store) ReadChanges(ctx context.Context, since Moment) (*Image, error) {
 // is attached.
 func (s *Store) momentLocked(ctx context.Context) Moment {
 	m := Moment{opening: s.openCount}
-	err := s.reader.QueryRowContext(ctx, "SELECT nonce, version FROM crdt_control WHERE id = 1").Scan(&m.nonce, &m.version)
+	_, err := s.reader.queryRow(ctx, []any{&m.nonce, &m.version}, "SELECT nonce, version FROM crdt_control WHERE id = 1")
 	if err == nil {
-		err = s.reader.QueryRowContext(ctx, "PRAGMA schema_version").Scan(&m.schema)
+		_, err = s.reader.queryRow(ctx, []any{&m.schema}, "PRAGMA schema_version")
 	}
 	if err != nil || m.nonce == "" { // after each restore it is empty until the replica attaches
 		return Moment{}
@@ -142,41 +157,59 @@ func (s *Store) momentLocked(ctx context.Context) Moment {
 	return m
 }
 
-// changedLocked returns the ids of the backends that have changed between two moments, of which the
-// second one is that of the reader's transaction. ok is false if they are not known or too many.
-func (s *Store) changedLocked(ctx context.Context, since, now Moment) (ids []string, ok bool) {
+// changedLocked returns the changes between two moments, of which the second one is that of the
+// reader's transaction. Their ids are sorted.
+func (s *Store) changedLocked(ctx context.Context, since, now Moment) changedBackends {
 	version := now.version
-	if now.version = since.version; since == (Moment{}) || since != now || now.schema != s.commits.intact.Load() {
-		return nil, false // without the triggers, changes by other programs are not noted
+	now.version, now.large = since.version, since.large
+	if since.nonce == "" || since != now || now.schema != s.commits.intact.Load() {
+		return changedBackends{unknown: true} // without the triggers, changes by other programs are not noted
 	}
-	if ids, ok = s.commits.between(since.version, version); !ok {
-		return nil, false
+	changed := s.commits.between(since.version, version)
+	if !changed.unknown {
+		changed.merge(s.waitingChangesLocked(ctx))
 	}
-	waiting, ok := s.waitingChangesLocked(ctx)
-	ids = append(ids, waiting...)
-	slices.Sort(ids)
-	return slices.Compact(ids), ok && len(ids) <= maxChangedBackends
+	slices.Sort(changed.ids)
+	changed.ids = slices.Compact(changed.ids)
+	return changed
 }
 
-// waitingChangesLocked returns the backends with changes of which no records were made yet.
-func (s *Store) waitingChangesLocked(ctx context.Context) (ids []string, ok bool) {
-	rows, err := s.reader.QueryContext(ctx, "SELECT tbl, +pk FROM crdt_inbox LIMIT ?", maxChangedBackends+1)
-	if err != nil {
-		return nil, false
-	}
-	defer rows.Close()
-	var changed changedBackends
-	for rows.Next() {
-		var table, pk any
+// waitingChangesLocked returns the changes of which no records were made yet.
+func (s *Store) waitingChangesLocked(ctx context.Context) (changed changedBackends) {
+	count := 0
+	err := s.reader.eachRow(ctx, func(rows *sql.Rows) error {
+		var table string
+		var pk any
 		if err := rows.Scan(&table, &pk); err != nil {
-			return nil, false
+			return err
 		}
 		id, err := crdt.ValueOf(pk)
-		name, isText := table.(string)
-		if err != nil || !isText {
-			return nil, false
-		}
-		changed.add(crdt.Key{Table: name, PK: crdt.PK(id)})
+		changed.add(crdt.Key{Table: table, PK: crdt.PK(id)})
+		count++
+		return err
+	}, "SELECT tbl, +pk FROM crdt_inbox LIMIT ?", maxChangedBackends+1)
+	changed.unknown = changed.unknown || err != nil || count > maxChangedBackends
+	return changed
+}
+
+// reusable returns the rows that table number i of an image had at the moment, or nil if it must be read.
+func (m Moment) reusable(i int, changed changedBackends) [][]any {
+	if m.large == nil || changed.unknown {
+		return nil
 	}
-	return changed.ids, !changed.unknown && rows.Err() == nil
+	if part := m.large.tables()[i]; !slices.Contains(changed.tables, part.table.Name) {
+		return *part.rows
+	}
+	return nil
+}
+
+// largeTables returns an image with only the tables that the next read can reuse, or nil if there are none.
+func (img *Image) largeTables() (large *Image) {
+	for i, part := range img.tables() {
+		if len(*part.rows) >= minReusedRows && !isOfBackends(part.table.Name) {
+			large = cmp.Or(large, &Image{})
+			*large.tables()[i].rows = *part.rows
+		}
+	}
+	return large
 }

@@ -152,3 +152,43 @@ func TestReadChanges(t *testing.T) {
 		t.Error("all rows were read every time")
 	}
 }
+
+// TestReadChangesReusesLargeTables: a large table is read again only after a change of its own, by
+// another program or another POP.
+func TestReadChangesReusesLargeTables(t *testing.T) {
+	p, q := newPop(t, newPath(t), "sa"), newPop(t, newPath(t), "us")
+	raw(t, p.path, `WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 200)
+		INSERT INTO client_rules (id, clients, action) SELECT i, '10.0.0.' || i, 'deny' FROM n`)
+	p.takeLocalChanges()
+	last := must(p.Read(t.Context()))
+	var checksum Checksum
+	checksum.Update(last)
+	for _, step := range []struct {
+		name   string
+		change func()
+		reused bool
+	}{
+		{"a backend", func() { put(t, p.Store, "a") }, true},
+		{"its record", func() { p.takeLocalChanges() }, true},
+		{"a rule without a record", func() { raw(t, p.path, "UPDATE client_rules SET action = 'allow' WHERE id = '7'") }, false},
+		{"a rule with a record", func() { raw(t, p.path, "DELETE FROM client_rules WHERE id = '8'"); p.takeLocalChanges() }, false},
+		{"another backend", func() { put(t, p.Store, "b") }, true},
+		{"a rule of another POP", func() {
+			raw(t, q.path, "INSERT INTO client_rules (id, clients, action) VALUES ('x', 'BR', 'deny')")
+			q.takeLocalChanges()
+			p.pull(q, 1000)
+		}, false},
+	} {
+		step.change()
+		img, all := must(p.ReadChanges(t.Context(), last.At)), must(p.Read(t.Context()))
+		if reused := &img.ClientRules[0] == &last.ClientRules[0]; reused != step.reused || !SameRows(img.ClientRules, all.ClientRules) {
+			t.Errorf("%s: reused %t, want %t; same rows %t", step.name, reused, step.reused, SameRows(img.ClientRules, all.ClientRules))
+		}
+		var want Checksum
+		want.Update(all)
+		if checksum.Update(img); checksum.Sum() != want.Sum() {
+			t.Errorf("%s: the checksum differs from that of all rows", step.name)
+		}
+		last = img
+	}
+}

@@ -225,7 +225,9 @@ func (s *Store) skipOwnCommitLocked(ctx context.Context, readerVersion, writerVe
 }
 
 func dataVersion(ctx context.Context, c *conn) (v int64, err error) {
-	err = c.QueryRowContext(ctx, "PRAGMA data_version").Scan(&v)
+	if err = ctx.Err(); err == nil {
+		_, err = c.queryRow(ctx, []any{&v}, "PRAGMA data_version")
+	}
 	return v, err
 }
 

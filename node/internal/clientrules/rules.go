@@ -21,6 +21,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
+	"github.com/edgeproxy/edgeproxy/internal/same"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy"
 	"github.com/edgeproxy/edgeproxy/proxy/access"
@@ -69,8 +70,8 @@ func (r *Rules) Update(rules []mesh.ClientRule) {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if !slices.Equal(rules, r.known) {
-		r.known = rules
+	changed := !same.Slice(rules, r.known) && !slices.Equal(rules, r.known)
+	if r.known = rules; changed {
 		r.applyLocked()
 	}
 }

@@ -15,7 +15,6 @@ package snapshot
 import (
 	"context"
 	"maps"
-	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -73,7 +72,7 @@ type Loader struct {
 	mu        sync.Mutex                // held during a read and its publication
 	positions map[geo.Region]geo.Vector // from the configuration
 	reported  map[geo.Region]geo.Vector // from the POPs of each region; these have priority
-	problems  []mesh.Problem            // as last logged
+	problems  map[mesh.Problem]bool     // of the snapshot, all logged
 	failure   error                     // why the snapshot may be out of date, or nil
 	reads     uint64
 	expired   map[string]bool // registered backends whose heartbeats have stopped
@@ -119,18 +118,25 @@ func (l *Loader) refreshLocked(ctx context.Context) error {
 	}
 	l.reads, l.servedRequests = l.reads+1, requests
 	snap = l.publish(Update{Snapshot: snap, Orphans: l.last.orphaned, PopKeys: img.PopKeys, WGPops: img.WGPops, WGPeers: img.WGPeers})
-	if !slices.Equal(snap.Problems, l.problems) {
-		l.problems = snap.Problems
-		for _, problem := range snap.Problems {
-			what := "row left out: "
-			if problem.Part {
-				what = "field left out: "
-			}
-			l.log.Warn().Str("table", problem.Table).Str("row", problem.ID).Str("field", problem.Field).
-				Msg(what + strings.ToValidUTF8(problem.Message, "\uFFFD"))
-		}
-	}
+	l.logNewProblemsLocked(snap.Problems)
 	return nil
+}
+
+// logNewProblemsLocked logs the problems that the snapshot before did not have.
+func (l *Loader) logNewProblemsLocked(problems []mesh.Problem) {
+	logged := l.problems
+	l.problems = make(map[mesh.Problem]bool, len(problems))
+	for _, problem := range problems {
+		if l.problems[problem] = true; logged[problem] {
+			continue
+		}
+		what := "row left out: "
+		if problem.Part {
+			what = "field left out: "
+		}
+		l.log.Warn().Str("table", problem.Table).Str("row", problem.ID).Str("field", problem.Field).
+			Msg(what + strings.ToValidUTF8(problem.Message, "\uFFFD"))
+	}
 }
 
 // SetPositions changes the positions of regions that come from the configuration, and publishes a

@@ -172,3 +172,47 @@ func TestLeftOutIsNamedInLog(t *testing.T) {
 		}
 	}
 }
+
+// TestChangeAmongManyRules: a change of a backend keeps the parsed client rules and their problems, and one
+// more invalid row logs only that row.
+func TestChangeAmongManyRules(t *testing.T) {
+	store, err := sqlite.Open(t.Context(), filepath.Join(t.TempDir(), "routing.db"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer store.Close()
+	if _, err := store.Replicate(t.Context(), sqlite.Replication{Life: sqlite.Life{Node: "sa"}, Save: func(sqlite.Life) error { return nil }, Now: func() int64 { return time.Now().UnixMilli() }}); err != nil {
+		t.Fatal(err)
+	}
+	db, err := sql.Open(sqlite.Driver, store.Path())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer db.Close()
+	var log bytes.Buffer
+	var snap *mesh.Snapshot
+	l := New(Config{}, store, func(u Update) *mesh.Snapshot { snap = u.Snapshot; return snap }, zerolog.New(&log))
+	change := func(statement string) {
+		t.Helper()
+		log.Reset()
+		_, err := db.ExecContext(t.Context(), statement)
+		if _, foldErr := store.Fold(t.Context()); errors.Join(err, foldErr, l.Refresh(t.Context())) != nil {
+			t.Fatal(statement, err, foldErr)
+		}
+	}
+	change(`WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 120)
+		INSERT INTO client_rules (id, clients, action) SELECT i, '10.0.0.' || i, iif(i = 7, 'maybe', 'deny') FROM n`)
+	for d, _ := store.Fold(t.Context()); len(d.Records) > 0; d, _ = store.Fold(t.Context()) {
+	}
+	change("SELECT 1")
+	rules := snap.ClientRules
+
+	change("INSERT INTO backends (id, region, wg_ip, port) VALUES ('good', 'us', '10.0.0.9', 80)")
+	if len(snap.Backends) != 1 || len(snap.ClientRules) != 119 || &snap.ClientRules[0] != &rules[0] || len(snap.Problems) != 1 || log.Len() > 0 {
+		t.Errorf("after a backend: %d rules, want the same 119; problems %v; log %q", len(snap.ClientRules), snap.Problems, &log)
+	}
+	change("UPDATE client_rules SET action = 'perhaps' WHERE id = '9'")
+	if len(snap.ClientRules) != 118 || strings.Count(log.String(), "\n") != 1 || !strings.Contains(log.String(), `"row":"9"`) {
+		t.Errorf("after another invalid rule: %d rules, log %q", len(snap.ClientRules), &log)
+	}
+}

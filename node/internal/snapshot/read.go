@@ -6,6 +6,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
 	"github.com/edgeproxy/edgeproxy/geo"
+	"github.com/edgeproxy/edgeproxy/internal/same"
 	"github.com/edgeproxy/edgeproxy/mesh"
 )
 
@@ -16,6 +17,29 @@ type lastImage struct {
 	snapshot *mesh.Snapshot  // as it was before publish excluded backends
 	expired  map[string]bool // the registered backends that it leaves out
 	orphaned map[string]string
+	rules    [][]any // the rows of client_rules
+}
+
+// update returns the snapshot after the changes in img, or false if all rows must be read. It does not parse
+// the client rules again if they have not changed.
+func (last lastImage) update(img *sqlite.Image, positions map[geo.Region]geo.Vector) (*mesh.Snapshot, bool) {
+	rows := rowsOf(img)
+	rows.Expired = last.expired
+	if !same.Slice(rows.ClientRules, last.rules) {
+		return last.snapshot.Update(rows, img.Changed, positions)
+	}
+	rows.ClientRules = nil
+	snap, ok := last.snapshot.Update(rows, img.Changed, positions)
+	if !ok {
+		return nil, false
+	}
+	snap.ClientRules = last.snapshot.ClientRules
+	for _, p := range last.snapshot.Problems {
+		if p.Table == sqlite.ClientRules.Name {
+			snap.Problems = append(snap.Problems, p)
+		}
+	}
+	return snap, true
 }
 
 // forgetLast makes the next refresh read all rows, in case a change was missed.
@@ -45,15 +69,13 @@ func (l *Loader) readLocked(ctx context.Context) (*sqlite.Image, *mesh.Snapshot,
 		return nil, nil, err
 	}
 	if img.Changed != nil {
-		rows := rowsOf(img)
-		rows.Expired = l.expired
-		if snap, ok := last.snapshot.Update(rows, img.Changed, at); ok {
+		if snap, ok := last.update(img, at); ok {
 			orphaned := maps.Clone(last.orphaned)
 			for _, id := range img.Changed {
 				delete(orphaned, id)
 			}
 			maps.Copy(orphaned, orphanedRegistrations(img))
-			l.last = lastImage{at: img.At, snapshot: snap, expired: l.expired, orphaned: orphaned}
+			l.last = lastImage{at: img.At, snapshot: snap, expired: l.expired, orphaned: orphaned, rules: img.ClientRules}
 			l.rows.Update(img)
 			return img, snap, nil
 		}
@@ -64,7 +86,7 @@ func (l *Loader) readLocked(ctx context.Context) (*sqlite.Image, *mesh.Snapshot,
 	rows := rowsOf(img)
 	rows.Expired = l.expired
 	snap := mesh.NewSnapshot(l.self, rows, at)
-	l.last = lastImage{at: img.At, snapshot: snap, expired: l.expired, orphaned: orphanedRegistrations(img)}
+	l.last = lastImage{at: img.At, snapshot: snap, expired: l.expired, orphaned: orphanedRegistrations(img), rules: img.ClientRules}
 	l.rows.Update(img)
 	img.Backends = nil // the snapshot has them; 100,000 take 40 MB, which publishing needs too
 	return img, snap, nil

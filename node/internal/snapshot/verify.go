@@ -68,11 +68,11 @@ func (v *verifier) rebuild(ctx context.Context) error {
 }
 
 // end closes the scan, if there is one, and schedules the next verification. Verifications take at most a
-// twentieth of a core.
+// fiftieth of a core.
 func (v *verifier) end() {
 	if v.running() {
 		v.scan.Close()
 	}
-	v.next = time.Now().Add(max(v.interval, 20*v.cost))
+	v.next = time.Now().Add(max(v.interval, 50*v.cost))
 	v.scan, v.cost = nil, 0
 }
