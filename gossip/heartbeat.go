@@ -2,6 +2,8 @@ package gossip
 
 import (
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/wakeup"
 )
 
 // In a mesh of more than Config.FanoutLimit POPs most POPs are not connected directly. Their
@@ -23,6 +25,21 @@ const (
 	maxRequestPause      = time.Minute
 	maxEntriesPerPOP     = 1 << 16 // of counts, and of verdicts
 )
+
+// A heartbeat without news can wait at a POP that forwards it, and goes on with that POP's own. An idle
+// POP then reads and writes about once a second for each neighbour, not for each POP of the mesh.
+const (
+	maxWaitingAge = 1250 * time.Millisecond // with the interval, it is below the time after which a POP counts as silent
+	promptEvery   = 32                      // the first so many heartbeats never wait, and then one in so many
+)
+
+// mayWait reports whether a heartbeat has no news. Only the others shape the broadcast trees, because their
+// order of arrival shows the fastest path.
+func (hb *heartbeat) mayWait() bool {
+	l := &hb.load
+	hasNews := l.Whole || len(l.Counts)+len(l.Rates)+len(l.Verdicts)+len(l.Unchecked)+len(l.Suspects) > 0
+	return !hasNews && l.Seq > promptEvery && l.Seq%promptEvery != 0
+}
 
 // receiveHeartbeat applies a heartbeat from a peer, and forwards it to neighbours and its load
 // to Config.TookLoad if it is new.
@@ -53,7 +70,7 @@ func (m *Replicator) applyHeartbeatLocked(s *stream, hb *heartbeat, now time.Tim
 	if hb.origin == m.cfg.Node || !p.heartbeat.isNew(hb) {
 		// A full heartbeat may answer a request for a POP of which the peer knows no more than
 		// this one. That is no reason to prune the link.
-		if s.link.role == roleNeighbour && !hb.load.Whole && m.topology.trees.Again(hb.origin, s.node) {
+		if s.link.role == roleNeighbour && !hb.load.Whole && !hb.mayWait() && m.topology.trees.Again(hb.origin, s.node) {
 			s.queueTreeCommand(origin, commandPrune)
 		}
 		return false
@@ -71,7 +88,7 @@ func (m *Replicator) applyHeartbeatLocked(s *stream, hb *heartbeat, now time.Tim
 		localClock := m.clockMicrosLocked()
 		state.clockOffset, state.clockKnown = time.Duration(hb.clock-localClock)*time.Microsecond+hb.load.Age, true
 	}
-	if s.link.role == roleNeighbour && m.topology.trees.First(hb.origin, s.node) {
+	if s.link.role == roleNeighbour && !hb.mayWait() && m.topology.trees.First(hb.origin, s.node) {
 		s.queueTreeCommand(origin, commandGraft)
 	}
 	if m.topology.aboveFanout {
@@ -83,8 +100,12 @@ func (m *Replicator) applyHeartbeatLocked(s *stream, hb *heartbeat, now time.Tim
 // forwardHeartbeatLocked queues a heartbeat for the neighbours in the tree of its origin, except
 // the one that it came from ("" if it is this POP's own).
 func (m *Replicator) forwardHeartbeatLocked(hb heartbeat, from string, now time.Time) {
+	waits := hb.mayWait() && m.heartbeats.isNextSoon(hb.load.Age, m.topology.popCount, now)
 	for _, node := range m.topology.trees.Targets(nil, hb.origin, from) {
-		m.peers[node].stream.queueHeartbeat(hb, now)
+		s := m.peers[node].stream
+		if s.queueHeartbeat(hb, now); !waits {
+			wakeup.Send(s.wakeup)
+		}
 	}
 }
 
@@ -104,6 +125,7 @@ func (m *Replicator) queueFullHeartbeatsLocked(s *stream, origins []string, now 
 			continue
 		}
 		s.queueHeartbeat(state.fullHeartbeat(now), now)
+		wakeup.Send(s.wakeup)
 	}
 }
 

@@ -53,12 +53,11 @@ func (q *heartbeatQueue) appendTo(b []byte, now time.Time) []byte {
 	return b
 }
 
-// queueHeartbeat queues a heartbeat for the peer.
+// queueHeartbeat queues a heartbeat for the peer. It is sent when runWriter wakes up next.
 func (s *stream) queueHeartbeat(hb heartbeat, now time.Time) {
 	s.mu.Lock()
+	defer s.mu.Unlock()
 	s.heartbeats.add(hb, now)
-	s.mu.Unlock()
-	wakeup.Send(s.wakeup)
 }
 
 // appendHeartbeats moves queued heartbeats to b. If some are left, it wakes runWriter again.

@@ -67,11 +67,19 @@ func (h *heartbeatSender) interval(pops int) time.Duration {
 	every := heartbeatInterval(pops)
 	switch {
 	case h.pending == nil:
-		return max(every, idleHeartbeat)
+		return max(every, idleHeartbeat+idleHeartbeat/10) // an idle POP's next load comes first
 	case h.pending.urgent:
 		return every / urgentDivisor
 	}
 	return every
+}
+
+// isNextSoon reports whether a heartbeat of this age can wait for this POP's next one. In a very large mesh
+// it cannot, because the interval alone takes all the time for which a POP may be silent.
+func (h *heartbeatSender) isNextSoon(age time.Duration, pops int, now time.Time) bool {
+	every := max(heartbeatInterval(pops), idleHeartbeat)
+	wait := h.last.receivedAt.Add(every).Sub(now)
+	return age+wait <= min(maxWaitingAge, maxHeartbeatInterval-every)
 }
 
 // sendHeartbeats sends this POP's heartbeats until ctx ends. It pauses while the mesh has at most
@@ -123,6 +131,9 @@ func (m *Replicator) sendHeartbeat(now time.Time) {
 	hb.completeRound = m.stability.completeWith(m.local.heads)
 	m.heartbeats.add(&hb, now)
 	m.forwardHeartbeatLocked(hb, "", now)
+	for _, node := range m.topology.trees.Links() { // sends the heartbeats that wait, too
+		wakeup.Send(m.peers[node].stream.wakeup)
+	}
 	m.requestMissingLocked(now)
 	m.startRoundIfDueLocked(now)
 }

@@ -411,3 +411,54 @@ func TestOverlayGrowsAndShrinks(t *testing.T) {
 		l.within(time.Second, "received", func() bool { return all.allKnow(l.names, 6) })
 	})
 }
+
+// TestIdleHeartbeatsWait: heartbeats without news wait at the POPs that forward them, but not so long that a
+// POP counts as silent. News does not wait.
+func TestIdleHeartbeatsWait(t *testing.T) {
+	t.Parallel()
+	var mu sync.Mutex
+	var oldestIdle, oldestNews, longestGap time.Duration
+	news := 0
+	runEightPOPs(t, func(c *Config) {
+		heard := map[string]time.Time{}
+		c.TookLoad = func(peer string, l Load) {
+			mu.Lock()
+			defer mu.Unlock()
+			if len(l.Counts) > 0 {
+				oldestNews, news = max(oldestNews, l.Age), news+1
+			} else {
+				oldestIdle = max(oldestIdle, l.Age)
+			}
+			if last, ok := heard[peer]; ok {
+				longestGap = max(longestGap, time.Since(last))
+			}
+			heard[peer] = time.Now()
+		}
+	}, func(t *testing.T, l *lab) {
+		publish := func(counts map[string]int64) {
+			for _, name := range l.names { // each POP at its own moment of the second
+				l.pops[name].mesh.PublishLoad(Load{Life: l.pops[name].cfg.Life, Counts: counts})
+				time.Sleep(time.Second / time.Duration(len(l.names)))
+			}
+		}
+		for range promptEvery {
+			publish(nil)
+		}
+		mu.Lock()
+		oldestIdle, oldestNews, longestGap, news = 0, 0, 0, 0
+		mu.Unlock()
+		for range promptEvery + 4 {
+			publish(nil)
+		}
+		publish(map[string]int64{"backend": 1})
+		publish(nil)
+		mu.Lock()
+		defer mu.Unlock()
+		if oldestIdle < idleHeartbeat/2 || oldestIdle > maxWaitingAge+4*region || longestGap >= 2500*time.Millisecond {
+			t.Errorf("the oldest idle heartbeat took %v, and the longest gap was %v", oldestIdle, longestGap)
+		}
+		if news != 8*7 || oldestNews > 5*region {
+			t.Errorf("news arrived %d times, want 56; the oldest took %v", news, oldestNews)
+		}
+	})
+}
