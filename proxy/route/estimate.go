@@ -28,6 +28,7 @@ const (
 // it keeps this work below 5 % of one CPU, however many backends there are.
 const (
 	pausePerBackend = 2 * time.Microsecond
+	cachedBackends  = 10_000                // each one more takes three times as long, because it is not in the processor's cache
 	maxPause        = time.Second           // limits how old an estimate becomes
 	maxCredit       = 50 * time.Millisecond // of unused pause, which lets later updates follow sooner
 )
@@ -149,7 +150,7 @@ func (e *estimate) refreshLocked(now time.Time) bool {
 
 // extendPauseLocked postpones the next update, because so many backends were updated.
 func (e *estimate) extendPauseLocked(backends int) {
-	pause := time.Duration(e.pause.Load()) + time.Duration(backends)*pausePerBackend
+	pause := time.Duration(e.pause.Load()) + time.Duration(backends+2*max(0, backends-cachedBackends))*pausePerBackend
 	e.pause.Store(int64(min(pause, maxPause)))
 }
 

@@ -1,23 +1,43 @@
 package route
 
-import "github.com/edgeproxy/edgeproxy/mesh"
+import (
+	"slices"
+	"strings"
+
+	"github.com/edgeproxy/edgeproxy/mesh"
+)
 
 // layout is the part of a table that the next table can reuse if the same backends belong to the
 // same apps and regions. It never changes. slots and appRegionOf are in the order of the snapshot's
 // backends.
 type layout struct {
 	slots       []*Slot          // hold the connection counts, which outlive the table
-	indexByID   map[string]int32 // index of each backend in slots and appRegionOf, by id
+	indexByID   map[string]int32 // index of each backend in slots and appRegionOf, by id; nil in a large layout
 	appRegions  []AppRegion      // the distinct pairs of app and region
 	appRegionOf []int32          // index in appRegions of each backend
 }
 
-func newLayout(backends []mesh.Backend, est *estimate) *layout {
-	l := &layout{slots: est.slotsFor(backends), indexByID: make(map[string]int32, len(backends)), appRegionOf: make([]int32, len(backends))}
-	numbers := map[AppRegion]int32{}
+// maxIndexedBackends is the size up to which a layout has indexByID. For more, making the map would take
+// longer than all the rest of a change.
+const maxIndexedBackends = 10_000
+
+// newLayout returns the layout of the backends. It takes the slots from old as far as that has them.
+func newLayout(backends []mesh.Backend, old *layout, est *estimate) *layout {
+	l := &layout{slots: make([]*Slot, len(backends)), appRegionOf: make([]int32, len(backends))}
+	if len(backends) <= maxIndexedBackends {
+		l.indexByID = make(map[string]int32, len(backends))
+	}
+	numbers, find := map[AppRegion]int32{}, old.finder()
 	for i := range backends {
 		b := &backends[i]
-		l.indexByID[b.ID] = int32(i)
+		if j, ok := find(b.ID); ok {
+			l.slots[i] = old.slots[j]
+		} else {
+			l.slots[i] = est.slotFor(b.ID)
+		}
+		if l.indexByID != nil {
+			l.indexByID[b.ID] = int32(i)
+		}
 		home := AppRegion{b.App, b.Region}
 		number, known := numbers[home]
 		if !known {
@@ -28,6 +48,30 @@ func newLayout(backends []mesh.Backend, est *estimate) *layout {
 		l.appRegionOf[i] = number
 	}
 	return l
+}
+
+// index returns the index of a backend, or false if the layout does not have it.
+func (l *layout) index(id string) (int, bool) {
+	if l.indexByID != nil {
+		i, ok := l.indexByID[id]
+		return int(i), ok
+	}
+	return slices.BinarySearchFunc(l.slots, id, func(s *Slot, id string) int { return strings.Compare(s.ID, id) })
+}
+
+// finder returns a function like index that is fast for ids in their order.
+func (l *layout) finder() func(id string) (int, bool) {
+	next := 0
+	return func(id string) (int, bool) {
+		i, ok := next, next < len(l.slots) && l.slots[next].ID == id
+		if !ok {
+			i, ok = l.index(id)
+		}
+		if ok {
+			next = i + 1
+		}
+		return i, ok
+	}
 }
 
 // haveSameLayout reports whether both lists have the same backends, apps and regions in the same

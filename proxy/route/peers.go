@@ -3,8 +3,6 @@ package route
 import (
 	"maps"
 	"time"
-
-	"github.com/edgeproxy/edgeproxy/mesh"
 )
 
 // peer is the last report of another POP.
@@ -68,32 +66,28 @@ func (e *estimate) resumeLocked(p *peer) {
 }
 
 // addPeerCountLocked adds n to the other POPs' connections with a backend. Backends
-// without a slot are left out; slotsFor adds up their counts when they appear.
+// without a slot are left out; slotFor adds up their counts when they appear.
 func (e *estimate) addPeerCountLocked(id string, n int64) {
 	if s := e.slots.find(id); s != nil {
 		s.peerConnections.Add(n)
 	}
 }
 
-// slotsFor returns the slots of the backends. New ones start with the counts that the other
+// slotFor returns the slot of a backend. A new one starts with the counts that the other
 // POPs reported.
-func (e *estimate) slotsFor(backends []mesh.Backend) []*Slot {
+func (e *estimate) slotFor(id string) *Slot {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	slots := make([]*Slot, len(backends))
-	for i := range backends {
-		id := backends[i].ID
-		if slots[i] = e.slots.find(id); slots[i] != nil {
-			continue
-		}
-		slots[i] = e.slots.Get(id)
-		for _, p := range e.peers {
-			if !p.expired {
-				slots[i].peerConnections.Add(p.counts[id])
-			}
+	if s := e.slots.find(id); s != nil {
+		return s
+	}
+	s := e.slots.Get(id)
+	for _, p := range e.peers {
+		if !p.expired {
+			s.peerConnections.Add(p.counts[id])
 		}
 	}
-	return slots
+	return s
 }
 
 // prune deletes the demands and slots of backends that are not in the table. Slots

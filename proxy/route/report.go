@@ -96,15 +96,13 @@ func (r *Router) WhenOpened() <-chan struct{} {
 	return opened
 }
 
-func (r *Router) hasConnections() bool {
-	return slices.ContainsFunc(r.Slots.list(), func(s *Slot) bool { return s.Connections() > 0 })
-}
+func (r *Router) hasConnections() bool { return len(r.Slots.inUse()) > 0 }
 
 // changesLocked returns the backends whose connection count differs from the reported one.
 func (r *Router) changesLocked(rep *Reporter, now time.Time) (changes []change) {
 	snap, pops := r.Snapshot(), float64(r.popCount())
 	minShare := 0.02 / math.Sqrt(pops) / max(0.25, r.estimate.retention.Load())
-	for _, s := range r.Slots.list() {
+	for _, s := range r.reportableLocked(rep, now) {
 		n, last := s.Connections(), rep.sent[s.ID]
 		if n == last.n {
 			continue

@@ -81,12 +81,13 @@ func (r *Router) Update(snap *mesh.Snapshot, now time.Time) {
 	r.updateMu.Lock()
 	defer r.updateMu.Unlock()
 	old, t := r.table.Load(), r.newTableLocked(snap)
+	find := old.layout.finder()
 	for i := range t.targets {
 		target := &t.targets[i]
 		if target.Backend == nil || len(old.all.groups) == 0 || t.layout == old.layout && old.targets[i].Backend != nil {
 			continue
 		}
-		if old.target(target.Backend.ID) == nil {
+		if j, ok := find(target.Backend.ID); !ok || old.targets[j].Backend == nil {
 			target.Slot.recoveredAt.Store(now.UnixNano()) // slow start
 		}
 	}

@@ -25,10 +25,13 @@ type Slot struct {
 	passedCheck     atomic.Bool  // a health check succeeded once
 	passesCheck     atomic.Bool  // it has a verdict, and that says up
 	suspect         atomic.Bool  // a connect failed since the last call of Suspects
+	listed          atomic.Bool  // it is in used
 	strict          bool         // every connection uses a right, see Router.Strict
 	rights          slotRights
 	window          *atomicFloat // estimate.window, in seconds
 	usage           atomic.Pointer[usage]
+	used            *usedSlots // of its set
+	nextUsed        *Slot      // see usedSlots.added
 }
 
 // usage holds what this POP has learned from its own connections with a backend. It is allocated
@@ -99,7 +102,7 @@ func (s *Slot) reserve(limit int64) bool {
 			s.ownConnections.Add(-1)
 			return false
 		}
-		s.opens.Add(1)
+		s.countOpen()
 		return true
 	}
 	for {
@@ -108,7 +111,7 @@ func (s *Slot) reserve(limit int64) bool {
 			return false
 		}
 		if s.ownConnections.CompareAndSwap(n, n+1) {
-			s.opens.Add(1)
+			s.countOpen()
 			return true
 		}
 	}
@@ -188,6 +191,8 @@ type Slots struct {
 	window *atomicFloat // Slot.window of new slots
 	strict bool         // Slot.strict of new slots
 
+	used usedSlots
+
 	mu   sync.Mutex
 	byID map[string]*Slot
 	all  []*Slot // in the order of creation, so that floating-point sums are reproducible; it only grows, Prune replaces it
@@ -202,7 +207,7 @@ func (s *Slots) Get(id string) *Slot {
 	}
 	slot := s.byID[id]
 	if slot == nil {
-		slot = &Slot{ID: id, window: s.window, strict: s.strict}
+		slot = &Slot{ID: id, window: s.window, strict: s.strict, used: &s.used}
 		s.byID[id] = slot
 		s.all = append(s.all, slot)
 	}
@@ -218,8 +223,10 @@ func (s *Slots) Inherit(id string, n int64) {
 	}
 	if isPruned(slot.ownConnections.Add(n)) { // deleted in between
 		slot.ownConnections.Add(-n)
-		s.Get(id).ownConnections.Add(n)
+		slot = s.Get(id)
+		slot.ownConnections.Add(n)
 	}
+	slot.markUsed()
 }
 
 // find returns the slot of a backend, or nil.
@@ -263,7 +270,7 @@ func (s *Slots) list() []*Slot {
 // Connections returns how many connections this POP has with each backend that has any.
 func (s *Slots) Connections() map[string]int64 {
 	connections := map[string]int64{}
-	for _, slot := range s.list() {
+	for _, slot := range s.inUse() {
 		if n := slot.Connections(); n > 0 {
 			connections[slot.ID] = n
 		}

@@ -76,7 +76,7 @@ func (s *Slot) reserveRight(limited bool) bool {
 		s.rights.spare.Add(1)
 		return false
 	}
-	s.opens.Add(1)
+	s.countOpen()
 	return true
 }
 

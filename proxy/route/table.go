@@ -112,11 +112,12 @@ type Table struct {
 
 // newTable prepares a snapshot for picking. old is the table before, or nil.
 func newTable(snap *mesh.Snapshot, old *Table, est *estimate, margin float64) *Table {
-	var l *layout
-	if old != nil && haveSameLayout(old.Snapshot.Backends, snap.Backends) {
+	l := &layout{}
+	if old != nil {
 		l = old.layout
-	} else {
-		l = newLayout(snap.Backends, est)
+	}
+	if old == nil || !haveSameLayout(old.Snapshot.Backends, snap.Backends) {
+		l = newLayout(snap.Backends, l, est)
 	}
 	t := &Table{Snapshot: snap, layout: l, splits: newSplits(snap), withheld: withheldBackends(snap, l)}
 	t.fill(est, margin, func(*mesh.Backend) bool { return true })
@@ -129,7 +130,7 @@ func newTable(snap *mesh.Snapshot, old *Table, est *estimate, margin float64) *T
 
 // target returns the backend with this id, or nil if it may not be picked.
 func (t *Table) target(id string) *Target {
-	if i, ok := t.layout.indexByID[id]; ok && t.targets[i].Backend != nil {
+	if i, ok := t.layout.index(id); ok && t.targets[i].Backend != nil {
 		return &t.targets[i]
 	}
 	return nil

@@ -40,7 +40,8 @@ func (r *Router) applyVerdictsLocked() {
 // findAwaited sets awaited. The apps of the table must be filled.
 func (t *Table) findAwaited() {
 	for id := range t.withheld {
-		b := &t.Snapshot.Backends[t.layout.indexByID[id]]
+		i, _ := t.layout.index(id)
+		b := &t.Snapshot.Backends[i]
 		if t.apps[b.App] == nil && !slices.ContainsFunc(t.awaited, func(other *mesh.Backend) bool { return other.App == b.App }) {
 			t.awaited = append(t.awaited, b)
 		}

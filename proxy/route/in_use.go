@@ -1,0 +1,60 @@
+package route
+
+import (
+	"slices"
+	"sync/atomic"
+	"time"
+)
+
+// usedSlots lists the slots that may have connections, so that a report does not read all slots of a large table.
+type usedSlots struct {
+	added atomic.Pointer[Slot] // the top of a stack, linked by Slot.nextUsed; picks push without a lock
+	list  []*Slot              // guarded by Slots.mu
+}
+
+// countOpen counts a connection as opened. It must be in ownConnections already.
+func (s *Slot) countOpen() {
+	s.opens.Add(1)
+	s.markUsed()
+}
+
+// markUsed makes inUse look at the slot.
+func (s *Slot) markUsed() {
+	if s.listed.Load() || !s.listed.CompareAndSwap(false, true) {
+		return
+	}
+	for s.nextUsed = s.used.added.Load(); !s.used.added.CompareAndSwap(s.nextUsed, s); {
+		s.nextUsed = s.used.added.Load()
+	}
+}
+
+// inUse returns the slots that have connections. It takes time only for those that had one since the last call.
+func (s *Slots) inUse() []*Slot {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for slot := s.used.added.Swap(nil); slot != nil; slot = slot.nextUsed {
+		s.used.list = append(s.used.list, slot)
+	}
+	s.used.list = slices.DeleteFunc(s.used.list, func(slot *Slot) bool {
+		if slot.Connections() > 0 {
+			return false
+		}
+		slot.listed.Store(false) // before the second look, so that a new connection is found there or by markUsed
+		return slot.Connections() == 0 || !slot.listed.CompareAndSwap(false, true)
+	})
+	return slices.Clone(s.used.list)
+}
+
+// reportableLocked returns the slots that have connections or were last reported with some. It forgets
+// old reports of none.
+func (r *Router) reportableLocked(rep *Reporter, now time.Time) []*Slot {
+	slots := r.Slots.inUse()
+	for id, last := range rep.sent {
+		if last.n == 0 && now.Sub(last.at) >= reportSmallAfter {
+			delete(rep.sent, id)
+		} else if s := r.Slots.find(id); last.n != 0 && s != nil && !s.listed.Load() {
+			slots = append(slots, s)
+		}
+	}
+	return slots
+}
