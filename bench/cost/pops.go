@@ -56,15 +56,14 @@ type mesh []*pop
 func startMesh(ctx context.Context, cfg config, network, pops, backends int) (m mesh, err error) {
 	secret := make([]byte, 32)
 	rand.Read(secret)
-	settings := []string{"CLUSTER_KEY=" + base64.StdEncoding.EncodeToString(secret)}
+	var seeds []string // all earlier POPs: news of many joins at once takes a minute to reach all by gossip
 	for i := range pops {
-		p, err := startPOP(ctx, cfg, fmt.Sprintf("127.%d.0.%d", network, i+1), settings)
+		p, err := startPOP(ctx, cfg, fmt.Sprintf("127.%d.0.%d", network, i+1),
+			"CLUSTER_KEY="+base64.StdEncoding.EncodeToString(secret), "JOIN="+strings.Join(seeds, ","))
 		if err != nil {
 			return m, err
 		}
-		if m = append(m, p); i == 0 {
-			settings = append(settings, "JOIN="+p.addr(gossipPort))
-		}
+		m, seeds = append(m, p), append(seeds, p.addr(gossipPort))
 	}
 	if err := m.await(ctx, func(p *pop) error { return p.checkMembers(ctx, pops) }); err != nil {
 		return m, err
@@ -82,7 +81,7 @@ const countTo = "WITH RECURSIVE n(i) AS (SELECT 0 UNION ALL SELECT i + 1 FROM n 
 const insertBackends = countTo + `INSERT INTO backends (id, app, region, wg_ip, port, healthy, weight, soft_limit, hard_limit)
 	SELECT 'b-' || i, 'bench', 'us', '127.250.0.' || (1 + i % 100), ?2, 1, 1, 100, 0 FROM n`
 
-func startPOP(ctx context.Context, cfg config, ip string, settings []string) (*pop, error) {
+func startPOP(ctx context.Context, cfg config, ip string, settings ...string) (*pop, error) {
 	dir := filepath.Join(cfg.dir, ip)
 	p := &pop{ip: ip, db: filepath.Join(dir, "routing.db")}
 	cmd := exec.Command(cfg.edgeproxy, "serve")
