@@ -45,7 +45,7 @@ func (m *meshOfTwo) pick() string {
 // few backends. With many, no more than half a million of them are updated per second,
 // which takes about 5 % of one CPU's time.
 func TestUpdatesTakeLittleTime(t *testing.T) {
-	for backends, want := range map[int]struct{ least, most int }{100: {200, 201}, 1000: {200, 201}, 100_000: {2, 3}} {
+	for backends, want := range map[int]struct{ least, most int }{100: {200, 201}, 1000: {200, 201}, 10_000: {25, 30}, 100_000: {1, 2}} {
 		m := newMeshOfTwo(backends)
 		plan := m.table.Load().apps["myapp"].groups[0].plan
 		updates, plans := 0, 0

@@ -67,7 +67,11 @@ func newRouter(snap *mesh.Snapshot) *Router {
 }
 
 // load sets how many connections a backend has.
-func (r *Router) load(id string, n int64) { r.Slots.Get(id).ownConnections.Store(n) }
+func (r *Router) load(id string, n int64) {
+	s := r.Slots.Get(id)
+	s.ownConnections.Store(n)
+	s.markUsed()
+}
 
 // own is how many connections this POP has with a backend.
 func (r *Router) own(id string) int64 {
