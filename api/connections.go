@@ -4,7 +4,9 @@ import (
 	"context"
 	"net/http"
 	"net/url"
+	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/mesh"
@@ -30,16 +32,33 @@ type ConnectionQuery struct {
 	AllPOPs  bool   `json:"all_pops,omitempty"`
 	ByClient bool   `json:"by_client,omitempty"` // return the number of connections of each client
 	Limit    int    `json:"limit,omitempty"`     // maximum length of the list; 0: 1000
+	ByPOP    bool   `json:"by_pop,omitempty"`    // return the state of Backend at each POP instead
+	Check    bool   `json:"check,omitempty"`     // with ByPOP: each POP that reaches Backend checks it now
 }
 
 // Connections is the response to GET /api/v1/clients.
 type Connections struct {
-	Total       int           `json:"total"` // number of matching connections, also of those not listed
-	Connections []Connection  `json:"connections,omitempty"`
-	Clients     []ClientCount `json:"clients,omitempty"`  // with by=client; most connections first
-	Draining    int64         `json:"draining,omitempty"` // connections of processes that an upgrade has replaced; not in Total
-	Silent      []string      `json:"silent,omitempty"`   // POPs that did not respond
+	Total       int            `json:"total"` // number of matching connections, also of those not listed
+	Connections []Connection   `json:"connections,omitempty"`
+	Clients     []ClientCount  `json:"clients,omitempty"`  // with by=client; most connections first
+	Draining    int64          `json:"draining,omitempty"` // connections of processes that an upgrade has replaced; not in Total
+	Silent      []string       `json:"silent,omitempty"`   // POPs that did not respond
+	POPs        []BackendAtPOP `json:"pops,omitempty"`     // with by=pop; without the POPs that have failed
 }
+
+// BackendAtPOP is a backend as one POP sees it.
+type BackendAtPOP struct {
+	POP         string `json:"pop"`
+	State       string `json:"state"`                 // as of a Backend, or missing, StateSilent or StateUnknown
+	Connections int64  `json:"connections"`           // or HTTP requests in flight; those of draining processes count
+	CheckError  string `json:"check_error,omitempty"` // with check=now: why the check failed
+}
+
+// States of a BackendAtPOP that say nothing about the backend.
+const (
+	StateSilent  = "no answer" // the POP is alive, but did not respond
+	StateUnknown = "unknown"   // the POP runs an earlier version
+)
 
 // Connection is an open connection of a client.
 type Connection struct {
@@ -99,14 +118,17 @@ func parseLimit(query url.Values) (int, error) {
 }
 
 func (s *Server) clients(w http.ResponseWriter, r *http.Request) {
-	query, err := parseParameters(r, "client", "app", "backend", "by", "pop", "limit")
+	query, err := parseParameters(r, "client", "app", "backend", "by", "pop", "check", "limit")
 	q := ConnectionQuery{Client: query.Get("client"), App: query.Get("app"), Backend: query.Get("backend")}
-	for name, value := range map[string]string{"by": "client", "pop": "all"} {
-		if text := query.Get(name); err == nil && text != "" && text != value {
-			err = &mesh.FieldError{Field: name, Message: "is " + strconv.Quote(text) + ": " + value + " or nothing"}
+	for name, values := range map[string][]string{"by": {"client", "pop"}, "pop": {"all"}, "check": {"now"}} {
+		if text := query.Get(name); err == nil && text != "" && !slices.Contains(values, text) {
+			err = &mesh.FieldError{Field: name, Message: "is " + strconv.Quote(text) + ": " + strings.Join(values, ", ") + " or nothing"}
 		}
 	}
-	q.ByClient, q.AllPOPs = query.Get("by") != "", query.Get("pop") != ""
+	q.ByClient, q.ByPOP, q.AllPOPs, q.Check = query.Get("by") == "client", query.Get("by") == "pop", query.Get("pop") != "", query.Get("check") != ""
+	if err == nil && q.ByPOP && q.Backend == "" {
+		err = &mesh.FieldError{Field: "backend", Message: "is missing: by=pop is about one backend"}
+	}
 	if err == nil {
 		q.Limit, err = parseLimit(query)
 	}
@@ -167,6 +189,12 @@ func (c *Client) Connections(ctx context.Context, q ConnectionQuery) (Connection
 	}
 	if q.ByClient {
 		query.Set("by", "client")
+	}
+	if q.ByPOP {
+		query.Set("by", "pop")
+	}
+	if q.Check {
+		query.Set("check", "now")
 	}
 	if q.AllPOPs {
 		query.Set("pop", "all")

@@ -27,6 +27,8 @@ type guide struct {
 var guides = map[string]guide{
 	"production.md":                  {fresh: true},
 	"guides/install.md":              {fresh: true},
+	"guides/deploy.md":               {prepare: (*guideStage).startNextVersion},
+	"guides/postgresql.md":           {prepare: (*guideStage).startPatroniAPI},
 	"reference/certificate-files.md": {prepare: (*guideStage).runCertbot},
 }
 
@@ -162,6 +164,21 @@ echo '%s' >/etc/ssl/acme.pem
 echo '%s' >/etc/ssl/certs/ca-certificates.crt
 echo '%s www.example.com shop.example.com' >>/etc/hosts
 setsid /root/mock-backend -id web-$(hostname) -region x -addr 127.0.0.1 -port 3000 >/dev/null 2>&1 &`
+
+// startMock starts one more app at a port of 127.0.0.1.
+func (s *guideStage) startMock(machine string, port int) {
+	s.machines[machine].run(fmt.Sprintf("setsid /root/mock-backend -addr 127.0.0.1 -port %d >/dev/null 2>&1 &", port))
+}
+
+// startNextVersion starts a canary and a fallback, and adds a unit web that can be restarted.
+func (s *guideStage) startNextVersion() {
+	s.startMock("eu", 3001)
+	s.startMock("us", 3002)
+	s.machines["eu"].run(`printf '[Service]\nType=oneshot\nExecStart=/bin/true\n' >/etc/systemd/system/web.service`)
+}
+
+// startPatroniAPI lets eu pass the check for a primary. TestPolicyPatroni has the real servers.
+func (s *guideStage) startPatroniAPI() { s.startMock("eu", 8008) }
 
 // runCertbot leaves the files of certbot on eu, with its permissions.
 func (s *guideStage) runCertbot() {

@@ -51,6 +51,7 @@ func (n *Node) Status(ctx context.Context) (api.Status, error) {
 	st.Warnings = slices.Concat(st.Warnings, n.clientWarnings(), n.warnings.List(st, time.Now()), warnings.Listeners(n.router.Snapshot(), listener), n.pops.Warnings())
 	st.Warnings = append(st.Warnings, warnings.HTTP(n.router.Snapshot(), listener, n.popsWithoutOption(schema.Ability("services", "http")), n.server.AppsWithHTTPClients())...)
 	st.Warnings = append(st.Warnings, n.placeWarnings()...)
+	st.Warnings = append(warnings.Policies(n.router, n.popsWithoutOption, time.Now()), st.Warnings...)
 	if zones, _ := n.Zones(ctx); len(zones.Zones) > 0 { // it never fails
 		st.Warnings = append(st.Warnings, dnsserver.Warnings(zones.Servers)...)
 	}

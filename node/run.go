@@ -65,7 +65,9 @@ func (n *Node) backgroundTasks() []task {
 		n.outcomes.Run,
 		n.outcomes.CheckHollow,
 		func(ctx context.Context) { n.eventFeed.Follow(ctx, n.losses.Check) },
-		func(ctx context.Context) { n.eventFeed.Follow(ctx, losses.NewEnder(n.router, n.server, n.log).End) },
+		func(ctx context.Context) {
+			n.eventFeed.Follow(ctx, losses.NewEnder(n.router, n.server, &n.drainingProcesses, n.log).End)
+		},
 		n.health.Run,
 		n.watchReach,
 		func(ctx context.Context) { admin.LogLoops(ctx, n.router, n.log) },

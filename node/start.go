@@ -132,6 +132,7 @@ func (n *Node) loadSnapshot(ctx context.Context) error {
 	if err := n.startLoader(ctx, n.db.Current()); err != nil {
 		return err
 	}
+	n.health.Inherit(n.previous.Passing, time.Now())
 	n.overlay.Open(time.Now())
 	return nil
 }
@@ -164,7 +165,7 @@ func (n *Node) buildProxy(context.Context) (err error) {
 	}
 	n.server = proxy.New(proxyCfg, n.router, n.geo, n.log.With().Str("component", "proxy").Logger())
 	n.outcomes = outcomes.New(n.installation.Node, n.server, n.router, n.log)
-	n.connections = connections.New(n.installation.Node, n.server, n.router, &n.drainingProcesses, &n.db, n.log)
+	n.connections = connections.New(n.installation.Node, n.server, n.router, n.health, &n.drainingProcesses, &n.db, n.log)
 	n.configure()
 	n.clientRules = clientrules.New(clientrules.Config{App: cfg.App, Now: n.meshTime, Write: n.db.Write}, n.router, n.server)
 	return nil

@@ -14,6 +14,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/node/internal/draining"
 	"github.com/edgeproxy/edgeproxy/node/internal/settings"
 	"github.com/edgeproxy/edgeproxy/node/internal/upgrade"
+	"github.com/edgeproxy/edgeproxy/proxy"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 )
 
@@ -94,7 +95,7 @@ func (p upgradedPOP) Prepare(h *upgrade.Handover) error {
 func (p upgradedPOP) Resume() { p.n.listeners.Unfreeze() }
 
 func (n *Node) setHandoverState(s *upgrade.State) {
-	s.Kept = n.previous.Kept
+	s.Kept, s.Passing = n.previous.Kept, n.router.Passing()
 	s.SetAddr("listen_addr", n.cfg.Listen, n.addrs.Listen)
 	s.SetAddr("api_addr", n.cfg.APIAddr, n.addrs.API)
 	s.SetAddr("dns_addr", n.cfg.DNSListen(), n.sockets.DNS.Addr())
@@ -135,6 +136,9 @@ func (n *Node) handOver(ctx context.Context, retire func()) error {
 	}
 	n.log.Info().Int("pid", h.PID()).Int64("connections", n.server.Active()).Msg("upgraded: the new process serves, this one drains")
 	n.shutDown()
+	go draining.ReadLost(h.Reports, func(lost draining.Lost) { // until h.Close
+		_, _ = n.server.End(context.WithoutCancel(ctx), proxy.BackendOut, func(c *proxy.Connection) bool { return lost.Has(c.App, c.Backend) }) // fails only if ctx ends
+	})
 	draining.Report(h.Reports, n.openConnections)
 	return nil
 }

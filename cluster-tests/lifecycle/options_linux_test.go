@@ -30,6 +30,11 @@ var httpApps = []string{"http", "httptunnel"}
 // any of these values.
 var optionChanges = []optionChange{
 	{flag: "affinity-ttl", to: "60", back: "-1"},
+	{flag: "checks", to: "strict", back: ""},
+	{flag: "checks", to: "primary", back: "", apps: []string{"tcp", "http"}},
+	{flag: "fallback", to: "standby", back: ""},
+	{flag: "to", to: "tcp=50,next=50", back: "", apps: []string{"tcp"}},
+	{flag: "to", to: "http=1,next=99", back: "", apps: []string{"http"}},
 	{flag: "connect-timeout-ms", to: "4000", back: "0"},
 	{flag: "early-data", to: "true", back: "false"},
 	{flag: "end-connections", to: "down,drained", back: ""},

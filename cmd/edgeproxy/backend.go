@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"slices"
 	"strconv"
 
 	"github.com/edgeproxy/edgeproxy/api"
@@ -30,7 +31,8 @@ The same can be done with SQL on the file itself, while edgeproxy runs or not.` 
 }
 
 func newBackendList(t *target) *cobra.Command {
-	return &cobra.Command{
+	var app string
+	cmd := &cobra.Command{
 		Use:        "list",
 		SuggestFor: []string{"ls", "show", "get"},
 		Short:      "List the backends",
@@ -40,6 +42,8 @@ func newBackendList(t *target) *cobra.Command {
          full       at its hard limit
          draining   serves what is open, takes no new connections
          down       every POP that checks it says so
+         unchecked  its service has --checks, and it has no verdict yet
+         ambiguous  its service has --checks primary, and another one passes too
          ejected    connects of this POP to it failed; "backend enable" ends it
          unhealthy  switched off (healthy = 0)
          expired    it registered itself, and its heartbeats have ended
@@ -51,6 +55,7 @@ func newBackendList(t *target) *cobra.Command {
 
 Rows that make no sense are left out, and named on stderr.`,
 		Example: `  edgeproxy backend list
+  edgeproxy backend list --app web
   edgeproxy backend list --json --db routing.db
   sqlite3 -cmd '.timeout 5000' routing.db "SELECT id, weight FROM backends"`,
 		Args:              checkArgs(),
@@ -64,6 +69,9 @@ Rows that make no sense are left out, and named on stderr.`,
 				for _, p := range l.Problems {
 					t.cli.printStderr("warning: left out " + p.String())
 				}
+				if cmd.Flags().Changed("app") {
+					l.Backends = slices.DeleteFunc(l.Backends, func(b api.Backend) bool { return b.App != app })
+				}
 				if t.json {
 					return t.cli.printJSON(append([]api.Backend{}, l.Backends...))
 				}
@@ -71,9 +79,11 @@ Rows that make no sense are left out, and named on stderr.`,
 			})
 		},
 	}
+	cmd.Flags().StringVar(&app, "app", "", "only the backends of this app, `name`")
+	return cmd
 }
 
-var stateColours = map[string]colour{"up": green, "full": yellow, "draining": yellow, "down": red, "ejected": red, "unhealthy": red, "expired": red, "failing": red, "deleted": red}
+var stateColours = map[string]colour{"up": green, "full": yellow, "draining": yellow, "down": red, "unchecked": yellow, "ambiguous": red, "ejected": red, "unhealthy": red, "expired": red, "failing": red, "deleted": red}
 
 // printBackends prints a table for people.
 func (c *cli) printBackends(list []api.Backend) error {

@@ -20,6 +20,7 @@ limit, not even from clients that it served before.` + checkHelp
 
 func newBackendAdd(t *target) *cobra.Command {
 	var patch func() api.Patch
+	var wait *backendWait
 	cmd := &cobra.Command{
 		Use:        "add ID",
 		SuggestFor: []string{"create", "new", "insert"},
@@ -45,17 +46,23 @@ else of the POP that is asked.` + limitsHelp,
 			if set.Addr == nil || *set.Addr == "" {
 				return usagef("backend add needs --addr; for example: %s", firstExample(cmd))
 			}
+			if wait.limit > 0 && set.Healthy != nil && !*set.Healthy {
+				return usagef("--wait would never end with --disabled; use it with backend enable")
+			}
 			return t.callPOPOrFile(cmd, true, func(ctx context.Context, pop api.POP) error {
 				set.ID = &args[0]
 				if err := addPOPDefaults(ctx, pop, &set); err != nil {
 					return err
 				}
 				b, err := pop.CreateBackend(ctx, set)
-				return t.printBackend(b, "added", withFlagName(err))
+				if err := t.printBackend(b, "added", withFlagName(err)); err != nil {
+					return err
+				}
+				return wait.until(ctx, pop, goalUp, b.ID)
 			})
 		},
 	}
-	patch = addBackendFlags(cmd.Flags())
+	patch, wait = addBackendFlags(cmd.Flags()), addWaitFlag(t.cli, cmd, "every POP sends it clients")
 	return cmd
 }
 

@@ -17,8 +17,12 @@ func newStateCommands(t *target) []*cobra.Command {
 		SuggestFor: []string{"start", "on", "undrain"},
 		Short:      "Let backends take new connections",
 		Long: `Switches backends on: sets healthy, ends a drain, and takes back a deleted mark.
-Several IDs may be given; one that fails does not keep the others back.`,
+Several IDs may be given; one that fails does not keep the others back.
+
+With --wait it first waits until they pass a new health check from every POP,
+so that a server that is still starting gets no clients.`,
 		Example: `  edgeproxy backend enable sa-node-1 sa-node-2
+  edgeproxy backend enable sa-node-1 --wait 60s
   sqlite3 -cmd '.timeout 5000' routing.db "UPDATE backends SET healthy=1 WHERE region='sa'"`,
 	}
 	disable := &cobra.Command{
@@ -34,9 +38,10 @@ clients that were bound to them. Connections that are open stay open.`,
 		Use:   "drain ID...",
 		Short: "Let backends finish and take nothing new",
 		Long: `Drains backends before maintenance: new connections go elsewhere, open ones
-finish. "edgeproxy backend list" shows how many are left; "enable" or --off ends
-the drain.`,
+finish. With --wait it returns when every POP has the change and no connection
+is left. "enable" or --off ends the drain.`,
 		Example: `  edgeproxy backend drain sa-node-1
+  edgeproxy backend drain sa-node-1 --wait 60s && systemctl restart myapp
   edgeproxy backend drain --off sa-node-1`,
 	}
 	remove := &cobra.Command{
@@ -50,11 +55,11 @@ drain first and wait for them if that matters.`,
 	}
 
 	off := drain.Flags().Bool("off", false, "end the drain instead")
-	enable.RunE = t.updateBackends("enabled", func() api.Patch {
+	enable.RunE = t.updateBackends("enabled", addWaitFlag(t.cli, enable, "every POP sends them clients"), func() api.Patch {
 		return api.Patch{Healthy: new(true), Draining: new(false), Deleted: new(false)}
 	})
-	disable.RunE = t.updateBackends("disabled", func() api.Patch { return api.Patch{Healthy: new(false)} })
-	drain.RunE = t.updateBackends("changed", func() api.Patch { return api.Patch{Draining: new(!*off)} })
+	disable.RunE = t.updateBackends("disabled", &backendWait{}, func() api.Patch { return api.Patch{Healthy: new(false)} })
+	drain.RunE = t.updateBackends("changed", addWaitFlag(t.cli, drain, "no POP has a connection to them"), func() api.Patch { return api.Patch{Draining: new(!*off)} })
 	remove.RunE = t.removeBackends
 
 	all := []*cobra.Command{enable, disable, drain, remove}
@@ -66,16 +71,20 @@ drain first and wait for them if that matters.`,
 }
 
 // updateBackends returns the function of a command that applies one patch to every backend named.
-func (t *target) updateBackends(done string, set func() api.Patch) func(*cobra.Command, []string) error {
+func (t *target) updateBackends(done string, wait *backendWait, set func() api.Patch) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, ids []string) error {
 		return t.callPOPOrFile(cmd, false, func(ctx context.Context, pop api.POP) error {
-			changed := []api.Backend{}
+			changed, changedIDs, goal := []api.Backend{}, []string(nil), goalDrained
+			if draining := set().Draining; draining != nil && !*draining {
+				goal = goalUp
+				_ = wait.until(ctx, pop, goalPassing, ids...) // so that no client meets one that is starting; goalUp reports a failure
+			}
 			err := forEachID(ids, func(id string) error {
 				b, err := pop.UpdateBackend(ctx, id, set())
 				if err != nil {
 					return withFlagName(err)
 				}
-				changed = append(changed, b)
+				changed, changedIDs = append(changed, b), append(changedIDs, id)
 				if t.json {
 					return nil
 				}
@@ -84,7 +93,7 @@ func (t *target) updateBackends(done string, set func() api.Patch) func(*cobra.C
 			if t.json {
 				err = errors.Join(t.cli.printJSON(changed), err)
 			}
-			return err
+			return errors.Join(err, wait.until(ctx, pop, goal, changedIDs...))
 		})
 	}
 }

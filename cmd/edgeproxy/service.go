@@ -169,6 +169,8 @@ func newServiceSet(t *target) *cobra.Command {
 An empty text restores the default, as do -1 for --panic-threshold and --affinity-ttl,
 and 0 for other numbers. Open connections do not change.` + serviceHelp + checkHelp,
 		Example: `  edgeproxy service set myapp --health-check 'http path=/health interval=2s'
+  edgeproxy service set web --to web=95,web-next=5 --fallback sorry
+  edgeproxy service set db --health-check 'http port=8008 path=/primary' --checks primary
   edgeproxy service set myapp --soft 50 --hard 100 --panic-threshold 50
   sqlite3 -cmd '.timeout 5000' routing.db "INSERT INTO services (app, health_check) VALUES ('myapp', 'tcp interval=2s')"`,
 	}

@@ -170,14 +170,19 @@ func (c *Checker) enqueueLocked(b *backend) {
 }
 
 // Suspect checks backends at once, unless they are known to be down.
-func (c *Checker) Suspect(ids []string) {
+func (c *Checker) Suspect(ids []string) { c.checkSoon(ids, false) }
+
+// Hurry checks backends at once, also those that are down.
+func (c *Checker) Hurry(ids []string) { c.checkSoon(ids, true) }
+
+func (c *Checker) checkSoon(ids []string, alsoDown bool) {
 	if len(ids) == 0 {
 		return
 	}
 	c.mu.Lock()
 	for _, id := range ids {
 		b := c.backends[id]
-		if b == nil || b.state.Known && !b.state.Up {
+		if b == nil || b.state.Known && !b.state.Up && !alsoDown {
 			continue
 		}
 		if at := b.checkStartedAt.Add(minInterval); b.queueIndex >= 0 && at.Before(b.due) {

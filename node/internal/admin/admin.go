@@ -92,6 +92,7 @@ func (a *Admin) SetService(ctx context.Context, app string, set api.ServicePatch
 	s, err := a.services().Set(ctx, app, set, a.reserved())
 	if err == nil {
 		s.Reach, s.Warnings = a.Reach(app)
+		s.Warnings = append(s.Warnings, warnings.PolicyAdvice(a.router.Snapshot(), app)...)
 	}
 	return s, err
 }

@@ -41,10 +41,11 @@ func (a *Admin) Explain(_ context.Context, client netip.Addr, app string) (route
 // default listener then serves nothing, so a question can only be about that app.
 func onlyListeningApp(snap *mesh.Snapshot) (app string) {
 	for i := range snap.Backends {
-		switch b := &snap.Backends[i]; {
-		case b.Deleted || b.App == app && app != "":
-		case app == "" && len(snap.Service(b.App).Listen) > 0:
-			app = b.App
+		b := &snap.Backends[i]
+		switch service := cmp.Or(snap.NamedBy[b.App], b.App); {
+		case b.Deleted || service == app && app != "":
+		case app == "" && len(snap.Service(service).Listen) > 0:
+			app = service
 		default:
 			return ""
 		}
@@ -67,6 +68,10 @@ func (a *Admin) exclusionReason(exclusion route.Exclusion, b *mesh.Backend, now 
 	switch exclusion {
 	case route.Closed:
 		return "no listener serves its app: " + a.router.Snapshot().Closed[b.App]
+	case route.Unchecked:
+		return "--checks " + string(b.Checks) + " needs a verdict, and no POP has one"
+	case route.Ambiguous:
+		return "another backend passes the check for a primary too"
 	case route.Ejected:
 		return fmt.Sprintf("connects of this POP failed, tried again in %s", formatAge(a.router.EjectedUntil(b.ID).Sub(now)))
 	case route.Down:

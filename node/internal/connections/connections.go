@@ -1,6 +1,6 @@
 // Package connections lists and ends the connections of clients, at this POP and at all other POPs.
 //
-//	c := connections.New("us-1", server, router, drainingProcesses, peers, log)
+//	c := connections.New("us-1", server, router, health, drainingProcesses, peers, log)
 //	list, err := c.List(ctx, api.ConnectionQuery{AllPOPs: true})
 //	ended, err := c.End(ctx, api.ConnectionQuery{Client: "203.0.113.7"})
 //	if connections.IsMessage(key) { // of a message from another POP
@@ -48,6 +48,7 @@ type Connections struct {
 	self     string
 	server   *proxy.Server
 	router   *route.Router
+	health   Health
 	draining *draining.Processes
 	peers    Peers
 	log      zerolog.Logger
@@ -58,12 +59,15 @@ type Connections struct {
 }
 
 // New returns the connections of the POP self and of its peers.
-func New(self string, server *proxy.Server, router *route.Router, processes *draining.Processes, peers Peers, log zerolog.Logger) *Connections {
-	return &Connections{self: self, server: server, router: router, draining: processes, peers: peers, log: log, waiting: map[string]chan answer{}}
+func New(self string, server *proxy.Server, router *route.Router, health Health, processes *draining.Processes, peers Peers, log zerolog.Logger) *Connections {
+	return &Connections{self: self, server: server, router: router, health: health, draining: processes, peers: peers, log: log, waiting: map[string]chan answer{}}
 }
 
 // List returns the connections that a query selects, the latest first.
 func (c *Connections) List(ctx context.Context, q api.ConnectionQuery) (api.Connections, error) {
+	if q.ByPOP {
+		return c.backendAtPOPs(ctx, q), nil
+	}
 	list, err := c.listOwn(ctx, q)
 	if err != nil || !q.AllPOPs {
 		return list.limited(cmp.Or(q.Limit, defaultConnections)), err

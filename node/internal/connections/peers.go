@@ -117,6 +117,8 @@ func (c *Connections) reply(peer, id string, r request) {
 	var err error
 	if r.Traffic {
 		a.Traffic = new(c.ownTraffic())
+	} else if r.Query.ByPOP {
+		a.Connections.POPs = []api.BackendAtPOP{c.backendHere(ctx, r.Query)}
 	} else if r.End {
 		var ended api.Ended
 		ended, err = c.endOwn(ctx, r.Query)

@@ -12,7 +12,7 @@
 //
 // Each older process sends all its counts a few times a second to a datagram socket. It is passed on
 // from process to process, so that after several upgrades the newest one has a socket for each of
-// those that still drain.
+// those that still drain. The answers name the connections that must end (see Lost).
 package draining
 
 import (
@@ -42,6 +42,7 @@ type Slots interface {
 type Processes struct {
 	mu      sync.Mutex
 	slots   Slots // set by Start
+	lost    Lost
 	conns   map[net.Conn]*process
 	readers sync.WaitGroup
 }
@@ -83,6 +84,7 @@ func (p *Processes) read(conn net.Conn, older *process) {
 		case err == nil && json.Unmarshal(buf[:n], &m) == nil:
 			lastReport = time.Now()
 			p.merge(older, m)
+			p.answer(conn, m)
 		case err == nil:
 			continue // not a report
 		case errors.Is(err, net.ErrClosed):

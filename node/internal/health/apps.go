@@ -2,12 +2,16 @@ package health
 
 import (
 	"fmt"
+	"slices"
+	"strings"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 )
 
-// App is the state of an app's backends. Those that an operator has taken out of use do not count.
+// App is the state of an app's backends. Those that an operator has taken out of use do not count,
+// nor do the replicas of a primary.
 type App struct {
 	Serving int
 	Down    []string  // ids, each with the reason in brackets
@@ -28,6 +32,9 @@ func (m *Monitor) Apps(now time.Time) map[string]App {
 		case route.Included, route.Full:
 			a.Serving++
 		default:
+			if why == route.Down && m.router.Primary(b.App) != "" && m.answersChecks(b.ID) {
+				continue // a replica
+			}
 			a.Down = append(a.Down, fmt.Sprintf("%s (%s)", b.ID, why))
 			for _, v := range m.Verdicts(b.ID) {
 				if !v.Up && (a.Since.IsZero() || v.Since.Before(a.Since)) {
@@ -38,4 +45,9 @@ func (m *Monitor) Apps(now time.Time) map[string]App {
 		apps[b.App] = a
 	}
 	return apps
+}
+
+// answersChecks reports whether a backend that is down has answered an HTTP check, with another status.
+func (m *Monitor) answersChecks(id string) bool {
+	return slices.ContainsFunc(m.Verdicts(id), func(v api.Verdict) bool { return strings.HasPrefix(v.Why, "status ") })
 }

@@ -29,7 +29,8 @@ func (m *Monitor) assignChecks(now time.Time) {
 	if snap == m.assignedFrom && slices.Equal(pops, m.checkers) {
 		return
 	}
-	m.assignedFrom, m.checkers = snap, pops
+	before := m.assignedFrom
+	m.assignedFrom, m.checkers, m.withPolicy = snap, pops, nil
 	assignment := health.NewDuty(pops)
 	var targets []checker.Target
 	for i := range snap.Backends {
@@ -41,16 +42,24 @@ func (m *Monitor) assignChecks(now time.Time) {
 		if b.Through != "" || b.At == "" && !slices.Contains(assignment.Checkers(b.ID, b.Region, snap.Positions[b.Region]), m.self.Node) {
 			continue
 		}
-		target := checker.Target{ID: b.ID, Addr: b.Addr, Check: check, Proxy: b.ProxyOut, Start: m.knownStateLocked(b.ID, now)}
-		if check.Kind == mesh.CheckHTTP {
-			if s := snap.Service(b.App); s.HTTP != "" {
-				target.Check.Host = cmp.Or(check.Host, s.Host())
-				target.H2C, target.HTTPS = s.HTTP == mesh.H2C, s.Mode.TLS()
-			}
-		}
+		target := m.targetLocked(snap, b)
+		target.Start = m.startStateLocked(b, before, now)
 		targets = append(targets, target)
+		if b.Checks != "" {
+			m.withPolicy = append(m.withPolicy, b)
+		}
 	}
 	m.checker.Assign(targets)
+}
+
+// targetLocked returns how a backend is checked.
+func (m *Monitor) targetLocked(snap *mesh.Snapshot, b *mesh.Backend) checker.Target {
+	target := checker.Target{ID: b.ID, Addr: b.Addr, Check: m.checkOfLocked(b), Proxy: b.ProxyOut}
+	if s, ok := snap.BackendService(b.App); ok && s.HTTP != "" && target.Check.Kind == mesh.CheckHTTP {
+		target.Check.Host = cmp.Or(target.Check.Host, s.Host())
+		target.H2C, target.HTTPS = s.HTTP == mesh.H2C, s.Mode.TLS()
+	}
+	return target
 }
 
 // checkOfLocked returns the health check of a backend.

@@ -70,6 +70,8 @@ type Monitor struct {
 	apps      map[string]bool // of appsFrom; both are used by WatchReach only
 	appsFrom  *mesh.Snapshot
 
+	withPolicy []*mesh.Backend // with a check policy, and checked by this POP; used by Run only
+
 	mu           sync.Mutex
 	defaultCheck mesh.Check
 	board        *health.Aggregator
@@ -128,6 +130,7 @@ func (m *Monitor) Run(ctx context.Context) {
 		m.assignChecks(now)
 		m.applyVerdicts(m.updateUnreachable(now), now)
 		m.applyVerdicts(m.mergeLocal(checked, now), now)
+		m.checkAwaited()
 		if woken {
 			m.updateRouter(append(m.checkedBackends(), m.router.Down()...), now) // the router may have forgotten some since
 		}

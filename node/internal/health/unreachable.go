@@ -52,7 +52,7 @@ func (m *Monitor) addStoppingLocked() {
 	}
 	snap := m.router.Snapshot()
 	for i := range snap.Backends {
-		if b := &snap.Backends[i]; b.At == m.self.Node {
+		if b := &snap.Backends[i]; b.At == m.self.Node && b.Checks != mesh.ChecksPrimary { // no other backend can replace a primary
 			m.own[b.ID] = health.Verdict{Since: m.stoppingAt, Why: "POP " + m.self.Node + " stops, and only that one reaches it"}
 		}
 	}

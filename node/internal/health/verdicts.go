@@ -39,6 +39,7 @@ func (m *Monitor) checkedBackends() []string {
 func (m *Monitor) applyVerdicts(ids []string, now time.Time) {
 	m.updateRouter(ids, now)
 	m.Publish(ids, now)
+	m.confirm(ids)
 }
 
 // updateRouter tells the router whether these backends are down.
@@ -50,7 +51,7 @@ func (m *Monitor) updateRouter(ids []string, now time.Time) {
 	defer m.mu.Unlock() // hold the lock until the router has it, so that updates stay in order
 	list := make([]route.HealthStatus, len(ids))
 	for i, id := range ids {
-		list[i] = route.HealthStatus{Backend: id, Down: m.downLocked(id), Unknown: len(m.board.Verdicts(id)) == 0}
+		list[i] = m.statusLocked(id)
 	}
 	m.router.Judge(list, now)
 }

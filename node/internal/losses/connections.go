@@ -3,9 +3,11 @@ package losses
 import (
 	"context"
 	"maps"
+	"slices"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/node/internal/draining"
 	"github.com/edgeproxy/edgeproxy/proxy"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 	"github.com/rs/zerolog"
@@ -21,46 +23,39 @@ type Server interface {
 	End(ctx context.Context, reason proxy.EndReason, matches func(*proxy.Connection) bool) ([]proxy.Connection, error)
 }
 
-// Ender ends the open connections to backends that are down or drained, for the services that want it.
-// It must not be used by several goroutines at the same time.
+// Ender ends the open connections to backends that are down, drained or no longer needed as a fallback, for the
+// services that want it. It must not be used by several goroutines at the same time.
 type Ender struct {
 	router *route.Router
 	server Server
+	older  *draining.Processes
 	log    zerolog.Logger
 
-	ends      map[string]bool // whether the backend's connections end, by id
-	changedAt time.Time       // when ends last changed
+	lost      draining.Lost // see findLost
+	changedAt time.Time     // when lost last changed
 }
 
-// NewEnder returns an Ender for the connections of server.
-func NewEnder(router *route.Router, server Server, log zerolog.Logger) *Ender {
-	return &Ender{router: router, server: server, log: log}
+// NewEnder returns an Ender for the connections of server, and of the processes from before an upgrade.
+func NewEnder(router *route.Router, server Server, older *draining.Processes, log zerolog.Logger) *Ender {
+	return &Ender{router: router, server: server, older: older, log: log}
 }
 
 // End ends such connections. It reports whether it must be called again soon, because there may be more.
 func (e *Ender) End(ctx context.Context) (again bool) {
-	now, snap, settings := time.Now(), e.router.Snapshot(), map[string]mesh.EndConnections{}
-	for i := range snap.Services {
-		if s := &snap.Services[i]; s.EndConnections != (mesh.EndConnections{}) {
-			settings[s.App] = s.EndConnections
-		}
-	}
-	if len(settings) == 0 {
+	now, snap := time.Now(), e.router.Snapshot()
+	lost := e.findLost(snap, now)
+	if e.older.SetLost(lost); lost == nil {
 		return false
 	}
-	ends := map[string]bool{}
-	for i := range snap.Backends {
-		b := &snap.Backends[i]
-		if setting, exists := settings[b.App]; exists {
-			ends[b.ID] = e.isLost(b, setting, now)
-		}
-	}
-	if !maps.Equal(ends, e.ends) {
-		e.ends, e.changedAt = ends, now
+	if !maps.EqualFunc(lost, e.lost, slices.Equal) {
+		e.lost, e.changedAt = lost, now
 	}
 	ended, err := e.server.End(ctx, proxy.BackendOut, func(c *proxy.Connection) bool {
-		end, exists := ends[c.Backend]
-		return end || !exists && settings[c.App].Drained // it was removed
+		if _, serves := lost[c.Backend]; serves {
+			return lost.Has(c.App, c.Backend)
+		}
+		s, ok := snap.BackendService(c.App)
+		return ok && s.EndConnections.Drained // the backend was removed
 	})
 	if len(ended) > 0 {
 		e.log.Info().Int("connections", len(ended)).Msg("connections ended: their backends are down or drained")
@@ -68,8 +63,54 @@ func (e *Ender) End(ctx context.Context) (again bool) {
 	return err != nil || now.Sub(e.changedAt) < connectingTime
 }
 
+// findLost returns the connections that must end. It has a key for each backend of a service that ends
+// connections, and is nil if there is no such service.
+func (e *Ender) findLost(snap *mesh.Snapshot, now time.Time) draining.Lost {
+	leaving := map[string][]string{} // by app of the backends: the apps whose clients must leave them all
+	for _, s := range snap.Services {
+		if s.EndConnections == (mesh.EndConnections{}) && s.Checks != mesh.ChecksPrimary {
+			continue
+		}
+		for _, app := range append(s.ServingApps(), s.App) {
+			leaving[app] = append(leaving[app], e.leavingFallback(snap, &s, app, now)...)
+		}
+	}
+	if len(leaving) == 0 {
+		return nil
+	}
+	lost := draining.Lost{}
+	for i := range snap.Backends {
+		b := &snap.Backends[i]
+		if apps, concerned := leaving[b.App]; concerned {
+			lost[b.ID] = apps
+			if s, _ := snap.BackendService(b.App); e.isLost(b, s.EndConnections, now) {
+				lost[b.ID] = []string{""}
+			}
+		}
+	}
+	return lost
+}
+
+// leavingFallback returns the App of the service's connections if app is its fallback and they must leave that.
+func (e *Ender) leavingFallback(snap *mesh.Snapshot, s *mesh.Service, app string, now time.Time) []string {
+	isFallback := slices.Index(s.ServingApps(), app) >= max(len(s.SendTo), 1)
+	switch {
+	case !isFallback || !s.EndConnections.Fallback || e.router.NeedsFallback(s.App, now):
+		return nil
+	case len(s.Listen) == 0 && len(snap.Service(app).Listen) == 0: // the default listener names the app of the backend
+		return []string{s.App, app}
+	}
+	return []string{s.App}
+}
+
 // isLost reports whether a backend is out of service in a way for which its connections must end.
 func (e *Ender) isLost(b *mesh.Backend, setting mesh.EndConnections, now time.Time) bool {
+	if b.Checks == mesh.ChecksPrimary {
+		if primary := e.router.Primary(b.App); primary != "" && primary != b.ID || slices.Contains(e.router.Down(), b.ID) {
+			return true // also if it is drained, or has no verdict
+		}
+		setting.Down = true
+	}
 	switch _, _, why := e.router.Load(b, now); why {
 	case route.Down:
 		return setting.Down && !e.router.Doubts(b.App) // otherwise new clients are sent there, too

@@ -14,6 +14,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/crdt"
 	"github.com/edgeproxy/edgeproxy/history"
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/node/internal/draining"
 	"github.com/edgeproxy/edgeproxy/node/internal/losses"
 	"github.com/edgeproxy/edgeproxy/proxy"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
@@ -240,7 +241,7 @@ func TestEndConnections(t *testing.T) {
 		router.Update(&mesh.Snapshot{Backends: backends(1), Services: []mesh.Service{{App: "shop", EndConnections: setting}}}, time.Now())
 		router.Judge([]route.HealthStatus{{Backend: "b1", Down: true}}, time.Now())
 		open := server{"b0", "b1", "b2", "b3", "b4", "removed"}
-		again := losses.NewEnder(router, &open, zerolog.Nop()).End(t.Context())
+		again := losses.NewEnder(router, &open, new(draining.Processes), zerolog.Nop()).End(t.Context())
 		if got := strings.Join(open, " "); got != want || again != (setting != mesh.EndConnections{}) {
 			t.Errorf("%v: open are %s, again %v; want %s", setting, got, again, want)
 		}

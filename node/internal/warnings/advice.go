@@ -21,6 +21,9 @@ func Advice(snap *mesh.Snapshot, id string, set api.Patch, emptyRegion func(geo.
 	if set.Weight != nil && b.Weight == 0 {
 		all = append(all, "weight 0 counts as 1; for no new clients: edgeproxy backend drain "+shellword.Quote(id))
 	}
+	if set.Weight != nil {
+		all = append(all, weightAdvice(snap, b)...)
+	}
 	if set.Region != nil && emptyRegion != nil && emptyRegion(b.Region) {
 		all = append(all, fmt.Sprintf("region %s has no POP, no country and no position, so that the backend counts as far away from every client: is it misspelt?", b.Region))
 	}

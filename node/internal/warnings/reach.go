@@ -23,7 +23,7 @@ type DefaultListener struct {
 // serves reports whether the listener serves an app that is not closed.
 func (d DefaultListener) serves(snap *mesh.Snapshot, app string) bool {
 	if d.App == "" {
-		return d.Addr != "" && len(snap.Service(app).Listen) == 0
+		return d.Addr != "" && len(snap.Service(app).Listen) == 0 && snap.NamedBy[app] == ""
 	}
 	return d.Addr != "" && (d.App == app || d.App == listeners.AllApps)
 }
@@ -75,6 +75,8 @@ func (d DefaultListener) reachSentence(snap *mesh.Snapshot, app string) string {
 	switch {
 	case len(places) == 0 && app == "":
 		return "no listener of this POP serves " + subject + "; give it one with --app"
+	case len(places) == 0 && snap.NamedBy[app] != "":
+		return fmt.Sprintf("%s gets only the clients that the service %s sends it", subject, snap.NamedBy[app])
 	case len(places) == 0:
 		return fmt.Sprintf("no listener of this POP serves %s; to publish it: %s", subject, listenCommand(app))
 	}
@@ -100,13 +102,13 @@ func Listeners(snap *mesh.Snapshot, d DefaultListener) []api.Warning {
 	return all
 }
 
-// backendApps returns the apps that have backends.
+// backendApps returns the apps that have backends, and the services that send clients to those.
 func backendApps(snap *mesh.Snapshot) map[string]bool {
 	apps := map[string]bool{}
 	var last *mesh.Backend
 	for i := range snap.Backends {
 		if b := &snap.Backends[i]; !b.Deleted && (last == nil || b.App != last.App) { // saves most writes to the map
-			apps[b.App], last = true, b
+			apps[b.App], apps[cmp.Or(snap.NamedBy[b.App], b.App)], last = true, true, b
 		}
 	}
 	return apps

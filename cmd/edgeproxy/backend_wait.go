@@ -1,0 +1,132 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/spf13/cobra"
+)
+
+const (
+	maxWait          = 24 * time.Hour
+	waitPollInterval = 200 * time.Millisecond
+	waitShowInterval = 2 * time.Second // between two lines of progress
+)
+
+// waitGoal is what --wait waits for at every POP.
+type waitGoal struct {
+	name   string
+	silent bool                          // reaching it is only a step
+	check  bool                          // each POP checks the backend when it is asked
+	lacks  func(api.BackendAtPOP) string // returns what the POP still lacks, or ""
+}
+
+var (
+	goalDrained = waitGoal{name: "drained", lacks: func(at api.BackendAtPOP) string {
+		switch {
+		case !slices.Contains([]string{"draining", "unhealthy", "deleted", api.StateUnknown}, at.State):
+			return at.State
+		case at.Connections > 0:
+			return fmt.Sprint("connections: ", at.Connections)
+		}
+		return ""
+	}}
+	// A verdict may be older than a restart of the backend, so goalUp needs a new check too.
+	goalUp = waitGoal{name: "up", check: true, lacks: func(at api.BackendAtPOP) string {
+		if at.CheckError != "" || slices.Contains([]string{"up", "full", api.StateUnknown}, at.State) {
+			return at.CheckError
+		}
+		return at.State
+	}}
+	goalPassing = waitGoal{name: "passing its check", silent: true, check: true, lacks: func(at api.BackendAtPOP) string { return at.CheckError }}
+)
+
+// backendWait is the flag --wait of one command.
+type backendWait struct {
+	cli      *cli
+	limit    time.Duration // 0: the command does not wait
+	deadline time.Time
+}
+
+func addWaitFlag(c *cli, cmd *cobra.Command, until string) *backendWait {
+	w := &backendWait{cli: c}
+	cmd.Flags().DurationVar(&w.limit, "wait", 0, "wait until "+until+"; exit 1 after this `duration`, such as 60s")
+	cmd.PreRunE = func(cmd *cobra.Command, _ []string) error {
+		switch flags := cmd.Flags(); {
+		case flags.Changed("wait") && (w.limit <= 0 || w.limit > maxWait):
+			return usagef("--wait: %s is out of range; give a time limit up to 24h, such as 60s", w.limit)
+		case flags.Changed("wait") && flags.Changed("db"):
+			return usagef("--wait needs a running POP; use --api instead of --db")
+		}
+		w.deadline = time.Now().Add(w.limit)
+		return nil
+	}
+	return w
+}
+
+// until returns when the goal holds for all backends, or an error after the time limit.
+func (w *backendWait) until(ctx context.Context, pop api.POP, goal waitGoal, ids ...string) error {
+	client, ok := pop.(*api.Client)
+	if !ok || w.limit == 0 {
+		return nil
+	}
+	return forEachID(ids, func(id string) error { return w.poll(ctx, client, goal, id) })
+}
+
+func (w *backendWait) poll(ctx context.Context, pop *api.Client, goal waitGoal, id string) error {
+	shown, shownAt := "", time.Time{}
+	for {
+		list, err := pop.Connections(ctx, api.ConnectionQuery{Backend: id, AllPOPs: true, ByPOP: true, Check: goal.check})
+		if err != nil {
+			return fmt.Errorf("wait for %s: %w", id, err)
+		}
+		pending := goal.pending(list.POPs)
+		switch {
+		case pending == "":
+			if !goal.silent {
+				w.printReached(goal, id, list)
+			}
+			return nil
+		case time.Now().After(w.deadline):
+			return fmt.Errorf("%s is not %s after %s; still waiting for %s; the change stays in place", id, goal.name, w.limit, pending)
+		case pending != shown && time.Since(shownAt) >= waitShowInterval:
+			shown, shownAt = pending, time.Now()
+			w.cli.printStderr(fmt.Sprintf("waiting until %s is %s: %s", id, goal.name, pending))
+		}
+		select {
+		case <-ctx.Done():
+			return errors.New("interrupted while waiting for " + id)
+		case <-time.After(waitPollInterval):
+		}
+	}
+}
+
+// pending returns the POPs at which the goal does not hold, each with what it lacks, or "" if there are none.
+func (g waitGoal) pending(pops []api.BackendAtPOP) string {
+	var parts []string
+	for _, at := range pops {
+		if lacks := g.lacks(at); lacks != "" {
+			parts = append(parts, at.POP+" ("+lacks+")")
+		}
+	}
+	return strings.Join(parts, ", ")
+}
+
+func (w *backendWait) printReached(goal waitGoal, id string, list api.Connections) {
+	unconfirmed := list.Silent
+	for _, at := range list.POPs {
+		if at.State == api.StateUnknown {
+			unconfirmed = append(unconfirmed, at.POP)
+		}
+	}
+	if len(unconfirmed) > 0 {
+		w.cli.printStderr(fmt.Sprintf("warning: %s is %s, but POP %s cannot confirm it: it has failed, or runs an earlier version", id, goal.name, strings.Join(unconfirmed, ", ")))
+	} else {
+		w.cli.printStderr(fmt.Sprintf("%s is %s at every POP", id, goal.name))
+	}
+}

@@ -1,0 +1,64 @@
+package connections
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/mesh"
+)
+
+// checkTimeout limits a check, so that its result arrives within answerTimeout.
+const checkTimeout = answerTimeout - 300*time.Millisecond
+
+// Health checks backends.
+type Health interface {
+	// CheckNow makes one check from this POP. It returns nil if the backend passes.
+	CheckNow(ctx context.Context, b *mesh.Backend) error
+}
+
+// backendAtPOPs answers a query by POP.
+func (c *Connections) backendAtPOPs(ctx context.Context, q api.ConnectionQuery) (list api.Connections) {
+	list.POPs = []api.BackendAtPOP{c.backendHere(ctx, q)}
+	if !q.AllPOPs {
+		return list
+	}
+	answers, silent := c.ask(ctx, request{Query: q})
+	for _, a := range answers {
+		at := api.BackendAtPOP{State: api.StateUnknown, Connections: int64(a.Connections.Total)} // of an earlier version
+		if len(a.Connections.POPs) > 0 {
+			at = a.Connections.POPs[0]
+		}
+		at.POP = a.peer
+		list.POPs = append(list.POPs, at)
+	}
+	for _, p := range c.peers.POPs().Peers {
+		if p.Alive && slices.Contains(silent, p.Name) {
+			list.POPs = append(list.POPs, api.BackendAtPOP{POP: p.Name, State: api.StateSilent})
+		}
+	}
+	slices.SortFunc(list.POPs, func(a, b api.BackendAtPOP) int { return strings.Compare(a.POP, b.POP) })
+	list.Silent = silent
+	return list
+}
+
+// backendHere returns the state of the query's backend at this POP.
+func (c *Connections) backendHere(ctx context.Context, q api.ConnectionQuery) api.BackendAtPOP {
+	b, ok := c.router.Snapshot().Backend(q.Backend)
+	if !ok {
+		return api.BackendAtPOP{POP: c.self, State: "missing"}
+	}
+	own, _, why := c.router.Load(b, time.Now())
+	at := api.BackendAtPOP{POP: c.self, State: cmp.Or(string(why), "up"), Connections: own}
+	if q.Check {
+		ctx, cancel := context.WithTimeout(ctx, checkTimeout)
+		defer cancel()
+		if err := c.health.CheckNow(ctx, b); err != nil {
+			at.CheckError = err.Error()
+		}
+	}
+	return at
+}

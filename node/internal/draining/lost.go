@@ -1,0 +1,59 @@
+package draining
+
+import (
+	"encoding/json"
+	"errors"
+	"net"
+	"slices"
+	"time"
+)
+
+// Lost has the connections that must end: by backend, the apps that their clients asked for. "" stands for all
+// apps. Its JSON is read and written by processes of different versions.
+type Lost map[string][]string
+
+// Has reports whether the connections of an app's clients to a backend must end.
+func (l Lost) Has(app, backend string) bool {
+	return slices.Contains(l[backend], "") || slices.Contains(l[backend], app)
+}
+
+// SetLost sets the connections that the older processes must end. They check no backends themselves, so each of
+// their reports is answered with the part that concerns them.
+func (p *Processes) SetLost(lost Lost) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.lost = lost
+}
+
+// answer answers a report. It ignores errors: earlier versions do not read, and the next report is answered too.
+func (p *Processes) answer(conn net.Conn, m message) {
+	part := Lost{}
+	p.mu.Lock()
+	for id := range m.Counts {
+		if apps := p.lost[id]; apps != nil {
+			part[id] = apps
+		}
+	}
+	p.mu.Unlock()
+	if len(part) > 0 {
+		body, _ := json.Marshal(part) // cannot fail: strings only
+		_ = conn.SetWriteDeadline(time.Now().Add(reportInterval / 10))
+		_, _ = conn.Write(body)
+	}
+}
+
+// ReadLost calls end for each answer to Report on conn, until conn is closed.
+func ReadLost(conn net.Conn, end func(Lost)) {
+	buf := make([]byte, 128<<10)
+	for {
+		var lost Lost
+		n, err := conn.Read(buf)
+		if errors.Is(err, net.ErrClosed) {
+			return
+		} else if err != nil { // no process has the other end at the moment
+			<-time.After(reportInterval)
+		} else if json.Unmarshal(buf[:n], &lost) == nil {
+			end(lost)
+		}
+	}
+}

@@ -1,0 +1,79 @@
+package health
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/health"
+	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/proxy/route"
+)
+
+// statusLocked returns the state of a backend for the router. A backend with a check policy has no verdict while
+// its POP does not answer. It is not down, which would end connections that still work, as during an upgrade.
+func (m *Monitor) statusLocked(id string) route.HealthStatus {
+	if _, unreachable := m.unreachable[id]; unreachable && m.hasPolicy(id) {
+		return route.HealthStatus{Backend: id, Unknown: true}
+	}
+	return route.HealthStatus{Backend: id, Down: m.downLocked(id), Unknown: len(m.verdictsLocked(id)) == 0}
+}
+
+func (m *Monitor) hasPolicy(id string) bool {
+	b, ok := m.router.Snapshot().Backend(id)
+	return ok && b.Checks != ""
+}
+
+// startStateLocked returns the state from which this POP's checks of a backend continue. before is the snapshot
+// of the last assignment, or nil.
+func (m *Monitor) startStateLocked(b *mesh.Backend, before *mesh.Snapshot, now time.Time) health.State {
+	if b.Checks != "" && before == nil && slices.Contains(m.router.Passing(), b.ID) { // see Inherit
+		return health.State{Known: true, Up: true, Since: now}
+	}
+	if b.Checks != "" && before != nil {
+		if old, ok := before.Backend(b.ID); ok && (old.Addr != b.Addr || m.checkOfLocked(old) != m.checkOfLocked(b)) {
+			return health.State{} // the verdicts are about another server or another check
+		}
+	}
+	return m.knownStateLocked(b.ID, now)
+}
+
+// confirm checks those of these backends at once that have a check policy and pass here. Their verdicts have
+// changed, and a former primary keeps its clients until its last checker has noticed.
+func (m *Monitor) confirm(ids []string) {
+	m.checker.Suspect(slices.DeleteFunc(slices.Clone(ids), func(id string) bool { return !m.hasPolicy(id) }))
+}
+
+// checkAwaited checks the backends at once for whose verdicts clients wait: those with a check policy that have
+// none, and all of an app that has no primary or several.
+func (m *Monitor) checkAwaited() {
+	var ids []string
+	for _, b := range m.withPolicy {
+		if m.Verdicts(b.ID) == nil || b.Checks == mesh.ChecksPrimary && m.router.Primary(b.App) == "" {
+			ids = append(ids, b.ID)
+		}
+	}
+	m.checker.Hurry(ids)
+}
+
+// Inherit lets the backends serve that passed their checks in the process before this one, until they have a
+// verdict. Call it after the first snapshot and before Run.
+func (m *Monitor) Inherit(passing []string, now time.Time) {
+	list := make([]route.HealthStatus, len(passing))
+	for i, id := range passing {
+		list[i].Backend = id
+	}
+	m.router.Judge(list, now)
+}
+
+// CheckNow makes one check of a backend from this POP. The result is no verdict. It returns nil if the backend
+// passes, has no check, or can only be reached by another POP.
+func (m *Monitor) CheckNow(ctx context.Context, b *mesh.Backend) error {
+	m.mu.Lock()
+	target := m.targetLocked(m.router.Snapshot(), b)
+	m.mu.Unlock()
+	if target.Check.Kind == mesh.CheckOff || b.Through != "" {
+		return nil
+	}
+	return m.checker.Check(ctx, target)
+}

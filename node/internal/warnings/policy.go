@@ -1,0 +1,85 @@
+package warnings
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/internal/schema"
+	"github.com/edgeproxy/edgeproxy/internal/shellword"
+	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/proxy/route"
+)
+
+// Policies returns the warnings of status about services with --checks, --to or --fallback. lacking returns the POPs
+// that do not know an option.
+func Policies(router *route.Router, lacking func(ability string) []string, now time.Time) (all []api.Warning) {
+	add := func(command, format string, args ...any) {
+		all = append(all, api.Warning{Text: fmt.Sprintf(format, args...), Command: command})
+	}
+	snap, apps := router.Snapshot(), []string(nil)
+	for _, s := range snap.Services {
+		if s.Checks == "" && s.SendTo == nil && s.Fallback == "" {
+			continue
+		}
+		apps = append(apps, s.App)
+		if ids := primaries(router, s.ServingApps(), now); len(ids) > 0 {
+			add("edgeproxy backend list", "%s: %s all pass the check for a primary, so none gets clients; correct the check or the database, or drain all but one", s.App, Names(ids))
+		}
+		if router.NeedsFallback(s.App, now) {
+			add("edgeproxy backend list", "%s: no backend is up, so its clients go to the fallback %s", s.App, s.Fallback)
+		}
+		for _, text := range PolicyAdvice(snap, s.App) {
+			add("edgeproxy service list", "%s", text)
+		}
+	}
+	if pops := lacking(schema.Ability("services", "checks")); len(apps) > 0 && len(pops) > 0 { // the same version brought all three
+		add("edgeproxy members", "POP %s does not know --checks, --to and --fallback: it sends the clients of %s to the wrong backends, and its default listener offers standbys; upgrade it", Names(pops), Names(apps))
+	}
+	return all
+}
+
+// primaries returns the backends of the apps that get no clients because several claim to be the primary.
+func primaries(router *route.Router, apps []string, now time.Time) (ids []string) {
+	for b := range router.Snapshot().All() {
+		if b.Checks == mesh.ChecksPrimary && slices.Contains(apps, b.App) {
+			if _, _, why := router.Load(b, now); why == route.Ambiguous {
+				ids = append(ids, b.ID)
+			}
+		}
+	}
+	return ids
+}
+
+// PolicyAdvice returns warnings about values of --checks, --to and --fallback that cannot work as they are.
+func PolicyAdvice(snap *mesh.Snapshot, service string) (all []string) {
+	s := snap.Service(service)
+	if s.Checks != "" && s.Check != nil && s.Check.Kind == mesh.CheckOff {
+		all = append(all, fmt.Sprintf("%s: --checks %s needs a health check, or no backend gets clients; set --health-check", service, s.Checks))
+	}
+	for _, app := range s.ServingApps() {
+		unused := slices.Contains(s.SendTo, mesh.Share{App: app})
+		switch {
+		case app == service || unused:
+		case snap.Closed[app] != "" && snap.Closed[service] == "":
+			all = append(all, fmt.Sprintf("%s: app %s gets none of its clients: %s; an app in --to or --fallback needs no --private", service, app, snap.Closed[app]))
+		case !slices.ContainsFunc(snap.Backends, func(b mesh.Backend) bool { return b.App == app && !b.Deleted }):
+			all = append(all, fmt.Sprintf("%s: app %s has no backends; add one with --app %s, or correct --to or --fallback", service, app, shellword.Quote(app)))
+		}
+	}
+	return all
+}
+
+// extremeWeights is the ratio of two weights from which they probably imitate a standby or a canary.
+const extremeWeights = 50
+
+// weightAdvice returns a warning if the weight of a backend is far from another one of its app.
+func weightAdvice(snap *mesh.Snapshot, b *mesh.Backend) []string {
+	for other := range snap.All() {
+		if other.App == b.App && !other.Deleted && max(b.Weight, other.Weight) >= extremeWeights*max(min(b.Weight, other.Weight), 1) {
+			return []string{"weights only divide the load; for a standby use service set --fallback, and for a canary service set --to"}
+		}
+	}
+	return nil
+}
