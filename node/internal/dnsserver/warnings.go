@@ -21,6 +21,9 @@ func (s *Server) Warnings() (all []api.Warning) {
 			all = append(all, w)
 		}
 	}
+	if len(public.addrs[0])+len(public.addrs[1]) == 0 {
+		add("", "leaves out all POPs, because none has a public address: set public_addr")
+	}
 	anyReady := public.anyServes("")
 	for i, view := range public.views {
 		for _, p := range view.POPs {
