@@ -165,7 +165,7 @@ func (s *Store) Settle(ctx context.Context, changed bool, now time.Time) error {
 	// Not during a write of our own: Poll and Read would wait for it too.
 	done, err := false, error(nil)
 	if s.writeMu.TryLock() {
-		done, err = s.checkpointLocked(ctx)
+		done, err = s.checkpointLocked(ctx, now)
 		s.writeMu.Unlock()
 	}
 	if done {
@@ -188,8 +188,9 @@ func (s *Store) scheduleCheckpointLocked(now time.Time) {
 }
 
 // checkpointLocked empties the log, unless another process is reading or writing.
-func (s *Store) checkpointLocked(ctx context.Context) (bool, error) {
+func (s *Store) checkpointLocked(ctx context.Context, now time.Time) (bool, error) {
 	if id, err := identify(s.logPath); err != nil || id.size == 0 {
+		s.noteCheckpointLocked(0, 0, now)
 		return true, nil // no log, or an empty one
 	}
 	if id, err := identify(s.path); err != nil || id != s.openedFile {
@@ -210,8 +211,11 @@ func (s *Store) checkpointLocked(ctx context.Context) (bool, error) {
 	}()
 	var busy, frames, done int
 	err := s.writer.QueryRowContext(ctx, "PRAGMA wal_checkpoint(PASSIVE)").Scan(&busy, &frames, &done)
-	if err != nil || busy != 0 || done < frames {
+	if err != nil || busy != 0 {
 		return false, err
+	}
+	if s.noteCheckpointLocked(frames, done, now); done < frames {
+		return false, nil
 	}
 	return s.truncateLogLocked(ctx)
 }

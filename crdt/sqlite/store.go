@@ -69,10 +69,12 @@ type Store struct {
 	scan             *Scan        // the latest one, or nil
 	checkpointAt     time.Time
 	checkpointBy     time.Time
+	logBlockedSince  time.Time       // since when readers have kept checkpoints of a large log from completing
 	telemetry        storedTelemetry // content of the telemetry tables in the file
 	lostLog          string          // the unreadable part of the log when the store was opened
 
 	commits    commitLog                // for ReadChanges
+	logWarning atomic.Value             // result of LogWarning
 	tableNames atomic.Pointer[[]string] // result of Tables
 	lastDigest atomic.Pointer[Digest]   // result of Digest; nil: not known yet
 
