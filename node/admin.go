@@ -44,6 +44,9 @@ func (n *Node) Status(ctx context.Context) (api.Status, error) {
 		st.Warnings = append(st.Warnings, n.db.Replication().Warnings()...)
 		st.Overlay = n.overlay.Summary(time.Now())
 	}
+	if text := n.db.Store().LogWarning(); text != "" {
+		st.Warnings = append(st.Warnings, api.Warning{Text: text})
+	}
 	for _, w := range n.losses.Warnings() {
 		st.Warnings = append(st.Warnings, w.Warning)
 	}
