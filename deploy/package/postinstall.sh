@@ -10,6 +10,24 @@ dir=/etc/edgeproxy
 config=$dir/edgeproxy.yaml
 own_unit=/etc/systemd/system/edgeproxy.service
 
+main_pid() { systemctl show --property=MainPID --value edgeproxy; }
+
+# hand_over asks the running POP to pass its sockets to the new version, and says what came of it.
+hand_over() {
+	old=$(main_pid)
+	systemctl kill --signal=USR2 --kill-who=main edgeproxy
+	for _ in $(seq 100); do
+		new=$(main_pid)
+		if [ "$new" != "$old" ] && [ "$new" != 0 ]; then
+			echo "edgeproxy: the POP has handed over to process $new. Open connections go on. \"edgeproxy status\" shows its version."
+			return
+		fi
+		sleep 0.1
+	done
+	echo "edgeproxy: the POP has not handed over within 10 s, and the OLD version still runs; \"journalctl -u edgeproxy\" says why."
+	echo "edgeproxy: A POP with strict_limits never hands over. Restart it: systemctl restart edgeproxy"
+}
+
 getent group edgeproxy >/dev/null || groupadd --system edgeproxy
 getent passwd edgeproxy >/dev/null ||
 	useradd --system --gid edgeproxy --home-dir /var/lib/edgeproxy --no-create-home --shell /usr/sbin/nologin edgeproxy
@@ -32,9 +50,7 @@ if [ -d /run/systemd/system ]; then
 	systemctl daemon-reload
 	if systemctl --quiet is-active edgeproxy; then
 		if [ ! -e "$own_unit" ]; then
-			# The new version takes the listening sockets over. Open connections go on.
-			systemctl kill --signal=USR2 --kill-who=main edgeproxy
-			echo "edgeproxy: the running POP hands over to the new version; \"journalctl -u edgeproxy\" says when it has."
+			hand_over
 		fi
 		exit 0
 	fi
