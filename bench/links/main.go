@@ -5,6 +5,7 @@
 //
 //	sudo go run ./bench/links                          # 3 rounds, about 7 minutes
 //	sudo go run ./bench/links -measures visit,narrow   # some of it
+//	sudo go run ./bench/links -balance                 # short requests beside three HAProxies, 90 s
 //
 // It makes three network namespaces without names, which end with it:
 //
@@ -39,6 +40,7 @@ type config struct {
 	targets        []string
 	edgeproxy      string
 	noBBR, json    bool
+	balance        bool
 }
 
 func main() {
@@ -72,6 +74,9 @@ func run(ctx context.Context, args []string) error {
 	if err != nil {
 		return err
 	}
+	if cfg.balance {
+		return w.measureBalance(ctx)
+	}
 	values := figures.Values{}
 	err = w.measureAll(ctx, values)
 	if cfg.json {
@@ -93,6 +98,7 @@ func parseFlags(args []string) (cfg config, err error) {
 	targets := flags.String("targets", "edgeproxy,haproxy", "the proxies")
 	flags.StringVar(&cfg.edgeproxy, "edgeproxy", "", "path of a built edgeproxy (default: build ./cmd/edgeproxy)")
 	flags.BoolVar(&cfg.noBBR, "no-bbr", false, "allow only cubic on the lines, like a kernel without BBR")
+	flags.BoolVar(&cfg.balance, "balance", false, "instead of the measures: how three proxies balance short HTTP requests")
 	flags.BoolVar(&cfg.json, "json", false, "print JSON with the figures of every round instead of the table")
 	if err := flags.Parse(args); err != nil {
 		return cfg, err

@@ -64,18 +64,27 @@ func (p *pair) cpu() (sum time.Duration) {
 }
 
 func (w *world) startPOPs(ctx context.Context, p *pair) error {
-	secret := make([]byte, 32)
-	rand.Read(secret)
-	key := base64.StdEncoding.EncodeToString(secret)
 	service := fmt.Sprintf("service add web --listen :%d", p.port)
 	if p.https {
 		service += " --mode tls-terminate --early-data --sni " + siteName
 	}
+	backend := "backend add web-1 --app web --region eu --addr " + appAddr
+	return w.startMesh(ctx, p, []pop{{"front", p.front, []string{service}}, {"back", p.back, []string{backend}}})
+}
+
+// pop is a POP to start, with the commands to give it.
+type pop struct {
+	name     string
+	host     *host
+	commands []string
+}
+
+func (w *world) startMesh(ctx context.Context, p *pair, pops []pop) error {
+	secret := make([]byte, 32)
+	rand.Read(secret)
+	key := base64.StdEncoding.EncodeToString(secret)
 	var seed string
-	for _, pop := range []struct {
-		name, command string
-		host          *host
-	}{{"front", service, p.front}, {"back", "backend add web-1 --app web --region eu --addr " + appAddr, p.back}} {
+	for _, pop := range pops {
 		gossip := fmt.Sprintf("%s:%d", pop.host.addr, w.newPort())
 		env := []string{"GOMAXPROCS=2"}
 		for name, value := range map[string]string{
@@ -94,8 +103,10 @@ func (w *world) startPOPs(ctx context.Context, p *pair) error {
 		if err := p.start(pop.host, command("serve")); err != nil {
 			return err
 		}
-		if err := retry(ctx, func() error { return pop.host.run(command(pop.command)) }); err != nil {
-			return err
+		for _, line := range pop.commands {
+			if err := retry(ctx, func() error { return pop.host.run(command(line)) }); err != nil {
+				return err
+			}
 		}
 	}
 	return nil

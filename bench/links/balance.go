@@ -1,0 +1,269 @@
+//go:build linux
+
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"math/rand/v2"
+	"net"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+)
+
+// With -balance, three proxies that are 100 ms apart spread HTTP requests over the same servers. It is
+// the model of bench/balance with real processes. All kinds of proxy run at the same time, each with
+// servers of its own, and get the same requests.
+
+const (
+	servers       = 6
+	serverWorkers = 8 // requests that a server works on at a time
+	meanRequest   = 53 * time.Millisecond
+	answerTimeout = 5 * time.Second // a request that fails counts as this long
+	balanceWarmUp = 4 * time.Second
+	balanceWindow = 20 * time.Second
+	burstEvery    = 5 * time.Second
+)
+
+var balancers = []string{"edgeproxy", "roundrobin", "leastconn"}
+
+// traffic describes the requests of one case.
+type traffic struct {
+	name       string
+	load       float64 // share of the workers' time that the requests need
+	slowServer bool    // the first server takes ten times as long
+	busyProxy  bool    // the first proxy gets 80 % of the requests
+	burst      int     // further requests at once, every burstEvery
+}
+
+var traffics = []traffic{
+	{name: "load 0.85", load: 0.85},
+	{name: "slow backend", load: 0.7, slowServer: true},
+	{name: "slow backend, busy POP, burst", load: 0.7, slowServer: true, busyProxy: true, burst: 200},
+}
+
+// farm is one kind of proxy on each host, with its servers.
+type farm struct {
+	pair             // the processes
+	addrs   []string // of the servers, the same on each host
+	clients []*http.Client
+
+	mu    sync.Mutex
+	times []time.Duration // until the answer
+}
+
+// measureBalance prints the p99 of each kind of proxy for each case.
+func (w *world) measureBalance(ctx context.Context) (err error) {
+	hosts, err := newTriangle()
+	if err != nil {
+		return err
+	}
+	var farms []*farm
+	for _, name := range balancers {
+		f := &farm{pair: pair{port: w.newPort(), dir: filepath.Join(w.dir, name)}}
+		defer func() { err = errors.Join(err, f.stop()) }()
+		if err := w.startFarm(ctx, f, name, hosts); err != nil {
+			return err
+		}
+		farms = append(farms, f)
+	}
+	fmt.Printf("%-32s %11s %11s %11s\n", "p99 until the answer, ms", balancers[0], balancers[1], balancers[2])
+	for _, t := range traffics {
+		if t.play(ctx, farms); ctx.Err() != nil {
+			return ctx.Err()
+		}
+		fmt.Printf("%-32s %11d %11d %11d\n", t.name, farms[0].takeP99(), farms[1].takeP99(), farms[2].takeP99())
+	}
+	return nil
+}
+
+// newTriangle returns three hosts. A packet takes 100 ms from one to another.
+func newTriangle() (hosts []*host, err error) {
+	for i := range 3 {
+		h, err := newHost(fmt.Sprint("192.0.2.", 11+i))
+		if err != nil {
+			return nil, err
+		}
+		for j, other := range hosts {
+			a, errA := h.addInterface(fmt.Sprint("to", j), other.addr, "cubic")
+			b, errB := other.addInterface(fmt.Sprint("to", i), h.addr, "cubic")
+			if err := cmp.Or(errA, errB); err != nil {
+				return nil, err
+			}
+			newLine(a, b, quality{roundTrip: 2 * longRoundTrip, mbit: 1000})
+		}
+		hosts = append(hosts, h)
+	}
+	return hosts, nil
+}
+
+func (w *world) startFarm(ctx context.Context, f *farm, name string, hosts []*host) error {
+	errs := []error{os.Mkdir(f.dir, 0o700)}
+	for i := range servers {
+		f.addrs = append(f.addrs, fmt.Sprint("127.0.0.1:", w.newPort()))
+		errs = append(errs, serveOnAll(hosts, f.addrs[i], server{first: i == 0, workers: make(chan struct{}, serverWorkers)}))
+	}
+	if name == "edgeproxy" {
+		errs = append(errs, w.startMesh(ctx, &f.pair, f.pops(hosts)))
+	} else {
+		errs = append(errs, f.startHAProxies(name, hosts))
+	}
+	if err := errors.Join(errs...); err != nil {
+		return err
+	}
+	for i, h := range hosts {
+		f.clients = append(f.clients, clientOn(h))
+		if err := retry(ctx, func() error { return f.get(i, "length=1ms") }); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (f *farm) pops(hosts []*host) (pops []pop) {
+	for i, h := range hosts {
+		pops = append(pops, pop{name: fmt.Sprint("pop-", i), host: h})
+	}
+	for i, addr := range f.addrs {
+		pops[0].commands = append(pops[0].commands, fmt.Sprintf("backend add web-%d --app web --region eu --pop= --addr %s", i, addr))
+	}
+	pops[0].commands = append(pops[0].commands, fmt.Sprintf("service add web --listen :%d --http=1.1 --affinity-ttl 0", f.port))
+	return pops
+}
+
+func (f *farm) startHAProxies(algorithm string, hosts []*host) (err error) {
+	text := fmt.Sprintf("global\n nbthread 2\n maxconn 4000\nlisten web\n mode http\n option abortonclose\n"+
+		" timeout connect 2s\n timeout client 1h\n timeout server 1h\n bind :%d\n balance %s\n", f.port, algorithm)
+	for i, addr := range f.addrs {
+		text += fmt.Sprintf(" server web-%d %s\n", i, addr)
+	}
+	config := filepath.Join(f.dir, "haproxy.cfg")
+	err = os.WriteFile(config, []byte(text), 0o600)
+	for _, h := range hosts {
+		err = errors.Join(err, f.start(h, exec.Command("haproxy", "-db", "-f", config)))
+	}
+	return err
+}
+
+// server works on a request for the time that it names. Requests queue for the workers.
+type server struct {
+	first   bool
+	workers chan struct{}
+}
+
+func (s server) ServeHTTP(_ http.ResponseWriter, r *http.Request) {
+	length, _ := time.ParseDuration(r.FormValue("length")) // health checks name none
+	if s.first && r.FormValue("slow") == "true" {
+		length *= 10
+	}
+	select {
+	case s.workers <- struct{}{}:
+		time.Sleep(length)
+		<-s.workers
+	case <-r.Context().Done():
+	}
+}
+
+// serveOnAll makes the server equally near to all hosts.
+func serveOnAll(hosts []*host, addr string, s server) (err error) {
+	for _, h := range hosts {
+		err = errors.Join(err, h.do(func() error {
+			ln, err := net.Listen("tcp", addr)
+			if err == nil {
+				go http.Serve(ln, s)
+			}
+			return err
+		}))
+	}
+	return err
+}
+
+func clientOn(h *host) *http.Client {
+	dial := func(_ context.Context, network, addr string) (c net.Conn, err error) {
+		err = h.do(func() error { c, err = net.Dial(network, addr); return err })
+		return c, err
+	}
+	return &http.Client{Timeout: answerTimeout, Transport: &http.Transport{DialContext: dial, MaxIdleConnsPerHost: 1000}}
+}
+
+func (f *farm) get(proxy int, query string) error {
+	res, err := f.clients[proxy].Get(fmt.Sprintf("http://127.0.0.1:%d/?%s", f.port, query))
+	if err != nil {
+		return err
+	}
+	defer res.Body.Close()
+	text, err := io.ReadAll(res.Body)
+	if res.StatusCode != http.StatusOK {
+		return fmt.Errorf("%s: %s", res.Status, strings.TrimSpace(string(text)))
+	}
+	return err
+}
+
+// measure sends a request, and records its time if it counts.
+func (f *farm) measure(proxy int, query string, counts bool) {
+	began := time.Now()
+	err := f.get(proxy, query)
+	took := time.Since(began)
+	if err != nil {
+		took = answerTimeout
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if counts {
+		f.times = append(f.times, took)
+	}
+}
+
+func (f *farm) takeP99() int64 {
+	times := slices.Sorted(slices.Values(f.times))
+	f.times = nil
+	return times[len(times)*99/100].Milliseconds()
+}
+
+// play sends the requests to all farms, and returns when they are answered.
+func (t traffic) play(ctx context.Context, farms []*farm) {
+	var requests sync.WaitGroup
+	defer requests.Wait()
+	began, nextBurst := time.Now(), burstEvery
+	for at := time.Duration(0); at < balanceWarmUp+balanceWindow && ctx.Err() == nil; at += t.pause() {
+		time.Sleep(time.Until(began.Add(at)))
+		n, counts := 1, at >= balanceWarmUp
+		if at >= nextBurst {
+			n, nextBurst = 1+t.burst, nextBurst+burstEvery
+		}
+		for range n {
+			proxy, query := t.request()
+			for _, f := range farms {
+				requests.Go(func() { f.measure(proxy, query, counts) })
+			}
+		}
+	}
+}
+
+// pause returns a random time until the next request.
+func (t traffic) pause() time.Duration {
+	speed := float64(servers)
+	if t.slowServer {
+		speed -= 0.9
+	}
+	return time.Duration(rand.ExpFloat64() * float64(meanRequest) / (t.load * speed * serverWorkers))
+}
+
+// request returns a random request of 5 to 200 ms, and the proxy that gets it.
+func (t traffic) request() (proxy int, query string) {
+	proxy = rand.IntN(3)
+	if t.busyProxy && rand.Float64() < 0.7 { // and a third of the others
+		proxy = 0
+	}
+	return proxy, fmt.Sprintf("length=%.1fms&slow=%t", 5*math.Pow(40, rand.Float64()), t.slowServer)
+}
