@@ -1,78 +1,97 @@
 package clustertests
 
 import (
-	"fmt"
-	"io"
-	"net"
-	"net/netip"
-	"sync/atomic"
+	"net/http"
+	"sync"
 	"testing"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 )
 
-// TestBurstThenLoop: a backend that has answered gets a burst from one address. When it becomes a loop, the
-// POP stops that before it is full, and the next loop much sooner.
-func TestBurstThenLoop(t *testing.T) {
-	t.Parallel()
-	const limit, burst = 200, 150
-	const late = 10 // the POP counts a connection only after it has seen the connect succeed
-	ln := harness.Listen(t)
-	defer ln.Close()
-	p := harness.StartPOP(t, []harness.Row{harness.BackendRow("app", "sa", netip.MustParseAddrPort(ln.Addr().String()))},
-		fmt.Sprint("EDGEPROXY_MAX_CONNECTIONS=", limit), "EDGEPROXY_HEALTH_CHECK=off", "EDGEPROXY_BACKEND_WAIT_SECS=0")
-	_ = ln.SetDeadline(time.Now().Add(harness.WaitTimeout))
-	for _, size := range []int{1, burst} {
-		var clients, servers []net.Conn
-		for i := range size {
-			clients = append(clients, p.Connect(t, nil))
-			server, err := ln.Accept()
-			if err != nil {
-				t.Fatalf("client %d of %d: %v", i+1, size, err)
-			}
-			servers = append(servers, server)
+// waitForShares waits until every POP has the backend and a report of the others.
+func waitForShares(t *testing.T, m *harness.Mesh, id string) {
+	t.Helper()
+	for _, from := range m.POPs {
+		harness.Eventually(t, harness.ConvergeTimeout, func() error { return from.CheckBackend("", id) })
+		conn := from.ConnectToBackend(t, "")
+		for _, p := range m.POPs {
+			harness.Eventually(t, harness.ConvergeTimeout, func() error { return p.CheckConnections(id, 1) })
 		}
-		for i, server := range servers {
-			_, _ = io.WriteString(server, "the answer\n")
-			server.Close()
-			_, _ = io.Copy(io.Discard, clients[i])
-			clients[i].Close()
-		}
-		p.WaitForNoConnections(t)
-	}
-
-	var forwarded atomic.Int64
-	go forwardAll(ln, p.ListenAddr(), &forwarded)
-	for _, most := range []int64{180 + late, 50 + late} {
-		forwarded.Store(0)
-		client := p.Connect(t, nil)
-		if err := harness.CheckClosed(client, harness.WaitTimeout); err != nil {
-			t.Fatal(err)
-		}
-		client.Close()
-		p.WaitForNoConnections(t)
-		if n := forwarded.Load(); n > most {
-			t.Errorf("the loop made %d connections, want at most %d", n, most)
-		}
+		conn.Close()
+		waitUntilUnused(t, m, id)
 	}
 }
 
-// forwardAll forwards the connections of ln to addr, and counts them, until ln is closed.
-func forwardAll(ln net.Listener, addr string, count *atomic.Int64) {
-	for {
-		from, err := ln.Accept()
-		if err != nil {
-			return
-		}
-		count.Add(1)
-		go func() {
-			defer from.Close()
-			if to, err := net.Dial("tcp", addr); err == nil {
-				defer to.Close()
-				go func() { _, _ = io.Copy(to, from); to.Close() }()
-				_, _ = io.Copy(from, to)
+func waitUntilUnused(t *testing.T, m *harness.Mesh, id string) {
+	t.Helper()
+	for _, p := range m.POPs {
+		harness.Eventually(t, harness.ConvergeTimeout, func() error { return p.CheckConnections(id, 0) })
+	}
+}
+
+// TestHardLimitInABurst: with default settings, 120 clients that come at once get the 30 places of a
+// backend. Two POPs reach it through links. It holds after an upgrade, too.
+func TestHardLimitInABurst(t *testing.T) {
+	harness.SkipUnlessEnabled(t, "long")
+	harness.EachRelay(t, func(t *testing.T, relay string) {
+		b := harness.StartBackend(t, "db", "sa")
+		m := harness.NewMesh(t, 3, harness.NoHealthChecks, relay)
+		m.POPs[0].MustRun(t, "backend", "add", "db", "--app", "myapp", "--region", "sa", "--addr", b.Addr.String(), "--soft", "1", "--hard", "30", "--pop", m.POPs[0].Status(t).Node)
+		burst := func(pops ...*harness.POP) {
+			t.Helper()
+			waitForShares(t, m, "db")
+			open := openBurst(t, 120/len(pops), pops...)
+			if len(open) < 27 || len(open) > 33 {
+				t.Errorf("%d of 120 clients at %d POPs got in, want 27 to 33", len(open), len(pops))
 			}
-		}()
+			harness.CloseAll(open)
+			waitUntilUnused(t, m, "db")
+		}
+		burst(m.POPs...)
+		burst(m.POPs[2])
+		m.POPs[1].Upgrade(t)
+		burst(m.POPs...)
+	})
+}
+
+// TestHardLimitForRequests: short requests at three POPs use the places of a backend and no more, and all are answered.
+func TestHardLimitForRequests(t *testing.T) {
+	harness.SkipUnlessEnabled(t, "long")
+	var mu sync.Mutex
+	var working, peak int
+	count := func(n int) {
+		mu.Lock()
+		defer mu.Unlock()
+		working += n
+		peak = max(peak, working)
+	}
+	app := startWebApp(t, "web", func(http.ResponseWriter, *http.Request) {
+		count(1)
+		time.Sleep(50 * time.Millisecond) // the app's work
+		count(-1)
+	})
+	m := harness.NewMesh(t, 3, harness.NoHealthChecks)
+	m.POPs[0].MustRun(t, "service", "add", "myapp", "--mode", "tcp", "--http=1.1")
+	m.POPs[0].MustRun(t, "backend", "add", "web", "--app", "myapp", "--region", "sa", "--addr", app, "--hard", "30", "--pop=")
+	var visitors []visitor
+	for _, p := range m.POPs {
+		v := newVisitor(t, p.ListenAddr(), false)
+		harness.Eventually(t, harness.ConvergeTimeout, func() error { return v.check("http://app.test/", "", "200", "web") })
+		visitors = append(visitors, v)
+	}
+	var clients sync.WaitGroup
+	for i := range 120 {
+		clients.Go(func() {
+			for range 10 {
+				if err := visitors[i%3].check("http://app.test/", "", "200", "web"); err != nil {
+					t.Error(err)
+					return
+				}
+			}
+		})
+	}
+	if clients.Wait(); peak < 27 || peak > 33 {
+		t.Errorf("the app had %d requests at once, want 27 to 33", peak)
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/geo"
 	"github.com/edgeproxy/edgeproxy/internal/exhausted"
 	"github.com/edgeproxy/edgeproxy/proxy/guard"
+	"github.com/edgeproxy/edgeproxy/proxy/internal/web"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 )
 
@@ -138,7 +139,7 @@ func (c *connInfo) applyHeader(from headerAddrs) {
 func (c *connInfo) query() route.Query {
 	place := c.server.geo.Lookup(c.peer.Addr())
 	c.country, c.region = place.Country, place.Region
-	return route.Query{App: c.service.App, NoListener: c.service.noListener, Client: c.peer.Addr(), Place: place, Waits: c.server.rights != nil}
+	return route.Query{App: c.service.App, NoListener: c.service.noListener, Client: c.peer.Addr(), Place: place, Waits: true}
 }
 
 // startAttempt records the choice as the backend that is dialed next.
@@ -285,8 +286,8 @@ func (c *connInfo) finish(why end, backendFirst bool, in, out int64, now time.Ti
 		Stringer("end", why).Msg("connection")
 }
 
-// rightWait is the total time for which a client waits for rights, before it goes to a farther
-// backend or is refused. Getting a right takes one round trip.
+// rightWait is the total time for which a client waits for rights or claims, before it goes to a farther
+// backend or is refused. Getting either takes one round trip.
 const rightWait = time.Second
 
 // waitForRight waits for the right that the choice lacks and picks again, until a choice lacks
@@ -295,7 +296,7 @@ func (s *Server) waitForRight(ctx context.Context, q route.Query, choice route.C
 	ctx, cancel := context.WithTimeout(ctx, rightWait)
 	defer cancel()
 	for choice.Lacks != "" {
-		q.Waits = s.rights.Wait(ctx, choice.Lacks, choice.Urgent) == nil
+		q.Waits = web.WaitForPlace(ctx, s.rights, choice, nil)
 		choice = s.router.Pick(q, tried, time.Now(), rand.Uint64())
 	}
 	return choice

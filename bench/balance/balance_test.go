@@ -35,3 +35,18 @@ func TestSameSeedSameRun(t *testing.T) {
 		t.Errorf("%+v, then %+v", a, b)
 	}
 }
+
+func TestBursts(t *testing.T) {
+	for _, b := range bursts[:3] {
+		if fewest, most, met := b.admitted(1, 1); !met {
+			t.Errorf("%s: %d to %d got in", b.name, fewest, most)
+		}
+	}
+}
+
+func TestShortRequests(t *testing.T) {
+	s := site{pops: 3, backends: 6, load: 0.7, slowBackend: true, busyPOP: true, burst: 200}
+	if p99, ratio := s.compare(1, 1); ratio > tolerance {
+		t.Errorf("p99 of %v ms: ours is %.2f of the best other one", p99, ratio)
+	}
+}

@@ -54,7 +54,7 @@ func (w *world) openConnection(r geo.Region, lasts time.Duration) {
 	p := w.pickPOP(r)
 	q := route.Query{Place: geo.Place{Country: "XX", Region: r}, Client: w.clientAddr()}
 	w.opened++
-	if !w.strict {
+	if !w.strict && w.distance == 0 {
 		w.serve(p, q, p.router.Pick(q, nil, w.now, w.rng.Uint64()), lasts)
 		return
 	}

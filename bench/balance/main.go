@@ -23,21 +23,28 @@ func main() {
 	first := flag.Uint64("seed", 1, "first seed")
 	only := flag.String("only", "", "run only the scenarios whose name contains this")
 	flag.Parse()
+	met := playScenarios(*only, *first, *seeds)
+	met = playBursts(*only, *first, *seeds) && met
+	if met = playRequests(*only, *first, *seeds) && met; !met {
+		os.Exit(1)
+	}
+}
+
+// playScenarios prints the results of the scenarios whose name contains only, and reports whether they meet their targets.
+func playScenarios(only string, first uint64, seeds int) bool {
 	fmt.Printf("%-52s %9s %9s %7s %7s %9s %9s %9s  %s\n", "scenario", "imbalance", "target", "peak %", "out %", "refused %", "returned", "delayed %", "")
 	missed := false
 	for _, sc := range scenarios {
-		if !strings.Contains(sc.name, *only) {
+		if !strings.Contains(sc.name, only) {
 			continue
 		}
-		r := runAll(sc, *first, *seeds)
+		r := runAll(sc, first, seeds)
 		why := r.missedTargets(sc)
 		missed = missed || why != ""
 		fmt.Printf("%-52s %9.3f %9.3f %7.1f %7.2f %9.2f %9.2f %9.2f  %s\n", sc.name, r.imbalance, sc.target.imbalance,
 			100*r.peak, 100*r.outside, 100*r.refused, r.afterReturn, 100*r.delayed, why)
 	}
-	if missed {
-		os.Exit(1)
-	}
+	return !missed
 }
 
 // runAll runs the scenario with several seeds. It returns the mean of the

@@ -12,6 +12,9 @@ type scenario struct {
 	pops, backends int
 	load           float64 // ρ: offered concurrent connections / Σ soft
 	staleness      time.Duration
+	distance       time.Duration // one way between two POPs; if set, they send real reports with claims, and staleness is not used
+	oneRegion      bool          // all POPs and backends are in one region, and the backends have hardLimit
+	hardLimit      int64
 	warmUp, window time.Duration
 	shortSessions  bool    // sessions of 50 ms, exponential; otherwise Pareto 1.5 of median 10 s
 	weighted       bool    // weights 1, 2, 4 × soft 50, 100, 200, hard 2·soft
@@ -23,6 +26,16 @@ type scenario struct {
 	target         result
 }
 
+func (sc scenario) regionCount() int {
+	switch {
+	case sc.oneRegion:
+		return 1
+	case sc.backends < 15:
+		return 3
+	}
+	return 5
+}
+
 // result has the figures of a run, or the highest allowed ones.
 type result struct {
 	imbalance       float64 // p99 of largest load/C over the region's ΣLoad/ΣC
@@ -31,7 +44,7 @@ type result struct {
 	refused         float64 // share of the connections that were refused
 	refusedWithRoom float64 // the same, but only while a backend had room
 	afterReturn     float64 // p99 of load/C of backend 0 after its return over the region's ΣLoad/ΣC
-	delayed         float64 // share of the connections that waited for a right
+	delayed         float64 // share of the connections that waited for a right or a claim
 }
 
 const unbounded = 1e9
@@ -78,6 +91,25 @@ var scenarios = func() []scenario {
 		s.target.refused, s.target.refusedWithRoom = unbounded, 0.003
 	})
 	add("S=1 half sticky", 1.085, func(s *scenario) { s.sticky = true })
+	near := func(name string, imbalance float64, change func(*scenario)) {
+		add("100 ms apart"+name, imbalance, func(s *scenario) {
+			s.distance, s.target.peak = 100*ms, 0.03
+			change(s)
+		})
+	}
+	near("", 1.070, func(*scenario) {})
+	near(", short sessions", 1.400, func(s *scenario) {
+		s.shortSessions, s.warmUp, s.window = true, 10*time.Second, 5*time.Second
+		s.target.delayed = 0.002
+	})
+	near(", region 0 x10: must spill", 1.220, func(s *scenario) {
+		s.load, s.surge = 0.2, 10
+		s.target.outside, s.target.delayed = 0.07, 0.12
+	})
+	near(", rho 1.3: above hard", 1.065, func(s *scenario) {
+		s.load = 1.3
+		s.target.refused, s.target.refusedWithRoom, s.target.delayed = 0.07, unbounded, unbounded
+	})
 	return list
 }()
 

@@ -38,14 +38,6 @@ func (w *world) startRights(p *pop) {
 	}
 }
 
-// waitForHomes runs for 5 s without clients, so that every backend gets a home:
-// the POP that grants its rights.
-func (w *world) waitForHomes() {
-	for end := w.now.Add(5 * time.Second); w.now.Before(end); {
-		w.advance(tick)
-	}
-}
-
 func (w *world) updateRights(p *pop) {
 	if !p.dead {
 		var roster []string
@@ -114,7 +106,7 @@ func (w *world) retryWaiting(p *pop, backend string) {
 	}
 }
 
-// pickBackend picks a backend and serves the client, or lets it wait for a right.
+// pickBackend picks a backend and serves the client, or lets it wait for a right or a claim.
 func (w *world) pickBackend(p *pop, c *client) {
 	c.q.Waits = w.now.Before(c.waitUntil)
 	choice := p.router.Pick(c.q, nil, w.now, w.rng.Uint64())
@@ -127,6 +119,10 @@ func (w *world) pickBackend(p *pop, c *client) {
 		w.delayed++
 	}
 	c.delayed, c.wantedBackend, c.urgent = true, choice.Lacks, choice.Urgent
+	if !w.strict {
+		w.after(route.UrgentEvery, func() { w.pickBackend(p, c) })
+		return
+	}
 	p.strict.queue = append(p.strict.queue, c)
 	waiting, urgent := p.countWaiting(c.wantedBackend)
 	w.sendMessages(p, p.strict.rights.Ask(w.now, c.wantedBackend, waiting, urgent))

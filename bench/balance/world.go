@@ -44,7 +44,8 @@ type pop struct {
 	incarnation uint64
 	dead        bool
 	connections map[*connection]bool // the open connections
-	strict      *rightsState         // nil: limits are not strict
+	reporter    *route.Reporter
+	strict      *rightsState // nil: limits are not strict
 }
 
 type connection struct {
@@ -60,7 +61,7 @@ type connection struct {
 func run(sc scenario, seed uint64) result {
 	w := newWorld(sc, seed)
 	if sc.strict {
-		w.waitForHomes()
+		w.pass(5 * time.Second) // every backend gets a home: the POP that grants its rights
 	}
 	w.openInitialConnections()
 	w.runUntil(start.Add(sc.warmUp))
@@ -82,10 +83,7 @@ func (w *world) runUntil(end time.Time) {
 
 func newWorld(sc scenario, seed uint64) *world {
 	w := &world{scenario: sc, clock: clock{now: start}, rng: rand.New(rand.NewPCG(seed, 7)), sessions: sc.sessions(), load: map[string]int64{}}
-	n := 5
-	if sc.backends < 15 {
-		n = 3
-	}
+	n := sc.regionCount()
 	for i := range n {
 		w.regions = append(w.regions, geo.Region(fmt.Sprintf("r%d", i)))
 	}
@@ -98,13 +96,20 @@ func newWorld(sc scenario, seed uint64) *world {
 			b.Weight, b.SoftLimit = []int64{1, 2, 4}[i/n%3], []int64{50, 100, 200}[i/n/3%3]
 			b.HardLimit = 2 * b.SoftLimit
 		}
+		if sc.oneRegion {
+			b.HardLimit = sc.hardLimit
+		}
 		w.rows = append(w.rows, b)
 	}
 	for i := range sc.pops {
 		p := &pop{name: fmt.Sprintf("p%02d", i), region: w.regions[i%n]}
 		w.pops = append(w.pops, p)
 		w.startPOP(p)
-		w.after(time.Duration(w.rng.Float64()*float64(sc.staleness/2)), func() { w.report(p) })
+		if sc.distance > 0 {
+			w.after(time.Duration(w.rng.Float64()*float64(route.ReportEvery)), func() { w.reportChanges(p) })
+		} else {
+			w.after(time.Duration(w.rng.Float64()*float64(sc.staleness/2)), func() { w.report(p) })
+		}
 	}
 	w.scheduleFailures()
 	return w
@@ -136,6 +141,8 @@ func (w *world) scheduleFailures() {
 func (w *world) startPOP(p *pop) {
 	p.incarnation++
 	p.router = route.NewRouter(route.NewAffinity(10*time.Minute, 0))
+	p.reporter = &route.Reporter{}
+	p.reporter.Divides.Store(true)
 	p.connections = map[*connection]bool{}
 	if w.strict {
 		p.router.Strict()
@@ -175,6 +182,23 @@ func (w *world) report(p *pop) {
 		}
 	}
 	w.after(w.staleness/2, func() { w.report(p) })
+}
+
+// reportChanges sends what a real POP sends, with its claims, over a network with the scenario's distance.
+func (w *world) reportChanges(p *pop) {
+	w.after(route.UrgentEvery, func() { w.reportChanges(p) })
+	rep, due := p.router.Report(p.reporter, w.now)
+	if !due || p.dead {
+		return
+	}
+	rep.POP, rep.Incarnation, rep.Seq = p.name, p.incarnation, uint64(w.now.Sub(start))+1
+	w.after(w.distance, func() {
+		for _, to := range w.pops {
+			if to != p && !to.dead {
+				to.router.Learn(rep, w.now)
+			}
+		}
+	})
 }
 
 // serve opens a connection with the chosen backend, or counts a refusal if
@@ -229,4 +253,15 @@ func (w *world) hasRoom(r geo.Region) bool {
 	return slices.ContainsFunc(w.rows, func(b mesh.Backend) bool {
 		return (r == "" || b.Region == r) && b.Healthy && w.load[b.ID] < b.HardLimit
 	})
+}
+
+// pass lets the time pass without new clients.
+func (w *world) pass(d time.Duration) {
+	for end := w.now.Add(d); w.now.Before(end); {
+		w.advance(tick)
+	}
+}
+
+func (w *world) indexOf(id string) int {
+	return slices.IndexFunc(w.rows, func(b mesh.Backend) bool { return b.ID == id })
 }

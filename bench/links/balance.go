@@ -137,7 +137,7 @@ func (f *farm) pops(hosts []*host) (pops []pop) {
 	for i, addr := range f.addrs {
 		pops[0].commands = append(pops[0].commands, fmt.Sprintf("backend add web-%d --app web --region eu --pop= --addr %s", i, addr))
 	}
-	pops[0].commands = append(pops[0].commands, fmt.Sprintf("service add web --listen :%d --http=1.1 --affinity-ttl 0", f.port))
+	pops[0].commands = append(pops[0].commands, fmt.Sprintf("service add web --listen :%d --mode tcp --http=1.1 --affinity-ttl 0", f.port))
 	return pops
 }
 

@@ -31,12 +31,14 @@ type selection struct {
 	hangsUp   bool // some backend is known to hang up early
 
 	ignoreEstimate  bool    // accept targets that other POPs may have filled up meanwhile
+	claimsLast      bool    // unobtainable is not claimed yet, see noteMissingPlace
+	checksCeilings  bool    // skip targets at which this POP has used its share
 	ignoreEjection  bool    // accept ejected targets
 	trustDownBefore int64   // of the app, see appBackends
 	retention       float64 // of the estimate
 
 	waitsForRight            bool         // Query.Waits
-	obtainable, unobtainable missingRight // with strict limits: the best targets for which only a right is missing
+	obtainable, unobtainable missingRight // the best targets for which only a right or a claim is missing
 
 	avoidedPOP string       // see Table.failingPOP
 	overflowed *regionGroup // had no room, so that a near region got the client
@@ -52,6 +54,14 @@ func (s *selection) uniform() float64 {
 // are full, or if the plan leaves the remaining room to other POPs. lastOption is true if
 // the client has no other region left: the plan then holds it back only near the limits.
 func (p *quotaPlan) choose(s *selection, lastOption bool) *Target {
+	best := p.bestTarget(s, lastOption)
+	if best == nil {
+		s.noteMissingPlace(p.targets)
+	}
+	return best
+}
+
+func (p *quotaPlan) bestTarget(s *selection, lastOption bool) *Target {
 	if t := p.trialTarget(s); t != nil {
 		return t
 	}
@@ -63,11 +73,13 @@ func (p *quotaPlan) choose(s *selection, lastOption bool) *Target {
 		s.mu.Unlock()
 	}
 	// With strict limits rights protect the backends, so the last attempt ignores the estimate.
-	if admitted, utilization := p.admitted.Load(), p.utilization.Load(); admitted < 1 && utilization >= nearFull && !(s.ignoreEstimate && s.slots.strict) &&
+	// Ceilings make it needless, too.
+	if admitted, utilization := p.admitted.Load(), p.utilization.Load(); admitted < 1 && utilization >= nearFull && !(s.ignoreEstimate && s.slots.strict) && !s.sharesLimits() &&
 		!(lastOption && utilization < 0.9) && (s.ignoreEstimate && !s.ignoreEjection || s.uniform() > admitted) {
 		return nil
 	}
-	if p.arrivals.Load() < 1 {
+	// Quotas would spread short requests evenly, also over a slow backend that still works on earlier ones.
+	if p.arrivals.Load() < 1 || s.brief.Load() {
 		return p.leastLoaded(s)
 	}
 	i, overQuota := p.pickByQuota(s)
@@ -99,6 +111,7 @@ func (p *quotaPlan) leastLoaded(s *selection) *Target {
 	}
 	var best *Target
 	var bestLoad float64
+	brief, rounding := !s.alone && s.brief.Load(), float64(uint16(s.random))/(1<<16)
 	for i := range n {
 		if i >= sampleSize && best != nil {
 			break
@@ -111,9 +124,13 @@ func (p *quotaPlan) leastLoaded(s *selection) *Target {
 		if isPruned(own) || own >= t.limit(s.retention) && !t.strict || s.unavailable(t.Slot) || t.strict && s.lacksRight(t, own, true) {
 			continue
 		}
+		peers := s.retention * float64(t.Slot.peerConnections.Load())
+		if brief { // a small difference must not send the requests of all POPs to one backend
+			peers = math.Floor(peers + rounding)
+		}
 		// Divided, not multiplied by an inverse, so that equal loads of different
 		// capacities compare as equal.
-		load := (float64(own) + s.retention*float64(t.Slot.peerConnections.Load())) / t.capacityAt(s.now)
+		load := (float64(own) + peers) / t.capacityAt(s.now)
 		if best != nil && load > bestLoad || s.skips(t) {
 			continue
 		}
@@ -166,7 +183,7 @@ func (p *quotaPlan) pickByQuota(s *selection) (int, int) {
 		used := quota.opened.Load() + float64(t.Slot.opens.Load()-quota.opensBefore.Load())
 		if left <= 0 {
 			// The other POPs have opened connections since their last reports, too.
-			if t.hardLimit > 0 && !t.strict && !s.ignoreEstimate {
+			if t.hardLimit > 0 && !t.strict && !s.ignoreEstimate && !s.sharesLimits() {
 				connections := float64(own) + s.retention*float64(t.Slot.peerConnections.Load())
 				if connections >= nearFull*float64(t.meshLimit) && connections+used*p.peerOpens.Load() >= float64(t.meshLimit) {
 					continue

@@ -87,6 +87,9 @@ type estimate struct {
 	hangingUp atomic.Int64 // number of backends that hang up early
 	endsEarly atomic.Bool  // a backend has ended a connection early
 	notes     sync.Map     // of this POP: []AppRegion by topic, see SetNotes
+	brief     atomic.Bool  // most connections end before a report of them arrives
+	sharers   sharers
+	activity  atomic.Pointer[chan struct{}] // closed and removed by wakeReporter; see WhenOpened
 
 	mu            sync.Mutex // guards all below, usage.recent and the making of plans
 	slots         *Slots
@@ -188,6 +191,7 @@ func (e *estimate) updateLocked(now time.Time) {
 	e.avgRecent.add(recent, dt, shareTime)
 	e.avgOpened.add(e.opened, dt, shareTime)
 	e.openRetention = min(1, (float64(e.avgRecent)+1)/(float64(e.avgOpened)+1))
+	e.brief.Store(e.openRetention < 0.5)
 	e.avgClosedOld.add(e.closedOld, dt, shareTime)
 	e.updateRatesLocked(dt, first)
 	e.retention.Store(max(0, 1-float64(e.avgClosedOld)/(float64(e.avgOwn)+1)))

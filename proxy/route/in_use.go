@@ -28,7 +28,11 @@ func (s *Slot) markUsed() {
 	}
 }
 
-// inUse returns the slots that have connections. It takes time only for those that had one since the last call.
+func (s *Slot) isInUse() bool {
+	return s.Connections() > 0 || s.readUsage().share.turnedAway.Load() > 0
+}
+
+// inUse returns the slots that have connections or have turned a client away. It takes time only for those that had one since the last call.
 func (s *Slots) inUse() []*Slot {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -36,11 +40,11 @@ func (s *Slots) inUse() []*Slot {
 		s.used.list = append(s.used.list, slot)
 	}
 	s.used.list = slices.DeleteFunc(s.used.list, func(slot *Slot) bool {
-		if slot.Connections() > 0 {
+		if slot.isInUse() {
 			return false
 		}
 		slot.listed.Store(false) // before the second look, so that a new connection is found there or by markUsed
-		return slot.Connections() == 0 || !slot.listed.CompareAndSwap(false, true)
+		return !slot.isInUse() || !slot.listed.CompareAndSwap(false, true)
 	})
 	return slices.Clone(s.used.list)
 }

@@ -12,7 +12,9 @@ type peer struct {
 	at          time.Time
 	counts      map[string]int64
 	rates       map[AppRegion]float64
-	expired     bool // its lease has ended: its counts are left out until it reports again
+	claims      map[string]int64
+	delay       time.Duration // that its last report took to arrive
+	expired     bool          // its lease has ended: its counts are left out until it reports again
 }
 
 // expirePeersLocked suspends POPs whose lease has ended, and removes them after forgetPeerAfter. It
@@ -170,7 +172,13 @@ func (r *Router) Learn(rep Report, now time.Time) {
 		p = &peer{incarnation: rep.Incarnation, counts: map[string]int64{}}
 		b.peers[rep.POP] = p
 	}
-	p.at, p.seq = rep.At, rep.Seq
+	claims := claimsIn(rep.Rates)
+	if raisesClaim(p.claims, claims) || p.expired && len(claims) > 0 {
+		b.sharers.askedAt = now
+		b.sharers.active.Store(true)
+		b.wakeReporter()
+	}
+	p.at, p.seq, p.delay, p.claims = rep.At, rep.Seq, now.Sub(rep.At), claims
 	if now.Sub(rep.At) > Lease {
 		b.suspendLocked(p) // its counts are kept, but are not used before a newer report
 	} else {

@@ -5,6 +5,7 @@ import (
 	"math"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -24,10 +25,17 @@ const (
 
 // Reporter remembers what this POP has reported. The zero value has reported nothing.
 type Reporter struct {
+	// Divides makes this POP divide hard limits with the others, if they all do. Set it only if each
+	// report is sent to them at once, because clients wait for the answers.
+	Divides atomic.Bool
+
 	mu          sync.Mutex
 	sent        map[string]sentCount
-	lastRegular time.Time   // of the last regular report
-	sentAt      []time.Time // when each entry of the last second was sent
+	claims      map[string]int64 // of the last report
+	sharing     []*Slot          // whose share is not idle
+	last        time.Time        // of the last report
+	lastRegular time.Time        // of the last regular report
+	sentAt      []time.Time      // when each entry of the last second was sent
 }
 
 type sentCount struct {
@@ -48,7 +56,8 @@ type change struct {
 // ReportEvery it has the eight counts whose change is the largest share of their backend's
 // soft limit. Small changes wait up to reportSmallAfter. The limit for them shrinks with the square
 // root of the number of POPs, because their errors add up but partly cancel out. In between a
-// report has urgent changes only.
+// report has urgent changes only. It is also due if this POP or another one has raised a claim.
+// Call Report every UrgentEvery unless WhenOpened says otherwise: it also moves the ceilings.
 func (r *Router) Report(rep *Reporter, now time.Time) (Report, bool) {
 	rep.mu.Lock()
 	defer rep.mu.Unlock()
@@ -56,22 +65,28 @@ func (r *Router) Report(rep *Reporter, now time.Time) (Report, bool) {
 		rep.sent = map[string]sentCount{}
 	}
 	due := now.Sub(rep.lastRegular) > ReportEvery-UrgentEvery/2 // tickers are not exact
+	d, claims, exchange := r.renewClaimsLocked(rep, now)
+	defer r.setCeilingsLocked(rep, d)
 	changes := r.changesLocked(rep, now)
 	if due {
 		changes = append(changes, r.prunedChangesLocked(rep)...)
 	}
-	changes = slices.DeleteFunc(changes, func(c change) bool { return c.small || !due && !c.urgent })
+	changes = slices.DeleteFunc(changes, func(c change) bool {
+		return (c.small || !due && !c.urgent) && !(exchange && d.claimed[c.id])
+	})
 	slices.SortFunc(changes, func(a, b change) int {
 		return cmp.Or(cmp.Compare(b.share, a.share), cmp.Compare(a.id, b.id))
 	})
 	rep.sentAt = slices.DeleteFunc(rep.sentAt, func(at time.Time) bool { return now.Sub(at) >= time.Second })
 	changes = changes[:min(len(changes), reportEntries, reportBudget-len(rep.sentAt))]
-	if !due && len(changes) == 0 {
+	if !due && !exchange && len(changes) == 0 {
 		return Report{}, false
 	}
 	if due {
 		rep.lastRegular = now
 	}
+	rep.last, rep.claims = now, claims
+	r.SetNotes(claimTopic, claimNotes(claims))
 	out := Report{At: now, Counts: map[string]int64{}, Rates: r.withNotes(r.Rates(now))}
 	for _, c := range changes {
 		out.Counts[c.id] = c.n
@@ -81,22 +96,71 @@ func (r *Router) Report(rep *Reporter, now time.Time) (Report, bool) {
 	return out, true
 }
 
-// WhenOpened returns a channel that is closed when this POP opens its next connection.
-// Until then no report is urgent. It returns nil if there are open connections. One
-// caller can wait at a time.
+// renewClaimsLocked returns the claims for the next report. exchange is true if it has to be sent now:
+// a claim is higher than before, or another POP waits for an answer.
+func (r *Router) renewClaimsLocked(rep *Reporter, now time.Time) (d *division, claims map[string]int64, exchange bool) {
+	e := &r.estimate
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	d, claims = &division{}, map[string]int64{}
+	if rep.Divides.Load() && !e.slots.strict {
+		d, claims[""] = e.newDivisionLocked(r.Snapshot().Self.Node, now), 1
+	}
+	candidates := append(r.reportableLocked(rep, now), rep.sharing...)
+	for id := range d.claimed {
+		candidates = append(candidates, e.slots.find(id))
+	}
+	d.addSlots(candidates, r.Snapshot())
+	for _, s := range d.slots {
+		if n := d.renewClaim(s, rep.sent[s.ID].n); n > 0 && len(claims) < maxClaims {
+			claims[s.ID], d.claimed[s.ID] = n, true
+		}
+	}
+	// The answer counts only if it was surely made after the claim arrived, see division.answered.
+	answerUntil := e.sharers.askedAt.Add(UrgentEvery)
+	e.sharers.active.Store(len(d.claimed) > 1 || now.Before(answerUntil))
+	return d, claims, raisesClaim(rep.claims, claims) || rep.last.Before(answerUntil)
+}
+
+// setCeilingsLocked derives the ceilings from what this POP has reported.
+func (r *Router) setCeilingsLocked(rep *Reporter, d *division) {
+	e := &r.estimate
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	rep.sharing = rep.sharing[:0]
+	for _, s := range d.slots {
+		d.settle(s.share, max(rep.sent[s.ID].n, rep.claims[s.ID]))
+		if d.setCeiling(s); !s.share.isIdle() {
+			rep.sharing = append(rep.sharing, s.Slot)
+		}
+	}
+	e.sharers.rank.Store(int64(d.self))
+	e.sharers.peers.Store(int64(len(d.peers)))
+}
+
+// WhenOpened returns a channel that is closed when this POP opens its next connection, or a POP
+// needs more places. Until then no report is urgent. It returns nil if there are open
+// connections or claims. One caller can wait at a time.
 func (r *Router) WhenOpened() <-chan struct{} {
-	if r.hasConnections() {
+	if r.isActive() {
 		return nil
 	}
 	opened := make(chan struct{})
-	r.opened.Store(&opened)
-	if r.hasConnections() { // opened before Pick could see the channel
+	r.estimate.activity.Store(&opened)
+	if r.isActive() { // before Pick could see the channel
 		return nil
 	}
 	return opened
 }
 
-func (r *Router) hasConnections() bool { return len(r.Slots.inUse()) > 0 }
+// wakeReporter closes the channel of WhenOpened.
+func (e *estimate) wakeReporter() {
+	if activity := e.activity.Load(); activity != nil && e.activity.CompareAndSwap(activity, nil) {
+		close(*activity)
+	}
+}
+
+func (r *Router) isActive() bool { return r.estimate.sharers.active.Load() || len(r.Slots.inUse()) > 0 }
 
 // changesLocked returns the backends whose connection count differs from the reported one.
 func (r *Router) changesLocked(rep *Reporter, now time.Time) (changes []change) {

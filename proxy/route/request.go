@@ -30,7 +30,7 @@ func (r *Router) PickUnbound(q Query, only Only, tried []*Slot, now time.Time, r
 		switch {
 		case target != nil && r.countAndCheckLoop(target, q.Client):
 			s.tried = append(slices.Clip(s.tried), target.Slot)
-		case target != nil && target.Reserve(s.retention):
+		case target != nil && s.reserve(target):
 			return r.countPick(target, tier, tierReasons[tier])
 		case target != nil: // another pick has taken the last place
 			s.random = mix(s.random)
@@ -55,7 +55,8 @@ func (t *Table) pickOnly(q Query, only Only, s *selection) (*Target, int) {
 	}
 	s.trustDownBefore = t.backendsFor(q).trustDownBefore.Load()
 	own := target.Slot.Connections()
-	if s.unavailable(target.Slot) || target.strict && s.lacksRight(target, own, true) || !target.strict && own >= target.limit(s.retention) {
+	if s.unavailable(target.Slot) || target.strict && s.lacksRight(target, own, true) || !target.strict && own >= min(target.limit(s.retention), s.ceiling(target)) {
+		s.noteMissingPlace(t.targets[t.layout.indexByID[only.Backend]:][:1])
 		return nil, 0
 	}
 	tier, _ := t.regionScore(q.Place, target.Backend.Region, t.Snapshot.Positions[target.Backend.Region])

@@ -18,7 +18,7 @@ type Query struct {
 	// NoListener leaves out the apps that have a listener of their own, if App is empty.
 	NoListener bool
 	Place      geo.Place // of the client; zero if unknown
-	Waits      bool      // with strict limits: wait for a right instead of going farther away
+	Waits      bool      // wait for a right or a claim instead of going farther away
 }
 
 // Choice is a picked backend with one connection reserved; Slot.Release gives it back.
@@ -28,7 +28,7 @@ type Choice struct {
 	Slot    *Slot
 	Tier    int
 	Reason  Reason
-	Lacks   string // with strict limits: the backend that would be chosen if this POP had a right to it
+	Lacks   string // the backend that would be chosen if this POP had a right to it, or a higher ceiling
 	Urgent  bool   // no other backend can be chosen
 }
 
@@ -44,8 +44,7 @@ type Router struct {
 	tuning    Tuning                       // guarded by updating
 	measured  map[geo.Region]time.Duration // see SetRoundTrips; guarded by updateMu
 	loopLimit atomic.Pointer[loopLimit]
-	hasRoom   atomic.Pointer[func() bool]   // see AllowBursts
-	opened    atomic.Pointer[chan struct{}] // closed and removed by the next Pick; see WhenOpened
+	hasRoom   atomic.Pointer[func() bool] // see AllowBursts
 }
 
 // Tuning holds the operator's settings for the whole POP.
@@ -133,7 +132,7 @@ func (r *Router) Pick(q Query, tried []*Slot, now time.Time, random uint64) Choi
 		q.App = t.chooseApp(&q, Only{}, &s)
 	}
 	if len(tried) == 0 {
-		if target := t.boundTarget(r.bindings, service, q, &s); target != nil && !r.countAndCheckLoop(target, q.Client) && target.Reserve(s.retention) {
+		if target := t.boundTarget(r.bindings, service, q, &s); target != nil && !r.countAndCheckLoop(target, q.Client) && s.reserve(target) {
 			tier, _ := t.regionScore(q.Place, target.Backend.Region, t.Snapshot.Positions[target.Backend.Region])
 			return r.countPick(target, tier, ReasonAffinity)
 		}
@@ -165,7 +164,7 @@ func (r *Router) Pick(q Query, tried []*Slot, now time.Time, random uint64) Choi
 			s.tried = append(slices.Clip(s.tried), target.Slot)
 			continue
 		}
-		if target.Reserve(s.retention) {
+		if s.reserve(target) {
 			return r.countPick(target, tier, tierReasons[tier])
 		}
 		s.random = mix(s.random)
@@ -186,9 +185,7 @@ func (r *Router) newSelection(tried []*Slot, now time.Time, random uint64) selec
 
 // countPick counts the pick and returns it as a Choice.
 func (r *Router) countPick(target *Target, tier int, reason Reason) Choice {
-	if opened := r.opened.Load(); opened != nil && r.opened.CompareAndSwap(opened, nil) {
-		close(*opened)
-	}
+	r.estimate.wakeReporter()
 	target.Slot.ensureUsage().picks[tier].Add(1)
 	return Choice{Backend: target.Backend, Slot: target.Slot, Tier: tier, Reason: reason}
 }

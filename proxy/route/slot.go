@@ -45,6 +45,7 @@ type usage struct {
 	recent          recentActivity // guarded by estimate.mu
 	outcomes        outcomes
 	loop            loopSigns
+	share           slotShare
 	picks           [tiers]atomic.Uint64
 	failures        atomic.Uint64
 	connects        atomic.Uint64 // that succeeded

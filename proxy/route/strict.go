@@ -103,19 +103,27 @@ func (s *selection) lacksRight(t *Target, own int64, withinQuota bool) bool {
 	if n < float64(t.hardLimit) && t.Slot.rights.offer.Load() {
 		best = &s.obtainable
 	}
-	if load := n / t.capacity; best.target == nil || withinQuota && !best.withinQuota || withinQuota == best.withinQuota && load < best.load {
-		*best = missingRight{t, withinQuota, load}
-	}
+	best.consider(t, withinQuota, n/t.capacity)
 	return true
 }
 
-// emptyChoice returns a Choice without a backend. With strict limits it names the backend for
-// which a right is missing.
+// consider takes the target if it is better than the one so far.
+func (m *missingRight) consider(t *Target, withinQuota bool, load float64) {
+	if m.target == nil || withinQuota && !m.withinQuota || withinQuota == m.withinQuota && load < m.load {
+		*m = missingRight{t, withinQuota, load}
+	}
+}
+
+// emptyChoice returns a Choice without a backend. It names the backend for which a right or a
+// claim is missing.
 func (s *selection) emptyChoice(q Query) Choice {
+	if s.claimsLast {
+		s.turnAway(s.unobtainable.target)
+	}
 	switch {
 	case q.Waits && s.obtainable.target != nil:
 		return Choice{Reason: ReasonNone, Lacks: s.obtainable.target.Backend.ID}
-	case q.Waits && s.unobtainable.target != nil:
+	case q.Waits && s.unobtainable.target != nil && (s.slots.strict || s.unobtainable.withinQuota):
 		return Choice{Reason: ReasonNone, Lacks: s.unobtainable.target.Backend.ID, Urgent: true}
 	}
 	return Choice{Reason: ReasonNone}

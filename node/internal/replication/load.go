@@ -27,6 +27,8 @@ type Load struct {
 type loadPeers interface {
 	// expectsPeers reports whether there should be other POPs.
 	expectsPeers() bool
+	// isFullMesh reports whether each POP has a stream to each other one.
+	isFullMesh() bool
 	// publishLoad sends a report to all of them.
 	publishLoad(l gossip.Load)
 }
@@ -41,6 +43,7 @@ func NewLoad(node string, incarnation uint64, router *route.Router, health *heal
 func (l *Load) run(ctx context.Context, peers loadPeers) {
 	timer := time.NewTimer(route.UrgentEvery)
 	defer timer.Stop()
+	l.reporter.Divides.Store(peers.isFullMesh())
 	var opened <-chan struct{} // nil while there are connections
 	for {
 		select {
@@ -56,6 +59,7 @@ func (l *Load) run(ctx context.Context, peers loadPeers) {
 				message := l.message(report)
 				l.health.AddChanges(&message, now)
 				peers.publishLoad(message)
+				l.reporter.Divides.Store(peers.isFullMesh())
 			}
 			if opened = l.router.WhenOpened(); opened == nil {
 				ticks.KeepActive()

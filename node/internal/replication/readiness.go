@@ -12,6 +12,9 @@ func (r *Replication) expectsPeers() bool {
 	return len(r.cfg.Settings.Join) > 0 || len(r.knownPeers.List()) > 0
 }
 
+// isFullMesh implements loadPeers.
+func (r *Replication) isFullMesh() bool { return len(r.knownPeers.List()) < r.cfg.Settings.FanoutLimit }
+
 // Faults returns why this POP is worse than other POPs: it cannot store records, so that it falls behind, or
 // the mesh rejects it.
 func (r *Replication) Faults() (reasons []string) {

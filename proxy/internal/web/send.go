@@ -128,12 +128,12 @@ func (x *exchange) reserveBackend(began time.Time) bool {
 // pick reserves a place at the best backend that has room, and reports whether there is one.
 func (x *exchange) pick() bool {
 	s, rights := &x.search, x.server.cfg.Rights
-	s.query.Waits = rights != nil
+	s.query.Waits = true
 	if x.pickOnce(); s.choice.Lacks != "" {
 		ctx, cancel := context.WithTimeout(x.ctx, rightWait)
 		defer cancel()
 		for s.choice.Lacks != "" {
-			s.query.Waits = rights.Wait(ctx, s.choice.Lacks, s.choice.Urgent) == nil
+			s.query.Waits = WaitForPlace(ctx, rights, s.choice, x.site.released)
 			x.pickOnce()
 		}
 	}
@@ -142,6 +142,21 @@ func (x *exchange) pick() bool {
 	}
 	x.client.setBackend(x, s.choice)
 	return true
+}
+
+// WaitForPlace waits until the place that the choice lacks may be there, and returns false if ctx ends
+// first. Without strict limits rights is nil: the client then picks again after a moment, which renews
+// its claim, or when released receives.
+func WaitForPlace(ctx context.Context, rights Rights, choice route.Choice, released <-chan struct{}) bool {
+	if rights != nil {
+		return rights.Wait(ctx, choice.Lacks, choice.Urgent) == nil
+	}
+	select {
+	case <-ctx.Done():
+	case <-released:
+	case <-time.After(route.UrgentEvery):
+	}
+	return ctx.Err() == nil
 }
 
 func (x *exchange) pickOnce() {

@@ -1,0 +1,209 @@
+package route
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/mesh"
+	"pgregory.net/rapid"
+)
+
+// sharingMesh is three POPs whose reports arrive at once, in virtual time.
+type sharingMesh struct {
+	now       time.Time
+	routers   [3]*Router
+	reporters [3]Reporter
+	cutOff    [3]bool // hears no other POP, and is not heard
+	open      [3][]Choice
+}
+
+func newSharingMesh(backends ...mesh.Backend) *sharingMesh {
+	m := &sharingMesh{now: noon}
+	for i := range m.routers {
+		snap := snapshot("sa", backends...)
+		snap.Self.Node = fmt.Sprint(i)
+		m.routers[i] = newRouter(snap)
+		m.reporters[i].Divides.Store(true)
+	}
+	m.pass(time.Second)
+	return m
+}
+
+func (m *sharingMesh) pass(d time.Duration) {
+	for end := m.now.Add(d); m.now.Before(end); {
+		m.now = m.now.Add(UrgentEvery)
+		for i, r := range m.routers {
+			report, due := r.Report(&m.reporters[i], m.now)
+			report.POP, report.Seq = fmt.Sprint(i), uint64(m.now.UnixNano())
+			for j, to := range m.routers {
+				if due && i != j && !m.cutOff[i] && !m.cutOff[j] {
+					to.Learn(report, m.now)
+				}
+			}
+		}
+	}
+}
+
+// pick picks for n clients of a POP, and returns how many have to wait.
+func (m *sharingMesh) pick(pop, n int, waits bool) (waiting int) {
+	for i := range n {
+		c := m.routers[pop].Pick(Query{App: "myapp", Waits: waits}, nil, m.now, uint64(i))
+		if c.Backend != nil {
+			m.open[pop] = append(m.open[pop], c)
+		} else if c.Lacks != "" {
+			waiting++
+		}
+	}
+	return waiting
+}
+
+// burst brings clients to the POPs, which wait for up to a second. It returns the connections of each POP.
+func (m *sharingMesh) burst(clients [3]int) (open [3]int) {
+	for end := m.now.Add(time.Second); clients != [3]int{}; m.pass(UrgentEvery) {
+		for pop, n := range clients {
+			clients[pop] = m.pick(pop, n, m.now.Before(end))
+			open[pop] = len(m.open[pop])
+		}
+	}
+	return open
+}
+
+func (m *sharingMesh) closeAll(pop int) {
+	for _, c := range m.open[pop] {
+		c.Slot.Release(UrgentEvery)
+	}
+	m.open[pop] = nil
+}
+
+func TestBurstStaysWithinHardLimit(t *testing.T) {
+	for _, c := range []struct {
+		limit         int64
+		clients, want [3]int
+	}{
+		{30, [3]int{40, 40, 40}, [3]int{10, 10, 10}},
+		{30, [3]int{0, 0, 40}, [3]int{0, 0, 30}},
+		{30, [3]int{40, 4, 40}, [3]int{13, 4, 13}},
+		{1, [3]int{1, 0, 0}, [3]int{1, 0, 0}},
+		{1, [3]int{0, 1, 0}, [3]int{0, 1, 0}},
+	} {
+		if got := newSharingMesh(backend("db", "sa", hard(c.limit))).burst(c.clients); got != c.want {
+			t.Errorf("limit %d, clients %v: %v got in, want %v", c.limit, c.clients, got, c.want)
+		}
+	}
+}
+
+func TestShareIsAdmittedAtOnce(t *testing.T) {
+	m := newSharingMesh(backend("a", "sa", hard(30)), backend("b", "sa", hard(30)))
+	if waiting := m.pick(1, 25, true); waiting != 5 || len(m.open[1]) != 20 {
+		t.Errorf("%d got in and %d wait, want 20 and 5", len(m.open[1]), waiting)
+	}
+}
+
+func TestClientWaitsBeforeItGoesFarther(t *testing.T) {
+	m := newSharingMesh(backend("near", "sa", hard(30)), backend("far", "eu"))
+	began := m.now
+	m.burst([3]int{40, 0, 0})
+	if near, far, took := m.routers[0].own("near"), m.routers[0].own("far"), m.now.Sub(began); near != 30 || far != 10 || took > 6*UrgentEvery {
+		t.Errorf("%d near and %d far after %v, want 30 and 10 after one exchange", near, far, took)
+	}
+}
+
+func TestSilentPOPKeepsItsShareForALease(t *testing.T) {
+	for _, silence := range []time.Duration{0, 3 * time.Second} {
+		m := newSharingMesh(backend("db", "sa", hard(30)))
+		m.cutOff[2] = true
+		m.pass(silence)
+		if got := m.burst([3]int{40, 40, 40}); got != [3]int{10, 10, 10} {
+			t.Errorf("%v after the partition %v got in, want 10 at each POP", silence, got)
+		}
+		m.pass(Lease)
+		if got := m.burst([3]int{40, 40, 0}); got != [3]int{15, 15, 10} {
+			t.Errorf("after the lease the POPs have %v, want 15, 15 and 10", got)
+		}
+	}
+}
+
+// TestBusyPOPGivesPlacesUp: a POP that reuses its places at once must not starve another one.
+func TestBusyPOPGivesPlacesUp(t *testing.T) {
+	m := newSharingMesh(backend("web", "sa", hard(30)))
+	m.burst([3]int{40, 0, 0})
+	for range 2 * time.Second / UrgentEvery {
+		for pop := range 2 {
+			m.closeAll(pop)
+			m.pick(pop, 100, true)
+		}
+		if n := len(m.open[0]) + len(m.open[1]); n > 30 {
+			t.Fatalf("%d requests at once", n)
+		}
+		m.pass(UrgentEvery)
+	}
+	if a, b := len(m.open[0]), len(m.open[1]); a != 15 || b != 15 {
+		t.Errorf("the POPs have %d and %d places, want 15 each", a, b)
+	}
+}
+
+func TestNobodyWaitsBesideOlderPOP(t *testing.T) {
+	m := newSharingMesh(backend("db", "sa", hard(30)))
+	m.reporters[2].Divides.Store(false)
+	m.pass(time.Second)
+	if waiting := m.pick(0, 40, true); waiting != 0 || len(m.open[0]) != 30 {
+		t.Errorf("%d got in and %d wait, want 30 and none", len(m.open[0]), waiting)
+	}
+}
+
+func TestNamedBackendHasCeiling(t *testing.T) {
+	m := newSharingMesh(backend("db", "sa", hard(3)))
+	pick := func() Choice {
+		return m.routers[0].PickUnbound(Query{App: "myapp", Waits: true}, Only{Backend: "db"}, nil, m.now, 1)
+	}
+	if first, second := pick(), pick(); first.Backend == nil || second.Lacks != "db" {
+		t.Errorf("%+v, then %+v; want one place and then a wait", first, second)
+	}
+}
+
+// TestDivisionIsExact: POPs that know the same take all places of the limit, and no more.
+func TestDivisionIsExact(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		var parties []party
+		var open, sum int64
+		for range rapid.IntRange(2, 6).Draw(t, "POPs") {
+			n := rapid.Int64Range(0, 5).Draw(t, "open")
+			parties, open = append(parties, party{n, n + rapid.Int64Range(0, 40).Draw(t, "more")}), open+n
+		}
+		limit := open + rapid.Int64Range(1, 60).Draw(t, "free")
+		for i, p := range parties {
+			seen := slices.Clone(parties)
+			seen[i].open = 0
+			sum += max(p.open, divide(limit, seen, i))
+		}
+		if sum != limit {
+			t.Fatalf("%d places of %d for %v", sum, limit, parties)
+		}
+	})
+}
+
+func TestInvalidClaimsAreIgnored(t *testing.T) {
+	r := newRouter(snapshot("sa"))
+	r.SetNotes(claimTopic, []Note{{"a", "-1"}, {"b", "many"}, {"c", "99999999999999999999"}, {"d", "7"}})
+	if got := claimsIn(r.withNotes(map[AppRegion]float64{})); len(got) != 1 || got["d"] != 7 {
+		t.Errorf("%v, want only d", got)
+	}
+}
+
+// TestWeightsCountInAQuietMesh: requests are over before the next one comes.
+func TestWeightsCountInAQuietMesh(t *testing.T) {
+	m := newSharingMesh(backend("old", "sa", weight(9)), backend("new", "sa"))
+	canary := 0
+	for i := range uint64(3000) {
+		c := m.routers[i%3].Pick(Query{App: "myapp"}, nil, m.now, mix(i))
+		c.Slot.Release(time.Millisecond)
+		if m.pass(2 * UrgentEvery); c.Backend.ID == "new" {
+			canary++
+		}
+	}
+	if canary < 240 || canary > 360 {
+		t.Errorf("%d of 3000 at the backend with a tenth of the weight", canary)
+	}
+}
