@@ -56,7 +56,7 @@ func (n *Node) Status(ctx context.Context) (api.Status, error) {
 	st.Warnings = append(st.Warnings, n.placeWarnings()...)
 	st.Warnings = append(warnings.Policies(n.router, n.popsWithoutOption, time.Now()), st.Warnings...)
 	if zones, _ := n.Zones(ctx); len(zones.Zones) > 0 { // it never fails
-		st.Warnings = append(st.Warnings, dnsserver.Warnings(zones.Servers)...)
+		st.Warnings = slices.Concat(st.Warnings, dnsserver.Warnings(zones.Servers), n.dnsServer.Warnings())
 	}
 	return st, nil
 }
