@@ -11,20 +11,15 @@ import (
 type Checksum struct {
 	byBackend map[uint64]uint64 // sum of the rows of each backend, by the hash of its id
 	backends  uint64            // sum of byBackend
-	rest      uint64            // sum of the rows of the other tables
-	byTable   map[string]tableSum
-}
-
-// tableSum is the sum of the rows of a table that is not of backends.
-type tableSum struct {
-	rows [][]any
-	sum  uint64
+	rules     [][]any           // the client rules, which ReadChanges may reuse
+	rulesSum  uint64
+	rest      uint64 // sum of the rows of the other tables
 }
 
 // Update replaces the rows that the image has read again: all of them if it is complete.
 func (c *Checksum) Update(img *Image) {
 	if img.Changed == nil || c.byBackend == nil {
-		*c = Checksum{byBackend: make(map[uint64]uint64, len(img.Backends)), byTable: map[string]tableSum{}}
+		*c = Checksum{byBackend: make(map[uint64]uint64, len(img.Backends))}
 	}
 	for _, id := range img.Changed {
 		key := hashRow("", []any{id})
@@ -32,33 +27,30 @@ func (c *Checksum) Update(img *Image) {
 		delete(c.byBackend, key)
 	}
 	c.rest = 0
+	if !same.Slice(c.rules, img.ClientRules) {
+		c.rules, c.rulesSum = img.ClientRules, 0
+		for _, row := range c.rules {
+			c.rulesSum += hashRow(ClientRules.Name, row)
+		}
+	}
 	for _, part := range img.tables() {
-		if !isOfBackends(part.table.Name) {
-			c.rest += c.sumOf(part.table.Name, *part.rows)
+		if part.rows == &img.ClientRules {
 			continue
 		}
 		for _, row := range *part.rows {
 			hash := hashRow(part.table.Name, row)
-			c.byBackend[hashRow("", row[:1])] += hash
-			c.backends += hash
+			if isOfBackends(part.table.Name) {
+				c.byBackend[hashRow("", row[:1])] += hash
+				c.backends += hash
+			} else {
+				c.rest += hash
+			}
 		}
 	}
 }
 
-// sumOf returns the sum of a table's rows. It does not hash rows again that ReadChanges has reused.
-func (c *Checksum) sumOf(table string, rows [][]any) (sum uint64) {
-	if last := c.byTable[table]; same.Slice(last.rows, rows) {
-		return last.sum
-	}
-	for _, row := range rows {
-		sum += hashRow(table, row)
-	}
-	c.byTable[table] = tableSum{rows, sum}
-	return sum
-}
-
 // Sum returns the checksum. It does not depend on the order of rows, and is valid only in this process.
-func (c *Checksum) Sum() uint64 { return c.backends + c.rest }
+func (c *Checksum) Sum() uint64 { return c.backends + c.rulesSum + c.rest }
 
 // hashSeed makes hashes of rows comparable within this process.
 var hashSeed = maphash.MakeSeed()

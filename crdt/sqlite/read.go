@@ -73,11 +73,13 @@ func (s *Store) readLocked(ctx context.Context, since Moment) (img *Image, err e
 		if !changed.unknown {
 			img.Changed = append([]string{}, changed.ids...)
 		}
-		for i, part := range img.tables() {
+		for _, part := range img.tables() {
 			add := func(row []any) { *part.rows = append(*part.rows, row) }
 			if !changed.unknown && isOfBackends(part.table.Name) {
 				err = s.eachChangedRowLocked(ctx, part.table, changed.ids, add)
-			} else if *part.rows = since.reusable(i, changed); *part.rows == nil {
+			} else if part.rows == &img.ClientRules && since.rules != nil && !changed.unknown && !changed.rules {
+				img.ClientRules = *since.rules
+			} else {
 				err = s.eachRowLocked(ctx, part.table, add, "")
 			}
 			if err != nil {
@@ -89,7 +91,9 @@ func (s *Store) readLocked(ctx context.Context, since Moment) (img *Image, err e
 	if err != nil {
 		return nil, err
 	}
-	img.At.large = img.largeTables()
+	if len(img.ClientRules) >= minReusedRules {
+		img.At.rules = new(img.ClientRules)
+	}
 	return img, nil
 }
 

@@ -1,7 +1,6 @@
 package sqlite
 
 import (
-	"cmp"
 	"context"
 	"database/sql"
 	"slices"
@@ -25,8 +24,8 @@ func isOfBackends(table string) bool {
 // reading the whole tables is faster.
 const maxChangedBackends = 10_000
 
-// minReusedRows is the size from which one of the other tables is read only if it has changed.
-const minReusedRows = 100
+// minReusedRules is the number of client rules from which they are read only if they have changed.
+const minReusedRules = 100
 
 // Moment identifies a state of the tables that was read. The zero value stands for none.
 type Moment struct {
@@ -34,20 +33,20 @@ type Moment struct {
 	nonce   string // of the replica, which is new after a restore and after each attachment
 	version int64  // of the replica, increased by each transaction that changes records
 	schema  int64
-	large   *Image // has the tables that the next read can reuse, see minReusedRows; nil if there are none
+	rules   *[][]any // the rows of client_rules if the next read can reuse them, or nil
 }
 
-// changedBackends are the backends and the other tables that a transaction changed.
+// changedBackends are the backends that a transaction changed.
 type changedBackends struct {
 	ids     []string
-	tables  []string // those that are not of backends
-	unknown bool     // it may have changed anything
+	rules   bool // it changed client rules, too
+	unknown bool // it may have changed anything
 }
 
-// add adds the backend to which the row with this key belongs, or else its table.
+// add adds the backend to which the row with this key belongs, or notes a client rule.
 func (c *changedBackends) add(key crdt.Key) {
 	if !isOfBackends(key.Table) {
-		c.addTable(key.Table)
+		c.rules = c.rules || key.Table == ClientRules.Name
 		return
 	}
 	id, err := rawPrimaryKey(key)
@@ -59,17 +58,8 @@ func (c *changedBackends) add(key crdt.Key) {
 	c.ids = append(c.ids, text)
 }
 
-func (c *changedBackends) addTable(name string) {
-	if !slices.Contains(c.tables, name) {
-		c.tables = append(c.tables, name)
-	}
-}
-
 func (c *changedBackends) merge(other changedBackends) {
-	for _, name := range other.tables {
-		c.addTable(name)
-	}
-	c.ids = append(c.ids, other.ids...)
+	c.ids, c.rules = append(c.ids, other.ids...), c.rules || other.rules
 	c.unknown = c.unknown || other.unknown || len(c.ids) > maxChangedBackends
 }
 
@@ -126,8 +116,8 @@ func (l *commitLog) between(from, to int64) (changed changedBackends) {
 // ReadChanges is Read for a caller that has read the tables before, at the moment since. If the
 // changes since then are known and few, the image has a list in Changed, and in the tables
 // backends, backend_options, backend_pops and registrations only the rows with these ids. The
-// other tables are complete. A large one that has not changed is the same slice as before, so the
-// caller must not change the rows. The triggers do not capture rows whose id is NULL, so changes of
+// other tables are complete. Many client rules that have not changed are the same slice as before, so the
+// caller must not change them. The triggers do not capture rows whose id is NULL, so changes of
 // these may show only in the next complete image.
 func (s *Store) ReadChanges(ctx context.Context, since Moment) (*Image, error) {
 	s.mu.Lock()
@@ -161,7 +151,7 @@ func (s *Store) momentLocked(ctx context.Context) Moment {
 // reader's transaction. Their ids are sorted.
 func (s *Store) changedLocked(ctx context.Context, since, now Moment) changedBackends {
 	version := now.version
-	now.version, now.large = since.version, since.large
+	now.version, now.rules = since.version, since.rules
 	if since.nonce == "" || since != now || now.schema != s.commits.intact.Load() {
 		return changedBackends{unknown: true} // without the triggers, changes by other programs are not noted
 	}
@@ -190,26 +180,4 @@ func (s *Store) waitingChangesLocked(ctx context.Context) (changed changedBacken
 	}, "SELECT tbl, +pk FROM crdt_inbox LIMIT ?", maxChangedBackends+1)
 	changed.unknown = changed.unknown || err != nil || count > maxChangedBackends
 	return changed
-}
-
-// reusable returns the rows that table number i of an image had at the moment, or nil if it must be read.
-func (m Moment) reusable(i int, changed changedBackends) [][]any {
-	if m.large == nil || changed.unknown {
-		return nil
-	}
-	if part := m.large.tables()[i]; !slices.Contains(changed.tables, part.table.Name) {
-		return *part.rows
-	}
-	return nil
-}
-
-// largeTables returns an image with only the tables that the next read can reuse, or nil if there are none.
-func (img *Image) largeTables() (large *Image) {
-	for i, part := range img.tables() {
-		if len(*part.rows) >= minReusedRows && !isOfBackends(part.table.Name) {
-			large = cmp.Or(large, &Image{})
-			*large.tables()[i].rows = *part.rows
-		}
-	}
-	return large
 }

@@ -153,9 +153,9 @@ func TestReadChanges(t *testing.T) {
 	}
 }
 
-// TestReadChangesReusesLargeTables: a large table is read again only after a change of its own, by
+// TestReadChangesReusesRules: many client rules are read again only after a change of one, by
 // another program or another POP.
-func TestReadChangesReusesLargeTables(t *testing.T) {
+func TestReadChangesReusesRules(t *testing.T) {
 	p, q := newPop(t, newPath(t), "sa"), newPop(t, newPath(t), "us")
 	raw(t, p.path, `WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 200)
 		INSERT INTO client_rules (id, clients, action) SELECT i, '10.0.0.' || i, 'deny' FROM n`)
