@@ -43,6 +43,11 @@ cut off                 | it     | none | none        | none    | none  | any   
 cut off                 | others | none | none        | none    | none  | none   | none   | none | none
 restart while cut off   | it     | down | down        | down    | down  | any    | down   | down | any
 restart while cut off   | others | none | none        | none    | none  | none   | none   | none | none
+app dead                | all    | any  | any         | any     | any   | any    | none   | any  | any
+port shut               | it     | any  | none        | none    | none  | none   | none   | none | none
+port shut               | others | none | none        | none    | none  | none   | none   | none | none
+wrong row               | all    | any  | none        | none    | none  | none   | none   | any  | none
+scanners                | all    | none | none        | none    | none  | none   | none   | none | none
 POP added               | all    | none | none        | none    | none  | none   | none   | none | none
 POP forgotten           | all    | none | none        | none    | none  | none   | none   | none | none
 POP expelled            | all    | none | none        | none    | none  | none   | none   | none | none

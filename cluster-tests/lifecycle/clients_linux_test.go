@@ -31,20 +31,22 @@ type client struct {
 	transport  *http.Transport
 	rolledBack *atomic.Bool // that of its POP
 
-	attempts  atomic.Int64 // that have ended
-	reconnect atomic.Bool  // asks it to close the connection that it keeps open
+	attempts     atomic.Int64 // that have ended
+	failingSince atomic.Int64 // unix ns of the first of its failed attempts in a row; 0 after a success
+	reconnect    atomic.Bool  // asks it to close the connection that it keeps open
 }
 
 // clientGroup is the clients at one POP.
 type clientGroup struct {
 	clients []*client
+	ctx     context.Context // ends when they stop
 	cancel  context.CancelFunc
 	running sync.WaitGroup
 }
 
 func startClients(ctx context.Context, clients []*client) *clientGroup {
 	ctx, cancel := context.WithCancel(ctx)
-	g := &clientGroup{clients: clients, cancel: cancel}
+	g := &clientGroup{clients: clients, ctx: ctx, cancel: cancel}
 	for _, c := range clients {
 		g.running.Go(func() {
 			for ctx.Err() == nil {
@@ -132,6 +134,9 @@ func (c *client) finish(began time.Time, s symptom, err error) {
 	}
 	if err != nil {
 		c.timeline.record(failure{from: began, to: time.Now(), pop: c.pop, service: c.service.name, symptom: s, err: err})
+		c.failingSince.CompareAndSwap(0, began.UnixNano())
+	} else {
+		c.failingSince.Store(0)
 	}
 	c.attempts.Add(1)
 	<-time.After(clientPause)

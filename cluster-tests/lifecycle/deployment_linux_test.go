@@ -42,6 +42,7 @@ type deployment struct {
 	pops     []*pop // in service
 	spare    []*pop // not started yet
 	timeline *timeline
+	appsDead atomic.Bool // see publishedPort
 
 	authority   *harness.CertAuthority
 	publicAddrs atomic.Pointer[[]netip.Addr] // what DNS answers to the authority
@@ -171,7 +172,7 @@ func (d *deployment) addServices() {
 		d.run(args...)
 		if s.backends == ownMachine {
 			ln := harness.ListenAt(d.t, d.network.HostAddr())
-			s.serve(d.t, ln, d.fileCert.Certificate)
+			s.serve(d.t, publishedPort{ln, &d.appsDead}, d.fileCert.Certificate)
 			d.run("backend", "add", s.name, "--app", s.name, "--region", "us", "--addr", ln.Addr().String())
 		}
 	}
@@ -187,7 +188,7 @@ func (d *deployment) addAppsBeside(p *pop) {
 		if err != nil {
 			d.t.Fatal(err)
 		}
-		s.serve(d.t, ln, d.fileCert.Certificate)
+		s.serve(d.t, publishedPort{ln, &d.appsDead}, d.fileCert.Certificate)
 		id := s.name + "-" + p.name
 		p.backends = append(p.backends, id)
 		d.run("backend", "add", id, "--app", s.name, "--region", p.name, "--addr", ln.Addr().String(), "--pop", p.name)
@@ -279,4 +280,5 @@ func (d *deployment) startClientsAt(p *pop) {
 		clients = append(clients, d.newClients(p, s)...)
 	}
 	p.clients = startClients(d.t.Context(), clients)
+	d.watchStatus(p, p.clients)
 }

@@ -1,7 +1,8 @@
 // Package lifecycle tests that clients are served whatever an operator does. Three POPs have a
 // service of each kind, and steady clients use each service at each POP. Then events happen, one
 // after the other: upgrades, restarts, changed options and so on. One table says which failures an
-// event may cause. Any other failure of any client fails the test.
+// event may cause. Any other failure of any client fails the test. In every step, status must warn
+// within 15 s if steady clients fail, and the warning must end within 75 s of the repair.
 //
 // It needs root, iproute2 and nftables on Linux:
 //

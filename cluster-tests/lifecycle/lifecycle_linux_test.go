@@ -38,6 +38,15 @@ var groups = map[string][]event{
 		{"upgrade after the expulsion", upgradeEach},
 		{"restart after the expulsion", restartEach},
 	},
+	"faults": {
+		{"app dead", killApps},
+		{"port shut", shutPort},
+		{"link cut", cutLinks},
+		{"wrong row", writeWrongRows},
+	},
+	"scanners": {
+		{"scanners", scanHealthyMesh},
+	},
 	"paths": {
 		{"cut", cutBothWays},
 		{"one-way cut", cutOneWay},

@@ -29,9 +29,10 @@ type failure struct {
 type timeline struct {
 	table allowances
 
-	mu       sync.Mutex
-	periods  []period
-	failures []failure // not judged yet
+	mu          sync.Mutex
+	periods     []period
+	failures    []failure            // not judged yet
+	lastFailure map[string]time.Time // by service
 }
 
 func (l *timeline) begin(p period) {
@@ -50,6 +51,16 @@ func (l *timeline) record(f failure) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.failures = append(l.failures, f)
+	if l.lastFailure == nil {
+		l.lastFailure = map[string]time.Time{}
+	}
+	l.lastFailure[f.service] = f.to
+}
+
+func (l *timeline) lastFailureOf(service string) time.Time {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.lastFailure[service]
 }
 
 // finding sums up the failures of one sort in one period.

@@ -1,0 +1,115 @@
+package lifecycle
+
+import (
+	"context"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
+)
+
+// The rule for every step of every group: if steady clients fail, status warns within warnWithin, and the
+// warning ends within endWithin of the repair.
+const (
+	warnWithin = 15 * time.Second
+	endWithin  = 75 * time.Second
+)
+
+// statusWatch checks that rule for the clients at one POP. One goroutine uses it.
+type statusWatch struct {
+	d     *deployment
+	pop   *pop
+	peers []*pop // are asked while it does not answer
+
+	warned  map[string][]time.Time // when there was a warning, by service
+	judged  map[*client]int64      // the start of the last outage that was judged
+	pending map[string]string      // warnings that came with failures, without their numbers; with their service
+}
+
+func (d *deployment) watchStatus(p *pop, g *clientGroup) {
+	w := &statusWatch{d: d, pop: p, peers: d.others(p), warned: map[string][]time.Time{}, judged: map[*client]int64{}, pending: map[string]string{}}
+	g.running.Go(func() { w.run(g.ctx, g.clients) })
+}
+
+func (w *statusWatch) run(ctx context.Context, clients []*client) {
+	for harness.WaitUntil(ctx, time.Now().Add(500*time.Millisecond)) {
+		texts, own := w.warnings()
+		now := time.Now()
+		for _, c := range clients {
+			subject := c.service.name
+			if !own {
+				subject = w.pop.name
+			}
+			w.checkBegin(c, naming(texts, subject), now)
+		}
+		if own {
+			w.checkEnd(texts, now)
+		}
+	}
+}
+
+var numbers = regexp.MustCompile(`[0-9]+`)
+
+// warnings returns the warnings of the POP without their numbers, or those of a peer if it does not answer.
+func (w *statusWatch) warnings() (texts []string, own bool) {
+	for _, p := range append([]*pop{w.pop}, w.peers...) {
+		if st, err := harness.GetJSON[api.Status](p.POP, "status"); err == nil {
+			for _, warning := range st.Warnings {
+				texts = append(texts, numbers.ReplaceAllString(warning.Text, "N"))
+			}
+			return texts, p == w.pop
+		}
+	}
+	return nil, false
+}
+
+// naming returns the texts that have this word.
+func naming(texts []string, word string) []string {
+	return slices.DeleteFunc(slices.Clone(texts), func(text string) bool {
+		return !slices.Contains(strings.FieldsFunc(text, func(r rune) bool { return strings.ContainsRune(` :;,"`, r) }), word)
+	})
+}
+
+// checkBegin fails the test if a client has only failed for warnWithin, and no warning came in that time.
+func (w *statusWatch) checkBegin(c *client, texts []string, now time.Time) {
+	name := c.service.name
+	if len(texts) > 0 {
+		w.warned[name] = append(w.warned[name], now)
+	}
+	began := c.failingSince.Load()
+	if began == 0 {
+		return
+	}
+	for _, text := range texts {
+		w.pending[text] = name
+	}
+	since := time.Unix(0, began)
+	if now.Sub(since) < warnWithin || w.judged[c] == began {
+		return
+	}
+	w.judged[c] = began
+	if !slices.ContainsFunc(w.warned[name], func(at time.Time) bool { return at.After(since) && at.Sub(since) <= warnWithin }) {
+		w.d.t.Errorf("NO WARNING: %s: clients of %s at %s fail since %s", w.d.timeline.current().title, name, w.pop.name, since.Format(time.TimeOnly))
+	}
+}
+
+// checkEnd fails the test if a warning outlasts the failures of its service by endWithin. That includes
+// a warning about clients of which none has failed.
+func (w *statusWatch) checkEnd(texts []string, now time.Time) {
+	for _, text := range texts {
+		if service, rest, _ := strings.Cut(text, ":"); strings.Contains(rest, "clients failed") {
+			w.pending[text] = service
+		}
+	}
+	for text, service := range w.pending {
+		if !slices.Contains(texts, text) {
+			delete(w.pending, text)
+		} else if now.Sub(w.d.timeline.lastFailureOf(service)) > endWithin {
+			w.d.t.Errorf("STALE WARNING: %s: at %s: %s", w.d.timeline.current().title, w.pop.name, text)
+			delete(w.pending, text)
+		}
+	}
+}
