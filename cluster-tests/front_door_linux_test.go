@@ -237,7 +237,8 @@ func TestFrontDoor(t *testing.T) {
 	<-time.After(publicTTL) // until the resolver has the new answers, too
 	testDeadPOP(t, clients, another, net, sa, eu)
 
-	// A POP that hears no other POP still names the nearest one in its answers, and itself.
+	// A POP that loses both other POPs at once still names the nearest one in its answers, and itself.
+	settled() // until the dead POP is back, the mesh is one of two
 	const peers = "{ 7946, 7947 }"
 	net.Nft(t, 0, "table inet cut {\n chain in {\n type filter hook input priority 0\n meta l4proto { tcp, udp } th dport "+peers+" drop\n meta l4proto { tcp, udp } th sport "+peers+" drop\n }\n}\n")
 	<-time.After(20 * time.Second)
