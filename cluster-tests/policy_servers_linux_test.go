@@ -9,10 +9,8 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"strconv"
 	"strings"
 	"sync"
-	"syscall"
 	"testing"
 	"time"
 
@@ -126,7 +124,7 @@ postgresql:
   pgpass: %[3]s/pgpass-%[1]d
   basebackup: {checkpoint: fast}
   authentication: {superuser: {username: postgres}, replication: {username: replicator}}
-  parameters: {unix_socket_directories: %[3]s, fsync: "off", shared_buffers: 16MB}
+  parameters: {unix_socket_directories: "", dynamic_shared_memory_type: mmap, fsync: "off", shared_buffers: 16MB}
 `
 
 const patroniHAProxy = `defaults
@@ -161,8 +159,12 @@ func (c *patroni) addMember(role string) {
 	if err := os.WriteFile(file, fmt.Appendf(nil, patroniConfig, i, c.host, c.dir, programs[0]), 0o644); err != nil {
 		c.t.Fatal(err)
 	}
-	c.members = append(c.members, asNobody(c.dir, "patroni", file))
-	harness.StartServer(c.t, c.members[i])
+	// In a PID namespace of its own, the shell reaps a postmaster that has stopped. Patroni waits for that.
+	cmd := exec.Command("unshare", "--pid", "--ipc", "--fork", "--kill-child", "--mount-proc", "bash", "-c",
+		`setpriv --reuid=65534 --regid=65534 --clear-groups patroni "$0"; exit`, file)
+	cmd.Dir, c.members = c.dir, append(c.members, cmd)
+	harness.StartServer(c.t, cmd)
+	c.t.Cleanup(func() { c.kill(i) })
 	c.waitForRole(i, role)
 }
 
@@ -183,15 +185,8 @@ func (c *patroni) request(i int, method, path, body string) error {
 	return nil
 }
 
-// kill sends SIGKILL to Patroni and to the postmaster of a member.
-func (c *patroni) kill(i int) {
-	text, err := os.ReadFile(fmt.Sprintf("%s/db-%d/postmaster.pid", c.dir, i))
-	pid, _ := strconv.Atoi(strings.SplitN(string(text), "\n", 2)[0])
-	if err != nil || pid <= 1 {
-		c.t.Fatalf("postmaster %d: %v", pid, err)
-	}
-	_, _ = c.members[i].Process.Kill(), syscall.Kill(pid, syscall.SIGKILL)
-}
+// kill sends SIGKILL to all processes of a member.
+func (c *patroni) kill(i int) { _ = c.members[i].Process.Kill() }
 
 func connInfo(addr string) string {
 	host, port, _ := net.SplitHostPort(addr)
@@ -288,7 +283,7 @@ func TestPolicyPatroni(t *testing.T) {
 	}
 	compare("switchover", 1)
 	cluster.waitForRole(0, "replica")
-	_ = cluster.members[0].Process.Signal(syscall.SIGTERM) // so that db-2 is the next primary
+	cluster.kill(0) // so that db-2 is the next primary
 	harness.WaitForNoListener(t, host+":8010")
 	cluster.kill(1)
 	compare("kill -9", 2)

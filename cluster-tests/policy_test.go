@@ -12,7 +12,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 )
 
@@ -42,17 +41,6 @@ func addWithRole(t *testing.T, p *harness.POP, id, app, addr string, passes bool
 	return c
 }
 
-// awaitStatusText waits until status has a warning with all words.
-func awaitStatusText(t *testing.T, p *harness.POP, words ...string) {
-	t.Helper()
-	p.WaitFor(t, func() error {
-		if all := p.Status(t).Warnings; !slices.ContainsFunc(all, func(w api.Warning) bool { return harness.ContainsAll(w.Text, words) }) {
-			return fmt.Errorf("no warning has %q: %v", words, all)
-		}
-		return nil
-	})
-}
-
 func expectCut(t *testing.T, c net.Conn, within time.Duration) {
 	t.Helper()
 	if err := harness.CheckClosed(c, within); err != nil {
@@ -74,7 +62,7 @@ func TestPrimaryOnly(t *testing.T) {
 	}
 
 	second.passes.Store(true)
-	awaitStatusText(t, p, "db-1, db-2", "primary")
+	waitForWarning(t, p, true, "db-1, db-2", "primary")
 	if c, err := p.DialBackend(""); err == nil {
 		t.Errorf("with two primaries a client gets %s", c.Backend)
 	}
@@ -131,7 +119,7 @@ func TestPolicyFallback(t *testing.T) {
 		p := harness.NewPOP(t, relay)
 		p.Start(t)
 		p.MustRun(t, "service", "add", "web", "--fallback", "sorry", "--end-connections", "fallback", "--health-check", "tcp interval=1s")
-		awaitStatusText(t, p, "app sorry has no backends")
+		waitForWarning(t, p, true, "app sorry has no backends")
 		p.MustRun(t, "backend", "add", "sorry", "--app", "sorry", "--region", "sa", "--addr", harness.StartBackend(t, "sorry", "sa").Addr.String())
 		var backends []*harness.StoppableBackend
 		for i := range 5 {
@@ -155,7 +143,7 @@ func TestPolicyFallback(t *testing.T) {
 			}
 		}
 		harness.WaitForStateOnAll(t, harness.WaitTimeout, []*harness.POP{p}, "web-0", "down")
-		awaitStatusText(t, p, "fallback sorry")
+		waitForWarning(t, p, true, "fallback sorry")
 		session := p.ConnectToBackend(t, "")
 		session.CheckAlive(t)
 		backends[0].Restart(t)
@@ -229,7 +217,7 @@ func TestPolicyWait(t *testing.T) {
 	}
 	expectExit(1, "drain web-1 --wait 1s", "not drained after 1s", pops[2].Node+" (connections: 1)")
 	pops[2].Upgrade(t)
-	pops[2].WaitFor(t, func() error { return pops[2].CheckConnections("web-1", 1) })
+	harness.Eventually(t, harness.WaitTimeout, func() error { return pops[2].CheckConnections("web-1", 1) })
 	expectExit(1, "drain web-1 --wait 3s", pops[2].Node+" (connections: 1)")
 	session.Close()
 	expectExit(0, "drain web-1 --wait 30s", "web-1 is drained at every POP")
@@ -245,6 +233,9 @@ func TestPolicyWait(t *testing.T) {
 		t.Errorf("backend list --app web:\n%s", out)
 	}
 
+	if err := pops[2].AdoptNewProcess(t); err != nil {
+		t.Fatal(err)
+	}
 	pops[2].Kill(t)
 	expectExit(0, "drain web-1 --wait 50s", "POP "+pops[2].Node+" cannot confirm it")
 }
