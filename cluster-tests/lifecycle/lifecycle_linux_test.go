@@ -47,6 +47,15 @@ var groups = map[string][]event{
 	"scanners": {
 		{"scanners", scanHealthyMesh},
 	},
+	"policies": {
+		{"policies", setPolicies},
+		{"deploy", deployEach},
+		{"upgrade with policies", upgradeEach},
+		{"restart with policies", restartEach},
+		{"crash with policies", crashOne},
+		{"restart while cut off with policies", restartCutOff},
+		{"POP added with policies", addPOP},
+	},
 	"paths": {
 		{"cut", cutBothWays},
 		{"one-way cut", cutOneWay},
