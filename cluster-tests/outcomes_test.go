@@ -6,7 +6,9 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"net/http/httptest"
 	"net/netip"
+	"strconv"
 	"strings"
 	"sync/atomic"
 	"syscall"
@@ -93,6 +95,24 @@ func TestFailingClientsAreReported(t *testing.T) {
 			}
 		}
 	})
+}
+
+// TestServerErrorsAreReported: an app that still serves some pages, but answers most requests with 500, gets a
+// warning. The 501 that scanners provoke is no failure.
+func TestServerErrorsAreReported(t *testing.T) {
+	t.Parallel()
+	app := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		status, _ := strconv.Atoi(r.URL.Path[1:])
+		w.WriteHeader(status)
+	}))
+	defer app.Close()
+	p := harness.StartPOP(t, []harness.Row{harness.BackendRow("b", "us", harness.AddrOf(app.Listener)).WithApp("web")})
+	addr := harness.FreeAddress(t)
+	p.MustRun(t, "service", "add", "web", "--http", "--mode", "tcp", "--listen", addr)
+	for _, status := range []string{"200", "501", "500", "500", "500"} {
+		_ = checkPage("http://" + addr + "/" + status)
+	}
+	harness.Eventually(t, harness.ConvergeTimeout, func() error { return checkWarns(t, p, "web: 3 of 5 clients failed", "status 5xx") })
 }
 
 // TestDeadAppBehindOpenPort: a client leaves such a backend in spite of its affinity, and the backend comes back

@@ -31,10 +31,9 @@ const (
 	Closed
 	BadAnswer
 	Timeout
-	Unavailable
+	ServerError
 
 	Unanswered // the first failure that a stranger can cause
-	ServerError
 	Handshake
 	Denied
 	Limited
@@ -52,9 +51,8 @@ var texts = [count]struct{ name, cause string }{
 	Closed:        {"backend_closed", "the backend accepts connections and closes them without a byte"},
 	BadAnswer:     {"bad_answer", "the backend sends no valid HTTP answer"},
 	Timeout:       {"timeout", "the backend does not answer in time"},
-	Unavailable:   {"http_unavailable", "the backend answers with status 502, 503 or 504"},
+	ServerError:   {"http_error", "the backend answers with a server error (status 5xx)"},
 	Unanswered:    {"unanswered", "the backend does not answer what they send"},
-	ServerError:   {"http_error", "the backend answers with a server error, such as status 500"},
 	Handshake:     {"tls_handshake_failed", "the TLS handshake fails"},
 	Denied:        {"denied", "a client rule or deny_clients refuses them"},
 	Limited:       {"client_limit", "they exceed the limits for one client"},

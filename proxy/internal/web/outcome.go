@@ -19,9 +19,7 @@ func (x *exchange) outcome(status int) outcome.Outcome {
 	switch {
 	case x.err != nil:
 		return x.failureOutcome()
-	case status >= http.StatusBadGateway && status <= http.StatusGatewayTimeout:
-		return outcome.Unavailable
-	case status >= http.StatusInternalServerError:
+	case status >= http.StatusInternalServerError && status != http.StatusNotImplemented && status != http.StatusHTTPVersionNotSupported: // scanners provoke these two
 		return outcome.ServerError
 	}
 	return outcome.Served
