@@ -76,6 +76,10 @@ func (r Registration) Columns() (backend, options map[string]any, err error) {
 type Heartbeat struct {
 	Failing string `json:"failing,omitempty"`  // why the backend cannot take connections; empty: it can
 	TTL     int64  `json:"ttl_secs,omitempty"` // only in the response: the backend expires after this time without a heartbeat
+
+	// Addr is the backend's address: in the request as the agent knows it, in the response as it is registered if that
+	// differs. The request has it in the query, because earlier versions reject an unknown key in the body.
+	Addr netip.AddrPort `json:"addr,omitzero"`
 }
 
 const maxHeartbeatBytes = 4 << 10 // of the body
@@ -118,6 +122,9 @@ func (s *Server) heartbeat(w http.ResponseWriter, r *http.Request) {
 		err = s.checkAgentApp(r.Context(), r.PathValue("id"), nil)
 	}
 	if err == nil {
+		heartbeat.Addr, err = queryAddr(r.URL.Query())
+	}
+	if err == nil {
 		heartbeat, err = s.cfg.Registry.Heartbeat(r.Context(), r.PathValue("id"), heartbeat)
 	}
 	s.respond(w, http.StatusOK, heartbeat, err)
@@ -128,14 +135,19 @@ func (s *Server) unregister(ctx context.Context, id string, query url.Values) er
 	if only := query.Get("registered"); only != "true" {
 		return &mesh.FieldError{Field: "registered", Message: fmt.Sprintf("is %q: true or nothing", only)}
 	}
-	var at netip.AddrPort
-	if addr := query.Get("addr"); addr != "" {
-		var err error
-		if at, err = netip.ParseAddrPort(addr); err != nil {
-			return &mesh.FieldError{Field: "addr", Message: fmt.Sprintf("%q is no ip:port", addr)}
-		}
+	at, err := queryAddr(query)
+	if err != nil {
+		return err
 	}
 	return s.cfg.Registry.Unregister(ctx, id, at)
+}
+
+// queryAddr returns the parameter addr, or the zero value if there is none.
+func queryAddr(query url.Values) (at netip.AddrPort, err error) {
+	if err := at.UnmarshalText([]byte(query.Get("addr"))); err != nil {
+		return at, &mesh.FieldError{Field: "addr", Message: fmt.Sprintf("%q is no ip:port", query.Get("addr"))}
+	}
+	return netip.AddrPortFrom(at.Addr().Unmap(), at.Port()), nil // IPv4-mapped addresses are stored as IPv4
 }
 
 // decodeHeartbeat decodes the body of a heartbeat, which may be empty.
@@ -161,7 +173,11 @@ func (c *Client) Heartbeat(ctx context.Context, id string, beat Heartbeat) (Hear
 	if err != nil {
 		return Heartbeat{}, err
 	}
-	return call[Heartbeat](ctx, c, http.MethodPost, path, nil, beat)
+	query := url.Values{}
+	if beat.Addr.IsValid() {
+		query.Set("addr", beat.Addr.String())
+	}
+	return call[Heartbeat](ctx, c, http.MethodPost, path, query, Heartbeat{Failing: beat.Failing})
 }
 
 // Unregister implements Registry.

@@ -13,7 +13,7 @@ func (n *Node) unusable() map[string]api.Warning {
 	return warnings.Unusable(n.router.Snapshot(), warnings.DefaultListener{Addr: n.addrs.Listen, App: n.cfg.App}, n.meshTime())
 }
 
-// clientWarnings returns the warnings about clients that fail, and about apps that no client could use.
+// clientWarnings returns the warnings about clients that fail, and about apps and agents that no client could use.
 func (n *Node) clientWarnings() []api.Warning {
 	now := time.Now()
 	all := slices.Concat(warnings.Clients(n.outcomes.Failing(now)), warnings.Sorted(n.unusable()))
@@ -22,6 +22,9 @@ func (n *Node) clientWarnings() []api.Warning {
 		if a := apps[f.App]; f.App != "" && (a.Serving > 0 || len(a.Down) == 0) { // otherwise there is a warning about its backends
 			all = append(all, api.Warning{Text: n.self.Node + " serves no client of " + f.App + ": " + f.Error + "; check routes and firewalls", Command: "edgeproxy backend list"})
 		}
+	}
+	if r := n.db.Registry(); r != nil {
+		all = append(all, r.Warnings()...)
 	}
 	return all
 }

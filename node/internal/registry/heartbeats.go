@@ -40,6 +40,10 @@ func (r *Registry) Heartbeat(ctx context.Context, id string, request api.Heartbe
 		now = last.Add(time.Millisecond) // the POP that received the previous one has a faster clock
 	}
 	r.mu.Lock()
+	answer := api.Heartbeat{Failing: request.Failing, TTL: int64(r.cfg.TTL() / time.Second)}
+	if request.Addr.IsValid() && request.Addr != b.Addr {
+		r.clashes[id], answer.Addr = clash{request.Addr, time.Now()}, b.Addr
+	}
 	previous, known := r.heartbeats[id]
 	if !known {
 		previous.failing = b.Registration.Failing
@@ -62,7 +66,7 @@ func (r *Registry) Heartbeat(ctx context.Context, id string, request api.Heartbe
 			return api.Heartbeat{}, fmt.Errorf("%w: no backend is registered as %s any more: register it anew", api.ErrNotFound, id)
 		}
 	}
-	return api.Heartbeat{Failing: request.Failing, TTL: int64(r.cfg.TTL() / time.Second)}, nil
+	return answer, nil
 }
 
 // replicationErrorLocked returns an error if heartbeats cannot be replicated, for example
