@@ -2,22 +2,25 @@ package replication
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/node/internal/poplist"
+	"github.com/edgeproxy/edgeproxy/node/internal/pops"
 )
 
 // silenceLimit is the time without data after which a record stream is checked. A peer reports its
 // load at least once a second.
 const silenceLimit = 2 * time.Second
 
-// Paths returns the path to each POP with which this one has a record stream.
+// Paths returns the path to each POP with which this one has a record stream. It leaves out POPs
+// that are silent, because a stream stays until another one replaces it.
 func (r *Replication) Paths() map[string]poplist.Path {
-	paths := map[string]poplist.Path{}
+	paths, list := map[string]poplist.Path{}, r.POPs()
 	for _, p := range r.streams.Peers() {
-		if p.Connected {
+		if heard, ok := r.LastHeard(p.Node); p.Connected && list.IsAlive(p.Node) && (!ok || time.Since(heard) <= pops.SilentAfter) {
 			paths[p.Node] = poplist.Path{Via: p.Via, RTT: new(milliseconds(p.RTT)), Since: p.Since}
 		}
 	}
@@ -47,11 +50,12 @@ func (r *Replication) onPathChanged(peer string) {
 // detourWarnings returns a warning if POPs are reached only through a third one.
 func (r *Replication) detourWarnings() []api.Warning {
 	var detours []string
-	for _, p := range r.streams.Peers() {
+	for name, p := range r.Paths() {
 		if p.Via != "" {
-			detours = append(detours, p.Node+" via "+p.Via)
+			detours = append(detours, name+" via "+p.Via)
 		}
 	}
+	slices.Sort(detours)
 	if len(detours) == 0 {
 		return nil
 	}
