@@ -56,8 +56,6 @@ func (o *Overlay) runEchoes(ctx context.Context) {
 		}
 		d, targets := o.neighbours()
 		var all sync.WaitGroup
-		all.Go(func() { o.probeHub(ctx, &o.hubProbes[0], false) })
-		all.Go(func() { o.probeHub(ctx, &o.hubProbes[1], true) })
 		slots := make(chan struct{}, maxEchoes)
 		for name, addr := range targets {
 			slots <- struct{}{}
@@ -79,7 +77,7 @@ func (o *Overlay) runEchoes(ctx context.Context) {
 }
 
 // neighbours returns the device and the addresses of the peers that have a tunnel to this
-// POP.
+// POP, and of one POP behind a hub.
 func (o *Overlay) neighbours() (*device.Device, map[string]netip.Addr) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -109,6 +107,10 @@ func (o *Overlay) neighbours() (*device.Device, map[string]netip.Addr) {
 	}
 	for _, d := range o.roster.Devices {
 		add(d.Name, d.Six, d.Four)
+	}
+	far, _, _ := o.behindHubLocked()
+	for _, addr := range far {
+		targets["/"+addr.String()] = addr // no name has a slash
 	}
 	for name := range o.echoes {
 		if _, still := targets[name]; !still {

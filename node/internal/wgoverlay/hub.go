@@ -1,85 +1,44 @@
 package wgoverlay
 
 import (
-	"context"
 	"fmt"
-	"math/rand/v2"
 	"net/netip"
 	"slices"
+
+	"github.com/edgeproxy/edgeproxy/wg"
 )
 
-// droppedAfter is the number of echo requests in a row that must be lost behind a hub that answers.
-const droppedAfter = 5
+// lastFive is the value of echo.lost if the last five requests were lost.
+const lastFive = 0b11111
 
-// hubProbe tests whether a hub forwards the packets of one address family. It pings one POP behind a hub at
-// a time, and keeps that POP until it answers.
-type hubProbe struct {
-	target hubTarget
-	lost   int // requests in a row
-}
-
-// hubTarget is a POP that this one reaches through a hub.
-type hubTarget struct {
-	name, hub string
-	addr      netip.Addr
-}
-
-// probeHub sends the next request of a probe.
-func (o *Overlay) probeHub(ctx context.Context, probe *hubProbe, ipv6 bool) {
-	o.mu.Lock()
-	if targets := o.hubTargetsLocked(ipv6); len(targets) == 0 {
-		*probe = hubProbe{}
-	} else if probe.lost == 0 || !slices.Contains(targets, probe.target) {
-		*probe = hubProbe{target: targets[rand.N(len(targets))]}
-	}
-	d, addr := o.device, probe.target.addr
-	o.mu.Unlock()
-	if d == nil || !addr.IsValid() {
-		return
-	}
-	ctx, cancel := context.WithTimeout(ctx, echoTimeout)
-	defer cancel()
-	_, err := d.Ping(ctx, addr)
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	if probe.lost++; err == nil {
-		probe.lost = 0
-	}
-}
-
-// hubTargetsLocked returns the live POPs behind hubs that have answered their last echo request.
-func (o *Overlay) hubTargetsLocked(ipv6 bool) (all []hubTarget) {
-	hubs := map[netip.Addr]string{}
-	for _, peer := range o.plan.Peers {
-		if e := o.echoes[peer.Name]; e != nil && e.lost&1 == 0 && (!ipv6 || o.noIPv6 == "") {
-			for _, p := range peer.AllowedIPs {
-				hubs[p.Addr()] = peer.Name
-			}
-		}
+// behindHubLocked returns the addresses of one live POP that this one reaches through a hub, with the names of
+// both. Echo requests to these addresses show whether the hub forwards packets.
+func (o *Overlay) behindHubLocked() (addrs []netip.Addr, name, hub string) {
+	if o.layout.Topology == wg.FullMesh {
+		return nil, "", ""
 	}
 	for _, p := range o.roster.POPs {
-		addr := p.Four
-		if ipv6 {
-			addr = p.Six
-		}
-		if hub := hubs[addr]; p.Alive && hub != "" && hub != p.Name {
-			all = append(all, hubTarget{p.Name, hub, addr})
+		i := slices.IndexFunc(o.plan.Peers, func(peer wg.Peer) bool { return slices.Contains(peer.AllowedIPs, netip.PrefixFrom(p.Six, 128)) })
+		if p.Alive && i >= 0 && o.plan.Peers[i].Name != p.Name {
+			addrs = slices.DeleteFunc([]netip.Addr{p.Four, p.Six}, func(a netip.Addr) bool { return !a.IsValid() || a.Is6() && o.noIPv6 != "" })
+			return addrs, p.Name, o.plan.Peers[i].Name
 		}
 	}
-	return all
+	return nil, "", ""
 }
 
-// HubProblems describes the hubs that do not forward this POP's packets.
+// HubProblems describes a hub that answers, but does not forward this POP's packets.
 func (o *Overlay) HubProblems() (texts []string) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	for _, p := range o.hubProbes {
-		remedy := "its firewall must forward them, and Docker's does not: iptables -I FORWARD -i %[4]s -o %[4]s -j ACCEPT"
-		if p.target.addr.Is6() {
-			remedy = "it needs net.ipv6.conf.all.forwarding=1, and: ip6tables -I FORWARD -i %[4]s -o %[4]s -j ACCEPT"
+	addrs, name, hub := o.behindHubLocked()
+	for _, addr := range addrs {
+		remedy := "its firewall must forward them, and Docker's does not: iptables"
+		if addr.Is6() {
+			remedy = "it needs net.ipv6.conf.all.forwarding=1, and: ip6tables"
 		}
-		if p.lost >= droppedAfter {
-			texts = append(texts, fmt.Sprintf("the hub %s answers, but packets through it to %s (%s) are lost; "+remedy, p.target.hub, p.target.name, p.target.addr, o.cfg.WGInterface))
+		if far, near := o.echoes["/"+addr.String()], o.echoes[hub]; far != nil && near != nil && far.lost&lastFive == lastFive && near.lost&lastFive == 0 {
+			texts = append(texts, fmt.Sprintf("the hub %s answers, but packets through it to %s (%s) are lost; %s -I FORWARD -i %s -o %[5]s -j ACCEPT", hub, name, addr, remedy, o.cfg.WGInterface))
 		}
 	}
 	return texts
