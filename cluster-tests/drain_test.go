@@ -65,15 +65,15 @@ func TestDrainWithoutConnections(t *testing.T) {
 	}
 }
 
-// TestDrainDeadline: at the deadline open connections are closed, not reset, and the exit code is 0.
+// TestDrainDeadline: at the deadline open connections are reset, and the exit code is 0.
 func TestDrainDeadline(t *testing.T) {
 	t.Parallel()
 	p := harness.StartPOP(t, harness.StartBackends(t, "sa"), "EDGEPROXY_DRAIN_SECS=0.5")
 	open := p.ConnectToBackend(t, "")
 	began := time.Now()
 	p.Signal(t, syscall.SIGTERM)
-	if text, err := harness.ReadAll(open.R); err != nil || text != "" {
-		t.Errorf("the client read %q, %v, want the end", text, err)
+	if text, err := harness.ReadAll(open.R); !errors.Is(err, syscall.ECONNRESET) || text != "" {
+		t.Errorf("the client read %q, %v, want a reset", text, err)
 	}
 	if took := time.Since(began); took < 500*time.Millisecond {
 		t.Errorf("cut after %s, want no earlier than 500 ms", took)

@@ -1,9 +1,13 @@
 package clustertests
 
 import (
+	"errors"
 	"fmt"
+	"io"
+	"net"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/edgeproxy/edgeproxy/api"
@@ -70,4 +74,70 @@ func TestRemovedLog(t *testing.T) {
 	harness.RemoveAll(t, p.DB+"-wal")
 	p.Start(t)
 	waitForWarning(t, p, true, "write-ahead log was removed")
+}
+
+// TestAgentsWithOneID: the agent whose registration was replaced says so, and so does status.
+func TestAgentsWithOneID(t *testing.T) {
+	t.Parallel()
+	p := harness.StartPOP(t, nil, harness.AllowLoopback)
+	first, second := harness.StartBackend(t, "api", "eu"), harness.StartBackend(t, "api", "eu")
+	replaced := startAgent(t, first, []*harness.POP{p}, "--interval", "100ms")
+	harness.WaitForStateOnAll(t, harness.ConvergeTimeout, []*harness.POP{p}, "api", "up")
+	waitForWarning(t, p, false, "two agents")
+	startAgent(t, second, []*harness.POP{p})
+	waitForWarning(t, p, true, "two agents use the id api", first.Addr.String()+" gets none")
+	harness.Eventually(t, harness.WaitTimeout, func() error { return replaced.log.CheckLine("its own --id", second.Addr.String()) })
+}
+
+// TestDrainResetsBehindPOP: a backend gets a reset if the drain of its POP cuts the client of another POP.
+func TestDrainResetsBehindPOP(t *testing.T) {
+	harness.SkipUnlessEnabled(t, "long")
+	t.Parallel()
+	m := harness.NewMesh(t, 2, harness.NoHealthChecks, "EDGEPROXY_DRAIN_SECS=0.2")
+	ended := make(chan error, 1)
+	addr := harness.StartHandler(t, func(c *net.TCPConn) {
+		_, _ = io.WriteString(c, "x")
+		_, err := io.Copy(io.Discard, c)
+		ended <- err
+	})
+	m.POPs[1].MustRun(t, "backend", "add", "store", "--app", "store", "--region", "us", "--addr", addr.String())
+	harness.WaitForStateOnAll(t, harness.ConvergeTimeout, m.POPs, "store", "up")
+	client := m.POPs[0].Connect(t, []byte("half of an upload"))
+	if _, err := client.Read(make([]byte, 1)); err != nil {
+		t.Fatal(err)
+	}
+	m.POPs[1].Stop(t)
+	_, err := io.Copy(io.Discard, client)
+	if backendErr := <-ended; !errors.Is(err, syscall.ECONNRESET) || !errors.Is(backendErr, syscall.ECONNRESET) {
+		t.Errorf("the client gets %v, the backend %v; want resets", err, backendErr)
+	}
+}
+
+// TestNoPathToSilentPOP: explain shows no path to a POP that has fallen silent.
+func TestNoPathToSilentPOP(t *testing.T) {
+	harness.SkipUnlessEnabled(t, "long")
+	t.Parallel()
+	m := harness.NewMesh(t, 2)
+	a, b := m.POPs[0], m.POPs[1]
+	b.MustRun(t, "backend", "add", "store", "--app", "store", "--region", "us", "--addr", harness.StartBackend(t, "store", "us").Addr.String())
+	showsPath := func(want bool) func() error {
+		return func() error {
+			if _, out, _ := a.Run(t, "explain", "192.0.2.9"); strings.Contains(out, "Path to POP") != want {
+				return errors.New(out)
+			}
+			return nil
+		}
+	}
+	harness.Eventually(t, harness.ConvergeTimeout, showsPath(true))
+	b.Signal(t, syscall.SIGSTOP)
+	defer b.Signal(t, syscall.SIGCONT)
+	harness.Eventually(t, 4*harness.ConvergeTimeout, func() error {
+		if out := a.MustRun(t, "pop", "list"); !strings.Contains(out, "silent") {
+			return errors.New(out)
+		}
+		return nil
+	})
+	if err := showsPath(false)(); err != nil {
+		t.Error(err)
+	}
 }
