@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"net/netip"
+	"strconv"
 	"strings"
 
 	"github.com/edgeproxy/edgeproxy/internal/schema"
@@ -17,16 +18,26 @@ func (p Patch) Columns() (backend, options map[string]any, err error) {
 	values := schema.Given(p)
 	backend, options = mesh.Tables.Get("backends").Changes(values), mesh.Tables.Get("backend_options").Changes(values)
 	if p.Addr != nil {
-		a, err := netip.ParseAddrPort(strings.TrimSpace(*p.Addr))
+		host, port, err := splitAddr(strings.TrimSpace(*p.Addr))
 		if err != nil {
-			return nil, nil, &mesh.FieldError{Field: "addr", Message: fmt.Sprintf("%.80q is not ip:port, such as 10.50.1.1:8080 or [fd00::1]:8080", *p.Addr)}
+			return nil, nil, &mesh.FieldError{Field: "addr", Message: fmt.Sprintf("%.80q is not ip:port or host:port, such as 10.50.1.1:8080, [fd00::1]:8080 or db.example.com:5432", *p.Addr)}
 		}
 		if p.IP != nil || p.Port != nil {
 			return nil, nil, &mesh.FieldError{Field: "addr", Message: "give addr, or ip and port, not both"}
 		}
-		backend["wg_ip"], backend["port"] = a.Addr().String(), int64(a.Port())
+		backend["wg_ip"], backend["port"] = host, int64(port)
 	}
 	return backend, options, nil
+}
+
+// splitAddr splits ip:port or host:port. It does not validate a host name.
+func splitAddr(addr string) (host string, port uint64, err error) {
+	if a, err := netip.ParseAddrPort(addr); err == nil {
+		return a.Addr().String(), uint64(a.Port()), nil
+	}
+	host, digits, _ := strings.Cut(addr, ":")
+	port, err = strconv.ParseUint(digits, 10, 16)
+	return host, port, err
 }
 
 // canStopServing reports whether the patch can make a serving backend stop taking new connections.

@@ -18,7 +18,7 @@ func TestInvalidPatch(t *testing.T) {
 		{`{"healthy":1}`, "healthy", "is a JSON number, want true or false"},
 		{`{"app":["a"]}`, "app", "is a JSON array, want a text"},
 		{`{"addr":"10.0.0.1"}`, "addr", "ip:port"},
-		{`{"addr":"host:80"}`, "addr", "ip:port"},
+		{`{"addr":"host:http"}`, "addr", "ip:port"},
 		{`{"addr":"10.0.0.1:80","port":80}`, "addr", "not both"},
 		{`{}{}`, "", "more than one"},
 		{`[]`, "", "request body is a JSON array, want an object"},

@@ -17,7 +17,7 @@ var badRows = []struct{ values, name, field string }{
 	{"('port-http','myapp','sa','10.0.0.1','http',1,1,50,100,0)", "port-http", "port"},
 	{"('weight-1','myapp','sa','10.0.0.1',80,1,-1,50,100,0)", "weight-1", "weight"},
 	{"('soft-1','myapp','sa','10.0.0.1',80,1,1,-50,100,0)", "soft-1", "soft_limit"},
-	{"('not-an-ip','myapp','sa','not-an-ip',80,1,1,50,100,0)", "not-an-ip", "wg_ip"},
+	{"('not-an-ip','myapp','sa','not an ip',80,1,1,50,100,0)", "not-an-ip", "wg_ip"},
 	{"('null-ip','myapp','sa',NULL,80,1,1,50,100,0)", "null-ip", "wg_ip"},
 	{"('null-region','myapp',NULL,'10.0.0.1',80,1,1,50,100,0)", "null-region", "region"},
 	{"('region-space','myapp','middle earth','10.0.0.1',80,1,1,50,100,0)", "region-space", "region"},

@@ -24,12 +24,13 @@ type Backend struct {
 	ID        string
 	App       string
 	Region    geo.Region
-	Addr      netip.AddrPort
-	Healthy   bool  // set by the operator; the results of health checks are not part of it
-	Weight    int64 // ≥ 0; 0 counts as 1
-	SoftLimit int64 // number of connections that it serves comfortably; 0 counts as 1
-	HardLimit int64 // maximum number of connections; 0 means no limit
-	Deleted   bool  // the row is kept, but gets no connections
+	Addr      netip.AddrPort // if Host is a name, it has only the port until the POP has resolved that
+	Host      string         // the host name in the row, in lower case; "" if the row has an IP address
+	Healthy   bool           // set by the operator; the results of health checks are not part of it
+	Weight    int64          // ≥ 0; 0 counts as 1
+	SoftLimit int64          // number of connections that it serves comfortably; 0 counts as 1
+	HardLimit int64          // maximum number of connections; 0 means no limit
+	Deleted   bool           // the row is kept, but gets no connections
 
 	Draining bool        // no new connections, not even from clients with affinity to it
 	Country  string      // ISO 3166-1 alpha-2, or empty; for display, not for routing
@@ -66,8 +67,8 @@ var backends = &schema.Table{Name: "backends", Help: "The servers that clients a
 		Field: field(anyName, func(b *Backend) *string { return &b.App })},
 	{Name: "region", Flag: "region", Help: "its region, a `code` such as sa, us, eu or ap",
 		Field: field(region, func(b *Backend) *geo.Region { return &b.Region })},
-	{Name: "wg_ip", JSON: "ip", Help: "its IP address",
-		Field: setter(convert(anyText, "IPv4 or IPv6", parseBackendIP), func(b *Backend, ip netip.Addr) { b.Addr = netip.AddrPortFrom(ip, b.Addr.Port()) })},
+	{Name: "wg_ip", JSON: "ip", Help: "its IP address or host name",
+		Field: setter(convert(anyText, "IPv4, IPv6, or a name of up to 253 bytes", parseBackendHost), (*Backend).setHost)},
 	{Name: "port", Help: "its TCP port",
 		Field: setter(integer(0, 1, 65535), func(b *Backend, port int64) { b.Addr = netip.AddrPortFrom(b.Addr.Addr(), uint16(port)) })},
 	{Name: "healthy", New: int64(1), Help: "0 switches it off", Default: "1",

@@ -118,7 +118,7 @@ var invalidValues = []struct {
 	{"region", true, "not text"},
 	{"wg_ip", nil, "not an IP address"},
 	{"wg_ip", "", "not an IP address"},
-	{"wg_ip", "not-an-ip", `"not-an-ip" is not an IP address`},
+	{"wg_ip", "not an ip", `"not an ip" is not an IP address`},
 	{"wg_ip", "10.50.1.1:8080", "not an IP address"},
 	{"wg_ip", "10.50.1.0/24", "not an IP address"},
 	{"wg_ip", "010.0.0.1", "not an IP address"},
@@ -200,12 +200,12 @@ func TestParseBackendRejects(t *testing.T) {
 // TestEveryInvalidColumnIsReported checks that a row with several invalid columns has one problem
 // for each.
 func TestEveryInvalidColumnIsReported(t *testing.T) {
-	_, err := ParseBackend([]any{"a", "app", "eu", "nonsense", int64(0), "x", int64(-1), nil, nil, nil})
+	_, err := ParseBackend([]any{"a", "app", "eu", "non sense", int64(0), "x", int64(-1), nil, nil, nil})
 	if fe, ok := errors.AsType[*FieldError](err); !ok || fe.Field != "wg_ip" {
 		t.Errorf("%v, want the address named first", err)
 	}
 	s := NewSnapshot(POP{}, Rows{
-		Backends: [][]any{backendRowWith("id", "a"), {"b", "app", "eu", "nonsense", int64(0), "x", int64(-1), nil, nil, nil}},
+		Backends: [][]any{backendRowWith("id", "a"), {"b", "app", "eu", "non sense", int64(0), "x", int64(-1), nil, nil, nil}},
 		Options:  [][]any{{"a", "xx9", int64(2), "bogus", "v7"}},
 		Services: [][]any{{"web", "bogus", int64(101), int64(-1), nil, "nowhere", nil, nil, nil, int64(-1), "v7", int64(-1), int64(-1), int64(-1)}},
 	}, nil)

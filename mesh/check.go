@@ -13,9 +13,10 @@ import (
 type CheckKind string
 
 const (
-	CheckTCP  CheckKind = "tcp"  // succeeds if the backend accepts a connection
-	CheckHTTP CheckKind = "http" // succeeds if the backend answers GET Path with an expected status
-	CheckOff  CheckKind = "off"  // no checks: only the column healthy counts
+	CheckTCP   CheckKind = "tcp"   // succeeds if the backend accepts a connection
+	CheckHTTP  CheckKind = "http"  // succeeds if the backend answers GET Path with an expected status
+	CheckHTTPS CheckKind = "https" // CheckHTTP over TLS; the certificate is not verified
+	CheckOff   CheckKind = "off"   // no checks: only the column healthy counts
 )
 
 // Check is the configuration of a backend's health checks. Interval, timeout, rise and fall mean the
@@ -28,11 +29,14 @@ type Check struct {
 	Rise     int           // successes in a row after which the backend is up
 	Fall     int           // failures in a row after which the backend is down
 
-	// Only for CheckHTTP.
+	// Only for CheckHTTP and CheckHTTPS.
 	Path        string
-	Host        string // Host header; empty: the address
+	Host        string // Host header, and name for TLS; empty: the address
 	From, Below int    // expected statuses: From <= status < Below
 }
+
+// IsHTTP reports whether the check sends an HTTP request, with or without TLS.
+func (c Check) IsHTTP() bool { return c.Kind == CheckHTTP || c.Kind == CheckHTTPS }
 
 // DefaultCheck is the check of a backend if neither the POP nor a row configures another one.
 var DefaultCheck = Check{Kind: CheckTCP, Interval: 5 * time.Second, Timeout: 2 * time.Second, Rise: 2, Fall: 3}
@@ -46,7 +50,7 @@ const (
 )
 
 // checkSyntax is the end of every error of ParseCheck. It tells an operator what is allowed.
-const checkSyntax = `want off, tcp or http, and behind it any of port=8081 interval=5s timeout=2s rise=2 fall=3, with http also path=/health status=200-399 host=name`
+const checkSyntax = `want off, tcp or http, and behind it any of port=8081 interval=5s timeout=2s rise=2 fall=3, with http also path=/health status=200-399 host=name; https is http over TLS`
 
 // ParseCheck reads the value of a column health_check:
 //
@@ -65,7 +69,7 @@ func ParseCheck(text string) (Check, error) {
 
 // healthCheck is the type of the columns health_check. NULL and empty text are nil.
 var healthCheck = func() valueType[*Check] {
-	t := convert(anyText, "off, tcp or http, with parameters", func(s string) (*Check, error) {
+	t := convert(anyText, "off, tcp, http or https, with parameters", func(s string) (*Check, error) {
 		if s == "" {
 			return nil, nil
 		}
@@ -99,7 +103,7 @@ func parseCheck(text string) (Check, error) {
 	c := DefaultCheck
 	switch c.Kind = CheckKind(words[0]); c.Kind {
 	case CheckTCP:
-	case CheckHTTP:
+	case CheckHTTP, CheckHTTPS:
 		c.Path, c.From, c.Below = "/", 200, 400
 	default:
 		return Check{}, fmt.Errorf("%s is no check", clip(words[0]))
@@ -141,7 +145,7 @@ func (c *Check) setOption(key, value string) (err error) {
 	case "fall":
 		c.Fall, err = parseNumber(value, 1, maxRiseFall)
 	default:
-		if c.Kind != CheckHTTP {
+		if !c.IsHTTP() {
 			return fmt.Errorf("is not an option of %s", c.Kind)
 		}
 		return c.setHTTPOption(key, value)
@@ -216,7 +220,7 @@ func (c Check) String() string {
 		}
 	}
 	d := DefaultCheck
-	if c.Kind == CheckHTTP {
+	if c.IsHTTP() {
 		option(c.Path != "/", "path", c.Path)
 		if c.Below == c.From+1 {
 			option(true, "status", c.From)

@@ -219,6 +219,7 @@ func (s *Snapshot) Without(reject func(*Backend) *FieldError) *Snapshot {
 		}
 		next.Backends = append(next.Backends, b)
 	}
+	slices.SortFunc(next.Left, func(a, b Backend) int { return cmp.Compare(a.ID, b.ID) }) // s may have had some
 	return &next
 }
 

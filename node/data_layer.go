@@ -32,7 +32,7 @@ func (n *Node) startLoader(ctx context.Context, d *datalayer.Layer) error {
 }
 
 // publish passes the result of the data layer's loader to everything that uses it. It returns the
-// snapshot without the backends that are POPs.
+// snapshot with resolved host names, and without the backends that are POPs.
 func (n *Node) publish(d *datalayer.Layer, u snapshot.Update) *mesh.Snapshot {
 	if d.KnownKeys != nil {
 		d.KnownKeys.Load(u.PopKeys)
@@ -40,7 +40,7 @@ func (n *Node) publish(d *datalayer.Layer, u snapshot.Update) *mesh.Snapshot {
 	if !d.Replaced() {
 		n.overlay.SetRows(u.WGPops, u.WGPeers)
 	}
-	snap := n.loopGuard.ExcludePOPs(u.Snapshot)
+	snap := n.loopGuard.ExcludePOPs(n.hostNames.Apply(u.Snapshot, n.router.Snapshot()))
 	if d.Registry != nil {
 		d.Registry.SetOrphans(u.Orphans)
 	}

@@ -35,6 +35,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/node/internal/draining"
 	"github.com/edgeproxy/edgeproxy/node/internal/events"
 	"github.com/edgeproxy/edgeproxy/node/internal/health"
+	"github.com/edgeproxy/edgeproxy/node/internal/hostnames"
 	"github.com/edgeproxy/edgeproxy/node/internal/installation"
 	"github.com/edgeproxy/edgeproxy/node/internal/listeners"
 	"github.com/edgeproxy/edgeproxy/node/internal/lock"
@@ -112,6 +113,7 @@ type Node struct {
 	geo              *mmdb.Resolver
 	router           *route.Router
 	health           *health.Monitor
+	hostNames        *hostnames.Resolver
 	loopGuard        *loopguard.Guard
 	server           *proxy.Server
 	tunnels          *tunnels.Tunnels

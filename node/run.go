@@ -69,6 +69,7 @@ func (n *Node) backgroundTasks() []task {
 			n.eventFeed.Follow(ctx, losses.NewEnder(n.router, n.server, &n.drainingProcesses, n.log).End)
 		},
 		n.health.Run,
+		func(ctx context.Context) { n.hostNames.Run(ctx, func() { n.db.Loader().Signal() }) },
 		n.watchReach,
 		func(ctx context.Context) { admin.LogLoops(ctx, n.router, n.log) },
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/node/internal/datalayer"
 	"github.com/edgeproxy/edgeproxy/node/internal/events"
 	"github.com/edgeproxy/edgeproxy/node/internal/health"
+	"github.com/edgeproxy/edgeproxy/node/internal/hostnames"
 	"github.com/edgeproxy/edgeproxy/node/internal/installation"
 	"github.com/edgeproxy/edgeproxy/node/internal/listeners"
 	"github.com/edgeproxy/edgeproxy/node/internal/lock"
@@ -118,10 +119,11 @@ func (n *Node) buildMonitors(context.Context) error {
 	}
 	n.eventFeed = events.New(n.installation.Node, n.installation.Incarnation, services.Row)
 	n.loopGuard = loopguard.New(n.installation.Node, cfg.AllowBackends)
+	n.hostNames = hostnames.New(hostnames.Config{File: cfg.DBPath + ".hosts", Refusal: n.loopGuard.ResolvedRefusal}, n.log)
 	n.health = health.New(health.Config{Self: n.self, Incarnation: n.installation.Incarnation, DefaultCheck: check}, n.router, n.overlay, n.eventFeed, n.log)
 	n.losses = losses.New(n.router, n.health, n.eventFeed, n.recentChanges, n.log)
 	n.popAdmin = admin.New(admin.Config{
-		App: cfg.App, Countries: n.geo, Health: n.health, LoopGuard: n.loopGuard, EmptyRegion: n.regionIsEmpty, Lacking: n.popsWithoutOption,
+		App: cfg.App, Countries: n.geo, Health: n.health, HostNames: n.hostNames, LoopGuard: n.loopGuard, EmptyRegion: n.regionIsEmpty, Lacking: n.popsWithoutOption,
 		Listen: func() string { return n.addrs.Listen }, Reserved: func() map[string]string { return reservedAddrs(n.addrs) },
 	}, n.router, &n.db)
 	return nil

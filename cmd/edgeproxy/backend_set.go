@@ -29,9 +29,10 @@ func newBackendAdd(t *target) *cobra.Command {
 once, unless --disabled. With --db, a database file that does not exist is
 created.
 
-An address such as 127.0.0.1:3000 means the machine of the POP that is asked. The
-other POPs reach that backend through this one. --pop says so of other addresses that
-only one POP reaches, and of another POP.
+An address such as 127.0.0.1:3000 or localhost:3000 means the machine of the POP
+that is asked. The other POPs reach that backend through this one. --pop says so of
+other addresses that only one POP reaches, and of another POP. The POPs resolve a
+host name, and again whenever its TTL ends.
 
 Without --region the backend is in the region of the POP that --pop names, or
 else of the POP that is asked.` + limitsHelp,
@@ -119,16 +120,17 @@ func newBackendSet(t *target) *cobra.Command {
 	return cmd
 }
 
-// isLoopback reports whether addr is an ip:port on loopback.
+// isLoopback reports whether addr is an ip:port on loopback, or localhost:port.
 func isLoopback(addr string) bool {
 	a, err := netip.ParseAddrPort(strings.TrimSpace(addr))
-	return err == nil && a.Addr().Unmap().IsLoopback()
+	host, _, _ := strings.Cut(strings.TrimSpace(addr), ":")
+	return err == nil && a.Addr().Unmap().IsLoopback() || strings.EqualFold(strings.TrimSuffix(host, "."), "localhost")
 }
 
 // addBackendFlags adds the flags of add and set. patch returns the fields whose flags are on the command line.
 func addBackendFlags(fs *pflag.FlagSet) (patch func() api.Patch) {
 	declared := addTableFlags(fs, "backends")
-	addr := fs.String("addr", "", "its address, `ip:port`")
+	addr := fs.String("addr", "", "its address, `host:port` with an IP address or a name")
 	disabled := fs.Bool("disabled", false, "switch it off (healthy = 0); --disabled=false switches it on")
 	return func() (set api.Patch) {
 		declared(&set)

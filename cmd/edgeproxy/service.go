@@ -126,9 +126,9 @@ func serviceOptions(s api.Service) string {
 // checkHelp is part of the help of services and of backends.
 const checkHelp = `
 
-A health check is off, tcp or http, and behind it any of port=8081 interval=5s
-timeout=2s rise=2 fall=3; with http also path=/health status=200-399 host=name.
-Two POPs of the backend's region ask; it is down while all who ask say so.`
+A health check is off, tcp, http or https, with any of port=8081 interval=5s
+timeout=2s rise=2 fall=3. http and https also take path=/health status=200-399
+host=name. Two POPs check each backend. It is down only if both say so.`
 
 const serviceHelp = `
 

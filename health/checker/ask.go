@@ -6,9 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net"
-	"net/http"
 	"net/netip"
-	"net/url"
 	"strings"
 	"syscall"
 
@@ -30,7 +28,7 @@ func (c *Checker) Check(ctx context.Context, t Target) error {
 		ctx = context.WithValue(ctx, proxyKey{}, t.Proxy)
 	}
 	var err error
-	if t.Check.Kind == mesh.CheckHTTP {
+	if t.Check.IsHTTP() {
 		err = c.checkHTTP(ctx, addr, t)
 	} else {
 		err = c.checkTCP(ctx, addr)
@@ -43,19 +41,6 @@ func (c *Checker) Check(ctx context.Context, t Target) error {
 
 // proxyKey is the context key of the mesh.ProxyVersion that the backend expects.
 type proxyKey struct{}
-
-// connect connects to the backend for an HTTP check.
-func (c *Checker) connect(ctx context.Context, network, addr string) (net.Conn, error) {
-	conn, err := c.dial(ctx, network, addr)
-	if err != nil {
-		return nil, err
-	}
-	if err := sendHeader(ctx, conn); err != nil {
-		conn.Close()
-		return nil, err
-	}
-	return conn, nil
-}
 
 // sendHeader sends the PROXY header that the backend expects, if any.
 func sendHeader(ctx context.Context, conn net.Conn) error {
@@ -85,31 +70,6 @@ func (c *Checker) checkTCP(ctx context.Context, addr netip.AddrPort) error {
 		return conn.Close()
 	}
 	return errors.Join(sendHeader(ctx, conn), conn.Close())
-}
-
-func (c *Checker) checkHTTP(ctx context.Context, addr netip.AddrPort, t Target) error {
-	check, transport := t.Check, c.http1
-	if t.H2C && addr == t.Addr && t.Proxy == mesh.ProxyOff {
-		transport = c.h2c
-	}
-	u, err := url.ParseRequestURI(check.Path)
-	if err != nil {
-		return err
-	}
-	u.Scheme, u.Host = "http", addr.String()
-	req := &http.Request{Method: http.MethodGet, URL: u, Host: check.Host, Header: http.Header{"User-Agent": {"edgeproxy-health"}}}
-	if t.HTTPS {
-		req.Header.Set("X-Forwarded-Proto", "https")
-	}
-	resp, err := transport.RoundTrip(req.WithContext(ctx))
-	if err != nil {
-		return err
-	}
-	_ = resp.Body.Close() // without keep-alive this closes the connection, even if the body goes on
-	if resp.StatusCode < check.From || resp.StatusCode >= check.Below {
-		return fmt.Errorf("%w %d", errStatus, resp.StatusCode)
-	}
-	return nil
 }
 
 // errorReason returns the cause of the error in a few words, without the backend's address.

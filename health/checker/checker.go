@@ -1,4 +1,4 @@
-// Package checker checks backends over TCP or HTTP at their intervals. Package health
+// Package checker checks backends over TCP, HTTP or HTTPS at their intervals. Package health
 // decides from the results whether a backend is up.
 //
 //	c := checker.New(checker.Config{}, log)
@@ -7,7 +7,7 @@
 //	c.Suspect([]string{id})  // a connect to it failed: look now
 //	<-c.Changed(); states := c.States()
 //
-// A check has a time limit, follows no redirects and reads no bodies. If it fails because
+// A check has a time limit, follows no redirects and discards bodies. If it fails because
 // this machine lacks something, such as descriptors or ports, it says nothing about the
 // backend. Checks run concurrently up to a limit. Failing backends have a limit of their
 // own, so that they do not delay the checks of the others. A backend has one check at a time.
@@ -97,14 +97,10 @@ func New(cfg Config, log zerolog.Logger) *Checker {
 	if c.dial == nil {
 		c.dial = (&net.Dialer{KeepAlive: -1, ControlContext: DelayACK}).DialContext
 	}
-	c.http1, c.h2c = c.newTransport(), c.newTransport()
+	c.http1, c.h2c = newTransport(), newTransport()
 	c.h2c.Protocols = new(http.Protocols)
 	c.h2c.Protocols.SetUnencryptedHTTP2(true)
 	return c
-}
-
-func (c *Checker) newTransport() *http.Transport {
-	return &http.Transport{DialContext: c.connect, DisableKeepAlives: true, DisableCompression: true, MaxResponseHeaderBytes: 64 << 10}
 }
 
 // Changed receives a value when the result of States has changed.

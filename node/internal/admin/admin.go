@@ -19,6 +19,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/geo/mmdb"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/health"
+	"github.com/edgeproxy/edgeproxy/node/internal/hostnames"
 	"github.com/edgeproxy/edgeproxy/node/internal/loopguard"
 	"github.com/edgeproxy/edgeproxy/node/internal/options"
 	"github.com/edgeproxy/edgeproxy/node/internal/registry"
@@ -35,6 +36,7 @@ type Config struct {
 
 	// These are nil without a daemon.
 	Health      *health.Monitor
+	HostNames   *hostnames.Resolver
 	LoopGuard   *loopguard.Guard
 	EmptyRegion func(geo.Region) bool // reports whether a region has no POP, no country and no position
 	Lacking     options.Lacking

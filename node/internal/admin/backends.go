@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"net/netip"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
@@ -40,6 +41,9 @@ func (a *Admin) Backend(_ context.Context, id string) (api.Backend, error) {
 	if b.Routable() { // otherwise the row itself says that the backend must not be used
 		v.State = string(route.Loop)
 	}
+	if b.Routable() && !b.Addr.IsValid() {
+		v.State = "unresolved"
+	}
 	v.Why = why
 	return v, nil
 }
@@ -48,9 +52,12 @@ func (a *Admin) view(b *mesh.Backend) api.Backend {
 	now := time.Now()
 	own, n, why := a.router.Load(b, now)
 	v := api.Backend{
-		ID: b.ID, App: b.App, Region: string(b.Region), Addr: b.Addr.String(), POP: b.At, IP: b.Addr.Addr().String(), Port: b.Addr.Port(), Healthy: b.Healthy,
+		ID: b.ID, App: b.App, Region: string(b.Region), Addr: b.HostPort(), POP: b.At, Port: b.Addr.Port(), Healthy: b.Healthy,
 		Weight: b.Weight, SoftLimit: b.SoftLimit, HardLimit: b.HardLimit,
 		Connections: n, Own: own, State: cmp.Or(string(why), "up"), Country: b.Country, Checks: a.cfg.Health.Verdicts(b.ID),
+	}
+	if b.Addr.IsValid() {
+		v.IP = b.Addr.Addr().String()
 	}
 	if b.Check != nil {
 		v.HealthCheck = b.Check.String()
@@ -109,6 +116,11 @@ func (a *Admin) savePatch(ctx context.Context, id string, set api.Patch, create 
 	if err != nil {
 		return api.Backend{}, err
 	}
+	elsewhere := set.POP != nil && *set.POP != "" && *set.POP != a.router.Snapshot().Self.Node
+	var resolved netip.Addr
+	if name := hostName(columns); name != "" && !elsewhere {
+		resolved = a.cfg.HostNames.Resolve(ctx, name)
+	}
 	err = a.db.Write(ctx, func(tx *sqlite.Tx) error {
 		row, found, err := tx.Get(sqlite.Backends, id)
 		if err != nil {
@@ -136,8 +148,10 @@ func (a *Admin) savePatch(ctx context.Context, id string, set api.Patch, create 
 		if err := options.Put(tx, sqlite.Backends, id, change); err != nil {
 			return err
 		}
-		elsewhere := set.POP != nil && *set.POP != "" && *set.POP != a.router.Snapshot().Self.Node
-		if (create || next.Addr != old.Addr) && !elsewhere {
+		if resolved.IsValid() {
+			next.Addr = netip.AddrPortFrom(resolved, next.Addr.Port())
+		}
+		if (create || next.Addr != old.Addr) && next.Addr.IsValid() && !elsewhere {
 			if why := a.cfg.LoopGuard.OperatorRefusal(a.router.Snapshot().Services, next.Addr); why != "" {
 				return &mesh.FieldError{Field: "addr", Message: why}
 			}
@@ -157,11 +171,23 @@ func (a *Admin) savePatch(ctx context.Context, id string, set api.Patch, create 
 	}
 	b, err := a.Backend(ctx, id)
 	b.Warnings = warnings.Advice(a.router.Snapshot(), id, set, a.cfg.EmptyRegion)
+	if b.State == "unresolved" {
+		b.Warnings = append(b.Warnings, b.Why)
+	}
 	if err == nil && (create || set.App != nil) {
 		sentence, more := a.Reach(b.App)
 		b.Reach, b.Warnings = sentence, append(b.Warnings, more...)
 	}
 	return b, err
+}
+
+// hostName returns the name in the columns of a backend, if it is valid and has to be resolved.
+func hostName(columns map[string]any) string {
+	b, _ := mesh.ParseBackend(sqlite.Backends.Changed(nil, "", columns)) // the fields that are valid
+	if b.Addr.IsValid() {
+		return ""
+	}
+	return b.Host
 }
 
 // DeleteBackend implements api.POP.

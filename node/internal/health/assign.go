@@ -55,10 +55,16 @@ func (m *Monitor) assignChecks(now time.Time) {
 // targetLocked returns how a backend is checked.
 func (m *Monitor) targetLocked(snap *mesh.Snapshot, b *mesh.Backend) checker.Target {
 	target := checker.Target{ID: b.ID, Addr: b.Addr, Check: m.checkOfLocked(b), Proxy: b.ProxyOut}
-	if s, ok := snap.BackendService(b.App); ok && s.HTTP != "" && target.Check.Kind == mesh.CheckHTTP {
-		target.Check.Host = cmp.Or(target.Check.Host, s.Host())
-		target.H2C, target.HTTPS = s.HTTP == mesh.H2C, s.Mode.TLS()
+	if !target.Check.IsHTTP() {
+		return target
 	}
+	var serviceHost string // the name by which clients reach the backend
+	if s, ok := snap.BackendService(b.App); ok && s.HTTP != "" {
+		serviceHost, target.H2C, target.HTTPS = s.Host(), s.HTTP == mesh.H2C, s.Mode.TLS()
+	} else if ok && s.Mode == mesh.TLSPassthrough && target.Check.Kind == mesh.CheckHTTPS {
+		serviceHost = s.Host()
+	}
+	target.Check.Host = cmp.Or(target.Check.Host, serviceHost, b.Host)
 	return target
 }
 

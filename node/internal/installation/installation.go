@@ -31,6 +31,7 @@ import (
 //	<db>.peers  the other POPs
 //	<db>.serf   state of the membership
 //	<db>.wg     WireGuard key of the overlay
+//	<db>.hosts  last addresses of the backends' host names
 //	<db>.pop    addresses of this POP, for the command line
 
 // Installation is the content of <db>.node: the name of this POP and the identity of its

@@ -189,6 +189,16 @@ func (g *Guard) OperatorRefusal(services []mesh.Service, at netip.AddrPort) stri
 	return ""
 }
 
+// ResolvedRefusal returns the reason why a host name must not lead to this address, or "". It checks
+// more than OperatorRefusal, because the operator may not control the name's zone.
+func (g *Guard) ResolvedRefusal(a netip.Addr) string {
+	danger := unsafeAddress(a)
+	if danger == "" || a.IsLoopback() || g.Allows(a) && !a.IsUnspecified() && !a.IsMulticast() {
+		return ""
+	}
+	return fmt.Sprintf("%s is %s; correct the DNS record", a, danger)
+}
+
 // AgentRefusal returns the reason why an agent cannot register a backend at this address,
 // or "". It checks more than OperatorRefusal, because any program that can reach the API
 // can register a backend.

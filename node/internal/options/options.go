@@ -9,12 +9,15 @@ package options
 
 import (
 	"fmt"
+	"net"
+	"net/netip"
 	"strings"
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
 	"github.com/edgeproxy/edgeproxy/internal/schema"
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/node/internal/poplist"
 )
 
 // Lacking returns the names of the POPs that do not know an option. ability is its schema.Ability.
@@ -55,18 +58,46 @@ func Put(tx *sqlite.Tx, owner sqlite.Table, key string, change Change) error {
 	return nil
 }
 
-// CheckKnown returns an error if the change sets an option that a POP does not know. Removing one is always allowed.
+// CheckKnown returns an error if the change sets an option or a value that a POP does not know. Removing one is always allowed.
 func (change Change) CheckKnown(owner sqlite.Table) error {
-	for _, c := range mesh.Tables.Get(owner.Name).Options {
-		if c.Stored(change.Values[c.Key()], true) == nil || change.Force || change.Lacking == nil {
-			continue
-		}
-		if pops := change.Lacking(schema.Ability(owner.Name, c.Name)); len(pops) > 0 {
-			return fmt.Errorf(`%w: the option %s is unknown to POP %s: upgrade there first, or use --force ("force": true in the API)`,
-				api.ErrConflict, c.Name, strings.Join(pops, ", "))
+	if change.Force || change.Lacking == nil {
+		return nil
+	}
+	for _, n := range change.needs(owner) {
+		if pops := change.Lacking(n.ability); len(pops) > 0 {
+			return fmt.Errorf(`%w: %s is unknown to POP %s: upgrade there first, or use --force ("force": true in the API)`,
+				api.ErrConflict, n.subject, strings.Join(pops, ", "))
 		}
 	}
 	return nil
+}
+
+// need is an ability that all POPs must have for a part of a change.
+type need struct{ ability, subject string }
+
+// needs returns the options that the change sets, and the values that older POPs would reject as invalid.
+func (change Change) needs(owner sqlite.Table) (all []need) {
+	for _, c := range mesh.Tables.Get(owner.Name).Options {
+		if c.Stored(change.Values[c.Key()], true) != nil {
+			all = append(all, need{schema.Ability(owner.Name, c.Name), "the option " + c.Name})
+		}
+	}
+	if text, _ := change.Values["health_check"].(string); strings.HasPrefix(strings.TrimSpace(text), string(mesh.CheckHTTPS)) {
+		all = append(all, need{string(poplist.HTTPSChecks), "the health check https"})
+	}
+	if change.hasHostName() {
+		all = append(all, need{string(poplist.HostNames), "a host name as a backend's address"})
+	}
+	return all
+}
+
+func (change Change) hasHostName() bool {
+	host, _ := change.Values["ip"].(string)
+	if addr, ok := change.Values["addr"].(string); ok {
+		host, _, _ = net.SplitHostPort(strings.TrimSpace(addr))
+	}
+	_, err := netip.ParseAddr(strings.TrimSpace(host))
+	return host != "" && err != nil
 }
 
 // put writes the value that the change has for c, if any, to a table that consists of a key and a value.

@@ -17,12 +17,14 @@ const (
 	Tunnels      Ability = poptags.Tunnel  // reaches backends through other POPs, and knows maintenance
 	Certificates Ability = poptags.Certs   // orders certificates
 	TwoWayLinks  Ability = "two-way-links" // sends its clients through links that the other POP has dialled
+	HostNames    Ability = "host-names"    // resolves the host names of backends
+	HTTPSChecks  Ability = "https-checks"  // makes health checks of type https
 	Detours      Ability = "detours"       // connects two other POPs that cannot reach each other
 	WholeDomains Ability = "whole-domains" // answers with CNAME, MX, SRV, wildcard and long TXT records
 )
 
 // Own has the abilities of this version, except Tunnels and Certificates, which have tags of their own.
-var Own = append([]Ability{TwoWayLinks, Detours, WholeDomains}, options()...)
+var Own = append([]Ability{TwoWayLinks, HostNames, HTTPSChecks, Detours, WholeDomains}, options()...)
 
 // options returns an ability for each option of services, backends and tokens.
 func options() (all []Ability) {

@@ -59,6 +59,9 @@ func (r *Registry) Register(ctx context.Context, set api.Registration) error {
 		if err != nil {
 			return err
 		}
+		if b.Host != "" {
+			return &mesh.FieldError{Field: "ip", Message: fmt.Sprintf("%q is not an IP address; only an operator can give a backend a host name", b.Host)}
+		}
 		if newest := r.newestRegistrations(r.router.Snapshot())[b.Addr]; b.Addr != before.Addr || newest.Backend != id { // it is the newest there
 			registration["registered_ms"] = now.at.UnixMilli()
 		}

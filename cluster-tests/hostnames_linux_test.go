@@ -1,0 +1,155 @@
+package clustertests
+
+import (
+	"fmt"
+	"net"
+	"net/netip"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
+	"github.com/edgeproxy/edgeproxy/internal/testhost"
+	"github.com/miekg/dns"
+)
+
+// oneNameDNS is a DNS server that knows only db.example, with a TTL of one second.
+type oneNameDNS struct {
+	host string
+	addr atomic.Value // a string; "": the server fails
+}
+
+func startOneNameDNS(t *testing.T) *oneNameDNS {
+	s := &oneNameDNS{host: testhost.New()}
+	s.addr.Store("")
+	conn, err := net.ListenPacket("udp", s.host+":53")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { conn.Close() })
+	go dns.ActivateAndServe(nil, conn, s)
+	return s
+}
+
+func (s *oneNameDNS) ServeDNS(w dns.ResponseWriter, q *dns.Msg) {
+	reply := new(dns.Msg).SetReply(q)
+	reply.RecursionAvailable = true
+	if addr := s.addr.Load().(string); addr == "" {
+		reply.Rcode = dns.RcodeServerFailure
+	} else if q.Question[0].Name != "db.example." {
+		reply.Rcode = dns.RcodeNameError
+	} else if rr, _ := dns.NewRR("db.example. 1 A " + addr); q.Question[0].Qtype == dns.TypeA {
+		reply.Answer = []dns.RR{rr}
+	}
+	_ = w.WriteMsg(reply)
+}
+
+// useFor gives the POP a mount namespace whose /etc/resolv.conf names the server.
+func (s *oneNameDNS) useFor(t *testing.T, p *harness.POP) {
+	conf := filepath.Join(p.Dir, "resolv.conf")
+	harness.Overwrite(t, conf, []byte("nameserver "+s.host+"\nsearch example\n"))
+	p.Wrap = func(cmd *exec.Cmd) {
+		wrapped := exec.Command("unshare", append([]string{"--mount", "sh", "-c", `mount --bind "$0" /etc/resolv.conf && exec "$@"`, conf}, cmd.Args...)...)
+		cmd.Path, cmd.Args = wrapped.Path, wrapped.Args
+	}
+}
+
+// expectNameWarning waits until the POP's status has a warning with these words, or none about names if there are no words.
+func expectNameWarning(t *testing.T, p *harness.POP, words ...string) {
+	t.Helper()
+	harness.Eventually(t, harness.WaitTimeout, func() error {
+		text := fmt.Sprint(p.Status(t).Warnings)
+		if !harness.ContainsAll(text, words) || len(words) == 0 && strings.Contains(text, "resolve") {
+			return fmt.Errorf("want %q in the warnings: %s", words, text)
+		}
+		return nil
+	})
+}
+
+// TestBackendByHostName: clients follow the name's address. The backend stays through failures of DNS, also
+// in a restart and an upgrade, and never becomes the API.
+func TestBackendByHostName(t *testing.T) {
+	harness.SkipUnlessEnabled(t, "netns")
+	server, m := startOneNameDNS(t), harness.PlanMesh(t, 2)
+	for _, p := range m.POPs {
+		server.useFor(t, p)
+	}
+	m.Start(t)
+	a, b := m.POPs[0], m.POPs[1]
+	first := harness.StartBackendOn(t, "first", "sa", testhost.New())
+	second := netip.AddrPortFrom(netip.MustParseAddr(testhost.New()), first.Port())
+	ln, err := net.Listen("tcp", second.String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	harness.ServeBackend(t, "second", "sa", ln)
+	expectBackend := func(id string, pops ...*harness.POP) {
+		t.Helper()
+		for _, p := range pops {
+			harness.Eventually(t, harness.WaitTimeout, func() error { return p.CheckBackend("", id) })
+		}
+	}
+
+	server.addr.Store(first.Addr().String())
+	if out := a.MustRun(t, "backend", "add", "db", "--region", "sa", "--addr", fmt.Sprint("db:", first.Port())); !strings.Contains(out, fmt.Sprintf("db:%d, up", first.Port())) {
+		t.Errorf("backend add: %s", out)
+	}
+	expectBackend("first", a, b)
+	open := b.ConnectToBackend(t, "")
+	server.addr.Store(second.Addr().String())
+	expectBackend("second", a, b)
+	open.CheckAlive(t)
+	open.Close()
+
+	server.addr.Store("")
+	expectNameWarning(t, a, b.Node+": cannot resolve db, still using "+second.Addr().String())
+	a.Upgrade(t)
+	b.Kill(t)
+	b.Start(t)
+	for _, p := range m.POPs {
+		if err := p.CheckBackend("", "second"); err != nil {
+			t.Errorf("while DNS fails: %v", err)
+		}
+	}
+	server.addr.Store(second.Addr().String())
+	expectNameWarning(t, a)
+
+	if _, _, errs := a.Run(t, "backend", "set", "db", "--addr", "typo.example:1"); !strings.Contains(errs, "no such host") {
+		t.Errorf("backend set with a wrong name warns: %s", errs)
+	}
+	expectNameWarning(t, b, "cannot resolve typo.example, so its backends get no clients")
+
+	apiAddr := netip.MustParseAddrPort(a.API)
+	server.addr.Store(apiAddr.Addr().String())
+	if code, _, errs := a.Run(t, "backend", "set", "db", "--addr", fmt.Sprint("db:", apiAddr.Port())); code == 0 || !strings.Contains(errs, "administrators") {
+		t.Errorf("a name for the API: %d, %s", code, errs)
+	}
+	a.SQL(t, fmt.Sprint("UPDATE backends SET wg_ip = 'db', port = ", apiAddr.Port()))
+	harness.Eventually(t, harness.WaitTimeout, func() error {
+		if problems := fmt.Sprint(a.Status(t).Problems); !strings.Contains(problems, "administrators") {
+			return fmt.Errorf("a name for the API, by SQL: %s", problems)
+		}
+		return nil
+	})
+
+	server.addr.Store(first.Addr().String())
+	a.MustRun(t, "backend", "set", "db", "--addr", fmt.Sprint("db:", first.Port()), "--pop", b.Node)
+	expectBackend("first", a, b)
+}
+
+// TestLocalhostBackend: localhost is the machine of the POP that was asked, and no agent can register a name.
+func TestLocalhostBackend(t *testing.T) {
+	t.Parallel()
+	p := harness.StartPOP(t, nil, "EDGEPROXY_ALLOW_BACKENDS=127.0.0.0/8")
+	port := harness.StartBackendOn(t, "local", "sa", "127.0.0.1").Port()
+	p.MustRun(t, "backend", "add", "local", "--region", "sa", "--addr", fmt.Sprint("localhost:", port))
+	if b := p.Backends(t)["local"]; b.POP != p.Node || b.IP != "127.0.0.1" || p.BackendFor(t, "") != "local" {
+		t.Errorf("%+v", b)
+	}
+	answer := p.MustRequest(t, "POST", "/api/v1/register", fmt.Sprintf(`{"id":"agent","app":"web","region":"sa","ip":"localhost","port":%d}`, port))
+	if !strings.Contains(answer.Body, "only an operator") {
+		t.Errorf("a registration with a name: %+v", answer)
+	}
+}

@@ -1,0 +1,112 @@
+package checker
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/netip"
+	"net/url"
+	"sync"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/mesh"
+)
+
+// A socket that is closed with unread data sends a reset, which servers log as an error. So a check
+// reads the body, and then what follows it until the server closes. Each of the two has these limits.
+const (
+	maxDrainBytes = 1 << 20
+	maxDrainTime  = 250 * time.Millisecond
+)
+
+func newTransport() *http.Transport {
+	return &http.Transport{
+		DialContext: connectForRequest, DisableKeepAlives: true, DisableCompression: true, MaxResponseHeaderBytes: 64 << 10,
+		// The check sends no secret, and most backends have a self-signed certificate.
+		TLSClientConfig: &tls.Config{InsecureSkipVerify: true},
+	}
+}
+
+// connectKey is the context key of the function that connects for a request. The transport's own arguments
+// do not fit: the URL has the name for TLS, and the context outlasts the check.
+type connectKey struct{}
+
+func connectForRequest(ctx context.Context, _, _ string) (net.Conn, error) {
+	return ctx.Value(connectKey{}).(func() (net.Conn, error))()
+}
+
+// connect connects to the backend for an HTTP check. The connection is closed when ctx ends.
+func (c *Checker) connect(ctx context.Context, addr netip.AddrPort) (net.Conn, error) {
+	conn, err := c.dial(ctx, "tcp", addr.String())
+	if err != nil {
+		return nil, err
+	}
+	draining := &drainingConn{Conn: conn}
+	context.AfterFunc(ctx, func() { draining.Close() })
+	return draining, sendHeader(ctx, conn)
+}
+
+// drainingConn is a connection whose Close waits in the background until the server has closed too.
+type drainingConn struct {
+	net.Conn
+	once sync.Once
+}
+
+func (c *drainingConn) Close() error {
+	c.once.Do(func() { go c.drain() })
+	return nil
+}
+
+func (c *drainingConn) drain() {
+	defer c.Conn.Close()
+	if half, ok := c.Conn.(interface{ CloseWrite() error }); ok && half.CloseWrite() == nil {
+		_ = c.SetDeadline(time.Now().Add(maxDrainTime)) // if it fails, so does the read
+		_, _ = io.CopyN(io.Discard, c.Conn, maxDrainBytes)
+	}
+}
+
+// checkHTTP returns nil if the backend answers with an expected status, whatever the body is.
+func (c *Checker) checkHTTP(ctx context.Context, addr netip.AddrPort, t Target) error {
+	transport := c.http1
+	if t.H2C && addr == t.Addr && t.Proxy == mesh.ProxyOff && t.Check.Kind == mesh.CheckHTTP {
+		transport = c.h2c
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	req, err := newRequest(addr, t)
+	if err != nil {
+		return err
+	}
+	connect := func() (net.Conn, error) { return c.connect(ctx, addr) }
+	resp, err := transport.RoundTrip(req.WithContext(context.WithValue(ctx, connectKey{}, connect)))
+	if err != nil {
+		return err
+	}
+	defer resp.Body.Close()           // without keep-alive this closes the connection, even if the body goes on
+	if err := ctx.Err(); err != nil { // some servers answer when the client gives up
+		return err
+	}
+	defer time.AfterFunc(maxDrainTime, cancel).Stop()
+	_, _ = io.CopyN(io.Discard, resp.Body, maxDrainBytes)
+	if resp.StatusCode < t.Check.From || resp.StatusCode >= t.Check.Below {
+		return fmt.Errorf("%w %d", errStatus, resp.StatusCode)
+	}
+	return nil
+}
+
+func newRequest(addr netip.AddrPort, t Target) (*http.Request, error) {
+	u, err := url.ParseRequestURI(t.Check.Path)
+	if err != nil {
+		return nil, err
+	}
+	u.Scheme, u.Host = string(t.Check.Kind), cmp.Or(t.Check.Host, addr.String())
+	req := &http.Request{Method: http.MethodGet, URL: u, Host: t.Check.Host, Header: http.Header{"User-Agent": {"edgeproxy-health"}}}
+	if t.HTTPS {
+		req.Header.Set("X-Forwarded-Proto", "https")
+	}
+	return req, nil
+}

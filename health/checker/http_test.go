@@ -1,0 +1,65 @@
+package checker
+
+import (
+	"bufio"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"net/netip"
+	"strings"
+	"testing"
+
+	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/rs/zerolog"
+)
+
+// serveLongPage answers one request, and returns an error unless the client then closes in the ordinary way.
+func serveLongPage(ln net.Listener, secure *tls.Config, status int) error {
+	socket, err := ln.Accept()
+	if err != nil {
+		return err
+	}
+	defer socket.Close()
+	conn := socket
+	if secure != nil {
+		conn = tls.Server(socket, secure)
+	}
+	req, err := http.ReadRequest(bufio.NewReader(conn))
+	if err != nil {
+		return err
+	}
+	if c, ok := conn.(*tls.Conn); req.Host != "db.example:8008" || ok && c.ConnectionState().ServerName != "db.example" {
+		return errors.New("the check did not ask for its host")
+	}
+	_, err = fmt.Fprintf(conn, "HTTP/1.1 %d X\r\nContent-Length: 60000\r\n\r\n%s\r\n", status, strings.Repeat("x", 60000))
+	_, readErr := io.Copy(io.Discard, socket)
+	return errors.Join(err, readErr)
+}
+
+func TestLongPageEndsWithoutReset(t *testing.T) {
+	server := httptest.NewTLSServer(nil) // for its self-signed certificate
+	server.Close()
+	for kind, secure := range map[string]*tls.Config{"http": nil, "https": server.TLS} {
+		for _, status := range []int{200, 503} {
+			ln, err := net.Listen("tcp", "127.0.0.1:0")
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer ln.Close()
+			served := make(chan error, 1)
+			go func() { served <- serveLongPage(ln, secure, status) }()
+			check, _ := mesh.ParseCheck(kind + " host=db.example:8008 timeout=30s")
+			err = New(Config{}, zerolog.Nop()).Check(t.Context(), Target{Addr: netip.MustParseAddrPort(ln.Addr().String()), Check: check})
+			if (err == nil) != (status == 200) {
+				t.Errorf("%s, status %d: %v", kind, status, err)
+			}
+			if err := <-served; err != nil {
+				t.Errorf("%s, status %d, at the server: %v", kind, status, err)
+			}
+		}
+	}
+}
