@@ -210,7 +210,8 @@ type BackendCounts struct {
 
 // GeoStatus describes the country database in use.
 type GeoStatus struct {
-	Source string    `json:"source"` // "embedded" or the path of a file
+	Hint   string    `json:"hint,omitempty"` // why another database would do better
+	Source string    `json:"source"`         // "embedded" or the path of a file
 	Built  time.Time `json:"built"`
 }
 

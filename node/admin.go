@@ -53,7 +53,7 @@ func (n *Node) Status(ctx context.Context) (api.Status, error) {
 	listener := warnings.DefaultListener{Addr: n.addrs.Listen, App: n.cfg.App}
 	st.Warnings = slices.Concat(st.Warnings, n.clientWarnings(), n.warnings.List(st, time.Now()), warnings.Listeners(n.router.Snapshot(), listener), n.pops.Warnings())
 	st.Warnings = append(st.Warnings, warnings.HTTP(n.router.Snapshot(), listener, n.popsWithoutOption(schema.Ability("services", "http")), n.server.AppsWithHTTPClients())...)
-	st.Warnings = append(st.Warnings, n.placeWarnings()...)
+	n.addPlaceAdvice(&st)
 	st.Warnings = append(warnings.Policies(n.router, n.popsWithoutOption, time.Now()), st.Warnings...)
 	if zones, _ := n.Zones(ctx); len(zones.Zones) > 0 { // it never fails
 		st.Warnings = slices.Concat(st.Warnings, dnsserver.Warnings(zones.Servers), n.dnsServer.Warnings())

@@ -63,15 +63,14 @@ func (n *Node) configuredPOP() poplist.POP {
 	return poplist.POP{Name: n.self.Node, Region: n.self.Region, Position: n.self.Position, Addr: n.cfg.AdvertiseAddr, PublicAddrs: n.cfg.PublicAddrs, NameServer: len(n.cfg.PublicZones) > 0}
 }
 
-// placeWarnings returns the warnings about POPs that are far apart.
-func (n *Node) placeWarnings() (all []api.Warning) {
+// addPlaceAdvice adds advice about POPs that are far apart to the status.
+func (n *Node) addPlaceAdvice(st *api.Status) {
 	if n.latest.Load().RegionOrder != "distance" { // else a region cannot be parted
-		all = warnings.FarApart(n.db.POPs(), n.paths(), n.router.Snapshot(), time.Now())
+		st.Warnings = append(st.Warnings, warnings.FarApart(n.db.POPs(), n.paths(), n.router.Snapshot(), time.Now())...)
 	}
 	if len(n.cfg.PublicZones) > 0 && !n.geo.HasPositions() {
-		all = append(all, warnings.CityFile(n.db.POPs())...)
+		st.Geo.Hint = warnings.CityFileHint(n.db.POPs())
 	}
-	return all
 }
 
 // regionIsEmpty reports whether a region has no POP, no country and no position.

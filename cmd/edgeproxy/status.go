@@ -99,6 +99,9 @@ func statusLines(st api.Status, now time.Time) [][2]string {
 		{"countries", fmt.Sprintf("%s, built %s", st.Geo.Source, st.Geo.Built.UTC().Format(time.DateOnly))},
 		{"database", st.DB},
 	}
+	if st.Geo.Hint != "" {
+		lines = append(lines, [2]string{"hint", st.Geo.Hint})
+	}
 	if !st.Started.IsZero() { // else a file was asked, which has none of this
 		ready := "yes"
 		if !st.Ready {

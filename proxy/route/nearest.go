@@ -130,25 +130,33 @@ func (o *regionOrder) overflows(from, to *step) bool {
 }
 
 // pickNearest is pick for a table that orders its regions by round trip.
-func (t *Table) pickNearest(p *appBackends, q Query, s *selection) (*Target, int) {
-	steps := p.stepsFor(t.order, t.clientRegion(q.Place))
+func pickNearest(p *appBackends, steps []*step, s *selection) (*Target, int) {
 	for i, st := range steps {
-		if near := st.overflowTo(s); near != nil {
-			if target := near.choose(p, s, false); target != nil {
-				s.overflowed = st.groups[0]
-				return target, near.tier
+		target := st.plan(p).choose(s, i == len(steps)-1)
+		if near := st.overflowTo(target, s); near != nil {
+			if other := near.plan(p).choose(s, false); other != nil {
+				s.overflowed, st, target = st.groups[0], near, other
 			}
 		}
-		if target := st.choose(p, s, i == len(steps)-1); target != nil || q.Waits && s.obtainable.target != nil {
+		st.countDemand(target, s)
+		if target != nil || s.waitsForRight && s.obtainable.target != nil {
 			return target, st.tier
 		}
 	}
 	return nil, 2
 }
 
-// overflowTo returns the first near step with room if this one has none, and otherwise nil.
-func (st *step) overflowTo(s *selection) *step {
-	if len(st.overflow) == 0 || st.hasRoom(s) {
+func (st *step) plan(p *appBackends) *quotaPlan {
+	if len(st.groups) == 1 {
+		return st.groups[0].plan
+	}
+	return p.mergedPlan(st.key, func() []*regionGroup { return st.groups })
+}
+
+// overflowTo returns the first near step with room if this one has none, and otherwise nil. chosen is the step's
+// best target, or nil. Usually it has room, which saves the search.
+func (st *step) overflowTo(chosen *Target, s *selection) *step {
+	if len(st.overflow) == 0 || chosen != nil && chosen.connections(s) < chosen.capacity || st.hasRoom(s) {
 		return nil
 	}
 	if i := slices.IndexFunc(st.overflow, func(near *step) bool { return near.hasRoom(s) }); i >= 0 {
@@ -161,20 +169,15 @@ func (st *step) hasRoom(s *selection) bool {
 	return slices.ContainsFunc(st.groups, func(g *regionGroup) bool { return g.hasRoom(s) })
 }
 
-// choose returns a target of the step, or nil. It counts the demand as the order by distance does.
-func (st *step) choose(p *appBackends, s *selection, lastOption bool) *Target {
-	plan, demand := st.groups[0].plan, st.groups[0].demand
-	if len(st.groups) > 1 {
-		plan = p.mergedPlan(st.key, func() []*regionGroup { return st.groups })
+// countDemand counts a client as the order by distance does: in tiers 0 and 1 also if the region is full.
+func (st *step) countDemand(chosen *Target, s *selection) {
+	switch {
+	case s.dryRun:
+	case chosen != nil:
+		chosen.demand.picks.Add(1)
+	case st.tier < 2 && len(st.groups) == 1:
+		st.groups[0].demand.picks.Add(1)
 	}
-	target := plan.choose(s, lastOption)
-	if target != nil {
-		demand = target.demand
-	}
-	if !s.dryRun && (target != nil || st.tier < 2 && len(st.groups) == 1) {
-		demand.picks.Add(1)
-	}
-	return target
 }
 
 // describe adds the round trip that orders the candidate's region, if one does.

@@ -99,7 +99,7 @@ func (t *Table) pick(q Query, s *selection) (*Target, int) {
 	}
 	s.trustDownBefore = p.trustDownBefore.Load()
 	if t.order != nil {
-		return t.pickNearest(p, q, s)
+		return pickNearest(p, p.stepsFor(t.order, t.clientRegion(q.Place)), s)
 	}
 	own, clients := t.Snapshot.Self.Region, t.clientRegion(q.Place)
 	left := len(p.groups)

@@ -27,6 +27,9 @@ func Advice(snap *mesh.Snapshot, id string, set api.Patch, emptyRegion func(geo.
 	if set.Region != nil && emptyRegion != nil && emptyRegion(b.Region) {
 		all = append(all, fmt.Sprintf("region %s has no POP, no country and no position, so that the backend counts as far away from every client: is it misspelt?", b.Region))
 	}
+	if own := snap.Self.Region; set.Region != nil && b.At == snap.Self.Node && b.Region == own.Parent() && b.Region != own {
+		all = append(all, fmt.Sprintf("its POP is in %s, and prefers it only in that region: edgeproxy backend set %s --region %s", own, shellword.Quote(id), own))
+	}
 	return all
 }
 

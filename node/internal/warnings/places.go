@@ -3,7 +3,6 @@ package warnings
 import (
 	"cmp"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -25,7 +24,7 @@ const (
 
 // FarApart returns a warning for each region with two POPs that are far apart, with the commands that part them.
 func FarApart(list *poplist.List, paths map[string]poplist.Path, snap *mesh.Snapshot, now time.Time) (all []api.Warning) {
-	first, found := map[geo.Region]poplist.POP{list.Self.Region: list.Self}, map[geo.Region]api.Warning{}
+	first, warned := map[geo.Region]poplist.POP{list.Self.Region: list.Self}, map[geo.Region]bool{}
 	for _, p := range list.Alive {
 		other, ok := first[p.Region]
 		if !ok {
@@ -39,12 +38,9 @@ func FarApart(list *poplist.List, paths map[string]poplist.Path, snap *mesh.Snap
 		if path := paths[p.Name]; other.Name == list.Self.Name && path.RTT != nil && *path.RTT > farMillis && path.Via == "" && now.Sub(path.Since) > minPathAge {
 			gap = fmt.Sprintf("%.0f ms", *path.RTT)
 		}
-		if _, done := found[p.Region]; gap != "" && !done {
-			found[p.Region] = partWarning(other, p, gap, snap)
+		if gap != "" && !warned[p.Region] {
+			all, warned[p.Region] = append(all, partWarning(other, p, gap, snap)), true
 		}
-	}
-	for _, region := range slices.Sorted(maps.Keys(found)) {
-		all = append(all, found[region])
 	}
 	return all
 }
@@ -94,15 +90,15 @@ func nearestCity(p poplist.POP) geo.City {
 	return slices.MinFunc(geo.Cities(), func(a, b geo.City) int { return cmp.Compare(km(a), km(b)) })
 }
 
-// CityFile returns a warning if this POP and another are far apart in one country. Call it if the country
-// database has no positions.
-func CityFile(list *poplist.List) []api.Warning {
+// CityFileHint returns a hint if this POP and another are far apart in one country, or else "". Call it if the
+// country database has no positions. It is no warning, because such a mesh serves every client.
+func CityFileHint(list *poplist.List) string {
 	self := list.Self
 	for _, p := range list.Alive {
 		km := p.Position.Distance(self.Position)
 		if p.Position.Known() && self.Position.Known() && km > cityFileKm && p.Region.Parent() == self.Region.Parent() && nearestCity(p).Country == nearestCity(self).Country {
-			return []api.Warning{{Text: fmt.Sprintf("POPs %s and %s are %.0f km apart in one country, and DNS cannot tell which is nearer to a client: set geoip_path to a city file, such as GeoLite2-City.mmdb", self.Name, p.Name, km)}}
+			return fmt.Sprintf("DNS needs a city file to choose between %s and %s: set geoip_path", self.Name, p.Name)
 		}
 	}
-	return nil
+	return ""
 }

@@ -58,7 +58,7 @@ func TestFarApart(t *testing.T) {
 func TestCityFileHelpsOnlyWithinACountry(t *testing.T) {
 	for cities, want := range map[[2]geo.Region]int{{"us-iad", "us-sjc"}: 1, {"us-iad", "us-ord"}: 0, {"ap-syd", "ap-sin"}: 0, {"ap-syd", "ap-per"}: 1, {"mars", "mars"}: 0} {
 		list := &poplist.List{Self: popAt("a", cities[0], cities[0]), Alive: []poplist.POP{popAt("b", cities[1], cities[1])}}
-		if got := CityFile(list); len(got) != want {
+		if got := CityFileHint(list); min(len(got), 1) != want {
 			t.Errorf("%v: %v", cities, got)
 		}
 	}
