@@ -71,20 +71,20 @@ func TestHardLimitForRequests(t *testing.T) {
 		time.Sleep(50 * time.Millisecond) // the app's work
 		count(-1)
 	})
-	m := harness.NewMesh(t, 3, harness.NoHealthChecks)
+	m := harness.NewMesh(t, 3, harness.NoHealthChecks, "EDGEPROXY_APP=myapp")
 	m.POPs[0].MustRun(t, "service", "add", "myapp", "--mode", "tcp", "--http=1.1")
 	m.POPs[0].MustRun(t, "backend", "add", "web", "--app", "myapp", "--region", "sa", "--addr", app, "--hard", "30", "--pop=")
 	var visitors []visitor
 	for _, p := range m.POPs {
 		v := newVisitor(t, p.ListenAddr(), false)
-		harness.Eventually(t, harness.ConvergeTimeout, func() error { return v.check("http://app.test/", "", "200", "web") })
+		harness.Eventually(t, harness.ConvergeTimeout, func() error { return v.check("http://app.test/", "", "200", "http://app.test") })
 		visitors = append(visitors, v)
 	}
 	var clients sync.WaitGroup
 	for i := range 120 {
 		clients.Go(func() {
 			for range 10 {
-				if err := visitors[i%3].check("http://app.test/", "", "200", "web"); err != nil {
+				if err := visitors[i%3].check("http://app.test/", "", "200", "http://app.test"); err != nil {
 					t.Error(err)
 					return
 				}
