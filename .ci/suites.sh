@@ -98,7 +98,7 @@ heavy_suites='
 0 namespaces          340  gossip tunnel anycast
 1 mixed_versions       70  gossip
 1 race_in_the_mesh    470  gossip node
-2 relays              190  proxy
+2 relays              210  proxy
 2 real_servers        320  proxy health dns
 3 containers          180  docker-compose.yaml Dockerfile deploy/prebuilt.Dockerfile internal/mockbackend
 3 packages            340  deploy cmd/edgeproxy/internal/setup
@@ -196,6 +196,7 @@ race_in_the_mesh() {
 }
 
 relays() {
+	EDGEPROXY_TEST=long retest '-run=^TestHardLimit(InABurst|ForRequests)$' ./cluster-tests
 	EDGEPROXY_RELAY=goroutine retest '-run=^(TestSeedREADME|TestDrain|TestDrainDeadline|TestFailover|TestGeography|TestAffinity|TestHangup|TestIdleConnections|TestProtection|TestDescriptorsUsedUp|TestUpgrade|TestUpgradeFails|TestSocketActivation)$' ./cluster-tests
 	EDGEPROXY_TEST=soak retest '-run=^TestRelay$/^(goroutines|reactor)$/^random_transfers$' ./proxy
 	EDGEPROXY_TEST=soak retest '-run=^TestSoak$' ./cluster-tests -minutes=1
