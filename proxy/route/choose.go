@@ -131,7 +131,7 @@ func (p *quotaPlan) leastLoaded(s *selection) *Target {
 		// Divided, not multiplied by an inverse, so that equal loads of different
 		// capacities compare as equal.
 		load := (float64(own) + peers) / t.capacityAt(s.now)
-		if best != nil && load > bestLoad || s.skips(t) {
+		if best != nil && load > bestLoad || s.skips(t) || s.checksCeilings && s.isAtCeiling(t) {
 			continue
 		}
 		if best == nil || load < bestLoad || s.endsEarly && t.Slot.compareEarlyEnds(best.Slot) < 0 {
@@ -172,7 +172,7 @@ func (p *quotaPlan) pickByQuota(s *selection) (int, int) {
 		}
 		t, quota := &p.targets[j], &p.quotas[j]
 		own := t.Slot.ownConnections.Load()
-		if isPruned(own) || own >= t.limit(s.retention) && !t.strict || s.unavailable(t.Slot) || s.skips(t) {
+		if isPruned(own) || own >= t.limit(s.retention) && !t.strict || s.unavailable(t.Slot) || s.skips(t) || s.checksCeilings && s.isAtCeiling(t) {
 			continue
 		}
 		left := min(quota.quota.Load(), quota.room.Load()-float64(own))

@@ -90,6 +90,8 @@ func (s *selection) ceiling(t *Target) int64 {
 	return settled + equalShare(free, peers+1, rankAt(t.Slot, s.sharers.rank.Load(), peers+1))
 }
 
+func (s *selection) isAtCeiling(t *Target) bool { return t.Slot.Connections() >= s.ceiling(t) }
+
 // reserve is Target.Reserve within the ceiling. After a failure the search skips targets that are
 // at their ceiling; most picks need not pay for that.
 func (s *selection) reserve(t *Target) bool {
@@ -127,7 +129,7 @@ func (s *selection) noteMissingPlace(targets []Target) {
 // loaded of the others. withinQuota says that the counts are below the limit.
 func (s *selection) bestToClaim(targets []Target) (obtainable, other missingRight) {
 	for t := range sample(targets, s.random) {
-		if t.hardLimit == 0 || s.unavailable(t.Slot) || s.avoids(t) {
+		if t.hardLimit == 0 || s.unavailable(t.Slot) || s.skips(t) {
 			continue
 		}
 		h, own := &t.Slot.readUsage().share, t.Slot.Connections()

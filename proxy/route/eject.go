@@ -98,13 +98,8 @@ func (t *Table) failingPOP(tried []*Slot) string {
 	return a.Backend.Through
 }
 
-// skips reports whether the client avoids the target, or this POP is at its ceiling there.
+// skips reports whether the client has tried the target, or avoids the POP that reaches it.
 func (s *selection) skips(t *Target) bool {
-	return s.avoids(t) || s.checksCeilings && t.Slot.Connections() >= s.ceiling(t)
-}
-
-// avoids reports whether the client has tried the target, or avoids the POP that reaches it.
-func (s *selection) avoids(t *Target) bool {
 	return wasTried(t.Slot, s.tried) || s.avoidedPOP != "" && !s.ignoreEjection && t.Backend.Through == s.avoidedPOP
 }
 
