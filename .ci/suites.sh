@@ -216,6 +216,7 @@ life_cycle() {
 namespaces() {
 	apt-get install -y -qq --no-install-recommends bird2 frr >/dev/null
 	EDGEPROXY_TEST=netns,long retest '-run=^(TestPartition|TestKilledWhileWritten|TestKeyRotation|TestAwayForTooLong|TestBackendKilled|TestAppOnOwnMachine|TestAnycast|TestAnycastFaultEverywhere|TestPrivateMachine)$' ./cluster-tests
+	EDGEPROXY_TEST=netns,long retest '-run=^(TestTwoCoasts|TestFullCoastOverflows|TestTenPOPsAndThirtyCountries)$' ./cluster-tests
 	EDGEPROXY_TEST=netns retest '-run=^TestScenarios$/^netns$' ./cluster-tests
 }
 
