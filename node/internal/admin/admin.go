@@ -117,5 +117,5 @@ func (a *Admin) DeleteService(ctx context.Context, app string) error {
 }
 
 func (a *Admin) services() services.Services {
-	return services.Services{Router: a.router, Write: a.db.Write, Lacking: a.cfg.Lacking}
+	return services.Services{Router: a.router, Write: a.db.Write, Lacking: a.cfg.Lacking, LoopGuard: a.cfg.LoopGuard}
 }
