@@ -54,8 +54,11 @@ func (s *stream) appendAnnouncement(b []byte, now time.Time, nextWrite *earliest
 	s.m.mu.Lock()
 	defer s.m.mu.Unlock()
 	interval := s.m.cfg.Ack
-	if s.link.role == roleDirect {
+	switch s.link.role {
+	case roleDirect:
 		interval = s.m.cfg.AntiEntropy // it learns of changes from its neighbours
+	case roleNeighbour:
+		interval *= 5 // under constant writes, announcements would outnumber the deltas
 	}
 	return s.announced.appendChanges(b, &s.m.local, interval, now, nextWrite)
 }

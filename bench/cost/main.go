@@ -87,7 +87,7 @@ func parseFlags(args []string) (cfg config, err error) {
 	flags.StringVar(&cfg.edgeproxy, "edgeproxy", "", "path of a built edgeproxy (default: build ./cmd/edgeproxy)")
 	pops := flags.String("pops", "3,10,40", "sizes of the meshes, comma-separated")
 	flags.IntVar(&cfg.rows, "rows", 100_000, "backends, and client rules, in the large tables")
-	flags.DurationVar(&cfg.window, "window", 6*time.Second, "length of one measurement")
+	flags.DurationVar(&cfg.window, "window", 5*time.Second, "length of one measurement")
 	flags.BoolVar(&cfg.json, "json", false, "print JSON with the figures of every round instead of the table")
 	if err := flags.Parse(args); err != nil {
 		return cfg, err

@@ -19,7 +19,7 @@ const (
 	changesPerSecond = 50
 	fanoutLimit      = 32               // the default; a larger mesh closes most streams of its start
 	idleAfter        = 6 * time.Second  // a POP ticks less often 5 s after its last work
-	neighboursAfter  = 35 * time.Second // streams that are not needed end after 30 s
+	neighboursAfter  = 32 * time.Second // streams that are not needed end after 30 s
 )
 
 var meshFigures = []figures.Figure{

@@ -19,7 +19,7 @@ import (
 const (
 	clients      = 16
 	messageSize  = 64
-	rateRounds   = 6                      // share one window
+	rateRounds   = 5                      // share one window
 	changeRounds = 4                      // of probeChanges
 	changePause  = 700 * time.Millisecond // so that a change does not wait for the one before
 	settleTime   = 5 * time.Second        // for what follows a large write: records, snapshot, checkpoint
