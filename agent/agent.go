@@ -59,12 +59,12 @@ type Agent struct {
 	checker *checker.Checker // nil: no health check
 	pops    pops
 
-	ttl            time.Duration  // from the latest response of a POP
-	everRegistered bool           // at least one registration succeeded
-	idTaken        bool           // the latest registration failed because an operator has a backend with this ID
-	lastReported   string         // failure reason that the POPs know; "": healthy
-	rival          netip.AddrPort // other address with which the ID is registered, as last logged
-	intervalWarned bool           // the warning about a too long Interval has been logged
+	ttl            time.Duration // from the latest response of a POP
+	everRegistered bool          // at least one registration succeeded
+	idTaken        bool          // the latest registration failed because an operator has a backend with this ID
+	lastReported   string        // failure reason that the POPs know; "": healthy
+	rival          string        // other address with which the ID is registered, as last logged
+	intervalWarned bool          // the warning about a too long Interval has been logged
 }
 
 // New returns an agent. It connects to no POP before Run.
@@ -192,9 +192,9 @@ func (a *Agent) report(ctx context.Context, registered *bool) error {
 	failing := a.failureReason()
 	if *registered {
 		err := a.pops.tryInTurn(ctx, a.requestTimeout(), func(ctx context.Context, pop *api.Client) error {
-			response, err := pop.Heartbeat(ctx, a.id, api.Heartbeat{Failing: failing, Addr: a.addr})
-			if response.Addr.IsValid() && response.Addr != a.rival {
-				a.log.Error().Stringer("addr", response.Addr).Msg("this id is registered with another address, so this backend gets no clients: give each agent its own --id")
+			response, err := pop.Heartbeat(ctx, a.id, api.Heartbeat{Failing: failing, Addr: a.addr.String()})
+			if response.Addr != "" && response.Addr != a.rival {
+				a.log.Error().Str("addr", response.Addr).Msg("this id is registered with another address, so this backend gets no clients: give each agent its own --id")
 			}
 			a.rival = response.Addr
 			if err == nil && response.TTL > 0 {

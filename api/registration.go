@@ -79,7 +79,7 @@ type Heartbeat struct {
 
 	// Addr is the backend's address: in the request as the agent knows it, in the response as it is registered if that
 	// differs. The request has it in the query, because earlier versions reject an unknown key in the body.
-	Addr netip.AddrPort `json:"addr,omitzero"`
+	Addr string `json:"addr,omitempty"`
 }
 
 const maxHeartbeatBytes = 4 << 10 // of the body
@@ -121,8 +121,10 @@ func (s *Server) heartbeat(w http.ResponseWriter, r *http.Request) {
 	if err == nil {
 		err = s.checkAgentApp(r.Context(), r.PathValue("id"), nil)
 	}
-	if err == nil {
-		heartbeat.Addr, err = queryAddr(r.URL.Query())
+	if heartbeat.Addr = ""; err == nil && r.URL.Query().Get("addr") != "" {
+		var at netip.AddrPort
+		at, err = queryAddr(r.URL.Query())
+		heartbeat.Addr = at.String()
 	}
 	if err == nil {
 		heartbeat, err = s.cfg.Registry.Heartbeat(r.Context(), r.PathValue("id"), heartbeat)
@@ -174,8 +176,8 @@ func (c *Client) Heartbeat(ctx context.Context, id string, beat Heartbeat) (Hear
 		return Heartbeat{}, err
 	}
 	query := url.Values{}
-	if beat.Addr.IsValid() {
-		query.Set("addr", beat.Addr.String())
+	if beat.Addr != "" {
+		query.Set("addr", beat.Addr)
 	}
 	return call[Heartbeat](ctx, c, http.MethodPost, path, query, Heartbeat{Failing: beat.Failing})
 }

@@ -3,7 +3,6 @@ package registry
 import (
 	"fmt"
 	"maps"
-	"net/netip"
 	"slices"
 	"time"
 
@@ -12,7 +11,7 @@ import (
 
 // clash is the last heartbeat for a backend from an agent with another address.
 type clash struct {
-	addr netip.AddrPort
+	addr string
 	at   time.Time
 }
 
@@ -22,7 +21,7 @@ func (r *Registry) Warnings() (all []api.Warning) {
 	defer r.mu.Unlock()
 	for _, id := range slices.Sorted(maps.Keys(r.clashes)) {
 		b, ok := r.router.Snapshot().Backend(id)
-		if c := r.clashes[id]; !ok || b.Registration == nil || c.addr == b.Addr || time.Since(c.at) > b.Registration.TTL {
+		if c := r.clashes[id]; !ok || b.Registration == nil || c.addr == b.Addr.String() || time.Since(c.at) > b.Registration.TTL {
 			delete(r.clashes, id)
 		} else {
 			all = append(all, api.Warning{Text: fmt.Sprintf("two agents use the id %s, so %s gets clients and %s gets none; give each agent its own --id", id, b.Addr, c.addr)})

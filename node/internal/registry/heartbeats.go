@@ -41,8 +41,8 @@ func (r *Registry) Heartbeat(ctx context.Context, id string, request api.Heartbe
 	}
 	r.mu.Lock()
 	answer := api.Heartbeat{Failing: request.Failing, TTL: int64(r.cfg.TTL() / time.Second)}
-	if request.Addr.IsValid() && request.Addr != b.Addr {
-		r.clashes[id], answer.Addr = clash{request.Addr, time.Now()}, b.Addr
+	if request.Addr != "" && request.Addr != b.Addr.String() {
+		r.clashes[id], answer.Addr = clash{request.Addr, time.Now()}, b.Addr.String()
 	}
 	previous, known := r.heartbeats[id]
 	if !known {
