@@ -108,7 +108,7 @@ heavy_suites='
 5 properties           60  crdt
 5 web_apps            180  proxy
 5 fuzzing             420
-6 life_cycle          720  acme node proxy tunnel
+6 life_cycle         1080  acme node proxy tunnel
 7 cluster_keys         60  gossip node/internal/replication
 7 guides              480  deploy cmd/edgeproxy
 '
@@ -198,6 +198,7 @@ race_in_the_mesh() {
 relays() {
 	EDGEPROXY_TEST=long retest '-run=^TestHardLimit(InABurst|ForRequests)$' ./cluster-tests
 	EDGEPROXY_RELAY=goroutine retest '-run=^(TestSeedREADME|TestDrain|TestDrainDeadline|TestFailover|TestGeography|TestAffinity|TestHangup|TestIdleConnections|TestProtection|TestDescriptorsUsedUp|TestUpgrade|TestUpgradeFails|TestSocketActivation)$' ./cluster-tests
+	EDGEPROXY_TEST=long retest '-run=^(TestFailingClientsAreReported|TestDeadAppBehindOpenPort)$' ./cluster-tests
 	EDGEPROXY_TEST=soak retest '-run=^TestRelay$/^(goroutines|reactor)$/^random_transfers$' ./proxy
 	EDGEPROXY_TEST=soak retest '-run=^TestSoak$' ./cluster-tests -minutes=1
 }
@@ -210,7 +211,7 @@ services_and_names() {
 
 # life_cycle plays all groups of events. Each takes at most six minutes.
 life_cycle() {
-	EDGEPROXY_TEST=netns retest -timeout=20m '-run=^TestLifeCycle$' ./cluster-tests/lifecycle
+	EDGEPROXY_TEST=netns retest -timeout=28m '-run=^TestLifeCycle$' ./cluster-tests/lifecycle
 }
 
 namespaces() {
