@@ -52,8 +52,13 @@ func (s Records) parse(given api.DNSRecord) (mesh.DNSRecord, error) {
 		}
 	}
 	r, err := mesh.ParseDNSRecord([]any{"new", name, given.Type, given.Value})
-	r.ID = fmt.Sprintf("%s %s %.4x", r.Type, r.Name, sha256.Sum256([]byte(r.Value))) // the same at every POP
+	r.ID = RecordID(r)
 	return r, err
+}
+
+// RecordID returns the id of a new row for a record. It is the same at every POP.
+func RecordID(r mesh.DNSRecord) string {
+	return fmt.Sprintf("%s %s %.4x", r.Type, r.Name, sha256.Sum256([]byte(r.Value)))
 }
 
 // AddDNSRecord implements api.DNSRecords. Adding a record again changes nothing.
@@ -65,7 +70,7 @@ func (s Records) AddDNSRecord(ctx context.Context, given api.DNSRecord) (api.DNS
 	for _, old := range s.rows() {
 		if old.Name == r.Name && old.Type == r.Type && old.Value == r.Value {
 			r.ID = old.ID
-		} else if old.Name == r.Name && (excludes(r, old) || excludes(old, r)) {
+		} else if Conflict(r, old) {
 			return api.DNSRecord{}, fmt.Errorf("%w: %s cannot have this record beside %s %s; first: edgeproxy dns record remove '%[2]s' %[3]s", api.ErrConflict, r.Name, old.Type, mesh.Shorten(old.Value, 60))
 		}
 	}
@@ -73,6 +78,11 @@ func (s Records) AddDNSRecord(ctx context.Context, given api.DNSRecord) (api.DNS
 		return tx.Put(sqlite.DNSRecords, r.ID, map[string]any{"name": r.Name, "type": r.Type, "value": r.Value})
 	})
 	return api.DNSRecord{Name: r.Name, Type: r.Type, Value: r.Value, Warnings: s.advice(r)}, err
+}
+
+// Conflict reports whether two different records cannot both exist.
+func Conflict(a, b mesh.DNSRecord) bool {
+	return a.Name == b.Name && (excludes(a, b) || excludes(b, a))
 }
 
 // excludes reports whether a name with record a cannot also have b.

@@ -1,14 +1,12 @@
 package meshfile
 
 import (
-	"crypto/sha256"
-	"fmt"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
 	"github.com/edgeproxy/edgeproxy/internal/schema"
-	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/backendrows"
+	"github.com/edgeproxy/edgeproxy/node/internal/dnsserver"
 	"github.com/edgeproxy/edgeproxy/node/internal/options"
 )
 
@@ -79,8 +77,8 @@ func (c change) remove(tx *sqlite.Tx) error {
 
 // newID returns the primary key of a new entry. POPs that apply the same file at the same time write the same row.
 func (s *section) newID(e *entry) string {
-	if s.identify == nil || len(e.name) <= mesh.MaxName {
-		return e.name
+	if s == recordSection {
+		return dnsserver.RecordID(recordOf(e))
 	}
-	return fmt.Sprintf("%s %.8x", mesh.Shorten(e.name, 128), sha256.Sum256([]byte(e.name)))
+	return e.name
 }
