@@ -39,6 +39,9 @@ func (m *Monitor) wantAddresses(all probes, list *poplist.List, now time.Time) {
 	}
 	for _, pop := range slices.DeleteFunc(watched(list), func(p poplist.POP) bool { return isDNS(p.ClientAddr) }) {
 		for _, addr := range pop.PublicAddrs {
+			if pop.Addr.IsLoopback() && !addr.IsLoopback() {
+				continue // a mesh on one machine has no view from outside, and its public addresses are often made up
+			}
 			all.want(mesh.Fault{Unreached: addr.String()}, now, func(ctx context.Context, p *probe) error {
 				err := m.probeAddress(ctx, pop, addr)
 				if err == nil {
