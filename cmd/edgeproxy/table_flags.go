@@ -32,10 +32,7 @@ func addTableFlags(fs *pflag.FlagSet, table string) (patch func(into any)) {
 			values[c.Flag] = valueOf(fs.String(c.Flag, "", help))
 		}
 	}
-	force := new(false)
-	if len(mesh.Tables.Get(table).Options) > 0 {
-		fs.BoolVar(force, "force", false, "set an option although a POP of the mesh does not know it")
-	}
+	force := fs.Bool("force", false, "set an option although a POP of the mesh does not know it")
 	return func(into any) {
 		given := map[string]any{"force": *force}
 		for _, c := range columns {
