@@ -61,6 +61,11 @@ func TestPrimaryOnly(t *testing.T) {
 		t.Errorf("with one replica a client gets %s, and status warns: %v", session.Backend, st.Warnings)
 	}
 
+	p.MustRun(t, "service", "add", "read", "--checks", "strict", "--private")
+	addWithRole(t, p, "read-1", "read", p.Backends(t)["db-1"].Addr, false, "200ms")
+	p.WaitFor(t, func() error { return p.CheckState("read-1", "down") })
+	waitForWarning(t, p, false, "read-1") // it is the primary
+
 	second.passes.Store(true)
 	waitForWarning(t, p, true, "db-1, db-2", "primary")
 	if c, err := p.DialBackend(""); err == nil {
@@ -187,6 +192,12 @@ func TestPolicyOfHTTPService(t *testing.T) {
 	})
 	p.MustRun(t, "undo", p.LatestChange(t).Change, "--yes")
 	browser.expect(t, "http://example.com/", "", "200", "web-1")
+	p.MustRun(t, "service", "set", "web", "--to", "next")
+	if _, _, stderr := p.Run(t, "backend", "drain", "web-1"); stderr != "" {
+		t.Errorf("draining a version that gets no clients: %s", stderr)
+	}
+	p.MustRun(t, "backend", "enable", "web-1")
+	p.MustRun(t, "service", "set", "web", "--to", "web=100,next=0")
 	checks["web"].passes.Store(false)
 	expect("200", "next-1")
 	checks["next"].passes.Store(false)

@@ -7,11 +7,12 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 )
 
 // App is the state of an app's backends. Those that an operator has taken out of use do not count,
-// nor do the replicas of a primary.
+// nor do those that are down because of their role in a database.
 type App struct {
 	Serving int
 	Down    []string  // ids, each with the reason in brackets
@@ -32,8 +33,8 @@ func (m *Monitor) Apps(now time.Time) map[string]App {
 		case route.Included, route.Full:
 			a.Serving++
 		default:
-			if why == route.Down && m.router.Primary(b.App) != "" && m.answersChecks(b.ID) {
-				continue // a replica
+			if why == route.Down && b.Checks != "" && m.hasOtherRole(snap, b) {
+				continue
 			}
 			a.Down = append(a.Down, fmt.Sprintf("%s (%s)", b.ID, why))
 			for _, v := range m.Verdicts(b.ID) {
@@ -47,7 +48,14 @@ func (m *Monitor) Apps(now time.Time) map[string]App {
 	return apps
 }
 
-// answersChecks reports whether a backend that is down has answered an HTTP check, with another status.
-func (m *Monitor) answersChecks(id string) bool {
-	return slices.ContainsFunc(m.Verdicts(id), func(v api.Verdict) bool { return strings.HasPrefix(v.Why, "status ") })
+// hasOtherRole reports whether a backend that is down is a replica that answers the check for a primary, or is
+// the primary of another app.
+func (m *Monitor) hasOtherRole(snap *mesh.Snapshot, b *mesh.Backend) bool {
+	if m.router.Primary(b.App) != "" {
+		return slices.ContainsFunc(m.Verdicts(b.ID), func(v api.Verdict) bool { return strings.HasPrefix(v.Why, "status ") })
+	}
+	return slices.ContainsFunc(snap.Services, func(s mesh.Service) bool {
+		primary, ok := snap.Backend(m.router.Primary(s.App))
+		return ok && primary.Addr == b.Addr && primary.At == b.At
+	})
 }

@@ -88,6 +88,10 @@ func (m *Monitor) Check(ctx context.Context) (again bool) {
 	var warnings []api.AppWarning
 	m.pending = time.Time{}
 	for _, loss := range m.capacity.Losses() {
+		retired := snap.NamedBy[loss.App] == "" && !slices.Contains(snap.Service(loss.App).ServingApps(), loss.App)
+		if retired || m.router.Primary(loss.App) != "" { // its clients need none of the lost backends
+			continue
+		}
 		if cause := m.explain(loss, suspects[loss.App], recent); cause != nil && !removedOnPurpose(snap, loss.App, cause) {
 			warnings = append(warnings, m.warn(loss, cause))
 		}
