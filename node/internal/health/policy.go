@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/health"
+	"github.com/edgeproxy/edgeproxy/internal/ticks"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 )
@@ -53,7 +54,10 @@ func (m *Monitor) checkAwaited() {
 			ids = append(ids, b.ID)
 		}
 	}
-	m.checker.Hurry(ids)
+	if ids != nil {
+		ticks.KeepActive() // a POP without connections would look and report only once a second
+		m.checker.Hurry(ids)
+	}
 }
 
 // Inherit lets the backends serve that passed their checks in the process before this one, until they have a
