@@ -117,11 +117,11 @@ func (t *Table) chooseApp(q *Query, only Only, s *selection) string {
 		usable := func(target *Target) bool {
 			return only.allows(target.Backend) && !wasTried(target.Slot, s.tried) && (lastResort || target.Slot.answers(s))
 		}
-		if t.hasTarget(own, usable) {
+		if t.hasTarget(own, usable) || t.mayBeUp(own, s.now) {
 			return own
 		}
 		for _, app := range sp.apps {
-			if app != own && t.hasTarget(app, usable) {
+			if app != own && (t.hasTarget(app, usable) || t.mayBeUp(app, s.now)) {
 				return app
 			}
 		}

@@ -156,6 +156,23 @@ func TestOnlyTheOnePrimaryServes(t *testing.T) {
 	}
 }
 
+func TestFallbackWaitsForVerdicts(t *testing.T) {
+	r := routerWith(t, "eu", []string{"checks=primary", "fallback=sorry"}, "web-1", "web-2", "sorry-1")
+	later := noon.Add(firstVerdictTime)
+	if r.judge(noon, false, "sorry-1"); r.served(t, webClient) != "" || !r.MayWait(webClient, noon) {
+		t.Error("a client does not wait for the first verdict")
+	}
+	if r.Pick(webClient, nil, later, 1).Backend == nil {
+		t.Error("the fallback does not serve although no verdict comes")
+	}
+	if r.judge(noon, false, "web-1", "web-2"); r.Pick(webClient, nil, later, 1).Backend != nil {
+		t.Error("the fallback serves beside two primaries")
+	}
+	if r.judge(noon, true, "web-1", "web-2"); r.served(t, webClient) != "sorry-1" {
+		t.Error("the fallback does not serve although all are down")
+	}
+}
+
 func TestStrictChecksNeverPanic(t *testing.T) {
 	r := routerWith(t, "eu", []string{"checks=strict", "send_to=next"}, "next-1", "next-2", "next-3")
 	r.judge(noon, false, "next-1", "next-2")

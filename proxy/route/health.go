@@ -30,7 +30,7 @@ func (r *Router) Judge(list []HealthStatus, now time.Time) {
 		if s == nil {
 			continue
 		}
-		s.passesCheck.Store(!j.Down && !j.Unknown)
+		s.recordVerdict(j, now)
 		if !j.Down {
 			s.passedCheck.Store(true)
 		}

@@ -90,6 +90,11 @@ func (r *Router) Update(snap *mesh.Snapshot, now time.Time) {
 			target.Slot.recoveredAt.Store(now.UnixNano()) // slow start
 		}
 	}
+	for id, why := range t.withheld {
+		if s := t.layout.slots[t.layout.indexByID[id]]; why == Unchecked && s.downSince.Load() == 0 {
+			s.uncheckedSince.CompareAndSwap(0, now.UnixNano())
+		}
+	}
 	r.table.Store(t)
 	r.estimate.prune(t)
 }

@@ -29,6 +29,7 @@ type Slot struct {
 	strict          bool         // every connection uses a right, see Router.Strict
 	rights          slotRights
 	window          *atomicFloat // estimate.window, in seconds
+	uncheckedSince  atomic.Int64 // unix ns; 0 if it has a verdict
 	usage           atomic.Pointer[usage]
 	used            *usedSlots // of its set
 	nextUsed        *Slot      // see usedSlots.added

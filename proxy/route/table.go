@@ -106,7 +106,7 @@ type Table struct {
 	splits       map[string]*split    // by service; nil if there are none
 	defaultSplit *split               // for the default listener, or nil
 	withheld     map[string]Exclusion // routable backends that their check policy keeps out of the table, by id
-	awaited      []*mesh.Backend      // one of each app that has only withheld backends
+	awaited      []*mesh.Backend      // those of them whose apps have no other backends in the table
 	withoutPOPs  *Table               // the same without backends that are POPs, for clients that are POPs; nil if Snapshot.POPs is
 }
 

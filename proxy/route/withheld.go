@@ -3,6 +3,7 @@ package route
 import (
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/edgeproxy/edgeproxy/mesh"
 )
@@ -42,7 +43,7 @@ func (t *Table) findAwaited() {
 	for id := range t.withheld {
 		i, _ := t.layout.index(id)
 		b := &t.Snapshot.Backends[i]
-		if t.apps[b.App] == nil && !slices.ContainsFunc(t.awaited, func(other *mesh.Backend) bool { return other.App == b.App }) {
+		if t.apps[b.App] == nil {
 			t.awaited = append(t.awaited, b)
 		}
 	}
@@ -56,6 +57,28 @@ func (t *Table) awaitsVerdict(q Query) bool {
 		}
 	}
 	return false
+}
+
+// firstVerdictTime is the time for which a backend without a verdict keeps clients from going to another app.
+const firstVerdictTime = 3 * time.Second
+
+// mayBeUp reports whether an app that has only withheld backends is not known to be down: several pass, or a
+// verdict is about to come, as after a start. Its clients then wait, and wake no fallback.
+func (t *Table) mayBeUp(app string, now time.Time) bool {
+	return slices.ContainsFunc(t.awaited, func(b *mesh.Backend) bool {
+		s := t.layout.slots[t.layout.indexByID[b.ID]]
+		return b.App == app && (s.passesCheck.Load() || s.downSince.Load() == 0 && now.UnixNano()-s.uncheckedSince.Load() < int64(firstVerdictTime))
+	})
+}
+
+// recordVerdict records whether the backend has a verdict, and whether that says up.
+func (s *Slot) recordVerdict(j HealthStatus, now time.Time) {
+	if j.Unknown {
+		s.uncheckedSince.CompareAndSwap(0, now.UnixNano())
+	} else {
+		s.uncheckedSince.Store(0)
+	}
+	s.passesCheck.Store(!j.Down && !j.Unknown)
 }
 
 // Primary returns the id of the backend that gets the clients of an app with mesh.ChecksPrimary. It returns ""

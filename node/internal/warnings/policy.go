@@ -26,8 +26,7 @@ func Policies(router *route.Router, lacking func(ability string) []string, now t
 		apps = append(apps, s.App)
 		if ids := primaries(router, s.ServingApps(), now); len(ids) > 0 {
 			add("edgeproxy backend list", "%s: %s all pass the check for a primary, so none gets clients; correct the check or the database, or drain all but one", s.App, Names(ids))
-		}
-		if router.NeedsFallback(s.App, now) {
+		} else if router.NeedsFallback(s.App, now) {
 			add("edgeproxy backend list", "%s: no backend is up, so its clients go to the fallback %s", s.App, s.Fallback)
 		}
 		for _, text := range PolicyAdvice(snap, s.App) {
