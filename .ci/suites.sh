@@ -106,6 +106,7 @@ heavy_suites='
 4 nemesis_seeds       140  crdt
 4 overlay             220  wg
 5 properties           60  crdt
+5 policies            240  proxy/route health node/internal/health node/internal/losses
 5 web_apps            180  proxy
 5 fuzzing             420
 6 life_cycle         1080  acme node proxy tunnel
@@ -294,6 +295,14 @@ real_servers() {
 	apt-get install -y -qq --no-install-recommends -o Dpkg::Options::=--force-confold \
 		mariadb-server-core mariadb-client-core postgresql libnginx-mod-stream bind9 unbound prometheus chromium >/dev/null
 	EDGEPROXY_TEST=servers,netns retest '-run=^(TestChecksOfDatabases|TestFullDatabase|TestPostgreSQLByName|TestBackendByHostName|TestBehindHAProxy|TestBehindNginx|TestResolvers.*|TestFrontDoor.*|TestMonitoring|TestWebPage.*)$' ./cluster-tests
+}
+
+# policies tries --checks, --to, --fallback and --wait, also with Patroni beside HAProxy.
+policies() {
+	mkdir -p /etc/postgresql-common
+	echo 'create_main_cluster = false' >/etc/postgresql-common/createcluster.conf # the test makes its own
+	install_without_starting -o Dpkg::Options::=--force-confold etcd-server patroni postgresql python3-etcd wrk
+	EDGEPROXY_TEST=long,netns,servers retest '-run=^TestPolicy.*$' ./cluster-tests
 }
 
 # web_apps puts real web apps behind HTTP services, and tries the benchmark's measures of HTTPS.
