@@ -20,7 +20,7 @@ import (
 
 const anycastAddr = "192.0.2.1"
 
-// bgpConfigs contains configurations of BGP daemons, as in docs/clients.md. They announce the addresses of
+// bgpConfigs contains configurations of BGP daemons, as in docs/reference/clients.md. They announce the addresses of
 // the interface edgeproxy0.
 var bgpConfigs = map[string]string{
 	"bird": `router id 198.51.100.2;

@@ -17,7 +17,7 @@ import (
 )
 
 // guide says how the commands of a page are run. The zero value runs them on the mesh that the section
-// "Start" of production.md sets up.
+// "Start" of guides/first-mesh.md sets up.
 type guide struct {
 	fresh   bool                // the page begins with machines on which nothing is installed
 	prepare func(s *guideStage) // does what the page expects of its reader, before its first command
@@ -25,7 +25,7 @@ type guide struct {
 
 // guides are the pages in docs that are not in docs/guides, or need more than the zero value.
 var guides = map[string]guide{
-	"production.md":                  {fresh: true},
+	"guides/first-mesh.md":           {fresh: true},
 	"guides/install.md":              {fresh: true},
 	"guides/deploy.md":               {prepare: (*guideStage).startNextVersion},
 	"guides/postgresql.md":           {prepare: (*guideStage).startPatroniAPI},
@@ -47,7 +47,7 @@ func TestGuides(t *testing.T) {
 		t.Run(strings.TrimSuffix(filepath.Base(page), ".md"), func(t *testing.T) {
 			s := newGuideStage(t)
 			if !g.fresh {
-				s.run(readSteps(t, "production.md", "Start"))
+				s.run(readSteps(t, "guides/first-mesh.md", "Start"))
 			}
 			if g.prepare != nil {
 				g.prepare(s)

@@ -16,7 +16,7 @@ import (
 	"github.com/miekg/dns"
 )
 
-// TestHTTPSFromNothing follows docs/production.md from two fresh machines to a page that clients get by
+// TestHTTPSFromNothing follows docs/guides/first-mesh.md from two fresh machines to a page that clients get by
 // HTTPS from the nearer one. BIND serves the parent zone and is the only resolver.
 func TestHTTPSFromNothing(t *testing.T) {
 	harness.SkipUnlessEnabled(t, "packages")

@@ -20,7 +20,7 @@ func TestFilesThatAreRefused(t *testing.T) {
 	}{
 		{"unknown key", "region: us\nlisten: :80", []string{"listen in " + path + ", line 2", "did you mean listen_addr?"}},
 		{"flag name as key", "db-reload-secs: 1", []string{"did you mean db_reload_secs?"}},
-		{"nothing near", "tls_enabled: true", []string{"unknown key", "docs/configuration.md"}},
+		{"nothing near", "tls_enabled: true", []string{"unknown key", "docs/reference/settings.md"}},
 		{"key of the environment", "config: other.yaml", []string{"EDGEPROXY_CONFIG", "--config"}},
 		{"duplicate", "region: us\napp: x\nregion: eu", []string{"line 3", "first in line 1"}},
 		{"duplicate country", "countries:\n  BR: sa\n  br: us", []string{"countries.br", "line 3", "twice"}},

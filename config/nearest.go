@@ -23,7 +23,7 @@ func unknownHint(name string, shown func(Setting) string) string {
 	if best := nearest(name, in); best != "" {
 		return "did you mean " + best + "?"
 	}
-	return "docs/configuration.md lists what there is"
+	return "docs/reference/settings.md lists what there is"
 }
 
 func otherPlaceHint(s Setting) string {

@@ -12,9 +12,9 @@ import (
 	"github.com/spf13/pflag"
 )
 
-var update = flag.Bool("update", false, "write testdata/help.golden and the table in docs/configuration.md")
+var update = flag.Bool("update", false, "write testdata/help.golden and the table in docs/reference/settings.md")
 
-const document = "../docs/configuration.md"
+const document = "../docs/reference/settings.md"
 
 func TestTableIsComplete(t *testing.T) {
 	keys, flags := map[string]bool{}, map[string]bool{}

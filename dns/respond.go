@@ -287,7 +287,7 @@ func (s *Server) respond(packet []byte, from netip.Addr, udp bool, now time.Time
 
 // isInternal reports whether a client is in the overlay or in a private network. Other names
 // are forwarded only for internal clients, so that the server is not an open resolver. Address
-// translation can make an external client look internal (docs/dns.md).
+// translation can make an external client look internal (docs/reference/dns.md).
 func (s *Server) isInternal(from netip.Addr) bool {
 	return from.IsLoopback() || from.IsPrivate() || from.IsLinkLocalUnicast() ||
 		slices.ContainsFunc(s.overlay, func(p netip.Prefix) bool { return p.Contains(from) })

@@ -15,11 +15,11 @@ import (
 )
 
 const (
-	metricsPage  = "../../docs/metrics.md"
+	metricsPage  = "../../docs/reference/metrics.md"
 	metricsBegin = "<!-- metrics, written by go test -run TestMetricsPage ./cmd/edgeproxy -update -->\n"
 )
 
-// TestMetricsPage: docs/metrics.md has every metric, as the code describes it, and the alerts that use it.
+// TestMetricsPage: docs/reference/metrics.md has every metric, as the code describes it, and the alerts that use it.
 func TestMetricsPage(t *testing.T) {
 	p := startPOP(t)
 	if resp, body := p.ask(t, http.MethodPost, "/api/v1/backends", `{"id":"a","app":"web","region":"sa","addr":"192.0.2.1:80"}`); resp.StatusCode != http.StatusCreated {

@@ -9,7 +9,7 @@ import (
 )
 
 // releasedDir has a file for each kind of thing that users rely on, with a line
-// for each thing. docs/compatibility.md describes the files.
+// for each thing. docs/internals/compatibility.md describes the files.
 const releasedDir = "../../testdata/released"
 
 // surface is all that this build offers of one kind.
@@ -48,7 +48,7 @@ func (s surface) compare(t *testing.T) {
 	gone, added := s.differences(released)
 	if len(gone) > 0 {
 		t.Errorf("a release has this, and users rely on it, but it is gone or different:\n  %s\n"+
-			"Bring it back beside what is new (docs/compatibility.md shows how to deprecate a name). Lines of testdata/released/%s are never removed.",
+			"Bring it back beside what is new (docs/internals/compatibility.md shows how to deprecate a name). Lines of testdata/released/%s are never removed.",
 			strings.Join(gone, "\n  "), s.file)
 	}
 	if len(added) > 0 && *update {

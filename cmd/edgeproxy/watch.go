@@ -46,7 +46,7 @@ was missed in between comes as its latest state.
 
   +  is there, or came      ~  is otherwise, and what      -  is no more
 
-With --json it prints the events as they come (docs/watch.md). --from takes the id
+With --json it prints the events as they come (docs/reference/watch.md). --from takes the id
 of an event to go on behind it, or now for what comes only.` + runningHelp,
 		Example: `  edgeproxy watch
   edgeproxy watch --kind health,member --from now

@@ -16,7 +16,7 @@ import (
 type backendDesc struct{ name, help, kind string }
 
 // descBackend returns the description. The labels that differ between the samples of one backend follow
-// the help, for docs/metrics.md.
+// the help, for docs/reference/metrics.md.
 func descBackend(name, help, kind string, _ ...string) backendDesc {
 	return backendDesc{"edgeproxy_" + name, help, kind}
 }

@@ -2,7 +2,7 @@
 //
 //	handler := metrics.Handler(cfg, parts, pop, log)
 //
-// docs/metrics.md is made from the calls of desc and descBackend.
+// docs/reference/metrics.md is made from the calls of desc and descBackend.
 package metrics
 
 import (

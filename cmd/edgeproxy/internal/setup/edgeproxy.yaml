@@ -1,6 +1,6 @@
 # Settings of this POP. "edgeproxy init" or "edgeproxy join" fills this file in.
 # What a line with a # in front shows is the default. All settings:
-# https://github.com/edgeproxy/edgeproxy/blob/main/docs/configuration.md
+# https://github.com/edgeproxy/edgeproxy/blob/main/docs/reference/settings.md
 #
 # After a change: systemctl reload edgeproxy. The log names settings that need a restart.
 
