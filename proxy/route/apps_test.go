@@ -157,7 +157,16 @@ func TestOnlyTheOnePrimaryServes(t *testing.T) {
 }
 
 func TestFallbackWaitsForVerdicts(t *testing.T) {
-	r := routerWith(t, "eu", []string{"checks=primary", "fallback=sorry"}, "web-1", "web-2", "sorry-1")
+	ids := []string{"web-1", "web-2", "sorry-1"}
+	t.Run("small table", func(t *testing.T) { checkFallbackWaits(t, ids) })
+	for i := range maxIndexedBackends {
+		ids = append(ids, fmt.Sprintf("other%d-1", i))
+	}
+	t.Run("large table", func(t *testing.T) { checkFallbackWaits(t, ids) })
+}
+
+func checkFallbackWaits(t *testing.T, ids []string) {
+	r := routerWith(t, "eu", []string{"checks=primary", "fallback=sorry"}, ids...)
 	later := noon.Add(firstVerdictTime)
 	if r.judge(noon, false, "sorry-1"); r.served(t, webClient) != "" || !r.MayWait(webClient, noon) {
 		t.Error("a client does not wait for the first verdict")

@@ -59,6 +59,12 @@ func (l *layout) index(id string) (int, bool) {
 	return slices.BinarySearchFunc(l.slots, id, func(s *Slot, id string) int { return strings.Compare(s.ID, id) })
 }
 
+// indexOf is index for a backend that the layout has.
+func (l *layout) indexOf(id string) int {
+	i, _ := l.index(id)
+	return i
+}
+
 // finder returns a function like index that is fast for ids in their order.
 func (l *layout) finder() func(id string) (int, bool) {
 	next := 0

@@ -56,7 +56,7 @@ func (t *Table) pickOnly(q Query, only Only, s *selection) (*Target, int) {
 	s.trustDownBefore = t.backendsFor(q).trustDownBefore.Load()
 	own := target.Slot.Connections()
 	if s.unavailable(target.Slot) || target.strict && s.lacksRight(target, own, true) || !target.strict && own >= min(target.limit(s.retention), s.ceiling(target)) {
-		s.noteMissingPlace(t.targets[t.layout.indexByID[only.Backend]:][:1])
+		s.noteMissingPlace(t.targets[t.layout.indexOf(only.Backend):][:1])
 		return nil, 0
 	}
 	tier, _ := t.regionScore(q.Place, target.Backend.Region, t.Snapshot.Positions[target.Backend.Region])

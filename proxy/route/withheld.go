@@ -41,8 +41,7 @@ func (r *Router) applyVerdictsLocked() {
 // findAwaited sets awaited. The apps of the table must be filled.
 func (t *Table) findAwaited() {
 	for id := range t.withheld {
-		i, _ := t.layout.index(id)
-		b := &t.Snapshot.Backends[i]
+		b := &t.Snapshot.Backends[t.layout.indexOf(id)]
 		if t.apps[b.App] == nil {
 			t.awaited = append(t.awaited, b)
 		}
@@ -66,7 +65,7 @@ const firstVerdictTime = 3 * time.Second
 // verdict is about to come, as after a start. Its clients then wait, and wake no fallback.
 func (t *Table) mayBeUp(app string, now time.Time) bool {
 	return slices.ContainsFunc(t.awaited, func(b *mesh.Backend) bool {
-		s := t.layout.slots[t.layout.indexByID[b.ID]]
+		s := t.layout.slots[t.layout.indexOf(b.ID)]
 		return b.App == app && (s.passesCheck.Load() || s.downSince.Load() == 0 && now.UnixNano()-s.uncheckedSince.Load() < int64(firstVerdictTime))
 	})
 }
