@@ -132,7 +132,7 @@ func TestBadBodies(t *testing.T) {
 		{"port 0", patch, `{"port":0}`, 400, "port"},
 		{"port 70000", patch, `{"port":70000}`, 400, "port"},
 		{"weight -1", patch, `{"weight":-1}`, 400, "weight"},
-		{"no IP", patch, `{"ip":"not-an-ip"}`, 400, "ip"},
+		{"no IP", patch, `{"ip":"10.0.0.256"}`, 400, "ip"},
 		{"no address", patch, `{"addr":"nowhere"}`, 400, "addr"},
 		{"id changes", patch, `{"id":"other"}`, 400, "id"},
 		{"no id", post, `{"region":"sa","addr":"10.0.0.1:80"}`, 400, "id"},

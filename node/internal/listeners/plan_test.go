@@ -36,7 +36,7 @@ func TestPlanListeners(t *testing.T) {
 		messages = append(messages, fmt.Sprintf("%s %s: %s", f.App, f.Listen, f.Error))
 	}
 	wantMessages := []string{
-		"c :443: clients do not find it by the name both.example and 1 more: it is app b's there",
+		"c :443: only in part: clients do not find it by the name both.example and 1 more: it is app b's there",
 		"d :443: the address is app b's, and only services with TLS can share one",
 		"e :5432: the address is app a's, and only services with TLS can share one",
 		"f 127.0.0.1:8180: the address is this POP's API",
