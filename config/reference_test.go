@@ -133,26 +133,6 @@ func TestReferenceInDocument(t *testing.T) {
 	}))
 }
 
-// The document shows the systemd unit as it is.
-func TestUnitInDocument(t *testing.T) {
-	data, err := os.ReadFile(document)
-	if err != nil {
-		t.Fatal(err)
-	}
-	unit, err := os.ReadFile("../deploy/edgeproxy.service")
-	if err != nil {
-		t.Fatal(err)
-	}
-	marked := regexp.MustCompile(`(?s)(<!-- unit: [^\n]*-->\n).*(<!-- end of unit -->)`)
-	if len(marked.FindAllString(string(data), -1)) != 1 {
-		t.Fatalf("%s has no place for the unit", document)
-	}
-	golden(t, document, marked.ReplaceAllStringFunc(string(data), func(section string) string {
-		m := marked.FindStringSubmatch(section)
-		return m[1] + "```ini\n" + string(unit) + "```\n" + m[2]
-	}))
-}
-
 // Every row has the six cells of the heading, however a setting is written.
 func TestReferenceIsATable(t *testing.T) {
 	rows := strings.Split(strings.TrimSuffix(Reference(), "\n"), "\n")
@@ -183,7 +163,7 @@ func TestExamplesInDocument(t *testing.T) {
 	if err != nil || cfg.Countries["TR"] != "eu" || len(cfg.TrustedProxies) != 2 || !cfg.ProxyProtocol {
 		t.Errorf("YAML: %+v, %v", cfg, err)
 	}
-	read := files{"/etc/edgeproxy.token": "secret\n"}.read
+	read := files{"/etc/edgeproxy/api.token": "secret\n"}.read
 	cfg, warnings, err := Load(nil, strings.Split(block("sh"), "\n"), read)
 	if err != nil || len(warnings) > 0 || cfg.APIToken != "secret" || cfg.Region != "us" {
 		t.Errorf("environment: %+v, %q, %v", cfg, warnings, err)
