@@ -164,6 +164,7 @@ type Warning struct {
 	Text    string    `json:"text"`
 	Command string    `json:"command,omitempty"` // shows details or solves the problem; one on each line
 	Since   time.Time `json:"since,omitzero"`    // zero: unknown
+	Help    string    `json:"help,omitempty"`    // anchor of its entry in docs/troubleshooting.md; empty from earlier versions
 }
 
 // AppWarning warns that an app has lost most of its serving backends by a change.

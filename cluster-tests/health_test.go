@@ -138,9 +138,9 @@ func TestServiceCheck(t *testing.T) {
 		}
 		return err
 	})
-	// All backends of the app are down, so the checks are not believed and
+	// All backends of the app are down, so the checks are ignored and
 	// clients still go there.
-	if _, out, _ := m.POPs[0].Run(t, "explain", "200.160.2.3"); !strings.Contains(out, "goes to web") || !strings.Contains(out, "not believed") {
+	if _, out, _ := m.POPs[0].Run(t, "explain", "200.160.2.3"); !strings.Contains(out, "goes to web") || !strings.Contains(out, "checks are ignored") {
 		t.Errorf("explain says\n%s", out)
 	}
 	if code, _, errs := m.POPs[0].Run(t, "service", "set", "myapp", "--health-check", "off"); code != 0 {

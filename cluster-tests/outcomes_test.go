@@ -113,6 +113,9 @@ func TestServerErrorsAreReported(t *testing.T) {
 		_ = checkPage("http://" + addr + "/" + status)
 	}
 	harness.Eventually(t, harness.ConvergeTimeout, func() error { return checkWarns(t, p, "web: 3 of 5 clients failed", "status 5xx") })
+	if err := checkWarns(t, p, "    see troubleshooting.md#clients-fail"); err != nil {
+		t.Error(err)
+	}
 }
 
 // TestDeadAppBehindOpenPort: a client leaves such a backend in spite of its affinity, and the backend comes back

@@ -45,7 +45,7 @@ func (n *Node) Status(ctx context.Context) (api.Status, error) {
 		st.Overlay = n.overlay.Summary(time.Now())
 	}
 	if text := n.db.Store().LogWarning(); text != "" {
-		st.Warnings = append(st.Warnings, api.Warning{Text: text})
+		st.Warnings = append(st.Warnings, api.Warning{Help: "open-transaction", Text: text})
 	}
 	for _, w := range n.losses.Warnings() {
 		st.Warnings = append(st.Warnings, w.Warning)

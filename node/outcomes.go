@@ -20,7 +20,7 @@ func (n *Node) clientWarnings() []api.Warning {
 	apps := n.health.Apps(now)
 	for _, f := range n.health.Unreached() {
 		if a := apps[f.App]; f.App != "" && (a.Serving > 0 || len(a.Down) == 0) { // otherwise there is a warning about its backends
-			all = append(all, api.Warning{Text: n.self.Node + " serves no client of " + f.App + ": " + f.Error + "; check routes and firewalls", Command: "edgeproxy backend list"})
+			all = append(all, api.Warning{Help: "backends-unreachable", Text: n.self.Node + " serves no client of " + f.App + ": " + f.Error + "; check routes and firewalls", Command: "edgeproxy backend list"})
 		}
 	}
 	if r := n.db.Registry(); r != nil {

@@ -76,7 +76,7 @@ func (c *cli) printExplanation(e route.Explanation) error {
 	}
 	text := e.Sentence()
 	if e.Panic {
-		text += " So many are down that the checks are not believed."
+		text += " Too many backends fail their health checks, so the checks are ignored."
 	}
 	if _, err := fmt.Fprintln(c.stdout, printable(text)); err != nil || len(e.Candidates) == 0 {
 		return err

@@ -18,14 +18,14 @@ func newStatus(c *cli) *cobra.Command {
 		Use:     "status",
 		GroupID: groupAsk,
 		Short:   "Show how a POP is doing",
-		Long: `Says in the first line whether anything is wrong in the mesh, and if so what, and
-which command helps. Below it shows a POP: its name and region, whether it is ready and if not why, the
-addresses in use, open connections, clients bound to a backend, backends and
-how many of them take new connections, and the country database; of the mesh the
-members, the records (two POPs that hold the same print the same digest) and the
-streams to the other POPs; addresses at which a POP of the mesh cannot listen for
-a service. Rows of the database that make no sense stand at the end. Exit code 0 also when the POP is
-not ready; "edgeproxy healthcheck" is for that.` + targetHelp,
+		Long: `Prints "All is well", or the problems of the mesh. Each warning has a command
+that helps, and names its entry in troubleshooting.md. That page is in
+/usr/share/doc/edgeproxy/, and in docs/ of the source.
+
+The details of one POP follow: readiness, addresses, connections, backends,
+certificates, faults and invalid rows. POPs with the same rows print the same
+digest. The exit code is 0 even if the POP is not ready; to test that, use
+"edgeproxy healthcheck".` + targetHelp,
 		Example: `  edgeproxy status
   edgeproxy status --json --api 10.50.0.1:8180 --token @token`,
 		Args:              checkArgs(),
@@ -79,6 +79,9 @@ func summary(st api.Status) string {
 		text += "  " + printable(w.Text) + "\n"
 		for command := range strings.Lines(w.Command) {
 			text += "    " + printable(strings.TrimSuffix(command, "\n")) + "\n"
+		}
+		if w.Help != "" {
+			text += "    see troubleshooting.md#" + printable(w.Help) + "\n"
 		}
 	}
 	return text + "\n"
@@ -186,7 +189,7 @@ func meshLines(st api.Status) [][2]string {
 		lines = append(lines, [2]string{"overlay", st.Overlay})
 	}
 	if st.Offset > 100 || st.Offset < -100 {
-		lines = append(lines, [2]string{"clock", fmt.Sprintf("%.0f ms beside the mesh's", -st.Offset)})
+		lines = append(lines, [2]string{"clock", fmt.Sprintf("%+.0f ms from mesh time", -st.Offset)})
 	}
 	for _, p := range st.Peers {
 		text := fmt.Sprintf("%s: connected, %.0f ms behind, %d queued", p.Node, p.Lag, p.Queued)

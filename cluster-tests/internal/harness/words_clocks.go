@@ -90,7 +90,7 @@ func (s *Stage) checkClockOffset(args []string) error {
 			return err
 		}
 		var off float64
-		for _, line := range LinesWith(string(out), "ms beside the mesh's") {
+		for _, line := range LinesWith(string(out), "ms from mesh time") {
 			_, text, _ := strings.Cut(line, "clock")
 			if _, err := fmt.Sscanf(text, "%f ms", &off); err != nil {
 				return fmt.Errorf("%s: %w", line, err)

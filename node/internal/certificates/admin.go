@@ -43,14 +43,14 @@ func (c *Certificates) List() (all []api.Certificate) {
 // Warnings returns what an operator has to know about the result of List.
 func Warnings(list []api.Certificate, now time.Time) (all []api.Warning) {
 	for _, c := range list {
-		w := api.Warning{Text: "certificate " + c.File}
+		w := api.Warning{Help: "certificate", Text: "certificate " + c.File}
 		switch end := timetext.Format(c.NotAfter); {
 		case c.Problem != "":
 			w.Text += ": " + c.Problem
 		case now.After(c.NotAfter):
-			w.Text += " has ended on " + end
+			w.Text += " expired on " + end
 		case certs.EndsSoon(c.NotBefore, c.NotAfter, now):
-			w.Text += " ends on " + end
+			w.Text += " expires on " + end
 		default:
 			continue
 		}

@@ -39,7 +39,7 @@ func NameServers(records []mesh.DNSRecord, known []netip.Addr) []api.NameServer 
 func Warnings(servers []api.NameServer) (all []api.Warning) {
 	for _, s := range servers {
 		if s.Problem != "" {
-			all = append(all, api.Warning{Text: "name server " + s.Name + " of the public zone: " + s.Problem, Command: "edgeproxy dns delegation --servers POP,POP"})
+			all = append(all, api.Warning{Help: "name-server", Text: "name server " + s.Name + " of the public zone: " + s.Problem, Command: "edgeproxy dns delegation --servers POP,POP"})
 		}
 	}
 	return all

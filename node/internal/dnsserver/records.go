@@ -111,7 +111,7 @@ func outdated(records []mesh.DNSRecord, list *poplist.List) (all []api.Warning) 
 	})
 	for _, p := range list.Alive {
 		if needed && p.NameServer && !p.Can(poplist.WholeDomains) {
-			all = append(all, api.Warning{Text: "POP " + p.Name + " is too old for CNAME, MX, SRV, wildcard and long TXT records, and answers without them: upgrade it"})
+			all = append(all, api.Warning{Help: "pop-too-old", Text: "POP " + p.Name + " is too old for CNAME, MX, SRV, wildcard and long TXT records, and answers without them: upgrade it"})
 		}
 	}
 	return all

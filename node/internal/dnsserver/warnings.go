@@ -17,7 +17,7 @@ func (s *Server) Warnings() (all []api.Warning) {
 	}
 	public := s.public.Load()
 	add := func(command, format string, args ...any) {
-		if w := (api.Warning{Text: "public DNS " + fmt.Sprintf(format, args...), Command: command}); !slices.Contains(all, w) {
+		if w := (api.Warning{Help: "public-dns", Text: "public DNS " + fmt.Sprintf(format, args...), Command: command}); !slices.Contains(all, w) {
 			all = append(all, w)
 		}
 	}

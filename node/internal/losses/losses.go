@@ -157,7 +157,7 @@ func newWarning(loss capacity.Loss, changes []history.Change) api.Warning {
 	if app == "" {
 		app = "(no app)"
 	}
-	w := api.Warning{Since: loss.Since.UTC(), Command: "edgeproxy undo"}
+	w := api.Warning{Help: "backends-lost-by-a-change", Since: loss.Since.UTC(), Command: "edgeproxy undo"}
 	for _, c := range changes {
 		w.Command += " " + c.ID
 	}

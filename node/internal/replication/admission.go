@@ -57,10 +57,10 @@ func livePeers(members []membership.Member) []gossip.Peer {
 // Warnings returns the problems of the cluster keys and of the paths that an operator must solve.
 func (r *Replication) Warnings() (warnings []api.Warning) {
 	if r.clusterKeys.StoredID() != "" {
-		warnings = append(warnings, api.Warning{Text: r.clusterKeys.unconfirmedText()})
+		warnings = append(warnings, api.Warning{Help: "unknown-cluster-key", Text: r.clusterKeys.unconfirmedText()})
 	}
 	for _, text := range r.cfg.Overlay.HubProblems() {
-		warnings = append(warnings, api.Warning{Text: text})
+		warnings = append(warnings, api.Warning{Help: "hub-drops-packets", Text: text})
 	}
 	return slices.Concat(warnings, r.expulsion.Warnings(), r.lostLogWarnings(), r.detourWarnings())
 }

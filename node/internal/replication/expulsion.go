@@ -324,5 +324,5 @@ func (e *expulsion) Warnings() []api.Warning {
 	for _, name := range names {
 		command += " " + shellword.Quote(name)
 	}
-	return []api.Warning{{Text: "the expulsion of " + strings.Join(names, ", ") + " is incomplete: the old cluster key still works", Command: command}}
+	return []api.Warning{{Help: "expulsion-incomplete", Text: "the expulsion of " + strings.Join(names, ", ") + " is incomplete: the old cluster key still works", Command: command}}
 }

@@ -63,5 +63,5 @@ func (r *Replication) detourWarnings() []api.Warning {
 		detours = append(detours[:3], fmt.Sprint(len(detours)-3, " more"))
 	}
 	text := "no direct path, so traffic takes a detour: " + strings.Join(detours, ", ") + "; check the network and the firewalls"
-	return []api.Warning{{Text: text, Command: "edgeproxy pop list"}}
+	return []api.Warning{{Help: "detour", Text: text, Command: "edgeproxy pop list"}}
 }

@@ -35,5 +35,5 @@ func (r *Replication) lostLogWarnings() []api.Warning {
 	if lost == "" || time.Since(r.cfg.Started) > lostLogTime {
 		return nil
 	}
-	return []api.Warning{{Text: r.db.Store.Path() + ": " + lost + "; repeat the last changes if they are missing", Command: "edgeproxy history"}}
+	return []api.Warning{{Help: "lost-write-ahead-log", Text: r.db.Store.Path() + ": " + lost + "; repeat the last changes if they are missing", Command: "edgeproxy history"}}
 }

@@ -33,7 +33,7 @@ func findStranded(snap *mesh.Snapshot, list *poplist.List) []api.Warning {
 		return nil
 	}
 	text := "these backends are behind a POP that is not in the mesh: " + warnings.Names(names) + "; remove them, or give them another --pop"
-	return []api.Warning{{Text: text, Command: "edgeproxy backend remove " + shellword.Quote(last)}}
+	return []api.Warning{{Help: "backend-of-a-lost-pop", Text: text, Command: "edgeproxy backend remove " + shellword.Quote(last)}}
 }
 
 func findProblems(snap *mesh.Snapshot, alive []poplist.POP, allowed func(netip.Addr) bool) (all []api.Warning) {
@@ -48,6 +48,7 @@ func findProblems(snap *mesh.Snapshot, alive []poplist.POP, allowed func(netip.A
 	}
 	if len(unclear) > 0 {
 		all = append(all, api.Warning{
+			Help:    "backend-without-pop",
 			Text:    "each POP connects to its own machine for a loopback address; say which POP reaches " + warnings.Names(unclear),
 			Command: "edgeproxy backend set " + shellword.Quote(unclear[0]) + " --pop " + snap.Self.Node,
 		})
@@ -59,7 +60,7 @@ func findProblems(snap *mesh.Snapshot, alive []poplist.POP, allowed func(netip.A
 		}
 	}
 	if through && len(old) > 0 {
-		all = append(all, api.Warning{Text: "too old to reach backends through another POP, so they connect to their own machine instead: " + strings.Join(old, ", ") + "; upgrade them"})
+		all = append(all, api.Warning{Help: "pop-too-old", Text: "POP " + strings.Join(old, ", ") + " is too old to reach backends through another POP, and connects to its own machine instead; upgrade it"})
 	}
 	return all
 }

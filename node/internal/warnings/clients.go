@@ -28,6 +28,7 @@ func Clients(failing []outcomes.Failure) (all []api.Warning) {
 			sum.Served, sum.Failed, sum.Seconds = sum.Served+f.Served, sum.Failed+f.Failed, max(sum.Seconds, f.Seconds)
 		}
 		all = append(all, api.Warning{
+			Help: "clients-fail",
 			Text: fmt.Sprintf("%s: %d of %d clients failed at %s in the last %d s: %s",
 				cmp.Or(sum.App, "default listener"), sum.Failed, sum.Failed+sum.Served, Names(pops), sum.Seconds, outcome.Cause(sum.Reason)),
 			Command: cmp.Or(failureCommands[sum.Reason], "edgeproxy backend list"),

@@ -13,8 +13,8 @@ import (
 // that cannot speak HTTP, and withHTTPClients the result of proxy.Server.AppsWithHTTPClients.
 func HTTP(snap *mesh.Snapshot, d DefaultListener, lacking, withHTTPClients []string) []api.Warning {
 	var all []api.Warning
-	add := func(command, format string, args ...any) {
-		all = append(all, api.Warning{Text: fmt.Sprintf(format, args...), Command: command})
+	add := func(help, command, format string, args ...any) {
+		all = append(all, api.Warning{Help: help, Text: fmt.Sprintf(format, args...), Command: command})
 	}
 	var apps []string
 	for _, s := range snap.Services {
@@ -23,16 +23,16 @@ func HTTP(snap *mesh.Snapshot, d DefaultListener, lacking, withHTTPClients []str
 		case s.HTTP != "":
 			apps = append(apps, s.App)
 			if d.App != s.App && d.serves(snap, s.App) {
-				add("", "the default listener relays app %s as plain TCP, so its clients there can forge X-Forwarded-For; "+
+				add("forwarded-headers", "", "the default listener relays app %s as plain TCP, so its clients there can forge X-Forwarded-For; "+
 					"give the service a --listen, and do not start the POP with --app '*'", s.App)
 			}
 		case s.Mode == mesh.TLSTerminate && slices.Contains(withHTTPClients, s.App):
-			add("edgeproxy service set "+shellword.Quote(s.App)+" --http",
+			add("forwarded-headers", "edgeproxy service set "+shellword.Quote(s.App)+" --http",
 				"the clients of app %s speak HTTP, but it learns neither their addresses nor that they use HTTPS; if that is intended, set --alpn http/1.1", s.App)
 		}
 	}
 	if len(apps) > 0 && len(lacking) > 0 {
-		add("edgeproxy members", "POP %s does not know --http: it relays %s as bytes, so its clients can forge X-Forwarded-For; upgrade it", Names(lacking), Names(apps))
+		add("pop-too-old", "edgeproxy members", "POP %s does not know --http: it relays %s as bytes, so its clients can forge X-Forwarded-For; upgrade it", Names(lacking), Names(apps))
 	}
 	return all
 }

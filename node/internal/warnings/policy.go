@@ -15,8 +15,8 @@ import (
 // Policies returns the warnings of status about services with --checks, --to or --fallback. lacking returns the POPs
 // that do not know an option.
 func Policies(router *route.Router, lacking func(ability string) []string, now time.Time) (all []api.Warning) {
-	add := func(command, format string, args ...any) {
-		all = append(all, api.Warning{Text: fmt.Sprintf(format, args...), Command: command})
+	add := func(help, command, format string, args ...any) {
+		all = append(all, api.Warning{Help: help, Text: fmt.Sprintf(format, args...), Command: command})
 	}
 	snap, apps := router.Snapshot(), []string(nil)
 	for _, s := range snap.Services {
@@ -25,16 +25,16 @@ func Policies(router *route.Router, lacking func(ability string) []string, now t
 		}
 		apps = append(apps, s.App)
 		if ids := primaries(router, s.ServingApps(), now); len(ids) > 0 {
-			add("edgeproxy backend list", "%s: %s all pass the check for a primary, so none gets clients; correct the check or the database, or drain all but one", s.App, Names(ids))
+			add("several-primaries", "edgeproxy backend list", "%s: %s all pass the check for a primary, so none gets clients; correct the check or the database, or drain all but one", s.App, Names(ids))
 		} else if router.NeedsFallback(s.App, now) {
-			add("edgeproxy backend list", "%s: no backend is up, so its clients go to the fallback %s", s.App, s.Fallback)
+			add("fallback-in-use", "edgeproxy backend list", "%s: no backend is up, so its clients go to the fallback %s", s.App, s.Fallback)
 		}
 		for _, text := range PolicyAdvice(snap, s.App) {
-			add("edgeproxy service list", "%s", text)
+			add("service-policy", "edgeproxy service list", "%s", text)
 		}
 	}
 	if pops := lacking(schema.Ability("services", "checks")); len(apps) > 0 && len(pops) > 0 { // the same version brought all three
-		add("edgeproxy members", "POP %s does not know --checks, --to and --fallback: it sends the clients of %s to the wrong backends, and its default listener offers standbys; upgrade it", Names(pops), Names(apps))
+		add("pop-too-old", "edgeproxy members", "POP %s does not know --checks, --to and --fallback: it sends the clients of %s to the wrong backends, and its default listener offers standbys; upgrade it", Names(pops), Names(apps))
 	}
 	return all
 }

@@ -18,7 +18,7 @@ func setup(st api.Status) (all []api.Warning) {
 		all = append(otherFamily(st.Members[i], st.Members), differentSettings(st.Members[i], st.Members)...)
 	}
 	if kind := installation.NetworkFileSystem(st.DB); kind != "" {
-		all = append(all, api.Warning{Text: fmt.Sprintf("%s is on a network file system (%s), where SQLite can damage it; move its directory to a local disk", st.DB, kind)})
+		all = append(all, api.Warning{Help: "network-file-system", Text: fmt.Sprintf("%s is on a network file system (%s), where SQLite can damage it; move its directory to a local disk", st.DB, kind)})
 	}
 	return all
 }
@@ -35,7 +35,7 @@ func differentSettings(self api.Member, members []api.Member) (all []api.Warning
 	}
 	for _, name := range poptags.SharedSettings {
 		if pops := differing[name]; pops != nil {
-			all = append(all, api.Warning{Text: fmt.Sprintf("the setting %s differs between %s and %s; give all POPs the same value, and restart them", name, self.Name, Names(pops))})
+			all = append(all, api.Warning{Help: "settings-differ", Text: fmt.Sprintf("the setting %s differs between %s and %s; give all POPs the same value, and restart them", name, self.Name, Names(pops))})
 		}
 	}
 	return all
@@ -59,7 +59,7 @@ func otherFamily(self api.Member, members []api.Member) []api.Warning {
 		missing, present = present, missing
 	}
 	text := fmt.Sprintf("%s has no %s route to %s; give its machine %[2]s, or set advertise_addr of the others to an %[4]s address", self.Name, missing, Names(names), present)
-	return []api.Warning{{Text: text, Command: "edgeproxy members"}}
+	return []api.Warning{{Help: "address-family", Text: text, Command: "edgeproxy members"}}
 }
 
 // hasRoute reports whether the kernel has a route to addr. It sends nothing.

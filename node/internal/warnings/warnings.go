@@ -54,25 +54,25 @@ func New(router *route.Router, h Health, t Tunnels) *Warnings { return &Warnings
 // of this POP.
 func (w *Warnings) List(st api.Status, now time.Time) []api.Warning {
 	all := []api.Warning{}
-	add := func(command, format string, args ...any) {
-		all = append(all, api.Warning{Text: fmt.Sprintf(format, args...), Command: command})
+	add := func(help, command, format string, args ...any) {
+		all = append(all, api.Warning{Help: help, Text: fmt.Sprintf(format, args...), Command: command})
 	}
 	if !st.Ready && st.State != string(frontdoor.Maintenance) {
-		add("", "%s takes no clients: %s", st.Node, strings.Join(st.Reasons, "; "))
+		add("pop-not-ready", "", "%s is not ready: %s", st.Node, strings.Join(st.Reasons, "; "))
 	}
 	snap := w.router.Snapshot()
 	apps := w.health.Apps(now)
 	for _, onlyDown := range []bool{true, false} {
 		for _, app := range slices.Sorted(maps.Keys(apps)) {
 			if a := apps[app]; len(a.Down) > 0 && (a.Serving == 0) == onlyDown {
-				add("edgeproxy backend list", "%s", appText(app, a))
+				add("backends-down", "edgeproxy backend list", "%s", appText(app, a))
 				all[len(all)-1].Since = a.Since
 			}
 		}
 	}
 	for _, m := range st.Members {
 		if m.Status == "failed" {
-			add("edgeproxy members", "POP %s does not answer; if it is gone for good: edgeproxy members forget %s", m.Name, shellword.Quote(m.Name))
+			add("pop-does-not-answer", "edgeproxy members", "POP %s does not answer; if it is gone for good: edgeproxy members forget %s", m.Name, shellword.Quote(m.Name))
 			if at, ok := w.health.LastHeard(m.Name); ok {
 				all[len(all)-1].Since = at.UTC()
 			}
@@ -80,25 +80,25 @@ func (w *Warnings) List(st api.Status, now time.Time) []api.Warning {
 	}
 	all = slices.Concat(all, setup(st), w.tunnels.Warnings())
 	for _, f := range st.Faults {
-		add("", "%s", f)
+		add("pop-fault", "", "%s", f)
 	}
 	all = append(all, certificates.Warnings(st.Certs, now)...)
 	for _, r := range snap.DNSRecords {
 		if r.Type == "ALIAS" && !hasApp(snap, r.Value) {
-			add("", "the DNS name %s leads to the app %s, which does not exist", r.Name, r.Value)
+			add("alias-without-app", "", "the DNS name %s leads to the app %s, which does not exist; add the app, or remove the record", r.Name, r.Value)
 		}
 	}
 	if st.Error != "" {
-		add("", "other POPs do not get what is written here: %s", st.Error)
+		add("changes-not-sent", "", "%s cannot replicate: %s", st.Node, st.Error)
 	}
 	if n := len(st.Problems); n > 0 {
-		add("edgeproxy check", "%d of the values in routing.db make no sense and are left out", n)
+		add("invalid-rows", "edgeproxy check", "routing.db has invalid values, which are ignored: %d; correct or delete them", n)
 	}
 	if text := Weightless(snap); text != "" {
-		add("edgeproxy backend drain ID", "%s", text)
+		add("weight-zero", "edgeproxy backend drain ID", "%s", text)
 	}
 	if math.Abs(st.Offset) > clockWarning {
-		add("timedatectl", "the clock of %s is %.1f s beside the mesh's", st.Node, -st.Offset/1000)
+		add("clock", "timedatectl", "the clock of %s differs from mesh time by %+.1f s; turn on NTP", st.Node, -st.Offset/1000)
 	}
 	return all
 }
