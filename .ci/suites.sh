@@ -294,7 +294,7 @@ real_servers() {
 	echo 'create_main_cluster = false' >/etc/postgresql-common/createcluster.conf # the tests make their own
 	apt-get install -y -qq --no-install-recommends -o Dpkg::Options::=--force-confold \
 		mariadb-server-core mariadb-client-core postgresql libnginx-mod-stream bind9 unbound prometheus chromium >/dev/null
-	EDGEPROXY_TEST=servers,netns retest '-run=^(TestChecksOfDatabases|TestFullDatabase|TestPostgreSQLByName|TestBackendByHostName|TestBehindHAProxy|TestBehindNginx|TestResolvers.*|TestFrontDoor.*|TestMonitoring|TestWebPage.*)$' ./cluster-tests
+	EDGEPROXY_TEST=servers,netns retest '-run=^(TestChecksOfDatabases|TestFullDatabase|TestPostgreSQLByName|TestBackendByHostName|TestBehindHAProxy|TestBehindNginx|TestResolvers.*|TestFrontDoor.*|TestMonitoring|TestProbeOf.*|TestWebPage.*)$' ./cluster-tests
 }
 
 # policies tries --checks, --to, --fallback and --wait, also with Patroni beside HAProxy.

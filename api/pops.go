@@ -3,6 +3,7 @@ package api
 import (
 	"context"
 	"net/http"
+	"net/netip"
 	"time"
 )
 
@@ -21,10 +22,13 @@ type FrontDoor interface {
 // POPInfo is a POP with its state. New clients are sent only to POPs that are ready.
 type POPInfo struct {
 	POPLoad
-	State   string    `json:"state"`          // ready, maintenance, starting, stopping, failing or silent
-	Until   time.Time `json:"until,omitzero"` // end of the maintenance; zero: none is planned
-	Version string    `json:"version"`
-	Via     string    `json:"via,omitempty"` // the third POP, if the POP that responds reaches this one by a detour
+	State    string       `json:"state"`          // ready, maintenance, starting, stopping, failing or silent
+	Until    time.Time    `json:"until,omitzero"` // end of the maintenance; zero: none is planned
+	Version  string       `json:"version"`
+	Via      string       `json:"via,omitempty"`      // the third POP, if the POP that responds reaches this one by a detour
+	Addrs    []netip.Addr `json:"addrs,omitempty"`    // for clients: its public addresses, or else the advertised one
+	Listen   string       `json:"listen,omitempty"`   // its default listener: host:port
+	Position []float64    `json:"position,omitempty"` // latitude and longitude
 }
 
 // Drain is the body of POST /api/v1/pops/{node}/drain.

@@ -3,6 +3,7 @@ package api
 import (
 	"context"
 	"net/http"
+	"net/netip"
 )
 
 // TrafficSource adds up the traffic of all POPs. Implementations are safe for concurrent use.
@@ -16,6 +17,14 @@ type Traffic struct {
 	Apps     map[string]AppTraffic     `json:"apps"`             // by name; "" is a default listener with several apps
 	Backends map[string]BackendTraffic `json:"backends"`         // by ID; of each POP the 1,000 with the most clients
 	Silent   []string                  `json:"silent,omitempty"` // POPs that did not answer, or are too old to count
+	POPs     map[string]POPTraffic     `json:"pops,omitempty"`   // by name
+}
+
+// POPTraffic says how traffic enters and leaves one POP.
+type POPTraffic struct {
+	DefaultApps    []string           `json:"default_apps,omitempty"`    // that its default listener serves
+	TrustedProxies []netip.Prefix     `json:"trusted_proxies,omitempty"` // clients that must send a PROXY header
+	RoundTrips     map[string]float64 `json:"rtt_ms,omitempty"`          // to the POPs that it has a link with
 }
 
 // AppTraffic is the traffic of one app.
@@ -37,4 +46,9 @@ type BackendTraffic struct {
 
 func (s *Server) traffic(w http.ResponseWriter, r *http.Request) {
 	writeJSON(w, http.StatusOK, s.cfg.Traffic.Traffic(r.Context()))
+}
+
+// Traffic returns the traffic of all POPs.
+func (c *Client) Traffic(ctx context.Context) (Traffic, error) {
+	return call[Traffic](ctx, c, http.MethodGet, "/api/v1/traffic", nil, nil)
 }

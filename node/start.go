@@ -107,7 +107,7 @@ func (n *Node) buildMonitors(context.Context) error {
 	n.popTokens = tokens.New(n.router, n.db.Write, n.meshTime, n.popsWithoutOption)
 	n.watchdog = watchdog.New(n.limits, watchedPOP{n}, n.log)
 	n.self = settings.Self(cfg, n.installation.Node)
-	n.pops = pops.New(pops.Config{Self: n.installation.Node, Version: n.opts.Version, Now: n.meshTime, State: n.readiness.State, Load: n.Load, Paths: n.paths, Write: n.db.Write}, &n.db, n.router, n.log)
+	n.pops = pops.New(pops.Config{Self: n.installation.Node, Version: n.opts.Version, Listen: func() string { return n.addrs.Listen }, Now: n.meshTime, State: n.readiness.State, Load: n.Load, Paths: n.paths, Write: n.db.Write}, &n.db, n.router, n.log)
 	n.readiness.Watch(n.installation.Node, n.pops, n.watchdog, n.router)
 	check, err := settings.DefaultCheck(cfg)
 	if err != nil {
@@ -167,7 +167,7 @@ func (n *Node) buildProxy(context.Context) (err error) {
 	}
 	n.server = proxy.New(proxyCfg, n.router, n.geo, n.log.With().Str("component", "proxy").Logger())
 	n.outcomes = outcomes.New(n.installation.Node, n.server, n.router, n.log)
-	n.connections = connections.New(n.installation.Node, n.server, n.router, n.health, &n.drainingProcesses, &n.db, n.log)
+	n.connections = connections.New(n.installation.Node, n.server, n.router, n.health, &n.drainingProcesses, &n.db, n.popTraffic, n.log)
 	n.configure()
 	n.clientRules = clientrules.New(clientrules.Config{App: cfg.App, Now: n.meshTime, Write: n.db.Write}, n.router, n.server)
 	return nil

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"net/netip"
 	"os"
 	"reflect"
 	"strings"
@@ -12,6 +13,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/cmd/edgeproxy/internal/probe"
 	"github.com/edgeproxy/edgeproxy/mesh/feed"
 	"github.com/edgeproxy/edgeproxy/node"
 	"github.com/edgeproxy/edgeproxy/node/lab"
@@ -164,6 +166,7 @@ var printed = map[string]struct {
 	"edgeproxy dns record remove":          {"-", []api.DNSRecord{}},
 	"edgeproxy dns delegation":             {"-", []delegation{}},
 	"edgeproxy status":                     {"", api.Status{}},
+	"edgeproxy probe":                      {"-", []probe.Result{}},
 	"edgeproxy client list":                {"", api.Connections{}},
 	"edgeproxy client end":                 {"--client 192.0.2.1", api.Ended{}},
 	"edgeproxy client deny":                {"192.0.2.9", api.ClientRule{}},
@@ -283,6 +286,15 @@ func fill(v reflect.Value) {
 	switch v.Interface().(type) {
 	case time.Time:
 		v.Set(reflect.ValueOf(time.Unix(1, 0)))
+		return
+	case netip.Addr:
+		v.Set(reflect.ValueOf(netip.IPv6Loopback()))
+		return
+	case netip.AddrPort:
+		v.Set(reflect.ValueOf(netip.MustParseAddrPort("[::1]:1")))
+		return
+	case netip.Prefix:
+		v.Set(reflect.ValueOf(netip.MustParsePrefix("::/0")))
 		return
 	case json.RawMessage:
 		v.SetBytes([]byte(`"…"`))

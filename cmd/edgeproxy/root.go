@@ -47,7 +47,7 @@ Without a command it serves: "edgeproxy --region us" is "edgeproxy serve
 		&cobra.Group{ID: groupMesh, Title: "The mesh:"})
 	root.AddCommand(
 		newInit(c), newJoin(c), newServe(c), newAgent(c), newLab(c), newCheck(c), newHealthcheck(c), newKeygen(c),
-		newBackend(c), newService(c), newCert(c), newClient(c), newExport(c), newApply(c), newHistory(c), newUndo(c), newExplain(c), newDNS(c), newStatus(c), newTop(c), newWatch(c), newQuery(c), newQueryWorker(c),
+		newBackend(c), newService(c), newCert(c), newClient(c), newExport(c), newApply(c), newHistory(c), newUndo(c), newExplain(c), newDNS(c), newStatus(c), newProbe(c), newTop(c), newWatch(c), newQuery(c), newQueryWorker(c),
 		newPOP(c), newMembers(c), newLeave(c), newUpgrade(c), newKeys(c), newToken(c), newWG(c), newRecords(c), newBackup(c), newRestore(c),
 		newVersion(c), newManual(),
 	)

@@ -1,6 +1,6 @@
 // Package connections lists and ends the connections of clients, at this POP and at all other POPs.
 //
-//	c := connections.New("us-1", server, router, health, drainingProcesses, peers, log)
+//	c := connections.New("us-1", server, router, health, drainingProcesses, peers, describe, log)
 //	list, err := c.List(ctx, api.ConnectionQuery{AllPOPs: true})
 //	ended, err := c.End(ctx, api.ConnectionQuery{Client: "203.0.113.7"})
 //	if connections.IsMessage(key) { // of a message from another POP
@@ -51,6 +51,7 @@ type Connections struct {
 	health   Health
 	draining *draining.Processes
 	peers    Peers
+	describe func() api.POPTraffic // this POP
 	log      zerolog.Logger
 	lastHour lastHour
 
@@ -59,8 +60,8 @@ type Connections struct {
 }
 
 // New returns the connections of the POP self and of its peers.
-func New(self string, server *proxy.Server, router *route.Router, health Health, processes *draining.Processes, peers Peers, log zerolog.Logger) *Connections {
-	return &Connections{self: self, server: server, router: router, health: health, draining: processes, peers: peers, log: log, waiting: map[string]chan answer{}}
+func New(self string, server *proxy.Server, router *route.Router, health Health, processes *draining.Processes, peers Peers, describe func() api.POPTraffic, log zerolog.Logger) *Connections {
+	return &Connections{self: self, server: server, router: router, health: health, draining: processes, peers: peers, describe: describe, log: log, waiting: map[string]chan answer{}}
 }
 
 // List returns the connections that a query selects, the latest first.

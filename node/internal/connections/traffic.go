@@ -24,6 +24,7 @@ func (c *Connections) Traffic(ctx context.Context) api.Traffic {
 			silent = append(silent, a.peer)
 		} else {
 			addTraffic(sum, *a.Traffic)
+			sum.POPs[a.peer] = a.Traffic.POPs[a.peer]
 		}
 	}
 	sum.Silent = slices.Sorted(slices.Values(silent))
@@ -32,7 +33,7 @@ func (c *Connections) Traffic(ctx context.Context) api.Traffic {
 
 func (c *Connections) ownTraffic() api.Traffic {
 	snap := c.router.Snapshot()
-	t := api.Traffic{Apps: map[string]api.AppTraffic{}, Backends: map[string]api.BackendTraffic{}}
+	t := api.Traffic{Apps: map[string]api.AppTraffic{}, Backends: map[string]api.BackendTraffic{}, POPs: map[string]api.POPTraffic{c.self: c.describe()}}
 	for app, counts := range outcomes.Totals(c.server, snap) {
 		t.Apps[app] = api.AppTraffic{Served: counts[outcome.Served], Failed: counts.Sum(outcome.NoBackend), Outcomes: counts.ByName()}
 	}

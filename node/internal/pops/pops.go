@@ -12,6 +12,7 @@ package pops
 import (
 	"context"
 	"fmt"
+	"math"
 	"strings"
 	"time"
 
@@ -30,6 +31,7 @@ const SilentAfter = 10 * time.Second
 type Config struct {
 	Self    string                                      // name of this POP
 	Version string                                      // of this program
+	Listen  func() string                               // returns the address of its default listener
 	Now     func() time.Time                            // returns mesh time
 	State   func() frontdoor.State                      // returns the state of this POP
 	Load    func(ctx context.Context) (api.Load, error) // returns the connections of each POP
@@ -64,9 +66,15 @@ func (p *POPs) List(ctx context.Context) ([]api.POPInfo, error) {
 	for _, load := range l.POPs {
 		m, _ := list.Get(load.Node)
 		if load.Node == p.cfg.Self {
-			m.Version, m.State = p.cfg.Version, p.cfg.State()
+			m.Version, m.State, m.ClientAddr = p.cfg.Version, p.cfg.State(), p.cfg.Listen()
 		}
-		info := api.POPInfo{POPLoad: load, Version: m.Version}
+		info := api.POPInfo{POPLoad: load, Version: m.Version, Listen: m.ClientAddr, Addrs: m.PublicAddrs}
+		if len(info.Addrs) == 0 && m.Addr.IsValid() {
+			info.Addrs = append(info.Addrs, m.Addr)
+		}
+		if v := m.Position; v.Known() {
+			info.Position = []float64{math.Atan2(v.Z, math.Hypot(v.X, v.Y)) * 180 / math.Pi, math.Atan2(v.Y, v.X) * 180 / math.Pi}
+		}
 		if path, connected := paths[load.Node]; connected {
 			info.Via, info.RTT = path.Via, path.RTT
 		}

@@ -28,6 +28,12 @@ func (d DefaultListener) serves(snap *mesh.Snapshot, app string) bool {
 	return d.Addr != "" && (d.App == app || d.App == listeners.AllApps)
 }
 
+// Apps returns the apps with backends that the listener serves, sorted.
+func (d DefaultListener) Apps(snap *mesh.Snapshot) []string {
+	apps := slices.Sorted(maps.Keys(backendApps(snap)))
+	return slices.DeleteFunc(apps, func(app string) bool { return snap.Closed[app] != "" || !d.serves(snap, app) })
+}
+
 // Reach returns a sentence that says where clients reach an app, and warnings if that is probably not what
 // the operator meant.
 func Reach(snap *mesh.Snapshot, d DefaultListener, app string) (sentence string, warnings []string) {

@@ -1,0 +1,92 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+
+	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/cmd/edgeproxy/internal/probe"
+	"github.com/spf13/cobra"
+)
+
+func newProbe(c *cli) *cobra.Command {
+	t := &target{cli: c}
+	cmd := &cobra.Command{
+		Use:     "probe [APP]",
+		GroupID: groupAsk,
+		Short:   "Connect through every POP as a client would",
+		Long: `Connects from this machine to each POP, for each address and the first 10 names
+of each service. A step may take 8 s. If one fails, the exit code is 1, unless
+the POP is in maintenance.
+
+  dns      time to resolve the name; * if it does not lead to this address
+  tls      time of the handshake; the certificate must be valid for the name
+  backend  the one that got this connection; needs an admin token
+  answer   the status of GET /, or the first byte; silent: the backend waits
+           for the client. A TCP backend is sent nothing.` + runningHelp,
+		Example: "  edgeproxy probe\n  edgeproxy probe web --json",
+		Args:    func(cmd *cobra.Command, args []string) error { return checkArgs()(cmd, args[min(1, len(args)):]) },
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return t.callPOP(cmd, func(ctx context.Context, pop *api.Client) error { return t.probe(ctx, pop, append(args, "")[0]) })
+		},
+		ValidArgsFunction: cobra.NoFileCompletions,
+	}
+	t.addRunningFlags(cmd.Flags())
+	return cmd
+}
+
+func (t *target) probe(ctx context.Context, pop *api.Client, app string) (printErr error) {
+	var all []probe.Result
+	err := probe.Run(ctx, pop, app, func(rows []probe.Result) {
+		if all = append(all, rows...); !t.json && len(rows) > 0 {
+			printErr = t.cli.printProbes(rows)
+		}
+	})
+	if err != nil || len(all) == 0 {
+		return cmp.Or(err, fmt.Errorf("no listener serves %s: edgeproxy service list", cmp.Or(app, "any app")))
+	}
+	if t.json {
+		printErr = t.cli.printJSON(all)
+	}
+	if i := slices.IndexFunc(all, func(r probe.Result) bool { return r.Failed != "" && r.State != "maintenance" }); i >= 0 {
+		return fmt.Errorf("the probe failed, first at %s in the step %s", all[i].POP, all[i].Failed)
+	}
+	return printErr
+}
+
+// printProbes prints the results of one name and address, and then their problems.
+func (c *cli) printProbes(results []probe.Result) error {
+	var rows [][]cell
+	var notes []string
+	for _, r := range results {
+		if rows = append(rows, probeRow(r)); r.Failed != "" {
+			notes = append(notes, fmt.Sprintf("%s (%s), %s: %s", r.POP, r.State, r.Failed, r.Error))
+		}
+	}
+	columns, rows, _ := fitTable([]column{{name: "pop"}, {name: "address"}, {"dns", true}, {"connect", true}, {"tls", true}, {name: "backend"}, {"answer", true}}, rows, 80)
+	title := strings.TrimSuffix(cmp.Or(results[0].App, "default listener")+": "+results[0].Name, ": ")
+	return cmp.Or(c.printLines([]string{title}), c.printTable(columns, rows), c.printLines(append(notes, "")))
+}
+
+func probeRow(r probe.Result) []cell {
+	step := func(name, before string, ms float64) cell {
+		switch {
+		case r.Failed == name:
+			return cell{strings.TrimSpace(before + " FAILED"), red}
+		case r.Skipped && name == "connect":
+			return cell{"no IPv6", yellow}
+		case ms == 0:
+			return cell{text: before}
+		}
+		return cell{text: strings.TrimSpace(fmt.Sprint(before, " ", math.Ceil(ms), " ms"))}
+	}
+	dns := step("dns", "", r.DNS)
+	if r.DNS > 0 && !slices.Contains(r.InDNS, r.Addr.Addr().String()) {
+		dns.text = "*" + dns.text
+	}
+	return []cell{{text: r.POP}, {text: r.Addr.String()}, dns, step("connect", "", r.Connect), step("tls", "", r.TLS), {text: r.Backend}, step("answer", r.Answer, r.Waited)}
+}
