@@ -15,7 +15,8 @@ let due = false // something has changed since
 let failures = 0 // of the last questions
 let timer
 let chart
-const entries = new Map() // the element of each app that was shown, so that it stays open
+let traffic = { apps: {}, backends: {} } // the newest answer
+let slowAsked = 0 // when refreshSlow last began; Infinity while it runs
 const down = new Map() // of each backend, what the checks said last
 const held = [] // changes that came during a pause
 
@@ -30,6 +31,9 @@ function element (name, attributes, ...children) {
 const state = (text, good) => element('span', { class: good ? 'good' : 'bad' }, text)
 const faint = text => element('p', { class: 'faint' }, text)
 const name = text => element('bdi', {}, text) // one that is written from right to left leaves the rest in order
+
+const dateTime = at => new Date(at).toLocaleString(undefined, { month: 'short', day: 'numeric', hour: '2-digit', minute: '2-digit', timeZoneName: 'short' })
+const clock = at => at.toLocaleTimeString(undefined, { timeZoneName: 'short' })
 
 function age (since) {
   const seconds = Math.max(0, Math.round((popTime() - new Date(since)) / 1000))
@@ -64,12 +68,13 @@ function headline (warnings, backends) {
 function showProblems () {
   const box = byID('problems')
   const warnings = last.status.warnings || []
-  const text = JSON.stringify([headline(warnings, last.backends.backends), warnings.map(w => [w.text, w.command])])
+  const text = JSON.stringify([headline(warnings, last.backends.backends), warnings.map(w => [w.text, w.command, w.help])])
   if (box.dataset.text !== text) {
     box.dataset.text = text
     box.classList.toggle('wrong', warnings.length > 0)
     box.replaceChildren(element('p', {}, headline(warnings, last.backends.backends)), element('ul', {}, ...warnings.map(w => element('li', {},
-      w.text, element('span', { class: 'faint' }), w.command ? element('span', {}, ' — ', element('code', {}, w.command)) : null))))
+      w.text, element('span', { class: 'faint' }), w.command ? element('span', {}, ' — ', element('code', {}, w.command)) : null,
+      w.help ? element('small', {}, 'See docs/troubleshooting.md#' + w.help) : null))))
   }
   box.querySelectorAll('li > .faint').forEach((e, i) => { e.textContent = warnings[i].since ? ', for ' + age(warnings[i].since) : '' })
 }
@@ -84,73 +89,16 @@ function showPOPs () {
   const more = table(byID('pops'), [
     { name: 'POP', cell: p => p.node },
     { name: 'Region', cell: p => p.region },
-    { name: 'State', cell: p => state(p.state + (p.until ? ' until ' + new Date(p.until).toLocaleString() : ''), p.state === 'ready') },
+    { name: 'Address', cell: p => (p.addrs || []).join(', ') },
+    { name: 'State', cell: p => state(p.state + (p.until ? ' until ' + dateTime(p.until) : ''), p.state === 'ready') },
     { name: 'Connections', number: true, cell: p => p.connections },
-    { name: 'New per minute', number: true, cell: p => Math.round(p.rate * 60) },
+    { name: 'New per minute', number: true, cell: p => count(p.last_minute || Math.round(p.rate * 60)) },
     { name: 'Last report', number: true, cell: p => p.node === last.status.node ? 'this POP' : p.lag_ms === null ? 'none' : (p.lag_ms / 1000).toFixed(1) + ' s ago' },
-    { name: 'Path', cell: path },
+    { name: 'Round trip', number: true, cell: path },
     { name: 'Version', cell: p => p.version }
   ], last.pops)
   byID('more-pops').textContent = more ? `${more} more POPs: “edgeproxy members” lists all.` : ''
-}
-
-const backendColumns = [
-  { name: 'Backend', cell: b => b.id },
-  { name: 'Region', cell: b => b.region },
-  { name: 'Address', cell: b => b.addr },
-  { name: 'State', cell: b => state(b.state, b.state === 'up') },
-  { name: 'Connections', number: true, cell: b => b.connections + (b.hard_limit ? ' of ' + b.hard_limit : '') },
-  { name: 'Why', cell: b => b.why || '' }
-]
-
-// entryOf returns the element of an app. Its table is filled when it is open.
-function entryOf (app) {
-  if (!entries.has(app)) {
-    const entry = element('details', {}, element('summary'), element('div', { class: 'wide' }))
-    entry.addEventListener('toggle', () => entry.open && showApps())
-    entries.set(app, entry)
-  }
-  return entries.get(app)
-}
-
-// matchingApps groups the backends that are to be shown by app, the worst app first.
-function matchingApps (wanted) {
-  const matches = b => !wanted || [b.id, b.app, b.region, b.addr, b.state].some(v => v.toLowerCase().includes(wanted))
-  const apps = new Map()
-  for (const b of last.backends.backends) {
-    if (!matches(b)) continue
-    if (!apps.has(b.app)) apps.set(b.app, { name: b.app, all: [], up: 0, connections: 0 })
-    const app = apps.get(b.app)
-    app.all.push(b)
-    app.connections += b.connections
-    if (b.state === 'up') app.up++
-  }
-  return [...apps.values()].sort((a, b) => a.up / a.all.length - b.up / b.all.length || a.name.localeCompare(b.name))
-}
-
-function showApps () {
-  const wanted = byID('filter').value.trim().toLowerCase()
-  const apps = matchingApps(wanted)
-  const shown = apps.slice(0, maxRows)
-  const open = shown.filter(app => entryOf(app.name).open).length
-  const share = Math.max(10, Math.floor(maxRows / Math.max(1, open))) // rows of each open app
-  for (const app of shown) {
-    const entry = entryOf(app.name)
-    entry.firstChild.replaceChildren(app.name ? name(app.name) : '(no app)', ' — ', state(`${app.up} of ${app.all.length} take new clients`, app.up === app.all.length), `, ${app.connections} connections`)
-    if (!entry.open) continue
-    const rows = element('table')
-    const more = table(rows, backendColumns, app.all.sort((a, b) => (a.state === 'up') - (b.state === 'up') || a.id.localeCompare(b.id)), share)
-    entry.lastChild.replaceChildren(rows, more ? faint(`${more} more: use “Show only” above.`) : '')
-  }
-  const target = byID('apps')
-  const next = shown.map(app => entryOf(app.name))
-  if (next.some((e, i) => target.children[i] !== e) || target.children.length !== next.length) {
-    const focused = document.activeElement
-    target.replaceChildren(...next)
-    if (target.contains(focused)) focused.focus({ preventScroll: true })
-  }
-  byID('more-apps').textContent = apps.length > shown.length ? `${apps.length - shown.length} more apps: use “Show only” above.`
-    : apps.length ? '' : wanted ? 'Nothing matches.' : 'There are no backends.'
+  drawMap(byID('map'), last.pops, traffic.pops || {})
 }
 
 // showChoice fills the list of apps from which "Where does a client go?" takes one.
@@ -170,14 +118,14 @@ function showChart () {
   byID('chart-text').textContent = values.length ? `Now ${values.at(-1)}, at most ${Math.max(0, ...values)}.` : ''
   const width = Math.max(200, byID('chart').clientWidth)
   if (chart) {
-    if (chart.width !== width) chart.setSize({ width, height: 140 })
+    if (chart.width !== width) chart.setSize({ width, height: 190 })
     chart.setData(data)
     return
   }
   const stroke = () => getComputedStyle(document.body).color // changes with the system's colours
   const hour = () => [popTime() / 1000 - 3600, popTime() / 1000]
   chart = new uPlot({
-    width, height: 140, legend: { show: false }, cursor: { show: false },
+    width, height: 190, legend: { show: false }, cursor: { show: false },
     scales: { x: { range: hour }, y: { range: (u, min, max) => [0, Math.max(5, max * 1.1)] } },
     axes: [{ stroke, grid: { show: false }, space: 70, values: (u, all) => all.map(at => new Date(at * 1000).toTimeString().slice(0, 5)) }, { stroke, size: 50 }],
     series: [{}, { stroke, width: 2, fill: 'rgba(127,127,127,.2)', points: { show: false } }]
@@ -199,7 +147,7 @@ function showFailure (err) {
   const box = byID('problems')
   box.dataset.text = ''
   box.classList.add('wrong')
-  box.replaceChildren(element('p', {}, `This POP does not answer. What stands below is as of ${last.at.toLocaleTimeString()}.`))
+  box.replaceChildren(element('p', {}, `This POP does not answer. What stands below is as of ${clock(last.at)}.`))
   byID('all').classList.add('old')
   document.title = '(!) edgeproxy'
 }
@@ -211,9 +159,9 @@ async function refresh () {
   asked = Date.now()
   due = false
   try {
-    const [status, pops, backends, hour] = await Promise.all([json('/api/v1/status'), json('/api/v1/pops'), json('/api/v1/backends', 60), json('/api/v1/hour')])
+    const [status, pops, backends, hour, { services }] = await Promise.all([json('/api/v1/status'), json('/api/v1/pops'), json('/api/v1/backends', 60), json('/api/v1/hour'), json('/api/v1/services')])
     if (!last) for (const b of backends.backends) down.set(b.id, b.state === 'down')
-    last = { status, pops, backends, hour, at: new Date() }
+    last = { status, pops, backends, hour, services, at: new Date() }
     failures = 0
     const signedIn = !byID('login').hidden
     byID('login').hidden = true
@@ -223,9 +171,11 @@ async function refresh () {
     document.title = (status.warnings?.length ? `(${status.warnings.length}) ` : '') + 'edgeproxy'
     showProblems()
     showPOPs()
+    showServices()
     showApps()
     showChoice()
     showChart()
+    refreshSlow()
     if (signedIn) byID('problems').focus()
   } catch (err) {
     if (err instanceof NoToken) return signIn()
@@ -234,6 +184,24 @@ async function refresh () {
     else showFailure(err)
   }
   schedule(due ? 0 : quiet)
+}
+
+// refreshSlow asks for what takes longer, so that the rest does not wait: the traffic comes from all POPs.
+async function refreshSlow () {
+  if (Date.now() - slowAsked < quiet - soonest) return
+  slowAsked = Infinity
+  const began = Date.now()
+  const history = refreshHistory()
+  try {
+    traffic = await json('/api/v1/traffic')
+    byID('counted').textContent = 'Counted since each POP started. A client is a connection, or an HTTP request.' + (traffic.silent ? ` No counts from ${traffic.silent.join(', ')}.` : '')
+    showPOPs()
+    showApps()
+  } catch (err) {
+    byID('counted').textContent = 'The counts are old: ' + err.message
+  }
+  await history
+  slowAsked = began
 }
 
 // schedule has refresh run after a time, but never too soon after the last time.
@@ -261,7 +229,7 @@ function describe (event) {
 }
 
 function showChange ({ at, text }) {
-  byID('changes').prepend(element('li', {}, element('time', { datetime: at.toISOString() }, at.toLocaleTimeString()), ' ', name(text)))
+  byID('changes').prepend(element('li', {}, element('time', { datetime: at.toISOString() }, clock(at)), ' ', name(text)))
   while (byID('changes').children.length > maxChanges) byID('changes').lastChild.remove()
 }
 
@@ -276,7 +244,7 @@ function takeChange (event) {
 }
 
 function tellStream (problem) {
-  byID('live').textContent = problem ? `No live changes: ${problem}. The page asks every 5 seconds.` : 'Changes appear here as they happen.'
+  byID('live').textContent = problem ? `No live changes: ${problem}. The page asks every 5 seconds.` : 'Events appear here while the page is open.'
 }
 
 async function explain (submitted) {
@@ -302,7 +270,7 @@ async function explain (submitted) {
       { name: 'Score (the lowest wins)', number: true, cell: c => c.score.toFixed(2) },
       { name: 'Takes new clients', cell: c => c.excluded ? state('no: ' + c.excluded + (c.why ? ', ' + c.why : ''), false) : state('yes', true) }
     ], e.candidates)
-    candidates.replaceChildren(rows, faint((more ? `${more} more. ` : '') + 'As of ' + new Date().toLocaleTimeString() + '.'))
+    candidates.replaceChildren(rows, faint((more ? `${more} more. ` : '') + 'As of ' + clock(new Date()) + '.'))
   } catch (err) {
     answer.replaceChildren(element('span', { class: 'bad' }, err instanceof NoToken ? 'The POP does not know this token any more.' : err.message))
   }
@@ -328,6 +296,11 @@ byID('login').addEventListener('submit', submitted => {
   token = byID('token').value.trim()
   sessionStorage.setItem('token', token)
   look()
+})
+window.addEventListener('resize', () => {
+  if (!last) return
+  showPOPs()
+  showChart()
 })
 document.addEventListener('visibilitychange', look)
 look()

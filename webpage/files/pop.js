@@ -14,7 +14,7 @@ async function ask (path, signal) {
   ahead = Date.now() - (Date.parse(answer.headers.get('Date')) || Date.now())
   if (!answer.ok) {
     const problem = await answer.json().catch(() => ({ error: answer.statusText }))
-    throw new Error(problem.error)
+    throw Object.assign(new Error(problem.error), { status: answer.status })
   }
   return answer
 }

@@ -1,0 +1,143 @@
+// The services, and the apps with their backends.
+'use strict'
+
+const entries = new Map() // the element of each app that was shown, so that it stays open
+const wasBroken = new Set() // apps that were unfolded for it, and that the reader may have folded again
+const fewApps = 3 // so many are unfolded from the start
+
+const own = (object, key) => Object.hasOwn(object, key) ? object[key] : {} // an app can be called "constructor"
+const count = n => (n || 0).toLocaleString('en')
+const failed = n => n ? state(count(n), false) : '0'
+
+function bytes (n = 0) {
+  const power = Math.min(5, Math.floor(Math.log10(n || 1) / 3))
+  return (n / 1000 ** power).toFixed(power ? 1 : 0) + ' ' + ['B', 'kB', 'MB', 'GB', 'TB', 'PB'][power]
+}
+
+const some = list => list.slice(0, 5).join(', ') + (list.length > 5 ? ` and ${list.length - 5} more` : '')
+
+function protocol (s) {
+  if (s.http) return s.mode === 'tls-terminate' ? 'HTTPS' : 'HTTP'
+  return { tcp: 'TCP', 'tls-terminate': 'TLS', 'tls-passthrough': 'TLS passthrough' }[s.mode] || s.mode
+}
+
+function certificate (s) {
+  if (s.mode !== 'tls-terminate') return s.mode === 'tls-passthrough' ? 'of the backend' : ''
+  if (s.cert === 'self-signed') return s.cert
+  if (!s.cert_until) return state('none', false)
+  const days = Math.floor((new Date(s.cert_until) - popTime()) / 86400000)
+  return state(`${s.cert === 'acme' ? 'ACME' : 'file'}, ${days < 0 ? 'expired' : `valid for ${days} ${days === 1 ? 'day' : 'days'}`}`, days >= 0)
+}
+
+function listeners (s) {
+  const where = s.private ? 'private' : some(s.listen || []) || 'default listener'
+  return s.faults?.length ? state(`${where}: ${s.faults.length} ${s.faults.length === 1 ? 'problem' : 'problems'}`, false) : where
+}
+
+function destination (s) {
+  const to = s.send_to ? 'to ' + s.send_to : state(`${s.up} of ${s.backends} up`, s.up > 0)
+  return element('span', {}, to, s.fallback ? ', else ' + s.fallback : null)
+}
+
+function showServices () {
+  const more = table(byID('services'), [
+    { name: 'App', cell: s => s.app },
+    { name: 'Host names', cell: s => some(s.sni || []) },
+    { name: 'Listens at', cell: listeners },
+    { name: 'Protocol', cell: protocol },
+    { name: 'Certificate', cell: certificate },
+    { name: 'Backends', cell: destination }
+  ], last.services)
+  byID('services').hidden = !last.services.length
+  byID('more-services').textContent = more ? `${more} more: “edgeproxy service list” lists all.` : last.services.length ? '' : 'There are no services. “edgeproxy service add” adds one.'
+}
+
+// appColumns are those of an app and of its backends. style.css has their widths.
+const appColumns = ['App or backend', 'State', 'Open', 'Clients', 'Failed', 'Bytes in', 'Bytes out']
+const cells = values => values.map((value, i) => element('span', { 'data-name': appColumns[i] }, value))
+
+function backendRow (b) {
+  const t = own(traffic.backends, b.id)
+  const about = element('span', {}, name(b.id), ' ', element('span', { class: 'faint' }, name(b.region), ' · ', name(b.addr)))
+  return element('div', { class: 'row' },
+    ...cells([about, state(b.state, b.state === 'up'), count(b.connections) + (b.hard_limit ? ' of ' + count(b.hard_limit) : ''), count(t.clients), failed(t.failed), bytes(t.bytes_in), bytes(t.bytes_out)]),
+    b.why ? element('small', {}, b.why) : null)
+}
+
+function appCells (app) {
+  const t = own(traffic.apps, app.name)
+  const clients = (t.served || 0) + (t.failed || 0) + (t.outcomes?.no_data || 0)
+  const ofBackends = app.all.reduce((sum, b) => sum + (own(traffic.backends, b.id).clients || 0), 0) // also through a listener of another app
+  return cells([app.name ? name(app.name) : '(no app)', state(`${app.up} of ${app.all.length} up`, app.all.length > 0 && app.up === app.all.length),
+    count(app.connections), count(clients || ofBackends), failed(t.failed), bytes(t.bytes_in), bytes(t.bytes_out)])
+}
+
+// failureNote lists why clients of an app have failed, the most frequent reason first.
+function failureNote (app) {
+  const reasons = Object.entries(own(traffic.apps, app.name).outcomes || {}).filter(([reason]) => !['served', 'no_data', 'stranger'].includes(reason))
+  if (!reasons.length) return ''
+  return faint('Failed clients: ' + reasons.sort((a, b) => b[1] - a[1]).map(([reason, n]) => `${count(n)} ${reason.replaceAll('_', ' ')}`).join(', '))
+}
+
+// entryOf returns the element of an app. Its rows are filled when it is open.
+function entryOf (app, open) {
+  if (!entries.has(app)) {
+    const entry = element('details', open ? { open: '' } : {}, element('summary', { class: 'row' }), element('div'))
+    entry.addEventListener('toggle', () => entry.open && !entry.lastChild.firstChild && showApps())
+    entries.set(app, entry)
+  }
+  return entries.get(app)
+}
+
+// isBroken reports whether a backend of the app is not up, or a warning names the app.
+function isBroken (app) {
+  return app.up < app.all.length || (last.status.warnings || []).some(w => w.text.startsWith(app.name + ': ') || w.text.includes(`app ${app.name} `) || w.text.includes(`app "${app.name}"`))
+}
+
+// unfoldIfBroken unfolds an app once each time that it breaks.
+function unfoldIfBroken (app, entry) {
+  if (!app.broken) return wasBroken.delete(app.name)
+  if (!wasBroken.has(app.name)) entry.open = true
+  wasBroken.add(app.name)
+}
+
+// matchingApps groups the backends that are to be shown by app, the worst app first.
+function matchingApps (wanted) {
+  const matches = (...texts) => texts.some(v => v.toLowerCase().includes(wanted))
+  const groups = Map.groupBy(last.backends.backends.filter(b => matches(b.id, b.app, b.region, b.addr, b.state)), b => b.app)
+  for (const s of last.services) {
+    if (!groups.has(s.app) && s.listen?.length && matches(s.app)) groups.set(s.app, [])
+  }
+  const apps = [...groups].map(([name, all]) => ({ name, all, up: all.filter(b => b.state === 'up').length, connections: all.reduce((sum, b) => sum + b.connections, 0) }))
+  for (const app of apps) app.broken = isBroken(app)
+  return apps.sort((a, b) => b.broken - a.broken || a.up / (a.all.length || 1) - b.up / (b.all.length || 1) || a.name.localeCompare(b.name))
+}
+
+function showApp (app, most) {
+  const entry = entryOf(app.name)
+  entry.firstChild.replaceChildren(...appCells(app))
+  const sendsTo = last.services.find(s => s.app === app.name)?.send_to
+  if (sendsTo && !app.all.length) entry.firstChild.children[1].replaceChildren('to ', name(sendsTo))
+  if (!entry.open) return entry.lastChild.replaceChildren()
+  const rows = app.all.sort((a, b) => (a.state === 'up') - (b.state === 'up') || a.id.localeCompare(b.id)).slice(0, most).map(backendRow)
+  entry.lastChild.replaceChildren(...rows, failureNote(app), app.all.length > most ? faint(`${app.all.length - most} more: use “Show only” above.`) : '')
+}
+
+function showApps () {
+  const wanted = byID('filter').value.trim().toLowerCase()
+  const apps = matchingApps(wanted)
+  const shown = apps.slice(0, maxRows)
+  const next = shown.map(app => entryOf(app.name, !wanted && apps.length <= fewApps))
+  shown.forEach((app, i) => unfoldIfBroken(app, next[i]))
+  const share = Math.max(10, Math.floor(maxRows / Math.max(1, next.filter(e => e.open).length))) // rows of each open app
+  for (const app of shown) showApp(app, share)
+  byID('app-columns').replaceChildren(...(apps.length ? cells(appColumns) : []))
+  const target = byID('apps')
+  if (next.some((e, i) => target.children[i] !== e) || target.children.length !== next.length) {
+    const focused = document.activeElement
+    target.replaceChildren(...next)
+    if (target.contains(focused)) focused.focus({ preventScroll: true })
+  }
+  byID('more-apps').textContent = apps.length > shown.length ? `${apps.length - shown.length} more apps: use “Show only” above.`
+    : apps.length ? '' : wanted ? 'Nothing matches.' : 'There are no backends.'
+}
