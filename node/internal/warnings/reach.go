@@ -99,7 +99,7 @@ func Listeners(snap *mesh.Snapshot, d DefaultListener) []api.Warning {
 	var all []api.Warning
 	for _, app := range slices.Sorted(maps.Keys(snap.Closed)) {
 		if !snap.Service(app).Private {
-			all = append(all, api.Warning{Text: d.reachSentence(snap, app), Command: "edgeproxy check"})
+			all = append(all, api.Warning{Help: "app-closed", Text: d.reachSentence(snap, app), Command: "edgeproxy check"})
 		}
 	}
 	if mixed := d.mixedApps(snap, backendApps(snap)); len(mixed) > 1 {
@@ -137,6 +137,7 @@ func mixWarning(mixed []string, changed string) api.Warning {
 	names := slices.Clone(mixed)
 	names[0] = cmp.Or(names[0], "(no app)")
 	return api.Warning{
+		Help:    "apps-mixed",
 		Text:    "the default listener mixes the apps " + Names(names) + ", so a client of one can get a backend of another; give all but one a listener of their own, or --private",
 		Command: listenCommand(changed),
 	}
