@@ -114,7 +114,7 @@ func TestRound(t *testing.T) {
 		"curve.800", "curve.80", "curve.8", "curve.1", "many.few", "many.many", "many.times"}
 	mayBeZero := []string{"idle.rss", "latency.added", "latency.p99", "latency.p999"}
 	for _, m := range allMeasures() {
-		if m.https {
+		if m.layer != layerTCP {
 			continue // see TestHTTPS
 		}
 		for _, f := range m.figures {

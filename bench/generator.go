@@ -37,6 +37,7 @@ type loadJob struct {
 	Sources []netip.Addr     // to connect from, in turns
 	Conns   int              // at a time; for jobHold: in total
 	Workers int
+	TLS     bool // for jobConnect, jobRequest and jobStream
 	Reset   bool // close with a reset (SO_LINGER 0) instead of a FIN
 	Warm    time.Duration
 	Window  time.Duration    // the time that is measured; for jobHold: the time limit
@@ -105,7 +106,7 @@ func (t *tally) countError(what string, err error) {
 	}
 }
 
-// worker generates load. Its run uses a thread of its own and returns when the phase is ending.
+// worker generates load. Its run returns when the phase is ending.
 type worker interface {
 	run(*jobState)
 	result() *tally
@@ -170,6 +171,9 @@ func (g *generator) measure(j loadJob) (loadResult, error) {
 func newWorkers(j loadJob) ([]worker, error) {
 	if len(j.Addrs) == 0 || len(j.Sources) == 0 {
 		return nil, fmt.Errorf("job %s without addresses", j.Kind)
+	}
+	if j.TLS {
+		return newTLSClients(j), nil
 	}
 	if j.Kind == jobLatency {
 		return []worker{newPinger(j)}, nil

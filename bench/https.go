@@ -5,16 +5,16 @@ package main
 import (
 	"bytes"
 	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
 	"net"
 	"net/http"
 	"net/netip"
+	"os"
 	"os/exec"
+	"path/filepath"
 	"regexp"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -35,7 +35,7 @@ func httpsMeasures() []measure {
 		httpsRequests("https1", "HTTP/1.1", "--h1"),
 		httpsRequests("https2", "HTTP/2", "--npn-list=h2"),
 		{
-			name: "https-idle", https: true, measureOne: measureIdleHTTPS,
+			name: "https-idle", layer: layerHTTPS, measureOne: idleMeasure(idleHTTP(1), idleHTTP(2)),
 			figures: []figures.Figure{
 				{Key: "https-idle.1", Title: "idle HTTP/1.1 clients: memory each", Unit: "KB", Digits: 1},
 				{Key: "https-idle.2", Title: "idle HTTP/2 clients: memory each", Unit: "KB", Digits: 1},
@@ -44,37 +44,27 @@ func httpsMeasures() []measure {
 	}
 }
 
-// launchHTTPS starts the web app and the targets' twins for HTTPS. It starts nothing if no measure needs them.
-func (r *rig) launchHTTPS(ctx context.Context, targets []*target) ([]*instance, error) {
-	targets = slices.DeleteFunc(slices.Clone(targets), func(t *target) bool { return t.https == nil })
-	if len(targets) == 0 || !slices.ContainsFunc(r.cfg.measures, func(m measure) bool { return m.https }) {
-		return nil, nil
-	}
+// placeWebApp starts the web app and makes it the backend of the targets.
+func (r *rig) placeWebApp(ctx context.Context, targets []*target) error {
 	port, err := r.ports.take()
 	if err != nil {
-		return nil, err
+		return err
 	}
 	app := netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 19, 0, 1}), port)
+	for _, t := range targets {
+		t.backends = []netip.AddrPort{app}
+	}
 	if r.webApp, err = startHelper(roleWebApp, r.dir); err != nil {
-		return nil, err
+		return err
 	}
 	var reply backendReply
 	if err := r.webApp.Ask(ctx, askGrace, app, &reply); err != nil {
-		return nil, err
+		return err
 	}
 	if reply.Err != "" {
-		return nil, errors.New(reply.Err)
+		return errors.New(reply.Err)
 	}
-	var ins []*instance
-	for _, t := range targets {
-		t.https.backends = []netip.AddrPort{app}
-		in, err := r.launch(ctx, t.https, "https")
-		if err != nil {
-			return nil, err
-		}
-		ins = append(ins, in)
-	}
-	return ins, nil
+	return nil
 }
 
 // startWebApp answers every request at addr with a page, until the process ends.
@@ -94,13 +84,14 @@ func startWebApp(addr netip.AddrPort) backendReply {
 // httpsRequests returns a measure of requests over kept connections. protocolFlag is for h2load. Without h2load it measures nothing.
 func httpsRequests(name, protocol, protocolFlag string) measure {
 	return measure{
-		name: name, https: true, windowed: true,
+		name: name, layer: layerHTTPS, windowed: true,
 		figures: []figures.Figure{
 			{Key: name + ".rate", Title: "HTTPS requests of 1 KB, " + protocol, Unit: "1/s", More: true},
 			{Key: name + ".cpu", Title: "  CPU per request", Unit: "µs", Digits: 1},
+			{Key: name + ".p99", Title: "  p99", Unit: "µs"},
 		},
 		measureOne: func(ctx context.Context, r *rig, in *instance) (outcome, error) {
-			warmUp, err := h2load(ctx, in, protocolFlag, warmUpRequests, askGrace)
+			warmUp, err := r.h2load(ctx, in, protocolFlag, warmUpRequests, askGrace)
 			if errors.Is(err, exec.ErrNotFound) {
 				return outcome{errors: 1, firstError: "h2load is not installed"}, nil
 			} else if err != nil {
@@ -108,13 +99,14 @@ func httpsRequests(name, protocol, protocolFlag string) measure {
 			}
 			proxy := map[string][]int{groupProxy: in.pids()}
 			before, errBefore := cpuTimes(proxy)
-			res, err := h2load(ctx, in, protocolFlag, max(warmUpRequests, int(warmUp.rate*r.cfg.window.Seconds())), 2*r.cfg.window+askGrace)
+			res, err := r.h2load(ctx, in, protocolFlag, max(warmUpRequests, int(warmUp.rate*r.cfg.window.Seconds())), 2*r.cfg.window+askGrace)
 			after, errAfter := cpuTimes(proxy)
 			if err := errors.Join(errBefore, err, errAfter); err != nil {
 				return outcome{}, err
 			}
 			return outcome{errors: res.failed, firstError: "h2load counts failed requests", figures: sample{
 				name + ".rate": res.rate,
+				name + ".p99":  res.p99 / 1e3,
 				name + ".cpu":  float64((after[groupProxy] - before[groupProxy]).Microseconds()) / float64(res.succeeded),
 			}}, nil
 		},
@@ -124,17 +116,20 @@ func httpsRequests(name, protocol, protocolFlag string) measure {
 // h2loadResult has the counts of requests that h2load prints.
 type h2loadResult struct {
 	rate              float64 // per second
+	p99               float64 // ns
 	succeeded, failed int64
 }
 
 var h2loadSummary = regexp.MustCompile(`([\d.]+) req/s.*\n.* (\d+) succeeded, (\d+) failed`)
 
 // h2load sends a number of requests, because with --duration it sometimes does not end. It returns an error if none succeeded.
-func h2load(ctx context.Context, in *instance, protocolFlag string, requests int, limit time.Duration) (res h2loadResult, err error) {
+func (r *rig) h2load(ctx context.Context, in *instance, protocolFlag string, requests int, limit time.Duration) (res h2loadResult, err error) {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
+	log := filepath.Join(r.dir, "h2load.log")
+	defer os.Remove(log) // h2load would append to it
 	out, err := exec.CommandContext(ctx, "h2load", protocolFlag, "--requests="+strconv.Itoa(requests), "--clients="+strconv.Itoa(httpsConns),
-		"--tls13-ciphers=TLS_AES_128_GCM_SHA256", "--connect-to="+in.addrs[0].String(), "https://"+siteName+"/").CombinedOutput()
+		"--log-file="+log, "--groups=X25519", "--tls13-ciphers=TLS_AES_128_GCM_SHA256", "--connect-to="+in.addrs[0].String(), "https://"+siteName+"/").CombinedOutput()
 	if err != nil {
 		return res, fmt.Errorf("h2load: %w\n%s", err, out)
 	}
@@ -144,27 +139,57 @@ func h2load(ctx context.Context, in *instance, protocolFlag string, requests int
 	if err != nil || res.succeeded == 0 {
 		return res, fmt.Errorf("nothing came through:\n%s", out)
 	}
-	return res, nil
+	res.p99, err = p99OfLog(log)
+	return res, err
 }
 
-// measureIdleHTTPS measures the memory for clients that have got one page and stay connected, on a new process for each protocol.
-func measureIdleHTTPS(ctx context.Context, r *rig, in *instance) (outcome, error) {
-	out := outcome{figures: sample{}}
-	for _, major := range []int{1, 2} {
-		_, err := r.withNewProcess(ctx, in.target, "https-fresh", func(fresh *instance) (outcome, error) {
-			growth, err := r.growthByIdleClients(ctx, fresh, major)
-			out.figures[fmt.Sprintf("https-idle.%d", major)] = growth / 1024 / float64(r.cfg.idleConns)
-			return out, err
-		})
-		if err != nil {
-			return outcome{}, err
-		}
+// p99OfLog returns the p99 of the requests in a log of h2load, in ns. A line has the start, the status and the duration in µs.
+func p99OfLog(path string) (float64, error) {
+	text, err := os.ReadFile(path)
+	if err != nil {
+		return 0, err
 	}
-	return out, nil
+	var all histogram
+	for line := range strings.Lines(string(text)) {
+		var start, status, took int64
+		if _, err := fmt.Sscan(line, &start, &status, &took); err != nil {
+			return 0, fmt.Errorf("h2load logs %q: %w", line, err)
+		}
+		all.add(time.Duration(took) * time.Microsecond)
+	}
+	return all.quantile(0.99), nil
 }
 
-// growthByIdleClients returns by how many bytes the target's memory grows for clients of a major version of HTTP.
-func (r *rig) growthByIdleClients(ctx context.Context, in *instance, major int) (float64, error) {
+// idleClients is a kind of client that makes one request and stays connected.
+type idleClients struct {
+	key     string // of their figure
+	request func(context.Context, net.Conn) error
+}
+
+func idleHTTP(major int) idleClients {
+	return idleClients{fmt.Sprintf("https-idle.%d", major), func(ctx context.Context, c net.Conn) error { return getPage(ctx, c, major) }}
+}
+
+// idleMeasure measures the memory per idle client, on a new process for each kind.
+func idleMeasure(kinds ...idleClients) func(context.Context, *rig, *instance) (outcome, error) {
+	return func(ctx context.Context, r *rig, in *instance) (outcome, error) {
+		out := outcome{figures: sample{}}
+		for _, kind := range kinds {
+			_, err := r.withNewProcess(ctx, in.target, "fresh"+string(in.layer), func(fresh *instance) (outcome, error) {
+				growth, err := r.growthByIdleClients(ctx, fresh, kind)
+				out.figures[kind.key] = growth / 1024 / float64(r.cfg.idleConns)
+				return out, err
+			})
+			if err != nil {
+				return outcome{}, err
+			}
+		}
+		return out, nil
+	}
+}
+
+// growthByIdleClients returns by how many bytes the target's memory grows for idle clients.
+func (r *rig) growthByIdleClients(ctx context.Context, in *instance, kind idleClients) (float64, error) {
 	time.Sleep(r.cfg.settleTime)
 	before, err := footprintOf(in.pids())
 	if err != nil {
@@ -178,12 +203,12 @@ func (r *rig) growthByIdleClients(ctx context.Context, in *instance, major int) 
 			return 0, err
 		}
 		defer c.Close()
-		clients.Go(func() error { return getPage(ctx, c, major) })
+		clients.Go(func() error { return kind.request(ctx, c) })
 	}
 	if err := clients.Wait(); err != nil {
 		return 0, err
 	}
-	time.Sleep(r.cfg.settleTime)
+	time.Sleep(r.cfg.idleTime)
 	after, err := footprintOf(in.pids())
 	if open := after.fds - before.fds; err == nil && open < 0.9*float64(r.cfg.idleConns) {
 		err = fmt.Errorf("only %.0f of %d clients are still connected", open, r.cfg.idleConns)
@@ -197,7 +222,7 @@ func getPage(ctx context.Context, c net.Conn, major int) error {
 	defer cancel()
 	transport := &http.Transport{
 		DialContext:       func(context.Context, string, string) (net.Conn, error) { return c, nil },
-		TLSClientConfig:   &tls.Config{InsecureSkipVerify: true}, // bench has made the certificate
+		TLSClientConfig:   clientTLS(),
 		ForceAttemptHTTP2: major == 2,
 	}
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "https://"+siteName+"/", nil)
@@ -216,7 +241,7 @@ func getPage(ctx context.Context, c net.Conn, major int) error {
 	return err
 }
 
-// ratiosToCaddy returns a line for each measure with edgeproxy's ratios to Caddy, by which its goals for HTTPS are set.
+// ratiosToCaddy returns a line for each measure with edgeproxy's ratios to Caddy.
 func (r *results) ratiosToCaddy() string {
 	var b strings.Builder
 	for _, m := range r.measures {

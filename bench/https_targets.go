@@ -24,10 +24,11 @@ import (
 // siteName is the host that clients ask for.
 const siteName = "bench.example.com"
 
-// serveHTTPS gives t a twin that is a proxy for HTTPS. Its command finds the certificate and its key in dir/certs/site.pem.
-func (t *target) serveHTTPS(command commandFunc) {
-	t.https = &target{name: t.name, speaksHTTPS: true}
-	t.https.command = func(ctx context.Context, dir string, listen netip.AddrPort, backends []netip.AddrPort, free *ports) (*exec.Cmd, error) {
+// addTwin gives t a twin that is a proxy for a layer with TLS. Its command finds the certificate and its key in dir/certs/site.pem.
+func (t *target) addTwin(l layer, command commandFunc) {
+	twin := &target{name: t.name, layer: l}
+	t.twins[l] = twin
+	twin.command = func(ctx context.Context, dir string, listen netip.AddrPort, backends []netip.AddrPort, free *ports) (*exec.Cmd, error) {
 		if err := writeCertificate(filepath.Join(dir, "certs")); err != nil {
 			return nil, err
 		}
@@ -56,19 +57,25 @@ func writeCertificate(dir string) error {
 	return os.WriteFile(filepath.Join(dir, "site.pem"), both, 0o600)
 }
 
-// useEdgeproxyForHTTPS adds an HTTP service to t's command. It does nothing if bin is a release without such services.
-func (t *target) useEdgeproxyForHTTPS(ctx context.Context, bin string) {
-	if help, _ := exec.CommandContext(ctx, bin, "service", "add", "--help").Output(); !bytes.Contains(help, []byte("--http")) {
-		return
+// addEdgeproxyTwins adds the twins for TLS and, unless bin is a release without HTTP services, for HTTPS.
+func (t *target) addEdgeproxyTwins(ctx context.Context, bin string) {
+	t.addServiceTwin(layerTLS, bin, "--sni", siteName)
+	if help, _ := exec.CommandContext(ctx, bin, "service", "add", "--help").Output(); bytes.Contains(help, []byte("--http ")) {
+		t.addServiceTwin(layerHTTPS, bin, "--http", "--host", siteName)
 	}
-	t.serveHTTPS(func(ctx context.Context, dir string, listen netip.AddrPort, backends []netip.AddrPort, free *ports) (*exec.Cmd, error) {
+}
+
+// addServiceTwin adds a twin that runs t's command with a service that terminates TLS and has these flags.
+func (t *target) addServiceTwin(l layer, bin string, flags ...string) {
+	t.addTwin(l, func(ctx context.Context, dir string, listen netip.AddrPort, backends []netip.AddrPort, free *ports) (*exec.Cmd, error) {
 		serve, err := t.command(ctx, dir, listen, backends, free)
 		if err != nil {
 			return nil, err
 		}
 		serve.Env = append(serve.Env, "EDGEPROXY_LISTEN_ADDR=off", "EDGEPROXY_HTTP_ADDR=off", "EDGEPROXY_CERT_DIR="+filepath.Join(dir, "certs"))
 		add := exec.CommandContext(ctx, bin, "service", "set", "bench", "--db", filepath.Join(dir, "routing.db"),
-			"--http", "--mode", "tls-terminate", "--listen", listen.String(), "--host", siteName)
+			"--mode", "tls-terminate", "--listen", listen.String())
+		add.Args = append(add.Args, flags...)
 		add.Env = serve.Env
 		if out, err := add.CombinedOutput(); err != nil {
 			return nil, fmt.Errorf("%s: %w: %s", add, err, out)
@@ -77,10 +84,10 @@ func (t *target) useEdgeproxyForHTTPS(ctx context.Context, bin string) {
 	})
 }
 
-// useConfigForHTTPS runs a program with a configuration that it reads from the file "config". In the template, %[1]s is the
+// addConfigTwin adds a twin that runs a program with a configuration that it reads from the file "config". In the template, %[1]s is the
 // address to listen on, %[2]s the backend, %[3]s the directory, %[4]d the number of threads and %[5]d the limit of connections.
-func (t *target) useConfigForHTTPS(template, bin string, args ...string) {
-	t.serveHTTPS(func(_ context.Context, dir string, listen netip.AddrPort, backends []netip.AddrPort, _ *ports) (*exec.Cmd, error) {
+func (t *target) addConfigTwin(l layer, template, bin string, args ...string) {
+	t.addTwin(l, func(_ context.Context, dir string, listen netip.AddrPort, backends []netip.AddrPort, _ *ports) (*exec.Cmd, error) {
 		cmd := exec.Command(bin, args...)
 		cmd.Env = []string{"HOME=" + dir, fmt.Sprintf("GOMAXPROCS=%d", threads)}
 		return cmd, os.WriteFile(filepath.Join(dir, "config"), fmt.Appendf(nil, template, listen, backends[0], dir, threads, maxConns()), 0o644)
@@ -94,7 +101,7 @@ func (t *target) useCaddy(ctx context.Context) error {
 		return err
 	}
 	t.version = versionOf(ctx, bin, "version")
-	t.useConfigForHTTPS(caddyHTTPS, bin, "run", "--config", "config")
+	t.addConfigTwin(layerHTTPS, caddyHTTPS, bin, "run", "--config", "config")
 	return nil
 }
 
@@ -119,6 +126,8 @@ const caddyHTTPS = `{
 const haproxyHTTPS = `global
     nbthread %[4]d
     maxconn %[5]d
+    ssl-default-bind-ciphersuites TLS_AES_128_GCM_SHA256
+    ssl-default-bind-curves X25519
 defaults
     mode http
     timeout connect 2s
@@ -153,6 +162,8 @@ http {
     server {
         listen %[1]s ssl http2 reuseport backlog=4096;
         ssl_protocols TLSv1.3;
+        ssl_conf_command Ciphersuites TLS_AES_128_GCM_SHA256;
+        ssl_ecdh_curve X25519;
         ssl_certificate %[3]s/certs/site.pem;
         ssl_certificate_key %[3]s/certs/site.pem;
         location / {

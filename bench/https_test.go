@@ -11,12 +11,12 @@ import (
 	"time"
 )
 
-// TestHTTPS: one tiny round of the measures of HTTPS has every figure of every proxy, and no errors.
+// TestHTTPS: one tiny round of the measures of TLS and HTTPS has every figure of every proxy, and no errors.
 func TestHTTPS(t *testing.T) {
 	if !slices.Contains(strings.Split(os.Getenv("EDGEPROXY_TEST"), ","), "servers") {
 		t.Skip("EDGEPROXY_TEST=servers runs this")
 	}
-	cfg := config{rounds: 1, window: time.Second, measures: httpsMeasures(), idleConns: 50, targets: []string{edgeproxy, haproxy, nginx, caddy}}
+	cfg := config{rounds: 1, window: time.Second, measures: append(tlsMeasures(), httpsMeasures()...), conns: 4, streams: 1, idleConns: 50, targets: []string{edgeproxy, haproxy, nginx, caddy}}
 	dir := t.TempDir()
 	targets, err := findTargets(t.Context(), cfg, dir)
 	if err != nil {
@@ -32,13 +32,17 @@ func TestHTTPS(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, m := range cfg.measures {
+		want := len(targets)
+		if m.layer == layerTLS {
+			want-- // Caddy
+		}
 		for _, f := range m.figures {
-			if rows := res.rows(f); len(rows) != len(targets) {
+			if rows := res.rows(f); len(rows) != want {
 				t.Errorf("%s: %+v, want a value of each of %s", f.Key, rows, targetNames(targets))
 			}
 		}
 	}
-	if notes := res.notes(); len(res.errorCounts) > 0 || strings.Count(notes, "edgeproxy to caddy") != len(cfg.measures) {
+	if notes := res.notes(); len(res.errorCounts) > 0 || strings.Count(notes, "edgeproxy to caddy") != len(httpsMeasures()) {
 		t.Errorf("want no errors, and ratios to Caddy:%s", notes)
 	}
 }

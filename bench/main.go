@@ -1,8 +1,8 @@
 //go:build linux
 
-// Command bench measures edgeproxy beside HAProxy, nginx and Caddy on this machine's loopback, as proxies for TCP and for HTTPS.
+// Command bench measures edgeproxy beside HAProxy, nginx and Caddy on this machine's loopback, as proxies for TCP, TLS and HTTPS.
 //
-//	go run ./bench                                          # everything, about 15 minutes
+//	go run ./bench                                          # everything, about 20 minutes
 //	go run ./bench -measures requests,latency -rounds 3     # some of it
 //	go run ./bench -targets haproxy,nginx -json > peers.json
 //
@@ -16,7 +16,7 @@
 // it fails or is interrupted; if bench is killed, the kernel ends them. All targets have the same load generator. Each has
 // nine backend addresses of its own, so that its connections in TIME_WAIT do not affect the others.
 //
-// It does not tune the kernel, and it does not measure TLS handshakes, routing quality or gossip.
+// It does not tune the kernel, and it does not measure routing quality or gossip.
 package main
 
 import (
@@ -49,6 +49,7 @@ type config struct {
 	curveConns    int           // connections held open in the last step of the measure curve
 	fewBackends   int           // backends in the first half of the measure many; the second half has 1,000 times as many
 	settleTime    time.Duration // pause between opening or closing connections and reading the memory
+	idleTime      time.Duration // pause between the last request of idle TLS clients and reading the memory
 }
 
 func main() {
@@ -112,7 +113,7 @@ func run(ctx context.Context, args []string) error {
 }
 
 func parseFlags(args []string) (config, error) {
-	cfg := config{conns: 64, streams: 4, idleConns: 2000, curveConns: 8000, fewBackends: 10, settleTime: 400 * time.Millisecond}
+	cfg := config{conns: 64, streams: 4, idleConns: 2000, curveConns: 8000, fewBackends: 10, idleTime: 3 * time.Second, settleTime: 400 * time.Millisecond}
 	flags := flag.NewFlagSet("bench", flag.ContinueOnError)
 	var seconds float64
 	var measures, targets string

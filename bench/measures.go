@@ -6,6 +6,7 @@ import (
 	"context"
 	"fmt"
 	"net/netip"
+	"slices"
 	"strings"
 	"time"
 
@@ -24,11 +25,20 @@ type outcome struct {
 	window     time.Duration
 }
 
+// layer is what a proxy speaks with its clients. A target has a process for each.
+type layer string
+
+const (
+	layerTCP   layer = ""
+	layerTLS   layer = "tls"
+	layerHTTPS layer = "https"
+)
+
 // measure is a kind of measurement. It has either each, which measures one target, or all, which measures all together.
 type measure struct {
 	name       string
 	windowed   bool // lasts config.window; other measures take about a second
-	https      bool // measures the targets' twins for HTTPS
+	layer      layer
 	figures    []figures.Figure
 	measureOne func(context.Context, *rig, *instance) (outcome, error)
 	measureAll func(context.Context, *rig, []*instance) (map[string]outcome, error)
@@ -36,7 +46,7 @@ type measure struct {
 
 // allMeasures returns the measures in the order in which they run and are printed.
 func allMeasures() []measure {
-	return append([]measure{
+	return slices.Concat([]measure{
 		{
 			name: "connections", windowed: true, measureOne: churnMeasure("connections", false),
 			figures: churnFigures("connections", "connect, request, reply, close"),
@@ -46,13 +56,8 @@ func allMeasures() []measure {
 			figures: churnFigures("resets", "connect, request, reply, reset"),
 		},
 		{
-			name: "requests", windowed: true, measureOne: measureRequests,
-			figures: []figures.Figure{
-				{Key: "requests.rate", Title: "requests over kept connections", Unit: "1/s", More: true},
-				{Key: "requests.cpu", Title: "  CPU per request", Unit: "µs", Digits: 2},
-				{Key: "requests.p50", Title: "  p50", Unit: "µs"},
-				{Key: "requests.p99", Title: "  p99", Unit: "µs"},
-			},
+			name: "requests", windowed: true, measureOne: requestsMeasure("requests"),
+			figures: requestFigures("requests", "requests over kept connections"),
 		},
 		{
 			name: "latency", windowed: true, measureAll: measureLatency,
@@ -64,11 +69,8 @@ func allMeasures() []measure {
 			},
 		},
 		{
-			name: "bulk", windowed: true, measureOne: measureBulk,
-			figures: []figures.Figure{
-				{Key: "bulk.rate", Title: "bulk", Unit: "GB/s", Digits: 2, More: true},
-				{Key: "bulk.cpu", Title: "  CPU per GB", Unit: "s", Digits: 3},
-			},
+			name: "bulk", windowed: true, measureOne: bulkMeasure("bulk"),
+			figures: bulkFigures("bulk", "bulk"),
 		},
 		{
 			name: "idle", measureOne: measureIdle,
@@ -102,7 +104,7 @@ func allMeasures() []measure {
 				{Key: "start.reply", Title: "  exec to first reply", Unit: "ms", Digits: 1},
 			},
 		},
-	}, httpsMeasures()...)
+	}, tlsMeasures(), httpsMeasures())
 }
 
 func churnFigures(key, title string) []figures.Figure {
@@ -111,6 +113,22 @@ func churnFigures(key, title string) []figures.Figure {
 		{Key: key + ".cpu", Title: "  CPU per connection", Unit: "µs", Digits: 1},
 		{Key: key + ".p50", Title: "  p50", Unit: "µs"},
 		{Key: key + ".p99", Title: "  p99", Unit: "µs"},
+	}
+}
+
+func requestFigures(key, title string) []figures.Figure {
+	return []figures.Figure{
+		{Key: key + ".rate", Title: title, Unit: "1/s", More: true},
+		{Key: key + ".cpu", Title: "  CPU per request", Unit: "µs", Digits: 2},
+		{Key: key + ".p50", Title: "  p50", Unit: "µs"},
+		{Key: key + ".p99", Title: "  p99", Unit: "µs"},
+	}
+}
+
+func bulkFigures(key, title string) []figures.Figure {
+	return []figures.Figure{
+		{Key: key + ".rate", Title: title, Unit: "GB/s", Digits: 2, More: true},
+		{Key: key + ".cpu", Title: "  CPU per GB", Unit: "s", Digits: 3},
 	}
 }
 
@@ -190,22 +208,26 @@ func churnMeasure(key string, reset bool) func(context.Context, *rig, *instance)
 	}
 }
 
-func measureRequests(ctx context.Context, r *rig, in *instance) (outcome, error) {
-	res, out, err := r.runWindow(ctx, in, loadJob{Kind: jobRequest, Conns: r.cfg.conns})
-	if err == nil {
-		out.figures = res.rates("requests")
+func requestsMeasure(key string) func(context.Context, *rig, *instance) (outcome, error) {
+	return func(ctx context.Context, r *rig, in *instance) (outcome, error) {
+		res, out, err := r.runWindow(ctx, in, loadJob{Kind: jobRequest, Conns: r.cfg.conns})
+		if err == nil {
+			out.figures = res.rates(key)
+		}
+		return out, err
 	}
-	return out, err
 }
 
-func measureBulk(ctx context.Context, r *rig, in *instance) (outcome, error) {
-	res, out, err := r.runWindow(ctx, in, loadJob{Kind: jobStream, Conns: r.cfg.streams})
-	if err == nil {
-		gb := float64(res.Bytes) / 1e9
-		out.figures = sample{"bulk.rate": gb / res.Window.Seconds()}
-		res.setCPUPerOp(out.figures, "bulk.cpu", gb, time.Second)
+func bulkMeasure(key string) func(context.Context, *rig, *instance) (outcome, error) {
+	return func(ctx context.Context, r *rig, in *instance) (outcome, error) {
+		res, out, err := r.runWindow(ctx, in, loadJob{Kind: jobStream, Conns: r.cfg.streams})
+		if err == nil {
+			gb := float64(res.Bytes) / 1e9
+			out.figures = sample{key + ".rate": gb / res.Window.Seconds()}
+			res.setCPUPerOp(out.figures, key+".cpu", gb, time.Second)
+		}
+		return out, err
 	}
-	return out, err
 }
 
 // measureLatency measures all targets and one backend in turns, over one connection each. Otherwise they could not be

@@ -28,7 +28,8 @@ func (t *target) useHAProxy(ctx context.Context) error {
 		}
 		return exec.Command(bin, "-db", "-f", conf), nil // -db: one process, in the foreground
 	}
-	t.useConfigForHTTPS(haproxyHTTPS, bin, "-db", "-f", "config")
+	t.addConfigTwin(layerTLS, haproxyTLS, bin, "-db", "-f", "config")
+	t.addConfigTwin(layerHTTPS, haproxyHTTPS, bin, "-db", "-f", "config")
 	return nil
 }
 
@@ -86,8 +87,17 @@ func (t *target) useNginx(ctx context.Context) error {
 		}
 		return exec.Command(bin, "-p", dir, "-c", conf, "-e", filepath.Join(dir, "error.log")), nil
 	}
-	t.useConfigForHTTPS(nginxUser()+nginxHTTPS, bin, "-p", ".", "-c", "config", "-e", "stderr")
+	t.addConfigTwin(layerTLS, nginxLoad(module)+nginxUser()+nginxTLS, bin, "-p", ".", "-c", "config", "-e", "stderr")
+	t.addConfigTwin(layerHTTPS, nginxUser()+nginxHTTPS, bin, "-p", ".", "-c", "config", "-e", "stderr")
 	return nil
+}
+
+// nginxLoad returns the line that loads a module, or "" if module is empty.
+func nginxLoad(module string) string {
+	if module == "" {
+		return ""
+	}
+	return "load_module " + module + ";\n"
 }
 
 // nginxUser returns the line that keeps root's workers from switching to the user nobody, which a user namespace may not have.
@@ -102,10 +112,7 @@ func nginxUser() string {
 // least_conn: a shared zone would cost nginx a lock per connection.
 func nginxConf(module, dir string, listen netip.AddrPort, backends []netip.AddrPort, connections int) string {
 	var b strings.Builder
-	if module != "" {
-		fmt.Fprintf(&b, "load_module %s;\n", module)
-	}
-	b.WriteString(nginxUser())
+	b.WriteString(nginxLoad(module) + nginxUser())
 	fmt.Fprintf(&b, `daemon off;
 worker_processes %d;
 worker_rlimit_nofile %d;

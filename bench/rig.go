@@ -31,6 +31,7 @@ type rig struct {
 	progress io.Writer
 	load     *child.Helper
 	backend  *child.Helper
+	tlsLoad  *child.Helper // nil without measures of TLS
 	webApp   *child.Helper // nil without measures of HTTPS
 	ports    *ports
 	running  []*instance
@@ -79,6 +80,9 @@ func (r *rig) close() {
 	}
 	_ = r.load.Stop()
 	_ = r.backend.Stop()
+	if r.tlsLoad != nil {
+		_ = r.tlsLoad.Stop()
+	}
 	if r.webApp != nil {
 		_ = r.webApp.Stop()
 	}
@@ -181,18 +185,13 @@ func (in *instance) awaitReply(ctx context.Context, begin time.Time) error {
 // exchange sends one request over c, waits for the reply and closes c.
 func (t *target) exchange(ctx context.Context, c net.Conn) error {
 	defer c.Close()
-	if t.speaksHTTPS {
+	switch t.layer {
+	case layerHTTPS:
 		return getPage(ctx, c, 1)
+	case layerTLS:
+		return echoByTLS(ctx, c)
 	}
-	msg := [messageSize]byte{wantEcho}
-	if err := c.SetDeadline(time.Now().Add(time.Second)); err != nil {
-		return err
-	}
-	if _, err := c.Write(msg[:]); err != nil {
-		return err
-	}
-	_, err := io.ReadFull(c, msg[:])
-	return err
+	return echo(c, time.Second)
 }
 
 // runJob has the load generator do a job on an instance. It returns an error if the instance has ended.
@@ -205,8 +204,12 @@ func (r *rig) runJob(ctx context.Context, in *instance, j loadJob) (loadResult, 
 	if pids := in.pids(); pids != nil {
 		j.PIDs[groupProxy] = pids
 	}
+	load := r.load
+	if j.TLS = in.layer == layerTLS; j.TLS {
+		load = r.tlsLoad
+	}
 	var res loadResult
-	if err := r.load.Ask(ctx, j.Warm+j.Window+askGrace, j, &res); err != nil {
+	if err := load.Ask(ctx, j.Warm+j.Window+askGrace, j, &res); err != nil {
 		return res, err
 	}
 	if in.proc != nil && in.proc.Ended() {

@@ -14,6 +14,7 @@ import (
 // Roles of the helper processes.
 const (
 	roleLoad    = "load"
+	roleTLSLoad = "tls-load" // unlike roleLoad it makes garbage
 	roleBackend = "backend"
 	roleWebApp  = "web-app"
 )
@@ -27,13 +28,13 @@ func workerCount() int { return min(max(runtime.NumCPU()/2, 1), 4) }
 
 // runRole is the main function of a helper process. It returns the exit code.
 func runRole(role string) int {
-	if role != roleWebApp {
+	if role == roleLoad || role == roleBackend {
 		debug.SetGCPercent(-1)                  // because garbage collection cannot stop a loop that waits in the kernel
 		runtime.GOMAXPROCS(2*workerCount() + 2) // every loop keeps its P while it waits
 	}
 	var err error
 	switch role {
-	case roleLoad:
+	case roleLoad, roleTLSLoad:
 		err = child.AnswerEach(new(generator).do)
 	case roleBackend:
 		err = child.AnswerEach(func(j backendJob) backendReply {

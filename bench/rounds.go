@@ -6,6 +6,7 @@ import (
 	"context"
 	"fmt"
 	"runtime"
+	"slices"
 	"strings"
 	"time"
 
@@ -17,29 +18,14 @@ func (r *rig) measure(ctx context.Context, targets []*target) (*results, error) 
 	if err := r.placeBackends(ctx, targets); err != nil {
 		return nil, err
 	}
-	onlyHTTPS := len(r.cfg.measures) > 0 && r.cfg.measures[0].https // they come last
-	var ins []*instance
-	for _, t := range targets {
-		if onlyHTTPS || t.name == caddy {
-			continue
-		}
-		in, err := r.launch(ctx, t, "main")
-		if err != nil {
-			return nil, err
-		}
-		ins = append(ins, in)
-	}
-	httpsIns, err := r.launchHTTPS(ctx, targets)
+	byLayer, err := r.launchAll(ctx, targets)
 	if err != nil {
 		return nil, err
 	}
 	res := newResults(r.cfg.measures, newEnvironment(r.cfg, targets))
 	for round := range r.cfg.rounds {
 		for _, m := range r.cfg.measures {
-			measured := ins
-			if m.https {
-				measured = httpsIns
-			}
+			measured := byLayer[m.layer]
 			if len(measured) == 0 {
 				continue
 			}
@@ -49,6 +35,49 @@ func (r *rig) measure(ctx context.Context, targets []*target) (*results, error) 
 		}
 	}
 	return res, nil
+}
+
+// launchAll starts the targets for each layer that a measure needs.
+func (r *rig) launchAll(ctx context.Context, targets []*target) (map[layer][]*instance, error) {
+	byLayer := make(map[layer][]*instance)
+	for _, m := range r.cfg.measures {
+		if byLayer[m.layer] != nil {
+			continue
+		}
+		twins, err := r.twinsFor(ctx, m.layer, targets)
+		if err != nil {
+			return nil, err
+		}
+		for _, t := range twins {
+			in, err := r.launch(ctx, t, "main"+string(m.layer))
+			if err != nil {
+				return nil, err
+			}
+			byLayer[m.layer] = append(byLayer[m.layer], in)
+		}
+	}
+	return byLayer, nil
+}
+
+// twinsFor returns the targets as proxies for a layer, and starts the helper that the layer needs.
+func (r *rig) twinsFor(ctx context.Context, l layer, targets []*target) (twins []*target, err error) {
+	if l == layerTCP {
+		return slices.DeleteFunc(slices.Clone(targets), func(t *target) bool { return t.name == caddy }), nil
+	}
+	for _, t := range targets {
+		if twin := t.twins[l]; twin != nil {
+			twin.backends, twin.sources = t.backends[:1], t.sources
+			twins = append(twins, twin)
+		}
+	}
+	switch {
+	case len(twins) == 0:
+	case l == layerTLS:
+		r.tlsLoad, err = startHelper(roleTLSLoad, r.dir)
+	default:
+		err = r.placeWebApp(ctx, twins)
+	}
+	return twins, err
 }
 
 // rotate returns list, beginning with element by. With another first target in each round, none always follows the same one.
@@ -62,7 +91,7 @@ func (r *rig) runMeasure(ctx context.Context, res *results, m measure, ins []*in
 	note := func(name string, out outcome) {
 		res.add(m, name, out)
 		if line := progressLine(m, out); line != "" {
-			fmt.Fprintf(r.progress, "round %d/%d  %-11s %-10s %s\n", round+1, r.cfg.rounds, m.name, name, line)
+			fmt.Fprintf(r.progress, "round %d/%d  %-14s %-10s %s\n", round+1, r.cfg.rounds, m.name, name, line)
 		}
 	}
 	if m.measureAll != nil {

@@ -43,8 +43,8 @@ type target struct {
 	sources  []netip.Addr     // addresses of its clients; no other target has them
 	command  commandFunc      // nil for direct: clients connect to the backends
 
-	https       *target // the same program as a proxy for HTTPS; nil if it is none
-	speaksHTTPS bool    // set in such a twin
+	layer layer
+	twins map[layer]*target // the same program as a proxy for other layers
 }
 
 // commandFunc prepares dir and returns the command that serves on listen and forwards to backends.
@@ -77,7 +77,7 @@ func findTargets(ctx context.Context, cfg config, dir string) ([]*target, error)
 	}
 	var out []*target
 	for _, name := range wanted {
-		t := &target{name: name}
+		t := &target{name: name, twins: make(map[layer]*target)}
 		var err error
 		switch name {
 		case edgeproxy:
@@ -164,12 +164,13 @@ func (t *target) useEdgeproxy(ctx context.Context, path, dir, relay string) erro
 			fmt.Sprintf("EDGEPROXY_API_ADDR=127.0.0.1:%d", api),
 			"EDGEPROXY_REGION=sa",
 			"EDGEPROXY_RELAY="+relay,
+			"EDGEPROXY_PIN_WORKERS=on",   // as in deploy/edgeproxy.service
 			"EDGEPROXY_HEALTH_CHECK=off", // as for the other proxies
 			fmt.Sprintf("GOMAXPROCS=%d", threads))
 		return cmd, nil
 	}
-	if t.name == edgeproxy { // HTTP services do not use the relay
-		t.useEdgeproxyForHTTPS(ctx, bin)
+	if t.name == edgeproxy { // goroutines serve TLS and HTTP with either relay
+		t.addEdgeproxyTwins(ctx, bin)
 	}
 	return nil
 }
