@@ -1,6 +1,7 @@
 package proxy
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -10,6 +11,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/proxy/internal/rawio"
 )
 
 // Overlay reaches backends that the kernel cannot, through a network stack in this
@@ -70,17 +72,23 @@ func asConnection(conn net.Conn) (connection, error) {
 }
 
 // copyInProcess is pump for a src without a descriptor. It holds a buffer while it waits for src,
-// unless src implements io.WriterTo.
+// unless src has TLS or implements io.WriterTo.
 func (d *direction) copyInProcess() error {
-	if src, ok := d.src.connection.(io.WriterTo); ok {
-		if _, err := src.WriteTo(toDestination{d}); err != nil {
-			return err
-		}
-		return io.EOF
+	switch src := d.src.connection.(type) {
+	case *tlsConn: // crypto/tls takes EAGAIN for a temporary error, and keeps its state
+		return src.plain.connection.(*rawio.Conn).WhenReadable(d.copyBuffered)
+	case io.WriterTo:
+		_, err := src.WriteTo(toDestination{d})
+		return cmp.Or(err, io.EOF)
 	}
+	return d.copyBuffered()
+}
+
+// copyBuffered copies from src to dst until a read or a write fails.
+func (d *direction) copyBuffered() error {
 	buf := buffers.Get().(*[]byte)
 	defer buffers.Put(buf)
-	for {
+	for d.session.endReason.Load() == uint32(endOpen) { // a transfer that never waits would not notice the deadline
 		n, err := d.src.Read(*buf)
 		if n > 0 {
 			if err := d.write((*buf)[:n]); err != nil {
@@ -91,6 +99,7 @@ func (d *direction) copyInProcess() error {
 			return err
 		}
 	}
+	return net.ErrClosed
 }
 
 // toDestination writes to the direction's dst.

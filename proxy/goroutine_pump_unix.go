@@ -7,6 +7,7 @@ import (
 	"net"
 	"syscall"
 
+	"github.com/edgeproxy/edgeproxy/proxy/internal/rawio"
 	"golang.org/x/sys/unix"
 )
 
@@ -17,10 +18,14 @@ func (d *direction) pump(uintptr) bool {
 	if d.useSplice && !d.splice() {
 		return d.err != nil
 	}
-	buf := buffers.Get().(*[]byte)
+	pool := &buffers
+	if _, secure := d.dst.connection.(*tlsConn); secure {
+		pool = &bulkBuffers
+	}
+	buf := pool.Get().(*[]byte)
 	for d.move(*buf) {
 	}
-	buffers.Put(buf)
+	pool.Put(buf)
 	return d.err != nil
 }
 
@@ -31,10 +36,8 @@ func (d *direction) move(buf []byte) bool {
 		d.err = net.ErrClosed // a transfer that never waits would not notice the deadline
 		return false
 	}
-	n, err := syscall.Read(d.src.fd, buf)
+	n, err := rawio.Read(d.src.fd, buf)
 	switch {
-	case err == syscall.EINTR:
-		return true
 	case err == syscall.EAGAIN:
 		return false
 	case err != nil:
@@ -55,41 +58,27 @@ func (d *direction) write(b []byte) error {
 	if d.dst.fd < 0 {
 		return d.writeInProcess(b)
 	}
-	for {
-		before := d.opposite().bytes.Load()
-		n, err := syscall.Write(d.dst.fd, b)
-		if n > 0 {
-			d.countDelivered(int64(n), before)
-			if b = b[n:]; len(b) == 0 {
-				return nil
-			}
-		}
-		switch err {
-		case nil, syscall.EINTR:
-		case syscall.EAGAIN:
-			return d.writeWhenWritable(b)
-		default:
-			return &writeError{err}
-		}
+	if err := d.writeAvailable(&b); err == syscall.EAGAIN {
+		rest := b // only this path allocates
+		return d.whenWritable(func() error { return d.writeAvailable(&rest) })
+	} else if err != nil {
+		return &writeError{err}
 	}
+	return nil
 }
 
-// writeWhenWritable is write for a dst that accepts no more for now.
-func (d *direction) writeWhenWritable(b []byte) error {
-	return d.whenWritable(func() error {
-		for len(b) > 0 {
-			before := d.opposite().bytes.Load()
-			n, err := syscall.Write(d.dst.fd, b)
-			if n > 0 {
-				d.countDelivered(int64(n), before)
-				b = b[n:]
-			}
-			if err != nil && err != syscall.EINTR {
-				return err
-			}
+// writeAvailable writes as much of rest as dst accepts for now, and removes that from rest.
+func (d *direction) writeAvailable(rest *[]byte) error {
+	for len(*rest) > 0 {
+		before := d.opposite().bytes.Load()
+		n, err := rawio.Write(d.dst.fd, *rest)
+		if err != nil {
+			return err
 		}
-		return nil
-	})
+		d.countDelivered(int64(n), before)
+		*rest = (*rest)[n:]
+	}
+	return nil
 }
 
 // whenWritable calls fn each time dst becomes writable, until fn returns something

@@ -6,11 +6,13 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"net"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/proxy/internal/rawio"
 )
 
 // Certificates provides the certificates of services with mode TLSTerminate. Safe for
@@ -70,7 +72,7 @@ func (s *Server) tlsConfig(svc *service) *tls.Config {
 // terminate does the server side of the TLS handshake. received holds the bytes that were
 // read from the client already.
 func (c *session) terminate(received []byte, timeout time.Duration) end {
-	plain := &replayConn{connection: c.client.connection, unread: bytes.Clone(received)}
+	plain := &batchConn{replayConn: c.replay(received)}
 	secure := tls.Server(plain, c.service.tls)
 	why := c.handshake(secure, timeout)
 	if why == endOpen {
@@ -105,6 +107,11 @@ type replayConn struct {
 	keepsWriteDeadline bool // SetWriteDeadline does nothing, see tlsConn.CloseWrite
 }
 
+// replay returns the client's connection, to be read from its beginning.
+func (c *session) replay(received []byte) replayConn {
+	return replayConn{connection: rawio.NewConn(c.client.connection.(*net.TCPConn)), unread: bytes.Clone(received)}
+}
+
 func (r *replayConn) SetWriteDeadline(t time.Time) error {
 	if r.keepsWriteDeadline {
 		return nil
@@ -128,7 +135,7 @@ func (r *replayConn) Read(b []byte) (int, error) {
 // as a normal end, because many clients do so.
 type tlsConn struct {
 	*tls.Conn
-	plain   *replayConn
+	plain   *batchConn
 	aborted atomic.Bool // ended before both directions were complete
 }
 

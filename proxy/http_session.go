@@ -1,7 +1,6 @@
 package proxy
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"crypto/tls"
@@ -13,6 +12,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/geo"
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/proxy/internal/rawio"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/web"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 )
@@ -24,7 +24,7 @@ const httpStallTime = 90 * time.Second
 // serveHTTP hands the connection to package web, and returns. received holds the bytes that were read from the
 // client already.
 func (c *session) serveHTTP(received []byte, settings *Settings) {
-	plain := &httpConn{replayConn: replayConn{connection: c.client.connection, unread: bytes.Clone(received)}, session: c}
+	plain := &httpConn{replayConn: c.replay(received), session: c}
 	var conn net.Conn = plain
 	if c.service.tls != nil {
 		secure := tls.Server(plain, c.service.tls)
@@ -150,6 +150,9 @@ func (p webParts) Dial(ctx context.Context, b *mesh.Backend, timeout time.Durati
 	}
 	if err != nil {
 		return nil, 0, err
+	}
+	if tcp, ok := conn.(*net.TCPConn); ok {
+		conn = rawio.NewConn(tcp)
 	}
 	rtt = time.Since(began)
 	p.server.Metrics.observeConnect(rtt)

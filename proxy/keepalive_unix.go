@@ -8,12 +8,14 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+const keepAliveSeconds = 60 // of silence before the first probe
+
 // keepAlive makes the kernel probe a silent peer after a minute and drop the connection
 // after about two more (nine probes of 15 s). A client that vanished then frees its
 // slot long before the idle timeout.
 func keepAlive(c syscall.RawConn) error {
 	return setOptions(c, sockopt{unix.SOL_SOCKET, unix.SO_KEEPALIVE, 1},
-		sockopt{unix.IPPROTO_TCP, keepIdle, 60}, sockopt{unix.IPPROTO_TCP, unix.TCP_KEEPINTVL, 15})
+		sockopt{unix.IPPROTO_TCP, keepIdle, keepAliveSeconds}, sockopt{unix.IPPROTO_TCP, unix.TCP_KEEPINTVL, 15})
 }
 
 // noDelay turns off Nagle's algorithm.

@@ -245,7 +245,7 @@ func (w *worker) expire(c *conn) {
 // listener's. Most connections end before they need it, so it is set only on those that last.
 func setKeepAlive(fd int32) {
 	setSocket(fd, unix.SOL_SOCKET, unix.SO_KEEPALIVE, 1)
-	setSocket(fd, unix.IPPROTO_TCP, keepIdle, 60)
+	setSocket(fd, unix.IPPROTO_TCP, keepIdle, keepAliveSeconds)
 	setSocket(fd, unix.IPPROTO_TCP, unix.TCP_KEEPINTVL, 15)
 }
 

@@ -7,6 +7,7 @@ import (
 	"os"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/internal/memtune"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/reactor"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
@@ -87,6 +88,7 @@ func (w *worker) handToGoroutines(c *conn, choice route.Choice) {
 	s.counters.begin()
 	settings := w.settings
 	w.group.listener.serving.Go(func() {
+		memtune.GrowStack()
 		file := os.NewFile(uintptr(fd), "client")
 		socket, err := net.FileConn(file)
 		file.Close()
@@ -97,7 +99,9 @@ func (w *worker) handToGoroutines(c *conn, choice route.Choice) {
 			s.connInfo.finish(endHandshake, false, 0, 0, time.Now())
 			return
 		}
-		s.client.connection = socket.(*net.TCPConn)
+		client := socket.(*net.TCPConn)
+		_ = client.SetKeepAlivePeriod(keepAliveSeconds * time.Second) // FileConn has set 15 s
+		s.client.connection = client
 		s.begin(received, settings)
 	})
 }

@@ -7,13 +7,13 @@ import (
 	"syscall"
 	"unsafe"
 
+	"github.com/edgeproxy/edgeproxy/proxy/internal/rawio"
 	"github.com/edgeproxy/edgeproxy/proxy/reactor"
 	"golang.org/x/sys/unix"
 )
 
 // The reactor's sockets never block, so their system calls bypass Go's scheduler
-// (RawSyscall): informing it costs more than some of the calls. recvfrom and sendto skip the
-// checks for files that read and write make.
+// (RawSyscall): informing it costs more than some of the calls.
 
 // sockets implements reactor.Sockets for a worker.
 type sockets struct {
@@ -36,30 +36,22 @@ func outcomeOf(n uintptr, errno syscall.Errno) (int, reactor.Outcome) {
 }
 
 func (s *sockets) Read(fd int32, b []byte) (int, reactor.Outcome) {
-	for {
-		n, _, errno := syscall.RawSyscall6(unix.SYS_RECVFROM, uintptr(fd), uintptr(unsafe.Pointer(&b[0])), uintptr(len(b)), 0, 0, 0)
-		if errno == unix.EINTR {
-			continue
-		}
-		if n == 0 && errno == 0 {
-			return 0, reactor.End
-		}
-		return outcomeOf(n, errno)
+	n, err := rawio.Read(int(fd), b)
+	if n == 0 && err == nil {
+		return 0, reactor.End
 	}
+	errno, _ := err.(syscall.Errno)
+	return outcomeOf(uintptr(n), errno)
 }
 
 func (s *sockets) Write(fd int32, b []byte) (int, reactor.Outcome) {
 	s.beforeWrite(fd)
-	for {
-		n, _, errno := syscall.RawSyscall6(unix.SYS_SENDTO, uintptr(fd), uintptr(unsafe.Pointer(&b[0])), uintptr(len(b)), unix.MSG_NOSIGNAL, 0, 0)
-		if errno == unix.EINTR {
-			continue
-		}
-		if errno == 0 && int(n) < len(b) || errno == unix.EAGAIN {
-			s.watchWritable(fd)
-		}
-		return outcomeOf(n, errno)
+	n, err := rawio.Write(int(fd), b)
+	errno, _ := err.(syscall.Errno)
+	if errno == 0 && n < len(b) || errno == unix.EAGAIN {
+		s.watchWritable(fd)
 	}
+	return outcomeOf(uintptr(n), errno)
 }
 
 func (s *sockets) Fill(p reactor.Pipe, fd int32) (int, reactor.Outcome) {

@@ -15,6 +15,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/config"
 	"github.com/edgeproxy/edgeproxy/internal/handover"
+	"github.com/edgeproxy/edgeproxy/internal/memtune"
 	"github.com/edgeproxy/edgeproxy/node"
 	"github.com/rs/zerolog"
 	"github.com/spf13/cobra"
@@ -72,6 +73,7 @@ func serve(c *cli, cmd *cobra.Command) error {
 	}
 	// If the reader of the log is gone, lines are lost but the POP goes on.
 	signal.Ignore(syscall.SIGPIPE)
+	go memtune.Run(cmd.Context())
 	for {
 		signalled, err := serveOnce(cmd.Context(), cfg, opts, load, log)
 		opts.Estate = nil // the first run has taken its files

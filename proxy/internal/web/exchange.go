@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/internal/memtune"
 	"github.com/edgeproxy/edgeproxy/proxy/guard"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 	"github.com/rs/zerolog"
@@ -44,6 +45,8 @@ func serveRequest(w http.ResponseWriter, r *http.Request) {
 	c := r.Context().Value(clientKey{}).(*Client)
 	if c.http1 != nil {
 		c.http1.state.Store(answering)
+	} else {
+		memtune.GrowStack() // each request has a new goroutine
 	}
 	s := c.listener.server
 	x := &exchange{server: s, settings: s.Settings(), client: c, request: r, id: newRequestID(), started: time.Now()}

@@ -10,6 +10,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/proxy/internal/rawio"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 )
 
@@ -46,7 +47,7 @@ type keptConn struct {
 func newKeptConn(conn net.Conn, key poolKey) *keptConn {
 	c := &keptConn{Conn: conn, key: key, limit: io.LimitedReader{R: conn}}
 	c.in = bufio.NewReader(&c.limit)
-	if tcp, ok := conn.(*backendConn).Conn.(*net.TCPConn); ok {
+	if tcp, ok := conn.(*backendConn).Conn.(*rawio.Conn); ok {
 		c.socket, _ = tcp.SyscallConn() // fails only for a nil connection
 	}
 	return c
@@ -115,7 +116,7 @@ func (c *keptConn) isSilent() (silent bool) {
 	}
 	_ = c.socket.Control(func(fd uintptr) { // fails if the socket is closed
 		var b [1]byte
-		_, err := syscall.Read(int(fd), b[:]) // the socket does not block
+		_, err := rawio.Read(int(fd), b[:]) // the socket does not block
 		silent = err == syscall.EAGAIN
 	})
 	return silent

@@ -1,0 +1,65 @@
+// Package memtune adapts Go's memory management to a POP. Go collects garbage when the heap has doubled. A POP's
+// heap is a few megabytes, so TLS handshakes and HTTP requests would cause dozens of collections a second.
+package memtune
+
+import (
+	"context"
+	"os"
+	"runtime"
+	"runtime/debug"
+	"runtime/metrics"
+	"time"
+)
+
+const (
+	garbage        = 16 << 20               // bytes that a busy process may allocate between two collections
+	defaultPercent = 100                    // Go's default for GOGC
+	busyInterval   = 250 * time.Millisecond // two collections within this time make the process busy
+	calmInterval   = 2 * time.Second        // this time without a collection ends that
+)
+
+// Run makes collections rare while the process is busy, until ctx ends. It returns at once if GOGC is set.
+// The runtime still keeps to GOMEMLIMIT. An idle process is not woken up.
+func Run(ctx context.Context) {
+	if os.Getenv("GOGC") != "" {
+		return
+	}
+	for last := (time.Time{}); awaitCollection(ctx, nil); last = time.Now() {
+		if time.Since(last) < busyInterval {
+			whileBusy(ctx)
+		}
+	}
+}
+
+// whileBusy keeps room for garbage until collections have become rare. Then it returns unused memory to the system.
+func whileBusy(ctx context.Context) {
+	sizes := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/gc/scan/stack:bytes"}, {Name: "/gc/scan/globals:bytes"}}
+	for busy := true; busy; busy = awaitCollection(ctx, time.After(calmInterval)) {
+		metrics.Read(sizes)
+		used := sizes[0].Value.Uint64() + sizes[1].Value.Uint64() + sizes[2].Value.Uint64()
+		debug.SetGCPercent(max(defaultPercent, int(100*garbage/max(used, 4<<20)))) // Go counts a heap as at least 4 MB
+	}
+	debug.SetGCPercent(defaultPercent)
+	debug.FreeOSMemory()
+}
+
+// awaitCollection waits for the end of a garbage collection. It returns false if ctx ends or timeout receives first.
+func awaitCollection(ctx context.Context, timeout <-chan time.Time) bool {
+	collected := make(chan struct{})
+	runtime.AddCleanup(new(*byte), func(c chan struct{}) { close(c) }, collected)
+	select {
+	case <-collected:
+		return true
+	case <-timeout:
+	case <-ctx.Done():
+	}
+	return false
+}
+
+// GrowStack grows the stack of a new goroutine to 16 KB in one step, while it has few frames to copy.
+//
+//go:noinline
+func GrowStack() {
+	var frame [10 << 10]byte
+	runtime.KeepAlive(&frame)
+}

@@ -1,0 +1,26 @@
+package rawio
+
+import (
+	"syscall"
+	"unsafe"
+
+	"golang.org/x/sys/unix"
+)
+
+// Read is syscall.Read for a non-blocking socket. It never returns a negative count.
+func Read(fd int, b []byte) (int, error) { return call(unix.SYS_RECVFROM, fd, b, 0) }
+
+// Write is syscall.Write for a non-blocking socket. It never returns a negative count.
+func Write(fd int, b []byte) (int, error) { return call(unix.SYS_SENDTO, fd, b, unix.MSG_NOSIGNAL) }
+
+// call uses recvfrom or sendto, which skip the checks for files that read and write make.
+func call(trap uintptr, fd int, b []byte, flags uintptr) (int, error) {
+	for {
+		n, _, errno := syscall.RawSyscall6(trap, uintptr(fd), uintptr(unsafe.Pointer(unsafe.SliceData(b))), uintptr(len(b)), flags, 0, 0)
+		if errno == 0 {
+			return int(n), nil
+		} else if errno != unix.EINTR {
+			return 0, errno
+		}
+	}
+}

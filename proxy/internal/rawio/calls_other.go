@@ -1,0 +1,19 @@
+//go:build !linux
+
+package rawio
+
+import "syscall"
+
+// Read is syscall.Read for a non-blocking socket. It never returns a negative count.
+func Read(fd int, b []byte) (int, error) { return call(syscall.Read, fd, b) }
+
+// Write is syscall.Write for a non-blocking socket. It never returns a negative count.
+func Write(fd int, b []byte) (int, error) { return call(syscall.Write, fd, b) }
+
+func call(fn func(int, []byte) (int, error), fd int, b []byte) (int, error) {
+	for {
+		if n, err := fn(fd, b); err != syscall.EINTR {
+			return max(n, 0), err
+		}
+	}
+}

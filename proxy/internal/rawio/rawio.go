@@ -1,0 +1,63 @@
+// Package rawio reads and writes non-blocking sockets without telling Go's scheduler about each system call.
+// The scheduler would often hand the processor to another thread, which costs more than the call. Goroutines
+// still wait in the runtime's poller, so deadlines and Close work as usual.
+package rawio
+
+import (
+	"cmp"
+	"io"
+	"net"
+	"syscall"
+)
+
+// Conn is a TCP connection whose Read and Write use this package.
+type Conn struct {
+	*net.TCPConn
+	raw     syscall.RawConn
+	readyFD int // the descriptor during WhenReadable, otherwise -1
+}
+
+// NewConn wraps a connection.
+func NewConn(tcp *net.TCPConn) *Conn {
+	raw, _ := tcp.SyscallConn() // fails only for a nil connection
+	return &Conn{TCPConn: tcp, raw: raw, readyFD: -1}
+}
+
+// WhenReadable calls fn at once and each time more arrives, until it returns something other than EAGAIN.
+// Meanwhile only fn may call Read, which returns EAGAIN instead of waiting.
+func (c *Conn) WhenReadable(fn func() error) (err error) {
+	waitErr := c.raw.Read(func(fd uintptr) bool {
+		c.readyFD = int(fd)
+		err = fn()
+		c.readyFD = -1
+		return err != syscall.EAGAIN
+	})
+	return cmp.Or(waitErr, err)
+}
+
+func (c *Conn) Read(b []byte) (n int, err error) {
+	if c.readyFD >= 0 {
+		n, err = Read(c.readyFD, b)
+	} else if c.raw.Read(func(fd uintptr) bool {
+		n, err = Read(int(fd), b)
+		return err != syscall.EAGAIN
+	}) != nil {
+		return c.TCPConn.Read(b) // for package net's error about the deadline or the closed socket
+	}
+	if n == 0 && err == nil && len(b) > 0 {
+		return 0, io.EOF
+	}
+	return n, err
+}
+
+func (c *Conn) Write(b []byte) (n int, err error) {
+	waitErr := c.raw.Write(func(fd uintptr) bool {
+		for err = nil; err == nil && n < len(b); {
+			var more int
+			more, err = Write(int(fd), b[n:])
+			n += more
+		}
+		return err != syscall.EAGAIN
+	})
+	return n, cmp.Or(waitErr, err)
+}

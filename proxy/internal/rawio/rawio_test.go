@@ -1,0 +1,79 @@
+package rawio_test
+
+import (
+	"bytes"
+	"crypto/rand"
+	"errors"
+	"io"
+	"net"
+	"os"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/proxy/internal/rawio"
+)
+
+func pair(t *testing.T) (near, far *rawio.Conn) {
+	t.Helper()
+	ln, err := net.ListenTCP("tcp", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer ln.Close()
+	dialed, err := net.DialTCP("tcp", nil, ln.Addr().(*net.TCPAddr))
+	if err != nil {
+		t.Fatal(err)
+	}
+	accepted, err := ln.AcceptTCP()
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { dialed.Close(); accepted.Close() })
+	return rawio.NewConn(dialed), rawio.NewConn(accepted)
+}
+
+func TestWriteLargerThanTheSocketsBuffers(t *testing.T) {
+	near, far := pair(t)
+	sent := make([]byte, 16<<20)
+	rand.Read(sent)
+	go func() {
+		_, _ = near.Write(sent) // the reader notices what is missing
+		near.Close()
+	}()
+	if got, err := io.ReadAll(far); err != nil || !bytes.Equal(got, sent) {
+		t.Errorf("got %d bytes and %v, want the %d that were sent", len(got), err, len(sent))
+	}
+}
+
+func TestReadErrors(t *testing.T) {
+	for want, cause := range map[error]func(near, far *rawio.Conn){
+		io.EOF:                 func(_, far *rawio.Conn) { far.Close() },
+		syscall.ECONNRESET:     func(_, far *rawio.Conn) { _ = far.SetLinger(0); far.Close() },
+		net.ErrClosed:          func(near, _ *rawio.Conn) { near.Close() },
+		os.ErrDeadlineExceeded: func(near, _ *rawio.Conn) { _ = near.SetReadDeadline(time.Now()) },
+	} {
+		for _, whenReadable := range []bool{false, true} {
+			near, far := pair(t)
+			read := func() error { _, err := near.Read(make([]byte, 1)); return err }
+			go cause(near, far)
+			var err error
+			if whenReadable {
+				err = near.WhenReadable(read)
+			} else {
+				err = read()
+			}
+			if !errors.Is(err, want) {
+				t.Errorf("in WhenReadable: %t: got %v, want %v", whenReadable, err, want)
+			}
+		}
+	}
+}
+
+func TestWriteEndsAtItsDeadline(t *testing.T) {
+	near, _ := pair(t)
+	_ = near.SetWriteDeadline(time.Now().Add(20 * time.Millisecond))
+	if n, err := near.Write(make([]byte, 64<<20)); n == 64<<20 || !errors.Is(err, os.ErrDeadlineExceeded) {
+		t.Errorf("wrote %d bytes to a peer that does not read, with the error %v", n, err)
+	}
+}
