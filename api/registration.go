@@ -49,6 +49,13 @@ type Registration struct {
 
 	Failing string `json:"failing,omitempty"` // why it cannot take connections; empty: it can
 
+	// Local means that only the POP that takes the registration reaches the address, as with a container
+	// on its machine. The other POPs send their clients through that POP.
+	Local bool `json:"local,omitempty"`
+
+	// From is set by the server to the address of the agent, as ip:port.
+	From string `json:"-"`
+
 	// OwnAppOnly is set by the server if the token is for one app. The registration must then not
 	// replace a backend of another app that has the same address.
 	OwnAppOnly bool `json:"-"`
@@ -105,6 +112,7 @@ func (s *Server) register(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	set.Failing, set.OwnAppOnly = PlainReason(set.Failing), agentApp(r.Context()) != ""
+	set.From = r.RemoteAddr
 	b, err := s.cfg.Registry.Register(r.Context(), set)
 	if err == nil {
 		s.log.Info().Str("backend", b.ID).Str("addr", b.Addr).Str("app", b.App).Msg("backend registered itself")

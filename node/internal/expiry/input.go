@@ -1,7 +1,6 @@
 package expiry
 
 import (
-	"net/netip"
 	"slices"
 	"time"
 )
@@ -13,7 +12,7 @@ type Input struct {
 	CannotStore bool                            // the other POPs' writes cannot be stored
 	Lag         time.Duration                   // how far the database can be behind the other POPs' writes
 	Expected    []string                        // other POPs that are there or expected to come back, sorted
-	Newest      map[netip.AddrPort]Registration // see NewestRegistrations
+	Newest      map[Address]Registration // see NewestRegistrations
 
 	// LastHeard returns when another POP last reported. It returns false if this process has not
 	// heard it.

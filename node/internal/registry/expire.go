@@ -3,7 +3,6 @@ package registry
 import (
 	"context"
 	"maps"
-	"net/netip"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/mesh"
@@ -37,7 +36,7 @@ func (r *Registry) evaluateExpiry(context.Context) {
 	for _, id := range r.loader.SetExpired(expired) {
 		if reg, ok := registrationOf(snap, id); ok {
 			b, _ := snap.Backend(id)
-			if newest := in.Newest[b.Addr]; newest.Replaces(b, reg.Heartbeat, in.Now) {
+			if newest := in.Newest[expiry.AddressOf(b)]; newest.Replaces(b, reg.Heartbeat, in.Now) {
 				r.log.Warn().Str("backend", id).Str("by", newest.Backend).Msg("another backend has registered at its address: out of routing until its next heartbeat")
 				continue
 			}
@@ -58,12 +57,12 @@ func (r *Registry) cannotStore() bool {
 // snapshotRegistrations are the newest registrations in a snapshot.
 type snapshotRegistrations struct {
 	snap   *mesh.Snapshot
-	newest map[netip.AddrPort]expiry.Registration
+	newest map[expiry.Address]expiry.Registration
 }
 
 // newestRegistrations is like expiry.NewestRegistrations, but reads each snapshot only once,
 // because a list of backends calls it for each backend that has expired.
-func (r *Registry) newestRegistrations(snap *mesh.Snapshot) map[netip.AddrPort]expiry.Registration {
+func (r *Registry) newestRegistrations(snap *mesh.Snapshot) map[expiry.Address]expiry.Registration {
 	last := r.newest.Load()
 	if last == nil || last.snap != snap {
 		last = &snapshotRegistrations{snap, expiry.NewestRegistrations(snap)}

@@ -3,13 +3,16 @@ package registry
 import (
 	"context"
 	"fmt"
+	"net"
 	"net/netip"
+	"slices"
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
 	"github.com/edgeproxy/edgeproxy/history"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/backendrows"
+	"github.com/edgeproxy/edgeproxy/node/internal/expiry"
 )
 
 // Register writes a registration. For an existing backend it changes only the fields that
@@ -62,7 +65,10 @@ func (r *Registry) Register(ctx context.Context, set api.Registration) error {
 		if b.Host != "" {
 			return &mesh.FieldError{Field: "ip", Message: fmt.Sprintf("%q is not an IP address; only an operator can give a backend a host name", b.Host)}
 		}
-		if newest := r.newestRegistrations(r.router.Snapshot())[b.Addr]; b.Addr != before.Addr || newest.Backend != id { // it is the newest there
+		if b.At, err = r.putPOP(tx, set, b.Addr.Addr()); err != nil {
+			return err
+		}
+		if newest := r.newestRegistrations(r.router.Snapshot())[expiry.AddressOf(&b)]; b.Addr != before.Addr || newest.Backend != id { // it is the newest there
 			registration["registered_ms"] = now.at.UnixMilli()
 		}
 		if set.OwnAppOnly && sharesAddr(r.router.Snapshot(), b) {
@@ -94,10 +100,45 @@ func (r *Registry) Register(ctx context.Context, set api.Registration) error {
 	return nil
 }
 
+// putPOP records that only this POP reaches a local backend. It returns the only POP that reaches the backend,
+// or "" if every POP does.
+func (r *Registry) putPOP(tx *sqlite.Tx, set api.Registration, backend netip.Addr) (string, error) {
+	if !set.Local {
+		row, _, err := tx.Get(sqlite.BackendPops, *set.ID)
+		_, pop, _ := mesh.ParseBackendPop(row) // a missing or invalid row names no POP
+		return pop, err
+	}
+	agent, _ := netip.ParseAddrPort(set.From) // the zero value is beside no POP
+	if !isBeside(ownNetworks(), agent.Addr().Unmap(), backend) {
+		return "", &mesh.FieldError{Field: "local", Message: fmt.Sprintf("the agent at %s is not on the machine of POP %s, nor in one of its "+
+			"networks together with %s: run a POP beside the backend, or publish the backend's port", agent.Addr(), r.cfg.Self, backend)}
+	}
+	return r.cfg.Self, tx.Put(sqlite.BackendPops, *set.ID, map[string]any{"pop": r.cfg.Self})
+}
+
+// isBeside reports whether the backend's address means the same to the agent and to a POP with these networks.
+// It does not if two machines are in one network, and each has its own containers.
+func isBeside(networks []netip.Prefix, agent, backend netip.Addr) bool {
+	return agent.IsLoopback() || slices.ContainsFunc(networks, func(n netip.Prefix) bool {
+		return n.Addr() == agent || n.Contains(agent) && n.Contains(backend)
+	})
+}
+
+// ownNetworks returns the addresses of this machine, each with the length of its network's prefix.
+func ownNetworks() (networks []netip.Prefix) {
+	addrs, _ := net.InterfaceAddrs() // without them, only agents on loopback are beside the POP
+	for _, a := range addrs {
+		if n, err := netip.ParsePrefix(a.String()); err == nil {
+			networks = append(networks, n)
+		}
+	}
+	return networks
+}
+
 // sharesAddr reports whether a backend of another app has registered at the address of b.
 func sharesAddr(snap *mesh.Snapshot, b mesh.Backend) bool {
 	for other := range snap.All() {
-		if other.Addr == b.Addr && other.App != b.App && other.Registration != nil {
+		if expiry.AddressOf(other) == expiry.AddressOf(&b) && other.App != b.App && other.Registration != nil {
 			return true
 		}
 	}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/node/internal/expiry"
 )
 
 // Describe adds the registration of a backend to its view, if it has one. On a nil Registry it does so
@@ -25,7 +26,7 @@ func (r *Registry) Describe(v *api.Backend, b *mesh.Backend) {
 func (r *Registry) ExpiryReason(b *mesh.Backend) string {
 	now := r.now()
 	if r != nil {
-		if newest := r.newestRegistrations(r.router.Snapshot())[b.Addr]; newest.Replaces(b, b.Registration.Heartbeat, now) {
+		if newest := r.newestRegistrations(r.router.Snapshot())[expiry.AddressOf(b)]; newest.Replaces(b, b.Registration.Heartbeat, now) {
 			return fmt.Sprintf("%s has registered at its address since, %s ago", newest.Backend, formatAge(now.Sub(newest.At)))
 		}
 	}
