@@ -22,11 +22,13 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net/netip"
+	"sync/atomic"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/health"
 	"github.com/edgeproxy/edgeproxy/health/checker"
+	"github.com/edgeproxy/edgeproxy/internal/wakeup"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/rs/zerolog"
 )
@@ -59,6 +61,9 @@ type Agent struct {
 	checker *checker.Checker // nil: no health check
 	pops    pops
 
+	failing    atomic.Value  // string from SetFailing
+	failingSet chan struct{} // size 1
+
 	ttl            time.Duration // from the latest response of a POP
 	everRegistered bool          // at least one registration succeeded
 	idTaken        bool          // the latest registration failed because an operator has a backend with this ID
@@ -77,6 +82,7 @@ func New(cfg Config, log zerolog.Logger) (*Agent, error) {
 		return nil, fmt.Errorf("address of the backend: %w", err)
 	}
 	a := &Agent{cfg: cfg, addr: addr, id: *cfg.Backend.ID, log: log.With().Str("component", "agent").Str("backend", *cfg.Backend.ID).Logger(), ttl: mesh.DefaultTTL}
+	a.failingSet = make(chan struct{}, 1)
 	if a.pops, err = dialPOPs(cfg.POPs, cfg.Token); err != nil {
 		return nil, err
 	}
@@ -86,8 +92,16 @@ func New(cfg Config, log zerolog.Logger) (*Agent, error) {
 		}
 		a.checker = checker.New(checker.Config{}, log.With().Str("component", "agent").Logger())
 		a.checker.Assign([]checker.Target{{ID: a.id, Addr: addr, Check: cfg.Check}})
+		a.checker.Hurry([]string{a.id})
 	}
 	return a, nil
+}
+
+// SetFailing takes the backend out of routing for a reason that its check does not see, until it is called
+// with "". It is safe for concurrent use, also before Run.
+func (a *Agent) SetFailing(reason string) {
+	a.failing.Store(reason)
+	wakeup.Send(a.failingSet)
 }
 
 // Run keeps the backend registered until ctx ends, then unregisters it and returns nil. It returns
@@ -128,8 +142,8 @@ func (a *Agent) healthState() health.State { return a.checker.States()[a.id] }
 
 // failureReason returns why the backend cannot take connections, or "" if it can.
 func (a *Agent) failureReason() string {
-	if a.checker == nil {
-		return ""
+	if reason, _ := a.failing.Load().(string); reason != "" || a.checker == nil {
+		return reason
 	}
 	switch s := a.healthState(); {
 	case !s.Known:
@@ -178,9 +192,10 @@ func (a *Agent) wait(ctx context.Context, d time.Duration, changed <-chan struct
 		case <-timer.C:
 			return
 		case <-changed:
-			if reported && (a.failureReason() == "") != (a.lastReported == "") {
-				return
-			}
+		case <-a.failingSet:
+		}
+		if reported && (a.failureReason() == "") != (a.lastReported == "") {
+			return
 		}
 	}
 }
@@ -212,7 +227,11 @@ func (a *Agent) report(ctx context.Context, registered *bool) error {
 	registration := a.cfg.Backend
 	registration.Failing = failing
 	popAddr := ""
-	err := a.pops.tryInTurn(ctx, a.requestTimeout(), func(ctx context.Context, pop *api.Client) error {
+	// If ctx ends now, the POP may still write the registration. Wait for its answer, to unregister the backend.
+	graceCtx, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	defer cancel()
+	defer context.AfterFunc(ctx, func() { time.AfterFunc(time.Second, cancel) })()
+	err := a.pops.tryInTurn(graceCtx, a.requestTimeout(), func(ctx context.Context, pop *api.Client) error {
 		b, err := pop.Register(ctx, registration)
 		if err == nil {
 			popAddr, a.everRegistered, *registered = pop.Addr(), true, true // here, because try may fail if ctx ends now

@@ -11,8 +11,11 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/agent"
 	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/cmd/edgeproxy/internal/containers"
+	"github.com/edgeproxy/edgeproxy/cmd/edgeproxy/internal/setup"
 	"github.com/edgeproxy/edgeproxy/config"
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/rs/zerolog"
 	"github.com/spf13/cobra"
 )
 
@@ -24,6 +27,8 @@ type agentFlags struct {
 	pops                                    []string
 	check, checkAddr, backendCheck, proxied string
 	interval                                time.Duration
+	docker                                  bool
+	labels                                  []string
 }
 
 // localCheck finds out within two seconds that a service on this machine is down.
@@ -46,15 +51,23 @@ that the POPs have forgotten is registered anew, for as long as it takes. The
 exit code is 1 where the first POP that answers refuses: the backend makes no
 sense, an operator has a backend of that name, or the token is wrong.
 
+With --docker it registers every container that has the label edgeproxy.app,
+and follows its starts, stops and health. Further labels are edgeproxy.port,
+.check, .weight, .soft_limit, .hard_limit and .network. Without --pop it asks
+the POP of this machine. DOCKER_HOST names another socket than Docker's usual.
+
 The token is that of the POPs' API, from EDGEPROXY_API_TOKEN.`,
 		Example: `  edgeproxy agent --app myapp --addr 10.50.2.1:8080 --pop 10.50.0.1:8180,10.50.0.2:8180
-  edgeproxy agent --id us-node-1 --app myapp --region us --addr 10.50.2.1:8080 --weight 2 --pop 10.50.0.1:8180 --check 'http path=/health interval=2s'`,
+  edgeproxy agent --id us-node-1 --app myapp --region us --addr 10.50.2.1:8080 --weight 2 --pop 10.50.0.1:8180 --check 'http path=/health interval=2s'
+  edgeproxy agent --docker`,
 		Args:              checkArgs(),
 		ValidArgsFunction: cobra.NoFileCompletions,
 		RunE:              func(cmd *cobra.Command, _ []string) error { return f.run(cmd) },
 	}
 	fs := cmd.Flags()
-	fs.StringVar(&f.id, "id", "", "`name` of the backend (default this machine's name and the port)")
+	fs.StringVar(&f.id, "id", "", "`name` of the backend (default this machine's name and the port); with --docker, of the machine")
+	fs.BoolVar(&f.docker, "docker", false, "register the containers of this machine by their labels")
+	fs.StringArrayVar(&f.labels, "label", nil, "with --docker: only containers that also have this label, `key=value`")
 	fs.StringVar(&f.app, "app", "", "`name` of the app that it serves")
 	fs.StringVar(&f.region, "region", "", "its region, a `code` (default that of the POP that registers it)")
 	fs.StringVar(&f.addr, "addr", "", "its address as the POPs reach it, `ip:port`")
@@ -83,26 +96,35 @@ func (f *agentFlags) run(cmd *cobra.Command) error {
 		return err
 	}
 	setLevel(logging.LogLevel)
-	a, err := agent.New(cfg, f.cli.newLogger(f.cli.stderr, logging.LogFormat))
+	log := f.cli.newLogger(f.cli.stderr, logging.LogFormat)
+	if f.docker {
+		return f.runDocker(cmd, cfg, log)
+	}
+	a, err := agent.New(cfg, log)
 	if err != nil {
 		return usageError{err}
 	}
 	return a.Run(untilSignal(cmd.Context()))
 }
 
+func (f *agentFlags) runDocker(cmd *cobra.Command, cfg agent.Config, log zerolog.Logger) error {
+	socket, ok := strings.CutPrefix(cmp.Or(f.cli.env("DOCKER_HOST"), "unix:///var/run/docker.sock"), "unix://")
+	if !ok {
+		return usagef("DOCKER_HOST %.80q is not unix://PATH: run the agent on the machine of the containers", socket)
+	}
+	if err := containers.Run(untilSignal(cmd.Context()), containers.Config{Agent: cfg, Socket: socket, Labels: f.labels}, log); err != nil {
+		return usageError{err}
+	}
+	return nil
+}
+
 // config returns the agent's configuration from the flags.
 func (f *agentFlags) config(cmd *cobra.Command) (c agent.Config, err error) {
-	missing := func(flag string) error { return usagef("agent needs --%s; for example: %s", flag, firstExample(cmd)) }
-	switch {
-	case f.addr == "":
-		return c, missing("addr")
-	case !cmd.Flags().Changed("app"):
-		return c, missing("app")
-	case len(f.pops) == 0:
-		return c, missing("pop")
+	if err := f.checkGiven(cmd); err != nil {
+		return c, err
 	}
 	at, err := netip.ParseAddrPort(strings.TrimSpace(f.addr))
-	if err != nil || at.Port() == 0 {
+	if !f.docker && (err != nil || at.Port() == 0) {
 		return c, usagef("--addr: %q is not ip:port, such as 10.50.1.1:8080 or [fd00::1]:8080", f.addr)
 	}
 	if c.Check, err = mesh.ParseCheck(f.check); err != nil {
@@ -142,14 +164,41 @@ func (f *agentFlags) config(cmd *cobra.Command) (c agent.Config, err error) {
 		HealthCheck: text(f.backendCheck), ProxyProtocol: text(f.proxied),
 	}
 	c.POPs, c.Token, c.Interval = slices.Clone(f.pops), string(token.APIToken), f.interval
+	if len(c.POPs) == 0 {
+		addr, token := setup.ServiceAPI()
+		c.POPs, c.Token = []string{addr}, cmp.Or(c.Token, token)
+	}
 	return c, nil
 }
 
-// backendID returns the backend's id: the flag --id, or else the machine's name and the port.
+// checkGiven returns an error if a flag is missing, or does not go with the others.
+func (f *agentFlags) checkGiven(cmd *cobra.Command) error {
+	missing := func(flag string) error { return usagef("agent needs --%s; for example: %s", flag, firstExample(cmd)) }
+	switch {
+	case f.docker && f.app+f.addr+f.checkAddr != "":
+		return usagef("--docker takes apps and addresses from the containers: leave out --app, --addr and --check-addr")
+	case f.docker:
+		return nil
+	case len(f.labels) > 0:
+		return usagef("--label selects containers, so it needs --docker")
+	case f.addr == "":
+		return missing("addr")
+	case !cmd.Flags().Changed("app"):
+		return missing("app")
+	case len(f.pops) == 0:
+		return missing("pop")
+	}
+	return nil
+}
+
+// backendID returns the flag --id, or else the machine's name and, without --docker, the port.
 func (f *agentFlags) backendID(port uint16) (string, error) {
 	host, err := os.Hostname()
 	if f.id == "" && (err != nil || host == "") {
 		return "", usagef("this machine has no name: give --id")
 	}
-	return cmp.Or(f.id, fmt.Sprintf("%s-%d", host, port)), nil
+	if !f.docker {
+		host = fmt.Sprintf("%s-%d", host, port)
+	}
+	return cmp.Or(f.id, host), nil
 }

@@ -14,6 +14,7 @@ license: MIT
 contents:
   - { src: dist/package/edgeproxy, dst: /usr/bin/edgeproxy, file_info: { mode: 0755 } }
   - { src: dist/package/edgeproxy.service, dst: /usr/lib/systemd/system/edgeproxy.service }
+  - { src: deploy/edgeproxy-docker.service, dst: /usr/lib/systemd/system/edgeproxy-docker.service }
   - { src: cmd/edgeproxy/internal/setup/edgeproxy.yaml, dst: /usr/share/edgeproxy/edgeproxy.yaml }
   - { src: deploy/edgeproxy-overlay.conf, dst: /usr/share/edgeproxy/edgeproxy-overlay.conf }
   - { src: deploy/edgeproxy-agent.service, dst: /usr/share/edgeproxy/edgeproxy-agent.service }
@@ -25,6 +26,7 @@ contents:
   - { src: dist/package/_edgeproxy, dst: /usr/share/zsh/site-functions/_edgeproxy, packager: rpm }
   - { src: LICENSE, dst: /usr/share/doc/edgeproxy/copyright }
   - { src: NOTICE, dst: /usr/share/doc/edgeproxy/NOTICE }
+  - { src: docs/troubleshooting.md, dst: /usr/share/doc/edgeproxy/troubleshooting.md }
   - { dst: /etc/edgeproxy, type: dir, file_info: { mode: 0750 } }
 scripts:
   postinstall: deploy/package/postinstall.sh

@@ -3,6 +3,9 @@
 # else if a new version follows.
 set -e
 if [ "$1" = remove ] || [ "$1" = 0 ]; then
+	if [ -d /run/systemd/system ]; then
+		systemctl --quiet disable --now edgeproxy-docker
+	fi
 	if [ -d /run/systemd/system ] && [ ! -e /etc/systemd/system/edgeproxy.service ]; then
 		systemctl --quiet disable --now edgeproxy
 	fi
