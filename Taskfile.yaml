@@ -95,9 +95,29 @@ tasks:
       - docker build -t edgeproxy:lab -f deploy/prebuilt.Dockerfile dist/lab
 
   docker-up:
-    desc: Three POPs, nine backends and three clients; POPs on 8080 (sa), 8081 (us) and 8082 (eu) of this machine
+    desc: Three POPs with two apps; myapp on 8080 (sa), 8081 (us) and 8082 (eu) of this machine, web on 8000 to 8002
     cmds:
       - "{{.COMPOSE}} up --no-build -d"
+
+  docker-scale:
+    desc: Run N containers of the app web in a region, as in REGION=us N=10
+    cmds:
+      - deploy/lab.sh scale {{.REGION | default "us"}} {{.N | default "10"}}
+
+  docker-add-pop:
+    desc: Add a POP that knows only its seed's address; N=5 for five
+    cmds:
+      - deploy/lab.sh add-pop {{.N}}
+
+  docker-cut:
+    desc: Cut a region off, as in REGION=us
+    cmds:
+      - deploy/lab.sh cut {{.REGION | default "us"}}
+
+  docker-heal:
+    desc: Connect that region again
+    cmds:
+      - deploy/lab.sh heal {{.REGION | default "us"}}
 
   docker-test:
     desc: The scenarios of cluster-tests in a lab of their own, which is removed afterwards, also after Ctrl-C; needs root

@@ -1,4 +1,6 @@
-# The lab: three POPs, nine backends and a client in each of three regions.
+# The lab: a POP in each of three regions, and two apps. web is an HTTP service from
+# deploy/lab.yaml, whose containers are registered by their labels. myapp has nine
+# static backends behind the default listener, and a client in each region.
 #
 #   docker compose up --build         # with a registry in reach, or, without:
 #   task docker-build && docker-compose up --no-build
@@ -7,7 +9,10 @@
 #   docker-compose exec pop-sa /edgeproxy backend set us-node-1 --weight 5
 #   docker-compose logs -f client-sa client-us client-eu     # who answers whom?
 #   curl localhost:8080                                      # sa; 8081 us, 8082 eu; nc is answered, too
-#   docker-compose up --no-build --scale extra=5             # five POPs more
+#   curl localhost:8000                                      # web at sa; 8001 us, 8002 eu
+#   deploy/lab.sh scale us 10                                # ten containers of web in us
+#   deploy/lab.sh add-pop                                    # a fourth POP; "add-pop 5": five more
+#   deploy/lab.sh cut us                                     # and: heal us
 #   docker-compose --profile overlay up --no-build           # and two that are joined by WireGuard
 #
 #   backbone 10.50.0.0/24   pop-sa .1   pop-us .2   pop-eu .3        gossip, records
@@ -16,7 +21,8 @@
 #   eu       10.50.3.0/24   eu-node-1 .1  ...
 #
 # A POP stands in every network: that plays the part of the overlay between
-# regions. Clients stand in their own. The secrets of the mesh and of the API
+# regions for myapp. web is reached only through the POP of its region. Clients
+# stand in their own network. The secrets of the mesh and of the API
 # are made by the first "up" and stay in the volume "keys"; "down -v" forgets
 # them and the routing databases.
 #
@@ -49,6 +55,28 @@ x-backend: &backend
   restart: on-failure
   volumes: ["keys:/keys:ro"]
 
+x-web: &web
+  <<: *image
+  entrypoint: ["/mock-backend", "-port", "3000"]
+  restart: on-failure
+  depends_on: # without its service, the default listener would serve web too
+    apply: { condition: service_completed_successfully }
+
+x-web-labels: &web-labels
+  edgeproxy.app: web
+  edgeproxy.port: "3000"
+  edgeproxy.check: http path=/health interval=1s
+
+# Each region stands for a machine. They share one Docker engine, so each agent
+# takes only the containers with its own label.
+x-agent: &agent
+  <<: *image
+  restart: on-failure
+  environment: { EDGEPROXY_API_TOKEN: "@/keys/api.token" }
+  volumes: ["keys:/keys:ro", "${EDGEPROXY_LAB_SOCKET:-/var/run/docker.sock}:/var/run/docker.sock"]
+  depends_on:
+    apply: { condition: service_completed_successfully }
+
 x-client: &client
   <<: *image
   restart: on-failure
@@ -66,9 +94,9 @@ services:
       <<: *pop-settings
       EDGEPROXY_NODE_ID: pop-sa
       EDGEPROXY_REGION: sa
-      EDGEPROXY_JOIN: pop-us,pop-eu
+      EDGEPROXY_JOIN: ${EDGEPROXY_LAB_NET:-10.50}.0.2,${EDGEPROXY_LAB_NET:-10.50}.0.3
       EDGEPROXY_ADVERTISE_ADDR: ${EDGEPROXY_LAB_NET:-10.50}.0.1
-    ports: ["${EDGEPROXY_LAB_ADDR:-127.0.0.1}:${EDGEPROXY_LAB_SA:-8080}:8080", "${EDGEPROXY_LAB_ADDR:-127.0.0.1}:${EDGEPROXY_LAB_SA_API:-8180}:8180"]
+    ports: ["${EDGEPROXY_LAB_ADDR:-127.0.0.1}:${EDGEPROXY_LAB_SA:-8080}:8080", "${EDGEPROXY_LAB_ADDR:-127.0.0.1}:${EDGEPROXY_LAB_SA_API:-8180}:8180", "${EDGEPROXY_LAB_ADDR:-127.0.0.1}:${EDGEPROXY_LAB_SA_WEB:-8000}:8000"]
     volumes: ["keys:/keys:ro", "sa:/data"]
     networks:
       backbone: { ipv4_address: "${EDGEPROXY_LAB_NET:-10.50}.0.1" }
@@ -82,9 +110,9 @@ services:
       <<: *pop-settings
       EDGEPROXY_NODE_ID: pop-us
       EDGEPROXY_REGION: us
-      EDGEPROXY_JOIN: pop-sa,pop-eu
+      EDGEPROXY_JOIN: ${EDGEPROXY_LAB_NET:-10.50}.0.1,${EDGEPROXY_LAB_NET:-10.50}.0.3
       EDGEPROXY_ADVERTISE_ADDR: ${EDGEPROXY_LAB_NET:-10.50}.0.2
-    ports: ["${EDGEPROXY_LAB_ADDR:-127.0.0.1}:${EDGEPROXY_LAB_US:-8081}:8080", "${EDGEPROXY_LAB_ADDR:-127.0.0.1}:${EDGEPROXY_LAB_US_API:-8181}:8180"]
+    ports: ["${EDGEPROXY_LAB_ADDR:-127.0.0.1}:${EDGEPROXY_LAB_US:-8081}:8080", "${EDGEPROXY_LAB_ADDR:-127.0.0.1}:${EDGEPROXY_LAB_US_API:-8181}:8180", "${EDGEPROXY_LAB_ADDR:-127.0.0.1}:${EDGEPROXY_LAB_US_WEB:-8001}:8000"]
     volumes: ["keys:/keys:ro", "us:/data"]
     networks:
       backbone: { ipv4_address: "${EDGEPROXY_LAB_NET:-10.50}.0.2" }
@@ -98,9 +126,9 @@ services:
       <<: *pop-settings
       EDGEPROXY_NODE_ID: pop-eu
       EDGEPROXY_REGION: eu
-      EDGEPROXY_JOIN: pop-sa,pop-us
+      EDGEPROXY_JOIN: ${EDGEPROXY_LAB_NET:-10.50}.0.1,${EDGEPROXY_LAB_NET:-10.50}.0.2
       EDGEPROXY_ADVERTISE_ADDR: ${EDGEPROXY_LAB_NET:-10.50}.0.3
-    ports: ["${EDGEPROXY_LAB_ADDR:-127.0.0.1}:${EDGEPROXY_LAB_EU:-8082}:8080", "${EDGEPROXY_LAB_ADDR:-127.0.0.1}:${EDGEPROXY_LAB_EU_API:-8182}:8180"]
+    ports: ["${EDGEPROXY_LAB_ADDR:-127.0.0.1}:${EDGEPROXY_LAB_EU:-8082}:8080", "${EDGEPROXY_LAB_ADDR:-127.0.0.1}:${EDGEPROXY_LAB_EU_API:-8182}:8180", "${EDGEPROXY_LAB_ADDR:-127.0.0.1}:${EDGEPROXY_LAB_EU_WEB:-8002}:8000"]
     volumes: ["keys:/keys:ro", "eu:/data"]
     networks:
       backbone: { ipv4_address: "${EDGEPROXY_LAB_NET:-10.50}.0.3" }
@@ -108,17 +136,61 @@ services:
       us: {}
       eu: {}
 
-  # More POPs, as many as asked for: their names are made up, and what they
-  # know goes with them.
+  # More POPs, as many as asked for. They know only the address of one seed. Their
+  # names are made up, and their data goes with them.
   extra:
     <<: *pop
     scale: 0
     environment:
       <<: *pop-settings
       EDGEPROXY_REGION: ${EDGEPROXY_LAB_EXTRA_REGION:-us}
-      EDGEPROXY_JOIN: pop-sa,pop-us,pop-eu
+      EDGEPROXY_JOIN: ${EDGEPROXY_LAB_NET:-10.50}.0.1
     volumes: ["keys:/keys:ro"]
     networks: [backbone, sa, us, eu]
+
+  apply:
+    <<: *image
+    command: ["apply", "/lab.yaml", "--api", "pop-sa:8180"]
+    environment: { EDGEPROXY_API_TOKEN: "@/keys/api.token" }
+    volumes: ["keys:/keys:ro", "./deploy/lab.yaml:/lab.yaml:ro"]
+    depends_on:
+      pop-sa: { condition: service_healthy }
+      pop-us: { condition: service_healthy }
+      pop-eu: { condition: service_healthy }
+    networks: [sa]
+
+  web-sa:
+    <<: *web
+    command: ["-region", "sa", "-id", "web-sa"]
+    labels: { <<: *web-labels, lab.network: "${EDGEPROXY_LAB_NET:-10.50}.1" }
+    networks: [sa]
+
+  agent-sa:
+    <<: *agent
+    command: ["agent", "--docker", "--id", "sa", "--pop", "pop-sa:8180", "--label", "lab.network=${EDGEPROXY_LAB_NET:-10.50}.1"]
+    networks: [sa]
+
+  web-us:
+    <<: *web
+    command: ["-region", "us", "-id", "web-us"]
+    labels: { <<: *web-labels, lab.network: "${EDGEPROXY_LAB_NET:-10.50}.2" }
+    networks: [us]
+
+  agent-us:
+    <<: *agent
+    command: ["agent", "--docker", "--id", "us", "--pop", "pop-us:8180", "--label", "lab.network=${EDGEPROXY_LAB_NET:-10.50}.2"]
+    networks: [us]
+
+  web-eu:
+    <<: *web
+    command: ["-region", "eu", "-id", "web-eu"]
+    labels: { <<: *web-labels, lab.network: "${EDGEPROXY_LAB_NET:-10.50}.3" }
+    networks: [eu]
+
+  agent-eu:
+    <<: *agent
+    command: ["agent", "--docker", "--id", "eu", "--pop", "pop-eu:8180", "--label", "lab.network=${EDGEPROXY_LAB_NET:-10.50}.3"]
+    networks: [eu]
 
   sa-node-1:
     <<: *backend

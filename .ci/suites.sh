@@ -100,7 +100,7 @@ heavy_suites='
 1 race_in_the_mesh    470  gossip node
 2 relays              210  proxy
 2 real_servers        320  proxy health dns
-3 containers          180  docker-compose.yaml Dockerfile deploy/prebuilt.Dockerfile internal/mockbackend
+3 containers          300  docker-compose.yaml Dockerfile deploy/prebuilt.Dockerfile deploy/lab.sh deploy/lab.yaml internal/mockbackend cmd/edgeproxy/internal/containers
 3 packages            340  deploy cmd/edgeproxy/internal/setup
 4 services_and_names  140  dns agent api node/internal/listeners
 4 nemesis_seeds       140  crdt
@@ -248,9 +248,10 @@ with_docker() {
 	fi
 }
 
-# containers plays the scenarios in the lab of the compose file.
+# containers plays the scenarios in the lab of the compose file, and runs the agent against real Docker engines.
 containers() {
 	EDGEPROXY_TEST=lab with_docker retest -timeout=20m '-run=^TestScenarios$/^lab$' ./cluster-tests
+	EDGEPROXY_TEST=lab isolated retest '-run=^TestTwoDockerMachines$' ./cluster-tests
 }
 
 # packages installs, upgrades and removes the packages on machines with systemd, and gets a page by HTTPS.

@@ -21,6 +21,8 @@ func playOn(t *testing.T, kind string, files []string) {
 		l := harness.StartLab(t)
 		playAll(t, files, 1, func(t testing.TB, _ uint64, _ []string) harness.Substrate { return harness.NewContainers(t, l) })
 		t.Run("overlay", l.TestOverlay)
+		t.Run("guide", l.TestGuide)
+		t.Run("web", l.TestWeb)
 		return
 	}
 	if err := harness.CheckNamespaceSupport(); err != nil {

@@ -81,10 +81,20 @@ func findLab() (*Lab, error) {
 	return l, nil
 }
 
+// inLab returns the command line that runs a program with the settings of the tests' own project.
+func inLab(args ...string) []string {
+	all := []string{"env", "COMPOSE_PROJECT_NAME=" + labProject, "EDGEPROXY_LAB_NET=" + labNet, "EDGEPROXY_LAB_IMAGE=" + labImage}
+	for _, region := range labRegions {
+		for _, port := range []string{"", "_API", "_WEB"} {
+			all = append(all, "EDGEPROXY_LAB_"+strings.ToUpper(region)+port+"=0")
+		}
+	}
+	return append(all, args...)
+}
+
 // command returns the command line that runs compose on the tests' own project.
 func (l *Lab) command(args ...string) []string {
-	all := append([]string{"env", "EDGEPROXY_LAB_NET=" + labNet, "EDGEPROXY_LAB_IMAGE=" + labImage,
-		"EDGEPROXY_LAB_SA=0", "EDGEPROXY_LAB_US=0", "EDGEPROXY_LAB_EU=0", "EDGEPROXY_LAB_SA_API=0", "EDGEPROXY_LAB_US_API=0", "EDGEPROXY_LAB_EU_API=0"}, l.compose...)
+	all := inLab(l.compose...)
 	return append(append(all, "-p", labProject, "-f", filepath.Join(RepoRoot, "docker-compose.yaml")), args...)
 }
 
