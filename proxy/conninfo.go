@@ -286,17 +286,11 @@ func (c *connInfo) finish(why end, backendFirst bool, in, out int64, now time.Ti
 		Stringer("end", why).Msg("connection")
 }
 
-// rightWait is the total time for which a client waits for rights or claims, before it goes to a farther
-// backend or is refused. Getting either takes one round trip.
-const rightWait = time.Second
-
 // waitForRight waits for the right that the choice lacks and picks again, until a choice lacks
-// none. After rightWait, it picks without waiting.
+// none. After Choice.MaxWait, it picks without waiting.
 func (s *Server) waitForRight(ctx context.Context, q route.Query, choice route.Choice, tried []*route.Slot) route.Choice {
-	ctx, cancel := context.WithTimeout(ctx, rightWait)
-	defer cancel()
-	for choice.Lacks != "" {
-		q.Waits = web.WaitForPlace(ctx, s.rights, choice, nil)
+	for began := time.Now(); choice.Lacks != ""; {
+		q.Waits = web.WaitForPlace(ctx, s.rights, choice, began, nil)
 		choice = s.router.Pick(q, tried, time.Now(), rand.Uint64())
 	}
 	return choice

@@ -75,8 +75,8 @@ func waitForRight(t *testing.T, make func(Config, *route.Router, Geo, zerolog.Lo
 		if string(got) != tc.want {
 			t.Errorf("a right at every %d. call: got %q, want %q", tc.every, got, tc.want)
 		}
-		if elapsed := time.Since(began); tc.every == 0 && elapsed < rightWait {
-			t.Errorf("refused after %v, want %v", elapsed, rightWait)
+		if elapsed := time.Since(began); tc.every == 0 && elapsed < time.Second {
+			t.Errorf("refused after %v, want a second", elapsed)
 		}
 		if n := r.Stats().RightWaits; n != 1 {
 			t.Errorf("%d waits counted, want 1", n)

@@ -32,6 +32,7 @@ type selection struct {
 
 	ignoreEstimate  bool    // accept targets that other POPs may have filled up meanwhile
 	claimsLast      bool    // unobtainable is not claimed yet, see noteMissingPlace
+	awaitsClaim     bool    // see Choice
 	checksCeilings  bool    // skip targets at which this POP has used its share
 	ignoreEjection  bool    // accept ejected targets
 	trustDownBefore int64   // of the app, see appBackends

@@ -31,6 +31,9 @@ const (
 	// silentAfter is the age of a POP's last report from which claims are settled without its
 	// answer. An idle POP reports once a second.
 	silentAfter = 1500 * time.Millisecond
+	// claimWait is the longest time that a claim takes to settle: a POP that was just lost has to
+	// count as silent, and the others have to answer.
+	claimWait = silentAfter + 500*time.Millisecond
 )
 
 // sharers describes the POPs that divide the hard limits among them.
@@ -112,6 +115,7 @@ func (s *selection) noteMissingPlace(targets []Target) {
 	}
 	obtainable, other := s.bestToClaim(targets)
 	best := cmp.Or(obtainable, other)
+	s.awaitsClaim = obtainable.target != nil
 	switch isNearest := s.unobtainable.target == nil; {
 	case best.target == nil:
 	case isNearest && obtainable.target != nil:
@@ -125,10 +129,25 @@ func (s *selection) noteMissingPlace(targets []Target) {
 	}
 }
 
+// claimBound claims a place at the target that the client is bound to. If a claim cannot help, it
+// returns false and leaves the search as it was.
+func (s *selection) claimBound(t *Table, bound *Target) bool {
+	targets := t.targets[t.layout.indexOf(bound.Backend.ID):][:1]
+	if obtainable, _ := s.bestToClaim(targets); obtainable.target != nil {
+		s.noteMissingPlace(targets)
+	}
+	return s.obtainable.target != nil
+}
+
 // bestToClaim returns the least loaded target at which a claim can raise the ceiling, and the least
-// loaded of the others. withinQuota says that the counts are below the limit.
+// loaded of the others. withinQuota says that the counts are below the limit. Like a pick, it looks
+// beyond the sample only if that has no place.
 func (s *selection) bestToClaim(targets []Target) (obtainable, other missingRight) {
-	for t := range sample(targets, s.random) {
+	for i := range targets {
+		if i >= sampleSize && obtainable.target != nil {
+			break
+		}
+		t := &targets[(uint64(i)+s.random>>1)%uint64(len(targets))]
 		if t.hardLimit == 0 || s.unavailable(t.Slot) || s.skips(t) {
 			continue
 		}

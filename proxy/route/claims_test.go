@@ -2,6 +2,7 @@ package route
 
 import (
 	"fmt"
+	"net/netip"
 	"slices"
 	"testing"
 	"time"
@@ -70,6 +71,26 @@ func (m *sharingMesh) burst(clients [3]int) (open [3]int) {
 	return open
 }
 
+// connect brings one client to the first POP, which waits as the proxy does. It returns the
+// backend's id, or "" if the client is refused, and the time that it waited.
+func (m *sharingMesh) connect(client netip.Addr) (id string, waited time.Duration) {
+	r, q := m.routers[0], Query{App: "myapp", Client: client, Waits: true}
+	pick := func() Choice { return r.Pick(q, nil, m.now, mix(uint64(m.now.UnixNano()))) }
+	c := pick()
+	for ; c.Lacks != ""; c = pick() {
+		m.pass(UrgentEvery)
+		waited += UrgentEvery
+		q.Waits = waited < c.MaxWait()
+	}
+	if c.Backend == nil {
+		return "", waited
+	}
+	r.Bind(q, c, m.now)
+	return c.Backend.ID, waited
+}
+
+func nthClient(n int) netip.Addr { return netip.AddrFrom4([4]byte{192, 0, 2, byte(n)}) }
+
 func (m *sharingMesh) closeAll(pop int) {
 	for _, c := range m.open[pop] {
 		c.Slot.Release(UrgentEvery)
@@ -121,6 +142,81 @@ func TestSilentPOPKeepsItsShareForALease(t *testing.T) {
 		m.pass(Lease)
 		if got := m.burst([3]int{40, 40, 0}); got != [3]int{15, 15, 10} {
 			t.Errorf("after the lease the POPs have %v, want 15, 15 and 10", got)
+		}
+	}
+}
+
+func TestBoundClientStaysUntilBackendIsFull(t *testing.T) {
+	m := newSharingMesh(backend("a", "sa", hard(30)), backend("b", "sa", hard(30)))
+	bound, _ := m.connect(nthClient(1))
+	for n := 2; n <= 30; n++ {
+		if id, _ := m.connect(nthClient(1)); id != bound {
+			t.Fatalf("connection %d went to %q, want %q", n, id, bound)
+		}
+	}
+	if id, waited := m.connect(nthClient(1)); id == bound || id == "" || waited > 0 {
+		t.Errorf("connection 31 went to %q after %v, want the other backend at once", id, waited)
+	}
+}
+
+func TestBoundClientMovesIfAClaimCannotHelp(t *testing.T) {
+	m := newSharingMesh(backend("a", "sa", hard(3)), backend("b", "sa", hard(3)))
+	m.cutOff[1], m.cutOff[2] = true, true // they keep their shares
+	m.pass(2 * silentAfter)
+	bound, _ := m.connect(nthClient(1))
+	m.pass(UrgentEvery)
+	if id, waited := m.connect(nthClient(1)); id == bound || id == "" || waited > 0 {
+		t.Errorf("went from %q to %q after %v, want the other backend at once", bound, id, waited)
+	}
+}
+
+func TestOldClaimsMakeRoomForNewOnes(t *testing.T) {
+	var backends []mesh.Backend
+	for i := range 200 {
+		backends = append(backends, backend(fmt.Sprint("b", i), "sa", hard(1)))
+	}
+	m := newSharingMesh(backends...)
+	for want := 10; want <= 200; want += 10 {
+		if got := m.burst([3]int{10, 0, 0})[0]; got != want {
+			t.Fatalf("%d of %d clients got one of 200 backends", got, want)
+		}
+		m.pass(ReportEvery)
+	}
+}
+
+func TestClientGetsInJustAfterPOPIsLost(t *testing.T) {
+	for name, backends := range map[string][]mesh.Backend{
+		"nearest region": {backend("db", "sa", hard(33))},
+		"farther region": {backend("db", "eu", hard(30)), backend("near", "sa", hard(1))},
+	} {
+		m := newSharingMesh(backends...)
+		m.burst([3]int{len(backends) - 1, 0, 0}) // fills near
+		m.pass(3 * time.Second)
+		m.cutOff[2] = true
+		for n := range 15 {
+			if id, waited := m.connect(nthClient(n)); id != "db" {
+				t.Errorf("%s: client %d got %q after %v, want db", name, n+1, id, waited)
+			}
+		}
+	}
+}
+
+func TestClientOfFullMeshWaitsAtMostASecond(t *testing.T) {
+	for _, c := range []struct {
+		name string
+		open [3]int
+		want time.Duration
+	}{
+		{"all places are in use", [3]int{10, 10, 10}, 0},
+		{"the rest is the lost POP's share", [3]int{10, 10, 0}, time.Second},
+	} {
+		m := newSharingMesh(backend("db", "sa", hard(30)))
+		m.burst(c.open)
+		m.pass(time.Second)
+		m.cutOff[2] = true
+		m.pass(2 * silentAfter)
+		if id, waited := m.connect(nthClient(1)); id != "" || waited > c.want {
+			t.Errorf("%s: got %q after %v, want a refusal within %v", c.name, id, waited, c.want)
 		}
 	}
 }

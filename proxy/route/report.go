@@ -111,8 +111,16 @@ func (r *Router) renewClaimsLocked(rep *Reporter, now time.Time) (d *division, c
 		candidates = append(candidates, e.slots.find(id))
 	}
 	d.addSlots(candidates, r.Snapshot())
+	var needed, covered []limitedSlot // a claim that the reported count covers can be left out
 	for _, s := range d.slots {
-		if n := d.renewClaim(s, rep.sent[s.ID].n); n > 0 && len(claims) < maxClaims {
+		if reported := rep.sent[s.ID].n; d.renewClaim(s, reported) > reported {
+			needed = append(needed, s)
+		} else {
+			covered = append(covered, s)
+		}
+	}
+	for _, s := range append(needed, covered...) {
+		if n := s.share.claim(); n > 0 && len(claims) < maxClaims {
 			claims[s.ID], d.claimed[s.ID] = n, true
 		}
 	}

@@ -30,6 +30,17 @@ type Choice struct {
 	Reason  Reason
 	Lacks   string // the backend that would be chosen if this POP had a right to it, or a higher ceiling
 	Urgent  bool   // no other backend can be chosen
+
+	awaitsClaim bool // a claim can get the place that is lacking
+}
+
+// MaxWait returns the total time for which a client waits for the place that the choice lacks, before
+// it goes to a farther backend or is refused. Ask again after each pick.
+func (c Choice) MaxWait() time.Duration {
+	if c.awaitsClaim {
+		return claimWait
+	}
+	return time.Second
 }
 
 // Router picks backends from the newest snapshot. Safe for concurrent use;
@@ -137,9 +148,14 @@ func (r *Router) Pick(q Query, tried []*Slot, now time.Time, random uint64) Choi
 		q.App = t.chooseApp(&q, Only{}, &s)
 	}
 	if len(tried) == 0 {
-		if target := t.boundTarget(r.bindings, service, q, &s); target != nil && !r.countAndCheckLoop(target, q.Client) && s.reserve(target) {
-			tier, _ := t.regionScore(q.Place, target.Backend.Region, t.Snapshot.Positions[target.Backend.Region])
-			return r.countPick(target, tier, ReasonAffinity)
+		if target := t.boundTarget(r.bindings, service, q, &s); target != nil && !r.countAndCheckLoop(target, q.Client) {
+			if s.reserve(target) {
+				tier, _ := t.regionScore(q.Place, target.Backend.Region, t.Snapshot.Positions[target.Backend.Region])
+				return r.countPick(target, tier, ReasonAffinity)
+			}
+			if q.Waits && s.claimBound(t, target) {
+				return s.emptyChoice(q)
+			}
 		}
 	}
 	// Another pick can take the last place between choosing and reserving. The loop ends, because

@@ -122,9 +122,9 @@ func (s *selection) emptyChoice(q Query) Choice {
 	}
 	switch {
 	case q.Waits && s.obtainable.target != nil:
-		return Choice{Reason: ReasonNone, Lacks: s.obtainable.target.Backend.ID}
+		return Choice{Reason: ReasonNone, Lacks: s.obtainable.target.Backend.ID, awaitsClaim: s.awaitsClaim}
 	case q.Waits && s.unobtainable.target != nil && (s.slots.strict || s.unobtainable.withinQuota):
-		return Choice{Reason: ReasonNone, Lacks: s.unobtainable.target.Backend.ID, Urgent: true}
+		return Choice{Reason: ReasonNone, Lacks: s.unobtainable.target.Backend.ID, Urgent: true, awaitsClaim: s.awaitsClaim}
 	}
 	return Choice{Reason: ReasonNone}
 }

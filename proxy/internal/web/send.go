@@ -17,7 +17,6 @@ const (
 	maxBoundRequests = 32
 
 	pollInterval = 50 * time.Millisecond // between two picks of a request that waits for a backend
-	rightWait    = time.Second           // for rights, before a request goes to a farther backend
 )
 
 // search is the state of a request's search for a backend.
@@ -129,13 +128,9 @@ func (x *exchange) reserveBackend(began time.Time) bool {
 func (x *exchange) pick() bool {
 	s, rights := &x.search, x.server.cfg.Rights
 	s.query.Waits = true
-	if x.pickOnce(); s.choice.Lacks != "" {
-		ctx, cancel := context.WithTimeout(x.ctx, rightWait)
-		defer cancel()
-		for s.choice.Lacks != "" {
-			s.query.Waits = WaitForPlace(ctx, rights, s.choice, x.site.released)
-			x.pickOnce()
-		}
+	x.pickOnce()
+	for began := s.pickedAt; s.choice.Lacks != ""; x.pickOnce() {
+		s.query.Waits = WaitForPlace(x.ctx, rights, s.choice, began, x.site.released)
 	}
 	if s.choice.Backend == nil {
 		return false
@@ -144,10 +139,12 @@ func (x *exchange) pick() bool {
 	return true
 }
 
-// WaitForPlace waits until the place that the choice lacks may be there, and returns false if ctx ends
-// first. Without strict limits rights is nil: the client then picks again after a moment, which renews
-// its claim, or when released receives.
-func WaitForPlace(ctx context.Context, rights Rights, choice route.Choice, released <-chan struct{}) bool {
+// WaitForPlace waits until the place that the choice lacks may be there. It returns false if ctx ends
+// first, or the choice's MaxWait has passed since began. Without strict limits rights is nil: the client
+// then picks again after a moment, which renews its claim, or when released receives.
+func WaitForPlace(ctx context.Context, rights Rights, choice route.Choice, began time.Time, released <-chan struct{}) bool {
+	ctx, cancel := context.WithDeadline(ctx, began.Add(choice.MaxWait()))
+	defer cancel()
 	if rights != nil {
 		return rights.Wait(ctx, choice.Lacks, choice.Urgent) == nil
 	}
