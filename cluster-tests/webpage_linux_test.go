@@ -136,6 +136,40 @@ func TestWebPageWithToken(t *testing.T) {
 	page.TypeText(strings.TrimSpace(secret))
 	page.PressKey("Enter", 13)
 	says("The only backend serves")
+	says("The history needs an admin token")
+}
+
+// TestWebPageOfServices: the page shows services, traffic, the history and the map, and unfolds a broken app.
+func TestWebPageOfServices(t *testing.T) {
+	harness.SkipUnlessEnabled(t, "servers")
+	t.Parallel()
+	p := harness.NewMesh(t, 2, "EDGEPROXY_ALLOW_BACKENDS=127.0.0.0/8").POPs[0]
+	listen, greeter := harness.FreeAddress(t), harness.StartBackend(t, "x", "sa").Addr
+	for _, app := range []string{"web", "constructor", "<i>"} {
+		mustRunAt(t, p, "backend add %s-1 --app %[1]s --region sa --addr %s", app, greeter)
+	}
+	mustRunAt(t, p, "backend add dead-1 --app dead --region sa --addr %s", harness.RefusingAddr(t))
+	mustRunAt(t, p, "service add web --listen %s --mode tls-terminate --sni localhost --cert self-signed", listen)
+	mustRunAt(t, p, "probe web")
+	page := harness.OpenBrowser(t, "http://"+p.API+"/", 1200, false)
+	for expression, want := range map[string]string{
+		`byID('services').innerText`: "web\tlocalhost\t" + listen + "\tTLS\tself-signed",
+		`byID('history').innerText`:  "backends <i>-1 added",
+		`byID('map').querySelectorAll('circle').length + ' dots, ' + /\d ms/.test(byID('map').textContent)`: "2 dots, true",
+		`[...entries].filter(([, e]) => e.open).map(([app]) => app) + ' is open'`:                           "dead is open",
+		`/^[1-9].* B$/.test(entries.get('web').querySelector('[data-name="Bytes out"]').textContent)`:       "true",
+		`new Set([...document.querySelectorAll('[data-name=Failed]')].map(e => e.offsetLeft)).size + ' x'`:  "1 x",
+	} {
+		harness.Eventually(t, harness.WaitTimeout, func() error {
+			if got := page.Eval(expression); !strings.Contains(got, want) {
+				return fmt.Errorf("%s is %q, want %q", expression, got, want)
+			}
+			return nil
+		})
+	}
+	if got := page.Eval(`document.querySelectorAll('details[open]').length + ' ' + document.querySelectorAll('i').length`); got != "1 0" {
+		t.Errorf("unfolded apps, and names that became HTML: %s", got)
+	}
 }
 
 // TestWebPageOfManyBackends: the page draws ten thousand backends within a

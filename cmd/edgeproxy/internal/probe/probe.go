@@ -181,7 +181,7 @@ func (a *attempt) step(ctx context.Context, name string, ms *float64, do func(co
 func explain(step string, err error) string {
 	switch {
 	case step == "dns":
-		return fmt.Sprintf("%v; add a DNS record for the name", err)
+		return "the name does not resolve (" + err.Error()[strings.LastIndex(err.Error(), ": ")+2:] + "); check its DNS record"
 	case step == "connect":
 		return fmt.Sprintf("%v; check the firewall, and that the POP listens: edgeproxy status", err)
 	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF), errors.Is(err, syscall.ECONNRESET):
