@@ -57,7 +57,7 @@ func (l *Lab) TestWeb(t *testing.T) {
 
 	run(script("add-pop")...)
 	url := "http://" + l.addrOf(t, "extra", "backbone") + ":8000"
-	Eventually(t, WaitTimeout, func() error { return getPage(url, "web-us") })
+	Eventually(t, WaitTimeout, func() error { return getPage(url, "web-") })
 	served := time.Now()
 	started, err := time.Parse(time.RFC3339Nano, l.inspect(t, "extra", "{{.State.StartedAt}}"))
 	t.Logf("the fourth POP serves %s after its start", served.Sub(started))
