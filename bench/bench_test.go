@@ -151,7 +151,7 @@ func TestRound(t *testing.T) {
 
 // A target that ends at once is an error that quotes what it said, and nothing is left running.
 func TestTargetThatFails(t *testing.T) {
-	rig, err := newRig(config{rounds: 1}, t.TempDir(), io.Discard)
+	rig, err := newRig(config{measures: allMeasures()[:1], rounds: 1}, t.TempDir(), io.Discard)
 	if err != nil {
 		t.Fatal(err)
 	}
