@@ -109,9 +109,10 @@ heavy_suites='
 5 policies            240  proxy/route health node/internal/health node/internal/losses
 5 web_apps            180  proxy
 5 fuzzing             420
-6 life_cycle         1080  acme node proxy tunnel
+6 life_cycle          720  acme node proxy tunnel
 7 cluster_keys         60  gossip node/internal/replication
 7 guides              480  deploy cmd/edgeproxy
+8 life_cycle_faults   720  node proxy tunnel
 '
 
 # time_limit is the number of seconds in which a run should end.
@@ -210,14 +211,19 @@ services_and_names() {
 	EDGEPROXY_TEST=soak retest '-run=^TestDNSLoad$' ./cluster-tests -minutes=1
 }
 
-# life_cycle plays all groups of events. Each takes at most six minutes.
+# life_cycle and life_cycle_faults play all groups of events. Each group takes at most six minutes.
 life_cycle() {
-	EDGEPROXY_TEST=netns retest -timeout=28m '-run=^TestLifeCycle$' ./cluster-tests/lifecycle
+	EDGEPROXY_TEST=netns retest -timeout=20m '-run=^TestLifeCycle$/^(basics|changes|expel)$' ./cluster-tests/lifecycle
+}
+
+life_cycle_faults() {
+	EDGEPROXY_TEST=netns retest -timeout=20m '-run=^TestLifeCycle$' '-skip=^TestLifeCycle$/^(basics|changes|expel)$' ./cluster-tests/lifecycle
 }
 
 namespaces() {
 	apt-get install -y -qq --no-install-recommends bird2 frr >/dev/null
 	EDGEPROXY_TEST=netns,long retest '-run=^(TestPartition|TestKilledWhileWritten|TestKeyRotation|TestAwayForTooLong|TestBackendKilled|TestAppOnOwnMachine|TestAnycast|TestAnycastFaultEverywhere|TestPrivateMachine)$' ./cluster-tests
+	EDGEPROXY_TEST=netns,long retest '-run=^(TestNewAddress|TestPeerOfOtherFamily|TestBackendsOfLostPOP|TestDrainResetsBehindPOP|TestNoPathToSilentPOP)$' ./cluster-tests
 	EDGEPROXY_TEST=netns,long retest '-run=^(TestTwoCoasts|TestFullCoastOverflows|TestTenPOPsAndThirtyCountries)$' ./cluster-tests
 	EDGEPROXY_TEST=netns retest '-run=^TestScenarios$/^netns$' ./cluster-tests
 }
@@ -264,7 +270,7 @@ packages() {
 # guides runs the commands of the manual's guides on machines with systemd.
 guides() {
 	make_packages
-	EDGEPROXY_TEST=packages with_docker retest -timeout=20m '-run=^TestGuides$' ./cluster-tests
+	EDGEPROXY_TEST=packages with_docker retest -timeout=25m -parallel=3 '-run=^TestGuides$' ./cluster-tests
 }
 
 # make_packages makes two versions of the packages, and the image of a machine for them.

@@ -45,6 +45,7 @@ func TestGuides(t *testing.T) {
 	harness.SkipUnlessEnabled(t, "packages")
 	for page, g := range allGuides(t) {
 		t.Run(strings.TrimSuffix(filepath.Base(page), ".md"), func(t *testing.T) {
+			t.Parallel()
 			s := newGuideStage(t)
 			if !g.fresh {
 				s.run(readSteps(t, "guides/first-mesh.md", "Start"))

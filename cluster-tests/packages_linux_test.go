@@ -24,7 +24,7 @@ type machine struct {
 
 func startMachine(t *testing.T, network, name string, files ...string) *machine {
 	t.Helper()
-	id, err := harness.Docker("run", "-d", "--name", "edgeproxy-test-"+name, "--hostname", name, "--network", network, "--cap-add", "SYS_ADMIN", "--cap-add", "NET_ADMIN",
+	id, err := harness.Docker("run", "-d", "--name", network+"-"+name, "--hostname", name, "--network", network, "--cap-add", "SYS_ADMIN", "--cap-add", "NET_ADMIN",
 		"--security-opt", "seccomp=unconfined", "--cgroupns=private", "--tmpfs", "/run", "--tmpfs", "/run/lock", "--tmpfs", "/tmp", "-e", "container=docker",
 		machineImage, "/lib/systemd/systemd")
 	if err != nil {
@@ -93,7 +93,7 @@ func prepareMachines(t *testing.T) (network, gateway string, files []string) {
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
-	network = "edgeproxy-test-machines"
+	network = "edgeproxy-test-" + filepath.Base(t.Name()) // guides run side by side
 	if _, err := harness.Docker("network", "create", "--internal", network); err != nil {
 		t.Fatal(err)
 	}
