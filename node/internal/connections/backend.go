@@ -9,6 +9,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/proxy/route"
 )
 
 // checkTimeout limits a check, so that its result arrives within answerTimeout.
@@ -47,7 +48,12 @@ func (c *Connections) backendAtPOPs(ctx context.Context, q api.ConnectionQuery) 
 
 // backendHere returns the state of the query's backend at this POP.
 func (c *Connections) backendHere(ctx context.Context, q api.ConnectionQuery) api.BackendAtPOP {
-	b, ok := c.router.Snapshot().Backend(q.Backend)
+	snap := c.router.Snapshot()
+	if b, _, ok := snap.LeftOut(q.Backend); ok { // it can be drained, but is never up
+		own, _, _ := c.router.Load(b, time.Now())
+		return api.BackendAtPOP{POP: c.self, State: cmp.Or(string(route.Excluded(b, 0)), "left out"), Connections: own}
+	}
+	b, ok := snap.Backend(q.Backend)
 	if !ok {
 		return api.BackendAtPOP{POP: c.self, State: "missing"}
 	}
