@@ -119,6 +119,13 @@ func newTable(snap *mesh.Snapshot, old *Table, est *estimate, margin float64) *T
 	if old == nil || !haveSameLayout(old.Snapshot.Backends, snap.Backends) {
 		l = newLayout(snap.Backends, l, est)
 	}
+	for i := range snap.Backends {
+		if b := &snap.Backends[i]; b.Checks != "" && old != nil {
+			if before, ok := old.Snapshot.Backend(b.ID); !ok || before.Addr != b.Addr {
+				l.slots[i].passesCheck.Store(false) // the verdict is about another server
+			}
+		}
+	}
 	t := &Table{Snapshot: snap, layout: l, splits: newSplits(snap), withheld: withheldBackends(snap, l)}
 	t.fill(est, margin, func(*mesh.Backend) bool { return true })
 	if snap.POPs != nil {

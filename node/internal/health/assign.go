@@ -2,6 +2,7 @@ package health
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 	"time"
 
@@ -26,7 +27,12 @@ func (m *Monitor) assignChecks(now time.Time) {
 			pops = append(pops, p)
 		}
 	}
-	if snap == m.assignedFrom && slices.Equal(pops, m.checkers) {
+	moves := len(m.movedAt)
+	maps.DeleteFunc(m.movedAt, func(id string, at time.Time) bool { // verdicts name no address, so only time can tell
+		b, ok := snap.Backend(id)
+		return now.Sub(at) > health.Lease || ok && b.Through != "" && now.Sub(at) > maxSilence
+	})
+	if len(m.movedAt) == moves && snap == m.assignedFrom && slices.Equal(pops, m.checkers) {
 		return
 	}
 	before := m.assignedFrom
@@ -35,11 +41,15 @@ func (m *Monitor) assignChecks(now time.Time) {
 	var targets []checker.Target
 	for i := range snap.Backends {
 		b := &snap.Backends[i]
+		if b.Checks != "" && hasMoved(b, before) {
+			m.movedAt[b.ID] = now
+		}
 		check := m.checkOfLocked(b)
 		if check.Kind == mesh.CheckOff || !b.Healthy || b.Deleted {
 			continue // the operator's setting has priority over checks
 		}
-		if b.Through != "" || b.At == "" && !slices.Contains(assignment.Checkers(b.ID, b.Region, snap.Positions[b.Region]), m.self.Node) {
+		_, moved := m.movedAt[b.ID] // then each POP checks the address that it has
+		if b.Through != "" || b.At == "" && !moved && !slices.Contains(assignment.Checkers(b.ID, b.Region, snap.Positions[b.Region]), m.self.Node) {
 			continue
 		}
 		target := m.targetLocked(snap, b)
@@ -79,11 +89,11 @@ func (m *Monitor) checkOfLocked(b *mesh.Backend) mesh.Check {
 // knownStateLocked returns the state of a backend by the verdicts of all POPs, from which this POP's
 // own checks continue.
 func (m *Monitor) knownStateLocked(id string, now time.Time) health.State {
-	known := m.board.Verdicts(id)
+	known := m.currentVerdictsLocked(id)
 	switch {
 	case len(known) == 0:
 		return health.State{}
-	case m.board.Down(id):
+	case m.downLocked(id):
 		return health.State{Known: true, Since: known[0].Since, Why: known[0].Why}
 	}
 	return health.State{Known: true, Up: true, Since: now}

@@ -79,12 +79,14 @@ type Monitor struct {
 	stoppingAt   time.Time  // when SetStopping was called
 	members      []mesh.POP // other POPs that are alive
 	own          map[string]health.Verdict
-	lastReported map[string]health.Verdict // part of own that all other POPs have received
-	reported     map[string]bool           // backends for which another POP may have a verdict of this POP
-	suspects     map[string]bool           // backends to which this POP's clients could not connect, for the other POPs
-	checkers     []mesh.POP                // POPs among which the backends are divided
-	assignedFrom *mesh.Snapshot            // snapshot that the assignment was made from
-	unreachable  map[string]health.Verdict // backends that only another POP reaches, which does not answer
+	lastReported map[string]health.Verdict     // part of own that all other POPs have received
+	reported     map[string]bool               // backends for which another POP may have a verdict of this POP
+	suspects     map[string]bool               // backends to which this POP's clients could not connect, for the other POPs
+	checkers     []mesh.POP                    // POPs among which the backends are divided
+	assignedFrom *mesh.Snapshot                // snapshot that the assignment was made from
+	unreachable  map[string]health.Verdict     // backends that only another POP reaches, which does not answer
+	judged       map[string]route.HealthStatus // as the router has it, for backends with a check policy
+	movedAt      map[string]time.Time          // when such a backend got a new address, while only this POP's verdict counts
 }
 
 // New returns a monitor that checks nothing until Run is called.
@@ -93,6 +95,7 @@ func New(cfg Config, router *route.Router, overlay Overlay, feed EventFeed, log 
 		self: cfg.Self, incarnation: cfg.Incarnation, defaultCheck: cfg.DefaultCheck, router: router, feed: feed,
 		checker: checker.New(checker.Config{Dial: dialer(overlay)}, log.With().Str("component", "health").Logger()),
 		wakeup:  make(chan struct{}, 1), board: health.NewBoard(), reported: map[string]bool{}, suspects: map[string]bool{},
+		judged: map[string]route.HealthStatus{}, movedAt: map[string]time.Time{},
 	}
 }
 
@@ -130,6 +133,7 @@ func (m *Monitor) Run(ctx context.Context) {
 		m.assignChecks(now)
 		m.applyVerdicts(m.updateUnreachable(now), now)
 		m.applyVerdicts(m.mergeLocal(checked, now), now)
+		m.applyVerdicts(m.outdated(), now)
 		m.checkAwaited()
 		if woken {
 			m.updateRouter(append(m.checkedBackends(), m.router.Down()...), now) // the router may have forgotten some since

@@ -2,6 +2,7 @@ package health
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"time"
 
@@ -18,6 +19,48 @@ func (m *Monitor) statusLocked(id string) route.HealthStatus {
 		return route.HealthStatus{Backend: id, Unknown: true}
 	}
 	return route.HealthStatus{Backend: id, Down: m.downLocked(id), Unknown: len(m.verdictsLocked(id)) == 0}
+}
+
+// maxSilence is the time after which a POP's verdict may be outdated. It allows for one lost report of an idle POP.
+const maxSilence = 2500 * time.Millisecond
+
+// currentVerdictsLocked returns the verdicts of checks that count. For a backend with a check policy it leaves out
+// those that may be about a former address, and the "up" of a POP that was silent while another reported "down".
+func (m *Monitor) currentVerdictsLocked(id string) []health.Verdict {
+	b, ok := m.router.Snapshot().Backend(id)
+	if !ok || b.Checks == "" {
+		return m.board.Verdicts(id)
+	}
+	if movedAt, moved := m.movedAt[id]; moved || hasMoved(b, m.assignedFrom) {
+		if own, ok := m.own[id]; ok && !hasMoved(b, m.assignedFrom) && !own.Since.Before(movedAt) {
+			own.POP = m.self.Node
+			return []health.Verdict{own}
+		}
+		return nil
+	}
+	all := m.board.Verdicts(id)
+	return slices.DeleteFunc(slices.Clone(all), func(v health.Verdict) bool {
+		heard, _ := m.board.Heard(v.POP)
+		saidDownLater := func(o health.Verdict) bool { return !o.Up && m.board.Fresh(o.POP, 0, heard.Add(maxSilence)) }
+		return v.Up && slices.ContainsFunc(all, saidDownLater)
+	})
+}
+
+// hasMoved reports whether the snapshot before, which may be nil, has the backend with another address.
+func hasMoved(b *mesh.Backend, before *mesh.Snapshot) bool {
+	if before == nil {
+		return false
+	}
+	old, ok := before.Backend(b.ID)
+	return ok && old.Addr != b.Addr
+}
+
+// outdated returns the backends with a check policy whose state differs from the one that the router has.
+func (m *Monitor) outdated() []string {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	maps.DeleteFunc(m.judged, func(id string, _ route.HealthStatus) bool { return !m.hasPolicy(id) })
+	return slices.DeleteFunc(slices.Collect(maps.Keys(m.judged)), func(id string) bool { return m.statusLocked(id) == m.judged[id] })
 }
 
 func (m *Monitor) hasPolicy(id string) bool {

@@ -1,6 +1,7 @@
 package health
 
 import (
+	"slices"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
@@ -52,6 +53,9 @@ func (m *Monitor) updateRouter(ids []string, now time.Time) {
 	list := make([]route.HealthStatus, len(ids))
 	for i, id := range ids {
 		list[i] = m.statusLocked(id)
+		if m.hasPolicy(id) {
+			m.judged[id] = list[i]
+		}
 	}
 	m.router.Judge(list, now)
 }
@@ -106,8 +110,8 @@ func (m *Monitor) CheckResults() map[string][]health.Verdict {
 
 // downLocked reports whether a backend is down.
 func (m *Monitor) downLocked(id string) bool {
-	_, unreachable := m.unreachable[id]
-	return unreachable || m.board.Down(id)
+	verdicts := m.verdictsLocked(id)
+	return len(verdicts) > 0 && !slices.ContainsFunc(verdicts, func(v health.Verdict) bool { return v.Up })
 }
 
 // verdictsLocked returns the verdicts of all POPs about a backend.
@@ -115,5 +119,5 @@ func (m *Monitor) verdictsLocked(id string) []health.Verdict {
 	if v, unreachable := m.unreachable[id]; unreachable {
 		return []health.Verdict{v}
 	}
-	return m.board.Verdicts(id)
+	return m.currentVerdictsLocked(id)
 }
