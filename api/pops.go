@@ -26,6 +26,7 @@ type POPInfo struct {
 	Until    time.Time    `json:"until,omitzero"` // end of the maintenance; zero: none is planned
 	Version  string       `json:"version"`
 	Via      string       `json:"via,omitempty"`      // the third POP, if the POP that responds reaches this one by a detour
+	Drained  bool         `json:"drained,omitempty"`  // it is in maintenance, even if State names something worse
 	Addrs    []netip.Addr `json:"addrs,omitempty"`    // for clients: its public addresses, or else the advertised one
 	Listen   string       `json:"listen,omitempty"`   // its default listener: host:port
 	Position []float64    `json:"position,omitempty"` // latitude and longitude

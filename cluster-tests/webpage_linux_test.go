@@ -153,7 +153,7 @@ func TestWebPageOfServices(t *testing.T) {
 	mustRunAt(t, p, "probe web")
 	page := harness.OpenBrowser(t, "http://"+p.API+"/", 1200, false)
 	for expression, want := range map[string]string{
-		`byID('services').innerText`: "web\tlocalhost\t" + listen + "\tTLS\tself-signed",
+		`byID('services').innerText`: "web\tlocalhost\t" + listen + ": 1 problem\tTLS\tself-signed", // only one POP of a machine gets the address
 		`byID('history').innerText`:  "backends <i>-1 added",
 		`byID('map').querySelectorAll('circle').length + ' dots, ' + /\d ms/.test(byID('map').textContent)`: "2 dots, true",
 		`[...entries].filter(([, e]) => e.open).map(([app]) => app) + ' is open'`:                           "dead is open",

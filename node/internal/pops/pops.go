@@ -83,7 +83,7 @@ func (p *POPs) List(ctx context.Context) ([]api.POPInfo, error) {
 			states = append(states, frontdoor.Silent)
 		}
 		if row, out := p.Maintenance(load.Node); out {
-			states, info.Until = append(states, frontdoor.Maintenance), row.Until.UTC()
+			states, info.Until, info.Drained = append(states, frontdoor.Maintenance), row.Until.UTC(), true
 		}
 		info.State = string(frontdoor.Of(states...))
 		all = append(all, info)

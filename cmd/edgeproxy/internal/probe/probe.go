@@ -99,6 +99,9 @@ type prober struct {
 // probe connects to one name of a service through each POP, at the port that listen returns for it.
 func (m *prober) probe(ctx context.Context, s api.Service, name string, listen func(api.POPInfo) string) (rows []Result) {
 	for _, p := range m.pops {
+		if p.Drained {
+			p.State = "maintenance"
+		}
 		for _, addr := range m.addrsOf(p, listen(p)) {
 			rows = append(rows, Result{App: s.App, Name: name, POP: p.Node, State: p.State, Addr: addr})
 		}
