@@ -179,7 +179,10 @@ func (s *guideStage) startNextVersion() {
 }
 
 // startPatroniAPI lets eu pass the check for a primary. TestPolicyPatroni has the real servers.
-func (s *guideStage) startPatroniAPI() { s.startMock("eu", 8008) }
+func (s *guideStage) startPatroniAPI() {
+	const answer = `read method path version; sed -n "/^.$/q"; [ $path = /primary ] && code=200 || code=503; printf "HTTP/1.0 $code X\r\n\r\n"`
+	s.machines["eu"].run(`setsid systemd-socket-activate --listen 8008 --accept --inetd sh -c '` + answer + `' >/dev/null 2>&1 &`)
+}
 
 // runCertbot leaves the files of certbot on eu, with its permissions.
 func (s *guideStage) runCertbot() {
