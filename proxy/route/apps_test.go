@@ -199,3 +199,26 @@ func TestSplitAllocatesNothing(t *testing.T) {
 		t.Errorf("%v allocations", n)
 	}
 }
+
+func TestClientWaitsWhileTheOnlyContainerIsReplaced(t *testing.T) {
+	for name, c := range map[string]struct {
+		registration *mesh.Registration
+		change       func(*mesh.Snapshot)
+		waits        bool
+	}{
+		"unregistered": {&mesh.Registration{}, func(s *mesh.Snapshot) { s.Backends = nil }, true},
+		"stopping":     {&mesh.Registration{}, func(s *mesh.Snapshot) { s.Backends[0].Registration = &mesh.Registration{Failing: "stopping"} }, true},
+		"drained":      {&mesh.Registration{}, func(s *mesh.Snapshot) { s.Backends[0].Draining = true }, false},
+		"static":       {nil, func(s *mesh.Snapshot) { s.Backends = nil }, false},
+	} {
+		r := routerWith(t, "eu", nil, "web-1")
+		r.Snapshot().Backends[0].Registration = c.registration
+		next := *r.Snapshot()
+		next.Backends = slices.Clone(next.Backends)
+		c.change(&next)
+		r.Update(&next, noon)
+		if r.MayWait(webClient, noon) != c.waits || r.WorthWaiting(webClient, Only{}, noon) != c.waits || r.MayWait(webClient, noon.Add(workedWithin)) {
+			t.Errorf("%s: want waiting %v for a minute", name, c.waits)
+		}
+	}
+}

@@ -78,7 +78,7 @@ func (r *Router) WorthWaiting(q Query, only Only, now time.Time) bool {
 	t := r.tableFor(q)
 	promising := func(s *Slot, _ bool) bool { return s.isWorking() || s.workedLately(now) }
 	if only == (Only{}) {
-		return t.awaitsVerdict(q) || r.anyBackend(q, now, promising)
+		return t.awaitsVerdict(q) || r.awaitsAgent(q, now) || r.anyBackend(q, now, promising)
 	}
 	chosen := q
 	chosen.App = t.chooseApp(&q, only, &selection{now: now})

@@ -1,6 +1,10 @@
 package route
 
-import "time"
+import (
+	"maps"
+	"slices"
+	"time"
+)
 
 // A client that finds no backend may wait for one that is being restarted.
 
@@ -13,9 +17,33 @@ const (
 // backend that worked within the last minute, and no operator has taken it out. A backend
 // that is full is not worth the wait. A client also waits for a verdict that a check policy needs.
 func (r *Router) MayWait(q Query, now time.Time) bool {
-	return r.tableFor(q).awaitsVerdict(q) || r.anyBackend(q, now, func(s *Slot, hasRoom bool) bool {
+	return r.tableFor(q).awaitsVerdict(q) || r.awaitsAgent(q, now) || r.anyBackend(q, now, func(s *Slot, hasRoom bool) bool {
 		return !s.isWorking() && hasRoom && s.workedLately(now)
 	})
+}
+
+// awaitsAgent reports whether agents have taken out the last backends of the client's app within the last minute,
+// as they do when a container is replaced.
+func (r *Router) awaitsAgent(q Query, now time.Time) bool {
+	vacated := *r.vacated.Load()
+	return slices.ContainsFunc(r.tableFor(q).servingApps(q), func(app string) bool { return now.Sub(vacated[app]) < workedWithin })
+}
+
+// updateVacatedLocked records the apps that have no backend in t, and had a registered one in old. It leaves out
+// backends that an operator has drained or disabled.
+func (r *Router) updateVacatedLocked(old, t *Table, now time.Time) {
+	vacated := maps.Clone(*r.vacated.Load())
+	maps.DeleteFunc(vacated, func(app string, at time.Time) bool { return t.apps[app] != nil || now.Sub(at) >= workedWithin })
+	byAgent := func(target *Target) bool {
+		b, exists := t.Snapshot.Backend(target.Backend.ID)
+		return target.Backend.Registration != nil && (!exists || b.Failing())
+	}
+	for app := range old.apps {
+		if app != "" && t.apps[app] == nil && old.hasTarget(app, byAgent) {
+			vacated[app] = now
+		}
+	}
+	r.vacated.Store(&vacated)
 }
 
 // MayRetry reports whether a waiting client should try again: a backend of its app is back, or it

@@ -50,10 +50,11 @@ type Router struct {
 	estimate  estimate
 	bindings  Bindings
 	table     atomic.Pointer[Table]
-	ejectMu   sync.Mutex                   // serializes ejections, so that mayEject counts all
-	updateMu  sync.Mutex                   // serializes updates, so that none deletes slots of another's table
-	tuning    Tuning                       // guarded by updating
-	measured  map[geo.Region]time.Duration // see SetRoundTrips; guarded by updateMu
+	ejectMu   sync.Mutex                           // serializes ejections, so that mayEject counts all
+	updateMu  sync.Mutex                           // serializes updates, so that none deletes slots of another's table
+	tuning    Tuning                               // guarded by updating
+	measured  map[geo.Region]time.Duration         // see SetRoundTrips; guarded by updateMu
+	vacated   atomic.Pointer[map[string]time.Time] // when each app lost its last backend; see awaitsAgent
 	loopLimit atomic.Pointer[loopLimit]
 	hasRoom   atomic.Pointer[func() bool] // see AllowBursts
 }
@@ -82,6 +83,7 @@ func (r *Router) Tune(t Tuning) {
 func NewRouter(bindings Bindings) *Router {
 	r := &Router{bindings: bindings}
 	r.estimate.init(&r.Slots)
+	r.vacated.Store(&map[string]time.Time{})
 	r.table.Store(newTable(&mesh.Snapshot{}, nil, &r.estimate, 0))
 	return r
 }
@@ -106,6 +108,7 @@ func (r *Router) Update(snap *mesh.Snapshot, now time.Time) {
 			s.uncheckedSince.CompareAndSwap(0, now.UnixNano())
 		}
 	}
+	r.updateVacatedLocked(old, t, now)
 	r.table.Store(t)
 	r.estimate.prune(t)
 }

@@ -127,6 +127,7 @@ func startWebLoad(t *testing.T, pops []*POP) (stop func()) {
 			for tick := time.Tick(5 * time.Millisecond); ctx.Err() == nil; <-tick {
 				if err := getPage(url, "web-"); err != nil {
 					t.Errorf("%s: %v", time.Now().Format(time.StampMilli), err)
+					return
 				}
 				n++
 			}
