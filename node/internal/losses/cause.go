@@ -65,6 +65,9 @@ func (all *recentRows) causeOf(b *backend) (cause []history.Change) {
 		if r.Table == sqlite.Backends.Name && !r.Existed { // undoing this would delete the backend
 			return slices.DeleteFunc(cause, func(c history.Change) bool { return c.ID == r.change.ID })
 		}
+		if cause == nil && restores(r.Row, b) { // the change after this one is not in the history yet
+			return nil
+		}
 		if len(cause) < wanted && all.excludes(r.Row, b) && (cause == nil || cause[len(cause)-1].ID != r.change.ID) {
 			cause = append(cause, r.change)
 		}
@@ -79,6 +82,13 @@ func (all *recentRows) excludes(r *history.Row, b *backend) bool {
 	}
 	return slices.ContainsFunc(r.Cells, func(c history.Cell) bool {
 		return slices.Contains(columns[b.why], c.Column) && !putsInService(c, b.app)
+	})
+}
+
+// restores reports whether the change of a row ends the reason for which a backend does not serve.
+func restores(r *history.Row, b *backend) bool {
+	return r.Exists && slices.ContainsFunc(r.Cells, func(c history.Cell) bool {
+		return slices.Contains(columns[b.why], c.Column) && putsInService(c, b.app)
 	})
 }
 

@@ -57,6 +57,10 @@ func change(id, table, column string, keys ...string) history.Change {
 // TestCause: a loss is a warning if changes explain at least half of it, with the command that undoes
 // them. The latest changes come first.
 func TestCause(t *testing.T) {
+	enable := change("us:2", "backends", "healthy", "b0", "b1", "b2", "b3")
+	for _, row := range enable.Rows {
+		row.Cells[0].New = crdt.IntValue(1)
+	}
 	for name, test := range map[string]struct {
 		changes []history.Change
 		command string // "": no warning
@@ -69,6 +73,7 @@ func TestCause(t *testing.T) {
 		"another service":      {[]history.Change{change("us:1", "services", "health_check", "mail")}, ""},
 		"a harmless column":    {[]history.Change{change("us:1", "backends", "weight", "b0", "b1", "b2", "b3")}, ""},
 		"other backends":       {[]history.Change{change("us:1", "backends", "healthy", "m0", "m1", "m2", "m3")}, ""},
+		"one that was ended":   {[]history.Change{enable, change("us:1", "backends", "healthy", "b0", "b1", "b2", "b3")}, ""},
 		"no change":            {nil, ""},
 	} {
 		t.Run(name, func(t *testing.T) {
