@@ -234,7 +234,10 @@ func TestPolicyWait(t *testing.T) {
 	expectExit(0, "drain web-1 --wait 30s", "web-1 is drained at every POP")
 
 	check.passes.Store(false) // the verdict stays up for a minute
-	expectExit(1, "enable web-1 --wait 1s", "not up after 1s", "status 503")
+	expectExit(1, "enable web-1 --wait 1s", "not passing its check after 1s", "status 503", "nothing was changed")
+	if state := pops[0].Backends(t)["web-1"].State; state != "draining" {
+		t.Errorf("after its time limit, enable has left a failing backend %s", state)
+	}
 	check.passes.Store(true)
 	expectExit(0, "enable web-1 --wait 30s", "web-1 is up at every POP")
 	expectExit(1, "enable nothing --wait 30s", "nothing")

@@ -77,7 +77,9 @@ func (t *target) updateBackends(done string, wait *backendWait, set func() api.P
 			changed, changedIDs, goal := []api.Backend{}, []string(nil), goalDrained
 			if draining := set().Draining; draining != nil && !*draining {
 				goal = goalUp
-				_ = wait.until(ctx, pop, goalPassing, ids...) // so that no client meets one that is starting; goalUp reports a failure
+				if err := wait.until(ctx, pop, goalPassing, ids...); err != nil { // so that no client meets one that is starting
+					return err
+				}
 			}
 			err := forEachID(ids, func(id string) error {
 				b, err := pop.UpdateBackend(ctx, id, set())

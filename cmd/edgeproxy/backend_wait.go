@@ -21,7 +21,7 @@ const (
 // waitGoal is what --wait waits for at every POP.
 type waitGoal struct {
 	name   string
-	silent bool                          // reaching it is only a step
+	before bool                          // it must hold before the change is made
 	check  bool                          // each POP checks the backend when it is asked
 	lacks  func(api.BackendAtPOP) string // returns what the POP still lacks, or ""
 }
@@ -43,7 +43,7 @@ var (
 		}
 		return at.State
 	}}
-	goalPassing = waitGoal{name: "passing its check", silent: true, check: true, lacks: func(at api.BackendAtPOP) string { return at.CheckError }}
+	goalPassing = waitGoal{name: "passing its check", before: true, check: true, lacks: func(at api.BackendAtPOP) string { return at.CheckError }}
 )
 
 // backendWait is the flag --wait of one command.
@@ -88,12 +88,12 @@ func (w *backendWait) poll(ctx context.Context, pop *api.Client, goal waitGoal, 
 		pending := goal.pending(list.POPs)
 		switch {
 		case pending == "":
-			if !goal.silent {
+			if !goal.before {
 				w.printReached(goal, id, list)
 			}
 			return nil
 		case time.Now().After(w.deadline):
-			return fmt.Errorf("%s is not %s after %s; still waiting for %s; the change stays in place", id, goal.name, w.limit, pending)
+			return fmt.Errorf("%s is not %s after %s; still waiting for %s; %s", id, goal.name, w.limit, pending, goal.afterTimeout())
 		case pending != shown && time.Since(shownAt) >= waitShowInterval:
 			shown, shownAt = pending, time.Now()
 			w.cli.printStderr(fmt.Sprintf("waiting until %s is %s: %s", id, goal.name, pending))
@@ -104,6 +104,14 @@ func (w *backendWait) poll(ctx context.Context, pop *api.Client, goal waitGoal, 
 		case <-time.After(waitPollInterval):
 		}
 	}
+}
+
+// afterTimeout says what has become of the change if the goal is not reached.
+func (g waitGoal) afterTimeout() string {
+	if g.before {
+		return "nothing was changed"
+	}
+	return "the change stays in place"
 }
 
 // pending returns the POPs at which the goal does not hold, each with what it lacks, or "" if there are none.
