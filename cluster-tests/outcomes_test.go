@@ -163,7 +163,9 @@ func TestUnusableServiceIsNamed(t *testing.T) {
 	}
 	step("service add db --listen "+b.Addr.String(), "backend b is at", "All is well: 1 backend up")
 	step(fmt.Sprint("service add db --listen :", b.Addr.Port()), "backend b is at", "All is well: 1 backend up")
-	step("service add taken --listen "+harness.Listen(t).Addr().String(), "in use by another program", "in use by another program")
+	taken := harness.Listen(t)
+	defer taken.Close() // also keeps it from the garbage collector, which would close it
+	step("service add taken --listen "+taken.Addr().String(), "in use by another program", "in use by another program")
 	step("service remove taken", "", "All is well")
 	step("service add bd --listen "+harness.FreeAddress(t), `app "bd" has no backend`, `app "bd" has no backend`)
 	if p.Metric(t, "edgeproxy_service_unusable", `app="bd"`) != 1 || p.Metric(t, "edgeproxy_app_backends_up", `app="bd"`) != 0 {

@@ -119,7 +119,7 @@ func (n *Node) buildMonitors(context.Context) error {
 	}
 	n.eventFeed = events.New(n.installation.Node, n.installation.Incarnation, services.Row)
 	n.loopGuard = loopguard.New(n.installation.Node, cfg.AllowBackends)
-	n.hostNames = hostnames.New(hostnames.Config{File: cfg.DBPath + ".hosts", Refusal: n.loopGuard.ResolvedRefusal}, n.log)
+	n.hostNames = hostnames.New(hostnames.Config{Self: n.installation.Node, File: cfg.DBPath + ".hosts", Refusal: n.loopGuard.ResolvedRefusal}, n.log)
 	n.health = health.New(health.Config{Self: n.self, Incarnation: n.installation.Incarnation, DefaultCheck: check}, n.router, n.overlay, n.eventFeed, n.log)
 	n.losses = losses.New(n.router, n.health, n.eventFeed, n.recentChanges, n.log)
 	n.popAdmin = admin.New(admin.Config{

@@ -29,6 +29,7 @@ import (
 
 // Config configures a Resolver.
 type Config struct {
+	Self    string                  // name of this POP
 	File    string                  // keeps the addresses for the next process
 	Refusal func(netip.Addr) string // returns why a name must not lead to an address, or ""
 
@@ -143,7 +144,9 @@ func (r *Resolver) Faults() (faults []mesh.Fault) {
 	}
 	slices.Sort(texts)
 	for _, text := range texts {
-		faults = append(faults, mesh.NewFault("", "", text))
+		f := mesh.NewFault("", "", text)
+		f.POP = r.cfg.Self
+		faults = append(faults, f)
 	}
 	return faults
 }
