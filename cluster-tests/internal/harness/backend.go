@@ -184,6 +184,12 @@ func BlackholeAddr(t testing.TB) netip.AddrPort {
 		t.Fatal(err)
 	}
 	addr := SocketAddr(t, fd)
+	// The first connect always has room. On a busy machine a short timeout can end it before it begins.
+	first, err := net.DialTimeout("tcp", addr.String(), time.Minute)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { first.Close() })
 	for range 16 {
 		c, err := net.DialTimeout("tcp", addr.String(), 200*time.Millisecond)
 		if err != nil {
