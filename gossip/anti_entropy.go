@@ -13,7 +13,7 @@ import (
 func (m *Replicator) antiEntropy(ctx context.Context) {
 	m.stats.rounds.Add(1)
 	if err := m.refreshHeads(ctx); err != nil && ctx.Err() == nil {
-		m.log.Error().Err(err).Msg("heads not read, tried again")
+		m.log.Error().Err(err).Msg("cannot read the replication state from the database, retrying")
 		return
 	}
 	all := m.streams()

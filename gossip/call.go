@@ -14,7 +14,7 @@ import (
 var ErrNoCalls = errors.New("the peer runs an older version")
 
 // errCall means that a connection was for a call, which is answered.
-var errCall = errors.New("the connection is a call")
+var errCall = errors.New("the connection carries a single request, not records")
 
 // callTimeout limits a call after its handshake.
 const callTimeout = 15 * time.Second
@@ -50,7 +50,7 @@ func (m *Replicator) Call(ctx context.Context, peer Peer, request func(identity.
 	case k != kindCall:
 		return ErrNoCalls
 	case len(answer) > 0:
-		return fmt.Errorf("it says: %s", answer)
+		return fmt.Errorf("the peer says: %s", answer)
 	}
 	return nil
 }

@@ -258,7 +258,7 @@ func TestThirdPOPConnectsOnlyMembers(t *testing.T) {
 			refused(target, "is not in the mesh")
 		}
 		l.pops["c"].mesh.countForwards("a", maxForwards)
-		refused("b", "at most 128 connections")
+		refused("b", "limit of 128 forwarded connections")
 		l.pops["c"].mesh.countForwards("a", -maxForwards)
 		l.pops["c"].mesh.SetPeers(l.peerList()[:1])
 		refused("b", `"b" is not in the mesh`)

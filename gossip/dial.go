@@ -82,7 +82,7 @@ func (m *Replicator) handleDialError(p *peer, addr string, err error) {
 	}
 	m.mu.Unlock()
 	if first {
-		m.log.Info().Str("peer", p.node).Str("addr", addr).Err(err).Msg("peer not reached, retrying")
+		m.log.Info().Str("peer", p.node).Str("addr", addr).Err(err).Msg("cannot reach a peer, retrying")
 	}
 }
 

@@ -64,7 +64,7 @@ func (m *Replicator) askForForward(conn *tls.Conn, target string) error {
 		return err
 	}
 	_, err = decodeFirstFrame(k, body)
-	return fmt.Errorf("refused: %v", err) // not wrapped: it is not the target that refuses this POP
+	return fmt.Errorf("the detour was rejected: %v", err) // not wrapped: it is not the target that refuses this POP
 }
 
 // memberAddr returns the sync address of a POP that SetPeers has listed.
@@ -74,7 +74,7 @@ func (m *Replicator) memberAddr(node string) (string, error) {
 	if p := m.peers[node]; p != nil && p.listed && p.addr != "" {
 		return p.addr, nil
 	}
-	return "", fmt.Errorf("%.64q is not in the mesh", node)
+	return "", fmt.Errorf("POP %.64q is not in the mesh", node)
 }
 
 // forwardRequest is the result of a handshake in which the peer asks this POP to be the third one.
@@ -84,7 +84,7 @@ type forwardRequest struct {
 	target string // name of a POP, never an address
 }
 
-func (*forwardRequest) Error() string { return "the connection is a detour" }
+func (*forwardRequest) Error() string { return "the connection is a detour to another POP" }
 
 // serveForward serves a request until both ends have closed or ctx ends, and closes its connection.
 func (m *Replicator) serveForward(ctx context.Context, req *forwardRequest) {
@@ -93,7 +93,7 @@ func (m *Replicator) serveForward(ctx context.Context, req *forwardRequest) {
 	defer runtime.KeepAlive(req.conn) // for Disconnect, see trackTunnel
 	defer m.countForwards(req.from.Node, -1)
 	if m.countForwards(req.from.Node, 1) > maxForwards {
-		sendBye(req.conn, fmt.Errorf("it forwards at most %d connections for one POP", maxForwards))
+		sendBye(req.conn, fmt.Errorf("the limit of %d forwarded connections for one POP is reached", maxForwards))
 		return
 	}
 	far, err := m.dialForwardTarget(ctx, req)

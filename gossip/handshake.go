@@ -13,14 +13,14 @@ import (
 
 // Errors with which this side ends a stream.
 var (
-	errRemoved    = errors.New("no longer a peer")
-	errIdle       = errors.New("neither side needs the stream")
-	errReplaced   = errors.New("replaced by another stream")
-	errDuplicate  = errors.New("there is a stream already")
-	errOlderNode  = errors.New("it has had this id for longer")
-	errConflict   = errors.New("another live node has this id: give one of the two another (EDGEPROXY_NODE_ID), and a database of its own")
+	errRemoved    = errors.New("the two POPs are no longer peers")
+	errIdle       = errors.New("neither POP needs the connection any more")
+	errReplaced   = errors.New("the connection was replaced by a new connection")
+	errDuplicate  = errors.New("the two POPs are already connected")
+	errOlderNode  = errors.New("two live POPs have the same name: the older POP keeps the name")
+	errConflict   = errors.New("two live POPs have the same name: give one POP a new name (EDGEPROXY_NODE_ID) and its own database")
 	errKeyRemoved = errors.New("the cluster key of this connection was removed")
-	errSelf       = errors.New("it is this POP itself")
+	errSelf       = errors.New("the POP has connected to itself")
 )
 
 // byeError is the error with which the peer has ended a stream.
@@ -43,7 +43,7 @@ func (e *byeError) Unwrap() error {
 func byeFor(err error) byeFrame {
 	switch {
 	case err == nil:
-		return byeFrame{byeEnd, "this POP ends"}
+		return byeFrame{byeEnd, "the POP is stopping"}
 	case errors.Is(err, errReplaced), errors.Is(err, errDuplicate):
 		return byeFrame{byeDuplicate, err.Error()}
 	case errors.Is(err, errConflict):
@@ -215,14 +215,14 @@ func decodeFirstFrame(k kind, body []byte) (h hello, err error) {
 	case kindTunnel:
 		return h, errTunnel
 	}
-	return h, malformedError(fmt.Errorf("kind %d before hello", k))
+	return h, malformedError(fmt.Errorf("a frame of type %d came before the handshake", k))
 }
 
 // acceptHello returns an error if the peer must be rejected, whether or not it has another stream.
 // Otherwise it merges the peer's keyring.
 func (m *Replicator) acceptHello(h hello, peer Hello) error {
 	if h.node != peer.Node {
-		return malformedError(fmt.Errorf("calls itself %q, its certificate says %q", h.node, peer.Node))
+		return malformedError(fmt.Errorf("the peer uses the name %q, but its certificate is for %q", h.node, peer.Node))
 	}
 	if err := checkName(m.cfg.Node, m.cfg.Nonce, peer); err != nil {
 		return err
@@ -261,7 +261,7 @@ func (m *Replicator) mergeKeyring(document []byte) error {
 	if err := m.cfg.MergeKeyring(document); err != nil {
 		m.stats.keyringsRefused.Add(1)
 		if m.mayLog(&m.unknownPeers, "keyring") {
-			m.log.Warn().Err(err).Msg("keyring refused")
+			m.log.Warn().Err(err).Msg("cluster keys from a peer rejected")
 		}
 		return nil
 	}

@@ -125,7 +125,7 @@ func TestBadHello(t *testing.T) {
 		want  string
 	}{
 		"another version": {future, "upgrade the older"},
-		"another's name":  {liar, "certificate says"},
+		"another's name":  {liar, "but its certificate is for"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, memnet.Config{Latency: region}, "a b", nil, func(t *testing.T, l *lab) {

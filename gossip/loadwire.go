@@ -42,7 +42,7 @@ func appendNames(b []byte, names []string) []byte {
 func decodeLoad(b []byte) (l Load, err error) {
 	r := newBodyReader(b)
 	l.Life = r.Uvarint()
-	l.Age = time.Duration(r.uintUpTo("an age in µs", uint64(MaxLoadAge.Microseconds()))) * time.Microsecond
+	l.Age = time.Duration(r.uintUpTo("the age of a load report (µs)", uint64(MaxLoadAge.Microseconds()))) * time.Microsecond
 	l.Seq, l.Whole = r.Uvarint(), r.bool()
 	n := r.Count(2)
 	l.Counts = make(map[string]int64, n)
@@ -52,7 +52,7 @@ func decodeLoad(b []byte) (l Load, err error) {
 	}
 	for range r.Count(3) {
 		rate := LoadRate{App: r.string(maxLoadName), Region: r.string(maxLoadName)}
-		rate.Rate = float64(r.uintUpTo("connections in 1000 s", MaxLoadRate*1000)) / 1000
+		rate.Rate = float64(r.uintUpTo("the connection rate (per 1000 s)", MaxLoadRate*1000)) / 1000
 		l.Rates = append(l.Rates, rate)
 	}
 	n = r.Count(4)
@@ -60,13 +60,13 @@ func decodeLoad(b []byte) (l Load, err error) {
 	for range n {
 		id := r.name(maxLoadName)
 		v := LoadVerdict{Up: r.bool()}
-		v.For = time.Duration(r.uintUpTo("ms of a verdict", uint64(MaxLoadFor.Milliseconds()))) * time.Millisecond
+		v.For = time.Duration(r.uintUpTo("the age of a health check result (ms)", uint64(MaxLoadFor.Milliseconds()))) * time.Millisecond
 		v.Why = r.string(MaxLoadWhy)
 		l.Verdicts[id] = v
 	}
 	l.Unchecked, l.Suspects = r.names(), r.names()
 	if r.Err == nil && len(l.Suspects) > MaxSuspects {
-		r.Fail(fmt.Errorf("%d suspects, the limit is %d", len(l.Suspects), MaxSuspects))
+		r.Fail(fmt.Errorf("the list of suspects has %d entries, the limit is %d", len(l.Suspects), MaxSuspects))
 	}
 	return l, r.finish("load")
 }
@@ -83,7 +83,7 @@ func (r *bodyReader) names() []string {
 func (r *bodyReader) uintUpTo(what string, limit uint64) uint64 {
 	v := r.Uvarint()
 	if r.Err == nil && v > limit {
-		r.Fail(fmt.Errorf("%d %s, the limit is %d", v, what, limit))
+		r.Fail(fmt.Errorf("%s is %d, the limit is %d", what, v, limit))
 	}
 	return v
 }

@@ -82,11 +82,11 @@ func New(cfg Config, log zerolog.Logger) (*Replicator, error) {
 // ends. It then waits for its goroutines and returns nil. A second call returns an error.
 func (m *Replicator) Run(ctx context.Context) error {
 	if m.running.Swap(true) {
-		return errors.New("gossip: run twice")
+		return errors.New("gossip: Run was called twice")
 	}
 	defer close(m.stopped)
 	if err := m.refreshHeads(ctx); err != nil && ctx.Err() == nil {
-		m.log.Error().Err(err).Msg("heads not read, tried again")
+		m.log.Error().Err(err).Msg("cannot read the replication state from the database, retrying")
 	}
 	var wg sync.WaitGroup
 	defer wg.Wait()

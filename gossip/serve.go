@@ -58,9 +58,9 @@ func (m *Replicator) Serve(ctx context.Context, ln net.Listener) error {
 			return nil
 		}
 		if errors.Is(err, net.ErrClosed) {
-			return fmt.Errorf("accept peers: %w", err)
+			return fmt.Errorf("accept connections from peers: %w", err)
 		}
-		m.log.Error().Err(err).Msg("peers not accepted, tried again")
+		m.log.Error().Err(err).Msg("cannot accept connections from peers, retrying")
 		sleep(ctx, retry)
 		retry = min(2*retry, maxAcceptPause)
 	}
@@ -82,7 +82,7 @@ func (m *Replicator) logHandshakeError(ctx context.Context, addr string, err err
 	m.reportConflict(err, node, addr)
 	m.rememberRefusal(node, err)
 	if m.mayLog(&m.unknownPeers, "refused") {
-		m.log.Warn().Err(err).Str("peer", node).Str("addr", addr).Msg("peer refused")
+		m.log.Warn().Err(err).Str("peer", node).Str("addr", addr).Msg("connection from a peer rejected")
 	}
 }
 
@@ -92,5 +92,5 @@ type peerError struct {
 	err  error
 }
 
-func (r *peerError) Error() string { return fmt.Sprintf("node %q: %v", r.node, r.err) }
+func (r *peerError) Error() string { return fmt.Sprintf("POP %q: %v", r.node, r.err) }
 func (r *peerError) Unwrap() error { return r.err }

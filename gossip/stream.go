@@ -174,7 +174,7 @@ func (s *stream) sendControl(frame []byte) {
 	full := len(s.controlFrames) > maxControlFrames
 	s.mu.Unlock()
 	if full {
-		s.close(errors.New("it sends requests but does not read the answers"))
+		s.close(errors.New("the peer sends requests but does not read the answers"))
 	}
 	wakeup.Send(s.wakeup)
 }
@@ -213,7 +213,7 @@ func (s *stream) runReader(ctx context.Context) error {
 		case err == nil:
 			continue
 		case errors.Is(err, io.EOF):
-			err = errors.New("the peer closed the stream")
+			err = errors.New("the peer closed the connection")
 		case ctx.Err() != nil:
 			return nil
 		}
@@ -266,7 +266,7 @@ func (s *stream) handleFrame(ctx context.Context, k kind, body []byte) error {
 	case kindBye:
 		return decodeAndHandle(decodeBye, body, func(f byeFrame) error { return &byeError{f} })
 	}
-	return malformedError(fmt.Errorf("kind %d", k))
+	return malformedError(fmt.Errorf("unknown frame type %d", k))
 }
 
 // decodeAndHandle decodes body and calls handle with the result. It returns a frameError if body

@@ -14,7 +14,7 @@ import (
 )
 
 // errTunnel means that a connection belongs to Config.Tunnel and not to a stream of records.
-var errTunnel = errors.New("the connection is a tunnel")
+var errTunnel = errors.New("the connection is a link for clients, not for records")
 
 // OpenTunnel opens a connection to a peer. The peer's Config.Tunnel gets the other end. Both sides
 // prove their identity, as for a stream of records. It returns an error if the peer is unknown,
@@ -28,7 +28,7 @@ func (m *Replicator) OpenTunnel(ctx context.Context, node string) (net.Conn, err
 	}
 	m.mu.Unlock()
 	if addr == "" {
-		return nil, fmt.Errorf("%s is not in the mesh, or cannot be reached from here", node)
+		return nil, fmt.Errorf("POP %s is not in the mesh, or this POP cannot reach it", node)
 	}
 	ctx, cancel := context.WithTimeout(ctx, m.cfg.Handshake)
 	defer cancel()
@@ -63,7 +63,7 @@ func (m *Replicator) askForTunnel(ctx context.Context, conn *tls.Conn) error {
 	}
 	if kind(answer[4]) != kindTunnel {
 		_, err := readHello(newFrameReader(io.MultiReader(bytes.NewReader(answer[:]), conn), m.cfg.MaxFrame))
-		return fmt.Errorf("it takes no tunnels, its version may be too old: %w", err)
+		return fmt.Errorf("the peer does not accept links, its version may be too old: %w", err)
 	}
 	return conn.SetDeadline(time.Time{})
 }
@@ -77,7 +77,7 @@ func (m *Replicator) admitTunnel(conn *tls.Conn, id identity.Peer) error {
 // acceptTunnel answers the peer and passes the connection to Config.Tunnel.
 func (m *Replicator) acceptTunnel(conn *tls.Conn, id identity.Peer) error {
 	if m.cfg.Tunnel == nil {
-		return errors.New("this POP takes no tunnels")
+		return errors.New("the POP does not accept links")
 	}
 	if err := m.admitTunnel(conn, id); err != nil {
 		return err

@@ -95,13 +95,13 @@ func (h hello) append(b []byte) []byte {
 }
 
 // errVersion means that the rest of the hello was not read.
-var errVersion = errors.New("no protocol version in common")
+var errVersion = errors.New("the two POPs have no protocol version in common")
 
 func decodeHello(b []byte) (h hello, err error) {
 	r := newBodyReader(b)
 	h.min, h.max = r.Uvarint(), r.Uvarint()
 	if r.Err == nil && (h.min > protocolMax || h.max < protocolMin) {
-		return h, fmt.Errorf("%w: it speaks %d to %d, this edgeproxy %d to %d; upgrade the older of the two", errVersion, h.min, h.max, protocolMin, protocolMax)
+		return h, fmt.Errorf("%w: the peer supports %d to %d, this POP %d to %d; upgrade the older POP", errVersion, h.min, h.max, protocolMin, protocolMax)
 	}
 	h.node, h.nonce = r.name(crdt.MaxName), r.name(maxNonce)
 	h.clock = r.clock()
@@ -214,7 +214,7 @@ func decodePong(b []byte) (f pongFrame, err error) {
 // decodeKeyring returns a copy of the document. It checks only the length.
 func decodeKeyring(b []byte) ([]byte, error) {
 	if len(b) > maxKeyring {
-		return nil, fmt.Errorf("keyring: %d bytes, the limit is %d", len(b), maxKeyring)
+		return nil, fmt.Errorf("the keyring has %d bytes, the limit is %d", len(b), maxKeyring)
 	}
 	return bytes.Clone(b), nil
 }
@@ -242,7 +242,7 @@ func decodeBye(b []byte) (f byeFrame, err error) {
 	r := newBodyReader(b)
 	f.code = byeCode(r.Byte())
 	if f.text = r.string(maxByeText); r.Err == nil && !utf8.ValidString(f.text) {
-		r.Fail(errors.New("text that is not UTF-8"))
+		r.Fail(errors.New("the text is not valid UTF-8"))
 	}
 	return f, r.finish("bye")
 }
@@ -259,12 +259,12 @@ func (r *bodyReader) heads() crdt.VersionVector {
 		o := crdt.Origin{Node: r.name(crdt.MaxName)}
 		epoch := r.Uvarint()
 		if epoch > math.MaxUint32 {
-			r.Fail(fmt.Errorf("epoch %d of %s", epoch, o.Node))
+			r.Fail(fmt.Errorf("epoch %d of POP %s is out of range", epoch, o.Node))
 		}
 		o.Epoch = uint32(epoch)
 		head := r.Uvarint()
 		if _, twice := h[o]; twice {
-			r.Fail(fmt.Errorf("two heads of %s", o))
+			r.Fail(fmt.Errorf("the replication state lists writer %s twice", o))
 		}
 		if r.Err != nil {
 			return nil

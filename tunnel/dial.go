@@ -28,7 +28,7 @@ const (
 )
 
 // errTakenOver means that the link takes no new connections.
-var errTakenOver = errors.New("another process of that POP has taken over")
+var errTakenOver = errors.New("a new process of the peer has taken over, so the link takes no new connections")
 
 // refusedError is the answer of a peer that has not connected to the backend.
 type refusedError string
@@ -58,7 +58,7 @@ func (t *Tunnels) Dial(ctx context.Context, peer, backend string) (net.Conn, err
 // ctx, and then returns an error with the method MaybeDelivered().
 func (t *Tunnels) DialEarly(ctx context.Context, peer, backend string, first []byte, more func(context.Context, io.Writer)) (net.Conn, error) {
 	if len(first) > maxFirst {
-		return nil, fmt.Errorf("%d bytes of early data, at most %d are allowed", len(first), maxFirst)
+		return nil, fmt.Errorf("the early data has %d bytes, the limit is %d", len(first), maxFirst)
 	}
 	if t.memory.isFull() {
 		return nil, errMemory
@@ -162,7 +162,7 @@ func readText(r io.Reader) (string, error) {
 	}
 	n := binary.BigEndian.Uint16(size[:])
 	if n > maxText {
-		return "", fmt.Errorf("a text of %d bytes", n)
+		return "", fmt.Errorf("the peer sent a text of %d bytes, which exceeds the limit", n)
 	}
 	text := make([]byte, n)
 	_, err := io.ReadFull(r, text)

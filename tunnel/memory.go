@@ -21,7 +21,7 @@ const (
 	controlCost = 2         // bytes for each byte in linkConn.control, which has room to grow
 )
 
-var errMemory = errors.New("the links to other POPs have used up their memory")
+var errMemory = errors.New("the links to other POPs have reached their memory limit")
 
 // memory counts the bytes that all links hold.
 type memory struct {

@@ -197,12 +197,12 @@ func (t *Tunnels) addLinkLocked(p *peer, conn net.Conn, id uint32, dialled bool)
 	if t.retired {
 		l.announceRetirement()
 	}
-	t.log.Debug().Str("peer", p.name).Bool("dialled", dialled).Msg("link opened")
+	t.log.Debug().Str("peer", p.name).Bool("dialled", dialled).Msg("peer link opened")
 	return l
 }
 
 func (t *Tunnels) removeLink(l *link) {
-	t.log.Debug().Err(l.err).Str("peer", l.peer.name).Msg("link closed")
+	t.log.Debug().Err(l.err).Str("peer", l.peer.name).Msg("peer link closed")
 	defer t.linkChanged(l.peer)
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -223,7 +223,7 @@ func (t *Tunnels) allLinks() (all []*link) {
 func (t *Tunnels) Serve(peer string, conn net.Conn) {
 	l, c, err := t.accept(peer, conn)
 	if err != nil {
-		t.log.Debug().Err(err).Str("peer", peer).Msg("link not served")
+		t.log.Debug().Err(err).Str("peer", peer).Msg("cannot accept a link from a peer")
 		_ = conn.Close()
 		return
 	}
@@ -257,7 +257,7 @@ func (t *Tunnels) accept(name string, conn net.Conn) (*link, *linkConn, error) {
 			return p.links[i], c, nil
 		}
 	}
-	return nil, nil, errors.New("a bulk connection for a link that is unknown or full")
+	return nil, nil, errors.New("the peer opened a bulk connection for a link that is unknown or full")
 }
 
 func readFirstFrame(conn net.Conn) (frame, error) {

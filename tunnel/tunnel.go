@@ -49,11 +49,11 @@ type Tunnels struct {
 // New returns Tunnels without connections. It opens nothing.
 func New(cfg Config, log zerolog.Logger) *Tunnels {
 	if cfg.Open == nil {
-		cfg.Open = func(context.Context, string) (net.Conn, error) { return nil, errors.New("this POP dials no links") }
+		cfg.Open = func(context.Context, string) (net.Conn, error) { return nil, errors.New("this POP opens no links") }
 	}
 	if cfg.Backend == nil {
 		cfg.Backend = func(string) (netip.AddrPort, time.Duration, error) {
-			return netip.AddrPort{}, 0, errors.New("this POP serves no backends")
+			return netip.AddrPort{}, 0, errors.New("this POP is not configured to connect peers to backends")
 		}
 	}
 	log = log.With().Str("component", "tunnel").Logger()

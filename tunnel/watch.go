@@ -226,7 +226,7 @@ func (l *link) closeIfIdle() {
 	defer l.mu.Unlock()
 	l.drainLocked(0)
 	if l.flushLocked() && len(l.streams) == 0 {
-		l.endLocked(errors.New("it is idle"))
+		l.endLocked(errors.New("the link was idle"))
 	}
 	l.activity.closingIdle = false
 }

@@ -12,7 +12,7 @@ import (
 )
 
 // ErrNoCommonKey is returned if the two sides of a handshake have no cluster key in common.
-var ErrNoCommonKey = errors.New("the peer accepts none of this POP's cluster keys: give both the same key (edgeproxy keys list)")
+var ErrNoCommonKey = errors.New("the peer accepts none of this POP's cluster keys: give both POPs the same key (edgeproxy keys list)")
 
 // protocolPrefix and the id of a cluster key are the ALPN protocol (RFC 7301) of a stream that uses
 // this key.
@@ -211,5 +211,5 @@ type WrongNodeError struct{ Want, Got string }
 
 // Error returns a text with both node ids.
 func (e *WrongNodeError) Error() string {
-	return fmt.Sprintf("dialled node %q, but node %q answered", e.Want, e.Got)
+	return fmt.Sprintf("dialled POP %q, but POP %q answered", e.Want, e.Got)
 }

@@ -17,7 +17,7 @@ func readSecretFile(path string) ([]byte, error) {
 	if info, err := os.Stat(path); err != nil {
 		return nil, err
 	} else if !info.Mode().IsRegular() { // checked before opening, because a FIFO would block
-		return nil, fmt.Errorf("read %s: it is not a regular file", path)
+		return nil, fmt.Errorf("%s is not a regular file", path)
 	}
 	f, err := os.Open(path)
 	if err != nil {
@@ -33,7 +33,7 @@ func readSecretFile(path string) ([]byte, error) {
 	}
 	body, err := io.ReadAll(io.LimitReader(f, maxFileSize+1))
 	if err == nil && len(body) > maxFileSize {
-		err = fmt.Errorf("read %s: it is larger than %d bytes", path, maxFileSize)
+		err = fmt.Errorf("%s is larger than %d bytes", path, maxFileSize)
 	}
 	return body, err
 }
@@ -44,7 +44,7 @@ func readSecretFile(path string) ([]byte, error) {
 // and this process may need the group's access to read it.
 func KeepFromOthers(path string, mode fs.FileMode) error {
 	if mode = mode.Perm(); mode&0o007 != 0 {
-		return fmt.Errorf("read %s: others can read this secret (mode %04o): chmod 600 %[1]s, and if they may have, replace it", path, mode)
+		return fmt.Errorf("read %s: other users can read this secret (mode %04o): run chmod 600 %[1]s, and replace the secret if it may have leaked", path, mode)
 	}
 	if mode&0o070 != 0 {
 		_ = os.Chmod(path, mode&0o700)

@@ -26,7 +26,7 @@ const keyBytes = 32
 // nothing. It is only for loopback or --insecure. ParseKey rejects it.
 var Insecure = newKey([]byte("edgeproxy: no key, no protection"))
 
-const keyRemedy = "make one with: edgeproxy keygen"
+const keyRemedy = "create a key with: edgeproxy keygen"
 
 // ParseKey decodes 32 bytes of base64, in the standard or the URL alphabet, with or without
 // padding. It ignores surrounding white space. Errors say what is wrong and what to do, and contain
@@ -38,9 +38,9 @@ func ParseKey(text string) (Key, error) {
 	case text == "":
 		return Key{}, keyError("the cluster key is empty")
 	case len(digits) == 2*keyBytes && isHex(digits):
-		return Key{}, keyError("the cluster key is written in hex, want base64")
+		return Key{}, keyError("the cluster key is written in hex, but must be base64")
 	case len(text) > 4096:
-		return Key{}, keyError("the cluster key is far too long, want 44 characters of base64")
+		return Key{}, keyError("the cluster key is far too long, it must be 44 characters of base64")
 	}
 	if len(digits) < len(text) && len(text)%4 != 0 {
 		return Key{}, keyError("the cluster key is not base64 (see its end)")
@@ -54,11 +54,11 @@ func ParseKey(text string) (Key, error) {
 	case err != nil:
 		return Key{}, keyError("the cluster key is not base64 (see its end)")
 	case len(raw) != keyBytes:
-		return Key{}, keyError(fmt.Sprintf("the cluster key has %d bytes, want %d", len(raw), keyBytes))
+		return Key{}, keyError(fmt.Sprintf("the cluster key has %d bytes, but must have %d", len(raw), keyBytes))
 	}
 	k := newKey(raw)
 	if k == Insecure {
-		return Key{}, keyError("the cluster key is the public one of a POP without a key")
+		return Key{}, keyError("the cluster key is the insecure built-in key, which is publicly known")
 	}
 	return k, nil
 }

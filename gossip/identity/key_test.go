@@ -42,7 +42,7 @@ func TestParseKey(t *testing.T) {
 		"":                             "empty",
 		" \n":                          "empty",
 		strings.Repeat("0f", keyBytes): "hex",
-		half:                           "has 16 bytes, want 32",
+		half:                           "has 16 bytes, but must have 32",
 		std[:40]:                       "has 30 bytes",
 		std[:20] + "*" + std[21:]:      "see character 21",
 		std[:20] + "\n" + std[20:]:     "not base64",

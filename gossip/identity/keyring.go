@@ -50,10 +50,10 @@ const (
 // Errors of Add, Use and Remove. They do not contain the id, because a user may enter the key
 // itself by mistake, and it would be in a log.
 var (
-	ErrUnknownKey = errors.New("no cluster key of that id is accepted: see edgeproxy keys list")
-	ErrPrimaryKey = errors.New("the primary cluster key cannot be removed: use another one first")
-	ErrInsecure   = errors.New("a mesh without a cluster key has none to change: start its POPs with one")
-	ErrFull       = fmt.Errorf("%d cluster keys are accepted already: remove one first", MaxLive)
+	ErrUnknownKey = errors.New("no accepted cluster key has this ID: see edgeproxy keys list")
+	ErrPrimaryKey = errors.New("the primary cluster key cannot be removed: first switch to another key (edgeproxy keys use)")
+	ErrInsecure   = errors.New("this mesh has no cluster key to change: start its POPs with a cluster key")
+	ErrFull       = fmt.Errorf("the limit of %d cluster keys is reached: remove a key first", MaxLive)
 )
 
 // NewKeyring returns a keyring with one key, as the primary. All changes that other POPs know are
@@ -257,7 +257,7 @@ func (r Keyring) nextStamp(now int64) (int64, error) {
 		stamp = max(stamp, e.stamp+1)
 	}
 	if stamp > maxStamp {
-		return 0, errors.New("the keyring has the latest possible timestamp, from a POP with a wrong clock: give all POPs a new cluster key and remove their keyring files")
+		return 0, errors.New("a POP with a wrong clock has set the keyring's timestamp to its maximum: give all POPs a new cluster key and remove their keyring files")
 	}
 	return stamp, nil
 }

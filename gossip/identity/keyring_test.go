@@ -157,8 +157,8 @@ func TestKeyringFileRefused(t *testing.T) {
 		"public":       {NewKeyring(Insecure).Encode(), 0o600, "remove it: this POP then starts"},
 		"others read":  {good, 0o644, "chmod 600"},
 		"newer":        {bytes.Replace(good, []byte(`"version":1`), []byte(`"version":2`), 1), 0o600, "upgrade"},
-		"unknown word": {bytes.Replace(good, []byte(`"version":1`), []byte(`"version":1,"x":2`), 1), 0o600, "shape"},
-		"two":          {append(bytes.Clone(good), good...), 0o600, "other text"},
+		"unknown word": {bytes.Replace(good, []byte(`"version":1`), []byte(`"version":1,"x":2`), 1), 0o600, "expected format"},
+		"two":          {append(bytes.Clone(good), good...), 0o600, "extra text"},
 		"huge":         {bytes.Repeat([]byte(" "), maxFileSize+1), 0o600, "larger"},
 	} {
 		os.Remove(path)

@@ -28,7 +28,7 @@ func (n *Node) Format(f fmt.State, _ rune) { fmt.Fprintf(f, "%x", []byte(n.Publi
 
 const (
 	pemType    = "PRIVATE KEY" // PKCS#8, RFC 5958
-	nodeRemedy = "restore it from a backup, or remove it: this POP then gets a new key, and POPs that know it by the old one must forget that"
+	nodeRemedy = "restore the file from a backup, or remove it: this POP then gets a new key, and the other POPs must forget its old key"
 )
 
 // LoadNode reads the node's key from a PKCS#8 PEM file that only its owner can access. If the file
@@ -52,7 +52,7 @@ func LoadNode(path string) (n *Node, created bool, err error) {
 func createNode(path string) (*Node, error) {
 	_, private, err := ed25519.GenerateKey(rand.Reader)
 	if err != nil {
-		return nil, fmt.Errorf("make this POP's key: %w", err)
+		return nil, fmt.Errorf("create this POP's key: %w", err)
 	}
 	n := &Node{private}
 	body, err := n.marshal()
@@ -60,7 +60,7 @@ func createNode(path string) (*Node, error) {
 		err = atomicfile.Write(path, body, 0o600)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("make this POP's key: %w", err)
+		return nil, fmt.Errorf("create this POP's key: %w", err)
 	}
 	return n, nil
 }
@@ -76,24 +76,24 @@ func (n *Node) marshal() ([]byte, error) {
 // parseNode decodes a single PEM block with an Ed25519 key. Errors contain no part of the text.
 func parseNode(body []byte) (*Node, error) {
 	if len(bytes.TrimSpace(body)) == 0 {
-		return nil, errors.New("it is empty")
+		return nil, errors.New("the file is empty")
 	}
 	block, rest := pem.Decode(body)
 	switch {
 	case block == nil:
-		return nil, errors.New("it is not PEM, or was cut short")
+		return nil, errors.New("the file is not PEM, or is truncated")
 	case block.Type != pemType:
-		return nil, fmt.Errorf("it does not hold a PEM block %q", pemType)
+		return nil, fmt.Errorf("the file has no PEM block %q", pemType)
 	case len(bytes.TrimSpace(rest)) > 0:
-		return nil, errors.New("it holds more than one key")
+		return nil, errors.New("the file holds more than one key")
 	}
 	key, err := x509.ParsePKCS8PrivateKey(block.Bytes)
 	if err != nil {
-		return nil, errors.New("its PEM block is not a PKCS#8 key")
+		return nil, errors.New("the file's PEM block is not a PKCS#8 key")
 	}
 	private, ok := key.(ed25519.PrivateKey)
 	if !ok {
-		return nil, errors.New("its key is not an Ed25519 key")
+		return nil, errors.New("the key in the file is not an Ed25519 key")
 	}
 	return &Node{private}, nil
 }

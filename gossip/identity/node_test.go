@@ -62,7 +62,7 @@ func TestNodeKeyRefused(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	restore := "restore it from a backup"
+	restore := "restore the file from a backup"
 	for name, c := range map[string]struct {
 		body       []byte
 		mode       fs.FileMode
@@ -70,8 +70,8 @@ func TestNodeKeyRefused(t *testing.T) {
 	}{
 		"empty":         {nil, 0o600, "empty", restore},
 		"blank":         {[]byte("\n\n"), 0o600, "empty", restore},
-		"truncated":     {good[:len(good)-10], 0o600, "cut short", restore},
-		"half":          {good[:len(good)/2], 0o600, "cut short", restore},
+		"truncated":     {good[:len(good)-10], 0o600, "is truncated", restore},
+		"half":          {good[:len(good)/2], 0o600, "is truncated", restore},
 		"text":          {[]byte("hello"), 0o600, "not PEM", restore},
 		"other label":   {encodePEM(t, "EC PRIVATE KEY", ec), 0o600, `"PRIVATE KEY"`, restore},
 		"other key":     {encodePEM(t, pemType, ec), 0o600, "Ed25519", restore},

@@ -28,7 +28,7 @@ func (s Start) String() string {
 	return names[s]
 }
 
-const keyringRemedy = "restore it from a backup, or remove it: this POP then starts with the configured cluster key alone"
+const keyringRemedy = "restore the file from a backup, or remove it: this POP then starts with only the configured cluster key"
 
 // OpenKeyring reads the keyring from a file and applies the configured key; see Configure. It
 // writes the file if that changed the keyring or the file did not exist. If configured is Insecure
@@ -84,7 +84,7 @@ func LoadKeyring(path string) (Keyring, error) {
 	}
 	r, err := DecodeKeyring(body)
 	if err == nil && r.Insecure() {
-		err = errors.New("it holds the public key")
+		err = errors.New("the file holds the insecure built-in key")
 	}
 	if err != nil {
 		return Keyring{}, fmt.Errorf("cluster keys: read %s: %w: %s", path, err, keyringRemedy)

@@ -46,7 +46,7 @@ func (p *Pool) SetTags(tags map[string]string) error {
 	defer done()
 	if err := s.SetTags(maps.Clone(tags)); err != nil {
 		// The size was checked, so this is the timeout of the broadcast, which continues.
-		p.log.Debug().Err(err).Msg("tags not yet sent")
+		p.log.Debug().Err(err).Msg("this POP's gossip tags have not reached the other POPs yet")
 	}
 	p.changeCount.Add(1)
 	return nil
@@ -103,12 +103,12 @@ func (p *Pool) Forget(node string) error {
 		return fmt.Errorf("forget %s: %w", node, ErrUnknownMember)
 	}
 	if st := all[i].Status; st != serf.StatusFailed && st != serf.StatusLeft {
-		return fmt.Errorf("forget %s: %w: stop it first", node, ErrAlive)
+		return fmt.Errorf("cannot forget %s: %w: stop it first", node, ErrAlive)
 	}
 	if err := s.RemoveFailedNodePrune(node); err != nil {
 		// The member is deleted here, and the broadcast continues. With few nodes it always takes
 		// longer than serf waits.
-		p.log.Debug().Err(err).Str("peer", node).Msg("removal not yet sent")
+		p.log.Debug().Err(err).Str("peer", node).Msg("the removal of a POP has not reached the other POPs yet")
 	}
 	p.changeCount.Add(1)
 	return nil

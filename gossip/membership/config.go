@@ -100,7 +100,7 @@ func parseSeed(text string) (seed, error) {
 	if host, port, err := net.SplitHostPort(s.host); err == nil {
 		p, err := strconv.ParseUint(port, 10, 16)
 		if err != nil || p == 0 {
-			return s, fmt.Errorf("seed %q: port %q: want 1 to 65535", text, port)
+			return s, fmt.Errorf("join address %q: port %q must be 1 to 65535", text, port)
 		}
 		s.host, s.port = host, uint16(p)
 	}
@@ -109,7 +109,7 @@ func parseSeed(text string) (seed, error) {
 		return s, nil
 	}
 	if s.host == "" || strings.ContainsAny(s.host, ":/@[] \t\n") {
-		return s, fmt.Errorf("seed %q: want host:port, like sa.example.net:7946, or [2001:db8::1]:7946", text)
+		return s, fmt.Errorf("join address %q must be host:port, like sa.example.net:7946 or [2001:db8::1]:7946", text)
 	}
 	return s, nil
 }
@@ -122,10 +122,10 @@ func (c Config) validate() (seeds []seed, err error) {
 		errs = append(errs, err)
 	}
 	if a := c.Advertise.Addr(); a.IsValid() && (a.IsUnspecified() || a.IsMulticast()) {
-		addError("advertise %s: want an address that the other nodes can dial", a)
+		addError("cannot advertise %s: use an address that the other POPs can connect to", a)
 	}
 	if a := c.Bind.Addr(); a.IsValid() && a.IsMulticast() {
-		addError("bind %s: want an address of this machine, or 0.0.0.0 for all", a)
+		addError("cannot bind %s: use an address of this machine, or 0.0.0.0 for all", a)
 	}
 	if err := checkKeys(c.Keys); err != nil {
 		errs = append(errs, err)
@@ -142,7 +142,7 @@ func (c Config) validate() (seeds []seed, err error) {
 		errs = append(errs, err)
 	}
 	if t := c.Timing.withDefaults(); t.ProbeTimeout >= t.ProbeInterval {
-		addError("probe timeout %s is not below the probe interval %s: no other node would be asked about a silent one", t.ProbeTimeout, t.ProbeInterval)
+		addError("probe timeout %s must be shorter than the probe interval %s, to leave time for probes through other POPs", t.ProbeTimeout, t.ProbeInterval)
 	}
 	return seeds, errors.Join(errs...)
 }
@@ -153,11 +153,11 @@ func (c Config) validate() (seeds []seed, err error) {
 func checkName(name string) error {
 	switch {
 	case name == "":
-		return errors.New("node: no name: set one that is unique in the mesh")
+		return errors.New("the POP has no name: set a name that is unique in the mesh")
 	case len(name) > 128:
-		return fmt.Errorf("node %.20q...: %d bytes: at most 128", name, len(name))
+		return fmt.Errorf("POP name %.20q... has %d bytes, the limit is 128", name, len(name))
 	case strings.ContainsFunc(name, func(r rune) bool { return r <= ' ' || r == '/' || r >= 0x7f }):
-		return fmt.Errorf("node %q: use printable ASCII characters, but no spaces and slashes", name)
+		return fmt.Errorf("invalid POP name %q: use printable ASCII characters without spaces or slashes", name)
 	}
 	return nil
 }
@@ -166,11 +166,11 @@ func checkKeys(keys [][]byte) error {
 	var errs []error
 	for i, k := range keys {
 		if len(k) != 32 {
-			errs = append(errs, fmt.Errorf("key %d of %d: %d bytes: want 32, as edgeproxy keygen makes them", i+1, len(keys), len(k)))
+			errs = append(errs, fmt.Errorf("key %d of %d has %d bytes, but must have 32: create a key with edgeproxy keygen", i+1, len(keys), len(k)))
 		}
 		for _, earlier := range keys[:i] {
 			if bytes.Equal(earlier, k) {
-				errs = append(errs, fmt.Errorf("key %d of %d: the same as an earlier one: list each key once", i+1, len(keys)))
+				errs = append(errs, fmt.Errorf("key %d of %d is a duplicate: list each key once", i+1, len(keys)))
 				break
 			}
 		}
@@ -180,7 +180,7 @@ func checkKeys(keys [][]byte) error {
 
 func checkTags(tags map[string]string) error {
 	if n := encodedTagsSize(tags); n > memberlist.MetaMaxSize {
-		return fmt.Errorf("tags: %d bytes encoded, at most %d fit a gossip message: shorten or drop some", n, memberlist.MetaMaxSize)
+		return fmt.Errorf("the gossip tags take %d bytes, the limit is %d: shorten or remove some tags", n, memberlist.MetaMaxSize)
 	}
 	return nil
 }

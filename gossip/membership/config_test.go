@@ -27,8 +27,8 @@ func TestValidate(t *testing.T) {
 		t.Fatal("New accepts an invalid configuration")
 	}
 	for _, want := range []string{
-		`node "has space"`, "bind 224.0.0.1", "advertise 0.0.0.0", "key 1 of 3: 16 bytes", "key 3 of 3: the same",
-		`seed "host:99999"`, `seed "a b"`, `seed ""`, `seed "2001:db8::1:::"`, "tags: 610 bytes", "probe timeout 1s",
+		`POP name "has space"`, "bind 224.0.0.1", "advertise 0.0.0.0", "key 1 of 3 has 16 bytes", "key 3 of 3 is a duplicate",
+		`join address "host:99999"`, `join address "a b"`, `join address ""`, `join address "2001:db8::1:::"`, "tags take 610 bytes", "probe timeout 1s",
 	} {
 		if !strings.Contains(err.Error(), want) {
 			t.Errorf("the error does not name: %s", want)
@@ -91,12 +91,12 @@ func TestLogLevels(t *testing.T) {
 	l := &logBuffer{}
 	w := membership.NewLogWriter(zerolog.New(l))
 	for _, c := range []struct{ line, want string }{
-		{"[WARN] serf: Shutdown without a Leave\n", `{"level":"debug","library":"serf","text":"Shutdown without a Leave","message":"gossip library"}`},
-		{"[ERR] memberlist: Push/Pull with b failed: EOF", `{"level":"warn","library":"memberlist","text":"Push/Pull with b failed: EOF","message":"gossip library"}`},
-		{"[INFO] serf: EventMemberJoin: b 10.0.0.2", `{"level":"debug","library":"serf","text":"EventMemberJoin: b 10.0.0.2","message":"gossip library"}`},
-		{"[DEBUG] memberlist: Stream connection", `{"level":"debug","library":"memberlist","text":"Stream connection","message":"gossip library"}`},
-		{"Err: something else", `{"level":"debug","library":"gossip","text":"Err: something else","message":"gossip library"}`},
-		{"[", `{"level":"debug","library":"gossip","text":"[","message":"gossip library"}`},
+		{"[WARN] serf: Shutdown without a Leave\n", `{"level":"debug","library":"serf","text":"Shutdown without a Leave","message":"message from the gossip library"}`},
+		{"[ERR] memberlist: Push/Pull with b failed: EOF", `{"level":"warn","library":"memberlist","text":"Push/Pull with b failed: EOF","message":"message from the gossip library"}`},
+		{"[INFO] serf: EventMemberJoin: b 10.0.0.2", `{"level":"debug","library":"serf","text":"EventMemberJoin: b 10.0.0.2","message":"message from the gossip library"}`},
+		{"[DEBUG] memberlist: Stream connection", `{"level":"debug","library":"memberlist","text":"Stream connection","message":"message from the gossip library"}`},
+		{"Err: something else", `{"level":"debug","library":"gossip","text":"Err: something else","message":"message from the gossip library"}`},
+		{"[", `{"level":"debug","library":"gossip","text":"[","message":"message from the gossip library"}`},
 	} {
 		l.text.Reset()
 		fmt.Fprint(w, c.line)

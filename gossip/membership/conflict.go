@@ -116,7 +116,7 @@ func (p *Pool) detectConflicts(ctx context.Context, s *serf.Serf) {
 		}
 		if conflict {
 			history.lastReported = now
-			p.log.Warn().Str("node", p.cfg.Node).Stringer("addr", claim.addr).Str("nonce", claim.nonce).Msg("another live node has this name")
+			p.log.Warn().Str("node", p.cfg.Node).Stringer("addr", claim.addr).Str("nonce", claim.nonce).Msg("another live POP uses this POP's name")
 			select {
 			case p.conflicts <- Conflict{Name: p.cfg.Node, Addr: claim.addr, Tags: claim.tags}:
 			default:

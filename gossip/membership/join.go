@@ -167,7 +167,7 @@ func (p *Pool) joinAt(s *serf.Serf, addr netip.AddrPort) error {
 	p.joinSlot <- struct{}{}
 	defer func() { <-p.joinSlot }()
 	if p.isLeaving() {
-		return errors.New("this node is leaving the mesh")
+		return errors.New("this POP is leaving the mesh")
 	}
 	_, err := s.Join([]string{addr.String()}, true) // true: ignore old events
 	return err
@@ -180,12 +180,12 @@ func (j *joiner) joinTarget(t target) error {
 		if cause := errors.Unwrap(err); cause != nil {
 			err = cause // serf joins the errors of a list, which has one here
 		}
-		return fmt.Errorf("%s: answers, but: %w (is its cluster key ours?)", t.source, err)
+		return fmt.Errorf("%s: answers, but joining failed: %w (do both POPs have the same cluster key?)", t.source, err)
 	}
 	j.pool.changeCount.Add(1)
 	if noPeerAlive(j.pool.Members()) {
 		// Any other node would be a member now.
-		return fmt.Errorf("%s: %s is this node, or another one with the same name", t.source, t.addr)
+		return fmt.Errorf("%s: %s is this POP itself, or another POP with the same name", t.source, t.addr)
 	}
 	j.joinedVia[t.addr] = time.Now()
 	return nil
@@ -217,10 +217,10 @@ func (j *joiner) loadSnapshot() {
 	p := j.pool
 	known, invalidLines, err := readSnapshot(p.cfg.Snapshot)
 	if err != nil {
-		p.log.Warn().Err(err).Msg("members not remembered")
+		p.log.Warn().Err(err).Msg("cannot read the saved addresses of the other POPs")
 	}
 	if invalidLines > 0 {
-		p.log.Warn().Int("lines", invalidLines).Str("file", p.cfg.Snapshot).Msg("snapshot damaged, rest is used")
+		p.log.Warn().Int("lines", invalidLines).Str("file", p.cfg.Snapshot).Msg("file of POP addresses is damaged, ignoring its invalid lines")
 	}
 	for name, addr := range known {
 		if name != p.cfg.Node {
@@ -245,7 +245,7 @@ func (j *joiner) setWaiting(alone bool, err error) {
 	}
 	p.mu.Unlock()
 	if err != nil && j.waitLog.shouldLog(text, time.Now()) {
-		p.log.Warn().Strs("seeds", p.cfg.Join).Bool("alone", alone).Str("err", text).Msg("waiting to join")
+		p.log.Warn().Strs("seeds", p.cfg.Join).Bool("alone", alone).Str("err", text).Msg("waiting to join the mesh")
 	}
 }
 

@@ -42,7 +42,7 @@ func newLogWriter(log zerolog.Logger) *logWriter {
 func (w *logWriter) Write(b []byte) (int, error) {
 	level, component, text := parseLine(string(b))
 	if level != zerolog.WarnLevel {
-		w.log.Debug().Str("library", component).Str("text", text).Msg("gossip library")
+		w.log.Debug().Str("library", component).Str("text", text).Msg("message from the gossip library")
 		return len(b), nil
 	}
 	if suppressed, ok := w.allow(messageKind(text), time.Now()); ok {
@@ -50,7 +50,7 @@ func (w *logWriter) Write(b []byte) (int, error) {
 		if suppressed > 0 {
 			event = event.Int("held_back", suppressed)
 		}
-		event.Msg("gossip library")
+		event.Msg("message from the gossip library")
 	}
 	return len(b), nil
 }

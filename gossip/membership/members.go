@@ -101,7 +101,7 @@ func (p *Pool) recordChanges(ctx context.Context) {
 			previous[m.Name] = m
 		}
 		if err := file.save(current); err != nil {
-			p.log.Warn().Err(err).Msg("members not remembered")
+			p.log.Warn().Err(err).Msg("cannot save the addresses of the other POPs")
 		}
 		select {
 		case <-ctx.Done():
@@ -126,11 +126,11 @@ func (p *Pool) logChanges(previous map[string]Member, current []Member) {
 		if m.Self || known && old.Status == m.Status && old.Addr == m.Addr {
 			continue
 		}
-		p.log.Info().Str("peer", m.Name).Stringer("addr", m.Addr).Str("was", old.Status).Str("status", m.Status).Msg("member changed")
+		p.log.Info().Str("peer", m.Name).Stringer("addr", m.Addr).Str("was", old.Status).Str("status", m.Status).Msg("peer changed its status or address")
 	}
 	for name, m := range previous {
 		if !seen[name] {
-			p.log.Info().Str("peer", name).Stringer("addr", m.Addr).Str("was", m.Status).Str("status", "forgotten").Msg("member changed")
+			p.log.Info().Str("peer", name).Stringer("addr", m.Addr).Str("was", m.Status).Str("status", "forgotten").Msg("peer changed its status or address")
 		}
 	}
 }

@@ -77,10 +77,10 @@ const Linger = 10 * time.Second
 
 // Errors that callers can check for.
 var (
-	ErrNotRunning    = errors.New("membership is not running")
-	ErrUnknownMember = errors.New("no such member")
-	ErrAlive         = errors.New("the member is alive")
-	ErrUnencrypted   = errors.New("encryption cannot be switched on or off while running: restart the node")
+	ErrNotRunning    = errors.New("gossip is not running")
+	ErrUnknownMember = errors.New("the mesh has no POP with this name")
+	ErrAlive         = errors.New("the POP is alive")
+	ErrUnencrypted   = errors.New("gossip encryption cannot be switched on or off while the POP runs: restart the POP")
 )
 
 // Pool is this node's view of the mesh. Its methods are safe for concurrent use.
@@ -159,7 +159,7 @@ func (p *Pool) Run(ctx context.Context) error {
 	p.runCalled = true
 	p.mu.Unlock()
 	if calledBefore {
-		return errors.New("run: called twice: create a new Pool")
+		return errors.New("membership: Run was called twice: create a new Pool")
 	}
 	var once sync.Once
 	started := func() { once.Do(func() { close(p.started) }) }
@@ -170,7 +170,7 @@ func (p *Pool) Run(ctx context.Context) error {
 		if err := p.runSerf(ctx, bind, started); err != nil || ctx.Err() != nil {
 			return err
 		}
-		p.log.Info().Stringer("was", p.Advertised()).Msg("this machine has a new address, joining again")
+		p.log.Info().Stringer("was", p.Advertised()).Msg("this machine has a new address, joining the mesh again")
 	}
 }
 
@@ -186,14 +186,14 @@ func (p *Pool) runSerf(ctx context.Context, bind netip.AddrPort, started func())
 	cfg := p.serfConfig(transport, events)
 	s, err := serf.Create(cfg)
 	if err != nil {
-		return errors.Join(fmt.Errorf("start membership: %w", err), transport.Shutdown())
+		return errors.Join(fmt.Errorf("start gossip: %w", err), transport.Shutdown())
 	}
 	p.mu.Lock()
 	p.serf, p.stopping = s, false
 	p.mu.Unlock()
 	transport.start()
 	started()
-	p.log.Info().Stringer("addr", p.Addr()).Stringer("advertise", p.Advertised()).Bool("encrypted", p.keyring != nil).Msg("membership started")
+	p.log.Info().Stringer("addr", p.Addr()).Stringer("advertise", p.Advertised()).Bool("encrypted", p.keyring != nil).Msg("gossip started")
 
 	eventsEnded := make(chan struct{}) // closed when serf sends no more events
 	var eventGroup errgroup.Group
@@ -215,7 +215,7 @@ func (p *Pool) runSerf(ctx context.Context, bind netip.AddrPort, started func())
 	close(eventsEnded)
 	_ = eventGroup.Wait()
 	if err != nil {
-		return fmt.Errorf("stop membership: %w", err)
+		return fmt.Errorf("stop gossip: %w", err)
 	}
 	return nil
 }

@@ -40,7 +40,7 @@ func (j *joiner) resolve(ctx context.Context, seeds []seed) (targets []target, e
 		case lookupErrs[i] != nil:
 			errs = append(errs, fmt.Errorf("%s: %s", s.text, shortError(lookupErrs[i])))
 		case len(addrs[i]) == 0:
-			errs = append(errs, fmt.Errorf("%s: the name has no address", s.text))
+			errs = append(errs, fmt.Errorf("%s: the host name has no IP address", s.text))
 		}
 		j.resolved[s.text] = nil
 		for _, a := range addrs[i] {

@@ -75,7 +75,7 @@ func TestDamagedSnapshot(t *testing.T) {
 			}
 			b := start(t, membership.Config{Node: "b", Timing: fastTiming, Snapshot: path})
 			eventually(t, "b finds a", testTimeout, func() bool { return b.member("a").Status == "alive" })
-			if damaged := b.log.count("snapshot damaged") > 0; damaged == (name == "serf's") {
+			if damaged := b.log.count("file of POP addresses is damaged") > 0; damaged == (name == "serf's") {
 				t.Errorf("damage logged: %v", damaged)
 			}
 		})
@@ -90,7 +90,7 @@ func TestDamagedSnapshot(t *testing.T) {
 			b := start(t, membership.Config{Node: "b", Timing: fastTiming, Snapshot: path, Join: []string{a.Addr().String()}})
 			eventually(t, "b finds a", testTimeout, func() bool { return b.member("a").Status == "alive" })
 			if name != "only noise" {
-				eventually(t, "b logs the error", testTimeout, func() bool { return b.log.count("members not remembered") > 0 })
+				eventually(t, "b logs the error", testTimeout, func() bool { return b.log.count("cannot save the addresses") > 0 })
 			}
 		})
 	}

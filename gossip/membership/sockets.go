@@ -57,9 +57,9 @@ func listenSockets(bind netip.AddrPort, dialAddr func(addr string) string) (*soc
 	}
 	switch {
 	case errors.Is(err, syscall.EADDRINUSE):
-		return nil, fmt.Errorf("gossip on %s: %w: stop what has it, or choose another port", bind, err)
+		return nil, fmt.Errorf("gossip on %s: %w: stop the program that uses the port, or choose another port", bind, err)
 	case errors.Is(err, syscall.EADDRNOTAVAIL):
-		return nil, fmt.Errorf("gossip on %s: %w: this machine does not have that address (others reach it by NAT? then bind 0.0.0.0 and advertise it)", bind, err)
+		return nil, fmt.Errorf("gossip on %s: %w: this machine does not have that address (behind NAT, bind 0.0.0.0 and advertise the public address)", bind, err)
 	case err != nil:
 		return nil, fmt.Errorf("gossip on %s: %w", bind, err)
 	}

@@ -30,7 +30,7 @@ func TestWrongKeyStaysAlone(t *testing.T) {
 		if n := len(inc.pool.Members()); n != 1 {
 			t.Errorf("x sees %d members", n)
 		}
-		if why := inc.pool.Waiting(); !strings.Contains(why, "is its cluster key ours?") {
+		if why := inc.pool.Waiting(); !strings.Contains(why, "do both POPs have the same cluster key?") {
 			t.Errorf("x waits for %q", why)
 		}
 		for _, s := range inc.replicator.Peers() {

@@ -8,7 +8,7 @@ import (
 )
 
 // ErrNoMesh is returned by a POP with a read-only database.
-var ErrNoMesh = fmt.Errorf("%w: the database is read-only, so this POP takes no part in a mesh", api.ErrUnavailable)
+var ErrNoMesh = fmt.Errorf("%w: the database is read-only, so this POP is not part of a mesh", api.ErrUnavailable)
 
 // Source has the current Replication of a POP.
 type Source interface {

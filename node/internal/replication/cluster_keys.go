@@ -60,7 +60,7 @@ func openClusterKeys(cfg *config.Config, node string, own *identity.Node, member
 			return nil, fmt.Errorf("%s: %w", cfg.Origin("cluster_key"), err)
 		}
 	} else if cfg.Insecure {
-		log.Warn().Msg("no cluster key and --insecure: whoever reaches the gossip ports can change routing")
+		log.Warn().Msg("running with --insecure and no cluster key: anyone who can reach the gossip ports can change routing")
 	}
 	k.configured = configured
 	keys, err := k.load(configured)
@@ -78,13 +78,13 @@ func (k *clusterKeys) load(configured identity.Key) (identity.Keyring, error) {
 	if stored, err := identity.LoadKeyring(k.file); err == nil && configured != identity.Insecure && !stored.Knows(configured.ID()) {
 		k.stored.Store(&stored)
 		k.log.Warn().Str("key", configured.ID()).Str("stored", stored.Primary().ID()).Str("remedy", k.unconfirmedRemedy()).
-			Msg("the configured cluster key is unknown to the data directory: using it alone")
+			Msg("the configured cluster key is unknown to the data directory, ignoring the stored keys for now")
 		return identity.NewKeyring(configured), nil
 	}
 	keys, start, err := identity.OpenKeyring(k.file, configured, time.Now().UnixMilli())
 	if start == identity.StartRemoved {
 		k.log.Warn().Str("key", configured.ID()).Str("in_use", keys.Primary().ID()).
-			Msg("the configured cluster key was removed by a rotation: put the new one into the settings (edgeproxy keys show)")
+			Msg("the configured cluster key was removed by a rotation: put the new key into the settings (edgeproxy keys show)")
 	}
 	return keys, err
 }
@@ -164,7 +164,7 @@ func (k *clusterKeys) Add(text string, now int64) (api.ClusterKey, error) {
 func (k *clusterKeys) Use(id string, force bool, now int64) error {
 	if _, lacking := k.members.acceptance(id); len(lacking) > 0 && !force {
 		if _, ok := k.Credentials.Keyring().Key(id); ok {
-			return fmt.Errorf("%w: %s does not accept that key yet: wait until \"edgeproxy keys list\" has every member beside it, or give --force",
+			return fmt.Errorf("%w: %s does not accept that key yet: wait until \"edgeproxy keys list\" shows that every POP accepts the key, or use --force",
 				api.ErrConflict, strings.Join(lacking, ", "))
 		}
 	}
@@ -174,7 +174,7 @@ func (k *clusterKeys) Use(id string, force bool, now int64) error {
 // Remove makes all POPs refuse a key. Unless force is set, no POP may be absent.
 func (k *clusterKeys) Remove(id string, force bool, now int64) error {
 	if away := k.members.absent(); len(away) > 0 && !force {
-		return fmt.Errorf("%w: %s is expected back and may know no other key: wait for it, \"edgeproxy members forget\" it, or give --force",
+		return fmt.Errorf("%w: %s is absent and may have no other cluster key: wait until it is back, remove it with \"edgeproxy pop forget\", or use --force",
 			api.ErrConflict, strings.Join(away, ", "))
 	}
 	return apiError(k.change(func(ring identity.Keyring) (identity.Keyring, error) { return ring.Remove(id, now) }))

@@ -100,13 +100,13 @@ func (e *expeller) cutOff(ctx context.Context) (api.Expulsion, error) {
 		if errors.Is(err, gossip.ErrNoCalls) {
 			older = append(older, name)
 		} else if e.alive[name] {
-			silent = append(silent, fmt.Sprintf("%s is alive but does not take part (%v)", name, err))
+			silent = append(silent, fmt.Sprintf("%s is alive but did not confirm the expulsion (%v)", name, err))
 		}
 	}
 	if len(older) > 0 {
 		e.cancel(ctx)
 		slices.Sort(older)
-		return api.Expulsion{}, fmt.Errorf("%w: an older version runs on %s, which would pass the new key on: upgrade it, stop it or expel it too; nothing is changed", api.ErrConflict, strings.Join(older, ", "))
+		return api.Expulsion{}, fmt.Errorf("%w: an older version runs on %s and would give the new cluster key to the expelled POP: upgrade, stop or also expel each older POP; nothing was changed", api.ErrConflict, strings.Join(older, ", "))
 	}
 	if len(silent) > 0 {
 		slices.Sort(silent)
@@ -163,12 +163,12 @@ func (e *expeller) parseStaying(confirmed []api.ProvedPOP) (map[string]ed25519.P
 	for _, p := range confirmed {
 		key, err := base64.RawStdEncoding.DecodeString(p.PublicKey)
 		if err != nil || len(key) != ed25519.PublicKeySize || p.Node != self && e.addrs[p.Node] == "" {
-			return nil, &mesh.FieldError{Field: "staying", Message: fmt.Sprintf("%.64q is expelled, unknown or has an invalid key: send the answer of the cut-off", p.Node)}
+			return nil, &mesh.FieldError{Field: "staying", Message: fmt.Sprintf("POP %.64q is expelled, is unknown or has an invalid key: send the list that the cut-off request returned", p.Node)}
 		}
 		staying[p.Node] = key
 	}
 	if !e.r.key.Public().Equal(staying[self]) {
-		return nil, &mesh.FieldError{Field: "staying", Message: "lacks this POP with its key: send the answer of the cut-off"}
+		return nil, &mesh.FieldError{Field: "staying", Message: "must include this POP and its key: send the list that the cut-off request returned"}
 	}
 	return staying, nil
 }
@@ -208,7 +208,7 @@ func (e *expeller) callAll(ctx context.Context, request expelRequest, staying ma
 					return nil, err
 				}
 				if key = peer.Key; staying != nil && !key.Equal(staying[name]) {
-					return nil, fmt.Errorf("it proves another key than was confirmed, with the fingerprint %s", fingerprint(key))
+					return nil, fmt.Errorf("the POP's key is not the key that you confirmed: its fingerprint is now %s", fingerprint(key))
 				}
 				sealed, err := request.sealedFor(key, secret)
 				if err != nil {
@@ -259,7 +259,7 @@ func (e *expeller) describe(staying map[string]ed25519.PublicKey) api.Expulsion 
 		if i := slices.IndexFunc(e.names, func(expelled string) bool { return key.Equal(pinned[expelled]) }); i >= 0 {
 			p.Doubt = "has the key of " + e.names[i]
 		} else if pinned[name] != nil && !key.Equal(pinned[name]) {
-			p.Doubt = "has another key in pop_keys"
+			p.Doubt = "has a key that differs from its row in pop_keys"
 		}
 		plan.Staying = append(plan.Staying, p)
 	}
@@ -286,14 +286,14 @@ func newClusterKey() identity.Key {
 // checksAfterExpulsion are the things that the expelled POP knew or could change, and that only the operator
 // can judge.
 var checksAfterExpulsion = []api.Warning{
-	{Text: "Settings: put the new cluster key into those of every POP.", Command: "edgeproxy keys show"},
-	{Text: "Tokens: revoke unknown ones and those used on that machine, also api_token.", Command: "edgeproxy token list"},
-	{Text: "Devices of the overlay: remove unknown ones.", Command: "edgeproxy wg peer list"},
-	{Text: "Recent changes: undo those that are not yours.", Command: "edgeproxy history"},
+	{Text: "Settings: put the new cluster key into the settings of every POP.", Command: "edgeproxy keys show"},
+	{Text: "Tokens: revoke unknown tokens and all used on the expelled POP, also api_token.", Command: "edgeproxy token list"},
+	{Text: "WireGuard: remove unknown devices from the overlay.", Command: "edgeproxy wg peer list"},
+	{Text: "History: undo recent changes that you did not make.", Command: "edgeproxy history"},
 	{Text: "Backends and services: check them, because the history can be forged.", Command: "edgeproxy backend list; edgeproxy service list"},
 	{Text: "Changes dated in the future: drop them on every POP.", Command: "edgeproxy records quarantine list"},
-	{Text: "The delegation: remove that machine at your registrar or DNS provider.", Command: "edgeproxy dns delegation"},
+	{Text: "DNS delegation: remove the expelled POP at your registrar or DNS provider.", Command: "edgeproxy dns delegation"},
 	{Text: "Old certificates: revoke each when \"edgeproxy cert list\" shows no order and no error.", Command: "edgeproxy cert revoke NAME --previous --compromised --yes"},
-	{Text: "That machine can still order certificates for some weeks: watch for them."},
+	{Text: "The expelled POP can still order certificates for some weeks: watch for them."},
 	{Text: "Certificates from files: replace and revoke them yourself."},
 }

@@ -111,14 +111,14 @@ func (e *expulsion) Handle(caller identity.Peer, body []byte) error {
 		return err
 	}
 	if e.leading.Load() {
-		return errors.New("\"edgeproxy pop expel\" is running here")
+		return errors.New("\"edgeproxy pop expel\" is already running on this POP")
 	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if !e.r.clusterKeys.Credentials.Accepts(caller.ClusterKey) { // the handshake may be older than the last switch
 		return identity.ErrNoCommonKey
 	}
-	e.r.log.Warn().Str("peer", caller.Node).Str("step", request.Step).Strs("expelled", request.Names).Msg("another POP expels POPs")
+	e.r.log.Warn().Str("peer", caller.Node).Str("step", request.Step).Strs("expelled", request.Names).Msg("a peer is expelling POPs from the mesh")
 	return e.takeLocked(request)
 }
 
@@ -146,7 +146,7 @@ func (e *expulsion) takeLocked(request expelRequest) error {
 	case stepFinish:
 		return e.finishLocked()
 	}
-	return fmt.Errorf("unknown step %.32q: upgrade this POP", request.Step)
+	return fmt.Errorf("unknown expulsion step %.32q: upgrade this POP", request.Step)
 }
 
 func (e *expulsion) cutOffLocked(names []string) {
@@ -182,7 +182,7 @@ func (e *expulsion) finishLocked() error {
 		return err
 	}
 	if !e.record.Load().Done {
-		return errors.New("this POP has not switched to the new key")
+		return errors.New("this POP has not switched to the new cluster key")
 	}
 	return nil
 }

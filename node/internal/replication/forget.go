@@ -57,9 +57,9 @@ func (f *forgetter) Forget(ctx context.Context, pool *membership.Pool, names []s
 	broadcasts.Wait()
 	for _, name := range names {
 		if err := f.Peers.Remove(name); err != nil { // Update tries it again
-			f.Log.Error().Err(err).Msg("the POPs known cannot be kept")
+			f.Log.Error().Err(err).Msg("cannot save the list of known POPs")
 		}
-		f.Log.Info().Str("peer", name).Msg("member forgotten")
+		f.Log.Info().Str("peer", name).Msg("POP forgotten: removed from the list of known POPs")
 	}
 	return nil
 }
@@ -69,13 +69,13 @@ func (f *forgetter) check(members []membership.Member, name string) error {
 	i := slices.IndexFunc(members, func(x membership.Member) bool { return x.Name == name })
 	switch {
 	case name == f.Self:
-		return fmt.Errorf("%w: %s is this POP itself: \"edgeproxy leave\" takes it out of the mesh", api.ErrConflict, name)
+		return fmt.Errorf("%w: %s is this POP itself: use \"edgeproxy pop leave\" to remove it from the mesh", api.ErrConflict, name)
 	case i < 0 && !f.Peers.Contains(name) && !f.Keys.Contains(name): // after a restart only its key may be left of the POP
-		return api.NotFound("member", name)
+		return api.NotFound("POP", name)
 	case i >= 0 && isRunning(members[i]) && f.Streams.Heard(name):
 		// A live member that is not heard has died a moment ago, or is another machine that uses
 		// the name and is refused.
-		return fmt.Errorf("%w: forget %s: %w: stop it first", api.ErrConflict, name, membership.ErrAlive)
+		return fmt.Errorf("%w: cannot forget %s: %w: stop it first", api.ErrConflict, name, membership.ErrAlive)
 	}
 	return nil
 }
@@ -131,7 +131,7 @@ func (f *forgetter) Follow(pool *membership.Pool) {
 			continue
 		}
 		if err := f.Peers.Remove(name); err != nil {
-			f.Log.Error().Err(err).Msg("the POPs known cannot be kept")
+			f.Log.Error().Err(err).Msg("cannot save the list of known POPs")
 		}
 	}
 }

@@ -30,7 +30,7 @@ func (r *Replication) absent() []string {
 // keysChanged implements keyMembers.
 func (r *Replication) keysChanged() {
 	if err := r.Membership.pool.SetKeys(r.clusterKeys.Gossip()); err != nil {
-		r.log.Error().Err(err).Msg("membership does not take the new cluster keys")
+		r.log.Error().Err(err).Msg("cannot use the new cluster keys for gossip")
 	}
 	r.Membership.UpdateTags() // asynchronous, because it takes seconds and a stream may wait
 	r.streams.KeyringChanged()

@@ -30,7 +30,7 @@ func (r *records) TakeLocalChanges(ctx context.Context, to sender) (bool, error)
 	if started, reopened := r.store.Rebegun(); reopened {
 		r.LogStart(started)
 		if started.TriggersRestored {
-			r.AddRepair("triggers were missing or changed: put back")
+			r.AddRepair("database triggers were missing or changed, and were put back")
 		}
 		to.Replaced()
 	}
@@ -53,16 +53,16 @@ func (r *records) setUnsent(ctx context.Context, err error) {
 	}
 	var next unsent
 	if err != nil {
-		next = unsent{"changes made here are kept, but not sent yet: " + err.Error(), !errors.Is(err, sqlite.ErrUntimed)}
+		next = unsent{"changes made on this POP are saved, but not sent yet: " + err.Error(), !errors.Is(err, sqlite.ErrUntimed)}
 	}
 	switch old := r.unsent.Swap(&next); {
 	case old == nil && err == nil, old != nil && old.reason == next.reason:
 	case err == nil:
-		r.log.Info().Msg("changes made here are sent again")
+		r.log.Info().Msg("sending local changes to other POPs works again")
 	case !next.byDisk:
-		r.log.Info().Err(err).Msg("changes made here are kept, but not sent yet")
+		r.log.Info().Err(err).Msg("changes made on this POP are saved, but not sent yet")
 	default:
-		r.log.Error().Err(err).Msg("changes made here are kept, but not sent yet")
+		r.log.Error().Err(err).Msg("changes made on this POP are saved, but not sent yet")
 	}
 }
 

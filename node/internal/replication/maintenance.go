@@ -58,7 +58,7 @@ func (r *Replication) runMaintenance(ctx context.Context) {
 
 func (r *Replication) logRetry(ctx context.Context, task string, err error) {
 	if err != nil && ctx.Err() == nil {
-		r.log.Warn().Str("what", task).Err(err).Msg("tried again later")
+		r.log.Warn().Str("what", task).Err(err).Msg("a periodic task failed, retrying later")
 	}
 }
 

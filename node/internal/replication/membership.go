@@ -189,7 +189,7 @@ func (m *Membership) watch(ctx context.Context, onMembers func([]membership.Memb
 		case <-m.tagsChanged:
 			// When this POP stops, the pool can end before ctx is looked at here.
 			if err := m.pool.SetTags(m.tags()); err != nil && !errors.Is(err, membership.ErrNotRunning) {
-				m.log.Error().Err(err).Msg("the new cluster keys or the state of this POP cannot be announced")
+				m.log.Error().Err(err).Msg("cannot announce this POP's state or new cluster keys to the mesh")
 			}
 		case <-m.refresh:
 		case <-m.pool.Changed():
@@ -202,7 +202,7 @@ func (m *Membership) watch(ctx context.Context, onMembers func([]membership.Memb
 // and the other POP was first, this POP is a copy of it, or both were given the same name.
 func (m *Membership) onNameConflict(c gossip.Conflict) {
 	if c.Node != m.cfg.Life.Node || !c.Later {
-		m.log.Warn().Str("peer", c.Node).Str("addr", c.Addr).Msg("two live POPs have one name: the second one is refused")
+		m.log.Warn().Str("peer", c.Node).Str("addr", c.Addr).Msg("two live POPs have the same name: the second POP is rejected")
 		return
 	}
 	select {

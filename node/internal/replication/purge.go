@@ -31,7 +31,7 @@ func (r *records) PurgeDeletes(ctx context.Context, from confirmations, peers []
 	}
 	n, err := r.store.Collect(ctx, purgeable)
 	if n > 0 {
-		r.log.Debug().Int("rows", n).Msg("deletes forgotten: every POP has seen them")
+		r.log.Debug().Int("rows", n).Msg("purged deleted rows: every POP has seen the deletes")
 	}
 	return err
 }

@@ -19,13 +19,13 @@ func (r *Replication) isFullMesh() bool { return len(r.knownPeers.List()) < r.cf
 // the mesh rejects it.
 func (r *Replication) Faults() (reasons []string) {
 	if why := r.streams.Unable(); why != "" {
-		reasons = append(reasons, "what other POPs write is not stored: "+why)
+		reasons = append(reasons, "cannot store changes from other POPs: "+why)
 	}
 	if why := r.records.DiskProblem(); why != "" {
 		reasons = append(reasons, why)
 	}
 	if reason := r.streams.Refusal(); reason != "" && r.startedEmpty && !r.hasSynced() {
-		reasons = append(reasons, "the mesh does not let this POP in, so it has no rows: "+reason)
+		reasons = append(reasons, "this POP has no rows, because the mesh rejects it: "+reason)
 	}
 	return reasons
 }

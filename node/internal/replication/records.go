@@ -47,14 +47,14 @@ func newRecords(store *sqlite.Store, log zerolog.Logger) *records {
 func (r *records) Check(ctx context.Context) (sqlite.Findings, error) {
 	found, err := r.store.Check(ctx)
 	if found.TriggersRestored {
-		r.logRepair(fmt.Sprintf("triggers were missing or changed: put back; %d rows that differed count as written now", found.Edited))
+		r.logRepair(fmt.Sprintf("database triggers were missing or changed, and were put back; %d rows that differed are treated as new changes", found.Edited))
 	}
 	for _, key := range found.Restored {
-		r.logRepair(shortName(key) + " was damaged: set to what its record says")
+		r.logRepair(shortName(key) + " was damaged, and was restored from its record")
 	}
 	for _, key := range found.Damaged {
 		if !slices.Contains(r.damaged, key) {
-			r.logRepair(shortName(key) + ": its record is damaged; the other POPs have it")
+			r.logRepair(shortName(key) + ": the row's record is damaged; the other POPs have a copy")
 		}
 	}
 	r.damaged = found.Damaged
@@ -76,9 +76,9 @@ func (r *records) logUnshown(f sqlite.Findings) {
 		}
 		r.explained[about] = true
 		if trigger != "" {
-			r.log.Warn().Str("trigger", trigger).Str("table", key.Table).Msg("this trigger also changes rows that come from other POPs, so that they differ from POP to POP; add to it: WHEN (SELECT applying FROM crdt_control) = 0")
+			r.log.Warn().Str("trigger", trigger).Str("table", key.Table).Msg("a custom trigger also changes rows from other POPs, so the rows differ between POPs; add to the trigger: WHEN (SELECT applying FROM crdt_control) = 0")
 		} else {
-			r.log.Warn().Str("row", about).Msg("record kept and passed on, but the table's own constraints refuse the row")
+			r.log.Warn().Str("row", about).Msg("a constraint of the local table rejects a row; its record is still stored and replicated")
 		}
 	}
 }
@@ -91,12 +91,12 @@ func (r *records) logUnreplicable(rows []crdt.Refusal) {
 	}
 	r.unreplicable = rows
 	for _, row := range rows {
-		r.log.Warn().Str("row", shortName(row.Key)).Err(row.Err).Msg("row stays on this POP: no other would take it")
+		r.log.Warn().Str("row", shortName(row.Key)).Err(row.Err).Msg("row is not replicated: the other POPs would reject it")
 	}
 }
 
 func (r *records) logRepair(repair string) {
-	r.log.Warn().Str("what", repair).Msg("minute check")
+	r.log.Warn().Str("what", repair).Msg("the periodic database check found a problem")
 	r.AddRepair(repair)
 }
 
@@ -118,7 +118,7 @@ func (r *records) Repairs() []string {
 // LogStart logs the state of the database when it was opened, at the start or later.
 func (r *records) LogStart(b sqlite.Begun) {
 	if b.SameContent {
-		r.log.Warn().Msg("a file was moved over the database, and has the old one's content: if it had another one, a program has read it at once, and SQLite has put the old routing.db-wal into it; move it there again")
+		r.log.Warn().Msg("a file was moved over the database, but the content is unchanged; if you expected new content, move a fresh copy there again: another program opened the file first, and SQLite wrote the old routing.db-wal into it")
 		return
 	}
 	e := r.log.Info()
@@ -134,7 +134,7 @@ func (r *records) LogStart(b sqlite.Begun) {
 			e = e.Int(name, n)
 		}
 	}
-	e.Bool("new_epoch", b.NewEpoch).Bool("triggers_restored", b.TriggersRestored).Msg("records ready")
+	e.Bool("new_epoch", b.NewEpoch).Bool("triggers_restored", b.TriggersRestored).Msg("database is ready for replication")
 }
 
 // rowName returns the name of a row for people: table/id.

@@ -137,7 +137,7 @@ func Open(ctx context.Context, cfg Config, db Database, before *Replication, bas
 		return nil, err
 	}
 	if made {
-		log.Info().Str("file", settings.DBPath+".key").Msg("this POP's key made")
+		log.Info().Str("file", settings.DBPath+".key").Msg("created this POP's key")
 	}
 	r.key = key
 	if r.clusterKeys, err = openClusterKeys(settings, cfg.Life.Node, key, r, log); err != nil {
@@ -147,7 +147,7 @@ func Open(ctx context.Context, cfg Config, db Database, before *Replication, bas
 		return nil, err
 	}
 	if r.knownPeers, err = peers.Open(settings.DBPath+".peers", atomicfile.WriteJSON); err != nil {
-		log.Warn().Err(err).Msg("starting without the POPs known before")
+		log.Warn().Err(err).Msg("cannot read the list of known POPs, starting without it")
 	}
 	if err := r.startReplica(ctx); err != nil {
 		return nil, err
@@ -205,7 +205,7 @@ func (r *Replication) Run(ctx context.Context) {
 	} {
 		g.Go(func() {
 			if err := loop(ctx); err != nil {
-				r.log.Error().Err(err).Msg("out of the mesh: serving with what is known")
+				r.log.Error().Err(err).Msg("replication stopped, serving with the last known rows")
 			}
 		})
 	}
@@ -244,7 +244,7 @@ func (r *Replication) onMembers(members []membership.Member) {
 	r.forgetter.ForgetDead(r.Membership.pool, members, time.Now())
 	alive, left := streamPeers(list)
 	if err := r.knownPeers.Update(alive, left, time.Now()); err != nil {
-		r.log.Error().Err(err).Msg("the POPs known cannot be kept")
+		r.log.Error().Err(err).Msg("cannot save the list of known POPs")
 	}
 	dialed := r.knownPeers.List()
 	if r.clusterKeys.StoredID() != "" { // the hello of a member can confirm the configured key

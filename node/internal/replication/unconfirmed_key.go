@@ -67,7 +67,7 @@ func (k *clusterKeys) isForeign(x membership.Member) bool {
 }
 
 // errForeign rejects a peer for which isForeign returns true.
-var errForeign = errors.New("its data directory belongs to another mesh: \"edgeproxy status\" on it names the remedies")
+var errForeign = errors.New("the rejected POP's data directory belongs to another mesh: run \"edgeproxy status\" on that POP for remedies")
 
 func (k *clusterKeys) unconfirmedText() string {
 	return "the configured cluster key is unknown to the data directory, so this POP exchanges rows only with POPs that know its earlier key. " +
@@ -75,6 +75,6 @@ func (k *clusterKeys) unconfirmedText() string {
 }
 
 func (k *clusterKeys) unconfirmedRemedy() string {
-	return fmt.Sprintf("configure the earlier key again; or stop the POP and empty the directory to join another mesh; or delete only %s to bring these rows into it",
+	return fmt.Sprintf("configure the earlier key again; or stop the POP and empty the directory to join another mesh; or delete only %s to bring this POP's rows into the other mesh",
 		filepath.Base(k.file))
 }
