@@ -40,23 +40,23 @@ func newAgent(c *cli) *cobra.Command {
 		Use:     "agent",
 		GroupID: groupPOP,
 		Short:   "Run beside a backend and register it",
-		Long: `Runs beside a backend: registers it with a POP, checks it, and sends heartbeats.
-All POPs of the mesh route to it then. While its check fails, none does; without
-heartbeats it expires (EDGEPROXY_HEARTBEAT_TTL_SECS of the POPs). SIGTERM or
-SIGINT takes it out again; a second signal, a moment after the first, ends it at
-once.
+		Long: `Runs beside a backend. The agent registers the backend with a POP, checks its
+health and sends heartbeats. All POPs of the mesh then route to the backend,
+except while its health check fails. Without heartbeats the backend expires
+(EDGEPROXY_HEARTBEAT_TTL_SECS of the POPs). SIGTERM or SIGINT unregisters the
+backend. A second signal, a moment after the first, stops the agent at once.
 
-Of several POPs one is asked, and the next where it does not answer. A backend
-that the POPs have forgotten is registered anew, for as long as it takes. The
-exit code is 1 where the first POP that answers refuses: the backend makes no
-sense, an operator has a backend of that name, or the token is wrong.
+If a POP does not answer, the agent tries the next POP in --pop. If the POPs
+have forgotten the backend, the agent retries until it is registered again.
+The exit code is 1 if the first POP that answers rejects the backend: a value
+is invalid, an operator has added a backend of that name, or the token is wrong.
 
-With --docker it registers every container that has the label edgeproxy.app,
+With --docker the agent registers every container with the label edgeproxy.app,
 and follows its starts, stops and health. Further labels are edgeproxy.port,
-.check, .weight, .soft_limit, .hard_limit and .network. Without --pop it asks
-the POP of this machine. DOCKER_HOST names another socket than Docker's usual.
+.check, .weight, .soft_limit, .hard_limit and .network. Without --pop it uses
+the POP of this machine. DOCKER_HOST sets the Docker socket.
 
-The token is that of the POPs' API, from EDGEPROXY_API_TOKEN.`,
+The agent reads the API token of the POPs from EDGEPROXY_API_TOKEN.`,
 		Example: `  edgeproxy agent --app myapp --addr 10.50.2.1:8080 --pop 10.50.0.1:8180,10.50.0.2:8180
   edgeproxy agent --id us-node-1 --app myapp --region us --addr 10.50.2.1:8080 --weight 2 --pop 10.50.0.1:8180 --check 'http path=/health interval=2s'
   edgeproxy agent --docker`,
@@ -65,23 +65,23 @@ The token is that of the POPs' API, from EDGEPROXY_API_TOKEN.`,
 		RunE:              func(cmd *cobra.Command, _ []string) error { return f.run(cmd) },
 	}
 	fs := cmd.Flags()
-	fs.StringVar(&f.id, "id", "", "`name` of the backend (default this machine's name and the port); with --docker, of the machine")
+	fs.StringVar(&f.id, "id", "", "`name` of the backend (default this machine's name and the port); with --docker, name of the machine")
 	fs.BoolVar(&f.docker, "docker", false, "register the containers of this machine by their labels")
 	fs.StringArrayVar(&f.labels, "label", nil, "with --docker: only containers that also have this label, `key=value`")
-	fs.StringVar(&f.app, "app", "", "`name` of the app that it serves")
-	fs.StringVar(&f.region, "region", "", "its region, a `code` (default that of the POP that registers it)")
-	fs.StringVar(&f.addr, "addr", "", "its address as the POPs reach it, `ip:port`")
-	fs.StringVar(&f.country, "country", "", "its country, a two-letter `code`")
-	fs.Int64Var(&f.weight, "weight", 0, "its weight, a `number`")
-	fs.Int64Var(&f.soft, "soft", 0, "its comfortable `number` of connections")
-	fs.Int64Var(&f.hard, "hard", 0, "its greatest `number` of connections, 0 for no limit")
-	fs.StringSliceVar(&f.pops, "pop", nil, "admin API of a POP, `host:port`; several separated by commas, the preferred one first")
-	fs.StringVar(&f.check, "check", localCheck, "how the agent checks it, a `check` as of services, or off")
-	fs.StringVar(&f.checkAddr, "check-addr", "", "where the agent checks it, `ip:port` (default its address)")
-	fs.StringVar(&f.backendCheck, "health-check", "", "how the POPs check it, a `check`")
-	fs.StringVar(&f.proxied, "proxy-protocol", "", "what the POPs send it before the client's bytes: `off|v1|v2`")
-	fs.DurationVar(&f.interval, "interval", 0, "`time` between heartbeats, at most half the POP's TTL (default a third of it)")
-	fs.StringVar(&f.token, "token", "", "`secret` of the API, or @file [EDGEPROXY_API_TOKEN]; prefer the variable, other users can see flags")
+	fs.StringVar(&f.app, "app", "", "`name` of the app that the backend serves")
+	fs.StringVar(&f.region, "region", "", "region of the backend, a `code` (default the region of the POP that registers it)")
+	fs.StringVar(&f.addr, "addr", "", "address at which the POPs reach the backend, `ip:port`")
+	fs.StringVar(&f.country, "country", "", "country of the backend, a two-letter `code`")
+	fs.Int64Var(&f.weight, "weight", 0, "weight of the backend, a `number`")
+	fs.Int64Var(&f.soft, "soft", 0, "soft limit: `number` of connections at which the backend counts as fully loaded")
+	fs.Int64Var(&f.hard, "hard", 0, "hard limit: maximum `number` of connections to the backend, 0 for no limit")
+	fs.StringSliceVar(&f.pops, "pop", nil, "API address of a POP, `host:port` (not a POP name); separate several by commas, the preferred address first")
+	fs.StringVar(&f.check, "check", localCheck, "health `check` that the agent runs (same syntax as --health-check), or off")
+	fs.StringVar(&f.checkAddr, "check-addr", "", "address for the agent's health check, `ip:port` (default --addr)")
+	fs.StringVar(&f.backendCheck, "health-check", "", "health `check` that the POPs run against the backend")
+	fs.StringVar(&f.proxied, "proxy-protocol", "", "PROXY header that the POPs send to the backend: `off|v1|v2` (not the setting proxy_protocol, which accepts headers from load balancers)")
+	fs.DurationVar(&f.interval, "interval", 0, "`time` between heartbeats, at most half the POP's TTL (default a third of the TTL)")
+	fs.StringVar(&f.token, "token", "", "`secret` of the API, or @file [EDGEPROXY_API_TOKEN]; prefer the variable, because other users can see flags")
 	config.AddFlags(fs, "log_level", "log_format")
 	return cmd
 }
@@ -136,7 +136,7 @@ func (f *agentFlags) config(cmd *cobra.Command) (c agent.Config, err error) {
 		}
 	}
 	if f.interval < 0 {
-		return c, usagef("--interval: %s is less than nothing", f.interval)
+		return c, usagef("--interval: %s is negative; give a duration such as 10s", f.interval)
 	}
 	id, err := f.backendID(at.Port())
 	if err != nil {
@@ -195,7 +195,7 @@ func (f *agentFlags) checkGiven(cmd *cobra.Command) error {
 func (f *agentFlags) backendID(port uint16) (string, error) {
 	host, err := os.Hostname()
 	if f.id == "" && (err != nil || host == "") {
-		return "", usagef("this machine has no name: give --id")
+		return "", usagef("this machine has no host name: give --id")
 	}
 	if !f.docker {
 		host = fmt.Sprintf("%s-%d", host, port)

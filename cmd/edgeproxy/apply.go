@@ -18,9 +18,9 @@ func newExport(c *cli) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "export",
 		GroupID: groupAsk,
-		Short:   "Print the set-up of the mesh as a file for apply",
+		Short:   "Print the configuration of the mesh as YAML for apply",
 		Long: `Prints the services, backends, client rules and DNS records as YAML. Backends
-that agents register and client rules that end are left out. The file has no
+that agents register and temporary client rules are left out. The file has no
 keys, tokens or certificates.` + targetHelp,
 		Example: `  edgeproxy export > mesh.yaml`,
 		Args:    checkArgs(), ValidArgsFunction: cobra.NoFileCompletions,
@@ -51,13 +51,13 @@ func newApply(c *cli) *cobra.Command {
 		SuggestFor: []string{"import", "diff", "plan"},
 		Short:      "Make the mesh match a file",
 		Long: `Adds and changes services, backends, client rules and DNS records until they
-match a YAML file of at most 8 MiB. "edgeproxy export" prints such a file, and
-FILE - is the standard input. A key that an entry lacks gets its default.
+match a YAML file of at most 8 MiB. "edgeproxy export" prints such a file. If
+FILE is -, the standard input is read. A missing key gets its default.
 
-A file with a mistake changes nothing. Otherwise all is written as one change,
-which "edgeproxy undo" takes back.
+An invalid file changes nothing. A valid file is written as one change, which
+"edgeproxy undo" can revert.
 
-Exit codes: 0 done or no difference, 1 failed, 2 the file has mistakes,
+Exit codes: 0 done or no difference, 1 failed, 2 the file is invalid,
 3 --dry-run has found a difference.` + targetHelp,
 		Example: `  edgeproxy apply mesh.yaml --dry-run
   edgeproxy apply mesh.yaml --prune`,
@@ -83,8 +83,8 @@ Exit codes: 0 done or no difference, 1 failed, 2 the file has mistakes,
 	}
 	t.addFlags(cmd.Flags())
 	cmd.Flags().BoolVar(&opts.DryRun, "dry-run", false, "show the differences and write nothing")
-	cmd.Flags().BoolVar(&opts.Prune, "prune", false, "also remove what the sections of the file lack, except registered backends")
-	cmd.Flags().BoolVar(&opts.Force, "force", false, "set options although a POP of an older version does not know them")
+	cmd.Flags().BoolVar(&opts.Prune, "prune", false, "also remove entries that are missing from the file's sections, except backends that agents registered")
+	cmd.Flags().BoolVar(&opts.Force, "force", false, "set options even if a POP of an older version does not support them")
 	return cmd
 }
 
@@ -92,7 +92,7 @@ func readMeshFile(name string, from io.Reader) ([]byte, error) {
 	if name != "-" {
 		f, err := os.Open(name)
 		if err != nil {
-			return nil, fmt.Errorf(`%w; "edgeproxy export" prints a file to begin with`, err)
+			return nil, fmt.Errorf(`%w; "edgeproxy export" prints a file that you can edit`, err)
 		}
 		defer f.Close()
 		from = f
@@ -126,10 +126,10 @@ func (t *target) printApplied(applied api.Applied) error {
 		lines = append(lines, "no difference")
 	}
 	if applied.Unlisted > 0 {
-		lines = append(lines, fmt.Sprintf("entries that the file lacks: %d; --prune removes them", applied.Unlisted))
+		lines = append(lines, fmt.Sprintf("entries that are in the mesh but not in the file: %d; --prune removes them", applied.Unlisted))
 	}
 	if applied.Change != "" {
-		lines = append(lines, "to take this back: edgeproxy undo "+applied.Change+" --yes")
+		lines = append(lines, "to undo this change: edgeproxy undo "+applied.Change+" --yes")
 	}
 	return t.cli.printLines(lines)
 }

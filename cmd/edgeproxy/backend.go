@@ -15,10 +15,12 @@ func newBackend(c *cli) *cobra.Command {
 		Use:     "backend",
 		GroupID: groupAsk,
 		Short:   "List and change backends",
-		Long: `Lists and changes the backends: the servers that connections go to, one row
-each of the table backends in the routing database. A change takes effect at
-once. Open connections stay, unless their service has --end-connections.
-The same can be done with SQL on the file itself, while edgeproxy runs or not.` + targetHelp,
+		Long: `Lists and changes the backends: the servers that clients are sent to. Each is
+one row of the table backends in the routing database. You can also change the
+table with SQL, whether edgeproxy runs or not.
+
+A change applies to new connections at once. Open connections can be closed
+too, if their service has --end-connections or --checks primary.` + targetHelp,
 		Example: `  edgeproxy backend add sa-node-1 --app myapp --region sa --addr 10.50.1.1:8080
   edgeproxy backend list
   edgeproxy backend drain sa-node-1
@@ -36,24 +38,24 @@ func newBackendList(t *target) *cobra.Command {
 		Use:        "list",
 		SuggestFor: []string{"ls", "show", "get"},
 		Short:      "List the backends",
-		Long: `Lists the backends with the connections that are open through all POPs.
+		Long: `Lists the backends and their open connections, counted over all POPs.
 
   state  up         takes new connections
-         full       at its hard limit
-         draining   serves what is open, takes no new connections
-         down       every POP that checks it says so
-         unchecked  its service has --checks, and it has no verdict yet
-         ambiguous  its service has --checks primary, and another one passes too
-         ejected    connects of this POP to it failed; "backend enable" ends it
-         unhealthy  switched off (healthy = 0)
-         expired    it registered itself, and its heartbeats have ended
-         failing    its agent says so
-         deleted    switched off and waiting to be forgotten (deleted = 1)
-  soft   comfortable number of connections, per weight
-  hard   greatest number of connections; 0 is unlimited
-  why    of the state: who says so, since when
+         full       has reached its hard limit
+         draining   serves open connections, takes no new connections
+         down       fails its health check at every POP that checks it
+         unchecked  has no health check result yet, and its service has --checks
+         ambiguous  several backends pass, and the service has --checks primary
+         ejected    this POP failed to connect; "backend enable" ends the state
+         unhealthy  disabled, as by "backend disable" (healthy = 0)
+         expired    registered itself, and its heartbeats have stopped
+         failing    its agent reports a failure
+         deleted    marked as deleted, and not yet removed (deleted = 1)
+  soft   soft limit: connections at full load, per unit of weight
+  hard   hard limit: maximum number of connections; 0 is unlimited
+  why    reason for the state: which POPs report it, and since when
 
-Rows that make no sense are left out, and named on stderr.`,
+Invalid rows are ignored, and listed on stderr.`,
 		Example: `  edgeproxy backend list
   edgeproxy backend list --app web
   edgeproxy backend list --json --db routing.db
@@ -67,7 +69,7 @@ Rows that make no sense are left out, and named on stderr.`,
 					return err
 				}
 				for _, p := range l.Problems {
-					t.cli.printStderr("warning: left out " + p.String())
+					t.cli.printStderr("warning: ignored: " + p.String())
 				}
 				if cmd.Flags().Changed("app") {
 					l.Backends = slices.DeleteFunc(l.Backends, func(b api.Backend) bool { return b.App != app })

@@ -14,9 +14,9 @@ import (
 
 const limitsHelp = `
 
-Limits are numbers of connections. A backend is the better filled the nearer
-its connections are to soft limit x weight, and takes none beyond its hard
-limit, not even from clients that it served before.` + checkHelp
+Limits are numbers of connections. A backend is fully loaded at soft limit x
+weight connections; new clients prefer backends with less load. At its hard
+limit a backend takes no new connections, not even from returning clients.` + checkHelp
 
 func newBackendAdd(t *target) *cobra.Command {
 	var patch func() api.Patch
@@ -25,17 +25,17 @@ func newBackendAdd(t *target) *cobra.Command {
 		Use:        "add ID",
 		SuggestFor: []string{"create", "new", "insert"},
 		Short:      "Add a backend",
-		Long: `Adds a backend under a new ID, a name of up to 255 bytes. It takes connections at
-once, unless --disabled. With --db, a database file that does not exist is
-created.
+		Long: `Adds a backend under a new ID, a name of up to 255 bytes. The backend takes
+connections at once, unless you give --disabled. With --db, a missing database
+file is created.
 
 An address such as 127.0.0.1:3000 or localhost:3000 means the machine of the POP
-that is asked. The other POPs reach that backend through this one. --pop says so of
-other addresses that only one POP reaches, and of another POP. The POPs resolve a
-host name, and again whenever its TTL ends.
+that receives this command. The other POPs reach the backend through that POP.
+For any address that only one POP can reach, give that POP's name with --pop.
+The POPs resolve a host name, and resolve it again whenever its TTL expires.
 
-Without --region the backend is in the region of the POP that --pop names, or
-else of the POP that is asked.` + limitsHelp,
+Without --region, the backend gets the region of the POP that --pop names, or
+else of the POP that receives this command.` + limitsHelp,
 		Example: `  edgeproxy backend add sa-node-1 --app myapp --region sa --addr 10.50.1.1:8080 --weight 2 --soft 50 --hard 100
   edgeproxy backend add web-us --app web --addr 127.0.0.1:3000
   edgeproxy backend add us-1 --region us --addr '[fd00::1]:8080' --db routing.db
@@ -63,7 +63,7 @@ else of the POP that is asked.` + limitsHelp,
 			})
 		},
 	}
-	patch, wait = addBackendFlags(cmd.Flags()), addWaitFlag(t.cli, cmd, "every POP sends it clients")
+	patch, wait = addBackendFlags(cmd.Flags()), addWaitFlag(t.cli, cmd, "every POP sends clients to the backend")
 	return cmd
 }
 
@@ -88,7 +88,7 @@ func addPOPDefaults(ctx context.Context, pop api.POP, set *api.Patch) error {
 	case running && (set.POP == nil || *set.POP == "" || *set.POP == st.Node):
 		set.Region = &st.Region
 	default:
-		return usagef("backend add needs --region: the backend has no running POP to take it from")
+		return usagef("backend add needs --region: there is no running POP whose region the backend could use")
 	}
 	return nil
 }
@@ -99,7 +99,7 @@ func newBackendSet(t *target) *cobra.Command {
 		Use:        "set ID",
 		SuggestFor: []string{"update", "change", "edit"},
 		Short:      "Change a backend",
-		Long:       `Changes what the flags say, and leaves the rest of the backend as it is.` + limitsHelp,
+		Long:       `Changes the values that you give as flags. The backend keeps its other values.` + limitsHelp,
 		Example: `  edgeproxy backend set sa-node-1 --weight 5
   edgeproxy backend set sa-node-1 --addr 10.50.1.9:8080 --soft 100 --hard 0
   sqlite3 -cmd '.timeout 5000' routing.db "UPDATE backends SET weight=5 WHERE id='sa-node-1'"`,
@@ -130,8 +130,8 @@ func isLoopback(addr string) bool {
 // addBackendFlags adds the flags of add and set. patch returns the fields whose flags are on the command line.
 func addBackendFlags(fs *pflag.FlagSet) (patch func() api.Patch) {
 	declared := addTableFlags(fs, "backends")
-	addr := fs.String("addr", "", "its address, `host:port` with an IP address or a name")
-	disabled := fs.Bool("disabled", false, "switch it off (healthy = 0); --disabled=false switches it on")
+	addr := fs.String("addr", "", "address of the backend, `host:port` with an IP address or a host name")
+	disabled := fs.Bool("disabled", false, "disable the backend (healthy = 0); --disabled=false enables it")
 	return func() (set api.Patch) {
 		declared(&set)
 		if fs.Changed("addr") {

@@ -16,11 +16,11 @@ func newStateCommands(t *target) []*cobra.Command {
 		Use:        "enable ID...",
 		SuggestFor: []string{"start", "on", "undrain"},
 		Short:      "Let backends take new connections",
-		Long: `Switches backends on: sets healthy, ends a drain, and takes back a deleted mark.
-Several IDs may be given; one that fails does not keep the others back.
+		Long: `Enables backends: sets healthy = 1, ends a drain, and clears the deleted mark.
+If the command fails for one ID, it still changes the other backends.
 
-With --wait it first waits until they pass a new health check from every POP,
-so that a server that is still starting gets no clients.`,
+With --wait it first waits until the backends pass a new health check from
+every POP, so that a server that is still starting gets no clients.`,
 		Example: `  edgeproxy backend enable sa-node-1 sa-node-2
   edgeproxy backend enable sa-node-1 --wait 60s
   sqlite3 -cmd '.timeout 5000' routing.db "UPDATE backends SET healthy=1 WHERE region='sa'"`,
@@ -28,18 +28,21 @@ so that a server that is still starting gets no clients.`,
 	disable := &cobra.Command{
 		Use:        "disable ID...",
 		SuggestFor: []string{"stop", "off"},
-		Short:      "Switch backends off",
-		Long: `Switches backends off (healthy = 0): new connections go elsewhere, also those of
-clients that were bound to them. Connections that are open stay open.`,
+		Short:      "Stop sending new connections to backends",
+		Long: `Disables backends (healthy = 0). Their state is then shown as "unhealthy".
+New connections go to other backends, also those of clients that were bound to
+a disabled backend. Open connections stay, unless the service closes them
+(--end-connections drained, --checks primary).`,
 		Example: `  edgeproxy backend disable sa-node-1
   sqlite3 -cmd '.timeout 5000' routing.db "UPDATE backends SET healthy=0 WHERE region='sa'"`,
 	}
 	drain := &cobra.Command{
 		Use:   "drain ID...",
-		Short: "Let backends finish and take nothing new",
-		Long: `Drains backends before maintenance: new connections go elsewhere, open ones
-finish. With --wait it returns when every POP has the change and no connection
-is left. "enable" or --off ends the drain.`,
+		Short: "Drain backends before maintenance",
+		Long: `Drains backends before maintenance: new connections go to other backends, and
+open connections can finish, unless the service closes them (--end-connections
+drained, --checks primary). With --wait the command returns when every POP has
+the change and no connection is left. "backend enable" or --off ends the drain.`,
 		Example: `  edgeproxy backend drain sa-node-1
   edgeproxy backend drain sa-node-1 --wait 60s && systemctl restart myapp
   edgeproxy backend drain --off sa-node-1`,
@@ -48,18 +51,19 @@ is left. "enable" or --off ends the drain.`,
 		Use:        "remove ID...",
 		SuggestFor: []string{"rm", "delete", "del"},
 		Short:      "Remove backends",
-		Long: `Removes backends from the routing database. Connections that are open stay open;
-drain first and wait for them if that matters.`,
+		Long: `Removes backends from the routing database. Open connections stay, unless the
+service closes them (--end-connections drained, --checks primary). To wait until
+they have ended, first run "edgeproxy backend drain" with --wait.`,
 		Example: `  edgeproxy backend remove sa-node-1
   sqlite3 -cmd '.timeout 5000' routing.db "DELETE FROM backends WHERE id='sa-node-1'"`,
 	}
 
 	off := drain.Flags().Bool("off", false, "end the drain instead")
-	enable.RunE = t.updateBackends("enabled", addWaitFlag(t.cli, enable, "every POP sends them clients"), func() api.Patch {
+	enable.RunE = t.updateBackends("enabled", addWaitFlag(t.cli, enable, "every POP sends clients to the backends"), func() api.Patch {
 		return api.Patch{Healthy: new(true), Draining: new(false), Deleted: new(false)}
 	})
 	disable.RunE = t.updateBackends("disabled", &backendWait{}, func() api.Patch { return api.Patch{Healthy: new(false)} })
-	drain.RunE = t.updateBackends("changed", addWaitFlag(t.cli, drain, "no POP has a connection to them"), func() api.Patch { return api.Patch{Draining: new(!*off)} })
+	drain.RunE = t.updateBackends("changed", addWaitFlag(t.cli, drain, "no POP has a connection to the backends"), func() api.Patch { return api.Patch{Draining: new(!*off)} })
 	remove.RunE = t.removeBackends
 
 	all := []*cobra.Command{enable, disable, drain, remove}
@@ -77,7 +81,7 @@ func (t *target) updateBackends(done string, wait *backendWait, set func() api.P
 			changed, changedIDs, goal := []api.Backend{}, []string(nil), goalDrained
 			if draining := set().Draining; draining != nil && !*draining {
 				goal = goalUp
-				if err := wait.until(ctx, pop, goalPassing, ids...); err != nil { // so that no client meets one that is starting
+				if err := wait.until(ctx, pop, goalPassing, ids...); err != nil { // a backend that is starting must get no clients
 					return err
 				}
 			}

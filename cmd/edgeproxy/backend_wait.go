@@ -15,15 +15,15 @@ import (
 const (
 	maxWait          = 24 * time.Hour
 	waitPollInterval = 200 * time.Millisecond
-	waitShowInterval = 2 * time.Second // between two lines of progress
+	waitShowInterval = 2 * time.Second // minimum time between two progress lines
 )
 
 // waitGoal is what --wait waits for at every POP.
 type waitGoal struct {
 	name   string
-	before bool                          // it must hold before the change is made
-	check  bool                          // each POP checks the backend when it is asked
-	lacks  func(api.BackendAtPOP) string // returns what the POP still lacks, or ""
+	before bool                          // the command waits first and then makes the change
+	check  bool                          // each POP runs a new health check at every poll
+	lacks  func(api.BackendAtPOP) string // returns why the goal is not reached at this POP, or ""
 }
 
 var (
@@ -36,7 +36,7 @@ var (
 		}
 		return ""
 	}}
-	// A verdict may be older than a restart of the backend, so goalUp needs a new check too.
+	// The last check may have run before the backend restarted, so goalUp needs a new check too.
 	goalUp = waitGoal{name: "up", check: true, lacks: func(at api.BackendAtPOP) string {
 		if at.CheckError != "" || slices.Contains([]string{"up", "full", api.StateUnknown}, at.State) {
 			return at.CheckError
@@ -100,13 +100,13 @@ func (w *backendWait) poll(ctx context.Context, pop *api.Client, goal waitGoal, 
 		}
 		select {
 		case <-ctx.Done():
-			return errors.New("interrupted while waiting for " + id)
+			return errors.New("interrupted while waiting for backend " + id)
 		case <-time.After(waitPollInterval):
 		}
 	}
 }
 
-// afterTimeout says what has become of the change if the goal is not reached.
+// afterTimeout returns the end of the timeout error, which says whether the backend was changed.
 func (g waitGoal) afterTimeout() string {
 	if g.before {
 		return "nothing was changed"
@@ -114,7 +114,7 @@ func (g waitGoal) afterTimeout() string {
 	return "the change stays in place"
 }
 
-// pending returns the POPs at which the goal does not hold, each with what it lacks, or "" if there are none.
+// pending returns the POPs at which the goal does not hold, each with the reason, or "" if there are none.
 func (g waitGoal) pending(pops []api.BackendAtPOP) string {
 	var parts []string
 	for _, at := range pops {

@@ -24,7 +24,7 @@ func newBackup(c *cli) *cobra.Command {
 		GroupID: groupMesh,
 		Short:   "Copy the routing database while it is in use",
 		Long: `Writes a consistent copy of the routing database to a new file. The copy is a
-database like the original: sqlite3 reads it, "edgeproxy restore" brings it back.` + targetHelp,
+normal SQLite database: sqlite3 can read it. "edgeproxy restore" restores it.` + targetHelp,
 		Example: `  edgeproxy backup routing-2026-11-23.db
   edgeproxy backup --db /var/lib/edgeproxy/routing.db copy.db`,
 		Args: checkArgs("a FILE"),
@@ -64,14 +64,14 @@ func newRestore(c *cli) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "restore FILE",
 		GroupID: groupMesh,
-		Short:   "Put a backup in the place of the routing database",
-		Long: `Puts a copy of FILE in the place of the routing database, whether edgeproxy runs
-on it or not; a running one takes it up at once. FILE stays as it is.
+		Short:   "Replace the routing database with a backup",
+		Long: `Replaces the routing database with a copy of FILE, whether edgeproxy runs or
+not. A running POP uses the restored data at once. FILE is not changed.
 
-A POP of a mesh then hears from the others what has changed since the backup,
-so nothing that the mesh still knows is undone. To undo it on every POP, give
---as-written: the rows of FILE count as written now. Rows that FILE lacks are not
-deleted by either.`,
+In a mesh, the POP then receives from the other POPs all changes made since the
+backup, so these changes are not undone. To undo them on every POP, give
+--as-written: the rows of FILE then count as new changes. In both cases, rows
+of the mesh that are not in FILE are not deleted.`,
 		Example: `  edgeproxy restore routing-2026-11-23.db
   edgeproxy restore --as-written --db /var/lib/edgeproxy/routing.db copy.db`,
 		Args: checkArgs("a FILE"),
@@ -96,12 +96,12 @@ deleted by either.`,
 				return err
 			}
 			if !asWritten {
-				c.printStderr("what the other POPs of a mesh wrote since the backup stays; to undo it on all of them: edgeproxy restore --as-written " + shellword.Quote(printable(args[0])))
+				c.printStderr("in a mesh, changes that other POPs have from after the backup are kept; to undo them on all POPs: edgeproxy restore --as-written " + shellword.Quote(printable(args[0])))
 			}
 			return c.print(fmt.Sprintf("%s restored from %s, %d backends\n", printable(cfg.DBPath), printable(args[0]), rows))
 		},
 	}
 	config.AddFlags(cmd.Flags(), "db_path", "config")
-	cmd.Flags().BoolVar(&asWritten, "as-written", false, "count the rows of FILE as written now, on every POP")
+	cmd.Flags().BoolVar(&asWritten, "as-written", false, "treat the rows of FILE as new changes, which replace later values on every POP")
 	return cmd
 }

@@ -16,8 +16,8 @@ import (
 )
 
 const (
-	orderPoll    = 200 * time.Millisecond // between two looks at an order
-	orderTimeout = 10 * time.Minute       // after which the POPs give an order up, too
+	orderPoll    = 200 * time.Millisecond // time between two polls of an order
+	orderTimeout = 10 * time.Minute       // the POPs also give up an order after this time
 )
 
 func newCert(c *cli) *cobra.Command {
@@ -27,8 +27,8 @@ func newCert(c *cli) *cobra.Command {
 		GroupID:    groupAsk,
 		SuggestFor: []string{"certs", "certificate", "certificates", "acme", "tls"},
 		Short:      "List, renew and revoke certificates",
-		Long: `Shows the certificates of services that terminate TLS. The POPs order and renew
-those of services with --cert acme by themselves.` + runningHelp,
+		Long: `Shows the certificates of services that terminate TLS. For services with
+--cert acme, the POPs order and renew certificates automatically.` + runningHelp,
 		Example: `  edgeproxy cert list
   edgeproxy cert renew www.example.com`,
 	})
@@ -41,8 +41,8 @@ func (t *target) listCerts() *cobra.Command {
 	return &cobra.Command{
 		Use:   "list",
 		Short: "List the certificates",
-		Long: `Lists the ordered certificates of the mesh and the certificate files of this POP,
-with the authority, the end, the next order and the last error.`,
+		Long: `Lists the ACME certificates of the mesh and the certificate files of this POP,
+with the certificate authority, expiry date, next order and last error.`,
 		Example: `  edgeproxy cert list`,
 		Args:    checkArgs(), ValidArgsFunction: cobra.NoFileCompletions,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -75,7 +75,7 @@ func (t *target) printCerts(all []api.CertificateState) error {
 		}
 		problem := x.Problem
 		if problem != "" && len(x.Missing) > 0 {
-			problem = "lacks " + strings.Join(x.Missing, ", ") + ": " + problem
+			problem = "does not cover " + strings.Join(x.Missing, ", ") + ": " + problem
 		}
 		switch {
 		case x.File != "" && problem != "":
@@ -96,9 +96,9 @@ func (t *target) renewCerts() *cobra.Command {
 	return &cobra.Command{
 		Use:   "renew [NAME]",
 		Short: "Order a certificate now",
-		Long: `Orders the certificate of a host name or an app now, or without NAME all ordered
-certificates. It shows the steps and fails if a name gets no certificate. Clients
-get the old certificate until the new one is there.
+		Long: `Orders the certificate of a host name or an app now. Without NAME it renews all
+ACME certificates. It shows the steps and fails if a name gets no certificate.
+Clients get the old certificate until the new certificate is ready.
 
 If the last order has failed, it is tried again. Let's Encrypt gives five
 certificates a week for the same names.`,
@@ -138,7 +138,7 @@ func (t *target) followOrders(ctx context.Context, pop *api.Client, orders []api
 		}
 		select {
 		case <-ctx.Done():
-			return errors.New(`the order goes on: "edgeproxy cert list" shows its result`)
+			return errors.New(`interrupted, but the certificate order continues: "edgeproxy cert list" shows its result`)
 		case <-time.After(orderPoll):
 		}
 		all, err := pop.Certificates(ctx)
@@ -153,7 +153,7 @@ func (t *target) followOrders(ctx context.Context, pop *api.Client, orders []api
 			orders[i] = all[at]
 		}
 	}
-	return fmt.Errorf(`no result after %s: "edgeproxy status" and the logs of the POPs may say why`, orderTimeout)
+	return fmt.Errorf(`the certificate order has no result after %s: check "edgeproxy status" and the logs of the POPs`, orderTimeout)
 }
 
 // printOrders prints the results of orders, and returns an error if one has failed.
@@ -180,12 +180,14 @@ func (t *target) revokeCerts() *cobra.Command {
 	var yes bool
 	cmd := &cobra.Command{
 		Use:   "revoke NAME",
-		Short: "Revoke ordered certificates",
-		Long: `Asks the authority to revoke the ordered certificates of a host name or an app:
-the one in use, and those that it has replaced. This cannot be undone. The POPs
-then order a new certificate with a new private key, if a service needs one.
+		Short: "Revoke ACME certificates",
+		Long: `Asks the certificate authority to revoke the ACME certificates of a host name or
+an app: the certificate in use and the earlier certificates. This cannot be
+undone. If a service still needs a certificate, the POPs then order a new
+certificate with a new private key.
 
-To lose no client, run "edgeproxy cert renew" first, and then use --previous.`,
+To avoid errors for clients, first run "edgeproxy cert renew", and then revoke
+with --previous.`,
 		Example: `  edgeproxy cert revoke www.example.com --yes
   edgeproxy cert revoke www.example.com --previous --compromised --yes`,
 		Args: checkArgs("a NAME"), ValidArgsFunction: cobra.NoFileCompletions,
@@ -207,14 +209,14 @@ To lose no client, run "edgeproxy cert renew" first, and then use --previous.`,
 					text += printable(fmt.Sprintf("%s: revoked the certificate with serial number %s", strings.Join(x.Names, ","), x.Serial)) + "\n"
 				}
 				if !r.Previous {
-					text += "The POPs replace a certificate that is in use: \"edgeproxy cert list\" shows it.\n"
+					text += "If a revoked certificate is in use, the POPs replace it. Check with \"edgeproxy cert list\".\n"
 				}
 				return t.cli.print(text)
 			})
 		},
 	}
-	cmd.Flags().BoolVar(&r.Previous, "previous", false, "only certificates that others have replaced")
-	cmd.Flags().BoolVar(&r.Compromised, "compromised", false, "tell the authority that the private key was stolen")
-	cmd.Flags().BoolVar(&yes, "yes", false, "revoke them")
+	cmd.Flags().BoolVar(&r.Previous, "previous", false, "revoke only earlier certificates, not the certificate in use")
+	cmd.Flags().BoolVar(&r.Compromised, "compromised", false, "tell the certificate authority that the private key was stolen")
+	cmd.Flags().BoolVar(&yes, "yes", false, "confirm the revocation")
 	return cmd
 }

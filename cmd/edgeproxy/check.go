@@ -21,17 +21,17 @@ func newCheck(c *cli) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "check",
 		GroupID: groupPOP,
-		Short:   "Say what is wrong with settings, database and country file",
-		Long: `Reads the settings as serve would (flags, environment, YAML file) and the routing
-database. Then it runs the start of serve in a temporary directory, which reads
-certificates and keys and opens the ports for a moment. It prints one line for
-each problem:
+		Short:   "Check the settings, the database and the country file",
+		Long: `Reads the settings as serve would (flags, environment, YAML file), and the
+routing database. Then it tests the start of serve in a temporary directory:
+it reads certificates and keys, and opens the ports for a moment. It prints one
+line for each problem:
 
-  where: what is wrong and what to do
+  location: problem and remedy
 
-It finds a running POP as "edgeproxy status" does, and adds its repairs and
-warnings. That POP is not disturbed, and its ports count as free. The database
-need not exist yet, unless --db names it.
+If a POP is running, check also prints its repairs and warnings. It finds that
+POP as "edgeproxy status" does. The POP is not disturbed, and its ports count as
+free. The database need not exist yet, unless --db names it.
 
 The exit code is 2 if there is a problem. Warnings do not count.`,
 		Example: `  edgeproxy check
@@ -72,7 +72,7 @@ func check(c *cli, cmd *cobra.Command) error {
 		}
 	}
 	for _, what := range running.Repairs {
-		if _, err := fmt.Fprintln(c.stdout, printable("mended already: "+what)); err != nil {
+		if _, err := fmt.Fprintln(c.stdout, printable("already repaired: "+what)); err != nil {
 			return err
 		}
 	}

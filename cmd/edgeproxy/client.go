@@ -20,9 +20,9 @@ func newClient(c *cli) *cobra.Command {
 		Use:        "client",
 		GroupID:    groupAsk,
 		SuggestFor: []string{"clients", "connections", "sessions", "block", "ban"},
-		Short:      "Who is connected, and who may connect",
-		Long: `Lists and ends open connections, and keeps clients out or lets them in on all
-POPs at once.` + runningHelp,
+		Short:      "List or end connections, and deny or allow clients",
+		Long: `Lists and ends open connections, and denies or allows clients on all POPs at
+once.` + runningHelp,
 		Example: `  edgeproxy client list --by client --all-pops
   edgeproxy client deny 203.0.113.0/24 --for 1h
   edgeproxy client end --client 203.0.113.0/24 --all-pops`,
@@ -34,10 +34,10 @@ POPs at once.` + runningHelp,
 
 // addConnectionFlags adds the flags that select connections.
 func addConnectionFlags(fs *pflag.FlagSet, q *api.ConnectionQuery) {
-	fs.StringVar(&q.Client, "client", "", "only those of this `address` or network, such as 203.0.113.0/24")
-	fs.StringVar(&q.App, "app", "", "only those of this app, a `name`")
-	fs.StringVar(&q.Backend, "backend", "", "only those to this backend, an `id`")
-	fs.BoolVar(&q.AllPOPs, "all-pops", false, "on all POPs, not only on the one that is asked")
+	fs.StringVar(&q.Client, "client", "", "only connections from this `address` or network, such as 203.0.113.0/24")
+	fs.StringVar(&q.App, "app", "", "only connections of this app, a `name`")
+	fs.StringVar(&q.Backend, "backend", "", "only connections to this backend, an `id`")
+	fs.BoolVar(&q.AllPOPs, "all-pops", false, "on all POPs, not only on the POP that receives the command")
 }
 
 func (t *target) listClients() *cobra.Command {
@@ -47,15 +47,15 @@ func (t *target) listClients() *cobra.Command {
 		Use:        "list",
 		SuggestFor: []string{"ls", "show"},
 		Short:      "List the open connections",
-		Long: `Lists the open connections, the latest first. --by client counts them for each
-address (of IPv6 for each /64), the greatest first: who opens so many? Other POPs
-send up to 1000 lines each.`,
+		Long: `Lists the open connections, newest first. --by client shows the number of
+connections per client address (for IPv6, per /64), highest first. With
+--all-pops, each other POP sends up to 1000 lines.`,
 		Example: `  edgeproxy client list --app web
   edgeproxy client list --by client --all-pops`,
 		Args: checkArgs(), ValidArgsFunction: cobra.NoFileCompletions,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if by != "" && by != "client" {
-				return usagef("--by: %q is not client", by)
+				return usagef("--by: %q is invalid; the only value is client", by)
 			}
 			q.ByClient = by != ""
 			return t.callPOP(cmd, func(ctx context.Context, pop *api.Client) error {
@@ -72,18 +72,18 @@ send up to 1000 lines each.`,
 		},
 	}
 	addConnectionFlags(cmd.Flags(), &q)
-	cmd.Flags().StringVar(&by, "by", "", "count them by `client`")
-	cmd.Flags().IntVar(&q.Limit, "limit", 0, "`number` of lines (default 1000)")
+	cmd.Flags().StringVar(&by, "by", "", "count the connections by `client`")
+	cmd.Flags().IntVar(&q.Limit, "limit", 0, "maximum `number` of lines (default 1000)")
 	return cmd
 }
 
 // warnOfMissing warns of what an answer lacks: POPs that did not answer, and connections in processes that an upgrade has replaced.
 func (c *cli) warnOfMissing(pops []string, draining int64) {
 	if len(pops) > 0 {
-		c.printStderr("no answer from " + strings.Join(pops, ", "))
+		c.printStderr("no answer from POP " + strings.Join(pops, ", "))
 	}
 	if draining > 0 {
-		c.printStderr(fmt.Sprintf("%d connections are in processes from before an upgrade: they are not listed, and end by themselves", draining))
+		c.printStderr(fmt.Sprintf("%d connections are in old processes that drain after an upgrade: they are not included, and end by themselves", draining))
 	}
 }
 
@@ -107,7 +107,7 @@ func (c *cli) printConnections(list api.Connections, byClient bool) error {
 		return err
 	}
 	if more := list.Total - len(list.Connections); !byClient && more > 0 {
-		c.printStderr(fmt.Sprintf("%d more; --by client counts them", more))
+		c.printStderr(fmt.Sprintf("%d more connections are not shown; --by client counts them", more))
 	}
 	return nil
 }
@@ -118,15 +118,15 @@ func (t *target) endClients() *cobra.Command {
 		Use:        "end",
 		SuggestFor: []string{"close", "kill", "disconnect"},
 		Short:      "End open connections",
-		Long: `Ends the open connections that the flags select; both sides see a reset. Clients
-may come back: "edgeproxy client deny" keeps them out, and "edgeproxy backend
-drain" keeps them from a backend.`,
+		Long: `Ends the open connections that the flags select; both sides see a reset.
+Clients can connect again. To prevent that, use "edgeproxy client deny" for a
+client, or "edgeproxy backend drain" for a backend.`,
 		Example: `  edgeproxy client end --client 203.0.113.7 --all-pops
   edgeproxy client end --backend web-1`,
 		Args: checkArgs(), ValidArgsFunction: cobra.NoFileCompletions,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if q.Client == "" && q.App == "" && q.Backend == "" {
-				return usagef("name whose connections: --client, --app or --backend")
+				return usagef("select the connections to end with --client, --app or --backend")
 			}
 			return t.callPOP(cmd, func(ctx context.Context, pop *api.Client) error {
 				ended, err := pop.EndConnections(ctx, q)
@@ -152,16 +152,17 @@ func (t *target) ruleCommand(action string) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:        action + " CLIENTS",
 		SuggestFor: map[string][]string{"deny": {"block", "ban"}, "allow": {"permit", "unblock", "unban"}}[action],
-		Short:      map[string]string{"deny": "Keep clients out, on all POPs", "allow": "Let clients in that another rule keeps out"}[action],
-		Long: `CLIENTS are a network such as 203.0.113.0/24, an address, a country such as BR, or
-all. The longest network counts, then the country, then all; of two that are equal
-in that, the one for the client's app. Open connections go on until "edgeproxy
-client end".
+		Short:      map[string]string{"deny": "Block clients on all POPs", "allow": "Allow clients that another rule denies"}[action],
+		Long: `CLIENTS is a network such as 203.0.113.0/24, an address, a country such as BR,
+or all. The most specific rule wins: the longest network prefix, then the
+country, then all. If two rules are equally specific, the rule for the client's
+app wins. Open connections stay until you run "edgeproxy client end".
 
-A new rule replaces the one for the same clients and app. A rule with --for never
-replaces a lasting one: that applies again when the time is over.
+A new rule replaces the rule for the same clients and app. A temporary rule
+(--for) never replaces a permanent rule: the permanent rule applies again when
+the temporary rule expires.
 
-To let in only one network: deny all, and allow that network.`,
+To allow only one network: deny all, and allow that network.`,
 		Example: map[string]string{"deny": `  edgeproxy client deny 203.0.113.0/24 --for 1h
   edgeproxy client deny all --app admin`, "allow": `  edgeproxy client allow 203.0.113.7
   edgeproxy client allow 198.51.100.0/24 --app admin`}[action],
@@ -190,18 +191,18 @@ To let in only one network: deny all, and allow that network.`,
 		},
 	}
 	cmd.Flags().StringVar(&rule.App, "app", "", "only for this app, a `name`")
-	cmd.Flags().DurationVar(&lasts, "for", 0, "how long, a `duration` such as 1h or 7d (default until the rule is removed)")
+	cmd.Flags().DurationVar(&lasts, "for", 0, "lifetime of the rule, a `duration` such as 1h or 7d (default until the rule is removed)")
 	return cmd
 }
 
 // openConnsWarning returns a warning that open connections go on although a new rule denies them. It has the command
 // that ends them, if one command can.
 func openConnsWarning(r api.ClientRule) string {
-	text := fmt.Sprintf("%d connections that it denies are open here and go on", r.Connected)
+	text := fmt.Sprintf("%d connections of denied clients are still open on this POP", r.Connected)
 	if !strings.ContainsAny(r.Clients, ".:") { // a country, or all
 		return text
 	}
-	text += ": edgeproxy client end --all-pops --client " + r.Clients
+	text += "; to end them: edgeproxy client end --all-pops --client " + r.Clients
 	if r.App != "" {
 		text += " --app " + r.App
 	}
@@ -211,9 +212,9 @@ func openConnsWarning(r api.ClientRule) string {
 func (t *target) listRules() *cobra.Command {
 	return &cobra.Command{
 		Use:   "rules",
-		Short: "List the rules about who may connect",
-		Long: `Lists the rules that hold on all POPs. Those in the settings of a POP
-(allow_clients, deny_clients) hold there, too, and are not in the list.`,
+		Short: "List the rules that deny or allow clients",
+		Long: `Lists the client rules that apply on all POPs. The settings allow_clients and
+deny_clients of a POP also apply on that POP, but are not listed.`,
 		Example: `  edgeproxy client rules`,
 		Args:    checkArgs(), ValidArgsFunction: cobra.NoFileCompletions,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -254,9 +255,9 @@ func (t *target) removeRule() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:        "forget CLIENTS",
 		SuggestFor: []string{"remove", "delete", "rm"},
-		Short:      "Remove a rule about who may connect",
-		Long: `Removes the rules for these clients, as "edgeproxy client rules" shows them: the
-lasting one and the one with an end.`,
+		Short:      "Remove a rule that denies or allows clients",
+		Long: `Removes the rules for these clients, as "edgeproxy client rules" shows them:
+both the permanent rule and the temporary rule.`,
 		Example: `  edgeproxy client forget 203.0.113.0/24
   edgeproxy client forget all --app admin`,
 		Args: checkArgs("the CLIENTS"), ValidArgsFunction: cobra.NoFileCompletions,
@@ -274,6 +275,6 @@ lasting one and the one with an end.`,
 			})
 		},
 	}
-	cmd.Flags().StringVar(&app, "app", "", "the rule for this app, a `name`")
+	cmd.Flags().StringVar(&app, "app", "", "remove the rule for this app, a `name`")
 	return cmd
 }

@@ -21,7 +21,7 @@ func addCompletion(root *cobra.Command) {
 		}
 		makeGroup(cmd)
 		cmd.Short = "Print a completion script for a shell"
-		cmd.Long = "Prints a script that makes the shell complete commands and flags of edgeproxy.\nThe help of each shell's command says where to put it."
+		cmd.Long = "Prints a script that makes the shell complete commands and flags of edgeproxy.\nThe help of each shell's command says how to install the script."
 		cmd.Example = "  " + load["bash"]
 		for _, shell := range cmd.Commands() {
 			shell.Short = fmt.Sprintf("Print the completion script for %s", shell.Name())

@@ -18,21 +18,21 @@ func newDNS(c *cli) *cobra.Command {
 	cmd := makeGroup(&cobra.Command{
 		Use:     "dns",
 		GroupID: groupAsk,
-		Short:   "Ask the DNS server of a POP",
-		Long: `Asks the DNS server of a POP, which answers the names of the mesh where it has an
-address (EDGEPROXY_DNS_ADDR):
+		Short:   "Query the DNS server of a POP, and manage public zones",
+		Long: `Queries the DNS server of a POP, and manages public zones. If EDGEPROXY_DNS_ADDR
+is set, the POP answers these names of the mesh:
 
   APP.internal            backends of the app, in the order in which the proxy
-                          would pick for the client that asks; A and AAAA
-  REGION.APP.internal     those of one region
-  nearest.APP.internal    the first
-  _APP._tcp.internal      the same with ports: SRV
-  ID.backends.internal    one backend; REGION.backends.internal those of a region
-  NODE.pops.internal      one POP; REGION.pops.internal those of a region
-  NAME.peers.internal     a plain device of the overlay
+                          would pick them for the DNS client; A and AAAA
+  REGION.APP.internal     backends of the app in one region
+  nearest.APP.internal    the first backend of APP.internal
+  _APP._tcp.internal      backends of the app with their ports; SRV
+  ID.backends.internal    one backend; REGION.backends.internal: all in a region
+  NODE.pops.internal      one POP; REGION.pops.internal: all in a region
+  NAME.peers.internal     a WireGuard peer that is not a POP
   regions.internal        TXT; also pops.internal
 
-and by PTR the addresses of the overlay.`,
+The POP also answers PTR queries for the addresses of the WireGuard overlay.`,
 		Example: `  edgeproxy dns query shop.internal`,
 	})
 	cmd.AddCommand(newDNSQuery(c), newDNSDelegation(c), newDNSRecord(c))
@@ -50,15 +50,14 @@ func newDNSQuery(c *cli) *cobra.Command {
 	q := &dnsQuery{target: target{cli: c}}
 	cmd := &cobra.Command{
 		Use:   "query NAME [TYPE]",
-		Short: "Look a name up, as dig does",
-		Long: `Looks a name up at the DNS server of a POP, or at any other one (--server), and
-prints the records. TYPE is A unless it is given; the name of an IP address is
-looked up where NAME is one. With --client the answer is the one that a client in
-that network would get. An answer that does not fit into a packet is asked for
-again by TCP.
+		Short: "Look up a DNS name, as dig does",
+		Long: `Looks up a name at the DNS server of a POP, or at another server (--server), and
+prints the records. The default TYPE is A. If NAME is an IP address, the lookup
+is a reverse lookup (PTR). --client shows the answer that a client in that
+network would get. If the answer is truncated, the query is repeated over TCP.
 
-Exit code 1 where the name does not exist, is refused, or nobody answers; 0 also
-where it exists and has no records of the type.` + runningHelp,
+The exit code is 1 if the name does not exist, the query is refused, or the
+server does not answer. It is 0 if the name exists, even without such records.` + runningHelp,
 		Example: `  edgeproxy dns query shop.internal
   edgeproxy dns query _shop._tcp.internal SRV
   edgeproxy dns query nearest.shop.internal --client 200.160.2.0/24
@@ -79,9 +78,9 @@ where it exists and has no records of the type.` + runningHelp,
 		},
 	}
 	q.addRunningFlags(cmd.Flags())
-	cmd.Flags().StringVar(&q.server, "server", "", "DNS server, `host:port` (default that of the POP)")
+	cmd.Flags().StringVar(&q.server, "server", "", "DNS server, `host:port` (default the DNS server of the POP)")
 	cmd.Flags().StringVar(&q.client, "client", "", "`address` or network to answer for (EDNS client subnet)")
-	cmd.Flags().BoolVar(&q.tcp, "tcp", false, "ask by TCP at once")
+	cmd.Flags().BoolVar(&q.tcp, "tcp", false, "use TCP instead of UDP")
 	return cmd
 }
 
@@ -95,7 +94,7 @@ func (q *dnsQuery) message(cmd *cobra.Command, args []string) (*dns.Msg, error) 
 	case 2:
 		known := false
 		if qtype, known = dns.StringToType[strings.ToUpper(args[1])]; !known {
-			return nil, usagef("%q is no type of records; want A, AAAA, SRV, TXT, PTR, SOA, NS or another one", args[1])
+			return nil, usagef("%q is not a DNS record type, such as A, AAAA, SRV, TXT, PTR, SOA or NS", args[1])
 		}
 	default:
 		return nil, checkArgs("a NAME", "a TYPE")(cmd, args)
@@ -103,14 +102,14 @@ func (q *dnsQuery) message(cmd *cobra.Command, args []string) (*dns.Msg, error) 
 	name := dns.Fqdn(args[0])
 	if _, err := netip.ParseAddr(args[0]); err == nil {
 		if name, err = dns.ReverseAddr(args[0]); err != nil {
-			return nil, usagef("%q has no name", args[0])
+			return nil, usagef("%q is not valid for a reverse lookup", args[0])
 		}
 		if len(args) == 1 {
 			qtype = dns.TypePTR
 		}
 	}
 	if _, ok := dns.IsDomainName(name); !ok {
-		return nil, usagef("%q is no domain name", args[0])
+		return nil, usagef("%q is not a valid domain name", args[0])
 	}
 	m := new(dns.Msg).SetQuestion(name, qtype)
 	m.SetEdns0(1232, false)
@@ -122,7 +121,7 @@ func (q *dnsQuery) message(cmd *cobra.Command, args []string) (*dns.Msg, error) 
 			p = netip.PrefixFrom(a, a.BitLen())
 		}
 		if err != nil || p.Addr().Zone() != "" || p.Addr().Is4In6() {
-			return nil, usagef("--client: %q is no IP address or network, such as 200.160.2.0/24", q.client)
+			return nil, usagef("--client: %q is not an IP address or network, such as 200.160.2.0/24", q.client)
 		}
 		p = p.Masked()
 		o := &dns.EDNS0_SUBNET{Code: dns.EDNS0SUBNET, Family: 1, SourceNetmask: uint8(p.Bits()), Address: net.IP(p.Addr().AsSlice())}
@@ -157,7 +156,7 @@ func (q *dnsQuery) serverAddr(cmd *cobra.Command) (string, error) {
 		addr = st.DNS
 	}
 	if addr == "" {
-		return "", errors.New("the POP answers no DNS: start it with EDGEPROXY_DNS_ADDR, such as 127.0.0.1:5300, or name another server with --server host:port")
+		return "", errors.New("the DNS server of the POP is off: start the POP with EDGEPROXY_DNS_ADDR, such as 127.0.0.1:5300, or name another server with --server host:port")
 	}
 	if at, err := netip.ParseAddrPort(addr); err == nil && at.Addr().IsUnspecified() {
 		addr = netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 0, 1}), at.Port()).String()
@@ -229,7 +228,7 @@ func (q *dnsQuery) print(ctx context.Context, server string, m *dns.Msg) error {
 	asked := m.Question[0]
 	in, network, took, err := q.ask(ctx, server, m)
 	if err != nil {
-		return fmt.Errorf("%s does not answer by %s: %w; is it the address of a DNS server (\"edgeproxy status\" has the POP's)?", server, strings.ToUpper(network), err)
+		return fmt.Errorf("%s does not answer by %s: %w; check that this is the address of a DNS server (\"edgeproxy status\" shows the POP's DNS address)", server, strings.ToUpper(network), err)
 	}
 	a := dnsAnswer{
 		Server: server, Protocol: network, Name: asked.Name, Type: dns.Type(asked.Qtype).String(), Rcode: dns.RcodeToString[in.Rcode],
@@ -285,18 +284,18 @@ func rcodeError(a dnsAnswer) error {
 	case "NOERROR":
 		return nil
 	case "NXDOMAIN":
-		return fmt.Errorf("%s does not exist, says %s (NXDOMAIN)", a.Name, a.Server)
+		return fmt.Errorf("%s does not exist according to %s (NXDOMAIN)", a.Name, a.Server)
 	case "REFUSED":
 		if t := dns.StringToType[a.Type]; t >= 128 && t < dns.TypeANY { // RFC 6895: meta types, such as zone transfers
 			return fmt.Errorf("%s refuses queries of type %s (REFUSED)", a.Server, a.Type)
 		}
-		why := "EDGEPROXY_DNS_FORWARD names no server for it, or this client is none of those for whom it asks them"
+		why := "EDGEPROXY_DNS_FORWARD names no server for it, or forwarding is not allowed for this client"
 		if a.Recursion {
-			why = "of the servers that it asks for other names (EDGEPROXY_DNS_FORWARD) those that answer refuse it"
+			why = "every forwarder (EDGEPROXY_DNS_FORWARD) that answers refuses the query"
 		}
-		return fmt.Errorf("%s does not answer for %s (REFUSED): it is in another domain than EDGEPROXY_DNS_DOMAIN, and %s", a.Server, a.Name, why)
+		return fmt.Errorf("%s does not answer for %s (REFUSED): the name is outside EDGEPROXY_DNS_DOMAIN, and %s", a.Server, a.Name, why)
 	case "SERVFAIL":
-		return fmt.Errorf("%s could not find out about %s (SERVFAIL): the servers that it asks for other names (EDGEPROXY_DNS_FORWARD) do not answer, or could not either", a.Server, a.Name)
+		return fmt.Errorf("%s cannot resolve %s (SERVFAIL): its forwarders (EDGEPROXY_DNS_FORWARD) do not answer, or cannot resolve the name either", a.Server, a.Name)
 	}
 	return fmt.Errorf("%s answers %s to %s %s", a.Server, a.Rcode, a.Name, a.Type)
 }

@@ -23,13 +23,13 @@ func newDNSDelegation(c *cli) *cobra.Command {
 	var resolver string
 	cmd := &cobra.Command{
 		Use:   "delegation",
-		Short: "Show the records that bring clients to the POPs",
-		Long: `Prints the records that the provider of your domain needs, so that the POPs
-answer for its public zone (--public-zone), and looks whether they are there.
+		Short: "Show the DNS records that delegate a zone to the POPs",
+		Long: `Prints the records that delegate the public zone (--public-zone) to the POPs,
+and checks whether they exist. Add them at the DNS provider of your domain.
 
 The first time, choose two to four POPs in different places as name servers with
---servers. Their public addresses (--public-addr) become part of the records. They
-stay the same until you choose again.` + runningHelp,
+--servers. Their public addresses (the setting public_addr) become part of the
+records. The records stay the same until you give --servers again.` + runningHelp,
 		Example: `  edgeproxy dns delegation --servers us-1,eu-1
   edgeproxy dns delegation`,
 		Args:              checkArgs(),
@@ -52,7 +52,7 @@ stay the same until you choose again.` + runningHelp,
 				return fmt.Errorf("this POP has no public zone: start it with --public-zone edge.example.com, where edge.example.com is a name below your domain")
 			}
 			if len(z.Servers) == 0 {
-				return usagef("no name servers are chosen yet: edgeproxy dns delegation --servers POP,POP (\"edgeproxy pop list\" has the names)")
+				return usagef("no name servers are chosen yet: edgeproxy dns delegation --servers POP,POP (\"edgeproxy pop list\" shows the names)")
 			}
 			var all []delegation
 			for _, zone := range z.Zones {
@@ -68,7 +68,7 @@ stay the same until you choose again.` + runningHelp,
 	}
 	t.addRunningFlags(cmd.Flags())
 	cmd.Flags().StringSliceVar(&servers, "servers", nil, "`POPs` that become the name servers, two to four")
-	cmd.Flags().StringVar(&resolver, "resolver", "", "`ip[:port]` of the DNS server that is asked whether the records are there (default that of this machine)")
+	cmd.Flags().StringVar(&resolver, "resolver", "", "`ip[:port]` of the DNS server that is used to check the records (default the resolver of this machine)")
 	return cmd
 }
 
@@ -100,7 +100,7 @@ func delegationText(all []delegation) string {
 		}
 		fmt.Fprintf(&b, "%s:\n\n%s\n\n", where, strings.Join(d.Records, "\n"))
 		if d.Found {
-			b.WriteString("They are there.\n")
+			b.WriteString("The records are in place.\n")
 		} else {
 			fmt.Fprintf(&b, "%s.\n", strings.ToUpper(d.Problem[:1])+d.Problem[1:])
 		}

@@ -24,18 +24,18 @@ type parentCheck struct {
 func (d *delegation) check(ctx context.Context, p *parentCheck, servers []api.NameServer) {
 	for _, s := range servers {
 		if s.Problem != "" {
-			d.Problem = s.Name + " cannot be asked, because " + s.Problem + ": choose name servers again with --servers"
+			d.Problem = s.Name + " cannot answer DNS queries, because " + s.Problem + ": choose name servers again with --servers"
 			return
 		}
 	}
 	parent, err := p.findParent(ctx, d.Zone)
 	if err != nil {
-		d.Problem = "not checked: " + err.Error()
+		d.Problem = "cannot check the records: " + err.Error()
 		return
 	}
 	found, err := queryDNS(ctx, parent, d.Zone, dns.TypeNS, false)
 	if err != nil {
-		d.Problem = "not checked: " + err.Error()
+		d.Problem = "cannot check the records: " + err.Error()
 		return
 	}
 	names, addrs := referral(found, d.Zone)
@@ -48,13 +48,13 @@ func (d *delegation) check(ctx context.Context, p *parentCheck, servers []api.Na
 	slices.Sort(wantAddrs)
 	switch signed, err := queryDNS(ctx, parent, d.Zone, dns.TypeDS, false); {
 	case len(names) == 0:
-		d.Problem = "the records are not there yet"
+		d.Problem = "the parent zone does not have the records yet"
 	case !slices.Equal(names, wantNames):
-		d.Problem = "other name servers are there: " + strings.Join(names, " ")
+		d.Problem = "the parent zone lists other name servers: " + strings.Join(names, " ")
 	case !slices.Equal(addrs, wantAddrs):
-		d.Problem = "the name servers are there with other addresses: " + strings.Join(addrs, " ")
+		d.Problem = "the parent zone lists the name servers with other addresses: " + strings.Join(addrs, " ")
 	case err == nil && slices.ContainsFunc(signed.Answer, func(rr dns.RR) bool { return rr.Header().Rrtype == dns.TypeDS }):
-		d.Problem = "the parent has a DS record for the zone: remove it, because the POPs sign nothing"
+		d.Problem = "the parent zone has a DS record for this zone: remove the record, because the POPs do not support DNSSEC"
 	default:
 		d.Found = true
 	}
@@ -106,14 +106,14 @@ func (p *parentCheck) findParent(ctx context.Context, zone string) (string, erro
 			}
 		}
 	}
-	return "", fmt.Errorf("%s finds no name server above %s", resolver, zone)
+	return "", fmt.Errorf("%s finds no name server for a parent zone of %s", resolver, zone)
 }
 
 func (p *parentCheck) resolverAddr() (string, error) {
 	if p.resolver == "" {
 		cfg, err := dns.ClientConfigFromFile("/etc/resolv.conf")
 		if err != nil || len(cfg.Servers) == 0 {
-			return "", errors.New("no DNS server in /etc/resolv.conf; name one with --resolver")
+			return "", errors.New("no DNS server in /etc/resolv.conf; give a server with --resolver")
 		}
 		return net.JoinHostPort(cfg.Servers[0], cfg.Port), nil
 	}

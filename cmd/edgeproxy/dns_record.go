@@ -14,9 +14,9 @@ func newDNSRecord(c *cli) *cobra.Command {
 	add := t.recordCommand(&cobra.Command{
 		Use: "add NAME TYPE VALUE", Short: "Add a record", Args: checkArgs("a NAME", "a TYPE", "a VALUE..."),
 		Long: `Adds a record to the public zones. NAME is @ for the zone itself, a name such as
-www, or a wildcard such as '*.shop'. TYPE is A, AAAA, CAA, CNAME, MX, SRV, TXT or
-ALIAS, which leads to the nearest POPs that serve an app. In VALUE, a host name
-with a dot is complete, and one without is in the zone.`,
+www, or a wildcard such as '*.shop'. TYPE is A, AAAA, CAA, CNAME, MX, SRV, TXT
+or ALIAS. An ALIAS points to the nearest POPs that serve an app. In VALUE, a
+host name with a dot is absolute. A name without a dot is relative to the zone.`,
 		Example: `  edgeproxy dns record add @ ALIAS web
   edgeproxy dns record add @ MX 10 mail.example.net
   edgeproxy dns record add @ TXT 'v=spf1 mx -all'`,
@@ -32,11 +32,12 @@ with a dot is complete, and one without is in the zone.`,
 	})
 	remove := t.recordCommand(&cobra.Command{
 		Use: "remove NAME TYPE [VALUE]", Short: "Remove records", Args: checkArgs("a NAME", "a TYPE..."), Example: `  edgeproxy dns record remove @ MX 10 mail.example.net`,
-		Long: `Removes a record, or without VALUE all of that name and type, and prints them.`,
+		Long: `Removes a record and prints it. Without VALUE it removes all records of that
+name and type.`,
 	}, (*api.Client).RemoveDNSRecords)
 	cmd := makeGroup(&cobra.Command{
 		Use: "record", SuggestFor: []string{"records"}, Short: "Manage the records of the public zones", Example: add.Example,
-		Long: `Manages the records of the public zones, which can hold a whole domain.` + runningHelp,
+		Long: `Manages the records of the public zones. A public zone can be a whole domain.` + runningHelp,
 	})
 	t.addRunningFlags(cmd.PersistentFlags())
 	cmd.AddCommand(add, list, remove)

@@ -19,28 +19,28 @@ func newExplain(c *cli) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "explain IP",
 		GroupID: groupAsk,
-		Short:   "Say to which backend a client would go, and why",
-		Long: `Says where a POP would send a client with this address now, and lists the
-backends it looked at, best first. Nothing is reserved and nothing changes.
+		Short:   "Show which backend a client would get, and why",
+		Long: `Shows the backend to which a POP would send a client with this address now, and
+lists the candidates, best first. Nothing is reserved and nothing changes.
 
-  tier         0 the client's region and those inside it (us-sjc is in us),
-               1 the POP's own and its siblings, 2 any other
-  rtt          round trip from the POP to the region, rounded to 10 ms, if it
-               orders the tier; ~ marks an estimate by distance
-  connections  open now, through all POPs
+  tier         0: the client's region and regions inside it (us-sjc is in us);
+               1: the POP's region and its sibling regions; 2: any other region
+  rtt          round-trip time from the POP to the region, rounded to 10 ms;
+               shown if it orders the tier; ~ marks an estimate by distance
+  connections  open connections, counted over all POPs
   load         connections / soft limit
-  score        100 x region score (the tier plus rtt in seconds; without rtt, in
-               tier 2 plus distance / 20,000 km) + load / weight; the lowest
-               wins, among equal ones chance decides
+  score        100 x region score + load / weight. The lowest score wins; a tie
+               is decided at random. The region score is tier + rtt in seconds;
+               without rtt, tier 2 adds distance / 20,000 km
   excluded     why a backend takes no new connections: unhealthy (healthy = 0),
-               down (checks say so), ejected (connects failed), expired (its
-               heartbeats have ended), failing (its agent says so), deleted,
-               draining, full (at its hard limit) or loop (it is a POP, and so is
-               the client)
-  why          which POPs say so, since when
+               down (fails health checks), ejected (the POP failed to connect),
+               expired (heartbeats stopped), failing (reported by its agent),
+               deleted, draining, full (at its hard limit) or loop (both the
+               backend and the client are POPs)
+  why          which POPs report the state, and since when
 
-Without a running POP (--db) there are no connections and no bound clients, and
-the POP's region is EDGEPROXY_REGION, its app EDGEPROXY_APP.` + targetHelp,
+Without a running POP (--db) there are no connections and no bound clients.
+The POP's region is then EDGEPROXY_REGION, and its app is EDGEPROXY_APP.` + targetHelp,
 		Example: `  edgeproxy explain 200.160.2.3
   edgeproxy explain 2001:db8::1 --app myapp --json
   EDGEPROXY_REGION=us edgeproxy explain 200.160.2.3 --db routing.db`,

@@ -13,14 +13,15 @@ func newHealthcheck(c *cli) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "healthcheck",
 		GroupID: groupPOP,
-		Short:   "Exit with 0 if a running POP takes traffic",
-		Long: `Asks a running POP whether it is ready for traffic, and exits with 1 and the
-reasons if it is not: it starts, drains, or cannot read its database. Made for
-container engines, so it needs no shell, no curl and no token. With --alive it
-asks only whether the process answers. It gives up after 10 seconds.
+		Short:   "Check whether a running POP is ready for traffic",
+		Long: `Asks a running POP whether it is ready for traffic. If it is not, the command
+prints the reasons and exits with 1: the POP is starting, is draining, or cannot
+read its database. The command is made for container engines, so it needs no
+shell, curl or token. With --alive it checks only that the process answers.
+The timeout is 10 seconds.
 
-The POP asked is the one at --api, else the one that runs here: its address
-stands in routing.db.pop, beside the database (EDGEPROXY_DB_PATH).`,
+The command asks the POP at --api, or else the POP of this machine. It reads
+that POP's address from routing.db.pop, beside the database (EDGEPROXY_DB_PATH).`,
 		Example: `  edgeproxy healthcheck
   edgeproxy healthcheck --alive --api 127.0.0.1:8180`,
 		Args:              checkArgs(),
@@ -50,7 +51,7 @@ stands in routing.db.pop, beside the database (EDGEPROXY_DB_PATH).`,
 		},
 	}
 	t.addAPIFlags(cmd.Flags())
-	cmd.Flags().BoolVar(&alive, "alive", false, "ask whether the process is alive, not whether it takes traffic")
+	cmd.Flags().BoolVar(&alive, "alive", false, "check only that the process is alive, not that it is ready for traffic")
 	return cmd
 }
 

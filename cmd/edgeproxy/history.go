@@ -24,15 +24,16 @@ func newHistory(c *cli) *cobra.Command {
 		Use:        "history [CHANGE]",
 		GroupID:    groupAsk,
 		SuggestFor: []string{"log", "changes", "audit"},
-		Short:      "Show who changed what",
-		Long: `Shows the changes that operators made on all POPs, the latest first: when, by
-whom, and the old and the new values. Backends that register themselves are not
-in it. With a CHANGE, only this one, whole.
+		Short:      "Show the changes that operators made",
+		Long: `Shows the changes that operators made on all POPs, newest first: the time, the
+author, and the old and new values. Backends that register themselves are not
+included. With CHANGE, it shows only that change, in full.
 
-The name of an API token is proven; user@machine is what the command line says.
-Programs that write to routing.db, such as sqlite3, leave no name.
+If the author is the name of an API token, it is verified. An author of the form
+user@machine is not verified. Programs that write to routing.db directly, such
+as sqlite3, are recorded without an author.
 
-"edgeproxy undo CHANGE" takes a change back.` + runningHelp,
+"edgeproxy undo CHANGE" reverts a change.` + runningHelp,
 		Example: `  edgeproxy history --since 1h
   edgeproxy history --table backends --id web-1
   edgeproxy history us-1:5311 --json`,
@@ -64,7 +65,7 @@ Programs that write to routing.db, such as sqlite3, leave no name.
 	cmd.Flags().DurationVar(&q.Since, "since", 0, "only changes of the last `duration`, such as 1h")
 	cmd.Flags().StringVar(&q.Table, "table", "", "only changes of this `table`, such as backends")
 	cmd.Flags().StringVar(&q.ID, "id", "", "only changes of the row with this `id`")
-	cmd.Flags().IntVar(&q.Limit, "limit", 0, "`number` of changes (default 100)")
+	cmd.Flags().IntVar(&q.Limit, "limit", 0, "maximum `number` of changes (default 100)")
 	return cmd
 }
 
@@ -76,7 +77,7 @@ func (c *cli) warnOfSilent(ctx context.Context, pop *api.Client) {
 	}
 	for _, m := range members {
 		if m.Status == "failed" {
-			c.printStderr(m.Name + " does not answer: changes that were made there since are missing")
+			c.printStderr("POP " + m.Name + " does not answer: its latest changes may be missing")
 		}
 	}
 }
@@ -87,13 +88,13 @@ func newUndo(c *cli) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "undo CHANGE...",
 		GroupID: groupAsk,
-		Short:   "Take a change back, on all POPs",
-		Long: `Shows what would be written to take changes back, and what would stay because
-somebody has written it again since. --yes writes it. The exit code is 1 if
---yes finds nothing to write.
+		Short:   "Revert a change on all POPs",
+		Long: `Shows the values that would be written to revert the changes. Values that were
+changed again later are kept, and are listed too. Nothing is written without
+--yes. The exit code is 1 if --yes finds nothing to write.
 
-An undo is a change like any other: "edgeproxy history" shows it, and an undo of
-it brings the first change again. Tokens are never brought back.` + runningHelp,
+An undo is a normal change: "edgeproxy history" shows it, and you can undo it
+to get the first change back. Tokens are never restored.` + runningHelp,
 		Example: `  edgeproxy undo us-1:5311
   edgeproxy undo us-1:5311 --yes
   edgeproxy undo us-1:5311 us-1:5312 --yes`,
@@ -110,14 +111,14 @@ it brings the first change again. Tokens are never brought back.` + runningHelp,
 					err = c.printUndone(done, args, write)
 				}
 				if err == nil && write && done.Rows == 0 {
-					return errors.New(`nothing was taken back; "edgeproxy history" shows the later changes`)
+					return errors.New(`nothing was undone; "edgeproxy history" shows the later changes`)
 				}
 				return err
 			})
 		},
 	}
 	t.addRunningFlags(cmd.Flags())
-	cmd.Flags().BoolVar(&write, "yes", false, "write it")
+	cmd.Flags().BoolVar(&write, "yes", false, "write the undo; without this flag it is only shown")
 	return cmd
 }
 
@@ -126,10 +127,10 @@ func (c *cli) printUndone(done api.Undone, changes []string, write bool) error {
 	lines := describeCells(done.Cells, done.Rows, false)
 	for i, s := range done.Skipped {
 		if more := len(done.Skipped) - i; i == maxLines && more > 1 {
-			lines = append(lines, fmt.Sprintf("  %d more stay as they are; --json names them", more))
+			lines = append(lines, fmt.Sprintf("  %d more are not undone; --json lists them", more))
 			break
 		}
-		line := fmt.Sprintf("  %s %s: stays: %s", s.Table, strings.TrimSpace(s.Key+" "+s.Column), s.Reason)
+		line := fmt.Sprintf("  %s %s: not undone: %s", s.Table, strings.TrimSpace(s.Key+" "+s.Column), s.Reason)
 		if s.POP != "" {
 			line += " at " + s.POP
 		}

@@ -20,15 +20,16 @@ func newInit(c *cli) *cobra.Command {
 		GroupID: groupPOP,
 		Short:   "Make this machine the first POP of a mesh",
 		Long: `Asks for city, name and public address, and whether the mesh is private. Checks
-that the ports are free, writes the configuration file and the secrets beside it,
-and starts the service. Then it prints the command that joins the next machine.
+that the ports are free, writes the configuration file and the secret files, and
+starts the service. Then it prints the join command for the next machine.
 
-A private mesh (--secure) has no default listener, so only a service publishes an
-app. Its API needs a token that only root and the service can read: run commands
-with sudo.
+A private mesh (--secure) has no default listener, so only a service publishes
+an app. Its API needs a token that only root and the edgeproxy service can read:
+run commands with sudo.
 
-With --place or --region it asks nothing, as in a script. On a configured machine
-it changes nothing and prints a new join command, with up to three POPs.`,
+With --place or --region it asks no questions, which suits scripts. On a
+configured machine it changes nothing and prints a new join command, which names
+up to three POPs.`,
 		Example: `  edgeproxy init
   edgeproxy init --secure --place frankfurt --name eu-1 --public-addr 203.0.113.10`,
 		Args:              checkArgs(),
@@ -70,7 +71,7 @@ func (s *setupCommand) printJoin(m *setup.Machine, peers []setup.Seed) error {
 	if len(m.Config.PublicZones) > 0 {
 		text += " --public-zone " + strings.Join(m.Config.PublicZones, ",")
 	}
-	return s.cli.print(fmt.Sprintf("\nOn each further machine (keep the token as a password):\n  edgeproxy join %s\n", text))
+	return s.cli.print(fmt.Sprintf("\nOn each further machine (keep the token secret):\n  edgeproxy join %s\n", text))
 }
 
 // peerSeeds returns the live peers of this machine's POP, or none if it does not answer within 2 seconds.

@@ -16,15 +16,17 @@ func newJoin(c *cli) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "join token",
 		GroupID: groupPOP,
-		Short:   "Make this machine a POP of a mesh that runs",
-		Long: `Takes the token that "edgeproxy init" printed on a POP of the mesh. Asks for city,
-name and public address. Checks that a POP of the token answers by TCP and UDP,
-and that the name is free. Then it writes the configuration file and the secrets
-beside it, and starts the service. If the mesh is private, so is this POP.
+		Short:   "Add this machine to an existing mesh as a POP",
+		Long: `Takes the token that "edgeproxy init" printed on a POP of the mesh. Asks for
+city, name and public address. Checks that a POP named in the token answers by
+TCP and UDP, and that the name is free. Then it writes the configuration file
+and the secret files, and starts the service. A private mesh gets a private POP.
 
-With --place or --region it asks nothing, as in a script. On a POP of the same
-mesh it changes no file and succeeds. The token holds the mesh's secret: @file
-reads it from a file, so that other users cannot see it in the list of processes.`,
+With --place or --region it asks no questions, which suits scripts. On a POP of
+the same mesh it changes no file and succeeds.
+
+The token contains the mesh's secret. Give @file to read the token from a file,
+so that other users cannot see it in the process list.`,
 		Example: `  edgeproxy join EPX2-…
   edgeproxy join @token --place san-jose --name us-1 --public-addr 198.51.100.7`,
 		Args:              checkArgs("the token that \"edgeproxy init\" printed..."),
@@ -32,8 +34,8 @@ reads it from a file, so that other users cannot see it in the list of processes
 		RunE:              func(cmd *cobra.Command, args []string) error { return withSudoHint(s.join(cmd, args)) },
 	}
 	s.addFlags(cmd.Flags())
-	cmd.Flags().BoolVar(&s.answers.BehindNAT, "behind-nat", false, "no POP or client can connect to this machine: it dials the other POPs")
-	cmd.Flag("secure").Usage += " (default as the mesh)"
+	cmd.Flags().BoolVar(&s.answers.BehindNAT, "behind-nat", false, "this machine accepts no connections from POPs or clients; it connects to the other POPs itself")
+	cmd.Flag("secure").Usage += " (default the same as the mesh)"
 	return cmd
 }
 
@@ -73,8 +75,8 @@ func (s *setupCommand) joinAgain(ctx context.Context, m *setup.Machine, token se
 	}
 	if !same {
 		return fmt.Errorf("this machine is configured already, by %s, with another secret\n"+
-			"if it has missed a change of the secret: put the output of \"edgeproxy keys show\" on another POP into its cluster.key, and restart the service\n"+
-			"to move it to another mesh: run \"edgeproxy leave\", stop the service, and remove that file, the secret beside it and the POP's data", s.file)
+			"if this machine has missed a change of the secret: run \"edgeproxy keys show\" on another POP, put the output into cluster.key here, and restart the service\n"+
+			"to move this machine to another mesh: run \"edgeproxy pop leave\", stop the service, and remove the configuration file, cluster.key and the POP's data", s.file)
 	}
 	if err := s.reportUnchanged(m); err != nil {
 		return err

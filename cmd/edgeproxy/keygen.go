@@ -20,11 +20,12 @@ func newKeygen(c *cli) *cobra.Command {
 		GroupID: groupPOP,
 		Short:   "Print a new secret for a mesh",
 		Long: `Prints 32 random bytes in base64: the secret that all POPs of a mesh share, for
-EDGEPROXY_CLUSTER_KEY. Who has it can join the mesh and change its routing;
-keep it in a file that only edgeproxy can read. A POP alone needs none.
+EDGEPROXY_CLUSTER_KEY. Anyone with the secret can join the mesh and change its
+routing, so keep it in a file that only edgeproxy can read. A single POP needs
+no secret.
 
-With names of files it writes a secret of its own to each, readable by their
-owner only, and leaves those alone that are there: for set-ups without a shell.`,
+With file names, it writes a different secret to each file, readable only by the
+owner. Existing files are not changed. Use this on machines without a shell.`,
 		Example: `  edgeproxy keygen
   (umask 077 && edgeproxy keygen > cluster.key)
   edgeproxy keygen cluster.key api.token`,
@@ -55,7 +56,7 @@ func newSecret() string {
 func (c *cli) writeSecret(name string) error {
 	f, err := os.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if errors.Is(err, fs.ErrExist) {
-		_, err := fmt.Fprintln(c.stdout, name, "is there already")
+		_, err := fmt.Fprintln(c.stdout, name, "already exists, not changed")
 		return err
 	}
 	if err != nil {
@@ -66,6 +67,6 @@ func (c *cli) writeSecret(name string) error {
 		_ = os.Remove(name)
 		return err
 	}
-	_, err = fmt.Fprintln(c.stdout, name, "made")
+	_, err = fmt.Fprintln(c.stdout, name, "created")
 	return err
 }

@@ -24,28 +24,28 @@ func newKeys(c *cli) *cobra.Command {
 the secret of a running mesh, on any one POP:
 
   edgeproxy keygen > new.key
-  edgeproxy keys add @new.key       every POP accepts it, as it hears of it
-  edgeproxy keys list               ... until all members stand beside it
-  edgeproxy keys use ID             every POP sends with it
-  edgeproxy keys remove OLD-ID      nobody accepts the old one any more
+  edgeproxy keys add @new.key       every POP accepts the new key
+  edgeproxy keys list               repeat until the new key lists all POPs
+  edgeproxy keys use ID             every POP sends with the new key
+  edgeproxy keys remove OLD-ID      no POP accepts the old key any more
 
-Put the new key into the settings of every POP afterwards. A POP that was off
-comes back by itself until the old key is removed; later it needs the new one.
+Afterwards, put the new key into the settings of every POP. A POP that was down
+rejoins by itself until the old key is removed. After that it needs the new key.
 
-Every running POP gets the new key. To shut one out, use "edgeproxy pop expel".` + runningHelp,
+Every running POP gets the new key. To exclude a POP, use "edgeproxy pop expel".` + runningHelp,
 		Example: `  edgeproxy keys add @new.key
   edgeproxy keys list`,
 	})
 	t.addRunningFlags(cmd.PersistentFlags())
 	force := false
-	use := t.keyCommand("use ID", "Send with a key from now on", "used", &force,
-		`Makes a key the one that every POP sends with. Refused while a live member does
-not accept it yet; --force does it all the same, and cuts that member off.`,
+	use := t.keyCommand("use ID", "Make all POPs send with a key", "used", &force,
+		`Makes every POP send with this key. The command is rejected while a live POP
+does not accept the key yet. --force overrides this, and cuts that POP off.`,
 		(*api.Client).UseKey)
 	remove := t.keyCommand("remove ID", "Stop accepting a key", "removed", &force,
-		`Stops accepting a key, on every POP. The one in use cannot be removed. Refused
-while a member that is expected back has not heard of the others; --force cuts
-that member off until it is started with the new key.`,
+		`Stops accepting a key, on every POP. The key in use cannot be removed. The
+command is rejected while an absent POP is expected back, because that POP may
+have no other key. --force cuts that POP off until it starts with the new key.`,
 		(*api.Client).RemoveKey)
 	cmd.AddCommand(t.listKeys(), t.showKey(), t.addKey(), use, remove)
 	return cmd
@@ -55,9 +55,8 @@ func (t *target) listKeys() *cobra.Command {
 	return &cobra.Command{
 		Use:   "list",
 		Short: "List the keys that the mesh accepts",
-		Long: `Lists the keys by their public names; the secrets are not shown. One
-that came with the settings has a - for the time when it was ADDED. MEMBERS are
-the live members that say they accept the key.`,
+		Long: `Lists the keys by their IDs. The secrets are not shown. ADDED is - for a key
+that came from the settings. MEMBERS are the live POPs that accept the key.`,
 		Example:           `  edgeproxy keys list --json`,
 		Args:              checkArgs(),
 		ValidArgsFunction: cobra.NoFileCompletions,
@@ -92,9 +91,9 @@ func (t *target) showKey() *cobra.Command {
 	return &cobra.Command{
 		Use:   "show",
 		Short: "Print the secret of the key in use",
-		Long: `Prints the cluster key that the POP of this machine uses, for the settings of POPs.
-It reads the file routing.db.keys, so it needs root or the user of the service.
-The API never returns a key.`,
+		Long: `Prints the cluster key that the POP of this machine uses, so that you can put it
+into the settings of other POPs. It reads the file routing.db.keys, so run it as
+root or as the user of the service. The API never returns a key.`,
 		Example:           `  (umask 077; sudo edgeproxy keys show > new.key)`,
 		Args:              checkArgs(),
 		ValidArgsFunction: cobra.NoFileCompletions,
@@ -137,9 +136,9 @@ func keyInUse(ctx context.Context, pop *api.Client) (identity.Key, error) {
 func (t *target) addKey() *cobra.Command {
 	return &cobra.Command{
 		Use:   "add KEY|@FILE",
-		Short: "Accept one more key",
-		Long: `Has every POP accept one more key, as printed by "edgeproxy keygen". Prefer a
-file: other users of this machine can see arguments.`,
+		Short: "Add a key that every POP accepts",
+		Long: `Makes every POP accept one more key, as printed by "edgeproxy keygen". Prefer
+@FILE, because other users of this machine can see command arguments.`,
 		Example:           `  edgeproxy keys add @new.key`,
 		Args:              checkArgs("a KEY or @FILE"),
 		ValidArgsFunction: cobra.NoFileCompletions,
@@ -183,6 +182,6 @@ func (t *target) keyCommand(use, short, done string, force *bool, long string, d
 			})
 		},
 	}
-	cmd.Flags().BoolVar(force, "force", false, "also where it cuts a member off")
+	cmd.Flags().BoolVar(force, "force", false, "continue even if this cuts a POP off from the mesh")
 	return cmd
 }

@@ -24,22 +24,23 @@ func newLab(c *cli) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "lab",
 		GroupID: groupPOP,
-		Short:   "Show a whole mesh at work, on this machine",
-		Long: `Runs three POPs, nine backends and clients from all continents on loopback,
-shows who goes where, and judges it. The clients' addresses are public ones, sent
-by PROXY header. A story happens to them: a backend dies and comes back, a POP is
-cut off the mesh and put back, a weight changes, a region is drained, another POP
-joins. Of the story is played what fits into --duration.
+		Short:   "Run a demo mesh on this machine",
+		Long: `Runs three POPs, nine backends and clients from all continents on loopback.
+Shows which backend each client gets, and checks the results. The clients have
+public addresses, sent in a PROXY header. The default scenario has these steps:
+a backend fails and recovers, a POP is cut off and reconnected, a weight
+changes, a region is drained, and another POP joins. Only the steps that fit
+into --duration are run.
 
-On a terminal, without --duration, --script and --json, you tell the story with
-keys. --script takes steps, or a file that holds them, one a line or separated by
-commas; what a step leaves out is chosen by --seed:
+On a terminal, without --duration, --script and --json, you choose the steps
+with keys. --script takes steps, or a file of steps, one per line or separated
+by commas. Arguments that a step omits are chosen at random (see --seed):
 
 ` + lab.ScriptHelp() + `
-Databases live in a temporary directory. Nothing is left behind; what a lab that
-was killed has left, the next one removes. Ctrl-C ends it in order, with a report
-about what was seen until then. Exit code 0: every invariant held; 1: one did
-not, or the lab broke; 2: bad usage.`,
+The databases are in a temporary directory, which is removed at the end. If a
+lab is killed, the next lab removes its files. Ctrl-C stops the lab cleanly and
+prints the report so far. Exit codes: 0 every invariant held, 1 an invariant
+was violated or the lab failed, 2 invalid usage.`,
 		Example: `  edgeproxy lab
   edgeproxy lab --duration 20s --json
   edgeproxy lab --script kill,revive,cut,heal
@@ -49,12 +50,12 @@ not, or the lab broke; 2: bad usage.`,
 		RunE:              func(cmd *cobra.Command, _ []string) error { return l.run(cmd) },
 	}
 	f := cmd.Flags()
-	f.DurationVar(&l.cfg.Duration, "duration", 20*time.Second, "how long the traffic lasts; longer, where a step takes its time")
-	f.IntVar(&l.cfg.POPs, "pops", 3, "POPs at the start")
-	f.IntVar(&l.cfg.Backends, "backends", 9, "backends at the start")
-	f.IntVar(&l.cfg.Users, "users", 40, "connections at a time")
-	f.Uint64Var(&l.cfg.Seed, "seed", 0, "of what the lab chooses; 0: another one each time, printed")
-	f.StringVar(&l.script, "script", "", "steps, or a file of them, instead of the default story")
+	f.DurationVar(&l.cfg.Duration, "duration", 20*time.Second, "how long the traffic lasts; a slow step can extend it")
+	f.IntVar(&l.cfg.POPs, "pops", 3, "number of POPs at the start")
+	f.IntVar(&l.cfg.Backends, "backends", 9, "number of backends at the start")
+	f.IntVar(&l.cfg.Users, "users", 40, "number of concurrent connections")
+	f.Uint64Var(&l.cfg.Seed, "seed", 0, "seed for the lab's random choices; 0 picks a new seed and prints it")
+	f.StringVar(&l.script, "script", "", "steps, or a file of steps, to run instead of the default scenario")
 	addJSON(f, &l.json)
 	return cmd
 }
@@ -198,7 +199,7 @@ func (l *labRun) ticker(stop func()) func(*lab.Report) {
 			return
 		}
 		next = float64(int(r.Seconds)) + 1
-		line := fmt.Sprintf("%6.2fs  %d served, %d failed; added p50 %.2f ms; a write is everywhere in p50 %.1f ms\n",
+		line := fmt.Sprintf("%6.2fs  %d served, %d failed; added latency p50 %.2f ms; replication p50 %.1f ms\n",
 			r.Seconds, r.Connections, r.Failed, r.Added.P50, r.Propagation.P50)
 		l.printEvent(stop, line)
 	}

@@ -28,7 +28,7 @@ type container struct {
 	candidates  []candidate
 	signalledAt time.Time // when it got its stop signal
 	stop        context.CancelFunc
-	stopped     <-chan struct{} // closed by stop, and if the POP refuses the container
+	stopped     <-chan struct{} // closed by stop, and if the POP rejects the container
 	done        chan struct{}   // closed when it is unregistered
 }
 
@@ -54,7 +54,7 @@ func (w *watcher) start(ctx context.Context, d details, previous *container) *co
 			<-previous.done
 		}
 		if err := register(ctx, slices.Clone(candidates), log); err != nil {
-			log.Error().Err(err).Msg("the POP refuses the container, retrying within 30 s")
+			log.Error().Err(err).Msg("the POP rejects the container, retrying within 30 s")
 			stop()
 		}
 	})

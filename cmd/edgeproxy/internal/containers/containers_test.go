@@ -263,7 +263,7 @@ func TestWrongLabelsStopNoOtherContainer(t *testing.T) {
 		{"weight", "-1", "edgeproxy.weight: "},
 		{"check", "ping", "edgeproxy.check: "},
 		{"port", "70000", "edgeproxy.port is "},
-		{"network", "other", "it has no address"},
+		{"network", "other", "the container has no address"},
 	} {
 		m.send(m.container(fmt.Sprint(i), tc[0], tc[1]), "start", "")
 		m.expectLog(tc[2])

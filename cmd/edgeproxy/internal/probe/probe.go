@@ -188,11 +188,11 @@ func explain(step string, err error) string {
 	case step == "connect":
 		return fmt.Sprintf("%v; check the firewall, and that the POP listens: edgeproxy status", err)
 	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF), errors.Is(err, syscall.ECONNRESET):
-		return "the connection was closed; no backend serves, or this client is denied: edgeproxy backend list, edgeproxy client rules"
+		return "the connection was closed; no backend is available, or this client is denied; check: edgeproxy backend list, edgeproxy client rules"
 	case errors.Is(err, os.ErrDeadlineExceeded):
-		return fmt.Sprintf("no answer within %s: edgeproxy backend list", stepTimeout)
+		return fmt.Sprintf("no answer within %s; check the backends: edgeproxy backend list", stepTimeout)
 	case errors.As(err, new(x509.UnknownAuthorityError)):
-		return fmt.Sprintf("%v; for a private authority set SSL_CERT_FILE", err)
+		return fmt.Sprintf("%v; for a private certificate authority set SSL_CERT_FILE", err)
 	case step == "tls":
 		return fmt.Sprintf("%v; check the certificate: edgeproxy cert list", err)
 	}
@@ -266,9 +266,9 @@ func (a *attempt) get(context.Context) error {
 	}
 	body, _ := io.ReadAll(io.LimitReader(answer.Body, 200)) // the status counts without it
 	if text, _, own := strings.Cut(string(body), ".\nRequest ID: "); own {
-		return fmt.Errorf("the POP answers %s: edgeproxy status", text)
+		return fmt.Errorf("the POP answers %s; check: edgeproxy status", text)
 	} else if answer.StatusCode >= 500 {
-		return fmt.Errorf("the app answers GET / with %s; read its log", answer.Status)
+		return fmt.Errorf("the app answers GET / with %s; read the app's log", answer.Status)
 	}
 	return nil
 }

@@ -24,7 +24,7 @@ func CheckEarlier(file, key string) error {
 	secret := keyFileOf(file)
 	if old, err := os.ReadFile(secret); err == nil {
 		if earlier, err := identity.ParseKey(pasted.Secret(string(old))); err != nil || earlier.ID() != k.ID() {
-			return fmt.Errorf("%s is the secret of another mesh, which %s does not name: go back to that mesh with \"edgeproxy join\" and its token, or move the file away", secret, file)
+			return fmt.Errorf("%s is the secret of another mesh, and %s does not use it: rejoin that mesh with \"edgeproxy join\" and its token, or move the secret file away", secret, file)
 		}
 	}
 	if file != DefaultFile {
@@ -38,7 +38,7 @@ func CheckEarlier(file, key string) error {
 		return err
 	}
 	if _, known := ring.Key(k.ID()); !known {
-		return fmt.Errorf("/var/lib/edgeproxy holds the data of a POP of another mesh: go back to that mesh with \"edgeproxy join\" and its token, or move that directory away first")
+		return fmt.Errorf("/var/lib/edgeproxy holds the data of a POP of another mesh: rejoin that mesh with \"edgeproxy join\" and its token, or move that directory away first")
 	}
 	return nil
 }

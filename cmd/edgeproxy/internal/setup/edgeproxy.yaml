@@ -1,11 +1,11 @@
 # Settings of this POP. "edgeproxy init" or "edgeproxy join" fills this file in.
-# What a line with a # in front shows is the default. All settings:
+# A setting with a # in front is not set; it shows the default or an example. All settings:
 # https://github.com/edgeproxy/edgeproxy/blob/main/docs/reference/settings.md
 #
 # After a change: systemctl reload edgeproxy. The log names settings that need a restart.
 
-# Where this machine is: us, eu, ap, sa, a part of one such as us-sjc, or a code of your
-# own. Clients go to the backends of the nearest region. DNS goes by the position.
+# Region of this POP: us, eu, ap, sa, a subregion such as us-sjc, or a code of your own.
+# Clients go to the backends of the nearest region. Public DNS uses the position.
 #region: sa
 #position: -23.55,-46.63
 
@@ -23,7 +23,7 @@
 # Address at which clients reach this POP, for the DNS answers of a public zone.
 #public_addr: 203.0.113.10
 
-# The secret that all POPs of the mesh share, and POPs to find the mesh by.
+# The secret that all POPs of the mesh share, and the POPs through which this POP joins.
 #cluster_key: "@/etc/edgeproxy/cluster.key"
 #join: 203.0.113.10:7946
 

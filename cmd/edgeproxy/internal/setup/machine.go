@@ -249,7 +249,7 @@ func (m *Machine) Token() (Token, error) {
 		return Token{}, err
 	}
 	if !m.Config.AdvertiseAddr.IsValid() {
-		return Token{}, fmt.Errorf("%s does not say at which address the other POPs reach this one: set advertise_addr", m.file)
+		return Token{}, fmt.Errorf("%s has no advertise_addr: set advertise_addr to the address at which the other POPs reach this POP", m.file)
 	}
 	ring, err := m.keyring()
 	if err != nil {

@@ -22,7 +22,7 @@ func locate(place string) (region, position string, err error) {
 			return string(city.Region), city.Position.String(), nil
 		}
 	}
-	return "", "", fmt.Errorf("place %.40q is not known: take the nearest of these cities, or give a code of your own with --region%s", place, cityList())
+	return "", "", fmt.Errorf("place %.40q is not known: choose the nearest of these cities, or give a code of your own with --region%s", place, cityList())
 }
 
 // cityList returns the names of all cities in lines that fit a terminal after "edgeproxy: ".

@@ -51,9 +51,9 @@ func (p Port) explain(err error) error {
 		if p.Network == "udp" {
 			option = "-lunp"
 		}
-		return fmt.Errorf("%s is in use: choose another one with %s, or end the program that \"ss %s 'sport = :%d'\" names", what, p.Flag, option, p.Addr.Port())
+		return fmt.Errorf("%s is in use: choose another port with %s, or stop the program that uses it (see \"ss %s 'sport = :%d'\")", what, p.Flag, option, p.Addr.Port())
 	case errors.Is(err, syscall.EADDRNOTAVAIL):
-		return fmt.Errorf("%s: this machine does not have the address %s: choose another one with %s", what, p.Addr.Addr(), p.Flag)
+		return fmt.Errorf("%s: this machine does not have the address %s: choose another address with %s", what, p.Addr.Addr(), p.Flag)
 	case errors.Is(err, fs.ErrPermission):
 		return fmt.Errorf("%s: ports below 1024 need root: run this command with sudo", what)
 	}

@@ -58,7 +58,7 @@ func resolve(ctx context.Context, host string) (netip.Addr, error) {
 	defer cancel()
 	addrs, err := net.DefaultResolver.LookupNetIP(ctx, "ip", host)
 	if err != nil {
-		return netip.Addr{}, fmt.Errorf("find the first machine: %w: its name must be known to DNS", err)
+		return netip.Addr{}, fmt.Errorf("cannot resolve the POP named in the token: %w; check its DNS record", err)
 	}
 	return addrs[0].Unmap(), nil
 }
@@ -73,7 +73,7 @@ func dial(ctx context.Context, addr netip.AddrPort) (net.Conn, error) {
 }
 
 func noAnswer(addr netip.AddrPort, network string, err error) error {
-	return fmt.Errorf("%s does not answer by %s: open %s port %d in that machine's firewall, and see that edgeproxy runs there (%w)",
+	return fmt.Errorf("%s does not answer by %s: open %s port %d in that machine's firewall, and check that edgeproxy runs there (%w)",
 		addr, network, network, addr.Port(), err)
 }
 
@@ -121,7 +121,7 @@ func checkUDP(ctx context.Context, addr, bind, advertise netip.AddrPort, key ide
 	defer cancel()
 	err := ping(ctx, addr, probeConfig(bind, advertise, key))
 	if err != nil {
-		return fmt.Errorf("%s answers by TCP, but not by UDP: open UDP port %d in the firewalls of both machines, and see that %s is this machine's address; if this machine is behind NAT and you cannot open a port, give --behind-nat (%w)",
+		return fmt.Errorf("%s answers by TCP, but not by UDP: open UDP port %d in the firewalls of both machines, and check that %s is this machine's address; if this machine is behind NAT and you cannot open a port, give --behind-nat (%w)",
 			addr, addr.Port(), advertise.Addr(), err)
 	}
 	return nil

@@ -26,8 +26,8 @@ func CheckService(ctx context.Context) error {
 	case err != nil || path == "":
 		return ErrNoService
 	case strings.HasPrefix(path, "/etc/"):
-		return fmt.Errorf("%s is a unit of your own and may not read this configuration: remove it and run \"systemctl daemon-reload\" "+
-			"to use the package's, or give --no-start and start the POP yourself", path)
+		return fmt.Errorf("%s is a custom systemd unit and may not read this configuration: remove it and run \"systemctl daemon-reload\" "+
+			"to use the package's unit, or give --no-start and start the POP yourself", path)
 	}
 	return nil
 }
@@ -41,4 +41,9 @@ func StartService(ctx context.Context) error {
 	}
 	log, _ := exec.CommandContext(ctx, "journalctl", "--unit", service, "--lines=5", "--no-pager", "--output=cat").Output()
 	return fmt.Errorf("start %s: %w\n%s%s", service, err, out, log)
+}
+
+// ServiceRuns reports whether the service of the packages is running.
+func ServiceRuns(ctx context.Context) bool {
+	return exec.CommandContext(ctx, "systemctl", "is-active", "--quiet", service).Run() == nil
 }

@@ -39,7 +39,7 @@ const MaxSeeds = 3
 
 var tokenFormat = regexp.MustCompile(`(?i)EPX[0-9]+-`)
 
-var errDamaged = errors.New("the token is not complete or has a wrong character: copy it again, as a whole")
+var errDamaged = errors.New("the token is not complete or has a wrong character: copy the whole token again")
 
 // Token has what a machine needs to join a mesh. Its text is one word that can be copied to the next machine.
 type Token struct {
@@ -75,7 +75,7 @@ func (t Token) Encode() (string, error) {
 	}
 	for _, s := range t.Seeds {
 		if s.Host == "" || len(s.Host) > maxHostName {
-			return "", fmt.Errorf("%q is no address of a POP", s.Host)
+			return "", fmt.Errorf("%q is not a valid POP address", s.Host)
 		}
 		data = binary.BigEndian.AppendUint16(data, s.GossipPort)
 		data = binary.BigEndian.AppendUint16(data, s.SyncPort)
@@ -112,7 +112,7 @@ func parseToken(text string) (Token, error) {
 	}
 	prefix := strings.ToUpper(text[format[0]:format[1]])
 	if prefix != prefix1 && prefix != prefix2 {
-		return Token{}, errors.New("the token is of another version of edgeproxy: install the version that the other machine has")
+		return Token{}, errors.New("the token is from another version of edgeproxy: install the version that the other machine has")
 	}
 	data, err := base64.RawURLEncoding.DecodeString(strings.TrimRight(text[format[1]:], "=."))
 	n := len(data) - sumBytes

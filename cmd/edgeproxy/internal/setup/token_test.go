@@ -36,9 +36,9 @@ func TestTokenSurvivesPasting(t *testing.T) {
 		"nothing":         {"", "begins with EPX1-"},
 		"another word":    {"SWMTKN-1-abc", "begins with EPX1-"},
 		"a later version": {strings.Replace(text, "EPX1", "EPX3", 1), "another version"},
-		"cut off":         {text[:len(text)-1], "copy it again"},
-		"one letter":      {text[:half] + string(text[half]^1) + text[half+1:], "copy it again"},
-		"only the prefix": {"EPX1-", "copy it again"},
+		"cut off":         {text[:len(text)-1], "copy the whole token again"},
+		"one letter":      {text[:half] + string(text[half]^1) + text[half+1:], "copy the whole token again"},
+		"only the prefix": {"EPX1-", "copy the whole token again"},
 	} {
 		if got, err := ParseToken(c.pasted); err == nil || !strings.Contains(err.Error(), c.says) {
 			t.Errorf("%s: %+v, %v; want an error that says %q", name, got, err, c.says)
