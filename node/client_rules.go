@@ -21,7 +21,7 @@ func (n *Node) SetClientRule(ctx context.Context, set api.ClientRule) (api.Clien
 	v, err := n.clientRules.Set(ctx, set)
 	if err == nil && v.App != "" && !n.clientRules.Applies(v.App) {
 		app := shellword.Quote(v.App)
-		v.Warnings = append(v.Warnings, fmt.Sprintf("the app %s has no listener of its own, and the default listener here serves several apps: the rule has no effect there. Give the app one (edgeproxy service set %s --listen …), or start the POP with EDGEPROXY_APP=%s", v.App, app, app))
+		v.Warnings = append(v.Warnings, fmt.Sprintf("the rule has no effect at this POP: app %s has no listener of its own, and the default listener serves several apps. Give the app a listener (edgeproxy service set %s --listen …), or start the POP with EDGEPROXY_APP=%s", v.App, app, app))
 	}
 	return v, err
 }

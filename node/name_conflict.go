@@ -10,7 +10,7 @@ import (
 // ErrRenamed is returned by Run if another live POP has this POP's generated name, for
 // example because the directory was copied. The name has been removed, so run the POP
 // again.
-var ErrRenamed = errors.New("another live POP has the name that was made up here")
+var ErrRenamed = errors.New("another live POP has this POP's generated name")
 
 // conflictWindow is the maximum age of a process that gives way to another POP with the
 // same name. An older process keeps serving.
@@ -29,15 +29,15 @@ func (n *Node) resolveNameConflict(ctx context.Context) error {
 			return nil
 		case addr := <-r.Membership.NameConflicts():
 			if time.Since(n.started) > conflictWindow {
-				n.log.Error().Str("node", n.installation.Node).Str("addr", addr).Msg("another live POP has this POP's name: end one of the two")
+				n.log.Error().Str("node", n.installation.Node).Str("addr", addr).Msg("another live POP has this POP's name: stop one of the two POPs")
 				continue
 			}
 			if !n.installation.Generated {
-				return fmt.Errorf("%s: another live node is called %s (seen at %s): give this one a name of its own", n.cfg.Origin("node_id"), n.installation.Node, addr)
+				return fmt.Errorf("%s: another live POP is called %s (seen at %s): give this POP a different name", n.cfg.Origin("node_id"), n.installation.Node, addr)
 			}
-			n.log.Warn().Str("node", n.installation.Node).Str("addr", addr).Msg("another live POP has the name that was made up here: this is a copy of it, and gets a new name")
+			n.log.Warn().Str("node", n.installation.Node).Str("addr", addr).Msg("another live POP has this POP's generated name: this POP is a copy, and gets a new name")
 			if err := n.installation.Abandon(n.cfg.DBPath); err != nil {
-				return fmt.Errorf("forget the name %s, which is another's: %w", n.installation.Node, err)
+				return fmt.Errorf("remove the duplicate POP name %s: %w", n.installation.Node, err)
 			}
 			return ErrRenamed
 		}

@@ -99,7 +99,7 @@ func (n *Node) serve(ctx, support context.Context, background *taskGroup) error 
 	})
 	g.Go(func() error {
 		return n.handOver(accepting, func() {
-			n.eventFeed.End("a new process takes this POP over")
+			n.eventFeed.End("this POP is being upgraded to a new process")
 			background.stop()
 			<-apiEnded
 		})
@@ -124,7 +124,7 @@ func (n *Node) joinMesh(ctx context.Context, background *taskGroup) error {
 		n.addrs.Gossip = r.Membership.Addr()
 		background.run(ctx, n.tunnels.Run, func(context.Context) {
 			if err := <-ended; err != nil {
-				n.log.Error().Err(err).Msg("out of the mesh: serving with what is known")
+				n.log.Error().Err(err).Msg("this POP is no longer in the mesh, serving with its local data")
 			}
 		})
 	}
@@ -206,7 +206,7 @@ func (n *Node) reportReady(ctx context.Context) {
 			await(n.dnsServer.Ready()) // until then the old process answers
 		}
 		if err := n.opts.Estate.Serving(n.sockets.Unserved...); err != nil {
-			n.log.Warn().Err(err).Msg("the process before this one does not hear that it is over")
+			n.log.Warn().Err(err).Msg("cannot notify the old process that the upgrade is complete")
 		}
 	}
 	n.log.Info().Str("node", n.installation.Node).Str("region", n.cfg.Region).Str("listen", n.addrs.Listen).Str("api", n.addrs.API).
@@ -217,7 +217,7 @@ func (n *Node) reportReady(ctx context.Context) {
 // reportDraining tells watchers, the other POPs and systemd that this process accepts no more clients.
 func (n *Node) reportDraining() {
 	n.readiness.SetDraining()
-	n.eventFeed.End("this POP drains")
+	n.eventFeed.End("this POP is draining")
 	if n.upgrader.Retired() {
 		return // the successor serves the POP
 	}

@@ -24,7 +24,7 @@ func (n *Node) openGeo(cfg *config.Config) error {
 
 func logGeo(log zerolog.Logger, info mmdb.Info, err error) {
 	if err != nil {
-		log.Error().Err(err).Str("in_use", info.Source).Time("built", info.Built).Msg("country database not replaced")
+		log.Error().Err(err).Str("in_use", info.Source).Time("built", info.Built).Msg("cannot load the new country database, keeping the old one")
 		return
 	}
 	log.Info().Str("source", info.Source).Str("type", info.Type).Time("built", info.Built).Msg("country database loaded")

@@ -72,10 +72,10 @@ func (n *Node) openDatabase(ctx context.Context) (err error) {
 	}
 	n.db.Replace(data)
 	if data.Store.ReadOnly() {
-		n.log.Warn().Str("db", cfg.DBPath).Msg("database is read-only: serving it, refusing changes")
+		n.log.Warn().Str("db", cfg.DBPath).Msg("database is read-only: clients are served, changes are rejected")
 	}
 	if installation.MountedAlone(cfg.DBPath) {
-		n.log.Warn().Str("db", cfg.DBPath).Msg("only this file is mounted and not its directory: what is written to it outside of the container is not seen here; mount the directory")
+		n.log.Warn().Str("db", cfg.DBPath).Msg("the database is mounted as a single file, so this POP does not see changes made outside the container; mount the directory")
 	}
 	return n.saveIdentity(lockErr)
 }
@@ -227,7 +227,7 @@ func (n *Node) openReplication(ctx context.Context) error {
 	return nil
 }
 
-var errStrictReadOnly = errors.New("strict_limits: the database is read-only, so this POP would take no part in the mesh that counts its connections")
+var errStrictReadOnly = errors.New("strict_limits: the database is read-only, so this POP cannot join the mesh, which strict limits need to count connections")
 
 // saveIdentity writes the name of this POP to the lock file and to its own file. Errors are
 // ignored only if the database is read-only.
@@ -238,7 +238,7 @@ func (n *Node) saveIdentity(lockErr error) error {
 	}
 	err := errors.Join(append(errs, n.installation.SaveIfNeeded(n.db.Store().ReadOnly()))...)
 	if err != nil && n.db.Store().ReadOnly() {
-		n.log.Warn().Err(err).Msg("nothing can be kept beside a read-only database: no lock, a new name at every start")
+		n.log.Warn().Err(err).Msg("cannot write files next to the read-only database: the POP runs without a lock file, and gets a new name at every start")
 		return nil
 	}
 	return err

@@ -26,7 +26,7 @@ func (n *Node) untilCachesExpire(ctx context.Context) context.Context {
 		n.readiness.SetStopping()
 		// systemd would otherwise end the POP before its drain is over.
 		notify(fmt.Sprintf("EXTEND_TIMEOUT_USEC=%d", (cacheTime + n.latest.Load().Drain + 15*time.Second).Microseconds()))
-		n.log.Info().Float64("seconds", cacheTime.Seconds()).Msg("stopping: clients that still come are served")
+		n.log.Info().Float64("seconds", cacheTime.Seconds()).Msg("stopping: still accepting clients until DNS and anycast send them elsewhere")
 		select {
 		case <-time.After(cacheTime):
 		case <-n.aborted:

@@ -27,7 +27,7 @@ func TryStart(ctx context.Context, cfg *config.Config, inUse []string) error {
 	dir, err := os.MkdirTemp("", "edgeproxy-check")
 	if err != nil { // as in a container with a read-only root
 		if dir, err = os.MkdirTemp(filepath.Dir(cfg.DBPath), "edgeproxy-check"); err != nil {
-			return fmt.Errorf("no directory for a trial start, set TMPDIR: %w", err)
+			return fmt.Errorf("cannot create a temporary directory for the trial start, set TMPDIR: %w", err)
 		}
 	}
 	defer os.RemoveAll(dir)
@@ -73,7 +73,7 @@ func checkWritable(cfg *config.Config) error {
 	switch err := unix.Access(cfg.DBPath, unix.W_OK); {
 	case errors.Is(err, fs.ErrNotExist):
 		if err := unix.Access(filepath.Dir(cfg.DBPath), unix.W_OK); err != nil {
-			return fmt.Errorf("cannot create %s: %w: prepare its directory, or name another file in EDGEPROXY_DB_PATH", cfg.DBPath, err)
+			return fmt.Errorf("cannot create %s: %w: create its directory and make it writable, or name another file in EDGEPROXY_DB_PATH", cfg.DBPath, err)
 		}
 	case err != nil && cfg.StrictLimits:
 		return errStrictReadOnly

@@ -32,16 +32,16 @@ func (n *Node) Upgrade(ctx context.Context) (api.Upgrade, error) {
 // upgradeRefusal returns the reason why this POP cannot be upgraded now, or "" if it can.
 func (n *Node) upgradeRefusal() string {
 	if n.readiness.Starting() {
-		return "it is starting"
+		return "this POP is starting"
 	}
 	if reason := n.upgrader.Refusal(); reason != "" {
 		return reason
 	}
 	switch {
 	case n.readiness.Stopping():
-		return "it is draining"
+		return "this POP is draining"
 	case n.cfg.StrictLimits:
-		return "with strict_limits the new process would not know to which places the old one's connections have a right: restart instead"
+		return "cannot upgrade with strict_limits, because the new process cannot count the old process's connections against the limits: restart the POP instead"
 	}
 	return ""
 }
@@ -86,7 +86,7 @@ func (p upgradedPOP) Prepare(h *upgrade.Handover) error {
 	if bindings, err := upgrade.WriteBindings(n.cfg.DBPath, n.affinity); err == nil {
 		h.Add(upgrade.FileBindings, bindings)
 	} else { // for example because the disk is full; clients can be served without affinity
-		n.log.Warn().Err(err).Msg("upgrading: clients lose their affinity")
+		n.log.Warn().Err(err).Msg("upgrading: cannot pass the affinity table to the new process, so clients may change backends")
 	}
 	return nil
 }
@@ -114,7 +114,7 @@ func (n *Node) handOver(ctx context.Context, retire func()) error {
 	retire()
 	n.drainingProcesses.Close()
 	if err := n.db.Close(n.limits.StopTimeout); err != nil {
-		n.log.Error().Err(err).Msg("upgrading: the database could not be closed in order")
+		n.log.Error().Err(err).Msg("upgrading: cannot close the database cleanly")
 	}
 	n.lock.Release()
 	stopPinging := n.keepAlive()
@@ -182,7 +182,7 @@ func (n *Node) takeOver(ctx context.Context) (err error) {
 	n.affinity = route.NewAffinity(n.cfg.BindingTTL, n.cfg.BindingMax)
 	for _, f := range estate.Take(upgrade.FileBindings) {
 		if err := upgrade.ReadBindings(f, n.affinity); err != nil {
-			n.log.Warn().Err(err).Msg("clients lose their affinity")
+			n.log.Warn().Err(err).Msg("cannot read the affinity table of the old process, so clients may change backends")
 		}
 	}
 	if err := n.sockets.Open(ctx, n.cfg); err != nil {

@@ -86,7 +86,7 @@ func withOptions(v api.Backend, b *mesh.Backend, declared []schema.Column) api.B
 // CreateBackend implements api.POP. It replaces a row that is marked as deleted.
 func (a *Admin) CreateBackend(ctx context.Context, set api.Patch) (api.Backend, error) {
 	if set.ID == nil {
-		return api.Backend{}, &mesh.FieldError{Field: "id", Message: "is missing; name the backend"}
+		return api.Backend{}, &mesh.FieldError{Field: "id", Message: "is missing: give the backend an ID"}
 	}
 	if err := backendrows.CheckNewID(*set.ID); err != nil {
 		return api.Backend{}, err

@@ -61,7 +61,7 @@ func (a *Admin) exclusionReason(exclusion route.Exclusion, b *mesh.Backend, now 
 	case b == nil:
 		return ""
 	case exclusion == route.Failing && b.Registration != nil:
-		return "its agent says: " + b.Registration.Failing
+		return "its agent reports: " + b.Registration.Failing
 	case exclusion == route.Expired && b.Registration != nil:
 		return a.db.Registry().ExpiryReason(b)
 	}
@@ -69,11 +69,11 @@ func (a *Admin) exclusionReason(exclusion route.Exclusion, b *mesh.Backend, now 
 	case route.Closed:
 		return "no listener serves its app: " + a.router.Snapshot().Closed[b.App]
 	case route.Unchecked:
-		return "--checks " + string(b.Checks) + " needs a verdict, and no POP has one"
+		return "--checks " + string(b.Checks) + " needs a health check result, and no POP has one yet"
 	case route.Ambiguous:
-		return "another backend passes the check for a primary too"
+		return "another backend also passes the health check for a primary"
 	case route.Ejected:
-		return fmt.Sprintf("connects of this POP failed, tried again in %s", formatAge(a.router.EjectedUntil(b.ID).Sub(now)))
+		return fmt.Sprintf("this POP failed to connect to the backend, next try in %s", formatAge(a.router.EjectedUntil(b.ID).Sub(now)))
 	case route.Down:
 		var parts []string
 		for _, s := range a.cfg.Health.Verdicts(b.ID) {
@@ -90,7 +90,7 @@ func (a *Admin) exclusionReason(exclusion route.Exclusion, b *mesh.Backend, now 
 // loopReason describes why a backend is a possible loop. client is the address from which its
 // connections seem to come back.
 func loopReason(client netip.Addr) string {
-	return fmt.Sprintf("it never sends anything, and nearly all its clients connect from %s: it may forward them back to this POP; if it does not, put its address into allow_backends", client)
+	return fmt.Sprintf("the backend never sends data, and nearly all its clients connect from %s, so it may be forwarding them back to this POP; if it is not, add its address to allow_backends", client)
 }
 
 // LogLoops logs each backend that becomes a possible loop, until ctx ends.

@@ -94,7 +94,7 @@ func (a *Announcer) Run(ctx context.Context) {
 		}
 		blocked := decision.Update(a.situation(serves), now)
 		if blocked && !warned {
-			a.log.Error().Msg("this POP cannot serve, and goes on announcing its address: too few others announce it")
+			a.log.Error().Msg("this POP cannot serve clients, but keeps announcing the anycast address because too few other POPs announce it")
 		}
 		warned = blocked
 		if renew := decision.Announced && now.Sub(renewed) >= renewInterval; renew || !decision.Announced && (before || renewed.IsZero()) {
@@ -104,12 +104,12 @@ func (a *Announcer) Run(ctx context.Context) {
 			}
 			err := change()
 			if err != nil && !failed {
-				a.log.Error().Err(err).Msg("the anycast address cannot be changed")
+				a.log.Error().Err(err).Msg("cannot announce or withdraw the anycast address")
 			}
 			renewed, failed = now, err != nil
 		}
 		if decision.Announced != before {
-			a.log.Info().Bool("announced", decision.Announced).Msg("anycast address")
+			a.log.Info().Bool("announced", decision.Announced).Msg("anycast announcement changed")
 		}
 		a.announced.Store(decision.Announced && !failed)
 		a.updateTag(decision.Faulty)

@@ -27,7 +27,7 @@ func CheckNewID(id string) error {
 	case id != strings.TrimSpace(id):
 		return &mesh.FieldError{Field: "id", Message: fmt.Sprintf("%.80q begins or ends with white space", id)}
 	case strings.ContainsRune(id, utf8.RuneError):
-		return &mesh.FieldError{Field: "id", Message: fmt.Sprintf("%.80q holds U+FFFD, in the place of what was no character", id)}
+		return &mesh.FieldError{Field: "id", Message: fmt.Sprintf("%.80q contains invalid UTF-8 or the replacement character U+FFFD", id)}
 	}
 	return nil
 }
@@ -56,7 +56,7 @@ func Parse(id string, row []any, columns, options map[string]any) (mesh.Backend,
 		return b, err
 	}
 	if id == "." || id == ".." {
-		return b, &mesh.FieldError{Field: "id", Message: "cannot be a path's . or ..: the API could not name it"}
+		return b, &mesh.FieldError{Field: "id", Message: `cannot be "." or "..", because it is used in URL paths of the API`}
 	}
 	return b, b.ApplyOptions(sqlite.BackendOptions.Changed(nil, id, options))
 }

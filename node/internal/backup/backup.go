@@ -37,7 +37,7 @@ func writeCopy(db string, to io.Writer, makeCopy func(path string) error) error 
 	dir := filepath.Dir(db)
 	tmp, err := os.MkdirTemp(dir, ".edgeproxy-backup-*")
 	if pe, ok := errors.AsType[*fs.PathError](err); ok {
-		return fmt.Errorf("make the copy in %s, beside the database: %w", dir, pe.Err)
+		return fmt.Errorf("cannot create a temporary copy in the database's directory %s: %w", dir, pe.Err)
 	}
 	if err != nil {
 		return err
@@ -104,7 +104,7 @@ func Restore(ctx context.Context, db, from string, asWritten bool) (backends int
 	// SQLite would apply the log of the old database to the new file.
 	for _, left := range []string{db + "-wal", db + "-shm"} {
 		if err := os.Remove(left); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return 0, fmt.Errorf("restore %s: remove the log of what was there before: %w", db, err)
+			return 0, fmt.Errorf("restore %s: remove the write-ahead log of the old database: %w", db, err)
 		}
 	}
 	if err := copyPermissions(copied, db); err != nil {
@@ -119,13 +119,13 @@ func Restore(ctx context.Context, db, from string, asWritten bool) (backends int
 // restoreError adapts an error of the store to a backup. The store advises how to repair
 // the database, but here the solution is another backup.
 func restoreError(from string, err error) error {
-	const another = `name a file that "edgeproxy backup" has written`
+	const another = `give a file written by "edgeproxy backup"`
 	info, missing := os.Stat(from)
 	switch {
 	case errors.Is(missing, fs.ErrNotExist):
 		return fmt.Errorf("restore from %s: there is no such file: %s", from, another)
 	case missing == nil && !info.Mode().IsRegular():
-		return fmt.Errorf("restore from %s: it is no regular file: %s", from, another)
+		return fmt.Errorf("restore from %s: not a regular file: %s", from, another)
 	case errors.Is(err, sqlite.ErrDamaged):
 		return fmt.Errorf("restore from %s: %w: %s", from, sqlite.ErrDamaged, another)
 	}

@@ -35,7 +35,7 @@ func (c *Certificates) List() (all []api.Certificate) {
 		}
 	}
 	if pops := c.mesh.otherDirectories(); len(pops) > 0 && len(ordered) > 0 {
-		all = append(all, api.Certificate{File: "acme", Problem: "acme_directory differs from this POP's at " + strings.Join(pops, ", ") + ": set the same on all POPs"})
+		all = append(all, api.Certificate{File: "acme", Problem: "acme_directory differs between this POP and " + strings.Join(pops, ", ") + ": set the same value on all POPs"})
 	}
 	return all
 }

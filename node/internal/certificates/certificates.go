@@ -52,7 +52,7 @@ func (c *Certificates) TrustAuthority(file string) error {
 	}
 	c.authority = x509.NewCertPool()
 	if !c.authority.AppendCertsFromPEM(text) {
-		return fmt.Errorf("%s has no certificate in PEM", file)
+		return fmt.Errorf("%s contains no certificate in PEM format", file)
 	}
 	return nil
 }
@@ -108,7 +108,7 @@ func (c *Certificates) ForAPI(client *tls.ClientHelloInfo) (*tls.Certificate, er
 	}
 	cert, err := c.GetCertificate(client, names)
 	if err == nil && cert == nil {
-		err = fmt.Errorf("this POP has no certificate for %q: EDGEPROXY_CERT_DIR or a service with one from an authority gives it one", client.ServerName)
+		err = fmt.Errorf("this POP has no certificate for %q: put one into EDGEPROXY_CERT_DIR, or add the name to a service with --cert acme", client.ServerName)
 	}
 	return cert, err
 }

@@ -77,7 +77,7 @@ func Undo(ctx context.Context, store *sqlite.Store, catchUp func(context.Context
 // apiError converts an error of the store to one of the API.
 func apiError(err error) error {
 	if id, ok := errors.AsType[sqlite.NoChange](err); ok {
-		return api.NotFound("change", string(id)+": \"edgeproxy history\" lists them")
+		return api.NotFound("change", string(id)+": \"edgeproxy history\" lists the changes")
 	}
 	if errors.As(err, new(sqlite.IncompleteChange)) {
 		return fmt.Errorf("%w: %w", api.ErrConflict, err)

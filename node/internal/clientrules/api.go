@@ -79,9 +79,9 @@ func (r *Rules) Set(ctx context.Context, set api.ClientRule) (api.ClientRule, er
 	switch {
 	case lasting != nil && lasting.Allow == rule.Allow:
 		rule, v = *lasting, ruleView(*lasting)
-		v.Warnings = append(v.Warnings, "a rule without an end says the same, and stays: "+Text(lasting))
+		v.Warnings = append(v.Warnings, "a permanent rule with the same effect already exists, and is kept: "+Text(lasting))
 	case lasting != nil:
-		v.Warnings = append(v.Warnings, "when this rule ends, an earlier one applies again: "+Text(lasting))
+		v.Warnings = append(v.Warnings, "when this rule expires, an earlier rule applies again: "+Text(lasting))
 	}
 	if set.Clients == "sa" {
 		v.Warnings = append(v.Warnings, "SA is Saudi Arabia: for the region sa add a rule for each of its countries, such as BR and AR")
@@ -90,7 +90,7 @@ func (r *Rules) Set(ctx context.Context, set api.ClientRule) (api.ClientRule, er
 		v.Connected = r.countDenied(ctx, rule.ID)
 	}
 	if !rule.Allow && NewDenials(r.router.Snapshot().ClientRules, now).Of(set.App) != nil {
-		v.Warnings = append(v.Warnings, "no rule allows any client, so none is served now; add exceptions with: edgeproxy client allow")
+		v.Warnings = append(v.Warnings, "no rule allows any client, so all clients are refused now; add exceptions with: edgeproxy client allow")
 	}
 	return v, nil
 }

@@ -29,7 +29,7 @@ func countryWarnings(code string) []string {
 	if code == "" || table.Name(code) != "" {
 		return nil
 	}
-	text := code + " is no country, so the rule matches no client"
+	text := code + " is not a country code, so the rule matches no client"
 	if examples, ok := regions[code]; ok {
 		return []string{fmt.Sprintf("%s: %s is a region; add a rule for each of its countries, such as %s", text, strings.ToLower(code), examples)}
 	}
@@ -40,7 +40,7 @@ func countryWarnings(code string) []string {
 		}
 	}
 	if len(likely) == 0 {
-		return []string{text + ": use a code of ISO 3166-1, such as BR"}
+		return []string{text + ": use an ISO 3166-1 code, such as BR"}
 	}
 	var names []string
 	for _, c := range likely {

@@ -136,7 +136,7 @@ func filter(q api.ConnectionQuery) (func(*proxy.Connection) bool, error) {
 	if q.Client != "" {
 		clients, err := mesh.ParseClients(q.Client)
 		if err != nil || !clients.Network.IsValid() {
-			return nil, &mesh.FieldError{Field: "client", Message: fmt.Sprintf("%.80q is no address and no network such as 203.0.113.0/24", q.Client)}
+			return nil, &mesh.FieldError{Field: "client", Message: fmt.Sprintf("%.80q is not an IP address or a network such as 203.0.113.0/24", q.Client)}
 		}
 		network = clients.Network
 	}

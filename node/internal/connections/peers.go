@@ -91,7 +91,7 @@ func (c *Connections) Receive(peer, key string, body []byte) error {
 	if id, ok := strings.CutPrefix(key, answerKey); ok {
 		a := answer{peer: peer}
 		if err := json.Unmarshal(body, &a); err != nil {
-			return fmt.Errorf("connections of another POP: %w", err)
+			return fmt.Errorf("invalid list of connections from another POP: %w", err)
 		}
 		c.mu.Lock()
 		defer c.mu.Unlock()
@@ -103,7 +103,7 @@ func (c *Connections) Receive(peer, key string, body []byte) error {
 	}
 	var r request
 	if err := json.Unmarshal(body, &r); err != nil {
-		return fmt.Errorf("question about connections: %w", err)
+		return fmt.Errorf("invalid request for connections from another POP: %w", err)
 	}
 	go c.reply(peer, strings.TrimPrefix(key, requestKey), r)
 	return nil
@@ -123,7 +123,7 @@ func (c *Connections) reply(peer, id string, r request) {
 		var ended api.Ended
 		ended, err = c.endOwn(ctx, r.Query)
 		a.Ended, a.Connections.Draining = ended.Ended, ended.Draining
-		c.log.Info().Str("peer", peer).Str("client", r.Query.Client).Str("app", r.Query.App).Str("backend", r.Query.Backend).Int("ended", a.Ended).Msg("connections ended for another POP")
+		c.log.Info().Str("peer", peer).Str("client", r.Query.Client).Str("app", r.Query.App).Str("backend", r.Query.Backend).Int("ended", a.Ended).Msg("connections ended at the request of another POP")
 	} else {
 		var list connectionList
 		list, err = c.listOwn(ctx, r.Query)

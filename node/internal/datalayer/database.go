@@ -66,5 +66,5 @@ func (d *Database) Close(within time.Duration) error {
 	case l.WaitStopped(within):
 		return l.Close()
 	}
-	return errors.New("the database could not be closed: what holds it is stuck")
+	return errors.New("cannot close the database: a task that uses it is stuck")
 }

@@ -23,7 +23,7 @@ func (f *Feed) Watch(from string, wanted api.WatchFilter) (api.Stream, error) {
 	filter := feed.Filter{App: wanted.App}
 	for _, kind := range wanted.Kinds {
 		if !slices.Contains(feed.Kinds, feed.Kind(kind)) {
-			return nil, &mesh.FieldError{Field: "kind", Message: fmt.Sprintf("%q is no kind; there are backend, service, health, member and warning", kind)}
+			return nil, &mesh.FieldError{Field: "kind", Message: fmt.Sprintf("%q is not a kind of event; use backend, service, health, member or warning", kind)}
 		}
 		filter.Kinds = append(filter.Kinds, feed.Kind(kind))
 	}
@@ -62,10 +62,10 @@ func (f *Feed) refuse() error {
 
 func (f *Feed) refuseLocked() error {
 	if f.endReason != "" {
-		return api.Unavailable(f.endReason + ": watch another POP, or come back")
+		return api.Unavailable(f.endReason + ": watch another POP, or try again later")
 	}
 	if f.log.Readers() >= maxWatchers {
-		return api.Unavailable(fmt.Sprintf("%d watchers are here already, and no more fit: end one, or watch another POP", maxWatchers))
+		return api.Unavailable(fmt.Sprintf("this POP has reached its limit of %d watchers: stop a watcher, or watch another POP", maxWatchers))
 	}
 	return nil
 }

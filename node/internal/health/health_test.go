@@ -180,7 +180,7 @@ func TestBackendOfOnePOP(t *testing.T) {
 		expect(t, eu, "local", "up; us")
 		cut()
 		time.Sleep(20 * time.Second)
-		expect(t, eu, "local", "down; eu: POP us does not answer, and only that one reaches it")
+		expect(t, eu, "local", "down; eu: POP us does not answer, and no other POP reaches this backend")
 		expect(t, us, "local", "up; us")
 		if n := eu.checks(addrLocal); n > 0 {
 			t.Errorf("%d checks by a POP that does not reach it", n)
@@ -190,7 +190,7 @@ func TestBackendOfOnePOP(t *testing.T) {
 		time.Sleep(20 * time.Second)
 		us.monitor.SetStopping()
 		time.Sleep(5 * time.Second)
-		expect(t, eu, "local", "down; us: POP us stops, and only that one reaches it")
+		expect(t, eu, "local", "down; us: POP us is stopping, and no other POP reaches this backend")
 		expect(t, eu, "us-web", "up; us")
 	})
 }

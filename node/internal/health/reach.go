@@ -164,7 +164,7 @@ func (m *Monitor) probeApp(ctx context.Context, app string, always, suspected bo
 			return nil
 		}
 	}
-	return fmt.Errorf("it reaches none of the backends of %s (%w)", app, err)
+	return fmt.Errorf("the POP reaches none of the backends of %s (%w)", app, err)
 }
 
 func (m *Monitor) failsOwnCheck(id string) bool {
@@ -185,7 +185,7 @@ func (m *Monitor) probeBackend(ctx context.Context, b *mesh.Backend) error {
 			return fmt.Errorf("%s: %w", b.ID, err)
 		}
 	} else if at, failures := m.router.LastConnect(b.ID); down || failures >= lostAfter && time.Since(at) < time.Minute {
-		return fmt.Errorf("%s: connects fail", b.ID)
+		return fmt.Errorf("%s: connection attempts fail", b.ID)
 	}
 	return nil
 }

@@ -22,7 +22,7 @@ func (m *Monitor) updateUnreachable(now time.Time) (changed []string) {
 		}
 		verdict, already := m.unreachable[b.ID]
 		if !already {
-			verdict = health.Verdict{POP: m.self.Node, Since: now, Why: "POP " + b.Through + " does not answer, and only that one reaches it"}
+			verdict = health.Verdict{POP: m.self.Node, Since: now, Why: "POP " + b.Through + " does not answer, and no other POP reaches this backend"}
 			changed = append(changed, b.ID)
 		}
 		unreachable[b.ID] = verdict
@@ -53,7 +53,7 @@ func (m *Monitor) addStoppingLocked() {
 	snap := m.router.Snapshot()
 	for i := range snap.Backends {
 		if b := &snap.Backends[i]; b.At == m.self.Node && b.Checks != mesh.ChecksPrimary { // no other backend can replace a primary
-			m.own[b.ID] = health.Verdict{Since: m.stoppingAt, Why: "POP " + m.self.Node + " stops, and only that one reaches it"}
+			m.own[b.ID] = health.Verdict{Since: m.stoppingAt, Why: "POP " + m.self.Node + " is stopping, and no other POP reaches this backend"}
 		}
 	}
 }

@@ -41,15 +41,15 @@ type Config struct {
 type Resolver struct {
 	cfg     Config
 	log     zerolog.Logger
-	lookups chan struct{} // size maxLookups: one value for each running lookup
-	wakeup  chan struct{} // size 1: wanted or answers have changed
+	lookups chan struct{} // semaphore: at most maxLookups lookups run at a time
+	wakeup  chan struct{} // wakes Run when wanted or answers change; capacity 1
 
 	mu      sync.Mutex
 	wanted  map[string]bool // names in the last snapshot; replaced, never changed
 	answers map[string]answer
 }
 
-// answer is what is known of a name.
+// answer is the last known address of a host name, and the outcome of its last lookup.
 type answer struct {
 	addr    netip.Addr // zero if there is none
 	failure string     // why the last lookup failed, or ""

@@ -71,7 +71,7 @@ func TestAnswersInTurn(t *testing.T) {
 		{[]string{name + " 30 A 127.0.0.5", name + " 30 A 127.0.0.4", name + " 9 AAAA ::1"}, "127.0.0.4:5432", "", 30 * time.Second},
 		{[]string{name + " 0 A 127.0.0.3", name + " 0 A 127.0.0.4"}, "127.0.0.4:5432", "", minTTL},
 		{[]string{name + " 5 CNAME other.example.", "other.example. 300 A 127.0.0.7"}, "127.0.0.7:5432", "", 5 * time.Second},
-		{nil, "127.0.0.7:5432", "still using 127.0.0.7: DNS fails", retryInterval},
+		{nil, "127.0.0.7:5432", "still using 127.0.0.7: DNS lookup failed", retryInterval},
 		{[]string{}, "127.0.0.7:5432", "still using 127.0.0.7: no such host", retryInterval},
 		{[]string{name + " 30 A 127.0.0.66"}, "", "not that one", retryInterval},
 		{[]string{name + " 30 A 127.0.0.66", name + " 30 A 127.0.0.67"}, "127.0.0.67:5432", "", 30 * time.Second},

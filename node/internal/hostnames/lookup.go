@@ -25,8 +25,8 @@ const (
 // The texts of errors do not change between retries, because other POPs are sent each new one.
 var (
 	errNoHost  = errors.New("no such host; correct the name, or add it to DNS")
-	errDNS     = errors.New("DNS fails; check the servers in /etc/resolv.conf")
-	errRefused = errors.New("its address is refused")
+	errDNS     = errors.New("DNS lookup failed; check the servers in /etc/resolv.conf")
+	errRefused = errors.New("the resolved address is not allowed")
 )
 
 // lookup returns an address of the name and its TTL. It prefers IPv4, unless this machine has a route

@@ -25,9 +25,9 @@ func (i *Installation) OpenDatabase(ctx context.Context, cfg *config.Config, now
 	if store, err = sqlite.Open(ctx, path); err == nil {
 		lost := store.LostLog()
 		if lost != "" {
-			log.Error().Str("db", path).Str("lost", lost).Msg("log of the routing database was damaged: the other POPs have what they were sent of it")
+			log.Error().Str("db", path).Str("lost", lost).Msg("write-ahead log of the routing database was damaged: its changes are lost unless they had reached another POP")
 		} else if i.Dirty && !i.Clean && errors.Is(logErr, fs.ErrNotExist) {
-			lost = "the last stop was not clean, and the write-ahead log is gone: the last changes are lost, unless a program such as sqlite3 has written the log back"
+			lost = "the last stop was not clean, and the write-ahead log is gone: the last changes are lost, unless a program such as sqlite3 has merged the log into the database"
 			log.Warn().Str("db", path).Msg(lost)
 		}
 		return store, lost, nil
@@ -36,13 +36,13 @@ func (i *Installation) OpenDatabase(ctx context.Context, cfg *config.Config, now
 		return nil, "", err
 	}
 	if known, _ := peers.Open(path+".peers", atomicfile.WriteJSON); len(cfg.Join) == 0 && len(known.List()) == 0 {
-		return nil, "", fmt.Errorf("%w; this POP knows no other that could fill a new one: see what can be read with sqlite3 %s .recover, or name another POP in EDGEPROXY_JOIN", err, path)
+		return nil, "", fmt.Errorf("%w; this POP knows no other POP to copy the data from: try sqlite3 %s .recover, or name another POP in EDGEPROXY_JOIN", err, path)
 	}
 	movedTo, moveErr := sqlite.MoveAside(path, now())
 	if moveErr != nil {
 		return nil, "", errors.Join(err, moveErr)
 	}
-	log.Error().Err(err).Str("db", path).Str("moved_to", movedTo).Msg("routing database was damaged: moved aside, the other POPs fill a new one")
+	log.Error().Err(err).Str("db", path).Str("moved_to", movedTo).Msg("routing database was damaged and has been moved aside, copying the data from the other POPs")
 	store, err = sqlite.Open(ctx, path)
-	return store, "the database was damaged: moved to " + movedTo + ", and begun anew from the other POPs", err
+	return store, "the database was damaged: moved to " + movedTo + "; a new database is filled from the other POPs", err
 }

@@ -70,7 +70,7 @@ func Open(cfg *config.Config, now time.Time) (*Installation, error) {
 	switch body, err := os.ReadFile(i.path); {
 	case err == nil:
 		if err := json.Unmarshal(body, &f); err != nil || f.Node == "" {
-			return nil, fmt.Errorf("read %s: it does not hold this POP's name: restore it, or remove it to get a new name", i.path)
+			return nil, fmt.Errorf("read %s: the file does not contain this POP's name: restore the file, or remove it to get a new name", i.path)
 		}
 		i.saved = true
 	case !errors.Is(err, fs.ErrNotExist):

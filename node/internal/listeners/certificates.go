@@ -24,7 +24,7 @@ func (l *Listeners) addMissingCertificates(snap *mesh.Snapshot, p plannedListene
 		case s.Cert == mesh.SourceACME:
 			faults.add(s.App, p.addr, prefix+orderState(snap, s, missing))
 		case l.cfg.CertDir == "":
-			faults.add(s.App, p.addr, "there are no certificates: set EDGEPROXY_CERT_DIR to a directory that has them")
+			faults.add(s.App, p.addr, "there are no certificates: set EDGEPROXY_CERT_DIR to a directory with certificate files")
 		default:
 			faults.add(s.App, p.addr, prefix+"EDGEPROXY_CERT_DIR has no certificate for "+summarize(missing))
 		}
@@ -36,7 +36,7 @@ func (l *Listeners) addMissingCertificates(snap *mesh.Snapshot, p plannedListene
 func orderState(snap *mesh.Snapshot, s mesh.Service, missing []string) string {
 	names := slices.DeleteFunc(slices.Clone(s.SNI), func(name string) bool { return name == "*" })
 	if len(names) == 0 {
-		return "an authority signs no certificate for *: give the names in sni"
+		return "cannot order a certificate for *: give the host names in sni"
 	}
 	text := "no certificate for " + summarize(missing)
 	if slices.ContainsFunc(snap.Certs, func(c mesh.Cert) bool { return c.ID == mesh.CertID(names) && c.Problem != "" }) {

@@ -25,12 +25,12 @@ func (l *Listeners) setFaultsLocked(faults []mesh.Fault) {
 	previous := make(map[mesh.Fault]bool, len(l.faults))
 	for _, f := range l.faults {
 		if previous[f] = true; !current[f] {
-			l.log.Info().Str("app", f.App).Str("listen", f.Listen).Str("was", f.Error).Msg("a fault of a service is over")
+			l.log.Info().Str("app", f.App).Str("listen", f.Listen).Str("was", f.Error).Msg("service fault resolved")
 		}
 	}
 	for _, f := range faults {
 		if !previous[f] {
-			l.log.Warn().Str("app", f.App).Str("listen", f.Listen).Str("err", f.Error).Msg("a service cannot be served as its row says")
+			l.log.Warn().Str("app", f.App).Str("listen", f.Listen).Str("err", f.Error).Msg("cannot serve a service as configured")
 		}
 	}
 	l.faults = faults

@@ -112,5 +112,5 @@ func (l *Listeners) listenLocked(p plannedListener) (*net.TCPListener, error) {
 // addHTTP adds the fault that the POP does not listen for plain HTTP. It belongs to no service, since
 // all of them are still served.
 func (f *faultList) addHTTP(addr, cause string) {
-	f.add("", "", fmt.Sprintf("no redirect to HTTPS at %s: %s; to do without it, set http_addr to off", addr, cause))
+	f.add("", "", fmt.Sprintf("no redirect to HTTPS at %s: %s; if you need no redirect, set http_addr to off", addr, cause))
 }

@@ -24,13 +24,13 @@ func Listen(ctx context.Context, cfg *config.Config, key, addr string, required 
 		return nil, fmt.Errorf("%s %s: %w", cfg.Origin(key), addr, err)
 	}
 	if required {
-		return nil, fmt.Errorf("%s %s: the address is in use: stop what listens there (ss -ltnp shows it) or choose another port", cfg.Origin(key), addr)
+		return nil, fmt.Errorf("%s %s: the address is in use: stop the program that listens there (ss -ltnp shows it) or choose another port", cfg.Origin(key), addr)
 	}
 	host, _, _ := net.SplitHostPort(addr)
 	ln, err = proxy.Listen(ctx, net.JoinHostPort(host, "0"))
 	if err != nil {
-		return nil, fmt.Errorf("%s, a free port instead of %s: %w", key, addr, err)
+		return nil, fmt.Errorf("%s: cannot listen on a free port instead of %s: %w", key, addr, err)
 	}
-	log.Warn().Str("setting", key).Str("wanted", addr).Stringer("addr", ln.Addr()).Msg("default port is taken, listening on a free one")
+	log.Warn().Str("setting", key).Str("wanted", addr).Stringer("addr", ln.Addr()).Msg("default port is taken, listening on a free port")
 	return ln, nil
 }

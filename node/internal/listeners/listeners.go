@@ -246,7 +246,7 @@ func (l *Listeners) closeUnplannedLocked() {
 			entry.port.Close()
 			delete(l.open, addr)
 			l.closing[entry] = addr
-			l.log.Info().Str("listen", addr).Msg("no service listens here any more; connections that are open go on")
+			l.log.Info().Str("listen", addr).Msg("listener closed because no service uses it; open connections continue")
 		}
 	}
 }
@@ -339,7 +339,7 @@ func (l *Listeners) configurePort(port *proxy.Port, p plannedListener) {
 // until the address is tried again.
 func (l *Listeners) serveEnded(addr string, entry *listener, err error) {
 	if err != nil {
-		l.log.Error().Err(err).Str("listen", addr).Msg("service not served here any more")
+		l.log.Error().Err(err).Str("listen", addr).Msg("listener of a service failed")
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -85,23 +85,23 @@ type listenerPlanner struct {
 func (s *listenerPlanner) listenerFor(addr string, service mesh.Service) (p *plannedListener, problem string) {
 	for _, own := range slices.Sorted(maps.Keys(s.reserved)) { // sorted, so that the message is always the same
 		if listenaddr.Overlap(own, addr) {
-			return nil, "the address is this POP's " + s.reserved[own]
+			return nil, "the address is used by this POP's " + s.reserved[own]
 		}
 	}
 	if p := s.byAddr[addr]; p != nil {
 		if first := p.services[0]; !service.Mode.TLS() || !first.Mode.TLS() {
-			return nil, fmt.Sprintf("the address is app %s's, and only services with TLS can share one", first.App)
+			return nil, fmt.Sprintf("the address is used by app %s, and only services with TLS can share an address", first.App)
 		}
 		return p, ""
 	}
 	port := listenaddr.Port(addr)
 	for _, other := range s.ports[port] {
 		if listenaddr.Overlap(other.addr, addr) {
-			return nil, fmt.Sprintf("app %s listens at %s, which is part of the same address", other.services[0].App, other.addr)
+			return nil, fmt.Sprintf("app %s listens at %s, which overlaps with this address", other.services[0].App, other.addr)
 		}
 	}
 	if len(s.plan) >= maxListeners {
-		return nil, fmt.Sprintf("this POP listens at %d addresses already, which is as many as it may", maxListeners)
+		return nil, fmt.Sprintf("this POP has reached its limit of %d listen addresses", maxListeners)
 	}
 	p = &plannedListener{addr: addr, names: map[string]string{}}
 	s.byAddr[addr], s.plan, s.ports[port] = p, append(s.plan, p), append(s.ports[port], p)
@@ -123,11 +123,11 @@ func (p *plannedListener) add(service mesh.Service) (problem string) {
 	if len(unavailable) == 0 {
 		return ""
 	}
-	reason := "there are as many names as there may be"
+	reason := "the listener has reached its limit of host names"
 	if app, ok := p.names[unavailable[0]]; ok {
-		reason = "it is app " + app + "'s there"
+		reason = "app " + app + " uses that name at the same address"
 	}
-	return extent(unavailable, service) + fmt.Sprintf("clients do not find it by the name %s: %s", summarize(unavailable), reason)
+	return extent(unavailable, service) + fmt.Sprintf("clients cannot reach the service by the name %s: %s", summarize(unavailable), reason)
 }
 
 // summarize returns the first name and the number of the others.

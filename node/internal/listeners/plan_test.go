@@ -36,13 +36,13 @@ func TestPlanListeners(t *testing.T) {
 		messages = append(messages, fmt.Sprintf("%s %s: %s", f.App, f.Listen, f.Error))
 	}
 	wantMessages := []string{
-		"c :443: only in part: clients do not find it by the name both.example and 1 more: it is app b's there",
-		"d :443: the address is app b's, and only services with TLS can share one",
-		"e :5432: the address is app a's, and only services with TLS can share one",
-		"f 127.0.0.1:8180: the address is this POP's API",
-		"f :8080: the address is this POP's default listener",
-		"h :5432: the address is app a's, and only services with TLS can share one",
-		"j :9000: app i listens at 192.0.2.1:9000, which is part of the same address",
+		"c :443: only in part: clients cannot reach the service by the name both.example and 1 more: app b uses that name at the same address",
+		"d :443: the address is used by app b, and only services with TLS can share an address",
+		"e :5432: the address is used by app a, and only services with TLS can share an address",
+		"f 127.0.0.1:8180: the address is used by this POP's API",
+		"f :8080: the address is used by this POP's default listener",
+		"h :5432: the address is used by app a, and only services with TLS can share an address",
+		"j :9000: app i listens at 192.0.2.1:9000, which overlaps with this address",
 	}
 	if !slices.Equal(messages, wantMessages) {
 		t.Errorf("faults\n%s\nwant\n%s", strings.Join(messages, "\n"), strings.Join(wantMessages, "\n"))
@@ -92,7 +92,7 @@ func TestPlanIsBounded(t *testing.T) {
 		services = append(services, mesh.Service{App: fmt.Sprintf("%04d", i), Mode: mesh.TCP, Listen: []string{fmt.Sprintf(":%d", 10000+i)}})
 	}
 	plan, faults := planListeners(services, nil)
-	if list := faults.list(); len(plan) != maxListeners || len(list) != mesh.MaxFaults || !strings.Contains(list[0].Error, "as many as it may") ||
+	if list := faults.list(); len(plan) != maxListeners || len(list) != mesh.MaxFaults || !strings.Contains(list[0].Error, "has reached its limit of") ||
 		list[len(list)-1].Error != fmt.Sprintf("and %d more faults", 1000-maxListeners-mesh.MaxFaults+1) {
 		t.Errorf("%d listeners, %d faults, the last %v", len(plan), len(list), list[len(list)-1])
 	}

@@ -44,9 +44,9 @@ func Acquire(db string) (*Lock, error) {
 	var h holder
 	owner := "another edgeproxy"
 	if json.NewDecoder(f).Decode(&h) == nil && h.PID != 0 {
-		owner = fmt.Sprintf("edgeproxy node %s (pid %d)", h.Node, h.PID)
+		owner = fmt.Sprintf("POP %s (pid %d)", h.Node, h.PID)
 	}
-	return nil, fmt.Errorf("%w: %s runs on %s: stop it, or give this one a database of its own with EDGEPROXY_DB_PATH", ErrHeld, owner, db)
+	return nil, fmt.Errorf("%w: %s runs on %s: stop that process, or give this POP its own database with EDGEPROXY_DB_PATH", ErrHeld, owner, db)
 }
 
 // SetHolder writes the name of this POP into the file.

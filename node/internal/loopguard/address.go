@@ -28,7 +28,7 @@ func unsafeAddress(a netip.Addr) string {
 	case a.IsLinkLocalUnicast():
 		return "a link-local address"
 	case a.IsUnspecified() || a.Is4() && a.As4()[0] == 0:
-		return "no address of a machine"
+		return "an unspecified address"
 	case a.IsMulticast() || a == netip.AddrFrom4([4]byte{255, 255, 255, 255}):
 		return "a multicast address"
 	}

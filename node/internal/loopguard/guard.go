@@ -130,7 +130,7 @@ func (g *Guard) readLocalLocked(now time.Time) {
 	}
 }
 
-const allowHint = "put it into allow_backends (EDGEPROXY_ALLOW_BACKENDS) of the POPs where it is meant so"
+const allowHint = "add this address to allow_backends (EDGEPROXY_ALLOW_BACKENDS) on the POPs that should use it"
 
 // ExcludePOPs removes backends that are listeners of POPs from a new snapshot. Client
 // listeners that an operator allows stay and are marked, so that no other POP's connections
@@ -169,7 +169,7 @@ func listenerMessage(at netip.AddrPort, pop string) string {
 }
 
 func internalMessage(at netip.AddrPort, pop string) string {
-	return fmt.Sprintf("%s is where %s listens for administrators or other POPs: give the backend's own address", at, pop)
+	return fmt.Sprintf("%s is a listener of %s for administrators or other POPs: give the backend's own address", at, pop)
 }
 
 // OperatorRefusal returns the reason why an operator cannot create a backend at this
@@ -214,7 +214,7 @@ func (g *Guard) AgentRefusal(services []mesh.Service, at netip.AddrPort) string 
 		return fmt.Sprintf("%s is %s: give the address by which the POPs reach the backend, or %s", at.Addr(), danger, allowHint)
 	}
 	if pop := index.owner(at); pop != "" {
-		return fmt.Sprintf("%s is a listener of %s, no backend: give the backend's own address, or %s", at, pop, allowHint)
+		return fmt.Sprintf("%s is a listener of %s, not a backend: give the backend's own address, or %s", at, pop, allowHint)
 	}
 	return ""
 }

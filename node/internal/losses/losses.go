@@ -136,7 +136,7 @@ func (m *Monitor) explain(loss capacity.Loss, suspects []*backend, recent func()
 func (m *Monitor) warn(loss capacity.Loss, cause []history.Change) api.AppWarning {
 	w := api.AppWarning{App: loss.App, Lost: loss.Before - loss.Left, Warning: newWarning(loss, cause)}
 	if !slices.ContainsFunc(m.Warnings(), func(old api.AppWarning) bool { return old.App == w.App && old.Command == w.Command }) {
-		m.log.Warn().Str("app", loss.App).Int("before", loss.Before).Int("left", loss.Left).Str("undo", w.Command).Msg("a change has taken most of an app's serving backends away")
+		m.log.Warn().Str("app", loss.App).Int("before", loss.Before).Int("left", loss.Left).Str("undo", w.Command).Msg("a change took most of an app's backends out of service")
 	}
 	return w
 }
@@ -145,7 +145,7 @@ func (m *Monitor) warn(loss capacity.Loss, cause []history.Change) api.AppWarnin
 func (m *Monitor) publish(warnings []api.AppWarning, now time.Time) {
 	for _, old := range m.Warnings() {
 		if !slices.ContainsFunc(warnings, func(w api.AppWarning) bool { return w.App == old.App }) {
-			m.log.Info().Str("app", old.App).Msg("the backends that a change took away are back, or are not expected any more")
+			m.log.Info().Str("app", old.App).Msg("warning about backends lost by a change has ended: they are back, or no longer expected")
 		}
 	}
 	m.current.Store(&warnings)
@@ -161,7 +161,7 @@ func newWarning(loss capacity.Loss, changes []history.Change) api.Warning {
 	for _, c := range changes {
 		w.Command += " " + c.ID
 	}
-	w.Text = fmt.Sprintf("%s: a change has taken %d of %d serving backends away", app, loss.Before-loss.Left, loss.Before)
+	w.Text = fmt.Sprintf("%s: a change took %d of %d backends out of service", app, loss.Before-loss.Left, loss.Before)
 	if len(changes) > maxUndone {
 		w.Command = "edgeproxy history --since 5m"
 	}

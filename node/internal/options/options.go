@@ -65,7 +65,7 @@ func (change Change) CheckKnown(owner sqlite.Table) error {
 	}
 	for _, n := range change.needs(owner) {
 		if pops := change.Lacking(n.ability); len(pops) > 0 {
-			return fmt.Errorf(`%w: %s is unknown to POP %s: upgrade there first, or use --force ("force": true in the API)`,
+			return fmt.Errorf(`%w: %s is not supported by POP %s: upgrade that POP first, or use --force ("force": true in the API)`,
 				api.ErrConflict, n.subject, strings.Join(pops, ", "))
 		}
 	}

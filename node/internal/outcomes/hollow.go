@@ -37,8 +37,8 @@ func (m *Monitor) checkBackend(ctx context.Context, id string) {
 	switch {
 	case ctx.Err() != nil || !m.router.SetHollow(id, hollow):
 	case hollow:
-		m.log.Warn().Str("backend", id).Msg("backend accepts connections and closes them without a byte; its clients go to other backends")
+		m.log.Warn().Str("backend", id).Msg("backend accepts connections and closes them without sending data; its clients go to other backends")
 	default:
-		m.log.Info().Str("backend", id).Msg("backend no longer closes connections without a byte")
+		m.log.Info().Str("backend", id).Msg("backend no longer closes connections without sending data")
 	}
 }

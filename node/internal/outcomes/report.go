@@ -16,10 +16,10 @@ type Failure struct {
 	POP, App       string
 	Reason         string // the name of the most frequent outcome
 	Served, Failed uint64
-	Seconds        int // in which they were counted
+	Seconds        int // length of the period in which Served and Failed were counted
 }
 
-// report is what a POP tells the others.
+// report holds the client counts that a POP sends to the other POPs.
 type report struct {
 	lastSeconds, lastMinute uint64             // new clients in the two windows
 	failing                 map[string]Failure // by app; without POP and App

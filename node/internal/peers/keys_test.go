@@ -49,7 +49,7 @@ func TestAnotherKey(t *testing.T) {
 	name := "us-1; reboot"
 	p.Load([][]any{{name, "key", "{}"}})
 	err := p.Verify(gossip.Hello{Node: name, Key: make([]byte, 32)})
-	if err == nil || !strings.HasSuffix(err.Error(), "edgeproxy members forget 'us-1; reboot'") {
+	if err == nil || !strings.HasSuffix(err.Error(), "edgeproxy pop forget 'us-1; reboot'") {
 		t.Errorf("%v", err)
 	}
 }

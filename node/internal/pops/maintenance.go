@@ -48,7 +48,7 @@ func (p *POPs) Warnings() (all []api.Warning) {
 // Drain takes a POP out of service.
 func (p *POPs) Drain(ctx context.Context, name string, d api.Drain) error {
 	if d.Seconds < 0 || d.Seconds > maxDrain {
-		return &mesh.FieldError{Field: "for_secs", Message: fmt.Sprintf("%d is not from 0 to %d, which is a year", d.Seconds, int64(maxDrain))}
+		return &mesh.FieldError{Field: "for_secs", Message: fmt.Sprintf("%d is not between 0 and %d (one year)", d.Seconds, int64(maxDrain))}
 	}
 	all, err := p.List(ctx)
 	if err != nil {
@@ -58,10 +58,10 @@ func (p *POPs) Drain(ctx context.Context, name string, d api.Drain) error {
 		return notFoundError(name, all)
 	}
 	if pop, _ := p.mesh.POPs().Get(name); pop.Alive && !pop.Can(poplist.Tunnels) {
-		return fmt.Errorf("%w: the version of %s is too old to know what a maintenance is: upgrade it first", api.ErrConflict, name)
+		return fmt.Errorf("%w: POP %s is too old to support maintenance mode: upgrade it first", api.ErrConflict, name)
 	}
 	if !d.Force && !slices.ContainsFunc(all, func(p api.POPInfo) bool { return p.Node != name && p.State == string(frontdoor.Ready) }) {
-		return fmt.Errorf("%w: no other POP is ready, so new clients would have nowhere to go; use --force to do it all the same", api.ErrConflict)
+		return fmt.Errorf("%w: no other POP is ready, so new clients would have nowhere to go; use --force to drain the POP anyway", api.ErrConflict)
 	}
 	var until any
 	if d.Seconds > 0 {
@@ -110,6 +110,6 @@ func (p *POPs) EndMaintenance(ctx context.Context) {
 		return err
 	})
 	if err != nil && ctx.Err() == nil {
-		p.log.Debug().Err(err).Msg("the row of a maintenance that is over stays for now")
+		p.log.Debug().Err(err).Msg("cannot delete the row of an expired maintenance")
 	}
 }

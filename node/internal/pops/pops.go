@@ -105,5 +105,5 @@ func notFoundError(name string, all []api.POPInfo) error {
 	for i, p := range all {
 		names[i] = p.Node
 	}
-	return fmt.Errorf("%w; there are %s", api.NotFound("POP", name), strings.Join(names, ", "))
+	return fmt.Errorf("%w; the POPs are %s", api.NotFound("POP", name), strings.Join(names, ", "))
 }

@@ -51,7 +51,7 @@ type Reply struct {
 // The errors are for clients of the API.
 func Run(ctx context.Context, command func(context.Context) *exec.Cmd, request Request, log zerolog.Logger) (api.QueryAnswer, error) {
 	if command == nil {
-		return api.QueryAnswer{}, api.Unavailable("this POP runs inside another program (the lab), which runs no queries")
+		return api.QueryAnswer{}, api.Unavailable("this POP cannot run queries, because it runs inside another program (the lab)")
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
@@ -64,17 +64,17 @@ func Run(ctx context.Context, command func(context.Context) *exec.Cmd, request R
 	case err == nil && reply.Unavailable != "":
 		return api.QueryAnswer{}, api.Unavailable(reply.Unavailable)
 	case errors.Is(ctx.Err(), context.DeadlineExceeded):
-		return api.QueryAnswer{}, &api.QueryError{Code: http.StatusUnprocessableEntity, Message: fmt.Sprintf("the query took too long: %s are what it may take", sqlite.QueryTime)}
+		return api.QueryAnswer{}, &api.QueryError{Code: http.StatusUnprocessableEntity, Message: fmt.Sprintf("the query took too long: the limit is %s", sqlite.QueryTime)}
 	case ctx.Err() != nil:
 		return api.QueryAnswer{}, ctx.Err()
 	}
 	if ended, ok := errors.AsType[*exec.ExitError](err); ok && wasKilled(ended) {
 		return api.QueryAnswer{}, &api.QueryError{Code: http.StatusUnprocessableEntity, Message: "the query took too long, or the machine has no memory left"}
 	} else if ok {
-		log.Warn().Str("err", ended.String()).Str("text", firstLine(ended.Stderr)).Msg("query ended by what it took")
-		return api.QueryAnswer{}, &api.QueryError{Code: http.StatusRequestEntityTooLarge, Message: "the query took more memory than it may: ask for less, or use sqlite3 on a backup"}
+		log.Warn().Str("err", ended.String()).Str("text", firstLine(ended.Stderr)).Msg("query exceeded its memory limit")
+		return api.QueryAnswer{}, &api.QueryError{Code: http.StatusRequestEntityTooLarge, Message: "the query exceeded its memory limit: select less data, or use sqlite3 on a backup"}
 	}
-	return api.QueryAnswer{}, api.Unavailable(fmt.Sprintf("the query could not be run in a process of its own: %v", err))
+	return api.QueryAnswer{}, api.Unavailable(fmt.Sprintf("cannot run the query in a separate process: %v", err))
 }
 
 // wasKilled reports whether a process was killed by SIGKILL, which happens when it has used up

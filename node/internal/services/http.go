@@ -61,7 +61,7 @@ func checkHTTP(s *mesh.Service, set api.ServicePatch) error {
 	case s.HTTP == mesh.H2C && s.ProxyOut != mesh.ProxyOff:
 		return &mesh.FieldError{Field: "proxy_protocol", Message: "must be off with --http=h2c: one connection carries the requests of many clients; the app gets X-Forwarded-For"}
 	case s.HTTP != "" && servesPlain && !s.Mode.TLS():
-		return &mesh.FieldError{Field: "plain", Message: "needs mode tls-terminate: with mode tcp all addresses of the service serve plain HTTP"}
+		return &mesh.FieldError{Field: "plain", Message: "needs mode tls-terminate: with mode tcp, all addresses of the service serve plain HTTP"}
 	case s.HTTP != "":
 	case servesPlain:
 		return needsHTTP("plain")
@@ -82,7 +82,7 @@ func (s Services) checkSelfSigned(service *mesh.Service, force bool) error {
 		return nil
 	}
 	if pops := s.Lacking(schema.Ability(sqlite.Services.Name, "http")); len(pops) > 0 { // the same version brought both
-		return fmt.Errorf("%w: POP %s cannot make a self-signed certificate: upgrade there first, or use --force", api.ErrConflict, strings.Join(pops, ", "))
+		return fmt.Errorf("%w: POP %s cannot make a self-signed certificate: upgrade that POP first, or use --force", api.ErrConflict, strings.Join(pops, ", "))
 	}
 	return nil
 }

@@ -134,9 +134,9 @@ func (s Services) Check(service *mesh.Service, set api.ServicePatch, rowErr erro
 func checkOrdering(s *mesh.Service) error {
 	switch {
 	case s.Mode != mesh.TLSTerminate:
-		return &mesh.FieldError{Field: "cert", Message: "needs mode tls-terminate: with others the backend has the certificate"}
+		return &mesh.FieldError{Field: "cert", Message: "needs mode tls-terminate: in other modes the backend has the certificate"}
 	case slices.Equal(s.SNI, []string{"*"}):
-		return &mesh.FieldError{Field: "cert", Message: "needs the names in sni: an authority signs no certificate for *"}
+		return &mesh.FieldError{Field: "cert", Message: "needs host names in sni: cannot order a certificate for *"}
 	}
 	return nil
 }

@@ -130,9 +130,9 @@ func (l *Loader) logNewProblemsLocked(problems []mesh.Problem) {
 		if l.problems[problem] = true; logged[problem] {
 			continue
 		}
-		what := "row left out: "
+		what := "invalid row ignored: "
 		if problem.Part {
-			what = "field left out: "
+			what = "invalid field ignored: "
 		}
 		l.log.Warn().Str("table", problem.Table).Str("row", problem.ID).Str("field", problem.Field).
 			Msg(what + strings.ToValidUTF8(problem.Message, "\uFFFD"))
@@ -209,7 +209,7 @@ func (l *Loader) setFailure(err error) (recovered bool) {
 	case recovered:
 		l.log.Info().Msg("routing database is readable again")
 	case err != nil && (l.failure == nil || l.failure.Error() != err.Error()):
-		l.log.Error().Err(err).Msg("routing database: serving the last good picture")
+		l.log.Error().Err(err).Msg("cannot read the routing database, serving with the last good snapshot")
 	}
 	l.failure = err
 	return recovered

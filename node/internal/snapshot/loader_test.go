@@ -164,8 +164,8 @@ func TestLeftOutIsNamedInLog(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, want := range []string{
-		`"row":"bad","field":"port","message":"row left out: `, `"row":"bad","field":"weight","message":"row left out: `,
-		`"row":"good","field":"country","message":"field left out: `, `"row":"good","field":"proxy_protocol","message":"field left out: `,
+		`"row":"bad","field":"port","message":"invalid row ignored: `, `"row":"bad","field":"weight","message":"invalid row ignored: `,
+		`"row":"good","field":"country","message":"invalid field ignored: `, `"row":"good","field":"proxy_protocol","message":"invalid field ignored: `,
 	} {
 		if !strings.Contains(log.String(), want) {
 			t.Errorf("the log does not say %s:\n%s", want, log.String())

@@ -75,7 +75,7 @@ func (l *Loader) Run(ctx context.Context, reload time.Duration) {
 func (l *Loader) notices() (notices <-chan struct{}, stop func()) {
 	notices, stop, err := l.store.Notices()
 	if err != nil {
-		l.log.Debug().Err(err).Msg("not told of changes: looking for them often")
+		l.log.Debug().Err(err).Msg("cannot watch the routing database for changes, polling instead")
 		return nil, func() {}
 	}
 	return notices, stop
@@ -194,7 +194,7 @@ func (l *Loader) WriteTelemetry(ctx context.Context, now time.Time) {
 	if err != nil && ctx.Err() == nil {
 		text = err.Error()
 		if text != l.telemetryError {
-			l.log.Warn().Err(err).Msg("telemetry is not in the database, or not all of it")
+			l.log.Warn().Err(err).Msg("cannot write all telemetry to the database")
 		}
 	}
 	l.telemetryError = text

@@ -36,16 +36,16 @@ func (s *Sockets) openDNS(ctx context.Context, cfg *config.Config) error {
 			s.DNS.AddAnycast(ctx, cfg.DNSListen(), cfg.Anycast, s.log)
 			return nil
 		}
-		s.log.Info().Str("setting", "dns_addr").Str("from", held).Str("to", cfg.DNSListen()).Msg("address changed with the upgrade")
+		s.log.Info().Str("setting", "dns_addr").Str("from", held).Str("to", cfg.DNSListen()).Msg("listen address changed with the upgrade")
 		s.Unserved = append(s.Unserved, upgrade.SocketDNS, upgrade.SocketDNSUDP)
 	}
 	if (len(streams) > 0) != (len(packets) > 0) {
 		state := "DNS is off"
 		if cfg.DNSListen() != "" {
-			state = "DNS is at dns_addr"
+			state = "DNS listens at dns_addr"
 		}
 		s.log.Warn().Int("tcp", len(streams)).Int("udp", len(packets)).
-			Msg("inherited DNS socket closed, " + state + ": pass both, by TCP (FileDescriptorName=" + upgrade.SocketDNS + ") and by UDP (" + upgrade.SocketDNSUDP + ")")
+			Msg("inherited DNS socket closed, " + state + ": pass both a TCP socket (FileDescriptorName=" + upgrade.SocketDNS + ") and a UDP socket (" + upgrade.SocketDNSUDP + ")")
 	}
 	inherited.Close()
 	if cfg.DNSListen() == "" {
@@ -53,7 +53,7 @@ func (s *Sockets) openDNS(ctx context.Context, cfg *config.Config) error {
 	}
 	s.DNS, err = dnsserver.Listen(ctx, cfg.DNSListen(), s.log)
 	if errors.Is(err, syscall.EADDRINUSE) {
-		return fmt.Errorf("%s %s: the address is in use, by UDP or TCP: stop what listens there (ss -lntup shows it) or choose another port", dnsOrigin(cfg), cfg.DNSListen())
+		return fmt.Errorf("%s %s: the address is in use, by UDP or TCP: stop the program that listens there (ss -lntup shows it) or choose another port", dnsOrigin(cfg), cfg.DNSListen())
 	}
 	if errors.Is(err, syscall.EACCES) {
 		return fmt.Errorf("%s %s: %w: a port below 1024 needs root or the capability CAP_NET_BIND_SERVICE", dnsOrigin(cfg), cfg.DNSListen(), syscall.EACCES)
@@ -63,7 +63,7 @@ func (s *Sockets) openDNS(ctx context.Context, cfg *config.Config) error {
 	}
 	s.DNS.AddAnycast(ctx, cfg.DNSListen(), cfg.Anycast, s.log)
 	if host, _, _ := net.SplitHostPort(cfg.DNSListen()); len(cfg.PublicZones) > 0 && (host == "localhost" || strings.HasPrefix(host, "127.") || host == "::1") {
-		s.log.Warn().Str("dns_addr", cfg.DNSListen()).Msg("nobody outside of this machine reaches the public zone: set dns_addr to :53")
+		s.log.Warn().Str("dns_addr", cfg.DNSListen()).Msg("DNS listens on loopback only, so other machines cannot query the public zone: set dns_addr to :53")
 	}
 	return nil
 }

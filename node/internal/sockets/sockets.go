@@ -62,7 +62,7 @@ func (s *Sockets) Open(ctx context.Context, cfg *config.Config) error {
 		return err
 	}
 	for _, name := range s.estate.Left() {
-		s.log.Warn().Str("socket", name).Msg("inherited socket closed: it is none of " + strings.Join([]string{upgrade.SocketListen, upgrade.SocketAPI, upgrade.SocketDNS, upgrade.SocketDNSUDP}, ", "))
+		s.log.Warn().Str("socket", name).Msg("inherited socket closed: its name must be one of " + strings.Join([]string{upgrade.SocketListen, upgrade.SocketAPI, upgrade.SocketDNS, upgrade.SocketDNSUDP}, ", "))
 	}
 	return nil
 }
@@ -100,7 +100,7 @@ func (s *Sockets) inherit(ctx context.Context, cfg *config.Config, name, key, ad
 		if fromSystemd || s.previous.Addr(key, addr) == lns[0].Addr().String() {
 			return lns, nil
 		}
-		s.log.Info().Str("setting", key).Str("from", lns[0].Addr().String()).Str("to", addr).Msg("address changed with the upgrade")
+		s.log.Info().Str("setting", key).Str("from", lns[0].Addr().String()).Str("to", addr).Msg("listen address changed with the upgrade")
 		for _, ln := range lns {
 			ln.Close()
 		}

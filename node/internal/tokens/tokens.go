@@ -63,11 +63,11 @@ func viewToken(t mesh.Token) api.Token {
 func (a *Tokens) AddToken(ctx context.Context, t api.Token, hash string) error {
 	switch {
 	case t.App != "" && t.Role != api.RoleAgent:
-		return &mesh.FieldError{Field: "app", Message: "is for tokens with the role agent"}
+		return &mesh.FieldError{Field: "app", Message: "is only for tokens with the role agent"}
 	case t.Name == "." || t.Name == "..":
-		return &mesh.FieldError{Field: "name", Message: "cannot be a path's . or ..: the API could not name it"}
+		return &mesh.FieldError{Field: "name", Message: `cannot be "." or "..", because it is used in URL paths of the API`}
 	case !t.Until.IsZero():
-		return &mesh.FieldError{Field: "until", Message: "cannot be set: give for_secs"}
+		return &mesh.FieldError{Field: "until", Message: "cannot be set: use for_secs instead"}
 	case t.For < 0 || t.For > maxSeconds:
 		return &mesh.FieldError{Field: "for_secs", Message: fmt.Sprintf("%d is not between 0 and %d", t.For, int64(maxSeconds))}
 	}
@@ -151,7 +151,7 @@ func (a *Tokens) invalidReason(t mesh.Token) string {
 	case !t.Revoked.IsZero():
 		return fmt.Sprintf("the token %s was revoked at %s", t.Name, timetext.Format(t.Revoked))
 	case !t.Until.IsZero() && !a.now().Before(t.Until):
-		return fmt.Sprintf("the token %s ended at %s", t.Name, timetext.Format(t.Until))
+		return fmt.Sprintf("the token %s expired at %s", t.Name, timetext.Format(t.Until))
 	}
 	return ""
 }

@@ -76,7 +76,7 @@ func New(cfg Config, m Mesh, router *route.Router, guard LoopGuard, log zerolog.
 
 func (t *Tunnels) open(ctx context.Context, pop string) (net.Conn, error) {
 	if p, known := t.mesh.POPs().Get(pop); known && !p.Can(poplist.Tunnels) {
-		return nil, errors.New("its version is too old to connect others to its backends: upgrade it")
+		return nil, errors.New("the backend's POP is too old to relay connections from other POPs: upgrade that POP")
 	}
 	return t.mesh.OpenTunnel(ctx, pop)
 }

@@ -32,7 +32,7 @@ func CheckDiskSpace(db string) error {
 		err = errors.Join(err, f.Sync(), f.Close())
 	}
 	if errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) {
-		return fmt.Errorf("no room for the files beside %s: %w", db, err)
+		return fmt.Errorf("not enough disk space in the directory of %s: %w", db, err)
 	}
 	return nil
 }

@@ -74,11 +74,11 @@ func New(pop POP, command func() *exec.Cmd, log zerolog.Logger) *Upgrader {
 func (u *Upgrader) Refusal() string {
 	switch {
 	case u.command == nil:
-		return "this POP runs inside another program (the lab)"
+		return "this POP cannot be upgraded, because it runs inside another program (the lab)"
 	case os.Getpid() == 1:
-		return "as process 1 of a container its end would be that of the new process: start a new container instead"
+		return "this POP is process 1 of a container, so the new process would end when the old process exits: start a new container instead"
 	case diesWithMainProcess():
-		return "systemd would end the new process together with this one: give the unit Type=notify, as deploy/edgeproxy.service has it, and restart it"
+		return "systemd would end the new process together with the old one: set Type=notify in the unit, as in deploy/edgeproxy.service, and restart the POP"
 	}
 	return ""
 }
@@ -99,7 +99,7 @@ func diesWithMainProcess() bool {
 // handover. The log reports the rest of the upgrade. The caller checks Refusal first.
 func (u *Upgrader) Upgrade(ctx context.Context) (api.Upgrade, error) {
 	if !u.upgrading.TryLock() {
-		return api.Upgrade{}, fmt.Errorf("%w: an upgrade is under way", api.ErrConflict)
+		return api.Upgrade{}, fmt.Errorf("%w: an upgrade is already in progress", api.ErrConflict)
 	}
 	result, err := u.upgrade(ctx)
 	if err != nil {
@@ -112,7 +112,7 @@ func (u *Upgrader) Upgrade(ctx context.Context) (api.Upgrade, error) {
 func (u *Upgrader) upgrade(ctx context.Context) (result api.Upgrade, err error) {
 	h, err := u.prepare()
 	if err != nil {
-		return result, fmt.Errorf("pass the sockets on: %w", err)
+		return result, fmt.Errorf("pass the sockets to the new process: %w", err)
 	}
 	defer func() {
 		if err != nil {
@@ -130,14 +130,14 @@ func (u *Upgrader) upgrade(ctx context.Context) (result api.Upgrade, err error) 
 	}()
 	version, err := h.startSuccessor(ctx, u.command())
 	if err != nil {
-		return result, fmt.Errorf("not upgraded, serving on: %w", err)
+		return result, fmt.Errorf("not upgraded, the old process keeps serving: %w", err)
 	}
 	result = api.Upgrade{PID: h.PID(), Version: version} // Wait's caller may replace the process
 	select {
 	case u.handovers <- h:
 	case <-u.closed:
 		h.successor.Kill()
-		return api.Upgrade{}, fmt.Errorf("%w: it is draining", api.ErrConflict)
+		return api.Upgrade{}, fmt.Errorf("%w: this POP is draining", api.ErrConflict)
 	}
 	u.log.Info().Int("pid", result.PID).Str("version", version).Msg("upgrading: the new process takes over")
 	return result, nil

@@ -22,16 +22,16 @@ func Advice(snap *mesh.Snapshot, id string, set api.Patch, emptyRegion func(geo.
 		all = hostNameAdvice(b)
 	}
 	if set.Weight != nil && b.Weight == 0 {
-		all = append(all, "weight 0 counts as 1; for no new clients: edgeproxy backend drain "+shellword.Quote(id))
+		all = append(all, "weight 0 counts as 1; to stop new clients, run: edgeproxy backend drain "+shellword.Quote(id))
 	}
 	if set.Weight != nil {
 		all = append(all, weightAdvice(snap, b)...)
 	}
 	if set.Region != nil && emptyRegion != nil && emptyRegion(b.Region) {
-		all = append(all, fmt.Sprintf("region %s has no POP, no country and no position, so that the backend counts as far away from every client: is it misspelt?", b.Region))
+		all = append(all, fmt.Sprintf("region %s has no POP, no country and no position, so the backend counts as far from every client: is the region misspelt?", b.Region))
 	}
 	if own := snap.Self.Region; set.Region != nil && b.At == snap.Self.Node && b.Region == own.Parent() && b.Region != own {
-		all = append(all, fmt.Sprintf("its POP is in %s, and prefers it only in that region: edgeproxy backend set %s --region %s", own, shellword.Quote(id), own))
+		all = append(all, fmt.Sprintf("the backend's POP is in region %s, and prefers the backend only if it has the same region: edgeproxy backend set %s --region %s", own, shellword.Quote(id), own))
 	}
 	return all
 }
@@ -48,5 +48,5 @@ func Weightless(snap *mesh.Snapshot) string {
 	if len(ids) == 0 {
 		return ""
 	}
-	return "weight 0 counts as 1, and these backends get new clients: " + Names(ids) + "; drain those that should get none"
+	return "weight 0 counts as 1, and these backends get new clients: " + Names(ids) + "; to stop new clients, drain the backend"
 }

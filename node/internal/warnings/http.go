@@ -28,11 +28,11 @@ func HTTP(snap *mesh.Snapshot, d DefaultListener, lacking, withHTTPClients []str
 			}
 		case s.Mode == mesh.TLSTerminate && slices.Contains(withHTTPClients, s.App):
 			add("forwarded-headers", "edgeproxy service set "+shellword.Quote(s.App)+" --http",
-				"the clients of app %s speak HTTP, but it learns neither their addresses nor that they use HTTPS; if that is intended, set --alpn http/1.1", s.App)
+				"the clients of app %s speak HTTP, but without --http the app cannot see their addresses or that they use HTTPS; if that is intended, set --alpn http/1.1", s.App)
 		}
 	}
 	if len(apps) > 0 && len(lacking) > 0 {
-		add("pop-too-old", "edgeproxy members", "POP %s does not know --http: it relays %s as bytes, so its clients can forge X-Forwarded-For; upgrade it", Names(lacking), Names(apps))
+		add("pop-too-old", "edgeproxy pop list", "POP %s does not support --http: it relays %s as plain TCP, so its clients can forge X-Forwarded-For; upgrade it", Names(lacking), Names(apps))
 	}
 	return all
 }

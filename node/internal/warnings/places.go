@@ -70,7 +70,7 @@ func partWarning(a, b poplist.POP, gap string, snap *mesh.Snapshot) api.Warning 
 	for _, name := range []string{a.Name, b.Name} {
 		commands = append(commands, fmt.Sprintf("sudo sed -i 's/^region:.*/region: %s/' /etc/edgeproxy/edgeproxy.yaml && sudo systemctl restart edgeproxy  # on %s", regions[name], name))
 	}
-	text := fmt.Sprintf("POPs %s and %s are both in region %s, but %s apart, so their clients cross: give them and their backends the regions %s and %s",
+	text := fmt.Sprintf("POPs %s and %s are both in region %s, but %s apart, so clients can be sent to far backends: give them and their backends the regions %s and %s",
 		a.Name, b.Name, a.Region, gap, regions[a.Name], regions[b.Name])
 	return api.Warning{Help: "region-too-large", Text: text, Command: strings.Join(commands, "\n")}
 }
@@ -97,7 +97,7 @@ func CityFileHint(list *poplist.List) string {
 	for _, p := range list.Alive {
 		km := p.Position.Distance(self.Position)
 		if p.Position.Known() && self.Position.Known() && km > cityFileKm && p.Region.Parent() == self.Region.Parent() && nearestCity(p).Country == nearestCity(self).Country {
-			return fmt.Sprintf("DNS needs a city file to choose between %s and %s: set geoip_path", self.Name, p.Name)
+			return fmt.Sprintf("DNS needs a GeoIP file with cities to choose between %s and %s: set geoip_path", self.Name, p.Name)
 		}
 	}
 	return ""

@@ -34,7 +34,7 @@ func Policies(router *route.Router, lacking func(ability string) []string, now t
 		}
 	}
 	if pops := lacking(schema.Ability("services", "checks")); len(apps) > 0 && len(pops) > 0 { // the same version brought all three
-		add("pop-too-old", "edgeproxy members", "POP %s does not know --checks, --to and --fallback: it sends the clients of %s to the wrong backends, and its default listener offers standbys; upgrade it", Names(pops), Names(apps))
+		add("pop-too-old", "edgeproxy pop list", "POP %s does not support --checks, --to and --fallback: it sends the clients of %s to the wrong backends, and its default listener sends clients to standby apps; upgrade it", Names(pops), Names(apps))
 	}
 	return all
 }
@@ -67,7 +67,7 @@ func PolicyAdvice(snap *mesh.Snapshot, service string) (all []string) {
 		switch {
 		case app == service || unused:
 		case snap.Closed[app] != "" && snap.Closed[service] == "":
-			all = append(all, fmt.Sprintf("%s: app %s gets none of its clients: %s; an app in --to or --fallback needs no --private", service, app, snap.Closed[app]))
+			all = append(all, fmt.Sprintf("%s: app %s gets no clients from this service: %s; an app in --to or --fallback does not need --private", service, app, snap.Closed[app]))
 		case !slices.ContainsFunc(snap.Backends, func(b mesh.Backend) bool { return b.App == app && !b.Deleted }):
 			all = append(all, fmt.Sprintf("%s: app %s has no backends; add one with --app %s, or correct --to or --fallback", service, app, shellword.Quote(app)))
 		}
@@ -80,7 +80,7 @@ func hostNameAdvice(b *mesh.Backend) []string {
 	if b.Checks != mesh.ChecksPrimary || b.Host == "" || b.At != "" || b.Deleted {
 		return nil
 	}
-	return []string{b.ID + ": with --checks primary a host name is unsafe: each POP resolves it, so clients may reach another server than the one that was checked; give an IP address"}
+	return []string{b.ID + ": with --checks primary a host name is unsafe: each POP resolves it, so clients may reach a server that was not checked; give an IP address"}
 }
 
 // extremeWeights is the ratio of two weights from which they probably imitate a standby or a canary.

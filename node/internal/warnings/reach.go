@@ -47,7 +47,7 @@ func Reach(snap *mesh.Snapshot, d DefaultListener, app string) (sentence string,
 	}
 	for _, other := range slices.Sorted(maps.Keys(apps)) {
 		if other != app && strings.EqualFold(withoutBlanks(other), withoutBlanks(app)) {
-			warnings = append(warnings, fmt.Sprintf("the apps %q and %q differ only by case or blanks, and do not share a service or backends: is one misspelt?", app, other))
+			warnings = append(warnings, fmt.Sprintf("the apps %q and %q differ only by case or spaces, and do not share a service or backends: is one name misspelt?", app, other))
 			break
 		}
 	}
@@ -80,7 +80,7 @@ func (d DefaultListener) reachSentence(snap *mesh.Snapshot, app string) string {
 	}
 	switch {
 	case len(places) == 0 && app == "":
-		return "no listener of this POP serves " + subject + "; give it one with --app"
+		return "no listener of this POP serves " + subject + "; set its app with --app"
 	case len(places) == 0 && snap.NamedBy[app] != "":
 		return fmt.Sprintf("%s gets only the clients that the service %s sends it", subject, snap.NamedBy[app])
 	case len(places) == 0:
@@ -138,7 +138,7 @@ func mixWarning(mixed []string, changed string) api.Warning {
 	names[0] = cmp.Or(names[0], "(no app)")
 	return api.Warning{
 		Help:    "apps-mixed",
-		Text:    "the default listener mixes the apps " + Names(names) + ", so a client of one can get a backend of another; give all but one a listener of their own, or --private",
+		Text:    "the default listener mixes the apps " + Names(names) + ", so a client of one can get a backend of another; give all apps but one their own listener, or make them --private",
 		Command: listenCommand(changed),
 	}
 }

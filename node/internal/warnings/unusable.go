@@ -27,7 +27,7 @@ func Unusable(snap *mesh.Snapshot, d DefaultListener, now time.Time) map[string]
 		if rule := denials.Of(app); rule != nil {
 			all[app] = deniedWarning(app, place, rule)
 		} else if app != "" && !slices.ContainsFunc(snap.Service(app).ServingApps(), func(a string) bool { return inUse[a] }) {
-			all[app] = api.Warning{Help: "no-backend", Text: fmt.Sprintf("app %q has no backend in use, so clients of %s are not served; add or enable one, or check the app's name", app, place), Command: "edgeproxy backend list"}
+			all[app] = api.Warning{Help: "no-backend", Text: fmt.Sprintf("app %q has no backend in use, so clients of %s are not served; add or enable a backend, or check the app's name", app, place), Command: "edgeproxy backend list"}
 		} else {
 			all[app] = api.Warning{}
 		}

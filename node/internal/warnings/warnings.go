@@ -72,7 +72,7 @@ func (w *Warnings) List(st api.Status, now time.Time) []api.Warning {
 	}
 	for _, m := range st.Members {
 		if m.Status == "failed" {
-			add("pop-does-not-answer", "edgeproxy members", "POP %s does not answer; if it is gone for good: edgeproxy members forget %s", m.Name, shellword.Quote(m.Name))
+			add("pop-does-not-answer", "edgeproxy pop list", "POP %s does not answer; if it will not return, run: edgeproxy pop forget %s", m.Name, shellword.Quote(m.Name))
 			if at, ok := w.health.LastHeard(m.Name); ok {
 				all[len(all)-1].Since = at.UTC()
 			}
@@ -85,7 +85,7 @@ func (w *Warnings) List(st api.Status, now time.Time) []api.Warning {
 	all = append(all, certificates.Warnings(st.Certs, now)...)
 	for _, r := range snap.DNSRecords {
 		if r.Type == "ALIAS" && !hasApp(snap, r.Value) {
-			add("alias-without-app", "", "the DNS name %s leads to the app %s, which does not exist; add the app, or remove the record", r.Name, r.Value)
+			add("alias-without-app", "", "the DNS name %s points to the app %s, which does not exist; add the app, or remove the record", r.Name, r.Value)
 		}
 	}
 	if st.Error != "" {

@@ -110,7 +110,7 @@ func (w *Watchdog) check(ctx context.Context) {
 	case text == "":
 		_, _ = daemon.SdNotify(false, daemon.SdNotifyWatchdog) // does nothing without systemd
 	case text != w.Stuck():
-		w.log.Error().Str("loops", text).Msg("watchdog: no progress")
+		w.log.Error().Str("loops", text).Msg("watchdog: no progress, a part of the POP is stuck")
 	}
 	w.stuck.Store(&text)
 	w.retryIn--
@@ -125,8 +125,8 @@ func (w *Watchdog) check(ctx context.Context) {
 func (w *Watchdog) onReplaced(err error) {
 	w.replacing, w.retryIn = nil, w.limits.StuckAfter
 	if err != nil {
-		w.log.Error().Err(err).Msg("watchdog: serving with the last picture: the part that is stuck cannot be replaced, tried again")
+		w.log.Error().Err(err).Msg("watchdog: cannot restart the stuck part of the POP, retrying; serving with the last snapshot")
 		return
 	}
-	w.log.Warn().Msg("watchdog: the part that was stuck has been replaced")
+	w.log.Warn().Msg("watchdog: the stuck part of the POP has been restarted")
 }
