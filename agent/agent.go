@@ -75,11 +75,11 @@ type Agent struct {
 // New returns an agent. It connects to no POP before Run.
 func New(cfg Config, log zerolog.Logger) (*Agent, error) {
 	if cfg.Backend.ID == nil || cfg.Backend.Addr == nil {
-		return nil, errors.New("the backend needs an id and an address")
+		return nil, errors.New("the backend needs an ID and an address")
 	}
 	addr, err := netip.ParseAddrPort(*cfg.Backend.Addr)
 	if err != nil {
-		return nil, fmt.Errorf("address of the backend: %w", err)
+		return nil, fmt.Errorf("invalid backend address: %w", err)
 	}
 	a := &Agent{cfg: cfg, addr: addr, id: *cfg.Backend.ID, log: log.With().Str("component", "agent").Str("backend", *cfg.Backend.ID).Logger(), ttl: mesh.DefaultTTL}
 	a.failingSet = make(chan struct{}, 1)
@@ -149,7 +149,7 @@ func (a *Agent) failureReason() string {
 	case !s.Known:
 		return "not checked yet"
 	case !s.Up:
-		return "check of its agent: " + s.Why
+		return "the agent's health check fails: " + s.Why
 	}
 	return ""
 }
@@ -165,13 +165,13 @@ func (a *Agent) keepRegistered(ctx context.Context, changed <-chan struct{}) err
 			return nil
 		}
 		if err != nil && !a.everRegistered && isPermanent(err) {
-			return fmt.Errorf("%s is refused: %v", a.id, err) // not wrapped, or the command would report wrong usage
+			return fmt.Errorf("cannot register backend %s: %v", a.id, err) // not wrapped, or the command would report wrong usage
 		}
 		delay := a.heartbeatInterval()
 		if err != nil {
 			delay = a.retryDelay(failures)
 			failures++
-			a.log.Warn().Err(err).Dur("again_ms", delay).Msg("no POP takes it")
+			a.log.Warn().Err(err).Dur("again_ms", delay).Msg("no POP accepts the registration or heartbeat, retrying")
 		} else {
 			failures = 0
 		}
@@ -209,7 +209,7 @@ func (a *Agent) report(ctx context.Context, registered *bool) error {
 		err := a.pops.tryInTurn(ctx, a.requestTimeout(), func(ctx context.Context, pop *api.Client) error {
 			response, err := pop.Heartbeat(ctx, a.id, api.Heartbeat{Failing: failing, Addr: a.addr.String()})
 			if response.Addr != "" && response.Addr != a.rival {
-				a.log.Error().Str("addr", response.Addr).Msg("this id is registered with another address, so this backend gets no clients: give each agent its own --id")
+				a.log.Error().Str("addr", response.Addr).Msg("backend ID is registered with another address, so this backend gets no clients: give each agent its own --id")
 			}
 			a.rival = response.Addr
 			if err == nil && response.TTL > 0 {
@@ -222,7 +222,7 @@ func (a *Agent) report(ctx context.Context, registered *bool) error {
 			return err
 		}
 		*registered = false
-		a.log.Info().Msg("not known any more: registering anew")
+		a.log.Info().Msg("the POP no longer knows the backend, registering again")
 	}
 	registration := a.cfg.Backend
 	registration.Failing = failing
@@ -246,7 +246,7 @@ func (a *Agent) report(ctx context.Context, registered *bool) error {
 	}
 	a.recordReport(err, failing)
 	if err == nil {
-		a.log.Info().Str("pop", popAddr).Dur("ttl_ms", a.ttl).Dur("interval_ms", a.heartbeatInterval()).Str("failing", failing).Msg("registered")
+		a.log.Info().Str("pop", popAddr).Dur("ttl_ms", a.ttl).Dur("interval_ms", a.heartbeatInterval()).Str("failing", failing).Msg("backend registered")
 	}
 	return err
 }
@@ -258,12 +258,12 @@ func (a *Agent) recordReport(err error, failing string) {
 		return
 	}
 	if failing != a.lastReported {
-		a.log.Info().Str("failing", failing).Msg("told that the backend's health changed")
+		a.log.Info().Str("failing", failing).Msg("backend health changed, reported to the POP")
 	}
 	a.lastReported = failing
 	if a.cfg.Interval > a.ttl/2 && !a.intervalWarned {
 		a.intervalWarned = true
-		a.log.Warn().Dur("interval_ms", a.cfg.Interval).Dur("ttl_ms", a.ttl).Msg("the interval is more than half the POP's TTL: heartbeats go more often, or the backend would expire between them")
+		a.log.Warn().Dur("interval_ms", a.cfg.Interval).Dur("ttl_ms", a.ttl).Msg("heartbeat interval exceeds half the POP's TTL, using a shorter interval so that the backend does not expire")
 	}
 }
 
@@ -298,14 +298,14 @@ func (a *Agent) unregister(ctx context.Context) {
 	defer cancel()
 	err := a.pops.tryInTurn(ctx, unregisterTimeout/2, func(ctx context.Context, pop *api.Client) error { return pop.Unregister(ctx, a.id, a.addr) })
 	if errors.Is(err, api.ErrExists) {
-		a.log.Info().Err(err).Msg("not unregistered: it is another's by now")
+		a.log.Info().Err(err).Msg("backend not unregistered: its ID now belongs to another backend")
 		return
 	}
 	if err != nil && !errors.Is(err, api.ErrNotFound) {
-		a.log.Warn().Err(err).Dur("ttl_ms", a.ttl).Msg("not unregistered: it expires")
+		a.log.Warn().Err(err).Dur("ttl_ms", a.ttl).Msg("cannot unregister the backend, it will expire after its TTL")
 		return
 	}
-	a.log.Info().Msg("unregistered")
+	a.log.Info().Msg("backend unregistered")
 }
 
 // isPermanent reports whether a retry cannot succeed.

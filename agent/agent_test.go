@@ -183,7 +183,7 @@ func TestRejectedRegistration(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := a.Run(t.Context()); err == nil || !strings.Contains(err.Error(), "a is refused") {
+		if err := a.Run(t.Context()); err == nil || !strings.Contains(err.Error(), "cannot register backend a: ") {
 			t.Errorf("%d: %v", code, err)
 		}
 		if p.count("DELETE") > 0 {

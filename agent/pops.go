@@ -19,7 +19,7 @@ type pops struct {
 // dialPOPs returns clients for the admin APIs at addrs. It sends nothing.
 func dialPOPs(addrs []string, token string) (p pops, err error) {
 	if len(addrs) == 0 {
-		return p, errors.New("name a POP to register with")
+		return p, errors.New("no POP address given: the agent needs at least one")
 	}
 	for _, addr := range addrs {
 		c, err := api.Dial(addr, token)

@@ -42,7 +42,7 @@ func (s *Server) authorize(routes *http.ServeMux, next http.Handler) http.Handle
 		case !valid:
 			writeUnauthorized(w, reason)
 		case !t.mayUse(route):
-			writeError(w, http.StatusForbidden, "", fmt.Sprintf("the token %s has the role %s, which may not do this: use one with the role admin, or the POP's EDGEPROXY_API_TOKEN", t.Name, t.Role))
+			writeError(w, http.StatusForbidden, "", fmt.Sprintf("the token %s has the role %s, which does not allow this request: use a token with the role admin, or the POP's EDGEPROXY_API_TOKEN", t.Name, t.Role))
 		default:
 			ctx := context.WithValue(r.Context(), tokenKey{}, t)
 			ctx = context.WithValue(ctx, revokedKey{}, func() bool {
@@ -80,7 +80,7 @@ func (s *Server) invalidReason(secret, hash string) string {
 		}
 	}
 	if madeByMesh.MatchString(secret) {
-		return "this POP does not know the token: it was replaced, is of another mesh, or has not arrived yet"
+		return "this POP does not know the token: it was replaced, belongs to another mesh, or is not replicated yet"
 	}
 	return ""
 }
@@ -89,7 +89,7 @@ func (s *Server) invalidReason(secret, hash string) string {
 func writeUnauthorized(w http.ResponseWriter, reason string) {
 	w.Header().Set("WWW-Authenticate", `Bearer realm="edgeproxy"`)
 	if reason != "" {
-		writeError(w, http.StatusUnauthorized, "token", reason+`; "edgeproxy token add" makes a new one`)
+		writeError(w, http.StatusUnauthorized, "token", reason+`; "edgeproxy token add" creates a new token`)
 		return
 	}
 	writeError(w, http.StatusUnauthorized, "", "missing or wrong token: send Authorization: Bearer with the POP's EDGEPROXY_API_TOKEN")

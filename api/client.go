@@ -48,7 +48,7 @@ type Client struct {
 // address, the client uses 127.0.0.1.
 func Dial(addr, token string) (*Client, error) {
 	if strings.ContainsFunc(token, func(r rune) bool { return r <= ' ' || r > '~' }) {
-		return nil, errors.New("the API token holds characters that no HTTP header can carry; use visible ASCII ones")
+		return nil, errors.New("the API token contains characters that are invalid in an HTTP header; use only visible ASCII characters")
 	}
 	base, err := parseBaseURL(addr)
 	if err != nil {
@@ -79,7 +79,7 @@ func parseBaseURL(addr string) (*url.URL, error) {
 	case err != nil, u.Scheme != "http" && u.Scheme != "https", u.Opaque != "":
 		return nil, errors.New(format)
 	case u.User != nil || u.RawQuery != "" || u.Fragment != "":
-		return nil, errors.New("has more than a host, a port and a path; the token is given apart")
+		return nil, errors.New("must not contain a user, a password, a query or a fragment; pass the token separately")
 	}
 	host := u.Hostname()
 	if ip, err := netip.ParseAddr(host); host == "" || err == nil && ip.IsUnspecified() {
@@ -215,7 +215,7 @@ func call[T any](ctx context.Context, c *Client, method, path string, query url.
 		return result, nil
 	}
 	if err := json.Unmarshal(response, &result); err != nil {
-		return result, fmt.Errorf("%s does not answer as edgeproxy's admin API does (%w): is this its api_addr?", c.Addr(), err)
+		return result, fmt.Errorf("the response of %s is not from edgeproxy's admin API (%w): is this the POP's api_addr?", c.Addr(), err)
 	}
 	return result, nil
 }
@@ -282,7 +282,7 @@ func (c *Client) sendRequest(ctx context.Context, req *http.Request) (code int, 
 		return 0, nil, c.requestError(ctx, err)
 	}
 	if int64(len(response)) > c.maxResponseBytes {
-		return 0, nil, fmt.Errorf("the answer of %s is longer than %d MiB: is this edgeproxy's api_addr?", c.Addr(), c.maxResponseBytes>>20)
+		return 0, nil, fmt.Errorf("the response of %s is larger than %d MiB: is this edgeproxy's api_addr?", c.Addr(), c.maxResponseBytes>>20)
 	}
 	return resp.StatusCode, response, nil
 }
@@ -295,31 +295,31 @@ func (c *Client) requestError(ctx context.Context, err error) error {
 	case ctx.Err() != nil:
 		return ctx.Err()
 	case errors.Is(err, syscall.ECONNREFUSED):
-		return remoteError{ErrUnreachable, fmt.Sprintf("nothing listens on %s: is edgeproxy running? its log says which api address it uses", c.Addr())}
+		return remoteError{ErrUnreachable, fmt.Sprintf("nothing listens on %s: is edgeproxy running? its log shows the API address", c.Addr())}
 	case errors.As(err, &timeout) && timeout.Timeout():
 		return remoteError{ErrUnreachable, fmt.Sprintf("%s did not answer within %s: is this edgeproxy's api_addr, and can this machine reach it?", c.Addr(), c.http.Timeout)}
 	}
 	if ue, ok := errors.AsType[*url.Error](err); ok {
 		err = ue.Err // without the method and the URL
 	}
-	return remoteError{ErrUnreachable, fmt.Sprintf("ask %s: %v", c.Addr(), err)}
+	return remoteError{ErrUnreachable, fmt.Sprintf("request to %s failed: %v", c.Addr(), err)}
 }
 
 // responseError returns the error for a response that reports an error.
 func (c *Client) responseError(code int, body []byte) error {
 	var e Error
 	if json.Unmarshal(body, &e) != nil || e.Error == "" {
-		return fmt.Errorf("%s answers %d %s, and not as edgeproxy's admin API does: is this its api_addr?", c.Addr(), code, strings.ToLower(http.StatusText(code)))
+		return fmt.Errorf("%s answers %d %s, which is not a response of edgeproxy's admin API: is this the POP's api_addr?", c.Addr(), code, strings.ToLower(http.StatusText(code)))
 	}
 	switch {
 	case code == http.StatusBadRequest && e.Field != "":
 		return &mesh.FieldError{Field: e.Field, Message: e.Error}
 	case code == http.StatusUnauthorized && c.token == "":
-		return remoteError{ErrToken, fmt.Sprintf("%s wants a token: set EDGEPROXY_API_TOKEN to the one that its edgeproxy was started with", c.Addr())}
+		return remoteError{ErrToken, fmt.Sprintf("%s requires a token: set EDGEPROXY_API_TOKEN to the API token of that POP", c.Addr())}
 	case code == http.StatusUnauthorized && e.Field == "token":
 		return remoteError{ErrToken, fmt.Sprintf("%s refuses the token: %s", c.Addr(), e.Error)}
 	case code == http.StatusUnauthorized:
-		return remoteError{ErrToken, fmt.Sprintf("%s refuses the token: EDGEPROXY_API_TOKEN must be the one that its edgeproxy was started with", c.Addr())}
+		return remoteError{ErrToken, fmt.Sprintf("%s refuses the token: set EDGEPROXY_API_TOKEN to the API token of that POP", c.Addr())}
 	case code == http.StatusNotFound:
 		return remoteError{ErrNotFound, e.Error}
 	case code == http.StatusConflict:

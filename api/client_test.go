@@ -268,13 +268,13 @@ func TestClientErrors(t *testing.T) {
 		wantErr           error
 		wantText          []string
 	}{
-		{"no token", pop, "", nil, []string{pop, "wants a token", "EDGEPROXY_API_TOKEN"}},
+		{"no token", pop, "", nil, []string{pop, "requires a token", "EDGEPROXY_API_TOKEN"}},
 		{"wrong token", pop, "guess", nil, []string{pop, "refuses the token", "EDGEPROXY_API_TOKEN"}},
 		{"no server", unusedAddr, "", ErrUnreachable, []string{unusedAddr, "is edgeproxy running?"}},
-		{"another server", fixedServer(404, "404 page not found\n"), "", nil, []string{"404 not found", "is this its api_addr?"}},
-		{"a web page", fixedServer(200, "<html>"), "", nil, []string{"does not answer as edgeproxy's admin API does"}},
+		{"another server", fixedServer(404, "404 page not found\n"), "", nil, []string{"404 not found", "is this the POP's api_addr?"}},
+		{"a web page", fixedServer(200, "<html>"), "", nil, []string{"is not from edgeproxy's admin API"}},
 		{"a redirect", fixedServer(302, ""), "s3cret", nil, []string{"302 found"}},
-		{"no content", fixedServer(200, ""), "", nil, []string{"is this its api_addr?"}},
+		{"no content", fixedServer(200, ""), "", nil, []string{"is this the POP's api_addr?"}},
 		{"other error", fixedServer(500, `{"error":"disk is full"}`), "", nil, []string{"disk is full"}},
 		{"unavailable", fixedServer(503, `{"error":"the file is gone"}`), "", ErrUnavailable, []string{"the file is gone"}},
 		{"bad request", fixedServer(400, `{"error":"request body is not JSON"}`), "", nil, []string{"request body is not JSON"}},
@@ -330,7 +330,7 @@ func TestClientLimits(t *testing.T) {
 		t.Errorf("responses are limited to %d bytes, want %d", c.maxResponseBytes, maxResponseBytes)
 	}
 	c.maxResponseBytes = 3 << 20 // the default takes seconds with the race detector
-	if _, err := c.Backends(t.Context()); err == nil || !strings.Contains(err.Error(), "longer than 3 MiB") {
+	if _, err := c.Backends(t.Context()); err == nil || !strings.Contains(err.Error(), "larger than 3 MiB") {
 		t.Errorf("endless: got %v", err)
 	}
 }

@@ -57,7 +57,7 @@ func (s *Server) listBackends(w http.ResponseWriter, r *http.Request) {
 func parseParameters(r *http.Request, allowed ...string) (url.Values, error) {
 	query, err := url.ParseQuery(r.URL.RawQuery)
 	if err != nil {
-		return nil, &mesh.FieldError{Message: "the parameters of the URL: " + err.Error()}
+		return nil, &mesh.FieldError{Message: "invalid URL parameters: " + err.Error()}
 	}
 	for _, name := range slices.Sorted(maps.Keys(query)) {
 		if !slices.Contains(allowed, name) {
@@ -117,7 +117,7 @@ func (s *Server) deleteBackend(w http.ResponseWriter, r *http.Request) {
 			err = s.unregister(r.Context(), id, query)
 		}
 	} else if isAgent(r) {
-		err = forbiddenError("the token of an agent removes only what registered itself: add ?registered=true")
+		err = forbiddenError("an agent token can remove only backends that registered themselves: add ?registered=true")
 	} else if err = s.pop.DeleteBackend(r.Context(), id); err == nil {
 		for _, text := range s.lossesSince(r.Context(), start) {
 			w.Header().Add(warningHeader, text)
@@ -190,7 +190,7 @@ var errBody = errors.New("request body")
 func readBody(w http.ResponseWriter, r *http.Request, maxBytes int64) ([]byte, error) {
 	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxBytes))
 	if errors.As(err, new(*http.MaxBytesError)) {
-		return nil, fmt.Errorf("%w longer than %d bytes: %w", errBody, maxBytes, err)
+		return nil, fmt.Errorf("%w is longer than %d bytes: %w", errBody, maxBytes, err)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("%w is incomplete: %w", errBody, err)
@@ -225,9 +225,9 @@ func decode[T any](body io.Reader) (T, error) {
 			return value, &mesh.FieldError{Field: strings.Trim(name, `"`), Message: "unknown field"}
 		}
 		if errors.As(err, new(*http.MaxBytesError)) {
-			return value, fmt.Errorf("%w longer than %d bytes: %w", errBody, maxBody, err)
+			return value, fmt.Errorf("%w is longer than %d bytes: %w", errBody, maxBody, err)
 		}
-		return value, fmt.Errorf("%w is not the JSON object expected: %w", errBody, err)
+		return value, fmt.Errorf("%w is not the expected JSON object: %w", errBody, err)
 	}
 	return value, nil
 }
@@ -240,7 +240,7 @@ func jsonTypeName(k reflect.Kind) string {
 	case reflect.Slice, reflect.Array:
 		return "a list"
 	case reflect.String:
-		return "a text"
+		return "a string"
 	case reflect.Bool:
 		return "true or false"
 	case reflect.Float64:

@@ -134,10 +134,10 @@ const maxUndone = 100
 func (s *Server) undo(w http.ResponseWriter, r *http.Request) {
 	body, err := decode[Undo](http.MaxBytesReader(w, r.Body, maxBody))
 	if err == nil && len(body.Changes) == 0 {
-		err = &mesh.FieldError{Field: "changes", Message: "is empty; GET /api/v1/history lists them"}
+		err = &mesh.FieldError{Field: "changes", Message: "is empty; GET /api/v1/history lists the changes"}
 	}
 	if n := len(body.Changes); n > maxUndone {
-		err = &mesh.FieldError{Field: "changes", Message: fmt.Sprintf("%d are too many for one undo: name at most %d", n, maxUndone)}
+		err = &mesh.FieldError{Field: "changes", Message: fmt.Sprintf("%d changes are too many for one undo: the limit is %d", n, maxUndone)}
 	}
 	var undone Undone
 	start := time.Now()

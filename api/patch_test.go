@@ -16,7 +16,7 @@ func TestInvalidPatch(t *testing.T) {
 		{`{"weight":"5"}`, "weight", "is a JSON string, want a whole number"},
 		{`{"weight":1.5}`, "weight", "is a JSON number 1.5, want a whole number"},
 		{`{"healthy":1}`, "healthy", "is a JSON number, want true or false"},
-		{`{"app":["a"]}`, "app", "is a JSON array, want a text"},
+		{`{"app":["a"]}`, "app", "is a JSON array, want a string"},
 		{`{"addr":"10.0.0.1"}`, "addr", "ip:port"},
 		{`{"addr":"host:http"}`, "addr", "ip:port"},
 		{`{"addr":"10.0.0.1:80","port":80}`, "addr", "not both"},

@@ -75,7 +75,7 @@ func (s *Server) query(w http.ResponseWriter, r *http.Request) {
 	case s.runningQueries <- struct{}{}:
 		defer func() { <-s.runningQueries }()
 	default:
-		s.respond(w, 0, nil, Unavailable(fmt.Sprintf("%d queries run already, or are being read: try again in a second", maxQueries)))
+		s.respond(w, 0, nil, Unavailable(fmt.Sprintf("the limit of %d concurrent queries is reached: try again in a second", maxQueries)))
 		return
 	}
 	result, err := s.cfg.Queries.Query(r.Context(), sql)
@@ -129,7 +129,7 @@ func (a QueryAnswer) Values() ([][]any, error) {
 	d := json.NewDecoder(bytes.NewReader(a.Rows))
 	d.UseNumber()
 	if err := d.Decode(&rows); err != nil {
-		return nil, fmt.Errorf("the rows of the answer: %w", err)
+		return nil, fmt.Errorf("invalid rows in the response: %w", err)
 	}
 	for _, row := range rows {
 		for i, v := range row {
@@ -137,7 +137,7 @@ func (a QueryAnswer) Values() ([][]any, error) {
 				var b blob
 				text, _ := json.Marshal(m)
 				if err := json.Unmarshal(text, &b); err != nil {
-					return nil, fmt.Errorf("a blob of the answer: %w", err)
+					return nil, fmt.Errorf("invalid blob in the response: %w", err)
 				}
 				row[i] = b.Blob
 			}
@@ -173,7 +173,7 @@ func (c *Client) Query(ctx context.Context, sql string) (QueryAnswer, error) {
 	}
 	var result QueryAnswer
 	if err := json.Unmarshal(response, &result); err != nil {
-		return result, fmt.Errorf("%s does not answer as edgeproxy's admin API does (%w): is this its api_addr?", c.Addr(), err)
+		return result, fmt.Errorf("the response of %s is not from edgeproxy's admin API (%w): is this the POP's api_addr?", c.Addr(), err)
 	}
 	result.Columns = orEmpty(result.Columns)
 	return result, nil

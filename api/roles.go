@@ -131,7 +131,7 @@ func (s *Server) checkAgentApp(ctx context.Context, id string, app *string) erro
 		return nil
 	}
 	if err == nil && b.App != own {
-		err = forbiddenError(fmt.Sprintf("this token is for backends of the app %s, and %s belongs to %q", own, id, b.App))
+		err = forbiddenError(fmt.Sprintf("this token is for backends of the app %s, but backend %s belongs to the app %q", own, id, b.App))
 	}
 	return err
 }

@@ -98,7 +98,7 @@ func New(cfg Config, pop POP, logger zerolog.Logger) *Server {
 type debugWriter struct{ log zerolog.Logger }
 
 func (d debugWriter) Write(p []byte) (int, error) {
-	d.log.Debug().Str("err", strings.TrimSpace(string(p))).Msg("api connection")
+	d.log.Debug().Str("err", strings.TrimSpace(string(p))).Msg("api connection failed")
 	return len(p), nil
 }
 
@@ -215,7 +215,7 @@ func (s *Server) handler() http.Handler {
 	protectedHandler := s.authorize(protected, jsonErrors(protected))
 	crossOrigin := http.NewCrossOriginProtection()
 	crossOrigin.SetDenyHandler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		writeError(w, http.StatusForbidden, "", "refused: a browser sent this for another site ("+r.Header.Get("Origin")+")")
+		writeError(w, http.StatusForbidden, "", "cross-site request from a browser refused ("+r.Header.Get("Origin")+")")
 	}))
 	public.Handle("/", s.withPage(crossOrigin.Handler(protectedHandler)))
 	if s.cfg.Token != "" {
@@ -244,7 +244,7 @@ func (s *Server) checkHost(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		localAddr, ok := r.Context().Value(http.LocalAddrContextKey).(net.Addr)
 		if ok && isLoopback(localAddr.String()) && r.Host != "" && !isLoopback(r.Host) {
-			writeError(w, http.StatusForbidden, "", fmt.Sprintf("host %q is not this machine: ask for localhost or 127.0.0.1", r.Host))
+			writeError(w, http.StatusForbidden, "", fmt.Sprintf("host %q is not this machine: use localhost or 127.0.0.1 in the URL", r.Host))
 			return
 		}
 		next.ServeHTTP(w, r)

@@ -204,10 +204,10 @@ func (c *Client) DeleteService(ctx context.Context, app string) error {
 // path.
 func resourcePath(kind, field, name string) (string, error) {
 	if name == "" {
-		return "", &mesh.FieldError{Field: field, Message: "is empty; it must have a name"}
+		return "", &mesh.FieldError{Field: field, Message: "is empty; give a name"}
 	}
 	if name == "." || name == ".." {
-		return "", &mesh.FieldError{Field: field, Message: `"` + name + `" cannot be part of a URL: work on the database file itself`}
+		return "", &mesh.FieldError{Field: field, Message: `"` + name + `" cannot be part of a URL: edit the row in the database file instead`}
 	}
 	return "/api/v1/" + kind + "/" + url.PathEscape(name), nil
 }

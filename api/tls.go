@@ -117,6 +117,6 @@ func (s *Server) warnPlaintextToken(r *http.Request) {
 		return
 	}
 	s.warnPlaintextOnce.Do(func() {
-		s.log.Warn().Str("client", r.RemoteAddr).Msg("a token for the API came without encryption: use https:// with a name for which this POP has a certificate, or a private network")
+		s.log.Warn().Str("client", r.RemoteAddr).Msg("API token received over unencrypted HTTP: use https:// with a name for which this POP has a certificate, or a private network")
 	})
 }

@@ -14,15 +14,15 @@ type TrafficSource interface {
 // Traffic is the response to GET /api/v1/traffic: the sums over all POPs, each since its process started.
 // A client is a connection, or a request if the service speaks HTTP.
 type Traffic struct {
-	Apps     map[string]AppTraffic     `json:"apps"`             // by name; "" is a default listener with several apps
-	Backends map[string]BackendTraffic `json:"backends"`         // by ID; of each POP the 1,000 with the most clients
+	Apps     map[string]AppTraffic     `json:"apps"`             // by app name; "" counts the clients of default listeners that serve several apps
+	Backends map[string]BackendTraffic `json:"backends"`         // by backend ID; each POP reports only its 1,000 backends with the most clients
 	Silent   []string                  `json:"silent,omitempty"` // POPs that did not answer, or are too old to count
 	POPs     map[string]POPTraffic     `json:"pops,omitempty"`   // by name
 }
 
 // POPTraffic says how traffic enters and leaves one POP.
 type POPTraffic struct {
-	DefaultApps    []string           `json:"default_apps,omitempty"`    // that its default listener serves
+	DefaultApps    []string           `json:"default_apps,omitempty"`    // the apps that its default listener serves
 	TrustedProxies []netip.Prefix     `json:"trusted_proxies,omitempty"` // clients that must send a PROXY header
 	RoundTrips     map[string]float64 `json:"rtt_ms,omitempty"`          // to the POPs that it has a link with
 }

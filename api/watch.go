@@ -125,7 +125,7 @@ func (s *Server) watch(w http.ResponseWriter, r *http.Request) {
 	}
 	// The response has begun, so an error can only end it. Usually the client has disconnected.
 	if err := s.stream(r.Context(), stream, out); err != nil {
-		s.log.Debug().Err(err).Msg("watcher gone")
+		s.log.Debug().Err(err).Msg("watch client disconnected")
 	}
 }
 
@@ -166,14 +166,14 @@ func (s *Server) stream(ctx context.Context, stream Stream, out eventWriter) err
 		cancelNext()
 		switch {
 		case err != nil && s.stopping.Err() != nil:
-			return out.write(endWriteTimeout, Event{ID: stream.At(), Type: "end", Reason: "this POP's API ends"})
+			return out.write(endWriteTimeout, Event{ID: stream.At(), Type: "end", Reason: "this POP's API is shutting down"})
 		case errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil:
 			events = []Event{{ID: stream.At(), Type: "heartbeat"}}
 		case err != nil:
 			return err
 		}
 		if revoked != nil && revoked() {
-			return out.write(endWriteTimeout, Event{ID: stream.At(), Type: "end", Reason: "the token was revoked or has ended"})
+			return out.write(endWriteTimeout, Event{ID: stream.At(), Type: "end", Reason: "the token was revoked or has expired"})
 		}
 		timeout := watchWriteTimeout
 		ended := slices.ContainsFunc(events, func(e Event) bool { return e.Type == "end" })
@@ -239,7 +239,7 @@ func rejectCrossSite(w http.ResponseWriter, r *http.Request) bool {
 	if site == "" || site == "same-origin" || site == "none" {
 		return false
 	}
-	writeError(w, http.StatusForbidden, "", "refused: a browser sent this for another site")
+	writeError(w, http.StatusForbidden, "", "cross-site request from a browser refused")
 	return true
 }
 

@@ -37,7 +37,7 @@ func (c *Client) Watch(ctx context.Context, from string, f WatchFilter, handle f
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	timer := time.AfterFunc(clientTimeout, func() {
-		cancel(remoteError{ErrUnreachable, fmt.Sprintf("%s is silent", c.Addr())})
+		cancel(remoteError{ErrUnreachable, fmt.Sprintf("%s sends no data", c.Addr())})
 	})
 	defer timer.Stop()
 	streamError := func(err error) error {
@@ -72,7 +72,7 @@ func (c *Client) Watch(ctx context.Context, from string, f WatchFilter, handle f
 	for timer.Reset(watchTimeout); lines.Scan(); timer.Reset(watchTimeout) {
 		var e Event
 		if err := json.Unmarshal(lines.Bytes(), &e); err != nil || e.Type == "" {
-			return fmt.Errorf("%s does not stream events as edgeproxy's admin API does: is this its api_addr?", c.Addr())
+			return fmt.Errorf("the response of %s is not an event stream of edgeproxy's admin API: is this the POP's api_addr?", c.Addr())
 		}
 		if err := handle(e); err != nil || e.Type == "end" {
 			return err

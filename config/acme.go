@@ -11,7 +11,7 @@ import (
 func checkDirectoryURL(s string) error {
 	u, err := url.Parse(s)
 	if err != nil || u.Scheme != "https" || u.Host == "" || strings.ContainsAny(s, " \t") {
-		return fault{what: "is no https URL", hint: "e.g. https://acme-v02.api.letsencrypt.org/directory"}
+		return fault{what: "is not an https URL", hint: "e.g. https://acme-v02.api.letsencrypt.org/directory"}
 	}
 	return nil
 }
@@ -22,7 +22,7 @@ func checkEmail(s string) error {
 		return nil
 	}
 	if a, err := mail.ParseAddress(s); err != nil || a.Address != s || !strings.Contains(s[strings.LastIndexByte(s, '@'):], ".") {
-		return fault{what: "is no mail address", hint: "e.g. admin@example.com"}
+		return fault{what: "is not an email address", hint: "e.g. admin@example.com"}
 	}
 	return nil
 }
@@ -30,7 +30,7 @@ func checkEmail(s string) error {
 // checkBindingKey checks the key of an external account binding.
 func checkBindingKey(s Secret) error {
 	if _, err := base64.RawURLEncoding.DecodeString(strings.TrimRight(string(s), "=")); err != nil {
-		return fault{what: "is not in base64url", hint: "copy the HMAC key as the certificate authority shows it"}
+		return fault{what: "is not valid base64url", hint: "copy the HMAC key as the certificate authority shows it"}
 	}
 	return nil
 }

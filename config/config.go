@@ -187,20 +187,20 @@ func (l *loader) crossCheck() {
 	if c.ProxyProtocol && len(c.TrustedProxies) == 0 && !l.hasProblem["trusted_proxies"] && !l.hasProblem["proxy_protocol"] {
 		l.problems = append(l.problems, Problem{
 			Key: "proxy_protocol", Source: c.source("proxy_protocol"), Value: quote("on"),
-			Message: "needs trusted_proxies: without them any client could claim any address",
+			Message: "needs trusted_proxies: without it, any client could fake its address",
 			Hint:    "set " + envName("trusted_proxies") + " to the addresses of the load balancers in front, e.g. 192.0.2.0/24",
 		})
 	}
 	if (c.ACMEKeyID == "") != (c.ACMEKey == "") && !l.hasProblem["acme_eab_key_id"] && !l.hasProblem["acme_eab_key"] {
 		l.problems = append(l.problems, Problem{
 			Key: "acme_eab_key_id", Source: c.source("acme_eab_key_id"), Value: quote(c.ACMEKeyID),
-			Message: "and acme_eab_key work only together", Hint: "set both to the values from your account at the certificate authority",
+			Message: "and acme_eab_key must be set together", Hint: "set both to the values from your account at the certificate authority",
 		})
 	}
 	if !isLoopback(c.APIAddr) && c.APIToken == "" && !l.hasProblem["api_addr"] && !l.hasProblem["api_token"] {
 		l.problems = append(l.problems, Problem{
 			Key: "api_addr", Source: c.source("api_addr"), Value: quote(c.APIAddr),
-			Message: "is not loopback and needs api_token: whoever reaches it can change routing",
+			Message: "is not loopback and needs api_token: without it, anyone who reaches the address could change routing",
 			Hint:    "set " + envName("api_token") + " to a secret or @file, or keep the API on this machine, e.g. 127.0.0.1:8180",
 		})
 	}
@@ -209,7 +209,7 @@ func (l *loader) crossCheck() {
 		if c.Loopback() && c.Explicit(key) && !isLoopback(addr) && !l.hasProblem[key] && !l.hasProblem["cluster_key"] && !l.hasProblem["insecure"] {
 			l.problems = append(l.problems, Problem{
 				Key: key, Source: c.source(key), Value: quote(addr),
-				Message: "is not loopback and needs cluster_key: whoever reaches it could change routing",
+				Message: "is not loopback and needs cluster_key: without it, anyone who reaches the address could change routing",
 				Hint:    "set " + envName("cluster_key") + " to the output of \"edgeproxy keygen\" or @file, the same on every POP",
 			})
 		}
@@ -218,21 +218,21 @@ func (l *loader) crossCheck() {
 		l.problems = append(l.problems, Problem{
 			Key: "sync_over", Source: c.source("sync_over"), Value: quote("overlay"),
 			Message: "needs the overlay, which is off",
-			Hint:    "set " + envName("wg") + " to auto, or leave " + envName("sync_over") + " out",
+			Hint:    "set " + envName("wg") + " to auto, or unset " + envName("sync_over"),
 		})
 	}
 	if slices.ContainsFunc(c.DNSForward, func(a netip.AddrPort) bool { return a.String() == c.DNSAddr }) && !l.hasProblem["dns_forward"] && !l.hasProblem["dns_addr"] {
 		l.problems = append(l.problems, Problem{
 			Key: "dns_forward", Source: c.source("dns_forward"), Value: quote(c.DNSAddr),
 			Message: "is this POP's own DNS server",
-			Hint:    "name the servers that this machine asked before, as /etc/resolv.conf had them",
+			Hint:    "give the upstream DNS servers, such as those that were in /etc/resolv.conf before",
 		})
 	}
 	if c.ClusterKey != "" && c.Insecure && !l.hasProblem["cluster_key"] && !l.hasProblem["insecure"] {
 		l.problems = append(l.problems, Problem{
 			Key: "insecure", Source: c.source("insecure"), Value: quote("true"),
 			Message: "contradicts cluster_key",
-			Hint:    "leave out one of the two",
+			Hint:    "set only one of the two",
 		})
 	}
 }

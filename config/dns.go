@@ -40,7 +40,7 @@ func parseResolvers(r raw) ([]netip.AddrPort, error) {
 		}
 		at, err := netip.ParseAddrPort(net.JoinHostPort(host, port))
 		if err != nil {
-			return nil, fault{what: "has " + quote(item) + ", which is no IP address, with or without a port", hint: "e.g. 192.0.2.53 or [2001:db8::53]:5300"}
+			return nil, fault{what: "has " + quote(item) + ", which is not an IP address or ip:port", hint: "e.g. 192.0.2.53 or [2001:db8::53]:5300"}
 		}
 		out = append(out, netip.AddrPortFrom(at.Addr().Unmap(), at.Port()))
 	}
@@ -51,11 +51,11 @@ const maxResolvers = 8
 
 func checkResolvers(all []netip.AddrPort) error {
 	if len(all) > maxResolvers {
-		return fault{what: "names more than 8 servers", hint: "two or three will do: the others are asked only when those do not answer"}
+		return fault{what: "names more than 8 servers", hint: "two or three are enough: a server is asked only if the servers before it do not answer"}
 	}
 	for _, a := range all {
 		if a.Port() == 0 || a.Addr().IsUnspecified() || a.Addr().IsMulticast() {
-			return fault{what: "has " + quote(a.String()) + ", where no server can be", hint: "e.g. 192.0.2.53 or [2001:db8::53]:5300"}
+			return fault{what: "has " + quote(a.String()) + ", which is not a valid server address", hint: "e.g. 192.0.2.53 or [2001:db8::53]:5300"}
 		}
 	}
 	return nil

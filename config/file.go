@@ -15,7 +15,7 @@ func (l *loader) fileLayer(path string, from origin) (layer map[string]raw, comp
 	if err != nil {
 		l.problems = append(l.problems, Problem{
 			Key: configKey, Source: from.withLine(), Value: quote(path), Message: "cannot be read: " + err.Error(),
-			Hint: "give the path of a YAML file, or leave it out",
+			Hint: "give the path of a YAML file, or omit this setting",
 		})
 		return nil, false
 	}
@@ -29,7 +29,7 @@ func (l *loader) fileLayer(path string, from origin) (layer map[string]raw, comp
 	lines := map[string]int{}
 	for i := 0; root != nil && i+1 < len(root.Content); i += 2 {
 		if len(l.problems) >= maxProblems {
-			l.problems = append(l.problems, Problem{Source: path, Message: "the rest was not read",
+			l.problems = append(l.problems, Problem{Source: path, Message: "too many errors, the rest of the file was not read",
 				Hint: "is this the right file?"})
 			return layer, false
 		}
@@ -52,7 +52,7 @@ func (l *loader) addKey(layer map[string]raw, lines map[string]int, path string,
 		return
 	}
 	if line, twice := lines[name]; twice {
-		unusable(fault{what: fmt.Sprintf("stands twice, first in line %d", line), hint: "remove one"})
+		unusable(fault{what: fmt.Sprintf("appears twice, first in line %d", line), hint: "remove one of the two"})
 		return
 	}
 	lines[name] = key.Line
@@ -101,14 +101,14 @@ func parseYAML(data []byte) (*yaml.Node, error) {
 	}
 	root, err := yamldoc.Parse(data)
 	if root != nil && root.Kind != yaml.MappingNode {
-		return nil, fault{what: "does not hold settings", hint: "write one \"key: value\" a line, e.g. region: sa"}
+		return nil, fault{what: "contains no settings", hint: "write one \"key: value\" per line, e.g. region: sa"}
 	}
 	return root, err
 }
 
 func mappingPairs(n *yaml.Node) ([]pair, error) {
 	if n.Kind != yaml.MappingNode {
-		return nil, fault{what: "is not a mapping", hint: "indent its entries below it, one \"key: value\" a line"}
+		return nil, fault{what: "is not a mapping", hint: "indent its entries below it, one \"key: value\" per line"}
 	}
 	var out []pair
 	for i := 0; i+1 < len(n.Content); i += 2 {

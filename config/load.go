@@ -26,7 +26,7 @@ type loader struct {
 // they are returned with an error, too. The error is a Problems.
 func Load(fs *pflag.FlagSet, environ []string, readFile func(string) ([]byte, error)) (*Config, []string, error) {
 	if readFile == nil {
-		readFile = func(string) ([]byte, error) { return nil, errors.New("files are not read here") }
+		readFile = func(string) ([]byte, error) { return nil, errors.New("reading files is disabled") }
 	}
 	l := loader{cfg: &Config{origins: map[string]origin{}}, readFile: readFile, hasProblem: map[string]bool{}}
 	flags := flagLayer(fs)
@@ -91,7 +91,7 @@ func (l *loader) readSecret(path string) (string, error) {
 	text, err := clean(pasted.Secret(string(data)))
 	if err == nil && text == "" {
 		// Not the same as no secret: the operator asked for one.
-		err = fault{what: "names a file without content: " + quote(path)}
+		err = fault{what: "names an empty file: " + quote(path)}
 	}
 	return text, err
 }
@@ -137,7 +137,7 @@ func environLayer(environ []string) (layer map[string]raw, warnings []string) {
 		}
 		if key, ok := keys[name]; ok {
 			if strings.HasSuffix(name, "_PORT") && strings.Contains(value, "://") {
-				warnings = append(warnings, name+": ignored, Kubernetes sets it for a Service; enableServiceLinks: false in the pod's spec ends that")
+				warnings = append(warnings, name+": ignored, Kubernetes sets it for a Service; set enableServiceLinks: false in the pod's spec to prevent this")
 				continue
 			}
 			if isQuoted(value) {

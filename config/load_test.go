@@ -193,7 +193,7 @@ func TestEnvironmentNamesThatMeanNothing(t *testing.T) {
 		{"EDGEPROXY_REGOIN=us", []string{"EDGEPROXY_REGOIN", "did you mean EDGEPROXY_REGION?"}},
 		{"EDGEPROXY_LISTEN=:1", []string{"did you mean EDGEPROXY_LISTEN_ADDR?"}},
 		{"EDGEPROXY_region=us", []string{"did you mean EDGEPROXY_REGION?"}},
-		{"EDGEPROXY_COUNTRIES=BR", []string{"only stand in the YAML file"}},
+		{"EDGEPROXY_COUNTRIES=BR", []string{"only be set in the YAML file"}},
 		{"EDGEPROXY_=x", []string{"unknown variable"}},
 		{"EDGEPROXY_\x1b[31m\n=x", []string{"unknown variable"}},
 		{"EDGEPROXY_WG_PORT=tcp://10.0.0.1:51820", []string{"EDGEPROXY_WG_PORT", "Kubernetes"}}, // of a Service "edgeproxy-wg"
@@ -272,7 +272,7 @@ func TestTokenFromFile(t *testing.T) {
 		{" @token ", "s3cret", ""},
 		{"s3cret", "s3cret", ""},
 		{"@missing", "", "open missing: file does not exist"},
-		{"@empty", "", "without content"},
+		{"@empty", "", "names an empty file"},
 		{"@two", "", "line break"},
 		{"@", "", "cannot be read"},
 		{"s3 cret", "", "bearer token"},

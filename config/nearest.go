@@ -23,14 +23,14 @@ func unknownHint(name string, shown func(Setting) string) string {
 	if best := nearest(name, in); best != "" {
 		return "did you mean " + best + "?"
 	}
-	return "docs/reference/settings.md lists what there is"
+	return "docs/reference/settings.md lists all settings"
 }
 
 func otherPlaceHint(s Setting) string {
 	if s.shape == mapping {
-		return s.Key + " can only stand in the YAML file"
+		return s.Key + " can only be set in the YAML file"
 	}
-	return s.Key + " cannot stand in the YAML file, use --" + s.Flag + " or " + s.Env()
+	return s.Key + " cannot be set in the YAML file, use --" + s.Flag + " or " + s.Env()
 }
 
 // nearest returns the candidate that name most likely means, "" if none is near: a wrong guess is worse than none.

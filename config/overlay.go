@@ -18,7 +18,7 @@ func checkEndpoint(s string) error {
 	}
 	at, err := netip.ParseAddrPort(s)
 	if err != nil || at.Port() == 0 || at.Addr().Zone() != "" || at.Addr().IsUnspecified() || at.Addr().IsMulticast() {
-		return fault{what: "is not where others could send a packet", hint: "e.g. 198.51.100.7:51820 or [2001:db8::7]:51820"}
+		return fault{what: "is not an ip:port that other POPs can reach", hint: "e.g. 198.51.100.7:51820 or [2001:db8::7]:51820"}
 	}
 	return nil
 }
@@ -33,11 +33,11 @@ func checkOverlayNetworks(list []netip.Prefix) error {
 		case p.Addr().Is6() && p.Bits() == 48:
 			six++
 		default:
-			return fault{what: "has " + quote(p.String()) + ", which is no IPv6 /48 and no IPv4 /16", hint: "e.g. 10.50.0.0/16,fd50:ed9e::/48"}
+			return fault{what: "has " + quote(p.String()) + ", which is not an IPv6 /48 or an IPv4 /16", hint: "e.g. 10.50.0.0/16,fd50:ed9e::/48"}
 		}
 	}
 	if six != 1 || four > 1 {
-		return fault{what: "is not one IPv6 /48 and, beside it, one IPv4 /16 or none", hint: "e.g. 10.50.0.0/16,fd50:ed9e::/48"}
+		return fault{what: "must have exactly one IPv6 /48 and at most one IPv4 /16", hint: "e.g. 10.50.0.0/16,fd50:ed9e::/48"}
 	}
 	return nil
 }
@@ -50,7 +50,7 @@ func parseNames(r raw) ([]string, error) {
 func checkNames(all []string) error {
 	for _, item := range all {
 		if !IsNodeName(item) {
-			return fault{what: "has " + quote(item) + ", which is not a node name", hint: "e.g. sa-1,us-1"}
+			return fault{what: "has " + quote(item) + ", which is not a valid POP name", hint: "e.g. sa-1,us-1"}
 		}
 	}
 	return nil

@@ -25,7 +25,7 @@ func clean(s string) (string, error) {
 	case !utf8.ValidString(s):
 		return s, fault{what: "is not UTF-8"}
 	case strings.ContainsFunc(s, unicode.IsControl):
-		return s, fault{what: "holds a line break, a tab or another control character"}
+		return s, fault{what: "contains a line break, a tab or another control character"}
 	}
 	return s, nil
 }
@@ -136,13 +136,13 @@ func checkHealthCheck(s string) error {
 	if why := errors.Unwrap(err); why != nil { // without the value and the rule, which every problem has
 		err = why
 	}
-	return fault{what: "is no health check: " + err.Error()}
+	return fault{what: "is not a valid health check: " + err.Error()}
 }
 
 func checkOneOf(words []string) func(string) error {
 	return func(s string) error {
 		if !slices.Contains(words, s) {
-			return fault{what: "is not known"}
+			return fault{what: "is not a known value"}
 		}
 		return nil
 	}
@@ -179,7 +179,7 @@ func checkRegion(s string) error {
 
 func checkNodeName(s string) error {
 	if s != "" && !IsNodeName(s) {
-		return fault{what: "is not a node name", hint: "e.g. sa-1"}
+		return fault{what: "is not a valid POP name", hint: "e.g. sa-1"}
 	}
 	return nil
 }
@@ -222,7 +222,7 @@ func checkHostPort(addr string) error {
 		case isPort(addr):
 			return fault{what: "has no colon", hint: "write :" + addr}
 		case strings.Count(addr, ":") > 1:
-			return fault{what: "is not host:port", hint: "an IPv6 address stands in brackets, e.g. [::1]:8080"}
+			return fault{what: "is not host:port", hint: "put an IPv6 address in brackets, e.g. [::1]:8080"}
 		}
 		return fault{what: "is not host:port", hint: example}
 	}
@@ -231,7 +231,7 @@ func checkHostPort(addr string) error {
 	}
 	if _, err := netip.ParseAddr(host); err != nil && host != "" && !strings.EqualFold(host, "localhost") {
 		// A name can have several addresses, and they can change; a socket is bound to one.
-		return fault{what: "names a host instead of an address", hint: "write the host's IP address, or :" + port + " for all"}
+		return fault{what: "names a host instead of an address", hint: "write the host's IP address, or :" + port + " for all addresses"}
 	}
 	return nil
 }

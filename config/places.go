@@ -28,7 +28,7 @@ func parsePrefix(item string) (netip.Prefix, error) {
 	p := netip.Prefix{}
 	switch {
 	case err == nil && addr.Zone() != "":
-		return p, fault{what: "has the zone of an interface in " + quote(item), hint: "write it without %" + addr.Zone()}
+		return p, fault{what: "has an IPv6 zone (interface name) in " + quote(item), hint: "write it without %" + addr.Zone()}
 	case err == nil:
 		return netip.PrefixFrom(addr.Unmap(), addr.Unmap().BitLen()), nil
 	}
@@ -37,8 +37,8 @@ func parsePrefix(item string) (netip.Prefix, error) {
 	}
 	if p != p.Masked() {
 		// Whom the POP trusts must not depend on a guess whether the host or the whole net is meant.
-		return p, fault{what: "has " + quote(item) + ", which names a host and a net",
-			hint: "write " + p.Masked().String() + " for the net or " + p.Addr().String() + " for the host"}
+		return p, fault{what: "has " + quote(item) + ", which has host bits set",
+			hint: "write " + p.Masked().String() + " for the network or " + p.Addr().String() + " for the host"}
 	}
 	if p.Addr().Is4In6() && p.Bits() >= 96 {
 		p = netip.PrefixFrom(p.Addr().Unmap(), p.Bits()-96)
@@ -71,7 +71,7 @@ func checkClientPrefix(bits [2]int) error {
 func checkPrefixes(ps []netip.Prefix) error {
 	for _, p := range ps {
 		if !p.IsValid() || p != p.Masked() || p.Addr().Is4In6() && p.Bits() >= 96 {
-			return fault{what: "has " + quote(p.String()) + ", which is no masked prefix"}
+			return fault{what: "has " + quote(p.String()) + ", which is not a valid network prefix"}
 		}
 	}
 	return nil
@@ -91,7 +91,7 @@ func parseOptionalAddr(r raw) (netip.Addr, error) {
 
 func checkDialable(addr netip.Addr) error {
 	if addr.IsUnspecified() || addr.IsMulticast() || addr.Zone() != "" {
-		return fault{what: "is nothing that others can dial", hint: "write the address by which they reach this machine"}
+		return fault{what: "is not an address that other POPs can connect to", hint: "write the address at which they reach this machine"}
 	}
 	return nil
 }
@@ -165,7 +165,7 @@ func checkLatLon(at [2]float64) error {
 	if at[0] >= -90 && at[0] <= 90 && at[1] >= -180 && at[1] <= 180 {
 		return nil
 	}
-	return fault{what: "is nowhere on the Earth", hint: "latitude comes first, e.g. -23.55,-46.63"}
+	return fault{what: "has a latitude or longitude out of range", hint: "latitude comes first, e.g. -23.55,-46.63"}
 }
 
 // table parses and checks a mapping, entry by entry.
@@ -180,7 +180,7 @@ var countryTable = table[string]{
 	parseValue: func(s string) (string, error) { return asciiLower(s), nil },
 	checkEntry: func(country, region string) error {
 		if len(country) != 2 || strings.Trim(country, upperLetters) != "" {
-			return fault{what: "has no country code of two letters as its key", hint: "e.g. BR: sa (ISO 3166-1 alpha-2)"}
+			return fault{what: "has a key that is not a two-letter country code", hint: "e.g. BR: sa (ISO 3166-1 alpha-2)"}
 		}
 		return checkRegion(region)
 	},
@@ -191,7 +191,7 @@ var regionTable = table[[2]float64]{
 	parseValue: parseLatLon,
 	checkEntry: func(region string, at [2]float64) error {
 		if err := checkRegion(region); err != nil {
-			return fault{what: "has no region code as its key", hint: "e.g. eu: \"50.11,8.68\""}
+			return fault{what: "has a key that is not a region code", hint: "e.g. eu: \"50.11,8.68\""}
 		}
 		return checkLatLon(at)
 	},
@@ -216,7 +216,7 @@ const maxNetworks = 1000
 
 func checkNetworks(networks map[string]string) error {
 	if len(networks) > maxNetworks {
-		return fault{what: "has too many networks", hint: "merge them, or put them into the file of geoip_path"}
+		return fault{what: "has too many networks", hint: "merge them, or put them into the file that geoip_path names"}
 	}
 	return networkTable.checkAll(networks)
 }
@@ -254,7 +254,7 @@ func (t table[V]) add(out map[string]V, p pair) error {
 	}
 	key = t.foldKey(key)
 	if _, twice := out[key]; twice {
-		return fault{what: "stands twice", hint: "remove one"}
+		return fault{what: "appears twice", hint: "remove one of the two"}
 	}
 	v, err := t.parseValue(text)
 	if err != nil {

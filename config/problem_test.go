@@ -19,7 +19,7 @@ func TestEveryProblemAtOnce(t *testing.T) {
 		{"drain_secs", "drain_secs in " + path + ", line 2", `"soon"`, "seconds, 0 to 31536000", ""},
 		{"connect_attempts", "EDGEPROXY_CONNECT_ATTEMPTS", `"11"`, "1 to 10", ""},
 		{"log_level", "EDGEPROXY_LOG_LEVEL", `"loud"`, "trace, debug, info, warn or error", ""},
-		{"countries", "countries.Brazil in " + path + ", line 5", `"sa"`, "two letters", "BR"},
+		{"countries", "countries.Brazil in " + path + ", line 5", `"sa"`, "two-letter", "BR"},
 		{"api_addr", "EDGEPROXY_API_ADDR", `"0.0.0.0:1"`, "needs api_token", "EDGEPROXY_API_TOKEN"},
 	}
 	if len(problems) != len(want) || strings.Count(err.Error(), "\n") != len(want)-1 {
@@ -103,7 +103,7 @@ func TestHintsSayWhatToWrite(t *testing.T) {
 		"EDGEPROXY_DNS_FORWARD=dns.example":    "192.0.2.53",
 		"EDGEPROXY_DNS_FORWARD=0.0.0.0":        "192.0.2.53",
 		"EDGEPROXY_DNS_DOMAIN=a..b":            "internal",
-		"EDGEPROXY_TRUSTED_PROXIES=10.0.0.1/8": "10.0.0.0/8 for the net or 10.0.0.1 for the host",
+		"EDGEPROXY_TRUSTED_PROXIES=10.0.0.1/8": "10.0.0.0/8 for the network or 10.0.0.1 for the host",
 	} {
 		if _, _, err := load(t, "", nil, entry); err == nil || !strings.Contains(err.Error(), hint) {
 			t.Errorf("%s: %v, want %q in it", entry, err, hint)

@@ -30,7 +30,7 @@ func checkPublicAddrs(all []netip.Addr) error {
 			return err
 		}
 		if i > 1 || i == 1 && addr.Is4() == all[0].Is4() {
-			return fault{what: "has two addresses of one kind", hint: "one IPv4 and one IPv6 address, e.g. 203.0.113.10,2001:db8::10"}
+			return fault{what: "has two addresses of the same IP version", hint: "give at most one IPv4 and one IPv6 address, e.g. 203.0.113.10,2001:db8::10"}
 		}
 	}
 	return nil
@@ -53,7 +53,7 @@ func checkZones(all []string) error {
 		}
 		for j, other := range all {
 			if i != j && isWithin(name, other) {
-				return fault{what: "has " + quote(name) + ", which is in " + quote(other), hint: "give zones that are not within each other"}
+				return fault{what: "has " + quote(name) + ", which is a subdomain of " + quote(other), hint: "give zones that do not overlap"}
 			}
 		}
 	}

@@ -106,7 +106,7 @@ func (t *controlConn) receive(ctx context.Context) (m message, err error) {
 	return m, json.Unmarshal(line, &m)
 }
 
-var errPeerEnded = errors.New("the other process has ended: its log says why")
+var errPeerEnded = errors.New("the other process has exited: see its log for the reason")
 
 // Estate is the set of sockets that a process inherits.
 type Estate struct {
@@ -132,7 +132,7 @@ func Inherit() (*Estate, error) {
 		}
 		var err error
 		if e.control, err = newControlConn(f); err != nil {
-			return nil, fmt.Errorf("%s is set, but not by an edgeproxy that hands over: %w", Variable, err)
+			return nil, fmt.Errorf("%s is set, but not by an edgeproxy upgrade: %w", Variable, err)
 		}
 	}
 	if e.control == nil {
@@ -164,7 +164,7 @@ func (e *Estate) Await(ctx context.Context) error {
 	case errors.Is(err, errPeerEnded):
 		return nil
 	case err == nil && !m.Yours:
-		return fmt.Errorf("handover: the old process said %+v", m)
+		return fmt.Errorf("handover: unexpected message from the old process: %+v", m)
 	}
 	return err
 }
@@ -188,7 +188,7 @@ func (e *Estate) Listeners(name string) (lns []*net.TCPListener, err error) {
 		}
 		if lerr == nil {
 			ln.Close()
-			lerr = errors.New("it is no TCP listener")
+			lerr = errors.New("not a TCP listener")
 		}
 		err = errors.Join(err, fmt.Errorf("inherited socket %s: %w", name, lerr))
 	}
@@ -207,7 +207,7 @@ func (e *Estate) Packets(name string) (conns []net.PacketConn, err error) {
 		}
 		if perr == nil {
 			c.Close()
-			perr = errors.New("it is no UDP socket")
+			perr = errors.New("not a UDP socket")
 		}
 		err = errors.Join(err, fmt.Errorf("inherited socket %s: %w", name, perr))
 	}

@@ -17,13 +17,13 @@ import (
 	"sync/atomic"
 )
 
-// Outcome is what became of one client.
+// Outcome is the result of one client connection or HTTP request: served, or the reason why not.
 type Outcome uint8
 
 const (
-	Served   Outcome = iota // the backend has sent something
-	NoData                  // the client reached a backend, and left without an answer that it waited for
-	Stranger                // it sent garbage or was refused, and is not a regular client
+	Served   Outcome = iota // the backend sent data to the client
+	NoData                  // the client reached a backend and got no data; not counted as a failure
+	Stranger                // the client sent invalid data or was refused, and is not a regular client
 
 	NoBackend // the first failure
 	ConnectFailed
@@ -45,17 +45,17 @@ var texts = [count]struct{ name, cause string }{
 	Served:        {name: "served"},
 	NoData:        {name: "no_data"},
 	Stranger:      {name: "stranger"},
-	NoBackend:     {"no_backend", "no backend is up and has room"},
+	NoBackend:     {"no_backend", "all backends are down or full"},
 	ConnectFailed: {"connect_failed", "the POP cannot connect to a backend"},
 	ServiceFull:   {"service_full", "the service has reached its --max-connections"},
-	Closed:        {"backend_closed", "the backend accepts connections and closes them without a byte"},
-	BadAnswer:     {"bad_answer", "the backend sends no valid HTTP answer"},
+	Closed:        {"backend_closed", "the backend accepts connections and closes them without sending data"},
+	BadAnswer:     {"bad_answer", "the backend sends no valid HTTP response"},
 	Timeout:       {"timeout", "the backend does not answer in time"},
 	ServerError:   {"http_error", "the backend answers with a server error (status 5xx)"},
-	Unanswered:    {"unanswered", "the backend does not answer what they send"},
+	Unanswered:    {"unanswered", "the backend does not answer the clients' data"},
 	Handshake:     {"tls_handshake_failed", "the TLS handshake fails"},
-	Denied:        {"denied", "a client rule or deny_clients refuses them"},
-	Limited:       {"client_limit", "they exceed the limits for one client"},
+	Denied:        {"denied", "a client rule or deny_clients refuses the clients"},
+	Limited:       {"client_limit", "the clients exceed the per-client limits"},
 }
 
 // String returns the name in metrics, JSON and reports.

@@ -80,7 +80,7 @@ func IsNull(n *yaml.Node) bool { return n.Kind == yaml.ScalarNode && n.ShortTag(
 func Scalar(n *yaml.Node) (string, error) {
 	switch {
 	case n.Kind == yaml.AliasNode || n.Anchor != "":
-		return "", Error{"uses a YAML anchor or alias", "write the value itself"}
+		return "", Error{"uses a YAML anchor or alias", "write the value in full"}
 	case n.Kind == yaml.MappingNode:
 		return "", Error{What: "is a mapping"}
 	case n.Kind == yaml.SequenceNode:

@@ -36,7 +36,7 @@ function listeners (s) {
 
 function destination (s) {
   const to = s.send_to ? 'to ' + s.send_to : state(`${s.up} of ${s.backends} up`, s.up > 0 && s.up === s.backends)
-  return element('span', {}, to, s.fallback ? ', else ' + s.fallback : null)
+  return element('span', {}, to, s.fallback ? ', fallback ' + s.fallback : null)
 }
 
 function showServices () {

@@ -29,10 +29,10 @@ async function refreshHistory () {
       { name: 'Change', cell: c => c.change },
       { name: 'Time', cell: c => dateTime(c.at) },
       { name: 'By', cell: c => [c.by, c.via].filter(Boolean).join(', ') },
-      { name: 'What', cell: describeChange }
+      { name: 'Details', cell: describeChange }
     ], changes)
     byID('history').hidden = !changes.length
-    note.textContent = changes.length ? '' : 'Nothing was changed yet.'
+    note.textContent = changes.length ? '' : 'No changes yet.'
   } catch (err) {
     byID('history').hidden = true
     note.textContent = err.status === 403

@@ -56,12 +56,12 @@ function table (target, columns, rows, most = maxRows) {
 }
 
 function headline (warnings, backends) {
-  if (warnings.length) return warnings.length === 1 ? 'One thing is wrong' : warnings.length + ' things are wrong'
+  if (warnings.length) return warnings.length === 1 ? '1 problem' : warnings.length + ' problems'
   const up = backends.filter(b => b.state === 'up').length
   const apps = new Set(backends.map(b => b.app)).size
   if (!backends.length) return 'No backends yet. “edgeproxy backend add” adds one.'
   if (up < backends.length) return `${up} of ${backends.length} backends take new clients.`
-  return up === 1 ? 'The only backend serves.' : `All ${up} backends of ${apps} ${apps === 1 ? 'app' : 'apps'} serve.`
+  return up === 1 ? 'The only backend is up.' : `All ${up} backends of ${apps} ${apps === 1 ? 'app' : 'apps'} are up.`
 }
 
 // showProblems replaces the list only if it says something else: a screen reader reads what is new.
@@ -97,7 +97,7 @@ function showPOPs () {
     { name: 'Round trip', number: true, cell: path },
     { name: 'Version', cell: p => p.version }
   ], last.pops)
-  byID('more-pops').textContent = more ? `${more} more POPs: “edgeproxy members” lists all.` : ''
+  byID('more-pops').textContent = more ? `${more} more POPs: “edgeproxy pop list” lists all.` : ''
   drawMap(byID('map'), last.pops, traffic.pops || {})
 }
 
@@ -115,7 +115,7 @@ function showChart () {
   const values = last.hour.connections
   const now = popTime() / 1000
   const data = [values.map((_, i) => now - (values.length - 1 - i) * last.hour.step_secs), values]
-  byID('chart-text').textContent = values.length ? `Now ${values.at(-1)}, at most ${Math.max(0, ...values)}.` : ''
+  byID('chart-text').textContent = values.length ? `Now ${values.at(-1)}, peak ${Math.max(0, ...values)}.` : ''
   const width = Math.max(200, byID('chart').clientWidth)
   if (chart) {
     if (chart.width !== width) chart.setSize({ width, height: 190 })
@@ -147,7 +147,7 @@ function showFailure (err) {
   const box = byID('problems')
   box.dataset.text = ''
   box.classList.add('wrong')
-  box.replaceChildren(element('p', {}, `This POP does not answer. What stands below is as of ${clock(last.at)}.`))
+  box.replaceChildren(element('p', {}, `This POP does not answer. The data below is from ${clock(last.at)}.`))
   byID('all').classList.add('old')
   document.title = '(!) edgeproxy'
 }
@@ -167,7 +167,7 @@ async function refresh () {
     byID('login').hidden = true
     byID('all').hidden = false
     byID('all').classList.remove('old')
-    byID('about').textContent = `as ${status.node} sees the mesh, version ${status.version}`
+    byID('about').textContent = `the mesh as seen from ${status.node}, version ${status.version}`
     document.title = (status.warnings?.length ? `(${status.warnings.length}) ` : '') + 'edgeproxy'
     showProblems()
     showPOPs()
@@ -198,7 +198,7 @@ async function refreshSlow () {
     showPOPs()
     showApps()
   } catch (err) {
-    byID('counted').textContent = 'The counts are old: ' + err.message
+    byID('counted').textContent = 'Cannot update the counts: ' + err.message
   }
   await history
   slowAsked = began
@@ -244,7 +244,7 @@ function takeChange (event) {
 }
 
 function tellStream (problem) {
-  byID('live').textContent = problem ? `No live changes: ${problem}. The page asks every 5 seconds.` : 'Events appear here while the page is open.'
+  byID('live').textContent = problem ? `No live changes: ${problem}. The page refreshes every 5 seconds.` : 'Events appear here while the page is open.'
 }
 
 async function explain (submitted) {
@@ -256,7 +256,7 @@ async function explain (submitted) {
     const e = await json('/api/v1/explain?client=' + encodeURIComponent(byID('client').value.trim()) + '&app=' + encodeURIComponent(byID('app').value))
     const say = [e.text]
     if (e.candidates?.length && e.region && !e.candidates.some(c => c.tier === 0)) say.push(`There is no backend in region ${e.region}.`)
-    if (e.panic) say.push('So many backends are down that the checks are not believed.')
+    if (e.panic) say.push('Too many backends fail their health checks, so the checks are ignored.')
     if (e.pops?.length) say.push(`Public DNS sends the client to ${e.pops.join(' or ')}.`)
     answer.replaceChildren(say.join(' '))
     if (!e.candidates?.length) return
@@ -264,7 +264,7 @@ async function explain (submitted) {
     const more = table(rows, [
       { name: 'Backend', cell: c => c.id },
       { name: 'Region', cell: c => c.region },
-      { name: 'Place', cell: c => ['client’s region', 'POP’s region', 'elsewhere'][c.tier] },
+      { name: 'Location', cell: c => ['client’s region', 'POP’s region', 'elsewhere'][c.tier] },
       { name: 'Path', cell: path },
       { name: 'Connections', number: true, cell: c => c.connections },
       { name: 'Score (the lowest wins)', number: true, cell: c => c.score.toFixed(2) },

@@ -35,7 +35,7 @@ async function follow (take, tell) {
     let timer
     const heard = () => { // the POP sends something every 15 seconds
       clearTimeout(timer)
-      timer = setTimeout(() => silence.abort(new Error('the POP is silent')), 40000)
+      timer = setTimeout(() => silence.abort(new Error('the POP sends no data')), 40000)
     }
     try {
       heard()

@@ -60,10 +60,10 @@ func serverProblem(addrs []string, known []netip.Addr) string {
 // id. find returns the POP of a name.
 func NameServerRows(names []string, find func(name string) (poplist.POP, error)) (map[string]map[string]any, error) {
 	if len(names) < minNameServers || len(names) > maxNameServers {
-		return nil, &mesh.FieldError{Field: "pops", Message: fmt.Sprintf("name %d to %d POPs, in different places", minNameServers, maxNameServers)}
+		return nil, &mesh.FieldError{Field: "pops", Message: fmt.Sprintf("give %d to %d POPs, in different locations", minNameServers, maxNameServers)}
 	}
 	if len(slices.Compact(slices.Sorted(slices.Values(names)))) < len(names) {
-		return nil, &mesh.FieldError{Field: "pops", Message: "names a POP twice: name different ones"}
+		return nil, &mesh.FieldError{Field: "pops", Message: "contains the same POP twice: give different POPs"}
 	}
 	rows := map[string]map[string]any{}
 	for i, name := range names {
@@ -72,10 +72,10 @@ func NameServerRows(names []string, find func(name string) (poplist.POP, error))
 			return nil, err
 		}
 		if len(pop.PublicAddrs) == 0 {
-			return nil, fmt.Errorf("%w: %s has no public address: start it with --public-addr", api.ErrConflict, name)
+			return nil, fmt.Errorf("%w: POP %s has no public address: start it with --public-addr", api.ErrConflict, name)
 		}
 		if !pop.NameServer {
-			return nil, fmt.Errorf("%w: %s does not answer for the public zones: start it with --public-zone", api.ErrConflict, name)
+			return nil, fmt.Errorf("%w: POP %s does not answer for the public zones: start it with --public-zone", api.ErrConflict, name)
 		}
 		server := "ns" + strconv.Itoa(i+1)
 		rows[server] = map[string]any{"name": nil, "type": "NS", "value": server}

@@ -71,7 +71,7 @@ func (s Records) AddDNSRecord(ctx context.Context, given api.DNSRecord) (api.DNS
 		if old.Name == r.Name && old.Type == r.Type && old.Value == r.Value {
 			r.ID = old.ID
 		} else if Conflict(r, old) {
-			return api.DNSRecord{}, fmt.Errorf("%w: %s cannot have this record beside %s %s; first: edgeproxy dns record remove '%[2]s' %[3]s", api.ErrConflict, r.Name, old.Type, mesh.Shorten(old.Value, 60))
+			return api.DNSRecord{}, fmt.Errorf("%w: the new record of %s conflicts with its record %s %s; first run: edgeproxy dns record remove '%[2]s' %[3]s", api.ErrConflict, r.Name, old.Type, mesh.Shorten(old.Value, 60))
 		}
 	}
 	err = s.DB.Write(ctx, func(tx *sqlite.Tx) error {
@@ -111,7 +111,7 @@ func outdated(records []mesh.DNSRecord, list *poplist.List) (all []api.Warning) 
 	})
 	for _, p := range list.Alive {
 		if needed && p.NameServer && !p.Can(poplist.WholeDomains) {
-			all = append(all, api.Warning{Help: "pop-too-old", Text: "POP " + p.Name + " is too old for CNAME, MX, SRV, wildcard and long TXT records, and answers without them: upgrade it"})
+			all = append(all, api.Warning{Help: "pop-too-old", Text: "POP " + p.Name + " is too old for CNAME, MX, SRV, wildcard and long TXT records, and omits them from its DNS answers: upgrade the POP"})
 		}
 	}
 	return all

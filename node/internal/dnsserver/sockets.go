@@ -43,7 +43,7 @@ func Listen(ctx context.Context, addr string, log zerolog.Logger) (*Sockets, err
 		}
 		ln, packet, bindErr := bindPair(ctx, net.ListenConfig{}, net.JoinHostPort(ip.IP.String(), port))
 		if errors.Is(bindErr, syscall.EADDRINUSE) || errors.Is(bindErr, syscall.EADDRNOTAVAIL) { // the latter for some seconds after an IPv6 address is set
-			log.Info().Stringer("addr", ip.IP).Msg("no DNS at this address: another program has it, or it is not ready")
+			log.Info().Stringer("addr", ip.IP).Msg("cannot listen for DNS on this address: it is in use or not available yet")
 			continue
 		}
 		if bindErr != nil {
@@ -70,7 +70,7 @@ func (s *Sockets) AddAnycast(ctx context.Context, listen string, addrs []netip.A
 		if err == nil {
 			s.TCP, s.UDP = append(s.TCP, ln), append(s.UDP, packet)
 		} else if !errors.Is(err, syscall.EADDRINUSE) { // by one of these sockets
-			log.Warn().Err(err).Stringer("addr", a).Msg("no DNS at the anycast address")
+			log.Warn().Err(err).Stringer("addr", a).Msg("cannot listen for DNS on the anycast address")
 		}
 	}
 }

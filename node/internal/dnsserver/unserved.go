@@ -46,12 +46,12 @@ func (s *Server) updateUnserved(now time.Time) {
 		}
 		apps = append(apps, app)
 		if !slices.Contains(before, app) {
-			s.log.Error().Str("app", app).Msg("no backend can serve: public DNS sends clients to the POPs all the same")
+			s.log.Error().Str("app", app).Msg("no backend can serve the app, but public DNS still sends its clients to the POPs")
 		}
 	}
 	for _, app := range before {
 		if !slices.Contains(apps, app) {
-			s.log.Info().Str("app", app).Msg("the clients that public DNS sends here can be served again")
+			s.log.Info().Str("app", app).Msg("the app can serve clients from public DNS again")
 		}
 	}
 	u.apps.Store(&apps)

@@ -29,12 +29,12 @@ func (s *Server) Warnings() (all []api.Warning) {
 		for _, p := range view.POPs {
 			addr := public.addrs[i][p.Node]
 			if listenaddr.IsPrivate(addr) {
-				add("", "gives out the private address %s of POP %s: set its public_addr to the address that clients reach", addr, p.Node)
+				add("", "answers with the private address %s of POP %s: set its public_addr to the address that clients reach", addr, p.Node)
 			}
 			switch {
 			case !anyReady, p.State == frontdoor.Starting:
 			case len(public.lostBy[addr]) >= minWitnesses:
-				add("", "leaves out %s of POP %s: %s no longer reach it at TCP port 53; check its link and firewall", addr, p.Node, strings.Join(public.lostBy[addr], " and "))
+				add("", "leaves out %s of POP %s: %s cannot reach this address on TCP port 53; check the POP's network and firewall", addr, p.Node, strings.Join(public.lostBy[addr], " and "))
 			case p.Silent && !public.serves(p, ""):
 				add("edgeproxy pop list", "leaves out POP %s: it does not answer", p.Node)
 			case p.State != frontdoor.Ready:

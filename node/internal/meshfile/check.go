@@ -123,7 +123,7 @@ func (f *File) checkRecords(p *Plan, current []*entry) {
 		r := recordOf(c.wanted)
 		if i := slices.IndexFunc(byName[r.Name], func(other mesh.DNSRecord) bool { return dnsserver.Conflict(r, other) }); i >= 0 {
 			other := byName[r.Name][i]
-			f.addMistake(c.wanted.line, "%s: cannot stand beside %s %.60s; remove that, and apply with --prune", c.section.label(c.wanted), other.Type, other.Value)
+			f.addMistake(c.wanted.line, "%s: conflicts with the record %s %.60s; remove that record, and apply with --prune", c.section.label(c.wanted), other.Type, other.Value)
 		}
 		byName[r.Name] = append(byName[r.Name], r)
 	}

@@ -119,12 +119,12 @@ func (s *section) set(e *entry, key, value *yaml.Node) error {
 
 func (e *entry) set(c *setting, text string, line int) error {
 	if first, twice := e.lines[c.Key()]; twice {
-		return fmt.Errorf("line %d sets it already; remove one", first)
+		return fmt.Errorf("is already set in line %d; remove one of the two", first)
 	}
 	value := c.normal(text)
 	e.values[c.Key()], e.lines[c.Key()] = value, line
 	if _, isText := value.(string); isText && c.Field.Kind == schema.Bool {
-		return fmt.Errorf("%.64q is neither true nor false", text)
+		return fmt.Errorf("%.64q is not true or false", text)
 	}
 	return c.Field.Check(value)
 }
@@ -144,14 +144,14 @@ func (s *section) keys() (list []string) {
 func (f *File) pairs(n *yaml.Node, where string) iter.Seq2[*yaml.Node, *yaml.Node] {
 	return func(yield func(key, value *yaml.Node) bool) {
 		if n.Kind != yaml.MappingNode && !yamldoc.IsNull(n) {
-			f.addMistake(n.Line, `%s: is not a mapping; write one "key: value" a line, with a space after the colon`, where)
+			f.addMistake(n.Line, `%s: is not a mapping; write one "key: value" per line, with a space after the colon`, where)
 			return
 		}
 		lines := map[string]int{}
 		for pair := range slices.Chunk(n.Content, 2) {
 			name, err := yamldoc.Scalar(pair[0])
 			if first, twice := lines[name]; err == nil && twice {
-				err = fmt.Errorf("%.64q stands twice, first in line %d; remove one", name, first)
+				err = fmt.Errorf("%.64q appears twice, first in line %d; remove one of the two", name, first)
 			}
 			if lines[name] = pair[0].Line; err != nil {
 				f.addMistake(pair[0].Line, "%s: the key %v", where, err)
@@ -204,7 +204,7 @@ func (f *File) err() error {
 		lines = append(lines, strings.TrimPrefix(fmt.Sprintf("line %d: %s", m.line, m.text), "line 0: "))
 	}
 	if more := len(f.mistakes) - len(listed); more > 0 {
-		lines = append(lines, fmt.Sprintf("has %d more mistakes", more))
+		lines = append(lines, fmt.Sprintf("has %d more errors", more))
 	}
 	return &mesh.FieldError{Field: "file", Message: strings.Join(lines, "\n")}
 }

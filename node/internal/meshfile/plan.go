@@ -73,7 +73,7 @@ func (p *Plan) compare(f *File, s *section, current state, byApp map[string]mesh
 		}
 		switch first := listed[wanted.name]; {
 		case first != nil:
-			f.addMistake(wanted.line, "%s: stands twice, first in line %d; remove one", s.label(wanted), first.line)
+			f.addMistake(wanted.line, "%s: appears twice, first in line %d; remove one of the two", s.label(wanted), first.line)
 		case old.exists && old.registered:
 			f.addMistake(wanted.line, "%s: an agent has registered a backend of this name; choose another name", s.label(wanted))
 		default:

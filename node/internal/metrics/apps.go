@@ -8,9 +8,9 @@ import (
 )
 
 var (
-	descAppBackends = desc("app_backends", "Backends of the app in the region, without those that an operator has taken out of use.", "app", "region")
+	descAppBackends = desc("app_backends", "Backends of the app in the region, except backends that an operator has taken out of service.", "app", "region")
 	descAppUp       = desc("app_backends_up", "Backends of the app in the region that take new connections.", "app", "region")
-	descAppLost     = desc("app_backends_taken_away", "Serving backends of the app that a change has taken away, if those were most of them.", "app")
+	descAppLost     = desc("app_backends_taken_away", "Serving backends that the app lost through a change. Reported only if it lost most of them.", "app")
 	descAppConns    = desc("app_connections", "Connections of this POP to the app's backends in the region.", "app", "region")
 )
 

@@ -22,17 +22,17 @@ func descBackend(name, help, kind string, _ ...string) backendDesc {
 }
 
 var (
-	descBConns   = descBackend("backend_connections", "Connections of this POP to the backend, those being dialed included.", "gauge", "backend", "app", "region")
-	descBMesh    = descBackend("backend_mesh_connections", "Connections of all POPs to the backend, those of others as last reported.", "gauge", "backend", "app", "region")
+	descBConns   = descBackend("backend_connections", "Connections of this POP to the backend, including connection attempts in progress.", "gauge", "backend", "app", "region")
+	descBMesh    = descBackend("backend_mesh_connections", "Connections of all POPs to the backend. Other POPs count with their last report.", "gauge", "backend", "app", "region")
 	descBUp      = descBackend("backend_up", "1 if the backend takes new connections.", "gauge", "backend", "app", "region")
-	descBRights  = descBackend("backend_rights", "Rights of this POP to connections with the backend, with strict limits; home is the POP that grants them.", "gauge", "backend", "home")
-	descBPicks   = descBackend("backend_picks_total", "Times the backend was picked, by tier: 0 client's region, 1 the POP's own, 2 other.", "counter", "backend", "tier")
-	descBFail    = descBackend("backend_connect_failures_total", "Connects to the backend that failed.", "counter", "backend")
-	descBEject   = descBackend("backend_ejections_total", "Times the backend was ejected because connects to it failed.", "counter", "backend")
-	descBVerdict = descBackend("backend_verdict", "What a POP's checks say of the backend, 1 up, 0 down.", "gauge", "backend", "checker")
-	descBBytes   = descBackend("backend_bytes_total", "Bytes relayed: in to the backend, out from it.", "counter", "backend", "direction")
-	descBRTT     = descBackend("backend_connect_seconds", "Successful connects to the backend and the time they took.", "summary", "backend")
-	descBRTTLast = descBackend("backend_last_connect_seconds", "Time that the last successful connect to the backend took.", "gauge", "backend")
+	descBRights  = descBackend("backend_rights", "With strict_limits: connection slots (rights) that this POP holds for the backend. The label home is the POP that grants them.", "gauge", "backend", "home")
+	descBPicks   = descBackend("backend_picks_total", "Times the backend was picked, by tier: 0 is the client's region, 1 the POP's region, 2 any other region.", "counter", "backend", "tier")
+	descBFail    = descBackend("backend_connect_failures_total", "Failed connection attempts to the backend.", "counter", "backend")
+	descBEject   = descBackend("backend_ejections_total", "Times the backend was ejected because connection attempts failed.", "counter", "backend")
+	descBVerdict = descBackend("backend_verdict", "Result of one POP's health checks of the backend: 1 is up, 0 is down.", "gauge", "backend", "checker")
+	descBBytes   = descBackend("backend_bytes_total", "Bytes relayed, by direction: in is to the backend, out is from the backend.", "counter", "backend", "direction")
+	descBRTT     = descBackend("backend_connect_seconds", "Number and duration of successful connection attempts to the backend.", "summary", "backend")
+	descBRTTLast = descBackend("backend_last_connect_seconds", "Duration of the last successful connection attempt to the backend.", "gauge", "backend")
 )
 
 // backendSamples has the data for the metrics of one backend.
@@ -148,7 +148,7 @@ func (c *collector) handler(others http.Handler) http.Handler {
 		r.Header.Del("Accept-Encoding")
 		others.ServeHTTP(w, r)
 		if err := c.writeBackendMetrics(w); err != nil {
-			c.log.Debug().Err(err).Msg("metrics were not read to their end")
+			c.log.Debug().Err(err).Msg("cannot send the complete metrics response")
 		}
 	})
 }

@@ -7,13 +7,13 @@ import (
 
 var (
 	descDNS         = desc("dns_queries_total", "DNS queries answered, by protocol and rcode.", "proto", "rcode")
-	descDNSDropped  = desc("dns_dropped_total", "Packets to the DNS server that were no query.")
-	descDNSLimited  = desc("dns_limited_total", "DNS queries by UDP that were answered with TC alone, as their network outside asked too much.")
+	descDNSDropped  = desc("dns_dropped_total", "Packets that the DNS server dropped because they were not queries.")
+	descDNSLimited  = desc("dns_limited_total", "UDP DNS queries that got only a truncated (TC) answer, because their external network exceeded the rate limit.")
 	descDNSPanics   = desc("dns_panics_total", "DNS queries that made the server panic, and were dropped.")
-	descDNSDuration = desc("dns_answer_seconds", "Time from a DNS query to its answer, those included that other servers answered.")
+	descDNSDuration = desc("dns_answer_seconds", "Time from a DNS query to its answer, including forwarded queries.")
 	descDNSConns    = desc("dns_connections", "TCP connections of DNS clients open now.")
-	descDNSUnserved = desc("dns_unserved_total", "DNS answers that sent clients to POPs for an app of which no backend could serve.")
-	descDNSForward  = desc("dns_forwarded_total", "DNS queries for other names, by whether a server answered.", "result")
+	descDNSUnserved = desc("dns_unserved_total", "DNS answers that sent clients to POPs although no backend of the app could serve them.")
+	descDNSForward  = desc("dns_forwarded_total", "DNS queries forwarded to other DNS servers, by whether a server answered.", "result")
 )
 
 // dns collects the metrics of the DNS server.

@@ -8,10 +8,10 @@ import (
 )
 
 var (
-	descRequests    = desc("http_requests_total", "Requests to a service that speaks HTTP, by class of status, 1xx to 5xx. A client that left counts as 4xx.", "app", "class")
-	descRequestTime = desc("http_request_duration_seconds", "Time from the header of a request to the header of its answer.", "app")
+	descRequests    = desc("http_requests_total", "Requests to an HTTP service, by status class, 1xx to 5xx. A client that disconnected counts as 4xx.", "app", "class")
+	descRequestTime = desc("http_request_duration_seconds", "Time from the header of a request to the header of its response.", "app")
 	descRetries     = desc("http_retries_total", "Times that a request was tried again after a backend had failed.", "app")
-	descReplays     = desc("http_replays_total", "Requests that the app has sent elsewhere with the header Fly-Replay.", "app")
+	descReplays     = desc("http_replays_total", "Requests that were replayed elsewhere because the app answered with the header Fly-Replay.", "app")
 )
 
 // requests collects the counts of the services that speak HTTP.

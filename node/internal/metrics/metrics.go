@@ -84,7 +84,7 @@ func Handler(cfg Config, parts Parts, pop POP, log zerolog.Logger) http.Handler 
 
 type promErrors struct{ log zerolog.Logger }
 
-func (p promErrors) Println(v ...any) { p.log.Error().Interface("err", v).Msg("metrics") }
+func (p promErrors) Println(v ...any) { p.log.Error().Interface("err", v).Msg("cannot serve metrics") }
 
 // collector reads the counters when metrics are requested, so that counting costs a
 // connection only an atomic add.
@@ -100,28 +100,28 @@ func desc(name, help string, labels ...string) *prometheus.Desc {
 }
 
 var (
-	descBuild    = desc("build_info", "Always 1; the labels say what runs.", "version", "node", "region", "sqlite_driver")
+	descBuild    = desc("build_info", "Always 1. The labels give the version, POP name, region and SQLite driver.", "version", "node", "region", "sqlite_driver")
 	descReady    = desc("ready", "1 while GET /ready answers 200.")
 	descActive   = desc("connections", "Client connections open now.")
 	descAccepted = desc("connections_accepted_total", "Client connections accepted.")
-	descEnded    = desc("connections_ended_total", "Client connections ended, by how.", "end")
+	descEnded    = desc("connections_ended_total", "Client connections ended, by reason.", "end")
 	descAccErr   = desc("accept_errors_total", "Errors from accept; each pauses accepting for a moment.")
-	descAccPause = desc("accept_pauses_total", "Pauses because the maximum number of connections was open.")
-	descRights   = desc("right_waits_total", "Connections that waited for a right to a backend, with strict limits.")
-	descConnect  = desc("backend_connect_duration_seconds", "Time that successful connects to backends took.")
-	descBindings = desc("bindings", "Clients bound to a backend, expired ones until the next sweep included.")
+	descAccPause = desc("accept_pauses_total", "Times that the POP paused accepting because it had reached its connection limit.")
+	descRights   = desc("right_waits_total", "With strict_limits: connections that waited until this POP got a connection slot (right) for a backend.")
+	descConnect  = desc("backend_connect_duration_seconds", "Duration of successful connection attempts to backends.")
+	descBindings = desc("bindings", "Clients bound to a backend by affinity. Expired bindings count until the next cleanup.")
 	descService  = desc("service_connections", "Client connections open now through this POP's listeners for the service.", "app")
-	descCert     = desc("certificate_not_after_timestamp_seconds", "When the certificate ends.", "file")
-	descCertFrom = desc("certificate_not_before_timestamp_seconds", "When an ordered certificate became valid.", "file")
-	descCertBad  = desc("certificate_problems", "Certificate files with a problem, and orders that fail. The status has the reasons.")
-	descFault    = desc("listener_fault", "1 for each address at which a POP cannot serve a service as its row says, of all POPs that live.", "pop", "app", "listen")
-	descProblems = desc("rows_left_out", "Rows of the routing database that make no sense, or of which a field makes none.", "table")
+	descCert     = desc("certificate_not_after_timestamp_seconds", "When the certificate expires.", "file")
+	descCertFrom = desc("certificate_not_before_timestamp_seconds", "When a certificate from ACME became valid.", "file")
+	descCertBad  = desc("certificate_problems", "Certificate files with a problem, and ACME orders that fail. edgeproxy status shows the reasons.")
+	descFault    = desc("listener_fault", "1 for each address at which a POP cannot serve a service as configured. Covers all live POPs.", "pop", "app", "listen")
+	descProblems = desc("rows_left_out", "Rows of the routing database that are invalid or have an invalid field.", "table")
 	descReads    = desc("database_reads_total", "Times the routing tables were read.")
-	descWatchers = desc("watchers", "Streams of changes that somebody reads.")
+	descWatchers = desc("watchers", "Open watch streams (GET /api/v1/watch).")
 	descGeo      = desc("geo_built_timestamp_seconds", "When the country database in use was built.", "source")
-	descGeoOK    = desc("geo_reload_ok", "0 after a country file could not be taken into use.")
+	descGeoOK    = desc("geo_reload_ok", "0 if the last reload of the country database failed.")
 
-	descChecks = desc("health_checks_total", "Checks that this POP made, by result.", "result")
+	descChecks = desc("health_checks_total", "Health checks that this POP ran, by result.", "result")
 )
 
 // Describe implements prometheus.Collector. It describes nothing, which makes this an

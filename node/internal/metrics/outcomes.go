@@ -9,7 +9,7 @@ import (
 )
 
 var (
-	descClients  = desc("app_clients_total", "Connections and HTTP requests at this POP, by what became of them.", "app", "outcome")
+	descClients  = desc("app_clients_total", "Connections and HTTP requests at this POP, by outcome.", "app", "outcome")
 	descAppFails = desc("app_clients_failing", "1 for each POP of the mesh at which most clients of the app fail, with the most frequent reason.", "pop", "app", "reason")
 	descUnusable = desc("service_unusable", "1 if an app has a listener, but no backend in use or a rule that denies every client.", "app")
 )

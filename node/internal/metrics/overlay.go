@@ -5,12 +5,12 @@ import (
 )
 
 var (
-	descWGUp        = desc("wg_up", "1 while the overlay works as planned; no sample where it is off.", "mode")
-	descWGProblems  = desc("wg_problems", "Claims of other POPs and plain devices in the overlay that do not hold.")
-	descWGHandshake = desc("wg_last_handshake_timestamp_seconds", "When the last handshake with the peer was.", "peer", "kind")
-	descWGBytes     = desc("wg_bytes_total", "Bytes through the tunnel, by direction seen from here.", "peer", "kind", "direction")
-	descWGLoss      = desc("wg_echo_loss_ratio", "Share of the last 32 echo requests through the tunnel that had no answer.", "peer", "kind")
-	descWGRTT       = desc("wg_echo_seconds", "Round trip of the last echo request that had an answer.", "peer", "kind")
+	descWGUp        = desc("wg_up", "1 while the WireGuard overlay is configured without errors. Absent if the overlay is off.", "mode")
+	descWGProblems  = desc("wg_problems", "Problems in the WireGuard overlay, such as an address conflict or a tunnel without a handshake.")
+	descWGHandshake = desc("wg_last_handshake_timestamp_seconds", "Time of the last WireGuard handshake with the peer.", "peer", "kind")
+	descWGBytes     = desc("wg_bytes_total", "Bytes through the WireGuard tunnel, by direction as seen from this POP.", "peer", "kind", "direction")
+	descWGLoss      = desc("wg_echo_loss_ratio", "Share of the last 32 echo requests through the WireGuard tunnel that had no answer.", "peer", "kind")
+	descWGRTT       = desc("wg_echo_seconds", "Round-trip time of the last answered echo request through the WireGuard tunnel.", "peer", "kind")
 )
 
 // overlay collects the metrics of this POP's tunnels.

@@ -8,11 +8,11 @@ import (
 
 var (
 	descRegistered    = desc("backends_registered", "Backends that registered themselves.")
-	descExpired       = desc("backends_expired", "Registered backends that are out of routing because their heartbeats have ended.")
-	descFailing       = desc("backends_failing", "Registered backends that are out of routing because their agents say so.")
-	descRegistrations = desc("registrations_total", "Registrations that this POP took.")
-	descHeartbeats    = desc("heartbeats_total", "Heartbeats that this POP was sent; unknown: of backends that have to register.", "result")
-	descUnregistered  = desc("registrations_deleted_total", "Registered backends that this POP deleted because nothing was heard of them.")
+	descExpired       = desc("backends_expired", "Registered backends that get no clients because their heartbeats have stopped.")
+	descFailing       = desc("backends_failing", "Registered backends that get no clients because their agents report a failure.")
+	descRegistrations = desc("registrations_total", "Backend registrations that this POP accepted.")
+	descHeartbeats    = desc("heartbeats_total", "Heartbeats that this POP received, by result. unknown means that the backend is not registered.", "result")
+	descUnregistered  = desc("registrations_deleted_total", "Registered backends that this POP deleted because their heartbeats had stopped.")
 )
 
 func (c *collector) registry(gauge, counter func(*prometheus.Desc, float64, ...string)) {

@@ -3,8 +3,8 @@ package metrics
 import "github.com/prometheus/client_golang/prometheus"
 
 var (
-	descTunnelConns = desc("tunnel_connections_total", "Clients' connections through another POP (out), and those served for other POPs (in).", "direction")
-	descTunnelBytes = desc("tunnel_bytes_total", "Bytes of those connections, in from and out to other POPs.", "direction")
+	descTunnelConns = desc("tunnel_connections_total", "Client connections that this POP sent through another POP (out) or served for another POP (in).", "direction")
+	descTunnelBytes = desc("tunnel_bytes_total", "Bytes of client connections between POPs: received from (in) and sent to (out) other POPs.", "direction")
 )
 
 // tunnels collects the metrics of connections through other POPs.

@@ -37,10 +37,10 @@ func (r *Registry) evaluateExpiry(context.Context) {
 		if reg, ok := registrationOf(snap, id); ok {
 			b, _ := snap.Backend(id)
 			if newest := in.Newest[expiry.AddressOf(b)]; newest.Replaces(b, reg.Heartbeat, in.Now) {
-				r.log.Warn().Str("backend", id).Str("by", newest.Backend).Msg("another backend has registered at its address: out of routing until its next heartbeat")
+				r.log.Warn().Str("backend", id).Str("by", newest.Backend).Msg("backend replaced by another at the same address: it gets no clients until its next heartbeat")
 				continue
 			}
-			r.log.Warn().Str("backend", id).Dur("ttl_ms", reg.TTL).Str("pop", reg.POP).Msg("no heartbeat for too long: out of routing")
+			r.log.Warn().Str("backend", id).Dur("ttl_ms", reg.TTL).Str("pop", reg.POP).Msg("backend expired: no heartbeat within its TTL, so it gets no clients")
 		}
 	}
 }

@@ -32,7 +32,7 @@ func (r *Registry) Heartbeat(ctx context.Context, id string, request api.Heartbe
 			return api.Heartbeat{}, err
 		}
 		r.cfg.Counts.Unknown.Add(1)
-		return api.Heartbeat{}, fmt.Errorf("%w: no backend is registered as %s: register it (anew)", api.ErrNotFound, id)
+		return api.Heartbeat{}, fmt.Errorf("%w: no backend is registered as %s: register the backend first", api.ErrNotFound, id)
 	}
 	r.cfg.Counts.Heartbeats.Add(1)
 	now := r.replication.Now()
@@ -63,7 +63,7 @@ func (r *Registry) Heartbeat(ctx context.Context, id string, request api.Heartbe
 			return api.Heartbeat{}, err
 		}
 		if _, registered := registrationOf(r.router.Snapshot(), id); !registered {
-			return api.Heartbeat{}, fmt.Errorf("%w: no backend is registered as %s any more: register it anew", api.ErrNotFound, id)
+			return api.Heartbeat{}, fmt.Errorf("%w: no backend is registered as %s any more: register the backend again", api.ErrNotFound, id)
 		}
 	}
 	return answer, nil
@@ -79,9 +79,9 @@ func (r *Registry) replicationErrorLocked(ttl time.Duration) error {
 	}
 	switch {
 	case reason != "":
-		return fmt.Errorf("%w: heard, but the other POPs cannot be told (%s); tell another POP", api.ErrUnavailable, reason)
+		return fmt.Errorf("%w: heartbeat received, but it cannot be replicated (%s); send it to another POP", api.ErrUnavailable, reason)
 	case !r.writingSince.IsZero() && time.Since(r.writingSince) > max(ttl/4, time.Second):
-		return fmt.Errorf("%w: heard, but the database takes too long to tell the other POPs; tell another POP", api.ErrUnavailable)
+		return fmt.Errorf("%w: heartbeat received, but the database is too slow to replicate it; send it to another POP", api.ErrUnavailable)
 	}
 	return nil
 }

@@ -24,7 +24,7 @@ func (r *Registry) Register(ctx context.Context, set api.Registration) error {
 		return err
 	}
 	if set.ID == nil {
-		return &mesh.FieldError{Field: "id", Message: "is missing; name the backend"}
+		return &mesh.FieldError{Field: "id", Message: "is missing; give the backend's ID"}
 	}
 	id := *set.ID
 	now := heartbeat{at: r.replication.Now(), failing: set.Failing}
@@ -45,7 +45,7 @@ func (r *Registry) Register(ctx context.Context, set api.Registration) error {
 		registration := r.columns(now)
 		switch {
 		case exists && !registered:
-			return fmt.Errorf("%w: %s is static, as an operator wrote it: choose another id, or remove it first (edgeproxy backend remove)", api.ErrExists, id)
+			return fmt.Errorf("%w: %s is static (added by an operator): choose another ID, or remove that backend first (edgeproxy backend remove)", api.ErrExists, id)
 		case !exists:
 			if err := backendrows.CheckNewID(id); err != nil {
 				return err
@@ -75,7 +75,7 @@ func (r *Registry) Register(ctx context.Context, set api.Registration) error {
 			registration["registered_ms"] = nil // a registration without a time replaces no other one
 		}
 		if !exists && set.App == nil {
-			return &mesh.FieldError{Field: "app", Message: "is missing; name the app that the backend serves, \"\" for one of POPs that serve every backend"}
+			return &mesh.FieldError{Field: "app", Message: "is missing; give the app that the backend serves, or \"\" for no app (only for POPs that serve every backend)"}
 		}
 		if reason := r.cfg.LoopGuard.AgentRefusal(r.router.Snapshot().Services, b.Addr); reason != "" {
 			return &mesh.FieldError{Field: "ip", Message: reason}
@@ -110,8 +110,8 @@ func (r *Registry) putPOP(tx *sqlite.Tx, set api.Registration, backend netip.Add
 	}
 	agent, _ := netip.ParseAddrPort(set.From) // the zero value is beside no POP
 	if !isBeside(ownNetworks(), agent.Addr().Unmap(), backend) {
-		return "", &mesh.FieldError{Field: "local", Message: fmt.Sprintf("the agent at %s is not on the machine of POP %s, nor in one of its "+
-			"networks together with %s: run a POP beside the backend, or publish the backend's port", agent.Addr(), r.cfg.Self, backend)}
+		return "", &mesh.FieldError{Field: "local", Message: fmt.Sprintf("the agent at %s is not on the machine of POP %s, and not in a local "+
+			"network of that POP with the backend %s: run a POP on the backend's machine, or publish the backend's port", agent.Addr(), r.cfg.Self, backend)}
 	}
 	return r.cfg.Self, tx.Put(sqlite.BackendPops, *set.ID, map[string]any{"pop": r.cfg.Self})
 }
@@ -159,7 +159,7 @@ func Unregister(tx *sqlite.Tx, id string, at netip.AddrPort) error {
 	case !exists:
 		return api.NotFound("backend", id)
 	case !registered:
-		return fmt.Errorf("%w: %s is static, as an operator wrote it", api.ErrConflict, id)
+		return fmt.Errorf("%w: %s is static (added by an operator), so an agent cannot unregister it", api.ErrConflict, id)
 	}
 	if b, err := mesh.ParseBackend(row); at.IsValid() && (err != nil || b.Addr != netip.AddrPortFrom(at.Addr().Unmap(), at.Port())) { // IPv4-mapped addresses are stored as IPv4
 		return fmt.Errorf("%w: %s is registered at another address, %s", api.ErrConflict, id, b.Addr)

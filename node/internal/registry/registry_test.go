@@ -101,10 +101,10 @@ func TestWhyExpired(t *testing.T) {
 		heartbeat time.Time
 		pop, want string
 	}{
-		{now.Add(-5 * time.Second), "us-1", "no heartbeat for 5s (its TTL is 3s), the last was heard by us-1"},
+		{now.Add(-5 * time.Second), "us-1", "no heartbeat for 5s (its TTL is 3s), the last one was received by POP us-1"},
 		{now.Add(-5 * time.Second), "", "no heartbeat for 5s (its TTL is 3s)"},
-		{time.UnixMilli(0), "us-1", "no heartbeat was ever heard (its TTL is 3s)"},
-		{now.Add(24 * time.Hour), "us-1", "its last heartbeat is dated 24h0m0s in the future, and none was heard since this POP has seen that (its TTL is 3s), the last was heard by us-1"},
+		{time.UnixMilli(0), "us-1", "no heartbeat was ever received (its TTL is 3s)"},
+		{now.Add(24 * time.Hour), "us-1", "the timestamp of its last heartbeat is 24h0m0s in the future, and no new heartbeat has arrived (its TTL is 3s), the last one was received by POP us-1"},
 	} {
 		if got := expiredText(&mesh.Registration{Heartbeat: c.heartbeat, POP: c.pop, TTL: 3 * time.Second}, now); got != c.want {
 			t.Errorf("%s before now, by %q: %q, want %q", now.Sub(c.heartbeat), c.pop, got, c.want)

@@ -27,7 +27,7 @@ func (r *Registry) ExpiryReason(b *mesh.Backend) string {
 	now := r.now()
 	if r != nil {
 		if newest := r.newestRegistrations(r.router.Snapshot())[expiry.AddressOf(b)]; newest.Replaces(b, b.Registration.Heartbeat, now) {
-			return fmt.Sprintf("%s has registered at its address since, %s ago", newest.Backend, formatAge(now.Sub(newest.At)))
+			return fmt.Sprintf("replaced by %s, which registered at the same address %s ago", newest.Backend, formatAge(now.Sub(newest.At)))
 		}
 	}
 	return expiredText(b.Registration, now)
@@ -69,15 +69,15 @@ func expiredText(r *mesh.Registration, now time.Time) string {
 	var text string
 	switch {
 	case r.Heartbeat.UnixMilli() == 0:
-		text = "no heartbeat was ever heard"
+		text = "no heartbeat was ever received"
 	case r.Heartbeat.After(now):
-		text = fmt.Sprintf("its last heartbeat is dated %s in the future, and none was heard since this POP has seen that", formatAge(r.Heartbeat.Sub(now)))
+		text = fmt.Sprintf("the timestamp of its last heartbeat is %s in the future, and no new heartbeat has arrived", formatAge(r.Heartbeat.Sub(now)))
 	default:
 		text = "no heartbeat for " + formatAge(r.Age(now))
 	}
 	text += fmt.Sprintf(" (its TTL is %s)", r.TTL)
 	if r.POP != "" && r.Heartbeat.UnixMilli() != 0 {
-		text += ", the last was heard by " + r.POP
+		text += ", the last one was received by POP " + r.POP
 	}
 	return text
 }

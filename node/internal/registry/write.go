@@ -42,7 +42,7 @@ func (r *Registry) setWriteError(ctx context.Context, err error) {
 	r.writeError = text
 	r.mu.Unlock()
 	if text != "" && !logged {
-		r.log.Warn().Err(err).Msg("heartbeats are not written yet: the other POPs do not know of them")
+		r.log.Warn().Err(err).Msg("cannot write heartbeats to the database, so other POPs do not receive them yet")
 	}
 }
 
