@@ -179,7 +179,7 @@ func (m *Manager) write(ctx context.Context, c Change) error {
 	}
 	if failed := err != nil; m.writeFails.Swap(failed) != failed {
 		if failed {
-			m.log.Error().Err(err).Msg("certificate rows cannot be written")
+			m.log.Error().Err(err).Msg("cannot write certificate rows")
 		} else {
 			m.log.Info().Msg("certificate rows can be written again")
 		}

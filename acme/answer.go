@@ -43,7 +43,7 @@ func (m *Manager) ChallengeCertificate(name string) *tls.Certificate {
 	}
 	cert, err := acmez.TLSALPN01ChallengeCert(acme.Challenge{Identifier: acme.Identifier{Type: "dns", Value: x.Name}, KeyAuthorization: x.Proof})
 	if err != nil {
-		m.log.Warn().Err(err).Str("name", name).Msg("the authority's check cannot be answered")
+		m.log.Warn().Err(err).Str("name", name).Msg("cannot answer the certificate authority's challenge")
 		return nil
 	}
 	return cert

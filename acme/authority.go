@@ -55,7 +55,7 @@ var publicRoots = sync.OnceValue(func() *x509.CertPool {
 	return pool
 })
 
-var errOverloaded = errors.New("it is out of order and asks for a pause")
+var errOverloaded = errors.New("the certificate authority is unavailable and asks to retry later")
 
 // RoundTrip implements http.RoundTripper. It records Retry-After, and keeps the client from repeating a
 // request before that time.

@@ -135,7 +135,7 @@ func newHeldCert(chain string, der []byte) (heldCert, error) {
 func parseLeaf(chain string) (*x509.Certificate, error) {
 	block, _ := pem.Decode([]byte(chain))
 	if block == nil {
-		return nil, errors.New("there is no certificate")
+		return nil, errors.New("the chain has no PEM certificate")
 	}
 	return x509.ParseCertificate(block.Bytes)
 }

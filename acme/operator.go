@@ -19,7 +19,7 @@ import (
 var ErrNoCertificate = errors.New("no ordered certificate has this name")
 
 // ErrNotReplaced means that a certificate that Revocation.Previous selects is the only one for a name.
-var ErrNotReplaced = errors.New("the previous certificate is still the only one")
+var ErrNotReplaced = errors.New("the previous certificate is still the only certificate")
 
 // Status describes the certificate that a service needs, and its orders.
 type Status struct {
@@ -232,7 +232,7 @@ func (p *Picture) afterRevocation(row mesh.Cert, chain, key string, inUse bool, 
 func (m *Manager) readRows() (Picture, *heldState, error) {
 	p, _ := m.mesh.Picture()
 	if p.Snapshot == nil {
-		return p, nil, errors.New("this POP has not read its rows yet: try again")
+		return p, nil, errors.New("this POP has not loaded its database yet: try again")
 	}
 	return p, m.held.load(p.Snapshot, m.mesh.Now()), nil
 }

@@ -98,7 +98,7 @@ func (x *order) trial(ctx context.Context) {
 		_, err = x.prove(ctx, ca, nil)
 	}
 	if err != nil && !errors.Is(err, errNothingNew) && !errors.Is(err, errLimit) {
-		x.log.Warn().Str("reason", explain(err)).Msg("the staging directory does not work, ordering without a trial")
+		x.log.Warn().Str("reason", explain(err)).Msg("the ACME staging server failed, ordering without a trial run")
 		x.methods, x.failed = methods, failed
 	}
 }
@@ -141,7 +141,7 @@ func download(ctx context.Context, ca *authority, url string, key *ecdsa.Private
 		return c, err
 	}
 	if len(found) == 0 {
-		return c, errors.New("the authority has sent no certificate")
+		return c, errors.New("the certificate authority sent no certificate")
 	}
 	der, err := x509.MarshalPKCS8PrivateKey(key)
 	if err != nil {
@@ -149,7 +149,7 @@ func download(ctx context.Context, ca *authority, url string, key *ecdsa.Private
 	}
 	c.chain = string(found[0].ChainPEM)
 	if c.heldCert, err = newHeldCert(c.chain, der); err != nil {
-		return issuedCert{}, fmt.Errorf("the authority's certificate: %w", err)
+		return issuedCert{}, fmt.Errorf("the issued certificate is invalid: %w", err)
 	}
 	ctx, cancel := context.WithTimeout(ctx, upkeepTimeout)
 	defer cancel()
@@ -160,7 +160,7 @@ func download(ctx context.Context, ca *authority, url string, key *ecdsa.Private
 	return c, nil
 }
 
-var errLimit = errors.New("these names have had three certificates within a week, and the POPs order no more by themselves")
+var errLimit = errors.New("automatic orders are paused: these names have reached the limit of three certificates within a week")
 
 // checkLimit returns errLimit if the POPs have ordered too many certificates for the names.
 func (x *order) checkLimit(names []string) error {
@@ -207,7 +207,7 @@ func (x *order) result(ctx context.Context, issued issuedCert, err error) Change
 	} else {
 		row.Failures++
 		row.Orders.RetryAfter = x.retryAfter
-		x.log.Error().Strs("names", row.Names).Str("reason", row.Problem).Dur("retry_ms", max(retryPause(row.Failures), x.retryAfter.Sub(row.Ended))).Msg("certificate not ordered")
+		x.log.Error().Strs("names", row.Names).Str("reason", row.Problem).Dur("retry_ms", max(retryPause(row.Failures), x.retryAfter.Sub(row.Ended))).Msg("certificate order failed")
 	}
 	change.Certs, change.Orders = []mesh.Cert{row}, map[string]mesh.CertOrders{row.ID: row.Orders}
 	return change

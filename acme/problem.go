@@ -14,18 +14,18 @@ import (
 // maxProblem is the length of the reasons in a row, in bytes.
 const maxProblem = 1000
 
-var errNoMethod = errors.New("the authority cannot check the name: let the service listen at port 443, or make sure that port 80 is free (http_addr)")
+var errNoMethod = errors.New("the certificate authority cannot validate the name: make the service listen on port 443, or make sure that port 80 is free (http_addr)")
 
 // remedies maps the last part of an ACME problem's type to what the operator can do
 // about it.
 var remedies = map[string]string{
-	"dns":                     "let the name lead to the POPs by a DNS record, or add the CNAME that a wildcard needs",
-	"connection":              "let the name lead to the POPs by a DNS record, and open port 80 and 443 of each POP",
-	"unauthorized":            "let the name lead to the POPs and nowhere else",
-	"tls":                     "let the name lead to the POPs and nowhere else",
-	"incorrectResponse":       "let the name lead to the POPs and nowhere else",
+	"dns":                     "point the name's DNS record at the POPs, or add the CNAME that a wildcard needs",
+	"connection":              "point the name's DNS record at the POPs, and open ports 80 and 443 on each POP",
+	"unauthorized":            "point the name's DNS records only at the POPs",
+	"tls":                     "point the name's DNS records only at the POPs",
+	"incorrectResponse":       "point the name's DNS records only at the POPs",
 	"caa":                     "add a CAA record that allows this authority, or remove the one that forbids it",
-	"rateLimited":             "wait: the authority's limit is used up",
+	"rateLimited":             "wait: the certificate authority's rate limit is reached",
 	"rejectedIdentifier":      "use another name, or another authority (acme_directory)",
 	"externalAccountRequired": bindingRemedy,
 	"invalidContact":          "correct acme_email",
@@ -70,10 +70,10 @@ func explain(err error) string {
 		return explainProblem(problem, ofAccount)
 	}
 	if errors.Is(err, errOverloaded) {
-		return "the certificate authority is out of order and asks for a pause"
+		return "the certificate authority is unavailable and asks to retry later"
 	}
 	if request, ok := errors.AsType[*url.Error](err); ok {
-		return "the certificate authority cannot be asked: " + request.Err.Error() + "; let this POP reach " + request.URL
+		return "cannot reach the certificate authority: " + request.Err.Error() + "; make sure that this POP can reach " + request.URL
 	}
 	return err.Error()
 }

@@ -34,19 +34,19 @@ func Open(addrs []netip.Addr) (*Announcer, error) {
 		// An address on the loopback interface would do too, but FRR announces those.
 		local := &netlink.Route{LinkIndex: loopback.Attrs().Index, Dst: hostAddr(addr).IPNet, Type: unix.RTN_LOCAL, Table: unix.RT_TABLE_LOCAL, Scope: netlink.SCOPE_HOST}
 		if err := netlink.RouteReplace(local); err != nil {
-			return nil, wrapError("make "+addr.String()+" an address of this machine", err)
+			return nil, wrapError("add "+addr.String()+" as a local address", err)
 		}
 	}
 	a := &Announcer{addrs: addrs}
 	if a.link, err = openInterface(); err != nil {
-		return nil, wrapError("make the interface "+Interface, err)
+		return nil, wrapError("create interface "+Interface, err)
 	}
 	return a, nil
 }
 
 func wrapError(what string, err error) error {
 	if errors.Is(err, unix.EPERM) {
-		err = fmt.Errorf("%w: it needs root or the capability CAP_NET_ADMIN", err)
+		err = fmt.Errorf("%w: anycast needs root or the capability CAP_NET_ADMIN", err)
 	}
 	return fmt.Errorf("%s: %w", what, err)
 }
@@ -83,7 +83,7 @@ func (a *Announcer) Announce() error {
 	err := a.replaceAddrs()
 	if errors.Is(err, unix.ENODEV) || errors.Is(err, unix.ENXIO) {
 		if a.link, err = openInterface(); err != nil {
-			return wrapError("make the interface "+Interface, err)
+			return wrapError("create interface "+Interface, err)
 		}
 		err = a.replaceAddrs()
 	}

@@ -210,7 +210,7 @@ func exchange(ctx context.Context, network string, server netip.AddrPort, query 
 	defer cancel()
 	conn, err := new(net.Dialer).DialContext(ctx, network, server.String())
 	if err != nil {
-		return nil, fmt.Errorf("ask %s: %w", server, err)
+		return nil, fmt.Errorf("query %s: %w", server, err)
 	}
 	defer conn.Close()
 	stop := context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) })
@@ -218,7 +218,7 @@ func exchange(ctx context.Context, network string, server netip.AddrPort, query 
 	udp := network == "udp"
 	c := &dns.Conn{Conn: conn, UDPSize: 4 << 10}
 	if _, err := c.Write(packet); err != nil {
-		return nil, fmt.Errorf("ask %s: %w", server, err)
+		return nil, fmt.Errorf("query %s: %w", server, err)
 	}
 	for {
 		body, err := c.ReadMsgHeader(nil)

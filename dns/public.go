@@ -190,7 +190,7 @@ func (s *Server) addPublic(cfg Config) error {
 		z := &zone{name: dns.CanonicalName(name)}
 		for _, existing := range s.zones {
 			if z.contains(existing.name) || existing.contains(z.name) {
-				return fmt.Errorf("public zone %q and the domain %q are within each other", name, strings.TrimSuffix(existing.name, "."))
+				return fmt.Errorf("public zone %q overlaps with the domain %q: neither may contain the other", name, strings.TrimSuffix(existing.name, "."))
 			}
 		}
 		s.publicZones = append(s.publicZones, z)

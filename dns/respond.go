@@ -232,7 +232,7 @@ const panicLogInterval = 10 * time.Second // between two log entries
 func (s *Server) reportPanic(p any, now time.Time) {
 	s.metrics.panics.Add(1)
 	if lastLog := s.lastPanicLog.Load(); now.UnixNano()-lastLog >= int64(panicLogInterval) && s.lastPanicLog.CompareAndSwap(lastLog, now.UnixNano()) {
-		s.log.Error().Interface("err", p).Bytes("stack", debug.Stack()).Msg("a query made the server panic")
+		s.log.Error().Interface("err", p).Bytes("stack", debug.Stack()).Msg("panic while answering a DNS query")
 	}
 }
 

@@ -54,7 +54,7 @@ func failsOver(t *testing.T, r *relay, down, up string) {
 	if d, u := r.slot(t, down), r.slot(t, up); d.Failures != 1 || d.Connects != 0 || u.Failures != 0 || u.Connects != 2 {
 		t.Errorf("%s: %d failures, %d connects, want 1, 0; %s: %d, %d, want 0, 2", down, d.Failures, d.Connects, up, u.Failures, u.Connects)
 	}
-	if got := r.log.lines(t, "connect to backend failed"); len(got) != 1 || got[0].Backend != down || got[0].Level != "warn" {
+	if got := r.log.lines(t, "cannot connect to backend"); len(got) != 1 || got[0].Backend != down || got[0].Level != "warn" {
 		t.Errorf("log lines of failed connects: %+v; want one warning about %s", got, down)
 	}
 }
@@ -125,7 +125,7 @@ func caseNoBackend(t *testing.T, start starter) {
 	if got := r.expectEnd(t, 1, endNoBackend); got.Attempts != 0 || got.Backend != "" || got.Reason != string(route.ReasonNone) {
 		t.Errorf("access log: backend %q for %q at attempt %d; want none, no_backend, 0", got.Backend, got.Reason, got.Attempts)
 	}
-	if got := r.log.lines(t, "no backend: none is healthy, not draining and below its hard limit"); len(got) != 1 {
+	if got := r.log.lines(t, "no backend available: all are down, draining or at their hard limit"); len(got) != 1 {
 		t.Errorf("the log has no reason:\n%s", r.log)
 	}
 }

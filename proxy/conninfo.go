@@ -124,7 +124,7 @@ func (c *connInfo) enterService() end {
 	if c.countedByService = c.service.acquire(); c.countedByService {
 		return endOpen
 	}
-	c.server.sampledLog.Warn().Stringer("client", c.peer).Str("app", c.service.App).Int64("max_connections", c.service.MaxConnections).Msg("connection refused: the service has no room")
+	c.server.sampledLog.Warn().Stringer("client", c.peer).Str("app", c.service.App).Int64("max_connections", c.service.MaxConnections).Msg("connection refused: the service is at its connection limit")
 	return endServiceFull
 }
 
@@ -197,7 +197,7 @@ func (c *connInfo) recordConnectFailure(choice route.Choice, err error, now time
 	s := c.server
 	c.releaseSlot(now)
 	s.countConnectFailure(choice, err, now)
-	s.sampledLog.Warn().Err(err).Str("backend", choice.Backend.ID).Stringer("client", c.peer).Int("attempt", c.attempts).Msg("connect to backend failed")
+	s.sampledLog.Warn().Err(err).Str("backend", choice.Backend.ID).Stringer("client", c.peer).Int("attempt", c.attempts).Msg("cannot connect to backend")
 }
 
 // countConnectFailure tells the router that a backend did not answer.
@@ -206,7 +206,7 @@ func (s *Server) countConnectFailure(choice route.Choice, err error, now time.Ti
 		return // running out of descriptors here is not the backend's failure
 	}
 	if out := s.router.Failed(choice, now); out > 0 {
-		s.log.Warn().Err(err).Str("backend", choice.Backend.ID).Dur("for_ms", out).Msg("backend ejected: its last connects failed")
+		s.log.Warn().Err(err).Str("backend", choice.Backend.ID).Dur("for_ms", out).Msg("backend ejected: recent connection attempts failed")
 	}
 }
 
@@ -219,7 +219,7 @@ func (c *connInfo) endWithoutBackend() end {
 	if c.service.noListener {
 		c.server.explainListener.Do(c.logListener)
 	}
-	c.server.sampledLog.Warn().Stringer("client", c.peer).Str("app", c.service.App).Msg("no backend: none is healthy, not draining and below its hard limit")
+	c.server.sampledLog.Warn().Stringer("client", c.peer).Str("app", c.service.App).Msg("no backend available: all are down, draining or at their hard limit")
 	return endNoBackend
 }
 
@@ -228,7 +228,7 @@ func (c *connInfo) logListener() {
 	for _, s := range c.server.router.Snapshot().Services {
 		if len(s.Listen) > 0 {
 			c.server.log.Warn().Stringer("client", c.peer).Str("app", s.App).Strs("listen", s.Listen).
-				Msg("client refused: the default listener serves only apps without a listener of their own; connect to this app's listener, or start edgeproxy with --app and its name, or with --app '*' for all apps")
+				Msg("client refused: the default listener serves only apps without a listener of their own; connect to the app's listener, or start edgeproxy with --app NAME, or with --app '*' for all apps")
 			return
 		}
 	}
@@ -236,7 +236,7 @@ func (c *connInfo) logListener() {
 
 // logBadHeader logs that the client's PROXY header was refused.
 func (c *connInfo) logBadHeader(err error) end {
-	c.server.sampledLog.Warn().Err(err).Stringer("client", c.peer).Msg("PROXY header refused")
+	c.server.sampledLog.Warn().Err(err).Stringer("client", c.peer).Msg("PROXY header rejected")
 	return endBadHeader
 }
 

@@ -59,7 +59,7 @@ func (s *Server) acceptAll(ctx context.Context, ln *net.TCPListener, cl *clientL
 // returns when no connection has arrived for backlogGrace, after maxBacklogTime, or on Kill.
 func (s *Server) acceptBacklog(ln *net.TCPListener, cl *clientListener) {
 	if err := blockNewConnections(ln); err != nil {
-		s.log.Debug().Err(err).Msg("connections that arrive as the listener closes may be reset")
+		s.log.Debug().Err(err).Msg("cannot block new connections before closing the listener, some may be reset")
 	}
 	const step = backlogGrace / 20
 	end := time.Now().Add(maxBacklogTime)
@@ -135,7 +135,7 @@ func (p *pauser) nextDelay(err error) time.Duration {
 	p.delay = min(max(2*p.delay, 5*time.Millisecond), 500*time.Millisecond)
 	if now := time.Now(); now.Sub(p.lastLogged) >= time.Second {
 		p.lastLogged = now
-		p.log.Warn().Err(err).Dur("pause_ms", p.delay).Msg("accepting paused")
+		p.log.Warn().Err(err).Dur("pause_ms", p.delay).Msg("cannot accept connections, pausing")
 	}
 	return p.delay
 }

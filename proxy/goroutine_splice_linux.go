@@ -14,7 +14,7 @@ const (
 	fdsPerPipe = 32      // at most one pipe for this many descriptors of the process limit
 )
 
-var errNoPipe = errors.New("as many pipes as may be are in use")
+var errNoPipe = errors.New("the limit of splice pipes is reached")
 
 // pipe carries bytes from one socket to another inside the kernel.
 type pipe struct{ r, w int }

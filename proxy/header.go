@@ -16,7 +16,7 @@ import (
 const maxHeader = 4096
 
 var (
-	errNoHeader   = errors.New("no PROXY header: this address is in EDGEPROXY_TRUSTED_PROXIES and must send one")
+	errNoHeader   = errors.New("no PROXY header: the client's address is in EDGEPROXY_TRUSTED_PROXIES, so it must send a PROXY header")
 	errLongHeader = fmt.Errorf("PROXY header longer than %d bytes", maxHeader)
 )
 

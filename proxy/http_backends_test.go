@@ -272,7 +272,7 @@ func TestListAndEndHTTPClients(t *testing.T) {
 	h.waitFor(2)
 	expect(1, "b")(r.server.Connections(t.Context(), of("b")))
 	expect(1, "a")(r.server.End(t.Context(), ByOperator, of("a")))
-	(<-h.answers).expect(t, 502, "was ended")
+	(<-h.answers).expect(t, 502, "aborted the request")
 	client.get(t, "/").expect(t, 200, "")
 	if r.Stats().Accepted != 1 || r.slot(t, "b").Connections == 0 {
 		t.Error("ending the requests of one backend has ended the others")

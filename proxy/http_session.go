@@ -164,7 +164,7 @@ func (p webParts) Dial(ctx context.Context, b *mesh.Backend, timeout time.Durati
 
 func (p webParts) DialFailed(choice route.Choice, client netip.AddrPort, err error) {
 	p.server.countConnectFailure(choice, err, time.Now())
-	p.server.sampledLog.Warn().Err(err).Str("backend", choice.Backend.ID).Stringer("client", client).Msg("connect to backend failed")
+	p.server.sampledLog.Warn().Err(err).Str("backend", choice.Backend.ID).Stringer("client", client).Msg("cannot connect to backend")
 }
 
 func (p webParts) LinkID(pop string) uint32 {

@@ -96,7 +96,7 @@ func askPostgresTLS(backend io.ReadWriter, request []byte) error {
 		_, err = io.ReadFull(backend, answer[:])
 	}
 	if err == nil && string(answer[:]) != postgresYes {
-		return fmt.Errorf("the backend answers %q to the request for TLS: set ssl = on there, or use --mode tls-terminate", answer[:])
+		return fmt.Errorf("the backend answers %q to the request for TLS: set ssl = on in PostgreSQL, or use --mode tls-terminate", answer[:])
 	}
 	return err
 }

@@ -72,7 +72,7 @@ type hello struct {
 	postgres bool // the client asked for TLS as PostgreSQL clients do
 }
 
-var errHelloRoom = fmt.Errorf("ClientHello, with the PROXY header before it if there is one, longer than %d bytes", maxPreread)
+var errHelloRoom = fmt.Errorf("ClientHello (including any PROXY header) longer than %d bytes", maxPreread)
 
 // parsePreread parses the bytes read so far. done is true if no more are needed or if
 // they are invalid; in the second case why is the reason.
@@ -119,7 +119,7 @@ func (c *connInfo) selectService(name string, postgres bool, r *routes) end {
 	var ok bool
 	if c.service, ok = r.byName.Lookup(name); !ok {
 		c.service = &noService
-		c.server.sampledLog.Warn().Stringer("client", c.peer).Str("name", name).Msg("no service has the name that a TLS client asks for")
+		c.server.sampledLog.Warn().Stringer("client", c.peer).Str("name", name).Msg("TLS client refused: no service has the requested server name (SNI)")
 		return endUnknownName
 	}
 	c.hello = &hello{name: name, postgres: postgres}

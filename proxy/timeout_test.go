@@ -207,7 +207,7 @@ func caseMaxConnections(t *testing.T, start starter) {
 	if n := r.Active(); n > limit {
 		t.Errorf("%d connections active, want at most %d", n, limit)
 	}
-	if got := r.log.lines(t, "accepting paused"); len(got) == 0 || got[0].Level != "warn" {
+	if got := r.log.lines(t, "cannot accept connections, pausing"); len(got) == 0 || got[0].Level != "warn" {
 		t.Errorf("log lines about the pause: %+v; want a warning", got)
 	}
 }

@@ -125,7 +125,7 @@ func Settle(pops []POP, devices []Device, networks Networks, previous Roster) (R
 			return !c.claimKey(x.pop.Key, x.holder)
 		}
 		if popNames[x.name] {
-			c.addProblem(x.holder, "has the name of a POP: refused; add it under another")
+			c.addProblem(x.holder, "rejected: a POP has the same name; add the peer under another name")
 			return true
 		}
 		return !c.claimKey(x.device.Key, x.holder)
@@ -188,7 +188,7 @@ func (c *claims) claimNextKey(p *POP, h holder) {
 // would loop. It records all others, so that no route can cover them.
 func (c *claims) checkEndpoint(endpoint *netip.AddrPort, h holder, n Networks) {
 	if n.Contains(endpoint.Addr()) {
-		c.addProblem(h, "says that it is reached at %s, which is in the overlay itself: refused", endpoint)
+		c.addProblem(h, "endpoint %s rejected: it is inside the overlay", endpoint)
 		*endpoint = netip.AddrPort{}
 	}
 	if endpoint.IsValid() {
@@ -203,7 +203,7 @@ func (c *claims) claimKey(k Key, h holder) bool {
 		owner, taken = previous, true
 	}
 	if taken {
-		c.addProblem(h, "claims the key of %s, %s: refused; give it a key of its own (\"edgeproxy wg rotate\" on a POP)", owner, k)
+		c.addProblem(h, "rejected: it uses the key of %s, %s; give it a different key (\"edgeproxy wg rotate\" on a POP)", owner, k)
 		return false
 	}
 	c.keys[k] = h
@@ -212,7 +212,7 @@ func (c *claims) claimKey(k Key, h holder) bool {
 
 func (c *claims) claimPOPAddresses(p *POP, h holder, n Networks) {
 	if want := n.POPSix(p.Name); p.Six.IsValid() && p.Six != want { // invalid on machines without IPv6
-		c.addProblem(h, "says that its IPv6 address is %s, by its name it is %s: do all POPs have the same --wg-networks?", p.Six, want)
+		c.addProblem(h, "reports the IPv6 address %s, but its name maps to %s: check that all POPs have the same --wg-networks", p.Six, want)
 		p.Six = want
 	}
 	if p.Six.IsValid() {
@@ -238,11 +238,11 @@ func (c *claims) claimAddress(a netip.Addr, h holder, n Networks) netip.Addr {
 		return a
 	}
 	if !n.Contains(a) {
-		c.addProblem(h, "claims the address %s, which is in none of the overlay's networks: do all POPs have the same --wg-networks?", a)
+		c.addProblem(h, "address %s rejected: it is outside the overlay's networks; check that all POPs have the same --wg-networks", a)
 		return netip.Addr{}
 	}
 	if owner, taken := c.addrs[a]; taken {
-		c.addProblem(h, "claims the address %s of %s: refused; give it another one", a, owner)
+		c.addProblem(h, "address %s rejected: it is the address of %s; choose another address", a, owner)
 		return netip.Addr{}
 	}
 	c.addrs[a] = h
@@ -258,22 +258,22 @@ func (c *claims) claimRoute(r netip.Prefix, h holder, n Networks) bool {
 	}
 	addr := r.Addr()
 	if !r.IsValid() || r != r.Masked() || r.Bits() < minBits || addr.Is4In6() || addr.IsLoopback() || addr.IsLinkLocalUnicast() || addr.IsMulticast() || addr.IsUnspecified() {
-		c.addProblem(h, "cannot have the route %s: want a network of one site, like 192.168.7.0/24", r)
+		c.addProblem(h, "route %s rejected: want the network of one site, like 192.168.7.0/24", r)
 		return false
 	}
 	for endpoint, name := range c.endpoints {
 		if r.Contains(endpoint) {
-			c.addProblem(h, "cannot have the route %s: %s is reached at %s, outside the overlay", r, name, endpoint)
+			c.addProblem(h, "route %s rejected: it contains the endpoint of %s (%s), which must stay outside the overlay", r, name, endpoint)
 			return false
 		}
 	}
 	if n.Four.IsValid() && r.Overlaps(n.Four) || r.Overlaps(n.Six) {
-		c.addProblem(h, "cannot have the route %s: it overlaps with the overlay's own network", r)
+		c.addProblem(h, "route %s rejected: it overlaps with the overlay's own network", r)
 		return false
 	}
 	for existing, existingHolder := range c.routes {
 		if existing.Overlaps(r) {
-			c.addProblem(h, "cannot have the route %s: it overlaps with %s of %s; remove one of the two", r, existing, existingHolder)
+			c.addProblem(h, "route %s rejected: it overlaps with %s of %s; remove one of the two", r, existing, existingHolder)
 			return false
 		}
 	}

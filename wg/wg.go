@@ -41,11 +41,11 @@ type Key [32]byte
 func ParseKey(text string) (k Key, err error) {
 	raw, err := base64.StdEncoding.Strict().DecodeString(text)
 	if err != nil || len(raw) != len(k) || len(text) != base64.StdEncoding.EncodedLen(len(k)) { // the decoder skips line breaks
-		return k, errors.New("want a WireGuard key, 32 bytes in base64, as \"wg pubkey\" prints it")
+		return k, errors.New("want a WireGuard key, 32 bytes in base64, as printed by \"wg pubkey\"")
 	}
 	copy(k[:], raw)
 	if k == (Key{}) {
-		return k, errors.New("a key of zeros is none")
+		return k, errors.New("an all-zero key is invalid")
 	}
 	return k, nil
 }

@@ -88,7 +88,7 @@ func EndsSoon(notBefore, notAfter, now time.Time) bool {
 func Open(dir string, log zerolog.Logger) (*Store, error) {
 	s := newStore(dir, log, time.Now)
 	if err := s.scan(); err != nil {
-		return nil, fmt.Errorf("certificates: %w: give cert_dir a directory that this user can read", err)
+		return nil, fmt.Errorf("certificates: %w: set cert_dir to a directory that this user can read", err)
 	}
 	return s, nil
 }
@@ -211,7 +211,7 @@ func (s *Store) report(problems []Problem) {
 	known := *s.problems.Load()
 	for _, p := range problems {
 		if !slices.Contains(known, p) {
-			s.log.Warn().Str("file", filepath.Join(s.dir, p.File)).Str("problem", p.Message).Msg("certificate file")
+			s.log.Warn().Str("file", filepath.Join(s.dir, p.File)).Str("problem", p.Message).Msg("certificate file has a problem")
 		}
 	}
 	s.problems.Store(&problems)

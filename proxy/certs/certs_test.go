@@ -99,11 +99,11 @@ func TestBrokenFilesLeaveTheLastGoodOne(t *testing.T) {
 	}{
 		{"another's key", crt, "private key does not match", func(t *testing.T, dir string) { writeFile(t, filepath.Join(dir, key), other.key) }},
 		{"another algorithm's key", crt, "private key", func(t *testing.T, dir string) { writeFile(t, filepath.Join(dir, key), rsa.key) }},
-		{"half a certificate", crt, "half-written", func(t *testing.T, dir string) { writeFile(t, filepath.Join(dir, crt), other.cert[:200]) }},
-		{"half a chain", crt, "half-written", func(t *testing.T, dir string) { writeFile(t, filepath.Join(dir, crt), other.cert, good.cert[:200]) }},
-		{"half a key", crt, "half-written", func(t *testing.T, dir string) { writeFile(t, filepath.Join(dir, key), good.key[:50]) }},
-		{"emptied", crt, "half-written", func(t *testing.T, dir string) { writeFile(t, filepath.Join(dir, crt), nil) }},
-		{"garbage", crt, "half-written", func(t *testing.T, dir string) { writeFile(t, filepath.Join(dir, crt), bytes.Repeat([]byte{0xff}, 100)) }},
+		{"half a certificate", crt, "incomplete or not PEM", func(t *testing.T, dir string) { writeFile(t, filepath.Join(dir, crt), other.cert[:200]) }},
+		{"half a chain", crt, "incomplete or not PEM", func(t *testing.T, dir string) { writeFile(t, filepath.Join(dir, crt), other.cert, good.cert[:200]) }},
+		{"half a key", crt, "incomplete or not PEM", func(t *testing.T, dir string) { writeFile(t, filepath.Join(dir, key), good.key[:50]) }},
+		{"emptied", crt, "incomplete or not PEM", func(t *testing.T, dir string) { writeFile(t, filepath.Join(dir, crt), nil) }},
+		{"garbage", crt, "incomplete or not PEM", func(t *testing.T, dir string) { writeFile(t, filepath.Join(dir, crt), bytes.Repeat([]byte{0xff}, 100)) }},
 		{"a block of garbage", crt, "x509", func(t *testing.T, dir string) {
 			writeFile(t, filepath.Join(dir, crt), []byte("-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n"))
 		}},
@@ -111,7 +111,7 @@ func TestBrokenFilesLeaveTheLastGoodOne(t *testing.T) {
 		{"a passphrase", crt, "passphrase", func(t *testing.T, dir string) {
 			writeFile(t, filepath.Join(dir, key), bytes.ReplaceAll(good.key, []byte("PRIVATE"), []byte("ENCRYPTED PRIVATE")))
 		}},
-		{"huge", crt, "longer", func(t *testing.T, dir string) { writeFile(t, filepath.Join(dir, crt), make([]byte, maxFileSize+1)) }},
+		{"huge", crt, "larger", func(t *testing.T, dir string) { writeFile(t, filepath.Join(dir, crt), make([]byte, maxFileSize+1)) }},
 		{"no key any more", crt, "no private key", func(t *testing.T, dir string) { remove(t, filepath.Join(dir, key)) }},
 		{"a pipe", crt, "not a regular file", func(t *testing.T, dir string) {
 			remove(t, filepath.Join(dir, crt))
@@ -123,7 +123,7 @@ func TestBrokenFilesLeaveTheLastGoodOne(t *testing.T) {
 			remove(t, filepath.Join(dir, crt))
 			symlink(t, "nowhere", filepath.Join(dir, crt))
 		}},
-		{"a directory", "a.key", "without certificate", func(t *testing.T, dir string) {
+		{"a directory", "a.key", "the key has no certificate", func(t *testing.T, dir string) {
 			remove(t, filepath.Join(dir, crt))
 			if err := os.Mkdir(filepath.Join(dir, crt), 0o755); err != nil {
 				t.Fatal(err)

@@ -65,7 +65,7 @@ func (f *file) read(path string) error {
 		return err
 	}
 	if len(b) > maxFileSize {
-		return fmt.Errorf("longer than %d bytes", maxFileSize)
+		return fmt.Errorf("the file is larger than %d bytes", maxFileSize)
 	}
 	if f.addCertificate(b) == nil || f.addKey(b) == nil { // DER
 		return nil
@@ -80,11 +80,11 @@ var pemBlock = regexp.MustCompile(`-----BEGIN ([A-Z0-9 ]+)-----([^-]*)-----END [
 // parsePEM adds the blocks of a text. It returns an error if one is incomplete, as after a partial write.
 func (f *file) parsePEM(text string) error {
 	if strings.Contains(text, "BEGIN ENCRYPTED PRIVATE KEY") || strings.Contains(text, "Proc-Type: 4,ENCRYPTED") {
-		return errors.New("the key has a passphrase: store it without one (openssl pkey -in OLD -out NEW)")
+		return errors.New("the key has a passphrase: remove the passphrase (openssl pkey -in OLD -out NEW)")
 	}
 	blocks := pemBlock.FindAllStringSubmatch(text, -1)
 	if begun := strings.Count(text, "-----BEGIN "); begun != len(blocks) || begun == 0 {
-		return fmt.Errorf("half-written or not PEM: %d of %d blocks are complete", len(blocks), begun)
+		return fmt.Errorf("the file is incomplete or not PEM: %d of %d blocks are complete", len(blocks), begun)
 	}
 	for i, block := range blocks {
 		kind := block[1]
@@ -145,7 +145,7 @@ func keyID(key crypto.PublicKey) string {
 // withoutPath removes the path from an error that is shown beside it.
 func withoutPath(err error) error {
 	if errors.Is(err, os.ErrPermission) {
-		return errors.New("permission denied: let the POP's user read it and the directories that lead to it, or copy it")
+		return errors.New("permission denied: give the POP's user read access to the file and its parent directories, or copy the file")
 	}
 	if path, ok := errors.AsType[*os.PathError](err); ok {
 		return fmt.Errorf("%s: %w", path.Op, path.Err)

@@ -14,8 +14,8 @@ import (
 
 var (
 	errNoName    = errors.New("the certificate has no DNS name (subjectAltName), so no client would accept it")
-	errOnlyKey   = errors.New("a key without certificate: put its certificate into the same directory")
-	errExtension = errors.New("ignored because of its name: let it end in .pem, or remove it")
+	errOnlyKey   = errors.New("the key has no certificate: put its certificate into the same directory")
+	errExtension = errors.New("ignored because of its name: rename the file to end in .pem, or remove it")
 	errPKCS12    = errors.New("PKCS #12 is not supported: convert it (openssl pkcs12 -nodes -in OLD -out NEW.pem)")
 )
 
@@ -103,17 +103,17 @@ func (d directory) match(f *file) candidate {
 	case f.err != nil:
 		c.err = f.err
 	case f.leaf == nil:
-		c.err = fmt.Errorf("no certificate in it, only a %s", cmp.Or(f.other, "PRIVATE KEY"))
+		c.err = fmt.Errorf("the file has no certificate, only a %s", cmp.Or(f.other, "PRIVATE KEY"))
 	case len(f.leaf.DNSNames) == 0:
 		c.err = errNoName
 	case keyFile != nil:
 		c.keyFile, c.cert.PrivateKey, c.cert.Certificate = keyFile, keyFile.keys[f.leafKey], d.chain(f)
 	case expected != nil && expected.err != nil:
-		c.err = fmt.Errorf("its key %s: %w", expected.name, expected.err)
+		c.err = fmt.Errorf("key file %s: %w", expected.name, expected.err)
 	case expected != nil && len(expected.keys) > 0:
 		c.err = fmt.Errorf("private key does not match: %s has the key of another certificate", expected.name)
 	default:
-		c.err = fmt.Errorf("no private key in %s or beside it: put the key into the same directory", f.name)
+		c.err = fmt.Errorf("no private key in %s or in its directory: put the key into the same directory", f.name)
 	}
 	return c
 }

@@ -117,12 +117,12 @@ func TestUnusedFileHasItsReason(t *testing.T) {
 		files        files
 	}{
 		{"cert.pem", "key.pem has the key of another certificate", files{"cert.pem": c.leaf, "key.pem": other.key}},
-		{"x_ecc/fullchain.cer", "its key x_ecc/x.key: half-written", files{"x_ecc/x.cer": c.leaf, "x_ecc/fullchain.cer": c.leaf + c.ca, "x_ecc/x.key": ""}},
+		{"x_ecc/fullchain.cer", "key file x_ecc/x.key: the file is incomplete", files{"x_ecc/x.cer": c.leaf, "x_ecc/fullchain.cer": c.leaf + c.ca, "x_ecc/x.key": ""}},
 		{"a.crt", "passphrase", files{"a.crt": c.leaf, "a.key": encrypted}},
 		{"a.crt", "only a CERTIFICATE REQUEST", files{"a.crt": inPEM("CERTIFICATE REQUEST", []byte("x")), "a.key": c.key}},
 		{"a.pem", "no private key", files{"a.pem": c.root + c.ca + c.leaf}},
 		{"a.pem", "block 1 (CERTIFICATE) is invalid", files{"a.pem": strings.Replace(c.leaf, "M", "?", 1) + c.key}},
-		{"privkey.pem", "a key without certificate", files{"privkey.pem": c.key, "chain.pem": c.ca}},
+		{"privkey.pem", "the key has no certificate", files{"privkey.pem": c.key, "chain.pem": c.ca}},
 		{"a.pfx", "PKCS #12", files{"a.pfx": "x"}},
 	} {
 		t.Run(test.reason, func(t *testing.T) {
@@ -137,7 +137,7 @@ func TestBrokenChainIsNotReplacedByTheBareCertificate(t *testing.T) {
 	s, dir := openFiles(t, map[string]string{"a.crt": c.leaf, "a.pem": c.leaf + c.ca, "a.key": c.key})
 	writeFile(t, filepath.Join(dir, "a.pem"), []byte(c.leaf[:100]))
 	s.Reload()
-	wantProblem(t, s, "a.pem", "half-written")
+	wantProblem(t, s, "a.pem", "incomplete or not PEM")
 	wantChain(t, s, c, "a.pem")
 }
 

@@ -67,7 +67,7 @@ func (p *pair) problems(now time.Time) (all []Problem) {
 		}
 	}
 	if p.keyFile != nil && p.keyFile.info.Mode().Perm()&0o004 != 0 {
-		add(p.keyFile.name, "every user can read this key: chmod o-r")
+		add(p.keyFile.name, "every user can read this key: run chmod o-r on the file")
 	}
 	return all
 }

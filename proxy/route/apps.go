@@ -172,7 +172,7 @@ func (t *Table) explainApp(q Query, chosen string, random uint64) string {
 		text = fmt.Sprintf(" This client is among the %g %% of %s that go to %s.", share.Percent(), sp.service, share.App)
 	}
 	if chosen != share.App && chosen != closedApp {
-		text += fmt.Sprintf(" No backend of %s is up, so %s serves it.", share.App, chosen)
+		text += fmt.Sprintf(" No backend of %s is up, so %s serves the client.", share.App, chosen)
 	}
 	return strings.TrimSpace(text)
 }

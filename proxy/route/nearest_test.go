@@ -93,7 +93,7 @@ func TestFullRegionOverflowsOnlyToANearOne(t *testing.T) {
 		r, got := nearRouter("us-sjc", millis{"us-sjc": 0, "us-lax": 10, "us-iad": 70}), []string{}
 		for range 300 {
 			got = append(got, r.Pick(from(country), nil, noon, 1).Backend.ID)
-			if e := r.Explain(from(country), noon, 1); (len(got) >= 50 && len(got) < 100) != strings.Contains(e.Sentence(), "us-lax: the nearer region us-sjc has no room") {
+			if e := r.Explain(from(country), noon, 1); (len(got) >= 50 && len(got) < 100) != strings.Contains(e.Sentence(), "us-lax: the nearer region us-sjc has reached its soft limits") {
 				t.Fatalf("after %d clients: %s", len(got), e.Sentence())
 			}
 		}

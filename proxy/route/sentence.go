@@ -13,7 +13,7 @@ func (e *Explanation) decision() string {
 	if e.ByNetwork {
 		from = fmt.Sprintf("%s (region %s by its network)", e.Client, e.Region)
 	} else if e.Country == "" {
-		from = fmt.Sprintf("%s (country unknown, so region %s as this POP)", e.Client, e.Region)
+		from = fmt.Sprintf("%s (country unknown, so this POP's region %s)", e.Client, e.Region)
 	} else if e.Region == "" {
 		from = fmt.Sprintf("%s (%s, no region)", e.Client, e.Country)
 	}
@@ -31,27 +31,27 @@ func (e *Explanation) decision() string {
 		}
 	}
 	if e.Overflow != "" && e.Chosen != "" {
-		return fmt.Sprintf("%s goes to %s: the nearer region %s has no room below its soft limits.", from, chosen, e.Overflow)
+		return fmt.Sprintf("%s goes to %s: the nearer region %s has reached its soft limits.", from, chosen, e.Overflow)
 	}
 	switch e.Reason {
 	case ReasonAffinity:
-		return fmt.Sprintf("%s goes to %s: it was there before.", from, chosen)
+		return fmt.Sprintf("%s goes to %s: the client used this backend before (affinity).", from, chosen)
 	case ReasonClientRegion:
 		return fmt.Sprintf("%s goes to %s: lowest score in the client's region.", from, chosen)
 	case ReasonPOPRegion:
-		return fmt.Sprintf("%s goes to %s: lowest score in the POP's region; none in the client's takes new connections.", from, chosen)
+		return fmt.Sprintf("%s goes to %s: lowest score in the POP's region; no backend in the client's region takes new connections.", from, chosen)
 	case ReasonOtherRegion:
-		return fmt.Sprintf("%s goes to %s: lowest score elsewhere; none in the client's or the POP's region takes new connections.", from, chosen)
+		return fmt.Sprintf("%s goes to %s: lowest score in the other regions; no backend in the client's or the POP's region takes new connections.", from, chosen)
 	case ReasonDenied:
 		if e.Rule != "" {
-			return fmt.Sprintf("%s goes nowhere: a rule refuses it: %s.", from, e.Rule)
+			return fmt.Sprintf("%s is refused by a rule: %s.", from, e.Rule)
 		}
-		return fmt.Sprintf("%s goes nowhere: this POP refuses it, as deny_clients and allow_clients say.", from)
+		return fmt.Sprintf("%s is refused by this POP's deny_clients or allow_clients setting.", from)
 	case ReasonNone:
 		if len(e.Candidates) == 0 {
-			return fmt.Sprintf("%s goes nowhere: there is no %s.", from, which)
+			return fmt.Sprintf("%s cannot be served: there is no %s.", from, which)
 		}
-		return fmt.Sprintf("%s goes nowhere: no %s takes new connections.", from, which)
+		return fmt.Sprintf("%s cannot be served: no %s takes new connections.", from, which)
 	}
 	return fmt.Sprintf("%s goes to %s: %s.", from, chosen, e.Reason) // of a newer POP
 }

@@ -33,7 +33,7 @@ var (
 	ErrNotTLS    = errors.New("not TLS")
 	ErrMalformed = errors.New("malformed ClientHello")
 	ErrTooLong   = fmt.Errorf("ClientHello longer than %d bytes", MaxHello)
-	ErrName      = errors.New("server name refused")
+	ErrName      = errors.New("invalid server name")
 )
 
 // Alerts that end a handshake (RFC 8446, 6). They are complete records, ready to send.
@@ -53,7 +53,7 @@ var (
 	errLengths      = fmt.Errorf("%w: its lengths are inconsistent", ErrMalformed)
 	errDuplicate    = fmt.Errorf("%w: it has an extension twice", ErrMalformed)
 	errServerNames  = fmt.Errorf("%w: the list of server names is empty or has two host names", ErrMalformed)
-	errProtocols    = fmt.Errorf("%w: the list of protocols is empty or has an empty one", ErrMalformed)
+	errProtocols    = fmt.Errorf("%w: the list of protocols is empty or has an empty entry", ErrMalformed)
 )
 
 const (

@@ -21,15 +21,15 @@ const (
 // Reasons why Open fails. Callers can check for them and choose another mode. The error
 // that Open returns also names the interface, port or address, and says what to do.
 var (
-	ErrRights      = errors.New("needs CAP_NET_ADMIN: run as root, give the capability, or use --wg=netstack")
-	ErrNoTUN       = errors.New("/dev/net/tun is not there: modprobe tun, or in a container --device /dev/net/tun, or use --wg=netstack")
-	ErrNoKernel    = errors.New("this kernel has no WireGuard: modprobe wireguard, or use --wg=tun")
+	ErrRights      = errors.New("needs CAP_NET_ADMIN: run as root, grant the capability, or use --wg=netstack")
+	ErrNoTUN       = errors.New("/dev/net/tun is missing: run modprobe tun, start the container with --device /dev/net/tun, or use --wg=netstack")
+	ErrNoKernel    = errors.New("this kernel has no WireGuard: run modprobe wireguard, or use --wg=tun")
 	ErrUnsupported = errors.New("needs Linux: use --wg=netstack")
-	ErrForeign     = errors.New("exists and is not ours")
-	ErrPortTaken   = errors.New("is taken")
-	ErrAddress     = errors.New("is another interface's already")
+	ErrForeign     = errors.New("exists and does not belong to this POP")
+	ErrPortTaken   = errors.New("is already in use")
+	ErrAddress     = errors.New("is already used by another interface")
 	ErrMTU         = errors.New("MTU")
-	ErrNoIPv6      = errors.New("IPv6 is off here: sysctl -w net.ipv6.conf.default.disable_ipv6=0, or in a container --sysctl net.ipv6.conf.default.disable_ipv6=0")
+	ErrNoIPv6      = errors.New("IPv6 is disabled: run sysctl -w net.ipv6.conf.default.disable_ipv6=0, or start the container with --sysctl net.ipv6.conf.default.disable_ipv6=0")
 )
 
 // Config is the configuration of a device.
@@ -72,7 +72,7 @@ func (cfg Config) withDefaults() (Config, error) {
 		errs = append(errs, fmt.Errorf("WireGuard mode %q: want kernel, tun or netstack (--wg)", cfg.Mode))
 	}
 	if cfg.PrivateKey == ([32]byte{}) {
-		errs = append(errs, errors.New("private key: a key of zeros is none"))
+		errs = append(errs, errors.New("private key: an all-zero key is invalid"))
 	}
 	errs = append(errs, checkAddresses(cfg.Addresses, cfg.MTU))
 	return cfg, errors.Join(errs...)
@@ -82,7 +82,7 @@ func checkAddresses(addresses []netip.Prefix, mtu int) error {
 	minMTU := minMTU4
 	for _, a := range addresses {
 		if !a.IsValid() || a.Addr().Is4In6() || a.Addr().Zone() != "" || a.Addr().IsUnspecified() || a.Addr().IsMulticast() {
-			return fmt.Errorf("own address %s: want an IPv4 or IPv6 address with its network's length, such as 10.50.0.7/16", a)
+			return fmt.Errorf("overlay address %s: want an IPv4 or IPv6 address with a prefix length, such as 10.50.0.7/16", a)
 		}
 		if a.Addr().Is6() {
 			minMTU = minMTU6
@@ -90,11 +90,11 @@ func checkAddresses(addresses []netip.Prefix, mtu int) error {
 	}
 	switch {
 	case mtu < minMTU && minMTU == minMTU6:
-		return fmt.Errorf("%w %d is too small for IPv6: give --wg-mtu at least %d", ErrMTU, mtu, minMTU)
+		return fmt.Errorf("%w %d is too small for IPv6: set --wg-mtu to at least %d", ErrMTU, mtu, minMTU)
 	case mtu < minMTU:
-		return fmt.Errorf("%w %d is too small: give --wg-mtu at least %d", ErrMTU, mtu, minMTU)
+		return fmt.Errorf("%w %d is too small: set --wg-mtu to at least %d", ErrMTU, mtu, minMTU)
 	case mtu > maxMTU:
-		return fmt.Errorf("%w %d is too large: give --wg-mtu at most %d", ErrMTU, mtu, maxMTU)
+		return fmt.Errorf("%w %d is too large: set --wg-mtu to at most %d", ErrMTU, mtu, maxMTU)
 	}
 	return nil
 }
@@ -109,13 +109,13 @@ func checkInterfaceName(name string) error {
 }
 
 func foreignError(name string) error {
-	return fmt.Errorf("interface %s %w: name another with --wg-interface, or remove it with \"ip link del %s\"", name, ErrForeign, name)
+	return fmt.Errorf("interface %s %w: choose another name with --wg-interface, or remove the interface with \"ip link del %s\"", name, ErrForeign, name)
 }
 
 func portTakenError(port uint16) error {
-	return fmt.Errorf("UDP port %d %w: name another with --wg-port", port, ErrPortTaken)
+	return fmt.Errorf("UDP port %d %w: choose another port with --wg-port", port, ErrPortTaken)
 }
 
 func deletedError(name string) error {
-	return fmt.Errorf("interface %s is gone: someone has deleted it", name)
+	return fmt.Errorf("interface %s was deleted outside edgeproxy", name)
 }

@@ -18,9 +18,9 @@ func (l *systemLink) setForwarding(on bool) error {
 	ipv4Path := fmt.Sprintf("/proc/sys/net/ipv4/conf/%s/forwarding", l.name)
 	if err := writeSysctl(ipv4Path, on); err != nil {
 		if on {
-			return fmt.Errorf("interface %s: forward packets: %w: sysctl -w net.ipv4.conf.%s.forwarding=1 from outside of the container", l.name, err, l.name)
+			return fmt.Errorf("interface %s: cannot enable forwarding: %w: run sysctl -w net.ipv4.conf.%s.forwarding=1 from outside the container", l.name, err, l.name)
 		}
-		l.log.Warn().Err(err).Str("interface", l.name).Msg("interface forwards packets of peers, and this cannot be turned off")
+		l.log.Warn().Err(err).Str("interface", l.name).Msg("cannot disable packet forwarding on the WireGuard interface")
 	}
 	ipv6Path := fmt.Sprintf("/proc/sys/net/ipv6/conf/%s/force_forwarding", l.name)
 	err := writeSysctl(ipv6Path, on)
@@ -38,7 +38,7 @@ func (l *systemLink) setForwarding(on bool) error {
 // If it fails, adding an IPv6 address returns an error that says so.
 func (l *systemLink) enableIPv6() {
 	if err := writeSysctl(fmt.Sprintf("/proc/sys/net/ipv6/conf/%s/disable_ipv6", l.name), false); err != nil {
-		l.log.Debug().Err(err).Str("interface", l.name).Msg("could not switch IPv6 on")
+		l.log.Debug().Err(err).Str("interface", l.name).Msg("cannot enable IPv6 on the WireGuard interface")
 	}
 }
 

@@ -69,18 +69,18 @@ func (l *systemLink) createKernelLink(alias string) error {
 	err = netlink.LinkAdd(&netlink.Wireguard{LinkAttrs: attrs})
 	switch {
 	case errors.Is(err, unix.EOPNOTSUPP):
-		return fmt.Errorf("make interface %s: %w", l.name, ErrNoKernel)
+		return fmt.Errorf("create interface %s: %w", l.name, ErrNoKernel)
 	case errors.Is(err, unix.EEXIST):
 		return foreignError(l.name)
 	case err != nil:
-		return l.wrapError("make it", err)
+		return l.wrapError("cannot create it", err)
 	}
 	if l.link, err = netlink.LinkByName(l.name); err != nil {
-		return l.wrapError("find it again", err)
+		return l.wrapError("cannot find it after creating it", err)
 	}
 	if err := netlink.LinkSetAlias(l.link, alias); err != nil {
 		l.delete()
-		return l.wrapError("mark it as ours", err)
+		return l.wrapError("cannot set its alias", err)
 	}
 	// delete compares this with the kernel's value.
 	l.link.Attrs().Alias = alias
@@ -94,13 +94,13 @@ func (l *systemLink) delete() error {
 		return nil
 	}
 	if err != nil {
-		return l.wrapError("look for it", err)
+		return l.wrapError("cannot look it up", err)
 	}
 	if current.Type() != l.link.Type() || current.Attrs().Alias != l.link.Attrs().Alias {
 		return nil
 	}
 	if err := netlink.LinkDel(current); err != nil && !errors.Is(err, unix.ENODEV) {
-		return l.wrapError("remove it", err)
+		return l.wrapError("cannot remove it", err)
 	}
 	return nil
 }
@@ -111,13 +111,13 @@ func (l *systemLink) delete() error {
 func configureKernel(cfg Config, l *systemLink) (*kernelTunnel, error) {
 	client, err := wgctrl.New()
 	if err != nil {
-		return nil, l.wrapError("configure it", err)
+		return nil, l.wrapError("cannot configure it", err)
 	}
 	t := &kernelTunnel{link: l, client: client}
 	key, port, mark := wgtypes.Key(cfg.PrivateKey), int(cfg.Port), 0
 	err = client.ConfigureDevice(cfg.Interface, wgtypes.Config{PrivateKey: &key, ListenPort: &port, FirewallMark: &mark, ReplacePeers: true})
 	if err != nil {
-		err = l.wrapError("configure it", err)
+		err = l.wrapError("cannot configure it", err)
 	} else {
 		err = l.setUp(cfg.MTU) // opens the port
 	}

@@ -32,7 +32,7 @@ func findLink(name string) (netlink.Link, error) {
 		return nil, nil
 	}
 	if err != nil {
-		return nil, fmt.Errorf("look for interface %s: %w", name, err)
+		return nil, fmt.Errorf("look up interface %s: %w", name, err)
 	}
 	return l, nil
 }
@@ -53,14 +53,14 @@ func (l *systemLink) setUp(mtu int) error {
 		return err
 	}
 	if err := netlink.LinkSetUp(l.link); err != nil {
-		return l.wrapError("set it up", err)
+		return l.wrapError("cannot bring it up", err)
 	}
 	return nil
 }
 
 func (l *systemLink) setMTU(mtu int) error {
 	if err := netlink.LinkSetMTU(l.link, mtu); err != nil {
-		return l.wrapError(fmt.Sprintf("set its MTU to %d", mtu), err)
+		return l.wrapError(fmt.Sprintf("cannot set its MTU to %d", mtu), err)
 	}
 	return nil
 }
@@ -91,7 +91,7 @@ func (l *systemLink) setAddresses(addresses []netip.Prefix) error {
 	}
 	current, err := netlink.AddrList(l.link, netlink.FAMILY_ALL)
 	if err != nil {
-		return l.wrapError("list its addresses", err)
+		return l.wrapError("cannot list its addresses", err)
 	}
 	removed := false
 	for _, a := range current {
@@ -100,7 +100,7 @@ func (l *systemLink) setAddresses(addresses []netip.Prefix) error {
 			continue
 		}
 		if err := netlink.AddrDel(l.link, &a); err != nil && !errors.Is(err, unix.EADDRNOTAVAIL) {
-			return l.wrapError("remove address "+p.String(), err)
+			return l.wrapError("cannot remove address "+p.String(), err)
 		}
 		removed = true
 	}
@@ -121,7 +121,7 @@ func (l *systemLink) addAddresses(addresses []netip.Prefix) error {
 			err = ErrNoIPv6
 		}
 		if err != nil {
-			return l.wrapError("add address "+a.String(), err)
+			return l.wrapError("cannot add address "+a.String(), err)
 		}
 	}
 	return nil
@@ -142,7 +142,7 @@ func (l *systemLink) checkUnused(addresses []netip.Prefix) error {
 		}
 		for _, a := range addresses {
 			if a.Addr() == p.Addr() {
-				return fmt.Errorf("address %s %w, %s's: remove it there, or give this POP another", a.Addr(), ErrAddress, linkName(existing.LinkIndex))
+				return fmt.Errorf("address %s %w (%s): remove it from that interface, or give this POP another address", a.Addr(), ErrAddress, linkName(existing.LinkIndex))
 			}
 			if a.Addr().Is4() && a.Contains(p.Addr()) && isLAN(existing.LinkIndex) {
 				return fmt.Errorf("network %s %w: %s has the address %s in it; give all POPs another network with --wg-networks", a.Masked(), ErrAddress, linkName(existing.LinkIndex), p)

@@ -89,7 +89,7 @@ func (u *userStack) ping(ctx context.Context, to netip.Addr) (time.Duration, err
 		select {
 		case <-ready:
 		case <-ctx.Done():
-			return 0, fmt.Errorf("no echo from %s: %w", to, ctx.Err())
+			return 0, fmt.Errorf("no ping reply from %s: %w", to, ctx.Err())
 		}
 	}
 }

@@ -44,7 +44,7 @@ func (l *systemLink) ping(ctx context.Context, to netip.Addr) (time.Duration, er
 	for {
 		n, from, err := conn.ReadFrom(buf)
 		if err != nil {
-			return 0, fmt.Errorf("no echo from %s: %w", to, err)
+			return 0, fmt.Errorf("no ping reply from %s: %w", to, err)
 		}
 		if senderAddr(from) == to && isEchoReply(to, wantID, buf[:n]) {
 			return time.Since(start), nil

@@ -23,7 +23,7 @@ const listRoutesInterval = 10 * time.Second
 func (l *systemLink) restore(addresses, routes []netip.Prefix, mtu int) (restored bool, err error) {
 	current, err := netlink.LinkByIndex(l.link.Attrs().Index)
 	if err != nil {
-		return false, l.wrapError("look for it", err)
+		return false, l.wrapError("cannot look it up", err)
 	}
 	if current.Attrs().Flags&net.FlagUp == 0 || current.Attrs().MTU != mtu {
 		if err := l.setUp(mtu); err != nil {
@@ -33,7 +33,7 @@ func (l *systemLink) restore(addresses, routes []netip.Prefix, mtu int) (restore
 	}
 	own, err := netlink.AddrList(l.link, netlink.FAMILY_ALL)
 	if err != nil {
-		return restored, l.wrapError("list its addresses", err)
+		return restored, l.wrapError("cannot list its addresses", err)
 	}
 	var errs []error
 	for _, a := range addresses {
@@ -102,7 +102,7 @@ func lastHost(p netip.Prefix) netip.Addr {
 func (l *systemLink) deleteAddress(a netip.Prefix) error {
 	err := netlink.AddrDel(l.link, &netlink.Addr{IPNet: &net.IPNet{IP: a.Addr().AsSlice(), Mask: mask(a)}})
 	if err != nil && !errors.Is(err, unix.EADDRNOTAVAIL) {
-		return l.wrapError(fmt.Sprintf("remove address %s", a), err)
+		return l.wrapError(fmt.Sprintf("cannot remove address %s", a), err)
 	}
 	return nil
 }

@@ -21,7 +21,7 @@ const routeProtocol = 157
 func (l *systemLink) setRoutes(routes []netip.Prefix) error {
 	current, err := netlink.RouteList(l.link, netlink.FAMILY_ALL)
 	if err != nil {
-		return l.wrapError("list its routes", err)
+		return l.wrapError("cannot list its routes", err)
 	}
 	var errs []error
 	alreadySet := map[netip.Prefix]bool{}
@@ -36,7 +36,7 @@ func (l *systemLink) setRoutes(routes []netip.Prefix) error {
 			continue
 		}
 		if err := netlink.RouteDel(&r); err != nil && !errors.Is(err, unix.ESRCH) {
-			errs = append(errs, l.wrapError("remove route "+p.String(), err))
+			errs = append(errs, l.wrapError("cannot remove route "+p.String(), err))
 		}
 	}
 	for _, r := range routes {
@@ -54,15 +54,15 @@ func (l *systemLink) addRoute(r netip.Prefix) error {
 	}
 	for _, a := range addresses {
 		if p, ok := prefixOf(a); ok && a.LinkIndex != l.link.Attrs().Index && r.Contains(p.Addr()) {
-			return fmt.Errorf("route %s is not set here: %s has the address %s in it", r, linkName(a.LinkIndex), p.Addr())
+			return fmt.Errorf("cannot add route %s: interface %s has the address %s in that network", r, linkName(a.LinkIndex), p.Addr())
 		}
 	}
 	err = netlink.RouteAdd(&netlink.Route{LinkIndex: l.link.Attrs().Index, Dst: &net.IPNet{IP: r.Addr().AsSlice(), Mask: mask(r)}, Scope: netlink.SCOPE_LINK, Protocol: routeProtocol})
 	if errors.Is(err, unix.EEXIST) {
-		return fmt.Errorf("route %s is not set here: this machine has another to it", r)
+		return fmt.Errorf("cannot add route %s: this machine already has a route to that network", r)
 	}
 	if err != nil {
-		return l.wrapError("add route "+r.String(), err)
+		return l.wrapError("cannot add route "+r.String(), err)
 	}
 	return nil
 }

@@ -23,7 +23,7 @@ func TestForeignRoutes(t *testing.T) {
 	networks := []netip.Prefix{netip.MustParsePrefix("192.168.7.0/24"), netip.MustParsePrefix("192.168.8.0/24"), netip.MustParsePrefix("192.168.9.0/24")}
 	for range 2 {
 		err := d.SetRoutes(networks)
-		if err == nil || !strings.Contains(err.Error(), "192.168.7.0/24 is not set here: "+lan) || !strings.Contains(err.Error(), "192.168.9.0/24 is not set here") || strings.Contains(err.Error(), "192.168.8") {
+		if err == nil || !strings.Contains(err.Error(), "cannot add route 192.168.7.0/24: interface "+lan) || !strings.Contains(err.Error(), "cannot add route 192.168.9.0/24") || strings.Contains(err.Error(), "192.168.8") {
 			t.Errorf("networks that are here, too: %v", err)
 		}
 		routes := runIP(t, "route")
@@ -72,5 +72,5 @@ func TestRestore(t *testing.T) {
 	runIP(t, "route", "del", "192.168.7.0/24", "dev", name)
 	runIP(t, "addr", "add", "192.168.7.1/24", "dev", lan)
 	clear(d.network.(*systemLink).listedRoutes) // as ten seconds later
-	restore("a LAN has the network now", false, "192.168.7.0/24 is not set here")
+	restore("a LAN has the network now", false, "cannot add route 192.168.7.0/24")
 }

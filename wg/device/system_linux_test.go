@@ -241,7 +241,7 @@ func TestForeignInterfaceIsLeftAlone(t *testing.T) {
 			d.Close()
 			t.Fatal("opened")
 		}
-		want := "interface " + name + ` exists and is not ours: name another with --wg-interface, or remove it with "ip link del ` + name + `"`
+		want := "interface " + name + ` exists and does not belong to this POP: choose another name with --wg-interface, or remove the interface with "ip link del ` + name + `"`
 		if !errors.Is(err, ErrForeign) || err.Error() != want {
 			t.Errorf("%s: %q, want %q", cfg.Mode, err, want)
 		}

@@ -313,15 +313,15 @@ func TestOpenRefuses(t *testing.T) {
 		is     error
 		says   string
 	}{
-		{"port taken", func(c *Config) { c.Port = taken.Port() }, ErrPortTaken, fmt.Sprintf("UDP port %d is taken: name another with --wg-port", taken.Port())},
-		{"MTU too small for IPv6", func(c *Config) { c.MTU = 1279; c.Addresses = append(c.Addresses, netip.MustParsePrefix("fd50::9/48")) }, ErrMTU, "MTU 1279 is too small for IPv6: give --wg-mtu at least 1280"},
-		{"MTU too small", func(c *Config) { c.MTU = 575 }, ErrMTU, "MTU 575 is too small: give --wg-mtu at least 576"},
-		{"MTU too large", func(c *Config) { c.MTU = 65456 }, ErrMTU, "MTU 65456 is too large: give --wg-mtu at most 65455"},
+		{"port taken", func(c *Config) { c.Port = taken.Port() }, ErrPortTaken, fmt.Sprintf("UDP port %d is already in use: choose another port with --wg-port", taken.Port())},
+		{"MTU too small for IPv6", func(c *Config) { c.MTU = 1279; c.Addresses = append(c.Addresses, netip.MustParsePrefix("fd50::9/48")) }, ErrMTU, "MTU 1279 is too small for IPv6: set --wg-mtu to at least 1280"},
+		{"MTU too small", func(c *Config) { c.MTU = 575 }, ErrMTU, "MTU 575 is too small: set --wg-mtu to at least 576"},
+		{"MTU too large", func(c *Config) { c.MTU = 65456 }, ErrMTU, "MTU 65456 is too large: set --wg-mtu to at most 65455"},
 		{"mode", func(c *Config) { c.Mode = "tap" }, nil, "want kernel, tun or netstack"},
 		{"no key", func(c *Config) { c.PrivateKey = [32]byte{} }, nil, "private key"},
 		{"no name", func(c *Config) { c.Mode = TUN }, nil, "--wg-interface"},
 		{"path", func(c *Config) { c.Interface = "../wg0" }, nil, "--wg-interface"},
-		{"address", func(c *Config) { c.Addresses = []netip.Prefix{netip.MustParsePrefix("::ffff:10.0.0.1/120")} }, nil, "own address"},
+		{"address", func(c *Config) { c.Addresses = []netip.Prefix{netip.MustParsePrefix("::ffff:10.0.0.1/120")} }, nil, "overlay address"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			cfg := good

@@ -98,7 +98,7 @@ func parseStatus(text string) (deviceStatus, error) {
 			s.port, err = parsePort(value)
 		case "errno":
 			if value != "0" {
-				err = errors.New("WireGuard refused to answer")
+				err = errors.New("WireGuard returned an error")
 			}
 		case "public_key":
 			finishPeer()

@@ -61,7 +61,7 @@ func nameSocket(tempPath, path string) error {
 	}
 	if c, err := net.Dial("unix", path); err == nil {
 		c.Close()
-		return fmt.Errorf("%s: another process answers there", path)
+		return fmt.Errorf("socket %s is in use by another process", path)
 	} else if !errors.Is(err, syscall.ECONNREFUSED) && !errors.Is(err, os.ErrNotExist) {
 		return err
 	}

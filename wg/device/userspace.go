@@ -41,7 +41,7 @@ func startUserspace(cfg Config, nic tun.Device, log zerolog.Logger, fail func(er
 	if cfg.Interface != "" {
 		var err error
 		if t.socket, err = openUAPISocket(socketDir, cfg.Interface, t.dev.IpcHandle); err != nil {
-			log.Debug().Err(err).Msg("no socket for the wg command")
+			log.Debug().Err(err).Msg("cannot open the socket for the wg command")
 		}
 	}
 	t.watching.Go(func() {
@@ -96,7 +96,7 @@ func newLibraryLogger(log zerolog.Logger) *wireguard.Logger {
 	logWith := func(event func() *zerolog.Event) func(string, ...any) {
 		return func(format string, args ...any) {
 			if e := event(); e.Enabled() {
-				e.Str("text", fmt.Sprintf(format, args...)).Msg("wireguard library")
+				e.Str("text", fmt.Sprintf(format, args...)).Msg("message from the WireGuard library")
 			}
 		}
 	}

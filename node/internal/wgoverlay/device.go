@@ -16,7 +16,7 @@ import (
 
 func (o *Overlay) setFailure(err error) {
 	if o.failure != err.Error() {
-		o.log.Error().Err(err).Msg("overlay does not work: serving without it")
+		o.log.Error().Err(err).Msg("WireGuard overlay failed, serving without it")
 	}
 	o.failure = err.Error()
 }
@@ -55,13 +55,13 @@ func (o *Overlay) openLocked(now time.Time) {
 		d, err := device.Open(cfg, o.log)
 		if errors.Is(err, device.ErrNoIPv6) { // an overlay without IPv6 is better than none
 			o.noIPv6 = err.Error()
-			o.log.Warn().Err(err).Msg("overlay without IPv6")
+			o.log.Warn().Err(err).Msg("cannot use IPv6 in the overlay, continuing without it")
 			cfg.Addresses = o.supported(cfg.Addresses)
 			d, err = device.Open(cfg, o.log)
 		}
 		if errors.Is(err, device.ErrAddress) { // followPlan tries the others again
 			if six := slices.DeleteFunc(slices.Clone(cfg.Addresses), func(a netip.Prefix) bool { return a.Addr().Is4() }); len(six) > 0 {
-				o.log.Warn().Err(err).Msg("overlay without IPv4")
+				o.log.Warn().Err(err).Msg("cannot use IPv4 in the overlay, continuing without it")
 				cfg.Addresses = six
 				d, err = device.Open(cfg, o.log)
 			}
@@ -74,7 +74,7 @@ func (o *Overlay) openLocked(now time.Time) {
 			break
 		}
 		if len(failures) > 0 {
-			o.log.Info().Str("mode", string(mode)).Strs("instead_of", failures).Msg("overlay")
+			o.log.Info().Str("mode", string(mode)).Strs("instead_of", failures).Msg("overlay uses a fallback WireGuard mode")
 		}
 		o.device, o.mode, o.failure, o.addrs, o.plan = d, mode, "", cfg.Addresses, wg.Plan{}
 		o.peerRoutes.Store(nil)
@@ -152,7 +152,7 @@ func (o *Overlay) dropLocked() {
 	if o.device != nil {
 		o.dialer.Store(nil)
 		if err := o.device.Close(); err != nil {
-			o.log.Warn().Err(err).Msg("overlay not taken down whole")
+			o.log.Warn().Err(err).Msg("cannot close the WireGuard device cleanly")
 		}
 		o.device = nil
 	}
@@ -182,7 +182,7 @@ func (o *Overlay) Reaches(a netip.Addr) bool {
 func (o *Overlay) DialContext(ctx context.Context, network, addr string) (net.Conn, error) {
 	d := o.dialer.Load()
 	if d == nil {
-		return nil, errors.New("the overlay does not work now")
+		return nil, errors.New("the overlay is down")
 	}
 	return d.DialContext(ctx, network, addr)
 }

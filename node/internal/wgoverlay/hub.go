@@ -33,9 +33,9 @@ func (o *Overlay) HubProblems() (texts []string) {
 	defer o.mu.Unlock()
 	addrs, name, hub := o.behindHubLocked()
 	for _, addr := range addrs {
-		remedy := "its firewall must forward them, and Docker's does not: iptables"
+		remedy := "the hub's firewall must forward them (Docker's rules do not). On the hub, run: iptables"
 		if addr.Is6() {
-			remedy = "it needs net.ipv6.conf.all.forwarding=1, and: ip6tables"
+			remedy = "on the hub, set net.ipv6.conf.all.forwarding=1 and run: ip6tables"
 		}
 		if far, near := o.echoes["/"+addr.String()], o.echoes[hub]; far != nil && near != nil && far.lost&lastFive == lastFive && near.lost&lastFive == 0 {
 			texts = append(texts, fmt.Sprintf("the hub %s answers, but packets through it to %s (%s) are lost; %s -I FORWARD -i %s -o %[5]s -j ACCEPT", hub, name, addr, remedy, o.cfg.WGInterface))

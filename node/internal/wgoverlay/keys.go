@@ -56,7 +56,7 @@ func (k *keyFile) open() error {
 	for i, line := range strings.Fields(string(body)) {
 		key, err := base64.StdEncoding.DecodeString(line)
 		if err != nil || len(key) != 32 || i > 1 || [32]byte(key) == ([32]byte{}) {
-			return fmt.Errorf("%s does not hold a WireGuard key as \"wg genkey\" prints it: restore it, or remove it for a new one", k.path)
+			return fmt.Errorf("%s does not hold a WireGuard key in the format of \"wg genkey\": restore the file, or remove it to get a new key", k.path)
 		}
 		if i == 0 {
 			first = [32]byte(key)
@@ -65,7 +65,7 @@ func (k *keyFile) open() error {
 		// again.
 	}
 	if first == ([32]byte{}) {
-		return fmt.Errorf("%s is empty: restore it, or remove it for a new WireGuard key", k.path)
+		return fmt.Errorf("%s is empty: restore the file, or remove it to get a new WireGuard key", k.path)
 	}
 	k.current = first
 	return nil
@@ -153,7 +153,7 @@ func (k *keyFile) saveLocked() error {
 		}
 	}
 	if err := atomicfile.Write(k.path, b.Bytes(), 0o600); err != nil {
-		return fmt.Errorf("keep this POP's WireGuard key: %w", err)
+		return fmt.Errorf("save this POP's WireGuard key: %w", err)
 	}
 	return nil
 }

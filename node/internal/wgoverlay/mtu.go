@@ -66,7 +66,7 @@ func (o *Overlay) updateMTU(r Replication, alive []poplist.POP, now time.Time) e
 	if mtu == o.device.MTU() {
 		return nil
 	}
-	o.log.Info().Int("mtu", mtu).Int("network", smallest).Msg("overlay MTU")
+	o.log.Info().Int("mtu", mtu).Int("network", smallest).Msg("setting the overlay MTU")
 	return o.device.SetMTU(mtu)
 }
 

@@ -174,7 +174,7 @@ func (o *Overlay) reconcile(ctx context.Context, now time.Time) {
 	r := o.replication.Load()
 	if o.device == nil || r == nil {
 		if r == nil && o.device != nil {
-			o.setFailure(errors.New("the database is read-only, so this POP takes no part in a mesh"))
+			o.setFailure(errors.New("the database is read-only, so this POP cannot join a mesh"))
 		}
 		if own, exists := o.rows.Load().pop(o.node); exists && own.Endpoint.IsValid() {
 			own.Endpoint = netip.AddrPort{} // other POPs must not use this one as a hub meanwhile
@@ -184,7 +184,7 @@ func (o *Overlay) reconcile(ctx context.Context, now time.Time) {
 	}
 	if err := o.followPlan(ctx, *r, now); err != nil && ctx.Err() == nil {
 		if o.failure != err.Error() {
-			o.log.Error().Err(err).Msg("overlay is not as planned, tried on")
+			o.log.Error().Err(err).Msg("cannot configure WireGuard, retrying")
 		}
 		o.failure = err.Error()
 		return
@@ -202,7 +202,7 @@ func (o *Overlay) followPlan(ctx context.Context, r Replication, now time.Time) 
 	problems = append(slices.Clone(rows.problems), problems...)
 	for _, p := range roster.POPs {
 		if p.Topology != "" && p.Topology != o.layout.Topology {
-			problems = append(problems, wg.Problem{Name: p.Name, Message: fmt.Sprintf("plans by %s, this POP by %s: give all of them the same --wg-topology", p.Topology, o.layout.Topology)})
+			problems = append(problems, wg.Problem{Name: p.Name, Message: fmt.Sprintf("uses the topology %s, but this POP uses %s: set the same --wg-topology on all POPs", p.Topology, o.layout.Topology)})
 		}
 	}
 	o.logProblems(problems)
@@ -214,7 +214,7 @@ func (o *Overlay) followPlan(ctx context.Context, r Replication, now time.Time) 
 	plan := o.layout.Plan(o.node, roster)
 	o.setStreamAddrs(roster, list.Peers)
 	if len(plan.Addresses) == 0 {
-		return errors.New("this POP has no address in the overlay: neither IPv6 on this machine nor a free IPv4 address")
+		return errors.New("this POP has no address in the overlay: this machine has no IPv6, and no IPv4 address is free")
 	}
 	return o.applyPlan(ctx, r, plan, now)
 }
@@ -227,7 +227,7 @@ func (o *Overlay) applyPlan(ctx context.Context, r Replication, plan wg.Plan, no
 		return err
 	}
 	for _, c := range changes {
-		o.log.Debug().Str("peer", c.Name).Stringer("key", c.Key).Bool("removed", c.Remove).Str("allowed_ips", fmt.Sprint(c.AllowedIPs)).Msg("overlay peer")
+		o.log.Debug().Str("peer", c.Name).Stringer("key", c.Key).Bool("removed", c.Remove).Str("allowed_ips", fmt.Sprint(c.AllowedIPs)).Msg("overlay peer changed")
 	}
 	o.plan.Peers = plan.Peers
 	var errs []error // a failed step is repeated later and does not prevent the others
@@ -235,7 +235,7 @@ func (o *Overlay) applyPlan(ctx context.Context, r Replication, plan wg.Plan, no
 		err := o.device.SetAddresses(addrs)
 		if errs = append(errs, err); err == nil {
 			o.addrs = addrs
-			o.log.Info().Str("addresses", fmt.Sprint(addrs)).Msg("overlay addresses")
+			o.log.Info().Str("addresses", fmt.Sprint(addrs)).Msg("overlay addresses set")
 		}
 	}
 	if plan.Forwards != o.plan.Forwards {
@@ -257,7 +257,7 @@ func (o *Overlay) applyPlan(ctx context.Context, r Replication, plan wg.Plan, no
 	}
 	restored, err := o.device.Restore(o.addrs, routes)
 	if errs = append(errs, err); restored {
-		o.log.Warn().Str("interface", o.cfg.WGInterface).Msg("another program took addresses or routes from the overlay's interface, or set it down: restored")
+		o.log.Warn().Str("interface", o.cfg.WGInterface).Msg("overlay interface restored: another program removed its addresses or routes, or set it down")
 	}
 	o.acceptStreams(ctx, r)
 	return errors.Join(append(errs, o.restoreTunnels(now))...)

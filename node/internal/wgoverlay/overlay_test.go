@@ -121,9 +121,9 @@ func TestOverlayRows(t *testing.T) {
 		t.Errorf("%+v", d)
 	}
 	for name, change := range map[string]func(row []any){
-		"its name is <nil>":      func(row []any) { row[0] = nil },
-		"its name":               func(row []any) { row[0] = "a\nPostUp = reboot" },
-		"its region":             func(row []any) { row[1] = "sa\n[Interface]" },
+		"name has type <nil>":    func(row []any) { row[0] = nil },
+		"invalid name":           func(row []any) { row[0] = "a\nPostUp = reboot" },
+		"invalid region":         func(row []any) { row[1] = "sa\n[Interface]" },
 		"want a WireGuard key":   func(row []any) { row[2] = "x" },
 		"32 bytes in base64":     func(row []any) { row[2] = nil },
 		"WireGuard key":          func(row []any) { row[3] = "y" },
@@ -135,7 +135,7 @@ func TestOverlayRows(t *testing.T) {
 		"one host":               func(row []any) { row[6] = "192.0.2.1:0" },
 		"column 7 is int64":      func(row []any) { row[6] = int64(4) },
 		"column 9 is string":     func(row []any) { row[8] = "long ago" },
-		"its name is float64":    func(row []any) { row[0] = 1.5 },
+		"name has type float64":  func(row []any) { row[0] = 1.5 },
 		"ParseAddr(\"a\\x00b\")": func(row []any) { row[4] = "a\x00b" },
 	} {
 		r := readTables([][]any{overlayRow(change), overlayRow(func(row []any) { row[0] = "good" })}, nil)

@@ -44,17 +44,17 @@ func (o *Overlay) AddPeer(ctx context.Context, p api.WGPeer, now int64, write Wr
 	}
 	d.Claimed = now
 	rows := o.rows.Load()
-	errExists := fmt.Errorf("%w: there is a peer %s already: remove it first, or name another", api.ErrConflict, d.Name)
+	errExists := fmt.Errorf("%w: peer %s already exists: remove it first, or choose another name", api.ErrConflict, d.Name)
 	if slices.ContainsFunc(rows.devices, func(x wg.Device) bool { return x.Name == d.Name }) {
 		return p, errExists
 	}
 	for _, name := range d.Via {
 		if !slices.ContainsFunc(rows.pops, func(x wg.POP) bool { return x.Name == name }) {
-			return p, &mesh.FieldError{Field: "via", Message: fmt.Sprintf("no POP %s is in the overlay: \"edgeproxy members\" lists the POPs", name)}
+			return p, &mesh.FieldError{Field: "via", Message: fmt.Sprintf("no POP %s is in the overlay: \"edgeproxy pop list\" lists the POPs", name)}
 		}
 	}
 	if slices.ContainsFunc(rows.pops, func(x wg.POP) bool { return x.Name == d.Name }) {
-		return p, fmt.Errorf("%w: %s is a POP: name the peer otherwise", api.ErrConflict, d.Name)
+		return p, fmt.Errorf("%w: %s is a POP: choose another name for the peer", api.ErrConflict, d.Name)
 	}
 	if !d.Four.IsValid() {
 		d.Four = o.networks.DeviceFour(d.Name, d.Region, rows.claimedByOthers(""))
@@ -81,11 +81,11 @@ func (o *Overlay) AddPeer(ctx context.Context, p api.WGPeer, now int64, write Wr
 	if err != nil {
 		return p, err
 	}
-	o.log.Info().Str("peer", d.Name).Stringer("key", d.Key).Msg("plain peer admitted to the overlay")
+	o.log.Info().Str("peer", d.Name).Stringer("key", d.Key).Msg("WireGuard peer added to the overlay")
 	all := o.Peers()
 	i := slices.IndexFunc(all, func(x api.WGPeer) bool { return x.Name == d.Name })
 	if i < 0 {
-		return p, fmt.Errorf("%w: %s is gone again", api.ErrConflict, d.Name)
+		return p, fmt.Errorf("%w: peer %s was removed right after it was added", api.ErrConflict, d.Name)
 	}
 	return all[i], nil
 }
@@ -97,10 +97,10 @@ func parsePeer(p api.WGPeer) (d wg.Device, err error) {
 	}
 	d = wg.Device{Name: p.Name, Region: p.Region, Via: p.Via}
 	if !config.IsNodeName(p.Name) {
-		return bad("name", "%q: want 1 to 63 of A-Z, a-z, 0-9, dot, _ and -", p.Name)
+		return bad("name", "%q: want 1 to 63 characters from A-Z, a-z, 0-9, dot, _ and -", p.Name)
 	}
 	if !config.IsRegion(p.Region) {
-		return bad("region", "%q: want 1 to 32 of a-z, 0-9, _ and -", p.Region)
+		return bad("region", "%q: want 1 to 32 characters from a-z, 0-9, _ and -", p.Region)
 	}
 	if d.Key, err = wg.ParseKey(p.PublicKey); err != nil {
 		return bad("public_key", "%q: %v", p.PublicKey, err)
@@ -145,7 +145,7 @@ func (o *Overlay) RemovePeer(ctx context.Context, name string, write WriteFunc) 
 		return err
 	})
 	if err == nil {
-		o.log.Info().Str("peer", name).Msg("plain peer revoked")
+		o.log.Info().Str("peer", name).Msg("WireGuard peer removed from the overlay")
 	}
 	return err
 }

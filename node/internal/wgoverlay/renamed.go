@@ -63,7 +63,7 @@ func (o *Overlay) dropEarlierNames(pops []wg.POP, alivePOPs []poplist.POP, now t
 		for i := range o.roster.POPs { // the roster decides which POP keeps a key
 			if o.roster.POPs[i].Name == p.Name {
 				o.roster.POPs[i].Name = name
-				o.log.Info().Str("was", p.Name).Str("peer", name).Msg("POP has another name in the overlay")
+				o.log.Info().Str("was", p.Name).Str("peer", name).Msg("POP renamed in the overlay")
 			}
 		}
 		return true

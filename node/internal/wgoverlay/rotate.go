@@ -26,14 +26,14 @@ func (o *Overlay) Rotate(ctx context.Context, r Replication) (result api.WGRotat
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*announceTimeout)
 	defer cancel()
 	if !o.rotateMu.TryLock() {
-		return result, fmt.Errorf("%w: the key is being changed already", api.ErrConflict)
+		return result, fmt.Errorf("%w: a key rotation is already in progress", api.ErrConflict)
 	}
 	defer o.rotateMu.Unlock()
 	o.mu.Lock()
 	running := o.device != nil
 	o.mu.Unlock()
 	if !running {
-		return result, fmt.Errorf("%w: the overlay does not work now: \"edgeproxy wg status\" says why", api.ErrConflict)
+		return result, fmt.Errorf("%w: the overlay is down: \"edgeproxy wg status\" shows the reason", api.ErrConflict)
 	}
 	if err := o.keys.createNext(); err != nil {
 		return result, err
@@ -41,7 +41,7 @@ func (o *Overlay) Rotate(ctx context.Context, r Replication) (result api.WGRotat
 	old, next := o.keys.public()
 	o.Signal() // writes the row
 	if err := o.awaitAnnounced(ctx, r, old, next); err != nil {
-		return result, errors.Join(fmt.Errorf("%w: the old key stays; try again", err), o.keys.discardNext())
+		return result, errors.Join(fmt.Errorf("%w: the old key stays in use; try again", err), o.keys.discardNext())
 	}
 	if err := o.promote(); err != nil {
 		return result, err
@@ -49,7 +49,7 @@ func (o *Overlay) Rotate(ctx context.Context, r Replication) (result api.WGRotat
 	o.Signal()
 	r.UpdateTags()
 	if err := o.awaitAnnounced(ctx, r, next, wg.Key{}); err != nil {
-		o.log.Warn().Err(err).Msg("the overlay's new key is in use, and not known to all yet")
+		o.log.Warn().Err(err).Msg("new WireGuard key is in use, but not all POPs have received it yet")
 	}
 	result = api.WGRotation{Old: old.String(), New: next.String(), Peers: []string{}}
 	for _, d := range o.rows.Load().devices {
@@ -66,7 +66,7 @@ func (o *Overlay) promote() error {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.closed {
-		return fmt.Errorf("%w: this process ends, and the key is the next one's", api.ErrConflict)
+		return fmt.Errorf("%w: this process is shutting down: rotate the key when the next process runs", api.ErrConflict)
 	}
 	err := o.keys.promote(func(private [32]byte) error {
 		if o.device == nil {
@@ -75,7 +75,7 @@ func (o *Overlay) promote() error {
 		return o.device.SetPrivateKey(private)
 	})
 	if err != nil {
-		return errors.Join(fmt.Errorf("the old key stays; try again: %w", err), o.keys.discardNext())
+		return errors.Join(fmt.Errorf("the old key stays in use; try again: %w", err), o.keys.discardNext())
 	}
 	return nil
 }
@@ -85,14 +85,14 @@ func (o *Overlay) promote() error {
 func (o *Overlay) awaitAnnounced(ctx context.Context, r Replication, current, next wg.Key) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, announceTimeout)
 	defer cancel()
-	lacking := "this POP's own table"
+	lacking := "this POP's database"
 	if o.awaitOwnRow(ctx, current, next) {
 		lacking, err = r.AwaitReceived(ctx)
 	}
 	if lacking == "" {
 		return err
 	}
-	return fmt.Errorf("%w: %s has not heard of the key within %s", api.ErrConflict, lacking, announceTimeout)
+	return fmt.Errorf("%w: %s has not received the new key within %s", api.ErrConflict, lacking, announceTimeout)
 }
 
 // awaitOwnRow waits until this POP's row has these keys. It returns false if ctx ends earlier.

@@ -111,9 +111,9 @@ func (o *Overlay) setRowFailure(err error) {
 		o.ownRow.failure.Store(nil)
 		return
 	}
-	text := "this POP's row is not written yet: " + err.Error()
+	text := "cannot write this POP's overlay row yet: " + err.Error()
 	if old := o.ownRow.failure.Swap(&text); old == nil || *old != text {
-		o.log.Warn().Err(err).Msg("this POP's row of the overlay is not written yet")
+		o.log.Warn().Err(err).Msg("cannot write this POP's overlay row yet")
 	}
 }
 

@@ -75,7 +75,7 @@ func (o *Overlay) Summary(now time.Time) string {
 		return ""
 	}
 	if err != nil {
-		return "does not answer: " + err.Error()
+		return "cannot read the WireGuard status: " + err.Error()
 	}
 	up, all := 0, 0
 	for _, p := range v.Peers {
@@ -94,7 +94,7 @@ func (o *Overlay) Summary(now time.Time) string {
 		text += ": " + v.Error
 	}
 	if n := len(v.Problems); n > 0 {
-		text += fmt.Sprintf("; %d problems, which \"edgeproxy wg status\" names", n)
+		text += fmt.Sprintf("; %d problems, see \"edgeproxy wg status\"", n)
 	}
 	return text
 }

@@ -100,7 +100,7 @@ func (o *Overlay) setStreamAddrs(roster wg.Roster, peers []poplist.POP) {
 }
 
 // errNoStreamAddr is returned until a peer's address in the overlay is known.
-var errNoStreamAddr = errors.New("where it is in the overlay is not known yet")
+var errNoStreamAddr = errors.New("the POP's overlay address is not known yet")
 
 // DialPeer opens a record stream. It goes through the overlay if that is configured and the
 // peer has an address there.
@@ -158,12 +158,12 @@ func (o *Overlay) acceptStreams(ctx context.Context, r Replication) {
 	for _, at := range o.addrs {
 		ln, err := o.device.Listen(ctx, netip.AddrPortFrom(at.Addr(), r.StreamPort()))
 		if err != nil { // a listener at 0.0.0.0 has the address already
-			o.log.Debug().Err(err).Msg("record streams are not taken at this address by itself")
+			o.log.Debug().Err(err).Msg("cannot open a separate replication listener on this overlay address")
 			continue
 		}
 		serving.Go(func() {
 			if err := r.ServeStreams(ctx, ln); err != nil {
-				o.log.Error().Err(err).Msg("record streams in the overlay")
+				o.log.Error().Err(err).Msg("replication listener in the overlay failed")
 			}
 		})
 	}

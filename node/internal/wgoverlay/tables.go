@@ -82,9 +82,9 @@ func (r *tables) valid(name, region string, err error) bool {
 	switch {
 	case err != nil:
 	case !config.IsNodeName(name):
-		err = errors.New("its name is not 1 to 63 of A-Z, a-z, 0-9, dot, _ and -")
+		err = errors.New("invalid name: want 1 to 63 characters from A-Z, a-z, 0-9, dot, _ and -")
 	case region != "" && !config.IsRegion(region):
-		err = errors.New("its region is not 1 to 32 of a-z, 0-9, _ and -")
+		err = errors.New("invalid region: want 1 to 32 characters from a-z, 0-9, _ and -")
 	}
 	if err != nil {
 		r.problems = append(r.problems, wg.Problem{Name: name, Message: strings.ToValidUTF8(err.Error(), "\uFFFD")})
@@ -130,7 +130,7 @@ func (p *rowReader) fail(err error) { p.err = cmp.Or(p.err, err) }
 func (p *rowReader) name() string {
 	if len(p.row) > 0 {
 		if _, is := p.row[0].(string); !is {
-			p.fail(fmt.Errorf("its name is %T, want text", p.row[0]))
+			p.fail(fmt.Errorf("the name has type %T, want text", p.row[0]))
 		}
 	}
 	return p.text(p.table.Columns[0])
@@ -138,7 +138,7 @@ func (p *rowReader) name() string {
 
 func (p *rowReader) value(column string) any {
 	if len(p.row) < len(p.table.Columns) {
-		p.fail(fmt.Errorf("row has %d columns", len(p.row)))
+		p.fail(fmt.Errorf("the row has only %d columns", len(p.row)))
 		return nil
 	}
 	return p.table.Value(p.row, column)

@@ -59,7 +59,7 @@ func (o *Overlay) restoreTunnels(now time.Time) error {
 			continue
 		}
 		if !s.logged {
-			o.log.Warn().Str("peer", p.Name).Stringer("endpoint", p.Endpoint).Msg("no handshake with a POP that is alive: is UDP open both ways, was a clock set back? Its tunnel is made anew")
+			o.log.Warn().Str("peer", p.Name).Stringer("endpoint", p.Endpoint).Msg("no handshake with a live POP, recreating its WireGuard tunnel: check that UDP is open both ways and that no clock was set back")
 		}
 		s.retryAt, s.logged = now.Add(tunnelRetry), true
 		if err := o.device.Configure([]wg.Change{{Peer: p, Remove: true}, {Peer: p, NewEndpoint: p.Endpoint.IsValid(), NewAllowedIPs: true, NewKeepalive: true}}); err != nil {
@@ -74,7 +74,7 @@ func (o *Overlay) restoreTunnels(now time.Time) error {
 func (o *Overlay) fixDrift(peers []wg.Status) error {
 	changes := wg.Drift(peers, o.plan)
 	for _, c := range changes {
-		o.log.Warn().Str("peer", c.Name).Stringer("key", c.Key).Msg("somebody changed this peer of the device: set as planned")
+		o.log.Warn().Str("peer", c.Name).Stringer("key", c.Key).Msg("WireGuard peer was changed outside edgeproxy, restoring it")
 	}
 	return o.device.Configure(changes)
 }
@@ -83,7 +83,7 @@ func (o *Overlay) fixDrift(peers []wg.Status) error {
 func (o *Overlay) tunnelProblems() (texts []string) {
 	for _, p := range o.plan.Peers {
 		if s := o.silentPeers[p.Key]; s != nil && s.logged {
-			texts = append(texts, fmt.Sprintf("%s: is alive, and no handshake comes about: is UDP open both ways between %s and port %d here, and was a clock set back?", p.Name, p.Endpoint, o.device.Port()))
+			texts = append(texts, fmt.Sprintf("%s: the POP is alive, but there is no handshake: check that UDP is open both ways between %s and local port %d, and that no clock was set back", p.Name, p.Endpoint, o.device.Port()))
 		}
 	}
 	return texts

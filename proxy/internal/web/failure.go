@@ -22,17 +22,17 @@ const statusClientLeft = 499
 
 var (
 	errMalformed   = &failure{http.StatusBadRequest, "the request is malformed"}
-	errDenied      = &failure{http.StatusForbidden, "this address is denied"}
-	errUnknownHost = &failure{http.StatusNotFound, "no site has this name"}
+	errDenied      = &failure{http.StatusForbidden, "your IP address is denied"}
+	errUnknownHost = &failure{http.StatusNotFound, "no site has this host name"}
 	errConnect     = &failure{http.StatusMethodNotAllowed, "CONNECT is not supported"}
 	errSlowBody    = &failure{http.StatusRequestTimeout, "the body of the request did not arrive in time"}
-	errMisdirected = &failure{http.StatusMisdirectedRequest, "this name needs a connection of its own"}
-	errTooMany     = &failure{http.StatusTooManyRequests, "this address sends too many requests"}
+	errMisdirected = &failure{http.StatusMisdirectedRequest, "this host name needs a separate connection"}
+	errTooMany     = &failure{http.StatusTooManyRequests, "your IP address sends too many requests"}
 	errHeaderSize  = &failure{http.StatusRequestHeaderFieldsTooLarge, fmt.Sprintf("the header of the request is larger than %d KB", maxHeaderBytes>>10)}
-	errClientLeft  = &failure{statusClientLeft, "the client has left"}
-	errBroke       = &failure{http.StatusBadGateway, "the app gave no valid answer"}
+	errClientLeft  = &failure{statusClientLeft, "the client closed the connection"}
+	errBroke       = &failure{http.StatusBadGateway, "the app sent no valid response"}
 	errReplay      = &failure{http.StatusBadGateway, "the request could not be replayed"}
-	errEnded       = &failure{http.StatusBadGateway, "the request was ended"}
+	errEnded       = &failure{http.StatusBadGateway, "the proxy aborted the request"}
 	errNoBackend   = &failure{http.StatusServiceUnavailable, "no server of the app is available"}
 	errSilent      = &failure{http.StatusGatewayTimeout, "the app did not answer in time"}
 )

@@ -48,7 +48,7 @@ func (x *exchange) replay(out *http.Request, first *http.Response) (*http.Respon
 	}
 	if res.Header[replayHeader] != nil {
 		res.Body.Close()
-		return nil, errReplay.because(errors.New("the app has asked for a second replay"))
+		return nil, errReplay.because(errors.New("the app asked for a second replay, but the limit is one"))
 	}
 	return res, nil
 }

@@ -99,7 +99,7 @@ func Decode(b []byte) (m Message, err error) {
 		d.Fail(fmt.Errorf("unknown message kind %q", kind))
 	}
 	if len(d.Rest) > 0 {
-		d.Fail(fmt.Errorf("%d bytes after the end", len(d.Rest)))
+		d.Fail(fmt.Errorf("%d extra bytes after the end of the message", len(d.Rest)))
 	}
 	if d.Err != nil {
 		return Message{}, fmt.Errorf("rights: %w", d.Err)
@@ -147,7 +147,7 @@ func (d *decoder) term() Term { return Term{N: d.uintUpTo(maxTerm), Life: d.Uvar
 func (d *decoder) flags(n int) byte {
 	f := d.Byte()
 	if f >= 1<<n {
-		d.Fail(fmt.Errorf("flags %x", f))
+		d.Fail(fmt.Errorf("invalid flags %x", f))
 	}
 	return f
 }
