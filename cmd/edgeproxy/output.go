@@ -35,7 +35,7 @@ type cell struct {
 }
 
 func addJSON(fs *pflag.FlagSet, to *bool) {
-	fs.BoolVar(to, "json", false, "print JSON, for programs")
+	fs.BoolVar(to, "json", false, "print the output as JSON")
 }
 
 // printJSON prints v for a program.

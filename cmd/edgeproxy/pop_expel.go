@@ -19,18 +19,20 @@ func (t *target) expelPOP() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:        "expel NAME...",
 		SuggestFor: []string{"evict", "revoke", "ban"},
-		Short:      "Remove a POP that was stolen or broken into",
-		Long: `Removes a hostile POP, even if it still runs. Run it on a POP that stays.
+		Short:      "Remove a POP that was stolen or compromised",
+		Long: `Removes a compromised POP, even if it still runs. Run the command on a POP that
+stays in the mesh.
 
-  1. All POPs cut it off.
-  2. You see the POPs that stay. Compare each fingerprint with the output of
-     "edgeproxy pop fingerprint" on that machine, and confirm.
-  3. Those POPs get a new cluster key and drop the old ones. The expelled POP
-     leaves the overlay and DNS. Ordered certificates get new private keys.
+  1. All POPs cut off the expelled POP.
+  2. The command lists the POPs that stay. Compare each fingerprint with the
+     output of "edgeproxy pop fingerprint" on that machine, and confirm.
+  3. Those POPs get a new cluster key and drop the old keys. The expelled POP
+     is removed from the overlay and DNS. ACME certificates get new private
+     keys.
 
-A POP that is off does not get the key and must join again. All POPs that stay
-must run a version that has this command. The mesh is safe only after the command
-has succeeded. If it fails or is interrupted, run it again.`,
+A POP that is offline does not get the new key and must join again. All POPs
+that stay must run a version that has this command. The mesh is safe only after
+the command has succeeded. If it fails or is interrupted, run it again.`,
 		Example: `  edgeproxy pop expel us-1
   edgeproxy pop expel us-1 us-2 --yes --json`,
 		Args:              checkArgs("a NAME..."),
@@ -60,7 +62,7 @@ has succeeded. If it fails or is interrupted, run it again.`,
 			})
 		},
 	}
-	cmd.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask: trust every POP that answers with its known key")
+	cmd.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask for confirmation; trust every POP that answers with its known key")
 	return cmd
 }
 
@@ -103,7 +105,7 @@ func (t *target) confirmExpulsion(ctx context.Context, pop *api.Client, plan api
 	if err := pop.CancelCutOff(context.WithoutCancel(ctx), plan.Nodes); err != nil {
 		return fmt.Errorf("no POP is expelled, and the cut-off ends within ten minutes: %w", err)
 	}
-	return errors.New("no POP is expelled, and the cut-off has ended; if a POP of the list is not yours, expel it in the same command")
+	return errors.New("no POP is expelled, and the cut-off has ended; if a listed POP is not yours, run the command again and add its name")
 }
 
 func (t *target) printStaying(plan api.Expulsion) error {
@@ -119,7 +121,7 @@ func (t *target) printStaying(plan api.Expulsion) error {
 		notes += printable("Warning: the mesh knows no POP "+strings.Join(plan.Unknown, ", ")+". Is the name right?") + "\n"
 	}
 	if len(plan.Absent) > 0 {
-		notes += printable("No answer, so no new key: "+strings.Join(plan.Absent, ", ")) + "\n"
+		notes += printable("These POPs did not answer and will not get the new key: "+strings.Join(plan.Absent, ", ")) + "\n"
 	}
 	if err := t.cli.printTable([]column{{name: "stays"}, {name: "fingerprint"}}, rows); err != nil {
 		return err
@@ -133,7 +135,7 @@ func (t *target) printExpelled(done api.Expulsion) error {
 	}
 	text := fmt.Sprintf("\n%s expelled. The new cluster key has the id %s.\n", printable(strings.Join(done.Nodes, ", ")), printable(done.KeyID))
 	if len(done.Absent) > 0 {
-		text += printable("Must join again with the new key: "+strings.Join(done.Absent, ", ")) + "\n"
+		text += printable("These POPs must join again with the new key: "+strings.Join(done.Absent, ", ")) + "\n"
 	}
 	text += "\nCheck now:\n"
 	for _, check := range done.Checks {

@@ -19,15 +19,15 @@ func newProbe(c *cli) *cobra.Command {
 		Use:     "probe [APP]",
 		GroupID: groupAsk,
 		Short:   "Connect through every POP as a client would",
-		Long: `Connects from this machine to each POP, for each address and the first 10 names
-of each service. A step may take 8 s. If one fails, the exit code is 1, unless
-the POP is in maintenance.
+		Long: `Connects from this machine to each POP. It tries each address and the first 10
+names of each service. Each step has a timeout of 8 s. If a step fails, the exit
+code is 1, unless the POP is in maintenance.
 
-  dns      time to resolve the name; * if it does not lead to this address
+  dns      time to resolve the name; * if the answer lacks this address
   tls      time of the handshake; the certificate must be valid for the name
-  backend  the one that got this connection; needs an admin token
-  answer   the status of GET /, or the first byte; silent: the backend waits
-           for the client. A TCP backend is sent nothing.` + runningHelp,
+  backend  the backend that got this connection; needs an admin token
+  answer   the status of GET /, or the first byte; "silent" if the backend waits
+           for the client. The probe sends no data to a TCP backend.` + runningHelp,
 		Example: "  edgeproxy probe\n  edgeproxy probe web --json",
 		Args:    func(cmd *cobra.Command, args []string) error { return checkArgs()(cmd, args[min(1, len(args)):]) },
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -47,7 +47,7 @@ func (t *target) probe(ctx context.Context, pop *api.Client, app string) (printE
 		}
 	})
 	if err != nil || len(all) == 0 {
-		return cmp.Or(err, fmt.Errorf("no listener serves %s: edgeproxy service list", cmp.Or(app, "any app")))
+		return cmp.Or(err, fmt.Errorf("no listener serves %s: see \"edgeproxy service list\"", cmp.Or(app, "any app")))
 	}
 	if t.json {
 		printErr = t.cli.printJSON(all)

@@ -22,13 +22,14 @@ func newQuery(c *cli) *cobra.Command {
 		Use:        "query SQL",
 		GroupID:    groupAsk,
 		SuggestFor: []string{"sql", "select"},
-		Short:      "Ask a POP's database, reading only",
-		Long: fmt.Sprintf(`Runs one SQL statement that only reads on the routing.db of a POP, and prints
-the rows: SELECT, WITH, VALUES, EXPLAIN, and the PRAGMAs that tell and change
-nothing. - as SQL reads it from stdin.
+		Short:      "Run a read-only SQL query on a POP's database",
+		Long: fmt.Sprintf(`Runs one read-only SQL statement on the routing.db of a POP, and prints the
+rows. It accepts SELECT, WITH, VALUES, EXPLAIN and read-only PRAGMAs. To read
+the statement from stdin, give - as SQL.
 
-Bounds: %d seconds, 10,000 rows, 4 MiB. What is left out is said on stderr. A -
-stands for NULL, x'…' is a blob. In JSON blobs are {"blob":"base64"}.`, sqlite.QueryTime/time.Second) + targetHelp,
+A query may take %d seconds. The result is cut at 10,000 rows or 4 MiB, with a
+warning on stderr. In the table, - is NULL and x'…' is a blob. In JSON, a blob
+is {"blob":"base64"}.`, sqlite.QueryTime/time.Second) + targetHelp,
 		Example: `  edgeproxy query 'SELECT id, weight FROM backends ORDER BY weight'
   edgeproxy query 'SELECT pop, sum(connections) FROM backend_load GROUP BY pop' --json
   edgeproxy query 'PRAGMA table_info(services)' --db routing.db`,
@@ -86,7 +87,7 @@ func (c *cli) printAnswer(a api.QueryAnswer, asJSON bool) error {
 		return err
 	}
 	if a.Truncated {
-		defer c.printStderr(fmt.Sprintf("there are more rows than these %d: add WHERE or LIMIT", len(rows)))
+		defer c.printStderr(fmt.Sprintf("the result has more rows than the %d shown: add WHERE or LIMIT", len(rows)))
 	}
 	if asJSON {
 		return c.printJSON(a)

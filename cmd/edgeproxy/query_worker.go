@@ -54,9 +54,10 @@ func newQueryWorker(c *cli) *cobra.Command {
 		Use:    workerCommand,
 		Hidden: true,
 		Short:  "Run one query for a POP",
-		Long: `Runs one query for the POP that starts it, so that its memory and time are
-bounded apart from those of the POP: {"db":"routing.db","sql":"SELECT 1"} on
-stdin, which stays open, the answer on stdout. People use "edgeproxy query".`,
+		Long: `Internal command; use "edgeproxy query" instead. A POP starts it to run one
+query in a separate process, with its own memory and time limits. It reads
+{"db":"routing.db","sql":"SELECT 1"} from stdin, which must stay open, and
+writes the result to stdout.`,
 		Example:           `  edgeproxy run-query`,
 		Args:              checkArgs(),
 		ValidArgsFunction: cobra.NoFileCompletions,
@@ -72,7 +73,7 @@ stdin, which stays open, the answer on stdout. People use "edgeproxy query".`,
 				err = json.Unmarshal(line, &request)
 			}
 			if err != nil {
-				return fmt.Errorf("read the query: %w", err)
+				return fmt.Errorf("cannot read the query: %w", err)
 			}
 			go func() { // the POP closes stdin when it no longer waits for the answer
 				_, _ = io.Copy(io.Discard, in)
@@ -96,11 +97,11 @@ func limitResources() error {
 	for what, most := range limits {
 		var l unix.Rlimit
 		if err := unix.Getrlimit(what, &l); err != nil {
-			return fmt.Errorf("bound this process: %w", err)
+			return fmt.Errorf("cannot set the resource limits of the query process: %w", err)
 		}
 		most = min(most, l.Max)
 		if err := unix.Setrlimit(what, &unix.Rlimit{Cur: most, Max: most}); err != nil {
-			return fmt.Errorf("bound this process: %w", err)
+			return fmt.Errorf("cannot set the resource limits of the query process: %w", err)
 		}
 	}
 	return nil

@@ -14,36 +14,36 @@ func newRecords(c *cli) *cobra.Command {
 		Use:        "records",
 		GroupID:    groupMesh,
 		SuggestFor: []string{"quarantine"},
-		Short:      "Look after the records that POPs exchange",
-		Long: `The rows of the routing database travel between POPs as records, each with the
-time of its writes. "edgeproxy status" counts them.` + runningHelp,
+		Short:      "Manage the records that POPs replicate",
+		Long: `POPs replicate the rows of the routing database as records. A record is a row
+with the timestamps of its writes. "edgeproxy status" counts the records.` + runningHelp,
 		Example: `  edgeproxy records quarantine list`,
 	})
 	quarantine := makeGroup(&cobra.Command{
 		Use:   "quarantine",
-		Short: "Records from the future",
-		Long: `A record whose time lies ahead of the mesh's waits here until its time has come;
-its row can be written all the while. The clock of the POP that wrote it is
-wrong: "edgeproxy status" there says by how much.`,
+		Short: "Manage records with a timestamp in the future",
+		Long: `A record with a timestamp in the future waits in quarantine until that time. Its
+row can still be changed meanwhile. The cause is a wrong clock on the POP that
+wrote the record: "edgeproxy status" on that POP shows the offset.`,
 		Example: `  edgeproxy records quarantine list
   edgeproxy records quarantine drop backends/sa-node-1`,
 	})
 	t.addRunningFlags(cmd.PersistentFlags())
 	cmd.AddCommand(quarantine)
 	quarantine.AddCommand(t.listQuarantine(),
-		t.quarantineCommand("release ROW", "Take a record over now", "released",
-			`Merges a record as if its time had come. Later writes to the row get later times
-than it has.`, (*api.Client).Release),
-		t.quarantineCommand("drop ROW", "Forget a record", "dropped",
-			`Forgets a record on this POP. Others may still hold it.`, (*api.Client).Drop))
+		t.quarantineCommand("release ROW", "Apply a quarantined record now", "released",
+			`Applies a quarantined record now, without waiting for its timestamp. Later
+writes to the row get later timestamps than this record.`, (*api.Client).Release),
+		t.quarantineCommand("drop ROW", "Delete a quarantined record", "dropped",
+			`Deletes a quarantined record on this POP. Other POPs may still have it.`, (*api.Client).Drop))
 	return cmd
 }
 
 func (t *target) listQuarantine() *cobra.Command {
 	return &cobra.Command{
 		Use:   "list",
-		Short: "List the records that wait",
-		Long:  `Lists the records that wait until their time has come, with who wrote them.`,
+		Short: "List the quarantined records",
+		Long:  `Lists the quarantined records, each with the POP that sent it.`,
 		Example: `  edgeproxy records quarantine list
   edgeproxy records quarantine list --json`,
 		Args:              checkArgs(),

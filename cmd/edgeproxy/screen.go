@@ -37,7 +37,7 @@ func openScreen(in any, out *os.File) (*screen, error) {
 	if keys, is := in.(*os.File); is && term.IsTerminal(int(keys.Fd())) {
 		var err error
 		if s.state, err = term.MakeRaw(int(keys.Fd())); err != nil {
-			return nil, fmt.Errorf("read single keys: %w", err)
+			return nil, fmt.Errorf("cannot switch the terminal to raw mode: %w", err)
 		}
 		s.keys = keys
 	}

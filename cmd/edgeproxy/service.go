@@ -14,6 +14,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node"
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 )
 
 func newService(c *cli) *cobra.Command {
@@ -22,10 +23,10 @@ func newService(c *cli) *cobra.Command {
 		Use:        "service",
 		GroupID:    groupAsk,
 		SuggestFor: []string{"services", "app", "apps"},
-		Short:      "Apps: where all POPs listen for them, and what holds for their backends",
-		Long: `Lists and changes the services. A service says where every POP listens for an app,
-and has the defaults for its backends. Each is a row of the table services, which
-SQL can change too, while edgeproxy runs or not.` + targetHelp,
+		Short:      "Manage services: the listeners and options of each app",
+		Long: `Lists and changes the services. A service sets the addresses at which every POP
+listens for an app, and the defaults for the app's backends. Each service is a
+row of the table services. SQL can change it too, even while edgeproxy runs.` + targetHelp,
 		Example: `  edgeproxy service add web --listen :443 --mode tls-passthrough --sni www.example.com,*.shop.example.com
   edgeproxy service set web --health-check 'http path=/health interval=2s'
   edgeproxy service list
@@ -41,21 +42,21 @@ func newServiceList(t *target) *cobra.Command {
 		Use:        "list",
 		SuggestFor: []string{"ls", "show", "get"},
 		Short:      "List the services",
-		Long: `Lists the services. A - stands where a service says nothing: then the POP's
-settings hold (check, panic), or the documented defaults.
+		Long: `Lists the services. A - means that the service does not set the value. Then the
+POP's settings apply (check, panic), or the documented defaults.
 
-  listen   where every POP listens for it
-  mode     what is done there: tcp, tls-passthrough or tls-terminate
-  sni      names by which TLS clients ask for it
-  check    how its backends are checked
-  panic    percent of its backends that must be up, or checks are not believed
-  soft     soft limit of its backends that have none of their own
-  hard     hard limit of its backends that have none of their own
-  conns    open now through this POP's listeners for it
-  up       backends that take new connections, of all
-  faults   POPs that cannot listen for it; "edgeproxy status" says why
-  options  its other settings, if they are set; cert_until is the day on which
-           its certificate expires`,
+  listen   addresses at which every POP listens for the app
+  mode     mode of these listeners: tcp, tls-passthrough or tls-terminate
+  sni      server names that TLS clients ask for
+  check    health check of the backends
+  panic    health checks are ignored if less than this percent of backends is up
+  soft     default soft limit of the backends
+  hard     default hard limit of the backends
+  conns    open connections at this POP's listeners for the app
+  up       backends that take new connections / all backends
+  faults   POPs that cannot listen for the app; "edgeproxy status" says why
+  options  other options that are set; cert_until is the day on which the
+           certificate expires`,
 		Example: `  edgeproxy service list
   edgeproxy service list --json`,
 		Args:              checkArgs(),
@@ -128,29 +129,42 @@ const checkHelp = `
 
 A health check is off, tcp, http or https, with any of port=8081 interval=5s
 timeout=2s rise=2 fall=3. http and https also take path=/health status=200-399
-host=name. Two POPs check each backend. It is down only if both say so.`
+host=name. Two POPs check each backend. It is down only if both checks fail.`
 
 const serviceHelp = `
 
-Without --listen, the default listener of each POP serves the app. With --private,
-no listener does.
+Without --listen, the default listener of each POP serves the app. With
+--private, no listener serves it.
 
-A web app needs --http and --host. The POPs then serve HTTPS at port 443, redirect
-port 80, choose a backend for each request, and set X-Forwarded-For and -Proto.
-Write --http=h2c for gRPC, and --mode tcp with a --listen for HTTP without TLS.
+A web app needs --http and --host. The POPs then serve HTTPS at port 443,
+redirect port 80, choose a backend for each request, and set X-Forwarded-For and
+X-Forwarded-Proto. For gRPC, use --http=h2c. For HTTP without TLS, add
+--mode tcp and --listen.
 
-Services with --mode tls-passthrough or tls-terminate can share an address, because
-their clients ask for a name (SNI). *.example.com stands for one label, and * for any
-other name, or none. tls-passthrough leaves the handshake to the backend. For
-tls-terminate each POP has certificates in its --cert-dir. With --cert acme the POPs
-order and renew them at Let's Encrypt, whose terms you accept by that.`
+Services with --mode tls-passthrough or tls-terminate can share an address,
+because their clients send a server name (SNI). In *.example.com, * matches one
+label. A * alone matches all other names, and clients that send no name.
+
+With tls-passthrough, the backend does the TLS handshake. With tls-terminate,
+each POP reads certificates from its --cert-dir. With --cert acme, the POPs
+order and renew them at Let's Encrypt. By using it, you accept their terms.
+
+Open connections to a backend stay open by default. --end-connections closes
+them in the cases that you list, separated by commas:
+  down      the backend is down
+  drained   the backend is drained, disabled or removed
+  fallback  the backend belongs to the --fallback app, and a regular backend is
+            up again
+
+Here, --proxy-protocol makes the POPs send a PROXY header to the backends. In
+"edgeproxy serve", the same flag makes a POP expect that header from a proxy.`
 
 func newServiceAdd(t *target) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:        "add APP",
 		SuggestFor: []string{"create", "new"},
-		Short:      "Have all POPs listen for an app",
-		Long:       `Adds a service; one that exists is not changed.` + serviceHelp + checkHelp,
+		Short:      "Add a service, so that all POPs listen for an app",
+		Long:       `Adds a service. If the app already has a service, the command fails.` + serviceHelp + checkHelp,
 		Example: `  edgeproxy service add web --http --host www.example.com --cert acme
   edgeproxy service add web --http --cert self-signed
   edgeproxy service add web --listen :443 --mode tls-passthrough --sni www.example.com
@@ -165,9 +179,9 @@ func newServiceSet(t *target) *cobra.Command {
 		Use:        "set APP",
 		SuggestFor: []string{"update", "change"},
 		Short:      "Change the service of an app",
-		Long: `Changes the settings that the flags name. It creates the service if there is none.
-An empty text restores the default, as do -1 for --panic-threshold and --affinity-ttl,
-and 0 for other numbers. Open connections do not change.` + serviceHelp + checkHelp,
+		Long: `Changes the options that you give as flags. Creates the service if it does not
+exist. Open connections are not affected. To restore a default, give '' for a
+text, -1 for --panic-threshold and --affinity-ttl, and 0 for other numbers.` + serviceHelp + checkHelp,
 		Example: `  edgeproxy service set myapp --health-check 'http path=/health interval=2s'
   edgeproxy service set web --to web=95,web-next=5 --fallback sorry
   edgeproxy service set db --health-check 'http port=8008 path=/primary' --checks primary
@@ -182,11 +196,14 @@ func serviceCommand(t *target, cmd *cobra.Command, done string, isNew bool) *cob
 	patch := addTableFlags(cmd.Flags(), "services")
 	flags := cmd.Flags()
 	flags.Lookup("http").NoOptDefVal = string(mesh.HTTP1)
-	hosts := flags.StringArray("host", nil, "`names` of a site, separated by commas; another name for --sni")
+	hosts := flags.StringArray("host", nil, "host `names` of the site, separated by commas; the same as --sni")
 	keepAlive := flags.Duration("keep-alive", 0, "--keep-alive-ms as a `duration`, such as 4s")
 	cmd.MarkFlagsMutuallyExclusive("host", "sni")
 	cmd.MarkFlagsMutuallyExclusive("keep-alive", "keep-alive-ms")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if err := checkChoices(flags); err != nil {
+			return err
+		}
 		var set api.ServicePatch
 		patch(&set)
 		if flags.Changed("host") {
@@ -217,6 +234,23 @@ func serviceCommand(t *target, cmd *cobra.Command, done string, isNew bool) *cob
 	return cmd
 }
 
+// checkChoices returns a usage error if a flag with fixed values has another value. The POP first checks that the
+// options fit together, so it would report a consequence of the mistake and name another flag.
+func checkChoices(flags *pflag.FlagSet) error {
+	choices := []string{"cert", "checks", "end-connections", "http", "mode", "plain", "proxy-protocol"}
+	for _, c := range mesh.Tables.Settings("services") {
+		if !slices.Contains(choices, c.Flag) {
+			continue
+		}
+		if value := flags.Lookup(c.Flag).Value.String(); value != "" { // "" restores the default
+			if err := c.Field.Check(value); err != nil {
+				return usagef("--%s: %s", c.Flag, err)
+			}
+		}
+	}
+	return nil
+}
+
 // withServiceArgName is like withFlagName, for commands whose argument is the app.
 func withServiceArgName(err error) error {
 	if fe, ok := errors.AsType[*mesh.FieldError](err); ok && fe.Field == "app" {
@@ -230,9 +264,11 @@ func newServiceRemove(t *target) *cobra.Command {
 		Use:        "remove APP",
 		SuggestFor: []string{"rm", "delete", "del"},
 		Short:      "Remove the service of an app",
-		Long: `Removes a service with its options. The POPs close its listeners. Its backends stay,
-and the default listener serves them from then on, even if the app was private: remove
-them first if that is not wanted. Open connections stay open.`,
+		Long: `Removes a service with its options. The POPs close its listeners. Open
+connections stay open.
+
+The backends stay, and the default listener then serves them, even if the app
+was private. To prevent that, remove the backends first.`,
 		Example: `  edgeproxy service remove myapp`,
 		Args:    checkArgs("an APP"), ValidArgsFunction: cobra.NoFileCompletions,
 		RunE: func(cmd *cobra.Command, args []string) error {

@@ -29,15 +29,15 @@ type setupCommand struct {
 }
 
 func (s *setupCommand) addFlags(fs *pflag.FlagSet) {
-	fs.StringVar(&s.answers.Place, "place", "", "nearest `city`, such as frankfurt or sjc; sets region and position; ? lists all")
+	fs.StringVar(&s.answers.Place, "place", "", "nearest `city`, such as frankfurt or sjc; sets region and position; ? lists all cities")
 	fs.StringVar(&s.answers.Region, "region", "", "`region` of this machine: us, eu, ap, sa, or a code of your own")
-	fs.StringVar(&s.answers.Name, "name", "", "`name` of this POP, unique in the mesh (default the machine's)")
-	fs.StringVar(&s.answers.PublicAddr, "public-addr", "", "IP `address` at which clients and the other POPs reach this machine (default that of the default route)")
+	fs.StringVar(&s.answers.Name, "name", "", "`name` of this POP, unique in the mesh (default the host name)")
+	fs.StringVar(&s.answers.PublicAddr, "public-addr", "", "IP `address` at which clients and the other POPs reach this machine; sets advertise_addr and public_addr, while serve --public-addr sets only public_addr (default the address of the default route)")
 	fs.StringVar(&s.answers.Listen, "listen", "", "`host:port` of the default listener (default 0.0.0.0:8080)")
 	fs.StringVar(&s.answers.PublicZone, "public-zone", "", "`domain` that you delegate to the POPs, so that clients find the nearest one; the same on every machine")
-	fs.BoolVar(&s.answers.Secure, "secure", false, "private: no default listener, and the API needs a token that sudo finds")
+	fs.BoolVar(&s.answers.Secure, "secure", false, "make the POP private: no default listener, and the API needs a token, so commands need sudo")
 	fs.StringVar(&s.file, "config", setup.DefaultFile, "configuration `file`")
-	fs.BoolVar(&s.noStart, "no-start", false, "do not start the service")
+	fs.BoolVar(&s.noStart, "no-start", false, "do not start the systemd service")
 }
 
 // withSudoHint adds the remedy to an error about permissions.
@@ -68,7 +68,7 @@ func (s *setupCommand) reportUnchanged(m *setup.Machine) error {
 		return fmt.Errorf("this machine is configured already, and is not private: set \"listen_addr: off\" and api_token in %s, and restart the service", s.file)
 	}
 	if a.Name != "" && a.Name != c.NodeID || a.RegionCode() != "" && !strings.EqualFold(a.RegionCode(), c.Region) {
-		s.cli.printStderr(fmt.Sprintf("warning: this POP stays %q in the region %s; edit %s to change that", c.NodeID, c.Region, s.file))
+		s.cli.printStderr(fmt.Sprintf("warning: this POP keeps the name %q and the region %s; edit %s to change them", c.NodeID, c.Region, s.file))
 	}
 	return s.cli.print(fmt.Sprintf("this machine is configured already, by %s; nothing is changed.\n", s.file))
 }
@@ -125,7 +125,7 @@ func (s *setupCommand) ask(cmd *cobra.Command, token setup.Token) error {
 	}
 	if a.RegionCode() == "" {
 		if !isTerminal(in) {
-			return usagef("nobody is there to answer: say with --region where this machine is, or name its city with --place")
+			return usagef("cannot ask for the location, because stdin is not a terminal: give --region, or the nearest city with --place")
 		}
 		lines := bufio.NewReader(in)
 		for _, q := range []struct {
@@ -134,7 +134,7 @@ func (s *setupCommand) ask(cmd *cobra.Command, token setup.Token) error {
 		}{
 			{"Nearest city, such as frankfurt or san-jose (? lists all)", "", &a.Place},
 			{"Name of this POP, unique in the mesh", suggested.Name, &a.Name},
-			{"IP address at which the other POPs reach it", suggested.PublicAddr, &a.PublicAddr},
+			{"IP address at which the other POPs reach this machine", suggested.PublicAddr, &a.PublicAddr},
 		} {
 			if err := s.askOne(lines, q.text, q.suggested, q.answer); err != nil {
 				return err
@@ -159,7 +159,7 @@ func (s *setupCommand) askSecure(in *bufio.Reader, token setup.Token) error {
 	}
 	for {
 		answer := ""
-		if err := s.askOne(in, "Private, so that only services publish apps and commands need sudo", suggested, &answer); err != nil {
+		if err := s.askOne(in, "Private POP (apps need a service to be reachable, commands need sudo)", suggested, &answer); err != nil {
 			return err
 		}
 		if answer = strings.ToLower(answer); strings.HasPrefix("yes", answer) || strings.HasPrefix("no", answer) {
@@ -219,9 +219,9 @@ func (s *setupCommand) start(ctx context.Context, m *setup.Machine, service bool
 
 // describeAccess returns lines that say who can reach the apps and the API of a POP.
 func describeAccess(c *config.Config) string {
-	text := fmt.Sprintf("Every client that reaches %s reaches each app that has no\nlistener of its own, also a database on 127.0.0.1.\n", c.Listen)
+	text := fmt.Sprintf("Every client that reaches %s can connect to each app that has no\nlistener of its own, even to a database on 127.0.0.1.\n", c.Listen)
 	if c.Listen == config.Off {
-		text = "Only a service publishes an app: edgeproxy service add APP --listen :PORT\n"
+		text = "An app is reachable only through a service:\n  edgeproxy service add APP --listen :PORT\n"
 	}
 	if c.APIToken == "" {
 		return text + fmt.Sprintf("Every user and program of this machine can change the mesh at %s.\n"+
@@ -257,7 +257,7 @@ func waitUntilReady(ctx context.Context, addr string) error {
 			if err != nil {
 				return fmt.Errorf("the POP was started, but does not answer at %s: %w: see journalctl -u edgeproxy", addr, err)
 			}
-			return fmt.Errorf("the POP was started, but takes no clients: %w", notReady(reasons))
+			return fmt.Errorf("the POP was started, but does not accept clients: %w", notReady(reasons))
 		}
 	}
 }

@@ -17,7 +17,7 @@ func newStatus(c *cli) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "status",
 		GroupID: groupAsk,
-		Short:   "Show how a POP is doing",
+		Short:   "Show the status of a POP and the problems of the mesh",
 		Long: `Prints "All is well", or the problems of the mesh. Each warning has a command
 that helps, and names its entry in troubleshooting.md. That page is in
 /usr/share/doc/edgeproxy/, and in docs/ of the source.
@@ -133,7 +133,7 @@ func statusLines(st api.Status, now time.Time) [][2]string {
 		lines = append(lines, [2]string{"fault", f.String()})
 	}
 	for _, p := range st.Problems {
-		lines = append(lines, [2]string{"left out", p.String()})
+		lines = append(lines, [2]string{"ignored", p.String()})
 	}
 	return lines
 }
@@ -202,7 +202,7 @@ func meshLines(st api.Status) [][2]string {
 		lines = append(lines, [2]string{"stream", text})
 	}
 	for _, repair := range st.Repairs {
-		lines = append(lines, [2]string{"mended", repair})
+		lines = append(lines, [2]string{"repaired", repair})
 	}
 	return lines
 }

@@ -25,14 +25,14 @@ func addTableFlags(fs *pflag.FlagSet, table string) (patch func(into any)) {
 		switch number, _ := c.New.(int64); {
 		case c.Flag == "":
 		case c.Field.Kind == schema.Bool:
-			values[c.Flag] = valueOf(fs.Bool(c.Flag, false, c.Help+"; --"+c.Flag+"=false ends that"))
+			values[c.Flag] = valueOf(fs.Bool(c.Flag, false, c.Help+"; --"+c.Flag+"=false turns this off"))
 		case c.Field.Kind == schema.Integer:
 			values[c.Flag] = valueOf(fs.Int64(c.Flag, number, help))
 		default:
 			values[c.Flag] = valueOf(fs.String(c.Flag, "", help))
 		}
 	}
-	force := fs.Bool("force", false, "set an option although a POP of the mesh does not know it")
+	force := fs.Bool("force", false, "set an option even if a POP of the mesh is too old to support it")
 	return func(into any) {
 		given := map[string]any{"force": *force}
 		for _, c := range columns {

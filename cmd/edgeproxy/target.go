@@ -30,35 +30,35 @@ type target struct {
 
 const targetHelp = `
 
-The POP asked is the one at --api, else the database file given as --db (no
-edgeproxy needs to run), else the one that runs here: its address stands in
-routing.db.pop, beside the database (EDGEPROXY_DB_PATH), or is 127.0.0.1:8180.`
+The command uses the POP at --api, or the database file at --db (edgeproxy need
+not run). The default is the local POP. Its address is read from routing.db.pop
+beside the database (EDGEPROXY_DB_PATH), or else is 127.0.0.1:8180.`
 
 // addFlags adds the flags of commands that ask a POP or a file.
 func (t *target) addFlags(fs *pflag.FlagSet) {
 	t.addAPIFlags(fs, "db_path")
-	fs.Lookup("db").Usage = "work on this database file, whether edgeproxy runs or not"
+	fs.Lookup("db").Usage = "use this database file directly, whether edgeproxy runs or not"
 	addJSON(fs, &t.json)
 }
 
 // addAPIFlags adds the flags of commands that ask a running POP, and the flags of these settings.
 func (t *target) addAPIFlags(fs *pflag.FlagSet, settings ...string) {
-	fs.StringVar(&t.api, "api", "", "admin API of the POP, `host:port` or URL (default the one that runs here)")
-	fs.StringVar(&t.token, "token", "", "`secret` of that API, or @file [EDGEPROXY_API_TOKEN]; prefer the variable, other users can see flags")
+	fs.StringVar(&t.api, "api", "", "admin API of the POP, `host:port` or URL (default the local POP)")
+	fs.StringVar(&t.token, "token", "", "`secret` for the admin API, or @file [EDGEPROXY_API_TOKEN]; prefer the variable, because other users can see flags")
 	config.AddFlags(fs, append(settings, "config")...)
-	fs.Lookup("config").Usage = "YAML file of the POP that runs here [EDGEPROXY_CONFIG]"
+	fs.Lookup("config").Usage = "configuration file of the local POP [EDGEPROXY_CONFIG]"
 }
 
 const runningHelp = `
 
-The POP asked is the one at --api, else the one that runs here: its address
-stands in routing.db.pop, beside the database (EDGEPROXY_DB_PATH), or is
+The command uses the POP at --api. The default is the local POP. Its address is
+read from routing.db.pop beside the database (EDGEPROXY_DB_PATH), or else is
 127.0.0.1:8180.`
 
 // addRunningFlags adds the flags of commands that only a running POP can answer.
 func (t *target) addRunningFlags(fs *pflag.FlagSet) {
 	t.addAPIFlags(fs, "db_path")
-	fs.Lookup("db").Usage = "database beside which the address of its edgeproxy stands [EDGEPROXY_DB_PATH]"
+	fs.Lookup("db").Usage = "database of the local POP; used only to find its API address [EDGEPROXY_DB_PATH]"
 	addJSON(fs, &t.json)
 }
 
@@ -88,7 +88,7 @@ func (t *target) findChecked(cmd *cobra.Command) (*popClient, error) {
 // fileConfig returns the configuration for the database that --db names.
 func (t *target) fileConfig(cmd *cobra.Command) (*config.Config, error) {
 	if t.api != "" {
-		return nil, usagef("--api and --db name two targets; give one of them")
+		return nil, usagef("--api and --db cannot be used together; give one of them")
 	}
 	cfg, _, err := config.Load(cmd.Flags(), t.cli.environ, config.ReadFile)
 	return cfg, err
@@ -240,14 +240,14 @@ func readPop(path string) (api.PopFile, error) {
 			return pop, fmt.Errorf("%w (%s does not exist): start the service with \"systemctl start edgeproxy\", "+
 				"or name a POP with --api host:port, or a database file with --db", errNoPOP, path)
 		}
-		return pop, fmt.Errorf("%w (%s does not exist): start one with \"edgeproxy serve\", "+
-			"or name one with --api host:port, or a database file with --db", errNoPOP, path)
+		return pop, fmt.Errorf("%w (%s does not exist): start a POP with \"edgeproxy serve\", "+
+			"or name a POP with --api host:port, or a database file with --db", errNoPOP, path)
 	}
 	if err != nil {
-		return pop, fmt.Errorf("find the edgeproxy that runs here: %w", err)
+		return pop, fmt.Errorf("cannot find the local POP: %w", err)
 	}
 	if err := json.Unmarshal(body, &pop); err != nil || pop.API == "" {
-		return pop, fmt.Errorf("%s holds no address of an edgeproxy: remove it and start edgeproxy again, or name one with --api host:port", path)
+		return pop, fmt.Errorf("%s contains no API address: remove the file and start edgeproxy again, or name a POP with --api host:port", path)
 	}
 	return pop, nil
 }
@@ -271,6 +271,6 @@ func (r *popClient) checkIdentity(ctx context.Context) error {
 	default:
 		return nil
 	}
-	return fmt.Errorf("%s says that %s (pid %d) has its API at %s, but %s: start it again, or work on its file with --db %s",
+	return fmt.Errorf("%s says that %s (pid %d) has its API at %s, but %s: start the POP again, or use its database with --db %s",
 		r.file, r.pop.Node, r.pop.PID, r.pop.API, what, strings.TrimSuffix(r.file, ".pop"))
 }

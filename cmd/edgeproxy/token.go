@@ -15,14 +15,15 @@ func newToken(c *cli) *cobra.Command {
 		Use:        "token",
 		GroupID:    groupMesh,
 		SuggestFor: []string{"tokens"},
-		Short:      "Tokens for people and programs that may do less",
-		Long: `Makes and revokes tokens for the API, which are valid on all POPs. The token in a
-POP's settings (api_token) may do everything; give others one of these. A POP
-without api_token also accepts requests that have no token.
+		Short:      "Manage API tokens with limited permissions",
+		Long: `Creates and revokes API tokens. They are valid on all POPs. The token in a POP's
+settings (api_token) has all permissions, so give people and programs a token
+with a role instead. A POP without api_token also accepts requests that have no
+token.
 
-  read   the web page, status, metrics, backends, explain and watch
-  agent  registers backends and sends their heartbeats, of one app with --app
-  admin  everything, as the token in the settings` + runningHelp,
+  read   reads the web page, status, metrics, backends, explain and watch
+  agent  registers backends and sends their heartbeats; with --app, of one app
+  admin  has all permissions, like api_token` + runningHelp,
 		Example: `  edgeproxy token add prometheus
   edgeproxy token add deploy --role agent --app web
   edgeproxy token revoke prometheus`,
@@ -37,10 +38,11 @@ func (t *target) addToken() *cobra.Command {
 	var lasts time.Duration
 	cmd := &cobra.Command{
 		Use:   "add NAME",
-		Short: "Make a token",
-		Long: `Makes a token and prints it. It is shown this once: the mesh only keeps its hash.
-Write it to a new file: > empties a file that is there, also if the command fails.
-With --for the token ends by itself, and its name is free again.`,
+		Short: "Create a token",
+		Long: `Creates a token and prints it. The token is shown only once, because the mesh
+stores only its hash. Redirect the output to a new file: the shell's > empties
+an existing file, even if the command fails. With --for, the token expires, and
+its name can then be used again.`,
 		Example: `  edgeproxy token add prometheus
   edgeproxy token add anna --role admin --for 90d
   (umask 077; edgeproxy token add prometheus > prometheus-token)`,
@@ -62,10 +64,10 @@ With --for the token ends by itself, and its name is free again.`,
 			})
 		},
 	}
-	cmd.Flags().StringVar(&token.Role, "role", api.RoleRead, "what it may do: `role` read, agent or admin")
-	cmd.Flags().StringVar(&token.App, "app", "", "the only app whose backends an agent may register, a `name`")
-	cmd.Flags().DurationVar(&lasts, "for", 0, "how long it is valid, a `duration` such as 90d (default until it is revoked)")
-	cmd.Flags().BoolVar(&token.Force, "force", false, "allow --for although a POP runs an earlier version, which refuses the token")
+	cmd.Flags().StringVar(&token.Role, "role", api.RoleRead, "`role` of the token: read, agent or admin")
+	cmd.Flags().StringVar(&token.App, "app", "", "`name` of the only app whose backends an agent token may register")
+	cmd.Flags().DurationVar(&lasts, "for", 0, "lifetime of the token, a `duration` such as 90d (default until it is revoked)")
+	cmd.Flags().BoolVar(&token.Force, "force", false, "allow --for even if a POP runs an older version; that POP rejects the token")
 	return cmd
 }
 
@@ -73,7 +75,7 @@ func (t *target) listTokens() *cobra.Command {
 	return &cobra.Command{
 		Use:     "list",
 		Short:   "List the tokens",
-		Long:    `Lists the tokens by name. The tokens themselves are stored nowhere.`,
+		Long:    `Lists the tokens by name. Their secrets are not stored and cannot be shown.`,
 		Example: `  edgeproxy token list`,
 		Args:    checkArgs(), ValidArgsFunction: cobra.NoFileCompletions,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -111,9 +113,10 @@ func tokenState(t api.Token) cell {
 
 func (t *target) revokeToken() *cobra.Command {
 	return &cobra.Command{
-		Use:     "revoke NAME",
-		Short:   "Make a token invalid on all POPs",
-		Long:    `Revokes a token on all POPs. Those that cannot be reached now refuse it when they are back.`,
+		Use:   "revoke NAME",
+		Short: "Make a token invalid on all POPs",
+		Long: `Revokes a token on all POPs. A POP that is unreachable now rejects the token
+after it has reconnected to the mesh.`,
 		Example: `  edgeproxy token revoke prometheus`,
 		Args:    checkArgs("a NAME"), ValidArgsFunction: cobra.NoFileCompletions,
 		RunE: func(cmd *cobra.Command, args []string) error {

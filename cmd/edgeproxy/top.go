@@ -36,25 +36,25 @@ func newTop(c *cli) *cobra.Command {
 		Use:     "top",
 		GroupID: groupAsk,
 		Short:   "Watch the load of the mesh",
-		Long: `Shows POPs and backends with their connections, anew each second, until q or
-Ctrl-C. In a pipe it prints them once, or with --interval again and again.
+		Long: `Shows POPs and backends with their connections. It refreshes every second until
+you press q or Ctrl-C. In a pipe it prints once, or repeatedly with --interval.
 
-POPs, the one asked first:
-  state        alive, leaving, left, failed: as in "edgeproxy members"
-               stale   its last report is older than 3 s
-               silent  older than 10 s: what it had is not counted any more
-  rtt          round trip from the POP asked, by network coordinates
-  lag          age of its last report
-  connections  with backends
+POPs (the queried POP is first):
+  state        alive, leaving, left, failed: as in "edgeproxy pop list"
+               stale   the last load report is older than 3 s
+               silent  it is older than 10 s; the connections are not counted
+  rtt          estimated round-trip time from the queried POP
+  lag          age of the last load report
+  connections  open connections to backends
   new/s        new connections per second
 
 Backends:
   state        as in "edgeproxy backend list"
-  connections  of all POPs
-  own          of the POP asked
-  new/s        new connections per second, of the POP asked
-  room         connections left up to the hard limit; - is unlimited
-  by-pop       connections of each POP that has any` + runningHelp,
+  connections  open connections from all POPs
+  own          open connections from the queried POP
+  new/s        new connections per second from the queried POP
+  room         connections left until the hard limit; - means no limit
+  by-pop       open connections from each POP that has any` + runningHelp,
 		Example: `  edgeproxy top
   edgeproxy top --sort room
   edgeproxy top --once --json --api 10.50.0.1:8180
@@ -63,10 +63,10 @@ Backends:
 		ValidArgsFunction: cobra.NoFileCompletions,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if sortOrders[t.sort] == nil {
-				return usagef("--sort: %q is no column to sort by; there are %s", t.sort, strings.Join(slices.Sorted(maps.Keys(sortOrders)), ", "))
+				return usagef("--sort: cannot sort by %q; use one of %s", t.sort, strings.Join(slices.Sorted(maps.Keys(sortOrders)), ", "))
 			}
 			if t.interval < minInterval {
-				return usagef("--interval: %s is too short, at least %s", t.interval, minInterval)
+				return usagef("--interval: %s is too short; the minimum is %s", t.interval, minInterval)
 			}
 			t.repeat = !t.once && (isTerminal(c.stdout) || cmd.Flags().Changed("interval"))
 			return t.callPOP(cmd, func(ctx context.Context, pop *api.Client) error {
@@ -82,8 +82,8 @@ Backends:
 	}
 	t.addRunningFlags(cmd.Flags())
 	cmd.Flags().StringVar(&t.sort, "sort", "connections", "`column` by which backends are sorted: "+strings.Join(slices.Sorted(maps.Keys(sortOrders)), ", "))
-	cmd.Flags().BoolVar(&t.once, "once", false, "print once and end")
-	cmd.Flags().DurationVar(&t.interval, "interval", time.Second, "time between two looks")
+	cmd.Flags().BoolVar(&t.once, "once", false, "print once and exit")
+	cmd.Flags().DurationVar(&t.interval, "interval", time.Second, "time between refreshes")
 	return cmd
 }
 

@@ -33,9 +33,8 @@ func newVersion(c *cli) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "version",
 		Short: "Print the version",
-		Long: `Prints the version of edgeproxy, the commit with its date and the Go version that it
-was built from, and which SQLite driver is in it. The version of a running POP is in
-"edgeproxy status".`,
+		Long: `Prints the version of this binary, its commit and commit date, its Go version
+and its SQLite driver. "edgeproxy status" shows the version of a running POP.`,
 		Example: `  edgeproxy version
   edgeproxy version --json`,
 		Args:              checkArgs(),

@@ -38,16 +38,16 @@ func newWatch(c *cli) *cobra.Command {
 		Use:        "watch",
 		GroupID:    groupAsk,
 		SuggestFor: []string{"events", "follow", "tail", "changes"},
-		Short:      "Watch what changes in the mesh",
-		Long: `Prints what changes of backends, services, health and members as one POP sees
-it, a line each, until Ctrl-C: first everything there is, then each change. Where
-the connection breaks off it comes back and goes on behind what it printed; what
-was missed in between comes as its latest state.
+		Short:      "Watch changes in the mesh",
+		Long: `Prints changes of backends, services, health and POPs as one POP sees them, one
+per line, until Ctrl-C. It first prints the current state, then each change. If
+the connection breaks, it reconnects and resumes after the last printed event.
+For changes that it missed, it prints only the latest state.
 
-  +  is there, or came      ~  is otherwise, and what      -  is no more
+  +  exists or was added      ~  changed      -  removed
 
-With --json it prints the events as they come (docs/reference/watch.md). --from takes the id
-of an event to go on behind it, or now for what comes only.` + runningHelp,
+With --json it prints the raw events (docs/reference/watch.md). --from ID
+resumes after that event. --from now prints only new changes.` + runningHelp,
 		Example: `  edgeproxy watch
   edgeproxy watch --kind health,member --from now
   edgeproxy watch --app myapp --json > events.ndjson`,
@@ -65,9 +65,9 @@ of an event to go on behind it, or now for what comes only.` + runningHelp,
 		},
 	}
 	w.addRunningFlags(cmd.Flags())
-	cmd.Flags().StringSliceVar(&w.filter.Kinds, "kind", nil, "only these `kinds`: backend, service, health, member, warning (default all)")
-	cmd.Flags().StringVar(&w.filter.App, "app", "", "only what belongs to this app, a `name`")
-	cmd.Flags().StringVar(&w.from, "from", "", "go on behind the event with this `id`, or now")
+	cmd.Flags().StringSliceVar(&w.filter.Kinds, "kind", nil, "show only these `kinds` of events: backend, service, health, member, warning (default all)")
+	cmd.Flags().StringVar(&w.filter.App, "app", "", "show only events of the app with this `name`")
+	cmd.Flags().StringVar(&w.from, "from", "", "resume after the event with this `id`; \"now\" shows only new changes")
 	return cmd
 }
 
@@ -91,7 +91,7 @@ func (w *watchRun) follow(ctx context.Context, pop *popClient, find func() (*pop
 		case errors.As(err, new(*mesh.FieldError)):
 			return withFlagName(err)
 		case err == nil:
-			w.cli.printStderr(fmt.Sprintf("the stream ended; trying again in %s", wait))
+			w.cli.printStderr(fmt.Sprintf("the event stream ended; trying again in %s", wait))
 		case !errors.Is(err, api.ErrUnreachable) && !errors.Is(err, api.ErrUnavailable):
 			return err
 		default:
@@ -118,13 +118,13 @@ func (w *watchRun) print(e api.Event) error {
 	switch e.Type {
 	case "reset":
 		w.lastStates = map[string]map[string]json.RawMessage{}
-		return w.cli.print(at + w.paint("everything anew: "+e.Reason, yellow))
+		return w.cli.print(at + w.paint("reset, the full state follows: "+e.Reason, yellow))
 	case "lag":
-		return w.cli.print(at + w.paint(fmt.Sprintf("too slow: %d changes are left out", e.Missed), yellow))
+		return w.cli.print(at + w.paint(fmt.Sprintf("the output is read too slowly: %d changes were skipped", e.Missed), yellow))
 	case "ready":
-		return w.cli.print(at + w.paint("that was all; now what changes", 0))
+		return w.cli.print(at + w.paint("end of the current state; waiting for changes", 0))
 	case "end":
-		return w.cli.print(at + w.paint("the end: "+e.Reason, yellow))
+		return w.cli.print(at + w.paint("end of the stream: "+e.Reason, yellow))
 	case "delete":
 		delete(w.lastStates, e.Kind+"/"+e.Key)
 		return w.cli.print(at + w.paint(fmt.Sprintf("- %-7s %s", e.Kind, e.Key), red))

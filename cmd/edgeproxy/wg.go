@@ -23,11 +23,11 @@ func newWG(c *cli) *cobra.Command {
 		Use:        "wg",
 		GroupID:    groupMesh,
 		SuggestFor: []string{"wireguard", "overlay"},
-		Short:      "Look after the WireGuard overlay",
-		Long: `The overlay joins POPs and backends by WireGuard. Each POP that is started with
---wg makes its key itself, tells the others its public key, and has a tunnel
-with each of them (or with the hubs, see --wg-topology) and with every plain
-device that "edgeproxy wg peer add" has admitted.` + runningHelp,
+		Short:      "Manage the WireGuard overlay",
+		Long: `The overlay connects POPs and backends through WireGuard. Each POP that runs
+with --wg generates its own key and sends the public key to the other POPs. It
+has a tunnel to each of them (or to the hubs, see --wg-topology), and to every
+plain WireGuard device that was added with "edgeproxy wg peer add".` + runningHelp,
 		Example: `  edgeproxy wg status
   edgeproxy wg peer add --name laptop --region eu > laptop.conf`,
 	})
@@ -42,8 +42,8 @@ func (t *target) wgStatus() *cobra.Command {
 		Short: "Show a POP's tunnels",
 		Long: `Shows the tunnels of one POP as "wg show" does, with names.
 
-  handshake  how long ago the last one was; up to three minutes on a tunnel in use
-  loss, rtt  of echo requests (ICMP) through the tunnel, the last 32 of them`,
+  handshake  age of the last handshake; up to 3 minutes on an active tunnel
+  loss, rtt  packet loss and round-trip time of the last 32 pings in the tunnel`,
 		Example:           `  edgeproxy wg status --json`,
 		Args:              checkArgs(),
 		ValidArgsFunction: cobra.NoFileCompletions,
@@ -76,7 +76,7 @@ func (c *cli) printWGStatus(v api.WG, now time.Time) error {
 		{"addresses", strings.Join(v.Addresses, " ")}, {"topology", v.Topology + ", " + role},
 	})
 	if v.Error != "" {
-		err = errors.Join(err, c.print(colourText("does not work: "+printable(v.Error), red, c.hasColours(c.stdout))+"\n"))
+		err = errors.Join(err, c.print(colourText("the overlay does not work: "+printable(v.Error), red, c.hasColours(c.stdout))+"\n"))
 	}
 	for _, p := range v.Problems {
 		err = errors.Join(err, c.print(colourText("problem: "+printable(p), yellow, c.hasColours(c.stdout))+"\n"))
@@ -124,17 +124,17 @@ func (t *target) wgExport() *cobra.Command {
 	running := ""
 	cmd := &cobra.Command{
 		Use:   "export NODE",
-		Short: "Print a file for wg-quick",
-		Long: `Prints the wg-quick(8) file of a plain device or of a POP, without the private
-key, which nobody else has. It is made for the POPs that there are now: where one
-is added, or has changed its key, plain devices need it again. On such a device,
-as root:
+		Short: "Print the wg-quick file of a device or POP",
+		Long: `Prints the wg-quick(8) file of a plain WireGuard device or of a POP. The file
+lacks the private key, because only its owner has that key. The file lists the
+current POPs. If a POP is added or changes its key, each plain device needs a
+new file. Run this on the device, as root:
 
   edgeproxy wg export laptop --api pop:8180 --running wg0 |
     wg syncconf wg0 /dev/stdin
 
-With --running the file has the private key, the port and the other peers of that
-interface, which keeps them and goes on without a break.`,
+With --running, the file also has the private key, the port and the other peers
+of that interface. So the interface keeps them, and traffic is not interrupted.`,
 		Example: `  edgeproxy wg export laptop
   edgeproxy wg export laptop --running wg0`,
 		Args:              checkArgs("a NODE"),
@@ -164,11 +164,14 @@ interface, which keeps them and goes on without a break.`,
 func (t *target) wgRotate() *cobra.Command {
 	return &cobra.Command{
 		Use:   "rotate",
-		Short: "Give a POP a new key",
-		Long: `Makes a new WireGuard key on the POP, tells the others, who take packets of both
-from then on, and changes to it. Connections go on. Plain devices cannot be told:
-they are cut off until they have a new file ("edgeproxy wg export"). They are named
-before the key changes, and a terminal is asked whether to go on.`,
+		Short: "Replace the WireGuard key of a POP",
+		Long: `Generates a new WireGuard key on the POP and announces it to the other POPs.
+They accept both keys, and the POP then switches to the new key. Open
+connections continue.
+
+Plain WireGuard devices are cut off until they get a new file from
+"edgeproxy wg export". The command lists them before it changes the key. In a
+terminal it then asks for confirmation.`,
 		Example:           `  edgeproxy wg rotate`,
 		Args:              checkArgs(),
 		ValidArgsFunction: cobra.NoFileCompletions,
@@ -214,15 +217,15 @@ func (t *target) warnOfRotation(cmd *cobra.Command) error {
 	if err != nil || len(names) == 0 {
 		return err
 	}
-	fmt.Fprintf(t.cli.stderr, "cut off until they have a new file (\"edgeproxy wg export\"): %s\n", printable(strings.Join(names, ", ")))
+	fmt.Fprintf(t.cli.stderr, "these devices will be cut off until they have a new file (\"edgeproxy wg export\"): %s\n", printable(strings.Join(names, ", ")))
 	in, ok := cmd.InOrStdin().(*os.File)
 	if !ok || !term.IsTerminal(int(in.Fd())) {
 		return nil
 	}
-	fmt.Fprint(t.cli.stderr, "go on? [y/N] ")
+	fmt.Fprint(t.cli.stderr, "continue? [y/N] ")
 	answer, _ := bufio.NewReader(in).ReadString('\n')
 	if answer = strings.ToLower(strings.TrimSpace(answer)); answer != "y" && answer != "yes" {
-		return errors.New("the key stays as it is")
+		return errors.New("cancelled: the key is not changed")
 	}
 	return nil
 }

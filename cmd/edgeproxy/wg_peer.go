@@ -16,7 +16,7 @@ import (
 func (t *target) wgPeer() *cobra.Command {
 	cmd := makeGroup(&cobra.Command{
 		Use:   "peer",
-		Short: "Admit plain WireGuard devices",
+		Short: "Manage WireGuard devices that do not run edgeproxy",
 		Long: `Plain WireGuard devices are backends, laptops and routers that do not run
 edgeproxy. Each has an address of its own in the overlay.`,
 		Example: `  edgeproxy wg peer add --name laptop --region eu > laptop.conf
@@ -31,13 +31,13 @@ func (t *target) wgPeerAdd() *cobra.Command {
 	var p api.WGPeer
 	cmd := &cobra.Command{
 		Use:   "add",
-		Short: "Admit a device and print its wg-quick file",
-		Long: `Admits a device to the overlay, on every POP, and prints its wg-quick(8) file.
-Without --public-key the key is made here, and stands in the file only; with it
-the file lacks the line PrivateKey.
+		Short: "Add a device and print its wg-quick file",
+		Long: `Adds a device to the overlay on every POP, and prints its wg-quick(8) file.
+Without --public-key, the command generates a key pair, and the private key is
+only in that file. With --public-key, the file has no PrivateKey line.
 
-The device has a tunnel with every POP, or with those of --via; with these the
-others send what is for it through the first of them that is alive.`,
+The device has a tunnel to every POP, or only to the POPs in --via. The other
+POPs then reach the device through the first POP in --via that is alive.`,
 		Example: `  edgeproxy wg peer add --name laptop --region eu > laptop.conf
   edgeproxy wg peer add --name us-node-1 --region us --address 10.50.2.1 --endpoint 198.51.100.7:51820 --public-key xTIBA5rboUvnH4htodjb6e697QjLERt1NAB4mZqp8Dg=
   edgeproxy wg peer add --name office --region sa --via pop-sa --routes 192.168.7.0/24`,
@@ -49,13 +49,13 @@ others send what is for it through the first of them that is alive.`,
 	}
 	fs := cmd.Flags()
 	fs.StringVar(&p.Name, "name", "", "`name` of the device (required)")
-	fs.StringVar(&p.Region, "region", "", "`code` of its region (default the POP's)")
-	fs.StringVar(&p.PublicKey, "public-key", "", "`key` of the device, as \"wg pubkey\" prints it (default one is made)")
-	fs.StringVar(&p.Address, "address", "", "IPv4 `address` in the overlay (default chosen)")
-	fs.StringVar(&p.Address6, "address6", "", "IPv6 `address` in the overlay (default chosen)")
-	fs.StringVar(&p.Endpoint, "endpoint", "", "`ip:port` at which POPs reach it (default none: it dials them)")
-	fs.StringSliceVar(&p.Via, "via", nil, "`POPs` that have a tunnel with it (default all)")
-	fs.StringSliceVar(&p.Routes, "routes", nil, "`networks` behind it")
+	fs.StringVar(&p.Region, "region", "", "region `code` of the device (default the POP's region)")
+	fs.StringVar(&p.PublicKey, "public-key", "", "public `key` of the device, as \"wg pubkey\" prints it (default a new key pair)")
+	fs.StringVar(&p.Address, "address", "", "IPv4 `address` in the overlay (default a free address)")
+	fs.StringVar(&p.Address6, "address6", "", "IPv6 `address` in the overlay (default a free address)")
+	fs.StringVar(&p.Endpoint, "endpoint", "", "`ip:port` at which POPs reach the device (default none: the device connects to the POPs)")
+	fs.StringSliceVar(&p.Via, "via", nil, "`POPs` that have a tunnel to the device (default all)")
+	fs.StringSliceVar(&p.Routes, "routes", nil, "`networks` that are routed through the device")
 	return cmd
 }
 
@@ -85,7 +85,7 @@ func (t *target) addPeer(ctx context.Context, pop *api.Client, p api.WGPeer) err
 	}
 	f, err := pop.ExportWG(ctx, added.Name)
 	if err != nil {
-		return fmt.Errorf("%s is admitted, but its file is not to be had; remove it and add it again: %w", printable(added.Name), err)
+		return fmt.Errorf("device %s was added, but its wg-quick file cannot be exported; remove the device and add it again: %w", printable(added.Name), err)
 	}
 	if private != "" {
 		f.File = strings.Replace(f.File, "# PrivateKey = the one of "+p.PublicKey, "PrivateKey = "+private, 1)
@@ -111,7 +111,7 @@ func (t *target) wgPeerList() *cobra.Command {
 	return &cobra.Command{
 		Use:               "list",
 		Short:             "List the plain devices of the overlay",
-		Long:              `Lists the plain WireGuard devices that are admitted to the overlay.`,
+		Long:              `Lists the plain WireGuard devices in the overlay.`,
 		Example:           `  edgeproxy wg peer list --json`,
 		Args:              checkArgs(),
 		ValidArgsFunction: cobra.NoFileCompletions,
@@ -138,9 +138,9 @@ func (t *target) wgPeerList() *cobra.Command {
 func (t *target) wgPeerRemove() *cobra.Command {
 	return &cobra.Command{
 		Use:   "remove NAME",
-		Short: "Revoke a device",
-		Long: `Takes a device out of the overlay: every POP forgets its key as soon as it hears
-of it, and answers it no more.`,
+		Short: "Remove a device from the overlay",
+		Long: `Removes a device from the overlay. Each POP deletes the device's key when it
+receives the change, and then ignores the device's packets.`,
 		Example:           `  edgeproxy wg peer remove laptop`,
 		Args:              checkArgs("a NAME"),
 		ValidArgsFunction: cobra.NoFileCompletions,
@@ -148,7 +148,7 @@ of it, and answers it no more.`,
 			return t.callPOP(cmd, func(ctx context.Context, pop *api.Client) error {
 				err := pop.RemoveWGPeer(ctx, args[0])
 				if errors.Is(err, api.ErrNotFound) {
-					return fmt.Errorf("%w; \"edgeproxy wg peer list\" shows what there is", err)
+					return fmt.Errorf("%w; \"edgeproxy wg peer list\" lists the devices", err)
 				}
 				if err != nil {
 					return err

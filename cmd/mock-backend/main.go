@@ -65,7 +65,7 @@ const callTimeout = 10 * time.Second
 func parseFlags(args []string, out io.Writer) (s settings, err error) {
 	flags := flag.NewFlagSet("mock-backend", flag.ContinueOnError)
 	flags.SetOutput(out)
-	flags.IntVar(&s.port, "port", 9001, "TCP port; 0 takes a free one")
+	flags.IntVar(&s.port, "port", 9001, "TCP port; 0 chooses a free port")
 	flags.StringVar(&s.region, "region", mockbackend.DefaultRegion, "region to report")
 	flags.StringVar(&s.id, "id", "", "name to report (default mock-{region}-{port})")
 	flags.StringVar(&s.addr, "addr", "", "address to listen on, without port (default every address)")
@@ -75,12 +75,12 @@ func parseFlags(args []string, out io.Writer) (s settings, err error) {
 	flags.StringVar(&s.token, "token", "", "with -register: secret of the API, or @file")
 	flags.StringVar(&s.row.App, "app", "myapp", "with -register: name of the app")
 	flags.IntVar(&s.row.Weight, "weight", 1, "with -register: weight")
-	flags.IntVar(&s.row.Soft, "soft", 50, "with -register: comfortable number of connections")
-	flags.IntVar(&s.row.Hard, "hard", 100, "with -register: greatest number of connections")
-	flags.StringVar(&s.callAddr, "call", "", "be a client of host:port instead, and print who answers")
-	flags.StringVar(&s.from, "from", "", "with -call: address of the client, sent by PROXY header; or a prefix, each connection from the next address in it")
-	flags.IntVar(&s.conns, "n", 1, "with -call: connections at a time")
-	flags.DurationVar(&s.interval, "every", 0, "with -call: do it again and again, so far apart")
+	flags.IntVar(&s.row.Soft, "soft", 50, "with -register: soft limit of connections")
+	flags.IntVar(&s.row.Hard, "hard", 100, "with -register: hard limit of connections")
+	flags.StringVar(&s.callAddr, "call", "", "run as a client: connect to host:port and print which backend answers")
+	flags.StringVar(&s.from, "from", "", "with -call: client address to send in a PROXY header; with a prefix, each connection uses its next address")
+	flags.IntVar(&s.conns, "n", 1, "with -call: number of concurrent connections")
+	flags.DurationVar(&s.interval, "every", 0, "with -call: repeat at this interval")
 	if err := flags.Parse(args); errors.Is(err, flag.ErrHelp) {
 		return s, err
 	} else if err != nil {
@@ -126,7 +126,7 @@ func run(ctx context.Context, args []string, stdout, out io.Writer) error {
 	}
 	ln, err := new(net.ListenConfig).Listen(ctx, "tcp", net.JoinHostPort(s.addr, strconv.Itoa(s.port)))
 	if err != nil {
-		return fmt.Errorf("%w; choose another with -addr or -port", err)
+		return fmt.Errorf("%w; choose another address with -addr or -port", err)
 	}
 	defer ln.Close()
 	addr := ln.Addr().(*net.TCPAddr)

@@ -134,7 +134,7 @@ func TestPortTaken(t *testing.T) {
 	defer ln.Close()
 	_, port, _ := net.SplitHostPort(ln.Addr().String())
 	err = run(t.Context(), []string{"-addr", "127.0.0.1", "-port", port}, io.Discard, io.Discard)
-	if err == nil || !strings.Contains(err.Error(), "choose another with -addr or -port") {
+	if err == nil || !strings.Contains(err.Error(), "choose another address with -addr or -port") {
 		t.Errorf("error %v", err)
 	}
 }

@@ -57,14 +57,14 @@ func (c Call) exchange(conn net.Conn, n int) (greeting string, err error) {
 	}
 	r := bufio.NewReader(conn)
 	if greeting, err = r.ReadString('\n'); err != nil {
-		return "", fmt.Errorf("no greeting: %w", err)
+		return "", fmt.Errorf("no greeting from the backend: %w", err)
 	}
 	echo, err := r.ReadString('\n')
 	if err != nil {
-		return "", fmt.Errorf("no echo: %w", err)
+		return "", fmt.Errorf("no echo from the backend: %w", err)
 	}
 	if !strings.HasSuffix(echo, "Echo: "+line+"\n") {
-		return "", fmt.Errorf("%q came back as %q", line, echo)
+		return "", fmt.Errorf("wrong echo: %q came back as %q", line, echo)
 	}
 	return greeting, nil
 }

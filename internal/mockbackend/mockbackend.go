@@ -46,7 +46,7 @@ type Config struct {
 func (c Config) Validate() error {
 	var errs []error
 	if c.Port < 0 || c.Port > 65535 {
-		errs = append(errs, fmt.Errorf("port %d: want 0 to 65535", c.Port))
+		errs = append(errs, fmt.Errorf("port %d: must be 0 to 65535", c.Port))
 	}
 	for _, f := range []struct{ key, value string }{{"id", c.ID}, {"region", c.Region}} {
 		// Both are part of the greeting, which must be one line.

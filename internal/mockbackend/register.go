@@ -51,5 +51,5 @@ func Register(ctx context.Context, base, token string, row Row) error {
 		return nil
 	}
 	text, _ := io.ReadAll(io.LimitReader(resp.Body, 4<<10)) // for the error message; it may be incomplete
-	return fmt.Errorf("register with %s: %s: %s", base, resp.Status, bytes.TrimSpace(text))
+	return fmt.Errorf("cannot register with %s: %s: %s", base, resp.Status, bytes.TrimSpace(text))
 }

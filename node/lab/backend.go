@@ -45,7 +45,7 @@ func newBackend(start func(*backend) error, id string, region geo.Region) (*back
 			return nil, err
 		}
 	}
-	return nil, fmt.Errorf("start backend %s: no free port between %d and %d", id, minPort, maxPort)
+	return nil, fmt.Errorf("cannot start backend %s: no free port between %d and %d", id, minPort, maxPort)
 }
 
 // start listens on b.addr, and serves until kill is called or ctx ends. The goroutine is added to
@@ -57,7 +57,7 @@ func (b *backend) start(ctx context.Context, running *sync.WaitGroup) error {
 	}
 	ln, err := net.ListenTCP("tcp", b.addr)
 	if err != nil {
-		return fmt.Errorf("start backend %s: %w", b.id, err)
+		return fmt.Errorf("cannot start backend %s: %w", b.id, err)
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()

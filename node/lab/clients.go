@@ -40,7 +40,7 @@ func locateClients(r *mmdb.Resolver) ([]client, error) {
 		addr := netip.MustParseAddr(s)
 		list[i] = client{addr, r.Lookup(addr)}
 		if list[i].place.Country == "" {
-			return nil, fmt.Errorf("the country database does not know %s", addr)
+			return nil, fmt.Errorf("the country database has no entry for %s", addr)
 		}
 	}
 	return list, nil
@@ -149,7 +149,7 @@ func writeProxyHeader(conn net.Conn, addr netip.Addr) error {
 func (s *session) readGreeting(conn *lineConn) error {
 	line, err := conn.lines.ReadString('\n')
 	if err != nil {
-		return fmt.Errorf("no greeting: %w", err)
+		return fmt.Errorf("no greeting from the backend: %w", err)
 	}
 	m := greetingPattern.FindStringSubmatch(line)
 	if m == nil {
@@ -166,7 +166,7 @@ func (c *lineConn) echo(backend, text string) error {
 	}
 	line, err := c.lines.ReadString('\n')
 	if err != nil {
-		return fmt.Errorf("no echo: %w", err)
+		return fmt.Errorf("no echo from the backend: %w", err)
 	}
 	if want := fmt.Sprintf("[%s] Echo: %s\n", backend, text); line != want {
 		return fmt.Errorf("echo came back as %q, want %q", line, want)

@@ -60,7 +60,7 @@ func (s *scenario) checkShare(ctx context.Context, b *backend, name string, prop
 	clients.stop()
 	if ctx.Err() == nil {
 		s.record(name, propagationErr == nil && failed == 0 && n >= crowdSize && math.Abs(share-want) <= shareTolerance,
-			"%.0f %% of what is open in %s with a crowd of %d, %.0f %% by weights and limits%s", 100*share, b.region, n, 100*want, errorSuffix(propagationErr))
+			"%.0f %% of the open connections in %s with %d test clients, %.0f %% expected from weights and limits%s", 100*share, b.region, n, 100*want, errorSuffix(propagationErr))
 	}
 }
 

@@ -14,7 +14,7 @@ import (
 func (s *scenario) finish(ctx context.Context) {
 	if s.partition != nil && ctx.Err() == nil {
 		if err := s.runStep(ctx, Step{Verb: "heal"}); err != nil {
-			s.record("the cut heals at the end", false, "%v", err)
+			s.record("the partition heals at the end", false, "%v", err)
 		}
 	}
 	for region := range maps.Clone(s.drained) {
@@ -27,7 +27,7 @@ func (s *scenario) finish(ctx context.Context) {
 	missing := slices.Sorted(maps.Keys(s.returning))
 	s.mu.Unlock()
 	for _, id := range missing {
-		s.record(id+" takes clients again", false, "not after %s", 2*maxWait)
+		s.record(id+" takes clients again", false, "no client within %s", 2*maxWait)
 	}
 }
 
@@ -49,7 +49,7 @@ func (s *scenario) checkDatabases(ctx context.Context) {
 	s.record("all routing.db are equal at the end", err == nil || len(all) == 1, "%d POPs, digests %s, after %s",
 		len(pops), strings.Join(slices.Sorted(maps.Keys(all)), " "), duration.Round(time.Millisecond))
 
-	detail := fmt.Sprintf("%d writes, looked up on %d POPs", s.testbed.written.writes(), len(pops))
+	detail := fmt.Sprintf("%d writes, checked on %d POPs", s.testbed.written.writes(), len(pops))
 	s.record("no write was lost", len(differences) == 0, "%s", strings.Join(append([]string{detail}, differences...), "; "))
 }
 
@@ -62,7 +62,7 @@ func (s *scenario) databaseErrors(ctx context.Context, pops []*pop) []string {
 			diff = err.Error()
 		}
 		if diff != "" {
-			differences = append(differences, fmt.Sprintf("on %s %s", p.name, diff))
+			differences = append(differences, fmt.Sprintf("on %s: %s", p.name, diff))
 		}
 	}
 	return differences

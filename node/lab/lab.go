@@ -83,14 +83,14 @@ func (c Config) Validate() error {
 	c = c.withDefaults()
 	var errs []error
 	if c.Duration < 0 {
-		errs = append(errs, fmt.Errorf("duration %s: want more than 0", c.Duration))
+		errs = append(errs, fmt.Errorf("duration %s: must be more than 0", c.Duration))
 	}
 	for _, n := range []struct {
 		name       string
 		value, max int
-	}{{"POPs", c.POPs, maxPOPs}, {"backends", c.Backends, maxBackends}, {"users at a time", c.Users, maxUsers}} {
+	}{{"POPs", c.POPs, maxPOPs}, {"backends", c.Backends, maxBackends}, {"concurrent users", c.Users, maxUsers}} {
 		if n.value < 1 || n.value > n.max {
-			errs = append(errs, fmt.Errorf("%d %s: want 1 to %d", n.value, n.name, n.max))
+			errs = append(errs, fmt.Errorf("%d %s: must be 1 to %d", n.value, n.name, n.max))
 		}
 	}
 	if errs != nil {
@@ -100,7 +100,7 @@ func (c Config) Validate() error {
 	// them is dead, a region is drained and there is a crowd.
 	each := c.Backends / min(c.POPs, len(regions))
 	if room := hardLimit / 2 * max(1, each-1); c.Users > room {
-		return fmt.Errorf("%d users at a time might fill a region of %d backends with a hard limit of %d each, when one is dead: at most %d", c.Users, each, hardLimit, room)
+		return fmt.Errorf("%d concurrent users could overload a region of %d backends (hard limit %d each) if one backend fails: use at most %d", c.Users, each, hardLimit, room)
 	}
 	return nil
 }
@@ -199,9 +199,9 @@ func (r *labRun) prepare() error {
 
 // play starts traffic and measurements, runs all steps, and stops everything in the reverse order.
 func (r *labRun) play(ctx context.Context) error {
-	r.say("%d POPs and %d backends are up; clients of %d countries come, seed %d",
+	r.say("%d POPs and %d backends are up; starting clients from %d countries, seed %d",
 		len(r.testbed.allPOPs()), len(r.testbed.allBackends()), len(r.probe.traffic.clients), r.cfg.Seed)
-	r.say("a web app is at: curl -k --haproxy-protocol https://%s", r.testbed.website.addr)
+	r.say("try the web app: curl -k --haproxy-protocol https://%s", r.testbed.website.addr)
 	trafficCtx, stopTraffic := context.WithCancel(ctx)
 	var g sync.WaitGroup
 	defer g.Wait()

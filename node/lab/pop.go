@@ -74,7 +74,7 @@ func (p popConfig) start(ctx context.Context, running *sync.WaitGroup, i int, pl
 	name, region := popName(i, place)
 	dir := filepath.Join(p.dir, name)
 	if err := os.Mkdir(dir, 0o700); err != nil {
-		return nil, fmt.Errorf("start %s: %w", name, err)
+		return nil, fmt.Errorf("cannot start %s: %w", name, err)
 	}
 	path := filepath.Join(dir, "routing.db")
 	cfg, _, err := config.Load(nil, []string{
@@ -98,7 +98,7 @@ func (p popConfig) start(ctx context.Context, running *sync.WaitGroup, i int, pl
 	running.Go(func() {
 		err := n.Run(ctx)
 		if err == nil && ctx.Err() == nil {
-			err = errors.New("it ended by itself")
+			err = errors.New("the POP stopped unexpectedly")
 		}
 		if err != nil {
 			fail(fmt.Errorf("%s: %w", name, err))
@@ -108,7 +108,7 @@ func (p popConfig) start(ctx context.Context, running *sync.WaitGroup, i int, pl
 	select {
 	case <-n.Ready():
 	case err := <-result:
-		return nil, fmt.Errorf("start %s: %w", name, errors.Join(err, ctx.Err()))
+		return nil, fmt.Errorf("cannot start %s: %w", name, errors.Join(err, ctx.Err()))
 	}
 	db, err := openSQL(path)
 	if err != nil {

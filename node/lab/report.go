@@ -131,7 +131,7 @@ func (r *labRun) addCounts(out *Report) {
 		b := &out.Backends[i]
 		b.Connections = s.backends[b.ID]
 		if int64(b.Peak) > b.HardLimit {
-			overLimit = append(overLimit, fmt.Sprintf("%s had %d of %d", b.ID, b.Peak, b.HardLimit))
+			overLimit = append(overLimit, fmt.Sprintf("%s had %d connections, limit %d", b.ID, b.Peak, b.HardLimit))
 		}
 	}
 	for _, country := range slices.Sorted(maps.Keys(s.clients)) {
@@ -149,8 +149,8 @@ func (r *labRun) addCounts(out *Report) {
 	}
 	out.Invariants = []Invariant{
 		newInvariant(len(s.clients) == len(s.countries) && s.served > 0, "clients of every country were served", "%d of %d countries", len(s.clients), len(s.countries)),
-		newInvariant(s.failed == 0, "no connection failed and every echo came back intact", "%d failed%s; %d broke with the backend that they were on", s.failed, errorSuffix(s.lastFailure), s.backendDied),
-		newInvariant(s.wrongRegion == 0, "every client went to its region where that serves, else to its POP's, else to another", "%d of %d did not%s", s.wrongRegion, s.served, wrongRegion),
+		newInvariant(s.failed == 0, "no connection failed and every echo came back intact", "%d failed%s; %d broke because their backend was killed", s.failed, errorSuffix(s.lastFailure), s.backendDied),
+		newInvariant(s.wrongRegion == 0, "every client went to its own region if available, else to its POP's region, else to another", "%d of %d did not%s", s.wrongRegion, s.served, wrongRegion),
 		newInvariant(len(overLimit) == 0, "no backend had more connections than its hard limit", "%s", cmp.Or(strings.Join(overLimit, ", "), "counted by the backends")),
 	}
 }

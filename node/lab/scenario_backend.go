@@ -24,7 +24,7 @@ func (s *scenario) findBackend(id string, fits func(*backend) bool) (*backend, e
 	if b, ok := choose(s, all); ok {
 		return b, nil
 	}
-	return nil, fmt.Errorf("no backend is in the state for it")
+	return nil, fmt.Errorf("no backend is in the right state for this step")
 }
 
 // minDeadTime is the shortest time that a killed backend stays dead.
@@ -40,10 +40,10 @@ func (s *scenario) kill(ctx context.Context, id string) (string, error) {
 		return "", fmt.Errorf("%s is dead already", b.id)
 	}
 	if living := slices.DeleteFunc(s.testbed.allBackends(), func(b *backend) bool { return !b.alive() }); len(living) == 1 {
-		return "", fmt.Errorf("%s is the last one that lives", b.id)
+		return "", fmt.Errorf("cannot kill %s: it is the last running backend", b.id)
 	}
 	s.testbed.kill(b)
-	s.say("%s dies: connections to it break, new ones are refused", b.id)
+	s.say("%s is killed: its connections break, new connections are refused", b.id)
 	snapshot := s.testbed.history.latest()
 	killedAt := time.Now()
 	clients := s.stats.newCounter(func(sess *session) bool {
@@ -55,7 +55,7 @@ func (s *scenario) kill(ctx context.Context, id string) (string, error) {
 	ofBackend := clients.stop()[b.id]
 	if ctx.Err() == nil {
 		s.record(b.id+" is dead and its region's clients do not notice", err == nil && failed == 0 && ofBackend == 0,
-			"%d served by others, %d by it, %d failed", n-ofBackend, ofBackend, failed)
+			"%d served by other backends, %d by the dead backend, %d failed", n-ofBackend, ofBackend, failed)
 	}
 	return "kill " + b.id, nil
 }
@@ -77,7 +77,7 @@ func (s *scenario) revive(ctx context.Context, id string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	s.say("%s is back at its address; POPs that have given it up try it again in their time", b.id)
+	s.say("%s is back at its address; POPs that marked it down will retry it later", b.id)
 	s.mu.Lock()
 	s.returning[b.id] = s.stats.newCounter(func(sess *session) bool { return sess.backend == b.id })
 	s.fullShareAt[b.id] = time.Now().Add(time.Hour) // checkReturned replaces it when the backend is up on every POP
@@ -103,7 +103,7 @@ func (s *scenario) checkReturned(ctx context.Context) bool {
 	allReturned := len(s.returning) == 0
 	s.mu.Unlock()
 	for id, n := range counts {
-		s.record(id+" takes clients again", true, "%d so far, up on every POP", n)
+		s.record(id+" takes clients again", true, "%d clients so far, up on every POP", n)
 	}
 	return allReturned
 }
@@ -125,12 +125,12 @@ func (s *scenario) weight(ctx context.Context, id string, n int64) (string, erro
 		n = min(maxWeight, 5*s.testbed.written.value(b.id, "weight"))
 	}
 	if s.testbed.history.state(b.region) != serving {
-		return "", fmt.Errorf("region %s serves nobody now: there is no share to see", b.region)
+		return "", fmt.Errorf("cannot test a weight: region %s serves no clients now", b.region)
 	}
 	if !s.isStable(b.region) {
-		s.say("waiting until %s has its full share again after what happened there", b.region)
+		s.say("waiting until region %s has recovered from the earlier steps", b.region)
 		if _, err := waitUntil(ctx, 2*maxWait, func() bool { s.checkReturned(ctx); return s.isStable(b.region) }); err != nil {
-			return "", fmt.Errorf("region %s does not come to rest: %w", b.region, err)
+			return "", fmt.Errorf("region %s did not recover from the earlier steps: %w", b.region, err)
 		}
 	}
 	writer, err := s.chooseWriter(b.region)

@@ -19,7 +19,7 @@ func (s *scenario) maintain(ctx context.Context, name string) (string, error) {
 		p, _ = choose(s, inService)
 	}
 	if !slices.Contains(inService, p) || len(inService) < 2 {
-		return "", fmt.Errorf("POP %q cannot be taken out: of those in service, one must be left", name)
+		return "", fmt.Errorf("cannot put POP %q in maintenance: it must be in service, and another POP must stay in service", name)
 	}
 	writer, err := s.chooseWriter(p.region)
 	if err != nil {
@@ -46,7 +46,7 @@ func (s *scenario) maintain(ctx context.Context, name string) (string, error) {
 	atDrainedPOP.stop()
 	if ctx.Err() == nil {
 		s.record(p.name+" is in maintenance, and its clients are served by other POPs", readyErr == nil && err == nil && failedElsewhere+failedAtDrained == 0,
-			"%d served elsewhere, %d that came all the same, %d failed", n, m, failedElsewhere+failedAtDrained)
+			"%d served by other POPs, %d still connected to this POP, %d failed", n, m, failedElsewhere+failedAtDrained)
 	}
 	return "maintain " + p.name, nil
 }
@@ -77,7 +77,7 @@ func (s *scenario) enable(ctx context.Context, name string) (string, error) {
 	n, failed := clients.totals()
 	clients.stop()
 	if ctx.Err() == nil {
-		s.record(p.name+" has its clients again", readyErr == nil && err == nil && failed == 0, "%d so far, %d failed", n, failed)
+		s.record(p.name+" has its clients again", readyErr == nil && err == nil && failed == 0, "%d clients so far, %d failed", n, failed)
 	}
 	return "enable " + p.name, nil
 }

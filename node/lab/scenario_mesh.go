@@ -42,11 +42,11 @@ func (s *scenario) cut(ctx context.Context, name string) (string, error) {
 	}
 	b, ok := choose(s, s.testbed.allBackends())
 	if !ok || len(s.testbed.allPOPs()) < 2 {
-		return "", fmt.Errorf("there is nothing to cut %s off from", p.name)
+		return "", fmt.Errorf("cannot cut off %s: it is the only POP", p.name)
 	}
 	dropped := s.testbed.network.dropped.Load()
 	s.testbed.network.cut(p.name)
-	s.say("%s is cut off: its streams and gossip stop, nobody is told", p.name)
+	s.say("%s is cut off: its streams and gossip are dropped silently", p.name)
 	connected, err := s.chooseWriter(p.region)
 	if err != nil {
 		return "", err
@@ -80,17 +80,17 @@ func (s *scenario) cut(ctx context.Context, name string) (string, error) {
 func (s *scenario) heal(ctx context.Context, name string) (string, error) {
 	split := s.partition
 	if split == nil {
-		return "", errors.New("nothing is cut off")
+		return "", errors.New("no POP is cut off")
 	}
 	if name != "" && s.testbed.pop(name) != split.isolated {
-		return "", fmt.Errorf("%s is not cut off: %s is", name, split.isolated.name)
+		return "", fmt.Errorf("%s is not cut off; the POP that is cut off is %s", name, split.isolated.name)
 	}
 	isolated, connected := split.isolated.backend(ctx, split.backendID), split.connected.backend(ctx, split.backendID)
-	s.record("nothing crossed the cut before it healed", isolated.SoftLimit == split.newSoft && isolated.HardLimit == split.oldHard && connected.SoftLimit == split.oldSoft && connected.HardLimit == split.newHard,
-		"%s has soft %d hard %d of %s, %s has soft %d hard %d; %d datagrams vanished", split.isolated.name, isolated.SoftLimit, isolated.HardLimit, split.backendID,
+	s.record("no write crossed the partition before it healed", isolated.SoftLimit == split.newSoft && isolated.HardLimit == split.oldHard && connected.SoftLimit == split.oldSoft && connected.HardLimit == split.newHard,
+		"%s has soft %d hard %d of %s, %s has soft %d hard %d; %d datagrams dropped", split.isolated.name, isolated.SoftLimit, isolated.HardLimit, split.backendID,
 		split.connected.name, connected.SoftLimit, connected.HardLimit, s.testbed.network.dropped.Load()-split.droppedBefore)
 	s.testbed.network.heal(split.isolated.name)
-	s.say("%s is put back", split.isolated.name)
+	s.say("%s is reconnected", split.isolated.name)
 	duration, err := waitUntil(ctx, maxWait, func() bool {
 		return s.testbed.allPOPsSee([]string{split.backendID}, func(p *pop, id string) bool {
 			b := p.backend(ctx, id)
@@ -104,7 +104,7 @@ func (s *scenario) heal(ctx context.Context, name string) (string, error) {
 	split.clients.stop()
 	s.partition = nil
 	if ctx.Err() == nil {
-		s.record("what both sides of the cut wrote is on every POP, after at most "+maxWait.String(), err == nil && failed == 0,
+		s.record("the writes of both sides of the partition reach every POP within "+maxWait.String(), err == nil && failed == 0,
 			"%s after healing; %s served %d meanwhile, %d failed", duration.Round(time.Millisecond), split.isolated.name, n, failed)
 	}
 	return "heal " + split.isolated.name, nil
@@ -128,7 +128,7 @@ func (s *scenario) findRegion(name string) (geo.Region, error) {
 		name = string(r)
 	}
 	if !slices.Contains(candidates, geo.Region(name)) || len(candidates) < 2 {
-		return "", fmt.Errorf("region %q cannot be drained: of those that serve, %v, one must be left", name, candidates)
+		return "", fmt.Errorf("region %q cannot be drained: it must be one of the serving regions %v, and another must keep serving", name, candidates)
 	}
 	return geo.Region(name), nil
 }
@@ -218,7 +218,7 @@ func (s *scenario) endDrain(region geo.Region) {
 	delete(s.drained, region)
 	n, _ := clients.totals()
 	clients.stop()
-	s.record(fmt.Sprintf("region %s got nobody while it was drained", region), n == 0, "%d connections", n)
+	s.record(fmt.Sprintf("region %s got no new clients while it was drained", region), n == 0, "%d connections", n)
 }
 
 // join starts one more POP, in a city's region such as us-sjc, or else in the next region. It also
@@ -236,7 +236,7 @@ func (s *scenario) join(ctx context.Context, place string) (string, error) {
 		return "", err
 	}
 	start := time.Now()
-	s.say("%s has joined by %s, has its rows and is announced", p.name, seed.name)
+	s.say("%s has joined through %s, has received the rows and is announced", p.name, seed.name)
 	clients := s.stats.newCounter(func(sess *session) bool { return sess.pop == p && sess.start.After(start) })
 	localClients := s.stats.newCounter(func(sess *session) bool { return sess.pop == p && sess.region == p.region })
 	err = waitServed(ctx, clients, minClients)
@@ -248,7 +248,7 @@ func (s *scenario) join(ctx context.Context, place string) (string, error) {
 	clients.stop()
 	localClients.stop()
 	if ctx.Err() == nil {
-		s.record(p.name+" joins and takes its share", err == nil && failed == 0, "%d served by it, %d of them in %s, %d failed", n, m, p.region, failed)
+		s.record(p.name+" joins and takes its share", err == nil && failed == 0, "%d served by the new POP, %d of them in %s, %d failed", n, m, p.region, failed)
 	}
 	return "join " + p.name, nil
 }

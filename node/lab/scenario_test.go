@@ -117,7 +117,7 @@ func TestWrittenRows(t *testing.T) {
 	}
 	for found, want := range map[*map[string]map[string]any]string{
 		{"a": row(3)}:              "",
-		{"a": row(2)}:              "a.weight is 2, 3 was written",
+		{"a": row(2)}:              "a.weight is 2, but 3 was written",
 		{}:                         "a is missing",
 		{"a": row(3), "b": row(1)}: "b was never written",
 	} {
@@ -133,14 +133,14 @@ func TestParseScript(t *testing.T) {
 		t.Errorf("%v, %v", steps, err)
 	}
 	for text, want := range map[string]string{
-		"":              "holds no steps",
-		"# nothing":     "holds no steps",
+		"":              "has no steps",
+		"# nothing":     "has no steps",
 		"kill\nexplode": `line 2, "explode": no such step`,
-		"join ap now":   "too many words",
-		"wait":          "how long",
-		"wait soon":     "no duration",
+		"join ap now":   "too many arguments",
+		"wait":          "duration is missing",
+		"wait soon":     "invalid duration",
 		"weight a many": `weight "many"`,
-		"weight a 11":   "want 1 to 10",
+		"weight a 11":   "must be 1 to 10",
 	} {
 		if _, err := ParseScript(text); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%q: %v, want %q", text, err, want)

@@ -27,17 +27,17 @@ type verb struct {
 }
 
 var verbs = []verb{
-	{"kill", "[BACKEND]", 1, "a backend dies; its clients must not notice"},
-	{"revive", "[BACKEND]", 1, "it comes back at its address; clients must return to it"},
-	{"cut", "[POP]", 1, "a POP is cut off the mesh, streams and gossip; both sides must serve"},
-	{"heal", "[POP]", 1, "it is put back; what both sides wrote must be on all"},
-	{"weight", "[BACKEND [N]]", 2, "a weight is changed on one POP; shares must follow on all"},
-	{"drain", "[REGION]", 1, "a region is drained on one POP; it must get nobody new"},
-	{"undrain", "[REGION]", 1, "the drain ends; clients must return"},
-	{"maintain", "[POP]", 1, "a POP is taken out of service; its clients must be served by others"},
-	{"enable", "[POP]", 1, "it is back in service; it must get clients"},
-	{"join", "[PLACE]", 1, "one more POP joins, as in us-sjc; it must serve"},
-	{"wait", "DURATION", 1, "nothing, for a while: 500ms, 2s"},
+	{"kill", "[BACKEND]", 1, "kill a backend; its clients must not notice"},
+	{"revive", "[BACKEND]", 1, "restart a killed backend; clients must return to it"},
+	{"cut", "[POP]", 1, "cut a POP off from the mesh; both sides must serve"},
+	{"heal", "[POP]", 1, "reconnect the POP; all writes must reach all POPs"},
+	{"weight", "[BACKEND [N]]", 2, "change a weight on one POP; all POPs must apply it"},
+	{"drain", "[REGION]", 1, "drain a region; it must get no new clients"},
+	{"undrain", "[REGION]", 1, "end the drain; clients must return"},
+	{"maintain", "[POP]", 1, "put a POP in maintenance; other POPs must take over"},
+	{"enable", "[POP]", 1, "end the maintenance; the POP must get clients again"},
+	{"join", "[PLACE]", 1, "add a POP, for example in us-sjc; it must serve"},
+	{"wait", "DURATION", 1, "pause, for example for 500ms or 2s"},
 }
 
 // ScriptHelp returns a list of the verbs for the user.
@@ -70,7 +70,7 @@ func ParseScript(text string) ([]Step, error) {
 		}
 	}
 	if len(steps) == 0 {
-		return nil, errors.New("it holds no steps")
+		return nil, errors.New("the script has no steps")
 	}
 	return steps, nil
 }
@@ -86,10 +86,10 @@ func (s Step) check() error {
 		for i, v := range verbs {
 			names[i] = v.name
 		}
-		return fmt.Errorf("no such step, and no file: choose of %s", strings.Join(names, ", "))
+		return fmt.Errorf("no such step or file; the steps are %s", strings.Join(names, ", "))
 	}
 	if len(s.Args) > verbs[i].maxArgs {
-		return fmt.Errorf("too many words: %s %s", s.Verb, verbs[i].args)
+		return fmt.Errorf("too many arguments; usage: %s %s", s.Verb, verbs[i].args)
 	}
 	if s.Verb == "wait" {
 		if _, err := s.duration(); err != nil {
@@ -98,7 +98,7 @@ func (s Step) check() error {
 	}
 	if s.Verb == "weight" && len(s.Args) == 2 {
 		if n, err := strconv.ParseInt(s.Args[1], 10, 32); err != nil || n < 1 || n > maxWeight {
-			return fmt.Errorf("weight %q: want 1 to %d", s.Args[1], maxWeight)
+			return fmt.Errorf("weight %q: must be 1 to %d", s.Args[1], maxWeight)
 		}
 	}
 	return nil
@@ -107,11 +107,11 @@ func (s Step) check() error {
 // duration returns the duration of a wait step.
 func (s Step) duration() (time.Duration, error) {
 	if len(s.Args) == 0 {
-		return 0, fmt.Errorf("how long? such as wait 2s")
+		return 0, fmt.Errorf("the duration is missing; for example: wait 2s")
 	}
 	d, err := time.ParseDuration(s.Args[0])
 	if err != nil || d < 0 || d > time.Hour {
-		return 0, fmt.Errorf("%q is no duration up to 1h, such as 500ms or 2s", s.Args[0])
+		return 0, fmt.Errorf("invalid duration %q: use at most 1h, such as 500ms or 2s", s.Args[0])
 	}
 	return d, nil
 }
@@ -139,7 +139,7 @@ type scriptPart struct {
 // ended.
 var defaultParts = []scriptPart{
 	{"a backend dies and comes back", []Step{{Verb: "kill"}, {Verb: "revive"}}, 2 * time.Second, 14 * time.Second, 1, 2},
-	{"a POP is cut off and put back", []Step{{Verb: "cut"}, {Verb: "heal"}}, 4 * time.Second, 0, 2, 1},
+	{"a POP is cut off and reconnected", []Step{{Verb: "cut"}, {Verb: "heal"}}, 4 * time.Second, 0, 2, 1},
 	{"a weight changes", []Step{{Verb: "weight"}}, 3 * time.Second, 0, 1, 1},
 	{"a region is drained", []Step{{Verb: "drain"}, {Verb: "undrain"}}, 3 * time.Second, 0, 2, 2},
 	{"another POP joins", []Step{{"join", []string{"us-sjc"}}}, 3 * time.Second, 0, 1, 1},
@@ -157,7 +157,7 @@ func defaultScript(length time.Duration, pops, backends int) (steps []Step, notP
 		case pops < part.minPOPs || backends < part.minBackends:
 			notPlayed = append(notPlayed, fmt.Sprintf("%s: needs %d POPs and %d backends", part.name, part.minPOPs, part.minBackends))
 		case start+max(part.duration, part.settleTime) > length:
-			notPlayed = append(notPlayed, fmt.Sprintf("%s: needs %s more", part.name, (start+max(part.duration, part.settleTime)-length).Round(100*time.Millisecond)))
+			notPlayed = append(notPlayed, fmt.Sprintf("%s: needs %s more run time", part.name, (start+max(part.duration, part.settleTime)-length).Round(100*time.Millisecond)))
 		default:
 			steps = append(append(steps, part.steps...), Step{"wait", []string{pause.String()}})
 			start += part.duration + pause

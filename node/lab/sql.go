@@ -16,12 +16,12 @@ import (
 func openSQL(path string) (*sql.DB, error) {
 	db, err := sql.Open(sqlite.Driver, path)
 	if err != nil {
-		return nil, fmt.Errorf("open %s: %w", path, err)
+		return nil, fmt.Errorf("cannot open %s: %w", path, err)
 	}
 	db.SetMaxOpenConns(1)
 	if _, err := db.Exec("PRAGMA busy_timeout=5000"); err != nil {
 		_ = db.Close()
-		return nil, fmt.Errorf("open %s: %w", path, err)
+		return nil, fmt.Errorf("cannot open %s: %w", path, err)
 	}
 	return db, nil
 }
@@ -66,7 +66,7 @@ func (w *writtenRows) compareFile(ctx context.Context, db *sql.DB) (string, erro
 	rows, err := db.QueryContext(ctx, `SELECT id, app, region, port, healthy, weight, soft_limit, hard_limit, coalesce(draining, 0)
 		FROM backends LEFT JOIN backend_options USING (id)`)
 	if err != nil {
-		return "", fmt.Errorf("read what was written: %w", err)
+		return "", fmt.Errorf("cannot read the written rows: %w", err)
 	}
 	defer rows.Close()
 	found := map[string]map[string]any{}
@@ -78,7 +78,7 @@ func (w *writtenRows) compareFile(ctx context.Context, db *sql.DB) (string, erro
 			targets = append(targets, &values[i])
 		}
 		if err := rows.Scan(targets...); err != nil {
-			return "", fmt.Errorf("read what was written: %w", err)
+			return "", fmt.Errorf("cannot read the written rows: %w", err)
 		}
 		found[id] = map[string]any{}
 		for i, c := range columns {
@@ -89,7 +89,7 @@ func (w *writtenRows) compareFile(ctx context.Context, db *sql.DB) (string, erro
 		}
 	}
 	if err := rows.Err(); err != nil {
-		return "", fmt.Errorf("read what was written: %w", err)
+		return "", fmt.Errorf("cannot read the written rows: %w", err)
 	}
 	return w.firstDifference(found), nil
 }
@@ -108,7 +108,7 @@ func (w *writtenRows) firstDifference(found map[string]map[string]any) string {
 		}
 		for _, c := range columns {
 			if want, got := fmt.Sprint(w.rows[id][c]), fmt.Sprintf("%v", found[id][c]); want != got {
-				return fmt.Sprintf("%s.%s is %s, %s was written", id, c, got, want)
+				return fmt.Sprintf("%s.%s is %s, but %s was written", id, c, got, want)
 			}
 		}
 	}

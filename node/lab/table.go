@@ -13,7 +13,7 @@ import (
 func (r *Report) Table() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "edgeproxy lab  %.0f s  %d served, %d failed\n", r.Seconds, r.Connections, r.Failed)
-	fmt.Fprintf(&b, "added by the proxy p50 %.2f ms p99 %.2f ms    a write reaches another POP in p50 %.1f ms p99 %.1f ms\n\n",
+	fmt.Fprintf(&b, "proxy latency p50 %.2f ms p99 %.2f ms    a write reaches another POP in p50 %.1f ms p99 %.1f ms\n\n",
 		r.Added.P50, r.Added.P99, r.Propagation.P50, r.Propagation.P99)
 	r.popTable(&b)
 	r.backendTable(&b)
@@ -81,8 +81,8 @@ func (r *Report) countryTable(b *strings.Builder) {
 // Verdicts returns the totals and the results of all invariants as text.
 func (r *Report) Verdicts() string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "\n%d connections in %.1f s, %d failed, the first after %.0f ms; seed %d\n", r.Connections, r.Seconds, r.Failed, r.Up, r.Seed)
-	fmt.Fprintf(&b, "added by the proxy: p50 %.2f ms, p99 %.2f ms (%d pairs); propagation of a write: p50 %.1f ms, p99 %.1f ms (%d)\n",
+	fmt.Fprintf(&b, "\n%d connections in %.1f s, %d failed, first connection after %.0f ms; seed %d\n", r.Connections, r.Seconds, r.Failed, r.Up, r.Seed)
+	fmt.Fprintf(&b, "latency added by the proxy: p50 %.2f ms, p99 %.2f ms (%d pairs); propagation of a write: p50 %.1f ms, p99 %.1f ms (%d)\n",
 		r.Added.P50, r.Added.P99, r.Added.Samples, r.Propagation.P50, r.Propagation.P99, r.Propagation.Samples)
 	for _, i := range r.Invariants {
 		verdict := "ok  "
@@ -96,10 +96,10 @@ func (r *Report) Verdicts() string {
 		fmt.Fprintln(&b)
 	}
 	for _, p := range r.NotPlayed {
-		fmt.Fprintf(&b, "not played: %s\n", p)
+		fmt.Fprintf(&b, "skipped: %s\n", p)
 	}
 	if r.Interrupted {
-		fmt.Fprintln(&b, "interrupted: this is what was seen until then")
+		fmt.Fprintln(&b, "interrupted: the results are incomplete")
 	}
 	return b.String()
 }

@@ -28,11 +28,11 @@ func newTempDir() (*tempDir, error) {
 	removeAbandoned(os.TempDir())
 	path, err := os.MkdirTemp("", dirPrefix)
 	if err != nil {
-		return nil, fmt.Errorf("make the lab's directory: %w", err)
+		return nil, fmt.Errorf("cannot create the lab's directory: %w", err)
 	}
 	d := &tempDir{path: path}
 	if err := d.acquireLock(); err != nil {
-		return nil, errors.Join(fmt.Errorf("lock the lab's directory %s: %w", path, err), d.remove())
+		return nil, errors.Join(fmt.Errorf("cannot lock the lab's directory %s: %w", path, err), d.remove())
 	}
 	return d, nil
 }

@@ -115,7 +115,7 @@ func (t *testbed) addReadyPOP(ctx context.Context, i int, place geo.Region, join
 func (t *testbed) join(ctx context.Context, seed *pop, place geo.Region, backends int) (*pop, error) {
 	i := len(t.allPOPs())
 	if i >= maxPOPs {
-		return nil, fmt.Errorf("there are %d POPs: that is enough for one machine", i)
+		return nil, fmt.Errorf("cannot add a POP: the lab has reached its limit of %d POPs", i)
 	}
 	if err := t.addReadyPOP(ctx, i, place, seed.gossip); err != nil {
 		return nil, err

@@ -53,7 +53,7 @@ func (t *testbed) addWebsite(ctx context.Context, p *pop, in []geo.Region) error
 	t.website.addr, t.website.regions = free.addr.String(), in
 	service := api.ServicePatch{Listen: &t.website.addr, Mode: new("tls-terminate"), HTTP: new("1.1"), Cert: new("self-signed")}
 	if _, err := p.node.SetService(ctx, webApp, service); err != nil {
-		return fmt.Errorf("add the service %s: %w", webApp, err)
+		return fmt.Errorf("cannot add the service %s: %w", webApp, err)
 	}
 	_, err = waitUntil(ctx, maxWait, func() bool { return t.allPOPsSee(ids, isUp(ctx), true) })
 	return err
@@ -132,6 +132,6 @@ func (w *website) get(ctx context.Context, c client) (string, error) {
 func (w *website) invariant(interrupted bool) Invariant {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return newInvariant(w.failed == 0 && (w.served > 0 || interrupted), "the web app in the visitor's region got its true address, country and protocol",
+	return newInvariant(w.failed == 0 && (w.served > 0 || interrupted), "the web app in the visitor's region got the visitor's real address, country and protocol",
 		"%d HTTPS requests, %d failed%s", w.served+w.failed, w.failed, errorSuffix(w.lastErr))
 }
