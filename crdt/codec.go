@@ -183,7 +183,7 @@ func (e *encoder) appendRecord(b []byte, rec Record) []byte {
 func DecodeDelta(b []byte) (d Delta, refused []Refusal, err error) {
 	r := newReader(b)
 	if v := r.Byte(); r.Err == nil && v != deltaVersion {
-		return d, nil, fmt.Errorf("delta of version %d, this edgeproxy reads %d", v, deltaVersion)
+		return d, nil, fmt.Errorf("the replication message has format version %d, but this edgeproxy reads only version %d", v, deltaVersion)
 	}
 	dec := decoder{origins: make([]Origin, r.Count(2))}
 	for i := range dec.origins {
@@ -198,7 +198,7 @@ func DecodeDelta(b []byte) (d Delta, refused []Refusal, err error) {
 	for i := range d.Ranges {
 		d.Ranges[i] = Range{Origin: readIndexed(r, dec.origins), From: r.Uvarint(), To: r.Uvarint()}
 		if g := d.Ranges[i]; g.From > g.To {
-			r.Fail(fmt.Errorf("invalid range from %d to %d", g.From, g.To))
+			r.Fail(fmt.Errorf("invalid range of sequence numbers from %d to %d", g.From, g.To))
 		}
 	}
 	n := r.Count(8)
@@ -217,7 +217,7 @@ func DecodeDelta(b []byte) (d Delta, refused []Refusal, err error) {
 		d.Records = append(d.Records, rec)
 	}
 	if r.Err == nil && len(r.Rest) > 0 {
-		r.Fail(fmt.Errorf("%d extra bytes at the end", len(r.Rest)))
+		r.Fail(fmt.Errorf("the data has %d extra bytes at the end", len(r.Rest)))
 	}
 	if r.Err != nil {
 		return Delta{}, nil, fmt.Errorf("delta: %w", r.Err)
@@ -229,7 +229,7 @@ func DecodeDelta(b []byte) (d Delta, refused []Refusal, err error) {
 func readIndexed[T any](r *reader, list []T) (v T) {
 	i := r.Uvarint()
 	if i >= uint64(len(list)) {
-		r.Fail(fmt.Errorf("index %d in a list of %d", i, len(list)))
+		r.Fail(fmt.Errorf("index %d is out of range for a list of %d entries", i, len(list)))
 		return v
 	}
 	return list[i]
@@ -251,7 +251,7 @@ func (r *reader) name(what string) string {
 }
 
 func (r *reader) origin() Origin {
-	o := Origin{Node: r.name("a node")}
+	o := Origin{Node: r.name("a POP")}
 	epoch := r.Uvarint()
 	if epoch > math.MaxUint32 {
 		r.Fail(fmt.Errorf("epoch %d of %s is out of range", epoch, o.Node))
@@ -281,7 +281,7 @@ func (d *decoder) readRecord(r *reader, size uint64) (rec Record, err error) {
 		d.stamps = append(d.stamps, r.stamp(d))
 	}
 	if index := r.Uvarint(); index > uint64(len(d.stamps)) {
-		r.Fail(errors.New("the index of the stamp of its delete is out of range"))
+		r.Fail(errors.New("the index of the record's delete timestamp is out of range"))
 	} else if index > 0 {
 		rec.Dead = d.stamps[index-1]
 	}
@@ -289,14 +289,14 @@ func (d *decoder) readRecord(r *reader, size uint64) (rec Record, err error) {
 	for i := range rec.Cells {
 		rec.Cells[i] = Cell{Column: readIndexed(r, d.names), Stamp: readIndexed(r, d.stamps), Value: r.value()}
 		if r.Err == nil && i > 0 && rec.Cells[i-1].Column >= rec.Cells[i].Column {
-			r.Fail(fmt.Errorf("column %s comes after %s, want them sorted", rec.Cells[i].Column, rec.Cells[i-1].Column))
+			r.Fail(fmt.Errorf("the record's columns are not sorted: %s comes after %s", rec.Cells[i].Column, rec.Cells[i-1].Column))
 		}
 	}
 	if r.Err == nil && len(r.Rest) > 0 {
-		r.Fail(fmt.Errorf("%d extra bytes at the end", len(r.Rest)))
+		r.Fail(fmt.Errorf("the data has %d extra bytes at the end", len(r.Rest)))
 	}
 	if r.Err == nil && len(rec.Cells) == 0 && rec.Dead.IsZero() {
-		r.Fail(errors.New("it has neither a column nor a delete"))
+		r.Fail(errors.New("the record is empty: it has no column and is not a delete"))
 	}
 	return rec, r.Err
 }
@@ -308,7 +308,7 @@ func (r *reader) stamp(d *decoder) Stamp {
 		r.Fail(errors.New("a timestamp is out of range"))
 	}
 	if r.Err == nil && (s.Time == 0 || s.Seq == 0) {
-		r.Fail(fmt.Errorf("invalid stamp: time %d, sequence number %d", s.Time, s.Seq))
+		r.Fail(fmt.Errorf("invalid timestamp: time %d, sequence number %d", s.Time, s.Seq))
 	}
 	return s
 }
@@ -317,17 +317,17 @@ func (r *reader) stamp(d *decoder) Stamp {
 // MaxRecord.
 func checkKey(k Key, size uint64) error {
 	if size > MaxRecord {
-		return fmt.Errorf("it has %d bytes, at most %d are allowed", size, MaxRecord)
+		return fmt.Errorf("the record has %d bytes, at most %d are allowed", size, MaxRecord)
 	}
 	if len(k.PK) > MaxKey {
-		return fmt.Errorf("its primary key has %d bytes, at most %d are allowed", len(k.PK), MaxKey)
+		return fmt.Errorf("the record's primary key has %d bytes, at most %d are allowed", len(k.PK), MaxKey)
 	}
 	columns, err := k.Columns()
 	if err != nil {
 		return err
 	}
 	if len(columns) == 0 || slices.Contains(columns, Value{}) {
-		return errors.New("its primary key is NULL")
+		return errors.New("the record's primary key is NULL")
 	}
 	return nil
 }

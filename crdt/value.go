@@ -125,7 +125,7 @@ func (r *reader) value() (v Value) {
 		}
 	case Text:
 		if v.str = r.string(); !utf8.ValidString(v.str) {
-			r.Fail(errors.New("text that is not UTF-8"))
+			r.Fail(errors.New("a text value is not UTF-8"))
 		}
 	case Blob:
 		v.str = r.string()

@@ -57,7 +57,7 @@ func ParseRegion(s string) (Region, error) {
 }
 
 func regionError(s string) error {
-	const rule = "want 1 to 32 characters of a-z, 0-9, '-' and '_', such as \"eu\""
+	const rule = "must be 1 to 32 characters of a-z, 0-9, '-' and '_', such as \"eu\""
 	if len(s) > 2*maxRegion {
 		return fmt.Errorf("region %q… (%d bytes): %s", s[:maxRegion], len(s), rule)
 	}

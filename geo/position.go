@@ -20,7 +20,7 @@ type Position struct{ Lat, Lon float64 }
 func ParsePosition(s string) (Position, error) {
 	lat, lon, ok := strings.Cut(s, ",")
 	if !ok || strings.Contains(lon, ",") {
-		return Position{}, fmt.Errorf("position %q: want lat,lon in degrees, such as -23.55,-46.63", s)
+		return Position{}, fmt.Errorf("position %q: must be lat,lon in degrees, such as -23.55,-46.63", s)
 	}
 	p := Position{}
 	var err error

@@ -27,11 +27,11 @@ func TestParsePosition(t *testing.T) {
 
 func TestParsePositionRefuses(t *testing.T) {
 	for in, want := range map[string]string{
-		"":              "want lat,lon",
-		"50.11":         "want lat,lon",
-		"50.11 8.68":    "want lat,lon",
-		"1,2,3":         "want lat,lon",
-		"50,11;8,68":    "want lat,lon",
+		"":              "must be lat,lon",
+		"50.11":         "must be lat,lon",
+		"50.11 8.68":    "must be lat,lon",
+		"1,2,3":         "must be lat,lon",
+		"50,11;8,68":    "must be lat,lon",
 		",":             `latitude "" is not a number`,
 		"50.11,":        `longitude "" is not a number`,
 		"north,8":       `latitude "north" is not a number`,

@@ -73,13 +73,13 @@ func (t *Table) load(text string) error {
 		return err
 	}
 	if len(rows) < 2 {
-		return errors.New("no countries in it")
+		return errors.New("the file lists no countries")
 	}
 	for _, row := range rows[1:] { // after the heading: alpha2,name,continent,lat,lon
 		i := codeIndex(row[0])
 		region, ok := continentRegion(row[2])
 		if i < 0 || t.names[i] != "" || row[1] == "" || !ok {
-			return fmt.Errorf("row %q makes no sense", row)
+			return fmt.Errorf("row %q is invalid", row)
 		}
 		p, err := ParsePosition(row[3] + "," + row[4])
 		if err != nil {

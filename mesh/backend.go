@@ -71,33 +71,33 @@ var backends = &schema.Table{Name: "backends", Help: "The servers that clients a
 		Field: setter(convert(anyText, "IPv4, IPv6, or a name of up to 253 bytes", parseBackendHost), (*Backend).setHost)},
 	{Name: "port", Help: "its TCP port",
 		Field: setter(integer(0, 1, 65535), func(b *Backend, port int64) { b.Addr = netip.AddrPortFrom(b.Addr.Addr(), uint16(port)) })},
-	{Name: "healthy", New: int64(1), Help: "0 switches it off", Default: "1",
+	{Name: "healthy", New: int64(1), Help: "0 disables the backend", Default: "1",
 		Field: field(boolean(1), func(b *Backend) *bool { return &b.Healthy })},
 	{Name: "weight", Flag: "weight", New: int64(1), Help: "its share of the load, a `number`; 0 counts as 1", Default: "1",
 		Field: field(integer(1, 0, MaxNumber), func(b *Backend) *int64 { return &b.Weight })},
-	{Name: "soft_limit", Flag: "soft", New: int64(100), Help: "comfortable `number` of connections, per weight", Default: "the service's, or 1",
+	{Name: "soft_limit", Flag: "soft", New: int64(100), Help: "soft limit: `number` of connections that the backend handles well, multiplied by its weight", Default: "the service's, or 1",
 		Field: field(integer(1, 0, MaxNumber), func(b *Backend) *int64 { return &b.SoftLimit })},
 	{Name: "hard_limit", Flag: "hard", New: int64(0), Help: "maximum `number` of connections, 0 for no limit", Default: "the service's, or 0",
 		Field: field(integer(0, 0, MaxNumber), func(b *Backend) *int64 { return &b.HardLimit })},
-	{Name: "deleted", SQL: "DEFAULT 0", New: int64(0), Help: "1 keeps the row, but it gets no connections", Default: "0",
+	{Name: "deleted", SQL: "DEFAULT 0", New: int64(0), Help: "1 keeps the row, but the backend gets no connections", Default: "0",
 		Field: field(boolean(0), func(b *Backend) *bool { return &b.Deleted })},
 }}
 
-var backendOptions = &schema.Table{Name: "backend_options", Extends: "backends", Help: "More columns of a backend. An invalid value is ignored, and the others apply.", Columns: []schema.Column{
+var backendOptions = &schema.Table{Name: "backend_options", Extends: "backends", Help: "More columns of a backend. An invalid value is ignored, and the other columns still apply.", Columns: []schema.Column{
 	unreadKey("id", "name of the backend"),
 	{Name: "country", Flag: "country", Help: "its country, a two-letter `code`, for display only",
 		Field: field(convert(anyName, "ISO 3166-1 alpha-2", parseCountry), func(b *Backend) *string { return &b.Country })},
-	{Name: "draining", SQL: "DEFAULT 0", New: int64(0), Help: "1 lets open connections finish and sends it no new ones", Default: "0",
+	{Name: "draining", SQL: "DEFAULT 0", New: int64(0), Help: "1 drains the backend: open connections finish, and it gets no new connections", Default: "0",
 		Field: field(boolean(0), func(b *Backend) *bool { return &b.Draining })},
 	{Name: "health_check", Flag: "health-check", Added: true, Help: "its health `check`", Default: "the service's",
 		Field: override(field(healthCheck, func(b *Backend) **Check { return &b.Check }))},
-	{Name: "proxy_protocol", Flag: "proxy-protocol", Added: true, Help: "`version` of the PROXY header that it is sent: off, v1 or v2", Default: "the service's",
+	{Name: "proxy_protocol", Flag: "proxy-protocol", Added: true, Help: "`version` of the PROXY protocol header sent to the backend: off, v1 or v2", Default: "the service's",
 		Field: override(field(proxyVersion, func(b *Backend) *ProxyVersion { return &b.ProxyOut }))},
 }}
 
 var backendPops = &schema.Table{Name: "backend_pops", Extends: "backends", Sparse: true, Help: "Backends that only one POP can connect to. The other POPs reach them through that POP.", Columns: []schema.Column{
 	unreadKey("id", "name of the backend"),
-	{Name: "pop", Flag: "pop", Help: "`name` of the only POP that reaches it; '': every POP does",
+	{Name: "pop", Flag: "pop", Help: "`name` of the only POP that can reach the backend; '' if every POP can",
 		Field: field(anyName, func(b *Backend) *string { return &b.At })},
 }}
 
@@ -150,7 +150,7 @@ func parseCountry(s string) (string, error) {
 // region is the type of the code of a region. NULL is an error.
 var region = valueType[geo.Region]{Type: anyText.Type, parse: func(value any) (geo.Region, error) {
 	if value == nil {
-		return "", errors.New("is NULL; name the region of the backend, such as sa, us, eu or ap")
+		return "", errors.New("the backend has no region: set a code such as sa, us, eu or ap")
 	}
 	s, err := parseText(value)
 	if err != nil {
@@ -168,7 +168,7 @@ func parseBackendIP(s string) (netip.Addr, error) {
 	case err != nil || len(a.Zone()) > maxZoneBytes || strings.ContainsFunc(a.Zone(), isNotGraphic):
 		return a, fmt.Errorf("%q is not an IP address", clip(s))
 	case a.IsUnspecified() || a.IsMulticast() || a == netip.AddrFrom4([4]byte{255, 255, 255, 255}):
-		return a, fmt.Errorf("%s is no address that a backend can have", a)
+		return a, fmt.Errorf("%s cannot be a backend's address: it is an unspecified, multicast or broadcast address", a)
 	}
 	return a, nil
 }

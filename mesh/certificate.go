@@ -23,7 +23,7 @@ const SourceSelfSigned = "self-signed"
 
 var serviceCerts = &schema.Table{Name: "service_certs", Extends: "services", Sparse: true, Help: "Services whose certificates do not come from files.", Columns: []schema.Column{
 	unreadKey("app", "name of the app"),
-	{Name: "source", JSON: "cert", Flag: "cert", Help: "`source` of its certificates with tls-terminate: acme orders them from an authority, self-signed is for trying", Default: "files in --cert-dir",
+	{Name: "source", JSON: "cert", Flag: "cert", Help: "`source` of its certificates with tls-terminate: acme orders them from a certificate authority, self-signed is for tests", Default: "files in --cert-dir",
 		Field: field(convert(anyText, "acme or self-signed", parseCertSource), func(s *Service) *string { return &s.Cert })},
 }}
 
@@ -44,17 +44,17 @@ func ParseServiceCert(row []any) (app, source string, err error) {
 
 var certs = &schema.Table{Name: "certs", ByPOPs: true, Help: "The certificates that the POPs order, each with its last order.", Columns: []schema.Column{
 	keyColumn("id", "a hash of the names", func(c *Cert) *string { return &c.ID }),
-	{Name: "names", Help: "sorted, separated by commas",
+	{Name: "names", Help: "the certificate's DNS names, sorted and separated by commas",
 		Field: override(setter(anyText, func(c *Cert, names string) { c.Names = strings.Split(names, ",") }))},
 	{Name: "chain", Help: "the certificates in PEM", Default: "none was issued yet",
 		Field: field(anyText, func(c *Cert) *string { return &c.Chain })},
-	{Name: "challenges", Help: "what the authority looks for now",
+	{Name: "challenges", Help: "the ACME challenges that the certificate authority is checking now",
 		Field: field(convert(anyText, "JSON", parseChallenges), func(c *Cert) *[]Challenge { return &c.Challenges })},
 	{Name: "pop", Help: "the POP that made the last order",
 		Field: field(anyName, func(c *Cert) *string { return &c.POP })},
 	{Name: "started_ms", Help: "start of the last order",
 		Field: field(unixTime(time.Millisecond), func(c *Cert) *time.Time { return &c.Started })},
-	{Name: "ended_ms", Help: "end of the last order that has ended",
+	{Name: "ended_ms", Help: "end of the last finished order",
 		Field: field(unixTime(time.Millisecond), func(c *Cert) *time.Time { return &c.Ended })},
 	{Name: "failures", Help: "failed orders since the last success",
 		Field: field(integer(0, 0, MaxNumber), func(c *Cert) *int64 { return &c.Failures })},
@@ -72,7 +72,7 @@ type Cert struct {
 	Challenges []Challenge // that the current order has to answer
 	POP        string      // that made the last order
 	Started    time.Time   // start of the last order, in mesh time; zero if there was none
-	Ended      time.Time   // end of the last order that has ended
+	Ended      time.Time   // end of the last finished order
 	Failures   int64       // failed orders since the last success
 	Problem    string      // why the last order failed; "" if it did not
 	Renew      time.Time   // when the next order is due; zero if that is not known
@@ -105,14 +105,14 @@ func ParseCert(row []any) (Cert, error) {
 	errs := readRow(certs, &c, row)
 	if len(row) == len(certs.Columns) && CertID(c.Names) != c.ID {
 		c.Names = nil
-		errs.add("names", "do not belong to this id")
+		errs.add("names", "the names do not match the row's id")
 	}
 	return c, errs.err()
 }
 
 func parseChallenges(s string) (list []Challenge, err error) {
 	if s != "" && (json.Unmarshal([]byte(s), &list) != nil || len(list) > maxChallenges) {
-		return nil, errors.New("are not a list of challenges")
+		return nil, errors.New("the value is not a list of ACME challenges")
 	}
 	return list, nil
 }
@@ -123,7 +123,7 @@ func (c Cert) Columns() map[string]any {
 		"started_ms": millisOrNull(c.Started), "ended_ms": millisOrNull(c.Ended), "failures": c.Failures, "problem": textOrNull(c.Problem), "renew_ms": millisOrNull(c.Renew)}
 }
 
-var certKeys = &schema.Table{Name: "cert_keys", ByPOPs: true, Help: "The private keys of these certificates, each encrypted for one POP.", Columns: []schema.Column{
+var certKeys = &schema.Table{Name: "cert_keys", ByPOPs: true, Help: "The private keys of the certificates in certs, each encrypted for one POP.", Columns: []schema.Column{
 	unreadKey("id", "fingerprint of the public key, a space, and the name of the POP"),
 	{Name: "sealed", Help: "the key, encrypted with age, in base64",
 		Field: field(anyText, func(sealed *string) *string { return sealed })},

@@ -9,7 +9,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/internal/schema"
 )
 
-var certOrders = &schema.Table{Name: "cert_orders", Extends: "certs", ByPOPs: true, Help: "What the POPs remember of the orders for a row of certs.", Columns: []schema.Column{
+var certOrders = &schema.Table{Name: "cert_orders", Extends: "certs", ByPOPs: true, Help: "The order history for a row of certs.", Columns: []schema.Column{
 	unreadKey("id", "id in certs"),
 	{Name: "issued", Help: "the latest certificates, each with time, key and authority",
 		Field: field(convert(anyText, "JSON", parseIssued), func(o *CertOrders) *[]Issued { return &o.Issued })},
@@ -21,7 +21,7 @@ var certOrders = &schema.Table{Name: "cert_orders", Extends: "certs", ByPOPs: tr
 		Field: field(anyName, func(o *CertOrders) *string { return &o.ReplaceKey })},
 	{Name: "revoked_key", Help: "fingerprint of a key whose certificate is revoked",
 		Field: field(anyName, func(o *CertOrders) *string { return &o.RevokedKey })},
-	{Name: "retry_after_ms", Help: "no POP orders by itself before this time",
+	{Name: "retry_after_ms", Help: "no POP orders automatically before this time",
 		Field: field(unixTime(time.Millisecond), func(o *CertOrders) *time.Time { return &o.RetryAfter })},
 }}
 
@@ -33,7 +33,7 @@ type CertOrders struct {
 	Requested  time.Time // when an operator last asked for an order
 	ReplaceKey string    // the certificate with this key has to be replaced
 	RevokedKey string    // the certificate with this key is revoked
-	RetryAfter time.Time // no POP orders by itself before this time
+	RetryAfter time.Time // no POP orders automatically before this time
 }
 
 // Issued describes a certificate that an authority has issued.
@@ -49,7 +49,7 @@ const maxIssued = 100
 
 func parseIssued(s string) (list []Issued, err error) {
 	if s != "" && (json.Unmarshal([]byte(s), &list) != nil || len(list) > maxIssued) {
-		return nil, errors.New("is not a list of certificates")
+		return nil, errors.New("the value is not a list of certificates")
 	}
 	return list, nil
 }

@@ -50,7 +50,7 @@ const (
 )
 
 // checkSyntax is the end of every error of ParseCheck. It tells an operator what is allowed.
-const checkSyntax = `want off, tcp or http, and behind it any of port=8081 interval=5s timeout=2s rise=2 fall=3, with http also path=/health status=200-399 host=name; https is http over TLS`
+const checkSyntax = `use off, tcp or http, followed by any of port=8081 interval=5s timeout=2s rise=2 fall=3; http also takes path=/health status=200-399 host=name; https is http over TLS`
 
 // ParseCheck reads the value of a column health_check:
 //
@@ -89,14 +89,14 @@ var healthCheck = func() valueType[*Check] {
 func parseCheck(text string) (Check, error) {
 	words := strings.Fields(text)
 	if len(words) == 0 {
-		return Check{}, fmt.Errorf("is empty")
+		return Check{}, fmt.Errorf("the health check is empty")
 	}
 	if len(text) > maxCheckBytes {
-		return Check{}, fmt.Errorf("is %d bytes long, at most %d are allowed", len(text), maxCheckBytes)
+		return Check{}, fmt.Errorf("the health check is %d bytes long, at most %d are allowed", len(text), maxCheckBytes)
 	}
 	if CheckKind(words[0]) == CheckOff {
 		if len(words) > 1 {
-			return Check{}, fmt.Errorf("off has no options")
+			return Check{}, fmt.Errorf("off takes no options")
 		}
 		return Check{Kind: CheckOff}, nil
 	}
@@ -106,16 +106,16 @@ func parseCheck(text string) (Check, error) {
 	case CheckHTTP, CheckHTTPS:
 		c.Path, c.From, c.Below = "/", 200, 400
 	default:
-		return Check{}, fmt.Errorf("%s is no check", clip(words[0]))
+		return Check{}, fmt.Errorf("%s is not a type of health check", clip(words[0]))
 	}
 	seen := map[string]bool{}
 	for _, word := range words[1:] {
 		key, value, ok := strings.Cut(word, "=")
 		if !ok {
-			return Check{}, fmt.Errorf("%s is not an option, want name=value", clip(word))
+			return Check{}, fmt.Errorf("%s is not an option of the form name=value", clip(word))
 		}
 		if seen[key] {
-			return Check{}, fmt.Errorf("%s stands twice", clip(key))
+			return Check{}, fmt.Errorf("%s is given twice", clip(key))
 		}
 		seen[key] = true
 		if err := c.setOption(key, value); err != nil {
@@ -123,7 +123,7 @@ func parseCheck(text string) (Check, error) {
 		}
 	}
 	if n := len(c.String()); n > maxCheckBytes { // 1h is written as 1h0m0s
-		return Check{}, fmt.Errorf("is %d bytes long written in full, at most %d are allowed", n, maxCheckBytes)
+		return Check{}, fmt.Errorf("the health check is %d bytes long when written in full, at most %d are allowed", n, maxCheckBytes)
 	}
 	return c, nil
 }
@@ -146,7 +146,7 @@ func (c *Check) setOption(key, value string) (err error) {
 		c.Fall, err = parseNumber(value, 1, maxRiseFall)
 	default:
 		if !c.IsHTTP() {
-			return fmt.Errorf("is not an option of %s", c.Kind)
+			return fmt.Errorf("%s checks do not have this option", c.Kind)
 		}
 		return c.setHTTPOption(key, value)
 	}
@@ -179,7 +179,7 @@ func (c *Check) setHTTPOption(key, value string) (err error) {
 		}
 		c.Below = last + 1
 	default:
-		return fmt.Errorf("is not an option of %s", c.Kind)
+		return fmt.Errorf("%s checks do not have this option", c.Kind)
 	}
 	return nil
 }
@@ -201,7 +201,7 @@ func parseNumber(s string, lowest, highest int) (int, error) {
 func parseDuration(s string, lowest, highest time.Duration) (time.Duration, error) {
 	d, err := time.ParseDuration(s)
 	if err != nil || d < lowest || d > highest {
-		return 0, fmt.Errorf("%s is not a time from %s to %s, such as 5s or 500ms", clip(s), lowest, highest)
+		return 0, fmt.Errorf("%s is not a duration from %s to %s, such as 5s or 500ms", clip(s), lowest, highest)
 	}
 	return d, nil
 }

@@ -13,15 +13,15 @@ var clientRules = &schema.Table{Name: "client_rules", Help: "Which clients may c
 	keyColumn("id", "the clients, and the app if there is one", func(r *ClientRule) *string { return &r.ID }),
 	{Name: "clients", Help: "a network such as 203.0.113.0/24, an address, a country such as BR, or all",
 		Field: field(convert(anyText, "", parseClients), func(r *ClientRule) *Clients { return &r.Clients })},
-	{Name: "app", Help: "the app that they connect to", Default: "any",
+	{Name: "app", Help: "the app that the rule applies to", Default: "any",
 		Field: field(anyName, func(r *ClientRule) *string { return &r.App })},
-	{Name: "action", Help: "what happens to them",
+	{Name: "action", Help: "whether these clients may connect",
 		Field: field(convert(anyText, "allow or deny", parseAction), func(r *ClientRule) *bool { return &r.Allow })},
 	{Name: "until_ms", Help: "when the rule expires", Default: "never",
 		Field: field(unixTime(time.Millisecond), func(r *ClientRule) *time.Time { return &r.Until })},
-	{Name: "author", Help: "the user or token that added it",
+	{Name: "author", Help: "the user or token that added the rule",
 		Field: field(anyName, func(r *ClientRule) *string { return &r.Author })},
-	{Name: "created_ms", Help: "when it was added",
+	{Name: "created_ms", Help: "when the rule was added",
 		Field: field(unixTime(time.Millisecond), func(r *ClientRule) *time.Time { return &r.Created })},
 }}
 
@@ -78,7 +78,7 @@ func parseClients(text string) (Clients, error) {
 	if err != nil {
 		addr, failed := netip.ParseAddr(text)
 		if failed != nil || addr.Zone() != "" {
-			return Clients{}, fmt.Errorf("%q is no network such as 203.0.113.0/24, no address, no country such as BR, and not all", clip(text))
+			return Clients{}, fmt.Errorf("%q is invalid: use a network such as 203.0.113.0/24, an IP address, a country such as BR, or all", clip(text))
 		}
 		p = netip.PrefixFrom(addr, addr.BitLen())
 	}

@@ -70,26 +70,26 @@ func ParseDNSRecord(row []any) (DNSRecord, error) {
 		}
 	case "TXT":
 		if r.Value == "" || len(r.Value) > maxDNSText {
-			errs.add("value", "has %d bytes, want 1 to %d", len(r.Value), maxDNSText)
+			errs.add("value", "the text has %d bytes, but must have 1 to %d", len(r.Value), maxDNSText)
 		}
 	case "CAA":
 		if !dnsCAA().MatchString(r.Value) {
-			errs.add("value", `%q is not like 0 issue "letsencrypt.org"`, clip(value))
+			errs.add("value", `%q is not a CAA value such as 0 issue "letsencrypt.org"`, clip(value))
 		}
 	case "CNAME", "MX", "SRV":
 		example := map[string]string{"CNAME": "host.example.net", "MX": "10 mail.example.net", "SRV": "0 5 5060 sip.example.net"}[r.Type]
 		if r.Value = parseTarget(r.Value, strings.Count(example, " ")); r.Value == "" {
-			errs.add("value", "%q is not like %q", clip(value), example)
+			errs.add("value", "%q is invalid: use the form %q", clip(value), example)
 		}
 		if r.Type == "CNAME" && r.Name == "@" {
 			errs.add("name", "the zone itself cannot have a CNAME; use ALIAS and the name of an app")
 		}
 	case "ALIAS":
 		if r.Value == "" {
-			errs.add("value", "is empty, want the name of an app")
+			errs.add("value", "the value is empty: an ALIAS record needs the name of an app")
 		}
 	default:
-		errs.add("type", "%q is none of A, AAAA, ALIAS, CAA, CNAME, MX, NS, SRV and TXT", clip(kind))
+		errs.add("type", "%q is not one of A, AAAA, ALIAS, CAA, CNAME, MX, NS, SRV or TXT", clip(kind))
 	}
 	return r, errs.err()
 }

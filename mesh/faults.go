@@ -14,7 +14,7 @@ import (
 
 var popStatus = &schema.Table{Name: "pop_status", ByPOPs: true, Help: "The status of each POP. Each POP writes its own row.", Columns: []schema.Column{
 	unreadKey("node", "name of the POP"),
-	{Name: "faults", Help: "what it cannot do, such as listen for a service",
+	{Name: "faults", Help: "the POP's faults, such as a service that it cannot listen for",
 		Field: field(valueType[[]Fault]{Type: schema.Type{Limits: "JSON"}, parse: parseFaultList}, func(list *[]Fault) *[]Fault { return list })},
 }}
 

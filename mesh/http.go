@@ -18,13 +18,13 @@ const (
 )
 
 var httpOptions = []schema.Column{
-	{Name: "http", Flag: "http", Help: "speak HTTP, with this `version` to its backends: 1.1, or h2c for gRPC", Default: "off",
+	{Name: "http", Flag: "http", Help: "proxy HTTP requests, and use this HTTP `version` to the backends: 1.1, or h2c for gRPC", Default: "off",
 		Field: field(convert(anyText, "1.1, h2c or off", ParseHTTPVersion), func(s *Service) *HTTPVersion { return &s.HTTP })},
 	{Name: "plain", Flag: "plain", Help: "with http, the `action` at port 80: redirect to HTTPS, or serve", Default: "redirect",
 		Field: field(plainAction, func(s *Service) *bool { return &s.ServePlain })},
 	{Name: "keep_alive_ms", Flag: "keep-alive-ms", Help: "with http, `milliseconds` for which an idle connection to a backend is kept", Default: "1000",
 		Field: field(duration(time.Millisecond, 0, 0, time.Hour), func(s *Service) *time.Duration { return &s.KeepAlive })},
-	{Name: "replay", Flag: "replay", Help: "with http, send a request where the header Fly-Replay of its answer says", Default: "off",
+	{Name: "replay", Flag: "replay", Help: "with http, send a request again to the target in the Fly-Replay header of its response", Default: "off",
 		Field: field(onOff, func(s *Service) *bool { return &s.Replay })},
 }
 
@@ -37,7 +37,7 @@ func ParseHTTPVersion(s string) (HTTPVersion, error) {
 	on, err := onOff.parse(word)
 	switch {
 	case err != nil:
-		return "", fmt.Errorf("%q is none of 1.1, h2c and off", clip(s))
+		return "", fmt.Errorf("%q is not one of 1.1, h2c or off", clip(s))
 	case on:
 		return HTTP1, nil
 	}
@@ -62,7 +62,7 @@ func (s *Snapshot) checkHTTP() {
 		if v := &s.Services[i]; v.HTTP != "" && v.Mode == TLSPassthrough {
 			v.HTTP = ""
 			s.addProblem(options.Name, schema.OptionID(services.Name, v.App, "http"),
-				&FieldError{Field: "value", Message: "needs mode tls-terminate or tcp: with tls-passthrough the POP cannot read requests"})
+				&FieldError{Field: "value", Message: "the option http needs mode tls-terminate or tcp: with tls-passthrough the POP cannot read requests"})
 		}
 	}
 }

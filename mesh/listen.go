@@ -68,7 +68,7 @@ func parseListenAddr(s string) (addr, problem string) {
 	at, err := netip.ParseAddrPort(s)
 	at = netip.AddrPortFrom(at.Addr().Unmap(), at.Port()) // ::ffff:0.0.0.0 is every address too
 	if err != nil || at.Port() == 0 || at.Addr().IsMulticast() {
-		return "", "is no address to listen on: want a port from 1 to 65535, alone or behind an IP address: 443, 192.0.2.1:443 or [2001:db8::1]:443"
+		return "", "is not a listen address: use a port from 1 to 65535, alone or after an IP address, such as 443, 192.0.2.1:443 or [2001:db8::1]:443"
 	}
 	if at.Addr().IsUnspecified() {
 		return parseListenAddr(strconv.Itoa(int(at.Port())))
@@ -86,7 +86,7 @@ func parseSNI(s string) (name, problem string) {
 	rest := strings.TrimPrefix(name, "*.")
 	_, err := netip.ParseAddr(rest)
 	if err == nil || !IsHostname(rest) || len(name) > maxDNSName {
-		return "", "is no DNS name, such as www.example.com, *.example.com, or * for any; names in other scripts are written in Punycode"
+		return "", "is not a DNS name such as www.example.com, *.example.com, or * for any name; write non-ASCII names in Punycode"
 	}
 	return name, ""
 }
@@ -110,7 +110,7 @@ func IsHostname(s string) bool {
 // parseALPN returns s. If it is no ALPN protocol, problem says so.
 func parseALPN(s string) (name, problem string) {
 	if len(s) > 255 || strings.ContainsFunc(s, isNotVisible) {
-		return "", "is no ALPN protocol, such as h2 or http/1.1"
+		return "", "is not an ALPN protocol such as h2 or http/1.1"
 	}
 	return s, ""
 }

@@ -8,7 +8,7 @@ import (
 
 var options = &schema.Table{Name: "options", Help: "Options of services, backends and tokens, one row for each value.", Columns: []schema.Column{
 	{Name: "id", Help: "table, key and option, such as services/db/restrict_private", Field: unread(primaryKey("id", anyText))},
-	{Name: "value", Help: "value of the option", Default: "that of the option",
+	{Name: "value", Help: "value of the option", Default: "the option's default",
 		Field: field(anyText, func(o *option) *string { return &o.value })},
 }}
 
@@ -32,7 +32,7 @@ func (s *Snapshot) readOptions(rows [][]any) map[*schema.Table][]option {
 		}
 		t := schema.Tables{services, backends, tokens}.Get(o.table)
 		if t == nil {
-			errs.add("id", "is not like services/APP/OPTION, backends/ID/OPTION or tokens/NAME/OPTION")
+			errs.add("id", "the id must have the form services/APP/OPTION, backends/ID/OPTION or tokens/NAME/OPTION")
 		} else if o.declared = t.Option(o.name); o.declared == nil {
 			errs.add("id", "this POP does not know the option %q of %s: correct the name, or upgrade the POP", clip(o.name), t.Name)
 		} else if err := o.declared.Field.Check(o.valueOrNull()); err != nil {
@@ -79,11 +79,11 @@ func (s *Snapshot) addServiceOptions(list []option) {
 		}
 	}
 	for app, name := range applyOptions(list, s.findService) {
-		s.close(app, "this POP cannot use its option "+makePrintable(name))
+		s.close(app, "this POP cannot use the app's option "+makePrintable(name))
 	}
 	for i := range s.Services {
 		if s.Services[i].Private {
-			s.close(s.Services[i].App, "it is private")
+			s.close(s.Services[i].App, "the app is private")
 		}
 	}
 	s.checkHTTP()

@@ -11,8 +11,8 @@ import (
 	"github.com/edgeproxy/edgeproxy/internal/schema"
 )
 
-// CheckPolicy says how far the health checks of an app are believed. With "", a backend without a verdict counts as
-// up, and checks are ignored if too many fail.
+// CheckPolicy decides which backends of an app get clients, given the results of their health checks. With "", a
+// backend that has no result yet counts as up, and the checks are ignored if too many backends fail them.
 type CheckPolicy string
 
 const (
@@ -50,11 +50,11 @@ func (all Shares) String() string {
 }
 
 var policyOptions = []schema.Column{
-	{Name: "checks", Flag: "checks", Help: "`policy` for its checks: strict (only backends that pass get clients) or primary (only while exactly one passes)", Default: "ignored if too many fail",
+	{Name: "checks", Flag: "checks", Help: "health check `policy`: strict (only backends that pass get clients) or primary (the same, but only while exactly one backend passes)", Default: "checks are ignored if too many backends fail",
 		Field: field(convert(anyText, "strict or primary", parseCheckPolicy), func(s *Service) *CheckPolicy { return &s.Checks })},
-	{Name: "send_to", Flag: "to", Help: "`apps` that get its clients, with percentages, such as web=95,web-next=5", Default: "its own",
-		Field: field(convert(anyText, fmt.Sprintf("up to %d apps, 100 %% in all", maxShares), parseShares), func(s *Service) *Shares { return &s.SendTo })},
-	{Name: "fallback", Flag: "fallback", Help: "`app` that gets its clients while no other backend is up", Default: "none",
+	{Name: "send_to", Flag: "to", Help: "`apps` that get the service's clients, with percentages, such as web=95,web-next=5", Default: "the service's own app",
+		Field: field(convert(anyText, fmt.Sprintf("up to %d apps, 100 %% in total", maxShares), parseShares), func(s *Service) *Shares { return &s.SendTo })},
+	{Name: "fallback", Flag: "fallback", Help: "`app` that gets the service's clients while no other backend is up", Default: "none",
 		Field: field(anyName, func(s *Service) *string { return &s.Fallback })},
 }
 
@@ -75,7 +75,7 @@ func parseShares(s string) (all Shares, err error) {
 		s += "=100"
 	}
 	if n := strings.Count(s, ",") + 1; n > maxShares {
-		return nil, fmt.Errorf("has %d apps, at most %d are allowed", n, maxShares)
+		return nil, fmt.Errorf("the list has %d apps, at most %d are allowed", n, maxShares)
 	}
 	var sum Share
 	for word := range strings.SplitSeq(s, ",") {
@@ -84,7 +84,7 @@ func parseShares(s string) (all Shares, err error) {
 			return nil, err
 		}
 		if slices.ContainsFunc(all, func(other Share) bool { return other.App == share.App }) {
-			return nil, fmt.Errorf("names the app %q twice", clip(share.App))
+			return nil, fmt.Errorf("the list names the app %q twice", clip(share.App))
 		}
 		all, sum.Parts = append(all, share), sum.Parts+share.Parts
 	}
@@ -100,7 +100,7 @@ func parseShare(word string) (Share, error) {
 	percent, err := strconv.ParseFloat(strings.Trim(word[at+1:], " %"), 64)
 	parts := math.Round(percent * AllParts / 100)
 	if app == "" || err != nil || parts < 0 || parts > AllParts || parts*100/AllParts != percent {
-		return Share{}, fmt.Errorf("%q is not like web=95: an app and a percentage from 0 to 100, with up to two decimals", clip(word))
+		return Share{}, fmt.Errorf("%q is invalid: use APP=PERCENT, such as web=95, with a percentage from 0 to 100 and up to two decimals", clip(word))
 	}
 	app, err = anyName.parse(app)
 	return Share{App: app, Parts: int(parts)}, err

@@ -20,10 +20,10 @@ func TestParseShares(t *testing.T) {
 	}
 	for text, want := range map[string]string{
 		"web=95,next=4":             "add up to 99,",
-		"web,next":                  "not like web=95",
-		"web=105,next=-5":           "not like web=95",
-		"web=NaN":                   "not like web=95",
-		"=100":                      "not like web=95",
+		"web,next":                  "use APP=PERCENT",
+		"web=105,next=-5":           "use APP=PERCENT",
+		"web=NaN":                   "use APP=PERCENT",
+		"=100":                      "use APP=PERCENT",
 		"web=99.999,next=0.001":     "two decimals",
 		"web=50,web=50":             "twice",
 		"a=20,b=20,c=20,d=20,e=20":  "at most 4",

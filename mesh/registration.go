@@ -15,7 +15,7 @@ var registrations = &schema.Table{Name: "registrations", Extends: "backends", By
 		Field: field(registrationTime, func(r *Registration) *time.Time { return &r.Heartbeat })},
 	{Name: "registered_ms", Help: "time of the registration",
 		Field: field(registrationTime, func(r *Registration) *time.Time { return &r.Registered })},
-	{Name: "ttl_secs", Help: "it expires after this time without a heartbeat, and is deleted after ten times as long", Default: "60",
+	{Name: "ttl_secs", Help: "the backend expires after this time without a heartbeat, and is deleted after ten times as long", Default: "60",
 		Field: field(duration(time.Second, DefaultTTL, time.Second, maxDuration), func(r *Registration) *time.Duration { return &r.TTL })},
 	{Name: "failing", Help: "why its agent reports it as down", Default: "it is up",
 		Field: setter(anyText, func(r *Registration, why string) { r.Failing = Shorten(why, MaxFailing) })},

@@ -44,38 +44,38 @@ type Service struct {
 	EarlyData bool // a client's first bytes go to another POP before that has connected to the backend
 }
 
-var services = &schema.Table{Name: "services", Sparse: true, Help: "Where every POP listens for an app, and the defaults for its backends. An invalid value is ignored, but never in a way that opens an app.", Columns: []schema.Column{
+var services = &schema.Table{Name: "services", Sparse: true, Help: "Where every POP listens for an app, and the defaults for its backends. An invalid value is ignored. If that could expose the app, no listener serves the app.", Columns: []schema.Column{
 	keyColumn("app", "name of the app", func(s *Service) *string { return &s.App }),
 	{Name: "health_check", Flag: "health-check", Help: "health `check` of its backends", Default: "the POP's",
 		Field: field(healthCheck, func(s *Service) **Check { return &s.Check })},
 	{Name: "panic_threshold", Flag: "panic-threshold", Help: "health checks are ignored if less than this `percent` of its backends are up", Default: "the POP's",
 		Field: field(optional(integer(0, 0, 100)), func(s *Service) **int64 { return &s.Panic })},
-	{Name: "soft_limit", Flag: "soft", Help: "soft limit of backends without their own, a `number` of connections",
+	{Name: "soft_limit", Flag: "soft", Help: "default soft limit of its backends, a `number` of connections",
 		Field: field(integer(0, 0, MaxNumber), func(s *Service) *int64 { return &s.SoftLimit })},
-	{Name: "hard_limit", Flag: "hard", Help: "hard limit of backends without their own, a `number` of connections",
+	{Name: "hard_limit", Flag: "hard", Help: "default hard limit of its backends, a `number` of connections",
 		Field: field(integer(0, 0, MaxNumber), func(s *Service) *int64 { return &s.HardLimit })},
-	{Name: "listen", Flag: "listen", Added: true, Help: "`addresses` at which every POP listens for it, such as :443,192.0.2.1:8443", Default: "the default listener",
+	{Name: "listen", Flag: "listen", Added: true, Help: "`addresses` at which every POP listens for the app, such as :443,192.0.2.1:8443", Default: "the default listener",
 		Field: field(listOf(maxListen, parseListenAddr), func(s *Service) *[]string { return &s.Listen })},
 	{Name: "mode", Flag: "mode", Added: true, Help: "`mode` of its listeners: tcp, tls-passthrough or tls-terminate", Default: "tcp",
 		Field: field(oneOf(TCP, TLSPassthrough, TLSTerminate), func(s *Service) *Mode { return &s.Mode })},
-	{Name: "sni", Flag: "sni", Added: true, Help: "`names` that its TLS clients ask for, such as www.example.com,*.example.com; * is any other name, or none",
+	{Name: "sni", Flag: "sni", Added: true, Help: "TLS server `names` (SNI) of the app, such as www.example.com,*.example.com; * matches any other name, or no name",
 		Field: field(listOf(maxSNI, parseSNI), func(s *Service) *[]string { return &s.SNI })},
 	{Name: "alpn", Flag: "alpn", Added: true, Help: "`protocols` that tls-terminate offers, the preferred one first, such as h2,http/1.1", Default: "none",
 		Field: field(listOf(maxALPN, parseALPN), func(s *Service) *[]string { return &s.ALPN })},
 	{Name: "affinity_ttl", Flag: "affinity-ttl", Added: true, Help: "`seconds` for which a client keeps its backend, 0 for no affinity", Default: "the POP's",
 		Field: field(optional(duration(time.Second, 0, 0, maxDuration)), func(s *Service) **time.Duration { return &s.AffinityTTL })},
-	{Name: "proxy_protocol", Flag: "proxy-protocol", Added: true, Help: "`version` of the PROXY header that its backends are sent: off, v1 or v2", Default: "off",
+	{Name: "proxy_protocol", Flag: "proxy-protocol", Added: true, Help: "`version` of the PROXY protocol header sent to its backends: off, v1 or v2", Default: "off",
 		Field: field(proxyVersion, func(s *Service) *ProxyVersion { return &s.ProxyOut })},
-	{Name: "connect_timeout_ms", Flag: "connect-timeout-ms", Added: true, Help: "`milliseconds` that one connect to a backend may take", Default: "the POP's",
+	{Name: "connect_timeout_ms", Flag: "connect-timeout-ms", Added: true, Help: "timeout in `milliseconds` for one attempt to connect to a backend", Default: "the POP's",
 		Field: field(duration(time.Millisecond, 0, 0, 10*time.Minute), func(s *Service) *time.Duration { return &s.ConnectTimeout })},
-	{Name: "idle_timeout_secs", Flag: "idle-timeout-secs", Added: true, Help: "`seconds` without a byte after which a connection is closed", Default: "the POP's",
+	{Name: "idle_timeout_secs", Flag: "idle-timeout-secs", Added: true, Help: "`seconds` without traffic after which a connection is closed", Default: "the POP's",
 		Field: field(duration(time.Second, 0, 0, maxDuration), func(s *Service) *time.Duration { return &s.IdleTimeout })},
-	{Name: "max_connections", Flag: "max-connections", Added: true, Help: "maximum `number` of open connections through one POP; more are reset", Default: "no limit",
+	{Name: "max_connections", Flag: "max-connections", Added: true, Help: "maximum `number` of open connections through one POP; further connections are reset", Default: "no limit",
 		Field: field(integer(0, 0, MaxNumber), func(s *Service) *int64 { return &s.MaxConnections })},
 }, Options: slices.Concat([]schema.Column{
-	{Name: "restrict_private", Flag: "private", Help: "serve the app at no listener, not even the default one", Default: "off",
+	{Name: "restrict_private", Flag: "private", Help: "do not serve the app on any listener, not even the default listener", Default: "off",
 		Field: field(onOff, func(s *Service) *bool { return &s.Private })},
-	{Name: "early_data", Flag: "early-data", Help: "save a round trip to backends behind other POPs; a new client is reset if that POP falls silent", Default: "off",
+	{Name: "early_data", Flag: "early-data", Help: "save a round trip to backends behind other POPs; a new client is reset if that POP stops responding", Default: "off",
 		Field: field(onOff, func(s *Service) *bool { return &s.EarlyData })},
 }, httpOptions, policyOptions)}
 
@@ -98,9 +98,9 @@ func readService(row []any) (Service, FieldErrors) {
 	}
 	if !errs.has("mode") && len(s.Listen) > 0 && s.Mode.TLS() != (len(s.SNI) > 0) {
 		if s.Mode.TLS() {
-			errs.add("sni", "is empty: with mode %s name the clients' names for it, or * for all of them", s.Mode)
+			errs.add("sni", "mode %s needs server names: give the names that clients ask for, or * for any name", s.Mode)
 		} else {
-			errs.add("sni", "needs mode tls-passthrough or tls-terminate: with mode tcp no name is read")
+			errs.add("sni", "a server name needs mode tls-passthrough or tls-terminate: mode tcp does not read server names")
 		}
 		s.Listen = nil
 	}
@@ -165,7 +165,7 @@ func (s *Snapshot) addServices(rows [][]any) {
 	})
 	for _, app := range unusable {
 		if app != "" {
-			s.close(app, "its row in services is invalid")
+			s.close(app, "the app's row in services is invalid")
 		}
 	}
 }

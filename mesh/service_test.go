@@ -69,7 +69,7 @@ func TestInvalidChecks(t *testing.T) {
 		"http interval=1h path=/" + strings.Repeat("a", 1000): "long", // written as 1h0m0s
 	} {
 		c, err := ParseCheck(text)
-		if err == nil || !strings.Contains(err.Error(), word) || !strings.Contains(err.Error(), "want off, tcp or http") || len(err.Error()) > 1000 {
+		if err == nil || !strings.Contains(err.Error(), word) || !strings.Contains(err.Error(), "use off, tcp or http") || len(err.Error()) > 1000 {
 			t.Errorf("%.40q: %+v, %.300v; want %q named and what is allowed", text, c, err, word)
 		}
 	}

@@ -19,7 +19,7 @@ var endConnections = convert(listOf(3, parseEndReason), "down, drained and fallb
 
 func parseEndReason(word string) (reason, problem string) {
 	if reason = strings.ToLower(word); reason != "down" && reason != "drained" && reason != "fallback" {
-		return "", "is none of down, drained and fallback"
+		return "", "is not one of down, drained or fallback"
 	}
 	return reason, ""
 }

@@ -46,7 +46,7 @@ func TestInvalidRowsDoNotAffectOthers(t *testing.T) {
 			t.Errorf("%s = %.40q: the problem does not name the row: %.300q", c.column, fmt.Sprint(c.value), p)
 		}
 	}
-	if got := s.Problems[0].String(); got != `backends "row 1 (NULL id)": id: is NULL; give the row a name` {
+	if got := s.Problems[0].String(); got != `backends "row 1 (NULL id)": id: the value is missing (NULL): give the row a name` {
 		t.Errorf("the first problem reads %s", got)
 	}
 }

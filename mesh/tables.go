@@ -115,12 +115,12 @@ var (
 		plain("node", schema.Text, "name of the POP"),
 		plain("region", schema.Text, "its region"),
 		plain("public_key", schema.Text, "Curve25519, in base64"),
-		plain("next_key", schema.Text, "the key to which it is about to change"),
+		plain("next_key", schema.Text, "the POP's next key, during a key rotation"),
 		plain("address", schema.Text, "IPv4 address in the overlay"),
 		plain("address6", schema.Text, "IPv6 address in the overlay"),
 		plain("endpoint", schema.Text, "ip:port outside the overlay"),
 		plain("topology", schema.Text, "the topology that it uses"),
-		plain("claimed_ms", schema.Integer, "of two claims to an address, the earlier one wins"),
+		plain("claimed_ms", schema.Integer, "time of the claim to the addresses; if two claims conflict, the earlier claim wins"),
 	}}
 	wgPeers = &schema.Table{Name: "wg_peers", Help: "Plain WireGuard devices in the overlay. `edgeproxy wg peer add` writes these rows.", Columns: []schema.Column{
 		plain("name", schema.Text, "name of the device"),
@@ -131,6 +131,6 @@ var (
 		plain("endpoint", schema.Text, "ip:port outside the overlay; NULL if the device connects by itself"),
 		plain("via", schema.Text, "POPs that have a tunnel to it, separated by commas; NULL for all"),
 		plain("routes", schema.Text, "networks behind it, separated by commas"),
-		plain("claimed_ms", schema.Integer, "of two claims to an address, the earlier one wins"),
+		plain("claimed_ms", schema.Integer, "time of the claim to the addresses; if two claims conflict, the earlier claim wins"),
 	}}
 )

@@ -15,14 +15,14 @@ var tokens = &schema.Table{Name: "tokens", Help: "Tokens of the API, beside the 
 		Field: field(convert(anyText, "64 hex digits", parseHash), func(t *Token) *string { return &t.Hash })},
 	{Name: "role", Help: "read changes nothing, agent registers backends, admin may do everything",
 		Field: field(convert(anyText, enumerate(TokenRoles, "or"), parseRole), func(t *Token) *string { return &t.Role })},
-	{Name: "created_ms", Help: "when it was added",
+	{Name: "created_ms", Help: "when the token was added",
 		Field: field(unixTime(time.Millisecond), func(t *Token) *time.Time { return &t.Created })},
 	{Name: "app", Added: true, Help: "the only app whose backends an agent may register", Default: "any",
 		Field: field(anyName, func(t *Token) *string { return &t.App })},
-	{Name: "revoked_ms", Added: true, Help: "when it was revoked; the row stays, because a deleted one could come back. A token that ends has its `restrict_until_ms` here, so that POPs without options refuse it", Default: "it is valid",
+	{Name: "revoked_ms", Added: true, Help: "when the token was revoked; the row stays, because a deleted row could come back. A token that expires has its `restrict_until_ms` here, so that older POPs without options reject the token", Default: "it is valid",
 		Field: field(unixTime(time.Millisecond), func(t *Token) *time.Time { return &t.Revoked })},
 }, Options: []schema.Column{
-	{Name: "restrict_until_ms", Help: "when the token ends", Default: "never",
+	{Name: "restrict_until_ms", Help: "when the token expires", Default: "never",
 		Field: field(unixTime(time.Millisecond), func(t *Token) *time.Time { return &t.Until })},
 }}
 
@@ -48,14 +48,14 @@ func ParseToken(row []any) (Token, error) {
 
 func parseHash(s string) (string, error) {
 	if len(s) != 64 {
-		return "", errors.New("is not a SHA-256 hash in hex")
+		return "", errors.New("the value is not a SHA-256 hash in hex")
 	}
 	return s, nil
 }
 
 func parseRole(s string) (string, error) {
 	if !slices.Contains(TokenRoles, s) {
-		return "", fmt.Errorf("%q is none of %s", clip(s), enumerate(TokenRoles, "and"))
+		return "", fmt.Errorf("%q is not one of %s", clip(s), enumerate(TokenRoles, "or"))
 	}
 	return s, nil
 }

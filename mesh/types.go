@@ -121,7 +121,7 @@ func parseText(value any) (s string, err error) {
 var anyName = convert(anyText, fmt.Sprintf("up to %d bytes", MaxName), func(s string) (string, error) {
 	switch {
 	case len(s) > MaxName:
-		return "", fmt.Errorf("is %d bytes long, at most %d are allowed", len(s), MaxName)
+		return "", fmt.Errorf("the value is %d bytes long, at most %d are allowed", len(s), MaxName)
 	case strings.ContainsFunc(s, unicode.IsControl):
 		return "", fmt.Errorf("%q contains control characters", clip(s))
 	}
@@ -132,10 +132,10 @@ var anyName = convert(anyText, fmt.Sprintf("up to %d bytes", MaxName), func(s st
 // other tables look rows up by text: SQLite does not find a blob or a number that way.
 func primaryKey(column string, t valueType[string]) valueType[string] {
 	return valueType[string]{Type: t.Type, parse: func(value any) (string, error) {
-		const notText = "is a %s, not text: set it to CAST(%s AS TEXT), or delete the row"
+		const notText = "the value is a %s, not text: set it to CAST(%s AS TEXT), or delete the row"
 		switch value.(type) {
 		case nil:
-			return "", errors.New("is NULL; give the row a name")
+			return "", errors.New("the value is missing (NULL): give the row a name")
 		case []byte:
 			return "", fmt.Errorf(notText, "blob", column)
 		case int64:
@@ -143,7 +143,7 @@ func primaryKey(column string, t valueType[string]) valueType[string] {
 		}
 		s, err := t.parse(value)
 		if err == nil && s == "" {
-			err = errors.New("is empty; give the row a name")
+			err = errors.New("the value is empty: give the row a name")
 		}
 		return s, err
 	}}
@@ -160,7 +160,7 @@ func oneOf[V any](words ...V) valueType[V] {
 		if i := slices.Index(names, cmp.Or(s, names[0])); i >= 0 {
 			return words[i], nil
 		}
-		return words[0], fmt.Errorf("%q is none of %s", clip(s), enumerate(names, "and"))
+		return words[0], fmt.Errorf("%q is not one of %s", clip(s), enumerate(names, "or"))
 	})
 }
 
@@ -177,7 +177,7 @@ func listOf(maxWords int, parse func(string) (word, problem string)) valueType[[
 	t := convert(anyText, fmt.Sprintf("up to %d, separated by commas", maxWords), func(s string) (list []string, err error) {
 		words := strings.FieldsFunc(s, func(r rune) bool { return strings.ContainsRune(", \t\n\r", r) })
 		if len(words) > maxWords {
-			return nil, fmt.Errorf("has %d entries, at most %d are allowed", len(words), maxWords)
+			return nil, fmt.Errorf("the list has %d entries, at most %d are allowed", len(words), maxWords)
 		}
 		for _, raw := range words {
 			if word, problem := parse(raw); problem != "" {

@@ -23,7 +23,7 @@ func (s *Store) Backup(ctx context.Context, path string) error {
 // writeBackup is Backup through the connection from.
 func (s *Store) writeBackup(ctx context.Context, from *conn, path string) (err error) {
 	if _, err := os.Lstat(path); err == nil {
-		return fmt.Errorf("back up %s: %s is there already: %w: name another file", s.path, path, fs.ErrExist)
+		return fmt.Errorf("back up %s: %s already exists: %w: name another file", s.path, path, fs.ErrExist)
 	} else if !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("back up %s: %w", s.path, err)
 	}

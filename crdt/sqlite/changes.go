@@ -139,7 +139,7 @@ const maxUndone = 100
 type IncompleteChange string
 
 func (id IncompleteChange) Error() string {
-	return "the change " + string(id) + " is not complete here: it is still arriving, or was trimmed"
+	return "the change " + string(id) + " is not complete on this POP: it is still being replicated, or a part was removed from the history"
 }
 
 // Undone is the result of Undo.
@@ -276,7 +276,7 @@ func (p *replica) undo(tx *Tx, writes []history.Row) error {
 	for _, r := range writes {
 		t := p.table(r.Table)
 		if t == nil {
-			return fmt.Errorf("undo: there is no table %s here", r.Table)
+			return fmt.Errorf("undo: this POP has no table %s", r.Table)
 		}
 		columns, values := []string{t.key}, []any{r.Key.Any()}
 		for _, c := range r.Cells {

@@ -59,7 +59,7 @@ func Strip(ctx context.Context, path string) error {
 		return s.explain("read", err)
 	}
 	rows.Close()
-	return s.explain("strip", inTransaction(ctx, c, func() error {
+	return s.explain("clean up the copy", inTransaction(ctx, c, func() error {
 		for _, drop := range drops {
 			if _, err := c.ExecContext(ctx, drop); err != nil {
 				return err

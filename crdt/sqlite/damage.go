@@ -82,13 +82,13 @@ func isConstraintFinding(line string) bool {
 func MoveAside(path string, at time.Time) (aside string, err error) {
 	real, err := filepath.EvalSymlinks(path)
 	if err != nil {
-		return "", fmt.Errorf("move %s aside: %w", path, err)
+		return "", fmt.Errorf("rename the damaged file %s: %w", path, err)
 	}
 	aside = damagedName(real, at)
 	// The file first: SQLite deletes a log that has no database file.
 	for _, part := range []string{"", "-wal", "-shm"} {
 		if err := os.Rename(real+part, aside+part); err != nil && (part == "" || !errors.Is(err, os.ErrNotExist)) {
-			return "", fmt.Errorf("move %s aside: %w", path, err)
+			return "", fmt.Errorf("rename the damaged file %s: %w", path, err)
 		}
 	}
 	return aside, syncFile(filepath.Dir(real))
@@ -123,7 +123,7 @@ func (s *Store) saveDamagedLog(at time.Time) {
 		return // no file yet
 	}
 	if isLogRemoved(log) {
-		s.lostLog = "its write-ahead log was removed, with the changes of the last seconds before the POP ended"
+		s.lostLog = "the database's write-ahead log was removed; it held the changes of the last seconds before the POP stopped"
 	}
 	lost, err := lostFrames(log)
 	if err != nil || lost == 0 {
@@ -133,7 +133,7 @@ func (s *Store) saveDamagedLog(at time.Time) {
 	if err := copyLog(log, aside); err != nil {
 		aside = "nowhere: " + err.Error()
 	}
-	s.lostLog = fmt.Sprintf("%d of the pages in its write-ahead log are lost, from the first on that is damaged; the log is kept at %s", lost, aside)
+	s.lostLog = fmt.Sprintf("the database's write-ahead log is damaged, and %d of its pages are lost; the log is kept at %s", lost, aside)
 }
 
 // isLogRemoved reports whether the index of a log exists without the log. SQLite removes the index first.

@@ -26,12 +26,12 @@ func (c *conn) restrict(limits map[int]int, allows func(action int, first, secon
 	return c.Raw(func(raw any) error {
 		d, ok := raw.(*driver.SQLiteConn)
 		if !ok {
-			return fmt.Errorf("%T takes no authorizer", raw)
+			return fmt.Errorf("the SQLite driver %T does not support an authorizer", raw)
 		}
 		for id, most := range limits {
 			d.SetLimit(id, most)
 			if d.GetLimit(id) != most {
-				return fmt.Errorf("SQLite takes no limit %d", id)
+				return fmt.Errorf("cannot set SQLite limit %d", id)
 			}
 		}
 		d.RegisterAuthorizer(func(action int, first, second, _ string) int {

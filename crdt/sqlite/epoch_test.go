@@ -124,7 +124,7 @@ func TestEpochs(t *testing.T) {
 			must(p.Apply(t.Context(), "us", crdt.Delta{Ranges: []crdt.Range{{Origin: o, To: 50}}}))
 			begun, _ := p.Rebegun()
 			return begun
-		}, "a peer has writes"},
+		}, "another POP has writes"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			p := newPop(t, newPath(t), "sa")

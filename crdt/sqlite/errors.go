@@ -11,14 +11,14 @@ import (
 // Errors that callers test for. Each is wrapped in a message that names the file, the fault
 // and the remedy.
 var (
-	ErrVanished = errors.New("file is gone")
+	ErrVanished = errors.New("file is missing")
 	ErrReadOnly = errors.New("database is read-only")
 	ErrNewer    = errors.New("file was written by a newer version")
-	ErrShape    = errors.New("table has another shape")
+	ErrShape    = errors.New("unexpected table schema")
 	ErrLocked   = errors.New("database is locked")
-	ErrDamaged  = errors.New("file is not a sound SQLite database")
+	ErrDamaged  = errors.New("file is not a valid SQLite database")
 	ErrFull     = errors.New("disk is full")
-	ErrUntimed  = errors.New("no clock but this machine's is known yet: waiting for the first other POP")
+	ErrUntimed  = errors.New("this POP has not compared its clock with another POP yet: waiting for the first contact")
 )
 
 // Primary result codes, https://www.sqlite.org/rescode.html.
@@ -62,13 +62,13 @@ func (s *Store) explain(doing string, err error) error {
 	}
 	switch code {
 	case codeBusy, codeLocked:
-		kind, remedy = ErrLocked, "another process holds it; end its transaction (fuser "+s.path+" names it)"
+		kind, remedy = ErrLocked, "another process holds the lock; end its transaction (fuser "+s.path+" shows the process)"
 	case codeReadOnly:
-		kind, remedy = ErrReadOnly, "give this user the right to write the file and its directory"
+		kind, remedy = ErrReadOnly, "give this user write permission for the file and its directory"
 	case codeCorrupt:
-		kind, remedy = ErrDamaged, "restore it from a backup, or move it away to begin with an empty one"
+		kind, remedy = ErrDamaged, "restore it from a backup, or move it away to start with an empty database"
 	case codeNotADB:
-		kind, remedy = ErrDamaged, "this is no SQLite file; name another one in EDGEPROXY_DB_PATH or move it away"
+		kind, remedy = ErrDamaged, "set EDGEPROXY_DB_PATH to another file, or move this file away"
 	case codeFull:
 		kind, remedy = ErrFull, "free some space; nothing was written"
 	case codeCantOpen:

@@ -54,7 +54,7 @@ func checkPath(path string) error {
 	fi, err = os.Stat(path)
 	switch {
 	case path == "":
-		return errors.New("open the routing database: its name is empty: name a file in EDGEPROXY_DB_PATH")
+		return errors.New("open the routing database: the path is empty: name a file in EDGEPROXY_DB_PATH")
 	case errors.Is(err, fs.ErrNotExist):
 	case err != nil:
 		return fmt.Errorf("open %s: %w", path, err)
@@ -111,7 +111,7 @@ func moveStaleLog(path string) error {
 		return nil // SQLite reports any fault of the file
 	}
 	if err := keepLog(log); err != nil {
-		return fmt.Errorf("open %s: move the log of what was there before: %w", path, err)
+		return fmt.Errorf("open %s: move away the write-ahead log of the previous database file: %w", path, err)
 	}
 	return nil
 }

@@ -297,7 +297,7 @@ func unreplicable(rec crdt.Record) string {
 		return ""
 	}
 	if len(rec.Cells) > maxColumns {
-		return "it has more columns than edgeproxy replicates"
+		return "the row has more columns than edgeproxy replicates"
 	}
 	if err := cmp.Or(rec.Check(), checkOwner(rec)); err != nil {
 		return err.Error()
@@ -344,5 +344,5 @@ func rawPrimaryKey(key crdt.Key) (crdt.Value, error) {
 			return crdt.TextValue(string(b[1+size:])), nil
 		}
 	}
-	return crdt.Value{}, fmt.Errorf("primary key of %s: not one column", key)
+	return crdt.Value{}, fmt.Errorf("the primary key of %s is not a single column", key)
 }

@@ -135,8 +135,8 @@ func TestOpenRefuses(t *testing.T) {
 		{"other options", func(t *testing.T, p string) {
 			raw(t, makeFile(t, p), "CREATE TABLE backend_options (id TEXT PRIMARY KEY)")
 		}, ErrShape, "backend_options lacks country, draining"},
-		{"text", func(t *testing.T, p string) { write(t, p, []byte(strings.Repeat("id,app,region\n", 1000))) }, ErrDamaged, "no SQLite file"},
-		{"two bytes", func(t *testing.T, p string) { write(t, p, []byte("xy")) }, ErrDamaged, "no SQLite file"},
+		{"text", func(t *testing.T, p string) { write(t, p, []byte(strings.Repeat("id,app,region\n", 1000))) }, ErrDamaged, "EDGEPROXY_DB_PATH to another file"},
+		{"two bytes", func(t *testing.T, p string) { write(t, p, []byte("xy")) }, ErrDamaged, "EDGEPROXY_DB_PATH to another file"},
 		{"directory", func(t *testing.T, p string) { mkdir(t, p) }, nil, "not a regular file"},
 	} {
 		t.Run(c.name, func(t *testing.T) {

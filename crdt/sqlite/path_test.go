@@ -65,7 +65,7 @@ func TestOpenRefusesPaths(t *testing.T) {
 		{filepath.Join(dir, "missing", "routing.db"), "mkdir -p " + filepath.Join(dir, "missing")},
 		{filepath.Join(file, "routing.db"), "not a directory"},
 		{"/dev/null", "not a regular file"},
-		{"", "its name is empty"},
+		{"", "the path is empty"},
 		{filepath.Join(dir, strings.Repeat("x", 300)), "too long"},
 	} {
 		s, err := open(t.Context(), c.path, 0)

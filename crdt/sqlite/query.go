@@ -77,7 +77,7 @@ func Query(ctx context.Context, path, statement string) (*Answer, error) {
 	case errors.Is(err, ErrTooMuch):
 		return nil, err
 	case errors.Is(ctx.Err(), context.DeadlineExceeded):
-		return nil, fmt.Errorf("the query %w: %s are what it may take; ask for less, or use sqlite3 on a backup", ErrTooSlow, QueryTime)
+		return nil, fmt.Errorf("the query %w: the limit is %s; select less data, or use sqlite3 on a backup", ErrTooSlow, QueryTime)
 	case ctx.Err() != nil:
 		return nil, ctx.Err()
 	}
@@ -85,9 +85,9 @@ func Query(ctx context.Context, path, statement string) (*Answer, error) {
 	case codeBusy, codeLocked, codeCorrupt, codeFull, codeCantOpen, codeNotADB, codeIO:
 		return nil, s.explain("read", err)
 	case codeNoMem:
-		return nil, fmt.Errorf("the query %w: ask for less, or use sqlite3 on a backup", ErrTooMuch)
+		return nil, fmt.Errorf("the query %w: select less data, or use sqlite3 on a backup", ErrTooMuch)
 	case codeReadOnly:
-		return nil, fmt.Errorf("%w: it would write (%w)", ErrRefused, err)
+		return nil, fmt.Errorf("%w: the statement would write, but queries are read-only (%w)", ErrRefused, err)
 	}
 	return nil, fmt.Errorf("%w: %s%s", ErrStatement, clip(err.Error()), errorPosition(ctx, c, statement, err))
 }
@@ -145,7 +145,7 @@ func runQuery(ctx context.Context, c *conn, statement string) (*Answer, error) {
 		size += jsonSize(name)
 	}
 	if size > queryBytes {
-		return nil, fmt.Errorf("the query %w: the column names are longer than the limit for an answer", ErrTooMuch)
+		return nil, fmt.Errorf("the query %w: the column names are longer than the size limit for a result", ErrTooMuch)
 	}
 	for rows.Next() {
 		row, err := scanRow(rows, make([]any, len(a.Columns)))

@@ -41,7 +41,7 @@ func (g *authorizer) allow(action int, first, second string) bool {
 		reason = g.checkTable(strings.ToLower(first))
 	case actFunction:
 		if !queryFunctions[strings.ToLower(second)] {
-			reason = fmt.Sprintf("the function %s is not one that a query may call", clip(second))
+			reason = fmt.Sprintf("the function %s is not allowed in a query", clip(second))
 		}
 	case actPragma:
 		reason = checkPragma(strings.ToLower(first), second)
@@ -49,7 +49,7 @@ func (g *authorizer) allow(action int, first, second string) bool {
 		if reason = actions[action]; reason == "" {
 			reason = fmt.Sprintf("action %d", action)
 		}
-		reason += ": a query only reads"
+		reason += ": queries are read-only"
 	}
 	if reason != "" && g.refusal == "" {
 		g.refusal = reason
@@ -62,7 +62,7 @@ func (g *authorizer) checkTable(table string) string {
 		return checkPragma(name, "")
 	}
 	if table != "json_each" && table != "json_tree" && slices.Contains(g.modules, table) {
-		return fmt.Sprintf("the virtual table %s is not one that a query may read", clip(table))
+		return fmt.Sprintf("the virtual table %s is not allowed in a query", clip(table))
 	}
 	return ""
 }
@@ -82,9 +82,9 @@ func checkPragma(name, argument string) string {
 	case argument != "" && slices.Contains(pragmasOf, name):
 		return ""
 	case argument != "" && slices.Contains(pragmasAll, name):
-		return fmt.Sprintf("PRAGMA %s with a value: a query only reads", clip(name))
+		return fmt.Sprintf("PRAGMA %s with a value: queries are read-only", clip(name))
 	}
-	return fmt.Sprintf("PRAGMA %s is not one that a query may use; there are %s", clip(name), strings.Join(append(slices.Clone(pragmasOf), pragmasAll[1:]...), ", "))
+	return fmt.Sprintf("PRAGMA %s is not allowed in a query; use one of %s", clip(name), strings.Join(append(slices.Clone(pragmasOf), pragmasAll[1:]...), ", "))
 }
 
 // queryFunctions are the built-in functions that only compute. It excludes functions that

@@ -86,7 +86,7 @@ func parseQuery(s string) (statement string, err error) {
 		return "", fmt.Errorf("%w: the statement is %d bytes long, at most %d are allowed", ErrRefused, len(s), maxQuery)
 	}
 	if strings.ContainsRune(s, 0) {
-		return "", fmt.Errorf("%w: the statement holds a NUL character", ErrRefused)
+		return "", fmt.Errorf("%w: the statement contains a NUL character", ErrRefused)
 	}
 	tokens, open := tokenize(s)
 	if open != "" {
@@ -99,7 +99,7 @@ func parseQuery(s string) (statement string, err error) {
 		case text == ";":
 			statement = s[:min(len(statement), t.start)]
 		case len(statement) < len(s):
-			return "", fmt.Errorf("%w: more than one statement", ErrRefused)
+			return "", fmt.Errorf("%w: the query has more than one statement", ErrRefused)
 		case text == "?" || text == "@" || text == "$" || text == ":":
 			return "", fmt.Errorf("%w: %s is a placeholder without a value: write the value itself", ErrStatement, text)
 		case len(words) < 4:
@@ -119,7 +119,7 @@ func parseQuery(s string) (statement string, err error) {
 		}
 	}
 	if len(words) > 0 && !slices.Contains(queryKeywords, words[0]) {
-		return "", fmt.Errorf("%w: %s: a query only reads, and begins with %s", ErrRefused, clip(words[0]), strings.Join(queryKeywords, ", "))
+		return "", fmt.Errorf("%w: %s: queries are read-only and must begin with one of %s", ErrRefused, clip(words[0]), strings.Join(queryKeywords, ", "))
 	}
 	return statement, nil
 }

@@ -8,7 +8,7 @@ import (
 )
 
 // errJustReplaced means that another file got the database's name while a connection was opened.
-var errJustReplaced = errors.New("it was replaced at that moment: try again")
+var errJustReplaced = errors.New("the file was replaced while it was being opened: try again")
 
 // newReader opens one more connection, for reading. If the file was replaced, the store opens the
 // new one first.

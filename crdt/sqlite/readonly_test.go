@@ -95,7 +95,7 @@ func beReadOnly(dir string) int {
 		img, err := s.Read(ctx)
 		want(err == nil && len(img.Backends) == 3 && img.BackendOptions == nil, "%s: read: %v, %v", name, img, err)
 		err = s.Write(ctx, func(tx *Tx) error { return tx.Put(Backends, "x", nil) })
-		want(errors.Is(err, ErrReadOnly) && strings.Contains(err.Error(), "right to write"), "%s: write: %v", name, err)
+		want(errors.Is(err, ErrReadOnly) && strings.Contains(err.Error(), "write permission"), "%s: write: %v", name, err)
 		changed, err := s.Poll(ctx)
 		want(!changed && err == nil, "%s: poll: %v, %v", name, changed, err)
 		err = s.Settle(ctx, false, time.Unix(1_000_000, 0))

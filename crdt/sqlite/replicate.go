@@ -70,7 +70,7 @@ func (s *Store) Replicate(ctx context.Context, r Replication) (Begun, error) {
 	if s.replica.crashGuard, crashed, err = openCrashGuard(s.path); err != nil {
 		s.replica = nil
 		s.writeMu.Unlock()
-		return Begun{}, fmt.Errorf("open the list of what is being applied: %w", err)
+		return Begun{}, fmt.Errorf("open the crash guard file, which lists the records being applied: %w", err)
 	}
 	s.writeMu.Unlock()
 	var begun Begun
@@ -133,7 +133,7 @@ func (s *Store) End(ctx context.Context) error {
 			return err
 		}
 		if err := p.Save(life); err != nil {
-			return fmt.Errorf("save the clean stop of %s: %w", s.path, err)
+			return fmt.Errorf("record the clean shutdown of %s: %w", s.path, err)
 		}
 		_ = p.crashGuard.close()
 		s.replica = nil
@@ -154,7 +154,7 @@ func (p *replica) markDirty() error {
 	life := p.Life
 	life.Dirty = true
 	if err := p.Save(life); err != nil {
-		return fmt.Errorf("save that there are new local changes: %w", err)
+		return fmt.Errorf("record that there are new local changes: %w", err)
 	}
 	p.Life = life
 	return nil
@@ -265,9 +265,9 @@ func (p *replica) nextLife(k controlRow) (life Life, reason string) {
 	life = p.Life
 	switch {
 	case p.fileOutdated:
-		reason = "a peer has writes of this POP that the file lacks"
+		reason = "another POP has writes of this POP that are missing from the file"
 	case p.restampDue:
-		reason = "the clock was ahead until this POP heard another one, so its writes get new timestamps"
+		reason = "this POP's clock was ahead before its first contact with another POP, so its writes get new timestamps"
 	case !k.found && p.copied != nil:
 	case !k.found && life.Epoch == 0:
 		reason = "first start"
@@ -278,7 +278,7 @@ func (p *replica) nextLife(k controlRow) (life Life, reason string) {
 	case uint32(k.epoch) != life.Epoch || k.nonce != life.Nonce || p.started:
 		reason = "the file is a copy or a backup"
 	case !life.Clean && life.Dirty:
-		reason = "the last stop was not clean, so this may be an older copy of the file"
+		reason = "the last shutdown was not clean, so this may be an older copy of the file"
 	}
 	if reason != "" {
 		life.Epoch++

@@ -21,32 +21,32 @@ func (b *batch) validate(rec crdt.Record, declared bool) error {
 	case declared:
 		err = checkUnknownKey(rec.Key)
 	default:
-		err = fmt.Errorf("there is no table %q here", rec.Table)
+		err = fmt.Errorf("this POP has no table %q", rec.Table)
 	}
 	if err != nil {
 		return err
 	}
 	if s, ok := id.Any().(string); ok && !utf8.ValidString(s) || len(rec.PK) > crdt.MaxKey {
-		return fmt.Errorf("its primary key is not text, or has more than %d bytes", crdt.MaxKey)
+		return fmt.Errorf("the record's primary key is not text, or has more than %d bytes", crdt.MaxKey)
 	}
 	if n := len(rec.Cells); n > maxColumns {
-		return fmt.Errorf("it has %d columns, at most %d are taken", n, maxColumns)
+		return fmt.Errorf("the record has %d columns, at most %d are allowed", n, maxColumns)
 	}
 	if size := rec.Size(); size > crdt.MaxRecord {
-		return fmt.Errorf("it has %d bytes, at most %d are taken", size, crdt.MaxRecord)
+		return fmt.Errorf("the record has %d bytes, at most %d are allowed", size, crdt.MaxRecord)
 	}
 	if len(rec.Cells) == 0 && rec.Dead.IsZero() {
-		return errors.New("it has neither a column nor a delete")
+		return errors.New("the record is empty: it has no column and is not a delete")
 	}
 	if !rec.Dead.IsZero() && !validStamp(rec.Dead) {
-		return fmt.Errorf("its delete has an invalid stamp: %v", rec.Dead)
+		return fmt.Errorf("the record's delete has an invalid timestamp: %v", rec.Dead)
 	}
 	for i, c := range rec.Cells {
 		if i > 0 && rec.Cells[i-1].Column >= c.Column {
-			return fmt.Errorf("its columns are not sorted: %s comes after %s", c.Column, rec.Cells[i-1].Column)
+			return fmt.Errorf("the record's columns are not sorted: %s comes after %s", c.Column, rec.Cells[i-1].Column)
 		}
 		if (i == 0 || c.Stamp != rec.Cells[i-1].Stamp) && !validStamp(c.Stamp) {
-			return fmt.Errorf("column %s has an invalid stamp: %v", c.Column, c.Stamp)
+			return fmt.Errorf("column %s has an invalid timestamp: %v", c.Column, c.Stamp)
 		}
 	}
 	return checkOwner(rec)
@@ -78,7 +78,7 @@ func primaryKey(key crdt.Key) (crdt.Value, error) {
 		return crdt.Value{}, err
 	}
 	if len(columns) != 1 || columns[0].Kind() != crdt.Text && columns[0].Kind() != crdt.Blob {
-		return crdt.Value{}, errors.New("its primary key is not one text")
+		return crdt.Value{}, errors.New("the record's primary key is not a single text value")
 	}
 	return columns[0], nil
 }

@@ -34,9 +34,9 @@ func (d *database) check() error {
 	case first || probed:
 		return nil
 	case records == 0:
-		return errors.New("has no networks in it: use a Country or City database")
+		return errors.New("the file has no networks in it: use a Country or City database")
 	}
-	return fmt.Errorf("says nothing about countries (it is of type %s): use a Country or City database, such as GeoLite2-Country.mmdb",
+	return fmt.Errorf("the file has no country data (its type is %s): use a Country or City database, such as GeoLite2-Country.mmdb",
 		d.info.Type)
 }
 
@@ -85,7 +85,7 @@ func (d *database) probe() (found bool, err error) {
 }
 
 func damagedError(err error) error {
-	return fmt.Errorf("is damaged (%w): download it again", err)
+	return fmt.Errorf("the file is damaged (%w): download it again", err)
 }
 
 // noMetadataError returns an error for a file without MaxMind metadata. For common mistakes it says what the file seems to
@@ -95,19 +95,19 @@ func noMetadataError(data []byte) error {
 	text := bytes.TrimSpace(head)
 	switch {
 	case len(data) == 0:
-		return errors.New("is empty: download it again")
+		return errors.New("the file is empty: download it again")
 	case bytes.HasPrefix(head, []byte{0x1f, 0x8b}):
-		return errors.New("is compressed with gzip: unpack it and name the .mmdb file in it")
+		return errors.New("the file is compressed with gzip: unpack it and name the .mmdb file in it")
 	case bytes.HasPrefix(head, []byte("PK\x03\x04")):
-		return errors.New("is a zip archive: unpack it and name the .mmdb file in it")
+		return errors.New("the file is a zip archive: unpack it and name the .mmdb file in it")
 	case len(head) >= 262 && string(head[257:262]) == "ustar":
-		return errors.New("is a tar archive: unpack it and name the .mmdb file in it")
+		return errors.New("the file is a tar archive: unpack it and name the .mmdb file in it")
 	case bytes.HasPrefix(text, []byte("<")):
-		return errors.New("is a web page, not a MaxMind database: the download was answered with an error or a login")
+		return errors.New("the file is a web page, not a MaxMind database: the download returned an error page or a login page")
 	case len(text) > 0 && isText(head):
-		return errors.New("is text, not a MaxMind database: use the .mmdb edition, not the CSV one")
+		return errors.New("the file is text, not a MaxMind database: use the .mmdb edition, not the CSV one")
 	}
-	return errors.New("has no MaxMind metadata at its end: it is no MaxMind database, or its download was cut short; download it again")
+	return errors.New("the file has no MaxMind metadata at its end: it is not a MaxMind database, or the download is incomplete; download it again")
 }
 
 // isText reports whether head is text. The last rune may be incomplete.

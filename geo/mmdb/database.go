@@ -64,11 +64,11 @@ func open(source string, data []byte) (*database, error) {
 	}
 	meta := reader.Metadata
 	if meta.BinaryFormatMajorVersion != formatVersion {
-		return nil, fmt.Errorf("has version %d of the MaxMind DB format, this reads version %d",
+		return nil, fmt.Errorf("the file has version %d of the MaxMind DB format, but edgeproxy reads only version %d",
 			meta.BinaryFormatMajorVersion, formatVersion)
 	}
 	if meta.IPVersion != 4 && meta.IPVersion != 6 {
-		return nil, damagedError(fmt.Errorf("IP version %d", meta.IPVersion))
+		return nil, damagedError(fmt.Errorf("invalid IP version %d", meta.IPVersion))
 	}
 	// OpenBytes has checked that the tree is within the data, but a forged node count can make its multiplication
 	// overflow.

@@ -22,7 +22,7 @@ func readFile(path string) ([]byte, os.FileInfo, error) {
 	case errors.Is(err, fs.ErrNotExist):
 		err = fmt.Errorf("%w: correct the path, or leave it empty to use the embedded country database", err)
 	case errors.Is(err, fs.ErrPermission):
-		err = fmt.Errorf("%w: let the user that edgeproxy runs as read it", err)
+		err = fmt.Errorf("%w: give the user that runs edgeproxy read permission for the file", err)
 	}
 	return data, info, err
 }
@@ -33,9 +33,9 @@ func readRegular(path string) ([]byte, os.FileInfo, error) {
 	case err != nil:
 		return nil, nil, withoutPath(err)
 	case info.IsDir():
-		return nil, nil, errors.New("is a directory: name the .mmdb file in it")
+		return nil, nil, errors.New("the path is a directory: name the .mmdb file in it")
 	case !info.Mode().IsRegular():
-		return nil, nil, errors.New("is not a regular file: name an .mmdb file")
+		return nil, nil, errors.New("the path is not a regular file: name an .mmdb file")
 	}
 	f, err := os.Open(path)
 	if err != nil {
@@ -47,7 +47,7 @@ func readRegular(path string) ([]byte, os.FileInfo, error) {
 		return nil, nil, withoutPath(err)
 	}
 	if before.Size() > maxFile {
-		return nil, nil, fmt.Errorf("has %d bytes, more than any such database: name an .mmdb file", before.Size())
+		return nil, nil, fmt.Errorf("the file has %d bytes, too many for a GeoIP database: name an .mmdb file", before.Size())
 	}
 	data := make([]byte, before.Size())
 	_, err = io.ReadFull(f, data)
@@ -60,7 +60,7 @@ func readRegular(path string) ([]byte, os.FileInfo, error) {
 		return nil, nil, withoutPath(err)
 	}
 	if shrunk || !sameFileState(before, after) {
-		return nil, nil, errors.New("was written to while it was read: try again when the copy is complete")
+		return nil, nil, errors.New("the file changed while it was read: try again when the copy is complete")
 	}
 	return data, after, nil
 }

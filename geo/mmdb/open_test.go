@@ -50,7 +50,7 @@ func TestNewRefuses(t *testing.T) {
 	for i := range byte(200) {
 		asns[netip.AddrFrom4([4]byte{1 + i, 0, 0, 0}).String()+"/8"] = asn(uint32(i))
 	}
-	noCountry := "says nothing about countries (it is of type X): use a Country or City database"
+	noCountry := "has no country data (its type is X): use a Country or City database"
 	for name, c := range map[string]struct {
 		data []byte
 		want string
@@ -65,7 +65,7 @@ func TestNewRefuses(t *testing.T) {
 		"noise":      {good[100:600], "has no MaxMind metadata at its end"},
 		"cut short":  {good[:len(good)-300], "has no MaxMind metadata at its end"},
 		"no tree":    {good[bytes.LastIndex(good, []byte(metadataMarker)):], "is damaged"},
-		"ASN":        {build(t, mmdbwriter.Options{DatabaseType: "GeoLite2-ASN"}, asns), "says nothing about countries (it is of type GeoLite2-ASN): use a Country"},
+		"ASN":        {build(t, mmdbwriter.Options{DatabaseType: "GeoLite2-ASN"}, asns), "has no country data (its type is GeoLite2-ASN): use a Country"},
 		"no records": {build(t, mmdbwriter.Options{}, nil), "has no networks in it"},
 		"IP names":   {build(t, mmdbwriter.Options{DatabaseType: "X"}, networks{"1.0.0.0/8": mmdbtype.Map{"country": mmdbtype.Map{"names": names("Nowhere")}}}), noCountry},
 		"strings":    {build(t, mmdbwriter.Options{DatabaseType: "X"}, networks{"1.0.0.0/8": mmdbtype.String("BR")}), "is damaged"},
@@ -101,7 +101,7 @@ func TestNewRefusesPath(t *testing.T) {
 	if err := os.Truncate(large, maxFile+1); err != nil { // sparse: takes no space
 		t.Skip(err)
 	}
-	if _, err := New(Config{Path: large}, countryTable(t, nil)); err == nil || !strings.Contains(err.Error(), "more than any such database") {
+	if _, err := New(Config{Path: large}, countryTable(t, nil)); err == nil || !strings.Contains(err.Error(), "too many for a GeoIP database") {
 		t.Errorf("huge file: %v", err)
 	}
 }

@@ -85,7 +85,7 @@ func New(cfg Config, table *geo.Table) (*Resolver, error) {
 	case table == nil:
 		return nil, errors.New("geoip resolver needs a country table")
 	case cfg.Poll < 0:
-		return nil, fmt.Errorf("geoip poll interval %s is negative: want a duration such as 2s, or 0 for %s", cfg.Poll, DefaultPoll)
+		return nil, fmt.Errorf("geoip poll interval %s is negative: use a duration such as 2s, or 0 for %s", cfg.Poll, DefaultPoll)
 	case cfg.Poll == 0:
 		cfg.Poll = DefaultPoll
 	}

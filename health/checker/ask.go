@@ -78,7 +78,7 @@ func errorReason(err error) string {
 		return e.Error()
 	}
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
-		return "closed without an answer"
+		return "connection closed without an answer"
 	}
 	var cause error = err
 	for next := errors.Unwrap(cause); next != nil && !errors.Is(cause, errStatus); next = errors.Unwrap(cause) {

@@ -23,7 +23,7 @@ func (i ID) String() string {
 // maxIDBytes is the maximum length of an ID in bytes.
 const maxIDBytes = 512
 
-var errInvalidID = errors.New(`is no id of an event, such as "sa-1f2e3d4c/17/4711"`)
+var errInvalidID = errors.New(`the value is not an event id such as "sa-1f2e3d4c/17/4711"`)
 
 // ParseID parses the result of ID.String. It returns an error for any other text, even if the
 // numbers are only written differently.

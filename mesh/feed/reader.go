@@ -42,11 +42,11 @@ type Reader struct {
 
 // Reasons for a Reset.
 const (
-	reasonNoID       = "it is not known what was seen before"
-	reasonOtherNode  = "the id is from another POP"
-	reasonOtherEpoch = "the id is of another life of this POP"
+	reasonNoID       = "the client gave no event id to continue from"
+	reasonOtherNode  = "the event id is from another POP"
+	reasonOtherEpoch = "the event id is from another run of this POP"
 	reasonUnknownID  = "this POP has sent no event with this id"
-	reasonTooOld     = "the id is too old: later deletes are no longer known"
+	reasonTooOld     = "the event id is too old: later deletes are no longer known"
 	reasonTooSlow    = "the reader was too slow: deletes that it had not read are no longer known"
 )
 
