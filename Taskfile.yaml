@@ -77,6 +77,11 @@ tasks:
     cmds:
       - printf '%s\n' linux/amd64 linux/arm64 darwin/amd64 darwin/arm64
 
+  package:
+    desc: The .deb and .rpm packages for this machine, into dist/; needs no tag
+    cmds:
+      - deploy/package/package.sh
+
   release:
     desc: From the tag of this commit, into dist/; binaries, .deb and .rpm packages, container images, checksums
     cmds:

@@ -101,7 +101,7 @@ heavy_suites='
 2 relays              210  proxy
 2 real_servers        320  proxy health dns
 3 containers          300  docker-compose.yaml Dockerfile deploy/prebuilt.Dockerfile deploy/lab.sh deploy/lab.yaml internal/mockbackend cmd/edgeproxy/internal/containers
-3 packages            340  deploy cmd/edgeproxy/internal/setup
+3 packages            380  deploy cmd/edgeproxy/internal/setup
 4 services_and_names  140  dns agent api node/internal/listeners
 4 nemesis_seeds       140  crdt
 4 overlay             220  wg
@@ -260,11 +260,22 @@ containers() {
 	EDGEPROXY_TEST=lab isolated retest '-run=^TestTwoDockerMachines$' ./cluster-tests
 }
 
-# packages installs, upgrades and removes the packages on machines with systemd, and gets a page by HTTPS.
+# packages checks the packages with lintian, installs, upgrades and removes them on machines with systemd,
+# and gets a page by HTTPS.
 packages() {
 	apt-get install -y -qq bind9 >/dev/null
+	apt-get install -y -qq --no-install-recommends lintian >/dev/null
+	package_for_this_machine
 	make_packages
 	EDGEPROXY_TEST=packages with_docker retest '-run=^(TestPackages|TestHTTPSFromNothing)$' ./cluster-tests
+}
+
+# package_for_this_machine runs package.sh as the install page does, and fails on errors of lintian.
+# It takes the packages out of dist/, because the tests expect only those of make_packages there.
+package_for_this_machine() {
+	deploy/package/package.sh | tee "$work/package.log"
+	mv $(sed -n 's/^Wrote //p' "$work/package.log") "$work/"
+	lintian --allow-root --fail-on error "$work"/edgeproxy_*.deb
 }
 
 # guides runs the commands of the manual's guides on machines with systemd.

@@ -38,4 +38,8 @@ for arch in amd64 arm64; do
 done
 rm -rf dist/package
 cd dist
+# Packages of a pre-release have a ~ in their names. GitHub would rename them, and the checksums would miss them.
+for file in *~*; do
+	[ ! -e "$file" ] || mv "$file" "${file//\~/.}"
+done
 sha256sum -- * >SHA256SUMS

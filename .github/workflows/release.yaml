@@ -1,0 +1,40 @@
+# Publishes a release when a tag such as v1.2.3 is pushed. A tag such as v1.2.3-rc.1 makes a pre-release.
+#
+# NOT TRIED: this workflow has never run on GitHub. Watch its first run.
+# It runs no tests: run .ci/run --all before you tag.
+name: release
+
+on:
+  push:
+    tags: ["v*"]
+
+permissions:
+  contents: write # to create the release
+
+jobs:
+  release:
+    runs-on: ubuntu-24.04 # has gcc for amd64, Docker and gh
+    timeout-minutes: 45
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - uses: actions/setup-go@v5
+        with:
+          go-version-file: go.mod
+          cache: false
+      - name: Install the C compiler for arm64
+        run: |
+          sudo apt-get update
+          sudo apt-get install -y gcc-aarch64-linux-gnu libc6-dev-arm64-cross
+      - name: Build binaries, packages, images and checksums
+        run: |
+          docker version # without an engine, release.sh would leave the images out
+          deploy/package/release.sh
+      - name: Publish
+        env:
+          GH_TOKEN: ${{ github.token }}
+        run: |
+          flags=(--verify-tag --generate-notes --title "edgeproxy ${GITHUB_REF_NAME#v}")
+          if [[ $GITHUB_REF_NAME == *-* ]]; then flags+=(--prerelease); fi
+          gh release create "$GITHUB_REF_NAME" "${flags[@]}" dist/*
