@@ -27,6 +27,6 @@ func TestWarnsOfWhatWasNotMeant(t *testing.T) {
 	p.SQL(t, "UPDATE backends SET weight=0 WHERE id='known'")
 	p.ExpectLog(t, "weight 0 counts as 1", "known")
 
-	says("8.8.8.8 (US, region us) goes nowhere: this POP refuses it", "explain", "8.8.8.8")
+	says("8.8.8.8 (US, region us) is refused by this POP's deny_clients", "explain", "8.8.8.8")
 	says("8.8.4.4 (US, region us) goes to b", "explain", "8.8.4.4")
 }

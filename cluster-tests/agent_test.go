@@ -134,7 +134,7 @@ func TestAgent(t *testing.T) {
 
 	// An operator deletes the row on the other POP by mistake: the agent registers again.
 	m.POPs[1].SQL(t, "DELETE FROM backends WHERE id = 'sa-1'")
-	harness.Eventually(t, harness.WaitTimeout, func() error { return a.log.CheckLine("registering anew") })
+	harness.Eventually(t, harness.WaitTimeout, func() error { return a.log.CheckLine("registering again") })
 	harness.WaitForStateOnAll(t, harness.ConvergeTimeout, m.POPs, "sa-1", "up")
 
 	// The agent's POP is killed: the agent changes to the other POP, where the
@@ -202,7 +202,7 @@ func TestAgentSecondSignal(t *testing.T) {
 			signal()
 		}
 		a.waitForExit(t, code)
-		if unregistered := a.log.CheckLine(`"unregistered"`) == nil; unregistered != (code == 0) {
+		if unregistered := a.log.CheckLine(`"backend unregistered"`) == nil; unregistered != (code == 0) {
 			t.Errorf("a second signal %s after the first: unregistered is %v", after, unregistered)
 		}
 		fake.Close()
@@ -220,13 +220,13 @@ func TestAgentRefused(t *testing.T) {
 	p.PopFile.API = harness.FreeAddress(t)
 	p.SetEnv("EDGEPROXY_API_ADDR", p.PopFile.API)
 	early := startAgent(t, b, []*harness.POP{p}, "--token", "secret")
-	harness.Eventually(t, harness.WaitTimeout, func() error { return early.log.CheckLine("no POP takes it") })
+	harness.Eventually(t, harness.WaitTimeout, func() error { return early.log.CheckLine("no POP accepts the registration") })
 	p.Start(t)
 	early.waitForExit(t, 1, b.Addr.Addr().String()+" is a loopback address") // this POP has no AllowLoopback
-	startAgent(t, b, []*harness.POP{p}).waitForExit(t, 1, "wants a token")
+	startAgent(t, b, []*harness.POP{p}).waitForExit(t, 1, "requires a token")
 	startAgent(t, b, []*harness.POP{p}, "--token", "wrong").waitForExit(t, 1, "refuses the token")
 	startAgent(t, b, []*harness.POP{p}, "--token", "secret", "--id", "us-1", "--addr", "10.0.0.1:80", "--check", "off").waitForExit(t, 1, "us-1 is static")
-	startAgent(t, b, []*harness.POP{p}, "--token", "secret", "--check", "icmp").waitForExit(t, 2, "no check")
+	startAgent(t, b, []*harness.POP{p}, "--token", "secret", "--check", "icmp").waitForExit(t, 2, "not a type of health check")
 	if states := p.BackendStates(t); len(states) != 1 || states["us-1"] != "up" {
 		t.Errorf("after all that the POP has %v", states)
 	}

@@ -58,7 +58,7 @@ func TestToken(t *testing.T) {
 		t.Error("the token stands in the log")
 	}
 	p.Env = append(p.Env, "EDGEPROXY_API_TOKEN=")
-	if code, _, errs := p.Run(t, "status"); code != 1 || !strings.Contains(errs, "wants a token") {
+	if code, _, errs := p.Run(t, "status"); code != 1 || !strings.Contains(errs, "requires a token") {
 		t.Errorf("status without the token: %d %q", code, errs)
 	}
 	p.Env = append(p.Env, "EDGEPROXY_API_TOKEN="+token)

@@ -58,7 +58,7 @@ func TestGarbageHeaders(t *testing.T) {
 		t.Errorf("the backend saw %d connections", n)
 	}
 	p.WaitForEnded(t, "bad_proxy_header", float64(len(headers)))
-	p.ExpectLog(t, "PROXY header refused", "EDGEPROXY_TRUSTED_PROXIES")
+	p.ExpectLog(t, "PROXY header rejected", "EDGEPROXY_TRUSTED_PROXIES")
 	if got := p.BackendFor(t, "200.160.2.3"); got != "a" {
 		t.Errorf("after all that a client went to %q", got)
 	}

@@ -63,7 +63,7 @@ func TestBadCountryFile(t *testing.T) {
 		word string
 	}{
 		"corrupt":   {damagedCopy(good), "damaged"},
-		"truncated": {good[:len(good)/2], "cut short"},
+		"truncated": {good[:len(good)/2], "download is incomplete"},
 		"text":      {[]byte("country,network\nBR,200.160.0.0/11\n"), "is text"},
 		"empty":     {nil, "is empty"},
 		"gzip":      {append([]byte{0x1f, 0x8b, 8}, good...)[:300], "gzip"},
@@ -122,7 +122,7 @@ func TestCountryFile(t *testing.T) {
 
 	for i, broken := range [][]byte{damagedCopy(countryFile(t, 6, "BR")), []byte("hello"), nil} {
 		harness.Overwrite(t, file, broken)
-		p.Reload(t, `"level":"error"`, "country database not replaced", file)
+		p.Reload(t, `"level":"error"`, "cannot load the new country database", file)
 		follows("193.99.144.80", "ap-1")
 		if n := p.Metric(t, "edgeproxy_geo_reload_ok"); n != 0 {
 			t.Errorf("broken file %d: the metric says the reload went well", i)

@@ -71,7 +71,7 @@ func TestBadRows(t *testing.T) {
 				t.Errorf("check: exit code %d and %d lines, want 2 and %d", code, lines, len(badRows))
 			}
 			for _, r := range badRows {
-				p.ExpectLog(t, `"level":"warn"`, "row left out", `"row":"`+nameInLog(r.name), `"field":"`+r.field+`"`)
+				p.ExpectLog(t, `"level":"warn"`, "invalid row ignored", `"row":"`+nameInLog(r.name), `"field":"`+r.field+`"`)
 				if len(harness.LinesWith(out, "backends", r.name, r.field+": ")) == 0 {
 					t.Errorf("check does not name %q and %s", r.name, r.field)
 				}

@@ -132,8 +132,8 @@ func TestBadDatabase(t *testing.T) {
 			p.DB = p.Dir + "/no/such/routing.db"
 			p.Env = append(p.Env, "EDGEPROXY_DB_PATH="+p.DB)
 		}, []string{"no/such", "does not exist", "mkdir -p"}},
-		"not SQLite": {func(t *testing.T, p *harness.POP) { harness.Overwrite(t, p.DB, []byte(strings.Repeat("hello ", 999))) }, []string{"no SQLite file", "EDGEPROXY_DB_PATH"}},
-		"short text": {func(t *testing.T, p *harness.POP) { harness.Overwrite(t, p.DB, []byte("hello")) }, []string{"no SQLite file", "EDGEPROXY_DB_PATH"}},
+		"not SQLite": {func(t *testing.T, p *harness.POP) { harness.Overwrite(t, p.DB, []byte(strings.Repeat("hello ", 999))) }, []string{"not a valid SQLite database", "EDGEPROXY_DB_PATH"}},
+		"short text": {func(t *testing.T, p *harness.POP) { harness.Overwrite(t, p.DB, []byte("hello")) }, []string{"not a valid SQLite database", "EDGEPROXY_DB_PATH"}},
 		"truncated": {func(t *testing.T, p *harness.POP) {
 			p.Seed(t, harness.BackendRow("a", "sa", harness.RefusingAddr(t)))
 			truncate(t, p.DB, 6000)

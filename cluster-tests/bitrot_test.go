@@ -95,7 +95,7 @@ func TestDamagedDatabase(t *testing.T) {
 	if b, err := os.ReadFile(aside); err != nil || !bytes.Equal(b, damaged) {
 		t.Errorf("%s is not what was found: %v", aside, err)
 	}
-	if code, out, errs := p.Run(t, "check"); code != 0 || !harness.ContainsAll(out, []string{"mended already", aside}) {
+	if code, out, errs := p.Run(t, "check"); code != 0 || !harness.ContainsAll(out, []string{"already repaired", aside}) {
 		t.Errorf("check: %d %q %q", code, out, errs)
 	}
 	harness.WaitForResult(t, "SELECT count(*) FROM backends WHERE id LIKE 'b-%'", "300", first, p)
@@ -152,7 +152,7 @@ func TestDamagedLog(t *testing.T) {
 	})
 	flipBits(t, p.DB+"-wal", func([]byte) []int { return []int{32 + 24 + 1000} })
 	checkRecovery(t, m, p)
-	p.ExpectLog(t, `"level":"error"`, "pages in its write-ahead log are lost", damagedFile(t, p, "-wal.*.damaged"))
+	p.ExpectLog(t, `"level":"error"`, "of its pages are lost", damagedFile(t, p, "-wal.*.damaged"))
 }
 
 // holdsCommit reports whether a write-ahead log holds a whole transaction since its last restart, which
@@ -181,11 +181,11 @@ func TestDamagedAlone(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	p.CheckStartFails(t, 1, p.DB, "not a sound SQLite database", "knows no other", ".recover", "EDGEPROXY_JOIN")
+	p.CheckStartFails(t, 1, p.DB, "not a valid SQLite database", "knows no other", ".recover", "EDGEPROXY_JOIN")
 	if after, err := os.ReadFile(p.DB); err != nil || !bytes.Equal(before, after) {
 		t.Errorf("the file was changed, %v", err)
 	}
-	if code, out, _ := p.Run(t, "check"); code != 2 || !harness.ContainsAll(out, []string{p.DB, "not a sound SQLite database"}) {
+	if code, out, _ := p.Run(t, "check"); code != 2 || !harness.ContainsAll(out, []string{p.DB, "not a valid SQLite database"}) {
 		t.Errorf("check: %d %q", code, out)
 	}
 }

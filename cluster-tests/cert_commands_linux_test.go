@@ -48,7 +48,7 @@ func TestCertCommands(t *testing.T) {
 	run(0, "service add myapp --listen "+addr+" --mode tls-terminate --cert acme --sni "+good+","+late)
 	run(1, "cert renew", good+": certificate from Pebble", "the order for myapp has failed", late, "try again at")
 	first := serial(good)
-	run(0, "cert list", good, "Pebble", "let the name lead to the POPs")
+	run(0, "cert list", good, "Pebble", "point the name's DNS record")
 	if w := p.Status(t).Warnings; !slices.ContainsFunc(w, func(w api.Warning) bool {
 		return strings.Contains(w.Text, late) && strings.Contains(w.Text, "next try at") && w.Command == "edgeproxy cert renew myapp"
 	}) {

@@ -108,7 +108,7 @@ func TestClients(t *testing.T) {
 	everywhere(func(p *harness.POP) error { return refused(p, "200.160.2.3") })
 	everywhere(func(p *harness.POP) error { return p.CheckBackend("200.160.2.3", "one") })
 	for _, wrong := range []string{"203.0.113.0/33", "brazil", ""} {
-		if code, _, errs := a.Run(t, "client", "deny", wrong); code != 2 || !strings.Contains(errs, "no network such as") {
+		if code, _, errs := a.Run(t, "client", "deny", wrong); code != 2 || !strings.Contains(errs, "use a network such as") {
 			t.Errorf("%q: %d %s", wrong, code, errs)
 		}
 	}

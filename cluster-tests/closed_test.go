@@ -48,7 +48,7 @@ func TestClosedApp(t *testing.T) {
 			p := harness.StartPOP(t, []harness.Row{harness.StartBackend(t, "db-1", "sa").Row().WithApp("db")}, harness.NoHealthChecks,
 				"EDGEPROXY_APP="+app, "EDGEPROXY_HEADER_TIMEOUT_MS=200")
 			for _, c := range []struct{ closes, status string }{
-				{"INSERT INTO services (app, listen) VALUES ('db', 'localhost:5432')", "no listener serves app db: its row in services is invalid"},
+				{"INSERT INTO services (app, listen) VALUES ('db', 'localhost:5432')", "no listener serves app db: the app's row in services is invalid"},
 				{"INSERT INTO options VALUES ('services/db/restrict_from', '10.0.0.0/8')", `does not know the option "restrict_from"`},
 				{"INSERT INTO options VALUES ('services/db/restrict_private', 'on')", "All is well"},
 			} {
@@ -56,7 +56,7 @@ func TestClosedApp(t *testing.T) {
 				p.SQL(t, c.closes)
 				waitUntilServed(t, false, p)
 				expectOutput(t, p, "status", c.status)
-				expectOutput(t, p, "explain 8.8.8.8", "goes nowhere", "no listener serves its app")
+				expectOutput(t, p, "explain 8.8.8.8", "cannot be served", "no listener serves its app")
 				expectOutput(t, p, "service remove db", "app db is open to every client that connects to the default listener")
 			}
 		})
@@ -70,7 +70,7 @@ func TestPrivateApp(t *testing.T) {
 	p := m.POPs[0]
 	p.SQL(t, harness.InsertSQL(harness.StartBackend(t, "db-1", "sa").Row().WithApp("db")))
 	waitUntilServed(t, true, m.POPs...)
-	expectOutput(t, p, "service set db --private", "there was no service db", "no listener serves app db: it is private")
+	expectOutput(t, p, "service set db --private", "there was no service db", "no listener serves app db: the app is private")
 	waitUntilServed(t, false, m.POPs...)
 	expectOutput(t, p, "service list", " private")
 	expectOutput(t, p, "history --table options", "services/db/restrict_private")
@@ -116,7 +116,7 @@ func TestReleasedPOPAndOptions(t *testing.T) {
 	m.Start(t)
 	today.SQL(t, harness.InsertSQL(harness.StartBackend(t, "db-1", "sa").Row().WithApp("db")))
 	waitUntilServed(t, true, m.POPs...)
-	if code, _, stderr := today.Run(t, "service", "add", "db", "--private"); code == 0 || !strings.Contains(stderr, "unknown to POP "+old.Node) {
+	if code, _, stderr := today.Run(t, "service", "add", "db", "--private"); code == 0 || !strings.Contains(stderr, "not supported by POP "+old.Node) {
 		t.Errorf("without --force: exit code %d, %s", code, stderr)
 	}
 	expectOutput(t, today, "service add db --private --force", "db added")

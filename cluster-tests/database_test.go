@@ -50,7 +50,7 @@ func TestLockedDatabase(t *testing.T) {
 		select {
 		case a := <-refused:
 			waiting = false
-			if a.Code != 503 || !strings.Contains(a.Body, "locked") || !strings.Contains(a.Body, "another process holds it") {
+			if a.Code != 503 || !strings.Contains(a.Body, "locked") || !strings.Contains(a.Body, "another process holds the lock") {
 				t.Errorf("a change by API: %+v, want 503 and who is in the way", a)
 			}
 		case <-time.After(20 * time.Millisecond):

@@ -106,7 +106,7 @@ func TestFullDiskOfRegistrations(t *testing.T) {
 	})
 
 	d.disk.SlowSync(4 * time.Second) // writes block instead of failing
-	harness.Eventually(t, harness.WaitTimeout, func() error { return beat(http.StatusServiceUnavailable, "too long") })
+	harness.Eventually(t, harness.WaitTimeout, func() error { return beat(http.StatusServiceUnavailable, "too slow") })
 	stays(d, 8*time.Second)
 	d.disk.SlowSync(0)
 	stays(d, 4*time.Second)

@@ -289,7 +289,7 @@ func TestExpelChecksKeys(t *testing.T) {
 		body, _ := json.Marshal(plan)
 		return first.MustRequest(t, "POST", "/api/v1/expel", string(body))
 	}
-	if r := confirm(wrong); r.Code == 200 || !strings.Contains(r.Body, "another key than was confirmed") {
+	if r := confirm(wrong); r.Code == 200 || !strings.Contains(r.Body, "not the key that you confirmed") {
 		t.Errorf("with a key that %s does not have: %+v", second.Node, r)
 	}
 	if r := confirm(right); r.Code != 200 {

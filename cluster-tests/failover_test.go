@@ -50,7 +50,7 @@ func TestFailover(t *testing.T) {
 			if n := p.Metric(t, "edgeproxy_backend_ejections_total"); n != 2 {
 				t.Errorf("%g backends ejected, want both", n)
 			}
-			p.ExpectLog(t, `"level":"warn"`, "connect to backend failed", `"backend":"dead-`)
+			p.ExpectLog(t, `"level":"warn"`, "cannot connect to backend", `"backend":"dead-`)
 
 			// The client is bound to the live backend, so it does not try the dead ones again.
 			began := time.Now()

@@ -60,7 +60,7 @@ func TestStampFrom2262(t *testing.T) {
 			for _, q := range list {
 				names += " " + q.Row + " " + q.Time.Format("2006-01-02") + " " + q.Reason
 			}
-			for _, want := range []string{"backends/known 2262-04-11", "backends/new 2262-04-11", "backends/end 6429-10-17", "evil/1: check its clock"} {
+			for _, want := range []string{"backends/known 2262-04-11", "backends/new 2262-04-11", "backends/end 6429-10-17", "check the clock of evil/1"} {
 				if !strings.Contains(names, want) {
 					return fmt.Errorf("%s keeps apart%s, want %s", p.Node, names, want)
 				}

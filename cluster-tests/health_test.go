@@ -163,7 +163,7 @@ func TestEjected(t *testing.T) {
 		}
 	}
 	info, err := p.BackendInfo("a")
-	if err != nil || info.State != "ejected" || !strings.Contains(info.Why, "connects of this POP failed") || !info.EjectedUntil.After(time.Now()) {
+	if err != nil || info.State != "ejected" || !strings.Contains(info.Why, "this POP failed to connect") || !info.EjectedUntil.After(time.Now()) {
 		t.Errorf("%+v, %v; want it ejected", info, err)
 	}
 	if n := p.Metric(t, "edgeproxy_backend_connect_failures_total", `backend="a"`); n != 3 {
@@ -185,7 +185,7 @@ func TestBadHealthCheckSetting(t *testing.T) {
 	harness.NewPOP(t, "EDGEPROXY_HEALTH_CHECK=icmp").CheckStartFails(t, 2, "EDGEPROXY_HEALTH_CHECK", "icmp", "want off, tcp or http")
 	p := harness.NewPOP(t, "EDGEPROXY_HEALTH_CHECK=icmp")
 	p.Seed(t)
-	if code, out, errs := p.Run(t, "check"); code == 0 || !strings.Contains(out+errs, "icmp is no check") {
+	if code, out, errs := p.Run(t, "check"); code == 0 || !strings.Contains(out+errs, "icmp is not a type of health check") {
 		t.Errorf("check: exit code %d\n%s%s", code, out, errs)
 	}
 }

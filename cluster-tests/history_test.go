@@ -130,14 +130,14 @@ func TestLossWarning(t *testing.T) {
 	for _, p := range m.POPs {
 		harness.Eventually(t, harness.ConvergeTimeout, func() error {
 			for _, w := range p.Status(t).Warnings {
-				if strings.Contains(w.Text, "a change has taken 4 of 5 serving backends away") {
+				if strings.Contains(w.Text, "a change took 4 of 5 backends out of service") {
 					command = w.Command
 					return nil
 				}
 			}
 			return fmt.Errorf("warnings %+v", p.Status(t).Warnings)
 		})
-		p.ExpectLog(t, "a change has taken most of an app's serving backends away", command)
+		p.ExpectLog(t, "a change took most of an app's backends out of service", command)
 		if n := p.Metric(t, "edgeproxy_app_backends_taken_away"); n != 4 {
 			t.Errorf("the metric is %v", n)
 		}
@@ -148,7 +148,7 @@ func TestLossWarning(t *testing.T) {
 	for _, p := range m.POPs {
 		harness.Eventually(t, harness.ConvergeTimeout, func() error {
 			for _, w := range p.Status(t).Warnings {
-				if strings.Contains(w.Text, "taken") {
+				if strings.Contains(w.Text, "a change took") {
 					return fmt.Errorf("still warns: %+v", w)
 				}
 			}
@@ -156,7 +156,7 @@ func TestLossWarning(t *testing.T) {
 		})
 	}
 	// The API's answer to such a change has the warning, too.
-	if code, _, errs := m.POPs[0].Run(t, "backend", "remove", list[1].ID, list[2].ID, list[3].ID, list[4].ID); code != 0 || !strings.Contains(errs, "4 of 5 serving backends away: edgeproxy undo ") {
+	if code, _, errs := m.POPs[0].Run(t, "backend", "remove", list[1].ID, list[2].ID, list[3].ID, list[4].ID); code != 0 || !strings.Contains(errs, "4 of 5 backends out of service: edgeproxy undo ") {
 		t.Errorf("%d %s", code, errs)
 	}
 }

@@ -164,7 +164,7 @@ func TestReleasedPOPAndHTTP(t *testing.T) {
 	}
 	today.MustRun(t, append(add, "--listen", "", "--force")...)
 	old.MustRun(t, "backend", "add", "web-1", "--app", "web", "--region", "eu", "--addr", startWebApp(t, "web-1", nil))
-	expectWords(t, fmt.Sprint(today.Status(t).Warnings), "POP "+old.Node+" does not know --http")
+	expectWords(t, fmt.Sprint(today.Status(t).Warnings), "POP "+old.Node+" does not support --http")
 	harness.CheckReplication(t, "mixed", m.POPs...)
 
 	today.Stop(t) // the two share this machine's addresses

@@ -76,9 +76,9 @@ func TestFailingClientsAreReported(t *testing.T) {
 		}
 		dead.Store(true)
 		for app, url := range urls {
-			cause := "closes them without a byte"
+			cause := "closes them without sending data"
 			if app == "http" {
-				cause = "no valid HTTP answer"
+				cause = "no valid HTTP response"
 			}
 			harness.Eventually(t, 15*time.Second, func() error {
 				_ = checkPage(url)
@@ -173,6 +173,6 @@ func TestUnusableServiceIsNamed(t *testing.T) {
 	}
 	step("service remove bd", "", "All is well")
 	step("client deny 0.0.0.0/0", "", "All is well")
-	step("client deny ::/0", "none is served now", "every client of the default listener is denied")
+	step("client deny ::/0", "all clients are refused now", "every client of the default listener is denied")
 	step("client allow 192.0.2.0/24", "", "All is well")
 }

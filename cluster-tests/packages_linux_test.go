@@ -186,7 +186,7 @@ func TestPackages(t *testing.T) {
 
 	t.Run("installed anew", func(t *testing.T) {
 		us.run("dpkg -i /root/edgeproxy_1.0.1_amd64.deb")
-		if out, err := us.try("edgeproxy join --region us " + token + " 2>&1"); err == nil || !strings.Contains(out, "members forget us1") {
+		if out, err := us.try("edgeproxy join --region us " + token + " 2>&1"); err == nil || !strings.Contains(out, "pop forget us1") {
 			t.Errorf("a POP without its key is let in, or does not say what helps: %s, %v", out, err)
 		}
 		harness.Eventually(t, time.Minute, func() error { _, err := eu.try("edgeproxy members forget us1"); return err })

@@ -45,7 +45,7 @@ func TestPrivateMachine(t *testing.T) {
 	}
 	for step, want := range map[string]string{
 		"init by a user": "with sudo", "init": "edgeproxy join EPX2-", "root": "db-1 added", "user": "with sudo",
-		"other address": "wants a token", "other address file": "wants a token", "invalid settings": "db-1",
+		"other address": "requires a token", "other address file": "requires a token", "invalid settings": "db-1",
 	} {
 		_, rest, _ := strings.Cut("\n"+out, "\n"+step+":")
 		if line, _, _ := strings.Cut(rest, "\n"); !strings.Contains(line, want) {

@@ -58,7 +58,7 @@ func TestFrontDoorWithoutWay(t *testing.T) {
 		t.Errorf("without any client, the POP was named for %s: with the TTL that is more than 45 s", took)
 	}
 	t.Logf("without its backends and without clients, the POP was named for %s", time.Since(began))
-	if err := checkWarning(t, sa, "public DNS leaves out POP "+us.Node+" for web: it reaches none of the backends", true); err != nil {
+	if err := checkWarning(t, sa, "public DNS leaves out POP "+us.Node+" for web: the POP reaches none of the backends", true); err != nil {
 		t.Error(err)
 	}
 	us.Upgrade(t)

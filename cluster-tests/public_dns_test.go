@@ -143,7 +143,7 @@ func TestPublicZone(t *testing.T) {
 		_, out, _ := sa.Run(t, "dns", "delegation", "--api", sa.API, "--resolver", sa.DNS)
 		return out
 	}
-	const lost = "Ns2 cannot be asked, because no POP has the address"
+	const lost = "Ns2 cannot answer DNS queries, because no POP has the address"
 	if out := delegated(); strings.Contains(out, lost) {
 		t.Errorf("a name server that may be back: %s", out)
 	}
@@ -199,7 +199,7 @@ func testUnservedApp(t *testing.T, m *harness.Mesh) {
 			}
 			return nil
 		})
-		if n := strings.Count(p.Log.String(), "no backend can serve: public DNS"); n != 1 {
+		if n := strings.Count(p.Log.String(), "no backend can serve the app, but public DNS"); n != 1 {
 			t.Errorf("%s logs %d times that nobody can serve the app, want once", p.Node, n)
 		}
 	}

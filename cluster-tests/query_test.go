@@ -196,7 +196,7 @@ func checkQueryLimit(t *testing.T, p *harness.POP, endless string) {
 			return nil
 		})
 	}
-	becomes(503, "queries run")
+	becomes(503, "concurrent queries")
 	hangUp()
 	asking.Wait()
 	becomes(200, "all is well")

@@ -85,7 +85,7 @@ func TestAgentLeavesWhatIsNotItsOwn(t *testing.T) {
 		}
 	}
 	first.waitForExit(t, 0)
-	second.waitForExit(t, 0, "not unregistered: it is another's by now")
+	second.waitForExit(t, 0, "not unregistered: its ID now belongs to another backend")
 	p.SendHeartbeat(t, "sa-2", "", 200)
 	for id, b := range map[string]*harness.Backend{"sa-1": operators, "sa-2": successors} {
 		if v := p.Backends(t)[id]; v.State != "up" || v.Addr != b.Addr.String() {

@@ -183,13 +183,13 @@ func TestRegistrationRefused(t *testing.T) {
 	type refused struct{ body, field, says string }
 	list := []refused{
 		{``, "", "JSON"}, {`[]`, "", "JSON"}, {`{"id":"x"`, "", "JSON"},
-		{`{}`, "id", "missing"}, {`{"id":""}`, "id", "empty"}, {`{"id":"x","ip":"10.0.0.1","port":80}`, "region", "NULL"},
+		{`{}`, "id", "missing"}, {`{"id":""}`, "id", "empty"}, {`{"id":"x","ip":"10.0.0.1","port":80}`, "region", "has no region"},
 		{`{"id":"x","region":"sa","port":80}`, "ip", "is missing"}, {`{"id":"x","region":"sa"}`, "addr", "is missing"}, {`{"id":"x","region":"sa","ip":"10.0.0.1"}`, "port", "out of range"},
 		{body("10.0.0.1", 70000), "port", "out of range"}, {body("nowhere", 80), "ip", "not an IP address"},
 		{`{"id":"x","region":"sa","ip":"10.0.0.1","port":80,"healthy":true}`, "healthy", "unknown"},
 		{`{"id":"x","region":"sa","ip":"10.0.0.1","port":80,"country":"Brazil"}`, "country", "two-letter"},
 		{`{"id":"x","region":"sa","ip":"10.0.0.1","port":80,"weight":-1}`, "weight", "out of range"},
-		{`{"id":"x","region":"sa","ip":"10.0.0.1","port":80,"health_check":"icmp"}`, "health_check", "no check"},
+		{`{"id":"x","region":"sa","ip":"10.0.0.1","port":80,"health_check":"icmp"}`, "health_check", "not a type of health check"},
 		{`{"id":"x","region":"sa","ip":"10.0.0.1","port":80,"proxy_protocol":"v3"}`, "proxy_protocol", "v1"},
 		{`{"id":"..","region":"sa","ip":"10.0.0.1","port":80}`, "id", "path"},
 		{`{"id":"x","region":"sa","ip":"10.0.0.1","port":80}`, "app", "missing"},

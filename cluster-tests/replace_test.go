@@ -109,20 +109,20 @@ func TestDatabaseLost(t *testing.T) {
 		lose func(t *testing.T, p *harness.POP)
 		word string // in the reason
 	}{
-		"removed": {func(t *testing.T, p *harness.POP) { harness.Rename(t, p.DB, p.DB+".away") }, "gone"},
-		"garbage": {func(t *testing.T, p *harness.POP) { harness.Overwrite(t, p.DB, noise) }, "not a sound SQLite database"},
+		"removed": {func(t *testing.T, p *harness.POP) { harness.Rename(t, p.DB, p.DB+".away") }, "file is missing"},
+		"garbage": {func(t *testing.T, p *harness.POP) { harness.Overwrite(t, p.DB, noise) }, "not a valid SQLite database"},
 		"text": {func(t *testing.T, p *harness.POP) {
 			harness.Overwrite(t, p.DB, []byte(strings.Repeat("routes: none\n", 900)))
-		}, "not a sound SQLite database"},
+		}, "not a valid SQLite database"},
 		"emptied":   {func(t *testing.T, p *harness.POP) { harness.Overwrite(t, p.DB, nil) }, ""}, // no table, or a WAL that does not fit: the reason varies
-		"truncated": {func(t *testing.T, p *harness.POP) { truncate(t, p.DB, 6000) }, "not a sound SQLite database"},
+		"truncated": {func(t *testing.T, p *harness.POP) { truncate(t, p.DB, 6000) }, "not a valid SQLite database"},
 		"pages broken": {func(t *testing.T, p *harness.POP) {
 			body, err := os.ReadFile(p.DB)
 			if err != nil {
 				t.Fatal(err)
 			}
 			harness.Overwrite(t, p.DB, append(body[:4096:4096], noise[:len(body)-4096]...))
-		}, "not a sound SQLite database"},
+		}, "not a valid SQLite database"},
 		"another shape":  {func(t *testing.T, p *harness.POP) { harness.Rename(t, p.MakeIncompleteDB(t), p.DB) }, "lacks wg_ip"},
 		"newer":          {func(t *testing.T, p *harness.POP) { harness.Rename(t, p.MakeNewerDB(t), p.DB) }, "newer version"},
 		"a directory":    {func(t *testing.T, p *harness.POP) { harness.Rename(t, p.DB, p.DB+".away"); mkdir(t, p.DB) }, "not a regular file"},
@@ -137,7 +137,7 @@ func TestDatabaseLost(t *testing.T) {
 			p.WaitForCheckpoint(t)
 			c.lose(t, p)
 			harness.Eventually(t, harness.WaitTimeout, func() error { return p.CheckNotReady("routing.db", c.word) })
-			p.ExpectLog(t, `"level":"error"`, "serving the last good picture", c.word)
+			p.ExpectLog(t, `"level":"error"`, "serving with the last good snapshot", c.word)
 			if p.Metric(t, "edgeproxy_ready") != 0 {
 				t.Error("the metric says ready")
 			}
@@ -166,7 +166,7 @@ func TestDatabaseLost(t *testing.T) {
 				return nil
 			})
 			open.CheckAlive(t)
-			if n := len(p.Log.Lines("serving the last good picture")); n > 4 {
+			if n := len(p.Log.Lines("serving with the last good snapshot")); n > 4 {
 				t.Errorf("the log says %d times that the database is lost", n)
 			}
 		})
@@ -182,7 +182,7 @@ func TestDatabaseRestoredInPlace(t *testing.T) {
 	for i := range 3 {
 		p.SQL(t, "VACUUM INTO '"+good+"'")
 		harness.Overwrite(t, p.DB, []byte(strings.Repeat("garbage ", 1000+i)))
-		harness.Eventually(t, harness.WaitTimeout, func() error { return p.CheckNotReady("not a sound SQLite database") })
+		harness.Eventually(t, harness.WaitTimeout, func() error { return p.CheckNotReady("not a valid SQLite database") })
 		copyOver(t, good, p.DB)
 		harness.Eventually(t, harness.WaitTimeout, p.CheckReady)
 		p.SQL(t, fmt.Sprintf("UPDATE backends SET weight=%d", 30+i))
@@ -205,7 +205,7 @@ func TestDatabaseCameBack(t *testing.T) {
 	for i := range 3 {
 		p.SQL(t, fmt.Sprintf("UPDATE backends SET weight=%d", 40+i)) // may still be only in the WAL
 		harness.Rename(t, p.DB, p.DB+".away")
-		harness.Eventually(t, harness.WaitTimeout, func() error { return p.CheckNotReady("gone") })
+		harness.Eventually(t, harness.WaitTimeout, func() error { return p.CheckNotReady("file is missing") })
 		harness.Rename(t, p.DB+".away", p.DB)
 		harness.Eventually(t, harness.WaitTimeout, p.CheckReady)
 		harness.Eventually(t, harness.WaitTimeout, func() error { return p.CheckBackend("", "sa-1") })

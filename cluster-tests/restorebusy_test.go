@@ -41,7 +41,7 @@ func TestRestoreUnderWrites(t *testing.T) {
 			t.Fatalf("round %d: integrity_check: %s", round, got)
 		}
 		harness.WaitForResult(t, "SELECT count(*) FROM backends WHERE id='"+id+"'", "1", m.POPs...)
-		if lines := p.Log.Lines("not a sound SQLite database"); len(lines) > 0 {
+		if lines := p.Log.Lines("not a valid SQLite database"); len(lines) > 0 {
 			t.Fatalf("round %d: %s", round, lines[0])
 		}
 	}

@@ -227,7 +227,7 @@ func TestCertificatesReplaced(t *testing.T) {
 			if served.Load() == 0 {
 				return errors.New("nobody has come")
 			}
-			return p.Log.CheckLine("half-written")
+			return p.Log.CheckLine("incomplete or not PEM")
 		})
 		next.Install(t, base)
 		began := time.Now()

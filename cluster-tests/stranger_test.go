@@ -69,7 +69,7 @@ func TestTwin(t *testing.T) {
 	if code := twin.Wait(t, harness.WaitTimeout); code != 1 {
 		t.Errorf("the second us-east ended with %d, want 1", code)
 	}
-	twin.ExpectLog(t, "edgeproxy: ", "us-east", "another live node", "EDGEPROXY_NODE_ID")
+	twin.ExpectLog(t, "edgeproxy: ", "us-east", "another live POP", "EDGEPROXY_NODE_ID")
 	if err := m.POPs[1].FindAddresses(); err != nil || m.POPs[1].PopFile != open {
 		t.Errorf("the first us-east: %v, %+v", err, m.POPs[1].PopFile)
 	}
@@ -99,7 +99,7 @@ func TestTakenOver(t *testing.T) {
 	other.Seed(t, harness.BackendRow("theirs", "sa", harness.RefusingAddr(t)))
 	other.Launch(t)
 	for _, p := range m.POPs {
-		harness.Eventually(t, harness.WaitTimeout, func() error { return p.Log.CheckLine("eu-west", "another key", "members forget") })
+		harness.Eventually(t, harness.WaitTimeout, func() error { return p.Log.CheckLine("eu-west", "another key", "pop forget") })
 	}
 	harness.Eventually(t, harness.WaitTimeout, func() error { return other.Log.CheckLine("another key") })
 	for _, p := range m.POPs {

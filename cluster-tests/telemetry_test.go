@@ -156,7 +156,7 @@ func TestTelemetryBesideATableOfTheSameName(t *testing.T) {
 	if got := p.BackendFor(t, ""); got != "a" {
 		t.Errorf("a client went to %q", got)
 	}
-	p.ExpectLog(t, "telemetry", "table pops is not edgeproxy's")
+	p.ExpectLog(t, "telemetry", "table pops was not created by edgeproxy")
 	if err := p.CheckQuery(t, "SELECT * FROM pops", "1|São Paulo"); err != nil {
 		t.Error(err)
 	}
@@ -167,7 +167,7 @@ func TestTelemetryBesideATableOfTheSameName(t *testing.T) {
 		return p.CheckQuery(t, "SELECT count(*) FROM sqlite_schema WHERE name='mesh_backends'", "1")
 	})
 	harness.Eventually(t, harness.ConvergeTimeout, func() error { return p.CheckQuery(t, "SELECT connections, own FROM mesh_backends", "1|1") })
-	if n := len(p.Log.Lines("is not edgeproxy's")); n != 1 {
-		t.Errorf("said %d times that the table is not edgeproxy's", n)
+	if n := len(p.Log.Lines("was not created by edgeproxy")); n != 1 {
+		t.Errorf("said %d times that the table was not created by edgeproxy", n)
 	}
 }

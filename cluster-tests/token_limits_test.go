@@ -93,7 +93,7 @@ func TestTokenEnds(t *testing.T) {
 	const request = "GET /api/v1/status"
 	short, long := addToken(t, a, "intern/1", "--for", "1s"), addToken(t, a, "audit", "--for", "30d")
 	harness.Eventually(t, harness.ConvergeTimeout, func() error { return checkAnswer(t, b, long, request, "", 200, "") })
-	harness.Eventually(t, harness.ConvergeTimeout, func() error { return checkAnswer(t, b, short, request, "", 401, "intern/1 ended at") })
+	harness.Eventually(t, harness.ConvergeTimeout, func() error { return checkAnswer(t, b, short, request, "", 401, "intern/1 expired at") })
 	tokens, err := harness.GetJSON[[]api.Token](b, "tokens")
 	if err != nil || tokens[0].Until.Sub(tokens[0].Created) != 30*24*time.Hour || !tokens[0].Revoked.IsZero() {
 		t.Errorf("%+v, %v", tokens, err)

@@ -19,7 +19,7 @@ func TestUndoOfNothing(t *testing.T) {
 	p.MustRun(t, "undo", change, "--yes")
 	p.MustRun(t, "undo", change)
 	for _, format := range []string{"--json=false", "--json"} {
-		if code, _, errs := p.Run(t, "undo", change, "--yes", format); code != 1 || !strings.Contains(errs, "nothing was taken back") {
+		if code, _, errs := p.Run(t, "undo", change, "--yes", format); code != 1 || !strings.Contains(errs, "nothing was undone") {
 			t.Errorf("%s: exit code %d, %s", format, code, errs)
 		}
 	}

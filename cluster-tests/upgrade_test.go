@@ -185,9 +185,9 @@ func TestUpgradeFails(t *testing.T) {
 	// This process reads its settings and reports that it is ready. Only when
 	// it takes over does it find that its database cannot be there.
 	install("exec " + harness.Binary + ` "$@" --db /proc/no/such/routing.db`)
-	refused("did not take over", "binary that ran before")
+	refused("did not take over", "previous binary")
 	p.FollowUpgrade(t)
-	p.ExpectLog(t, "taken back")
+	p.ExpectLog(t, "rolling back")
 	one.CheckAlive(t)
 
 	install("exec " + harness.Binary + ` "$@"`)

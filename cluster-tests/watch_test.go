@@ -246,13 +246,13 @@ func TestWatcherOfAnotherLife(t *testing.T) {
 	})
 	ended := f.followUntilEnd(t, p)
 	p.Stop(t)
-	if err := <-ended; err != nil || !strings.Contains(f.endReason, "drains") {
+	if err := <-ended; err != nil || !strings.Contains(f.endReason, "is draining") {
 		t.Errorf("the stream ended with %v, %q", err, f.endReason)
 	}
 	p.SQL(t, "DELETE FROM backends WHERE id='us-1'")
 	p.Start(t)
 	f.catchUp(t)
-	if len(f.resets) != 2 || !strings.Contains(f.resets[1], "another life") || f.states["backend/us-1"] != nil || f.states["backend/sa-1"] == nil {
+	if len(f.resets) != 2 || !strings.Contains(f.resets[1], "another run") || f.states["backend/us-1"] != nil || f.states["backend/sa-1"] == nil {
 		t.Errorf("after a restart: resets %q, knows %v", f.resets, harness.SortedKeys(f.states))
 	}
 	f.lastID = "us-0badcafe" + f.lastID[strings.Index(f.lastID, "/"):]
@@ -299,7 +299,7 @@ func TestWatcherOfUpgrade(t *testing.T) {
 		t.Errorf("the stream ended with %v, %q", err, f.endReason)
 	}
 	f.catchUp(t)
-	if len(f.resets) != 2 || !strings.Contains(f.resets[1], "another life") || f.states["backend/sa-1"] == nil {
+	if len(f.resets) != 2 || !strings.Contains(f.resets[1], "another run") || f.states["backend/sa-1"] == nil {
 		t.Errorf("after an upgrade: resets %q, knows %v", f.resets, harness.SortedKeys(f.states))
 	}
 	if a, err := p.QueryByAPI("SELECT count(*) FROM backends"); err != nil || !strings.Contains(a.Body, "[[1]]") {
@@ -374,14 +374,14 @@ func TestWatchCommand(t *testing.T) {
 		harness.Eventually(t, harness.WaitTimeout, func() error { return l.CheckLine(words...) })
 	}
 	says(out, "+ backend sa-1", "state=up", "weight=1")
-	says(out, "now what changes")
+	says(out, "waiting for changes")
 	p.SQL(t, "UPDATE backends SET weight=5, healthy=0")
 	says(out, "~ backend sa-1", "weight 1 -> 5", "state up -> unhealthy")
 	p.Stop(t)
-	says(out, "the end", "drains")
+	says(out, "end of the stream", "drains")
 	says(errs, "edgeproxy: ", "trying again")
 	p.Start(t)
-	says(out, "everything anew", "another life")
+	says(out, "reset, the full state follows", "another run")
 	p.SQL(t, "DELETE FROM backends")
 	says(out, "- backend sa-1")
 	if err := cmd.Process.Signal(syscall.SIGINT); err != nil {

@@ -27,7 +27,7 @@ func TestWebPage(t *testing.T) {
 	page := harness.OpenBrowser(t, "http://"+p.API+"/", 1200, false)
 	problems := func() string { return page.Eval(`document.getElementById('problems').innerText`) }
 	harness.Eventually(t, harness.WaitTimeout, func() error {
-		if got := problems(); !strings.Contains(got, "All 3 backends of 3 apps serve") {
+		if got := problems(); !strings.Contains(got, "All 3 backends of 3 apps are up") {
 			return fmt.Errorf("the page says %q", got)
 		}
 		return nil
@@ -71,7 +71,7 @@ func TestWebPage(t *testing.T) {
 	page.Eval(`document.getElementById('app').value = 'myapp'`)
 	page.PressKey("Enter", 13)
 	harness.Eventually(t, harness.WaitTimeout, func() error {
-		if got := page.Eval(`document.getElementById('answer').innerText`); !strings.Contains(got, "goes to us-1: lowest score elsewhere; none in the client's or the POP's region takes new connections") {
+		if got := page.Eval(`document.getElementById('answer').innerText`); !strings.Contains(got, "goes to us-1: lowest score in the other regions; no backend in the client's or the POP's region takes new connections") {
 			return fmt.Errorf("the page explains %q", got)
 		}
 		return nil
@@ -98,7 +98,7 @@ func TestWebPage(t *testing.T) {
 	p.Signal(t, syscall.SIGSTOP)
 	defer p.Signal(t, syscall.SIGCONT)
 	harness.Eventually(t, harness.WaitTimeout, func() error {
-		if got := problems(); !strings.Contains(got, "This POP does not answer. What stands below is as of") {
+		if got := problems(); !strings.Contains(got, "This POP does not answer. The data below is from") {
 			return fmt.Errorf("of a POP that hangs the page says %q", got)
 		}
 		return nil
@@ -135,7 +135,7 @@ func TestWebPageWithToken(t *testing.T) {
 	page.Eval(`document.getElementById('token').focus()`)
 	page.TypeText(strings.TrimSpace(secret))
 	page.PressKey("Enter", 13)
-	says("The only backend serves")
+	says("The only backend is up")
 	says("The history needs an admin token")
 }
 

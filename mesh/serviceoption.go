@@ -9,7 +9,7 @@ import (
 
 var serviceOptions = &schema.Table{Name: "service_options", Extends: "services", Sparse: true, Help: "One more column of a service.", Columns: []schema.Column{
 	unreadKey("app", "name of the app"),
-	{Name: "end_connections", Flag: "end-connections", Help: "`reasons` to close open connections, such as down,drained: the backend is down, is drained, or is a fallback that is no longer needed", Default: "they stay open",
+	{Name: "end_connections", Flag: "end-connections", Help: "`cases` in which open connections to a backend are closed, separated by commas: down, drained, fallback (a regular backend is up again)", Default: "they stay open",
 		Field: field(endConnections, func(s *Service) *EndConnections { return &s.EndConnections })},
 }}
 

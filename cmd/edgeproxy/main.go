@@ -43,7 +43,7 @@ type cli struct {
 func run(args []string, stdin io.Reader, stdout, stderr io.Writer, environ []string) int {
 	c := &cli{stdout: stdout, stderr: stderr, environ: environ}
 	root := newRoot(c)
-	root.SetArgs(append([]string{}, args...)) // cobra takes nil for os.Args
+	root.SetArgs(append([]string{}, withList(root, args)...)) // cobra takes nil for os.Args
 	root.SetIn(stdin)
 	root.SetOut(stdout)
 	root.SetErr(stderr)

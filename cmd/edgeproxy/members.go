@@ -10,23 +10,28 @@ import (
 	"github.com/spf13/cobra"
 )
 
-func newMembers(c *cli) *cobra.Command {
+// newOldMembers returns "edgeproxy members", which has "members forget" below it.
+func newOldMembers(c *cli) *cobra.Command {
 	t := &target{cli: c}
+	cmd := withOldName(t.members())
+	cmd.AddCommand(withOldName(t.forget()))
+	return cmd
+}
+
+func (t *target) members() *cobra.Command {
 	cmd := &cobra.Command{
-		Use:        "members",
-		GroupID:    groupMesh,
-		SuggestFor: []string{"peers"},
-		Short:      "List the POPs of the mesh",
-		Long: `Lists the members of the mesh as one POP sees them.
+		Use:   "members",
+		Short: "List the gossip address and membership status of each POP",
+		Long: `Lists the POPs of the mesh as the gossip of one POP sees them. Use it to look
+into network problems. "edgeproxy pop list" shows which POPs serve clients.
 
   status  alive    answers
-          leaving  said that it will go
-          left     has gone after it said so
-          failed   does not answer; back as soon as it does
-  rtt     round trip from the POP asked, by network coordinates` + runningHelp,
-		Example: `  edgeproxy members
-  edgeproxy members --json --api 10.50.0.1:8180
-  edgeproxy members forget us-0badcafe`,
+          leaving  is leaving the mesh
+          left     has left the mesh
+          failed   does not answer; it is back as soon as it answers
+  rtt     round-trip time from this POP, estimated` + runningHelp,
+		Example: `  edgeproxy pop members
+  edgeproxy pop members --json --api 10.50.0.1:8180`,
 		Args:              checkNoCommand,
 		ValidArgsFunction: cobra.NoFileCompletions,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -36,14 +41,13 @@ func newMembers(c *cli) *cobra.Command {
 					return err
 				}
 				if t.json {
-					return c.printJSON(all)
+					return t.cli.printJSON(all)
 				}
-				return c.printMembers(all)
+				return t.cli.printMembers(all)
 			})
 		},
 	}
 	t.addRunningFlags(cmd.PersistentFlags())
-	cmd.AddCommand(t.forget())
 	return cmd
 }
 
@@ -53,11 +57,11 @@ func (t *target) forget() *cobra.Command {
 		Short: "Forget POPs that will not come back",
 		Long: `Removes POPs that have failed or left from the mesh. The other POPs stop waiting
 for them, and other machines can take their names. If one name is unknown or its
-POP is alive, none is forgotten: stop that POP, or use "edgeproxy leave" on it.
+POP is alive, none is forgotten: stop that POP, or run "edgeproxy pop leave" on it.
 
 A forgotten POP still has the cluster key. For a machine that was stolen or broken
 into, use "edgeproxy pop expel".`,
-		Example:           `  edgeproxy members forget us-0badcafe`,
+		Example:           "  edgeproxy pop forget us-0badcafe\n  edgeproxy pop forget ap-1 ap-2",
 		Args:              checkArgs("a NAME..."),
 		ValidArgsFunction: cobra.NoFileCompletions,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -104,14 +108,13 @@ func (c *cli) printMembers(all []api.Member) error {
 func newLeave(c *cli) *cobra.Command {
 	t := &target{cli: c}
 	cmd := &cobra.Command{
-		Use:     "leave",
-		GroupID: groupMesh,
-		Short:   "Take a POP out of the mesh",
-		Long: `Tells the other POPs that this one goes for good, then drains and ends it: open
-connections may finish for --drain-secs. Nobody waits for it any more. SIGTERM
-is for a restart: the others then expect the POP back.` + runningHelp,
-		Example: `  edgeproxy leave
-  edgeproxy leave --api 10.50.0.1:8180 --token @token`,
+		Use:   "leave",
+		Short: "Take this POP out of the mesh and stop it",
+		Long: `Takes this POP out of the mesh permanently, and stops it. Open connections get
+--drain-secs to finish. The other POPs do not wait for it to come back. For a
+restart, use "systemctl restart edgeproxy" or SIGTERM instead.` + runningHelp,
+		Example: `  edgeproxy pop leave
+  edgeproxy pop leave --api 10.50.0.1:8180 --token @token`,
 		Args:              checkArgs(),
 		ValidArgsFunction: cobra.NoFileCompletions,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -122,7 +125,7 @@ is for a restart: the others then expect the POP back.` + runningHelp,
 				if err := pop.Leave(ctx); err != nil {
 					return err
 				}
-				return c.print("leaving: it ends when its connections have\n")
+				return c.print("leaving: the POP stops when its connections have ended\n")
 			})
 		},
 	}

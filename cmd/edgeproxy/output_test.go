@@ -45,7 +45,7 @@ func TestStatesAreExplained(t *testing.T) {
 
 // TestDNSRefusal: who is refused is told by whom, the POP or the servers that it asks.
 func TestDNSRefusal(t *testing.T) {
-	for recursion, want := range map[bool]string{false: "names no server for it", true: "those that answer refuse it"} {
+	for recursion, want := range map[bool]string{false: "names no server for it", true: "that answers refuses the query"} {
 		err := rcodeError(dnsAnswer{Server: "192.0.2.53:53", Name: "example.com.", Rcode: "REFUSED", Recursion: recursion})
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("recursion %v: %v, want %q", recursion, err, want)

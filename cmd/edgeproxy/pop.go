@@ -18,26 +18,25 @@ func newPOP(c *cli) *cobra.Command {
 	cmd := makeGroup(&cobra.Command{
 		Use:        "pop",
 		GroupID:    groupMesh,
-		SuggestFor: []string{"nodes", "pops"},
-		Short:      "List the POPs and take one out of service",
-		Long: `Shows which POPs new clients are brought to, and takes one out of service for
-maintenance: public DNS does not name it then, and load balancers that ask /ready
-send it no new clients.`,
+		SuggestFor: []string{"nodes", "peers", "drain", "forget", "expel"},
+		Short:      "List, drain, upgrade and remove POPs",
+		Long: `Manages the POPs (points of presence) of the mesh.
+
+  for maintenance              drain, and later enable
+  for a new version            upgrade
+  to remove a running POP      leave, on its machine
+  to remove a dead POP         forget
+  to lock out a stolen POP     expel`,
 		Example: `  edgeproxy pop list
   edgeproxy pop drain us-1 --for 1h
   edgeproxy pop enable us-1`,
 	})
-	leave, upgrade := newLeave(c), newUpgrade(c)
-	leave.GroupID, upgrade.GroupID = "", ""
-	leave.Example, upgrade.Example = "  edgeproxy pop leave", "  edgeproxy pop upgrade"
-	forget := t.forget()
-	forget.Example = "  edgeproxy pop forget us-0badcafe\n  edgeproxy pop forget ap-1 ap-2"
 	list, drain, enable := t.listPOPs(), t.drainPOP(), t.enablePOP()
-	expel, fingerprint := t.expelPOP(), t.fingerprint()
+	forget, expel, fingerprint := t.forget(), t.expelPOP(), t.fingerprint()
 	for _, sub := range []*cobra.Command{list, drain, enable, forget, expel, fingerprint} {
 		t.addRunningFlags(sub.Flags())
 	}
-	cmd.AddCommand(list, drain, enable, forget, expel, fingerprint, leave, upgrade)
+	cmd.AddCommand(list, drain, enable, forget, expel, fingerprint, t.members(), newLeave(c), newUpgrade(c))
 	return cmd
 }
 
@@ -45,17 +44,17 @@ func (t *target) listPOPs() *cobra.Command {
 	return &cobra.Command{
 		Use:   "list",
 		Short: "List the POPs with state and load",
-		Long: `Lists the POPs of the mesh. New clients are brought to those that are ready.
+		Long: `Lists the POPs of the mesh. New clients are sent to the POPs that are ready.
 
   state    ready        takes new clients
            maintenance  "edgeproxy pop drain" has taken it out of service
            starting, stopping
-           failing      has a fault: "edgeproxy status" on it says which
+           failing      has a fault: run "edgeproxy status" on that POP
            silent       does not answer
   clients  open connections
-  new/min  new connections per minute, estimated
-  path     round trip from the POP that answers; "via NAME" means that the direct
-           path is down, and traffic takes a detour through that POP`,
+  new/min  new connections and HTTP requests in the last minute
+  path     round-trip time from this POP; "via NAME" means that the direct path
+           is down, and traffic takes a detour through that POP`,
 		Example: `  edgeproxy pop list
   edgeproxy pop list --json`,
 		Args:              checkArgs(),
@@ -114,10 +113,10 @@ func (t *target) drainPOP() *cobra.Command {
 		Use:        "drain NAME",
 		SuggestFor: []string{"disable", "maintenance", "stop"},
 		Short:      "Take a POP out of service",
-		Long: `Takes a POP out of service until "edgeproxy pop enable", or for a time. Any POP
-can be asked. Public DNS does not name the POP then, and its /ready answers 503, so
-that load balancers send it no new clients. Open connections go on, and clients that
-come all the same are served. It stays so over restarts.`,
+		Long: `Takes a POP out of service until "edgeproxy pop enable", or for the time of
+--for. Public DNS stops naming the POP, and its /ready answers 503, so load
+balancers send it no new clients. Open connections continue, and clients that
+still arrive are served. A restart does not end this. Run it on any POP.`,
 		Example: `  edgeproxy pop drain us-1
   edgeproxy pop drain us-1 --for 1h
   sqlite3 -cmd '.timeout 5000' routing.db "INSERT OR REPLACE INTO pop_maintenance VALUES ('us-1', NULL)"`,
@@ -136,8 +135,8 @@ come all the same are served. It stays so over restarts.`,
 			})
 		},
 	}
-	cmd.Flags().DurationVar(&lasts, "for", 0, "end it by itself after this `time`, such as 30m")
-	cmd.Flags().BoolVar(&d.Force, "force", false, "also if no other POP is ready")
+	cmd.Flags().DurationVar(&lasts, "for", 0, "put the POP back into service after this `time`, such as 30m")
+	cmd.Flags().BoolVar(&d.Force, "force", false, "drain the POP even if no other POP is ready")
 	return cmd
 }
 
@@ -146,7 +145,7 @@ func (t *target) enablePOP() *cobra.Command {
 		Use:               "enable NAME",
 		SuggestFor:        []string{"undrain", "start"},
 		Short:             "Put a POP back into service",
-		Long:              `Ends what "edgeproxy pop drain" began. Any POP can be asked.`,
+		Long:              `Undoes "edgeproxy pop drain", so the POP gets new clients. Run it on any POP.`,
 		Example:           `  edgeproxy pop enable us-1`,
 		Args:              checkArgs("a NAME"),
 		ValidArgsFunction: cobra.NoFileCompletions,

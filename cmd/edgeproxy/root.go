@@ -22,16 +22,18 @@ const (
 func newRoot(c *cli) *cobra.Command {
 	root := &cobra.Command{
 		Use:   "edgeproxy",
-		Short: "TCP proxy for many points of presence that agree by themselves",
-		Long: `edgeproxy sends TCP connections to the best of many backends: nearest region
-first, then the least load. What it knows stands in a local SQLite file,
-routing.db, which anybody may change at any time.
+		Short: "Proxy that sends clients to the nearest healthy server",
+		Long: `edgeproxy sends HTTP requests and TCP connections to the nearest healthy server.
+It runs on each of your machines, as one POP (point of presence) of a mesh.
+Each POP has a full copy of the routes, in the SQLite file routing.db.
 
-Without a command it serves: "edgeproxy --region us" is "edgeproxy serve
---region us", and "edgeproxy serve --help" lists the settings.`,
-		Example: `  edgeproxy --region us --listen 127.0.0.1:8080
-  edgeproxy status
-  edgeproxy explain 200.160.2.3`,
+Without a command it runs a POP: "edgeproxy --region us" means "edgeproxy serve
+--region us". "edgeproxy serve --help" lists the settings.`,
+		Example: `  edgeproxy lab
+  sudo edgeproxy init --secure --region eu
+  sudo edgeproxy backend add web-eu --app web --addr 127.0.0.1:3000
+  sudo edgeproxy service add web --http --host www.example.com --cert acme
+  sudo edgeproxy status`,
 		Version:       version(),
 		Args:          checkNoCommand,
 		RunE:          func(cmd *cobra.Command, _ []string) error { return serve(c, cmd) },
@@ -43,17 +45,22 @@ Without a command it serves: "edgeproxy --region us" is "edgeproxy serve
 	config.AddFlags(root.Flags())
 	root.Flags().VisitAll(func(f *pflag.Flag) { f.Hidden = true }) // the help of serve has them
 
-	root.AddGroup(&cobra.Group{ID: groupPOP, Title: "Run a POP:"}, &cobra.Group{ID: groupAsk, Title: "Ask and change one:"},
+	root.AddGroup(&cobra.Group{ID: groupPOP, Title: "Run a POP:"}, &cobra.Group{ID: groupAsk, Title: "Routes and traffic:"},
 		&cobra.Group{ID: groupMesh, Title: "The mesh:"})
+	serve, check := newServe(c), newCheck(c)
+	serve.SetUsageFunc(printGroupedUsage)
+	check.SetUsageFunc(printGroupedUsage)
 	root.AddCommand(
-		newInit(c), newJoin(c), newServe(c), newAgent(c), newLab(c), newCheck(c), newHealthcheck(c), newKeygen(c),
+		newInit(c), newJoin(c), serve, newAgent(c), newLab(c), check, newHealthcheck(c), newKeygen(c),
 		newBackend(c), newService(c), newCert(c), newClient(c), newExport(c), newApply(c), newHistory(c), newUndo(c), newExplain(c), newDNS(c), newStatus(c), newProbe(c), newTop(c), newWatch(c), newQuery(c), newQueryWorker(c),
-		newPOP(c), newMembers(c), newLeave(c), newUpgrade(c), newKeys(c), newToken(c), newWG(c), newRecords(c), newBackup(c), newRestore(c),
+		newPOP(c), newKeys(c), newToken(c), newWG(c), newRecords(c), newBackup(c), newRestore(c),
 		newVersion(c), newManual(),
 	)
-	root.SetHelpCommand(newHelp())
-	root.SetHelpFunc(withArgsCheck(c, root.HelpFunc()))
+	root.AddCommand(newOldMembers(c), withOldName(newLeave(c)), withOldName(newUpgrade(c)))
+	root.AddCommand(newSystemdHints()...)
+	setUpHelp(c, root)
 	addCompletion(root)
+	addAliases(root)
 	allowDays(root)
 	return root
 }
@@ -124,40 +131,4 @@ func flagError(cmd *cobra.Command, err error) error {
 		return usagef("--%s: %q is not %s", bad.GetFlag().Name, bad.GetValue(), kind)
 	}
 	return usageError{config.FlagError(cmd.Flags(), err)}
-}
-
-// withArgsCheck returns show with a check of the arguments beside --help. If one is no command, it sets c.unknown
-// and shows nothing. Cobra checks none of them, and would show the help of the command before it.
-func withArgsCheck(c *cli, show func(*cobra.Command, []string)) func(*cobra.Command, []string) {
-	return func(cmd *cobra.Command, args []string) {
-		if cmd.HasSubCommands() {
-			if c.unknownCommand = checkNoCommand(cmd, cmd.Flags().Args()); c.unknownCommand != nil {
-				return
-			}
-		}
-		hideZeroDurations(cmd)
-		show(cmd, args)
-	}
-}
-
-// newHelp replaces cobra's help command, which shows the help of another command if a topic does not exist.
-func newHelp() *cobra.Command {
-	return &cobra.Command{
-		Use:     "help [command]",
-		Short:   "Show the help of a command",
-		Long:    `Shows the help of a command, as its flag --help does.`,
-		Example: `  edgeproxy help backend add`,
-		RunE: func(cmd *cobra.Command, args []string) error {
-			about, rest, err := cmd.Root().Find(args)
-			if err != nil {
-				return usageError{err}
-			}
-			if len(rest) > 0 {
-				return checkNoCommand(about, rest)
-			}
-			about.InitDefaultHelpFlag()
-			about.InitDefaultVersionFlag()
-			return about.Help()
-		},
-	}
 }

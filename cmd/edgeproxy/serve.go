@@ -26,21 +26,22 @@ func newServe(c *cli) *cobra.Command {
 		Use:     "serve",
 		GroupID: groupPOP,
 		Short:   "Run a POP (the default)",
-		Long: `Runs a point of presence: accepts TCP connections, sends each to the best
-backend of the routing database, and answers the admin API.
+		Long: `Runs a POP (point of presence). It accepts clients, sends each to the best
+backend, and answers the admin API. With the package, systemd runs this command.
 
-A flag beats its environment variable (in brackets), which beats the YAML file,
-which beats the default. Durations ending in -secs are seconds, in -ms
-milliseconds; fractions are allowed. A default port that is taken moves to a
-free one, one that was asked for does not. The addresses in use stand in
-routing.db.pop beside the database, where the other commands find them.
+A flag overrides its environment variable (in brackets), and the variable
+overrides the YAML file. Durations can have fractions. If a default port is in
+use, the POP takes a free one; a port that you set is never changed. The POP
+writes its addresses to routing.db.pop, and the other commands find it by them.
 
-SIGTERM or SIGINT drains: no new connections, open ones may finish for
---drain-secs. A second signal, a moment after the first, ends at once.
-SIGHUP reads the settings again and opens the country file anew; the log names
-settings that need a restart. SIGUSR2 is "edgeproxy upgrade". Listening sockets
-of systemd are taken where they are called listen and api, dns and dnsudp
-(FileDescriptorName=).`,
+  SIGTERM, SIGINT  stop accepting clients, and give open connections
+                   --drain-secs to finish; a second signal ends the POP at once
+  SIGHUP           reload the settings and the country file; the log names
+                   settings that need a restart
+  SIGUSR2          the same as "edgeproxy pop upgrade"
+
+For socket activation by systemd, set FileDescriptorName= to listen, api, dns
+or dnsudp.`,
 		Example: `  edgeproxy serve --region us --listen 127.0.0.1:8080
   EDGEPROXY_REGION=us EDGEPROXY_DB_PATH=us.db edgeproxy
   edgeproxy serve --config /etc/edgeproxy/edgeproxy.yaml --log-format json`,
@@ -67,6 +68,9 @@ func serve(c *cli, cmd *cobra.Command) error {
 	opts := node.Options{Version: version(), Successor: successorCommand(), Query: queryCommand}
 	if opts.Estate, err = handover.Inherit(); err != nil {
 		return err
+	}
+	if opts.Estate == nil && cmd.Flags().NFlag() == 0 {
+		c.warnOfSecondPOP(cmd.Context())
 	}
 	if opts.Now, err = c.clock(log); err != nil {
 		return err
@@ -185,7 +189,7 @@ func (s signals) handle() (draining bool) {
 			case sig == syscall.SIGUSR2:
 				go func() { // in the background, so that other signals need not wait; the log has the result
 					if _, err := s.node.Upgrade(context.Background()); err != nil {
-						s.log.Error().Err(err).Msg("not upgraded")
+						s.log.Error().Err(err).Msg("upgrade failed")
 					}
 				}()
 			case draining && time.Since(began) < repeatWindow:

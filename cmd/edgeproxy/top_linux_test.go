@@ -51,7 +51,7 @@ func onTerminal(t *testing.T, width, height uint16, args ...string) *terminal {
 	term.before = term.mode()
 	// testscript.Main gives the command to whoever has the program's name.
 	term.cmd.Path, term.cmd.Args[0] = os.Args[0], "edgeproxy"
-	term.cmd.Env = []string{"HOME=" + t.TempDir(), "TERM=xterm"}
+	term.cmd.Env = []string{"HOME=" + t.TempDir(), "TERM=xterm", "PATH=" + os.Getenv("PATH")}
 	term.cmd.Stdin, term.cmd.Stdout, term.cmd.Stderr = slave, slave, slave
 	term.cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Setctty: true}
 	if err := term.cmd.Start(); err != nil {

@@ -18,22 +18,20 @@ func newUpgrade(c *cli) *cobra.Command {
 	t := &target{cli: c}
 	cmd := &cobra.Command{
 		Use:        "upgrade",
-		GroupID:    groupPOP,
 		SuggestFor: []string{"restart", "reload"},
-		Short:      "Replace a running POP by the binary that is installed now",
-		Long: `Starts the binary that is now where the POP was started from, with the same
-arguments, and has it take over: database, membership, the API and the listening
-sockets, with the clients that wait in their queues. No client is refused. The
-connections that are open go on in the old process until they end, or for
---upgrade-drain-secs; they count as the POP's all the while, and several old
-processes may drain at once.
+		Short:      "Switch the running POP to the installed binary",
+		Long: `Starts the installed binary with the path and arguments of the running POP. The
+new process takes over the database, the mesh membership and the listeners. No
+client is refused. Open connections continue in the old process until they end,
+or for --upgrade-drain-secs, and they still count as load. Several old processes
+can drain at the same time.
 
-Where the new process cannot read its settings nothing changes. Where it fails
-later the binary that ran before takes over again. SIGUSR2 does the same, of
-which the log tells. It is refused as process 1 of a container, and with
-strict_limits.` + runningHelp,
-		Example: `  edgeproxy upgrade
-  edgeproxy upgrade --api 10.50.0.1:8180 --token @token --json`,
+If the new process cannot read its settings, nothing changes. If it fails later,
+the previous binary takes over again. SIGUSR2 also starts an upgrade, and the
+result is in the log. A POP with strict_limits, or as process 1 of a container,
+cannot upgrade: restart it instead.` + runningHelp,
+		Example: `  edgeproxy pop upgrade
+  edgeproxy pop upgrade --api 10.50.0.1:8180 --token @token --json`,
 		Args:              checkArgs(),
 		ValidArgsFunction: cobra.NoFileCompletions,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -77,10 +75,10 @@ func (t *target) waitForTakeover(cmd *cobra.Command, before, pid int) error {
 		case st.PID == pid && (st.Ready || st.State == "maintenance"):
 			return nil
 		case st.PID != pid && st.PID != before:
-			return fmt.Errorf("process %d did not take over: the binary that ran before does again, as process %d; the log of the POP says why", pid, st.PID)
+			return fmt.Errorf("process %d did not take over: the previous binary runs again, as process %d; the log of the POP says why", pid, st.PID)
 		}
 		if err == nil {
-			last = fmt.Errorf("process %d answers, not ready: %v", st.PID, st.Reasons)
+			last = fmt.Errorf("process %d answers, but is not ready: %v", st.PID, st.Reasons)
 		}
 		select {
 		case <-cmd.Context().Done():

@@ -41,7 +41,7 @@ func TestCostOfReasons(t *testing.T) {
 	router.Update(snap, now)
 	a := New(Config{}, router, registered{registry: registry.New(registry.Config{}, router, nil, nil, noMesh{}, zerolog.Nop())})
 	reason := func() string { return a.exclusionReason(route.Expired, &snap.Backends[0], now) }
-	if got, want := reason(), "1 has registered at its address since"; !strings.HasPrefix(got, want) {
+	if got, want := reason(), "replaced by 1, which registered at the same address"; !strings.HasPrefix(got, want) {
 		t.Errorf("%q, want %q", got, want)
 	}
 	if n := testing.AllocsPerRun(100, func() { reason() }); n > 10 {

@@ -1,0 +1,94 @@
+package main
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+)
+
+// helpWidth is the number of columns at which the help of flags is wrapped.
+const helpWidth = 100
+
+// settingGroups orders the settings in the help of serve and check. A test checks that none is missing.
+var settingGroups = []struct{ title, flags string }{
+	{"This POP", "config db region position node db-reload-secs drain-secs upgrade-drain-secs"},
+	{"Listeners", "listen app http-addr proxy-protocol trusted-proxies trusted-forwarders"},
+	{"Certificates", "cert-dir acme-email acme-directory acme-ca acme-eab-key-id acme-eab-key"},
+	{"Mesh", "join cluster-key advertise-addr gossip-addr sync-addr insecure fanout-limit"},
+	{"Routing", "region-order geoip binding-ttl-secs binding-max hard-margin strict-limits"},
+	{"Backends", "health-check panic-threshold heartbeat-ttl-secs allow-backends connect-attempts backend-wait-secs"},
+	{"Limits for clients", "max-connections client-max-connections client-max-rate client-prefix allow-clients deny-clients"},
+	{"Timeouts", "connect-timeout-ms header-timeout-ms idle-timeout-secs linger-timeout-secs"},
+	{"DNS and public addresses", "public-zone public-addr anycast dns-addr dns-domain dns-forward dns-clients"},
+	{"WireGuard overlay", "wg wg-interface wg-port wg-endpoint wg-topology wg-hubs wg-networks wg-mtu sync-over"},
+	{"API, metrics and log", "api api-token backend-metrics log-level log-format access-log"},
+	{"Performance", "relay pin-workers"},
+}
+
+// setUpHelp wraps the help of flags, and makes help fail for a command that does not exist.
+func setUpHelp(c *cli, root *cobra.Command) {
+	root.SetUsageTemplate(strings.ReplaceAll(root.UsageTemplate(), ".FlagUsages ", fmt.Sprintf(".FlagUsagesWrapped %d ", helpWidth)))
+	root.SetHelpCommand(newHelp())
+	root.SetHelpFunc(withArgsCheck(c, root.HelpFunc()))
+}
+
+// printGroupedUsage is the usage function of a command that has all settings as flags.
+func printGroupedUsage(cmd *cobra.Command) error {
+	usage := fmt.Sprintf("Usage:\n  %s\n\nExamples:\n%s\n", cmd.UseLine(), cmd.Example)
+	grouped := map[string]bool{}
+	for _, group := range settingGroups {
+		flags := pflag.FlagSet{}
+		for name := range strings.FieldsSeq(group.flags) {
+			flags.AddFlag(cmd.Flags().Lookup(name))
+			grouped[name] = true
+		}
+		// No setting has a short flag, so the column for one is dropped.
+		usage += "\n" + group.title + ":" + strings.ReplaceAll("\n"+flags.FlagUsagesWrapped(helpWidth), "\n    ", "\n")
+	}
+	others := pflag.FlagSet{}
+	cmd.Flags().VisitAll(func(f *pflag.Flag) {
+		if !grouped[f.Name] {
+			others.AddFlag(f)
+		}
+	})
+	_, err := fmt.Fprintf(cmd.OutOrStderr(), "%s\nOther flags:\n%s", usage, others.FlagUsagesWrapped(helpWidth))
+	return err
+}
+
+// withArgsCheck returns show with a check of the arguments beside --help. If one is no command, it sets c.unknownCommand
+// and shows nothing. Cobra checks none of them, and would show the help of the command before it.
+func withArgsCheck(c *cli, show func(*cobra.Command, []string)) func(*cobra.Command, []string) {
+	return func(cmd *cobra.Command, args []string) {
+		if cmd.HasSubCommands() {
+			if c.unknownCommand = checkNoCommand(cmd, cmd.Flags().Args()); c.unknownCommand != nil {
+				return
+			}
+		}
+		hideZeroDurations(cmd)
+		show(cmd, args)
+	}
+}
+
+// newHelp replaces cobra's help command, which shows the help of another command if a topic does not exist.
+func newHelp() *cobra.Command {
+	return &cobra.Command{
+		Use:     "help [command]",
+		Short:   "Show the help of a command",
+		Long:    `Shows the help of a command, as its flag --help does.`,
+		Example: `  edgeproxy help backend add`,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			about, rest, err := cmd.Root().Find(args)
+			if err != nil {
+				return usageError{err}
+			}
+			if len(rest) > 0 {
+				return checkNoCommand(about, rest)
+			}
+			about.InitDefaultHelpFlag()
+			about.InitDefaultVersionFlag()
+			return about.Help()
+		},
+	}
+}

@@ -1,0 +1,48 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/cmd/edgeproxy/internal/setup"
+	"github.com/spf13/cobra"
+)
+
+// secondPOPDelay is the time that a person gets to cancel the start of a second POP.
+const secondPOPDelay = 5 * time.Second
+
+// newSystemdHints returns hidden commands for tasks that systemd does. Each fails with the line to run.
+func newSystemdHints() (all []*cobra.Command) {
+	for name, hint := range map[string]string{
+		"start":   "systemd starts the POP: sudo systemctl start edgeproxy\non a new machine, use \"edgeproxy init\" or \"edgeproxy join\"",
+		"stop":    "systemd stops the POP: sudo systemctl stop edgeproxy\nto send its clients to other POPs first: sudo edgeproxy pop drain NAME",
+		"restart": "systemd restarts the POP: sudo systemctl restart edgeproxy\nto keep open connections: sudo edgeproxy pop upgrade",
+		"reload":  "systemd reloads the POP's settings: sudo systemctl reload edgeproxy\nchanges of backends and services need no reload",
+		"logs":    "systemd keeps the POP's log: sudo journalctl -u edgeproxy -f\nfor changes of backends and services: sudo edgeproxy history",
+	} {
+		all = append(all, &cobra.Command{
+			Use:                name,
+			Hidden:             true,
+			Short:              "Show the systemd command for this task",
+			Long:               hint,
+			Example:            "  edgeproxy " + name,
+			Args:               cobra.ArbitraryArgs,
+			DisableFlagParsing: true, // "logs -f" gets the same answer
+			RunE:               func(*cobra.Command, []string) error { return usagef("%s", hint) },
+		})
+	}
+	return all
+}
+
+// warnOfSecondPOP says on a terminal that the package's POP runs already, and waits for secondPOPDelay. It does
+// not ask, because a script on a terminal would wait for ever.
+func (c *cli) warnOfSecondPOP(ctx context.Context) {
+	if !isTerminal(c.stderr) || !setup.ServiceRuns(ctx) {
+		return
+	}
+	c.printStderr("a POP already runs on this machine, as edgeproxy.service")
+	c.printStderr(`"sudo edgeproxy status" shows it, "edgeproxy --help" all commands`)
+	c.printStderr(fmt.Sprintf("starting a second POP in %v; press Ctrl-C to cancel", secondPOPDelay))
+	time.Sleep(secondPOPDelay) // no signal handler is installed yet, so Ctrl-C ends the process
+}
