@@ -75,7 +75,7 @@ type Agent struct {
 // New returns an agent. It connects to no POP before Run.
 func New(cfg Config, log zerolog.Logger) (*Agent, error) {
 	if cfg.Backend.ID == nil || cfg.Backend.Addr == nil {
-		return nil, errors.New("the backend needs an ID and an address")
+		return nil, errors.New("cannot start the agent: the backend needs an ID and an address")
 	}
 	addr, err := netip.ParseAddrPort(*cfg.Backend.Addr)
 	if err != nil {
@@ -147,7 +147,7 @@ func (a *Agent) failureReason() string {
 	}
 	switch s := a.healthState(); {
 	case !s.Known:
-		return "not checked yet"
+		return "not checked yet by the agent's health check"
 	case !s.Up:
 		return "the agent's health check fails: " + s.Why
 	}
@@ -171,7 +171,7 @@ func (a *Agent) keepRegistered(ctx context.Context, changed <-chan struct{}) err
 		if err != nil {
 			delay = a.retryDelay(failures)
 			failures++
-			a.log.Warn().Err(err).Dur("again_ms", delay).Msg("no POP accepts the registration or heartbeat, retrying")
+			a.log.Warn().Err(err).Dur("again_ms", delay).Msg("no POP accepts the registration or heartbeat of this backend, retrying")
 		} else {
 			failures = 0
 		}
@@ -263,7 +263,7 @@ func (a *Agent) recordReport(err error, failing string) {
 	a.lastReported = failing
 	if a.cfg.Interval > a.ttl/2 && !a.intervalWarned {
 		a.intervalWarned = true
-		a.log.Warn().Dur("interval_ms", a.cfg.Interval).Dur("ttl_ms", a.ttl).Msg("heartbeat interval exceeds half the POP's TTL, using a shorter interval so that the backend does not expire")
+		a.log.Warn().Dur("interval_ms", a.cfg.Interval).Dur("ttl_ms", a.ttl).Msg("heartbeat interval exceeds half the POP's TTL for registered backends, using a shorter interval so that the backend does not expire")
 	}
 }
 
@@ -302,7 +302,7 @@ func (a *Agent) unregister(ctx context.Context) {
 		return
 	}
 	if err != nil && !errors.Is(err, api.ErrNotFound) {
-		a.log.Warn().Err(err).Dur("ttl_ms", a.ttl).Msg("cannot unregister the backend, it will expire after its TTL")
+		a.log.Warn().Err(err).Dur("ttl_ms", a.ttl).Msg("cannot unregister the backend, it will expire after its TTL because its heartbeats stop")
 		return
 	}
 	a.log.Info().Msg("backend unregistered")

@@ -52,7 +52,7 @@ func Dial(addr, token string) (*Client, error) {
 	}
 	base, err := parseBaseURL(addr)
 	if err != nil {
-		return nil, fmt.Errorf("API address %q: %w", addr, err)
+		return nil, fmt.Errorf("invalid API address %q: %w", addr, err)
 	}
 	return &Client{baseURL: base, token: token, maxResponseBytes: maxResponseBytes, http: http.Client{
 		Timeout: clientTimeout,

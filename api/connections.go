@@ -149,7 +149,7 @@ func (s *Server) endClients(w http.ResponseWriter, r *http.Request) {
 		ended, err = s.cfg.Clients.EndConnections(r.Context(), q)
 	}
 	if err == nil {
-		s.log.Info().Str("client", q.Client).Str("app", q.App).Str("backend", q.Backend).Int("ended", ended.Ended).Msg("connections ended by API")
+		s.log.Info().Str("client", q.Client).Str("app", q.App).Str("backend", q.Backend).Int("ended", ended.Ended).Msg("client connections closed through the admin API")
 	}
 	s.respond(w, http.StatusOK, ended, err)
 }
@@ -165,7 +165,7 @@ func (s *Server) setClientRule(w http.ResponseWriter, r *http.Request) {
 		rule, err = s.cfg.Clients.SetClientRule(r.Context(), rule)
 	}
 	if err == nil {
-		s.log.Info().Str("rule", rule.ID).Str("action", rule.Action).Str("by", rule.By).Msg("client rule set by API")
+		s.log.Info().Str("rule", rule.ID).Str("action", rule.Action).Str("by", rule.By).Msg("client rule set through the admin API")
 	}
 	s.respond(w, http.StatusCreated, rule, err)
 }
@@ -174,7 +174,7 @@ func (s *Server) deleteClientRule(w http.ResponseWriter, r *http.Request) {
 	id := r.PathValue("id")
 	err := s.cfg.Clients.DeleteClientRule(r.Context(), id)
 	if err == nil {
-		s.log.Info().Str("rule", id).Msg("client rule removed by API")
+		s.log.Info().Str("rule", id).Msg("client rule removed through the admin API")
 	}
 	s.respondNoContent(w, err)
 }

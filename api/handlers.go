@@ -80,7 +80,7 @@ func (s *Server) createBackend(w http.ResponseWriter, r *http.Request) {
 	}
 	b, err := s.pop.CreateBackend(r.Context(), set)
 	if err == nil {
-		s.log.Info().Str("backend", b.ID).Msg("backend created by API")
+		s.log.Info().Str("backend", b.ID).Msg("backend created through the admin API")
 	}
 	s.respond(w, http.StatusCreated, b, set.withRequestField(err, true))
 }
@@ -100,7 +100,7 @@ func (s *Server) updateBackend(w http.ResponseWriter, r *http.Request) {
 		b.Warnings = append(b.Warnings, s.lossesSince(r.Context(), start)...)
 	}
 	if err == nil {
-		s.log.Info().Str("backend", b.ID).Msg("backend changed by API")
+		s.log.Info().Str("backend", b.ID).Msg("backend changed through the admin API")
 	}
 	s.respond(w, http.StatusOK, b, set.withRequestField(err, false))
 }
@@ -127,7 +127,7 @@ func (s *Server) deleteBackend(w http.ResponseWriter, r *http.Request) {
 		s.respond(w, 0, nil, err)
 		return
 	}
-	s.log.Info().Str("backend", id).Msg("backend removed by API")
+	s.log.Info().Str("backend", id).Msg("backend removed through the admin API")
 	w.WriteHeader(http.StatusNoContent)
 }
 
@@ -178,7 +178,7 @@ func (s *Server) respond(w http.ResponseWriter, code int, body any, err error) {
 		code = http.StatusServiceUnavailable
 	default:
 		code = http.StatusInternalServerError
-		s.log.Error().Err(err).Msg("api request failed")
+		s.log.Error().Err(err).Msg("admin API request failed")
 	}
 	writeError(w, code, "", err.Error())
 }
@@ -207,7 +207,7 @@ func decode[T any](body io.Reader) (T, error) {
 	err := d.Decode(&value)
 	if err == nil {
 		if _, tokenErr := d.Token(); tokenErr != io.EOF {
-			err = errors.New("more than one JSON value")
+			err = errors.New("it contains more than one JSON value")
 		}
 	}
 	if te, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {

@@ -134,7 +134,7 @@ const maxUndone = 100
 func (s *Server) undo(w http.ResponseWriter, r *http.Request) {
 	body, err := decode[Undo](http.MaxBytesReader(w, r.Body, maxBody))
 	if err == nil && len(body.Changes) == 0 {
-		err = &mesh.FieldError{Field: "changes", Message: "is empty; GET /api/v1/history lists the changes"}
+		err = &mesh.FieldError{Field: "changes", Message: "is empty: give the changes to undo; GET /api/v1/history lists the changes"}
 	}
 	if n := len(body.Changes); n > maxUndone {
 		err = &mesh.FieldError{Field: "changes", Message: fmt.Sprintf("%d changes are too many for one undo: the limit is %d", n, maxUndone)}
@@ -146,7 +146,7 @@ func (s *Server) undo(w http.ResponseWriter, r *http.Request) {
 	}
 	if err == nil && undone.Change != "" {
 		undone.Warnings = s.lossesSince(r.Context(), start)
-		s.log.Info().Str("undone", strings.Join(body.Changes, " ")).Str("change", undone.Change).Int("rows", undone.Rows).Msg("changes undone by API")
+		s.log.Info().Str("undone", strings.Join(body.Changes, " ")).Str("change", undone.Change).Int("rows", undone.Rows).Msg("changes to rows undone through the admin API")
 	}
 	s.respond(w, http.StatusOK, undone, err)
 }

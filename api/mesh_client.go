@@ -104,7 +104,7 @@ func (c *Client) Backup(ctx context.Context, to io.Writer) error {
 		return c.responseError(resp.StatusCode, body)
 	}
 	if _, err := io.Copy(to, resp.Body); err != nil {
-		return fmt.Errorf("copy the database of %s: %w", c.Addr(), err)
+		return fmt.Errorf("cannot copy the database of the POP at %s: %w", c.Addr(), err)
 	}
 	return nil
 }

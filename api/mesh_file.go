@@ -85,7 +85,7 @@ func (s *Server) apply(w http.ResponseWriter, r *http.Request) {
 	}
 	if err == nil && !opts.DryRun && len(applied.Differences) > 0 {
 		applied.Warnings = append(applied.Warnings, s.lossesSince(r.Context(), start)...)
-		s.log.Info().Str("change", applied.Change).Int("entries", len(applied.Differences)).Msg("file applied by API")
+		s.log.Info().Str("change", applied.Change).Int("entries", len(applied.Differences)).Msg("rows of a YAML file applied through the admin API")
 	}
 	s.respond(w, http.StatusOK, applied, err)
 }

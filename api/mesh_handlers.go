@@ -88,7 +88,7 @@ func (s *Server) backup(w http.ResponseWriter, r *http.Request) {
 	if err != nil && !out.written {
 		s.respond(w, 0, nil, err)
 	} else if err != nil {
-		s.log.Warn().Err(err).Msg("backup download interrupted")
+		s.log.Warn().Err(err).Msg("backup download through the admin API was interrupted, the client's copy is incomplete")
 		panic(http.ErrAbortHandler)
 	}
 }

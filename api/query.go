@@ -129,7 +129,7 @@ func (a QueryAnswer) Values() ([][]any, error) {
 	d := json.NewDecoder(bytes.NewReader(a.Rows))
 	d.UseNumber()
 	if err := d.Decode(&rows); err != nil {
-		return nil, fmt.Errorf("invalid rows in the response: %w", err)
+		return nil, fmt.Errorf("invalid rows in the POP's response to the SQL query: %w", err)
 	}
 	for _, row := range rows {
 		for i, v := range row {
@@ -137,7 +137,7 @@ func (a QueryAnswer) Values() ([][]any, error) {
 				var b blob
 				text, _ := json.Marshal(m)
 				if err := json.Unmarshal(text, &b); err != nil {
-					return nil, fmt.Errorf("invalid blob in the response: %w", err)
+					return nil, fmt.Errorf("invalid BLOB value in the POP's response to the SQL query: %w", err)
 				}
 				row[i] = b.Blob
 			}

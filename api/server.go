@@ -98,7 +98,7 @@ func New(cfg Config, pop POP, logger zerolog.Logger) *Server {
 type debugWriter struct{ log zerolog.Logger }
 
 func (d debugWriter) Write(p []byte) (int, error) {
-	d.log.Debug().Str("err", strings.TrimSpace(string(p))).Msg("api connection failed")
+	d.log.Debug().Str("err", strings.TrimSpace(string(p))).Msg("connection of a client to the admin API failed")
 	return len(p), nil
 }
 
@@ -125,7 +125,7 @@ func (s *Server) Serve(ctx context.Context, ln net.Listener) error {
 	if errors.Is(err, http.ErrServerClosed) {
 		return nil
 	}
-	return fmt.Errorf("serve the API on %s: %w", ln.Addr(), err)
+	return fmt.Errorf("cannot serve the API on %s: %w", ln.Addr(), err)
 }
 
 // handler returns the handler for all routes, with the checks of tokens and headers.

@@ -155,7 +155,7 @@ func (s *Server) setService(w http.ResponseWriter, r *http.Request) {
 	}
 	v, err := s.pop.SetService(r.Context(), r.PathValue("app"), set)
 	if err == nil {
-		s.log.Info().Str("app", v.App).Msg("service changed by API")
+		s.log.Info().Str("app", v.App).Msg("service changed through the admin API")
 	}
 	s.respond(w, http.StatusOK, v, err)
 }
@@ -166,7 +166,7 @@ func (s *Server) deleteService(w http.ResponseWriter, r *http.Request) {
 		s.respond(w, 0, nil, err)
 		return
 	}
-	s.log.Info().Str("app", app).Msg("service removed by API")
+	s.log.Info().Str("app", app).Msg("service removed through the admin API")
 	if pop, ok := s.pop.(reacher); ok {
 		sentence, warnings := pop.Reach(app)
 		w.Header()[warningHeader] = append([]string{sentence}, warnings...)

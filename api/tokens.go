@@ -66,7 +66,7 @@ func (s *Server) addToken(w http.ResponseWriter, r *http.Request) {
 		err = s.cfg.Tokens.AddToken(r.Context(), t, hashToken(t.Secret))
 	}
 	if err == nil {
-		s.log.Info().Str("token", t.Name).Str("role", t.Role).Msg("token added by API")
+		s.log.Info().Str("token", t.Name).Str("role", t.Role).Msg("token added through the admin API")
 		stored, _ := s.cfg.Tokens.FindToken(hashToken(t.Secret))
 		t.Until, t.For, t.Force = stored.Until, 0, false
 	}
@@ -77,7 +77,7 @@ func (s *Server) revokeToken(w http.ResponseWriter, r *http.Request) {
 	name := r.PathValue("name")
 	err := s.cfg.Tokens.RevokeToken(r.Context(), name)
 	if err == nil {
-		s.log.Info().Str("token", name).Msg("token revoked by API")
+		s.log.Info().Str("token", name).Msg("token revoked through the admin API")
 	}
 	s.respondNoContent(w, err)
 }

@@ -125,7 +125,7 @@ func (s *Server) watch(w http.ResponseWriter, r *http.Request) {
 	}
 	// The response has begun, so an error can only end it. Usually the client has disconnected.
 	if err := s.stream(r.Context(), stream, out); err != nil {
-		s.log.Debug().Err(err).Msg("watch client disconnected")
+		s.log.Debug().Err(err).Msg("client disconnected from the admin API's event stream (watch)")
 	}
 }
 

@@ -37,7 +37,7 @@ func (c *Client) Watch(ctx context.Context, from string, f WatchFilter, handle f
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	timer := time.AfterFunc(clientTimeout, func() {
-		cancel(remoteError{ErrUnreachable, fmt.Sprintf("%s sends no data", c.Addr())})
+		cancel(remoteError{ErrUnreachable, fmt.Sprintf("the POP at %s sends no data on its event stream: is it running, and can this machine reach it?", c.Addr())})
 	})
 	defer timer.Stop()
 	streamError := func(err error) error {

@@ -217,14 +217,14 @@ func (l *loader) crossCheck() {
 	if c.SyncOver == "overlay" && c.WG == "off" && !l.hasProblem["sync_over"] && !l.hasProblem["wg"] {
 		l.problems = append(l.problems, Problem{
 			Key: "sync_over", Source: c.source("sync_over"), Value: quote("overlay"),
-			Message: "needs the overlay, which is off",
+			Message: "needs the WireGuard overlay, which is off",
 			Hint:    "set " + envName("wg") + " to auto, or unset " + envName("sync_over"),
 		})
 	}
 	if slices.ContainsFunc(c.DNSForward, func(a netip.AddrPort) bool { return a.String() == c.DNSAddr }) && !l.hasProblem["dns_forward"] && !l.hasProblem["dns_addr"] {
 		l.problems = append(l.problems, Problem{
 			Key: "dns_forward", Source: c.source("dns_forward"), Value: quote(c.DNSAddr),
-			Message: "is this POP's own DNS server",
+			Message: "is this POP's own DNS server, so forwarded queries would loop",
 			Hint:    "give the upstream DNS servers, such as those that were in /etc/resolv.conf before",
 		})
 	}

@@ -108,7 +108,7 @@ func parseYAML(data []byte) (*yaml.Node, error) {
 
 func mappingPairs(n *yaml.Node) ([]pair, error) {
 	if n.Kind != yaml.MappingNode {
-		return nil, fault{what: "is not a mapping", hint: "indent its entries below it, one \"key: value\" per line"}
+		return nil, fault{what: "is not a mapping of YAML keys to values", hint: "indent its entries below it, one \"key: value\" per line"}
 	}
 	var out []pair
 	for i := 0; i+1 < len(n.Content); i += 2 {

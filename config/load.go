@@ -26,7 +26,9 @@ type loader struct {
 // they are returned with an error, too. The error is a Problems.
 func Load(fs *pflag.FlagSet, environ []string, readFile func(string) ([]byte, error)) (*Config, []string, error) {
 	if readFile == nil {
-		readFile = func(string) ([]byte, error) { return nil, errors.New("reading files is disabled") }
+		readFile = func(string) ([]byte, error) {
+			return nil, errors.New("settings cannot come from files in this program")
+		}
 	}
 	l := loader{cfg: &Config{origins: map[string]origin{}}, readFile: readFile, hasProblem: map[string]bool{}}
 	flags := flagLayer(fs)

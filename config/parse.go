@@ -100,7 +100,7 @@ func parseDurationIn(unit time.Duration) func(raw) (time.Duration, error) {
 		f, err := strconv.ParseFloat(r.text, 64)
 		if d, derr := time.ParseDuration(r.text); err != nil && derr == nil {
 			n := strconv.FormatFloat(float64(d)/float64(unit), 'f', -1, 64)
-			return 0, fault{what: "is not a plain number", hint: "write " + n + ", without a unit"}
+			return 0, fault{what: "is not a plain number: this setting takes no unit", hint: "write " + n + ", without a unit"}
 		}
 		if err != nil && !math.IsInf(f, 0) || math.IsNaN(f) {
 			return 0, fault{what: "is not a number"}
@@ -142,7 +142,7 @@ func checkHealthCheck(s string) error {
 func checkOneOf(words []string) func(string) error {
 	return func(s string) error {
 		if !slices.Contains(words, s) {
-			return fault{what: "is not a known value"}
+			return fault{what: "is not a known value for this setting"}
 		}
 		return nil
 	}
@@ -220,7 +220,7 @@ func checkHostPort(addr string) error {
 	if err != nil {
 		switch {
 		case isPort(addr):
-			return fault{what: "has no colon", hint: "write :" + addr}
+			return fault{what: "has no colon before the port", hint: "write :" + addr}
 		case strings.Count(addr, ":") > 1:
 			return fault{what: "is not host:port", hint: "put an IPv6 address in brackets, e.g. [::1]:8080"}
 		}

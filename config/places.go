@@ -51,7 +51,7 @@ const clientPrefixRule = "a whole number from 1 to 32 for IPv4, a comma, and one
 func parseClientPrefix(r raw) (out [2]int, err error) {
 	v4, v6, ok := strings.Cut(r.text, ",")
 	if !ok {
-		return out, fault{what: "is not two numbers", hint: "e.g. 32,64"}
+		return out, fault{what: "is not two numbers (the prefix lengths for IPv4 and IPv6)", hint: "e.g. 32,64"}
 	}
 	for i, text := range [...]string{v4, v6} {
 		if out[i], err = parseInt(raw{text: strings.TrimSpace(text)}); err != nil {
@@ -147,7 +147,7 @@ func parseLatLon(s string) ([2]float64, error) {
 	for i, degrees := range []string{lat, lon} {
 		var err error
 		if at[i], err = strconv.ParseFloat(strings.TrimSpace(degrees), 64); err != nil {
-			return at, fault{what: "is not a position", hint: "e.g. -23.55,-46.63 (latitude first)"}
+			return at, fault{what: "is not a position (latitude,longitude)", hint: "e.g. -23.55,-46.63 (latitude first)"}
 		}
 	}
 	return at, checkLatLon(at)
@@ -180,7 +180,7 @@ var countryTable = table[string]{
 	parseValue: func(s string) (string, error) { return asciiLower(s), nil },
 	checkEntry: func(country, region string) error {
 		if len(country) != 2 || strings.Trim(country, upperLetters) != "" {
-			return fault{what: "has a key that is not a two-letter country code", hint: "e.g. BR: sa (ISO 3166-1 alpha-2)"}
+			return fault{what: "has a YAML key that is not a two-letter country code", hint: "e.g. BR: sa (ISO 3166-1 alpha-2)"}
 		}
 		return checkRegion(region)
 	},
@@ -191,7 +191,7 @@ var regionTable = table[[2]float64]{
 	parseValue: parseLatLon,
 	checkEntry: func(region string, at [2]float64) error {
 		if err := checkRegion(region); err != nil {
-			return fault{what: "has a key that is not a region code", hint: "e.g. eu: \"50.11,8.68\""}
+			return fault{what: "has a YAML key that is not a region code", hint: "e.g. eu: \"50.11,8.68\""}
 		}
 		return checkLatLon(at)
 	},
@@ -271,7 +271,7 @@ func (t table[V]) checkAll(m map[string]V) error {
 			return err
 		}
 		if t.foldKey(key) != key {
-			return fault{what: "has the key " + quote(key) + ", which should be " + quote(t.foldKey(key))}
+			return fault{what: "has the YAML key " + quote(key) + ", which should be " + quote(t.foldKey(key))}
 		}
 	}
 	return nil

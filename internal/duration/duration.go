@@ -21,7 +21,7 @@ func Parse(text string) (time.Duration, error) {
 	hours, daysErr := time.ParseDuration(parts[1] + "h")
 	rest, restErr := time.ParseDuration("0s" + parts[2])
 	if daysErr != nil || restErr != nil || hours > (math.MaxInt64-rest)/24 {
-		return 0, fmt.Errorf("invalid duration %q", text)
+		return 0, fmt.Errorf("invalid duration %q: use a number with a unit, such as 90s, 15m or 1d12h", text)
 	}
 	return 24*hours + rest, nil
 }

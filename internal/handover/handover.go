@@ -74,7 +74,7 @@ func newControlConn(f *os.File) (*controlConn, error) {
 	conn, err := net.FileConn(f)
 	f.Close()
 	if err != nil {
-		return nil, fmt.Errorf("handover: %w", err)
+		return nil, fmt.Errorf("cannot open the socket between the old and the new process of the upgrade: %w", err)
 	}
 	return &controlConn{conn, bufio.NewReaderSize(conn, maxLine)}, nil
 }
@@ -106,7 +106,7 @@ func (t *controlConn) receive(ctx context.Context) (m message, err error) {
 	return m, json.Unmarshal(line, &m)
 }
 
-var errPeerEnded = errors.New("the other process has exited: see its log for the reason")
+var errPeerEnded = errors.New("the other process of the upgrade has exited: see its log for the reason")
 
 // Estate is the set of sockets that a process inherits.
 type Estate struct {
@@ -132,11 +132,11 @@ func Inherit() (*Estate, error) {
 		}
 		var err error
 		if e.control, err = newControlConn(f); err != nil {
-			return nil, fmt.Errorf("%s is set, but not by an edgeproxy upgrade: %w", Variable, err)
+			return nil, fmt.Errorf("the variable %s is set, but not by an edgeproxy upgrade: %w", Variable, err)
 		}
 	}
 	if e.control == nil {
-		return nil, fmt.Errorf("%s is set without a socket named %s: unset it", Variable, controlSocket)
+		return nil, fmt.Errorf("the variable %s is set without a socket named %s: unset it", Variable, controlSocket)
 	}
 	return e, nil
 }
@@ -164,7 +164,7 @@ func (e *Estate) Await(ctx context.Context) error {
 	case errors.Is(err, errPeerEnded):
 		return nil
 	case err == nil && !m.Yours:
-		return fmt.Errorf("handover: unexpected message from the old process: %+v", m)
+		return fmt.Errorf("unexpected message from the old process during the upgrade: %+v", m)
 	}
 	return err
 }
@@ -188,9 +188,9 @@ func (e *Estate) Listeners(name string) (lns []*net.TCPListener, err error) {
 		}
 		if lerr == nil {
 			ln.Close()
-			lerr = errors.New("not a TCP listener")
+			lerr = errors.New("the socket is not a TCP listener")
 		}
-		err = errors.Join(err, fmt.Errorf("inherited socket %s: %w", name, lerr))
+		err = errors.Join(err, fmt.Errorf("cannot use the inherited socket %s: %w", name, lerr))
 	}
 	return lns, err
 }
@@ -207,9 +207,9 @@ func (e *Estate) Packets(name string) (conns []net.PacketConn, err error) {
 		}
 		if perr == nil {
 			c.Close()
-			perr = errors.New("not a UDP socket")
+			perr = errors.New("the socket is not a UDP socket")
 		}
-		err = errors.Join(err, fmt.Errorf("inherited socket %s: %w", name, perr))
+		err = errors.Join(err, fmt.Errorf("cannot use the inherited socket %s: %w", name, perr))
 	}
 	return conns, err
 }

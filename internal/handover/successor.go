@@ -29,7 +29,7 @@ func Start(cmd *exec.Cmd, sockets []Socket, state any) (*Heir, error) {
 	}
 	local, remote, err := streamPair()
 	if err != nil {
-		return nil, fmt.Errorf("handover: %w", err)
+		return nil, fmt.Errorf("cannot create the socket between the old and the new process of the upgrade: %w", err)
 	}
 	defer remote.Close()
 	control, err := newControlConn(local)
@@ -39,7 +39,7 @@ func Start(cmd *exec.Cmd, sockets []Socket, state any) (*Heir, error) {
 	// Write the state first: if the new process exits early, a later write would fail.
 	if err := control.send(message{Will: body}); err != nil {
 		control.conn.Close()
-		return nil, fmt.Errorf("handover: %w", err)
+		return nil, fmt.Errorf("cannot send this POP's state to the new process: %w", err)
 	}
 	names := []string{controlSocket}
 	cmd.ExtraFiles = []*os.File{remote}
@@ -51,7 +51,7 @@ func Start(cmd *exec.Cmd, sockets []Socket, state any) (*Heir, error) {
 	h := &Heir{control: control, exited: make(chan struct{})}
 	if err := h.start(cmd); err != nil {
 		control.conn.Close()
-		return nil, fmt.Errorf("start %s: %w", cmd.Path, err)
+		return nil, fmt.Errorf("cannot start the new process %s: %w", cmd.Path, err)
 	}
 	return h, nil
 }
@@ -98,7 +98,7 @@ func (h *Heir) Give() error { return h.control.send(message{Yours: true}) }
 func (h *Heir) Serving(ctx context.Context) (unserved []string, err error) {
 	m, err := h.control.receive(ctx)
 	if err == nil && !m.Serving {
-		err = fmt.Errorf("unexpected message %+v", m)
+		err = fmt.Errorf("it sent the unexpected message %+v", m)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("the new process (pid %d) did not take over: %w", h.PID, err)

@@ -12,7 +12,7 @@ import (
 	"errors"
 )
 
-var errTruncated = errors.New("truncated")
+var errTruncated = errors.New("the data is truncated")
 
 // Reader decodes a message. After the first error, all methods return zero values.
 type Reader struct {
@@ -71,7 +71,7 @@ func (r *Reader) isShortest(n int) bool {
 		return false
 	}
 	if n > 1 && r.Rest[n-1] == 0 {
-		r.Fail(errors.New("a number is not in its shortest encoding"))
+		r.Fail(errors.New("the data is malformed: a number is not in its shortest encoding"))
 		return false
 	}
 	return true

@@ -80,13 +80,13 @@ func IsNull(n *yaml.Node) bool { return n.Kind == yaml.ScalarNode && n.ShortTag(
 func Scalar(n *yaml.Node) (string, error) {
 	switch {
 	case n.Kind == yaml.AliasNode || n.Anchor != "":
-		return "", Error{"uses a YAML anchor or alias", "write the value in full"}
+		return "", Error{"uses a YAML anchor or alias, which is not supported", "write the value in full"}
 	case n.Kind == yaml.MappingNode:
-		return "", Error{What: "is a mapping"}
+		return "", Error{What: "is a mapping (key: value), which is not allowed here"}
 	case n.Kind == yaml.SequenceNode:
-		return "", Error{What: "is a list"}
+		return "", Error{What: "is a list, but must be a single value"}
 	case n.Style&yaml.TaggedStyle != 0:
-		return "", Error{fmt.Sprintf("has the YAML tag %.64q", n.Tag), "remove it"}
+		return "", Error{fmt.Sprintf("has the YAML tag %.64q, which is not supported", n.Tag), "remove it"}
 	case IsNull(n):
 		return "", nil
 	}
