@@ -39,7 +39,7 @@ func newAgent(c *cli) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "agent",
 		GroupID: groupPOP,
-		Short:   "Run beside a backend and register it",
+		Short:   "Run beside a backend and register it with the mesh",
 		Long: `Runs beside a backend. The agent registers the backend with a POP, checks its
 health and sends heartbeats. All POPs of the mesh then route to the backend,
 except while its health check fails. Without heartbeats the backend expires
@@ -66,13 +66,13 @@ The agent reads the API token of the POPs from EDGEPROXY_API_TOKEN.`,
 	}
 	fs := cmd.Flags()
 	fs.StringVar(&f.id, "id", "", "`name` of the backend (default this machine's name and the port); with --docker, name of the machine")
-	fs.BoolVar(&f.docker, "docker", false, "register the containers of this machine by their labels")
+	fs.BoolVar(&f.docker, "docker", false, "register the Docker containers of this machine as backends, by their labels")
 	fs.StringArrayVar(&f.labels, "label", nil, "with --docker: only containers that also have this label, `key=value`")
 	fs.StringVar(&f.app, "app", "", "`name` of the app that the backend serves")
 	fs.StringVar(&f.region, "region", "", "region of the backend, a `code` (default the region of the POP that registers it)")
 	fs.StringVar(&f.addr, "addr", "", "address at which the POPs reach the backend, `ip:port`")
 	fs.StringVar(&f.country, "country", "", "country of the backend, a two-letter `code`")
-	fs.Int64Var(&f.weight, "weight", 0, "weight of the backend, a `number`")
+	fs.Int64Var(&f.weight, "weight", 0, "weight of the backend, a `number`; a higher weight gets more clients")
 	fs.Int64Var(&f.soft, "soft", 0, "soft limit: `number` of connections at which the backend counts as fully loaded")
 	fs.Int64Var(&f.hard, "hard", 0, "hard limit: maximum `number` of connections to the backend, 0 for no limit")
 	fs.StringSliceVar(&f.pops, "pop", nil, "API address of a POP, `host:port` (not a POP name); separate several by commas, the preferred address first")
@@ -80,7 +80,7 @@ The agent reads the API token of the POPs from EDGEPROXY_API_TOKEN.`,
 	fs.StringVar(&f.checkAddr, "check-addr", "", "address for the agent's health check, `ip:port` (default --addr)")
 	fs.StringVar(&f.backendCheck, "health-check", "", "health `check` that the POPs run against the backend")
 	fs.StringVar(&f.proxied, "proxy-protocol", "", "PROXY header that the POPs send to the backend: `off|v1|v2` (not the setting proxy_protocol, which accepts headers from load balancers)")
-	fs.DurationVar(&f.interval, "interval", 0, "`time` between heartbeats, at most half the POP's TTL (default a third of the TTL)")
+	fs.DurationVar(&f.interval, "interval", 0, "`time` between heartbeats, at most half the POP's heartbeat TTL (default a third of that TTL)")
 	fs.StringVar(&f.token, "token", "", "`secret` of the API, or @file [EDGEPROXY_API_TOKEN]; prefer the variable, because other users can see flags")
 	config.AddFlags(fs, "log_level", "log_format")
 	return cmd
@@ -195,7 +195,7 @@ func (f *agentFlags) checkGiven(cmd *cobra.Command) error {
 func (f *agentFlags) backendID(port uint16) (string, error) {
 	host, err := os.Hostname()
 	if f.id == "" && (err != nil || host == "") {
-		return "", usagef("this machine has no host name: give --id")
+		return "", usagef("this machine has no host name to name the backend after: give --id")
 	}
 	if !f.docker {
 		host = fmt.Sprintf("%s-%d", host, port)

@@ -49,7 +49,7 @@ func newApply(c *cli) *cobra.Command {
 		Use:        "apply FILE",
 		GroupID:    groupAsk,
 		SuggestFor: []string{"import", "diff", "plan"},
-		Short:      "Make the mesh match a file",
+		Short:      "Make the configuration of the mesh match a YAML file",
 		Long: `Adds and changes services, backends, client rules and DNS records until they
 match a YAML file of at most 8 MiB. "edgeproxy export" prints such a file. If
 FILE is -, the standard input is read. A missing key gets its default.

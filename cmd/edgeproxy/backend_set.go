@@ -108,7 +108,7 @@ func newBackendSet(t *target) *cobra.Command {
 		RunE: func(cmd *cobra.Command, args []string) error {
 			set := patch()
 			if set == (api.Patch{Force: set.Force}) {
-				return usagef("nothing to set; for example: %s", firstExample(cmd))
+				return usagef("nothing to set: give at least one flag; for example: %s", firstExample(cmd))
 			}
 			return t.callPOPOrFile(cmd, false, func(ctx context.Context, pop api.POP) error {
 				b, err := pop.UpdateBackend(ctx, args[0], set)

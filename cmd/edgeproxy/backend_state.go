@@ -58,7 +58,7 @@ they have ended, first run "edgeproxy backend drain" with --wait.`,
   sqlite3 -cmd '.timeout 5000' routing.db "DELETE FROM backends WHERE id='sa-node-1'"`,
 	}
 
-	off := drain.Flags().Bool("off", false, "end the drain instead")
+	off := drain.Flags().Bool("off", false, "end the drain, so that the backends take new connections again")
 	enable.RunE = t.updateBackends("enabled", addWaitFlag(t.cli, enable, "every POP sends clients to the backends"), func() api.Patch {
 		return api.Patch{Healthy: new(true), Draining: new(false), Deleted: new(false)}
 	})

@@ -83,7 +83,7 @@ func (w *backendWait) poll(ctx context.Context, pop *api.Client, goal waitGoal, 
 	for {
 		list, err := pop.Connections(ctx, api.ConnectionQuery{Backend: id, AllPOPs: true, ByPOP: true, Check: goal.check})
 		if err != nil {
-			return fmt.Errorf("wait for %s: %w", id, err)
+			return fmt.Errorf("cannot wait for backend %s: %w", id, err)
 		}
 		pending := goal.pending(list.POPs)
 		switch {
@@ -133,7 +133,7 @@ func (w *backendWait) printReached(goal waitGoal, id string, list api.Connection
 		}
 	}
 	if len(unconfirmed) > 0 {
-		w.cli.printStderr(fmt.Sprintf("warning: %s is %s, but POP %s cannot confirm it: it has failed, or runs an earlier version", id, goal.name, strings.Join(unconfirmed, ", ")))
+		w.cli.printStderr(fmt.Sprintf("warning: %s is %s, but POP %s cannot confirm it: that POP has failed, or runs an earlier version", id, goal.name, strings.Join(unconfirmed, ", ")))
 	} else {
 		w.cli.printStderr(fmt.Sprintf("%s is %s at every POP", id, goal.name))
 	}

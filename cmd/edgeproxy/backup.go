@@ -49,12 +49,12 @@ normal SQLite database: sqlite3 can read it. "edgeproxy restore" restores it.` +
 // writeNewFile writes a new file atomically. It returns an error if the file exists.
 func writeNewFile(path string, write func(*os.File) error) error {
 	if _, err := os.Lstat(path); err == nil {
-		return fmt.Errorf("%s exists: remove it, or name another file", path)
+		return fmt.Errorf("%s exists already: remove it, or name another file", path)
 	} else if !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	if _, err := os.Stat(filepath.Dir(path)); errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("write %s: there is no directory %s", path, filepath.Dir(path))
+		return fmt.Errorf("cannot write %s: there is no directory %s", path, filepath.Dir(path))
 	}
 	return atomicfile.Replace(path, write)
 }
@@ -102,6 +102,6 @@ of the mesh that are not in FILE are not deleted.`,
 		},
 	}
 	config.AddFlags(cmd.Flags(), "db_path", "config")
-	cmd.Flags().BoolVar(&asWritten, "as-written", false, "treat the rows of FILE as new changes, which replace later values on every POP")
+	cmd.Flags().BoolVar(&asWritten, "as-written", false, "treat the rows of the backup as new changes, which replace later values on every POP")
 	return cmd
 }

@@ -148,7 +148,7 @@ func (t *target) followOrders(ctx context.Context, pop *api.Client, orders []api
 		for i, x := range orders {
 			at := slices.IndexFunc(all, func(y api.CertificateState) bool { return y.File == "" && slices.Equal(y.Names, x.Names) })
 			if at < 0 {
-				return fmt.Errorf("no service has the names %s any more", strings.Join(x.Names, ","))
+				return fmt.Errorf("cannot renew the certificate: no service has the host names %s any more", strings.Join(x.Names, ","))
 			}
 			orders[i] = all[at]
 		}
@@ -166,7 +166,7 @@ func (t *target) printOrders(orders []api.CertificateState) error {
 			text += printable(fmt.Sprintf("%s: certificate from %s, valid until %s", strings.Join(names, ","), x.Issuer, timetext.Format(x.NotAfter))) + "\n"
 		}
 		if x.Problem != "" {
-			errs = append(errs, fmt.Errorf("the order for %s has failed: %s; the POPs try again at %s", x.Apps[0], printable(x.Problem), timetext.Format(x.NextOrder)))
+			errs = append(errs, fmt.Errorf("the certificate order for %s has failed: %s; the POPs try again at %s", x.Apps[0], printable(x.Problem), timetext.Format(x.NextOrder)))
 		}
 	}
 	if t.json {

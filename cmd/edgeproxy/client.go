@@ -72,7 +72,7 @@ connections per client address (for IPv6, per /64), highest first. With
 		},
 	}
 	addConnectionFlags(cmd.Flags(), &q)
-	cmd.Flags().StringVar(&by, "by", "", "count the connections by `client`")
+	cmd.Flags().StringVar(&by, "by", "", "show the number of connections per `client` address")
 	cmd.Flags().IntVar(&q.Limit, "limit", 0, "maximum `number` of lines (default 1000)")
 	return cmd
 }
@@ -169,7 +169,7 @@ To allow only one network: deny all, and allow that network.`,
 		Args: checkArgs("the CLIENTS"), ValidArgsFunction: cobra.NoFileCompletions,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if lasts < 0 || lasts > 0 && lasts < time.Second {
-				return usagef("--for: %s is less than a second", lasts)
+				return usagef("--for: %s is less than a second; give a duration such as 1h", lasts)
 			}
 			rule.Clients, rule.For = args[0], int64(lasts/time.Second)
 			return t.callPOP(cmd, func(ctx context.Context, pop *api.Client) error {
@@ -190,7 +190,7 @@ To allow only one network: deny all, and allow that network.`,
 			})
 		},
 	}
-	cmd.Flags().StringVar(&rule.App, "app", "", "only for this app, a `name`")
+	cmd.Flags().StringVar(&rule.App, "app", "", "apply the rule only to this app, a `name`")
 	cmd.Flags().DurationVar(&lasts, "for", 0, "lifetime of the rule, a `duration` such as 1h or 7d (default until the rule is removed)")
 	return cmd
 }

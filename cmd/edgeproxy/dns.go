@@ -79,7 +79,7 @@ server does not answer. It is 0 if the name exists, even without such records.` 
 	}
 	q.addRunningFlags(cmd.Flags())
 	cmd.Flags().StringVar(&q.server, "server", "", "DNS server, `host:port` (default the DNS server of the POP)")
-	cmd.Flags().StringVar(&q.client, "client", "", "`address` or network to answer for (EDNS client subnet)")
+	cmd.Flags().StringVar(&q.client, "client", "", "ask as if the client had this `address` or network (EDNS client subnet)")
 	cmd.Flags().BoolVar(&q.tcp, "tcp", false, "use TCP instead of UDP")
 	return cmd
 }
@@ -102,7 +102,7 @@ func (q *dnsQuery) message(cmd *cobra.Command, args []string) (*dns.Msg, error) 
 	name := dns.Fqdn(args[0])
 	if _, err := netip.ParseAddr(args[0]); err == nil {
 		if name, err = dns.ReverseAddr(args[0]); err != nil {
-			return nil, usagef("%q is not valid for a reverse lookup", args[0])
+			return nil, usagef("%q is not a valid IP address for a reverse DNS lookup", args[0])
 		}
 		if len(args) == 1 {
 			qtype = dns.TypePTR
@@ -254,7 +254,7 @@ func (q *dnsQuery) print(ctx context.Context, server string, m *dns.Msg) error {
 		return err
 	}
 	if len(a.Answers) == 0 && !q.json {
-		q.cli.printStderr(fmt.Sprintf("%s exists, and has no records of type %s", a.Name, a.Type))
+		q.cli.printStderr(fmt.Sprintf("%s exists, but has no DNS records of type %s", a.Name, a.Type))
 	}
 	return nil
 }
@@ -287,7 +287,7 @@ func rcodeError(a dnsAnswer) error {
 		return fmt.Errorf("%s does not exist according to %s (NXDOMAIN)", a.Name, a.Server)
 	case "REFUSED":
 		if t := dns.StringToType[a.Type]; t >= 128 && t < dns.TypeANY { // RFC 6895: meta types, such as zone transfers
-			return fmt.Errorf("%s refuses queries of type %s (REFUSED)", a.Server, a.Type)
+			return fmt.Errorf("DNS server %s refuses queries of type %s (REFUSED)", a.Server, a.Type)
 		}
 		why := "EDGEPROXY_DNS_FORWARD names no server for it, or forwarding is not allowed for this client"
 		if a.Recursion {
@@ -297,5 +297,5 @@ func rcodeError(a dnsAnswer) error {
 	case "SERVFAIL":
 		return fmt.Errorf("%s cannot resolve %s (SERVFAIL): its forwarders (EDGEPROXY_DNS_FORWARD) do not answer, or cannot resolve the name either", a.Server, a.Name)
 	}
-	return fmt.Errorf("%s answers %s to %s %s", a.Server, a.Rcode, a.Name, a.Type)
+	return fmt.Errorf("DNS server %s answers %s to the query %s %s", a.Server, a.Rcode, a.Name, a.Type)
 }

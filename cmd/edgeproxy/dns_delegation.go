@@ -67,7 +67,7 @@ records. The records stay the same until you give --servers again.` + runningHel
 		},
 	}
 	t.addRunningFlags(cmd.Flags())
-	cmd.Flags().StringSliceVar(&servers, "servers", nil, "`POPs` that become the name servers, two to four")
+	cmd.Flags().StringSliceVar(&servers, "servers", nil, "two to four `POPs` that become the name servers of the public zone")
 	cmd.Flags().StringVar(&resolver, "resolver", "", "`ip[:port]` of the DNS server that is used to check the records (default the resolver of this machine)")
 	return cmd
 }

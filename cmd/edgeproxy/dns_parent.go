@@ -30,12 +30,12 @@ func (d *delegation) check(ctx context.Context, p *parentCheck, servers []api.Na
 	}
 	parent, err := p.findParent(ctx, d.Zone)
 	if err != nil {
-		d.Problem = "cannot check the records: " + err.Error()
+		d.Problem = "cannot check the DNS records: " + err.Error()
 		return
 	}
 	found, err := queryDNS(ctx, parent, d.Zone, dns.TypeNS, false)
 	if err != nil {
-		d.Problem = "cannot check the records: " + err.Error()
+		d.Problem = "cannot check the DNS records: " + err.Error()
 		return
 	}
 	names, addrs := referral(found, d.Zone)
@@ -48,7 +48,7 @@ func (d *delegation) check(ctx context.Context, p *parentCheck, servers []api.Na
 	slices.Sort(wantAddrs)
 	switch signed, err := queryDNS(ctx, parent, d.Zone, dns.TypeDS, false); {
 	case len(names) == 0:
-		d.Problem = "the parent zone does not have the records yet"
+		d.Problem = "the parent zone does not have the NS records of this zone yet"
 	case !slices.Equal(names, wantNames):
 		d.Problem = "the parent zone lists other name servers: " + strings.Join(names, " ")
 	case !slices.Equal(addrs, wantAddrs):
@@ -106,7 +106,7 @@ func (p *parentCheck) findParent(ctx context.Context, zone string) (string, erro
 			}
 		}
 	}
-	return "", fmt.Errorf("%s finds no name server for a parent zone of %s", resolver, zone)
+	return "", fmt.Errorf("DNS resolver %s finds no name server for a parent zone of %s", resolver, zone)
 }
 
 func (p *parentCheck) resolverAddr() (string, error) {
@@ -138,7 +138,7 @@ func queryDNS(ctx context.Context, server, name string, kind uint16, recurse boo
 		return nil, err
 	}
 	if answer.Rcode != dns.RcodeSuccess && answer.Rcode != dns.RcodeNameError {
-		return nil, fmt.Errorf("%s answers %s for %s", server, dns.RcodeToString[answer.Rcode], name)
+		return nil, fmt.Errorf("DNS server %s answers %s for %s", server, dns.RcodeToString[answer.Rcode], name)
 	}
 	return answer, nil
 }

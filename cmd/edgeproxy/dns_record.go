@@ -12,7 +12,7 @@ import (
 func newDNSRecord(c *cli) *cobra.Command {
 	t := &target{cli: c}
 	add := t.recordCommand(&cobra.Command{
-		Use: "add NAME TYPE VALUE", Short: "Add a record", Args: checkArgs("a NAME", "a TYPE", "a VALUE..."),
+		Use: "add NAME TYPE VALUE", Short: "Add a DNS record", Args: checkArgs("a NAME", "a TYPE", "a VALUE..."),
 		Long: `Adds a record to the public zones. NAME is @ for the zone itself, a name such as
 www, or a wildcard such as '*.shop'. TYPE is A, AAAA, CAA, CNAME, MX, SRV, TXT
 or ALIAS. An ALIAS points to the nearest POPs that serve an app. In VALUE, a
@@ -25,7 +25,7 @@ host name with a dot is absolute. A name without a dot is relative to the zone.`
 		return []api.DNSRecord{r}, err
 	})
 	list := t.recordCommand(&cobra.Command{
-		Use: "list", Short: "List the records", Args: checkArgs(), Example: `  edgeproxy dns record list`,
+		Use: "list", Short: "List the DNS records", Args: checkArgs(), Example: `  edgeproxy dns record list`,
 		Long: `Lists the records of the public zones. The names of apps need no record.`,
 	}, func(pop *api.Client, ctx context.Context, _ api.DNSRecord) ([]api.DNSRecord, error) {
 		return pop.DNSRecords(ctx)
@@ -36,7 +36,7 @@ host name with a dot is absolute. A name without a dot is relative to the zone.`
 name and type.`,
 	}, (*api.Client).RemoveDNSRecords)
 	cmd := makeGroup(&cobra.Command{
-		Use: "record", SuggestFor: []string{"records"}, Short: "Manage the records of the public zones", Example: add.Example,
+		Use: "record", SuggestFor: []string{"records"}, Short: "Manage the DNS records of the public zones", Example: add.Example,
 		Long: `Manages the records of the public zones. A public zone can be a whole domain.` + runningHelp,
 	})
 	t.addRunningFlags(cmd.PersistentFlags())

@@ -39,7 +39,7 @@ as sqlite3, are recorded without an author.
   edgeproxy history us-1:5311 --json`,
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) > 1 {
-				return usagef("history takes one CHANGE, not %d", len(args))
+				return usagef("history takes one CHANGE argument, not %d", len(args))
 			}
 			return nil
 		},
@@ -118,7 +118,7 @@ to get the first change back. Tokens are never restored.` + runningHelp,
 		},
 	}
 	t.addRunningFlags(cmd.Flags())
-	cmd.Flags().BoolVar(&write, "yes", false, "write the undo; without this flag it is only shown")
+	cmd.Flags().BoolVar(&write, "yes", false, "undo the changes; without this flag the command only shows what it would do")
 	return cmd
 }
 

@@ -38,11 +38,11 @@ Every running POP gets the new key. To exclude a POP, use "edgeproxy pop expel".
 	})
 	t.addRunningFlags(cmd.PersistentFlags())
 	force := false
-	use := t.keyCommand("use ID", "Make all POPs send with a key", "used", &force,
+	use := t.keyCommand("use ID", "Make all POPs use this cluster key (the mesh's secret)", "used", &force,
 		`Makes every POP send with this key. The command is rejected while a live POP
 does not accept the key yet. --force overrides this, and cuts that POP off.`,
 		(*api.Client).UseKey)
-	remove := t.keyCommand("remove ID", "Stop accepting a key", "removed", &force,
+	remove := t.keyCommand("remove ID", "Stop accepting a cluster key (a secret of the mesh)", "removed", &force,
 		`Stops accepting a key, on every POP. The key in use cannot be removed. The
 command is rejected while an absent POP is expected back, because that POP may
 have no other key. --force cuts that POP off until it starts with the new key.`,
@@ -54,7 +54,7 @@ have no other key. --force cuts that POP off until it starts with the new key.`,
 func (t *target) listKeys() *cobra.Command {
 	return &cobra.Command{
 		Use:   "list",
-		Short: "List the keys that the mesh accepts",
+		Short: "List the cluster keys (the mesh's secrets) that POPs accept",
 		Long: `Lists the keys by their IDs. The secrets are not shown. ADDED is - for a key
 that came from the settings. MEMBERS are the live POPs that accept the key.`,
 		Example:           `  edgeproxy keys list --json`,
@@ -90,7 +90,7 @@ that came from the settings. MEMBERS are the live POPs that accept the key.`,
 func (t *target) showKey() *cobra.Command {
 	return &cobra.Command{
 		Use:   "show",
-		Short: "Print the secret of the key in use",
+		Short: "Print the cluster key in use (the mesh's secret)",
 		Long: `Prints the cluster key that the POP of this machine uses, so that you can put it
 into the settings of other POPs. It reads the file routing.db.keys, so run it as
 root or as the user of the service. The API never returns a key.`,
@@ -125,7 +125,7 @@ func keyInUse(ctx context.Context, pop *api.Client) (identity.Key, error) {
 	}
 	ring, err := identity.LoadKeyring(st.DB + ".keys")
 	if err == nil && (len(listed) == 0 || listed[0].ID != ring.Primary().ID()) {
-		err = fmt.Errorf("%s.keys does not have the key that %s uses", st.DB, st.Node)
+		err = fmt.Errorf("%s.keys does not have the cluster key that POP %s uses", st.DB, st.Node)
 	}
 	if err != nil {
 		return identity.Key{}, fmt.Errorf("%w: run this command with sudo, on the machine of a POP that has a cluster key, and in its working directory if db_path is relative", err)
@@ -136,7 +136,7 @@ func keyInUse(ctx context.Context, pop *api.Client) (identity.Key, error) {
 func (t *target) addKey() *cobra.Command {
 	return &cobra.Command{
 		Use:   "add KEY|@FILE",
-		Short: "Add a key that every POP accepts",
+		Short: "Add a cluster key (a secret of the mesh) to every POP",
 		Long: `Makes every POP accept one more key, as printed by "edgeproxy keygen". Prefer
 @FILE, because other users of this machine can see command arguments.`,
 		Example:           `  edgeproxy keys add @new.key`,
@@ -147,7 +147,7 @@ func (t *target) addKey() *cobra.Command {
 			if path, isFile := strings.CutPrefix(key, "@"); isFile {
 				text, err := config.ReadFile(path)
 				if err != nil {
-					return fmt.Errorf("read the key: %w", err)
+					return fmt.Errorf("cannot read the cluster key: %w", err)
 				}
 				key = string(text)
 			}

@@ -53,7 +53,7 @@ was violated or the lab failed, 2 invalid usage.`,
 	f.DurationVar(&l.cfg.Duration, "duration", 20*time.Second, "how long the traffic lasts; a slow step can extend it")
 	f.IntVar(&l.cfg.POPs, "pops", 3, "number of POPs at the start")
 	f.IntVar(&l.cfg.Backends, "backends", 9, "number of backends at the start")
-	f.IntVar(&l.cfg.Users, "users", 40, "number of concurrent connections")
+	f.IntVar(&l.cfg.Users, "users", 40, "number of concurrent client connections")
 	f.Uint64Var(&l.cfg.Seed, "seed", 0, "seed for the lab's random choices; 0 picks a new seed and prints it")
 	f.StringVar(&l.script, "script", "", "steps, or a file of steps, to run instead of the default scenario")
 	addJSON(f, &l.json)
@@ -141,7 +141,7 @@ func (l *labRun) configure(asked bool) error {
 	case err == nil:
 		text = string(body)
 	case !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, syscall.ENAMETOOLONG):
-		return fmt.Errorf("read --script: %w", err)
+		return fmt.Errorf("cannot read the --script file: %w", err)
 	}
 	if l.cfg.Script, err = lab.ParseScript(text); err != nil {
 		return usagef("--script %q: %w", l.script, err)
@@ -160,7 +160,7 @@ func (l *labRun) finish(r *lab.Report) error {
 		err = l.print(r.Table() + r.Verdicts())
 	}
 	if err == nil && !r.OK() {
-		err = errors.New("lab: an invariant did not hold")
+		err = errors.New("lab: at least one check failed; see the report")
 	}
 	return err
 }

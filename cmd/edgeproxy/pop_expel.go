@@ -42,7 +42,7 @@ the command has succeeded. If it fails or is interrupted, run it again.`,
 				return usagef("cannot ask for confirmation: run this command in a terminal and without --json, or give --yes")
 			}
 			return t.callPOP(cmd, func(ctx context.Context, pop *api.Client) error {
-				t.cli.printStderr("cutting off " + printable(strings.Join(names, ", ")) + ", and asking the other POPs for their keys")
+				t.cli.printStderr("cutting off " + printable(strings.Join(names, ", ")) + ", and asking the other POPs for their identity keys")
 				plan, err := pop.CutOff(ctx, names)
 				if err != nil {
 					return err
@@ -62,7 +62,7 @@ the command has succeeded. If it fails or is interrupted, run it again.`,
 			})
 		},
 	}
-	cmd.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask for confirmation; trust every POP that answers with its known key")
+	cmd.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask for confirmation; trust every POP that answers with its known identity key")
 	return cmd
 }
 
@@ -103,7 +103,7 @@ func (t *target) confirmExpulsion(ctx context.Context, pop *api.Client, plan api
 	case <-ctx.Done():
 	}
 	if err := pop.CancelCutOff(context.WithoutCancel(ctx), plan.Nodes); err != nil {
-		return fmt.Errorf("no POP is expelled, and the cut-off ends within ten minutes: %w", err)
+		return fmt.Errorf("no POP is expelled; the POPs that you named stay cut off for up to ten minutes: %w", err)
 	}
 	return errors.New("no POP is expelled, and the cut-off has ended; if a listed POP is not yours, run the command again and add its name")
 }
@@ -150,7 +150,7 @@ func (t *target) printExpelled(done api.Expulsion) error {
 func (t *target) fingerprint() *cobra.Command {
 	return &cobra.Command{
 		Use:   "fingerprint",
-		Short: "Print the fingerprint of this POP's key",
+		Short: "Print the fingerprint of this POP's identity key",
 		Long: `Prints the name of the POP and the fingerprint of its own key, to compare with
 the list that "edgeproxy pop expel" shows. Run it on the machine of that POP.`,
 		Example:           `  ssh eu-1 sudo edgeproxy pop fingerprint`,

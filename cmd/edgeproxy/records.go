@@ -14,7 +14,7 @@ func newRecords(c *cli) *cobra.Command {
 		Use:        "records",
 		GroupID:    groupMesh,
 		SuggestFor: []string{"quarantine"},
-		Short:      "Manage the records that POPs replicate",
+		Short:      "Manage the records (rows with timestamps) that POPs replicate",
 		Long: `POPs replicate the rows of the routing database as records. A record is a row
 with the timestamps of its writes. "edgeproxy status" counts the records.` + runningHelp,
 		Example: `  edgeproxy records quarantine list`,
@@ -31,10 +31,10 @@ wrote the record: "edgeproxy status" on that POP shows the offset.`,
 	t.addRunningFlags(cmd.PersistentFlags())
 	cmd.AddCommand(quarantine)
 	quarantine.AddCommand(t.listQuarantine(),
-		t.quarantineCommand("release ROW", "Apply a quarantined record now", "released",
+		t.quarantineCommand("release ROW", "Apply a quarantined record (a row dated in the future) now", "released",
 			`Applies a quarantined record now, without waiting for its timestamp. Later
 writes to the row get later timestamps than this record.`, (*api.Client).Release),
-		t.quarantineCommand("drop ROW", "Delete a quarantined record", "dropped",
+		t.quarantineCommand("drop ROW", "Delete a quarantined record (a row dated in the future)", "dropped",
 			`Deletes a quarantined record on this POP. Other POPs may still have it.`, (*api.Client).Drop))
 	return cmd
 }
@@ -42,7 +42,7 @@ writes to the row get later timestamps than this record.`, (*api.Client).Release
 func (t *target) listQuarantine() *cobra.Command {
 	return &cobra.Command{
 		Use:   "list",
-		Short: "List the quarantined records",
+		Short: "List the quarantined records (rows dated in the future)",
 		Long:  `Lists the quarantined records, each with the POP that sent it.`,
 		Example: `  edgeproxy records quarantine list
   edgeproxy records quarantine list --json`,

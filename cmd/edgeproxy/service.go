@@ -213,7 +213,7 @@ func serviceCommand(t *target, cmd *cobra.Command, done string, isNew bool) *cob
 			set.KeepAlive = new(keepAlive.Milliseconds())
 		}
 		if set == (api.ServicePatch{Force: set.Force}) && !isNew { // add needs no settings: a row alone keeps the name of the app
-			return usagef("nothing to set; for example: %s", firstExample(cmd))
+			return usagef("nothing to set: give at least one flag; for example: %s", firstExample(cmd))
 		}
 		set.New = isNew
 		return t.callPOPOrFile(cmd, true, func(ctx context.Context, pop api.POP) error {

@@ -180,7 +180,7 @@ func (s *setupCommand) askOne(in *bufio.Reader, question, suggested string, answ
 		}
 		line, err := in.ReadString('\n')
 		if err != nil {
-			return fmt.Errorf("no answer to %q: %w", question, err)
+			return fmt.Errorf("cannot read your answer to the question %q: %w", question, err)
 		}
 		if *answer = strings.TrimSpace(line); *answer == "" {
 			*answer = suggested
@@ -195,7 +195,7 @@ func (s *setupCommand) askOne(in *bufio.Reader, question, suggested string, answ
 
 // start starts the service, and prints what else is to do.
 func (s *setupCommand) start(ctx context.Context, m *setup.Machine, service bool) error {
-	text := fmt.Sprintf("%s and the mesh's secret beside it are written.\n", s.file)
+	text := fmt.Sprintf("%s is written, and the mesh's secret is in the same directory.\n", s.file)
 	if service {
 		if err := s.cli.print(text); err != nil {
 			return err

@@ -38,7 +38,7 @@ func (t *target) addToken() *cobra.Command {
 	var lasts time.Duration
 	cmd := &cobra.Command{
 		Use:   "add NAME",
-		Short: "Create a token",
+		Short: "Create an API token",
 		Long: `Creates a token and prints it. The token is shown only once, because the mesh
 stores only its hash. Redirect the output to a new file: the shell's > empties
 an existing file, even if the command fails. With --for, the token expires, and
@@ -49,7 +49,7 @@ its name can then be used again.`,
 		Args: checkArgs("a NAME"), ValidArgsFunction: cobra.NoFileCompletions,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if cmd.Flags().Changed("for") && lasts < time.Second {
-				return usagef("--for: %s is less than a second", lasts)
+				return usagef("--for: %s is less than a second; give a duration such as 90d", lasts)
 			}
 			token.Name, token.For = args[0], int64(lasts/time.Second)
 			return t.callPOP(cmd, func(ctx context.Context, pop *api.Client) error {
@@ -74,7 +74,7 @@ its name can then be used again.`,
 func (t *target) listTokens() *cobra.Command {
 	return &cobra.Command{
 		Use:     "list",
-		Short:   "List the tokens",
+		Short:   "List the API tokens",
 		Long:    `Lists the tokens by name. Their secrets are not stored and cannot be shown.`,
 		Example: `  edgeproxy token list`,
 		Args:    checkArgs(), ValidArgsFunction: cobra.NoFileCompletions,
@@ -114,7 +114,7 @@ func tokenState(t api.Token) cell {
 func (t *target) revokeToken() *cobra.Command {
 	return &cobra.Command{
 		Use:   "revoke NAME",
-		Short: "Make a token invalid on all POPs",
+		Short: "Make an API token invalid on all POPs",
 		Long: `Revokes a token on all POPs. A POP that is unreachable now rejects the token
 after it has reconnected to the mesh.`,
 		Example: `  edgeproxy token revoke prometheus`,

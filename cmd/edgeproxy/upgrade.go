@@ -62,7 +62,7 @@ cannot upgrade: restart it instead.` + runningHelp,
 // waitForTakeover waits until process pid answers for the POP and is ready or in maintenance. It returns
 // an error if a third process answers, or after upgradeTimeout.
 func (t *target) waitForTakeover(cmd *cobra.Command, before, pid int) error {
-	last := errors.New("no answer yet")
+	last := errors.New("the POP has not answered yet")
 	for end := time.Now().Add(upgradeTimeout); time.Now().Before(end); {
 		var st api.Status
 		err := t.callPOP(cmd, func(ctx context.Context, pop *api.Client) (err error) {
@@ -75,7 +75,7 @@ func (t *target) waitForTakeover(cmd *cobra.Command, before, pid int) error {
 		case st.PID == pid && (st.Ready || st.State == "maintenance"):
 			return nil
 		case st.PID != pid && st.PID != before:
-			return fmt.Errorf("process %d did not take over: the previous binary runs again, as process %d; the log of the POP says why", pid, st.PID)
+			return fmt.Errorf("upgrade failed: the new process %d did not take over: the previous binary runs again, as process %d; the log of the POP says why", pid, st.PID)
 		}
 		if err == nil {
 			last = fmt.Errorf("process %d answers, but is not ready: %v", st.PID, st.Reasons)
@@ -86,5 +86,5 @@ func (t *target) waitForTakeover(cmd *cobra.Command, before, pid int) error {
 		case <-time.After(20 * time.Millisecond):
 		}
 	}
-	return fmt.Errorf("process %d has not taken over within %v: %w", pid, upgradeTimeout, last)
+	return fmt.Errorf("the new process %d has not taken over within %v: %w", pid, upgradeTimeout, last)
 }

@@ -124,7 +124,7 @@ func (w *watchRun) print(e api.Event) error {
 	case "ready":
 		return w.cli.print(at + w.paint("end of the current state; waiting for changes", 0))
 	case "end":
-		return w.cli.print(at + w.paint("end of the stream: "+e.Reason, yellow))
+		return w.cli.print(at + w.paint("end of the event stream: "+e.Reason, yellow))
 	case "delete":
 		delete(w.lastStates, e.Kind+"/"+e.Key)
 		return w.cli.print(at + w.paint(fmt.Sprintf("- %-7s %s", e.Kind, e.Key), red))

@@ -189,7 +189,7 @@ terminal it then asks for confirmation.`,
 				}
 				text := "old  " + r.Old + "\nnew  " + r.New + "\n"
 				if len(r.Peers) > 0 {
-					text += "these plain devices need a new file (\"edgeproxy wg export\"): " + printable(strings.Join(r.Peers, ", ")) + "\n"
+					text += "these WireGuard devices need a new configuration file (\"edgeproxy wg export\"): " + printable(strings.Join(r.Peers, ", ")) + "\n"
 				}
 				return t.cli.print(text)
 			})
@@ -217,7 +217,7 @@ func (t *target) warnOfRotation(cmd *cobra.Command) error {
 	if err != nil || len(names) == 0 {
 		return err
 	}
-	fmt.Fprintf(t.cli.stderr, "these devices will be cut off until they have a new file (\"edgeproxy wg export\"): %s\n", printable(strings.Join(names, ", ")))
+	fmt.Fprintf(t.cli.stderr, "these devices will be cut off until they have a new configuration file (\"edgeproxy wg export\"): %s\n", printable(strings.Join(names, ", ")))
 	in, ok := cmd.InOrStdin().(*os.File)
 	if !ok || !term.IsTerminal(int(in.Fd())) {
 		return nil
@@ -225,7 +225,7 @@ func (t *target) warnOfRotation(cmd *cobra.Command) error {
 	fmt.Fprint(t.cli.stderr, "continue? [y/N] ")
 	answer, _ := bufio.NewReader(in).ReadString('\n')
 	if answer = strings.ToLower(strings.TrimSpace(answer)); answer != "y" && answer != "yes" {
-		return errors.New("cancelled: the key is not changed")
+		return errors.New("cancelled: the WireGuard key is not changed")
 	}
 	return nil
 }

@@ -31,7 +31,7 @@ func (t *target) wgPeerAdd() *cobra.Command {
 	var p api.WGPeer
 	cmd := &cobra.Command{
 		Use:   "add",
-		Short: "Add a device and print its wg-quick file",
+		Short: "Add a WireGuard device and print its wg-quick file",
 		Long: `Adds a device to the overlay on every POP, and prints its wg-quick(8) file.
 Without --public-key, the command generates a key pair, and the private key is
 only in that file. With --public-key, the file has no PrivateKey line.
@@ -51,8 +51,8 @@ POPs then reach the device through the first POP in --via that is alive.`,
 	fs.StringVar(&p.Name, "name", "", "`name` of the device (required)")
 	fs.StringVar(&p.Region, "region", "", "region `code` of the device (default the POP's region)")
 	fs.StringVar(&p.PublicKey, "public-key", "", "public `key` of the device, as \"wg pubkey\" prints it (default a new key pair)")
-	fs.StringVar(&p.Address, "address", "", "IPv4 `address` in the overlay (default a free address)")
-	fs.StringVar(&p.Address6, "address6", "", "IPv6 `address` in the overlay (default a free address)")
+	fs.StringVar(&p.Address, "address", "", "IPv4 `address` in the WireGuard overlay (default a free address)")
+	fs.StringVar(&p.Address6, "address6", "", "IPv6 `address` in the WireGuard overlay (default a free address)")
 	fs.StringVar(&p.Endpoint, "endpoint", "", "`ip:port` at which POPs reach the device (default none: the device connects to the POPs)")
 	fs.StringSliceVar(&p.Via, "via", nil, "`POPs` that have a tunnel to the device (default all)")
 	fs.StringSliceVar(&p.Routes, "routes", nil, "`networks` that are routed through the device")
@@ -110,7 +110,7 @@ func clampKey(key []byte) []byte {
 func (t *target) wgPeerList() *cobra.Command {
 	return &cobra.Command{
 		Use:               "list",
-		Short:             "List the plain devices of the overlay",
+		Short:             "List the WireGuard devices that do not run edgeproxy",
 		Long:              `Lists the plain WireGuard devices in the overlay.`,
 		Example:           `  edgeproxy wg peer list --json`,
 		Args:              checkArgs(),
@@ -138,7 +138,7 @@ func (t *target) wgPeerList() *cobra.Command {
 func (t *target) wgPeerRemove() *cobra.Command {
 	return &cobra.Command{
 		Use:   "remove NAME",
-		Short: "Remove a device from the overlay",
+		Short: "Remove a device from the WireGuard overlay",
 		Long: `Removes a device from the overlay. Each POP deletes the device's key when it
 receives the change, and then ignores the device's packets.`,
 		Example:           `  edgeproxy wg peer remove laptop`,

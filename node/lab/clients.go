@@ -153,7 +153,7 @@ func (s *session) readGreeting(conn *lineConn) error {
 	}
 	m := greetingPattern.FindStringSubmatch(line)
 	if m == nil {
-		return fmt.Errorf("unexpected greeting %q", line)
+		return fmt.Errorf("unexpected greeting %q from the backend", line)
 	}
 	s.backend, s.region = m[1], geo.Region(m[2])
 	return nil
@@ -169,7 +169,7 @@ func (c *lineConn) echo(backend, text string) error {
 		return fmt.Errorf("no echo from the backend: %w", err)
 	}
 	if want := fmt.Sprintf("[%s] Echo: %s\n", backend, text); line != want {
-		return fmt.Errorf("echo came back as %q, want %q", line, want)
+		return fmt.Errorf("the backend's echo came back as %q, expected %q", line, want)
 	}
 	return nil
 }

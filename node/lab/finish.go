@@ -46,7 +46,7 @@ func (s *scenario) checkDatabases(ctx context.Context) {
 		return
 	}
 	all := digests(ctx, pops)
-	s.record("all routing.db are equal at the end", err == nil || len(all) == 1, "%d POPs, digests %s, after %s",
+	s.record("all routing.db are equal at the end", err == nil || len(all) == 1, "%d POPs, checksums %s, after %s",
 		len(pops), strings.Join(slices.Sorted(maps.Keys(all)), " "), duration.Round(time.Millisecond))
 
 	detail := fmt.Sprintf("%d writes, checked on %d POPs", s.testbed.written.writes(), len(pops))

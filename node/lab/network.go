@@ -152,7 +152,7 @@ func (n *network) startRelay(ctx context.Context, l link) (string, error) {
 		_ = tcp.Close()
 	}
 	if err != nil {
-		return "", fmt.Errorf("relay from %s to %s: %w", l.from, l.to, err)
+		return "", fmt.Errorf("cannot start the lab's relay from %s to %s: %w", l.from, l.to, err)
 	}
 	n.running.Go(func() { n.relayPackets(ctx, l, udp) })
 	n.running.Go(func() { n.relayConns(ctx, l, tcp) })

@@ -146,7 +146,7 @@ func (p *pop) backend(ctx context.Context, id string) api.Backend {
 // for machines that are busy.
 const maxWait = 30 * time.Second
 
-var errTimeout = errors.New("waited " + maxWait.String())
+var errTimeout = errors.New("timed out after " + maxWait.String())
 
 // waitUntil calls done until it returns true, and returns the time that this took. It returns
 // errTimeout after the timeout, or an error if ctx ends.

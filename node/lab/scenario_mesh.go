@@ -31,7 +31,7 @@ const minCutTime = 2 * time.Second
 // its clients.
 func (s *scenario) cut(ctx context.Context, name string) (string, error) {
 	if s.partition != nil {
-		return "", fmt.Errorf("%s is cut off already: heal it first", s.partition.isolated.name)
+		return "", fmt.Errorf("%s is cut off already: reconnect it with the step heal first", s.partition.isolated.name)
 	}
 	p := s.testbed.pop(name)
 	if name == "" {
@@ -46,7 +46,7 @@ func (s *scenario) cut(ctx context.Context, name string) (string, error) {
 	}
 	dropped := s.testbed.network.dropped.Load()
 	s.testbed.network.cut(p.name)
-	s.say("%s is cut off: its streams and gossip are dropped silently", p.name)
+	s.say("%s is cut off: its traffic with the other POPs is dropped silently", p.name)
 	connected, err := s.chooseWriter(p.region)
 	if err != nil {
 		return "", err
@@ -87,7 +87,7 @@ func (s *scenario) heal(ctx context.Context, name string) (string, error) {
 	}
 	isolated, connected := split.isolated.backend(ctx, split.backendID), split.connected.backend(ctx, split.backendID)
 	s.record("no write crossed the partition before it healed", isolated.SoftLimit == split.newSoft && isolated.HardLimit == split.oldHard && connected.SoftLimit == split.oldSoft && connected.HardLimit == split.newHard,
-		"%s has soft %d hard %d of %s, %s has soft %d hard %d; %d datagrams dropped", split.isolated.name, isolated.SoftLimit, isolated.HardLimit, split.backendID,
+		"%s has soft limit %d and hard limit %d for backend %s, %s has %d and %d; %d datagrams dropped", split.isolated.name, isolated.SoftLimit, isolated.HardLimit, split.backendID,
 		split.connected.name, connected.SoftLimit, connected.HardLimit, s.testbed.network.dropped.Load()-split.droppedBefore)
 	s.testbed.network.heal(split.isolated.name)
 	s.say("%s is reconnected", split.isolated.name)
@@ -236,7 +236,7 @@ func (s *scenario) join(ctx context.Context, place string) (string, error) {
 		return "", err
 	}
 	start := time.Now()
-	s.say("%s has joined through %s, has received the rows and is announced", p.name, seed.name)
+	s.say("%s has joined through %s, has received the rows and now gets clients", p.name, seed.name)
 	clients := s.stats.newCounter(func(sess *session) bool { return sess.pop == p && sess.start.After(start) })
 	localClients := s.stats.newCounter(func(sess *session) bool { return sess.pop == p && sess.region == p.region })
 	err = waitServed(ctx, clients, minClients)

@@ -93,7 +93,7 @@ func (w *website) visit(ctx context.Context, c client) {
 	page, err := w.get(ctx, c)
 	inRegion := !slices.Contains(w.regions, c.place.Region) || strings.Contains(page, "Region: "+string(c.place.Region))
 	if err == nil && !(inRegion && strings.Contains(page, want)) {
-		err = fmt.Errorf("%s from %s got %q", c.addr, c.place.Country, page)
+		err = fmt.Errorf("client %s from %s got an unexpected page: %q", c.addr, c.place.Country, page)
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -25,7 +25,7 @@ func (t *testbed) insert(ctx context.Context, writer *pop, id, app string, regio
 	_, err := writer.db.ExecContext(ctx, "INSERT INTO backends VALUES (?, ?, ?, '127.0.0.1', ?, ?, ?, ?, ?, 0)",
 		id, app, string(region), port, healthy, weight, softLimit, hardLimit)
 	if err != nil {
-		return fmt.Errorf("cannot write %s on %s: %w", id, writer.name, err)
+		return fmt.Errorf("cannot write backend %s on POP %s: %w", id, writer.name, err)
 	}
 	for i, v := range []any{app, string(region), port, healthy, weight, int64(softLimit), int64(hardLimit)} {
 		t.written.set(id, columns[i], v)
@@ -36,7 +36,7 @@ func (t *testbed) insert(ctx context.Context, writer *pop, id, app string, regio
 // restrictToPOP writes that only one POP can reach a backend.
 func (t *testbed) restrictToPOP(ctx context.Context, writer *pop, id, name string) error {
 	if _, err := writer.db.ExecContext(ctx, "INSERT INTO backend_pops VALUES (?, ?)", id, name); err != nil {
-		return fmt.Errorf("cannot write the POP of %s on %s: %w", id, writer.name, err)
+		return fmt.Errorf("cannot assign backend %s to a POP in the database of %s: %w", id, writer.name, err)
 	}
 	return nil
 }
@@ -44,7 +44,7 @@ func (t *testbed) restrictToPOP(ctx context.Context, writer *pop, id, name strin
 // set writes one column of a backend on a POP, as with sqlite3.
 func (t *testbed) set(ctx context.Context, writer *pop, id, column string, value int64) error {
 	if _, err := writer.db.ExecContext(ctx, "UPDATE backends SET "+column+"=? WHERE id=?", value, id); err != nil {
-		return fmt.Errorf("cannot write %s on %s: %w", id, writer.name, err)
+		return fmt.Errorf("cannot write backend %s on POP %s: %w", id, writer.name, err)
 	}
 	t.written.set(id, column, value)
 	return nil
@@ -59,7 +59,7 @@ func (t *testbed) drain(ctx context.Context, writer *pop, region geo.Region, on 
 	_, err := writer.db.ExecContext(ctx, `INSERT INTO backend_options (id, draining) SELECT id, ? FROM backends WHERE region=? AND app=?
 		ON CONFLICT (id) DO UPDATE SET draining=excluded.draining`, draining, string(region), app)
 	if err != nil {
-		return fmt.Errorf("cannot drain %s on %s: %w", region, writer.name, err)
+		return fmt.Errorf("cannot drain region %s on POP %s: %w", region, writer.name, err)
 	}
 	for _, id := range t.idsIn(region) {
 		t.written.set(id, "draining", draining)

@@ -94,7 +94,7 @@ func readEvents(ctx context.Context, stream *json.Decoder, events chan<- event) 
 	for {
 		var e event
 		if err := stream.Decode(&e); err != nil {
-			return fmt.Errorf("read events: %w", err)
+			return fmt.Errorf("cannot read Docker events: %w", err)
 		}
 		select {
 		case events <- e:

@@ -36,7 +36,7 @@ func probeConfig(bind, advertise netip.AddrPort, key identity.Key) *memberlist.C
 func ping(ctx context.Context, to netip.AddrPort, c *memberlist.Config) error {
 	list, err := memberlist.Create(c)
 	if err != nil {
-		return fmt.Errorf("ping %s: %w", to, err)
+		return fmt.Errorf("cannot ping %s: %w", to, err)
 	}
 	defer list.Shutdown()
 	for {
@@ -45,7 +45,7 @@ func ping(ctx context.Context, to netip.AddrPort, c *memberlist.Config) error {
 			return nil
 		}
 		if ctx.Err() != nil {
-			return fmt.Errorf("ping %s: %w", to, err)
+			return fmt.Errorf("cannot ping %s: %w", to, err)
 		}
 	}
 }

@@ -58,7 +58,7 @@ func resolve(ctx context.Context, host string) (netip.Addr, error) {
 	defer cancel()
 	addrs, err := net.DefaultResolver.LookupNetIP(ctx, "ip", host)
 	if err != nil {
-		return netip.Addr{}, fmt.Errorf("cannot resolve the POP named in the token: %w; check its DNS record", err)
+		return netip.Addr{}, fmt.Errorf("cannot resolve the POP named in the join token: %w; check its DNS record", err)
 	}
 	return addrs[0].Unmap(), nil
 }

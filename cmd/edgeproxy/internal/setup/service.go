@@ -40,7 +40,7 @@ func StartService(ctx context.Context) error {
 		return nil
 	}
 	log, _ := exec.CommandContext(ctx, "journalctl", "--unit", service, "--lines=5", "--no-pager", "--output=cat").Output()
-	return fmt.Errorf("start %s: %w\n%s%s", service, err, out, log)
+	return fmt.Errorf("cannot start %s: %w\n%s%s", service, err, out, log)
 }
 
 // ServiceRuns reports whether the service of the packages is running.

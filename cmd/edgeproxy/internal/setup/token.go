@@ -39,7 +39,7 @@ const MaxSeeds = 3
 
 var tokenFormat = regexp.MustCompile(`(?i)EPX[0-9]+-`)
 
-var errDamaged = errors.New("the token is not complete or has a wrong character: copy the whole token again")
+var errDamaged = errors.New("the join token is not complete or has a wrong character: copy the whole token again")
 
 // Token has what a machine needs to join a mesh. Its text is one word that can be copied to the next machine.
 type Token struct {
@@ -108,11 +108,11 @@ func parseToken(text string) (Token, error) {
 	}, text)
 	format := tokenFormat.FindStringIndex(text)
 	if format == nil {
-		return Token{}, fmt.Errorf("a token begins with %s or %s: \"edgeproxy init\" prints it on a machine of the mesh", prefix1, prefix2)
+		return Token{}, fmt.Errorf("a join token begins with %s or %s: \"edgeproxy init\" prints it on a machine of the mesh", prefix1, prefix2)
 	}
 	prefix := strings.ToUpper(text[format[0]:format[1]])
 	if prefix != prefix1 && prefix != prefix2 {
-		return Token{}, errors.New("the token is from another version of edgeproxy: install the version that the other machine has")
+		return Token{}, errors.New("the join token is from another version of edgeproxy: install the version that the other machine has")
 	}
 	data, err := base64.RawURLEncoding.DecodeString(strings.TrimRight(text[format[1]:], "=."))
 	n := len(data) - sumBytes
