@@ -179,9 +179,9 @@ func (m *Manager) write(ctx context.Context, c Change) error {
 	}
 	if failed := err != nil; m.writeFails.Swap(failed) != failed {
 		if failed {
-			m.log.Error().Err(err).Msg("cannot write certificate rows")
+			m.log.Error().Err(err).Msg("cannot write certificate rows to the database")
 		} else {
-			m.log.Info().Msg("certificate rows can be written again")
+			m.log.Info().Msg("certificate rows can be written to the database again")
 		}
 	}
 	return err

@@ -13,7 +13,7 @@ import (
 // TestExplain: each refusal of an authority names the remedy.
 func TestExplain(t *testing.T) {
 	for kind, want := range map[string]string{
-		"dns": "point the name's DNS record at the POPs", "connection": "open ports 80", "caa": "CAA record", "rateLimited": "rate limit is reached", "rejectedIdentifier": "another name", "somethingNew": "what the authority says",
+		"dns": "point the name's DNS record at the POPs", "connection": "open ports 80", "caa": "CAA record", "rateLimited": "rate limit is reached", "rejectedIdentifier": "another host name", "somethingNew": "what the authority says",
 	} {
 		err := acme.Problem{Type: "urn:ietf:params:acme:error:" + kind, Detail: "what the authority says.", Resource: acme.Authorization{Identifier: acme.Identifier{Value: "www.example.com"}}}
 		if got := explain(err); !strings.Contains(got, want) || !strings.Contains(got, "www.example.com: what the authority says") {

@@ -111,7 +111,7 @@ func (h *held) open(chain string, snap *mesh.Snapshot) (c heldCert, err error) {
 		opened, err = newHeldCert(chain, data)
 	}
 	if err != nil {
-		h.log.Info().Err(err).Strs("names", c.leaf.DNSNames).Msg("cannot decrypt the private key of a certificate, waiting for a new copy")
+		h.log.Info().Err(err).Strs("names", c.leaf.DNSNames).Msg("cannot decrypt the private key of a certificate, waiting for another POP to send it again")
 		return c, nil
 	}
 	return opened, nil
@@ -135,7 +135,7 @@ func newHeldCert(chain string, der []byte) (heldCert, error) {
 func parseLeaf(chain string) (*x509.Certificate, error) {
 	block, _ := pem.Decode([]byte(chain))
 	if block == nil {
-		return nil, errors.New("the chain has no PEM certificate")
+		return nil, errors.New("the certificate chain has no PEM certificate")
 	}
 	return x509.ParseCertificate(block.Bytes)
 }

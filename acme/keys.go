@@ -29,7 +29,7 @@ func (m *Manager) shareKeys(ctx context.Context, p Picture, state *heldState) {
 		}
 		for _, pop := range lack {
 			if err := p.addCopy(c, pop, change.Keys); err != nil && !m.invalidPublicKeys[pop] {
-				m.log.Error().Err(err).Str("pop", pop).Msg("cannot encrypt the private keys of certificates for a POP")
+				m.log.Error().Err(err).Str("pop", pop).Msg("cannot encrypt the private keys of certificates for another POP")
 				m.invalidPublicKeys[pop] = true
 			}
 		}

@@ -51,16 +51,16 @@ func (m *Manager) List(name string) (all []Status) {
 			Problem: row.Problem, Revoked: current.leaf != nil && current.key == row.Orders.RevokedKey}
 		switch next := nextOrder(row, current, replaceTime(row, current, time.Time{}), now); {
 		case p.isRunning(row, now) && len(row.Challenges) > 0:
-			s.Step = "the authority checks " + describeChallenges(row.Challenges)
+			s.Step = "the certificate authority checks " + describeChallenges(row.Challenges)
 		case p.isRunning(row, now):
-			s.Step = "POP " + row.POP + " places the order"
+			s.Step = "POP " + row.POP + " orders the certificate"
 		case !now.Before(next):
-			s.Step = "waiting for a POP to place the order"
+			s.Step = "waiting for a POP to order the certificate"
 		default:
 			s.Next = next
 		}
 		if current.leaf != nil && current.der == nil && s.Problem == "" {
-			s.Problem = "this POP lacks the private key; it orders a new certificate within an hour unless another POP sends the key"
+			s.Problem = "this POP lacks the certificate's private key; it orders a new certificate within an hour unless another POP sends the key"
 		}
 		all = append(all, s)
 	}
@@ -170,7 +170,7 @@ func (m *Manager) Revoke(ctx context.Context, r Revocation) (revoked []*x509.Cer
 				return revoked, fmt.Errorf("%w for %s: renew first, or leave out --previous", ErrNotReplaced, strings.Join(only, ", "))
 			}
 			if err := m.revoke(ctx, c, cmp.Or(issuer(row, c.key), m.cfg.Directory), r.Compromised); err != nil {
-				return revoked, fmt.Errorf("revoke the certificate for %s: %w", strings.Join(c.leaf.DNSNames, ", "), err)
+				return revoked, fmt.Errorf("cannot revoke the certificate for %s: %w", strings.Join(c.leaf.DNSNames, ", "), err)
 			}
 			revoked = append(revoked, c.leaf)
 			if err := m.mesh.Write(ctx, p.afterRevocation(m.currentRow(row), chain, c.key, inUse, m.mesh.Now())); err != nil {
@@ -197,7 +197,7 @@ func (p *Picture) servedOnlyBy(earlier *x509.Certificate, state *heldState) (nam
 func (m *Manager) revoke(ctx context.Context, c heldCert, directory string, compromised bool) error {
 	key, ok := c.cert.PrivateKey.(crypto.Signer)
 	if !ok {
-		return errors.New("this POP lacks the private key: run the command on another POP")
+		return errors.New("this POP lacks the certificate's private key: run the command on another POP")
 	}
 	reason := acme.ReasonUnspecified
 	if compromised {

@@ -98,7 +98,7 @@ func (x *order) trial(ctx context.Context) {
 		_, err = x.prove(ctx, ca, nil)
 	}
 	if err != nil && !errors.Is(err, errNothingNew) && !errors.Is(err, errLimit) {
-		x.log.Warn().Str("reason", explain(err)).Msg("the ACME staging server failed, ordering without a trial run")
+		x.log.Warn().Str("reason", explain(err)).Msg("the ACME staging server failed, ordering the certificate without a trial run")
 		x.methods, x.failed = methods, failed
 	}
 }
@@ -160,7 +160,7 @@ func download(ctx context.Context, ca *authority, url string, key *ecdsa.Private
 	return c, nil
 }
 
-var errLimit = errors.New("automatic orders are paused: these names have reached the limit of three certificates within a week")
+var errLimit = errors.New("automatic certificate orders are paused: these names have reached the limit of three certificates within a week")
 
 // checkLimit returns errLimit if the POPs have ordered too many certificates for the names.
 func (x *order) checkLimit(names []string) error {

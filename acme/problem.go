@@ -24,15 +24,15 @@ var remedies = map[string]string{
 	"unauthorized":            "point the name's DNS records only at the POPs",
 	"tls":                     "point the name's DNS records only at the POPs",
 	"incorrectResponse":       "point the name's DNS records only at the POPs",
-	"caa":                     "add a CAA record that allows this authority, or remove the one that forbids it",
+	"caa":                     "add a CAA record that allows this certificate authority, or remove the one that forbids it",
 	"rateLimited":             "wait: the certificate authority's rate limit is reached",
-	"rejectedIdentifier":      "use another name, or another authority (acme_directory)",
+	"rejectedIdentifier":      "use another host name, or another certificate authority (acme_directory)",
 	"externalAccountRequired": bindingRemedy,
 	"invalidContact":          "correct acme_email",
 	"unsupportedContact":      "correct acme_email",
 }
 
-const bindingRemedy = "set acme_eab_key_id and acme_eab_key to the values from your account at this authority"
+const bindingRemedy = "set acme_eab_key_id and acme_eab_key to the values from your account at this certificate authority"
 
 // accountError is an error in making an account.
 type accountError struct{ error }

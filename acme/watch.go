@@ -155,7 +155,7 @@ func (m *Manager) retryIfNamesMoved(ctx context.Context, row mesh.Cert, w *watch
 	w.answers = append(w.answers, answer)
 	if now := m.currentRow(row); now.Failures > 1 && now.Started.Equal(row.Started) {
 		now.Failures = 1
-		m.log.Info().Strs("names", row.Names).Str("answer", answer).Msg("new DNS answer for the names, retrying the certificate order")
+		m.log.Info().Strs("names", row.Names).Str("answer", answer).Msg("new DNS answer for the certificate's host names, retrying the certificate order")
 		_ = m.write(ctx, Change{Certs: []mesh.Cert{now}})
 	}
 }

@@ -28,7 +28,7 @@ type Announcer struct {
 func Open(addrs []netip.Addr) (*Announcer, error) {
 	loopback, err := netlink.LinkByName("lo")
 	if err != nil {
-		return nil, fmt.Errorf("find the loopback interface: %w", err)
+		return nil, fmt.Errorf("cannot find the loopback interface: %w", err)
 	}
 	for _, addr := range addrs {
 		// An address on the loopback interface would do too, but FRR announces those.
@@ -48,7 +48,7 @@ func wrapError(what string, err error) error {
 	if errors.Is(err, unix.EPERM) {
 		err = fmt.Errorf("%w: anycast needs root or the capability CAP_NET_ADMIN", err)
 	}
-	return fmt.Errorf("%s: %w", what, err)
+	return fmt.Errorf("cannot %s: %w", what, err)
 }
 
 // openInterface returns the interface, and creates it if there is none. Kernels without dummy

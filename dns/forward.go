@@ -196,7 +196,7 @@ func (r *request) outgoingQuery(edns bool) *dns.Msg {
 	return m
 }
 
-var errWrongAnswer = errors.New("the response does not answer the query")
+var errWrongAnswer = errors.New("the DNS response does not match the query")
 
 // exchange sends a query to a server and waits for the answer. Each query has its own source
 // port, which the kernel chooses at random. Packets by UDP that do not answer the query may be
@@ -210,7 +210,7 @@ func exchange(ctx context.Context, network string, server netip.AddrPort, query 
 	defer cancel()
 	conn, err := new(net.Dialer).DialContext(ctx, network, server.String())
 	if err != nil {
-		return nil, fmt.Errorf("query %s: %w", server, err)
+		return nil, fmt.Errorf("cannot query the DNS server %s: %w", server, err)
 	}
 	defer conn.Close()
 	stop := context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) })
@@ -218,7 +218,7 @@ func exchange(ctx context.Context, network string, server netip.AddrPort, query 
 	udp := network == "udp"
 	c := &dns.Conn{Conn: conn, UDPSize: 4 << 10}
 	if _, err := c.Write(packet); err != nil {
-		return nil, fmt.Errorf("query %s: %w", server, err)
+		return nil, fmt.Errorf("cannot query the DNS server %s: %w", server, err)
 	}
 	for {
 		body, err := c.ReadMsgHeader(nil)
@@ -226,7 +226,7 @@ func exchange(ctx context.Context, network string, server netip.AddrPort, query 
 		case udp && errors.Is(err, dns.ErrShortRead):
 			continue
 		case err != nil:
-			return nil, fmt.Errorf("read answer from %s: %w", server, err)
+			return nil, fmt.Errorf("cannot read the answer from the DNS server %s: %w", server, err)
 		}
 		m := new(dns.Msg)
 		err = m.Unpack(body)
@@ -234,7 +234,7 @@ func exchange(ctx context.Context, network string, server netip.AddrPort, query 
 			return m, nil
 		}
 		if !udp {
-			return nil, fmt.Errorf("read answer from %s: %w", server, errWrongAnswer)
+			return nil, fmt.Errorf("cannot read the answer from the DNS server %s: %w", server, errWrongAnswer)
 		}
 	}
 }

@@ -31,7 +31,7 @@ type request struct {
 	wantsNSID bool // whether the response must name the server (NSID, RFC 5001)
 }
 
-var errFormat = errors.New("invalid EDNS options")
+var errFormat = errors.New("the DNS query has invalid EDNS options")
 
 // parseRequest parses a packet, which may hold anything. It returns a request, or the response
 // to an invalid query, or neither if the packet must not be answered.

@@ -37,7 +37,7 @@ func (s *Server) Serve(ctx context.Context, packets []net.PacketConn, listeners 
 	for _, c := range packets {
 		u, err := newUDPServer(s, c, forwardCtx, &forwarding)
 		if err != nil {
-			return fmt.Errorf("dns on %s: %w", c.LocalAddr(), err)
+			return fmt.Errorf("cannot serve DNS on %s: %w", c.LocalAddr(), err)
 		}
 		g.Go(func() error { return u.serve(ctx) })
 	}

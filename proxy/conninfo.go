@@ -206,7 +206,7 @@ func (s *Server) countConnectFailure(choice route.Choice, err error, now time.Ti
 		return // running out of descriptors here is not the backend's failure
 	}
 	if out := s.router.Failed(choice, now); out > 0 {
-		s.log.Warn().Err(err).Str("backend", choice.Backend.ID).Dur("for_ms", out).Msg("backend ejected: recent connection attempts failed")
+		s.log.Warn().Err(err).Str("backend", choice.Backend.ID).Dur("for_ms", out).Msg("backend ejected: recent connection attempts failed, so this POP avoids it for a while")
 	}
 }
 

@@ -43,7 +43,7 @@ func (s *Server) acceptAll(ctx context.Context, ln *net.TCPListener, cl *clientL
 			s.serve(cl, conn)
 		case errors.Is(err, os.ErrDeadlineExceeded) && ctx.Err() != nil:
 		case errors.Is(err, net.ErrClosed):
-			return fmt.Errorf("accept on %s: %w", ln.Addr(), err)
+			return fmt.Errorf("cannot accept connections on %s: %w", ln.Addr(), err)
 		default:
 			// EMFILE, ENFILE, ENOBUFS, ECONNABORTED and others may be gone at the next
 			// try. Open connections go on meanwhile.

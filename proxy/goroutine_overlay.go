@@ -66,7 +66,7 @@ func asConnection(conn net.Conn) (connection, error) {
 	halfCloser, ok := conn.(connection)
 	if !ok {
 		conn.Close()
-		return nil, fmt.Errorf("%T cannot be half-closed", conn)
+		return nil, fmt.Errorf("a connection of type %T cannot be half-closed", conn)
 	}
 	return halfCloser, nil
 }

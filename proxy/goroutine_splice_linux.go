@@ -14,7 +14,7 @@ const (
 	fdsPerPipe = 32      // at most one pipe for this many descriptors of the process limit
 )
 
-var errNoPipe = errors.New("the limit of splice pipes is reached")
+var errNoPipe = errors.New("this POP has no free pipe for splice (zero-copy relaying)")
 
 // pipe carries bytes from one socket to another inside the kernel.
 type pipe struct{ r, w int }

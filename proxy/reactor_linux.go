@@ -87,7 +87,7 @@ func (s *Server) serveReactor(ctx context.Context, ln *net.TCPListener, port *Po
 	})
 	<-rested
 	if broke {
-		return fmt.Errorf("accept on %s: %w", ln.Addr(), net.ErrClosed)
+		return fmt.Errorf("cannot accept connections on %s: %w", ln.Addr(), net.ErrClosed)
 	}
 	return nil
 }
@@ -107,16 +107,16 @@ func (g *group) listen(ln *net.TCPListener, siblings []*net.TCPListener) (err er
 	for range n {
 		w, err := newWorker(g)
 		if err != nil {
-			return fmt.Errorf("epoll: %w", err)
+			return fmt.Errorf("cannot start an epoll worker: %w", err)
 		}
 		g.workers = append(g.workers, w)
 	}
 	if g.shareOnly {
 		if err := g.shareListeners(append([]*net.TCPListener{ln}, siblings...)); err != nil {
-			return fmt.Errorf("listen on %s: %w", ln.Addr(), err)
+			return fmt.Errorf("cannot listen on %s: %w", ln.Addr(), err)
 		}
 	} else if err := g.spreadListeners(ln, siblings); err != nil {
-		return fmt.Errorf("listen on %s: %w", ln.Addr(), err)
+		return fmt.Errorf("cannot listen on %s: %w", ln.Addr(), err)
 	}
 	g.accepting.Add(n)
 	g.opened = true

@@ -64,7 +64,7 @@ func (c *connInfo) reportAge(now time.Time) {
 	}
 	c.ageReported = true
 	if c.server.router.Lasts(c.slot, c.pickedAt) {
-		c.server.log.Info().Str("backend", c.backendID).Msg("backend gets its full share again: its connections stay open")
+		c.server.log.Info().Str("backend", c.backendID).Msg("backend gets its full share of clients again: its connections stay open")
 	}
 }
 
@@ -74,6 +74,6 @@ func (c *connInfo) reportEnd(byBackend bool, now time.Time) {
 		return
 	}
 	if c.server.router.EndsEarly(c.slot, c.pickedAt, byBackend, now) {
-		c.server.log.Warn().Str("backend", c.backendID).Msg("backend hangs up early: unlike the other backends, it closes connections within a second; it gets a tenth of its share until a connection stays open")
+		c.server.log.Warn().Str("backend", c.backendID).Msg("backend hangs up early: unlike the other backends, it closes connections within a second; it gets a tenth of its share of clients until a connection stays open")
 	}
 }

@@ -125,7 +125,7 @@ func Settle(pops []POP, devices []Device, networks Networks, previous Roster) (R
 			return !c.claimKey(x.pop.Key, x.holder)
 		}
 		if popNames[x.name] {
-			c.addProblem(x.holder, "rejected: a POP has the same name; add the peer under another name")
+			c.addProblem(x.holder, "rejected: a POP has the same name; add the WireGuard peer under another name")
 			return true
 		}
 		return !c.claimKey(x.device.Key, x.holder)
@@ -188,7 +188,7 @@ func (c *claims) claimNextKey(p *POP, h holder) {
 // would loop. It records all others, so that no route can cover them.
 func (c *claims) checkEndpoint(endpoint *netip.AddrPort, h holder, n Networks) {
 	if n.Contains(endpoint.Addr()) {
-		c.addProblem(h, "endpoint %s rejected: it is inside the overlay", endpoint)
+		c.addProblem(h, "endpoint %s rejected: it is inside the overlay; use an address that is reachable without WireGuard", endpoint)
 		*endpoint = netip.AddrPort{}
 	}
 	if endpoint.IsValid() {
@@ -203,7 +203,7 @@ func (c *claims) claimKey(k Key, h holder) bool {
 		owner, taken = previous, true
 	}
 	if taken {
-		c.addProblem(h, "rejected: it uses the key of %s, %s; give it a different key (\"edgeproxy wg rotate\" on a POP)", owner, k)
+		c.addProblem(h, "rejected: it uses the WireGuard key of %s, %s; give it a different key (\"edgeproxy wg rotate\" on a POP)", owner, k)
 		return false
 	}
 	c.keys[k] = h
@@ -212,7 +212,7 @@ func (c *claims) claimKey(k Key, h holder) bool {
 
 func (c *claims) claimPOPAddresses(p *POP, h holder, n Networks) {
 	if want := n.POPSix(p.Name); p.Six.IsValid() && p.Six != want { // invalid on machines without IPv6
-		c.addProblem(h, "reports the IPv6 address %s, but its name maps to %s: check that all POPs have the same --wg-networks", p.Six, want)
+		c.addProblem(h, "reports the IPv6 address %s, but the overlay address derived from its name is %s: check that all POPs have the same --wg-networks", p.Six, want)
 		p.Six = want
 	}
 	if p.Six.IsValid() {

@@ -37,7 +37,7 @@ func TestClaims(t *testing.T) {
 		"a POP's key as the next":          {func(p []POP, _ []Device) { p[1].Next = p[0].Key }, "pop-0001", "key of POP pop-0000", false},
 		"a POP's key, earlier":             {func(p []POP, _ []Device) { p[1].Key, p[1].Claimed = p[0].Key, -9 }, "pop-0001", "key of POP pop-0000", true},
 		"a POP's address":                  {func(p []POP, _ []Device) { p[1].Four = p[0].Four }, "pop-0001", "of POP pop-0000", false},
-		"a POP's IPv6 address":             {func(p []POP, _ []Device) { p[1].Six = p[0].Six }, "pop-0001", "but its name maps to", false},
+		"a POP's IPv6 address":             {func(p []POP, _ []Device) { p[1].Six = p[0].Six }, "pop-0001", "but the overlay address derived from its name is", false},
 		"a device's POP address":           {func(p []POP, d []Device) { d[0].Six = p[0].Six }, "d", "of POP pop-0000", false},
 		"a device's key":                   {func(p []POP, d []Device) { d[0].Key = p[0].Key }, "d", "key of POP pop-0000", true},
 		"a POP's key as the next, earlier": {func(p []POP, _ []Device) { p[1].Next, p[1].Claimed = p[0].Key, -9 }, "pop-0001", "key of POP pop-0000", false},

@@ -45,7 +45,7 @@ func ParseKey(text string) (k Key, err error) {
 	}
 	copy(k[:], raw)
 	if k == (Key{}) {
-		return k, errors.New("an all-zero key is invalid")
+		return k, errors.New("an all-zero WireGuard key is invalid")
 	}
 	return k, nil
 }

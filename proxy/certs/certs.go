@@ -88,7 +88,7 @@ func EndsSoon(notBefore, notAfter, now time.Time) bool {
 func Open(dir string, log zerolog.Logger) (*Store, error) {
 	s := newStore(dir, log, time.Now)
 	if err := s.scan(); err != nil {
-		return nil, fmt.Errorf("certificates: %w: set cert_dir to a directory that this user can read", err)
+		return nil, fmt.Errorf("cannot load certificates: %w: set cert_dir to a directory that this user can read", err)
 	}
 	return s, nil
 }

@@ -123,7 +123,7 @@ func TestBrokenFilesLeaveTheLastGoodOne(t *testing.T) {
 			remove(t, filepath.Join(dir, crt))
 			symlink(t, "nowhere", filepath.Join(dir, crt))
 		}},
-		{"a directory", "a.key", "the key has no certificate", func(t *testing.T, dir string) {
+		{"a directory", "a.key", "the private key has no certificate", func(t *testing.T, dir string) {
 			remove(t, filepath.Join(dir, crt))
 			if err := os.Mkdir(filepath.Join(dir, crt), 0o755); err != nil {
 				t.Fatal(err)

@@ -80,7 +80,7 @@ var pemBlock = regexp.MustCompile(`-----BEGIN ([A-Z0-9 ]+)-----([^-]*)-----END [
 // parsePEM adds the blocks of a text. It returns an error if one is incomplete, as after a partial write.
 func (f *file) parsePEM(text string) error {
 	if strings.Contains(text, "BEGIN ENCRYPTED PRIVATE KEY") || strings.Contains(text, "Proc-Type: 4,ENCRYPTED") {
-		return errors.New("the key has a passphrase: remove the passphrase (openssl pkey -in OLD -out NEW)")
+		return errors.New("the private key has a passphrase: remove the passphrase (openssl pkey -in OLD -out NEW)")
 	}
 	blocks := pemBlock.FindAllStringSubmatch(text, -1)
 	if begun := strings.Count(text, "-----BEGIN "); begun != len(blocks) || begun == 0 {
@@ -101,7 +101,7 @@ func (f *file) parsePEM(text string) error {
 			f.other = kind
 		}
 		if err != nil {
-			return fmt.Errorf("block %d (%s) is invalid: %w", i+1, kind, err)
+			return fmt.Errorf("PEM block %d (%s) is invalid: %w", i+1, kind, err)
 		}
 	}
 	return nil
@@ -148,7 +148,7 @@ func withoutPath(err error) error {
 		return errors.New("permission denied: give the POP's user read access to the file and its parent directories, or copy the file")
 	}
 	if path, ok := errors.AsType[*os.PathError](err); ok {
-		return fmt.Errorf("%s: %w", path.Op, path.Err)
+		return fmt.Errorf("cannot %s the file: %w", path.Op, path.Err)
 	}
 	return err
 }

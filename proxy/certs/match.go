@@ -14,7 +14,7 @@ import (
 
 var (
 	errNoName    = errors.New("the certificate has no DNS name (subjectAltName), so no client would accept it")
-	errOnlyKey   = errors.New("the key has no certificate: put its certificate into the same directory")
+	errOnlyKey   = errors.New("the private key has no certificate: put its certificate into the same directory")
 	errExtension = errors.New("ignored because of its name: rename the file to end in .pem, or remove it")
 	errPKCS12    = errors.New("PKCS #12 is not supported: convert it (openssl pkcs12 -nodes -in OLD -out NEW.pem)")
 )
@@ -109,7 +109,7 @@ func (d directory) match(f *file) candidate {
 	case keyFile != nil:
 		c.keyFile, c.cert.PrivateKey, c.cert.Certificate = keyFile, keyFile.keys[f.leafKey], d.chain(f)
 	case expected != nil && expected.err != nil:
-		c.err = fmt.Errorf("key file %s: %w", expected.name, expected.err)
+		c.err = fmt.Errorf("cannot use key file %s: %w", expected.name, expected.err)
 	case expected != nil && len(expected.keys) > 0:
 		c.err = fmt.Errorf("private key does not match: %s has the key of another certificate", expected.name)
 	default:

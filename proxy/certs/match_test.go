@@ -122,7 +122,7 @@ func TestUnusedFileHasItsReason(t *testing.T) {
 		{"a.crt", "only a CERTIFICATE REQUEST", files{"a.crt": inPEM("CERTIFICATE REQUEST", []byte("x")), "a.key": c.key}},
 		{"a.pem", "no private key", files{"a.pem": c.root + c.ca + c.leaf}},
 		{"a.pem", "block 1 (CERTIFICATE) is invalid", files{"a.pem": strings.Replace(c.leaf, "M", "?", 1) + c.key}},
-		{"privkey.pem", "the key has no certificate", files{"privkey.pem": c.key, "chain.pem": c.ca}},
+		{"privkey.pem", "the private key has no certificate", files{"privkey.pem": c.key, "chain.pem": c.ca}},
 		{"a.pfx", "PKCS #12", files{"a.pfx": "x"}},
 	} {
 		t.Run(test.reason, func(t *testing.T) {

@@ -60,14 +60,14 @@ func (p *pair) problems(now time.Time) (all []Problem) {
 	if p.active != nil {
 		leaf := p.active.cert.Leaf
 		if now.After(leaf.NotAfter) {
-			add(p.file, "expired on %s; it is still served", timetext.Format(leaf.NotAfter))
+			add(p.file, "the certificate expired on %s; it is still served", timetext.Format(leaf.NotAfter))
 		}
 		if now.Before(leaf.NotBefore) {
-			add(p.file, "not valid before %s; it is served anyway", timetext.Format(leaf.NotBefore))
+			add(p.file, "the certificate is not valid before %s; it is served anyway", timetext.Format(leaf.NotBefore))
 		}
 	}
 	if p.keyFile != nil && p.keyFile.info.Mode().Perm()&0o004 != 0 {
-		add(p.keyFile.name, "every user can read this key: run chmod o-r on the file")
+		add(p.keyFile.name, "every user can read this private key: run chmod o-r on the file")
 	}
 	return all
 }

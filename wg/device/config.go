@@ -72,7 +72,7 @@ func (cfg Config) withDefaults() (Config, error) {
 		errs = append(errs, fmt.Errorf("WireGuard mode %q: want kernel, tun or netstack (--wg)", cfg.Mode))
 	}
 	if cfg.PrivateKey == ([32]byte{}) {
-		errs = append(errs, errors.New("private key: an all-zero key is invalid"))
+		errs = append(errs, errors.New("WireGuard private key: an all-zero key is invalid"))
 	}
 	errs = append(errs, checkAddresses(cfg.Addresses, cfg.MTU))
 	return cfg, errors.Join(errs...)

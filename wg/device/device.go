@@ -245,7 +245,7 @@ func (d *Device) Close() error {
 		err = err2
 	}
 	if err != nil {
-		return fmt.Errorf("close WireGuard device %s: %w", d.cfg.Interface, err)
+		return fmt.Errorf("cannot close WireGuard device %s: %w", d.cfg.Interface, err)
 	}
 	return nil
 }

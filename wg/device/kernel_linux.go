@@ -69,14 +69,14 @@ func (l *systemLink) createKernelLink(alias string) error {
 	err = netlink.LinkAdd(&netlink.Wireguard{LinkAttrs: attrs})
 	switch {
 	case errors.Is(err, unix.EOPNOTSUPP):
-		return fmt.Errorf("create interface %s: %w", l.name, ErrNoKernel)
+		return fmt.Errorf("cannot create interface %s: %w", l.name, ErrNoKernel)
 	case errors.Is(err, unix.EEXIST):
 		return foreignError(l.name)
 	case err != nil:
-		return l.wrapError("cannot create it", err)
+		return l.wrapError("cannot create the interface", err)
 	}
 	if l.link, err = netlink.LinkByName(l.name); err != nil {
-		return l.wrapError("cannot find it after creating it", err)
+		return l.wrapError("cannot find the interface after creating it", err)
 	}
 	if err := netlink.LinkSetAlias(l.link, alias); err != nil {
 		l.delete()
@@ -94,13 +94,13 @@ func (l *systemLink) delete() error {
 		return nil
 	}
 	if err != nil {
-		return l.wrapError("cannot look it up", err)
+		return l.wrapError("cannot look up the interface", err)
 	}
 	if current.Type() != l.link.Type() || current.Attrs().Alias != l.link.Attrs().Alias {
 		return nil
 	}
 	if err := netlink.LinkDel(current); err != nil && !errors.Is(err, unix.ENODEV) {
-		return l.wrapError("cannot remove it", err)
+		return l.wrapError("cannot remove the interface", err)
 	}
 	return nil
 }
@@ -111,13 +111,13 @@ func (l *systemLink) delete() error {
 func configureKernel(cfg Config, l *systemLink) (*kernelTunnel, error) {
 	client, err := wgctrl.New()
 	if err != nil {
-		return nil, l.wrapError("cannot configure it", err)
+		return nil, l.wrapError("cannot configure the interface", err)
 	}
 	t := &kernelTunnel{link: l, client: client}
 	key, port, mark := wgtypes.Key(cfg.PrivateKey), int(cfg.Port), 0
 	err = client.ConfigureDevice(cfg.Interface, wgtypes.Config{PrivateKey: &key, ListenPort: &port, FirewallMark: &mark, ReplacePeers: true})
 	if err != nil {
-		err = l.wrapError("cannot configure it", err)
+		err = l.wrapError("cannot configure the interface", err)
 	} else {
 		err = l.setUp(cfg.MTU) // opens the port
 	}
@@ -172,7 +172,7 @@ func (t *kernelTunnel) apply(cfg wgtypes.Config) error {
 		return err
 	}
 	if err := t.client.ConfigureDevice(t.link.name, cfg); err != nil {
-		return fmt.Errorf("configure WireGuard interface %s: %w", t.link.name, err)
+		return fmt.Errorf("cannot configure WireGuard interface %s: %w", t.link.name, err)
 	}
 	return nil
 }
@@ -183,7 +183,7 @@ func (t *kernelTunnel) status() (deviceStatus, error) {
 	}
 	d, err := t.client.Device(t.link.name)
 	if err != nil {
-		return deviceStatus{}, fmt.Errorf("read the state of WireGuard interface %s: %w", t.link.name, err)
+		return deviceStatus{}, fmt.Errorf("cannot read the state of WireGuard interface %s: %w", t.link.name, err)
 	}
 	s := deviceStatus{port: uint16(d.ListenPort)}
 	for _, p := range d.Peers {

@@ -32,7 +32,7 @@ func findLink(name string) (netlink.Link, error) {
 		return nil, nil
 	}
 	if err != nil {
-		return nil, fmt.Errorf("look up interface %s: %w", name, err)
+		return nil, fmt.Errorf("cannot look up interface %s: %w", name, err)
 	}
 	return l, nil
 }
@@ -53,7 +53,7 @@ func (l *systemLink) setUp(mtu int) error {
 		return err
 	}
 	if err := netlink.LinkSetUp(l.link); err != nil {
-		return l.wrapError("cannot bring it up", err)
+		return l.wrapError("cannot bring the interface up", err)
 	}
 	return nil
 }
@@ -133,7 +133,7 @@ func (l *systemLink) addAddresses(addresses []netip.Prefix) error {
 func (l *systemLink) checkUnused(addresses []netip.Prefix) error {
 	all, err := netlink.AddrList(nil, netlink.FAMILY_ALL)
 	if err != nil {
-		return fmt.Errorf("list the addresses of this machine: %w", err)
+		return fmt.Errorf("cannot list the addresses of this machine: %w", err)
 	}
 	for _, existing := range all {
 		p, ok := prefixOf(existing)

@@ -70,12 +70,12 @@ func newStack(p *datapath) (*userStack, error) {
 	for _, option := range []tcpip.SettableTransportProtocolOption{&sack, &moderate, &recovery, &receive, &send} {
 		if err := s.SetTransportProtocolOption(tcp.ProtocolNumber, option); err != nil {
 			u.close()
-			return nil, fmt.Errorf("configure TCP in the netstack: %T: %s", option, err)
+			return nil, fmt.Errorf("cannot configure TCP in the built-in network stack (--wg=netstack): %T: %s", option, err)
 		}
 	}
 	if err := s.CreateNIC(nicID, linkEndpoint{p}); err != nil {
 		u.close()
-		return nil, fmt.Errorf("create the interface of the netstack: %s", err)
+		return nil, fmt.Errorf("cannot create the interface of the built-in network stack (--wg=netstack): %s", err)
 	}
 	return u, nil
 }
@@ -98,7 +98,7 @@ func (u *userStack) setAddresses(addresses []netip.Prefix) error {
 			AddressWithPrefix: tcpip.AddressWithPrefix{Address: tcpip.AddrFromSlice(a.Addr().AsSlice()), PrefixLen: a.Addr().BitLen()},
 		}
 		if err := u.stack.AddProtocolAddress(nicID, address, stack.AddressProperties{}); err != nil {
-			return fmt.Errorf("add address %s to the netstack: %s", a, err)
+			return fmt.Errorf("cannot add overlay address %s to the built-in network stack (--wg=netstack): %s", a, err)
 		}
 	}
 	u.datapath.addresses.Store(&addrs)
@@ -108,7 +108,7 @@ func (u *userStack) setAddresses(addresses []netip.Prefix) error {
 	for _, a := range u.addresses {
 		if !wanted[a.Addr()] {
 			if err := u.stack.RemoveAddress(nicID, tcpip.AddrFromSlice(a.Addr().AsSlice())); err != nil {
-				return fmt.Errorf("remove address %s from the netstack: %s", a, err)
+				return fmt.Errorf("cannot remove overlay address %s from the built-in network stack (--wg=netstack): %s", a, err)
 			}
 		}
 	}
@@ -118,7 +118,7 @@ func (u *userStack) setAddresses(addresses []netip.Prefix) error {
 
 func (u *userStack) setMTU(mtu int) error {
 	if err := u.stack.SetNICMTU(nicID, uint32(mtu)); err != nil {
-		return fmt.Errorf("set the MTU of the netstack to %d: %s", mtu, err)
+		return fmt.Errorf("cannot set the MTU of the built-in network stack (--wg=netstack) to %d: %s", mtu, err)
 	}
 	return nil
 }
@@ -141,7 +141,7 @@ func (u *userStack) setRouteTableLocked(addresses, peerRoutes []netip.Prefix) er
 		p = p.Masked()
 		subnet, err := tcpip.NewSubnet(tcpip.AddrFromSlice(p.Addr().AsSlice()), tcpip.MaskFromBytes(mask(p)))
 		if err != nil {
-			return fmt.Errorf("route to %s: %w", p, err)
+			return fmt.Errorf("cannot add an overlay route to %s: %w", p, err)
 		}
 		routes = append(routes, tcpip.Route{Destination: subnet, NIC: nicID})
 	}

@@ -23,7 +23,7 @@ const listRoutesInterval = 10 * time.Second
 func (l *systemLink) restore(addresses, routes []netip.Prefix, mtu int) (restored bool, err error) {
 	current, err := netlink.LinkByIndex(l.link.Attrs().Index)
 	if err != nil {
-		return false, l.wrapError("cannot look it up", err)
+		return false, l.wrapError("cannot look up the interface", err)
 	}
 	if current.Attrs().Flags&net.FlagUp == 0 || current.Attrs().MTU != mtu {
 		if err := l.setUp(mtu); err != nil {

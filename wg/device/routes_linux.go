@@ -50,7 +50,7 @@ func (l *systemLink) setRoutes(routes []netip.Prefix) error {
 func (l *systemLink) addRoute(r netip.Prefix) error {
 	addresses, err := netlink.AddrList(nil, netlink.FAMILY_ALL)
 	if err != nil {
-		return fmt.Errorf("list the addresses of this machine: %w", err)
+		return fmt.Errorf("cannot list the addresses of this machine: %w", err)
 	}
 	for _, a := range addresses {
 		if p, ok := prefixOf(a); ok && a.LinkIndex != l.link.Attrs().Index && r.Contains(p.Addr()) {

@@ -21,7 +21,7 @@ import (
 func ForRunning(file, name string) (string, error) {
 	client, err := wgctrl.New()
 	if err != nil {
-		return "", fmt.Errorf("read interface %s: %w", name, err)
+		return "", fmt.Errorf("cannot read interface %s: %w", name, err)
 	}
 	defer client.Close()
 	d, err := client.Device(name)
@@ -29,9 +29,9 @@ func ForRunning(file, name string) (string, error) {
 	case errors.Is(err, fs.ErrNotExist):
 		return "", fmt.Errorf("there is no WireGuard interface %s: \"wg show interfaces\" lists them", name)
 	case errors.Is(err, fs.ErrPermission):
-		return "", fmt.Errorf("read interface %s: %w: run this as root", name, err)
+		return "", fmt.Errorf("cannot read interface %s: %w: run this as root", name, err)
 	case err != nil:
-		return "", fmt.Errorf("read interface %s: %w", name, err)
+		return "", fmt.Errorf("cannot read interface %s: %w", name, err)
 	}
 	return forRunning(file, d), nil
 }

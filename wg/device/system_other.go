@@ -28,7 +28,7 @@ const socketDir = ""
 type uapiSocket struct{}
 
 func openUAPISocket(string, string, func(net.Conn)) (*uapiSocket, error) {
-	return nil, errors.New("the socket for the wg command needs Linux")
+	return nil, errors.New("the control socket for the wg command needs Linux")
 }
 
 func (*uapiSocket) close() error { return nil }

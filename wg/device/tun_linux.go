@@ -21,7 +21,7 @@ func openTUN(cfg Config, log zerolog.Logger, fail func(error)) (tunnel, network,
 	}
 	l := &systemLink{name: cfg.Interface, log: log}
 	if l.link, err = netlink.LinkByName(cfg.Interface); err != nil {
-		err = l.wrapError("cannot find it after creating it", err)
+		err = l.wrapError("cannot find the interface after creating it", err)
 	} else {
 		err = l.setUp(cfg.MTU)
 	}
@@ -69,11 +69,11 @@ func tunError(name string, err error) error {
 	case errors.Is(err, unix.EBUSY), errors.Is(err, unix.EEXIST):
 		return foreignError(name)
 	case errors.Is(err, unix.ENOENT), errors.Is(err, unix.ENODEV), errors.Is(err, unix.ENXIO):
-		return fmt.Errorf("create TUN interface %s: %w", name, ErrNoTUN)
+		return fmt.Errorf("cannot create TUN interface %s: %w", name, ErrNoTUN)
 	case errors.Is(err, unix.EPERM), errors.Is(err, unix.EACCES):
-		return fmt.Errorf("create TUN interface %s: %w", name, ErrRights)
+		return fmt.Errorf("cannot create TUN interface %s: %w", name, ErrRights)
 	}
-	return fmt.Errorf("create TUN interface %s: %w", name, err)
+	return fmt.Errorf("cannot create TUN interface %s: %w", name, err)
 }
 
 // filteredTUN hides from wireguard-go that the interface was down when it was created.

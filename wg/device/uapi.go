@@ -90,7 +90,7 @@ func parseStatus(text string) (deviceStatus, error) {
 		}
 		key, value, ok := strings.Cut(line, "=")
 		if !ok {
-			return deviceStatus{}, errors.New("status of WireGuard: a line is not key=value")
+			return deviceStatus{}, errors.New("cannot parse the status of WireGuard: a line is not key=value")
 		}
 		var err error
 		switch key {
@@ -115,7 +115,7 @@ func parseStatus(text string) (deviceStatus, error) {
 			}
 		}
 		if err != nil {
-			return deviceStatus{}, fmt.Errorf("status of WireGuard: %s: %w", key, err)
+			return deviceStatus{}, fmt.Errorf("cannot parse the status of WireGuard: %s: %w", key, err)
 		}
 	}
 	finishPeer()

@@ -29,19 +29,19 @@ func startUserspace(cfg Config, nic tun.Device, log zerolog.Logger, fail func(er
 	settings := encodeKey(cfg.PrivateKey) + fmt.Sprintf("listen_port=%d\n", cfg.Port)
 	if err := t.dev.IpcSet(settings); err != nil {
 		t.dev.Close()
-		return nil, fmt.Errorf("configure WireGuard: %w", err)
+		return nil, fmt.Errorf("cannot configure WireGuard: %w", err)
 	}
 	if err := t.dev.Up(); err != nil {
 		t.dev.Close()
 		if errors.Is(err, syscall.EADDRINUSE) {
 			return nil, portTakenError(cfg.Port)
 		}
-		return nil, fmt.Errorf("listen on UDP port %d: %w", cfg.Port, err)
+		return nil, fmt.Errorf("cannot listen on UDP port %d: %w", cfg.Port, err)
 	}
 	if cfg.Interface != "" {
 		var err error
 		if t.socket, err = openUAPISocket(socketDir, cfg.Interface, t.dev.IpcHandle); err != nil {
-			log.Debug().Err(err).Msg("cannot open the socket for the wg command")
+			log.Debug().Err(err).Msg("cannot open the control socket for the wg command: wg show will not list this interface")
 		}
 	}
 	t.watching.Go(func() {
@@ -60,7 +60,7 @@ func (t *userspaceTunnel) configure(changes []wg.Change) error {
 	var errs []error
 	for i := range changes {
 		if err := t.dev.IpcSet(encodeChanges(changes[i : i+1])); err != nil {
-			errs = append(errs, fmt.Errorf("configure WireGuard peer %s: %w", changes[i].Name, err))
+			errs = append(errs, fmt.Errorf("cannot configure WireGuard peer %s: %w", changes[i].Name, err))
 		}
 	}
 	return errors.Join(errs...)
@@ -68,7 +68,7 @@ func (t *userspaceTunnel) configure(changes []wg.Change) error {
 
 func (t *userspaceTunnel) setKey(key [32]byte) error {
 	if err := t.dev.IpcSet(encodeKey(key)); err != nil {
-		return fmt.Errorf("set WireGuard private key: %w", err)
+		return fmt.Errorf("cannot set the WireGuard private key: %w", err)
 	}
 	return nil
 }
@@ -76,7 +76,7 @@ func (t *userspaceTunnel) setKey(key [32]byte) error {
 func (t *userspaceTunnel) status() (deviceStatus, error) {
 	text, err := t.dev.IpcGet()
 	if err != nil {
-		return deviceStatus{}, fmt.Errorf("read the state of WireGuard: %w", err)
+		return deviceStatus{}, fmt.Errorf("cannot read the state of WireGuard: %w", err)
 	}
 	return parseStatus(text)
 }

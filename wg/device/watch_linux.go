@@ -30,7 +30,7 @@ func watchLink(l *systemLink, fail func(error)) (*linkWatch, error) {
 func (w *linkWatch) subscribe() (<-chan netlink.LinkUpdate, error) {
 	updates := make(chan netlink.LinkUpdate)
 	if err := netlink.LinkSubscribe(updates, w.done); err != nil {
-		return nil, w.link.wrapError("cannot watch it", err)
+		return nil, w.link.wrapError("cannot watch the interface for changes", err)
 	}
 	return updates, nil
 }

@@ -74,7 +74,7 @@ func (o *Overlay) openLocked(now time.Time) {
 			break
 		}
 		if len(failures) > 0 {
-			o.log.Info().Str("mode", string(mode)).Strs("instead_of", failures).Msg("overlay uses a fallback WireGuard mode")
+			o.log.Info().Str("mode", string(mode)).Strs("instead_of", failures).Msg("overlay uses a fallback WireGuard mode, because the preferred mode failed")
 		}
 		o.device, o.mode, o.failure, o.addrs, o.plan = d, mode, "", cfg.Addresses, wg.Plan{}
 		o.peerRoutes.Store(nil)
@@ -182,7 +182,7 @@ func (o *Overlay) Reaches(a netip.Addr) bool {
 func (o *Overlay) DialContext(ctx context.Context, network, addr string) (net.Conn, error) {
 	d := o.dialer.Load()
 	if d == nil {
-		return nil, errors.New("the overlay is down")
+		return nil, errors.New("the overlay is down: this POP's WireGuard device is not running")
 	}
 	return d.DialContext(ctx, network, addr)
 }

@@ -33,7 +33,7 @@ func (o *Overlay) HubProblems() (texts []string) {
 	defer o.mu.Unlock()
 	addrs, name, hub := o.behindHubLocked()
 	for _, addr := range addrs {
-		remedy := "the hub's firewall must forward them (Docker's rules do not). On the hub, run: iptables"
+		remedy := "the hub's firewall must forward these packets (Docker's rules do not). On the hub, run: iptables"
 		if addr.Is6() {
 			remedy = "on the hub, set net.ipv6.conf.all.forwarding=1 and run: ip6tables"
 		}

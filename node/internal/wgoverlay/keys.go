@@ -43,14 +43,14 @@ func (k *keyFile) open() error {
 		return err
 	}
 	if err != nil {
-		return fmt.Errorf("read this POP's WireGuard key: %w", err)
+		return fmt.Errorf("cannot read this POP's WireGuard key: %w", err)
 	}
 	if err := identity.KeepFromOthers(k.path, info.Mode()); err != nil {
-		return fmt.Errorf("this POP's WireGuard key: %w", err)
+		return fmt.Errorf("cannot use this POP's WireGuard key: %w", err)
 	}
 	body, err := os.ReadFile(k.path)
 	if err != nil {
-		return fmt.Errorf("read this POP's WireGuard key: %w", err)
+		return fmt.Errorf("cannot read this POP's WireGuard key: %w", err)
 	}
 	var first [32]byte
 	for i, line := range strings.Fields(string(body)) {
@@ -153,7 +153,7 @@ func (k *keyFile) saveLocked() error {
 		}
 	}
 	if err := atomicfile.Write(k.path, b.Bytes(), 0o600); err != nil {
-		return fmt.Errorf("save this POP's WireGuard key: %w", err)
+		return fmt.Errorf("cannot save this POP's WireGuard key: %w", err)
 	}
 	return nil
 }

@@ -227,7 +227,7 @@ func (o *Overlay) applyPlan(ctx context.Context, r Replication, plan wg.Plan, no
 		return err
 	}
 	for _, c := range changes {
-		o.log.Debug().Str("peer", c.Name).Stringer("key", c.Key).Bool("removed", c.Remove).Str("allowed_ips", fmt.Sprint(c.AllowedIPs)).Msg("overlay peer changed")
+		o.log.Debug().Str("peer", c.Name).Stringer("key", c.Key).Bool("removed", c.Remove).Str("allowed_ips", fmt.Sprint(c.AllowedIPs)).Msg("WireGuard settings of an overlay peer changed")
 	}
 	o.plan.Peers = plan.Peers
 	var errs []error // a failed step is repeated later and does not prevent the others
@@ -235,7 +235,7 @@ func (o *Overlay) applyPlan(ctx context.Context, r Replication, plan wg.Plan, no
 		err := o.device.SetAddresses(addrs)
 		if errs = append(errs, err); err == nil {
 			o.addrs = addrs
-			o.log.Info().Str("addresses", fmt.Sprint(addrs)).Msg("overlay addresses set")
+			o.log.Info().Str("addresses", fmt.Sprint(addrs)).Msg("this POP's WireGuard overlay addresses set")
 		}
 	}
 	if plan.Forwards != o.plan.Forwards {

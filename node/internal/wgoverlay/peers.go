@@ -44,7 +44,7 @@ func (o *Overlay) AddPeer(ctx context.Context, p api.WGPeer, now int64, write Wr
 	}
 	d.Claimed = now
 	rows := o.rows.Load()
-	errExists := fmt.Errorf("%w: peer %s already exists: remove it first, or choose another name", api.ErrConflict, d.Name)
+	errExists := fmt.Errorf("%w: WireGuard peer %s already exists: remove it first, or choose another name", api.ErrConflict, d.Name)
 	if slices.ContainsFunc(rows.devices, func(x wg.Device) bool { return x.Name == d.Name }) {
 		return p, errExists
 	}
@@ -54,7 +54,7 @@ func (o *Overlay) AddPeer(ctx context.Context, p api.WGPeer, now int64, write Wr
 		}
 	}
 	if slices.ContainsFunc(rows.pops, func(x wg.POP) bool { return x.Name == d.Name }) {
-		return p, fmt.Errorf("%w: %s is a POP: choose another name for the peer", api.ErrConflict, d.Name)
+		return p, fmt.Errorf("%w: %s is a POP: choose another name for the WireGuard peer", api.ErrConflict, d.Name)
 	}
 	if !d.Four.IsValid() {
 		d.Four = o.networks.DeviceFour(d.Name, d.Region, rows.claimedByOthers(""))
@@ -85,7 +85,7 @@ func (o *Overlay) AddPeer(ctx context.Context, p api.WGPeer, now int64, write Wr
 	all := o.Peers()
 	i := slices.IndexFunc(all, func(x api.WGPeer) bool { return x.Name == d.Name })
 	if i < 0 {
-		return p, fmt.Errorf("%w: peer %s was removed right after it was added", api.ErrConflict, d.Name)
+		return p, fmt.Errorf("%w: WireGuard peer %s was removed right after it was added", api.ErrConflict, d.Name)
 	}
 	return all[i], nil
 }

@@ -48,7 +48,7 @@ func (o *Overlay) POPs() []wg.POP { return o.rows.Load().pops }
 func (o *Overlay) logProblems(problems []wg.Problem) {
 	for _, p := range problems {
 		if !slices.Contains(o.problems, p) {
-			o.log.Warn().Str("peer", p.Name).Str("what", p.Message).Msg("invalid or conflicting overlay configuration of a peer")
+			o.log.Warn().Str("peer", p.Name).Str("what", p.Message).Msg("invalid or conflicting overlay configuration of a POP or WireGuard peer")
 		}
 	}
 }

@@ -26,7 +26,7 @@ func (o *Overlay) Rotate(ctx context.Context, r Replication) (result api.WGRotat
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*announceTimeout)
 	defer cancel()
 	if !o.rotateMu.TryLock() {
-		return result, fmt.Errorf("%w: a key rotation is already in progress", api.ErrConflict)
+		return result, fmt.Errorf("%w: a WireGuard key rotation is already in progress", api.ErrConflict)
 	}
 	defer o.rotateMu.Unlock()
 	o.mu.Lock()
@@ -41,7 +41,7 @@ func (o *Overlay) Rotate(ctx context.Context, r Replication) (result api.WGRotat
 	old, next := o.keys.public()
 	o.Signal() // writes the row
 	if err := o.awaitAnnounced(ctx, r, old, next); err != nil {
-		return result, errors.Join(fmt.Errorf("%w: the old key stays in use; try again", err), o.keys.discardNext())
+		return result, errors.Join(fmt.Errorf("%w: the old WireGuard key stays in use; try again", err), o.keys.discardNext())
 	}
 	if err := o.promote(); err != nil {
 		return result, err
@@ -57,7 +57,7 @@ func (o *Overlay) Rotate(ctx context.Context, r Replication) (result api.WGRotat
 			result.Peers = append(result.Peers, d.Name)
 		}
 	}
-	o.log.Info().Str("old", result.Old).Str("new", result.New).Msg("overlay key changed")
+	o.log.Info().Str("old", result.Old).Str("new", result.New).Msg("overlay key changed: this POP uses its new WireGuard key")
 	return result, nil
 }
 
@@ -66,7 +66,7 @@ func (o *Overlay) promote() error {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.closed {
-		return fmt.Errorf("%w: this process is shutting down: rotate the key when the next process runs", api.ErrConflict)
+		return fmt.Errorf("%w: this process is shutting down: rotate the WireGuard key after the restart or upgrade", api.ErrConflict)
 	}
 	err := o.keys.promote(func(private [32]byte) error {
 		if o.device == nil {
@@ -75,7 +75,7 @@ func (o *Overlay) promote() error {
 		return o.device.SetPrivateKey(private)
 	})
 	if err != nil {
-		return errors.Join(fmt.Errorf("the old key stays in use; try again: %w", err), o.keys.discardNext())
+		return errors.Join(fmt.Errorf("the old WireGuard key stays in use; try again: %w", err), o.keys.discardNext())
 	}
 	return nil
 }
@@ -92,7 +92,7 @@ func (o *Overlay) awaitAnnounced(ctx context.Context, r Replication, current, ne
 	if lacking == "" {
 		return err
 	}
-	return fmt.Errorf("%w: %s has not received the new key within %s", api.ErrConflict, lacking, announceTimeout)
+	return fmt.Errorf("%w: %s has not received the new WireGuard key within %s", api.ErrConflict, lacking, announceTimeout)
 }
 
 // awaitOwnRow waits until this POP's row has these keys. It returns false if ctx ends earlier.

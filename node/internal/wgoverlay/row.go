@@ -111,9 +111,9 @@ func (o *Overlay) setRowFailure(err error) {
 		o.ownRow.failure.Store(nil)
 		return
 	}
-	text := "cannot write this POP's overlay row yet: " + err.Error()
+	text := "cannot write this POP's overlay row (its WireGuard public key and addresses) yet: " + err.Error()
 	if old := o.ownRow.failure.Swap(&text); old == nil || *old != text {
-		o.log.Warn().Err(err).Msg("cannot write this POP's overlay row yet")
+		o.log.Warn().Err(err).Msg("cannot write this POP's overlay row (its WireGuard public key and addresses) yet")
 	}
 }
 

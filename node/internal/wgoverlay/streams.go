@@ -100,7 +100,7 @@ func (o *Overlay) setStreamAddrs(roster wg.Roster, peers []poplist.POP) {
 }
 
 // errNoStreamAddr is returned until a peer's address in the overlay is known.
-var errNoStreamAddr = errors.New("the POP's overlay address is not known yet")
+var errNoStreamAddr = errors.New("the other POP's overlay address is not known yet")
 
 // DialPeer opens a record stream. It goes through the overlay if that is configured and the
 // peer has an address there.
@@ -158,7 +158,7 @@ func (o *Overlay) acceptStreams(ctx context.Context, r Replication) {
 	for _, at := range o.addrs {
 		ln, err := o.device.Listen(ctx, netip.AddrPortFrom(at.Addr(), r.StreamPort()))
 		if err != nil { // a listener at 0.0.0.0 has the address already
-			o.log.Debug().Err(err).Msg("cannot open a separate replication listener on this overlay address")
+			o.log.Debug().Err(err).Msg("cannot open a separate replication listener on this POP's overlay address")
 			continue
 		}
 		serving.Go(func() {

@@ -130,7 +130,7 @@ func (p *rowReader) fail(err error) { p.err = cmp.Or(p.err, err) }
 func (p *rowReader) name() string {
 	if len(p.row) > 0 {
 		if _, is := p.row[0].(string); !is {
-			p.fail(fmt.Errorf("the name has type %T, want text", p.row[0]))
+			p.fail(fmt.Errorf("the row's name has type %T, want text", p.row[0]))
 		}
 	}
 	return p.text(p.table.Columns[0])
@@ -138,7 +138,7 @@ func (p *rowReader) name() string {
 
 func (p *rowReader) value(column string) any {
 	if len(p.row) < len(p.table.Columns) {
-		p.fail(fmt.Errorf("the row has only %d columns", len(p.row)))
+		p.fail(fmt.Errorf("the row has only %d columns, fewer than its table", len(p.row)))
 		return nil
 	}
 	return p.table.Value(p.row, column)

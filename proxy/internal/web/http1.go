@@ -112,7 +112,7 @@ func (x *exchange) readAnswer(c *keptConn, out *http.Request, proceed func()) (*
 		case res.StatusCode > http.StatusSwitchingProtocols:
 			x.response.inform(res)
 		default:
-			return nil, fmt.Errorf("unexpected status %d", res.StatusCode)
+			return nil, fmt.Errorf("the backend sent the unexpected status %d", res.StatusCode)
 		}
 	}
 }

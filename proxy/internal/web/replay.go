@@ -44,11 +44,11 @@ func (x *exchange) replay(out *http.Request, first *http.Response) (*http.Respon
 	s.only, s.unbound, s.tried = only, true, nil
 	res, err := x.send(out)
 	if err != nil {
-		return nil, fmt.Errorf("replay to %s: %w", clip(first.Header.Get(replayHeader)), err)
+		return nil, fmt.Errorf("cannot replay the request to %s: %w", clip(first.Header.Get(replayHeader)), err)
 	}
 	if res.Header[replayHeader] != nil {
 		res.Body.Close()
-		return nil, errReplay.because(errors.New("the app asked for a second replay, but the limit is one"))
+		return nil, errReplay.because(errors.New("the app asked for a second replay of the request, but the limit is one"))
 	}
 	return res, nil
 }

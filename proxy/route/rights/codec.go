@@ -102,7 +102,7 @@ func Decode(b []byte) (m Message, err error) {
 		d.Fail(fmt.Errorf("%d extra bytes after the end of the message", len(d.Rest)))
 	}
 	if d.Err != nil {
-		return Message{}, fmt.Errorf("rights: %w", d.Err)
+		return Message{}, fmt.Errorf("invalid message from another POP about strict connection limits: %w", d.Err)
 	}
 	return m, nil
 }
@@ -132,7 +132,7 @@ func (d *decoder) grant() *Grant {
 func (d *decoder) uintUpTo(limit uint64) uint64 {
 	v := d.Uvarint()
 	if v > limit {
-		d.Fail(fmt.Errorf("%d exceeds the limit of %d", v, limit))
+		d.Fail(fmt.Errorf("a number in the message, %d, exceeds the limit of %d", v, limit))
 		return 0
 	}
 	return v
@@ -147,7 +147,7 @@ func (d *decoder) term() Term { return Term{N: d.uintUpTo(maxTerm), Life: d.Uvar
 func (d *decoder) flags(n int) byte {
 	f := d.Byte()
 	if f >= 1<<n {
-		d.Fail(fmt.Errorf("invalid flags %x", f))
+		d.Fail(fmt.Errorf("the message has the invalid flags %x", f))
 	}
 	return f
 }
@@ -157,7 +157,7 @@ func (d *decoder) flags(n int) byte {
 func (d *decoder) count(size int) int {
 	n := d.Count(size)
 	if n > maxNames {
-		d.Fail(fmt.Errorf("%d POPs exceed the limit of %d", n, maxNames))
+		d.Fail(fmt.Errorf("the message lists %d POPs, but the limit is %d", n, maxNames))
 		return 0
 	}
 	return n
