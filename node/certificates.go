@@ -45,7 +45,7 @@ func (n *Node) ownKey() acme.Identity {
 	}
 	key, _, err := identity.LoadNode(file)
 	if err != nil {
-		n.log.Warn().Err(err).Msg("cannot read this POP's key, so ACME certificates are not served")
+		n.log.Warn().Err(err).Msg("cannot read this POP's identity key, so ACME certificates are not served")
 		return nil
 	}
 	return key

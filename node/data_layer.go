@@ -76,7 +76,7 @@ func (n *Node) replaceDataLayer(ctx context.Context, old *datalayer.Layer) error
 		err = n.startReplication(ctx, data, old.Replication)
 	}
 	if err != nil {
-		return errors.Join(fmt.Errorf("reopen %s: %w", n.cfg.DBPath, err), data.Close())
+		return errors.Join(fmt.Errorf("cannot reopen the database %s: %w", n.cfg.DBPath, err), data.Close())
 	}
 	data.Start(ctx, n.cfg.DBReload)
 	n.db.Replace(data)

@@ -27,7 +27,7 @@ type File struct {
 // Status implements api.POP.
 func (f *File) Status(ctx context.Context) (api.Status, error) {
 	st, err := f.popAdmin.Status(ctx)
-	st.Reasons = append(st.Reasons, "no daemon: this status is read from the database file")
+	st.Reasons = append(st.Reasons, "no daemon is running: this status is read from the database file")
 	return st, err
 }
 

@@ -143,7 +143,7 @@ func (n *Node) publishAddrs() error {
 	err := atomicfile.WriteJSON(popFile(n.cfg.DBPath), api.PopFile{Node: n.installation.Node, PID: os.Getpid(),
 		Listen: n.addrs.Listen, API: n.addrs.API, Gossip: n.addrs.Gossip, Sync: n.addrs.Sync, DNS: n.addrs.DNS})
 	if err != nil && !n.db.Store().ReadOnly() {
-		return fmt.Errorf("write the address file: %w", err)
+		return fmt.Errorf("cannot write the file that tells commands this POP's addresses: %w", err)
 	}
 	return nil
 }

@@ -188,7 +188,7 @@ func (n *Node) openSockets(ctx context.Context) error {
 		return err
 	}
 	if err := n.drainingProcesses.Start(n.sockets.Reports, &n.router.Slots); err != nil {
-		return fmt.Errorf("inherited socket %s: %w", upgrade.SocketDraining, err)
+		return fmt.Errorf("cannot use the socket %s, inherited from the old process: %w", upgrade.SocketDraining, err)
 	}
 	n.addrs = Addrs{API: n.sockets.API.Addr().String(), DNS: n.sockets.DNS.Addr()}
 	if n.sockets.Clients != nil {

@@ -177,7 +177,7 @@ func (n *Node) takeOver(ctx context.Context) (err error) {
 		return nil
 	}
 	if err := estate.Will(&n.previous); err != nil {
-		return fmt.Errorf("handover: %w", err)
+		return fmt.Errorf("cannot take over from the old process: %w", err)
 	}
 	n.affinity = route.NewAffinity(n.cfg.BindingTTL, n.cfg.BindingMax)
 	for _, f := range estate.Take(upgrade.FileBindings) {

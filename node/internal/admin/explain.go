@@ -71,7 +71,7 @@ func (a *Admin) exclusionReason(exclusion route.Exclusion, b *mesh.Backend, now 
 	case route.Unchecked:
 		return "--checks " + string(b.Checks) + " needs a health check result, and no POP has one yet"
 	case route.Ambiguous:
-		return "another backend also passes the health check for a primary"
+		return "another backend also passes the health check for a primary, so neither gets clients"
 	case route.Ejected:
 		return fmt.Sprintf("this POP failed to connect to the backend, next try in %s", formatAge(a.router.EjectedUntil(b.ID).Sub(now)))
 	case route.Down:

@@ -72,7 +72,7 @@ func Restore(ctx context.Context, db, from string, asWritten bool) (backends int
 	}
 	tmp, err := os.MkdirTemp(filepath.Dir(db), ".edgeproxy-restore-*")
 	if err != nil {
-		return 0, fmt.Errorf("restore %s: %w", db, err)
+		return 0, fmt.Errorf("cannot restore %s: %w", db, err)
 	}
 	defer os.RemoveAll(tmp)
 	copied := filepath.Join(tmp, "copy.db")
@@ -104,14 +104,14 @@ func Restore(ctx context.Context, db, from string, asWritten bool) (backends int
 	// SQLite would apply the log of the old database to the new file.
 	for _, left := range []string{db + "-wal", db + "-shm"} {
 		if err := os.Remove(left); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return 0, fmt.Errorf("restore %s: remove the write-ahead log of the old database: %w", db, err)
+			return 0, fmt.Errorf("cannot restore %s: cannot remove the write-ahead log of the old database: %w", db, err)
 		}
 	}
 	if err := copyPermissions(copied, db); err != nil {
-		return 0, fmt.Errorf("restore %s: %w", db, err)
+		return 0, fmt.Errorf("cannot restore %s: %w", db, err)
 	}
 	if err := atomicfile.Move(copied, db); err != nil {
-		return 0, fmt.Errorf("restore: %w", err)
+		return 0, fmt.Errorf("cannot restore the database: %w", err)
 	}
 	return len(snap.Backends), nil
 }
@@ -123,11 +123,11 @@ func restoreError(from string, err error) error {
 	info, missing := os.Stat(from)
 	switch {
 	case errors.Is(missing, fs.ErrNotExist):
-		return fmt.Errorf("restore from %s: there is no such file: %s", from, another)
+		return fmt.Errorf("cannot restore from %s: there is no such file: %s", from, another)
 	case missing == nil && !info.Mode().IsRegular():
-		return fmt.Errorf("restore from %s: not a regular file: %s", from, another)
+		return fmt.Errorf("cannot restore from %s: not a regular file: %s", from, another)
 	case errors.Is(err, sqlite.ErrDamaged):
-		return fmt.Errorf("restore from %s: %w: %s", from, sqlite.ErrDamaged, another)
+		return fmt.Errorf("cannot restore from %s: %w: %s", from, sqlite.ErrDamaged, another)
 	}
 	return err
 }

@@ -103,9 +103,9 @@ func (c *Certificates) RenewCertificates(ctx context.Context, r api.Renewal) ([]
 	err := c.manager.Renew(ctx, r.Name)
 	switch {
 	case errors.Is(err, acme.ErrNoCertificate) && r.Name == "":
-		return nil, fmt.Errorf("ordered certificates %w: no service has --cert acme", api.ErrNotFound)
+		return nil, fmt.Errorf("ACME certificates %w: no service has --cert acme", api.ErrNotFound)
 	case errors.Is(err, acme.ErrNoCertificate):
-		return nil, fmt.Errorf("ordered certificate for %q %w: \"edgeproxy cert list\" shows the names", mesh.Shorten(r.Name, maxName), api.ErrNotFound)
+		return nil, fmt.Errorf("ACME certificate for %q %w: \"edgeproxy cert list\" shows the names", mesh.Shorten(r.Name, maxName), api.ErrNotFound)
 	}
 	return orderStates(c.manager.List(r.Name)), err
 }

@@ -49,7 +49,7 @@ func (r *Rules) Set(ctx context.Context, set api.ClientRule) (api.ClientRule, er
 	}
 	const mostSeconds = 100 * 365 * 24 * 3600
 	if set.For < 0 || set.For > mostSeconds {
-		return api.ClientRule{}, &mesh.FieldError{Field: "for_secs", Message: fmt.Sprintf("%d is not between 0 and %d", set.For, mostSeconds)}
+		return api.ClientRule{}, &mesh.FieldError{Field: "for_secs", Message: fmt.Sprintf("%d is not between 0 and %d seconds", set.For, mostSeconds)}
 	}
 	now := r.cfg.Now()
 	author, _ := history.AuthorOf(ctx)

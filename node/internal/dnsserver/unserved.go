@@ -51,7 +51,7 @@ func (s *Server) updateUnserved(now time.Time) {
 	}
 	for _, app := range before {
 		if !slices.Contains(apps, app) {
-			s.log.Info().Str("app", app).Msg("the app can serve clients from public DNS again")
+			s.log.Info().Str("app", app).Msg("the app has a working backend again for the clients that public DNS sends")
 		}
 	}
 	u.apps.Store(&apps)

@@ -59,7 +59,7 @@ func (m *Monitor) wantAddresses(all probes, list *poplist.List, now time.Time) {
 // listens there.
 func (m *Monitor) probeAddress(ctx context.Context, pop poplist.POP, addr netip.Addr) error {
 	if pop.Name == m.self.Node && isOnDeadLink(addr) {
-		return errors.New("the network interface of the address is down")
+		return errors.New("the network interface that has this POP's public address is down")
 	}
 	err := m.checker.Check(ctx, checker.Target{Addr: netip.AddrPortFrom(addr, 53), Check: probeCheck})
 	if errors.Is(err, syscall.ECONNREFUSED) && !slices.Contains(pop.InternalPorts, "53") {

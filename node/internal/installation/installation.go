@@ -70,11 +70,11 @@ func Open(cfg *config.Config, now time.Time) (*Installation, error) {
 	switch body, err := os.ReadFile(i.path); {
 	case err == nil:
 		if err := json.Unmarshal(body, &f); err != nil || f.Node == "" {
-			return nil, fmt.Errorf("read %s: the file does not contain this POP's name: restore the file, or remove it to get a new name", i.path)
+			return nil, fmt.Errorf("cannot use %s: the file does not contain this POP's name: restore the file, or remove it to get a new name", i.path)
 		}
 		i.saved = true
 	case !errors.Is(err, fs.ErrNotExist):
-		return nil, fmt.Errorf("read this POP's name: %w", err)
+		return nil, fmt.Errorf("cannot read this POP's name: %w", err)
 	}
 	i.Life = sqlite.Life{Node: f.Node, Epoch: f.Epoch, Nonce: f.Nonce, Clean: f.Clean, Dirty: f.Dirty, Changes: f.Changes}
 	i.Generated = f.Made

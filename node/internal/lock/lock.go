@@ -39,7 +39,7 @@ func Acquire(db string) (*Lock, error) {
 	}
 	defer f.Close()
 	if !errors.Is(err, syscall.EWOULDBLOCK) {
-		return nil, fmt.Errorf("lock %s.lock: %w", db, err)
+		return nil, fmt.Errorf("cannot lock %s.lock: %w", db, err)
 	}
 	var h holder
 	owner := "another edgeproxy"

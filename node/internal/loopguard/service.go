@@ -18,7 +18,7 @@ func (g *Guard) ListenRefusal(snap *mesh.Snapshot, app string, listen []string) 
 	for i := range snap.Backends {
 		b := &snap.Backends[i]
 		if !b.Deleted && after.ports[b.Addr.Port()] && after.owner(b.Addr) != "" && before.owner(b.Addr) == "" && !after.allowed(b.Addr.Addr()) {
-			return fmt.Sprintf("backend %s is at %s, where a POP would then listen itself; choose another port for the service or for the backend, "+
+			return fmt.Sprintf("backend %s is at %s, where the service would also listen, so a POP would relay to itself; choose another port for the service or for the backend, "+
 				"or listen at an IP address that the backend does not use", b.ID, b.Addr)
 		}
 	}

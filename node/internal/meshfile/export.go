@@ -25,7 +25,7 @@ func Export(db Rows) ([]byte, error) {
 				continue
 			}
 			if err := writeIndented(out, s.node(e, s.defaults(e.values, byApp))); err != nil {
-				return nil, fmt.Errorf("export %s %q: %w", s.table.Name, e.name, err)
+				return nil, fmt.Errorf("cannot export %s %q: %w", s.table.Name, e.name, err)
 			}
 		}
 	}

@@ -31,7 +31,7 @@ type mistake struct {
 // maxMistakes is the number of mistakes that an error lists.
 const maxMistakes = 50
 
-const wantSections = "want services, backends, client_rules or dns_records"
+const wantSections = "expected the sections services, backends, client_rules or dns_records"
 
 // Parse reads a file. Plan reports its mistakes.
 func Parse(data []byte) *File {
@@ -110,9 +110,9 @@ func (s *section) set(e *entry, key, value *yaml.Node) error {
 		}
 		return cmp.Or(e.set(s.setting("ip"), host, key.Line), e.set(s.setting("port"), port, key.Line))
 	case c == nil:
-		return fmt.Errorf("unknown key; want one of %s", strings.Join(s.keys(), ", "))
+		return fmt.Errorf("unknown YAML key; want one of %s", strings.Join(s.keys(), ", "))
 	case value.Kind == yaml.SequenceNode && s.identify != nil:
-		return errors.New("is a list; write an entry for each value")
+		return errors.New("is a list, but takes only one value; write an entry for each value")
 	}
 	return e.set(c, text, key.Line)
 }
@@ -144,7 +144,7 @@ func (s *section) keys() (list []string) {
 func (f *File) pairs(n *yaml.Node, where string) iter.Seq2[*yaml.Node, *yaml.Node] {
 	return func(yield func(key, value *yaml.Node) bool) {
 		if n.Kind != yaml.MappingNode && !yamldoc.IsNull(n) {
-			f.addMistake(n.Line, `%s: is not a mapping; write one "key: value" per line, with a space after the colon`, where)
+			f.addMistake(n.Line, `%s: is not a YAML mapping; write one "key: value" per line, with a space after the colon`, where)
 			return
 		}
 		lines := map[string]int{}
@@ -154,7 +154,7 @@ func (f *File) pairs(n *yaml.Node, where string) iter.Seq2[*yaml.Node, *yaml.Nod
 				err = fmt.Errorf("%.64q appears twice, first in line %d; remove one of the two", name, first)
 			}
 			if lines[name] = pair[0].Line; err != nil {
-				f.addMistake(pair[0].Line, "%s: the key %v", where, err)
+				f.addMistake(pair[0].Line, "%s: the YAML key %v", where, err)
 			} else if !yield(pair[0], pair[1]) {
 				return
 			}

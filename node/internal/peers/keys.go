@@ -108,7 +108,7 @@ func (k *Keys) Verify(h gossip.Hello) error {
 		first, ok = k.unsaved[h.Node]
 	}
 	if ok && first != key {
-		return fmt.Errorf("the name %s is bound to another key; if the machine of that POP was replaced, run on another POP: edgeproxy pop forget %s", h.Node, shellword.Quote(h.Node))
+		return fmt.Errorf("the POP name %s is bound to another key (the identity key of the first POP with that name); if the machine of that POP was replaced, run on another POP: edgeproxy pop forget %s", h.Node, shellword.Quote(h.Node))
 	}
 	if !ok {
 		k.unsaved[h.Node] = key
@@ -153,7 +153,7 @@ func (k *Keys) Run(ctx context.Context) {
 			return nil
 		})
 		if err != nil && ctx.Err() == nil {
-			k.log.Warn().Err(err).Msg("cannot save the key of a new POP, retrying")
+			k.log.Warn().Err(err).Msg("cannot save the identity key of a POP that has just joined, retrying")
 			retry = time.After(saveKeyRetry)
 		}
 	}

@@ -75,7 +75,7 @@ func Open(path string, write WriteFunc) (*Known, error) {
 		k.peers = map[string]peer{}
 	}
 	if err != nil {
-		return k, fmt.Errorf("read the list of known POPs: %w", err)
+		return k, fmt.Errorf("cannot read the list of known POPs: %w", err)
 	}
 	k.saved = maps.Clone(k.peers)
 	k.extendAfterOutage(time.Now())

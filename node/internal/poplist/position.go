@@ -47,7 +47,7 @@ func parsePosition(text string) (geo.Position, error) {
 	la, err1 := strconv.ParseFloat(lat, 64)
 	lo, err2 := strconv.ParseFloat(lon, 64)
 	if err1 != nil || err2 != nil || !(math.Abs(la) <= 90 && math.Abs(lo) <= 180) {
-		return geo.Position{}, fmt.Errorf("invalid position %q", text)
+		return geo.Position{}, fmt.Errorf("invalid position %q: expected latitude,longitude", text)
 	}
 	return geo.Position{Lat: la, Lon: lo}, nil
 }

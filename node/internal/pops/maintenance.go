@@ -48,7 +48,7 @@ func (p *POPs) Warnings() (all []api.Warning) {
 // Drain takes a POP out of service.
 func (p *POPs) Drain(ctx context.Context, name string, d api.Drain) error {
 	if d.Seconds < 0 || d.Seconds > maxDrain {
-		return &mesh.FieldError{Field: "for_secs", Message: fmt.Sprintf("%d is not between 0 and %d (one year)", d.Seconds, int64(maxDrain))}
+		return &mesh.FieldError{Field: "for_secs", Message: fmt.Sprintf("%d is not between 0 and %d seconds (one year)", d.Seconds, int64(maxDrain))}
 	}
 	all, err := p.List(ctx)
 	if err != nil {
@@ -110,6 +110,6 @@ func (p *POPs) EndMaintenance(ctx context.Context) {
 		return err
 	})
 	if err != nil && ctx.Err() == nil {
-		p.log.Debug().Err(err).Msg("cannot delete the row of an expired maintenance")
+		p.log.Debug().Err(err).Msg("cannot delete the database row of a POP's expired maintenance period")
 	}
 }

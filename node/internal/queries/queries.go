@@ -51,7 +51,7 @@ type Reply struct {
 // The errors are for clients of the API.
 func Run(ctx context.Context, command func(context.Context) *exec.Cmd, request Request, log zerolog.Logger) (api.QueryAnswer, error) {
 	if command == nil {
-		return api.QueryAnswer{}, api.Unavailable("this POP cannot run queries, because it runs inside another program (the lab)")
+		return api.QueryAnswer{}, api.Unavailable("this POP cannot run queries, because it runs inside another program (a test lab)")
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()

@@ -139,7 +139,7 @@ func (r *Readiness) waitingReason() []string {
 		return reasons
 	}
 	if r.awaitsKeys() {
-		return []string{"waiting for the private keys of the ordered certificates"}
+		return []string{"waiting for the private keys of the ACME certificates"}
 	}
 	return nil
 }

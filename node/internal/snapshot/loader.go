@@ -209,7 +209,7 @@ func (l *Loader) setFailure(err error) (recovered bool) {
 	case recovered:
 		l.log.Info().Msg("routing database is readable again")
 	case err != nil && (l.failure == nil || l.failure.Error() != err.Error()):
-		l.log.Error().Err(err).Msg("cannot read the routing database, serving with the last good snapshot")
+		l.log.Error().Err(err).Msg("cannot read the routing database, serving with the last good snapshot of its rows")
 	}
 	l.failure = err
 	return recovered

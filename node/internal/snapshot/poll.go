@@ -132,7 +132,7 @@ func (p *poller) logBlockedLog() {
 	if text != "" && !p.logBlocked {
 		p.loader.log.Warn().Msg(text)
 	} else if text == "" && p.logBlocked {
-		p.loader.log.Info().Msg("no reader blocks the write-ahead log any more")
+		p.loader.log.Info().Msg("no reader blocks the write-ahead log any more, so the log stops growing")
 	}
 	p.logBlocked = text != ""
 }
@@ -194,7 +194,7 @@ func (l *Loader) WriteTelemetry(ctx context.Context, now time.Time) {
 	if err != nil && ctx.Err() == nil {
 		text = err.Error()
 		if text != l.telemetryError {
-			l.log.Warn().Err(err).Msg("cannot write all telemetry to the database")
+			l.log.Warn().Err(err).Msg("cannot write all telemetry (the state of the POPs) to the database")
 		}
 	}
 	l.telemetryError = text

@@ -62,7 +62,7 @@ func (s *Sockets) Open(ctx context.Context, cfg *config.Config) error {
 		return err
 	}
 	for _, name := range s.estate.Left() {
-		s.log.Warn().Str("socket", name).Msg("inherited socket closed: its name must be one of " + strings.Join([]string{upgrade.SocketListen, upgrade.SocketAPI, upgrade.SocketDNS, upgrade.SocketDNSUDP}, ", "))
+		s.log.Warn().Str("socket", name).Msg("inherited socket closed: its name (FileDescriptorName in systemd) must be one of " + strings.Join([]string{upgrade.SocketListen, upgrade.SocketAPI, upgrade.SocketDNS, upgrade.SocketDNSUDP}, ", "))
 	}
 	return nil
 }

@@ -69,7 +69,7 @@ func (a *Tokens) AddToken(ctx context.Context, t api.Token, hash string) error {
 	case !t.Until.IsZero():
 		return &mesh.FieldError{Field: "until", Message: "cannot be set: use for_secs instead"}
 	case t.For < 0 || t.For > maxSeconds:
-		return &mesh.FieldError{Field: "for_secs", Message: fmt.Sprintf("%d is not between 0 and %d", t.For, int64(maxSeconds))}
+		return &mesh.FieldError{Field: "for_secs", Message: fmt.Sprintf("%d is not between 0 and %d seconds", t.For, int64(maxSeconds))}
 	}
 	now := a.now().UnixMilli()
 	columns := map[string]any{"hash": hash, "role": t.Role, "created_ms": now, "app": nullIfEmpty(t.App), "revoked_ms": nil}

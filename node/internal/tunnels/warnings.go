@@ -49,7 +49,7 @@ func findProblems(snap *mesh.Snapshot, alive []poplist.POP, allowed func(netip.A
 	if len(unclear) > 0 {
 		all = append(all, api.Warning{
 			Help:    "backend-without-pop",
-			Text:    "each POP connects to its own machine for a loopback address; set the POP that reaches " + warnings.Names(unclear),
+			Text:    "a backend has no --pop, so each POP connects to its own machine for a loopback address; set the POP that reaches " + warnings.Names(unclear),
 			Command: "edgeproxy backend set " + shellword.Quote(unclear[0]) + " --pop " + snap.Self.Node,
 		})
 	}

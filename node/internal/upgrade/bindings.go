@@ -43,7 +43,7 @@ func WriteBindings(db string, a *route.Affinity) (f *os.File, err error) {
 	}
 	if err != nil {
 		f.Close()
-		return nil, fmt.Errorf("pass the affinity table to the new process: %w", err)
+		return nil, fmt.Errorf("cannot write the client-to-backend affinity table for the new process: %w", err)
 	}
 	return f, nil
 }
@@ -59,7 +59,7 @@ func ReadBindings(f *os.File, a *route.Affinity) error {
 		case errors.Is(err, io.EOF):
 			return nil
 		case err != nil:
-			return fmt.Errorf("read the affinity table of the old process: %w", err)
+			return fmt.Errorf("the client-to-backend affinity table is unreadable: %w", err)
 		}
 		a.Put(route.Key{App: b.App, Client: b.Client}, b.Backend, time.Unix(0, b.Last))
 	}

@@ -74,7 +74,7 @@ func New(pop POP, command func() *exec.Cmd, log zerolog.Logger) *Upgrader {
 func (u *Upgrader) Refusal() string {
 	switch {
 	case u.command == nil:
-		return "this POP cannot be upgraded, because it runs inside another program (the lab)"
+		return "this POP cannot be upgraded, because it runs inside another program (a test lab)"
 	case os.Getpid() == 1:
 		return "this POP is process 1 of a container, so the new process would end when the old process exits: start a new container instead"
 	case diesWithMainProcess():
@@ -112,7 +112,7 @@ func (u *Upgrader) Upgrade(ctx context.Context) (api.Upgrade, error) {
 func (u *Upgrader) upgrade(ctx context.Context) (result api.Upgrade, err error) {
 	h, err := u.prepare()
 	if err != nil {
-		return result, fmt.Errorf("pass the sockets to the new process: %w", err)
+		return result, fmt.Errorf("cannot pass the sockets to the new process: %w", err)
 	}
 	defer func() {
 		if err != nil {

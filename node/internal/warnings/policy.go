@@ -90,7 +90,7 @@ const extremeWeights = 50
 func weightAdvice(snap *mesh.Snapshot, b *mesh.Backend) []string {
 	for other := range snap.All() {
 		if other.App == b.App && !other.Deleted && max(b.Weight, other.Weight) >= extremeWeights*max(min(b.Weight, other.Weight), 1) {
-			return []string{"weights only divide the load; for a standby use service set --fallback, and for a canary service set --to"}
+			return []string{"the weights of this app's backends differ greatly, but weights only divide the load; for a standby use service set --fallback, and for a canary service set --to"}
 		}
 	}
 	return nil

@@ -59,7 +59,7 @@ func otherFamily(self api.Member, members []api.Member) []api.Warning {
 		missing, present = present, missing
 	}
 	text := fmt.Sprintf("%s has no %s route to %s; give its machine %[2]s, or set advertise_addr of those POPs to an %[4]s address", self.Name, missing, Names(names), present)
-	return []api.Warning{{Help: "address-family", Text: text, Command: "edgeproxy pop list"}}
+	return []api.Warning{{Help: "address-family", Text: text, Command: "edgeproxy pop members"}}
 }
 
 // hasRoute reports whether the kernel has a route to addr. It sends nothing.

@@ -92,7 +92,7 @@ func (w *Warnings) List(st api.Status, now time.Time) []api.Warning {
 		add("changes-not-sent", "", "%s cannot replicate: %s", st.Node, st.Error)
 	}
 	if n := len(st.Problems); n > 0 {
-		add("invalid-rows", "edgeproxy check", "routing.db has invalid values, which are ignored: %d; correct or delete them", n)
+		add("invalid-rows", "edgeproxy check", "routing.db has invalid values, which are ignored: %d in all; correct or delete them", n)
 	}
 	if text := Weightless(snap); text != "" {
 		add("weight-zero", "edgeproxy backend drain ID", "%s", text)

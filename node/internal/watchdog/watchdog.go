@@ -125,7 +125,7 @@ func (w *Watchdog) check(ctx context.Context) {
 func (w *Watchdog) onReplaced(err error) {
 	w.replacing, w.retryIn = nil, w.limits.StuckAfter
 	if err != nil {
-		w.log.Error().Err(err).Msg("watchdog: cannot restart the stuck part of the POP, retrying; serving with the last snapshot")
+		w.log.Error().Err(err).Msg("watchdog: cannot restart the stuck part of the POP, retrying; serving with the last snapshot of the rows")
 		return
 	}
 	w.log.Warn().Msg("watchdog: the stuck part of the POP has been restarted")
