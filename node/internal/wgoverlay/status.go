@@ -75,7 +75,7 @@ func (o *Overlay) Summary(now time.Time) string {
 		return ""
 	}
 	if err != nil {
-		return "cannot read the WireGuard status: " + err.Error()
+		return "the state of the tunnels is unknown: " + err.Error()
 	}
 	up, all := 0, 0
 	for _, p := range v.Peers {
