@@ -38,7 +38,7 @@ func (s *stream) answerPull(ctx context.Context, f pullFrame) error {
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
-		s.m.log.Error().Err(err).Str("peer", s.node).Msg("cannot send the records that a peer requested")
+		s.m.log.Error().Err(err).Str("peer", s.node).Msg("cannot send the records that another POP requested")
 		end = pulledFrame{id: f.id, failed: true}
 	}
 	return s.respond(ctx, appendFrame(nil, kindPulled, end.append))
@@ -49,14 +49,14 @@ func (s *stream) answerPull(ctx context.Context, f pullFrame) error {
 func (s *stream) sendSince(ctx context.Context, f deltaFrame, have crdt.VersionVector) (err error) {
 	for more := true; more; {
 		if f.delta, more, err = s.m.cfg.Store.Since(ctx, have, s.m.cfg.FrameBytes); err != nil {
-			return fmt.Errorf("read the records that the peer is missing: %w", err)
+			return fmt.Errorf("cannot read the records that the other POP is missing: %w", err)
 		}
 		moved := false
 		for _, r := range f.delta.Ranges {
 			moved = have.Cover(r) || moved
 		}
 		if more && !moved {
-			return errors.New("read the records that the peer is missing: the store returned a batch with nothing new")
+			return errors.New("cannot read the records that the other POP is missing: the database returned a batch with nothing new")
 		}
 		s.peer.traffic.recordsOut.Add(uint64(len(f.delta.Records)))
 		if err := s.m.splitIntoFrames(f, func(b []byte) error { return s.respond(ctx, b) }); err != nil {

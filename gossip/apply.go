@@ -125,7 +125,7 @@ func (m *Replicator) handleApplyError(ctx context.Context, s *stream, err error)
 	s.schedulePullLocked(time.Now().Add(retryPullAfter))
 	m.mu.Unlock()
 	if m.mayLog(s.peer, "store") {
-		m.log.Error().Err(err).Str("peer", s.node).Msg("cannot store records from a peer, requesting them again")
+		m.log.Error().Err(err).Str("peer", s.node).Msg("cannot store records from another POP, requesting them again")
 	}
 }
 
@@ -138,7 +138,7 @@ func (m *Replicator) logApplied(s *stream, a crdt.Applied, repair bool) {
 			for _, f := range a.Refused[:min(n, maxLoggedRecords)] {
 				names = append(names, f.Error())
 			}
-			m.log.Warn().Str("peer", s.node).Int("records", n).Strs("refused", names).Msg("records from a peer rejected")
+			m.log.Warn().Str("peer", s.node).Int("records", n).Strs("refused", names).Msg("rejected records (row changes) from another POP")
 		}
 	}
 	if n := len(a.Changed); repair && n > 0 {
@@ -148,7 +148,7 @@ func (m *Replicator) logApplied(s *stream, a crdt.Applied, repair bool) {
 			for _, rec := range a.Changed[:min(n, maxLoggedRecords)] {
 				names = append(names, rec.Key.String())
 			}
-			m.log.Warn().Str("peer", s.node).Int("records", n).Strs("repaired", names).Msg("damaged records repaired")
+			m.log.Warn().Str("peer", s.node).Int("records", n).Strs("repaired", names).Msg("damaged records repaired with copies from another POP")
 		}
 	}
 }

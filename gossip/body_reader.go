@@ -40,7 +40,7 @@ func newBodyReader(b []byte) *bodyReader { return &bodyReader{varint.Reader{Rest
 // finish returns the first error, or an error if part of the body is left. what names the frame.
 func (r *bodyReader) finish(what string) error {
 	if r.Err == nil && len(r.Rest) > 0 {
-		r.Fail(fmt.Errorf("%d unexpected bytes at the end of the frame", len(r.Rest)))
+		r.Fail(fmt.Errorf("%d unexpected bytes at the end of the replication message", len(r.Rest)))
 	}
 	if r.Err != nil {
 		return fmt.Errorf("%s: %w", what, r.Err)
@@ -51,7 +51,7 @@ func (r *bodyReader) finish(what string) error {
 func (r *bodyReader) bool() bool {
 	v := r.Byte()
 	if v > 1 {
-		r.Fail(fmt.Errorf("invalid boolean %d", v))
+		r.Fail(fmt.Errorf("invalid boolean %d, expected 0 or 1", v))
 	}
 	return v == 1
 }
@@ -60,7 +60,7 @@ func (r *bodyReader) bool() bool {
 func (r *bodyReader) pullOrPingID() uint64 {
 	v := r.Uvarint()
 	if r.Err == nil && (v == 0 || v > maxID) {
-		r.Fail(fmt.Errorf("invalid request number %d", v))
+		r.Fail(fmt.Errorf("invalid request number %d in a replication message", v))
 	}
 	return v
 }
@@ -76,7 +76,7 @@ func (r *bodyReader) clock() int64 {
 func (r *bodyReader) string(limit uint64) string {
 	n := r.Uvarint()
 	if n > limit {
-		r.Fail(fmt.Errorf("a string has %d bytes, the limit is %d", n, limit))
+		r.Fail(fmt.Errorf("a string in a replication message has %d bytes, the limit is %d", n, limit))
 		return ""
 	}
 	return string(r.Bytes(n))
@@ -86,7 +86,7 @@ func (r *bodyReader) string(limit uint64) string {
 func (r *bodyReader) name(limit uint64) string {
 	s := r.string(limit)
 	if r.Err == nil && (s == "" || !utf8.ValidString(s) || strings.ContainsRune(s, 0)) {
-		r.Fail(fmt.Errorf("invalid name %q", s))
+		r.Fail(fmt.Errorf("invalid name %q in a replication message", s))
 	}
 	return s
 }

@@ -11,10 +11,10 @@ import (
 )
 
 // ErrNoCalls is returned by Call if the peer's version is too old for calls.
-var ErrNoCalls = errors.New("the peer runs an older version")
+var ErrNoCalls = errors.New("the other POP runs an older version that does not support this request")
 
 // errCall means that a connection was for a call, which is answered.
-var errCall = errors.New("the connection carries a single request, not records")
+var errCall = errors.New("the connection from the other POP carries a single request and is not used for replication")
 
 // callTimeout limits a call after its handshake.
 const callTimeout = 15 * time.Second
@@ -50,7 +50,7 @@ func (m *Replicator) Call(ctx context.Context, peer Peer, request func(identity.
 	case k != kindCall:
 		return ErrNoCalls
 	case len(answer) > 0:
-		return fmt.Errorf("the peer says: %s", answer)
+		return fmt.Errorf("the other POP says: %s", answer)
 	}
 	return nil
 }

@@ -196,7 +196,7 @@ func (c *Config) validate() error {
 		}
 	}
 	bad(c.Node == "" || len(c.Node) > crdt.MaxName, "POP name %q must have 1 to %d bytes", c.Node, crdt.MaxName)
-	bad(c.Nonce == "" || len(c.Nonce) > maxNonce, "nonce %q must have 1 to %d bytes and be new at each start", c.Nonce, maxNonce)
+	bad(c.Nonce == "" || len(c.Nonce) > maxNonce, "nonce %q (the random ID of this process) must have 1 to %d bytes and be new at each start", c.Nonce, maxNonce)
 	bad(c.Credentials == nil, "Credentials is not set")
 	bad(c.Credentials != nil && c.Credentials.Node() != c.Node, "the credentials do not belong to POP %q", c.Node)
 	bad(c.Store == nil, "Store is not set")

@@ -82,7 +82,7 @@ func (m *Replicator) handleDialError(p *peer, addr string, err error) {
 	}
 	m.mu.Unlock()
 	if first {
-		m.log.Info().Str("peer", p.node).Str("addr", addr).Err(err).Msg("cannot reach a peer, retrying")
+		m.log.Info().Str("peer", p.node).Str("addr", addr).Err(err).Msg("cannot reach another POP, retrying")
 	}
 }
 
@@ -92,7 +92,7 @@ func (m *Replicator) logStreamEnd(s *stream, err error) {
 	m.countFrameError(err)
 	var bad *frameError
 	if errors.As(err, &bad) && m.mayLog(s.peer, "frame") {
-		m.log.Warn().Err(err).Str("peer", s.node).Msg("invalid frame from peer")
+		m.log.Warn().Err(err).Str("peer", s.node).Msg("invalid replication message from another POP")
 	}
 	m.reportConflict(err, s.node, s.addr)
 }

@@ -140,7 +140,7 @@ func (s *stream) handleDirectMessage(msg DirectMessage) error {
 	if err := s.m.cfg.TookNote(s.node, msg); err != nil {
 		s.m.stats.notesRefused.Add(1)
 		if s.m.mayLog(s.peer, "note") {
-			s.m.log.Warn().Err(err).Str("peer", s.node).Str("note", msg.Key).Msg("message from a peer rejected")
+			s.m.log.Warn().Err(err).Str("peer", s.node).Str("note", msg.Key).Msg("message from another POP rejected")
 		}
 	}
 	return nil

@@ -17,7 +17,7 @@ type frameError struct {
 	err                  error
 }
 
-func (e *frameError) Error() string { return "invalid frame: " + e.err.Error() }
+func (e *frameError) Error() string { return "invalid message from another POP: " + e.err.Error() }
 func (e *frameError) Unwrap() error { return e.err }
 
 // malformedError returns a frameError for invalid content.
@@ -49,10 +49,10 @@ func (f *frameReader) next() (kind, []byte, error) {
 	}
 	size := int64(binary.BigEndian.Uint32(head[:4])) - 1
 	if size < 0 {
-		return 0, nil, malformedError(errors.New("the frame has no type"))
+		return 0, nil, malformedError(errors.New("the replication message has no type"))
 	}
 	if size > int64(f.max) {
-		return 0, nil, &frameError{oversized: true, err: fmt.Errorf("the frame has %d bytes, the limit is %d", size, f.max)}
+		return 0, nil, &frameError{oversized: true, err: fmt.Errorf("the replication message has %d bytes, the limit is %d", size, f.max)}
 	}
 	f.body = f.body[:0]
 	for len(f.body) < int(size) {

@@ -13,20 +13,20 @@ import (
 
 // Errors with which this side ends a stream.
 var (
-	errRemoved    = errors.New("the two POPs are no longer peers")
+	errRemoved    = errors.New("the two POPs no longer replicate with each other")
 	errIdle       = errors.New("neither POP needs the connection any more")
 	errReplaced   = errors.New("the connection was replaced by a new connection")
 	errDuplicate  = errors.New("the two POPs are already connected")
 	errOlderNode  = errors.New("two live POPs have the same name: the older POP keeps the name")
 	errConflict   = errors.New("two live POPs have the same name: give one POP a new name (EDGEPROXY_NODE_ID) and its own database")
 	errKeyRemoved = errors.New("the cluster key of this connection was removed")
-	errSelf       = errors.New("the POP has connected to itself")
+	errSelf       = errors.New("the POP has connected to itself instead of another POP")
 )
 
 // byeError is the error with which the peer has ended a stream.
 type byeError struct{ byeFrame }
 
-func (e *byeError) Error() string { return "the peer says: " + e.text }
+func (e *byeError) Error() string { return "the other POP says: " + e.text }
 
 // Unwrap returns the local error that corresponds to the peer's, or nil if there is none.
 func (e *byeError) Unwrap() error {
@@ -215,14 +215,14 @@ func decodeFirstFrame(k kind, body []byte) (h hello, err error) {
 	case kindTunnel:
 		return h, errTunnel
 	}
-	return h, malformedError(fmt.Errorf("a frame of type %d came before the handshake", k))
+	return h, malformedError(fmt.Errorf("a replication message of type %d came before the handshake", k))
 }
 
 // acceptHello returns an error if the peer must be rejected, whether or not it has another stream.
 // Otherwise it merges the peer's keyring.
 func (m *Replicator) acceptHello(h hello, peer Hello) error {
 	if h.node != peer.Node {
-		return malformedError(fmt.Errorf("the peer uses the name %q, but its certificate is for %q", h.node, peer.Node))
+		return malformedError(fmt.Errorf("the other POP uses the name %q, but its certificate is for %q", h.node, peer.Node))
 	}
 	if err := checkName(m.cfg.Node, m.cfg.Nonce, peer); err != nil {
 		return err
@@ -261,7 +261,7 @@ func (m *Replicator) mergeKeyring(document []byte) error {
 	if err := m.cfg.MergeKeyring(document); err != nil {
 		m.stats.keyringsRefused.Add(1)
 		if m.mayLog(&m.unknownPeers, "keyring") {
-			m.log.Warn().Err(err).Msg("cluster keys from a peer rejected")
+			m.log.Warn().Err(err).Msg("cluster keys from another POP rejected")
 		}
 		return nil
 	}

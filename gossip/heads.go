@@ -77,7 +77,7 @@ func (m *Replicator) refreshHeads(ctx context.Context) error {
 	if err != nil {
 		m.local.reading = false
 		m.mu.Unlock()
-		return fmt.Errorf("read the replication state from the database: %w", err)
+		return fmt.Errorf("cannot read the replication state from the database: %w", err)
 	}
 	changed, lost := m.local.endRead(heads, horizon)
 	if lost {

@@ -25,7 +25,7 @@ func (s *stream) enqueueJob(j job) error {
 	case s.jobs <- j:
 		return nil
 	default:
-		return errors.New("the peer sent more requests at once than the protocol allows")
+		return errors.New("the other POP sent more requests at once than the protocol allows")
 	}
 }
 
@@ -52,7 +52,7 @@ func (s *stream) runJobs(ctx context.Context) {
 			err = s.startComparison(ctx)
 		}
 		if err != nil && ctx.Err() == nil && s.m.mayLog(s.peer, "work") {
-			s.m.log.Error().Err(err).Str("peer", s.node).Msg("cannot answer a request from a peer")
+			s.m.log.Error().Err(err).Str("peer", s.node).Msg("cannot answer a request from another POP")
 		}
 	}
 }

@@ -27,7 +27,7 @@ func decodeLink(b []byte) (linkMode, error) {
 	r := newBodyReader(b)
 	m := linkMode(r.Byte())
 	if r.Err == nil && (m == linkUnknown || m > linkRefused) {
-		r.Fail(fmt.Errorf("invalid link mode %d", m))
+		r.Fail(fmt.Errorf("invalid link mode %d in a replication message", m))
 	}
 	return m, r.finish("link")
 }
@@ -89,7 +89,7 @@ func decodeHeartbeat(b []byte) (f heartbeat, err error) {
 	return f, err
 }
 
-func (r *bodyReader) roundID() int64 { return int64(r.uintUpTo("the round ID (ms)", math.MaxInt64)) }
+func (r *bodyReader) roundID() int64 { return int64(r.uintUpTo("the ID of a replication round (ms)", math.MaxInt64)) }
 
 // stabilityFrame asks all POPs to report when they have everything up to these heads.
 type stabilityFrame struct {

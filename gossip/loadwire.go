@@ -66,7 +66,7 @@ func decodeLoad(b []byte) (l Load, err error) {
 	}
 	l.Unchecked, l.Suspects = r.names(), r.names()
 	if r.Err == nil && len(l.Suspects) > MaxSuspects {
-		r.Fail(fmt.Errorf("the list of suspects has %d entries, the limit is %d", len(l.Suspects), MaxSuspects))
+		r.Fail(fmt.Errorf("the list of backends with failed connections has %d entries, the limit is %d", len(l.Suspects), MaxSuspects))
 	}
 	return l, r.finish("load")
 }

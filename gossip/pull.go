@@ -52,7 +52,7 @@ func (s *stream) handleHeads(f headsFrame) error {
 // checkHeadCount returns an error if there are more than maxHeads, to limit memory.
 func checkHeadCount(h crdt.VersionVector) error {
 	if len(h) > maxHeads {
-		return malformedError(fmt.Errorf("the replication state lists %d writers, the limit is %d", len(h), maxHeads))
+		return malformedError(fmt.Errorf("the replication state lists %d writers (POPs that changed rows), the limit is %d", len(h), maxHeads))
 	}
 	return nil
 }
@@ -65,7 +65,7 @@ func (s *stream) handleDelta(ctx context.Context, f deltaFrame, size int) error 
 	case f.pull != 0:
 		if !s.pulls.receive(f.pull, false, time.Now()) {
 			s.m.mu.Unlock()
-			return malformedError(fmt.Errorf("the peer answered sync request %d, which is not in progress", f.pull))
+			return malformedError(fmt.Errorf("the other POP answered sync request %d, which is not in progress", f.pull))
 		}
 	case s.peer.stream == s:
 		raiseHeads(s.peer.heads, f.delta.Ranges)
@@ -91,7 +91,7 @@ func (s *stream) handlePulled(ctx context.Context, f pulledFrame, size int) erro
 	expected := s.pulls.receive(f.id, true, time.Now())
 	s.m.mu.Unlock()
 	if !expected {
-		return malformedError(fmt.Errorf("the peer ended sync request %d, which is not in progress", f.id))
+		return malformedError(fmt.Errorf("the other POP ended sync request %d, which is not in progress", f.id))
 	}
 	return s.enqueue(ctx, s.held.add(inboxItem{pulled: &f, size: size}, time.Now())...)
 }
@@ -107,7 +107,7 @@ func (s *stream) appendPullIfDue(b []byte, now time.Time, nextWrite *earliestTim
 		if end := active.lastPartAt.Add(pullTimeout); active.done {
 			return b
 		} else if now.After(end) {
-			s.close(errors.New("the peer did not answer a sync request in time"))
+			s.close(errors.New("the other POP did not answer a sync request in time"))
 		} else {
 			nextWrite.add(end)
 		}
@@ -227,7 +227,7 @@ func (m *Replicator) finishPull(ctx context.Context, s *stream, f pulledFrame) {
 // has purged their tombstones. It does nothing if the snapshot was too large to record its rows.
 func (m *Replicator) purge(ctx context.Context, s *stream, p *pull, heads crdt.VersionVector) error {
 	if p.receivedKeys == nil {
-		m.log.Warn().Str("peer", s.node).Msg("cannot purge deleted rows: the full copy from a peer is too large")
+		m.log.Warn().Str("peer", s.node).Msg("cannot purge deleted rows: the full copy of the rows from another POP is too large to compare")
 		return nil
 	}
 	knows := s.peerHasTable(p.receivedKeys)

@@ -24,7 +24,7 @@ func (m *Replicator) register(ctx context.Context, s *stream, h hello, rtt time.
 			return nil
 		}
 		if !old.probe(ctx) {
-			old.close(fmt.Errorf("the peer did not answer, so %w", errReplaced))
+			old.close(fmt.Errorf("the other POP did not answer, so %w", errReplaced))
 			m.unregister(old, errReplaced)
 			continue
 		}

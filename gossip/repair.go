@@ -61,7 +61,7 @@ func decodeSums(b []byte) (f sumsFrame, err error) {
 	f.horizon = r.heads()
 	n := r.Count(sumBytes)
 	if n != 0 && n != crdt.Buckets {
-		r.Fail(fmt.Errorf("the frame has %d checksums, expected %d", n, crdt.Buckets))
+		r.Fail(fmt.Errorf("the replication message has %d checksums, expected %d", n, crdt.Buckets))
 		n = 0
 	}
 	for range n {
@@ -90,7 +90,7 @@ func decodeRows(b []byte) (f rowsFrame, err error) {
 	for range r.Count(1) {
 		n := r.Uvarint()
 		if n >= crdt.Buckets || len(f.buckets) > 0 && n <= uint64(f.buckets[len(f.buckets)-1]) {
-			r.Fail(fmt.Errorf("invalid bucket number %d", n))
+			r.Fail(fmt.Errorf("invalid bucket number %d in a request to compare rows", n))
 		}
 		if r.Err != nil {
 			break
@@ -138,10 +138,10 @@ func (m *Replicator) bucketSums(ctx context.Context, heads, horizon crdt.Version
 		}
 		if i == 0 {
 			if sums, err = m.cfg.Store.States(ctx, horizon); err != nil {
-				return nil, false, fmt.Errorf("compute row checksums: %w", err)
+				return nil, false, fmt.Errorf("cannot compute row checksums: %w", err)
 			}
 			if len(sums) != crdt.Buckets {
-				return nil, false, fmt.Errorf("compute row checksums: got %d checksums, expected %d", len(sums), crdt.Buckets)
+				return nil, false, fmt.Errorf("cannot compute row checksums: got %d checksums, expected %d", len(sums), crdt.Buckets)
 			}
 		}
 	}
@@ -205,7 +205,7 @@ func (s *stream) handleSums(ctx context.Context, f sumsFrame) error {
 	s.comparison = nil
 	s.m.mu.Unlock()
 	if c == nil {
-		s.close(malformedError(errors.New("the peer sent checksums that were not requested")))
+		s.close(malformedError(errors.New("the other POP sent checksums that were not requested")))
 		return nil
 	}
 	if f.sums == nil {
@@ -225,7 +225,7 @@ func (s *stream) handleSums(ctx context.Context, f sumsFrame) error {
 		return nil
 	}
 	s.m.stats.digestsDiffer.Add(1)
-	s.m.log.Warn().Str("peer", s.node).Int("buckets", len(request.buckets)).Msg("rows differ from a peer's after a complete sync, exchanging them")
+	s.m.log.Warn().Str("peer", s.node).Int("buckets", len(request.buckets)).Msg("rows differ from another POP's after a complete sync, exchanging them")
 	if err := s.respond(ctx, appendFrame(nil, kindRows, request.append)); err != nil {
 		return err
 	}
@@ -239,7 +239,7 @@ func (s *stream) sendRows(ctx context.Context, f rowsFrame) error {
 	for part := range slices.Chunk(f.buckets, bucketsPerRead) {
 		rows, err := s.m.cfg.Store.Bucket(ctx, part)
 		if err != nil {
-			return fmt.Errorf("read the rows that differ from the peer's: %w", err)
+			return fmt.Errorf("cannot read the rows that differ from the other POP's: %w", err)
 		}
 		rows = slices.DeleteFunc(rows, func(rec crdt.Record) bool { return isForgottenDelete(rec, f.horizon) })
 		d := deltaFrame{repair: true, delta: crdt.Delta{Records: rows}}

@@ -58,9 +58,9 @@ func (m *Replicator) Serve(ctx context.Context, ln net.Listener) error {
 			return nil
 		}
 		if errors.Is(err, net.ErrClosed) {
-			return fmt.Errorf("accept connections from peers: %w", err)
+			return fmt.Errorf("cannot accept connections from other POPs: %w", err)
 		}
-		m.log.Error().Err(err).Msg("cannot accept connections from peers, retrying")
+		m.log.Error().Err(err).Msg("cannot accept connections from other POPs, retrying")
 		sleep(ctx, retry)
 		retry = min(2*retry, maxAcceptPause)
 	}
@@ -82,7 +82,7 @@ func (m *Replicator) logHandshakeError(ctx context.Context, addr string, err err
 	m.reportConflict(err, node, addr)
 	m.rememberRefusal(node, err)
 	if m.mayLog(&m.unknownPeers, "refused") {
-		m.log.Warn().Err(err).Str("peer", node).Str("addr", addr).Msg("connection from a peer rejected")
+		m.log.Warn().Err(err).Str("peer", node).Str("addr", addr).Msg("connection from another POP rejected")
 	}
 }
 

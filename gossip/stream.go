@@ -174,7 +174,7 @@ func (s *stream) sendControl(frame []byte) {
 	full := len(s.controlFrames) > maxControlFrames
 	s.mu.Unlock()
 	if full {
-		s.close(errors.New("the peer sends requests but does not read the answers"))
+		s.close(errors.New("the other POP sends requests but does not read the answers"))
 	}
 	wakeup.Send(s.wakeup)
 }
@@ -213,11 +213,11 @@ func (s *stream) runReader(ctx context.Context) error {
 		case err == nil:
 			continue
 		case errors.Is(err, io.EOF):
-			err = errors.New("the peer closed the connection")
+			err = errors.New("the other POP closed the connection")
 		case ctx.Err() != nil:
 			return nil
 		}
-		return fmt.Errorf("read: %w", err)
+		return fmt.Errorf("cannot read from the other POP: %w", err)
 	}
 }
 
@@ -266,7 +266,7 @@ func (s *stream) handleFrame(ctx context.Context, k kind, body []byte) error {
 	case kindBye:
 		return decodeAndHandle(decodeBye, body, func(f byeFrame) error { return &byeError{f} })
 	}
-	return malformedError(fmt.Errorf("unknown frame type %d", k))
+	return malformedError(fmt.Errorf("unknown replication message type %d", k))
 }
 
 // decodeAndHandle decodes body and calls handle with the result. It returns a frameError if body

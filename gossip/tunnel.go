@@ -14,7 +14,7 @@ import (
 )
 
 // errTunnel means that a connection belongs to Config.Tunnel and not to a stream of records.
-var errTunnel = errors.New("the connection is a link for clients, not for records")
+var errTunnel = errors.New("the connection from the other POP is a link for clients and is not used for replication")
 
 // OpenTunnel opens a connection to a peer. The peer's Config.Tunnel gets the other end. Both sides
 // prove their identity, as for a stream of records. It returns an error if the peer is unknown,
@@ -63,7 +63,7 @@ func (m *Replicator) askForTunnel(ctx context.Context, conn *tls.Conn) error {
 	}
 	if kind(answer[4]) != kindTunnel {
 		_, err := readHello(newFrameReader(io.MultiReader(bytes.NewReader(answer[:]), conn), m.cfg.MaxFrame))
-		return fmt.Errorf("the peer does not accept links, its version may be too old: %w", err)
+		return fmt.Errorf("the other POP does not accept links, its version may be too old: %w", err)
 	}
 	return conn.SetDeadline(time.Time{})
 }

@@ -101,7 +101,7 @@ func decodeHello(b []byte) (h hello, err error) {
 	r := newBodyReader(b)
 	h.min, h.max = r.Uvarint(), r.Uvarint()
 	if r.Err == nil && (h.min > protocolMax || h.max < protocolMin) {
-		return h, fmt.Errorf("%w: the peer supports %d to %d, this POP %d to %d; upgrade the older POP", errVersion, h.min, h.max, protocolMin, protocolMax)
+		return h, fmt.Errorf("%w: the other POP supports %d to %d, this POP %d to %d; upgrade the older POP", errVersion, h.min, h.max, protocolMin, protocolMax)
 	}
 	h.node, h.nonce = r.name(crdt.MaxName), r.name(maxNonce)
 	h.clock = r.clock()
@@ -214,7 +214,7 @@ func decodePong(b []byte) (f pongFrame, err error) {
 // decodeKeyring returns a copy of the document. It checks only the length.
 func decodeKeyring(b []byte) ([]byte, error) {
 	if len(b) > maxKeyring {
-		return nil, fmt.Errorf("the keyring has %d bytes, the limit is %d", len(b), maxKeyring)
+		return nil, fmt.Errorf("the list of cluster keys has %d bytes, the limit is %d", len(b), maxKeyring)
 	}
 	return bytes.Clone(b), nil
 }
@@ -242,7 +242,7 @@ func decodeBye(b []byte) (f byeFrame, err error) {
 	r := newBodyReader(b)
 	f.code = byeCode(r.Byte())
 	if f.text = r.string(maxByeText); r.Err == nil && !utf8.ValidString(f.text) {
-		r.Fail(errors.New("the text is not valid UTF-8"))
+		r.Fail(errors.New("the other POP's reason for closing the connection is not valid UTF-8"))
 	}
 	return f, r.finish("bye")
 }
@@ -259,12 +259,12 @@ func (r *bodyReader) heads() crdt.VersionVector {
 		o := crdt.Origin{Node: r.name(crdt.MaxName)}
 		epoch := r.Uvarint()
 		if epoch > math.MaxUint32 {
-			r.Fail(fmt.Errorf("epoch %d of POP %s is out of range", epoch, o.Node))
+			r.Fail(fmt.Errorf("the database epoch %d of POP %s is out of range", epoch, o.Node))
 		}
 		o.Epoch = uint32(epoch)
 		head := r.Uvarint()
 		if _, twice := h[o]; twice {
-			r.Fail(fmt.Errorf("the replication state lists writer %s twice", o))
+			r.Fail(fmt.Errorf("the replication state lists writer %s twice (a writer is a POP that changed rows)", o))
 		}
 		if r.Err != nil {
 			return nil

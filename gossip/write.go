@@ -76,7 +76,7 @@ func (s *stream) writeConn(ctx context.Context, b []byte) error {
 	n, err := s.conn.Write(b)
 	s.peer.traffic.bytesOut.Add(uint64(n))
 	if err != nil {
-		return fmt.Errorf("write: %w", err)
+		return fmt.Errorf("cannot write to the other POP: %w", err)
 	}
 	return nil
 }

@@ -28,7 +28,7 @@ const (
 )
 
 // errTakenOver means that the link takes no new connections.
-var errTakenOver = errors.New("a new process of the peer has taken over, so the link takes no new connections")
+var errTakenOver = errors.New("a new process of the other POP has taken over, so the link takes no new connections")
 
 // refusedError is the answer of a peer that has not connected to the backend.
 type refusedError string
@@ -58,7 +58,7 @@ func (t *Tunnels) Dial(ctx context.Context, peer, backend string) (net.Conn, err
 // ctx, and then returns an error with the method MaybeDelivered().
 func (t *Tunnels) DialEarly(ctx context.Context, peer, backend string, first []byte, more func(context.Context, io.Writer)) (net.Conn, error) {
 	if len(first) > maxFirst {
-		return nil, fmt.Errorf("the early data has %d bytes, the limit is %d", len(first), maxFirst)
+		return nil, fmt.Errorf("the early data (the client's first bytes) has %d bytes, the limit is %d", len(first), maxFirst)
 	}
 	if t.memory.isFull() {
 		return nil, errMemory
@@ -67,7 +67,7 @@ func (t *Tunnels) DialEarly(ctx context.Context, peer, backend string, first []b
 	for attempt := 1; ; attempt++ {
 		l, err := t.awaitLink(ctx, peer)
 		if err != nil {
-			return nil, fmt.Errorf("reach POP %s: %w", peer, err)
+			return nil, fmt.Errorf("cannot reach POP %s: %w", peer, err)
 		}
 		c, err := l.connect(ctx, request, more)
 		if err == nil {
@@ -76,7 +76,7 @@ func (t *Tunnels) DialEarly(ctx context.Context, peer, backend string, first []b
 			return c, nil
 		}
 		if linkFailed := err == errTakenOver || err == errSilent || errors.Is(err, errLinkEnded); !linkFailed || attempt == maxAttempts {
-			return nil, fmt.Errorf("through POP %s: %w", peer, err)
+			return nil, fmt.Errorf("cannot connect through POP %s: %w", peer, err)
 		}
 	}
 }
@@ -162,7 +162,7 @@ func readText(r io.Reader) (string, error) {
 	}
 	n := binary.BigEndian.Uint16(size[:])
 	if n > maxText {
-		return "", fmt.Errorf("the peer sent a text of %d bytes, which exceeds the limit", n)
+		return "", fmt.Errorf("the other POP sent a backend ID or error message of %d bytes, the limit is 1024", n)
 	}
 	text := make([]byte, n)
 	_, err := io.ReadFull(r, text)

@@ -96,7 +96,7 @@ func readFrame(r io.Reader, b *[headerSize]byte) (f frame, err error) {
 	f.header = header{b[1], binary.BigEndian.Uint16(b[2:]), binary.BigEndian.Uint32(b[4:]), binary.BigEndian.Uint32(b[8:])}
 	hasData := f.kind == typeData || f.kind == typeNumbered
 	if b[0] != 0 || f.kind > typeNumbered || hasData && f.value > maxFrameData {
-		return f, fmt.Errorf("invalid frame %x", *b)
+		return f, fmt.Errorf("invalid frame %x on the link to another POP", *b)
 	}
 	if f.kind == typeNumbered {
 		if _, err := io.ReadFull(r, b[:numberSize]); err != nil {

@@ -29,8 +29,8 @@ const (
 )
 
 var (
-	errLinkEnded = errors.New("the link to the peer has ended")
-	errSilent    = errors.New("the peer does not answer on the link")
+	errLinkEnded = errors.New("the link to the other POP has ended")
+	errSilent    = errors.New("the other POP does not answer on the link")
 )
 
 // link is the connections between this process and one process of a peer, with their streams.

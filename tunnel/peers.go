@@ -223,7 +223,7 @@ func (t *Tunnels) allLinks() (all []*link) {
 func (t *Tunnels) Serve(peer string, conn net.Conn) {
 	l, c, err := t.accept(peer, conn)
 	if err != nil {
-		t.log.Debug().Err(err).Str("peer", peer).Msg("cannot accept a link from a peer")
+		t.log.Debug().Err(err).Str("peer", peer).Msg("cannot accept a link from another POP")
 		_ = conn.Close()
 		return
 	}
@@ -257,7 +257,7 @@ func (t *Tunnels) accept(name string, conn net.Conn) (*link, *linkConn, error) {
 			return p.links[i], c, nil
 		}
 	}
-	return nil, nil, errors.New("the peer opened a bulk connection for a link that is unknown or full")
+	return nil, nil, errors.New("the other POP opened a bulk connection (for large transfers) for a link that is unknown or full")
 }
 
 func readFirstFrame(conn net.Conn) (frame, error) {

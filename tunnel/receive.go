@@ -10,7 +10,7 @@ import (
 
 var errReset = errors.New("the connection was reset")
 
-const errRefused = refusedError("the peer accepts no more connections")
+const errRefused = refusedError("the other POP accepts no more connections")
 
 // readFrames handles the frames of c until it ends. It never waits for a stream's reader.
 func (l *link) readFrames(c *linkConn) {
@@ -42,7 +42,7 @@ func (l *link) handle(c *linkConn, f frame) error {
 	case l.err != nil:
 		return l.err
 	case f.kind == typeGoAway:
-		return errors.New("the peer closed the link")
+		return errors.New("the other POP closed the link")
 	case f.kind == typePing:
 		l.handlePingLocked(c, f.header)
 	case f.stream == 0:
@@ -126,7 +126,7 @@ func (l *link) handleStreamLocked(f frame) error {
 // acceptLocked serves a stream that the peer opens, or resets it if there is no memory for it.
 func (l *link) acceptLocked(id uint32) error {
 	if l.streams[id] != nil || id%2 == l.nextID%2 {
-		return errors.New("the peer opened a stream with an invalid ID")
+		return errors.New("the other POP opened a stream (client connection) with an invalid ID on the link")
 	}
 	if l.tunnels.memory.isFull() {
 		l.sendLocked(l.main, header{kind: typeWindow, flags: flagRST, stream: id})
@@ -143,7 +143,7 @@ func (l *link) acceptLocked(id uint32) error {
 func (s *stream) receiveLocked(p piece) error {
 	in := &s.in
 	if in.credit -= len(p.data); in.credit < 0 {
-		return errors.New("the peer sent more data than its flow control window allows")
+		return errors.New("the other POP sent more data than its flow control window allows")
 	}
 	if in.err != nil {
 		pool.Put(p.data)

@@ -23,7 +23,7 @@ func (t *Tunnels) serveClient(c *clientConn) {
 	defer t.active.Add(-1)
 	backend, err := t.connectBackend(c)
 	if err != nil {
-		t.log.Debug().Err(err).Str("peer", c.link.peer.name).Msg("cannot connect a peer's client to a backend")
+		t.log.Debug().Err(err).Str("peer", c.link.peer.name).Msg("cannot connect another POP's client to a backend")
 		_ = c.Close()
 		return
 	}

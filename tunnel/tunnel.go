@@ -49,11 +49,11 @@ type Tunnels struct {
 // New returns Tunnels without connections. It opens nothing.
 func New(cfg Config, log zerolog.Logger) *Tunnels {
 	if cfg.Open == nil {
-		cfg.Open = func(context.Context, string) (net.Conn, error) { return nil, errors.New("this POP opens no links") }
+		cfg.Open = func(context.Context, string) (net.Conn, error) { return nil, errors.New("this POP is not configured to open links to other POPs") }
 	}
 	if cfg.Backend == nil {
 		cfg.Backend = func(string) (netip.AddrPort, time.Duration, error) {
-			return netip.AddrPort{}, 0, errors.New("this POP is not configured to connect peers to backends")
+			return netip.AddrPort{}, 0, errors.New("this POP is not configured to connect other POPs to backends")
 		}
 	}
 	log = log.With().Str("component", "tunnel").Logger()

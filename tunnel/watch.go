@@ -182,7 +182,7 @@ func (l *link) dialBulkConn() (net.Conn, error) {
 	_, _ = conn.Write(join.append(nil)) // if it fails, so does the read
 	if answer, err := readFirstFrame(conn); err != nil || answer.header != join {
 		_ = conn.Close()
-		return nil, errors.New("the peer does not know the link")
+		return nil, errors.New("the other POP does not know the link")
 	}
 	return conn, nil
 }
@@ -226,7 +226,7 @@ func (l *link) closeIfIdle() {
 	defer l.mu.Unlock()
 	l.drainLocked(0)
 	if l.flushLocked() && len(l.streams) == 0 {
-		l.endLocked(errors.New("the link was idle"))
+		l.endLocked(errors.New("the link to the other POP was idle and was closed"))
 	}
 	l.activity.closingIdle = false
 }

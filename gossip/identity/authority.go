@@ -49,7 +49,7 @@ func newAuthority(k Key) (*authority, error) {
 	}
 	var err error
 	if a.cert, err = sign(template, template, publicKey, a.privateKey); err != nil {
-		return nil, fmt.Errorf("derive the certificate authority from cluster key %s: %w", a.id, err)
+		return nil, fmt.Errorf("cannot derive the certificate authority from cluster key %s: %w", a.id, err)
 	}
 	a.roots = x509.NewCertPool()
 	a.roots.AddCert(a.cert)
@@ -64,7 +64,7 @@ func (a *authority) issue(node string, publicKey ed25519.PublicKey) (*x509.Certi
 	}
 	cert, err := sign(nodeTemplate(node, publicKey), a.cert, publicKey, a.privateKey)
 	if err != nil {
-		return nil, fmt.Errorf("create the certificate of POP %q with cluster key %s: %w", node, a.id, err)
+		return nil, fmt.Errorf("cannot create the certificate of POP %q with cluster key %s: %w", node, a.id, err)
 	}
 	return cert, nil
 }
@@ -104,15 +104,15 @@ func (a *authority) verify(cert *x509.Certificate, usage x509.ExtKeyUsage) (node
 // certNodeID returns the node id in a certificate. It returns an error if there is not exactly one.
 func certNodeID(cert *x509.Certificate) (string, error) {
 	if _, ok := cert.PublicKey.(ed25519.PublicKey); !ok {
-		return "", errors.New("the peer's certificate is not for an Ed25519 key")
+		return "", errors.New("the other POP's certificate is not for an Ed25519 key")
 	}
 	if len(cert.URIs) != 1 || len(cert.DNSNames)+len(cert.IPAddresses)+len(cert.EmailAddresses) > 0 {
-		return "", errors.New("the peer's certificate does not name exactly one POP")
+		return "", errors.New("the other POP's certificate does not name exactly one POP")
 	}
 	text := cert.URIs[0].String()
 	node, err := url.PathUnescape(strings.TrimPrefix(text, nodeURIPrefix))
 	if err != nil || checkNodeID(node) != nil || nodeURI(node).String() != text {
-		return "", errors.New("the peer's certificate has no valid POP name")
+		return "", errors.New("the other POP's certificate has no valid POP name")
 	}
 	return node, nil
 }

@@ -51,42 +51,42 @@ func (r Keyring) Encode() []byte {
 // contain no part of it.
 func DecodeKeyring(body []byte) (Keyring, error) {
 	if len(body) > MaxKeyring {
-		return Keyring{}, fmt.Errorf("the keyring is larger than %d bytes", MaxKeyring)
+		return Keyring{}, fmt.Errorf("the list of cluster keys is larger than %d bytes", MaxKeyring)
 	}
 	var doc document
 	d := json.NewDecoder(bytes.NewReader(body))
 	d.DisallowUnknownFields() // dropping a field would break merges
 	if d.Decode(&doc) != nil {
-		return Keyring{}, errors.New("the keyring is not JSON in the expected format")
+		return Keyring{}, errors.New("the list of cluster keys is not JSON in the expected format")
 	}
 	if _, err := d.Token(); !errors.Is(err, io.EOF) {
-		return Keyring{}, errors.New("the keyring has extra text after its JSON")
+		return Keyring{}, errors.New("the list of cluster keys has extra text after its JSON")
 	}
 	if doc.Version != documentVersion {
-		return Keyring{}, fmt.Errorf("the keyring has version %d, but this edgeproxy reads version %d: upgrade edgeproxy", doc.Version, documentVersion)
+		return Keyring{}, fmt.Errorf("the list of cluster keys has version %d, but this edgeproxy reads version %d: upgrade edgeproxy", doc.Version, documentVersion)
 	}
 	if len(doc.Keys) > maxKeys+1 { // pruned keeps the primary in addition to maxKeys
-		return Keyring{}, fmt.Errorf("the keyring has more than %d keys", maxKeys+1)
+		return Keyring{}, fmt.Errorf("the list of cluster keys has more than %d keys", maxKeys+1)
 	}
 	r := Keyring{primary: doc.Primary, primarySince: doc.Used}
 	for i, k := range doc.Keys {
 		e, err := k.entry(k.ID == doc.Primary)
 		if err != nil {
-			return Keyring{}, fmt.Errorf("key %d of the keyring: %w", i+1, err)
+			return Keyring{}, fmt.Errorf("cluster key %d of the list is invalid: %w", i+1, err)
 		}
 		if i > 0 && r.keys[i-1].id >= e.id {
-			return Keyring{}, errors.New("the keys of the keyring are not sorted")
+			return Keyring{}, errors.New("the list of cluster keys is invalid: its keys are not sorted")
 		}
 		r.keys = append(r.keys, e)
 	}
 	switch p, ok := r.find(doc.Primary); {
 	case !ok:
-		return Keyring{}, errors.New("the primary key is missing from the keyring")
+		return Keyring{}, errors.New("the primary key is missing from the list of cluster keys")
 	case doc.Used < firstStamp || doc.Used > r.keys[p].stamp:
-		return Keyring{}, errors.New("the primary key of the keyring has an invalid activation timestamp")
+		return Keyring{}, errors.New("the primary cluster key has an invalid activation timestamp")
 	}
 	if i, ok := r.find(Insecure.ID()); ok && (len(r.keys) > 1 || !r.Equal(NewKeyring(r.keys[i].secret))) {
-		return Keyring{}, errors.New("the keyring mixes the insecure built-in key with other keys")
+		return Keyring{}, errors.New("the list of cluster keys mixes the insecure built-in key with other keys")
 	}
 	return r.pruneTo(maxKeys), nil
 }
@@ -95,21 +95,21 @@ func DecodeKeyring(body []byte) (Keyring, error) {
 func (k documentKey) entry(primary bool) (entry, error) {
 	e := entry{id: k.ID, stamp: k.Stamp, removed: k.Removed}
 	if k.Stamp < firstStamp || k.Stamp > maxStamp {
-		return e, errors.New("the key's timestamp is out of range")
+		return e, errors.New("the cluster key's timestamp is out of range")
 	}
 	if k.Removed && !primary {
 		if len(k.ID) != 2*idBytes || !isHex(k.ID) || strings.ToLower(k.ID) != k.ID || k.Secret != "" {
-			return e, errors.New("a removed key still has a secret, or has an invalid ID")
+			return e, errors.New("a removed cluster key still has a secret, or has an invalid ID")
 		}
 		return e, nil
 	}
 	raw, err := base64.StdEncoding.Strict().DecodeString(k.Secret)
 	if err != nil || len(raw) != keyBytes {
-		return e, errors.New("the key's secret is not 32 bytes in base64")
+		return e, errors.New("the cluster key's secret is not 32 bytes in base64")
 	}
 	e.secret = newKey(raw)
 	if e.secret.ID() != k.ID {
-		return e, errors.New("the key's ID does not match its secret")
+		return e, errors.New("the cluster key's ID does not match its secret")
 	}
 	return e, nil
 }

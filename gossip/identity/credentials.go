@@ -12,7 +12,7 @@ import (
 )
 
 // ErrNoCommonKey is returned if the two sides of a handshake have no cluster key in common.
-var ErrNoCommonKey = errors.New("the peer accepts none of this POP's cluster keys: give both POPs the same key (edgeproxy keys list)")
+var ErrNoCommonKey = errors.New("the other POP accepts none of this POP's cluster keys: give both POPs the same key (edgeproxy keys list)")
 
 // protocolPrefix and the id of a cluster key are the ALPN protocol (RFC 7301) of a stream that uses
 // this key.
@@ -68,7 +68,7 @@ func (c *Credentials) SetKeyring(keyring Keyring) error { return c.SetKeys(keyri
 // selects one of them only if the client offers no key of the keyring.
 func (c *Credentials) SetKeys(keyring Keyring, further ...Key) error {
 	if keyring.Empty() {
-		return errors.New("credentials: the keyring holds no cluster key")
+		return errors.New("cannot create this POP's certificates: the keyring holds no cluster key")
 	}
 	c.setMu.Lock()
 	defer c.setMu.Unlock()

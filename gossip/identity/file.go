@@ -44,7 +44,7 @@ func readSecretFile(path string) ([]byte, error) {
 // and this process may need the group's access to read it.
 func KeepFromOthers(path string, mode fs.FileMode) error {
 	if mode = mode.Perm(); mode&0o007 != 0 {
-		return fmt.Errorf("read %s: other users can read this secret (mode %04o): run chmod 600 %[1]s, and replace the secret if it may have leaked", path, mode)
+		return fmt.Errorf("cannot use %s: other users can read this secret (mode %04o): run chmod 600 %[1]s, and replace the secret if it may have leaked", path, mode)
 	}
 	if mode&0o070 != 0 {
 		_ = os.Chmod(path, mode&0o700)

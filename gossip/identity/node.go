@@ -28,7 +28,7 @@ func (n *Node) Format(f fmt.State, _ rune) { fmt.Fprintf(f, "%x", []byte(n.Publi
 
 const (
 	pemType    = "PRIVATE KEY" // PKCS#8, RFC 5958
-	nodeRemedy = "restore the file from a backup, or remove it: this POP then gets a new key, and the other POPs must forget its old key"
+	nodeRemedy = "restore the file from a backup, or remove it: this POP then gets a new identity key, and the other POPs must forget its old key"
 )
 
 // LoadNode reads the node's key from a PKCS#8 PEM file that only its owner can access. If the file
@@ -41,10 +41,10 @@ func LoadNode(path string) (n *Node, created bool, err error) {
 		return n, err == nil, err
 	}
 	if err != nil {
-		return nil, false, fmt.Errorf("this POP's key: %w", err)
+		return nil, false, fmt.Errorf("cannot load this POP's identity key: %w", err)
 	}
 	if n, err = parseNode(body); err != nil {
-		return nil, false, fmt.Errorf("this POP's key: read %s: %w: %s", path, err, nodeRemedy)
+		return nil, false, fmt.Errorf("cannot load this POP's identity key from %s: %w: %s", path, err, nodeRemedy)
 	}
 	return n, false, nil
 }
@@ -52,7 +52,7 @@ func LoadNode(path string) (n *Node, created bool, err error) {
 func createNode(path string) (*Node, error) {
 	_, private, err := ed25519.GenerateKey(rand.Reader)
 	if err != nil {
-		return nil, fmt.Errorf("create this POP's key: %w", err)
+		return nil, fmt.Errorf("cannot create this POP's identity key: %w", err)
 	}
 	n := &Node{private}
 	body, err := n.marshal()
@@ -60,7 +60,7 @@ func createNode(path string) (*Node, error) {
 		err = atomicfile.Write(path, body, 0o600)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("create this POP's key: %w", err)
+		return nil, fmt.Errorf("cannot create this POP's identity key: %w", err)
 	}
 	return n, nil
 }

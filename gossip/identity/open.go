@@ -70,7 +70,7 @@ func (r Keyring) Configure(k Key, now int64) (Keyring, Start, error) {
 		next, err = next.Use(id, now)
 	}
 	if err != nil {
-		return r, StartAdded, fmt.Errorf("accept the configured cluster key %s: %w", id, err)
+		return r, StartAdded, fmt.Errorf("cannot accept the configured cluster key %s: %w", id, err)
 	}
 	return next, StartAdded, nil
 }
@@ -80,14 +80,14 @@ func (r Keyring) Configure(k Key, now int64) (Keyring, Start, error) {
 func LoadKeyring(path string) (Keyring, error) {
 	body, err := readSecretFile(path)
 	if err != nil {
-		return Keyring{}, fmt.Errorf("cluster keys: %w", err)
+		return Keyring{}, fmt.Errorf("cannot load the cluster keys: %w", err)
 	}
 	r, err := DecodeKeyring(body)
 	if err == nil && r.Insecure() {
 		err = errors.New("the file holds the insecure built-in key")
 	}
 	if err != nil {
-		return Keyring{}, fmt.Errorf("cluster keys: read %s: %w: %s", path, err, keyringRemedy)
+		return Keyring{}, fmt.Errorf("cannot load the cluster keys from %s: %w: %s", path, err, keyringRemedy)
 	}
 	return r, nil
 }
@@ -100,7 +100,7 @@ func (r Keyring) Save(path string) error {
 		err = atomicfile.Write(path, r.Encode(), 0o600)
 	}
 	if err != nil {
-		return fmt.Errorf("save cluster keys: %w", err)
+		return fmt.Errorf("cannot save cluster keys: %w", err)
 	}
 	return nil
 }

@@ -24,17 +24,17 @@ func PeerOf(s tls.ConnectionState) (Peer, error) {
 	id, ok := strings.CutPrefix(s.NegotiatedProtocol, protocolPrefix)
 	switch {
 	case !s.HandshakeComplete:
-		return Peer{}, errors.New("cannot identify the peer: the TLS handshake is not complete")
+		return Peer{}, errors.New("cannot identify the other POP: the TLS handshake is not complete")
 	case s.Version != tls.VersionTLS13 || !ok || len(s.PeerCertificates) == 0:
-		return Peer{}, errors.New("cannot identify the peer: the connection is not between two POPs")
+		return Peer{}, errors.New("cannot identify the other POP: the connection is not between two POPs")
 	}
 	cert := s.PeerCertificates[0]
 	if cert.Issuer.CommonName != id {
-		return Peer{}, errors.New("cannot identify the peer: its certificate is not signed with the negotiated cluster key")
+		return Peer{}, errors.New("cannot identify the other POP: its certificate is not signed with the negotiated cluster key")
 	}
 	node, err := certNodeID(cert)
 	if err != nil {
-		return Peer{}, fmt.Errorf("cannot identify the peer: %w", err)
+		return Peer{}, fmt.Errorf("cannot identify the other POP: %w", err)
 	}
 	return Peer{Node: node, Key: cert.PublicKey.(ed25519.PublicKey), ClusterKey: id}, nil
 }

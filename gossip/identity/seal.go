@@ -17,11 +17,11 @@ import (
 func Seal(to ed25519.PublicKey, secret []byte) ([]byte, error) {
 	key, err := ssh.NewPublicKey(to)
 	if err != nil {
-		return nil, fmt.Errorf("encrypt a secret for a POP: %w", err)
+		return nil, fmt.Errorf("cannot encrypt a secret with the identity key of the receiving POP: %w", err)
 	}
 	recipient, err := agessh.NewEd25519Recipient(key)
 	if err != nil {
-		return nil, fmt.Errorf("encrypt a secret for a POP: %w", err)
+		return nil, fmt.Errorf("cannot encrypt a secret with the identity key of the receiving POP: %w", err)
 	}
 	var sealed bytes.Buffer
 	w, err := age.Encrypt(&sealed, recipient)
@@ -32,7 +32,7 @@ func Seal(to ed25519.PublicKey, secret []byte) ([]byte, error) {
 		err = w.Close()
 	}
 	if err != nil {
-		return nil, fmt.Errorf("encrypt a secret for a POP: %w", err)
+		return nil, fmt.Errorf("cannot encrypt a secret with the identity key of the receiving POP: %w", err)
 	}
 	return sealed.Bytes(), nil
 }
@@ -44,15 +44,15 @@ const maxSecret = 64 << 10
 func (n *Node) Unseal(sealed []byte) ([]byte, error) {
 	identity, err := agessh.NewEd25519Identity(n.privateKey)
 	if err != nil {
-		return nil, fmt.Errorf("decrypt a secret for this POP: %w", err)
+		return nil, fmt.Errorf("cannot decrypt a secret that was encrypted for this POP's identity key: %w", err)
 	}
 	r, err := age.Decrypt(bytes.NewReader(sealed), identity)
 	if err != nil {
-		return nil, fmt.Errorf("decrypt a secret for this POP: %w", err)
+		return nil, fmt.Errorf("cannot decrypt a secret that was encrypted for this POP's identity key: %w", err)
 	}
 	secret, err := io.ReadAll(io.LimitReader(r, maxSecret))
 	if err != nil {
-		return nil, fmt.Errorf("decrypt a secret for this POP: %w", err)
+		return nil, fmt.Errorf("cannot decrypt a secret that was encrypted for this POP's identity key: %w", err)
 	}
 	return secret, nil
 }

@@ -41,12 +41,12 @@ func (p *Pool) SetTags(tags map[string]string) error {
 	<-p.started
 	s, done, err := p.acquire()
 	if err != nil {
-		return fmt.Errorf("set tags: %w", err)
+		return fmt.Errorf("cannot set this POP's gossip tags: %w", err)
 	}
 	defer done()
 	if err := s.SetTags(maps.Clone(tags)); err != nil {
 		// The size was checked, so this is the timeout of the broadcast, which continues.
-		p.log.Debug().Err(err).Msg("this POP's gossip tags have not reached the other POPs yet")
+		p.log.Debug().Err(err).Msg("this POP's gossip tags (the details that it announces) have not reached the other POPs yet")
 	}
 	p.changeCount.Add(1)
 	return nil
@@ -58,7 +58,7 @@ func (p *Pool) SetTags(tags map[string]string) error {
 func (p *Pool) Leave(ctx context.Context) error {
 	s, done, err := p.acquire()
 	if err != nil {
-		return fmt.Errorf("leave: %w", err)
+		return fmt.Errorf("cannot tell the other POPs: %w", err)
 	}
 	p.mu.Lock()
 	p.leaving, p.waitReason = true, ""
@@ -76,7 +76,7 @@ func (p *Pool) Leave(ctx context.Context) error {
 		err = ctx.Err()
 	}
 	if err != nil {
-		return fmt.Errorf("leave: %w", err)
+		return fmt.Errorf("cannot tell the other POPs: %w", err)
 	}
 	return nil
 }
@@ -94,13 +94,13 @@ func (p *Pool) isLeaving() bool {
 func (p *Pool) Forget(node string) error {
 	s, done, err := p.acquire()
 	if err != nil {
-		return fmt.Errorf("forget %s: %w", node, err)
+		return fmt.Errorf("cannot forget %s: %w", node, err)
 	}
 	defer done()
 	all := s.Members()
 	i := slices.IndexFunc(all, func(m serf.Member) bool { return m.Name == node })
 	if i < 0 {
-		return fmt.Errorf("forget %s: %w", node, ErrUnknownMember)
+		return fmt.Errorf("cannot forget %s: %w", node, ErrUnknownMember)
 	}
 	if st := all[i].Status; st != serf.StatusFailed && st != serf.StatusLeft {
 		return fmt.Errorf("cannot forget %s: %w: stop it first", node, ErrAlive)
@@ -139,17 +139,17 @@ func setKeys(keyring *memberlist.Keyring, keys [][]byte) error {
 	}
 	for _, k := range keys {
 		if err := keyring.AddKey(k); err != nil {
-			return fmt.Errorf("add key: %w", err)
+			return fmt.Errorf("cannot add a gossip encryption key: %w", err)
 		}
 	}
 	for _, k := range slices.Backward(keys) {
 		if err := keyring.UseKey(k); err != nil {
-			return fmt.Errorf("use key: %w", err)
+			return fmt.Errorf("cannot switch to a gossip encryption key: %w", err)
 		}
 	}
 	for _, k := range slices.Backward(keyring.GetKeys()[len(keys):]) {
 		if err := keyring.RemoveKey(k); err != nil {
-			return fmt.Errorf("remove key: %w", err)
+			return fmt.Errorf("cannot remove a gossip encryption key: %w", err)
 		}
 	}
 	return nil

@@ -166,11 +166,11 @@ func checkKeys(keys [][]byte) error {
 	var errs []error
 	for i, k := range keys {
 		if len(k) != 32 {
-			errs = append(errs, fmt.Errorf("key %d of %d has %d bytes, but must have 32: create a key with edgeproxy keygen", i+1, len(keys), len(k)))
+			errs = append(errs, fmt.Errorf("cluster key %d of %d has %d bytes, but must have 32: create a key with edgeproxy keygen", i+1, len(keys), len(k)))
 		}
 		for _, earlier := range keys[:i] {
 			if bytes.Equal(earlier, k) {
-				errs = append(errs, fmt.Errorf("key %d of %d is a duplicate: list each key once", i+1, len(keys)))
+				errs = append(errs, fmt.Errorf("cluster key %d of %d is a duplicate: list each key once", i+1, len(keys)))
 				break
 			}
 		}

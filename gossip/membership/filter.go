@@ -33,7 +33,7 @@ const (
 	emptyCipherText = 29
 )
 
-var errRejected = errors.New("gossip stream rejected: too long or malformed")
+var errRejected = errors.New("incoming gossip connection rejected: its data is too long or malformed")
 
 // filter is a transport that limits what memberlist gets from another transport:
 //

@@ -126,11 +126,11 @@ func (p *Pool) logChanges(previous map[string]Member, current []Member) {
 		if m.Self || known && old.Status == m.Status && old.Addr == m.Addr {
 			continue
 		}
-		p.log.Info().Str("peer", m.Name).Stringer("addr", m.Addr).Str("was", old.Status).Str("status", m.Status).Msg("peer changed its status or address")
+		p.log.Info().Str("peer", m.Name).Stringer("addr", m.Addr).Str("was", old.Status).Str("status", m.Status).Msg("another POP changed its status or address")
 	}
 	for name, m := range previous {
 		if !seen[name] {
-			p.log.Info().Str("peer", name).Stringer("addr", m.Addr).Str("was", m.Status).Str("status", "forgotten").Msg("peer changed its status or address")
+			p.log.Info().Str("peer", name).Stringer("addr", m.Addr).Str("was", m.Status).Str("status", "forgotten").Msg("another POP changed its status or address")
 		}
 	}
 }

@@ -143,7 +143,7 @@ func New(cfg Config, logger zerolog.Logger) (*Pool, error) {
 	}
 	if len(cfg.Keys) > 0 {
 		if p.keyring, err = memberlist.NewKeyring(cfg.Keys, cfg.Keys[0]); err != nil {
-			return nil, fmt.Errorf("keys: %w", err)
+			return nil, fmt.Errorf("invalid cluster keys: %w", err)
 		}
 	}
 	return p, nil
@@ -186,7 +186,7 @@ func (p *Pool) runSerf(ctx context.Context, bind netip.AddrPort, started func())
 	cfg := p.serfConfig(transport, events)
 	s, err := serf.Create(cfg)
 	if err != nil {
-		return errors.Join(fmt.Errorf("start gossip: %w", err), transport.Shutdown())
+		return errors.Join(fmt.Errorf("cannot start gossip: %w", err), transport.Shutdown())
 	}
 	p.mu.Lock()
 	p.serf, p.stopping = s, false
@@ -215,7 +215,7 @@ func (p *Pool) runSerf(ctx context.Context, bind netip.AddrPort, started func())
 	close(eventsEnded)
 	_ = eventGroup.Wait()
 	if err != nil {
-		return fmt.Errorf("stop gossip: %w", err)
+		return fmt.Errorf("cannot stop gossip: %w", err)
 	}
 	return nil
 }

@@ -60,7 +60,7 @@ func (p *Pool) reconcileMembers(ctx context.Context, s *serf.Serf, serfEvents me
 				}
 				serfEvents.NotifyLeave(n) // serf accepts a leaving member as alive only after this
 			}
-			p.log.Info().Str("peer", n.Name).Msg("a forgotten POP is alive, listing it again")
+			p.log.Info().Str("peer", n.Name).Msg("a forgotten POP is alive, listing it again as part of the mesh")
 			serfEvents.NotifyJoin(n)
 			if !isAlive(s, n.Name) { // it failed or left in the meantime
 				serfEvents.NotifyLeave(n)

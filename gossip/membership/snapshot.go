@@ -55,7 +55,7 @@ func (f *snapshotFile) save(members []Member) error {
 		return nil
 	}
 	f.failed = true
-	return fmt.Errorf("save the POP addresses: %w", err)
+	return fmt.Errorf("cannot save the POP addresses: %w", err)
 }
 
 // readSnapshot returns the addresses in the file by member name, and the number of lines that it
@@ -69,16 +69,16 @@ func readSnapshot(path string) (addrs map[string]netip.AddrPort, invalidLines in
 	if fi, err := os.Stat(path); os.IsNotExist(err) {
 		return addrs, 0, nil
 	} else if err == nil && !fi.Mode().IsRegular() {
-		return addrs, 0, fmt.Errorf("read the saved POP addresses: %s is not a regular file", path)
+		return addrs, 0, fmt.Errorf("cannot read the saved POP addresses: %s is not a regular file", path)
 	}
 	file, err := os.Open(path)
 	if err != nil {
-		return addrs, 0, fmt.Errorf("read the saved POP addresses: %w", err)
+		return addrs, 0, fmt.Errorf("cannot read the saved POP addresses: %w", err)
 	}
 	defer file.Close()
 	content, err := io.ReadAll(io.LimitReader(file, maxSnapshotSize))
 	if err != nil {
-		return addrs, 0, fmt.Errorf("read the saved POP addresses from %s: %w", path, err)
+		return addrs, 0, fmt.Errorf("cannot read the saved POP addresses from %s: %w", path, err)
 	}
 	for line := range strings.Lines(string(content)) {
 		line = strings.TrimSpace(line)

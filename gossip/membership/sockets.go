@@ -57,11 +57,11 @@ func listenSockets(bind netip.AddrPort, dialAddr func(addr string) string) (*soc
 	}
 	switch {
 	case errors.Is(err, syscall.EADDRINUSE):
-		return nil, fmt.Errorf("gossip on %s: %w: stop the program that uses the port, or choose another port", bind, err)
+		return nil, fmt.Errorf("cannot listen for gossip on %s: %w: stop the program that uses the port, or choose another port", bind, err)
 	case errors.Is(err, syscall.EADDRNOTAVAIL):
-		return nil, fmt.Errorf("gossip on %s: %w: this machine does not have that address (behind NAT, bind 0.0.0.0 and advertise the public address)", bind, err)
+		return nil, fmt.Errorf("cannot listen for gossip on %s: %w: this machine does not have that address (behind NAT, bind 0.0.0.0 and advertise the public address)", bind, err)
 	case err != nil:
-		return nil, fmt.Errorf("gossip on %s: %w", bind, err)
+		return nil, fmt.Errorf("cannot listen for gossip on %s: %w", bind, err)
 	}
 	_ = udp.SetReadBuffer(receiveBuffer) // the kernel may set a smaller size
 	s := &socketTransport{
@@ -125,7 +125,7 @@ func (s *socketTransport) readPackets() {
 func (s *socketTransport) FinalAdvertiseAddr(ip string, port int) (net.IP, int, error) {
 	a, err := netip.ParseAddr(ip)
 	if err != nil {
-		return nil, 0, fmt.Errorf("advertise %q: %w", ip, err)
+		return nil, 0, fmt.Errorf("cannot advertise %q as this POP's address: %w", ip, err)
 	}
 	return a.Unmap().AsSlice(), port, nil
 }
@@ -133,7 +133,7 @@ func (s *socketTransport) FinalAdvertiseAddr(ip string, port int) (net.IP, int, 
 func (s *socketTransport) WriteTo(b []byte, addr string) (time.Time, error) {
 	to, err := netip.ParseAddrPort(s.dialAddr(addr))
 	if err != nil {
-		return time.Time{}, fmt.Errorf("send to %s: %w", addr, err)
+		return time.Time{}, fmt.Errorf("cannot send to %s: %w", addr, err)
 	}
 	_, err = s.udp.WriteToUDPAddrPort(b, to)
 	return time.Now(), err

@@ -80,7 +80,7 @@ func (h *Host) Dial(ctx context.Context, addr string) (net.Conn, error) {
 func (h *Host) dial(ctx context.Context, stop <-chan struct{}, addr string) (net.Conn, error) {
 	to, err := netip.ParseAddrPort(addr)
 	if err != nil {
-		return nil, fmt.Errorf("dial %s: %w", addr, err)
+		return nil, fmt.Errorf("cannot dial %s: %w", addr, err)
 	}
 	dialError := func(err error) (net.Conn, error) {
 		return nil, &net.OpError{Op: "dial", Net: "tcp", Addr: net.TCPAddrFromAddrPort(to), Err: err}

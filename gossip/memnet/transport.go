@@ -76,7 +76,7 @@ func (t *Transport) FinalAdvertiseAddr(ip string, port int) (net.IP, int, error)
 	}
 	a, err := netip.ParseAddr(ip)
 	if err != nil {
-		return nil, 0, fmt.Errorf("advertise: %w", err)
+		return nil, 0, fmt.Errorf("cannot advertise this POP's address: %w", err)
 	}
 	return a.Unmap().AsSlice(), port, nil
 }
@@ -85,7 +85,7 @@ func (t *Transport) FinalAdvertiseAddr(ip string, port int) (net.IP, int, error)
 func (t *Transport) WriteTo(b []byte, addr string) (time.Time, error) {
 	to, err := netip.ParseAddrPort(addr)
 	if err != nil {
-		return time.Time{}, fmt.Errorf("send to %s: %w", addr, err)
+		return time.Time{}, fmt.Errorf("cannot send to %s: %w", addr, err)
 	}
 	select {
 	case <-t.stopped:

@@ -163,12 +163,12 @@ func (e *expeller) parseStaying(confirmed []api.ProvedPOP) (map[string]ed25519.P
 	for _, p := range confirmed {
 		key, err := base64.RawStdEncoding.DecodeString(p.PublicKey)
 		if err != nil || len(key) != ed25519.PublicKeySize || p.Node != self && e.addrs[p.Node] == "" {
-			return nil, &mesh.FieldError{Field: "staying", Message: fmt.Sprintf("POP %.64q is expelled, is unknown or has an invalid key: send the list that the cut-off request returned", p.Node)}
+			return nil, &mesh.FieldError{Field: "staying", Message: fmt.Sprintf("POP %.64q is expelled, is unknown or has an invalid identity key: send the list that the cut-off request returned", p.Node)}
 		}
 		staying[p.Node] = key
 	}
 	if !e.r.key.Public().Equal(staying[self]) {
-		return nil, &mesh.FieldError{Field: "staying", Message: "must include this POP and its key: send the list that the cut-off request returned"}
+		return nil, &mesh.FieldError{Field: "staying", Message: "must include this POP and its identity key: send the list that the cut-off request returned"}
 	}
 	return staying, nil
 }
@@ -208,7 +208,7 @@ func (e *expeller) callAll(ctx context.Context, request expelRequest, staying ma
 					return nil, err
 				}
 				if key = peer.Key; staying != nil && !key.Equal(staying[name]) {
-					return nil, fmt.Errorf("the POP's key is not the key that you confirmed: its fingerprint is now %s", fingerprint(key))
+					return nil, fmt.Errorf("the POP's identity key is not the key that you confirmed: its fingerprint is now %s", fingerprint(key))
 				}
 				sealed, err := request.sealedFor(key, secret)
 				if err != nil {
@@ -259,7 +259,7 @@ func (e *expeller) describe(staying map[string]ed25519.PublicKey) api.Expulsion 
 		if i := slices.IndexFunc(e.names, func(expelled string) bool { return key.Equal(pinned[expelled]) }); i >= 0 {
 			p.Doubt = "has the key of " + e.names[i]
 		} else if pinned[name] != nil && !key.Equal(pinned[name]) {
-			p.Doubt = "has a key that differs from its row in pop_keys"
+			p.Doubt = "has an identity key that differs from its row in pop_keys"
 		}
 		plan.Staying = append(plan.Staying, p)
 	}

@@ -94,7 +94,7 @@ func openExpulsion(r *Replication) (*expulsion, error) {
 		err = json.Unmarshal(body, record)
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("read %s: %w: remove the file, and run \"edgeproxy pop expel\" again if it did not succeed", e.file, err)
+		return nil, fmt.Errorf("cannot read %s: %w: remove the file, and run \"edgeproxy pop expel\" again if it did not succeed", e.file, err)
 	}
 	e.record.Store(record)
 	return e, nil
@@ -118,7 +118,7 @@ func (e *expulsion) Handle(caller identity.Peer, body []byte) error {
 	if !e.r.clusterKeys.Credentials.Accepts(caller.ClusterKey) { // the handshake may be older than the last switch
 		return identity.ErrNoCommonKey
 	}
-	e.r.log.Warn().Str("peer", caller.Node).Str("step", request.Step).Strs("expelled", request.Names).Msg("a peer is expelling POPs from the mesh")
+	e.r.log.Warn().Str("peer", caller.Node).Str("step", request.Step).Strs("expelled", request.Names).Msg("another POP is expelling POPs from the mesh")
 	return e.takeLocked(request)
 }
 

@@ -101,7 +101,7 @@ func (m *Membership) Leave(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
 	defer cancel()
 	if err := m.pool.Leave(ctx); err != nil {
-		return fmt.Errorf("leave the mesh: %w", err)
+		return fmt.Errorf("cannot leave the mesh: %w", err)
 	}
 	m.log.Info().Msg("left the mesh")
 	return nil

@@ -137,7 +137,7 @@ func Open(ctx context.Context, cfg Config, db Database, before *Replication, bas
 		return nil, err
 	}
 	if made {
-		log.Info().Str("file", settings.DBPath+".key").Msg("created this POP's key")
+		log.Info().Str("file", settings.DBPath+".key").Msg("created this POP's identity key")
 	}
 	r.key = key
 	if r.clusterKeys, err = openClusterKeys(settings, cfg.Life.Node, key, r, log); err != nil {
