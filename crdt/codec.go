@@ -78,7 +78,9 @@ type Refusal struct {
 	Err error
 }
 
-func (f Refusal) Error() string { return fmt.Sprintf("record %s: %v", f.Key, f.Err) }
+func (f Refusal) Error() string {
+	return fmt.Sprintf("rejected the replicated row %s: %v", f.Key, f.Err)
+}
 
 // Append appends the encoding of the delta to b. Names and origins are encoded once, and times
 // relative to the earliest one. Each record is preceded by its length, so that the others can be
@@ -198,7 +200,7 @@ func DecodeDelta(b []byte) (d Delta, refused []Refusal, err error) {
 	for i := range d.Ranges {
 		d.Ranges[i] = Range{Origin: readIndexed(r, dec.origins), From: r.Uvarint(), To: r.Uvarint()}
 		if g := d.Ranges[i]; g.From > g.To {
-			r.Fail(fmt.Errorf("invalid range of sequence numbers from %d to %d", g.From, g.To))
+			r.Fail(fmt.Errorf("the replication message has an invalid range of sequence numbers from %d to %d", g.From, g.To))
 		}
 	}
 	n := r.Count(8)
@@ -217,10 +219,10 @@ func DecodeDelta(b []byte) (d Delta, refused []Refusal, err error) {
 		d.Records = append(d.Records, rec)
 	}
 	if r.Err == nil && len(r.Rest) > 0 {
-		r.Fail(fmt.Errorf("the data has %d extra bytes at the end", len(r.Rest)))
+		r.Fail(fmt.Errorf("the replicated data has %d extra bytes at the end", len(r.Rest)))
 	}
 	if r.Err != nil {
-		return Delta{}, nil, fmt.Errorf("delta: %w", r.Err)
+		return Delta{}, nil, fmt.Errorf("cannot decode the replicated changes: %w", r.Err)
 	}
 	return d, refused, nil
 }
@@ -229,7 +231,7 @@ func DecodeDelta(b []byte) (d Delta, refused []Refusal, err error) {
 func readIndexed[T any](r *reader, list []T) (v T) {
 	i := r.Uvarint()
 	if i >= uint64(len(list)) {
-		r.Fail(fmt.Errorf("index %d is out of range for a list of %d entries", i, len(list)))
+		r.Fail(fmt.Errorf("the replication message is invalid: index %d is out of range for a list of %d entries", i, len(list)))
 		return v
 	}
 	return list[i]
@@ -241,11 +243,11 @@ func (r *reader) name(what string) string {
 	switch {
 	case r.Err != nil:
 	case s == "":
-		r.Fail(fmt.Errorf("%s without a name", what))
+		r.Fail(fmt.Errorf("the replication message has %s without a name", what))
 	case len(s) > MaxName:
-		r.Fail(fmt.Errorf("the name of %s has %d bytes, at most %d are allowed", what, len(s), MaxName))
+		r.Fail(fmt.Errorf("in the replication message, the name of %s has %d bytes, at most %d are allowed", what, len(s), MaxName))
 	case !utf8.ValidString(s) || strings.ContainsRune(s, 0):
-		r.Fail(fmt.Errorf("the name of %s is not text: %q", what, s))
+		r.Fail(fmt.Errorf("in the replication message, the name of %s is not text: %q", what, s))
 	}
 	return s
 }
@@ -254,7 +256,7 @@ func (r *reader) origin() Origin {
 	o := Origin{Node: r.name("a POP")}
 	epoch := r.Uvarint()
 	if epoch > math.MaxUint32 {
-		r.Fail(fmt.Errorf("epoch %d of %s is out of range", epoch, o.Node))
+		r.Fail(fmt.Errorf("in the replication message, epoch %d (a restart counter) of POP %s is out of range", epoch, o.Node))
 	}
 	o.Epoch = uint32(epoch)
 	return o
@@ -281,7 +283,7 @@ func (d *decoder) readRecord(r *reader, size uint64) (rec Record, err error) {
 		d.stamps = append(d.stamps, r.stamp(d))
 	}
 	if index := r.Uvarint(); index > uint64(len(d.stamps)) {
-		r.Fail(errors.New("the index of the record's delete timestamp is out of range"))
+		r.Fail(errors.New("the index of the replicated row's delete timestamp is out of range"))
 	} else if index > 0 {
 		rec.Dead = d.stamps[index-1]
 	}
@@ -289,14 +291,14 @@ func (d *decoder) readRecord(r *reader, size uint64) (rec Record, err error) {
 	for i := range rec.Cells {
 		rec.Cells[i] = Cell{Column: readIndexed(r, d.names), Stamp: readIndexed(r, d.stamps), Value: r.value()}
 		if r.Err == nil && i > 0 && rec.Cells[i-1].Column >= rec.Cells[i].Column {
-			r.Fail(fmt.Errorf("the record's columns are not sorted: %s comes after %s", rec.Cells[i].Column, rec.Cells[i-1].Column))
+			r.Fail(fmt.Errorf("the replicated row's columns are not sorted: %s comes after %s", rec.Cells[i].Column, rec.Cells[i-1].Column))
 		}
 	}
 	if r.Err == nil && len(r.Rest) > 0 {
-		r.Fail(fmt.Errorf("the data has %d extra bytes at the end", len(r.Rest)))
+		r.Fail(fmt.Errorf("the replicated data has %d extra bytes at the end", len(r.Rest)))
 	}
 	if r.Err == nil && len(rec.Cells) == 0 && rec.Dead.IsZero() {
-		r.Fail(errors.New("the record is empty: it has no column and is not a delete"))
+		r.Fail(errors.New("the replicated row is empty: it has no column and is not a delete"))
 	}
 	return rec, r.Err
 }
@@ -305,10 +307,10 @@ func (r *reader) stamp(d *decoder) Stamp {
 	distance := r.Uvarint()
 	s := Stamp{Time: d.baseTime + Time(distance), Origin: readIndexed(r, d.origins), Seq: r.Uvarint()}
 	if s.Time < d.baseTime {
-		r.Fail(errors.New("a timestamp is out of range"))
+		r.Fail(errors.New("a timestamp of the replicated row is out of range"))
 	}
 	if r.Err == nil && (s.Time == 0 || s.Seq == 0) {
-		r.Fail(fmt.Errorf("invalid timestamp: time %d, sequence number %d", s.Time, s.Seq))
+		r.Fail(fmt.Errorf("the replicated row has an invalid timestamp: time %d, sequence number %d", s.Time, s.Seq))
 	}
 	return s
 }
@@ -317,17 +319,17 @@ func (r *reader) stamp(d *decoder) Stamp {
 // MaxRecord.
 func checkKey(k Key, size uint64) error {
 	if size > MaxRecord {
-		return fmt.Errorf("the record has %d bytes, at most %d are allowed", size, MaxRecord)
+		return fmt.Errorf("the replicated row has %d bytes, at most %d are allowed", size, MaxRecord)
 	}
 	if len(k.PK) > MaxKey {
-		return fmt.Errorf("the record's primary key has %d bytes, at most %d are allowed", len(k.PK), MaxKey)
+		return fmt.Errorf("the replicated row's primary key has %d bytes, at most %d are allowed", len(k.PK), MaxKey)
 	}
 	columns, err := k.Columns()
 	if err != nil {
 		return err
 	}
 	if len(columns) == 0 || slices.Contains(columns, Value{}) {
-		return errors.New("the record's primary key is NULL")
+		return errors.New("the replicated row's primary key is NULL")
 	}
 	return nil
 }

@@ -73,7 +73,7 @@ func PK(columns ...Value) string {
 func (k Key) Columns() ([]Value, error) {
 	all, err := DecodeValues(nil, []byte(k.PK))
 	if err != nil {
-		return nil, fmt.Errorf("primary key of %s: %w", k.Table, err)
+		return nil, fmt.Errorf("cannot decode the primary key of a row in table %s: %w", k.Table, err)
 	}
 	return all, nil
 }

@@ -52,7 +52,7 @@ func ValueOf(v any) (Value, error) {
 	case []byte:
 		return BlobValue(v), nil
 	}
-	return Value{}, fmt.Errorf("SQLite has no values of type %T", v)
+	return Value{}, fmt.Errorf("cannot store the value: SQLite has no values of type %T", v)
 }
 
 func (v Value) Kind() Kind { return v.kind }
@@ -121,16 +121,16 @@ func (r *reader) value() (v Value) {
 			v.num = binary.BigEndian.Uint64(b)
 		}
 		if math.IsNaN(math.Float64frombits(v.num)) {
-			r.Fail(errors.New("a number is NaN, which SQLite stores as NULL"))
+			r.Fail(errors.New("a replicated row has a number that is NaN (not a number), which SQLite stores as NULL"))
 		}
 	case Text:
 		if v.str = r.string(); !utf8.ValidString(v.str) {
-			r.Fail(errors.New("a text value is not UTF-8"))
+			r.Fail(errors.New("a text value in a replicated row is not UTF-8"))
 		}
 	case Blob:
 		v.str = r.string()
 	default:
-		r.Fail(fmt.Errorf("unknown kind of value %d", v.kind))
+		r.Fail(fmt.Errorf("a replicated row has an unknown kind of value %d", v.kind))
 	}
 	return v
 }

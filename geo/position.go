@@ -25,10 +25,10 @@ func ParsePosition(s string) (Position, error) {
 	p := Position{}
 	var err error
 	if p.Lat, err = parseDegrees("latitude", lat, 90); err != nil {
-		return Position{}, fmt.Errorf("position %q: %w (latitude comes first)", s, err)
+		return Position{}, fmt.Errorf("invalid position %q: %w (latitude comes first)", s, err)
 	}
 	if p.Lon, err = parseDegrees("longitude", lon, 180); err != nil {
-		return Position{}, fmt.Errorf("position %q: %w", s, err)
+		return Position{}, fmt.Errorf("invalid position %q: %w", s, err)
 	}
 	return p, nil
 }

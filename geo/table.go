@@ -50,7 +50,7 @@ func NewTable(overrides map[string]Region) (*Table, error) {
 		}
 	}
 	if err := t.load(countriesCSV); err != nil {
-		return nil, fmt.Errorf("read countries.csv: %w", err)
+		return nil, fmt.Errorf("cannot read the built-in countries.csv: %w", err)
 	}
 	for line := range strings.Lines(strings.TrimSpace(seedCountries)) {
 		fields := strings.Fields(line)
@@ -73,17 +73,17 @@ func (t *Table) load(text string) error {
 		return err
 	}
 	if len(rows) < 2 {
-		return errors.New("the file lists no countries")
+		return errors.New("the country table lists no countries")
 	}
 	for _, row := range rows[1:] { // after the heading: alpha2,name,continent,lat,lon
 		i := codeIndex(row[0])
 		region, ok := continentRegion(row[2])
 		if i < 0 || t.names[i] != "" || row[1] == "" || !ok {
-			return fmt.Errorf("row %q is invalid", row)
+			return fmt.Errorf("row %q is invalid in the country table", row)
 		}
 		p, err := ParsePosition(row[3] + "," + row[4])
 		if err != nil {
-			return fmt.Errorf("row %q: %w", row, err)
+			return fmt.Errorf("row %q is invalid in the country table: %w", row, err)
 		}
 		t.names[i] = row[1]
 		t.places[i].Region = region

@@ -119,7 +119,7 @@ func (r *Row) append(b []byte) []byte {
 	return b
 }
 
-var errDamaged = errors.New("the changed rows cannot be read")
+var errDamaged = errors.New("the history entry is damaged: its changed rows cannot be read")
 
 // Decode returns the rows of a part. It returns an error if the part is damaged.
 func Decode(part []byte) ([]Row, error) {

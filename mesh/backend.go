@@ -91,13 +91,13 @@ var backendOptions = &schema.Table{Name: "backend_options", Extends: "backends",
 		Field: field(boolean(0), func(b *Backend) *bool { return &b.Draining })},
 	{Name: "health_check", Flag: "health-check", Added: true, Help: "its health `check`", Default: "the service's",
 		Field: override(field(healthCheck, func(b *Backend) **Check { return &b.Check }))},
-	{Name: "proxy_protocol", Flag: "proxy-protocol", Added: true, Help: "`version` of the PROXY protocol header sent to the backend: off, v1 or v2", Default: "the service's",
+	{Name: "proxy_protocol", Flag: "proxy-protocol", Added: true, Help: "send the client's address to this backend in a PROXY protocol header of this `version`: off, v1 or v2; independent of the setting proxy_protocol, which is for incoming headers", Default: "the service's",
 		Field: override(field(proxyVersion, func(b *Backend) *ProxyVersion { return &b.ProxyOut }))},
 }}
 
 var backendPops = &schema.Table{Name: "backend_pops", Extends: "backends", Sparse: true, Help: "Backends that only one POP can connect to. The other POPs reach them through that POP.", Columns: []schema.Column{
 	unreadKey("id", "name of the backend"),
-	{Name: "pop", Flag: "pop", Help: "`name` of the only POP that can reach the backend; '' if every POP can",
+	{Name: "pop", Flag: "pop", Help: "`name` (not address) of the only POP that can reach the backend; other POPs send clients through that POP. Empty: every POP connects directly",
 		Field: field(anyName, func(b *Backend) *string { return &b.At })},
 }}
 

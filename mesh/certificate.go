@@ -105,7 +105,7 @@ func ParseCert(row []any) (Cert, error) {
 	errs := readRow(certs, &c, row)
 	if len(row) == len(certs.Columns) && CertID(c.Names) != c.ID {
 		c.Names = nil
-		errs.add("names", "the names do not match the row's id")
+		errs.add("names", "the certificate's DNS names do not match the row's id, which must be their hash")
 	}
 	return c, errs.err()
 }
@@ -143,7 +143,7 @@ func (k CertKey) ID() string { return k.Key + " " + k.POP }
 func ParseCertKey(row []any) (k CertKey, sealed string, err error) {
 	errs := readRow(certKeys, &sealed, row)
 	if k.Key, k.POP, _ = strings.Cut(keyOf(row), " "); k.POP == "" {
-		errs.add("id", "%q is not a fingerprint and the name of a POP", clip(keyOf(row)))
+		errs.add("id", "%q is not a key fingerprint and the name of a POP, separated by a space", clip(keyOf(row)))
 	}
 	return k, sealed, errs.err()
 }

@@ -96,7 +96,7 @@ func parseCheck(text string) (Check, error) {
 	}
 	if CheckKind(words[0]) == CheckOff {
 		if len(words) > 1 {
-			return Check{}, fmt.Errorf("off takes no options")
+			return Check{}, fmt.Errorf("the health check off takes no options")
 		}
 		return Check{Kind: CheckOff}, nil
 	}
@@ -115,7 +115,7 @@ func parseCheck(text string) (Check, error) {
 			return Check{}, fmt.Errorf("%s is not an option of the form name=value", clip(word))
 		}
 		if seen[key] {
-			return Check{}, fmt.Errorf("%s is given twice", clip(key))
+			return Check{}, fmt.Errorf("the health check option %s is given twice", clip(key))
 		}
 		seen[key] = true
 		if err := c.setOption(key, value); err != nil {
@@ -146,7 +146,7 @@ func (c *Check) setOption(key, value string) (err error) {
 		c.Fall, err = parseNumber(value, 1, maxRiseFall)
 	default:
 		if !c.IsHTTP() {
-			return fmt.Errorf("%s checks do not have this option", c.Kind)
+			return fmt.Errorf("%s health checks do not have this option", c.Kind)
 		}
 		return c.setHTTPOption(key, value)
 	}
@@ -179,7 +179,7 @@ func (c *Check) setHTTPOption(key, value string) (err error) {
 		}
 		c.Below = last + 1
 	default:
-		return fmt.Errorf("%s checks do not have this option", c.Kind)
+		return fmt.Errorf("%s health checks do not have this option", c.Kind)
 	}
 	return nil
 }

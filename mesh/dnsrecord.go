@@ -63,14 +63,14 @@ func ParseDNSRecord(row []any) (DNSRecord, error) {
 		r.Value = addr.String()
 	case "NS":
 		if r.Value = strings.ToLower(r.Value); !dnsName().MatchString(r.Value) || r.Value == "@" {
-			errs.add("value", "%q is not a name without its zone, such as ns1", clip(value))
+			errs.add("value", "%q is not a name without its zone, such as ns1 for ns1.example.com", clip(value))
 		}
 		if r.Name != "@" {
-			errs.add("name", "%q cannot have name servers of its own; use @", clip(r.Name))
+			errs.add("name", "%q cannot have name servers of its own; use @ (the zone itself) as the name of an NS record", clip(r.Name))
 		}
 	case "TXT":
 		if r.Value == "" || len(r.Value) > maxDNSText {
-			errs.add("value", "the text has %d bytes, but must have 1 to %d", len(r.Value), maxDNSText)
+			errs.add("value", "the TXT record's text has %d bytes, but must have 1 to %d", len(r.Value), maxDNSText)
 		}
 	case "CAA":
 		if !dnsCAA().MatchString(r.Value) {

@@ -30,7 +30,7 @@ var (
 // readRow fills the struct that into points to with the valid columns of a row, and returns the errors of the others.
 func readRow(t *schema.Table, into any, row []any) (errs FieldErrors) {
 	if len(row) != len(t.Columns) {
-		return FieldErrors{fieldErrorf(t.Columns[0].Name, "row has %d columns, want %d", len(row), len(t.Columns))}
+		return FieldErrors{fieldErrorf(t.Columns[0].Name, "the row has %d columns, expected %d", len(row), len(t.Columns))}
 	}
 	for i, value := range row {
 		if err := t.Columns[i].Field.Read(into, value); err != nil {

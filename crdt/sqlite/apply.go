@@ -235,7 +235,7 @@ func (b *batch) merge(records []crdt.Record, options mergeOptions, a *crdt.Appli
 			}
 		}
 		if len(merged.Cells) > maxColumns {
-			a.Refused = append(a.Refused, crdt.Refusal{Key: rec.Key, Err: fmt.Errorf("the merged record would have %d columns, at most %d are allowed", len(merged.Cells), maxColumns)})
+			a.Refused = append(a.Refused, crdt.Refusal{Key: rec.Key, Err: fmt.Errorf("after the merge with another POP's change, the row would have %d columns, at most %d are allowed", len(merged.Cells), maxColumns)})
 			continue
 		}
 		if t := latestTime(merged); t <= options.clockLimit {

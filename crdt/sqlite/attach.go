@@ -36,7 +36,7 @@ func (s *Store) attachLocked(ctx context.Context, p *replica) error {
 	save := func() error {
 		if err := p.Save(life); err != nil {
 			p.Life = before
-			return fmt.Errorf("save the epoch of %s: %w", s.path, err)
+			return fmt.Errorf("cannot save the replication state of the database %s: %w", s.path, err)
 		}
 		return nil
 	}

@@ -23,9 +23,9 @@ func (s *Store) Backup(ctx context.Context, path string) error {
 // writeBackup is Backup through the connection from.
 func (s *Store) writeBackup(ctx context.Context, from *conn, path string) (err error) {
 	if _, err := os.Lstat(path); err == nil {
-		return fmt.Errorf("back up %s: %s already exists: %w: name another file", s.path, path, fs.ErrExist)
+		return fmt.Errorf("cannot back up %s: %s already exists: %w: name another file", s.path, path, fs.ErrExist)
 	} else if !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("back up %s: %w", s.path, err)
+		return fmt.Errorf("cannot back up %s: %w", s.path, err)
 	}
 	if err := checkPath(path); err != nil {
 		return err
@@ -33,22 +33,22 @@ func (s *Store) writeBackup(ctx context.Context, from *conn, path string) (err e
 	// Written under another name until it is complete.
 	part := path + ".part"
 	if err := removeIfExists(part); err != nil {
-		return fmt.Errorf("back up %s: %w", s.path, err)
+		return fmt.Errorf("cannot back up %s: %w", s.path, err)
 	}
 	defer func() { err = errors.Join(err, removeIfExists(part)) }()
 	if _, err := from.ExecContext(ctx, "VACUUM INTO ?", part); err != nil {
 		return s.explain("back up", err)
 	}
 	if err := detach(ctx, part, s.busyTimeout); err != nil {
-		return fmt.Errorf("back up %s to %s: %w", s.path, path, err)
+		return fmt.Errorf("cannot back up %s to %s: %w", s.path, path, err)
 	}
 	for _, sync := range []string{part, filepath.Dir(path)} {
 		if err := syncFile(sync); err != nil {
-			return fmt.Errorf("back up %s to %s: %w", s.path, path, err)
+			return fmt.Errorf("cannot back up %s to %s: %w", s.path, path, err)
 		}
 		if sync == part {
 			if err := os.Link(part, path); err != nil { // unlike a rename, it does not replace an existing file
-				return fmt.Errorf("back up %s: %w", s.path, err)
+				return fmt.Errorf("cannot back up %s: %w", s.path, err)
 			}
 		}
 	}

@@ -276,7 +276,7 @@ func (p *replica) undo(tx *Tx, writes []history.Row) error {
 	for _, r := range writes {
 		t := p.table(r.Table)
 		if t == nil {
-			return fmt.Errorf("undo: this POP has no table %s", r.Table)
+			return fmt.Errorf("cannot undo the change: this POP has no table %s", r.Table)
 		}
 		columns, values := []string{t.key}, []any{r.Key.Any()}
 		for _, c := range r.Cells {
@@ -295,7 +295,7 @@ func (p *replica) undo(tx *Tx, writes []history.Row) error {
 			statement = "INSERT INTO " + quoteName(t.Name) + " (" + strings.Join(columns, ", ") + ") VALUES (" + placeholders(len(values)) + ")"
 		}
 		if err := tx.run(func() error { return tx.conn.exec(tx.ctx, statement, values...) }); err != nil {
-			return fmt.Errorf("write %s %s: %w", r.Table, r.Key, err)
+			return fmt.Errorf("cannot write the row %s of table %s: %w", r.Key, r.Table, err)
 		}
 	}
 	return nil

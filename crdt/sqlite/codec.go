@@ -67,13 +67,13 @@ func (n *interned) encode(rec crdt.Record, stamps []crdt.Stamp) []byte {
 	return b
 }
 
-var errDamagedRecord = errors.New("its bytes in crdt_rows are damaged")
+var errDamagedRecord = errors.New("the row's replication data in the table crdt_rows is damaged")
 
 // decode is the reverse of encode. It reuses the memory of cells if that is large enough.
 func (n *interned) decode(key crdt.Key, b []byte, cells []crdt.Cell) (rec crdt.Record, err error) {
 	rec.Key = key
 	if len(b) < 4 || binary.BigEndian.Uint32(b) != checksum(key, b[4:]) {
-		return rec, fmt.Errorf("record %s: %w", key, errDamagedRecord)
+		return rec, fmt.Errorf("cannot read the row %s: %w", key, errDamagedRecord)
 	}
 	b = b[4:]
 	next := func() uint64 {

@@ -16,7 +16,7 @@ func Copy(ctx context.Context, from, to string) error {
 		return err
 	}
 	if _, err := os.Stat(from); err != nil {
-		return fmt.Errorf("copy %s: %w", from, err)
+		return fmt.Errorf("cannot copy %s: %w", from, err)
 	}
 	c, err := connect(ctx, uri(from, "ro"), busyTimeout)
 	if err != nil {
@@ -59,7 +59,7 @@ func Strip(ctx context.Context, path string) error {
 		return s.explain("read", err)
 	}
 	rows.Close()
-	return s.explain("clean up the copy", inTransaction(ctx, c, func() error {
+	return s.explain("clean up the database copy", inTransaction(ctx, c, func() error {
 		for _, drop := range drops {
 			if _, err := c.ExecContext(ctx, drop); err != nil {
 				return err

@@ -35,7 +35,7 @@ const (
 	maxSuspects = 1 << 16
 )
 
-var errCrashes = errors.New("edgeproxy crashed repeatedly while applying this record: the record is rejected until the row is written again; report this as a bug")
+var errCrashes = errors.New("edgeproxy crashed repeatedly while applying this replicated change: the change is rejected until the row is written again; report this as a bug")
 
 // crashGuard is the open file and its content. A nil crashGuard does nothing.
 type crashGuard struct {

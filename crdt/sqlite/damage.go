@@ -46,7 +46,7 @@ func (s *Store) checkIntegrity(ctx context.Context, c *conn) error {
 		}
 	}
 	if len(wrong) > 0 {
-		return fmt.Errorf("check %s: %w: %s: restore it from a backup", s.path, ErrDamaged, strings.Join(wrong[:min(len(wrong), 3)], "; "))
+		return fmt.Errorf("integrity check of %s failed: %w: %s: restore it from a backup", s.path, ErrDamaged, strings.Join(wrong[:min(len(wrong), 3)], "; "))
 	}
 	return nil
 }
@@ -82,13 +82,13 @@ func isConstraintFinding(line string) bool {
 func MoveAside(path string, at time.Time) (aside string, err error) {
 	real, err := filepath.EvalSymlinks(path)
 	if err != nil {
-		return "", fmt.Errorf("rename the damaged file %s: %w", path, err)
+		return "", fmt.Errorf("cannot rename the damaged database file %s: %w", path, err)
 	}
 	aside = damagedName(real, at)
 	// The file first: SQLite deletes a log that has no database file.
 	for _, part := range []string{"", "-wal", "-shm"} {
 		if err := os.Rename(real+part, aside+part); err != nil && (part == "" || !errors.Is(err, os.ErrNotExist)) {
-			return "", fmt.Errorf("rename the damaged file %s: %w", path, err)
+			return "", fmt.Errorf("cannot rename the damaged database file %s: %w", path, err)
 		}
 	}
 	return aside, syncFile(filepath.Dir(real))

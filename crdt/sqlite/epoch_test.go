@@ -77,7 +77,7 @@ func TestEpochs(t *testing.T) {
 		}, "copy or a backup"},
 		{"file was lost", func(t *testing.T, p *pop) Begun {
 			return p.restart(t, true, func() { shell(t, `rm "$1"`, p.path) })
-		}, "no records"},
+		}, "no replication data"},
 		{"both were lost", func(t *testing.T, p *pop) Begun {
 			p.now = func() int64 { return wall() + 2000 }
 			return p.restart(t, true, func() {

@@ -11,10 +11,10 @@ import (
 // Errors that callers test for. Each is wrapped in a message that names the file, the fault
 // and the remedy.
 var (
-	ErrVanished = errors.New("file is missing")
+	ErrVanished = errors.New("database file is missing")
 	ErrReadOnly = errors.New("database is read-only")
-	ErrNewer    = errors.New("file was written by a newer version")
-	ErrShape    = errors.New("unexpected table schema")
+	ErrNewer    = errors.New("database file was written by a newer version of edgeproxy")
+	ErrShape    = errors.New("unexpected table schema in the database")
 	ErrLocked   = errors.New("database is locked")
 	ErrDamaged  = errors.New("file is not a valid SQLite database")
 	ErrFull     = errors.New("disk is full")
@@ -70,11 +70,11 @@ func (s *Store) explain(doing string, err error) error {
 	case codeNotADB:
 		kind, remedy = ErrDamaged, "set EDGEPROXY_DB_PATH to another file, or move this file away"
 	case codeFull:
-		kind, remedy = ErrFull, "free some space; nothing was written"
+		kind, remedy = ErrFull, "free some space on the disk; nothing was written"
 	case codeCantOpen:
-		return fmt.Errorf("%s %s: %w: check that it is a file and that this user may read and write it and its directory", doing, s.path, err)
+		return fmt.Errorf("cannot %s %s: %w: check that it is a file and that this user may read and write it and its directory", doing, s.path, err)
 	default:
-		return fmt.Errorf("%s %s: %w", doing, s.path, err)
+		return fmt.Errorf("cannot %s %s: %w", doing, s.path, err)
 	}
-	return fmt.Errorf("%s %s: %w (%w): %s", doing, s.path, kind, err, remedy)
+	return fmt.Errorf("cannot %s %s: %w (%w): %s", doing, s.path, kind, err, remedy)
 }

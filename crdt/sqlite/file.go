@@ -45,21 +45,21 @@ func checkPath(path string) error {
 	fi, err := os.Stat(dir)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		return fmt.Errorf("open %s: directory %s does not exist: create it (mkdir -p %s) or name another file in EDGEPROXY_DB_PATH", path, dir, dir)
+		return fmt.Errorf("cannot open %s: directory %s does not exist: create it (mkdir -p %s) or name another file in EDGEPROXY_DB_PATH", path, dir, dir)
 	case err != nil:
-		return fmt.Errorf("open %s: %w", path, err)
+		return fmt.Errorf("cannot open %s: %w", path, err)
 	case !fi.IsDir():
-		return fmt.Errorf("open %s: %s is not a directory: name another file in EDGEPROXY_DB_PATH", path, dir)
+		return fmt.Errorf("cannot open %s: %s is not a directory: name another file in EDGEPROXY_DB_PATH", path, dir)
 	}
 	fi, err = os.Stat(path)
 	switch {
 	case path == "":
-		return errors.New("open the routing database: the path is empty: name a file in EDGEPROXY_DB_PATH")
+		return errors.New("cannot open the routing database: the path is empty: name a file in EDGEPROXY_DB_PATH")
 	case errors.Is(err, fs.ErrNotExist):
 	case err != nil:
-		return fmt.Errorf("open %s: %w", path, err)
+		return fmt.Errorf("cannot open %s: %w", path, err)
 	case !fi.Mode().IsRegular():
-		return fmt.Errorf("open %s: it is not a regular file: name a file in EDGEPROXY_DB_PATH", path)
+		return fmt.Errorf("cannot open %s: it is not a regular file: name a file in EDGEPROXY_DB_PATH", path)
 	}
 	return nil
 }
@@ -111,7 +111,7 @@ func moveStaleLog(path string) error {
 		return nil // SQLite reports any fault of the file
 	}
 	if err := keepLog(log); err != nil {
-		return fmt.Errorf("open %s: move away the write-ahead log of the previous database file: %w", path, err)
+		return fmt.Errorf("cannot open %s: failed to move away the write-ahead log of the previous database file: %w", path, err)
 	}
 	return nil
 }

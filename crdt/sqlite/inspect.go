@@ -15,7 +15,7 @@ func Inspect(ctx context.Context, path string) (*Image, error) {
 		return nil, err
 	}
 	if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("open %s: %w: create it with edgeproxy serve or sql/create_routing_db.sql", path, ErrVanished)
+		return nil, fmt.Errorf("cannot open %s: %w: create it with edgeproxy serve or sql/create_routing_db.sql", path, ErrVanished)
 	}
 	s := &Store{path: path, readOnly: true}
 	c, err := connect(ctx, uri(path, "ro"), busyTimeout)
@@ -35,7 +35,7 @@ func Inspect(ctx context.Context, path string) (*Image, error) {
 	}
 	if have, err := columnsOf(ctx, c, Backends.Name); err != nil || len(have) == 0 {
 		if err == nil {
-			err = fmt.Errorf("read %s: %w: there is no table backends: create it with edgeproxy serve or sql/create_routing_db.sql", path, ErrShape)
+			err = fmt.Errorf("cannot read %s: %w: there is no table backends: create it with edgeproxy serve or sql/create_routing_db.sql", path, ErrShape)
 		}
 		return nil, err
 	}

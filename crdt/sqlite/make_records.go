@@ -344,5 +344,5 @@ func rawPrimaryKey(key crdt.Key) (crdt.Value, error) {
 			return crdt.TextValue(string(b[1+size:])), nil
 		}
 	}
-	return crdt.Value{}, fmt.Errorf("the primary key of %s is not a single column", key)
+	return crdt.Value{}, fmt.Errorf("cannot replicate the row %s: its primary key is not a single column", key)
 }

@@ -25,11 +25,11 @@ import (
 func (s *Store) Notices() (notices <-chan struct{}, stop func(), err error) {
 	path, err := filepath.EvalSymlinks(s.path) // the log is beside the target of a symbolic link
 	if err != nil {
-		return nil, nil, fmt.Errorf("watch %s for changes: %w", s.path, err)
+		return nil, nil, fmt.Errorf("cannot watch %s for changes: %w", s.path, err)
 	}
 	fd, err := unix.InotifyInit1(unix.IN_CLOEXEC | unix.IN_NONBLOCK)
 	if err != nil {
-		return nil, nil, fmt.Errorf("watch %s for changes: inotify: %w", s.path, err)
+		return nil, nil, fmt.Errorf("cannot watch %s for changes: inotify: %w", s.path, err)
 	}
 	w := fileWatcher{File: os.NewFile(uintptr(fd), "inotify"), path: path}
 	// Without IN_MODIFY, because other files in the directory, such as logs, can change
@@ -40,7 +40,7 @@ func (s *Store) Notices() (notices <-chan struct{}, stop func(), err error) {
 	}
 	if err != nil {
 		w.Close()
-		return nil, nil, fmt.Errorf("watch %s for changes: inotify: %w", s.path, err)
+		return nil, nil, fmt.Errorf("cannot watch %s for changes: inotify: %w", s.path, err)
 	}
 	out := make(chan struct{}, 1)
 	go w.run(out)

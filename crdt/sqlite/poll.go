@@ -65,7 +65,7 @@ func (s *Store) identifyLocked() (identity, error) {
 		return now, fmt.Errorf("%s: %w: put it back (mv a copy into place), or restart edgeproxy to start with an empty database", s.path, ErrVanished)
 	}
 	if err != nil {
-		return now, fmt.Errorf("check the file %s: %w", s.path, err)
+		return now, fmt.Errorf("cannot check the database file %s: %w", s.path, err)
 	}
 	return now, nil
 }
@@ -101,7 +101,7 @@ func (s *Store) switchFileLocked(ctx context.Context, now identity) error {
 	if !replaced && s.writer != nil && isOverwritten(s.path) {
 		// Without its frames, no process can write the log into the new content.
 		if err := os.Truncate(s.logPath, 0); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return fmt.Errorf("open %s: empty the write-ahead log of the previous database file: %w", s.path, err)
+			return fmt.Errorf("cannot open %s: failed to empty the write-ahead log of the previous database file: %w", s.path, err)
 		}
 		replaced = true
 	}
@@ -138,12 +138,12 @@ func (s *Store) switchFileLocked(ctx context.Context, now identity) error {
 			remove = keepLog
 		}
 		if err := remove(s.logPath); err != nil {
-			return fmt.Errorf("open %s: remove the write-ahead log of the previous database file: %w", s.path, err)
+			return fmt.Errorf("cannot open %s: failed to remove the write-ahead log of the previous database file: %w", s.path, err)
 		}
 		s.logFile = identity{}
 	}
 	if err := moved.restore(); err != nil {
-		return fmt.Errorf("open %s: put the new database file back in place: %w", s.path, err)
+		return fmt.Errorf("cannot open %s: failed to put the new database file back in place: %w", s.path, err)
 	}
 	return s.openLocked(ctx, false)
 }

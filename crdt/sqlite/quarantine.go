@@ -221,7 +221,7 @@ func (s *Store) Quarantine(ctx context.Context) (list []Held, err error) {
 			top, _ := newestStamp(h.rec)
 			held := Held{Key: h.rec.Key, Time: top.Time, From: h.peer}
 			held.Ahead = time.Duration(min(top.Time.Milli()-now, math.MaxInt64/int64(time.Millisecond))) * time.Millisecond
-			held.Reason = fmt.Sprintf("the timestamp is %v ahead of mesh time: check the clock of %s", held.Ahead, top.Origin)
+			held.Reason = fmt.Sprintf("the change's timestamp is %v ahead of mesh time (the POPs' common clock): check the clock of %s", held.Ahead, top.Origin)
 			list = append(list, held)
 		}
 		slices.SortFunc(list, func(a, b Held) int { return a.Key.Compare(b.Key) })

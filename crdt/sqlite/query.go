@@ -38,8 +38,8 @@ type Answer struct {
 var (
 	ErrRefused   = errors.New("refused")
 	ErrStatement = errors.New("SQL")
-	ErrTooSlow   = errors.New("took too long")
-	ErrTooMuch   = errors.New("took too much memory")
+	ErrTooSlow   = errors.New("the query took too long")
+	ErrTooMuch   = errors.New("the query exceeded its memory limit")
 )
 
 // Query runs one read-only statement on a connection of its own. The file is opened
@@ -55,7 +55,7 @@ func Query(ctx context.Context, path, statement string) (*Answer, error) {
 		return nil, err
 	}
 	if _, err := os.Stat(path); err != nil {
-		return nil, fmt.Errorf("open %s: %w", path, ErrVanished)
+		return nil, fmt.Errorf("cannot open %s: %w", path, ErrVanished)
 	}
 	ctx, cancel := context.WithTimeout(ctx, QueryTime)
 	defer cancel()
@@ -77,7 +77,7 @@ func Query(ctx context.Context, path, statement string) (*Answer, error) {
 	case errors.Is(err, ErrTooMuch):
 		return nil, err
 	case errors.Is(ctx.Err(), context.DeadlineExceeded):
-		return nil, fmt.Errorf("the query %w: the limit is %s; select less data, or use sqlite3 on a backup", ErrTooSlow, QueryTime)
+		return nil, fmt.Errorf("%w: the limit is %s; select less data, or use sqlite3 on a backup", ErrTooSlow, QueryTime)
 	case ctx.Err() != nil:
 		return nil, ctx.Err()
 	}
@@ -85,7 +85,7 @@ func Query(ctx context.Context, path, statement string) (*Answer, error) {
 	case codeBusy, codeLocked, codeCorrupt, codeFull, codeCantOpen, codeNotADB, codeIO:
 		return nil, s.explain("read", err)
 	case codeNoMem:
-		return nil, fmt.Errorf("the query %w: select less data, or use sqlite3 on a backup", ErrTooMuch)
+		return nil, fmt.Errorf("%w: select less data, or use sqlite3 on a backup", ErrTooMuch)
 	case codeReadOnly:
 		return nil, fmt.Errorf("%w: the statement would write, but queries are read-only (%w)", ErrRefused, err)
 	}
@@ -145,7 +145,7 @@ func runQuery(ctx context.Context, c *conn, statement string) (*Answer, error) {
 		size += jsonSize(name)
 	}
 	if size > queryBytes {
-		return nil, fmt.Errorf("the query %w: the column names are longer than the size limit for a result", ErrTooMuch)
+		return nil, fmt.Errorf("%w: the query's column names are longer than the size limit for a result", ErrTooMuch)
 	}
 	for rows.Next() {
 		row, err := scanRow(rows, make([]any, len(a.Columns)))

@@ -90,7 +90,7 @@ func parseQuery(s string) (statement string, err error) {
 	}
 	tokens, open := tokenize(s)
 	if open != "" {
-		return "", fmt.Errorf("%w: a %s is not closed", ErrStatement, open)
+		return "", fmt.Errorf("%w: a %s is not closed in the query", ErrStatement, open)
 	}
 	statement = s
 	var words []string
@@ -107,7 +107,7 @@ func parseQuery(s string) (statement string, err error) {
 		}
 	}
 	if len(words) == 0 {
-		return "", fmt.Errorf("%w: the statement is empty", ErrStatement)
+		return "", fmt.Errorf("%w: the statement is empty: give a query such as SELECT * FROM backends", ErrStatement)
 	}
 	if words[0] == "EXPLAIN" {
 		words = words[1:]

@@ -8,7 +8,7 @@ import (
 )
 
 // errJustReplaced means that another file got the database's name while a connection was opened.
-var errJustReplaced = errors.New("the file was replaced while it was being opened: try again")
+var errJustReplaced = errors.New("the database file was replaced while it was being opened: try again")
 
 // newReader opens one more connection, for reading. If the file was replaced, the store opens the
 // new one first.
@@ -46,7 +46,7 @@ func (s *Store) newReaderLocked(ctx context.Context) (*conn, error) {
 func (s *Store) checkNotReplacedLocked() error {
 	now, err := s.identifyLocked()
 	if err == nil && !now.sameFile(s.openedFile) {
-		return fmt.Errorf("read %s: %w", s.path, errJustReplaced)
+		return fmt.Errorf("cannot read %s: %w", s.path, errJustReplaced)
 	}
 	return err
 }

@@ -92,9 +92,9 @@ func (p *replica) mergeLimit() crdt.Time {
 func (p *replica) mergeLimitWithoutSpan() crdt.Time { return crdt.At(p.Now() + maxAhead) }
 
 var (
-	errNotReplica = errors.New("the store does not replicate: call Replicate first")
-	errReplaced   = errors.New("the file's content was replaced")
-	errPending    = errors.New("there are local changes that have not been replicated yet")
+	errNotReplica = errors.New("internal error: the database does not replicate yet: call Replicate first")
+	errReplaced   = errors.New("the content of the database file was replaced while it was in use")
+	errPending    = errors.New("this POP has changes to rows that have not been replicated yet: try again")
 )
 
 // withReplica runs fn while the file is open and attached, and no other call of this store
@@ -225,7 +225,7 @@ func (s *Store) commitLocked(ctx context.Context, durable bool, fn func(b *batch
 	}
 	if durable {
 		if err := syncFile(s.logPath); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return fmt.Errorf("write %s: %w", s.path, err)
+			return fmt.Errorf("cannot write %s: %w", s.path, err)
 		}
 	}
 	return nil

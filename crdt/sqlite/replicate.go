@@ -60,7 +60,7 @@ type Begun struct {
 // by any program, even while edgeproxy is not running.
 func (s *Store) Replicate(ctx context.Context, r Replication) (Begun, error) {
 	if r.Life.Node == "" || r.Save == nil || r.Now == nil {
-		return Begun{}, errors.New("replicate: Life.Node, Save and Now must be given")
+		return Begun{}, errors.New("cannot start replication: the arguments Life.Node, Save and Now must be given")
 	}
 	removeMovedCopies(s.path)
 	s.writeMu.Lock()
@@ -70,7 +70,7 @@ func (s *Store) Replicate(ctx context.Context, r Replication) (Begun, error) {
 	if s.replica.crashGuard, crashed, err = openCrashGuard(s.path); err != nil {
 		s.replica = nil
 		s.writeMu.Unlock()
-		return Begun{}, fmt.Errorf("open the crash guard file, which lists the records being applied: %w", err)
+		return Begun{}, fmt.Errorf("cannot open the crash guard file, which lists the replicated rows being written: %w", err)
 	}
 	s.writeMu.Unlock()
 	var begun Begun
@@ -133,7 +133,7 @@ func (s *Store) End(ctx context.Context) error {
 			return err
 		}
 		if err := p.Save(life); err != nil {
-			return fmt.Errorf("record the clean shutdown of %s: %w", s.path, err)
+			return fmt.Errorf("cannot record the clean shutdown of the database %s: %w", s.path, err)
 		}
 		_ = p.crashGuard.close()
 		s.replica = nil
@@ -154,7 +154,7 @@ func (p *replica) markDirty() error {
 	life := p.Life
 	life.Dirty = true
 	if err := p.Save(life); err != nil {
-		return fmt.Errorf("record that there are new local changes: %w", err)
+		return fmt.Errorf("cannot record that this POP has new changes to replicate: %w", err)
 	}
 	p.Life = life
 	return nil
@@ -265,20 +265,20 @@ func (p *replica) nextLife(k controlRow) (life Life, reason string) {
 	life = p.Life
 	switch {
 	case p.fileOutdated:
-		reason = "another POP has writes of this POP that are missing from the file"
+		reason = "another POP has writes of this POP that are missing from the database file"
 	case p.restampDue:
 		reason = "this POP's clock was ahead before its first contact with another POP, so its writes get new timestamps"
 	case !k.found && p.copied != nil:
 	case !k.found && life.Epoch == 0:
 		reason = "first start"
 	case !k.found:
-		reason = "the file holds no records"
+		reason = "the database file holds no replication data"
 	case k.node != life.Node:
-		reason = "the file was written by " + k.node
+		reason = "the database file was written by " + k.node + ", another POP"
 	case uint32(k.epoch) != life.Epoch || k.nonce != life.Nonce || p.started:
-		reason = "the file is a copy or a backup"
+		reason = "the database file is a copy or a backup"
 	case !life.Clean && life.Dirty:
-		reason = "the last shutdown was not clean, so this may be an older copy of the file"
+		reason = "the last shutdown was not clean, so this may be an older copy of the database file"
 	}
 	if reason != "" {
 		life.Epoch++

@@ -152,7 +152,7 @@ func (s *Store) checkSchema(ctx context.Context, c *conn, create bool) (complete
 		return false, err
 	}
 	if !create && slices.Contains(missing, Backends.Name) {
-		return false, fmt.Errorf("open %s: %w: the file has no table backends; restart edgeproxy, or create the table as in sql/create_routing_db.sql; its rows are then restored",
+		return false, fmt.Errorf("cannot open %s: %w: the file has no table backends; restart edgeproxy, or create the table as in sql/create_routing_db.sql; its rows are then restored",
 			s.path, ErrShape)
 	}
 	return found == schemaVersion && len(missing) == 0, nil
@@ -165,7 +165,7 @@ func (s *Store) checkVersion(ctx context.Context, c *conn) (found int, err error
 		return 0, s.explain("read", err)
 	}
 	if found > schemaVersion {
-		return 0, fmt.Errorf("open %s: %w: its schema has version %d, this edgeproxy supports up to %d; run the newer edgeproxy, or name another file in EDGEPROXY_DB_PATH",
+		return 0, fmt.Errorf("cannot open %s: %w: its schema has version %d, this edgeproxy supports up to %d; run the newer edgeproxy, or name another file in EDGEPROXY_DB_PATH",
 			s.path, ErrNewer, found, schemaVersion)
 	}
 	return found, s.checkSize(ctx, c)
@@ -179,7 +179,7 @@ func (s *Store) checkSize(ctx context.Context, c *conn) error {
 		return s.explain("read", err)
 	}
 	if id, err := identify(s.path); err == nil && id.size > 1 && id.size%page != 0 { // SQLite treats a file of one byte as empty
-		return fmt.Errorf("open %s: %w (its size of %d bytes is not a multiple of the page size %d): the file is truncated; restore it from a backup",
+		return fmt.Errorf("cannot open %s: %w (its size of %d bytes is not a multiple of the page size %d): the file is truncated; restore it from a backup",
 			s.path, ErrDamaged, id.size, page)
 	}
 	return nil
@@ -204,7 +204,7 @@ func (s *Store) addMissing(ctx context.Context, c *conn, has bool) error {
 	if resultCode(err) == codeReadOnly {
 		s.readOnly = true
 		if exists, err := columnsOf(ctx, c, Backends.Name); err != nil || len(exists) == 0 {
-			return fmt.Errorf("open %s: %w and has no table backends: give this user write permission for the file", s.path, ErrReadOnly)
+			return fmt.Errorf("cannot open %s: %w and has no table backends: give this user write permission for the file", s.path, ErrReadOnly)
 		}
 		return nil
 	}
@@ -255,14 +255,14 @@ func (s *Store) checkColumns(ctx context.Context, c *conn) (missing []string, er
 		if torn, err := usedByTrigger(ctx, c, t.Name, missingOld); err != nil {
 			return nil, s.explain("read", err)
 		} else if torn {
-			return nil, fmt.Errorf("open %s: %w: %s lacks %s, which its triggers use: restore it from a backup", s.path, ErrDamaged, t.Name, strings.Join(missingOld, ", "))
+			return nil, fmt.Errorf("cannot open %s: %w: %s lacks %s, which its triggers use: restore it from a backup", s.path, ErrDamaged, t.Name, strings.Join(missingOld, ", "))
 		}
 		if len(missingOld) > 0 {
-			return nil, fmt.Errorf("open %s: %w: %s lacks %s; add the missing columns with ALTER TABLE %s ADD COLUMN …, or move the table away (ALTER TABLE %s RENAME TO old_%s)",
+			return nil, fmt.Errorf("cannot open %s: %w: %s lacks %s; add the missing columns with ALTER TABLE %s ADD COLUMN …, or move the table away (ALTER TABLE %s RENAME TO old_%s)",
 				s.path, ErrShape, t.Name, strings.Join(missingOld, ", "), t.Name, t.Name, t.Name)
 		}
 		if slices.ContainsFunc(have, func(h column) bool { return h.key != strings.EqualFold(h.name, t.Columns[0]) }) {
-			return nil, fmt.Errorf("open %s: %w: column %s of %s must be the only PRIMARY KEY column; create the table as in sql/create_routing_db.sql and copy the rows",
+			return nil, fmt.Errorf("cannot open %s: %w: column %s of %s must be the only PRIMARY KEY column; create the table as in sql/create_routing_db.sql and copy the rows",
 				s.path, ErrShape, t.Columns[0], t.Name)
 		}
 	}

@@ -159,10 +159,10 @@ func (s *Store) openLocked(ctx context.Context, create bool) (err error) {
 	}
 	opened, err := identify(s.path)
 	if err != nil {
-		return fmt.Errorf("open %s: %w", s.path, err)
+		return fmt.Errorf("cannot open %s: %w", s.path, err)
 	}
 	if missing == nil && !before.sameFile(opened) {
-		return fmt.Errorf("open %s: %w", s.path, errJustReplaced)
+		return fmt.Errorf("cannot open %s: %w", s.path, errJustReplaced)
 	}
 	s.openedFile, s.writerFile = opened, opened
 	s.checkpointAt, s.checkpointBy = time.Time{}.Add(1), time.Time{}.Add(1) // at the next Settle

@@ -155,10 +155,10 @@ func (s *Store) WriteTelemetry(ctx context.Context, t Telemetry, now time.Time) 
 	}
 	if err != nil {
 		s.mustReopen = s.mustReopen || needsReopen(err)
-		return s.explain("write the telemetry into", err)
+		return s.explain("write the telemetry tables into", err)
 	}
 	if len(s.telemetry.conflicts) > 0 {
-		return fmt.Errorf("write the telemetry into %s: %w: %s was not created by edgeproxy, so it is not changed; rename it, and edgeproxy creates its own",
+		return fmt.Errorf("cannot write the telemetry tables into %s: %w: %s was not created by edgeproxy, so it is not changed; rename it, and edgeproxy creates its own",
 			s.path, ErrShape, strings.Join(s.telemetry.conflicts, ", "))
 	}
 	return nil

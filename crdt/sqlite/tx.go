@@ -41,7 +41,7 @@ func (s *Store) Write(ctx context.Context, fn func(tx *Tx) error) error {
 // deleted can still be written through an open descriptor, but these writes would be lost.
 func (s *Store) ensureOpen(ctx context.Context) error {
 	if err := ctx.Err(); err != nil {
-		return fmt.Errorf("write %s: %w", s.path, err)
+		return fmt.Errorf("cannot write %s: %w", s.path, err)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -49,7 +49,7 @@ func (s *Store) ensureOpen(ctx context.Context) error {
 		return err
 	}
 	if s.readOnly {
-		return fmt.Errorf("write %s: %w: give this user write permission for the file and its directory", s.path, ErrReadOnly)
+		return fmt.Errorf("cannot write %s: %w: give this user write permission for the file and its directory", s.path, ErrReadOnly)
 	}
 	return nil
 }
@@ -117,7 +117,7 @@ func (s *Store) writeLocked(ctx context.Context, fn func(tx *Tx) error) error {
 		return s.explain("write", err)
 	}
 	if now, err := identify(s.path); err != nil || !now.sameFile(s.writerFile) {
-		return fmt.Errorf("write %s: %w: it was moved away during the write; try again", s.path, ErrVanished)
+		return fmt.Errorf("cannot write %s: %w: it was moved away during the write; try again", s.path, ErrVanished)
 	}
 	return nil
 }
@@ -213,7 +213,7 @@ func (tx *Tx) Put(t Table, id string, set map[string]any) error {
 	}
 	for c := range set {
 		if !slices.Contains(t.Columns[1:], c) {
-			return fmt.Errorf("write a row: table %s has no column %q", t.Name, c)
+			return fmt.Errorf("cannot write a row: table %s has no column %q", t.Name, c)
 		}
 	}
 	conflict := "DO NOTHING"

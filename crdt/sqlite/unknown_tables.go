@@ -35,7 +35,7 @@ func (p *replica) unknownSize(rec crdt.Record) int {
 // checkUnknownKey returns an error if no row can have this key.
 func checkUnknownKey(key crdt.Key) error {
 	if columns, err := key.Columns(); err != nil || len(columns) == 0 || slices.Contains(columns, crdt.Value{}) {
-		return errors.New("the record's primary key is empty or invalid")
+		return errors.New("the replicated row's primary key is empty or invalid")
 	}
 	return nil
 }
@@ -56,9 +56,9 @@ func (b *batch) checkUnknownQuota(rec crdt.Record, added map[string]int) error {
 	}
 	switch {
 	case !tables[rec.Table] && len(tables) >= maxUnknownTables:
-		return fmt.Errorf("this POP has no table %q, and already stores its limit of %d unknown tables for newer POPs", rec.Table, maxUnknownTables)
+		return fmt.Errorf("this POP has no table %q, and already stores its limit of %d unknown tables for newer POPs: upgrade this POP", rec.Table, maxUnknownTables)
 	case used > maxUnknownBytes:
-		return fmt.Errorf("this POP has no table %q, and already stores its limit of %d MiB of unknown tables for newer POPs", rec.Table, maxUnknownBytes>>20)
+		return fmt.Errorf("this POP has no table %q, and already stores its limit of %d MiB of unknown tables for newer POPs: upgrade this POP", rec.Table, maxUnknownBytes>>20)
 	}
 	return nil
 }

@@ -27,26 +27,26 @@ func (b *batch) validate(rec crdt.Record, declared bool) error {
 		return err
 	}
 	if s, ok := id.Any().(string); ok && !utf8.ValidString(s) || len(rec.PK) > crdt.MaxKey {
-		return fmt.Errorf("the record's primary key is not text, or has more than %d bytes", crdt.MaxKey)
+		return fmt.Errorf("the replicated row's primary key is not text, or has more than %d bytes", crdt.MaxKey)
 	}
 	if n := len(rec.Cells); n > maxColumns {
-		return fmt.Errorf("the record has %d columns, at most %d are allowed", n, maxColumns)
+		return fmt.Errorf("the replicated row has %d columns, at most %d are allowed", n, maxColumns)
 	}
 	if size := rec.Size(); size > crdt.MaxRecord {
-		return fmt.Errorf("the record has %d bytes, at most %d are allowed", size, crdt.MaxRecord)
+		return fmt.Errorf("the replicated row has %d bytes, at most %d are allowed", size, crdt.MaxRecord)
 	}
 	if len(rec.Cells) == 0 && rec.Dead.IsZero() {
-		return errors.New("the record is empty: it has no column and is not a delete")
+		return errors.New("the replicated row is empty: it has no column and is not a delete")
 	}
 	if !rec.Dead.IsZero() && !validStamp(rec.Dead) {
-		return fmt.Errorf("the record's delete has an invalid timestamp: %v", rec.Dead)
+		return fmt.Errorf("the replicated row's deletion has an invalid timestamp: %v", rec.Dead)
 	}
 	for i, c := range rec.Cells {
 		if i > 0 && rec.Cells[i-1].Column >= c.Column {
-			return fmt.Errorf("the record's columns are not sorted: %s comes after %s", c.Column, rec.Cells[i-1].Column)
+			return fmt.Errorf("the replicated row's columns are not sorted: %s comes after %s", c.Column, rec.Cells[i-1].Column)
 		}
 		if (i == 0 || c.Stamp != rec.Cells[i-1].Stamp) && !validStamp(c.Stamp) {
-			return fmt.Errorf("column %s has an invalid timestamp: %v", c.Column, c.Stamp)
+			return fmt.Errorf("the replicated row's column %s has an invalid timestamp: %v", c.Column, c.Stamp)
 		}
 	}
 	return checkOwner(rec)
@@ -60,7 +60,7 @@ func checkOwner(rec crdt.Record) error {
 	}
 	for _, c := range rec.Cells {
 		if !isOwner(rec.Key, c.Stamp.Origin.Node) {
-			return fmt.Errorf("column %s was written by %s, but in this table each POP writes its own rows only", c.Column, c.Stamp.Origin.Node)
+			return fmt.Errorf("column %s was written by POP %s, but in this table each POP writes its own rows only", c.Column, c.Stamp.Origin.Node)
 		}
 	}
 	return nil
@@ -78,7 +78,7 @@ func primaryKey(key crdt.Key) (crdt.Value, error) {
 		return crdt.Value{}, err
 	}
 	if len(columns) != 1 || columns[0].Kind() != crdt.Text && columns[0].Kind() != crdt.Blob {
-		return crdt.Value{}, errors.New("the record's primary key is not a single text value")
+		return crdt.Value{}, errors.New("the replicated row's primary key is not a single text value")
 	}
 	return columns[0], nil
 }

@@ -68,13 +68,13 @@ func open(source string, data []byte) (*database, error) {
 			meta.BinaryFormatMajorVersion, formatVersion)
 	}
 	if meta.IPVersion != 4 && meta.IPVersion != 6 {
-		return nil, damagedError(fmt.Errorf("invalid IP version %d", meta.IPVersion))
+		return nil, damagedError(fmt.Errorf("the GeoIP database names an invalid IP version %d", meta.IPVersion))
 	}
 	// OpenBytes has checked that the tree is within the data, but a forged node count can make its multiplication
 	// overflow.
 	start := meta.NodeCount*(meta.RecordSize/4) + separatorSize
 	if meta.RecordSize > 32 || meta.NodeCount > uint(end) || start > uint(end) {
-		return nil, damagedError(errors.New("its search tree is larger than the file"))
+		return nil, damagedError(errors.New("the GeoIP database's search tree is larger than the file"))
 	}
 	return &database{
 		info: Info{

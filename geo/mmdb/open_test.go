@@ -77,7 +77,7 @@ func TestNewRefuses(t *testing.T) {
 			t.Errorf("%s: accepted", name)
 			continue
 		}
-		if !strings.HasPrefix(err.Error(), "geoip database "+path+": ") || !strings.Contains(err.Error(), c.want) || strings.Contains(err.Error(), "\n") {
+		if !strings.HasPrefix(err.Error(), "cannot load the geoip database "+path+": ") || !strings.Contains(err.Error(), c.want) || strings.Contains(err.Error(), "\n") {
 			t.Errorf("%s: error %q does not name the file and say %q", name, err, c.want)
 		}
 		t.Log(err) // with -v: how they read

@@ -152,7 +152,7 @@ type fields struct {
 func (f *fields) open(c mmdbdata.Cursor) {
 	m, err := c.MapReader()
 	if err == nil && m.Len() > maxFields {
-		err = fmt.Errorf("a record has too many fields: %d", m.Len())
+		err = fmt.Errorf("an entry of the GeoIP database has too many fields: %d", m.Len())
 	}
 	if err != nil {
 		f.err = err

@@ -83,7 +83,7 @@ type state struct {
 func New(cfg Config, table *geo.Table) (*Resolver, error) {
 	switch {
 	case table == nil:
-		return nil, errors.New("geoip resolver needs a country table")
+		return nil, errors.New("internal error: the geoip resolver needs a country table")
 	case cfg.Poll < 0:
 		return nil, fmt.Errorf("geoip poll interval %s is negative: use a duration such as 2s, or 0 for %s", cfg.Poll, DefaultPoll)
 	case cfg.Poll == 0:
@@ -113,7 +113,7 @@ func (r *Resolver) open() (*database, error) {
 		db, err = openChecked(r.cfg.Path, data)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("geoip database %s: %w", r.cfg.Path, err)
+		return nil, fmt.Errorf("cannot load the geoip database %s: %w", r.cfg.Path, err)
 	}
 	return db, nil
 }
@@ -188,7 +188,7 @@ func (r *Resolver) Reload() error {
 	db, err := r.open()
 	if err != nil {
 		old := r.state.Load().db
-		err = fmt.Errorf("%w (%s stays in use)", err, old.name())
+		err = fmt.Errorf("%w (the previous database %s stays in use)", err, old.name())
 		r.state.Store(&state{db: old, err: err})
 		return err
 	}

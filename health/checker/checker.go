@@ -267,7 +267,7 @@ func (c *Checker) applyResult(b *backend, err error, void bool) {
 	if !state.Up {
 		e = c.log.Warn().Str("why", state.Why)
 	}
-	e.Str("backend", b.ID).Stringer("addr", b.Addr).Bool("up", state.Up).Msg("health check of a backend has a new result")
+	e.Str("backend", b.ID).Stringer("addr", b.Addr).Bool("up", state.Up).Msg("health check result of a backend changed: the field up shows the new result")
 }
 
 // queue is a heap of backends, ordered by when they are due.

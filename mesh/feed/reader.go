@@ -44,10 +44,10 @@ type Reader struct {
 const (
 	reasonNoID       = "the client gave no event id to continue from"
 	reasonOtherNode  = "the event id is from another POP"
-	reasonOtherEpoch = "the event id is from another run of this POP"
+	reasonOtherEpoch = "the event id is from another run of this POP, before a restart"
 	reasonUnknownID  = "this POP has sent no event with this id"
-	reasonTooOld     = "the event id is too old: later deletes are no longer known"
-	reasonTooSlow    = "the reader was too slow: deletes that it had not read are no longer known"
+	reasonTooOld     = "the event id is too old: this POP no longer knows which rows were deleted since"
+	reasonTooSlow    = "the client read the events too slowly: this POP no longer knows which rows were deleted since"
 )
 
 // Open returns a reader that continues after the event with the ID from. If from is nil or the log
