@@ -84,7 +84,9 @@ type forwardRequest struct {
 	target string // name of a POP, never an address
 }
 
-func (*forwardRequest) Error() string { return "the connection is a detour to another POP, so this POP only forwards it" }
+func (*forwardRequest) Error() string {
+	return "the connection is a detour to another POP, so this POP only forwards it"
+}
 
 // serveForward serves a request until both ends have closed or ctx ends, and closes its connection.
 func (m *Replicator) serveForward(ctx context.Context, req *forwardRequest) {

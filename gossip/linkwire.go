@@ -89,7 +89,9 @@ func decodeHeartbeat(b []byte) (f heartbeat, err error) {
 	return f, err
 }
 
-func (r *bodyReader) roundID() int64 { return int64(r.uintUpTo("the ID of a replication round (ms)", math.MaxInt64)) }
+func (r *bodyReader) roundID() int64 {
+	return int64(r.uintUpTo("the ID of a replication round (ms)", math.MaxInt64))
+}
 
 // stabilityFrame asks all POPs to report when they have everything up to these heads.
 type stabilityFrame struct {

@@ -49,7 +49,9 @@ type Tunnels struct {
 // New returns Tunnels without connections. It opens nothing.
 func New(cfg Config, log zerolog.Logger) *Tunnels {
 	if cfg.Open == nil {
-		cfg.Open = func(context.Context, string) (net.Conn, error) { return nil, errors.New("this POP is not configured to open links to other POPs") }
+		cfg.Open = func(context.Context, string) (net.Conn, error) {
+			return nil, errors.New("this POP is not configured to open links to other POPs")
+		}
 	}
 	if cfg.Backend == nil {
 		cfg.Backend = func(string) (netip.AddrPort, time.Duration, error) {
