@@ -46,7 +46,7 @@ func TestCertCommands(t *testing.T) {
 
 	run(1, "cert renew", "no service has --cert acme")
 	run(0, "service add myapp --listen "+addr+" --mode tls-terminate --cert acme --sni "+good+","+late)
-	run(1, "cert renew", good+": certificate from Pebble", "the order for myapp has failed", late, "try again at")
+	run(1, "cert renew", good+": certificate from Pebble", "the certificate order for myapp has failed", late, "try again at")
 	first := serial(good)
 	run(0, "cert list", good, "Pebble", "point the name's DNS record")
 	if w := p.Status(t).Warnings; !slices.ContainsFunc(w, func(w api.Warning) bool {
@@ -54,7 +54,7 @@ func TestCertCommands(t *testing.T) {
 	}) {
 		t.Errorf("warnings: %v", w)
 	}
-	run(1, "cert renew "+late, "the authority checks", late+" by http-01")
+	run(1, "cert renew "+late, "the certificate authority checks", late+" by http-01")
 	if serial(good) != first {
 		t.Error("a try for the other name has cost a certificate")
 	}

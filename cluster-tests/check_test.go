@@ -20,7 +20,7 @@ func TestCheckAgreesWithServe(t *testing.T) {
 		"port for clients":      {env: "EDGEPROXY_LISTEN_ADDR=" + taken, want: "the address is in use"},
 		"port for gossip":       {env: "EDGEPROXY_GOSSIP_ADDR=" + taken, want: "EDGEPROXY_GOSSIP_ADDR"},
 		"directory":             {env: "EDGEPROXY_DB_PATH=/no/routing.db", want: "/no/routing.db"},
-		"key of the POP":        {env: "EDGEPROXY_REGION=eu", file: "routing.db.key", want: "this POP's key"},
+		"key of the POP":        {env: "EDGEPROXY_REGION=eu", file: "routing.db.key", want: "this POP's identity key"},
 	} {
 		p := harness.NewPOP(t, c.env)
 		files := 0

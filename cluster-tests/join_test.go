@@ -55,7 +55,7 @@ func TestSeedsThatDoNotAnswer(t *testing.T) {
 	harness.WaitForEqualRows(t, harness.ConvergeTimeout, m.POPs...)
 	harness.WaitForResult(t, "SELECT id FROM backends ORDER BY id", "sa-0\nsa-1", m.POPs...)
 	for _, p := range []*harness.POP{a, b} {
-		p.ExpectLog(t, `"level":"info"`, late.Node, "alive", "peer changed its status")
+		p.ExpectLog(t, `"level":"info"`, late.Node, "alive", "another POP changed its status")
 		if w := p.Status(t).Waiting; w != "" {
 			t.Errorf("%s is in the mesh and waits for %q", p.Node, w)
 		}

@@ -119,7 +119,7 @@ func TestLiar(t *testing.T) {
 		t.Fatal(err)
 	}
 	harness.WaitForResult(t, "SELECT id, soft_limit FROM backends WHERE id <> 'sa-1'", "beside|10", m.POPs...)
-	p.ExpectLog(t, `"level":"warn"`, "records from a peer rejected", `"peer":"evil"`, "payroll", "too-long", "pops "+`\"`+other.Node, "backend_load")
+	p.ExpectLog(t, `"level":"warn"`, "rejected records (row changes) from another POP", `"peer":"evil"`, "payroll", "too-long", "pops "+`\"`+other.Node, "backend_load")
 	for _, x := range m.POPs {
 		if got := x.SQL(t, "SELECT count(*) FROM sqlite_schema WHERE name='payroll';\nSELECT count(*) FROM pragma_table_info('backends') WHERE name='salary';\nSELECT max(connections) < 1000 FROM pops"); got != "0\n0\n1\n" {
 			t.Errorf("%s: table, column, connections: %q", x.Node, got)

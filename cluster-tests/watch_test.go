@@ -378,7 +378,7 @@ func TestWatchCommand(t *testing.T) {
 	p.SQL(t, "UPDATE backends SET weight=5, healthy=0")
 	says(out, "~ backend sa-1", "weight 1 -> 5", "state up -> unhealthy")
 	p.Stop(t)
-	says(out, "end of the stream", "drains")
+	says(out, "end of the event stream", "drains")
 	says(errs, "edgeproxy: ", "trying again")
 	p.Start(t)
 	says(out, "reset, the full state follows", "another run")

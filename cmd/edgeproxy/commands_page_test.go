@@ -29,6 +29,10 @@ Most commands have these flags:
 | ~--config FILE~ | read the [settings](settings.md) from this file |
 | ~--json~ | print JSON |
 
+~ls~ means ~list~, and ~rm~ means ~remove~ or ~forget~. Plurals work too, and a plural alone lists: ~edgeproxy backends~.
+~members~, ~leave~ and ~upgrade~ also work without ~pop~ before them. To start, stop, restart or reload the package's POP, use
+~systemctl~; for its log, ~journalctl -u edgeproxy~.
+
 | command | purpose |
 |---|---|
 `

@@ -100,7 +100,7 @@ func TestDelegation(t *testing.T) {
 	check(long, "", many)
 	for _, test := range []struct{ records, problem string }{
 		{good, ""},
-		{"", "does not have the records yet"},
+		{"", "does not have the NS records of this zone yet"},
 		{strings.Replace(good, "203.0.113.1", "203.0.113.99", 1), "other addresses: 2001:db8::2 203.0.113.99"},
 		{strings.ReplaceAll(good, "ns2", "ns3"), "lists other name servers: ns1.edge.example.com. ns3.edge.example.com."},
 		{good + "edge.example.com. 3600 IN DS 1 13 2 00112233445566778899AABBCCDDEEFF00112233445566778899AABBCCDDEEFF", "DS record"},

@@ -228,7 +228,7 @@ func (p docPage) usedNames() []string {
 }
 
 // usedCommands returns the arguments of each call of edgeproxy. In running text, a command with
-// subcommands may stand without the program's name, except for wg, which is a program too.
+// subcommands may stand without the program's name, but not by an alias, and not wg, which is a program too.
 func (m *manual) usedCommands(p docPage) (lines []string) {
 	for _, code := range slices.Concat(p.shell, p.spans) {
 		if strings.Contains(code, "edgeproxy ") {
@@ -237,7 +237,7 @@ func (m *manual) usedCommands(p docPage) (lines []string) {
 	}
 	for _, span := range p.spans {
 		first, _, _ := strings.Cut(span, " ")
-		if cmd := subcommand(m.root, first); cmd != nil && cmd.HasSubCommands() && first != "wg" {
+		if cmd := subcommand(m.root, first); cmd != nil && cmd.Name() == first && cmd.HasSubCommands() && first != "wg" {
 			lines = append(lines, quoted.ReplaceAllString(span, "_"))
 		}
 	}

@@ -53,7 +53,8 @@ POP's settings apply (check, panic), or the documented defaults.
   soft     default soft limit of the backends
   hard     default hard limit of the backends
   conns    open connections at this POP's listeners for the app
-  up       backends that take new connections / all backends
+  up       backends that take new connections / all backends of the app; apps
+           in --to and --fallback are not counted
   faults   POPs that cannot listen for the app; "edgeproxy status" says why
   options  other options that are set; cert_until is the day on which the
            certificate expires`,
