@@ -283,7 +283,7 @@ func (d *decoder) readRecord(r *reader, size uint64) (rec Record, err error) {
 		d.stamps = append(d.stamps, r.stamp(d))
 	}
 	if index := r.Uvarint(); index > uint64(len(d.stamps)) {
-		r.Fail(errors.New("the index of the replicated row's delete timestamp is out of range"))
+		r.Fail(errors.New("the replicated row is invalid: the index of its delete timestamp is out of range"))
 	} else if index > 0 {
 		rec.Dead = d.stamps[index-1]
 	}

@@ -59,9 +59,9 @@ func ParseRegion(s string) (Region, error) {
 func regionError(s string) error {
 	const rule = "must be 1 to 32 characters of a-z, 0-9, '-' and '_', such as \"eu\""
 	if len(s) > 2*maxRegion {
-		return fmt.Errorf("region %q… (%d bytes): %s", s[:maxRegion], len(s), rule)
+		return fmt.Errorf("invalid region %q… (%d bytes): %s", s[:maxRegion], len(s), rule)
 	}
-	return fmt.Errorf("region %q: %s", s, rule)
+	return fmt.Errorf("invalid region %q: %s", s, rule)
 }
 
 // RegionPosition returns the default position of a region, for use if no POP in it has a position: the city that most

@@ -130,7 +130,7 @@ func (t *Table) override(overrides map[string]Region) error {
 		if region != "" {
 			var err error
 			if region, err = ParseRegion(string(region)); err != nil {
-				errs = append(errs, fmt.Errorf("country %q: %w", code, err))
+				errs = append(errs, fmt.Errorf("cannot set the region of country %q: %w", code, err))
 				continue
 			}
 		}

@@ -30,7 +30,7 @@ var serviceCerts = &schema.Table{Name: "service_certs", Extends: "services", Spa
 func parseCertSource(s string) (string, error) {
 	source := strings.ToLower(strings.TrimSpace(s))
 	if source != "" && source != SourceACME && source != SourceSelfSigned {
-		return "", fmt.Errorf("%q is not acme or self-signed; leave it empty for certificates from files", clip(s))
+		return "", fmt.Errorf("%q is not acme or self-signed; leave the value empty to use certificates from files", clip(s))
 	}
 	return source, nil
 }

@@ -96,7 +96,7 @@ func parseCheck(text string) (Check, error) {
 	}
 	if CheckKind(words[0]) == CheckOff {
 		if len(words) > 1 {
-			return Check{}, fmt.Errorf("the health check off takes no options")
+			return Check{}, fmt.Errorf("the health check \"off\" takes no options")
 		}
 		return Check{Kind: CheckOff}, nil
 	}
@@ -112,7 +112,7 @@ func parseCheck(text string) (Check, error) {
 	for _, word := range words[1:] {
 		key, value, ok := strings.Cut(word, "=")
 		if !ok {
-			return Check{}, fmt.Errorf("%s is not an option of the form name=value", clip(word))
+			return Check{}, fmt.Errorf("%s is not a health check option of the form name=value", clip(word))
 		}
 		if seen[key] {
 			return Check{}, fmt.Errorf("the health check option %s is given twice", clip(key))

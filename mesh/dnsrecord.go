@@ -120,7 +120,7 @@ func parseTarget(value string, numbers int) string {
 func parseRecordName(s string) (string, error) {
 	name := cmp.Or(strings.ToLower(strings.TrimSpace(s)), "@")
 	if name != "*" && !dnsName().MatchString(strings.TrimPrefix(name, "*.")) || name == "*.@" || len(name) > 100 {
-		return "", fmt.Errorf("%q is not a name without its zone, such as www or *.shop, or @ for the zone itself", clip(s))
+		return "", fmt.Errorf("%q is not a valid DNS record name: use a name without its zone, such as www or *.shop, or @ for the zone itself", clip(s))
 	}
 	return name, nil
 }

@@ -37,7 +37,7 @@ func ParseHTTPVersion(s string) (HTTPVersion, error) {
 	on, err := onOff.parse(word)
 	switch {
 	case err != nil:
-		return "", fmt.Errorf("%q is not one of 1.1, h2c or off", clip(s))
+		return "", fmt.Errorf("%q is not one of 1.1, h2c or off (the HTTP version for the backends)", clip(s))
 	case on:
 		return HTTP1, nil
 	}
@@ -62,7 +62,7 @@ func (s *Snapshot) checkHTTP() {
 		if v := &s.Services[i]; v.HTTP != "" && v.Mode == TLSPassthrough {
 			v.HTTP = ""
 			s.addProblem(options.Name, schema.OptionID(services.Name, v.App, "http"),
-				&FieldError{Field: "value", Message: "the option http needs mode tls-terminate or tcp: with tls-passthrough the POP cannot read requests"})
+				&FieldError{Field: "value", Message: "the service option \"http\" needs mode tls-terminate or tcp: with tls-passthrough the POP cannot read requests"})
 		}
 	}
 }

@@ -61,7 +61,7 @@ var policyOptions = []schema.Column{
 func parseCheckPolicy(s string) (CheckPolicy, error) {
 	policy := CheckPolicy(strings.ToLower(strings.TrimSpace(s)))
 	if policy != "" && policy != ChecksStrict && policy != ChecksPrimary {
-		return "", fmt.Errorf("%q is neither strict nor primary; '' restores the default", clip(s))
+		return "", fmt.Errorf("%q is neither \"strict\" nor \"primary\"; an empty value ('') restores the default", clip(s))
 	}
 	return policy, nil
 }

@@ -72,7 +72,7 @@ func (s *Store) explain(doing string, err error) error {
 	case codeFull:
 		kind, remedy = ErrFull, "free some space on the disk; nothing was written"
 	case codeCantOpen:
-		return fmt.Errorf("cannot %s %s: %w: check that it is a file and that this user may read and write it and its directory", doing, s.path, err)
+		return fmt.Errorf("cannot %s %s: %w: check that the path is a file and that this user may read and write it and its directory", doing, s.path, err)
 	default:
 		return fmt.Errorf("cannot %s %s: %w", doing, s.path, err)
 	}

@@ -62,7 +62,7 @@ func (s *Store) Poll(ctx context.Context) (changed bool, err error) {
 func (s *Store) identifyLocked() (identity, error) {
 	now, err := identify(s.path)
 	if errors.Is(err, fs.ErrNotExist) {
-		return now, fmt.Errorf("%s: %w: put it back (mv a copy into place), or restart edgeproxy to start with an empty database", s.path, ErrVanished)
+		return now, fmt.Errorf("%s: %w: put it back (mv a copy of the database file into place), or restart edgeproxy to start with an empty database", s.path, ErrVanished)
 	}
 	if err != nil {
 		return now, fmt.Errorf("cannot check the database file %s: %w", s.path, err)

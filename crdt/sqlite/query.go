@@ -77,7 +77,7 @@ func Query(ctx context.Context, path, statement string) (*Answer, error) {
 	case errors.Is(err, ErrTooMuch):
 		return nil, err
 	case errors.Is(ctx.Err(), context.DeadlineExceeded):
-		return nil, fmt.Errorf("%w: the limit is %s; select less data, or use sqlite3 on a backup", ErrTooSlow, QueryTime)
+		return nil, fmt.Errorf("%w: the limit is %s for one query; select less data, or use sqlite3 on a backup of the database", ErrTooSlow, QueryTime)
 	case ctx.Err() != nil:
 		return nil, ctx.Err()
 	}
@@ -85,7 +85,7 @@ func Query(ctx context.Context, path, statement string) (*Answer, error) {
 	case codeBusy, codeLocked, codeCorrupt, codeFull, codeCantOpen, codeNotADB, codeIO:
 		return nil, s.explain("read", err)
 	case codeNoMem:
-		return nil, fmt.Errorf("%w: select less data, or use sqlite3 on a backup", ErrTooMuch)
+		return nil, fmt.Errorf("%w: select less data, or use sqlite3 on a backup of the database", ErrTooMuch)
 	case codeReadOnly:
 		return nil, fmt.Errorf("%w: the statement would write, but queries are read-only (%w)", ErrRefused, err)
 	}

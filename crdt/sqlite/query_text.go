@@ -101,7 +101,7 @@ func parseQuery(s string) (statement string, err error) {
 		case len(statement) < len(s):
 			return "", fmt.Errorf("%w: the query has more than one statement", ErrRefused)
 		case text == "?" || text == "@" || text == "$" || text == ":":
-			return "", fmt.Errorf("%w: %s is a placeholder without a value: write the value itself", ErrStatement, text)
+			return "", fmt.Errorf("%w: %s is a placeholder without a value: write the value itself in the query", ErrStatement, text)
 		case len(words) < 4:
 			words = append(words, strings.ToUpper(text))
 		}

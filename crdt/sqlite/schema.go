@@ -255,10 +255,10 @@ func (s *Store) checkColumns(ctx context.Context, c *conn) (missing []string, er
 		if torn, err := usedByTrigger(ctx, c, t.Name, missingOld); err != nil {
 			return nil, s.explain("read", err)
 		} else if torn {
-			return nil, fmt.Errorf("cannot open %s: %w: %s lacks %s, which its triggers use: restore it from a backup", s.path, ErrDamaged, t.Name, strings.Join(missingOld, ", "))
+			return nil, fmt.Errorf("cannot open %s: %w: table %s lacks %s, which its triggers use, so the file is unusable: restore it from a backup", s.path, ErrDamaged, t.Name, strings.Join(missingOld, ", "))
 		}
 		if len(missingOld) > 0 {
-			return nil, fmt.Errorf("cannot open %s: %w: %s lacks %s; add the missing columns with ALTER TABLE %s ADD COLUMN …, or move the table away (ALTER TABLE %s RENAME TO old_%s)",
+			return nil, fmt.Errorf("cannot open %s: %w: table %s lacks %s; add the missing columns with ALTER TABLE %s ADD COLUMN …, or move the table away (ALTER TABLE %s RENAME TO old_%s)",
 				s.path, ErrShape, t.Name, strings.Join(missingOld, ", "), t.Name, t.Name, t.Name)
 		}
 		if slices.ContainsFunc(have, func(h column) bool { return h.key != strings.EqualFold(h.name, t.Columns[0]) }) {

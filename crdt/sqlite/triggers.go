@@ -81,7 +81,7 @@ func describeTable(ctx context.Context, c *conn, table Table) (*replicatedTable,
 		class := affinityOf(kind)
 		if pk > 0 {
 			if class != affText && class != affBlob {
-				return nil, fmt.Errorf("cannot replicate table %s: %w: its primary key %s is %s and must be TEXT; make the table as in sql/create_routing_db.sql and copy the rows",
+				return nil, fmt.Errorf("cannot replicate table %s: %w: its primary key %s is of type %s and must be TEXT; make the table as in sql/create_routing_db.sql and copy the rows",
 					table.Name, ErrShape, name, kind)
 			}
 			t.key = quoteName(name)

@@ -117,7 +117,7 @@ func (s *Store) writeLocked(ctx context.Context, fn func(tx *Tx) error) error {
 		return s.explain("write", err)
 	}
 	if now, err := identify(s.path); err != nil || !now.sameFile(s.writerFile) {
-		return fmt.Errorf("cannot write %s: %w: it was moved away during the write; try again", s.path, ErrVanished)
+		return fmt.Errorf("cannot write %s: %w: the file was moved away during the write; try again", s.path, ErrVanished)
 	}
 	return nil
 }

@@ -97,11 +97,11 @@ func noMetadataError(data []byte) error {
 	case len(data) == 0:
 		return errors.New("the file is empty: download it again")
 	case bytes.HasPrefix(head, []byte{0x1f, 0x8b}):
-		return errors.New("the file is compressed with gzip: unpack it and name the .mmdb file in it")
+		return errors.New("the file is compressed with gzip: unpack it and give the path of the .mmdb file in it")
 	case bytes.HasPrefix(head, []byte("PK\x03\x04")):
-		return errors.New("the file is a zip archive: unpack it and name the .mmdb file in it")
+		return errors.New("the file is a zip archive: unpack it and give the path of the .mmdb file in it")
 	case len(head) >= 262 && string(head[257:262]) == "ustar":
-		return errors.New("the file is a tar archive: unpack it and name the .mmdb file in it")
+		return errors.New("the file is a tar archive: unpack it and give the path of the .mmdb file in it")
 	case bytes.HasPrefix(text, []byte("<")):
 		return errors.New("the file is a web page, not a MaxMind database: the download returned an error page or a login page")
 	case len(text) > 0 && isText(head):

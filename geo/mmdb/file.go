@@ -33,7 +33,7 @@ func readRegular(path string) ([]byte, os.FileInfo, error) {
 	case err != nil:
 		return nil, nil, withoutPath(err)
 	case info.IsDir():
-		return nil, nil, errors.New("the path is a directory: name the .mmdb file in it")
+		return nil, nil, errors.New("the path is a directory: give the path of the .mmdb file in it")
 	case !info.Mode().IsRegular():
 		return nil, nil, errors.New("the path is not a regular file: name an .mmdb file")
 	}

@@ -90,7 +90,7 @@ func TestNewRefusesPath(t *testing.T) {
 	if !errors.Is(err, fs.ErrNotExist) || !strings.Contains(err.Error(), "none.mmdb: no such file or directory: correct the path, or leave it empty") {
 		t.Errorf("missing file: %v", err)
 	}
-	if _, err := New(Config{Path: dir}, countryTable(t, nil)); err == nil || !strings.Contains(err.Error(), "is a directory: name the .mmdb file in it") {
+	if _, err := New(Config{Path: dir}, countryTable(t, nil)); err == nil || !strings.Contains(err.Error(), "is a directory: give the path of the .mmdb file in it") {
 		t.Errorf("directory: %v", err)
 	}
 	if _, err := New(Config{Path: os.DevNull}, countryTable(t, nil)); err == nil || !strings.Contains(err.Error(), "is not a regular file") {

@@ -85,7 +85,7 @@ func New(cfg Config, table *geo.Table) (*Resolver, error) {
 	case table == nil:
 		return nil, errors.New("internal error: the geoip resolver needs a country table")
 	case cfg.Poll < 0:
-		return nil, fmt.Errorf("geoip poll interval %s is negative: use a duration such as 2s, or 0 for %s", cfg.Poll, DefaultPoll)
+		return nil, fmt.Errorf("geoip poll interval %s is negative: use a duration such as 2s, or 0 for the default of %s", cfg.Poll, DefaultPoll)
 	case cfg.Poll == 0:
 		cfg.Poll = DefaultPoll
 	}
@@ -188,7 +188,7 @@ func (r *Resolver) Reload() error {
 	db, err := r.open()
 	if err != nil {
 		old := r.state.Load().db
-		err = fmt.Errorf("%w (the previous database %s stays in use)", err, old.name())
+		err = fmt.Errorf("%w (the previous GeoIP database %s stays in use)", err, old.name())
 		r.state.Store(&state{db: old, err: err})
 		return err
 	}
