@@ -298,7 +298,7 @@ func (a *Agent) unregister(ctx context.Context) {
 	defer cancel()
 	err := a.pops.tryInTurn(ctx, unregisterTimeout/2, func(ctx context.Context, pop *api.Client) error { return pop.Unregister(ctx, a.id, a.addr) })
 	if errors.Is(err, api.ErrExists) {
-		a.log.Info().Err(err).Msg("backend not unregistered: its ID now belongs to another backend")
+		a.log.Info().Err(err).Msg("backend not unregistered: its ID now belongs to another backend, which stays registered")
 		return
 	}
 	if err != nil && !errors.Is(err, api.ErrNotFound) {

@@ -79,7 +79,7 @@ func parseBaseURL(addr string) (*url.URL, error) {
 	case err != nil, u.Scheme != "http" && u.Scheme != "https", u.Opaque != "":
 		return nil, errors.New(format)
 	case u.User != nil || u.RawQuery != "" || u.Fragment != "":
-		return nil, errors.New("must not contain a user, a password, a query or a fragment; pass the token separately")
+		return nil, errors.New("the URL must not contain a user, a password, a query or a fragment; pass the token separately")
 	}
 	host := u.Hostname()
 	if ip, err := netip.ParseAddr(host); host == "" || err == nil && ip.IsUnspecified() {

@@ -61,7 +61,7 @@ func parseParameters(r *http.Request, allowed ...string) (url.Values, error) {
 	}
 	for _, name := range slices.Sorted(maps.Keys(query)) {
 		if !slices.Contains(allowed, name) {
-			return nil, &mesh.FieldError{Field: name, Message: "unknown parameter; want " + cmp.Or(strings.Join(allowed, ", "), "none")}
+			return nil, &mesh.FieldError{Field: name, Message: "unknown parameter in the URL; allowed parameters: " + cmp.Or(strings.Join(allowed, ", "), "none")}
 		}
 	}
 	return query, nil
@@ -88,7 +88,7 @@ func (s *Server) createBackend(w http.ResponseWriter, r *http.Request) {
 func (s *Server) updateBackend(w http.ResponseWriter, r *http.Request) {
 	set, err := decode[Patch](http.MaxBytesReader(w, r.Body, maxBody))
 	if err == nil && set.ID != nil && *set.ID != r.PathValue("id") {
-		err = &mesh.FieldError{Field: "id", Message: "cannot be changed: remove the backend and add it under the new id"}
+		err = &mesh.FieldError{Field: "id", Message: "the ID of a backend cannot be changed: remove the backend and add it under the new id"}
 	}
 	if err != nil {
 		s.respond(w, 0, nil, err)
@@ -190,10 +190,10 @@ var errBody = errors.New("request body")
 func readBody(w http.ResponseWriter, r *http.Request, maxBytes int64) ([]byte, error) {
 	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxBytes))
 	if errors.As(err, new(*http.MaxBytesError)) {
-		return nil, fmt.Errorf("%w is longer than %d bytes: %w", errBody, maxBytes, err)
+		return nil, fmt.Errorf("%w is longer than %d bytes, the admin API's limit: %w", errBody, maxBytes, err)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("%w is incomplete: %w", errBody, err)
+		return nil, fmt.Errorf("%w is incomplete, the admin API could not read it to the end: %w", errBody, err)
 	}
 	return body, nil
 }
@@ -207,7 +207,7 @@ func decode[T any](body io.Reader) (T, error) {
 	err := d.Decode(&value)
 	if err == nil {
 		if _, tokenErr := d.Token(); tokenErr != io.EOF {
-			err = errors.New("it contains more than one JSON value")
+			err = errors.New("the body contains more than one JSON value")
 		}
 	}
 	if te, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
@@ -225,7 +225,7 @@ func decode[T any](body io.Reader) (T, error) {
 			return value, &mesh.FieldError{Field: strings.Trim(name, `"`), Message: "unknown field"}
 		}
 		if errors.As(err, new(*http.MaxBytesError)) {
-			return value, fmt.Errorf("%w is longer than %d bytes: %w", errBody, maxBody, err)
+			return value, fmt.Errorf("%w is longer than %d bytes, the admin API's limit: %w", errBody, maxBody, err)
 		}
 		return value, fmt.Errorf("%w is not the expected JSON object: %w", errBody, err)
 	}

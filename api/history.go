@@ -134,7 +134,7 @@ const maxUndone = 100
 func (s *Server) undo(w http.ResponseWriter, r *http.Request) {
 	body, err := decode[Undo](http.MaxBytesReader(w, r.Body, maxBody))
 	if err == nil && len(body.Changes) == 0 {
-		err = &mesh.FieldError{Field: "changes", Message: "is empty: give the changes to undo; GET /api/v1/history lists the changes"}
+		err = &mesh.FieldError{Field: "changes", Message: "the list is empty: give the changes to undo; GET /api/v1/history lists the changes"}
 	}
 	if n := len(body.Changes); n > maxUndone {
 		err = &mesh.FieldError{Field: "changes", Message: fmt.Sprintf("%d changes are too many for one undo: the limit is %d", n, maxUndone)}

@@ -113,7 +113,7 @@ func (c *Client) Backup(ctx context.Context, to io.Writer) error {
 // *mesh.FieldError if the name cannot be part of a path.
 func (c *Client) callNamed(ctx context.Context, method, kind, name, suffix string, query url.Values) error {
 	if name == "" || name == "." || name == ".." {
-		return &mesh.FieldError{Field: kind, Message: fmt.Sprintf("%q is not a valid name", name)}
+		return &mesh.FieldError{Field: kind, Message: fmt.Sprintf("%q is not a valid name: a name must not be empty, \".\" or \"..\"", name)}
 	}
 	_, err := call[struct{}](ctx, c, method, "/api/v1/"+kind+"/"+url.PathEscape(name)+suffix, query, nil)
 	return err

@@ -94,7 +94,7 @@ func parseApplyOptions(r *http.Request) (opts ApplyOptions, err error) {
 	query, err := parseParameters(r, "dry_run", "prune", "force")
 	for name := range query {
 		if *opts.parameters()[name], err = strconv.ParseBool(query.Get(name)); err != nil {
-			return opts, &mesh.FieldError{Field: name, Message: "must be true or false"}
+			return opts, &mesh.FieldError{Field: name, Message: "the URL parameter must be true or false"}
 		}
 	}
 	return opts, err

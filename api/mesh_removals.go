@@ -65,7 +65,7 @@ func decodeNodes(w http.ResponseWriter, r *http.Request) ([]string, error) {
 
 func checkNodes(nodes []string) error {
 	if len(nodes) == 0 || len(nodes) > maxRemovals {
-		return &mesh.FieldError{Field: "nodes", Message: fmt.Sprintf("has %d POP names: give 1 to %d", len(nodes), maxRemovals)}
+		return &mesh.FieldError{Field: "nodes", Message: fmt.Sprintf("the list has %d POP names: give 1 to %d names", len(nodes), maxRemovals)}
 	}
 	for _, name := range nodes {
 		if name == "" || len(name) > maxNodeName {

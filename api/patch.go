@@ -23,7 +23,7 @@ func (p Patch) Columns() (backend, options map[string]any, err error) {
 			return nil, nil, &mesh.FieldError{Field: "addr", Message: fmt.Sprintf("%.80q is not ip:port or host:port, such as 10.50.1.1:8080, [fd00::1]:8080 or db.example.com:5432", *p.Addr)}
 		}
 		if p.IP != nil || p.Port != nil {
-			return nil, nil, &mesh.FieldError{Field: "addr", Message: "give addr, or ip and port, not both"}
+			return nil, nil, &mesh.FieldError{Field: "addr", Message: "the backend's address is given twice: give addr, or ip and port, not both"}
 		}
 		backend["wg_ip"], backend["port"] = host, int64(port)
 	}
@@ -59,7 +59,7 @@ func (p Patch) withRequestField(err error, isNew bool) error {
 	case fe.Field == "port" || fe.Field == "ip": // from the request or the existing row
 		return fe
 	case p.IP == nil && p.Port == nil && isNew:
-		return &mesh.FieldError{Field: "addr", Message: "is missing; give ip:port, such as 10.50.1.1:8080, or ip and port"}
+		return &mesh.FieldError{Field: "addr", Message: "is missing; give the backend's address as ip:port, such as 10.50.1.1:8080, or in the fields ip and port"}
 	case p.IP == nil && isNew:
 		return &mesh.FieldError{Field: "ip", Message: "is missing; give the backend's IP address, such as 10.50.1.1"}
 	}

@@ -143,7 +143,7 @@ func (s *Server) heartbeat(w http.ResponseWriter, r *http.Request) {
 // unregister handles a DELETE request that applies only to backends that registered themselves.
 func (s *Server) unregister(ctx context.Context, id string, query url.Values) error {
 	if only := query.Get("registered"); only != "true" {
-		return &mesh.FieldError{Field: "registered", Message: fmt.Sprintf("is %q: use true, or omit the parameter", only)}
+		return &mesh.FieldError{Field: "registered", Message: fmt.Sprintf("the URL parameter is %q: use true, or omit the parameter", only)}
 	}
 	at, err := queryAddr(query)
 	if err != nil {
@@ -155,7 +155,7 @@ func (s *Server) unregister(ctx context.Context, id string, query url.Values) er
 // queryAddr returns the parameter addr, or the zero value if there is none.
 func queryAddr(query url.Values) (at netip.AddrPort, err error) {
 	if err := at.UnmarshalText([]byte(query.Get("addr"))); err != nil {
-		return at, &mesh.FieldError{Field: "addr", Message: fmt.Sprintf("%q is not ip:port", query.Get("addr"))}
+		return at, &mesh.FieldError{Field: "addr", Message: fmt.Sprintf("%q is not ip:port, such as 10.50.1.1:8080", query.Get("addr"))}
 	}
 	return netip.AddrPortFrom(at.Addr().Unmap(), at.Port()), nil // IPv4-mapped addresses are stored as IPv4
 }

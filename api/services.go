@@ -204,10 +204,10 @@ func (c *Client) DeleteService(ctx context.Context, app string) error {
 // path.
 func resourcePath(kind, field, name string) (string, error) {
 	if name == "" {
-		return "", &mesh.FieldError{Field: field, Message: "is empty; give a name"}
+		return "", &mesh.FieldError{Field: field, Message: "the value is empty; give a name"}
 	}
 	if name == "." || name == ".." {
-		return "", &mesh.FieldError{Field: field, Message: `"` + name + `" cannot be part of a URL: edit the row in the database file instead`}
+		return "", &mesh.FieldError{Field: field, Message: `the name "` + name + `" cannot be part of a URL of the admin API: edit the row in the database file instead`}
 	}
 	return "/api/v1/" + kind + "/" + url.PathEscape(name), nil
 }

@@ -187,20 +187,20 @@ func (l *loader) crossCheck() {
 	if c.ProxyProtocol && len(c.TrustedProxies) == 0 && !l.hasProblem["trusted_proxies"] && !l.hasProblem["proxy_protocol"] {
 		l.problems = append(l.problems, Problem{
 			Key: "proxy_protocol", Source: c.source("proxy_protocol"), Value: quote("on"),
-			Message: "needs trusted_proxies: without it, any client could fake its address",
+			Message: "needs trusted_proxies: without that setting, any client could fake its address in a PROXY header",
 			Hint:    "set " + envName("trusted_proxies") + " to the addresses of the load balancers in front, e.g. 192.0.2.0/24",
 		})
 	}
 	if (c.ACMEKeyID == "") != (c.ACMEKey == "") && !l.hasProblem["acme_eab_key_id"] && !l.hasProblem["acme_eab_key"] {
 		l.problems = append(l.problems, Problem{
 			Key: "acme_eab_key_id", Source: c.source("acme_eab_key_id"), Value: quote(c.ACMEKeyID),
-			Message: "and acme_eab_key must be set together", Hint: "set both to the values from your account at the certificate authority",
+			Message: "is not enough: acme_eab_key_id and acme_eab_key must be set together", Hint: "set both settings to the values from your account at the certificate authority",
 		})
 	}
 	if !isLoopback(c.APIAddr) && c.APIToken == "" && !l.hasProblem["api_addr"] && !l.hasProblem["api_token"] {
 		l.problems = append(l.problems, Problem{
 			Key: "api_addr", Source: c.source("api_addr"), Value: quote(c.APIAddr),
-			Message: "is not loopback and needs api_token: without it, anyone who reaches the address could change routing",
+			Message: "is not loopback and needs api_token: without a token, anyone who reaches the address could change routing",
 			Hint:    "set " + envName("api_token") + " to a secret or @file, or keep the API on this machine, e.g. 127.0.0.1:8180",
 		})
 	}
@@ -209,7 +209,7 @@ func (l *loader) crossCheck() {
 		if c.Loopback() && c.Explicit(key) && !isLoopback(addr) && !l.hasProblem[key] && !l.hasProblem["cluster_key"] && !l.hasProblem["insecure"] {
 			l.problems = append(l.problems, Problem{
 				Key: key, Source: c.source(key), Value: quote(addr),
-				Message: "is not loopback and needs cluster_key: without it, anyone who reaches the address could change routing",
+				Message: "is not loopback and needs cluster_key: without a key, anyone who reaches the address could change routing",
 				Hint:    "set " + envName("cluster_key") + " to the output of \"edgeproxy keygen\" or @file, the same on every POP",
 			})
 		}

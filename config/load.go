@@ -27,7 +27,7 @@ type loader struct {
 func Load(fs *pflag.FlagSet, environ []string, readFile func(string) ([]byte, error)) (*Config, []string, error) {
 	if readFile == nil {
 		readFile = func(string) ([]byte, error) {
-			return nil, errors.New("settings cannot come from files in this program")
+			return nil, errors.New("this program does not read settings from files: use flags or environment variables")
 		}
 	}
 	l := loader{cfg: &Config{origins: map[string]origin{}}, readFile: readFile, hasProblem: map[string]bool{}}

@@ -132,11 +132,11 @@ func Inherit() (*Estate, error) {
 		}
 		var err error
 		if e.control, err = newControlConn(f); err != nil {
-			return nil, fmt.Errorf("the variable %s is set, but not by an edgeproxy upgrade: %w", Variable, err)
+			return nil, fmt.Errorf("the environment variable %s is set, but not by an edgeproxy upgrade: %w", Variable, err)
 		}
 	}
 	if e.control == nil {
-		return nil, fmt.Errorf("the variable %s is set without a socket named %s: unset it", Variable, controlSocket)
+		return nil, fmt.Errorf("the environment variable %s is set without a socket named %s: the variable is only for edgeproxy upgrades, so unset it", Variable, controlSocket)
 	}
 	return e, nil
 }
@@ -190,7 +190,7 @@ func (e *Estate) Listeners(name string) (lns []*net.TCPListener, err error) {
 			ln.Close()
 			lerr = errors.New("the socket is not a TCP listener")
 		}
-		err = errors.Join(err, fmt.Errorf("cannot use the inherited socket %s: %w", name, lerr))
+		err = errors.Join(err, fmt.Errorf("cannot use the inherited socket %s (from systemd or the old process): %w", name, lerr))
 	}
 	return lns, err
 }
@@ -209,7 +209,7 @@ func (e *Estate) Packets(name string) (conns []net.PacketConn, err error) {
 			c.Close()
 			perr = errors.New("the socket is not a UDP socket")
 		}
-		err = errors.Join(err, fmt.Errorf("cannot use the inherited socket %s: %w", name, perr))
+		err = errors.Join(err, fmt.Errorf("cannot use the inherited socket %s (from systemd or the old process): %w", name, perr))
 	}
 	return conns, err
 }
