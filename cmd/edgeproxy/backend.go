@@ -81,7 +81,7 @@ Invalid rows are ignored, and listed on stderr.`,
 			})
 		},
 	}
-	cmd.Flags().StringVar(&app, "app", "", "only the backends of this app, `name`")
+	cmd.Flags().StringVar(&app, "app", "", "list only the backends of the app with this `name`")
 	return cmd
 }
 

@@ -93,10 +93,10 @@ func (w *backendWait) poll(ctx context.Context, pop *api.Client, goal waitGoal, 
 			}
 			return nil
 		case time.Now().After(w.deadline):
-			return fmt.Errorf("%s is not %s after %s; still waiting for %s; %s", id, goal.name, w.limit, pending, goal.afterTimeout())
+			return fmt.Errorf("backend %s is not %s after %s; still waiting for %s; %s", id, goal.name, w.limit, pending, goal.afterTimeout())
 		case pending != shown && time.Since(shownAt) >= waitShowInterval:
 			shown, shownAt = pending, time.Now()
-			w.cli.printStderr(fmt.Sprintf("waiting until %s is %s: %s", id, goal.name, pending))
+			w.cli.printStderr(fmt.Sprintf("waiting until backend %s is %s: %s", id, goal.name, pending))
 		}
 		select {
 		case <-ctx.Done():
@@ -133,7 +133,7 @@ func (w *backendWait) printReached(goal waitGoal, id string, list api.Connection
 		}
 	}
 	if len(unconfirmed) > 0 {
-		w.cli.printStderr(fmt.Sprintf("warning: %s is %s, but POP %s cannot confirm it: that POP has failed, or runs an earlier version", id, goal.name, strings.Join(unconfirmed, ", ")))
+		w.cli.printStderr(fmt.Sprintf("warning: backend %s is %s, but POP %s cannot confirm it: that POP has failed, or runs an earlier version", id, goal.name, strings.Join(unconfirmed, ", ")))
 	} else {
 		w.cli.printStderr(fmt.Sprintf("%s is %s at every POP", id, goal.name))
 	}

@@ -96,7 +96,7 @@ of the mesh that are not in FILE are not deleted.`,
 				return err
 			}
 			if !asWritten {
-				c.printStderr("in a mesh, changes that other POPs have from after the backup are kept; to undo them on all POPs: edgeproxy restore --as-written " + shellword.Quote(printable(args[0])))
+				c.printStderr("in a mesh, the other POPs keep the changes that were made after the backup; to undo those changes on all POPs, run: edgeproxy restore --as-written " + shellword.Quote(printable(args[0])))
 			}
 			return c.print(fmt.Sprintf("%s restored from %s, %d backends\n", printable(cfg.DBPath), printable(args[0]), rows))
 		},

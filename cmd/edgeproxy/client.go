@@ -107,7 +107,7 @@ func (c *cli) printConnections(list api.Connections, byClient bool) error {
 		return err
 	}
 	if more := list.Total - len(list.Connections); !byClient && more > 0 {
-		c.printStderr(fmt.Sprintf("%d more connections are not shown; --by client counts them", more))
+		c.printStderr(fmt.Sprintf("%d more connections are not shown; add --by client to count the connections per client address", more))
 	}
 	return nil
 }

@@ -284,7 +284,7 @@ func rcodeError(a dnsAnswer) error {
 	case "NOERROR":
 		return nil
 	case "NXDOMAIN":
-		return fmt.Errorf("%s does not exist according to %s (NXDOMAIN)", a.Name, a.Server)
+		return fmt.Errorf("%s does not exist according to DNS server %s (NXDOMAIN)", a.Name, a.Server)
 	case "REFUSED":
 		if t := dns.StringToType[a.Type]; t >= 128 && t < dns.TypeANY { // RFC 6895: meta types, such as zone transfers
 			return fmt.Errorf("DNS server %s refuses queries of type %s (REFUSED)", a.Server, a.Type)
@@ -293,9 +293,9 @@ func rcodeError(a dnsAnswer) error {
 		if a.Recursion {
 			why = "every forwarder (EDGEPROXY_DNS_FORWARD) that answers refuses the query"
 		}
-		return fmt.Errorf("%s does not answer for %s (REFUSED): the name is outside EDGEPROXY_DNS_DOMAIN, and %s", a.Server, a.Name, why)
+		return fmt.Errorf("DNS server %s does not answer for %s (REFUSED): the name is outside EDGEPROXY_DNS_DOMAIN, and %s", a.Server, a.Name, why)
 	case "SERVFAIL":
-		return fmt.Errorf("%s cannot resolve %s (SERVFAIL): its forwarders (EDGEPROXY_DNS_FORWARD) do not answer, or cannot resolve the name either", a.Server, a.Name)
+		return fmt.Errorf("DNS server %s cannot resolve %s (SERVFAIL): its forwarders (EDGEPROXY_DNS_FORWARD) do not answer, or cannot resolve the name either", a.Server, a.Name)
 	}
 	return fmt.Errorf("DNS server %s answers %s to the query %s %s", a.Server, a.Rcode, a.Name, a.Type)
 }

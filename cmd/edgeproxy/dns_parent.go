@@ -138,7 +138,7 @@ func queryDNS(ctx context.Context, server, name string, kind uint16, recurse boo
 		return nil, err
 	}
 	if answer.Rcode != dns.RcodeSuccess && answer.Rcode != dns.RcodeNameError {
-		return nil, fmt.Errorf("DNS server %s answers %s for %s", server, dns.RcodeToString[answer.Rcode], name)
+		return nil, fmt.Errorf("DNS server %s answers with the error %s for the name %s", server, dns.RcodeToString[answer.Rcode], name)
 	}
 	return answer, nil
 }

@@ -39,7 +39,7 @@ as sqlite3, are recorded without an author.
   edgeproxy history us-1:5311 --json`,
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) > 1 {
-				return usagef("history takes one CHANGE argument, not %d", len(args))
+				return usagef("history takes one CHANGE argument, not %d: give the ID of one change, such as us-1:5311", len(args))
 			}
 			return nil
 		},

@@ -125,7 +125,7 @@ func keyInUse(ctx context.Context, pop *api.Client) (identity.Key, error) {
 	}
 	ring, err := identity.LoadKeyring(st.DB + ".keys")
 	if err == nil && (len(listed) == 0 || listed[0].ID != ring.Primary().ID()) {
-		err = fmt.Errorf("%s.keys does not have the cluster key that POP %s uses", st.DB, st.Node)
+		err = fmt.Errorf("the file %s.keys does not have the cluster key that POP %s uses", st.DB, st.Node)
 	}
 	if err != nil {
 		return identity.Key{}, fmt.Errorf("%w: run this command with sudo, on the machine of a POP that has a cluster key, and in its working directory if db_path is relative", err)

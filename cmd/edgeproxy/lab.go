@@ -50,12 +50,12 @@ was violated or the lab failed, 2 invalid usage.`,
 		RunE:              func(cmd *cobra.Command, _ []string) error { return l.run(cmd) },
 	}
 	f := cmd.Flags()
-	f.DurationVar(&l.cfg.Duration, "duration", 20*time.Second, "how long the traffic lasts; a slow step can extend it")
+	f.DurationVar(&l.cfg.Duration, "duration", 20*time.Second, "how long the lab sends test traffic; a slow step of the scenario can extend this time")
 	f.IntVar(&l.cfg.POPs, "pops", 3, "number of POPs at the start")
 	f.IntVar(&l.cfg.Backends, "backends", 9, "number of backends at the start")
 	f.IntVar(&l.cfg.Users, "users", 40, "number of concurrent client connections")
 	f.Uint64Var(&l.cfg.Seed, "seed", 0, "seed for the lab's random choices; 0 picks a new seed and prints it")
-	f.StringVar(&l.script, "script", "", "steps, or a file of steps, to run instead of the default scenario")
+	f.StringVar(&l.script, "script", "", "steps for the lab (such as kill or cut), or a file of steps, to run instead of the default scenario")
 	addJSON(f, &l.json)
 	return cmd
 }

@@ -85,7 +85,7 @@ func (c *cli) selectEnviron(names ...string) (environ []string) {
 }
 
 // errFindings is returned by check after it has printed its findings.
-var errFindings = errors.New("check found problems")
+var errFindings = errors.New("the check found problems; see the lines above")
 
 // usageError is a mistake on the command line.
 type usageError struct{ error }

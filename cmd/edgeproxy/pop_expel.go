@@ -42,7 +42,7 @@ the command has succeeded. If it fails or is interrupted, run it again.`,
 				return usagef("cannot ask for confirmation: run this command in a terminal and without --json, or give --yes")
 			}
 			return t.callPOP(cmd, func(ctx context.Context, pop *api.Client) error {
-				t.cli.printStderr("cutting off " + printable(strings.Join(names, ", ")) + ", and asking the other POPs for their identity keys")
+				t.cli.printStderr("cutting off " + printable(strings.Join(names, ", ")) + " from the mesh, and asking the other POPs for their identity keys")
 				plan, err := pop.CutOff(ctx, names)
 				if err != nil {
 					return err
@@ -80,7 +80,7 @@ func (t *target) confirmExpulsion(ctx context.Context, pop *api.Client, plan api
 	if yes {
 		for _, p := range plan.Staying {
 			if p.Doubt != "" {
-				return fmt.Errorf("%s %s: expel it too, or run the command without --yes and compare its fingerprint; the cut-off lasts ten minutes", p.Node, p.Doubt)
+				return fmt.Errorf("POP %s %s: expel it too, or run the command without --yes and compare its fingerprint; the POPs that you named stay cut off for ten minutes", p.Node, p.Doubt)
 			}
 		}
 		return nil
@@ -105,7 +105,7 @@ func (t *target) confirmExpulsion(ctx context.Context, pop *api.Client, plan api
 	if err := pop.CancelCutOff(context.WithoutCancel(ctx), plan.Nodes); err != nil {
 		return fmt.Errorf("no POP is expelled; the POPs that you named stay cut off for up to ten minutes: %w", err)
 	}
-	return errors.New("no POP is expelled, and the cut-off has ended; if a listed POP is not yours, run the command again and add its name")
+	return errors.New("no POP is expelled, and the POPs that you named are no longer cut off; if a listed POP is not yours, run the command again and add its name")
 }
 
 func (t *target) printStaying(plan api.Expulsion) error {
@@ -163,7 +163,7 @@ the list that "edgeproxy pop expel" shows. Run it on the machine of that POP.`,
 				case err != nil:
 					return err
 				case st.Fingerprint == "":
-					return fmt.Errorf("%s reports no fingerprint: it runs an older version, or its database is read-only", st.Node)
+					return fmt.Errorf("POP %s reports no fingerprint of its identity key: it runs an older version, or its database is read-only", st.Node)
 				case t.json:
 					return t.cli.printJSON(st.Fingerprint)
 				}

@@ -222,6 +222,6 @@ func (s signals) reload() {
 
 func logWarnings(log zerolog.Logger, warnings []string) {
 	for _, w := range warnings {
-		log.Warn().Str("err", w).Msg("configuration")
+		log.Warn().Str("err", w).Msg("configuration warning")
 	}
 }

@@ -42,7 +42,7 @@ func (c *cli) warnOfSecondPOP(ctx context.Context) {
 		return
 	}
 	c.printStderr("a POP already runs on this machine, as edgeproxy.service")
-	c.printStderr(`"sudo edgeproxy status" shows it, "edgeproxy --help" all commands`)
+	c.printStderr(`"sudo edgeproxy status" shows the running POP; "edgeproxy --help" lists all commands`)
 	c.printStderr(fmt.Sprintf("starting a second POP in %v; press Ctrl-C to cancel", secondPOPDelay))
 	time.Sleep(secondPOPDelay) // no signal handler is installed yet, so Ctrl-C ends the process
 }

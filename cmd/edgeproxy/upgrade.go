@@ -78,7 +78,7 @@ func (t *target) waitForTakeover(cmd *cobra.Command, before, pid int) error {
 			return fmt.Errorf("upgrade failed: the new process %d did not take over: the previous binary runs again, as process %d; the log of the POP says why", pid, st.PID)
 		}
 		if err == nil {
-			last = fmt.Errorf("process %d answers, but is not ready: %v", st.PID, st.Reasons)
+			last = fmt.Errorf("the POP's process %d answers, but is not ready: %v", st.PID, st.Reasons)
 		}
 		select {
 		case <-cmd.Context().Done():

@@ -157,7 +157,7 @@ of that interface. So the interface keeps them, and traffic is not interrupted.`
 			})
 		},
 	}
-	cmd.Flags().StringVar(&running, "running", "", "make the file for \"wg syncconf\" on this `interface` of this machine")
+	cmd.Flags().StringVar(&running, "running", "", "print a file for \"wg syncconf\" to update this WireGuard `interface`, which runs on this machine")
 	return cmd
 }
 

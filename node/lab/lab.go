@@ -90,7 +90,7 @@ func (c Config) Validate() error {
 		value, max int
 	}{{"POPs", c.POPs, maxPOPs}, {"backends", c.Backends, maxBackends}, {"concurrent users", c.Users, maxUsers}} {
 		if n.value < 1 || n.value > n.max {
-			errs = append(errs, fmt.Errorf("%d %s: must be 1 to %d", n.value, n.name, n.max))
+			errs = append(errs, fmt.Errorf("the lab cannot run with %d %s: the number must be 1 to %d", n.value, n.name, n.max))
 		}
 	}
 	if errs != nil {

@@ -74,7 +74,7 @@ func (p popConfig) start(ctx context.Context, running *sync.WaitGroup, i int, pl
 	name, region := popName(i, place)
 	dir := filepath.Join(p.dir, name)
 	if err := os.Mkdir(dir, 0o700); err != nil {
-		return nil, fmt.Errorf("cannot start %s: %w", name, err)
+		return nil, fmt.Errorf("cannot start POP %s: %w", name, err)
 	}
 	path := filepath.Join(dir, "routing.db")
 	cfg, _, err := config.Load(nil, []string{
@@ -108,7 +108,7 @@ func (p popConfig) start(ctx context.Context, running *sync.WaitGroup, i int, pl
 	select {
 	case <-n.Ready():
 	case err := <-result:
-		return nil, fmt.Errorf("cannot start %s: %w", name, errors.Join(err, ctx.Err()))
+		return nil, fmt.Errorf("cannot start POP %s: %w", name, errors.Join(err, ctx.Err()))
 	}
 	db, err := openSQL(path)
 	if err != nil {
@@ -122,7 +122,7 @@ func (p popConfig) start(ctx context.Context, running *sync.WaitGroup, i int, pl
 // waitReady waits until the POP is ready: it then has all records that the other POPs know.
 func (p *pop) waitReady(ctx context.Context) error {
 	if err := p.waitReadiness(ctx, true); err != nil {
-		return fmt.Errorf("%s is not ready: %w", p.name, err)
+		return fmt.Errorf("POP %s is not ready: %w", p.name, err)
 	}
 	return nil
 }

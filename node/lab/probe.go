@@ -110,7 +110,7 @@ func (p *probe) measureWrite(ctx context.Context, pops []*pop, writer int, n int
 		return len(waiting) == 0
 	})
 	if err != nil {
-		return fmt.Errorf("a write on %s has not reached %s: %w", pops[writer].name, waiting[0].name, err)
+		return fmt.Errorf("a row written on POP %s has not reached POP %s: %w", pops[writer].name, waiting[0].name, err)
 	}
 	p.mu.Lock()
 	p.writes++

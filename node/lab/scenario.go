@@ -166,7 +166,7 @@ func (s *scenario) chooseWriter(region geo.Region) (*pop, error) {
 	if p, ok := choose(s, near); ok {
 		return p, nil
 	}
-	return nil, fmt.Errorf("every POP is cut off: reconnect a POP with the step heal first")
+	return nil, fmt.Errorf("every POP is cut off: reconnect a POP with \"heal\" earlier in the lab script")
 }
 
 func seconds(d time.Duration) float64 { return float64(d.Milliseconds()) / 1000 }

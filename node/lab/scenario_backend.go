@@ -24,7 +24,7 @@ func (s *scenario) findBackend(id string, fits func(*backend) bool) (*backend, e
 	if b, ok := choose(s, all); ok {
 		return b, nil
 	}
-	return nil, fmt.Errorf("no backend is in the right state for this step")
+	return nil, fmt.Errorf("no backend is in the right state for this step of the lab script; for example, \"revive\" needs a killed backend")
 }
 
 // minDeadTime is the shortest time that a killed backend stays dead.
@@ -37,7 +37,7 @@ func (s *scenario) kill(ctx context.Context, id string) (string, error) {
 		return "", err
 	}
 	if !b.alive() {
-		return "", fmt.Errorf("%s is dead already", b.id)
+		return "", fmt.Errorf("backend %s is dead already", b.id)
 	}
 	if living := slices.DeleteFunc(s.testbed.allBackends(), func(b *backend) bool { return !b.alive() }); len(living) == 1 {
 		return "", fmt.Errorf("cannot kill %s: it is the last running backend", b.id)
@@ -68,7 +68,7 @@ func (s *scenario) revive(ctx context.Context, id string) (string, error) {
 		return "", err
 	}
 	if b.alive() {
-		return "", fmt.Errorf("%s is not dead", b.id)
+		return "", fmt.Errorf("backend %s is not dead, so the lab cannot revive it", b.id)
 	}
 	s.testbed.history.change([]string{b.id}, func(state *backendState) { state.dead = false })
 	if _, err := waitUntil(ctx, maxWait, func() bool { err = s.testbed.startBackend(b); return !errors.Is(err, syscall.EADDRINUSE) }); err != nil {
@@ -125,12 +125,12 @@ func (s *scenario) weight(ctx context.Context, id string, n int64) (string, erro
 		n = min(maxWeight, 5*s.testbed.written.value(b.id, "weight"))
 	}
 	if s.testbed.history.state(b.region) != serving {
-		return "", fmt.Errorf("cannot test a weight: region %s serves no clients now", b.region)
+		return "", fmt.Errorf("the lab cannot test a backend's weight: region %s serves no clients now", b.region)
 	}
 	if !s.isStable(b.region) {
 		s.say("waiting until region %s has recovered from the earlier steps", b.region)
 		if _, err := waitUntil(ctx, 2*maxWait, func() bool { s.checkReturned(ctx); return s.isStable(b.region) }); err != nil {
-			return "", fmt.Errorf("region %s did not recover from the earlier steps: %w", b.region, err)
+			return "", fmt.Errorf("region %s did not recover from the earlier steps of the lab script: %w", b.region, err)
 		}
 	}
 	writer, err := s.chooseWriter(b.region)

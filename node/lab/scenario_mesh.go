@@ -31,7 +31,7 @@ const minCutTime = 2 * time.Second
 // its clients.
 func (s *scenario) cut(ctx context.Context, name string) (string, error) {
 	if s.partition != nil {
-		return "", fmt.Errorf("%s is cut off already: reconnect it with the step heal first", s.partition.isolated.name)
+		return "", fmt.Errorf("POP %s is cut off already: reconnect that POP with \"heal\" earlier in the lab script", s.partition.isolated.name)
 	}
 	p := s.testbed.pop(name)
 	if name == "" {
@@ -80,7 +80,7 @@ func (s *scenario) cut(ctx context.Context, name string) (string, error) {
 func (s *scenario) heal(ctx context.Context, name string) (string, error) {
 	split := s.partition
 	if split == nil {
-		return "", errors.New("no POP is cut off")
+		return "", errors.New("no POP is cut off, so the lab has no partition to heal")
 	}
 	if name != "" && s.testbed.pop(name) != split.isolated {
 		return "", fmt.Errorf("%s is not cut off; the POP that is cut off is %s", name, split.isolated.name)
@@ -128,7 +128,7 @@ func (s *scenario) findRegion(name string) (geo.Region, error) {
 		name = string(r)
 	}
 	if !slices.Contains(candidates, geo.Region(name)) || len(candidates) < 2 {
-		return "", fmt.Errorf("region %q cannot be drained: it must be one of the serving regions %v, and another must keep serving", name, candidates)
+		return "", fmt.Errorf("region %q cannot be drained: choose one of the regions that serve clients, %v; at least one other region must keep serving", name, candidates)
 	}
 	return geo.Region(name), nil
 }
@@ -225,7 +225,7 @@ func (s *scenario) endDrain(region geo.Region) {
 // starts backends there if that region has none. It checks that the POP gets clients.
 func (s *scenario) join(ctx context.Context, place string) (string, error) {
 	if place != "" && (s.testbed.pop(place) != nil || !slices.ContainsFunc(geo.Cities(), func(c geo.City) bool { return string(c.Region) == place })) {
-		return "", fmt.Errorf("%q is not the region of a city without a POP, such as us-sjc or eu-mad", place)
+		return "", fmt.Errorf("cannot add a POP in %q: give the region of a city that has no POP yet, such as us-sjc or eu-mad", place)
 	}
 	seed, err := s.chooseWriter("")
 	if err != nil {

@@ -70,7 +70,7 @@ func ParseScript(text string) ([]Step, error) {
 		}
 	}
 	if len(steps) == 0 {
-		return nil, errors.New("the script has no steps")
+		return nil, errors.New("the lab script has no steps")
 	}
 	return steps, nil
 }
@@ -86,7 +86,7 @@ func (s Step) check() error {
 		for i, v := range verbs {
 			names[i] = v.name
 		}
-		return fmt.Errorf("no such step or file; the steps are %s", strings.Join(names, ", "))
+		return fmt.Errorf("no such step or file; the steps of a lab script are %s", strings.Join(names, ", "))
 	}
 	if len(s.Args) > verbs[i].maxArgs {
 		return fmt.Errorf("too many arguments; usage: %s %s", s.Verb, verbs[i].args)

@@ -66,7 +66,7 @@ func (w *writtenRows) compareFile(ctx context.Context, db *sql.DB) (string, erro
 	rows, err := db.QueryContext(ctx, `SELECT id, app, region, port, healthy, weight, soft_limit, hard_limit, coalesce(draining, 0)
 		FROM backends LEFT JOIN backend_options USING (id)`)
 	if err != nil {
-		return "", fmt.Errorf("cannot read the written rows: %w", err)
+		return "", fmt.Errorf("cannot read the rows that the lab wrote: %w", err)
 	}
 	defer rows.Close()
 	found := map[string]map[string]any{}
@@ -78,7 +78,7 @@ func (w *writtenRows) compareFile(ctx context.Context, db *sql.DB) (string, erro
 			targets = append(targets, &values[i])
 		}
 		if err := rows.Scan(targets...); err != nil {
-			return "", fmt.Errorf("cannot read the written rows: %w", err)
+			return "", fmt.Errorf("cannot read the rows that the lab wrote: %w", err)
 		}
 		found[id] = map[string]any{}
 		for i, c := range columns {
@@ -89,7 +89,7 @@ func (w *writtenRows) compareFile(ctx context.Context, db *sql.DB) (string, erro
 		}
 	}
 	if err := rows.Err(); err != nil {
-		return "", fmt.Errorf("cannot read the written rows: %w", err)
+		return "", fmt.Errorf("cannot read the rows that the lab wrote: %w", err)
 	}
 	return w.firstDifference(found), nil
 }

@@ -45,7 +45,7 @@ func (s *stats) add(sess *session) {
 		return
 	case sess.err != nil:
 		s.failed++
-		s.lastFailure = fmt.Errorf("%s by %s at %s: %w", country, sess.pop.name, s.startTime(sess), sess.err)
+		s.lastFailure = fmt.Errorf("a client from %s failed at POP %s, at time %s: %w", country, sess.pop.name, s.startTime(sess), sess.err)
 		return
 	}
 	if s.served++; s.served == 1 {

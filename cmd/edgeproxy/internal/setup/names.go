@@ -26,7 +26,7 @@ func (m *Machine) checkName(seed, bind, advertise netip.AddrPort, key identity.K
 	}
 	defer list.Shutdown()
 	if _, err := list.Join([]string{seed.String()}); err != nil {
-		return fmt.Errorf("cannot ask %s for the names of the POPs: %w", seed, err)
+		return fmt.Errorf("cannot ask the POP at %s for the names of the POPs: %w", seed, err)
 	}
 	name := m.Config.NodeID
 	if addr, alive := names.alive[name]; alive && addr != advertise.String() {

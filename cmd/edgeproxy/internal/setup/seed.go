@@ -48,7 +48,7 @@ func (m *Machine) CheckSeed(ctx context.Context, s Seed) error {
 }
 
 // errSecret is returned if the other POP has another secret than the token.
-var errSecret = errors.New("does not accept the secret of this token: run \"edgeproxy init\" there and copy the new token")
+var errSecret = errors.New("does not accept the secret of this token: run \"edgeproxy init\" on a POP of the mesh and copy the new join token")
 
 func resolve(ctx context.Context, host string) (netip.Addr, error) {
 	if a, err := netip.ParseAddr(host); err == nil {
