@@ -160,7 +160,7 @@ func download(ctx context.Context, ca *authority, url string, key *ecdsa.Private
 	return c, nil
 }
 
-var errLimit = errors.New("automatic certificate orders are paused: these names have reached the limit of three certificates within a week")
+var errLimit = errors.New("automatic certificate orders are paused: these host names have reached the limit of three certificates within a week")
 
 // checkLimit returns errLimit if the POPs have ordered too many certificates for the names.
 func (x *order) checkLimit(names []string) error {

@@ -16,7 +16,7 @@ import (
 var propagationTime = 2 * time.Second
 
 // errNothingNew means that the names that are left would give no better certificate than the current one.
-var errNothingNew = errors.New("no additional name could be validated, so no new certificate is ordered")
+var errNothingNew = errors.New("no additional host name could be validated, so no new certificate is ordered")
 
 // setMethods decides by which types of challenges each name can be proved. Only DNS can prove a wildcard. Other
 // names of such a service try DNS first, because they may not lead to the POPs yet.
@@ -132,7 +132,7 @@ func (x *order) authorize(ctx context.Context, ca *authority, placed acme.Order)
 		if i := slices.IndexFunc(authz.Challenges, func(c acme.Challenge) bool { return c.Type == x.methods[name][0] }); i >= 0 {
 			pending, challenges = append(pending, authz), append(challenges, authz.Challenges[i])
 		} else {
-			fail(name, errors.New("the certificate authority does not offer the challenge "+x.methods[name][0]))
+			fail(name, errors.New("the certificate authority does not offer the challenge type "+x.methods[name][0]))
 		}
 	}
 	if err := x.present(ctx, challenges); err != nil {

@@ -59,7 +59,7 @@ func (s *Server) acceptAll(ctx context.Context, ln *net.TCPListener, cl *clientL
 // returns when no connection has arrived for backlogGrace, after maxBacklogTime, or on Kill.
 func (s *Server) acceptBacklog(ln *net.TCPListener, cl *clientListener) {
 	if err := blockNewConnections(ln); err != nil {
-		s.log.Debug().Err(err).Msg("cannot block new connections before closing the listener, some may be reset")
+		s.log.Debug().Err(err).Msg("cannot block new connections before closing the listener, some client connections may be reset")
 	}
 	const step = backlogGrace / 20
 	end := time.Now().Add(maxBacklogTime)

@@ -29,7 +29,7 @@ const (
 	postgresAskedSSL
 )
 
-var errPostgresPlain = errors.New("this address needs TLS and a host name: connect with sslmode=require")
+var errPostgresPlain = errors.New("this address needs TLS and a host name from PostgreSQL clients: connect with sslmode=require")
 
 // answerPostgres removes a request of a PostgreSQL client from the payload and sets p.reply. wait is
 // true if the client has to send more before the payload is parsed.

@@ -146,7 +146,7 @@ func (g *group) spreadListeners(ln *net.TCPListener, siblings []*net.TCPListener
 		return err
 	}
 	if fds, err = listenGroup(ln, fds, n); err != nil {
-		g.server.log.Debug().Err(err).Msg("cannot open a listener for each worker, sharing one")
+		g.server.log.Debug().Err(err).Msg("cannot open a listener for each worker thread, so all threads share one listener")
 	}
 	if len(fds) == 0 {
 		return g.shareListeners([]*net.TCPListener{ln})

@@ -119,7 +119,7 @@ func (l *listeners) stopAccepting() {
 	}
 	for _, fd := range l.fds {
 		if err := dropSYNs(fd); err != nil {
-			w.server.log.Debug().Err(err).Msg("cannot block new connections before closing the listener, some may be reset")
+			w.server.log.Debug().Err(err).Msg("cannot block new connections before closing the listener, some client connections may be reset")
 		}
 	}
 	l.lastAccept, l.acceptUntil = w.now, w.now.Add(maxBacklogTime)

@@ -64,7 +64,7 @@ func (c *connInfo) reportAge(now time.Time) {
 	}
 	c.ageReported = true
 	if c.server.router.Lasts(c.slot, c.pickedAt) {
-		c.server.log.Info().Str("backend", c.backendID).Msg("backend gets its full share of clients again: its connections stay open")
+		c.server.log.Info().Str("backend", c.backendID).Msg("backend gets its full share of clients again: it no longer closes connections early")
 	}
 }
 

@@ -24,11 +24,11 @@ func ParseNetworks(list []netip.Prefix) (n Networks, err error) {
 		case p.Addr().Is6() && p.Bits() == 48 && !n.Six.IsValid():
 			n.Six = p
 		default:
-			return n, fmt.Errorf("%s: want one IPv6 /48 and at most one IPv4 /16", p)
+			return n, fmt.Errorf("%s: want one IPv6 /48 and at most one IPv4 /16 as the overlay networks", p)
 		}
 	}
 	if !n.Six.IsValid() {
-		return n, errors.New("want an IPv6 /48, like fd50:ed9e::/48: every POP gets an address in this network")
+		return n, errors.New("want an IPv6 /48, like fd50:ed9e::/48: every POP gets an overlay address in this network")
 	}
 	return n, nil
 }

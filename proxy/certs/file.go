@@ -53,7 +53,7 @@ func isSameFile(a, b os.FileInfo) bool {
 
 func (f *file) read(path string) error {
 	if !f.info.Mode().IsRegular() {
-		return errors.New("not a regular file") // opening a pipe would block
+		return errors.New("the certificate or key path is not a regular file") // opening a pipe would block
 	}
 	r, err := os.Open(path)
 	if err != nil {
@@ -65,7 +65,7 @@ func (f *file) read(path string) error {
 		return err
 	}
 	if len(b) > maxFileSize {
-		return fmt.Errorf("the file is larger than %d bytes", maxFileSize)
+		return fmt.Errorf("the file is larger than %d bytes, the limit for a certificate or key file", maxFileSize)
 	}
 	if f.addCertificate(b) == nil || f.addKey(b) == nil { // DER
 		return nil
@@ -130,7 +130,7 @@ func (f *file) addKey(der []byte) error {
 	}
 	signer, ok := key.(crypto.Signer)
 	if err != nil || !ok {
-		return errors.New("not an RSA, ECDSA or Ed25519 key in PKCS #8, PKCS #1 or SEC 1")
+		return errors.New("the private key is not an RSA, ECDSA or Ed25519 key in PKCS #8, PKCS #1 or SEC 1")
 	}
 	f.keys[keyID(signer.Public())] = signer
 	return nil
@@ -148,7 +148,7 @@ func withoutPath(err error) error {
 		return errors.New("permission denied: give the POP's user read access to the file and its parent directories, or copy the file")
 	}
 	if path, ok := errors.AsType[*os.PathError](err); ok {
-		return fmt.Errorf("cannot %s the file: %w", path.Op, path.Err)
+		return fmt.Errorf("cannot %s the file of a certificate or key: %w", path.Op, path.Err)
 	}
 	return err
 }

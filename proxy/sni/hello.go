@@ -44,16 +44,16 @@ const (
 
 // These errors are allocated once, so that malformed streams use no memory.
 var (
-	errNotHandshake = fmt.Errorf("%w: the stream does not begin with a handshake record", ErrNotTLS)
-	errSSL2         = fmt.Errorf("%w: an SSL 2 hello, which is not supported", ErrNotTLS)
-	errVersion      = fmt.Errorf("%w: the version of a record is not 3.x", ErrNotTLS)
+	errNotHandshake = fmt.Errorf("%w: the client's data does not begin with a TLS handshake record", ErrNotTLS)
+	errSSL2         = fmt.Errorf("%w: the client sent an SSL 2 hello, which is not supported", ErrNotTLS)
+	errVersion      = fmt.Errorf("%w: the version of a TLS record is not 3.x", ErrNotTLS)
 	errNotHello     = fmt.Errorf("%w: the handshake does not begin with a ClientHello", ErrNotTLS)
-	errInterleaved  = fmt.Errorf("%w: it is interrupted by a record of another type", ErrMalformed)
-	errRecordSize   = fmt.Errorf("%w: a record is empty or longer than 16384 bytes", ErrMalformed)
-	errLengths      = fmt.Errorf("%w: its lengths are inconsistent", ErrMalformed)
-	errDuplicate    = fmt.Errorf("%w: it has an extension twice", ErrMalformed)
-	errServerNames  = fmt.Errorf("%w: the list of server names is empty or has two host names", ErrMalformed)
-	errProtocols    = fmt.Errorf("%w: the list of protocols is empty or has an empty entry", ErrMalformed)
+	errInterleaved  = fmt.Errorf("%w: the TLS handshake message is interrupted by a record of another type", ErrMalformed)
+	errRecordSize   = fmt.Errorf("%w: a TLS record is empty or longer than 16384 bytes", ErrMalformed)
+	errLengths      = fmt.Errorf("%w: the length fields of the TLS handshake message are inconsistent", ErrMalformed)
+	errDuplicate    = fmt.Errorf("%w: the client sent the same TLS extension twice", ErrMalformed)
+	errServerNames  = fmt.Errorf("%w: the list of TLS server names (SNI) is empty or has two host names", ErrMalformed)
+	errProtocols    = fmt.Errorf("%w: the list of TLS application protocols (ALPN) is empty or has an empty entry", ErrMalformed)
 )
 
 const (

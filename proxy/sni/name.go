@@ -12,9 +12,9 @@ const (
 )
 
 var (
-	errNameLong      = fmt.Errorf("%w: longer than %d bytes", ErrName, maxNameLen)
-	errNameLabel     = fmt.Errorf("%w: a label is empty or longer than %d bytes", ErrName, maxLabelLen)
-	errNameCharacter = fmt.Errorf("%w: it may only contain letters, digits, hyphens, underscores and dots", ErrName)
+	errNameLong      = fmt.Errorf("%w: the host name is longer than %d bytes", ErrName, maxNameLen)
+	errNameLabel     = fmt.Errorf("%w: a label (a part of the host name between dots) is empty or longer than %d bytes", ErrName, maxLabelLen)
+	errNameCharacter = fmt.Errorf("%w: a host name may only contain letters, digits, hyphens, underscores and dots", ErrName)
 )
 
 // normalizeHostName returns the name in lower case without a dot at the end. It returns "" for an

@@ -21,7 +21,7 @@ const (
 // Reasons why Open fails. Callers can check for them and choose another mode. The error
 // that Open returns also names the interface, port or address, and says what to do.
 var (
-	ErrRights      = errors.New("needs CAP_NET_ADMIN: run as root, grant the capability, or use --wg=netstack")
+	ErrRights      = errors.New("this WireGuard mode needs CAP_NET_ADMIN: run as root, grant the capability, or use --wg=netstack")
 	ErrNoTUN       = errors.New("/dev/net/tun is missing: run modprobe tun, start the container with --device /dev/net/tun, or use --wg=netstack")
 	ErrNoKernel    = errors.New("this kernel has no WireGuard: run modprobe wireguard, or use --wg=tun")
 	ErrUnsupported = errors.New("needs Linux: use --wg=netstack")

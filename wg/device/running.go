@@ -27,7 +27,7 @@ func ForRunning(file, name string) (string, error) {
 	d, err := client.Device(name)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		return "", fmt.Errorf("there is no WireGuard interface %s: \"wg show interfaces\" lists them", name)
+		return "", fmt.Errorf("there is no WireGuard interface %s: \"wg show interfaces\" lists the existing interfaces", name)
 	case errors.Is(err, fs.ErrPermission):
 		return "", fmt.Errorf("cannot read interface %s: %w: run this as root", name, err)
 	case err != nil:

@@ -157,7 +157,7 @@ func sortStatus(peers []wg.Status) {
 func parseHexKey(value string) (k wg.Key, err error) {
 	raw, err := hex.DecodeString(value)
 	if err != nil || len(raw) != len(k) {
-		return k, errors.New("want 32 bytes in hex")
+		return k, errors.New("invalid WireGuard key: want 32 bytes in hex")
 	}
 	copy(k[:], raw)
 	return k, nil

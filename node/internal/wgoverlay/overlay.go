@@ -202,7 +202,7 @@ func (o *Overlay) followPlan(ctx context.Context, r Replication, now time.Time) 
 	problems = append(slices.Clone(rows.problems), problems...)
 	for _, p := range roster.POPs {
 		if p.Topology != "" && p.Topology != o.layout.Topology {
-			problems = append(problems, wg.Problem{Name: p.Name, Message: fmt.Sprintf("uses the topology %s, but this POP uses %s: set the same --wg-topology on all POPs", p.Topology, o.layout.Topology)})
+			problems = append(problems, wg.Problem{Name: p.Name, Message: fmt.Sprintf("the other POP uses the topology %s, but this POP uses %s: set the same --wg-topology on all POPs", p.Topology, o.layout.Topology)})
 		}
 	}
 	o.logProblems(problems)
@@ -235,7 +235,7 @@ func (o *Overlay) applyPlan(ctx context.Context, r Replication, plan wg.Plan, no
 		err := o.device.SetAddresses(addrs)
 		if errs = append(errs, err); err == nil {
 			o.addrs = addrs
-			o.log.Info().Str("addresses", fmt.Sprint(addrs)).Msg("this POP's WireGuard overlay addresses set")
+			o.log.Info().Str("addresses", fmt.Sprint(addrs)).Msg("this POP's WireGuard overlay addresses are now set")
 		}
 	}
 	if plan.Forwards != o.plan.Forwards {

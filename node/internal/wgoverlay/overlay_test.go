@@ -121,22 +121,22 @@ func TestOverlayRows(t *testing.T) {
 		t.Errorf("%+v", d)
 	}
 	for name, change := range map[string]func(row []any){
-		"name has type <nil>":    func(row []any) { row[0] = nil },
-		"invalid name":           func(row []any) { row[0] = "a\nPostUp = reboot" },
-		"invalid region":         func(row []any) { row[1] = "sa\n[Interface]" },
-		"want a WireGuard key":   func(row []any) { row[2] = "x" },
-		"32 bytes in base64":     func(row []any) { row[2] = nil },
-		"WireGuard key":          func(row []any) { row[3] = "y" },
-		"too short":              func(row []any) { row[4] = "10.50.0" },
-		"plain IPv4":             func(row []any) { row[5] = "fe80::1%eth0" },
-		"want the address and":   func(row []any) { row[6] = "0.0.0.0:9" },
-		"port of one host":       func(row []any) { row[6] = "255.255.255.255:9" },
-		"of one host":            func(row []any) { row[6] = "[ff02::1]:9" },
-		"one host":               func(row []any) { row[6] = "192.0.2.1:0" },
-		"column 7 is int64":      func(row []any) { row[6] = int64(4) },
-		"column 9 is string":     func(row []any) { row[8] = "long ago" },
-		"name has type float64":  func(row []any) { row[0] = 1.5 },
-		"ParseAddr(\"a\\x00b\")": func(row []any) { row[4] = "a\x00b" },
+		"name has type <nil>":  func(row []any) { row[0] = nil },
+		"invalid name":         func(row []any) { row[0] = "a\nPostUp = reboot" },
+		"invalid region":       func(row []any) { row[1] = "sa\n[Interface]" },
+		"want a WireGuard key": func(row []any) { row[2] = "x" },
+		"32 bytes in base64":   func(row []any) { row[2] = nil },
+		"WireGuard key":        func(row []any) { row[3] = "y" },
+		"too short":            func(row []any) { row[4] = "10.50.0" },
+		"plain IPv4":           func(row []any) { row[5] = "fe80::1%eth0" },
+		"want the address and": func(row []any) { row[6] = "0.0.0.0:9" },
+		"port of one host":     func(row []any) { row[6] = "255.255.255.255:9" },
+		"of one host":          func(row []any) { row[6] = "[ff02::1]:9" },
+		"one host":             func(row []any) { row[6] = "192.0.2.1:0" },
+		"column 7 of the overlay row has type int64":  func(row []any) { row[6] = int64(4) },
+		"column 9 of the overlay row has type string": func(row []any) { row[8] = "long ago" },
+		"name has type float64":                       func(row []any) { row[0] = 1.5 },
+		"ParseAddr(\"a\\x00b\")":                      func(row []any) { row[4] = "a\x00b" },
 	} {
 		r := readTables([][]any{overlayRow(change), overlayRow(func(row []any) { row[0] = "good" })}, nil)
 		if len(r.pops) != 1 || r.pops[0].Name != "good" || len(r.problems) != 1 || !strings.Contains(r.problems[0].Message, name) {

@@ -75,7 +75,7 @@ func (o *Overlay) promote() error {
 		return o.device.SetPrivateKey(private)
 	})
 	if err != nil {
-		return errors.Join(fmt.Errorf("the old WireGuard key stays in use; try again: %w", err), o.keys.discardNext())
+		return errors.Join(fmt.Errorf("cannot switch to the new key, so the old WireGuard key stays in use; try again: %w", err), o.keys.discardNext())
 	}
 	return nil
 }

@@ -130,7 +130,7 @@ func (p *rowReader) fail(err error) { p.err = cmp.Or(p.err, err) }
 func (p *rowReader) name() string {
 	if len(p.row) > 0 {
 		if _, is := p.row[0].(string); !is {
-			p.fail(fmt.Errorf("the row's name has type %T, want text", p.row[0]))
+			p.fail(fmt.Errorf("the overlay row's name has type %T, want text", p.row[0]))
 		}
 	}
 	return p.text(p.table.Columns[0])
@@ -138,7 +138,7 @@ func (p *rowReader) name() string {
 
 func (p *rowReader) value(column string) any {
 	if len(p.row) < len(p.table.Columns) {
-		p.fail(fmt.Errorf("the row has only %d columns, fewer than its table", len(p.row)))
+		p.fail(fmt.Errorf("the overlay row has only %d columns, fewer than its table defines", len(p.row)))
 		return nil
 	}
 	return p.table.Value(p.row, column)
@@ -154,7 +154,7 @@ func (p *rowReader) text(column string) string {
 	case []byte:
 		return string(v)
 	default:
-		p.fail(fmt.Errorf("column %d is %T, want text", slices.Index(p.table.Columns, column)+1, v))
+		p.fail(fmt.Errorf("column %d of the overlay row has type %T, want text", slices.Index(p.table.Columns, column)+1, v))
 		return ""
 	}
 }
@@ -163,7 +163,7 @@ func (p *rowReader) integer(column string) int64 {
 	v := p.value(column)
 	n, ok := v.(int64)
 	if !ok && v != nil {
-		p.fail(fmt.Errorf("column %d is %T, want an integer", slices.Index(p.table.Columns, column)+1, v))
+		p.fail(fmt.Errorf("column %d of the overlay row has type %T, want an integer", slices.Index(p.table.Columns, column)+1, v))
 	}
 	return n
 }
@@ -185,7 +185,7 @@ func (p *rowReader) addr(column string) netip.Addr {
 	}
 	a, err := netip.ParseAddr(text)
 	if err == nil && (a.Is4In6() || a.Zone() != "") {
-		err = fmt.Errorf("address %q: want a plain IPv4 or IPv6 address", text)
+		err = fmt.Errorf("address %q: want a plain IPv4 or IPv6 address, without a zone and not IPv4-mapped", text)
 	}
 	p.fail(err)
 	return a
@@ -208,7 +208,7 @@ func (p *rowReader) addrPort(column string) netip.AddrPort {
 func parseEndpoint(text string) (netip.AddrPort, error) {
 	a, err := netip.ParseAddrPort(text)
 	if err == nil && (a.Addr().Zone() != "" || a.Port() == 0 || a.Addr().IsUnspecified() || a.Addr().IsMulticast() || a.Addr().Unmap() == netip.AddrFrom4([4]byte{255, 255, 255, 255})) {
-		err = fmt.Errorf("endpoint %q: want the address and port of one host", text)
+		err = fmt.Errorf("invalid WireGuard endpoint %q: want the address and port of one host", text)
 	}
 	if err != nil {
 		return netip.AddrPort{}, err

@@ -121,7 +121,7 @@ func (x *exchange) forward() {
 	if res.StatusCode == http.StatusSwitchingProtocols {
 		x.upgrade(res)
 	} else if err := x.answer(res); err != nil {
-		x.err = cmp.Or(x.cause(), fmt.Errorf("the response is incomplete: %w", err))
+		x.err = cmp.Or(x.cause(), fmt.Errorf("the backend's response is incomplete: %w", err))
 		if !x.request.ProtoAtLeast(1, 1) {
 			x.client.http1.reset() // closing is the regular end of its answers
 		}

@@ -48,7 +48,7 @@ func (x *exchange) replay(out *http.Request, first *http.Response) (*http.Respon
 	}
 	if res.Header[replayHeader] != nil {
 		res.Body.Close()
-		return nil, errReplay.because(errors.New("the app asked for a second replay of the request, but the limit is one"))
+		return nil, errReplay.because(errors.New("the app asked for a second replay of the request (sending it to another backend), but the limit is one replay"))
 	}
 	return res, nil
 }
@@ -67,11 +67,11 @@ func parseReplay(value string) (only route.Only, state string, err error) {
 			state = text
 		case "":
 		default:
-			return only, "", fmt.Errorf("%s has the unknown field %q: want region, instance or state", replayHeader, clip(name))
+			return only, "", fmt.Errorf("the response header %s has the unknown field %q: want region, instance or state", replayHeader, clip(name))
 		}
 	}
 	if only == (route.Only{}) {
-		return only, "", errors.New(replayHeader + " names no region and no instance")
+		return only, "", errors.New("the response header " + replayHeader + " names no region and no instance to send the request to")
 	}
 	return only, state, nil
 }

@@ -96,10 +96,10 @@ func Decode(b []byte) (m Message, err error) {
 	case 'g':
 		m.Grant = d.grant()
 	default:
-		d.Fail(fmt.Errorf("unknown message kind %q", kind))
+		d.Fail(fmt.Errorf("the other POP sent the unknown message kind %q", kind))
 	}
 	if len(d.Rest) > 0 {
-		d.Fail(fmt.Errorf("%d extra bytes after the end of the message", len(d.Rest)))
+		d.Fail(fmt.Errorf("the other POP sent %d extra bytes after the end of the message", len(d.Rest)))
 	}
 	if d.Err != nil {
 		return Message{}, fmt.Errorf("invalid message from another POP about strict connection limits: %w", d.Err)
@@ -132,7 +132,7 @@ func (d *decoder) grant() *Grant {
 func (d *decoder) uintUpTo(limit uint64) uint64 {
 	v := d.Uvarint()
 	if v > limit {
-		d.Fail(fmt.Errorf("a number in the message, %d, exceeds the limit of %d", v, limit))
+		d.Fail(fmt.Errorf("a number in the other POP's message, %d, exceeds the limit of %d", v, limit))
 		return 0
 	}
 	return v
@@ -147,7 +147,7 @@ func (d *decoder) term() Term { return Term{N: d.uintUpTo(maxTerm), Life: d.Uvar
 func (d *decoder) flags(n int) byte {
 	f := d.Byte()
 	if f >= 1<<n {
-		d.Fail(fmt.Errorf("the message has the invalid flags %x", f))
+		d.Fail(fmt.Errorf("the other POP's message has the invalid flags %x", f))
 	}
 	return f
 }
@@ -157,7 +157,7 @@ func (d *decoder) flags(n int) byte {
 func (d *decoder) count(size int) int {
 	n := d.Count(size)
 	if n > maxNames {
-		d.Fail(fmt.Errorf("the message lists %d POPs, but the limit is %d", n, maxNames))
+		d.Fail(fmt.Errorf("the other POP's message lists %d POPs, but the limit is %d", n, maxNames))
 		return 0
 	}
 	return n
