@@ -56,7 +56,7 @@ func (s *stream) sendSince(ctx context.Context, f deltaFrame, have crdt.VersionV
 			moved = have.Cover(r) || moved
 		}
 		if more && !moved {
-			return errors.New("cannot read the records that the other POP is missing: the database returned a batch with nothing new")
+			return errors.New("cannot read the records that the other POP is missing: the local database returned a batch with no new records")
 		}
 		s.peer.traffic.recordsOut.Add(uint64(len(f.delta.Records)))
 		if err := s.m.splitIntoFrames(f, func(b []byte) error { return s.respond(ctx, b) }); err != nil {

@@ -51,7 +51,7 @@ func (r *bodyReader) finish(what string) error {
 func (r *bodyReader) bool() bool {
 	v := r.Byte()
 	if v > 1 {
-		r.Fail(fmt.Errorf("invalid boolean %d, expected 0 or 1", v))
+		r.Fail(fmt.Errorf("invalid boolean %d in a replication message, expected 0 or 1", v))
 	}
 	return v == 1
 }
@@ -68,7 +68,7 @@ func (r *bodyReader) pullOrPingID() uint64 {
 func (r *bodyReader) clock() int64 {
 	v := r.Varint()
 	if v != clampClock(v) {
-		r.Fail(fmt.Errorf("timestamp %d µs is out of range", v))
+		r.Fail(fmt.Errorf("timestamp %d µs is out of range in a replication message", v))
 	}
 	return v
 }

@@ -139,7 +139,7 @@ func (m *Replicator) dialPath(ctx context.Context, node, addr, via string) dialR
 			return r
 		}
 	}
-	return dialResult{via: via, err: fmt.Errorf("cannot take a detour through %s: %w", via, err)}
+	return dialResult{via: via, err: fmt.Errorf("cannot take a detour through POP %s: %w", via, err)}
 }
 
 // startTLS does the TLS handshake with a peer. It closes raw if that fails.

@@ -64,7 +64,7 @@ func (m *Replicator) askForForward(conn *tls.Conn, target string) error {
 		return err
 	}
 	_, err = decodeFirstFrame(k, body)
-	return fmt.Errorf("the detour was rejected: %v", err) // not wrapped: it is not the target that refuses this POP
+	return fmt.Errorf("the detour through a third POP was rejected: %v", err) // not wrapped: it is not the target that refuses this POP
 }
 
 // memberAddr returns the sync address of a POP that SetPeers has listed.
@@ -95,7 +95,7 @@ func (m *Replicator) serveForward(ctx context.Context, req *forwardRequest) {
 	defer runtime.KeepAlive(req.conn) // for Disconnect, see trackTunnel
 	defer m.countForwards(req.from.Node, -1)
 	if m.countForwards(req.from.Node, 1) > maxForwards {
-		sendBye(req.conn, fmt.Errorf("the limit of %d forwarded connections for one POP is reached", maxForwards))
+		sendBye(req.conn, fmt.Errorf("the limit of %d forwarded connections (detours) for one POP is reached", maxForwards))
 		return
 	}
 	far, err := m.dialForwardTarget(ctx, req)

@@ -15,11 +15,11 @@ import (
 var (
 	errRemoved    = errors.New("the two POPs no longer replicate with each other")
 	errIdle       = errors.New("neither POP needs the connection any more")
-	errReplaced   = errors.New("the connection was replaced by a new connection")
+	errReplaced   = errors.New("the connection was replaced by a new connection between the same two POPs")
 	errDuplicate  = errors.New("the two POPs are already connected")
 	errOlderNode  = errors.New("two live POPs have the same name: the older POP keeps the name")
 	errConflict   = errors.New("two live POPs have the same name: give one POP a new name (EDGEPROXY_NODE_ID) and its own database")
-	errKeyRemoved = errors.New("the cluster key of this connection was removed")
+	errKeyRemoved = errors.New("the cluster key of this connection was removed from the accepted keys")
 	errSelf       = errors.New("the POP has connected to itself instead of another POP")
 )
 

@@ -48,7 +48,7 @@ func decodeLoad(b []byte) (l Load, err error) {
 	l.Counts = make(map[string]int64, n)
 	for range n {
 		id := r.name(maxLoadName)
-		l.Counts[id] = int64(r.uintUpTo("connections", MaxLoadCount))
+		l.Counts[id] = int64(r.uintUpTo("the number of connections", MaxLoadCount))
 	}
 	for range r.Count(3) {
 		rate := LoadRate{App: r.string(maxLoadName), Region: r.string(maxLoadName)}
@@ -83,7 +83,7 @@ func (r *bodyReader) names() []string {
 func (r *bodyReader) uintUpTo(what string, limit uint64) uint64 {
 	v := r.Uvarint()
 	if r.Err == nil && v > limit {
-		r.Fail(fmt.Errorf("%s is %d, the limit is %d", what, v, limit))
+		r.Fail(fmt.Errorf("invalid number in a replication message: %s is %d, the limit is %d", what, v, limit))
 	}
 	return v
 }

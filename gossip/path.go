@@ -43,9 +43,9 @@ func (p *path) set(via string) bool {
 // reportPath logs a peer's new path and calls Config.PathChanged.
 func (m *Replicator) reportPath(node, via string) {
 	if via == "" {
-		m.log.Info().Str("peer", node).Msg("direct path to peer is back")
+		m.log.Info().Str("peer", node).Msg("direct path to another POP works again")
 	} else {
-		m.log.Warn().Str("peer", node).Str("via", via).Msg("no direct path to peer, taking a detour")
+		m.log.Warn().Str("peer", node).Str("via", via).Msg("no direct path to another POP, taking a detour through a third POP")
 	}
 	if m.cfg.PathChanged != nil {
 		m.cfg.PathChanged(node)

@@ -65,7 +65,7 @@ func (s *stream) handleDelta(ctx context.Context, f deltaFrame, size int) error 
 	case f.pull != 0:
 		if !s.pulls.receive(f.pull, false, time.Now()) {
 			s.m.mu.Unlock()
-			return malformedError(fmt.Errorf("the other POP answered sync request %d, which is not in progress", f.pull))
+			return malformedError(fmt.Errorf("the other POP sent an unexpected answer: this POP is not waiting for an answer to sync request %d", f.pull))
 		}
 	case s.peer.stream == s:
 		raiseHeads(s.peer.heads, f.delta.Ranges)
@@ -91,7 +91,7 @@ func (s *stream) handlePulled(ctx context.Context, f pulledFrame, size int) erro
 	expected := s.pulls.receive(f.id, true, time.Now())
 	s.m.mu.Unlock()
 	if !expected {
-		return malformedError(fmt.Errorf("the other POP ended sync request %d, which is not in progress", f.id))
+		return malformedError(fmt.Errorf("the other POP sent an unexpected \"sync complete\" message: this POP is not waiting for an answer to sync request %d", f.id))
 	}
 	return s.enqueue(ctx, s.held.add(inboxItem{pulled: &f, size: size}, time.Now())...)
 }

@@ -90,7 +90,7 @@ func decodeRows(b []byte) (f rowsFrame, err error) {
 	for range r.Count(1) {
 		n := r.Uvarint()
 		if n >= crdt.Buckets || len(f.buckets) > 0 && n <= uint64(f.buckets[len(f.buckets)-1]) {
-			r.Fail(fmt.Errorf("invalid bucket number %d in a request to compare rows", n))
+			r.Fail(fmt.Errorf("invalid bucket number %d in a request to compare rows (a bucket is a group of rows)", n))
 		}
 		if r.Err != nil {
 			break
@@ -225,7 +225,7 @@ func (s *stream) handleSums(ctx context.Context, f sumsFrame) error {
 		return nil
 	}
 	s.m.stats.digestsDiffer.Add(1)
-	s.m.log.Warn().Str("peer", s.node).Int("buckets", len(request.buckets)).Msg("rows differ from another POP's after a complete sync, exchanging them")
+	s.m.log.Warn().Str("peer", s.node).Int("buckets", len(request.buckets)).Msg("rows differ between this POP and another POP after a complete sync, exchanging the rows that differ")
 	if err := s.respond(ctx, appendFrame(nil, kindRows, request.append)); err != nil {
 		return err
 	}
@@ -239,7 +239,7 @@ func (s *stream) sendRows(ctx context.Context, f rowsFrame) error {
 	for part := range slices.Chunk(f.buckets, bucketsPerRead) {
 		rows, err := s.m.cfg.Store.Bucket(ctx, part)
 		if err != nil {
-			return fmt.Errorf("cannot read the rows that differ from the other POP's: %w", err)
+			return fmt.Errorf("cannot read the rows that differ between this POP and the other POP: %w", err)
 		}
 		rows = slices.DeleteFunc(rows, func(rec crdt.Record) bool { return isForgottenDelete(rec, f.horizon) })
 		d := deltaFrame{repair: true, delta: crdt.Delta{Records: rows}}

@@ -77,7 +77,7 @@ func (m *Replicator) admitTunnel(conn *tls.Conn, id identity.Peer) error {
 // acceptTunnel answers the peer and passes the connection to Config.Tunnel.
 func (m *Replicator) acceptTunnel(conn *tls.Conn, id identity.Peer) error {
 	if m.cfg.Tunnel == nil {
-		return errors.New("the POP does not accept links")
+		return errors.New("the POP does not accept links from other POPs")
 	}
 	if err := m.admitTunnel(conn, id); err != nil {
 		return err

@@ -101,7 +101,7 @@ func decodeHello(b []byte) (h hello, err error) {
 	r := newBodyReader(b)
 	h.min, h.max = r.Uvarint(), r.Uvarint()
 	if r.Err == nil && (h.min > protocolMax || h.max < protocolMin) {
-		return h, fmt.Errorf("%w: the other POP supports %d to %d, this POP %d to %d; upgrade the older POP", errVersion, h.min, h.max, protocolMin, protocolMax)
+		return h, fmt.Errorf("%w: the other POP supports versions %d to %d, this POP supports %d to %d; upgrade the older POP", errVersion, h.min, h.max, protocolMin, protocolMax)
 	}
 	h.node, h.nonce = r.name(crdt.MaxName), r.name(maxNonce)
 	h.clock = r.clock()
@@ -259,7 +259,7 @@ func (r *bodyReader) heads() crdt.VersionVector {
 		o := crdt.Origin{Node: r.name(crdt.MaxName)}
 		epoch := r.Uvarint()
 		if epoch > math.MaxUint32 {
-			r.Fail(fmt.Errorf("the database epoch %d of POP %s is out of range", epoch, o.Node))
+			r.Fail(fmt.Errorf("the database epoch (generation number) %d of POP %s is out of range", epoch, o.Node))
 		}
 		o.Epoch = uint32(epoch)
 		head := r.Uvarint()

@@ -28,7 +28,7 @@ const (
 )
 
 // errTakenOver means that the link takes no new connections.
-var errTakenOver = errors.New("a new process of the other POP has taken over, so the link takes no new connections")
+var errTakenOver = errors.New("a new process has replaced the old process of the other POP, so the old link accepts no new connections")
 
 // refusedError is the answer of a peer that has not connected to the backend.
 type refusedError string

@@ -257,7 +257,7 @@ func (t *Tunnels) accept(name string, conn net.Conn) (*link, *linkConn, error) {
 			return p.links[i], c, nil
 		}
 	}
-	return nil, nil, errors.New("the other POP opened a bulk connection (for large transfers) for a link that is unknown or full")
+	return nil, nil, errors.New("the other POP opened a bulk connection (for large transfers) for a link that is unknown, is closed or already has too many connections")
 }
 
 func readFirstFrame(conn net.Conn) (frame, error) {

@@ -8,7 +8,7 @@ import (
 	pool "github.com/libp2p/go-buffer-pool"
 )
 
-var errReset = errors.New("the connection was reset")
+var errReset = errors.New("the connection was reset on the link between two POPs")
 
 const errRefused = refusedError("the other POP accepts no more connections")
 

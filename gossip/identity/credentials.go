@@ -68,7 +68,7 @@ func (c *Credentials) SetKeyring(keyring Keyring) error { return c.SetKeys(keyri
 // selects one of them only if the client offers no key of the keyring.
 func (c *Credentials) SetKeys(keyring Keyring, further ...Key) error {
 	if keyring.Empty() {
-		return errors.New("cannot create this POP's certificates: the keyring holds no cluster key")
+		return errors.New("cannot create this POP's certificates: this POP has no cluster key")
 	}
 	c.setMu.Lock()
 	defer c.setMu.Unlock()

@@ -257,7 +257,7 @@ func (r Keyring) nextStamp(now int64) (int64, error) {
 		stamp = max(stamp, e.stamp+1)
 	}
 	if stamp > maxStamp {
-		return 0, errors.New("a POP with a wrong clock has set the keyring's timestamp to its maximum: give all POPs a new cluster key and remove their keyring files")
+		return 0, errors.New("a POP with a wrong clock has set the timestamp of the keyring (the list of cluster keys) to its maximum: give all POPs a new cluster key and remove their keyring files")
 	}
 	return stamp, nil
 }

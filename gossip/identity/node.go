@@ -76,14 +76,14 @@ func (n *Node) marshal() ([]byte, error) {
 // parseNode decodes a single PEM block with an Ed25519 key. Errors contain no part of the text.
 func parseNode(body []byte) (*Node, error) {
 	if len(bytes.TrimSpace(body)) == 0 {
-		return nil, errors.New("the file is empty")
+		return nil, errors.New("the key file is empty")
 	}
 	block, rest := pem.Decode(body)
 	switch {
 	case block == nil:
-		return nil, errors.New("the file is not PEM, or is truncated")
+		return nil, errors.New("the key file is not PEM, or is truncated")
 	case block.Type != pemType:
-		return nil, fmt.Errorf("the file has no PEM block %q", pemType)
+		return nil, fmt.Errorf("the key file has no PEM block %q", pemType)
 	case len(bytes.TrimSpace(rest)) > 0:
 		return nil, errors.New("the file holds more than one key")
 	}

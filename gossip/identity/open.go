@@ -70,7 +70,7 @@ func (r Keyring) Configure(k Key, now int64) (Keyring, Start, error) {
 		next, err = next.Use(id, now)
 	}
 	if err != nil {
-		return r, StartAdded, fmt.Errorf("cannot accept the configured cluster key %s: %w", id, err)
+		return r, StartAdded, fmt.Errorf("cannot add the configured cluster key %s to this POP's accepted keys: %w", id, err)
 	}
 	return next, StartAdded, nil
 }
@@ -84,7 +84,7 @@ func LoadKeyring(path string) (Keyring, error) {
 	}
 	r, err := DecodeKeyring(body)
 	if err == nil && r.Insecure() {
-		err = errors.New("the file holds the insecure built-in key")
+		err = errors.New("the file holds the insecure built-in key instead of a secret cluster key")
 	}
 	if err != nil {
 		return Keyring{}, fmt.Errorf("cannot load the cluster keys from %s: %w: %s", path, err, keyringRemedy)

@@ -41,7 +41,7 @@ func (p *Pool) SetTags(tags map[string]string) error {
 	<-p.started
 	s, done, err := p.acquire()
 	if err != nil {
-		return fmt.Errorf("cannot set this POP's gossip tags: %w", err)
+		return fmt.Errorf("cannot set this POP's gossip tags (the details that it announces): %w", err)
 	}
 	defer done()
 	if err := s.SetTags(maps.Clone(tags)); err != nil {
@@ -58,7 +58,7 @@ func (p *Pool) SetTags(tags map[string]string) error {
 func (p *Pool) Leave(ctx context.Context) error {
 	s, done, err := p.acquire()
 	if err != nil {
-		return fmt.Errorf("cannot tell the other POPs: %w", err)
+		return fmt.Errorf("cannot tell the other POPs that this POP is leaving: %w", err)
 	}
 	p.mu.Lock()
 	p.leaving, p.waitReason = true, ""
@@ -76,7 +76,7 @@ func (p *Pool) Leave(ctx context.Context) error {
 		err = ctx.Err()
 	}
 	if err != nil {
-		return fmt.Errorf("cannot tell the other POPs: %w", err)
+		return fmt.Errorf("cannot tell the other POPs that this POP is leaving: %w", err)
 	}
 	return nil
 }
@@ -94,16 +94,16 @@ func (p *Pool) isLeaving() bool {
 func (p *Pool) Forget(node string) error {
 	s, done, err := p.acquire()
 	if err != nil {
-		return fmt.Errorf("cannot forget %s: %w", node, err)
+		return fmt.Errorf("cannot forget POP %s: %w", node, err)
 	}
 	defer done()
 	all := s.Members()
 	i := slices.IndexFunc(all, func(m serf.Member) bool { return m.Name == node })
 	if i < 0 {
-		return fmt.Errorf("cannot forget %s: %w", node, ErrUnknownMember)
+		return fmt.Errorf("cannot forget POP %s: %w", node, ErrUnknownMember)
 	}
 	if st := all[i].Status; st != serf.StatusFailed && st != serf.StatusLeft {
-		return fmt.Errorf("cannot forget %s: %w: stop it first", node, ErrAlive)
+		return fmt.Errorf("cannot forget POP %s: %w: stop that POP first", node, ErrAlive)
 	}
 	if err := s.RemoveFailedNodePrune(node); err != nil {
 		// The member is deleted here, and the broadcast continues. With few nodes it always takes

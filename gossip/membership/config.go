@@ -180,7 +180,7 @@ func checkKeys(keys [][]byte) error {
 
 func checkTags(tags map[string]string) error {
 	if n := encodedTagsSize(tags); n > memberlist.MetaMaxSize {
-		return fmt.Errorf("the gossip tags take %d bytes, the limit is %d: shorten or remove some tags", n, memberlist.MetaMaxSize)
+		return fmt.Errorf("the gossip tags take %d bytes, the limit is %d: shorten or remove some tags (the details that this POP announces)", n, memberlist.MetaMaxSize)
 	}
 	return nil
 }

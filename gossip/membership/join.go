@@ -180,12 +180,12 @@ func (j *joiner) joinTarget(t target) error {
 		if cause := errors.Unwrap(err); cause != nil {
 			err = cause // serf joins the errors of a list, which has one here
 		}
-		return fmt.Errorf("%s: answers, but joining failed: %w (do both POPs have the same cluster key?)", t.source, err)
+		return fmt.Errorf("%s: this address answers, but joining the mesh failed: %w (do both POPs have the same cluster key?)", t.source, err)
 	}
 	j.pool.changeCount.Add(1)
 	if noPeerAlive(j.pool.Members()) {
 		// Any other node would be a member now.
-		return fmt.Errorf("%s: %s is this POP itself, or another POP with the same name", t.source, t.addr)
+		return fmt.Errorf("%s: the join address %s is this POP itself, or another POP with the same name", t.source, t.addr)
 	}
 	j.joinedVia[t.addr] = time.Now()
 	return nil

@@ -79,7 +79,7 @@ const Linger = 10 * time.Second
 var (
 	ErrNotRunning    = errors.New("gossip is not running")
 	ErrUnknownMember = errors.New("the mesh has no POP with this name")
-	ErrAlive         = errors.New("the POP is alive")
+	ErrAlive         = errors.New("the POP is still alive")
 	ErrUnencrypted   = errors.New("gossip encryption cannot be switched on or off while the POP runs: restart the POP")
 )
 

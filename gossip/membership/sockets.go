@@ -133,7 +133,7 @@ func (s *socketTransport) FinalAdvertiseAddr(ip string, port int) (net.IP, int, 
 func (s *socketTransport) WriteTo(b []byte, addr string) (time.Time, error) {
 	to, err := netip.ParseAddrPort(s.dialAddr(addr))
 	if err != nil {
-		return time.Time{}, fmt.Errorf("cannot send to %s: %w", addr, err)
+		return time.Time{}, fmt.Errorf("cannot send a gossip packet to %s: %w", addr, err)
 	}
 	_, err = s.udp.WriteToUDPAddrPort(b, to)
 	return time.Now(), err

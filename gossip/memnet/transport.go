@@ -85,7 +85,7 @@ func (t *Transport) FinalAdvertiseAddr(ip string, port int) (net.IP, int, error)
 func (t *Transport) WriteTo(b []byte, addr string) (time.Time, error) {
 	to, err := netip.ParseAddrPort(addr)
 	if err != nil {
-		return time.Time{}, fmt.Errorf("cannot send to %s: %w", addr, err)
+		return time.Time{}, fmt.Errorf("cannot send a gossip packet to %s: %w", addr, err)
 	}
 	select {
 	case <-t.stopped:

@@ -164,7 +164,7 @@ func (k *clusterKeys) Add(text string, now int64) (api.ClusterKey, error) {
 func (k *clusterKeys) Use(id string, force bool, now int64) error {
 	if _, lacking := k.members.acceptance(id); len(lacking) > 0 && !force {
 		if _, ok := k.Credentials.Keyring().Key(id); ok {
-			return fmt.Errorf("%w: %s does not accept that key yet: wait until \"edgeproxy keys list\" shows that every POP accepts the key, or use --force",
+			return fmt.Errorf("%w: POP %s does not accept that cluster key yet: wait until \"edgeproxy keys list\" shows that every POP accepts the key, or use --force",
 				api.ErrConflict, strings.Join(lacking, ", "))
 		}
 	}
@@ -174,7 +174,7 @@ func (k *clusterKeys) Use(id string, force bool, now int64) error {
 // Remove makes all POPs refuse a key. Unless force is set, no POP may be absent.
 func (k *clusterKeys) Remove(id string, force bool, now int64) error {
 	if away := k.members.absent(); len(away) > 0 && !force {
-		return fmt.Errorf("%w: %s is absent and may have no other cluster key: wait until it is back, remove it with \"edgeproxy pop forget\", or use --force",
+		return fmt.Errorf("%w: POP %s is absent and may have only the cluster key that you want to remove: wait until that POP is back, remove the POP with \"edgeproxy pop forget\", or use --force",
 			api.ErrConflict, strings.Join(away, ", "))
 	}
 	return apiError(k.change(func(ring identity.Keyring) (identity.Keyring, error) { return ring.Remove(id, now) }))
@@ -200,7 +200,7 @@ func (k *clusterKeys) frozen() error {
 	case k.stored.Load() != nil:
 		return fmt.Errorf("%w: %s", api.ErrConflict, k.unconfirmedText())
 	case k.staged.Load() != nil:
-		return fmt.Errorf("%w: an expulsion is incomplete: run \"edgeproxy pop expel\" again", api.ErrConflict)
+		return fmt.Errorf("%w: an expulsion of a POP from the mesh is incomplete: run \"edgeproxy pop expel\" again", api.ErrConflict)
 	}
 	return nil
 }

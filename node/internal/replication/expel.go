@@ -43,7 +43,7 @@ func (a *Admin) withExpeller(names []string, do func(*expeller) error) error {
 		return apiError(identity.ErrInsecure)
 	}
 	if slices.Contains(names, r.cfg.Life.Node) {
-		return fmt.Errorf("%w: %s is this POP itself: run the command on a POP that stays", api.ErrConflict, r.cfg.Life.Node)
+		return fmt.Errorf("%w: %s is this POP itself: run \"edgeproxy pop expel\" on a POP that stays in the mesh", api.ErrConflict, r.cfg.Life.Node)
 	}
 	if r.expulsion.leading.Swap(true) {
 		return fmt.Errorf("%w: \"edgeproxy pop expel\" is running already", api.ErrConflict)
@@ -110,7 +110,7 @@ func (e *expeller) cutOff(ctx context.Context) (api.Expulsion, error) {
 	}
 	if len(silent) > 0 {
 		slices.Sort(silent)
-		return api.Expulsion{}, fmt.Errorf("%w: %s: try again, or expel it too; %s is cut off for %.0f minutes", api.ErrConflict, strings.Join(silent, "; "), strings.Join(e.names, ", "), cutOffDuration.Minutes())
+		return api.Expulsion{}, fmt.Errorf("%w: %s: try again, or also expel each POP that did not confirm; the POP to expel (%s) is cut off for %.0f minutes", api.ErrConflict, strings.Join(silent, "; "), strings.Join(e.names, ", "), cutOffDuration.Minutes())
 	}
 	proved[e.r.cfg.Life.Node] = e.r.key.Public()
 	return e.describe(proved), nil
@@ -131,7 +131,7 @@ func (e *expeller) expel(ctx context.Context, confirmed []api.ProvedPOP) (api.Ex
 	}
 	done, key := e.describe(staying), newClusterKey()
 	if err := e.replaceKey(ctx, staying, key); err != nil {
-		return api.Expulsion{}, fmt.Errorf("%w: the expulsion is incomplete: %w; run the command again", api.ErrUnavailable, err)
+		return api.Expulsion{}, fmt.Errorf("%w: the expulsion is incomplete: %w; run the command \"edgeproxy pop expel\" again", api.ErrUnavailable, err)
 	}
 	done.KeyID, done.Checks = key.ID(), checksAfterExpulsion
 	return done, nil
@@ -163,12 +163,12 @@ func (e *expeller) parseStaying(confirmed []api.ProvedPOP) (map[string]ed25519.P
 	for _, p := range confirmed {
 		key, err := base64.RawStdEncoding.DecodeString(p.PublicKey)
 		if err != nil || len(key) != ed25519.PublicKeySize || p.Node != self && e.addrs[p.Node] == "" {
-			return nil, &mesh.FieldError{Field: "staying", Message: fmt.Sprintf("POP %.64q is expelled, is unknown or has an invalid identity key: send the list that the cut-off request returned", p.Node)}
+			return nil, &mesh.FieldError{Field: "staying", Message: fmt.Sprintf("POP %.64q is expelled, is unknown or has an invalid identity key: send the list of POPs that the first step of the expulsion (the cut-off request) returned", p.Node)}
 		}
 		staying[p.Node] = key
 	}
 	if !e.r.key.Public().Equal(staying[self]) {
-		return nil, &mesh.FieldError{Field: "staying", Message: "must include this POP and its identity key: send the list that the cut-off request returned"}
+		return nil, &mesh.FieldError{Field: "staying", Message: "the list must include this POP and its identity key: send the list of POPs that the first step of the expulsion (the cut-off request) returned"}
 	}
 	return staying, nil
 }

@@ -94,7 +94,7 @@ func openExpulsion(r *Replication) (*expulsion, error) {
 		err = json.Unmarshal(body, record)
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("cannot read %s: %w: remove the file, and run \"edgeproxy pop expel\" again if it did not succeed", e.file, err)
+		return nil, fmt.Errorf("cannot read %s: %w: remove the file, and run \"edgeproxy pop expel\" again if the last expulsion did not succeed", e.file, err)
 	}
 	e.record.Store(record)
 	return e, nil
@@ -146,7 +146,7 @@ func (e *expulsion) takeLocked(request expelRequest) error {
 	case stepFinish:
 		return e.finishLocked()
 	}
-	return fmt.Errorf("unknown expulsion step %.32q: upgrade this POP", request.Step)
+	return fmt.Errorf("unknown expulsion step %.32q in a request from another POP: upgrade this POP", request.Step)
 }
 
 func (e *expulsion) cutOffLocked(names []string) {

@@ -75,7 +75,7 @@ func (f *forgetter) check(members []membership.Member, name string) error {
 	case i >= 0 && isRunning(members[i]) && f.Streams.Heard(name):
 		// A live member that is not heard has died a moment ago, or is another machine that uses
 		// the name and is refused.
-		return fmt.Errorf("%w: cannot forget %s: %w: stop it first", api.ErrConflict, name, membership.ErrAlive)
+		return fmt.Errorf("%w: cannot forget POP %s: %w: stop that POP first", api.ErrConflict, name, membership.ErrAlive)
 	}
 	return nil
 }

@@ -24,7 +24,7 @@ func startPool(ctx context.Context, settings *config.Config, addr string, cfg me
 	if errors.Is(err, syscall.EADDRINUSE) && !settings.Explicit("gossip_addr") {
 		cfg.Bind = netip.AddrPortFrom(cfg.Bind.Addr(), 0)
 		if pool, ended, err = start(ctx, cfg, log); err == nil {
-			log.Warn().Str("component", "mesh").Str("setting", "gossip_addr").Str("wanted", addr).Stringer("addr", pool.Addr()).Msg("default port is taken, listening on a free port")
+			log.Warn().Str("component", "mesh").Str("setting", "gossip_addr").Str("wanted", addr).Stringer("addr", pool.Addr()).Msg("default port is taken, listening for gossip on a free port")
 		}
 	}
 	if err != nil {

@@ -60,9 +60,9 @@ func (r *records) setUnsent(ctx context.Context, err error) {
 	case err == nil:
 		r.log.Info().Msg("sending local changes to other POPs works again")
 	case !next.byDisk:
-		r.log.Info().Err(err).Msg("changes made on this POP are saved, but not sent yet")
+		r.log.Info().Err(err).Msg("changes made on this POP are saved, but not sent yet to the other POPs")
 	default:
-		r.log.Error().Err(err).Msg("changes made on this POP are saved, but not sent yet")
+		r.log.Error().Err(err).Msg("changes made on this POP are saved, but not sent yet to the other POPs")
 	}
 }
 

@@ -65,10 +65,10 @@ func (r *Replication) StoreProblem() string { return r.streams.Unable() }
 // defaults would replace the operator's settings.
 func (r *Replication) Incomplete() error {
 	if waiting := r.Waiting(); len(waiting) > 0 {
-		return fmt.Errorf("%w: this POP may not have all rows yet, it is %s; ask another POP", api.ErrUnavailable, waiting[0])
+		return fmt.Errorf("%w: this POP may not have all rows yet (%s); ask another POP", api.ErrUnavailable, waiting[0])
 	}
 	if r.startedEmpty && r.timeUnknown() {
-		return fmt.Errorf("%w: this POP may not have all rows yet, it has never reached another POP and is waiting to join the mesh; ask another POP", api.ErrUnavailable)
+		return fmt.Errorf("%w: this POP may not have all rows yet: this POP has never reached another POP and is waiting to join the mesh; ask another POP", api.ErrUnavailable)
 	}
 	return nil
 }

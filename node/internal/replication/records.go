@@ -78,7 +78,7 @@ func (r *records) logUnshown(f sqlite.Findings) {
 		if trigger != "" {
 			r.log.Warn().Str("trigger", trigger).Str("table", key.Table).Msg("a custom trigger also changes rows from other POPs, so the rows differ between POPs; add to the trigger: WHEN (SELECT applying FROM crdt_control) = 0")
 		} else {
-			r.log.Warn().Str("row", about).Msg("a constraint of the local table rejects a row; its record is still stored and replicated")
+			r.log.Warn().Str("row", about).Msg("an SQL constraint in this POP's database rejects a row; the row change is still stored and replicated to the other POPs")
 		}
 	}
 }
@@ -118,7 +118,7 @@ func (r *records) Repairs() []string {
 // LogStart logs the state of the database when it was opened, at the start or later.
 func (r *records) LogStart(b sqlite.Begun) {
 	if b.SameContent {
-		r.log.Warn().Msg("a file was moved over the database, but the content is unchanged; if you expected new content, move a fresh copy there again: another program opened the file first, and SQLite wrote the old routing.db-wal into it")
+		r.log.Warn().Msg("the database file was replaced, but the content is unchanged; if you expected new content, replace the file again with a fresh copy: another program opened the new file first, so SQLite wrote the old routing.db-wal into that file")
 		return
 	}
 	e := r.log.Info()

@@ -40,7 +40,7 @@ func (k *clusterKeys) Confirm(peer gossip.Hello) error {
 	}
 	remote, err := identity.DecodeKeyring(peer.Keyring)
 	if err != nil || !remote.Knows(id) || !remote.Knows(peer.ClusterKey) {
-		return fmt.Errorf("the data directory %s of %s belongs to another mesh than %s: %s", filepath.Dir(k.file), k.node, peer.Node, k.unconfirmedRemedy())
+		return fmt.Errorf("the data directory %s of POP %s belongs to another mesh than POP %s: %s", filepath.Dir(k.file), k.node, peer.Node, k.unconfirmedRemedy())
 	}
 	return k.replaceLocked(remote)
 }
