@@ -188,7 +188,7 @@ func TestRestoredIntoNewMesh(t *testing.T) {
 		}
 	}
 	b.Launch(t)
-	b.WaitFor(t, func() error { return b.CheckNotReady("because the mesh rejects it", "members forget pop-1") })
+	b.WaitFor(t, func() error { return b.CheckNotReady("because the mesh rejects it", "pop forget pop-1") })
 	b.Stop(t)
 	harness.Eventually(t, harness.WaitTimeout, func() error { return a.RunCommand("members", "forget", "pop-1") })
 	harness.Eventually(t, harness.WaitTimeout, func() error {

@@ -79,7 +79,7 @@ func TestTwin(t *testing.T) {
 }
 
 // TestTakenOver: a new machine with the name of a POP that is down has another
-// key. It is refused, with its name in the log, until "members forget" removes
+// key. It is refused, with its name in the log, until "pop forget" removes
 // the old POP.
 func TestTakenOver(t *testing.T) {
 	t.Parallel()
@@ -107,7 +107,7 @@ func TestTakenOver(t *testing.T) {
 	}
 	harness.ExpectLines(t, "its rows", other.SQL(t, "SELECT id FROM backends"), "theirs")
 
-	// The log says to run "members forget". The mesh may refuse that while the
+	// The log says to run "pop forget". The mesh may refuse that while the
 	// new POP runs, because the name is alive; then the new POP is stopped
 	// first.
 	code, _, errs := m.POPs[0].Run(t, "members", "forget", "eu-west")

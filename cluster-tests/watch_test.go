@@ -246,7 +246,7 @@ func TestWatcherOfAnotherLife(t *testing.T) {
 	})
 	ended := f.followUntilEnd(t, p)
 	p.Stop(t)
-	if err := <-ended; err != nil || !strings.Contains(f.endReason, "is draining") {
+	if err := <-ended; err != nil || !strings.Contains(f.endReason, "drains") {
 		t.Errorf("the stream ended with %v, %q", err, f.endReason)
 	}
 	p.SQL(t, "DELETE FROM backends WHERE id='us-1'")

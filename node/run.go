@@ -99,7 +99,7 @@ func (n *Node) serve(ctx, support context.Context, background *taskGroup) error 
 	})
 	g.Go(func() error {
 		return n.handOver(accepting, func() {
-			n.eventFeed.End("this POP is being upgraded to a new process")
+			n.eventFeed.End("a new process takes this POP over")
 			background.stop()
 			<-apiEnded
 		})
@@ -217,7 +217,7 @@ func (n *Node) reportReady(ctx context.Context) {
 // reportDraining tells watchers, the other POPs and systemd that this process accepts no more clients.
 func (n *Node) reportDraining() {
 	n.readiness.SetDraining()
-	n.eventFeed.End("this POP is draining")
+	n.eventFeed.End("this POP drains")
 	if n.upgrader.Retired() {
 		return // the successor serves the POP
 	}

@@ -186,6 +186,7 @@ var printed = map[string]struct {
 	"edgeproxy watch":                      {"-", api.Event{}},
 	"edgeproxy query":                      {"-", api.QueryAnswer{}},
 	"edgeproxy members":                    {"", []api.Member{}},
+	"edgeproxy pop members":                {"", []api.Member{}},
 	"edgeproxy members forget":             {"-", []string{}},
 	"edgeproxy pop list":                   {"", []api.POPInfo{}},
 	"edgeproxy pop drain":                  {"-", []string{}},

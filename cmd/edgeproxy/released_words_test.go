@@ -12,7 +12,7 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// commandSurface is every command by each of its names, with its flags.
+// commandSurface is every command by each of its names, and its flags once.
 func commandSurface(t *testing.T) surface {
 	s := surface{file: "commands.txt"}
 	upgrading := strings.Join(readLines(t, "../../docs/reference/changes.md"), "\n")
@@ -21,12 +21,10 @@ func commandSurface(t *testing.T) surface {
 	}
 	commands(func(cmd *cobra.Command) {
 		cmd.InitDefaultVersionFlag()
-		for _, path := range paths(cmd) {
-			s.lines = append(s.lines, path)
-			add := func(f *pflag.Flag) { s.lines = append(s.lines, flagLines(path, f)...) }
-			cmd.LocalFlags().VisitAll(add)
-			cmd.InheritedFlags().VisitAll(add)
-		}
+		s.lines = append(s.lines, paths(cmd)...)
+		add := func(f *pflag.Flag) { s.lines = append(s.lines, flagLines(cmd.CommandPath(), f)...) }
+		cmd.LocalFlags().VisitAll(add)
+		cmd.InheritedFlags().VisitAll(add)
 	})
 	return s
 }

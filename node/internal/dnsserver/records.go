@@ -71,7 +71,7 @@ func (s Records) AddDNSRecord(ctx context.Context, given api.DNSRecord) (api.DNS
 		if old.Name == r.Name && old.Type == r.Type && old.Value == r.Value {
 			r.ID = old.ID
 		} else if Conflict(r, old) {
-			return api.DNSRecord{}, fmt.Errorf("%w: the new record of %s conflicts with its record %s %s; first run: edgeproxy dns record remove '%[2]s' %[3]s", api.ErrConflict, r.Name, old.Type, mesh.Shorten(old.Value, 60))
+			return api.DNSRecord{}, fmt.Errorf("%w: the new DNS record of the name %s conflicts with the existing record %s %s; first run: edgeproxy dns record remove '%[2]s' %[3]s", api.ErrConflict, r.Name, old.Type, mesh.Shorten(old.Value, 60))
 		}
 	}
 	err = s.DB.Write(ctx, func(tx *sqlite.Tx) error {

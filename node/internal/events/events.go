@@ -3,7 +3,7 @@
 //	f := events.New("us-1", incarnation, describe)
 //	f.SetSnapshot(snap, now) // also UpdateHealth, SetMembers, SetWarnings
 //	stream, err := f.Watch("", api.WatchFilter{App: "shop"})
-//	f.End("this POP is draining") // the last event of every watcher
+//	f.End("this POP drains") // the last event of every watcher
 //
 // The callers give whole states. The feed determines what has changed and encodes it; see
 // mesh/feed for how a watcher resumes. Other parts of the POP can follow the changes, too.

@@ -159,7 +159,7 @@ func TestMaxWatchers(t *testing.T) {
 func TestRefusedWatcher(t *testing.T) {
 	f := newTestFeed()
 	f.SetSnapshot(snapshotOf(mesh.Rows{Backends: [][]any{backendRow("a", "shop", 1)}}), time.Now())
-	f.End("this POP is draining")
+	f.End("this POP drains")
 	if _, err := f.Watch("", api.WatchFilter{}); !errors.Is(err, api.ErrUnavailable) {
 		t.Errorf("watching a POP that drains: %v", err)
 	}

@@ -47,7 +47,7 @@ func (m *Monitor) wantAddresses(all probes, list *poplist.List, now time.Time) {
 				if err == nil {
 					p.reached = true
 				} else if p.reached {
-					return fmt.Errorf("the POP no longer reaches the public address of %s (%w)", pop.Name, err)
+					return fmt.Errorf("the POP no longer reaches the public address of POP %s (%w)", pop.Name, err)
 				}
 				return nil
 			})

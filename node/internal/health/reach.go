@@ -185,7 +185,7 @@ func (m *Monitor) probeBackend(ctx context.Context, b *mesh.Backend) error {
 			return fmt.Errorf("%s: %w", b.ID, err)
 		}
 	} else if at, failures := m.router.LastConnect(b.ID); down || failures >= lostAfter && time.Since(at) < time.Minute {
-		return fmt.Errorf("%s: connection attempts fail", b.ID)
+		return fmt.Errorf("backend %s: connection attempts fail", b.ID)
 	}
 	return nil
 }

@@ -26,7 +26,7 @@ const (
 var (
 	errNoHost  = errors.New("no such host; correct the name, or add it to DNS")
 	errDNS     = errors.New("DNS lookup failed; check the servers in /etc/resolv.conf")
-	errRefused = errors.New("the resolved address is not allowed")
+	errRefused = errors.New("the resolved address is not allowed for a backend")
 )
 
 // lookup returns an address of the name and its TTL. It prefers IPv4, unless this machine has a route

@@ -45,7 +45,7 @@ func (r *Registry) Register(ctx context.Context, set api.Registration) error {
 		registration := r.columns(now)
 		switch {
 		case exists && !registered:
-			return fmt.Errorf("%w: %s is static (added by an operator): choose another ID, or remove that backend first (edgeproxy backend remove)", api.ErrExists, id)
+			return fmt.Errorf("%w: backend %s is static (added by an operator): choose another ID, or remove that backend first (edgeproxy backend remove)", api.ErrExists, id)
 		case !exists:
 			if err := backendrows.CheckNewID(id); err != nil {
 				return err
@@ -159,10 +159,10 @@ func Unregister(tx *sqlite.Tx, id string, at netip.AddrPort) error {
 	case !exists:
 		return api.NotFound("backend", id)
 	case !registered:
-		return fmt.Errorf("%w: %s is static (added by an operator), so an agent cannot unregister it", api.ErrConflict, id)
+		return fmt.Errorf("%w: backend %s is static (added by an operator), so an agent cannot unregister it", api.ErrConflict, id)
 	}
 	if b, err := mesh.ParseBackend(row); at.IsValid() && (err != nil || b.Addr != netip.AddrPortFrom(at.Addr().Unmap(), at.Port())) { // IPv4-mapped addresses are stored as IPv4
-		return fmt.Errorf("%w: %s is registered at another address, %s", api.ErrConflict, id, b.Addr)
+		return fmt.Errorf("%w: backend %s is registered at another address, %s", api.ErrConflict, id, b.Addr)
 	}
 	return backendrows.Delete(tx, id)
 }

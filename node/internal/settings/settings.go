@@ -22,7 +22,7 @@ func Countries(cfg *config.Config) (*geo.Table, error) {
 	}
 	t, err := geo.NewTable(overrides)
 	if err != nil {
-		return nil, fmt.Errorf("invalid setting countries in %s: %w", cfg.File, err)
+		return nil, fmt.Errorf("invalid setting \"countries\" in %s: %w", cfg.File, err)
 	}
 	return t, nil
 }

@@ -23,7 +23,7 @@ func HTTP(snap *mesh.Snapshot, d DefaultListener, lacking, withHTTPClients []str
 		case s.HTTP != "":
 			apps = append(apps, s.App)
 			if d.App != s.App && d.serves(snap, s.App) {
-				add("forwarded-headers", "", "the default listener relays app %s as plain TCP, so its clients there can forge X-Forwarded-For; "+
+				add("forwarded-headers", "", "the default listener relays app %s as plain TCP, so clients of that listener can forge X-Forwarded-For; "+
 					"give the service a --listen, and do not start the POP with --app '*'", s.App)
 			}
 		case s.Mode == mesh.TLSTerminate && slices.Contains(withHTTPClients, s.App):
@@ -32,7 +32,7 @@ func HTTP(snap *mesh.Snapshot, d DefaultListener, lacking, withHTTPClients []str
 		}
 	}
 	if len(apps) > 0 && len(lacking) > 0 {
-		add("pop-too-old", "edgeproxy pop list", "POP %s does not support --http: it relays %s as plain TCP, so its clients can forge X-Forwarded-For; upgrade it", Names(lacking), Names(apps))
+		add("pop-too-old", "edgeproxy pop list", "POP %s does not support --http: it relays the app %s as plain TCP, so its clients can forge X-Forwarded-For; upgrade that POP", Names(lacking), Names(apps))
 	}
 	return all
 }

@@ -89,7 +89,7 @@ func (w *Warnings) List(st api.Status, now time.Time) []api.Warning {
 		}
 	}
 	if st.Error != "" {
-		add("changes-not-sent", "", "%s cannot replicate: %s", st.Node, st.Error)
+		add("changes-not-sent", "", "POP %s cannot replicate: %s", st.Node, st.Error)
 	}
 	if n := len(st.Problems); n > 0 {
 		add("invalid-rows", "edgeproxy check", "routing.db has invalid values, which are ignored: %d in all; correct or delete them", n)
@@ -98,7 +98,7 @@ func (w *Warnings) List(st api.Status, now time.Time) []api.Warning {
 		add("weight-zero", "edgeproxy backend drain ID", "%s", text)
 	}
 	if math.Abs(st.Offset) > clockWarning {
-		add("clock", "timedatectl", "the clock of %s differs from mesh time by %+.1f s; turn on NTP", st.Node, -st.Offset/1000)
+		add("clock", "timedatectl", "the clock of %s differs from mesh time (the time that the POPs share) by %+.1f s; turn on NTP", st.Node, -st.Offset/1000)
 	}
 	return all
 }
