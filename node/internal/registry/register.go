@@ -45,7 +45,7 @@ func (r *Registry) Register(ctx context.Context, set api.Registration) error {
 		registration := r.columns(now)
 		switch {
 		case exists && !registered:
-			return fmt.Errorf("%w: backend %s is static (added by an operator): choose another ID, or remove that backend first (edgeproxy backend remove)", api.ErrExists, id)
+			return fmt.Errorf("%w: %s is static (added by an operator): choose another ID, or remove that backend first (edgeproxy backend remove)", api.ErrExists, id)
 		case !exists:
 			if err := backendrows.CheckNewID(id); err != nil {
 				return err
