@@ -6,9 +6,9 @@ section: net
 priority: optional
 maintainer: ${MAINTAINER}
 description: |
-  TCP proxy for the edge
-  Sends TCP connections to the nearest healthy server. Each machine is an equal
-  part of a mesh, which keeps its routing table in SQLite.
+  HTTP and TCP proxy for the edge
+  Sends HTTP requests and TCP connections to the nearest healthy server. Each
+  machine is an equal part of a mesh, which keeps its routing table in SQLite.
 homepage: https://github.com/edgeproxy/edgeproxy
 license: MIT
 overrides:
