@@ -16,10 +16,10 @@ import (
 )
 
 // ErrNoCertificate means that no ordered certificate has the name that an operator gave.
-var ErrNoCertificate = errors.New("no ordered certificate has this name")
+var ErrNoCertificate = errors.New("no certificate from ACME has this name")
 
 // ErrNotReplaced means that a certificate that Revocation.Previous selects is the only one for a name.
-var ErrNotReplaced = errors.New("the previous certificate is still the only certificate")
+var ErrNotReplaced = errors.New("no newer certificate has replaced the previous one")
 
 // Status describes the certificate that a service needs, and its orders.
 type Status struct {
@@ -167,7 +167,7 @@ func (m *Manager) Revoke(ctx context.Context, r Revocation) (revoked []*x509.Cer
 				continue
 			}
 			if only := p.servedOnlyBy(c.leaf, state); r.Previous && len(only) > 0 {
-				return revoked, fmt.Errorf("%w for %s: renew first, or leave out --previous", ErrNotReplaced, strings.Join(only, ", "))
+				return revoked, fmt.Errorf("%w for %s: run \"edgeproxy cert renew\" before you revoke it, or leave out --previous", ErrNotReplaced, strings.Join(only, ", "))
 			}
 			if err := m.revoke(ctx, c, cmp.Or(issuer(row, c.key), m.cfg.Directory), r.Compromised); err != nil {
 				return revoked, fmt.Errorf("cannot revoke the certificate for %s: %w", strings.Join(c.leaf.DNSNames, ", "), err)

@@ -98,7 +98,7 @@ func (x *order) trial(ctx context.Context) {
 		_, err = x.prove(ctx, ca, nil)
 	}
 	if err != nil && !errors.Is(err, errNothingNew) && !errors.Is(err, errLimit) {
-		x.log.Warn().Str("reason", explain(err)).Msg("the ACME staging server failed, ordering the certificate without a trial run")
+		x.log.Warn().Str("reason", explain(err)).Msg("the test order at the ACME staging server failed; the POP still orders the real certificate")
 		x.methods, x.failed = methods, failed
 	}
 }

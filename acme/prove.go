@@ -16,7 +16,7 @@ import (
 var propagationTime = 2 * time.Second
 
 // errNothingNew means that the names that are left would give no better certificate than the current one.
-var errNothingNew = errors.New("no additional host name could be validated, so no new certificate is ordered")
+var errNothingNew = errors.New("no new certificate is ordered: the certificate authority could not validate any host name that needs one")
 
 // setMethods decides by which types of challenges each name can be proved. Only DNS can prove a wildcard. Other
 // names of such a service try DNS first, because they may not lead to the POPs yet.

@@ -126,7 +126,7 @@ func New(cfg Config, m Mesh, log zerolog.Logger) (*Server, error) {
 	for _, p := range cfg.Overlay {
 		addrZone := &zone{name: reverseZone(p)}
 		if p.Bits()%8 != 0 || addrZone.contains(domain) || s.zones[0].contains(addrZone.name) {
-			return nil, fmt.Errorf("network %s cannot have a reverse zone: its prefix length must be a multiple of 8, and the zone must not overlap with the domain %s", p, domain)
+			return nil, fmt.Errorf("network %s cannot have a reverse zone: either its prefix length is not a multiple of 8, or the name of its reverse zone overlaps with the domain %s", p, domain)
 		}
 		s.zones = append(s.zones, addrZone)
 	}

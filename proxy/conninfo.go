@@ -105,7 +105,7 @@ func (c *connInfo) isForwarder() bool { return c.server.web.Settings().Forwards(
 // refuseFor logs that the guard has refused the client, and returns how the connection ends.
 func (c *connInfo) refuseFor(verdict guard.Verdict) end {
 	why := [...]end{guard.Denied: endDenied, guard.TooMany: endTooMany, guard.TooFast: endTooFast}[verdict]
-	c.server.sampledLog.Warn().Stringer("client", c.peer).Stringer("end", why).Msg("connection refused")
+	c.server.sampledLog.Warn().Stringer("client", c.peer).Stringer("end", why).Msg("connection refused: this POP denies the client, or the client is over a per-client limit")
 	return why
 }
 
@@ -117,7 +117,7 @@ func (c *connInfo) enterService() end {
 	}
 	if rules := c.server.access.Load(); rules != nil && !(c.service.speaksHTTP() && c.isForwarder()) {
 		if r := rules.Find(c.peer.Addr(), c.service.App, c.server.countryOf); r != nil && !r.Allow && !c.service.admitsDenied() {
-			c.server.sampledLog.Warn().Stringer("client", c.peer).Str("rule", r.ID).Stringer("end", endDenied).Msg("connection refused")
+			c.server.sampledLog.Warn().Stringer("client", c.peer).Str("rule", r.ID).Stringer("end", endDenied).Msg("connection refused: a client rule denies this client")
 			return endDenied
 		}
 	}

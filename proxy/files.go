@@ -18,7 +18,7 @@ func (s *Server) Files(ln *net.TCPListener) ([]*os.File, error) {
 }
 
 // ErrNotServed is returned by Files if the listener is not served, or not yet.
-var ErrNotServed = errors.New("the proxy does not serve this listener")
+var ErrNotServed = errors.New("the proxy is not accepting connections at this address")
 
 // Serving returns a channel that is closed once ln is being served. Files may be called after that.
 func (s *Server) Serving(ln *net.TCPListener) <-chan struct{} { return s.listeners.startedChan(ln) }

@@ -89,7 +89,7 @@ func (c *session) handshake(secure *tls.Conn, timeout time.Duration) end {
 		if c.listener.cutoff.Err() != nil {
 			return endDrained
 		}
-		c.server.sampledLog.Warn().Err(fmt.Errorf("TLS handshake failed: %w", err)).Stringer("client", c.peer).Str("name", c.hello.name).Msg("TLS client refused")
+		c.server.sampledLog.Warn().Err(fmt.Errorf("TLS handshake failed: %w", err)).Stringer("client", c.peer).Str("name", c.hello.name).Msg("closing the connection of a TLS client")
 		return endHandshake
 	}
 	c.hello.alpn = secure.ConnectionState().NegotiatedProtocol

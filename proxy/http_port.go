@@ -60,7 +60,7 @@ func (s *Server) noteHTTPClient(v *service, client *tls.ClientHelloInfo) {
 		return
 	}
 	if slices.ContainsFunc(client.SupportedProtos, isHTTP) && !v.httpClients.Swap(true) {
-		s.log.Info().Str("app", v.App).Msg("clients use HTTP: set --http on the service, so that the POP tells the app each client's address and that the client used HTTPS")
+		s.log.Info().Str("app", v.App).Msg("clients use HTTPS, but the service has no --http: set it, so that the POP tells the app each client's address and protocol")
 	}
 }
 

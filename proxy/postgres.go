@@ -29,7 +29,7 @@ const (
 	postgresAskedSSL
 )
 
-var errPostgresPlain = errors.New("this address needs TLS and a host name from PostgreSQL clients: connect with sslmode=require")
+var errPostgresPlain = errors.New("PostgreSQL clients must use TLS at this address: connect with sslmode=require, and by host name instead of IP address")
 
 // answerPostgres removes a request of a PostgreSQL client from the payload and sets p.reply. wait is
 // true if the client has to send more before the payload is parsed.
@@ -80,7 +80,7 @@ func (c *session) startPostgresTLS(first *firstBytes, timeout time.Duration) end
 	_ = backend.SetDeadline(time.Now().Add(timeout)) // if it fails, so does the write
 	defer context.AfterFunc(c.listener.cutoff, func() { _ = backend.SetDeadline(pastDeadline) })()
 	if err := askPostgresTLS(backend, c.withHeader(c.backendProxy, []byte(postgresSSLRequest))); err != nil {
-		c.server.sampledLog.Warn().Err(err).Stringer("client", c.peer).Str("name", c.hello.name).Str("backend", c.slot.ID).Msg("PostgreSQL client refused")
+		c.server.sampledLog.Warn().Err(err).Stringer("client", c.peer).Str("name", c.hello.name).Str("backend", c.slot.ID).Msg("PostgreSQL client refused by this POP: cannot start TLS with the backend")
 		backend.Close()
 		return endHandshake
 	}

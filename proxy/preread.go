@@ -145,7 +145,7 @@ func (c *connInfo) logBadHello(err error) end {
 	if errors.Is(err, io.EOF) {
 		e = c.server.log.Debug()
 	}
-	e.Err(err).Stringer("client", c.peer).Msg("TLS client refused")
+	e.Err(err).Stringer("client", c.peer).Msg("closing the connection: the client did not start a valid TLS handshake")
 	return endBadHello
 }
 

@@ -74,6 +74,6 @@ func (c *connInfo) reportEnd(byBackend bool, now time.Time) {
 		return
 	}
 	if c.server.router.EndsEarly(c.slot, c.pickedAt, byBackend, now) {
-		c.server.log.Warn().Str("backend", c.backendID).Msg("backend hangs up early: unlike the other backends, it closes connections within a second; it gets a tenth of its share of clients until a connection stays open")
+		c.server.log.Warn().Str("backend", c.backendID).Msg("backend closes connections within a second (state: hangs up early); it gets 90% fewer clients until this stops")
 	}
 }

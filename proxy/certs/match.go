@@ -15,7 +15,7 @@ import (
 var (
 	errNoName    = errors.New("the certificate has no DNS name (subjectAltName), so no client would accept it")
 	errOnlyKey   = errors.New("the private key has no certificate: put its certificate into the same directory")
-	errExtension = errors.New("the certificate file is ignored because of its name: rename the file to end in .pem, or remove it")
+	errExtension = errors.New("the certificate file is ignored because of its name, which has the wrong extension: rename the file to end in .pem, or remove it")
 	errPKCS12    = errors.New("PKCS #12 is not supported: convert the file to PEM (openssl pkcs12 -nodes -in OLD -out NEW.pem)")
 )
 

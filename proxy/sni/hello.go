@@ -33,7 +33,7 @@ var (
 	ErrNotTLS    = errors.New("not TLS")
 	ErrMalformed = errors.New("malformed ClientHello")
 	ErrTooLong   = fmt.Errorf("ClientHello longer than %d bytes", MaxHello)
-	ErrName      = errors.New("invalid server name")
+	ErrName      = errors.New("the client sent an invalid server name (SNI)")
 )
 
 // Alerts that end a handshake (RFC 8446, 6). They are complete records, ready to send.

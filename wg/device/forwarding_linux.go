@@ -30,7 +30,7 @@ func (l *systemLink) setForwarding(on bool) error {
 	if all, err := readSysctl("/proc/sys/net/ipv6/conf/all/forwarding"); errors.Is(err, fs.ErrNotExist) || all {
 		return nil // there is no IPv6, or all interfaces forward it
 	}
-	l.log.Warn().Str("interface", l.name).Str("remedy", "sysctl -w net.ipv6.conf.all.forwarding=1").Msg("this kernel does not forward IPv6: peers that reach each other only through this POP cannot use IPv6")
+	l.log.Warn().Str("interface", l.name).Str("remedy", "sysctl -w net.ipv6.conf.all.forwarding=1").Msg("this kernel does not forward IPv6, so this POP cannot relay IPv6 between WireGuard peers; run the command in the field remedy")
 	return nil
 }
 

@@ -145,7 +145,7 @@ func (l *systemLink) checkUnused(addresses []netip.Prefix) error {
 				return fmt.Errorf("overlay address %s %w (%s): remove the address from that interface, or give this POP another address", a.Addr(), ErrAddress, linkName(existing.LinkIndex))
 			}
 			if a.Addr().Is4() && a.Contains(p.Addr()) && isLAN(existing.LinkIndex) {
-				return fmt.Errorf("overlay network %s %w: %s has the address %s in that network; give all POPs another network with --wg-networks", a.Masked(), ErrAddress, linkName(existing.LinkIndex), p)
+				return fmt.Errorf("overlay network %s %w: interface %s has the address %s in that network; give all POPs another network with --wg-networks", a.Masked(), ErrAddress, linkName(existing.LinkIndex), p)
 			}
 		}
 	}

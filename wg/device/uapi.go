@@ -98,7 +98,7 @@ func parseStatus(text string) (deviceStatus, error) {
 			s.port, err = parsePort(value)
 		case "errno":
 			if value != "0" {
-				err = errors.New("WireGuard returned an error")
+				err = errors.New("WireGuard sent an error code instead of its status")
 			}
 		case "public_key":
 			finishPeer()

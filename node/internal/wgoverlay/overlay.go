@@ -257,7 +257,7 @@ func (o *Overlay) applyPlan(ctx context.Context, r Replication, plan wg.Plan, no
 	}
 	restored, err := o.device.Restore(o.addrs, routes)
 	if errs = append(errs, err); restored {
-		o.log.Warn().Str("interface", o.cfg.WGInterface).Msg("overlay interface restored: another program removed its addresses or routes, or set it down")
+		o.log.Warn().Str("interface", o.cfg.WGInterface).Msg("overlay interface restored after another program had disabled it or removed its addresses or routes")
 	}
 	o.acceptStreams(ctx, r)
 	return errors.Join(append(errs, o.restoreTunnels(now))...)

@@ -85,7 +85,7 @@ func (o *Overlay) AddPeer(ctx context.Context, p api.WGPeer, now int64, write Wr
 	all := o.Peers()
 	i := slices.IndexFunc(all, func(x api.WGPeer) bool { return x.Name == d.Name })
 	if i < 0 {
-		return p, fmt.Errorf("%w: WireGuard peer %s was removed right after it was added", api.ErrConflict, d.Name)
+		return p, fmt.Errorf("%w: another change removed WireGuard peer %s while it was being added; add it again if you need it", api.ErrConflict, d.Name)
 	}
 	return all[i], nil
 }

@@ -20,7 +20,7 @@ const (
 	discardTime = time.Second
 )
 
-var errBodyGone = errors.New("the request body is larger than 1 MB, or the POP's 64 MB buffer for request bodies is full, so the POP has no copy of the body to send again")
+var errBodyGone = errors.New("the POP has not kept the request body: it keeps at most 1 MB per request and 64 MB in total")
 
 // body is the body of a request. It holds the bytes that it has read, up to a limit, so that the request can
 // be sent again. An attempt may still read it after it has failed.

@@ -16,7 +16,7 @@ import (
 // http.Transport alone would try for ever.
 const maxStreamTries = 2
 
-var errStreamRefused = errors.New("the backend has refused the request twice")
+var errStreamRefused = errors.New("the backend refused or reset the HTTP/2 stream of the request twice")
 
 // sendH2C sends a request by HTTP/2.
 func (x *exchange) sendH2C(to destination, out *http.Request) (*http.Response, error) {

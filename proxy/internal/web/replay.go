@@ -44,7 +44,7 @@ func (x *exchange) replay(out *http.Request, first *http.Response) (*http.Respon
 	s.only, s.unbound, s.tried = only, true, nil
 	res, err := x.send(out)
 	if err != nil {
-		return nil, fmt.Errorf("cannot replay the request to %s: %w", clip(first.Header.Get(replayHeader)), err)
+		return nil, fmt.Errorf("the app asked to resend the request (Fly-Replay: %s), but that failed: %w", clip(first.Header.Get(replayHeader)), err)
 	}
 	if res.Header[replayHeader] != nil {
 		res.Body.Close()
@@ -71,7 +71,7 @@ func parseReplay(value string) (only route.Only, state string, err error) {
 		}
 	}
 	if only == (route.Only{}) {
-		return only, "", errors.New("the response header " + replayHeader + " names no region and no instance to send the request to")
+		return only, "", errors.New("the response header " + replayHeader + " does not say where to resend the request: want region=REGION or instance=BACKEND_ID")
 	}
 	return only, state, nil
 }
