@@ -243,7 +243,7 @@ func (r *reader) name(what string) string {
 	switch {
 	case r.Err != nil:
 	case s == "":
-		r.Fail(fmt.Errorf("the replication message has %s without a name", what))
+		r.Fail(fmt.Errorf("the replication message is invalid: the name of %s is empty", what))
 	case len(s) > MaxName:
 		r.Fail(fmt.Errorf("in the replication message, the name of %s has %d bytes, at most %d are allowed", what, len(s), MaxName))
 	case !utf8.ValidString(s) || strings.ContainsRune(s, 0):
@@ -283,7 +283,7 @@ func (d *decoder) readRecord(r *reader, size uint64) (rec Record, err error) {
 		d.stamps = append(d.stamps, r.stamp(d))
 	}
 	if index := r.Uvarint(); index > uint64(len(d.stamps)) {
-		r.Fail(errors.New("the replicated row is invalid: the index of its delete timestamp is out of range"))
+		r.Fail(errors.New("the replicated row is invalid: it is marked as deleted, but the time of the deletion is missing"))
 	} else if index > 0 {
 		rec.Dead = d.stamps[index-1]
 	}

@@ -112,7 +112,7 @@ func ParseCert(row []any) (Cert, error) {
 
 func parseChallenges(s string) (list []Challenge, err error) {
 	if s != "" && (json.Unmarshal([]byte(s), &list) != nil || len(list) > maxChallenges) {
-		return nil, errors.New("the value is not a list of ACME challenges")
+		return nil, errors.New("the value is not a valid JSON list of pending ACME challenges; only edgeproxy should write this column")
 	}
 	return list, nil
 }

@@ -123,7 +123,7 @@ func parseCheck(text string) (Check, error) {
 		}
 	}
 	if n := len(c.String()); n > maxCheckBytes { // 1h is written as 1h0m0s
-		return Check{}, fmt.Errorf("the health check is %d bytes long when written in full, at most %d are allowed", n, maxCheckBytes)
+		return Check{}, fmt.Errorf("the health check is %d bytes long in its stored form (1h is stored as 1h0m0s), at most %d are allowed", n, maxCheckBytes)
 	}
 	return c, nil
 }

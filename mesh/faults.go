@@ -106,7 +106,7 @@ func ParseFaults(row []any) ([]Fault, error) {
 func parseFaultList(value any) (list []Fault, err error) {
 	text, err := parseText(value)
 	if err == nil && value != nil && (json.Unmarshal([]byte(text), &list) != nil || len(list) > MaxFaults) {
-		err = fmt.Errorf("%q is not a list of faults in JSON, as a POP reports them", clip(text))
+		err = fmt.Errorf("%q is not a valid JSON list of a POP's problems; only edgeproxy should write this column", clip(text))
 	}
 	return list, err
 }

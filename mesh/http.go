@@ -62,7 +62,7 @@ func (s *Snapshot) checkHTTP() {
 		if v := &s.Services[i]; v.HTTP != "" && v.Mode == TLSPassthrough {
 			v.HTTP = ""
 			s.addProblem(options.Name, schema.OptionID(services.Name, v.App, "http"),
-				&FieldError{Field: "value", Message: "the service option \"http\" needs mode tls-terminate or tcp: with tls-passthrough the POP cannot read requests"})
+				&FieldError{Field: "value", Message: "the service option \"http\" needs mode tls-terminate (for HTTPS) or tcp (for plain HTTP): with tls-passthrough the POP cannot read requests"})
 		}
 	}
 }

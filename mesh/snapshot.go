@@ -171,7 +171,7 @@ func (s *Snapshot) extendBackends(rows Rows, named []option) {
 	}
 }
 
-var errDuplicateID = &FieldError{Field: "id", Message: "the same id occurs twice: make this column the table's primary key"}
+var errDuplicateID = &FieldError{Field: "id", Message: "the same id occurs twice in this table: delete one of the two rows, and make this column the primary key to prevent duplicates"}
 
 // setPositions sets Positions for the regions of all backends: from positions, otherwise for self's
 // region its own position, otherwise the default of the region.

@@ -154,7 +154,7 @@ type Undone struct {
 func (s *Store) Undo(ctx context.Context, ids []string, author history.Author, write bool) (u Undone, err error) {
 	ids = slices.Compact(slices.Sorted(slices.Values(ids)))
 	if len(ids) > maxUndone {
-		return u, fmt.Errorf("%d changes are too many for one undo: name at most %d changes", len(ids), maxUndone)
+		return u, fmt.Errorf("%d changes are too many for one undo: the limit is %d", len(ids), maxUndone)
 	}
 	author.Via, author.Undoes = history.ViaUndo, strings.Join(ids, " ")
 	for tries := 0; ; tries++ {

@@ -26,12 +26,12 @@ func (c *conn) restrict(limits map[int]int, allows func(action int, first, secon
 	return c.Raw(func(raw any) error {
 		d, ok := raw.(*driver.SQLiteConn)
 		if !ok {
-			return fmt.Errorf("the SQLite driver %T does not support an authorizer", raw)
+			return fmt.Errorf("internal error: the SQLite driver %T cannot restrict what a query may do", raw)
 		}
 		for id, most := range limits {
 			d.SetLimit(id, most)
 			if d.GetLimit(id) != most {
-				return fmt.Errorf("cannot set SQLite limit %d", id)
+				return fmt.Errorf("internal error: cannot set the SQLite query limit with id %d", id)
 			}
 		}
 		d.RegisterAuthorizer(func(action int, first, second, _ string) int {

@@ -29,13 +29,13 @@ func (c *conn) restrict(limits map[int]int, allows func(action int, first, secon
 			return err
 		}
 		if now, err := driver.Limit(c.Conn, id, -1); err != nil || now != most {
-			return fmt.Errorf("cannot set SQLite limit %d (%w)", id, err)
+			return fmt.Errorf("internal error: cannot set the SQLite query limit with id %d (%w)", id, err)
 		}
 	}
 	return c.Raw(func(raw any) error {
 		d, ok := raw.(driver.AuthorizerRegisterer)
 		if !ok {
-			return fmt.Errorf("the SQLite driver %T does not support an authorizer", raw)
+			return fmt.Errorf("internal error: the SQLite driver %T cannot restrict what a query may do", raw)
 		}
 		return d.RegisterAuthorizer(func(action driver.AuthorizerActionCode, first, second, _, _ string) driver.AuthorizerReturnCode {
 			if allows(int(action), first, second) {

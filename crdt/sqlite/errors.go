@@ -18,7 +18,7 @@ var (
 	ErrLocked   = errors.New("database is locked")
 	ErrDamaged  = errors.New("file is not a valid SQLite database")
 	ErrFull     = errors.New("disk is full")
-	ErrUntimed  = errors.New("this POP has not compared its clock with another POP yet: waiting for the first contact")
+	ErrUntimed  = errors.New("this POP cannot timestamp changes until it has checked its clock against another POP: waiting for the first contact")
 )
 
 // Primary result codes, https://www.sqlite.org/rescode.html.

@@ -35,7 +35,7 @@ func Inspect(ctx context.Context, path string) (*Image, error) {
 	}
 	if have, err := columnsOf(ctx, c, Backends.Name); err != nil || len(have) == 0 {
 		if err == nil {
-			err = fmt.Errorf("cannot read %s: %w: there is no table backends: create it with edgeproxy serve or sql/create_routing_db.sql", path, ErrShape)
+			err = fmt.Errorf("cannot read %s: %w: the table \"backends\" is missing: create the table with edgeproxy serve or sql/create_routing_db.sql", path, ErrShape)
 		}
 		return nil, err
 	}

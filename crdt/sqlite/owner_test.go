@@ -23,7 +23,7 @@ func TestOwnRow(t *testing.T) {
 	if got := cell(t, eu.path, keys); got != "sa=A us=U" {
 		t.Errorf("eu has %q", got)
 	}
-	if f := us.check(); len(f.Unfit) != 1 || !strings.Contains(f.Unfit[0].Err.Error(), "each POP writes its own row") {
+	if f := us.check(); len(f.Unfit) != 1 || !strings.Contains(f.Unfit[0].Err.Error(), "the row belongs to another POP") {
 		t.Errorf("us says %v of the row that it wrote for sa", f.Unfit)
 	}
 
@@ -33,7 +33,7 @@ func TestOwnRow(t *testing.T) {
 	lie := crdt.Record{Key: lieKey,
 		Cells: []crdt.Cell{{Column: "public_key", Value: crdt.TextValue("mine"), Stamp: crdt.Stamp{Time: eu.all()[lieKey].Latest() + 1, Origin: origin, Seq: 9}}}}
 	a, err := eu.Apply(t.Context(), "us", crdt.Delta{Ranges: []crdt.Range{{Origin: origin, From: 0, To: 9}}, Records: []crdt.Record{lie}})
-	if err != nil || len(a.Refused) != 1 || !strings.Contains(a.Refused[0].Err.Error(), "each POP writes its own row") {
+	if err != nil || len(a.Refused) != 1 || !strings.Contains(a.Refused[0].Err.Error(), "the row belongs to another POP") {
 		t.Errorf("a lie about sa: %+v, %v", a, err)
 	}
 

@@ -62,7 +62,7 @@ func (s *Store) Poll(ctx context.Context) (changed bool, err error) {
 func (s *Store) identifyLocked() (identity, error) {
 	now, err := identify(s.path)
 	if errors.Is(err, fs.ErrNotExist) {
-		return now, fmt.Errorf("%s: %w: put it back (mv a copy of the database file into place), or restart edgeproxy to start with an empty database", s.path, ErrVanished)
+		return now, fmt.Errorf("%s: %w: move the file or a backup of it to this path, or restart edgeproxy to start with an empty database", s.path, ErrVanished)
 	}
 	if err != nil {
 		return now, fmt.Errorf("cannot check the database file %s: %w", s.path, err)
@@ -143,7 +143,7 @@ func (s *Store) switchFileLocked(ctx context.Context, now identity) error {
 		s.logFile = identity{}
 	}
 	if err := moved.restore(); err != nil {
-		return fmt.Errorf("cannot open %s: failed to put the new database file back in place: %w", s.path, err)
+		return fmt.Errorf("cannot open %s: the file was replaced while in use, and edgeproxy failed to restore the content of the new file from a temporary copy: %w", s.path, err)
 	}
 	return s.openLocked(ctx, false)
 }

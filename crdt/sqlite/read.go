@@ -46,7 +46,7 @@ func (img *Image) Rows(t Table) ([][]any, error) {
 			return *part.rows, nil
 		}
 	}
-	return nil, errors.New("the in-memory copy of the database has no table " + t.Name)
+	return nil, errors.New("internal error: the data read from the database has no table " + t.Name)
 }
 
 // imageTable is a table with its rows in an image.

@@ -119,7 +119,7 @@ func beReadOnly(dir string) int {
 
 	// Other files cause an error that explains the reason.
 	_, err := open("new")
-	want(errors.Is(err, ErrReadOnly) && strings.Contains(err.Error(), "no table backends"), "empty file: %v", err)
+	want(errors.Is(err, ErrReadOnly) && strings.Contains(err.Error(), `missing table "backends"`), "empty file: %v", err)
 	for _, name := range []string{"log", "directory"} { // SQLite must create files beside it
 		s, err := open(name)
 		if err == nil {

@@ -92,7 +92,7 @@ func (p *replica) mergeLimit() crdt.Time {
 func (p *replica) mergeLimitWithoutSpan() crdt.Time { return crdt.At(p.Now() + maxAhead) }
 
 var (
-	errNotReplica = errors.New("internal error: the database does not replicate yet: call Replicate first")
+	errNotReplica = errors.New("internal error: the database was used before replication was started")
 	errReplaced   = errors.New("the content of the database file was replaced while it was in use")
 	errPending    = errors.New("this POP has changes to rows that have not been replicated yet: try again")
 )

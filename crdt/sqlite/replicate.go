@@ -60,7 +60,7 @@ type Begun struct {
 // by any program, even while edgeproxy is not running.
 func (s *Store) Replicate(ctx context.Context, r Replication) (Begun, error) {
 	if r.Life.Node == "" || r.Save == nil || r.Now == nil {
-		return Begun{}, errors.New("cannot start replication: the arguments Life.Node, Save and Now must be given")
+		return Begun{}, errors.New("internal error: replication was started without Life.Node, Save or Now")
 	}
 	removeMovedCopies(s.path)
 	s.writeMu.Lock()
@@ -70,7 +70,7 @@ func (s *Store) Replicate(ctx context.Context, r Replication) (Begun, error) {
 	if s.replica.crashGuard, crashed, err = openCrashGuard(s.path); err != nil {
 		s.replica = nil
 		s.writeMu.Unlock()
-		return Begun{}, fmt.Errorf("cannot open the crash guard file, which lists the replicated rows being written: %w", err)
+		return Begun{}, fmt.Errorf("cannot open a file that replication needs for crash recovery: %w", err)
 	}
 	s.writeMu.Unlock()
 	var begun Begun

@@ -44,7 +44,7 @@ func (b *batch) reserveRow(node string) (refused, err error) {
 		b.rowQuotas[node] = c // only after a complete count
 	}
 	if c.records >= b.maxRows {
-		return fmt.Errorf("POP %s has %d rows and has reached the row limit for one POP: delete some of these rows", node, c.records), nil
+		return fmt.Errorf("POP %s has written %d rows and reached the row limit for one POP: delete some of the rows that it wrote", node, c.records), nil
 	}
 	c.records++
 	return nil, nil

@@ -21,7 +21,7 @@ func TestRowQuota(t *testing.T) {
 	honest.takeLocalChanges()
 
 	a := p.pull(liar, 1<<20)
-	if len(a.Refused) != 2 || !strings.Contains(a.Refused[0].Err.Error(), "liar has 10 rows") {
+	if len(a.Refused) != 2 || !strings.Contains(a.Refused[0].Err.Error(), "liar has written 10 rows") {
 		t.Fatalf("refused %v, want the last two", a.Refused)
 	}
 	if a := p.pull(honest, 1<<20); len(a.Refused) > 0 || len(p.all()) != 12 {

@@ -7,7 +7,7 @@ import (
 )
 
 // ErrScanEnded is returned by Scan.Step after the scan or the file was closed.
-var ErrScanEnded = errors.New("the background scan of the database has ended: it was stopped, or the database file was closed")
+var ErrScanEnded = errors.New("the periodic check of the database was stopped early, or the file was closed; no action is needed")
 
 // Scan computes the Checksum of the tables as they were when it began. It reads the file through a new
 // connection, which has nothing cached, and in steps, so that the store can be used in between.

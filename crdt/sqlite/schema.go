@@ -152,7 +152,7 @@ func (s *Store) checkSchema(ctx context.Context, c *conn, create bool) (complete
 		return false, err
 	}
 	if !create && slices.Contains(missing, Backends.Name) {
-		return false, fmt.Errorf("cannot open %s: %w: the file has no table backends; restart edgeproxy, or create the table as in sql/create_routing_db.sql; its rows are then restored",
+		return false, fmt.Errorf("cannot open %s: %w: the file has no table backends: restart edgeproxy, or create the table \"backends\" as in sql/create_routing_db.sql; in both cases edgeproxy restores the rows from its replication data",
 			s.path, ErrShape)
 	}
 	return found == schemaVersion && len(missing) == 0, nil
@@ -204,7 +204,7 @@ func (s *Store) addMissing(ctx context.Context, c *conn, has bool) error {
 	if resultCode(err) == codeReadOnly {
 		s.readOnly = true
 		if exists, err := columnsOf(ctx, c, Backends.Name); err != nil || len(exists) == 0 {
-			return fmt.Errorf("cannot open %s: %w and has no table backends: give this user write permission for the file", s.path, ErrReadOnly)
+			return fmt.Errorf("cannot open %s: %w, so edgeproxy cannot create the missing table \"backends\": give this user write permission for the file", s.path, ErrReadOnly)
 		}
 		return nil
 	}

@@ -158,7 +158,7 @@ func (s *Store) WriteTelemetry(ctx context.Context, t Telemetry, now time.Time) 
 		return s.explain("write the telemetry tables into", err)
 	}
 	if len(s.telemetry.conflicts) > 0 {
-		return fmt.Errorf("cannot write the telemetry tables into %s: %w: %s was not created by edgeproxy, so edgeproxy does not change it; rename it, and edgeproxy creates its own version",
+		return fmt.Errorf("cannot write the telemetry tables into %s: %w: %s was not created by edgeproxy, but edgeproxy needs that name for its status data: rename your table, view or index",
 			s.path, ErrShape, strings.Join(s.telemetry.conflicts, ", "))
 	}
 	return nil

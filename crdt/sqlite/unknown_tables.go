@@ -56,9 +56,9 @@ func (b *batch) checkUnknownQuota(rec crdt.Record, added map[string]int) error {
 	}
 	switch {
 	case !tables[rec.Table] && len(tables) >= maxUnknownTables:
-		return fmt.Errorf("this POP has no table %q, and already stores its limit of %d unknown tables for newer POPs: upgrade this POP", rec.Table, maxUnknownTables)
+		return fmt.Errorf("this POP has no table %q, which comes from a newer edgeproxy version, and can store at most %d such tables: upgrade this POP", rec.Table, maxUnknownTables)
 	case used > maxUnknownBytes:
-		return fmt.Errorf("this POP has no table %q, and already stores its limit of %d MiB of unknown tables for newer POPs: upgrade this POP", rec.Table, maxUnknownBytes>>20)
+		return fmt.Errorf("this POP has no table %q, which comes from a newer edgeproxy version, and can store at most %d MiB of such tables: upgrade this POP", rec.Table, maxUnknownBytes>>20)
 	}
 	return nil
 }

@@ -143,7 +143,7 @@ func TestUnknownTableLimits(t *testing.T) {
 	for i := range maxUnknownTables + 10 {
 		// A row of a known table does not count.
 		a := apply(true, backendRecord(crdt.Origin{Node: "new", Epoch: 1}, uint64(500+i), 1), unknownRecord(fmt.Sprintf("table-%d", i), "a", uint64(i+1), 10))
-		if full := i >= maxUnknownTables; full != (len(a.Refused) == 1) || full && !strings.Contains(a.Refused[0].Error(), "limit of 64 unknown tables") {
+		if full := i >= maxUnknownTables; full != (len(a.Refused) == 1) || full && !strings.Contains(a.Refused[0].Error(), "at most 64 such tables") {
 			t.Fatalf("table %d: %+v", i, a.Refused)
 		}
 	}
@@ -159,7 +159,7 @@ func TestUnknownTableLimits(t *testing.T) {
 		}
 		a := apply(true, records...)
 		if taken += 100 - len(a.Refused); len(a.Refused) > 0 {
-			if !strings.Contains(a.Refused[0].Error(), "MiB of unknown tables") {
+			if !strings.Contains(a.Refused[0].Error(), "MiB of such tables") {
 				t.Fatal(a.Refused[0])
 			}
 			break

@@ -60,7 +60,7 @@ func checkOwner(rec crdt.Record) error {
 	}
 	for _, c := range rec.Cells {
 		if !isOwner(rec.Key, c.Stamp.Origin.Node) {
-			return fmt.Errorf("column %s was written by POP %s, but in this table each POP writes its own rows only", c.Column, c.Stamp.Origin.Node)
+			return fmt.Errorf("column %s was written by POP %s, but the row belongs to another POP, and only that POP may write it", c.Column, c.Stamp.Origin.Node)
 		}
 	}
 	return nil

@@ -68,7 +68,7 @@ func open(source string, data []byte) (*database, error) {
 			meta.BinaryFormatMajorVersion, formatVersion)
 	}
 	if meta.IPVersion != 4 && meta.IPVersion != 6 {
-		return nil, damagedError(fmt.Errorf("the GeoIP database names an invalid IP version %d", meta.IPVersion))
+		return nil, damagedError(fmt.Errorf("it is marked as IP version %d, not 4 or 6", meta.IPVersion))
 	}
 	// OpenBytes has checked that the tree is within the data, but a forged node count can make its multiplication
 	// overflow.

@@ -35,7 +35,7 @@ func readRegular(path string) ([]byte, os.FileInfo, error) {
 	case info.IsDir():
 		return nil, nil, errors.New("the path is a directory: give the path of the .mmdb file in it")
 	case !info.Mode().IsRegular():
-		return nil, nil, errors.New("the path is not a regular file: name an .mmdb file")
+		return nil, nil, errors.New("the path is not a regular file: give the path of an .mmdb file")
 	}
 	f, err := os.Open(path)
 	if err != nil {
@@ -47,7 +47,7 @@ func readRegular(path string) ([]byte, os.FileInfo, error) {
 		return nil, nil, withoutPath(err)
 	}
 	if before.Size() > maxFile {
-		return nil, nil, fmt.Errorf("the file has %d bytes, too many for a GeoIP database: name an .mmdb file", before.Size())
+		return nil, nil, fmt.Errorf("the file has %d bytes, too many for a GeoIP database (at most 2 GiB): give the path of an .mmdb file", before.Size())
 	}
 	data := make([]byte, before.Size())
 	_, err = io.ReadFull(f, data)
@@ -60,7 +60,7 @@ func readRegular(path string) ([]byte, os.FileInfo, error) {
 		return nil, nil, withoutPath(err)
 	}
 	if shrunk || !sameFileState(before, after) {
-		return nil, nil, errors.New("the file changed while it was read: try again when the copy is complete")
+		return nil, nil, errors.New("the file changed while it was read: try again when no program is writing to it")
 	}
 	return data, after, nil
 }

@@ -83,7 +83,7 @@ type state struct {
 func New(cfg Config, table *geo.Table) (*Resolver, error) {
 	switch {
 	case table == nil:
-		return nil, errors.New("internal error: the geoip resolver needs a country table")
+		return nil, errors.New("internal error: the GeoIP lookup was started without its list of countries")
 	case cfg.Poll < 0:
 		return nil, fmt.Errorf("geoip poll interval %s is negative: use a duration such as 2s, or 0 for the default of %s", cfg.Poll, DefaultPoll)
 	case cfg.Poll == 0:
