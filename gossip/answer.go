@@ -49,14 +49,14 @@ func (s *stream) answerPull(ctx context.Context, f pullFrame) error {
 func (s *stream) sendSince(ctx context.Context, f deltaFrame, have crdt.VersionVector) (err error) {
 	for more := true; more; {
 		if f.delta, more, err = s.m.cfg.Store.Since(ctx, have, s.m.cfg.FrameBytes); err != nil {
-			return fmt.Errorf("cannot read the records that the other POP is missing: %w", err)
+			return fmt.Errorf("cannot read the row changes that the other POP is missing: %w", err)
 		}
 		moved := false
 		for _, r := range f.delta.Ranges {
 			moved = have.Cover(r) || moved
 		}
 		if more && !moved {
-			return errors.New("cannot read the records that the other POP is missing: the local database returned a batch with no new records")
+			return errors.New("internal error: the database reports more row changes for the other POP, but returns none")
 		}
 		s.peer.traffic.recordsOut.Add(uint64(len(f.delta.Records)))
 		if err := s.m.splitIntoFrames(f, func(b []byte) error { return s.respond(ctx, b) }); err != nil {

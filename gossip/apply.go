@@ -148,7 +148,7 @@ func (m *Replicator) logApplied(s *stream, a crdt.Applied, repair bool) {
 			for _, rec := range a.Changed[:min(n, maxLoggedRecords)] {
 				names = append(names, rec.Key.String())
 			}
-			m.log.Warn().Str("peer", s.node).Int("records", n).Strs("repaired", names).Msg("damaged records repaired with copies from another POP")
+			m.log.Warn().Str("peer", s.node).Int("records", n).Strs("repaired", names).Msg("damaged rows in this POP's database were repaired with copies from another POP")
 		}
 	}
 }

@@ -14,7 +14,7 @@ import (
 var ErrNoCalls = errors.New("the other POP runs an older version that does not support this request")
 
 // errCall means that a connection was for a call, which is answered.
-var errCall = errors.New("the connection from the other POP carries a single request and is not used for replication")
+var errCall = errors.New("internal error: a request from another POP was handled as a replication connection")
 
 // callTimeout limits a call after its handshake.
 const callTimeout = 15 * time.Second

@@ -95,7 +95,7 @@ func (m *Replicator) serveForward(ctx context.Context, req *forwardRequest) {
 	defer runtime.KeepAlive(req.conn) // for Disconnect, see trackTunnel
 	defer m.countForwards(req.from.Node, -1)
 	if m.countForwards(req.from.Node, 1) > maxForwards {
-		sendBye(req.conn, fmt.Errorf("the limit of %d forwarded connections (detours) for one POP is reached", maxForwards))
+		sendBye(req.conn, fmt.Errorf("detour refused: the POP that asks for the detour has reached its limit of %d forwarded connections", maxForwards))
 		return
 	}
 	far, err := m.dialForwardTarget(ctx, req)

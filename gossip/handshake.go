@@ -13,11 +13,11 @@ import (
 
 // Errors with which this side ends a stream.
 var (
-	errRemoved    = errors.New("the two POPs no longer replicate with each other")
+	errRemoved    = errors.New("the connection was closed on purpose: one of the two POPs has left the mesh or is no longer accepted")
 	errIdle       = errors.New("neither POP needs the connection any more")
 	errReplaced   = errors.New("the connection was replaced by a new connection between the same two POPs")
 	errDuplicate  = errors.New("the two POPs are already connected")
-	errOlderNode  = errors.New("two live POPs have the same name: the older POP keeps the name")
+	errOlderNode  = errors.New("two live POPs have the same name: the POP that started first keeps the name, and the other POP needs a new name")
 	errConflict   = errors.New("two live POPs have the same name: give one POP a new name (EDGEPROXY_NODE_ID) and its own database")
 	errKeyRemoved = errors.New("the cluster key of this connection was removed from the accepted keys")
 	errSelf       = errors.New("the POP has connected to itself instead of another POP")

@@ -27,7 +27,7 @@ func decodeLink(b []byte) (linkMode, error) {
 	r := newBodyReader(b)
 	m := linkMode(r.Byte())
 	if r.Err == nil && (m == linkUnknown || m > linkRefused) {
-		r.Fail(fmt.Errorf("invalid link mode %d in a replication message", m))
+		r.Fail(fmt.Errorf("the replication message asks for an unknown type of connection (type %d)", m))
 	}
 	return m, r.finish("link")
 }

@@ -52,7 +52,7 @@ func (s *stream) handleHeads(f headsFrame) error {
 // checkHeadCount returns an error if there are more than maxHeads, to limit memory.
 func checkHeadCount(h crdt.VersionVector) error {
 	if len(h) > maxHeads {
-		return malformedError(fmt.Errorf("the replication state lists %d writers (POPs that changed rows), the limit is %d", len(h), maxHeads))
+		return malformedError(fmt.Errorf("the other POP reports row changes from %d databases, but the limit is %d", len(h), maxHeads))
 	}
 	return nil
 }
@@ -227,7 +227,7 @@ func (m *Replicator) finishPull(ctx context.Context, s *stream, f pulledFrame) {
 // has purged their tombstones. It does nothing if the snapshot was too large to record its rows.
 func (m *Replicator) purge(ctx context.Context, s *stream, p *pull, heads crdt.VersionVector) error {
 	if p.receivedKeys == nil {
-		m.log.Warn().Str("peer", s.node).Msg("cannot purge deleted rows: the full copy of the rows from another POP is too large to compare")
+		m.log.Warn().Str("peer", s.node).Msg("this POP may still have rows that other POPs deleted long ago: there are too many rows to check")
 		return nil
 	}
 	knows := s.peerHasTable(p.receivedKeys)
@@ -237,7 +237,7 @@ func (m *Replicator) purge(ctx context.Context, s *stream, p *pull, heads crdt.V
 	})
 	m.stats.purged.Add(uint64(n))
 	if n > 0 {
-		m.log.Info().Str("peer", s.node).Int("records", n).Msg("purged records that other POPs deleted long ago")
+		m.log.Info().Str("peer", s.node).Int("records", n).Msg("removed this POP's copies of rows that other POPs deleted long ago")
 	}
 	return err
 }

@@ -76,7 +76,7 @@ func (m *Replicator) tryRegister(s *stream, h hello, rtt time.Duration) (old *st
 	if replaced != nil {
 		replaced.close(errReplaced)
 	} else {
-		m.log.Info().Str("peer", s.node).Str("addr", s.addr).Bool("dialed", s.dialed).Msg("peer connected")
+		m.log.Info().Str("peer", s.node).Str("addr", s.addr).Bool("dialed", s.dialed).Msg("connected to another POP")
 	}
 	if pathChanged {
 		m.reportPath(s.node, s.via)
@@ -124,6 +124,6 @@ func (m *Replicator) unregister(s *stream, err error) {
 	m.requestChoiceLocked()
 	m.mu.Unlock()
 	if !errors.Is(err, errReplaced) {
-		m.log.Info().Str("peer", s.node).AnErr("err", err).Msg("peer lost")
+		m.log.Info().Str("peer", s.node).AnErr("err", err).Msg("disconnected from another POP")
 	}
 }

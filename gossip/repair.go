@@ -225,7 +225,7 @@ func (s *stream) handleSums(ctx context.Context, f sumsFrame) error {
 		return nil
 	}
 	s.m.stats.digestsDiffer.Add(1)
-	s.m.log.Warn().Str("peer", s.node).Int("buckets", len(request.buckets)).Msg("rows differ between this POP and another POP after a complete sync, exchanging the rows that differ")
+	s.m.log.Warn().Str("peer", s.node).Int("buckets", len(request.buckets)).Msg("some rows unexpectedly differ between this POP and another POP, repairing them automatically")
 	if err := s.respond(ctx, appendFrame(nil, kindRows, request.append)); err != nil {
 		return err
 	}

@@ -82,7 +82,7 @@ func New(cfg Config, log zerolog.Logger) (*Replicator, error) {
 // ends. It then waits for its goroutines and returns nil. A second call returns an error.
 func (m *Replicator) Run(ctx context.Context) error {
 	if m.running.Swap(true) {
-		return errors.New("gossip: Run was called twice")
+		return errors.New("internal error: replication was started twice")
 	}
 	defer close(m.stopped)
 	if err := m.refreshHeads(ctx); err != nil && ctx.Err() == nil {

@@ -75,7 +75,7 @@ func (m *Replicator) chooseNeighboursLocked(now time.Time) (next time.Time) {
 	}
 	if wasAbove != t.aboveFanout {
 		m.heartbeats.restart()
-		m.log.Info().Bool("overlay", t.aboveFanout).Int("pops", t.popCount).Msg("replication mode changed: POPs relay row changes for each other (log field overlay=true), or send row changes directly (overlay=false)")
+		m.log.Info().Bool("overlay", t.aboveFanout).Int("pops", t.popCount).Msg("replication adapted to the new number of POPs, no action is needed: in a large mesh, POPs relay row changes for each other")
 		wakeup.Send(m.heartbeats.wakeup)
 	}
 	return t.chooseAgainAt

@@ -14,7 +14,7 @@ import (
 )
 
 // errTunnel means that a connection belongs to Config.Tunnel and not to a stream of records.
-var errTunnel = errors.New("the connection from the other POP is a link for clients and is not used for replication")
+var errTunnel = errors.New("expected a replication connection, but the other POP opened a link for client traffic")
 
 // OpenTunnel opens a connection to a peer. The peer's Config.Tunnel gets the other end. Both sides
 // prove their identity, as for a stream of records. It returns an error if the peer is unknown,
@@ -77,7 +77,7 @@ func (m *Replicator) admitTunnel(conn *tls.Conn, id identity.Peer) error {
 // acceptTunnel answers the peer and passes the connection to Config.Tunnel.
 func (m *Replicator) acceptTunnel(conn *tls.Conn, id identity.Peer) error {
 	if m.cfg.Tunnel == nil {
-		return errors.New("the POP does not accept links from other POPs")
+		return errors.New("link refused: the POP that received the request does not accept links")
 	}
 	if err := m.admitTunnel(conn, id); err != nil {
 		return err

@@ -259,7 +259,7 @@ func (r *bodyReader) heads() crdt.VersionVector {
 		o := crdt.Origin{Node: r.name(crdt.MaxName)}
 		epoch := r.Uvarint()
 		if epoch > math.MaxUint32 {
-			r.Fail(fmt.Errorf("the database epoch (generation number) %d of POP %s is out of range", epoch, o.Node))
+			r.Fail(fmt.Errorf("the number %d that identifies the database of POP %s is larger than 32 bits", epoch, o.Node))
 		}
 		o.Epoch = uint32(epoch)
 		head := r.Uvarint()

@@ -28,7 +28,7 @@ const (
 )
 
 // errTakenOver means that the link takes no new connections.
-var errTakenOver = errors.New("a new process has replaced the old process of the other POP, so the old link accepts no new connections")
+var errTakenOver = errors.New("the other POP was upgraded or restarted, so this link accepts no more clients")
 
 // refusedError is the answer of a peer that has not connected to the backend.
 type refusedError string

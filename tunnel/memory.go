@@ -79,7 +79,7 @@ func (t *Tunnels) enforceMemoryLimit() {
 		if largest == nil {
 			return
 		}
-		t.sampledLog.Warn().Str("peer", largest.peer.name).Msg("connection reset: " + errMemory.Error())
+		t.sampledLog.Warn().Str("peer", largest.peer.name).Msg("this POP resets a client connection or closes a link: " + errMemory.Error())
 		largest.freeMemory()
 	}
 }

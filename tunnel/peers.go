@@ -197,12 +197,12 @@ func (t *Tunnels) addLinkLocked(p *peer, conn net.Conn, id uint32, dialled bool)
 	if t.retired {
 		l.announceRetirement()
 	}
-	t.log.Debug().Str("peer", p.name).Bool("dialled", dialled).Msg("peer link opened")
+	t.log.Debug().Str("peer", p.name).Bool("dialled", dialled).Msg("link opened between this POP and another POP")
 	return l
 }
 
 func (t *Tunnels) removeLink(l *link) {
-	t.log.Debug().Err(l.err).Str("peer", l.peer.name).Msg("peer link closed")
+	t.log.Debug().Err(l.err).Str("peer", l.peer.name).Msg("link closed between this POP and another POP")
 	defer t.linkChanged(l.peer)
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -257,7 +257,7 @@ func (t *Tunnels) accept(name string, conn net.Conn) (*link, *linkConn, error) {
 			return p.links[i], c, nil
 		}
 	}
-	return nil, nil, errors.New("the other POP opened a bulk connection (for large transfers) for a link that is unknown, is closed or already has too many connections")
+	return nil, nil, errors.New("the other POP tried to add an extra TCP connection to a link, but the link no longer exists or is full")
 }
 
 func readFirstFrame(conn net.Conn) (frame, error) {

@@ -55,7 +55,7 @@ func New(cfg Config, log zerolog.Logger) *Tunnels {
 	}
 	if cfg.Backend == nil {
 		cfg.Backend = func(string) (netip.AddrPort, time.Duration, error) {
-			return netip.AddrPort{}, 0, errors.New("this POP is not configured to connect other POPs to backends")
+			return netip.AddrPort{}, 0, errors.New("internal error: this POP cannot look up backends for clients that arrive over a link")
 		}
 	}
 	log = log.With().Str("component", "tunnel").Logger()

@@ -182,7 +182,7 @@ func (l *link) dialBulkConn() (net.Conn, error) {
 	_, _ = conn.Write(join.append(nil)) // if it fails, so does the read
 	if answer, err := readFirstFrame(conn); err != nil || answer.header != join {
 		_ = conn.Close()
-		return nil, errors.New("cannot add a connection to the link: the other POP does not know the link")
+		return nil, errors.New("cannot open an extra TCP connection for large transfers: the other POP did not accept the connection")
 	}
 	return conn, nil
 }

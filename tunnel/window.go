@@ -63,7 +63,7 @@ func (s *stream) updateWindowLocked(h header) error {
 		s.out.window += int64(h.value)
 		s.out.changed.Broadcast()
 	case int64(h.value) > int64(s.in.credit):
-		return errors.New("the other POP broke the link protocol: it returned more flow control credit than it had")
+		return errors.New("the other POP broke the link protocol: it sent an invalid flow control message")
 	case s.in.err == nil:
 		s.in.credit -= int(h.value)
 		s.resizeWindowLocked(s.in.size - int(h.value))

@@ -72,7 +72,7 @@ func DecodeKeyring(body []byte) (Keyring, error) {
 	for i, k := range doc.Keys {
 		e, err := k.entry(k.ID == doc.Primary)
 		if err != nil {
-			return Keyring{}, fmt.Errorf("cluster key %d of the list is invalid: %w", i+1, err)
+			return Keyring{}, fmt.Errorf("the entry at position %d in the list of cluster keys is invalid: %w", i+1, err)
 		}
 		if i > 0 && r.keys[i-1].id >= e.id {
 			return Keyring{}, errors.New("the list of cluster keys is invalid: its keys are not sorted")
@@ -99,7 +99,7 @@ func (k documentKey) entry(primary bool) (entry, error) {
 	}
 	if k.Removed && !primary {
 		if len(k.ID) != 2*idBytes || !isHex(k.ID) || strings.ToLower(k.ID) != k.ID || k.Secret != "" {
-			return e, errors.New("a removed cluster key still has a secret, or has an invalid ID")
+			return e, errors.New("the entry is marked as removed, so it must contain a valid key ID and not the key itself")
 		}
 		return e, nil
 	}

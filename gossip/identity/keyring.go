@@ -52,7 +52,7 @@ const (
 var (
 	ErrUnknownKey = errors.New("no accepted cluster key has this ID: see edgeproxy keys list")
 	ErrPrimaryKey = errors.New("the primary cluster key cannot be removed: first switch to another key (edgeproxy keys use)")
-	ErrInsecure   = errors.New("this mesh has no cluster key to change: start its POPs with a cluster key")
+	ErrInsecure   = errors.New("the POPs run without a cluster key: first configure a cluster key on every POP and restart the POPs")
 	ErrFull       = fmt.Errorf("the limit of %d cluster keys is reached: remove a key first", MaxLive)
 )
 
@@ -257,7 +257,7 @@ func (r Keyring) nextStamp(now int64) (int64, error) {
 		stamp = max(stamp, e.stamp+1)
 	}
 	if stamp > maxStamp {
-		return 0, errors.New("a POP with a wrong clock has set the timestamp of the keyring (the list of cluster keys) to its maximum: give all POPs a new cluster key and remove their keyring files")
+		return 0, errors.New("cannot change the cluster keys: a POP with a wrong clock dated the last change too far in the future; on every POP, configure a new cluster key and delete routing.db.keys")
 	}
 	return stamp, nil
 }

@@ -26,7 +26,7 @@ func PeerOf(s tls.ConnectionState) (Peer, error) {
 	case !s.HandshakeComplete:
 		return Peer{}, errors.New("cannot identify the other POP: the TLS handshake is not complete")
 	case s.Version != tls.VersionTLS13 || !ok || len(s.PeerCertificates) == 0:
-		return Peer{}, errors.New("cannot identify the other POP: the connection is not between two POPs")
+		return Peer{}, errors.New("cannot identify the other POP: the connection does not use edgeproxy's TLS protocol")
 	}
 	cert := s.PeerCertificates[0]
 	if cert.Issuer.CommonName != id {

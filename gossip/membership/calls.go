@@ -139,17 +139,17 @@ func setKeys(keyring *memberlist.Keyring, keys [][]byte) error {
 	}
 	for _, k := range keys {
 		if err := keyring.AddKey(k); err != nil {
-			return fmt.Errorf("cannot add a gossip encryption key: %w", err)
+			return fmt.Errorf("cannot add a cluster key to the keys that encrypt gossip: %w", err)
 		}
 	}
 	for _, k := range slices.Backward(keys) {
 		if err := keyring.UseKey(k); err != nil {
-			return fmt.Errorf("cannot switch to a gossip encryption key: %w", err)
+			return fmt.Errorf("cannot change which cluster key encrypts gossip: %w", err)
 		}
 	}
 	for _, k := range slices.Backward(keyring.GetKeys()[len(keys):]) {
 		if err := keyring.RemoveKey(k); err != nil {
-			return fmt.Errorf("cannot remove a gossip encryption key: %w", err)
+			return fmt.Errorf("cannot remove a cluster key from the keys that encrypt gossip: %w", err)
 		}
 	}
 	return nil

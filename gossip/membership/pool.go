@@ -159,7 +159,7 @@ func (p *Pool) Run(ctx context.Context) error {
 	p.runCalled = true
 	p.mu.Unlock()
 	if calledBefore {
-		return errors.New("membership: Run was called twice: create a new Pool")
+		return errors.New("internal error: gossip was started twice")
 	}
 	var once sync.Once
 	started := func() { once.Do(func() { close(p.started) }) }

@@ -125,7 +125,7 @@ func TestForgottenAlive(t *testing.T) {
 			t.Fatal(err)
 		}
 		time.Sleep(10 * time.Second)
-		if nodes[0].log.count("listing that POP in the mesh again") == 0 {
+		if nodes[0].log.count("added back to the mesh") == 0 {
 			t.Error("n03 was not pruned: this tests nothing")
 		}
 		for _, n := range nodes {

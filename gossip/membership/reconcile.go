@@ -60,7 +60,7 @@ func (p *Pool) reconcileMembers(ctx context.Context, s *serf.Serf, serfEvents me
 				}
 				serfEvents.NotifyLeave(n) // serf accepts a leaving member as alive only after this
 			}
-			p.log.Info().Str("peer", n.Name).Msg("a POP that was removed with \"edgeproxy pop forget\" is alive, listing that POP in the mesh again")
+			p.log.Info().Str("peer", n.Name).Msg("a POP was added back to the mesh: it is still running after \"edgeproxy pop forget\"")
 			serfEvents.NotifyJoin(n)
 			if !isAlive(s, n.Name) { // it failed or left in the meantime
 				serfEvents.NotifyLeave(n)

@@ -78,7 +78,7 @@ func (k *clusterKeys) load(configured identity.Key) (identity.Keyring, error) {
 	if stored, err := identity.LoadKeyring(k.file); err == nil && configured != identity.Insecure && !stored.Knows(configured.ID()) {
 		k.stored.Store(&stored)
 		k.log.Warn().Str("key", configured.ID()).Str("stored", stored.Primary().ID()).Str("remedy", k.unconfirmedRemedy()).
-			Msg("the configured cluster key is unknown to the data directory, ignoring the cluster keys stored there for now")
+			Msg("the configured cluster key is not among the keys stored in the data directory: this POP exchanges rows only with POPs that also know its earlier key")
 		return identity.NewKeyring(configured), nil
 	}
 	keys, start, err := identity.OpenKeyring(k.file, configured, time.Now().UnixMilli())

@@ -110,7 +110,7 @@ func (e *expeller) cutOff(ctx context.Context) (api.Expulsion, error) {
 	}
 	if len(silent) > 0 {
 		slices.Sort(silent)
-		return api.Expulsion{}, fmt.Errorf("%w: %s: try again, or also expel each POP that did not confirm; the POP to expel (%s) is cut off for %.0f minutes", api.ErrConflict, strings.Join(silent, "; "), strings.Join(e.names, ", "), cutOffDuration.Minutes())
+		return api.Expulsion{}, fmt.Errorf("%w: %s: try again, or also expel each POP that did not confirm the expulsion; the POPs that confirmed refuse %s only for the next %.0f minutes", api.ErrConflict, strings.Join(silent, "; "), strings.Join(e.names, ", "), cutOffDuration.Minutes())
 	}
 	proved[e.r.cfg.Life.Node] = e.r.key.Public()
 	return e.describe(proved), nil
@@ -163,12 +163,12 @@ func (e *expeller) parseStaying(confirmed []api.ProvedPOP) (map[string]ed25519.P
 	for _, p := range confirmed {
 		key, err := base64.RawStdEncoding.DecodeString(p.PublicKey)
 		if err != nil || len(key) != ed25519.PublicKeySize || p.Node != self && e.addrs[p.Node] == "" {
-			return nil, &mesh.FieldError{Field: "staying", Message: fmt.Sprintf("POP %.64q is expelled, is unknown or has an invalid identity key: send the list of POPs that the first step of the expulsion (the cut-off request) returned", p.Node)}
+			return nil, &mesh.FieldError{Field: "staying", Message: fmt.Sprintf("POP %.64q cannot stay in the mesh, because it is expelled, is unknown or has an invalid identity key: run \"edgeproxy pop expel\" again", p.Node)}
 		}
 		staying[p.Node] = key
 	}
 	if !e.r.key.Public().Equal(staying[self]) {
-		return nil, &mesh.FieldError{Field: "staying", Message: "the list must include this POP and its identity key: send the list of POPs that the first step of the expulsion (the cut-off request) returned"}
+		return nil, &mesh.FieldError{Field: "staying", Message: "the list of POPs that stay in the mesh must include this POP and its identity key: run \"edgeproxy pop expel\" again"}
 	}
 	return staying, nil
 }

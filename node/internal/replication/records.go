@@ -78,7 +78,7 @@ func (r *records) logUnshown(f sqlite.Findings) {
 		if trigger != "" {
 			r.log.Warn().Str("trigger", trigger).Str("table", key.Table).Msg("a custom trigger also changes rows from other POPs, so the rows differ between POPs; add to the trigger: WHEN (SELECT applying FROM crdt_control) = 0")
 		} else {
-			r.log.Warn().Str("row", about).Msg("an SQL constraint in this POP's database rejects a row; the row change is still stored and replicated to the other POPs")
+			r.log.Warn().Str("row", about).Msg("cannot write a row to this POP's table, because the row violates an SQL constraint; the other POPs still receive the row")
 		}
 	}
 }
@@ -118,7 +118,7 @@ func (r *records) Repairs() []string {
 // LogStart logs the state of the database when it was opened, at the start or later.
 func (r *records) LogStart(b sqlite.Begun) {
 	if b.SameContent {
-		r.log.Warn().Msg("the database file was replaced, but the content is unchanged; if you expected new content, replace the file again with a fresh copy: another program opened the new file first, so SQLite wrote the old routing.db-wal into that file")
+		r.log.Warn().Msg("the database file was replaced, but the content is unchanged: SQLite may have written the old rows into the new file; if you expected other rows, replace the file again with a fresh copy")
 		return
 	}
 	e := r.log.Info()

@@ -67,7 +67,7 @@ func (k *clusterKeys) isForeign(x membership.Member) bool {
 }
 
 // errForeign rejects a peer for which isForeign returns true.
-var errForeign = errors.New("the rejected POP's data directory belongs to another mesh: run \"edgeproxy status\" on that POP for remedies")
+var errForeign = errors.New("a POP was rejected because its data directory belongs to another mesh: run \"edgeproxy status\" on the rejected POP to see what to do")
 
 func (k *clusterKeys) unconfirmedText() string {
 	return "the configured cluster key is unknown to the data directory, so this POP exchanges rows only with POPs that know its earlier key. " +
