@@ -37,7 +37,7 @@ func (n *Node) resolveNameConflict(ctx context.Context) error {
 			}
 			n.log.Warn().Str("node", n.installation.Node).Str("addr", addr).Msg("another live POP has this POP's generated name: this POP is a copy, and gets a new name")
 			if err := n.installation.Abandon(n.cfg.DBPath); err != nil {
-				return fmt.Errorf("cannot remove the duplicate POP name %s: %w", n.installation.Node, err)
+				return fmt.Errorf("cannot rename this POP, whose name %s is also used by another POP: %w", n.installation.Node, err)
 			}
 			return ErrRenamed
 		}

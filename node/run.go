@@ -124,7 +124,7 @@ func (n *Node) joinMesh(ctx context.Context, background *taskGroup) error {
 		n.addrs.Gossip = r.Membership.Addr()
 		background.run(ctx, n.tunnels.Run, func(context.Context) {
 			if err := <-ended; err != nil {
-				n.log.Error().Err(err).Msg("this POP is no longer in the mesh, serving with its local data")
+				n.log.Error().Err(err).Msg("an error has disconnected this POP from the mesh; it keeps serving with its local data")
 			}
 		})
 	}
@@ -143,7 +143,7 @@ func (n *Node) publishAddrs() error {
 	err := atomicfile.WriteJSON(popFile(n.cfg.DBPath), api.PopFile{Node: n.installation.Node, PID: os.Getpid(),
 		Listen: n.addrs.Listen, API: n.addrs.API, Gossip: n.addrs.Gossip, Sync: n.addrs.Sync, DNS: n.addrs.DNS})
 	if err != nil && !n.db.Store().ReadOnly() {
-		return fmt.Errorf("cannot write the file that tells commands this POP's addresses: %w", err)
+		return fmt.Errorf("cannot write the address file, which the command line needs to find this POP: %w", err)
 	}
 	return nil
 }
@@ -223,7 +223,7 @@ func (n *Node) reportDraining() {
 	}
 	n.health.SetStopping()
 	notify(daemon.SdNotifyStopping)
-	n.log.Info().Int64("connections", n.server.Active()).Msg("draining")
+	n.log.Info().Int64("connections", n.server.Active()).Msg("draining this POP before shutdown")
 }
 
 // stop closes everything that start opened, even if start failed.

@@ -156,7 +156,7 @@ func (n *Node) buildProxy(context.Context) (err error) {
 		proxyCfg.Relay = proxy.Goroutines // connections of the userspace network stack have no descriptors
 	}
 	if !proxyCfg.Relay.Available() {
-		return fmt.Errorf("%s: this system has no epoll: choose goroutine, or auto", cfg.Origin("relay"))
+		return fmt.Errorf("%s: this system has no epoll: set the value to \"auto\" or \"goroutine\"", cfg.Origin("relay"))
 	}
 	if cfg.StrictLimits && n.db.Store().ReadOnly() {
 		return errStrictReadOnly

@@ -27,7 +27,7 @@ func TryStart(ctx context.Context, cfg *config.Config, inUse []string) error {
 	dir, err := os.MkdirTemp("", "edgeproxy-check")
 	if err != nil { // as in a container with a read-only root
 		if dir, err = os.MkdirTemp(filepath.Dir(cfg.DBPath), "edgeproxy-check"); err != nil {
-			return fmt.Errorf("cannot create a temporary directory for the trial start, set TMPDIR: %w", err)
+			return fmt.Errorf("cannot create a temporary directory to test whether the POP can start; set TMPDIR to a writable directory: %w", err)
 		}
 	}
 	defer os.RemoveAll(dir)

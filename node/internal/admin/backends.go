@@ -93,7 +93,7 @@ func (a *Admin) CreateBackend(ctx context.Context, set api.Patch) (api.Backend, 
 	}
 	return a.savePatch(ctx, *set.ID, set, true, func(old *mesh.Backend) error {
 		if old != nil && !old.Deleted {
-			return fmt.Errorf("%w: %s: change it, or remove it first", api.ErrExists, *set.ID)
+			return fmt.Errorf("%w: %s: change the existing backend, or remove it first", api.ErrExists, *set.ID)
 		}
 		return nil
 	})

@@ -105,7 +105,7 @@ func LogLoops(ctx context.Context, router *route.Router, log zerolog.Logger) {
 		}
 		for _, id := range router.NewLoops() {
 			client, _ := router.PossibleLoop(id)
-			log.Warn().Str("backend", id).Msg("the backend may lead back to a POP: possible loop, limited to a tenth of this POP's connections: " + loopReason(client))
+			log.Warn().Str("backend", id).Msg("possible loop, so the backend is limited to a tenth of this POP's connections: " + loopReason(client))
 		}
 	}
 }

@@ -104,7 +104,7 @@ func (a *Announcer) Run(ctx context.Context) {
 			}
 			err := change()
 			if err != nil && !failed {
-				a.log.Error().Err(err).Msg("cannot announce or withdraw the anycast address")
+				a.log.Error().Err(err).Msg("cannot update this POP's announcement of the anycast address")
 			}
 			renewed, failed = now, err != nil
 		}

@@ -126,7 +126,7 @@ func (c *Certificates) RevokeCertificates(ctx context.Context, r api.Revocation)
 	}
 	switch {
 	case errors.Is(err, acme.ErrNoCertificate):
-		return nil, fmt.Errorf("%w: the name %q has no such certificate from ACME, or the certificate is revoked or expired already", api.ErrNotFound, mesh.Shorten(r.Name, maxName))
+		return nil, fmt.Errorf("%w: the name %q has no ACME certificate to revoke; revoked or expired certificates are skipped", api.ErrNotFound, mesh.Shorten(r.Name, maxName))
 	case errors.Is(err, acme.ErrNotReplaced):
 		return all, fmt.Errorf("%w: %w", api.ErrConflict, err)
 	case err != nil:

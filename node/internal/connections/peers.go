@@ -103,7 +103,7 @@ func (c *Connections) Receive(peer, key string, body []byte) error {
 	}
 	var r request
 	if err := json.Unmarshal(body, &r); err != nil {
-		return fmt.Errorf("invalid request for connections from another POP: %w", err)
+		return fmt.Errorf("another POP sent an invalid request to list connections: %w", err)
 	}
 	go c.reply(peer, strings.TrimPrefix(key, requestKey), r)
 	return nil

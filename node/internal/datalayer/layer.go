@@ -36,7 +36,7 @@ type Layer struct {
 }
 
 // ErrReplaced is returned if a layer tries to save something after it was replaced.
-var ErrReplaced = errors.New("this database connection was stuck and has been replaced")
+var ErrReplaced = errors.New("cannot save through a database connection that was stuck; the POP now uses a new connection")
 
 // Start starts the layer and returns. It stops when ctx ends or the layer is abandoned.
 func (l *Layer) Start(ctx context.Context, reload time.Duration) {

@@ -43,7 +43,7 @@ func Listen(ctx context.Context, addr string, log zerolog.Logger) (*Sockets, err
 		}
 		ln, packet, bindErr := bindPair(ctx, net.ListenConfig{}, net.JoinHostPort(ip.IP.String(), port))
 		if errors.Is(bindErr, syscall.EADDRINUSE) || errors.Is(bindErr, syscall.EADDRNOTAVAIL) { // the latter for some seconds after an IPv6 address is set
-			log.Info().Stringer("addr", ip.IP).Msg("cannot listen for DNS on this address: it is in use or not available yet")
+			log.Info().Stringer("addr", ip.IP).Msg("cannot listen for DNS on this address, skipping it: the port is in use, or the system is still setting up the address")
 			continue
 		}
 		if bindErr != nil {

@@ -51,7 +51,7 @@ func (s *Server) updateUnserved(now time.Time) {
 	}
 	for _, app := range before {
 		if !slices.Contains(apps, app) {
-			s.log.Info().Str("app", app).Msg("the app has a working backend again for the clients that public DNS sends")
+			s.log.Info().Str("app", app).Msg("the app in public DNS has a working backend again")
 		}
 	}
 	u.apps.Store(&apps)

@@ -23,7 +23,7 @@ func (f *Feed) Watch(from string, wanted api.WatchFilter) (api.Stream, error) {
 	filter := feed.Filter{App: wanted.App}
 	for _, kind := range wanted.Kinds {
 		if !slices.Contains(feed.Kinds, feed.Kind(kind)) {
-			return nil, &mesh.FieldError{Field: "kind", Message: fmt.Sprintf("%q is not a kind of event; use backend, service, health, member or warning", kind)}
+			return nil, &mesh.FieldError{Field: "kind", Message: fmt.Sprintf("%q is not a kind of event; use backend, service, health, member (for POPs) or warning", kind)}
 		}
 		filter.Kinds = append(filter.Kinds, feed.Kind(kind))
 	}

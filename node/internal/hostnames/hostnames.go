@@ -266,6 +266,6 @@ func (r *Resolver) follow(ctx context.Context, name string) {
 
 func (r *Resolver) save(addrs map[string]netip.Addr) {
 	if err := atomicfile.WriteJSON(r.cfg.File, addrs); err != nil {
-		r.log.Warn().Err(err).Msg("cannot save the addresses of host names, so a restart needs DNS")
+		r.log.Warn().Err(err).Msg("cannot save the IP addresses of backend host names: if DNS is down at this POP's next start, those backends may be unreachable")
 	}
 }

@@ -29,7 +29,7 @@ func Listen(ctx context.Context, cfg *config.Config, key, addr string, required 
 	host, _, _ := net.SplitHostPort(addr)
 	ln, err = proxy.Listen(ctx, net.JoinHostPort(host, "0"))
 	if err != nil {
-		return nil, fmt.Errorf("%s: cannot listen on a free port instead of %s: %w", key, addr, err)
+		return nil, fmt.Errorf("%s: %s is in use, and listening on another port failed too: %w", key, addr, err)
 	}
 	log.Warn().Str("setting", key).Str("wanted", addr).Stringer("addr", ln.Addr()).Msg("default port is taken, listening on a free port")
 	return ln, nil

@@ -46,7 +46,7 @@ func Acquire(db string) (*Lock, error) {
 	if json.NewDecoder(f).Decode(&h) == nil && h.PID != 0 {
 		owner = fmt.Sprintf("POP %s (pid %d)", h.Node, h.PID)
 	}
-	return nil, fmt.Errorf("%w: %s runs on %s: stop that process, or give this POP its own database with EDGEPROXY_DB_PATH", ErrHeld, owner, db)
+	return nil, fmt.Errorf("%w: %s has locked %s: stop that process, or give this POP its own database with EDGEPROXY_DB_PATH", ErrHeld, owner, db)
 }
 
 // SetHolder writes the name of this POP into the file.

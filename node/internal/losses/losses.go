@@ -145,7 +145,7 @@ func (m *Monitor) warn(loss capacity.Loss, cause []history.Change) api.AppWarnin
 func (m *Monitor) publish(warnings []api.AppWarning, now time.Time) {
 	for _, old := range m.Warnings() {
 		if !slices.ContainsFunc(warnings, func(w api.AppWarning) bool { return w.App == old.App }) {
-			m.log.Info().Str("app", old.App).Msg("the app is no longer reported as short of backends after a change")
+			m.log.Info().Str("app", old.App).Msg("the warning about the app's lost backends has ended")
 		}
 	}
 	m.current.Store(&warnings)

@@ -112,7 +112,7 @@ func (s *section) set(e *entry, key, value *yaml.Node) error {
 	case c == nil:
 		return fmt.Errorf("unknown YAML key; want one of %s", strings.Join(s.keys(), ", "))
 	case value.Kind == yaml.SequenceNode && s.identify != nil:
-		return errors.New("is a list, but takes only one value; write an entry for each value")
+		return errors.New("is a list, but takes only one value; repeat the whole item, from its \"-\", for each value")
 	}
 	return e.set(c, text, key.Line)
 }

@@ -70,7 +70,7 @@ func (m *Monitor) publish(r report) {
 	r.setNotes(m.router)
 	for app, f := range r.failing {
 		if _, known := before.failing[app]; !known {
-			m.log.Warn().Str("app", app).Str("reason", f.Reason).Uint64("failed", f.Failed).Uint64("served", f.Served).Msg("most clients of an app fail")
+			m.log.Warn().Str("app", app).Str("reason", f.Reason).Uint64("failed", f.Failed).Uint64("served", f.Served).Msg("most clients of an app fail to get served at this POP")
 		}
 	}
 	for app := range before.failing {

@@ -69,7 +69,7 @@ func Run(ctx context.Context, command func(context.Context) *exec.Cmd, request R
 		return api.QueryAnswer{}, ctx.Err()
 	}
 	if ended, ok := errors.AsType[*exec.ExitError](err); ok && wasKilled(ended) {
-		return api.QueryAnswer{}, &api.QueryError{Code: http.StatusUnprocessableEntity, Message: "the query took too long, or the machine has no memory left"}
+		return api.QueryAnswer{}, &api.QueryError{Code: http.StatusUnprocessableEntity, Message: "the query took too long or the machine ran out of memory, so the query was killed: select less data"}
 	} else if ok {
 		log.Warn().Str("err", ended.String()).Str("text", firstLine(ended.Stderr)).Msg("query exceeded its memory limit")
 		return api.QueryAnswer{}, &api.QueryError{Code: http.StatusRequestEntityTooLarge, Message: "the query exceeded its memory limit: select less data, or use sqlite3 on a backup"}

@@ -37,7 +37,7 @@ func (r *Registry) evaluateExpiry(context.Context) {
 		if reg, ok := registrationOf(snap, id); ok {
 			b, _ := snap.Backend(id)
 			if newest := in.Newest[expiry.AddressOf(b)]; newest.Replaces(b, reg.Heartbeat, in.Now) {
-				r.log.Warn().Str("backend", id).Str("by", newest.Backend).Msg("backend replaced by another at the same address: the replaced backend gets no clients until its next heartbeat")
+				r.log.Warn().Str("backend", id).Str("by", newest.Backend).Msg("a newer backend has registered at the same address, so this backend gets no clients unless it sends a heartbeat again")
 				continue
 			}
 			r.log.Warn().Str("backend", id).Dur("ttl_ms", reg.TTL).Str("pop", reg.POP).Msg("backend expired: no heartbeat within its TTL, so it gets no clients")

@@ -75,7 +75,7 @@ func (r *Registry) Register(ctx context.Context, set api.Registration) error {
 			registration["registered_ms"] = nil // a registration without a time replaces no other one
 		}
 		if !exists && set.App == nil {
-			return &mesh.FieldError{Field: "app", Message: "is missing; give the app that the backend serves, or \"\" for no app (only for POPs that serve every backend)"}
+			return &mesh.FieldError{Field: "app", Message: "is missing; give the app that the backend serves, or \"\" if your POPs do not separate backends by app"}
 		}
 		if reason := r.cfg.LoopGuard.AgentRefusal(r.router.Snapshot().Services, b.Addr); reason != "" {
 			return &mesh.FieldError{Field: "ip", Message: reason}
@@ -110,8 +110,8 @@ func (r *Registry) putPOP(tx *sqlite.Tx, set api.Registration, backend netip.Add
 	}
 	agent, _ := netip.ParseAddrPort(set.From) // the zero value is beside no POP
 	if !isBeside(ownNetworks(), agent.Addr().Unmap(), backend) {
-		return "", &mesh.FieldError{Field: "local", Message: fmt.Sprintf("the agent at %s is not on the machine of POP %s, and not in a local "+
-			"network of that POP with the backend %s: run a POP on the backend's machine, or publish the backend's port", agent.Addr(), r.cfg.Self, backend)}
+		return "", &mesh.FieldError{Field: "local", Message: fmt.Sprintf("the agent at %s is not on the machine of POP %s, and that POP shares no local "+
+			"network with both the agent and the backend %s: run a POP on the backend's machine, or publish the port of the backend's container", agent.Addr(), r.cfg.Self, backend)}
 	}
 	return r.cfg.Self, tx.Put(sqlite.BackendPops, *set.ID, map[string]any{"pop": r.cfg.Self})
 }

@@ -49,7 +49,7 @@ func httpAfter(set api.ServicePatch, old mesh.Service) mesh.HTTPVersion {
 
 // errNoHost replaces the error about empty names if a patch turns HTTP on.
 var errNoHost = &mesh.FieldError{Field: "host", Message: "is missing: name the site, such as www.example.com; " +
-	"to try HTTPS without a domain use --cert self-signed, and for HTTP without TLS --mode tcp"}
+	"to try HTTPS without a domain, use --cert self-signed; to turn TLS off and serve plain HTTP, add --mode tcp"}
 
 // checkHTTP returns an error if the options for HTTP do not fit the service s, which has the patch applied.
 func checkHTTP(s *mesh.Service, set api.ServicePatch) error {
@@ -61,7 +61,7 @@ func checkHTTP(s *mesh.Service, set api.ServicePatch) error {
 	case s.HTTP == mesh.H2C && s.ProxyOut != mesh.ProxyOff:
 		return &mesh.FieldError{Field: "proxy_protocol", Message: "must be off with --http=h2c: one connection carries the requests of many clients; the app gets X-Forwarded-For"}
 	case s.HTTP != "" && servesPlain && !s.Mode.TLS():
-		return &mesh.FieldError{Field: "plain", Message: "needs mode tls-terminate: with mode tcp, all addresses of the service serve plain HTTP"}
+		return &mesh.FieldError{Field: "plain", Message: "needs mode tls-terminate: mode tcp has no TLS, so the service already serves only plain HTTP"}
 	case s.HTTP != "":
 	case servesPlain:
 		return needsHTTP("plain")

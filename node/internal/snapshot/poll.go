@@ -132,7 +132,7 @@ func (p *poller) logBlockedLog() {
 	if text != "" && !p.logBlocked {
 		p.loader.log.Warn().Msg(text)
 	} else if text == "" && p.logBlocked {
-		p.loader.log.Info().Msg("no reader blocks the write-ahead log any more, so the log stops growing")
+		p.loader.log.Info().Msg("the database's write-ahead log has stopped growing: no open transaction blocks it any more")
 	}
 	p.logBlocked = text != ""
 }

@@ -45,7 +45,7 @@ func (s *Sockets) openDNS(ctx context.Context, cfg *config.Config) error {
 			state = "DNS listens at dns_addr"
 		}
 		s.log.Warn().Int("tcp", len(streams)).Int("udp", len(packets)).
-			Msg("inherited DNS socket closed, " + state + ": pass both a TCP socket (FileDescriptorName=" + upgrade.SocketDNS + ") and a UDP socket (" + upgrade.SocketDNSUDP + ")")
+			Msg("ignoring an inherited DNS socket, " + state + ": systemd must pass both a TCP socket (FileDescriptorName=" + upgrade.SocketDNS + ") and a UDP socket (FileDescriptorName=" + upgrade.SocketDNSUDP + ")")
 	}
 	inherited.Close()
 	if cfg.DNSListen() == "" {

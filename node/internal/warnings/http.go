@@ -24,7 +24,7 @@ func HTTP(snap *mesh.Snapshot, d DefaultListener, lacking, withHTTPClients []str
 			apps = append(apps, s.App)
 			if d.App != s.App && d.serves(snap, s.App) {
 				add("forwarded-headers", "", "the default listener relays app %s as plain TCP, so clients of that listener can forge X-Forwarded-For; "+
-					"give the service a --listen, and do not start the POP with --app '*'", s.App)
+					"give the app's service a --listen address, and do not start the POP with --app '*', which puts all apps on the default listener", s.App)
 			}
 		case s.Mode == mesh.TLSTerminate && slices.Contains(withHTTPClients, s.App):
 			add("forwarded-headers", "edgeproxy service set "+shellword.Quote(s.App)+" --http",

@@ -25,7 +25,7 @@ func Policies(router *route.Router, lacking func(ability string) []string, now t
 		}
 		apps = append(apps, s.App)
 		if ids := primaries(router, s.ServingApps(), now); len(ids) > 0 {
-			add("several-primaries", "edgeproxy backend list", "app %s: the backends %s all pass the check for a primary, so none gets clients; correct the check or the database, or drain all but one", s.App, Names(ids))
+			add("several-primaries", "edgeproxy backend list", "app %s: the backends %s all pass the check for a primary, but only one primary is allowed, so none gets clients; correct the check or the app's database, or drain all but one", s.App, Names(ids))
 		} else if router.NeedsFallback(s.App, now) {
 			add("fallback-in-use", "edgeproxy backend list", "%s: no backend is up, so its clients go to the fallback %s", s.App, s.Fallback)
 		}
@@ -34,7 +34,7 @@ func Policies(router *route.Router, lacking func(ability string) []string, now t
 		}
 	}
 	if pops := lacking(schema.Ability("services", "checks")); len(apps) > 0 && len(pops) > 0 { // the same version brought all three
-		add("pop-too-old", "edgeproxy pop list", "POP %s does not support --checks, --to and --fallback: it sends the clients of %s to the wrong backends, and its default listener sends clients to standby apps; upgrade that POP", Names(pops), Names(apps))
+		add("pop-too-old", "edgeproxy pop list", "POP %s does not support --checks, --to and --fallback of services: it sends the clients of %s to the wrong backends, and its default listener also serves the apps named in --to and --fallback; upgrade that POP", Names(pops), Names(apps))
 	}
 	return all
 }
