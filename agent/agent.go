@@ -263,7 +263,7 @@ func (a *Agent) recordReport(err error, failing string) {
 	a.lastReported = failing
 	if a.cfg.Interval > a.ttl/2 && !a.intervalWarned {
 		a.intervalWarned = true
-		a.log.Warn().Dur("interval_ms", a.cfg.Interval).Dur("ttl_ms", a.ttl).Msg("heartbeat interval exceeds half the POP's TTL for registered backends, using a shorter interval so that the backend does not expire")
+		a.log.Warn().Dur("interval_ms", a.cfg.Interval).Dur("ttl_ms", a.ttl).Msg("heartbeat interval is too long for the POP's heartbeat TTL, so the agent sends heartbeats more often")
 	}
 }
 

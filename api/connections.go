@@ -122,12 +122,12 @@ func (s *Server) clients(w http.ResponseWriter, r *http.Request) {
 	q := ConnectionQuery{Client: query.Get("client"), App: query.Get("app"), Backend: query.Get("backend")}
 	for name, values := range map[string][]string{"by": {"client", "pop"}, "pop": {"all"}, "check": {"now"}} {
 		if text := query.Get(name); err == nil && text != "" && !slices.Contains(values, text) {
-			err = &mesh.FieldError{Field: name, Message: "the URL parameter is " + strconv.Quote(text) + ": use " + strings.Join(values, " or ") + ", or omit the parameter"}
+			err = &mesh.FieldError{Field: name, Message: "this URL parameter has the invalid value " + strconv.Quote(text) + ": use " + strings.Join(values, " or ") + ", or omit the parameter"}
 		}
 	}
 	q.ByClient, q.ByPOP, q.AllPOPs, q.Check = query.Get("by") == "client", query.Get("by") == "pop", query.Get("pop") != "", query.Get("check") != ""
 	if err == nil && q.ByPOP && q.Backend == "" {
-		err = &mesh.FieldError{Field: "backend", Message: "the URL parameter is missing: by=pop needs a backend, so add backend=ID"}
+		err = &mesh.FieldError{Field: "backend", Message: "this URL parameter is required with by=pop: add backend=ID"}
 	}
 	if err == nil {
 		q.Limit, err = parseLimit(query)
@@ -142,7 +142,7 @@ func (s *Server) clients(w http.ResponseWriter, r *http.Request) {
 func (s *Server) endClients(w http.ResponseWriter, r *http.Request) {
 	q, err := decode[ConnectionQuery](http.MaxBytesReader(w, r.Body, maxBody))
 	if err == nil && q.Client == "" && q.App == "" && q.Backend == "" {
-		err = &mesh.FieldError{Field: "client", Message: "the field is missing: name a client, an app or a backend whose connections to close; 0.0.0.0/0 matches all IPv4 clients"}
+		err = &mesh.FieldError{Field: "client", Message: "no connections are selected: set the field client, app or backend; the client 0.0.0.0/0 matches all IPv4 clients"}
 	}
 	var ended Ended
 	if err == nil {

@@ -146,7 +146,7 @@ func (s *Server) undo(w http.ResponseWriter, r *http.Request) {
 	}
 	if err == nil && undone.Change != "" {
 		undone.Warnings = s.lossesSince(r.Context(), start)
-		s.log.Info().Str("undone", strings.Join(body.Changes, " ")).Str("change", undone.Change).Int("rows", undone.Rows).Msg("changes to rows undone through the admin API")
+		s.log.Info().Str("undone", strings.Join(body.Changes, " ")).Str("change", undone.Change).Int("rows", undone.Rows).Msg("an admin API request has undone earlier changes")
 	}
 	s.respond(w, http.StatusOK, undone, err)
 }

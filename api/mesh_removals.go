@@ -69,7 +69,7 @@ func checkNodes(nodes []string) error {
 	}
 	for _, name := range nodes {
 		if name == "" || len(name) > maxNodeName {
-			return &mesh.FieldError{Field: "nodes", Message: fmt.Sprintf("%.64q is not a valid POP name: want 1 to %d bytes", name, maxNodeName)}
+			return &mesh.FieldError{Field: "nodes", Message: fmt.Sprintf("%.64q is not a valid POP name: it must be 1 to %d bytes long", name, maxNodeName)}
 		}
 	}
 	return nil

@@ -143,7 +143,7 @@ func (s *Server) heartbeat(w http.ResponseWriter, r *http.Request) {
 // unregister handles a DELETE request that applies only to backends that registered themselves.
 func (s *Server) unregister(ctx context.Context, id string, query url.Values) error {
 	if only := query.Get("registered"); only != "true" {
-		return &mesh.FieldError{Field: "registered", Message: fmt.Sprintf("the URL parameter is %q: use true, or omit the parameter", only)}
+		return &mesh.FieldError{Field: "registered", Message: fmt.Sprintf("this URL parameter has the invalid value %q: use true, or omit the parameter", only)}
 	}
 	at, err := queryAddr(query)
 	if err != nil {

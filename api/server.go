@@ -98,7 +98,7 @@ func New(cfg Config, pop POP, logger zerolog.Logger) *Server {
 type debugWriter struct{ log zerolog.Logger }
 
 func (d debugWriter) Write(p []byte) (int, error) {
-	d.log.Debug().Str("err", strings.TrimSpace(string(p))).Msg("connection of a client to the admin API failed")
+	d.log.Debug().Str("err", strings.TrimSpace(string(p))).Msg("an incoming connection to the admin API failed")
 	return len(p), nil
 }
 

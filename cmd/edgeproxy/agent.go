@@ -65,7 +65,7 @@ The agent reads the API token of the POPs from EDGEPROXY_API_TOKEN.`,
 		RunE:              func(cmd *cobra.Command, _ []string) error { return f.run(cmd) },
 	}
 	fs := cmd.Flags()
-	fs.StringVar(&f.id, "id", "", "`name` of the backend (default this machine's name and the port); with --docker, name of the machine")
+	fs.StringVar(&f.id, "id", "", "`name` of the backend (default HOSTNAME-PORT, such as web1-8080); with --docker, it replaces the host name in the names of the backends")
 	fs.BoolVar(&f.docker, "docker", false, "register the Docker containers of this machine as backends, by their labels")
 	fs.StringArrayVar(&f.labels, "label", nil, "with --docker: only containers that also have this label, `key=value`")
 	fs.StringVar(&f.app, "app", "", "`name` of the app that the backend serves")
@@ -81,7 +81,7 @@ The agent reads the API token of the POPs from EDGEPROXY_API_TOKEN.`,
 	fs.StringVar(&f.backendCheck, "health-check", "", "health `check` that the POPs run against the backend")
 	fs.StringVar(&f.proxied, "proxy-protocol", "", "PROXY header that the POPs send to the backend: `off|v1|v2` (not the setting proxy_protocol, which accepts headers from load balancers)")
 	fs.DurationVar(&f.interval, "interval", 0, "`time` between heartbeats, at most half the POP's heartbeat TTL (default a third of that TTL)")
-	fs.StringVar(&f.token, "token", "", "`secret` of the API, or @file [EDGEPROXY_API_TOKEN]; prefer the variable, because other users can see flags")
+	fs.StringVar(&f.token, "token", "", "`secret` API token, or @file; other users can see flags, so prefer the environment variable [EDGEPROXY_API_TOKEN]")
 	config.AddFlags(fs, "log_level", "log_format")
 	return cmd
 }
@@ -195,7 +195,7 @@ func (f *agentFlags) checkGiven(cmd *cobra.Command) error {
 func (f *agentFlags) backendID(port uint16) (string, error) {
 	host, err := os.Hostname()
 	if f.id == "" && (err != nil || host == "") {
-		return "", usagef("this machine has no host name to name the backend after: give --id")
+		return "", usagef("this machine has no host name, so the backend has no default name: give --id")
 	}
 	if !f.docker {
 		host = fmt.Sprintf("%s-%d", host, port)

@@ -18,7 +18,7 @@ func newExport(c *cli) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "export",
 		GroupID: groupAsk,
-		Short:   "Print the configuration of the mesh as YAML for apply",
+		Short:   "Print the configuration of the mesh as a YAML file",
 		Long: `Prints the services, backends, client rules and DNS records as YAML. Backends
 that agents register and temporary client rules are left out. The file has no
 keys, tokens or certificates.` + targetHelp,
@@ -83,8 +83,8 @@ Exit codes: 0 done or no difference, 1 failed, 2 the file is invalid,
 	}
 	t.addFlags(cmd.Flags())
 	cmd.Flags().BoolVar(&opts.DryRun, "dry-run", false, "show the differences and write nothing")
-	cmd.Flags().BoolVar(&opts.Prune, "prune", false, "also remove entries that are missing from the file's sections, except backends that agents registered")
-	cmd.Flags().BoolVar(&opts.Force, "force", false, "set options even if a POP of an older version does not support them")
+	cmd.Flags().BoolVar(&opts.Prune, "prune", false, "also remove from the mesh the entries that the file does not list; nothing is removed for a section that the file omits, and backends that agents registered stay")
+	cmd.Flags().BoolVar(&opts.Force, "force", false, "apply the file even if it uses features that a POP of an older version does not support")
 	return cmd
 }
 

@@ -48,7 +48,7 @@ else of the POP that receives this command.` + limitsHelp,
 				return usagef("backend add needs --addr; for example: %s", firstExample(cmd))
 			}
 			if wait.limit > 0 && set.Healthy != nil && !*set.Healthy {
-				return usagef("--wait would never end with --disabled; use it with backend enable")
+				return usagef(`--wait and --disabled cannot be used together, because a disabled backend gets no clients; give --wait later, to "edgeproxy backend enable"`)
 			}
 			return t.callPOPOrFile(cmd, true, func(ctx context.Context, pop api.POP) error {
 				set.ID = &args[0]
@@ -131,7 +131,7 @@ func isLoopback(addr string) bool {
 func addBackendFlags(fs *pflag.FlagSet) (patch func() api.Patch) {
 	declared := addTableFlags(fs, "backends")
 	addr := fs.String("addr", "", "address of the backend, `host:port` with an IP address or a host name")
-	disabled := fs.Bool("disabled", false, "disable the backend (healthy = 0); --disabled=false enables it")
+	disabled := fs.Bool("disabled", false, "disable the backend, so that it gets no new clients; --disabled=false enables it")
 	return func() (set api.Patch) {
 		declared(&set)
 		if fs.Changed("addr") {

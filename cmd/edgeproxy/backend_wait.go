@@ -55,7 +55,7 @@ type backendWait struct {
 
 func addWaitFlag(c *cli, cmd *cobra.Command, until string) *backendWait {
 	w := &backendWait{cli: c}
-	cmd.Flags().DurationVar(&w.limit, "wait", 0, "wait until "+until+"; exit 1 after this `duration`, such as 60s")
+	cmd.Flags().DurationVar(&w.limit, "wait", 0, "wait until "+until+"; fail with exit code 1 if that takes longer than this `duration`, such as 60s")
 	cmd.PreRunE = func(cmd *cobra.Command, _ []string) error {
 		switch flags := cmd.Flags(); {
 		case flags.Changed("wait") && (w.limit <= 0 || w.limit > maxWait):
@@ -93,7 +93,7 @@ func (w *backendWait) poll(ctx context.Context, pop *api.Client, goal waitGoal, 
 			}
 			return nil
 		case time.Now().After(w.deadline):
-			return fmt.Errorf("backend %s is not %s after %s; still waiting for %s; %s", id, goal.name, w.limit, pending, goal.afterTimeout())
+			return fmt.Errorf("backend %s is not %s after %s; gave up waiting for POP %s; %s", id, goal.name, w.limit, pending, goal.afterTimeout())
 		case pending != shown && time.Since(shownAt) >= waitShowInterval:
 			shown, shownAt = pending, time.Now()
 			w.cli.printStderr(fmt.Sprintf("waiting until backend %s is %s: %s", id, goal.name, pending))

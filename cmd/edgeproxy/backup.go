@@ -102,6 +102,6 @@ of the mesh that are not in FILE are not deleted.`,
 		},
 	}
 	config.AddFlags(cmd.Flags(), "db_path", "config")
-	cmd.Flags().BoolVar(&asWritten, "as-written", false, "treat the rows of the backup as new changes, which replace later values on every POP")
+	cmd.Flags().BoolVar(&asWritten, "as-written", false, "make the rows of the backup overwrite, on every POP, the changes made to them since the backup")
 	return cmd
 }

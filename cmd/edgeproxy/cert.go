@@ -52,7 +52,7 @@ with the certificate authority, expiry date, next order and last error.`,
 					return err
 				}
 				if len(all) == 0 && !t.json {
-					t.cli.printStderr("there are no certificates: give a service --cert acme, or set cert_dir")
+					t.cli.printStderr(`there are no certificates: run "edgeproxy service set APP --cert acme", or set cert_dir`)
 				}
 				return t.printCerts(all)
 			})

@@ -21,7 +21,7 @@ func newCheck(c *cli) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "check",
 		GroupID: groupPOP,
-		Short:   "Check the settings, the database and the country file",
+		Short:   "Check the settings, the database and the GeoIP file",
 		Long: `Reads the settings as serve would (flags, environment, YAML file), and the
 routing database. Then it tests the start of serve in a temporary directory:
 it reads certificates and keys, and opens the ports for a moment. It prints one

@@ -83,7 +83,7 @@ func (c *cli) warnOfMissing(pops []string, draining int64) {
 		c.printStderr("no answer from POP " + strings.Join(pops, ", "))
 	}
 	if draining > 0 {
-		c.printStderr(fmt.Sprintf("%d connections are in old processes that drain after an upgrade: they are not included, and end by themselves", draining))
+		c.printStderr(fmt.Sprintf("this command skips %d connections that old processes still serve after an upgrade; they end by themselves", draining))
 	}
 }
 
@@ -152,7 +152,7 @@ func (t *target) ruleCommand(action string) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:        action + " CLIENTS",
 		SuggestFor: map[string][]string{"deny": {"block", "ban"}, "allow": {"permit", "unblock", "unban"}}[action],
-		Short:      map[string]string{"deny": "Block clients on all POPs", "allow": "Allow clients that another rule denies"}[action],
+		Short:      map[string]string{"deny": "Block clients on all POPs", "allow": "Add a rule that exempts clients from a deny rule"}[action],
 		Long: `CLIENTS is a network such as 203.0.113.0/24, an address, a country such as BR,
 or all. The most specific rule wins: the longest network prefix, then the
 country, then all. If two rules are equally specific, the rule for the client's

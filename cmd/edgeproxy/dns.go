@@ -228,7 +228,7 @@ func (q *dnsQuery) print(ctx context.Context, server string, m *dns.Msg) error {
 	asked := m.Question[0]
 	in, network, took, err := q.ask(ctx, server, m)
 	if err != nil {
-		return fmt.Errorf("%s does not answer by %s: %w; check that this is the address of a DNS server (\"edgeproxy status\" shows the POP's DNS address)", server, strings.ToUpper(network), err)
+		return fmt.Errorf("%s does not answer over %s: %w; check that this is the address of a DNS server (\"edgeproxy status\" shows the POP's DNS address)", server, strings.ToUpper(network), err)
 	}
 	a := dnsAnswer{
 		Server: server, Protocol: network, Name: asked.Name, Type: dns.Type(asked.Qtype).String(), Rcode: dns.RcodeToString[in.Rcode],
@@ -297,5 +297,5 @@ func rcodeError(a dnsAnswer) error {
 	case "SERVFAIL":
 		return fmt.Errorf("DNS server %s cannot resolve %s (SERVFAIL): its forwarders (EDGEPROXY_DNS_FORWARD) do not answer, or cannot resolve the name either", a.Server, a.Name)
 	}
-	return fmt.Errorf("DNS server %s answers %s to the query %s %s", a.Server, a.Rcode, a.Name, a.Type)
+	return fmt.Errorf("DNS server %s returned the error %s for the name %s (record type %s)", a.Server, a.Rcode, a.Name, a.Type)
 }

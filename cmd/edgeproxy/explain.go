@@ -64,7 +64,7 @@ The POP's region is then EDGEPROXY_REGION, and its app is EDGEPROXY_APP.` + targ
 		},
 	}
 	t.addFlags(cmd.Flags())
-	cmd.Flags().StringVar(&app, "app", "", "only backends of this app, `name` (default the POP's EDGEPROXY_APP, else every backend)")
+	cmd.Flags().StringVar(&app, "app", "", "`name` of the app to explain (default the POP's EDGEPROXY_APP; if that is not set, all apps)")
 	return cmd
 }
 

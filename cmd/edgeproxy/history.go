@@ -39,7 +39,7 @@ as sqlite3, are recorded without an author.
   edgeproxy history us-1:5311 --json`,
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) > 1 {
-				return usagef("history takes one CHANGE argument, not %d: give the ID of one change, such as us-1:5311", len(args))
+				return usagef("history got %d arguments, but takes at most one: give the ID of one change, such as us-1:5311", len(args))
 			}
 			return nil
 		},
@@ -111,7 +111,7 @@ to get the first change back. Tokens are never restored.` + runningHelp,
 					err = c.printUndone(done, args, write)
 				}
 				if err == nil && write && done.Rows == 0 {
-					return errors.New(`nothing was undone; "edgeproxy history" shows the later changes`)
+					return errors.New(`nothing was undone; to see whether the rows were changed again, run "edgeproxy history"`)
 				}
 				return err
 			})

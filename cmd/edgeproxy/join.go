@@ -34,7 +34,7 @@ so that other users cannot see it in the process list.`,
 		RunE:              func(cmd *cobra.Command, args []string) error { return withSudoHint(s.join(cmd, args)) },
 	}
 	s.addFlags(cmd.Flags())
-	cmd.Flags().BoolVar(&s.answers.BehindNAT, "behind-nat", false, "this machine accepts no connections from POPs or clients; it connects to the other POPs itself")
+	cmd.Flags().BoolVar(&s.answers.BehindNAT, "behind-nat", false, "for a machine that POPs and clients cannot reach: it connects to the other POPs itself, so that they can use its backends")
 	cmd.Flag("secure").Usage += " (default the same as the mesh)"
 	return cmd
 }
@@ -74,9 +74,9 @@ func (s *setupCommand) joinAgain(ctx context.Context, m *setup.Machine, token se
 		return err
 	}
 	if !same {
-		return fmt.Errorf("this machine is configured already, by %s, with another secret\n"+
-			"if this machine has missed a change of the secret: run \"edgeproxy keys show\" on another POP, put the output into cluster.key here, and restart the service\n"+
-			"to move this machine to another mesh: run \"edgeproxy pop leave\", stop the service, and remove the configuration file, cluster.key and the POP's data", s.file)
+		return fmt.Errorf("the file %s already configures this machine with another secret\n"+
+			"if the mesh changed its secret while this machine was offline: run \"edgeproxy keys show\" on another POP, put the output into cluster.key here, and restart the systemd service\n"+
+			"to move this machine to another mesh: run \"edgeproxy pop leave\", stop the systemd service, and remove the configuration file, cluster.key and the POP's data", s.file)
 	}
 	if err := s.reportUnchanged(m); err != nil {
 		return err

@@ -89,7 +89,7 @@ func (c *cli) warnOfBackends(ctx context.Context, pop *api.Client, gone ...strin
 		}
 	}
 	if ids != nil {
-		c.printStderr("warning: no other POP reaches these backends; remove them at a POP that stays: edgeproxy backend remove " + strings.Join(ids, " "))
+		c.printStderr("warning: some backends are reachable only through a POP that is leaving the mesh; to remove them, run this on a remaining POP: edgeproxy backend remove " + strings.Join(ids, " "))
 	}
 }
 

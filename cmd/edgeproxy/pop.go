@@ -124,7 +124,7 @@ still arrive are served. A restart does not end this. Run it on any POP.`,
 		ValidArgsFunction: cobra.NoFileCompletions,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if cmd.Flags().Changed("for") && lasts < time.Second {
-				return usagef("--for: give a second or more, such as 1h")
+				return usagef("--for: the duration must be at least 1s, such as 1h")
 			}
 			d.Seconds = int64(math.Ceil(lasts.Seconds()))
 			return t.callPOP(cmd, func(ctx context.Context, pop *api.Client) error {

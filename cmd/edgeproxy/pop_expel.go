@@ -74,13 +74,13 @@ func (t *target) confirmExpulsion(ctx context.Context, pop *api.Client, plan api
 		}
 	}
 	if yes && len(plan.Unknown) > 0 {
-		err := fmt.Errorf("the mesh knows no POP %s: check the name, or run the command without --yes", strings.Join(plan.Unknown, ", "))
+		err := fmt.Errorf("the mesh knows no POP %s: check the name; to expel it anyway, run the command without --yes and confirm", strings.Join(plan.Unknown, ", "))
 		return errors.Join(err, pop.CancelCutOff(ctx, plan.Nodes))
 	}
 	if yes {
 		for _, p := range plan.Staying {
 			if p.Doubt != "" {
-				return fmt.Errorf("POP %s %s: expel it too, or run the command without --yes and compare its fingerprint; the POPs that you named stay cut off for ten minutes", p.Node, p.Doubt)
+				return fmt.Errorf("POP %s %s: expel it too, or run the command without --yes and compare its fingerprint with \"edgeproxy pop fingerprint\" on that machine; no POP is expelled yet, and the POPs that you named can connect again in ten minutes", p.Node, p.Doubt)
 			}
 		}
 		return nil
@@ -103,9 +103,9 @@ func (t *target) confirmExpulsion(ctx context.Context, pop *api.Client, plan api
 	case <-ctx.Done():
 	}
 	if err := pop.CancelCutOff(context.WithoutCancel(ctx), plan.Nodes); err != nil {
-		return fmt.Errorf("no POP is expelled; the POPs that you named stay cut off for up to ten minutes: %w", err)
+		return fmt.Errorf("no POP is expelled, but reconnecting the POPs that you named failed; they can connect again within ten minutes: %w", err)
 	}
-	return errors.New("no POP is expelled, and the POPs that you named are no longer cut off; if a listed POP is not yours, run the command again and add its name")
+	return errors.New("no POP is expelled, and the POPs that you named are no longer cut off; if the table above shows a POP that is not yours, run the command again and expel that POP too")
 }
 
 func (t *target) printStaying(plan api.Expulsion) error {

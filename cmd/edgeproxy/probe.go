@@ -53,7 +53,7 @@ func (t *target) probe(ctx context.Context, pop *api.Client, app string) (printE
 		printErr = t.cli.printJSON(all)
 	}
 	if i := slices.IndexFunc(all, func(r probe.Result) bool { return r.Failed != "" && r.State != "maintenance" }); i >= 0 {
-		return fmt.Errorf("the probe failed, first at POP %s in the step %q of the test connection", all[i].POP, all[i].Failed)
+		return fmt.Errorf("the probe failed: the test connection to POP %s stopped at the step %q", all[i].POP, all[i].Failed)
 	}
 	return printErr
 }

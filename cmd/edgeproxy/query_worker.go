@@ -53,7 +53,7 @@ func newQueryWorker(c *cli) *cobra.Command {
 	return &cobra.Command{
 		Use:    workerCommand,
 		Hidden: true,
-		Short:  "Run one query for a POP",
+		Short:  "Internal: run one SQL query in a separate process",
 		Long: `Internal command; use "edgeproxy query" instead. A POP starts it to run one
 query in a separate process, with its own memory and time limits. It reads
 {"db":"routing.db","sql":"SELECT 1"} from stdin, which must stay open, and

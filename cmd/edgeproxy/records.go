@@ -21,7 +21,7 @@ with the timestamps of its writes. "edgeproxy status" counts the records.` + run
 	})
 	quarantine := makeGroup(&cobra.Command{
 		Use:   "quarantine",
-		Short: "Manage records with a timestamp in the future",
+		Short: "Manage row changes that a wrong clock dated in the future",
 		Long: `A record with a timestamp in the future waits in quarantine until that time. Its
 row can still be changed meanwhile. The cause is a wrong clock on the POP that
 wrote the record: "edgeproxy status" on that POP shows the offset.`,

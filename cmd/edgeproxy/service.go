@@ -197,7 +197,7 @@ func serviceCommand(t *target, cmd *cobra.Command, done string, isNew bool) *cob
 	patch := addTableFlags(cmd.Flags(), "services")
 	flags := cmd.Flags()
 	flags.Lookup("http").NoOptDefVal = string(mesh.HTTP1)
-	hosts := flags.StringArray("host", nil, "host `names` of the site, separated by commas; the same as --sni")
+	hosts := flags.StringArray("host", nil, "host `names` that the service answers for, separated by commas; the same as --sni")
 	keepAlive := flags.Duration("keep-alive", 0, "--keep-alive-ms as a `duration`, such as 4s")
 	cmd.MarkFlagsMutuallyExclusive("host", "sni")
 	cmd.MarkFlagsMutuallyExclusive("keep-alive", "keep-alive-ms")

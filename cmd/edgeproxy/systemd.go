@@ -24,7 +24,7 @@ func newSystemdHints() (all []*cobra.Command) {
 		all = append(all, &cobra.Command{
 			Use:                name,
 			Hidden:             true,
-			Short:              "Show the systemd command for this task",
+			Short:              "Show the systemd command to use instead of this one",
 			Long:               hint,
 			Example:            "  edgeproxy " + name,
 			Args:               cobra.ArbitraryArgs,

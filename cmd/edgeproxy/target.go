@@ -106,7 +106,7 @@ func (t *target) callPOPOrFile(cmd *cobra.Command, create bool, do func(context.
 		return err
 	}
 	if _, err := os.Stat(cfg.DBPath); errors.Is(err, fs.ErrNotExist) && !create {
-		return fmt.Errorf("%s does not exist; \"edgeproxy backend add\" with this --db creates it", cfg.DBPath)
+		return fmt.Errorf("the database file %s does not exist; to create it, run \"edgeproxy backend add\" with the same --db", cfg.DBPath)
 	}
 	file, err := node.OpenFile(ctx, cfg)
 	if err != nil {
@@ -271,6 +271,6 @@ func (r *popClient) checkIdentity(ctx context.Context) error {
 	default:
 		return nil
 	}
-	return fmt.Errorf("%s says that %s (pid %d) has its API at %s, but %s: start the POP again, or use its database with --db %s",
+	return fmt.Errorf("according to the file %s, POP %s (pid %d) has its API at %s, but %s: start the POP again, or use its database with --db %s",
 		r.file, r.pop.Node, r.pop.PID, r.pop.API, what, strings.TrimSuffix(r.file, ".pop"))
 }

@@ -67,7 +67,7 @@ its name can then be used again.`,
 	cmd.Flags().StringVar(&token.Role, "role", api.RoleRead, "`role` of the token: read, agent or admin")
 	cmd.Flags().StringVar(&token.App, "app", "", "`name` of the only app whose backends an agent token may register")
 	cmd.Flags().DurationVar(&lasts, "for", 0, "lifetime of the token, a `duration` such as 90d (default until it is revoked)")
-	cmd.Flags().BoolVar(&token.Force, "force", false, "allow --for even if a POP runs an older version; that POP rejects the token")
+	cmd.Flags().BoolVar(&token.Force, "force", false, "with --for: create the token even if some POPs run an older version; the token never works at those POPs")
 	return cmd
 }
 

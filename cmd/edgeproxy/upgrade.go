@@ -62,7 +62,7 @@ cannot upgrade: restart it instead.` + runningHelp,
 // waitForTakeover waits until process pid answers for the POP and is ready or in maintenance. It returns
 // an error if a third process answers, or after upgradeTimeout.
 func (t *target) waitForTakeover(cmd *cobra.Command, before, pid int) error {
-	last := errors.New("the POP has not answered yet")
+	last := errors.New("the POP did not answer a status request")
 	for end := time.Now().Add(upgradeTimeout); time.Now().Before(end); {
 		var st api.Status
 		err := t.callPOP(cmd, func(ctx context.Context, pop *api.Client) (err error) {

@@ -157,7 +157,7 @@ of that interface. So the interface keeps them, and traffic is not interrupted.`
 			})
 		},
 	}
-	cmd.Flags().StringVar(&running, "running", "", "print a file for \"wg syncconf\" to update this WireGuard `interface`, which runs on this machine")
+	cmd.Flags().StringVar(&running, "running", "", "name of a running WireGuard `interface` on this machine; the output is then in the format for \"wg syncconf\"")
 	return cmd
 }
 

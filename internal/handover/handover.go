@@ -136,7 +136,7 @@ func Inherit() (*Estate, error) {
 		}
 	}
 	if e.control == nil {
-		return nil, fmt.Errorf("the environment variable %s is set without a socket named %s: the variable is only for edgeproxy upgrades, so unset it", Variable, controlSocket)
+		return nil, fmt.Errorf("the environment variable %s is set, but does not list the socket %s: the variable is only for edgeproxy upgrades, so unset it", Variable, controlSocket)
 	}
 	return e, nil
 }

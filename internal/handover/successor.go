@@ -98,7 +98,7 @@ func (h *Heir) Give() error { return h.control.send(message{Yours: true}) }
 func (h *Heir) Serving(ctx context.Context) (unserved []string, err error) {
 	m, err := h.control.receive(ctx)
 	if err == nil && !m.Serving {
-		err = fmt.Errorf("the process sent the unexpected message %+v", m)
+		err = fmt.Errorf("internal error: it sent the unexpected message %+v", m)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("the new process (pid %d) did not take over: %w", h.PID, err)

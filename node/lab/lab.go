@@ -100,7 +100,7 @@ func (c Config) Validate() error {
 	// them is dead, a region is drained and there is a crowd.
 	each := c.Backends / min(c.POPs, len(regions))
 	if room := hardLimit / 2 * max(1, each-1); c.Users > room {
-		return fmt.Errorf("%d concurrent users could overload a region of %d backends (hard limit %d each) if one backend fails: use at most %d", c.Users, each, hardLimit, room)
+		return fmt.Errorf("%d concurrent users could overload a region of %d backends (hard limit %d each) if one backend fails: use at most %d users", c.Users, each, hardLimit, room)
 	}
 	return nil
 }

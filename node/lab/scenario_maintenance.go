@@ -19,7 +19,7 @@ func (s *scenario) maintain(ctx context.Context, name string) (string, error) {
 		p, _ = choose(s, inService)
 	}
 	if !slices.Contains(inService, p) || len(inService) < 2 {
-		return "", fmt.Errorf("cannot put POP %q in maintenance: the lab needs this POP and at least one other POP to be running, not cut off and not in maintenance", name)
+		return "", fmt.Errorf("cannot drain POP %q for maintenance: it is stopped, cut off or already drained, or no other POP can take its clients", name)
 	}
 	writer, err := s.chooseWriter(p.region)
 	if err != nil {

@@ -36,7 +36,7 @@ func (t *testbed) insert(ctx context.Context, writer *pop, id, app string, regio
 // restrictToPOP writes that only one POP can reach a backend.
 func (t *testbed) restrictToPOP(ctx context.Context, writer *pop, id, name string) error {
 	if _, err := writer.db.ExecContext(ctx, "INSERT INTO backend_pops VALUES (?, ?)", id, name); err != nil {
-		return fmt.Errorf("cannot assign backend %s to a POP in the database of %s: %w", id, writer.name, err)
+		return fmt.Errorf("cannot assign backend %s to a POP: writing to the database of POP %s failed: %w", id, writer.name, err)
 	}
 	return nil
 }

@@ -38,7 +38,7 @@ func (d details) candidates(cfg agent.Config, log zerolog.Logger) (all []candida
 		all = append(all, candidate{at.addr, a})
 	}
 	if len(all) == 0 {
-		return nil, errors.New("the container has no address: publish its port, or name one of its networks in edgeproxy.network")
+		return nil, errors.New("the container has no address: publish its port, or name one of its networks in the label edgeproxy.network")
 	}
 	return all, nil
 }

@@ -24,7 +24,7 @@ func CheckEarlier(file, key string) error {
 	secret := keyFileOf(file)
 	if old, err := os.ReadFile(secret); err == nil {
 		if earlier, err := identity.ParseKey(pasted.Secret(string(old))); err != nil || earlier.ID() != k.ID() {
-			return fmt.Errorf("%s is the secret of another mesh, and %s does not use it: rejoin that mesh with \"edgeproxy join\" and its token, or move the secret file away", secret, file)
+			return fmt.Errorf("the file %s holds the secret of another mesh, and the configuration file %s does not use it: rejoin that mesh with \"edgeproxy join\" and its token, or move the secret file away", secret, file)
 		}
 	}
 	if file != DefaultFile {

@@ -34,7 +34,7 @@ func (m *Machine) checkName(seed, bind, advertise netip.AddrPort, key identity.K
 	}
 	_, known := names.serf.StatusLTimes[name]
 	if _, err := os.Stat(m.database() + ".key"); known && err != nil {
-		return fmt.Errorf("a POP that is not running is called %s already: %w; if this machine replaces that POP, run on another POP: edgeproxy pop forget %[1]s", name, ErrNameTaken)
+		return fmt.Errorf("the name %s is taken by a POP that is not running: %w; if this machine replaces that POP, first run this command on another POP: edgeproxy pop forget %[1]s", name, ErrNameTaken)
 	}
 	return nil
 }

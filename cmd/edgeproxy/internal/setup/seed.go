@@ -48,7 +48,7 @@ func (m *Machine) CheckSeed(ctx context.Context, s Seed) error {
 }
 
 // errSecret is returned if the other POP has another secret than the token.
-var errSecret = errors.New("does not accept the secret of this token: run \"edgeproxy init\" on a POP of the mesh and copy the new join token")
+var errSecret = errors.New("does not accept the secret of this token: to print a new join token, run \"edgeproxy init\" on a POP of the mesh; it changes nothing there")
 
 func resolve(ctx context.Context, host string) (netip.Addr, error) {
 	if a, err := netip.ParseAddr(host); err == nil {
@@ -73,7 +73,7 @@ func dial(ctx context.Context, addr netip.AddrPort) (net.Conn, error) {
 }
 
 func noAnswer(addr netip.AddrPort, network string, err error) error {
-	return fmt.Errorf("%s does not answer by %s: open %s port %d in that machine's firewall, and check that edgeproxy runs there (%w)",
+	return fmt.Errorf("%s does not answer over %s: open %s port %d in that machine's firewall, and check that edgeproxy runs there (%w)",
 		addr, network, network, addr.Port(), err)
 }
 
@@ -121,7 +121,7 @@ func checkUDP(ctx context.Context, addr, bind, advertise netip.AddrPort, key ide
 	defer cancel()
 	err := ping(ctx, addr, probeConfig(bind, advertise, key))
 	if err != nil {
-		return fmt.Errorf("%s answers by TCP, but not by UDP: open UDP port %d in the firewalls of both machines, and check that %s is this machine's address; if this machine is behind NAT and you cannot open a port, give --behind-nat (%w)",
+		return fmt.Errorf("%s answers over TCP, but not over UDP: open UDP port %d in the firewalls of both machines, and check that %s is this machine's address; if this machine is behind NAT and you cannot open a port, give --behind-nat (%w)",
 			addr, addr.Port(), advertise.Addr(), err)
 	}
 	return nil

@@ -12,7 +12,7 @@ import (
 const service = "edgeproxy.service"
 
 // ErrNoService is returned if this machine has no service of the packages to start.
-var ErrNoService = errors.New("no edgeproxy service is installed here")
+var ErrNoService = errors.New("the systemd unit edgeproxy.service is not installed")
 
 // CheckService returns ErrNoService if the service of the packages is not installed. It returns another
 // error if the operator has replaced its unit file, because the new one may not read the configuration file.
@@ -26,7 +26,7 @@ func CheckService(ctx context.Context) error {
 	case err != nil || path == "":
 		return ErrNoService
 	case strings.HasPrefix(path, "/etc/"):
-		return fmt.Errorf("%s is a custom systemd unit and may not read this configuration: remove it and run \"systemctl daemon-reload\" "+
+		return fmt.Errorf("%s is a custom systemd unit, which might ignore this configuration: remove it and run \"systemctl daemon-reload\" "+
 			"to use the package's unit, or give --no-start and start the POP yourself", path)
 	}
 	return nil
