@@ -147,9 +147,9 @@ func (a *Agent) failureReason() string {
 	}
 	switch s := a.healthState(); {
 	case !s.Known:
-		return "not checked yet by the agent's health check"
+		return "no health check result yet"
 	case !s.Up:
-		return "the agent's health check fails: " + s.Why
+		return "the health check fails: " + s.Why
 	}
 	return ""
 }

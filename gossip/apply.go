@@ -125,7 +125,7 @@ func (m *Replicator) handleApplyError(ctx context.Context, s *stream, err error)
 	s.schedulePullLocked(time.Now().Add(retryPullAfter))
 	m.mu.Unlock()
 	if m.mayLog(s.peer, "store") {
-		m.log.Error().Err(err).Str("peer", s.node).Msg("cannot store records from another POP, requesting the records again")
+		m.log.Error().Err(err).Str("peer", s.node).Msg("cannot store row changes from another POP, requesting them again")
 	}
 }
 

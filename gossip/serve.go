@@ -82,7 +82,7 @@ func (m *Replicator) logHandshakeError(ctx context.Context, addr string, err err
 	m.reportConflict(err, node, addr)
 	m.rememberRefusal(node, err)
 	if m.mayLog(&m.unknownPeers, "refused") {
-		m.log.Warn().Err(err).Str("peer", node).Str("addr", addr).Msg("this POP did not accept a connection from another POP")
+		m.log.Warn().Err(err).Str("peer", node).Str("addr", addr).Msg("this POP rejected a connection from another POP, or the handshake failed")
 	}
 }
 

@@ -101,7 +101,7 @@ func decodeHello(b []byte) (h hello, err error) {
 	r := newBodyReader(b)
 	h.min, h.max = r.Uvarint(), r.Uvarint()
 	if r.Err == nil && (h.min > protocolMax || h.max < protocolMin) {
-		return h, fmt.Errorf("%w: the other POP supports versions %d to %d, this POP supports %d to %d; upgrade the older POP", errVersion, h.min, h.max, protocolMin, protocolMax)
+		return h, fmt.Errorf("%w: the POP that sent the handshake supports versions %d to %d, the POP that rejects it supports %d to %d; upgrade the older POP", errVersion, h.min, h.max, protocolMin, protocolMax)
 	}
 	h.node, h.nonce = r.name(crdt.MaxName), r.name(maxNonce)
 	h.clock = r.clock()

@@ -35,7 +35,7 @@ func (n *Node) resolveNameConflict(ctx context.Context) error {
 			if !n.installation.Generated {
 				return fmt.Errorf("%s: another live POP is called %s (seen at %s): give this POP a different name", n.cfg.Origin("node_id"), n.installation.Node, addr)
 			}
-			n.log.Warn().Str("node", n.installation.Node).Str("addr", addr).Msg("another live POP has this POP's generated name: this POP is a copy, and gets a new name")
+			n.log.Warn().Str("node", n.installation.Node).Str("addr", addr).Msg("this POP's data was copied from another live POP, so both have the same name: this POP gets a new name")
 			if err := n.installation.Abandon(n.cfg.DBPath); err != nil {
 				return fmt.Errorf("cannot rename this POP, whose name %s is also used by another POP: %w", n.installation.Node, err)
 			}

@@ -125,7 +125,7 @@ func caseNoBackend(t *testing.T, start starter) {
 	if got := r.expectEnd(t, 1, endNoBackend); got.Attempts != 0 || got.Backend != "" || got.Reason != string(route.ReasonNone) {
 		t.Errorf("access log: backend %q for %q at attempt %d; want none, no_backend, 0", got.Backend, got.Reason, got.Attempts)
 	}
-	if got := r.log.lines(t, "no backend available: all are down, draining or at their hard limit"); len(got) != 1 {
+	if got := r.log.lines(t, "no backend available: this listener has none that is up, not draining and below its hard limit"); len(got) != 1 {
 		t.Errorf("the log has no reason:\n%s", r.log)
 	}
 }

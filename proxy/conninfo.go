@@ -219,7 +219,7 @@ func (c *connInfo) endWithoutBackend() end {
 	if c.service.noListener {
 		c.server.explainListener.Do(c.logListener)
 	}
-	c.server.sampledLog.Warn().Stringer("client", c.peer).Str("app", c.service.App).Msg("no backend available: all are down, draining or at their hard limit")
+	c.server.sampledLog.Warn().Stringer("client", c.peer).Str("app", c.service.App).Msg("no backend available: this listener has none that is up, not draining and below its hard limit")
 	return endNoBackend
 }
 

@@ -148,4 +148,4 @@ const (
 // maxIdleWorkers is the maximum number of idle workers that a listener keeps.
 const maxIdleWorkers = 64
 
-var errTooManyConns = errors.New("this POP is at its connection limit (setting max_connections)")
+var errTooManyConns = errors.New("this POP is at its connection limit (set by max_connections, or by ulimit -n)")

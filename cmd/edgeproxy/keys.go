@@ -128,7 +128,7 @@ func keyInUse(ctx context.Context, pop *api.Client) (identity.Key, error) {
 		err = fmt.Errorf("the file %s.keys does not have the cluster key that POP %s uses", st.DB, st.Node)
 	}
 	if err != nil {
-		return identity.Key{}, fmt.Errorf("%w: run this command with sudo on the POP's own machine; if db_path is a relative path, run it in the POP's working directory", err)
+		return identity.Key{}, fmt.Errorf("%w: run this command with sudo on the machine of a POP that has a cluster key; if db_path is a relative path, run it in the POP's working directory", err)
 	}
 	return ring.Primary(), nil
 }

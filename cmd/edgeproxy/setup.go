@@ -32,7 +32,7 @@ func (s *setupCommand) addFlags(fs *pflag.FlagSet) {
 	fs.StringVar(&s.answers.Place, "place", "", "nearest `city`, such as frankfurt or sjc; sets region and position; ? lists all cities")
 	fs.StringVar(&s.answers.Region, "region", "", "`region` of this machine: us, eu, ap, sa, or a code of your own")
 	fs.StringVar(&s.answers.Name, "name", "", "`name` of this POP, unique in the mesh (default the host name)")
-	fs.StringVar(&s.answers.PublicAddr, "public-addr", "", "IP `address` at which clients and the other POPs reach this machine; sets both advertise_addr and public_addr (default the address of the default route)")
+	fs.StringVar(&s.answers.PublicAddr, "public-addr", "", "IP `address` at which clients and the other POPs reach this machine; sets advertise_addr, and public_addr unless the machine is behind NAT (default the address of the default route)")
 	fs.StringVar(&s.answers.Listen, "listen", "", "`host:port` of the default listener (default 0.0.0.0:8080)")
 	fs.StringVar(&s.answers.PublicZone, "public-zone", "", "`domain` that you delegate to the POPs, so that clients find the nearest one; the same on every machine")
 	fs.BoolVar(&s.answers.Secure, "secure", false, "make the POP private: no default listener, and the API needs a token, so commands need sudo")
@@ -65,7 +65,7 @@ func (s *setupCommand) configured() (*setup.Machine, error) {
 func (s *setupCommand) reportUnchanged(m *setup.Machine) error {
 	a, c := s.answers, m.Config
 	if a.Secure && !m.Secure() {
-		return fmt.Errorf("--secure cannot change this machine, which is configured already and is not private: set \"listen_addr: off\" and api_token in %s, and restart the systemd service", s.file)
+		return fmt.Errorf("--secure works only for a new POP; this machine is configured already, and its POP is not private: set \"listen_addr: off\" and api_token in %s, and restart the systemd service", s.file)
 	}
 	if a.Name != "" && a.Name != c.NodeID || a.RegionCode() != "" && !strings.EqualFold(a.RegionCode(), c.Region) {
 		s.cli.printStderr(fmt.Sprintf("warning: the name or region that you gave is ignored: this POP keeps the name %q and the region %s; edit %s to change them", c.NodeID, c.Region, s.file))

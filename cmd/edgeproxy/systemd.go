@@ -16,7 +16,7 @@ const secondPOPDelay = 5 * time.Second
 func newSystemdHints() (all []*cobra.Command) {
 	for name, hint := range map[string]string{
 		"start":   "systemd starts the POP: sudo systemctl start edgeproxy\non a new machine, use \"edgeproxy init\" or \"edgeproxy join\"",
-		"stop":    "systemd stops the POP: sudo systemctl stop edgeproxy\nto send its clients to other POPs first: sudo edgeproxy pop drain NAME",
+		"stop":    "systemd stops the POP: sudo systemctl stop edgeproxy\nto send its clients to other POPs first: sudo edgeproxy pop drain NAME --for 1h",
 		"restart": "systemd restarts the POP: sudo systemctl restart edgeproxy\nto keep open connections: sudo edgeproxy pop upgrade",
 		"reload":  "systemd reloads the POP's settings: sudo systemctl reload edgeproxy\nchanges of backends and services need no reload",
 		"logs":    "systemd keeps the POP's log: sudo journalctl -u edgeproxy -f\nfor changes of backends and services: sudo edgeproxy history",

@@ -40,7 +40,7 @@ func newTop(c *cli) *cobra.Command {
 you press q or Ctrl-C. In a pipe it prints once, or repeatedly with --interval.
 
 POPs (the queried POP is first):
-  state        alive, leaving, left, failed: as in "edgeproxy pop list"
+  state        alive, leaving, left, failed: as in "edgeproxy pop members"
                stale   the last load report is older than 3 s
                silent  it is older than 10 s; the connections are not counted
   rtt          estimated round-trip time from the queried POP

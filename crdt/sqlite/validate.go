@@ -36,7 +36,7 @@ func (b *batch) validate(rec crdt.Record, declared bool) error {
 		return fmt.Errorf("the replicated row has %d bytes, at most %d are allowed", size, crdt.MaxRecord)
 	}
 	if len(rec.Cells) == 0 && rec.Dead.IsZero() {
-		return errors.New("the replicated row is empty: it has no column and is not a delete")
+		return errors.New("the replicated row change is empty: it neither sets a value nor deletes the row")
 	}
 	if !rec.Dead.IsZero() && !validStamp(rec.Dead) {
 		return fmt.Errorf("the replicated row's deletion has an invalid timestamp: %v", rec.Dead)

@@ -217,7 +217,7 @@ func (j *joiner) loadSnapshot() {
 	p := j.pool
 	known, invalidLines, err := readSnapshot(p.cfg.Snapshot)
 	if err != nil {
-		p.log.Warn().Err(err).Msg("cannot read the saved addresses of the other POPs")
+		p.log.Warn().Err(err).Msg("starting without the saved addresses of the other POPs")
 	}
 	if invalidLines > 0 {
 		p.log.Warn().Int("lines", invalidLines).Str("file", p.cfg.Snapshot).Msg("file of POP addresses is damaged, ignoring its invalid lines")

@@ -55,7 +55,7 @@ func (f *snapshotFile) save(members []Member) error {
 		return nil
 	}
 	f.failed = true
-	return fmt.Errorf("cannot save the POP addresses: %w", err)
+	return fmt.Errorf("cannot write the file: %w", err)
 }
 
 // readSnapshot returns the addresses in the file by member name, and the number of lines that it

@@ -45,7 +45,7 @@ var texts = [count]struct{ name, cause string }{
 	Served:        {name: "served"},
 	NoData:        {name: "no_data"},
 	Stranger:      {name: "stranger"},
-	NoBackend:     {"no_backend", "all backends are down or full"},
+	NoBackend:     {"no_backend", "all backends are down, drained or full"},
 	ConnectFailed: {"connect_failed", "the POP cannot connect to a backend"},
 	ServiceFull:   {"service_full", "the service has reached its --max-connections"},
 	Closed:        {"backend_closed", "the backend accepts connections and closes them without sending data"},

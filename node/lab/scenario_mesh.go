@@ -225,7 +225,7 @@ func (s *scenario) endDrain(region geo.Region) {
 // starts backends there if that region has none. It checks that the POP gets clients.
 func (s *scenario) join(ctx context.Context, place string) (string, error) {
 	if place != "" && (s.testbed.pop(place) != nil || !slices.ContainsFunc(geo.Cities(), func(c geo.City) bool { return string(c.Region) == place })) {
-		return "", fmt.Errorf("cannot add a POP in %q: the city is unknown, or has a POP already; give another city's region, such as us-sjc or eu-mad", place)
+		return "", fmt.Errorf("cannot add a POP in %q: the lab does not know this region, or has a POP there already; give another region, such as us-sjc or eu-mad", place)
 	}
 	seed, err := s.chooseWriter("")
 	if err != nil {

@@ -46,7 +46,7 @@ const (
 var (
 	errNotHandshake = fmt.Errorf("%w: the client's data does not begin with a TLS handshake record", ErrNotTLS)
 	errSSL2         = fmt.Errorf("%w: the client sent an SSL 2 hello, which is not supported", ErrNotTLS)
-	errVersion      = fmt.Errorf("%w: the version of a TLS record is not 3.x", ErrNotTLS)
+	errVersion      = fmt.Errorf("%w: a TLS record has an invalid version", ErrNotTLS)
 	errNotHello     = fmt.Errorf("%w: the handshake does not begin with a ClientHello", ErrNotTLS)
 	errInterleaved  = fmt.Errorf("%w: the TLS handshake message is interrupted by a record of another type", ErrMalformed)
 	errRecordSize   = fmt.Errorf("%w: a TLS record is empty or longer than 16384 bytes", ErrMalformed)

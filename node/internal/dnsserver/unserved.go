@@ -51,7 +51,7 @@ func (s *Server) updateUnserved(now time.Time) {
 	}
 	for _, app := range before {
 		if !slices.Contains(apps, app) {
-			s.log.Info().Str("app", app).Msg("the app in public DNS has a working backend again")
+			s.log.Info().Str("app", app).Msg("the app in public DNS has a working backend again, or its failed backends were taken out of service")
 		}
 	}
 	u.apps.Store(&apps)

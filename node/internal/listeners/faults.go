@@ -25,7 +25,7 @@ func (l *Listeners) setFaultsLocked(faults []mesh.Fault) {
 	previous := make(map[mesh.Fault]bool, len(l.faults))
 	for _, f := range l.faults {
 		if previous[f] = true; !current[f] {
-			l.log.Info().Str("app", f.App).Str("listen", f.Listen).Str("was", f.Error).Msg("service fault resolved: the service is served as configured again")
+			l.log.Info().Str("app", f.App).Str("listen", f.Listen).Str("was", f.Error).Msg("a fault of a service has ended")
 		}
 	}
 	for _, f := range faults {

@@ -39,6 +39,6 @@ func (m *Monitor) checkBackend(ctx context.Context, id string) {
 	case hollow:
 		m.log.Warn().Str("backend", id).Msg("backend accepts connections and closes them without sending data; its clients go to other backends")
 	default:
-		m.log.Info().Str("backend", id).Msg("backend has stopped closing connections early, and can get clients again")
+		m.log.Info().Str("backend", id).Msg("backend is no longer avoided for closing connections early")
 	}
 }

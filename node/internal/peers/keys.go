@@ -108,7 +108,7 @@ func (k *Keys) Verify(h gossip.Hello) error {
 		first, ok = k.unsaved[h.Node]
 	}
 	if ok && first != key {
-		return fmt.Errorf("the POP name %s is bound to another key: an earlier POP used this name; if that POP is gone for good, run on any POP of the mesh: edgeproxy pop forget %s", h.Node, shellword.Quote(h.Node))
+		return fmt.Errorf("the POP name %s is bound to another key: an earlier POP used this name; if its machine was replaced or is gone for good, run on another POP: edgeproxy pop forget %s", h.Node, shellword.Quote(h.Node))
 	}
 	if !ok {
 		k.unsaved[h.Node] = key

@@ -52,7 +52,7 @@ func (r *records) quarantined(ctx context.Context, row string) (keys []crdt.Key,
 		}
 	}
 	if len(keys) == 0 {
-		return nil, fmt.Errorf("%w: no record of %q is in quarantine (the list of rejected row changes)", api.ErrNotFound, row)
+		return nil, fmt.Errorf("%w: no record of %q is in quarantine (row changes that wait because their timestamp is in the future)", api.ErrNotFound, row)
 	}
 	return keys, nil
 }

@@ -147,7 +147,7 @@ func Open(ctx context.Context, cfg Config, db Database, before *Replication, bas
 		return nil, err
 	}
 	if r.knownPeers, err = peers.Open(settings.DBPath+".peers", atomicfile.WriteJSON); err != nil {
-		log.Warn().Err(err).Msg("cannot read the list of known POPs, starting without it")
+		log.Warn().Err(err).Msg("starting without the list of known POPs")
 	}
 	if err := r.startReplica(ctx); err != nil {
 		return nil, err

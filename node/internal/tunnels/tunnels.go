@@ -102,7 +102,7 @@ func (t *Tunnels) awaitBackend(id string) (addr netip.AddrPort, timeout time.Dur
 func ownBackend(snap *mesh.Snapshot, id string, timeout time.Duration) (netip.AddrPort, time.Duration, error) {
 	b, exists := snap.Backend(id)
 	if !exists || b.At != snap.Self.Node || b.Deleted || !b.Healthy {
-		return netip.AddrPort{}, 0, fmt.Errorf("backend %q cannot be reached through %s: that POP has no such backend, or the backend is marked unhealthy", id, snap.Self.Node)
+		return netip.AddrPort{}, 0, fmt.Errorf("backend %q cannot be reached through %s: that POP has no such backend, or the backend is disabled or belongs to another POP", id, snap.Self.Node)
 	}
 	return b.Addr, cmp.Or(snap.Service(b.App).ConnectTimeout, timeout), nil
 }

@@ -103,7 +103,7 @@ func (h *Handover) startSuccessor(ctx context.Context, cmd *exec.Cmd) (version s
 func (h *Handover) Finish(ctx context.Context) (unserved []string, err error) {
 	unserved, err = h.finish(ctx, servingTimeout)
 	for timeout := 2 * servingTimeout; err != nil; timeout *= 2 { // double the timeout each time: the machine may be slow
-		h.log.Error().Err(err).Msg("upgrade failed, rolling back; clients are served with the last snapshot of the rows")
+		h.log.Error().Err(err).Msg("upgrade failed, rolling back to the previous binary; clients are still served")
 		if _, err = h.startSuccessor(ctx, runningBinary(h.command())); err == nil {
 			unserved, err = h.finish(ctx, timeout)
 		}
