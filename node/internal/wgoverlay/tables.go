@@ -185,7 +185,7 @@ func (p *rowReader) addr(column string) netip.Addr {
 	}
 	a, err := netip.ParseAddr(text)
 	if err == nil && (a.Is4In6() || a.Zone() != "") {
-		err = fmt.Errorf("address %q: want a plain IPv4 or IPv6 address, without a suffix such as %%eth0 or the prefix ::ffff:", text)
+		err = fmt.Errorf("address %q: want a plain IPv4 or IPv6 address, without a suffix such as %%eth0 or a prefix ::ffff: before an IPv4 address", text)
 	}
 	p.fail(err)
 	return a
