@@ -4,8 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"sync"
+	"syscall"
 	"time"
 )
 
@@ -66,19 +68,25 @@ func (m *Replicator) Serve(ctx context.Context, ln net.Listener) error {
 	}
 }
 
+// joinCheckName is the name under which "edgeproxy join" tests its secret. It hangs up after the TLS handshake.
+const joinCheckName = "join"
+
 // logHandshakeError counts and logs a failed incoming handshake. Any program that can reach the port
 // can cause one, so the log is limited.
 func (m *Replicator) logHandshakeError(ctx context.Context, addr string, err error) {
 	if ctx.Err() != nil || errors.Is(err, errDuplicate) || errors.Is(err, errReplaced) {
 		return
 	}
-	m.stats.handshakesRefused.Add(1)
-	m.countFrameError(err)
 	var r *peerError
 	node := ""
 	if errors.As(err, &r) {
 		node = r.node
 	}
+	if node == joinCheckName && (errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET)) {
+		return
+	}
+	m.stats.handshakesRefused.Add(1)
+	m.countFrameError(err)
 	m.reportConflict(err, node, addr)
 	m.rememberRefusal(node, err)
 	if m.mayLog(&m.unknownPeers, "refused") {

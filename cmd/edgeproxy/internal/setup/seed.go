@@ -101,7 +101,7 @@ func checkSync(ctx context.Context, addr netip.AddrPort, key identity.Key) error
 	if err != nil {
 		return err
 	}
-	creds, err := identity.NewCredentials("join", node, identity.NewKeyring(key))
+	creds, err := identity.NewCredentials("join", node, identity.NewKeyring(key)) // POPs log no warning for this name
 	if err != nil {
 		return err
 	}
