@@ -25,7 +25,7 @@ type outcome struct {
 	window     time.Duration
 }
 
-// layer is what a proxy speaks with its clients. A target has a process for each.
+// layer is the protocol between a proxy and its clients. A target runs one process for each layer.
 type layer string
 
 const (

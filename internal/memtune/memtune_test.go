@@ -11,8 +11,11 @@ import (
 
 var sink []byte
 
+var sample = make([]metrics.Sample, 1)
+
+// metric does not allocate. A collection that it started would take the place of the forced one.
 func metric(name string) uint64 {
-	sample := []metrics.Sample{{Name: name}}
+	sample[0].Name = name
 	metrics.Read(sample)
 	return sample[0].Value.Uint64()
 }
