@@ -15,7 +15,16 @@ func newManual() *cobra.Command {
 		Example: `  edgeproxy manual /usr/local/share/man/man1`,
 		Args:    checkArgs("a directory"),
 		RunE: func(cmd *cobra.Command, args []string) error {
+			keepLineBreaks(cmd.Root())
 			return doc.GenManTree(cmd.Root(), &doc.GenManHeader{Section: "1", Source: "edgeproxy " + version()}, args[0])
 		},
+	}
+}
+
+// keepLineBreaks marks the help of cmd and its subcommands as preformatted, so that its tables stay tables.
+func keepLineBreaks(cmd *cobra.Command) {
+	cmd.Long = "```\n" + cmd.Long + "\n```"
+	for _, sub := range cmd.Commands() {
+		keepLineBreaks(sub)
 	}
 }

@@ -35,14 +35,22 @@ func newSystemdHints() (all []*cobra.Command) {
 	return all
 }
 
-// warnOfSecondPOP says on a terminal that the package's POP runs already, and waits for secondPOPDelay. It does
-// not ask, because a script on a terminal would wait for ever.
+// warnOfSecondPOP says on a terminal that this machine has the package's POP, and waits for secondPOPDelay. It
+// does not ask, because a script on a terminal would wait for ever.
 func (c *cli) warnOfSecondPOP(ctx context.Context) {
-	if !isTerminal(c.stderr) || !setup.ServiceRuns(ctx) {
+	if !isTerminal(c.stderr) {
 		return
 	}
-	c.printStderr("a POP already runs on this machine, as edgeproxy.service")
-	c.printStderr(`"sudo edgeproxy status" shows the running POP; "edgeproxy --help" lists all commands`)
+	switch installed, running := setup.ServiceState(ctx); {
+	case running:
+		c.printStderr("a POP already runs on this machine, as edgeproxy.service")
+		c.printStderr(`"sudo edgeproxy status" shows it, "edgeproxy --help" all commands`)
+	case installed:
+		c.printStderr(`this machine's POP is stopped: "sudo systemctl start edgeproxy"`)
+		c.printStderr(`on a new machine, use "sudo edgeproxy init" or "sudo edgeproxy join"`)
+	default:
+		return
+	}
 	c.printStderr(fmt.Sprintf("starting a second POP in %v; press Ctrl-C to cancel", secondPOPDelay))
 	time.Sleep(secondPOPDelay) // no signal handler is installed yet, so Ctrl-C ends the process
 }

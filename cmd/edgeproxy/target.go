@@ -237,7 +237,7 @@ func readPop(path string) (api.PopFile, error) {
 			path = abs
 		}
 		if _, err := os.Stat(setup.DefaultFile); err == nil {
-			return pop, fmt.Errorf("%w (%s does not exist): start the service with \"systemctl start edgeproxy\", "+
+			return pop, fmt.Errorf("%w (%s does not exist): start the service with \"sudo systemctl start edgeproxy\", "+
 				"or name a POP with --api host:port, or a database file with --db", errNoPOP, path)
 		}
 		return pop, fmt.Errorf("%w (%s does not exist): start a POP with \"edgeproxy serve\", "+

@@ -43,7 +43,8 @@ func StartService(ctx context.Context) error {
 	return fmt.Errorf("cannot start %s: %w\n%s%s", service, err, out, log)
 }
 
-// ServiceRuns reports whether the service of the packages is running.
-func ServiceRuns(ctx context.Context) bool {
-	return exec.CommandContext(ctx, "systemctl", "is-active", "--quiet", service).Run() == nil
+// ServiceState reports whether the service of the packages is installed, and whether it is running.
+func ServiceState(ctx context.Context) (installed, running bool) {
+	out, _ := exec.CommandContext(ctx, "systemctl", "show", "--property=LoadState,ActiveState", service).Output() // empty without systemd
+	return strings.Contains(string(out), "LoadState=loaded"), strings.Contains(string(out), "ActiveState=active")
 }
