@@ -94,8 +94,8 @@ func parseLine(line string) (level zerolog.Level, component, text string) {
 			}
 		}
 	}
-	if strings.HasSuffix(text, "Shutdown without a Leave") {
-		level = zerolog.DebugLevel // happens at every restart
+	if strings.HasSuffix(text, "Shutdown without a Leave") || strings.Contains(text, "Refuting an alive message") {
+		level = zerolog.DebugLevel // both happen at every restart
 	}
 	for _, c := range []string{"serf", "memberlist"} {
 		if rest, ok := strings.CutPrefix(text, c+":"); ok {
