@@ -1,6 +1,7 @@
 package mesh
 
 import (
+	"cmp"
 	"errors"
 	"math"
 	"net/netip"
@@ -17,6 +18,7 @@ import (
 // values, and that it is the same when it is written and read again.
 func FuzzParseBackend(f *testing.F) {
 	f.Add("seed", "sa-node-1|myapp|sa|10.50.1.1", int64(8080), int64(100), 1.0)
+	f.Add("ssssi", "db-1|db|eu|DB.example.com", int64(5432), int64(0), 0.0)
 	f.Add("nnnnnnnnnn", "", int64(0), int64(0), 0.0)
 	f.Add("ssssssssss", "a|b|eu|fe80::1%eth0|80|1|2|3|4|0", int64(1), int64(-1), 80.0)
 	f.Add("bbbbfifbis", "a|b|EU |::ffff:1.2.3.4|65535|1", int64(70000), int64(math.MaxInt64), math.NaN())
@@ -86,8 +88,8 @@ func checkBackend(t *testing.T, b Backend) {
 		t.Errorf("region %q", b.Region)
 	}
 	ip := b.Addr.Addr()
-	if !b.Addr.IsValid() || b.Addr.Port() == 0 || ip.Is4In6() || ip.IsUnspecified() || ip.IsMulticast() || ip == netip.MustParseAddr("255.255.255.255") || len(ip.Zone()) > 15 {
-		t.Errorf("address %v", b.Addr)
+	if b.Addr.IsValid() == (b.Host != "") || b.Addr.Port() == 0 || ip.Is4In6() || ip.IsUnspecified() || ip.IsMulticast() || ip == netip.MustParseAddr("255.255.255.255") || len(ip.Zone()) > 15 {
+		t.Errorf("address %v, host name %q", b.Addr, b.Host)
 	}
 	for _, n := range []int64{b.Weight, b.SoftLimit, b.HardLimit} {
 		if n < 0 || n > MaxNumber {
@@ -108,7 +110,7 @@ func backendRow(b Backend) []any {
 		return 0
 	}
 	return []any{
-		b.ID, b.App, string(b.Region), b.Addr.Addr().String(), int64(b.Addr.Port()), number(b.Healthy),
+		b.ID, b.App, string(b.Region), cmp.Or(b.Host, b.Addr.Addr().String()), int64(b.Addr.Port()), number(b.Healthy),
 		b.Weight, b.SoftLimit, b.HardLimit, number(b.Deleted),
 	}
 }
