@@ -3,7 +3,6 @@ package edgeproxy_test
 import (
 	"go/ast"
 	"go/token"
-	"go/types"
 	"os"
 	"regexp"
 	"strconv"
@@ -39,85 +38,6 @@ func stringValue(n ast.Node) (value string) {
 		value, _ = strconv.Unquote(lit.Value) // the parser has accepted it
 	}
 	return value
-}
-
-// warningLiterals returns n if it is a literal of api.Warning that is not empty, or its elements if it is a slice of them.
-func warningLiterals(n ast.Node) (all []*ast.CompositeLit) {
-	lit, ok := n.(*ast.CompositeLit)
-	if !ok || lit.Type == nil || len(lit.Elts) == 0 {
-		return nil
-	}
-	switch types.ExprString(lit.Type) {
-	case "api.Warning":
-		all = append(all, lit)
-	case "[]api.Warning":
-		for _, e := range lit.Elts {
-			if element, ok := e.(*ast.CompositeLit); ok {
-				all = append(all, element)
-			}
-		}
-	}
-	return all
-}
-
-// helpField returns the value of the field Help, or nil.
-func helpField(lit *ast.CompositeLit) ast.Expr {
-	for _, e := range lit.Elts {
-		if field, ok := e.(*ast.KeyValueExpr); ok && types.ExprString(field.Key) == "Help" {
-			return field.Value
-		}
-	}
-	return nil
-}
-
-// takesHelp reports whether call is to a closure whose first parameter is called help.
-func takesHelp(call *ast.CallExpr) bool {
-	name, ok := call.Fun.(*ast.Ident)
-	if !ok || name.Obj == nil {
-		return false
-	}
-	assign, ok := name.Obj.Decl.(*ast.AssignStmt)
-	if !ok {
-		return false
-	}
-	closure, ok := assign.Rhs[0].(*ast.FuncLit)
-	return ok && strings.HasPrefix(types.ExprString(closure.Type), "func(help,")
-}
-
-// TestEveryWarningNamesItsEntry: Help is a string literal, in the warning itself or as the argument help of
-// the closure that makes it. It is the anchor of an entry, and every entry has a warning.
-func TestEveryWarningNamesItsEntry(t *testing.T) {
-	_, entries, _ := strings.Cut(readTroubleshooting(t), "\n## Warnings\n")
-	used := map[string]bool{}
-	for _, heading := range regexp.MustCompile(`(?m)^### (.*)`).FindAllStringSubmatch(entries, -1) {
-		used[strings.ReplaceAll(strings.ToLower(heading[1]), " ", "-")] = false
-	}
-	use := func(file string, help ast.Expr) {
-		anchor := stringValue(help)
-		if _, ok := used[anchor]; !ok {
-			t.Errorf("%s: a warning has Help %q, which is no entry under Warnings in %s", file, anchor, troubleshootingPage)
-		}
-		used[anchor] = true
-	}
-	inspectProduct(t, func(file string, n ast.Node) bool {
-		if v, ok := n.(*ast.ValueSpec); ok && v.Names[0].Name == "checksAfterExpulsion" {
-			return false // a checklist that status does not print
-		}
-		if call, ok := n.(*ast.CallExpr); ok && takesHelp(call) {
-			use(file, call.Args[0])
-		}
-		for _, lit := range warningLiterals(n) {
-			if help := helpField(lit); help == nil || types.ExprString(help) != "help" {
-				use(file, help)
-			}
-		}
-		return true
-	})
-	for anchor, isUsed := range used {
-		if !isUsed {
-			t.Errorf("%s: no warning names the entry %s", troubleshootingPage, anchor)
-		}
-	}
 }
 
 // TestTroubleshootingQuotesRealMessages looks in the source for the messages that begin a paragraph or a table row.

@@ -156,8 +156,16 @@ type Status struct {
 	Faults      []mesh.Fault   `json:"faults"` // configuration that a live POP cannot apply
 	Certs       []Certificate  `json:"certificates,omitempty"`
 	Warnings    []Warning      `json:"warnings,omitempty"` // problems in the mesh, the worst first; of a running POP
+	Advice      []Warning      `json:"advice,omitempty"`   // hints that need no action; of a running POP
 	MeshStatus                 // of a running POP
 }
+
+// The severities of warnings, the worst first.
+const (
+	Outage = "outage" // clients fail now
+	Risk   = "risk"   // clients are served, but something is broken
+	Advice = "advice" // probably not what the operator wants
+)
 
 // Warning describes a problem in a sentence.
 type Warning struct {
@@ -165,12 +173,17 @@ type Warning struct {
 	Command string    `json:"command,omitempty"` // shows details or solves the problem; one on each line
 	Since   time.Time `json:"since,omitzero"`    // zero: unknown
 	Help    string    `json:"help,omitempty"`    // anchor of its entry in docs/troubleshooting.md; empty from earlier versions
+
+	Severity string `json:"severity,omitempty"` // Outage, Risk or Advice; empty from earlier versions
+	Subject  string `json:"subject,omitempty"`  // tells it from the other warnings of its kind
+	App      string `json:"app,omitempty"`      // if it is about one app
+	POP      string `json:"pop,omitempty"`      // the POP that has found it, unless all POPs can
 }
 
-// AppWarning warns that an app has lost most of its serving backends by a change.
+// AppWarning is a warning as watchers get it.
 type AppWarning struct {
 	App  string `json:"app"`
-	Lost int    `json:"lost"` // number of backends
+	Lost int    `json:"lost"` // number of serving backends that a change has taken away; 0 for other kinds of warnings
 	Warning
 }
 

@@ -137,7 +137,7 @@ func TestLossWarning(t *testing.T) {
 			}
 			return fmt.Errorf("warnings %+v", p.Status(t).Warnings)
 		})
-		p.ExpectLog(t, "a change took most of an app's backends out of service", command)
+		p.ExpectLog(t, "warning begins", "backends-lost-by-a-change", command)
 		if n := p.Metric(t, "edgeproxy_app_backends_taken_away"); n != 4 {
 			t.Errorf("the metric is %v", n)
 		}

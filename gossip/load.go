@@ -3,6 +3,7 @@ package gossip
 import (
 	"cmp"
 	"maps"
+	"math"
 	"slices"
 	"time"
 
@@ -18,7 +19,7 @@ type Load struct {
 	Age    time.Duration // since the load was measured; without the time that it took to arrive
 	Whole  bool          // complete: backends that are not in it have no connections and are not checked by the sender
 	Counts map[string]int64
-	Rates  []LoadRate // without zeros
+	Rates  []LoadRate // one with the rate 0 is a note; see route.Note
 
 	Verdicts  map[string]LoadVerdict // of the backends that the sender checks
 	Unchecked []string               // backends that the sender no longer checks
@@ -122,12 +123,13 @@ func (s *stream) queueFullLoad() {
 	wakeup.Send(s.wakeup)
 }
 
-// highestRates returns the maxLoadRates highest rates.
+// highestRates returns at most maxLoadRates entries: the notes, and the highest rates.
 func highestRates(rates []LoadRate) []LoadRate {
 	if len(rates) <= maxLoadRates {
 		return rates
 	}
-	rates = slices.SortedFunc(slices.Values(rates), func(a, b LoadRate) int { return cmp.Compare(b.Rate, a.Rate) })
+	rank := func(r LoadRate) float64 { return cmp.Or(r.Rate, math.Inf(1)) }
+	rates = slices.SortedFunc(slices.Values(rates), func(a, b LoadRate) int { return cmp.Compare(rank(b), rank(a)) })
 	return rates[:maxLoadRates]
 }
 

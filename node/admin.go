@@ -3,15 +3,12 @@ package node
 import (
 	"context"
 	"os"
-	"slices"
 	"strings"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
-	"github.com/edgeproxy/edgeproxy/internal/schema"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/admin"
-	"github.com/edgeproxy/edgeproxy/node/internal/dnsserver"
 	"github.com/edgeproxy/edgeproxy/node/internal/listeners"
 	"github.com/edgeproxy/edgeproxy/node/internal/poplist"
 	"github.com/edgeproxy/edgeproxy/node/internal/tokens"
@@ -41,23 +38,12 @@ func (n *Node) Status(ctx context.Context) (api.Status, error) {
 		if st.MeshStatus, err = n.db.Replication().Status(ctx); err != nil {
 			st.Reasons = append(st.Reasons, "records: "+err.Error())
 		}
-		st.Warnings = append(st.Warnings, n.db.Replication().Warnings()...)
 		st.Overlay = n.overlay.Summary(time.Now())
 	}
-	if text := n.db.Store().LogWarning(); text != "" {
-		st.Warnings = append(st.Warnings, api.Warning{Help: "open-transaction", Text: text})
+	if len(n.cfg.PublicZones) > 0 && !n.geo.HasPositions() {
+		st.Geo.Hint = warnings.CityFileHint(n.db.POPs())
 	}
-	for _, w := range n.losses.Warnings() {
-		st.Warnings = append(st.Warnings, w.Warning)
-	}
-	listener := warnings.DefaultListener{Addr: n.addrs.Listen, App: n.cfg.App}
-	st.Warnings = slices.Concat(st.Warnings, n.clientWarnings(), n.warnings.List(st, time.Now()), warnings.Listeners(n.router.Snapshot(), listener), n.pops.Warnings())
-	st.Warnings = append(st.Warnings, warnings.HTTP(n.router.Snapshot(), listener, n.popsWithoutOption(schema.Ability("services", "http")), n.server.AppsWithHTTPClients())...)
-	n.addPlaceAdvice(&st)
-	st.Warnings = append(warnings.Policies(n.router, n.popsWithoutOption, time.Now()), st.Warnings...)
-	if zones, _ := n.Zones(ctx); len(zones.Zones) > 0 { // it never fails
-		st.Warnings = slices.Concat(st.Warnings, dnsserver.Warnings(zones.Servers), n.dnsServer.Warnings())
-	}
+	st.Warnings, st.Advice = n.warnings.List()
 	return st, nil
 }
 

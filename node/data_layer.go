@@ -10,23 +10,12 @@ import (
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/datalayer"
 	"github.com/edgeproxy/edgeproxy/node/internal/snapshot"
-	"github.com/edgeproxy/edgeproxy/node/internal/warnings"
 )
 
 // startLoader creates the data layer's loader and publishes its first snapshot.
 func (n *Node) startLoader(ctx context.Context, d *datalayer.Layer) error {
 	log := n.log.With().Str("component", "db").Logger()
-	weightless := "" // last logged warning about backends with weight 0
-	publish := func(u snapshot.Update) *mesh.Snapshot {
-		snap := n.publish(d, u)
-		if text := warnings.Weightless(snap); text != weightless {
-			weightless = text
-			if text != "" {
-				log.Warn().Msg(text)
-			}
-		}
-		return snap
-	}
+	publish := func(u snapshot.Update) *mesh.Snapshot { return n.publish(d, u) }
 	d.Loader = snapshot.New(snapshot.Config{Self: n.self, Positions: *n.positions.Load()}, d.Store, publish, log)
 	return d.Loader.Refresh(ctx)
 }

@@ -10,7 +10,6 @@ import (
 	"github.com/edgeproxy/edgeproxy/geo"
 	"github.com/edgeproxy/edgeproxy/node/internal/dnsserver"
 	"github.com/edgeproxy/edgeproxy/node/internal/poplist"
-	"github.com/edgeproxy/edgeproxy/node/internal/warnings"
 )
 
 // meshTime returns mesh time, or this machine's time without a mesh.
@@ -34,11 +33,7 @@ func (n *Node) EnablePOP(ctx context.Context, name string) error { return n.pops
 
 // Zones implements api.FrontDoor.
 func (n *Node) Zones(context.Context) (api.Zones, error) {
-	known, list := slices.Clone(n.cfg.PublicAddrs), n.db.POPs()
-	for _, p := range slices.Concat(list.Peers, list.Left) {
-		known = append(known, p.PublicAddrs...)
-	}
-	return api.Zones{Zones: append([]string{}, n.cfg.PublicZones...), Servers: dnsserver.NameServers(n.router.Snapshot().DNSRecords, known)}, nil
+	return api.Zones{Zones: append([]string{}, n.cfg.PublicZones...), Servers: dnsserver.NameServers(n.router.Snapshot().DNSRecords, n.cfg.PublicAddrs, n.db.POPs())}, nil
 }
 
 // SetNameServers implements api.FrontDoor. It replaces the name servers of the public zones.
@@ -61,16 +56,6 @@ func (n *Node) SetNameServers(ctx context.Context, names []string) error {
 // configuredPOP returns this POP as its configuration describes it, which needs no mesh.
 func (n *Node) configuredPOP() poplist.POP {
 	return poplist.POP{Name: n.self.Node, Region: n.self.Region, Position: n.self.Position, Addr: n.cfg.AdvertiseAddr, PublicAddrs: n.cfg.PublicAddrs, NameServer: len(n.cfg.PublicZones) > 0}
-}
-
-// addPlaceAdvice adds advice about POPs that are far apart to the status.
-func (n *Node) addPlaceAdvice(st *api.Status) {
-	if n.latest.Load().RegionOrder != "distance" { // else a region cannot be parted
-		st.Warnings = append(st.Warnings, warnings.FarApart(n.db.POPs(), n.paths(), n.router.Snapshot(), time.Now())...)
-	}
-	if len(n.cfg.PublicZones) > 0 && !n.geo.HasPositions() {
-		st.Geo.Hint = warnings.CityFileHint(n.db.POPs())
-	}
 }
 
 // regionIsEmpty reports whether a region has no POP, no country and no position.

@@ -9,7 +9,6 @@ import (
 	"github.com/edgeproxy/edgeproxy/node/internal/admin"
 	"github.com/edgeproxy/edgeproxy/node/internal/replication"
 	"github.com/edgeproxy/edgeproxy/node/internal/settings"
-	"github.com/edgeproxy/edgeproxy/node/internal/warnings"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 )
 
@@ -34,7 +33,7 @@ func (n *Node) Load(ctx context.Context) (api.Load, error) {
 
 // popTraffic describes this POP for the probe and the web page.
 func (n *Node) popTraffic() api.POPTraffic {
-	apps := warnings.DefaultListener{Addr: n.addrs.Listen, App: n.cfg.App}.Apps(n.router.Snapshot())
+	apps := n.defaultListener().Apps(n.router.Snapshot())
 	t := api.POPTraffic{DefaultApps: apps, TrustedProxies: settings.Proxy(n.latest.Load(), 0).Trusted, RoundTrips: map[string]float64{}}
 	for name, path := range n.paths() {
 		t.RoundTrips[name] = *path.RTT

@@ -7,6 +7,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/metrics"
 	"github.com/edgeproxy/edgeproxy/node/internal/replication"
+	"github.com/edgeproxy/edgeproxy/node/internal/warnings"
 )
 
 // metrics returns the handler for /metrics.
@@ -14,7 +15,7 @@ func (n *Node) metrics() http.Handler {
 	return metrics.Handler(metrics.Config{
 		Version: n.opts.Version, Node: n.installation.Node, Region: n.cfg.Region, MaxBackends: n.cfg.BackendMetrics, Forwards: len(n.cfg.DNSForward) > 0,
 	}, metrics.Parts{
-		Router: n.router, Server: n.server, Health: n.health, Countries: n.geo, Certificates: n.certs, Events: n.eventFeed, Losses: n.losses, Outcomes: n.outcomes, Overlay: n.overlay,
+		Router: n.router, Server: n.server, Health: n.health, Countries: n.geo, Certificates: n.certs, Events: n.eventFeed, Losses: n.losses, Outcomes: n.outcomes, Warnings: n.warnings, Overlay: n.overlay,
 		Tunnels: n.tunnels, Registrations: &n.registryCounts, Rights: n.rightsClient, DNS: n.dnsServer, Announcer: n.announcer,
 	}, measuredPOP{n}, n.log)
 }
@@ -25,5 +26,8 @@ type measuredPOP struct{ n *Node }
 func (p measuredPOP) Replication() *replication.Replication { return p.n.db.Replication() }
 func (p measuredPOP) NotReady() []string                    { return p.n.readiness.NotReady() }
 func (p measuredPOP) Faults() []mesh.Fault                  { return p.n.faults() }
-func (p measuredPOP) Unusable() map[string]api.Warning      { return p.n.unusable() }
 func (p measuredPOP) Reads() uint64                         { return p.n.db.Loader().Reads() }
+
+func (p measuredPOP) Unusable() map[string]api.Warning {
+	return warnings.Unusable(p.n.router.Snapshot(), p.n.defaultListener(), p.n.meshTime())
+}

@@ -125,7 +125,7 @@ type Node struct {
 	certs            *certificates.Certificates
 	httpServer       *certificates.HTTPServer
 	losses           *losses.Monitor
-	warnings         *warnings.Warnings
+	warnings         *warnings.Tracker
 	watchdog         *watchdog.Watchdog
 	pops             *pops.POPs
 	clientRules      *clientrules.Rules

@@ -62,7 +62,9 @@ func (n *Node) backgroundTasks() []task {
 		n.announcer.Run,
 		n.certs.Run,
 		n.connections.Record,
-		n.outcomes.Run,
+		n.warnings.Run,
+		n.signalWarnings,
+		func(ctx context.Context) { n.outcomes.Run(ctx, n.warnings.Signal) },
 		n.outcomes.CheckHollow,
 		func(ctx context.Context) { n.eventFeed.Follow(ctx, n.losses.Check) },
 		func(ctx context.Context) {

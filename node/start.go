@@ -27,7 +27,6 @@ import (
 	"github.com/edgeproxy/edgeproxy/node/internal/tokens"
 	"github.com/edgeproxy/edgeproxy/node/internal/tunnels"
 	"github.com/edgeproxy/edgeproxy/node/internal/upgrade"
-	"github.com/edgeproxy/edgeproxy/node/internal/warnings"
 	"github.com/edgeproxy/edgeproxy/node/internal/watchdog"
 	"github.com/edgeproxy/edgeproxy/node/internal/wgoverlay"
 	"github.com/edgeproxy/edgeproxy/proxy"
@@ -121,7 +120,7 @@ func (n *Node) buildMonitors(context.Context) error {
 	n.loopGuard = loopguard.New(n.installation.Node, cfg.AllowBackends)
 	n.hostNames = hostnames.New(hostnames.Config{Self: n.installation.Node, File: cfg.DBPath + ".hosts", Refusal: n.loopGuard.ResolvedRefusal}, n.log)
 	n.health = health.New(health.Config{Self: n.self, Incarnation: n.installation.Incarnation, DefaultCheck: check}, n.router, n.overlay, n.eventFeed, n.log)
-	n.losses = losses.New(n.router, n.health, n.eventFeed, n.recentChanges, n.log)
+	n.losses = losses.New(n.router, n.health, n.recentChanges)
 	n.popAdmin = admin.New(admin.Config{
 		App: cfg.App, Countries: n.geo, Health: n.health, HostNames: n.hostNames, LoopGuard: n.loopGuard, EmptyRegion: n.regionIsEmpty, Lacking: n.popsWithoutOption,
 		Listen: func() string { return n.addrs.Listen }, Reserved: func() map[string]string { return reservedAddrs(n.addrs) },
@@ -151,7 +150,6 @@ func (n *Node) buildProxy(context.Context) (err error) {
 	proxyCfg.Certificates = n.certs
 	n.tunnels = tunnels.New(tunnels.Config{ConnectTimeout: func() time.Duration { return n.latest.Load().ConnectTimeout }}, &n.db, n.router, n.loopGuard, n.log)
 	proxyCfg.Tunnels = n.tunnels
-	n.warnings = warnings.New(n.router, n.health, n.tunnels)
 	if n.overlay.Userspace() {
 		proxyCfg.Relay = proxy.Goroutines // connections of the userspace network stack have no descriptors
 	}
@@ -167,6 +165,7 @@ func (n *Node) buildProxy(context.Context) (err error) {
 	}
 	n.server = proxy.New(proxyCfg, n.router, n.geo, n.log.With().Str("component", "proxy").Logger())
 	n.outcomes = outcomes.New(n.installation.Node, n.server, n.router, n.log)
+	n.warnings = n.newWarnings()
 	n.connections = connections.New(n.installation.Node, n.server, n.router, n.health, &n.drainingProcesses, &n.db, n.popTraffic, n.log)
 	n.configure()
 	n.clientRules = clientrules.New(clientrules.Config{App: cfg.App, Now: n.meshTime, Write: n.db.Write}, n.router, n.server)

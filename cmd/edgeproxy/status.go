@@ -18,9 +18,10 @@ func newStatus(c *cli) *cobra.Command {
 		Use:     "status",
 		GroupID: groupAsk,
 		Short:   "Show the status of a POP and the problems of the mesh",
-		Long: `Prints "All is well", or the problems of the mesh. Each warning has a command
-that helps, and names its entry in troubleshooting.md. That page is in
-/usr/share/doc/edgeproxy/, and in docs/ of the source.
+		Long: `Prints "All is well", or the warnings of all POPs. Outages come first, then
+risks and advice. Each warning has a command that helps, and names its entry in
+troubleshooting.md. That page is in /usr/share/doc/edgeproxy/, and in docs/ of
+the source.
 
 The details of one POP follow: readiness, addresses, connections, backends,
 certificates, faults and invalid rows. POPs with the same rows print the same
@@ -50,41 +51,52 @@ digest. The exit code is 0 even if the POP is not ready; to test that, use
 	return cmd
 }
 
-// maxWarnings is the number of warnings that status prints.
+// maxWarnings is the number of warnings that status prints, unless there are more outages.
 const maxWarnings = 10
 
-// summary returns the warnings about the mesh, or one line if there are none. It returns "" if a file was asked.
+// summary returns the warnings about the mesh, or one line if there are none, and then the advice. It returns ""
+// if a file was asked.
 func summary(st api.Status) string {
 	if st.Started.IsZero() {
 		return ""
 	}
-	if len(st.Warnings) == 0 && st.Backends.Total == 0 {
-		return "There are no backends yet: edgeproxy backend add\n\n"
+	text := headline(st) + warningLines(st.Warnings) + "\n"
+	if len(st.Advice) > 0 {
+		text += "Advice:\n" + warningLines(st.Advice) + "\n"
 	}
-	if len(st.Warnings) == 0 {
-		alive := 0
-		for _, m := range st.Members {
-			if m.Status == "alive" {
-				alive++
-			}
+	return text
+}
+
+func headline(st api.Status) string {
+	if len(st.Warnings) > 0 {
+		return plural(len(st.Warnings), "warning") + ":\n"
+	}
+	if st.Backends.Total == 0 {
+		return "There are no backends yet: edgeproxy backend add\n"
+	}
+	alive := 0
+	for _, m := range st.Members {
+		if m.Status == "alive" {
+			alive++
 		}
-		return fmt.Sprintf("All is well: %s up, %s.\n\n", plural(st.Backends.Up, "backend"), plural(alive, "POP"))
 	}
-	text := plural(len(st.Warnings), "warning") + ":\n"
-	for i, w := range st.Warnings {
-		if i == maxWarnings {
-			text += fmt.Sprintf("  and %d more: edgeproxy status --json\n", len(st.Warnings)-maxWarnings)
-			break
+	return fmt.Sprintf("All is well: %s up, %s.\n", plural(st.Backends.Up, "backend"), plural(alive, "POP"))
+}
+
+func warningLines(all []api.Warning) (text string) {
+	for i, w := range all {
+		if i >= maxWarnings && w.Severity != api.Outage {
+			return text + fmt.Sprintf("  and %d more: edgeproxy status --json\n", len(all)-i)
 		}
 		text += "  " + printable(w.Text) + "\n"
 		for command := range strings.Lines(w.Command) {
 			text += "    " + printable(strings.TrimSuffix(command, "\n")) + "\n"
 		}
 		if w.Help != "" {
-			text += "    see troubleshooting.md#" + printable(w.Help) + "\n"
+			text += "    see troubleshooting.md#" + printable(w.Help) + strings.TrimSuffix(" ("+printable(w.Severity)+")", " ()") + "\n"
 		}
 	}
-	return text + "\n"
+	return text
 }
 
 func plural(n int, what string) string {

@@ -39,10 +39,10 @@ func newWatch(c *cli) *cobra.Command {
 		GroupID:    groupAsk,
 		SuggestFor: []string{"events", "follow", "tail", "changes"},
 		Short:      "Watch changes in the mesh",
-		Long: `Prints changes of backends, services, health and POPs as one POP sees them, one
-per line, until Ctrl-C. It first prints the current state, then each change. If
-the connection breaks, it reconnects and resumes after the last printed event.
-For changes that it missed, it prints only the latest state.
+		Long: `Prints changes of backends, services, health, POPs and warnings as one POP sees
+them, one per line, until Ctrl-C. It first prints the current state, then each
+change. If the connection breaks, it reconnects and resumes after the last
+printed event. For changes that it missed, it prints only the latest state.
 
   +  exists or was added      ~  changed      -  removed
 

@@ -35,7 +35,7 @@ const (
 	Service Kind = "service"
 	Health  Kind = "health" // of a backend, from health checks
 	Member  Kind = "member"
-	Warning Kind = "warning" // about an app
+	Warning Kind = "warning"
 )
 
 // Kinds contains all kinds.

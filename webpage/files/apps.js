@@ -91,7 +91,7 @@ function entryOf (app, open) {
 
 // isBroken reports whether a backend of the app is not up, or a warning names the app.
 function isBroken (app) {
-  return app.up < app.all.length || (last.status.warnings || []).some(w => w.text.startsWith(app.name + ': ') || w.text.includes(`app ${app.name} `) || w.text.includes(`app "${app.name}"`))
+  return app.up < app.all.length || (last.status.warnings || []).some(w => w.app === app.name || w.text.startsWith(app.name + ': ') || w.text.includes(`app ${app.name} `) || w.text.includes(`app "${app.name}"`))
 }
 
 // unfoldIfBroken unfolds an app once each time that it breaks.

@@ -68,15 +68,16 @@ function headline (warnings, backends) {
 function showProblems () {
   const box = byID('problems')
   const warnings = last.status.warnings || []
-  const text = JSON.stringify([headline(warnings, last.backends.backends), warnings.map(w => [w.text, w.command, w.help])])
+  const all = warnings.concat(last.status.advice || [])
+  const text = JSON.stringify([headline(warnings, last.backends.backends), all.map(w => [w.text, w.command, w.help, w.severity])])
   if (box.dataset.text !== text) {
     box.dataset.text = text
     box.classList.toggle('wrong', warnings.length > 0)
-    box.replaceChildren(element('p', {}, headline(warnings, last.backends.backends)), element('ul', {}, ...warnings.map(w => element('li', {},
+    box.replaceChildren(element('p', {}, headline(warnings, last.backends.backends)), element('ul', {}, ...all.map(w => element('li', {},
       w.text, element('span', { class: 'faint' }), w.command ? element('span', {}, ' — ', element('code', {}, w.command)) : null,
-      w.help ? element('small', {}, 'See docs/troubleshooting.md#' + w.help) : null))))
+      w.help ? element('small', {}, `See docs/troubleshooting.md#${w.help} (${w.severity})`) : null))))
   }
-  box.querySelectorAll('li > .faint').forEach((e, i) => { e.textContent = warnings[i].since ? ', for ' + age(warnings[i].since) : '' })
+  box.querySelectorAll('li > .faint').forEach((e, i) => { e.textContent = all[i].since ? ', for ' + age(all[i].since) : '' })
 }
 
 // path shows the round trip to a POP, and the third POP if the direct path is down.

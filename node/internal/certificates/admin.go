@@ -43,12 +43,12 @@ func (c *Certificates) List() (all []api.Certificate) {
 // Warnings returns what an operator has to know about the result of List.
 func Warnings(list []api.Certificate, now time.Time) (all []api.Warning) {
 	for _, c := range list {
-		w := api.Warning{Help: "certificate", Text: "certificate " + c.File}
+		w := api.Warning{Subject: c.File, Text: "certificate " + c.File}
 		switch end := timetext.Format(c.NotAfter); {
 		case c.Problem != "":
-			w.Text += ": " + c.Problem
+			w.Subject, w.Text = c.File+" (problem)", w.Text+": "+c.Problem
 		case now.After(c.NotAfter):
-			w.Text += " expired on " + end
+			w.Severity, w.Text = api.Outage, w.Text+" expired on "+end
 		case certs.EndsSoon(c.NotBefore, c.NotAfter, now):
 			w.Text += " expires on " + end
 		default:

@@ -15,9 +15,12 @@ import (
 // minNameServers is the number of name servers that a zone needs, so that one of them can be down.
 const minNameServers, maxNameServers = 2, 4
 
-// NameServers returns the name servers of the public zones. known are the public addresses of all POPs,
-// including those that are stopped.
-func NameServers(records []mesh.DNSRecord, known []netip.Addr) []api.NameServer {
+// NameServers returns the name servers of the public zones. own are the public addresses of this POP.
+func NameServers(records []mesh.DNSRecord, own []netip.Addr, list *poplist.List) []api.NameServer {
+	known := slices.Clone(own)
+	for _, p := range list.Peers {
+		known = append(known, p.PublicAddrs...)
+	}
 	all := []api.NameServer{}
 	for _, r := range records {
 		if r.Type != "NS" {
@@ -35,18 +38,8 @@ func NameServers(records []mesh.DNSRecord, known []netip.Addr) []api.NameServer 
 	return all
 }
 
-// Warnings returns a warning for each name server that has a problem.
-func Warnings(servers []api.NameServer) (all []api.Warning) {
-	for _, s := range servers {
-		if s.Problem != "" {
-			all = append(all, api.Warning{Help: "name-server", Text: "name server " + s.Name + " of the public zone: " + s.Problem, Command: "edgeproxy dns delegation --servers POP,POP"})
-		}
-	}
-	return all
-}
-
 // serverProblem returns why a name server with these addresses cannot be asked, or "". That happens if
-// the POP with this address has got another one, or was forgotten.
+// the POP with this address has got another one, has left or was forgotten.
 func serverProblem(addrs []string, known []netip.Addr) string {
 	for _, text := range addrs {
 		if a, err := netip.ParseAddr(text); err != nil || !slices.Contains(known, a.Unmap()) {

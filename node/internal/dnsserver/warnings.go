@@ -2,7 +2,6 @@ package dnsserver
 
 import (
 	"fmt"
-	"slices"
 	"strings"
 
 	"github.com/edgeproxy/edgeproxy/api"
@@ -17,9 +16,9 @@ func (s *Server) Warnings() (all []api.Warning) {
 	}
 	public := s.public.Load()
 	add := func(command, format string, args ...any) {
-		if w := (api.Warning{Help: "public-dns", Text: "public DNS " + fmt.Sprintf(format, args...), Command: command}); !slices.Contains(all, w) {
-			all = append(all, w)
-		}
+		text := fmt.Sprintf(format, args...)
+		subject, _, _ := strings.Cut(text, ": ")
+		all = append(all, api.Warning{Subject: subject, Text: "public DNS " + text, Command: command})
 	}
 	if len(public.addrs[0])+len(public.addrs[1]) == 0 {
 		add("", "leaves out all POPs, because none has a public address: set public_addr")
@@ -49,5 +48,5 @@ func (s *Server) Warnings() (all []api.Warning) {
 			add("edgeproxy backend list", "leaves out POP %s for %s: %s", f.POP, f.App, f.Error)
 		}
 	}
-	return append(all, outdated(s.parts.Router.Snapshot().DNSRecords, s.parts.Mesh.POPs())...)
+	return all
 }

@@ -173,11 +173,14 @@ func (f *Feed) SetMembers(all []api.Member, now time.Time) {
 	f.replaceAll(feed.Member, members, now)
 }
 
-// SetWarnings adds the changes of the warnings about apps.
+// SetWarnings adds the changes of the warnings. The key of a loss of backends is its app.
 func (f *Feed) SetWarnings(all []api.AppWarning, now time.Time) {
 	warnings := make([]object, len(all))
 	for i, w := range all {
-		warnings[i] = object{name: w.App, app: w.App, state: w}
+		warnings[i] = object{name: w.Help + "/" + w.Severity + "/" + w.Subject, app: w.App, state: w}
+		if w.Lost > 0 {
+			warnings[i].name = w.App
+		}
 	}
 	f.replaceAll(feed.Warning, warnings, now)
 }

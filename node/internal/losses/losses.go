@@ -2,7 +2,7 @@
 // serving backends away, with the command that undoes the change. And it ends the open connections
 // to lost backends, for the services that want it.
 //
-//	m := losses.New(router, health, feed, recentChanges, log)
+//	m := losses.New(router, health, recentChanges)
 //	go feed.Follow(ctx, m.Check) // calls it after each change
 //	warnings := m.Warnings()
 //
@@ -27,7 +27,6 @@ import (
 	"github.com/edgeproxy/edgeproxy/capacity"
 	"github.com/edgeproxy/edgeproxy/history"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
-	"github.com/rs/zerolog"
 )
 
 const (
@@ -36,11 +35,6 @@ const (
 	answerPause   = 50 * time.Millisecond // between two searches for an answer
 	maxUndone     = 5                     // changes in a command
 )
-
-// EventFeed sends the warnings to the clients that watch them.
-type EventFeed interface {
-	SetWarnings(all []api.AppWarning, now time.Time)
-}
 
 // ChangesFunc returns the changes of the operators' rows that were made within a duration before now,
 // the latest first.
@@ -56,9 +50,7 @@ type Health interface {
 type Monitor struct {
 	router  *route.Router
 	health  Health
-	feed    EventFeed
 	changes ChangesFunc
-	log     zerolog.Logger
 	current atomic.Pointer[[]api.AppWarning] // as of the last check
 
 	mu       sync.Mutex
@@ -69,8 +61,8 @@ type Monitor struct {
 }
 
 // New returns a monitor that has not seen any backends yet.
-func New(router *route.Router, h Health, feed EventFeed, changes ChangesFunc, log zerolog.Logger) *Monitor {
-	return &Monitor{router: router, health: h, feed: feed, changes: changes, log: log, backends: map[backendKey]*backend{}}
+func New(router *route.Router, h Health, changes ChangesFunc) *Monitor {
+	return &Monitor{router: router, health: h, changes: changes, backends: map[backendKey]*backend{}}
 }
 
 // Check counts the serving backends, and looks for the causes of losses. It reports whether it must be
@@ -93,10 +85,10 @@ func (m *Monitor) Check(ctx context.Context) (again bool) {
 			continue
 		}
 		if cause := m.explain(loss, suspects[loss.App], recent); cause != nil && !removedOnPurpose(snap, loss.App, cause) {
-			warnings = append(warnings, m.warn(loss, cause))
+			warnings = append(warnings, api.AppWarning{App: loss.App, Lost: loss.Before - loss.Left, Warning: newWarning(loss, cause)})
 		}
 	}
-	m.publish(warnings, now)
+	m.current.Store(&warnings)
 	return !m.pending.IsZero()
 }
 
@@ -132,32 +124,12 @@ func (m *Monitor) explain(loss capacity.Loss, suspects []*backend, recent func()
 	return slices.CompactFunc(cause, func(a, b history.Change) bool { return a.ID == b.ID })
 }
 
-// warn returns the warning about a loss, and logs it if it is new.
-func (m *Monitor) warn(loss capacity.Loss, cause []history.Change) api.AppWarning {
-	w := api.AppWarning{App: loss.App, Lost: loss.Before - loss.Left, Warning: newWarning(loss, cause)}
-	if !slices.ContainsFunc(m.Warnings(), func(old api.AppWarning) bool { return old.App == w.App && old.Command == w.Command }) {
-		m.log.Warn().Str("app", loss.App).Int("before", loss.Before).Int("left", loss.Left).Str("undo", w.Command).Msg("a change took most of an app's backends out of service")
-	}
-	return w
-}
-
-// publish replaces the warnings, and logs those that end.
-func (m *Monitor) publish(warnings []api.AppWarning, now time.Time) {
-	for _, old := range m.Warnings() {
-		if !slices.ContainsFunc(warnings, func(w api.AppWarning) bool { return w.App == old.App }) {
-			m.log.Info().Str("app", old.App).Msg("the warning about the app's lost backends has ended")
-		}
-	}
-	m.current.Store(&warnings)
-	m.feed.SetWarnings(warnings, now)
-}
-
 func newWarning(loss capacity.Loss, changes []history.Change) api.Warning {
 	app := loss.App
 	if app == "" {
 		app = "(no app)"
 	}
-	w := api.Warning{Help: "backends-lost-by-a-change", Since: loss.Since.UTC(), Command: "edgeproxy undo"}
+	w := api.Warning{Since: loss.Since.UTC(), Command: "edgeproxy undo"}
 	for _, c := range changes {
 		w.Command += " " + c.ID
 	}

@@ -21,10 +21,6 @@ import (
 	"github.com/rs/zerolog"
 )
 
-type noFeed struct{}
-
-func (noFeed) SetWarnings([]api.AppWarning, time.Time) {}
-
 // refused has a verdict for every backend, so they count as checked.
 type refused struct{}
 
@@ -78,7 +74,7 @@ func TestCause(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			router := newRouter()
-			m := losses.New(router, refused{}, noFeed{}, func(context.Context, time.Duration) ([]history.Change, error) { return test.changes, nil }, zerolog.Nop())
+			m := losses.New(router, refused{}, func(context.Context, time.Duration) ([]history.Change, error) { return test.changes, nil })
 			if again := m.Check(t.Context()); again || len(m.Warnings()) > 0 {
 				t.Fatalf("%v before the loss", m.Warnings())
 			}
@@ -108,7 +104,7 @@ func TestGreaterLoss(t *testing.T) {
 		"edgeproxy undo us:2 us:1": {change("us:2", "backends", "healthy", "b4")},
 	} {
 		router, recent := newRouter(), []history.Change{change("us:1", "backends", "healthy", "b0", "b1", "b2", "b3")}
-		m := losses.New(router, refused{}, noFeed{}, func(context.Context, time.Duration) ([]history.Change, error) { return recent, nil }, zerolog.Nop())
+		m := losses.New(router, refused{}, func(context.Context, time.Duration) ([]history.Change, error) { return recent, nil })
 		m.Check(t.Context())
 		router.Update(&mesh.Snapshot{Backends: backends(4)}, time.Now())
 		m.Check(t.Context())
@@ -146,7 +142,7 @@ func TestBlame(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			s := scene{router: route.NewRouter(route.NewAffinity(0, 0))}
-			m := losses.New(s.router, refused{}, noFeed{}, func(context.Context, time.Duration) ([]history.Change, error) { return s.changes, nil }, zerolog.Nop())
+			m := losses.New(s.router, refused{}, func(context.Context, time.Duration) ([]history.Change, error) { return s.changes, nil })
 			for step := range strings.FieldsSeq(script) {
 				s.play(step)
 				m.Check(t.Context())
@@ -209,12 +205,12 @@ func TestAnswer(t *testing.T) {
 	for delay, warned := range map[time.Duration]bool{0: true, 500 * time.Millisecond: true, time.Minute: false} {
 		synctest.Test(t, func(t *testing.T) {
 			router, begin := newRouter(), time.Now()
-			m := losses.New(router, refused{}, noFeed{}, func(context.Context, time.Duration) ([]history.Change, error) {
+			m := losses.New(router, refused{}, func(context.Context, time.Duration) ([]history.Change, error) {
 				if time.Since(begin) < delay {
 					return nil, nil
 				}
 				return []history.Change{change("us:1", "backends", "healthy", "b0", "b1", "b2", "b3", "b4")}, nil
-			}, zerolog.Nop())
+			})
 			m.Check(t.Context())
 			router.Update(&mesh.Snapshot{Backends: backends(5)}, begin)
 			texts := m.WarningsSince(t.Context(), begin)

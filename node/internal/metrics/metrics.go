@@ -25,6 +25,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/node/internal/registry"
 	"github.com/edgeproxy/edgeproxy/node/internal/replication"
 	"github.com/edgeproxy/edgeproxy/node/internal/tunnels"
+	"github.com/edgeproxy/edgeproxy/node/internal/warnings"
 	"github.com/edgeproxy/edgeproxy/node/internal/wgoverlay"
 	"github.com/edgeproxy/edgeproxy/proxy"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
@@ -51,6 +52,7 @@ type Parts struct {
 	Events        *events.Feed
 	Losses        *losses.Monitor
 	Outcomes      *outcomes.Monitor
+	Warnings      *warnings.Tracker
 	Overlay       *wgoverlay.Overlay
 	Tunnels       *tunnels.Tunnels
 	Registrations *registry.Counts

@@ -1,7 +1,7 @@
 // Package outcomes judges whether the clients of each app are served, at this POP and at the others.
 //
 //	m := outcomes.New("us-1", server, router, log)
-//	go m.Run(ctx)
+//	go m.Run(ctx, onChange)
 //	go m.CheckHollow(ctx)
 //	failing := m.Failing(now) // of all POPs
 //
@@ -47,8 +47,8 @@ func New(self string, server *proxy.Server, router *route.Router, log zerolog.Lo
 	return m
 }
 
-// Run judges once a second until ctx ends.
-func (m *Monitor) Run(ctx context.Context) {
+// Run judges once a second until ctx ends. It calls onChange when clients begin or cease to fail.
+func (m *Monitor) Run(ctx context.Context, onChange func()) {
 	ticker := ticks.NewTicker(time.Second)
 	defer ticker.Stop()
 	var h history
@@ -59,25 +59,18 @@ func (m *Monitor) Run(ctx context.Context) {
 		case now := <-ticker.C:
 			h.add(m.server.Outcomes(), now)
 			snap := m.router.Snapshot()
-			m.publish(judge(byApp(h.sum(shortWindow, now), snap), byApp(h.sum(longWindow, now), snap)))
+			if m.publish(judge(byApp(h.sum(shortWindow, now), snap), byApp(h.sum(longWindow, now), snap))) {
+				onChange()
+			}
 		}
 	}
 }
 
-// publish makes r this POP's report, and logs the changes.
-func (m *Monitor) publish(r report) {
+// publish makes r this POP's report. It reports whether other apps fail than before.
+func (m *Monitor) publish(r report) bool {
 	before := m.latest.Swap(&r)
 	r.setNotes(m.router)
-	for app, f := range r.failing {
-		if _, known := before.failing[app]; !known {
-			m.log.Warn().Str("app", app).Str("reason", f.Reason).Uint64("failed", f.Failed).Uint64("served", f.Served).Msg("most clients of an app fail to get served at this POP")
-		}
-	}
-	for app := range before.failing {
-		if _, still := r.failing[app]; !still {
-			m.log.Info().Str("app", app).Msg("clients of an app no longer fail")
-		}
-	}
+	return !maps.EqualFunc(r.failing, before.failing, func(a, b Failure) bool { return a.Reason == b.Reason })
 }
 
 // Totals returns the counts of each app since this process started.

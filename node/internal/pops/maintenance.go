@@ -39,7 +39,7 @@ func MaintenanceText(m mesh.Maintenance) string {
 func (p *POPs) Warnings() (all []api.Warning) {
 	for _, pop := range slices.Sorted(maps.Keys(p.router.Snapshot().Maintenance)) {
 		if m, out := p.Maintenance(pop); out {
-			all = append(all, api.Warning{Help: "maintenance", Text: "POP " + pop + " is " + MaintenanceText(m), Command: "edgeproxy pop enable " + shellword.Quote(pop)})
+			all = append(all, api.Warning{Subject: pop, Text: "POP " + pop + " is " + MaintenanceText(m), Command: "edgeproxy pop enable " + shellword.Quote(pop)})
 		}
 	}
 	return all

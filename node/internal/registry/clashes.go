@@ -24,7 +24,7 @@ func (r *Registry) Warnings() (all []api.Warning) {
 		if c := r.clashes[id]; !ok || b.Registration == nil || c.addr == b.Addr.String() || time.Since(c.at) > b.Registration.TTL {
 			delete(r.clashes, id)
 		} else {
-			all = append(all, api.Warning{Help: "duplicate-agent-id", Text: fmt.Sprintf("two agents use the id %s, so %s gets clients and %s gets none; give each agent its own --id", id, b.Addr, c.addr)})
+			all = append(all, api.Warning{Subject: id, Text: fmt.Sprintf("two agents use the id %s, so %s gets clients and %s gets none; give each agent its own --id", id, b.Addr, c.addr)})
 		}
 	}
 	return all

@@ -1,9 +1,6 @@
 package replication
 
 import (
-	"slices"
-
-	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/gossip"
 	"github.com/edgeproxy/edgeproxy/gossip/membership"
 	"github.com/edgeproxy/edgeproxy/node/internal/poplist"
@@ -52,15 +49,4 @@ func (r *Replication) screenMembers(members []membership.Member) (screened []mem
 func livePeers(members []membership.Member) []gossip.Peer {
 	alive, _ := streamPeers(poplist.New(members, nil, nil))
 	return alive
-}
-
-// Warnings returns the problems of the cluster keys and of the paths that an operator must solve.
-func (r *Replication) Warnings() (warnings []api.Warning) {
-	if r.clusterKeys.StoredID() != "" {
-		warnings = append(warnings, api.Warning{Help: "unknown-cluster-key", Text: r.clusterKeys.unconfirmedText()})
-	}
-	for _, text := range r.cfg.Overlay.HubProblems() {
-		warnings = append(warnings, api.Warning{Help: "hub-drops-packets", Text: text})
-	}
-	return slices.Concat(warnings, r.expulsion.Warnings(), r.lostLogWarnings(), r.detourWarnings())
 }

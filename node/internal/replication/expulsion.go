@@ -11,17 +11,14 @@ import (
 	"maps"
 	"os"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
 	"github.com/edgeproxy/edgeproxy/gossip/identity"
 	"github.com/edgeproxy/edgeproxy/gossip/membership"
 	"github.com/edgeproxy/edgeproxy/internal/atomicfile"
-	"github.com/edgeproxy/edgeproxy/internal/shellword"
 )
 
 const (
@@ -311,18 +308,10 @@ func (e *expulsion) ForgetFailed(members []membership.Member) {
 	}
 }
 
-// Warnings returns a warning if an expulsion has begun and is not complete.
-func (e *expulsion) Warnings() []api.Warning {
-	names := e.cutOff.Load().activeNames()
-	if len(names) == 0 {
-		names = e.stagedNames()
+// incomplete returns the names of the POPs whose expulsion has begun and is not complete.
+func (e *expulsion) incomplete() []string {
+	if names := e.cutOff.Load().activeNames(); len(names) > 0 {
+		return names
 	}
-	if len(names) == 0 {
-		return nil
-	}
-	command := "edgeproxy pop expel"
-	for _, name := range names {
-		command += " " + shellword.Quote(name)
-	}
-	return []api.Warning{{Help: "expulsion-incomplete", Text: "the expulsion of " + strings.Join(names, ", ") + " is incomplete: the old cluster key still works", Command: command}}
+	return e.stagedNames()
 }

@@ -1,12 +1,8 @@
 package replication
 
 import (
-	"fmt"
-	"slices"
-	"strings"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/node/internal/poplist"
 	"github.com/edgeproxy/edgeproxy/node/internal/pops"
 )
@@ -45,23 +41,4 @@ func (r *Replication) onPathChanged(peer string) {
 		}
 	}
 	r.cfg.POP.RenewLinks(peer)
-}
-
-// detourWarnings returns a warning if POPs are reached only through a third one.
-func (r *Replication) detourWarnings() []api.Warning {
-	var detours []string
-	for name, p := range r.Paths() {
-		if p.Via != "" {
-			detours = append(detours, name+" via "+p.Via)
-		}
-	}
-	slices.Sort(detours)
-	if len(detours) == 0 {
-		return nil
-	}
-	if len(detours) > 3 {
-		detours = append(detours[:3], fmt.Sprint(len(detours)-3, " more"))
-	}
-	text := "no direct path, so traffic takes a detour: " + strings.Join(detours, ", ") + "; check the network and the firewalls"
-	return []api.Warning{{Help: "detour", Text: text, Command: "edgeproxy pop list"}}
 }

@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/config"
+	"github.com/edgeproxy/edgeproxy/node/internal/poplist"
 )
 
 // lostLogTime is the time after the start for which a lost write-ahead log is a warning.
@@ -29,11 +29,25 @@ func sharedSettings(c *config.Config) map[string]string {
 	return values
 }
 
-// lostLogWarnings returns a warning if the write-ahead log was lost before the start.
-func (r *Replication) lostLogWarnings() []api.Warning {
-	lost := r.db.Store.LostLog()
-	if lost == "" || time.Since(r.cfg.Started) > lostLogTime {
-		return nil
+// Condition is the state of the replication that can cause warnings. The zero value causes none.
+type Condition struct {
+	UnknownKey  string   // why the configured cluster key is not used
+	Unsent      string   // why changes are not sent
+	LostLog     string   // what has happened to the write-ahead log before the start
+	Expelling   []string // the POPs whose expulsion is incomplete
+	HubProblems []string
+	Offset      time.Duration // of mesh time from this machine's clock
+	Paths       map[string]poplist.Path
+}
+
+// Condition returns the current condition.
+func (r *Replication) Condition() Condition {
+	c := Condition{Unsent: r.records.Unsent(), Expelling: r.expulsion.incomplete(), HubProblems: r.cfg.Overlay.HubProblems(), Offset: r.streams.Offset(), Paths: r.Paths()}
+	if r.clusterKeys.StoredID() != "" {
+		c.UnknownKey = r.clusterKeys.unconfirmedText()
 	}
-	return []api.Warning{{Help: "lost-write-ahead-log", Text: r.db.Store.Path() + ": " + lost + "; repeat the last changes if they are missing", Command: "edgeproxy history"}}
+	if time.Since(r.cfg.Started) < lostLogTime {
+		c.LostLog = r.db.Store.LostLog()
+	}
+	return c
 }

@@ -88,7 +88,6 @@ type poller struct {
 	budget       readBudget
 	changed      bool      // the tables have changed since the last read
 	localChanges bool      // changes by other programs are not replicated yet
-	logBlocked   bool      // the store's LogWarning was logged
 	retryLocal   time.Time // earliest time for another try after TakeLocalChanges failed
 	telemetryAt  time.Time // when telemetry was last written
 }
@@ -122,19 +121,7 @@ func (p *poller) poll(ctx context.Context, now time.Time) error {
 		p.loader.WriteTelemetry(ctx, now)
 	}
 	progress.Step(ctx)
-	defer p.logBlockedLog()
 	return p.loader.store.Settle(ctx, changed, now)
-}
-
-// logBlockedLog logs when a reader begins to make the write-ahead log grow, and when that ends.
-func (p *poller) logBlockedLog() {
-	text := p.loader.store.LogWarning()
-	if text != "" && !p.logBlocked {
-		p.loader.log.Warn().Msg(text)
-	} else if text == "" && p.logBlocked {
-		p.loader.log.Info().Msg("the database's write-ahead log has stopped growing: no open transaction blocks it any more")
-	}
-	p.logBlocked = text != ""
 }
 
 // read refreshes the snapshot if the tables have changed and the budget allows it. It also begins or

@@ -135,9 +135,8 @@ func (t *Tunnels) keepOpen(ctx context.Context) {
 	}
 }
 
-// checkPOPs ends the links of POPs that were forgotten, and logs each of the warnings once, until ctx ends.
+// checkPOPs ends the links of POPs that were forgotten, until ctx ends.
 func (t *Tunnels) checkPOPs(ctx context.Context) {
-	logged := map[string]bool{}
 	every := ticks.NewTicker(checkInterval)
 	defer every.Stop()
 	for {
@@ -147,13 +146,6 @@ func (t *Tunnels) checkPOPs(ctx context.Context) {
 		case <-every.C:
 		}
 		t.Keep(t.mesh.POPs().Knows)
-		now := map[string]bool{}
-		for _, w := range t.Warnings() {
-			if now[w.Text] = true; !logged[w.Text] {
-				t.log.Warn().Str("command", w.Command).Msg(w.Text)
-			}
-		}
-		logged = now
 	}
 }
 

@@ -1,13 +1,10 @@
 package tunnels
 
 import (
-	"net/netip"
-	"strings"
 	"testing"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/mesh"
-	"github.com/edgeproxy/edgeproxy/node/internal/poplist"
 )
 
 // tunnelSnapshot is what the POP us-1 knows.
@@ -32,19 +29,5 @@ func TestOwnBackend(t *testing.T) {
 		if addr, _, err := ownBackend(snap, id, time.Second); err == nil {
 			t.Errorf("%q leads to %v", id, addr)
 		}
-	}
-}
-
-// TestFindProblems: rows that mean another machine on each POP, and POPs that are too old, are
-// named.
-func TestFindProblems(t *testing.T) {
-	noneAllowed := func(netip.Addr) bool { return false }
-	snap := tunnelSnapshot()
-	if all := findProblems(snap, nil, noneAllowed); len(all) > 0 {
-		t.Errorf("alone: %v", all)
-	}
-	all := findProblems(snap, []poplist.POP{{Name: "old-1"}}, noneAllowed)
-	if len(all) != 2 || !strings.Contains(all[0].String(), `backend set 'nobody'\''s' --pop us-1`) || !strings.Contains(all[1].Text, "old-1") {
-		t.Errorf("beside an older POP: %v", all)
 	}
 }

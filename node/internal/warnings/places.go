@@ -72,7 +72,7 @@ func partWarning(a, b poplist.POP, gap string, snap *mesh.Snapshot) api.Warning 
 	}
 	text := fmt.Sprintf("POPs %s and %s are both in region %s, but %s apart, so clients can be sent to far backends: give them and their backends the regions %s and %s",
 		a.Name, b.Name, a.Region, gap, regions[a.Name], regions[b.Name])
-	return api.Warning{Help: "region-too-large", Text: text, Command: strings.Join(commands, "\n")}
+	return api.Warning{Subject: string(a.Region), Text: text, Command: strings.Join(commands, "\n")}
 }
 
 // ownRegion returns a region for a POP alone, named after its city or else after itself.

@@ -3,47 +3,53 @@ package warnings
 import (
 	"fmt"
 	"slices"
-	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
-	"github.com/edgeproxy/edgeproxy/internal/schema"
 	"github.com/edgeproxy/edgeproxy/internal/shellword"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 )
 
-// Policies returns the warnings of status about services with --checks, --to or --fallback. lacking returns the POPs
-// that do not know an option.
-func Policies(router *route.Router, lacking func(ability string) []string, now time.Time) (all []api.Warning) {
-	add := func(help, command, format string, args ...any) {
-		all = append(all, api.Warning{Help: help, Text: fmt.Sprintf(format, args...), Command: command})
-	}
-	snap, apps := router.Snapshot(), []string(nil)
-	for _, s := range snap.Services {
-		if s.Checks == "" && s.SendTo == nil && s.Fallback == "" {
-			continue
+func severalPrimaries(v *view) (all []api.Warning) {
+	for _, s := range v.snap.Services {
+		if ids := primaries(v, s); len(ids) > 0 {
+			all = append(all, api.Warning{App: s.App, Text: fmt.Sprintf("app %s: the backends %s all pass the check for a primary, but only one primary is allowed, so none gets clients; "+
+				"correct the check or the app's database, or drain all but one", s.App, Names(ids))})
 		}
-		apps = append(apps, s.App)
-		if ids := primaries(router, s.ServingApps(), now); len(ids) > 0 {
-			add("several-primaries", "edgeproxy backend list", "app %s: the backends %s all pass the check for a primary, but only one primary is allowed, so none gets clients; correct the check or the app's database, or drain all but one", s.App, Names(ids))
-		} else if router.NeedsFallback(s.App, now) {
-			add("fallback-in-use", "edgeproxy backend list", "%s: no backend is up, so its clients go to the fallback %s", s.App, s.Fallback)
-		}
-		for _, text := range PolicyAdvice(snap, s.App) {
-			add("service-policy", "edgeproxy service list", "%s", text)
-		}
-	}
-	if pops := lacking(schema.Ability("services", "checks")); len(apps) > 0 && len(pops) > 0 { // the same version brought all three
-		add("pop-too-old", "edgeproxy pop list", "POP %s does not support --checks, --to and --fallback of services: it sends the clients of %s to the wrong backends, and its default listener also serves the apps named in --to and --fallback; upgrade that POP", Names(pops), Names(apps))
 	}
 	return all
 }
 
-// primaries returns the backends of the apps that get no clients because several claim to be the primary.
-func primaries(router *route.Router, apps []string, now time.Time) (ids []string) {
-	for b := range router.Snapshot().All() {
-		if b.Checks == mesh.ChecksPrimary && slices.Contains(apps, b.App) {
-			if _, _, why := router.Load(b, now); why == route.Ambiguous {
+func fallbacksInUse(v *view) (all []api.Warning) {
+	for _, s := range v.snap.Services {
+		if s.Fallback != "" && v.Router.NeedsFallback(s.App, v.now) && len(primaries(v, s)) == 0 {
+			all = append(all, api.Warning{App: s.App, Text: s.App + ": no backend is up, so its clients go to the fallback " + s.Fallback})
+		}
+	}
+	return all
+}
+
+func servicePolicies(v *view) (all []api.Warning) {
+	for _, s := range v.snap.Services {
+		if hasPolicy(s) {
+			for _, text := range PolicyAdvice(v.snap, s.App) {
+				all = append(all, api.Warning{App: s.App, Subject: text, Text: text})
+			}
+		}
+	}
+	return all
+}
+
+func hasPolicy(s mesh.Service) bool { return s.Checks != "" || s.SendTo != nil || s.Fallback != "" }
+
+// primaries returns the backends of a service that get no clients because several claim to be the primary.
+func primaries(v *view, s mesh.Service) (ids []string) {
+	if !hasPolicy(s) {
+		return nil
+	}
+	for b := range v.snap.All() {
+		if b.Checks == mesh.ChecksPrimary && slices.Contains(s.ServingApps(), b.App) {
+			if _, _, why := v.Router.Load(b, v.now); why == route.Ambiguous {
 				ids = append(ids, b.ID)
 			}
 		}

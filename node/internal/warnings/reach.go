@@ -93,19 +93,21 @@ func (d DefaultListener) reachSentence(snap *mesh.Snapshot, app string) string {
 	return sentence
 }
 
-// Listeners returns the warnings of status about apps that are closed by mistake, and about apps that the default
-// listener mixes.
-func Listeners(snap *mesh.Snapshot, d DefaultListener) []api.Warning {
-	var all []api.Warning
-	for _, app := range slices.Sorted(maps.Keys(snap.Closed)) {
-		if !snap.Service(app).Private {
-			all = append(all, api.Warning{Help: "app-closed", Text: d.reachSentence(snap, app), Command: "edgeproxy check"})
+// closedApps warns of apps that are closed by mistake.
+func closedApps(v *view) (all []api.Warning) {
+	for app := range v.snap.Closed {
+		if !v.snap.Service(app).Private {
+			all = append(all, api.Warning{App: app, Text: v.Listener.reachSentence(v.snap, app)})
 		}
 	}
-	if mixed := d.mixedApps(snap, backendApps(snap)); len(mixed) > 1 {
-		all = append(all, mixWarning(mixed, ""))
-	}
 	return all
+}
+
+func appsMixed(v *view) []api.Warning {
+	if mixed := v.Listener.mixedApps(v.snap, backendApps(v.snap)); len(mixed) > 1 {
+		return []api.Warning{mixWarning(mixed, "")}
+	}
+	return nil
 }
 
 // backendApps returns the apps that have backends, and the services that send clients to those.
@@ -137,7 +139,7 @@ func mixWarning(mixed []string, changed string) api.Warning {
 	names := slices.Clone(mixed)
 	names[0] = cmp.Or(names[0], "(no app)")
 	return api.Warning{
-		Help:    "apps-mixed",
+		Subject: "default listener",
 		Text:    "the default listener mixes the apps " + Names(names) + ", so a client of one can get a backend of another; give all apps but one their own listener, or make them --private",
 		Command: listenCommand(changed),
 	}

@@ -1,6 +1,7 @@
 package warnings
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -27,7 +28,7 @@ func Unusable(snap *mesh.Snapshot, d DefaultListener, now time.Time) map[string]
 		if rule := denials.Of(app); rule != nil {
 			all[app] = deniedWarning(app, place, rule)
 		} else if app != "" && !slices.ContainsFunc(snap.Service(app).ServingApps(), func(a string) bool { return inUse[a] }) {
-			all[app] = api.Warning{Help: "no-backend", Text: fmt.Sprintf("app %q has no backend in use, so clients of %s are not served; add or enable a backend, or check the app's name", app, place), Command: "edgeproxy backend list"}
+			all[app] = api.Warning{Help: "no-backend", Text: fmt.Sprintf("app %q has no backend in use, so clients of %s are not served; add or enable a backend, or check the app's name", app, place)}
 		} else {
 			all[app] = api.Warning{}
 		}
@@ -64,12 +65,15 @@ func deniedWarning(app, place string, rule *mesh.ClientRule) api.Warning {
 	return api.Warning{Help: "all-clients-denied", Text: fmt.Sprintf("every client of %s is denied, and no rule allows any: %s", place, clientrules.Text(rule)), Command: command}
 }
 
-// Sorted returns the warnings in the result of Unusable, by app.
-func Sorted(unusable map[string]api.Warning) (all []api.Warning) {
-	for _, app := range slices.Sorted(maps.Keys(unusable)) {
-		if w := unusable[app]; w.Text != "" {
-			all = append(all, w)
+// unusable returns a function that finds the warnings of Unusable with this ID.
+func unusable(id string) func(*view) []api.Warning {
+	return func(v *view) (all []api.Warning) {
+		for app, w := range Unusable(v.snap, v.Listener, v.MeshTime) {
+			if w.Help == id {
+				w.App, w.Subject = app, cmp.Or(app, "default listener")
+				all = append(all, w)
+			}
 		}
+		return all
 	}
-	return all
 }

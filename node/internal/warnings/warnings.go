@@ -1,121 +1,115 @@
-// Package warnings lists the problems of the mesh as a POP sees them, with the commands that help.
+// Package warnings finds what is wrong in the mesh, and holds the one list that status, the web page, watch
+// and the metrics show.
 //
-//	w := warnings.New(router, health, tunnels)
-//	status.Warnings = w.List(status, now)
-//	advice := warnings.Advice(snap, id, patch, emptyRegion) // about a change that is valid
-//	sentence, list := warnings.Reach(snap, listener, "db")  // where clients reach an app
+//	t := warnings.NewTracker(parts, feed, log)
+//	go t.Run(ctx)
+//	t.Signal() // after each change
+//	list, advice := t.List()
 //
-// Package losses reports lost backends, with the change that took them away.
+//	texts := warnings.Advice(snap, id, patch, emptyRegion) // about a change that is valid
+//	sentence, texts := warnings.Reach(snap, listener, "db") // where clients reach an app
+//
+// Each kind of warning is one entry in the table of its topic: apps.go, clients.go or pops.go. Its ID is a heading
+// in docs/troubleshooting.md. A POP finds most kinds by itself. It sends the local kinds to the other POPs in
+// its load report, which needs no disk.
 package warnings
 
 import (
-	"fmt"
-	"maps"
-	"math"
+	"net/netip"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/frontdoor"
-	"github.com/edgeproxy/edgeproxy/internal/shellword"
 	"github.com/edgeproxy/edgeproxy/mesh"
-	"github.com/edgeproxy/edgeproxy/node/internal/certificates"
 	"github.com/edgeproxy/edgeproxy/node/internal/health"
+	"github.com/edgeproxy/edgeproxy/node/internal/outcomes"
+	"github.com/edgeproxy/edgeproxy/node/internal/poplist"
+	"github.com/edgeproxy/edgeproxy/node/internal/replication"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 )
 
-const clockWarning = 500 // ms between this machine's clock and mesh time
+const outage, risk, advice = api.Outage, api.Risk, api.Advice
+
+// kind declares a kind of warning.
+type kind struct {
+	id       string // the anchor in docs/troubleshooting.md
+	severity string // unless find sets one
+	command  string // the remedy, unless find sets one
+
+	local    bool // other POPs cannot find it, so it is sent to them
+	polled   bool // it can begin without a change of rows, health or members; find must be cheap
+	released bool // it is advice, but scripts expect it in the JSON key warnings
+
+	// find returns the current warnings with their Text. If there can be several, each needs an App or a Subject.
+	find func(*view) []api.Warning
+}
+
+var kinds = slices.Concat(clientKinds, appKinds, popKinds)
+
+// Parts are the parts of a POP that warnings are found in.
+type Parts struct {
+	Self      string // name of this POP
+	Router    *route.Router
+	Mesh      poplist.Source
+	Health    Health
+	Readiness Readiness
+	Outcomes  Outcomes
+	POP       POP
+}
 
 // Health knows which backends and POPs answer.
 type Health interface {
-	// Apps returns the state of the backends, by app.
 	Apps(now time.Time) map[string]health.App
-	// LastHeard returns when a POP has last sent a report.
 	LastHeard(pop string) (time.Time, bool)
+	Unreached() []mesh.Fault
 }
 
-// Tunnels has the warnings about backends that only one POP reaches.
-type Tunnels interface {
-	Warnings() []api.Warning
+// Readiness knows whether clients should come to this POP.
+type Readiness interface {
+	State() frontdoor.State
+	NotReady() []string
 }
 
-// Warnings finds the warnings of one POP.
-type Warnings struct {
-	router  *route.Router
-	health  Health
-	tunnels Tunnels
+// Outcomes knows how clients fare.
+type Outcomes interface {
+	Failing(now time.Time) []outcomes.Failure
 }
 
-// New returns the warnings of a POP.
-func New(router *route.Router, h Health, t Tunnels) *Warnings { return &Warnings{router, h, t} }
-
-// List returns the problems of the mesh, first those that keep clients from being served. st is the status
-// of this POP.
-func (w *Warnings) List(st api.Status, now time.Time) []api.Warning {
-	all := []api.Warning{}
-	add := func(help, command, format string, args ...any) {
-		all = append(all, api.Warning{Help: help, Text: fmt.Sprintf(format, args...), Command: command})
-	}
-	if !st.Ready && st.State != string(frontdoor.Maintenance) {
-		add("pop-not-ready", "", "%s is not ready: %s", st.Node, strings.Join(st.Reasons, "; "))
-	}
-	snap := w.router.Snapshot()
-	apps := w.health.Apps(now)
-	for _, onlyDown := range []bool{true, false} {
-		for _, app := range slices.Sorted(maps.Keys(apps)) {
-			if a := apps[app]; len(a.Down) > 0 && (a.Serving == 0) == onlyDown {
-				add("backends-down", "edgeproxy backend list", "%s", appText(app, a))
-				all[len(all)-1].Since = a.Since
-			}
-		}
-	}
-	for _, m := range st.Members {
-		if m.Status == "failed" {
-			add("pop-does-not-answer", "edgeproxy pop list", "POP %s does not answer; if it will not return, run: edgeproxy pop forget %s", m.Name, shellword.Quote(m.Name))
-			if at, ok := w.health.LastHeard(m.Name); ok {
-				all[len(all)-1].Since = at.UTC()
-			}
-		}
-	}
-	all = slices.Concat(all, setup(st), w.tunnels.Warnings())
-	for _, f := range st.Faults {
-		add("pop-fault", "", "%s", f)
-	}
-	all = append(all, certificates.Warnings(st.Certs, now)...)
-	for _, r := range snap.DNSRecords {
-		if r.Type == "ALIAS" && !hasApp(snap, r.Value) {
-			add("alias-without-app", "", "the DNS name %s points to the app %s, which does not exist; add the app, or remove the record", r.Name, r.Value)
-		}
-	}
-	if st.Error != "" {
-		add("changes-not-sent", "", "POP %s cannot replicate: %s", st.Node, st.Error)
-	}
-	if n := len(st.Problems); n > 0 {
-		add("invalid-rows", "edgeproxy check", "routing.db has invalid values, which are ignored: %d in all; correct or delete them", n)
-	}
-	if text := Weightless(snap); text != "" {
-		add("weight-zero", "edgeproxy backend drain ID", "%s", text)
-	}
-	if math.Abs(st.Offset) > clockWarning {
-		add("clock", "timedatectl", "the clock of %s differs from mesh time (the time that the POPs share) by %+.1f s; turn on NTP", st.Node, -st.Offset/1000)
-	}
-	return all
+// POP describes the rest of this POP.
+type POP interface {
+	// Facts is called every few seconds, so it must be cheap.
+	Facts() Facts
+	// Faults returns the faults of all live POPs.
+	Faults() []mesh.Fault
+	// AllowsBackend reports whether the setting allow_backends has this address.
+	AllowsBackend(netip.Addr) bool
 }
 
-// hasApp reports whether there is an app of that name, in any letter case, as in DNS.
-func hasApp(snap *mesh.Snapshot, app string) bool {
-	return slices.ContainsFunc(snap.Services, func(s mesh.Service) bool { return strings.EqualFold(s.App, app) }) ||
-		slices.ContainsFunc(snap.Backends, func(b mesh.Backend) bool { return !b.Deleted && strings.EqualFold(b.App, app) })
+// Facts are the settings and the state of a POP that can cause warnings. The zero value causes none.
+type Facts struct {
+	replication.Condition
+	MeshTime          time.Time
+	Listener          DefaultListener
+	ByDistance        bool // region_order is distance, so a region cannot be too large
+	PublicAddrs       []netip.Addr
+	HasZones          bool
+	DB                string
+	NetworkFileSystem string // the type of the file system of DB, if it is one
+	OpenTransaction   string
+	HTTPClients       []string // see proxy.Server.AppsWithHTTPClients
+	Certificates      []api.Certificate
+	Losses            []api.AppWarning
+	Maintenance       []api.Warning
+	AgentClashes      []api.Warning
+	PublicDNS         []api.Warning
 }
 
-func appText(app string, a health.App) string {
-	if app == "" {
-		app = "(no app)"
-	}
-	text := fmt.Sprintf("%s: %d of %d backends cannot serve: ", app, len(a.Down), a.Serving+len(a.Down))
-	if a.Serving == 0 {
-		text = app + ": no backend can serve: "
-	}
-	return text + Names(a.Down)
+// view is a POP at one moment.
+type view struct {
+	*Parts
+	Facts
+	snap *mesh.Snapshot
+	pops *poplist.List
+	now  time.Time
 }

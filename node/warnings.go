@@ -1,0 +1,52 @@
+package node
+
+import (
+	"context"
+	"net/netip"
+
+	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/node/internal/installation"
+	"github.com/edgeproxy/edgeproxy/node/internal/warnings"
+)
+
+func (n *Node) newWarnings() *warnings.Tracker {
+	pop := warnedPOP{n, installation.NetworkFileSystem(n.db.Store().Path())}
+	parts := warnings.Parts{Self: n.self.Node, Router: n.router, Mesh: &n.db, Health: n.health, Readiness: n.readiness, Outcomes: n.outcomes, POP: pop}
+	return warnings.NewTracker(parts, n.eventFeed, n.log.With().Str("component", "warnings").Logger())
+}
+
+// signalWarnings tells the tracker of each change of rows, health and members, until ctx ends.
+func (n *Node) signalWarnings(ctx context.Context) {
+	n.eventFeed.Follow(ctx, func(context.Context) bool { n.warnings.Signal(); return false })
+}
+
+func (n *Node) defaultListener() warnings.DefaultListener {
+	return warnings.DefaultListener{Addr: n.addrs.Listen, App: n.cfg.App}
+}
+
+// warnedPOP implements warnings.POP.
+type warnedPOP struct {
+	n                 *Node
+	networkFileSystem string
+}
+
+func (p warnedPOP) Faults() []mesh.Fault            { return p.n.faults() }
+func (p warnedPOP) AllowsBackend(a netip.Addr) bool { return p.n.loopGuard.Allows(a) }
+
+func (p warnedPOP) Facts() warnings.Facts {
+	n := p.n
+	f := warnings.Facts{
+		MeshTime: n.meshTime(), Listener: n.defaultListener(), ByDistance: n.latest.Load().RegionOrder == "distance",
+		PublicAddrs: n.cfg.PublicAddrs, HasZones: len(n.cfg.PublicZones) > 0,
+		DB: n.db.Store().Path(), NetworkFileSystem: p.networkFileSystem, OpenTransaction: n.db.Store().LogWarning(),
+		HTTPClients: n.server.AppsWithHTTPClients(), Certificates: n.certs.List(), Losses: n.losses.Warnings(),
+		Maintenance: n.pops.Warnings(), PublicDNS: n.dnsServer.Warnings(),
+	}
+	if r := n.db.Replication(); r != nil {
+		f.Condition = r.Condition()
+	}
+	if r := n.db.Registry(); r != nil {
+		f.AgentClashes = r.Warnings()
+	}
+	return f
+}
