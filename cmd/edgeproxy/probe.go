@@ -26,8 +26,9 @@ code is 1, unless the POP is in maintenance.
   dns      time to resolve the name; * if the answer lacks this address
   tls      time of the handshake; the certificate must be valid for the name
   backend  the backend that got this connection; needs an admin token
-  answer   the status of GET /, or the first byte; "silent" if the backend waits
-           for the client. The probe sends no data to a TCP backend.` + runningHelp,
+  answer   the status of GET /, and the time for the whole answer (up to 64 MB).
+           A cut answer, a 400 and a 5xx fail. A TCP backend gets no data:
+           "byte" if it speaks first, "silent" if it waits for the client.` + runningHelp,
 		Example: "  edgeproxy probe\n  edgeproxy probe web --json",
 		Args:    func(cmd *cobra.Command, args []string) error { return checkArgs()(cmd, args[min(1, len(args)):]) },
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -67,9 +68,32 @@ func (c *cli) printProbes(results []probe.Result) error {
 			notes = append(notes, fmt.Sprintf("%s (%s), %s: %s", r.POP, r.State, r.Failed, r.Error))
 		}
 	}
+	notes = append(notes, explainMarks(rows)...)
 	columns, rows, _ := fitTable([]column{{name: "pop"}, {name: "address"}, {"dns", true}, {"connect", true}, {"tls", true}, {name: "backend"}, {"answer", true}}, rows, 80)
 	title := strings.TrimSuffix(cmp.Or(results[0].App, "default listener")+": "+results[0].Name, ": ")
 	return cmp.Or(c.printLines([]string{title}), c.printTable(columns, rows), c.printLines(append(notes, "")))
+}
+
+// probeMarks are the marks with which a cell can begin, and their meanings.
+var probeMarks = [][2]string{
+	{"*", "DNS gives this machine other addresses for the name"},
+	{"no IPv6", "this machine has no IPv6, so the address was not tried"},
+	{"byte", "the backend has sent its first byte"},
+	{"silent", "the backend waits for the client, or hangs; the probe sends no data"},
+}
+
+// explainMarks returns a line for each mark in the rows.
+func explainMarks(rows [][]cell) (lines []string) {
+	var steps []cell
+	for _, row := range rows {
+		steps = append(steps, row[2], row[3], row[6]) // the others have names
+	}
+	for _, mark := range probeMarks {
+		if slices.ContainsFunc(steps, func(c cell) bool { return strings.HasPrefix(c.text, mark[0]) }) {
+			lines = append(lines, mark[0]+": "+mark[1])
+		}
+	}
+	return lines
 }
 
 func probeRow(r probe.Result) []cell {

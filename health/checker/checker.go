@@ -51,8 +51,9 @@ type Target struct {
 	Start health.State
 
 	// For an HTTP check.
-	H2C   bool // the backend's own port speaks HTTP/2 without TLS
-	HTTPS bool // send X-Forwarded-Proto: https, as the requests of clients have it
+	H2C   bool   // the backend's own port speaks HTTP/2 without TLS
+	HTTPS bool   // send X-Forwarded-Proto: https, as the requests of clients have it
+	Names string // of its service, separated by spaces; the check follows a redirect to another one of them
 }
 
 // Checker checks backends. Its methods may be called by any goroutine.
@@ -128,7 +129,7 @@ func (c *Checker) Assign(targets []Target) {
 	for _, t := range targets {
 		keep[t.ID] = true
 		old := c.backends[t.ID]
-		if old != nil && old.Addr == t.Addr && old.Check == t.Check && old.Proxy == t.Proxy && old.H2C == t.H2C && old.HTTPS == t.HTTPS {
+		if old != nil && old.Addr == t.Addr && old.Check == t.Check && old.Proxy == t.Proxy && old.Names == t.Names && old.H2C == t.H2C && old.HTTPS == t.HTTPS {
 			continue
 		}
 		if old != nil {

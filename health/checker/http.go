@@ -10,6 +10,8 @@ import (
 	"net/http"
 	"net/netip"
 	"net/url"
+	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -70,12 +72,12 @@ func (c *drainingConn) drain() {
 }
 
 // checkHTTP returns nil if the backend answers with an expected status, whatever the body is.
-func (c *Checker) checkHTTP(ctx context.Context, addr netip.AddrPort, t Target) error {
+func (c *Checker) checkHTTP(outer context.Context, addr netip.AddrPort, t Target) error {
 	transport := c.http1
 	if t.H2C && addr == t.Addr && t.Proxy == mesh.ProxyOff && t.Check.Kind == mesh.CheckHTTP {
 		transport = c.h2c
 	}
-	ctx, cancel := context.WithCancel(ctx)
+	ctx, cancel := context.WithCancel(outer)
 	defer cancel()
 	req, err := newRequest(addr, t)
 	if err != nil {
@@ -95,7 +97,24 @@ func (c *Checker) checkHTTP(ctx context.Context, addr netip.AddrPort, t Target) 
 	if resp.StatusCode < t.Check.From || resp.StatusCode >= t.Check.Below {
 		return fmt.Errorf("%w %d", errStatus, resp.StatusCode)
 	}
+	if name := otherName(resp, t); name != "" {
+		t.Check.Host, t.Names = name, ""
+		return c.checkHTTP(outer, addr, t)
+	}
 	return nil
+}
+
+// otherName returns the name of the service to which an answer redirects, unless the check has used that name
+// or expects only redirects. A web server often makes such a redirect without asking the app.
+func otherName(resp *http.Response, t Target) string {
+	to, err := resp.Location()
+	if err != nil || resp.StatusCode/100 != 3 || t.Check.From >= http.StatusMultipleChoices {
+		return ""
+	}
+	if name := strings.ToLower(to.Hostname()); name != t.Check.Host && slices.Contains(strings.Fields(t.Names), name) {
+		return name
+	}
+	return ""
 }
 
 func newRequest(addr netip.AddrPort, t Target) (*http.Request, error) {

@@ -63,3 +63,24 @@ func TestLongPageEndsWithoutReset(t *testing.T) {
 		}
 	}
 }
+
+func TestRedirectToAnotherNameOfTheServiceIsFollowedOnce(t *testing.T) {
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if to := map[string]string{"a": "dead", "b": "foreign", "c": "d", "d": "c", "e": "DEAD:8443"}[r.Host]; to != "" {
+			http.Redirect(w, r, "https://"+to+"/", http.StatusFound)
+		} else {
+			w.WriteHeader(http.StatusBadGateway)
+		}
+	}))
+	defer server.Close()
+	for options, passes := range map[string]bool{"host=a": false, "host=e": false, "host=b": true, "host=c": true, "host=a status=302": true} {
+		check, err := mesh.ParseCheck("http timeout=30s " + options)
+		if err != nil {
+			t.Fatal(err)
+		}
+		target := Target{Addr: netip.MustParseAddrPort(server.Listener.Addr().String()), Check: check, Names: "a b c d e dead"}
+		if err := New(Config{}, zerolog.Nop()).Check(t.Context(), target); (err == nil) != passes {
+			t.Errorf("%s: %v", options, err)
+		}
+	}
+}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/health"
@@ -73,6 +74,9 @@ func (m *Monitor) targetLocked(snap *mesh.Snapshot, b *mesh.Backend) checker.Tar
 		serviceHost, target.H2C, target.HTTPS = s.Host(), s.HTTP == mesh.H2C, s.Mode.TLS()
 	} else if ok && s.Mode == mesh.TLSPassthrough && target.Check.Kind == mesh.CheckHTTPS {
 		serviceHost = s.Host()
+	}
+	if s, ok := snap.BackendService(b.App); ok && serviceHost != "" && target.Check.Host == "" {
+		target.Names = strings.Join(s.SNI, " ")
 	}
 	target.Check.Host = cmp.Or(target.Check.Host, serviceHost, b.Host)
 	return target

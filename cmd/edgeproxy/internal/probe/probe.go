@@ -27,6 +27,7 @@ import (
 const (
 	parallel    = 4
 	maxNames    = 10                      // of one service
+	maxAnswer   = 64 << 20                // bytes of an HTTP answer that are read
 	stepTimeout = 8 * time.Second         // longer than a POP's three attempts to connect
 	silence     = 1500 * time.Millisecond // a backend that has not closed by then waits for the client
 )
@@ -254,21 +255,38 @@ func (a *attempt) handshake(context.Context) error {
 	return err
 }
 
-// get fails for a server error, and for any error page of the POP itself.
+// get reads the whole answer. It fails for a cut one, a server error, a 400, a redirect to the same URL, and any
+// error page of the POP itself.
 func (a *attempt) get(context.Context) error {
-	_, _ = fmt.Fprintf(a.conn, "GET / HTTP/1.1\r\nHost: %s\r\nUser-Agent: edgeproxy-probe\r\n\r\n", cmp.Or(a.host(), a.result.Addr.String())) // if it fails, so does the read
-	answer, err := http.ReadResponse(bufio.NewReader(io.LimitReader(a.conn, 1<<20)), nil)
+	host, limited := cmp.Or(a.host(), a.result.Addr.String()), &io.LimitedReader{R: a.conn, N: maxAnswer}
+	_, _ = fmt.Fprintf(a.conn, "GET / HTTP/1.1\r\nHost: %s\r\nUser-Agent: edgeproxy-probe\r\n\r\n", host) // if it fails, so does the read
+	answer, err := http.ReadResponse(bufio.NewReader(limited), nil)
 	if err != nil {
 		return err
 	}
-	if a.result.Answer = fmt.Sprint(answer.StatusCode); answer.StatusCode < 400 {
-		return nil
+	a.result.Answer = fmt.Sprint(answer.StatusCode)
+	if strings.HasPrefix(answer.Header.Get("Content-Type"), "text/event-stream") {
+		answer.Body = http.NoBody // it has no end
 	}
-	body, _ := io.ReadAll(io.LimitReader(answer.Body, 200)) // the status counts without it
-	if text, _, own := strings.Cut(string(body), ".\nRequest ID: "); own {
+	var start strings.Builder
+	n, err := io.CopyN(&start, answer.Body, 200)
+	if err == nil {
+		var rest int64
+		rest, err = io.Copy(io.Discard, answer.Body)
+		n += rest
+	}
+	self := map[bool]string{true: "http://", false: "https://"}[a.service.Mode == "tcp"] + host + "/"
+	switch text, _, own := strings.Cut(start.String(), ".\nRequest ID: "); {
+	case own && answer.StatusCode >= 400:
 		return fmt.Errorf("the POP answers %s; check: edgeproxy status", text)
-	} else if answer.StatusCode >= 500 {
+	case answer.StatusCode >= 500:
 		return fmt.Errorf("the app answers GET / with %s; read the app's log", answer.Status)
+	case answer.StatusCode == http.StatusBadRequest:
+		return fmt.Errorf("the app answers GET / with %s; check that it accepts the host name %s and plain HTTP, and check --proxy-protocol", answer.Status, host)
+	case answer.StatusCode/100 == 3 && answer.Header.Get("Set-Cookie") == "" && slices.Contains([]string{self, "/"}, answer.Header.Get("Location")):
+		return fmt.Errorf("the app redirects %s to itself; let it trust the header X-Forwarded-Proto", self)
+	case err != nil && err != io.EOF && limited.N > 0:
+		return fmt.Errorf("the answer breaks off or stalls after %d bytes of its body (%v); read the app's log", n, err)
 	}
 	return nil
 }
