@@ -13,6 +13,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/node/internal/backup"
 	"github.com/edgeproxy/edgeproxy/node/internal/connections"
 	"github.com/edgeproxy/edgeproxy/node/internal/datalayer"
+	"github.com/edgeproxy/edgeproxy/node/internal/installation"
 	"github.com/edgeproxy/edgeproxy/node/internal/peers"
 	"github.com/edgeproxy/edgeproxy/node/internal/poplist"
 	"github.com/edgeproxy/edgeproxy/node/internal/replication"
@@ -119,6 +120,9 @@ func (n *Node) Leave(ctx context.Context) error {
 	}
 	if err := r.Membership.Leave(ctx); err != nil {
 		return err
+	}
+	if err := installation.MarkLeft(n.cfg.DBPath); err != nil {
+		n.log.Error().Err(err).Msg("cannot record that this POP has left; disable its service, or it joins again after a reboot")
 	}
 	n.shutDown()
 	return nil

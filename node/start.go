@@ -62,6 +62,9 @@ func (n *Node) openDatabase(ctx context.Context) (err error) {
 	if n.lock, lockErr = lock.Acquire(cfg.DBPath); errors.Is(lockErr, lock.ErrHeld) {
 		return lockErr
 	}
+	if err := installation.CheckLeft(cfg.DBPath); err != nil {
+		return err
+	}
 	if n.installation, err = installation.Open(cfg, n.opts.Now()); err != nil {
 		return err
 	}

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"strings"
 
@@ -93,6 +94,26 @@ func (c *cli) warnOfBackends(ctx context.Context, pop *api.Client, gone ...strin
 	}
 }
 
+// warnOfZones says what the public zones lose with the POP that is asked.
+func (c *cli) warnOfZones(ctx context.Context, pop *api.Client) {
+	zones, _ := pop.Zones(ctx) // status warns of a lost name server, too
+	var addrs []string
+	if all, _ := pop.POPs(ctx); len(all) > 0 {
+		for _, a := range all[0].Addrs {
+			addrs = append(addrs, a.String())
+		}
+	}
+	if len(zones.Zones) > 0 && len(addrs) > 0 {
+		c.printStderr(fmt.Sprintf("the public zone %s no longer sends clients to %s", strings.Join(zones.Zones, ", "), strings.Join(addrs, ", ")))
+	}
+	for _, s := range zones.Servers {
+		if slices.ContainsFunc(s.Addrs, func(a string) bool { return slices.Contains(addrs, a) }) {
+			c.printStderr(fmt.Sprintf("warning: the public zone loses its name server %s (%s); before you give up that address, run this on a remaining POP, "+
+				"and enter its records at your registrar: edgeproxy dns delegation --servers POP,POP", s.Name, strings.Join(s.Addrs, ", ")))
+		}
+	}
+}
+
 var statusColours = map[string]colour{"alive": green, "leaving": yellow, "left": yellow, "failed": red}
 
 // printMembers prints a table for people.
@@ -112,7 +133,10 @@ func newLeave(c *cli) *cobra.Command {
 		Short: "Take this POP out of the mesh and stop it",
 		Long: `Takes this POP out of the mesh permanently, and stops it. Open connections get
 --drain-secs to finish. The other POPs do not wait for it to come back. For a
-restart, use "systemctl restart edgeproxy" or SIGTERM instead.` + runningHelp,
+restart, use "systemctl restart edgeproxy" or SIGTERM instead.
+
+The POP stays out after a reboot, until you delete routing.db.left. The command
+names the backends and the public DNS addresses that the mesh loses with it.` + runningHelp,
 		Example: `  edgeproxy pop leave
   edgeproxy pop leave --api 10.50.0.1:8180 --token @token`,
 		Args:              checkArgs(),
@@ -121,6 +145,7 @@ restart, use "systemctl restart edgeproxy" or SIGTERM instead.` + runningHelp,
 			return t.callPOP(cmd, func(ctx context.Context, pop *api.Client) error {
 				if st, err := pop.Status(ctx); err == nil { // now, because it may not answer afterwards
 					c.warnOfBackends(ctx, pop, st.Node)
+					c.warnOfZones(ctx, pop)
 				}
 				if err := pop.Leave(ctx); err != nil {
 					return err

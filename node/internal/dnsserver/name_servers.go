@@ -18,7 +18,7 @@ const minNameServers, maxNameServers = 2, 4
 // NameServers returns the name servers of the public zones. own are the public addresses of this POP.
 func NameServers(records []mesh.DNSRecord, own []netip.Addr, list *poplist.List) []api.NameServer {
 	known := slices.Clone(own)
-	for _, p := range list.Peers {
+	for _, p := range slices.Concat(list.Peers, list.Absent) {
 		known = append(known, p.PublicAddrs...)
 	}
 	all := []api.NameServer{}

@@ -1,5 +1,5 @@
-// Package peers stores the other POPs of the mesh across restarts: their last addresses and
-// their keys.
+// Package peers stores the other POPs of the mesh across restarts: their last addresses, their
+// descriptions and their keys.
 //
 //	known, err := peers.Open("routing.db.peers", writeFile)
 //	err = known.Update(alive, left, now) // after each change of the membership
@@ -19,7 +19,9 @@ import (
 	"fmt"
 	"io/fs"
 	"maps"
+	"net/netip"
 	"os"
+	"reflect"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -43,7 +45,8 @@ const maxKnown = 4096
 type Known struct {
 	path  string
 	write WriteFunc
-	names atomic.Pointer[[]string] // sorted keys of peers
+	names atomic.Pointer[[]string]        // sorted keys of peers
+	last  atomic.Pointer[map[string]peer] // copy of peers
 
 	mu    sync.Mutex
 	peers map[string]peer
@@ -57,7 +60,26 @@ type WriteFunc func(path string, v any) error
 type peer struct {
 	Addr string    `json:"addr"` // of its record streams, ip:port
 	Seen time.Time `json:"seen"` // when it was last alive
+	Description
 }
+
+// Description is what a POP has last said about itself. It is zero in the file of an earlier version.
+type Description struct {
+	Gossip netip.AddrPort    `json:"gossip,omitzero"`
+	Tags   map[string]string `json:"tags,omitempty"`
+}
+
+// Describe sets the description of a POP that is alive. Call Update next, which saves it.
+func (k *Known) Describe(node string, d Description) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	e := k.peers[node]
+	e.Description = d
+	k.peers[node] = e
+}
+
+// Description returns the description of a POP. It does not wait while the file is written.
+func (k *Known) Description(node string) Description { return (*k.last.Load())[node].Description }
 
 // Open reads the file. If it is damaged, the result is empty and the error is for the log: the
 // membership finds the POPs again.
@@ -115,7 +137,7 @@ func (k *Known) Update(alive []gossip.Peer, left []string, now time.Time) error 
 		if e, ok := k.peers[p.Node]; ok && e.Addr == p.Addr && now.Sub(e.Seen) < time.Hour {
 			seen = e.Seen
 		}
-		k.peers[p.Node] = peer{Addr: p.Addr, Seen: seen}
+		k.peers[p.Node] = peer{Addr: p.Addr, Seen: seen, Description: k.peers[p.Node].Description}
 	}
 	maps.DeleteFunc(k.peers, func(_ string, e peer) bool { return now.Sub(e.Seen) > expectedFor+time.Hour })
 	for len(k.peers) > maxKnown {
@@ -147,7 +169,7 @@ func (k *Known) Remove(node string) error {
 // saveLocked writes the file if its content has changed.
 func (k *Known) saveLocked() error {
 	k.updateNamesLocked()
-	if maps.Equal(k.saved, k.peers) {
+	if len(k.saved)+len(k.peers) == 0 || reflect.DeepEqual(k.saved, k.peers) {
 		return nil
 	}
 	err := k.write(k.path, k.peers)
@@ -179,4 +201,7 @@ func (k *Known) Contains(node string) bool {
 // Names returns the names of all known POPs, sorted. It does not wait while the file is written.
 func (k *Known) Names() []string { return slices.Clone(*k.names.Load()) }
 
-func (k *Known) updateNamesLocked() { k.names.Store(new(slices.Sorted(maps.Keys(k.peers)))) }
+func (k *Known) updateNamesLocked() {
+	k.last.Store(new(maps.Clone(k.peers)))
+	k.names.Store(new(slices.Sorted(maps.Keys(k.peers))))
+}

@@ -65,11 +65,10 @@ func (p POP) Can(a Ability) bool {
 	return false
 }
 
-// Lacking returns the sorted names of the other POPs that are not known to have an ability. POPs that do
-// not answer and missing POPs count, because they may come back.
-func (l *List) Lacking(a Ability) []string {
-	names := slices.Clone(l.Missing)
-	for _, p := range l.Peers {
+// Lacking returns the sorted names of the other POPs that are known to lack an ability. POPs that do not answer
+// count, because they may come back.
+func (l *List) Lacking(a Ability) (names []string) {
+	for _, p := range slices.Concat(l.Peers, l.Absent) {
 		if !p.Can(a) {
 			names = append(names, p.Name)
 		}

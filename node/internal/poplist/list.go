@@ -34,7 +34,8 @@ type List struct {
 	Peers   []POP    // all that have not left, including those that do not answer
 	Alive   []POP    // the peers that answer
 	Left    []POP    // they do not come back
-	Missing []string // expected back, but not seen since this process started: only their names are known
+	Missing []string // expected back, but not seen since this process started
+	Absent  []POP    // those of Missing that have described themselves to an earlier process
 }
 
 // POP is a POP as it describes itself and as the membership sees it.
@@ -93,6 +94,12 @@ func New(members []membership.Member, expected []string, regions map[geo.Region]
 	return l
 }
 
+// AddAbsent adds a missing POP as an earlier process has known it. Call it in the order of Missing, before the
+// list is shared.
+func (l *List) AddAbsent(m membership.Member, regions map[geo.Region]geo.Vector) {
+	l.Absent = append(l.Absent, newPOP(m, regions))
+}
+
 func newPOP(m membership.Member, regions map[geo.Region]geo.Vector) POP {
 	tags := m.Tags
 	p := POP{
@@ -109,9 +116,9 @@ func newPOP(m membership.Member, regions map[geo.Region]geo.Vector) POP {
 	return p
 }
 
-// Get returns the POP with this name, which may be this POP or one that has left.
+// Get returns the POP with this name, which may be this POP, or one that has left or is absent.
 func (l *List) Get(name string) (POP, bool) {
-	for _, pops := range [][]POP{{l.Self}, l.Peers, l.Left} {
+	for _, pops := range [][]POP{{l.Self}, l.Peers, l.Left, l.Absent} {
 		if i, found := slices.BinarySearchFunc(pops, name, func(p POP, name string) int { return cmp.Compare(p.Name, name) }); found {
 			return pops[i], name != ""
 		}

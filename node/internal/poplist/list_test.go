@@ -88,8 +88,10 @@ func TestLacking_NamesEveryPOPThatMayComeBack(t *testing.T) {
 		member("new", "alive", nil, "a", "b"), member("new-failed", "failed", nil, "b"),
 		member("old", "alive", tags{poptags.Tunnel: "1"}), member("old-failed", "failed", nil, "a"), member("old-left", "left", nil),
 		member("self", "alive", nil),
-	}, []string{"missing"}, nil)
-	for ability, want := range map[poplist.Ability]string{"b": "missing old old-failed", poplist.Tunnels: "missing new new-failed old-failed"} {
+	}, []string{"absent-new", "absent-old", "unknown"}, nil)
+	l.AddAbsent(member("absent-new", "failed", tags{poptags.Tunnel: "1"}, "b"), nil)
+	l.AddAbsent(member("absent-old", "failed", nil), nil)
+	for ability, want := range map[poplist.Ability]string{"b": "absent-old old old-failed", poplist.Tunnels: "absent-old new new-failed old-failed"} {
 		if got := strings.Join(l.Lacking(ability), " "); got != want {
 			t.Errorf("%s is lacked by %q, want %q", ability, got, want)
 		}

@@ -1,12 +1,16 @@
 package replication
 
 import (
+	"cmp"
+	"maps"
 	"slices"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/gossip"
 	"github.com/edgeproxy/edgeproxy/gossip/membership"
+	"github.com/edgeproxy/edgeproxy/node/internal/peers"
 	"github.com/edgeproxy/edgeproxy/node/internal/poplist"
+	"github.com/edgeproxy/edgeproxy/node/internal/poptags"
 )
 
 // maxListAge is the longest time for which a list of POPs is used. Round trips change without an event.
@@ -30,10 +34,43 @@ func (r *Replication) POPs() *poplist.List {
 func (r *Replication) buildPOPs(members []membership.Member) *poplist.List {
 	expected := r.knownPeers.Names()
 	list := poplist.New(members, expected, r.cfg.POP.RegionPositions())
+	for _, m := range r.absentMembers(list) {
+		list.AddAbsent(m, r.cfg.POP.RegionPositions())
+	}
 	if len(members) > 0 { // there are none before Join
 		r.Membership.popList.Store(&cachedList{list, time.Now(), expected})
 	}
 	return list
+}
+
+// lastingTags are the tags that are remembered over a restart. The others change too often, or only matter while
+// the POP is alive.
+var lastingTags = []string{poptags.Role, poptags.Region, poptags.Version, poptags.Position, poptags.Abilities, poptags.Tunnel, poptags.Certs, poptags.Public, poptags.Zones}
+
+// describePeers passes the descriptions of these live POPs to the list of known POPs.
+func (r *Replication) describePeers(members []membership.Member, alive []gossip.Peer) {
+	for _, m := range members {
+		if _, found := slices.BinarySearchFunc(alive, m.Name, func(p gossip.Peer, name string) int { return cmp.Compare(p.Node, name) }); found {
+			tags := maps.Clone(m.Tags)
+			maps.DeleteFunc(tags, func(name, _ string) bool { return !slices.Contains(lastingTags, name) })
+			r.knownPeers.Describe(m.Name, peers.Description{Gossip: m.Addr, Tags: tags})
+		}
+	}
+}
+
+// absentMembers returns the missing POPs as they were before the start. They count as failed as soon as the
+// membership has had the chance to find them.
+func (r *Replication) absentMembers(list *poplist.List) (all []membership.Member) {
+	for _, name := range list.Missing {
+		if d := r.knownPeers.Description(name); d.Tags != nil && list.Self.Name != "" && r.clusterKeys.StoredID() == "" && !r.expulsion.Excludes(name) {
+			m := membership.Member{Name: name, Addr: d.Gossip, Tags: d.Tags}
+			if len(list.Alive) > 0 || time.Since(r.Membership.joinedAt) > joinTimeout {
+				m.Status = membership.StatusFailed
+			}
+			all = append(all, m)
+		}
+	}
+	return all
 }
 
 // streamPeers returns the POPs that are alive, with their addresses for record streams, and the names of

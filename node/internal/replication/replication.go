@@ -243,6 +243,7 @@ func (r *Replication) onMembers(members []membership.Member) {
 	list := r.buildPOPs(r.screenMembers(members))
 	r.forgetter.ForgetDead(r.Membership.pool, members, time.Now())
 	alive, left := streamPeers(list)
+	r.describePeers(members, alive)
 	if err := r.knownPeers.Update(alive, left, time.Now()); err != nil {
 		r.log.Error().Err(err).Msg("cannot save the list of known POPs")
 	}

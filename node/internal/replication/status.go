@@ -1,17 +1,26 @@
 package replication
 
 import (
+	"cmp"
 	"context"
+	"slices"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/gossip/membership"
 	"github.com/edgeproxy/edgeproxy/node/internal/poptags"
 )
 
-// Members returns the members of the mesh for the API, with this POP.
+// Members returns the members of the mesh for the API, with this POP and those that died before its start.
 func (r *Replication) Members() []api.Member {
 	all := []api.Member{}
-	for _, x := range r.Membership.Members() {
+	members := r.Membership.Members()
+	for _, m := range r.absentMembers(r.POPs()) {
+		if i, seen := slices.BinarySearchFunc(members, m, func(a, b membership.Member) int { return cmp.Compare(a.Name, b.Name) }); !seen && m.Status != "" {
+			members = slices.Insert(members, i, m)
+		}
+	}
+	for _, x := range members {
 		view := api.Member{Name: x.Name, Region: x.Tags[poptags.Region], Addr: x.Addr.String(), Status: x.Status, Tags: x.Tags}
 		if x.HasRTT || x.Self {
 			view.RTT = new(milliseconds(x.RTT))

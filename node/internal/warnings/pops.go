@@ -60,7 +60,7 @@ func notReady(states ...frontdoor.State) func(*view) []api.Warning {
 }
 
 func silentPOPs(v *view) (all []api.Warning) {
-	for _, p := range v.pops.Peers {
+	for _, p := range slices.Concat(v.pops.Peers, v.pops.Absent) {
 		if p.Failed {
 			heard, _ := v.Health.LastHeard(p.Name)
 			all = append(all, api.Warning{Subject: p.Name, Since: heard.UTC(),
