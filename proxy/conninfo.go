@@ -1,7 +1,6 @@
 package proxy
 
 import (
-	"context"
 	"math/rand/v2"
 	"net/netip"
 	"time"
@@ -9,7 +8,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/geo"
 	"github.com/edgeproxy/edgeproxy/internal/exhausted"
 	"github.com/edgeproxy/edgeproxy/proxy/guard"
-	"github.com/edgeproxy/edgeproxy/proxy/internal/web"
+	"github.com/edgeproxy/edgeproxy/proxy/internal/search"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 )
 
@@ -41,9 +40,8 @@ type connInfo struct {
 	reason      route.Reason
 	started     time.Time
 	connectTime time.Duration
-	attempts    int
 
-	waits bool // for a backend that is being restarted
+	search search.Search // for a backend
 }
 
 // end is the reason why a connection ended.
@@ -139,47 +137,28 @@ func (c *connInfo) applyHeader(from headerAddrs) {
 func (c *connInfo) query() route.Query {
 	place := c.server.geo.Lookup(c.peer.Addr())
 	c.country, c.region = place.Country, place.Region
-	return route.Query{App: c.service.App, NoListener: c.service.noListener, Client: c.peer.Addr(), Place: place, Waits: true}
+	return route.Query{App: c.service.App, NoListener: c.service.noListener, Client: c.peer.Addr(), Place: place}
+}
+
+// nextStep continues the search for the backend of a connection.
+func (c *connInfo) nextStep(q route.Query, settings *Settings, now time.Time) search.Step {
+	goal := search.Goal{Kind: search.Connection, Query: q, Attempts: settings.Attempts, Deadline: c.started.Add(settings.BackendWait)}
+	step := c.search.Next(c.server.finder, &goal, now, rand.Uint64())
+	if step.Action == search.WaitForPlace && !step.Repeated {
+		c.counters.rightWaits.Add(1)
+	}
+	return step
 }
 
 // startAttempt records the choice as the backend that is dialed next.
 func (c *connInfo) startAttempt(choice route.Choice, now time.Time) {
-	c.attempts++
 	c.pickedAt = now
 	c.slot, c.backendID, c.backendApp, c.reason = choice.Slot, choice.Backend.ID, choice.Backend.App, choice.Reason
 }
 
-// maxWaiting is the maximum number of clients of a server that wait for backends that are being
-// restarted.
-const maxWaiting = 1000
-
-// retryCheckInterval is the time between two checks whether a waiting client can try again.
-const retryCheckInterval = 50 * time.Millisecond
-
-// mayWait reports whether the client, which found no backend, waits for one that is being
-// restarted.
-func (c *connInfo) mayWait(q route.Query, settings *Settings, now time.Time) bool {
-	if now.Sub(c.started) >= settings.BackendWait || !c.server.router.MayWait(q, now) {
-		return false
-	}
-	if !c.waits && c.server.waitingClients.Add(1) > maxWaiting {
-		c.server.waitingClients.Add(-1)
-		return false
-	}
-	c.waits = true
-	return true
-}
-
-func (c *connInfo) stopWaiting() {
-	if c.waits {
-		c.waits = false
-		c.server.waitingClients.Add(-1)
-	}
-}
-
 // recordConnect records that the chosen backend answered, after rtt.
 func (c *connInfo) recordConnect(q route.Query, choice route.Choice, rtt time.Duration) {
-	c.stopWaiting()
+	c.search.End()
 	c.connectTime = rtt
 	choice.Slot.Connected(rtt)
 	c.counters.observeConnect(rtt)
@@ -196,8 +175,9 @@ func (c *connInfo) releaseSlot(now time.Time) {
 func (c *connInfo) recordConnectFailure(choice route.Choice, err error, now time.Time) {
 	s := c.server
 	c.releaseSlot(now)
+	c.search.Failed(choice)
 	s.countConnectFailure(choice, err, now)
-	s.sampledLog.Warn().Err(err).Str("backend", choice.Backend.ID).Stringer("client", c.peer).Int("attempt", c.attempts).Msg("cannot connect to backend")
+	s.sampledLog.Warn().Err(err).Str("backend", choice.Backend.ID).Stringer("client", c.peer).Int("attempt", c.search.Attempts()).Msg("cannot connect to backend")
 }
 
 // countConnectFailure tells the router that a backend did not answer.
@@ -212,7 +192,7 @@ func (s *Server) countConnectFailure(choice route.Choice, err error, now time.Ti
 
 // endWithoutBackend returns how a connection ends if no backend is left to try.
 func (c *connInfo) endWithoutBackend() end {
-	if c.attempts > 0 {
+	if c.search.Attempts() > 0 {
 		return endConnectFailed
 	}
 	c.reason = route.ReasonNone
@@ -257,7 +237,7 @@ func (c *connInfo) finish(why end, backendFirst bool, in, out int64, now time.Ti
 		c.reportEnd(byBackend && !goodbye || c.refused, now)
 		c.slot.Release(now.Sub(c.pickedAt))
 	}
-	c.stopWaiting()
+	c.search.End()
 	if c.countedByService {
 		c.service.release()
 	}
@@ -280,20 +260,10 @@ func (c *connInfo) finish(why end, backendFirst bool, in, out int64, now time.Ti
 		e.Str("sni", c.hello.name)
 	}
 	e.Stringer("client", c.peer).Str("country", c.country).Str("region", string(c.region)).
-		Str("backend", c.backendID).Str("reason", string(c.reason)).Int("attempts", c.attempts).
+		Str("backend", c.backendID).Str("reason", string(c.reason)).Int("attempts", c.search.Attempts()).
 		Int64("bytes_in", in).Int64("bytes_out", out).
 		Dur("connect_ms", c.connectTime).Dur("took_ms", now.Sub(c.started)).
 		Stringer("end", why).Msg("connection")
-}
-
-// waitForRight waits for the right that the choice lacks and picks again, until a choice lacks
-// none. After Choice.MaxWait, it picks without waiting.
-func (s *Server) waitForRight(ctx context.Context, q route.Query, choice route.Choice, tried []*route.Slot) route.Choice {
-	for began := time.Now(); choice.Lacks != ""; {
-		q.Waits = web.WaitForPlace(ctx, s.rights, choice, began, nil)
-		choice = s.router.Pick(q, tried, time.Now(), rand.Uint64())
-	}
-	return choice
 }
 
 func unmap(a netip.AddrPort) netip.AddrPort { return netip.AddrPortFrom(a.Addr().Unmap(), a.Port()) }

@@ -4,12 +4,12 @@ import (
 	"context"
 	"errors"
 	"io"
-	"math/rand/v2"
 	"net"
 	"sync/atomic"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/proxy/internal/search"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/web"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 )
@@ -27,8 +27,7 @@ type session struct {
 	http     *web.Client // serves the client instead of backend, if its service speaks HTTP
 
 	up, down       direction         // client → backend, backend → client
-	tried          []*route.Slot     // backends that failed before goroutines served the connection
-	choice         route.Choice      // made and reserved before then; without a backend if there was none
+	choice         route.Choice      // reserved before goroutines served the connection; without a backend if there was none
 	openDirections atomic.Int32      // directions that are still running
 	backendProxy   mesh.ProxyVersion // version of the PROXY header that the backend gets
 	endReason      atomic.Uint32     // an end; endOpen while the session runs
@@ -141,72 +140,43 @@ func (c *session) readPreread(p *preread, routes *routes, timeout time.Duration)
 	}
 }
 
-// connectBackend connects to a backend, and waits for one that is being restarted if there
-// is no other.
+// connectBackend follows the steps of the search until a backend answers.
 func (c *session) connectBackend(q route.Query, settings *Settings, first *firstBytes) end {
-	why := c.tryBackends(q, settings, first)
-	for why == endNoBackend && c.mayWait(q, settings, time.Now()) {
-		select {
-		case <-c.listener.cutoff.Done():
-			return endDrained
-		case now := <-time.After(retryCheckInterval):
-			if c.server.router.MayRetry(q, now) {
-				c.attempts = 0
-				why = c.tryBackends(q, settings, first)
+	step := search.Step{Action: search.Connect, Choice: c.choice}
+	if c.choice = (route.Choice{}); step.Choice.Backend == nil {
+		step = c.nextStep(q, settings, time.Now())
+	}
+	for ; step.Action != search.GiveUp; step = c.nextStep(q, settings, time.Now()) {
+		if step.Action == search.Connect {
+			if why := c.connect(q, step.Choice, settings, first); why != endConnectFailed {
+				return why
 			}
+		} else if !web.Wait(c.listener.cutoff, step, c.server.rights, nil) {
+			return endDrained
 		}
 	}
-	if why == endNoBackend {
-		return c.endWithoutBackend()
-	}
-	return why
+	return c.endWithoutBackend()
 }
 
-// tryBackends picks, reserves and dials backends until one answers. It returns endNoBackend
-// if none does.
-func (c *session) tryBackends(q route.Query, settings *Settings, first *firstBytes) end {
-	s := c.server
-	var failed [maxAttempts]*route.Slot
-	tried := append(failed[:0], c.tried...)
-	for c.attempts < min(settings.Attempts, len(failed)) {
-		began := c.started
-		if c.attempts > 0 {
-			began = time.Now()
-		}
-		choice := c.choice
-		if c.choice = (route.Choice{}); choice.Backend == nil {
-			choice = s.router.Pick(q, tried, began, rand.Uint64())
-		}
-		if choice.Lacks != "" {
-			s.Metrics.rightWaits.Add(1)
-			choice = s.waitForRight(c.listener.cutoff, q, choice, tried)
-			began = time.Now()
-		}
-		if choice.Backend == nil && c.listener.cutoff.Err() != nil {
-			return endDrained // the wait for a right was cancelled
-		}
-		if choice.Backend == nil {
-			break
-		}
-		c.startAttempt(choice, began)
-		conn, rtt, err := c.dialBackend(choice.Backend, c.service.connectTimeout(settings), first)
-		if err == nil {
-			c.backend.connection, c.backendProxy = conn, choice.Backend.ProxyOut
-			c.recordConnect(q, choice, rtt)
-			return endOpen
-		}
-		if c.listener.cutoff.Err() != nil {
-			c.releaseSlot(time.Now())
-			return endDrained // the dial was cancelled, which is not the backend's failure
-		}
-		c.recordConnectFailure(choice, err, time.Now())
-		if _, ok := errors.AsType[maybeDelivered](err); ok {
-			_ = c.client.SetLinger(0)
-			return endBackendReset // its early data must not reach a second backend
-		}
-		tried = append(tried, choice.Slot)
+// connect dials a reserved backend. It returns endConnectFailed if another one may be tried.
+func (c *session) connect(q route.Query, choice route.Choice, settings *Settings, first *firstBytes) end {
+	c.startAttempt(choice, time.Now())
+	conn, rtt, err := c.dialBackend(choice.Backend, c.service.connectTimeout(settings), first)
+	if err == nil {
+		c.backend.connection, c.backendProxy = conn, choice.Backend.ProxyOut
+		c.recordConnect(q, choice, rtt)
+		return endOpen
 	}
-	return endNoBackend
+	if c.listener.cutoff.Err() != nil {
+		c.releaseSlot(time.Now())
+		return endDrained // the dial was cancelled, which is not the backend's failure
+	}
+	c.recordConnectFailure(choice, err, time.Now())
+	if _, ok := errors.AsType[maybeDelivered](err); ok {
+		_ = c.client.SetLinger(0)
+		return endBackendReset // its early data must not reach a second backend
+	}
+	return endConnectFailed
 }
 
 // refuse ends a connection that never had a backend.

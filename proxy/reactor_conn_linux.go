@@ -8,7 +8,6 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/reactor"
-	"github.com/edgeproxy/edgeproxy/proxy/route"
 	"golang.org/x/sys/unix"
 )
 
@@ -32,7 +31,6 @@ type conn struct {
 
 	preread       *preread      // what the client sent before a backend was connected; nil if nothing was read
 	dialedBackend *mesh.Backend // the backend that is being connected to
-	tried         []*route.Slot // backends that failed to answer
 }
 
 type phase uint8
@@ -209,7 +207,7 @@ func (w *worker) expire(c *conn) {
 	case waitingForRight:
 		return
 	case waitingForBackend:
-		w.retry(c)
+		w.resume(c)
 		return
 	case resetting:
 		w.resetWhenSent(c)

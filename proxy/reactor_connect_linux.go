@@ -1,63 +1,42 @@
 package proxy
 
 import (
-	"math/rand/v2"
 	"os"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/proxy/internal/search"
 	"github.com/edgeproxy/edgeproxy/proxy/reactor"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 	"golang.org/x/sys/unix"
 )
 
-// choose picks a backend, reserves a connection on it and dials it. It ends the
-// connection if there is none.
-func (w *worker) choose(c *conn) {
+// choose follows the steps of the search until it has dialed a backend, waits, or has ended the connection.
+func (w *worker) choose(c *conn, now time.Time) {
 	q := c.query()
-	for c.attempts < min(w.settings.Attempts, maxAttempts) {
-		now := w.now
-		if c.attempts > 0 {
-			now = time.Now()
-		}
-		choice := w.server.router.Pick(q, c.tried, now, rand.Uint64())
-		if choice.Lacks != "" {
-			w.waitForRight(c, q, choice)
-			return
-		}
-		if choice.Backend == nil {
-			break
-		}
-		if w.dial(c, choice) {
-			return
-		}
+	step := c.nextStep(q, w.settings, now)
+	for step.Action == search.Connect && !w.dial(c, step.Choice) {
+		step = c.nextStep(q, w.settings, time.Now())
 	}
-	if !w.waitForBackend(c, q) {
+	switch step.Action {
+	case search.WaitForPlace:
+		w.waitForRight(c, step)
+	case search.WaitForBackend:
+		c.phase = waitingForBackend
+		w.setDeadline(c, step.Until)
+	case search.GiveUp:
 		w.end(c, c.endWithoutBackend(), false)
 	}
 }
 
-// waitForBackend makes the client wait for a backend that is being restarted. It returns false
-// if there is none or the client has waited long enough.
-func (w *worker) waitForBackend(c *conn, q route.Query) bool {
-	if !c.mayWait(q, w.settings, time.Now()) {
-		return false
-	}
-	c.phase = waitingForBackend
-	w.wheel.Set(c.key.id+firstConnTimer, w.tickAfter(retryCheckInterval))
-	return true
-}
-
-// retry chooses a backend for a waiting client if one may be back. Otherwise the client waits on.
-func (w *worker) retry(c *conn) {
-	q := c.query()
+// resume continues the search of a client that has waited.
+func (w *worker) resume(c *conn) {
 	switch {
+	case w.group.listener.cutoff.Err() != nil:
+		w.end(c, endDrained, true)
 	case c.pair.Failed(reactor.Client):
 		w.end(c, endClientReset, true)
-	case w.server.router.MayRetry(q, w.now):
-		c.attempts, c.tried = 0, nil
-		w.choose(c)
-	case !w.waitForBackend(c, q):
-		w.end(c, c.endWithoutBackend(), false)
+	default:
+		w.choose(c, time.Now())
 	}
 }
 
@@ -70,7 +49,7 @@ func (w *worker) dial(c *conn, choice route.Choice) bool {
 	c.startAttempt(choice, time.Now())
 	fd, err := beginConnect(choice.Backend.Addr)
 	if err != nil {
-		w.recordConnectFailure(c, choice, os.NewSyscallError("connect", err))
+		c.recordConnectFailure(choice, os.NewSyscallError("connect", err), time.Now())
 		return false
 	}
 	c.phase, c.dialedBackend = connecting, choice.Backend
@@ -78,11 +57,6 @@ func (w *worker) dial(c *conn, choice route.Choice) bool {
 	w.control(unix.EPOLL_CTL_ADD, fd, socketEvents|unix.EPOLLOUT, c.eventData(reactor.Backend))
 	w.setDeadline(c, c.pickedAt.Add(c.service.connectTimeout(w.settings)))
 	return true
-}
-
-func (w *worker) recordConnectFailure(c *conn, choice route.Choice, err error) {
-	c.connInfo.recordConnectFailure(choice, err, time.Now())
-	c.tried = append(c.tried, choice.Slot)
 }
 
 // choice returns the router's choice that is being dialed.
@@ -109,7 +83,7 @@ func (w *worker) onConnectEvent(c *conn, events uint32) {
 	}
 	c.recordConnect(route.Query{App: c.service.App, Client: c.peer.Addr()}, c.choice(), max(1, w.now.Sub(c.pickedAt)))
 	w.queuePreread(c)
-	c.phase, c.dialedBackend, c.tried, c.lastActive = relaying, nil, nil, w.now.Sub(w.start)
+	c.phase, c.dialedBackend, c.lastActive = relaying, nil, w.now.Sub(w.start)
 	w.setSweepTimer(c)
 	if reset {
 		w.end(c, endBackendReset, true)
@@ -124,6 +98,6 @@ func (w *worker) tryNext(c *conn, err error) {
 	c.dialedBackend = nil
 	closeFD(c.pair.FD(reactor.Backend))
 	c.pair.Join(-1)
-	w.recordConnectFailure(c, choice, os.NewSyscallError("connect", err))
-	w.choose(c)
+	c.recordConnectFailure(choice, os.NewSyscallError("connect", err), time.Now())
+	w.choose(c, time.Now())
 }

@@ -3,14 +3,14 @@ package proxy
 import (
 	"net/netip"
 
-	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/proxy/internal/search"
+	"github.com/edgeproxy/edgeproxy/proxy/internal/web"
 )
 
-// message tells a worker the outcome of waiting for a right, gives it a connection that another
+// message tells a worker that a wait for a right has ended, gives it a connection that another
 // worker accepted, or makes it inspect its connections.
 type message struct {
 	conn       key
-	choice     route.Choice
 	fd         int32 // of a new connection, if conn is zero
 	peer       netip.AddrPort
 	inspection *inspection // makes the worker inspect its connections, from this chunk on
@@ -18,14 +18,14 @@ type message struct {
 }
 
 // waitForRight waits for a right in a goroutine of its own: few connections ever need one.
-func (w *worker) waitForRight(c *conn, q route.Query, choice route.Choice) {
+func (w *worker) waitForRight(c *conn, step search.Step) {
 	c.phase = waitingForRight
 	w.wheel.Stop(c.key.id + firstConnTimer)
-	w.counters.rightWaits.Add(1)
 	w.rightWaits++
-	id, tried := c.key, c.tried
+	id := c.key
 	w.group.running.Go(func() {
-		w.enqueue(message{conn: id, choice: w.server.waitForRight(w.group.listener.cutoff, q, choice, tried)})
+		web.Wait(w.group.listener.cutoff, step, w.server.rights, nil)
+		w.enqueue(message{conn: id})
 	})
 }
 
@@ -71,20 +71,9 @@ func (w *worker) drainInbox() {
 			continue
 		}
 		w.rightWaits--
-		w.resume(w.conns.Find(m.conn.id, m.conn.generation), m.choice)
-	}
-}
-
-// resume continues a connection that waited for a right. c is nil if it has ended meanwhile.
-func (w *worker) resume(c *conn, choice route.Choice) {
-	switch {
-	case c == nil && choice.Backend != nil:
-		choice.Slot.Release(0)
-	case c == nil:
-	case choice.Backend == nil:
-		w.end(c, c.endWithoutBackend(), false)
-	case !w.dial(c, choice):
-		w.choose(c)
+		if c := w.conns.Find(m.conn.id, m.conn.generation); c != nil { // otherwise it has ended meanwhile
+			w.resume(c)
+		}
 	}
 }
 

@@ -63,7 +63,7 @@ func (w *worker) enterService(c *conn) {
 		w.handToGoroutines(c, route.Choice{})
 		return
 	}
-	w.choose(c)
+	w.choose(c, w.now)
 }
 
 // handToGoroutines has goroutines serve the connection, because the proxy terminates its TLS, speaks
@@ -78,7 +78,7 @@ func (w *worker) handToGoroutines(c *conn, choice route.Choice) {
 		w.freePreread(c)
 	}
 	w.wheel.Stop(c.key.id + firstConnTimer)
-	s := &session{connInfo: c.connInfo, listener: &w.group.listener, tried: c.tried, choice: choice}
+	s := &session{connInfo: c.connInfo, listener: &w.group.listener, choice: choice}
 	w.conns.Put(c.key.id)
 	*c = conn{}
 	c.pair.Init(-1)

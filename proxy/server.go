@@ -41,6 +41,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/access"
 	"github.com/edgeproxy/edgeproxy/proxy/guard"
+	"github.com/edgeproxy/edgeproxy/proxy/internal/search"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/web"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 	"github.com/rs/zerolog"
@@ -84,6 +85,7 @@ func (s Settings) withDefaults() Settings {
 	if s.Attempts <= 0 {
 		s.Attempts = 3
 	}
+	s.Attempts = min(s.Attempts, maxAttempts)
 	return s
 }
 
@@ -141,6 +143,7 @@ type Server struct {
 	guard        *guard.Guard
 	access       atomic.Pointer[access.Rules] // nil: none
 	router       *route.Router
+	finder       *search.Finder
 	rights       Rights
 	geo          Geo
 	log          zerolog.Logger
@@ -157,22 +160,21 @@ type Server struct {
 
 	explainListener sync.Once // runs logListener for the first client that needs it
 
-	waitingClients atomic.Int64  // clients that wait for a backend that is being restarted
-	inspectSlot    chan struct{} // semaphore for inspect: full while one runs
-	sessions       registry
-	sweeper        sweeper
-	listeners      servedListeners
-	killed         chan struct{} // closed by Kill
-	killOnce       sync.Once
+	inspectSlot chan struct{} // semaphore for inspect: full while one runs
+	sessions    registry
+	sweeper     sweeper
+	listeners   servedListeners
+	killed      chan struct{} // closed by Kill
+	killOnce    sync.Once
 }
 
 // New returns a server that does nothing until Serve.
 func New(cfg Config, router *route.Router, geo Geo, log zerolog.Logger) *Server {
-	s := &Server{guard: guard.New(time.Now()), router: router, rights: cfg.Rights, overlay: cfg.Overlay, tunnels: cfg.Tunnels, certs: cfg.Certificates, geo: geo, log: log, killed: make(chan struct{}), inspectSlot: make(chan struct{}, 1)}
+	s := &Server{guard: guard.New(time.Now()), router: router, finder: search.NewFinder(router), rights: cfg.Rights, overlay: cfg.Overlay, tunnels: cfg.Tunnels, certs: cfg.Certificates, geo: geo, log: log, killed: make(chan struct{}), inspectSlot: make(chan struct{}, 1)}
 	s.reactor = hasReactor && cfg.Relay != Goroutines
 	s.sampledLog = log.Sample(&zerolog.BurstSampler{Burst: 10, Period: time.Second})
 	s.dialer = net.Dialer{KeepAlive: -1, Control: func(_, _ string, c syscall.RawConn) error { return keepAlive(c) }}
-	s.web = web.NewServer(web.Config{Router: router, Dialer: webParts{s}, Gate: webParts{s}, Guard: s.guard, Rights: cfg.Rights}, log)
+	s.web = web.NewServer(web.Config{Router: router, Finder: s.finder, Dialer: webParts{s}, Gate: webParts{s}, Guard: s.guard, Rights: cfg.Rights}, log)
 	s.Configure(cfg.Settings)
 	router.AllowBursts(s.hasRoom)
 	return s
@@ -184,7 +186,7 @@ func (s *Server) Configure(settings Settings) {
 	settings = settings.withDefaults()
 	s.settings.Store(&settings)
 	s.guard.Set(settings.Guard)
-	s.web.Configure(web.Settings{ConnectTimeout: settings.ConnectTimeout, Attempts: min(settings.Attempts, maxAttempts), BackendWait: settings.BackendWait,
+	s.web.Configure(web.Settings{ConnectTimeout: settings.ConnectTimeout, Attempts: settings.Attempts, BackendWait: settings.BackendWait,
 		IdleTimeout: settings.IdleTimeout, AccessLog: settings.AccessLog, Forwarders: settings.Forwarders})
 	s.groups.wake()
 }

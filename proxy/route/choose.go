@@ -16,6 +16,9 @@ const maxQuotaSearch = 16 * sampleSize
 // a client to a farther region: a POP with few clients extrapolates from few picks.
 const nearFull = 0.5
 
+// almostFull replaces nearFull for a client that has no other region left.
+const almostFull = 0.9
+
 // selection is the search for one client's backend: what the caller gave, and what
 // the search has found out so far.
 type selection struct {
@@ -73,10 +76,7 @@ func (p *quotaPlan) bestTarget(s *selection, lastOption bool) *Target {
 		p.prepareLocked(s)
 		s.mu.Unlock()
 	}
-	// With strict limits rights protect the backends, so the last attempt ignores the estimate.
-	// Ceilings make it needless, too.
-	if admitted, utilization := p.admitted.Load(), p.utilization.Load(); admitted < 1 && utilization >= nearFull && !(s.ignoreEstimate && s.slots.strict) && !s.sharesLimits() &&
-		!(lastOption && utilization < 0.9) && (s.ignoreEstimate && !s.ignoreEjection || s.uniform() > admitted) {
+	if p.leavesRoomToPeers(s, lastOption) {
 		return nil
 	}
 	// Quotas would spread short requests evenly, also over a slow backend that still works on earlier ones.
@@ -100,6 +100,22 @@ func (p *quotaPlan) bestTarget(s *selection, lastOption bool) *Target {
 		p.quotas[i].jitter.Store(s.uniform())
 	}
 	return &p.targets[i]
+}
+
+// leavesRoomToPeers reports whether the client is kept out of the region because other POPs are estimated to fill it.
+func (p *quotaPlan) leavesRoomToPeers(s *selection, lastOption bool) bool {
+	admitted, utilization := p.admitted.Load(), p.utilization.Load()
+	if overbooked := admitted < 1 && utilization >= nearFull; !overbooked {
+		return false
+	}
+	protectedByRights := s.ignoreEstimate && s.slots.strict // only in the last attempts
+	protectedByCeilings := s.sharesLimits()
+	lastRegionHasRoom := lastOption && utilization < almostFull
+	if protectedByRights || protectedByCeilings || lastRegionHasRoom {
+		return false
+	}
+	drawsInNextAttempt := s.ignoreEstimate && !s.ignoreEjection // Pick tries once more, with ejected targets
+	return drawsInNextAttempt || s.uniform() > admitted
 }
 
 // leastLoaded returns the target below its hard limit with the fewest connections for its

@@ -135,8 +135,8 @@ func (c *Client) remove(x *exchange) {
 }
 
 // setBackend records the backend of a request.
-func (c *Client) setBackend(x *exchange, choice route.Choice) {
+func (c *Client) setBackend(x *exchange) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	x.route.Backend, x.route.Reason = choice.Backend.ID, choice.Reason
+	x.route.Backend, x.route.Reason = x.choice.Backend.ID, x.choice.Reason
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/internal/memtune"
 	"github.com/edgeproxy/edgeproxy/proxy/guard"
+	"github.com/edgeproxy/edgeproxy/proxy/internal/search"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 	"github.com/rs/zerolog"
 )
@@ -28,8 +29,12 @@ type exchange struct {
 	started  time.Time
 	body     body
 	response response
-	search   search
 	err      error // why the POP has answered by itself, or has cut the answer
+
+	goal     search.Goal
+	search   search.Search
+	choice   route.Choice // the reserved backend, if its Slot is not nil
+	pickedAt time.Time
 
 	// Changed under client.mu while the request is in flight.
 	route      Route
@@ -60,10 +65,11 @@ func serveRequest(w http.ResponseWriter, r *http.Request) {
 	if target.Site != nil && !redirects {
 		x.site, x.route.App = target.Site, target.Site.service.App
 	}
-	x.search.query = route.Query{App: x.route.App, Client: x.route.Client.Addr(), Place: s.cfg.Gate.Locate(x.route.Client.Addr())}
-	x.route.Country = x.search.query.Place.Country
+	x.goal = search.Goal{Kind: search.Request, Attempts: x.settings.Attempts,
+		Query: route.Query{App: x.route.App, Client: x.route.Client.Addr(), Place: s.cfg.Gate.Locate(x.route.Client.Addr())}}
+	x.route.Country = x.goal.Query.Place.Country
 	x.ctx, x.cancel = context.WithCancelCause(r.Context())
-	x.search.unbound = c.add(x) > maxBoundRequests
+	x.goal.Unbound = c.add(x) > maxBoundRequests && r.Header["Sec-Fetch-Dest"] == nil
 	defer x.finish()
 
 	switch {
@@ -190,7 +196,7 @@ func (x *exchange) logRequest() {
 	}
 	e.Str("app", x.route.App).Str("id", x.id).Stringer("client", x.route.Client.Addr()).Str("country", x.route.Country).
 		Str("method", clip(r.Method)).Str("host", clip(r.Host)).Str("path", clip(r.URL.EscapedPath())).Str("proto", r.Proto).
-		Int("status", x.response.status).Str("backend", x.route.Backend).Str("reason", string(x.route.Reason)).Int("attempts", x.search.attempts).
+		Int("status", x.response.status).Str("backend", x.route.Backend).Str("reason", string(x.route.Reason)).Int("attempts", x.search.Attempts()).
 		Int64("bytes_in", x.body.bytes.Load()).Int64("bytes_out", x.response.bytes.Load()).
 		Dur("took_ms", time.Since(x.started)).Err(x.err).Msg("request")
 }

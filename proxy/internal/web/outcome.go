@@ -32,7 +32,7 @@ func (x *exchange) failureOutcome() outcome.Outcome {
 	switch {
 	case !listed:
 		return outcome.Stranger
-	case f == errNoBackend && x.search.attempts > 0:
+	case f == errNoBackend && x.search.Attempts() > 0:
 		return outcome.ConnectFailed
 	case f == errClientLeft && time.Since(x.started) >= route.EarlyEnd:
 		return outcome.Unanswered

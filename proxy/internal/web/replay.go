@@ -20,8 +20,7 @@ const (
 
 // replay drops an answer that asks for a replay, and sends the request where it says.
 func (x *exchange) replay(out *http.Request, first *http.Response) (*http.Response, error) {
-	s := &x.search
-	from := s.choice.Backend
+	from := x.choice.Backend
 	if first.ContentLength >= 0 && first.ContentLength <= maxPrefetch {
 		_, _ = io.Copy(io.Discard, first.Body) // so that its connection can be kept
 	}
@@ -41,7 +40,7 @@ func (x *exchange) replay(out *http.Request, first *http.Response) (*http.Respon
 	out = out.Clone(x.ctx) // the first attempt may still read the header
 	out.Header.Set(replaySourceHeader, source)
 	x.site.counters.replays.Add(1)
-	s.only, s.unbound, s.tried = only, true, nil
+	x.goal.Only, x.goal.Unbound = only, true
 	res, err := x.send(out)
 	if err != nil {
 		return nil, fmt.Errorf("the app asked to resend the request (Fly-Replay: %s), but that failed: %w", clip(first.Header.Get(replayHeader)), err)

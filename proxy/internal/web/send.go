@@ -8,47 +8,34 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/proxy/internal/search"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 )
 
-const (
-	// maxBoundRequests is the number of requests of one connection, at a time, that follow the client's affinity.
-	// A page seldom needs more. Further ones are spread, as those of a gRPC client or a CDN must be.
-	maxBoundRequests = 32
-
-	pollInterval = 50 * time.Millisecond // between two picks of a request that waits for a backend
-)
-
-// search is the state of a request's search for a backend.
-type search struct {
-	query    route.Query
-	only     route.Only    // set by a replay
-	unbound  bool          // affinity is neither followed nor changed
-	tried    []*route.Slot // backends that have failed
-	attempts int
-	choice   route.Choice // the reserved backend, if its Slot is not nil
-	pickedAt time.Time
-}
+// maxBoundRequests is the number of requests of one connection, at a time, that follow the client's affinity.
+// Further ones are spread, as those of a gRPC client or a CDN must be, unless they are a browser's.
+const maxBoundRequests = 32
 
 // send tries backends until one answers. Every request is tried again if it has not reached its backend.
 // If it may have, only one that is safe to repeat is, and only once.
 func (x *exchange) send(out *http.Request) (*http.Response, error) {
-	s := &x.search
+	defer x.search.End()
+	x.goal.Deadline = time.Now().Add(x.settings.BackendWait)
 	mayRepeat := isSafe(out)
 	var lastErr error = errNoBackend
-	for began := time.Now(); x.reserveBackend(began); {
+	for x.reserveBackend() {
 		res, err := x.try(out)
 		if err == nil {
-			s.choice.Slot.Served()
-			if !s.unbound {
-				x.server.cfg.Router.Bind(s.query, s.choice, s.pickedAt)
+			x.choice.Slot.Served()
+			if !x.goal.Unbound {
+				x.server.cfg.Router.Bind(x.goal.Query, x.choice, x.pickedAt)
 			}
 			return res, nil
 		}
-		s.tried = append(s.tried, s.choice.Slot)
+		x.search.Failed(x.choice)
 		_, unsent := errors.AsType[dialError](err)
 		if !unsent && x.ctx.Err() == nil {
-			s.choice.Slot.CountUnanswered()
+			x.choice.Slot.CountUnanswered()
 		}
 		x.releaseBackend()
 		switch {
@@ -78,7 +65,7 @@ func isSafe(r *http.Request) bool {
 
 // try sends the request to the reserved backend.
 func (x *exchange) try(out *http.Request) (res *http.Response, err error) {
-	if x.search.attempts++; len(x.search.tried) > 0 {
+	if x.search.Retrying() {
 		x.site.counters.retries.Add(1)
 	}
 	if out.ContentLength != 0 {
@@ -89,90 +76,56 @@ func (x *exchange) try(out *http.Request) (res *http.Response, err error) {
 		out.GetBody = x.body.open // for a stream that an h2c backend refuses
 	}
 	// A PROXY header names one client, and HTTP/2 has no upgrades.
-	to := destination{x.search.choice, x.route.Client}
+	to := destination{x.choice, x.route.Client}
 	if x.site.h2c != nil && to.choice.Backend.ProxyOut == mesh.ProxyOff && out.Header["Upgrade"] == nil {
 		return x.sendH2C(to, out)
 	}
 	return x.sendHTTP1(to, out)
 }
 
-// reserveBackend reserves a place at the next backend. If all are full or one is being restarted, it waits until
-// Settings.BackendWait after began. It returns false if there is no backend.
-func (x *exchange) reserveBackend(began time.Time) bool {
-	s, router := &x.search, x.server.cfg.Router
-	if len(s.tried) < x.settings.Attempts && x.pick() {
-		return true
-	}
-	defer x.server.waiting.Add(-1)
-	if x.server.waiting.Add(1) > maxWaiting {
-		return false
-	}
-	for now := time.Now(); now.Sub(began) < x.settings.BackendWait && router.WorthWaiting(s.query, s.only, now); {
-		select {
-		case <-x.ctx.Done():
-			return false
-		case <-x.site.released:
-		case <-time.After(pollInterval): // other POPs free places too
-		}
-		if now = time.Now(); len(s.tried) > 0 && !router.MayRetry(s.query, now) {
-			continue
-		}
-		if s.tried = nil; x.pick() {
+// reserveBackend follows the steps of the search until it has reserved a place. It returns false if there is none.
+func (x *exchange) reserveBackend() bool {
+	cfg := &x.server.cfg
+	for {
+		now := time.Now()
+		switch step := x.search.Next(cfg.Finder, &x.goal, now, rand.Uint64()); {
+		case step.Action == search.Connect:
+			x.choice, x.pickedAt = step.Choice, now
+			x.client.setBackend(x)
 			return true
+		case step.Action == search.GiveUp || !Wait(x.ctx, step, cfg.Rights, x.site.released):
+			return false
 		}
 	}
-	return false
 }
 
-// pick reserves a place at the best backend that has room, and reports whether there is one.
-func (x *exchange) pick() bool {
-	s, rights := &x.search, x.server.cfg.Rights
-	s.query.Waits = true
-	x.pickOnce()
-	for began := s.pickedAt; s.choice.Lacks != ""; x.pickOnce() {
-		s.query.Waits = WaitForPlace(x.ctx, rights, s.choice, began, x.site.released)
-	}
-	if s.choice.Backend == nil {
-		return false
-	}
-	x.client.setBackend(x, s.choice)
-	return true
-}
-
-// WaitForPlace waits until the place that the choice lacks may be there. It returns false if ctx ends
-// first, or the choice's MaxWait has passed since began. Without strict limits rights is nil: the client
-// then picks again after a moment, which renews its claim, or when released receives.
-func WaitForPlace(ctx context.Context, rights Rights, choice route.Choice, began time.Time, released <-chan struct{}) bool {
-	ctx, cancel := context.WithDeadline(ctx, began.Add(choice.MaxWait()))
-	defer cancel()
-	if rights != nil {
-		return rights.Wait(ctx, choice.Lacks, choice.Urgent) == nil
+// Wait does the waiting of a step, or part of it. It returns false if ctx has ended. Without strict limits rights is
+// nil: a client that lacks a place then picks again after a moment, which renews its claim. released may be nil.
+func Wait(ctx context.Context, step search.Step, rights Rights, released <-chan struct{}) bool {
+	pause := time.Until(step.Until)
+	if step.Action == search.WaitForPlace && rights != nil {
+		limited, cancel := context.WithDeadline(ctx, step.Until)
+		defer cancel()
+		_ = rights.Wait(limited, step.Choice.Lacks, step.Choice.Urgent) // the next pick shows the result
+		return ctx.Err() == nil
+	} else if step.Action == search.WaitForPlace {
+		pause = min(pause, route.UrgentEvery)
 	}
 	select {
 	case <-ctx.Done():
 	case <-released:
-	case <-time.After(route.UrgentEvery):
+	case <-time.After(pause):
 	}
 	return ctx.Err() == nil
 }
 
-func (x *exchange) pickOnce() {
-	s, router := &x.search, x.server.cfg.Router
-	if s.pickedAt = time.Now(); s.unbound {
-		s.choice = router.PickUnbound(s.query, s.only, s.tried, s.pickedAt, rand.Uint64())
-	} else {
-		s.choice = router.Pick(s.query, s.tried, s.pickedAt, rand.Uint64())
-	}
-}
-
 // releaseBackend gives the reserved place back, if there is one.
 func (x *exchange) releaseBackend() {
-	s := &x.search
-	if s.choice.Slot == nil {
+	if x.choice.Slot == nil {
 		return
 	}
-	s.choice.Slot.Release(time.Since(s.pickedAt))
-	s.choice = route.Choice{}
+	x.choice.Slot.Release(time.Since(x.pickedAt))
+	x.choice = route.Choice{}
 	select {
 	case x.site.released <- struct{}{}:
 	default:

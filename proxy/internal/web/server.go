@@ -33,6 +33,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/internal/outcome"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/guard"
+	"github.com/edgeproxy/edgeproxy/proxy/internal/search"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 	"github.com/rs/zerolog"
 )
@@ -44,7 +45,6 @@ const (
 	maxAnswerHeader = 256 << 10
 	maxStreams      = 500     // of one HTTP/2 connection
 	streamWindow    = 1 << 20 // bytes of one HTTP/2 stream that may wait in memory
-	maxWaiting      = 10000   // requests of all sites that wait for a backend
 
 	headerTimeout = 10 * time.Second
 	bodyTimeout   = 30 * time.Second // without a byte of a request's body whose length is known
@@ -86,6 +86,7 @@ type Rights interface {
 // Config has the parts of the proxy that a Server uses.
 type Config struct {
 	Router *route.Router
+	Finder *search.Finder
 	Dialer Dialer
 	Gate   Gate
 	Guard  *guard.Guard // limits the clients behind trusted forwarders
@@ -115,7 +116,6 @@ type Server struct {
 	settings   atomic.Pointer[Settings]
 	log        zerolog.Logger
 	sampledLog zerolog.Logger // for events that any client can cause
-	waiting    atomic.Int64   // requests that wait for a backend
 	heldBytes  atomic.Int64   // of the bodies of all requests
 
 	mu       sync.Mutex

@@ -17,6 +17,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/geo"
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/proxy/internal/search"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/web"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 	"github.com/rs/zerolog"
@@ -50,7 +51,7 @@ func inBubble(t *testing.T, service mesh.Service, through string, test func(*rig
 		snap.Backends[0].Through = through
 		router := route.NewRouter(route.NewAffinity(0, 0))
 		router.Update(snap, time.Now())
-		server := web.NewServer(web.Config{Router: router, Dialer: r, Gate: r}, zerolog.Nop())
+		server := web.NewServer(web.Config{Router: router, Finder: search.NewFinder(router), Dialer: r, Gate: r}, zerolog.Nop())
 		server.Configure(web.Settings{Attempts: 3, IdleTimeout: time.Hour})
 		service.App, service.HTTP = "web", mesh.HTTP1
 		r.site, r.listener = server.NewSite(service), server.NewListener(r)

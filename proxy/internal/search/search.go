@@ -1,0 +1,163 @@
+// Package search decides how a client gets a backend: which one it tries, when it waits, and when it gives up.
+// Both relays and the services that speak HTTP use it, and do the waiting and connecting themselves.
+//
+//	var s search.Search
+//	defer s.End()
+//	for {
+//		switch step := s.Next(finder, &goal, time.Now(), rand.Uint64()); step.Action {
+//		case search.Connect:        // to step.Choice; if that fails, release it and call s.Failed
+//		case search.WaitForPlace:   // until the place that step.Choice lacks may be there, or step.Until
+//		case search.WaitForBackend: // until step.Until, or until a backend may have room
+//		case search.GiveUp:
+//			return
+//		}
+//	}
+//
+// Package route ranks the backends. This package has no clock and does no I/O.
+package search
+
+import (
+	"sync/atomic"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/proxy/route"
+)
+
+// Kind is what a backend is searched for.
+type Kind uint8
+
+const (
+	Connection Kind = iota // waits only for a backend that is being restarted
+	Request                // also waits for a full backend, because requests are short
+)
+
+// maxWaiting is the number of searches of each Kind that may wait for a backend at one POP.
+var maxWaiting = [...]int64{Connection: 1000, Request: 10000}
+
+// pollInterval is the longest time between two checks whether a waiting client can try again.
+const pollInterval = 50 * time.Millisecond
+
+// Finder holds what all searches of a POP share. It is safe for concurrent use.
+type Finder struct {
+	router  *route.Router
+	waiting [len(maxWaiting)]atomic.Int64
+}
+
+// NewFinder returns a Finder that picks with a router.
+func NewFinder(router *route.Router) *Finder { return &Finder{router: router} }
+
+// Goal says what a search looks for, and within which limits.
+type Goal struct {
+	Kind     Kind
+	Query    route.Query
+	Unbound  bool       // the client's affinity is ignored
+	Only     route.Only // needs Unbound
+	Attempts int        // backends that are tried before the client waits
+	Deadline time.Time  // of the wait for a backend
+}
+
+// Action is what the caller of Next must do.
+type Action uint8
+
+const (
+	GiveUp         Action = iota
+	Connect               // a place at the backend is reserved
+	WaitForPlace          // the best backend has room, but this POP lacks a right or a claim to it
+	WaitForBackend        // no backend can be tried now, but one is expected soon
+)
+
+// Step is the result of Next.
+type Step struct {
+	Action   Action
+	Choice   route.Choice // for Connect and WaitForPlace
+	Until    time.Time    // the latest end of a wait
+	Repeated bool         // the step before was WaitForPlace too
+}
+
+// Search is the state of one client's search. The zero value is ready. It is not safe for concurrent use.
+type Search struct {
+	tried      []*route.Slot // backends that have failed since the last wait for a backend
+	placeSince time.Time     // start of the wait for a place, or zero
+	waiting    *atomic.Int64 // the count of the Finder that includes this search, or nil
+	attempts   int32
+	paused     bool // the last step was WaitForBackend
+}
+
+// Attempts returns the number of Connect steps so far.
+func (s *Search) Attempts() int { return int(s.attempts) }
+
+// Retrying reports whether a backend has failed since the last wait for a backend.
+func (s *Search) Retrying() bool { return len(s.tried) > 0 }
+
+// Failed records that the backend of the last Connect step has failed.
+func (s *Search) Failed(choice route.Choice) { s.tried = append(s.tried, choice.Slot) }
+
+// End releases what the search holds. Attempts keeps its value, and Next may begin another search.
+func (s *Search) End() {
+	if s.waiting != nil {
+		s.waiting.Add(-1)
+	}
+	*s = Search{attempts: s.attempts}
+}
+
+// Next returns the next step.
+func (s *Search) Next(f *Finder, g *Goal, now time.Time, random uint64) Step {
+	if s.paused {
+		if s.Retrying() && !f.router.MayRetry(g.Query, now) { // waiting clients take turns at a backend that fails
+			return s.pause(f, g, now)
+		}
+		s.paused, s.tried = false, nil
+	}
+	if len(s.tried) >= g.Attempts {
+		return s.pause(f, g, now)
+	}
+	choice := s.pick(f, g, true, now, random)
+	if choice.Lacks != "" {
+		repeated := !s.placeSince.IsZero()
+		if !repeated {
+			s.placeSince = now
+		}
+		if until := s.placeSince.Add(choice.MaxWait()); now.Before(until) {
+			return Step{Action: WaitForPlace, Choice: choice, Until: until, Repeated: repeated}
+		}
+		choice = s.pick(f, g, false, now, random)
+	}
+	if s.placeSince = (time.Time{}); choice.Backend == nil {
+		return s.pause(f, g, now)
+	}
+	s.attempts++
+	return Step{Action: Connect, Choice: choice}
+}
+
+// pick reserves a place. If waitsForPlace is set, it returns the place that is lacking instead of a farther one.
+func (s *Search) pick(f *Finder, g *Goal, waitsForPlace bool, now time.Time, random uint64) route.Choice {
+	q := g.Query
+	if q.Waits = waitsForPlace; g.Unbound {
+		return f.router.PickUnbound(q, g.Only, s.tried, now, random)
+	}
+	return f.router.Pick(q, s.tried, now, random)
+}
+
+// pause returns the step for a client that has no backend to try.
+func (s *Search) pause(f *Finder, g *Goal, now time.Time) Step {
+	if !now.Before(g.Deadline) || !f.expectsBackend(g, now) {
+		return Step{Action: GiveUp}
+	}
+	if s.waiting == nil {
+		waiting := &f.waiting[g.Kind]
+		if waiting.Add(1) > maxWaiting[g.Kind] {
+			waiting.Add(-1)
+			return Step{Action: GiveUp}
+		}
+		s.waiting = waiting
+	}
+	s.paused = true
+	return Step{Action: WaitForBackend, Until: now.Add(pollInterval)}
+}
+
+func (f *Finder) expectsBackend(g *Goal, now time.Time) bool {
+	if g.Kind == Request {
+		return f.router.WorthWaiting(g.Query, g.Only, now)
+	}
+	return f.router.MayWait(g.Query, now)
+}
