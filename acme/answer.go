@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/edgeproxy/edgeproxy/internal/listenaddr"
+	"github.com/edgeproxy/edgeproxy/internal/rawurl"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/mholt/acmez/v3"
 	"github.com/mholt/acmez/v3/acme"
@@ -92,7 +93,7 @@ func (m *Manager) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if r.Method == http.MethodGet || r.Method == http.MethodHead {
 		status = http.StatusMovedPermanently
 	}
-	http.Redirect(w, r, "https://"+host+r.URL.RequestURI(), status)
+	http.Redirect(w, r, "https://"+host+rawurl.Target(r.URL), status)
 }
 
 const defaultHTTPSPort = "443"

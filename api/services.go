@@ -58,6 +58,10 @@ type Service struct {
 	KeepAlive int64  `json:"keep_alive_ms,omitempty"` // for idle connections to backends; 0: 1000
 	Replay    bool   `json:"replay,omitempty"`        // the header Fly-Replay of an answer is followed
 
+	Buffer        bool   `json:"buffer,omitempty"`              // slow clients take no place at a backend
+	Reuse         string `json:"reuse,omitempty"`               // safe or never; empty: every request may use a kept connection to a backend
+	AnswerTimeout int64  `json:"answer_timeout_secs,omitempty"` // for the header of an answer; 0: IdleTimeout
+
 	// Only in the response to a change.
 	Created  bool     `json:"created,omitempty"`  // the service did not exist
 	Reach    string   `json:"reach,omitempty"`    // where clients reach the app now, in a sentence
@@ -96,6 +100,14 @@ type ServicePatch struct {
 	Plain     *string `json:"plain,omitempty"` // redirect or serve
 	KeepAlive *int64  `json:"keep_alive_ms,omitempty"`
 	Replay    *bool   `json:"replay,omitempty"`
+
+	Buffer        *bool   `json:"buffer,omitempty"`
+	Reuse         *string `json:"reuse,omitempty"` // always, safe or never
+	AnswerTimeout *int64  `json:"answer_timeout_secs,omitempty"`
+
+	// Website is a short form, and is not stored. True stands for HTTP, Buffer, Reuse safe, AnswerTimeout 120 and
+	// EarlyData. False restores their defaults, except that of HTTP. A field beside it counts more.
+	Website *bool `json:"website,omitempty"`
 
 	New   bool `json:"new,omitempty"`   // fail if the service exists
 	Force bool `json:"force,omitempty"` // set options although a POP does not know them

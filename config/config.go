@@ -105,6 +105,8 @@ type Config struct {
 	HeaderTimeout   time.Duration // for a PROXY header, a ClientHello and a handshake
 	IdleTimeout     time.Duration
 	LingerTimeout   time.Duration // of a half-closed connection; 0: IdleTimeout
+	HTTPIdleTimeout time.Duration // of an HTTP client between two requests
+	HTTPBodyTimeout time.Duration // of a pause in the body of a request
 
 	HealthCheck    string  // of backends without a check of their own or their service's: off, tcp … or http …; see mesh.ParseCheck
 	PanicThreshold int     // percent of an app's backends that must be up, or checks are ignored

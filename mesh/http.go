@@ -17,6 +17,15 @@ const (
 	H2C   HTTPVersion = "h2c" // HTTP/2 without TLS, as gRPC servers speak it
 )
 
+// Reuse says which requests may use a kept connection to an HTTP/1.1 backend. "" means ReuseAlways.
+type Reuse string
+
+const (
+	ReuseAlways Reuse = "always"
+	ReuseSafe   Reuse = "safe" // only requests that can be repeated if the backend closes the connection in that moment
+	ReuseNever  Reuse = "never"
+)
+
 var httpOptions = []schema.Column{
 	{Name: "http", Flag: "http", Help: "proxy HTTP requests, and use this HTTP `version` to the backends: 1.1, or h2c for gRPC", Default: "off",
 		Field: field(convert(anyText, "1.1, h2c or off", ParseHTTPVersion), func(s *Service) *HTTPVersion { return &s.HTTP })},
@@ -26,6 +35,12 @@ var httpOptions = []schema.Column{
 		Field: field(duration(time.Millisecond, 0, 0, time.Hour), func(s *Service) *time.Duration { return &s.KeepAlive })},
 	{Name: "replay", Flag: "replay", Help: "with http, send a request again to the target in the Fly-Replay header of its response", Default: "off",
 		Field: field(onOff, func(s *Service) *bool { return &s.Replay })},
+	{Name: "buffer", Flag: "buffer", Help: "with http, hold uploads and responses at the POP, so that slow clients take no place at a backend", Default: "off",
+		Field: field(onOff, func(s *Service) *bool { return &s.Buffer })},
+	{Name: "reuse", Flag: "reuse", Help: "with http, the `requests` that use a kept connection to a backend: always, safe (those that can be repeated) or never", Default: "always",
+		Field: field(reuse, func(s *Service) *Reuse { return &s.Reuse })},
+	{Name: "answer_timeout_secs", Flag: "answer-timeout", Help: "with http, `seconds` to wait for the header of a response", Default: "the idle timeout",
+		Field: field(duration(time.Second, 0, 0, maxDuration), func(s *Service) *time.Duration { return &s.AnswerTimeout })},
 }
 
 // ParseHTTPVersion reads the value of the option http. The words for on mean HTTP1.
@@ -55,6 +70,14 @@ var plainAction = func() valueType[bool] {
 	}
 	return t
 }()
+
+// reuse is the type of the option reuse. It reads the default as "".
+var reuse = convert(oneOf(ReuseAlways, ReuseSafe, ReuseNever), "", func(r Reuse) (Reuse, error) {
+	if r == ReuseAlways {
+		return "", nil
+	}
+	return r, nil
+})
 
 // checkHTTP turns HTTP off for services whose requests the POP cannot read, and adds them to Problems.
 func (s *Snapshot) checkHTTP() {

@@ -41,6 +41,10 @@ type Service struct {
 	KeepAlive  time.Duration // for idle connections to backends; 0: 1 s
 	Replay     bool          // the app can send a request elsewhere by the header Fly-Replay
 
+	Buffer        bool          // the POP holds bodies, so that slow clients take no place at a backend
+	Reuse         Reuse         // which requests use a kept connection to a backend
+	AnswerTimeout time.Duration // for the header of an answer; 0: IdleTimeout
+
 	EarlyData bool // a client's first bytes go to another POP before that has connected to the backend
 }
 

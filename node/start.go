@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"path/filepath"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/node/internal/admin"
@@ -144,14 +145,17 @@ func (n *Node) loadSnapshot(ctx context.Context) error {
 // buildProxy creates the proxy with its certificates, tunnels, limits and rules.
 func (n *Node) buildProxy(context.Context) (err error) {
 	cfg := n.cfg
-	proxyCfg := proxy.Config{Settings: settings.Proxy(cfg, 0), Relay: proxy.Relay(cfg.Relay), Overlay: n.overlay}
+	proxyCfg := proxy.Config{Settings: settings.Proxy(cfg, 0), Relay: proxy.Relay(cfg.Relay), Overlay: n.overlay, BufferDir: filepath.Dir(cfg.DBPath)}
 	if n.certs == nil { // otherwise takeOver has read them
 		if n.certs, err = openCertificates(cfg, n.log); err != nil {
 			return err
 		}
 	}
 	proxyCfg.Certificates = n.certs
-	n.tunnels = tunnels.New(tunnels.Config{ConnectTimeout: func() time.Duration { return n.latest.Load().ConnectTimeout }}, &n.db, n.router, n.loopGuard, n.log)
+	n.tunnels = tunnels.New(tunnels.Config{
+		ConnectTimeout:   func() time.Duration { return n.latest.Load().ConnectTimeout },
+		CheckDescriptors: func() error { return n.server.CheckDescriptors() },
+	}, &n.db, n.router, n.loopGuard, n.log)
 	proxyCfg.Tunnels = n.tunnels
 	if n.overlay.Userspace() {
 		proxyCfg.Relay = proxy.Goroutines // connections of the userspace network stack have no descriptors

@@ -42,6 +42,8 @@ func (p warnedPOP) Facts() warnings.Facts {
 		HTTPClients: n.server.AppsWithHTTPClients(), Certificates: n.certs.List(), Losses: n.losses.Warnings(),
 		Maintenance: n.pops.Warnings(), PublicDNS: n.dnsServer.Warnings(),
 	}
+	buffers := n.server.Buffers()
+	f.BufferFault, f.BufferFaultAt = buffers.Fault, buffers.FaultAt
 	if r := n.db.Replication(); r != nil {
 		f.Condition = r.Condition()
 	}

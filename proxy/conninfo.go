@@ -18,6 +18,7 @@ type connInfo struct {
 	counters         *counters
 	service          *service // that the client connects to
 	countedByService bool
+	sentPlainHTTP    bool            // instead of a ClientHello, to a port with HTTPS
 	verdict          guard.Verdict   // about a trusted forwarder, see admit
 	hello            *hello          // of a TLS client, otherwise nil
 	local            netip.AddrPort  // the address that the client connected to, if a PROXY header names it
@@ -158,7 +159,7 @@ func (c *connInfo) startAttempt(choice route.Choice, now time.Time) {
 
 // recordConnect records that the chosen backend answered, after rtt.
 func (c *connInfo) recordConnect(q route.Query, choice route.Choice, rtt time.Duration) {
-	c.search.End()
+	c.search.End(c.server.finder)
 	c.connectTime = rtt
 	choice.Slot.Connected(rtt)
 	c.counters.observeConnect(rtt)
@@ -237,7 +238,7 @@ func (c *connInfo) finish(why end, backendFirst bool, in, out int64, now time.Ti
 		c.reportEnd(byBackend && !goodbye || c.refused, now)
 		c.slot.Release(now.Sub(c.pickedAt))
 	}
-	c.search.End()
+	c.search.End(c.server.finder)
 	if c.countedByService {
 		c.service.release()
 	}

@@ -81,10 +81,10 @@ func (s *Server) acceptBacklog(ln *net.TCPListener, cl *clientListener) {
 	}
 }
 
-// isFull reports whether MaxConnections connections are open.
+// isFull reports whether MaxConnections connections are open, or another one would lack descriptors.
 func (s *Server) isFull() bool {
 	limit := s.settings.Load().MaxConnections
-	return limit > 0 && s.Active() >= int64(limit)
+	return limit > 0 && s.Active() >= int64(limit) || !s.hasDescriptors(2)
 }
 
 // serve hands the connection to an idle worker, or starts one.

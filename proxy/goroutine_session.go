@@ -184,7 +184,7 @@ func (c *session) refuse(why end) {
 	c.endReason.Store(uint32(why))
 	if why.resets() {
 		_ = c.client.SetLinger(0)
-	} else if alert := why.alert(); alert != "" {
+	} else if alert := c.alert(why); alert != "" {
 		_ = c.client.SetWriteDeadline(time.Now().Add(time.Second))
 		_, _ = io.WriteString(c.client, alert)
 	}

@@ -74,6 +74,42 @@ func TestRequestsOfOneConnectionAreSpread(t *testing.T) {
 	}
 }
 
+func TestRequestsOfABrowserStayAtOneBackend(t *testing.T) {
+	h := newHolder(t)
+	a, b := h.backend("a"), h.backend("b")
+	r := startSites(t, setup{ttl: time.Hour, quiet: true, targets: []target{a, b}}, site("web"))
+	browser := r.browser(t, "HTTP/2.0")
+	first := browser.get(t, "/").text
+	h.start(browser, 80, "Sec-Fetch-Dest", "image")
+	h.waitFor(80)
+	if n := r.slot(t, first).Connections; n != 80 {
+		t.Errorf("the backend of the page has %d of 80 requests", n)
+	}
+}
+
+func TestRequestsWaitForDescriptors(t *testing.T) {
+	h := newHolder(t)
+	settings := Settings{Descriptors: 11, BackendWait: patience}
+	r := startSites(t, setup{Config: Config{Settings: settings}, quiet: true, targets: []target{h.backend("a")}}, site("web"))
+	b := r.browser(t, "HTTP/2.0")
+	b.get(t, "/").expect(t, 200, "a")
+	h.start(b, 10)
+	h.waitFor(10)
+	settings.BackendWait = 0
+	r.Configure(settings)
+	b.get(t, "/").expect(t, 503, "")
+	settings.BackendWait = patience
+	r.Configure(settings)
+	h.start(b, 10)
+	h.release()
+	for range 20 {
+		(<-h.answers).expect(t, 200, "a")
+	}
+	if failures := r.slot(t, "a").Failures; failures != 0 {
+		t.Errorf("%d failures count against the backend", failures)
+	}
+}
+
 func TestRequestsWaitAtTheHardLimit(t *testing.T) {
 	h := newHolder(t)
 	full := h.backend("a")

@@ -40,8 +40,14 @@ func TestH2CBackendEndsFirst(t *testing.T) {
 	}
 }
 
-// TestH2CBackendResetsEveryStream: the request is not sent again and again.
+// TestH2CBackendResetsEveryStream: the request is sent again, also without a length, but not for ever.
 func TestH2CBackendResetsEveryStream(t *testing.T) {
+	for code, tries := range map[http2.ErrCode]int32{http2.ErrCodeProtocol: 2, http2.ErrCodeRefusedStream: 10} {
+		t.Run(code.String(), func(t *testing.T) { testResetStreams(t, code, tries) })
+	}
+}
+
+func testResetStreams(t *testing.T, code http2.ErrCode, tries int32) {
 	ln := listen(t)
 	defer ln.Close()
 	var requests atomic.Int32
@@ -52,17 +58,17 @@ func TestH2CBackendResetsEveryStream(t *testing.T) {
 				return
 			}
 			context.AfterFunc(t.Context(), func() { conn.Close() })
-			go resetStreams(conn, &requests)
+			go resetStreams(conn, code, &requests)
 		}
 	}()
 	r := startSites(t, setup{targets: []target{{id: "a", app: "web", addr: ln.Addr().(*net.TCPAddr).AddrPort()}}}, h2cSite())
-	r.browser(t, "HTTP/2.0").do(t, http.MethodPost, "/", strings.NewReader("order")).expect(t, http.StatusBadGateway, "")
-	if n := requests.Load(); n > 2 {
-		t.Errorf("the request was sent %d times", n)
+	r.browser(t, "HTTP/2.0").do(t, http.MethodPost, "/", unsized("order")).expect(t, http.StatusBadGateway, "")
+	if n := requests.Load(); n != tries {
+		t.Errorf("the request was sent %d times, want %d", n, tries)
 	}
 }
 
-func resetStreams(conn net.Conn, requests *atomic.Int32) {
+func resetStreams(conn net.Conn, code http2.ErrCode, requests *atomic.Int32) {
 	defer conn.Close()
 	_, err := io.CopyN(io.Discard, conn, int64(len(http2.ClientPreface)))
 	frames := http2.NewFramer(conn, conn)
@@ -73,7 +79,11 @@ func resetStreams(conn net.Conn, requests *atomic.Int32) {
 		var f http2.Frame
 		if f, err = frames.ReadFrame(); err == nil && f.Header().Type == http2.FrameHeaders {
 			requests.Add(1)
-			err = frames.WriteRSTStream(f.Header().StreamID, http2.ErrCodeProtocol)
+			if code == http2.ErrCodeRefusedStream {
+				err = frames.WriteGoAway(0, http2.ErrCodeNo, nil)
+			} else {
+				err = frames.WriteRSTStream(f.Header().StreamID, code)
+			}
 		}
 	}
 }

@@ -13,18 +13,20 @@ import (
 	"github.com/edgeproxy/edgeproxy/geo"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/rawio"
+	"github.com/edgeproxy/edgeproxy/proxy/internal/spool"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/web"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 )
 
-// httpStallTime ends a connection without requests on which no byte moves. It is longer than the time for which
+// httpStallTime ends a connection without requests on which no byte moves. It begins after the time for which
 // package web keeps an idle one, so it only ends those whose client does not read.
-const httpStallTime = 90 * time.Second
+const httpStallTime = 15 * time.Second
 
 // serveHTTP hands the connection to package web, and returns. received holds the bytes that were read from the
 // client already.
 func (c *session) serveHTTP(received []byte, settings *Settings) {
 	plain := &httpConn{replayConn: c.replay(received), session: c}
+	plain.gatherer.to = &plain.replayConn
 	var conn net.Conn = plain
 	if c.service.tls != nil {
 		secure := tls.Server(plain, c.service.tls)
@@ -39,6 +41,7 @@ func (c *session) serveHTTP(received []byte, settings *Settings) {
 	cl.startWeb.Do(func() { cl.web = c.server.web.NewListener(webPort{cl.port}) })
 	c.http = cl.web.NewClient(c.peer, cmp.Or(c.local, unmap(conn.LocalAddr().(*net.TCPAddr).AddrPort())))
 	cl.serving.Add(1)
+	c.server.httpDescriptors.Add(-1) // it has no backend connection of its own
 	c.server.sessions.add(c)
 	if cl.cutoff.Err() != nil {
 		c.end(endDrained, true) // endSessions may have run before the session was registered
@@ -49,6 +52,7 @@ func (c *session) serveHTTP(received []byte, settings *Settings) {
 // httpConn is the connection of an HTTP client, below TLS. Closing it finishes the session.
 type httpConn struct {
 	replayConn
+	gatherer
 	session *session
 	closed  sync.Once
 }
@@ -60,7 +64,7 @@ func (h *httpConn) Read(b []byte) (int, error) {
 }
 
 func (h *httpConn) Write(b []byte) (int, error) {
-	n, err := h.replayConn.Write(b)
+	n, err := h.gatherer.Write(b)
 	h.session.down.bytes.Add(int64(n))
 	return n, err
 }
@@ -79,6 +83,7 @@ func (h *httpConn) Close() error {
 func (c *session) finishHTTP() {
 	c.server.sessions.remove(c)
 	c.finish()
+	c.server.httpDescriptors.Add(1)
 	c.listener.serving.Done()
 }
 
@@ -97,7 +102,7 @@ func (c *session) checkHTTP(now time.Time) {
 	if c.http.Check(now) || moved || c.lastActive.IsZero() {
 		c.lastActive = now
 	}
-	if now.Sub(c.lastActive) > httpStallTime {
+	if now.Sub(c.lastActive) > c.http.IdleTime()+httpStallTime {
 		c.end(endIdle, true)
 	}
 }
@@ -112,7 +117,7 @@ func (c *session) inspectHTTP(v *inspection) {
 		return found
 	}
 	matches := func(r web.Route) bool {
-		return (r.Backend != "" || v.endReason != endBackendOut) && v.matches(new(view(r)))
+		return (r.Backend != "" && !r.LeftBackend || v.endReason != endBackendOut) && v.matches(new(view(r)))
 	}
 	switch {
 	case v.endReason == endOpen:
@@ -189,3 +194,9 @@ var RequestBounds = web.DurationBounds
 
 // Requests returns the counts of the services that speak HTTP, by app.
 func (s *Server) Requests() map[string]RequestStats { return s.web.Stats() }
+
+// BufferStats describes the files in which bodies wait.
+type BufferStats = spool.Stats
+
+// Buffers returns the figures of those files.
+func (s *Server) Buffers() BufferStats { return s.bodies.Stats() }

@@ -41,7 +41,7 @@ func TestAppGetsTheTrueClient(t *testing.T) {
 					forged = append(forged, name, "forged")
 				}
 				got := r.browser(t, proto).get(t, "/", append(forged, "X-Real-Ips", "kept")...)
-				for _, want := range []string{"Host: web.example", "X-Forwarded-For: 127.0.0.1", "X-Forwarded-Proto: https", "X-Forwarded-Host: web.example",
+				for _, want := range []string{"Host: web.example", "X-Forwarded-For: 127.0.0.1", "X-Real-Ip: 127.0.0.1", "X-Forwarded-Proto: https", "X-Forwarded-Host: web.example",
 					"Edgeproxy-Country: DE", "Edgeproxy-Pop: aa-test", "X-Request-Id: " + got.header.Get("X-Request-Id"), "X-Real-Ips: kept"} {
 					got.expect(t, 200, "\n"+want+"\r\n")
 				}

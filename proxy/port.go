@@ -43,8 +43,9 @@ func NewPort() *Port {
 
 // routes is an immutable state of a Port.
 type routes struct {
-	tcp    *service             // serves every client; nil if clients name the service in a TLS handshake
-	byName *sni.Table[*service] // used if tcp is nil or has a handler
+	tcp      *service             // serves every client; nil if clients name the service in a TLS handshake
+	byName   *sni.Table[*service] // used if tcp is nil or has a handler
+	hasSites bool                 // a service in byName speaks HTTP
 }
 
 // App returns a Port that serves an app without any service settings. An empty name
@@ -76,7 +77,7 @@ func (s *Server) Set(p *Port, services ...mesh.Service) {
 			r.tcp = svc
 			break
 		}
-		entries = append(entries, svc.entries()...)
+		entries, r.hasSites = append(entries, svc.entries()...), r.hasSites || svc.site != nil
 	}
 	if r.tcp == nil {
 		r.byName = sni.NewTable(entries)

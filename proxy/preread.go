@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"regexp"
 	"sync"
 
 	"github.com/edgeproxy/edgeproxy/proxy/sni"
@@ -107,6 +108,7 @@ func (c *connInfo) parsePreread(p *preread, r *routes, scratch []byte) (done boo
 	}
 	switch {
 	case err != nil:
+		c.sentPlainHTTP = r.hasSites && plainRequest.Match(p.payload())
 		return true, c.logBadHello(err)
 	case need > 0:
 		return false, endOpen
@@ -149,12 +151,20 @@ func (c *connInfo) logBadHello(err error) end {
 	return endBadHello
 }
 
-// alert returns the TLS alert to send if the connection ends this way before it is relayed.
-func (e end) alert() string {
-	switch e {
-	case endBadHello:
+// plainRequest matches the beginning of an HTTP request.
+var plainRequest = regexp.MustCompile(`^[A-Z]+ /`)
+
+const needsHTTPSPage = "HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain; charset=utf-8\r\nConnection: close\r\n\r\n" +
+	"400 Bad Request: this port needs HTTPS, but the request is plain HTTP. Write https:// in the address.\n"
+
+// alert returns what the client is sent if its connection ends this way before it is relayed: a TLS alert, or a page.
+func (c *connInfo) alert(why end) string {
+	switch {
+	case why == endBadHello && c.sentPlainHTTP:
+		return needsHTTPSPage
+	case why == endBadHello:
 		return sni.AlertDecodeError
-	case endUnknownName:
+	case why == endUnknownName:
 		return sni.AlertUnrecognizedName
 	}
 	return ""

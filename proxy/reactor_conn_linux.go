@@ -265,7 +265,7 @@ func (w *worker) end(c *conn, why end, reset bool) {
 	w.sockets.conn = c
 	w.freePreread(c)
 	c.pair.Release(&w.sockets)
-	if alert := why.alert(); alert != "" {
+	if alert := c.alert(why); alert != "" {
 		_, _ = w.sockets.Write(c.pair.FD(reactor.Client), []byte(alert)) // best effort: the socket may be full
 	}
 	for side, broke := range [...]end{reactor.Client: endClientReset, reactor.Backend: endBackendReset} {

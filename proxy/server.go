@@ -42,6 +42,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/proxy/access"
 	"github.com/edgeproxy/edgeproxy/proxy/guard"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/search"
+	"github.com/edgeproxy/edgeproxy/proxy/internal/spool"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/web"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 	"github.com/rs/zerolog"
@@ -71,6 +72,12 @@ type Settings struct {
 	MaxConnections int
 	Guard          guard.Rules // which clients may connect; the address in a PROXY header counts
 	PinWorkers     bool        // keep each worker of the epoll relay on its own CPU while all are busy
+
+	// Descriptors is the number of file descriptors for clients, their connections to backends and the files of their
+	// bodies. At the limit, new clients and requests wait. 0: no limit.
+	Descriptors     int
+	HTTPIdleTimeout time.Duration // between two requests of a connection; 0: 75 s
+	HTTPBodyTimeout time.Duration // without a byte of a request's body; 0: 30 s
 }
 
 func (s Settings) withDefaults() Settings {
@@ -82,6 +89,8 @@ func (s Settings) withDefaults() Settings {
 	orDuration(&s.ConnectTimeout, 2*time.Second)
 	orDuration(&s.IdleTimeout, time.Hour)
 	orDuration(&s.HeaderTimeout, 3*time.Second)
+	orDuration(&s.HTTPIdleTimeout, 75*time.Second)
+	orDuration(&s.HTTPBodyTimeout, 30*time.Second)
 	if s.Attempts <= 0 {
 		s.Attempts = 3
 	}
@@ -114,6 +123,8 @@ type Config struct {
 	Tunnels Tunnels
 	// Certificates provides certificates for services that terminate TLS; nil if there are none.
 	Certificates Certificates
+	// BufferDir is the directory for the bodies that wait for a slow client or backend. If it is empty, they are streamed.
+	BufferDir string
 }
 
 // Relay is a way to relay connections. All ways behave the same.
@@ -154,18 +165,20 @@ type Server struct {
 	certs        Certificates
 	services     services
 	web          *web.Server
+	bodies       *spool.Store
 	reactor      bool
 	groups       groups       // the reactor's workers
 	awakeWorkers atomic.Int32 // number of workers that are not parked
 
 	explainListener sync.Once // runs logListener for the first client that needs it
 
-	inspectSlot chan struct{} // semaphore for inspect: full while one runs
-	sessions    registry
-	sweeper     sweeper
-	listeners   servedListeners
-	killed      chan struct{} // closed by Kill
-	killOnce    sync.Once
+	httpDescriptors atomic.Int64  // those of HTTP clients, less two for each client
+	inspectSlot     chan struct{} // semaphore for inspect: full while one runs
+	sessions        registry
+	sweeper         sweeper
+	listeners       servedListeners
+	killed          chan struct{} // closed by Kill
+	killOnce        sync.Once
 }
 
 // New returns a server that does nothing until Serve.
@@ -174,7 +187,8 @@ func New(cfg Config, router *route.Router, geo Geo, log zerolog.Logger) *Server 
 	s.reactor = hasReactor && cfg.Relay != Goroutines
 	s.sampledLog = log.Sample(&zerolog.BurstSampler{Burst: 10, Period: time.Second})
 	s.dialer = net.Dialer{KeepAlive: -1, Control: func(_, _ string, c syscall.RawConn) error { return keepAlive(c) }}
-	s.web = web.NewServer(web.Config{Router: router, Finder: s.finder, Dialer: webParts{s}, Gate: webParts{s}, Guard: s.guard, Rights: cfg.Rights}, log)
+	s.bodies = spool.NewStore(cfg.BufferDir, spool.DefaultLimits, webParts{s})
+	s.web = web.NewServer(web.Config{Router: router, Finder: s.finder, Dialer: webParts{s}, Gate: webParts{s}, Guard: s.guard, Store: s.bodies, Rights: cfg.Rights}, log)
 	s.Configure(cfg.Settings)
 	router.AllowBursts(s.hasRoom)
 	return s
@@ -187,7 +201,8 @@ func (s *Server) Configure(settings Settings) {
 	s.settings.Store(&settings)
 	s.guard.Set(settings.Guard)
 	s.web.Configure(web.Settings{ConnectTimeout: settings.ConnectTimeout, Attempts: settings.Attempts, BackendWait: settings.BackendWait,
-		IdleTimeout: settings.IdleTimeout, AccessLog: settings.AccessLog, Forwarders: settings.Forwarders})
+		IdleTimeout: settings.IdleTimeout, ClientIdle: settings.HTTPIdleTimeout, BodyTimeout: settings.HTTPBodyTimeout,
+		AccessLog: settings.AccessLog, Forwarders: settings.Forwarders})
 	s.groups.wake()
 }
 

@@ -30,14 +30,13 @@ func hideZeroDurations(cmd *cobra.Command) {
 	})
 }
 
-// daysValue is a flag that also accepts days.
+// daysValue is a flag that also accepts days. One for a number of seconds accepts every duration.
 type daysValue struct{ pflag.Value }
 
 func (v daysValue) Set(text string) error {
-	switch d, ok := duration.ParseDays(text); {
-	case ok && v.Type() == "duration":
+	if d, ok := duration.ParseDays(text); ok && v.Type() == "duration" {
 		text = d.String()
-	case ok:
+	} else if d, err := duration.Parse(text); err == nil && v.Type() != "duration" {
 		text = strconv.FormatFloat(d.Seconds(), 'f', -1, 64)
 	}
 	return v.Value.Set(text)

@@ -20,7 +20,7 @@ var settingGroups = []struct{ title, flags string }{
 	{"Routing", "region-order geoip binding-ttl-secs binding-max hard-margin strict-limits"},
 	{"Backends", "health-check panic-threshold heartbeat-ttl-secs allow-backends connect-attempts backend-wait-secs"},
 	{"Limits for clients", "max-connections client-max-connections client-max-rate client-prefix allow-clients deny-clients"},
-	{"Timeouts", "connect-timeout-ms header-timeout-ms idle-timeout-secs linger-timeout-secs"},
+	{"Timeouts", "connect-timeout-ms header-timeout-ms idle-timeout-secs linger-timeout-secs http-idle-timeout-secs http-body-timeout-secs"},
 	{"DNS and public addresses", "public-zone public-addr anycast dns-addr dns-domain dns-forward dns-clients"},
 	{"WireGuard overlay", "wg wg-interface wg-port wg-endpoint wg-topology wg-hubs wg-networks wg-mtu sync-over"},
 	{"API, metrics and log", "api api-token backend-metrics log-level log-format access-log"},

@@ -32,7 +32,7 @@ Without a command it runs a POP: "edgeproxy --region us" means "edgeproxy serve
 		Example: `  edgeproxy lab
   sudo edgeproxy init --secure --region eu
   sudo edgeproxy backend add web-eu --app web --addr 127.0.0.1:3000
-  sudo edgeproxy service add web --http --host www.example.com --cert acme
+  sudo edgeproxy service add web --website --host www.example.com --cert acme
   sudo edgeproxy status`,
 		Version:       version(),
 		Args:          checkNoCommand,

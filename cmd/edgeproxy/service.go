@@ -137,10 +137,14 @@ const serviceHelp = `
 Without --listen, the default listener of each POP serves the app. With
 --private, no listener serves it.
 
-A web app needs --http and --host. The POPs then serve HTTPS at port 443,
+A web site needs --website and --host. The POPs then serve HTTPS at port 443,
 redirect port 80, choose a backend for each request, and set X-Forwarded-For and
-X-Forwarded-Proto. For gRPC, use --http=h2c. For HTTP without TLS, add
---mode tcp and --listen.
+X-Forwarded-Proto. Slow clients and graceful reloads do not hurt the app. Set
+--hard to the number of requests that one backend can serve at once.
+
+--website is short for several options. A flag beside it overrides one of them.
+--http alone streams all bodies, and --http=h2c is for gRPC. For HTTP without
+TLS, add --mode tcp and --listen.
 
 Services with --mode tls-passthrough or tls-terminate can share an address,
 because their clients send a server name (SNI). In *.example.com, * matches one
@@ -166,8 +170,8 @@ func newServiceAdd(t *target) *cobra.Command {
 		SuggestFor: []string{"create", "new"},
 		Short:      "Add a service, so that all POPs listen for an app",
 		Long:       `Adds a service. If the app already has a service, the command fails.` + serviceHelp + checkHelp,
-		Example: `  edgeproxy service add web --http --host www.example.com --cert acme
-  edgeproxy service add web --http --cert self-signed
+		Example: `  edgeproxy service add web --website --host www.example.com --cert acme --hard 8
+  edgeproxy service add web --website --cert self-signed
   edgeproxy service add web --listen :443 --mode tls-passthrough --sni www.example.com
   edgeproxy service add db --listen :5432 --affinity-ttl 0
   edgeproxy service add cache --private`,
@@ -197,6 +201,7 @@ func serviceCommand(t *target, cmd *cobra.Command, done string, isNew bool) *cob
 	patch := addTableFlags(cmd.Flags(), "services")
 	flags := cmd.Flags()
 	flags.Lookup("http").NoOptDefVal = string(mesh.HTTP1)
+	website := flags.Bool("website", false, "serve a site for browsers: short for --http --buffer --reuse safe --answer-timeout 120s --early-data")
 	hosts := flags.StringArray("host", nil, "host `names` that the service answers for, separated by commas; the same as --sni")
 	keepAlive := flags.Duration("keep-alive", 0, "--keep-alive-ms as a `duration`, such as 4s")
 	cmd.MarkFlagsMutuallyExclusive("host", "sni")
@@ -207,6 +212,9 @@ func serviceCommand(t *target, cmd *cobra.Command, done string, isNew bool) *cob
 		}
 		var set api.ServicePatch
 		patch(&set)
+		if flags.Changed("website") {
+			set.Website = website
+		}
 		if flags.Changed("host") {
 			set.SNI = new(strings.Join(*hosts, ","))
 		}
@@ -238,7 +246,7 @@ func serviceCommand(t *target, cmd *cobra.Command, done string, isNew bool) *cob
 // checkChoices returns a usage error if a flag with fixed values has another value. The POP first checks that the
 // options fit together, so it would report a consequence of the mistake and name another flag.
 func checkChoices(flags *pflag.FlagSet) error {
-	choices := []string{"cert", "checks", "end-connections", "http", "mode", "plain", "proxy-protocol"}
+	choices := []string{"cert", "checks", "end-connections", "http", "mode", "plain", "proxy-protocol", "reuse"}
 	for _, c := range mesh.Tables.Settings("services") {
 		if !slices.Contains(choices, c.Flag) {
 			continue

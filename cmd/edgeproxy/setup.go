@@ -223,6 +223,7 @@ func describeAccess(c *config.Config) string {
 	if c.Listen == config.Off {
 		text = "An app is reachable only through a service:\n  edgeproxy service add APP --listen :PORT\n"
 	}
+	text += "To serve a web site by HTTPS:\n  edgeproxy service add APP --website --host NAME --cert acme\n"
 	if c.APIToken == "" {
 		return text + fmt.Sprintf("Every user and program of this machine can change the mesh at %s.\n"+
 			"To prevent that, set api_token. A mesh made with --secure has one.\n", c.APIAddr)

@@ -51,7 +51,7 @@ func (t *testbed) addWebsite(ctx context.Context, p *pop, in []geo.Region) error
 		return err
 	}
 	t.website.addr, t.website.regions = free.addr.String(), in
-	service := api.ServicePatch{Listen: &t.website.addr, Mode: new("tls-terminate"), HTTP: new("1.1"), Cert: new("self-signed")}
+	service := api.ServicePatch{Listen: &t.website.addr, Mode: new("tls-terminate"), Website: new(true), Cert: new("self-signed")}
 	if _, err := p.node.SetService(ctx, webApp, service); err != nil {
 		return fmt.Errorf("cannot add the service %s: %w", webApp, err)
 	}

@@ -96,6 +96,9 @@ func (a *Admin) SetService(ctx context.Context, app string, set api.ServicePatch
 		s.Reach, s.Warnings = a.Reach(app)
 		s.Warnings = append(s.Warnings, warnings.PolicyAdvice(a.router.Snapshot(), app)...)
 	}
+	if err == nil && set.Website != nil && *set.Website {
+		s.Warnings = append(s.Warnings, warnings.WebsiteAdvice(a.router.Snapshot(), app)...)
+	}
 	return s, err
 }
 

@@ -177,6 +177,9 @@ func (a *Admin) savePatch(ctx context.Context, id string, set api.Patch, create 
 	if err == nil && (create || set.App != nil) {
 		sentence, more := a.Reach(b.App)
 		b.Reach, b.Warnings = sentence, append(b.Warnings, more...)
+		if hint := warnings.WebsiteHint(a.router.Snapshot(), b.App); hint != "" {
+			b.Reach += "; " + hint
+		}
 	}
 	return b, err
 }

@@ -53,7 +53,7 @@ func (a *Admin) serviceWarnings(all []api.Difference) (list []string) {
 	for _, d := range all[:min(len(all), maxAdvised)] {
 		if d.Section == sqlite.Services.Name {
 			_, reach := a.Reach(d.Name)
-			list = slices.Concat(list, reach, warnings.PolicyAdvice(a.router.Snapshot(), d.Name))
+			list = slices.Concat(list, reach, warnings.PolicyAdvice(a.router.Snapshot(), d.Name), warnings.WebsiteAdvice(a.router.Snapshot(), d.Name))
 		}
 	}
 	return list

@@ -109,6 +109,8 @@ func (s *section) set(e *entry, key, value *yaml.Node) error {
 			return fmt.Errorf("%.80q is not host:port, such as 10.50.1.1:8080 or \"[fd00::1]:8080\"", text)
 		}
 		return cmp.Or(e.set(s.setting("ip"), host, key.Line), e.set(s.setting("port"), port, key.Line))
+	case s == serviceSection && key.Value == website.Name:
+		c = &website
 	case c == nil:
 		return fmt.Errorf("unknown YAML key; want one of %s", strings.Join(s.keys(), ", "))
 	case value.Kind == yaml.SequenceNode && s.identify != nil:
@@ -133,6 +135,8 @@ func (e *entry) set(c *setting, text string, line int) error {
 func (s *section) keys() (list []string) {
 	if s == backendSection {
 		list = append(list, "addr")
+	} else if s == serviceSection {
+		list = append(list, website.Name)
 	}
 	for _, c := range s.settings {
 		list = append(list, c.Key())

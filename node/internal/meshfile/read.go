@@ -114,6 +114,9 @@ func (s *section) defaults(given values, byApp map[string]mesh.Service) values {
 	case serviceSection:
 		implied := schema.Given(services.WithDefaults(servicePatch(given), mesh.Service{}))
 		maps.DeleteFunc(implied, func(key string, _ any) bool { return given[key] != nil })
+		for key, value := range implied {
+			implied[key] = s.setting(key).normal(value)
+		}
 		return implied
 	case backendSection:
 		app, _ := given["app"].(string)
@@ -131,6 +134,9 @@ func servicePatch(v values) (patch api.ServicePatch) {
 		if value := v[c.Key()]; value != nil && c.Field.Check(value) == nil {
 			typed[c.Key()] = c.shown(value)
 		}
+	}
+	if v[website.Name] != nil {
+		typed[website.Name] = true
 	}
 	schema.Fill(&patch, typed)
 	return patch

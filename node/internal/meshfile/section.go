@@ -40,6 +40,9 @@ var (
 	sections = []*section{serviceSection, backendSection, ruleSection, recordSection}
 )
 
+// website is a key of services that stands for several options, and is not stored.
+var website = setting{Column: schema.Column{Name: "website", Field: mesh.Tables.Get(sqlite.Services.Name).Option("buffer").Field}, sparse: true}
+
 // newSection returns the section with the columns and options of a table and of the tables that extend it.
 func newSection(table sqlite.Table, identify func(values) (string, error), without ...string) *section {
 	s := &section{table: table, identify: identify}

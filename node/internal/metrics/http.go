@@ -12,10 +12,16 @@ var (
 	descRequestTime = desc("http_request_duration_seconds", "Time from the header of a request to the header of its response.", "app")
 	descRetries     = desc("http_retries_total", "Times that a request was tried again after a backend had failed.", "app")
 	descReplays     = desc("http_replays_total", "Requests that were replayed elsewhere because the app answered with the header Fly-Replay.", "app")
+
+	descBuffered  = desc("http_buffer_bytes", "Size of the files in which the bodies of requests and responses wait.")
+	descOverflows = desc("http_buffer_overflows_total", "Times that a body met a limit of those files, so that its backend had to wait for the client.")
 )
 
 // requests collects the counts of the services that speak HTTP.
 func (c *collector) requests(counter func(*prometheus.Desc, float64, ...string), out chan<- prometheus.Metric) {
+	buffers := c.parts.Server.Buffers()
+	out <- prometheus.MustNewConstMetric(descBuffered, prometheus.GaugeValue, float64(buffers.Bytes))
+	counter(descOverflows, float64(buffers.Overflows))
 	for app, st := range c.parts.Server.Requests() {
 		for i, count := range st.Classes {
 			counter(descRequests, float64(count), app, strconv.Itoa(i+1)+"xx")

@@ -1,6 +1,7 @@
 package services
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 
@@ -10,9 +11,10 @@ import (
 	"github.com/edgeproxy/edgeproxy/mesh"
 )
 
-// WithDefaults returns the patch with what --http and --cert self-signed imply. old is the service before it.
+// WithDefaults returns the patch with what --website, --http and --cert self-signed imply. old is the service before it.
 // A service that listens already keeps its addresses, and its mode unless it gets its first names.
 func WithDefaults(set api.ServicePatch, old mesh.Service) api.ServicePatch {
+	set = expandWebsite(set, old)
 	if isCert(set, mesh.SourceSelfSigned) && set.SNI == nil && len(old.SNI) == 0 {
 		set.SNI = new("*")
 	}
@@ -32,6 +34,25 @@ func WithDefaults(set api.ServicePatch, old mesh.Service) api.ServicePatch {
 	if set.Listen == nil && len(old.Listen) == 0 && (set.Mode == nil || !strings.EqualFold(*set.Mode, string(mesh.TCP))) {
 		set.Listen = new(":443")
 	}
+	return set
+}
+
+// websiteAnswerTimeout is in seconds. It is longer than the 30 to 100 s of app servers and long polls.
+const websiteAnswerTimeout = 120
+
+// expandWebsite returns the patch with the options that --website stands for. A service keeps its version of HTTP.
+func expandWebsite(set api.ServicePatch, old mesh.Service) api.ServicePatch {
+	if set.Website == nil {
+		return set
+	}
+	on, reuse, timeout := *set.Website, "", int64(0)
+	if on {
+		set.HTTP = cmp.Or(set.HTTP, new(string(cmp.Or(old.HTTP, mesh.HTTP1))))
+		reuse, timeout = string(mesh.ReuseSafe), websiteAnswerTimeout
+	}
+	set.Buffer, set.EarlyData = cmp.Or(set.Buffer, &on), cmp.Or(set.EarlyData, &on)
+	set.Reuse, set.AnswerTimeout = cmp.Or(set.Reuse, &reuse), cmp.Or(set.AnswerTimeout, &timeout)
+	set.Website = nil
 	return set
 }
 
@@ -69,6 +90,12 @@ func checkHTTP(s *mesh.Service, set api.ServicePatch) error {
 		return needsHTTP("keep_alive_ms")
 	case set.Replay != nil && *set.Replay:
 		return needsHTTP("replay")
+	case set.Buffer != nil && *set.Buffer:
+		return needsHTTP("buffer")
+	case set.Reuse != nil && *set.Reuse != "" && !strings.EqualFold(strings.TrimSpace(*set.Reuse), string(mesh.ReuseAlways)):
+		return needsHTTP("reuse")
+	case set.AnswerTimeout != nil && *set.AnswerTimeout != 0:
+		return needsHTTP("answer_timeout_secs")
 	}
 	return nil
 }

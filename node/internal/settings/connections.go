@@ -8,17 +8,22 @@ import (
 
 // maxConnections returns the maximum number of open client connections: the configured
 // number (0: no limit), but not more than the file descriptors of this process allow. Each
-// connection needs two. Some are reserved for the services' listeners, the API, the database
-// and everything else that must work when clients use the rest.
+// connection needs two.
 func maxConnections(configured, listeners int) int {
-	total := descriptors()
-	const perWorker = 4 // a listener, two epoll descriptors and the descriptor that wakes it
-	reserve := min(512+APIConnections()+listeners*(1+perWorker*proxy.Workers()), total/4)
-	available := max((total-reserve)/2, 1)
+	available := clientDescriptors(listeners) / 2
 	if configured > 0 && configured < available {
 		return configured
 	}
 	return available
+}
+
+// clientDescriptors returns the number of file descriptors that clients may take. The others are reserved for the
+// services' listeners, the API, the database and everything else that must work when clients use the rest.
+func clientDescriptors(listeners int) int {
+	total := descriptors()
+	const perWorker = 4 // a listener, two epoll descriptors and the descriptor that wakes it
+	reserve := min(512+APIConnections()+listeners*(1+perWorker*proxy.Workers()), total/4)
+	return max(total-reserve, 2)
 }
 
 // APIConnections returns the maximum number of open connections to the API.

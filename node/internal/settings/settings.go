@@ -60,8 +60,10 @@ func Proxy(cfg *config.Config, listeners int) proxy.Settings {
 	s := proxy.Settings{
 		ConnectTimeout: cfg.ConnectTimeout, Attempts: cfg.ConnectAttempts, BackendWait: cfg.BackendWait, HeaderTimeout: cfg.HeaderTimeout,
 		IdleTimeout: cfg.IdleTimeout, LingerTimeout: cfg.LingerTimeout,
+		HTTPIdleTimeout: cfg.HTTPIdleTimeout, HTTPBodyTimeout: cfg.HTTPBodyTimeout,
 		Drain: cfg.Drain, AccessLog: cfg.AccessLog, Forwarders: cfg.TrustedForwarders,
 		MaxConnections: maxConnections(cfg.MaxConnections, listeners),
+		Descriptors:    clientDescriptors(listeners),
 		PinWorkers:     pinsWorkers(cfg.PinWorkers, "/proc/self/status"),
 		Guard: guard.Rules{
 			Allow: cfg.AllowClients, Deny: cfg.DenyClients,

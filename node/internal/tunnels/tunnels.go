@@ -40,6 +40,8 @@ const (
 type Config struct {
 	// ConnectTimeout returns the timeout of a connect to a backend whose service sets none.
 	ConnectTimeout func() time.Duration
+	// CheckDescriptors returns an error if clients have taken the file descriptors that the POP has for them.
+	CheckDescriptors func() error
 }
 
 // Mesh connects to the other POPs.
@@ -89,6 +91,9 @@ func (t *Tunnels) Serve(pop string, conn net.Conn) {
 
 // awaitBackend is ownBackend for a row that this POP may not have read yet.
 func (t *Tunnels) awaitBackend(id string) (addr netip.AddrPort, timeout time.Duration, err error) {
+	if err := t.cfg.CheckDescriptors(); err != nil {
+		return addr, 0, err
+	}
 	for began := time.Now(); ; time.Sleep(10 * time.Millisecond) {
 		addr, timeout, err = ownBackend(t.router.Snapshot(), id, t.cfg.ConnectTimeout())
 		if err == nil || time.Since(began) > rowTimeout {

@@ -25,6 +25,7 @@ var appKinds = []kind{
 	{id: "pop-fault", severity: outage, find: popFaults},
 	{id: "fallback-in-use", severity: risk, command: "edgeproxy backend list", find: fallbacksInUse},
 	{id: "certificate", severity: risk, local: true, polled: true, find: func(v *view) []api.Warning { return certificates.Warnings(v.Certificates, v.now) }},
+	{id: "buffers-full", severity: risk, local: true, polled: true, find: buffersFull},
 	{id: "apps-mixed", severity: risk, local: true, find: appsMixed},
 	{id: "backend-of-a-lost-pop", severity: risk, find: strandedBackends},
 	{id: "backend-without-pop", severity: risk, find: backendsWithoutPOP},

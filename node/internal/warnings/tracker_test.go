@@ -139,7 +139,8 @@ var causes = map[string]func(*fakePOP){
 		p.addService("web", ":80", "fallback", "sorry")
 		p.addBackend("a", "sorry")
 	},
-	"certificate": func(p *fakePOP) { p.facts.Certificates = []api.Certificate{{File: "a.crt", NotAfter: time.Now()}} },
+	"certificate":  func(p *fakePOP) { p.facts.Certificates = []api.Certificate{{File: "a.crt", NotAfter: time.Now()}} },
+	"buffers-full": func(p *fakePOP) { p.facts.BufferFault, p.facts.BufferFaultAt = os.ErrPermission, time.Now() },
 	"apps-mixed": func(p *fakePOP) {
 		p.facts.Listener.Addr = ":8080"
 		p.addBackend("a", "web")

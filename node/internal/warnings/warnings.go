@@ -98,6 +98,8 @@ type Facts struct {
 	NetworkFileSystem string // the type of the file system of DB, if it is one
 	OpenTransaction   string
 	HTTPClients       []string // see proxy.Server.AppsWithHTTPClients
+	BufferFault       error    // why a body could last not wait in a file
+	BufferFaultAt     time.Time
 	Certificates      []api.Certificate
 	Losses            []api.AppWarning
 	Maintenance       []api.Warning

@@ -2,7 +2,7 @@
 // Both relays and the services that speak HTTP use it, and do the waiting and connecting themselves.
 //
 //	var s search.Search
-//	defer s.End()
+//	defer s.End(finder)
 //	for {
 //		switch step := s.Next(finder, &goal, time.Now(), rand.Uint64()); step.Action {
 //		case search.Connect:        // to step.Choice; if that fails, release it and call s.Failed
@@ -74,13 +74,15 @@ type Step struct {
 	Repeated bool         // the step before was WaitForPlace too
 }
 
-// Search is the state of one client's search. The zero value is ready. It is not safe for concurrent use.
+// Search is the state of one client's search. The zero value is ready. It is not safe for concurrent use. It is
+// small, because every idle connection has one.
 type Search struct {
 	tried      []*route.Slot // backends that have failed since the last wait for a backend
-	placeSince time.Time     // start of the wait for a place, or zero
-	waiting    *atomic.Int64 // the count of the Finder that includes this search, or nil
+	placeSince time.Duration // start of the wait for a place, from Goal.Deadline
 	attempts   int32
-	paused     bool // the last step was WaitForBackend
+	last       Action
+	counted    bool // among the waiting searches of its kind
+	kind       Kind
 }
 
 // Attempts returns the number of Connect steps so far.
@@ -93,36 +95,42 @@ func (s *Search) Retrying() bool { return len(s.tried) > 0 }
 func (s *Search) Failed(choice route.Choice) { s.tried = append(s.tried, choice.Slot) }
 
 // End releases what the search holds. Attempts keeps its value, and Next may begin another search.
-func (s *Search) End() {
-	if s.waiting != nil {
-		s.waiting.Add(-1)
+func (s *Search) End(f *Finder) {
+	if s.counted {
+		f.waiting[s.kind].Add(-1)
 	}
 	*s = Search{attempts: s.attempts}
 }
 
 // Next returns the next step.
 func (s *Search) Next(f *Finder, g *Goal, now time.Time, random uint64) Step {
-	if s.paused {
+	step := s.decide(f, g, now, random)
+	s.last = step.Action
+	return step
+}
+
+func (s *Search) decide(f *Finder, g *Goal, now time.Time, random uint64) Step {
+	if s.last == WaitForBackend {
 		if s.Retrying() && !f.router.MayRetry(g.Query, now) { // waiting clients take turns at a backend that fails
 			return s.pause(f, g, now)
 		}
-		s.paused, s.tried = false, nil
+		s.tried = nil
 	}
 	if len(s.tried) >= g.Attempts {
 		return s.pause(f, g, now)
 	}
 	choice := s.pick(f, g, true, now, random)
 	if choice.Lacks != "" {
-		repeated := !s.placeSince.IsZero()
+		repeated := s.last == WaitForPlace
 		if !repeated {
-			s.placeSince = now
+			s.placeSince = now.Sub(g.Deadline)
 		}
-		if until := s.placeSince.Add(choice.MaxWait()); now.Before(until) {
+		if until := g.Deadline.Add(s.placeSince + choice.MaxWait()); now.Before(until) {
 			return Step{Action: WaitForPlace, Choice: choice, Until: until, Repeated: repeated}
 		}
 		choice = s.pick(f, g, false, now, random)
 	}
-	if s.placeSince = (time.Time{}); choice.Backend == nil {
+	if choice.Backend == nil {
 		return s.pause(f, g, now)
 	}
 	s.attempts++
@@ -143,15 +151,14 @@ func (s *Search) pause(f *Finder, g *Goal, now time.Time) Step {
 	if !now.Before(g.Deadline) || !f.expectsBackend(g, now) {
 		return Step{Action: GiveUp}
 	}
-	if s.waiting == nil {
+	if !s.counted {
 		waiting := &f.waiting[g.Kind]
 		if waiting.Add(1) > maxWaiting[g.Kind] {
 			waiting.Add(-1)
 			return Step{Action: GiveUp}
 		}
-		s.waiting = waiting
+		s.counted, s.kind = true, g.Kind
 	}
-	s.paused = true
 	return Step{Action: WaitForBackend, Until: now.Add(pollInterval)}
 }
 

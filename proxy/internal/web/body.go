@@ -1,23 +1,14 @@
 package web
 
 import (
-	"bytes"
 	"errors"
 	"io"
 	"net/http"
 	"sync"
 	"sync/atomic"
 	"time"
-)
 
-const (
-	maxPrefetch = 64 << 10 // a body up to this length is read before a backend is picked
-	maxReplayed = 1 << 20  // bytes of a body that are held for a replay
-	maxHeld     = 64 << 20 // bytes that are held of all requests; further bodies are only streamed
-
-	// discardTime is how long the rest of a body is read after its answer. Closing the connection at once
-	// would reset it, and the client could lose the answer.
-	discardTime = time.Second
+	"github.com/edgeproxy/edgeproxy/proxy/internal/spool"
 )
 
 var errBodyGone = errors.New("the POP has not kept the request body: it keeps at most 1 MB per request and 64 MB in total")
@@ -25,72 +16,44 @@ var errBodyGone = errors.New("the POP has not kept the request body: it keeps at
 // body is the body of a request. It holds the bytes that it has read, up to a limit, so that the request can
 // be sent again. An attempt may still read it after it has failed.
 type body struct {
-	x          *exchange
-	prefetched bool         // prepare has read all of it
-	bytes      atomic.Int64 // from the client, also after an upgrade
-	complete   atomic.Bool  // the client has sent all of it
-	readAt     atomic.Int64 // time from the start of the request to that of a Read that waits; 0: none waits
-	reader     atomic.Pointer[bodyReader]
-	dropped    atomic.Bool // held lacks bytes that were read
-	broken     atomic.Bool // reading has failed
+	x        *exchange
+	from     io.Reader    // the client
+	ahead    *spool.Pipe  // is from, if the POP reads ahead of the backend
+	length   int64        // that the backend is told; -1 if it is unknown
+	inMemory []byte       // all of it, if that goes out in one write with the header; otherwise nil
+	streams  bool         // the client was still sending when the request went to a backend
+	bytes    atomic.Int64 // from the client, also after an upgrade
+	passed   atomic.Int64 // to backends, unless it is inMemory
+	complete atomic.Bool  // the client has sent all of it
+	readAt   atomic.Int64 // time from the start of the request to that of a Read that waits; 0: none waits
+	reader   atomic.Pointer[bodyReader]
+	dropped  atomic.Bool // held lacks bytes that were read
+	broken   atomic.Bool // reading has failed
 
 	mu     sync.Mutex // held during a Read
-	held   []byte
-	limit  int // of held
-	err    error
+	held   spool.Buffer
+	holds  bool  // bytes that are streamed are added to held
+	err    error // of the last read from the client
 	closed bool
 }
 
 func (b *body) init(x *exchange) {
-	b.x = x
-	b.complete.Store(x.request.ContentLength == 0)
+	b.x, b.from, b.length = x, x.request.Body, x.request.ContentLength
+	b.complete.Store(b.length == 0)
 }
 
-// prepare reads a short body, so that a slow client takes no place at a backend. Other bodies are streamed.
-func (b *body) prepare() error {
-	r := b.x.request
-	if r.ContentLength == 0 {
-		return nil
-	}
-	if b.x.site.service.Replay && r.ContentLength <= maxReplayed {
-		b.limit = maxReplayed
-	}
-	if r.ContentLength < 0 || r.ContentLength > maxPrefetch || r.Header["Expect"] != nil || !b.grow(int(r.ContentLength)) {
-		return b.x.response.control.EnableFullDuplex() // otherwise HTTP/1 discards the body when the answer begins
-	}
-	b.held = b.held[:r.ContentLength]
-	if _, err := io.ReadFull(source{b}, b.held); err != nil {
-		return errMalformed.because(err)
-	}
-	b.prefetched = true
-	return nil
-}
-
-// grow gives held this capacity. It returns false if the server holds too much already.
-func (b *body) grow(capacity int) bool {
-	more := int64(capacity - cap(b.held))
-	if b.x.server.heldBytes.Add(more) > maxHeld {
-		b.x.server.heldBytes.Add(-more)
-		return false
-	}
-	b.held = append(make([]byte, 0, capacity), b.held...)
-	return true
-}
-
-// source reads a body from the client.
-type source struct{ body *body }
-
-func (s source) Read(p []byte) (int, error) {
-	b := s.body
+// readLocked reads from the client.
+func (b *body) readLocked(p []byte) (n int) {
 	b.readAt.Store(int64(time.Since(b.x.started)) + 1)
-	n, err := b.x.request.Body.Read(p)
+	n, b.err = b.from.Read(p)
 	b.readAt.Store(0)
-	if total := b.bytes.Add(int64(n)); err == io.EOF || total == b.x.request.ContentLength {
+	if total := b.bytes.Add(int64(n)); b.err == io.EOF || total == b.x.request.ContentLength {
+		b.err = io.EOF
 		b.complete.Store(true)
-	} else if err != nil {
+	} else if b.err != nil {
 		b.broken.Store(true)
 	}
-	return n, err
+	return n
 }
 
 // waitedFor returns how long a Read has been waiting for the client, or 0.
@@ -106,10 +69,7 @@ func (b *body) open() (io.ReadCloser, error) {
 	if b.dropped.Load() {
 		return nil, errBodyGone
 	}
-	if b.prefetched {
-		return io.NopCloser(bytes.NewReader(b.held)), nil
-	}
-	r := &bodyReader{body: b}
+	r := &bodyReader{body: b, done: make(chan struct{})}
 	b.reader.Store(r)
 	return r, nil
 }
@@ -118,6 +78,8 @@ func (b *body) open() (io.ReadCloser, error) {
 type bodyReader struct {
 	body   *body
 	offset int64
+	done   chan struct{} // closed when the attempt sends no more
+	once   sync.Once
 }
 
 func (r *bodyReader) Read(p []byte) (n int, err error) {
@@ -127,55 +89,63 @@ func (r *bodyReader) Read(p []byte) (n int, err error) {
 	switch {
 	case b.closed || b.reader.Load() != r:
 		return 0, http.ErrBodyReadAfterClose
-	case r.offset < int64(len(b.held)):
-		n = copy(p, b.held[r.offset:])
+	case r.offset < b.held.Len():
+		n, err = b.held.Copy(p, r.offset)
 	case b.dropped.Load() && r.offset < b.bytes.Load(): // the reader before it has taken them
 		return 0, errBodyGone
 	case b.err != nil:
 		return 0, b.err
 	default:
-		n, b.err = source{b}.Read(p)
+		n = b.readLocked(p)
 		err = b.err
-		b.holdLocked(p[:n])
+		r.holdLocked(p[:n])
 	}
 	r.offset += int64(n)
+	b.passed.Add(int64(n))
 	return n, err
 }
 
-// Close does nothing: the next attempt may need the body.
-func (r *bodyReader) Close() error { return nil }
-
-func (b *body) holdLocked(p []byte) {
-	need := len(b.held) + len(p)
-	if b.dropped.Load() || need > b.limit || need > cap(b.held) && !b.grow(min(2*need, b.limit)) {
+// holdLocked adds p to the held bytes, or drops them all if no further attempt can use them.
+func (r *bodyReader) holdLocked(p []byte) {
+	b := r.body
+	answered := b.x.response.begun.Load() && b.reader.Load() == r
+	if len(p) > 0 && (!b.holds || answered || !b.held.Append(p)) {
+		b.holds = false
 		b.dropped.Store(true)
-		b.releaseLocked()
-		return
+		b.held.Release()
 	}
-	b.held = append(b.held, p...)
 }
 
-func (b *body) releaseLocked() {
-	b.x.server.heldBytes.Add(-int64(cap(b.held)))
-	b.held = nil
+// Close leaves the body open: the next attempt may need it.
+func (r *bodyReader) Close() error {
+	r.once.Do(func() { close(r.done) })
+	return nil
 }
 
 // close waits until no attempt reads the body, which net/http forbids after a handler has returned.
 func (b *body) close() {
-	switch r := b.x.request; {
-	case r.ContentLength == 0:
+	x := b.x
+	switch {
+	case x.request.ContentLength == 0:
 		return
 	case b.complete.Load():
-	case r.ProtoMajor == 1:
-		if b.x.response.status != statusClientLeft {
-			_ = b.x.response.control.Flush() // if it fails, the client has left
+	case x.request.ProtoMajor == 1:
+		if x.response.status != statusClientLeft {
+			_ = x.response.control.Flush() // if it fails, the client has left
+			x.client.http1.lingers.Store(true)
 		}
-		_ = b.x.response.control.SetReadDeadline(time.Now().Add(discardTime))
+		_ = x.response.control.SetReadDeadline(pastDeadline)
 	default:
-		_ = r.Body.Close() // never fails
+		_ = x.request.Body.Close() // never fails
+	}
+	if b.ahead != nil {
+		b.ahead.Close()
+	}
+	if b.streams {
+		x.client.uploads.Add(-1)
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.closed = true
-	b.releaseLocked()
+	b.held.Release()
 }

@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/proxy/route"
@@ -14,19 +15,24 @@ import (
 
 // Route says whose request goes where.
 type Route struct {
-	Client  netip.AddrPort // with port 0 behind a trusted forwarder
-	Country string
-	App     string
-	Backend string // "" until one is picked
-	Reason  route.Reason
+	Client      netip.AddrPort // with port 0 behind a trusted forwarder
+	Country     string
+	App         string
+	Backend     string // "" until one is picked
+	Reason      route.Reason
+	LeftBackend bool // the backend has finished its answer, which the client may still read
 }
 
 // Client is one connection of a client, with its requests in flight. It is safe for concurrent use.
 type Client struct {
 	listener    *Listener
 	peer, local netip.AddrPort
-	secure      bool       // the connection has TLS
-	http1       *http1Conn // nil if TLS has negotiated HTTP/2
+	secure      bool          // the connection has TLS
+	http1       *http1Conn    // nil if TLS has negotiated HTTP/2
+	gatherer    Gatherer      // nil unless TLS has negotiated HTTP/2
+	idle        time.Duration // Settings.ClientIdle when it connected
+	uploads     atomic.Int32  // requests whose bodies are streamed
+	cancelled   atomic.Bool   // by the POP
 	ctx         context.Context
 	cancel      context.CancelFunc
 
@@ -38,9 +44,15 @@ type Client struct {
 
 type clientKey struct{}
 
+// Gatherer is a connection below TLS that can join two writes.
+type Gatherer interface {
+	// Gather announces n bytes. If the next write is shorter, it waits a moment for the one after it.
+	Gather(n int)
+}
+
 // NewClient returns the client of a connection from peer to local.
 func (l *Listener) NewClient(peer, local netip.AddrPort) *Client {
-	c := &Client{listener: l, peer: peer, local: local}
+	c := &Client{listener: l, peer: peer, local: local, idle: l.server.Settings().ClientIdle}
 	c.ctx, c.cancel = context.WithCancel(context.WithValue(context.Background(), clientKey{}, c))
 	return c
 }
@@ -52,16 +64,24 @@ func (c *Client) Serve(conn net.Conn) {
 	if c.secure = ok; !ok || secure.ConnectionState().NegotiatedProtocol != "h2" { // HTTP/2 needs the bare *tls.Conn
 		c.http1 = &http1Conn{Conn: conn}
 		conn = c.http1
+	} else {
+		c.gatherer, _ = secure.NetConn().(Gatherer)
 	}
 	ln := &oneConnListener{ctx: c.ctx, conn: conn}
-	_ = c.listener.http.Serve(ln) // returns at its second Accept
-	if !ln.accepted {             // the listener has shed its clients
+	_ = c.listener.httpServer(c.idle).Serve(ln) // returns at its second Accept
+	if !ln.accepted {                           // the listener has shed its clients
 		conn.Close()
 	}
 }
 
+// IdleTime returns how long the connection may stay without a request.
+func (c *Client) IdleTime() time.Duration { return c.idle }
+
 // Cancel cancels all requests. The caller closes the socket.
-func (c *Client) Cancel() { c.cancel() }
+func (c *Client) Cancel() {
+	c.cancelled.Store(true)
+	c.cancel()
+}
 
 // Closed is called once, when the connection has been closed. It cancels the requests in flight, and calls
 // onEnd when the last one has ended.
@@ -139,4 +159,12 @@ func (c *Client) setBackend(x *exchange) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	x.route.Backend, x.route.Reason = x.choice.Backend.ID, x.choice.Reason
+	x.lastBytes, x.lastActive = x.movedBytes(), x.pickedAt
+}
+
+// setLeftBackend records that a request needs its backend no more.
+func (c *Client) setLeftBackend(x *exchange) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	x.route.LeftBackend = true
 }

@@ -3,7 +3,6 @@ package web
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"net/http"
 	"strings"
 	"time"
@@ -123,11 +122,12 @@ func (x *exchange) forward() {
 		x.fail(err)
 		return
 	}
-	defer res.Body.Close()
+	if out.Header["Upgrade"] != nil {
+		respellWebSocket(res.Header)
+	}
 	if res.StatusCode == http.StatusSwitchingProtocols {
 		x.upgrade(res)
-	} else if err := x.answer(res); err != nil {
-		x.err = cmp.Or(x.cause(), fmt.Errorf("the backend's response is incomplete: %w", err))
+	} else if x.err = x.answer(res); x.err != nil {
 		if !x.request.ProtoAtLeast(1, 1) {
 			x.client.http1.reset() // closing is the regular end of its answers
 		}
@@ -144,19 +144,30 @@ func (x *exchange) finish() {
 	x.client.remove(x)
 }
 
+// movedBytes returns a number that grows while a body moves.
+func (x *exchange) movedBytes() int64 {
+	return x.body.bytes.Load() + x.body.passed.Load() + x.response.bytes.Load()
+}
+
 // checkLocked ends the request if no byte of either body has moved for too long.
 func (x *exchange) checkLocked(now time.Time) {
 	if x.site == nil {
 		return
 	}
-	if moved := x.body.bytes.Load() + x.response.bytes.Load(); moved != x.lastBytes || x.lastActive.IsZero() {
+	if moved := x.movedBytes(); moved != x.lastBytes || x.lastActive.IsZero() {
 		x.lastBytes, x.lastActive = moved, now
 	}
-	quiet, limit := now.Sub(x.lastActive), cmp.Or(x.site.service.IdleTimeout, x.settings.IdleTimeout)
-	switch {
-	case x.request.ContentLength > 0 && x.body.waitedFor() > min(limit, bodyTimeout) && !x.response.begun.Load():
+	service, paused := &x.site.service, x.body.waitedFor()
+	limit := cmp.Or(service.IdleTimeout, x.settings.IdleTimeout)
+	begun, picked := x.response.begun.Load(), x.route.Backend != ""
+	mustArrive := x.request.ContentLength > 0 || !picked // a streamed body of unknown length may be a dialogue
+	if picked && !begun && paused == 0 {
+		limit = cmp.Or(service.AnswerTimeout, limit)
+	}
+	switch quiet := now.Sub(x.lastActive); {
+	case mustArrive && !begun && paused > min(limit, x.settings.BodyTimeout):
 		x.abortLocked(errSlowBody)
-	case quiet > limit && x.request.ContentLength < 0 && x.body.waitedFor() > 0:
+	case quiet > limit && x.request.ContentLength < 0 && paused > 0:
 		x.abortLocked(errSlowBody)
 	case quiet > limit:
 		x.abortLocked(errSilent)

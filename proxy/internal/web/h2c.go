@@ -2,58 +2,111 @@ package web
 
 import (
 	"context"
+	"encoding/binary"
 	"encoding/hex"
 	"errors"
 	"fmt"
 	"io"
+	"maps"
+	"net"
 	"net/http"
 	"net/http/httptrace"
+	"net/url"
+	"strings"
 	"sync"
 	"sync/atomic"
 )
 
-// maxStreamTries is how often a request is sent to an h2c backend that refuses it, or resets it as malformed.
-// http.Transport alone would try for ever.
-const maxStreamTries = 2
+// How often a request is sent to an h2c backend that does not process it. http.Transport alone would try for ever.
+const (
+	maxStreamTries    = 10 // if the backend refuses the stream, or ends its connection with a GOAWAY
+	maxMalformedTries = 2  // if the backend resets it as malformed
+)
 
-var errStreamRefused = errors.New("the backend refused or reset the HTTP/2 stream of the request twice")
+var errStreamRefused = errors.New("the backend refused or reset the HTTP/2 stream of the request again and again")
 
 // sendH2C sends a request by HTTP/2.
 func (x *exchange) sendH2C(to destination, out *http.Request) (*http.Response, error) {
 	ctx, cancel := context.WithCancelCause(context.WithValue(x.ctx, destinationKey{}, to))
 	var tries atomic.Int32
+	malformed := x.site.malformed.Load()
 	out = out.WithContext(httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
 		WroteHeaders: func() { tries.Add(1) },
 		GetConn: func(string) {
-			if tries.Load() >= maxStreamTries {
+			if n := tries.Load(); n >= maxStreamTries || n >= maxMalformedTries && x.site.malformed.Load() != malformed {
 				cancel(errStreamRefused)
 			}
 		},
 	}))
 	// The transport keeps connections by this host. Backends behind different POPs can have the same address.
-	url, b := *out.URL, to.choice.Backend
-	url.Scheme, url.Host = "http", hex.EncodeToString(fmt.Append(nil, b.ID, "\x00", b.Through, "\x00", b.Addr, x.site.epochOf(b)))
-	out.URL = &url
-	if x.isStreamed() {
+	b := to.choice.Backend
+	out.URL = &url.URL{Scheme: "http", Host: hex.EncodeToString(fmt.Append(nil, b.ID, "\x00", b.Through, "\x00", b.Addr, x.site.epochOf(b)))}
+	if out.URL.Opaque = out.RequestURI; strings.HasPrefix(out.RequestURI, "//") {
+		out.URL.Opaque = "//" + out.Host + out.RequestURI // it takes two slashes for the start of a host, and removes this one
+	}
+	if out.Header["User-Agent"] == nil {
+		out.Header = maps.Clone(out.Header) // an earlier attempt may still read it
+		out.Header["User-Agent"] = nil      // otherwise net/http sends its own
+	}
+	if x.body.streams { // GetBody is for a stream that the backend has not processed
 		out.Body = newPipedBody(out.Body)
 		out.GetBody = func() (io.ReadCloser, error) {
 			body, err := x.body.open()
 			return newPipedBody(body), err
 		}
+	} else if out.Body != nil {
+		out.GetBody = x.body.open
 	}
 	return x.site.h2c.RoundTrip(out)
+}
+
+// h2cConn is a connection with an h2c backend. It counts the streams that the backend resets as malformed, because
+// http.Transport sends those again like refused ones, and does not tell which it was.
+type h2cConn struct {
+	net.Conn
+	malformed *atomic.Uint64
+	start     [frameHeaderSize + 4]byte // of the current frame; in a reset, the error code follows the header
+	have      int                       // bytes of start
+	skip      int                       // bytes until the next frame
+}
+
+// From RFC 9113.
+const (
+	frameHeaderSize = 9
+	resetFrame      = 3
+	protocolError   = 1
+)
+
+func (c *h2cConn) Read(p []byte) (int, error) {
+	n, err := c.Conn.Read(p)
+	for i := 0; i < n; i++ {
+		skipped := min(c.skip, n-i)
+		if c.skip, i = c.skip-skipped, i+skipped; i == n {
+			break
+		}
+		c.start[c.have] = p[i]
+		if c.have++; c.have == frameHeaderSize && c.start[3] != resetFrame {
+			c.have, c.skip = 0, int(binary.BigEndian.Uint32(c.start[:])>>8)
+		} else if c.have == len(c.start) {
+			if c.have = 0; binary.BigEndian.Uint32(c.start[frameHeaderSize:]) == protocolError {
+				c.malformed.Add(1)
+			}
+		}
+	}
+	return n, err
 }
 
 // pipedBody is a body whose Close ends a Read that waits for the client. http.Transport needs that when the
 // backend ends a stream first. It reads nothing before its first Read, so an unsent request keeps its body.
 type pipedBody struct {
 	*io.PipeReader
+	from  io.Closer
 	start func()
 }
 
-func newPipedBody(from io.Reader) *pipedBody {
+func newPipedBody(from io.ReadCloser) *pipedBody {
 	r, w := io.Pipe()
-	return &pipedBody{r, sync.OnceFunc(func() {
+	return &pipedBody{r, from, sync.OnceFunc(func() {
 		go func() { // ends with body.close at the latest
 			_, err := io.Copy(w, from)
 			w.CloseWithError(err)
@@ -65,3 +118,5 @@ func (b *pipedBody) Read(p []byte) (int, error) {
 	b.start()
 	return b.PipeReader.Read(p)
 }
+
+func (b *pipedBody) Close() error { return errors.Join(b.PipeReader.Close(), b.from.Close()) }

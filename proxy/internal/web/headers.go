@@ -7,9 +7,10 @@ import (
 	"math/rand/v2"
 	"net/http"
 	"net/netip"
-	"net/url"
 	"slices"
 	"strings"
+
+	"github.com/edgeproxy/edgeproxy/internal/rawurl"
 )
 
 const requestIDHeader = "X-Request-Id"
@@ -50,14 +51,10 @@ func removeHopByHop(h http.Header) {
 	}
 }
 
-// outgoing returns the request for backends, without its body. It takes over the header of the client's request.
+// outgoing returns the request for backends, without its URL and body. It takes over the header of the client's request.
 func (x *exchange) outgoing() *http.Request {
 	in, h := x.request, x.request.Header
-	out := &http.Request{Method: in.Method, Host: in.Host, Header: h, ContentLength: in.ContentLength,
-		URL: &url.URL{Path: in.URL.Path, RawPath: in.URL.RawPath, RawQuery: in.URL.RawQuery, ForceQuery: in.URL.ForceQuery}}
-	if path := in.URL.RawPath; path != "" && !strings.HasPrefix(path, "//") {
-		out.URL.Opaque = path // otherwise a path with an unusual character is decoded and encoded again
-	}
+	out := &http.Request{Method: in.Method, RequestURI: rawurl.Target(in.URL), Host: in.Host, Header: h, ContentLength: x.body.length}
 	if out.Host == "" { // HTTP/1.0
 		out.Host = x.client.local.String()
 	}
@@ -68,27 +65,46 @@ func (x *exchange) outgoing() *http.Request {
 	maps.DeleteFunc(h, func(name string, _ []string) bool { return isReserved(name) })
 	if upgrades {
 		h["Connection"], h["Upgrade"] = []string{"Upgrade"}, upgrade
+		respellWebSocket(h)
 	}
 	if trailers {
 		h["Te"] = []string{"trailers"}
 	}
-	if h["User-Agent"] == nil {
-		h["User-Agent"] = nil // otherwise net/http sends its own
-	}
-	values := make([]string, 0, 6) // one allocation for all
+	values := make([]string, 0, 7) // one allocation for all
 	set := func(name, value string) {
 		if value != "" {
 			values = append(values, value)
 			h[name] = slices.Clip(values[len(values)-1:])
 		}
 	}
-	set("X-Forwarded-For", x.route.Client.Addr().WithZone("").String())
+	client := x.route.Client.Addr().WithZone("").String()
+	set("X-Forwarded-For", client)
+	set("X-Real-Ip", client)
 	set("X-Forwarded-Proto", x.scheme)
 	set("X-Forwarded-Host", out.Host)
 	set(requestIDHeader, x.id)
 	set("Edgeproxy-Country", x.route.Country)
 	set("Edgeproxy-Pop", x.server.cfg.Router.Snapshot().Self.Node)
 	return out
+}
+
+// respellWebSocket gives the headers of a WebSocket's handshake the spelling of RFC 6455, which net/http has
+// changed. Some servers and clients know no other.
+func respellWebSocket(h http.Header) {
+	for name, values := range h {
+		if rest, ok := strings.CutPrefix(name, "Sec-Websocket-"); ok {
+			delete(h, name)
+			h["Sec-WebSocket-"+rest] = values
+		}
+	}
+}
+
+// logsConnectionIn reports whether a request has a login that servers remember for its connection.
+func logsConnectionIn(h http.Header) bool {
+	return slices.ContainsFunc(h["Authorization"], func(value string) bool {
+		scheme := strings.ToLower(strings.TrimSpace(value))
+		return strings.HasPrefix(scheme, "ntlm") || strings.HasPrefix(scheme, "negotiate") || strings.HasPrefix(scheme, "kerberos")
+	})
 }
 
 // origin returns the client of the request and the scheme that it has used. Behind trusted forwarders that is

@@ -25,25 +25,24 @@ const (
 var messages = sync.Pool{New: func() any { return new(bytes.Buffer) }}
 
 // sendHTTP1 sends a request over a kept connection or a new one, and reads the header of its answer. Unless the
-// body is streamed, that takes one write and no other goroutine.
+// request has a Body, that takes one write and no other goroutine.
 func (x *exchange) sendHTTP1(to destination, out *http.Request) (*http.Response, error) {
 	b, message := to.choice.Backend, messages.Get().(*bytes.Buffer)
 	defer messages.Put(message)
 	message.Reset()
-	key, keep := poolKey{to.choice.Slot, b.Addr, b.Through, x.site.epochOf(b)}, b.ProxyOut == mesh.ProxyOff
-	if !keep {
+	key, reuses := poolKey{to.choice.Slot, b.Addr, b.Through, x.site.epochOf(b)}, x.site.reusesFor(out)
+	out.Close = !reuses && out.Header["Upgrade"] == nil // so the backend closes first, and this machine's ports stay free
+	if b.ProxyOut != mesh.ProxyOff {
+		reuses = false
 		if _, err := proxyproto.HeaderProxyFromAddrs(byte(b.ProxyOut), tcpAddr(to.client), tcpAddr(x.client.local)).WriteTo(message); err != nil {
 			return nil, err
 		}
 	}
-	if !x.isStreamed() {
-		if err := out.Write(message); err != nil {
-			return nil, errMalformed.because(err)
-		}
-	}
-	if keep {
+	writeHead(message, out)
+	message.Write(x.body.inMemory)
+	if reuses {
 		if c := x.site.http1.take(key); c != nil {
-			res, err := x.roundTrip(c, message.Bytes(), out, keep)
+			res, err := x.roundTrip(c, message.Bytes(), out, reuses)
 			if err == nil || !isSafe(out) || x.ctx.Err() != nil {
 				return res, err
 			} // the backend may have closed it in that moment
@@ -57,25 +56,39 @@ func (x *exchange) sendHTTP1(to destination, out *http.Request) (*http.Response,
 	if err != nil {
 		return nil, err
 	}
-	return x.roundTrip(newKeptConn(conn, key), message.Bytes(), out, keep)
+	return x.roundTrip(newKeptConn(conn, key), message.Bytes(), out, reuses)
 }
 
-func (x *exchange) isStreamed() bool { return x.request.ContentLength != 0 && !x.body.prefetched }
+// reusesFor reports whether the option reuse lets a request share its connection with others.
+func (s *Site) reusesFor(out *http.Request) bool {
+	return s.service.Reuse != mesh.ReuseNever && (s.service.Reuse != mesh.ReuseSafe || isSafe(out))
+}
+
+// leavesConnectionClean reports whether the next client may have the connection of this answer. Some servers send a
+// body although the method or the status allows none, and the next client would take that for its answer.
+func leavesConnectionClean(out *http.Request, res *http.Response) bool {
+	switch res.StatusCode {
+	case http.StatusSwitchingProtocols, http.StatusNoContent, http.StatusNotModified:
+		return false
+	}
+	return !res.Close && out.Method != http.MethodHead && !logsConnectionIn(out.Header)
+}
 
 func tcpAddr(a netip.AddrPort) *net.TCPAddr {
 	return &net.TCPAddr{IP: a.Addr().AsSlice(), Port: int(a.Port())}
 }
 
-// roundTrip writes message, and then the request if it is streamed. It closes c if it fails.
+// roundTrip writes message, and then the Body of the request if it has one. It closes c if it fails.
 func (x *exchange) roundTrip(c *keptConn, message []byte, out *http.Request, keep bool) (*http.Response, error) {
-	body := &keptBody{conn: c, detach: context.AfterFunc(x.ctx, func() { c.Close() })}
+	body := &keptBody{conn: c}
+	body.detach = context.AfterFunc(x.ctx, func() { body.hangUp(c) })
 	var err error
 	if len(message) > 0 {
 		_, err = c.Write(message) // if it fails, the backend may have answered all the same
 	}
-	body.sent.Store(err == nil && !x.isStreamed())
+	body.sent.Store(err == nil && out.Body == nil)
 	proceed := func() {}
-	if x.isStreamed() {
+	if out.Body != nil {
 		proceed = stream(x.ctx, body, out)
 	}
 	res, err := x.readAnswer(c, out, proceed)
@@ -83,7 +96,7 @@ func (x *exchange) roundTrip(c *keptConn, message []byte, out *http.Request, kee
 		body.Close()
 		return nil, err
 	}
-	if keep && !res.Close && res.StatusCode != http.StatusSwitchingProtocols {
+	if keep && leavesConnectionClean(out, res) {
 		body.pool = &x.site.http1
 	}
 	body.from, res.Body = res.Body, body
@@ -117,35 +130,29 @@ func (x *exchange) readAnswer(c *keptConn, out *http.Request, proceed func()) (*
 	}
 }
 
-// stream writes a request in another goroutine. If it has the header Expect, its body waits for proceed.
+// stream writes the body of a request in another goroutine. With the header Expect, it waits for proceed.
 func stream(ctx context.Context, answer *keptBody, out *http.Request) (proceed func()) {
 	w := &requestWriter{conn: answer.conn}
-	proceed = func() {}
-	if out.Header["Expect"] != nil {
-		var asked context.Context
+	var asked context.Context
+	if proceed = func() {}; out.Header["Expect"] != nil {
 		asked, proceed = context.WithTimeout(ctx, continueTimeout)
-		out.Body = io.NopCloser(io.MultiReader(waitReader(asked.Done()), out.Body))
 	}
 	go func() {
-		err := out.Write(w)
+		defer out.Body.Close()
+		if asked != nil {
+			<-asked.Done()
+		}
+		err := writeBody(w, out)
 		if answer.sent.Store(err == nil); err != nil && !w.failed {
-			w.conn.Close() // the client has failed, and the backend must not wait for the rest
+			answer.hangUp(w.conn) // the client has failed, and the backend must not wait for the rest
 		}
 	}()
 	return proceed
 }
 
-// waitReader is an empty reader that waits until it is closed.
-type waitReader <-chan struct{}
-
-func (r waitReader) Read([]byte) (int, error) {
-	<-r
-	return 0, io.EOF
-}
-
 // requestWriter writes a streamed request.
 type requestWriter struct {
-	conn   net.Conn
+	conn   *keptConn
 	failed bool
 }
 
@@ -153,11 +160,6 @@ func (w *requestWriter) Write(b []byte) (int, error) {
 	n, err := w.conn.Write(b)
 	w.failed = err != nil
 	return n, err
-}
-
-// ReadFrom lets a body pass the buffer that Request.Write puts in front.
-func (w *requestWriter) ReadFrom(r io.Reader) (int64, error) {
-	return io.Copy(struct{ io.Writer }{w}, r)
 }
 
 // keptBody is the body of an answer. At its end it gives the connection back.
@@ -172,9 +174,14 @@ type keptBody struct {
 // isPending reports whether a Read has to wait for the backend.
 func (b *keptBody) isPending() bool { return b.from != http.NoBody && b.conn.in.Buffered() == 0 }
 
+// hasArrived reports whether all of a body with this length can be read without waiting.
+func (b *keptBody) hasArrived(length int64) bool {
+	return b.from == http.NoBody || length >= 0 && int64(b.conn.in.Buffered()) >= length
+}
+
 func (b *keptBody) Read(p []byte) (int, error) {
 	n, err := b.from.Read(p)
-	if err == io.EOF && b.conn != nil && b.pool != nil && b.sent.Load() && b.detach() {
+	if err == io.EOF && b.conn != nil && b.detach() && b.pool != nil && b.sent.Load() {
 		b.pool.put(b.conn)
 		b.conn = nil
 	}
@@ -187,5 +194,16 @@ func (b *keptBody) Close() error {
 		return nil
 	}
 	b.detach()
-	return b.conn.Close()
+	b.hangUp(b.conn)
+	return nil
+}
+
+// hangUp closes the connection of the answer. It resets it if a part of the request is unsent: some servers take
+// a normal end for the end of the body, whatever its length should be.
+func (b *keptBody) hangUp(c *keptConn) {
+	if b.sent.Load() {
+		c.Close()
+	} else {
+		reset(c.Conn)
+	}
 }

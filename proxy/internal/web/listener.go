@@ -2,12 +2,11 @@ package web
 
 import (
 	"context"
-	"crypto/tls"
-	"io"
 	"log"
 	"net"
 	"net/http"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -36,42 +35,52 @@ type Target struct {
 type Listener struct {
 	server   *Server
 	port     Port
-	http     *http.Server
 	shedding atomic.Bool
+
+	mu   sync.Mutex
+	http *http.Server // for new connections; nil before the first
 }
 
-// NewListener returns the listener of a port. It has a goroutine until the port stops listening.
-func (s *Server) NewListener(port Port) *Listener {
-	l := &Listener{server: s, port: port}
+// NewListener returns the listener of a port.
+func (s *Server) NewListener(port Port) *Listener { return &Listener{server: s, port: port} }
+
+// httpServer returns the server for a new connection. A running http.Server cannot be changed, so another idle time
+// takes a new one. Each has a goroutine until the port stops listening.
+func (l *Listener) httpServer(idle time.Duration) *http.Server {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.http != nil && l.http.IdleTimeout == idle {
+		return l.http
+	}
 	l.http = &http.Server{
 		Handler:                      http.HandlerFunc(serveRequest),
 		DisableGeneralOptionsHandler: true,
 		ReadHeaderTimeout:            headerTimeout,
-		IdleTimeout:                  clientIdle,
+		IdleTimeout:                  idle,
 		MaxHeaderBytes:               maxParsedHeader,
 		Protocols:                    new(http.Protocols),
 		HTTP2: &http.HTTP2Config{MaxConcurrentStreams: maxStreams, MaxReadFrameSize: 64 << 10,
-			MaxReceiveBufferPerStream: streamWindow, MaxReceiveBufferPerConnection: 2 * streamWindow},
+			MaxReceiveBufferPerStream: streamWindow, MaxReceiveBufferPerConnection: connectionWindow},
 		BaseContext: func(ln net.Listener) context.Context { return ln.(*oneConnListener).ctx },
 		ConnState:   onConnState,
-		ErrorLog:    log.New(errorLog{s.sampledLog}, "", 0),
+		ErrorLog:    log.New(errorLog{l.server.sampledLog}, "", 0),
 	}
 	l.http.Protocols.SetHTTP1(true)
 	l.http.Protocols.SetHTTP2(true)
 	l.http.Protocols.SetUnencryptedHTTP2(true)
-	go l.shed()
-	return l
+	go l.shed(l.http)
+	return l.http
 }
 
 // shed waits until the port has stopped listening. It does not call Shutdown at once, because that would
 // close connections on which a request is on its way.
-func (l *Listener) shed() {
+func (l *Listener) shed(server *http.Server) {
 	<-l.port.Rested()
 	l.shedding.Store(true)
 	time.AfterFunc(shedTime, func() {
 		ended, end := context.WithCancel(context.Background())
 		end()
-		_ = l.http.Shutdown(ended) // does not wait: the proxy does, with its own deadline
+		_ = server.Shutdown(ended) // does not wait: the proxy does, with its own deadline
 	})
 }
 
@@ -105,57 +114,3 @@ func (l *oneConnListener) Accept() (net.Conn, error) {
 
 func (l *oneConnListener) Addr() net.Addr { return l.conn.LocalAddr() }
 func (l *oneConnListener) Close() error   { return nil }
-
-// http1Conn answers 408 if it is closed in the middle of a request's header. net/http would send nothing.
-type http1Conn struct {
-	net.Conn
-	state atomic.Int32
-}
-
-// The states of an http1Conn.
-const (
-	betweenRequests int32 = iota
-	inHeader
-	answering
-)
-
-func onConnState(conn net.Conn, state http.ConnState) {
-	if c, ok := conn.(*http1Conn); ok && state == http.StateIdle {
-		c.state.Store(betweenRequests)
-	}
-}
-
-func (c *http1Conn) Read(b []byte) (int, error) {
-	n, err := c.Conn.Read(b)
-	if n > 0 {
-		c.state.CompareAndSwap(betweenRequests, inHeader)
-	}
-	return n, err
-}
-
-func (c *http1Conn) Write(b []byte) (int, error) {
-	c.state.Store(answering)
-	return c.Conn.Write(b)
-}
-
-func (c *http1Conn) CloseWrite() error { return closeWrite(c.Conn) }
-
-// reset closes the socket with a reset, and without the close_notify of TLS.
-func (c *http1Conn) reset() {
-	conn := c.Conn
-	if secure, ok := conn.(*tls.Conn); ok {
-		conn = secure.NetConn()
-	}
-	if socket, ok := conn.(interface{ SetLinger(int) error }); ok {
-		_ = socket.SetLinger(0) // fails only if it is closed
-	}
-	conn.Close()
-}
-
-func (c *http1Conn) Close() error {
-	if c.state.Swap(answering) == inHeader {
-		_ = c.SetWriteDeadline(time.Now().Add(time.Second))
-		_, _ = io.WriteString(c.Conn, "HTTP/1.1 408 Request Timeout\r\nContent-Length: 0\r\nConnection: close\r\n\r\n")
-	}
-	return c.Conn.Close()
-}

@@ -30,7 +30,7 @@ func (x *exchange) replay(out *http.Request, first *http.Response) (*http.Respon
 	if err != nil {
 		return nil, errReplay.because(err)
 	}
-	if x.request.ContentLength > maxReplayed { // even if none of it was read yet: the result must not depend on timing
+	if out.ContentLength > maxReplayed { // even if none of it was read yet: the result must not depend on timing
 		return nil, errReplay.because(errBodyGone)
 	}
 	source := fmt.Sprintf("instance=%s;region=%s;t=%d", from.ID, from.Region, time.Now().UnixMicro())

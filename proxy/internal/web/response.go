@@ -67,46 +67,9 @@ func (w *response) inform(res *http.Response) {
 	}
 }
 
-var buffers = sync.Pool{New: func() any { return new([32 << 10]byte) }}
-
-// answer passes an answer on. It flushes before each wait for the backend, so nothing stays in a buffer.
-func (x *exchange) answer(res *http.Response) error {
-	w, h := &x.response, x.response.Header()
-	removeHopByHop(res.Header)
-	maps.Copy(h, res.Header)
-	for name := range res.Trailer {
-		h.Add("Trailer", name)
-	}
-	w.WriteHeader(res.StatusCode)
-	if kept, ok := res.Body.(*keptBody); res.ContentLength != 0 && (!ok || kept.isPending()) {
-		_ = w.control.Flush() // if it fails, so does the next write
-	}
-	buf := buffers.Get().(*[32 << 10]byte)
-	defer buffers.Put(buf)
-	for {
-		n, err := res.Body.Read(buf[:])
-		if n > 0 {
-			if _, err := w.Write(buf[:n]); err != nil {
-				return err
-			}
-		}
-		if err != io.EOF || len(res.Trailer) > 0 { // HTTP/1 sends trailers only after chunks
-			_ = w.control.Flush()
-		}
-		if err == io.EOF {
-			break
-		} else if err != nil {
-			return err
-		}
-	}
-	for name, values := range res.Trailer {
-		h[http.TrailerPrefix+name] = values
-	}
-	return nil
-}
-
 // upgrade relays bytes both ways after the backend has accepted an upgrade, such as to a WebSocket.
 func (x *exchange) upgrade(res *http.Response) {
+	defer res.Body.Close()
 	backend := res.Body.(*keptBody).conn
 	client, buffered, err := x.response.control.Hijack()
 	if err != nil {

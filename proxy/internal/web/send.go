@@ -19,7 +19,7 @@ const maxBoundRequests = 32
 // send tries backends until one answers. Every request is tried again if it has not reached its backend.
 // If it may have, only one that is safe to repeat is, and only once.
 func (x *exchange) send(out *http.Request) (*http.Response, error) {
-	defer x.search.End()
+	defer x.search.End(x.server.cfg.Finder)
 	x.goal.Deadline = time.Now().Add(x.settings.BackendWait)
 	mayRepeat := isSafe(out)
 	var lastErr error = errNoBackend
@@ -68,16 +68,16 @@ func (x *exchange) try(out *http.Request) (res *http.Response, err error) {
 	if x.search.Retrying() {
 		x.site.counters.retries.Add(1)
 	}
-	if out.ContentLength != 0 {
+	// A PROXY header names one client, and HTTP/2 has no upgrades.
+	to := destination{x.choice, x.route.Client}
+	byH2C := x.site.h2c != nil && to.choice.Backend.ProxyOut == mesh.ProxyOff && out.Header["Upgrade"] == nil
+	if out.ContentLength != 0 && (byH2C || x.body.inMemory == nil) {
 		out = new(*out) // an earlier attempt may still read it
 		if out.Body, err = x.body.open(); err != nil {
 			return nil, err
 		}
-		out.GetBody = x.body.open // for a stream that an h2c backend refuses
 	}
-	// A PROXY header names one client, and HTTP/2 has no upgrades.
-	to := destination{x.choice, x.route.Client}
-	if x.site.h2c != nil && to.choice.Backend.ProxyOut == mesh.ProxyOff && out.Header["Upgrade"] == nil {
+	if byH2C {
 		return x.sendH2C(to, out)
 	}
 	return x.sendHTTP1(to, out)

@@ -10,12 +10,13 @@
 // A request goes through these steps:
 //
 //  1. Find its site by the header Host, and its client behind trusted forwarders (exchange.go).
-//  2. Remove the headers that only a POP may set, and set them (headers.go).
-//  3. Pick a backend and send the request. If that fails and it is safe, try the next (send.go).
-//  4. If the app asks for it, send the request to another backend (replay.go).
-//  5. Pass the answer on as it arrives (response.go).
+//  2. Read its body, if that is short or the service buffers (upload.go).
+//  3. Remove the headers that only a POP may set, and set them (headers.go).
+//  4. Pick a backend and send the request. If that fails and it is safe, try the next (send.go).
+//  5. If the app asks for it, send the request to another backend (replay.go).
+//  6. Pass the answer on as it arrives; if the service buffers, read ahead of the client (answer.go).
 //
-// A request holds its place at a backend until its answer has ended. The package opens no socket,
+// A request holds its place at a backend until the POP has read its whole answer. The package opens no socket,
 // and leaves all parsing to net/http. It uses neither httputil.ReverseProxy nor, for HTTP/1.1,
 // http.Transport: these take a quarter more CPU, and the transport repeats requests by rules of its own.
 package web
@@ -34,26 +35,27 @@ import (
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/guard"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/search"
+	"github.com/edgeproxy/edgeproxy/proxy/internal/spool"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 	"github.com/rs/zerolog"
 )
 
 // Limits. docs/reference/http.md states them.
 const (
-	maxHeaderBytes  = 32 << 10  // of a request, with its first line
-	maxParsedHeader = 128 << 10 // net/http reads no more, and may then close an HTTP/2 connection without a 431
-	maxAnswerHeader = 256 << 10
-	maxStreams      = 500     // of one HTTP/2 connection
-	streamWindow    = 1 << 20 // bytes of one HTTP/2 stream that may wait in memory
+	maxHeaderBytes   = 32 << 10  // of a request, with its first line
+	maxParsedHeader  = 128 << 10 // net/http reads no more, and may then close an HTTP/2 connection without a 431
+	maxAnswerHeader  = 256 << 10
+	maxStreams       = 500      // of one HTTP/2 connection
+	streamWindow     = 1 << 20  // bytes of one HTTP/2 stream that may wait in memory
+	connectionWindow = 16 << 20 // the same for all streams of a connection
 
 	headerTimeout = 10 * time.Second
-	bodyTimeout   = 30 * time.Second // without a byte of a request's body whose length is known
-	clientIdle    = 75 * time.Second // between two requests of a connection
-	shedTime      = 5 * time.Second  // until idle connections of a port that has stopped listening are closed
+	shedTime      = 5 * time.Second // until idle connections of a port that has stopped listening are closed
 )
 
 // Dialer connects to backends.
 type Dialer interface {
+	spool.Descriptors
 	// Dial returns a connection with the method CloseWrite, on which it has sent early, and the time that
 	// connecting took. If it fails although bytes that are not safe may have arrived, the error has the
 	// method MaybeDelivered.
@@ -90,6 +92,7 @@ type Config struct {
 	Dialer Dialer
 	Gate   Gate
 	Guard  *guard.Guard // limits the clients behind trusted forwarders
+	Store  *spool.Store // holds bodies
 	Rights Rights       // nil without strict limits
 }
 
@@ -99,6 +102,8 @@ type Settings struct {
 	Attempts       int
 	BackendWait    time.Duration
 	IdleTimeout    time.Duration
+	ClientIdle     time.Duration
+	BodyTimeout    time.Duration
 	AccessLog      bool
 	Forwarders     []netip.Prefix
 }
@@ -116,7 +121,6 @@ type Server struct {
 	settings   atomic.Pointer[Settings]
 	log        zerolog.Logger
 	sampledLog zerolog.Logger // for events that any client can cause
-	heldBytes  atomic.Int64   // of the bodies of all requests
 
 	mu       sync.Mutex
 	counters map[string]*counters // by app

@@ -12,6 +12,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/internal/outcome"
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/proxy/internal/spool"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 )
 
@@ -22,13 +23,14 @@ const defaultKeepAlive = time.Second
 // Site is a service that speaks HTTP, with its connections to backends. They close by themselves
 // when they are idle, so a Site needs no Close.
 type Site struct {
-	service  mesh.Service
-	server   *Server
-	counters *counters
-	outcomes *outcome.Counter
-	http1    pool
-	h2c      *http.Transport // nil unless the backends speak that
-	released chan struct{}   // wakes one waiting request when another leaves its backend
+	service   mesh.Service
+	server    *Server
+	counters  *counters
+	outcomes  *outcome.Counter
+	http1     pool
+	h2c       *http.Transport // nil unless the backends speak that
+	malformed atomic.Uint64   // streams that h2c backends have reset as malformed
+	released  chan struct{}   // wakes one waiting request when another leaves its backend
 }
 
 // NewSite returns the site of a service.
@@ -38,7 +40,11 @@ func (s *Server) NewSite(service mesh.Service) *Site {
 	if service.HTTP == mesh.H2C {
 		site.h2c = &http.Transport{
 			DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-				return site.dial(ctx, ctx.Value(destinationKey{}).(destination), Early{})
+				conn, err := site.dial(ctx, ctx.Value(destinationKey{}).(destination), Early{})
+				if err != nil {
+					return nil, err
+				}
+				return &h2cConn{Conn: conn, malformed: &site.malformed}, nil
 			},
 			Protocols:              new(http.Protocols),
 			DisableCompression:     true,
@@ -82,11 +88,21 @@ type dialError struct{ error }
 // dial connects to a backend, and tells the router the result.
 func (s *Site) dial(ctx context.Context, to destination, early Early) (net.Conn, error) {
 	dialer, slot := s.server.cfg.Dialer, to.choice.Slot
+	var descriptors spool.Descriptors
+	if to.choice.Backend.Through == "" {
+		if err := dialer.TakeDescriptor(); err != nil {
+			return nil, dialError{err}
+		}
+		descriptors = dialer
+	}
 	conn, rtt, err := dialer.Dial(ctx, to.choice.Backend, cmp.Or(s.service.ConnectTimeout, s.server.Settings().ConnectTimeout), early)
 	if err == nil {
 		slot.Connected(rtt)
 		slot.Relayed(int64(len(early.Bytes)), 0)
-		return &backendConn{Conn: conn, slot: slot}, nil
+		return &backendConn{Conn: conn, slot: slot, descriptors: descriptors}, nil
+	}
+	if descriptors != nil {
+		descriptors.ReleaseDescriptor()
 	}
 	if ctx.Err() == nil {
 		dialer.DialFailed(to.choice, to.client, err)
@@ -100,8 +116,10 @@ func (s *Site) dial(ctx context.Context, to destination, early Early) (net.Conn,
 // backendConn is a connection with a backend that reports to the backend's slot.
 type backendConn struct {
 	net.Conn
-	slot     *route.Slot
-	reported atomic.Bool // Slot.Answered was called
+	slot        *route.Slot
+	descriptors spool.Descriptors // has counted it; nil through another POP
+	closed      atomic.Bool
+	reported    atomic.Bool // Slot.Answered was called
 }
 
 func (c *backendConn) Read(b []byte) (int, error) {
@@ -121,8 +139,13 @@ func (c *backendConn) Write(b []byte) (int, error) {
 
 func (c *backendConn) CloseWrite() error { return closeWrite(c.Conn) }
 
+func (c *backendConn) SetLinger(seconds int) error { return setLinger(c.Conn, seconds) }
+
 func (c *backendConn) Close() error {
 	c.reportAnswer(false)
+	if c.descriptors != nil && !c.closed.Swap(true) {
+		defer c.descriptors.ReleaseDescriptor()
+	}
 	return c.Conn.Close()
 }
 
@@ -134,3 +157,16 @@ func (c *backendConn) reportAnswer(sent bool) {
 
 // closeWrite passes a half-close on. All connections of the proxy have that method.
 func closeWrite(c net.Conn) error { return c.(interface{ CloseWrite() error }).CloseWrite() }
+
+func setLinger(c net.Conn, seconds int) error {
+	if socket, ok := c.(interface{ SetLinger(int) error }); ok {
+		return socket.SetLinger(seconds)
+	}
+	return errors.ErrUnsupported
+}
+
+// reset closes a connection so that its peer gets an error instead of an end.
+func reset(c net.Conn) {
+	_ = setLinger(c, 0) // fails only if it is closed
+	c.Close()
+}

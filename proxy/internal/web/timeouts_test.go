@@ -18,6 +18,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/geo"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/search"
+	"github.com/edgeproxy/edgeproxy/proxy/internal/spool"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/web"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 	"github.com/rs/zerolog"
@@ -27,15 +28,21 @@ import (
 
 // rig is a port with one site and one backend.
 type rig struct {
-	t        *testing.T
-	listener *web.Listener
-	site     *web.Site
-	rested   chan struct{}
-	app      func(conn net.Conn, r *http.Request) // answers one request
-	early    web.Early                            // of the last dial
-	dials    atomic.Int64
-	arrived  atomic.Int64
+	t           *testing.T
+	server      *web.Server
+	router      *route.Router
+	listener    *web.Listener
+	site        *web.Site
+	rested      chan struct{}
+	app         func(conn net.Conn, r *http.Request) // answers one request
+	early       web.Early                            // of the last dial
+	dials       atomic.Int64
+	arrived     atomic.Int64
+	descriptors atomic.Int64
 }
+
+// limits are those of the rig.
+var limits = spool.Limits{BodyMemory: 64 << 10, Spill: 1 << 20, Memory: 64 << 20, Body: 2 << 20, Client: 3 << 20, Disk: 8 << 20}
 
 func answerOK(conn net.Conn, r *http.Request) {
 	if _, err := io.Copy(io.Discard, r.Body); err == nil {
@@ -51,9 +58,11 @@ func inBubble(t *testing.T, service mesh.Service, through string, test func(*rig
 		snap.Backends[0].Through = through
 		router := route.NewRouter(route.NewAffinity(0, 0))
 		router.Update(snap, time.Now())
-		server := web.NewServer(web.Config{Router: router, Finder: search.NewFinder(router), Dialer: r, Gate: r}, zerolog.Nop())
-		server.Configure(web.Settings{Attempts: 3, IdleTimeout: time.Hour})
+		server := web.NewServer(web.Config{Router: router, Finder: search.NewFinder(router), Dialer: r, Gate: r,
+			Store: spool.NewStore(t.TempDir(), limits, r)}, zerolog.Nop())
+		server.Configure(web.Settings{Attempts: 3, IdleTimeout: time.Hour, ClientIdle: 75 * time.Second, BodyTimeout: 30 * time.Second})
 		service.App, service.HTTP = "web", mesh.HTTP1
+		r.server, r.router = server, router
 		r.site, r.listener = server.NewSite(service), server.NewListener(r)
 		test(r)
 		select {
@@ -65,6 +74,9 @@ func inBubble(t *testing.T, service mesh.Service, through string, test func(*rig
 		if n := router.Slots.Get("a").Connections(); n != 0 {
 			t.Errorf("%d places are still taken", n)
 		}
+		if n := r.descriptors.Load(); n != 0 {
+			t.Errorf("%d descriptors are still taken", n)
+		}
 	})
 }
 
@@ -73,6 +85,9 @@ func (r *rig) Rested() <-chan struct{}                        { return r.rested 
 func (r *rig) Locate(netip.Addr) geo.Place                    { return geo.Place{} }
 func (r *rig) Denies(netip.Addr, string) bool                 { return false }
 func (r *rig) DialFailed(route.Choice, netip.AddrPort, error) {}
+
+func (r *rig) TakeDescriptor() error { r.descriptors.Add(1); return nil }
+func (r *rig) ReleaseDescriptor()    { r.descriptors.Add(-1) }
 
 func (r *rig) LinkID(string) uint32 { return 1 }
 
@@ -108,7 +123,8 @@ type servedPipe struct {
 	onClose func()
 }
 
-func (p servedPipe) Close() error { p.onClose(); return p.Conn.Close() }
+func (p servedPipe) CloseWrite() error { return p.Close() }
+func (p servedPipe) Close() error      { p.onClose(); return p.Conn.Close() }
 
 func (r *rig) connect() client {
 	near, far := net.Pipe()

@@ -1,0 +1,171 @@
+package spool
+
+import (
+	"fmt"
+	"net/netip"
+	"os"
+)
+
+// Buffer holds bytes: few in memory, more in a file. It is not safe for concurrent use. The zero value is empty, and
+// must not be appended to.
+type Buffer struct {
+	store     *Store
+	client    netip.Prefix // invalid if the buffer may not have a file
+	maxMemory int64
+
+	file     *os.File
+	fileSize int64  // counted by the store; it never shrinks
+	inFile   int64  // the first bytes are in the file
+	memory   []byte // and these follow them
+}
+
+// NewBuffer returns a buffer that can move to a file. All addresses of an IPv6 /64 count as one client.
+func (s *Store) NewBuffer(client netip.Addr) Buffer {
+	if s.dir == "" {
+		return s.NewMemoryBuffer(s.limits.BodyMemory)
+	}
+	prefix, _ := client.Prefix(min(client.BitLen(), 64)) // the length is valid
+	return Buffer{store: s, client: prefix, maxMemory: s.limits.BodyMemory}
+}
+
+// NewMemoryBuffer returns a buffer for up to limit bytes that never has a file.
+func (s *Store) NewMemoryBuffer(limit int64) Buffer { return Buffer{store: s, maxMemory: limit} }
+
+// Len returns the number of bytes in the buffer.
+func (b *Buffer) Len() int64 { return b.inFile + int64(len(b.memory)) }
+
+// Bytes returns the contents, or false if some are in a file.
+func (b *Buffer) Bytes() ([]byte, bool) { return b.memory, b.inFile == 0 }
+
+// Append adds p in any case. It returns false if p is beyond a limit. Then nothing more may be added.
+func (b *Buffer) Append(p []byte) bool {
+	if len(p) == 0 {
+		return true
+	}
+	if b.inFile == 0 && b.growMemory(len(p)) {
+		b.memory = append(b.memory, p...)
+		return true
+	}
+	if b.client.IsValid() {
+		err := b.spill(p)
+		if err == nil {
+			return true
+		}
+		b.store.countOverflow(err)
+	}
+	before := cap(b.memory)
+	b.memory = append(b.memory, p...)
+	b.store.memory.Add(int64(cap(b.memory) - before))
+	return false
+}
+
+// growMemory makes room for n more bytes in memory. It returns false if that would exceed a limit.
+func (b *Buffer) growMemory(n int) bool {
+	have, need := int64(cap(b.memory)), int64(len(b.memory)+n)
+	if need > b.maxMemory {
+		return false
+	}
+	if need <= have {
+		return true
+	}
+	capacity := min(max(need, 2*have), b.maxMemory)
+	limit := b.store.limits.Memory
+	if b.client.IsValid() {
+		limit = b.store.limits.Spill
+	}
+	if !b.store.takeMemory(capacity-have, limit) {
+		return false
+	}
+	b.memory = append(make([]byte, 0, capacity), b.memory...)
+	return true
+}
+
+// spill moves the bytes in memory to the file, and adds p there.
+func (b *Buffer) spill(p []byte) error {
+	if err := b.writeFile(b.memory); err != nil {
+		return err
+	}
+	b.releaseMemory()
+	return b.writeFile(p)
+}
+
+// writeFile adds p to the bytes in the file.
+func (b *Buffer) writeFile(p []byte) error {
+	if more := b.inFile + int64(len(p)) - b.fileSize; more > 0 {
+		b.store.unwritten.Add(more)
+		defer b.store.unwritten.Add(-more)
+		if err := b.growFile(more); err != nil {
+			return err
+		}
+	}
+	if len(p) == 0 {
+		return nil
+	}
+	if _, err := b.file.WriteAt(p, b.inFile); err != nil {
+		return err
+	}
+	b.inFile += int64(len(p))
+	return nil
+}
+
+// growFile counts n more bytes for the file, and creates it if there is none.
+func (b *Buffer) growFile(n int64) (err error) {
+	s := b.store
+	if b.fileSize+n > s.limits.Body {
+		return errOwnLimit
+	}
+	if err := s.checkReserve(); err != nil {
+		return err
+	}
+	if b.file == nil {
+		if err := s.descriptors.TakeDescriptor(); err != nil {
+			return err
+		}
+		if b.file, err = createNameless(s.dir); err != nil {
+			s.descriptors.ReleaseDescriptor()
+			return fmt.Errorf("cannot create a file in %s: %w", s.dir, err)
+		}
+	}
+	if err = s.takeDisk(b.client, n); err == nil {
+		b.fileSize += n
+	}
+	return err
+}
+
+// createAndRemove returns a new file whose name is removed.
+func createAndRemove(dir string) (*os.File, error) {
+	file, err := os.CreateTemp(dir, ".body-")
+	if err == nil {
+		_ = os.Remove(file.Name()) // a directory that takes a name also gives it up
+	}
+	return file, err
+}
+
+// Copy copies bytes from offset on to p, and returns their number. offset must be below Len.
+func (b *Buffer) Copy(p []byte, offset int64) (int, error) {
+	if offset >= b.inFile {
+		return copy(p, b.memory[offset-b.inFile:]), nil
+	}
+	return b.file.ReadAt(p[:min(int64(len(p)), b.inFile-offset)], offset)
+}
+
+// truncate leaves only the first n bytes of the file in the buffer. It keeps its room for the next bytes.
+func (b *Buffer) truncate(n int64) { b.inFile, b.memory = n, b.memory[:0] }
+
+// Release empties the buffer, and gives its memory and its file back.
+func (b *Buffer) Release() {
+	b.releaseMemory()
+	if b.file != nil {
+		b.file.Close()
+		b.store.descriptors.ReleaseDescriptor()
+		b.store.releaseDisk(b.client, b.fileSize)
+	}
+	b.file, b.fileSize, b.inFile = nil, 0, 0
+}
+
+func (b *Buffer) releaseMemory() {
+	if b.memory != nil {
+		b.store.memory.Add(-int64(cap(b.memory)))
+		b.memory = nil
+	}
+}

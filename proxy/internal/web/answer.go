@@ -1,0 +1,118 @@
+package web
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"maps"
+	"net/http"
+	"sync"
+
+	"github.com/edgeproxy/edgeproxy/proxy/internal/spool"
+)
+
+// pieceSize is the most that is read or written of a body at once.
+const pieceSize = 32 << 10
+
+var pieces = sync.Pool{New: func() any { return new([pieceSize]byte) }}
+
+// maxGathered is the largest answer whose header and body are worth one write.
+const maxGathered = 16 << 10
+
+// answer passes an answer on, and leaves its backend. It returns an error if the client has not got all of it.
+func (x *exchange) answer(res *http.Response) error {
+	x.writeHeader(res)
+	kept, _ := res.Body.(*keptBody)
+	pending := res.ContentLength != 0 && (kept == nil || kept.isPending())
+	arrived := res.ContentLength == 0 && kept == nil || kept != nil && kept.hasArrived(res.ContentLength)
+	if x.site.service.Buffer && !arrived && !isStream(res.Header) {
+		return x.answerAhead(res, pending)
+	}
+	if g := x.client.gatherer; g != nil && !pending && res.ContentLength <= maxGathered && x.request.Method != http.MethodHead {
+		g.Gather(int(res.ContentLength))
+	}
+	defer res.Body.Close()
+	if err := x.writeBody(res, res.Body, pending, x.releaseUnlessUploading); err != nil {
+		return err
+	}
+	x.awaitUpload(res)
+	return nil
+}
+
+// answerAhead reads an answer as fast as the backend sends it, and passes it on as fast as the client takes it.
+func (x *exchange) answerAhead(res *http.Response, pending bool) error {
+	pipe := spool.NewPipe(x.server.cfg.Store.NewBuffer(x.route.Client.Addr()))
+	var reading sync.WaitGroup
+	reading.Go(func() {
+		err := copyPieces(pipe, res.Body)
+		if pipe.EndWith(err); err == nil {
+			x.awaitUpload(res)
+		}
+		res.Body.Close()
+		x.client.setLeftBackend(x)
+		x.releaseBackend()
+	})
+	err := x.writeBody(res, pipe, pending, func() {})
+	if pipe.Close(); err != nil {
+		x.cancel(nil) // ends the wait for the backend
+	}
+	reading.Wait()
+	return err
+}
+
+// releaseUnlessUploading frees the place at a backend whose answer was read, unless that still takes the request.
+func (x *exchange) releaseUnlessUploading() {
+	if !x.body.isUploading() {
+		x.releaseBackend()
+	}
+}
+
+// writeHeader passes the status and the header on.
+func (x *exchange) writeHeader(res *http.Response) {
+	h := x.response.Header()
+	removeHopByHop(res.Header)
+	if res.StatusCode == http.StatusNoContent { // HTTP/2 clients reject it with a length
+		delete(res.Header, "Content-Length")
+		res.ContentLength = 0
+	}
+	maps.Copy(h, res.Header)
+	for name := range res.Trailer {
+		h.Add("Trailer", name)
+	}
+	x.response.WriteHeader(res.StatusCode)
+}
+
+// writeBody passes the body and the trailer on. It flushes before each wait, so nothing stays in a buffer. pending
+// means that the first read may wait. onEOF is called before the last piece is written.
+func (x *exchange) writeBody(res *http.Response, from io.Reader, pending bool, onEOF func()) error {
+	w := &x.response
+	if pending {
+		_ = w.control.Flush() // if it fails, so does the next write
+	}
+	piece := pieces.Get().(*[pieceSize]byte)
+	defer pieces.Put(piece)
+	if _, isHTTP1 := from.(*keptBody); res.StatusCode == http.StatusNoContent && !isHTTP1 { // its length may promise a body
+		from = http.NoBody
+	}
+	for ended := false; !ended; {
+		n, err := from.Read(piece[:])
+		if ended = err == io.EOF; ended {
+			err = nil
+			onEOF()
+		}
+		if n > 0 {
+			_, writeErr := w.Write(piece[:n])
+			err = cmp.Or(writeErr, err)
+		}
+		if !ended || len(res.Trailer) > 0 || x.body.isUploading() { // HTTP/1 sends trailers only after chunks
+			_ = w.control.Flush()
+		}
+		if err != nil {
+			return cmp.Or(x.cause(), fmt.Errorf("the backend's response is incomplete: %w", err))
+		}
+	}
+	for name, values := range res.Trailer {
+		w.Header()[http.TrailerPrefix+name] = values
+	}
+	return nil
+}

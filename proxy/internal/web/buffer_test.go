@@ -1,0 +1,194 @@
+package web_test
+
+import (
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/mesh"
+)
+
+var buffering = mesh.Service{Buffer: true}
+
+// expectPlaces waits until nothing moves, and checks the number of places that are taken at the backend.
+func (r *rig) expectPlaces(want int64) {
+	r.t.Helper()
+	synctest.Wait()
+	if n := r.router.Slots.Get("a").Connections(); n != want {
+		r.t.Errorf("%d places are taken, want %d", n, want)
+	}
+}
+
+// sendChunk sends a chunk of a body. An empty one ends it.
+func (c client) sendChunk(size int) { c.send(fmt.Sprintf("%x\n%s\n", size, strings.Repeat("x", size))) }
+
+const chunkedPost = "POST / HTTP/1.1\nHost: h\nTransfer-Encoding: chunked\n"
+
+func TestUploadTakesItsPlaceWhenItIsWhole(t *testing.T) {
+	for _, c := range []struct {
+		name, header   string
+		size           int
+		places, length int64 // before its last chunk, and as the app is told
+	}{
+		{"short", "", 10, 0, 10},
+		{"in a file", "", 1 << 20, 0, 1 << 20},
+		{"beyond the limit", "", 3 << 20, 1, -1},
+		{"gRPC", "Content-Type: application/grpc-web+proto\n", 10, 1, -1},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			inBubble(t, buffering, "", func(r *rig) {
+				r.app = func(conn net.Conn, req *http.Request) {
+					if n, _ := io.Copy(io.Discard, req.Body); n != int64(c.size) || req.ContentLength != c.length {
+						r.t.Errorf("%d bytes with the length %d", n, req.ContentLength)
+					}
+					answerOK(conn, req)
+				}
+				client := r.connect()
+				client.send(chunkedPost + c.header + "\n")
+				client.sendChunk(c.size)
+				r.expectPlaces(c.places)
+				client.sendChunk(0)
+				client.expect(200, 0)
+			})
+		})
+	}
+}
+
+func TestUploadThatBreaksOffNeverReachesTheApp(t *testing.T) {
+	inBubble(t, buffering, "", func(r *rig) {
+		left, paused := r.connect(), r.connect()
+		for _, c := range []client{left, paused} {
+			c.send(chunkedPost + "\n")
+			c.sendChunk(1 << 20)
+		}
+		left.conn.Close()
+		paused.expect(408, 30*time.Second)
+		if n := r.dials.Load(); n != 0 {
+			r.t.Errorf("%d connections to the app", n)
+		}
+	})
+}
+
+func TestAnswerFreesItsPlaceWhenTheAppHasFinished(t *testing.T) {
+	for _, c := range []struct {
+		name, header string
+		size         int
+		places       int64
+	}{
+		{"short", "", 3000, 0},
+		{"in memory", "", 50_000, 0},
+		{"in a file", "", 1 << 20, 0},
+		{"beyond the limit", "", 3 << 20, 1},
+		{"events", "Content-Type: text/event-stream\r\n", 1 << 20, 1},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			inBubble(t, buffering, "", func(r *rig) {
+				r.app = func(conn net.Conn, _ *http.Request) {
+					fmt.Fprintf(conn, "HTTP/1.1 200 OK\r\n%sContent-Length: %d\r\n\r\n%s", c.header, c.size, make([]byte, c.size))
+				}
+				client := r.connect()
+				client.send(get)
+				r.expectPlaces(c.places)
+				client.expect(200, 0)
+			})
+		})
+	}
+}
+
+func TestBufferedAnswerIsPassedOnAtOnceAndCutIfItBreaks(t *testing.T) {
+	inBubble(t, buffering, "", func(r *rig) {
+		r.app = func(conn net.Conn, _ *http.Request) {
+			fmt.Fprint(conn, "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nfirst\r\n")
+			time.Sleep(time.Minute)
+			conn.Close()
+		}
+		client, began := r.connect(), time.Now()
+		client.send(get)
+		res, err := http.ReadResponse(client.in, nil)
+		if err != nil {
+			r.t.Fatal(err)
+		}
+		if _, err := io.CopyN(io.Discard, res.Body, 5); err != nil || time.Since(began) > 0 {
+			r.t.Errorf("the first piece came after %v: %v", time.Since(began), err)
+		}
+		if _, err := io.ReadAll(res.Body); err == nil {
+			r.t.Error("the answer looks complete")
+		}
+	})
+}
+
+func TestAnswerTimeoutBoundsOnlyTheWaitForTheHeader(t *testing.T) {
+	inBubble(t, mesh.Service{AnswerTimeout: 10 * time.Second}, "", func(r *rig) {
+		r.app = func(conn net.Conn, req *http.Request) {
+			if _, _ = io.Copy(io.Discard, req.Body); req.Method == http.MethodGet {
+				return
+			}
+			fmt.Fprint(conn, "HTTP/1.1 200 OK\r\nContent-Length: 1\r\n\r\n")
+			time.Sleep(time.Minute)
+			fmt.Fprint(conn, "x")
+		}
+		c := r.connect()
+		c.send(chunkedPost + "\n")
+		time.Sleep(time.Minute)
+		c.sendChunk(0)
+		c.expect(200, time.Minute)
+		c.send(get)
+		c.expect(504, 10*time.Second)
+	})
+}
+
+func TestTimesOfClientsChangeWhileThePortServes(t *testing.T) {
+	inBubble(t, mesh.Service{}, "", func(r *rig) {
+		r.connect().conn.Close()
+		settings := *r.server.Settings()
+		settings.ClientIdle, settings.BodyTimeout = 620*time.Second, 5*time.Minute
+		r.server.Configure(settings)
+		c := r.connect()
+		c.send(get)
+		c.expect(200, 0)
+		c.expect(0, 620*time.Second)
+		c = r.connect()
+		c.send("POST / HTTP/1.1\nHost: h\nContent-Length: 9\n\nhalf")
+		c.expect(408, 5*time.Minute)
+	})
+}
+
+func TestWhichRequestsShareAConnection(t *testing.T) {
+	const post = "POST / HTTP/1.1\nHost: h\nContent-Length: 0\n\n"
+	for _, c := range []struct {
+		reuse         mesh.Reuse
+		first, second string
+		status        int // of the first answer
+		dials         int64
+	}{
+		{"", get, post, 200, 1},
+		{mesh.ReuseSafe, get, get, 200, 1},
+		{mesh.ReuseSafe, get, post, 200, 2},
+		{mesh.ReuseNever, get, get, 200, 2},
+		{"", get, get, 204, 2},
+		{"", get, get, 304, 2},
+		{"", "HEAD / HTTP/1.1\nHost: h\n\n", get, 200, 2},
+		{"", "GET / HTTP/1.1\nHost: h\nAuthorization: Basic eDp5\n\n", get, 200, 1},
+		{"", "GET / HTTP/1.1\nHost: h\nAuthorization: negotiate eDp5\n\n", get, 200, 2},
+		{"", "GET / HTTP/1.1\nHost: h\nAuthorization: Basic eDp5\nAuthorization: NTLM eDp5\n\n", get, 200, 2},
+	} {
+		inBubble(t, mesh.Service{Reuse: c.reuse}, "", func(r *rig) {
+			r.app = func(conn net.Conn, _ *http.Request) {
+				fmt.Fprintf(conn, "HTTP/1.1 %d X\r\nContent-Length: 0\r\n\r\n", c.status)
+			}
+			client := r.connect()
+			for _, request := range []string{c.first, c.second} {
+				client.send(request)
+				client.expect(c.status, 0)
+			}
+			if n := r.dials.Load(); n != c.dials {
+				r.t.Errorf("%+v: %d connections", c, n)
+			}
+		})
+	}
+}

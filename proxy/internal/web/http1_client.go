@@ -1,0 +1,85 @@
+package web
+
+import (
+	"crypto/tls"
+	"io"
+	"net"
+	"net/http"
+	"sync/atomic"
+	"time"
+)
+
+// After its answer, the rest of a body is read and dropped for this long. Closing the connection earlier would
+// reset it, and a client that reads only after it has sent all would lose the answer.
+const (
+	lingerTime  = 30 * time.Second
+	lingerPause = 5 * time.Second
+)
+
+// http1Conn is the connection of an HTTP/1 client. It answers 408 if it is closed in the middle of a request's
+// header. net/http would send nothing.
+type http1Conn struct {
+	net.Conn
+	state   atomic.Int32
+	lingers atomic.Bool // the client may still send a body that is answered
+}
+
+// The states of an http1Conn.
+const (
+	betweenRequests int32 = iota
+	inHeader
+	answering
+)
+
+func onConnState(conn net.Conn, state http.ConnState) {
+	if c, ok := conn.(*http1Conn); ok && state == http.StateIdle {
+		c.state.Store(betweenRequests)
+	}
+}
+
+func (c *http1Conn) Read(b []byte) (int, error) {
+	n, err := c.Conn.Read(b)
+	if n > 0 {
+		c.state.CompareAndSwap(betweenRequests, inHeader)
+	}
+	return n, err
+}
+
+func (c *http1Conn) Write(b []byte) (int, error) {
+	c.state.Store(answering)
+	return c.Conn.Write(b)
+}
+
+func (c *http1Conn) CloseWrite() error { return closeWrite(c.Conn) }
+
+// reset closes the socket with a reset, and without the close_notify of TLS.
+func (c *http1Conn) reset() {
+	conn := c.Conn
+	if secure, ok := conn.(*tls.Conn); ok {
+		conn = secure.NetConn()
+	}
+	reset(conn)
+}
+
+func (c *http1Conn) Close() error {
+	if c.state.Swap(answering) == inHeader {
+		_ = c.SetWriteDeadline(time.Now().Add(time.Second))
+		_, _ = io.WriteString(c.Conn, "HTTP/1.1 408 Request Timeout\r\nContent-Length: 0\r\nConnection: close\r\n\r\n")
+	}
+	if c.lingers.Swap(false) {
+		c.linger()
+	}
+	return c.Conn.Close()
+}
+
+// linger ends the POP's direction, and drops what the client still sends.
+func (c *http1Conn) linger() {
+	_ = c.CloseWrite() // if it fails, so does the read
+	piece := pieces.Get().(*[pieceSize]byte)
+	defer pieces.Put(piece)
+	var err error
+	for end := time.Now().Add(lingerTime); err == nil && time.Now().Before(end); {
+		_ = c.SetReadDeadline(time.Now().Add(lingerPause))
+		_, err = c.Conn.Read(piece[:])
+	}
+}

@@ -1,0 +1,140 @@
+package web
+
+import (
+	"io"
+	"net/http"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/proxy/internal/spool"
+)
+
+const (
+	maxPrefetch = 64 << 10 // without the option buffer, a body up to this length is read before a backend is picked
+	maxReplayed = 1 << 20  // bytes of a streamed body that are held to send it again
+
+	// maxUploads is the number of bodies of one HTTP/2 connection that may wait for their backends unread. Each can
+	// fill the window of its stream, and the connection's window must stay open for the other requests.
+	maxUploads = connectionWindow/streamWindow - 1
+
+	// refusedPause ends an upload that its backend has answered, and probably does not want. Many clients stop
+	// sending then, and wait for the end of the answer.
+	refusedPause = time.Second
+)
+
+// recordSize is the most that one read of a TLS connection returns. A paused upload holds a buffer of this size.
+const recordSize = 16 << 10
+
+var records = sync.Pool{New: func() any { return new([recordSize]byte) }}
+
+// isStream reports whether a message is part of a dialogue, whose bytes are of no use later: an upgrade, a call of
+// gRPC or Connect, or an event stream.
+func isStream(h http.Header) bool {
+	kind := strings.ToLower(h.Get("Content-Type"))
+	return h["Upgrade"] != nil || strings.HasPrefix(kind, "application/grpc") || strings.HasPrefix(kind, "application/connect+") ||
+		strings.HasPrefix(kind, "text/event-stream")
+}
+
+// prepare reads the body if the service buffers or it is short, so that a slow client takes no place at a
+// backend. What is not read is streamed.
+func (b *body) prepare() error {
+	if b.length == 0 {
+		return nil
+	}
+	x, service, store := b.x, &b.x.site.service, b.x.server.cfg.Store
+	var err error
+	switch {
+	case service.Buffer && !isStream(x.request.Header) && b.length <= store.Limits().Body:
+		err = b.prefetch(store.NewBuffer(x.route.Client.Addr()))
+	case b.length > 0 && b.length <= maxPrefetch && x.request.Header["Expect"] == nil:
+		err = b.prefetch(store.NewMemoryBuffer(maxPrefetch))
+	case (service.Replay || x.site.h2c != nil) && b.length <= maxReplayed: // an h2c backend can refuse a stream late
+		b.held, b.holds = store.NewMemoryBuffer(maxReplayed), true
+	}
+	if err != nil || b.complete.Load() {
+		return err
+	}
+	b.streams = true
+	if x.client.uploads.Add(1) > maxUploads && !isStream(x.request.Header) {
+		b.readAhead()
+	}
+	return x.response.control.EnableFullDuplex() // otherwise HTTP/1 discards the body when the answer begins
+}
+
+// prefetch reads the body into a buffer, until it ends or the buffer is full.
+func (b *body) prefetch(buffer spool.Buffer) error {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	delete(b.x.request.Header, "Expect") // net/http meets it at the first read
+	piece := records.Get().(*[recordSize]byte)
+	defer records.Put(piece)
+	b.held = buffer
+	for fits := true; fits && b.err == nil; {
+		fits = b.held.Append(piece[:b.readLocked(piece[:])])
+	}
+	switch {
+	case b.broken.Load():
+		return errMalformed.because(b.err)
+	case b.complete.Load():
+		b.length = b.held.Len()
+		if all, ok := b.held.Bytes(); ok && len(all) <= maxPrefetch {
+			b.inMemory = all
+		}
+	}
+	return nil
+}
+
+// readAhead reads the rest of an HTTP/2 body as it arrives, however long its backend lets it wait.
+func (b *body) readAhead() {
+	from, pipe := b.from, spool.NewPipe(b.x.server.cfg.Store.NewBuffer(b.x.route.Client.Addr()))
+	b.from, b.ahead = pipe, pipe
+	go func() { pipe.EndWith(copyPieces(pipe, from)) }() // ends with body.close at the latest
+}
+
+// copyPieces is io.Copy with a buffer from the pool.
+func copyPieces(to io.Writer, from io.Reader) error {
+	piece := pieces.Get().(*[pieceSize]byte)
+	defer pieces.Put(piece)
+	_, err := io.CopyBuffer(to, from, piece[:])
+	return err
+}
+
+// isUploading reports whether the last attempt still sends the body to its backend.
+func (b *body) isUploading() bool {
+	r := b.reader.Load()
+	if r == nil {
+		return false
+	}
+	select {
+	case <-r.done:
+		return false
+	default:
+		return true
+	}
+}
+
+// awaitUpload lets a backend that has finished its answer take the rest of the body. It returns when the upload
+// has ended or pauses. The client may leave meanwhile, since it has its answer.
+func (x *exchange) awaitUpload(res *http.Response) {
+	b := &x.body
+	if !b.isUploading() || isStream(x.request.Header) {
+		return
+	}
+	pause := refusedPause
+	if _, isHTTP1 := res.Body.(*keptBody); !isHTTP1 && b.length < 0 {
+		return // with HTTP/2 on both sides, that is a dialogue
+	} else if res.StatusCode < http.StatusMultipleChoices && b.length > 0 {
+		pause = x.settings.BodyTimeout
+	}
+	for passed, passedAt := b.passed.Load(), time.Now(); time.Since(passedAt) < pause && !x.client.cancelled.Load(); {
+		select {
+		case <-b.reader.Load().done:
+			return
+		case <-time.After(refusedPause):
+		}
+		if now := b.passed.Load(); now != passed {
+			passed, passedAt = now, time.Now()
+		}
+	}
+}
