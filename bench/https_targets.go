@@ -60,7 +60,9 @@ func writeCertificate(dir string) error {
 // addEdgeproxyTwins adds the twins for TLS and, unless bin is a release without HTTP services, for HTTPS.
 func (t *target) addEdgeproxyTwins(ctx context.Context, bin string) {
 	t.addServiceTwin(layerTLS, bin, "--sni", siteName)
-	if help, _ := exec.CommandContext(ctx, bin, "service", "add", "--help").Output(); bytes.Contains(help, []byte("--http ")) {
+	if t.name == edgeproxyWebsite {
+		t.addServiceTwin(layerHTTPS, bin, "--website", "--host", siteName)
+	} else if help, _ := exec.CommandContext(ctx, bin, "service", "add", "--help").Output(); bytes.Contains(help, []byte("--http ")) {
 		t.addServiceTwin(layerHTTPS, bin, "--http", "--host", siteName)
 	}
 }

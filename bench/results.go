@@ -5,6 +5,7 @@ package main
 import (
 	"math"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/bench/internal/figures"
@@ -120,4 +121,4 @@ func bestPeer(f figures.Figure, byTarget map[string][]float64, order []string, n
 }
 
 // isEdgeproxy reports whether a target is edgeproxy, with any relay.
-func isEdgeproxy(name string) bool { return name == edgeproxy || name == edgeproxyGoroutine }
+func isEdgeproxy(name string) bool { return strings.HasPrefix(name, edgeproxy) }

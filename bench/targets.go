@@ -24,6 +24,7 @@ import (
 const (
 	edgeproxy          = "edgeproxy"           // with its default relay, which uses epoll
 	edgeproxyGoroutine = "edgeproxy-goroutine" // the same binary with two goroutines per connection
+	edgeproxyWebsite   = "edgeproxy-website"   // for HTTPS, its service has --website
 	haproxy            = "haproxy"
 	nginx              = "nginx"
 	caddy              = "caddy"
@@ -80,7 +81,7 @@ func findTargets(ctx context.Context, cfg config, dir string) ([]*target, error)
 		t := &target{name: name, twins: make(map[layer]*target)}
 		var err error
 		switch name {
-		case edgeproxy:
+		case edgeproxy, edgeproxyWebsite:
 			err = t.useEdgeproxy(ctx, cfg.edgeproxy, dir, "auto")
 		case edgeproxyGoroutine:
 			err = t.useEdgeproxy(ctx, cfg.edgeproxy, dir, "goroutine")
@@ -92,7 +93,7 @@ func findTargets(ctx context.Context, cfg config, dir string) ([]*target, error)
 			err = t.useCaddy(ctx)
 		case direct:
 		default:
-			err = fmt.Errorf("unknown target %q; there are %s and %s", name, strings.Join(defaultTargets, ", "), direct)
+			err = fmt.Errorf("unknown target %q; there are %s, %s and %s", name, strings.Join(defaultTargets, ", "), edgeproxyWebsite, direct)
 		}
 		if errors.Is(err, exec.ErrNotFound) && len(cfg.targets) == 0 {
 			fmt.Fprintf(os.Stderr, "%s left out: %v\n", name, err)

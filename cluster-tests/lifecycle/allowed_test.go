@@ -19,42 +19,42 @@ import (
 // end with its POP, and the first POP has no app while it is cut off. "crash" and "links fail" are
 // moments: they affect only the connections that are open then.
 //
-// The apps of httptunnel run beside those of tunnel. Its requests are short, so they end before a
+// The apps of httptunnel and website run beside those of tunnel. Their requests end before a
 // POP stops. A request that is sent into a link that has just been cut gets no answer.
 //
 // The cells "late" are faults of the release 716e1d9, which today's program cannot make up for. It
 // takes clients before it has loaded its ordered certificates, and it neither takes port 80 over
 // nor hands it on. They go when the last release is a later one.
 const allowedFailures = `
-event                   | at     | tcp  | passthrough | ordered | files | tunnel | port80 | http | httptunnel
-upgrade                 | all    | none | none        | none    | none  | none   | none   | none | none
-option changed          | all    | none | none        | none    | none  | none   | none   | none | none
-service added, removed  | all    | none | none        | none    | none  | none   | none   | none | none
-restart                 | it     | down | down        | down    | down  | down   | down   | down | down
-restart                 | others | none | none        | none    | none  | cut    | none   | none | none
-crash                   | it     | any  | any         | any     | any   | any    | any    | any  | any
-crash                   | others | none | none        | none    | none  | any    | none   | none | any
-links fail              | all    | none | none        | none    | none  | any    | none   | none | any
-pair cut                | all    | none | none        | none    | none  | cut    | none   | none | any
-only server cut off     | all    | none | none        | none    | none  | any    | none   | none | any
-detour                  | all    | none | none        | none    | none  | none   | none   | none | none
-behind NAT              | all    | none | none        | none    | none  | none   | none   | none | none
-cut off                 | it     | none | none        | none    | none  | any    | none   | none | any
-cut off                 | others | none | none        | none    | none  | none   | none   | none | none
-restart while cut off   | it     | down | down        | down    | down  | any    | down   | down | any
-restart while cut off   | others | none | none        | none    | none  | none   | none   | none | none
-app dead                | all    | any  | any         | any     | any   | any    | none   | any  | any
-port shut               | it     | any  | none        | none    | none  | none   | none   | none | none
-port shut               | others | none | none        | none    | none  | none   | none   | none | none
-wrong row               | all    | any  | none        | none    | none  | none   | none   | any  | none
-scanners                | all    | none | none        | none    | none  | none   | none   | none | none
-POP added               | all    | none | none        | none    | none  | none   | none   | none | none
-POP forgotten           | all    | none | none        | none    | none  | none   | none   | none | none
-POP expelled            | all    | none | none        | none    | none  | none   | none   | none | none
-rollback                | it     | none | none        | late    | none  | none   | late   | late | none
-rollback                | others | none | none        | none    | none  | none   | none   | none | none
-return from rollback    | it     | none | none        | none    | none  | none   | late   | none | none
-return from rollback    | others | none | none        | none    | none  | none   | none   | none | none
+event                   | at     | tcp  | passthrough | ordered | files | tunnel | port80 | http | httptunnel | website
+upgrade                 | all    | none | none        | none    | none  | none   | none   | none | none       | none
+option changed          | all    | none | none        | none    | none  | none   | none   | none | none       | none
+service added, removed  | all    | none | none        | none    | none  | none   | none   | none | none       | none
+restart                 | it     | down | down        | down    | down  | down   | down   | down | down       | down
+restart                 | others | none | none        | none    | none  | cut    | none   | none | none       | none
+crash                   | it     | any  | any         | any     | any   | any    | any    | any  | any        | any
+crash                   | others | none | none        | none    | none  | any    | none   | none | any        | any
+links fail              | all    | none | none        | none    | none  | any    | none   | none | any        | any
+pair cut                | all    | none | none        | none    | none  | cut    | none   | none | any        | any
+only server cut off     | all    | none | none        | none    | none  | any    | none   | none | any        | any
+detour                  | all    | none | none        | none    | none  | none   | none   | none | none       | none
+behind NAT              | all    | none | none        | none    | none  | none   | none   | none | none       | none
+cut off                 | it     | none | none        | none    | none  | any    | none   | none | any        | any
+cut off                 | others | none | none        | none    | none  | none   | none   | none | none       | none
+restart while cut off   | it     | down | down        | down    | down  | any    | down   | down | any        | any
+restart while cut off   | others | none | none        | none    | none  | none   | none   | none | none       | none
+app dead                | all    | any  | any         | any     | any   | any    | none   | any  | any        | any
+port shut               | it     | any  | none        | none    | none  | none   | none   | none | none       | none
+port shut               | others | none | none        | none    | none  | none   | none   | none | none       | none
+wrong row               | all    | any  | none        | none    | none  | none   | none   | any  | none       | none
+scanners                | all    | none | none        | none    | none  | none   | none   | none | none       | none
+POP added               | all    | none | none        | none    | none  | none   | none   | none | none       | none
+POP forgotten           | all    | none | none        | none    | none  | none   | none   | none | none       | none
+POP expelled            | all    | none | none        | none    | none  | none   | none   | none | none       | none
+rollback                | it     | none | none        | late    | none  | none   | late   | late | none       | none
+rollback                | others | none | none        | none    | none  | none   | none   | none | none       | none
+return from rollback    | it     | none | none        | none    | none  | none   | late   | none | none       | none
+return from rollback    | others | none | none        | none    | none  | none   | none   | none | none       | none
 `
 
 // symptom is what a client notices of a failure.

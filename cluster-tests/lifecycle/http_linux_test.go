@@ -57,6 +57,9 @@ func (c *client) sendRequest() (symptom, error) {
 	if c.keepsOpen {
 		method, body = http.MethodPost, "hello"
 	}
+	if c.keepsOpen && c.service.serverName == websiteName && c.attempts.Load()%8 == 0 {
+		body = strings.Repeat(body, 20_000) // it waits in a file, and so does its answer
+	}
 	req, err := http.NewRequestWithContext(ctx, method, "https://"+c.service.serverName, strings.NewReader(body))
 	if err != nil {
 		return unserved, err
@@ -78,7 +81,7 @@ func (c *client) sendRequest() (symptom, error) {
 	case answer.StatusCode != http.StatusOK:
 		return unserved, fmt.Errorf("%s by %s: %q", method, answer.Proto, page)
 	case got != c.service.name+": "+body || proto != "https" && !mayRelayBytes && !c.rolledBack.Load():
-		return mixedUp, fmt.Errorf("%w %q", errMixedUp, page)
+		return mixedUp, fmt.Errorf("%w %.200q", errMixedUp, page)
 	}
 	return "", nil
 }

@@ -44,6 +44,7 @@ const (
 	passthroughName = "pass.example.com"
 	httpName        = "app.example.com"
 	httpTunnelName  = "far.example.com"
+	websiteName     = "site.example.com"
 )
 
 var services = []service{
@@ -55,6 +56,7 @@ var services = []service{
 	{name: "port80", port: "80", backends: builtIn, request: requestRedirect},
 	{name: "http", port: "443", serverName: httpName, http: true, flags: []string{"--http", "--cert", "acme"}},
 	{name: "httptunnel", port: "443", serverName: httpTunnelName, http: true, flags: []string{"--http"}, backends: besidePOPs},
+	{name: "website", port: "443", serverName: websiteName, http: true, flags: []string{"--website"}, backends: besidePOPs},
 }
 
 // serve runs an app of the service until the test ends.

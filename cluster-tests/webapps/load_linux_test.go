@@ -27,7 +27,7 @@ func TestNoRequestFails(t *testing.T) {
 
 	l := startLoad(s)
 	l.waitUntilServedBy(near, far)
-	for _, app := range []*nodeApp{near, far} {
+	for _, app := range []*countingApp{near, far} {
 		l.begin("drain and restart of " + app.name)
 		s.run("backend", "drain", app.name)
 		s.waitForState(app.name, "draining")
@@ -92,7 +92,7 @@ func TestBackendKilled(t *testing.T) {
 	checkNoPostTwice(t, victim, survivor)
 }
 
-func checkNoPostTwice(t *testing.T, a, b *nodeApp) {
+func checkNoPostTwice(t *testing.T, a, b *countingApp) {
 	ids := slices.Sorted(slices.Values(append(a.received("POST"), b.received("POST")...)))
 	if all, distinct := len(ids), len(slices.Compact(ids)); distinct != all {
 		t.Errorf("%d POSTs have arrived, but only %d different ones", all, distinct)
@@ -161,7 +161,7 @@ func (l *load) succeeded(method string) (n int) {
 }
 
 // waitUntilServedBy waits until each app has got 100 more POSTs.
-func (l *load) waitUntilServedBy(apps ...*nodeApp) {
+func (l *load) waitUntilServedBy(apps ...*countingApp) {
 	l.site.t.Helper()
 	for _, app := range apps {
 		goal := len(app.received("POST")) + 100

@@ -54,6 +54,12 @@ func newSite(t *testing.T) *site { return newSiteInMesh(t, 1) }
 func newSiteInMesh(t *testing.T, pops int) *site {
 	harness.SkipUnlessEnabled(t, "servers")
 	t.Parallel()
+	return startSite(t, pops)
+}
+
+// startSite is newSiteInMesh for a test that runs alone.
+func startSite(t *testing.T, pops int) *site {
+	harness.SkipUnlessEnabled(t, "servers")
 	s := &site{t: t, ip: fmt.Sprintf("127.80.0.%d", siteCount.Add(1)), ca: harness.NewCA(t), caFile: filepath.Join(t.TempDir(), "ca.pem")}
 	harness.Overwrite(t, s.caFile, s.ca.PEM)
 	certDir := t.TempDir()
@@ -177,25 +183,25 @@ func startApp(t *testing.T, addr string, command ...string) (*os.Process, *harne
 	return cmd.Process, log
 }
 
-// nodeApp is testdata/app.js under Node.
-type nodeApp struct {
+// countingApp is a server that prints its requests to /count: testdata/app.js, or testdata/workers.py.
+type countingApp struct {
 	name, addr string
 	process    *os.Process
 	logs       []*harness.LogBuffer // one for each run
 }
 
-func startNode(t *testing.T, name string) *nodeApp {
-	a := &nodeApp{name: name, addr: harness.FreeAddress(t)}
+func startNode(t *testing.T, name string) *countingApp {
+	a := &countingApp{name: name, addr: harness.FreeAddress(t)}
 	a.start(t)
 	return a
 }
 
-func (a *nodeApp) start(t *testing.T) {
+func (a *countingApp) start(t *testing.T) {
 	process, log := startApp(t, a.addr, "node", "testdata/app.js", a.name, a.addr)
 	a.process, a.logs = process, append(a.logs, log)
 }
 
-func (a *nodeApp) kill(t *testing.T) {
+func (a *countingApp) kill(t *testing.T) {
 	if err := a.process.Kill(); err != nil {
 		t.Fatal(err)
 	}
@@ -203,7 +209,7 @@ func (a *nodeApp) kill(t *testing.T) {
 }
 
 // received returns the IDs of the requests to /count with a method.
-func (a *nodeApp) received(method string) (ids []string) {
+func (a *countingApp) received(method string) (ids []string) {
 	for _, log := range a.logs {
 		for line := range strings.Lines(log.String()) {
 			if id, ok := strings.CutPrefix(line, method+" "); ok {

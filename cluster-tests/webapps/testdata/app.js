@@ -57,7 +57,19 @@ const routes = {
 };
 
 process.stdout._handle?.setBlocking(true);
-http.createServer((req, res) => {
+const server = http.createServer((req, res) => {
   const route = routes[req.url.split('?')[0]];
   route ? route(req, res) : res.writeHead(404).end();
 }).listen(port, host);
+
+// What a graceful reload does to the connections of the old worker. The listener stays, as under cluster or PM2.
+const answered = new Set();
+server.on('request', (req, res) => {
+  answered.delete(req.socket);
+  res.on('finish', () => answered.add(req.socket));
+});
+server.on('connection', (socket) => socket.on('close', () => answered.delete(socket)));
+process.on('SIGHUP', () => {
+  answered.forEach((socket) => socket.destroy());
+  fs.writeSync(1, 'RELOADED now\n');
+});
