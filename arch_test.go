@@ -81,7 +81,7 @@ var wrappers = map[string]patterns{
 	"github.com/hashicorp/":       {"gossip/membership", "gossip/memnet"},
 	"github.com/mattn/go-sqlite3": {"crdt/sqlite"},
 	"modernc.org/sqlite":          {"crdt/sqlite"},
-	"github.com/miekg/dns":        {"dns/...", "node/internal/hostnames"},
+	"github.com/miekg/dns":        {"dns/..."},
 	"github.com/prometheus/":      {"node", "node/internal/metrics"},
 	"golang.zx2c4.com/":           {"wg/device"},
 	"gvisor.dev/":                 {"wg/device"},

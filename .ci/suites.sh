@@ -100,7 +100,7 @@ heavy_suites='
 1 race_in_the_mesh    470  gossip node
 2 relays              210  proxy
 2 real_servers        320  proxy health dns
-3 containers          300  docker-compose.yaml Dockerfile deploy/prebuilt.Dockerfile deploy/lab.sh deploy/lab.yaml internal/mockbackend cmd/edgeproxy/internal/containers
+3 containers          380  docker-compose.yaml Dockerfile deploy/prebuilt.Dockerfile deploy/lab.sh deploy/lab.yaml internal/mockbackend cmd/edgeproxy/internal/containers
 3 packages            380  deploy cmd/edgeproxy/internal/setup
 4 services_and_names  140  dns agent api node/internal/listeners
 4 nemesis_seeds       140  crdt
@@ -257,7 +257,7 @@ with_docker() {
 # containers plays the scenarios in the lab of the compose file, and runs the agent against real Docker engines.
 containers() {
 	EDGEPROXY_TEST=lab with_docker retest -timeout=20m '-run=^TestScenarios$/^lab$' ./cluster-tests
-	EDGEPROXY_TEST=lab isolated retest '-run=^TestTwoDockerMachines$' ./cluster-tests
+	EDGEPROXY_TEST=lab isolated retest '-run=^(TestTwoDockerMachines|TestDockerGuide)$' ./cluster-tests
 }
 
 # packages checks the packages with lintian, installs, upgrades and removes them on machines with systemd,

@@ -26,7 +26,6 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
-	"github.com/edgeproxy/edgeproxy/health"
 	"github.com/edgeproxy/edgeproxy/health/checker"
 	"github.com/edgeproxy/edgeproxy/internal/wakeup"
 	"github.com/edgeproxy/edgeproxy/mesh"
@@ -59,10 +58,12 @@ type Agent struct {
 	log     zerolog.Logger
 	addr    netip.AddrPort   // of the backend
 	checker *checker.Checker // nil: no health check
+	target  checker.Target   // that the checker has
 	pops    pops
 
 	failing    atomic.Value  // string from SetFailing
 	failingSet chan struct{} // size 1
+	reportNow  chan struct{} // size 1
 
 	ttl            time.Duration // from the latest response of a POP
 	everRegistered bool          // at least one registration succeeded
@@ -82,17 +83,12 @@ func New(cfg Config, log zerolog.Logger) (*Agent, error) {
 		return nil, fmt.Errorf("invalid backend address: %w", err)
 	}
 	a := &Agent{cfg: cfg, addr: addr, id: *cfg.Backend.ID, log: log.With().Str("component", "agent").Str("backend", *cfg.Backend.ID).Logger(), ttl: mesh.DefaultTTL}
-	a.failingSet = make(chan struct{}, 1)
+	a.failingSet, a.reportNow = make(chan struct{}, 1), make(chan struct{}, 1)
 	if a.pops, err = dialPOPs(cfg.POPs, cfg.Token); err != nil {
 		return nil, err
 	}
 	if cfg.Check.Kind != "" && cfg.Check.Kind != mesh.CheckOff {
-		if cfg.CheckAt.IsValid() {
-			addr = cfg.CheckAt
-		}
 		a.checker = checker.New(checker.Config{}, log.With().Str("component", "agent").Logger())
-		a.checker.Assign([]checker.Target{{ID: a.id, Addr: addr, Check: cfg.Check}})
-		a.checker.Hurry([]string{a.id})
 	}
 	return a, nil
 }
@@ -103,6 +99,9 @@ func (a *Agent) SetFailing(reason string) {
 	a.failing.Store(reason)
 	wakeup.Send(a.failingSet)
 }
+
+// ReportNow makes Run send the next heartbeat or registration at once. It is safe for concurrent use.
+func (a *Agent) ReportNow() { wakeup.Send(a.reportNow) }
 
 // Run keeps the backend registered until ctx ends, then unregisters it and returns nil. It returns
 // an error if the first registration is rejected.
@@ -118,40 +117,9 @@ func (a *Agent) Run(ctx context.Context) error {
 		}()
 		defer func() { stopChecks(); <-checksEnded }()
 		changed = a.checker.Changed()
-		a.waitForFirstCheck(ctx, changed)
 	}
 	defer a.unregister(ctx)
 	return a.keepRegistered(ctx, changed)
-}
-
-// waitForFirstCheck waits until the backend's health is known, so that a failed backend is not
-// registered as healthy. It gives up soon after the timeout of one check.
-func (a *Agent) waitForFirstCheck(ctx context.Context, changed <-chan struct{}) {
-	ctx, cancel := context.WithTimeout(ctx, a.cfg.Check.Timeout+2*time.Second)
-	defer cancel()
-	for !a.healthState().Known {
-		select {
-		case <-changed:
-		case <-ctx.Done():
-			return
-		}
-	}
-}
-
-func (a *Agent) healthState() health.State { return a.checker.States()[a.id] }
-
-// failureReason returns why the backend cannot take connections, or "" if it can.
-func (a *Agent) failureReason() string {
-	if reason, _ := a.failing.Load().(string); reason != "" || a.checker == nil {
-		return reason
-	}
-	switch s := a.healthState(); {
-	case !s.Known:
-		return "no health check result yet"
-	case !s.Up:
-		return "the health check fails: " + s.Why
-	}
-	return ""
 }
 
 // keepRegistered registers the backend and sends heartbeats until ctx ends. If a POP does not know
@@ -160,6 +128,10 @@ func (a *Agent) failureReason() string {
 func (a *Agent) keepRegistered(ctx context.Context, changed <-chan struct{}) error {
 	registered, failures := false, 0
 	for ctx.Err() == nil {
+		a.updateCheck(ctx)
+		if ctx.Err() != nil {
+			return nil
+		}
 		err := a.report(ctx, &registered)
 		if ctx.Err() != nil {
 			return nil
@@ -168,6 +140,9 @@ func (a *Agent) keepRegistered(ctx context.Context, changed <-chan struct{}) err
 			return fmt.Errorf("cannot register backend %s: %v", a.id, err) // not wrapped, or the command would report wrong usage
 		}
 		delay := a.heartbeatInterval()
+		if a.sendsRequests() && !a.healthState().Up {
+			delay = min(delay, settingsInterval)
+		}
 		if err != nil {
 			delay = a.retryDelay(failures)
 			failures++
@@ -190,6 +165,8 @@ func (a *Agent) wait(ctx context.Context, d time.Duration, changed <-chan struct
 		case <-ctx.Done():
 			return
 		case <-timer.C:
+			return
+		case <-a.reportNow:
 			return
 		case <-changed:
 		case <-a.failingSet:

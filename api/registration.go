@@ -94,9 +94,11 @@ const maxHeartbeatBytes = 4 << 10 // of the body
 // PlainReason returns an agent's failure reason as a single line without control characters,
 // shortened to mesh.MaxFailing bytes. The reason is stored in the database of every POP and shown
 // to people.
-func PlainReason(text string) string {
+func PlainReason(text string) string { return plainText(text, mesh.MaxFailing) }
+
+func plainText(text string, maxBytes int) string {
 	text = strings.Join(strings.FieldsFunc(strings.ToValidUTF8(text, "\uFFFD"), func(r rune) bool { return unicode.IsControl(r) || unicode.IsSpace(r) }), " ")
-	return mesh.Shorten(text, mesh.MaxFailing)
+	return mesh.Shorten(text, maxBytes)
 }
 
 func (s *Server) register(w http.ResponseWriter, r *http.Request) {

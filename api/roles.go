@@ -27,6 +27,8 @@ var allowedRoles = map[string][]string{
 	"DELETE /api/v1/backends/{id}": {RoleAgent}, // only for backends that registered themselves
 	"POST /api/v1/register":        {RoleAgent},
 	"POST /api/v1/heartbeat/{id}":  {RoleAgent},
+	"POST /api/v1/agents/{name}":   {RoleAgent},
+	"GET /api/v1/checks/{id}":      {RoleAgent},
 
 	"GET /api/v1/services":          {RoleRead},
 	"GET /api/v1/services/{app}":    {RoleRead},

@@ -149,6 +149,8 @@ func (s *Server) handler() http.Handler {
 	protected.HandleFunc("DELETE /api/v1/backends/{id}", s.deleteBackend)
 	protected.HandleFunc("POST /api/v1/register", s.register)
 	protected.HandleFunc("POST /api/v1/heartbeat/{id}", s.heartbeat)
+	protected.HandleFunc("POST /api/v1/agents/{name}", s.reportAgent)
+	protected.HandleFunc("GET /api/v1/checks/{id}", s.checkSettings)
 	protected.HandleFunc("GET /api/v1/services", s.services)
 	protected.HandleFunc("GET /api/v1/services/{app}", s.service)
 	protected.HandleFunc("PATCH /api/v1/services/{app}", s.setService)

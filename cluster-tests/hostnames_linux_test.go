@@ -15,10 +15,10 @@ import (
 	"github.com/miekg/dns"
 )
 
-// oneNameDNS is a DNS server that knows only db.example, with a TTL of one second.
+// oneNameDNS is a DNS server that knows only db.example, with a TTL of ten minutes.
 type oneNameDNS struct {
 	host string
-	addr atomic.Value // a string; "": the server fails
+	addr atomic.Value // a string with addresses; "": the server fails
 }
 
 func startOneNameDNS(t *testing.T) *oneNameDNS {
@@ -40,8 +40,11 @@ func (s *oneNameDNS) ServeDNS(w dns.ResponseWriter, q *dns.Msg) {
 		reply.Rcode = dns.RcodeServerFailure
 	} else if q.Question[0].Name != "db.example." {
 		reply.Rcode = dns.RcodeNameError
-	} else if rr, _ := dns.NewRR("db.example. 1 A " + addr); q.Question[0].Qtype == dns.TypeA {
-		reply.Answer = []dns.RR{rr}
+	} else if q.Question[0].Qtype == dns.TypeA {
+		for ip := range strings.FieldsSeq(addr) {
+			rr, _ := dns.NewRR("db.example. 600 A " + ip)
+			reply.Answer = append(reply.Answer, rr)
+		}
 	}
 	_ = w.WriteMsg(reply)
 }

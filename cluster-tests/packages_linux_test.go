@@ -72,6 +72,18 @@ func (m *machine) startServer() {
 	m.run("setsid /root/mock-backend -id web-$(hostname) -region x -addr " + m.addr + " -port 3000 >/dev/null 2>&1 &")
 }
 
+// startDockerAgent starts the package's agent, and a stand-in for Docker whose only container is the web server.
+func (m *machine) startDockerAgent() {
+	m.t.Helper()
+	const container = `{"Id":"0123abcd","Name":"/web","State":{"Status":"running"},"Config":{"Labels":{"edgeproxy.app":"shop","edgeproxy.port":"3000"}},` +
+		`"NetworkSettings":{"Networks":{"host":{}}}}`
+	const answer = `read method path version; sed -n "/^.$/q"; printf "HTTP/1.0 200 OK\r\n\r\n"; case $path in
+		*/events*) exec cat >/dev/null ;; */containers/json*) echo "[$0]" ;; */networks) echo [] ;; *) echo "$0" ;; esac`
+	m.run(`setsid systemd-socket-activate --listen /run/docker.sock --accept --inetd sh -c '` + answer + `' '` + container + `' >/dev/null 2>&1 &`)
+	m.run("edgeproxy service add shop --listen :8001 --mode tcp --http && systemctl start edgeproxy-docker")
+	harness.Eventually(m.t, harness.WaitTimeout, func() error { _, err := m.try("curl -fs localhost:8001"); return err })
+}
+
 // startMachines starts two machines with the packages and a server in /root. gateway is this machine's
 // address in their network.
 func startMachines(t *testing.T) (eu, us *machine, gateway string) {
@@ -147,7 +159,10 @@ func TestPackages(t *testing.T) {
 	})
 
 	t.Run("upgrade", func(t *testing.T) {
-		const load = `end=$(($(date +%s) + 8)); while [ $(date +%s) -lt $end ]; do curl -s -m 5 localhost:8000 >/dev/null || echo failed; done`
+		const load = `end=$(($(date +%s) + 8)); while [ $(date +%s) -lt $end ]; do curl -s -m 5 localhost:8000 >/dev/null && curl -fs -m 5 localhost:8001 >/dev/null || echo failed; done`
+		const agentPID = "systemctl show --property=MainPID --value edgeproxy-docker"
+		us.startDockerAgent()
+		oldAgent := us.run(agentPID)
 		failed := make(chan string, 1)
 		go func() { out, err := us.try(load); failed <- fmt.Sprint(out, err) }()
 		time.Sleep(time.Second) // some clients connect before the upgrade
@@ -157,6 +172,9 @@ func TestPackages(t *testing.T) {
 		}
 		if out := us.run(`curl -s -H "Authorization: Bearer $(cat /etc/edgeproxy/api.token)" localhost:8180/api/v1/status`); !strings.Contains(out, `"version":"1.0.1"`) {
 			t.Errorf("the old version still runs: %.300s", out)
+		}
+		if pid, log := us.run(agentPID), us.run("journalctl -u edgeproxy-docker -o cat"); pid == oldAgent || pid == "0" || strings.Contains(log, "unregistered") {
+			t.Errorf("the agent was process %s and is %s, and has logged: %s", oldAgent, pid, log)
 		}
 	})
 

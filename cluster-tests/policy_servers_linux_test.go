@@ -160,8 +160,9 @@ func (c *patroni) addMember(role string) {
 		c.t.Fatal(err)
 	}
 	// In a PID namespace of its own, the shell reaps a postmaster that has stopped. Patroni waits for that.
+	// After a SIGKILL, the shell starts Patroni again as late as a slow service manager would.
 	cmd := exec.Command("unshare", "--pid", "--ipc", "--fork", "--kill-child", "--mount-proc", "bash", "-c",
-		`setpriv --reuid=65534 --regid=65534 --clear-groups patroni "$0"; exit`, file)
+		`while setpriv --reuid=65534 --regid=65534 --clear-groups patroni "$0"; [ $? = 137 ]; do sleep 3; done`, file)
 	cmd.Dir, c.members = c.dir, append(c.members, cmd)
 	harness.StartServer(c.t, cmd)
 	c.t.Cleanup(func() { c.kill(i) })
@@ -295,5 +296,32 @@ func TestPolicyPatroni(t *testing.T) {
 		if w.replicas > 0 {
 			t.Errorf("POP %d sent %d connections to a replica", i, w.replicas)
 		}
+	}
+}
+
+// TestPolicyPatroniRestart: with the check of the guide, a session outlasts a restart of Patroni beside PostgreSQL.
+func TestPolicyPatroniRestart(t *testing.T) {
+	harness.SkipUnlessEnabled(t, "servers")
+	m, network := harness.NewNetMesh(t, 2, "EDGEPROXY_LOG_LEVEL=info")
+	host, p := network.HostAddr(), m.POPs[0]
+	cluster := startPatroni(t, host)
+	check := strings.Split(readSteps(t, "guides/postgresql.md", "Reach the primary")[0].command, "'")[1]
+	p.MustRun(t, "service", "add", "db", "--listen", ":5000", "--checks", "primary", "--health-check", strings.Replace(check, "8008", "8010", 1))
+	p.MustRun(t, "backend", "add", "db-0", "--app", "db", "--addr", host+":5440", "--wait", "30s")
+	session, err := net.Dial("tcp", network.Addr(1)+":5000") // PostgreSQL waits a minute for its first message
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer session.Close()
+	m.POPs[1].WaitForConnections(t, 1)
+	mustRun(t, "sh", "-c", "kill -9 $(pgrep --parent $(pgrep --parent "+fmt.Sprint(cluster.members[0].Process.Pid)+") patroni)")
+	harness.WaitForNoListener(t, host+":8010")
+	began := time.Now()
+	cluster.waitForRole(0, "primary")
+	t.Logf("Patroni was away for %v", time.Since(began))
+	_ = session.SetDeadline(time.Now().Add(harness.WaitTimeout))
+	_, _ = session.Write([]byte{0, 0, 0, 8, 4, 210, 22, 47}) // asks for TLS; if it fails, so does the read
+	if _, err := session.Read(make([]byte, 1)); err != nil {
+		t.Errorf("the session has ended: %v", err)
 	}
 }

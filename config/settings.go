@@ -273,7 +273,7 @@ var settings = withFlags([]Setting{
 		Help:    "time limit for a client's PROXY header, TLS ClientHello and TLS handshake",
 		field:   newField(func(c *Config) *time.Duration { return &c.HeaderTimeout }, parseDurationIn(time.Millisecond), checkRange(1, 10*time.Minute))},
 	{Key: "health_check", Default: "tcp", Unit: "check", Live: true,
-		Allowed: "off, tcp or http, followed by any of port=8081 interval=5s timeout=2s rise=2 fall=3, with http also path=/health status=200-399 host=name",
+		Allowed: "off, tcp or http, followed by any of port=8081 interval=5s timeout=2s rise=2 fall=3, with http also path=/health status=200-399 host=name; or https, grpc or grpcs",
 		Help:    "default health check, for backends that have none in their row or their service",
 		field:   newField(func(c *Config) *string { return &c.HealthCheck }, parseText, checkHealthCheck)},
 	{Key: "panic_threshold", Default: "0", Unit: "percent", Allowed: "a whole number, 0 to 100", Live: true,

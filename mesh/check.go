@@ -16,6 +16,8 @@ const (
 	CheckTCP   CheckKind = "tcp"   // succeeds if the backend accepts a connection
 	CheckHTTP  CheckKind = "http"  // succeeds if the backend answers GET Path with an expected status
 	CheckHTTPS CheckKind = "https" // CheckHTTP over TLS; the certificate is not verified
+	CheckGRPC  CheckKind = "grpc"  // succeeds if gRPC's standard health service answers SERVING
+	CheckGRPCS CheckKind = "grpcs" // CheckGRPC over TLS; the certificate is not verified
 	CheckOff   CheckKind = "off"   // no checks: only the column healthy counts
 )
 
@@ -33,10 +35,16 @@ type Check struct {
 	Path        string
 	Host        string // Host header, and name for TLS; empty: the address
 	From, Below int    // expected statuses: From <= status < Below
+
+	// Only for CheckGRPC and CheckGRPCS, which also use Host.
+	Service string // name of the gRPC service to ask about; empty: the whole server
 }
 
 // IsHTTP reports whether the check sends an HTTP request, with or without TLS.
 func (c Check) IsHTTP() bool { return c.Kind == CheckHTTP || c.Kind == CheckHTTPS }
+
+// IsGRPC reports whether the check asks gRPC's health service, with or without TLS.
+func (c Check) IsGRPC() bool { return c.Kind == CheckGRPC || c.Kind == CheckGRPCS }
 
 // DefaultCheck is the check of a backend if neither the POP nor a row configures another one.
 var DefaultCheck = Check{Kind: CheckTCP, Interval: 5 * time.Second, Timeout: 2 * time.Second, Rise: 2, Fall: 3}
@@ -50,13 +58,14 @@ const (
 )
 
 // checkSyntax is the end of every error of ParseCheck. It tells an operator what is allowed.
-const checkSyntax = `use off, tcp or http, followed by any of port=8081 interval=5s timeout=2s rise=2 fall=3; http also takes path=/health status=200-399 host=name; https is http over TLS`
+const checkSyntax = `use off, tcp or http, followed by any of port=8081 interval=5s timeout=2s rise=2 fall=3; http also takes path=/health status=200-399 host=name; https is http over TLS; grpc and grpcs take service=name host=name`
 
 // ParseCheck reads the value of a column health_check:
 //
 //	off
 //	tcp interval=2s
 //	http path=/health status=200-299 interval=5s timeout=2s rise=2 fall=3 port=8081 host=example.net
+//	grpc service=shop.Cart
 //
 // Missing options are as in DefaultCheck. The default of path is /, that of status 200-399.
 func ParseCheck(text string) (Check, error) {
@@ -69,7 +78,7 @@ func ParseCheck(text string) (Check, error) {
 
 // healthCheck is the type of the columns health_check. NULL and empty text are nil.
 var healthCheck = func() valueType[*Check] {
-	t := convert(anyText, "off, tcp, http or https, with parameters", func(s string) (*Check, error) {
+	t := convert(anyText, "off, tcp, http, https, grpc or grpcs, with parameters", func(s string) (*Check, error) {
 		if s == "" {
 			return nil, nil
 		}
@@ -102,7 +111,7 @@ func parseCheck(text string) (Check, error) {
 	}
 	c := DefaultCheck
 	switch c.Kind = CheckKind(words[0]); c.Kind {
-	case CheckTCP:
+	case CheckTCP, CheckGRPC, CheckGRPCS:
 	case CheckHTTP, CheckHTTPS:
 		c.Path, c.From, c.Below = "/", 200, 400
 	default:
@@ -145,28 +154,30 @@ func (c *Check) setOption(key, value string) (err error) {
 	case "fall":
 		c.Fall, err = parseNumber(value, 1, maxRiseFall)
 	default:
-		if !c.IsHTTP() {
-			return fmt.Errorf("%s health checks do not have this option", c.Kind)
-		}
-		return c.setHTTPOption(key, value)
+		return c.setRequestOption(key, value)
 	}
 	return err
 }
 
-// setHTTPOption sets an option that only HTTP checks have.
-func (c *Check) setHTTPOption(key, value string) (err error) {
-	switch key {
-	case "path":
+// setRequestOption sets an option that only HTTP or gRPC checks have.
+func (c *Check) setRequestOption(key, value string) (err error) {
+	switch {
+	case key == "service" && c.IsGRPC():
+		if len(value) > MaxName || strings.ContainsFunc(value, isNotVisible) {
+			return fmt.Errorf("%s is not the name of a gRPC service: use up to %d ASCII characters, such as shop.Cart", clip(value), MaxName)
+		}
+		c.Service = value
+	case key == "path" && c.IsHTTP():
 		if _, err := url.ParseRequestURI(value); err != nil || !strings.HasPrefix(value, "/") || strings.Contains(value, "#") || strings.ContainsFunc(value, isNotVisible) {
 			return fmt.Errorf("%s is not a path: it must begin with / and be escaped as in a URL", clip(value))
 		}
 		c.Path = value
-	case "host":
+	case key == "host" && c.Kind != CheckTCP:
 		if value == "" || len(value) > MaxName || strings.ContainsAny(value, `/\@?#`) || strings.ContainsFunc(value, isNotVisible) {
 			return fmt.Errorf("%s is not a host name", clip(value))
 		}
 		c.Host = value
-	case "status":
+	case key == "status" && c.IsHTTP():
 		from, to, ranged := strings.Cut(value, "-")
 		if c.From, err = parseNumber(from, 100, 599); err != nil {
 			return err
@@ -227,8 +238,9 @@ func (c Check) String() string {
 		} else {
 			option(c.From != 200 || c.Below != 400, "status", fmt.Sprintf("%d-%d", c.From, c.Below-1))
 		}
-		option(c.Host != "", "host", c.Host)
 	}
+	option(c.IsGRPC() && c.Service != "", "service", c.Service)
+	option(c.Kind != CheckTCP && c.Host != "", "host", c.Host)
 	option(c.Port != 0, "port", c.Port)
 	option(c.Interval != d.Interval, "interval", c.Interval)
 	option(c.Timeout != d.Timeout, "timeout", c.Timeout)

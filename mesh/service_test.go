@@ -23,6 +23,7 @@ func TestParseCheck(t *testing.T) {
 		" tcp  interval=1m ": slow,
 		"http":               http,
 		"http status=204":    once,
+		"grpcs service=shop.Cart host=example.net": {Kind: CheckGRPCS, Service: "shop.Cart", Host: "example.net", Interval: 5 * time.Second, Timeout: 2 * time.Second, Rise: 2, Fall: 3},
 		"http path=/health?x=1 status=200-299 interval=10s timeout=500ms rise=1 fall=5 port=8081 host=example.net:80": full,
 	} {
 		got, err := ParseCheck(text)
@@ -64,6 +65,10 @@ func TestInvalidChecks(t *testing.T) {
 		"http status=99":                       "status",
 		"http status=300-200":                  "status",
 		"http status=200-":                     "status",
+		"grpc path=/health":                    "path",
+		"grpc service=é":                       "service",
+		"http service=shop.Cart":               "service",
+		"tcp host=a":                           "host",
 		"http colour=red":                      "colour",
 		"tcp " + strings.Repeat("x", megabyte): "long",
 		"http interval=1h path=/" + strings.Repeat("a", 1000): "long", // written as 1h0m0s

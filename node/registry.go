@@ -8,7 +8,9 @@ import (
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
 	"github.com/edgeproxy/edgeproxy/history"
+	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/datalayer"
+	"github.com/edgeproxy/edgeproxy/node/internal/health"
 	"github.com/edgeproxy/edgeproxy/node/internal/registry"
 	"github.com/edgeproxy/edgeproxy/node/internal/replication"
 )
@@ -54,4 +56,39 @@ func (n *Node) Unregister(ctx context.Context, id string, at netip.AddrPort) err
 	return n.db.Write(history.WithAuthor(ctx, history.Author{Via: history.ViaPOP}), func(tx *sqlite.Tx) error {
 		return registry.Unregister(tx, id, at)
 	})
+}
+
+// ReportAgent answers POST /api/v1/agents/{name}.
+func (n *Node) ReportAgent(_ context.Context, name string, report api.AgentReport) (api.AgentBackends, error) {
+	r, err := n.requireRegistry()
+	if err != nil {
+		return api.AgentBackends{}, err
+	}
+	return r.ReportAgent(name, report), nil
+}
+
+// CheckSettings answers GET /api/v1/checks/{id}.
+func (n *Node) CheckSettings(_ context.Context, id, app string, kind mesh.CheckKind) (api.CheckSettings, error) {
+	snap := n.router.Snapshot()
+	b, ok := snap.Backend(id)
+	if !ok || b.App != app {
+		b = &mesh.Backend{App: app}
+		if s, ok := snap.BackendService(app); ok {
+			b.ProxyOut = s.ProxyOut
+		}
+	}
+	t := health.Target(snap, b, mesh.Check{Kind: kind})
+	return api.CheckSettings{Host: t.Check.Host, Names: t.Names, ProxyProtocol: t.Proxy.String(), H2C: t.H2C, HTTPS: t.HTTPS}, nil
+}
+
+// unconfirmBackends takes the registered backends beside this POP out of routing until their next heartbeat, unless
+// this process takes over from a running one. If the machine has restarted, other containers have their addresses.
+func (n *Node) unconfirmBackends(ctx context.Context) error {
+	if n.opts.Estate.Succeeds() || n.db.Store().ReadOnly() {
+		return nil
+	}
+	if err := registry.Unconfirm(ctx, n.router.Snapshot(), n.db.Write); err != nil {
+		n.log.Warn().Err(err).Msg("cannot write to the database, so the containers of this machine get clients at their former addresses")
+	}
+	return nil
 }

@@ -70,6 +70,7 @@ func (n *Node) backgroundTasks() []task {
 		func(ctx context.Context) {
 			n.eventFeed.Follow(ctx, losses.NewEnder(n.router, n.server, &n.drainingProcesses, n.log).End)
 		},
+		func(ctx context.Context) { n.eventFeed.Follow(ctx, n.tunnels.EndMoved) },
 		n.health.Run,
 		func(ctx context.Context) { n.hostNames.Run(ctx, func() { n.db.Loader().Signal() }) },
 		n.watchReach,

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/admin"
 	"github.com/edgeproxy/edgeproxy/node/internal/certificates"
 	"github.com/edgeproxy/edgeproxy/node/internal/clientrules"
@@ -47,6 +48,7 @@ func (n *Node) start(ctx context.Context) error {
 		n.openSockets,
 		n.buildListeners,
 		n.openReplication,
+		n.unconfirmBackends,
 		n.loadOrderedCertificates,
 	} {
 		if err := step(ctx); err != nil {
@@ -122,8 +124,11 @@ func (n *Node) buildMonitors(context.Context) error {
 	}
 	n.eventFeed = events.New(n.installation.Node, n.installation.Incarnation, services.Row)
 	n.loopGuard = loopguard.New(n.installation.Node, cfg.AllowBackends)
-	n.hostNames = hostnames.New(hostnames.Config{Self: n.installation.Node, File: cfg.DBPath + ".hosts", Refusal: n.loopGuard.ResolvedRefusal}, n.log)
-	n.health = health.New(health.Config{Self: n.self, Incarnation: n.installation.Incarnation, DefaultCheck: check}, n.router, n.overlay, n.eventFeed, n.log)
+	n.hostNames = hostnames.New(hostnames.Config{
+		Self: n.installation.Node, File: cfg.DBPath + ".hosts", Refusal: n.loopGuard.ResolvedRefusal,
+		Passes: func(ctx context.Context, b *mesh.Backend) bool { return n.health.Passes(ctx, b) },
+	}, n.log)
+	n.health = health.New(health.Config{Self: n.self, Incarnation: n.installation.Incarnation, DefaultCheck: check, OnDoubt: n.hostNames.Hurry}, n.router, n.overlay, n.eventFeed, n.log)
 	n.losses = losses.New(n.router, n.health, n.recentChanges)
 	n.popAdmin = admin.New(admin.Config{
 		App: cfg.App, Countries: n.geo, Health: n.health, HostNames: n.hostNames, LoopGuard: n.loopGuard, EmptyRegion: n.regionIsEmpty, Lacking: n.popsWithoutOption,

@@ -137,7 +137,7 @@ func (n *Node) handOver(ctx context.Context, retire func()) error {
 	n.log.Info().Int("pid", h.PID()).Int64("connections", n.server.Active()).Msg("upgraded: the new process serves, this one drains")
 	n.shutDown()
 	go draining.ReadLost(h.Reports, func(lost draining.Lost) { // until h.Close
-		_, _ = n.server.End(context.WithoutCancel(ctx), proxy.BackendOut, func(c *proxy.Connection) bool { return lost.Has(c.App, c.Backend) }) // fails only if ctx ends
+		_, _ = n.server.End(context.WithoutCancel(ctx), proxy.BackendOut, func(c *proxy.Connection) bool { return lost.Has(c.App, c.Backend, c.Server) }) // fails only if ctx ends
 	})
 	draining.Report(h.Reports, n.openConnections)
 	return nil

@@ -48,7 +48,7 @@ func (p warnedPOP) Facts() warnings.Facts {
 		f.Condition = r.Condition()
 	}
 	if r := n.db.Registry(); r != nil {
-		f.AgentClashes = r.Warnings()
+		f.AgentClashes, f.DockerAgents = r.Warnings(), r.AgentProblems()
 	}
 	return f
 }

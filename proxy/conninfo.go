@@ -7,6 +7,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/geo"
 	"github.com/edgeproxy/edgeproxy/internal/exhausted"
+	"github.com/edgeproxy/edgeproxy/internal/serverid"
 	"github.com/edgeproxy/edgeproxy/proxy/guard"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/search"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
@@ -38,6 +39,7 @@ type connInfo struct {
 	region      geo.Region
 	backendID   string
 	backendApp  string
+	serverID    uint64 // of the backend, see package serverid
 	reason      route.Reason
 	started     time.Time
 	connectTime time.Duration
@@ -155,6 +157,7 @@ func (c *connInfo) nextStep(q route.Query, settings *Settings, now time.Time) se
 func (c *connInfo) startAttempt(choice route.Choice, now time.Time) {
 	c.pickedAt = now
 	c.slot, c.backendID, c.backendApp, c.reason = choice.Slot, choice.Backend.ID, choice.Backend.App, choice.Reason
+	c.serverID = serverid.Of(choice.Backend)
 }
 
 // recordConnect records that the chosen backend answered, after rtt.

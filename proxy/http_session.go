@@ -113,7 +113,7 @@ func (c *session) inspectHTTP(v *inspection) {
 	whole := c.connection(c.up.bytes.Load(), c.down.bytes.Load())
 	view := func(r web.Route) Connection {
 		found := whole
-		found.Client, found.Country, found.App, found.Backend, found.Reason = r.Client, r.Country, r.App, r.Backend, r.Reason
+		found.Client, found.Country, found.App, found.Backend, found.Server, found.Reason = r.Client, r.Country, r.App, r.Backend, r.Server, r.Reason
 		return found
 	}
 	matches := func(r web.Route) bool {

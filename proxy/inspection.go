@@ -15,6 +15,7 @@ type Connection struct {
 	Client  netip.AddrPort // from the PROXY header if there is one
 	App     string         // of the service, or of the backend if the listener serves several apps
 	Backend string         // id
+	Server  uint64         // differs between two connections to a backend if its address has changed; 0 if it is not known
 	Country string         // of the client, ISO 3166-1 alpha-2, or ""
 	Reason  route.Reason   // why the client got this backend
 	Started time.Time
@@ -39,7 +40,7 @@ func (v *inspection) add(found []Connection) {
 }
 
 func (c *connInfo) connection(in, out int64) Connection {
-	return Connection{Client: c.peer, App: cmp.Or(c.service.App, c.backendApp), Backend: c.backendID, Country: c.country, Reason: c.reason, Started: c.started, In: in, Out: out}
+	return Connection{Client: c.peer, App: cmp.Or(c.service.App, c.backendApp), Backend: c.backendID, Server: c.serverID, Country: c.country, Reason: c.reason, Started: c.started, In: in, Out: out}
 }
 
 // Connections returns the open connections for which matches returns true. matches must be quick

@@ -3,6 +3,7 @@ package tunnel
 import (
 	"errors"
 	"net"
+	"net/netip"
 	"os"
 	"sync"
 	"syscall"
@@ -21,28 +22,52 @@ const (
 // caller has added it to t.active.
 func (t *Tunnels) serveClient(c *clientConn) {
 	defer t.active.Add(-1)
-	backend, err := t.connectBackend(c)
+	to, err := t.connectBackend(c)
 	if err != nil {
 		t.log.Debug().Err(err).Str("peer", c.link.peer.name).Msg("cannot connect another POP's client to a backend")
 		_ = c.Close()
 		return
 	}
 	t.served.Add(1)
-	relay(c, backend)
+	t.mu.Lock()
+	t.relayed[c] = to
+	t.mu.Unlock()
+	relay(c, to.conn)
+	t.mu.Lock()
+	delete(t.relayed, c)
+	t.mu.Unlock()
+}
+
+// destination is where the client of another POP is connected.
+type destination struct {
+	id   string // of the backend
+	addr netip.AddrPort
+	conn *net.TCPConn
+}
+
+// End resets the connections of other POPs' clients for which matches returns true. matches must be quick.
+func (t *Tunnels) End(matches func(backend string, addr netip.AddrPort) bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for c, to := range t.relayed {
+		if matches(to.id, to.addr) {
+			resetOnError(c, to.conn, net.ErrClosed)
+		}
+	}
 }
 
 // connectBackend reads the request of a client, connects to the backend and sends the answer. If it
 // cannot connect, the answer has the reason.
-func (t *Tunnels) connectBackend(c *clientConn) (*net.TCPConn, error) {
+func (t *Tunnels) connectBackend(c *clientConn) (destination, error) {
 	_ = c.SetReadDeadline(time.Now().Add(requestTimeout))
 	id, err := readText(c)
 	if err != nil {
-		return nil, err
+		return destination{}, err
 	}
 	_ = c.SetReadDeadline(time.Time{})
 	if !t.isServing(c.link) {
 		_, _ = c.Write(appendText([]byte{answerTakenOver}, ""))
-		return nil, errTakenOver
+		return destination{}, errTakenOver
 	}
 	addr, timeout, err := t.cfg.Backend(id)
 	var conn net.Conn
@@ -52,13 +77,13 @@ func (t *Tunnels) connectBackend(c *clientConn) (*net.TCPConn, error) {
 	}
 	if err != nil {
 		_, _ = c.Write(appendText([]byte{answerFailed}, err.Error()))
-		return nil, err
+		return destination{}, err
 	}
 	if _, err := c.Write([]byte{answerConnected}); err != nil {
 		_ = conn.Close()
-		return nil, err
+		return destination{}, err
 	}
-	return conn.(*net.TCPConn), nil
+	return destination{id, addr, conn.(*net.TCPConn)}, nil
 }
 
 // isServing reports whether new streams of a link are connected to backends.

@@ -42,8 +42,9 @@ type Tunnels struct {
 
 	mu       sync.Mutex // is locked before the mutex of a link
 	peers    map[string]*peer
-	keptOpen []string // set by KeepOpen; nil before its first call
-	retired  bool     // set by Retire
+	relayed  map[*clientConn]destination // the clients of other POPs
+	keptOpen []string                    // set by KeepOpen; nil before its first call
+	retired  bool                        // set by Retire
 }
 
 // New returns Tunnels without connections. It opens nothing.
@@ -61,7 +62,7 @@ func New(cfg Config, log zerolog.Logger) *Tunnels {
 	log = log.With().Str("component", "tunnel").Logger()
 	return &Tunnels{
 		cfg: cfg, log: log, sampledLog: log.Sample(&zerolog.BurstSampler{Burst: 1, Period: time.Minute}),
-		memory: memory{limit: maxMemory}, peers: map[string]*peer{},
+		memory: memory{limit: maxMemory}, peers: map[string]*peer{}, relayed: map[*clientConn]destination{},
 	}
 }
 

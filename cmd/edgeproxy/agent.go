@@ -2,6 +2,7 @@ package main
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"net/netip"
 	"os"
@@ -45,6 +46,7 @@ health and sends heartbeats. All POPs of the mesh then route to the backend,
 except while its health check fails. Without heartbeats the backend expires
 (EDGEPROXY_HEARTBEAT_TTL_SECS of the POPs). SIGTERM or SIGINT unregisters the
 backend. A second signal, a moment after the first, stops the agent at once.
+SIGHUP ends it and leaves the backend registered, for a restart without a gap.
 
 If a POP does not answer, the agent tries the next POP in --pop. If the POPs
 have forgotten the backend, the agent retries until it is registered again.
@@ -54,7 +56,9 @@ is invalid, an operator has added a backend of that name, or the token is wrong.
 With --docker the agent registers every container with the label edgeproxy.app,
 and follows its starts, stops and health. Further labels are edgeproxy.port,
 .check, .weight, .soft_limit, .hard_limit and .network. Without --pop it uses
-the POP of this machine. DOCKER_HOST sets the Docker socket.
+the POP of this machine. DOCKER_HOST sets the Docker socket. The agent removes
+the backends that its earlier run has left, so each Docker engine of a machine
+needs its own --id. It leaves out the containers of "docker compose run".
 
 The agent reads the API token of the POPs from EDGEPROXY_API_TOKEN.`,
 		Example: `  edgeproxy agent --app myapp --addr 10.50.2.1:8080 --pop 10.50.0.1:8180,10.50.0.2:8180
@@ -112,10 +116,11 @@ func (f *agentFlags) runDocker(cmd *cobra.Command, cfg agent.Config, log zerolog
 	if !ok {
 		return usagef("DOCKER_HOST %.80q is not unix://PATH: run the agent on the machine of the containers", socket)
 	}
-	if err := containers.Run(untilSignal(cmd.Context()), containers.Config{Agent: cfg, Socket: socket, Labels: f.labels}, log); err != nil {
+	err := containers.Run(untilSignal(cmd.Context()), containers.Config{Agent: cfg, Socket: socket, Labels: f.labels}, log)
+	if err != nil && !errors.Is(err, containers.ErrSocketDeleted) {
 		return usageError{err}
 	}
-	return nil
+	return err
 }
 
 // config returns the agent's configuration from the flags.

@@ -128,9 +128,10 @@ func serviceOptions(s api.Service) string {
 // checkHelp is part of the help of services and of backends.
 const checkHelp = `
 
-A health check is off, tcp, http or https, with any of port=8081 interval=5s
-timeout=2s rise=2 fall=3. http and https also take path=/health status=200-399
-host=name. Two POPs check each backend. It is down only if both checks fail.`
+A health check is off, tcp, http, https, grpc or grpcs, with any of port=8081
+interval=5s timeout=2s rise=2 fall=3. http and https also take path=/health
+status=200-399 host=name, and grpc and grpcs take service=name host=name.
+Two POPs check each backend. It is down only if both checks fail.`
 
 const serviceHelp = `
 

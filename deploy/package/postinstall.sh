@@ -28,6 +28,16 @@ hand_over() {
 	echo "edgeproxy: A POP with strict_limits never hands over. Restart it: systemctl restart edgeproxy"
 }
 
+# restart_agent starts the new version of the Docker agent if that runs. SIGHUP ends the old one
+# before it can unregister its containers, so they keep their clients.
+restart_agent() {
+	systemctl --quiet is-active edgeproxy-docker || return 1
+	systemctl kill --signal=HUP --kill-who=main edgeproxy-docker
+	if systemctl restart edgeproxy-docker; then
+		echo "edgeproxy: the Docker agent has restarted. Its containers keep their clients."
+	fi
+}
+
 getent group edgeproxy >/dev/null || groupadd --system edgeproxy
 getent passwd edgeproxy >/dev/null ||
 	useradd --system --gid edgeproxy --home-dir /var/lib/edgeproxy --no-create-home --shell /usr/sbin/nologin edgeproxy
@@ -52,7 +62,11 @@ if [ -d /run/systemd/system ]; then
 		if [ ! -e "$own_unit" ]; then
 			hand_over
 		fi
+		restart_agent || true
 		exit 0
+	fi
+	if restart_agent && ! grep -q '^cluster_key' "$config"; then
+		exit 0 # this machine needs no POP
 	fi
 fi
 if grep -q '^cluster_key' "$config"; then

@@ -28,9 +28,12 @@ func (c *Checker) Check(ctx context.Context, t Target) error {
 		ctx = context.WithValue(ctx, proxyKey{}, t.Proxy)
 	}
 	var err error
-	if t.Check.IsHTTP() {
+	switch {
+	case t.Check.IsHTTP():
 		err = c.checkHTTP(ctx, addr, t)
-	} else {
+	case t.Check.IsGRPC():
+		err = c.checkGRPC(ctx, addr, t.Check)
+	default:
 		err = c.checkTCP(ctx, addr)
 	}
 	if err != nil && ctx.Err() == context.DeadlineExceeded {

@@ -1,4 +1,4 @@
-// Package checker checks backends over TCP, HTTP or HTTPS at their intervals. Package health
+// Package checker checks backends over TCP, HTTP or gRPC at their intervals. Package health
 // decides from the results whether a backend is up.
 //
 //	c := checker.New(checker.Config{}, log)
@@ -16,6 +16,7 @@ package checker
 import (
 	"container/heap"
 	"context"
+	"errors"
 	"math/rand/v2"
 	"net"
 	"net/http"
@@ -54,13 +55,23 @@ type Target struct {
 	H2C   bool   // the backend's own port speaks HTTP/2 without TLS
 	HTTPS bool   // send X-Forwarded-Proto: https, as the requests of clients have it
 	Names string // of its service, separated by spaces; the check follows a redirect to another one of them
+
+	// Grace is the time for which failed checks do not count if the check's own port stops answering while the
+	// backend's port accepts connections, as when Patroni restarts beside PostgreSQL. Hurry ends it.
+	Grace time.Duration
+}
+
+// sameAs reports whether two targets are checked in the same way.
+func (t Target) sameAs(other Target) bool {
+	t.Start = other.Start
+	return t == other
 }
 
 // Checker checks backends. Its methods may be called by any goroutine.
 type Checker struct {
-	dial       func(ctx context.Context, network, addr string) (net.Conn, error)
-	http1, h2c *http.Transport
-	log        zerolog.Logger
+	dial      func(ctx context.Context, network, addr string) (net.Conn, error)
+	http1, h2 *http.Transport
+	log       zerolog.Logger
 
 	// OK and Failed count the checks.
 	OK, Failed atomic.Uint64
@@ -88,8 +99,9 @@ type backend struct {
 	due            time.Time
 	checkStartedAt time.Time // of the last check
 	lane           *lane
-	queueIndex     int  // in the lane's queue, or -1 while its check runs
-	unassigned     bool // it is no longer assigned
+	queueIndex     int       // in the lane's queue, or -1 while its check runs
+	unassigned     bool      // it is no longer assigned
+	graceEnd       time.Time // zero if there was no Target.Grace since the last check that passed
 }
 
 // New returns a Checker. It checks nothing until Run.
@@ -98,9 +110,10 @@ func New(cfg Config, log zerolog.Logger) *Checker {
 	if c.dial == nil {
 		c.dial = (&net.Dialer{KeepAlive: -1, ControlContext: DelayACK}).DialContext
 	}
-	c.http1, c.h2c = newTransport(), newTransport()
-	c.h2c.Protocols = new(http.Protocols)
-	c.h2c.Protocols.SetUnencryptedHTTP2(true)
+	c.http1, c.h2 = newTransport(), newTransport()
+	c.h2.Protocols = new(http.Protocols)
+	c.h2.Protocols.SetHTTP2(true)
+	c.h2.Protocols.SetUnencryptedHTTP2(true)
 	return c
 }
 
@@ -129,7 +142,7 @@ func (c *Checker) Assign(targets []Target) {
 	for _, t := range targets {
 		keep[t.ID] = true
 		old := c.backends[t.ID]
-		if old != nil && old.Addr == t.Addr && old.Check == t.Check && old.Proxy == t.Proxy && old.Names == t.Names && old.H2C == t.H2C && old.HTTPS == t.HTTPS {
+		if old != nil && old.sameAs(t) {
 			continue
 		}
 		if old != nil {
@@ -182,6 +195,9 @@ func (c *Checker) checkSoon(ids []string, alsoDown bool) {
 		if b == nil || b.state.Known && !b.state.Up && !alsoDown {
 			continue
 		}
+		if alsoDown && !b.graceEnd.IsZero() {
+			b.graceEnd = b.checkStartedAt
+		}
 		if at := b.checkStartedAt.Add(minInterval); b.queueIndex >= 0 && at.Before(b.due) {
 			b.due = at
 			heap.Fix(&b.lane.queue, b.queueIndex)
@@ -226,10 +242,27 @@ func (c *Checker) startDueLocked(ctx context.Context, l *lane, now time.Time) ti
 		l.running++
 		c.checks.Go(func() {
 			err := c.Check(ctx, b.Target)
-			c.applyResult(b, err, ctx.Err() != nil || exhausted.Is(err))
+			c.applyResult(b, err, ctx.Err() != nil || exhausted.Is(err) || c.excuses(ctx, b, err))
 		})
 	}
 	return time.Hour // the end of a check and Assign wake Run
+}
+
+// excuses reports whether the result of a check is a failure within Target.Grace. After its restart a server may
+// answer with an error at first, so the grace lasts until a check passes.
+func (c *Checker) excuses(ctx context.Context, b *backend, err error) bool {
+	if b.Grace == 0 || b.Check.Port == 0 || b.Check.Port == b.Addr.Port() {
+		return false
+	}
+	c.mu.Lock()
+	if err == nil {
+		b.graceEnd = time.Time{}
+	} else if b.state.Up && b.state.Against == 0 && b.graceEnd.IsZero() && !errors.Is(err, errStatus) {
+		b.graceEnd = time.Now().Add(b.Grace)
+	}
+	inGrace := time.Now().Before(b.graceEnd)
+	c.mu.Unlock()
+	return inGrace && c.Check(ctx, Target{Addr: b.Addr, Proxy: b.Proxy, Check: mesh.Check{Kind: mesh.CheckTCP, Timeout: b.Check.Timeout}}) == nil
 }
 
 // applyResult applies the result of a check, unless it says nothing about the backend.

@@ -261,3 +261,37 @@ func TestEndsWithChecksRunning(t *testing.T) {
 		time.Sleep(1500 * time.Millisecond)
 	})
 }
+
+func TestGrace(t *testing.T) {
+	const own, managers = "10.0.0.1:80", "10.0.0.1:8008"
+	for name, tc := range map[string]struct {
+		then    func(c *Checker, n *network)
+		upUntil time.Duration // after the check's port has closed
+	}{
+		"the check's port stays closed": {func(*Checker, *network) {}, 10 * time.Second},
+		"the backend's port closes too": {func(_ *Checker, n *network) { n.set(own, syscall.ECONNREFUSED) }, 3 * time.Second},
+		"clients wait for a verdict":    {func(c *Checker, _ *network) { c.Hurry([]string{"b1"}) }, 3 * time.Second},
+	} {
+		during(t, func(c *Checker, n *network) {
+			b := target(1)
+			b.Check.Port, b.Check.Interval, b.Check.Fall, b.Grace = 8008, time.Second, 1, 10*time.Second
+			c.Assign([]Target{b})
+			for _, err := range []error{nil, syscall.ECONNREFUSED, nil, syscall.ECONNREFUSED, nil} { // each restart has the whole time
+				n.set(managers, err)
+				for range 8 {
+					if time.Sleep(time.Second + 10*time.Millisecond); !c.States()["b1"].Up {
+						t.Fatalf("%s: down during a restart", name)
+					}
+				}
+			}
+			n.set(managers, syscall.ECONNREFUSED)
+			time.Sleep(3 * time.Second)
+			tc.then(c, n)
+			time.Sleep(tc.upUntil - 3*time.Second)
+			before := c.States()["b1"].Up
+			if time.Sleep(2100 * time.Millisecond); !before || c.States()["b1"].Up {
+				t.Errorf("%s: up after %s: %v, and 2 s later: %v", name, tc.upUntil, before, c.States()["b1"].Up)
+			}
+		})
+	}
+}

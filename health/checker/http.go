@@ -75,7 +75,7 @@ func (c *drainingConn) drain() {
 func (c *Checker) checkHTTP(outer context.Context, addr netip.AddrPort, t Target) error {
 	transport := c.http1
 	if t.H2C && addr == t.Addr && t.Proxy == mesh.ProxyOff && t.Check.Kind == mesh.CheckHTTP {
-		transport = c.h2c
+		transport = c.h2
 	}
 	ctx, cancel := context.WithCancel(outer)
 	defer cancel()
@@ -83,8 +83,7 @@ func (c *Checker) checkHTTP(outer context.Context, addr netip.AddrPort, t Target
 	if err != nil {
 		return err
 	}
-	connect := func() (net.Conn, error) { return c.connect(ctx, addr) }
-	resp, err := transport.RoundTrip(req.WithContext(context.WithValue(ctx, connectKey{}, connect)))
+	resp, err := c.send(ctx, transport, addr, req)
 	if err != nil {
 		return err
 	}
@@ -115,6 +114,12 @@ func otherName(resp *http.Response, t Target) string {
 		return name
 	}
 	return ""
+}
+
+// send sends a request on a new connection to addr.
+func (c *Checker) send(ctx context.Context, transport *http.Transport, addr netip.AddrPort, req *http.Request) (*http.Response, error) {
+	connect := func() (net.Conn, error) { return c.connect(ctx, addr) }
+	return transport.RoundTrip(req.WithContext(context.WithValue(ctx, connectKey{}, connect)))
 }
 
 func newRequest(addr netip.AddrPort, t Target) (*http.Request, error) {

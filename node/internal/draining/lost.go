@@ -5,16 +5,31 @@ import (
 	"errors"
 	"net"
 	"slices"
+	"strconv"
+	"strings"
 	"time"
 )
 
 // Lost has the connections that must end: by backend, the apps that their clients asked for. "" stands for all
-// apps. Its JSON is read and written by processes of different versions.
+// apps, and the list may end with the result of Except. Its JSON is read and written by processes of different versions.
 type Lost map[string][]string
 
-// Has reports whether the connections of an app's clients to a backend must end.
-func (l Lost) Has(app, backend string) bool {
-	return slices.Contains(l[backend], "") || slices.Contains(l[backend], app)
+// exceptPrefix begins no name of an app, so earlier versions ignore the entry.
+const exceptPrefix = "\nexcept "
+
+// Except returns an entry of Lost that stands for all connections to other servers than this one.
+func Except(server uint64) string { return exceptPrefix + strconv.FormatUint(server, 10) }
+
+// Has reports whether the connections of an app's clients to a backend must end. server is that of
+// proxy.Connection.
+func (l Lost) Has(app, backend string, server uint64) bool {
+	return slices.ContainsFunc(l[backend], func(entry string) bool {
+		if text, ok := strings.CutPrefix(entry, exceptPrefix); ok {
+			current, err := strconv.ParseUint(text, 10, 64)
+			return err == nil && server != 0 && server != current
+		}
+		return entry == "" || entry == app
+	})
 }
 
 // SetLost sets the connections that the older processes must end. They check no backends themselves, so each of

@@ -51,6 +51,9 @@ const (
 	peersWaitTTLs   = 1  // additional TTLs before another POP deletes it, so that not all POPs do
 )
 
+// Unconfirmed is the failure of a backend beside a POP, from that POP's start until the next heartbeat.
+const Unconfirmed = "its address is not confirmed since its POP has started"
+
 // Tracker keeps the state between two evaluations. It is not safe for concurrent use.
 type Tracker struct {
 	self          string

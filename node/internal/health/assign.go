@@ -16,6 +16,10 @@ import (
 // After that other POPs check its backends, before two of its own check intervals have passed.
 const checkerTimeout = 5 * time.Second
 
+// primaryGrace is the checker.Target.Grace of a primary. It is well below the time after which a database's
+// manager, such as Patroni, replaces a primary that it does not hear.
+const primaryGrace = 10 * time.Second
+
 // assignChecks determines which backends this POP has to check. It does nothing if
 // neither the snapshot nor the POPs have changed.
 func (m *Monitor) assignChecks(now time.Time) {
@@ -42,18 +46,20 @@ func (m *Monitor) assignChecks(now time.Time) {
 	var targets []checker.Target
 	for i := range snap.Backends {
 		b := &snap.Backends[i]
-		if b.Checks != "" && hasMoved(b, before) {
-			m.movedAt[b.ID] = now
+		if hasMoved(b, before) {
+			m.router.Readmit(b.ID) // the failed connects were to another server
+			if b.Checks != "" {
+				m.movedAt[b.ID] = now
+			}
 		}
 		check := m.checkOfLocked(b)
 		if check.Kind == mesh.CheckOff || !b.Healthy || b.Deleted {
 			continue // the operator's setting has priority over checks
 		}
-		_, moved := m.movedAt[b.ID] // then each POP checks the address that it has
-		if b.Through != "" || b.At == "" && !moved && !slices.Contains(assignment.Checkers(b.ID, b.Region, snap.Positions[b.Region]), m.self.Node) {
+		if b.Through != "" || b.At == "" && !m.mayDifferLocked(b) && !slices.Contains(assignment.Checkers(b.ID, b.Region, snap.Positions[b.Region]), m.self.Node) {
 			continue
 		}
-		target := m.targetLocked(snap, b)
+		target := Target(snap, b, check)
 		target.Start = m.startStateLocked(b, before, now)
 		targets = append(targets, target)
 		if b.Checks != "" {
@@ -63,16 +69,19 @@ func (m *Monitor) assignChecks(now time.Time) {
 	m.checker.Assign(targets)
 }
 
-// targetLocked returns how a backend is checked.
-func (m *Monitor) targetLocked(snap *mesh.Snapshot, b *mesh.Backend) checker.Target {
-	target := checker.Target{ID: b.ID, Addr: b.Addr, Check: m.checkOfLocked(b), Proxy: b.ProxyOut}
-	if !target.Check.IsHTTP() {
+// Target returns how a check is made of a backend: with the host name and the PROXY header that clients bring.
+func Target(snap *mesh.Snapshot, b *mesh.Backend, check mesh.Check) checker.Target {
+	target := checker.Target{ID: b.ID, Addr: b.Addr, Check: check, Proxy: b.ProxyOut}
+	if !check.IsHTTP() && !check.IsGRPC() {
 		return target
+	}
+	if b.Checks == mesh.ChecksPrimary {
+		target.Grace = primaryGrace
 	}
 	var serviceHost string // the name by which clients reach the backend
 	if s, ok := snap.BackendService(b.App); ok && s.HTTP != "" {
 		serviceHost, target.H2C, target.HTTPS = s.Host(), s.HTTP == mesh.H2C, s.Mode.TLS()
-	} else if ok && s.Mode == mesh.TLSPassthrough && target.Check.Kind == mesh.CheckHTTPS {
+	} else if ok && s.Mode == mesh.TLSPassthrough && (check.Kind == mesh.CheckHTTPS || check.Kind == mesh.CheckGRPCS) {
 		serviceHost = s.Host()
 	}
 	if s, ok := snap.BackendService(b.App); ok && serviceHost != "" && target.Check.Host == "" {

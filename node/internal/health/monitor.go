@@ -42,6 +42,10 @@ type Config struct {
 	Self         mesh.POP
 	Incarnation  uint64     // of this process; later processes have greater numbers
 	DefaultCheck mesh.Check // for backends that have no check of their own
+
+	// OnDoubt is called with backends to which a connect has failed, or whose verdicts have changed. It must not
+	// block. It may be nil.
+	OnDoubt func(ids []string)
 }
 
 // Overlay connects to backends that the operating system cannot reach.
@@ -64,6 +68,7 @@ type Monitor struct {
 	router      *route.Router
 	feed        EventFeed
 	checker     *checker.Checker
+	onDoubt     func(ids []string)
 	wakeup      chan struct{} // size 1: the snapshot, the members or a setting changed
 
 	unreached atomic.Pointer[[]mesh.Fault]
@@ -91,8 +96,11 @@ type Monitor struct {
 
 // New returns a monitor that checks nothing until Run is called.
 func New(cfg Config, router *route.Router, overlay Overlay, feed EventFeed, log zerolog.Logger) *Monitor {
+	if cfg.OnDoubt == nil {
+		cfg.OnDoubt = func([]string) {}
+	}
 	return &Monitor{
-		self: cfg.Self, incarnation: cfg.Incarnation, defaultCheck: cfg.DefaultCheck, router: router, feed: feed,
+		self: cfg.Self, incarnation: cfg.Incarnation, defaultCheck: cfg.DefaultCheck, router: router, feed: feed, onDoubt: cfg.OnDoubt,
 		checker: checker.New(checker.Config{Dial: dialer(overlay)}, log.With().Str("component", "health").Logger()),
 		wakeup:  make(chan struct{}, 1), board: health.NewBoard(), reported: map[string]bool{}, suspects: map[string]bool{},
 		judged: map[string]route.HealthStatus{}, movedAt: map[string]time.Time{},
@@ -174,6 +182,7 @@ func (m *Monitor) suspect(ids []string) {
 		return
 	}
 	m.checker.Suspect(ids)
+	m.onDoubt(ids)
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, id := range ids {

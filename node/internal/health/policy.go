@@ -31,8 +31,8 @@ func (m *Monitor) currentVerdictsLocked(id string) []health.Verdict {
 	if !ok || b.Checks == "" {
 		return m.board.Verdicts(id)
 	}
-	if movedAt, moved := m.movedAt[id]; moved || hasMoved(b, m.assignedFrom) {
-		if own, ok := m.own[id]; ok && !hasMoved(b, m.assignedFrom) && !own.Since.Before(movedAt) {
+	if m.mayDifferLocked(b) || hasMoved(b, m.assignedFrom) {
+		if own, ok := m.own[id]; ok && !hasMoved(b, m.assignedFrom) && !own.Since.Before(m.movedAt[id]) {
 			own.POP = m.self.Node
 			return []health.Verdict{own}
 		}
@@ -46,13 +46,20 @@ func (m *Monitor) currentVerdictsLocked(id string) []health.Verdict {
 	})
 }
 
+// mayDifferLocked reports whether other POPs may have another address for a backend with a check policy: it has just
+// moved, or each POP resolves its host name. A verdict names no address, so each POP then follows its own check.
+func (m *Monitor) mayDifferLocked(b *mesh.Backend) bool {
+	_, moved := m.movedAt[b.ID]
+	return moved || b.Checks != "" && b.Host != "" && b.At == ""
+}
+
 // hasMoved reports whether the snapshot before, which may be nil, has the backend with another address.
 func hasMoved(b *mesh.Backend, before *mesh.Snapshot) bool {
 	if before == nil {
 		return false
 	}
 	old, ok := before.Backend(b.ID)
-	return ok && old.Addr != b.Addr
+	return ok && (old.Addr != b.Addr || old.At != b.At)
 }
 
 // outdated returns the backends with a check policy whose state differs from the one that the router has.
@@ -75,7 +82,7 @@ func (m *Monitor) startStateLocked(b *mesh.Backend, before *mesh.Snapshot, now t
 		return health.State{Known: true, Up: true, Since: now}
 	}
 	if b.Checks != "" && before != nil {
-		if old, ok := before.Backend(b.ID); ok && (old.Addr != b.Addr || m.checkOfLocked(old) != m.checkOfLocked(b)) {
+		if old, ok := before.Backend(b.ID); ok && (hasMoved(b, before) || m.checkOfLocked(old) != m.checkOfLocked(b)) {
 			return health.State{} // the verdicts are about another server or another check
 		}
 	}
@@ -117,10 +124,21 @@ func (m *Monitor) Inherit(passing []string, now time.Time) {
 // passes, has no check, or can only be reached by another POP.
 func (m *Monitor) CheckNow(ctx context.Context, b *mesh.Backend) error {
 	m.mu.Lock()
-	target := m.targetLocked(m.router.Snapshot(), b)
+	target := Target(m.router.Snapshot(), b, m.checkOfLocked(b))
 	m.mu.Unlock()
 	if target.Check.Kind == mesh.CheckOff || b.Through != "" {
 		return nil
 	}
 	return m.checker.Check(ctx, target)
+}
+
+// Passes reports whether a backend passes one check from this POP. Without a check, it must accept a connection.
+func (m *Monitor) Passes(ctx context.Context, b *mesh.Backend) bool {
+	m.mu.Lock()
+	check := m.checkOfLocked(b)
+	m.mu.Unlock()
+	if check.Kind == mesh.CheckOff {
+		check = probeCheck
+	}
+	return m.checker.Check(ctx, Target(m.router.Snapshot(), b, check)) == nil
 }

@@ -134,3 +134,16 @@ func TestNewAddressBehindAnotherPOP(t *testing.T) {
 		o.expectPassing(t, "it has had time to check", true)
 	})
 }
+
+// TestHostNameFollowsOwnCheck: the checkers may have another address of the name.
+func TestHostNameFollowsOwnCheck(t *testing.T) {
+	db := database(addrFirst, mesh.ChecksPrimary)
+	db.Host = "db.example"
+	startObserver(t, db, func(o *observer) {
+		o.hear(15*time.Second, map[string]bool{"us-1": false, "us-2": false})
+		o.expectPassing(t, "only this POP's address passes", true)
+		o.setRefused(addrFirst, true)
+		o.hear(15*time.Second, bothUp)
+		o.expectPassing(t, "only this POP's address fails", false)
+	})
+}

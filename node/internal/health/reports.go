@@ -24,6 +24,7 @@ func (m *Monitor) MergeRemote(peer string, l gossip.Load, now time.Time) {
 	m.mu.Unlock()
 	m.applyVerdicts(changed, now)
 	m.checker.Suspect(l.Suspects)
+	m.onDoubt(l.Suspects)
 }
 
 // LastHeard returns when a POP last sent a report, by this machine's clock. It returns false if the

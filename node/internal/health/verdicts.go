@@ -41,6 +41,7 @@ func (m *Monitor) applyVerdicts(ids []string, now time.Time) {
 	m.updateRouter(ids, now)
 	m.Publish(ids, now)
 	m.confirm(ids)
+	m.onDoubt(ids)
 }
 
 // updateRouter tells the router whether these backends are down.

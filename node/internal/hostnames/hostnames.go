@@ -2,26 +2,23 @@
 //
 //	r := hostnames.New(hostnames.Config{File: "routing.db.hosts", Refusal: guard.ResolvedRefusal}, log)
 //	snap = r.Apply(snap, inUse)  // with the addresses that are known; it never waits
-//	go r.Run(ctx, loader.Signal) // resolves the names of the last snapshot again when their TTL ends
+//	go r.Run(ctx, loader.Signal) // resolves the names of the last snapshot again and again
+//	r.Hurry(ids)                 // these backends may have moved
 //
-// A name keeps its address while lookups fail, also through a restart. A backend without an address is
+// A backend uses one address of its name at a time, and changes to another one if only that passes its health check.
+// A name keeps its addresses while lookups fail, also through a restart. A backend without an address is
 // left out of the snapshot. Package loopguard checks the addresses afterwards, like those in rows.
 package hostnames
 
 import (
 	"context"
-	"encoding/json"
-	"errors"
 	"fmt"
 	"maps"
 	"net"
 	"net/netip"
-	"os"
 	"slices"
 	"sync"
-	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/atomicfile"
 	"github.com/edgeproxy/edgeproxy/internal/wakeup"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/rs/zerolog"
@@ -32,6 +29,9 @@ type Config struct {
 	Self    string                  // name of this POP
 	File    string                  // keeps the addresses for the next process
 	Refusal func(netip.Addr) string // returns why a name must not lead to an address, or ""
+
+	// Passes reports whether a backend passes a health check at its Addr.
+	Passes func(ctx context.Context, b *mesh.Backend) bool
 
 	// Dial connects to a DNS server of /etc/resolv.conf. nil: a net.Dialer.
 	Dial func(ctx context.Context, network, addr string) (net.Conn, error)
@@ -45,14 +45,24 @@ type Resolver struct {
 	wakeup  chan struct{} // wakes Run when wanted or answers change; capacity 1
 
 	mu      sync.Mutex
-	wanted  map[string]bool // names in the last snapshot; replaced, never changed
+	wanted  map[string][]mesh.Backend // of the last snapshot, by name; replaced, never changed
 	answers map[string]answer
+	hurries map[string]chan struct{} // by id of a wanted backend; those of one name share a channel of capacity 1
 }
 
-// answer is the last known address of a host name, and the outcome of its last lookup.
+// answer has the last known addresses of a host name, and the outcome of its last lookup. It is never changed.
 type answer struct {
-	addr    netip.Addr // zero if there is none
-	failure string     // why the last lookup failed, or ""
+	addrs   []netip.Addr          // sorted
+	chosen  map[string]netip.Addr // by id of the backend; nil if no backend has had the name yet
+	failure string                // why the last lookup failed, or ""
+}
+
+// addrOf returns the address that a backend uses, or the zero value if the name has none.
+func (a answer) addrOf(id string) netip.Addr {
+	if len(a.addrs) == 0 || slices.Contains(a.addrs, a.chosen[id]) {
+		return a.chosen[id]
+	}
+	return a.addrs[0]
 }
 
 // New returns a Resolver with the addresses that the previous process has saved.
@@ -60,16 +70,7 @@ func New(cfg Config, log zerolog.Logger) *Resolver {
 	if cfg.Dial == nil {
 		cfg.Dial = new(net.Dialer).DialContext
 	}
-	r := &Resolver{cfg: cfg, log: log, lookups: make(chan struct{}, maxLookups), wakeup: make(chan struct{}, 1), answers: map[string]answer{}}
-	var saved map[string]netip.Addr
-	if body, err := os.ReadFile(cfg.File); err == nil && json.Unmarshal(body, &saved) == nil { // otherwise DNS has them
-		for name, addr := range saved {
-			if addr.IsValid() && cfg.Refusal(addr) == "" {
-				r.answers[name] = answer{addr: addr}
-			}
-		}
-	}
-	return r
+	return &Resolver{cfg: cfg, log: log, lookups: make(chan struct{}, maxLookups), wakeup: make(chan struct{}, 1), answers: load(cfg)}
 }
 
 // needsLookup reports whether this POP has to resolve the backend's name. The name of a backend behind
@@ -93,31 +94,40 @@ func (r *Resolver) Apply(snap, inUse *mesh.Snapshot) *mesh.Snapshot {
 }
 
 func (r *Resolver) setWantedLocked(snap *mesh.Snapshot) {
-	wanted := map[string]bool{}
+	wanted, hurries := map[string][]mesh.Backend{}, map[string]chan struct{}{}
 	for i := range snap.Backends {
 		if b := &snap.Backends[i]; needsLookup(b) {
-			wanted[b.Host] = true
+			wanted[b.Host] = append(wanted[b.Host], *b)
 		}
 	}
-	if !maps.Equal(wanted, r.wanted) {
-		r.wanted = wanted
+	for name, backends := range wanted {
+		hurry := make(chan struct{}, 1)
+		if before := r.wanted[name]; before != nil {
+			hurry = r.hurries[before[0].ID]
+		}
+		for _, b := range backends {
+			hurries[b.ID] = hurry
+		}
+	}
+	if !maps.Equal(hurries, r.hurries) {
 		wakeup.Send(r.wakeup)
 	}
+	r.wanted, r.hurries = wanted, hurries
 }
 
 func (r *Resolver) setAddrLocked(b *mesh.Backend, inUse *mesh.Snapshot) *mesh.FieldError {
 	if !needsLookup(b) {
 		return nil
 	}
-	a := r.answers[b.Host]
-	if old, ok := inUse.Backend(b.ID); ok && a == (answer{}) && old.At == b.At && old.Addr.IsValid() {
+	a, answered := r.answers[b.Host]
+	if old, ok := inUse.Backend(b.ID); ok && !answered && old.At == b.At && old.Addr.IsValid() {
 		b.Addr = old.Addr
 		return nil
 	}
-	if !a.addr.IsValid() {
+	if len(a.addrs) == 0 {
 		return &mesh.FieldError{Field: "wg_ip", Message: a.describe(b.Host)}
 	}
-	b.Addr = netip.AddrPortFrom(a.addr, b.Addr.Port())
+	b.Addr = netip.AddrPortFrom(a.addrOf(b.ID), b.Addr.Port())
 	return nil
 }
 
@@ -126,8 +136,10 @@ func (a answer) describe(name string) string {
 	switch {
 	case a.failure == "":
 		return name + " is being resolved"
-	case a.addr.IsValid():
-		return fmt.Sprintf("cannot resolve %s, still using %s: %s", name, a.addr, a.failure)
+	case len(a.addrs) == 1:
+		return fmt.Sprintf("cannot resolve %s, still using %s: %s", name, a.addrs[0], a.failure)
+	case len(a.addrs) > 1:
+		return fmt.Sprintf("cannot resolve %s, still using its last %d addresses: %s", name, len(a.addrs), a.failure)
 	}
 	return fmt.Sprintf("cannot resolve %s, so its backends get no clients: %s", name, a.failure)
 }
@@ -138,7 +150,7 @@ func (r *Resolver) Faults() (faults []mesh.Fault) {
 	defer r.mu.Unlock()
 	var texts []string
 	for name, a := range r.answers {
-		if a.failure != "" && r.wanted[name] {
+		if a.failure != "" && r.wanted[name] != nil {
 			texts = append(texts, a.describe(name))
 		}
 	}
@@ -159,8 +171,8 @@ func (r *Resolver) Resolve(ctx context.Context, name string) netip.Addr {
 	}
 	ctx, cancel := context.WithTimeout(ctx, resolveTimeout)
 	defer cancel()
-	r.refresh(ctx, name)
-	return r.answer(name).addr
+	r.refresh(ctx, name, false)
+	return r.answer(name).addrOf("")
 }
 
 func (r *Resolver) answer(name string) answer {
@@ -169,103 +181,11 @@ func (r *Resolver) answer(name string) answer {
 	return r.answers[name]
 }
 
-// refresh looks a name up, and returns the time until the next lookup.
-func (r *Resolver) refresh(ctx context.Context, name string) time.Duration {
-	old := r.answer(name)
-	addr, ttl, err := r.lookup(ctx, name, old.addr)
-	next := answer{addr: addr}
-	if err != nil {
-		next.failure, ttl = err.Error(), retryInterval
-		if !errors.Is(err, errRefused) {
-			next.addr = old.addr
-		}
-	}
-	if ctx.Err() == nil && next != old {
-		r.setAnswer(name, next)
-	}
-	return ttl
-}
-
-func (r *Resolver) setAnswer(name string, a answer) {
-	r.mu.Lock()
-	r.answers[name] = a
-	r.mu.Unlock()
-	if a.failure != "" {
-		r.log.Warn().Str("host", name).Str("why", a.failure).Msg("cannot resolve the host name of a backend")
-	} else {
-		r.log.Info().Str("host", name).Stringer("addr", a.addr).Msg("host name of a backend resolved")
-	}
-	wakeup.Send(r.wakeup)
-}
-
-// Run resolves the names of the last snapshot until ctx ends. It calls onChange when Apply may have
-// another result.
-func (r *Resolver) Run(ctx context.Context, onChange func()) {
-	var loops sync.WaitGroup
-	defer loops.Wait()
-	stops := map[string]context.CancelFunc{}
-	var saved map[string]netip.Addr
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-r.wakeup:
-		}
-		wanted, addrs := r.wantedAddrs()
-		r.stopUnwanted(stops, wanted)
-		for name := range wanted {
-			if stops[name] == nil {
-				loopCtx, stop := context.WithCancel(ctx)
-				stops[name] = stop
-				loops.Go(func() { r.follow(loopCtx, name) })
-			}
-		}
-		onChange()
-		if !maps.Equal(addrs, saved) {
-			saved = addrs
-			r.save(addrs)
-		}
-	}
-}
-
-// wantedAddrs returns the names in the last snapshot, and the addresses of those that have one.
-func (r *Resolver) wantedAddrs() (wanted map[string]bool, addrs map[string]netip.Addr) {
+// Hurry makes Run look up the names of these backends at once. It ignores backends without a name.
+func (r *Resolver) Hurry(ids []string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	addrs = map[string]netip.Addr{}
-	for name, a := range r.answers {
-		if r.wanted[name] && a.addr.IsValid() {
-			addrs[name] = a.addr
-		}
-	}
-	return r.wanted, addrs
-}
-
-// stopUnwanted stops the lookups of names that no backend has any more, and forgets their addresses.
-func (r *Resolver) stopUnwanted(stops map[string]context.CancelFunc, wanted map[string]bool) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	for name, stop := range stops {
-		if !wanted[name] {
-			stop()
-			delete(stops, name)
-			delete(r.answers, name)
-		}
-	}
-}
-
-// follow resolves a name whenever its TTL ends, until ctx ends.
-func (r *Resolver) follow(ctx context.Context, name string) {
-	for ctx.Err() == nil {
-		select {
-		case <-ctx.Done():
-		case <-time.After(r.refresh(ctx, name)):
-		}
-	}
-}
-
-func (r *Resolver) save(addrs map[string]netip.Addr) {
-	if err := atomicfile.WriteJSON(r.cfg.File, addrs); err != nil {
-		r.log.Warn().Err(err).Msg("cannot save the IP addresses of backend host names: if DNS is down at this POP's next start, those backends may be unreachable")
+	for _, id := range ids {
+		wakeup.Send(r.hurries[id])
 	}
 }

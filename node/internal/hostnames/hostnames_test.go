@@ -6,9 +6,11 @@ import (
 	"net"
 	"net/netip"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/mesh"
@@ -19,7 +21,10 @@ import (
 const name = "db.example."
 
 // zone is a DNS server that answers every question with its records, and fails if they are nil.
-type zone struct{ records atomic.Pointer[[]string] }
+type zone struct {
+	records atomic.Pointer[[]string]
+	passing atomic.Value // string: the addresses that pass their check; unset: all
+}
 
 func (z *zone) ServeDNS(w dns.ResponseWriter, q *dns.Msg) {
 	reply := new(dns.Msg).SetReply(q)
@@ -51,6 +56,10 @@ func newResolver(t *testing.T, z *zone) *Resolver {
 			}
 			return net.Dial(network, conn.LocalAddr().String())
 		},
+		Passes: func(_ context.Context, b *mesh.Backend) bool {
+			passing, set := z.passing.Load().(string)
+			return !set || strings.Contains(passing, b.Addr.String())
+		},
 		Refusal: func(a netip.Addr) string { return map[string]string{"127.0.0.66": "not that one"}[a.String()] },
 	}, zerolog.Nop())
 }
@@ -62,23 +71,24 @@ func snapshotWith(host string) *mesh.Snapshot {
 func TestAnswersInTurn(t *testing.T) {
 	var z zone
 	r := newResolver(t, &z)
+	r.Apply(snapshotWith(name), &mesh.Snapshot{})
 	for _, step := range []struct {
 		records     []string
 		addr, fault string
 		next        time.Duration
 	}{
 		{[]string{}, "", "no such host", retryInterval},
-		{[]string{name + " 30 A 127.0.0.5", name + " 30 A 127.0.0.4", name + " 9 AAAA ::1"}, "127.0.0.4:5432", "", 30 * time.Second},
-		{[]string{name + " 0 A 127.0.0.3", name + " 0 A 127.0.0.4"}, "127.0.0.4:5432", "", minTTL},
-		{[]string{name + " 5 CNAME other.example.", "other.example. 300 A 127.0.0.7"}, "127.0.0.7:5432", "", 5 * time.Second},
+		{[]string{name + " 30 A 127.0.0.5", name + " 30 A 127.0.0.4", name + " 9 AAAA ::1"}, "127.0.0.4:5432", "", lookupInterval},
+		{[]string{name + " 0 A 127.0.0.3", name + " 0 A 127.0.0.4"}, "127.0.0.4:5432", "", lookupInterval},
+		{[]string{name + " 5 CNAME other.example.", "other.example. 300 A 127.0.0.7"}, "127.0.0.7:5432", "", lookupInterval},
 		{nil, "127.0.0.7:5432", "still using 127.0.0.7: DNS lookup failed", retryInterval},
 		{[]string{}, "127.0.0.7:5432", "still using 127.0.0.7: no such host", retryInterval},
 		{[]string{name + " 30 A 127.0.0.66"}, "", "not that one", retryInterval},
-		{[]string{name + " 30 A 127.0.0.66", name + " 30 A 127.0.0.67"}, "127.0.0.67:5432", "", 30 * time.Second},
-		{[]string{name + " 999999 AAAA ::1"}, "[::1]:5432", "", maxTTL},
+		{[]string{name + " 30 A 127.0.0.66", name + " 30 A 127.0.0.67"}, "127.0.0.67:5432", "", lookupInterval},
+		{[]string{name + " 999999 AAAA ::1"}, "[::1]:5432", "", lookupInterval},
 	} {
 		z.records.Store(&step.records)
-		next := r.refresh(t.Context(), name)
+		next := r.refresh(t.Context(), name, false)
 		addr, fault := "", ""
 		if b, ok := r.Apply(snapshotWith(name), &mesh.Snapshot{}).Backend("db"); ok {
 			addr = b.Addr.String()
@@ -99,8 +109,67 @@ func TestBackendKeepsItsAddressUntilTheFirstAnswer(t *testing.T) {
 	if b, ok := r.Apply(snapshotWith(name), inUse).Backend("db"); !ok || b.Addr.String() != "127.0.0.9:5432" {
 		t.Errorf("before the lookup: %+v", b)
 	}
-	r.refresh(t.Context(), name)
+	r.refresh(t.Context(), name, false)
 	if b, ok := r.Apply(snapshotWith(name), inUse).Backend("db"); ok {
 		t.Errorf("after the lookup has failed: %+v", b)
 	}
+}
+
+func addrIn(r *Resolver) string {
+	if b, ok := r.Apply(snapshotWith(name), &mesh.Snapshot{}).Backend("db"); ok {
+		return b.Addr.String()
+	}
+	return ""
+}
+
+func TestBackendTakesTheAddressThatPasses(t *testing.T) {
+	var z zone
+	r := newResolver(t, &z)
+	addrIn(r)
+	all := []string{name + " 600 A 127.0.0.1", name + " 600 A 127.0.0.2", name + " 600 A 127.0.0.3", name + " 600 AAAA ::1"}
+	for _, step := range []struct {
+		what          string
+		records       []string
+		passing, want string
+	}{
+		{"the lowest is dead from the start", all, "127.0.0.2:5432", "127.0.0.2:5432"},
+		{"another passes too", all, "127.0.0.1:5432 127.0.0.2:5432", "127.0.0.2:5432"},
+		{"none passes", all, "", "127.0.0.2:5432"},
+		{"only IPv6 passes", all, "[::1]:5432", "[::1]:5432"},
+		{"DNS fails", nil, "127.0.0.3:5432", "127.0.0.3:5432"},
+		{"DNS is back", all, "127.0.0.2:5432", "127.0.0.2:5432"},
+	} {
+		if step.want[0] == '[' && !hasRoute(netip.IPv6Loopback()) {
+			continue
+		}
+		z.records.Store(&step.records)
+		z.passing.Store(step.passing)
+		r.refresh(t.Context(), name, true)
+		_, addrs := r.prune()
+		r.save(addrs)
+		next := New(r.cfg, zerolog.Nop())
+		if addrIn(r) != step.want || addrIn(next) != step.want || !slices.Equal(next.answer(name).addrs, r.answer(name).addrs) {
+			t.Errorf("%s: got %q, and in the next process %q of %v; want %q", step.what, addrIn(r), addrIn(next), next.answer(name).addrs, step.want)
+		}
+	}
+}
+
+func TestFailureHurriesTheLookup(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var asked atomic.Int64
+		r := New(Config{File: filepath.Join(t.TempDir(), "hosts"), Refusal: func(netip.Addr) string { return "" }, Dial: func(context.Context, string, string) (net.Conn, error) {
+			asked.Store(time.Now().UnixNano())
+			return nil, errors.New("no DNS")
+		}}, zerolog.Nop())
+		addrIn(r)
+		go r.Run(t.Context(), func() {})
+		time.Sleep(time.Second)
+		for id, want := range map[string]bool{"other": false, "db": true} {
+			asked.Store(0)
+			r.Hurry([]string{id})
+			if synctest.Wait(); (asked.Load() != 0) != want {
+				t.Errorf("after a failure of %s, DNS is asked: %v", id, !want)
+			}
+		}
+	})
 }

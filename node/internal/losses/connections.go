@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/internal/serverid"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/draining"
 	"github.com/edgeproxy/edgeproxy/proxy"
@@ -24,7 +25,8 @@ type Server interface {
 }
 
 // Ender ends the open connections to backends that are down, drained or no longer needed as a fallback, for the
-// services that want it. It must not be used by several goroutines at the same time.
+// services that want it, and those to the former address of a primary.
+// It must not be used by several goroutines at the same time.
 type Ender struct {
 	router *route.Router
 	server Server
@@ -52,13 +54,13 @@ func (e *Ender) End(ctx context.Context) (again bool) {
 	}
 	ended, err := e.server.End(ctx, proxy.BackendOut, func(c *proxy.Connection) bool {
 		if _, serves := lost[c.Backend]; serves {
-			return lost.Has(c.App, c.Backend)
+			return lost.Has(c.App, c.Backend, c.Server)
 		}
 		s, ok := snap.BackendService(c.App)
-		return ok && s.EndConnections.Drained // the backend was removed
+		return ok && (s.EndConnections.Drained || e.router.Primary(c.App) != "") // the backend was removed
 	})
 	if len(ended) > 0 {
-		e.log.Info().Int("connections", len(ended)).Msg("connections ended: their backends are down or drained")
+		e.log.Info().Int("connections", len(ended)).Msg("connections ended: their backends are down or drained, or have moved")
 	}
 	return err != nil || now.Sub(e.changedAt) < connectingTime
 }
@@ -85,6 +87,8 @@ func (e *Ender) findLost(snap *mesh.Snapshot, now time.Time) draining.Lost {
 			lost[b.ID] = apps
 			if s, _ := snap.BackendService(b.App); e.isLost(b, s.EndConnections, now) {
 				lost[b.ID] = []string{""}
+			} else if b.Checks == mesh.ChecksPrimary {
+				lost[b.ID] = append(slices.Clip(apps), draining.Except(serverid.Of(b)))
 			}
 		}
 	}

@@ -84,6 +84,8 @@ func (change Change) needs(owner sqlite.Table) (all []need) {
 	}
 	if text, _ := change.Values["health_check"].(string); strings.HasPrefix(strings.TrimSpace(text), string(mesh.CheckHTTPS)) {
 		all = append(all, need{string(poplist.HTTPSChecks), "the health check https"})
+	} else if strings.HasPrefix(strings.TrimSpace(text), string(mesh.CheckGRPC)) {
+		all = append(all, need{string(poplist.GRPCChecks), "the health check grpc"})
 	}
 	if change.hasHostName() {
 		all = append(all, need{string(poplist.HostNames), "a host name as a backend's address"})

@@ -97,6 +97,7 @@ type Registry struct {
 	mu           sync.Mutex
 	heartbeats   map[string]heartbeat // last heartbeat of each backend that this POP received
 	clashes      map[string]clash     // by id of the backend
+	problems     map[string]problem   // by name and address of the agent
 	lastWrite    time.Time            // on the steady clock
 	deletables   []expiry.Deletable   // backends to delete
 	orphans      map[string]time.Time // registrations without a backend, and when to delete them
@@ -109,6 +110,7 @@ func New(cfg Config, router *route.Router, store *sqlite.Store, loader *snapshot
 	return &Registry{
 		cfg: cfg, router: router, store: store, loader: loader, replication: replication,
 		log: log.With().Str("component", "registry").Logger(), expiry: expiry.New(cfg.Self), heartbeats: map[string]heartbeat{}, clashes: map[string]clash{},
+		problems: map[string]problem{},
 	}
 }
 

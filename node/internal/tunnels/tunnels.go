@@ -15,12 +15,14 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/internal/ticks"
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/node/internal/expiry"
 	"github.com/edgeproxy/edgeproxy/node/internal/poplist"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 	"github.com/edgeproxy/edgeproxy/tunnel"
@@ -96,10 +98,37 @@ func (t *Tunnels) awaitBackend(id string) (addr netip.AddrPort, timeout time.Dur
 	}
 	for began := time.Now(); ; time.Sleep(10 * time.Millisecond) {
 		addr, timeout, err = ownBackend(t.router.Snapshot(), id, t.cfg.ConnectTimeout())
+		if err == nil && !t.isVerified(id) {
+			err = fmt.Errorf("backend %q gets no clients until its address is confirmed by its agent or its health check", id)
+		}
 		if err == nil || time.Since(began) > rowTimeout {
 			return addr, timeout, err
 		}
 	}
+}
+
+// isVerified reports whether the address of a backend is known to be the right server. The other POPs learn later
+// than this one that it is not.
+func (t *Tunnels) isVerified(id string) bool {
+	b, ok := t.router.Snapshot().Backend(id)
+	if ok && b.Host != "" && b.Checks != "" {
+		_, _, why := t.router.Load(b, time.Now())
+		return why != route.Unchecked && why != route.Down
+	}
+	return ok && (b.Registration == nil || b.Registration.Failing != expiry.Unconfirmed)
+}
+
+// EndMoved ends the connections of other POPs' clients to the former address of a primary. If that has a host name,
+// only this POP knows that it has moved. The result is for events.Feed.Follow.
+func (t *Tunnels) EndMoved(context.Context) (again bool) {
+	snap := t.router.Snapshot()
+	if slices.ContainsFunc(snap.Services, func(s mesh.Service) bool { return s.Checks == mesh.ChecksPrimary }) {
+		t.End(func(id string, addr netip.AddrPort) bool {
+			b, ok := snap.Backend(id)
+			return ok && b.Checks == mesh.ChecksPrimary && b.Addr != addr
+		})
+	}
+	return false
 }
 
 // ownBackend returns the address of a backend that other POPs reach through this one, and how long

@@ -18,9 +18,6 @@ func Advice(snap *mesh.Snapshot, id string, set api.Patch, emptyRegion func(geo.
 		return nil
 	}
 	var all []string
-	if set.ID != nil || set.Addr != nil || set.IP != nil || set.App != nil {
-		all = hostNameAdvice(b)
-	}
 	if set.Weight != nil && b.Weight == 0 {
 		all = append(all, "weight 0 counts as 1; to stop new clients, run: edgeproxy backend drain "+shellword.Quote(id))
 	}

@@ -30,6 +30,7 @@ var appKinds = []kind{
 	{id: "backend-of-a-lost-pop", severity: risk, find: strandedBackends},
 	{id: "backend-without-pop", severity: risk, find: backendsWithoutPOP},
 	{id: "duplicate-agent-id", severity: risk, local: true, polled: true, find: func(v *view) []api.Warning { return v.AgentClashes }},
+	{id: "docker-agent", severity: risk, local: true, polled: true, find: func(v *view) []api.Warning { return v.DockerAgents }},
 	{id: "public-dns", severity: risk, local: true, polled: true, find: func(v *view) []api.Warning { return v.PublicDNS }},
 	{id: "name-server", severity: risk, command: "edgeproxy dns delegation --servers POP,POP", local: true, find: nameServers},
 	{id: "alias-without-app", severity: risk, find: aliasesWithoutApp},

@@ -63,11 +63,6 @@ func PolicyAdvice(snap *mesh.Snapshot, service string) (all []string) {
 	if s.Checks != "" && s.Check != nil && s.Check.Kind == mesh.CheckOff {
 		all = append(all, fmt.Sprintf("%s: --checks %s needs a health check, or no backend gets clients; set --health-check", service, s.Checks))
 	}
-	for b := range snap.All() {
-		if s.Checks != "" && slices.Contains(s.ServingApps(), b.App) {
-			all = append(all, hostNameAdvice(b)...)
-		}
-	}
 	for _, app := range s.ServingApps() {
 		unused := slices.Contains(s.SendTo, mesh.Share{App: app})
 		switch {
@@ -79,14 +74,6 @@ func PolicyAdvice(snap *mesh.Snapshot, service string) (all []string) {
 		}
 	}
 	return all
-}
-
-// hostNameAdvice returns a warning if POPs may have different addresses for a backend that can be a primary.
-func hostNameAdvice(b *mesh.Backend) []string {
-	if b.Checks != mesh.ChecksPrimary || b.Host == "" || b.At != "" || b.Deleted {
-		return nil
-	}
-	return []string{b.ID + ": with --checks primary a host name is unsafe: each POP resolves it, so clients may reach a server that was not checked; give an IP address"}
 }
 
 // extremeWeights is the ratio of two weights from which they probably imitate a standby or a canary.

@@ -149,6 +149,7 @@ var causes = map[string]func(*fakePOP){
 	"backend-of-a-lost-pop": func(p *fakePOP) { p.addBackend("a", "web"); p.rows.Pops = [][]any{{"a", "gone"}} },
 	"backend-without-pop":   func(p *fakePOP) { p.addBackend("a", "web", "wg_ip", "127.0.0.1") },
 	"duplicate-agent-id":    func(p *fakePOP) { p.facts.AgentClashes = []api.Warning{{Text: "two agents"}} },
+	"docker-agent":          func(p *fakePOP) { p.facts.DockerAgents = []api.Warning{{Text: "Docker does not answer"}} },
 	"public-dns":            func(p *fakePOP) { p.facts.PublicDNS = []api.Warning{{Text: "leaves out"}} },
 	"name-server": func(p *fakePOP) {
 		p.facts.HasZones, p.rows.DNSRecords = true, [][]any{{"1", "@", "NS", "ns1"}, {"2", "ns1", "A", "203.0.113.1"}}

@@ -29,6 +29,10 @@ func oldPOPs(v *view) []api.Warning {
 	}
 	check(poplist.Tunnels, "--pop", func(b *mesh.Backend) bool { return b.At != "" })
 	check(poplist.HostNames, "host names", func(b *mesh.Backend) bool { return b.Host != "" })
+	check(poplist.GRPCChecks, "gRPC health checks", func(b *mesh.Backend) bool { return b.Check != nil && b.Check.IsGRPC() })
+	check(poplist.GRPCChecks, "a primary by host name", func(b *mesh.Backend) bool { // the same version brought both
+		return b.Checks == mesh.ChecksPrimary && b.Host != "" && b.At == ""
+	})
 	return all
 }
 

@@ -104,6 +104,7 @@ type Facts struct {
 	Losses            []api.AppWarning
 	Maintenance       []api.Warning
 	AgentClashes      []api.Warning
+	DockerAgents      []api.Warning
 	PublicDNS         []api.Warning
 }
 

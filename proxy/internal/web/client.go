@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/internal/serverid"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 )
 
@@ -19,6 +20,7 @@ type Route struct {
 	Country     string
 	App         string
 	Backend     string // "" until one is picked
+	Server      uint64 // of the backend, see package serverid
 	Reason      route.Reason
 	LeftBackend bool // the backend has finished its answer, which the client may still read
 }
@@ -158,7 +160,7 @@ func (c *Client) remove(x *exchange) {
 func (c *Client) setBackend(x *exchange) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	x.route.Backend, x.route.Reason = x.choice.Backend.ID, x.choice.Reason
+	x.route.Backend, x.route.Server, x.route.Reason = x.choice.Backend.ID, serverid.Of(x.choice.Backend), x.choice.Reason
 	x.lastBytes, x.lastActive = x.movedBytes(), x.pickedAt
 }
 

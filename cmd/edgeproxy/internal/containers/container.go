@@ -4,11 +4,12 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"net"
-	"reflect"
 	"slices"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/agent"
@@ -24,12 +25,19 @@ const (
 
 // container is one run of a container, from its start to its end.
 type container struct {
+	name, backendID string
+	machine         string // see details.addresses
+	candidates      []candidate
+	log             zerolog.Logger
+	stop            context.CancelFunc
+	stopped         <-chan struct{} // closed by stop, and if the POP rejects the container
+	done            chan struct{}   // closed when it is unregistered
+	answered        atomic.Value    // string: the address that has answered and is in use
+	problem         atomic.Value    // string: why it is not registered
+
+	// Only for the goroutine that follows Docker.
 	details     details
-	candidates  []candidate
 	signalledAt time.Time // when it got its stop signal
-	stop        context.CancelFunc
-	stopped     <-chan struct{} // closed by stop, and if the POP rejects the container
-	done        chan struct{}   // closed when it is unregistered
 }
 
 // candidate is an address at which a container can be registered, with the agent for that.
@@ -41,68 +49,111 @@ type candidate struct {
 // start registers a container in the background, after its previous run is unregistered.
 func (w *watcher) start(ctx context.Context, d details, previous *container) *container {
 	ctx, stop := context.WithCancel(ctx)
-	log := w.log.With().Str("container", strings.TrimPrefix(d.Name, "/")).Logger()
-	candidates, err := d.candidates(w.cfg.Agent, log)
-	if err != nil {
-		log.Error().Err(err).Msg("container is not registered: correct its labels")
+	c := &container{
+		name: strings.TrimPrefix(d.Name, "/"), backendID: d.backendID(*w.cfg.Agent.Backend.ID), machine: sourceIP(w.cfg.Agent.POPs[0]),
+		details: d, stop: stop, stopped: ctx.Done(), done: make(chan struct{}),
 	}
-	c := &container{details: d, candidates: candidates, stop: stop, stopped: ctx.Done(), done: make(chan struct{})}
+	c.log = w.log.With().Str("container", c.name).Logger()
+	var err error
+	if c.candidates, err = d.candidates(w.cfg.Agent, c.machine, c.log); err != nil {
+		c.complain("container is not registered: correct its labels", err)
+	}
+	if previous != nil && previous.details.State.StartedAt == d.State.StartedAt {
+		c.signalledAt = previous.signalledAt
+	}
 	c.reportHealth()
 	w.running.Go(func() {
 		defer close(c.done)
 		if previous != nil {
 			<-previous.done
 		}
-		if err := register(ctx, slices.Clone(candidates), log); err != nil {
-			log.Error().Err(err).Msg("the POP rejects the container, retrying within 30 s")
+		if err := c.register(ctx); err != nil {
+			c.complain("the POP rejects the container, retrying within 30 s", err)
 			stop()
 		}
 	})
 	return c
 }
 
-// register keeps a container registered at the first address that answers and that the POP accepts.
-func register(ctx context.Context, candidates []candidate, log zerolog.Logger) (refusals error) {
-	for len(candidates) > 0 {
-		i := awaitAnswer(ctx, candidates, log)
-		err := candidates[i].agent.Run(ctx)
+// complain logs why the container gets no clients, and keeps that for a warning of status.
+func (c *container) complain(message string, err error) {
+	c.log.Error().Err(err).Msg(message)
+	c.problem.Store(fmt.Sprintf("%s: %s: %v", c.name, message, err))
+}
+
+// register keeps a container registered at the first address that answers and that the POP accepts. It returns an
+// error if the POP refuses all that answer.
+func (c *container) register(ctx context.Context) (refusals error) {
+	left := slices.Clone(c.candidates)
+	for i := c.awaitAnswer(ctx); i >= 0; i = c.firstAnswer(left) {
+		err := left[i].agent.Run(ctx)
 		if err == nil {
 			return nil
 		}
-		candidates, refusals = slices.Delete(candidates, i, i+1), errors.Join(refusals, err)
+		left, refusals = slices.Delete(left, i, i+1), errors.Join(refusals, err)
+	}
+	if inUse, _ := c.answered.Load().(string); len(left) == len(c.candidates)-1 && strings.HasPrefix(inUse, "127.") {
+		return fmt.Errorf("it answers only at %s: let it listen on 0.0.0.0, or set allow_backends: 127.0.0.1/32 at the POP: %w", inUse, refusals)
 	}
 	return refusals
 }
 
-// awaitAnswer returns the index of the first candidate that accepts a connection. It returns 0 when ctx
-// ends, and after startTime if there is only one: the POPs then show the container as failing.
-func awaitAnswer(ctx context.Context, candidates []candidate, log zerolog.Logger) int {
-	warning := time.AfterFunc(startTime, func() {
-		log.Warn().Msg("container does not answer: check its label edgeproxy.port, and that its app listens on 0.0.0.0")
-	})
-	defer warning.Stop()
-	for began := time.Now(); len(candidates) > 1 || time.Since(began) <= startTime; {
-		for i, c := range candidates {
-			if conn, err := net.DialTimeout("tcp", c.addr, probeTimeout); err == nil {
-				conn.Close()
-				return i
+// awaitAnswer returns the index of the first candidate that accepts a connection, or -1 if there are none or ctx
+// ends. It returns 0 after startTime if there is only one: the POPs then show the container as failing.
+func (c *container) awaitAnswer(ctx context.Context) int {
+	for began, warned := time.Now(), false; len(c.candidates) > 0; {
+		if i := c.firstAnswer(c.candidates); i >= 0 {
+			c.problem.Store("")
+			return i
+		}
+		if time.Since(began) > startTime && !warned {
+			const message = "container does not answer: check its label edgeproxy.port, and that its app listens on 0.0.0.0"
+			c.log.Warn().Msg(message)
+			if warned = true; len(c.candidates) == 1 {
+				return 0
 			}
+			c.problem.Store(c.name + ": " + message)
 		}
 		if !sleep(ctx, min(time.Since(began)/4+20*time.Millisecond, probeTimeout)) {
 			break
 		}
 	}
-	return 0
+	return -1
 }
 
-// isCurrent reports whether d describes the same run at the same addresses, and c is not stopped.
-func (c *container) isCurrent(d details) bool {
+// firstAnswer returns the index of the first candidate that accepts a connection, or -1.
+func (c *container) firstAnswer(candidates []candidate) int {
+	return slices.IndexFunc(candidates, func(at candidate) bool {
+		conn, err := net.DialTimeout("tcp", at.addr, probeTimeout)
+		if err == nil {
+			conn.Close()
+			c.answered.Store(at.addr)
+		}
+		return err == nil
+	})
+}
+
+func (c *container) isStopped() bool {
 	select {
 	case <-c.stopped:
-		return false
+		return true
 	default:
-		return d.State.StartedAt == c.details.State.StartedAt && reflect.DeepEqual(d.NetworkSettings, c.details.NetworkSettings)
+		return false
 	}
+}
+
+// isCurrent reports whether c is not stopped, and d describes the same run with the address that is in use. While
+// none has answered, all addresses must be the same.
+func (c *container) isCurrent(d details) bool {
+	if c.isStopped() || d.State.StartedAt != c.details.State.StartedAt {
+		return false
+	}
+	port, _ := d.port() // start has reported an error
+	all := d.addresses(port, c.machine)
+	if inUse, ok := c.answered.Load().(string); ok {
+		return slices.ContainsFunc(all, func(a address) bool { return a.addr == inUse })
+	}
+	return slices.Equal(all, c.details.addresses(port, c.machine))
 }
 
 func (c *container) reportHealth() {

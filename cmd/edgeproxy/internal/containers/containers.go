@@ -3,7 +3,8 @@
 //	err := containers.Run(ctx, containers.Config{Agent: defaults, Socket: "/var/run/docker.sock"}, log)
 //
 // Each container has its own agent.Agent. Labels only make backends, never services. While Docker does not
-// answer, all registrations stay.
+// answer, all registrations stay. One goroutine follows Docker (containers.go). Another one compares the containers
+// with what the POP has registered, and reports problems to it (pop.go).
 package containers
 
 import (
@@ -18,13 +19,19 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/agent"
 	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/internal/wakeup"
 	"github.com/rs/zerolog"
 )
 
 const (
 	listInterval   = 30 * time.Second // events can get lost
 	reconnectDelay = 500 * time.Millisecond
+	giveUpAfter    = 15 * time.Second // with a deleted socket; Docker usually restarts within this time
 )
+
+// ErrSocketDeleted means that the agent has to be started again. It leaves the containers registered for its next run.
+var ErrSocketDeleted = errors.New("the agent has lost Docker: Docker has deleted the socket that is mounted into this container; " +
+	"start the container again, or give it a restart policy")
 
 // Config configures Run.
 type Config struct {
@@ -34,32 +41,59 @@ type Config struct {
 }
 
 type watcher struct {
-	cfg        Config
-	log        zerolog.Logger
-	docker     *engine
+	cfg     Config
+	log     zerolog.Logger
+	docker  *engine
+	running sync.WaitGroup
+	changed chan struct{} // size 1: the POP may have backends that no container has
+
+	mu         sync.Mutex            // not needed for reading in the goroutine that follows Docker
 	containers map[string]*container // by Docker's ID
-	running    sync.WaitGroup
-	failed     bool // Docker does not answer, and that is logged
+	lost       error                 // why Docker does not answer, or nil
 }
 
-// Run keeps the containers registered until ctx ends, and then unregisters them. It only returns an error
-// if the address of a POP or the token is invalid.
+// Run keeps the containers registered until ctx ends, and then unregisters them. It returns ErrSocketDeleted, or an
+// error if the address of a POP or the token is invalid.
 func Run(ctx context.Context, cfg Config, log zerolog.Logger) error {
-	for _, pop := range cfg.Agent.POPs {
-		if _, err := api.Dial(pop, cfg.Agent.Token); err != nil { // does not connect
+	var pops []*api.Client
+	for _, addr := range cfg.Agent.POPs {
+		pop, err := api.Dial(addr, cfg.Agent.Token) // does not connect
+		if err != nil {
 			return err
 		}
+		defer pop.Close()
+		pops = append(pops, pop)
 	}
-	cfg.Labels = append([]string{"edgeproxy.app"}, cfg.Labels...)
-	w := &watcher{cfg: cfg, log: log, containers: map[string]*container{}}
-	defer w.running.Wait()
-	for delay := time.Duration(0); sleep(ctx, delay); delay = reconnectDelay {
-		if err := w.watch(ctx); ctx.Err() == nil && !w.failed {
-			w.failed = true
-			log.Warn().Err(err).Msg("Docker does not answer, retrying: check that it runs and that this user may open its socket")
+	cfg.Labels, cfg.Agent.Backend.ID = append([]string{appLabel}, cfg.Labels...), new(fmt.Sprintf("%.64s", *cfg.Agent.Backend.ID))
+	w := &watcher{cfg: cfg, log: log, containers: map[string]*container{}, changed: make(chan struct{}, 1)}
+	w.running.Go(func() { w.followPOPs(ctx, pops) })
+	for delay, socketAt := time.Duration(0), time.Now(); sleep(ctx, delay); delay = reconnectDelay {
+		err := w.watch(ctx)
+		if w.lost == nil || !isDeleted(cfg.Socket) {
+			socketAt = time.Now()
+		} else if time.Since(socketAt) > giveUpAfter {
+			return ErrSocketDeleted
+		}
+		if ctx.Err() == nil {
+			w.setLost(err)
 		}
 	}
+	w.running.Wait()
 	return nil
+}
+
+const lostMessage = "Docker does not answer, retrying: check that it runs and that this user may open its socket"
+
+// setLost records why Docker does not answer, or nil if it does. It logs a change.
+func (w *watcher) setLost(err error) {
+	if err != nil && w.lost == nil {
+		w.log.Warn().Err(err).Msg(lostMessage)
+	} else if err == nil && w.lost != nil {
+		w.log.Info().Msg("Docker answers again")
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.lost = err
 }
 
 // watch follows the containers until a request to Docker fails. It subscribes before it lists, so it
@@ -70,7 +104,7 @@ func (w *watcher) watch(ctx context.Context) (err error) {
 	}
 	streamCtx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
-	stream, err := w.docker.get(streamCtx, "/events", map[string][]string{"type": {"container"}, "label": w.cfg.Labels})
+	stream, err := w.docker.get(streamCtx, "/events", map[string][]string{"type": {"container", "network"}}) // also of owners of networks, which have no label
 	if err != nil {
 		return err
 	}
@@ -103,18 +137,31 @@ func readEvents(ctx context.Context, stream *json.Decoder, events chan<- event) 
 	}
 }
 
-func (w *watcher) handle(ctx context.Context, e event) error {
-	c := w.containers[e.Actor.ID]
-	switch action, _, _ := strings.Cut(e.Action, ":"); {
-	case action == "die" && c != nil:
-		c.stop() // without a request to Docker, because the next container gets its address
-	case action == "kill" && c != nil && stops(e.Actor.Attributes.Signal, c.details.Config.StopSignal):
-		c.signalledAt = time.Now()
-		c.reportHealth()
-	case action == "start", action == "health_status", action == "pause", action == "unpause":
-		return w.inspect(ctx, e.Actor.ID)
+// handle applies an event to its container, and to those that use that container's network.
+func (w *watcher) handle(ctx context.Context, e event) (err error) {
+	id := e.Actor.ID
+	if e.Type == "network" {
+		id = e.Actor.Attributes.Container
 	}
-	return nil
+	action, _, _ := strings.Cut(e.Action, ":")
+	for other, c := range w.containers {
+		switch {
+		case other != id && c.details.networkOwner != id || id == "":
+		case action == "die":
+			c.stop() // without a request to Docker, because the next container gets its address
+			c.problem.Store("")
+			wakeup.Send(w.changed)
+		case action == "kill" && other == id && stops(e.Actor.Attributes.Signal, c.details.Config.StopSignal):
+			c.signalledAt = time.Now()
+			c.reportHealth()
+		case slices.Contains([]string{"start", "health_status", "pause", "unpause", "connect"}, action), action == "disconnect" && !c.isStopped():
+			err = errors.Join(err, w.inspect(ctx, other))
+		}
+	}
+	if action == "start" && w.containers[id] == nil {
+		return errors.Join(err, w.inspect(ctx, id))
+	}
+	return err
 }
 
 // list forgets the containers that have ended, and inspects all others.
@@ -123,26 +170,27 @@ func (w *watcher) list(ctx context.Context) (err error) {
 	if err := w.docker.getJSON(ctx, "/containers/json", map[string][]string{"label": w.cfg.Labels}, &all); err != nil {
 		return err
 	}
+	w.mu.Lock()
 	for id, c := range w.containers {
 		if !slices.Contains(all, struct{ ID string }{id}) {
 			c.stop()
 			delete(w.containers, id)
 		}
 	}
+	w.mu.Unlock()
 	for _, c := range all {
 		err = errors.Join(err, w.inspect(ctx, c.ID))
 	}
-	if err == nil && w.failed {
-		w.failed = false
-		w.log.Info().Msg("Docker answers again")
+	if wakeup.Send(w.changed); err == nil {
+		w.setLost(nil)
 	}
 	return err
 }
 
 // inspect makes the registration of a container match what Docker says about it.
 func (w *watcher) inspect(ctx context.Context, id string) error {
-	var d details
-	if err := w.docker.getJSON(ctx, "/containers/"+id+"/json", nil, &d); err != nil && !errors.Is(err, errNotFound) {
+	d, err := w.docker.inspect(ctx, id)
+	if err != nil {
 		return err
 	}
 	c := w.containers[id]
@@ -154,8 +202,11 @@ func (w *watcher) inspect(ctx context.Context, id string) error {
 	if c != nil {
 		c.stop()
 	}
-	if d.State.Status == "running" || d.State.Status == "paused" {
-		w.containers[id] = w.start(ctx, d, c)
+	if (d.State.Status == "running" || d.State.Status == "paused") && isSelected(d.Config.Labels, w.cfg.Labels...) {
+		c = w.start(ctx, d, c)
+		w.mu.Lock()
+		w.containers[id] = c
+		w.mu.Unlock()
 	}
 	return nil
 }

@@ -39,9 +39,12 @@ type machine struct {
 	refused    string     // address that the POP refuses
 	backends   map[string]api.Registration
 	log        strings.Builder
+	settings   api.CheckSettings
+	problem    string // that the agent has reported
 }
 
-func newMachine(t *testing.T) *machine {
+// newMachine calls prepare before the agent starts.
+func newMachine(t *testing.T, prepare ...func(*machine)) *machine {
 	m := &machine{t: t, containers: map[string]details{}, backends: map[string]api.Registration{}, events: make(chan event, 100), port: listen(t)}
 	m.changed = sync.NewCond(&m.mu)
 	dir, err := os.MkdirTemp("", "docker") // the path of t.TempDir can be too long for a socket
@@ -58,6 +61,9 @@ func newMachine(t *testing.T) *machine {
 	t.Cleanup(docker.Close)
 	pop := httptest.NewServer(http.HandlerFunc(m.servePOP))
 	t.Cleanup(pop.Close)
+	for _, do := range prepare {
+		do(m)
+	}
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
 	cfg := Config{Socket: ln.Addr().String(), Agent: agent.Config{POPs: []string{pop.URL}, Backend: api.Registration{ID: new("host")}}}
@@ -102,9 +108,9 @@ func (m *machine) serveDocker(w http.ResponseWriter, r *http.Request) {
 		case r.URL.Path == "/v1.99/events":
 			events = m.events
 		case r.URL.Path == "/v1.99/containers/json":
-			list := []map[string]string{}
-			for id := range m.containers {
-				list = append(list, map[string]string{"Id": id})
+			list := []map[string]any{}
+			for id, d := range m.containers {
+				list = append(list, map[string]any{"Id": id, "Labels": d.Config.Labels})
 			}
 			_ = json.NewEncoder(w).Encode(list)
 		case found:
@@ -126,21 +132,39 @@ func (m *machine) serveDocker(w http.ResponseWriter, r *http.Request) {
 }
 
 func (m *machine) servePOP(w http.ResponseWriter, r *http.Request) {
-	var body api.Registration
+	var body struct {
+		api.Registration
+		Problem string
+	}
 	_ = json.NewDecoder(r.Body).Decode(&body)
 	m.locked(func() {
 		switch id := path.Base(r.URL.Path); {
+		case strings.Contains(r.URL.Path, "/checks/"):
+			_ = json.NewEncoder(w).Encode(m.settings)
+			return
+		case strings.Contains(r.URL.Path, "/agents/"):
+			var found api.AgentBackends
+			for id, b := range m.backends {
+				found.Backends = append(found.Backends, api.AgentBackend{ID: id, Addr: *b.Addr, Local: b.Local, Unconfirmed: b.Failing == "unconfirmed"})
+			}
+			m.problem = body.Problem
+			_ = json.NewEncoder(w).Encode(found)
+			return
 		case r.Method == http.MethodDelete:
 			delete(m.backends, id)
 		case id != "register":
-			b := m.backends[id]
+			b, found := m.backends[id]
+			if !found {
+				http.Error(w, `{"error":"is not registered"}`, http.StatusNotFound)
+				return
+			}
 			b.Failing = body.Failing
 			m.backends[id] = b
 		case *body.Addr == m.refused:
 			http.Error(w, `{"error":"is refused","field":"addr"}`, http.StatusBadRequest)
 			return
 		default:
-			m.backends[*body.ID] = body
+			m.backends[*body.ID] = body.Registration
 		}
 		fmt.Fprint(w, "{}")
 	})
@@ -168,6 +192,9 @@ func parseDetails(t *testing.T, text string) (d details) {
 func (m *machine) send(d details, action, signal string) {
 	e := event{Action: action}
 	e.Actor.ID, e.Actor.Attributes.Signal = d.ID, signal
+	if strings.HasSuffix(action, "connect") {
+		e.Type, e.Actor.ID, e.Actor.Attributes.Container = "network", "id of the network", d.ID
+	}
 	m.locked(func() {
 		if m.containers[d.ID] = d; action == "die" {
 			delete(m.containers, d.ID)
@@ -205,6 +232,11 @@ func (m *machine) expect(states ...string) {
 func (m *machine) expectLog(text string) {
 	m.t.Helper()
 	m.await(text, func() bool { return strings.Contains(m.log.String(), text) })
+}
+
+func (m *machine) expectProblem(text string) {
+	m.t.Helper()
+	m.await("the problem "+text, func() bool { return strings.Contains(m.problem, text) })
 }
 
 func TestFollowsHealthAndSignals(t *testing.T) {
@@ -248,6 +280,7 @@ func TestKeepsBackendsWhileDockerIsDown(t *testing.T) {
 	m.expect("a: up", "b: up")
 	m.locked(func() { m.down = true; close(m.events) })
 	m.expectLog("Docker does not answer")
+	m.expectProblem("Docker does not answer")
 	m.expect("a: up", "b: up")
 	m.locked(func() { // without events
 		delete(m.containers, "a")
@@ -255,6 +288,7 @@ func TestKeepsBackendsWhileDockerIsDown(t *testing.T) {
 	})
 	m.expect("b: up", "c: up")
 	m.expectLog("Docker answers again")
+	m.await("no problem", func() bool { return m.problem == "" })
 }
 
 func TestWrongLabelsStopNoOtherContainer(t *testing.T) {
@@ -263,6 +297,8 @@ func TestWrongLabelsStopNoOtherContainer(t *testing.T) {
 		{"weight", "-1", "edgeproxy.weight: "},
 		{"check", "ping", "edgeproxy.check: "},
 		{"port", "70000", "edgeproxy.port is "},
+		{"app", `"web"`, "edgeproxy.app: the quotes"},
+		{"port", "'80'", "edgeproxy.port: the quotes"},
 		{"network", "other", "the container has no address"},
 	} {
 		m.send(m.container(fmt.Sprint(i), tc[0], tc[1]), "start", "")

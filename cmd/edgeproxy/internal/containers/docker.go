@@ -9,7 +9,10 @@ import (
 	"net"
 	"net/http"
 	"net/url"
+	"strings"
 	"time"
+
+	"golang.org/x/sys/unix"
 )
 
 const requestTimeout = 10 * time.Second
@@ -71,10 +74,10 @@ func (e *engine) getJSON(ctx context.Context, path string, filters map[string][]
 
 // event is an element of the stream /events.
 type event struct {
-	Action string
-	Actor  struct {
+	Type, Action string
+	Actor        struct {
 		ID         string
-		Attributes struct{ Signal string }
+		Attributes struct{ Signal, Container string } // Container is set for an event of a network
 	}
 }
 
@@ -90,8 +93,44 @@ type details struct {
 		ExposedPorts map[string]struct{} // by keys such as 80/tcp
 		StopSignal   string
 	}
+	HostConfig      struct{ NetworkMode string }
 	NetworkSettings struct {
 		Ports    map[string][]struct{ HostIP, HostPort string }
 		Networks map[string]struct{ IPAddress, GlobalIPv6Address string }
 	}
+
+	networkOwner string   // ID of the container whose network it uses, or ""
+	hostIPs      []string // of the machine, if it uses the host's network
+}
+
+// inspect returns the details of a container, with the network that it uses. They are empty if it does not exist.
+func (e *engine) inspect(ctx context.Context, id string) (d details, err error) {
+	err = e.getJSON(ctx, "/containers/"+id+"/json", nil, &d)
+	if name, shared := strings.CutPrefix(d.HostConfig.NetworkMode, "container:"); shared {
+		var owner details
+		err = e.getJSON(ctx, "/containers/"+url.PathEscape(name)+"/json", nil, &owner)
+		d.networkOwner, d.NetworkSettings = owner.ID, owner.NetworkSettings
+	}
+	if _, ok := d.NetworkSettings.Networks["host"]; ok && err == nil {
+		var networks []network
+		err = e.getJSON(ctx, "/networks", nil, &networks)
+		d.hostIPs = hostIPs(ownNetworks(), networks)
+	}
+	if errors.Is(err, errNotFound) {
+		return d, nil
+	}
+	return d, err
+}
+
+// network is an element of the response of /networks.
+type network struct {
+	Driver string
+	IPAM   struct{ Config []struct{ Gateway string } }
+}
+
+// isDeleted reports whether the socket at path is a mount of a file that Docker has deleted. Such a socket never
+// works again.
+func isDeleted(path string) bool {
+	var file unix.Stat_t
+	return unix.Stat(path, &file) == nil && file.Nlink == 0
 }

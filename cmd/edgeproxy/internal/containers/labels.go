@@ -1,25 +1,42 @@
 package containers
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"maps"
-	"net"
-	"net/url"
 	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/edgeproxy/edgeproxy/agent"
-	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/rs/zerolog"
 )
 
+const (
+	appLabel    = "edgeproxy.app"
+	oneOffLabel = "com.docker.compose.oneoff" // "compose run" copies the other labels of the service
+	idDigits    = 6                           // of the container's ID, at the end of the backend's
+)
+
+// isSelected reports whether a container with these labels gets clients. wanted has elements key or key=value.
+func isSelected(labels map[string]string, wanted ...string) bool {
+	return !strings.EqualFold(labels[oneOffLabel], "true") && !slices.ContainsFunc(wanted, func(label string) bool {
+		key, want, hasValue := strings.Cut(label, "=")
+		value, found := labels[key]
+		return !found || hasValue && value != want
+	})
+}
+
+// backendID returns the ID of the container's backend.
+func (d details) backendID(machine string) string {
+	return fmt.Sprintf("%s-%.128s-%.*s", machine, strings.TrimPrefix(d.Name, "/"), idDigits, d.ID)
+}
+
 // candidates returns the ways to register the container, the preferred one first. cfg has the defaults.
-func (d details) candidates(cfg agent.Config, log zerolog.Logger) (all []candidate, err error) {
-	cfg.Backend.ID = new(fmt.Sprintf("%.64s-%.128s-%.6s", *cfg.Backend.ID, strings.TrimPrefix(d.Name, "/"), d.ID))
+// machine is as for addresses.
+func (d details) candidates(cfg agent.Config, machine string, log zerolog.Logger) (all []candidate, err error) {
+	cfg.Backend.ID = new(d.backendID(*cfg.Backend.ID))
 	for label, value := range d.Config.Labels {
 		if err := applyLabel(&cfg, label, value, log); err != nil {
 			return nil, fmt.Errorf("%s: %w", label, err)
@@ -29,7 +46,7 @@ func (d details) candidates(cfg agent.Config, log zerolog.Logger) (all []candida
 	if err != nil {
 		return nil, err
 	}
-	for _, at := range d.addresses(port, sourceIP(cfg.POPs[0])) {
+	for _, at := range d.addresses(port, machine) {
 		cfg.Backend.Addr, cfg.Backend.Local = &at.addr, at.local
 		a, err := agent.New(cfg, log)
 		if err != nil {
@@ -46,7 +63,10 @@ func (d details) candidates(cfg agent.Config, log zerolog.Logger) (all []candida
 func applyLabel(cfg *agent.Config, label, value string, log zerolog.Logger) (err error) {
 	numbers := map[string]**int64{"weight": &cfg.Backend.Weight, "soft_limit": &cfg.Backend.SoftLimit, "hard_limit": &cfg.Backend.HardLimit}
 	switch name, ours := strings.CutPrefix(label, "edgeproxy."); {
-	case !ours, name == "port", name == "network":
+	case !ours:
+	case strings.HasPrefix(value, `"`), strings.HasPrefix(value, "'"):
+		return fmt.Errorf("the quotes are a part of the value %.60s: remove them, or quote the whole of KEY=VALUE", value)
+	case name == "port", name == "network":
 	case name == "app":
 		cfg.Backend.App = &value
 	case name == "check":
@@ -74,49 +94,4 @@ func (d details) port() (string, error) {
 		return "", fmt.Errorf("edgeproxy.port is %.40q: give the app's port, 1 to 65535; the container exposes %v", port, exposed)
 	}
 	return port, nil
-}
-
-type address struct {
-	addr  string
-	local bool // it is valid only on this machine
-}
-
-// addresses returns the address in the network of the label edgeproxy.network. Without that label, it returns
-// the published addresses, and then those in all networks by name. machine is this machine's IP address.
-func (d details) addresses(port, machine string) (all []address) {
-	add := func(ip, port string, local bool) {
-		if ip == "" || net.ParseIP(ip).IsUnspecified() {
-			ip = machine
-		}
-		all = append(all, address{net.JoinHostPort(ip, port), local || machine == "127.0.0.1" || net.ParseIP(ip).IsLoopback()})
-	}
-	wanted := d.Config.Labels["edgeproxy.network"]
-	for _, published := range d.NetworkSettings.Ports[port+"/tcp"] {
-		if wanted == "" && published.HostIP != "::" { // Docker lists 0.0.0.0 too
-			add(published.HostIP, published.HostPort, false)
-		}
-	}
-	inProject := d.Config.Labels["com.docker.compose.project"] + "_" + wanted
-	for _, name := range slices.Sorted(maps.Keys(d.NetworkSettings.Networks)) {
-		n := d.NetworkSettings.Networks[name]
-		if ip := cmp.Or(n.IPAddress, n.GlobalIPv6Address); (ip != "" || name == "host") && (wanted == "" || name == wanted || name == inProject) {
-			add(ip, port, name != "host")
-		}
-	}
-	return all
-}
-
-// sourceIP returns the address from which this machine reaches a POP, or 127.0.0.1 if the POP is on this machine.
-func sourceIP(pop string) string {
-	client, _ := api.Dial(pop, "") // Run has checked the address
-	host := (&url.URL{Host: client.Addr()}).Hostname()
-	conn, err := net.DialTimeout("udp", net.JoinHostPort(host, "9"), probeTimeout) // sends nothing
-	if err != nil {
-		return "127.0.0.1"
-	}
-	defer conn.Close()
-	if ip := conn.LocalAddr().(*net.UDPAddr).IP; !ip.Equal(conn.RemoteAddr().(*net.UDPAddr).IP) {
-		return ip.String()
-	}
-	return "127.0.0.1"
 }

@@ -1,0 +1,94 @@
+package agent
+
+import (
+	"cmp"
+	"context"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/health"
+	"github.com/edgeproxy/edgeproxy/health/checker"
+	"github.com/edgeproxy/edgeproxy/mesh"
+)
+
+// settingsInterval is the time after which the agent asks again for the settings of a check that fails. The service
+// may have got a host name since.
+const settingsInterval = 2 * time.Second
+
+// sendsRequests reports whether the backend's program sees the check, so that host name and PROXY header matter.
+func (a *Agent) sendsRequests() bool { return a.cfg.Check.IsHTTP() || a.cfg.Check.IsGRPC() }
+
+// updateCheck makes the check send what the POPs send in theirs. After a change it waits for the first result.
+func (a *Agent) updateCheck(ctx context.Context) {
+	if a.checker == nil {
+		return
+	}
+	target := checker.Target{ID: a.id, Addr: cmp.Or(a.cfg.CheckAt, a.addr), Check: a.cfg.Check}
+	if a.sendsRequests() {
+		s, err := a.settings(ctx)
+		if err != nil && a.target.ID != "" {
+			return // the last settings stay; a POP of an earlier version has none
+		}
+		a.addSettings(&target, s)
+	}
+	if target == a.target {
+		return
+	}
+	a.target = target
+	a.checker.Assign([]checker.Target{target})
+	a.checker.Hurry([]string{a.id})
+	a.waitForFirstCheck(ctx)
+}
+
+// settings asks the POP in use for the settings of the check. Before the first check it tries the other POPs too.
+func (a *Agent) settings(ctx context.Context) (s api.CheckSettings, err error) {
+	for i := range a.pops.clients {
+		ctx, cancel := context.WithTimeout(ctx, min(a.requestTimeout(), settingsInterval))
+		s, err = a.pops.clients[(a.pops.current+i)%len(a.pops.clients)].CheckSettings(ctx, a.id, *cmp.Or(a.cfg.Backend.App, new("")), a.cfg.Check.Kind)
+		if cancel(); err == nil || a.target.ID != "" {
+			break
+		}
+	}
+	return s, err
+}
+
+// addSettings adds the settings of the backend's service to a check.
+func (a *Agent) addSettings(t *checker.Target, s api.CheckSettings) {
+	if t.HTTPS = s.HTTPS; t.Check.Host == "" {
+		t.Check.Host, t.Names = s.Host, s.Names
+	}
+	if t.Addr.Port() == a.addr.Port() { // another port has its own protocol
+		version := cmp.Or(*cmp.Or(a.cfg.Backend.ProxyProtocol, new("")), s.ProxyProtocol)
+		t.H2C, t.Proxy = s.H2C, map[string]mesh.ProxyVersion{"v1": mesh.ProxyV1, "v2": mesh.ProxyV2}[version]
+	}
+}
+
+// waitForFirstCheck waits until the backend's health is known, so that a failed backend is not
+// registered as healthy. It gives up soon after the timeout of one check.
+func (a *Agent) waitForFirstCheck(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, a.cfg.Check.Timeout+2*time.Second)
+	defer cancel()
+	for !a.healthState().Known {
+		select {
+		case <-a.checker.Changed():
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+func (a *Agent) healthState() health.State { return a.checker.States()[a.id] }
+
+// failureReason returns why the backend cannot take connections, or "" if it can.
+func (a *Agent) failureReason() string {
+	if reason, _ := a.failing.Load().(string); reason != "" || a.checker == nil {
+		return reason
+	}
+	switch s := a.healthState(); {
+	case !s.Known:
+		return "no health check result yet"
+	case !s.Up:
+		return "the health check fails: " + s.Why
+	}
+	return ""
+}

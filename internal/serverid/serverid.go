@@ -1,0 +1,24 @@
+// Package serverid gives a number to the server behind a backend, so that a connection can remember in eight bytes
+// where it leads. The number changes when the backend moves. Processes of different versions compare it.
+package serverid
+
+import (
+	"encoding/binary"
+
+	"github.com/edgeproxy/edgeproxy/mesh"
+)
+
+// Of returns the number of the server at which this POP reaches a backend. It is never 0.
+func Of(b *mesh.Backend) uint64 {
+	ip := b.Addr.Addr().As16()
+	id := mix(mix(mix(0, binary.BigEndian.Uint64(ip[:8])), binary.BigEndian.Uint64(ip[8:])), uint64(b.Addr.Port()))
+	for _, c := range []byte(b.Through) {
+		id = mix(id, uint64(c))
+	}
+	return id | 1
+}
+
+func mix(id, value uint64) uint64 {
+	id = (id ^ value) * 0x9e3779b97f4a7c15
+	return id ^ id>>32
+}
