@@ -82,52 +82,60 @@ func (c *container) complain(message string, err error) {
 }
 
 // register keeps a container registered at the first address that answers and that the POP accepts. It returns an
-// error if the POP refuses all that answer.
+// error if the POP refuses the last resort, and no other address answers.
 func (c *container) register(ctx context.Context) (refusals error) {
-	left := slices.Clone(c.candidates)
-	for i := c.awaitAnswer(ctx); i >= 0; i = c.firstAnswer(left) {
-		err := left[i].agent.Run(ctx)
+	for left := slices.Clone(c.candidates); len(left) > 0; {
+		i := c.awaitAnswer(ctx, left)
+		if i < 0 {
+			return nil
+		}
+		tried := left[i]
+		err := tried.agent.Run(ctx)
 		if err == nil {
 			return nil
 		}
+		c.answered.Store("")
 		left, refusals = slices.Delete(left, i, i+1), errors.Join(refusals, err)
-	}
-	if inUse, _ := c.answered.Load().(string); len(left) == len(c.candidates)-1 && strings.HasPrefix(inUse, "127.") {
-		return fmt.Errorf("it answers only at %s: let it listen on 0.0.0.0, or set allow_backends: 127.0.0.1/32 at the POP: %w", inUse, refusals)
+		if i < len(left) || firstAnswer(left) >= 0 { // a published port answers before the app does
+			continue
+		}
+		if strings.HasPrefix(tried.addr, "127.") && strings.Contains(err.Error(), "loopback") { // and not the token, for example
+			return fmt.Errorf("it answers only at %s: let it listen on 0.0.0.0, or set allow_backends: 127.0.0.1/32 at the POP: %w", tried.addr, refusals)
+		}
+		break
 	}
 	return refusals
 }
 
-// awaitAnswer returns the index of the first candidate that accepts a connection, or -1 if there are none or ctx
-// ends. It returns 0 after startTime if there is only one: the POPs then show the container as failing.
-func (c *container) awaitAnswer(ctx context.Context) int {
-	for began, warned := time.Now(), false; len(c.candidates) > 0; {
-		if i := c.firstAnswer(c.candidates); i >= 0 {
+// awaitAnswer returns the index of the first candidate that accepts a connection, or -1 if ctx ends. It returns 0
+// after startTime if there is only one: the POPs then show the container as failing.
+func (c *container) awaitAnswer(ctx context.Context, candidates []candidate) int {
+	for began, warned := time.Now(), false; ; {
+		if i := firstAnswer(candidates); i >= 0 {
+			c.answered.Store(candidates[i].addr)
 			c.problem.Store("")
 			return i
 		}
 		if time.Since(began) > startTime && !warned {
 			const message = "container does not answer: check its label edgeproxy.port, and that its app listens on 0.0.0.0"
 			c.log.Warn().Msg(message)
-			if warned = true; len(c.candidates) == 1 {
+			if warned = true; len(candidates) == 1 {
 				return 0
 			}
 			c.problem.Store(c.name + ": " + message)
 		}
 		if !sleep(ctx, min(time.Since(began)/4+20*time.Millisecond, probeTimeout)) {
-			break
+			return -1
 		}
 	}
-	return -1
 }
 
 // firstAnswer returns the index of the first candidate that accepts a connection, or -1.
-func (c *container) firstAnswer(candidates []candidate) int {
+func firstAnswer(candidates []candidate) int {
 	return slices.IndexFunc(candidates, func(at candidate) bool {
 		conn, err := net.DialTimeout("tcp", at.addr, probeTimeout)
 		if err == nil {
 			conn.Close()
-			c.answered.Store(at.addr)
 		}
 		return err == nil
 	})
@@ -150,7 +158,7 @@ func (c *container) isCurrent(d details) bool {
 	}
 	port, _ := d.port() // start has reported an error
 	all := d.addresses(port, c.machine)
-	if inUse, ok := c.answered.Load().(string); ok {
+	if inUse, _ := c.answered.Load().(string); inUse != "" {
 		return slices.ContainsFunc(all, func(a address) bool { return a.addr == inUse })
 	}
 	return slices.Equal(all, c.details.addresses(port, c.machine))

@@ -37,6 +37,7 @@ type machine struct {
 	events     chan event // closing it ends the stream
 	down       bool       // Docker fails every request
 	refused    string     // address that the POP refuses
+	refusals   int
 	backends   map[string]api.Registration
 	log        strings.Builder
 	settings   api.CheckSettings
@@ -161,7 +162,8 @@ func (m *machine) servePOP(w http.ResponseWriter, r *http.Request) {
 			b.Failing = body.Failing
 			m.backends[id] = b
 		case *body.Addr == m.refused:
-			http.Error(w, `{"error":"is refused","field":"addr"}`, http.StatusBadRequest)
+			m.refusals++
+			http.Error(w, `{"error":"is a loopback address","field":"addr"}`, http.StatusBadRequest)
 			return
 		default:
 			m.backends[*body.ID] = body.Registration

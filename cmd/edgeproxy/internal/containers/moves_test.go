@@ -2,6 +2,7 @@ package containers
 
 import (
 	"fmt"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"net/netip"
@@ -101,6 +102,27 @@ func TestAppOnlyOnLoopbackOfTheHost(t *testing.T) {
 	a.NetworkSettings = parseDetails(t, `{"NetworkSettings":{"Networks":{"host":{}}}}`).NetworkSettings
 	m.send(a, "start", "")
 	m.expectProblem("allow_backends")
+}
+
+// TestWaitsForTheAppBehindARefusedPort: Docker answers at a published port while the app still starts.
+func TestWaitsForTheAppBehindARefusedPort(t *testing.T) {
+	published, app := listen(t), httptest.NewUnstartedServer(nil)
+	addr := app.Listener.Addr().String()
+	app.Listener.Close()
+	m := newMachine(t, func(m *machine) { m.refused = "127.0.0.1:" + published })
+	_, port, _ := net.SplitHostPort(addr)
+	a := m.container("a", "port", port)
+	a.NetworkSettings.Ports = map[string][]struct{ HostIP, HostPort string }{port + "/tcp": {{"0.0.0.0", published}}}
+	m.send(a, "start", "")
+	m.await("a refusal", func() bool { return m.refusals > 0 })
+	m.send(m.container("b"), "start", "") // takes longer than the next probe of a
+	m.expect("b: up")
+	ln, err := net.Listen("tcp", addr)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer ln.Close()
+	m.expect("a: up", "b: up")
 }
 
 func TestHostIPs(t *testing.T) {
