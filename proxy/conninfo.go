@@ -30,6 +30,8 @@ type connInfo struct {
 	refused          bool            // by the backend, see mayBeRefused
 	checkingRefusal  bool            // the relay is finding out whether the backend refused the client, see recordRefusal
 	answered         bool            // the backend has sent something
+	greeted          bool            // the backend has spoken first, and has not answered the client yet
+	waited           int32           // ms that checkWait has last seen, or countedWait; atomic
 	inAtAnswer       int32           // bytes from the client before the last answer; not updated after maxRefusal bytes of answers; atomic
 	answers          int32           // number of answers, each to new bytes from the client; those in the negotiation do not count; atomic
 
@@ -187,6 +189,7 @@ func (c *connInfo) recordConnectFailure(choice route.Choice, err error, now time
 // countConnectFailure tells the router that a backend did not answer.
 func (s *Server) countConnectFailure(choice route.Choice, err error, now time.Time) {
 	if exhausted.Is(err) {
+		s.countShortage(err)
 		return // running out of descriptors here is not the backend's failure
 	}
 	if out := s.router.Failed(choice, now); out > 0 {

@@ -33,6 +33,7 @@ func (s *Server) acceptAll(ctx context.Context, ln *net.TCPListener, cl *clientL
 	for ctx.Err() == nil {
 		if s.isFull() {
 			s.Metrics.acceptPauses.Add(1)
+			s.countShortage(errTooManyConns)
 			pause.wait(ctx, errTooManyConns)
 			continue
 		}
@@ -48,6 +49,7 @@ func (s *Server) acceptAll(ctx context.Context, ln *net.TCPListener, cl *clientL
 			// EMFILE, ENFILE, ENOBUFS, ECONNABORTED and others may be gone at the next
 			// try. Open connections go on meanwhile.
 			s.Metrics.acceptErrors.Add(1)
+			s.countShortage(err)
 			pause.wait(ctx, err)
 		}
 	}

@@ -116,7 +116,7 @@ func (w toDestination) Write(b []byte) (int, error) {
 func (d *direction) writeInProcess(b []byte) error {
 	d.phase.Store(writing)
 	defer d.phase.Store(reading)
-	before := d.opposite().bytes.Load()
+	before := d.beginWrite()
 	n, err := d.dst.Write(b)
 	d.countDelivered(int64(n), before)
 	if err != nil {

@@ -70,7 +70,7 @@ func (d *direction) write(b []byte) error {
 // writeAvailable writes as much of rest as dst accepts for now, and removes that from rest.
 func (d *direction) writeAvailable(rest *[]byte) error {
 	for len(*rest) > 0 {
-		before := d.opposite().bytes.Load()
+		before := d.beginWrite()
 		n, err := rawio.Write(d.dst.fd, *rest)
 		if err != nil {
 			return err

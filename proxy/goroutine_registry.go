@@ -130,6 +130,7 @@ func (c *session) check(now time.Time, settings *Settings) {
 	c.up.readAgainAtUrgentData()
 	c.down.readAgainAtUrgentData()
 	quiet := now.Sub(c.lastActive)
+	c.checkWait(c.up.bytes.Load(), c.down.bytes.Load(), max(quiet, 0))
 	switch {
 	case c.up.srcFailed():
 		c.end(endClientReset, true)

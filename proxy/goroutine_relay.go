@@ -49,6 +49,7 @@ type direction struct {
 	session        *session
 	src, dst       *socket
 	phase          atomic.Uint32 // reading, writing or srcEnded
+	begun          atomic.Bool   // see beginWrite
 	foundEmpty     atomic.Bool   // a read found nothing since the last sweep
 	endIfSrcBreaks end           // how the session ends if src breaks
 	endIfDstBreaks end           // how the session ends if dst breaks
@@ -82,6 +83,18 @@ func (d *direction) takeUnreported() int64 {
 	delta := n - d.reportedBytes
 	d.reportedBytes = n
 	return delta
+}
+
+// beginWrite is called before a write to dst. It returns the number of bytes that the opposite direction has
+// written, and 1 if its first write has begun and is not counted yet: the answer can be faster than that.
+func (d *direction) beginWrite() (before int64) {
+	if !d.begun.Load() {
+		d.begun.Store(true)
+	}
+	if before = d.opposite().bytes.Load(); before == 0 && d.opposite().begun.Load() {
+		return 1
+	}
+	return before
 }
 
 // countDelivered counts n bytes written to dst. before is the number of bytes that the opposite

@@ -2,8 +2,10 @@ package proxy
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"os"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -16,13 +18,94 @@ import (
 // listeners that serve several apps is "".
 func (s *Server) Outcomes() map[string]outcome.Counts { return s.web.Outcomes.Counts() }
 
-// countOutcome counts the client at its app, if that is known.
-func (c *connInfo) countOutcome(o outcome.Outcome) {
-	switch v := c.service; {
-	case v.outcomes != nil:
-		v.outcomes.Add(o, c.peer.Addr())
-	case v != &noService && v.handler == nil:
-		c.server.web.Outcomes.Mixed.Add(o, c.peer.Addr())
+// Clients returns the source of Outcomes, for the POP that judges them.
+func (s *Server) Clients() *outcome.Apps { return &s.web.Outcomes }
+
+// shortages counts the times that the server could not take a client.
+type shortages struct{ connections, files atomic.Uint64 }
+
+// Shortages returns how often the server has had to keep clients waiting because it was at MaxConnections, and how
+// often it has been out of file descriptors.
+func (s *Server) Shortages() (connections, files uint64) {
+	return s.shortages.connections.Load(), s.shortages.files.Load()
+}
+
+func (s *Server) countShortage(err error) {
+	if err == errTooManyConns {
+		s.shortages.connections.Add(1)
+	} else if errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE) {
+		s.shortages.files.Add(1)
+	}
+}
+
+// counter returns the counter of the client's app, or nil if that is not known.
+func (c *connInfo) counter() *outcome.Counter {
+	if v := c.service; v.outcomes != nil || v == &noService || v.handler != nil {
+		return v.outcomes
+	}
+	return &c.server.web.Outcomes.Mixed
+}
+
+// wait returns what a relayed client waits for after these numbers of bytes, or the kind 0. Only the start of a
+// connection is judged: later, silence may be an idle session.
+func (c *connInfo) wait(in, out int64, length time.Duration) outcome.Wait {
+	w := outcome.Wait{Client: c.peer.Addr(), Backend: c.slot.Streak(), Began: c.pickedAt, Length: length}
+	switch {
+	case out == 0 && in == 0:
+		w.Kind = outcome.Greeting
+	case out == 0:
+		w.Kind = outcome.FirstAnswer
+	case in > 0 && out <= maxRefusal && atomic.LoadInt32(&c.inAtAnswer) == 0:
+		w.Kind = outcome.AfterGreeting
+	}
+	return w
+}
+
+// countedWait in connInfo.waited means that the client was counted as failed for its wait.
+const countedWait = -1
+
+// checkWait is called about once a second with the time since the last byte. It counts a client that has waited
+// far too long, and reports whether it must be called again even if no byte moves.
+func (c *connInfo) checkWait(in, out int64, quiet time.Duration) (again bool) {
+	if c.connectTime == 0 || c.counter() == nil {
+		return false
+	}
+	w, before := c.wait(in, out, quiet), atomic.LoadInt32(&c.waited)
+	if before == countedWait || !c.counter().HasAnswered(w.Kind) || !atomic.CompareAndSwapInt32(&c.waited, before, clip32(quiet.Milliseconds())) {
+		return false
+	}
+	if c.counter().Waits(w) {
+		atomic.StoreInt32(&c.waited, countedWait)
+		return false
+	}
+	return true
+}
+
+// endWait returns the length of the wait that ends now, and whether checkWait has counted the client.
+func (c *connInfo) endWait() (length time.Duration, counted bool) {
+	if atomic.LoadInt32(&c.waited) == 0 {
+		return 0, false
+	}
+	if ms := atomic.SwapInt32(&c.waited, 0); ms != countedWait {
+		return time.Duration(ms) * time.Millisecond, false
+	}
+	c.counter().EndWait()
+	return time.Since(c.pickedAt), true
+}
+
+// countAnswer is called for the backend's first bytes, and after a greeting also for its first answer.
+func (c *connInfo) countAnswer(kind outcome.Kind) {
+	counter := c.counter()
+	if counter == nil {
+		return
+	}
+	length, counted := c.endWait()
+	if !counter.HasAnswered(kind) { // checkWait has not measured it
+		length = time.Since(c.pickedAt)
+	}
+	counter.Answered(outcome.Wait{Kind: kind, Backend: c.slot.Streak(), Began: c.pickedAt, Length: length})
+	if !counted && kind != outcome.AfterGreeting {
+		counter.AddAt(outcome.Served, c.peer.Addr(), c.slot.Streak())
 	}
 }
 
@@ -36,20 +119,34 @@ var refusals = map[end]outcome.Outcome{
 // countEnd counts a connection that has ended, unless onBackendData has counted it as served. Package web
 // counts the requests of HTTP clients.
 func (c *connInfo) countEnd(why end, byBackend bool, in, out int64, now time.Time) {
+	counter, client := c.counter(), c.peer.Addr()
+	if counter == nil {
+		return
+	}
+	length, counted := c.endWait()
 	switch {
-	case c.answered:
+	case counted:
+		counter.Left(c.wait(in, out, length)) // learns from long polls
+	case c.answered && (length == 0 || byBackend):
 	case c.connectTime == 0:
 		if o, refused := refusals[why]; refused {
-			c.countOutcome(o)
+			counter.Add(o, client)
+		}
+	case c.answered: // with a greeting
+		if o := counter.Left(c.wait(in, out, length)); o != outcome.NoData {
+			counter.AddAt(o, client, c.slot.Streak())
 		}
 	case out > 0:
-		c.countOutcome(outcome.Served)
+		counter.Add(outcome.Served, client)
 	case byBackend && c.slot.CountUnanswered():
-		c.countOutcome(outcome.Closed)
-	case in > 0 && (byBackend || now.Sub(c.pickedAt) >= route.EarlyEnd):
-		c.countOutcome(outcome.Unanswered)
+		counter.Add(outcome.Closed, client)
+	case byBackend && in > 0:
+		counter.Add(outcome.Unanswered, client)
+		counter.AddBreak(client, c.slot.Streak())
+	case byBackend:
+		counter.Add(outcome.NoData, client)
 	default:
-		c.countOutcome(outcome.NoData)
+		counter.AddAt(counter.Left(c.wait(in, out, now.Sub(c.pickedAt))), client, c.slot.Streak())
 	}
 }
 
@@ -65,4 +162,16 @@ func (s *Server) ClosesAtOnce(ctx context.Context, b *mesh.Backend) bool {
 	_ = conn.SetDeadline(time.Now().Add(route.EarlyEnd)) // if it fails, so does the read
 	n, err := conn.Read(make([]byte, 1))
 	return n == 0 && !errors.Is(err, os.ErrDeadlineExceeded)
+}
+
+// SpeaksTLS connects to a backend, and reports whether it answers a TLS handshake within route.EarlyEnd.
+func (s *Server) SpeaksTLS(ctx context.Context, b *mesh.Backend) bool {
+	conn, _, err := s.dial(ctx, b, s.settings.Load().ConnectTimeout)
+	if err != nil {
+		return false
+	}
+	defer conn.Close()
+	ctx, cancel := context.WithTimeout(ctx, route.EarlyEnd)
+	defer cancel()
+	return tls.Client(conn, &tls.Config{InsecureSkipVerify: true}).HandshakeContext(ctx) == nil // it sends no data
 }

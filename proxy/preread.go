@@ -121,6 +121,7 @@ func (c *connInfo) selectService(name string, postgres bool, r *routes) end {
 	var ok bool
 	if c.service, ok = r.byName.Lookup(name); !ok {
 		c.service = &noService
+		c.server.web.Outcomes.AddUnknownName(name, c.peer.Addr(), c.started)
 		c.server.sampledLog.Warn().Stringer("client", c.peer).Str("name", name).Msg("TLS client refused: no service has the requested server name (SNI)")
 		return endUnknownName
 	}

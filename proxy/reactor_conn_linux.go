@@ -231,6 +231,8 @@ func (w *worker) expire(c *conn) {
 		w.end(c, why, c.halfClosed) // reset, so that no side takes it for the end of an answer
 		return
 	}
+	in, out := c.pair.Bytes()
+	moved = c.checkWait(in, out, w.now.Sub(lastActive)) || moved
 	next := lastActive.Add(timeout)
 	if soon := w.now.Add(w.settings.sweepInterval()); moved && soon.Before(next) {
 		next = soon

@@ -83,6 +83,7 @@ func (l *listeners) accept(i, events int) {
 
 // pauseFor pauses accepting after err.
 func (l *listeners) pauseFor(err error) {
+	l.worker.server.countShortage(err)
 	l.paused = true
 	l.watch(false)
 	l.worker.wheel.Set(listenerTimer, l.worker.tickAfter(l.pause.nextDelay(err)))

@@ -18,6 +18,16 @@ const (
 // onBackendData is called when the backend has sent something. in and out are the numbers of bytes
 // that the client and the backend have sent until then.
 func (c *connInfo) onBackendData(in, out int64) {
+	switch {
+	case !c.answered && in == 0:
+		c.greeted = true
+		c.countAnswer(outcome.Greeting)
+	case !c.answered:
+		c.countAnswer(outcome.FirstAnswer)
+	case c.greeted && in > 0:
+		c.greeted = false
+		c.countAnswer(outcome.AfterGreeting)
+	}
 	if out <= maxRefusal && (!c.answered || clip32(in) != c.inAtAnswer) {
 		atomic.StoreInt32(&c.inAtAnswer, clip32(in))
 		if out > negotiationBytes {
@@ -27,7 +37,6 @@ func (c *connInfo) onBackendData(in, out int64) {
 	if !c.answered {
 		c.answered = true
 		c.slot.Answered(true)
-		c.countOutcome(outcome.Served)
 	}
 }
 

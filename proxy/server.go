@@ -172,7 +172,8 @@ type Server struct {
 
 	explainListener sync.Once // runs logListener for the first client that needs it
 
-	httpDescriptors atomic.Int64  // those of HTTP clients, less two for each client
+	httpDescriptors atomic.Int64 // those of HTTP clients, less two for each client
+	shortages       shortages
 	inspectSlot     chan struct{} // semaphore for inspect: full while one runs
 	sessions        registry
 	sweeper         sweeper

@@ -3,18 +3,16 @@
 //
 //	counter := apps.Of("web")
 //	counter.Add(outcome.Served, client)
-//	served, failed, reason := apps.Counts()["web"].Judge()
+//	served, failed, reason := apps.Take()["web"].Judge()
 //
-// Any stranger can cause some failures, such as a broken TLS handshake. These count only for regular
-// clients, and only while no client is served. Package node/internal/outcomes turns the counts into warnings.
+// A scanner can provoke most failures. These count only if a known client has them, or several strangers
+// (counter.go). A wait is a failure only if it is much longer than usual (waits.go). The clients of each backend
+// and of each lost host name are followed too (streak.go, names.go). Package node/internal/outcomes turns all this
+// into warnings.
 package outcome
 
 import (
-	"encoding/binary"
-	"maps"
-	"net/netip"
-	"sync"
-	"sync/atomic"
+	"math/bits"
 )
 
 // Outcome is the result of one client connection or HTTP request: served, or the reason why not.
@@ -29,11 +27,19 @@ const (
 	ConnectFailed
 	ServiceFull
 	Closed
-	BadAnswer
+
+	BadAnswer // the first failure that needs witnesses, because a scanner can provoke it
 	Timeout
 	ServerError
+	Cut
+	BackendTLS
+	NoReplay
+	Rejected
+	Redirected
+	Slow  // it has waited far too long, while later clients of its kind were answered
+	Stuck // as Slow, but none was
 
-	Unanswered // the first failure that a stranger can cause
+	Unanswered // the first failure that counts only for regular clients, and only while none is served
 	Handshake
 	Denied
 	Limited
@@ -52,6 +58,13 @@ var texts = [count]struct{ name, cause string }{
 	BadAnswer:     {"bad_answer", "the backend sends no valid HTTP response"},
 	Timeout:       {"timeout", "the backend does not answer in time"},
 	ServerError:   {"http_error", "the backend answers with a server error (status 5xx)"},
+	Cut:           {"answer_cut", "the backend's answers break off"},
+	BackendTLS:    {"backend_tls", "the backend seems to speak TLS, but the POP sends it plain HTTP"},
+	NoReplay:      {"replay_failed", "the app asks for a replay (Fly-Replay) that the POP cannot make"},
+	Rejected:      {"rejected", "the backend answers with status 400 for pages that it served before"},
+	Redirected:    {"redirect_loop", "the backend's redirects form a loop"},
+	Slow:          {"slow", "the clients wait much longer than usual"},
+	Stuck:         {"stuck", "the backend does not answer the clients' data, and they wait much longer than usual"},
 	Unanswered:    {"unanswered", "the backend does not answer the clients' data"},
 	Handshake:     {"tls_handshake_failed", "the TLS handshake fails"},
 	Denied:        {"denied", "a client rule or deny_clients refuses the clients"},
@@ -112,100 +125,36 @@ func (c Counts) ByName() map[string]uint64 {
 	return named
 }
 
-// Judge returns the numbers of clients that were served and that failed, and the most frequent failure.
-func (c Counts) Judge() (served, failed uint64, reason Outcome) {
-	if c[Served] > 0 {
-		clear(c[Unanswered:])
+// Sample is the state of a Counter, or its change in a period.
+type Sample struct {
+	Counts
+	Witnesses uint64 // a bit for each stranger that has failed; all bits if a known client has
+	Waiting   int64  // clients that were counted as Slow or Stuck, and still wait
+	Blames    bool   // a failure was added to the Streak of a backend
+}
+
+// Plus returns the sum of s and t.
+func (s Sample) Plus(t Sample) Sample {
+	return Sample{s.Counts.Plus(t.Counts), s.Witnesses | t.Witnesses, s.Waiting + t.Waiting, s.Blames || t.Blames}
+}
+
+// Credible returns the counts without the failures that are probably the clients' own fault.
+func (s Sample) Credible() Counts {
+	if bits.OnesCount64(s.Witnesses) < minStrangers {
+		clear(s.Counts[BadAnswer:])
+	} else if s.Counts[Served] > 0 {
+		clear(s.Counts[Unanswered:])
 	}
-	reason = NoBackend
+	return s.Counts
+}
+
+// Judge returns the numbers of clients that were served and that failed, and the most frequent failure.
+func (s Sample) Judge() (served, failed uint64, reason Outcome) {
+	c, reason := s.Credible(), NoBackend
 	for o := NoBackend; o < count; o++ {
 		if c[o] > c[reason] {
 			reason = o
 		}
 	}
 	return c[Served], c.Sum(NoBackend), reason
-}
-
-// regularAfter is the number of times that a regular client has been served. It is also a mask of two bits.
-const regularAfter = 3
-
-// Counter counts the clients of one app. It is safe for concurrent use.
-type Counter struct {
-	counts [count]atomic.Uint64
-	// clients has the latest served clients by their hash. An entry is the hash, with the number of
-	// times that the client was served in its low bits.
-	clients [256]atomic.Uint32
-}
-
-// Add counts a client. It takes no lock and allocates nothing.
-func (c *Counter) Add(o Outcome, client netip.Addr) {
-	hash := hashOf(client)
-	entry := &c.clients[hash>>24]
-	switch known := entry.Load(); {
-	case known == hash|regularAfter:
-	case o >= Unanswered:
-		o = Stranger
-	case o == Served && known&^regularAfter == hash:
-		entry.Store(known + 1)
-	case o == Served:
-		entry.Store(hash + 1)
-	}
-	c.counts[o].Add(1)
-}
-
-// hashOf returns a hash whose two low bits are 0.
-func hashOf(client netip.Addr) uint32 {
-	const golden = 0x9e3779b97f4a7c15 // Fibonacci hashing
-	b := client.As16()
-	return uint32((binary.BigEndian.Uint64(b[:8])*golden+binary.BigEndian.Uint64(b[8:]))*golden>>32) &^ regularAfter
-}
-
-// Apps has a Counter for each app. The zero value is ready, and it is safe for concurrent use.
-type Apps struct {
-	// Mixed counts the clients of listeners that serve several apps. Its app is "".
-	Mixed Counter
-
-	mu    sync.Mutex
-	byApp map[string]*Counter
-}
-
-// Of returns the counter of an app, and creates it if needed.
-func (a *Apps) Of(app string) *Counter {
-	if app == "" {
-		return &a.Mixed
-	}
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if a.byApp == nil {
-		a.byApp = map[string]*Counter{}
-	}
-	if a.byApp[app] == nil {
-		a.byApp[app] = new(Counter)
-	}
-	return a.byApp[app]
-}
-
-// Keep forgets all apps except these.
-func (a *Apps) Keep(apps map[string]bool) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	maps.DeleteFunc(a.byApp, func(app string, _ *Counter) bool { return !apps[app] })
-}
-
-// Counts returns the counts of each app.
-func (a *Apps) Counts() map[string]Counts {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	all := map[string]Counts{"": a.Mixed.load()}
-	for app, c := range a.byApp {
-		all[app] = c.load()
-	}
-	return all
-}
-
-func (c *Counter) load() (counts Counts) {
-	for o := range counts {
-		counts[o] = c.counts[o].Load()
-	}
-	return counts
 }

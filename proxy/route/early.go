@@ -6,6 +6,8 @@ import (
 	"math"
 	"sync/atomic"
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/outcome"
 )
 
 // A backend that accepts connections and hangs up at once, such as a database with all its
@@ -45,6 +47,9 @@ type outcomes struct {
 	unanswered      atomic.Uint64 // connections that the backend ended without a byte
 	unansweredInRow atomic.Int32  // of these, since its last answer or the last SetHollow
 	hollow          atomic.Bool   // see SetHollow
+	broken          atomic.Bool   // see SetBroken
+	speaksTLS       atomic.Bool   // see SetSpeaksTLS
+	streak          outcome.Streak
 }
 
 func (o *outcomes) add(to *atomic.Int32) {
@@ -59,7 +64,7 @@ func (o *outcomes) add(to *atomic.Int32) {
 // hangsUp reports whether the backend is known to hang up early.
 func (s *Slot) hangsUp() bool {
 	o := &s.readUsage().outcomes
-	return o.trialEvery.Load() != 0 || o.hollow.Load()
+	return o.trialEvery.Load() != 0 || o.hollow.Load() || o.broken.Load()
 }
 
 // compareEarlyEnds compares the early ends in a row of s and t, up to earlyInRow. Of two idle
@@ -229,6 +234,9 @@ func (p *quotaPlan) trialTarget(s *selection) *Target {
 	for t := range sample(p.targets, s.random) {
 		o := &t.Slot.readUsage().outcomes
 		every := o.trialEvery.Load()
+		if o.broken.Load() {
+			every = brokenTrialEvery
+		}
 		if every == 0 || o.skippedPicks.Add(1)%every != 0 || wasTried(t.Slot, s.tried) || known.unavailable(t.Slot) {
 			continue
 		}

@@ -111,6 +111,7 @@ func (r *Router) Readmit(id string) bool {
 	s.failedInRow.Store(0)
 	if u := s.usage.Load(); u != nil {
 		u.ejectedInRow = 0
+		u.outcomes.streak.Reset()
 	}
 	return s.ejectedUntil.Swap(0) != 0
 }

@@ -53,6 +53,7 @@ func (r *Router) SetHollow(id string, hollow bool) bool {
 	}
 	r.estimate.hangingUp.Add(-1)
 	o.inRow.Store(0) // its early ends have had this cause
+	o.streak.Reset()
 	r.setTrials(s, 0)
 	return true
 }

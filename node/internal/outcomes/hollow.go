@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/internal/ticks"
+	"github.com/edgeproxy/edgeproxy/mesh"
 	"golang.org/x/sync/errgroup"
 )
 
@@ -34,6 +35,10 @@ func (m *Monitor) CheckHollow(ctx context.Context) {
 func (m *Monitor) checkBackend(ctx context.Context, id string) {
 	b, found := m.router.Snapshot().Backend(id)
 	hollow := found && b.Healthy && !b.Deleted && m.server.ClosesAtOnce(ctx, b)
+	if found && !hollow {
+		s, ok := m.router.Snapshot().BackendService(b.App)
+		m.router.SetSpeaksTLS(id, ok && s.HTTP != "" && b.ProxyOut == mesh.ProxyOff && m.server.SpeaksTLS(ctx, b))
+	}
 	switch {
 	case ctx.Err() != nil || !m.router.SetHollow(id, hollow):
 	case hollow:

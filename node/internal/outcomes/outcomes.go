@@ -4,6 +4,7 @@
 //	go m.Run(ctx, onChange)
 //	go m.CheckHollow(ctx)
 //	failing := m.Failing(now) // of all POPs
+//	found := m.Findings()     // of this POP: backends, lost names and shortages
 //
 // Each POP judges its own counts once a second. It puts the apps that fail, and the number of its new
 // clients, into its load reports as notes. A POP without clients adds nothing.
@@ -33,17 +34,19 @@ const (
 
 // Monitor judges the outcomes of a POP. Its methods are safe for concurrent use.
 type Monitor struct {
-	self   string
-	server *proxy.Server
-	router *route.Router
-	log    zerolog.Logger
-	latest atomic.Pointer[report]
+	self     string
+	server   *proxy.Server
+	router   *route.Router
+	log      zerolog.Logger
+	latest   atomic.Pointer[report]
+	findings atomic.Pointer[Findings]
 }
 
 // New returns the monitor of the POP self.
 func New(self string, server *proxy.Server, router *route.Router, log zerolog.Logger) *Monitor {
 	m := &Monitor{self: self, server: server, router: router, log: log}
 	m.latest.Store(&report{})
+	m.findings.Store(&Findings{})
 	return m
 }
 
@@ -52,16 +55,19 @@ func (m *Monitor) Run(ctx context.Context, onChange func()) {
 	ticker := ticks.NewTicker(time.Second)
 	defer ticker.Stop()
 	var h history
+	f := finder{Monitor: m}
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case now := <-ticker.C:
-			h.add(m.server.Outcomes(), now)
 			snap := m.router.Snapshot()
-			if m.publish(judge(byApp(h.sum(shortWindow, now), snap), byApp(h.sum(longWindow, now), snap))) {
+			h.add(m.server.Clients().Take(), now)
+			short, long := byApp(h.sum(shortWindow, now), snap), byApp(h.sum(longWindow, now), snap)
+			if m.publish(judge(short, long, m.latest.Load().failing)) {
 				onChange()
 			}
+			m.findings.Store(f.find(&h, snap, now))
 		}
 	}
 }
@@ -80,7 +86,7 @@ func Totals(server *proxy.Server, snap *mesh.Snapshot) map[string]outcome.Counts
 
 // byApp moves the counts of the default listener to its app, if it has only one. It drops them if it has none,
 // because its clients are scanners then.
-func byApp(counts map[string]outcome.Counts, snap *mesh.Snapshot) map[string]outcome.Counts {
+func byApp[T interface{ Plus(T) T }](counts map[string]T, snap *mesh.Snapshot) map[string]T {
 	mixed, found := counts[""]
 	if !found {
 		return counts
@@ -104,73 +110,4 @@ func defaultApps(snap *mesh.Snapshot) (apps []string) {
 		}
 	}
 	return apps
-}
-
-// judge returns the report for the counts of the two windows.
-func judge(short, long map[string]outcome.Counts) report {
-	r := report{failing: map[string]Failure{}}
-	for _, app := range slices.Sorted(maps.Keys(long)) {
-		r.lastMinute += newClients(long[app])
-		r.lastSeconds += newClients(short[app])
-		if f, fails := judgeApp(short[app], long[app]); fails && len(r.failing) < maxFailing {
-			r.failing[app] = f
-		}
-	}
-	return r
-}
-
-// judgeApp reports whether most clients of an app fail.
-func judgeApp(short, long outcome.Counts) (f Failure, fails bool) {
-	f = judgeWindow(short, shortWindow)
-	// Clients that wait for a timeout come seldom. So one failure is enough if a busy app has stopped serving.
-	if f.Served == 0 && long[outcome.Served] >= busyClients && short.Sum(outcome.NoBackend) > short.Sum(outcome.Unanswered) {
-		return f, true
-	}
-	if f.Served+f.Failed < minClients {
-		f = judgeWindow(long, longWindow)
-	}
-	return f, f.Failed >= minClients && f.Failed > f.Served
-}
-
-func judgeWindow(c outcome.Counts, window time.Duration) Failure {
-	served, failed, reason := c.Judge()
-	return Failure{Served: served, Failed: failed, Reason: reason.String(), Seconds: int(window.Seconds())}
-}
-
-func newClients(c outcome.Counts) uint64 { return c.Sum(outcome.Served) - c[outcome.Stranger] }
-
-// history has the growth of the counts during the last longWindow.
-type history struct {
-	totals map[string]outcome.Counts
-	steps  []step // the oldest first; only for apps that had clients
-}
-
-type step struct {
-	at     time.Time
-	app    string
-	counts outcome.Counts
-}
-
-// add records the growth since its last call. It forgets the apps that are not in totals.
-func (h *history) add(totals map[string]outcome.Counts, now time.Time) {
-	h.steps = slices.DeleteFunc(h.steps, func(s step) bool {
-		_, served := totals[s.app]
-		return !served || now.Sub(s.at) >= longWindow
-	})
-	for app, counts := range totals {
-		if counts != h.totals[app] {
-			h.steps = append(h.steps, step{now, app, counts.Since(h.totals[app])})
-		}
-	}
-	h.totals = totals
-}
-
-func (h *history) sum(window time.Duration, now time.Time) map[string]outcome.Counts {
-	sums := map[string]outcome.Counts{}
-	for _, s := range h.steps {
-		if now.Sub(s.at) < window-time.Second/2 { // ticks are not exact
-			sums[s.app] = sums[s.app].Plus(s.counts)
-		}
-	}
-	return sums
 }

@@ -20,6 +20,10 @@ type visits struct {
 
 func TestJudgement(t *testing.T) {
 	const regular, scanner = "192.0.2.1", "2001:db8::1"
+	const bot = "192.0.2.66"
+	strangers := func(o outcome.Outcome) []visits {
+		return []visits{{20, 1000, regular, outcome.Served}, {3, 1, "198.51.100.1", o}, {2, 1, "198.51.100.2", o}, {1, 1, "198.51.100.3", o}}
+	}
 	busyBefore := visits{20, 1000, regular, outcome.Served}
 	for name, c := range map[string]struct {
 		visits []visits
@@ -35,6 +39,16 @@ func TestJudgement(t *testing.T) {
 		"only a scanner comes":           {[]visits{busyBefore, {1, 100, scanner, outcome.Unanswered}, {1, 100, scanner, outcome.Handshake}, {1, 100, scanner, outcome.Denied}}, ""},
 		"a scanner got one answer":       {[]visits{{20, 1, scanner, outcome.Served}, {1, 100, scanner, outcome.Handshake}}, ""},
 		"garbage from a regular address": {[]visits{busyBefore, {2, 1, regular, outcome.Served}, {1, 100, regular, outcome.Unanswered}}, ""},
+		"a scanner provokes errors":      {[]visits{busyBefore, {1, 100, scanner, outcome.ServerError}, {1, 100, scanner, outcome.Stuck}}, ""},
+		"it has also got a page":         {[]visits{busyBefore, {2, 1, scanner, outcome.Served}, {1, 100, scanner, outcome.ServerError}}, ""},
+		"the only client fails":          {[]visits{{20, 1, regular, outcome.Served}, {1, 3, regular, outcome.Cut}}, "answer_cut"},
+		"a new app serves no client":     {[]visits{{1, 3, regular, outcome.ServerError}}, "http_error"},
+		"several strangers wait":         {strangers(outcome.Stuck), "stuck"},
+		"several strangers send garbage": {strangers(outcome.Unanswered), ""},
+		"a banned bot keeps trying":      {[]visits{busyBefore, {20, 50, bot, outcome.Served}, {1, 100, bot, outcome.Denied}}, ""},
+		"the only client is denied":      {[]visits{busyBefore, {1, 3, regular, outcome.Denied}}, "denied"},
+		"one path still answers":         {[]visits{{2, 100, regular, outcome.Served}, {1, 3, regular, outcome.Stuck}}, "stuck"},
+		"a few are slow":                 {[]visits{{2, 100, regular, outcome.Served}, {1, 3, regular, outcome.Slow}}, ""},
 		"regular clients get no answer":  {[]visits{busyBefore, {1, 3, regular, outcome.Unanswered}}, "unanswered"},
 	} {
 		var apps outcome.Apps
@@ -44,9 +58,9 @@ func TestJudgement(t *testing.T) {
 			for range v.n {
 				apps.Of("web").Add(v.outcome, netip.MustParseAddr(v.client))
 			}
-			h.add(apps.Counts(), now.Add(-time.Duration(v.ago)*time.Second))
+			h.add(apps.Take(), now.Add(-time.Duration(v.ago)*time.Second))
 		}
-		if got := judge(h.sum(shortWindow, now), h.sum(longWindow, now)).failing["web"]; got.Reason != c.want {
+		if got := judge(h.sum(shortWindow, now), h.sum(longWindow, now), nil).failing["web"]; got.Reason != c.want {
 			t.Errorf("%s: %+v, want the reason %q", name, got, c.want)
 		}
 	}
@@ -77,5 +91,17 @@ func TestReportsCarryFailuresAndNothingIfIdle(t *testing.T) {
 	}
 	if idle := send(report{}, 2); len(idle.Rates) > 0 {
 		t.Errorf("an idle POP sends %v", idle.Rates)
+	}
+}
+
+func TestWarningLastsWhileClientsStillWait(t *testing.T) {
+	before := map[string]Failure{"db": {Reason: "stuck", Failed: 3}}
+	for want, s := range map[int][]outcome.Sample{1: {{Waiting: 3}}, 0: {{}, {Waiting: 3, Counts: outcome.Counts{outcome.Served: 1}}}} {
+		for _, sample := range s {
+			window := map[string]outcome.Sample{"db": sample}
+			if got := judge(window, window, before).failing; len(got) != want {
+				t.Errorf("%+v: %+v", sample, got)
+			}
+		}
 	}
 }

@@ -7,12 +7,16 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/internal/outcome"
+	"github.com/edgeproxy/edgeproxy/internal/shellword"
 	"github.com/edgeproxy/edgeproxy/node/internal/outcomes"
 )
 
 // clientKinds are the warnings about how clients fare.
 var clientKinds = []kind{
 	{id: "clients-fail", severity: outage, command: "edgeproxy backend list", find: failingClients},
+	{id: "backend-fails", severity: outage, local: true, polled: true, find: failingBackends},
+	{id: "name-lost", severity: outage, command: "edgeproxy history --since 1h", local: true, polled: true, find: lostNames},
+	{id: "pop-full", severity: outage, command: "edgeproxy client list", local: true, polled: true, find: fullPOP},
 }
 
 // failureCommands has the commands that show more about a failure, if that is not the list of backends.
@@ -41,4 +45,32 @@ func failingClients(v *view) (all []api.Warning) {
 		})
 	}
 	return all
+}
+
+func failingBackends(v *view) (all []api.Warning) {
+	for _, b := range v.Outcomes.Findings().Backends {
+		cause := outcome.Cause(b.Reason.String())
+		if b.Reason == outcome.Closed {
+			cause = "it breaks their connections without an answer, so it is now the last choice"
+		}
+		all = append(all, api.Warning{App: b.App, Subject: b.ID, Command: "edgeproxy backend drain " + shellword.Quote(b.ID),
+			Text: fmt.Sprintf("%s: the backend %s fails most of its clients, while others serve: %s", cmp.Or(b.App, "(no app)"), b.ID, cause)})
+	}
+	return all
+}
+
+func lostNames(v *view) (all []api.Warning) {
+	for _, n := range v.Outcomes.Findings().LostNames {
+		all = append(all, api.Warning{App: n.App, Subject: n.Name,
+			Text: fmt.Sprintf("%s: clients still ask for %s, which the service had until a change; give it the name again, or undo the change", n.App, n.Name)})
+	}
+	return all
+}
+
+func fullPOP(v *view) []api.Warning {
+	found := v.Outcomes.Findings()
+	if found.OutOfFiles {
+		return warnIf(true, "POP %s is out of file descriptors, so new connections wait or fail; raise LimitNOFILE, or lower max_connections", v.Self)
+	}
+	return warnIf(found.Full, "POP %s has reached max_connections, so new clients of all apps wait; raise the setting, end idle connections, or add a POP", v.Self)
 }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/frontdoor"
+	"github.com/edgeproxy/edgeproxy/internal/outcome"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/health"
 	"github.com/edgeproxy/edgeproxy/node/internal/outcomes"
@@ -34,6 +35,7 @@ type fakePOP struct {
 	unreached []mesh.Fault
 	faults    []mesh.Fault
 	failing   []outcomes.Failure
+	findings  outcomes.Findings
 	state     frontdoor.State
 
 	peer    *fakePOP
@@ -53,6 +55,7 @@ func (p *fakePOP) Unreached() []mesh.Fault                     { return p.unreac
 func (p *fakePOP) State() frontdoor.State                      { return p.state }
 func (p *fakePOP) NotReady() []string                          { return []string{"the disk is full"} }
 func (p *fakePOP) Failing(time.Time) []outcomes.Failure        { return p.failing }
+func (p *fakePOP) Findings() outcomes.Findings                 { return p.findings }
 func (p *fakePOP) Watchers() int                               { return 0 }
 func (p *fakePOP) SetWarnings(w []api.AppWarning, _ time.Time) { p.watched = w }
 
@@ -117,6 +120,11 @@ var causes = map[string]func(*fakePOP){
 	"clients-fail": func(p *fakePOP) {
 		p.failing = []outcomes.Failure{{POP: "us", App: "web", Reason: "timeout", Failed: 5, Seconds: 10}}
 	},
+	"backend-fails": func(p *fakePOP) {
+		p.findings.Backends = []outcomes.BackendFailure{{ID: "a", App: "web", Reason: outcome.Cut}}
+	},
+	"name-lost": func(p *fakePOP) { p.findings.LostNames = []outcome.LostName{{Name: "shop.example", App: "web"}} },
+	"pop-full":  func(p *fakePOP) { p.findings.Full = true },
 	"backends-lost-by-a-change": func(p *fakePOP) {
 		p.facts.Losses = []api.AppWarning{{App: "web", Lost: 3, Warning: api.Warning{Text: "lost"}}}
 	},

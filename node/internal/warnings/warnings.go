@@ -74,6 +74,7 @@ type Readiness interface {
 // Outcomes knows how clients fare.
 type Outcomes interface {
 	Failing(now time.Time) []outcomes.Failure
+	Findings() outcomes.Findings
 }
 
 // POP describes the rest of this POP.

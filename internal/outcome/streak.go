@@ -1,0 +1,69 @@
+package outcome
+
+import "sync/atomic"
+
+const (
+	failingLead = 4 // failures more than successes, from which a backend fails its clients
+	maxLead     = 8 // so that a few successes end that
+	minBreaks   = 5 // in a row, from which a backend is broken
+)
+
+// Streak follows the latest clients of one backend or one host name. A stranger counts once. The zero value
+// is ready, and it is safe for concurrent use.
+type Streak struct {
+	lead      atomic.Int32  // failures minus the successes after them
+	breaks    atomic.Int32  // connections in a row that were ended without an answer
+	strangers atomic.Uint64 // that are counted in these two
+	reason    atomic.Uint32 // the last failure
+	failures  atomic.Uint32 // ever
+}
+
+// Served records that a client was served. It writes nothing while all is well.
+func (s *Streak) Served() {
+	if lead := s.lead.Load(); lead > 1 {
+		s.lead.Store(lead - 1)
+		s.breaks.Store(0)
+	} else if lead > 0 || s.breaks.Load() > 0 {
+		s.Reset()
+	}
+}
+
+// Reset forgets the failures.
+func (s *Streak) Reset() {
+	s.lead.Store(0)
+	s.breaks.Store(0)
+	s.strangers.Store(0)
+}
+
+func (s *Streak) add(o Outcome, witness uint64) {
+	s.failures.Add(1)
+	if witness != KnownWitness && s.strangers.Or(witness)&witness != 0 {
+		return
+	}
+	if o == Closed {
+		s.breaks.Store(min(s.breaks.Load()+1, minBreaks))
+	} else {
+		s.reason.Store(uint32(o))
+		s.lead.Store(min(s.lead.Load()+1, maxLead))
+	}
+}
+
+// Failures returns a number that changes with each failure, or 0 if there is no streak.
+func (s *Streak) Failures() uint32 {
+	if s.lead.Load()+s.breaks.Load() == 0 {
+		return 0
+	}
+	return s.failures.Load()
+}
+
+// Verdict returns Served, or the way in which most of the latest clients have failed. Closed means that
+// nearly all connections were ended without an answer.
+func (s *Streak) Verdict() Outcome {
+	switch {
+	case s.breaks.Load() >= minBreaks:
+		return Closed
+	case s.lead.Load() >= failingLead:
+		return Outcome(s.reason.Load())
+	}
+	return Served
+}

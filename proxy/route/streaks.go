@@ -1,0 +1,43 @@
+package route
+
+import "github.com/edgeproxy/edgeproxy/internal/outcome"
+
+// brokenTrialEvery is the number of picks of which a broken backend gets one, to show whether it works again.
+const brokenTrialEvery = 50
+
+// Streak returns the record of how the backend's latest clients have fared.
+func (s *Slot) Streak() *outcome.Streak { return &s.ensureUsage().outcomes.streak }
+
+// Streaks returns the streaks of the backends whose latest clients have failed, by id.
+func (r *Router) Streaks() map[string]*outcome.Streak {
+	all := map[string]*outcome.Streak{}
+	for _, s := range r.Slots.list() {
+		if o := &s.readUsage().outcomes; o.streak.Failures() > 0 || o.broken.Load() {
+			all[s.ID] = &o.streak
+		}
+	}
+	return all
+}
+
+// SetBroken says whether a backend ends nearly all connections without an answer, while the others of its app
+// serve. It is then the last choice, as one that hangs up early is.
+func (r *Router) SetBroken(id string, broken bool) {
+	if s := r.Slots.find(id); s == nil || s.ensureUsage().outcomes.broken.Swap(broken) == broken {
+		return
+	}
+	if broken {
+		r.estimate.hangingUp.Add(1)
+	} else {
+		r.estimate.hangingUp.Add(-1)
+	}
+}
+
+// SetSpeaksTLS says whether a backend that has closed connections without a byte answers a TLS handshake.
+func (r *Router) SetSpeaksTLS(id string, speaks bool) {
+	if s := r.Slots.find(id); s != nil {
+		s.ensureUsage().outcomes.speaksTLS.Store(speaks)
+	}
+}
+
+// SpeaksTLS returns the last value of SetSpeaksTLS.
+func (s *Slot) SpeaksTLS() bool { return s.readUsage().outcomes.speaksTLS.Load() }
