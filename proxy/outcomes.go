@@ -31,9 +31,9 @@ func (s *Server) Shortages() (connections, files uint64) {
 }
 
 func (s *Server) countShortage(err error) {
-	if err == errTooManyConns {
+	if limit := int64(s.settings.Load().MaxConnections); err == errTooManyConns && limit > 0 && s.Active() >= limit {
 		s.shortages.connections.Add(1)
-	} else if errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE) {
+	} else if err == errTooManyConns || errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE) {
 		s.shortages.files.Add(1)
 	}
 }

@@ -44,6 +44,7 @@ cut off                 | others | none | none        | none    | none  | none  
 restart while cut off   | it     | down | down        | down    | down  | any    | down   | down | any        | any
 restart while cut off   | others | none | none        | none    | none  | none   | none   | none | none       | none
 app dead                | all    | any  | any         | any     | any   | any    | none   | any  | any        | any
+app hangs               | all    | any  | any         | any     | any   | any    | none   | any  | any        | any
 port shut               | it     | any  | none        | none    | none  | none   | none   | none | none       | none
 port shut               | others | none | none        | none    | none  | none   | none   | none | none       | none
 wrong row               | all    | any  | none        | none    | none  | none   | none   | any  | none       | none

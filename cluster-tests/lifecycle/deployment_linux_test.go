@@ -37,12 +37,12 @@ type pop struct {
 
 // deployment is a mesh with all kinds of services, their apps and clients, and a certificate authority.
 type deployment struct {
-	t        *testing.T
-	network  *harness.Network
-	pops     []*pop // in service
-	spare    []*pop // not started yet
-	timeline *timeline
-	appsDead atomic.Bool // see publishedPort
+	t                  *testing.T
+	network            *harness.Network
+	pops               []*pop // in service
+	spare              []*pop // not started yet
+	timeline           *timeline
+	appsDead, appsHang atomic.Bool // see publishedPort
 
 	authority   *harness.CertAuthority
 	publicAddrs atomic.Pointer[[]netip.Addr] // what DNS answers to the authority
@@ -172,7 +172,7 @@ func (d *deployment) addServices() {
 		d.run(args...)
 		if s.backends == ownMachine {
 			ln := harness.ListenAt(d.t, d.network.HostAddr())
-			s.serve(d.t, publishedPort{ln, &d.appsDead}, d.fileCert.Certificate)
+			s.serve(d.t, publishedPort{ln, &d.appsDead, &d.appsHang}, d.fileCert.Certificate)
 			d.run("backend", "add", s.name, "--app", s.name, "--region", "us", "--addr", ln.Addr().String())
 		}
 	}
@@ -188,7 +188,7 @@ func (d *deployment) addAppsBeside(p *pop) {
 		if err != nil {
 			d.t.Fatal(err)
 		}
-		s.serve(d.t, publishedPort{ln, &d.appsDead}, d.fileCert.Certificate)
+		s.serve(d.t, publishedPort{ln, &d.appsDead, &d.appsHang}, d.fileCert.Certificate)
 		id := s.name + "-" + p.name
 		p.backends = append(p.backends, id)
 		d.run("backend", "add", id, "--app", s.name, "--region", p.name, "--addr", ln.Addr().String(), "--pop", p.name)

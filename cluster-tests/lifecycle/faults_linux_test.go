@@ -21,6 +21,11 @@ func killApps(d *deployment) {
 	d.playFault("app dead", nil, func() { d.appsDead.Store(true) }, func() { d.appsDead.Store(false) })
 }
 
+// freezeApps keeps all apps from answering, while their ports accept connections.
+func freezeApps(d *deployment) {
+	d.playFault("app hangs", nil, func() { d.appsHang.Store(true) }, func() { d.appsHang.Store(false) })
+}
+
 // shutPort drops the packets between the first POP and one backend, which the other POPs still reach.
 func shutPort(d *deployment) {
 	b, err := d.pops[0].BackendInfo("tcp")
@@ -128,9 +133,10 @@ func scan(ctx context.Context, addr string) {
 }
 
 // publishedPort is the listener of an app. While dead is set, it closes its connections without a byte.
+// While hangs is set, its writes wait.
 type publishedPort struct {
 	net.Listener
-	dead *atomic.Bool
+	dead, hangs *atomic.Bool
 }
 
 func (l publishedPort) Accept() (net.Conn, error) {
@@ -140,7 +146,7 @@ func (l publishedPort) Accept() (net.Conn, error) {
 			return nil, err
 		}
 		if !l.dead.Load() {
-			return publishedConn{c, l.dead}, nil
+			return publishedConn{c, l.dead, l.hangs}, nil
 		}
 		c.Close()
 	}
@@ -148,10 +154,13 @@ func (l publishedPort) Accept() (net.Conn, error) {
 
 type publishedConn struct {
 	net.Conn
-	dead *atomic.Bool
+	dead, hangs *atomic.Bool
 }
 
 func (c publishedConn) Write(b []byte) (int, error) {
+	for c.hangs.Load() {
+		harness.WaitUntil(context.Background(), time.Now().Add(clientPause))
+	}
 	if c.dead.Load() {
 		c.Close()
 	}

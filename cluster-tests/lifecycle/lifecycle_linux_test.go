@@ -40,6 +40,7 @@ var groups = map[string][]event{
 	},
 	"faults": {
 		{"app dead", killApps},
+		{"app hangs", freezeApps},
 		{"port shut", shutPort},
 		{"link cut", cutLinks},
 		{"wrong row", writeWrongRows},

@@ -73,7 +73,7 @@ func (c *Counter) AddBreak(client netip.Addr, backend *Streak) {
 }
 
 // AddRefusal counts a client as served that the app has refused, as with status 404. Scanners get many such
-// answers, so the client stays a stranger unless it is regular.
+// answers, so the client stays a stranger unless it is regular. The backend's streak stays as it is.
 func (c *Counter) AddRefusal(client netip.Addr) {
 	if hash := hashOf(client); c.timesServed(hash)%regularAfter != 0 {
 		c.clients[hash>>24].Store(0)

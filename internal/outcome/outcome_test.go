@@ -66,6 +66,9 @@ func TestWaitsAreComparedWithEarlierOnes(t *testing.T) {
 		if got := counter.Left(wait(0, 10, mine)); got != c.want {
 			t.Errorf("%s: %s, want %s", name, got, c.want)
 		}
+		if counter.Waits(outcome.Wait{Client: client, Backend: mine, Length: time.Hour}) {
+			t.Errorf("%s: an idle session counts as a wait", name)
+		}
 	}
 }
 

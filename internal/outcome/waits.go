@@ -18,7 +18,7 @@ const (
 	usualDecay    = 16                     // the usual wait loses this fraction with each quicker answer that is learned
 )
 
-// Kind tells apart what the clients of an app wait for, such as the paths of a site.
+// Kind tells apart what the clients of an app wait for, such as the paths of a site. The kind 0 is never judged.
 type Kind uint32
 
 const (
@@ -76,7 +76,7 @@ func (c *Counter) ensureHistory() *history {
 
 // find returns the history of a kind, or nil if the app has not answered it.
 func (c *Counter) find(k Kind) *kindHistory {
-	if h := c.history.Load(); h != nil && h.place(k).kind.Load() == uint32(k) {
+	if h := c.history.Load(); h != nil && k != 0 && h.place(k).kind.Load() == uint32(k) {
 		return h.place(k)
 	}
 	return nil

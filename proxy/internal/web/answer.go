@@ -21,7 +21,9 @@ const maxGathered = 16 << 10
 
 // answer passes an answer on, and leaves its backend. It returns an error if the client has not got all of it.
 func (x *exchange) answer(res *http.Response) error {
-	x.writeHeader(res)
+	if x.writeHeader(res); res.ContentLength < 0 && isStream(res.Header) {
+		x.count() // it may last for days, and each restart of the app cuts it
+	}
 	kept, _ := res.Body.(*keptBody)
 	pending := res.ContentLength != 0 && (kept == nil || kept.isPending())
 	arrived := res.ContentLength == 0 && kept == nil || kept != nil && kept.hasArrived(res.ContentLength)
@@ -95,7 +97,9 @@ func (x *exchange) writeBody(res *http.Response, from io.Reader, pending bool, o
 		from = http.NoBody
 	}
 	for ended := false; !ended; {
+		x.progress.reading.Store(true)
 		n, err := from.Read(piece[:])
+		x.progress.reading.Store(err != nil && err != io.EOF)
 		if ended = err == io.EOF; ended {
 			err = nil
 			onEOF()
@@ -108,6 +112,7 @@ func (x *exchange) writeBody(res *http.Response, from io.Reader, pending bool, o
 			_ = w.control.Flush()
 		}
 		if err != nil {
+			x.progress.cut = true
 			return cmp.Or(x.cause(), fmt.Errorf("the backend's response is incomplete: %w", err))
 		}
 	}

@@ -28,6 +28,7 @@ type exchange struct {
 	started  time.Time
 	body     body
 	response response
+	progress progress
 	err      error // why the POP has answered by itself, or has cut the answer
 
 	goal     search.Goal
@@ -84,6 +85,7 @@ func serveRequest(w http.ResponseWriter, r *http.Request) {
 	case target.Taken:
 		x.fail(errMisdirected)
 	case x.site == nil:
+		s.Outcomes.AddUnknownName(host, x.route.Client.Addr(), x.started)
 		x.fail(errUnknownHost)
 	case s.cfg.Gate.Denies(x.route.Client.Addr(), x.route.App):
 		x.fail(errDenied)
@@ -135,8 +137,9 @@ func (x *exchange) forward() {
 	}
 }
 
-// finish releases what the request holds, and writes the access log.
+// finish releases what the request holds, counts its client, and writes the access log.
 func (x *exchange) finish() {
+	x.count()
 	x.releaseBackend()
 	x.cancel(nil)
 	x.body.close()
@@ -157,6 +160,7 @@ func (x *exchange) checkLocked(now time.Time) {
 	if moved := x.movedBytes(); moved != x.lastBytes || x.lastActive.IsZero() {
 		x.lastBytes, x.lastActive = moved, now
 	}
+	x.checkWaitLocked(now)
 	service, paused := &x.site.service, x.body.waitedFor()
 	limit := cmp.Or(service.IdleTimeout, x.settings.IdleTimeout)
 	begun, picked := x.response.begun.Load(), x.route.Backend != ""

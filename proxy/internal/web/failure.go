@@ -31,6 +31,7 @@ var (
 	errHeaderSize  = &failure{http.StatusRequestHeaderFieldsTooLarge, fmt.Sprintf("the header of the request is larger than %d KB", maxHeaderBytes>>10)}
 	errClientLeft  = &failure{statusClientLeft, "the client closed the connection"}
 	errBroke       = &failure{http.StatusBadGateway, "the app sent no valid response"}
+	errSpeaksTLS   = &failure{http.StatusBadGateway, "the app sent no valid response: it seems to speak TLS, not plain HTTP"}
 	errReplay      = &failure{http.StatusBadGateway, "the request could not be replayed"}
 	errEnded       = &failure{http.StatusBadGateway, "the proxy aborted the request"}
 	errNoBackend   = &failure{http.StatusServiceUnavailable, "no server of the app is available"}

@@ -1,8 +1,11 @@
 package web
 
 import (
+	"cmp"
 	"errors"
 	"net/http"
+	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/internal/outcome"
@@ -11,31 +14,148 @@ import (
 
 var failureOutcomes = map[*failure]outcome.Outcome{
 	errNoBackend: outcome.NoBackend, errBroke: outcome.BadAnswer, errReplay: outcome.BadAnswer, errSilent: outcome.Timeout,
-	errDenied: outcome.Denied, errTooMany: outcome.Limited, errClientLeft: outcome.NoData, errEnded: outcome.NoData,
+	errSpeaksTLS: outcome.BackendTLS, errDenied: outcome.Denied, errTooMany: outcome.Limited, errClientLeft: outcome.NoData, errEnded: outcome.NoData,
 }
 
-// outcome returns what has become of a request whose answer begins with this status.
-func (x *exchange) outcome(status int) outcome.Outcome {
+// progress is what an exchange needs to judge how its client fares.
+type progress struct {
+	reading    atomic.Bool   // the answer has begun, and the next piece is awaited from the backend
+	cut        bool          // exchange.err is from the answer, not from an error page
+	headerWait time.Duration // 0 for a request with a body, whose upload takes time
+
+	// Guarded by client.mu.
+	backend         *outcome.Streak // nil until one is picked
+	since           time.Time       // of the first check that found the answer stalled; zero if it is not
+	length, longest time.Duration   // of the present wait for the backend, and of all
+	overdue         bool            // it was counted while it waited
+	counted         bool
+}
+
+func (x *exchange) wait(length time.Duration) outcome.Wait {
+	r := x.request
+	return outcome.Wait{Kind: outcome.KindOf(r.Method, r.RequestURI), Client: x.route.Client.Addr(), Backend: x.progress.backend, Began: x.started, Length: length}
+}
+
+// checkWaitLocked counts the client as failed if it has waited far too long for its backend. The time in which
+// the client sends or does not read is its own.
+func (x *exchange) checkWaitLocked(now time.Time) {
+	p, begun := &x.progress, x.response.begun.Load()
+	if p.counted || p.backend == nil || !x.body.complete.Load() || begun && !p.reading.Load() {
+		p.since, p.length = time.Time{}, 0
+		return
+	}
+	if p.length = now.Sub(x.lastActive); begun {
+		p.since = cmp.Or(p.since, now)
+		p.length = min(p.length, now.Sub(p.since))
+	}
+	p.longest = max(p.longest, p.length)
+	p.overdue = p.overdue || x.site.outcomes.Waits(x.wait(p.length))
+}
+
+// count counts the client, unless that was done. It is called when the answer ends, or when a stream begins.
+func (x *exchange) count() {
+	if x.site == nil {
+		return
+	}
+	p, counter, status := &x.progress, x.site.outcomes, x.response.status
+	x.client.mu.Lock()
+	counted := p.counted
+	p.counted = true // from now on checkWaitLocked changes only p.since and p.length
+	length := p.length
+	x.client.mu.Unlock()
+	if counted {
+		return
+	}
+	if !p.cut {
+		length = max(p.headerWait, p.longest)
+	}
+	w := x.wait(length)
+	o := x.outcome(w)
+	if o == outcome.Served && x.err == nil && status < http.StatusBadRequest {
+		counter.Answered(w)
+	}
 	switch {
-	case x.err != nil:
-		return x.failureOutcome()
+	case p.overdue:
+		counter.EndWait()
+	case o == outcome.Served && status >= http.StatusBadRequest:
+		counter.AddRefusal(w.Client)
+	case w.Backend == nil || o == outcome.BadAnswer || o == outcome.BackendTLS || o == outcome.NoReplay: // send has blamed the backends
+		counter.Add(o, w.Client)
+	default:
+		counter.AddAt(o, w.Client, w.Backend)
+	}
+}
+
+// outcome returns what has become of the request.
+func (x *exchange) outcome(w outcome.Wait) outcome.Outcome {
+	status, isGet := x.response.status, x.request.Method == http.MethodGet
+	switch {
+	case x.err != nil && !x.progress.cut:
+		return x.failureOutcome(w)
 	case status >= http.StatusInternalServerError && status != http.StatusNotImplemented && status != http.StatusHTTPVersionNotSupported: // scanners provoke these two
 		return outcome.ServerError
+	case x.err != nil && x.progress.reading.Load():
+		return x.cutOutcome(w)
+	case status == http.StatusBadRequest && isGet && x.site.outcomes.HasAnswered(w.Kind):
+		return outcome.Rejected
+	case status/100 == 3 && isGet && x.loops():
+		return outcome.Redirected
 	}
 	return outcome.Served
 }
 
+// cutOutcome is outcome for an answer that has ended while its next piece was awaited.
+func (x *exchange) cutOutcome(w outcome.Wait) outcome.Outcome {
+	f, byPOP := errors.AsType[*failure](x.err)
+	switch {
+	case !byPOP && !x.body.broken.Load(), f == errSilent && x.site.outcomes.HasAnswered(w.Kind):
+		return outcome.Cut
+	case f == errClientLeft:
+		if o := x.site.outcomes.Left(w); o != outcome.NoData {
+			return o
+		}
+	}
+	return outcome.Served
+}
+
+// loops reports whether the answer is a redirect in a loop. One that sets a cookie may lead to another answer.
+func (x *exchange) loops() bool {
+	h, from := x.response.Header(), *x.request.URL
+	if h["Location"] == nil || h["Set-Cookie"] != nil {
+		return false
+	}
+	from.Scheme, from.Host = x.scheme, x.request.Host
+	to, err := from.Parse(h.Get("Location"))
+	return err == nil && x.site.outcomes.Loops(from.String(), to.String())
+}
+
+// blame records that the reserved backend has ended a connection without a valid answer. It returns the failure
+// for the client.
+func (x *exchange) blame(err error) *failure {
+	slot := x.choice.Slot
+	slot.CountUnanswered()
+	if !x.body.broken.Load() && !errors.Is(err, errBodyGone) {
+		x.site.outcomes.AddBreak(x.route.Client.Addr(), slot.Streak())
+	}
+	if slot.SpeaksTLS() || strings.Contains(err.Error(), `"\x15\x03`) { // net/http quotes the start of a TLS alert
+		return errSpeaksTLS
+	}
+	return errBroke
+}
+
 // failureOutcome is outcome for a request that the POP answers by itself.
-func (x *exchange) failureOutcome() outcome.Outcome {
+func (x *exchange) failureOutcome(w outcome.Wait) outcome.Outcome {
 	f, _ := errors.AsType[*failure](x.err)
 	o, listed := failureOutcomes[f]
 	switch {
 	case !listed:
 		return outcome.Stranger
+	case f == errReplay && x.site.service.Replay, f == errNoBackend && x.goal.Only != route.Only{}:
+		return outcome.NoReplay
 	case f == errNoBackend && x.search.Attempts() > 0:
 		return outcome.ConnectFailed
-	case f == errClientLeft && time.Since(x.started) >= route.EarlyEnd:
-		return outcome.Unanswered
+	case f == errClientLeft && w.Backend != nil:
+		return x.site.outcomes.Left(w)
 	}
 	return o
 }

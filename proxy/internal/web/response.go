@@ -31,8 +31,10 @@ func (w *response) begin(status int) {
 	w.begun.Store(true)
 	w.Header()[requestIDHeader] = []string{w.x.id}
 	if site := w.x.site; site != nil {
-		site.counters.observe(status, time.Since(w.x.started))
-		site.outcomes.Add(w.x.outcome(status), w.x.route.Client.Addr())
+		took := time.Since(w.x.started)
+		if site.counters.observe(status, took); w.x.request.ContentLength == 0 {
+			w.x.progress.headerWait = took
+		}
 	}
 }
 
@@ -78,6 +80,7 @@ func (x *exchange) upgrade(res *http.Response) {
 	}
 	defer client.Close()
 	x.response.begin(res.StatusCode)
+	x.count()
 	res.Header.Set(requestIDHeader, x.id)
 	header := bytes.NewBufferString("HTTP/1.1 101 Switching Protocols\r\n")
 	_ = res.Header.Write(header) // a buffer takes everything

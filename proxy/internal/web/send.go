@@ -34,8 +34,9 @@ func (x *exchange) send(out *http.Request) (*http.Response, error) {
 		}
 		x.search.Failed(x.choice)
 		_, unsent := errors.AsType[dialError](err)
+		broke := errBroke
 		if !unsent && x.ctx.Err() == nil {
-			x.choice.Slot.CountUnanswered()
+			broke = x.blame(err)
 		}
 		x.releaseBackend()
 		switch {
@@ -46,13 +47,13 @@ func (x *exchange) send(out *http.Request) (*http.Response, error) {
 		case errors.Is(err, errBodyGone):
 			return nil, errReplay.because(err)
 		case unsent && !x.body.dropped.Load():
-			if !errors.Is(lastErr, errBroke) {
+			if errors.Is(lastErr, errNoBackend) {
 				lastErr = errNoBackend.because(err)
 			}
 		case mayRepeat:
-			mayRepeat, lastErr = false, errBroke.because(err)
+			mayRepeat, lastErr = false, broke.because(err)
 		default:
-			return nil, errBroke.because(err)
+			return nil, broke.because(err)
 		}
 	}
 	return nil, lastErr
