@@ -105,7 +105,7 @@ func otherFamily(v *view) []api.Warning {
 	var names []string
 	var peer netip.Addr
 	for _, p := range v.pops.Peers {
-		if p.Addr.IsValid() && p.Addr.Is4() != v.pops.Self.Addr.Is4() {
+		if p.Addr.IsValid() && v.pops.Self.Addr.IsValid() && p.Addr.Is4() != v.pops.Self.Addr.Is4() {
 			names, peer = append(names, fmt.Sprintf("%s (%s)", p.Name, p.Addr)), p.Addr
 		}
 	}
