@@ -77,7 +77,7 @@ func (x *exchange) count() {
 	switch {
 	case p.overdue:
 		counter.EndWait()
-	case o == outcome.Served && status >= http.StatusBadRequest:
+	case o == outcome.Served && status/100 == 4:
 		counter.AddRefusal(w.Client)
 	case w.Backend == nil || o == outcome.BadAnswer || o == outcome.BackendTLS || o == outcome.NoReplay: // send has blamed the backends
 		counter.Add(o, w.Client)
