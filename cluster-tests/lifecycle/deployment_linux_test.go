@@ -58,7 +58,7 @@ func deploy(t *testing.T) *deployment {
 	}
 	m, network := harness.PlanNetMesh(t, len(popNames), "EDGEPROXY_LOG_LEVEL=info", "EDGEPROXY_DRAIN_SECS=2", "EDGEPROXY_HTTP_ADDR=:80")
 	d := &deployment{t: t, network: network, timeline: &timeline{table: table}, fileCA: harness.NewCA(t)}
-	d.fileCert = d.fileCA.Issue(t, filesName, passthroughName, httpTunnelName)
+	d.fileCert = d.fileCA.Issue(t, filesName, passthroughName, httpTunnelName, websiteName)
 	d.startAuthority()
 	for i, p := range m.POPs {
 		d.spare = append(d.spare, d.prepare(p, i))
