@@ -218,3 +218,11 @@ func TestSplitForFrame(t *testing.T) {
 		}
 	})
 }
+
+func TestNotesOutlastTheRatesThatAreCut(t *testing.T) {
+	note := LoadRate{Region: "\x00warn text"}
+	rates := append(slices.Repeat([]LoadRate{{App: "web", Rate: 1}}, 2*maxLoadRates), note)
+	if got := highestRates(rates); len(got) != maxLoadRates || !slices.Contains(got, note) {
+		t.Errorf("%d rates, the first is %+v", len(got), got[0])
+	}
+}

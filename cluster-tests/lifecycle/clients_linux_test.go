@@ -32,6 +32,7 @@ type client struct {
 	rolledBack *atomic.Bool // that of its POP
 
 	attempts     atomic.Int64 // that have ended
+	finishedAt   atomic.Int64 // unix ns of the end of its last attempt
 	failingSince atomic.Int64 // unix ns of the first of its failed attempts in a row; 0 after a success
 	reconnect    atomic.Bool  // asks it to close the connection that it keeps open
 }
@@ -138,6 +139,7 @@ func (c *client) finish(began time.Time, s symptom, err error) {
 	} else {
 		c.failingSince.Store(0)
 	}
+	c.finishedAt.Store(time.Now().UnixNano())
 	c.attempts.Add(1)
 	<-time.After(clientPause)
 }

@@ -15,7 +15,7 @@ func judge(short, long map[string]outcome.Sample, before map[string]Failure) rep
 		r.lastMinute += newClients(long[app].Counts)
 		r.lastSeconds += newClients(short[app].Counts)
 		f, fails := judgeApp(short[app], long[app])
-		if last := before[app]; !fails && last.Reason == outcome.Stuck.String() && short[app].Waiting > 0 && short[app].Counts[outcome.Served] == 0 {
+		if last, s := before[app], short[app]; last.Reason == outcome.Stuck.String() && s.Waiting > 0 && s.Credible().Sum(outcome.NoBackend)+s.Counts[outcome.Served] == 0 {
 			f, fails = last, true // no new client has come, and the earlier ones still wait
 		}
 		if fails && len(r.failing) < maxFailing {
@@ -31,6 +31,10 @@ func judgeApp(short, long outcome.Sample) (f Failure, fails bool) {
 	c := short.Credible()
 	// Clients that wait for a timeout come seldom. So one failure is enough if a busy app has stopped serving.
 	if f.Served == 0 && long.Counts[outcome.Served] >= busyClients && c.Sum(outcome.NoBackend) > c.Sum(outcome.Slow) {
+		return f, true
+	}
+	// A database may have only one client, which waits for ever.
+	if f.Served == 0 && long.Counts[outcome.Served] >= minClients && c[outcome.Stuck] > 0 && short.Waiting > 0 {
 		return f, true
 	}
 	stuck := c[outcome.Stuck] >= minClients || c[outcome.Stuck] > 0 && short.Witnesses == outcome.KnownWitness && long.Counts[outcome.Stuck] >= minClients

@@ -105,3 +105,14 @@ func TestWarningLastsWhileClientsStillWait(t *testing.T) {
 		}
 	}
 }
+
+func TestOneKnownClientThatWaitsIsEnough(t *testing.T) {
+	waits := outcome.Sample{Counts: outcome.Counts{outcome.Stuck: 1}, Witnesses: outcome.KnownWitness, Waiting: 1}
+	stranger, left, served := waits, waits, outcome.Sample{Counts: outcome.Counts{outcome.Served: 5}}
+	stranger.Witnesses, left.Waiting = 1, 0
+	for short, want := range map[outcome.Sample]bool{waits: true, stranger: false, left: false, waits.Plus(served): false} {
+		if _, fails := judgeApp(short, short.Plus(served)); fails != want {
+			t.Errorf("%+v fails: %t", short, fails)
+		}
+	}
+}

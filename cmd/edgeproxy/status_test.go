@@ -1,0 +1,25 @@
+package main
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/api"
+)
+
+func TestSummaryCutsNoOutage(t *testing.T) {
+	outages := slices.Repeat([]api.Warning{{Text: "down", Severity: api.Outage}}, maxWarnings+2)
+	text := summary(api.Status{Started: time.Now(), Warnings: append(outages, api.Warning{Text: "clock", Severity: api.Risk})})
+	if strings.Count(text, "down") != len(outages) || !strings.Contains(text, "and 1 more") {
+		t.Error(text)
+	}
+}
+
+func TestAdviceStandsBelowAllIsWell(t *testing.T) {
+	text := summary(api.Status{Started: time.Now(), Backends: api.BackendCounts{Total: 1}, Advice: []api.Warning{{Text: "a hint"}}})
+	if !strings.HasPrefix(text, "All is well") || !strings.Contains(text, "\n\nAdvice:\n  a hint\n") {
+		t.Error(text)
+	}
+}
