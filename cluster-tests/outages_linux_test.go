@@ -97,7 +97,7 @@ func outages(certificate *tls.Config) map[string]outage {
 		"tls-silent":    {broken: func(c net.Conn, _ *http.Request) { tls.Server(c, certificate).Handshake(); c.Close() }, want: "seems to speak TLS"},
 		"replay":        {flags: "--replay", broken: says("409 Elsewhere\r\nFly-Replay: region=ap\r\nConnection: close\r\n\r\n"), want: "Fly-Replay"},
 		"one-of-three":  {backends: 3, broken: says500, visitors: []guest{{from: "new", path: "/"}}, want: "one-of-three-0 fails most"},
-		"one-hangs":     {backends: 3, broken: hangs, visitors: []guest{{from: "new", path: "/", patience: 2 * time.Second}, {from: "new", path: "/", patience: 2 * time.Second}}, want: "one-hangs-0 fails most"},
+		"one-hangs":     {backends: 3, broken: hangs, visitors: []guest{known("/", 0), {from: "new", path: "/", patience: 2 * time.Second}, {from: "new", path: "/", patience: 2 * time.Second}}, want: "one-hangs-0 fails most"},
 		"one-breaks":    {backends: 3, broken: func(net.Conn, *http.Request) {}, visitors: []guest{{from: "new", path: "/"}}, want: "the last choice"},
 		"one-db-breaks": {backends: 3, tcp: true, broken: func(net.Conn, *http.Request) {}, visitors: []guest{{from: "new", path: "/"}}, want: "the last choice"},
 
