@@ -53,3 +53,14 @@ func TestPutAndDelete(t *testing.T) {
 		}
 	}
 }
+
+func TestChecksThatAPOPLacks(t *testing.T) {
+	for check, refused := range map[string]bool{"grpc": true, " grpcs service=a": true, "https": false, "http path=/grpc": false} {
+		change := options.Change{Values: map[string]any{"health_check": check}, Lacking: func(ability string) []string {
+			return map[string][]string{"grpc-checks": {"old"}}[ability]
+		}}
+		if err := change.CheckKnown(sqlite.Services); errors.Is(err, api.ErrConflict) != refused {
+			t.Errorf("%q: %v", check, err)
+		}
+	}
+}
