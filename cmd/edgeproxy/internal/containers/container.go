@@ -94,12 +94,12 @@ func (c *container) register(ctx context.Context) (refusals error) {
 		if err == nil {
 			return nil
 		}
-		c.answered.Store("")
+		answered := c.answered.Swap("") == tried.addr
 		left, refusals = slices.Delete(left, i, i+1), errors.Join(refusals, err)
 		if i < len(left) || firstAnswer(left) >= 0 { // a published port answers before the app does
 			continue
 		}
-		if strings.HasPrefix(tried.addr, "127.") && strings.Contains(err.Error(), "loopback") { // and not the token, for example
+		if answered && strings.HasPrefix(tried.addr, "127.") && strings.Contains(err.Error(), "loopback") { // and not the token, for example
 			return fmt.Errorf("it answers only at %s: let it listen on 0.0.0.0, or set allow_backends: 127.0.0.1/32 at the POP: %w", tried.addr, refusals)
 		}
 		break
