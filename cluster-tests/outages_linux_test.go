@@ -193,7 +193,8 @@ func TestOutagesAreNamed(t *testing.T) {
 		warnings := func() map[string]string {
 			byApp := map[string]string{}
 			for _, w := range m.POPs[1].Status(t).Warnings {
-				if w.Help != "pop-fault" { // both POPs want the same addresses
+				// Both POPs want the same addresses, and setUp may pause the second one until its link breaks.
+				if w.Help != "pop-fault" && !strings.HasSuffix(w.Text, "(down)") {
 					byApp[w.App] += w.Text + "\n"
 				}
 			}
