@@ -31,6 +31,7 @@ type connInfo struct {
 	checkingRefusal  bool            // the relay is finding out whether the backend refused the client, see recordRefusal
 	answered         bool            // the backend has sent something
 	greeted          bool            // the backend has spoken first, and has not answered the client yet
+	uncounted        bool            // the client has got only a greeting, and is counted later; see countAnswer
 	waited           int32           // ms that checkWait has last seen, or countedWait; atomic
 	inAtAnswer       int32           // bytes from the client before the last answer; not updated after maxRefusal bytes of answers; atomic
 	answers          int32           // number of answers, each to new bytes from the client; those in the negotiation do not count; atomic

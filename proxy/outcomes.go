@@ -71,7 +71,7 @@ func (c *connInfo) checkWait(in, out int64, quiet time.Duration) (again bool) {
 		return false
 	}
 	w, before := c.wait(in, out, quiet), atomic.LoadInt32(&c.waited)
-	if before == countedWait || !c.counter().HasAnswered(w.Kind) || !atomic.CompareAndSwapInt32(&c.waited, before, clip32(quiet.Milliseconds())) {
+	if before == countedWait || !c.counter().Judges(w) || !atomic.CompareAndSwapInt32(&c.waited, before, clip32(quiet.Milliseconds())) {
 		return false
 	}
 	if c.counter().Waits(w) {
@@ -93,19 +93,22 @@ func (c *connInfo) endWait() (length time.Duration, counted bool) {
 	return time.Since(c.pickedAt), true
 }
 
-// countAnswer is called for the backend's first bytes, and after a greeting also for its first answer.
+// countAnswer is called for the backend's first bytes, and after a greeting also for its first answer. If the app
+// usually sends both, a greeting is no success yet: the client counts with the answer, or when it ends.
 func (c *connInfo) countAnswer(kind outcome.Kind) {
 	counter := c.counter()
 	if counter == nil {
 		return
 	}
-	length, counted := c.endWait()
-	if !counter.HasAnswered(kind) { // checkWait has not measured it
-		length = time.Since(c.pickedAt)
+	w := outcome.Wait{Kind: kind, Client: c.peer.Addr(), Backend: c.slot.Streak(), Began: c.pickedAt}
+	if w.Length, w.Overdue = c.endWait(); !counter.Judges(w) { // checkWait has not measured it
+		w.Length = time.Since(c.pickedAt)
 	}
-	counter.Answered(outcome.Wait{Kind: kind, Backend: c.slot.Streak(), Began: c.pickedAt, Length: length})
-	if !counted && kind != outcome.AfterGreeting {
-		counter.AddAt(outcome.Served, c.peer.Addr(), c.slot.Streak())
+	counter.Answered(w)
+	due := !w.Overdue && (kind != outcome.AfterGreeting || c.uncounted)
+	c.uncounted = due && kind == outcome.Greeting && counter.Judges(outcome.Wait{Kind: outcome.AfterGreeting, Began: c.pickedAt})
+	if due && !c.uncounted {
+		counter.AddAt(outcome.Served, w)
 	}
 }
 
@@ -126,15 +129,21 @@ func (c *connInfo) countEnd(why end, byBackend bool, in, out int64, now time.Tim
 	length, counted := c.endWait()
 	switch {
 	case counted:
-		counter.Left(c.wait(in, out, length)) // learns from long polls
+		w := c.wait(in, out, length)
+		w.Overdue = true
+		counter.Left(w) // learns from long polls
 	case c.answered && (length == 0 || byBackend):
+		c.countGreeted()
 	case c.connectTime == 0:
 		if o, refused := refusals[why]; refused {
 			counter.Add(o, client)
 		}
 	case c.answered: // with a greeting
-		if o := counter.Left(c.wait(in, out, length)); o != outcome.NoData {
-			counter.AddAt(o, client, c.slot.Streak())
+		w := c.wait(in, out, length)
+		if o := counter.Left(w); o != outcome.NoData {
+			counter.AddAt(o, w)
+		} else {
+			c.countGreeted()
 		}
 	case out > 0:
 		counter.Add(outcome.Served, client)
@@ -142,11 +151,19 @@ func (c *connInfo) countEnd(why end, byBackend bool, in, out int64, now time.Tim
 		counter.Add(outcome.Closed, client)
 	case byBackend && in > 0:
 		counter.Add(outcome.Unanswered, client)
-		counter.AddBreak(client, c.slot.Streak())
+		counter.AddBreak(c.wait(in, out, 0))
 	case byBackend:
 		counter.Add(outcome.NoData, client)
 	default:
-		counter.AddAt(counter.Left(c.wait(in, out, now.Sub(c.pickedAt))), client, c.slot.Streak())
+		w := c.wait(in, out, now.Sub(c.pickedAt))
+		counter.AddAt(counter.Left(w), w)
+	}
+}
+
+// countGreeted counts a client as served that has ended after the greeting. That says nothing about its backend.
+func (c *connInfo) countGreeted() {
+	if c.uncounted {
+		c.counter().Add(outcome.Served, c.peer.Addr())
 	}
 }
 

@@ -36,49 +36,63 @@ type Counter struct {
 }
 
 // Add counts a client.
-func (c *Counter) Add(o Outcome, client netip.Addr) {
-	switch hash := hashOf(client); {
+func (c *Counter) Add(o Outcome, client netip.Addr) { c.AddAt(o, Wait{Client: client}) }
+
+// AddAt counts the client of a wait. It also adds it to the streak of w.Backend, unless that is nil.
+func (c *Counter) AddAt(o Outcome, w Wait) {
+	switch hash := hashOf(w.Client); {
 	case o == Served:
-		c.remember(hash)
-	case o >= Unanswered && c.timesServed(hash) < regularAfter:
+		if c.remember(hash); w.Backend != nil {
+			w.Backend.Served()
+		}
+	case o.needsRegular() && c.timesServed(hash) < regularAfter:
 		o = Stranger
-	case o >= Denied:
+	case o.isRefusal():
 		n := bits.OnesCount64(c.refused.Or(bitOf(hash)) | bitOf(hash))
 		if n >= manyRefused || 2*n > bits.OnesCount64(c.regulars.Load()) { // otherwise it is a ban
 			c.witnesses.Store(KnownWitness)
 		}
-	case o >= BadAnswer && c.counts[Served].Load() == 0: // no client has had the chance to become known
+	case o.needsWitnesses() && c.counts[Served].Load() == 0 && c.expects(w.Kind): // no client has had the chance to become known
 		c.witnesses.Store(KnownWitness)
-	case o >= BadAnswer:
-		c.witnesses.Or(c.witness(hash))
+	case o.needsWitnesses():
+		c.witnesses.Or(c.witnessOf(w))
 	}
 	c.counts[o].Add(1)
-}
-
-// AddAt counts a client that has reached a backend.
-func (c *Counter) AddAt(o Outcome, client netip.Addr, backend *Streak) {
-	if c.Add(o, client); o == Served {
-		backend.Served()
-	} else if o >= BadAnswer && o < Unanswered {
-		backend.add(o, c.witness(hashOf(client)))
-		c.blames.Store(true)
+	if o.blamesBackend() && w.Backend != nil {
+		c.blame(o, w)
 	}
 }
 
-// AddBreak records that a backend has ended a client's connection without an answer. It does not count the
+// AddBreak records that w.Backend has ended a client's connection without an answer. It does not count the
 // client, which another backend may serve.
-func (c *Counter) AddBreak(client netip.Addr, backend *Streak) {
-	backend.add(Closed, c.witness(hashOf(client)))
+func (c *Counter) AddBreak(w Wait) { c.blame(Closed, w) }
+
+func (c *Counter) blame(o Outcome, w Wait) {
+	if o.hasAnswer() {
+		w.Backend.endBreaks()
+	}
+	w.Backend.add(o, c.witnessOf(w))
 	c.blames.Store(true)
 }
 
 // AddRefusal counts a client as served that the app has refused, as with status 404. Scanners get many such
-// answers, so the client stays a stranger unless it is regular. The backend's streak stays as it is.
-func (c *Counter) AddRefusal(client netip.Addr) {
-	if hash := hashOf(client); c.timesServed(hash)%regularAfter != 0 {
+// answers, so the client stays a stranger unless it is regular. For the backend it is an answer, but no success.
+func (c *Counter) AddRefusal(w Wait) {
+	if hash := hashOf(w.Client); c.timesServed(hash)%regularAfter != 0 {
 		c.clients[hash>>24].Store(0)
 	}
-	c.counts[Served].Add(1)
+	if c.counts[Served].Add(1); w.Backend != nil {
+		w.Backend.endBreaks()
+	}
+}
+
+// witnessOf is witness for the client of a wait. A client that asks for a path that was never served is a stranger,
+// because a scanner also fetches pages that exist.
+func (c *Counter) witnessOf(w Wait) uint64 {
+	if !c.expects(w.Kind) {
+		return bitOf(hashOf(w.Client))
+	}
+	return c.witness(hashOf(w.Client))
 }
 
 func (c *Counter) timesServed(hash uint32) uint32 {

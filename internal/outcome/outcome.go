@@ -71,6 +71,16 @@ var texts = [count]struct{ name, cause string }{
 	Limited:       {"client_limit", "the clients exceed the per-client limits"},
 }
 
+func (o Outcome) needsWitnesses() bool { return o >= BadAnswer }
+func (o Outcome) needsRegular() bool   { return o >= Unanswered }
+func (o Outcome) isRefusal() bool      { return o == Denied || o == Limited }
+func (o Outcome) blamesBackend() bool  { return o.needsWitnesses() && !o.needsRegular() }
+
+// hasAnswer reports whether the backend has failed the client with an answer, or with the start of one.
+func (o Outcome) hasAnswer() bool {
+	return o == ServerError || o == Cut || o == Rejected || o == Redirected
+}
+
 // String returns the name in metrics, JSON and reports.
 func (o Outcome) String() string { return texts[o].name }
 
@@ -106,8 +116,18 @@ func (c Counts) Since(earlier Counts) (growth Counts) {
 	return growth
 }
 
-// Sum returns the number of clients with the outcomes from first on.
-func (c Counts) Sum(first Outcome) (n uint64) {
+// Total returns the number of all clients.
+func (c Counts) Total() uint64 { return c.sum(Served) }
+
+// Failed returns the number of clients that have failed.
+func (c Counts) Failed() uint64 { return c.sum(NoBackend) }
+
+// FailedOutright is Failed without the clients that have only waited, and without the outcomes that count only for
+// regular clients.
+func (c Counts) FailedOutright() uint64 { return c.Failed() - c.sum(Slow) }
+
+// sum returns the number of clients with the outcomes from first on.
+func (c Counts) sum(first Outcome) (n uint64) {
 	for _, clients := range c[first:] {
 		n += clients
 	}
@@ -156,5 +176,5 @@ func (s Sample) Judge() (served, failed uint64, reason Outcome) {
 			reason = o
 		}
 	}
-	return c[Served], c.Sum(NoBackend), reason
+	return c[Served], c.Failed(), reason
 }

@@ -26,7 +26,7 @@ func BenchmarkAnswer(b *testing.B) {
 	for b.Loop() {
 		w.Kind = outcome.KindOf("GET", "/products/1234/reviews?page=2")
 		c.Answered(w)
-		c.AddAt(outcome.Served, w.Client, w.Backend)
+		c.AddAt(outcome.Served, w)
 	}
 }
 
@@ -52,12 +52,14 @@ func TestWaitsAreComparedWithEarlierOnes(t *testing.T) {
 		answered []outcome.Wait
 		want     outcome.Outcome // of a client that came at noon, and has left after 10 s
 	}{
-		"never answered":                {nil, outcome.NoData},
-		"was quick":                     {[]outcome.Wait{wait(-5, 0, mine)}, outcome.Stuck},
-		"had long polls":                {[]outcome.Wait{wait(-50, 25, mine), wait(-5, 0, mine)}, outcome.NoData},
-		"its backend answers others":    {[]outcome.Wait{wait(5, 0, mine)}, outcome.NoData},
-		"only another backend does":     {[]outcome.Wait{wait(5, 0, other)}, outcome.Slow},
-		"a long wait is long forgotten": {slices.Concat([]outcome.Wait{wait(-500, 25, mine)}, slices.Repeat([]outcome.Wait{wait(-6, 0, mine), wait(-5, 0, mine)}, 30)), outcome.Stuck},
+		"never answered":                 {nil, outcome.NoData},
+		"was quick":                      {[]outcome.Wait{wait(-5, 0, mine)}, outcome.Stuck},
+		"had long polls":                 {[]outcome.Wait{wait(-50, 25, mine), wait(-5, 0, mine)}, outcome.NoData},
+		"its backend answers others":     {[]outcome.Wait{wait(5, 0, mine)}, outcome.NoData},
+		"only another backend does":      {[]outcome.Wait{wait(5, 0, other)}, outcome.Slow},
+		"had a long poll before a burst": {slices.Concat([]outcome.Wait{wait(-1500, 25, mine)}, slices.Repeat([]outcome.Wait{wait(-6, 0, mine), wait(-5, 0, mine)}, 30)), outcome.NoData},
+		"a long wait is long forgotten":  {[]outcome.Wait{wait(-4000, 25, mine), wait(-2000, 0, mine), wait(-5, 0, mine)}, outcome.Stuck},
+		"was last answered days ago":     {[]outcome.Wait{wait(-200_000, 0, mine)}, outcome.NoData},
 	} {
 		var counter outcome.Counter
 		for _, w := range c.answered {
@@ -78,7 +80,7 @@ func TestStreakCountsAStrangerOnce(t *testing.T) {
 	repeat := func(n int, o outcome.Outcome, addr string, want outcome.Outcome) {
 		t.Helper()
 		for range n {
-			c.AddAt(o, netip.MustParseAddr(addr), &s)
+			c.AddAt(o, outcome.Wait{Client: netip.MustParseAddr(addr), Backend: &s})
 		}
 		if got := s.Verdict(); got != want {
 			t.Errorf("after %d times %s for %s: %s, want %s", n, o, addr, got, want)
@@ -113,5 +115,78 @@ func TestLostNames(t *testing.T) {
 	}
 	if lost := apps.LostNames(); len(lost) != 1 || lost[0].Name != "*.shop.example" || lost[0].App != "web" {
 		t.Errorf("%+v", lost)
+	}
+}
+
+func TestOverdueWaitIsNotUsual(t *testing.T) {
+	poll := outcome.KindOf("GET", "/poll")
+	for name, c := range map[string]struct {
+		kind  outcome.Kind
+		next  time.Duration // a wait after one of 2 minutes
+		fails bool
+	}{
+		"the home page hangs again": {outcome.HomePage, 6 * time.Second, true},
+		"a database hangs again":    {outcome.AfterGreeting, 6 * time.Second, true},
+		"a path hangs for longer":   {poll, 4 * time.Minute, true},
+		"a second long poll":        {poll, 2 * time.Minute, false},
+	} {
+		var counter outcome.Counter
+		w := outcome.Wait{Kind: c.kind, Client: client, Began: time.Now()}
+		counter.Answered(w)
+		w.Length = 2 * time.Minute
+		w.Overdue = counter.Waits(w)
+		counter.Answered(w)
+		if w.Length = c.next; counter.Waits(w) != c.fails {
+			t.Errorf("%s: want a failure: %t", name, c.fails)
+		}
+	}
+}
+
+func TestRefusalIsNotTakenForAGreeting(t *testing.T) {
+	var c outcome.Counter
+	now := time.Now()
+	for i, kind := range []outcome.Kind{outcome.Greeting, outcome.FirstAnswer, outcome.Greeting} {
+		c.Answered(outcome.Wait{Kind: kind, Began: now.Add(time.Duration(i) * time.Second)})
+		silent := outcome.Wait{Kind: outcome.Greeting, Client: client, Began: now.Add(time.Minute), Length: time.Minute}
+		if got := c.Waits(silent); got != (kind == outcome.Greeting) {
+			t.Errorf("after answer %d a silent client fails: %t", i, got)
+		}
+	}
+}
+
+func TestOneAddressIsAWitnessOnlyForPagesThatExist(t *testing.T) {
+	for _, pages := range []int{0, 3} { // that it has fetched before
+		for path, want := range map[string]uint64{"/.env": 0, "/": 9, "/cart": 9} {
+			var apps outcome.Apps
+			c := apps.Of("web")
+			c.Answered(outcome.Wait{Kind: outcome.KindOf("GET", "/cart")})
+			for range pages {
+				c.Add(outcome.Served, client)
+			}
+			w := outcome.Wait{Kind: outcome.KindOf("GET", path), Client: client, Backend: new(outcome.Streak)}
+			for range 9 {
+				c.AddAt(outcome.ServerError, w)
+			}
+			if _, failed, _ := apps.Take()["web"].Judge(); failed != want || want == 0 && w.Backend.Verdict() != outcome.Served {
+				t.Errorf("%s after %d pages: %d failed, the backend has %s", path, pages, failed, w.Backend.Verdict())
+			}
+		}
+	}
+}
+
+func TestAnyAnswerEndsTheBreaks(t *testing.T) {
+	var c outcome.Counter
+	for range 3 {
+		c.Add(outcome.Served, client)
+	}
+	for status, answer := range map[int]func(outcome.Wait){404: c.AddRefusal, 500: func(w outcome.Wait) { c.AddAt(outcome.ServerError, w) }} {
+		w := outcome.Wait{Client: client, Backend: new(outcome.Streak)}
+		for range 5 {
+			c.AddBreak(w)
+		}
+		before := w.Backend.Verdict()
+		if answer(w); before != outcome.Closed || w.Backend.Verdict() != outcome.Served {
+			t.Errorf("status %d turns %s into %s", status, before, w.Backend.Verdict())
+		}
 	}
 }

@@ -6,6 +6,9 @@ const (
 	failingLead = 4 // failures more than successes, from which a backend fails its clients
 	maxLead     = 8 // so that a few successes end that
 	minBreaks   = 5 // in a row, from which a backend is broken
+
+	// A backend serves if it has had this many successes, and this many for each failure.
+	minServed, servedPerFailure = 3, 4
 )
 
 // Streak follows the latest clients of one backend or one host name. A stranger counts once. The zero value
@@ -16,16 +19,40 @@ type Streak struct {
 	strangers atomic.Uint64 // that are counted in these two
 	reason    atomic.Uint32 // the last failure
 	failures  atomic.Uint32 // ever
+	served    atomic.Uint32 // ever
 }
 
-// Served records that a client was served. It writes nothing while all is well.
+// Served records that a client was served.
 func (s *Streak) Served() {
+	s.served.Add(1)
 	if lead := s.lead.Load(); lead > 1 {
 		s.lead.Store(lead - 1)
 		s.breaks.Store(0)
 	} else if lead > 0 || s.breaks.Load() > 0 {
 		s.Reset()
 	}
+}
+
+// endBreaks records an answer that is no success.
+func (s *Streak) endBreaks() {
+	if s.breaks.Load() == 0 {
+		return
+	}
+	if s.breaks.Store(0); s.lead.Load() == 0 {
+		s.Reset()
+	}
+}
+
+// Tally has the numbers of all successes and failures of a Streak at one moment.
+type Tally struct{ served, failures uint32 }
+
+// Tally returns the present numbers, for ServesSince.
+func (s *Streak) Tally() Tally { return Tally{s.served.Load(), s.failures.Load()} }
+
+// ServesSince reports whether several clients were served since an earlier tally, and few have failed.
+func (s *Streak) ServesSince(t Tally) bool {
+	served, failures := s.served.Load()-t.served, s.failures.Load()-t.failures
+	return served >= minServed && served/servedPerFailure >= failures && s.Verdict() == Served
 }
 
 // Reset forgets the failures.

@@ -15,7 +15,8 @@ const (
 	minLeft    = time.Second     // if the client has given up
 
 	learnInterval = 250 * time.Millisecond // for one kind, so that a busy app rarely writes
-	usualDecay    = 16                     // the usual wait loses this fraction with each quicker answer that is learned
+	learnPeriod   = 30 * time.Minute       // the usual wait is the longest of the last two periods with an answer
+	maxKindAge    = 48                     // periods without an answer, after which a kind is no longer judged
 )
 
 // Kind tells apart what the clients of an app wait for, such as the paths of a site. The kind 0 is never judged.
@@ -27,6 +28,14 @@ const (
 	AfterGreeting                 // the answer to the client's first message
 	HomePage                      // GET /, which is expected to be quick even if it was never answered
 )
+
+// mayPoll reports whether clients of this kind can be long polls.
+func (k Kind) mayPoll() bool { return k == FirstAnswer || k.isPath() }
+
+// isPath reports whether k is an HTTP request other than HomePage.
+func (k Kind) isPath() bool { return k&pathBit != 0 }
+
+const pathBit = 1 << 31
 
 // KindOf returns the kind of an HTTP request. It ignores the values in the query, and the parts of the path
 // that have a digit, which are mostly IDs.
@@ -48,7 +57,7 @@ func KindOf(method, uri string) Kind {
 			_, rest, _ = strings.Cut(rest, "&")
 		}
 	}
-	return Kind(hash | 1<<31)
+	return Kind(hash | pathBit)
 }
 
 // history has what an app has answered. Of two entries with the same place the later one stays. Readers may see
@@ -60,9 +69,34 @@ type history struct {
 
 type kindHistory struct {
 	kind    atomic.Uint32
-	usual   atomic.Int64           // the longest recent wait that was no failure
+	period  atomic.Int64           // of the latest answer, see periodOf
+	longest atomic.Int64           // wait in that period
+	earlier atomic.Int64           // longest of the period with an answer before it
 	began   atomic.Int64           // unix ns, of the latest client that was answered
 	backend atomic.Pointer[Streak] // that answered it
+}
+
+func periodOf(t time.Time) int64 { return t.Unix() / int64(learnPeriod/time.Second) }
+
+func (h *kindHistory) usual() time.Duration {
+	return time.Duration(max(h.longest.Load(), h.earlier.Load()))
+}
+
+// learn makes the length of a wait usual. An overdue wait was a hang or the first long poll of its kind, so it
+// raises the limit only a little above its own length.
+func (h *kindHistory) learn(w Wait) {
+	if period := periodOf(w.Began.Add(w.Length)); period > h.period.Load() && h.period.Swap(period) != period {
+		h.earlier.Store(h.longest.Swap(0))
+	}
+	if w.Overdue && !w.Kind.mayPoll() {
+		return
+	}
+	if w.Overdue {
+		w.Length /= lateFactor - 1
+	}
+	if int64(w.Length) > h.longest.Load() && w.Length > minLeft/lateFactor { // a shorter one changes no verdict
+		h.longest.Store(int64(w.Length))
+	}
 }
 
 func (h *history) place(k Kind) *kindHistory { return &h.kinds[uint32(k)*0x9e3779b1>>24] }
@@ -82,9 +116,25 @@ func (c *Counter) find(k Kind) *kindHistory {
 	return nil
 }
 
-// HasAnswered reports whether Answered was called for a kind. Only such waits are judged: the others may be
-// long polls or idle sessions.
+// HasAnswered reports whether Answered was called for a kind.
 func (c *Counter) HasAnswered(k Kind) bool { return c.find(k) != nil }
+
+// expects reports whether the app should be able to serve a kind.
+func (c *Counter) expects(k Kind) bool { return !k.isPath() || c.HasAnswered(k) }
+
+// Judges reports whether a wait can be a failure. If the app has not answered its kind lately, it may be a long
+// poll or an idle session.
+func (c *Counter) Judges(w Wait) bool {
+	h := c.find(w.Kind)
+	if h == nil || periodOf(w.Began)-h.period.Load() > maxKindAge {
+		return w.Kind == HomePage
+	}
+	if w.Kind == Greeting { // a backend that waits for its clients also speaks first when it refuses one
+		first := c.find(FirstAnswer)
+		return first == nil || first.began.Load() < h.began.Load()
+	}
+	return true
+}
 
 // Wait is the wait of a client for a backend.
 type Wait struct {
@@ -93,20 +143,21 @@ type Wait struct {
 	Backend *Streak
 	Began   time.Time     // when the client came
 	Length  time.Duration // the longest time without a byte
+	Overdue bool          // Waits has counted it
 }
 
 // Answered learns from a wait that has ended with an answer.
 func (c *Counter) Answered(w Wait) {
 	h := c.ensureHistory().place(w.Kind)
-	usual, began := time.Duration(h.usual.Load()), w.Began.UnixNano()
 	if h.kind.Load() != uint32(w.Kind) {
 		h.kind.Store(uint32(w.Kind))
-		usual = 0
-	} else if w.Length <= max(usual, minLeft/lateFactor) && time.Duration(began-h.began.Load()).Abs() < learnInterval {
-		return
+		h.longest.Store(0)
+		h.earlier.Store(0)
+		h.began.Store(0)
 	}
-	h.usual.Store(int64(max(w.Length, usual-usual/usualDecay)))
-	if w.Length < minWait { // the end of a long wait does not show that new clients are answered
+	h.learn(w)
+	// The end of a long wait does not show that new clients are answered.
+	if began := w.Began.UnixNano(); w.Length < minWait && time.Duration(began-h.began.Load()).Abs() >= learnInterval {
 		h.began.Store(began)
 		h.backend.Store(w.Backend)
 	}
@@ -117,7 +168,7 @@ func (c *Counter) Answered(w Wait) {
 func (c *Counter) Waits(w Wait) bool {
 	o := c.judge(w, minWait)
 	if o != NoData {
-		c.AddAt(o, w.Client, w.Backend)
+		c.AddAt(o, w)
 		c.waiting.Add(1)
 	}
 	return o != NoData
@@ -130,14 +181,14 @@ func (c *Counter) EndWait() { c.waiting.Add(-1) }
 // later clients of its kind, it was probably a long poll, and such waits become usual.
 func (c *Counter) Left(w Wait) Outcome {
 	if h := c.find(w.Kind); h != nil && h.began.Load() > w.Began.UnixNano() && h.backend.Load() == w.Backend {
-		h.usual.Store(max(h.usual.Load(), int64(w.Length)))
+		h.learn(w)
 	}
 	return c.judge(w, minLeft)
 }
 
 func (c *Counter) judge(w Wait, least time.Duration) Outcome {
 	switch h := c.find(w.Kind); {
-	case w.Length < least, h == nil && w.Kind != HomePage, h != nil && w.Length < lateFactor*time.Duration(h.usual.Load()):
+	case w.Length < least, !c.Judges(w), h != nil && w.Length < lateFactor*h.usual():
 		return NoData
 	case h != nil && h.began.Load() > w.Began.UnixNano():
 		return Slow

@@ -35,7 +35,7 @@ func (c *Connections) ownTraffic() api.Traffic {
 	snap := c.router.Snapshot()
 	t := api.Traffic{Apps: map[string]api.AppTraffic{}, Backends: map[string]api.BackendTraffic{}, POPs: map[string]api.POPTraffic{c.self: c.describe()}}
 	for app, counts := range outcomes.Totals(c.server, snap) {
-		t.Apps[app] = api.AppTraffic{Served: counts[outcome.Served], Failed: counts.Sum(outcome.NoBackend), Outcomes: counts.ByName()}
+		t.Apps[app] = api.AppTraffic{Served: counts[outcome.Served], Failed: counts.Failed(), Outcomes: counts.ByName()}
 	}
 	for _, st := range c.router.Slots.Stats() {
 		clients := st.Picks[0] + st.Picks[1] + st.Picks[2]

@@ -10,6 +10,9 @@ import (
 	"github.com/edgeproxy/edgeproxy/mesh"
 )
 
+// maxCompared is the number of backends of an app with which a failing one is compared.
+const maxCompared = 16
+
 // Findings are the failures at one POP that the counts of an app do not show.
 type Findings struct {
 	Backends   []BackendFailure
@@ -36,9 +39,9 @@ type finder struct {
 }
 
 type streakState struct {
-	failures     uint32
-	began, moved time.Time // when it was first seen, and when failures last changed
-	named        bool      // its backend is in the findings
+	failures uint32
+	moved    time.Time                         // when failures last changed
+	others   map[*outcome.Streak]outcome.Tally // of the service's other backends, when they were first compared
 }
 
 // shortage has a bit for each of the last 8 seconds, which is set if a counter has grown in it.
@@ -74,15 +77,16 @@ func (f *finder) find(h *history, snap *mesh.Snapshot, now time.Time) *Findings 
 			found.LostNames = append(found.LostNames, name)
 		}
 	}
+	usable := map[string][]*mesh.Backend{} // by service
 	for id, streak := range f.router.Streaks() {
 		state := f.follow(streak, before, now)
 		b, known := snap.Backend(id)
 		reason := streak.Verdict()
-		state.named = known && b.Healthy && !b.Deleted && !b.Draining && reason != outcome.Served && f.othersServe(b, state, h, snap, now)
-		if f.streaks[streak] = state; state.named {
+		named := known && b.Healthy && !b.Deleted && !b.Draining && state.othersServe(f.others(b, usable, snap, now)) && reason != outcome.Served
+		if named {
 			found.Backends = append(found.Backends, BackendFailure{id, b.App, reason})
 		}
-		f.router.SetBroken(id, state.named && reason == outcome.Closed)
+		f.router.SetBroken(id, named && reason == outcome.Closed)
 	}
 	return found
 }
@@ -91,7 +95,7 @@ func (f *finder) find(h *history, snap *mesh.Snapshot, now time.Time) *Findings 
 func (f *finder) follow(streak *outcome.Streak, before map[*outcome.Streak]streakState, now time.Time) streakState {
 	state, known := before[streak]
 	if !known {
-		state.began = now
+		state.others = map[*outcome.Streak]outcome.Tally{}
 	}
 	if n := streak.Failures(); n != state.failures {
 		state.failures, state.moved = n, now
@@ -102,16 +106,30 @@ func (f *finder) follow(streak *outcome.Streak, before map[*outcome.Streak]strea
 	return state
 }
 
-// othersServe reports whether a backend's service has other backends, and has served clients since the streak began.
-// Otherwise the failure is one of the whole app.
-func (f *finder) othersServe(b *mesh.Backend, state streakState, h *history, snap *mesh.Snapshot, now time.Time) bool {
+// others returns the streaks of the other backends of b's service, without its fallback. usable is a cache.
+func (f *finder) others(b *mesh.Backend, usable map[string][]*mesh.Backend, snap *mesh.Snapshot, now time.Time) (all []*outcome.Streak) {
 	app := cmp.Or(snap.NamedBy[b.App], b.App)
-	if !state.named && byApp(h.sum(now.Sub(state.began), now), snap)[app].Counts[outcome.Served] == 0 {
-		return false
+	if _, cached := usable[app]; !cached {
+		usable[app] = f.router.Usable(app, maxCompared, now)
 	}
-	return slices.ContainsFunc(f.router.Usable(app, 2, now), func(other *mesh.Backend) bool {
-		return other.ID != b.ID && (other.App == b.App || other.App != snap.Service(app).Fallback)
-	})
+	for _, other := range usable[app] {
+		if other.ID != b.ID && (other.App == b.App || other.App != snap.Service(app).Fallback) {
+			all = append(all, f.router.Slots.Get(other.ID).Streak())
+		}
+	}
+	return all
+}
+
+// othersServe reports whether one of the other backends has served its clients since the streak began. Otherwise
+// the failure is one of the whole app. It must be called from the streak's start on.
+func (s streakState) othersServe(others []*outcome.Streak) (serve bool) {
+	for _, other := range others {
+		if _, known := s.others[other]; !known {
+			s.others[other] = other.Tally()
+		}
+		serve = serve || other.ServesSince(s.others[other])
+	}
+	return serve
 }
 
 // setNames passes the host names of the services on, if they have changed.

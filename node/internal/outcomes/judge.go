@@ -15,7 +15,7 @@ func judge(short, long map[string]outcome.Sample, before map[string]Failure) rep
 		r.lastMinute += newClients(long[app].Counts)
 		r.lastSeconds += newClients(short[app].Counts)
 		f, fails := judgeApp(short[app], long[app])
-		if last, s := before[app], short[app]; last.Reason == outcome.Stuck.String() && s.Waiting > 0 && s.Credible().Sum(outcome.NoBackend)+s.Counts[outcome.Served] == 0 {
+		if last, s := before[app], short[app]; last.Reason == outcome.Stuck.String() && s.Waiting > 0 && s.Credible().Failed()+s.Counts[outcome.Served] == 0 {
 			f, fails = last, true // no new client has come, and the earlier ones still wait
 		}
 		if fails && len(r.failing) < maxFailing {
@@ -30,7 +30,7 @@ func judgeApp(short, long outcome.Sample) (f Failure, fails bool) {
 	f = judgeWindow(short, shortWindow)
 	c := short.Credible()
 	// Clients that wait for a timeout come seldom. So one failure is enough if a busy app has stopped serving.
-	if f.Served == 0 && long.Counts[outcome.Served] >= busyClients && c.Sum(outcome.NoBackend) > c.Sum(outcome.Slow) {
+	if f.Served == 0 && long.Counts[outcome.Served] >= busyClients && c.FailedOutright() > 0 {
 		return f, true
 	}
 	// A database may have only one client, which waits for ever.
@@ -53,7 +53,7 @@ func judgeWindow(s outcome.Sample, window time.Duration) Failure {
 	return Failure{Served: served, Failed: failed, Reason: reason.String(), Seconds: int(window.Seconds())}
 }
 
-func newClients(c outcome.Counts) uint64 { return c.Sum(outcome.Served) - c[outcome.Stranger] }
+func newClients(c outcome.Counts) uint64 { return c.Total() - c[outcome.Stranger] }
 
 // history has the growth of the counts during the last longWindow.
 type history struct {

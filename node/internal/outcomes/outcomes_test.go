@@ -2,6 +2,7 @@ package outcomes
 
 import (
 	"net/netip"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -113,6 +114,35 @@ func TestOneKnownClientThatWaitsIsEnough(t *testing.T) {
 	for short, want := range map[outcome.Sample]bool{waits: true, stranger: false, left: false, waits.Plus(served): false} {
 		if _, fails := judgeApp(short, short.Plus(served)); fails != want {
 			t.Errorf("%+v fails: %t", short, fails)
+		}
+	}
+}
+
+func TestBackendIsNamedOnlyIfAnotherServes(t *testing.T) {
+	const ok, fails = outcome.Served, outcome.ServerError
+	for name, c := range map[string]struct {
+		clients []outcome.Outcome // of the other backend, again and again
+		want    bool
+	}{
+		"it serves":                   {[]outcome.Outcome{ok}, true},
+		"it is idle":                  {nil, false},
+		"it fails too":                {[]outcome.Outcome{fails}, false},
+		"it serves only static files": {[]outcome.Outcome{fails, ok}, false},
+	} {
+		var counter outcome.Counter
+		w := outcome.Wait{Client: netip.MustParseAddr("192.0.2.1"), Backend: new(outcome.Streak)}
+		for range 100 {
+			counter.AddAt(ok, w)
+		}
+		f := finder{streaks: map[*outcome.Streak]streakState{}}
+		state := f.follow(new(outcome.Streak), nil, time.Now())
+		state.othersServe([]*outcome.Streak{w.Backend})
+		for _, o := range slices.Repeat(c.clients, 10) {
+			counter.AddAt(o, w)
+		}
+		counter.AddRefusal(w)
+		if got := state.othersServe([]*outcome.Streak{w.Backend}); got != c.want {
+			t.Errorf("%s: others serve: %t", name, got)
 		}
 	}
 }

@@ -70,6 +70,7 @@ func (x *exchange) count() {
 		length = max(p.headerWait, p.longest)
 	}
 	w := x.wait(length)
+	w.Overdue = p.overdue
 	o := x.outcome(w)
 	if o == outcome.Served && x.err == nil && status < http.StatusBadRequest {
 		counter.Answered(w)
@@ -78,11 +79,12 @@ func (x *exchange) count() {
 	case p.overdue:
 		counter.EndWait()
 	case o == outcome.Served && status/100 == 4:
-		counter.AddRefusal(w.Client)
-	case w.Backend == nil || o == outcome.BadAnswer || o == outcome.BackendTLS || o == outcome.NoReplay: // send has blamed the backends
-		counter.Add(o, w.Client)
+		counter.AddRefusal(w)
+	case o == outcome.BadAnswer || o == outcome.BackendTLS || o == outcome.NoReplay: // send has blamed the backends
+		w.Backend = nil
+		counter.AddAt(o, w)
 	default:
-		counter.AddAt(o, w.Client, w.Backend)
+		counter.AddAt(o, w)
 	}
 }
 
@@ -135,7 +137,9 @@ func (x *exchange) blame(err error) *failure {
 	slot := x.choice.Slot
 	slot.CountUnanswered()
 	if !x.body.broken.Load() && !errors.Is(err, errBodyGone) {
-		x.site.outcomes.AddBreak(x.route.Client.Addr(), slot.Streak())
+		w := x.wait(0)
+		w.Backend = slot.Streak()
+		x.site.outcomes.AddBreak(w)
 	}
 	if slot.SpeaksTLS() || strings.Contains(err.Error(), `"\x15\x03`) { // net/http quotes the start of a TLS alert
 		return errSpeaksTLS
