@@ -3,7 +3,7 @@ package warnings
 import (
 	"cmp"
 	"fmt"
-	"strings"
+	"slices"
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/internal/outcome"
@@ -27,21 +27,26 @@ var failureCommands = map[string]string{
 	outcome.Limited.String():     "edgeproxy client list",
 }
 
-// failingClients returns one warning for each app and reason.
+// failingClients returns one warning for each app, with the reason of the POP at which most clients fail. The
+// reason is not in the subject, because it changes while an outage lasts.
 func failingClients(v *view) (all []api.Warning) {
 	for failing := v.Outcomes.Failing(v.now); len(failing) > 0; {
-		sum := outcomes.Failure{App: failing[0].App, Reason: failing[0].Reason}
+		worst := failing[0]
+		var sum outcomes.Failure
 		var pops []string
-		for ; len(failing) > 0 && failing[0].App == sum.App && failing[0].Reason == sum.Reason; failing = failing[1:] {
+		for ; len(failing) > 0 && failing[0].App == worst.App; failing = failing[1:] {
 			f := failing[0]
-			pops = append(pops, f.POP)
+			if pops = append(pops, f.POP); f.Failed > worst.Failed {
+				worst = f
+			}
 			sum.Served, sum.Failed, sum.Seconds = sum.Served+f.Served, sum.Failed+f.Failed, max(sum.Seconds, f.Seconds)
 		}
+		slices.Sort(pops)
+		name := cmp.Or(worst.App, "default listener")
 		all = append(all, api.Warning{
-			App: sum.App, Subject: strings.TrimSpace(sum.App + " " + sum.Reason),
+			App: worst.App, Subject: name, Command: failureCommands[worst.Reason],
 			Text: fmt.Sprintf("%s: %d of %d clients failed at %s in the last %d s: %s",
-				cmp.Or(sum.App, "default listener"), sum.Failed, sum.Failed+sum.Served, Names(pops), sum.Seconds, outcome.Cause(sum.Reason)),
-			Command: failureCommands[sum.Reason],
+				name, sum.Failed, sum.Failed+sum.Served, Names(pops), sum.Seconds, outcome.Cause(worst.Reason)),
 		})
 	}
 	return all

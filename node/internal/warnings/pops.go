@@ -35,7 +35,7 @@ var popKinds = []kind{
 	{id: "pop-too-old", severity: risk, command: "edgeproxy pop list", find: oldPOPs},
 	{id: "clock", severity: risk, command: "timedatectl", local: true, polled: true, find: wrongClock},
 	{id: "maintenance", severity: advice, released: true, find: func(v *view) []api.Warning { return v.Maintenance }},
-	{id: "region-too-large", severity: advice, released: true, local: true, find: largeRegions},
+	{id: "region-too-large", severity: advice, released: true, find: largeRegions},
 }
 
 func incompleteExpulsion(v *view) []api.Warning {

@@ -17,6 +17,7 @@ import (
 
 const (
 	pollInterval = 2 * time.Second
+	maxPause     = 10 * time.Second // after a slow poll, which may only have waited for a stuck part
 	// echoTime is the time after the end of a warning in which the reports of other POPs may still have it.
 	echoTime = 5 * time.Second
 )
@@ -37,6 +38,7 @@ type Tracker struct {
 	mu      sync.Mutex
 	updated time.Time // start of the last update that was applied
 	own     map[key]*entry
+	remote  []api.Warning // as List has last decoded them
 }
 
 // key identifies a warning while its text changes.
@@ -60,7 +62,7 @@ func NewTracker(parts Parts, feed Feed, log zerolog.Logger) *Tracker {
 // Signal makes the next poll look for all kinds. Call it after a change of rows, health or members.
 func (t *Tracker) Signal() { t.changed.Store(true) }
 
-// Run polls until ctx ends. It uses at most a fiftieth of a core.
+// Run polls until ctx ends. It pauses after a slow poll, to use about a fiftieth of a core at most.
 func (t *Tracker) Run(ctx context.Context) {
 	for pause := time.Duration(0); ; {
 		select {
@@ -69,13 +71,16 @@ func (t *Tracker) Run(ctx context.Context) {
 		case <-time.After(ticks.Until(pollInterval) + pause.Truncate(pollInterval)):
 		}
 		began := time.Now()
-		if t.changed.Swap(false) || t.feed.Watchers() > 0 {
+		switch changed := t.changed.Swap(false); {
+		case t.feed.Watchers() > 0:
 			t.List()
-		} else {
+		case changed: // the reports of the other POPs are decoded only for a reader
+			t.publish(t.update(everyKind))
+		default:
 			sent := t.sentKinds()
 			t.update(func(k *kind) bool { return k.polled || sent[k] })
 		}
-		pause = 50 * time.Since(began)
+		pause = min(50*time.Since(began), maxPause)
 	}
 }
 
@@ -90,14 +95,31 @@ func (t *Tracker) sentKinds() map[*kind]bool {
 	return sent
 }
 
-// List returns the current warnings of all POPs, the worst first. notes has the advice that is no warning
-// in the JSON of status.
-func (t *Tracker) List() (list, notes []api.Warning) {
-	v := t.update(func(*kind) bool { return true })
+func everyKind(*kind) bool { return true }
+
+// List returns the current warnings of all POPs, the worst first. The advice that is no warning in the JSON of
+// status is in adviceOnly.
+func (t *Tracker) List() (list, adviceOnly []api.Warning) {
+	v := t.update(everyKind)
 	remote := received(v)
 	t.mu.Lock()
+	t.remote = remote
+	t.mu.Unlock()
+	for _, w := range t.publish(v) {
+		if i := kindIndex(w); w.Severity != advice || i >= 0 && kinds[i].released {
+			list = append(list, w)
+		} else {
+			adviceOnly = append(adviceOnly, w)
+		}
+	}
+	return list, adviceOnly
+}
+
+// publish sends the own and the remote warnings to the feed, and returns them, the worst first.
+func (t *Tracker) publish(v *view) []api.Warning {
+	t.mu.Lock()
 	defer t.mu.Unlock()
-	all := slices.DeleteFunc(remote, func(w api.Warning) bool { return t.own[keyOf(w)] != nil })
+	all := slices.DeleteFunc(slices.Clone(t.remote), func(w api.Warning) bool { return t.own[keyOf(w)] != nil })
 	for _, e := range t.own {
 		if e.ended.IsZero() {
 			all = append(all, e.Warning)
@@ -105,14 +127,7 @@ func (t *Tracker) List() (list, notes []api.Warning) {
 	}
 	slices.SortFunc(all, worstFirst)
 	t.feed.SetWarnings(forWatchers(all, v.Losses), v.now)
-	for _, w := range all {
-		if i := kindIndex(w); w.Severity != advice || i >= 0 && kinds[i].released {
-			list = append(list, w)
-		} else {
-			notes = append(notes, w)
-		}
-	}
-	return list, notes
+	return all
 }
 
 // kindIndex returns the position of the warning's kind in kinds, or -1 if only a later version knows it.

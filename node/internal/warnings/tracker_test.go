@@ -8,12 +8,14 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/frontdoor"
+	"github.com/edgeproxy/edgeproxy/geo"
 	"github.com/edgeproxy/edgeproxy/internal/outcome"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/health"
@@ -93,6 +95,15 @@ func (p *fakePOP) list() []api.Warning {
 	return all
 }
 
+// share gives the other POP all that POPs have in common: rows, members, health, the outcomes of clients, and
+// the settings that are usually the same.
+func (p *fakePOP) share() {
+	q := p.peer
+	q.rows, q.third, q.verdicts, q.apps, q.faults, q.failing = p.rows, p.third, p.verdicts, p.apps, p.faults, p.failing
+	q.facts.Losses, q.facts.Maintenance = p.facts.Losses, p.facts.Maintenance
+	q.facts.Listener, q.facts.HasZones, q.self.Tags, q.self.Position = p.facts.Listener, p.facts.HasZones, p.self.Tags, p.self.Position
+}
+
 // row returns a row with these columns, which are given as name, value, name, value.
 func row(table string, pairs ...any) []any {
 	t := mesh.Tables.Get(table)
@@ -114,8 +125,7 @@ func (p *fakePOP) addService(app, listen string, options ...string) {
 	}
 }
 
-// causes raise each kind of warning. The cause of a local kind exists at one POP only. That of any other kind
-// is in the rows, the members or the health checks, which all POPs have.
+// causes raise each kind of warning. Each is applied to one POP.
 var causes = map[string]func(*fakePOP){
 	"clients-fail": func(p *fakePOP) {
 		p.failing = []outcomes.Failure{{POP: "us", App: "web", Reason: "timeout", Failed: 5, Seconds: 10}}
@@ -190,7 +200,11 @@ var causes = map[string]func(*fakePOP){
 	"clock":       func(p *fakePOP) { p.facts.Offset = -time.Second },
 	"maintenance": func(p *fakePOP) { p.facts.Maintenance = []api.Warning{{Text: "in maintenance"}} },
 	"region-too-large": func(p *fakePOP) {
-		p.facts.Paths = map[string]poplist.Path{"za": {RTT: new(80.0)}}
+		p.self.Tags[poptags.Position], p.third.Tags[poptags.Position] = "set", "set"
+		p.self.Position = geo.Cities()[0].Position.Vector()
+		for i := 1; i == 1 || p.third.Position.Distance(p.self.Position) <= farKm; i++ {
+			p.third.Position = geo.Cities()[i].Position.Vector()
+		}
 	},
 }
 
@@ -202,15 +216,17 @@ func TestEveryKindIsRaisedAtOnePOPAndReadAtAnother(t *testing.T) {
 		t.Run(k.id, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				us, eu := twoPOPs()
-				if causes[k.id](us); !k.local {
-					causes[k.id](eu)
-				}
+				causes[k.id](us)
+				us.share()
 				us.list()
 				time.Sleep(pollInterval)
 				us.list()
 				all := slices.DeleteFunc(eu.list(), func(w api.Warning) bool { return w.Help != k.id })
 				if len(all) != 1 || all[0].Since.IsZero() || k.local && (all[0].POP != "us" || !strings.Contains(all[0].Text, "us")) {
 					t.Errorf("eu lists %+v", all)
+				}
+				if slices.ContainsFunc(eu.tracker.toSendLocked(time.Now().Add(time.Minute)), func(w api.Warning) bool { return w.Help == k.id }) {
+					t.Error("eu finds it by itself, so every POP would send it")
 				}
 				if !slices.ContainsFunc(eu.watched, func(w api.AppWarning) bool { return w.Help == k.id }) {
 					t.Errorf("watchers get %+v", eu.watched)
@@ -263,15 +279,15 @@ func TestWarningBeginsAndEndsOnce(t *testing.T) {
 func TestRepairAlsoEndsTheCopyOfAnotherPOP(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		us, eu := twoPOPs()
-		us.addService("web", ":80")
-		eu.rows = us.rows
+		us.facts.PublicDNS = []api.Warning{{Subject: "zone", Text: "leaves out"}}
+		eu.facts = us.facts
 		us.list()
 		time.Sleep(pollInterval)
 		us.list()
 		if all := eu.list(); len(all) != 1 {
 			t.Errorf("want the warning once: %+v", all)
 		}
-		eu.addBackend("a", "web")
+		eu.facts.PublicDNS = nil
 		if all := eu.list(); len(all) > 0 {
 			t.Errorf("after the repair: %+v", all)
 		}
@@ -305,8 +321,8 @@ func TestAdviceOfALaterVersionIsNoWarning(t *testing.T) {
 	report := us.router.Whole(new(route.Reporter), time.Now())
 	report.POP, report.Seq = "us", 1
 	eu.router.Learn(report, time.Now())
-	if list, notes := eu.tracker.List(); len(list) != 1 || list[0].Severity != risk || len(notes) != 1 || notes[0].Help != "new-hint" {
-		t.Errorf("warnings %+v, advice %+v", list, notes)
+	if list, hints := eu.tracker.List(); len(list) != 1 || list[0].Severity != risk || len(hints) != 1 || hints[0].Help != "new-hint" {
+		t.Errorf("warnings %+v, advice %+v", list, hints)
 	}
 }
 
@@ -318,4 +334,59 @@ func TestOldPOPIsNoWarningUntilARowNeedsIt(t *testing.T) {
 	if all := eu.list(); len(all) > 0 {
 		t.Errorf("%+v", all)
 	}
+}
+
+func TestOutageStaysOneWarningWhileItsReasonChanges(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		us, _ := twoPOPs()
+		us.failing = []outcomes.Failure{{POP: "us", App: "web", Reason: "connect_failed", Failed: 5}}
+		first := us.list()[0]
+		time.Sleep(time.Minute)
+		us.failing = []outcomes.Failure{{POP: "eu", App: "web", Reason: "connect_failed", Failed: 3}, {POP: "us", App: "web", Reason: "no_backend", Failed: 5}}
+		all := us.list()
+		if len(all) != 1 || keyOf(all[0]) != keyOf(first) || !all[0].Since.Equal(first.Since) || !strings.Contains(all[0].Text, outcome.Cause("no_backend")) {
+			t.Errorf("%+v became %+v", first, all)
+		}
+	})
+}
+
+// stuckPOP takes a minute for its first facts.
+type stuckPOP struct {
+	*fakePOP
+	polls atomic.Int32
+}
+
+func (p *stuckPOP) Facts() Facts {
+	if p.polls.Add(1) == 1 {
+		time.Sleep(time.Minute)
+	}
+	return Facts{}
+}
+
+func TestPollsGoOnSoonAfterAStuckOne(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		us, _ := twoPOPs()
+		us.list()
+		pop := &stuckPOP{fakePOP: us}
+		us.tracker.parts.POP = pop
+		go us.tracker.Run(t.Context())
+		if time.Sleep(time.Minute + 20*time.Second); pop.polls.Load() < 2 {
+			t.Error("no second poll")
+		}
+	})
+}
+
+func TestReportsAreNotDecodedWithoutAReader(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		us, eu := twoPOPs()
+		eu.list()
+		us.facts.Offset, eu.facts.Unsent = time.Second, "the disk is full"
+		us.list()
+		eu.tracker.Signal()
+		go eu.tracker.Run(t.Context())
+		time.Sleep(2 * pollInterval)
+		if synctest.Wait(); len(eu.watched) != 1 || eu.watched[0].Help != "changes-not-sent" {
+			t.Errorf("the feed has %+v", eu.watched)
+		}
+	})
 }

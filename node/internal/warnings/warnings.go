@@ -37,7 +37,7 @@ type kind struct {
 	severity string // unless find sets one
 	command  string // the remedy, unless find sets one
 
-	local    bool // other POPs cannot find it, so it is sent to them
+	local    bool // other POPs cannot find it, so it is sent to them; not for rows, or all POPs would send it
 	polled   bool // it can begin without a change of rows, health or members; find must be cheap
 	released bool // it is advice, but scripts expect it in the JSON key warnings
 
