@@ -26,6 +26,7 @@ import (
 type outage struct {
 	tcp      bool
 	greets   bool // the app sends a line when a client connects
+	polls    bool // before the outage it answers /poll once after 2.5 s, and then often at once
 	backends int  // default 1; only the first one breaks
 	flags    string
 	broken   func(c net.Conn, r *http.Request) // what the app does in the outage; r is nil before a greeting
@@ -46,6 +47,12 @@ func says(text string) func(net.Conn, *http.Request) {
 }
 
 func hangs(c net.Conn, _ *http.Request) { io.Copy(io.Discard, c) }
+
+func onlyGreets(c net.Conn, r *http.Request) {
+	if r != nil {
+		hangs(c, r)
+	}
+}
 
 // onPath behaves as do on one path, and serves the others.
 func onPath(path string, do func(net.Conn, *http.Request)) func(net.Conn, *http.Request) {
@@ -79,36 +86,34 @@ func outages(certificate *tls.Config) map[string]outage {
 		"health-answers": {broken: onPath("/cart", hangs), visitors: append(slices.Repeat([]guest{known("/", 0)}, 3), known("/cart", 0)), want: waits},
 		"db-hangs":       {tcp: true, broken: hangs, want: waits},
 		"db-no-greeting": {tcp: true, greets: true, broken: hangs, want: waits},
-		"db-only-greets": {tcp: true, greets: true, broken: func(c net.Conn, r *http.Request) {
-			if r != nil {
-				hangs(c, r)
-			}
-		}, want: waits},
-		"db-closes":    {tcp: true, broken: func(net.Conn, *http.Request) {}, want: "does not answer"},
-		"body-is-cut":  {broken: says("200 OK\r\nContent-Length: 4\r\n\r\npa"), want: "break off"},
-		"body-stalls":  {broken: func(c net.Conn, r *http.Request) { says("200 OK\r\nContent-Length: 4\r\n\r\npa")(c, r); hangs(c, r) }, want: waits},
-		"rejects-host": {broken: says("400 Bad Request\r\nConnection: close\r\n\r\n"), want: "status 400"},
-		"loop":         {broken: redirects("/"), want: "form a loop"},
+		"db-only-greets": {tcp: true, greets: true, broken: onlyGreets, want: waits},
+		"db-closes":      {tcp: true, broken: func(net.Conn, *http.Request) {}, want: "does not answer"},
+		"body-is-cut":    {broken: says("200 OK\r\nContent-Length: 4\r\n\r\npa"), want: "break off"},
+		"body-stalls":    {broken: func(c net.Conn, r *http.Request) { says("200 OK\r\nContent-Length: 4\r\n\r\npa")(c, r); hangs(c, r) }, want: waits},
+		"rejects-host":   {broken: says("400 Bad Request\r\nConnection: close\r\n\r\n"), want: "status 400"},
+		"loop":           {broken: redirects("/"), want: "form a loop"},
 		"loop-of-two": {broken: func(c net.Conn, r *http.Request) {
 			redirects(map[string]string{"/": "/cart", "/cart": "/"}[r.URL.Path])(c, r)
 		},
 			visitors: []guest{known("/", 0), known("/cart", 0)}, want: "form a loop"},
-		"tls-alert":     {broken: func(c net.Conn, _ *http.Request) { io.WriteString(c, "\x15\x03\x03\x00\x02\x02\x46") }, want: "seems to speak TLS"},
-		"tls-silent":    {broken: func(c net.Conn, _ *http.Request) { tls.Server(c, certificate).Handshake(); c.Close() }, want: "seems to speak TLS"},
-		"replay":        {flags: "--replay", broken: says("409 Elsewhere\r\nFly-Replay: region=ap\r\nConnection: close\r\n\r\n"), want: "Fly-Replay"},
-		"one-of-three":  {backends: 3, broken: says500, visitors: []guest{{from: "new", path: "/"}}, want: "one-of-three-0 fails most"},
-		"one-hangs":     {backends: 3, broken: hangs, visitors: []guest{known("/", 0), {from: "new", path: "/", patience: 2 * time.Second}, {from: "new", path: "/", patience: 2 * time.Second}}, want: "one-hangs-0 fails most"},
-		"one-breaks":    {backends: 3, broken: func(net.Conn, *http.Request) {}, visitors: []guest{{from: "new", path: "/"}}, want: "the last choice"},
-		"one-db-breaks": {backends: 3, tcp: true, broken: func(net.Conn, *http.Request) {}, visitors: []guest{{from: "new", path: "/"}}, want: "the last choice"},
+		"tls-alert":         {broken: func(c net.Conn, _ *http.Request) { io.WriteString(c, "\x15\x03\x03\x00\x02\x02\x46") }, want: "seems to speak TLS"},
+		"tls-silent":        {broken: func(c net.Conn, _ *http.Request) { tls.Server(c, certificate).Handshake(); c.Close() }, want: "seems to speak TLS"},
+		"replay":            {flags: "--replay", broken: says("409 Elsewhere\r\nFly-Replay: region=ap\r\nConnection: close\r\n\r\n"), want: "Fly-Replay"},
+		"one-of-three":      {backends: 3, broken: says500, visitors: []guest{{from: "new", path: "/"}}, want: "one-of-three-0 fails most"},
+		"one-hangs":         {backends: 3, broken: hangs, visitors: []guest{known("/", 0), {from: "new", path: "/", patience: 2 * time.Second}, {from: "new", path: "/", patience: 2 * time.Second}}, want: "one-hangs-0 fails most"},
+		"one-hangs-for-new": {backends: 3, broken: hangs, visitors: slices.Repeat([]guest{{from: "new", path: "/", patience: 2 * time.Second}}, 3), want: "one-hangs-for-new-0 fails most"},
+		"one-breaks":        {backends: 3, broken: func(net.Conn, *http.Request) {}, visitors: []guest{{from: "new", path: "/"}}, want: "the last choice"},
+		"one-db-breaks":     {backends: 3, tcp: true, broken: func(net.Conn, *http.Request) {}, visitors: []guest{{from: "new", path: "/"}}, want: "the last choice"},
 
-		"scanner":    {broken: onPath("/.env", says500), visitors: []guest{{from: "127.0.9.9", path: "/.env"}}},
-		"not-found":  {broken: says("404 Not Found\r\nConnection: close\r\n\r\n"), visitors: []guest{{from: "new", path: "/.env"}}},
-		"throttled":  {broken: says("429 Slow Down\r\nConnection: close\r\n\r\n")},
-		"login":      {broken: onPath("/", redirects("/login"))},
-		"long-polls": {broken: hangs, visitors: []guest{known("/poll", 3*time.Second), known("/poll", 20*time.Second)}},
-		"hang-up":    {broken: hangs, visitors: []guest{known("/", 200*time.Millisecond)}},
-		"idle":       {tcp: true, broken: servesPage, visitors: []guest{known("", 20*time.Second)}},
-		"idle-pool":  {tcp: true, broken: func(c net.Conn, r *http.Request) { servesPage(c, r); hangs(c, r) }, visitors: []guest{{from: "known", path: "/", paused: true}}},
+		"scanner":             {broken: onPath("/.env", says500), visitors: []guest{{from: "127.0.9.9", path: "/.env"}}},
+		"not-found":           {broken: says("404 Not Found\r\nConnection: close\r\n\r\n"), visitors: []guest{{from: "new", path: "/.env"}}},
+		"throttled":           {broken: says("429 Slow Down\r\nConnection: close\r\n\r\n")},
+		"login":               {broken: onPath("/", redirects("/login"))},
+		"long-polls":          {broken: hangs, visitors: []guest{known("/poll", 3*time.Second), known("/poll", 20*time.Second)}},
+		"polls-after-a-burst": {polls: true, broken: hangs, visitors: []guest{known("/poll?wait=", 7*time.Second)}},
+		"hang-up":             {broken: hangs, visitors: []guest{known("/", 200*time.Millisecond)}},
+		"idle":                {tcp: true, broken: servesPage, visitors: []guest{known("", 20*time.Second)}},
+		"idle-pool":           {tcp: true, broken: func(c net.Conn, r *http.Request) { servesPage(c, r); hangs(c, r) }, visitors: []guest{{from: "known", path: "/", paused: true}}},
 		"video": {broken: func(c net.Conn, r *http.Request) {
 			says("200 OK\r\nContent-Length: 9999999999\r\n\r\n")(c, r)
 			for piece := make([]byte, 64<<10); ; {
@@ -132,6 +137,9 @@ func (o outage) serve(name string, c net.Conn, broken func() bool) {
 	if r, err := http.ReadRequest(bufio.NewReader(c)); err == nil && broken() {
 		o.broken(c, r)
 	} else if err == nil {
+		if r.URL.RawQuery == "wait=long" {
+			harness.WaitUntil(context.Background(), time.Now().Add(2500*time.Millisecond))
+		}
 		servesPage(c, r)
 	}
 }
@@ -193,13 +201,18 @@ func TestOutagesAreNamed(t *testing.T) {
 		warnings := func() map[string]string {
 			byApp := map[string]string{}
 			for _, w := range m.POPs[1].Status(t).Warnings {
-				// Both POPs want the same addresses, and setUp may pause the second one until its link breaks.
-				if w.Help != "pop-fault" && !strings.HasSuffix(w.Text, "(down)") {
+				if w.Help != "pop-fault" { // both POPs want the same addresses
 					byApp[w.App] += w.Text + "\n"
 				}
 			}
 			return byApp
 		}
+		harness.Eventually(t, time.Minute, func() error { // setUp may have paused the second POP until its link broke
+			if left := warnings(); len(left) > 0 {
+				return fmt.Errorf("before the outages: %v", left)
+			}
+			return nil
+		})
 		var running sync.WaitGroup
 		defer running.Wait()
 		usual := []guest{known("/", 0), {from: "new", path: "/"}}
@@ -264,6 +277,13 @@ func (o outage) setUp(t *testing.T, m *harness.Mesh, name string, broken *atomic
 			}
 			return nil
 		})
+	}
+	if o.polls {
+		o.visit(t.Context(), addr, known("/poll?wait=long", 0))
+		for range 12 {
+			harness.WaitUntil(t.Context(), time.Now().Add(time.Second/3))
+			o.visit(t.Context(), addr, known("/poll?wait=", 0))
+		}
 	}
 	return addr
 }
