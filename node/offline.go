@@ -12,6 +12,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/node/internal/admin"
 	"github.com/edgeproxy/edgeproxy/node/internal/datalayer"
 	"github.com/edgeproxy/edgeproxy/node/internal/filecheck"
+	"github.com/edgeproxy/edgeproxy/node/internal/installation"
 	"github.com/edgeproxy/edgeproxy/node/internal/settings"
 	"github.com/edgeproxy/edgeproxy/node/internal/snapshot"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
@@ -82,6 +83,9 @@ type Finding struct {
 // database that does not exist is a problem.
 func Check(ctx context.Context, cfg *config.Config) []Finding {
 	var found []Finding
+	if err := installation.CheckLeft(cfg.DBPath, cfg.Drain); err != nil {
+		found = append(found, Finding{Where: "start", Problem: err.Error()})
+	}
 	for _, f := range filecheck.Run(ctx, cfg, reservedAddrs(Addrs{Listen: cfg.Listen, API: cfg.APIAddr, Gossip: cfg.GossipAddr, Sync: cfg.SyncAddr, DNS: cfg.DNSListen()})) {
 		found = append(found, Finding(f))
 	}

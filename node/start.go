@@ -35,6 +35,9 @@ import (
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 )
 
+// ErrLeft is wrapped by the error of a POP that does not start because it has left the mesh.
+var ErrLeft = installation.ErrLeft
+
 // start opens everything in the order of Node's fields.
 func (n *Node) start(ctx context.Context) error {
 	n.started = time.Now()
@@ -65,7 +68,7 @@ func (n *Node) openDatabase(ctx context.Context) (err error) {
 	if n.lock, lockErr = lock.Acquire(cfg.DBPath); errors.Is(lockErr, lock.ErrHeld) {
 		return lockErr
 	}
-	if err := installation.CheckLeft(cfg.DBPath); err != nil {
+	if err := installation.Rejoin(cfg.DBPath, cfg.Drain); err != nil {
 		return err
 	}
 	if n.installation, err = installation.Open(cfg, n.opts.Now()); err != nil {

@@ -22,6 +22,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/config"
 	"github.com/edgeproxy/edgeproxy/internal/handover"
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/node"
 )
 
 func main() {
@@ -100,6 +101,8 @@ func exitCode(err error) int {
 		return 0
 	case errors.Is(err, errDifferent):
 		return 3
+	case errors.Is(err, node.ErrLeft): // see deploy/edgeproxy.service
+		return 4
 	case errors.Is(err, errFindings), errors.As(err, new(usageError)),
 		errors.As(err, new(config.Problems)), errors.As(err, new(*mesh.FieldError)):
 		return 2
