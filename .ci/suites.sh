@@ -1,4 +1,4 @@
-# The parts of .ci/run. Each heavy suite is a function that takes at most twelve
+# The parts of .ci/run. Each heavy suite is a function that takes at most fifteen
 # minutes on two cores.
 
 step() { printf '\n=== %s (%ss)\n' "$*" "$SECONDS"; }
@@ -109,7 +109,7 @@ heavy_suites='
 5 policies            240  proxy/route health node/internal/health node/internal/losses
 5 web_apps            180  proxy
 5 fuzzing             420
-6 life_cycle          720  acme node proxy tunnel
+6 life_cycle          900  acme node proxy tunnel
 7 cluster_keys         60  gossip node/internal/replication
 7 guides              480  deploy cmd/edgeproxy
 8 life_cycle_faults   720  node proxy tunnel
@@ -213,11 +213,11 @@ services_and_names() {
 
 # life_cycle and life_cycle_faults play all groups of events. Each group takes at most six minutes.
 life_cycle() {
-	EDGEPROXY_TEST=netns retest -timeout=20m '-run=^TestLifeCycle$/^(basics|changes|expel)$' ./cluster-tests/lifecycle
+	EDGEPROXY_TEST=netns retest -timeout=20m '-run=^TestLifeCycle$/^(basics|changes|expel|routes)$' ./cluster-tests/lifecycle
 }
 
 life_cycle_faults() {
-	EDGEPROXY_TEST=netns retest -timeout=20m '-run=^TestLifeCycle$' '-skip=^TestLifeCycle$/^(basics|changes|expel)$' ./cluster-tests/lifecycle
+	EDGEPROXY_TEST=netns retest -timeout=20m '-run=^TestLifeCycle$' '-skip=^TestLifeCycle$/^(basics|changes|expel|routes)$' ./cluster-tests/lifecycle
 }
 
 namespaces() {

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/proxy/route"
 )
 
 // ready responds with status 200 if the POP is ready, otherwise with 503.
@@ -132,7 +133,7 @@ func (s *Server) deleteBackend(w http.ResponseWriter, r *http.Request) {
 }
 
 func (s *Server) explain(w http.ResponseWriter, r *http.Request) {
-	query, err := parseParameters(r, "client", "app")
+	query, err := parseParameters(r, "client", "app", "url")
 	if err != nil {
 		s.respond(w, 0, nil, err)
 		return
@@ -142,7 +143,12 @@ func (s *Server) explain(w http.ResponseWriter, r *http.Request) {
 		writeError(w, http.StatusBadRequest, "client", fmt.Sprintf("%q is not an IP address", query.Get("client")))
 		return
 	}
-	e, err := s.pop.Explain(r.Context(), client, query.Get("app"))
+	var e route.Explanation
+	if query.Has("url") {
+		e, err = ExplainURL(r.Context(), s.pop, client, query.Get("url"))
+	} else {
+		e, err = s.pop.Explain(r.Context(), client, query.Get("app"))
+	}
 	e.Text = e.Sentence()
 	s.respond(w, http.StatusOK, e, err)
 }

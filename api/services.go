@@ -62,6 +62,12 @@ type Service struct {
 	Reuse         string `json:"reuse,omitempty"`               // safe or never; empty: every request may use a kept connection to a backend
 	AnswerTimeout int64  `json:"answer_timeout_secs,omitempty"` // for the header of an answer; 0: IdleTimeout
 
+	Routes            Routes   `json:"routes,omitempty"`             // for the role read without hashes and the values of request headers
+	Routed            bool     `json:"routed,omitempty"`             // the app is the target of a route, and not for the default listener
+	Maintenance       bool     `json:"maintenance,omitempty"`        // every request gets status 503
+	MaintenanceExcept []string `json:"maintenance_except,omitempty"` // networks and countries that are served all the same
+	ErrorPage         string   `json:"error_page,omitempty"`         // HTML for maintenance, and for the POP's own 502, 503 and 504
+
 	// Only in the response to a change.
 	Created  bool     `json:"created,omitempty"`  // the service did not exist
 	Reach    string   `json:"reach,omitempty"`    // where clients reach the app now, in a sentence
@@ -105,6 +111,14 @@ type ServicePatch struct {
 	Reuse         *string `json:"reuse,omitempty"` // always, safe or never
 	AnswerTimeout *int64  `json:"answer_timeout_secs,omitempty"`
 
+	Routes *Routes `json:"routes,omitempty"` // replaces all routes
+	// ChangeRoutes changes only the settings that it names. An empty value removes a setting, and nil a whole route.
+	ChangeRoutes      *Routes `json:"change_routes,omitempty"`
+	Routed            *bool   `json:"routed,omitempty"`
+	Maintenance       *bool   `json:"maintenance,omitempty"`
+	MaintenanceExcept *string `json:"maintenance_except,omitempty"` // separated by commas
+	ErrorPage         *string `json:"error_page,omitempty"`         // up to 8 KB
+
 	// Website is a short form, and is not stored. True stands for HTTP, Buffer, Reuse safe, AnswerTimeout 120 and
 	// EarlyData. False restores their defaults, except that of HTTP. A field beside it counts more.
 	Website *bool `json:"website,omitempty"`
@@ -142,12 +156,14 @@ type serviceList struct {
 
 func (s *Server) services(w http.ResponseWriter, r *http.Request) {
 	services, err := s.pop.Services(r.Context())
+	hideSecrets(r, services)
 	s.respond(w, http.StatusOK, serviceList{orEmpty(services)}, err)
 }
 
 func (s *Server) service(w http.ResponseWriter, r *http.Request) {
 	app := r.PathValue("app")
 	services, err := s.pop.Services(r.Context())
+	hideSecrets(r, services)
 	i := slices.IndexFunc(services, func(v Service) bool { return v.App == app })
 	switch {
 	case err == nil && i < 0:

@@ -15,8 +15,11 @@ func TestFieldsOfDeclarations(t *testing.T) {
 	for table, patch := range map[string]any{"services": new(ServicePatch), "backends": new(Patch)} {
 		for _, c := range mesh.Tables.Settings(table) {
 			want := samples[c.Field.Kind]
+			if c.Key() == "routes" { // text in the table, an object in the API
+				want = Routes{"/api": {"to": "api"}}
+			}
 			schema.Fill(patch, map[string]any{c.Key(): want})
-			if got := schema.Given(reflect.ValueOf(patch).Elem().Interface())[c.Key()]; got != want {
+			if got := schema.Given(reflect.ValueOf(patch).Elem().Interface())[c.Key()]; !reflect.DeepEqual(got, want) {
 				t.Errorf("%T needs a field with the JSON key %s, a *%T", patch, c.Key(), want)
 			}
 		}

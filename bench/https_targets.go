@@ -9,6 +9,7 @@ import (
 	"crypto/elliptic"
 	"crypto/rand"
 	"crypto/x509"
+	"database/sql"
 	"encoding/pem"
 	"fmt"
 	"net/netip"
@@ -16,6 +17,8 @@ import (
 	"os/exec"
 	"path/filepath"
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
 )
 
 // As proxies for HTTPS, all targets do the same work: TLS 1.3 with an ECDSA certificate, HTTP/2 and 1.1 for clients, the
@@ -82,8 +85,26 @@ func (t *target) addServiceTwin(l layer, bin string, flags ...string) {
 		if out, err := add.CombinedOutput(); err != nil {
 			return nil, fmt.Errorf("%s: %w: %s", add, err, out)
 		}
+		if t.name == edgeproxyRoutes && l == layerHTTPS {
+			return serve, addRoutes(filepath.Join(dir, "routing.db"))
+		}
 		return serve, nil
 	})
+}
+
+// addRoutes gives the service 200 routes. The page of the measures matches one that sets a header and a limit.
+func addRoutes(path string) error {
+	text := `/ max_body=10MB response_header="Strict-Transport-Security: max-age=31536000"`
+	for i := range 199 {
+		text += fmt.Sprintf("\n/path-%d status=404", i)
+	}
+	db, err := sql.Open(sqlite.Driver, path)
+	if err != nil {
+		return err
+	}
+	defer db.Close()
+	_, err = db.Exec("REPLACE INTO options VALUES ('services/bench/restrict_routes', ?)", text)
+	return err
 }
 
 // addConfigTwin adds a twin that runs a program with a configuration that it reads from the file "config". In the template, %[1]s is the

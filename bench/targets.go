@@ -25,6 +25,7 @@ const (
 	edgeproxy          = "edgeproxy"           // with its default relay, which uses epoll
 	edgeproxyGoroutine = "edgeproxy-goroutine" // the same binary with two goroutines per connection
 	edgeproxyWebsite   = "edgeproxy-website"   // for HTTPS, its service has --website
+	edgeproxyRoutes    = "edgeproxy-routes"    // for HTTPS, its service has 200 routes
 	haproxy            = "haproxy"
 	nginx              = "nginx"
 	caddy              = "caddy"
@@ -81,7 +82,7 @@ func findTargets(ctx context.Context, cfg config, dir string) ([]*target, error)
 		t := &target{name: name, twins: make(map[layer]*target)}
 		var err error
 		switch name {
-		case edgeproxy, edgeproxyWebsite:
+		case edgeproxy, edgeproxyWebsite, edgeproxyRoutes:
 			err = t.useEdgeproxy(ctx, cfg.edgeproxy, dir, "auto")
 		case edgeproxyGoroutine:
 			err = t.useEdgeproxy(ctx, cfg.edgeproxy, dir, "goroutine")
@@ -93,7 +94,7 @@ func findTargets(ctx context.Context, cfg config, dir string) ([]*target, error)
 			err = t.useCaddy(ctx)
 		case direct:
 		default:
-			err = fmt.Errorf("unknown target %q; there are %s, %s and %s", name, strings.Join(defaultTargets, ", "), edgeproxyWebsite, direct)
+			err = fmt.Errorf("unknown target %q; there are %s, %s, %s and %s", name, strings.Join(defaultTargets, ", "), edgeproxyWebsite, edgeproxyRoutes, direct)
 		}
 		if errors.Is(err, exec.ErrNotFound) && len(cfg.targets) == 0 {
 			fmt.Fprintf(os.Stderr, "%s left out: %v\n", name, err)

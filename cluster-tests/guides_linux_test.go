@@ -28,6 +28,7 @@ var guides = map[string]guide{
 	"guides/first-mesh.md":           {fresh: true},
 	"guides/install.md":              {fresh: true},
 	"guides/deploy.md":               {prepare: (*guideStage).startNextVersion},
+	"guides/routes.md":               {prepare: func(s *guideStage) { s.startMock("eu", 3001) }},
 	"guides/postgresql.md":           {prepare: (*guideStage).startPatroniAPI},
 	"reference/certificate-files.md": {prepare: (*guideStage).runCertbot},
 }

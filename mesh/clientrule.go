@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/internal/clientset"
 	"github.com/edgeproxy/edgeproxy/internal/schema"
 )
 
@@ -42,15 +43,7 @@ type Clients struct {
 	Country string       // ISO 3166-1 alpha-2, or "" if the set is no country
 }
 
-func (c Clients) String() string {
-	switch {
-	case c.Network.IsValid():
-		return c.Network.String()
-	case c.Country != "":
-		return c.Country
-	}
-	return "all"
-}
+func (c Clients) String() string { return clientset.Set(c).String() }
 
 // ParseClients reads a network such as 203.0.113.0/24, an IP address, a country such as BR, or "all".
 // Any other text is a *FieldError.
@@ -63,32 +56,8 @@ func ParseClients(text string) (Clients, error) {
 }
 
 func parseClients(text string) (Clients, error) {
-	text = strings.TrimSpace(text)
-	if strings.EqualFold(text, "all") {
-		return Clients{}, nil
-	}
-	if len(text) == 2 && isLetter(text[0]) && isLetter(text[1]) {
-		country := strings.ToUpper(text)
-		if country == "UK" { // a common mistake: the code of the United Kingdom is GB
-			country = "GB"
-		}
-		return Clients{Country: country}, nil
-	}
-	p, err := netip.ParsePrefix(text)
-	if err != nil {
-		addr, failed := netip.ParseAddr(text)
-		if failed != nil || addr.Zone() != "" {
-			return Clients{}, fmt.Errorf("%q is invalid: use a network such as 203.0.113.0/24, an IP address, a country such as BR, or all", clip(text))
-		}
-		p = netip.PrefixFrom(addr, addr.BitLen())
-	}
-	if a := p.Addr(); a.Is4In6() {
-		if p.Bits() < 96 {
-			return Clients{}, fmt.Errorf("%s is neither an IPv4 nor an IPv6 network", p)
-		}
-		p = netip.PrefixFrom(a.Unmap(), p.Bits()-96)
-	}
-	return Clients{Network: p.Masked()}, nil
+	set, err := clientset.Parse(text)
+	return Clients(set), err
 }
 
 func isLetter(b byte) bool { return b|0x20 >= 'a' && b|0x20 <= 'z' }

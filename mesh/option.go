@@ -78,7 +78,8 @@ func (s *Snapshot) addServiceOptions(list []option) {
 			s.Services = slices.Insert(s.Services, i, Service{App: o.key, Mode: TCP})
 		}
 	}
-	for app, name := range applyOptions(list, s.findService) {
+	unusable := applyOptions(list, s.findService)
+	for app, name := range unusable {
 		s.close(app, "this POP cannot use the app's option "+makePrintable(name))
 	}
 	for i := range s.Services {
@@ -87,4 +88,5 @@ func (s *Snapshot) addServiceOptions(list []option) {
 		}
 	}
 	s.checkHTTP()
+	s.setSites(unusable)
 }

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/internal/routes"
 	"github.com/edgeproxy/edgeproxy/internal/schema"
 )
 
@@ -45,6 +46,12 @@ type Service struct {
 	Reuse         Reuse         // which requests use a kept connection to a backend
 	AnswerTimeout time.Duration // for the header of an answer; 0: IdleTimeout
 
+	Routes            routes.List // what happens to each path
+	Routed            bool        // the app is the target of a route, and not for the default listener
+	Maintenance       bool        // every request gets status 503
+	MaintenanceExcept []string    // networks and countries that are served all the same
+	ErrorPage         string      // HTML for the POP's own 502, 503 and 504; "": a line of text
+
 	EarlyData bool // a client's first bytes go to another POP before that has connected to the backend
 }
 
@@ -81,7 +88,7 @@ var services = &schema.Table{Name: "services", Sparse: true, Help: "Where every 
 		Field: field(onOff, func(s *Service) *bool { return &s.Private })},
 	{Name: "early_data", Flag: "early-data", Help: "save a round trip to backends behind other POPs; a new client is reset if that POP stops responding", Default: "off",
 		Field: field(onOff, func(s *Service) *bool { return &s.EarlyData })},
-}, httpOptions, policyOptions)}
+}, httpOptions, policyOptions, routeOptions)}
 
 // ParseService reads a row of services, with the values in the order of ServiceColumns. NULL means
 // the default. It returns a *FieldError or FieldErrors if columns are invalid, and the service with

@@ -71,6 +71,10 @@ type Snapshot struct {
 	// They count as having a listener. It may be nil.
 	NamedBy map[string]string
 
+	// SiteOf has the apps that stand behind the routes or the maintenance of a service, each with the first such service.
+	// No default listener relays bytes to them. It may be nil.
+	SiteOf map[string]string
+
 	backendOptions []option // Update compares them
 }
 

@@ -125,7 +125,7 @@ func (n *Node) buildMonitors(context.Context) error {
 	if n.overlay, err = wgoverlay.New(cfg, n.installation.Node, n.router, n.log); err != nil {
 		return err
 	}
-	n.eventFeed = events.New(n.installation.Node, n.installation.Incarnation, services.Row)
+	n.eventFeed = events.New(n.installation.Node, n.installation.Incarnation, services.PublicRow)
 	n.loopGuard = loopguard.New(n.installation.Node, cfg.AllowBackends)
 	n.hostNames = hostnames.New(hostnames.Config{
 		Self: n.installation.Node, File: cfg.DBPath + ".hosts", Refusal: n.loopGuard.ResolvedRefusal,

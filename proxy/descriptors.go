@@ -46,3 +46,14 @@ func (p webParts) TakeDescriptor() error {
 
 // ReleaseDescriptor implements spool.Descriptors.
 func (p webParts) ReleaseDescriptor() { p.server.httpDescriptors.Add(-1) }
+
+// fileDescriptors are the spool.Descriptors for the files of bodies. They leave a quarter to connections, since a
+// body can do without a file.
+type fileDescriptors struct{ webParts }
+
+func (f fileDescriptors) TakeDescriptor() error {
+	if !f.server.hasDescriptors(int64(f.server.settings.Load().Descriptors) / 4) {
+		return errNoDescriptor
+	}
+	return f.webParts.TakeDescriptor()
+}

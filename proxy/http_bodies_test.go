@@ -1,6 +1,7 @@
 package proxy
 
 import (
+	"net/http/httputil"
 	"bufio"
 	"bytes"
 	"fmt"
@@ -153,6 +154,24 @@ func TestAppThatAnswersEarlyGetsTheRest(t *testing.T) {
 	}
 }
 
+func TestAppThatAnswersEarlyGetsAllChunks(t *testing.T) {
+	const size = 300 << 10
+	received, sent := make(chan int64, 1), make(chan struct{})
+	r := startSites(t, setup{targets: []target{scriptedBackend(t, func(c net.Conn, in *bufio.Reader) {
+		readHead(in)
+		fmt.Fprint(c, "HTTP/1.1 204 No Content\r\n\r\n")
+		<-sent
+		n, _ := io.Copy(io.Discard, httputil.NewChunkedReader(in))
+		received <- n
+	})}}, plainSite)
+	c := dial(t, r.addr)
+	fmt.Fprintf(c, "PUT / HTTP/1.1\r\nHost: h\r\nConnection: close\r\nTransfer-Encoding: chunked\r\n\r\n%x\r\n%s\r\n0\r\n\r\n", size, make([]byte, size))
+	answer, _ := io.ReadAll(c)
+	if close(sent); <-received != size {
+		t.Errorf("the app lacks a part of the body, and the client got %q", answer)
+	}
+}
+
 // TestRefusalReachesAClientThatSendsAllFirst: the app closes its connection, so the POP must drop the rest.
 func TestRefusalReachesAClientThatSendsAllFirst(t *testing.T) {
 	const size = 32 << 20
@@ -208,6 +227,23 @@ func TestBufferedBodiesArriveUnchanged(t *testing.T) {
 		}
 		all.Wait()
 		eventually(t, "the files are gone", func() bool { return r.server.Buffers().Bytes == 0 })
+	}
+}
+
+func TestFilesLeaveDescriptorsToConnections(t *testing.T) {
+	service := site("web")
+	service.Buffer = true
+	r := startSites(t, setup{Config: Config{BufferDir: t.TempDir(), Settings: Settings{Descriptors: 16}}, quiet: true,
+		targets: []target{webBackend(t, "a", describing)}}, service)
+	files := fileDescriptors{webParts{r.server}}
+	taken := 0
+	for ; files.TakeDescriptor() == nil; taken++ {
+		defer files.ReleaseDescriptor()
+	}
+	body := strings.Repeat("x", 1<<20)
+	r.browser(t, "HTTP/2.0").do(t, "POST", "/", strings.NewReader(body)).expect(t, 200, body)
+	if fault := r.server.Buffers().Fault; taken < 12 || fault == nil {
+		t.Errorf("%d files fit, and then the fault is %v", taken, fault)
 	}
 }
 

@@ -1,7 +1,7 @@
 package proxy
 
 import (
-	"context"
+	"bufio"
 	"fmt"
 	"io"
 	"net"
@@ -40,36 +40,40 @@ func TestH2CBackendEndsFirst(t *testing.T) {
 	}
 }
 
-// TestH2CBackendResetsEveryStream: the request is sent again, also without a length, but not for ever.
-func TestH2CBackendResetsEveryStream(t *testing.T) {
-	for code, tries := range map[http2.ErrCode]int32{http2.ErrCodeProtocol: 2, http2.ErrCodeRefusedStream: 10} {
-		t.Run(code.String(), func(t *testing.T) { testResetStreams(t, code, tries) })
-	}
-}
-
-func testResetStreams(t *testing.T, code http2.ErrCode, tries int32) {
-	ln := listen(t)
-	defer ln.Close()
-	var requests atomic.Int32
-	go func() {
-		for {
-			conn, err := ln.Accept()
-			if err != nil {
-				return
+// TestH2CBackendDoesNotProcessACall: a call whose client waits for the answer goes to the next backend, unless the
+// first one has found it malformed.
+func TestH2CBackendDoesNotProcessACall(t *testing.T) {
+	for name, c := range map[string]struct {
+		refuse        func(frames *http2.Framer, stream uint32) error
+		tries, status int
+	}{
+		"GOAWAY":    {func(f *http2.Framer, _ uint32) error { return f.WriteGoAway(0, http2.ErrCodeNo, nil) }, 3, 200},
+		"refused":   {func(f *http2.Framer, id uint32) error { return f.WriteRSTStream(id, http2.ErrCodeRefusedStream) }, 3, 200},
+		"malformed": {func(f *http2.Framer, id uint32) error { return f.WriteRSTStream(id, http2.ErrCodeProtocol) }, 2, 502},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			var messages atomic.Int32
+			refusing := scriptedBackend(t, func(conn net.Conn, _ *bufio.Reader) {
+				refuseMessages(conn, func(frames *http2.Framer, stream uint32) error { messages.Add(1); return c.refuse(frames, stream) })
+			})
+			echo := webBackend(t, "b", func(w http.ResponseWriter, r *http.Request) { _, _ = io.CopyN(w, r.Body, 2) })
+			r := startSites(t, setup{targets: []target{refusing, echo.at(1)}}, h2cSite())
+			open, end := io.Pipe()
+			defer end.Close()
+			got := r.browser(t, "HTTP/2.0").do(t, http.MethodPost, "/", struct {
+				io.Reader
+				io.Closer
+			}{io.MultiReader(strings.NewReader("hi"), open), open})
+			if got.status != c.status || c.status == 200 && got.text != "hi" || int(messages.Load()) != c.tries {
+				t.Errorf("%d %q after %d tries at the first backend", got.status, got.text, messages.Load())
 			}
-			context.AfterFunc(t.Context(), func() { conn.Close() })
-			go resetStreams(conn, code, &requests)
-		}
-	}()
-	r := startSites(t, setup{targets: []target{{id: "a", app: "web", addr: ln.Addr().(*net.TCPAddr).AddrPort()}}}, h2cSite())
-	r.browser(t, "HTTP/2.0").do(t, http.MethodPost, "/", unsized("order")).expect(t, http.StatusBadGateway, "")
-	if n := requests.Load(); n != tries {
-		t.Errorf("the request was sent %d times, want %d", n, tries)
+		})
 	}
 }
 
-func resetStreams(conn net.Conn, code http2.ErrCode, requests *atomic.Int32) {
-	defer conn.Close()
+// refuseMessages plays an h2c server that calls refuse for each DATA frame.
+func refuseMessages(conn net.Conn, refuse func(frames *http2.Framer, stream uint32) error) {
 	_, err := io.CopyN(io.Discard, conn, int64(len(http2.ClientPreface)))
 	frames := http2.NewFramer(conn, conn)
 	if err == nil {
@@ -77,13 +81,8 @@ func resetStreams(conn net.Conn, code http2.ErrCode, requests *atomic.Int32) {
 	}
 	for err == nil {
 		var f http2.Frame
-		if f, err = frames.ReadFrame(); err == nil && f.Header().Type == http2.FrameHeaders {
-			requests.Add(1)
-			if code == http2.ErrCodeRefusedStream {
-				err = frames.WriteGoAway(0, http2.ErrCodeNo, nil)
-			} else {
-				err = frames.WriteRSTStream(f.Header().StreamID, code)
-			}
+		if f, err = frames.ReadFrame(); err == nil && f.Header().Type == http2.FrameData {
+			err = refuse(frames, f.Header().StreamID)
 		}
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"maps"
 	"net/netip"
 	"reflect"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -138,7 +139,9 @@ func (all *services) get(v mesh.Service, s *Server) *service {
 		all.connections[v.App] = new(atomic.Int64)
 	}
 	svc := &service{Service: v, connections: all.connections[v.App], outcomes: s.web.Outcomes.Of(v.App)}
-	if v.Mode == mesh.TLSTerminate {
+	if old := all.byKey[key]; old != nil && old.tls != nil && sameHandshake(&old.Service, &v) {
+		svc.tls = old.tls // so that a change of a route keeps a self-signed certificate, and the sessions of clients
+	} else if v.Mode == mesh.TLSTerminate {
 		svc.tls = s.tlsConfig(svc)
 	}
 	if v.HTTP != "" {
@@ -146,6 +149,11 @@ func (all *services) get(v mesh.Service, s *Server) *service {
 	}
 	all.byKey[key] = svc
 	return svc
+}
+
+// sameHandshake reports whether two versions of an HTTP service are the same to a TLS client.
+func sameHandshake(a, b *mesh.Service) bool {
+	return a.HTTP != "" && b.HTTP != "" && a.Mode == b.Mode && a.Cert == b.Cert && slices.Equal(a.SNI, b.SNI) && slices.Equal(a.ALPN, b.ALPN)
 }
 
 // Keep forgets all services except those of these apps. The count of a forgotten

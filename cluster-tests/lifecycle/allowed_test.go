@@ -54,6 +54,8 @@ POP forgotten           | all    | none | none        | none    | none  | none  
 POP expelled            | all    | none | none        | none    | none  | none   | none   | none | none       | none
 rollback                | it     | none | none        | late    | none  | none   | late   | late | none       | none
 rollback                | others | none | none        | none    | none  | none   | none   | none | none       | none
+rollback with routes    | it     | none | none        | none    | none  | none   | none   | none | none       | any
+rollback with routes    | others | none | none        | none    | none  | none   | none   | none | none       | none
 return from rollback    | it     | none | none        | none    | none  | none   | late   | none | none       | none
 return from rollback    | others | none | none        | none    | none  | none   | none   | none | none       | none
 `

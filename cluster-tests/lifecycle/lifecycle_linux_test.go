@@ -38,6 +38,15 @@ var groups = map[string][]event{
 		{"upgrade after the expulsion", upgradeEach},
 		{"restart after the expulsion", restartEach},
 	},
+	"routes": {
+		{"routes", setRoutes},
+		{"routes changed", changeRoutesOften},
+		{"upgrade with routes", upgradeEach},
+		{"restart with routes", restartEach},
+		{"restart while cut off with routes", restartCutOff},
+		{"POP added with routes", addPOP},
+		{"rollback with routes", rollBackWithRoutes},
+	},
 	"faults": {
 		{"app dead", killApps},
 		{"app hangs", freezeApps},

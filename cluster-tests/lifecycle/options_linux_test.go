@@ -15,6 +15,7 @@ import (
 type optionChange struct {
 	flag     string
 	to, back string
+	with     string   // a further flag, which stays
 	apps     []string // nil: all services
 
 	// wait waits for what follows from the new value, if that takes longer than the row.
@@ -55,6 +56,10 @@ var optionChanges = []optionChange{
 	{flag: "reuse", to: "never", back: "", apps: httpApps},
 	{flag: "answer-timeout", to: "1m", back: "0", apps: httpApps},
 	{flag: "website", to: "false", back: "true", apps: []string{"website"}},
+	{flag: "routed", to: "true", back: "false", apps: []string{unusedApp}},
+	{flag: "maintenance", to: "true", back: "false", with: "--maintenance-except=all", apps: httpApps},
+	{flag: "maintenance-except", to: "DE", back: "", apps: httpApps},
+	{flag: "error-page", to: "/etc/hosts", back: "", apps: httpApps},
 	{flag: "host", to: httpTunnelName + ",*.example.org", back: httpTunnelName, apps: []string{"httptunnel"}},
 	{flag: "alpn", to: "h2,http/1.1", back: "", apps: []string{"ordered", "files"}},
 	{flag: "listen", to: ":5432,:5433", back: ":5432", apps: []string{"tcp"}},
@@ -117,7 +122,9 @@ func (c optionChange) set(d *deployment, value string) {
 	var commands errgroup.Group
 	for app := range before {
 		if c.apps == nil || slices.Contains(c.apps, app) {
-			commands.Go(func() error { return d.pops[0].RunCommand("service", "set", app, arg) })
+			commands.Go(func() error {
+				return d.pops[0].RunCommand(append([]string{"service", "set", app, arg}, strings.Fields(c.with)...)...)
+			})
 		}
 	}
 	if err := commands.Wait(); err != nil {

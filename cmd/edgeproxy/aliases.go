@@ -10,7 +10,7 @@ import (
 // plurals are aliases of the commands that have a list.
 var plurals = map[string]string{
 	"backend": "backends", "cert": "certs", "client": "clients", "peer": "peers", "pop": "pops",
-	"record": "records", "service": "services", "token": "tokens",
+	"record": "records", "route": "routes", "service": "services", "token": "tokens",
 }
 
 // aliases are other names that people try. "cert revoke" has none, because it cannot be undone.

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -9,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/internal/routes"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/spf13/cobra"
 )
@@ -21,7 +23,8 @@ func newExport(c *cli) *cobra.Command {
 		Short:   "Print the configuration of the mesh as a YAML file",
 		Long: `Prints the services, backends, client rules and DNS records as YAML. Backends
 that agents register and temporary client rules are left out. The file has no
-keys, tokens or certificates.` + targetHelp,
+keys, tokens or certificates. It has the password hashes and the request headers
+of routes.` + targetHelp,
 		Example: `  edgeproxy export > mesh.yaml`,
 		Args:    checkArgs(), ValidArgsFunction: cobra.NoFileCompletions,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -115,6 +118,10 @@ func (t *target) printApplied(applied api.Applied) error {
 	for _, d := range applied.Differences {
 		lines = append(lines, d.Action+" "+d.Section+" "+d.Name)
 		for _, v := range d.Values {
+			if v.Key == "routes" {
+				lines = append(append(lines, "  routes:"), indent("    ", routes.Differences(routesIn(v.Old), routesIn(v.New)))...)
+				continue
+			}
 			change := describeSetting(v.New)
 			if d.Action == api.ActionChange {
 				change = describeSetting(v.Old) + " → " + change
@@ -134,11 +141,30 @@ func (t *target) printApplied(applied api.Applied) error {
 	return t.cli.printLines(lines)
 }
 
+// routesIn returns the routes in a value of a difference, which may have come as JSON.
+func routesIn(value any) routes.List {
+	var m api.Routes
+	text, _ := json.Marshal(value) // it has come from JSON, or is made for it
+	_ = json.Unmarshal(text, &m)
+	list, _ := routes.FromMap(m) // the POP has checked them
+	return list
+}
+
+func indent(prefix string, lines []string) []string {
+	for i := range lines {
+		lines[i] = prefix + lines[i]
+	}
+	return lines
+}
+
 func describeSetting(value any) string {
 	switch v := value.(type) {
 	case nil:
 		return "default"
 	case string:
+		if strings.Contains(v, "\n") { // a page
+			return fmt.Sprintf("(%d bytes)", len(v))
+		}
 		return v
 	}
 	return formatValue(value)

@@ -15,13 +15,14 @@ import (
 
 func newExplain(c *cli) *cobra.Command {
 	t := &target{cli: c}
-	var app string
+	var app, address string
 	cmd := &cobra.Command{
 		Use:     "explain IP",
 		GroupID: groupAsk,
 		Short:   "Show which backend a client would get, and why",
 		Long: `Shows the backend to which a POP would send a client with this address now, and
 lists the candidates, best first. Nothing is reserved and nothing changes.
+With --url it also shows the routes that apply, and the IP is optional.
 
   tier         0: the client's region and regions inside it (us-sjc is in us);
                1: the POP's region and its sibling regions; 2: any other region
@@ -42,19 +43,30 @@ lists the candidates, best first. Nothing is reserved and nothing changes.
 Without a running POP (--db) there are no connections and no bound clients.
 The POP's region is then EDGEPROXY_REGION, and its app is EDGEPROXY_APP.` + targetHelp,
 		Example: `  edgeproxy explain 200.160.2.3
+  edgeproxy explain --url https://www.example.com/api/users
   edgeproxy explain 2001:db8::1 --app myapp --json
   EDGEPROXY_REGION=us edgeproxy explain 200.160.2.3 --db routing.db`,
-		Args:              checkArgs("an IP address"),
+		Args: func(cmd *cobra.Command, args []string) error {
+			if address != "" && len(args) == 0 {
+				return nil
+			}
+			return checkArgs("an IP address")(cmd, args)
+		},
 		ValidArgsFunction: cobra.NoFileCompletions,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			client, err := netip.ParseAddr(args[0])
+			client, err := netip.ParseAddr(append(args, "0.0.0.0")[0])
 			if err != nil || client.Zone() != "" {
 				return usagef("%q is not an IP address, such as 200.160.2.3 or 2001:db8::1", args[0])
 			}
 			return t.callPOPOrFile(cmd, false, func(ctx context.Context, pop api.POP) error {
-				e, err := pop.Explain(ctx, client.Unmap(), app)
+				var e route.Explanation
+				if address != "" {
+					e, err = api.ExplainURL(ctx, pop, client.Unmap(), address)
+				} else {
+					e, err = pop.Explain(ctx, client.Unmap(), app)
+				}
 				if err != nil {
-					return err
+					return withFlagName(err)
 				}
 				if t.json {
 					return c.printJSON(e)
@@ -65,6 +77,8 @@ The POP's region is then EDGEPROXY_REGION, and its app is EDGEPROXY_APP.` + targ
 	}
 	t.addFlags(cmd.Flags())
 	cmd.Flags().StringVar(&app, "app", "", "`name` of the app to explain (default the POP's EDGEPROXY_APP; if that is not set, all apps)")
+	cmd.Flags().StringVar(&address, "url", "", "`URL` that the client asks for, instead of --app")
+	cmd.MarkFlagsMutuallyExclusive("app", "url")
 	return cmd
 }
 
@@ -73,6 +87,16 @@ func (c *cli) printExplanation(e route.Explanation) error {
 		if err := c.print("Public DNS sends the client to " + printable(strings.Join(e.POPs, " or ")) + ".\n"); err != nil {
 			return err
 		}
+	}
+	var lines []string
+	for _, r := range e.Routes {
+		lines = append(lines, "route "+r)
+	}
+	if e.Path != "" {
+		lines = append(lines, "The app "+e.App+" gets the path "+e.Path)
+	}
+	if err := c.printLines(lines); err != nil {
+		return err
 	}
 	text := e.Sentence()
 	if e.Panic {

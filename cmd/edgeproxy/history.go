@@ -13,6 +13,8 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
+	"github.com/edgeproxy/edgeproxy/internal/routes"
+	"github.com/edgeproxy/edgeproxy/internal/schema"
 	"github.com/edgeproxy/edgeproxy/internal/timetext"
 	"github.com/spf13/cobra"
 )
@@ -205,8 +207,12 @@ func describeCells(cells []api.Cell, rows int, whole bool) (lines []string) {
 			n = len(cells)
 		}
 		what := first.Table + " " + describeRow(cells[:n])
+		differences := routeDifferences(cells[:n])
 		cells = cells[n:]
-		named++
+		if named++; differences != nil {
+			lines = append(lines, differences...)
+			continue
+		}
 		g := byWhat[what]
 		if g == nil {
 			g = &group{what: what}
@@ -234,6 +240,21 @@ func describeCells(cells []api.Cell, rows int, whole bool) (lines []string) {
 		lines = append(lines, fmt.Sprintf("  and %d more rows", more))
 	}
 	return lines
+}
+
+// routeDifferences returns lines for the routes that have changed, or nil if the row has no valid routes.
+func routeDifferences(cells []api.Cell) []string {
+	last := cells[len(cells)-1]
+	_, app, option := schema.CutOptionID(last.Key)
+	parse := func(value any) routes.List {
+		text, _ := value.(string)
+		list, _ := routes.Parse(text) // an invalid value counts as none
+		return list
+	}
+	if last.Table != sqlite.Options.Name || option != "restrict_routes" {
+		return nil
+	}
+	return indent("  routes of "+app+": ", routes.Differences(parse(last.Old), parse(last.New)))
 }
 
 // describeRow returns what has changed in one row.

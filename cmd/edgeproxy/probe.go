@@ -20,8 +20,8 @@ func newProbe(c *cli) *cobra.Command {
 		GroupID: groupAsk,
 		Short:   "Connect through every POP as a client would",
 		Long: `Connects from this machine to each POP. It tries each address and the first 10
-names of each service. Each step has a timeout of 8 s. If a step fails, the exit
-code is 1, unless the POP is in maintenance.
+names of each service, and the target of each route. Each step has a timeout of
+8 s. If a step fails, the exit code is 1, unless the POP is in maintenance.
 
   dns      time to resolve the name; * if the answer lacks this address
   tls      time of the handshake; the certificate must be valid for the name
@@ -70,7 +70,7 @@ func (c *cli) printProbes(results []probe.Result) error {
 	}
 	notes = append(notes, explainMarks(rows)...)
 	columns, rows, _ := fitTable([]column{{name: "pop"}, {name: "address"}, {"dns", true}, {"connect", true}, {"tls", true}, {name: "backend"}, {"answer", true}}, rows, 80)
-	title := strings.TrimSuffix(cmp.Or(results[0].App, "default listener")+": "+results[0].Name, ": ")
+	title := strings.TrimSuffix(cmp.Or(results[0].App, "default listener")+": "+results[0].Name+results[0].Path, ": ")
 	return cmp.Or(c.printLines([]string{title}), c.printTable(columns, rows), c.printLines(append(notes, "")))
 }
 
@@ -78,6 +78,7 @@ func (c *cli) printProbes(results []probe.Result) error {
 var probeMarks = [][2]string{
 	{"*", "DNS gives this machine other addresses for the name"},
 	{"no IPv6", "this machine has no IPv6, so the address was not tried"},
+	{"own", "a route or maintenance has answered, so no backend was tried"},
 	{"byte", "the backend has sent its first byte"},
 	{"silent", "the backend waits for the client, or hangs; the probe sends no data"},
 }

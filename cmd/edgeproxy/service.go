@@ -4,12 +4,16 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
+	"os"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/internal/pasted"
 	"github.com/edgeproxy/edgeproxy/internal/schema"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node"
@@ -117,8 +121,14 @@ func (c *cli) printServices(all []api.Service) error {
 // serviceOptions returns the settings that have no column of their own, if they are set.
 func serviceOptions(s api.Service) string {
 	words := listOptions(s, slices.DeleteFunc(mesh.Tables.Settings("services"), func(c schema.Column) bool {
-		return slices.Contains([]string{"listen", "mode", "sni", "health_check", "panic_threshold", "soft_limit", "hard_limit"}, c.Name)
+		return slices.Contains([]string{"listen", "mode", "sni", "health_check", "panic_threshold", "soft_limit", "hard_limit", "restrict_routes", "error_page"}, c.Name)
 	}))
+	if len(s.Routes) > 0 {
+		words = append(words, fmt.Sprint("routes=", len(s.Routes)))
+	}
+	if s.ErrorPage != "" {
+		words = append(words, "error_page")
+	}
 	if s.CertUntil != nil {
 		words = append(words, "cert_until="+s.CertUntil.UTC().Format(time.DateOnly))
 	}
@@ -144,7 +154,7 @@ X-Forwarded-Proto. Slow clients and graceful reloads do not hurt the app. Set
 --hard to the number of requests that one backend can serve at once.
 
 --website is short for several options. A flag beside it overrides one of them.
---http alone streams all bodies, and --http=h2c is for gRPC. For HTTP without
+--http alone streams large bodies, and --http=h2c is for gRPC. For HTTP without
 TLS, add --mode tcp and --listen.
 
 Services with --mode tls-passthrough or tls-terminate can share an address,
@@ -203,6 +213,7 @@ func serviceCommand(t *target, cmd *cobra.Command, done string, isNew bool) *cob
 	flags := cmd.Flags()
 	flags.Lookup("http").NoOptDefVal = string(mesh.HTTP1)
 	website := flags.Bool("website", false, "serve a site for browsers: short for --http --buffer --reuse safe --answer-timeout 120s --early-data")
+	errorPage := flags.String("error-page", "", "`file` with up to 8 KB of HTML for maintenance and for the POP's own 502, 503 and 504; '' removes it")
 	hosts := flags.StringArray("host", nil, "host `names` that the service answers for, separated by commas; the same as --sni")
 	keepAlive := flags.Duration("keep-alive", 0, "--keep-alive-ms as a `duration`, such as 4s")
 	cmd.MarkFlagsMutuallyExclusive("host", "sni")
@@ -215,6 +226,13 @@ func serviceCommand(t *target, cmd *cobra.Command, done string, isNew bool) *cob
 		patch(&set)
 		if flags.Changed("website") {
 			set.Website = website
+		}
+		if flags.Changed("error-page") {
+			page, err := readErrorPage(*errorPage)
+			if err != nil {
+				return usagef("--error-page: %v", err)
+			}
+			set.ErrorPage = &page
 		}
 		if flags.Changed("host") {
 			set.SNI = new(strings.Join(*hosts, ","))
@@ -242,6 +260,24 @@ func serviceCommand(t *target, cmd *cobra.Command, done string, isNew bool) *cob
 		})
 	}
 	return cmd
+}
+
+// readErrorPage returns the text of a file, or "" for no name. The POP checks its size.
+func readErrorPage(name string) (string, error) {
+	if name == "" {
+		return "", nil
+	}
+	f, err := os.Open(name)
+	if err != nil {
+		return "", err
+	}
+	defer f.Close()
+	data, err := io.ReadAll(io.LimitReader(f, 64<<10))
+	page := pasted.File(string(data))
+	if err == nil && (!utf8.ValidString(page) || strings.TrimSpace(page) == "") {
+		err = fmt.Errorf("%s is empty, or is not UTF-8 text: save the page as UTF-8", name)
+	}
+	return page, err
 }
 
 // checkChoices returns a usage error if a flag with fixed values has another value. The POP first checks that the
@@ -283,8 +319,12 @@ was private. To prevent that, remove the backends first.`,
 		Args:    checkArgs("an APP"), ValidArgsFunction: cobra.NoFileCompletions,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return t.callPOPOrFile(cmd, false, func(ctx context.Context, pop api.POP) error {
+				lost := lostRestrictions(ctx, pop, args[0])
 				if err := pop.DeleteService(ctx, args[0]); err != nil {
 					return withServiceArgName(err)
+				}
+				for _, line := range lost {
+					t.cli.printStderr("warning: " + line)
 				}
 				if file, ok := pop.(*node.File); ok { // the client of a running POP has printed this
 					sentence, warnings := file.Reach(args[0])

@@ -19,18 +19,20 @@ type split struct {
 	service string
 	shares  mesh.Shares // at least one
 	apps    []string    // those of shares in their order, and then the fallback
+	row     *mesh.Service
 }
 
 // closedApp replaces an app that no listener may serve. No backend can have this name.
 const closedApp = "\x00"
 
-func newSplit(s *mesh.Service, closed map[string]string) *split {
-	sp := &split{service: s.App, shares: s.SendTo, apps: s.ServingApps()}
+func newSplit(s *mesh.Service, snap *mesh.Snapshot) *split {
+	sp := &split{service: s.App, row: s, shares: s.SendTo, apps: s.ServingApps()}
 	if s.SendTo == nil {
 		sp.shares = mesh.Shares{{App: s.App, Parts: mesh.AllParts}}
 	}
 	for i, app := range sp.apps {
-		if closed[app] != "" && closed[s.App] == "" { // only DNS asks for a closed service
+		skipsRoutes := s.HTTP == "" && new(snap.Service(app)).NeedsHTTP()
+		if (snap.Closed[app] != "" || skipsRoutes) && snap.Closed[s.App] == "" { // only DNS asks for a closed service
 			sp.apps[i] = closedApp
 		}
 	}
@@ -47,7 +49,7 @@ func newSplits(snap *mesh.Snapshot) (splits map[string]*split) {
 		if splits == nil {
 			splits = map[string]*split{}
 		}
-		splits[s.App] = newSplit(s, snap.Closed)
+		splits[s.App] = newSplit(s, snap)
 	}
 	return splits
 }
@@ -56,7 +58,7 @@ func newSplits(snap *mesh.Snapshot) (splits map[string]*split) {
 func (t *Table) addDefaultSplit() {
 	var only *split
 	for app, sp := range t.splits {
-		if t.listeners[app] || t.Snapshot.Closed[app] != "" {
+		if t.listeners[app] || t.Snapshot.Closed[app] != "" || t.Snapshot.SiteOf[app] != "" {
 			continue
 		}
 		if only != nil {
@@ -105,8 +107,8 @@ func (sp *split) shareOf(client netip.Addr, random uint64) int {
 }
 
 // chooseApp returns the app whose backends get the client: the one of its share if that has a backend that is up
-// and answers, or else the first other one that has. If none has, it chooses in the same order among the
-// backends that the client has not tried. A full backend counts as up.
+// and answers, or else the first other one that has. If none has, a maintenance page comes next. Then it chooses in the
+// same order among the backends that the client has not tried. A full backend counts as up.
 func (t *Table) chooseApp(q *Query, only Only, s *selection) string {
 	sp := t.splitFor(q)
 	if sp == nil {
@@ -116,6 +118,12 @@ func (t *Table) chooseApp(q *Query, only Only, s *selection) string {
 	for _, lastResort := range [...]bool{false, true} {
 		usable := func(target *Target) bool {
 			return only.allows(target.Backend) && !wasTried(target.Slot, s.tried) && (lastResort || target.Slot.answers(s))
+		}
+		isPage := func(target *Target) bool {
+			return usable(target) && !target.Slot.isEjected(s.now) && t.Snapshot.HasMaintenancePage(sp.row, target.Backend)
+		}
+		if last := sp.apps[len(sp.apps)-1]; lastResort && t.hasTarget(last, isPage) {
+			return last
 		}
 		if t.hasTarget(own, usable) || t.mayBeUp(own, s.now) {
 			return own

@@ -117,6 +117,16 @@ func TestFallbackServesOnlyIfNothingAnswers(t *testing.T) {
 	}
 }
 
+func TestMaintenancePageServesAlthoughItFailsTheCheckOfTheSite(t *testing.T) {
+	for option, want := range map[string]string{"http=1.1": "sorry-1", "send_to=web=100": "web-1"} {
+		r := routerWith(t, "eu", []string{"fallback=sorry", option}, "web-1", "sorry-1")
+		r.judge(noon, true, "web-1", "sorry-1")
+		if got := r.served(t, webClient); got != want {
+			t.Errorf("with %s: %s, want %s", option, got, want)
+		}
+	}
+}
+
 func TestNamedAppsStayAwayFromOtherListeners(t *testing.T) {
 	r := routerWith(t, "eu", []string{"fallback=sorry"}, "other-1", "sorry-1")
 	r.judge(noon, true, "other-1")

@@ -6,7 +6,12 @@ import (
 )
 
 // Sentence returns the decision in words.
-func (e *Explanation) Sentence() string { return strings.TrimSpace(e.decision() + " " + e.Split) }
+func (e *Explanation) Sentence() string {
+	if e.Answer != "" {
+		return "The POP answers with " + e.Answer + "."
+	}
+	return strings.TrimSpace(e.decision() + " " + e.Split)
+}
 
 func (e *Explanation) decision() string {
 	from := fmt.Sprintf("%s (%s, region %s)", e.Client, e.Country, e.Region)
@@ -16,6 +21,9 @@ func (e *Explanation) decision() string {
 		from = fmt.Sprintf("%s (country unknown, so this POP's region %s)", e.Client, e.Region)
 	} else if e.Region == "" {
 		from = fmt.Sprintf("%s (%s, no region)", e.Client, e.Country)
+	}
+	if e.Client == "0.0.0.0" { // none was named
+		from = fmt.Sprintf("A client in this POP's region %s", e.Region)
 	}
 	which := "backend"
 	if e.App != "" {

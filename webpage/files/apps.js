@@ -30,16 +30,36 @@ function certificate (s) {
 }
 
 function listeners (s) {
-  const where = s.private ? 'private' : some(s.listen || []) || 'default listener'
+  const where = s.private ? 'private' : some(s.listen || []) || (s.routed ? 'behind routes' : 'default listener')
   return s.faults?.length ? state(`${where}: ${s.faults.length} ${s.faults.length === 1 ? 'problem' : 'problems'}`, false) : where
 }
 
 function destination (s) {
+  if (s.maintenance) return 'in maintenance'
+  if (s.routes && !s.backends && !s.send_to) return 'by its routes'
   const to = s.send_to ? 'to ' + s.send_to : state(`${s.up} of ${s.backends} up`, s.up > 0 && s.up === s.backends)
   return element('span', {}, to, s.fallback ? ', fallback ' + s.fallback : null)
 }
 
+// settingText returns a setting of a route. Of users and request headers it has only the names, as for a read token.
+function settingText ([name, value]) {
+  const values = [value].flat().map(v => ['user', 'request_header'].includes(name) ? v.split(':')[0] : v)
+  return name.replace('_', ' ') + (value === true ? '' : ' ' + values.join(', '))
+}
+
+function showRoutes () {
+  const all = last.services.flatMap(s => Object.entries(s.routes || {}).map(([path, settings]) => ({ app: s.app, path, settings })))
+  const more = table(byID('routes'), [
+    { name: 'Site', cell: r => r.app },
+    { name: 'Route', cell: r => r.path },
+    { name: 'Settings', cell: r => Object.entries(r.settings).map(settingText).join(' · ') }
+  ], all)
+  byID('routes').hidden = !all.length
+  byID('more-routes').textContent = more ? `${more} more: “edgeproxy route list” lists all.` : ''
+}
+
 function showServices () {
+  showRoutes()
   const more = table(byID('services'), [
     { name: 'App', cell: s => s.app },
     { name: 'Host names', cell: s => some(s.sni || []) },
@@ -106,7 +126,7 @@ function matchingApps (wanted) {
   const matches = (...texts) => texts.some(v => v.toLowerCase().includes(wanted))
   const groups = Map.groupBy(last.backends.backends.filter(b => matches(b.id, b.app, b.region, b.addr, b.state)), b => b.app)
   for (const s of last.services) {
-    if (!groups.has(s.app) && s.listen?.length && matches(s.app)) groups.set(s.app, [])
+    if (!groups.has(s.app) && (s.listen?.length && !s.routes || s.routed) && matches(s.app)) groups.set(s.app, [])
   }
   const apps = [...groups].map(([name, all]) => ({ name, all, up: all.filter(b => b.state === 'up').length, connections: all.reduce((sum, b) => sum + b.connections, 0) }))
   for (const app of apps) app.broken = isBroken(app)

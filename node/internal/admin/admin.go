@@ -11,12 +11,14 @@ package admin
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
 	"github.com/edgeproxy/edgeproxy/geo"
 	"github.com/edgeproxy/edgeproxy/geo/mmdb"
+	"github.com/edgeproxy/edgeproxy/internal/routes"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/health"
 	"github.com/edgeproxy/edgeproxy/node/internal/hostnames"
@@ -91,10 +93,13 @@ func (a *Admin) Services(context.Context) ([]api.Service, error) { return a.serv
 
 // SetService implements api.POP.
 func (a *Admin) SetService(ctx context.Context, app string, set api.ServicePatch) (api.Service, error) {
+	before := a.router.Snapshot()
 	s, err := a.services().Set(ctx, app, set, a.reserved())
 	if err == nil {
 		s.Reach, s.Warnings = a.Reach(app)
-		s.Warnings = append(s.Warnings, warnings.PolicyAdvice(a.router.Snapshot(), app)...)
+		after := a.router.Snapshot()
+		s.Warnings = slices.Concat(s.Warnings, warnings.PolicyAdvice(after, app), warnings.RouteAdvice(before, after),
+			routes.Removals(before.Service(app).Routes, after.Service(app).Routes))
 	}
 	if err == nil && set.Website != nil && *set.Website {
 		s.Warnings = append(s.Warnings, warnings.WebsiteAdvice(a.router.Snapshot(), app)...)

@@ -38,9 +38,9 @@ func (a *Admin) Apply(ctx context.Context, text []byte, opts api.ApplyOptions) (
 	if err != nil {
 		return api.Applied{}, err
 	}
-	applied := api.Applied{Differences: plan.Differences(), Unlisted: plan.Unlisted}
+	applied := api.Applied{Differences: plan.Differences(), Unlisted: plan.Unlisted, Warnings: plan.Removals()}
 	if !opts.DryRun {
-		applied.Warnings = a.serviceWarnings(applied.Differences)
+		applied.Warnings = slices.Concat(applied.Warnings, a.serviceWarnings(applied.Differences), warnings.RouteAdvice(cfg.Snapshot, a.router.Snapshot()))
 	}
 	return applied, nil
 }

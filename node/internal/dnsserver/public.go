@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/frontdoor"
+	"github.com/edgeproxy/edgeproxy/internal/schema"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/poplist"
 	"github.com/edgeproxy/edgeproxy/node/internal/pops"
@@ -51,6 +52,19 @@ func (x *publicPOPs) addFaults(faults []mesh.Fault, list *poplist.List) {
 	}
 }
 
+// addOutdated adds a fault for each POP that does not know the routes or the maintenance of a site. It has closed the
+// site, and publishes no fault for that.
+func (x *publicPOPs) addOutdated(services []mesh.Service, list *poplist.List) {
+	for i := range services {
+		if !services[i].NeedsHTTP() {
+			continue
+		}
+		for _, pop := range list.Lacking(poplist.Ability(schema.Ability("services", "restrict_routes"))) { // the same version brought both
+			x.faults[popApp{pop, services[i].App}] = true
+		}
+	}
+}
+
 type popApp struct{ pop, app string }
 
 // familyIndex returns the index of an address's kind in publicPOPs.
@@ -77,6 +91,7 @@ func (s *Server) updatePublic(now time.Time) {
 		next.views[i].Self, next.views[i].Isolated, next.addrs[i] = s.cfg.Self.Name, isolated, map[string]netip.Addr{}
 	}
 	next.addFaults(s.parts.Router.Snapshot().Faults, list)
+	next.addOutdated(s.parts.Router.Snapshot().Services, list)
 	s.newPOPs.markNew(all, now)
 	for at, p := range all {
 		for _, a := range listed[at].PublicAddrs {

@@ -16,6 +16,7 @@ import (
 type App struct {
 	Serving int
 	Down    []string  // ids, each with the reason in brackets
+	Answers bool      // one of these has answered its HTTP check, with a wrong status
 	Since   time.Time // when the first of these went down by health checks; zero if none did
 }
 
@@ -38,6 +39,7 @@ func (m *Monitor) Apps(now time.Time) map[string]App {
 			}
 			a.Down = append(a.Down, fmt.Sprintf("%s (%s)", b.ID, why))
 			for _, v := range m.Verdicts(b.ID) {
+				a.Answers = a.Answers || hasWrongStatus(v)
 				if !v.Up && (a.Since.IsZero() || v.Since.Before(a.Since)) {
 					a.Since = v.Since
 				}
@@ -52,10 +54,12 @@ func (m *Monitor) Apps(now time.Time) map[string]App {
 // the primary of another app.
 func (m *Monitor) hasOtherRole(snap *mesh.Snapshot, b *mesh.Backend) bool {
 	if m.router.Primary(b.App) != "" {
-		return slices.ContainsFunc(m.Verdicts(b.ID), func(v api.Verdict) bool { return strings.HasPrefix(v.Why, "status ") })
+		return slices.ContainsFunc(m.Verdicts(b.ID), hasWrongStatus)
 	}
 	return slices.ContainsFunc(snap.Services, func(s mesh.Service) bool {
 		primary, ok := snap.Backend(m.router.Primary(s.App))
 		return ok && primary.Addr == b.Addr && primary.At == b.At
 	})
 }
+
+func hasWrongStatus(v api.Verdict) bool { return strings.HasPrefix(v.Why, "status ") }

@@ -231,7 +231,7 @@ func (l *Listeners) reconcile() {
 	l.inherited = nil
 	l.setFaultsLocked(faults.list())
 	if changed {
-		l.server.Keep(l.appsLocked())
+		l.server.Keep(l.appsLocked(snap))
 	}
 	if n := len(l.open) + len(l.closing); n != l.reportedSize {
 		l.reportedSize = n
@@ -252,12 +252,15 @@ func (l *Listeners) closeUnplannedLocked() {
 }
 
 // appsLocked returns the apps that are served, including that of the default listener.
-func (l *Listeners) appsLocked() map[string]bool {
+func (l *Listeners) appsLocked(snap *mesh.Snapshot) map[string]bool {
 	apps := map[string]bool{l.cfg.App: true}
 	for _, p := range l.plan {
 		for _, s := range p.services {
 			apps[s.App] = true
 		}
+	}
+	for app := range snap.SiteOf {
+		apps[app] = true
 	}
 	return apps
 }
@@ -267,11 +270,11 @@ func (l *Listeners) configureDefault(snap *mesh.Snapshot) {
 	if l.cfg.App == "" || l.cfg.App == AllApps {
 		return
 	}
-	if snap.Closed[l.cfg.App] != "" {
+	s := snap.Service(l.cfg.App)
+	if snap.Closed[s.App] != "" || snap.HiddenFromDefault(s.App) {
 		l.server.Set(l.defaultPort)
 		return
 	}
-	s := snap.Service(l.cfg.App)
 	s.Mode, s.Listen, s.SNI, s.ALPN = mesh.TCP, nil, nil, nil
 	l.server.Set(l.defaultPort, s)
 }

@@ -1,6 +1,7 @@
 package meshfile
 
 import (
+	"cmp"
 	"errors"
 	"maps"
 	"slices"
@@ -27,7 +28,8 @@ func (f *File) checkServices(p *Plan, byApp map[string]mesh.Service, cfg Config)
 		service, err := parseService(c.wanted)
 		patch := servicePatch(c.wanted.values)
 		patch.Force = cfg.Force
-		f.addError(c.section, c.wanted, services.Services{Lacking: cfg.Lacking}.Check(&service, patch, err))
+		err = services.Services{Lacking: cfg.Lacking}.Check(&service, patch, err)
+		f.addError(c.section, c.wanted, cmp.Or(err, services.CheckRoutes(new(byApp[c.old.name]), &service, cfg.Force)))
 		byApp[c.old.name] = service
 	}
 }

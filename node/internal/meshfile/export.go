@@ -4,13 +4,15 @@ import (
 	"bytes"
 	"fmt"
 	"net"
+	"slices"
 	"strings"
 
 	"github.com/edgeproxy/edgeproxy/internal/schema"
 	"go.yaml.in/yaml/v3"
 )
 
-// Export returns the file for the rows. It leaves out values that are the default.
+// Export returns the file for the rows. It leaves out values that are the default, but no restriction: apply then
+// refuses one that it does not know, and does not open the app.
 func Export(db Rows) ([]byte, error) {
 	current, err := read(db)
 	if err != nil {
@@ -21,7 +23,7 @@ func Export(db Rows) ([]byte, error) {
 	for _, s := range sections {
 		fmt.Fprintf(out, "\n%s:\n", s.table.Name)
 		for _, e := range current[s] {
-			if !e.exists || e.registered {
+			if !e.exists && !s.restricts(e) || e.registered {
 				continue
 			}
 			if err := writeIndented(out, s.node(e, s.defaults(e.values, byApp))); err != nil {
@@ -30,6 +32,12 @@ func Export(db Rows) ([]byte, error) {
 		}
 	}
 	return out.Bytes(), nil
+}
+
+// restricts reports whether an entry is a service with an option that restricts access. That holds without a row.
+func (s *section) restricts(e *entry) bool {
+	isSet := func(c setting) bool { return schema.Restricts(c.Name) && e.values[c.Key()] != nil }
+	return s == serviceSection && (e.unknown != nil || slices.ContainsFunc(s.settings, isSet))
 }
 
 // node returns an entry as a mapping or list with one element.
@@ -43,7 +51,16 @@ func (s *section) node(e *entry, defaults values) *yaml.Node {
 		if s == backendSection && key == "ip" {
 			key, value = "addr", net.JoinHostPort(fmt.Sprint(value), fmt.Sprint(e.values["port"]))
 		}
-		keys.Content = append(keys.Content, scalar(key), scalar(c.shown(value)))
+		n := scalar(c.shown(value))
+		if key == routesKey && routesOf(value) != nil {
+			n = routesNode(routesOf(value))
+		}
+		keys.Content = append(keys.Content, scalar(key), n)
+	}
+	for _, option := range e.unknown {
+		value := scalar(option[1])
+		value.LineComment = "this POP cannot use this restriction"
+		keys.Content = append(keys.Content, scalar(option[0]), value)
 	}
 	if s.identify != nil {
 		return &yaml.Node{Kind: yaml.SequenceNode, Content: []*yaml.Node{keys}}

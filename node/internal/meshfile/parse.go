@@ -33,6 +33,8 @@ const maxMistakes = 50
 
 const wantSections = "expected the sections services, backends, client_rules or dns_records"
 
+var errTypographicQuotes = errors.New(`has typographic quotes; write " instead`)
+
 // Parse reads a file. Plan reports its mistakes.
 func Parse(data []byte) *File {
 	f := &File{entries: state{}}
@@ -78,7 +80,9 @@ func (f *File) addEntry(s *section, e *entry, keys *yaml.Node) {
 	before := len(f.mistakes)
 	e.values, e.lines = values{}, map[string]int{}
 	for key, value := range f.pairs(keys, s.label(e)) {
-		if err := s.set(e, key, value); err != nil {
+		if c := s.setting(key.Value); c != nil && c.Key() == routesKey {
+			f.setRoutes(e, key, value)
+		} else if err := s.set(e, key, value); err != nil {
 			f.addMistake(key.Line, "%s: %s: %v", s.label(e), mesh.Shorten(key.Value, 64), err)
 		}
 	}
@@ -100,7 +104,7 @@ func (s *section) set(e *entry, key, value *yaml.Node) error {
 	case err != nil:
 		return err
 	case strings.IndexAny(text, "“”„‘’") == 0:
-		return errors.New(`has typographic quotes; write " instead`)
+		return errTypographicQuotes
 	case strings.ContainsRune(text, utf8.RuneError):
 		return errors.New("is not UTF-8 text; save the file as UTF-8")
 	case s == backendSection && key.Value == "addr":

@@ -1,8 +1,6 @@
 package meshfile
 
 import (
-	"slices"
-
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/loopguard"
@@ -33,9 +31,9 @@ type change struct {
 	keys    []*setting
 }
 
-// operatorKeys are set by "backend drain" and "backend disable". They stay as they are if an entry lacks them, so that
-// a file that is applied during a deploy does not send clients to a stopped server.
-var operatorKeys = []string{"healthy", "draining"}
+// operatorKeys are set by "backend drain", "backend disable" and --maintenance. They stay as they are if an entry lacks
+// them, so that a file that is applied during a deploy does not send clients to a stopped server.
+var operatorKeys = []string{"healthy", "draining", "maintenance", "maintenance_except"}
 
 // Plan compares the file with the database. It returns a *mesh.FieldError with all mistakes of the file.
 func (f *File) Plan(db Rows, cfg Config) (*Plan, error) {
@@ -47,6 +45,7 @@ func (f *File) Plan(db Rows, cfg Config) (*Plan, error) {
 	before := sortedByApp(byApp)
 	p.compare(f, serviceSection, current, nil, cfg.Prune)
 	f.checkServices(p, byApp, cfg) // the defaults of backends depend on the changed services
+	f.checkTargets(p, byApp)
 	for _, s := range sections[1:] {
 		p.compare(f, s, current, byApp, cfg.Prune)
 	}
@@ -95,14 +94,16 @@ func (p *Plan) compare(f *File, s *section, current state, byApp map[string]mesh
 
 // fill gives an entry of the file the keys that it lacks.
 func (s *section) fill(wanted, old *entry, byApp map[string]mesh.Service) {
-	for key, value := range s.defaults(wanted.values, byApp) {
-		if _, given := wanted.values[key]; given {
-			continue
+	defaults := s.defaults(wanted.values, byApp)
+	for _, key := range operatorKeys {
+		if old.exists && (s != backendSection || old.values["deleted"] == int64(0)) && s.setting(key) != nil {
+			defaults[key] = old.values[key]
 		}
-		if old.exists && old.values["deleted"] == int64(0) && slices.Contains(operatorKeys, key) {
-			value = old.values[key]
+	}
+	for key, value := range defaults {
+		if _, given := wanted.values[key]; !given {
+			wanted.values[key] = value
 		}
-		wanted.values[key] = value
 	}
 }
 
@@ -129,7 +130,11 @@ func (p *Plan) Differences() []api.Difference {
 			all[i].Action = api.ActionAdd
 		}
 		for _, s := range c.keys {
-			all[i].Values = append(all[i].Values, api.ChangedValue{Key: s.Key(), Old: s.shown(c.old.values[s.Key()]), New: s.shown(c.wanted.values[s.Key()])})
+			v := api.ChangedValue{Key: s.Key(), Old: s.shown(c.old.values[s.Key()]), New: s.shown(c.wanted.values[s.Key()])}
+			if v.Key == routesKey {
+				v.Old, v.New = routesOf(v.Old).Map(), routesOf(v.New).Map()
+			}
+			all[i].Values = append(all[i].Values, v)
 		}
 	}
 	return all

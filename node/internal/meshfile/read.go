@@ -2,6 +2,7 @@ package meshfile
 
 import (
 	"cmp"
+	"fmt"
 	"maps"
 	"slices"
 
@@ -70,6 +71,12 @@ func (s *section) entries(tables map[string][][]any) []*entry {
 			}
 		}
 	}
+	for _, row := range tables[sqlite.Options.Name] {
+		table, id, option := schema.CutOptionID(fmt.Sprintf("%s", row[0])) // text or a blob
+		if _, isText := row[0].(string); table == s.table.Name && schema.Restricts(option) && (s.setting(option) == nil || !isText) {
+			entryOf(id).unknown = append(entryOf(id).unknown, [2]string{option, fmt.Sprintf("%s", cmp.Or(row[1], any("")))})
+		}
+	}
 	for _, row := range tables[sqlite.Registrations.Name] {
 		if id, _ := row[0].(string); s == backendSection {
 			entryOf(id).registered = true
@@ -131,7 +138,7 @@ func (s *section) defaults(given values, byApp map[string]mesh.Service) values {
 func servicePatch(v values) (patch api.ServicePatch) {
 	typed := map[string]any{}
 	for _, c := range serviceSection.settings {
-		if value := v[c.Key()]; value != nil && c.Field.Check(value) == nil {
+		if value := v[c.Key()]; value != nil && c.Key() != routesKey && c.Field.Check(value) == nil {
 			typed[c.Key()] = c.shown(value)
 		}
 	}

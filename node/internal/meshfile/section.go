@@ -93,6 +93,9 @@ func (c *setting) normal(value any) any {
 	if blob, ok := value.([]byte); ok {
 		value = string(blob)
 	}
+	if c.Key() == routesKey && routesOf(value) != nil {
+		return routesOf(value).String()
+	}
 	if text, ok := value.(string); ok && c.Field.Kind != schema.Text {
 		if on, ok := onOffWords[text]; ok && c.Field.Kind == schema.Bool {
 			value = on
@@ -123,9 +126,10 @@ type entry struct {
 	values values
 
 	// Only in the database.
-	id         string // primary key
-	exists     bool   // false if only other tables have rows of this id
-	registered bool   // an agent has registered the backend
+	id         string      // primary key
+	exists     bool        // false if only other tables have rows of this id
+	unknown    [][2]string // names and values of the options that restrict access and are not among the settings
+	registered bool        // an agent has registered the backend
 
 	// Only in the file.
 	line  int

@@ -28,6 +28,9 @@ func WithDefaults(set api.ServicePatch, old mesh.Service) api.ServicePatch {
 	if set.HTTP = new(string(version)); version == "" {
 		return set
 	}
+	if routed := *cmp.Or(set.Routed, &old.Routed); routed && set.SNI == nil && set.Listen == nil {
+		return set // only routes lead to it
+	}
 	if set.Mode == nil && !old.Mode.TLS() && (len(old.Listen) == 0 || set.SNI != nil) {
 		set.Mode = new(string(mesh.TLSTerminate))
 	}
@@ -60,6 +63,10 @@ func isCert(set api.ServicePatch, source string) bool {
 	return set.Cert != nil && strings.EqualFold(strings.TrimSpace(*set.Cert), source)
 }
 
+func servesPlain(set api.ServicePatch) bool {
+	return set.Plain != nil && strings.EqualFold(strings.TrimSpace(*set.Plain), "serve")
+}
+
 // httpAfter returns the protocol that a service speaks after a patch from WithDefaults.
 func httpAfter(set api.ServicePatch, old mesh.Service) mesh.HTTPVersion {
 	if set.HTTP != nil {
@@ -75,16 +82,15 @@ var errNoHost = &mesh.FieldError{Field: "host", Message: "is missing: name the s
 // checkHTTP returns an error if the options for HTTP do not fit the service s, which has the patch applied.
 func checkHTTP(s *mesh.Service, set api.ServicePatch) error {
 	needsHTTP := func(field string) error { return &mesh.FieldError{Field: field, Message: "needs --http"} }
-	servesPlain := set.Plain != nil && strings.EqualFold(strings.TrimSpace(*set.Plain), "serve")
 	switch {
 	case s.HTTP != "" && s.Mode == mesh.TLSPassthrough:
 		return &mesh.FieldError{Field: "http", Message: "needs mode tls-terminate or tcp: with tls-passthrough the POP cannot read requests"}
 	case s.HTTP == mesh.H2C && s.ProxyOut != mesh.ProxyOff:
 		return &mesh.FieldError{Field: "proxy_protocol", Message: "must be off with --http=h2c: one connection carries the requests of many clients; the app gets X-Forwarded-For"}
-	case s.HTTP != "" && servesPlain && !s.Mode.TLS():
+	case s.HTTP != "" && servesPlain(set) && !s.Mode.TLS():
 		return &mesh.FieldError{Field: "plain", Message: "needs mode tls-terminate: mode tcp has no TLS, so the service already serves only plain HTTP"}
 	case s.HTTP != "":
-	case servesPlain:
+	case servesPlain(set):
 		return needsHTTP("plain")
 	case set.KeepAlive != nil && *set.KeepAlive != 0:
 		return needsHTTP("keep_alive_ms")
@@ -96,6 +102,8 @@ func checkHTTP(s *mesh.Service, set api.ServicePatch) error {
 		return needsHTTP("reuse")
 	case set.AnswerTimeout != nil && *set.AnswerTimeout != 0:
 		return needsHTTP("answer_timeout_secs")
+	case set.ErrorPage != nil && *set.ErrorPage != "":
+		return needsHTTP("error_page")
 	}
 	return nil
 }

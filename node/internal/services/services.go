@@ -18,6 +18,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
+	"github.com/edgeproxy/edgeproxy/internal/routes"
 	"github.com/edgeproxy/edgeproxy/internal/schema"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/listeners"
@@ -72,6 +73,13 @@ func Row(s *mesh.Service) api.Service {
 	return v
 }
 
+// PublicRow is Row without hashes and the values of request headers.
+func PublicRow(s *mesh.Service) api.Service {
+	v := Row(s)
+	v.Routes = routes.ForPeople(v.Routes).Map()
+	return v
+}
+
 // Set writes a service's row if it is valid and takes no address or name from another service. That check is
 // needed because if two services want an address, the first one by app gets it, which may be the new one.
 // reserved are the POP's other listen addresses, with their purpose.
@@ -87,13 +95,15 @@ func (s Services) Set(ctx context.Context, app string, set api.ServicePatch, res
 		if created = !found; found && set.New {
 			return api.Exists("service", app)
 		}
+		if !found && (set.ChangeRoutes != nil || set == api.ServicePatch{Routes: set.Routes} && set.Routes != nil) {
+			return api.NotFound("service", app)
+		}
 		service, err := mesh.ParseService(sqlite.Services.Changed(row, app, columns))
 		service.HTTP = httpAfter(set, old)
 		if err := s.Check(&service, set, err); err != nil {
 			return err
 		}
-		change := options.Change{Values: schema.Given(set), New: set.New, Force: set.Force, Lacking: s.Lacking}
-		if err := options.Put(tx, sqlite.Services, app, change); err != nil {
+		if err := s.putOptions(tx, &old, &service, set); err != nil {
 			return err
 		}
 		if f := listeners.Conflict(s.Router.Snapshot().Services, service, reserved); f != nil {
@@ -111,6 +121,27 @@ func (s Services) Set(ctx context.Context, app string, set api.ServicePatch, res
 	v := s.view(&service)
 	v.Created = created
 	return v, nil
+}
+
+// putOptions writes the options of a patch. service has the patch applied, except for its routes and maintenance.
+func (s Services) putOptions(tx *sqlite.Tx, old, service *mesh.Service, set api.ServicePatch) (err error) {
+	if service.Routes, err = routesAfter(tx, service.App, set); err != nil {
+		return err
+	}
+	service.Maintenance = *cmp.Or(set.Maintenance, &old.Maintenance)
+	service.ServePlain = set.Plain == nil && old.ServePlain || servesPlain(set)
+	if err := CheckRoutes(old, service, set.Force); err != nil {
+		return err
+	}
+	change := options.Change{Values: schema.Given(set), New: set.New, Force: set.Force, Lacking: s.Lacking}
+	if err := s.keepMark(old, service, set, change.Values); err != nil {
+		return err
+	}
+	if set.Routes == nil && set.ChangeRoutes == nil {
+		return options.Put(tx, sqlite.Services, service.App, change)
+	}
+	change.Values["routes"] = service.Routes.String()
+	return cmp.Or(options.Put(tx, sqlite.Services, service.App, change), s.markTargets(tx, service, set.Force))
 }
 
 // Check returns an error if the settings of a service do not fit together. The service has the patch applied, and
@@ -143,6 +174,9 @@ func checkOrdering(s *mesh.Service) error {
 
 // Delete deletes a service.
 func (s Services) Delete(ctx context.Context, app string) error {
+	if err := s.checkNotTarget(app); err != nil {
+		return err
+	}
 	return s.Write(ctx, func(tx *sqlite.Tx) error {
 		hadOptions, err := options.Delete(tx, sqlite.Services, app)
 		if err != nil {

@@ -15,15 +15,15 @@ import (
 
 // appKinds are the warnings about backends, services, certificates and names.
 var appKinds = []kind{
-	{id: "backends-lost-by-a-change", severity: outage, polled: true, find: losses},
+	{id: "backends-lost-by-a-change", severity: outage, polled: true, aboutBackends: true, find: losses},
 	{id: "several-primaries", severity: outage, command: "edgeproxy backend list", find: severalPrimaries},
-	{id: "backends-down", severity: risk, command: "edgeproxy backend list", find: backendsDown},
-	{id: "backends-unreachable", severity: outage, command: "edgeproxy backend list", local: true, polled: true, find: backendsUnreachable},
-	{id: "no-backend", severity: outage, command: "edgeproxy backend list", find: unusable("no-backend")},
+	{id: "backends-down", severity: risk, command: "edgeproxy backend list", aboutBackends: true, find: backendsDown},
+	{id: "backends-unreachable", severity: outage, command: "edgeproxy backend list", local: true, polled: true, aboutBackends: true, find: backendsUnreachable},
+	{id: "no-backend", severity: outage, command: "edgeproxy backend list", aboutBackends: true, find: unusable("no-backend")},
 	{id: "all-clients-denied", severity: outage, find: unusable("all-clients-denied")},
 	{id: "app-closed", severity: outage, command: "edgeproxy check", find: closedApps},
 	{id: "pop-fault", severity: outage, find: popFaults},
-	{id: "fallback-in-use", severity: risk, command: "edgeproxy backend list", find: fallbacksInUse},
+	{id: "fallback-in-use", severity: risk, command: "edgeproxy backend list", aboutBackends: true, find: fallbacksInUse},
 	{id: "certificate", severity: risk, local: true, polled: true, find: func(v *view) []api.Warning { return certificates.Warnings(v.Certificates, v.now) }},
 	{id: "buffers-full", severity: risk, local: true, polled: true, find: buffersFull},
 	{id: "apps-mixed", severity: risk, find: appsMixed},
@@ -58,9 +58,18 @@ func backendsDown(v *view) (all []api.Warning) {
 		if a.Serving == 0 {
 			w.Severity, w.Text = outage, name+": no backend can serve: "+Names(a.Down)
 		}
+		if a.Serving == 0 && a.Answers && isMaintenancePage(v.snap, app) {
+			w.Severity, w.Text = advice, name+" fails the health check that it inherits, and is still used as the fallback; if it is a maintenance page, give its backends --health-check tcp"
+		}
 		all = append(all, w)
 	}
 	return all
+}
+
+// isMaintenancePage reports whether an app is a fallback that serves although it fails its health check.
+func isMaintenancePage(snap *mesh.Snapshot, app string) bool {
+	s := snap.Service(snap.NamedBy[app])
+	return s.Fallback != "" && s.Check != nil && slices.ContainsFunc(snap.Backends, func(b mesh.Backend) bool { return b.App == app && snap.HasMaintenancePage(&s, &b) })
 }
 
 func backendsUnreachable(v *view) (all []api.Warning) {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/internal/routes"
 	"github.com/edgeproxy/edgeproxy/internal/shellword"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/listeners"
@@ -22,6 +23,9 @@ type DefaultListener struct {
 
 // serves reports whether the listener serves an app that is not closed.
 func (d DefaultListener) serves(snap *mesh.Snapshot, app string) bool {
+	if snap.SiteOf[app] != "" {
+		return d.Addr != "" && d.App == app && !snap.HiddenFromDefault(app)
+	}
 	if d.App == "" {
 		return d.Addr != "" && len(snap.Service(app).Listen) == 0 && snap.NamedBy[app] == ""
 	}
@@ -83,12 +87,18 @@ func (d DefaultListener) reachSentence(snap *mesh.Snapshot, app string) string {
 		return "no listener of this POP serves " + subject + "; set its app with --app"
 	case len(places) == 0 && snap.NamedBy[app] != "":
 		return fmt.Sprintf("%s gets only the clients that the service %s sends it", subject, snap.NamedBy[app])
+	case len(places) == 0 && (snap.Service(app).Routed || snap.SitesThatName(app) != nil):
+		return subject + " gets only the requests that routes send it"
 	case len(places) == 0:
 		return fmt.Sprintf("no listener of this POP serves %s; to publish it: %s", subject, listenCommand(app))
 	}
 	sentence := subject + " is open to every client that connects to " + strings.Join(places, ", or to ")
 	if slices.ContainsFunc(snap.ClientRules, func(r mesh.ClientRule) bool { return !r.Allow && (r.App == "" || r.App == app) }) {
 		sentence += ", unless a client rule denies it"
+	} else if s := snap.Service(app); s.Maintenance {
+		sentence += ", but is in maintenance"
+	} else if slices.ContainsFunc(s.Routes, routes.Route.Restricts) {
+		sentence += ", unless a route denies it"
 	}
 	return sentence
 }

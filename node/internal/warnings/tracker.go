@@ -161,6 +161,9 @@ func (t *Tracker) update(selected func(*kind) bool) *view {
 		if k := &kinds[i]; selected(k) {
 			for _, w := range k.find(v) {
 				k.complete(&w, p.Self)
+				if k.aboutBackends && inMaintenance(v.snap, w.App) {
+					w.Severity = advice
+				}
 				found[keyOf(w)] = cmp.Or(found[keyOf(w)], &entry{Warning: w, kind: k, began: v.now})
 			}
 		}

@@ -159,6 +159,15 @@ var causes = map[string]func(*fakePOP){
 	},
 	"certificate":  func(p *fakePOP) { p.facts.Certificates = []api.Certificate{{File: "a.crt", NotAfter: time.Now()}} },
 	"buffers-full": func(p *fakePOP) { p.facts.BufferFault, p.facts.BufferFaultAt = os.ErrPermission, time.Now() },
+	"routes-ignored": func(p *fakePOP) {
+		p.addService("web", ":80", "http", "1.1", "restrict_routes", "/a status=404")
+		p.third.Tags = nil
+	},
+	"route-bypassed": func(p *fakePOP) {
+		p.addService("web", ":80", "http", "1.1", "restrict_routes", "/a status=404")
+		p.addService("side", ":81", "http", "1.1", "restrict_routes", "/web to=web strip")
+	},
+	"site-in-maintenance": func(p *fakePOP) { p.addService("web", ":80", "http", "1.1", "restrict_maintenance", "on") },
 	"apps-mixed": func(p *fakePOP) {
 		p.facts.Listener.Addr = ":8080"
 		p.addBackend("a", "web")

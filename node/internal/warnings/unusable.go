@@ -27,7 +27,9 @@ func Unusable(snap *mesh.Snapshot, d DefaultListener, now time.Time) map[string]
 	for app, place := range d.listened(snap, inUse) {
 		if rule := denials.Of(app); rule != nil {
 			all[app] = deniedWarning(app, place, rule)
-		} else if app != "" && !slices.ContainsFunc(snap.Service(app).ServingApps(), func(a string) bool { return inUse[a] }) {
+		} else if why := snap.Closed[app]; why != "" {
+			all[app] = api.Warning{Help: "no-backend", Text: fmt.Sprintf("clients of %s are not served: %s; the target of a route does not need --private", place, why)}
+		} else if s := snap.Service(app); app != "" && !slices.ContainsFunc(s.ServingApps(), func(a string) bool { return inUse[a] }) && s.Routes.UsesOwnApp(app, s.SNI) {
 			all[app] = api.Warning{Help: "no-backend", Text: fmt.Sprintf("app %q has no backend in use, so clients of %s are not served; add or enable a backend, or check the app's name", app, place)}
 		} else {
 			all[app] = api.Warning{}
@@ -49,6 +51,11 @@ func (d DefaultListener) listened(snap *mesh.Snapshot, inUse map[string]bool) ma
 	for _, s := range snap.Services {
 		if len(s.Listen) > 0 && snap.Closed[s.App] == "" {
 			places[s.App] = Names(s.Listen)
+		}
+		for _, r := range s.Routes {
+			if app := r.Target(); app != "" && places[app] == "" && snap.Closed[s.App] == "" {
+				places[app] = fmt.Sprintf("the route %s of %s", r.Place, s.App)
+			}
 		}
 	}
 	return places

@@ -41,7 +41,7 @@ func optionsLacking(v *view, s *mesh.Service) (all []api.Warning) {
 	for _, c := range mesh.Tables.Get("services").Options {
 		if c.Field.Show != nil && !reflect.DeepEqual(c.Field.Show(s), c.Field.Show(&mesh.Service{})) {
 			if pops := v.pops.Lacking(poplist.Ability(schema.Ability("services", c.Name))); len(pops) > 0 {
-				all = append(all, tooOld(pops, "--"+cmp.Or(c.Flag, c.Name), "the service "+s.App))
+				all = append(all, tooOld(pops, "--"+cmp.Or(c.Flag, c.Key()), "the service "+s.App))
 			}
 		}
 	}

@@ -41,11 +41,13 @@ type kind struct {
 	polled   bool // it can begin without a change of rows, health or members; find must be cheap
 	released bool // it is advice, but scripts expect it in the JSON key warnings
 
+	aboutBackends bool // it is only advice while the app's site is in maintenance
+
 	// find returns the current warnings with their Text. If there can be several, each needs an App or a Subject.
 	find func(*view) []api.Warning
 }
 
-var kinds = slices.Concat(clientKinds, appKinds, popKinds)
+var kinds = slices.Concat(clientKinds, appKinds, routeKinds, popKinds)
 
 // Parts are the parts of a POP that warnings are found in.
 type Parts struct {

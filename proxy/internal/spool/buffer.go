@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net/netip"
 	"os"
+	"sync/atomic"
 )
 
 // Buffer holds bytes: few in memory, more in a file. It is not safe for concurrent use. The zero value is empty, and
@@ -55,8 +56,17 @@ func (b *Buffer) Append(p []byte) bool {
 	}
 	before := cap(b.memory)
 	b.memory = append(b.memory, p...)
-	b.store.memory.Add(int64(cap(b.memory) - before))
+	used, _ := b.sharedMemory()
+	used.Add(int64(cap(b.memory) - before))
 	return false
+}
+
+// sharedMemory returns the memory of all buffers of this kind, and its limit.
+func (b *Buffer) sharedMemory() (used *atomic.Int64, limit int64) {
+	if b.client.IsValid() {
+		return &b.store.spillable, b.store.limits.Spill
+	}
+	return &b.store.memory, b.store.limits.Memory
 }
 
 // growMemory makes room for n more bytes in memory. It returns false if that would exceed a limit.
@@ -69,11 +79,8 @@ func (b *Buffer) growMemory(n int) bool {
 		return true
 	}
 	capacity := min(max(need, 2*have), b.maxMemory)
-	limit := b.store.limits.Memory
-	if b.client.IsValid() {
-		limit = b.store.limits.Spill
-	}
-	if !b.store.takeMemory(capacity-have, limit) {
+	if used, limit := b.sharedMemory(); used.Add(capacity-have) > limit {
+		used.Add(have - capacity)
 		return false
 	}
 	b.memory = append(make([]byte, 0, capacity), b.memory...)
@@ -117,19 +124,33 @@ func (b *Buffer) growFile(n int64) (err error) {
 	if err := s.checkReserve(); err != nil {
 		return err
 	}
+	more := usage{bytes: n}
 	if b.file == nil {
-		if err := s.descriptors.TakeDescriptor(); err != nil {
+		more.files = 1
+	}
+	if err := s.takeDisk(b.client, more); err != nil {
+		return err
+	}
+	if b.file == nil {
+		if b.file, err = s.createFile(); err != nil {
+			s.releaseDisk(b.client, more)
 			return err
 		}
-		if b.file, err = createNameless(s.dir); err != nil {
-			s.descriptors.ReleaseDescriptor()
-			return fmt.Errorf("cannot create a file in %s: %w", s.dir, err)
-		}
 	}
-	if err = s.takeDisk(b.client, n); err == nil {
-		b.fileSize += n
+	b.fileSize += n
+	return nil
+}
+
+func (s *Store) createFile() (*os.File, error) {
+	if err := s.descriptors.TakeDescriptor(); err != nil {
+		return nil, err
 	}
-	return err
+	file, err := createNameless(s.dir)
+	if err != nil {
+		s.descriptors.ReleaseDescriptor()
+		return nil, fmt.Errorf("cannot create a file in %s: %w", s.dir, err)
+	}
+	return file, nil
 }
 
 // createAndRemove returns a new file whose name is removed.
@@ -158,14 +179,15 @@ func (b *Buffer) Release() {
 	if b.file != nil {
 		b.file.Close()
 		b.store.descriptors.ReleaseDescriptor()
-		b.store.releaseDisk(b.client, b.fileSize)
+		b.store.releaseDisk(b.client, usage{b.fileSize, 1})
 	}
 	b.file, b.fileSize, b.inFile = nil, 0, 0
 }
 
 func (b *Buffer) releaseMemory() {
 	if b.memory != nil {
-		b.store.memory.Add(-int64(cap(b.memory)))
+		used, _ := b.sharedMemory()
+		used.Add(-int64(cap(b.memory)))
 		b.memory = nil
 	}
 }

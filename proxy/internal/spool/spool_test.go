@@ -38,7 +38,7 @@ func newDescriptors(n int64) *descriptors {
 }
 
 var (
-	small  = spool.Limits{BodyMemory: 10, Spill: 50, Memory: 100, Body: 100, Client: 150, Disk: 250}
+	small  = spool.Limits{BodyMemory: 10, Spill: 100, Memory: 100, Body: 100, Client: 150, ClientFiles: 2, Disk: 250}
 	client = netip.MustParseAddr("203.0.113.7")
 )
 
@@ -58,7 +58,7 @@ func TestLimitsOfBodyClientAndPOP(t *testing.T) {
 		client string
 		fits   int
 		fault  bool
-	}{{"2001:db8::1", 100, false}, {"2001:db8::2", 50, false}, {"2001:db8:0:1::1", 100, false}, {"203.0.113.7", 10, true}} {
+	}{{"2001:db8::1", 100, false}, {"2001:db8::2", 50, false}, {"2001:db8::3", 10, false}, {"2001:db8:0:1::1", 100, false}, {"203.0.113.7", 10, true}} {
 		b := new(store.NewBuffer(netip.MustParseAddr(c.client)))
 		if n, fault := fill(b), store.Stats().Fault; n != c.fits || (fault != nil) != c.fault {
 			t.Errorf("%+v: %d bytes fit, fault %v", c, n, fault)
@@ -71,7 +71,7 @@ func TestLimitsOfBodyClientAndPOP(t *testing.T) {
 	for _, b := range all {
 		b.Release()
 	}
-	if st := store.Stats(); st.Bytes != 0 || st.Overflows != 4 || free.Load() != 9 || fill(new(store.NewMemoryBuffer(1000))) < 64 {
+	if st := store.Stats(); st.Bytes != 0 || st.Overflows != 5 || free.Load() != 9 || fill(new(store.NewMemoryBuffer(1000))) < 64 {
 		t.Errorf("after the release: %+v, %d descriptors", st, free.Load())
 	}
 }
@@ -95,7 +95,7 @@ func TestPipePassesAllBytesWhateverTheLimits(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		limit := rapid.Int64Range(0, 300)
 		store := spool.NewStore(dir, spool.Limits{BodyMemory: limit.Draw(t, "body memory"), Spill: limit.Draw(t, "memory"),
-			Body: limit.Draw(t, "body"), Client: 1000, Disk: limit.Draw(t, "disk")}, newDescriptors(1))
+			Body: limit.Draw(t, "body"), Client: 1000, ClientFiles: 1, Disk: limit.Draw(t, "disk")}, newDescriptors(1))
 		pipe := spool.NewPipe(store.NewBuffer(client))
 		writes := rapid.SliceOfN(rapid.SliceOfN(rapid.Byte(), 0, 60), 0, 60).Draw(t, "writes")
 		go func() {

@@ -21,14 +21,15 @@ import (
 
 // Limits bound the buffers of a Store, in bytes.
 type Limits struct {
-	BodyMemory, Spill  int64 // of one buffer, and of all buffers, from which on a growing buffer moves to a file
-	Memory             int64 // of all buffers
+	BodyMemory, Spill  int64 // of one buffer that can move to a file, and of all those
+	Memory             int64 // of all other buffers
 	Body, Client, Disk int64 // of one file, the files of one client, and all files
+	ClientFiles        int   // a number, not bytes
 	Reserve            int64 // stays free on the disk
 }
 
 // DefaultLimits are stated in docs/reference/http.md.
-var DefaultLimits = Limits{BodyMemory: 256 << 10, Spill: 16 << 20, Memory: 64 << 20, Body: 1 << 30, Client: 2 << 30, Disk: 8 << 30, Reserve: 512 << 20}
+var DefaultLimits = Limits{BodyMemory: 256 << 10, Spill: 16 << 20, Memory: 64 << 20, Body: 1 << 30, Client: 2 << 30, ClientFiles: 256, Disk: 8 << 30, Reserve: 512 << 20}
 
 // Descriptors is the share of a process's file descriptors that clients may use.
 type Descriptors interface {
@@ -42,12 +43,19 @@ type Store struct {
 	dir         string
 	limits      Limits
 	descriptors Descriptors
-	memory      atomic.Int64
+	spillable   atomic.Int64 // memory of the buffers that can use a file; Limits.Spill bounds it
+	memory      atomic.Int64 // of the other buffers; Limits.Memory bounds it
 	unwritten   atomic.Int64 // bytes that are granted, and that the file system does not count yet
 
 	mu       sync.Mutex
-	byClient map[netip.Prefix]int64
+	byClient map[netip.Prefix]usage
 	stats    Stats
+}
+
+// usage is what a client has on the disk.
+type usage struct {
+	bytes int64
+	files int
 }
 
 // Stats describes the files of a Store.
@@ -60,7 +68,7 @@ type Stats struct {
 
 // NewStore returns a store whose files are in dir. If dir is "", buffers use only memory.
 func NewStore(dir string, limits Limits, descriptors Descriptors) *Store {
-	return &Store{dir: dir, limits: limits, descriptors: descriptors, byClient: map[netip.Prefix]int64{}}
+	return &Store{dir: dir, limits: limits, descriptors: descriptors, byClient: map[netip.Prefix]usage{}}
 }
 
 // Limits returns the limits of the store.
@@ -76,35 +84,30 @@ func (s *Store) Stats() Stats {
 // errOwnLimit means that a body or its client has reached a limit, which other clients do not notice.
 var errOwnLimit = errors.New("the body or its client has reached its limit")
 
-// takeMemory counts n more bytes of memory. It returns false if the sum would exceed limit.
-func (s *Store) takeMemory(n, limit int64) bool {
-	if s.memory.Add(n) > limit {
-		s.memory.Add(-n)
-		return false
-	}
-	return true
-}
-
-// takeDisk counts n more bytes in the files of a client, or returns why they do not fit.
-func (s *Store) takeDisk(client netip.Prefix, n int64) error {
+// takeDisk counts more files and bytes of a client, or returns why they do not fit.
+func (s *Store) takeDisk(client netip.Prefix, more usage) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	switch {
-	case s.byClient[client]+n > s.limits.Client:
+	switch has := s.byClient[client]; {
+	case has.bytes+more.bytes > s.limits.Client || has.files+more.files > s.limits.ClientFiles:
 		return errOwnLimit
-	case s.stats.Bytes+n > s.limits.Disk:
+	case s.stats.Bytes+more.bytes > s.limits.Disk:
 		return fmt.Errorf("the bodies of slow clients take %d MB, which is the limit", s.limits.Disk>>20)
 	}
-	s.byClient[client] += n
-	s.stats.Bytes += n
+	s.countLocked(client, more)
 	return nil
 }
 
-func (s *Store) releaseDisk(client netip.Prefix, n int64) {
+func (s *Store) releaseDisk(client netip.Prefix, less usage) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.stats.Bytes -= n
-	if s.byClient[client] -= n; s.byClient[client] == 0 {
+	s.countLocked(client, usage{-less.bytes, -less.files})
+}
+
+func (s *Store) countLocked(client netip.Prefix, more usage) {
+	has := s.byClient[client]
+	s.stats.Bytes += more.bytes
+	if s.byClient[client] = (usage{has.bytes + more.bytes, has.files + more.files}); s.byClient[client].files == 0 {
 		delete(s.byClient, client)
 	}
 }

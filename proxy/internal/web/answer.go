@@ -21,12 +21,13 @@ const maxGathered = 16 << 10
 
 // answer passes an answer on, and leaves its backend. It returns an error if the client has not got all of it.
 func (x *exchange) answer(res *http.Response) error {
-	if x.writeHeader(res); res.ContentLength < 0 && isStream(res.Header) {
+	if x.passHeader(res); res.ContentLength < 0 && isStream(res.Header) {
 		x.count() // it may last for days, and each restart of the app cuts it
 	}
-	kept, _ := res.Body.(*keptBody)
-	pending := res.ContentLength != 0 && (kept == nil || kept.isPending())
-	arrived := res.ContentLength == 0 && kept == nil || kept != nil && kept.hasArrived(res.ContentLength)
+	pending, arrived := res.ContentLength != 0, res.ContentLength == 0 // none of the body is here, and all of it
+	if kept, isHTTP1 := res.Body.(*keptBody); isHTTP1 {
+		pending, arrived = pending && kept.isPending(), kept.hasArrived(res.ContentLength)
+	}
 	if x.site.service.Buffer && !arrived && !isStream(res.Header) {
 		return x.answerAhead(res, pending)
 	}
@@ -34,7 +35,7 @@ func (x *exchange) answer(res *http.Response) error {
 		g.Gather(int(res.ContentLength))
 	}
 	defer res.Body.Close()
-	if err := x.writeBody(res, res.Body, pending, x.releaseUnlessUploading); err != nil {
+	if err := x.passBody(res, res.Body, pending, x.releaseUnlessUploading); err != nil {
 		return err
 	}
 	x.awaitUpload(res)
@@ -54,7 +55,7 @@ func (x *exchange) answerAhead(res *http.Response, pending bool) error {
 		x.client.setLeftBackend(x)
 		x.releaseBackend()
 	})
-	err := x.writeBody(res, pipe, pending, func() {})
+	err := x.passBody(res, pipe, pending, func() {})
 	if pipe.Close(); err != nil {
 		x.cancel(nil) // ends the wait for the backend
 	}
@@ -69,8 +70,8 @@ func (x *exchange) releaseUnlessUploading() {
 	}
 }
 
-// writeHeader passes the status and the header on.
-func (x *exchange) writeHeader(res *http.Response) {
+// passHeader passes the status and the header on.
+func (x *exchange) passHeader(res *http.Response) {
 	h := x.response.Header()
 	removeHopByHop(res.Header)
 	if res.StatusCode == http.StatusNoContent { // HTTP/2 clients reject it with a length
@@ -84,16 +85,16 @@ func (x *exchange) writeHeader(res *http.Response) {
 	x.response.WriteHeader(res.StatusCode)
 }
 
-// writeBody passes the body and the trailer on. It flushes before each wait, so nothing stays in a buffer. pending
+// passBody passes the body and the trailer on. It flushes before each wait, so nothing stays in a buffer. pending
 // means that the first read may wait. onEOF is called before the last piece is written.
-func (x *exchange) writeBody(res *http.Response, from io.Reader, pending bool, onEOF func()) error {
+func (x *exchange) passBody(res *http.Response, from io.Reader, pending bool, onEOF func()) error {
 	w := &x.response
 	if pending {
 		_ = w.control.Flush() // if it fails, so does the next write
 	}
 	piece := pieces.Get().(*[pieceSize]byte)
 	defer pieces.Put(piece)
-	if _, isHTTP1 := from.(*keptBody); res.StatusCode == http.StatusNoContent && !isHTTP1 { // its length may promise a body
+	if res.StatusCode == http.StatusNoContent && res.ProtoMajor == 2 { // its length may promise a body
 		from = http.NoBody
 	}
 	for ended := false; !ended; {

@@ -24,13 +24,15 @@ type body struct {
 	streams  bool         // the client was still sending when the request went to a backend
 	bytes    atomic.Int64 // from the client, also after an upgrade
 	passed   atomic.Int64 // to backends, unless it is inMemory
-	complete atomic.Bool  // the client has sent all of it
+	complete atomic.Bool  // all of it was read from the client
 	readAt   atomic.Int64 // time from the start of the request to that of a Read that waits; 0: none waits
 	reader   atomic.Pointer[bodyReader]
 	dropped  atomic.Bool // held lacks bytes that were read
 	broken   atomic.Bool // reading has failed
 
-	mu     sync.Mutex // held during a Read
+	reading sync.Mutex // held while waiting for the client; take it before mu
+
+	mu     sync.Mutex
 	held   spool.Buffer
 	holds  bool  // bytes that are streamed are added to held
 	err    error // of the last read from the client
@@ -42,18 +44,23 @@ func (b *body) init(x *exchange) {
 	b.complete.Store(b.length == 0)
 }
 
-// readLocked reads from the client.
-func (b *body) readLocked(p []byte) (n int) {
+// readClient reads from the client. Once an attempt has begun, the caller must hold b.reading.
+func (b *body) readClient(p []byte) (int, error) {
 	b.readAt.Store(int64(time.Since(b.x.started)) + 1)
-	n, b.err = b.from.Read(p)
+	n, err := b.from.Read(p)
 	b.readAt.Store(0)
-	if total := b.bytes.Add(int64(n)); b.err == io.EOF || total == b.x.request.ContentLength {
-		b.err = io.EOF
+	total := b.bytes.Add(int64(n))
+	if limit := b.x.rules.MaxBody; limit > 0 && total > limit {
+		b.x.cancel(errTooLarge)
+		n, err = 0, errTooLarge
+	} else if err == io.EOF || total == b.x.request.ContentLength {
 		b.complete.Store(true)
-	} else if b.err != nil {
+		return n, io.EOF
+	}
+	if err != nil {
 		b.broken.Store(true)
 	}
-	return n
+	return n, err
 }
 
 // waitedFor returns how long a Read has been waiting for the client, or 0.
@@ -82,7 +89,19 @@ type bodyReader struct {
 	once   sync.Once
 }
 
-func (r *bodyReader) Read(p []byte) (n int, err error) {
+// Read returns held bytes without waiting for an earlier attempt, which may wait for a client that waits for the answer.
+func (r *bodyReader) Read(p []byte) (int, error) {
+	n, err := r.readHeld(p)
+	if n == 0 && err == nil {
+		n, err = r.readMore(p)
+	}
+	r.offset += int64(n)
+	r.body.passed.Add(int64(n))
+	return n, err
+}
+
+// readHeld returns 0 and nil if the next bytes must come from the client.
+func (r *bodyReader) readHeld(p []byte) (int, error) {
 	b := r.body
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -90,18 +109,25 @@ func (r *bodyReader) Read(p []byte) (n int, err error) {
 	case b.closed || b.reader.Load() != r:
 		return 0, http.ErrBodyReadAfterClose
 	case r.offset < b.held.Len():
-		n, err = b.held.Copy(p, r.offset)
+		return b.held.Copy(p, r.offset)
 	case b.dropped.Load() && r.offset < b.bytes.Load(): // the reader before it has taken them
 		return 0, errBodyGone
-	case b.err != nil:
-		return 0, b.err
-	default:
-		n = b.readLocked(p)
-		err = b.err
-		r.holdLocked(p[:n])
 	}
-	r.offset += int64(n)
-	b.passed.Add(int64(n))
+	return 0, b.err
+}
+
+func (r *bodyReader) readMore(p []byte) (int, error) {
+	b := r.body
+	b.reading.Lock()
+	defer b.reading.Unlock()
+	if n, err := r.readHeld(p); n > 0 || err != nil { // the reader before it has got some meanwhile
+		return n, err
+	}
+	n, err := b.readClient(p)
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.err = err
+	r.holdLocked(p[:n])
 	return n, err
 }
 
@@ -144,6 +170,8 @@ func (b *body) close() {
 	if b.streams {
 		x.client.uploads.Add(-1)
 	}
+	b.reading.Lock()
+	defer b.reading.Unlock()
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.closed = true

@@ -38,6 +38,7 @@ func TestUploadTakesItsPlaceWhenItIsWhole(t *testing.T) {
 		{"short", "", 10, 0, 10},
 		{"in a file", "", 1 << 20, 0, 1 << 20},
 		{"beyond the limit", "", 3 << 20, 1, -1},
+		{"offers an upgrade", "Connection: Upgrade\nUpgrade: h2c\n", 10, 0, 10},
 		{"gRPC", "Content-Type: application/grpc-web+proto\n", 10, 1, -1},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -142,6 +143,22 @@ func TestAnswerTimeoutBoundsOnlyTheWaitForTheHeader(t *testing.T) {
 	})
 }
 
+func TestEarlyAnswerEndsIfTheAppDoesNotRead(t *testing.T) {
+	inBubble(t, buffering, "", func(r *rig) {
+		r.app = func(conn net.Conn, _ *http.Request) {
+			fmt.Fprint(conn, "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n")
+			time.Sleep(time.Hour)
+			conn.Close()
+		}
+		c := r.connect()
+		c.send(chunkedPost + "\n")
+		c.sendChunk(1 << 20)
+		c.sendChunk(0)
+		c.expect(200, 3*time.Second)
+		r.expectPlaces(0)
+	})
+}
+
 func TestTimesOfClientsChangeWhileThePortServes(t *testing.T) {
 	inBubble(t, mesh.Service{}, "", func(r *rig) {
 		r.connect().conn.Close()
@@ -171,7 +188,7 @@ func TestWhichRequestsShareAConnection(t *testing.T) {
 		{mesh.ReuseSafe, get, post, 200, 2},
 		{mesh.ReuseNever, get, get, 200, 2},
 		{"", get, get, 204, 2},
-		{"", get, get, 304, 2},
+		{"", get, get, 304, 1},
 		{"", "HEAD / HTTP/1.1\nHost: h\n\n", get, 200, 2},
 		{"", "GET / HTTP/1.1\nHost: h\nAuthorization: Basic eDp5\n\n", get, 200, 1},
 		{"", "GET / HTTP/1.1\nHost: h\nAuthorization: negotiate eDp5\n\n", get, 200, 2},

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/internal/memtune"
+	"github.com/edgeproxy/edgeproxy/internal/routes"
 	"github.com/edgeproxy/edgeproxy/proxy/guard"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/search"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
@@ -19,7 +20,10 @@ type exchange struct {
 	server   *Server
 	settings *Settings
 	client   *Client
-	site     *Site // nil if the host has none
+	entry    *Site // of the host; nil if that has none
+	site     *Site // entry, or the target of its route
+	rules    routes.Decision
+	byRoute  bool // a route or maintenance has answered, so the app is not to blame
 	request  *http.Request
 	ctx      context.Context
 	cancel   context.CancelCauseFunc // the cause is a *failure
@@ -63,7 +67,7 @@ func serveRequest(w http.ResponseWriter, r *http.Request) {
 	redirects := target.Redirect != nil &&
 		(target.Site == nil || !target.Site.service.ServePlain && x.scheme != "https" || strings.HasPrefix(r.URL.Path, acmePath))
 	if target.Site != nil && !redirects {
-		x.site, x.route.App = target.Site, target.Site.service.App
+		x.enter(target.Site, host)
 	}
 	x.goal = search.Goal{Kind: search.Request, Attempts: x.settings.Attempts,
 		Query: route.Query{App: x.route.App, Client: x.route.Client.Addr(), Place: s.cfg.Gate.Locate(x.route.Client.Addr())}}
@@ -87,18 +91,18 @@ func serveRequest(w http.ResponseWriter, r *http.Request) {
 	case x.site == nil:
 		s.Outcomes.AddUnknownName(host, x.route.Client.Addr(), x.started)
 		x.fail(errUnknownHost)
-	case s.cfg.Gate.Denies(x.route.Client.Addr(), x.route.App):
+	case x.isDenied():
 		x.fail(errDenied)
 	case x.route.Client != c.peer:
-		x.forwardWithinLimits()
+		x.followWithinLimits()
 	default:
-		x.forward()
+		x.followRoutes()
 	}
 }
 
-// forwardWithinLimits is forward for a client behind a trusted forwarder. Its connections are unknown, so
+// followWithinLimits is followRoutes for a client behind a trusted forwarder. Its connections are unknown, so
 // each request counts as one.
-func (x *exchange) forwardWithinLimits() {
+func (x *exchange) followWithinLimits() {
 	limits, client := x.server.cfg.Guard, x.route.Client.Addr()
 	admission, verdict := limits.Admit(client, x.started)
 	if verdict != guard.Admitted {
@@ -106,7 +110,7 @@ func (x *exchange) forwardWithinLimits() {
 		return
 	}
 	defer limits.Leave(client, admission)
-	x.forward()
+	x.followRoutes()
 }
 
 // forward sends the request to a backend, and its answer to the client.

@@ -6,7 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"strconv"
+	"strings"
 )
 
 // failure is a reason why the POP answers a request by itself. Its text is for the client, so it names no backend.
@@ -22,12 +22,16 @@ const statusClientLeft = 499
 
 var (
 	errMalformed   = &failure{http.StatusBadRequest, "the request is malformed"}
+	errAmbiguous   = &failure{http.StatusBadRequest, "the path can be read in two ways"}
+	errLogin       = &failure{http.StatusUnauthorized, "this page needs a name and a password"}
 	errDenied      = &failure{http.StatusForbidden, "your IP address is denied"}
 	errUnknownHost = &failure{http.StatusNotFound, "no site has this host name"}
 	errConnect     = &failure{http.StatusMethodNotAllowed, "CONNECT is not supported"}
 	errSlowBody    = &failure{http.StatusRequestTimeout, "the body of the request did not arrive in time"}
+	errTooLarge    = &failure{http.StatusRequestEntityTooLarge, "the body of the request is too large"}
 	errMisdirected = &failure{http.StatusMisdirectedRequest, "this host name needs a separate connection"}
 	errTooMany     = &failure{http.StatusTooManyRequests, "your IP address sends too many requests"}
+	errLoginsBusy  = &failure{http.StatusTooManyRequests, "too many passwords wait to be checked"}
 	errHeaderSize  = &failure{http.StatusRequestHeaderFieldsTooLarge, fmt.Sprintf("the header of the request is larger than %d KB", maxHeaderBytes>>10)}
 	errClientLeft  = &failure{statusClientLeft, "the client closed the connection"}
 	errBroke       = &failure{http.StatusBadGateway, "the app sent no valid response"}
@@ -35,6 +39,7 @@ var (
 	errReplay      = &failure{http.StatusBadGateway, "the request could not be replayed"}
 	errEnded       = &failure{http.StatusBadGateway, "the proxy aborted the request"}
 	errNoBackend   = &failure{http.StatusServiceUnavailable, "no server of the app is available"}
+	errMaintenance = &failure{http.StatusServiceUnavailable, "the site is in maintenance"}
 	errSilent      = &failure{http.StatusGatewayTimeout, "the app did not answer in time"}
 )
 
@@ -62,14 +67,13 @@ func (x *exchange) fail(err error) {
 		x.response.begin(f.status)
 		panic(http.ErrAbortHandler)
 	}
-	if f.status >= http.StatusInternalServerError {
+	if f.status >= http.StatusInternalServerError && !x.byRoute {
 		x.server.sampledLog.Warn().Err(err).Str("app", x.route.App).Str("backend", x.route.Backend).Str("id", x.id).Int("status", f.status).Msg("request failed")
 	}
-	page := fmt.Sprintf("%d %s: %s.\nRequest ID: %s\n", f.status, http.StatusText(f.status), f.text, x.id)
-	h := x.response.Header()
-	h.Set("Content-Type", "text/plain; charset=utf-8")
-	h.Set("Content-Length", strconv.Itoa(len(page)))
-	h.Set("Cache-Control", "no-store")
-	x.response.WriteHeader(f.status)
-	_, _ = x.response.Write([]byte(page)) // if it fails, the client has left
+	x.response.Header().Set("Cache-Control", "no-store")
+	if f.status >= http.StatusInternalServerError && x.entry != nil && x.entry.service.ErrorPage != "" {
+		x.respond(f.status, "text/html; charset=utf-8", strings.ReplaceAll(x.entry.service.ErrorPage, "{request_id}", x.id))
+		return
+	}
+	x.respond(f.status, plainText, fmt.Sprintf("%d %s: %s.\nRequest ID: %s\n", f.status, http.StatusText(f.status), f.text, x.id))
 }

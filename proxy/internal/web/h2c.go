@@ -1,6 +1,7 @@
 package web
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"encoding/hex"
@@ -15,26 +16,53 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"time"
 )
 
 // How often a request is sent to an h2c backend that does not process it. http.Transport alone would try for ever.
 const (
-	maxStreamTries    = 10 // if the backend refuses the stream, or ends its connection with a GOAWAY
-	maxMalformedTries = 2  // if the backend resets it as malformed
+	maxStreamTries    = 3 // if the backend refuses the stream, or ends its connection with a GOAWAY; then the search goes on
+	maxMalformedTries = 2 // if the backend resets it as malformed
 )
 
-var errStreamRefused = errors.New("the backend refused or reset the HTTP/2 stream of the request again and again")
+var (
+	errStreamRefused = errors.New("the backend refused the HTTP/2 stream of the request again and again")
+	errStreamReset   = errors.New("the backend reset the HTTP/2 stream of the request as malformed")
+)
+
+func newH2CTransport(keepAlive time.Duration, malformed *atomic.Uint64) *http.Transport {
+	t := &http.Transport{
+		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+			to := ctx.Value(destinationKey{}).(destination)
+			conn, err := to.site.dial(ctx, to, Early{})
+			if err != nil {
+				return nil, err
+			}
+			return &h2cConn{Conn: conn, malformed: malformed}, nil
+		},
+		Protocols:              new(http.Protocols),
+		DisableCompression:     true,
+		IdleConnTimeout:        keepAlive,
+		MaxResponseHeaderBytes: maxAnswerHeader,
+		ExpectContinueTimeout:  continueTimeout,
+		HTTP2:                  &http.HTTP2Config{MaxReceiveBufferPerStream: streamWindow},
+	}
+	t.Protocols.SetUnencryptedHTTP2(true)
+	return t
+}
 
 // sendH2C sends a request by HTTP/2.
 func (x *exchange) sendH2C(to destination, out *http.Request) (*http.Response, error) {
 	ctx, cancel := context.WithCancelCause(context.WithValue(x.ctx, destinationKey{}, to))
 	var tries atomic.Int32
-	malformed := x.site.malformed.Load()
+	malformed := x.site.kept.malformed.Load()
 	out = out.WithContext(httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
 		WroteHeaders: func() { tries.Add(1) },
 		GetConn: func(string) {
-			if n := tries.Load(); n >= maxStreamTries || n >= maxMalformedTries && x.site.malformed.Load() != malformed {
-				cancel(errStreamRefused)
+			if n := tries.Load(); n >= maxMalformedTries && x.site.kept.malformed.Load() != malformed {
+				cancel(errStreamReset)
+			} else if n >= maxStreamTries {
+				cancel(dialError{errStreamRefused})
 			}
 		},
 	}))
@@ -57,7 +85,11 @@ func (x *exchange) sendH2C(to destination, out *http.Request) (*http.Response, e
 	} else if out.Body != nil {
 		out.GetBody = x.body.open
 	}
-	return x.site.h2c.RoundTrip(out)
+	res, err := x.site.kept.h2c.RoundTrip(out)
+	if err != nil {
+		return nil, cmp.Or(context.Cause(ctx), err)
+	}
+	return res, nil
 }
 
 // h2cConn is a connection with an h2c backend. It counts the streams that the backend resets as malformed, because

@@ -28,15 +28,30 @@ func isReserved(name string) bool {
 	var buf [16]byte // longer than all reserved names
 	start := buf[:copy(buf[:], name)]
 	for i, c := range start {
-		switch {
-		case 'A' <= c && c <= 'Z':
-			start[i] += 'a' - 'A'
-		case (c < 'a' || c > 'z') && (c < '0' || c > '9'):
-			start[i] = '-'
-		}
+		start[i] = foldName(c)
 	}
 	return slices.Contains(reservedNames, string(start)) ||
 		slices.ContainsFunc(reservedPrefixes, func(p string) bool { return string(start[:min(len(p), len(start))]) == p })
+}
+
+// isSpellingOf reports whether an app may take two names for the same header.
+func isSpellingOf(a, b string) bool {
+	same := len(a) == len(b)
+	for i := 0; same && i < len(a); i++ {
+		same = foldName(a[i]) == foldName(b[i])
+	}
+	return same
+}
+
+// foldName returns a byte of a header's name in lower case, and all punctuation as a hyphen.
+func foldName(c byte) byte {
+	switch {
+	case 'A' <= c && c <= 'Z':
+		return c + 'a' - 'A'
+	case (c < 'a' || c > 'z') && (c < '0' || c > '9'):
+		return '-'
+	}
+	return c
 }
 
 // hopByHop are the headers that are about one connection, besides those that Connection names (RFC 9110, 7.6.1).
@@ -85,6 +100,9 @@ func (x *exchange) outgoing() *http.Request {
 	set(requestIDHeader, x.id)
 	set("Edgeproxy-Country", x.route.Country)
 	set("Edgeproxy-Pop", x.server.cfg.Router.Snapshot().Self.Node)
+	if x.entry.routes != nil {
+		x.rewrite(out)
+	}
 	return out
 }
 

@@ -2,6 +2,7 @@ package web
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -19,6 +20,7 @@ import (
 
 const (
 	maxEarly        = 32 << 10    // bytes that a link takes with the request to connect
+	maxInOnePacket  = 1 << 10     // bytes of a body that have reached the backend if its header has
 	continueTimeout = time.Second // until a body with Expect is sent although the backend has not asked for it
 )
 
@@ -31,9 +33,10 @@ func (x *exchange) sendHTTP1(to destination, out *http.Request) (*http.Response,
 	defer messages.Put(message)
 	message.Reset()
 	key, reuses := poolKey{to.choice.Slot, b.Addr, b.Through, x.site.epochOf(b)}, x.site.reusesFor(out)
-	out.Close = !reuses && out.Header["Upgrade"] == nil // so the backend closes first, and this machine's ports stay free
+	reuses = reuses && b.ProxyOut == mesh.ProxyOff
+	// If the backend closes first, no port of this machine stays in TIME_WAIT.
+	out.Close = (!reuses || out.Method == http.MethodHead) && out.Header["Upgrade"] == nil
 	if b.ProxyOut != mesh.ProxyOff {
-		reuses = false
 		if _, err := proxyproto.HeaderProxyFromAddrs(byte(b.ProxyOut), tcpAddr(to.client), tcpAddr(x.client.local)).WriteTo(message); err != nil {
 			return nil, err
 		}
@@ -41,7 +44,7 @@ func (x *exchange) sendHTTP1(to destination, out *http.Request) (*http.Response,
 	writeHead(message, out)
 	message.Write(x.body.inMemory)
 	if reuses {
-		if c := x.site.http1.take(key); c != nil {
+		if c := x.site.kept.http1.take(key); c != nil {
 			res, err := x.roundTrip(c, message.Bytes(), out, reuses)
 			if err == nil || !isSafe(out) || x.ctx.Err() != nil {
 				return res, err
@@ -68,8 +71,12 @@ func (s *Site) reusesFor(out *http.Request) bool {
 // body although the method or the status allows none, and the next client would take that for its answer.
 func leavesConnectionClean(out *http.Request, res *http.Response) bool {
 	switch res.StatusCode {
-	case http.StatusSwitchingProtocols, http.StatusNoContent, http.StatusNotModified:
+	case http.StatusSwitchingProtocols, http.StatusNoContent:
 		return false
+	case http.StatusNotModified: // too frequent to give up each connection
+		if cmp.Or(res.Header.Get("Content-Length"), "0") != "0" || res.TransferEncoding != nil {
+			return false
+		}
 	}
 	return !res.Close && out.Method != http.MethodHead && !logsConnectionIn(out.Header)
 }
@@ -97,10 +104,17 @@ func (x *exchange) roundTrip(c *keptConn, message []byte, out *http.Request, kee
 		return nil, err
 	}
 	if keep && leavesConnectionClean(out, res) {
-		body.pool = &x.site.http1
+		body.pool = &x.site.kept.http1
+	} else if !out.Close && !res.Close && fitsOnePacket(out) && res.StatusCode != http.StatusSwitchingProtocols {
+		_ = setLinger(c.Conn, 0) // the backend keeps it open, so a normal close would leave a port in TIME_WAIT
 	}
 	body.from, res.Body = res.Body, body
 	return res, nil
+}
+
+// fitsOnePacket reports whether the backend has all of a request once it has the header. A reset then loses nothing.
+func fitsOnePacket(out *http.Request) bool {
+	return out.Body == nil && out.ContentLength <= maxInOnePacket
 }
 
 // readAnswer reads the header of the final answer. It calls proceed if the backend asks for the body.

@@ -54,7 +54,7 @@ func (x *exchange) checkWaitLocked(now time.Time) {
 
 // count counts the client, unless that was done. It is called when the answer ends, or when a stream begins.
 func (x *exchange) count() {
-	if x.site == nil {
+	if x.site == nil || x.byRoute {
 		return
 	}
 	p, counter, status := &x.progress, x.site.outcomes, x.response.status

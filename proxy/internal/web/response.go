@@ -49,6 +49,7 @@ func (w *response) WriteHeader(status int) {
 		h["Content-Type"] = nil // otherwise net/http guesses one
 	}
 	w.begin(status)
+	x.setAnswerHeaders(h, status)
 	w.ResponseWriter.WriteHeader(status)
 }
 
@@ -82,6 +83,7 @@ func (x *exchange) upgrade(res *http.Response) {
 	x.response.begin(res.StatusCode)
 	x.count()
 	res.Header.Set(requestIDHeader, x.id)
+	x.setAnswerHeaders(res.Header, res.StatusCode)
 	header := bytes.NewBufferString("HTTP/1.1 101 Switching Protocols\r\n")
 	_ = res.Header.Write(header) // a buffer takes everything
 	header.WriteString("\r\n")

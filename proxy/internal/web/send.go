@@ -70,8 +70,8 @@ func (x *exchange) try(out *http.Request) (res *http.Response, err error) {
 		x.site.counters.retries.Add(1)
 	}
 	// A PROXY header names one client, and HTTP/2 has no upgrades.
-	to := destination{x.choice, x.route.Client}
-	byH2C := x.site.h2c != nil && to.choice.Backend.ProxyOut == mesh.ProxyOff && out.Header["Upgrade"] == nil
+	to := destination{x.site, x.choice, x.route.Client}
+	byH2C := x.site.service.HTTP == mesh.H2C && to.choice.Backend.ProxyOut == mesh.ProxyOff && out.Header["Upgrade"] == nil
 	if out.ContentLength != 0 && (byH2C || x.body.inMemory == nil) {
 		out = new(*out) // an earlier attempt may still read it
 		if out.Body, err = x.body.open(); err != nil {
@@ -87,17 +87,18 @@ func (x *exchange) try(out *http.Request) (res *http.Response, err error) {
 // reserveBackend follows the steps of the search until it has reserved a place. It returns false if there is none.
 func (x *exchange) reserveBackend() bool {
 	cfg := &x.server.cfg
-	for {
+	for !x.site.closed {
 		now := time.Now()
 		switch step := x.search.Next(cfg.Finder, &x.goal, now, rand.Uint64()); {
 		case step.Action == search.Connect:
 			x.choice, x.pickedAt = step.Choice, now
 			x.client.setBackend(x)
 			return true
-		case step.Action == search.GiveUp || !Wait(x.ctx, step, cfg.Rights, x.site.released):
+		case step.Action == search.GiveUp || !Wait(x.ctx, step, cfg.Rights, x.site.kept.released):
 			return false
 		}
 	}
+	return false
 }
 
 // Wait does the waiting of a step, or part of it. It returns false if ctx has ended. Without strict limits rights is
@@ -128,7 +129,7 @@ func (x *exchange) releaseBackend() {
 	x.choice.Slot.Release(time.Since(x.pickedAt))
 	x.choice = route.Choice{}
 	select {
-	case x.site.released <- struct{}{}:
+	case x.site.kept.released <- struct{}{}:
 	default:
 	}
 }

@@ -10,11 +10,12 @@
 // A request goes through these steps:
 //
 //  1. Find its site by the header Host, and its client behind trusted forwarders (exchange.go).
-//  2. Read its body, if that is short or the service buffers (upload.go).
-//  3. Remove the headers that only a POP may set, and set them (headers.go).
-//  4. Pick a backend and send the request. If that fails and it is safe, try the next (send.go).
-//  5. If the app asks for it, send the request to another backend (replay.go).
-//  6. Pass the answer on as it arrives; if the service buffers, read ahead of the client (answer.go).
+//  2. Follow the site's routes, which may answer it or name another app (routes.go, login.go).
+//  3. Read its body, if that is short or the service buffers (upload.go).
+//  4. Remove the headers that only a POP may set, and set them (headers.go).
+//  5. Pick a backend and send the request. If that fails and it is safe, try the next (send.go).
+//  6. If the app asks for it, send the request to another backend (replay.go).
+//  7. Pass the answer on as it arrives; if the service buffers, read ahead of the client (answer.go).
 //
 // A request holds its place at a backend until the POP has read its whole answer. The package opens no socket,
 // and leaves all parsing to net/http. It uses neither httputil.ReverseProxy nor, for HTTP/1.1,
@@ -121,14 +122,17 @@ type Server struct {
 	settings   atomic.Pointer[Settings]
 	log        zerolog.Logger
 	sampledLog zerolog.Logger // for events that any client can cause
+	logins     *logins
 
-	mu       sync.Mutex
-	counters map[string]*counters // by app
+	mu          sync.Mutex
+	counters    map[string]*counters // by app
+	connections map[connectionsKey]*connections
 }
 
 // NewServer returns a server. Call Configure before its first client.
 func NewServer(cfg Config, log zerolog.Logger) *Server {
-	return &Server{cfg: cfg, log: log, sampledLog: log.Sample(&zerolog.BurstSampler{Burst: 10, Period: time.Second}), counters: map[string]*counters{}}
+	return &Server{cfg: cfg, log: log, sampledLog: log.Sample(&zerolog.BurstSampler{Burst: 10, Period: time.Second}),
+		logins: newLogins(), counters: map[string]*counters{}, connections: map[connectionsKey]*connections{}}
 }
 
 // Configure changes the settings for requests that begin from now on.

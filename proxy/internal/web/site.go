@@ -10,7 +10,9 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/internal/clientset"
 	"github.com/edgeproxy/edgeproxy/internal/outcome"
+	"github.com/edgeproxy/edgeproxy/internal/routes"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/spool"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
@@ -20,46 +22,58 @@ import (
 // connection while a POST is on its way, the request would fail.
 const defaultKeepAlive = time.Second
 
-// Site is a service that speaks HTTP, with its connections to backends. They close by themselves
-// when they are idle, so a Site needs no Close.
+// Site is a service that speaks HTTP, or the target of one of its routes. It needs no Close.
 type Site struct {
-	service   mesh.Service
-	server    *Server
-	counters  *counters
-	outcomes  *outcome.Counter
-	http1     pool
-	h2c       *http.Transport // nil unless the backends speak that
-	malformed atomic.Uint64   // streams that h2c backends have reset as malformed
-	released  chan struct{}   // wakes one waiting request when another leaves its backend
+	service  mesh.Service
+	server   *Server
+	counters *counters
+	outcomes *outcome.Counter
+	kept     *connections
+	routes   *routes.Table  // nil without routes
+	exempt   clientset.Sets // from maintenance
+	targets  atomic.Pointer[targets]
+	closed   bool // the target is private, or has a restriction that this POP cannot use
 }
 
 // NewSite returns the site of a service.
 func (s *Server) NewSite(service mesh.Service) *Site {
-	site := &Site{service: service, server: s, counters: s.countersOf(service.App), outcomes: s.Outcomes.Of(service.App), released: make(chan struct{})}
-	site.http1.keepAlive, site.http1.idle = cmp.Or(service.KeepAlive, defaultKeepAlive), map[poolKey][]*keptConn{}
-	if service.HTTP == mesh.H2C {
-		site.h2c = &http.Transport{
-			DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-				conn, err := site.dial(ctx, ctx.Value(destinationKey{}).(destination), Early{})
-				if err != nil {
-					return nil, err
-				}
-				return &h2cConn{Conn: conn, malformed: &site.malformed}, nil
-			},
-			Protocols:              new(http.Protocols),
-			DisableCompression:     true,
-			IdleConnTimeout:        site.http1.keepAlive,
-			MaxResponseHeaderBytes: maxAnswerHeader,
-			ExpectContinueTimeout:  continueTimeout,
-			HTTP2:                  &http.HTTP2Config{MaxReceiveBufferPerStream: streamWindow},
-		}
-		site.h2c.Protocols.SetUnencryptedHTTP2(true)
+	site := &Site{service: service, server: s, counters: s.countersOf(service.App), outcomes: s.Outcomes.Of(service.App),
+		kept: s.connectionsOf(&service), exempt: clientset.MustParse(service.MaintenanceExcept)}
+	if len(service.Routes) > 0 {
+		site.routes = routes.NewTable(service.Routes)
 	}
 	return site
 }
 
+// connections are those to the backends of an app. They outlive the changes of its service, and close by themselves
+// when they are idle.
+type connections struct {
+	http1     pool
+	h2c       *http.Transport
+	malformed atomic.Uint64 // streams that h2c backends have reset as malformed
+	released  chan struct{} // wakes one waiting request when another leaves its backend
+}
+
+type connectionsKey struct {
+	app       string
+	keepAlive time.Duration
+}
+
+func (s *Server) connectionsOf(service *mesh.Service) *connections {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	key := connectionsKey{service.App, cmp.Or(service.KeepAlive, defaultKeepAlive)}
+	if s.connections[key] == nil {
+		c := &connections{http1: pool{keepAlive: key.keepAlive, idle: map[poolKey][]*keptConn{}}, released: make(chan struct{})}
+		c.h2c = newH2CTransport(key.keepAlive, &c.malformed)
+		s.connections[key] = c
+	}
+	return s.connections[key]
+}
+
 // destination is the backend of a request.
 type destination struct {
+	site   *Site
 	choice route.Choice
 	client netip.AddrPort
 }

@@ -46,11 +46,12 @@ func (s *Server) countersOf(app string) *counters {
 	return s.counters[app]
 }
 
-// Keep forgets the counts of all apps except these.
+// Keep forgets the counts and connections of all apps except these.
 func (s *Server) Keep(apps map[string]bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	maps.DeleteFunc(s.counters, func(app string, _ *counters) bool { return !apps[app] })
+	maps.DeleteFunc(s.connections, func(key connectionsKey, _ *connections) bool { return !apps[key.app] })
 }
 
 // Stats returns the counts by app.

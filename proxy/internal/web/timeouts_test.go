@@ -42,7 +42,7 @@ type rig struct {
 }
 
 // limits are those of the rig.
-var limits = spool.Limits{BodyMemory: 64 << 10, Spill: 1 << 20, Memory: 64 << 20, Body: 2 << 20, Client: 3 << 20, Disk: 8 << 20}
+var limits = spool.Limits{BodyMemory: 64 << 10, Spill: 1 << 20, Memory: 64 << 20, Body: 2 << 20, Client: 3 << 20, ClientFiles: 9, Disk: 8 << 20}
 
 func answerOK(conn net.Conn, r *http.Request) {
 	if _, err := io.Copy(io.Discard, r.Body); err == nil {

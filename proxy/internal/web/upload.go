@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/spool"
 )
 
@@ -21,6 +22,8 @@ const (
 	// refusedPause ends an upload that its backend has answered, and probably does not want. Many clients stop
 	// sending then, and wait for the end of the answer.
 	refusedPause = time.Second
+	// unreadPause ends an upload that its backend has accepted, and does not read. The end of the answer waits that long.
+	unreadPause = 3 * time.Second
 )
 
 // recordSize is the most that one read of a TLS connection returns. A paused upload holds a buffer of this size.
@@ -28,12 +31,16 @@ const recordSize = 16 << 10
 
 var records = sync.Pool{New: func() any { return new([recordSize]byte) }}
 
-// isStream reports whether a message is part of a dialogue, whose bytes are of no use later: an upgrade, a call of
-// gRPC or Connect, or an event stream.
-func isStream(h http.Header) bool {
+// isCall reports whether a message belongs to a streaming call of gRPC or Connect. The other side may wait for each
+// of its parts.
+func isCall(h http.Header) bool {
 	kind := strings.ToLower(h.Get("Content-Type"))
-	return h["Upgrade"] != nil || strings.HasPrefix(kind, "application/grpc") || strings.HasPrefix(kind, "application/connect+") ||
-		strings.HasPrefix(kind, "text/event-stream")
+	return strings.HasPrefix(kind, "application/grpc") || strings.HasPrefix(kind, "application/connect+")
+}
+
+// isStream reports whether the bytes of an answer are of no use later: those of a call or of an event stream.
+func isStream(h http.Header) bool {
+	return isCall(h) || strings.HasPrefix(strings.ToLower(h.Get("Content-Type")), "text/event-stream")
 }
 
 // prepare reads the body if the service buffers or it is short, so that a slow client takes no place at a
@@ -45,18 +52,18 @@ func (b *body) prepare() error {
 	x, service, store := b.x, &b.x.site.service, b.x.server.cfg.Store
 	var err error
 	switch {
-	case service.Buffer && !isStream(x.request.Header) && b.length <= store.Limits().Body:
+	case service.Buffer && !isCall(x.request.Header) && b.length <= store.Limits().Body:
 		err = b.prefetch(store.NewBuffer(x.route.Client.Addr()))
 	case b.length > 0 && b.length <= maxPrefetch && x.request.Header["Expect"] == nil:
 		err = b.prefetch(store.NewMemoryBuffer(maxPrefetch))
-	case (service.Replay || x.site.h2c != nil) && b.length <= maxReplayed: // an h2c backend can refuse a stream late
+	case (service.Replay || x.site.service.HTTP == mesh.H2C) && b.length <= maxReplayed: // an h2c backend can refuse a stream late
 		b.held, b.holds = store.NewMemoryBuffer(maxReplayed), true
 	}
 	if err != nil || b.complete.Load() {
 		return err
 	}
 	b.streams = true
-	if x.client.uploads.Add(1) > maxUploads && !isStream(x.request.Header) {
+	if x.client.uploads.Add(1) > maxUploads && !isCall(x.request.Header) {
 		b.readAhead()
 	}
 	return x.response.control.EnableFullDuplex() // otherwise HTTP/1 discards the body when the answer begins
@@ -64,14 +71,14 @@ func (b *body) prepare() error {
 
 // prefetch reads the body into a buffer, until it ends or the buffer is full.
 func (b *body) prefetch(buffer spool.Buffer) error {
-	b.mu.Lock()
-	defer b.mu.Unlock()
 	delete(b.x.request.Header, "Expect") // net/http meets it at the first read
 	piece := records.Get().(*[recordSize]byte)
 	defer records.Put(piece)
 	b.held = buffer
 	for fits := true; fits && b.err == nil; {
-		fits = b.held.Append(piece[:b.readLocked(piece[:])])
+		var n int
+		n, b.err = b.readClient(piece[:])
+		fits = b.held.Append(piece[:n])
 	}
 	switch {
 	case b.broken.Load():
@@ -118,16 +125,20 @@ func (b *body) isUploading() bool {
 // has ended or pauses. The client may leave meanwhile, since it has its answer.
 func (x *exchange) awaitUpload(res *http.Response) {
 	b := &x.body
-	if !b.isUploading() || isStream(x.request.Header) {
+	isDialogue := isCall(x.request.Header) || res.ProtoMajor == 2 && b.length < 0
+	if !b.isUploading() || isDialogue {
 		return
 	}
-	pause := refusedPause
-	if _, isHTTP1 := res.Body.(*keptBody); !isHTTP1 && b.length < 0 {
-		return // with HTTP/2 on both sides, that is a dialogue
-	} else if res.StatusCode < http.StatusMultipleChoices && b.length > 0 {
-		pause = x.settings.BodyTimeout
+	pause := func() time.Duration {
+		switch {
+		case res.StatusCode >= http.StatusMultipleChoices || b.length < 0:
+			return refusedPause
+		case b.waitedFor() > 0:
+			return x.settings.BodyTimeout
+		}
+		return unreadPause
 	}
-	for passed, passedAt := b.passed.Load(), time.Now(); time.Since(passedAt) < pause && !x.client.cancelled.Load(); {
+	for passed, passedAt := b.passed.Load(), time.Now(); time.Since(passedAt) < pause() && !x.client.cancelled.Load(); {
 		select {
 		case <-b.reader.Load().done:
 			return

@@ -1,5 +1,6 @@
 // Package probe connects to the listeners of all POPs as a client would, and times each step.
-// It sends a TCP backend nothing, a backend behind tls-passthrough a handshake, and an HTTP backend GET /.
+// It sends a TCP backend nothing, a backend behind tls-passthrough a handshake, and an HTTP backend GET /,
+// or a GET for the path of its route.
 package probe
 
 import (
@@ -21,6 +22,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/internal/routes"
 	"golang.org/x/sync/errgroup"
 )
 
@@ -36,6 +38,7 @@ const (
 type Result struct {
 	App     string         `json:"app"` // empty: all apps of the default listener
 	Name    string         `json:"name,omitempty"`
+	Path    string         `json:"path,omitempty"` // of a route whose target is tried; empty: /
 	POP     string         `json:"pop"`
 	State   string         `json:"state"` // of the POP
 	Addr    netip.AddrPort `json:"addr"`
@@ -44,7 +47,7 @@ type Result struct {
 	Connect float64        `json:"connect_ms,omitempty"`
 	TLS     float64        `json:"tls_ms,omitempty"`
 	Backend string         `json:"backend,omitempty"` // empty: unknown
-	Answer  string         `json:"answer,omitempty"`  // an HTTP status, "byte" or "silent"
+	Answer  string         `json:"answer,omitempty"`  // an HTTP status, "byte" or "silent"; "own" before a status: a route or maintenance has answered
 	Waited  float64        `json:"answer_ms,omitempty"`
 	Failed  string         `json:"failed,omitempty"` // the first step that failed: dns, connect, tls or answer
 	Error   string         `json:"error,omitempty"`
@@ -67,18 +70,24 @@ func Run(ctx context.Context, client *api.Client, app string, done func([]Result
 	}
 	m, apps := &prober{client, pops, traffic.POPs}, []string{app}
 	for _, s := range services {
-		if s.Private || app != "" && s.App != app && s.Fallback != app && !strings.Contains(","+s.SendTo+"=", ","+app+"=") {
+		leadsThere := app == "" || s.App == app || s.Fallback == app || strings.Contains(","+s.SendTo+"=", ","+app+"=")
+		for _, r := range targetRoutes(s) {
+			if len(s.Listen) > 0 && (leadsThere || r.Target() == app) {
+				done(m.probe(ctx, s, cmp.Or(r.Host, append(s.SNI, "")[0]), r.Path, func(api.POPInfo) string { return s.Listen[0] }))
+			}
+		}
+		if s.Private || !leadsThere {
 			continue
 		}
 		apps = append(apps, s.App)
 		for _, listen := range s.Listen {
 			for i := range min(max(len(s.SNI), 1), maxNames) {
-				done(m.probe(ctx, s, append(s.SNI, "")[i], func(api.POPInfo) string { return listen }))
+				done(m.probe(ctx, s, append(s.SNI, "")[i], "", func(api.POPInfo) string { return listen }))
 			}
 		}
 	}
 	wanted := func(served string) bool { return app == "" || slices.Contains(apps, served) }
-	done(m.probe(ctx, api.Service{App: app, Mode: "tcp"}, "", func(p api.POPInfo) string {
+	done(m.probe(ctx, api.Service{App: app, Mode: "tcp"}, "", "", func(p api.POPInfo) string {
 		own, answered := m.traffic[p.Node]
 		if !answered {
 			own = m.traffic[pops[0].Node] // it probably has the same settings
@@ -91,6 +100,17 @@ func Run(ctx context.Context, client *api.Client, app string, done func([]Result
 	return nil
 }
 
+// targetRoutes returns one route of a service for each target, an open one if there is any.
+func targetRoutes(s api.Service) (chosen []routes.Route) {
+	list := routes.ForPeople(s.Routes)
+	for _, app := range list.Targets() {
+		leads := func(r routes.Route) bool { return r.Target() == app }
+		open := slices.IndexFunc(list, func(r routes.Route) bool { return leads(r) && !r.Restricts() })
+		chosen = append(chosen, list[max(open, slices.IndexFunc(list, leads))])
+	}
+	return chosen
+}
+
 type prober struct {
 	client  *api.Client
 	pops    []api.POPInfo // first the one that client asks
@@ -98,13 +118,13 @@ type prober struct {
 }
 
 // probe connects to one name of a service through each POP, at the port that listen returns for it.
-func (m *prober) probe(ctx context.Context, s api.Service, name string, listen func(api.POPInfo) string) (rows []Result) {
+func (m *prober) probe(ctx context.Context, s api.Service, name, path string, listen func(api.POPInfo) string) (rows []Result) {
 	for _, p := range m.pops {
 		if p.Drained {
 			p.State = "maintenance"
 		}
 		for _, addr := range m.addrsOf(p, listen(p)) {
-			rows = append(rows, Result{App: s.App, Name: name, POP: p.Node, State: p.State, Addr: addr})
+			rows = append(rows, Result{App: s.App, Name: name, Path: path, POP: p.Node, State: p.State, Addr: addr})
 		}
 	}
 	var all errgroup.Group
@@ -258,13 +278,17 @@ func (a *attempt) handshake(context.Context) error {
 // get reads the whole answer. It fails for a cut one, a server error, a 400, a redirect to the same URL, and any
 // error page of the POP itself.
 func (a *attempt) get(context.Context) error {
+	path := cmp.Or(a.result.Path, "/")
 	host, limited := cmp.Or(a.host(), a.result.Addr.String()), &io.LimitedReader{R: a.conn, N: maxAnswer}
-	_, _ = fmt.Fprintf(a.conn, "GET / HTTP/1.1\r\nHost: %s\r\nUser-Agent: edgeproxy-probe\r\n\r\n", host) // if it fails, so does the read
+	_, _ = fmt.Fprintf(a.conn, "GET %s HTTP/1.1\r\nHost: %s\r\nUser-Agent: edgeproxy-probe\r\n\r\n", path, host) // if it fails, so does the read
 	answer, err := http.ReadResponse(bufio.NewReader(limited), nil)
 	if err != nil {
 		return err
 	}
-	a.result.Answer = fmt.Sprint(answer.StatusCode)
+	if a.result.Answer = fmt.Sprint(answer.StatusCode); answer.Header.Get("Edgeproxy-Own-Answer") != "" {
+		a.result.Answer = "own " + a.result.Answer
+		return nil
+	}
 	if strings.HasPrefix(answer.Header.Get("Content-Type"), "text/event-stream") {
 		answer.Body = http.NoBody // it has no end
 	}
@@ -275,15 +299,17 @@ func (a *attempt) get(context.Context) error {
 		rest, err = io.Copy(io.Discard, answer.Body)
 		n += rest
 	}
-	self := map[bool]string{true: "http://", false: "https://"}[a.service.Mode == "tcp"] + host + "/"
+	self := map[bool]string{true: "http://", false: "https://"}[a.service.Mode == "tcp"] + host + path
 	switch text, _, own := strings.Cut(start.String(), ".\nRequest ID: "); {
 	case own && answer.StatusCode >= 400:
 		return fmt.Errorf("the POP answers %s; check: edgeproxy status", text)
+	case answer.StatusCode >= 500 && a.service.ErrorPage != "" && answer.Header.Get("Cache-Control") == "no-store":
+		return fmt.Errorf("the POP or the app answers %s; check: edgeproxy status", answer.Status)
 	case answer.StatusCode >= 500:
-		return fmt.Errorf("the app answers GET / with %s; read the app's log", answer.Status)
+		return fmt.Errorf("the app answers GET %s with %s; read the app's log", path, answer.Status)
 	case answer.StatusCode == http.StatusBadRequest:
-		return fmt.Errorf("the app answers GET / with %s; check that it accepts the host name %s and plain HTTP, and check --proxy-protocol", answer.Status, host)
-	case answer.StatusCode/100 == 3 && answer.Header.Get("Set-Cookie") == "" && slices.Contains([]string{self, "/"}, answer.Header.Get("Location")):
+		return fmt.Errorf("the app answers GET %s with %s; check that it accepts the host name %s and plain HTTP, and check --proxy-protocol", path, answer.Status, host)
+	case answer.StatusCode/100 == 3 && answer.Header.Get("Set-Cookie") == "" && slices.Contains([]string{self, path}, answer.Header.Get("Location")):
 		return fmt.Errorf("the app redirects %s to itself; let it trust the header X-Forwarded-Proto", self)
 	case err != nil && err != io.EOF && limited.N > 0:
 		return fmt.Errorf("the answer breaks off or stalls after %d bytes of its body (%v); read the app's log", n, err)

@@ -1,0 +1,155 @@
+package clustertests
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+	"testing"
+
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
+)
+
+// startRoutedSite starts a POP with the site web, whose path /api leads to the app api and whose /admin is refused.
+func startRoutedSite(t *testing.T, env ...string) (*harness.POP, visitor) {
+	p, addr := harness.NewPOP(t, append(env, "EDGEPROXY_HTTP_ADDR=off")...), harness.FreeAddress(t)
+	p.Start(t)
+	p.MustRun(t, "service", "add", "web", "--website", "--cert", "self-signed", "--listen", addr)
+	p.MustRun(t, "route", "set", "web", "/api", "--to", "api", "--strip", "--request-header", "X-Key: SECRET")
+	p.MustRun(t, "route", "set", "web", "/admin", "--status", "404")
+	for _, app := range []string{"web", "api"} {
+		p.MustRun(t, "backend", "add", app+"-1", "--app", app, "--region", "eu", "--addr", startWebApp(t, app+"-1", nil))
+	}
+	return p, newVisitor(t, addr, true)
+}
+
+func TestRoutesOfARunningPOP(t *testing.T) {
+	t.Parallel()
+	p, https := startRoutedSite(t)
+	https.expect(t, "https://localhost/api/x", "", "200", "api-1")
+	expectWords(t, p.MustRun(t, "probe"), "web: */api", "api-1", "web-1")
+	expectWords(t, p.MustRun(t, "history"), "routes of web: + /admin status=404")
+
+	reader := strings.TrimSpace(p.MustRun(t, "token", "add", "viewer"))
+	for _, request := range []string{"services", "services/web", "watch", "explain?client=192.0.2.1&url=http://localhost/api"} {
+		if text := readUntil(t, "http://"+p.API+"/api/v1/"+request, reader, "X-Key"); !strings.Contains(text, "X-Key") || strings.Contains(text, "SECRET") {
+			t.Errorf("the role read gets from %s: %s", request, text)
+		}
+	}
+
+	before := p.MustRun(t, "export")
+	p.MustRun(t, "route", "remove", "web", "/admin")
+	https.expect(t, "https://localhost/admin", "", "200", "web-1")
+	p.MustRun(t, "undo", strings.Fields(p.MustRun(t, "history", "--limit", "1"))[0], "--yes")
+	p.WaitFor(t, func() error { return https.check("https://localhost/admin", "", "404") })
+	if after := p.MustRun(t, "export"); after != before {
+		t.Errorf("after the undo:\n%s\nbefore:\n%s", after, before)
+	}
+
+	p.MustRun(t, "backend", "disable", "api-1")
+	expectWords(t, fmt.Sprint(p.Status(t).Warnings), "api")
+	p.MustRun(t, "service", "set", "web", "--maintenance")
+	https.expect(t, "https://localhost/", "", "503", "maintenance")
+	expectWords(t, p.MustRun(t, "status"), "web is in maintenance")
+	expectWords(t, p.MustRun(t, "probe"), "own 503")
+	if warnings := p.Status(t).Warnings; len(warnings) > 0 {
+		t.Errorf("warnings during maintenance: %v", warnings)
+	}
+	p.MustRun(t, "service", "add", "shop", "--http", "--mode", "tcp", "--listen", harness.FreeAddress(t))
+	p.MustRun(t, "route", "set", "shop", "/", "--to", "api", "--max-body", "1MB")
+	expectWords(t, fmt.Sprint(p.Status(t).Warnings), "clients of the route / of shop")
+}
+
+// readUntil returns the beginning of an answer that may not end, up to the piece that has a word.
+func readUntil(t *testing.T, url, token, word string) string {
+	req, _ := http.NewRequestWithContext(t.Context(), http.MethodGet, url, nil)
+	req.Header.Set("Authorization", "Bearer "+token)
+	res, err := (&http.Client{Timeout: harness.WaitTimeout}).Do(req)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer res.Body.Close()
+	var text strings.Builder
+	for err == nil && !strings.Contains(text.String(), word) {
+		_, err = io.CopyN(&text, res.Body, 1)
+	}
+	_, _ = io.CopyN(&text, res.Body, int64(len(": SECRET")))
+	return text.String()
+}
+
+func TestNoListenerRelaysBytesPastRoutes(t *testing.T) {
+	t.Parallel()
+	for _, app := range []string{"*", "api"} {
+		p, https := startRoutedSite(t, "EDGEPROXY_APP="+app)
+		side := harness.FreeAddress(t)
+		p.MustRun(t, "service", "add", "side", "--listen", side, "--to", "web")
+		https.expect(t, "https://localhost/", "", "200", "web-1")
+		for _, addr := range []string{p.Listen, side} {
+			if err := newVisitor(t, addr, false).check("http://localhost/admin", "", "-1"); err == nil {
+				t.Errorf("with --app %s, %s reaches a backend", app, addr)
+			}
+		}
+	}
+}
+
+func TestDefaultListenerDoesNotWalkAroundAHost(t *testing.T) {
+	t.Parallel()
+	p, _ := startRoutedSite(t, "EDGEPROXY_APP=web")
+	plain := newVisitor(t, p.Listen, false)
+	plain.expect(t, "http://other/admin", "", "404")
+	p.MustRun(t, "route", "set", "web", "localhost/own", "--status", "404")
+	p.WaitFor(t, func() error {
+		if newVisitor(t, p.Listen, false).check("http://other/own", "", "200") == nil {
+			return errors.New("another host reaches the restricted path")
+		}
+		return nil
+	})
+}
+
+// TestReleasedPOPAndRoutes: a POP that does not know routes serves nothing of the site, and DNS leaves it out.
+func TestReleasedPOPAndRoutes(t *testing.T) {
+	harness.SkipUnlessEnabled(t, "long") // it builds the released programs
+	t.Parallel()
+	for commit, warning := range map[string]string{"a55a30d8": "does not support --routes", "716e1d9": "serves every path of web"} {
+		t.Run(commit, func(t *testing.T) {
+			m := harness.PlanMesh(t, 2, "EDGEPROXY_HTTP_ADDR=off", "EDGEPROXY_PUBLIC_ZONE=edge.example.com")
+			old, today := m.POPs[0], m.POPs[1]
+			old.Program = harness.BuildCommit(t, commit)
+			for i, p := range m.POPs {
+				p.SetEnv("EDGEPROXY_APP", "web")
+				p.SetEnv("EDGEPROXY_DNS_ADDR", harness.FreeAddress(t))
+				p.SetEnv("EDGEPROXY_PUBLIC_ADDR", fmt.Sprint("203.0.113.", i+1))
+				p.SetEnv("EDGEPROXY_POSITION", []string{"-23.5,-46.6", "50.1,8.7"}[i])
+			}
+			m.Start(t)
+			today.MustRun(t, "service", "add", "web", "--http", "--mode", "tcp", "--force")
+			today.MustRun(t, "backend", "add", "web-1", "--app", "web", "--region", "eu", "--addr", startWebApp(t, "web-1", nil))
+			dnsNames := func(p *harness.POP) func() error {
+				return func() error {
+					if out := today.MustRun(t, "explain", "200.160.2.3", "--app", "web"); !strings.Contains(out, "sends the client to "+p.Node+".") {
+						return fmt.Errorf("want only %s in DNS: %s", p.Node, out)
+					}
+					return nil
+				}
+			}
+			today.WaitFor(t, dnsNames(old))
+			set := []string{"route", "set", "web", "/admin", "--status", "404"}
+			if code, _, stderr := today.Run(t, set...); code == 0 || !strings.Contains(stderr, old.Node) {
+				t.Errorf("without --force: exit code %d, %s", code, stderr)
+			}
+			today.MustRun(t, append(set, "--force")...)
+			expectWords(t, fmt.Sprint(today.Status(t).Warnings), old.Node, warning)
+			today.WaitFor(t, dnsNames(today))
+			newVisitor(t, today.Listen, false).expect(t, "http://localhost/admin", "", "404")
+			if commit == "a55a30d8" {
+				old.WaitFor(t, func() error {
+					if newVisitor(t, old.Listen, false).check("http://localhost/", "", "web-1") == nil {
+						return fmt.Errorf("%s still serves the site", old.Node)
+					}
+					return nil
+				})
+			}
+		})
+	}
+}

@@ -1,0 +1,213 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+
+	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/internal/routes"
+	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+)
+
+func newRoute(c *cli) *cobra.Command {
+	t := &target{cli: c}
+	cmd := makeGroup(&cobra.Command{
+		Use:        "route",
+		GroupID:    groupAsk,
+		SuggestFor: []string{"path", "location", "redirect"},
+		Short:      "Manage what happens to each path of a web site",
+		Long: `Lists and changes the routes of services with --website or --http. A route sends
+a path to another app, redirects it, answers it, sets headers, limits bodies, or
+keeps clients away.` + targetHelp,
+		Example: `  edgeproxy route set web /api --to api --strip
+  edgeproxy route list web
+  edgeproxy explain --url https://www.example.com/api/users`,
+	})
+	t.addFlags(cmd.PersistentFlags())
+	cmd.AddCommand(newRouteList(t), newRouteSet(t), newRouteRemove(t))
+	return cmd
+}
+
+func newRouteList(t *target) *cobra.Command {
+	return &cobra.Command{
+		Use:   "list [APP]",
+		Short: "List the routes",
+		Long: `Lists the routes of one service, or of all. A = before a path means --exact. Of
+users and request headers the table has only the names. With an admin token,
+--json has all values.`,
+		Example:           "  edgeproxy route list\n  edgeproxy route list web --json",
+		Args:              func(cmd *cobra.Command, args []string) error { return checkArgs()(cmd, args[min(1, len(args)):]) },
+		ValidArgsFunction: cobra.NoFileCompletions,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return t.callPOPOrFile(cmd, false, func(ctx context.Context, pop api.POP) error {
+				all, err := pop.Services(ctx)
+				if err != nil {
+					return err
+				}
+				all = slices.DeleteFunc(all, func(s api.Service) bool { return len(args) > 0 && s.App != args[0] })
+				if len(args) > 0 && len(all) == 0 {
+					return api.NotFound("service", args[0])
+				}
+				return t.printRoutes(all)
+			})
+		},
+	}
+}
+
+func (t *target) printRoutes(services []api.Service) error {
+	byApp := map[string]api.Routes{}
+	var rows [][]cell
+	for _, s := range services {
+		for _, r := range routes.ForPeople(s.Routes) {
+			byApp[s.App], rows = s.Routes, append(rows, []cell{{text: s.App}, {text: r.Place.String()}, {text: r.Words()}})
+		}
+	}
+	if t.json {
+		return t.cli.printJSON(byApp)
+	}
+	return t.cli.printTable([]column{{name: "app"}, {name: "path"}, {name: "settings"}}, rows)
+}
+
+const exactHelp = "the route is only for this path, and not for those below it"
+
+func newRouteSet(t *target) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:        "set APP [HOST]/PATH",
+		SuggestFor: []string{"add", "create", "update", "change"},
+		Short:      "Add or change a route",
+		Long: `Changes the settings that you give as flags, and creates the route if there is
+none. /api takes /api and /api/x, but not /apiary.
+
+For each setting, the route with the longest path that has it decides, and then
+one with a host. Only the redirect of a host goes before all paths. A client
+must pass every --allow that matches. The value off ends what a shorter path has
+set, and '' removes a setting from this route.
+
+--user asks for the password, or reads one line for each user from the standard
+input. It adds to the route's users, and a header flag adds to its headers.
+'Name:' takes a header off the route. --allow replaces the route's networks.`,
+		Example: `  edgeproxy route set web /api --to api --strip
+  edgeproxy route set web www.example.com/ --redirect https://example.com --permanent
+  edgeproxy route set web / --response-header 'Strict-Transport-Security: max-age=31536000'
+  edgeproxy route set web /admin --allow 198.51.100.0/24 --user team
+  edgeproxy route set web /metrics --status 404`,
+		Args: checkArgs("an APP", "a PATH"), ValidArgsFunction: cobra.NoFileCompletions,
+	}
+	given := addRouteFlags(cmd.Flags())
+	exact := cmd.Flags().Bool("exact", false, exactHelp)
+	force := cmd.Flags().Bool("force", false, "set the route even if a POP is too old for it, or if its passwords travel without TLS")
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		values := given()
+		if len(values) == 0 {
+			return usagef("nothing to set: give at least one flag; for example: %s", firstExample(cmd))
+		}
+		place, err := parsePlace(args[1], *exact)
+		if users, _ := values["user"].([]string); err == nil {
+			err = t.cli.addPasswords(cmd.InOrStdin(), users)
+		}
+		if err != nil {
+			return err
+		}
+		return t.changeRoutes(cmd, args[0], api.ServicePatch{ChangeRoutes: &api.Routes{place.String(): values}, Force: *force}, func(s api.Service) string {
+			if r := routes.ForPeople(s.Routes).Find(place); r.Settings != nil {
+				return s.App + " " + r.String()
+			}
+			return s.App + " " + place.String() + " has no setting left, and is removed"
+		})
+	}
+	return cmd
+}
+
+// addRouteFlags adds a flag for each setting. given returns the values of those on the command line.
+func addRouteFlags(flags *pflag.FlagSet) (given func() map[string]any) {
+	values := map[string]func() any{} // by flag
+	for _, s := range routes.Settings {
+		if name := strings.ReplaceAll(s.Name, "_", "-"); s.Kind == routes.Switch {
+			values[name] = valueOf(flags.Bool(name, false, s.Help))
+		} else {
+			values[name] = valueOf(flags.StringArray(name, nil, s.Help))
+		}
+	}
+	return func() map[string]any {
+		all := map[string]any{}
+		for name, value := range values {
+			if flags.Changed(name) {
+				all[strings.ReplaceAll(name, "-", "_")] = value()
+			}
+		}
+		return all
+	}
+}
+
+func parsePlace(text string, exact bool) (routes.Place, error) {
+	if exact {
+		text = "=" + strings.TrimPrefix(text, "=")
+	}
+	place, err := routes.ParsePlace(text)
+	if err != nil {
+		return place, usageError{err}
+	}
+	return place, nil
+}
+
+func newRouteRemove(t *target) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:        "remove APP [HOST]/PATH",
+		SuggestFor: []string{"delete", "del"},
+		Short:      "Remove a route",
+		Long: `Removes a route with all its settings. The app that it led to keeps its service
+with --routed, so the default listener still does not serve it.`,
+		Example:           "  edgeproxy route remove web /api\n  edgeproxy route remove web --all",
+		ValidArgsFunction: cobra.NoFileCompletions,
+	}
+	exact := cmd.Flags().Bool("exact", false, exactHelp)
+	all := cmd.Flags().Bool("all", false, "remove all routes of the service; give no path")
+	force := cmd.Flags().Bool("force", false, "remove the route even if a POP is too old for the others")
+	cmd.Args = func(cmd *cobra.Command, args []string) error {
+		if *all {
+			return checkArgs("an APP")(cmd, args)
+		}
+		return checkArgs("an APP", "a PATH")(cmd, args)
+	}
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if *all {
+			return t.changeRoutes(cmd, args[0], api.ServicePatch{Routes: &api.Routes{}}, func(s api.Service) string { return s.App + " has no routes" })
+		}
+		place, err := parsePlace(args[1], *exact)
+		if err != nil {
+			return err
+		}
+		set := api.ServicePatch{ChangeRoutes: &api.Routes{place.String(): nil}, Force: *force}
+		return t.changeRoutes(cmd, args[0], set, func(s api.Service) string { return s.App + " " + place.String() + " removed" })
+	}
+	return cmd
+}
+
+// changeRoutes sends a patch, and prints the line that describe returns for the result.
+func (t *target) changeRoutes(cmd *cobra.Command, app string, set api.ServicePatch, describe func(api.Service) string) error {
+	return t.callPOPOrFile(cmd, false, func(ctx context.Context, pop api.POP) error {
+		s, err := pop.SetService(ctx, app, set)
+		switch fe, ok := errors.AsType[*mesh.FieldError](err); {
+		case ok && fe.Message == "unknown field":
+			return errors.New("this POP is too old to know routes: upgrade it")
+		case ok && fe.Field == "routes":
+			return usagef("%s", fe.Message)
+		case err != nil:
+			return withServiceArgName(err)
+		}
+		return t.printChange(s, s.Warnings, describe(s))
+	})
+}
+
+// lostRestrictions returns a sentence for each allow and each user that go with the service of an app.
+func lostRestrictions(ctx context.Context, pop api.POP, app string) []string {
+	services, _ := pop.Services(ctx) // the removal reports a POP that fails
+	if i := slices.IndexFunc(services, func(s api.Service) bool { return s.App == app }); i >= 0 {
+		return routes.Removals(routes.ForPeople(services[i].Routes), nil)
+	}
+	return nil
+}

@@ -1,0 +1,88 @@
+// Package clientset describes sets of clients as operators write them: a network, a country, or all.
+//
+//	set, err := clientset.Parse("203.0.113.0/24")
+//	ok := set.Contains(addr, "DE")
+package clientset
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+)
+
+// Set has the clients of a network, those of a country, or with the zero value all.
+type Set struct {
+	Network netip.Prefix
+	Country string
+}
+
+func (s Set) String() string {
+	switch {
+	case s.Network.IsValid():
+		return s.Network.String()
+	case s.Country != "":
+		return s.Country
+	}
+	return "all"
+}
+
+// Contains reports whether a client is in the set. country is "" if it is unknown.
+func (s Set) Contains(client netip.Addr, country string) bool {
+	if s.Network.IsValid() {
+		return s.Network.Contains(client.Unmap().WithZone(""))
+	}
+	return s.Country == "" || s.Country == country
+}
+
+// Sets is the union of its sets.
+type Sets []Set
+
+// Contains reports whether a client is in one of the sets.
+func (all Sets) Contains(client netip.Addr, country string) bool {
+	return slices.ContainsFunc(all, func(s Set) bool { return s.Contains(client, country) })
+}
+
+// MustParse returns the sets of texts that Parse has accepted before.
+func MustParse(texts []string) (all Sets) {
+	for _, text := range texts {
+		set, err := Parse(text)
+		if err != nil {
+			panic("internal error: " + err.Error())
+		}
+		all = append(all, set)
+	}
+	return all
+}
+
+// Parse reads a network such as 203.0.113.0/24, an IP address, a country such as BR, or "all".
+func Parse(text string) (Set, error) {
+	text = strings.TrimSpace(text)
+	if strings.EqualFold(text, "all") {
+		return Set{}, nil
+	}
+	if len(text) == 2 && isLetter(text[0]) && isLetter(text[1]) {
+		country := strings.ToUpper(text)
+		if country == "UK" { // a common mistake: the code of the United Kingdom is GB
+			country = "GB"
+		}
+		return Set{Country: country}, nil
+	}
+	p, err := netip.ParsePrefix(text)
+	if err != nil {
+		addr, failed := netip.ParseAddr(text)
+		if failed != nil || addr.Zone() != "" {
+			return Set{}, fmt.Errorf("%.64q is invalid: use a network such as 203.0.113.0/24, an IP address, a country such as BR, or all", text)
+		}
+		p = netip.PrefixFrom(addr, addr.BitLen())
+	}
+	if a := p.Addr(); a.Is4In6() {
+		if p.Bits() < 96 {
+			return Set{}, fmt.Errorf("%s is neither an IPv4 nor an IPv6 network", p)
+		}
+		p = netip.PrefixFrom(a.Unmap(), p.Bits()-96)
+	}
+	return Set{Network: p.Masked()}, nil
+}
+
+func isLetter(b byte) bool { return b|0x20 >= 'a' && b|0x20 <= 'z' }

@@ -1,0 +1,251 @@
+package routes
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+)
+
+// Map has routes as JSON and YAML have them: the settings by name, for each place. A value is a string, a number, a
+// boolean, or a list of strings.
+type Map = map[string]map[string]any
+
+// Map returns the routes as a Map, or nil if there are none.
+func (l List) Map() Map {
+	if len(l) == 0 {
+		return nil
+	}
+	all := Map{}
+	for _, r := range l {
+		values := map[string]any{}
+		for name, list := range r.Settings {
+			values[name] = settingOf(name).shown(list)
+		}
+		all[r.Place.String()] = values
+	}
+	return all
+}
+
+func (s *Setting) shown(values []string) any {
+	switch number, err := strconv.Atoi(values[0]); {
+	case s.Kind == Switch:
+		return true
+	case s.Kind != Single:
+		return slices.Clone(values)
+	case s.Name == "status" && err == nil:
+		return number
+	}
+	return values[0]
+}
+
+// FromMap is the reverse of List.Map.
+func FromMap(m Map) (List, error) {
+	var all []Route
+	for _, place := range slices.Sorted(maps.Keys(m)) {
+		r, err := New(place, m[place])
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, r)
+	}
+	return NewList(all)
+}
+
+// New returns a route with the values of a Map.
+func New(place string, values map[string]any) (Route, error) {
+	r, err := List(nil).changed(place, values)
+	for _, name := range []string{"allow", "user"} { // a template may have left the list empty
+		if _, isGiven := values[name]; err == nil && isGiven && r.Value(name) == "" {
+			err = fmt.Errorf("route %s: %s is empty, so every client could come: give a value, or remove %[2]s", r.Place, name)
+		}
+	}
+	if err == nil && len(r.Settings) == 0 {
+		err = fmt.Errorf("route %s has no setting: give one of %s", r.Place, settingNames())
+	}
+	return r, err
+}
+
+// Change returns the list with the settings of a Map. A route keeps those that the Map lacks. An empty value removes
+// a setting, and nil in the place of the settings removes the route.
+func (l List) Change(m Map) (List, error) {
+	for _, place := range slices.Sorted(maps.Keys(m)) {
+		r, err := l.changed(place, m[place])
+		switch {
+		case err != nil:
+			return nil, err
+		case m[place] == nil && len(r.Settings) == 0:
+			return nil, fmt.Errorf(`there is no route %s: "edgeproxy route list" lists them`, r.Place)
+		}
+		all := slices.DeleteFunc(slices.Clone(l), func(old Route) bool { return old.Place == r.Place })
+		if m[place] != nil && len(r.Settings) > 0 {
+			all = append(all, r)
+		}
+		if l, err = NewList(all); err != nil {
+			return nil, err
+		}
+	}
+	return l, nil
+}
+
+// changed returns the route of a place with further values.
+func (l List) changed(place string, values map[string]any) (Route, error) {
+	p, err := ParsePlace(place)
+	if err != nil {
+		return Route{}, err
+	}
+	given := map[string][]string{}
+	for _, name := range slices.Sorted(maps.Keys(values)) {
+		texts, err := textsOf(values[name])
+		s := settingOf(name)
+		switch {
+		case err == nil && name == "exact":
+			var on bool
+			if on, err = isOn(texts); on && !p.Exact {
+				p, err = ParsePlace("=" + place) // it keeps a slash at the end
+			}
+		case err == nil && s == nil:
+			err = fmt.Errorf("unknown setting; want one of %s", settingNames())
+		case err == nil:
+			given[s.Name] = append(given[s.Name], texts...)
+		}
+		if err != nil {
+			return Route{}, fmt.Errorf("route %s: %.64s: %w", p, name, err)
+		}
+	}
+	r := Route{p, map[string][]string{}}
+	maps.Copy(r.Settings, l.Find(p).Settings)
+	if err := r.set(given); err != nil {
+		return Route{}, fmt.Errorf("route %s: %w", p, err)
+	}
+	return r, nil
+}
+
+// set changes the settings of a route. A new action replaces the old one.
+func (r Route) set(given map[string][]string) (err error) {
+	newActions := slices.DeleteFunc(slices.Clone(actions), func(name string) bool { return len(given[name]) == 0 })
+	if len(newActions) > 1 {
+		return errors.New("a route can have only one of to, redirect and status")
+	}
+	for _, s := range Settings {
+		texts, isGiven := given[s.Name]
+		hasMeaning := s.needs == "" || r.Value(s.needs) != "" && r.Value(s.needs) != Off
+		values := r.Settings[s.Name]
+		if isGiven {
+			if values, err = s.merge(values, texts); err != nil {
+				return fmt.Errorf("%s: %w", s.Name, err)
+			}
+		}
+		if isGiven && len(values) > 0 && !hasMeaning {
+			return fmt.Errorf("%s needs %s", s.Name, s.needs)
+		}
+		replaced := !isGiven && len(newActions) > 0 && slices.Contains(actions, s.Name)
+		if r.Settings[s.Name] = values; len(values) == 0 || !hasMeaning || replaced {
+			delete(r.Settings, s.Name)
+		}
+	}
+	return nil
+}
+
+// merge returns the values of a setting after a change.
+func (s *Setting) merge(old, texts []string) (values []string, err error) {
+	switch {
+	case s.Kind == Switch:
+		if on, err := isOn(texts); !on {
+			return nil, err
+		}
+		return []string{"on"}, nil
+	case len(texts) == 0:
+		return nil, nil
+	case len(texts) == 1 && s.needs == "" && (strings.EqualFold(texts[0], Off) || texts[0] == "false"): // some YAML tools write false for off
+		return []string{Off}, nil
+	case s.Kind == Single && len(texts) > 1:
+		return nil, errors.New("takes only one value")
+	case s.Kind == Named:
+		values = slices.DeleteFunc(slices.Clone(old), func(v string) bool { return v == Off })
+	case s.Kind == Many:
+		texts = strings.FieldsFunc(strings.Join(texts, ","), func(r rune) bool { return r == ',' || r == ' ' })
+		if len(texts) == 0 {
+			return nil, errors.New("the list is empty")
+		}
+	}
+	for _, text := range texts {
+		if values, err = s.add(values, text); err != nil {
+			return nil, err
+		}
+		if s.Kind != Single && len(values) > s.limit {
+			return nil, fmt.Errorf("at most %d values are allowed", s.limit)
+		}
+	}
+	slices.Sort(values)
+	return slices.Compact(values), nil
+}
+
+// add adds one value. For Named it replaces that of the same name, which "-user" and "Header:" only remove.
+func (s *Setting) add(values []string, text string) ([]string, error) {
+	if s.Kind == Named {
+		before, name := len(values), nameIn(text)
+		values = slices.DeleteFunc(values, func(v string) bool {
+			return nameIn(v) == name || s.Name != "user" && strings.EqualFold(nameIn(v), name)
+		})
+		if removes := s.Name == "user" && text == "-"+name || s.Name != "user" && text == name+":"; removes && len(values) < before {
+			return values, nil
+		} else if removes {
+			return nil, fmt.Errorf("the route has no %.64q to remove", name)
+		}
+	}
+	value, err := s.parse(text)
+	return append(values, value), err
+}
+
+// textsOf returns a value of a Map as texts, none of which is empty.
+func textsOf(value any) (texts []string, err error) {
+	switch v := value.(type) {
+	case nil:
+	case []string:
+		texts = slices.Clone(v)
+	case []any:
+		for _, item := range v {
+			more, err := textsOf(item)
+			if err != nil {
+				return nil, err
+			}
+			texts = append(texts, more...)
+		}
+	case float64:
+		texts = []string{strconv.FormatFloat(v, 'f', -1, 64)}
+	case string, bool, int:
+		texts = []string{fmt.Sprint(v)}
+	default:
+		return nil, errors.New("want a value or a list of values")
+	}
+	for i, text := range texts {
+		if !utf8.ValidString(text) || strings.ContainsFunc(text, unicode.IsControl) {
+			return nil, errors.New("the value has a line break or another control character, or is not UTF-8")
+		}
+		texts[i] = strings.TrimSpace(text)
+	}
+	return slices.DeleteFunc(texts, func(text string) bool { return text == "" }), nil
+}
+
+func isOn(texts []string) (bool, error) {
+	switch strings.ToLower(strings.Join(texts, ",")) {
+	case "on", "true", "yes", "1":
+		return true, nil
+	case "", Off, "false", "no", "0":
+		return false, nil
+	}
+	return false, errors.New("want true or false")
+}
+
+func settingNames() string {
+	var names []string
+	for _, s := range Settings {
+		names = append(names, s.Name)
+	}
+	return strings.Join(names, ", ")
+}

@@ -1,0 +1,246 @@
+package routes
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/edgeproxy/edgeproxy/internal/clientset"
+)
+
+// Decision is what the routes say about a request. The zero value sends it to the site's app unchanged.
+type Decision struct {
+	Ambiguous bool // apps can read the path or the host in two ways, so the request must be refused
+	Action
+	Rest            string // of the escaped path, below the route of the Action
+	Users           []User // nil if no password is needed
+	MaxBody         int64  // 0: no limit
+	RequestHeaders  []Header
+	ResponseHeaders []Header
+
+	hits   []hit
+	allows []clientset.Sets // a client must be in each
+}
+
+// Action is what a route does with a request that may pass. At most one of To, Redirect and Status is set.
+type Action struct {
+	To        string
+	Strip     bool
+	Prefix    string // the path of the route, without a slash at its end
+	Redirect  string
+	Permanent bool
+	Status    int
+	Text      string
+}
+
+// User may log in with the password whose bcrypt hash this is.
+type User struct{ Name, Hash string }
+
+// Header is set, or removed if Value is "".
+type Header struct {
+	Name, Value string
+	off         bool // it only ends what a shorter path has set: for this name, or without one for all
+}
+
+// rule is a route whose values are converted. A nil field is not set; an empty one is off.
+type rule struct {
+	Route
+	restricts         bool
+	depth             int // segments of its path
+	action            *Action
+	allow             *clientset.Sets
+	users             *[]User
+	maxBody           *int64
+	request, response []Header
+}
+
+func newRule(r Route) *rule {
+	c := &rule{Route: r, restricts: r.Restricts(), depth: len(r.segments()),
+		request: headersOf(r.Settings["request_header"]), response: headersOf(r.Settings["response_header"])}
+	on := func(name string) []string {
+		return slices.DeleteFunc(slices.Clone(r.Settings[name]), func(v string) bool { return v == Off })
+	}
+	if action := cmp.Or(r.Value("to"), r.Value("redirect"), r.Value("status")); action == Off {
+		c.action = &Action{}
+	} else if action != "" {
+		c.action = &Action{To: r.Value("to"), Strip: r.Value("strip") != "", Prefix: strings.TrimSuffix(r.Path, "/"),
+			Redirect: r.Value("redirect"), Permanent: r.Value("permanent") != "", Text: r.Value("text")}
+		c.action.Status, _ = strconv.Atoi(r.Value("status")) // 0 if there is none
+	}
+	if r.Value("allow") != "" {
+		c.allow = new(clientset.MustParse(on("allow")))
+	}
+	if r.Value("user") != "" {
+		c.users = new([]User)
+		for _, user := range on("user") {
+			name, hash, _ := strings.Cut(user, ":")
+			*c.users = append(*c.users, User{name, hash})
+		}
+	}
+	if size := r.Value("max_body"); size != "" {
+		c.maxBody = new(sizeOf(size))
+	}
+	return c
+}
+
+func headersOf(values []string) (all []Header) {
+	for _, text := range values {
+		_, value, _ := strings.Cut(text, ": ")
+		name := nameIn(text)
+		if text == Off {
+			all = append(all, Header{off: true})
+		} else { // one header has "off" as a value of its own
+			all = append(all, Header{name, value, value == Off && name != "X-Dns-Prefetch-Control"})
+		}
+	}
+	return all
+}
+
+// decide merges the routes of a request, of which the later ones count more.
+func decide(hits []hit, path string) Decision {
+	d := Decision{hits: hits}
+	var acting *rule
+	for _, h := range hits {
+		d.addRestrictions(h)
+		if h.replacesAction(acting) {
+			acting = h.rule
+		}
+		if h.onlyRestricts {
+			continue
+		}
+		if h.maxBody != nil {
+			d.MaxBody = *h.maxBody
+		}
+		d.RequestHeaders, d.ResponseHeaders = mergeHeaders(d.RequestHeaders, h.request), mergeHeaders(d.ResponseHeaders, h.response)
+	}
+	if acting != nil {
+		d.Action = *acting.action
+	}
+	if acting != nil && (!acting.Exact || d.Redirect == "") { // the slash at the end of an exact path is no rest
+		d.Rest = below(path, acting.depth)
+	}
+	return d
+}
+
+// addRestrictions applies the allow and the users of a route. One that only restricts cannot turn them off.
+func (d *Decision) addRestrictions(h hit) {
+	switch {
+	case h.allow == nil:
+	case len(*h.allow) > 0:
+		d.allows = append(d.allows, *h.allow)
+	case !h.onlyRestricts:
+		d.allows = nil
+	}
+	if h.users != nil && (*h.users != nil || !h.onlyRestricts) {
+		d.Users = *h.users
+	}
+}
+
+// replacesAction reports whether the action of a route counts more than that of an earlier one, which may be nil.
+func (h hit) replacesAction(earlier *rule) bool {
+	if h.action == nil || h.onlyRestricts && h.action.Status < 400 {
+		return false
+	}
+	hostRedirects := earlier != nil && earlier.Host != "" && earlier.action.Redirect != ""
+	return !hostRedirects || h.Host != ""
+}
+
+// beginsWithRest reports whether the path for the app, or that of the redirect, is only the Rest.
+func (d *Decision) beginsWithRest() bool {
+	return d.Strip || d.Redirect == "/" || strings.HasPrefix(d.Redirect, "/?") || strings.HasPrefix(d.Redirect, "/#")
+}
+
+// below returns a path without its first segments.
+func below(path string, segments int) string {
+	for range segments {
+		i := strings.IndexByte(path[1:], '/')
+		if i < 0 {
+			return ""
+		}
+		path = path[i+1:]
+	}
+	return path
+}
+
+// mergeHeaders returns the headers of a shorter path with those of a longer one. It changes neither list.
+func mergeHeaders(shorter, longer []Header) []Header {
+	isOff := func(h Header) bool { return h.off }
+	switch {
+	case len(longer) == 0:
+		return shorter
+	case len(shorter) == 0 && !slices.ContainsFunc(longer, isOff):
+		return longer
+	}
+	kept := slices.DeleteFunc(slices.Clone(shorter), func(old Header) bool {
+		return slices.ContainsFunc(longer, func(h Header) bool { return h.Name == old.Name || h.Name == "" })
+	})
+	return slices.DeleteFunc(append(kept, longer...), isOff)
+}
+
+// Allows reports whether a client may come. country is "" if it is unknown.
+func (d *Decision) Allows(client netip.Addr, country string) bool {
+	return !slices.ContainsFunc(d.allows, func(s clientset.Sets) bool { return !s.Contains(client, country) })
+}
+
+// Restricts reports whether some clients are kept away.
+func (d *Decision) Restricts() bool { return d.allows != nil || d.Users != nil || d.Status >= 400 }
+
+// Routes returns the routes that match, the one with the longest path last.
+func (d *Decision) Routes() (all []Route) {
+	for _, h := range d.hits {
+		all = append(all, h.Route)
+	}
+	return all
+}
+
+// Location returns the target of the Redirect, with the rest of the path and the request's query.
+func (d *Decision) Location(query string) string {
+	target, fragment, hasFragment := strings.Cut(d.Redirect, "#")
+	target, ownQuery, _ := strings.Cut(target, "?")
+	if d.Rest != "" && (d.Rest != "/" || d.Prefix != "") { // the slash of the home page is no rest
+		target = strings.TrimSuffix(target, "/") + d.Rest
+	} else if strings.Count(target, "/") == 2 && !strings.HasPrefix(target, "/") {
+		target += "/" // after a host
+	}
+	if ownQuery != "" && query != "" {
+		ownQuery += "&"
+	}
+	if query = ownQuery + query; query != "" {
+		target += "?" + query
+	}
+	if target = escapeUnusual(target); hasFragment {
+		target += "#" + escapeUnusual(fragment)
+	}
+	return target
+}
+
+// escapeUnusual escapes the bytes that a URL cannot have, and leaves its escapes as they are.
+func escapeUnusual(url string) string {
+	var b strings.Builder
+	for _, c := range []byte(url) {
+		if c <= ' ' || c >= 0x7f || strings.IndexByte("\"<>\\`#", c) >= 0 {
+			fmt.Fprintf(&b, "%%%02X", c)
+		} else {
+			b.WriteByte(c)
+		}
+	}
+	return b.String()
+}
+
+// UsesOwnApp reports whether any request for these hosts reaches the app of the service. No hosts stand for all.
+func (l List) UsesOwnApp(app string, hosts []string) bool {
+	isOwn := func(r Route) bool {
+		return r.Target() == app || cmp.Or(r.Value("to"), r.Value("redirect"), r.Value("status")) == Off
+	}
+	if len(l) == 0 || slices.ContainsFunc(l, isOwn) {
+		return true
+	}
+	if len(hosts) == 0 {
+		hosts = []string{""}
+	}
+	t := NewTable(l)
+	return slices.ContainsFunc(hosts, func(host string) bool { return t.Match(host, "/*").Action == Action{} }) // no route has that path
+}

@@ -1,0 +1,95 @@
+package routes
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net/url"
+	"regexp"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+)
+
+// maxPlace is the length of the longest place, in bytes.
+const maxPlace = 512
+
+// Place is where a route applies: a path with all below it, or with Exact only that path.
+type Place struct {
+	Host  string // a name, a wildcard for one label, or "" for all hosts
+	Path  string // escaped; it ends with a slash only if it is "/" or Exact
+	Exact bool
+}
+
+// String returns the form that ParsePlace reads.
+func (p Place) String() string {
+	if p.Exact {
+		return "=" + p.Host + p.Path
+	}
+	return p.Host + p.Path
+}
+
+func (p Place) compare(q Place) int {
+	return cmp.Or(cmp.Compare(p.Host, q.Host), cmp.Compare(p.Path, q.Path), cmp.Compare(p.String(), q.String()))
+}
+
+// segments returns the decoded segments of the path, without an empty last one.
+func (p Place) segments() []string {
+	if p.Path == "/" {
+		return nil
+	}
+	return plainReading(strings.TrimSuffix(p.Path, "/"))
+}
+
+// HasHost reports whether the place is at a host, which is in lower case.
+func (p Place) HasHost(host string) bool {
+	if domain, isWildcard := strings.CutPrefix(p.Host, "*."); isWildcard {
+		_, rest, _ := strings.Cut(host, ".")
+		return rest == domain
+	}
+	return p.Host == "" || p.Host == host
+}
+
+var hostPattern = regexp.MustCompile(`^(\*\.)?([a-z0-9_-]+\.)*[a-z0-9_-]*[a-z][a-z0-9_-]*$`)
+
+// ParsePlace reads [HOST]/PATH. A = before it means Exact.
+func ParsePlace(text string) (p Place, err error) {
+	rest, exact := strings.CutPrefix(strings.TrimSpace(text), "=")
+	host, path, hasPath := strings.Cut(strings.TrimSpace(rest), "/")
+	p = Place{Host: strings.TrimSuffix(strings.ToLower(host), "."), Exact: exact}
+	switch {
+	case !hasPath || p.Host != "" && !hostPattern.MatchString(p.Host):
+		err = errors.New("want /PATH or HOST/PATH without a scheme or port, such as /api or www.example.com/")
+	default:
+		p.Path, err = escapePath(path)
+	}
+	if !exact {
+		p.Path = cmp.Or(strings.TrimSuffix(p.Path, "/"), "/")
+	}
+	if err == nil && len(p.String()) > maxPlace {
+		err = fmt.Errorf("it is longer than %d bytes", maxPlace)
+	}
+	if err != nil {
+		return Place{}, fmt.Errorf("%.64q is not a valid path: %w", text, err)
+	}
+	return p, nil
+}
+
+// escapePath returns a path in its usual spelling. The argument lacks the first slash.
+func escapePath(path string) (escaped string, err error) {
+	if strings.ContainsAny(path, "*?#") {
+		return "", errors.New("a route has no pattern and no query; /api also takes all paths below /api")
+	}
+	segments := strings.Split(path, "/")
+	for i, raw := range segments {
+		s, err := url.PathUnescape(raw)
+		switch {
+		case err != nil || !utf8.ValidString(s) || strings.ContainsFunc(s, unicode.IsControl):
+			return "", errors.New("it has a control character, or an invalid escape with %")
+		case s == "" && i < len(segments)-1, s == ".", s == "..", strings.ContainsAny(s, `/\;`), trimBlanks(s) != s:
+			return "", errors.New(`apps read //, dot segments, \, ; and %2F in different ways`)
+		}
+		escaped += "/" + url.PathEscape(s)
+	}
+	return escaped, nil
+}

@@ -1,0 +1,99 @@
+package routes_test
+
+import (
+	"net/url"
+	"path"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/edgeproxy/edgeproxy/internal/routes"
+	"pgregory.net/rapid"
+)
+
+func decode(s string) string {
+	decoded, _ := url.PathUnescape(s) // the test makes only valid escapes
+	return decoded
+}
+
+func cutFragment(s string) string {
+	s, _, _ = strings.Cut(s, "#")
+	return s
+}
+
+var (
+	slashes    = regexp.MustCompile(`/+`)
+	parameters = regexp.MustCompile(`;[^/]*`)
+	ending     = regexp.MustCompile(`([^/])\.[^/.]+$`)
+	authority  = regexp.MustCompile(`^//+[^/]*`)
+	escapedDot = regexp.MustCompile(`(?i)%2e`)
+)
+
+// frameworks are models of how apps turn the path of a request into the one that chooses their handler.
+var frameworks = map[string]func(string) string{
+	"Django under gunicorn": func(p string) string { return decode(cutFragment(p)) },
+	"Flask":                 func(p string) string { return strings.TrimSpace(slashes.ReplaceAllString(decode(cutFragment(p)), "/")) },
+	"Rails": func(p string) string {
+		return decode(ending.ReplaceAllString(strings.TrimSuffix(slashes.ReplaceAllString(cutFragment(p), "/"), "/"), "$1"))
+	},
+	"Express": func(p string) string {
+		return strings.ToLower(strings.TrimSuffix(strings.ReplaceAll(strings.TrimRight(cutFragment(p), "\xa0"), `\`, "/"), "/"))
+	},
+	"Node's URL": func(p string) string {
+		p = authority.ReplaceAllString(strings.ReplaceAll(cutFragment(p), `\`, "/"), "")
+		return decode(path.Clean("/" + escapedDot.ReplaceAllString(p, ".")))
+	},
+	"Go": func(p string) string { return path.Clean(decode(p)) },
+	"Tomcat": func(p string) string {
+		return path.Clean(strings.ReplaceAll(decode(parameters.ReplaceAllString(p, "")), `\`, "/"))
+	},
+}
+
+// isSecret reports whether an app serves a restricted page for the path that it has read.
+func isSecret(p string) bool {
+	within := func(prefix string) bool { return strings.HasPrefix(p+"/", prefix+"/") }
+	return within("/admin") && !within("/admin/open") || p == "/x/open"
+}
+
+// TestNoAppReadsAPathPastItsRule: if the POP passes a request on without a password, no app takes it for a restricted page.
+func TestNoAppReadsAPathPastItsRule(t *testing.T) {
+	table := routes.NewTable(mustParse(t, "/admin user=a:HASH\n/admin/open user=off\n=/x/open status=404\n/strip to=web strip\n/strip/admin status=404\n/strip/x status=404"))
+	pieces := []string{"/", "/admin", "/open", "/x", "/strip", "admin", "ADMIN", "%61dmin", ".", "..", "%2e", "%2F", `\`, "%5c", ";", "%3b", ".json", "#", "%20", "\xa0"}
+	passed := 0
+	check := func(t interface{ Fatalf(string, ...any) }, p string) {
+		d := table.Match("h", p)
+		if d.Ambiguous || d.Restricts() {
+			return
+		}
+		sent := p
+		if passed++; d.Strip {
+			sent = "/" + strings.TrimPrefix(d.Rest, "/")
+		}
+		for name, read := range frameworks {
+			if isSecret(read(sent)) {
+				t.Fatalf("%q passes, and %s reads it as %q", p, name, read(sent))
+			}
+		}
+	}
+	var extend func(p string, more int)
+	extend = func(p string, more int) {
+		if p != "" && p[0] != '/' {
+			return
+		} else if p != "" {
+			check(t, p)
+		}
+		for i := 0; more > 0 && i < len(pieces); i++ {
+			extend(p+pieces[i], more-1)
+		}
+	}
+	extend("", 4)
+	extend("//admin.json", 2)
+	if passed < 10_000 {
+		t.Errorf("only %d short paths pass", passed)
+	}
+	rapid.Check(t, func(t *rapid.T) {
+		for _, words := range rapid.SliceOfN(rapid.SliceOfN(rapid.SampledFrom(pieces), 4, 9), 50, 50).Draw(t, "paths") {
+			check(t, "/"+strings.TrimPrefix(strings.Join(words, ""), "/"))
+		}
+	})
+}

@@ -1,0 +1,174 @@
+package routes
+
+import (
+	"errors"
+	"fmt"
+	"math"
+	"net/textproto"
+	"net/url"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/edgeproxy/edgeproxy/internal/clientset"
+)
+
+// Off is the value that ends what a shorter path has set.
+const Off = "off"
+
+// Kind says how many values a setting has.
+type Kind uint8
+
+const (
+	Single Kind = iota
+	Switch      // on, or absent
+	Many        // a change replaces all values
+	Named       // a change replaces only the values with the same names
+)
+
+// Setting is one thing that a route can do.
+type Setting struct {
+	Name  string
+	Kind  Kind
+	Help  string // a word in back quotes names the value of the flag
+	needs string // the setting without which it has no meaning
+	limit int    // of its values, for Many and Named
+	parse func(string) (string, error)
+}
+
+// Settings are all settings, in the order in which they act. The flags, the keys in files and the form in the
+// database follow from them. One that a later release adds needs a poplist.Ability: earlier POPs close the site.
+var Settings = []Setting{
+	{Name: "allow", Kind: Many, limit: 256, parse: parseClients, Help: "`networks` or countries that may come, separated by commas; others get 403"},
+	{Name: "user", Kind: Named, limit: 20, parse: parseUser, Help: "`name` of a user who may log in with a password; -NAME removes one"},
+	{Name: "max_body", parse: parseSize, Help: "`size` of the largest request body, such as 10MB; a larger one gets 413"},
+	{Name: "to", parse: parseApp, Help: "`app` that gets the requests"},
+	{Name: "strip", Kind: Switch, needs: "to", Help: "remove the route's path before the app gets the request"},
+	{Name: "redirect", parse: parseRedirect, Help: "`URL` or path to redirect to, with status 307; the rest of the path and the query are added"},
+	{Name: "permanent", Kind: Switch, needs: "redirect", Help: "redirect with status 308, which browsers remember"},
+	{Name: "status", parse: parseStatus, Help: "`code` with which the POP answers, such as 404"},
+	{Name: "text", needs: "status", parse: parseText, Help: "`body` of that answer, up to 1 KB"},
+	{Name: "request_header", Kind: Named, limit: 32, parse: parseHeader, Help: "`header` that the app gets, as 'Name: value'; -Name removes it; {client} is the client's address"},
+	{Name: "response_header", Kind: Named, limit: 32, parse: parseHeader, Help: "`header` that the client gets, as 'Name: value'; -Name removes it"},
+}
+
+// actions are the settings of which a route can have only one.
+var actions = []string{"to", "redirect", "status"}
+
+func settingOf(name string) *Setting {
+	if i := slices.IndexFunc(Settings, func(s Setting) bool { return s.Name == strings.ReplaceAll(name, "-", "_") }); i >= 0 {
+		return &Settings[i]
+	}
+	return nil
+}
+
+// nameIn returns the name of the user or header in a value.
+func nameIn(value string) string {
+	name, _, _ := strings.Cut(strings.TrimPrefix(value, "-"), ":")
+	return strings.TrimSpace(name)
+}
+
+func parseClients(text string) (string, error) {
+	set, err := clientset.Parse(text)
+	return set.String(), err
+}
+
+// userPattern matches a name and a bcrypt hash of the cost 4 to 13. A higher one takes a second to check.
+var userPattern = regexp.MustCompile(`^[^-:\s][^:]{0,63}:\$2[aby]\$(0[4-9]|1[0-3])\$[./A-Za-z0-9]{53}$`)
+
+func parseUser(text string) (string, error) {
+	if !userPattern.MatchString(text) {
+		return "", errors.New(`want a name of up to 64 characters, a colon and a bcrypt hash of the cost 4 to 13; "edgeproxy route set … --user NAME" or "htpasswd -nB NAME" makes one`)
+	}
+	return text, nil
+}
+
+var sizePattern = regexp.MustCompile(`^(?i)([0-9]{1,13}(?:\.[0-9]{1,3})?) ?(?:([KMG])I?)?B?$`)
+
+// parseSize reads a size such as 10MB. A KB is 1,024 bytes.
+func parseSize(text string) (string, error) {
+	if sizeOf(text) < 1 {
+		return "", fmt.Errorf("%.32q is not a size of 1 byte to 1024GB, such as 500KB or 10MB; off means no limit", text)
+	}
+	return strings.ToUpper(strings.ReplaceAll(text, " ", "")), nil
+}
+
+// sizeOf returns a size in bytes, or 0 if it is invalid.
+func sizeOf(text string) int64 {
+	found := sizePattern.FindStringSubmatch(text)
+	if found == nil {
+		return 0
+	}
+	n, _ := strconv.ParseFloat(found[1], 64) // the pattern has checked it
+	if n *= math.Pow(1024, float64(slices.Index([]string{"", "K", "M", "G"}, strings.ToUpper(found[2])))); n > 1<<40 {
+		return 0
+	}
+	return int64(n)
+}
+
+func parseApp(text string) (string, error) {
+	if len(text) > 255 || strings.ContainsAny(text, ",=") || strings.Contains(text, "://") {
+		return "", fmt.Errorf("%.64q is not the name of one app; for a canary, give --to to the target's service", text)
+	}
+	return text, nil
+}
+
+func parseRedirect(text string) (string, error) {
+	u, err := url.Parse(text)
+	isURL := err == nil && (u.Scheme == "https" || u.Scheme == "http") && u.Host != "" && u.User == nil
+	isPath := err == nil && strings.HasPrefix(text, "/") && !beginsLikeHost(text)
+	if !isURL && !isPath || len(text) > 1024 || strings.ContainsAny(text, ` {}$`) {
+		return "", fmt.Errorf("%.64q is not a URL or path of up to 1 KB without placeholders, such as https://example.com or /new", text)
+	}
+	return text, nil
+}
+
+func parseStatus(text string) (string, error) {
+	code, err := strconv.Atoi(text)
+	if err != nil || code < 200 || code > 599 || code/100 == 3 {
+		return "", fmt.Errorf("%.32q is not a status of 200 to 299 or 400 to 599; a redirect has a setting of its own", text)
+	}
+	return strconv.Itoa(code), nil
+}
+
+func parseText(text string) (string, error) {
+	if len(text) > 1024 {
+		return "", fmt.Errorf("the text has %d bytes, at most 1024 are allowed", len(text))
+	}
+	return text, nil
+}
+
+var (
+	headerNamePattern  = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9_.-]{0,127}$`)
+	hostValuePattern   = regexp.MustCompile(`^[A-Za-z0-9_.:\[\]-]+$`)
+	placeholderPattern = regexp.MustCompile(`\{[A-Za-z_.]+\}`)
+
+	// framing are the headers that say where a message or a connection ends.
+	framing = []string{"Connection", "Content-Length", "Expect", "Keep-Alive", "Proxy-Connection", "Te", "Trailer", "Transfer-Encoding", "Upgrade"}
+)
+
+// ClientPlaceholder stands for the client's address in the value of a header.
+const ClientPlaceholder = "{client}"
+
+// parseHeader reads "Name: value" or "-Name".
+func parseHeader(text string) (string, error) {
+	name, removes := textproto.CanonicalMIMEHeaderKey(nameIn(text)), strings.HasPrefix(text, "-")
+	_, value, hasValue := strings.Cut(text, ":")
+	value = strings.TrimSpace(value)
+	switch {
+	case !headerNamePattern.MatchString(name) || removes == hasValue || hasValue && value == "":
+		return "", errors.New("want 'Name: value', or -Name to remove the header")
+	case slices.Contains(framing, name):
+		return "", fmt.Errorf("the header %s belongs to the connection, and only the POP can set it", name)
+	case len(value) > 4096:
+		return "", fmt.Errorf("the value of %s has %d bytes, at most 4096 are allowed", name, len(value))
+	case name == "Host" && !hostValuePattern.MatchString(value):
+		return "", errors.New("the header Host needs a host name")
+	case placeholderPattern.MatchString(strings.ReplaceAll(value, ClientPlaceholder, "")):
+		return "", fmt.Errorf("the value of %s has an unknown placeholder; the only one is %s", name, ClientPlaceholder)
+	case removes:
+		return "-" + name, nil
+	}
+	return name + ": " + value, nil
+}

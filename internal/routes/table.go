@@ -1,0 +1,119 @@
+package routes
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+)
+
+// Table finds the routes of a request. It is immutable.
+type Table struct{ root node }
+
+// node is a path.
+type node struct {
+	rules        []*rule          // of the routes with this path, those that decide last
+	plain, loose map[string]*node // the paths below it, by their next segment in each reading
+}
+
+// NewTable prepares routes for requests.
+func NewTable(list List) *Table {
+	t := &Table{}
+	for _, r := range list {
+		n := &t.root
+		for _, segment := range r.segments() {
+			if n.plain == nil {
+				n.plain, n.loose = map[string]*node{}, map[string]*node{}
+			}
+			if n.plain[segment] == nil {
+				n.plain[segment] = &node{}
+				n.loose[fold(segment)] = n.plain[segment]
+			}
+			n = n.plain[segment]
+		}
+		n.rules = append(n.rules, newRule(r))
+		slices.SortFunc(n.rules, func(a, b *rule) int { return cmp.Compare(rank(a.Place), rank(b.Place)) })
+	}
+	return t
+}
+
+// rank orders the places with one path: an exact one decides, and then a host before a wildcard before none.
+func rank(p Place) (n int) {
+	if p.Exact {
+		n = 3
+	}
+	switch {
+	case strings.HasPrefix(p.Host, "*"):
+		return n + 1
+	case p.Host != "":
+		return n + 2
+	}
+	return n
+}
+
+// hit is a route that matches a request.
+type hit struct {
+	*rule
+	// onlyRestricts is set if the path has an ending or a slash that the route lacks. Rails reads /login.json and
+	// /login/ as /login.
+	onlyRestricts bool
+}
+
+// Match returns what happens to a request. host is in lower case. path is escaped, and begins with a slash.
+func (t *Table) Match(host, path string) Decision {
+	hits := t.find(make([]hit, 0, 4), host, plainReading(path), false)
+	d := decide(hits, path)
+	d.Ambiguous = strings.HasSuffix(host, ".") || !t.hasOneReading(hits, host, path) || d.beginsWithRest() && beginsLikeHost(d.Rest)
+	return d
+}
+
+// hasOneReading reports whether all apps read a path so that it has the hits of its plain reading.
+func (t *Table) hasOneReading(hits []hit, host, path string) bool {
+	if strings.Contains(path, "//") && !slices.Equal(hits, t.find(nil, host, mergedReading(path), false)) {
+		return false
+	}
+	return t.readsAs(hits, host, path) && (!beginsLikeHost(path) || t.readsAs(hits, host, withoutHost(path)))
+}
+
+// readsAs reports whether the loose reading of a path has exactly these hits.
+func (t *Table) readsAs(hits []hit, host, path string) bool {
+	segments, ok := looseReading(path)
+	return ok && slices.Equal(hits, t.find(make([]hit, 0, 4), host, segments, true))
+}
+
+// find appends the routes that match a reading, those that decide last.
+func (t *Table) find(hits []hit, host string, rest []string, loose bool) []hit {
+	for n := &t.root; n != nil; rest = rest[1:] {
+		hits = n.addHits(hits, host, rest, false)
+		if len(rest) == 0 {
+			break
+		}
+		below, next := n.plain, rest[0]
+		if loose {
+			below = n.loose
+		}
+		for i := 1; isEnd(rest[1:]) && i < min(len(next), maxPlace); i++ {
+			if next[i] == '.' && below[next[:i]] != nil {
+				hits = below[next[:i]].addHits(hits, host, rest[1:], true)
+			}
+		}
+		n = below[next]
+	}
+	return hits
+}
+
+// isEnd reports whether the rest of a reading is nothing, or only a slash.
+func isEnd(rest []string) bool { return len(rest) == 0 || len(rest) == 1 && rest[0] == "" }
+
+// addHits appends the routes of a node that match. rest has the segments of the request below the node.
+func (n *node) addHits(hits []hit, host string, rest []string, hasEnding bool) []hit {
+	for _, r := range n.rules {
+		if !r.HasHost(host) || r.Exact && !isEnd(rest) {
+			continue
+		}
+		otherSlash := r.Exact && (len(rest) == 1) != strings.HasSuffix(r.Path, "/")
+		if onlyRestricts := hasEnding || otherSlash; !onlyRestricts || r.restricts {
+			hits = append(hits, hit{r, onlyRestricts})
+		}
+	}
+	return hits
+}

@@ -1,0 +1,116 @@
+package mesh
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/edgeproxy/edgeproxy/internal/clientset"
+	"github.com/edgeproxy/edgeproxy/internal/routes"
+	"github.com/edgeproxy/edgeproxy/internal/schema"
+)
+
+// maxErrorPage is the size of the largest error page of a service, in bytes.
+const maxErrorPage = 8 << 10
+
+// routeOptions restrict access if a POP must not serve the app without them. All routes of a service are one value,
+// so that no POP merges half of two changes.
+var routeOptions = []schema.Column{
+	{Name: "restrict_routes", Help: "with http, what happens to each path; `edgeproxy route set` writes a line for each route", Default: "none",
+		Field: field(routeList, func(s *Service) *routes.List { return &s.Routes })},
+	{Name: "restrict_routed", Flag: "routed", Help: "the app is the target of a route, so the default listener does not serve it", Default: "off",
+		Field: field(onOff, func(s *Service) *bool { return &s.Routed })},
+	{Name: "restrict_maintenance", Flag: "maintenance", Help: "with http, answer every request with status 503", Default: "off",
+		Field: field(onOff, func(s *Service) *bool { return &s.Maintenance })},
+	{Name: "maintenance_except", Flag: "maintenance-except", Help: "`networks` or countries that are served during maintenance", Default: "none",
+		Field: field(clientList, func(s *Service) *[]string { return &s.MaintenanceExcept })},
+	{Name: "error_page", Help: "with http, the HTML for maintenance and for the POP's own 502, 503 and 504; `--error-page FILE` sets it", Default: "a line of text",
+		Field: field(errorPage, func(s *Service) *string { return &s.ErrorPage })},
+}
+
+var routeList = func() valueType[routes.List] {
+	t := convert(anyText, fmt.Sprintf("up to %d routes and %d KB", routes.MaxRoutes, routes.MaxBytes>>10), routes.Parse)
+	t.show = func(l routes.List) any { return l.Map() }
+	return t
+}()
+
+var clientList = listOf(64, func(word string) (string, string) {
+	set, err := clientset.Parse(word)
+	if err != nil {
+		return "", "is not a network such as 203.0.113.0/24, an IP address or a country such as BR"
+	}
+	return set.String(), ""
+})
+
+var errorPage = convert(anyText, fmt.Sprintf("up to %d KB", maxErrorPage>>10), func(page string) (string, error) {
+	if len(page) > maxErrorPage || strings.Contains(page, "\x00") {
+		return "", fmt.Errorf("the page has %d bytes: give HTML text of at most %d KB, and load images from another site", len(page), maxErrorPage>>10)
+	}
+	return page, nil
+})
+
+// NeedsHTTP reports whether a POP must read the requests for the app, because it has routes or is in maintenance.
+func (s *Service) NeedsHTTP() bool { return len(s.Routes) > 0 || s.Maintenance }
+
+// setSites closes the apps that need HTTP and lack it, and sets SiteOf. unusable has the apps with a restriction
+// that this POP cannot use, which may be routes.
+func (s *Snapshot) setSites(unusable map[string]string) {
+	add := func(site, app string) {
+		if s.SiteOf == nil {
+			s.SiteOf = map[string]string{}
+		}
+		for _, app := range append(s.Service(app).ServingApps(), app) {
+			s.SiteOf[app] = cmp.Or(s.SiteOf[app], site)
+		}
+	}
+	for i := range s.Services {
+		v := &s.Services[i]
+		if v.NeedsHTTP() && v.HTTP == "" {
+			s.close(v.App, "its routes or its maintenance need --http")
+		}
+		if v.NeedsHTTP() || unusable[v.App] != "" {
+			for _, app := range append(v.Routes.Targets(), v.App) {
+				add(v.App, app)
+			}
+		}
+	}
+	for i := range s.Services {
+		if v := &s.Services[i]; v.Routed {
+			add(v.App, v.App)
+		}
+	}
+}
+
+// SitesThatName returns the other services whose routes lead to an app.
+func (s *Snapshot) SitesThatName(app string) (sites []string) {
+	leadsThere := func(target string) bool {
+		return target == app || slices.Contains(s.Service(target).ServingApps(), app)
+	}
+	for i := range s.Services {
+		if v := &s.Services[i]; v.App != app && slices.ContainsFunc(v.Routes.Targets(), leadsThere) {
+			sites = append(sites, v.App)
+		}
+	}
+	return sites
+}
+
+// HiddenFromDefault reports whether a default listener must not serve an app, although it names it. That holds for a
+// target, and for a site with TLS whose restrictions count on TLS or on the host.
+func (s *Snapshot) HiddenFromDefault(app string) bool {
+	if s.SiteOf[app] == "" {
+		return false
+	}
+	v := s.Service(app)
+	needsTLS := func(r routes.Route) bool { return r.Restricts() && (r.Host != "" || r.Value("user") != "") }
+	return !v.NeedsHTTP() || s.SitesThatName(app) != nil || v.Mode.TLS() && slices.ContainsFunc(v.Routes, needsTLS)
+}
+
+// HasMaintenancePage reports whether a backend belongs to the service's fallback, and may fail its health check only
+// because it inherits that of a web app. A maintenance page has the status 503.
+func (s *Snapshot) HasMaintenancePage(v *Service, b *Backend) bool {
+	_, hasService := s.findService(b.App)
+	inherits := b.Check == nil && v.Check == nil || b.Check != nil && v.Check != nil && *b.Check == *v.Check && b.Check.IsHTTP()
+	isShare := slices.ContainsFunc(v.SendTo, func(share Share) bool { return share.App == b.App })
+	return v.HTTP != "" && v.Checks == "" && b.App == v.Fallback && !isShare && !hasService && inherits
+}

@@ -1,0 +1,182 @@
+package warnings
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/internal/routes"
+	"github.com/edgeproxy/edgeproxy/internal/schema"
+	"github.com/edgeproxy/edgeproxy/internal/shellword"
+	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/node/internal/poplist"
+)
+
+// routeKinds are the warnings about routes and maintenance. A target without a backend has those of any app.
+var routeKinds = []kind{
+	{id: "routes-ignored", severity: outage, command: "edgeproxy pop list", find: routesIgnored},
+	{id: "route-bypassed", severity: risk, command: "edgeproxy route list", find: func(v *view) []api.Warning { return bypasses(v.snap) }},
+	{id: "site-in-maintenance", severity: advice, find: sitesInMaintenance},
+}
+
+// routesIgnored warns of POPs that are so old that they cannot even close a site.
+func routesIgnored(v *view) (all []api.Warning) {
+	for _, s := range v.snap.Services {
+		if !s.NeedsHTTP() {
+			continue
+		}
+		if pops := v.pops.Lacking(poplist.Ability(schema.Ability("services", "restrict_private"))); len(pops) > 0 {
+			all = append(all, api.Warning{App: s.App, Text: fmt.Sprintf("POP %s is too old to know routes, and serves every path of %s to every client; upgrade or stop that POP", Names(pops), s.App)})
+		}
+	}
+	return all
+}
+
+func sitesInMaintenance(v *view) (all []api.Warning) {
+	for _, s := range v.snap.Services {
+		if s.Maintenance {
+			text := s.App + " is in maintenance, and answers 503"
+			if s.MaintenanceExcept != nil {
+				text += " except to " + Names(s.MaintenanceExcept)
+			}
+			all = append(all, api.Warning{App: s.App, Text: text, Command: "edgeproxy service set " + shellword.Quote(s.App) + " --maintenance=false"})
+		}
+	}
+	return all
+}
+
+// inMaintenance reports whether all ways to an app are in maintenance, so that it may be down on purpose.
+func inMaintenance(snap *mesh.Snapshot, app string) bool {
+	site := snap.SiteOf[app]
+	if site == "" || snap.Service(app).Maintenance {
+		return site != ""
+	}
+	isLive := func(site string) bool { return !snap.Service(site).Maintenance }
+	return len(snap.Service(app).Listen) == 0 && !slices.ContainsFunc(append(snap.SitesThatName(app), site), isLive)
+}
+
+// way is how the clients of a service reach an app.
+type way struct {
+	service *mesh.Service
+	route   routes.Route // the zero value for all paths without a target
+	guards  []string     // the restricted paths on this way, as the app sees them; "/" if the whole way is restricted
+}
+
+func (w way) String() string {
+	if w.route.Path == "" {
+		return "the service " + w.service.App
+	}
+	return fmt.Sprintf("the route %s of %s", w.route.Place, w.service.App)
+}
+
+// waysToApps returns the ways to each app.
+func waysToApps(snap *mesh.Snapshot) map[string][]way {
+	all := map[string][]way{}
+	for i := range snap.Services {
+		s := &snap.Services[i]
+		if snap.Closed[s.App] != "" || len(s.Listen) == 0 && len(s.Routes) == 0 {
+			continue
+		}
+		table := routes.NewTable(s.Routes)
+		add := func(r routes.Route, app string) {
+			for _, app := range snap.Service(app).ServingApps() {
+				if relayedAsBytes := s.HTTP == "" && new(snap.Service(app)).NeedsHTTP(); !relayedAsBytes { // the router refuses that
+					all[app] = append(all[app], way{s, r, guardsOn(s, table, r)})
+				}
+			}
+		}
+		if s.Routes.UsesOwnApp(s.App, s.SNI) {
+			add(routes.Route{}, s.App)
+		}
+		for _, r := range s.Routes {
+			if r.Target() != "" && (r.Target() != s.App || r.Value("strip") != "") {
+				add(r, r.Target())
+			}
+		}
+	}
+	return all
+}
+
+// guardsOn returns way.guards for a route of a service.
+func guardsOn(s *mesh.Service, table *routes.Table, via routes.Route) (paths []string) {
+	if d := table.Match(via.Host, cmp.Or(via.Path, "/*")); d.Restricts() {
+		return []string{"/"}
+	}
+	for _, r := range s.Routes {
+		d := table.Match(cmp.Or(r.Host, via.Host), r.Path)
+		below := d.To == via.Target() || d.Status != 0 && strings.HasPrefix(r.Path+"/", strings.TrimSuffix(via.Path, "/")+"/")
+		if r.Restricts() && below && via.Value("strip") != "" {
+			paths = append(paths, cmp.Or(strings.TrimPrefix(r.Path, strings.TrimSuffix(via.Path, "/")), "/"))
+		} else if r.Restricts() && below {
+			paths = append(paths, r.Path)
+		}
+	}
+	return paths
+}
+
+// exposes reports whether a client of the way can reach a path of the app that is guarded elsewhere.
+func (w way) exposes(path string) bool {
+	within := func(outer, inner string) bool {
+		return strings.HasPrefix(inner+"/", strings.TrimSuffix(outer, "/")+"/")
+	}
+	reaches := w.route.Path == "" || w.route.Value("strip") != "" || within(w.route.Path, path) || within(path, w.route.Path)
+	return reaches && !slices.ContainsFunc(w.guards, func(guard string) bool { return within(guard, path) })
+}
+
+// bypasses returns a warning for each way to an app that lacks the restrictions of another one. Two ways within one
+// service count only if the open one strips its path: otherwise the operator has chosen which paths are open.
+func bypasses(snap *mesh.Snapshot) (all []api.Warning) {
+	if len(snap.SiteOf) == 0 {
+		return nil
+	}
+	for app, ways := range waysToApps(snap) {
+		for _, open := range ways {
+			for _, guarded := range ways {
+				isSame := guarded.service == open.service && (guarded.route.Place == open.route.Place || open.route.Value("strip") == "")
+				if i := slices.IndexFunc(guarded.guards, open.exposes); i >= 0 && !isSame {
+					all = append(all, api.Warning{App: app, Subject: open.String() + " " + app, Text: fmt.Sprintf(
+						"%s leads to the app %s without the restriction that %s has for its path %s; restrict that way too, or remove it", open, app, guarded, guarded.guards[i])})
+					break
+				}
+			}
+		}
+	}
+	slices.SortFunc(all, func(a, b api.Warning) int { return cmp.Compare(a.Subject, b.Subject) })
+	return all
+}
+
+// RouteAdvice returns warnings about what a change has done to routes: restrictions that can be walked around now,
+// targets that get no request, and hosts that the service lacks.
+func RouteAdvice(before, after *mesh.Snapshot) (all []string) {
+	known := routeFaults(before)
+	return slices.DeleteFunc(routeFaults(after), func(text string) bool { return slices.Contains(known, text) })
+}
+
+func routeFaults(snap *mesh.Snapshot) (all []string) {
+	for _, w := range bypasses(snap) {
+		all = append(all, w.Text)
+	}
+	for _, s := range snap.Services {
+		for _, r := range s.Routes {
+			matches := func(name string) bool {
+				return name == "*" || r.HasHost(name) || routes.Place{Host: name}.HasHost(r.Host)
+			}
+			if len(s.SNI) > 0 && !slices.ContainsFunc(s.SNI, matches) {
+				all = append(all, fmt.Sprintf("%s: route %s has no effect, because the service lacks that host; add it to --host", s.App, r.Place))
+			}
+		}
+		for _, app := range s.Routes.Targets() {
+			serves := func(b mesh.Backend) bool {
+				return !b.Deleted && slices.Contains(snap.Service(app).ServingApps(), b.App)
+			}
+			if why := snap.Closed[app]; why != "" {
+				all = append(all, fmt.Sprintf("%s: app %s gets no requests from a route: %s; a target does not need --private", s.App, app, why))
+			} else if !slices.ContainsFunc(snap.Backends, serves) {
+				all = append(all, fmt.Sprintf("%s: app %s has no backends; add one with --app %s, or correct the route", s.App, app, shellword.Quote(app)))
+			}
+		}
+	}
+	return all
+}

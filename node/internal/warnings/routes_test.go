@@ -1,0 +1,34 @@
+package warnings
+
+import (
+	"testing"
+
+	"github.com/edgeproxy/edgeproxy/mesh"
+)
+
+func TestWhichWaysBypassARestriction(t *testing.T) {
+	for _, c := range []struct {
+		web, side string // their routes
+		want      int
+	}{
+		{"/admin allow=DE", "/ to=web", 1},
+		{"/admin allow=DE", "/ to=web\n/admin status=404", 0},
+		{"/admin allow=DE", "/ to=web allow=BR", 1}, // web itself is open beyond BR
+		{"/admin allow=DE", "/blog to=web", 0},
+		{"/admin allow=DE", "/admin/x to=web", 1},
+		{"/admin allow=DE\n/v2 to=web strip", "", 1},
+		{"/api to=api\n/api/admin allow=DE\n/auth to=api", "", 0},
+		{"/api to=api strip\n/api/admin allow=DE", "/admin to=api", 1},
+		{"/api to=api strip\n/api/admin allow=DE", "/public to=api", 0},
+		{"/metrics status=404\n/api to=api", "/ to=api", 0},
+		{"/tool to=tool strip allow=DE", "/tool to=tool strip", 1},
+		{"/ allow=DE\n/hook allow=off\n/api to=api strip", "", 0},
+	} {
+		var p fakePOP
+		p.addService("web", ":80", "http", "1.1", "restrict_routes", c.web)
+		p.addService("side", ":81", "http", "1.1", "restrict_routes", c.side)
+		if got := bypasses(mesh.NewSnapshot(mesh.POP{}, p.rows, nil)); len(got) != c.want {
+			t.Errorf("%q beside %q: %v", c.web, c.side, got)
+		}
+	}
+}

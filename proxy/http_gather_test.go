@@ -1,0 +1,40 @@
+package proxy
+
+import (
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// writeLog has each write as one element.
+type writeLog []string
+
+func (l *writeLog) Write(b []byte) (int, error) {
+	*l = append(*l, string(b))
+	return len(b), nil
+}
+
+func TestGathererJoinsOnlyAHeaderWithItsBody(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var sent writeLog
+		g := &gatherer{to: &sent}
+		write := func(announced int, pieces ...string) {
+			g.Gather(announced)
+			for _, piece := range pieces {
+				if n, err := g.Write([]byte(piece)); n != len(piece) || err != nil {
+					t.Fatal(n, err)
+				}
+			}
+		}
+		write(0, "a", "b")
+		write(4, "c", "body", "d")
+		write(4, "e+body")
+		write(40, "f")
+		time.Sleep(maxGatherTime)
+		synctest.Wait()
+		if want := (writeLog{"a", "b", "cbody", "d", "e+body", "f"}); !slices.Equal(sent, want) {
+			t.Errorf("writes %q, want %q", sent, want)
+		}
+	})
+}

@@ -1,0 +1,235 @@
+package proxy
+
+import (
+	"bufio"
+	"encoding/base64"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	routetext "github.com/edgeproxy/edgeproxy/internal/routes"
+	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/proxy/access"
+	"golang.org/x/crypto/bcrypt"
+)
+
+// withRoutes returns a service with routes. HASH stands for the hash of the password "secret".
+func withRoutes(t *testing.T, service mesh.Service, lines ...string) mesh.Service {
+	hash, err := bcrypt.GenerateFromPassword([]byte("secret"), bcrypt.MinCost)
+	if err == nil {
+		service.Routes, err = routetext.Parse(strings.ReplaceAll(strings.Join(lines, "\n"), "HASH", string(hash)))
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	return service
+}
+
+func (tg target) of(app string) target {
+	tg.app = app
+	return tg
+}
+
+// setServices gives the router's snapshot services, as their rows would.
+func (r webRelay) setServices(closed map[string]string, services ...mesh.Service) {
+	snap := *r.router.Snapshot()
+	snap.Services, snap.Closed = services, closed
+	r.router.Update(&snap, time.Now())
+}
+
+func basic(login string) string { return "Basic " + base64.StdEncoding.EncodeToString([]byte(login)) }
+
+func TestRoutesLeadToOtherApps(t *testing.T) {
+	eachProto(t, func(t *testing.T, proto string) {
+		r := startSites(t, setup{targets: []target{webBackend(t, "a", saying("web")), webBackend(t, "b", describing).of("api"), webBackend(t, "c", describing).of("rpc")}},
+			withRoutes(t, site("web"), `/api to=api strip request_header="Host: api.intern" request_header="X-Client: {client}" request_header=-Cookie`,
+				"/shop.Cart to=rpc", "/gone to=nothing", "/old redirect=https://new.example/ permanent", `/ping status=200 text=pong`,
+				`/ response_header="Cache-Control: max-age=9" response_header="X-Site: 1" response_header=-Date`))
+		r.setServices(nil, mesh.Service{App: "rpc", HTTP: mesh.H2C})
+		b := r.browser(t, proto)
+		got := b.get(t, "/api/a%2Fb?c=d", "X_Client", "forged", "Cookie", "forged", "X-Forwarded-Prefix", "forged", "X-Original-Url", "forged")
+		for _, want := range []string{"GET /a%2Fb?c=d HTTP/1.1\r\nHost: api.intern\r", "X-Forwarded-Prefix: /api\r", "X-Forwarded-Host: web.example\r", "X-Client: 127.0.0.1\r"} {
+			got.expect(t, 200, want)
+		}
+		if strings.Contains(got.text, "forged") {
+			t.Errorf("the app got\n%s", got.text)
+		}
+		b.get(t, "/shop.Cart/Add").expect(t, 200, "GET /shop.Cart/Add HTTP/2.0")
+		for path, want := range map[string]string{
+			"/apiary": "200 max-age=9 ", "/ping": "200 max-age=9 ", "/gone": "503 no-store ", "//api": "400 no-store ", "/old/a?b": "308  https://new.example/a?b",
+		} {
+			a := b.get(t, path)
+			if got := fmt.Sprint(a.status, " ", a.header.Get("Cache-Control"), " ", a.header.Get("Location")); got != want || a.header.Get("X-Site") != "1" || a.header["Date"] != nil {
+				t.Errorf("%s: %q with %v, want %q", path, got, a.header, want)
+			}
+		}
+		r.setServices(map[string]string{"rpc": "private"}, mesh.Service{App: "rpc", Private: true})
+		b.get(t, "/shop.Cart/Add").expect(t, 503, "")
+		r.server.SetAccess(access.New([]mesh.ClientRule{{ID: "all", App: "api"}}, pastDeadline))
+		b.get(t, "/api").expect(t, 403, "")
+		b.get(t, "/").expect(t, 200, "web")
+	})
+}
+
+func TestSiteWithRoutesTakesOnlyPaths(t *testing.T) {
+	r := startSites(t, setup{targets: []target{webBackend(t, "a", describing)}}, withRoutes(t, plainSite, "/metrics status=404"))
+	for target, status := range map[string]int{"OPTIONS *": 200, "GET *": 400, "GET http://h/metrics": 400, "GET h:metrics": 400, "GET /x": 200} {
+		sendRaw(t, r.addr, target+" HTTP/1.1\nHost: h\n\n").expect(t, status, "")
+	}
+}
+
+func TestWebSocketBelowAStrippedPrefix(t *testing.T) {
+	chat := webBackend(t, "a", func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/room" {
+			upgrading(w, r)
+		}
+	})
+	r := startSites(t, setup{targets: []target{chat.of("chat")}}, withRoutes(t, plainSite, "/chat to=chat strip response_header=X-Site:1"))
+	c := dial(t, r.addr)
+	fmt.Fprint(c, "GET /chat/room HTTP/1.1\r\nHost: h\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n")
+	got, err := http.ReadResponse(bufio.NewReader(c), nil)
+	if err != nil || got.StatusCode != http.StatusSwitchingProtocols || got.Header.Get("X-Site") != "1" {
+		t.Errorf("%+v, %v", got, err)
+	}
+}
+
+func TestBodyBeyondItsLimitNeverEndsCleanly(t *testing.T) {
+	for _, buffer := range []bool{false, true} {
+		eachProto(t, func(t *testing.T, proto string) {
+			var complete atomic.Int64
+			service := withRoutes(t, site("web"), "/ max_body=100KB")
+			service.Buffer = buffer
+			b := startSites(t, setup{Config: Config{BufferDir: t.TempDir()}, targets: []target{scriptedBackend(t, func(c net.Conn, in *bufio.Reader) {
+				req, err := http.ReadRequest(in)
+				if err == nil {
+					_, err = io.Copy(io.Discard, req.Body)
+				}
+				if err == nil {
+					complete.Add(1)
+					fmt.Fprint(c, "HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n")
+				}
+			})}}, service).browser(t, proto)
+			body := strings.Repeat("x", 100<<10)
+			b.do(t, "POST", "/", strings.NewReader(body)).expect(t, 200, "")
+			b.do(t, "POST", "/", unsized(body)).expect(t, 200, "")
+			b.do(t, "POST", "/", strings.NewReader(body+"x")).expect(t, 413, "too large")
+			b.do(t, "POST", "/", unsized(body+"x")).expect(t, 413, "too large")
+			if n := complete.Load(); n != 2 {
+				t.Errorf("%d requests were complete at the app", n)
+			}
+		})
+	}
+}
+
+func TestPasswords(t *testing.T) {
+	r := startSites(t, setup{targets: []target{webBackend(t, "a", describing)}},
+		withRoutes(t, site("web"), "/ user=team:HASH", "/hook user=off", "/office allow=198.51.100.0/24"))
+	b := r.browser(t, "HTTP/2.0")
+	if h := b.get(t, "/").expect(t, 401, "password").header; !strings.HasPrefix(h.Get("Www-Authenticate"), "Basic ") {
+		t.Errorf("header %v", h)
+	}
+	var page sync.WaitGroup
+	for range 50 { // more than one client may have checked at a time
+		page.Go(func() {
+			if a := b.get(t, "/", "Authorization", basic("team:secret")); a.status != 200 || strings.Contains(a.text, "Authorization") {
+				t.Errorf("%d %s", a.status, a.text)
+			}
+		})
+	}
+	page.Wait()
+	for _, login := range []string{"team:wrong", "other:secret", "team:", "team", "TEAM:secret"} {
+		b.get(t, "/", "Authorization", basic(login)).expect(t, 401, "")
+	}
+	b.get(t, "/hook", "Authorization", "Bearer x").expect(t, 200, "Authorization: Bearer x")
+	b.get(t, "/office", "Authorization", basic("team:secret")).expect(t, 403, "")
+
+	other, _ := bcrypt.GenerateFromPassword([]byte("other"), bcrypt.MinCost)
+	r.server.Set(r.port, withRoutes(t, site("web"), "/ user=team:"+string(other)))
+	b.get(t, "/", "Authorization", basic("team:secret")).expect(t, 401, "")
+	b.get(t, "/", "Authorization", basic("team:other")).expect(t, 200, "")
+}
+
+func TestGuessesOfOneClientDoNotQueue(t *testing.T) {
+	slow, _ := bcrypt.GenerateFromPassword([]byte("secret"), 8)
+	b := startSites(t, setup{quiet: true}, withRoutes(t, site("web"), "/ status=200 user=team:"+string(slow))).browser(t, "HTTP/2.0")
+	b.get(t, "/", "Authorization", basic("team:secret")).expect(t, 200, "")
+	var refused atomic.Int64
+	var guesses sync.WaitGroup
+	for i := range 100 {
+		guesses.Go(func() {
+			if b.get(t, "/", "Authorization", basic(fmt.Sprint("team:", i))).status == http.StatusTooManyRequests {
+				refused.Add(1)
+			}
+		})
+	}
+	eventually(t, "a guess is refused unchecked", func() bool { return refused.Load() > 0 })
+	b.get(t, "/", "Authorization", basic("team:secret")).expect(t, 200, "")
+	guesses.Wait()
+}
+
+func TestLoginIsRememberedOnlyForItsAddress(t *testing.T) {
+	slow, _ := bcrypt.GenerateFromPassword([]byte("secret"), 10)
+	cfg := setup{Config: Config{Settings: Settings{Forwarders: loopback}}, quiet: true}
+	b := startSites(t, cfg, withRoutes(t, site("web"), "/ status=200 user=team:"+string(slow))).browser(t, "HTTP/2.0")
+	try := func(client, password string) int {
+		return b.get(t, "/", "X-Forwarded-For", client, "Authorization", basic("team:"+password)).status
+	}
+	try("203.0.113.1", "secret")
+	var refused atomic.Bool
+	var guesses sync.WaitGroup
+	for i := range 8 {
+		guesses.Go(func() { refused.CompareAndSwap(false, try("203.0.113.2", fmt.Sprint(i)) == http.StatusTooManyRequests) })
+	}
+	eventually(t, "a guess is refused unchecked", refused.Load)
+	// One place may have become free, but then the check waits for three wrong ones.
+	began := time.Now()
+	if status := try("203.0.113.2", "secret"); status == 200 && time.Since(began) < 50*time.Millisecond {
+		t.Error("the stranger learns at once that a guess is right")
+	}
+	guesses.Wait()
+}
+
+func TestTargetInMaintenance(t *testing.T) {
+	web := withRoutes(t, site("web"), "/api to=api")
+	r := startSites(t, setup{targets: []target{webBackend(t, "a", saying("web")), webBackend(t, "b", saying("api")).of("api")}}, web)
+	r.setServices(nil, mesh.Service{App: "api", HTTP: mesh.HTTP1, Maintenance: true}, web)
+	b := r.browser(t, "HTTP/2.0")
+	b.get(t, "/api").expect(t, 503, "maintenance")
+	b.get(t, "/").expect(t, 200, "web")
+}
+
+func TestMaintenanceAndErrorPage(t *testing.T) {
+	service := withRoutes(t, site("web"), "/ping status=200", "/gone to=nothing")
+	service.Maintenance, service.MaintenanceExcept, service.ErrorPage = true, []string{"203.0.113.0/24"}, "<h1>Back soon {request_id}</h1>"
+	r := startSites(t, setup{Config: Config{Settings: Settings{Forwarders: loopback}}, targets: []target{webBackend(t, "a", saying("web"))}}, service)
+	b := r.browser(t, "HTTP/2.0")
+	for _, a := range []answer{b.get(t, "/"), b.get(t, "/ping"), b.get(t, "/gone", "X-Forwarded-For", "203.0.113.7")} {
+		if a.expect(t, 503, "<h1>Back soon "+a.header.Get("X-Request-Id")); !strings.HasPrefix(a.header.Get("Content-Type"), "text/html") {
+			t.Errorf("header %v", a.header)
+		}
+	}
+	b.get(t, "/", "X-Forwarded-For", "203.0.113.7").expect(t, 200, "web")
+	if failed := r.log.lines(t, "request failed"); len(failed) != 1 {
+		t.Errorf("%d failures in the log, want only that of the dead target", len(failed))
+	}
+}
+
+func TestChangeOfRoutesKeepsConnections(t *testing.T) {
+	service := site("web")
+	service.KeepAlive = time.Hour
+	r := startSites(t, setup{targets: []target{webBackend(t, "a", saying("api")).of("api")}})
+	for i := range 10 {
+		r.server.Set(r.port, withRoutes(t, service, "/ to=api", fmt.Sprintf("/%d status=404", i)))
+		r.setServices(nil, service)
+		r.browser(t, "HTTP/2.0").get(t, "/").expect(t, 200, "api")
+	}
+	if dials := r.slot(t, "a").Connects; dials > 2 {
+		t.Errorf("%d connections to the backend", dials)
+	}
+}

@@ -1,0 +1,206 @@
+package web
+
+import (
+	"cmp"
+	"io"
+	"maps"
+	"net/http"
+	"strconv"
+	"strings"
+
+	"github.com/edgeproxy/edgeproxy/internal/rawurl"
+	"github.com/edgeproxy/edgeproxy/internal/routes"
+	"github.com/edgeproxy/edgeproxy/mesh"
+)
+
+// ownAnswerHeader tells "edgeproxy probe" that a route or maintenance has answered, as the operator wants.
+const ownAnswerHeader = "Edgeproxy-Own-Answer"
+
+// enter finds the routes of the request at its site, and the site of the app that gets it.
+func (x *exchange) enter(site *Site, host string) {
+	x.entry, x.site = site, site
+	if site.routes != nil {
+		r := x.request
+		path, _, _ := strings.Cut(rawurl.Target(r.URL), "?")
+		isPath := strings.HasPrefix(r.RequestURI, "/")
+		if !isPath {
+			path = "/"
+		}
+		x.rules = site.routes.Match(host, path)
+		x.rules.Ambiguous = x.rules.Ambiguous || !isPath && (r.Method != http.MethodOptions || r.RequestURI != "*")
+		x.site = site.target(x.rules.To)
+	}
+	x.route.App = x.site.service.App
+}
+
+// isDenied reports whether a client rule of the site, or of the route's target, keeps the client away.
+func (x *exchange) isDenied() bool {
+	gate, client := x.server.cfg.Gate, x.route.Client.Addr()
+	return gate.Denies(client, x.entry.service.App) || x.site != x.entry && gate.Denies(client, x.route.App)
+}
+
+// followRoutes answers the request if maintenance or a route says so, and otherwise forwards it.
+func (x *exchange) followRoutes() {
+	refusal := x.refusal()
+	if refusal == nil && x.rules.Redirect == "" && x.rules.Status == 0 {
+		x.forward()
+		return
+	}
+	x.byRoute = true
+	h := x.response.Header()
+	if x.request.Header.Get("User-Agent") == "edgeproxy-probe" {
+		h.Set(ownAnswerHeader, "1")
+	}
+	switch {
+	case refusal != nil:
+		maps.Copy(h, refusalHeaders[refusal])
+		x.fail(refusal)
+	case x.rules.Redirect != "":
+		h.Set("Location", x.rules.Location(x.request.URL.RawQuery))
+		status := http.StatusTemporaryRedirect
+		if x.rules.Permanent {
+			status = http.StatusPermanentRedirect
+		}
+		x.respond(status, plainText, "")
+	default:
+		x.respond(x.rules.Status, plainText, x.rules.Text)
+	}
+}
+
+var refusalHeaders = map[*failure]http.Header{
+	errMaintenance: {"Retry-After": {"60"}},
+	errLoginsBusy:  {"Retry-After": {"1"}},
+	errLogin:       {"Www-Authenticate": {`Basic realm="restricted", charset="UTF-8"`}},
+}
+
+// refusal returns why the request may not go on, or nil.
+func (x *exchange) refusal() *failure {
+	client, rules := x.route.Client.Addr(), &x.rules
+	switch {
+	case x.entry.isInMaintenance(&x.route) || x.site.isInMaintenance(&x.route):
+		return errMaintenance
+	case rules.Ambiguous:
+		return errAmbiguous
+	case !rules.Allows(client, x.route.Country):
+		return errDenied
+	}
+	if rules.Users != nil {
+		if f := x.checkLogin(); f != nil {
+			return f
+		}
+	}
+	if rules.MaxBody > 0 && x.request.ContentLength > rules.MaxBody {
+		return errTooLarge
+	}
+	return nil
+}
+
+// isInMaintenance reports whether the site is in maintenance for a client.
+func (s *Site) isInMaintenance(r *Route) bool {
+	return s.service.Maintenance && !s.exempt.Contains(r.Client.Addr(), r.Country)
+}
+
+const plainText = "text/plain; charset=utf-8"
+
+// respond sends an answer of the POP's own.
+func (x *exchange) respond(status int, contentType, body string) {
+	h := x.response.Header()
+	if status == http.StatusNoContent {
+		x.response.WriteHeader(status)
+		return
+	}
+	h.Set("Content-Type", contentType)
+	h.Set("Content-Length", strconv.Itoa(len(body)))
+	x.response.WriteHeader(status)
+	_, _ = io.WriteString(&x.response, body) // if it fails, the client has left
+}
+
+// rewrite applies the routes to the request for the backend.
+func (x *exchange) rewrite(out *http.Request) {
+	h, rules := out.Header, &x.rules
+	maps.DeleteFunc(h, func(name string, _ []string) bool { // some frameworks take their path from these
+		return isSpellingOf(name, "X-Original-Url") || isSpellingOf(name, "X-Rewrite-Url")
+	})
+	if rules.Users != nil {
+		delete(h, "Authorization")
+	}
+	if rules.Strip && rules.Prefix != "" {
+		_, query, hasQuery := strings.Cut(out.RequestURI, "?")
+		if out.RequestURI = cmp.Or(rules.Rest, "/"); hasQuery {
+			out.RequestURI += "?" + query
+		}
+		h["X-Forwarded-Prefix"] = []string{rules.Prefix}
+	}
+	for _, set := range rules.RequestHeaders {
+		maps.DeleteFunc(h, func(name string, _ []string) bool { return isSpellingOf(name, set.Name) })
+	}
+	for _, set := range rules.RequestHeaders {
+		if set.Name == "Host" {
+			out.Host = set.Value
+		} else if set.Value != "" {
+			h[set.Name] = []string{x.headerValue(set)}
+		}
+	}
+}
+
+// setAnswerHeaders applies the routes to the header of an answer. A Cache-Control of theirs is only for pages
+// that are worth keeping.
+func (x *exchange) setAnswerHeaders(h http.Header, status int) {
+	isPage := status == http.StatusOK || status == http.StatusPartialContent || status == http.StatusNotModified
+	for _, set := range x.rules.ResponseHeaders {
+		switch {
+		case set.Name == "Cache-Control" && !isPage:
+		case set.Value == "":
+			h[set.Name] = nil // net/http would add a missing Date
+		default:
+			h[set.Name] = []string{x.headerValue(set)}
+		}
+	}
+}
+
+func (x *exchange) headerValue(h routes.Header) string {
+	if !strings.Contains(h.Value, routes.ClientPlaceholder) {
+		return h.Value
+	}
+	return strings.ReplaceAll(h.Value, routes.ClientPlaceholder, x.route.Client.Addr().WithZone("").String())
+}
+
+// targets are the sites of the apps that the routes of a site name.
+type targets struct {
+	services *mesh.Service // the first of the snapshot that they were made from; it keeps no backends in memory
+	byApp    map[string]*Site
+}
+
+// target returns the site that sends requests to an app for a route of s, or s for "".
+func (s *Site) target(app string) *Site {
+	if app == "" || app == s.service.App {
+		return s
+	}
+	snap := s.server.cfg.Router.Snapshot()
+	var services *mesh.Service
+	if len(snap.Services) > 0 {
+		services = &snap.Services[0]
+	}
+	t := s.targets.Load()
+	if t == nil || t.services != services {
+		t = &targets{services, map[string]*Site{}}
+		for _, app := range s.service.Routes.Targets() {
+			t.byApp[app] = s.server.NewSite(s.targetService(snap.Service(app)))
+			t.byApp[app].closed = snap.Closed[app] != ""
+		}
+		s.targets.Store(t)
+	}
+	return t.byApp[app]
+}
+
+// targetService returns the options for a route's target. One without http has those of the site.
+func (s *Site) targetService(own mesh.Service) mesh.Service {
+	v := own
+	if own.HTTP == "" {
+		v = s.service
+		v.App, v.HTTP = own.App, mesh.HTTP1
+	}
+	v.ConnectTimeout, v.IdleTimeout = cmp.Or(own.ConnectTimeout, s.service.ConnectTimeout), cmp.Or(own.IdleTimeout, s.service.IdleTimeout)
+	v.Routes = nil // those of a target are not followed
+	return v
+}
