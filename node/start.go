@@ -130,6 +130,7 @@ func (n *Node) buildMonitors(context.Context) error {
 	n.hostNames = hostnames.New(hostnames.Config{
 		Self: n.installation.Node, File: cfg.DBPath + ".hosts", Refusal: n.loopGuard.ResolvedRefusal,
 		Passes: func(ctx context.Context, b *mesh.Backend) bool { return n.health.Passes(ctx, b) },
+		Fall:   func(b *mesh.Backend, inDoubt bool) int { return n.health.Fall(b, inDoubt) },
 	}, n.log)
 	n.health = health.New(health.Config{Self: n.self, Incarnation: n.installation.Incarnation, DefaultCheck: check, OnDoubt: n.hostNames.Hurry}, n.router, n.overlay, n.eventFeed, n.log)
 	n.losses = losses.New(n.router, n.health, n.recentChanges)

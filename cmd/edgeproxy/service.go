@@ -141,7 +141,8 @@ const checkHelp = `
 A health check is off, tcp, http, https, grpc or grpcs, with any of port=8081
 interval=5s timeout=2s rise=2 fall=3. http and https also take path=/health
 status=200-399 host=name, and grpc and grpcs take service=name host=name.
-Two POPs check each backend. It is down only if both checks fail.`
+Two POPs check each backend. It is down only if both checks fail.
+With --checks, each POP checks a backend that has a host name and no --pop.`
 
 const serviceHelp = `
 

@@ -142,3 +142,25 @@ func (m *Monitor) Passes(ctx context.Context, b *mesh.Backend) bool {
 	}
 	return m.checker.Check(ctx, Target(m.router.Snapshot(), b, check)) == nil
 }
+
+// Fall returns how many calls of Passes in a row must fail before this POP gives up the address of a backend. It
+// returns 0 if there is no reason to call it. inDoubt means that Config.OnDoubt has named the backend.
+func (m *Monitor) Fall(b *mesh.Backend, inDoubt bool) int {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	check := m.checkOfLocked(b)
+	own, known := m.own[b.ID]
+	switch {
+	case known && !own.Up:
+		return 1
+	case known: // its checks apply fall and the grace of a primary
+		return 0
+	case b.Checks != "" && slices.Contains(m.router.Passing(), b.ID): // see Inherit
+		return 0
+	case b.Checks != "" && check.Kind != mesh.CheckOff, m.downLocked(b.ID):
+		return 1
+	case inDoubt:
+		return max(check.Fall, 1)
+	}
+	return 0
+}

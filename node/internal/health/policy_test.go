@@ -147,3 +147,44 @@ func TestHostNameFollowsOwnCheck(t *testing.T) {
 		o.expectPassing(t, "only this POP's address fails", false)
 	})
 }
+
+func TestFallOfABackendThatOtherPOPsCheck(t *testing.T) {
+	db := database(addrFirst, "")
+	startObserver(t, db, func(o *observer) {
+		if calm, inDoubt := o.monitor.Fall(&db, false), o.monitor.Fall(&db, true); calm != 0 || inDoubt != mesh.DefaultCheck.Fall {
+			t.Errorf("up: %d, and in doubt %d", calm, inDoubt)
+		}
+		o.hear(time.Second, map[string]bool{"us-1": false, "us-2": false})
+		if got := o.monitor.Fall(&db, false); got != 1 {
+			t.Errorf("down: %d", got)
+		}
+	})
+}
+
+func TestPrimaryKeepsItsAddressUntilItsVerdictIsDown(t *testing.T) {
+	db := database(addrFirst, mesh.ChecksPrimary)
+	db.Host = "db.example"
+	startObserver(t, db, func(o *observer) {
+		if got := o.monitor.Fall(&db, true); got != 0 {
+			t.Errorf("up and in doubt: %d", got)
+		}
+		o.mu.Lock()
+		o.refused[addrFirst] = true
+		o.mu.Unlock()
+		o.hear(10*time.Second, bothUp)
+		if got := o.monitor.Fall(&db, false); got != 1 {
+			t.Errorf("down: %d", got)
+		}
+	})
+}
+
+func TestFailedConnectOfAnotherPOPIsADoubtOnlyIfItLedThroughThisOne(t *testing.T) {
+	o := &pop{self: mesh.POP{Node: "eu"}, router: route.NewRouter(route.NewAffinity(0, 0))}
+	var doubted []string
+	m := health.New(health.Config{Self: o.self, OnDoubt: func(ids []string) { doubted = append(doubted, ids...) }}, o.router, o, o, zerolog.Nop())
+	o.router.Update(&mesh.Snapshot{Self: o.self, Backends: []mesh.Backend{{ID: "beside", At: "eu"}, {ID: "direct"}}}, time.Now())
+	m.MergeRemote("us", gossip.Load{Life: 1, Seq: 1, Suspects: []string{"beside", "direct"}}, time.Now())
+	if !slices.Equal(doubted, []string{"beside"}) {
+		t.Errorf("in doubt: %v", doubted)
+	}
+}

@@ -24,7 +24,10 @@ func (m *Monitor) MergeRemote(peer string, l gossip.Load, now time.Time) {
 	m.mu.Unlock()
 	m.applyVerdicts(changed, now)
 	m.checker.Suspect(l.Suspects)
-	m.onDoubt(l.Suspects)
+	m.onDoubt(slices.DeleteFunc(slices.Clone(l.Suspects), func(id string) bool { // the peer has its own address for others
+		b, ok := m.router.Snapshot().Backend(id)
+		return !ok || b.At != m.self.Node
+	}))
 }
 
 // LastHeard returns when a POP last sent a report, by this machine's clock. It returns false if the

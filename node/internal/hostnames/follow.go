@@ -4,19 +4,17 @@ import (
 	"context"
 	"errors"
 	"maps"
-	"net/netip"
 	"slices"
 	"sync"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/internal/wakeup"
-	"github.com/edgeproxy/edgeproxy/mesh"
 )
 
 const (
 	lookupInterval = 5 * time.Second        // whatever the TTL: Docker's DNS gives 600 s for names that move at any time
 	retryInterval  = 2 * time.Second        // after a failed lookup, or if none of several addresses passes
-	minInterval    = 500 * time.Millisecond // however many connects fail
+	minInterval    = 500 * time.Millisecond // however many connects fail; also between the checks of an address that fails
 )
 
 // Run resolves the names of the last snapshot until ctx ends. It calls onChange when Apply may have
@@ -71,7 +69,8 @@ func (r *Resolver) prune() (names map[chan struct{}]string, addrs savedAddrs) {
 // follow resolves a name again and again, until ctx ends.
 func (r *Resolver) follow(ctx context.Context, name string, hurry <-chan struct{}) {
 	for hurried := false; ctx.Err() == nil; {
-		pause, earliest := r.refresh(ctx, name, hurried), time.After(minInterval)
+		pause, minPause := r.refresh(ctx, name, hurried)
+		earliest := time.After(minPause)
 		select {
 		case <-ctx.Done():
 		case <-time.After(pause):
@@ -86,10 +85,11 @@ func (r *Resolver) follow(ctx context.Context, name string, hurry <-chan struct{
 	}
 }
 
-// refresh looks a name up, and chooses an address for each of its backends. It returns the time until the next lookup.
-// inDoubt means that a backend may have failed.
-func (r *Resolver) refresh(ctx context.Context, name string, inDoubt bool) time.Duration {
-	old, pause := r.answer(name), lookupInterval
+// refresh looks a name up, and chooses an address for each of its backends. It returns the time until the next lookup,
+// and the minimum time if that is hurried. inDoubt means that a backend may have failed.
+func (r *Resolver) refresh(ctx context.Context, name string, inDoubt bool) (pause, minPause time.Duration) {
+	old := r.answer(name)
+	pause, minPause = lookupInterval, minInterval
 	addrs, err := r.lookup(ctx, name, old, inDoubt)
 	next := answer{addrs: addrs}
 	if err != nil {
@@ -98,69 +98,20 @@ func (r *Resolver) refresh(ctx context.Context, name string, inDoubt bool) time.
 			next.addrs = old.addrs
 		}
 	}
-	if !r.chooseAll(ctx, name, &next, old) {
-		pause = retryInterval
+	if !r.chooseAll(ctx, name, &next, old, inDoubt) {
+		pause, minPause = retryInterval, retryInterval
+	} else if len(next.failedChecks) > 0 {
+		pause = minInterval
 	}
 	if ctx.Err() == nil {
 		r.setAnswer(name, next, old)
 	}
-	return pause
-}
-
-// chooseAll sets next.chosen. It returns false if a backend has several addresses, of which none passes.
-func (r *Resolver) chooseAll(ctx context.Context, name string, next *answer, old answer) bool {
-	r.mu.Lock()
-	backends := r.wanted[name]
-	r.mu.Unlock()
-	if len(backends) == 0 {
-		return true
-	}
-	before, allPass := answer{addrs: next.addrs, chosen: old.chosen}, true
-	next.chosen = map[string]netip.Addr{}
-	if len(next.addrs) == 0 {
-		return true
-	}
-	for _, b := range backends {
-		addr, passes := before.addrOf(b.ID), true
-		if len(next.addrs) > 1 && b.Healthy {
-			addr, passes = r.choose(ctx, b, addr, next.addrs)
-		}
-		next.chosen[b.ID], allPass = addr, allPass && passes
-	}
-	return allPass
-}
-
-// choose returns current if the backend passes its check there, or else the address at which it passes first.
-// It returns current and false if it passes nowhere.
-func (r *Resolver) choose(ctx context.Context, b mesh.Backend, current netip.Addr, all []netip.Addr) (netip.Addr, bool) {
-	passes := func(addr netip.Addr) bool {
-		at := b
-		at.Addr = netip.AddrPortFrom(addr, b.Addr.Port())
-		return r.cfg.Passes(ctx, &at)
-	}
-	if passes(current) {
-		return current, true
-	}
-	results := make(chan netip.Addr, len(all)) // the zero value for a failure
-	for _, addr := range all {
-		go func() {
-			if addr == current || !passes(addr) {
-				addr = netip.Addr{}
-			}
-			results <- addr
-		}()
-	}
-	for range all {
-		if addr := <-results; addr.IsValid() {
-			return addr, true
-		}
-	}
-	return current, false
+	return pause, minPause
 }
 
 // setAnswer stores the answer, and logs what has changed.
 func (r *Resolver) setAnswer(name string, a, old answer) {
-	if a.failure == old.failure && slices.Equal(a.addrs, old.addrs) && maps.Equal(a.chosen, old.chosen) {
+	if a.failure == old.failure && slices.Equal(a.addrs, old.addrs) && maps.Equal(a.chosen, old.chosen) && maps.Equal(a.failedChecks, old.failedChecks) {
 		return
 	}
 	r.mu.Lock()

@@ -5,7 +5,7 @@
 //	go r.Run(ctx, loader.Signal) // resolves the names of the last snapshot again and again
 //	r.Hurry(ids)                 // these backends may have moved
 //
-// A backend uses one address of its name at a time, and changes to another one if only that passes its health check.
+// A backend uses one address of its name at a time, and changes to one that passes its health check if that is down.
 // A name keeps its addresses while lookups fail, also through a restart. A backend without an address is
 // left out of the snapshot. Package loopguard checks the addresses afterwards, like those in rows.
 package hostnames
@@ -33,6 +33,10 @@ type Config struct {
 	// Passes reports whether a backend passes a health check at its Addr.
 	Passes func(ctx context.Context, b *mesh.Backend) bool
 
+	// Fall returns how many checks in a row must fail before a backend leaves its address, or 0 if that needs no
+	// check now. inDoubt means that the backend may have failed.
+	Fall func(b *mesh.Backend, inDoubt bool) int
+
 	// Dial connects to a DNS server of /etc/resolv.conf. nil: a net.Dialer.
 	Dial func(ctx context.Context, network, addr string) (net.Conn, error)
 }
@@ -42,6 +46,7 @@ type Resolver struct {
 	cfg     Config
 	log     zerolog.Logger
 	lookups chan struct{} // semaphore: at most maxLookups lookups run at a time
+	checks  chan struct{} // semaphore for maxChecks
 	wakeup  chan struct{} // wakes Run when wanted or answers change; capacity 1
 
 	mu      sync.Mutex
@@ -55,6 +60,8 @@ type answer struct {
 	addrs   []netip.Addr          // sorted
 	chosen  map[string]netip.Addr // by id of the backend; nil if no backend has had the name yet
 	failure string                // why the last lookup failed, or ""
+
+	failedChecks map[string]int // by id of the backend; see choice
 }
 
 // addrOf returns the address that a backend uses, or the zero value if the name has none.
@@ -70,7 +77,10 @@ func New(cfg Config, log zerolog.Logger) *Resolver {
 	if cfg.Dial == nil {
 		cfg.Dial = new(net.Dialer).DialContext
 	}
-	return &Resolver{cfg: cfg, log: log, lookups: make(chan struct{}, maxLookups), wakeup: make(chan struct{}, 1), answers: load(cfg)}
+	return &Resolver{
+		cfg: cfg, log: log, answers: load(cfg),
+		lookups: make(chan struct{}, maxLookups), checks: make(chan struct{}, maxChecks), wakeup: make(chan struct{}, 1),
+	}
 }
 
 // needsLookup reports whether this POP has to resolve the backend's name. The name of a backend behind

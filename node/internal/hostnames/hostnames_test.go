@@ -60,6 +60,7 @@ func newResolver(t *testing.T, z *zone) *Resolver {
 			passing, set := z.passing.Load().(string)
 			return !set || strings.Contains(passing, b.Addr.String())
 		},
+		Fall:    func(*mesh.Backend, bool) int { return 1 },
 		Refusal: func(a netip.Addr) string { return map[string]string{"127.0.0.66": "not that one"}[a.String()] },
 	}, zerolog.Nop())
 }
@@ -88,7 +89,7 @@ func TestAnswersInTurn(t *testing.T) {
 		{[]string{name + " 999999 AAAA ::1"}, "[::1]:5432", "", lookupInterval},
 	} {
 		z.records.Store(&step.records)
-		next := r.refresh(t.Context(), name, false)
+		next, _ := r.refresh(t.Context(), name, false)
 		addr, fault := "", ""
 		if b, ok := r.Apply(snapshotWith(name), &mesh.Snapshot{}).Backend("db"); ok {
 			addr = b.Addr.String()
@@ -170,6 +171,47 @@ func TestFailureHurriesTheLookup(t *testing.T) {
 			if synctest.Wait(); (asked.Load() != 0) != want {
 				t.Errorf("after a failure of %s, DNS is asked: %v", id, !want)
 			}
+		}
+	})
+}
+
+func TestBackendLeavesItsAddressOnlyAfterFall(t *testing.T) {
+	var z zone
+	z.records.Store(&[]string{name + " 600 A 127.0.0.1", name + " 600 A 127.0.0.2"})
+	r := newResolver(t, &z)
+	r.cfg.Fall = func(_ *mesh.Backend, inDoubt bool) int { return map[bool]int{true: 2}[inDoubt] }
+	addrIn(r)
+	const first, second = "127.0.0.1:5432", "127.0.0.2:5432"
+	for _, step := range []struct {
+		what            string
+		inDoubt         bool
+		passing, want   string
+		pause, minPause time.Duration
+	}{
+		{"the first lookup", false, first, first, lookupInterval, minInterval},
+		{"no check without a doubt", false, second, first, lookupInterval, minInterval},
+		{"one failure", true, second, first, minInterval, minInterval},
+		{"it passes again", false, first, first, lookupInterval, minInterval},
+		{"one new failure", true, second, first, minInterval, minInterval},
+		{"two in a row", false, second, second, lookupInterval, minInterval},
+		{"one failure there", true, "", second, minInterval, minInterval},
+		{"none passes", true, "", second, retryInterval, retryInterval},
+	} {
+		z.passing.Store(step.passing)
+		if pause, minPause := r.refresh(t.Context(), name, step.inDoubt); addrIn(r) != step.want || pause != step.pause || minPause != step.minPause {
+			t.Errorf("%+v: got %s, next in %s to %s", step, addrIn(r), minPause, pause)
+		}
+	}
+}
+
+func TestBackendsOfANameAreCheckedTogether(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := New(Config{Passes: func(context.Context, *mesh.Backend) bool { time.Sleep(time.Second); return false }}, zerolog.Nop())
+		r.wanted = map[string][]mesh.Backend{name: slices.Repeat([]mesh.Backend{{Healthy: true}}, 20)}
+		began := time.Now()
+		r.chooseAll(t.Context(), name, &answer{addrs: []netip.Addr{netip.MustParseAddr("127.0.0.1"), netip.IPv6Loopback()}}, answer{}, false)
+		if took := time.Since(began); took != 2*time.Second {
+			t.Errorf("took %s, want the time of two checks", took)
 		}
 	})
 }
