@@ -129,7 +129,10 @@ func TestContainerWaitsForItsAgent(t *testing.T) {
 	if answer := p.MustRequest(t, "POST", "/api/v1/agents/eu", `{"problem":"Docker does\nnot answer"}`); !strings.Contains(answer.Body, `"unconfirmed":true`) {
 		t.Errorf("the agent is told %s", answer.Body)
 	}
+	p.MustRequest(t, "POST", "/api/v1/agents/rootless", `{"problem":"wrong label"}`)
 	waitForWarning(t, p, true, "Docker agent eu", "Docker does not answer")
+	waitForWarning(t, p, true, "Docker agent rootless", "wrong label")
+	p.MustRequest(t, "POST", "/api/v1/agents/rootless", `{}`)
 	p.MustRequest(t, "POST", "/api/v1/agents/eu", `{}`)
 	waitForWarning(t, p, false, "Docker agent")
 	p.MustRequest(t, "POST", "/api/v1/heartbeat/"+id, "")

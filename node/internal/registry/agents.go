@@ -58,7 +58,7 @@ func (r *Registry) AgentProblems() (all []api.Warning) {
 	defer r.mu.Unlock()
 	for _, agent := range slices.Sorted(maps.Keys(r.problems)) {
 		if p := r.problems[agent]; time.Since(p.at) <= problemLifetime {
-			all = append(all, api.Warning{Text: "Docker agent " + agent + ": " + p.text})
+			all = append(all, api.Warning{Subject: agent, Text: "Docker agent " + agent + ": " + p.text})
 		}
 	}
 	return all
