@@ -1,13 +1,13 @@
 package proxy
 
 import (
-	"net/http/httputil"
 	"bufio"
 	"bytes"
 	"fmt"
 	"io"
 	"net"
 	"net/http"
+	"net/http/httputil"
 	"strings"
 	"sync"
 	"sync/atomic"

@@ -43,6 +43,7 @@ type exchange struct {
 	// Changed under client.mu while the request is in flight.
 	route      Route
 	lastBytes  int64     // bytes of both bodies at the last check
+	wasPaused  bool      // the last check found the POP waiting for the client's body
 	lastActive time.Time // of the check that last found more of them
 }
 
@@ -161,11 +162,13 @@ func (x *exchange) checkLocked(now time.Time) {
 	if x.site == nil {
 		return
 	}
-	if moved := x.movedBytes(); moved != x.lastBytes || x.lastActive.IsZero() {
+	service, paused := &x.site.service, x.body.waitedFor()
+	resumed := x.wasPaused && paused == 0 // the last chunk of a body moves no bytes
+	if moved := x.movedBytes(); moved != x.lastBytes || resumed || x.lastActive.IsZero() {
 		x.lastBytes, x.lastActive = moved, now
 	}
+	x.wasPaused = paused > 0
 	x.checkWaitLocked(now)
-	service, paused := &x.site.service, x.body.waitedFor()
 	limit := cmp.Or(service.IdleTimeout, x.settings.IdleTimeout)
 	begun, picked := x.response.begun.Load(), x.route.Backend != ""
 	mustArrive := x.request.ContentLength > 0 || !picked // a streamed body of unknown length may be a dialogue
