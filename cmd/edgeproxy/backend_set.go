@@ -32,7 +32,7 @@ file is created.
 An address such as 127.0.0.1:3000 or localhost:3000 means the machine of the POP
 that receives this command. The other POPs reach the backend through that POP.
 For any address that only one POP can reach, give that POP's name with --pop.
-The POPs resolve a host name, and resolve it again whenever its TTL expires.
+The POPs resolve a host name, and resolve it again every 5 seconds.
 
 Without --region, the backend gets the region of the POP that --pop names, or
 else of the POP that receives this command.` + limitsHelp,

@@ -29,10 +29,14 @@ func WebsiteHint(snap *mesh.Snapshot, app string) string {
 // app then queues requests whose clients have left, and works on them for minutes.
 func WebsiteAdvice(snap *mesh.Snapshot, app string) []string {
 	hasBackends := slices.ContainsFunc(snap.Backends, func(b mesh.Backend) bool { return b.App == app && !b.Deleted })
-	hasUnlimited := slices.ContainsFunc(snap.Backends, func(b mesh.Backend) bool { return b.App == app && !b.Deleted && b.HardLimit == 0 })
-	if s := snap.Service(app); !s.Buffer || !hasUnlimited && (hasBackends || s.HardLimit > 0) {
+	unlimited := slices.IndexFunc(snap.Backends, func(b mesh.Backend) bool { return b.App == app && !b.Deleted && b.HardLimit == 0 })
+	if s := snap.Service(app); !s.Buffer || unlimited < 0 && (hasBackends || s.HardLimit > 0) {
 		return nil
 	}
+	command := "service set " + shellword.Quote(app)
+	if unlimited >= 0 { // the limit of a service reaches only the backends that are added later
+		command = "backend set " + shellword.Quote(snap.Backends[unlimited].ID)
+	}
 	return []string{"the site has no hard limit, so a short overload can leave it down for minutes; give the number of requests " +
-		"that one backend can serve at once, such as its workers: edgeproxy service set " + shellword.Quote(app) + " --hard NUMBER"}
+		"that one backend can serve at once, such as its workers: edgeproxy " + command + " --hard NUMBER"}
 }
