@@ -21,6 +21,14 @@ func cutFragment(s string) string {
 	return s
 }
 
+// withoutBlanks cuts the no-break spaces of Latin-1 from the end.
+func withoutBlanks(s string) string {
+	for strings.HasSuffix(s, "\xa0") {
+		s = s[:len(s)-1]
+	}
+	return s
+}
+
 var (
 	slashes    = regexp.MustCompile(`/+`)
 	parameters = regexp.MustCompile(`;[^/]*`)
@@ -37,7 +45,7 @@ var frameworks = map[string]func(string) string{
 		return decode(ending.ReplaceAllString(strings.TrimSuffix(slashes.ReplaceAllString(cutFragment(p), "/"), "/"), "$1"))
 	},
 	"Express": func(p string) string {
-		return strings.ToLower(strings.TrimSuffix(strings.ReplaceAll(strings.TrimRight(cutFragment(p), "\xa0"), `\`, "/"), "/"))
+		return strings.ToLower(strings.TrimSuffix(strings.ReplaceAll(withoutBlanks(cutFragment(p)), `\`, "/"), "/"))
 	},
 	"Node's URL": func(p string) string {
 		p = authority.ReplaceAllString(strings.ReplaceAll(cutFragment(p), `\`, "/"), "")
