@@ -83,6 +83,8 @@ func TestPolicyPrimaryByName(t *testing.T) {
 			pop := map[string]string{"through a POP": m.POPs[0].Node}[name]
 			m.POPs[0].MustRun(t, "backend", "add", "db", "--app", "db", "--addr", fmt.Sprint("db:", port), checks[0].flag, "--pop", pop, "--wait", "30s")
 			sessions := []*harness.ClientConn{m.POPs[1].ConnectToBackend(t, "")}
+			m.POPs[0].Upgrade(t) // it has no clients of its own
+			sessions = append(sessions, m.POPs[1].ConnectToBackend(t, ""))
 			m.POPs[1].Upgrade(t)
 			sessions = append(sessions, m.POPs[0].ConnectToBackend(t, ""), m.POPs[1].ConnectToBackend(t, ""))
 			for _, s := range sessions {

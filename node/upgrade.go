@@ -138,6 +138,7 @@ func (n *Node) handOver(ctx context.Context, retire func()) error {
 	n.shutDown()
 	go draining.ReadLost(h.Reports, func(lost draining.Lost) { // until h.Close
 		_, _ = n.server.End(context.WithoutCancel(ctx), proxy.BackendOut, func(c *proxy.Connection) bool { return lost.Has(c.App, c.Backend, c.Server) }) // fails only if ctx ends
+		n.tunnels.EndLost(lost)
 	})
 	draining.Report(h.Reports, n.openConnections)
 	return nil
@@ -163,9 +164,13 @@ func (n *Node) keepAlive() (stop func()) {
 }
 
 // openConnections returns the number of connections of this process to each backend, and whether it has
-// any client connections.
+// any client connections, also those of other POPs.
 func (n *Node) openConnections() (counts map[string]int64, open bool) {
-	return n.router.Slots.Connections(), n.server.Active() != 0
+	counts = n.router.Slots.Connections()
+	for id := range n.tunnels.Backends() {
+		counts[id] += 0 // the client's POP counts it, but the new process answers only about backends that are listed
+	}
+	return counts, n.server.Active() != 0 || n.tunnels.Active() != 0 && !n.tunnels.IsDrained()
 }
 
 // takeOver prepares everything that the old and the new process can hold at the same time. If a step

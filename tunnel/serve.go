@@ -56,6 +56,24 @@ func (t *Tunnels) End(matches func(backend string, addr netip.AddrPort) bool) {
 	}
 }
 
+// Connecting reports whether clients of other POPs are still connecting to their backends. End misses those.
+func (t *Tunnels) Connecting() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.active.Load() > int64(len(t.relayed))
+}
+
+// Backends returns the backends to which other POPs' clients are connected.
+func (t *Tunnels) Backends() map[string]bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	ids := map[string]bool{}
+	for _, to := range t.relayed {
+		ids[to.id] = true
+	}
+	return ids
+}
+
 // connectBackend reads the request of a client, connects to the backend and sends the answer. If it
 // cannot connect, the answer has the reason.
 func (t *Tunnels) connectBackend(c *clientConn) (destination, error) {

@@ -428,3 +428,19 @@ func TestKeep(t *testing.T) {
 		t.Error("a connection of a peer that was forgotten goes on")
 	}
 }
+
+func TestConnecting(t *testing.T) {
+	backend := listen(t, echo)
+	local, remote := pair(t, nil)
+	missed := make(chan bool, 1)
+	remote.cfg.Backend = func(string) (netip.AddrPort, time.Duration, error) {
+		missed <- remote.Connecting()
+		return backend, 5 * time.Second, nil
+	}
+	if remote.Connecting() {
+		t.Error("a client connects before there is one")
+	}
+	if dial(t, local, "db"); !<-missed {
+		t.Error("the client that connects is not reported")
+	}
+}

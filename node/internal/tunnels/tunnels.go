@@ -20,8 +20,10 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/internal/serverid"
 	"github.com/edgeproxy/edgeproxy/internal/ticks"
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/node/internal/draining"
 	"github.com/edgeproxy/edgeproxy/node/internal/expiry"
 	"github.com/edgeproxy/edgeproxy/node/internal/poplist"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
@@ -69,6 +71,7 @@ type Tunnels struct {
 	log       zerolog.Logger
 
 	wasDialled atomic.Bool // another POP has opened a link to this process
+	drained    atomic.Bool // Wait has returned
 }
 
 // New returns Tunnels without links.
@@ -122,14 +125,26 @@ func (t *Tunnels) isVerified(id string) bool {
 // only this POP knows that it has moved. The result is for events.Feed.Follow.
 func (t *Tunnels) EndMoved(context.Context) (again bool) {
 	snap := t.router.Snapshot()
-	if slices.ContainsFunc(snap.Services, func(s mesh.Service) bool { return s.Checks == mesh.ChecksPrimary }) {
-		t.End(func(id string, addr netip.AddrPort) bool {
-			b, ok := snap.Backend(id)
-			return ok && b.Checks == mesh.ChecksPrimary && b.Addr != addr
-		})
+	if !slices.ContainsFunc(snap.Services, func(s mesh.Service) bool { return s.Checks == mesh.ChecksPrimary }) {
+		return false
 	}
-	return false
+	again = t.Connecting() // before End, which misses them
+	t.End(func(id string, addr netip.AddrPort) bool {
+		b, ok := snap.Backend(id)
+		return ok && b.Checks == mesh.ChecksPrimary && b.Addr != addr
+	})
+	return again
 }
+
+// EndLost ends the connections of other POPs' clients that the new process names after an upgrade.
+func (t *Tunnels) EndLost(lost draining.Lost) {
+	t.End(func(id string, addr netip.AddrPort) bool {
+		return lost.Has("", id, serverid.Of(&mesh.Backend{Addr: addr}))
+	})
+}
+
+// IsDrained reports whether Wait has returned.
+func (t *Tunnels) IsDrained() bool { return t.drained.Load() }
 
 // ownBackend returns the address of a backend that other POPs reach through this one, and how long
 // a connect to it may take. They reach nothing else on this machine or behind it.
@@ -186,6 +201,7 @@ func (t *Tunnels) checkPOPs(ctx context.Context) {
 // Wait returns when this POP serves no connections for other POPs any more, after limit, or when aborted
 // is closed.
 func (t *Tunnels) Wait(limit time.Duration, aborted <-chan struct{}) {
+	defer t.drained.Store(true)
 	end := time.NewTimer(limit)
 	defer end.Stop()
 	every := time.NewTicker(100 * time.Millisecond)
