@@ -185,25 +185,40 @@ func TestEmptyDatabase(t *testing.T) {
 	}
 }
 
-// TestReadOnlyDatabase: a POP serves a read-only database, and refuses changes with the reason.
-func TestReadOnlyDatabase(t *testing.T) {
-	t.Parallel()
-	p := harness.NewPOP(t, harness.NoAffinity)
-	p.Seed(t, harness.StartBackends(t, "sa")...)
+// makeReadOnly takes the right to write its database away from a POP that does not run.
+func makeReadOnly(t *testing.T, p *harness.POP) {
+	files, _ := filepath.Glob(p.DB + "*") // the pattern is valid
+	modes := map[string]os.FileMode{p.Dir: 0o555}
+	for _, file := range files {
+		modes[file] = 0o400
+	}
 	if os.Getuid() == 0 { // root may write to read-only files
 		p.User = &syscall.Credential{Uid: 65534, Gid: 65534}
+		for _, file := range files {
+			if err := os.Chown(file, 65534, 65534); err != nil {
+				t.Fatal(err)
+			}
+		}
 		for dir := p.Dir; len(dir) > len(os.TempDir()); dir = filepath.Dir(dir) {
 			if err := os.Chmod(dir, 0o755); err != nil {
 				t.Fatal(err)
 			}
 		}
 	}
-	for path, mode := range map[string]os.FileMode{p.DB: 0o444, p.Dir: 0o555} {
+	for path, mode := range modes {
 		if err := os.Chmod(path, mode); err != nil {
 			t.Fatal(err)
 		}
 	}
 	t.Cleanup(func() { _ = os.Chmod(p.Dir, 0o755) })
+}
+
+// TestReadOnlyDatabase: a POP serves a read-only database, and refuses changes with the reason.
+func TestReadOnlyDatabase(t *testing.T) {
+	t.Parallel()
+	p := harness.NewPOP(t, harness.NoAffinity)
+	p.Seed(t, harness.StartBackends(t, "sa")...)
+	makeReadOnly(t, p)
 	addr := harness.FreeAddress(t) // known in advance, because the POP cannot write its address file
 	apiAddr := harness.FreeAddress(t)
 	p.Env = append(p.Env, "EDGEPROXY_LISTEN_ADDR="+addr, "EDGEPROXY_API_ADDR="+apiAddr)

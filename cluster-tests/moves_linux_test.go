@@ -143,6 +143,28 @@ func TestContainerWaitsForItsAgent(t *testing.T) {
 	p.ConnectToBackend(t, "").Close()
 }
 
+// TestContainerWaitsForItsAgentOnAReadOnlyDisk: a POP that cannot write holds a local backend back too.
+func TestContainerWaitsForItsAgentOnAReadOnlyDisk(t *testing.T) {
+	t.Parallel()
+	listen, apiAddr := harness.FreeAddress(t), harness.FreeAddress(t) // the POP cannot write its address file
+	p := harness.NewPOP(t, "EDGEPROXY_ALLOW_BACKENDS=127.0.0.0/8", "EDGEPROXY_BACKEND_WAIT_SECS=0", "EDGEPROXY_LISTEN_ADDR="+listen, "EDGEPROXY_API_ADDR="+apiAddr)
+	p.Start(t)
+	const id = "eu-web-0123ab"
+	p.MustRequest(t, "POST", "/api/v1/register", fmt.Sprintf(`{"id":%q,"app":"web","addr":%q,"local":true}`, id, harness.StartBackend(t, id, "sa").Addr))
+	p.Stop(t)
+	p.SQL(t, "PRAGMA journal_mode=DELETE") // a POP does not start with a read-only write-ahead log
+	makeReadOnly(t, p)
+	p.Launch(t)
+	harness.Eventually(t, harness.WaitTimeout, func() error { _, err := p.Request("GET", "/api/v1/backends", ""); return err })
+	p.MustRequest(t, "POST", "/api/v1/heartbeat/"+id+"?addr=127.0.0.1:1", "") // of another server
+	if c, err := p.DialBackend(""); err == nil {
+		t.Errorf("a client reaches %s before its agent has confirmed it", c.Backend)
+	}
+	p.ExpectLog(t, `"level":"warn"`, "wait for their agent")
+	p.MustRequest(t, "POST", "/api/v1/heartbeat/"+id, "")
+	harness.Eventually(t, harness.WaitTimeout, func() error { return p.CheckBackend("", id) })
+}
+
 // TestAgentChecksAsPOPsDo: the check of an agent has the service's host name and PROXY header.
 func TestAgentChecksAsPOPsDo(t *testing.T) {
 	t.Parallel()

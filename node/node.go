@@ -108,6 +108,7 @@ type Node struct {
 	repairedAtStart  []string // damage that was found and repaired when the database was opened
 	affinity         *route.Affinity
 	registryCounts   registry.Counts
+	unconfirmed      registry.Hold
 	self             mesh.POP // this POP as the configuration describes it
 	db               datalayer.Database
 	geo              *mmdb.Resolver

@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"errors"
 	"net/netip"
 	"time"
 
@@ -32,6 +33,9 @@ func (n *Node) requireRegistry() (*registry.Registry, error) {
 
 // Register implements api.Registry.
 func (n *Node) Register(ctx context.Context, set api.Registration) (api.Backend, error) {
+	if set.ID != nil && set.Addr != nil {
+		n.confirm(*set.ID, *set.Addr, set.Failing)
+	}
 	r, err := n.requireRegistry()
 	if err != nil {
 		return api.Backend{}, err
@@ -44,6 +48,7 @@ func (n *Node) Register(ctx context.Context, set api.Registration) (api.Backend,
 
 // Heartbeat implements api.Registry.
 func (n *Node) Heartbeat(ctx context.Context, id string, request api.Heartbeat) (api.Heartbeat, error) {
+	n.confirm(id, request.Addr, request.Failing)
 	r, err := n.requireRegistry()
 	if err != nil {
 		return api.Heartbeat{}, err
@@ -84,11 +89,25 @@ func (n *Node) CheckSettings(_ context.Context, id, app string, kind mesh.CheckK
 // unconfirmBackends takes the registered backends beside this POP out of routing until their next heartbeat, unless
 // this process takes over from a running one. If the machine has restarted, other containers have their addresses.
 func (n *Node) unconfirmBackends(ctx context.Context) error {
-	if n.opts.Estate.Succeeds() || n.db.Store().ReadOnly() {
+	if n.opts.Estate.Succeeds() {
 		return nil
 	}
-	if err := registry.Unconfirm(ctx, n.router.Snapshot(), n.db.Write); err != nil {
-		n.log.Warn().Err(err).Msg("cannot write to the database, so the containers of this machine get clients at their former addresses")
+	snap, err := n.router.Snapshot(), errors.New("it is read-only")
+	if !n.db.Store().ReadOnly() {
+		err = registry.Unconfirm(ctx, snap, n.db.Write)
 	}
-	return nil
+	if err == nil || !n.unconfirmed.Start(snap) {
+		return nil
+	}
+	n.log.Warn().Err(err).Msg("cannot write to the database, so other POPs do not learn that the containers of this machine wait for their agent")
+	return n.db.Loader().Refresh(ctx)
+}
+
+// confirm ends the hold of a backend if its agent says that it is up at the address in its row, also if that cannot
+// be written. addr may be "" for that address.
+func (n *Node) confirm(id, addr, failing string) {
+	b, ok := n.router.Snapshot().Backend(id)
+	if ok && failing == "" && (addr == "" || addr == b.Addr.String()) && n.unconfirmed.Release(id) {
+		n.db.Loader().Signal()
+	}
 }

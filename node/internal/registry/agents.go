@@ -69,7 +69,7 @@ func (r *Registry) AgentProblems() (all []api.Warning) {
 func Unconfirm(ctx context.Context, snap *mesh.Snapshot, write func(context.Context, func(*sqlite.Tx) error) error) error {
 	var ids []string
 	for b := range snap.All() {
-		if b.Registration != nil && b.At == snap.Self.Node && !b.Failing() {
+		if needsConfirmation(snap, b) {
 			ids = append(ids, b.ID)
 		}
 	}
