@@ -137,7 +137,7 @@ func (a *Agent) keepRegistered(ctx context.Context, changed <-chan struct{}) err
 			return nil
 		}
 		if err != nil && !a.everRegistered && isPermanent(err) {
-			return fmt.Errorf("cannot register backend %s: %v", a.id, err) // not wrapped, or the command would report wrong usage
+			return rejection{a.id, err}
 		}
 		delay := a.heartbeatInterval()
 		if a.sendsRequests() && !a.healthState().Up {
@@ -288,4 +288,22 @@ func (a *Agent) unregister(ctx context.Context) {
 // isPermanent reports whether a retry cannot succeed.
 func isPermanent(err error) bool {
 	return errors.Is(err, api.ErrExists) || errors.Is(err, api.ErrToken) || errors.As(err, new(*mesh.FieldError))
+}
+
+// rejection is the error of Run. It does not wrap its cause, or the command would report wrong usage.
+type rejection struct {
+	id    string
+	cause error
+}
+
+func (r rejection) Error() string {
+	return fmt.Sprintf("cannot register backend %s: %v", r.id, r.cause)
+}
+
+// RejectedField returns the field of the registration that the POP calls invalid, or "".
+func (r rejection) RejectedField() string {
+	if e, ok := errors.AsType[*mesh.FieldError](r.cause); ok {
+		return e.Field
+	}
+	return ""
 }

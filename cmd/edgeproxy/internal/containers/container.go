@@ -82,7 +82,7 @@ func (c *container) complain(message string, err error) {
 }
 
 // register keeps a container registered at the first address that answers and that the POP accepts. It returns an
-// error if the POP refuses the last resort, and no other address answers.
+// error if the POP refuses something else than an address, or the last resort while no other address answers.
 func (c *container) register(ctx context.Context) (refusals error) {
 	for left := slices.Clone(c.candidates); len(left) > 0; {
 		i := c.awaitAnswer(ctx, left)
@@ -94,17 +94,30 @@ func (c *container) register(ctx context.Context) (refusals error) {
 		if err == nil {
 			return nil
 		}
-		answered := c.answered.Swap("") == tried.addr
+		answered, field := c.answered.Swap("") == tried.addr, rejectedField(err)
+		if field != "addr" && field != "local" { // the token, for example
+			return err
+		}
 		left, refusals = slices.Delete(left, i, i+1), errors.Join(refusals, err)
 		if i < len(left) || firstAnswer(left) >= 0 { // a published port answers before the app does
+			c.log.Info().Err(err).Str("addr", tried.addr).Msg("the POP refuses an address of the container, trying the others")
 			continue
 		}
-		if answered && strings.HasPrefix(tried.addr, "127.") && strings.Contains(err.Error(), "loopback") { // and not the token, for example
+		if answered && strings.HasPrefix(tried.addr, "127.") && field == "addr" {
 			return fmt.Errorf("it answers only at %s: let it listen on 0.0.0.0, or set allow_backends: 127.0.0.1/32 at the POP: %w", tried.addr, refusals)
 		}
 		break
 	}
 	return refusals
+}
+
+// rejectedField returns the field of the registration that an error of agent.Run is about, or "".
+func rejectedField(err error) string {
+	var rejection interface{ RejectedField() string }
+	if errors.As(err, &rejection) {
+		return rejection.RejectedField()
+	}
+	return ""
 }
 
 // awaitAnswer returns the index of the first candidate that accepts a connection, or -1 if ctx ends. It returns 0

@@ -38,6 +38,7 @@ type machine struct {
 	down       bool       // Docker fails every request
 	refused    string     // address that the POP refuses
 	refusals   int
+	wrongToken bool // the POP refuses every registration
 	backends   map[string]api.Registration
 	log        strings.Builder
 	settings   api.CheckSettings
@@ -161,6 +162,9 @@ func (m *machine) servePOP(w http.ResponseWriter, r *http.Request) {
 			}
 			b.Failing = body.Failing
 			m.backends[id] = b
+		case m.wrongToken:
+			http.Error(w, `{"error":"wrong token"}`, http.StatusUnauthorized)
+			return
 		case *body.Addr == m.refused:
 			m.refusals++
 			http.Error(w, `{"error":"is a loopback address","field":"addr"}`, http.StatusBadRequest)

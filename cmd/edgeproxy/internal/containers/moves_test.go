@@ -125,6 +125,15 @@ func TestWaitsForTheAppBehindARefusedPort(t *testing.T) {
 	m.expect("a: up", "b: up")
 }
 
+func TestWrongTokenIsNamedWhileAnotherAddressIsSilent(t *testing.T) {
+	t.Parallel()
+	m := newMachine(t, func(m *machine) { m.wrongToken = true })
+	a := m.container("a", "port", "1")
+	a.NetworkSettings.Ports = map[string][]struct{ HostIP, HostPort string }{"1/tcp": {{"0.0.0.0", m.port}}}
+	m.send(a, "start", "")
+	m.expectProblem("EDGEPROXY_API_TOKEN")
+}
+
 func TestHostIPs(t *testing.T) {
 	bridge := network{Driver: "bridge"}
 	bridge.IPAM.Config = []struct{ Gateway string }{{"172.18.0.1"}, {"172.19.0.1"}, {""}}
