@@ -182,6 +182,9 @@ func forwardedHeaders(v *view) (all []api.Warning) {
 }
 
 func weightZero(v *view) []api.Warning {
-	text := Weightless(v.snap)
-	return warnIf(text != "", "%s", text)
+	ids := weightlessIDs(v.snap)
+	if len(ids) == 0 {
+		return nil
+	}
+	return []api.Warning{{Subject: Names(ids), Text: Weightless(v.snap)}} // other backends make it a new warning, which is logged
 }
