@@ -37,7 +37,10 @@ require (
 	pgregory.net/rapid v1.3.0
 )
 
-require golang.org/x/crypto/x509roots/fallback v0.0.0-20261202032733-168022f7de66
+require (
+	github.com/klauspost/compress v1.20.1
+	golang.org/x/crypto/x509roots/fallback v0.0.0-20261202032733-168022f7de66
+)
 
 require (
 	filippo.io/edwards25519 v1.2.0 // indirect

@@ -59,6 +59,7 @@ type Service struct {
 	Replay    bool   `json:"replay,omitempty"`        // the header Fly-Replay of an answer is followed
 
 	Buffer        bool   `json:"buffer,omitempty"`              // slow clients take no place at a backend
+	Compress      bool   `json:"compress,omitempty"`            // the POP compresses text with gzip
 	Reuse         string `json:"reuse,omitempty"`               // safe or never; empty: every request may use a kept connection to a backend
 	AnswerTimeout int64  `json:"answer_timeout_secs,omitempty"` // for the header of an answer; 0: IdleTimeout
 
@@ -108,6 +109,7 @@ type ServicePatch struct {
 	Replay    *bool   `json:"replay,omitempty"`
 
 	Buffer        *bool   `json:"buffer,omitempty"`
+	Compress      *bool   `json:"compress,omitempty"`
 	Reuse         *string `json:"reuse,omitempty"` // always, safe or never
 	AnswerTimeout *int64  `json:"answer_timeout_secs,omitempty"`
 
@@ -119,7 +121,7 @@ type ServicePatch struct {
 	MaintenanceExcept *string `json:"maintenance_except,omitempty"` // separated by commas
 	ErrorPage         *string `json:"error_page,omitempty"`         // up to 8 KB
 
-	// Website is a short form, and is not stored. True stands for HTTP, Buffer, Reuse safe, AnswerTimeout 120 and
+	// Website is a short form, and is not stored. True stands for HTTP, Buffer, Compress, Reuse safe, AnswerTimeout 120 and
 	// EarlyData. False restores their defaults, except that of HTTP. A field beside it counts more.
 	Website *bool `json:"website,omitempty"`
 

@@ -37,6 +37,8 @@ var httpOptions = []schema.Column{
 		Field: field(onOff, func(s *Service) *bool { return &s.Replay })},
 	{Name: "buffer", Flag: "buffer", Help: "with http, hold uploads and responses at the POP, so that slow clients take no place at a backend", Default: "off",
 		Field: field(onOff, func(s *Service) *bool { return &s.Buffer })},
+	{Name: "compress", Flag: "compress", Help: "with http, compress responses that are text with gzip", Default: "off",
+		Field: field(onOff, func(s *Service) *bool { return &s.Compress })},
 	{Name: "reuse", Flag: "reuse", Help: "with http, the `requests` that use a kept connection to a backend: always, safe (those that can be repeated) or never", Default: "always",
 		Field: field(reuse, func(s *Service) *Reuse { return &s.Reuse })},
 	{Name: "answer_timeout_secs", Flag: "answer-timeout", Help: "with http, `seconds` to wait for the header of a response", Default: "the idle timeout",

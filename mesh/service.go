@@ -43,6 +43,7 @@ type Service struct {
 	Replay     bool          // the app can send a request elsewhere by the header Fly-Replay
 
 	Buffer        bool          // the POP holds bodies, so that slow clients take no place at a backend
+	Compress      bool          // the POP compresses text with gzip
 	Reuse         Reuse         // which requests use a kept connection to a backend
 	AnswerTimeout time.Duration // for the header of an answer; 0: IdleTimeout
 

@@ -53,6 +53,7 @@ var optionChanges = []optionChange{
 	{flag: "plain", to: "serve", back: "redirect", apps: httpApps},
 	{flag: "replay", to: "true", back: "false", apps: httpApps},
 	{flag: "buffer", to: "true", back: "false", apps: httpApps},
+	{flag: "compress", to: "true", back: "false", apps: httpApps},
 	{flag: "reuse", to: "never", back: "", apps: httpApps},
 	{flag: "answer-timeout", to: "1m", back: "0", apps: httpApps},
 	{flag: "website", to: "false", back: "true", apps: []string{"website"}},

@@ -13,6 +13,10 @@ var (
 	descRetries     = desc("http_retries_total", "Times that a request was tried again after a backend had failed.", "app")
 	descReplays     = desc("http_replays_total", "Requests that were replayed elsewhere because the app answered with the header Fly-Replay.", "app")
 
+	descGzipIn      = desc("http_compression_input_bytes_total", "Bytes of responses that the POP has compressed, before compression.", "app")
+	descGzipOut     = desc("http_compression_output_bytes_total", "Bytes of responses that the POP has compressed, after compression.", "app")
+	descGzipSkipped = desc("http_compression_skipped_total", "Long responses that were sent uncompressed because all 64 compressors were in use.", "app")
+
 	descBuffered  = desc("http_buffer_bytes", "Size of the files in which the bodies of requests and responses wait.")
 	descOverflows = desc("http_buffer_overflows_total", "Times that a body met a limit of those files, so that its backend had to wait for the client.")
 )
@@ -28,6 +32,9 @@ func (c *collector) requests(counter func(*prometheus.Desc, float64, ...string),
 		}
 		counter(descRetries, float64(st.Retries), app)
 		counter(descReplays, float64(st.Replays), app)
+		counter(descGzipIn, float64(st.GzipIn), app)
+		counter(descGzipOut, float64(st.GzipOut), app)
+		counter(descGzipSkipped, float64(st.GzipSkipped), app)
 		out <- histogram(descRequestTime, proxy.RequestBounds[:], st.Durations[:], st.DurationSum, app)
 	}
 }

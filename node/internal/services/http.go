@@ -53,7 +53,7 @@ func expandWebsite(set api.ServicePatch, old mesh.Service) api.ServicePatch {
 		set.HTTP = cmp.Or(set.HTTP, new(string(cmp.Or(old.HTTP, mesh.HTTP1))))
 		reuse, timeout = string(mesh.ReuseSafe), websiteAnswerTimeout
 	}
-	set.Buffer, set.EarlyData = cmp.Or(set.Buffer, &on), cmp.Or(set.EarlyData, &on)
+	set.Buffer, set.Compress, set.EarlyData = cmp.Or(set.Buffer, &on), cmp.Or(set.Compress, &on), cmp.Or(set.EarlyData, &on)
 	set.Reuse, set.AnswerTimeout = cmp.Or(set.Reuse, &reuse), cmp.Or(set.AnswerTimeout, &timeout)
 	set.Website = nil
 	return set
@@ -98,6 +98,8 @@ func checkHTTP(s *mesh.Service, set api.ServicePatch) error {
 		return needsHTTP("replay")
 	case set.Buffer != nil && *set.Buffer:
 		return needsHTTP("buffer")
+	case set.Compress != nil && *set.Compress:
+		return needsHTTP("compress")
 	case set.Reuse != nil && *set.Reuse != "" && !strings.EqualFold(strings.TrimSpace(*set.Reuse), string(mesh.ReuseAlways)):
 		return needsHTTP("reuse")
 	case set.AnswerTimeout != nil && *set.AnswerTimeout != 0:

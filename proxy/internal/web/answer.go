@@ -21,6 +21,7 @@ const maxGathered = 16 << 10
 
 // answer passes an answer on, and leaves its backend. It returns an error if the client has not got all of it.
 func (x *exchange) answer(res *http.Response) error {
+	defer x.endCompression()
 	if x.passHeader(res); res.ContentLength < 0 && isStream(res.Header) {
 		x.count() // it may last for days, and each restart of the app cuts it
 	}
@@ -82,7 +83,11 @@ func (x *exchange) passHeader(res *http.Response) {
 	for name := range res.Trailer {
 		h.Add("Trailer", name)
 	}
-	x.response.WriteHeader(res.StatusCode)
+	x.response.completeHeader(res.StatusCode)
+	if x.compression != nil {
+		x.chooseEncoding(h, res)
+	}
+	x.response.ResponseWriter.WriteHeader(res.StatusCode)
 }
 
 // passBody passes the body and the trailer on. It flushes before each wait, so nothing stays in a buffer. pending
@@ -105,8 +110,8 @@ func (x *exchange) passBody(res *http.Response, from io.Reader, pending bool, on
 			err = nil
 			onEOF()
 		}
-		if n > 0 {
-			_, writeErr := w.Write(piece[:n])
+		if encoded := x.encode(piece[:n], ended); len(encoded) > 0 {
+			_, writeErr := w.Write(encoded)
 			err = cmp.Or(writeErr, err)
 		}
 		if !ended || len(res.Trailer) > 0 || x.body.isUploading() { // HTTP/1 sends trailers only after chunks
@@ -116,6 +121,9 @@ func (x *exchange) passBody(res *http.Response, from io.Reader, pending bool, on
 			x.progress.cut = true
 			return cmp.Or(x.cause(), fmt.Errorf("the backend's response is incomplete: %w", err))
 		}
+	}
+	if x.isCompressed() {
+		removeDigests(res.Trailer)
 	}
 	for name, values := range res.Trailer {
 		w.Header()[http.TrailerPrefix+name] = values

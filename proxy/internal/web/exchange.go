@@ -17,23 +17,24 @@ import (
 
 // exchange is one request with its answer.
 type exchange struct {
-	server   *Server
-	settings *Settings
-	client   *Client
-	entry    *Site // of the host; nil if that has none
-	site     *Site // entry, or the target of its route
-	rules    routes.Decision
-	byRoute  bool // a route or maintenance has answered, so the app is not to blame
-	request  *http.Request
-	ctx      context.Context
-	cancel   context.CancelCauseFunc // the cause is a *failure
-	id       string
-	scheme   string // that the client has used
-	started  time.Time
-	body     body
-	response response
-	progress progress
-	err      error // why the POP has answered by itself, or has cut the answer
+	server      *Server
+	settings    *Settings
+	client      *Client
+	entry       *Site // of the host; nil if that has none
+	site        *Site // entry, or the target of its route
+	rules       routes.Decision
+	byRoute     bool // a route or maintenance has answered, so the app is not to blame
+	request     *http.Request
+	ctx         context.Context
+	cancel      context.CancelCauseFunc // the cause is a *failure
+	id          string
+	scheme      string // that the client has used
+	started     time.Time
+	body        body
+	response    response
+	progress    progress
+	compression *compression // nil without the option
+	err         error        // why the POP has answered by itself, or has cut the answer
 
 	goal     search.Goal
 	search   search.Search
@@ -119,6 +120,9 @@ func (x *exchange) forward() {
 	if err := x.body.prepare(); err != nil {
 		x.fail(err)
 		return
+	}
+	if x.entry.service.Compress || x.site.service.Compress {
+		x.compression = newCompression(x.request)
 	}
 	out := x.outgoing()
 	res, err := x.send(out)
@@ -215,6 +219,9 @@ func (x *exchange) logRequest() {
 	e, r := x.server.log.WithLevel(level), x.request
 	if !e.Enabled() {
 		return
+	}
+	if x.isCompressed() {
+		e.Int64("bytes_uncompressed", x.compression.stream.Size())
 	}
 	e.Str("app", x.route.App).Str("id", x.id).Stringer("client", x.route.Client.Addr()).Str("country", x.route.Country).
 		Str("method", clip(r.Method)).Str("host", clip(r.Host)).Str("path", clip(r.URL.EscapedPath())).Str("proto", r.Proto).

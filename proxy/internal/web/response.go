@@ -40,6 +40,12 @@ func (w *response) begin(status int) {
 
 // WriteHeader sends the final status.
 func (w *response) WriteHeader(status int) {
+	w.completeHeader(status)
+	w.ResponseWriter.WriteHeader(status)
+}
+
+// completeHeader records the final status, and sets the headers of the POP and of the routes.
+func (w *response) completeHeader(status int) {
 	x, h := w.x, w.Header()
 	// In HTTP/2 this header becomes a GOAWAY. In HTTP/1 the rest of a body must not be read as the next request.
 	if x.client.listener.shedding.Load() || x.request.ProtoMajor == 1 && (!x.body.complete.Load() || x.ctx.Err() != nil) {
@@ -50,7 +56,6 @@ func (w *response) WriteHeader(status int) {
 	}
 	w.begin(status)
 	x.setAnswerHeaders(h, status)
-	w.ResponseWriter.WriteHeader(status)
 }
 
 func (w *response) Write(b []byte) (int, error) {

@@ -16,6 +16,7 @@
 //  5. Pick a backend and send the request. If that fails and it is safe, try the next (send.go).
 //  6. If the app asks for it, send the request to another backend (replay.go).
 //  7. Pass the answer on as it arrives; if the service buffers, read ahead of the client (answer.go).
+//  8. If the service compresses, encode each piece of a text on its way (compress.go).
 //
 // A request holds its place at a backend until the POP has read its whole answer. The package opens no socket,
 // and leaves all parsing to net/http. It uses neither httputil.ReverseProxy nor, for HTTP/1.1,
@@ -35,6 +36,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/internal/outcome"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/guard"
+	"github.com/edgeproxy/edgeproxy/proxy/internal/gzipstream"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/search"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/spool"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
@@ -123,6 +125,7 @@ type Server struct {
 	log        zerolog.Logger
 	sampledLog zerolog.Logger // for events that any client can cause
 	logins     *logins
+	gzip       gzipstream.Pool
 
 	mu          sync.Mutex
 	counters    map[string]*counters // by app

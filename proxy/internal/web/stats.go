@@ -19,6 +19,9 @@ type Stats struct {
 	Durations        [len(DurationBounds) + 1]uint64 // by DurationBounds; the last bucket has no upper bound
 	DurationSum      time.Duration
 	Retries, Replays uint64
+
+	GzipIn, GzipOut uint64 // bytes before and after compression
+	GzipSkipped     uint64 // answers that were not compressed because all compressors were in use
 }
 
 // counters are the source of Stats. They outlive the changes of a service.
@@ -27,6 +30,8 @@ type counters struct {
 	durations        [len(DurationBounds) + 1]atomic.Uint64
 	durationSum      atomic.Int64
 	retries, replays atomic.Uint64
+
+	gzipIn, gzipOut, gzipSkipped atomic.Uint64
 }
 
 // observe counts an answer. A status above 599 counts as 5xx.
@@ -60,7 +65,8 @@ func (s *Server) Stats() map[string]Stats {
 	defer s.mu.Unlock()
 	all := make(map[string]Stats, len(s.counters))
 	for app, c := range s.counters {
-		st := Stats{DurationSum: time.Duration(c.durationSum.Load()), Retries: c.retries.Load(), Replays: c.replays.Load()}
+		st := Stats{DurationSum: time.Duration(c.durationSum.Load()), Retries: c.retries.Load(), Replays: c.replays.Load(),
+			GzipIn: c.gzipIn.Load(), GzipOut: c.gzipOut.Load(), GzipSkipped: c.gzipSkipped.Load()}
 		for i := range st.Classes {
 			st.Classes[i] = c.classes[i].Load()
 		}

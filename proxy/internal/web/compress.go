@@ -1,0 +1,148 @@
+package web
+
+import (
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/edgeproxy/edgeproxy/proxy/internal/gzipstream"
+)
+
+const (
+	minCompressed = 1 << 10   // bytes of the shortest body that is worth it
+	maxShort      = 256 << 10 // bytes of the longest body that is compressed even if all compressors are in use
+)
+
+// gzipTagEnd is the end of a strong ETag of a compressed answer.
+const gzipTagEnd = `-gzip"`
+
+// compression is the state of a request to a service that compresses.
+type compression struct {
+	allowed bool               // by the request
+	cached  string             // If-None-Match as the client sent it, if it has ETags of compressed answers
+	stream  *gzipstream.Stream // nil unless the answer is compressed
+}
+
+// newCompression reads what a request allows, and gives its conditions the ETags that the app knows.
+func newCompression(r *http.Request) *compression {
+	h := r.Header
+	// Another site could guess the secrets in an answer from its size (BREACH).
+	risky := h["Cookie"] != nil && h.Get("Sec-Fetch-Site") == "cross-site"
+	accepts := acceptsGzip(h)
+	c := &compression{allowed: accepts && !risky && r.Method != http.MethodHead}
+	// A cache that asks for a client without gzip must not be told to use its compressed copy.
+	if accepts || r.Method != http.MethodGet && r.Method != http.MethodHead {
+		c.cached = restoreTags(h, "If-None-Match")
+	}
+	if h["Range"] == nil { // a range of the plain body does not continue the compressed one
+		restoreTags(h, "If-Match")
+	}
+	return c
+}
+
+// restoreTags replaces the ETags of compressed answers in a header by the app's. It returns the former value, or ""
+// if that had none.
+func restoreTags(h http.Header, name string) string {
+	value := strings.Join(h[name], ", ")
+	if !strings.Contains(value, gzipTagEnd) {
+		return ""
+	}
+	h.Set(name, strings.ReplaceAll(value, gzipTagEnd, `"`))
+	return value
+}
+
+// acceptsGzip reports whether Accept-Encoding allows gzip, by its name or by "*".
+func acceptsGzip(h http.Header) (accepts bool) {
+	for _, item := range listItems(h, "Accept-Encoding") {
+		coding, weight, hasWeight := strings.Cut(strings.ToLower(item), ";")
+		q, err := strconv.ParseFloat(strings.TrimPrefix(strings.TrimSpace(weight), "q="), 32)
+		wanted := !hasWeight || err == nil && q > 0
+		switch strings.TrimSpace(coding) {
+		case "gzip", "x-gzip":
+			return wanted
+		case "*":
+			accepts = wanted
+		}
+	}
+	return accepts
+}
+
+// textSubtypes are the subtypes of "application" that compress well, besides those that end in +json or +xml.
+var textSubtypes = []string{"json", "x-ndjson", "jsonl", "javascript", "x-javascript", "ecmascript", "xml", "wasm"}
+
+// isText reports whether the type of an answer is worth compressing.
+func isText(h http.Header) bool {
+	mediaType, _, _ := strings.Cut(h.Get("Content-Type"), ";")
+	kind, subtype, _ := strings.Cut(strings.ToLower(strings.TrimSpace(mediaType)), "/")
+	return !isStream(h) && (kind == "text" || kind == "application" && slices.Contains(textSubtypes, subtype) ||
+		strings.HasSuffix(subtype, "+json") || strings.HasSuffix(subtype, "+xml"))
+}
+
+// chooseEncoding decides whether an answer is compressed, and changes its header h to match.
+func (x *exchange) chooseEncoding(h http.Header, res *http.Response) {
+	c, status, length := x.compression, res.StatusCode, res.ContentLength
+	encoded := h["Content-Encoding"] != nil
+	if strings.EqualFold(h.Get("Content-Encoding"), "none") {
+		delete(h, "Content-Encoding")
+	}
+	tag, revalidated := gzipTag(h.Get("Etag")), status == http.StatusNotModified
+	if !isText(h) && (!revalidated || h["Content-Type"] != nil) { // most servers leave the type out of a 304
+		return
+	}
+	if !hasItem(h, "Vary", "Accept-Encoding") && !hasItem(h, "Vary", "*") {
+		h.Set("Vary", strings.Join(append(listItems(h, "Vary"), "Accept-Encoding"), ", "))
+	}
+	switch {
+	case revalidated && tag != "" && strings.Contains(c.cached, tag):
+	case revalidated, status == http.StatusNoContent, status == http.StatusResetContent, status == http.StatusPartialContent:
+		return
+	case !c.allowed, encoded, 0 <= length && length < minCompressed, hasItem(h, "Cache-Control", "no-transform"):
+		return
+	default:
+		if c.stream = x.server.gzip.Open(0 <= length && length <= maxShort); c.stream == nil {
+			x.site.counters.gzipSkipped.Add(1)
+			return
+		}
+		h.Set("Content-Encoding", "gzip")
+	}
+	if tag != "" {
+		h.Set("Etag", tag)
+	}
+	delete(h, "Content-Length")
+	delete(h, "Accept-Ranges")
+	removeDigests(h)
+}
+
+// gzipTag returns the ETag for the compressed form of an answer, or "" if the app's is not a strong one.
+func gzipTag(tag string) string {
+	if len(tag) < 2 || tag[0] != '"' || tag[len(tag)-1] != '"' {
+		return ""
+	}
+	return tag[:len(tag)-1] + gzipTagEnd
+}
+
+func removeDigests(h http.Header) {
+	for _, name := range [...]string{"Content-Digest", "Repr-Digest", "Digest", "Content-Md5"} {
+		delete(h, name)
+	}
+}
+
+func (x *exchange) isCompressed() bool { return x.compression != nil && x.compression.stream != nil }
+
+// encode returns a piece of the answer as the client gets it. It may overwrite the piece.
+func (x *exchange) encode(piece []byte, isLast bool) []byte {
+	if !x.isCompressed() {
+		return piece
+	}
+	x.site.counters.gzipIn.Add(uint64(len(piece)))
+	piece = x.compression.stream.Encode(piece, isLast)
+	x.site.counters.gzipOut.Add(uint64(len(piece)))
+	return piece
+}
+
+func (x *exchange) endCompression() {
+	if x.isCompressed() {
+		x.compression.stream.Close()
+	}
+}
