@@ -26,12 +26,11 @@ type statusWatch struct {
 
 	warned  map[string][]time.Time // when there was a warning, by service
 	judged  map[*client]int64      // the start of the last outage that was judged
-	waited  map[string]time.Time   // when a client was last seen to wait for seconds, by service
 	pending map[string]string      // warnings that came with failures, without their numbers; with their service
 }
 
 func (d *deployment) watchStatus(p *pop, g *clientGroup) {
-	w := &statusWatch{d: d, pop: p, peers: d.others(p), warned: map[string][]time.Time{}, judged: map[*client]int64{}, waited: map[string]time.Time{}, pending: map[string]string{}}
+	w := &statusWatch{d: d, pop: p, peers: d.others(p), warned: map[string][]time.Time{}, judged: map[*client]int64{}, pending: map[string]string{}}
 	g.running.Go(func() { w.run(g.ctx, g.clients) })
 }
 
@@ -41,7 +40,7 @@ func (w *statusWatch) run(ctx context.Context, clients []*client) {
 		now := time.Now()
 		for _, c := range clients {
 			if at := c.finishedAt.Load(); at != 0 && now.Sub(time.Unix(0, at)) > 2*time.Second {
-				w.waited[c.service.name] = now
+				w.d.timeline.addWait(c.service.name, now)
 			}
 			subject := c.service.name
 			if !own {
@@ -100,8 +99,8 @@ func (w *statusWatch) checkBegin(c *client, texts []string, now time.Time) {
 	}
 }
 
-// checkEnd fails the test if a warning outlasts the failures and long waits of its service by endWithin. That includes
-// a warning about clients of which none has failed.
+// checkEnd fails the test if a warning outlasts the failures and long waits of its service by endWithin. Those at any
+// POP count, because each POP shows the warnings of all. A warning about clients of which none has failed is stale too.
 func (w *statusWatch) checkEnd(texts []string, now time.Time) {
 	for _, text := range texts {
 		if service, rest, _ := strings.Cut(text, ":"); strings.Contains(rest, "clients failed") {
@@ -111,7 +110,7 @@ func (w *statusWatch) checkEnd(texts []string, now time.Time) {
 	for text, service := range w.pending {
 		if !slices.Contains(texts, text) {
 			delete(w.pending, text)
-		} else if now.Sub(w.d.timeline.lastFailureOf(service)) > endWithin && now.Sub(w.waited[service]) > endWithin {
+		} else if now.Sub(w.d.timeline.lastTroubleOf(service)) > endWithin {
 			w.d.t.Errorf("STALE WARNING: %s: at %s: %s", w.d.timeline.current().title, w.pop.name, text)
 			delete(w.pending, text)
 		}

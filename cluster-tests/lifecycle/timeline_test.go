@@ -32,7 +32,7 @@ type timeline struct {
 	mu          sync.Mutex
 	periods     []period
 	failures    []failure            // not judged yet
-	lastFailure map[string]time.Time // by service
+	lastTrouble map[string]time.Time // the last failure or long wait, by service
 }
 
 func (l *timeline) begin(p period) {
@@ -51,16 +51,27 @@ func (l *timeline) record(f failure) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.failures = append(l.failures, f)
-	if l.lastFailure == nil {
-		l.lastFailure = map[string]time.Time{}
-	}
-	l.lastFailure[f.service] = f.to
+	l.addTroubleLocked(f.service, f.to)
 }
 
-func (l *timeline) lastFailureOf(service string) time.Time {
+// addWait records that a client of a service has been waiting for seconds.
+func (l *timeline) addWait(service string, now time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.lastFailure[service]
+	l.addTroubleLocked(service, now)
+}
+
+func (l *timeline) addTroubleLocked(service string, at time.Time) {
+	if l.lastTrouble == nil {
+		l.lastTrouble = map[string]time.Time{}
+	}
+	l.lastTrouble[service] = at
+}
+
+func (l *timeline) lastTroubleOf(service string) time.Time {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.lastTrouble[service]
 }
 
 // finding sums up the failures of one sort in one period.
