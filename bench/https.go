@@ -241,19 +241,3 @@ func getPage(ctx context.Context, c net.Conn, major int) error {
 	return err
 }
 
-// ratiosToCaddy returns a line for each measure with edgeproxy's ratios to Caddy.
-func (r *results) ratiosToCaddy() string {
-	var b strings.Builder
-	for _, m := range r.measures {
-		var ratios []string
-		for _, f := range m.figures {
-			if byTarget := r.values[f.Key]; len(byTarget[edgeproxy]) > 0 && len(byTarget[caddy]) > 0 {
-				ratios = append(ratios, strings.TrimSpace(f.Title)+" "+figures.Times(figures.Ratio(byTarget[edgeproxy], byTarget[caddy])))
-			}
-		}
-		if len(ratios) > 0 {
-			fmt.Fprintf(&b, "edgeproxy to caddy: %s\n", strings.Join(ratios, "; "))
-		}
-	}
-	return b.String()
-}

@@ -40,6 +40,7 @@ type config struct {
 	measures      []measure
 	targets       []string // as given by -targets; empty: all that are installed
 	edgeproxy     string   // path of a built binary; empty: build ./cmd/edgeproxy
+	before        string   // path of an earlier build, which is measured too; or empty
 	json          bool
 	sharedNetwork bool          // stay in the network namespace that bench was started in
 	network       string        // the network namespace in use: "own" or "shared"
@@ -122,6 +123,7 @@ func parseFlags(args []string) (config, error) {
 	flags.StringVar(&measures, "measures", "", "comma-separated, default all of: "+measureNames())
 	flags.StringVar(&targets, "targets", "", "comma-separated, default "+strings.Join(defaultTargets, ",")+" as far as installed; direct is the backend without a proxy")
 	flags.StringVar(&cfg.edgeproxy, "edgeproxy", "", "path of a built edgeproxy (default: build ./cmd/edgeproxy)")
+	flags.StringVar(&cfg.before, "before", "", "path of an earlier build of edgeproxy, to measure beside it")
 	flags.BoolVar(&cfg.json, "json", false, "print JSON with the figures of every round instead of the table")
 	flags.BoolVar(&cfg.sharedNetwork, "shared-network", false, "stay in this network namespace, where firewalls and connection tracking weigh on the figures")
 	if err := flags.Parse(args); err != nil {

@@ -54,7 +54,12 @@ func (r *results) lines(f figures.Figure) (out [][]string) {
 func (r *results) notes() string {
 	var b strings.Builder
 	b.WriteString("\nRates and GB/s: more is better, all else: less is. A ratio is the median over the rounds of own value / the other's.\n")
-	b.WriteString(r.ratiosToCaddy())
+	for _, t := range r.env.Targets {
+		if isEdgeproxy(t) {
+			b.WriteString(r.ratios(t, caddy))
+		}
+	}
+	b.WriteString(r.ratios(edgeproxy, edgeproxyBefore) + r.ratios(edgeproxyRoutes, edgeproxy))
 	for _, t := range r.errorCounts {
 		fmt.Fprintf(&b, "%s, %s: %d errors, the first: %s\n", t.Measure, t.Target, t.Errors, t.First)
 	}
@@ -65,6 +70,23 @@ func (r *results) notes() string {
 	}
 	if share := r.busyShares[busyOthers]; share > 0.1 {
 		fmt.Fprintf(&b, "Others used up to %.0f %% of the machine: rates and latencies mean little; CPU figures hold better.\n", 100*share)
+	}
+	return b.String()
+}
+
+// ratios returns a line for each measure in which both targets take part.
+func (r *results) ratios(own, other string) string {
+	var b strings.Builder
+	for _, m := range r.measures {
+		var ratios []string
+		for _, f := range m.figures {
+			if byTarget := r.values[f.Key]; len(byTarget[own]) > 0 && len(byTarget[other]) > 0 {
+				ratios = append(ratios, strings.TrimSpace(f.Title)+" "+figures.Times(figures.Ratio(byTarget[own], byTarget[other])))
+			}
+		}
+		if len(ratios) > 0 {
+			fmt.Fprintf(&b, "%s to %s: %s\n", own, other, strings.Join(ratios, "; "))
+		}
 	}
 	return b.String()
 }

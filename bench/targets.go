@@ -26,6 +26,7 @@ const (
 	edgeproxyGoroutine = "edgeproxy-goroutine" // the same binary with two goroutines per connection
 	edgeproxyWebsite   = "edgeproxy-website"   // for HTTPS, its service has --website
 	edgeproxyRoutes    = "edgeproxy-routes"    // for HTTPS, its service has 200 routes
+	edgeproxyBefore    = "edgeproxy-before"    // the binary of -before
 	haproxy            = "haproxy"
 	nginx              = "nginx"
 	caddy              = "caddy"
@@ -77,6 +78,9 @@ func findTargets(ctx context.Context, cfg config, dir string) ([]*target, error)
 	if len(wanted) == 0 {
 		wanted = defaultTargets
 	}
+	if cfg.before != "" {
+		wanted = append(slices.Clone(wanted), edgeproxyBefore)
+	}
 	var out []*target
 	for _, name := range wanted {
 		t := &target{name: name, twins: make(map[layer]*target)}
@@ -86,6 +90,8 @@ func findTargets(ctx context.Context, cfg config, dir string) ([]*target, error)
 			err = t.useEdgeproxy(ctx, cfg.edgeproxy, dir, "auto")
 		case edgeproxyGoroutine:
 			err = t.useEdgeproxy(ctx, cfg.edgeproxy, dir, "goroutine")
+		case edgeproxyBefore:
+			err = t.useEdgeproxy(ctx, cfg.before, dir, "auto")
 		case haproxy:
 			err = t.useHAProxy(ctx)
 		case nginx:
