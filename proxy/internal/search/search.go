@@ -148,7 +148,8 @@ func (s *Search) pick(f *Finder, g *Goal, waitsForPlace bool, now time.Time, ran
 
 // pause returns the step for a client that has no backend to try.
 func (s *Search) pause(f *Finder, g *Goal, now time.Time) Step {
-	if !now.Before(g.Deadline) || !f.expectsBackend(g, now) {
+	// The backend that a client waits for may have come back since the client last looked.
+	if !now.Before(g.Deadline) || !f.expectsBackend(g, now) && !(s.counted && f.router.MayRetry(g.Query, now)) {
 		return Step{Action: GiveUp}
 	}
 	if !s.counted {

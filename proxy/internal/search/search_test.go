@@ -84,6 +84,33 @@ func TestWaitingClientTakesTurnsAtARestartingBackend(t *testing.T) {
 	}
 }
 
+func TestWaitingClientStaysIfAnotherFindsTheBackendBack(t *testing.T) {
+	router, g := newRouter(false, "a"), goal(search.Connection)
+	serveAnother := func(now time.Time) {
+		choice := router.Pick(g.Query, nil, now, 1)
+		choice.Slot.Connected(time.Millisecond)
+		router.Bind(g.Query, choice, now)
+		choice.Slot.Release(0)
+	}
+	serveAnother(start)
+	var s search.Search
+	finder, now := search.NewFinder(router), start
+	for s.Attempts() < 3 {
+		switch step := s.Next(finder, g, now, 1); step.Action {
+		case search.GiveUp:
+			t.Fatalf("gave up after %d attempts", s.Attempts())
+		case search.Connect:
+			step.Choice.Slot.Release(0)
+			router.Failed(step.Choice, now)
+			if s.Failed(step.Choice); s.Attempts() == 2 {
+				serveAnother(now)
+			}
+		default:
+			now = step.Until
+		}
+	}
+}
+
 func TestOnlySoManyWait(t *testing.T) {
 	router := newRouter(false, "a")
 	router.Pick(route.Query{App: "web"}, nil, start, 1)
