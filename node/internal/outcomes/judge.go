@@ -14,8 +14,9 @@ func judge(short, long map[string]outcome.Sample, before map[string]Failure) rep
 	for _, app := range slices.Sorted(maps.Keys(long)) {
 		r.lastMinute += newClients(long[app].Counts)
 		r.lastSeconds += newClients(short[app].Counts)
-		f, fails := judgeApp(short[app], long[app])
-		if last, s := before[app], short[app]; last.Reason == outcome.Stuck.String() && s.Waiting > 0 && s.Credible().Failed()+s.Counts[outcome.Served] == 0 {
+		last, failedBefore := before[app]
+		f, fails := judgeApp(short[app], long[app], failedBefore)
+		if s := short[app]; last.Reason == outcome.Stuck.String() && s.Waiting > 0 && s.Credible().Failed()+s.Counts[outcome.Served] == 0 {
 			f, fails = last, true // no new client has come, and the earlier ones still wait
 		}
 		if fails && len(r.failing) < maxFailing {
@@ -26,7 +27,7 @@ func judge(short, long map[string]outcome.Sample, before map[string]Failure) rep
 }
 
 // judgeApp reports whether most clients of an app fail, or all that wait for one kind of answer.
-func judgeApp(short, long outcome.Sample) (f Failure, fails bool) {
+func judgeApp(short, long outcome.Sample, failedBefore bool) (f Failure, fails bool) {
 	f = judgeWindow(short, shortWindow)
 	c := short.Credible()
 	// Clients that wait for a timeout come seldom. So one failure is enough if a busy app has stopped serving.
@@ -42,7 +43,8 @@ func judgeApp(short, long outcome.Sample) (f Failure, fails bool) {
 		f.Reason = outcome.Stuck.String()
 		return f, true
 	}
-	if f.Served+f.Failed < minClients {
+	// On a quiet app earlier failures count too, but not after a success that no failure has followed.
+	if f.Served+f.Failed < minClients && (f.Failed > 0 || failedBefore && f.Served == 0) {
 		f = judgeWindow(long, longWindow)
 	}
 	return f, f.Failed >= minClients && f.Failed > f.Served

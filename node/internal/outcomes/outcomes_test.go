@@ -107,12 +107,30 @@ func TestWarningLastsWhileClientsStillWait(t *testing.T) {
 	}
 }
 
+func TestWarningOfAQuietAppLastsUntilAClientIsServed(t *testing.T) {
+	var apps outcome.Apps
+	var h history
+	var r report
+	outcomes := map[int]outcome.Outcome{0: outcome.Closed, 1: outcome.Closed, 2: outcome.Closed, 20: outcome.Served}
+	for second, start := 0, time.Now(); second < 70; second++ {
+		if o, comes := outcomes[second]; comes {
+			apps.Of("web").Add(o, netip.MustParseAddr("192.0.2.1"))
+		}
+		now := start.Add(time.Duration(second) * time.Second)
+		h.add(apps.Take(), now)
+		r = judge(h.sum(shortWindow, now), h.sum(longWindow, now), r.failing)
+		if _, fails := r.failing["web"]; fails != (second >= 2 && second < 20) {
+			t.Errorf("after %d s: fails: %t", second, fails)
+		}
+	}
+}
+
 func TestOneKnownClientThatWaitsIsEnough(t *testing.T) {
 	waits := outcome.Sample{Counts: outcome.Counts{outcome.Stuck: 1}, Witnesses: outcome.KnownWitness, Waiting: 1}
 	stranger, left, served := waits, waits, outcome.Sample{Counts: outcome.Counts{outcome.Served: 5}}
 	stranger.Witnesses, left.Waiting = 1, 0
 	for short, want := range map[outcome.Sample]bool{waits: true, stranger: false, left: false, waits.Plus(served): false} {
-		if _, fails := judgeApp(short, short.Plus(served)); fails != want {
+		if _, fails := judgeApp(short, short.Plus(served), false); fails != want {
 			t.Errorf("%+v fails: %t", short, fails)
 		}
 	}
