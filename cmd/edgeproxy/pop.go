@@ -84,6 +84,9 @@ func (t *target) popTable(all []api.POPInfo) error {
 		if p.State == "maintenance" && !p.Until.IsZero() {
 			state += " until " + untilText(p.Until, time.Now())
 		}
+		if p.State == "silent" { // its last round trip says nothing about now
+			p.RTT, p.Via = nil, ""
+		}
 		rows[i] = []cell{{text: p.Node}, {text: p.Region}, {text: state, paint: popColours[p.State]}, {text: fmt.Sprint(p.Connections)},
 			{text: fmt.Sprint(cmp.Or(p.LastMinute, uint64(math.Round(60*p.Rate))))}, {text: p.Version}, pathCell(p.RTT, p.Via)}
 	}

@@ -64,7 +64,7 @@ var texts = [count]struct{ name, cause string }{
 	Rejected:      {"rejected", "the backend answers with status 400 for pages that it served before"},
 	Redirected:    {"redirect_loop", "the backend's redirects form a loop"},
 	Slow:          {"slow", "the clients wait much longer than usual"},
-	Stuck:         {"stuck", "the backend does not answer the clients' data, and they wait much longer than usual"},
+	Stuck:         {"stuck", "the backend does not answer, and the clients wait much longer than usual"},
 	Unanswered:    {"unanswered", "the backend does not answer the clients' data"},
 	Handshake:     {"tls_handshake_failed", "the TLS handshake fails"},
 	Denied:        {"denied", "a client rule or deny_clients refuses the clients"},

@@ -33,16 +33,7 @@ func Advice(snap *mesh.Snapshot, id string, set api.Patch, emptyRegion func(geo.
 	return all
 }
 
-// Weightless returns a warning about backends in use that have weight 0, which means "no new clients"
-// to other load balancers. It returns "" if there is none.
-func Weightless(snap *mesh.Snapshot) string {
-	ids := weightlessIDs(snap)
-	if len(ids) == 0 {
-		return ""
-	}
-	return "weight 0 counts as 1, and these backends get new clients: " + Names(ids) + "; to stop new clients, drain the backend"
-}
-
+// weightlessIDs returns the backends in use that have weight 0, which means "no new clients" to other load balancers.
 func weightlessIDs(snap *mesh.Snapshot) (ids []string) {
 	for i := range snap.Backends {
 		if b := &snap.Backends[i]; b.Weight == 0 && b.Healthy && !b.Deleted && !b.Draining {

@@ -186,5 +186,6 @@ func weightZero(v *view) []api.Warning {
 	if len(ids) == 0 {
 		return nil
 	}
-	return []api.Warning{{Subject: Names(ids), Text: Weightless(v.snap)}} // other backends make it a new warning, which is logged
+	text := "weight 0 counts as 1, and these backends get new clients: " + Names(ids) + "; to stop new clients, drain the backend"
+	return []api.Warning{{Subject: Names(ids), Text: text}} // other backends make it a new warning, which is logged
 }

@@ -19,12 +19,16 @@ var clientKinds = []kind{
 	{id: "pop-full", severity: outage, command: "edgeproxy client list", local: true, polled: true, find: fullPOP},
 }
 
-// failureCommands has the commands that show more about a failure, if that is not the list of backends.
+// failureCommands has the commands that show more about a failure. The other failures are those of an app that
+// is up, so that only a probe shows them.
 var failureCommands = map[string]string{
-	outcome.ServiceFull.String(): "edgeproxy service list",
-	outcome.Handshake.String():   "edgeproxy cert list",
-	outcome.Denied.String():      "edgeproxy client rules",
-	outcome.Limited.String():     "edgeproxy client list",
+	outcome.NoBackend.String():     "edgeproxy backend list",
+	outcome.ConnectFailed.String(): "edgeproxy backend list",
+	outcome.Closed.String():        "edgeproxy backend list",
+	outcome.ServiceFull.String():   "edgeproxy service list",
+	outcome.Handshake.String():     "edgeproxy cert list",
+	outcome.Denied.String():        "edgeproxy client rules",
+	outcome.Limited.String():       "edgeproxy client list",
 }
 
 // failingClients returns one warning for each app, with the reason of the POP at which most clients fail. The
@@ -42,9 +46,12 @@ func failingClients(v *view) (all []api.Warning) {
 			sum.Served, sum.Failed, sum.Seconds = sum.Served+f.Served, sum.Failed+f.Failed, max(sum.Seconds, f.Seconds)
 		}
 		slices.Sort(pops)
-		name := cmp.Or(worst.App, "default listener")
+		name, command := cmp.Or(worst.App, "default listener"), failureCommands[worst.Reason]
+		if command == "" && worst.App != "" {
+			command = "edgeproxy probe " + shellword.Quote(worst.App)
+		}
 		all = append(all, api.Warning{
-			App: worst.App, Subject: name, Command: failureCommands[worst.Reason],
+			App: worst.App, Subject: name, Command: command,
 			Text: fmt.Sprintf("%s: %d of %d clients failed at %s in the last %d s: %s",
 				name, sum.Failed, sum.Failed+sum.Served, Names(pops), sum.Seconds, outcome.Cause(worst.Reason)),
 		})

@@ -47,7 +47,8 @@ type kind struct {
 	find func(*view) []api.Warning
 }
 
-var kinds = slices.Concat(clientKinds, appKinds, routeKinds, popKinds)
+// kinds is in the order of the list. POPs come before apps, because a lost POP explains its lost backends.
+var kinds = slices.Concat(clientKinds, popKinds, appKinds, routeKinds)
 
 // Parts are the parts of a POP that warnings are found in.
 type Parts struct {
