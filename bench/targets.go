@@ -177,7 +177,7 @@ func (t *target) useEdgeproxy(ctx context.Context, path, dir, relay string) erro
 			fmt.Sprintf("GOMAXPROCS=%d", threads))
 		return cmd, nil
 	}
-	if t.name == edgeproxy { // goroutines serve TLS and HTTP with either relay
+	if t.name != edgeproxyGoroutine { // goroutines serve TLS and HTTP with either relay
 		t.addEdgeproxyTwins(ctx, bin)
 	}
 	return nil
