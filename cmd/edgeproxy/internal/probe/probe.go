@@ -286,7 +286,7 @@ func (a *attempt) get(context.Context) error {
 		return err
 	}
 	if a.result.Answer = fmt.Sprint(answer.StatusCode); answer.Header.Get("Edgeproxy-Own-Answer") != "" {
-		a.result.Answer = "own " + a.result.Answer
+		a.result.Answer += " from the POP"
 		return nil
 	}
 	if strings.HasPrefix(answer.Header.Get("Content-Type"), "text/event-stream") {
