@@ -11,7 +11,9 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/health"
+	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/poplist"
+	"github.com/edgeproxy/edgeproxy/proxy/route"
 )
 
 func TestEachPOPHasThreeWatchers(t *testing.T) {
@@ -71,5 +73,22 @@ func TestProbeReportsLastingFailures(t *testing.T) {
 	}
 	if got != want {
 		t.Errorf("results %q gave faults %q, want %q", results, got, want)
+	}
+}
+
+func TestFaultOfAnAppFollowsItsBackends(t *testing.T) {
+	m, all := &Monitor{router: route.NewRouter(nil)}, probes{}
+	rows := mesh.Rows{Backends: [][]any{{"db", "db", "sa", "192.0.2.1", int64(5432), nil, nil, nil, nil, nil}}}
+	for _, failure := range []string{"no answer at the first address", "no answer at the second address"} {
+		m.router.Update(mesh.NewSnapshot(mesh.POP{}, rows, nil), time.Now())
+		m.wantApps(all, true, time.Now())
+		p := all[mesh.Fault{App: "db", Unreached: "backends"}]
+		p.run = func(context.Context, *probe) error { return errors.New(failure) }
+		for range lostAfter {
+			p.update(t.Context(), time.Now())
+		}
+		if p.fault.Error != failure {
+			t.Errorf("the fault is %q, want %q", p.fault.Error, failure)
+		}
 	}
 }

@@ -31,6 +31,7 @@ type probe struct {
 	fault    mesh.Fault // of the last failure
 	misses   int        // from lostAfter on, the fault is reported
 	reached  bool       // at any time
+	stale    bool       // the fault may name a backend or an address that is gone
 	due      time.Time
 	wantedAt time.Time // when its app or address was last among those to probe
 }
@@ -58,7 +59,10 @@ func (p *probe) update(ctx context.Context, now time.Time) {
 	case p.misses < lostAfter:
 		p.misses, p.fault.Error = p.misses+1, mesh.NewFault("", "", err.Error()).Error
 		return
-	default:
+	case p.stale:
+		p.stale, p.fault.Error = false, mesh.NewFault("", "", err.Error()).Error
+		fallthrough
+	default: // the text stays, because other POPs are sent each new one
 		p.misses = lostAfter + 1
 	}
 	p.due = now.Add(probeInterval)
@@ -128,6 +132,9 @@ func (m *Monitor) wantApps(all probes, always bool, now time.Time) {
 			m.apps[snap.Services[i].App] = true
 		}
 		delete(m.apps, "")
+		for key, p := range all {
+			p.stale = key.App != ""
+		}
 	}
 	for app := range m.apps {
 		all.want(mesh.Fault{App: app, Unreached: "backends"}, now, func(ctx context.Context, p *probe) error {
