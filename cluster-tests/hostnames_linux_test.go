@@ -103,6 +103,7 @@ func TestBackendByHostName(t *testing.T) {
 	open := b.ConnectToBackend(t, "")
 	server.addr.Store(second.Addr().String())
 	expectBackend("second", a, b)
+	expectWords(t, b.MustRun(t, "backend", "list"), second.Addr().String())
 	open.CheckAlive(t)
 	open.Close()
 
@@ -123,6 +124,12 @@ func TestBackendByHostName(t *testing.T) {
 		t.Errorf("backend set with a wrong name warns: %s", errs)
 	}
 	expectNameWarning(t, b, "cannot resolve typo.example, so its backends get no clients")
+	if _, out, errs := b.Run(t, "backend", "list"); errs != "" || !harness.ContainsAll(out, []string{"typo.example:1", "unresolved", "check the spelling"}) {
+		t.Errorf("backend list with a wrong name: %s%s", out, errs)
+	}
+	if st := b.Status(t); len(st.Problems) > 0 || strings.Contains(fmt.Sprint(st.Warnings), "invalid") {
+		t.Errorf("a wrong name counts as an invalid row: %v %v", st.Problems, st.Warnings)
+	}
 
 	apiAddr := netip.MustParseAddrPort(a.API)
 	server.addr.Store(apiAddr.Addr().String())

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"net"
 	"slices"
 	"strconv"
 
@@ -50,9 +51,11 @@ func newBackendList(t *target) *cobra.Command {
          unhealthy  disabled, as by "backend disable" (healthy = 0)
          expired    registered itself, and its heartbeats have stopped
          failing    its agent reports a failure
+         unresolved its host name has no address
          deleted    marked as deleted, and not yet removed (deleted = 1)
   soft   soft limit: connections at full load, per unit of weight
   hard   hard limit: maximum number of connections; 0 is unlimited
+  ip     address in use, for a backend with a host name
   why    reason for the state: which POPs report it, and since when
 
 Invalid rows are ignored, and listed on stderr.`,
@@ -85,7 +88,8 @@ Invalid rows are ignored, and listed on stderr.`,
 	return cmd
 }
 
-var stateColours = map[string]colour{"up": green, "full": yellow, "draining": yellow, "down": red, "unchecked": yellow, "ambiguous": red, "ejected": red, "unhealthy": red, "expired": red, "failing": red, "deleted": red}
+var stateColours = map[string]colour{"up": green, "full": yellow, "draining": yellow, "down": red, "unchecked": yellow, "ambiguous": red, "ejected": red, "unhealthy": red, "expired": red,
+	"failing": red, "unresolved": red, "deleted": red}
 
 // printBackends prints a table for people.
 func (c *cli) printBackends(list []api.Backend) error {
@@ -99,18 +103,29 @@ func (c *cli) printBackends(list []api.Backend) error {
 			{text: strconv.FormatInt(b.SoftLimit, 10)}, {text: strconv.FormatInt(b.HardLimit, 10)}, {text: b.Country},
 		}
 	}
+	columns, rows = withColumn(columns, rows, "ip", func(i int) string {
+		if host, _, _ := net.SplitHostPort(list[i].Addr); host == list[i].IP { // the POP has checked the address
+			return ""
+		}
+		return list[i].IP
+	})
 	return c.printTable(withWhy(columns, rows, func(i int) string { return list[i].Why }))
 }
 
 // withWhy adds a last column with reasons, if there are any.
 func withWhy(columns []column, rows [][]cell, why func(i int) string) ([]column, [][]cell) {
+	return withColumn(columns, rows, "why", why)
+}
+
+// withColumn adds a last column, unless it would be empty.
+func withColumn(columns []column, rows [][]cell, name string, text func(i int) string) ([]column, [][]cell) {
 	some := false
 	for i := range rows {
-		rows[i] = append(rows[i], cell{text: why(i)})
-		some = some || why(i) != ""
+		rows[i] = append(rows[i], cell{text: text(i)})
+		some = some || text(i) != ""
 	}
 	if some {
-		return append(columns, column{name: "why"}), rows
+		return append(columns, column{name: name}), rows
 	}
 	for i := range rows {
 		rows[i] = rows[i][:len(columns)]

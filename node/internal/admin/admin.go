@@ -72,7 +72,7 @@ func (a *Admin) Status(context.Context) (api.Status, error) {
 	snap, info := a.router.Snapshot(), a.cfg.Countries.Info()
 	st := api.Status{
 		Node: snap.Self.Node, Region: string(snap.Self.Region),
-		Reasons: []string{}, Problems: append([]mesh.Problem{}, snap.Problems...), Faults: []mesh.Fault{},
+		Reasons: []string{}, Problems: hostnames.InvalidRows(snap), Faults: []mesh.Fault{},
 		Backends:   api.BackendCounts{Total: len(snap.Backends)},
 		Geo:        api.GeoStatus{Source: info.Source, Built: info.Built},
 		DB:         a.db.Store().Path(),

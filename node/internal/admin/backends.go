@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"net/netip"
+	"slices"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
@@ -12,6 +13,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/internal/schema"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/backendrows"
+	"github.com/edgeproxy/edgeproxy/node/internal/hostnames"
 	"github.com/edgeproxy/edgeproxy/node/internal/options"
 	"github.com/edgeproxy/edgeproxy/node/internal/warnings"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
@@ -20,10 +22,17 @@ import (
 // Backends implements api.POP.
 func (a *Admin) Backends(context.Context) (api.BackendList, error) {
 	snap := a.router.Snapshot()
-	l := api.BackendList{Backends: make([]api.Backend, len(snap.Backends)), Total: len(snap.Backends), Problems: snap.Problems}
+	l := api.BackendList{Backends: make([]api.Backend, len(snap.Backends)), Problems: hostnames.InvalidRows(snap)}
 	for i := range snap.Backends {
 		l.Backends[i] = a.view(&snap.Backends[i])
 	}
+	for _, b := range snap.Left {
+		if v, _ := a.leftOut(snap, b.ID); !b.Addr.IsValid() { // a name without an address
+			at, _ := slices.BinarySearchFunc(l.Backends, b.ID, func(b api.Backend, id string) int { return cmp.Compare(b.ID, id) })
+			l.Backends = slices.Insert(l.Backends, at, v)
+		}
+	}
+	l.Total = len(l.Backends)
 	return l, nil
 }
 
@@ -33,6 +42,11 @@ func (a *Admin) Backend(_ context.Context, id string) (api.Backend, error) {
 	if b, ok := snap.Backend(id); ok {
 		return a.view(b), nil
 	}
+	return a.leftOut(snap, id)
+}
+
+// leftOut returns a backend that the snapshot leaves out because of its address.
+func (a *Admin) leftOut(snap *mesh.Snapshot, id string) (api.Backend, error) {
 	b, why, ok := snap.LeftOut(id)
 	if !ok {
 		return api.Backend{}, api.NotFound("backend", id)

@@ -154,6 +154,14 @@ func (a answer) describe(name string) string {
 	return fmt.Sprintf("cannot resolve %s, so its backends get no clients: %s", name, a.failure)
 }
 
+// InvalidRows returns the problems of a snapshot, except for the names that Apply has no address for: their rows are valid.
+func InvalidRows(snap *mesh.Snapshot) []mesh.Problem {
+	return slices.DeleteFunc(append([]mesh.Problem{}, snap.Problems...), func(p mesh.Problem) bool {
+		b, _, left := snap.LeftOut(p.ID)
+		return left && needsLookup(b) && p.Table == "backends" && p.Field == "wg_ip"
+	})
+}
+
 // Faults returns one fault for each name whose last lookup failed.
 func (r *Resolver) Faults() (faults []mesh.Fault) {
 	r.mu.Lock()

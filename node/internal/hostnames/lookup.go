@@ -20,8 +20,8 @@ const (
 
 // The texts of errors do not change between retries, because other POPs are sent each new one.
 var (
-	errNoHost  = errors.New("no such host; correct the name, or add it to DNS")
-	errDNS     = errors.New("DNS lookup failed; check the servers in /etc/resolv.conf")
+	errNoHost  = errors.New("no such host; check the spelling, or add the name to DNS")
+	errDNS     = errors.New("DNS lookup failed; check the spelling, and the servers in /etc/resolv.conf")
 	errRefused = errors.New("the resolved address is not allowed for a backend")
 )
 

@@ -21,7 +21,7 @@ const (
 	maxProblems     = 100
 )
 
-// problem is what the agent of a machine's containers has last reported.
+// problem is the last report of a machine's Docker agent.
 type problem struct {
 	text string
 	at   time.Time

@@ -25,6 +25,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/internal/progress"
 	"github.com/edgeproxy/edgeproxy/internal/wakeup"
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/node/internal/hostnames"
 	"github.com/rs/zerolog"
 )
 
@@ -118,7 +119,7 @@ func (l *Loader) refreshLocked(ctx context.Context) error {
 	}
 	l.reads, l.servedRequests = l.reads+1, requests
 	snap = l.publish(Update{Snapshot: snap, Orphans: l.last.orphaned, PopKeys: img.PopKeys, WGPops: img.WGPops, WGPeers: img.WGPeers})
-	l.logNewProblemsLocked(snap.Problems)
+	l.logNewProblemsLocked(hostnames.InvalidRows(snap))
 	return nil
 }
 

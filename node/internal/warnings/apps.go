@@ -11,6 +11,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/certificates"
 	"github.com/edgeproxy/edgeproxy/node/internal/dnsserver"
+	"github.com/edgeproxy/edgeproxy/node/internal/hostnames"
 )
 
 // appKinds are the warnings about backends, services, certificates and names.
@@ -159,10 +160,11 @@ func hasApp(snap *mesh.Snapshot, app string) bool {
 }
 
 func invalidRows(v *view) []api.Warning {
-	if len(v.snap.Problems) == 0 {
+	invalid := hostnames.InvalidRows(v.snap)
+	if len(invalid) == 0 {
 		return nil
 	}
-	return []api.Warning{{Subject: "routing.db", Text: fmt.Sprintf("routing.db has invalid values, which are ignored: %d in all; correct or delete them", len(v.snap.Problems))}}
+	return []api.Warning{{Subject: "routing.db", Text: fmt.Sprintf("routing.db has invalid values, which are ignored: %d in all; correct or delete them", len(invalid))}}
 }
 
 // forwardedHeaders warns of web apps that some clients reach without the POP's headers.
