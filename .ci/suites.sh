@@ -185,7 +185,7 @@ pure_go_driver() {
 }
 
 mixed_versions() {
-	EDGEPROXY_TEST=long retest -timeout=20m '-run=^(TestReleased.*)$' ./cluster-tests
+	EDGEPROXY_TEST=long retest -timeout=20m '-run=^(TestReleased.*|TestRoutesThatAPeerWrites)$' ./cluster-tests
 }
 
 cluster_keys() {

@@ -10,7 +10,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/edgeproxy/edgeproxy/internal/clientset"
 	"github.com/edgeproxy/edgeproxy/internal/rawurl"
 	"github.com/edgeproxy/edgeproxy/internal/routes"
 	"github.com/edgeproxy/edgeproxy/mesh"
@@ -43,43 +42,52 @@ func ExplainURL(ctx context.Context, pop POP, client netip.Addr, address string)
 	if err != nil {
 		return e, err
 	}
-	host := strings.TrimSuffix(strings.ToLower(u.Hostname()), ".")
-	s, found := serviceAt(services, u, host)
+	s, found := serviceAt(services, u)
 	if !found {
 		return e, NotFound("web site", u.Scheme+"://"+u.Host+`; "edgeproxy service list" lists the names and ports`)
 	}
-	list, err := routes.FromMap(s.Routes)
-	if err == nil {
-		e, err = pop.Explain(ctx, client, s.App)
-	}
-	if err != nil || e.Reason == route.ReasonDenied {
+	if e, err = pop.Explain(ctx, client, s.App); err != nil || e.Reason == route.ReasonDenied {
 		return e, err
 	}
+	if u.Scheme == "http" && len(s.SNI) > 0 && s.Plain != "serve" {
+		return withAnswer(e, "a redirect to HTTPS"), nil
+	}
+	list, err := routes.FromMap(s.Routes)
 	var d routes.Decision
 	path, query, _ := strings.Cut(rawurl.Target(u), "?")
 	if len(list) > 0 {
-		d = routes.NewTable(list).Match(host, path)
+		d = routes.NewTable(list).Match(hostOf(u), path)
 	}
 	if pops := e.POPs; d.To != "" {
 		e, err = pop.Explain(ctx, client, d.To)
 		e.POPs = pops
 	}
+	if err != nil || e.Reason == route.ReasonDenied {
+		return e, err
+	}
 	for _, r := range d.Routes() {
 		e.Routes = append(e.Routes, r.WithoutSecrets().String())
 	}
-	if i := slices.IndexFunc(services, func(t Service) bool { return t.App == d.To }); i >= 0 && isInMaintenance(services[i], client, e.Country) {
-		s = services[i]
+	if answer := ownAnswer(&e, &d, client, maintenance(services, s.App, e.App), query); answer != "" {
+		return withAnswer(e, answer), nil
 	}
-	if e.Answer = ownAnswer(s, &d, client, e.Country, query); e.Answer != "" {
-		e.Chosen, e.Candidates = "", []route.Candidate{}
-	} else if e.Path = path; d.Strip {
+	if e.Path = path; d.Strip {
 		e.Path = cmp.Or(d.Rest, "/")
 	}
-	return e, err
+	return e, nil
 }
 
+// withAnswer returns the explanation of an answer of the POP's own, without the choice of a backend.
+func withAnswer(e route.Explanation, answer string) route.Explanation {
+	e.Answer, e.Chosen, e.Candidates, e.Panic, e.Split, e.Overflow = answer, "", []route.Candidate{}, false, "", ""
+	return e
+}
+
+func hostOf(u *url.URL) string { return strings.TrimSuffix(strings.ToLower(u.Hostname()), ".") }
+
 // serviceAt returns the HTTP service that serves a URL, or redirects it to HTTPS.
-func serviceAt(all []Service, u *url.URL, host string) (Service, bool) {
+func serviceAt(all []Service, u *url.URL) (Service, bool) {
+	host := hostOf(u)
 	port := cmp.Or(u.Port(), map[string]string{"https": "443", "http": "80"}[u.Scheme])
 	_, domain, _ := strings.Cut(host, ".")
 	for _, name := range []string{"", host, "*." + domain, "*"} { // a service without TLS takes every host
@@ -93,15 +101,26 @@ func serviceAt(all []Service, u *url.URL, host string) (Service, bool) {
 	return Service{}, false
 }
 
-// ownAnswer describes what the POP answers by itself, or returns "" if a backend gets the request.
-func ownAnswer(s Service, d *routes.Decision, client netip.Addr, country, query string) string {
-	switch {
-	case isInMaintenance(s, client, country):
-		return "503, because " + s.App + " is in maintenance"
-	case d.Ambiguous:
+// ownAnswer describes the answer of the POP, or returns "" if a backend gets the request. It adds the refusals that
+// depend on the request to e.Conditions.
+func ownAnswer(e *route.Explanation, d *routes.Decision, client netip.Addr, closed []routes.Maintenance, query string) string {
+	why, app := d.Refusal(client, e.Country, closed)
+	if why == routes.Denied && client.IsUnspecified() { // no client was named
+		e.Conditions = []string{"Clients that a route does not allow get 403; give an IP address to check one."}
+		why, app = d.WithoutAllows().Refusal(client, e.Country, closed)
+	}
+	switch why {
+	case routes.InMaintenance:
+		return "503, because " + app + " is in maintenance"
+	case routes.Ambiguous:
+		e.Routes = nil // they are those of only one reading
 		return "400, because apps can read this path in two ways"
-	case !d.Allows(client, country):
+	case routes.Denied:
 		return "403, because a route does not allow this client"
+	case routes.NeedsPassword:
+		e.Conditions = append(e.Conditions, "Requests without the password of a user get 401.")
+	}
+	switch {
 	case d.Redirect != "":
 		return "a redirect to " + d.Location(query)
 	case d.Status != 0:
@@ -110,6 +129,20 @@ func ownAnswer(s Service, d *routes.Decision, client netip.Addr, country, query 
 	return ""
 }
 
-func isInMaintenance(s Service, client netip.Addr, country string) bool {
-	return s.Maintenance && !clientset.MustParse(s.MaintenanceExcept).Contains(client, country)
+// maintenance returns the apps in maintenance among a site, the target of its route, and the apps of the target's --to.
+func maintenance(all []Service, site, target string) (closed []routes.Maintenance) {
+	apps := []string{site, target}
+	if i := slices.IndexFunc(all, func(s Service) bool { return s.App == target }); i >= 0 {
+		for share := range strings.SplitSeq(all[i].SendTo, ",") {
+			if app, percent, _ := strings.Cut(share, "="); percent != "0" {
+				apps = append(apps, app)
+			}
+		}
+	}
+	for _, s := range all {
+		if s.Maintenance && slices.Contains(apps, s.App) {
+			closed = append(closed, routes.Maintenance{App: s.App, Except: s.MaintenanceExcept})
+		}
+	}
+	return closed
 }

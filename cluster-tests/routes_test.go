@@ -52,7 +52,7 @@ func TestRoutesOfARunningPOP(t *testing.T) {
 	p.MustRun(t, "service", "set", "web", "--maintenance")
 	https.expect(t, "https://localhost/", "", "503", "maintenance")
 	expectWords(t, p.MustRun(t, "status"), "web is in maintenance")
-	expectWords(t, p.MustRun(t, "probe"), "own 503")
+	expectWords(t, p.MustRun(t, "probe"), "503 from the POP")
 	if warnings := p.Status(t).Warnings; len(warnings) > 0 {
 		t.Errorf("warnings during maintenance: %v", warnings)
 	}
@@ -151,5 +151,53 @@ func TestReleasedPOPAndRoutes(t *testing.T) {
 				})
 			}
 		})
+	}
+}
+
+// TestRoutesThatAPeerWrites: routes of a newer or faulty POP close the site. It stays closed
+// after a crash, and valid routes survive one too.
+func TestRoutesThatAPeerWrites(t *testing.T) {
+	harness.SkipUnlessEnabled(t, "long")
+	t.Parallel()
+	m := harness.PlanMesh(t, 2, "EDGEPROXY_HTTP_ADDR=off", "EDGEPROXY_APP=web")
+	m.Start(t)
+	p, peer := m.POPs[0], m.POPs[1]
+	p.MustRun(t, "service", "add", "web", "--http", "--mode", "tcp")
+	p.MustRun(t, "route", "set", "web", "/admin", "--status", "404")
+	p.MustRun(t, "backend", "add", "web-1", "--app", "web", "--region", "eu", "--addr", startWebApp(t, "web-1", nil))
+	ask := func(path string, words ...string) error {
+		return newVisitor(t, p.Listen, false).check("http://localhost"+path, "", words...)
+	}
+	isClosed := func() error {
+		if ask("/", "web-1") == nil || ask("/admin", "web-1") == nil {
+			return errors.New("the site is served")
+		}
+		return nil
+	}
+	write := func(value string) {
+		peer.SQL(t, "UPDATE options SET value = "+value+" WHERE id = 'services/web/restrict_routes'")
+	}
+	peer.WaitFor(t, func() error { return newVisitor(t, peer.Listen, false).check("http://localhost/", "", "web-1") })
+	for _, value := range []string{
+		"'/admin status=404' || char(10) || '/x of_a_later_release=1'", "'/admin allow=nowhere'", "x'2f61646d696eff00'", "404",
+		"printf('/admin status=404%.25000c', ' ')",
+	} {
+		write(value)
+		p.WaitFor(t, isClosed)
+		expectWords(t, fmt.Sprint(p.Status(t).Problems), "restrict_routes")
+		p.Kill(t)
+		p.Start(t)
+		if err := isClosed(); err != nil {
+			t.Errorf("with %s after a crash: %v", value, err)
+		}
+		write("'/admin status=404'")
+		p.WaitFor(t, func() error { return errors.Join(ask("/", "web-1"), ask("/admin", "404")) })
+	}
+	peer.Kill(t)
+	p.MustRun(t, "route", "set", "web", "/last", "--status", "410")
+	p.Kill(t)
+	p.Start(t)
+	if err := errors.Join(ask("/last", "410"), ask("/admin", "404"), ask("/", "web-1")); err != nil {
+		t.Errorf("after a crash: %v", err)
 	}
 }

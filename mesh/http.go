@@ -17,7 +17,7 @@ const (
 	H2C   HTTPVersion = "h2c" // HTTP/2 without TLS, as gRPC servers speak it
 )
 
-// Reuse says which requests may use a kept connection to an HTTP/1.1 backend. "" means ReuseAlways.
+// Reuse selects the requests that may use a kept connection to an HTTP/1.1 backend. "" means ReuseAlways.
 type Reuse string
 
 const (

@@ -84,6 +84,11 @@ func TestSiteWithRoutesTakesOnlyPaths(t *testing.T) {
 	}
 }
 
+func TestRefusingStatusHasABody(t *testing.T) {
+	b := startSites(t, setup{}, withRoutes(t, site("web"), "/ status=403")).browser(t, "HTTP/2.0")
+	b.get(t, "/").expect(t, 403, "403 Forbidden\n")
+}
+
 func TestWebSocketBelowAStrippedPrefix(t *testing.T) {
 	chat := webBackend(t, "a", func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/room" {
@@ -202,6 +207,20 @@ func TestTargetInMaintenance(t *testing.T) {
 	b := r.browser(t, "HTTP/2.0")
 	b.get(t, "/api").expect(t, 503, "maintenance")
 	b.get(t, "/").expect(t, 200, "web")
+}
+
+func TestServiceFollowsTheMaintenanceOfItsApps(t *testing.T) {
+	web := site("web")
+	r := startSites(t, setup{targets: []target{webBackend(t, "a", saying("blue")).of("blue"), webBackend(t, "b", saying("green")).of("green")}})
+	for blue, want := range map[int]string{mesh.AllParts: "503 maintenance", 0: "200 green"} {
+		web.SendTo = mesh.Shares{{App: "blue", Parts: blue}, {App: "green", Parts: mesh.AllParts - blue}}
+		r.server.Set(r.port, web)
+		r.setServices(nil, mesh.Service{App: "blue", HTTP: mesh.HTTP1, Maintenance: true}, web)
+		status, text, _ := strings.Cut(want, " ")
+		if a := r.browser(t, "HTTP/2.0").get(t, "/"); fmt.Sprint(a.status) != status || !strings.Contains(a.text, text) {
+			t.Errorf("with %v: %d %s, want %s", web.SendTo, a.status, a.text, want)
+		}
+	}
 }
 
 func TestMaintenanceAndErrorPage(t *testing.T) {

@@ -43,6 +43,7 @@ var groups = map[string][]event{
 		{"routes changed", changeRoutesOften},
 		{"upgrade with routes", upgradeEach},
 		{"restart with routes", restartEach},
+		{"crash with routes", crashOne},
 		{"restart while cut off with routes", restartCutOff},
 		{"POP added with routes", addPOP},
 		{"rollback with routes", rollBackWithRoutes},

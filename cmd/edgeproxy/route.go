@@ -50,7 +50,7 @@ users and request headers the table has only the names. With an admin token,
 				}
 				all = slices.DeleteFunc(all, func(s api.Service) bool { return len(args) > 0 && s.App != args[0] })
 				if len(args) > 0 && len(all) == 0 {
-					return api.NotFound("service", args[0])
+					return noSuchSite(args[0])
 				}
 				return t.printRoutes(all)
 			})
@@ -85,7 +85,8 @@ none. /api takes /api and /api/x, but not /apiary.
 For each setting, the route with the longest path that has it decides, and then
 one with a host. Only the redirect of a host goes before all paths. A client
 must pass every --allow that matches. The value off ends what a shorter path has
-set, and '' removes a setting from this route.
+set, and '' removes a setting from this route. --allow, --user and a --status of
+400 or more for /admin also cover /admin.json and /admin.css.
 
 --user asks for the password, or reads one line for each user from the standard
 input. It adds to the route's users, and a header flag adds to its headers.
@@ -95,7 +96,7 @@ input. It adds to the route's users, and a header flag adds to its headers.
   edgeproxy route set web / --response-header 'Strict-Transport-Security: max-age=31536000'
   edgeproxy route set web /admin --allow 198.51.100.0/24 --user team
   edgeproxy route set web /metrics --status 404`,
-		Args: checkArgs("an APP", "a PATH"), ValidArgsFunction: cobra.NoFileCompletions,
+		Args: checkRouteArgs, ValidArgsFunction: cobra.NoFileCompletions,
 	}
 	given := addRouteFlags(cmd.Flags())
 	exact := cmd.Flags().Bool("exact", false, exactHelp)
@@ -120,6 +121,28 @@ input. It adds to the route's users, and a header flag adds to its headers.
 		})
 	}
 	return cmd
+}
+
+func checkRouteArgs(cmd *cobra.Command, args []string) error {
+	if len(args) > 0 && (len(args) == 1 && strings.Contains(args[0], "/") || strings.HasPrefix(args[0], "/")) {
+		return usagef("route %s needs an APP before the path; for example: %s", cmd.Name(), firstExample(cmd))
+	}
+	return checkArgs("an APP", "a PATH")(cmd, args)
+}
+
+// withRouteFlags replaces the names of settings in an error of package routes by their flags.
+func withRouteFlags(message string) string {
+	pairs := []string{"to, redirect and status", "--to, --redirect and --status"}
+	for _, s := range routes.Settings {
+		flag := ": --" + strings.ReplaceAll(s.Name, "_", "-")
+		pairs = append(pairs, ": "+s.Name+":", flag+":", ": "+s.Name+" needs ", flag+" needs --")
+	}
+	return strings.NewReplacer(pairs...).Replace(message)
+}
+
+// noSuchSite returns the error for an app without a service.
+func noSuchSite(app string) error {
+	return api.NotFound("service", app+`; "edgeproxy service list" lists them, and "edgeproxy service add APP --website" adds one`)
 }
 
 // addRouteFlags adds a flag for each setting. given returns the values of those on the command line.
@@ -159,8 +182,8 @@ func newRouteRemove(t *target) *cobra.Command {
 		Use:        "remove APP [HOST]/PATH",
 		SuggestFor: []string{"delete", "del"},
 		Short:      "Remove a route",
-		Long: `Removes a route with all its settings. The app that it led to keeps its service
-with --routed, so the default listener still does not serve it.`,
+		Long: `Removes a route with all its settings. If the app that it led to has backends,
+it keeps its service with --routed, so the default listener does not serve it.`,
 		Example:           "  edgeproxy route remove web /api\n  edgeproxy route remove web --all",
 		ValidArgsFunction: cobra.NoFileCompletions,
 	}
@@ -171,7 +194,7 @@ with --routed, so the default listener still does not serve it.`,
 		if *all {
 			return checkArgs("an APP")(cmd, args)
 		}
-		return checkArgs("an APP", "a PATH")(cmd, args)
+		return checkRouteArgs(cmd, args)
 	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if *all {
@@ -195,7 +218,9 @@ func (t *target) changeRoutes(cmd *cobra.Command, app string, set api.ServicePat
 		case ok && fe.Message == "unknown field":
 			return errors.New("this POP is too old to know routes: upgrade it")
 		case ok && fe.Field == "routes":
-			return usagef("%s", fe.Message)
+			return usagef("%s", withRouteFlags(fe.Message))
+		case errors.Is(err, api.ErrNotFound):
+			return noSuchSite(app)
 		case err != nil:
 			return withServiceArgName(err)
 		}

@@ -43,6 +43,18 @@ func (all Sets) Contains(client netip.Addr, country string) bool {
 	return slices.ContainsFunc(all, func(s Set) bool { return s.Contains(client, country) })
 }
 
+// Disjoint reports whether no client can be in both unions. A network and a country may always share clients.
+func (all Sets) Disjoint(other Sets) bool {
+	return !slices.ContainsFunc(all, func(a Set) bool {
+		return slices.ContainsFunc(other, func(b Set) bool {
+			if a.Network.IsValid() && b.Network.IsValid() {
+				return a.Network.Overlaps(b.Network)
+			}
+			return a.Country == "" || b.Country == "" || a.Country == b.Country
+		})
+	})
+}
+
 // MustParse returns the sets of texts that Parse has accepted before.
 func MustParse(texts []string) (all Sets) {
 	for _, text := range texts {

@@ -79,7 +79,7 @@ func (l List) Change(m Map) (List, error) {
 		case err != nil:
 			return nil, err
 		case m[place] == nil && len(r.Settings) == 0:
-			return nil, fmt.Errorf(`there is no route %s: "edgeproxy route list" lists them`, r.Place)
+			return nil, l.notFound(r.Place)
 		}
 		all := slices.DeleteFunc(slices.Clone(l), func(old Route) bool { return old.Place == r.Place })
 		if m[place] != nil && len(r.Settings) > 0 {
@@ -90,6 +90,17 @@ func (l List) Change(m Map) (List, error) {
 		}
 	}
 	return l, nil
+}
+
+// notFound returns the error for a place without a route.
+func (l List) notFound(p Place) error {
+	for _, r := range l {
+		if r.Host == p.Host && slices.Equal(r.segments(), p.segments()) && r.Exact != p.Exact {
+			remedy := map[bool]string{true: "add --exact", false: "leave out --exact"}[r.Exact]
+			return fmt.Errorf("there is no route %s, but there is %s: %s", p, r.Place, remedy)
+		}
+	}
+	return fmt.Errorf(`there is no route %s: "edgeproxy route list" lists them`, p)
 }
 
 // changed returns the route of a place with further values.
@@ -141,7 +152,7 @@ func (r Route) set(given map[string][]string) (err error) {
 			}
 		}
 		if isGiven && len(values) > 0 && !hasMeaning {
-			return fmt.Errorf("%s needs %s", s.Name, s.needs)
+			return fmt.Errorf("%s needs %s: give both", s.Name, s.needs)
 		}
 		replaced := !isGiven && len(newActions) > 0 && slices.Contains(actions, s.Name)
 		if r.Settings[s.Name] = values; len(values) == 0 || !hasMeaning || replaced {

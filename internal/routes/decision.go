@@ -1,7 +1,6 @@
 package routes
 
 import (
-	"cmp"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -11,7 +10,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/internal/clientset"
 )
 
-// Decision is what the routes say about a request. The zero value sends it to the site's app unchanged.
+// Decision has the merged settings of the routes that match a request. The zero value sends it to the site's app unchanged.
 type Decision struct {
 	Ambiguous bool // apps can read the path or the host in two ways, so the request must be refused
 	Action
@@ -25,7 +24,7 @@ type Decision struct {
 	allows []clientset.Sets // a client must be in each
 }
 
-// Action is what a route does with a request that may pass. At most one of To, Redirect and Status is set.
+// Action serves a request that is not refused. At most one of To, Redirect and Status is set.
 type Action struct {
 	To        string
 	Strip     bool
@@ -63,7 +62,7 @@ func newRule(r Route) *rule {
 	on := func(name string) []string {
 		return slices.DeleteFunc(slices.Clone(r.Settings[name]), func(v string) bool { return v == Off })
 	}
-	if action := cmp.Or(r.Value("to"), r.Value("redirect"), r.Value("status")); action == Off {
+	if action := r.Value(r.action()); action == Off {
 		c.action = &Action{}
 	} else if action != "" {
 		c.action = &Action{To: r.Value("to"), Strip: r.Value("strip") != "", Prefix: strings.TrimSuffix(r.Path, "/"),
@@ -233,7 +232,7 @@ func escapeUnusual(url string) string {
 // UsesOwnApp reports whether any request for these hosts reaches the app of the service. No hosts stand for all.
 func (l List) UsesOwnApp(app string, hosts []string) bool {
 	isOwn := func(r Route) bool {
-		return r.Target() == app || cmp.Or(r.Value("to"), r.Value("redirect"), r.Value("status")) == Off
+		return r.Target() == app || r.Value(r.action()) == Off
 	}
 	if len(l) == 0 || slices.ContainsFunc(l, isOwn) {
 		return true

@@ -60,10 +60,14 @@ func Differences(before, after List) (lines []string) {
 	return lines
 }
 
-// Removals returns a sentence for each allow and each user that a change removes.
+// Removals returns a sentence for each allow and each user that a change removes, and for each action that
+// another kind of action replaces.
 func Removals(before, after List) (sentences []string) {
 	for _, old := range before {
 		old, now := old.WithoutSecrets(), after.Find(old.Place).WithoutSecrets()
+		if was, is := old.action(), now.action(); was != "" && is != "" && was != is && old.Value(was) != Off {
+			sentences = append(sentences, fmt.Sprintf("route %s loses %s=%s, because %s replaces it", old.Place, was, old.Value(was), is))
+		}
 		for _, name := range []string{"allow", "user"} {
 			gone := slices.DeleteFunc(slices.Clone(old.Settings[name]), func(v string) bool { return v == Off || slices.Contains(now.Settings[name], v) })
 			if len(gone) == 0 {

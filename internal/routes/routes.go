@@ -1,4 +1,4 @@
-// Package routes says what happens to each path of a web site.
+// Package routes decides how each path of a web site is served.
 //
 //	list, err := routes.Parse("/api to=api strip\n/metrics status=404")  // the form in the database
 //	list, err = list.Change(routes.Map{"/admin": {"allow": "DE"}})       // the form in JSON and YAML
@@ -44,6 +44,14 @@ func (r Route) Value(name string) string {
 func (r Route) Target() string {
 	if to := r.Value("to"); to != Off {
 		return to
+	}
+	return ""
+}
+
+// action returns the name of the route's action, or "".
+func (r Route) action() string {
+	if i := slices.IndexFunc(actions, func(name string) bool { return r.Value(name) != "" }); i >= 0 {
+		return actions[i]
 	}
 	return ""
 }

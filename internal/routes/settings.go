@@ -17,7 +17,7 @@ import (
 // Off is the value that ends what a shorter path has set.
 const Off = "off"
 
-// Kind says how many values a setting has.
+// Kind is the number of values of a setting, and the way in which a change replaces them.
 type Kind uint8
 
 const (
@@ -107,8 +107,14 @@ func sizeOf(text string) int64 {
 	return int64(n)
 }
 
+// addressPattern matches a URL, HOST:PORT, an IPv4 address and a Unix socket.
+var addressPattern = regexp.MustCompile(`://|:[0-9]+(/|$)|^([0-9]+\.){3}[0-9]+$|^unix:|^/`)
+
 func parseApp(text string) (string, error) {
-	if len(text) > 255 || strings.ContainsAny(text, ",=") || strings.Contains(text, "://") {
+	if addressPattern.MatchString(text) {
+		return "", fmt.Errorf(`%.64q is an address: give the name of an app, and add the address with "edgeproxy backend add ID --app APP --addr HOST:PORT"`, text)
+	}
+	if len(text) > 255 || strings.ContainsAny(text, ",=") {
 		return "", fmt.Errorf("%.64q is not the name of one app; for a canary, give --to to the target's service", text)
 	}
 	return text, nil
@@ -118,6 +124,9 @@ func parseRedirect(text string) (string, error) {
 	u, err := url.Parse(text)
 	isURL := err == nil && (u.Scheme == "https" || u.Scheme == "http") && u.Host != "" && u.User == nil
 	isPath := err == nil && strings.HasPrefix(text, "/") && !beginsLikeHost(text)
+	if host, _, _ := strings.Cut(text, "/"); strings.Contains(host, ".") && hostPattern.MatchString(host) {
+		return "", fmt.Errorf("%.64q has no scheme: write https://%.64[1]s, or /%.64[1]s for a path of this site", text)
+	}
 	if !isURL && !isPath || len(text) > 1024 || strings.ContainsAny(text, ` {}$`) {
 		return "", fmt.Errorf("%.64q is not a URL or path of up to 1 KB without placeholders, such as https://example.com or /new", text)
 	}
@@ -126,8 +135,11 @@ func parseRedirect(text string) (string, error) {
 
 func parseStatus(text string) (string, error) {
 	code, err := strconv.Atoi(text)
-	if err != nil || code < 200 || code > 599 || code/100 == 3 {
-		return "", fmt.Errorf("%.32q is not a status of 200 to 299 or 400 to 599; a redirect has a setting of its own", text)
+	if code/100 == 3 {
+		return "", fmt.Errorf("%d is a status of redirects: give --redirect URL instead, which answers 307, or with --permanent 308", code)
+	}
+	if err != nil || code < 200 || code > 599 {
+		return "", fmt.Errorf("%.32q is not a status of 200 to 299 or 400 to 599", text)
 	}
 	return strconv.Itoa(code), nil
 }
@@ -140,9 +152,11 @@ func parseText(text string) (string, error) {
 }
 
 var (
-	headerNamePattern  = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9_.-]{0,127}$`)
-	hostValuePattern   = regexp.MustCompile(`^[A-Za-z0-9_.:\[\]-]+$`)
-	placeholderPattern = regexp.MustCompile(`\{[A-Za-z_.]+\}`)
+	headerNamePattern = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9_.-]{0,127}$`)
+	hostValuePattern  = regexp.MustCompile(`^[A-Za-z0-9_.:\[\]-]+$`)
+
+	// placeholderPattern matches the variables of Caddy, nginx and HAProxy, such as {host}, $remote_addr and %[src].
+	placeholderPattern = regexp.MustCompile(`\{[A-Za-z_.-]+\}|(^|\W)\$[a-z][a-z0-9_]+\b|%\[[a-z]`)
 
 	// framing are the headers that say where a message or a connection ends.
 	framing = []string{"Connection", "Content-Length", "Expect", "Keep-Alive", "Proxy-Connection", "Te", "Trailer", "Transfer-Encoding", "Upgrade"}
@@ -166,7 +180,7 @@ func parseHeader(text string) (string, error) {
 	case name == "Host" && !hostValuePattern.MatchString(value):
 		return "", errors.New("the header Host needs a host name")
 	case placeholderPattern.MatchString(strings.ReplaceAll(value, ClientPlaceholder, "")):
-		return "", fmt.Errorf("the value of %s has an unknown placeholder; the only one is %s", name, ClientPlaceholder)
+		return "", fmt.Errorf("the value of %s has a variable of another proxy; the only placeholder is %s, the client's address", name, ClientPlaceholder)
 	case removes:
 		return "-" + name, nil
 	}

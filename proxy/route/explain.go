@@ -18,15 +18,16 @@ type Explanation struct {
 	App        string      `json:"app"`
 	Chosen     string      `json:"chosen"` // backend id, empty if there is none
 	Reason     Reason      `json:"reason"`
-	Rule       string      `json:"rule,omitempty"`   // the rule, shared by all POPs, that allows or denies the client; filled in by the caller
-	Text       string      `json:"text,omitempty"`   // the decision in words; filled in by the caller
-	Panic      bool        `json:"panic,omitempty"`  // so many backends of the app are down that health checks are not believed
-	POPs       []string    `json:"pops,omitempty"`   // POPs to which public DNS sends the client, the nearest first; filled in by the caller
-	Split      string      `json:"split,omitempty"`  // why a canary or a fallback does or does not get the client, in words
-	Routes     []string    `json:"routes,omitempty"` // that match the URL, if one was asked for; filled in by the caller, like Answer and Path
-	Answer     string      `json:"answer,omitempty"` // what the POP answers by itself to that URL, in words
-	Path       string      `json:"path,omitempty"`   // of that URL, as the app gets it
-	Candidates []Candidate `json:"candidates"`       // in the order in which they would be taken
+	Rule       string      `json:"rule,omitempty"`       // the rule, shared by all POPs, that allows or denies the client; filled in by the caller
+	Text       string      `json:"text,omitempty"`       // the decision in words; filled in by the caller
+	Panic      bool        `json:"panic,omitempty"`      // so many backends of the app are down that health checks are not believed
+	POPs       []string    `json:"pops,omitempty"`       // POPs to which public DNS sends the client, the nearest first; filled in by the caller
+	Split      string      `json:"split,omitempty"`      // why a canary or a fallback does or does not get the client, in words
+	Routes     []string    `json:"routes,omitempty"`     // that match the URL, if one was asked for; filled in by the caller, like Answer and Path
+	Answer     string      `json:"answer,omitempty"`     // what the POP answers by itself to that URL, in words
+	Path       string      `json:"path,omitempty"`       // of that URL, as the app gets it
+	Conditions []string    `json:"conditions,omitempty"` // refusals of that URL that depend on the request, in words
+	Candidates []Candidate `json:"candidates"`           // in the order in which they would be taken
 }
 
 // Candidate is one backend of the app as the decision saw it.

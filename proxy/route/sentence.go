@@ -7,10 +7,11 @@ import (
 
 // Sentence returns the decision in words.
 func (e *Explanation) Sentence() string {
+	text := e.decision() + " " + e.Split
 	if e.Answer != "" {
-		return "The POP answers with " + e.Answer + "."
+		text = "The POP answers with " + e.Answer + "."
 	}
-	return strings.TrimSpace(e.decision() + " " + e.Split)
+	return strings.TrimSpace(strings.Join(e.Conditions, " ") + " " + text)
 }
 
 func (e *Explanation) decision() string {

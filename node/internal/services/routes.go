@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/url"
+	"reflect"
 	"slices"
 	"strings"
 
@@ -51,6 +52,26 @@ func (s Services) markTargets(tx *sqlite.Tx, service *mesh.Service, force bool) 
 	for _, app := range UnmarkedTargets(service, s.Router.Snapshot().Service) {
 		change := options.Change{Values: map[string]any{"routed": true}, Force: force, Lacking: s.Lacking}
 		if err := cmp.Or(options.Put(tx, sqlite.Services, app, change), tx.Put(sqlite.Services, app, map[string]any{})); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// unmarkFormerTargets deletes the services that markTargets has made for apps that no route names any more, such as
+// a misspelled one. An app with backends or further options keeps its service.
+func (s Services) unmarkFormerTargets(tx *sqlite.Tx, old, service *mesh.Service) error {
+	snap := s.Router.Snapshot()
+	unused := slices.DeleteFunc(old.Routes.Targets(), func(app string) bool {
+		isNamed := slices.Contains(service.Routes.Targets(), app) || snap.NamedBy[app] != "" ||
+			slices.ContainsFunc(snap.SitesThatName(app), func(site string) bool { return site != service.App })
+		return isNamed || !reflect.DeepEqual(Row(new(snap.Service(app))), Row(&mesh.Service{App: app, Mode: mesh.TCP, Routed: true}))
+	})
+	for b := range snap.All() {
+		unused = slices.DeleteFunc(unused, func(app string) bool { return app == b.App })
+	}
+	for _, app := range unused {
+		if _, err := deleteRows(tx, app); err != nil {
 			return err
 		}
 	}

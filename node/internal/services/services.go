@@ -141,7 +141,7 @@ func (s Services) putOptions(tx *sqlite.Tx, old, service *mesh.Service, set api.
 		return options.Put(tx, sqlite.Services, service.App, change)
 	}
 	change.Values["routes"] = service.Routes.String()
-	return cmp.Or(options.Put(tx, sqlite.Services, service.App, change), s.markTargets(tx, service, set.Force))
+	return cmp.Or(options.Put(tx, sqlite.Services, service.App, change), s.markTargets(tx, service, set.Force), s.unmarkFormerTargets(tx, old, service))
 }
 
 // Check returns an error if the settings of a service do not fit together. The service has the patch applied, and
@@ -178,14 +178,20 @@ func (s Services) Delete(ctx context.Context, app string) error {
 		return err
 	}
 	return s.Write(ctx, func(tx *sqlite.Tx) error {
-		hadOptions, err := options.Delete(tx, sqlite.Services, app)
-		if err != nil {
-			return err
-		}
-		found, err := tx.Delete(sqlite.Services, app)
-		if err == nil && !found && !hadOptions {
+		found, err := deleteRows(tx, app)
+		if err == nil && !found {
 			return api.NotFound("service", app)
 		}
 		return err
 	})
+}
+
+// deleteRows deletes a service with its options, and reports whether there was either.
+func deleteRows(tx *sqlite.Tx, app string) (bool, error) {
+	hadOptions, err := options.Delete(tx, sqlite.Services, app)
+	if err != nil {
+		return false, err
+	}
+	found, err := tx.Delete(sqlite.Services, app)
+	return found || hadOptions, err
 }

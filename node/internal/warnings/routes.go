@@ -148,7 +148,7 @@ func bypasses(snap *mesh.Snapshot) (all []api.Warning) {
 }
 
 // RouteAdvice returns warnings about what a change has done to routes: restrictions that can be walked around now,
-// targets that get no request, and hosts that the service lacks.
+// paths and targets that get no request, and hosts that the service lacks.
 func RouteAdvice(before, after *mesh.Snapshot) (all []string) {
 	known := routeFaults(before)
 	return slices.DeleteFunc(routeFaults(after), func(text string) bool { return slices.Contains(known, text) })
@@ -159,7 +159,11 @@ func routeFaults(snap *mesh.Snapshot) (all []string) {
 		all = append(all, w.Text)
 	}
 	for _, s := range snap.Services {
+		table := routes.NewTable(s.Routes)
 		for _, r := range s.Routes {
+			if d := table.Match(r.Host, r.Path); r.Value("allow") != "" && d.AllowsNoClient() {
+				all = append(all, fmt.Sprintf("%s: route %s admits no client, because a client must also pass each --allow of a shorter path; widen that one", s.App, r.Place))
+			}
 			matches := func(name string) bool {
 				return name == "*" || r.HasHost(name) || routes.Place{Host: name}.HasHost(r.Host)
 			}

@@ -2,6 +2,7 @@ package web
 
 import (
 	"cmp"
+	"fmt"
 	"io"
 	"maps"
 	"net/http"
@@ -39,7 +40,7 @@ func (x *exchange) isDenied() bool {
 	return gate.Denies(client, x.entry.service.App) || x.site != x.entry && gate.Denies(client, x.route.App)
 }
 
-// followRoutes answers the request if maintenance or a route says so, and otherwise forwards it.
+// followRoutes answers the request for maintenance or by a route, or else forwards it.
 func (x *exchange) followRoutes() {
 	refusal := x.refusal()
 	if refusal == nil && x.rules.Redirect == "" && x.rules.Status == 0 {
@@ -62,6 +63,8 @@ func (x *exchange) followRoutes() {
 			status = http.StatusPermanentRedirect
 		}
 		x.respond(status, plainText, "")
+	case x.rules.Status >= http.StatusBadRequest && x.rules.Text == "":
+		x.respond(x.rules.Status, plainText, fmt.Sprintln(x.rules.Status, http.StatusText(x.rules.Status)))
 	default:
 		x.respond(x.rules.Status, plainText, x.rules.Text)
 	}
@@ -75,29 +78,39 @@ var refusalHeaders = map[*failure]http.Header{
 
 // refusal returns why the request may not go on, or nil.
 func (x *exchange) refusal() *failure {
-	client, rules := x.route.Client.Addr(), &x.rules
-	switch {
-	case x.entry.isInMaintenance(&x.route) || x.site.isInMaintenance(&x.route):
+	switch why, _ := x.rules.Refusal(x.route.Client.Addr(), x.route.Country, x.maintenance()); why {
+	case routes.InMaintenance:
 		return errMaintenance
-	case rules.Ambiguous:
+	case routes.Ambiguous:
 		return errAmbiguous
-	case !rules.Allows(client, x.route.Country):
+	case routes.Denied:
 		return errDenied
-	}
-	if rules.Users != nil {
+	case routes.NeedsPassword:
 		if f := x.checkLogin(); f != nil {
 			return f
 		}
 	}
-	if rules.MaxBody > 0 && x.request.ContentLength > rules.MaxBody {
+	if x.rules.MaxBody > 0 && x.request.ContentLength > x.rules.MaxBody {
 		return errTooLarge
 	}
 	return nil
 }
 
-// isInMaintenance reports whether the site is in maintenance for a client.
-func (s *Site) isInMaintenance(r *Route) bool {
-	return s.service.Maintenance && !s.exempt.Contains(r.Client.Addr(), r.Country)
+// maintenance returns the apps in maintenance among the site, the route's target, and the apps of its --to.
+func (x *exchange) maintenance() (closed []routes.Maintenance) {
+	add := func(s *mesh.Service) {
+		if s.Maintenance {
+			closed = append(closed, routes.Maintenance{App: s.App, Except: s.MaintenanceExcept})
+		}
+	}
+	add(&x.entry.service)
+	add(&x.site.service)
+	for _, share := range x.site.service.SendTo {
+		if share.Parts > 0 {
+			add(new(x.server.cfg.Router.Snapshot().Service(share.App)))
+		}
+	}
+	return closed
 }
 
 const plainText = "text/plain; charset=utf-8"
@@ -198,7 +211,7 @@ func (s *Site) targetService(own mesh.Service) mesh.Service {
 	v := own
 	if own.HTTP == "" {
 		v = s.service
-		v.App, v.HTTP = own.App, mesh.HTTP1
+		v.App, v.HTTP, v.SendTo = own.App, mesh.HTTP1, own.SendTo
 	}
 	v.ConnectTimeout, v.IdleTimeout = cmp.Or(own.ConnectTimeout, s.service.ConnectTimeout), cmp.Or(own.IdleTimeout, s.service.IdleTimeout)
 	v.Routes = nil // those of a target are not followed

@@ -10,7 +10,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/clientset"
 	"github.com/edgeproxy/edgeproxy/internal/outcome"
 	"github.com/edgeproxy/edgeproxy/internal/routes"
 	"github.com/edgeproxy/edgeproxy/mesh"
@@ -29,8 +28,7 @@ type Site struct {
 	counters *counters
 	outcomes *outcome.Counter
 	kept     *connections
-	routes   *routes.Table  // nil without routes
-	exempt   clientset.Sets // from maintenance
+	routes   *routes.Table // nil without routes
 	targets  atomic.Pointer[targets]
 	closed   bool // the target is private, or has a restriction that this POP cannot use
 }
@@ -38,7 +36,7 @@ type Site struct {
 // NewSite returns the site of a service.
 func (s *Server) NewSite(service mesh.Service) *Site {
 	site := &Site{service: service, server: s, counters: s.countersOf(service.App), outcomes: s.Outcomes.Of(service.App),
-		kept: s.connectionsOf(&service), exempt: clientset.MustParse(service.MaintenanceExcept)}
+		kept: s.connectionsOf(&service)}
 	if len(service.Routes) > 0 {
 		site.routes = routes.NewTable(service.Routes)
 	}

@@ -1,0 +1,61 @@
+package routes
+
+import (
+	"net/netip"
+	"slices"
+
+	"github.com/edgeproxy/edgeproxy/internal/clientset"
+)
+
+// Refusal is a reason why a request does not get to its Action.
+type Refusal uint8
+
+const (
+	Admitted      Refusal = iota
+	InMaintenance         // 503
+	Ambiguous             // 400
+	Denied                // 403
+	NeedsPassword         // 401, unless the request has the password of one of the Users
+)
+
+// Maintenance is an app in maintenance.
+type Maintenance struct {
+	App    string
+	Except []string // valid networks and countries that are still served
+}
+
+// Refusal returns the first reason to refuse a client, and for InMaintenance the app. closed has the apps on the
+// request's way that are in maintenance. country is "" if it is unknown.
+func (d *Decision) Refusal(client netip.Addr, country string, closed []Maintenance) (_ Refusal, app string) {
+	for _, m := range closed {
+		if !clientset.MustParse(m.Except).Contains(client, country) {
+			return InMaintenance, m.App
+		}
+	}
+	switch {
+	case d.Ambiguous:
+		return Ambiguous, ""
+	case !d.Allows(client, country):
+		return Denied, ""
+	case d.Users != nil:
+		return NeedsPassword, ""
+	}
+	return Admitted, ""
+}
+
+// WithoutAllows returns the decision for a client that passes every allow.
+func (d *Decision) WithoutAllows() *Decision {
+	open := *d
+	open.allows = nil
+	return &open
+}
+
+// AllowsNoClient reports whether two allows of the request have no client in common.
+func (d *Decision) AllowsNoClient() bool {
+	for i, allow := range d.allows {
+		if slices.ContainsFunc(d.allows[:i], allow.Disjoint) {
+			return true
+		}
+	}
+	return false
+}
