@@ -11,6 +11,7 @@
 package outcomes
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -101,11 +102,11 @@ func byApp[T interface{ Plus(T) T }](counts map[string]T, snap *mesh.Snapshot) m
 	return counts
 }
 
-// defaultApps returns up to two apps that have backends and no listener of their own.
+// defaultApps returns up to two apps that have backends, and that the default listener serves.
 func defaultApps(snap *mesh.Snapshot) (apps []string) {
 	for i := 0; i < len(snap.Backends) && len(apps) < 2; i++ {
 		b := &snap.Backends[i]
-		if !b.Deleted && !slices.Contains(apps, b.App) && snap.Closed[b.App] == "" && snap.NamedBy[b.App] == "" && len(snap.Service(b.App).Listen) == 0 {
+		if !b.Deleted && !slices.Contains(apps, b.App) && snap.Closed[b.App] == "" && cmp.Or(snap.NamedBy[b.App], snap.SiteOf[b.App]) == "" && len(snap.Service(b.App).Listen) == 0 {
 			apps = append(apps, b.App)
 		}
 	}

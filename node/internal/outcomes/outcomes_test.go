@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/internal/outcome"
+	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 	"github.com/rs/zerolog"
 )
@@ -64,6 +65,13 @@ func TestJudgement(t *testing.T) {
 		if got := judge(h.sum(shortWindow, now), h.sum(longWindow, now), nil).failing["web"]; got.Reason != c.want {
 			t.Errorf("%s: %+v, want the reason %q", name, got, c.want)
 		}
+	}
+}
+
+func TestScannersOfTheDefaultListenerAreNoClientsOfATarget(t *testing.T) {
+	snap := &mesh.Snapshot{Backends: []mesh.Backend{{App: "api"}}, SiteOf: map[string]string{"api": "web"}}
+	if apps := defaultApps(snap); apps != nil {
+		t.Errorf("the clients of the default listener count for %v", apps)
 	}
 }
 
