@@ -93,7 +93,8 @@ func serviceAt(all []Service, u *url.URL) (Service, bool) {
 	for _, name := range []string{"", host, "*." + domain, "*"} { // a service without TLS takes every host
 		for _, s := range all {
 			listens := slices.ContainsFunc(s.Listen, func(addr string) bool { return strings.HasSuffix(addr, ":"+port) })
-			if s.HTTP != "" && (name == "" && len(s.SNI) == 0 && listens || slices.Contains(s.SNI, name) && (listens || port == "80")) {
+			takesName := slices.Contains(s.SNI, name) && (u.Scheme == "https" && listens || u.Scheme == "http" && port == "80")
+			if s.HTTP != "" && (takesName || name == "" && len(s.SNI) == 0 && listens) {
 				return s, true
 			}
 		}

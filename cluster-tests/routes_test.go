@@ -4,10 +4,12 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"strings"
 	"testing"
 
+	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 )
 
@@ -31,8 +33,13 @@ func TestRoutesOfARunningPOP(t *testing.T) {
 	expectWords(t, p.MustRun(t, "probe"), "web: */api", "api-1", "web-1")
 	expectWords(t, p.MustRun(t, "history"), "routes of web: + /admin status=404")
 
+	site, err := harness.GetJSON[api.Service](p, "services/web")
+	if err != nil {
+		t.Fatal(err)
+	}
 	reader := strings.TrimSpace(p.MustRun(t, "token", "add", "viewer"))
-	for _, request := range []string{"services", "services/web", "watch", "explain?client=192.0.2.1&url=http://localhost/api"} {
+	_, port, _ := net.SplitHostPort(site.Listen[0])
+	for _, request := range []string{"services", "services/web", "watch", "explain?client=192.0.2.1&url=https://localhost:" + port + "/api"} {
 		if text := readUntil(t, "http://"+p.API+"/api/v1/"+request, reader, "X-Key"); !strings.Contains(text, "X-Key") || strings.Contains(text, "SECRET") {
 			t.Errorf("the role read gets from %s: %s", request, text)
 		}
