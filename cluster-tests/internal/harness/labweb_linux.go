@@ -39,11 +39,13 @@ func (l *Lab) TestWeb(t *testing.T) {
 		return append(inLab(filepath.Join(RepoRoot, "deploy/lab.sh")), args...)
 	}
 	waitForWeb(3, pops...)
-	stopLoad, checkDelays := startWebLoad(t, pops), watchWebDelays(t, pops)
+	stopLoad, checkDelays := startWebLoad(t, pops, false), watchWebDelays(t, pops)
 	run(script("scale", "us", "10")...)
 	waitForWeb(12, pops...)
 	run(script("scale", "us", "1")...)
 	waitForWeb(3, pops...)
+	stopLoad()
+	stopLoad = startWebLoad(t, pops, true) // the app has no container for as long as Docker takes
 	run(l.command("up", "-d", "--no-build", "--no-deps", "--force-recreate", "web-sa", "web-us", "web-eu")...)
 	waitForWeb(3, pops...)
 	checkDelays(2 * (9 + 3))
@@ -117,16 +119,24 @@ func getPage(url, backend string) error {
 	return err
 }
 
-// startWebLoad sends GET requests to every POP until stop is called. Each failure fails the test.
-func startWebLoad(t *testing.T, pops []*POP) (stop func()) {
+// backendWait is the default of backend_wait_secs.
+const backendWait = 5 * time.Second
+
+// startWebLoad sends GET requests to every POP until stop is called. Each failure fails the test. With mayGiveUp,
+// a POP may answer with its error page after a request has waited backendWait.
+func startWebLoad(t *testing.T, pops []*POP, mayGiveUp bool) (stop func()) {
 	ctx, cancel := context.WithCancel(t.Context())
 	var clients sync.WaitGroup
 	for _, p := range pops {
 		clients.Go(func() {
 			url, n := "http://"+strings.Replace(p.Listen, ":8080", ":8000", 1), 0
 			for tick := time.Tick(5 * time.Millisecond); ctx.Err() == nil; <-tick {
-				if err := getPage(url, "web-"); err != nil {
-					t.Errorf("%s: %v", time.Now().Format(time.StampMilli), err)
+				began := time.Now()
+				err := getPage(url, "web-")
+				if took := time.Since(began); err != nil && mayGiveUp && took >= backendWait && strings.Contains(err.Error(), "Request ID") {
+					t.Logf("%s has waited %s for a container in vain", p.Node, took)
+				} else if err != nil {
+					t.Errorf("%s, after %s: %v", time.Now().Format(time.StampMilli), took, err)
 					return
 				}
 				n++
