@@ -181,6 +181,10 @@ func (s *Server) deleteClientRule(w http.ResponseWriter, r *http.Request) {
 
 // Connections returns open connections.
 func (c *Client) Connections(ctx context.Context, q ConnectionQuery) (Connections, error) {
+	return call[Connections](ctx, c, http.MethodGet, "/api/v1/clients", q.parameters(), nil)
+}
+
+func (q ConnectionQuery) parameters() url.Values {
 	query := url.Values{}
 	for name, value := range map[string]string{"client": q.Client, "app": q.App, "backend": q.Backend} {
 		if value != "" {
@@ -202,7 +206,7 @@ func (c *Client) Connections(ctx context.Context, q ConnectionQuery) (Connection
 	if q.Limit > 0 {
 		query.Set("limit", strconv.Itoa(q.Limit))
 	}
-	return call[Connections](ctx, c, http.MethodGet, "/api/v1/clients", query, nil)
+	return query
 }
 
 // EndConnections closes open connections.

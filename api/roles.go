@@ -50,6 +50,8 @@ var allowedRoles = map[string][]string{
 
 	"GET /api/v1/clients":              nil, // addresses are personal data
 	"POST /api/v1/clients/end":         nil,
+	"GET /api/v1/clients/limited":      nil,
+	"POST /api/v1/clients/unban":       nil,
 	"GET /api/v1/client-rules":         nil,
 	"POST /api/v1/client-rules":        nil,
 	"DELETE /api/v1/client-rules/{id}": nil,

@@ -121,6 +121,9 @@ func ownAnswer(e *route.Explanation, d *routes.Decision, client netip.Addr, clos
 	case routes.NeedsPassword:
 		e.Conditions = append(e.Conditions, "Requests without the password of a user get 401.")
 	}
+	if len(d.Limits) > 0 {
+		e.Conditions = append(e.Conditions, "Requests beyond the rate limit get 429.")
+	}
 	switch {
 	case d.Redirect != "":
 		return "a redirect to " + d.Location(query)

@@ -43,6 +43,7 @@ type Config struct {
 	Recent    Recent
 	Traffic   TrafficSource
 	Clients   Clients
+	Limits    Limits
 	MeshFile  MeshFile
 	// DNSRecords lists and changes the records of the public zones.
 	DNSRecords DNSRecords
@@ -166,6 +167,8 @@ func (s *Server) handler() http.Handler {
 	protected.HandleFunc("POST /api/v1/apply", s.apply)
 	protected.HandleFunc("GET /api/v1/clients", s.clients)
 	protected.HandleFunc("POST /api/v1/clients/end", s.endClients)
+	protected.HandleFunc("GET /api/v1/clients/limited", s.limitedClients)
+	protected.HandleFunc("POST /api/v1/clients/unban", s.unbanClient)
 	protected.HandleFunc("GET /api/v1/client-rules", s.clientRules)
 	protected.HandleFunc("POST /api/v1/client-rules", s.setClientRule)
 	protected.HandleFunc("DELETE /api/v1/client-rules/{id}", s.deleteClientRule)

@@ -14,6 +14,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/node/internal/connections"
 	"github.com/edgeproxy/edgeproxy/node/internal/datalayer"
 	"github.com/edgeproxy/edgeproxy/node/internal/installation"
+	"github.com/edgeproxy/edgeproxy/node/internal/limits"
 	"github.com/edgeproxy/edgeproxy/node/internal/peers"
 	"github.com/edgeproxy/edgeproxy/node/internal/poplist"
 	"github.com/edgeproxy/edgeproxy/node/internal/replication"
@@ -78,6 +79,8 @@ func (p replicatedPOP) Receive(peer string, message gossip.DirectMessage) error 
 	switch {
 	case connections.IsMessage(message.Key):
 		return p.n.connections.Receive(peer, message.Key, message.Body)
+	case limits.IsMessage(message.Key):
+		return p.n.rateLimits.Receive(message.Body)
 	case p.n.rightsClient != nil:
 		return p.n.rightsClient.Receive(peer, message.Body)
 	}

@@ -37,6 +37,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/node/internal/health"
 	"github.com/edgeproxy/edgeproxy/node/internal/hostnames"
 	"github.com/edgeproxy/edgeproxy/node/internal/installation"
+	"github.com/edgeproxy/edgeproxy/node/internal/limits"
 	"github.com/edgeproxy/edgeproxy/node/internal/listeners"
 	"github.com/edgeproxy/edgeproxy/node/internal/lock"
 	"github.com/edgeproxy/edgeproxy/node/internal/loopguard"
@@ -130,6 +131,7 @@ type Node struct {
 	watchdog         *watchdog.Watchdog
 	pops             *pops.POPs
 	clientRules      *clientrules.Rules
+	rateLimits       *limits.Limits
 	connections      *connections.Connections
 	outcomes         *outcomes.Monitor
 	dnsServer        *dnsserver.Server    // nil if DNS is off

@@ -17,6 +17,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/node/internal/health"
 	"github.com/edgeproxy/edgeproxy/node/internal/hostnames"
 	"github.com/edgeproxy/edgeproxy/node/internal/installation"
+	"github.com/edgeproxy/edgeproxy/node/internal/limits"
 	"github.com/edgeproxy/edgeproxy/node/internal/listeners"
 	"github.com/edgeproxy/edgeproxy/node/internal/lock"
 	"github.com/edgeproxy/edgeproxy/node/internal/loopguard"
@@ -183,6 +184,8 @@ func (n *Node) buildProxy(context.Context) (err error) {
 	n.outcomes = outcomes.New(n.installation.Node, n.server, n.router, n.log)
 	n.warnings = n.newWarnings()
 	n.connections = connections.New(n.installation.Node, n.server, n.router, n.health, &n.drainingProcesses, &n.db, n.popTraffic, n.log)
+	n.rateLimits = limits.New(limits.Config{Self: n.installation.Node, Peers: &n.db, Paths: n.paths, Snapshot: n.router.Snapshot, MeshTime: n.meshTime},
+		n.server.RateLimits(), n.log.With().Str("component", "limits").Logger())
 	n.configure()
 	n.clientRules = clientrules.New(clientrules.Config{App: cfg.App, Now: n.meshTime, Write: n.db.Write}, n.router, n.server)
 	return nil

@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"net/netip"
+	"time"
 
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/installation"
@@ -42,6 +43,7 @@ func (p warnedPOP) Facts() warnings.Facts {
 		HTTPClients: n.server.AppsWithHTTPClients(), Certificates: n.certs.List(), Losses: n.losses.Warnings(),
 		Maintenance: n.pops.Warnings(), PublicDNS: n.dnsServer.Warnings(),
 	}
+	f.RateLimits = n.server.RateLimits().Findings(time.Now())
 	buffers := n.server.Buffers()
 	f.BufferFault, f.BufferFaultAt = buffers.Fault, buffers.FaultAt
 	if r := n.db.Replication(); r != nil {

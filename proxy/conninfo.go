@@ -19,6 +19,7 @@ type connInfo struct {
 	counters         *counters
 	service          *service // that the client connects to
 	countedByService bool
+	atLoopback       bool            // its listener is a loopback address
 	sentPlainHTTP    bool            // instead of a ClientHello, to a port with HTTPS
 	verdict          guard.Verdict   // about a trusted forwarder, see admit
 	hello            *hello          // of a TLS client, otherwise nil
@@ -88,6 +89,9 @@ const maxAttempts = 10
 
 // admit asks the guard whether the client may connect. It returns endOpen if so.
 func (c *connInfo) admit() end {
+	if c.isOwnProgram() && !c.server.guard.Denies(c.peer.Addr()) {
+		return endOpen
+	}
 	var verdict guard.Verdict
 	if c.admission, verdict = c.server.guard.Admit(c.peer.Addr(), c.started); verdict == guard.Admitted {
 		return endOpen
@@ -100,6 +104,11 @@ func (c *connInfo) admit() end {
 		return endOpen
 	}
 	return c.refuseFor(verdict)
+}
+
+// isOwnProgram reports whether the client runs on this machine and is no visitor, such as an app that reaches its database.
+func (c *connInfo) isOwnProgram() bool {
+	return c.atLoopback && c.peer.Addr().IsLoopback() && !c.local.IsValid() && c.server.settings.Load().ExemptLoopback
 }
 
 // isForwarder reports whether the client is a trusted forwarder. If its service speaks HTTP, rules and limits

@@ -45,7 +45,7 @@ type session struct {
 func (s *Server) handle(cl *clientListener, conn *net.TCPConn) {
 	c := &session{listener: cl, client: socket{connection: conn}}
 	routes := cl.port.routes.Load()
-	c.connInfo = connInfo{server: s, counters: &s.Metrics.counters, service: routes.tcp, started: time.Now()}
+	c.connInfo = connInfo{server: s, counters: &s.Metrics.counters, service: routes.tcp, started: time.Now(), atLoopback: cl.loopback}
 	settings := s.settings.Load()
 	c.peer = unmap(conn.RemoteAddr().(*net.TCPAddr).AddrPort())
 

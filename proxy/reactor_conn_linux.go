@@ -76,7 +76,7 @@ func (w *worker) begin(fd int32, peer netip.AddrPort) {
 	id, generation, c := w.conns.Get()
 	*c = conn{key: key{id, generation}}
 	routes := w.group.listener.port.routes.Load()
-	c.connInfo = connInfo{server: w.server, counters: w.counters, service: routes.tcp, peer: peer, started: w.now}
+	c.connInfo = connInfo{server: w.server, counters: w.counters, service: routes.tcp, peer: peer, started: w.now, atLoopback: w.group.listener.loopback}
 	if c.service == nil {
 		c.service = &noService
 	}

@@ -37,7 +37,7 @@ type group struct {
 func (s *Server) serveReactor(ctx context.Context, ln *net.TCPListener, port *Port, siblings []*net.TCPListener) error {
 	cutoff, cutNow := context.WithCancel(context.WithoutCancel(ctx))
 	defer cutNow()
-	g := &group{server: s, listener: clientListener{primary: ln, port: port, cutoff: cutoff}, shareOnly: s.listeners.isDetached(ln)}
+	g := &group{server: s, listener: clientListener{primary: ln, loopback: isLoopback(ln), port: port, cutoff: cutoff}, shareOnly: s.listeners.isDetached(ln)}
 	if err := g.listen(ln, siblings); err != nil {
 		for _, l := range append(siblings, ln) {
 			l.Close() // some may be closed already

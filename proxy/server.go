@@ -38,6 +38,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/geo"
+	"github.com/edgeproxy/edgeproxy/internal/ratelimit"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/access"
 	"github.com/edgeproxy/edgeproxy/proxy/guard"
@@ -71,6 +72,7 @@ type Settings struct {
 	// cannot take the descriptors that the rest of the process needs. 0: no limit.
 	MaxConnections int
 	Guard          guard.Rules // which clients may connect; the address in a PROXY header counts
+	ExemptLoopback bool        // the limits of Guard skip loopback clients at a loopback listener, unless a PROXY header names them
 	PinWorkers     bool        // keep each worker of the epoll relay on its own CPU while all are busy
 
 	// Descriptors is the number of file descriptors for clients, their connections to backends and the files of their
@@ -201,11 +203,15 @@ func (s *Server) Configure(settings Settings) {
 	settings = settings.withDefaults()
 	s.settings.Store(&settings)
 	s.guard.Set(settings.Guard)
+	s.web.RateLimits.SetPrefix(settings.Guard.IPv4Bits, settings.Guard.IPv6Bits)
 	s.web.Configure(web.Settings{ConnectTimeout: settings.ConnectTimeout, Attempts: settings.Attempts, BackendWait: settings.BackendWait,
 		IdleTimeout: settings.IdleTimeout, ClientIdle: settings.HTTPIdleTimeout, BodyTimeout: settings.HTTPBodyTimeout,
 		AccessLog: settings.AccessLog, Forwarders: settings.Forwarders})
 	s.groups.wake()
 }
+
+// RateLimits returns the counts for the rate limits of routes, for the POP that shares them with others.
+func (s *Server) RateLimits() *ratelimit.Table { return s.web.RateLimits }
 
 // SetAccess changes the rules that all POPs share, for connections accepted from now on.
 func (s *Server) SetAccess(r *access.Rules) { s.access.Store(r) }
@@ -245,16 +251,19 @@ func Listen(ctx context.Context, addr string) (*net.TCPListener, error) {
 
 // clientListener is one listener with the connections that it accepted.
 type clientListener struct {
-	primary *net.TCPListener // identifies it in Files, Serving and GiveAway
-	port    *Port
-	cutoff  context.Context   // ends when the remaining connections must be closed
-	serving sync.WaitGroup    // goroutines that serve its connections
-	jobs    chan *net.TCPConn // to an idle worker, if there is one
-	idle    atomic.Int32      // number of idle workers
+	loopback bool             // only this machine reaches it
+	primary  *net.TCPListener // identifies it in Files, Serving and GiveAway
+	port     *Port
+	cutoff   context.Context   // ends when the remaining connections must be closed
+	serving  sync.WaitGroup    // goroutines that serve its connections
+	jobs     chan *net.TCPConn // to an idle worker, if there is one
+	idle     atomic.Int32      // number of idle workers
 
 	startWeb sync.Once
 	web      *web.Listener // nil until the first HTTP client
 }
+
+func isLoopback(ln *net.TCPListener) bool { return ln.Addr().(*net.TCPAddr).IP.IsLoopback() }
 
 // Serve accepts connections on ln and serves them as the port defines, until ctx ends
 // or the port is closed. siblings are further listeners at the same address, from
@@ -287,7 +296,7 @@ func (s *Server) Waiting(ln *net.TCPListener) bool {
 func (s *Server) serveGoroutines(ctx context.Context, ln *net.TCPListener, port *Port, siblings []*net.TCPListener) error {
 	cutoff, cutNow := context.WithCancel(context.WithoutCancel(ctx)) // open connections go on after ctx has ended
 	defer cutNow()
-	cl := &clientListener{primary: ln, port: port, cutoff: cutoff, jobs: make(chan *net.TCPConn)}
+	cl := &clientListener{primary: ln, loopback: isLoopback(ln), port: port, cutoff: cutoff, jobs: make(chan *net.TCPConn)}
 
 	defer s.startSweeping()()
 	accepts, stop := context.WithCancel(ctx)

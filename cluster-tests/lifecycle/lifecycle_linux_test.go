@@ -46,6 +46,7 @@ var groups = map[string][]event{
 		{"crash with routes", crashOne},
 		{"restart while cut off with routes", restartCutOff},
 		{"POP added with routes", addPOP},
+		{"unban", unbanIntruders},
 		{"rollback with routes", rollBackWithRoutes},
 	},
 	"faults": {

@@ -28,7 +28,7 @@ once.` + runningHelp,
   edgeproxy client end --client 203.0.113.0/24 --all-pops`,
 	})
 	t.addRunningFlags(cmd.PersistentFlags())
-	cmd.AddCommand(t.listClients(), t.endClients(), t.ruleCommand("deny"), t.ruleCommand("allow"), t.listRules(), t.removeRule())
+	cmd.AddCommand(t.listClients(), t.endClients(), t.unbanClient(), t.ruleCommand("deny"), t.ruleCommand("allow"), t.listRules(), t.removeRule())
 	return cmd
 }
 
@@ -42,23 +42,33 @@ func addConnectionFlags(fs *pflag.FlagSet, q *api.ConnectionQuery) {
 
 func (t *target) listClients() *cobra.Command {
 	var q api.ConnectionQuery
-	by := ""
+	by, limited := "", false
 	cmd := &cobra.Command{
 		Use:        "list",
 		SuggestFor: []string{"ls", "show"},
-		Short:      "List the open connections",
+		Short:      "List the open connections, or the clients at a rate limit",
 		Long: `Lists the open connections, newest first. --by client shows the number of
 connections per client address (for IPv6, per /64), highest first. With
---all-pops, each other POP sends up to 1000 lines.`,
+--all-pops, each other POP sends up to 1000 lines.
+
+--limited lists the clients that the rate limits of routes refuse or have
+banned, with the time that they must wait. Each POP knows those of all POPs.`,
 		Example: `  edgeproxy client list --app web
-  edgeproxy client list --by client --all-pops`,
+  edgeproxy client list --by client --all-pops
+  edgeproxy client list --limited`,
 		Args: checkArgs(), ValidArgsFunction: cobra.NoFileCompletions,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if by != "" && by != "client" {
 				return usagef("--by: %q is invalid; the only value is client", by)
 			}
+			if limited && q.Backend != "" {
+				return usagef("--backend: limited clients reach no backend; leave it out, or give --app")
+			}
 			q.ByClient = by != ""
 			return t.callPOP(cmd, func(ctx context.Context, pop *api.Client) error {
+				if limited {
+					return t.listLimited(ctx, pop, q)
+				}
 				list, err := pop.Connections(ctx, q)
 				if err != nil {
 					return withFlagName(err)
@@ -73,6 +83,7 @@ connections per client address (for IPv6, per /64), highest first. With
 	}
 	addConnectionFlags(cmd.Flags(), &q)
 	cmd.Flags().StringVar(&by, "by", "", "show the number of connections per `client` address")
+	cmd.Flags().BoolVar(&limited, "limited", false, "list the clients that rate limits refuse, instead of connections")
 	cmd.Flags().IntVar(&q.Limit, "limit", 0, "maximum `number` of lines (default 1000)")
 	return cmd
 }
@@ -151,7 +162,7 @@ func (t *target) ruleCommand(action string) *cobra.Command {
 	var lasts time.Duration
 	cmd := &cobra.Command{
 		Use:        action + " CLIENTS",
-		SuggestFor: map[string][]string{"deny": {"block", "ban"}, "allow": {"permit", "unblock", "unban"}}[action],
+		SuggestFor: map[string][]string{"deny": {"block", "ban"}, "allow": {"permit", "unblock"}}[action],
 		Short:      map[string]string{"deny": "Block clients on all POPs", "allow": "Add a rule that exempts clients from a deny rule"}[action],
 		Long: `CLIENTS is a network such as 203.0.113.0/24, an address, a country such as BR,
 or all. The most specific rule wins: the longest network prefix, then the

@@ -8,15 +8,17 @@ import (
 	"strings"
 
 	"github.com/edgeproxy/edgeproxy/internal/clientset"
+	"github.com/edgeproxy/edgeproxy/internal/ratelimit"
 )
 
 // Decision has the merged settings of the routes that match a request. The zero value sends it to the site's app unchanged.
 type Decision struct {
 	Ambiguous bool // apps can read the path or the host in two ways, so the request must be refused
 	Action
-	Rest            string // of the escaped path, below the route of the Action
-	Users           []User // nil if no password is needed
-	MaxBody         int64  // 0: no limit
+	Rest            string            // of the escaped path, below the route of the Action
+	Limits          []ratelimit.Limit // the last one that counts the method decides
+	Users           []User            // nil if no password is needed
+	MaxBody         int64             // 0: no limit
 	RequestHeaders  []Header
 	ResponseHeaders []Header
 
@@ -51,6 +53,7 @@ type rule struct {
 	depth             int // segments of its path
 	action            *Action
 	allow             *clientset.Sets
+	limits            *[]ratelimit.Limit // at most one
 	users             *[]User
 	maxBody           *int64
 	request, response []Header
@@ -71,6 +74,11 @@ func newRule(r Route) *rule {
 	}
 	if r.Value("allow") != "" {
 		c.allow = new(clientset.MustParse(on("allow")))
+	}
+	if limit, has := r.Limit(); has {
+		c.limits, c.restricts = &[]ratelimit.Limit{limit}, true
+	} else if r.Value("rate_limit") == Off {
+		c.limits = new([]ratelimit.Limit)
 	}
 	if r.Value("user") != "" {
 		c.users = new([]User)
@@ -104,6 +112,7 @@ func decide(hits []hit, path string) Decision {
 	var acting *rule
 	for _, h := range hits {
 		d.addRestrictions(h)
+		d.addLimit(h)
 		if h.replacesAction(acting) {
 			acting = h.rule
 		}
@@ -135,6 +144,17 @@ func (d *Decision) addRestrictions(h hit) {
 	}
 	if h.users != nil && (*h.users != nil || !h.onlyRestricts) {
 		d.Users = *h.users
+	}
+}
+
+// addLimit applies the rate limit of a route. If it counts only some methods, that of a shorter path counts the others.
+func (d *Decision) addLimit(h hit) {
+	switch {
+	case h.limits == nil, *h.limits == nil && h.onlyRestricts:
+	case *h.limits != nil && (*h.limits)[0].Methods != "":
+		d.Limits = slices.Concat(d.Limits, *h.limits)
+	default:
+		d.Limits = *h.limits
 	}
 }
 

@@ -11,6 +11,7 @@ var (
 	descRequests    = desc("http_requests_total", "Requests to an HTTP service, by status class, 1xx to 5xx. A client that disconnected counts as 4xx.", "app", "class")
 	descRequestTime = desc("http_request_duration_seconds", "Time from the header of a request to the header of its response.", "app")
 	descRetries     = desc("http_retries_total", "Times that a request was tried again after a backend had failed.", "app")
+	descLimited     = desc("http_limited_total", "Requests that got status 429 from the rate limit or the ban of a route.", "app")
 	descReplays     = desc("http_replays_total", "Requests that were replayed elsewhere because the app answered with the header Fly-Replay.", "app")
 
 	descGzipIn      = desc("http_compression_input_bytes_total", "Bytes of responses that the POP has compressed, before compression.", "app")
@@ -31,6 +32,7 @@ func (c *collector) requests(counter func(*prometheus.Desc, float64, ...string),
 			counter(descRequests, float64(count), app, strconv.Itoa(i+1)+"xx")
 		}
 		counter(descRetries, float64(st.Retries), app)
+		counter(descLimited, float64(st.Limited), app)
 		counter(descReplays, float64(st.Replays), app)
 		counter(descGzipIn, float64(st.GzipIn), app)
 		counter(descGzipOut, float64(st.GzipOut), app)

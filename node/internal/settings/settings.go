@@ -65,6 +65,7 @@ func Proxy(cfg *config.Config, listeners int) proxy.Settings {
 		MaxConnections: maxConnections(cfg.MaxConnections, listeners),
 		Descriptors:    clientDescriptors(listeners),
 		PinWorkers:     pinsWorkers(cfg.PinWorkers, "/proc/self/status"),
+		ExemptLoopback: true,
 		Guard: guard.Rules{
 			Allow: cfg.AllowClients, Deny: cfg.DenyClients,
 			Connections: cfg.ClientConnections, Rate: cfg.ClientRate,

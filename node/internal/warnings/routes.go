@@ -18,6 +18,7 @@ import (
 var routeKinds = []kind{
 	{id: "routes-ignored", severity: outage, command: "edgeproxy pop list", find: routesIgnored},
 	{id: "route-bypassed", severity: risk, command: "edgeproxy route list", find: func(v *view) []api.Warning { return bypasses(v.snap) }},
+	{id: "limit-hits-visitors", severity: risk, command: "edgeproxy client list --limited", local: true, polled: true, find: limitsHitVisitors},
 	{id: "site-in-maintenance", severity: advice, find: sitesInMaintenance},
 }
 
@@ -30,6 +31,17 @@ func routesIgnored(v *view) (all []api.Warning) {
 		if pops := v.pops.Lacking(poplist.Ability(schema.Ability("services", "restrict_private"))); len(pops) > 0 {
 			all = append(all, api.Warning{App: s.App, Text: fmt.Sprintf("POP %s is too old to know routes, and serves every path of %s to every client; upgrade or stop that POP", Names(pops), s.App)})
 		}
+	}
+	return all
+}
+
+func limitsHitVisitors(v *view) (all []api.Warning) {
+	for _, f := range v.RateLimits {
+		text := "refuses most of its clients; raise it, unless they are an attack"
+		if f.Hidden {
+			text = "refuses requests that carry X-Forwarded-For, and counts all visitors of a proxy as one client; if that proxy is your CDN, add its networks to trusted_forwarders"
+		}
+		all = append(all, api.Warning{App: f.App, Subject: f.App + " " + f.Route, Text: fmt.Sprintf("%s: the rate limit of %s %s", f.App, f.Route, text)})
 	}
 	return all
 }

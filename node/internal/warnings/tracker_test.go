@@ -17,6 +17,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/frontdoor"
 	"github.com/edgeproxy/edgeproxy/geo"
 	"github.com/edgeproxy/edgeproxy/internal/outcome"
+	"github.com/edgeproxy/edgeproxy/internal/ratelimit"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/health"
 	"github.com/edgeproxy/edgeproxy/node/internal/outcomes"
@@ -167,6 +168,7 @@ var causes = map[string]func(*fakePOP){
 		p.addService("web", ":80", "http", "1.1", "restrict_routes", "/a status=404")
 		p.addService("side", ":81", "http", "1.1", "restrict_routes", "/web to=web strip")
 	},
+	"limit-hits-visitors": func(p *fakePOP) { p.facts.RateLimits = []ratelimit.Finding{{Hidden: true}} },
 	"site-in-maintenance": func(p *fakePOP) { p.addService("web", ":80", "http", "1.1", "restrict_maintenance", "on") },
 	"apps-mixed": func(p *fakePOP) {
 		p.facts.Listener.Addr = ":8080"

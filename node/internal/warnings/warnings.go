@@ -21,6 +21,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/frontdoor"
+	"github.com/edgeproxy/edgeproxy/internal/ratelimit"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/health"
 	"github.com/edgeproxy/edgeproxy/node/internal/outcomes"
@@ -104,6 +105,7 @@ type Facts struct {
 	HTTPClients       []string // see proxy.Server.AppsWithHTTPClients
 	BufferFault       error    // why a body could last not wait in a file
 	BufferFaultAt     time.Time
+	RateLimits        []ratelimit.Finding
 	Certificates      []api.Certificate
 	Losses            []api.AppWarning
 	Maintenance       []api.Warning

@@ -31,6 +31,7 @@ var (
 	errTooLarge    = &failure{http.StatusRequestEntityTooLarge, "the body of the request is too large"}
 	errMisdirected = &failure{http.StatusMisdirectedRequest, "this host name needs a separate connection"}
 	errTooMany     = &failure{http.StatusTooManyRequests, "your IP address sends too many requests"}
+	errRateLimit   = &failure{http.StatusTooManyRequests, "your IP address has sent too many requests for this page; try again later"}
 	errLoginsBusy  = &failure{http.StatusTooManyRequests, "too many passwords wait to be checked"}
 	errHeaderSize  = &failure{http.StatusRequestHeaderFieldsTooLarge, fmt.Sprintf("the header of the request is larger than %d KB", maxHeaderBytes>>10)}
 	errClientLeft  = &failure{statusClientLeft, "the client closed the connection"}

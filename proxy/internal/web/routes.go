@@ -5,10 +5,12 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"math"
 	"net/http"
 	"strconv"
 	"strings"
 
+	"github.com/edgeproxy/edgeproxy/internal/ratelimit"
 	"github.com/edgeproxy/edgeproxy/internal/rawurl"
 	"github.com/edgeproxy/edgeproxy/internal/routes"
 	"github.com/edgeproxy/edgeproxy/mesh"
@@ -78,14 +80,19 @@ var refusalHeaders = map[*failure]http.Header{
 
 // refusal returns why the request may not go on, or nil.
 func (x *exchange) refusal() *failure {
-	switch why, _ := x.rules.Refusal(x.route.Client.Addr(), x.route.Country, x.maintenance()); why {
+	why, _ := x.rules.Refusal(x.route.Client.Addr(), x.route.Country, x.maintenance())
+	switch why {
 	case routes.InMaintenance:
 		return errMaintenance
 	case routes.Ambiguous:
 		return errAmbiguous
 	case routes.Denied:
 		return errDenied
-	case routes.NeedsPassword:
+	}
+	if x.rules.Limits != nil && !x.passesLimit() {
+		return errRateLimit
+	}
+	if why == routes.NeedsPassword {
 		if f := x.checkLogin(); f != nil {
 			return f
 		}
@@ -94,6 +101,20 @@ func (x *exchange) refusal() *failure {
 		return errTooLarge
 	}
 	return nil
+}
+
+// passesLimit counts the request for its rate limit. If it may not pass, it sets Retry-After.
+func (x *exchange) passesLimit() bool {
+	r := ratelimit.Request{App: x.entry.service.App, Method: x.request.Method, Client: x.route.Client.Addr()}
+	if named := x.request.Header["X-Forwarded-For"]; named != nil && x.route.Client == x.client.peer {
+		r.Visitor = named[len(named)-1]
+	}
+	wait := x.server.RateLimits.Take(r, x.rules.Limits, x.started)
+	if wait > 0 {
+		x.entry.counters.limited.Add(1)
+		x.response.Header().Set("Retry-After", strconv.Itoa(int(math.Ceil(wait.Seconds()))))
+	}
+	return wait == 0
 }
 
 // maintenance returns the apps in maintenance among the site, the route's target, and the apps of its --to.

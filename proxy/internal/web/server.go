@@ -10,7 +10,7 @@
 // A request goes through these steps:
 //
 //  1. Find its site by the header Host, and its client behind trusted forwarders (exchange.go).
-//  2. Follow the site's routes, which may answer it or name another app (routes.go, login.go).
+//  2. Follow the site's routes, which may refuse or answer it, or name another app (routes.go, login.go).
 //  3. Read its body, if that is short or the service buffers (upload.go).
 //  4. Remove the headers that only a POP may set, and set them (headers.go).
 //  5. Pick a backend and send the request. If that fails and it is safe, try the next (send.go).
@@ -34,6 +34,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/geo"
 	"github.com/edgeproxy/edgeproxy/internal/outcome"
+	"github.com/edgeproxy/edgeproxy/internal/ratelimit"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/guard"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/gzipstream"
@@ -118,7 +119,8 @@ func (s *Settings) Forwards(addr netip.Addr) bool {
 
 // Server holds what all sites and listeners of a POP share. It is safe for concurrent use.
 type Server struct {
-	Outcomes outcome.Apps // of requests; package proxy adds those of connections
+	Outcomes   outcome.Apps // of requests; package proxy adds those of connections
+	RateLimits *ratelimit.Table
 
 	cfg        Config
 	settings   atomic.Pointer[Settings]
@@ -135,7 +137,7 @@ type Server struct {
 // NewServer returns a server. Call Configure before its first client.
 func NewServer(cfg Config, log zerolog.Logger) *Server {
 	return &Server{cfg: cfg, log: log, sampledLog: log.Sample(&zerolog.BurstSampler{Burst: 10, Period: time.Second}),
-		logins: newLogins(), counters: map[string]*counters{}, connections: map[connectionsKey]*connections{}}
+		RateLimits: ratelimit.NewTable(time.Now()), logins: newLogins(), counters: map[string]*counters{}, connections: map[connectionsKey]*connections{}}
 }
 
 // Configure changes the settings for requests that begin from now on.

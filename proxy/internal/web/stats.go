@@ -19,6 +19,7 @@ type Stats struct {
 	Durations        [len(DurationBounds) + 1]uint64 // by DurationBounds; the last bucket has no upper bound
 	DurationSum      time.Duration
 	Retries, Replays uint64
+	Limited          uint64 // requests that a rate limit has refused
 
 	GzipIn, GzipOut uint64 // bytes before and after compression
 	GzipSkipped     uint64 // answers that were not compressed because all compressors were in use
@@ -30,6 +31,7 @@ type counters struct {
 	durations        [len(DurationBounds) + 1]atomic.Uint64
 	durationSum      atomic.Int64
 	retries, replays atomic.Uint64
+	limited          atomic.Uint64
 
 	gzipIn, gzipOut, gzipSkipped atomic.Uint64
 }
@@ -65,7 +67,7 @@ func (s *Server) Stats() map[string]Stats {
 	defer s.mu.Unlock()
 	all := make(map[string]Stats, len(s.counters))
 	for app, c := range s.counters {
-		st := Stats{DurationSum: time.Duration(c.durationSum.Load()), Retries: c.retries.Load(), Replays: c.replays.Load(),
+		st := Stats{DurationSum: time.Duration(c.durationSum.Load()), Retries: c.retries.Load(), Replays: c.replays.Load(), Limited: c.limited.Load(),
 			GzipIn: c.gzipIn.Load(), GzipOut: c.gzipOut.Load(), GzipSkipped: c.gzipSkipped.Load()}
 		for i := range st.Classes {
 			st.Classes[i] = c.classes[i].Load()

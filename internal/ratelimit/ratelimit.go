@@ -1,0 +1,226 @@
+// Package ratelimit counts the requests of each client for the rate limits of routes, and holds the bans.
+//
+//	t := ratelimit.NewTable(now)
+//	wait := t.Take(ratelimit.Request{App: "web", Client: addr, Method: "POST"}, limits, now) // 0: it may pass
+//	report := t.News(now) // for the other POPs, when t.Due() says so
+//	t.Merge(report, now)  // of another POP
+//
+// Each client has a bucket for each limit. It holds Limit.Requests, and refills evenly over Limit.Period (GCRA).
+// The requests that other POPs have admitted are taken from it too, so it can go into debt (report.go). A client
+// that keeps trying is banned (bans.go).
+//
+// A POP decides alone and at once. Memory is bounded: a new client replaces one whose bucket is nearly full, so a
+// flood of addresses gets no client refused. The package has no clock and does no I/O.
+package ratelimit
+
+import (
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/wakeup"
+)
+
+// Bounds of one POP. docs/reference/routes.md states them.
+const (
+	maxBuckets = 1 << 16
+	maxBans    = 10_000
+	maxLifts   = 1000
+)
+
+// evictionSample is the number of buckets of which the fullest makes room for a new one.
+const evictionSample = 8
+
+// Limit is the rate limit of a route. A limit that differs in any field has other buckets and bans.
+type Limit struct {
+	Route    string        `json:"route"`
+	Requests int           `json:"requests"`
+	Period   time.Duration `json:"period"`
+	Methods  string        `json:"methods,omitempty"` // that count, in upper case and separated by commas; "": all
+	Ban      time.Duration `json:"ban,omitempty"`     // 0: none
+}
+
+// counts reports whether requests with a method count. It ignores case, as some apps do.
+func (l *Limit) counts(method string) bool {
+	for counted := range strings.SplitSeq(l.Methods, ",") {
+		if counted == "" || strings.EqualFold(counted, method) || counted == "GET" && strings.EqualFold(method, "HEAD") {
+			return true
+		}
+	}
+	return false
+}
+
+// interval returns the time in which a bucket gets one request back.
+func (l *Limit) interval() time.Duration { return l.Period / time.Duration(l.Requests) }
+
+// SiteLimit is a limit with the app of its site.
+type SiteLimit struct {
+	App string `json:"app"`
+	Limit
+}
+
+// Request is a request to a site.
+type Request struct {
+	App, Method string
+	Client      netip.Addr
+	Visitor     string // the client that a proxy names which is no trusted forwarder, or ""
+}
+
+// Table has the buckets and bans of a POP. It is safe for concurrent use.
+type Table struct {
+	start time.Time
+	due   chan struct{}
+
+	mu         sync.Mutex
+	prefix     [2]int        // the bits of an IPv4 and an IPv6 address that make a client
+	pops       int           // that count together, with this one
+	meshOffset time.Duration // from the callers' clock to mesh time
+	limits     map[SiteLimit]*limitState
+	buckets    map[key]bucket
+	toReport   map[key]struct{} // buckets with enough unreported requests
+	bans       map[key]meshMillis
+	lifts      map[netip.Prefix]meshMillis
+	newBans    []key
+}
+
+type limitState struct {
+	SiteLimit
+	crowd crowd
+}
+
+type key struct {
+	limit  *limitState
+	client netip.Addr // the first address of its prefix
+}
+
+type bucket struct {
+	fullAt     time.Duration // since Table.start
+	unreported int32         // requests that this POP has admitted
+	refused    int32         // requests since it was last full
+}
+
+// NewTable returns an empty table. now must not be after any time that is passed later.
+func NewTable(now time.Time) *Table {
+	return &Table{start: now, due: make(chan struct{}, 1), prefix: [2]int{32, 64}, pops: 1, limits: map[SiteLimit]*limitState{},
+		buckets: map[key]bucket{}, toReport: map[key]struct{}{}, bans: map[key]meshMillis{}, lifts: map[netip.Prefix]meshMillis{}}
+}
+
+// SetPrefix sets how many bits of an address make a client. 0 keeps a value.
+func (t *Table) SetPrefix(ipv4, ipv6 int) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if ipv4 > 0 && ipv4 <= 32 {
+		t.prefix[0] = ipv4
+	}
+	if ipv6 > 0 && ipv6 <= 128 {
+		t.prefix[1] = ipv6
+	}
+}
+
+// clientLocked returns the prefix that counts as one client with an address.
+func (t *Table) clientLocked(addr netip.Addr) netip.Prefix {
+	addr = addr.Unmap().WithZone("")
+	if addr.Is4() {
+		return netip.PrefixFrom(addr, t.prefix[0]).Masked()
+	}
+	return netip.PrefixFrom(addr, t.prefix[1]).Masked()
+}
+
+// Take returns 0 if a request may pass, and otherwise the time after which the client may try again. The last of the
+// limits that counts its method decides. A ban by one after that holds too.
+func (t *Table) Take(r Request, limits []Limit, now time.Time) (wait time.Duration) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	client := t.clientLocked(r.Client).Addr()
+	for _, limit := range slices.Backward(limits) {
+		k := key{t.stateLocked(SiteLimit{r.App, limit}), client}
+		wait = t.banLeftLocked(k, now)
+		if wait == 0 && !limit.counts(r.Method) {
+			continue
+		}
+		if wait == 0 {
+			wait = t.takeLocked(k, now)
+		}
+		k.limit.crowd.add(client, r.Visitor, wait > 0, now)
+		break
+	}
+	return wait
+}
+
+func (t *Table) stateLocked(limit SiteLimit) *limitState {
+	state := t.limits[limit]
+	if state == nil {
+		state = &limitState{SiteLimit: limit}
+		t.limits[limit] = state
+	}
+	return state
+}
+
+// takeLocked takes one request from a bucket, or returns the time until it has one.
+func (t *Table) takeLocked(k key, now time.Time) time.Duration {
+	b, limit := t.bucketLocked(k, now), k.limit
+	wait := t.waitLocked(limit, b, now)
+	if wait == 0 {
+		b.fullAt, b.unreported = b.fullAt+limit.interval(), b.unreported+1
+		// The unreported requests of all POPs stay below a quarter of the limit.
+		if t.pops > 1 && int(b.unreported) >= limit.Requests/(4*t.pops) {
+			t.toReport[k] = struct{}{}
+			wakeup.Send(t.due)
+		}
+	} else if b.refused = min(b.refused+1, int32(limit.Requests)); int(b.refused) == limit.Requests && t.banLocked(k, now) {
+		b.refused, wait = 0, max(wait, limit.Ban)
+	}
+	t.buckets[k] = b
+	return wait
+}
+
+// waitLocked returns the time until a bucket has a request, or 0 if it has one.
+func (t *Table) waitLocked(limit *limitState, b bucket, now time.Time) time.Duration {
+	return max(b.fullAt+limit.interval()-limit.Period-now.Sub(t.start), 0)
+}
+
+// bucketLocked returns the bucket of a client. If there is none, it makes room to store one.
+func (t *Table) bucketLocked(k key, now time.Time) bucket {
+	b, exists := t.buckets[k]
+	if !exists && len(t.buckets) >= maxBuckets {
+		t.evictLocked(now)
+	}
+	if age := now.Sub(t.start); b.fullAt <= age {
+		return bucket{fullAt: age}
+	}
+	return b
+}
+
+// evictLocked removes the fullest of a few buckets.
+func (t *Table) evictLocked(now time.Time) {
+	var fullest key
+	leastUsed, looked := 0.0, 0
+	for k, b := range t.buckets { // in random order
+		if used := float64(b.fullAt-now.Sub(t.start)) / float64(k.limit.Period); looked == 0 || used < leastUsed {
+			fullest, leastUsed = k, used
+		}
+		if looked++; looked == evictionSample {
+			break
+		}
+	}
+	delete(t.buckets, fullest)
+	delete(t.toReport, fullest)
+}
+
+// Sweep forgets full buckets, bans that have ended, and all about limits that are not among these.
+func (t *Table) Sweep(limits map[SiteLimit]bool, now time.Time) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	maps.DeleteFunc(t.limits, func(limit SiteLimit, _ *limitState) bool { return !limits[limit] })
+	isGone := func(k key) bool { return t.limits[k.limit.SiteLimit] != k.limit }
+	maps.DeleteFunc(t.buckets, func(k key, b bucket) bool { return b.fullAt <= now.Sub(t.start) || isGone(k) })
+	maps.DeleteFunc(t.bans, func(k key, _ meshMillis) bool { return t.banLeftLocked(k, now) == 0 || isGone(k) })
+	var longestBan time.Duration
+	for limit := range limits {
+		longestBan = max(longestBan, limit.Ban)
+	}
+	maps.DeleteFunc(t.lifts, func(_ netip.Prefix, at meshMillis) bool { return t.sinceLocked(at, now) > longestBan })
+}
