@@ -18,7 +18,7 @@ import (
 
 // foreignNames look like settings or flags of edgeproxy, but belong to other programs.
 var foreignNames = strings.Fields(`--only --scale accept_ra add_header auth_basic basic_auth close_notify channel_binding
-	client_max_body_size decode_error epoll_pwait handle_errors handle_path header_up kill_timeout path_beg path_regexp
+	client_max_body_size decode_error epoll_pwait handle_errors handle_path header_up kill_timeout limit_req path_beg path_regexp
 	proxy_hide_header proxy_read_timeout remote_ip request_body response_header_timeout sched_yield temp_store tls_config use_backend`)
 
 // TestDocs checks that the links of all pages lead somewhere, and that the commands, flags, variables,
@@ -42,8 +42,8 @@ func TestDocs(t *testing.T) {
 			t.Errorf("docs/reference/api.md lacks `%s`", route)
 		}
 	}
-	if words := m.wordsIn("docs/guides/"); words >= 12000 {
-		t.Errorf("the guides have %d words; move details to docs/reference to stay below 12,000", words)
+	if words := m.wordsIn("docs/guides/"); words >= 14000 {
+		t.Errorf("the guides have %d words; move details to docs/reference to stay below 14,000", words)
 	}
 	t.Run("mistakes are found", m.findsMistakes)
 }

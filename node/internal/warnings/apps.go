@@ -27,6 +27,7 @@ var appKinds = []kind{
 	{id: "fallback-in-use", severity: risk, command: "edgeproxy backend list", aboutBackends: true, find: fallbacksInUse},
 	{id: "certificate", severity: risk, local: true, polled: true, find: func(v *view) []api.Warning { return certificates.Warnings(v.Certificates, v.now) }},
 	{id: "buffers-full", severity: risk, local: true, polled: true, find: buffersFull},
+	{id: "app-opened", severity: risk, command: "edgeproxy client rules", find: func(v *view) []api.Warning { return Openings(v.snap, v.MeshTime) }},
 	{id: "apps-mixed", severity: risk, find: appsMixed},
 	{id: "backend-of-a-lost-pop", severity: risk, find: strandedBackends},
 	{id: "backend-without-pop", severity: risk, find: backendsWithoutPOP},

@@ -84,3 +84,16 @@ func unusable(id string) func(*view) []api.Warning {
 		return all
 	}
 }
+
+// Openings warns of apps that deny all clients, and that a rule for every app opens to some.
+func Openings(snap *mesh.Snapshot, now time.Time) (all []api.Warning) {
+	for _, o := range clientrules.Openings(snap.ClientRules, now) {
+		var clients []string
+		for _, c := range o.Clients {
+			clients = append(clients, c.String())
+		}
+		all = append(all, api.Warning{App: o.App, Text: fmt.Sprintf("app %s denies all clients, but a rule without --app opens it to %s; "+
+			"give that rule the app that it is meant for, or close it again: edgeproxy client deny %s --app %s", o.App, Names(clients), clients[0], shellword.Quote(o.App))})
+	}
+	return all
+}
