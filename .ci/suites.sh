@@ -223,7 +223,7 @@ life_cycle_faults() {
 namespaces() {
 	apt-get install -y -qq --no-install-recommends bird2 frr >/dev/null
 	EDGEPROXY_TEST=netns,long retest '-run=^(TestPartition|TestKilledWhileWritten|TestKeyRotation|TestAwayForTooLong|TestBackendKilled|TestAppOnOwnMachine|TestAnycast|TestAnycastFaultEverywhere|TestPrivateMachine)$' ./cluster-tests
-	EDGEPROXY_TEST=netns,long retest '-run=^(TestNewAddress|TestPeerOfOtherFamily|TestBackendsOfLostPOP|TestDrainResetsBehindPOP|TestNoPathToSilentPOP)$' ./cluster-tests
+	EDGEPROXY_TEST=netns,long retest '-run=^(TestNewAddress|TestPeerOfOtherFamily|TestBackendsOfLostPOP|TestDrainResetsBehindPOP|TestNoPathToSilentPOP|TestPOPsBehindNAT)$' ./cluster-tests
 	EDGEPROXY_TEST=netns,long retest '-run=^(TestTwoCoasts|TestFullCoastOverflows|TestTenPOPsAndThirtyCountries)$' ./cluster-tests
 	EDGEPROXY_TEST=netns retest '-run=^TestScenarios$/^netns$' ./cluster-tests
 }

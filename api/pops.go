@@ -30,6 +30,8 @@ type POPInfo struct {
 	Addrs    []netip.Addr `json:"addrs,omitempty"`    // for clients: its public addresses, or else the advertised one
 	Listen   string       `json:"listen,omitempty"`   // its default listener: host:port
 	Position []float64    `json:"position,omitempty"` // latitude and longitude
+
+	BehindNAT bool `json:"behind_nat,omitempty"` // other POPs cannot dial it, and it has no public address for clients
 }
 
 // Drain is the body of POST /api/v1/pops/{node}/drain.

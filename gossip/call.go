@@ -23,9 +23,7 @@ const callTimeout = 15 * time.Second
 // of that function as text. request is called after the handshake, with the identity that the peer has
 // proved. Neither side asks Config.Admit.
 func (m *Replicator) Call(ctx context.Context, peer Peer, request func(identity.Peer) ([]byte, error)) error {
-	dialing, cancel := context.WithTimeout(ctx, m.cfg.Handshake)
-	defer cancel()
-	r := m.dialCurrentPath(dialing, peer.Node, peer.Addr)
+	r := m.dialForCall(ctx, peer)
 	if r.err != nil {
 		return r.err
 	}
@@ -53,6 +51,25 @@ func (m *Replicator) Call(ctx context.Context, peer Peer, request func(identity.
 		return fmt.Errorf("the other POP says: %s", answer)
 	}
 	return nil
+}
+
+// dialForCall connects to a peer on the path of its stream. A detour may fail because its third POP is being
+// expelled. Then it tries the other paths, and at last the one that the stream has taken in the meantime.
+func (m *Replicator) dialForCall(ctx context.Context, peer Peer) dialResult {
+	dial := func() dialResult {
+		ctx, cancel := context.WithTimeout(ctx, m.cfg.Handshake)
+		defer cancel()
+		return m.dialCurrentPath(ctx, peer.Node, peer.Addr)
+	}
+	via, _ := m.currentPath(peer.Node)
+	r := dial()
+	if r.err == nil || via == "" {
+		return r
+	}
+	if r = m.dialAnyPath(ctx, peer.Node, peer.Addr); r.err == nil {
+		return r
+	}
+	return dial()
 }
 
 // answerCall passes a request to Config.Called and sends the text of its error, which is empty if

@@ -75,6 +75,10 @@ type Config struct {
 	// tunnels stay on the old path. It must not block. It may be nil.
 	PathChanged func(peer string)
 
+	// NATChanged is called when a peer first says that it cannot dial this POP, and when none says so any
+	// more. It must not block. It may be nil.
+	NATChanged func(behindNAT bool)
+
 	// Called handles the request of a peer's Call. It may block. The peer gets the text of its
 	// error. Default: peers cannot call.
 	Called func(peer identity.Peer, request []byte) error

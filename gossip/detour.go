@@ -131,7 +131,16 @@ func (m *Replicator) dialPath(ctx context.Context, node, addr, via string) dialR
 		}
 		return m.startTLS(ctx, raw, node, "")
 	}
-	outer, err := m.requestForward(ctx, via, node)
+	// A peer behind NAT dials its streams itself, and directly. Only a POP that it cannot dial has to ask.
+	m.mu.Lock()
+	dialBack := m.behindNAT
+	m.mu.Unlock()
+	return m.dialDetour(ctx, node, via, dialBack)
+}
+
+// dialDetour connects to a peer through the POP via. If dialBack is set, that POP may ask the peer to dial.
+func (m *Replicator) dialDetour(ctx context.Context, node, via string, dialBack bool) dialResult {
+	outer, err := m.requestForward(ctx, via, node, dialBack)
 	if err == nil {
 		r := m.startTLS(ctx, outer.NetConn(), node, via)
 		if err = r.err; err == nil {
@@ -140,6 +149,18 @@ func (m *Replicator) dialPath(ctx context.Context, node, addr, via string) dialR
 		}
 	}
 	return dialResult{via: via, err: fmt.Errorf("cannot take a detour through POP %s: %w", via, err)}
+}
+
+// connectPath is dialPath for everything but streams. It also reaches a peer behind NAT that has a stream.
+func (m *Replicator) connectPath(ctx context.Context, node, addr, via string) dialResult {
+	if via != "" {
+		return m.dialDetour(ctx, node, via, true)
+	}
+	raw, err := m.connect(ctx, node, addr)
+	if err != nil {
+		return dialResult{err: err}
+	}
+	return m.startTLS(ctx, raw, node, "")
 }
 
 // startTLS does the TLS handshake with a peer. It closes raw if that fails.

@@ -22,6 +22,8 @@ type detourLab struct {
 	mu     sync.Mutex
 	moves  []string // "a>b" for each call of PathChanged
 	dialed map[string][]byte
+
+	behindNAT map[string]bool // by the last call of NATChanged
 }
 
 // recordingConn records what a POP writes to the connections that it has dialed.
@@ -39,7 +41,12 @@ func (c recordingConn) Write(b []byte) (int, error) {
 }
 
 func detourBubble(t *testing.T, names string, f func(*testing.T, *detourLab)) {
-	l := &detourLab{dialed: map[string][]byte{}}
+	detourBubbleWith(t, names, func(*detourLab, *Config) {}, f)
+}
+
+// detourBubbleWith is detourBubble with a change of each POP's configuration.
+func detourBubbleWith(t *testing.T, names string, change func(*detourLab, *Config), f func(*testing.T, *detourLab)) {
+	l := &detourLab{dialed: map[string][]byte{}, behindNAT: map[string]bool{}}
 	bubble(t, memnet.Config{Latency: 50 * time.Millisecond}, names, func(c *Config) {
 		node, dial := c.Node, c.Dial
 		c.Silence = 2 * time.Second
@@ -61,6 +68,7 @@ func detourBubble(t *testing.T, names string, f func(*testing.T, *detourLab)) {
 			}
 			return recordingConn{conn, l, node}, nil
 		}
+		change(l, c)
 	}, func(t *testing.T, base *lab) {
 		l.lab = base
 		for _, name := range l.names {
@@ -76,7 +84,7 @@ func detourBubble(t *testing.T, names string, f func(*testing.T, *detourLab)) {
 func (l *detourLab) list(edit func(*Peer)) {
 	peers := l.peerList()
 	for i := range peers {
-		peers[i].Forwards = true
+		peers[i].Forwards, peers[i].DialsBack = true, true
 		edit(&peers[i])
 	}
 	for _, p := range l.pops {
@@ -250,7 +258,7 @@ func TestThirdPOPConnectsOnlyMembers(t *testing.T) {
 	detourBubble(t, "a b c", func(t *testing.T, l *detourLab) {
 		refused := func(target, want string) {
 			t.Helper()
-			if _, err := l.pops["a"].mesh.requestForward(t.Context(), "c", target); err == nil || !strings.Contains(err.Error(), want) {
+			if _, err := l.pops["a"].mesh.requestForward(t.Context(), "c", target, false); err == nil || !strings.Contains(err.Error(), want) {
 				t.Errorf("to %.20q: %v, want %q", target, err, want)
 			}
 		}

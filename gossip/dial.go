@@ -30,8 +30,18 @@ func (m *Replicator) keepConnected(ctx context.Context, p *peer) {
 			m.handleDialError(p, addr, err)
 		}
 		sleep(ctx, time.Duration(float64(retry)*(0.5+m.cfg.Rand()/2)))
-		retry = min(2*retry, maxRetryPause)
+		retry = min(2*retry, m.longestRetryPause(p))
 	}
+}
+
+// longestRetryPause is short if the peer has to wait until this POP dials.
+func (m *Replicator) longestRetryPause(p *peer) time.Duration {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if p.nat.selfUndialable {
+		return natRetryPause
+	}
+	return maxRetryPause
 }
 
 // dialTarget returns the peer's stream, if any, and the address to dial, or "" if the peer needs no
@@ -42,7 +52,7 @@ func (m *Replicator) dialTarget(p *peer) (s *stream, addr string, immediately bo
 	if !p.wantStream {
 		return p.stream, "", false
 	}
-	return p.stream, p.addr, m.topology.aboveFanout
+	return p.stream, p.addr, m.topology.aboveFanout || p.nat.selfUndialable
 }
 
 // waitForWakeup waits for wakeup, at most for limit (0: without limit). It returns false after the

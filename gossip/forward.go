@@ -8,6 +8,7 @@ import (
 	"io"
 	"net"
 	"runtime"
+	"strings"
 	"sync"
 	"time"
 
@@ -18,20 +19,28 @@ import (
 // A detour begins as a TLS connection to the third POP with one frame of kindForward in each
 // direction. Then both sides leave that TLS session, and the third POP copies the bytes of the socket
 // to and from the target. The two ends do their own TLS handshake, so it sees only ciphertext. It
-// dials the target directly, so there are no loops.
+// takes no detour to the target, so there are no loops.
 
 const (
 	maxForwards = 128      // connections that this POP forwards for one peer at a time
 	maxUnsent   = 32 << 10 // bytes that wait in a socket of a detour
+
+	// dialBackSuffix follows the target's name if the third POP may ask it to dial. No name has a slash.
+	dialBackSuffix = "/dial-back"
 )
 
 // requestForward returns a connection to the POP third, whose socket now leads to the POP target.
-func (m *Replicator) requestForward(ctx context.Context, third, target string) (*tls.Conn, error) {
+func (m *Replicator) requestForward(ctx context.Context, third, target string, dialBack bool) (*tls.Conn, error) {
 	addr, err := m.memberAddr(third)
 	if err != nil {
 		return nil, err
 	}
-	r := m.dialPath(ctx, third, addr, "")
+	m.mu.Lock()
+	if p := m.peers[third]; dialBack && p != nil && p.dialsBack {
+		target += dialBackSuffix
+	}
+	m.mu.Unlock()
+	r := m.connectPath(ctx, third, addr, "")
 	if r.err != nil {
 		return nil, r.err
 	}
@@ -125,12 +134,16 @@ func (m *Replicator) dialForwardTarget(ctx context.Context, req *forwardRequest)
 		return nil, err
 	}
 	_, fromErr := m.memberAddr(req.from.Node)
-	addr, targetErr := m.memberAddr(req.target)
+	target, dialBack := strings.CutSuffix(req.target, dialBackSuffix)
+	addr, targetErr := m.memberAddr(target)
 	if err := errors.Join(fromErr, targetErr); err != nil {
 		return nil, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, m.cfg.Handshake)
 	defer cancel()
+	if dialBack {
+		return m.connect(ctx, target, addr)
+	}
 	return m.cfg.Dial(ctx, m.cfg.Via(addr))
 }
 

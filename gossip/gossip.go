@@ -29,7 +29,8 @@
 //	stability  report in your heartbeats when you have everything up to these heads
 //
 // If a peer cannot be dialed, a third POP connects the two and copies their encrypted bytes. Streams,
-// tunnels and calls take this detour until the direct path works again.
+// tunnels and calls take this detour until the direct path works again. A peer behind NAT dials on request, for
+// tunnels and calls, and as the far end of a detour.
 //
 // Invariants:
 //   - A head moves only after the records below it are stored, whatever is lost: a frame, a full

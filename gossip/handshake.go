@@ -78,7 +78,7 @@ func (m *Replicator) openStream(ctx context.Context, r dialResult, addr string) 
 
 // acceptPeer does the handshake for an incoming connection and registers the stream. It closes the
 // connection if it returns an error. It returns neither a stream nor an error if the
-// peer has opened a tunnel or made a call. The connection of a forwardRequest stays open.
+// peer has opened a tunnel, made a call or dialed back. The connection of a forwardRequest stays open.
 func (m *Replicator) acceptPeer(ctx context.Context, raw net.Conn, config *tls.Config) (*stream, error) {
 	ctx, cancel := context.WithTimeout(ctx, m.cfg.Handshake)
 	defer cancel()
@@ -88,7 +88,7 @@ func (m *Replicator) acceptPeer(ctx context.Context, raw net.Conn, config *tls.C
 		return nil, err
 	}
 	s, err := m.handshake(ctx, conn, raw.RemoteAddr().String(), false, time.Since(began))
-	if errors.Is(err, errTunnel) {
+	if errors.Is(err, errTunnel) || errors.Is(err, errDialBack) {
 		return nil, nil
 	}
 	if _, forward := err.(*forwardRequest); err != nil && !forward {
@@ -102,7 +102,7 @@ func (m *Replicator) acceptPeer(ctx context.Context, raw net.Conn, config *tls.C
 
 // handshake exchanges hellos and registers the stream, after a TLS handshake that took rtt. If this
 // side rejects the peer, it sends the reason. It returns errTunnel if conn is now a tunnel,
-// errCall if it was for a call, and a forwardRequest if it is for a detour.
+// errCall if it was for a call, errDialBack if this POP has asked for it, and a forwardRequest if it is for a detour.
 func (m *Replicator) handshake(ctx context.Context, conn *tls.Conn, addr string, dialed bool, rtt time.Duration) (*stream, error) {
 	deadline, _ := ctx.Deadline()
 	if err := conn.SetDeadline(deadline); err != nil {
@@ -129,6 +129,10 @@ func (m *Replicator) handshake(ctx context.Context, conn *tls.Conn, addr string,
 	}
 	if err == nil && k == kindForward && !dialed {
 		return nil, &forwardRequest{conn: conn, from: id, target: string(body)}
+	}
+	if err == nil && k == kindDialBack && !dialed {
+		m.acceptDialBack(dialBackRequest{id.Node, string(body)}, conn.NetConn())
+		return nil, errDialBack
 	}
 	var h hello
 	if err == nil {

@@ -80,7 +80,7 @@ func (m *Replicator) dialCurrentPath(ctx context.Context, node, addr string) dia
 			case <-attempt.Done():
 			}
 		}()
-		r := m.dialPath(attempt, node, addr, via)
+		r := m.connectPath(attempt, node, addr, via)
 		interrupted := attempt.Err() != nil && ctx.Err() == nil
 		if cancel(); r.err == nil || !interrupted {
 			return r
@@ -112,7 +112,13 @@ func (m *Replicator) watchPaths(ctx context.Context) {
 				wg.Go(func() { m.checkPath(ctx, s, addr) })
 			}
 		}
+		behindNAT := m.watchNATLocked(ctx, &wg)
+		changed := behindNAT != m.behindNAT
+		m.behindNAT = behindNAT
 		m.mu.Unlock()
+		if changed && m.cfg.NATChanged != nil {
+			m.cfg.NATChanged(behindNAT)
+		}
 	}
 }
 

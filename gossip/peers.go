@@ -28,6 +28,7 @@ type peer struct {
 	horizon       crdt.VersionVector // up to which it has purged tombstones
 	clock         clockSamples
 	path          path
+	nat           natState
 	err           string               // why there is no stream
 	refusal       string               // why the peer rejects this POP
 	lastWarned    map[string]time.Time // by subject, see mayLog
@@ -35,6 +36,8 @@ type peer struct {
 	rtt          time.Duration  // from SetPeers, 0 if unknown
 	down         bool           // from SetPeers
 	forwards     bool           // from SetPeers
+	behindNAT    bool           // from SetPeers
+	dialsBack    bool           // from SetPeers
 	fullMesh     bool           // its last stream used the full mesh: it has a higher FanoutLimit or an older version
 	wantStream   bool           // keepConnected dials it
 	chosen       bool           // as a neighbour by this POP
@@ -51,7 +54,9 @@ type Peer struct {
 	RTT  time.Duration // approximate; 0 if unknown
 	Down bool          // membership considers it unreachable
 
-	Forwards bool // its version can be the third POP of a detour
+	Forwards  bool // its version can be the third POP of a detour
+	DialsBack bool // its version dials this POP on request
+	BehindNAT bool // it has said that some POP cannot dial it
 }
 
 // SetPeers replaces the list of POPs in the mesh. The list may include this POP. A peer that
@@ -73,6 +78,7 @@ func (m *Replicator) SetPeers(peers []Peer) {
 			p.err = "" // that error is out of date
 		}
 		p.listed, p.down, p.forwards = true, listed.Down, listed.Forwards
+		p.dialsBack, p.behindNAT = listed.DialsBack, listed.BehindNAT
 		if rtt, previous := listed.RTT, p.rtt; rtt > 0 && (previous == 0 || rtt > 2*previous || rtt < previous/2) {
 			p.rtt = rtt // small changes do not lead to other neighbours
 		}

@@ -52,6 +52,9 @@ func (m *Replicator) tryRegister(s *stream, h hello, rtt time.Duration) (old *st
 	s.peer = p
 	p.stream, p.err, p.unlistedSince = s, "", time.Time{}
 	pathChanged := p.path.set(s.via)
+	if s.via == "" { // the stream proves that its dialer can dial
+		p.nat.undialable, p.nat.selfUndialable = p.nat.undialable && !s.dialed, p.nat.selfUndialable && s.dialed
+	}
 	p.heads, p.horizon = h.heads, h.horizon
 	p.clock = clockSamples{}
 	p.clock.add(newClockSample(h.clock, m.clockMicrosLocked(), rtt))

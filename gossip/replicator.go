@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/tls"
 	"errors"
+	"net"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -33,10 +34,11 @@ type Replicator struct {
 	loadSeq atomic.Uint64 // of the last load that was sent
 
 	running     atomic.Bool
-	wakeup      chan struct{} // size 1: Run has to look at peers or heads
-	refreshSlot chan struct{} // size 1: taken during refreshHeads
-	stopped     chan struct{} // closed when Run has returned
-	synced      chan struct{} // see Synced
+	wakeup      chan struct{}        // size 1: Run has to look at peers or heads
+	refreshSlot chan struct{}        // size 1: taken during refreshHeads
+	stopped     chan struct{}        // closed when Run has returned
+	synced      chan struct{}        // see Synced
+	dialBacks   chan dialBackRequest // of peers, for Serve
 	syncedOnce  sync.Once
 	publishMu   sync.Mutex // keeps local writes in order in all queues; locked before mu
 	heartbeatMu sync.Mutex // keeps heartbeats in order; locked before mu
@@ -45,6 +47,8 @@ type Replicator struct {
 	peers        map[string]*peer
 	tunnels      map[weak.Pointer[tls.Conn]]identity.Peer // see trackTunnel
 	forwards     map[string]int                           // connections of detours through this POP, by the peer that opened them
+	awaited      map[dialBackRequest]chan<- net.Conn      // see awaitDialBack
+	behindNAT    bool                                     // a peer cannot dial this POP
 	unknownPeers peer                                     // limits the log messages about peers that are not in peers
 	steadyClock  steadyClock
 	local        localHeads
@@ -69,6 +73,8 @@ func New(cfg Config, log zerolog.Logger) (*Replicator, error) {
 		peers:       map[string]*peer{},
 		tunnels:     map[weak.Pointer[tls.Conn]]identity.Peer{},
 		forwards:    map[string]int{},
+		awaited:     map[dialBackRequest]chan<- net.Conn{},
+		dialBacks:   make(chan dialBackRequest, maxDialBacks),
 		steadyClock: newSteadyClock(cfg.Now().UnixMicro()),
 		local:       localHeads{heads: crdt.VersionVector{}, horizon: crdt.VersionVector{}},
 		topology:    topology{popCount: 1, trees: overlay.NewTrees(cfg.Node)},

@@ -2,6 +2,7 @@ package gossip
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
@@ -34,6 +35,7 @@ func (m *Replicator) Serve(ctx context.Context, ln net.Listener) error {
 	config := m.cfg.Credentials.ServerTLS()
 	slots := &handshakeSlots{taken: make(chan struct{}, m.cfg.Handshakes)}
 	slots.watchHellos(config)
+	wg.Go(func() { m.serveDialBacks(ctx, config, slots) })
 	for retry := minAcceptPause; ; {
 		conn, err := ln.Accept()
 		if err == nil {
@@ -42,18 +44,7 @@ func (m *Replicator) Serve(ctx context.Context, ln net.Listener) error {
 				_ = conn.Close()
 				return nil
 			}
-			wg.Go(func() {
-				s, err := m.acceptPeer(ctx, conn, config)
-				slots.release(conn)
-				switch req, forward := err.(*forwardRequest); {
-				case forward:
-					m.serveForward(ctx, req)
-				case err != nil:
-					m.logHandshakeError(ctx, conn.RemoteAddr().String(), err)
-				case s != nil:
-					m.logStreamEnd(s, s.run(ctx))
-				}
-			})
+			wg.Go(func() { m.serveConn(ctx, conn, config, slots) })
 			continue
 		}
 		if ctx.Err() != nil {
@@ -65,6 +56,42 @@ func (m *Replicator) Serve(ctx context.Context, ln net.Listener) error {
 		m.log.Error().Err(err).Msg("cannot accept connections from other POPs, retrying")
 		sleep(ctx, retry)
 		retry = min(2*retry, maxAcceptPause)
+	}
+}
+
+// serveConn serves an incoming connection that has a slot.
+func (m *Replicator) serveConn(ctx context.Context, conn net.Conn, config *tls.Config, slots *handshakeSlots) {
+	s, err := m.acceptPeer(ctx, conn, config)
+	slots.release(conn)
+	switch req, forward := err.(*forwardRequest); {
+	case forward:
+		m.serveForward(ctx, req)
+	case err != nil:
+		m.logHandshakeError(ctx, conn.RemoteAddr().String(), err)
+	case s != nil:
+		m.logStreamEnd(s, s.run(ctx))
+	}
+}
+
+// serveDialBacks dials the connections that peers ask for, and serves them until ctx ends.
+func (m *Replicator) serveDialBacks(ctx context.Context, config *tls.Config, slots *handshakeSlots) {
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case request := <-m.dialBacks:
+			wg.Go(func() {
+				if conn, err := m.dialBack(ctx, request); err != nil {
+					m.log.Debug().Err(err).Str("peer", request.node).Msg("cannot dial another POP that has asked for a connection")
+				} else if slots.acquire(ctx, conn) {
+					m.serveConn(ctx, conn, config, slots)
+				} else {
+					_ = conn.Close()
+				}
+			})
+		}
 	}
 }
 

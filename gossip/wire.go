@@ -53,6 +53,7 @@ const (
 	kindTunnel                        // the only frame: the connection is for Config.Tunnel
 	kindCall                          // the only frame in each direction: a request for Config.Called, and its answer
 	kindForward                       // the only frame in each direction: the name of a POP to connect to, and the consent
+	kindDialBack                      // the only frame: the token of a request for this connection
 )
 
 const (

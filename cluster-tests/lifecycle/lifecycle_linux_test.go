@@ -73,6 +73,8 @@ var groups = map[string][]event{
 		{"one-way cut", cutOneWay},
 		{"cut from the only server", cutFromOnlyServer},
 		{"NAT", moveBehindNAT},
+		{"upgrade with NAT", upgradeEach},
+		{"POP expelled with NAT", expelPOP},
 	},
 }
 

@@ -87,8 +87,12 @@ func (t *target) popTable(all []api.POPInfo) error {
 		if p.State == "silent" { // its last round trip says nothing about now
 			p.RTT, p.Via = nil, ""
 		}
+		path := pathCell(p.RTT, p.Via)
+		if p.BehindNAT {
+			path.text = strings.TrimSpace(path.text + " (NAT)")
+		}
 		rows[i] = []cell{{text: p.Node}, {text: p.Region}, {text: state, paint: popColours[p.State]}, {text: fmt.Sprint(p.Connections)},
-			{text: fmt.Sprint(cmp.Or(p.LastMinute, uint64(math.Round(60*p.Rate))))}, {text: p.Version}, pathCell(p.RTT, p.Via)}
+			{text: fmt.Sprint(cmp.Or(p.LastMinute, uint64(math.Round(60*p.Rate))))}, {text: p.Version}, path}
 	}
 	return t.cli.printTable(columns, rows)
 }

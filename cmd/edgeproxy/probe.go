@@ -22,6 +22,7 @@ func newProbe(c *cli) *cobra.Command {
 		Long: `Connects from this machine to each POP. It tries each address and the first 10
 names of each service, and the target of each route. Each step has a timeout of
 8 s. If a step fails, the exit code is 1, unless the POP is in maintenance.
+A POP behind NAT is left out, unless it has a public_addr or is the one asked.
 
   dns      time to resolve the name; * if the answer lacks this address
   tls      time of the handshake; the certificate must be valid for the name
@@ -78,6 +79,7 @@ func (c *cli) printProbes(results []probe.Result) error {
 var probeMarks = [][2]string{
 	{"*", "DNS gives this machine other addresses for the name"},
 	{"no IPv6", "this machine has no IPv6, so the address was not tried"},
+	{"NAT", "the POP is behind NAT and has no public_addr, so it was not tried"},
 	{"own", "a route or maintenance has answered, so no backend was tried"},
 	{"byte", "the backend has sent its first byte"},
 	{"silent", "the backend waits for the client, or hangs; the probe sends no data"},
@@ -104,6 +106,8 @@ func probeRow(r probe.Result) []cell {
 			return cell{strings.TrimSpace(before + " FAILED"), red}
 		case r.Skipped && name == "connect":
 			return cell{"no IPv6", yellow}
+		case r.BehindNAT && name == "connect":
+			return cell{text: "NAT"}
 		case ms == 0:
 			return cell{text: before}
 		}

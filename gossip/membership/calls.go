@@ -4,7 +4,10 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"net"
+	"net/netip"
 	"slices"
+	"time"
 
 	"github.com/hashicorp/memberlist"
 	"github.com/hashicorp/serf/serf"
@@ -50,6 +53,27 @@ func (p *Pool) SetTags(tags map[string]string) error {
 	}
 	p.changeCount.Add(1)
 	return nil
+}
+
+// Join exchanges the full state with the node at addr.
+func (p *Pool) Join(addr netip.AddrPort) error {
+	s, done, err := p.acquire()
+	if err != nil {
+		return err
+	}
+	defer done()
+	return p.joinAt(s, addr)
+}
+
+// Receive takes over a packet that another node's Config.Relay has sent. It drops it if too many wait.
+func (p *Pool) Receive(packet []byte) {
+	if len(packet) == 0 {
+		return
+	}
+	select {
+	case p.relayed <- &memberlist.Packet{Buf: packet, From: &net.UDPAddr{}, Timestamp: time.Now()}:
+	default:
+	}
 }
 
 // Leave tells the other nodes that this one leaves, so that they list it as left and not as failed.

@@ -38,6 +38,10 @@ type Config struct {
 	// to put a relay in between that it can cut. nil: the advertised address.
 	Via func(addr string) string
 
+	// Relay is offered each packet for a node, besides UDP, and reports whether it takes it. The packet
+	// must reach Pool.Receive of that node. Relay must neither block nor keep the slice. It may be nil.
+	Relay func(node string, packet []byte) bool
+
 	// Resolve looks up the host name of a seed, at every attempt. nil: net.DefaultResolver.
 	Resolve func(ctx context.Context, host string) ([]netip.Addr, error)
 }

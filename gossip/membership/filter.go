@@ -48,6 +48,8 @@ type filter struct {
 	dialTimeout time.Duration
 	packets     chan *memberlist.Packet
 	streams     chan net.Conn
+	relay       func(node string, packet []byte) bool // Config.Relay
+	relayed     <-chan *memberlist.Packet             // from Pool.Receive
 
 	startOnce       sync.Once
 	shutdownOnce    sync.Once
@@ -79,17 +81,19 @@ func (f *filter) start() {
 	f.startOnce.Do(func() {
 		f.forwarders.Go(func() {
 			for {
+				var p *memberlist.Packet
 				select {
-				case p := <-f.NodeAwareTransport.PacketCh():
-					if len(p.Buf) > maxReceivedPacket || f.encrypted && (len(p.Buf) == 0 || p.Buf[0] == 0) {
-						continue
-					}
-					select {
-					case f.packets <- p:
-					case <-f.stopping:
-					}
+				case p = <-f.NodeAwareTransport.PacketCh():
+				case p = <-f.relayed:
 				case <-f.transportClosed:
 					return
+				}
+				if len(p.Buf) > maxReceivedPacket || f.encrypted && (len(p.Buf) == 0 || p.Buf[0] == 0) {
+					continue
+				}
+				select {
+				case f.packets <- p:
+				case <-f.stopping:
 				}
 			}
 		})
@@ -117,6 +121,15 @@ func (f *filter) start() {
 
 func (f *filter) PacketCh() <-chan *memberlist.Packet { return f.packets }
 func (f *filter) StreamCh() <-chan net.Conn           { return f.streams }
+
+// WriteToAddress sends a packet, also through the relay. If that takes it, an error of the transport is none.
+func (f *filter) WriteToAddress(b []byte, a memberlist.Address) (time.Time, error) {
+	sent, err := f.NodeAwareTransport.WriteToAddress(b, a)
+	if f.relay != nil && f.relay(a.Name, b) {
+		return sent, nil
+	}
+	return sent, err
+}
 
 func (f *filter) DialTimeout(addr string, timeout time.Duration) (net.Conn, error) {
 	return f.DialAddressTimeout(memberlist.Address{Addr: addr}, timeout)

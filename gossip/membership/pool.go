@@ -101,6 +101,8 @@ type Pool struct {
 	conflicts      chan Conflict  // size 4: dropped if full, as conflicts are repeated
 	joinSlot       chan struct{}  // size 1: taken while this node joins or leaves
 
+	relayed chan *memberlist.Packet // size 64: see Receive
+
 	cachedMembers atomic.Pointer[memberCache]
 	tagsMu        sync.Mutex // held during SetTags, because serf does not lock its tags
 
@@ -139,6 +141,7 @@ func New(cfg Config, logger zerolog.Logger) (*Pool, error) {
 		nameClaims:     make(chan nameClaim, 16),
 		conflicts:      make(chan Conflict, 4),
 		joinSlot:       make(chan struct{}, 1),
+		relayed:        make(chan *memberlist.Packet, 64),
 		tags:           maps.Clone(cfg.Tags),
 	}
 	if len(cfg.Keys) > 0 {
@@ -245,7 +248,9 @@ func (p *Pool) openTransport(bind netip.AddrPort) (*filter, error) {
 	p.mu.Lock()
 	p.boundAddr, p.advertisedAddr = bound, advertised
 	p.mu.Unlock()
-	return newFilter(transport, p.keyring != nil, p.cfg.Timing.Dial), nil
+	f := newFilter(transport, p.keyring != nil, p.cfg.Timing.Dial)
+	f.relay, f.relayed = p.cfg.Relay, p.relayed
+	return f, nil
 }
 
 func (p *Pool) serfConfig(transport *filter, events chan serf.Event) *serf.Config {

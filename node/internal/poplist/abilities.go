@@ -20,13 +20,14 @@ const (
 	HostNames    Ability = "host-names"    // resolves the host names of backends
 	HTTPSChecks  Ability = "https-checks"  // makes health checks of type https
 	Detours      Ability = "detours"       // connects two other POPs that cannot reach each other
+	DialBacks    Ability = "dial-backs"    // dials another POP on request, as one behind NAT must
 	WholeDomains Ability = "whole-domains" // answers with CNAME, MX, SRV, wildcard and long TXT records
 	GRPCChecks   Ability = "grpc-checks"   // makes health checks of the types grpc and grpcs
 	RateLimits   Ability = "rate-limits"   // takes reports about the rate limits of routes
 )
 
 // Own has the abilities of this version, except Tunnels and Certificates, which have tags of their own.
-var Own = append([]Ability{TwoWayLinks, HostNames, HTTPSChecks, Detours, WholeDomains, GRPCChecks, RateLimits}, options()...)
+var Own = append([]Ability{TwoWayLinks, HostNames, HTTPSChecks, Detours, WholeDomains, GRPCChecks, RateLimits, DialBacks}, options()...)
 
 // options returns an ability for each option of services, backends and tokens.
 func options() (all []Ability) {

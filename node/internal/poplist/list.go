@@ -55,6 +55,7 @@ type POP struct {
 	InternalPorts []string     // for other POPs and administrators
 	PublicAddrs   []netip.Addr // for clients from everywhere, one of each family at most
 	NameServer    bool         // it answers for the public zones
+	BehindNAT     bool         // another POP cannot dial it
 
 	Tags map[string]string // for the tags that only one package understands; see package poptags
 }
@@ -106,7 +107,8 @@ func newPOP(m membership.Member, regions map[geo.Region]geo.Vector) POP {
 		Name: m.Name, Version: tags[poptags.Version], Region: geo.Region(tags[poptags.Region]), Tags: tags,
 		Alive: m.Status == membership.StatusAlive, Failed: m.Status == membership.StatusFailed, Left: m.Status == membership.StatusLeft,
 		State: frontdoor.Of(frontdoor.State(tags[poptags.State])), RTT: m.RTT,
-		Addr: m.Addr.Addr().Unmap(), ClientAddr: tags[poptags.Listen], PublicAddrs: poptags.PublicAddrs(tags), NameServer: tags[poptags.Zones] != "",
+		BehindNAT: tags[poptags.NAT] != "",
+		Addr:      m.Addr.Addr().Unmap(), ClientAddr: tags[poptags.Listen], PublicAddrs: poptags.PublicAddrs(tags), NameServer: tags[poptags.Zones] != "",
 		InternalPorts: append(strings.Split(tags[poptags.Ports], ","), tags[poptags.Sync], strconv.Itoa(int(m.Addr.Port()))),
 	}
 	p.Position = p.position(regions)

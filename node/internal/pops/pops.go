@@ -68,7 +68,7 @@ func (p *POPs) List(ctx context.Context) ([]api.POPInfo, error) {
 		if load.Node == p.cfg.Self {
 			m.Version, m.State, m.ClientAddr = p.cfg.Version, p.cfg.State(), p.cfg.Listen()
 		}
-		info := api.POPInfo{POPLoad: load, Version: m.Version, Listen: m.ClientAddr, Addrs: m.PublicAddrs}
+		info := api.POPInfo{POPLoad: load, Version: m.Version, Listen: m.ClientAddr, Addrs: m.PublicAddrs, BehindNAT: m.BehindNAT && len(m.PublicAddrs) == 0}
 		if len(info.Addrs) == 0 && m.Addr.IsValid() {
 			info.Addrs = append(info.Addrs, m.Addr)
 		}

@@ -28,6 +28,7 @@ const (
 	Zones    = "zones"    // "1" if the POP answers for the public zones
 	Public   = "public"   // addresses by which clients from everywhere reach the POP, separated by commas
 	Anycast  = "anycast"  // whether the POP announces its anycast address
+	NAT      = "nat"      // "1" if another POP cannot dial it
 	WG       = "wg"       // WireGuard key and port in the overlay
 	MTU      = "mtu"      // largest packets that reach the other POPs, if they are smaller than those of Ethernet
 	State    = "state"    // a frontdoor.State; none if it is ready

@@ -4,6 +4,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/gossip"
 	"github.com/edgeproxy/edgeproxy/gossip/membership"
 	"github.com/edgeproxy/edgeproxy/node/internal/poplist"
+	"github.com/edgeproxy/edgeproxy/node/internal/poptags"
 )
 
 // admit returns an error if a peer that has proved a cluster key must get no stream and no tunnel.
@@ -17,6 +18,9 @@ func (r *Replication) admit(peer gossip.Hello) error {
 	for _, x := range r.Membership.pool.Members() {
 		if x.Name == peer.Node && x.Status == membership.StatusAlive && r.clusterKeys.isForeign(x) {
 			return errForeign
+		}
+		if x.Name == peer.Node && peer.Nonce != "" && peer.Nonce != x.Tags[membership.NonceTag] && r.Membership.behindNAT.Load() && x.Tags[poptags.NAT] == "" {
+			go r.rejoin(x) // it has restarted, and may not know this POP
 		}
 	}
 	if r.expulsion.isRemoved(peer.Node) {

@@ -53,10 +53,10 @@ func (a *Admin) withExpeller(names []string, do func(*expeller) error) error {
 	members := slices.DeleteFunc(r.Membership.pool.Members(), func(x membership.Member) bool {
 		return r.expulsion.isRemoved(x.Name) || r.clusterKeys.isForeign(x)
 	})
-	alive := livePeers(members)
+	alive, list := livePeers(members), r.POPs()
 	for _, p := range append(r.knownPeers.List(), alive...) {
 		if !slices.Contains(names, p.Node) {
-			e.addrs[p.Node], e.alive[p.Node] = p.Addr, slices.Contains(alive, p)
+			e.addrs[p.Node], e.alive[p.Node] = p.Addr, slices.Contains(alive, p) || list.IsAlive(p.Node) // the list also knows of streams
 		}
 	}
 	return do(e)

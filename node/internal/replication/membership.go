@@ -35,6 +35,7 @@ type Membership struct {
 
 	pool          *membership.Pool // set by Join
 	joinedAt      time.Time        // when the membership started
+	relay         *packetRelay     // of pool
 	nameConflicts chan string      // size 1: address of another live POP with this POP's name
 
 	popList atomic.Pointer[cachedList] // see Replication.POPs
@@ -43,11 +44,12 @@ type Membership struct {
 	tagsChanged chan struct{}                   // size 1: the tags must change
 	state       atomic.Pointer[frontdoor.State] // as the tags show it
 	anycast     atomic.Value                    // string: value of the tag of that name
+	behindNAT   atomic.Bool
 }
 
 func newMembership(cfg Config, nonce string, keys *clusterKeys, streams net.Listener, log, base zerolog.Logger) *Membership {
 	return &Membership{
-		cfg: cfg, nonce: nonce, clusterKeys: keys, syncPort: streams.Addr().(*net.TCPAddr).Port, log: log, base: base,
+		cfg: cfg, nonce: nonce, clusterKeys: keys, syncPort: streams.Addr().(*net.TCPAddr).Port, log: log, base: base, relay: &packetRelay{},
 		nameConflicts: make(chan string, 1), tagsChanged: make(chan struct{}, 1), refresh: make(chan struct{}, 1),
 	}
 }
@@ -55,7 +57,7 @@ func newMembership(cfg Config, nonce string, keys *clusterKeys, streams net.List
 // continueFrom continues the membership of the replication before this one, which has joined already. Its tags
 // still show the same state and anycast, so that the other POPs see no change where there is none.
 func (m *Membership) continueFrom(before *Membership) {
-	m.pool, m.joinedAt, m.nameConflicts = before.pool, before.joinedAt, before.nameConflicts
+	m.pool, m.joinedAt, m.nameConflicts, m.relay = before.pool, before.joinedAt, before.nameConflicts, before.relay
 	m.state.Store(before.state.Load())
 	if tag, set := before.anycast.Load().(string); set {
 		m.anycast.Store(tag)
@@ -70,6 +72,7 @@ func (m *Membership) Join(ctx context.Context, addr string, state frontdoor.Stat
 	settings := m.cfg.Settings
 	cfg := membership.Config{
 		Node: m.cfg.Life.Node, Join: settings.Join, Keys: m.clusterKeys.Gossip(), Tags: m.tags(), Snapshot: settings.DBPath + ".serf", Via: m.cfg.Via,
+		Relay: m.relay.send,
 	}
 	if settings.AdvertiseAddr.IsValid() {
 		cfg.Advertise = netip.AddrPortFrom(settings.AdvertiseAddr, 0)
@@ -151,6 +154,9 @@ func (m *Membership) tags() map[string]string {
 		if tag, set := m.anycast.Load().(string); set {
 			tags[poptags.Anycast] = tag
 		}
+	}
+	if m.behindNAT.Load() {
+		tags[poptags.NAT] = "1"
 	}
 	if len(settings.PublicZones) > 0 {
 		tags[poptags.Zones] = "1"

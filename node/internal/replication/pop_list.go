@@ -45,7 +45,8 @@ func (r *Replication) buildPOPs(members []membership.Member) *poplist.List {
 
 // lastingTags are the tags that are remembered over a restart. The others change too often, or only matter while
 // the POP is alive.
-var lastingTags = []string{poptags.Role, poptags.Region, poptags.Version, poptags.Position, poptags.Abilities, poptags.Tunnel, poptags.Certs, poptags.Public, poptags.Zones}
+var lastingTags = []string{poptags.Role, poptags.Region, poptags.Version, poptags.Position, poptags.Abilities, poptags.Tunnel, poptags.Certs, poptags.Public, poptags.Zones,
+	poptags.NAT}
 
 // describePeers passes the descriptions of these live POPs to the list of known POPs.
 func (r *Replication) describePeers(members []membership.Member, alive []gossip.Peer) {
@@ -87,11 +88,12 @@ func streamPeers(list *poplist.List) (alive []gossip.Peer, left []string) {
 	return alive, left
 }
 
-// addStatus adds to each peer its round-trip time, whether it has failed, and whether it can carry detours.
+// addStatus adds to each peer its round-trip time, whether it has failed, and how it can be reached.
 func addStatus(peers []gossip.Peer, list *poplist.List) []gossip.Peer {
 	for i := range peers {
 		p, _ := list.Get(peers[i].Node)
 		peers[i].Down, peers[i].RTT, peers[i].Forwards = p.Failed, p.RTT, p.Can(poplist.Detours)
+		peers[i].DialsBack, peers[i].BehindNAT = p.Can(poplist.DialBacks), p.BehindNAT
 	}
 	return peers
 }

@@ -166,9 +166,9 @@ func Open(ctx context.Context, cfg Config, db Database, before *Replication, bas
 		Keyring: r.clusterKeys.Encode, MergeKeyring: r.clusterKeys.Merge,
 		Admit: r.admit, Called: r.expulsion.Handle, Revoked: r.clusterKeys.Revoked, Applied: r.onApplied, Conflict: r.Membership.onNameConflict,
 		Tunnel:    func(peer string, conn net.Conn) { go cfg.POP.ServeTunnel(peer, conn) },
-		WholeLoad: r.load.Full, TookLoad: r.load.Receive, TookNote: cfg.POP.Receive, Now: cfg.Now, LoadSeq: loadSeq,
+		WholeLoad: r.load.Full, TookLoad: r.load.Receive, TookNote: r.receive, Now: cfg.Now, LoadSeq: loadSeq,
 		FanoutLimit: settings.FanoutLimit, Life: cfg.Incarnation, Dial: cfg.Overlay.DialPeer,
-		Silence: silenceLimit, PathChanged: r.onPathChanged,
+		Silence: silenceLimit, PathChanged: r.onPathChanged, NATChanged: r.onNATChanged,
 	}, log)
 	r.forgetter = &forgetter{Self: cfg.Life.Node, Store: db.Store, Router: db.Router, Peers: r.knownPeers, Keys: db.KnownKeys, Streams: r.streams, Log: log}
 	return r, err
@@ -211,6 +211,7 @@ func (r *Replication) Run(ctx context.Context) {
 	}
 	g.Go(func() { r.Membership.watch(ctx, r.onMembers) })
 	g.Go(func() { r.awaitInitialSync(ctx) })
+	g.Go(func() { r.keepJoined(ctx) })
 	g.Go(func() { r.runMaintenance(ctx) })
 	g.Go(func() { r.load.run(ctx, r) })
 	g.Go(func() { r.db.KnownKeys.Run(ctx) })
@@ -252,6 +253,7 @@ func (r *Replication) onMembers(members []membership.Member) {
 		dialed = append(dialed, livePeers(members)...)
 	}
 	r.streams.SetPeers(addStatus(dialed, list))
+	r.Membership.relay.update(list, r.streams)
 	r.db.Loader.SetReportedPositions(list.RegionPositions())
 	r.db.Router.SetRoundTrips(r.roundTrips.Update(list, r.Pings(), time.Now()))
 	r.cfg.POP.SetPOPs(list)

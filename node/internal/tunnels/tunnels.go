@@ -175,7 +175,7 @@ func (t *Tunnels) keepOpen(ctx context.Context) {
 		if snap != scanned && len(list.Alive) > 0 {
 			scanned, hasBackends = snap, popsWithBackends(snap)
 		}
-		t.KeepOpen(peersToKeepOpen(snap.Self.Node, hasBackends, list, t.wasDialled.Load()))
+		t.KeepOpen(peersToKeepOpen(snap.Self.Node, hasBackends, list, t.wasDialled.Load() && !list.Self.BehindNAT))
 		select {
 		case <-ctx.Done():
 			return

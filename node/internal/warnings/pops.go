@@ -17,6 +17,9 @@ import (
 // maxClockOffset is the largest harmless difference between this machine's clock and mesh time.
 const maxClockOffset = 500 * time.Millisecond
 
+// lastReportAge is the greatest age of the last report of a POP that answers.
+const lastReportAge = 3 * time.Second
+
 // popKinds are the warnings about POPs, their machines and the paths between them.
 var popKinds = []kind{
 	{id: "unknown-cluster-key", severity: risk, local: true, polled: true, find: func(v *view) []api.Warning { return warnIf(v.UnknownKey != "", "%s", v.UnknownKey) }},
@@ -61,8 +64,8 @@ func notReady(states ...frontdoor.State) func(*view) []api.Warning {
 
 func silentPOPs(v *view) (all []api.Warning) {
 	for _, p := range slices.Concat(v.pops.Peers, v.pops.Absent) {
-		if p.Failed {
-			heard, _ := v.Health.LastHeard(p.Name)
+		// A POP behind NAT can serve before the membership has found it again.
+		if heard, _ := v.Health.LastHeard(p.Name); p.Failed && !(p.BehindNAT && v.now.Sub(heard) < lastReportAge) {
 			all = append(all, api.Warning{Subject: p.Name, Since: heard.UTC(),
 				Text: fmt.Sprintf("POP %s does not answer; if it will not return, run: edgeproxy pop forget %s", p.Name, shellword.Quote(p.Name))})
 		}
@@ -92,7 +95,7 @@ func hubProblems(v *view) (all []api.Warning) {
 func detours(v *view) []api.Warning {
 	var all []string
 	for name, p := range v.Paths {
-		if p.Via != "" {
+		if peer, _ := v.pops.Get(name); p.Via != "" && !(peer.BehindNAT && v.pops.Self.BehindNAT) { // two NATs allow no other path
 			all = append(all, name+" via "+p.Via)
 		}
 	}

@@ -52,6 +52,8 @@ type Result struct {
 	Failed  string         `json:"failed,omitempty"` // the first step that failed: dns, connect, tls or answer
 	Error   string         `json:"error,omitempty"`
 	Skipped bool           `json:"skipped,omitempty"` // the address is IPv6, which this machine lacks
+
+	BehindNAT bool `json:"behind_nat,omitempty"` // the POP gets no clients from outside, so nothing has failed
 }
 
 // Run probes the services that lead to an app, or all if app is "". It calls done with the results of each
@@ -124,15 +126,18 @@ func (m *prober) probe(ctx context.Context, s api.Service, name, path string, li
 			p.State = "maintenance"
 		}
 		for _, addr := range m.addrsOf(p, listen(p)) {
-			rows = append(rows, Result{App: s.App, Name: name, Path: path, POP: p.Node, State: p.State, Addr: addr})
+			rows = append(rows, Result{App: s.App, Name: name, Path: path, POP: p.Node, State: p.State, Addr: addr, BehindNAT: m.isBehindNAT(p)})
 		}
 	}
 	var all errgroup.Group
 	all.SetLimit(parallel)
 	for i := range rows {
-		all.Go(func() error { (&attempt{prober: m, service: s, result: &rows[i]}).run(ctx); return nil })
+		if !rows[i].BehindNAT {
+			all.Go(func() error { (&attempt{prober: m, service: s, result: &rows[i]}).run(ctx); return nil })
+		}
 	}
 	_ = all.Wait() // errors are in the rows
+	m.excuseNAT(ctx, rows)
 	return rows
 }
 
