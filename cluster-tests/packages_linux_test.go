@@ -173,6 +173,7 @@ func TestPackages(t *testing.T) {
 		if out := us.run(`curl -s -H "Authorization: Bearer $(cat /etc/edgeproxy/api.token)" localhost:8180/api/v1/status`); !strings.Contains(out, `"version":"1.0.1"`) {
 			t.Errorf("the old version still runs: %.300s", out)
 		}
+		us.run(`perl -e 'do "/etc/needrestart/conf.d/edgeproxy.conf"; %r = %{$nrconf{override_rc}}; exit !grep { "edgeproxy.service" =~ $_ && !$r{$_} } keys %r'`)
 		if pid, log := us.run(agentPID), us.run("journalctl -u edgeproxy-docker -o cat"); pid == oldAgent || pid == "0" || strings.Contains(log, "unregistered") {
 			t.Errorf("the agent was process %s and is %s, and has logged: %s", oldAgent, pid, log)
 		}

@@ -34,6 +34,7 @@ contents:
   - { src: dist/package/changelog.gz, dst: /usr/share/doc/edgeproxy/changelog.gz, packager: deb }
   - { src: deploy/package/lintian-overrides, dst: /usr/share/lintian/overrides/edgeproxy, packager: deb, file_info: { mode: 0644 } }
   - { src: docs/troubleshooting.md, dst: /usr/share/doc/edgeproxy/troubleshooting.md, file_info: { mode: 0644 } }
+  - { src: deploy/package/needrestart.conf, dst: /etc/needrestart/conf.d/edgeproxy.conf, type: config|noreplace, file_info: { mode: 0644 } }
   - { dst: /etc/edgeproxy, type: dir, file_info: { mode: 0750 } }
 scripts:
   postinstall: deploy/package/postinstall.sh
