@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -94,11 +95,15 @@ func (c *cli) warnOfBackends(ctx context.Context, pop *api.Client, gone ...strin
 	}
 }
 
-// warnOfZones says what the public zones lose with the POP that is asked.
-func (c *cli) warnOfZones(ctx context.Context, pop *api.Client) {
-	zones, _ := pop.Zones(ctx) // status warns of a lost name server, too
+// warnOfZones says what the public zones lose with the POP that is asked. It returns an error if it cannot tell.
+func (c *cli) warnOfZones(ctx context.Context, pop *api.Client) error {
+	zones, zonesErr := pop.Zones(ctx)
+	all, popsErr := pop.POPs(ctx)
+	if err := cmp.Or(zonesErr, popsErr); err != nil {
+		return err
+	}
 	var addrs []string
-	if all, _ := pop.POPs(ctx); len(all) > 0 {
+	if len(all) > 0 {
 		for _, a := range all[0].Addrs {
 			addrs = append(addrs, a.String())
 		}
@@ -112,6 +117,7 @@ func (c *cli) warnOfZones(ctx context.Context, pop *api.Client) {
 				"and enter its records at your registrar: edgeproxy dns delegation --servers POP,POP", s.Name, strings.Join(s.Addrs, ", ")))
 		}
 	}
+	return nil
 }
 
 var statusColours = map[string]colour{"alive": green, "leaving": yellow, "left": yellow, "failed": red}
@@ -143,12 +149,17 @@ names the backends and the public DNS addresses that the mesh loses with it.` + 
 		ValidArgsFunction: cobra.NoFileCompletions,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return t.callPOP(cmd, func(ctx context.Context, pop *api.Client) error {
-				if st, err := pop.Status(ctx); err == nil { // now, because it may not answer afterwards
+				st, unknown := pop.Status(ctx) // now, because it may not answer afterwards
+				if unknown == nil {
 					c.warnOfBackends(ctx, pop, st.Node)
-					c.warnOfZones(ctx, pop)
+					unknown = c.warnOfZones(ctx, pop)
 				}
 				if err := pop.Leave(ctx); err != nil {
 					return err
+				}
+				if unknown != nil {
+					c.printStderr(fmt.Sprintf("warning: cannot tell whether a public zone loses an address or a name server (%v); "+
+						"before you give up this POP's address, run this on a remaining POP: edgeproxy dns delegation", unknown))
 				}
 				return c.print("leaving: the POP stops when its connections have ended\n")
 			})

@@ -85,3 +85,19 @@ func TestTableFitsTheTerminal(t *testing.T) {
 		t.Error("fit changed the rows that it was given")
 	}
 }
+
+func TestLeaveWarnsIfTheZonesAreUnknown(t *testing.T) {
+	for _, failing := range []string{"/api/v1/status", "/api/v1/zones", "/api/v1/pops"} {
+		pop := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if r.URL.Path == failing {
+				w.WriteHeader(http.StatusInternalServerError)
+			}
+			_, _ = io.WriteString(w, "null") // if it fails, so does the command
+		}))
+		var errs bytes.Buffer
+		if code := run([]string{"pop", "leave", "--api", pop.URL}, nil, io.Discard, &errs, nil); code != 0 || !strings.Contains(errs.String(), "edgeproxy dns delegation") {
+			t.Errorf("%s fails: exit code %d, %q", failing, code, errs.String())
+		}
+		pop.Close()
+	}
+}
