@@ -5,6 +5,7 @@ import "time"
 const (
 	announceAfter   = 5 * time.Second  // a POP must be able to serve for this time
 	withdrawAfter   = 2 * time.Second  // after a fault; the other POPs hear of it in that time
+	lastingFault    = 10 * time.Second // by then a fault of all POPs has shown on each
 	firstPause      = 30 * time.Second // after a withdrawal for a fault; each one doubles it
 	maxPause        = 5 * time.Minute
 	resetPauseAfter = 2 * maxPause // after this time without a fault, the next pause is firstPause again
@@ -18,6 +19,7 @@ type Announcement struct {
 
 	servesSince time.Time // zero: the POP cannot serve
 	faultySince time.Time
+	servedAt    time.Time // the last Update with Situation.Serves
 	pause       time.Duration
 	pausedAt    time.Time
 }
@@ -27,6 +29,7 @@ type Situation struct {
 	State      State
 	Serves     bool // the POP can serve at least one app
 	Announcing int  // number of other POPs that announce the address
+	Serving    int  // number of those that are not faulty
 	InService  int  // number of POPs that could announce it, with this one: not silent, stopping or in maintenance
 	Before     int  // number of other POPs that announce it, are faulty, and may withdraw it before this one
 	Isolated   bool // the POP hears fewer than half of the others
@@ -34,11 +37,15 @@ type Situation struct {
 
 // Update decides anew whether this POP announces the address. In maintenance and while it stops, it does
 // not. Otherwise it announces the address after it was able to serve for some time, or at once if no
-// other POP announces it. It withdraws the address after it had a fault for some time. blocked is true
+// other POP that can serve announces it. It withdraws the address after it had a fault for some time. blocked is true
 // if it should withdraw, but does not because it is isolated or too few other POPs announce the address.
-// If many POPs have a fault, those that had it first withdraw.
+// If many POPs have a fault, those that had it first withdraw. One that serves no app for long withdraws in
+// any case, if another POP serves.
 func (a *Announcement) Update(s Situation, now time.Time) (blocked bool) {
 	defer func() { a.Faulty = a.Announced && !a.faultySince.IsZero() }()
+	if s.Serves || a.servedAt.IsZero() {
+		a.servedAt = now
+	}
 	switch {
 	case s.State == Maintenance || s.State == Stopping:
 		a.Announced, a.servesSince, a.faultySince, a.pause = false, time.Time{}, time.Time{}, 0
@@ -49,7 +56,7 @@ func (a *Announcement) Update(s Situation, now time.Time) (blocked bool) {
 			a.servesSince = now
 		}
 		settled := now.Sub(a.servesSince) >= announceAfter && (a.pause == 0 || now.Sub(a.pausedAt) >= a.pause)
-		if settled || s.Announcing == 0 {
+		if settled || s.Announcing == s.Before {
 			a.Announced = true
 		}
 		if now.Sub(a.servesSince) >= resetPauseAfter {
@@ -67,7 +74,8 @@ func (a *Announcement) Update(s Situation, now time.Time) (blocked bool) {
 	if !a.Announced || now.Sub(a.faultySince) < withdrawAfter {
 		return false
 	}
-	if s.Isolated || 2*(s.Announcing-s.Before) < s.InService {
+	useless := !s.Serves && s.Serving > 0 && now.Sub(a.servedAt) >= lastingFault
+	if !useless && (s.Isolated || 2*(s.Announcing-s.Before) < s.InService) {
 		return true
 	}
 	a.Announced, a.pausedAt, a.pause = false, now, min(max(firstPause, 2*a.pause), maxPause)

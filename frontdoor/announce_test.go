@@ -63,3 +63,31 @@ func TestAnnouncement(t *testing.T) {
 		}
 	}
 }
+
+func TestPOPThatServesNoAppGivesWayToTheLastOneThatDoes(t *testing.T) {
+	for name, test := range map[string]struct {
+		situation Situation
+		announced bool
+	}{
+		"another POP serves":        {Situation{State: Ready, Announcing: 1, Serving: 1, InService: 3}, false},
+		"no other POP serves":       {Situation{State: Ready, Announcing: 1, Before: 1, InService: 3}, true},
+		"it serves despite a fault": {Situation{State: Failing, Serves: true, Announcing: 1, Serving: 1, InService: 3}, true},
+	} {
+		a, now := Announcement{Announced: true}, time.Unix(0, 0)
+		for ; now.Unix() < 10; now = now.Add(time.Second) {
+			if a.Update(test.situation, now); !a.Announced {
+				t.Fatalf("%s: withdrawn after %d s", name, now.Unix())
+			}
+		}
+		if a.Update(test.situation, now); a.Announced != test.announced {
+			t.Errorf("%s: announced %t", name, a.Announced)
+		}
+	}
+}
+
+func TestPauseEndsIfOnlyFaultyPOPsAnnounce(t *testing.T) {
+	a, now := Announcement{pause: maxPause, pausedAt: time.Unix(0, 0)}, time.Unix(1, 0)
+	if a.Update(Situation{State: Ready, Serves: true, Announcing: 1, Before: 1, InService: 2}, now); !a.Announced {
+		t.Error("the only POP that can serve does not announce the address")
+	}
+}

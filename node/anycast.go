@@ -37,11 +37,4 @@ func (p anycastPOP) InMaintenance(pop string) bool {
 }
 
 // ServesApp implements announcer.POP.
-func (p anycastPOP) ServesApp(now time.Time) bool {
-	for _, h := range p.n.health.Apps(now) {
-		if h.Serving > 0 {
-			return true
-		}
-	}
-	return false
-}
+func (p anycastPOP) ServesApp(now time.Time) bool { return p.n.health.ServesApp(now) }

@@ -19,8 +19,10 @@ func (n *Node) faults() []mesh.Fault {
 	return all
 }
 
-// isPublic reports whether public DNS may send clients to this POP, or depends on its probes.
-func (n *Node) isPublic() bool { return len(n.cfg.PublicAddrs) > 0 || len(n.cfg.PublicZones) > 0 }
+// isPublic reports whether public DNS or anycast may send clients to this POP, or depends on its probes.
+func (n *Node) isPublic() bool {
+	return len(n.cfg.PublicAddrs) > 0 || len(n.cfg.PublicZones) > 0 || len(n.cfg.Anycast) > 0
+}
 
 // watchReach probes the way to the backends and to the public addresses until ctx ends.
 func (n *Node) watchReach(ctx context.Context) { n.health.WatchReach(ctx, &n.db, n.isPublic()) }

@@ -40,7 +40,7 @@ type Addresses interface {
 // POP is the POP that has the addresses.
 type POP interface {
 	State() frontdoor.State
-	// ServesApp reports whether a backend of any app can serve. It reads all backends.
+	// ServesApp reports whether this POP reaches a backend of any app that gets clients. It reads all backends.
 	ServesApp(now time.Time) bool
 	// Retired reports whether a new process has taken the POP over. The new process continues to
 	// announce.

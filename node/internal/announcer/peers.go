@@ -67,6 +67,9 @@ func (a *Announcer) situation(serves bool) frontdoor.Situation {
 		if tag != TagOff {
 			s.Announcing++
 		}
+		if tag == tagOn {
+			s.Serving++
+		}
 		if strings.HasPrefix(tag, tagFaulty) && cmp.Or(cmp.Compare(tag, own), cmp.Compare(p.Name, a.cfg.Self)) < 0 {
 			s.Before++
 		}

@@ -72,7 +72,8 @@ type Monitor struct {
 	wakeup      chan struct{} // size 1: the snapshot, the members or a setting changed
 
 	unreached atomic.Pointer[[]mesh.Fault]
-	apps      map[string]bool // of appsFrom; both are used by WatchReach only
+	reached   atomic.Pointer[map[string]bool] // see probes.reachedApps
+	apps      map[string]bool                 // of appsFrom; both are used by WatchReach only
 	appsFrom  *mesh.Snapshot
 
 	withPolicy []*mesh.Backend // with a check policy, and checked by this POP; used by Run only

@@ -21,6 +21,8 @@ const (
 	lostAfter     = 3               // failed probes in a row
 	maxProbes     = 16              // at a time
 	maxProbed     = 32              // backends of an app, the first that clients would get
+
+	unreachedBackends = "backends" // mesh.Fault.Unreached for the backends of an app
 )
 
 var probeCheck = mesh.Check{Kind: mesh.CheckTCP, Timeout: 1900 * time.Millisecond} // enough for a second SYN
@@ -87,10 +89,12 @@ func (m *Monitor) WatchReach(ctx context.Context, pops poplist.Source, always bo
 		m.wantApps(all, always, now)
 		m.wantAddresses(all, pops.POPs(), now)
 		m.unreached.Store(new(all.runDue(ctx, now)))
+		m.reached.Store(new(all.reachedApps()))
 	}
 }
 
-// runDue runs the probes that are due, and returns the faults, those of addresses first.
+// runDue runs the probes that are due, and returns the faults, those of addresses first. Backends without an app
+// have none, because a fault without an app is one of an address.
 func (all probes) runDue(ctx context.Context, now time.Time) (faults []mesh.Fault) {
 	maps.DeleteFunc(all, func(_ mesh.Fault, p *probe) bool { return now.Sub(p.wantedAt) > 24*time.Hour })
 	var g errgroup.Group
@@ -101,8 +105,8 @@ func (all probes) runDue(ctx context.Context, now time.Time) (faults []mesh.Faul
 		}
 	}
 	_ = g.Wait() // none fails
-	for _, p := range all {
-		if p.misses >= lostAfter && now.Sub(p.wantedAt) < 2*probeInterval {
+	for key, p := range all {
+		if key != (mesh.Fault{Unreached: unreachedBackends}) && p.misses >= lostAfter && now.Sub(p.wantedAt) < 2*probeInterval {
 			faults = append(faults, p.fault)
 		}
 	}
@@ -110,6 +114,33 @@ func (all probes) runDue(ctx context.Context, now time.Time) (faults []mesh.Faul
 		return cmp.Or(cmp.Compare(a.App, b.App), cmp.Compare(a.Unreached, b.Unreached))
 	})
 	return faults
+}
+
+// reachedApps returns whether this POP reaches each app. An app is missing until its first probe has ended.
+func (all probes) reachedApps() map[string]bool {
+	apps := map[string]bool{}
+	for key, p := range all {
+		if key.Unreached == unreachedBackends && (p.reached || p.misses > 0) {
+			apps[key.App] = p.reached && p.misses < lostAfter
+		}
+	}
+	return apps
+}
+
+// ServesApp reports whether this POP reaches a backend of any app that gets clients. Its own probes count more
+// than the health checks, which other POPs may make: those may reach a backend that this POP does not, or the reverse.
+func (m *Monitor) ServesApp(now time.Time) bool {
+	byProbe := *cmp.Or(m.reached.Load(), new(map[string]bool))
+	for name, app := range m.Apps(now) {
+		reached, probed := byProbe[name]
+		if !probed { // the previous process may know
+			reached = app.Serving > 0 && !slices.ContainsFunc(m.Unreached(), func(f mesh.Fault) bool { return f.App == name && f.Unreached == unreachedBackends })
+		}
+		if reached && (app.Serving > 0 || len(m.router.Usable(name, 1, now)) > 0) {
+			return true
+		}
+	}
+	return false
 }
 
 // Unreached returns a fault for each app of which this POP reaches no backend, and for each public address that it has
@@ -131,13 +162,15 @@ func (m *Monitor) wantApps(all probes, always bool, now time.Time) {
 		for i := range snap.Services {
 			m.apps[snap.Services[i].App] = true
 		}
-		delete(m.apps, "")
 		for key, p := range all {
-			p.stale = key.App != ""
+			p.stale = key.Unreached == unreachedBackends
 		}
 	}
 	for app := range m.apps {
-		all.want(mesh.Fault{App: app, Unreached: "backends"}, now, func(ctx context.Context, p *probe) error {
+		if app == "" && !always {
+			continue // its probe is for ServesApp only
+		}
+		all.want(mesh.Fault{App: app, Unreached: unreachedBackends}, now, func(ctx context.Context, p *probe) error {
 			return m.probeApp(ctx, app, always, p.misses > 0)
 		})
 	}
