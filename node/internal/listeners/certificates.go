@@ -2,6 +2,7 @@ package listeners
 
 import (
 	"slices"
+	"strings"
 
 	"github.com/edgeproxy/edgeproxy/mesh"
 )
@@ -54,4 +55,19 @@ func extent(names []string, s mesh.Service) string {
 		return mesh.InPart
 	}
 	return ""
+}
+
+// MaxOrderedNames is the number of names that Let's Encrypt, ZeroSSL and Google put into one certificate.
+const MaxOrderedNames = 100
+
+// OrderedNames returns the number of names in a service's ordered certificate. * is not among them, nor are the
+// names that a wildcard of the service covers.
+func OrderedNames(sni []string) (n int) {
+	for _, name := range sni {
+		first, parent, _ := strings.Cut(name, ".")
+		if name != "*" && (first == "*" || !slices.Contains(sni, "*."+parent)) {
+			n++
+		}
+	}
+	return n
 }

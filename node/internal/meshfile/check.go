@@ -29,7 +29,8 @@ func (f *File) checkServices(p *Plan, byApp map[string]mesh.Service, cfg Config)
 		patch := servicePatch(c.wanted.values)
 		patch.Force = cfg.Force
 		err = services.Services{Lacking: cfg.Lacking}.Check(&service, patch, err)
-		f.addError(c.section, c.wanted, cmp.Or(err, services.CheckRoutes(new(byApp[c.old.name]), &service, cfg.Force)))
+		old := byApp[c.old.name]
+		f.addError(c.section, c.wanted, cmp.Or(err, services.CheckRoutes(&old, &service, cfg.Force), services.CheckNames(&old, &service, cfg.Force)))
 		byApp[c.old.name] = service
 	}
 }

@@ -20,6 +20,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
 	"github.com/edgeproxy/edgeproxy/internal/routes"
 	"github.com/edgeproxy/edgeproxy/internal/schema"
+	"github.com/edgeproxy/edgeproxy/internal/shellword"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/listeners"
 	"github.com/edgeproxy/edgeproxy/node/internal/loopguard"
@@ -103,6 +104,14 @@ func (s Services) Set(ctx context.Context, app string, set api.ServicePatch, res
 		if err := s.Check(&service, set, err); err != nil {
 			return err
 		}
+		if set.Cert == nil {
+			service.Cert = old.Cert
+		} else if isCert(set, mesh.SourceACME) {
+			service.Cert = mesh.SourceACME
+		}
+		if err := CheckNames(&old, &service, set.Force); err != nil {
+			return err
+		}
 		if err := s.putOptions(tx, &old, &service, set); err != nil {
 			return err
 		}
@@ -170,6 +179,17 @@ func checkOrdering(s *mesh.Service) error {
 		return &mesh.FieldError{Field: "cert", Message: "needs host names in sni: cannot order a certificate for *"}
 	}
 	return nil
+}
+
+// CheckNames returns an error if a change gives an ordered certificate more names than authorities take. A
+// service that has too many already may lose some.
+func CheckNames(old, s *mesh.Service, force bool) error {
+	n := listeners.OrderedNames(s.SNI)
+	if force || s.Cert != mesh.SourceACME || n <= listeners.MaxOrderedNames || old.Cert == mesh.SourceACME && n <= listeners.OrderedNames(old.SNI) {
+		return nil
+	}
+	return &mesh.FieldError{Field: "sni", Message: fmt.Sprintf("has %d names, but a certificate of Let's Encrypt takes %d: "+
+		"move some to another service with --to %s, or use --force if your certificate authority takes more", n, listeners.MaxOrderedNames, shellword.Quote(s.App))}
 }
 
 // Delete deletes a service.

@@ -12,6 +12,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/node/internal/certificates"
 	"github.com/edgeproxy/edgeproxy/node/internal/dnsserver"
 	"github.com/edgeproxy/edgeproxy/node/internal/hostnames"
+	"github.com/edgeproxy/edgeproxy/node/internal/listeners"
 )
 
 // appKinds are the warnings about backends, services, certificates and names.
@@ -26,6 +27,7 @@ var appKinds = []kind{
 	{id: "pop-fault", severity: outage, find: popFaults},
 	{id: "fallback-in-use", severity: risk, command: "edgeproxy backend list", aboutBackends: true, find: fallbacksInUse},
 	{id: "certificate", severity: risk, local: true, polled: true, find: func(v *view) []api.Warning { return certificates.Warnings(v.Certificates, v.now) }},
+	{id: "too-many-names", severity: risk, command: "edgeproxy cert list", find: tooManyNames},
 	{id: "buffers-full", severity: risk, local: true, polled: true, find: buffersFull},
 	{id: "app-opened", severity: risk, command: "edgeproxy client rules", find: func(v *view) []api.Warning { return Openings(v.snap, v.MeshTime) }},
 	{id: "apps-mixed", severity: risk, find: appsMixed},
@@ -96,6 +98,22 @@ func popFaults(v *view) (all []api.Warning) {
 			w.Severity = risk
 		}
 		all = append(all, w)
+	}
+	return all
+}
+
+// tooManyNames warns of services whose certificate cannot be ordered, unless their authority has issued it.
+func tooManyNames(v *view) (all []api.Warning) {
+	for i := range v.snap.Services {
+		s := &v.snap.Services[i]
+		if s.Cert != mesh.SourceACME || listeners.OrderedNames(s.SNI) <= listeners.MaxOrderedNames {
+			continue
+		}
+		id := mesh.CertID(slices.DeleteFunc(slices.Clone(s.SNI), func(name string) bool { return name == "*" }))
+		if !slices.ContainsFunc(v.snap.Certs, func(c mesh.Cert) bool { return c.ID == id && c.Chain != "" && c.Problem == "" }) {
+			all = append(all, api.Warning{App: s.App, Text: fmt.Sprintf("service %s has %d names, but a certificate of Let's Encrypt takes %d; move some to another service",
+				s.App, listeners.OrderedNames(s.SNI), listeners.MaxOrderedNames)})
+		}
 	}
 	return all
 }

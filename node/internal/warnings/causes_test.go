@@ -1,6 +1,7 @@
 package warnings
 
 import (
+	"fmt"
 	"net/netip"
 	"os"
 	"time"
@@ -53,7 +54,15 @@ var causes = map[string]func(*fakePOP){
 		p.addService("web", ":80", "fallback", "sorry")
 		p.addBackend("a", "sorry")
 	},
-	"certificate":  func(p *fakePOP) { p.facts.Certificates = []api.Certificate{{File: "a.crt", NotAfter: time.Now()}} },
+	"certificate": func(p *fakePOP) { p.facts.Certificates = []api.Certificate{{File: "a.crt", NotAfter: time.Now()}} },
+	"too-many-names": func(p *fakePOP) {
+		names := "example.com"
+		for i := range 100 {
+			names += fmt.Sprintf(",%d.example.com", i)
+		}
+		p.rows.Services = [][]any{row("services", "app", "web", "listen", ":443", "mode", "tls-terminate", "sni", names)}
+		p.rows.ServiceCerts = [][]any{{"web", "acme"}}
+	},
 	"buffers-full": func(p *fakePOP) { p.facts.BufferFault, p.facts.BufferFaultAt = os.ErrPermission, time.Now() },
 	"routes-ignored": func(p *fakePOP) {
 		p.addService("web", ":80", "http", "1.1", "restrict_routes", "/a status=404")
