@@ -10,8 +10,8 @@
 // ServeHTTP and the public DNS zones answer. The certificate is in the same row. Its private key is encrypted
 // once for each POP, with the POP's own key. Unencrypted, it is only in memory.
 //
-// A name that fails is left out of the certificate and tried again. A valid certificate is served until
-// another one has its names. Serving needs only the POP's own rows.
+// Several orders run at a time, and renewals start first. A name that fails is left out of the certificate and
+// tried again. A valid certificate is served until another one has its names. Serving needs only the POP's own rows.
 //
 // The package does not configure services and opens no listener.
 package acme
@@ -20,7 +20,6 @@ import (
 	"context"
 	"crypto/ed25519"
 	"crypto/x509"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -96,11 +95,13 @@ type Manager struct {
 	held       *held
 	answers    atomic.Pointer[answers]
 	writeFails atomic.Bool // the last write has failed
-	tasks      sync.WaitGroup
-	busy       atomic.Bool                                      // a task runs
+	tasks      taskSet
+	account    account
 	lookup     func(ctx context.Context, names []string) string // lookupNames; tests replace it
 
-	// These are used by Run only, and by its task while it runs.
+	checkTimeout time.Duration // defaultCheckTimeout; tests shorten it
+
+	// These are used by Run only, and by the task of a row while it runs.
 	watches           map[string]*watch // by the row's id
 	invalidPublicKeys map[string]bool   // POPs with invalid public keys
 	deletedCopies     map[string]bool   // fingerprints of the keys of which this POP has deleted its copy
@@ -111,6 +112,7 @@ type Manager struct {
 func New(cfg Config, m Mesh, own Identity, store *certs.Store, log zerolog.Logger) *Manager {
 	a := &Manager{cfg: cfg, mesh: m, own: own, log: log, held: &held{self: cfg.Node, own: own, store: store, log: log}, lookup: lookupNames,
 		watches: map[string]*watch{}, invalidPublicKeys: map[string]bool{}, deletedCopies: map[string]bool{}}
+	a.tasks.running, a.checkTimeout = map[string]bool{}, defaultCheckTimeout
 	a.answers.Store(&answers{})
 	return a
 }
@@ -138,9 +140,9 @@ func (m *Manager) Run(ctx context.Context) error {
 	}
 }
 
-// step does everything that is due now. What needs the network runs in the background, one task at a time.
+// step does everything that is due now. What needs the network runs in the background.
 func (m *Manager) step(ctx context.Context) {
-	idle := !m.busy.Load() // before the rows are read, so that they have the result of the last task
+	running := m.tasks.ids() // before the rows are read, so that they have the results of the other tasks
 	p, ok := m.mesh.Picture()
 	if p.Snapshot == nil {
 		return
@@ -152,22 +154,15 @@ func (m *Manager) step(ctx context.Context) {
 		return
 	}
 	m.shareKeys(ctx, p, state)
-	if !idle {
-		return
-	}
-	if row, found := p.obsoleteCert(m.cfg.Node, state, now); found {
+	if row, found := p.obsoleteCert(m.cfg.Node, state, now); found && !running[row.ID] {
 		_ = m.write(ctx, p.deletion(row))
 	}
-	m.recordIssuers(ctx, p, state, now)
-	if task := m.nextTask(p, state, now); task != nil {
-		m.busy.Store(true)
-		m.tasks.Go(func() {
-			defer m.busy.Store(false)
-			ctx, cancel := context.WithTimeout(ctx, orderTimeout)
-			defer cancel()
-			task(ctx)
-		})
+	m.recordIssuers(ctx, p, state, running, now)
+	due := m.dueTasks(p, state, running, now)
+	if !running[accountTask] && m.needsAccount(now) {
+		due = append(due, task{id: accountTask, run: m.makeAccount})
 	}
+	m.tasks.start(ctx, due, now)
 }
 
 // write writes rows. It logs the first of several errors, and the success after them. The next step

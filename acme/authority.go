@@ -79,21 +79,33 @@ func (a *authority) RoundTrip(r *http.Request) (*http.Response, error) {
 	return answer, nil
 }
 
-// logIn finds this POP's account, and makes one if there is none. Its key is derived from the POP's own.
-func (a *authority) logIn(ctx context.Context, cfg Config, own Identity) error {
-	key, err := ecdsa.ParseRawPrivateKey(elliptic.P256(), own.Derive("acme account"))
+// logIn finds this POP's account at an authority, and makes one if there is none. Its key is derived from the POP's own.
+func (m *Manager) logIn(ctx context.Context, a *authority) error {
+	key, err := ecdsa.ParseRawPrivateKey(elliptic.P256(), m.own.Derive("acme account"))
 	if err != nil {
 		return err
 	}
 	var contact []string
-	if cfg.Email != "" {
-		contact = []string{"mailto:" + cfg.Email}
+	if m.cfg.Email != "" {
+		contact = []string{"mailto:" + m.cfg.Email}
 	}
-	a.account, err = a.client.GetAccount(ctx, acme.Account{PrivateKey: key})
-	if _, unknown := errors.AsType[acme.Problem](err); unknown && a.retryAfter == 0 {
-		return a.register(ctx, acme.Account{TermsOfServiceAgreed: true, PrivateKey: key, Contact: contact}, cfg)
+	isMissing := func() bool {
+		a.account, err = a.client.GetAccount(ctx, acme.Account{PrivateKey: key})
+		_, unknown := errors.AsType[acme.Problem](err)
+		return unknown && a.retryAfter == 0
 	}
-	if err != nil || contact == nil || slices.Equal(a.account.Contact, contact) {
+	made := false
+	if isMissing() {
+		m.account.registering.Lock()
+		if made = isMissing(); made { // another order may have made it in the meantime
+			err = a.register(ctx, acme.Account{TermsOfServiceAgreed: true, PrivateKey: key, Contact: contact}, m.cfg)
+		}
+		m.account.registering.Unlock()
+	}
+	if err == nil && a.client.Directory == m.cfg.Directory {
+		m.account.exists.Store(true)
+	}
+	if err != nil || made || contact == nil || slices.Equal(a.account.Contact, contact) {
 		return err
 	}
 	// acme_email has changed since the account was made.

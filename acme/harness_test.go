@@ -184,6 +184,8 @@ type pebble struct {
 	orders, issued atomic.Int64
 	// intercept, if set, is called with each request. It returns true if it has answered.
 	intercept func(w http.ResponseWriter, r *http.Request) bool
+	// rewrite, if set, changes each answer.
+	rewrite func(h http.Header, body []byte) []byte
 }
 
 // directories makes the URLs of authorities differ, because the client keeps directories by URL.
@@ -205,7 +207,15 @@ func startPebble(t *testing.T, lifetime time.Duration, needsBinding bool) *pebbl
 		if strings.HasPrefix(r.URL.Path, "/finalize-order/") {
 			p.issued.Add(1)
 		}
-		handler.ServeHTTP(w, r)
+		answer := httptest.NewRecorder()
+		handler.ServeHTTP(answer, r)
+		maps.Copy(w.Header(), answer.Header())
+		body := answer.Body.Bytes()
+		if p.rewrite != nil {
+			body = p.rewrite(w.Header(), body)
+		}
+		w.WriteHeader(answer.Code)
+		_, _ = w.Write(body) // if it fails, so does the order
 	}))
 	t.Cleanup(server.Close)
 	p.directory = server.URL + wfe.DirectoryPath + "?" + strings.Repeat("x", int(directories.Add(1)))

@@ -78,6 +78,9 @@ func (x *order) place(ctx context.Context) (issuedCert, error) {
 	if after := x.mesh.Now().Add(ca.retryAfter); ca.retryAfter > 0 && after.After(x.retryAfter) {
 		x.retryAfter = after
 	}
+	if ca.retryAfter > 0 && err != nil && !errors.Is(err, errNothingNew) { // the refusal is not about single names
+		x.tasks.pause(x.mesh.Now().Add(min(ca.retryAfter, refusalPause)))
+	}
 	return issued, err
 }
 
@@ -93,7 +96,7 @@ func (x *order) trial(ctx context.Context) {
 	ca := x.newAuthority(directory)
 	defer ca.close()
 	methods, failed := maps.Clone(x.methods), maps.Clone(x.failed)
-	err := ca.logIn(ctx, x.cfg, x.own)
+	err := x.logIn(ctx, ca)
 	if err == nil {
 		_, err = x.prove(ctx, ca, nil)
 	}
@@ -108,7 +111,7 @@ func (x *order) obtain(ctx context.Context, ca *authority) (none issuedCert, err
 	if !x.isUseful() {
 		return none, errNothingNew
 	}
-	if err := ca.logIn(ctx, x.cfg, x.own); err != nil {
+	if err := x.logIn(ctx, ca); err != nil {
 		return none, err
 	}
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)

@@ -15,6 +15,14 @@ import (
 // them. Tests shorten it.
 var propagationTime = 2 * time.Second
 
+const (
+	defaultCheckTimeout = time.Minute            // for the authority to check a name by one method
+	firstPoll           = 250 * time.Millisecond // before the first request for the result; doubles
+	longestPoll         = 4 * time.Second
+)
+
+var errCheckTimeout = errors.New("the certificate authority has not finished its check within a minute; " + remedies["connection"])
+
 // errNothingNew means that the names that are left would give no better certificate than the current one.
 var errNothingNew = errors.New("no new certificate is ordered: the certificate authority could not validate any host name that needs one")
 
@@ -146,16 +154,45 @@ func (x *order) authorize(ctx context.Context, ca *authority, placed acme.Order)
 			return false, err
 		}
 	}
-	for _, authz := range pending {
-		name := authz.IdentifierValue()
-		_, err := ca.client.PollAuthorization(ctx, ca.account, authz)
-		if problem, ok := errors.AsType[acme.Problem](err); ok && problem.Resource != nil && problem.Type != acme.ProblemTypeServerInternal {
-			fail(name, err)
-		} else if err != nil {
-			return false, err
-		}
+	failures, err := x.awaitChecks(ctx, ca, pending)
+	for name, reason := range failures {
+		fail(name, reason)
 	}
-	return proved, nil
+	return proved && err == nil, err
+}
+
+// awaitChecks waits until the authority has checked the names, at most for checkTimeout, and returns those that
+// have failed. It ignores Retry-After, with which ZeroSSL asks to wait a day for a name that does not answer.
+func (x *order) awaitChecks(ctx context.Context, ca *authority, pending []acme.Authorization) (map[string]error, error) {
+	failures, deadline := map[string]error{}, time.Now().Add(x.checkTimeout)
+	for pause := firstPoll; len(pending) > 0; pause = min(2*pause, longestPoll) {
+		if err := sleep(ctx, pause); err != nil {
+			return failures, err
+		}
+		var open []acme.Authorization
+		late := time.Now().After(deadline)
+		for _, before := range pending {
+			authz, err := ca.client.GetAuthorization(ctx, ca.account, before.Location)
+			if err == nil && authz.Status != acme.StatusPending {
+				_, err = ca.client.PollAuthorization(ctx, ca.account, authz) // returns the reason at once
+			}
+			switch problem, refused := errors.AsType[acme.Problem](err); {
+			case refused && problem.Resource != nil && problem.Type != acme.ProblemTypeServerInternal:
+				failures[before.IdentifierValue()] = err
+			case err != nil:
+				return failures, err
+			case authz.Status == acme.StatusPending && !late:
+				open = append(open, before)
+			case authz.Status == acme.StatusPending:
+				failures[before.IdentifierValue()] = errCheckTimeout
+				if _, err := ca.client.DeactivateAuthorization(ctx, ca.account, before.Location); err != nil { // so that the next order gets a new one
+					x.log.Debug().Err(err).Str("name", before.IdentifierValue()).Msg("cannot end the certificate authority's check of a name")
+				}
+			}
+		}
+		pending = open
+	}
+	return failures, nil
 }
 
 // present writes challenges to the row, and waits until every POP can answer them.

@@ -17,7 +17,7 @@ const (
 	settleTime    = 5 * time.Second  // for rows and members that are on their way
 	hintInterval  = 6 * time.Hour    // between two requests for the renewal time of a certificate
 	dnsInterval   = time.Minute      // between two looks at the names of an order that fails
-	upkeepTimeout = 10 * time.Second // for each of these two, which orders have to wait for
+	upkeepTimeout = 10 * time.Second // for each of these two, which an order of the row has to wait for
 	maxAnswers    = 20               // different answers of DNS that cause an order; some servers answer differently each time
 )
 
@@ -30,9 +30,8 @@ type watch struct {
 	answers       []string  // of DNS, since the orders began to fail
 }
 
-// nextTask returns what this POP has to do for the rows that services need, or nil. Orders come first.
-func (m *Manager) nextTask(p Picture, state *heldState, now time.Time) func(context.Context) {
-	var order, other func(context.Context)
+// dueTasks returns what this POP has to do for the rows that services need. running has the rows with a task.
+func (m *Manager) dueTasks(p Picture, state *heldState, running map[string]bool, now time.Time) (due []task) {
 	watches := make(map[string]*watch, len(state.needed))
 	for _, needed := range state.needed {
 		row := p.cert(needed.names)
@@ -41,27 +40,41 @@ func (m *Manager) nextTask(p Picture, state *heldState, now time.Time) func(cont
 		if w == nil {
 			w = &watch{}
 		}
-		watches[row.ID] = w
+		if watches[row.ID] = w; running[row.ID] {
+			continue
+		}
 		replace := replaceTime(row, current, m.unusableTime(p, row, current, w, now))
 		runsElsewhere := row.POP != m.cfg.Node && p.isRunning(row, now)
 		track(&w.dueSince, !runsElsewhere && !now.Before(nextOrder(row, current, replace, now)), now)
 		switch {
 		case runsElsewhere:
 		case !w.dueSince.IsZero():
-			if order == nil && now.Sub(w.dueSince) >= time.Duration(p.turn(m.cfg.Node, row))*turnTime {
-				order = func(ctx context.Context) {
+			if waited := now.Sub(w.dueSince) - time.Duration(p.turn(m.cfg.Node, row))*turnTime; waited >= 0 {
+				due = append(due, task{row.ID, orderPriority(row, current, replace, now), waited, func(ctx context.Context) {
 					w.dueSince = time.Time{}
 					m.order(ctx, needed, row, current, !now.Before(replace))
-				}
+				}})
 			}
-		case other == nil && p.isResponsible(m.cfg.Node, row):
-			other = m.upkeep(row, current, w, now)
+		case p.isResponsible(m.cfg.Node, row):
+			if last, run := m.upkeep(row, current, w, now); run != nil {
+				due = append(due, task{row.ID, upkeepTask, now.Sub(last), run})
+			}
 		}
 	}
-	if m.watches = watches; order != nil {
-		return order
+	m.watches = watches
+	return due
+}
+
+// orderPriority returns the priority of an order that is due. replace is the row's replaceTime.
+func orderPriority(row mesh.Cert, current heldCert, replace, now time.Time) priority {
+	renews := current.leaf != nil && !now.Before(replace)
+	switch {
+	case isRequested(row, now), renews && (row.Failures == 0 || replace.After(row.Started)):
+		return urgentOrder
+	case renews, row.Failures == 0:
+		return firstOrder
 	}
-	return other
+	return repeatedOrder
 }
 
 // track sets since to the time from which a condition has held without a break, or to zero if it does not hold.
@@ -90,33 +103,33 @@ func (m *Manager) unusableTime(p Picture, row mesh.Cert, current heldCert, w *wa
 	return w.keylessSince.Add(settleTime)
 }
 
-// upkeep returns what the responsible POP has to do between the orders of a row, or nil.
-func (m *Manager) upkeep(row mesh.Cert, current heldCert, w *watch, now time.Time) func(context.Context) {
+// upkeep returns what the responsible POP has to do between the orders of a row, or nil, and when it last did that.
+func (m *Manager) upkeep(row mesh.Cert, current heldCert, w *watch, now time.Time) (last time.Time, run func(context.Context)) {
 	if row.Failures == 0 {
 		w.answers = nil
 	}
 	switch {
 	case row.Failures > 0 && now.Sub(w.dnsAt) >= dnsInterval:
-		return func(ctx context.Context) {
+		return w.dnsAt, func(ctx context.Context) {
 			w.dnsAt = now
 			m.retryIfNamesMoved(ctx, row, w)
 		}
 	case current.leaf != nil && now.Sub(w.hintAt) >= min(hintInterval, lifetime(current.leaf)/24):
-		return func(ctx context.Context) {
+		return w.hintAt, func(ctx context.Context) {
 			w.hintAt = now
 			m.updateRenewal(ctx, row, current.leaf)
 		}
 	}
-	return nil
+	return last, nil
 }
 
 // recordIssuers writes down the authority of the certificates that older POPs have ordered: the one that all
 // POPs name now. Without that, a later change of the authority would not be noticed.
-func (m *Manager) recordIssuers(ctx context.Context, p Picture, state *heldState, now time.Time) {
+func (m *Manager) recordIssuers(ctx context.Context, p Picture, state *heldState, running map[string]bool, now time.Time) {
 	orders := map[string]mesh.CertOrders{}
 	for _, row := range p.Snapshot.Certs {
 		current := state.chains[row.Chain]
-		if current.leaf != nil && issuer(row, current.key) == "" && now.Sub(row.Ended) > settleTime && p.isResponsible(m.cfg.Node, row) {
+		if current.leaf != nil && !running[row.ID] && issuer(row, current.key) == "" && now.Sub(row.Ended) > settleTime && p.isResponsible(m.cfg.Node, row) {
 			orders[row.ID] = withIssued(row.Orders, current, m.cfg.Directory, current.leaf.NotBefore)
 		}
 	}

@@ -34,6 +34,9 @@ func (c *Certificates) List() (all []api.Certificate) {
 			all = append(all, api.Certificate{File: OrderedPrefix + strings.Join(x.Names, ","), Problem: "not ordered: " + x.Problem, NextOrder: x.Next.UTC(), App: x.Apps[0]})
 		}
 	}
+	if problem := c.manager.AccountProblem(); problem != "" {
+		all = append(all, api.Certificate{File: "acme account", Problem: "cannot make this POP's account: " + problem})
+	}
 	if pops := c.mesh.otherDirectories(); len(pops) > 0 && len(ordered) > 0 {
 		all = append(all, api.Certificate{File: "acme", Problem: "acme_directory differs between this POP and " + strings.Join(pops, ", ") + ": set the same value on all POPs"})
 	}
