@@ -206,7 +206,7 @@ relays() {
 }
 
 services_and_names() {
-	EDGEPROXY_TEST=netns,long retest -timeout=15m '-run=^(TestService.*|TestManyApps.*|TestHello.*|TestSlowHello|TestOpenSSL|TestTerminate.*|TestDrainOfTLS|TestUpgradeOfServices|TestManyAgents|TestPort80.*|TestAllowedLoopsEnd|TestRegistrationOutlivesItsPOP|TestSlowWatchers|TestRegistrationsEnd|TestWhoIsCutOffDeletesNothing|TestWatcherCutAndResumed|TestQueryAttacks|TestCertificatesReplaced|TestOrderedCertificatesOfAMesh|TestCertCommands|TestNamesChangeUnderLoad|TestApplyKilled)$' ./cluster-tests
+	EDGEPROXY_TEST=netns,long retest -timeout=15m '-run=^(TestService.*|TestManyApps.*|TestHello.*|TestSlowHello|TestOpenSSL|TestTerminate.*|TestDrainOfTLS|TestUpgradeOfServices|TestManyAgents|TestPort80.*|TestAllowedLoopsEnd|TestRegistrationOutlivesItsPOP|TestSlowWatchers|TestRegistrationsEnd|TestWhoIsCutOffDeletesNothing|TestWatcherCutAndResumed|TestQueryAttacks|TestCertificatesReplaced|TestOrderedCertificatesOfAMesh|TestCertCommands|TestCertificateBehindCDN|TestRightNameBehindWrongNames|TestNamesChangeUnderLoad|TestApplyKilled)$' ./cluster-tests
 	EDGEPROXY_TEST=long retest '-run=^TestDNSFollowsTheMesh$' ./cluster-tests # alone: half of its answers in 100 ms
 	EDGEPROXY_TEST=soak retest '-run=^TestDNSLoad$' ./cluster-tests -minutes=1
 }
@@ -222,7 +222,7 @@ life_cycle_faults() {
 
 namespaces() {
 	apt-get install -y -qq --no-install-recommends bird2 frr >/dev/null
-	EDGEPROXY_TEST=netns,long retest '-run=^(TestPartition|TestKilledWhileWritten|TestKeyRotation|TestAwayForTooLong|TestBackendKilled|TestAppOnOwnMachine|TestAnycast|TestAnycastFaultEverywhere|TestPrivateMachine)$' ./cluster-tests
+	EDGEPROXY_TEST=netns,long retest '-run=^(TestPartition|TestKilledWhileWritten|TestKeyRotation|TestAwayForTooLong|TestBackendKilled|TestAppOnOwnMachine|TestAnycast|TestAnycastFaultEverywhere|TestAnycastWithoutWayToBackend|TestPrivateMachine)$' ./cluster-tests
 	EDGEPROXY_TEST=netns,long retest '-run=^(TestNewAddress|TestPeerOfOtherFamily|TestBackendsOfLostPOP|TestDrainResetsBehindPOP|TestNoPathToSilentPOP|TestPOPsBehindNAT)$' ./cluster-tests
 	EDGEPROXY_TEST=netns,long retest '-run=^(TestTwoCoasts|TestFullCoastOverflows|TestTenPOPsAndThirtyCountries)$' ./cluster-tests
 	EDGEPROXY_TEST=netns retest '-run=^TestScenarios$/^netns$' ./cluster-tests

@@ -96,7 +96,11 @@ func (c *session) begin(received []byte, settings *Settings) {
 			c.refuse(why)
 			return
 		}
-		received = nil
+		var answered bool
+		if received, answered = c.answerChallenge(); answered {
+			c.refuse(endClosed)
+			return
+		}
 	}
 	first := &firstBytes{received: received}
 	why := c.connectBackend(c.query(), settings, first)

@@ -64,7 +64,11 @@ func (s *Server) tlsConfig(svc *service) *tls.Config {
 			if s.certs == nil {
 				return nil, errNoCertificates
 			}
-			return s.certs.GetCertificate(client, v.SNI)
+			cert, err := s.certs.GetCertificate(client, v.SNI)
+			if cert == nil && err == nil && s.isChallenged(v, client.ServerName) {
+				return own() // for the first order behind a CDN
+			}
+			return cert, err
 		},
 	}
 }

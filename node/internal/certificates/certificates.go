@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/acme"
+	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/poptags"
 	"github.com/edgeproxy/edgeproxy/proxy/certs"
 	"github.com/rs/zerolog"
@@ -86,6 +87,19 @@ func (c *Certificates) GetCertificate(client *tls.ClientHelloInfo, names []strin
 // ChallengeCertificate implements proxy.ChallengeCertificates.
 func (c *Certificates) ChallengeCertificate(name string) *tls.Certificate {
 	return c.manager.ChallengeCertificate(name)
+}
+
+// HTTPChallenges returns the open challenges of type http-01, for the proxy.
+func (c *Certificates) HTTPChallenges() (open []mesh.Challenge) {
+	rows := c.mesh.Router.Snapshot().Certs
+	for i := range rows {
+		for _, x := range rows[i].Challenges {
+			if x.Type == "http-01" {
+				open = append(open, x)
+			}
+		}
+	}
+	return open
 }
 
 // FirstEnd returns the time at which the first of the certificates for these names expires, or nil if

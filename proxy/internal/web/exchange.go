@@ -48,9 +48,6 @@ type exchange struct {
 	lastActive time.Time // of the check that last found more of them
 }
 
-// acmePath begins the paths at which certificate authorities check a name.
-const acmePath = "/.well-known/acme-challenge/"
-
 // serveRequest is the handler of all listeners.
 func serveRequest(w http.ResponseWriter, r *http.Request) {
 	c := r.Context().Value(clientKey{}).(*Client)
@@ -67,7 +64,7 @@ func serveRequest(w http.ResponseWriter, r *http.Request) {
 	host, valid := hostName(r.Host)
 	target := c.listener.port.Find(host)
 	redirects := target.Redirect != nil &&
-		(target.Site == nil || !target.Site.service.ServePlain && x.scheme != "https" || strings.HasPrefix(r.URL.Path, acmePath))
+		(target.Site == nil || !target.Site.service.ServePlain && x.scheme != "https" || strings.HasPrefix(r.URL.Path, ACMEPath))
 	if target.Site != nil && !redirects {
 		x.enter(target.Site, host)
 	}
@@ -88,6 +85,7 @@ func serveRequest(w http.ResponseWriter, r *http.Request) {
 	case redirects:
 		w.Header().Set("Connection", "close")
 		target.Redirect.ServeHTTP(&x.response, r)
+	case x.answerChallenge():
 	case target.Taken:
 		x.fail(errMisdirected)
 	case x.site == nil:

@@ -98,6 +98,9 @@ type Config struct {
 	Guard  *guard.Guard // limits the clients behind trusted forwarders
 	Store  *spool.Store // holds bodies
 	Rights Rights       // nil without strict limits
+
+	// ChallengeProof returns the answer to a certificate authority's open challenge with this token, or "".
+	ChallengeProof func(token string) string
 }
 
 // Settings can change while the server runs. They are those of proxy.Settings, after its defaults.
