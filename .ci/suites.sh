@@ -206,7 +206,7 @@ relays() {
 }
 
 services_and_names() {
-	EDGEPROXY_TEST=netns,long retest -timeout=15m '-run=^(TestService.*|TestManyApps.*|TestHello.*|TestSlowHello|TestOpenSSL|TestTerminate.*|TestDrainOfTLS|TestUpgradeOfServices|TestManyAgents|TestPort80.*|TestAllowedLoopsEnd|TestRegistrationOutlivesItsPOP|TestSlowWatchers|TestRegistrationsEnd|TestWhoIsCutOffDeletesNothing|TestWatcherCutAndResumed|TestQueryAttacks|TestCertificatesReplaced|TestOrderedCertificatesOfAMesh|TestCertCommands|TestCertificateBehindCDN|TestRightNameBehindWrongNames|TestNamesChangeUnderLoad|TestApplyKilled)$' ./cluster-tests
+	EDGEPROXY_TEST=netns,long retest -timeout=15m '-run=^(TestService.*|TestManyApps.*|TestHello.*|TestSlowHello|TestOpenSSL|TestTerminate.*|TestDrainOfTLS|TestUpgradeOfServices|TestManyAgents|TestPort80.*|TestAllowedLoopsEnd|TestRegistrationOutlivesItsPOP|TestSlowWatchers|TestRegistrationsEnd|TestWhoIsCutOffDeletesNothing|TestWatcherCutAndResumed|TestQueryAttacks|TestCertificatesReplaced|TestOrderedCertificatesOfAMesh|TestCertCommands|TestCertificateBehindCDN|TestCertificateTakes100Names|TestRightNameBehindWrongNames|TestNamesChangeUnderLoad|TestApplyKilled)$' ./cluster-tests
 	EDGEPROXY_TEST=long retest '-run=^TestDNSFollowsTheMesh$' ./cluster-tests # alone: half of its answers in 100 ms
 	EDGEPROXY_TEST=soak retest '-run=^TestDNSLoad$' ./cluster-tests -minutes=1
 }

@@ -105,6 +105,7 @@ func TestRightNameBehindWrongNames(t *testing.T) {
 }
 
 func TestCertificateTakes100Names(t *testing.T) {
+	harness.SkipUnlessEnabled(t, "long")
 	t.Parallel()
 	p := harness.NewPOP(t, "EDGEPROXY_HTTP_ADDR=off", "EDGEPROXY_ACME_DIRECTORY=https://"+harness.RefusingAddr(t).String())
 	p.Start(t)
