@@ -95,7 +95,8 @@ func TestLeaveWarnsIfTheZonesAreUnknown(t *testing.T) {
 			_, _ = io.WriteString(w, "null") // if it fails, so does the command
 		}))
 		var errs bytes.Buffer
-		if code := run([]string{"pop", "leave", "--api", pop.URL}, nil, io.Discard, &errs, nil); code != 0 || !strings.Contains(errs.String(), "edgeproxy dns delegation") {
+		code := run([]string{"pop", "leave", "--api", pop.URL}, nil, io.Discard, &errs, nil)
+		if code != 0 || !strings.Contains(errs.String(), "edgeproxy dns delegation") {
 			t.Errorf("%s fails: exit code %d, %q", failing, code, errs.String())
 		}
 		pop.Close()

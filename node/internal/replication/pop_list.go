@@ -45,8 +45,8 @@ func (r *Replication) buildPOPs(members []membership.Member) *poplist.List {
 
 // lastingTags are the tags that are remembered over a restart. The others change too often, or only matter while
 // the POP is alive.
-var lastingTags = []string{poptags.Role, poptags.Region, poptags.Version, poptags.Position, poptags.Abilities, poptags.Tunnel, poptags.Certs, poptags.Public, poptags.Zones,
-	poptags.NAT}
+var lastingTags = []string{poptags.Role, poptags.Region, poptags.Version, poptags.Position, poptags.Abilities, poptags.Tunnel,
+	poptags.Certs, poptags.Public, poptags.Zones, poptags.NAT}
 
 // describePeers passes the descriptions of these live POPs to the list of known POPs.
 func (r *Replication) describePeers(members []membership.Member, alive []gossip.Peer) {

@@ -111,8 +111,8 @@ func tooManyNames(v *view) (all []api.Warning) {
 		}
 		id := mesh.CertID(slices.DeleteFunc(slices.Clone(s.SNI), func(name string) bool { return name == "*" }))
 		if !slices.ContainsFunc(v.snap.Certs, func(c mesh.Cert) bool { return c.ID == id && c.Chain != "" && c.Problem == "" }) {
-			all = append(all, api.Warning{App: s.App, Text: fmt.Sprintf("service %s has %d names, but a certificate of Let's Encrypt takes %d; move some to another service",
-				s.App, listeners.OrderedNames(s.SNI), listeners.MaxOrderedNames)})
+			const text = "service %s has %d names, but a certificate of Let's Encrypt takes %d; move some to another service"
+			all = append(all, api.Warning{App: s.App, Text: fmt.Sprintf(text, s.App, listeners.OrderedNames(s.SNI), listeners.MaxOrderedNames)})
 		}
 	}
 	return all
