@@ -1,6 +1,7 @@
 package webapps
 
 import (
+	"context"
 	"crypto/rand"
 	"fmt"
 	"net/http"
@@ -8,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -28,11 +30,12 @@ func TestRoutesBesideNginx(t *testing.T) {
 	s, apps := newSite(t), map[string]string{}
 	for _, app := range []string{"front", "space", "admin", "live", "api", "store"} {
 		ln := harness.Listen(t)
+		t.Cleanup(func() { ln.Close() })
 		go http.Serve(ln, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { fmt.Fprint(w, app, " ", r.RequestURI) }))
 		apps[app] = ln.Addr().String()
 		s.addBackend(app, app, apps[app])
 	}
-	client, compared := s.client(), 0
+	compared := 0
 	for name, layout := range layouts {
 		s.publish(name, "--website")
 		s.run("route", "set", name, "/", "--to", "front")
@@ -45,7 +48,7 @@ func TestRoutesBesideNginx(t *testing.T) {
 				paths = append(paths, r[0]+rest)
 			}
 		}
-		nginx := startNginx(t, locations)
+		nginx, client := startNginx(t, locations), s.clientOf(name)
 		for _, path := range paths {
 			want, wantErr := fetch(http.DefaultClient, "GET", "http://"+nginx+path, "")
 			if got, err := fetch(client, "GET", "https://"+name+".example.com"+path, ""); got != want || err != nil || wantErr != nil {
@@ -63,6 +66,7 @@ func TestRoutesBesideNginx(t *testing.T) {
 // requests without a password are the baseline, because the test's own clients share the cores with the POP.
 func TestWrongPasswordsSpareOtherSites(t *testing.T) {
 	s, ln := startSite(t, 1), harness.Listen(t)
+	t.Cleanup(func() { ln.Close() })
 	go http.Serve(ln, http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
 	s.serve("shop", ln.Addr().String())
 	s.publish("staging", "--website")
@@ -83,29 +87,39 @@ func TestWrongPasswordsSpareOtherSites(t *testing.T) {
 	}
 }
 
-// p99BesideLogins measures the site shop for 2 s, while the site staging refuses 1,000 requests a second.
+// p99BesideLogins measures the site shop for 2 s, while 20 clients ask the site staging 50 times a second each.
 func p99BesideLogins(s *site, guess bool) time.Duration {
+	ctx, stop := context.WithTimeout(s.t.Context(), 2*time.Second)
+	defer stop()
+	visitor, guesser := s.clientOf("shop"), s.clientOf("staging")
 	var logins sync.WaitGroup
-	defer logins.Wait()
-	visitor, guesser := s.client(), s.client()
-	var times []time.Duration
-	for began, sent := time.Now(), 0; time.Since(began) < 2*time.Second; {
-		for ; sent < int(time.Since(began).Milliseconds()); sent++ {
-			url := "https://" + map[bool]string{true: "team:" + rand.Text() + "@"}[guess] + "staging.example.com/"
-			logins.Go(func() {
-				if answer, err := guesser.Get(url); err != nil {
-					s.t.Error(err)
-				} else if answer.Body.Close(); answer.StatusCode != http.StatusUnauthorized && answer.StatusCode != http.StatusTooManyRequests {
-					s.t.Errorf("a wrong login gets %s", answer.Status)
+	var refused atomic.Int64
+	for range 20 + 4 { // four wait for the checks of their passwords
+		logins.Go(func() {
+			for tick := time.Tick(20 * time.Millisecond); ctx.Err() == nil; <-tick {
+				answer, err := guesser.Get("https://" + map[bool]string{true: "team:" + rand.Text() + "@"}[guess] + "staging.example.com/")
+				if err == nil {
+					err = answer.Body.Close()
 				}
-			})
-		}
+				if err != nil || answer.StatusCode != http.StatusUnauthorized && answer.StatusCode != http.StatusTooManyRequests {
+					s.t.Errorf("a wrong login gets %v, %v", answer, err)
+					return
+				}
+				refused.Add(1)
+			}
+		})
+	}
+	var times []time.Duration
+	for ctx.Err() == nil {
 		asked := time.Now()
 		if _, err := fetch(visitor, "GET", "https://shop.example.com/", ""); err != nil {
-			s.t.Fatal(err)
+			s.t.Error(err)
+			stop()
 		}
 		times = append(times, time.Since(asked))
 	}
+	logins.Wait()
+	s.t.Logf("%d refusals a second beside %d requests", refused.Load()/2, len(times))
 	slices.Sort(times)
 	return times[len(times)*99/100]
 }

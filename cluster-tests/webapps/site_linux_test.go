@@ -130,9 +130,12 @@ func (s *site) curl(args ...string) string {
 }
 
 // client returns Go's HTTP/2 client for the site.
-func (s *site) client() *http.Client {
+func (s *site) client() *http.Client { return s.clientOf("www") }
+
+// clientOf is client with the name APP.example.com in its handshakes.
+func (s *site) clientOf(app string) *http.Client {
 	transport := &http.Transport{
-		TLSClientConfig: s.ca.ClientConfig("www.example.com"), ForceAttemptHTTP2: true,
+		TLSClientConfig: s.ca.ClientConfig(app + ".example.com"), ForceAttemptHTTP2: true,
 		DialContext: func(ctx context.Context, network, _ string) (net.Conn, error) {
 			return new(net.Dialer).DialContext(ctx, network, s.ip+":443")
 		},
