@@ -1,7 +1,6 @@
 package mesh
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -53,15 +52,15 @@ var errorPage = convert(anyText, fmt.Sprintf("up to %d KB", maxErrorPage>>10), f
 // NeedsHTTP reports whether a POP must read the requests for the app, because it has routes or is in maintenance.
 func (s *Service) NeedsHTTP() bool { return len(s.Routes) > 0 || s.Maintenance }
 
-// setSites closes the apps that need HTTP and lack it, and sets SiteOf. unusable has the apps with a restriction
+// setSites closes the apps that need HTTP and lack it, and sets Sites. unusable has the apps with a restriction
 // that this POP cannot use, which may be routes.
 func (s *Snapshot) setSites(unusable map[string]string) {
 	add := func(site, app string) {
-		if s.SiteOf == nil {
-			s.SiteOf = map[string]string{}
+		if s.Sites == nil {
+			s.Sites = map[string][]string{}
 		}
 		for _, app := range append(s.Service(app).ServingApps(), app) {
-			s.SiteOf[app] = cmp.Or(s.SiteOf[app], site)
+			s.Sites[app] = slices.Compact(append(s.Sites[app], site))
 		}
 	}
 	for i := range s.Services {
@@ -76,34 +75,29 @@ func (s *Snapshot) setSites(unusable map[string]string) {
 		}
 	}
 	for i := range s.Services {
-		if v := &s.Services[i]; v.Routed {
+		if v := &s.Services[i]; v.Routed && s.Sites[v.App] == nil {
 			add(v.App, v.App)
 		}
 	}
 }
 
-// SitesThatName returns the other services whose routes lead to an app.
-func (s *Snapshot) SitesThatName(app string) (sites []string) {
-	leadsThere := func(target string) bool {
-		return target == app || slices.Contains(s.Service(target).ServingApps(), app)
+// SiteOf returns the first of an app's Sites, or "".
+func (s *Snapshot) SiteOf(app string) string {
+	if sites := s.Sites[app]; sites != nil {
+		return sites[0]
 	}
-	for i := range s.Services {
-		if v := &s.Services[i]; v.App != app && slices.ContainsFunc(v.Routes.Targets(), leadsThere) {
-			sites = append(sites, v.App)
-		}
-	}
-	return sites
+	return ""
 }
 
 // HiddenFromDefault reports whether a default listener must not serve an app, although it names it. That holds for a
 // target, and for a site with TLS whose restrictions count on TLS or on the host.
 func (s *Snapshot) HiddenFromDefault(app string) bool {
-	if s.SiteOf[app] == "" {
+	if s.Sites[app] == nil {
 		return false
 	}
 	v := s.Service(app)
 	needsTLS := func(r routes.Route) bool { return r.Restricts() && (r.Host != "" || r.Value("user") != "") }
-	return !v.NeedsHTTP() || s.SitesThatName(app) != nil || v.Mode.TLS() && slices.ContainsFunc(v.Routes, needsTLS)
+	return !v.NeedsHTTP() || len(s.Sites[app]) > 1 || v.Mode.TLS() && slices.ContainsFunc(v.Routes, needsTLS)
 }
 
 // HasMaintenancePage reports whether a backend belongs to the service's fallback, and may fail its health check only

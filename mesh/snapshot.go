@@ -71,9 +71,9 @@ type Snapshot struct {
 	// They count as having a listener. It may be nil.
 	NamedBy map[string]string
 
-	// SiteOf has the apps that stand behind the routes or the maintenance of a service, each with the first such service.
-	// No default listener relays bytes to them. It may be nil.
-	SiteOf map[string]string
+	// Sites has the apps that stand behind the routes or the maintenance of services, each with those services.
+	// An app with --routed that no route names has its own. No default listener relays bytes to them. It may be nil.
+	Sites map[string][]string
 
 	backendOptions []option // Update compares them
 }

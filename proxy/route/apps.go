@@ -58,7 +58,7 @@ func newSplits(snap *mesh.Snapshot) (splits map[string]*split) {
 func (t *Table) addDefaultSplit() {
 	var only *split
 	for app, sp := range t.splits {
-		if t.listeners[app] || t.Snapshot.Closed[app] != "" || t.Snapshot.SiteOf[app] != "" {
+		if t.listeners[app] || t.Snapshot.Closed[app] != "" || t.Snapshot.Sites[app] != nil {
 			continue
 		}
 		if only != nil {

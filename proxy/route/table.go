@@ -173,7 +173,7 @@ func (t *Table) fill(est *estimate, margin float64, include func(*mesh.Backend) 
 		if counts[i] == 0 {
 			continue
 		}
-		if snap.Closed[home.App] == "" && snap.SiteOf[home.App] == "" {
+		if snap.Closed[home.App] == "" && snap.Sites[home.App] == nil {
 			groups[i] = append(groups[i], t.all.group("", home.Region, snap, est))
 			if t.noListener != t.all && !t.listeners[home.App] {
 				groups[i] = append(groups[i], t.noListener.group("", home.Region, snap, est))
@@ -280,7 +280,7 @@ func (t *Table) allBackends() []*appBackends {
 // serves reports whether the backend may serve the client.
 func (t *Table) serves(b *mesh.Backend, q Query) bool {
 	if q.App == "" {
-		return (!q.NoListener || !t.listeners[b.App]) && t.Snapshot.Closed[b.App] == "" && t.Snapshot.SiteOf[b.App] == ""
+		return (!q.NoListener || !t.listeners[b.App]) && t.Snapshot.Closed[b.App] == "" && t.Snapshot.Sites[b.App] == nil
 	}
 	return b.App == q.App
 }

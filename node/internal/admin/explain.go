@@ -42,7 +42,7 @@ func (a *Admin) Explain(_ context.Context, client netip.Addr, app string) (route
 func onlyListeningApp(snap *mesh.Snapshot) (app string) {
 	for i := range snap.Backends {
 		b := &snap.Backends[i]
-		switch service := cmp.Or(snap.SiteOf[b.App], snap.NamedBy[b.App], b.App); {
+		switch service := cmp.Or(snap.SiteOf(b.App), snap.NamedBy[b.App], b.App); {
 		case b.Deleted || service == app && app != "":
 		case app == "" && len(snap.Service(service).Listen) > 0:
 			app = service

@@ -84,7 +84,7 @@ func Target(snap *mesh.Snapshot, b *mesh.Backend, check mesh.Check) checker.Targ
 	} else if ok && s.Mode == mesh.TLSPassthrough && (check.Kind == mesh.CheckHTTPS || check.Kind == mesh.CheckGRPCS) {
 		serviceHost = s.Host()
 	}
-	if site := snap.Service(snap.SiteOf[b.App]); serviceHost == "" && site.HTTP != "" { // the target of a route
+	if site := snap.Service(snap.SiteOf(b.App)); serviceHost == "" && site.HTTP != "" { // the target of a route
 		serviceHost, target.HTTPS = site.Host(), site.Mode.TLS()
 	}
 	if s, ok := snap.BackendService(b.App); ok && serviceHost != "" && target.Check.Host == "" {

@@ -259,7 +259,7 @@ func (l *Listeners) appsLocked(snap *mesh.Snapshot) map[string]bool {
 			apps[s.App] = true
 		}
 	}
-	for app := range snap.SiteOf {
+	for app := range snap.Sites {
 		apps[app] = true
 	}
 	return apps

@@ -106,7 +106,7 @@ func byApp[T interface{ Plus(T) T }](counts map[string]T, snap *mesh.Snapshot) m
 func defaultApps(snap *mesh.Snapshot) (apps []string) {
 	for i := 0; i < len(snap.Backends) && len(apps) < 2; i++ {
 		b := &snap.Backends[i]
-		if !b.Deleted && !slices.Contains(apps, b.App) && snap.Closed[b.App] == "" && cmp.Or(snap.NamedBy[b.App], snap.SiteOf[b.App]) == "" && len(snap.Service(b.App).Listen) == 0 {
+		if !b.Deleted && !slices.Contains(apps, b.App) && snap.Closed[b.App] == "" && cmp.Or(snap.NamedBy[b.App], snap.SiteOf(b.App)) == "" && len(snap.Service(b.App).Listen) == 0 {
 			apps = append(apps, b.App)
 		}
 	}

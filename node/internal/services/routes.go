@@ -64,7 +64,7 @@ func (s Services) unmarkFormerTargets(tx *sqlite.Tx, old, service *mesh.Service)
 	snap := s.Router.Snapshot()
 	unused := slices.DeleteFunc(old.Routes.Targets(), func(app string) bool {
 		isNamed := slices.Contains(service.Routes.Targets(), app) || snap.NamedBy[app] != "" ||
-			slices.ContainsFunc(snap.SitesThatName(app), func(site string) bool { return site != service.App })
+			slices.ContainsFunc(snap.Sites[app], func(site string) bool { return site != service.App && site != app })
 		return isNamed || !reflect.DeepEqual(Row(new(snap.Service(app))), Row(&mesh.Service{App: app, Mode: mesh.TCP, Routed: true}))
 	})
 	for b := range snap.All() {
@@ -92,9 +92,10 @@ func (s Services) keepMark(old, service *mesh.Service, set api.ServicePatch, val
 
 // checkNotTarget returns an error if a route of another service names the app.
 func (s Services) checkNotTarget(app string) error {
-	for _, site := range s.Router.Snapshot().Services {
-		if site.App != app && slices.Contains(site.Routes.Targets(), app) {
-			return fmt.Errorf(`%w: a route of %s leads to app %s; remove that route first, "edgeproxy route list" shows it`, api.ErrConflict, site.App, app)
+	snap := s.Router.Snapshot()
+	for _, site := range snap.Sites[app] {
+		if site != app && slices.Contains(snap.Service(site).Routes.Targets(), app) {
+			return fmt.Errorf(`%w: a route of %s leads to app %s; remove that route first, "edgeproxy route list" shows it`, api.ErrConflict, site, app)
 		}
 	}
 	return nil

@@ -23,7 +23,7 @@ type DefaultListener struct {
 
 // serves reports whether the listener serves an app that is not closed.
 func (d DefaultListener) serves(snap *mesh.Snapshot, app string) bool {
-	if snap.SiteOf[app] != "" {
+	if snap.Sites[app] != nil {
 		return d.Addr != "" && d.App == app && !snap.HiddenFromDefault(app)
 	}
 	if d.App == "" {
@@ -87,7 +87,7 @@ func (d DefaultListener) reachSentence(snap *mesh.Snapshot, app string) string {
 		return "no listener of this POP serves " + subject + "; set its app with --app"
 	case len(places) == 0 && snap.NamedBy[app] != "":
 		return fmt.Sprintf("%s gets only the clients that the service %s sends it", subject, snap.NamedBy[app])
-	case len(places) == 0 && (snap.Service(app).Routed || snap.SitesThatName(app) != nil):
+	case len(places) == 0 && (snap.Service(app).Routed || slices.ContainsFunc(snap.Sites[app], func(site string) bool { return site != app })):
 		return subject + " gets only the requests that routes send it"
 	case len(places) == 0:
 		return fmt.Sprintf("no listener of this POP serves %s; to publish it: %s", subject, listenCommand(app))

@@ -61,12 +61,12 @@ func sitesInMaintenance(v *view) (all []api.Warning) {
 
 // inMaintenance reports whether all ways to an app are in maintenance, so that it may be down on purpose.
 func inMaintenance(snap *mesh.Snapshot, app string) bool {
-	site := snap.SiteOf[app]
-	if site == "" || snap.Service(app).Maintenance {
-		return site != ""
+	sites := snap.Sites[app]
+	if sites == nil || snap.Service(app).Maintenance {
+		return sites != nil
 	}
 	isLive := func(site string) bool { return !snap.Service(site).Maintenance }
-	return len(snap.Service(app).Listen) == 0 && !slices.ContainsFunc(append(snap.SitesThatName(app), site), isLive)
+	return len(snap.Service(app).Listen) == 0 && !slices.ContainsFunc(sites, isLive)
 }
 
 // way is how the clients of a service reach an app.
@@ -140,7 +140,7 @@ func (w way) exposes(path string) bool {
 // bypasses returns a warning for each way to an app that lacks the restrictions of another one. Two ways within one
 // service count only if the open one strips its path: otherwise the operator has chosen which paths are open.
 func bypasses(snap *mesh.Snapshot) (all []api.Warning) {
-	if len(snap.SiteOf) == 0 {
+	if len(snap.Sites) == 0 {
 		return nil
 	}
 	for app, ways := range waysToApps(snap) {

@@ -19,7 +19,7 @@ func buffersFull(v *view) []api.Warning {
 
 // WebsiteHint returns the command that makes an app a web site, or "" if the app has a service or belongs to one.
 func WebsiteHint(snap *mesh.Snapshot, app string) string {
-	if app == "" || snap.Service(app).Mode != "" || snap.NamedBy[app] != "" || snap.SiteOf[app] != "" {
+	if app == "" || snap.Service(app).Mode != "" || snap.NamedBy[app] != "" || snap.Sites[app] != nil {
 		return ""
 	}
 	return "if it is a web site: edgeproxy service add " + shellword.Quote(app) + " --website --host NAME --cert acme"
