@@ -64,7 +64,8 @@ func floor(pkg string) int {
 var pure = patterns{
 	"capacity", "crdt", "crdt/internal/...", "frontdoor", "geo", "gossip/overlay", "health", "history", "mesh/...", "wg",
 	"proxy/access", "proxy/guard", "proxy/internal/search", "proxy/reactor", "proxy/route/...", "proxy/sni",
-	"internal/outcome", "internal/clientset", "internal/progress", "internal/ratelimit", "internal/routes", "internal/schema", "internal/shellword", "internal/varint", "internal/wakeup",
+	"internal/outcome", "internal/clientset", "internal/progress", "internal/ratelimit", "internal/routes", "internal/schema", "internal/shellword",
+	"internal/spelling", "internal/varint", "internal/wakeup",
 	"node/internal/expiry", "node/internal/poplist", "node/internal/poptags",
 }
 

@@ -106,7 +106,7 @@ heavy_suites='
 4 nemesis_seeds       140  crdt
 4 overlay             220  wg
 5 properties           60  crdt
-5 policies            240  proxy/route health node/internal/health node/internal/losses
+5 policies            300  proxy/route node/internal/effects health node/internal/health node/internal/losses
 5 web_apps            180  proxy
 5 fuzzing             420
 6 life_cycle          900  acme node proxy tunnel
@@ -320,7 +320,7 @@ policies() {
 	mkdir -p /etc/postgresql-common
 	echo 'create_main_cluster = false' >/etc/postgresql-common/createcluster.conf # the test makes its own
 	install_without_starting -o Dpkg::Options::=--force-confold etcd-server patroni postgresql python3-etcd wrk
-	EDGEPROXY_TEST=long,netns,servers retest '-run=^TestPolicy.*$' ./cluster-tests
+	EDGEPROXY_TEST=long,netns,servers retest '-run=^(TestPolicy.*|TestChangesSayWhatClientsNotice)$' ./cluster-tests
 }
 
 # web_apps puts real web apps behind HTTP services, and tries the benchmark's measures of HTTPS.

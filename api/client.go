@@ -274,7 +274,10 @@ func (c *Client) sendRequest(ctx context.Context, req *http.Request) (code int, 
 	defer resp.Body.Close()
 	if c.warn != nil {
 		for _, text := range resp.Header.Values(warningHeader) {
-			c.warn(text)
+			c.warn("warning: " + text)
+		}
+		for _, text := range resp.Header.Values(noteHeader) {
+			c.warn("note: " + text)
 		}
 	}
 	response, err = io.ReadAll(io.LimitReader(resp.Body, c.maxResponseBytes+1))

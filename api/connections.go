@@ -100,6 +100,7 @@ type ClientRule struct {
 
 	// Only in the response to a new rule.
 	Warnings  []string `json:"warnings,omitempty"`
+	Notes     []string `json:"notes,omitempty"`     // what clients notice, beside the warnings
 	Connected int      `json:"connected,omitempty"` // open connections to this POP that the rule would have denied
 }
 
@@ -171,9 +172,10 @@ func (s *Server) setClientRule(w http.ResponseWriter, r *http.Request) {
 }
 
 func (s *Server) deleteClientRule(w http.ResponseWriter, r *http.Request) {
-	id := r.PathValue("id")
+	id, sendEffects := r.PathValue("id"), s.watchEffects(w)
 	err := s.cfg.Clients.DeleteClientRule(r.Context(), id)
 	if err == nil {
+		sendEffects()
 		s.log.Info().Str("rule", id).Msg("client rule removed through the admin API")
 	}
 	s.respondNoContent(w, err)

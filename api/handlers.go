@@ -107,7 +107,7 @@ func (s *Server) updateBackend(w http.ResponseWriter, r *http.Request) {
 }
 
 func (s *Server) deleteBackend(w http.ResponseWriter, r *http.Request) {
-	id, start := r.PathValue("id"), time.Now()
+	id := r.PathValue("id")
 	query, err := parseParameters(r, "registered", "addr")
 	if err != nil {
 		s.respond(w, 0, nil, err)
@@ -119,10 +119,8 @@ func (s *Server) deleteBackend(w http.ResponseWriter, r *http.Request) {
 		}
 	} else if isAgent(r) {
 		err = forbiddenError("an agent token can remove only backends that registered themselves: add ?registered=true")
-	} else if err = s.pop.DeleteBackend(r.Context(), id); err == nil {
-		for _, text := range s.lossesSince(r.Context(), start) {
-			w.Header().Add(warningHeader, text)
-		}
+	} else {
+		err = s.deleteOperatorsBackend(w, r, id)
 	}
 	if err != nil {
 		s.respond(w, 0, nil, err)
@@ -130,6 +128,19 @@ func (s *Server) deleteBackend(w http.ResponseWriter, r *http.Request) {
 	}
 	s.log.Info().Str("backend", id).Msg("backend removed through the admin API")
 	w.WriteHeader(http.StatusNoContent)
+}
+
+// deleteOperatorsBackend deletes a backend on behalf of an operator, and sets the headers with the effects.
+func (s *Server) deleteOperatorsBackend(w http.ResponseWriter, r *http.Request, id string) error {
+	start, sendEffects := time.Now(), s.watchEffects(w, id)
+	if err := s.pop.DeleteBackend(r.Context(), id); err != nil {
+		return err
+	}
+	sendEffects()
+	for _, text := range s.lossesSince(r.Context(), start) {
+		w.Header().Add(warningHeader, text)
+	}
+	return nil
 }
 
 func (s *Server) explain(w http.ResponseWriter, r *http.Request) {

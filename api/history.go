@@ -67,7 +67,8 @@ type Undone struct {
 	Cells   []Cell    `json:"cells"`            // if there are many rows, only of the first ones
 	Skipped []Skipped `json:"skipped"`
 
-	Warnings []string `json:"warnings,omitempty"` // about apps that have lost backends
+	Warnings []string `json:"warnings,omitempty"` // what clients lose, and probable mistakes
+	Notes    []string `json:"notes,omitempty"`    // what else clients notice
 }
 
 // Skipped is a row or column that an undo does not change.
@@ -85,6 +86,25 @@ const undoTimeout = 2 * time.Minute
 
 // warningHeader is a response header with a warning about a change, for responses without a body.
 const warningHeader = "Edgeproxy-Warning"
+
+// noteHeader is like warningHeader, for what else clients notice.
+const noteHeader = "Edgeproxy-Note"
+
+// effectWatcher is a POP that can say what a change does to clients.
+type effectWatcher interface {
+	WatchEffects(backends ...string) func() (warnings, notes []string)
+}
+
+// watchEffects is called before a change whose response has no body. The function that it returns is called after
+// the change, and sets the headers.
+func (s *Server) watchEffects(w http.ResponseWriter, backends ...string) func() {
+	pop, ok := s.pop.(effectWatcher)
+	if !ok {
+		return func() {}
+	}
+	effects := pop.WatchEffects(backends...)
+	return func() { w.Header()[warningHeader], w.Header()[noteHeader] = effects() }
+}
 
 // userHeader is a request header with the user of the command line, as user@machine.
 const userHeader = "Edgeproxy-User"
@@ -145,7 +165,7 @@ func (s *Server) undo(w http.ResponseWriter, r *http.Request) {
 		undone, err = s.cfg.History.Undo(r.Context(), body)
 	}
 	if err == nil && undone.Change != "" {
-		undone.Warnings = s.lossesSince(r.Context(), start)
+		undone.Warnings = append(undone.Warnings, s.lossesSince(r.Context(), start)...)
 		s.log.Info().Str("undone", strings.Join(body.Changes, " ")).Str("change", undone.Change).Int("rows", undone.Rows).Msg("an admin API request has undone earlier changes")
 	}
 	s.respond(w, http.StatusOK, undone, err)

@@ -2,6 +2,7 @@ package api
 
 import (
 	"context"
+	"encoding/json"
 	"net/http"
 	"net/url"
 	"strconv"
@@ -26,14 +27,18 @@ type ApplyOptions struct {
 	DryRun bool // write nothing
 	Prune  bool // remove what the sections of the file lack, except registered backends
 	Force  bool // set options although a POP does not know them
+
+	FailOnWarning bool // write nothing if the file has a warning
 }
 
 // Applied is the response to POST /api/v1/apply.
 type Applied struct {
 	Differences []Difference `json:"differences"`
-	Unlisted    int          `json:"unlisted"`         // number of entries that stay although the file lacks them
-	Change      string       `json:"change,omitempty"` // ID in the history; empty: nothing was written, or no POP runs
-	Warnings    []string     `json:"warnings,omitempty"`
+	Unlisted    int          `json:"unlisted"`           // number of entries that stay although the file lacks them
+	Change      string       `json:"change,omitempty"`   // ID in the history; empty: nothing was written, or no POP runs
+	Warnings    []string     `json:"warnings,omitempty"` // what clients lose, and probable mistakes
+	Notes       []string     `json:"notes,omitempty"`    // what else clients notice, and what stays although the file lacks it
+	Refused     bool         `json:"refused,omitempty"`  // nothing was written because of FailOnWarning; the HTTP status is 422
 }
 
 // The actions of a Difference.
@@ -59,7 +64,7 @@ type ChangedValue struct {
 }
 
 func (o *ApplyOptions) parameters() map[string]*bool {
-	return map[string]*bool{"dry_run": &o.DryRun, "prune": &o.Prune, "force": &o.Force}
+	return map[string]*bool{"dry_run": &o.DryRun, "prune": &o.Prune, "force": &o.Force, "fail_on_warning": &o.FailOnWarning}
 }
 
 func (s *Server) export(w http.ResponseWriter, r *http.Request) {
@@ -83,6 +88,10 @@ func (s *Server) apply(w http.ResponseWriter, r *http.Request) {
 	if err == nil {
 		applied, err = s.cfg.MeshFile.Apply(r.Context(), file, opts)
 	}
+	if applied.Refused {
+		s.respond(w, http.StatusUnprocessableEntity, applied, err)
+		return
+	}
 	if err == nil && !opts.DryRun && len(applied.Differences) > 0 {
 		applied.Warnings = append(applied.Warnings, s.lossesSince(r.Context(), start)...)
 		s.log.Info().Str("change", applied.Change).Int("entries", len(applied.Differences)).Msg("rows of a YAML file applied through the admin API")
@@ -91,7 +100,7 @@ func (s *Server) apply(w http.ResponseWriter, r *http.Request) {
 }
 
 func parseApplyOptions(r *http.Request) (opts ApplyOptions, err error) {
-	query, err := parseParameters(r, "dry_run", "prune", "force")
+	query, err := parseParameters(r, "dry_run", "prune", "force", "fail_on_warning")
 	for name := range query {
 		if *opts.parameters()[name], err = strconv.ParseBool(query.Get(name)); err != nil {
 			return opts, &mesh.FieldError{Field: name, Message: "the URL parameter must be true or false"}
@@ -113,9 +122,16 @@ func (c *Client) Export(ctx context.Context) ([]byte, error) {
 func (c *Client) Apply(ctx context.Context, file []byte, opts ApplyOptions) (Applied, error) {
 	query := url.Values{}
 	for name, on := range opts.parameters() {
-		query.Set(name, strconv.FormatBool(*on))
+		if *on { // an earlier version refuses a parameter that it does not know
+			query.Set(name, "true")
+		}
 	}
-	return call[Applied](ctx, c.withTimeout(undoTimeout), http.MethodPost, "/api/v1/apply", query, yamlBody(file))
+	code, body, err := c.withTimeout(undoTimeout).send(ctx, http.MethodPost, "/api/v1/apply", query, yamlBody(file))
+	var applied Applied
+	if err == nil && (code != http.StatusOK && code != http.StatusUnprocessableEntity || json.Unmarshal(body, &applied) != nil) {
+		err = c.responseError(code, body)
+	}
+	return applied, err
 }
 
 // yamlBody is the body of a request that is sent as it is.

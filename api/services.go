@@ -26,7 +26,7 @@ type Service struct {
 	PanicThreshold *int64 `json:"panic_threshold"` // percent; null: the POP's default
 	SoftLimit      int64  `json:"soft_limit"`      // for backends without a limit of their own; 0: not set
 	HardLimit      int64  `json:"hard_limit"`      // for backends without a limit of their own; 0: not set
-	Backends       int    `json:"backends"`        // number of backends
+	Backends       int    `json:"backends"`        // number of backends, of the apps in SendTo if that is set
 	Up             int    `json:"up"`              // number of backends that take new connections
 
 	Listen         []string     `json:"listen"` // addresses; empty: no listener of its own
@@ -72,7 +72,8 @@ type Service struct {
 	// Only in the response to a change.
 	Created  bool     `json:"created,omitempty"`  // the service did not exist
 	Reach    string   `json:"reach,omitempty"`    // where clients reach the app now, in a sentence
-	Warnings []string `json:"warnings,omitempty"` // probable mistakes
+	Warnings []string `json:"warnings,omitempty"` // what clients lose, and probable mistakes
+	Notes    []string `json:"notes,omitempty"`    // what else clients notice
 }
 
 // ServicePatch contains the fields of a service to set. A field that is nil does not change. An
@@ -85,8 +86,10 @@ type ServicePatch struct {
 
 	Listen         *string `json:"listen,omitempty"` // separated by commas
 	Mode           *string `json:"mode,omitempty"`
-	SNI            *string `json:"sni,omitempty"`  // separated by commas
-	ALPN           *string `json:"alpn,omitempty"` // separated by commas
+	SNI            *string `json:"sni,omitempty"`        // separated by commas
+	AddSNI         *string `json:"add_sni,omitempty"`    // names to add to those that the service has
+	RemoveSNI      *string `json:"remove_sni,omitempty"` // names to take off
+	ALPN           *string `json:"alpn,omitempty"`       // separated by commas
 	AffinityTTL    *int64  `json:"affinity_ttl,omitempty"`
 	ProxyProtocol  *string `json:"proxy_protocol,omitempty"`
 	ConnectTimeout *int64  `json:"connect_timeout_ms,omitempty"`
@@ -147,11 +150,6 @@ func Exists(kind, name string) error {
 	return remoteError{ErrExists, kind + " " + name + " exists: change it, or remove it first"}
 }
 
-// reacher is a POP that can say where clients reach an app.
-type reacher interface {
-	Reach(app string) (sentence string, warnings []string)
-}
-
 type serviceList struct {
 	Services []Service `json:"services"`
 }
@@ -183,24 +181,23 @@ func (s *Server) setService(w http.ResponseWriter, r *http.Request) {
 		s.respond(w, 0, nil, err)
 		return
 	}
+	start := time.Now()
 	v, err := s.pop.SetService(r.Context(), r.PathValue("app"), set)
 	if err == nil {
+		v.Warnings = append(v.Warnings, s.lossesSince(r.Context(), start)...)
 		s.log.Info().Str("app", v.App).Msg("service changed through the admin API")
 	}
 	s.respond(w, http.StatusOK, v, err)
 }
 
 func (s *Server) deleteService(w http.ResponseWriter, r *http.Request) {
-	app := r.PathValue("app")
+	app, sendEffects := r.PathValue("app"), s.watchEffects(w)
 	if err := s.pop.DeleteService(r.Context(), app); err != nil {
 		s.respond(w, 0, nil, err)
 		return
 	}
 	s.log.Info().Str("app", app).Msg("service removed through the admin API")
-	if pop, ok := s.pop.(reacher); ok {
-		sentence, warnings := pop.Reach(app)
-		w.Header()[warningHeader] = append([]string{sentence}, warnings...)
-	}
+	sendEffects()
 	w.WriteHeader(http.StatusNoContent)
 }
 

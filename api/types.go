@@ -84,7 +84,8 @@ type Backend struct {
 	Checks       []Verdict `json:"checks,omitempty"`       // results of all POPs that check it
 	EjectedUntil time.Time `json:"ejected_until,omitzero"` // by this POP
 
-	Warnings []string `json:"warnings,omitempty"` // only in the response to a change: probable mistakes
+	Warnings []string `json:"warnings,omitempty"` // only in the response to a change: what clients lose, and probable mistakes
+	Notes    []string `json:"notes,omitempty"`    // only in the response to a change: what else clients notice
 	Reach    string   `json:"reach,omitempty"`    // only in the response to a change that sets the app: where clients reach it, in a sentence
 
 	// Only for backends that registered themselves.
@@ -130,7 +131,8 @@ type Patch struct {
 	ProxyProtocol *string `json:"proxy_protocol,omitempty"` // off, v1 or v2; empty: as the service has it
 	POP           *string `json:"pop,omitempty"`            // the only POP that can reach it directly; empty: every POP can
 
-	Force bool `json:"force,omitempty"` // set options although a POP does not know them
+	Unset string `json:"unset,omitempty"` // soft_limit, hard_limit or both, separated by a comma: the backend gets those of its service
+	Force bool   `json:"force,omitempty"` // set options although a POP does not know them
 }
 
 // Status is the response to GET /api/v1/status. The command line also reads it from a database

@@ -57,7 +57,7 @@ func TestClosedApp(t *testing.T) {
 				waitUntilServed(t, false, p)
 				expectOutput(t, p, "status", c.status)
 				expectOutput(t, p, "explain 8.8.8.8", "cannot be served", "no listener serves its app")
-				expectOutput(t, p, "service remove db", "app db is open to every client that connects to the default listener")
+				expectOutput(t, p, "service remove db", "warning: app db is now open at the default listener")
 			}
 		})
 	}
@@ -73,7 +73,7 @@ func TestPrivateApp(t *testing.T) {
 	expectOutput(t, p, "service set db --private", "there was no service db", "no listener serves app db: the app is private")
 	waitUntilServed(t, false, m.POPs...)
 	expectOutput(t, p, "service list", " private")
-	expectOutput(t, p, "history --table options", "services/db/restrict_private")
+	expectOutput(t, p, "history --id db", "services --private off → on: db")
 
 	other := m.POPs[1]
 	other.Stop(t)
@@ -82,7 +82,7 @@ func TestPrivateApp(t *testing.T) {
 		v.Close()
 		t.Error("the app is served after a restart")
 	}
-	expectOutput(t, p, "undo --yes "+p.LatestChange(t).Change, "options deleted")
+	expectOutput(t, p, "undo --yes "+p.LatestChange(t).Change, "warning: app db is now open")
 	waitUntilServed(t, true, m.POPs...)
 }
 
@@ -92,7 +92,7 @@ func TestCommandsSayWhereClientsConnect(t *testing.T) {
 	b, addr := harness.StartBackend(t, "b", "sa"), harness.FreeAddress(t)
 	p := harness.StartPOP(t, nil, harness.NoHealthChecks)
 	add := "backend add --region sa --addr " + b.Addr.String()
-	if warnings := expectOutput(t, p, add+" shop-1 --app shop", "app shop is open to every client that connects to the default listener", p.Listen); warnings != "" {
+	if warnings := expectOutput(t, p, add+" shop-1 --app shop", "app shop is open only to a client on a POP's own machine that connects to the default listener", p.Listen); warnings != "" {
 		t.Errorf("one app: %s", warnings)
 	}
 	expectOutput(t, p, add+" cache-1 --app cache", "warning: the default listener mixes the apps cache, shop", "edgeproxy service set cache --listen")
@@ -102,7 +102,7 @@ func TestCommandsSayWhereClientsConnect(t *testing.T) {
 	}
 	expectOutput(t, p, "status", "All is well")
 	expectOutput(t, p, "service add Shop --json", `\"Shop\" and \"shop\" differ only by case`, `"reach": "app Shop is open`)
-	expectOutput(t, p, "service remove cache", "app cache is open", "mixes the apps cache, shop")
+	expectOutput(t, p, "service remove cache", "app cache is now open at the default listener", "mixes the apps cache, shop")
 }
 
 // TestReleasedPOPAndOptions: an option that a POP does not know needs --force. That POP keeps the row, and obeys

@@ -59,7 +59,7 @@ func TestMistakes(t *testing.T) {
 		{name: "a limit for all", sql: "UPDATE backends SET hard_limit=1", want: "hard_limit 0 → 1"},
 		{name: "an old file imported", sql: "INSERT OR REPLACE INTO backends SELECT id, app, 'sa', wg_ip, port, 1, 1, 1, 1, 0 FROM backends", want: "region us → sa"},
 		{name: "the table emptied", sql: "BEGIN; DELETE FROM backends; DELETE FROM backend_options; DELETE FROM services; COMMIT", want: "services deleted: shop"},
-		{name: "the wrong backend removed", args: []string{"backend", "remove", list[1].ID}, via: "cli", want: "backend_options deleted"},
+		{name: "the wrong backend removed", args: []string{"backend", "remove", list[1].ID}, via: "cli", want: "backends deleted: " + list[1].ID},
 		{name: "the wrong service removed", args: []string{"service", "remove", "shop"}, via: "cli", want: "services deleted: shop"},
 		{name: "an old backup restored everywhere", args: []string{"restore", "--as-written", backup}, via: "restore", want: "weight 7 → "},
 		{name: "an undo of the wrong change", via: "undo"},

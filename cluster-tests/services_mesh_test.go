@@ -54,7 +54,7 @@ func TestServiceOfAMesh(t *testing.T) {
 	waitForFaults(t, m, first, 2)
 	// Of two apps at one address the first by name gets it, so this one would take the
 	// clients of svc.
-	if code, out, errs := m.POPs[0].Run(t, "service", "add", "a-new-one", "--listen", first); code == 0 || !strings.Contains(errs, "svc would not be served at "+first) {
+	if code, out, errs := m.POPs[0].Run(t, "service", "add", "a-new-one", "--listen", first); code == 0 || !strings.Contains(errs, "a-new-one would not be served at "+first+": the address is used by app svc") {
 		t.Errorf("another one there: %d %s%s", code, out, errs)
 	}
 	svc := harness.ClientsOf(first)

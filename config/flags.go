@@ -9,12 +9,19 @@ import (
 )
 
 // flagValue keeps the text of a flag. Load parses it, so that a bad flag is reported together with everything else.
-type flagValue struct{ text, unit string }
+type flagValue struct {
+	text, unit string
+	isList     bool // the values of a repeated flag add up
+	isSet      bool
+}
 
 func (v *flagValue) String() string { return v.text }
 
 func (v *flagValue) Set(text string) error {
-	v.text = text
+	if v.isList && v.isSet && v.text != "" && text != "" {
+		text = v.text + "," + text
+	}
+	v.text, v.isSet = text, true
 	return nil
 }
 
@@ -34,7 +41,7 @@ func AddFlags(fs *pflag.FlagSet, keys ...string) {
 			continue
 		}
 		usage := fmt.Sprintf("%s [%s] (default %s)", s.Help, s.Env(), s.defaultText())
-		f := fs.VarPF(&flagValue{s.Default, s.Unit}, s.Flag, "", usage)
+		f := fs.VarPF(&flagValue{text: s.Default, unit: s.Unit, isList: s.shape == list}, s.Flag, "", usage)
 		f.DefValue = "" // pflag leaves out defaults such as false; the usage has them all
 		if s.Unit == "bool" {
 			f.NoOptDefVal = "true"

@@ -245,6 +245,13 @@ func TestOriginSaysWhatWasWritten(t *testing.T) {
 	}
 }
 
+func TestRepeatedListFlagAddsUp(t *testing.T) {
+	cfg, _, err := load(t, "deny_clients: 10.0.0.0/8", []string{"--deny-clients", "192.0.2.0/24", "--deny-clients", "198.51.100.0/24"})
+	if err != nil || len(cfg.DenyClients) != 2 {
+		t.Errorf("%+v, %v", cfg, err)
+	}
+}
+
 func TestConfigFlagBeatsVariable(t *testing.T) {
 	read := files{"a.yaml": "region: a", "b.yaml": "region: b"}.read
 	for _, tt := range []struct{ flag, variable, file, region string }{

@@ -1,6 +1,10 @@
 package config
 
-import "strings"
+import (
+	"strings"
+
+	"github.com/edgeproxy/edgeproxy/internal/spelling"
+)
 
 // candidate is a name that exists: how to show it, and the names that people may use for it.
 type candidate struct {
@@ -39,12 +43,12 @@ func nearest(name string, in []candidate) string {
 	if len(name) > 64 {
 		return "" // too long for a typing error, and slow to compare
 	}
-	limit := min(3, (len(name)+2)/4)
+	limit := spelling.Limit(name)
 	best, bestDistance := "", limit+1
 	for _, c := range in {
 		for _, n := range c.names {
 			n = normalizeName(n)
-			d := editDistance(name, n)
+			d := spelling.Distance(name, n)
 			if strings.HasPrefix(n, name+"_") {
 				d = min(d, 1) // the rest was forgotten: db_reload for db_reload_secs
 			}
@@ -60,30 +64,4 @@ func nearest(name string, in []candidate) string {
 func normalizeName(name string) string {
 	name = strings.ReplaceAll(strings.TrimLeft(strings.ToLower(name), "-"), "-", "_")
 	return strings.TrimPrefix(name, strings.ToLower(envPrefix))
-}
-
-// editDistance returns the number of edits that turn a into b. An edit inserts, deletes or replaces a byte, or swaps it
-// with its neighbour (optimal string alignment; Boytsov 2011, "Indexing methods for approximate dictionary searching").
-func editDistance(a, b string) int {
-	d := make([][]int, len(a)+1)
-	for i := range d {
-		d[i] = make([]int, len(b)+1)
-		d[i][0] = i
-	}
-	for j := range d[0] {
-		d[0][j] = j
-	}
-	for i := 1; i <= len(a); i++ {
-		for j := 1; j <= len(b); j++ {
-			replace := d[i-1][j-1]
-			if a[i-1] != b[j-1] {
-				replace++
-			}
-			d[i][j] = min(d[i-1][j]+1, d[i][j-1]+1, replace)
-			if i > 1 && j > 1 && a[i-1] == b[j-2] && a[i-2] == b[j-1] {
-				d[i][j] = min(d[i][j], d[i-2][j-2]+1)
-			}
-		}
-	}
-	return d[len(a)][len(b)]
 }

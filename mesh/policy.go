@@ -53,10 +53,16 @@ var policyOptions = []schema.Column{
 	{Name: "checks", Flag: "checks", Help: "health check `policy`: strict (only backends that pass get clients) or primary (the same, but only while exactly one backend passes)", Default: "checks are ignored if too many backends fail",
 		Field: field(convert(anyText, "strict or primary", parseCheckPolicy), func(s *Service) *CheckPolicy { return &s.Checks })},
 	{Name: "send_to", Flag: "to", Help: "`apps` that get the service's clients, with percentages, such as web=95,web-next=5", Default: "the service's own app",
-		Field: field(convert(anyText, fmt.Sprintf("up to %d apps, 100 %% in total", maxShares), parseShares), func(s *Service) *Shares { return &s.SendTo })},
+		Field: field(shareList, func(s *Service) *Shares { return &s.SendTo })},
 	{Name: "fallback", Flag: "fallback", Help: "`app` that gets the service's clients while no other backend is up", Default: "none",
 		Field: field(anyName, func(s *Service) *string { return &s.Fallback })},
 }
+
+var shareList = func() valueType[Shares] {
+	t := convert(anyText, fmt.Sprintf("up to %d apps, 100 %% in total", maxShares), parseShares)
+	t.List = true
+	return t
+}()
 
 func parseCheckPolicy(s string) (CheckPolicy, error) {
 	policy := CheckPolicy(strings.ToLower(strings.TrimSpace(s)))

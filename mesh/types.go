@@ -188,7 +188,7 @@ func listOf(maxWords int, parse func(string) (word, problem string)) valueType[[
 		}
 		return list, err
 	})
-	t.partial, t.show = true, func(list []string) any { return append([]string{}, list...) }
+	t.List, t.partial, t.show = true, true, func(list []string) any { return append([]string{}, list...) }
 	return t
 }
 

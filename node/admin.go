@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"os"
+	"slices"
 	"strings"
 	"time"
 
@@ -88,4 +89,14 @@ func (n *Node) DeleteService(ctx context.Context, app string) error {
 // popsWithoutOption implements options.Lacking.
 func (n *Node) popsWithoutOption(ability string) []string {
 	return n.db.POPs().Lacking(poplist.Ability(ability))
+}
+
+// popNames returns the names of the POPs that are in the mesh or expected back, sorted.
+func (n *Node) popNames() []string {
+	pops := n.db.POPs()
+	names := append([]string{n.self.Node}, pops.Missing...)
+	for _, p := range pops.Peers {
+		names = append(names, p.Name)
+	}
+	return slices.Sorted(slices.Values(names))
 }

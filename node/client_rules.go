@@ -2,11 +2,10 @@ package node
 
 import (
 	"context"
-	"fmt"
 	"net/netip"
+	"slices"
 
 	"github.com/edgeproxy/edgeproxy/api"
-	"github.com/edgeproxy/edgeproxy/internal/shellword"
 	"github.com/edgeproxy/edgeproxy/node/internal/clientrules"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 )
@@ -18,10 +17,12 @@ func (n *Node) ClientRules(context.Context) ([]api.ClientRule, error) {
 
 // SetClientRule implements api.Clients.
 func (n *Node) SetClientRule(ctx context.Context, set api.ClientRule) (api.ClientRule, error) {
+	effects := n.WatchEffects()
 	v, err := n.clientRules.Set(ctx, set)
-	if err == nil && v.App != "" && !n.clientRules.Applies(v.App) {
-		app := shellword.Quote(v.App)
-		v.Warnings = append(v.Warnings, fmt.Sprintf("the rule has no effect at this POP: app %s has no listener of its own, and the default listener serves several apps. Give the app a listener (edgeproxy service set %s --listen …), or start the POP with EDGEPROXY_APP=%s", v.App, app, app))
+	if err == nil {
+		var warnings []string
+		warnings, v.Notes = effects()
+		v.Warnings = append(v.Warnings, slices.DeleteFunc(warnings, func(text string) bool { return slices.Contains(v.Warnings, text) })...)
 	}
 	return v, err
 }

@@ -13,7 +13,7 @@ func (n *Node) Apply(ctx context.Context, file []byte, opts api.ApplyOptions) (a
 	defer n.listeners.CatchUp(ctx)
 	since := n.meshTime().UnixMilli()
 	applied, err := n.popAdmin.Apply(ctx, file, opts)
-	if err == nil && !opts.DryRun && len(applied.Differences) > 0 && n.db.Store().UpdateHistory(ctx) == nil {
+	if err == nil && !opts.DryRun && !applied.Refused && len(applied.Differences) > 0 && n.db.Store().UpdateHistory(ctx) == nil {
 		applied.Change = n.onlyChangeSince(ctx, since)
 	}
 	return applied, err

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -10,7 +11,9 @@ import (
 	"strings"
 
 	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/internal/pasted"
 	"github.com/edgeproxy/edgeproxy/internal/routes"
+	"github.com/edgeproxy/edgeproxy/internal/yamldoc"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/spf13/cobra"
 )
@@ -24,7 +27,7 @@ func newExport(c *cli) *cobra.Command {
 		Long: `Prints the services, backends, client rules and DNS records as YAML. Backends
 that agents register and temporary client rules are left out. The file has no
 keys, tokens or certificates. It has the password hashes and the request headers
-of routes.` + targetHelp,
+of routes. Maintenance is left out, so that the file does not begin it again.` + targetHelp,
 		Example: `  edgeproxy export > mesh.yaml`,
 		Args:    checkArgs(), ValidArgsFunction: cobra.NoFileCompletions,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -49,46 +52,87 @@ func newApply(c *cli) *cobra.Command {
 	t := &target{cli: c}
 	var opts api.ApplyOptions
 	cmd := &cobra.Command{
-		Use:        "apply FILE",
+		Use:        "apply FILE...",
 		GroupID:    groupAsk,
 		SuggestFor: []string{"import", "diff", "plan"},
 		Short:      "Make the configuration of the mesh match a YAML file",
 		Long: `Adds and changes services, backends, client rules and DNS records until they
-match a YAML file of at most 8 MiB. "edgeproxy export" prints such a file. If
-FILE is -, the standard input is read. A missing key gets its default.
+match a YAML or JSON file. "edgeproxy export" prints such a file. Several files
+count as one, of at most 8 MiB. If FILE is -, the standard input is read.
+
+A missing key gets its default. But a drain and maintenance go on, and --to
+stays if the service's own app has no usable backend.
 
 An invalid file changes nothing. A valid file is written as one change, which
-"edgeproxy undo" can revert.
+"edgeproxy undo" can revert. The command warns if clients lose something, if an
+app or a path becomes open, or if a name leads nowhere. So does --dry-run.
 
-Exit codes: 0 done or no difference, 1 failed, 2 the file is invalid,
-3 --dry-run has found a difference.` + targetHelp,
+Exit codes: 0 done or no difference, 1 failed, 2 the file is invalid or
+--fail-on-warning has refused it, 3 --dry-run has found a difference.` + targetHelp,
 		Example: `  edgeproxy apply mesh.yaml --dry-run
-  edgeproxy apply mesh.yaml --prune`,
-		Args: checkArgs("a FILE"),
+  edgeproxy apply services.yaml backends.json --prune --fail-on-warning`,
+		Args: checkArgs("a FILE..."),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			file, err := readMeshFile(args[0], cmd.InOrStdin())
+			file, err := readMeshFiles(args, cmd.InOrStdin())
 			if err != nil {
 				return usageError{err}
 			}
 			return t.callPOPOrFile(cmd, !opts.DryRun, func(ctx context.Context, pop api.POP) error {
 				applied, err := pop.(api.MeshFile).Apply(ctx, file, opts)
-				if fe, ok := errors.AsType[*mesh.FieldError](err); ok {
-					return usagef("%s: %s\nnothing was written", args[0], strings.ReplaceAll(fe.Message, "\n", "\n"+args[0]+": "))
-				} else if err != nil {
-					return err
+				if err != nil {
+					return withFileName(err, args)
 				}
-				if err := t.printApplied(applied); err != nil || !opts.DryRun || len(applied.Differences) == 0 {
+				switch err := t.printApplied(applied); {
+				case err != nil:
 					return err
+				case applied.Refused:
+					return usagef("nothing was written because of the warnings; if you mean them, apply without --fail-on-warning")
+				case opts.DryRun && len(applied.Differences) > 0:
+					return errDifferent
 				}
-				return errDifferent
+				return nil
 			})
 		},
 	}
 	t.addFlags(cmd.Flags())
 	cmd.Flags().BoolVar(&opts.DryRun, "dry-run", false, "show the differences and write nothing")
+	cmd.Flags().BoolVar(&opts.FailOnWarning, "fail-on-warning", false, "write nothing and exit with 2 if the change has a warning")
 	cmd.Flags().BoolVar(&opts.Prune, "prune", false, "also remove from the mesh the entries that the file does not list; nothing is removed for a section that the file omits, and backends that agents registered stay")
 	cmd.Flags().BoolVar(&opts.Force, "force", false, "apply the file even if it uses features that a POP of an older version does not support")
 	return cmd
+}
+
+// withFileName returns the mistakes of a file as a usage error, and other errors as they are. The POP knows the names
+// only of several files.
+func withFileName(err error, names []string) error {
+	fe, ok := errors.AsType[*mesh.FieldError](err)
+	switch {
+	case !ok:
+		return err
+	case fe.Field == "fail_on_warning":
+		return errors.New("this POP is too old to know --fail-on-warning: upgrade it")
+	case len(names) > 1:
+		return usagef("%s\nnothing was written", fe.Message)
+	}
+	return usagef("%s\nnothing was written", strings.Join(indent(names[0]+": ", strings.Split(fe.Message, "\n")), "\n"))
+}
+
+// readMeshFiles returns the text of one file, or of several with a mark before each.
+func readMeshFiles(names []string, stdin io.Reader) (all []byte, err error) {
+	if len(names) == 1 {
+		return readMeshFile(names[0], stdin)
+	}
+	for _, name := range names {
+		file, err := readMeshFile(name, stdin)
+		if err != nil {
+			return nil, err
+		}
+		all = fmt.Appendf(all, "%s%s\n%s\n", yamldoc.FileMark, printable(name), strings.TrimSuffix(pasted.File(string(file)), "\n"))
+		if len(all) > api.MaxMeshFile {
+			return nil, fmt.Errorf("the files are larger than %d MiB together: apply them one by one, without --prune", api.MaxMeshFile>>20)
+		}
+	}
+	return all, nil
 }
 
 func readMeshFile(name string, from io.Reader) ([]byte, error) {
@@ -108,9 +152,7 @@ func readMeshFile(name string, from io.Reader) ([]byte, error) {
 }
 
 func (t *target) printApplied(applied api.Applied) error {
-	for _, text := range applied.Warnings {
-		t.cli.printStderr(text)
-	}
+	t.cli.printWarnings(applied.Warnings)
 	if t.json {
 		return t.cli.printJSON(applied)
 	}
@@ -119,7 +161,13 @@ func (t *target) printApplied(applied api.Applied) error {
 		lines = append(lines, d.Action+" "+d.Section+" "+d.Name)
 		for _, v := range d.Values {
 			if v.Key == "routes" {
-				lines = append(append(lines, "  routes:"), indent("    ", routes.Differences(routesIn(v.Old), routesIn(v.New)))...)
+				before, errBefore := routesIn(v.Old)
+				after, errAfter := routesIn(v.New)
+				if err := cmp.Or(errBefore, errAfter); err != nil { // a later version may know more settings
+					lines = append(lines, "  routes: changed, but this program cannot show how: "+err.Error())
+				} else {
+					lines = append(append(lines, "  routes:"), indent("    ", routes.Differences(before, after))...)
+				}
 				continue
 			}
 			change := describeSetting(v.New)
@@ -132,6 +180,7 @@ func (t *target) printApplied(applied api.Applied) error {
 	if len(lines) == 0 {
 		lines = append(lines, "no difference")
 	}
+	lines = append(lines, indent("note: ", applied.Notes)...)
 	if applied.Unlisted > 0 {
 		lines = append(lines, fmt.Sprintf("entries that are in the mesh but not in the file: %d; --prune removes them", applied.Unlisted))
 	}
@@ -142,12 +191,16 @@ func (t *target) printApplied(applied api.Applied) error {
 }
 
 // routesIn returns the routes in a value of a difference, which may have come as JSON.
-func routesIn(value any) routes.List {
+func routesIn(value any) (routes.List, error) {
 	var m api.Routes
-	text, _ := json.Marshal(value) // it has come from JSON, or is made for it
-	_ = json.Unmarshal(text, &m)
-	list, _ := routes.FromMap(m) // the POP has checked them
-	return list
+	text, err := json.Marshal(value)
+	if err == nil {
+		err = json.Unmarshal(text, &m)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return routes.FromMap(m)
 }
 
 func indent(prefix string, lines []string) []string {

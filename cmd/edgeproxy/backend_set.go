@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/node"
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 )
@@ -99,7 +100,8 @@ func newBackendSet(t *target) *cobra.Command {
 		Use:        "set ID",
 		SuggestFor: []string{"update", "change", "edit"},
 		Short:      "Change a backend",
-		Long:       `Changes the values that you give as flags. The backend keeps its other values.` + limitsHelp,
+		Long: `Changes the values that you give as flags. The backend keeps its other values.
+An empty value restores a default: with --hard '' the service's limit applies.` + limitsHelp,
 		Example: `  edgeproxy backend set sa-node-1 --weight 5
   edgeproxy backend set sa-node-1 --addr 10.50.1.9:8080 --soft 100 --hard 0
   sqlite3 -cmd '.timeout 5000' routing.db "UPDATE backends SET weight=5 WHERE id='sa-node-1'"`,
@@ -134,6 +136,11 @@ func addBackendFlags(fs *pflag.FlagSet) (patch func() api.Patch) {
 	disabled := fs.Bool("disabled", false, "disable the backend, so that it gets no new clients; --disabled=false enables it")
 	return func() (set api.Patch) {
 		declared(&set)
+		for _, limit := range []string{"soft", "hard"} {
+			if fs.Lookup(limit).Value.(*option).isEmpty {
+				set.Unset = strings.TrimPrefix(set.Unset+","+limit+"_limit", ",")
+			}
+		}
 		if fs.Changed("addr") {
 			set.Addr = addr
 		}
@@ -149,16 +156,37 @@ func (t *target) printBackend(b api.Backend, done string, err error) error {
 	if err != nil {
 		return err
 	}
-	return t.printChange(b, b.Warnings, fmt.Sprintf("%s %s: %s, %s, %s", b.ID, done, b.Region, b.Addr, b.State), b.Reach)
+	return t.printChange(b, b.Warnings, b.Notes, fmt.Sprintf("%s %s: %s, %s, %s", b.ID, done, b.Region, b.Addr, b.State), b.Reach)
 }
 
-// printChange prints the warnings about a change, and then its result as JSON, or the lines that are not empty.
-func (t *target) printChange(result any, warnings []string, lines ...string) error {
-	for _, w := range warnings {
-		t.cli.printStderr("warning: " + w)
-	}
+// printChange prints the warnings about a change, and then its result as JSON, or the lines that are not empty and the notes.
+func (t *target) printChange(result any, warnings, notes []string, lines ...string) error {
+	t.cli.printWarnings(warnings)
 	if t.json {
 		return t.cli.printJSON(result)
 	}
-	return t.cli.printLines(slices.DeleteFunc(lines, func(line string) bool { return line == "" }))
+	return t.cli.printLines(append(slices.DeleteFunc(lines, func(line string) bool { return line == "" }), indent("note: ", notes)...))
+}
+
+func (c *cli) printWarnings(warnings []string) {
+	for _, text := range warnings {
+		c.printStderr("warning: " + text)
+	}
+}
+
+// watchEffects is called before a removal. The function that it returns is called after it, and prints what the removal
+// has done to the clients of a database file. The client of a running POP prints that by itself.
+func (t *target) watchEffects(pop api.POP, backends ...string) (printEffects func()) {
+	file, ok := pop.(*node.File)
+	if !ok {
+		return func() {}
+	}
+	effects := file.WatchEffects(backends...)
+	return func() {
+		warnings, notes := effects()
+		t.cli.printWarnings(warnings)
+		for _, text := range notes {
+			t.cli.printStderr("note: " + text)
+		}
+	}
 }

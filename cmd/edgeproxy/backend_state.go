@@ -87,30 +87,39 @@ func (t *target) updateBackends(done string, wait *backendWait, set func() api.P
 			}
 			err := forEachID(ids, func(id string) error {
 				b, err := pop.UpdateBackend(ctx, id, set())
-				if err != nil {
-					return withFlagName(err)
+				if err == nil {
+					changed, changedIDs = append(changed, b), append(changedIDs, id)
 				}
-				changed, changedIDs = append(changed, b), append(changedIDs, id)
-				if t.json {
-					return nil
-				}
-				return t.printBackend(b, done, nil)
+				return withFlagName(err)
 			})
-			if t.json {
-				err = errors.Join(t.cli.printJSON(changed), err)
+			if goal.check { // the result has the state after the wait
+				err = errors.Join(err, wait.until(ctx, pop, goal, changedIDs...), wait.refresh(ctx, pop, changed))
+				return errors.Join(t.printChanged(changed, done), err)
 			}
-			return errors.Join(err, wait.until(ctx, pop, goal, changedIDs...))
+			return errors.Join(t.printChanged(changed, done), err, wait.until(ctx, pop, goal, changedIDs...))
 		})
 	}
+}
+
+func (t *target) printChanged(backends []api.Backend, done string) (err error) {
+	if t.json {
+		return t.cli.printJSON(backends)
+	}
+	for _, b := range backends {
+		err = errors.Join(err, t.printBackend(b, done, nil))
+	}
+	return err
 }
 
 func (t *target) removeBackends(cmd *cobra.Command, ids []string) error {
 	return t.callPOPOrFile(cmd, false, func(ctx context.Context, pop api.POP) error {
 		removed := []string{}
 		err := forEachID(ids, func(id string) error {
+			printEffects := t.watchEffects(pop, id)
 			if err := pop.DeleteBackend(ctx, id); err != nil {
 				return withFlagName(err)
 			}
+			printEffects()
 			removed = append(removed, id)
 			if t.json {
 				return nil

@@ -78,6 +78,19 @@ func (w *backendWait) until(ctx context.Context, pop api.POP, goal waitGoal, ids
 	return forEachID(ids, func(id string) error { return w.poll(ctx, client, goal, id) })
 }
 
+// refresh gives backends their present state, if the command has waited.
+func (w *backendWait) refresh(ctx context.Context, pop api.POP, backends []api.Backend) error {
+	for i := 0; w.limit > 0 && i < len(backends); i++ {
+		b, err := pop.Backend(ctx, backends[i].ID)
+		if err != nil {
+			return err
+		}
+		b.Warnings, b.Notes = backends[i].Warnings, backends[i].Notes
+		backends[i] = b
+	}
+	return nil
+}
+
 func (w *backendWait) poll(ctx context.Context, pop *api.Client, goal waitGoal, id string) error {
 	shown, shownAt := "", time.Time{}
 	for {

@@ -29,7 +29,7 @@ normal SQLite database: sqlite3 can read it. "edgeproxy restore" restores it.` +
   edgeproxy backup --db /var/lib/edgeproxy/routing.db copy.db`,
 		Args: checkArgs("a FILE"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return writeNewFile(args[0], func(to *os.File) error {
+			err := writeNewFile(args[0], func(to *os.File) error {
 				if cmd.Flags().Changed("db") && t.api == "" {
 					cfg, err := t.config(cmd)
 					if err != nil {
@@ -39,6 +39,10 @@ normal SQLite database: sqlite3 can read it. "edgeproxy restore" restores it.` +
 				}
 				return t.callPOP(cmd, func(ctx context.Context, pop *api.Client) error { return pop.Backup(ctx, to) })
 			})
+			if err != nil {
+				return err
+			}
+			return c.printLines([]string{"backup written to " + args[0] + "; to restore it: edgeproxy restore " + shellword.Quote(args[0])})
 		},
 	}
 	t.addAPIFlags(cmd.Flags(), "db_path")

@@ -197,7 +197,7 @@ To allow only one network: deny all, and allow that network.`,
 				if made.Connected > 0 {
 					t.cli.printStderr(openConnsWarning(made))
 				}
-				return t.cli.printRules([]api.ClientRule{made})
+				return errors.Join(t.cli.printRules([]api.ClientRule{made}), t.cli.printLines(indent("note: ", made.Notes)))
 			})
 		},
 	}
@@ -246,9 +246,7 @@ deny_clients of a POP also apply on that POP, but are not listed.`,
 func (c *cli) printRules(all []api.ClientRule) error {
 	var rows [][]cell
 	for _, r := range all {
-		for _, text := range r.Warnings {
-			c.printStderr(text)
-		}
+		c.printWarnings(r.Warnings)
 		paint, until := red, ""
 		if r.Action == "allow" {
 			paint = green

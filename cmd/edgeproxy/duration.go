@@ -1,19 +1,21 @@
 package main
 
 import (
-	"strconv"
-
 	"github.com/edgeproxy/edgeproxy/internal/duration"
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 )
 
 // allowDays makes flags of cmd and its subcommands accept days, as in --for 90d: those for a duration, and those
-// for a whole number of seconds.
+// for a whole number of seconds or milliseconds.
 func allowDays(cmd *cobra.Command) {
 	cmd.Flags().VisitAll(func(f *pflag.Flag) {
-		if unit, _ := pflag.UnquoteUsage(f); f.Value.Type() == "duration" || f.Value.Type() == "int64" && unit == "seconds" {
-			f.Value = daysValue{f.Value}
+		if unit := unitOf(f); f.Value.Type() == "duration" || unit != "" {
+			if o, ok := f.Value.(*option); ok {
+				o.Value = daysValue{o.Value, unit}
+			} else {
+				f.Value = daysValue{f.Value, unit}
+			}
 		}
 	})
 	for _, sub := range cmd.Commands() {
@@ -30,14 +32,25 @@ func hideZeroDurations(cmd *cobra.Command) {
 	})
 }
 
-// daysValue is a flag that also accepts days. One for a number of seconds accepts every duration.
-type daysValue struct{ pflag.Value }
+// unitOf returns "s" or "ms" for a flag that is a whole number of that unit, and otherwise "".
+func unitOf(f *pflag.Flag) string {
+	if name, _ := pflag.UnquoteUsage(f); f.Value.Type() == "int64" {
+		return map[string]string{"seconds": "s", "milliseconds": "ms"}[name]
+	}
+	return ""
+}
+
+// daysValue is a flag that also accepts days. One for a number of a unit accepts every duration.
+type daysValue struct {
+	pflag.Value
+	unit string
+}
 
 func (v daysValue) Set(text string) error {
-	if d, ok := duration.ParseDays(text); ok && v.Type() == "duration" {
+	if number, ok := duration.InUnits(text, v.unit); ok {
+		text = number
+	} else if d, ok := duration.ParseDays(text); ok {
 		text = d.String()
-	} else if d, err := duration.Parse(text); err == nil && v.Type() != "duration" {
-		text = strconv.FormatFloat(d.Seconds(), 'f', -1, 64)
 	}
 	return v.Value.Set(text)
 }

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -13,6 +14,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
+	"github.com/edgeproxy/edgeproxy/history"
 	"github.com/edgeproxy/edgeproxy/internal/routes"
 	"github.com/edgeproxy/edgeproxy/internal/schema"
 	"github.com/edgeproxy/edgeproxy/internal/timetext"
@@ -126,13 +128,14 @@ to get the first change back. Tokens are never restored.` + runningHelp,
 
 // printUndone prints what an undo has written, or would write.
 func (c *cli) printUndone(done api.Undone, changes []string, write bool) error {
-	lines := describeCells(done.Cells, done.Rows, false)
+	lines := describeCells(done.Cells, done.Rows, false, true)
 	for i, s := range done.Skipped {
 		if more := len(done.Skipped) - i; i == maxLines && more > 1 {
 			lines = append(lines, fmt.Sprintf("  %d more are not undone; --json lists them", more))
 			break
 		}
-		line := fmt.Sprintf("  %s %s: not undone: %s", s.Table, strings.TrimSpace(s.Key+" "+s.Column), s.Reason)
+		cell, _ := asFlag(api.Cell{Table: s.Table, Key: s.Key, Column: s.Column})
+		line := fmt.Sprintf("  %s %s: not undone: %s", cell.Table, strings.TrimSpace(cell.Key+" "+cell.Column), s.Reason)
 		if s.POP != "" {
 			line += " at " + s.POP
 		}
@@ -141,9 +144,8 @@ func (c *cli) printUndone(done api.Undone, changes []string, write bool) error {
 		}
 		lines = append(lines, line)
 	}
-	for _, text := range done.Warnings {
-		c.printStderr(text)
-	}
+	c.printWarnings(done.Warnings)
+	lines = append(lines, indent("note: ", done.Notes)...)
 	switch {
 	case done.Rows == 0:
 		lines = append(lines, "nothing to write")
@@ -171,7 +173,7 @@ func (c *cli) printChanges(all []api.Change, whole bool) error {
 			head += " of " + strings.Join(change.Undoes, " ")
 		}
 		lines = append(lines, head)
-		lines = append(lines, describeCells(change.Cells, change.Rows, whole)...)
+		lines = append(lines, describeCells(change.Cells, change.Rows, whole, change.Via != history.ViaSQL)...)
 	}
 	return c.printLines(lines)
 }
@@ -192,7 +194,13 @@ const (
 
 // describeCells returns what has changed, one line for each table and kind of change. rows is the number
 // of changed rows; cells may have only the first of them. If whole is set, every row in cells is named.
-func describeCells(cells []api.Cell, rows int, whole bool) (lines []string) {
+// With asFlags, settings have the names of their flags.
+func describeCells(cells []api.Cell, rows int, whole, asFlags bool) (lines []string) {
+	if asFlags {
+		rows -= countRows(cells)
+		cells = inFlags(cells)
+		rows += countRows(cells)
+	}
 	type group struct {
 		what string
 		keys []string
@@ -264,7 +272,7 @@ func describeRow(cells []api.Cell) string {
 	if isKey && first.Old == nil {
 		var values []string
 		for _, c := range cells[1:] {
-			if c.New != nil && len(values) < 5 {
+			if c.New != nil && (len(values) < 5 || first.Table == sqlite.Services.Name) {
 				values = append(values, c.Column+" "+formatValue(c.New))
 			}
 		}
@@ -275,6 +283,9 @@ func describeRow(cells []api.Cell) string {
 	}
 	var values []string
 	for _, c := range cells {
+		if strings.HasPrefix(c.Column, "--") {
+			c.Old, c.New = cmp.Or(c.Old, any("default")), cmp.Or(c.New, any("default"))
+		}
 		values = append(values, c.Column+" "+formatValue(c.Old)+" → "+formatValue(c.New))
 	}
 	return strings.Join(values, ", ")

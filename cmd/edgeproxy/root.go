@@ -123,6 +123,9 @@ func flagError(cmd *cobra.Command, err error) error {
 		switch bad.GetFlag().Value.Type() {
 		case "int64", "int", "uint64":
 			kind = "a whole number"
+			if unit, _ := pflag.UnquoteUsage(bad.GetFlag()); unitOf(bad.GetFlag()) != "" {
+				kind += " of " + unit + ", or a duration such as 90s, 2m or 1h"
+			}
 		case "duration":
 			kind = "a duration, such as 20s"
 		case "bool":

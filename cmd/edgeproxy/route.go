@@ -224,15 +224,6 @@ func (t *target) changeRoutes(cmd *cobra.Command, app string, set api.ServicePat
 		case err != nil:
 			return withServiceArgName(err)
 		}
-		return t.printChange(s, s.Warnings, describe(s))
+		return t.printChange(s, s.Warnings, s.Notes, describe(s))
 	})
-}
-
-// lostRestrictions returns a sentence for each allow and each user that go with the service of an app.
-func lostRestrictions(ctx context.Context, pop api.POP, app string) []string {
-	services, _ := pop.Services(ctx) // the removal reports a POP that fails
-	if i := slices.IndexFunc(services, func(s api.Service) bool { return s.App == app }); i >= 0 {
-		return routes.Removals(routes.ForPeople(services[i].Routes), nil)
-	}
-	return nil
 }

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -16,7 +17,6 @@ import (
 	"github.com/edgeproxy/edgeproxy/internal/pasted"
 	"github.com/edgeproxy/edgeproxy/internal/schema"
 	"github.com/edgeproxy/edgeproxy/mesh"
-	"github.com/edgeproxy/edgeproxy/node"
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 )
@@ -31,7 +31,7 @@ func newService(c *cli) *cobra.Command {
 		Long: `Lists and changes the services. A service sets the addresses at which every POP
 listens for an app, and the defaults for the app's backends. Each service is a
 row of the table services. SQL can change it too, even while edgeproxy runs.` + targetHelp,
-		Example: `  edgeproxy service add web --listen :443 --mode tls-passthrough --sni www.example.com,*.shop.example.com
+		Example: `  edgeproxy service add web --listen :443 --mode tls-passthrough --host www.example.com,*.shop.example.com
   edgeproxy service set web --health-check 'http path=/health interval=2s'
   edgeproxy service list
   sqlite3 -cmd '.timeout 5000' routing.db "UPDATE services SET hard_limit=200 WHERE app='web'"`,
@@ -51,14 +51,14 @@ POP's settings apply (check, panic), or the documented defaults.
 
   listen   addresses at which every POP listens for the app
   mode     mode of these listeners: tcp, tls-passthrough or tls-terminate
-  sni      server names that TLS clients ask for
+  host     host names that TLS clients ask for
   check    health check of the backends
   panic    health checks are ignored if less than this percent of backends is up
   soft     default soft limit of the backends
   hard     default hard limit of the backends
   conns    open connections at this POP's listeners for the app
-  up       backends that take new connections / all backends of the app; apps
-           in --to and --fallback are not counted
+  up       backends that take new connections / all backends of the app, or of
+           the apps in --to; the --fallback app is not counted
   faults   POPs that cannot listen for the app; "edgeproxy status" says why
   options  other options that are set; cert_until is the day on which the
            certificate expires`,
@@ -83,7 +83,7 @@ POP's settings apply (check, panic), or the documented defaults.
 
 // printServices prints a table for people.
 func (c *cli) printServices(all []api.Service) error {
-	columns := []column{{name: "app"}, {name: "listen"}, {name: "mode"}, {name: "sni"}, {name: "check"}, {"panic", true}, {"soft", true}, {"hard", true}, {"conns", true}, {"up", true}, {name: "faults"}, {name: "options"}}
+	columns := []column{{name: "app"}, {name: "listen"}, {name: "mode"}, {name: "host"}, {name: "check"}, {"panic", true}, {"soft", true}, {"hard", true}, {"conns", true}, {"up", true}, {name: "faults"}, {name: "options"}}
 	rows := make([][]cell, len(all))
 	said := func(n int64) string {
 		if n == 0 {
@@ -184,7 +184,7 @@ func newServiceAdd(t *target) *cobra.Command {
 		Long:       `Adds a service. If the app already has a service, the command fails.` + serviceHelp + checkHelp,
 		Example: `  edgeproxy service add web --website --host www.example.com --cert acme --hard 8
   edgeproxy service add web --website --cert self-signed
-  edgeproxy service add web --listen :443 --mode tls-passthrough --sni www.example.com
+  edgeproxy service add web --listen :443 --mode tls-passthrough --host www.example.com
   edgeproxy service add db --listen :5432 --affinity-ttl 0
   edgeproxy service add cache --private`,
 	}
@@ -197,9 +197,13 @@ func newServiceSet(t *target) *cobra.Command {
 		SuggestFor: []string{"update", "change"},
 		Short:      "Change the service of an app",
 		Long: `Changes the options that you give as flags. Creates the service if it does not
-exist. Open connections are not affected. To restore a default, give '' for a
-text, -1 for --panic-threshold and --affinity-ttl, and 0 for other numbers.` + serviceHelp + checkHelp,
+exist. Open connections are not affected. An empty value restores a default, as
+in --hard ''. The values of a repeated flag such as --listen add up, and replace
+the service's list. --add-host and --remove-host keep its other names.
+
+The command warns if clients lose something, or if an app becomes open.` + serviceHelp + checkHelp,
 		Example: `  edgeproxy service set myapp --health-check 'http path=/health interval=2s'
+  edgeproxy service set web --add-host shop.example.org
   edgeproxy service set web --to web=95,web-next=5 --fallback sorry
   edgeproxy service set db --health-check 'http port=8008 path=/primary' --checks primary
   edgeproxy service set myapp --soft 50 --hard 100 --panic-threshold 50
@@ -209,17 +213,28 @@ text, -1 for --panic-threshold and --affinity-ttl, and 0 for other numbers.` + s
 }
 
 func serviceCommand(t *target, cmd *cobra.Command, done string, isNew bool) *cobra.Command {
-	cmd.Args, cmd.ValidArgsFunction = checkArgs("an APP"), cobra.NoFileCompletions
+	var app string
+	cmd.ValidArgsFunction, cmd.Args = cobra.NoFileCompletions, func(cmd *cobra.Command, args []string) error {
+		args, err := takeSwitchValues(cmd.Flags(), args)
+		if len(args) > 0 {
+			app = args[0]
+		}
+		return cmp.Or(err, checkArgs("an APP")(cmd, args))
+	}
 	patch := addTableFlags(cmd.Flags(), "services")
 	flags := cmd.Flags()
 	flags.Lookup("http").NoOptDefVal = string(mesh.HTTP1)
 	website := flags.Bool("website", false, "serve a site for browsers: short for --http --buffer --compress --reuse safe --answer-timeout 120s --early-data")
 	errorPage := flags.String("error-page", "", "`file` with up to 8 KB of HTML for maintenance and for the POP's own 502, 503 and 504; '' removes it")
-	hosts := flags.StringArray("host", nil, "host `names` that the service answers for, separated by commas; the same as --sni")
+	hosts := flags.StringArray("host", nil, "host `names` that the service answers for, separated by commas; they replace its names; the same as --sni")
+	addHosts := flags.StringArray("add-host", nil, "host `names` to add to those that the service has")
+	removeHosts := flags.StringArray("remove-host", nil, "host `names` to take off the service")
 	keepAlive := flags.Duration("keep-alive", 0, "--keep-alive-ms as a `duration`, such as 4s")
+	makeOption(flags, "website", "false")
+	makeOption(flags, "keep-alive", "0")
 	cmd.MarkFlagsMutuallyExclusive("host", "sni")
 	cmd.MarkFlagsMutuallyExclusive("keep-alive", "keep-alive-ms")
-	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		if err := checkChoices(flags); err != nil {
 			return err
 		}
@@ -235,9 +250,7 @@ func serviceCommand(t *target, cmd *cobra.Command, done string, isNew bool) *cob
 			}
 			set.ErrorPage = &page
 		}
-		if flags.Changed("host") {
-			set.SNI = new(strings.Join(*hosts, ","))
-		}
+		set.SNI, set.AddSNI, set.RemoveSNI = cmp.Or(joined(*hosts), set.SNI), joined(*addHosts), joined(*removeHosts)
 		if flags.Changed("keep-alive") {
 			set.KeepAlive = new(keepAlive.Milliseconds())
 		}
@@ -246,9 +259,9 @@ func serviceCommand(t *target, cmd *cobra.Command, done string, isNew bool) *cob
 		}
 		set.New = isNew
 		return t.callPOPOrFile(cmd, true, func(ctx context.Context, pop api.POP) error {
-			s, err := pop.SetService(ctx, args[0], set)
-			if fe, ok := errors.AsType[*mesh.FieldError](err); ok && fe.Field == "sni" && flags.Changed("host") {
-				return usagef("--host: %s", fe.Message)
+			s, err := pop.SetService(ctx, app, set)
+			if fe, ok := errors.AsType[*mesh.FieldError](err); ok && fe.Field == "sni" && flags.Changed("sni") {
+				return usagef("--sni: %s", fe.Message)
 			}
 			if err != nil {
 				return withServiceArgName(err)
@@ -257,10 +270,18 @@ func serviceCommand(t *target, cmd *cobra.Command, done string, isNew bool) *cob
 			if s.Created && !isNew {
 				created = "there was no service " + s.App + ", so it was created"
 			}
-			return t.printChange(s, s.Warnings, args[0]+" "+done, created, s.Reach)
+			return t.printChange(s, s.Warnings, s.Notes, app+" "+done, created, s.Reach)
 		})
 	}
 	return cmd
+}
+
+// joined returns the values of a repeated flag separated by commas, or nil if it was not given.
+func joined(values []string) *string {
+	if len(values) == 0 {
+		return nil
+	}
+	return new(strings.Join(values, ","))
 }
 
 // readErrorPage returns the text of a file, or "" for no name. The POP checks its size.
@@ -320,19 +341,11 @@ was private. To prevent that, remove the backends first.`,
 		Args:    checkArgs("an APP"), ValidArgsFunction: cobra.NoFileCompletions,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return t.callPOPOrFile(cmd, false, func(ctx context.Context, pop api.POP) error {
-				lost := lostRestrictions(ctx, pop, args[0])
+				printEffects := t.watchEffects(pop)
 				if err := pop.DeleteService(ctx, args[0]); err != nil {
 					return withServiceArgName(err)
 				}
-				for _, line := range lost {
-					t.cli.printStderr("warning: " + line)
-				}
-				if file, ok := pop.(*node.File); ok { // the client of a running POP has printed this
-					sentence, warnings := file.Reach(args[0])
-					for _, line := range append([]string{sentence}, warnings...) {
-						t.cli.printStderr(line)
-					}
-				}
+				printEffects()
 				return t.printDone(args[0], "removed")
 			})
 		},

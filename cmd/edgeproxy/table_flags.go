@@ -18,12 +18,13 @@ func addTableFlags(fs *pflag.FlagSet, table string) (patch func(into any)) {
 	values := map[string]func() any{} // by flag
 	columns := mesh.Tables.Settings(table)
 	for _, c := range columns {
-		help := c.Description()
+		help, unset := c.Description(), fmt.Sprint(c.Field.Unset)
 		if c.New != nil { // the flag has a default of its own
-			help = c.Help
+			help, unset = c.Help, fmt.Sprint(c.New)
 		}
 		switch number, _ := c.New.(int64); {
 		case c.Flag == "":
+			continue
 		case c.Field.Kind == schema.Bool:
 			values[c.Flag] = valueOf(fs.Bool(c.Flag, false, c.Help+"; --"+c.Flag+"=false turns this off"))
 		case c.Field.Kind == schema.Integer:
@@ -31,6 +32,7 @@ func addTableFlags(fs *pflag.FlagSet, table string) (patch func(into any)) {
 		default:
 			values[c.Flag] = valueOf(fs.String(c.Flag, "", help))
 		}
+		makeOption(fs, c.Flag, unset).isList = c.Field.List
 	}
 	force := fs.Bool("force", false, "set an option even if a POP of the mesh is too old to support it")
 	return func(into any) {
@@ -44,16 +46,74 @@ func addTableFlags(fs *pflag.FlagSet, table string) (patch func(into any)) {
 	}
 }
 
+// option is a flag that sets an option of a service or backend. An empty value restores the default.
+type option struct {
+	pflag.Value
+	flags    *pflag.FlagSet
+	unset    string // what an empty value stands for
+	isList   bool   // the values of a repeated flag add up
+	isEmpty  bool   // the last value was empty
+	position int    // number of flags before it on the command line
+	nextArg  int    // index of the argument that follows the flag
+}
+
+// makeOption makes an option of a flag.
+func makeOption(fs *pflag.FlagSet, name, unset string) *option {
+	f := fs.Lookup(name)
+	o := &option{Value: f.Value, flags: fs, unset: unset}
+	f.Value = o
+	return o
+}
+
+var switchWords = map[string]string{"on": "true", "yes": "true", "true": "true", "off": "false", "no": "false", "false": "false"}
+
+func (o *option) Set(text string) error {
+	o.isEmpty, o.position, o.nextArg = text == "", o.flags.NFlag(), o.flags.NArg()
+	switch {
+	case o.isEmpty:
+		text = o.unset
+	case o.isList && o.String() != "":
+		text = o.String() + "," + text
+	case o.Type() == "bool":
+		text = cmp.Or(switchWords[strings.ToLower(text)], text)
+	}
+	return o.Value.Set(text)
+}
+
+// takeSwitchValues returns the arguments of a command that takes one, without those that are the value of a switch, as
+// in --maintenance off. The flag parser takes the value of a switch only after "=".
+func takeSwitchValues(fs *pflag.FlagSet, args []string) (rest []string, err error) {
+	before := map[int]*pflag.Flag{} // the last option before each argument
+	fs.Visit(func(f *pflag.Flag) {
+		if o, ok := f.Value.(*option); ok && (before[o.nextArg] == nil || before[o.nextArg].Value.(*option).position < o.position) {
+			before[o.nextArg] = f
+		}
+	})
+	left := len(args)
+	for i, word := range args {
+		isValue := word == "" || switchWords[strings.ToLower(word)] != "" || word == string(mesh.H2C) || word == string(mesh.HTTP1)
+		if f := before[i]; !isValue || f == nil || f.NoOptDefVal == "" || left == 1 {
+			rest = append(rest, word)
+		} else if left--; f.Value.Set(word) != nil {
+			return nil, usagef("--%s: %q is not true or false", f.Name, word)
+		}
+	}
+	return rest, nil
+}
+
 func valueOf[T any](flag *T) func() any { return func() any { return *flag } }
 
 // flagOf returns the flag or argument that sets a field of the API.
 func flagOf(field string) string {
+	if field == "sni" {
+		return "--host"
+	}
 	for _, c := range slices.Concat(mesh.Tables.Settings("backends"), mesh.Tables.Settings("services")) {
 		if c.Key() == field && c.Flag != "" {
 			return "--" + c.Flag
 		}
 	}
-	special := map[string]string{"id": "ID", "wg_ip": "--addr", "port": "--addr", "ip": "--addr", "healthy": "--disabled"}
+	special := map[string]string{"id": "ID", "wg_ip": "--addr", "port": "--addr", "ip": "--addr", "healthy": "--disabled", "add_sni": "--add-host", "remove_sni": "--remove-host"}
 	return cmp.Or(special[field], "--"+strings.ReplaceAll(field, "_", "-"))
 }
 
@@ -77,6 +137,9 @@ func listOptions(view any, columns []schema.Column) []string {
 			value = strings.Join(list, ",")
 		}
 		name := strings.TrimSuffix(strings.TrimSuffix(c.Key(), "_ms"), "_secs")
+		if c.Key() == "send_to" {
+			name = c.Flag
+		}
 		switch {
 		case !isSet || value == "" || value == c.Default:
 		case value == true:

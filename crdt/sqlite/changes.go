@@ -31,10 +31,14 @@ type ChangeQuery struct {
 	Limit int    // number of changes
 }
 
-// matches reports whether the query selects a row.
+// matches reports whether the query selects a row. An option counts as a part of its service or backend.
 func (q *ChangeQuery) matches(r *history.Row) bool {
 	key, text := r.Key.Any().(string)
-	return (q.Table == "" || q.Table == r.Table) && (q.Key == "" || text && key == q.Key)
+	selects := func(table, key string) bool {
+		return (q.Table == "" || q.Table == table) && (q.Key == "" || text && key == q.Key)
+	}
+	owner, ownerKey, _ := schema.CutOptionID(key)
+	return selects(r.Table, key) || r.Table == Options.Name && selects(owner, ownerKey)
 }
 
 // Changes returns the changes of the operators' rows, the latest first. It leaves out rows that do not
@@ -76,7 +80,7 @@ func listChanges(ctx context.Context, c *conn, q ChangeQuery) (ids []string, err
 	seen := map[string]bool{}
 	var id, part sql.RawBytes
 	err = c.eachRow(ctx, func(rows *sql.Rows) error {
-		if err := rows.Scan(&id, &part); err != nil || text != "" && !search.Contains(part, crdt.TextValue(text)) {
+		if err := rows.Scan(&id, &part); err != nil || text != "" && !search.Contains(part, crdt.TextValue(text)) && !search.Contains(part, crdt.TextValue(Options.Name)) {
 			return err
 		}
 		if change, _, _ := strings.Cut(string(id), "/"); !seen[change] {

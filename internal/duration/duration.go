@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"math"
 	"regexp"
+	"strconv"
 	"time"
 )
 
@@ -30,4 +31,15 @@ func Parse(text string) (time.Duration, error) {
 func ParseDays(text string) (time.Duration, bool) {
 	d, err := Parse(text)
 	return d, err == nil && withDays.MatchString(text)
+}
+
+// InUnits returns a duration as a number of seconds if unit is "s", or of milliseconds if it is "ms". The number may
+// have a fraction. It returns false for other units, and if text is no duration.
+func InUnits(text, unit string) (number string, ok bool) {
+	size := map[string]time.Duration{"s": time.Second, "ms": time.Millisecond}[unit]
+	d, err := Parse(text)
+	if err != nil || size == 0 {
+		return "", false
+	}
+	return strconv.FormatFloat(float64(d)/float64(size), 'f', -1, 64), true
 }

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"unicode"
 	"unicode/utf16"
+	"unicode/utf8"
 )
 
 // Secret returns text without surrounding white space, typographic quotes and invisible characters such as a
@@ -34,7 +35,9 @@ func WithDash(text, dash string) string {
 // File returns a text file in UTF-8, with plain spaces for the no-break spaces that web pages put into indentation,
 // after colons and at the ends of lines. It decodes UTF-16 that has a byte order mark. Invalid bytes become U+FFFD.
 func File(text string) string {
-	text = string(decode(text))
+	if !utf8.ValidString(text) { // UTF-16 with its mark is not valid
+		text = string(decode(text))
+	}
 	if !strings.Contains(text, "\u00a0") {
 		return text
 	}

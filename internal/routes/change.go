@@ -1,6 +1,7 @@
 package routes
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -9,6 +10,8 @@ import (
 	"strings"
 	"unicode"
 	"unicode/utf8"
+
+	"github.com/edgeproxy/edgeproxy/internal/spelling"
 )
 
 // Map has routes as JSON and YAML have them: the settings by name, for each place. A value is a string, a number, a
@@ -120,7 +123,7 @@ func (l List) changed(place string, values map[string]any) (Route, error) {
 				p, err = ParsePlace("=" + place) // it keeps a slash at the end
 			}
 		case err == nil && s == nil:
-			err = fmt.Errorf("unknown setting; want one of %s", settingNames())
+			err = CheckName(name)
 		case err == nil:
 			given[s.Name] = append(given[s.Name], texts...)
 		}
@@ -172,7 +175,7 @@ func (s *Setting) merge(old, texts []string) (values []string, err error) {
 		return []string{"on"}, nil
 	case len(texts) == 0:
 		return nil, nil
-	case len(texts) == 1 && s.needs == "" && (strings.EqualFold(texts[0], Off) || texts[0] == "false"): // some YAML tools write false for off
+	case len(texts) == 1 && s.needs == "" && (strings.EqualFold(texts[0], Off) || strings.EqualFold(texts[0], "false")): // some YAML tools write false for off
 		return []string{Off}, nil
 	case s.Kind == Single && len(texts) > 1:
 		return nil, errors.New("takes only one value")
@@ -251,6 +254,15 @@ func isOn(texts []string) (bool, error) {
 		return false, nil
 	}
 	return false, errors.New("want true or false")
+}
+
+// CheckName returns an error if a route has no setting of this name.
+func CheckName(name string) error {
+	if name == "exact" || settingOf(name) != nil {
+		return nil
+	}
+	nearest := spelling.Nearest(name, strings.SplitSeq(settingNames(), ", "))
+	return errors.New("unknown setting" + cmp.Or(spelling.Question(nearest), "; want one of "+settingNames()))
 }
 
 func settingNames() string {

@@ -3,7 +3,6 @@ package routes_test
 import (
 	"encoding/json"
 	"fmt"
-	"reflect"
 	"strings"
 	"testing"
 
@@ -66,13 +65,6 @@ func TestRoutesForPeopleHaveNoSecretsAndAreNoRoutes(t *testing.T) {
 		if _, err := routes.FromMap(shown.Map()); err == nil || strings.ContainsAny(shown.String(), ":$") {
 			t.Errorf("%q is shown as %q: %v", text, shown, err)
 		}
-	}
-}
-
-func TestRemovals(t *testing.T) {
-	got := routes.Removals(mustParse(t, "/a allow=DE allow=BR user=a:HASH\n/b user=b:HASH\n/c allow=off"), mustParse(t, "/a allow=DE user=a:HASH\n/b to=b"))
-	if want := []string{"route /a loses allow BR", "route /b loses user b, and then has no user"}; !reflect.DeepEqual(got, want) {
-		t.Errorf("%q", got)
 	}
 }
 

@@ -5,6 +5,8 @@ import (
 	"maps"
 	"slices"
 	"strings"
+
+	"github.com/edgeproxy/edgeproxy/internal/clientset"
 )
 
 // WithoutSecrets returns the route with only the names of its users and request headers. The result is for people:
@@ -60,25 +62,56 @@ func Differences(before, after List) (lines []string) {
 	return lines
 }
 
-// Removals returns a sentence for each allow and each user that a change removes, and for each action that
-// another kind of action replaces.
-func Removals(before, after List) (sentences []string) {
+// Replacements returns a sentence for each action that another kind of action replaces.
+func Replacements(before, after List) (sentences []string) {
 	for _, old := range before {
-		old, now := old.WithoutSecrets(), after.Find(old.Place).WithoutSecrets()
-		if was, is := old.action(), now.action(); was != "" && is != "" && was != is && old.Value(was) != Off {
+		if was, is := old.action(), after.Find(old.Place).action(); was != "" && is != "" && was != is && old.Value(was) != Off {
 			sentences = append(sentences, fmt.Sprintf("route %s loses %s=%s, because %s replaces it", old.Place, was, old.Value(was), is))
-		}
-		for _, name := range []string{"allow", "user"} {
-			gone := slices.DeleteFunc(slices.Clone(old.Settings[name]), func(v string) bool { return v == Off || slices.Contains(now.Settings[name], v) })
-			if len(gone) == 0 {
-				continue
-			}
-			sentence := fmt.Sprintf("route %s loses %s %s", old.Place, name, strings.Join(gone, ", "))
-			if now.Value(name) == "" || now.Value(name) == Off {
-				sentence += ", and then has no " + name
-			}
-			sentences = append(sentences, sentence)
 		}
 	}
 	return sentences
+}
+
+// Guard says which requests the routes keep away. The zero value keeps none away. Guards can be compared.
+type Guard struct {
+	allow, users, hashes string
+	status               int
+}
+
+// Guard returns what a request must pass.
+func (d *Decision) Guard() (g Guard) {
+	if d.Status >= 400 {
+		return Guard{status: d.Status}
+	}
+	var allows, users []string
+	for _, sets := range d.allows {
+		if !slices.Contains(sets, clientset.Set{}) { // that is all clients
+			allows = append(allows, strings.ReplaceAll(strings.Trim(fmt.Sprint(sets), "[]"), " ", ", "))
+		}
+	}
+	for _, u := range d.Users {
+		users, g.hashes = append(users, u.Name), g.hashes+u.Hash
+	}
+	g.allow, g.users = strings.Join(allows, " and also from "), strings.Join(users, " or ")
+	return g
+}
+
+// Lacks reports whether g lets requests pass without a kind of restriction that old has.
+func (g Guard) Lacks(old Guard) bool {
+	return g.status == 0 && (old.status != 0 || old.allow != "" && g.allow == "" || old.users != "" && g.users == "")
+}
+
+// String returns the end of a sentence about a path. It has no secrets.
+func (g Guard) String() string {
+	if g.status != 0 {
+		return fmt.Sprint("answers ", g.status)
+	}
+	text := "takes only clients"
+	if g.allow != "" {
+		text += " from " + g.allow
+	}
+	if g.users != "" {
+		text += " with the password of " + g.users
+	}
+	return text
 }

@@ -50,6 +50,11 @@ func (p Place) HasHost(host string) bool {
 	return p.Host == "" || p.Host == host
 }
 
+// Contains reports whether all requests for q are also requests for p.
+func (p Place) Contains(q Place) bool {
+	return p == q || !p.Exact && p.HasHost(q.Host) && strings.HasPrefix(q.Path+"/", strings.TrimSuffix(p.Path, "/")+"/")
+}
+
 var hostPattern = regexp.MustCompile(`^(\*\.)?([a-z0-9_-]+\.)*[a-z0-9_-]*[a-z][a-z0-9_-]*$`)
 
 // ParsePlace reads [HOST]/PATH. A = before it means Exact.

@@ -55,6 +55,7 @@ type Type struct {
 	Kind   Kind
 	Limits string // the valid values, in words
 	Unit   string // of a number in lists, such as ms
+	List   bool   // the value has several parts, separated by commas
 	Unset  any    // the value by which a patch restores the default
 }
 

@@ -1,4 +1,4 @@
-// Package yamldoc reads YAML files that people write, and explains their common mistakes.
+// Package yamldoc reads YAML and JSON files that people write, and explains their common mistakes.
 //
 //	root, err := yamldoc.Parse(data)
 //	text, err := yamldoc.Scalar(root.Content[1])
@@ -9,10 +9,12 @@ package yamldoc
 
 import (
 	"bytes"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"regexp"
+	"slices"
 	"strings"
 
 	"go.yaml.in/yaml/v3"
@@ -34,31 +36,52 @@ func Parse(data []byte) (root *yaml.Node, err error) {
 			root, err = nil, Error{What: fmt.Sprintf("cannot be parsed as YAML: %v", p)}
 		}
 	}()
-	var doc, more yaml.Node
-	dec := yaml.NewDecoder(bytes.NewReader(data))
-	if err := dec.Decode(&doc); errors.Is(err, io.EOF) {
-		return nil, nil
-	} else if err != nil {
-		return nil, syntaxError(data, err)
+	if json.Valid(data) {
+		root, err = parseJSON(data)
+	} else {
+		root, err = parseYAML(data)
 	}
-	if err := dec.Decode(&more); err == nil {
-		return nil, Error{fmt.Sprintf("has a second YAML document in line %d", more.Line), "remove the --- line"}
-	} else if !errors.Is(err, io.EOF) {
-		return nil, syntaxError(data, err)
+	if err != nil || root == nil || IsNull(root) {
+		return nil, err
 	}
-	if IsNull(doc.Content[0]) {
-		return nil, nil
-	}
-	return doc.Content[0], nil
+	return root, nil
 }
+
+// parseYAML returns the only document that is not empty, or nil.
+func parseYAML(data []byte) (root *yaml.Node, err error) {
+	if at := version12.FindIndex(data); at != nil { // the parser knows only the directive of 1.1, and nodes are the same in both
+		data = slices.Concat(data[:at[1]-1], []byte("1"), data[at[1]:])
+	}
+	for dec := yaml.NewDecoder(bytes.NewReader(data)); ; {
+		var doc yaml.Node
+		switch err := dec.Decode(&doc); {
+		case errors.Is(err, io.EOF):
+			return root, nil
+		case err != nil:
+			return nil, syntaxError(data, err)
+		case IsNull(doc.Content[0]):
+		case root != nil:
+			return nil, Error{fmt.Sprintf("has a second YAML document in line %d", doc.Line), "remove the --- line"}
+		default:
+			root = doc.Content[0]
+		}
+	}
+}
+
+var version12 = regexp.MustCompile(`^\x{feff}?(\s*#.*\n)*\s*%YAML[ \t]+1\.2`)
 
 // needsQuotes matches a value that needs quotes, because YAML takes it for its own syntax: @file, [::1]:80, *.example.com.
 var needsQuotes = regexp.MustCompile(`^[^#]*:\s+(@|\*|\[[^\]]*\]:)`)
 
+// maxHintLines is the number of lines that are searched for a common mistake.
+const maxHintLines = 20_000
+
 // syntaxError returns the parser's error, with a hint if the file has a common mistake.
 func syntaxError(data []byte, err error) Error {
 	e := Error{What: "cannot be parsed as YAML: " + strings.TrimPrefix(err.Error(), "yaml: ")}
-	for i, line := range strings.Split(string(data), "\n") {
+	lines := strings.SplitN(string(data), "\n", maxHintLines+1)
+	for i, line := range lines[:min(len(lines), maxHintLines)] {
+		line = line[:min(len(line), 256)]
 		indent := line[:len(line)-len(strings.TrimLeft(line, " \t"))]
 		if strings.Contains(indent, "\t") {
 			e.Hint = fmt.Sprintf("line %d is indented by a tab: use spaces", i+1)
@@ -75,8 +98,10 @@ func syntaxError(data []byte, err error) Error {
 // IsNull reports whether a node is null or has no value.
 func IsNull(n *yaml.Node) bool { return n.Kind == yaml.ScalarNode && n.ShortTag() == "!!null" }
 
-// Scalar returns a scalar as written, and "" for null. Aliases are errors, because a few of them can stand for
-// billions of values.
+// plainTags change nothing about the text of a scalar. PyYAML and Ansible write them.
+var plainTags = []string{"!!str", "!!int", "!!float", "!!bool", "!!null", "!!python/unicode", "!unsafe"}
+
+// Scalar returns a scalar as written, and "" for null. Aliases are errors unless an Expander has replaced them.
 func Scalar(n *yaml.Node) (string, error) {
 	switch {
 	case n.Kind == yaml.AliasNode || n.Anchor != "":
@@ -85,7 +110,7 @@ func Scalar(n *yaml.Node) (string, error) {
 		return "", Error{What: "is a mapping (key: value), which is not allowed here"}
 	case n.Kind == yaml.SequenceNode:
 		return "", Error{What: "is a list, but must be a single value"}
-	case n.Style&yaml.TaggedStyle != 0:
+	case n.Style&yaml.TaggedStyle != 0 && !slices.Contains(plainTags, n.Tag):
 		return "", Error{fmt.Sprintf("has the YAML tag %.64q, which is not supported", n.Tag), "remove it"}
 	case IsNull(n):
 		return "", nil
@@ -107,3 +132,6 @@ func List(n *yaml.Node) (string, error) {
 	}
 	return strings.Join(items, ","), nil
 }
+
+// FileMark begins the line that stands before each of several files in one text. The file's name follows it.
+const FileMark = "--- # file: "

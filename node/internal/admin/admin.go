@@ -11,15 +11,14 @@ package admin
 
 import (
 	"context"
-	"slices"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
 	"github.com/edgeproxy/edgeproxy/geo"
 	"github.com/edgeproxy/edgeproxy/geo/mmdb"
-	"github.com/edgeproxy/edgeproxy/internal/routes"
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/node/internal/effects"
 	"github.com/edgeproxy/edgeproxy/node/internal/health"
 	"github.com/edgeproxy/edgeproxy/node/internal/hostnames"
 	"github.com/edgeproxy/edgeproxy/node/internal/loopguard"
@@ -34,7 +33,8 @@ import (
 type Config struct {
 	App       string // of the default listener; empty: all backends
 	Countries *mmdb.Resolver
-	Listen    func() string // returns the address of the default listener, or "" if there is none
+	Listen    func() string    // returns the address of the default listener, or "" if there is none
+	Now       func() time.Time // returns mesh time
 
 	// These are nil without a daemon.
 	Health      *health.Monitor
@@ -42,6 +42,7 @@ type Config struct {
 	LoopGuard   *loopguard.Guard
 	EmptyRegion func(geo.Region) bool // reports whether a region has no POP, no country and no position
 	Lacking     options.Lacking
+	POPs        func() []string          // returns the names of the POPs of the mesh
 	Reserved    func() map[string]string // returns the addresses that services cannot have, with their purpose
 }
 
@@ -93,13 +94,11 @@ func (a *Admin) Services(context.Context) ([]api.Service, error) { return a.serv
 
 // SetService implements api.POP.
 func (a *Admin) SetService(ctx context.Context, app string, set api.ServicePatch) (api.Service, error) {
-	before := a.router.Snapshot()
+	effects := a.watch(effects.Change{NamesPlaces: true})
 	s, err := a.services().Set(ctx, app, set, a.reserved())
 	if err == nil {
-		s.Reach, s.Warnings = a.Reach(app)
-		after := a.router.Snapshot()
-		s.Warnings = slices.Concat(s.Warnings, warnings.PolicyAdvice(after, app), warnings.RouteAdvice(before, after),
-			routes.Removals(before.Service(app).Routes, after.Service(app).Routes))
+		s.Warnings, s.Notes = effects()
+		s.Reach = a.listener().Reach(a.router.Snapshot(), app)
 	}
 	if err == nil && set.Website != nil && *set.Website {
 		s.Warnings = append(s.Warnings, warnings.WebsiteAdvice(a.router.Snapshot(), app)...)
@@ -114,9 +113,13 @@ func (a *Admin) reserved() map[string]string {
 	return a.cfg.Reserved()
 }
 
-// Reach returns a sentence that says where clients reach an app, and warnings about that.
+// Reach returns a sentence that says where clients reach an app, and a warning if no client can use it.
 func (a *Admin) Reach(app string) (sentence string, list []string) {
-	return warnings.Reach(a.router.Snapshot(), warnings.DefaultListener{Addr: a.cfg.Listen(), App: a.cfg.App}, app)
+	snap := a.router.Snapshot()
+	if w := warnings.Unusable(snap, a.listener(), a.cfg.Now())[app]; w.Text != "" {
+		list = []string{w.Text}
+	}
+	return a.listener().Reach(snap, app), list
 }
 
 // DeleteService implements api.POP.

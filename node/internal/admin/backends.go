@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
@@ -13,6 +14,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/internal/schema"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/backendrows"
+	"github.com/edgeproxy/edgeproxy/node/internal/effects"
 	"github.com/edgeproxy/edgeproxy/node/internal/hostnames"
 	"github.com/edgeproxy/edgeproxy/node/internal/options"
 	"github.com/edgeproxy/edgeproxy/node/internal/warnings"
@@ -135,6 +137,7 @@ func (a *Admin) savePatch(ctx context.Context, id string, set api.Patch, create 
 	if name := hostName(columns); name != "" && !elsewhere {
 		resolved = a.cfg.HostNames.Resolve(ctx, name)
 	}
+	effects := a.watch(effects.Change{Backends: []string{id}, NamesPlaces: true})
 	err = a.db.Write(ctx, func(tx *sqlite.Tx) error {
 		row, found, err := tx.Get(sqlite.Backends, id)
 		if err != nil {
@@ -153,6 +156,9 @@ func (a *Admin) savePatch(ctx context.Context, id string, set api.Patch, create 
 				return err
 			}
 			row = nil // a new row does not keep anything of a deleted one
+		}
+		if err := a.useServiceLimits(set, old, columns); err != nil {
+			return err
 		}
 		next, err := backendrows.Parse(id, row, columns, extra)
 		if err != nil {
@@ -184,18 +190,37 @@ func (a *Admin) savePatch(ctx context.Context, id string, set api.Patch, create 
 		a.router.Readmit(id) // the operator says that it is healthy
 	}
 	b, err := a.Backend(ctx, id)
-	b.Warnings = warnings.Advice(a.router.Snapshot(), id, set, a.cfg.EmptyRegion)
+	b.Warnings, b.Notes = effects()
+	b.Warnings = append(b.Warnings, warnings.Advice(a.router.Snapshot(), id, set, a.cfg.EmptyRegion)...)
 	if b.State == "unresolved" {
 		b.Warnings = append(b.Warnings, b.Why)
 	}
 	if err == nil && (create || set.App != nil) {
-		sentence, more := a.Reach(b.App)
-		b.Reach, b.Warnings = sentence, append(b.Warnings, more...)
+		b.Reach = a.listener().Reach(a.router.Snapshot(), b.App)
 		if hint := warnings.WebsiteHint(a.router.Snapshot(), b.App); hint != "" {
 			b.Reach += "; " + hint
 		}
 	}
 	return b, err
+}
+
+// useServiceLimits sets the columns of the limits that a patch unsets. old is nil for a new backend.
+func (a *Admin) useServiceLimits(set api.Patch, old *mesh.Backend, columns map[string]any) error {
+	app, isSet := columns["app"].(string)
+	if !isSet && old != nil {
+		app = old.App
+	}
+	for name := range strings.FieldsFuncSeq(set.Unset, func(r rune) bool { return r == ',' }) {
+		if name != "soft_limit" && name != "hard_limit" {
+			return &mesh.FieldError{Field: "unset", Message: fmt.Sprintf("%.64q is neither soft_limit nor hard_limit", name)}
+		}
+		columns[name] = nil
+		if s, ok := a.router.Snapshot().BackendService(app); name == "soft_limit" && (!ok || s.SoftLimit == 0) { // NULL would count as 1
+			defaults, _ := api.NewBackend(nil, nil, mesh.Service{})
+			columns[name] = defaults[name]
+		}
+	}
+	return nil
 }
 
 // hostName returns the name in the columns of a backend, if it is valid and has to be resolved.

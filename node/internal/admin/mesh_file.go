@@ -3,12 +3,13 @@ package admin
 import (
 	"context"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
 	"github.com/edgeproxy/edgeproxy/history"
+	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/node/internal/effects"
 	"github.com/edgeproxy/edgeproxy/node/internal/meshfile"
 	"github.com/edgeproxy/edgeproxy/node/internal/warnings"
 )
@@ -23,38 +24,73 @@ func (a *Admin) Export(ctx context.Context) ([]byte, error) {
 }
 
 // Apply implements api.MeshFile.
-func (a *Admin) Apply(ctx context.Context, text []byte, opts api.ApplyOptions) (api.Applied, error) {
+func (a *Admin) Apply(ctx context.Context, text []byte, opts api.ApplyOptions) (applied api.Applied, err error) {
 	file := meshfile.Parse(text) // outside the transaction, which blocks other writers
-	cfg := meshfile.Config{Prune: opts.Prune, Force: opts.Force, Snapshot: a.router.Snapshot(),
-		Lacking: a.cfg.Lacking, Reserved: a.reserved(), LoopGuard: a.cfg.LoopGuard}
 	author, _ := history.AuthorOf(ctx)
-	var plan *meshfile.Plan
-	err := a.db.Write(ctx, func(tx *sqlite.Tx) (err error) {
-		if plan, err = file.Plan(tx, cfg); err != nil || opts.DryRun {
+	err = a.db.Write(ctx, func(tx *sqlite.Tx) error {
+		cfg := meshfile.Config{Prune: opts.Prune, Force: opts.Force, Snapshot: a.router.Snapshot(),
+			Lacking: a.cfg.Lacking, Reserved: a.reserved(), LoopGuard: a.cfg.LoopGuard}
+		plan, err := file.Plan(tx, cfg)
+		if err != nil {
 			return err
+		}
+		if applied, err = a.preview(plan, cfg.Snapshot); err != nil {
+			return err
+		}
+		if applied.Refused = opts.FailOnWarning && len(applied.Warnings) > 0; applied.Refused || opts.DryRun {
+			return nil
 		}
 		return plan.Write(tx, author.Name, time.Now())
 	})
 	if err != nil {
 		return api.Applied{}, err
 	}
-	applied := api.Applied{Differences: plan.Differences(), Unlisted: plan.Unlisted, Warnings: plan.Removals()}
-	if !opts.DryRun {
-		applied.Warnings = slices.Concat(applied.Warnings, a.serviceWarnings(applied.Differences), warnings.RouteAdvice(cfg.Snapshot, a.router.Snapshot()))
+	return applied, nil
+}
+
+// preview returns what a plan changes, and what that does to clients. It takes out of the plan what would end a release too early.
+func (a *Admin) preview(plan *meshfile.Plan, before *mesh.Snapshot) (applied api.Applied, err error) {
+	change, pop := effects.Change{Before: before}, a.pop(before)
+	if change.After, err = plan.Snapshot(before); err != nil {
+		return applied, err
+	}
+	if applied.Notes = keepReleases(plan, change, pop); applied.Notes != nil {
+		if change.After, err = plan.Snapshot(before); err != nil {
+			return applied, err
+		}
+	}
+	report := effects.Compare(change, pop)
+	applied.Differences, applied.Unlisted = plan.Differences(), plan.Unlisted
+	applied.Warnings, applied.Notes = report.Warnings, append(applied.Notes, report.Notes...)
+	for _, d := range applied.Differences[:min(len(applied.Differences), maxAdvised)] { // services come first
+		if d.Section == sqlite.Services.Name {
+			applied.Notes = append(applied.Notes, warnings.WebsiteAdvice(change.After, d.Name)...)
+		}
 	}
 	return applied, nil
 }
 
-// maxAdvised is the number of changed services that an apply warns about. Each takes a pass over all backends.
+// maxAdvised is the number of changed services that get advice. Each takes a pass over all backends.
 const maxAdvised = 20
 
-// serviceWarnings returns what "service set" would say about the services among the differences, which come first.
-func (a *Admin) serviceWarnings(all []api.Difference) (list []string) {
-	for _, d := range all[:min(len(all), maxAdvised)] {
-		if d.Section == sqlite.Services.Name {
-			_, reach := a.Reach(d.Name)
-			list = slices.Concat(list, reach, warnings.PolicyAdvice(a.router.Snapshot(), d.Name), warnings.WebsiteAdvice(a.router.Snapshot(), d.Name))
+// keepReleases keeps the send_to of each service that the file would reset to an app without a usable backend.
+// It returns a sentence for each.
+func keepReleases(plan *meshfile.Plan, change effects.Change, pop effects.POP) (notes []string) {
+	resets := plan.Resets(sendTo)
+	if resets == nil {
+		return nil
+	}
+	count := effects.Backends(change, pop)
+	for _, app := range resets {
+		old := change.Before.Service(app)
+		_, usable := count(app)
+		if released, _ := count(mesh.Service{SendTo: old.SendTo}.ServingApps()...); usable == 0 && released > 0 {
+			plan.Keep(app, sendTo)
+			notes = append(notes, fmt.Sprintf("service %s keeps send_to: %s (--to), because app %[1]s has no usable backend; "+
+				`to reset it all the same, write "send_to: null"`, app, old.SendTo))
 		}
 	}
-	return list
+	return notes
 }
+
+const sendTo = "send_to"

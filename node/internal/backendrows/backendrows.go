@@ -70,7 +70,7 @@ func Put(tx *sqlite.Tx, id string, columns, options map[string]any) error {
 }
 
 // Delete deletes all rows of a backend, with its registration if it has one.
-func Delete(tx *sqlite.Tx, id string) error {
+func Delete(tx options.Writer, id string) error {
 	for _, t := range []sqlite.Table{sqlite.Registrations, sqlite.Backends, sqlite.BackendOptions} {
 		if _, err := tx.Delete(t, id); err != nil {
 			return err

@@ -1,7 +1,7 @@
 // Package changes lists the changes of rows with their authors, and reverts changes.
 //
 //	all, err := changes.List(ctx, store, api.ChangeQuery{Table: "backends"}, now)
-//	undone, err := changes.Undo(ctx, store, catchUp, api.Undo{Changes: []string{all[0].Change}, Write: true})
+//	undone, err := changes.Undo(ctx, store, catchUp, effectsOf, api.Undo{Changes: []string{all[0].Change}, Write: true})
 //
 // Package crdt/sqlite stores the changes. Package history decides which writes revert a change.
 package changes
@@ -17,6 +17,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/crdt"
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
 	"github.com/edgeproxy/edgeproxy/history"
+	"github.com/edgeproxy/edgeproxy/node/internal/effects"
 )
 
 const (
@@ -51,19 +52,27 @@ func List(ctx context.Context, store *sqlite.Store, q api.ChangeQuery, now func(
 	return all, nil
 }
 
+// Effects returns what the rows of an undo do to clients, or would do if they are not written.
+type Effects func(rows []history.Row, written bool) (effects.Report, error)
+
 // Undo reverts changes, or only returns what that would change if u.Write is false. When it returns, the
 // routing snapshot has the result: catchUp waits until the snapshot has all changes that were written
 // before.
-func Undo(ctx context.Context, store *sqlite.Store, catchUp func(context.Context) error, u api.Undo) (api.Undone, error) {
+func Undo(ctx context.Context, store *sqlite.Store, catchUp func(context.Context) error, effectsOf Effects, u api.Undo) (api.Undone, error) {
 	author, _ := history.AuthorOf(ctx)
 	done, err := store.Undo(ctx, u.Changes, author, u.Write)
 	if err == nil && done.ID != "" {
 		err = catchUp(context.WithoutCancel(ctx))
 	}
+	var report effects.Report
+	if err == nil && len(done.Writes) > 0 {
+		report, err = effectsOf(done.Writes, u.Write)
+	}
 	if err != nil {
 		return api.Undone{}, apiError(err)
 	}
 	view := api.Undone{Change: done.ID, Rows: len(done.Writes), Cells: cellsOf(done.Writes, shownCells), Skipped: []api.Skipped{}}
+	view.Warnings, view.Notes = report.Warnings, report.Notes
 	for _, s := range done.Skipped {
 		left := api.Skipped{Table: s.Table, Key: keyText(s.Key), Column: s.Column, Reason: string(s.Reason), POP: s.Since.Origin.Node}
 		if s.Since.Time > crdt.Floor {

@@ -27,7 +27,7 @@ func (r *Rules) List() []api.ClientRule {
 
 func ruleView(r mesh.ClientRule) api.ClientRule {
 	v := api.ClientRule{ID: strings.TrimPrefix(r.ID, temporaryPrefix), Clients: r.Clients.String(), App: r.App, Action: "deny", By: r.Author}
-	v.Warnings = countryWarnings(r.Clients.Country)
+	v.Warnings = CountryWarnings(r.Clients.Country)
 	if r.Allow {
 		v.Action = "allow"
 	}
@@ -88,9 +88,6 @@ func (r *Rules) Set(ctx context.Context, set api.ClientRule) (api.ClientRule, er
 	}
 	if !rule.Allow {
 		v.Connected = r.countDenied(ctx, rule.ID)
-	}
-	if !rule.Allow && NewDenials(r.router.Snapshot().ClientRules, now).Of(set.App) != nil {
-		v.Warnings = append(v.Warnings, "no rule allows any client, so all clients are refused now; add exceptions with: edgeproxy client allow")
 	}
 	return v, nil
 }

@@ -22,9 +22,9 @@ var languages = map[string][]string{
 	"JA": {"JP"}, "KA": {"GE"}, "KO": {"KR"}, "NB": {"NO"}, "SQ": {"AL"}, "UR": {"PK"}, "ZH": {"CN"},
 }
 
-// countryWarnings returns a warning with the likely meaning if code, in upper case, is not empty and no country. It is
+// CountryWarnings returns a warning with the likely meaning if code, in upper case, is not empty and no country. It is
 // no error, because an address database can have codes that are newer than this program.
-func countryWarnings(code string) []string {
+func CountryWarnings(code string) []string {
 	table := countries()
 	if code == "" || table.Name(code) != "" {
 		return nil

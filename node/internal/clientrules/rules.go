@@ -130,9 +130,6 @@ func (r *Rules) Find(client netip.Addr, app string) *mesh.ClientRule {
 	return r.server.AccessRule(client, r.listenerApp(app))
 }
 
-// Applies reports whether rules for this app have an effect: it has a listener of its own.
-func (r *Rules) Applies(app string) bool { return r.listenerApp(app) != "" }
-
 // listenerApp returns the app whose rules apply to the listener that serves this app: the app itself, or ""
 // for a default listener of several apps.
 func (r *Rules) listenerApp(app string) string {

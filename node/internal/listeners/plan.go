@@ -54,21 +54,34 @@ func PlanFaults(services []mesh.Service, reserved map[string]string) []mesh.Faul
 	return faults.list()
 }
 
-// Conflict returns the first fault that adding or changing a service would cause, for that service
-// or for another one, or nil. Faults that exist already do not count.
-func Conflict(services []mesh.Service, changed mesh.Service, reserved map[string]string) *mesh.Fault {
-	before := PlanFaults(services, reserved)
-	i, exists := slices.BinarySearchFunc(services, changed, func(a, b mesh.Service) int { return strings.Compare(a.App, b.App) })
-	proposed := slices.Clone(services)
-	if exists {
-		proposed[i] = changed
-	} else {
-		proposed = slices.Insert(proposed, i, changed)
-	}
-	for _, f := range PlanFaults(proposed, reserved) {
-		if !slices.Contains(before, f) {
-			return &f
+// NewFaults returns the faults that services have after a change, and did not have before. If two want the same
+// address or name, the fault is that of the one that has changed its own. before is sorted by app.
+func NewFaults(before, after []mesh.Service, reserved map[string]string) []mesh.Fault {
+	var kept, changed, earlier []mesh.Service
+	for _, s := range after {
+		i, existed := slices.BinarySearchFunc(before, s, compareApps)
+		if existed && slices.Equal(before[i].Listen, s.Listen) && slices.Equal(before[i].SNI, s.SNI) && before[i].Mode == s.Mode {
+			kept = append(kept, s)
+			continue
 		}
+		if changed = append(changed, s); existed {
+			earlier = append(earlier, before[i])
+		}
+	}
+	if changed == nil {
+		return nil
+	}
+	known := PlanFaults(slices.Concat(kept, earlier), reserved)
+	return slices.DeleteFunc(PlanFaults(slices.Concat(kept, changed), reserved), func(f mesh.Fault) bool { return slices.Contains(known, f) })
+}
+
+func compareApps(a, b mesh.Service) int { return strings.Compare(a.App, b.App) }
+
+// Conflict returns the first of the NewFaults that adding or changing a service would cause, or nil.
+func Conflict(services []mesh.Service, changed mesh.Service, reserved map[string]string) *mesh.Fault {
+	others := slices.DeleteFunc(slices.Clone(services), func(s mesh.Service) bool { return s.App == changed.App })
+	if faults := NewFaults(services, append(others, changed), reserved); len(faults) > 0 {
+		return &faults[0]
 	}
 	return nil
 }

@@ -63,11 +63,11 @@ func TestConflict(t *testing.T) {
 		changed mesh.Service
 		want    string // the app that gets a fault
 	}{
-		{tcp("a", ":5432"), "b"},
+		{tcp("a", ":5432"), "a"},
 		{tcp("d", ":5432"), "d"},
 		{tcp("d", ":5433"), ""},
-		{tcp("a", "192.0.2.1:443"), "m"},
-		{tls("a", ":443", "n.example"), "n"},
+		{tcp("a", "192.0.2.1:443"), "a"},
+		{tls("a", ":443", "n.example"), "a"},
 		{tls("z", ":443", "n.example"), "z"},
 		{tls("z", ":443", "z.example"), ""},
 		{tcp("z", ":8180"), "z"},

@@ -6,6 +6,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/crdt"
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
 	"github.com/edgeproxy/edgeproxy/history"
+	"github.com/edgeproxy/edgeproxy/internal/schema"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 )
@@ -23,27 +24,32 @@ var columns = map[route.Exclusion][]string{
 type rowChange struct {
 	*history.Row
 	change history.Change // without its rows
+	option *schema.Column // for a row of directions
 	order  int            // 0 for the latest change
 }
 
 // recentRows has the changes of the rows of backends and of services, the latest first.
 type recentRows struct {
-	byBackend, byApp map[string][]rowChange
-	invalid          map[string]bool // ids of the backends whose rows are ignored now
+	byBackend, byApp, directions map[string][]rowChange
+	invalid                      map[string]bool // ids of the backends whose rows are ignored now
 }
 
 // newRecentRows indexes changes, which are sorted with the latest first.
 func newRecentRows(changes []history.Change, snap *mesh.Snapshot) *recentRows {
-	all := &recentRows{map[string][]rowChange{}, map[string][]rowChange{}, map[string]bool{}}
+	all := &recentRows{map[string][]rowChange{}, map[string][]rowChange{}, map[string][]rowChange{}, map[string]bool{}}
 	for order, c := range changes {
 		rows := c.Rows
 		c.Rows = nil
 		for i := range slices.Backward(rows) {
 			switch key, _ := rows[i].Key.Any().(string); rows[i].Table {
 			case sqlite.Services.Name:
-				all.byApp[key] = append(all.byApp[key], rowChange{&rows[i], c, order})
+				all.byApp[key] = append(all.byApp[key], rowChange{&rows[i], c, nil, order})
+			case sqlite.Options.Name:
+				if table, app, name := schema.CutOptionID(key); table == sqlite.Services.Name && slices.Contains(directions, name) {
+					all.directions[app] = append(all.directions[app], rowChange{&rows[i], c, mesh.Tables.Get(table).Option(name), order})
+				}
 			case sqlite.Backends.Name, sqlite.BackendOptions.Name, sqlite.BackendPops.Name:
-				all.byBackend[key] = append(all.byBackend[key], rowChange{&rows[i], c, order})
+				all.byBackend[key] = append(all.byBackend[key], rowChange{&rows[i], c, nil, order})
 			}
 		}
 	}

@@ -1,5 +1,5 @@
 // Package losses acts when backends stop serving. It warns if a change has taken most of an app's
-// serving backends away, with the command that undoes the change. And it ends the open connections
+// serving backends away, or has sent a service to apps without any, with the command that undoes the change. And it ends the open connections
 // to lost backends, for the services that want it.
 //
 //	m := losses.New(router, health, recentChanges)
@@ -56,8 +56,9 @@ type Monitor struct {
 	mu       sync.Mutex
 	capacity capacity.Monitor
 	backends map[backendKey]*backend
-	round    uint64    // number of checks
-	pending  time.Time // of the latest loss whose cause may still be found; zero if there is none
+	services map[string]*service // those with --to or routes
+	round    uint64              // number of checks
+	pending  time.Time           // of the latest loss whose cause may still be found; zero if there is none
 }
 
 // New returns a monitor that has not seen any backends yet.
@@ -71,21 +72,25 @@ func (m *Monitor) Check(ctx context.Context) (again bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	now, snap := time.Now(), m.router.Snapshot()
-	m.capacity.Update(m.track(snap, now), now)
+	serving := m.track(snap, now)
+	m.capacity.Update(serving, now)
 	recent := sync.OnceValue(func() *recentRows {
 		changes, _ := m.changes(ctx, maxCauseDelay) // the next search may succeed
 		return newRecentRows(changes, snap)
 	})
 	suspects := m.suspects()
-	var warnings []api.AppWarning
 	m.pending = time.Time{}
+	warnings := m.misdirected(snap, serving, recent, now)
+	misdirected := len(warnings)
 	for _, loss := range m.capacity.Losses() {
 		retired := snap.NamedBy[loss.App] == "" && !slices.Contains(snap.Service(loss.App).ServingApps(), loss.App)
-		if retired || m.router.Primary(loss.App) != "" { // its clients need none of the lost backends
+		sentThere := func(w api.AppWarning) bool { return slices.Contains(snap.Service(w.App).ServingApps(), loss.App) }
+		if retired || slices.ContainsFunc(warnings[:misdirected], sentThere) || m.router.Primary(loss.App) != "" { // its clients needed none of the lost backends
 			continue
 		}
 		if cause := m.explain(loss, suspects[loss.App], recent); cause != nil && !removedOnPurpose(snap, loss.App, cause) {
-			warnings = append(warnings, api.AppWarning{App: loss.App, Lost: loss.Before - loss.Left, Warning: newWarning(loss, cause)})
+			text := fmt.Sprintf("%s: a change took %d of %d backends out of service", cmp.Or(loss.App, "(no app)"), loss.Before-loss.Left, loss.Before)
+			warnings = append(warnings, api.AppWarning{App: loss.App, Lost: loss.Before - loss.Left, Warning: newWarning(text, loss.Since, cause)})
 		}
 	}
 	m.current.Store(&warnings)
@@ -124,16 +129,11 @@ func (m *Monitor) explain(loss capacity.Loss, suspects []*backend, recent func()
 	return slices.CompactFunc(cause, func(a, b history.Change) bool { return a.ID == b.ID })
 }
 
-func newWarning(loss capacity.Loss, changes []history.Change) api.Warning {
-	app := loss.App
-	if app == "" {
-		app = "(no app)"
-	}
-	w := api.Warning{Since: loss.Since.UTC(), Command: "edgeproxy undo"}
+func newWarning(text string, since time.Time, changes []history.Change) api.Warning {
+	w := api.Warning{Text: text, Since: since.UTC(), Command: "edgeproxy undo"}
 	for _, c := range changes {
 		w.Command += " " + c.ID
 	}
-	w.Text = fmt.Sprintf("%s: a change took %d of %d backends out of service", app, loss.Before-loss.Left, loss.Before)
 	if len(changes) > maxUndone {
 		w.Command = "edgeproxy history --since 5m"
 	}

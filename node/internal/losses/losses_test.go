@@ -120,25 +120,30 @@ func TestGreaterLoss(t *testing.T) {
 // TestBlame: a change is blamed only if undoing it would bring the backend back.
 func TestBlame(t *testing.T) {
 	for script, want := range map[string]string{
-		"add crash":                           "",
-		"add wait weight crash":               "",
-		"add wait port crash":                 "us:2",
-		"add wait port wait crash":            "",
-		"add wait port wait port crash":       "us:3",
-		"add wait port crash wait port":       "us:3 us:2",
-		"add wait check crash interval":       "",
-		"add wait crash port":                 "",
-		"add wait crash disable":              "",
-		"add wait check crash":                "us:2",
-		"add wait check wait crash":           "",
-		"add wait interval crash":             "",
-		"add wait port crash disable":         "",
-		"add wait disable port":               "us:2",
-		"add wait disable remove":             "",
-		"add wait remove":                     "",
-		"add wait delete-all":                 "us:2",
-		"add service wait remove":             "us:3",
-		"add service wait remove del-service": "",
+		"add crash":                                     "",
+		"add wait weight crash":                         "",
+		"add wait port crash":                           "us:2",
+		"add wait port wait crash":                      "",
+		"add wait port wait port crash":                 "us:3",
+		"add wait port crash wait port":                 "us:3 us:2",
+		"add wait check crash interval":                 "",
+		"add wait crash port":                           "",
+		"add wait crash disable":                        "",
+		"add wait check crash":                          "us:2",
+		"add wait check wait crash":                     "",
+		"add wait interval crash":                       "",
+		"add wait port crash disable":                   "",
+		"add wait disable port":                         "us:2",
+		"add wait disable remove":                       "",
+		"add wait remove":                               "",
+		"add wait delete-all":                           "us:2",
+		"add service wait remove":                       "us:3",
+		"add service wait remove del-service":           "",
+		"add service wait to-next":                      "us:3",
+		"add service wait to-next to-next2":             "us:4 us:3",
+		"add add-next wait to-next disable wait to-own": "us:5",
+		"add add-next wait to-next wait crash-next":     "",
+		"add service wait crash to-next":                "",
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			s := scene{router: route.NewRouter(route.NewAffinity(0, 0))}
@@ -193,6 +198,19 @@ func (s *scene) play(step string) {
 		s.backends, row.Exists = nil, false
 	case "service":
 		s.services = []mesh.Service{{App: "shop"}}
+	case "add-next":
+		s.backends = append(s.backends, mesh.Backend{ID: "n0", App: "next", Healthy: true, Weight: 1})
+	case "crash-next":
+		s.router.Judge([]route.HealthStatus{{Backend: "n0", Down: true}}, time.Now())
+		return
+	case "to-next", "to-next2", "to-own":
+		c = change(c.ID, "options", "value", "services/shop/send_to")
+		if len(s.services) > 0 && s.services[0].SendTo != nil {
+			c.Rows[0].Cells[0].Old = crdt.TextValue(s.services[0].SendTo.String())
+		}
+		if s.services = []mesh.Service{{App: "shop"}}; step != "to-own" {
+			s.services[0].SendTo = mesh.Shares{{App: step[3:], Parts: mesh.AllParts}}
+		}
 	case "del-service":
 		s.services = nil
 	}

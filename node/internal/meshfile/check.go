@@ -38,18 +38,14 @@ func (f *File) checkServices(p *Plan, byApp map[string]mesh.Service, cfg Config)
 // checkListeners adds a mistake for each address or name that a service would not get. It has the line of that
 // service, or else of one that listens at the address.
 func (f *File) checkListeners(before, after []mesh.Service, reserved map[string]string) {
-	known := listeners.PlanFaults(before, reserved)
-	for _, fault := range listeners.PlanFaults(after, reserved) {
-		if slices.Contains(known, fault) {
-			continue
-		}
-		line := 0
+	for _, fault := range listeners.NewFaults(before, after, reserved) {
+		var at position
 		for _, e := range f.entries[serviceSection] {
-			if listen, _ := e.values["listen"].(string); e.name == fault.App || line == 0 && strings.Contains(listen, fault.Listen) {
-				line = e.line
+			if listen, _ := e.values["listen"].(string); e.name == fault.App || at.line == 0 && strings.Contains(listen, fault.Listen) {
+				at = e.position
 			}
 		}
-		f.addMistake(line, "services: app %s would not be served at %s: %s; choose another address or name", fault.App, fault.Listen, fault.Error)
+		f.addMistakeAt(at, "services: app %s would not be served at %s: %s; choose another address or name", fault.App, fault.Listen, fault.Error)
 	}
 }
 
@@ -126,7 +122,7 @@ func (f *File) checkRecords(p *Plan, current []*entry) {
 		r := recordOf(c.wanted)
 		if i := slices.IndexFunc(byName[r.Name], func(other mesh.DNSRecord) bool { return dnsserver.Conflict(r, other) }); i >= 0 {
 			other := byName[r.Name][i]
-			f.addMistake(c.wanted.line, "%s: conflicts with the record %s %.60s; remove that record, and apply with --prune", c.section.label(c.wanted), other.Type, other.Value)
+			f.addMistakeAt(c.wanted.position, "%s: conflicts with the record %s %.60s; remove that record, and apply with --prune", c.section.label(c.wanted), other.Type, other.Value)
 		}
 		byName[r.Name] = append(byName[r.Name], r)
 	}

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"net"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -42,10 +43,14 @@ func (s *section) restricts(e *entry) bool {
 
 // node returns an entry as a mapping or list with one element.
 func (s *section) node(e *entry, defaults values) *yaml.Node {
-	keys := &yaml.Node{Kind: yaml.MappingNode}
+	name, keys := scalar(e.name), &yaml.Node{Kind: yaml.MappingNode}
 	for _, c := range s.settings {
 		key, value := c.Key(), e.values[c.Key()]
 		if value == defaults[key] || s == backendSection && key == "port" {
+			continue
+		}
+		if s == serviceSection && key == "maintenance" { // a later apply of this file must not begin it again
+			name.LineComment = "is in maintenance; apply does not change that"
 			continue
 		}
 		if s == backendSection && key == "ip" {
@@ -65,7 +70,7 @@ func (s *section) node(e *entry, defaults values) *yaml.Node {
 	if s.identify != nil {
 		return &yaml.Node{Kind: yaml.SequenceNode, Content: []*yaml.Node{keys}}
 	}
-	return &yaml.Node{Kind: yaml.MappingNode, Content: []*yaml.Node{scalar(e.name), keys}}
+	return &yaml.Node{Kind: yaml.MappingNode, Content: []*yaml.Node{name, keys}}
 }
 
 // shown returns a normal value as people write it.
@@ -76,10 +81,15 @@ func (c *setting) shown(value any) any {
 	return value
 }
 
+// notTextInYAML11 matches texts that PyYAML and Ansible read as something else unless they have quotes, such as off and 1:30.
+var notTextInYAML11 = regexp.MustCompile(`^(?i:yes|no|on|off|y|n|=|<<|[-+]?[0-9_]+(:[0-5]?[0-9])*(\.[0-9_]*)?)$`)
+
 func scalar(value any) *yaml.Node {
 	n := &yaml.Node{Kind: yaml.ScalarNode, Value: "null"}
 	if text, ok := value.(string); ok {
-		n.SetString(text)
+		if n.SetString(text); notTextInYAML11.MatchString(text) {
+			n.Style = yaml.DoubleQuotedStyle
+		}
 	} else if value != nil {
 		n.Value = fmt.Sprint(value)
 	}

@@ -5,40 +5,66 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"math"
 	"net"
 	"slices"
+	"strconv"
 	"strings"
 	"unicode/utf8"
 
+	"github.com/edgeproxy/edgeproxy/internal/duration"
 	"github.com/edgeproxy/edgeproxy/internal/pasted"
 	"github.com/edgeproxy/edgeproxy/internal/schema"
+	"github.com/edgeproxy/edgeproxy/internal/spelling"
 	"github.com/edgeproxy/edgeproxy/internal/yamldoc"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"go.yaml.in/yaml/v3"
 )
 
-// File is a mesh file with the mistakes that were found in it.
+// File is a mesh file, or several that count as one, with the mistakes that were found in it.
 type File struct {
 	entries  state // has only the sections of the file
 	mistakes []mistake
+	name     string // of the file that is being read; "" if there is only one
 }
-
-type mistake struct {
-	line int // 0: the whole file
-	text string
-}
-
-// maxMistakes is the number of mistakes that an error lists.
-const maxMistakes = 50
 
 const wantSections = "expected the sections services, backends, client_rules or dns_records"
 
 var errTypographicQuotes = errors.New(`has typographic quotes; write " instead`)
 
-// Parse reads a file. Plan reports its mistakes.
+// Parse reads a file, or several with a line of yamldoc.FileMark before each. Plan reports the mistakes.
 func Parse(data []byte) *File {
-	f := &File{entries: state{}}
-	root, err := yamldoc.Parse([]byte(pasted.File(string(data))))
+	text := pasted.File(string(data))
+	if len(text) > 4*headSize { // many mistakes in the first lines save reading the rest
+		if head := parse(text[:strings.LastIndexByte(text[:headSize], '\n')+1]); len(head.mistakes) >= maxCounted {
+			return head
+		}
+	}
+	return parse(text)
+}
+
+func parse(text string) *File {
+	f, aliases := &File{entries: state{}}, &yamldoc.Expander{Left: maxExpanded}
+	if !isPlausible(text) {
+		f.addMistake(0, "is no mesh file: it has over %d keys and values, and too few entries for that; %s", freeNodes, wantSections)
+	} else if rest, isSeveral := strings.CutPrefix(text, yamldoc.FileMark); !isSeveral {
+		f.read(text, aliases)
+	} else {
+		for part := range strings.SplitSeq(rest, "\n"+yamldoc.FileMark) {
+			name, text, _ := strings.Cut(part, "\n")
+			f.name = mesh.Shorten(strings.TrimSpace(name), 255)
+			f.read(text, aliases)
+		}
+	}
+	return f
+}
+
+// read adds the sections of one file.
+func (f *File) read(text string, aliases *yamldoc.Expander) {
+	root, err := yamldoc.Parse([]byte(strings.TrimPrefix(text, "\ufeff")))
+	if root != nil {
+		err = aliases.Expand(root)
+	}
 	switch {
 	case err != nil:
 		f.addMistake(0, "%v", err)
@@ -46,10 +72,11 @@ func Parse(data []byte) *File {
 		f.addMistake(0, "is empty; %s", wantSections)
 	default:
 		for key, value := range f.pairs(root, "the file") {
-			f.addSection(key, value)
+			if !strings.HasPrefix(key.Value, "x-") { // a place for anchors, as in Compose
+				f.addSection(key, value)
+			}
 		}
 	}
-	return f
 }
 
 func (f *File) addSection(key, value *yaml.Node) {
@@ -59,16 +86,18 @@ func (f *File) addSection(key, value *yaml.Node) {
 		return
 	}
 	s := sections[i]
-	f.entries[s] = nil
+	f.entries[s] = slices.Clip(f.entries[s]) // the key must exist, even without entries
 	switch {
-	case yamldoc.IsNull(value):
+	case isEmpty(value):
 	case s.identify == nil:
 		for name, keys := range f.pairs(value, s.table.Name) {
-			f.addEntry(s, &entry{name: name.Value, line: name.Line}, keys)
+			f.addEntry(s, &entry{name: name.Value, position: position{f.name, name.Line}}, keys)
 		}
 	case value.Kind == yaml.SequenceNode:
 		for _, keys := range value.Content {
-			f.addEntry(s, &entry{line: keys.Line}, keys)
+			if len(f.mistakes) < maxCounted {
+				f.addEntry(s, &entry{position: position{f.name, keys.Line}}, keys)
+			}
 		}
 	default:
 		f.addMistake(value.Line, `%s: is not a list; begin each entry with "- "`, s.table.Name)
@@ -116,7 +145,7 @@ func (s *section) set(e *entry, key, value *yaml.Node) error {
 	case s == serviceSection && key.Value == website.Name:
 		c = &website
 	case c == nil:
-		return fmt.Errorf("unknown YAML key; want one of %s", strings.Join(s.keys(), ", "))
+		return s.unknownKey(key.Value)
 	case value.Kind == yaml.SequenceNode && s.identify != nil:
 		return errors.New("is a list, but takes only one value; repeat the whole item, from its \"-\", for each value")
 	}
@@ -127,12 +156,52 @@ func (e *entry) set(c *setting, text string, line int) error {
 	if first, twice := e.lines[c.Key()]; twice {
 		return fmt.Errorf("is already set in line %d; remove one of the two", first)
 	}
-	value := c.normal(text)
+	value := c.normal(c.plain(text))
 	e.values[c.Key()], e.lines[c.Key()] = value, line
 	if _, isText := value.(string); isText && c.Field.Kind == schema.Bool {
 		return fmt.Errorf("%.64q is not true or false", text)
 	}
+	if _, isText := value.(string); isText && c.Field.Unit != "" {
+		return fmt.Errorf("%.64q is not a whole number of %s, or a duration such as 90s or 10m", text, map[string]string{"s": "seconds", "ms": "milliseconds"}[c.Field.Unit])
+	}
 	return c.Field.Check(value)
+}
+
+// plain returns a value of a file as the database spells it. Tools that rewrite YAML or JSON make false of off, and
+// 2.0 of 2. A duration becomes a number of the column's unit.
+func (c *setting) plain(text string) string {
+	if on, isWord := onOffWords[strings.ToLower(text)]; isWord && (c.Field.Kind == schema.Bool || c.Field.Kind == schema.Text && c.Field.Check(text) != nil) {
+		if word := map[bool]string{true: "on", false: "off"}[on]; c.Field.Check(word) == nil || c.Field.Kind == schema.Bool {
+			return word
+		}
+	}
+	if c.Field.Kind != schema.Integer || !strings.ContainsAny(text, ".eEdhms") {
+		return text
+	}
+	if number, ok := duration.InUnits(text, c.Field.Unit); ok {
+		return number
+	}
+	if n, err := strconv.ParseFloat(text, 64); err == nil && math.Abs(n) < 1<<53 {
+		return strconv.FormatFloat(n, 'f', -1, 64)
+	}
+	return text
+}
+
+// unknownKey returns the error for a key that an entry cannot have, with the one that was probably meant.
+func (s *section) unknownKey(key string) error {
+	flag := strings.ReplaceAll(strings.TrimLeft(key, "-"), "_", "-")
+	if s == serviceSection && (flag == "host" || flag == "hosts") {
+		return errors.New("unknown YAML key; the key for --host is sni")
+	}
+	if i := slices.IndexFunc(s.settings, func(c setting) bool { return c.Flag == flag }); i >= 0 && flag != "" {
+		return fmt.Errorf("unknown YAML key; the key for --%s is %s", flag, s.settings[i].Key())
+	}
+	return fmt.Errorf("unknown YAML key%s", cmp.Or(spelling.Question(spelling.Nearest(key, slices.Values(s.keys()))), "; want one of "+strings.Join(s.keys(), ", ")))
+}
+
+// isEmpty reports whether a node is null, [] or {}. Programs write any of them for an empty list or mapping.
+func isEmpty(n *yaml.Node) bool {
+	return yamldoc.IsNull(n) || n.Kind != yaml.ScalarNode && len(n.Content) == 0
 }
 
 // keys returns the keys that an entry can have.
@@ -151,12 +220,18 @@ func (s *section) keys() (list []string) {
 // pairs returns the keys and values of a mapping. Null is an empty one. where names the mapping in mistakes.
 func (f *File) pairs(n *yaml.Node, where string) iter.Seq2[*yaml.Node, *yaml.Node] {
 	return func(yield func(key, value *yaml.Node) bool) {
-		if n.Kind != yaml.MappingNode && !yamldoc.IsNull(n) {
-			f.addMistake(n.Line, `%s: is not a YAML mapping; write one "key: value" per line, with a space after the colon`, where)
+		if n.Kind == yaml.SequenceNode && !isEmpty(n) {
+			f.addMistake(n.Line, `%s: is a list, but needs keys; write one "key: value" per line, without "- " before it`, where)
+			return
+		} else if n.Kind == yaml.ScalarNode && !isEmpty(n) {
+			f.addMistake(n.Line, `%s: is a single value, but needs keys; write one "key: value" per line, with a space after the colon`, where)
 			return
 		}
 		lines := map[string]int{}
 		for pair := range slices.Chunk(n.Content, 2) {
+			if len(f.mistakes) >= maxCounted {
+				return
+			}
 			name, err := yamldoc.Scalar(pair[0])
 			if first, twice := lines[name]; err == nil && twice {
 				err = fmt.Errorf("%.64q appears twice, first in line %d; remove one of the two", name, first)
@@ -168,51 +243,4 @@ func (f *File) pairs(n *yaml.Node, where string) iter.Seq2[*yaml.Node, *yaml.Nod
 			}
 		}
 	}
-}
-
-// label names an entry in a mistake.
-func (s *section) label(e *entry) string {
-	return strings.TrimSpace(s.table.Name + " " + mesh.Shorten(e.name, 64))
-}
-
-func (f *File) addMistake(line int, format string, args ...any) {
-	if len(f.mistakes) > maxMistakes { // only the number counts
-		f.mistakes = append(f.mistakes, mistake{line: line})
-		return
-	}
-	f.mistakes = append(f.mistakes, mistake{line, fmt.Sprintf(format, args...)})
-}
-
-// addError adds the mistakes of an entry, each at the line of its key. err may be nil.
-func (f *File) addError(s *section, e *entry, err error) {
-	all, ok := errors.AsType[mesh.FieldErrors](err)
-	if one, isField := errors.AsType[*mesh.FieldError](err); !ok && isField {
-		all = mesh.FieldErrors{one}
-	} else if !ok && err != nil {
-		f.addMistake(e.line, "%s: %v", s.label(e), err)
-	}
-	for _, fe := range all {
-		key := fe.Field
-		if c := s.setting(key); c != nil {
-			key = c.Key()
-		}
-		f.addMistake(cmp.Or(e.lines[key], e.line), "%s: %s: %s", s.label(e), key, fe.Message)
-	}
-}
-
-// err returns a *mesh.FieldError with a line for each mistake, or nil if there is none.
-func (f *File) err() error {
-	if len(f.mistakes) == 0 {
-		return nil
-	}
-	listed := f.mistakes[:min(len(f.mistakes), maxMistakes)]
-	slices.SortStableFunc(listed, func(a, b mistake) int { return a.line - b.line })
-	var lines []string
-	for _, m := range listed {
-		lines = append(lines, strings.TrimPrefix(fmt.Sprintf("line %d: %s", m.line, m.text), "line 0: "))
-	}
-	if more := len(f.mistakes) - len(listed); more > 0 {
-		lines = append(lines, fmt.Sprintf("has %d more errors", more))
-	}
-	return &mesh.FieldError{Field: "file", Message: strings.Join(lines, "\n")}
 }

@@ -1,6 +1,8 @@
 package meshfile
 
 import (
+	"slices"
+
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/loopguard"
@@ -19,6 +21,7 @@ type Config struct {
 
 // Plan is the difference between a file and the database.
 type Plan struct {
+	rows     Rows // that it was made from
 	changes  []change
 	Unlisted int // entries that only Config.Prune would remove
 }
@@ -37,11 +40,12 @@ var operatorKeys = []string{"healthy", "draining", "maintenance", "maintenance_e
 
 // Plan compares the file with the database. It returns a *mesh.FieldError with all mistakes of the file.
 func (f *File) Plan(db Rows, cfg Config) (*Plan, error) {
+	db = &cachedRows{db, map[string][][]any{}}
 	current, err := read(db)
 	if err != nil {
 		return nil, err
 	}
-	p, byApp := &Plan{}, servicesOf(current[serviceSection])
+	p, byApp := &Plan{rows: db}, servicesOf(current[serviceSection])
 	before := sortedByApp(byApp)
 	p.compare(f, serviceSection, current, nil, cfg.Prune)
 	f.checkServices(p, byApp, cfg) // the defaults of backends depend on the changed services
@@ -72,9 +76,9 @@ func (p *Plan) compare(f *File, s *section, current state, byApp map[string]mesh
 		}
 		switch first := listed[wanted.name]; {
 		case first != nil:
-			f.addMistake(wanted.line, "%s: appears twice, first in line %d; remove one of the two", s.label(wanted), first.line)
+			f.addMistakeAt(wanted.position, "%s: appears twice, first in %s; remove one of the two", s.label(wanted), first.from(wanted.position))
 		case old.exists && old.registered:
-			f.addMistake(wanted.line, "%s: an agent has registered a backend of this name; choose another name", s.label(wanted))
+			f.addMistakeAt(wanted.position, "%s: an agent has registered a backend of this name; choose another name", s.label(wanted))
 		default:
 			listed[wanted.name] = wanted
 			s.fill(wanted, old, byApp)
@@ -116,6 +120,25 @@ func (p *Plan) add(c change) {
 	}
 	if len(c.keys) > 0 || !c.old.exists {
 		p.changes = append(p.changes, c)
+	}
+}
+
+// Resets returns the services that lose the value of a key only because their entries lack the key.
+func (p *Plan) Resets(key string) (apps []string) {
+	for _, c := range p.changes {
+		if c.section == serviceSection && c.wanted != nil && c.wanted.lines[key] == 0 && c.old.values[key] != nil {
+			apps = append(apps, c.old.name)
+		}
+	}
+	return apps
+}
+
+// Keep leaves the value of a key of a service as it is.
+func (p *Plan) Keep(app, key string) {
+	i := slices.IndexFunc(p.changes, func(c change) bool { return c.section == serviceSection && c.old.name == app })
+	c := &p.changes[i]
+	if c.keys = slices.DeleteFunc(c.keys, func(s *setting) bool { return s.Key() == key }); len(c.keys) == 0 && c.old.exists {
+		p.changes = slices.Delete(p.changes, i, i+1)
 	}
 }
 

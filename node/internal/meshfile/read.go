@@ -18,6 +18,21 @@ type Rows interface {
 	Rows(t sqlite.Table) ([][]any, error)
 }
 
+// cachedRows reads each table once. Its rows must not be changed.
+type cachedRows struct {
+	from   Rows
+	tables map[string][][]any
+}
+
+func (c *cachedRows) Rows(t sqlite.Table) (rows [][]any, err error) {
+	rows, done := c.tables[t.Name]
+	if !done {
+		rows, err = c.from.Rows(t)
+		c.tables[t.Name] = rows
+	}
+	return rows, err
+}
+
 // state has the entries of each section.
 type state map[*section][]*entry
 
@@ -39,7 +54,7 @@ func read(db Rows) (state, error) {
 			tables[t.Name] = rows
 		}
 	}
-	tables[sqlite.ClientRules.Name] = slices.DeleteFunc(tables[sqlite.ClientRules.Name], func(row []any) bool {
+	tables[sqlite.ClientRules.Name] = slices.DeleteFunc(slices.Clone(tables[sqlite.ClientRules.Name]), func(row []any) bool {
 		rule, _ := mesh.ParseClientRule(row) // the valid columns
 		return !rule.Until.IsZero()
 	})

@@ -1,7 +1,6 @@
 package meshfile
 
 import (
-	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -21,14 +20,22 @@ func (f *File) setRoutes(e *entry, key, mapping *yaml.Node) {
 	where := serviceSection.label(e) + ": " + routesKey
 	var all []routes.Route
 	for place, settings := range f.pairs(mapping, where) {
-		values := map[string]any{}
-		for name, value := range f.pairs(settings, where) {
-			values[name.Value] = f.routeValues(value, where)
+		route, before := serviceSection.label(e)+": route "+mesh.Shorten(place.Value, 64), len(f.mistakes)
+		if settings.Kind == yaml.ScalarNode && !isEmpty(settings) {
+			f.addMistake(place.Line, `%s: is a single value, but needs settings; write them below the path, such as "to: api"`, route)
+			continue
 		}
-		r, err := routes.New(place.Value, values)
-		if all = append(all, r); err != nil {
+		values := map[string]any{}
+		for name, value := range f.pairs(settings, route) {
+			if err := routes.CheckName(name.Value); err != nil {
+				f.addMistake(name.Line, "%s: %.64s: %v", route, name.Value, err)
+			}
+			values[name.Value] = f.routeValues(value, route)
+		}
+		if r, err := routes.New(place.Value, values); err == nil {
+			all = append(all, r)
+		} else if len(f.mistakes) == before {
 			f.addMistake(place.Line, "%s: %v", serviceSection.label(e), err)
-			return
 		}
 	}
 	list, err := routes.NewList(all)
@@ -108,25 +115,12 @@ func (f *File) checkTargets(p *Plan, byApp map[string]mesh.Service) {
 			if !changed[site] && !changed[app] {
 				continue
 			}
-			line := 0
+			var at position
 			if i := slices.IndexFunc(f.entries[serviceSection], func(e *entry) bool { return e.name == site }); i >= 0 {
-				line = f.entries[serviceSection][i].lines[routesKey]
+				e := f.entries[serviceSection][i]
+				at = position{e.file, e.lines[routesKey]}
 			}
-			f.addMistake(line, `services %s: a route leads to the app %s, which has no listener: give it a service with "routed: true"`, site, app)
+			f.addMistakeAt(at, `services %s: a route leads to the app %s, which has no listener: give it a service with "routed: true"`, site, app)
 		}
 	}
-}
-
-// Removals returns a sentence for each allow and each user that the plan removes from a route.
-func (p *Plan) Removals() (all []string) {
-	for _, c := range p.changes {
-		var after routes.List
-		if c.wanted != nil {
-			after = routesOf(c.wanted.values[routesKey])
-		}
-		for _, sentence := range routes.Removals(routesOf(c.old.values[routesKey]), after) {
-			all = append(all, fmt.Sprintf("%s: %s", c.old.name, sentence))
-		}
-	}
-	return all
 }

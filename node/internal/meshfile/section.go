@@ -25,6 +25,7 @@ import (
 type section struct {
 	table    sqlite.Table
 	settings []setting
+	byName   map[string]*setting // by key, and by the name of the column
 
 	// identify is set for a section that is a list. It gives the values their usual spelling, and returns the name
 	// of the entry. The other sections are mappings from the primary key.
@@ -45,7 +46,7 @@ var website = setting{Column: schema.Column{Name: "website", Field: mesh.Tables.
 
 // newSection returns the section with the columns and options of a table and of the tables that extend it.
 func newSection(table sqlite.Table, identify func(values) (string, error), without ...string) *section {
-	s := &section{table: table, identify: identify}
+	s := &section{table: table, identify: identify, byName: map[string]*setting{}}
 	for _, t := range mesh.Tables {
 		if t.Name != table.Name && (t.Extends != table.Name || t.ByPOPs) {
 			continue
@@ -59,16 +60,14 @@ func newSection(table sqlite.Table, identify func(values) (string, error), witho
 	for _, c := range mesh.Tables.Get(table.Name).Options {
 		s.settings = append(s.settings, setting{c, sqlite.Options, true})
 	}
+	for i, c := range slices.Backward(s.settings) {
+		s.byName[c.Name], s.byName[c.Key()] = &s.settings[i], &s.settings[i]
+	}
 	return s
 }
 
 // setting returns the setting with this key or column name, or nil.
-func (s *section) setting(name string) *setting {
-	if i := slices.IndexFunc(s.settings, func(c setting) bool { return c.Key() == name || c.Name == name }); i >= 0 {
-		return &s.settings[i]
-	}
-	return nil
-}
+func (s *section) setting(name string) *setting { return s.byName[name] }
 
 // row returns an entry's row in the table of the section.
 func (s *section) row(id string, v values) []any {
@@ -95,6 +94,11 @@ func (c *setting) normal(value any) any {
 	}
 	if c.Key() == routesKey && routesOf(value) != nil {
 		return routesOf(value).String()
+	}
+	if text, ok := value.(string); ok && c.Name == "http" { // true, on and 1.1 are the same
+		if version, err := mesh.ParseHTTPVersion(text); err == nil {
+			value = string(version)
+		}
 	}
 	if text, ok := value.(string); ok && c.Field.Kind != schema.Text {
 		if on, ok := onOffWords[text]; ok && c.Field.Kind == schema.Bool {
@@ -132,7 +136,7 @@ type entry struct {
 	registered bool        // an agent has registered the backend
 
 	// Only in the file.
-	line  int
+	position
 	lines map[string]int // of each key
 }
 

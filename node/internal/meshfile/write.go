@@ -5,13 +5,15 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
 	"github.com/edgeproxy/edgeproxy/internal/schema"
+	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/backendrows"
 	"github.com/edgeproxy/edgeproxy/node/internal/dnsserver"
 	"github.com/edgeproxy/edgeproxy/node/internal/options"
+	"github.com/edgeproxy/edgeproxy/node/internal/snapshot"
 )
 
 // Write makes the changes. tx is the transaction in which the plan was made. Client rules get the author and the time.
-func (p *Plan) Write(tx *sqlite.Tx, author string, now time.Time) (err error) {
+func (p *Plan) Write(tx options.Writer, author string, now time.Time) (err error) {
 	for _, c := range p.changes {
 		switch {
 		case c.wanted == nil:
@@ -28,8 +30,23 @@ func (p *Plan) Write(tx *sqlite.Tx, author string, now time.Time) (err error) {
 	return nil
 }
 
+// Snapshot returns the snapshot that Write would lead to. current is that of the POP.
+func (p *Plan) Snapshot(current *mesh.Snapshot) (*mesh.Snapshot, error) {
+	if len(p.changes) == 0 {
+		return current, nil
+	}
+	draft, err := snapshot.NewDraft(p.rows)
+	if err == nil {
+		err = p.Write(draft, "", time.Now())
+	}
+	if err != nil {
+		return nil, err
+	}
+	return draft.Snapshot(current.Self), nil
+}
+
 // put writes the changed keys. columns are further ones for the table of the section.
-func (c change) put(tx *sqlite.Tx, columns map[string]any) error {
+func (c change) put(tx options.Writer, columns map[string]any) error {
 	id, own := c.old.id, c.section.table
 	if c.old.registered { // left over; it would make the backend expire
 		if _, err := tx.Delete(sqlite.Registrations, id); err != nil {
@@ -52,7 +69,7 @@ func (c change) put(tx *sqlite.Tx, columns map[string]any) error {
 }
 
 // put writes a setting that is not a column of the table owner. If it has a row of its own, nil deletes that.
-func (s *setting) put(tx *sqlite.Tx, owner sqlite.Table, id string, value any) error {
+func (s *setting) put(tx options.Writer, owner sqlite.Table, id string, value any) error {
 	column := s.Name
 	if s.table.Name == sqlite.Options.Name {
 		id, column = schema.OptionID(owner.Name, id, s.Name), s.table.Columns[1]
@@ -64,7 +81,7 @@ func (s *setting) put(tx *sqlite.Tx, owner sqlite.Table, id string, value any) e
 	return tx.Put(s.table, id, map[string]any{column: value})
 }
 
-func (c change) remove(tx *sqlite.Tx) error {
+func (c change) remove(tx options.Writer) error {
 	if c.section == backendSection {
 		return backendrows.Delete(tx, c.old.id)
 	}

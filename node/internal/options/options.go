@@ -23,6 +23,13 @@ import (
 // Lacking returns the names of the POPs that do not know an option. ability is its schema.Ability.
 type Lacking func(ability string) []string
 
+// Writer is a transaction, or a draft of one.
+type Writer interface {
+	Put(t sqlite.Table, id string, set map[string]any) error
+	Delete(t sqlite.Table, id string) (found bool, err error)
+	Keys(t sqlite.Table, prefix string) ([]string, error)
+}
+
 // Change is a change of the settings of one service, backend or token.
 type Change struct {
 	Values  map[string]any // by key of the API; other keys are ignored
@@ -79,7 +86,7 @@ type need struct{ ability, subject string }
 func (change Change) needs(owner sqlite.Table) (all []need) {
 	for _, c := range mesh.Tables.Get(owner.Name).Options {
 		if c.Stored(change.Values[c.Key()], true) != nil {
-			all = append(all, need{schema.Ability(owner.Name, c.Name), "the option " + c.Name})
+			all = append(all, need{schema.Ability(owner.Name, c.Name), describe(&c)})
 		}
 	}
 	if text, _ := change.Values["health_check"].(string); strings.HasPrefix(strings.TrimSpace(text), string(mesh.CheckHTTPS)) {
@@ -91,6 +98,14 @@ func (change Change) needs(owner sqlite.Table) (all []need) {
 		all = append(all, need{string(poplist.HostNames), "a host name as a backend's address"})
 	}
 	return all
+}
+
+// describe names an option as files and commands do.
+func describe(c *schema.Column) string {
+	if c.Flag == "" {
+		return "the option " + c.Key()
+	}
+	return "the option " + c.Key() + " (--" + c.Flag + ")"
 }
 
 func (change Change) hasHostName() bool {
@@ -120,11 +135,11 @@ func (change Change) put(tx *sqlite.Tx, c *schema.Column, t sqlite.Table, id str
 
 // Delete deletes the rows that Put can write for a key, and options that this version does not know. It reports
 // whether there were options.
-func Delete(tx *sqlite.Tx, owner sqlite.Table, key string) (found bool, err error) {
+func Delete(tx Writer, owner sqlite.Table, key string) (found bool, err error) {
 	return deleteExcept(tx, owner, key, func(string) bool { return false })
 }
 
-func deleteExcept(tx *sqlite.Tx, owner sqlite.Table, key string, keep func(option string) bool) (found bool, err error) {
+func deleteExcept(tx Writer, owner sqlite.Table, key string, keep func(option string) bool) (found bool, err error) {
 	for _, t := range extensions(owner) {
 		if _, err := tx.Delete(t, key); err != nil {
 			return false, err

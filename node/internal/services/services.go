@@ -14,6 +14,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
@@ -21,6 +22,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/internal/routes"
 	"github.com/edgeproxy/edgeproxy/internal/schema"
 	"github.com/edgeproxy/edgeproxy/internal/shellword"
+	"github.com/edgeproxy/edgeproxy/internal/spelling"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/listeners"
 	"github.com/edgeproxy/edgeproxy/node/internal/loopguard"
@@ -54,9 +56,10 @@ func (s Services) List() []api.Service {
 func (s Services) view(service *mesh.Service) api.Service {
 	v := Row(service)
 	snap, now := s.Router.Snapshot(), time.Now()
+	apps := mesh.Service{App: service.App, SendTo: service.SendTo}.ServingApps()
 	for i := range snap.Backends {
 		b := &snap.Backends[i]
-		if b.App != service.App {
+		if !slices.Contains(apps, b.App) {
 			continue
 		}
 		v.Backends++
@@ -86,8 +89,7 @@ func PublicRow(s *mesh.Service) api.Service {
 // reserved are the POP's other listen addresses, with their purpose.
 func (s Services) Set(ctx context.Context, app string, set api.ServicePatch, reserved map[string]string) (api.Service, error) {
 	old := s.Router.Snapshot().Service(app)
-	set = WithDefaults(set, old)
-	columns, created := set.Columns(), false
+	created := false
 	err := s.Write(ctx, func(tx *sqlite.Tx) error {
 		row, found, err := tx.Get(sqlite.Services, app)
 		if err != nil {
@@ -99,6 +101,11 @@ func (s Services) Set(ctx context.Context, app string, set api.ServicePatch, res
 		if !found && (set.ChangeRoutes != nil || set == api.ServicePatch{Routes: set.Routes} && set.Routes != nil) {
 			return api.NotFound("service", app)
 		}
+		if set.SNI, err = namesAfter(row, app, set); err != nil {
+			return err
+		}
+		set = WithDefaults(set, old)
+		columns := set.Columns()
 		service, err := mesh.ParseService(sqlite.Services.Changed(row, app, columns))
 		service.HTTP = httpAfter(set, old)
 		if err := s.Check(&service, set, err); err != nil {
@@ -130,6 +137,35 @@ func (s Services) Set(ctx context.Context, app string, set api.ServicePatch, res
 	v := s.view(&service)
 	v.Created = created
 	return v, nil
+}
+
+// namesAfter returns the SNI of a patch with its AddSNI and RemoveSNI applied. row is the service's, or nil.
+func namesAfter(row []any, app string, set api.ServicePatch) (*string, error) {
+	switch {
+	case set.AddSNI == nil && set.RemoveSNI == nil:
+		return set.SNI, nil
+	case row == nil && !set.New:
+		return nil, api.NotFound("service", app)
+	}
+	service, _ := mesh.ParseService(sqlite.Services.Changed(row, app, set.Columns())) // Check reports invalid values
+	parse := func(field string, names *string) ([]string, error) {
+		var given mesh.Service
+		table := mesh.Tables.Get(sqlite.Services.Name)
+		if err := table.Columns[table.Index("sni")].Field.Read(&given, *cmp.Or(names, new(""))); err != nil {
+			return nil, &mesh.FieldError{Field: field, Message: err.Error()}
+		}
+		return given.SNI, nil
+	}
+	added, addErr := parse("add_sni", set.AddSNI)
+	removed, removeErr := parse("remove_sni", set.RemoveSNI)
+	for _, name := range removed {
+		if !slices.Contains(service.SNI, name) {
+			return nil, &mesh.FieldError{Field: "remove_sni", Message: fmt.Sprintf("service %s has no name %s%s", app, name, spelling.Question(spelling.Nearest(name, slices.Values(service.SNI))))}
+		}
+	}
+	names := slices.DeleteFunc(slices.Clone(service.SNI), func(name string) bool { return slices.Contains(removed, name) })
+	names = append(names, slices.DeleteFunc(added, func(name string) bool { return slices.Contains(names, name) })...)
+	return new(strings.Join(names, ",")), cmp.Or(addErr, removeErr)
 }
 
 // putOptions writes the options of a patch. service has the patch applied, except for its routes and maintenance.
@@ -176,7 +212,7 @@ func checkOrdering(s *mesh.Service) error {
 	case s.Mode != mesh.TLSTerminate:
 		return &mesh.FieldError{Field: "cert", Message: "needs mode tls-terminate: in other modes the backend has the certificate"}
 	case slices.Equal(s.SNI, []string{"*"}):
-		return &mesh.FieldError{Field: "cert", Message: "needs host names in sni: cannot order a certificate for *"}
+		return &mesh.FieldError{Field: "cert", Message: "needs host names: cannot order a certificate for *"}
 	}
 	return nil
 }

@@ -165,15 +165,15 @@ func nameServers(v *view) (all []api.Warning) {
 
 func aliasesWithoutApp(v *view) (all []api.Warning) {
 	for _, r := range v.snap.DNSRecords {
-		if r.Type == "ALIAS" && !hasApp(v.snap, r.Value) {
+		if r.Type == "ALIAS" && !HasApp(v.snap, r.Value) {
 			all = append(all, api.Warning{Subject: r.Name, Text: fmt.Sprintf("the DNS name %s points to the app %s, which does not exist; add the app, or remove the record", r.Name, r.Value)})
 		}
 	}
 	return all
 }
 
-// hasApp reports whether there is an app of that name, in any letter case, as in DNS.
-func hasApp(snap *mesh.Snapshot, app string) bool {
+// HasApp reports whether there is an app of that name, in any letter case, as in DNS.
+func HasApp(snap *mesh.Snapshot, app string) bool {
 	return slices.ContainsFunc(snap.Services, func(s mesh.Service) bool { return strings.EqualFold(s.App, app) }) ||
 		slices.ContainsFunc(snap.Backends, func(b mesh.Backend) bool { return !b.Deleted && strings.EqualFold(b.App, app) })
 }
@@ -191,7 +191,7 @@ func forwardedHeaders(v *view) (all []api.Warning) {
 	for _, s := range v.snap.Services {
 		switch {
 		case v.snap.Closed[s.App] != "":
-		case s.HTTP != "" && v.Listener.App != s.App && v.Listener.serves(v.snap, s.App):
+		case s.HTTP != "" && v.Listener.App != s.App && v.Listener.Serves(v.snap, s.App):
 			all = append(all, api.Warning{App: s.App, Severity: risk, Text: "the default listener relays app " + s.App + " as plain TCP, so clients of that listener can forge X-Forwarded-For; " +
 				"give the app's service a --listen address, and do not start the POP with --app '*', which puts all apps on the default listener"})
 		case s.HTTP == "" && s.Mode == mesh.TLSTerminate && slices.Contains(v.HTTPClients, s.App):

@@ -4,9 +4,9 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
+	"net/netip"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/internal/routes"
@@ -21,8 +21,11 @@ type DefaultListener struct {
 	App  string // the setting app: "" for the apps without a listener of their own, one app, or listeners.AllApps
 }
 
-// serves reports whether the listener serves an app that is not closed.
-func (d DefaultListener) serves(snap *mesh.Snapshot, app string) bool {
+// Serves reports whether the listener serves an app.
+func (d DefaultListener) Serves(snap *mesh.Snapshot, app string) bool {
+	if snap.Closed[app] != "" {
+		return false
+	}
 	if snap.Sites[app] != nil {
 		return d.Addr != "" && d.App == app && !snap.HiddenFromDefault(app)
 	}
@@ -35,35 +38,17 @@ func (d DefaultListener) serves(snap *mesh.Snapshot, app string) bool {
 // Apps returns the apps with backends that the listener serves, sorted.
 func (d DefaultListener) Apps(snap *mesh.Snapshot) []string {
 	apps := slices.Sorted(maps.Keys(backendApps(snap)))
-	return slices.DeleteFunc(apps, func(app string) bool { return snap.Closed[app] != "" || !d.serves(snap, app) })
+	return slices.DeleteFunc(apps, func(app string) bool { return !d.Serves(snap, app) })
 }
 
-// Reach returns a sentence that says where clients reach an app, and warnings if that is probably not what
-// the operator meant.
-func Reach(snap *mesh.Snapshot, d DefaultListener, app string) (sentence string, warnings []string) {
-	apps := backendApps(snap)
-	// A backend without an app beside one app is usually a backend of that app.
-	if mixed := d.mixedApps(snap, apps); len(mixed) > 2 || len(mixed) == 2 && app != "" {
-		warnings = append(warnings, mixWarning(mixed, app).String())
-	}
-	for _, s := range snap.Services {
-		apps[s.App] = true
-	}
-	for _, other := range slices.Sorted(maps.Keys(apps)) {
-		if other != app && strings.EqualFold(withoutBlanks(other), withoutBlanks(app)) {
-			warnings = append(warnings, fmt.Sprintf("the apps %q and %q differ only by case or spaces, and do not share a service or backends: is one name misspelt?", app, other))
-			break
-		}
-	}
-	if w := Unusable(snap, d, time.Now())[app]; w.Text != "" {
-		warnings = append(warnings, w.Text)
-	}
-	return d.reachSentence(snap, app), warnings
+// IsLoopback reports whether only clients on the POP's own machine can connect to a listen address.
+func IsLoopback(addr string) bool {
+	at, err := netip.ParseAddrPort(addr)
+	return err == nil && at.Addr().IsLoopback()
 }
 
-func withoutBlanks(s string) string { return strings.Join(strings.Fields(s), "") }
-
-func (d DefaultListener) reachSentence(snap *mesh.Snapshot, app string) string {
+// Reach returns a sentence that says where clients reach an app.
+func (d DefaultListener) Reach(snap *mesh.Snapshot, app string) string {
 	subject := "app " + app
 	if app == "" {
 		subject = "a backend without an app"
@@ -72,6 +57,7 @@ func (d DefaultListener) reachSentence(snap *mesh.Snapshot, app string) string {
 		return fmt.Sprintf("no listener serves %s: %s", subject, why)
 	}
 	var places []string
+	addrs := slices.Clone(snap.Service(app).Listen)
 	if s := snap.Service(app); len(s.Listen) > 0 {
 		place := Names(s.Listen) + " of any POP"
 		if len(s.SNI) > 0 && !slices.Contains(s.SNI, "*") {
@@ -79,8 +65,8 @@ func (d DefaultListener) reachSentence(snap *mesh.Snapshot, app string) string {
 		}
 		places = append(places, place)
 	}
-	if d.serves(snap, app) {
-		places = append(places, "the default listener of a POP ("+d.Addr+" here)")
+	if d.Serves(snap, app) {
+		places, addrs = append(places, "the default listener of a POP ("+d.Addr+" here)"), append(addrs, d.Addr)
 	}
 	switch {
 	case len(places) == 0 && app == "":
@@ -92,7 +78,11 @@ func (d DefaultListener) reachSentence(snap *mesh.Snapshot, app string) string {
 	case len(places) == 0:
 		return fmt.Sprintf("no listener of this POP serves %s; to publish it: %s", subject, listenCommand(app))
 	}
-	sentence := subject + " is open to every client that connects to " + strings.Join(places, ", or to ")
+	clients := "only to a client on a POP's own machine that connects"
+	if slices.ContainsFunc(addrs, func(addr string) bool { return !IsLoopback(addr) }) {
+		clients = "to every client that connects"
+	}
+	sentence := subject + " is open " + clients + " to " + strings.Join(places, ", or to ")
 	if slices.ContainsFunc(snap.ClientRules, func(r mesh.ClientRule) bool { return !r.Allow && (r.App == "" || r.App == app) }) {
 		sentence += ", unless a client rule denies it"
 	} else if s := snap.Service(app); s.Maintenance {
@@ -107,7 +97,7 @@ func (d DefaultListener) reachSentence(snap *mesh.Snapshot, app string) string {
 func closedApps(v *view) (all []api.Warning) {
 	for app := range v.snap.Closed {
 		if !v.snap.Service(app).Private {
-			all = append(all, api.Warning{App: app, Text: v.Listener.reachSentence(v.snap, app)})
+			all = append(all, api.Warning{App: app, Text: v.Listener.Reach(v.snap, app)})
 		}
 	}
 	return all
@@ -115,7 +105,7 @@ func closedApps(v *view) (all []api.Warning) {
 
 func appsMixed(v *view) []api.Warning {
 	if mixed := v.Listener.mixedApps(v.snap, backendApps(v.snap)); len(mixed) > 1 {
-		return []api.Warning{mixWarning(mixed, "")}
+		return []api.Warning{MixWarning(mixed, "")}
 	}
 	return nil
 }
@@ -136,13 +126,13 @@ func backendApps(snap *mesh.Snapshot) map[string]bool {
 // the apps of the listener.
 func (d DefaultListener) mixedApps(snap *mesh.Snapshot, apps map[string]bool) []string {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(apps)), func(app string) bool {
-		return d.App != "" || snap.Closed[app] != "" || !d.serves(snap, app)
+		return d.App != "" || !d.Serves(snap, app)
 	})
 }
 
-// mixWarning returns the warning about two or more apps at the default listener. Its command moves the app that
+// MixWarning returns the warning about two or more apps at the default listener. Its command moves the app that
 // was changed, if that is one of them.
-func mixWarning(mixed []string, changed string) api.Warning {
+func MixWarning(mixed []string, changed string) api.Warning {
 	if changed == "" || !slices.Contains(mixed, changed) {
 		changed = mixed[len(mixed)-1]
 	}

@@ -17,7 +17,7 @@ import (
 // routeKinds are the warnings about routes and maintenance. A target without a backend has those of any app.
 var routeKinds = []kind{
 	{id: "routes-ignored", severity: outage, command: "edgeproxy pop list", find: routesIgnored},
-	{id: "route-bypassed", severity: risk, command: "edgeproxy route list", find: func(v *view) []api.Warning { return bypasses(v.snap) }},
+	{id: "route-bypassed", severity: risk, command: "edgeproxy route list", find: func(v *view) []api.Warning { return Bypasses(v.snap) }},
 	{id: "limit-hits-visitors", severity: risk, command: "edgeproxy client list --limited", local: true, polled: true, find: limitsHitVisitors},
 	{id: "site-in-maintenance", severity: advice, find: sitesInMaintenance},
 }
@@ -137,9 +137,9 @@ func (w way) exposes(path string) bool {
 	return reaches && !slices.ContainsFunc(w.guards, func(guard string) bool { return within(guard, path) })
 }
 
-// bypasses returns a warning for each way to an app that lacks the restrictions of another one. Two ways within one
+// Bypasses returns a warning for each way to an app that lacks the restrictions of another one. Two ways within one
 // service count only if the open one strips its path: otherwise the operator has chosen which paths are open.
-func bypasses(snap *mesh.Snapshot) (all []api.Warning) {
+func Bypasses(snap *mesh.Snapshot) (all []api.Warning) {
 	if len(snap.Sites) == 0 {
 		return nil
 	}
@@ -156,43 +156,5 @@ func bypasses(snap *mesh.Snapshot) (all []api.Warning) {
 		}
 	}
 	slices.SortFunc(all, func(a, b api.Warning) int { return cmp.Compare(a.Subject, b.Subject) })
-	return all
-}
-
-// RouteAdvice returns warnings about what a change has done to routes: restrictions that can be walked around now,
-// paths and targets that get no request, and hosts that the service lacks.
-func RouteAdvice(before, after *mesh.Snapshot) (all []string) {
-	known := routeFaults(before)
-	return slices.DeleteFunc(routeFaults(after), func(text string) bool { return slices.Contains(known, text) })
-}
-
-func routeFaults(snap *mesh.Snapshot) (all []string) {
-	for _, w := range bypasses(snap) {
-		all = append(all, w.Text)
-	}
-	for _, s := range snap.Services {
-		table := routes.NewTable(s.Routes)
-		for _, r := range s.Routes {
-			if d := table.Match(r.Host, r.Path); r.Value("allow") != "" && d.AllowsNoClient() {
-				all = append(all, fmt.Sprintf("%s: route %s admits no client, because a client must also pass each --allow of a shorter path; widen that one", s.App, r.Place))
-			}
-			matches := func(name string) bool {
-				return name == "*" || r.HasHost(name) || routes.Place{Host: name}.HasHost(r.Host)
-			}
-			if len(s.SNI) > 0 && !slices.ContainsFunc(s.SNI, matches) {
-				all = append(all, fmt.Sprintf("%s: route %s has no effect, because the service lacks that host; add it to --host", s.App, r.Place))
-			}
-		}
-		for _, app := range s.Routes.Targets() {
-			serves := func(b mesh.Backend) bool {
-				return !b.Deleted && slices.Contains(snap.Service(app).ServingApps(), b.App)
-			}
-			if why := snap.Closed[app]; why != "" {
-				all = append(all, fmt.Sprintf("%s: app %s gets no requests from a route: %s; a target does not need --private", s.App, app, why))
-			} else if !slices.ContainsFunc(snap.Backends, serves) {
-				all = append(all, fmt.Sprintf("%s: app %s has no backends; add one with --app %s, or correct the route", s.App, app, shellword.Quote(app)))
-			}
-		}
-	}
 	return all
 }

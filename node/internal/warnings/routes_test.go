@@ -27,7 +27,7 @@ func TestWhichWaysBypassARestriction(t *testing.T) {
 		var p fakePOP
 		p.addService("web", ":80", "http", "1.1", "restrict_routes", c.web)
 		p.addService("side", ":81", "http", "1.1", "restrict_routes", c.side)
-		if got := bypasses(mesh.NewSnapshot(mesh.POP{}, p.rows, nil)); len(got) != c.want {
+		if got := Bypasses(mesh.NewSnapshot(mesh.POP{}, p.rows, nil)); len(got) != c.want {
 			t.Errorf("%q beside %q: %v", c.web, c.side, got)
 		}
 	}

@@ -42,7 +42,7 @@ func Unusable(snap *mesh.Snapshot, d DefaultListener, now time.Time) map[string]
 func (d DefaultListener) listened(snap *mesh.Snapshot, inUse map[string]bool) map[string]string {
 	places := map[string]string{}
 	if d.App == "" || d.App == listeners.AllApps {
-		if slices.ContainsFunc(slices.Collect(maps.Keys(inUse)), func(app string) bool { return d.serves(snap, app) }) {
+		if slices.ContainsFunc(slices.Collect(maps.Keys(inUse)), func(app string) bool { return d.Serves(snap, app) }) {
 			places[""] = "the default listener"
 		}
 	} else if d.Addr != "" && len(snap.Backends) > 0 && snap.Closed[d.App] == "" { // status has a line for a mesh without backends

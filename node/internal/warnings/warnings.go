@@ -7,7 +7,7 @@
 //	list, advice := t.List()
 //
 //	texts := warnings.Advice(snap, id, patch, emptyRegion) // about a change that is valid
-//	sentence, texts := warnings.Reach(snap, listener, "db") // where clients reach an app
+//	sentence := listener.Reach(snap, "db")                 // where clients reach an app
 //
 // Each kind of warning is one entry in the table of its topic: apps.go, clients.go or pops.go. Its ID is a heading
 // in docs/troubleshooting.md. A POP finds most kinds by itself. It sends the local kinds to the other POPs in

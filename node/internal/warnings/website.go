@@ -34,7 +34,7 @@ func WebsiteAdvice(snap *mesh.Snapshot, app string) []string {
 		return nil
 	}
 	command := "service set " + shellword.Quote(app)
-	if unlimited >= 0 { // the limit of a service reaches only the backends that are added later
+	if unlimited >= 0 { // a backend keeps its own limit
 		command = "backend set " + shellword.Quote(snap.Backends[unlimited].ID)
 	}
 	return []string{"the site has no hard limit, so a short overload can leave it down for minutes; give the number of requests " +

@@ -1,0 +1,90 @@
+package effects_test
+
+import (
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
+	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/node/internal/effects"
+	"github.com/edgeproxy/edgeproxy/node/internal/meshfile"
+	"github.com/edgeproxy/edgeproxy/node/internal/warnings"
+)
+
+var pop = effects.POP{Listener: warnings.DefaultListener{Addr: ":8080"}, Names: []string{"eu"}, IsDown: func(b *mesh.Backend) bool { return b.Addr.Port() == 9 }}
+
+func snapshotOf(t *testing.T, file string) *mesh.Snapshot {
+	t.Helper()
+	empty := &mesh.Snapshot{Self: mesh.POP{Node: "eu"}}
+	plan, err := meshfile.Parse([]byte(file)).Plan(&sqlite.Image{}, meshfile.Config{Snapshot: empty})
+	if err != nil {
+		t.Fatalf("%v in\n%s", err, file)
+	}
+	snap, err := plan.Snapshot(empty)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return snap
+}
+
+const site = `
+services:
+  web: {http: true, sni: "a.example, b.example", routes: {/admin: {allow: DE}, /api: {to: api}}}
+  api: {routed: true}
+  db: {listen: "127.0.0.1:5432"}
+backends:
+  web-1: {app: web, region: eu, addr: 192.0.2.1:80}
+  web-2: {app: web, region: eu, addr: 192.0.2.1:9}
+  api-1: {app: api, region: eu, addr: 192.0.2.2:80}
+  db-1: {app: db, region: eu, addr: 192.0.2.3:80}
+client_rules: [{clients: BR, app: db, action: deny}]
+`
+
+func matches(pattern string, lines []string) bool {
+	return regexp.MustCompile("^" + pattern + "$").MatchString(strings.Join(lines, "\n"))
+}
+
+func TestCompare(t *testing.T) {
+	for name, c := range map[string]struct {
+		old, new       string // the change of site
+		warning, notes string // patterns for all lines
+	}{
+		"a weight":                         {"app: web,", "app: web, weight: 2,", "", ""},
+		"a new name":                       {"b.example", "b.example, c.example", "", "app web is now open at c.example:443"},
+		"a wildcard takes over":            {"a.example, b.example", "*.example", "", `app web is now open at \*.example:443`},
+		"a name is lost":                   {", b.example", "", "clients no longer reach app web at b.example:443", ""},
+		"the other backend is down":        {"web-1: {", "web-1: {draining: true, ", `clients of the path / of web are not served: app "web" has no backend that can serve.*`, ""},
+		"a target loses its backend":       {"api-1: {", "api-1: {healthy: false, ", `clients of the path /api of web are not served: app "api" .*`, ""},
+		"an allow is removed":              {"/admin: {allow: DE}, ", "", "the path /admin of web is now open to everyone; before: takes only clients from DE", ""},
+		"an allow for all":                 {"allow: DE", "allow: all", "the path /admin of web is now open to everyone.*", ""},
+		"an allow ends below":              {"/api:", "/admin/x: {allow: off}, /api:", "the path /admin/x of web is now open to everyone.*", ""},
+		"an allow is only for one host":    {"/admin:", "a.example/admin:", "the path /admin of web is now open to everyone.*", ""},
+		"a path is closed":                 {"/api:", "/m: {status: 404}, /api:", "", "the path /m of web now answers 404"},
+		"an app leaves loopback":           {"127.0.0.1:5432", ":5432", "app db is now open at :5432", ""},
+		"a rule loses its listener":        {`listen: "127.0.0.1:5432"`, "", "clients no longer reach app db .*\napp db is now open at the default listener.*\nthe rule .* has no effect.*", ""},
+		"a rule for no country":            {"clients: BR", "clients: KO", "KO is not a country code.*", "the rule that denies BR at app db is gone\na rule now denies KO at app db"},
+		"a fallback is misspelt":           {"db: {", "db: {fallback: wbe, ", `db: app wbe has no backends.*did you mean web\?`, ""},
+		"the app of a backend is misspelt": {"  db-1:", "  new: {app: wbe, region: eu, addr: 192.0.2.4:80}\n  db-1:", `the app "wbe" is new, .* "web": is one name misspelt\?`, "app wbe is now open at the default listener.*"},
+		"an app with a number is no typo":  {"  db-1:", "  new: {app: web2, region: eu, addr: 192.0.2.4:80}\n  db-1:", "", "app web2 is now open at the default listener.*"},
+	} {
+		r := effects.Compare(effects.Change{Before: snapshotOf(t, site), After: snapshotOf(t, strings.Replace(site, c.old, c.new, 1))}, pop)
+		if !matches(c.warning, r.Warnings) || !matches(c.notes, r.Notes) {
+			t.Errorf("%s: got %q and %q, want %q and %q", name, r.Warnings, r.Notes, c.warning, c.notes)
+		}
+	}
+}
+
+func TestWritesOfAgentsDoNotCount(t *testing.T) {
+	before, after := snapshotOf(t, site), snapshotOf(t, site)
+	api, _ := before.Backend("api-1")
+	api.Registration = &mesh.Registration{}
+	after.Backends = slices.DeleteFunc(after.Backends, func(b mesh.Backend) bool { return b.ID == api.ID })
+	if r := effects.Compare(effects.Change{Before: before, After: after}, pop); r.Warnings != nil {
+		t.Errorf("the agent has removed its backend: %q", r.Warnings)
+	}
+	if r := effects.Compare(effects.Change{Before: before, After: after, Backends: []string{api.ID}}, pop); len(r.Warnings) != 1 {
+		t.Errorf("the operator has removed it: %q", r.Warnings)
+	}
+}

@@ -1,0 +1,184 @@
+package effects
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/edgeproxy/edgeproxy/internal/routes"
+	"github.com/edgeproxy/edgeproxy/internal/shellword"
+	"github.com/edgeproxy/edgeproxy/mesh"
+)
+
+// outcome is what happens to the clients of one path. A service without routes has only the path /.
+type outcome struct {
+	guard    routes.Guard
+	failure  string // why they are not served; "" if they are
+	remedy   string // for the failure
+	fallback string // the app that serves them, if only the fallback can
+	caveat   string // when they are not served, if the rows cannot tell
+}
+
+// comparePaths reports the paths of an app's service whose clients have another outcome.
+func (c *comparison) comparePaths(app string) {
+	places := c.after.places(app)
+	if places == nil {
+		return
+	}
+	old, now := c.Before.Service(app), c.After.Service(app)
+	oldTable, newTable, isNew := routes.NewTable(old.Routes), routes.NewTable(now.Routes), c.before.places(app) == nil
+	for _, sentence := range routes.Replacements(old.Routes, now.Routes) {
+		c.say(false, "%s: %s", app, sentence)
+	}
+	var effects []effect
+	paths := map[effect][]routes.Place{}
+	for _, p := range samplePaths(&old, &now) {
+		path := p.Path
+		if !p.Exact {
+			path = strings.TrimSuffix(path, "/") + "/*" // no route has that path
+		}
+		var from outcome
+		if !isNew {
+			from = c.before.outcome(&old, oldTable.Match(p.Host, path))
+		}
+		for _, e := range differences(from, c.after.outcome(&now, newTable.Match(p.Host, path))) {
+			if paths[e] == nil {
+				effects = append(effects, e)
+			}
+			if !slices.ContainsFunc(paths[e], func(outer routes.Place) bool { return outer.Contains(p) }) {
+				paths[e] = append(paths[e], p)
+			}
+		}
+	}
+	for _, e := range effects {
+		where := join(places)
+		if len(old.Routes)+len(now.Routes) > 0 {
+			where = "the path " + join(paths[e]) + " of " + app
+		}
+		c.say(e.isWarning, "%s%s%s", e.before, where, e.after)
+	}
+}
+
+// samplePaths returns a path for each group of requests that the routes of two versions of a service treat alike,
+// shorter ones first.
+func samplePaths(old, now *mesh.Service) (all []routes.Place) {
+	list, hosts := slices.Concat(old.Routes, now.Routes), []string{}
+	for _, r := range list {
+		if r.Host != "" && hasHost(now, r.Place) {
+			hosts = append(hosts, r.Host)
+		}
+	}
+	if len(now.SNI) == 0 || slices.ContainsFunc(now.SNI, func(name string) bool {
+		return !slices.ContainsFunc(hosts, func(host string) bool { return routes.Place{Host: host}.HasHost(name) })
+	}) {
+		hosts = append(hosts, "") // all names without routes of their own
+	}
+	for _, host := range slices.Compact(slices.Sorted(slices.Values(hosts))) {
+		all = append(all, routes.Place{Host: host, Path: "/"})
+		for _, r := range list {
+			if r.HasHost(host) {
+				all = append(all, routes.Place{Host: host, Path: r.Path, Exact: r.Exact})
+			}
+		}
+	}
+	slices.SortFunc(all, func(a, b routes.Place) int {
+		return cmp.Or(cmp.Compare(a.Host, b.Host), cmp.Compare(a.Path, b.Path), cmp.Compare(len(a.String()), len(b.String())))
+	})
+	return slices.Compact(all)
+}
+
+// hasHost reports whether clients of a service can ask for the host of a route.
+func hasHost(s *mesh.Service, p routes.Place) bool {
+	return len(s.SNI) == 0 || slices.ContainsFunc(s.SNI, func(name string) bool {
+		return name == "*" || p.HasHost(name) || routes.Place{Host: name}.HasHost(p.Host)
+	})
+}
+
+// outcome follows a request through the steps of the proxy.
+func (s *state) outcome(site *mesh.Service, d routes.Decision) outcome {
+	o, target, ruleApp := outcome{guard: d.Guard()}, s.Service(cmp.Or(d.To, site.App)), site.App
+	if len(site.Listen) == 0 && s.pop.Listener.App != site.App { // a default listener for several apps
+		if ruleApp = ""; len(s.atDefault) > 1 {
+			target.SendTo, target.Fallback = nil, ""
+		}
+	}
+	switch inMaintenance := cmp.Or(maintained(site), maintained(&target)); {
+	case s.denials.Of(ruleApp) != nil || d.To != "" && s.denials.Of(d.To) != nil:
+		o.failure, o.remedy = "no rule allows any, so all clients are refused now", "add exceptions with: edgeproxy client allow"
+	case inMaintenance != nil:
+		o.failure = subject(inMaintenance.App) + " is in maintenance"
+		if inMaintenance.MaintenanceExcept != nil {
+			o.failure += " except for " + strings.Join(inMaintenance.MaintenanceExcept, ", ")
+		}
+	case d.Redirect != "" || d.Status != 0:
+	case s.Closed[target.App] != "":
+		o.failure, o.remedy = subject(target.App)+" is closed: "+s.Closed[target.App], "the target of a route does not need --private"
+	default:
+		s.findBackend(&target, &o)
+	}
+	return o
+}
+
+// maintained returns the service if it is in maintenance, and otherwise nil.
+func maintained(s *mesh.Service) *mesh.Service {
+	if s.Maintenance {
+		return s
+	}
+	return nil
+}
+
+// findBackend sets the failure of an outcome unless a backend can take the clients of a service.
+func (s *state) findBackend(service *mesh.Service, o *outcome) {
+	apps := service.ServingApps()
+	regular := apps[:max(len(service.SendTo), 1)]
+	for i, app := range apps {
+		skipsRoutes := service.HTTP == "" && app != service.App && new(s.Service(app)).NeedsHTTP()
+		if s.apps[app].usable == 0 || s.Closed[app] != "" || skipsRoutes {
+			continue
+		}
+		if owner, ok := s.BackendService(app); ok && owner.Checks == mesh.ChecksPrimary && s.apps[app].usable > 1 {
+			o.caveat = "several backends of " + app + " pass the check for a primary"
+		}
+		if i >= len(regular) {
+			o.fallback = app
+		}
+		return
+	}
+	o.failure, o.remedy = fmt.Sprintf("app %q has no backend that can serve", join(regular)), `"edgeproxy backend list" shows why`
+	if all, _ := s.count(regular...); all == 0 {
+		o.remedy = "add one with --app " + shellword.Quote(regular[0])
+	}
+}
+
+// effect is a sentence with a gap for the paths that it is about.
+type effect struct {
+	isWarning     bool
+	before, after string
+}
+
+func differences(from, to outcome) (all []effect) {
+	switch {
+	case to.failure != "" && to.failure != from.failure:
+		all = append(all, effect{true, "clients of ", strings.TrimSuffix(fmt.Sprintf(" are not served: %s; %s", to.failure, to.remedy), "; ")})
+	case to.fallback != "" && to.fallback != from.fallback:
+		all = append(all, effect{from.failure == "", "clients of ", " are served now only by the fallback " + to.fallback + ": no other backend is usable"})
+	case to.caveat != "" && to.caveat != from.caveat:
+		all = append(all, effect{false, "clients of ", " are not served while " + to.caveat})
+	case to.failure == "" && (from.failure != "" || to.fallback != from.fallback || to.caveat != from.caveat):
+		all = append(all, effect{false, "clients of ", " are served now"})
+	}
+	was, is := from.guard, to.guard
+	switch {
+	case was == is:
+	case is == routes.Guard{}:
+		all = append(all, effect{true, "", " is now open to everyone; before: " + was.String()})
+	case was.String() == is.String():
+		all = append(all, effect{false, "", " has another password"})
+	case was == routes.Guard{}:
+		all = append(all, effect{false, "", " now " + is.String()})
+	default:
+		all = append(all, effect{is.Lacks(was), "", " now " + is.String() + "; before: " + was.String()})
+	}
+	return all
+}
