@@ -122,7 +122,7 @@ func ownAnswer(e *route.Explanation, d *routes.Decision, client netip.Addr, clos
 		e.Conditions = append(e.Conditions, "Requests without the password of a user get 401.")
 	}
 	if len(d.Limits) > 0 {
-		e.Conditions = append(e.Conditions, "Requests beyond the rate limit get 429.")
+		e.Conditions = append(e.Conditions, `A client that is beyond the rate limit or banned gets 429; "edgeproxy client list --limited" lists them.`)
 	}
 	switch {
 	case d.Redirect != "":

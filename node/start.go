@@ -187,6 +187,7 @@ func (n *Node) buildProxy(context.Context) (err error) {
 	n.connections = connections.New(n.installation.Node, n.server, n.router, n.health, &n.drainingProcesses, &n.db, n.popTraffic, n.log)
 	n.rateLimits = limits.New(limits.Config{Self: n.installation.Node, Peers: &n.db, Paths: n.paths, Snapshot: n.router.Snapshot, MeshTime: n.meshTime},
 		n.server.RateLimits(), n.log.With().Str("component", "limits").Logger())
+	n.rateLimits.Merge(n.previous.Bans...)
 	n.configure()
 	n.clientRules = clientrules.New(clientrules.Config{App: cfg.App, Now: n.meshTime, Write: n.db.Write}, n.router, n.server)
 	return nil

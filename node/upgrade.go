@@ -83,6 +83,9 @@ func (p upgradedPOP) Prepare(h *upgrade.Handover) error {
 	if err != nil {
 		return err
 	}
+	if err := h.AddBans(n.cfg.DBPath, n.server.RateLimits().Standing(time.Now())); err != nil {
+		n.log.Warn().Err(err).Msg("upgrading: cannot pass the bans to the new process, so it has only those that other POPs repeat")
+	}
 	if bindings, err := upgrade.WriteBindings(n.cfg.DBPath, n.affinity); err == nil {
 		h.Add(upgrade.FileBindings, bindings)
 	} else { // for example because the disk is full; clients can be served without affinity
@@ -185,6 +188,11 @@ func (n *Node) takeOver(ctx context.Context) (err error) {
 		return fmt.Errorf("cannot take over from the old process: %w", err)
 	}
 	n.affinity = route.NewAffinity(n.cfg.BindingTTL, n.cfg.BindingMax)
+	for _, f := range estate.Take(upgrade.FileBans) {
+		if err := n.previous.ReadBans(f); err != nil {
+			n.log.Warn().Err(err).Msg("cannot read the bans of the old process, so this one has only those that other POPs repeat")
+		}
+	}
 	for _, f := range estate.Take(upgrade.FileBindings) {
 		if err := upgrade.ReadBindings(f, n.affinity); err != nil {
 			n.log.Warn().Err(err).Msg("cannot read the affinity table of the old process, so clients may change backends")

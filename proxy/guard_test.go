@@ -83,3 +83,19 @@ func caseClientRate(t *testing.T, start starter) {
 		roundTrip(t, dial(t, r.addr))
 	}
 }
+
+func TestOnlyOwnProgramsSkipTheLimits(t *testing.T) {
+	s := &Server{}
+	s.settings.Store(&Settings{ExemptLoopback: true})
+	own, visitor := netip.MustParseAddrPort("127.0.0.1:1"), netip.MustParseAddrPort("192.0.2.1:1")
+	for name, c := range map[string]*connInfo{
+		"own program":       {peer: own, atLoopback: true},
+		"at a public port":  {peer: own},
+		"visitor":           {peer: visitor, atLoopback: true},
+		"by a PROXY header": {peer: own, local: own, atLoopback: true},
+	} {
+		if c.server = s; c.isOwnProgram() != (name == "own program") {
+			t.Errorf("%s: exempt: %t", name, c.isOwnProgram())
+		}
+	}
+}

@@ -40,13 +40,14 @@ var groups = map[string][]event{
 	},
 	"routes": {
 		{"routes", setRoutes},
+		{"ban", banGuesser},
 		{"routes changed", changeRoutesOften},
 		{"upgrade with routes", upgradeEach},
 		{"restart with routes", restartEach},
 		{"crash with routes", crashOne},
 		{"restart while cut off with routes", restartCutOff},
 		{"POP added with routes", addPOP},
-		{"unban", unbanIntruders},
+		{"unban", unbanGuesser},
 		{"rollback with routes", rollBackWithRoutes},
 	},
 	"faults": {

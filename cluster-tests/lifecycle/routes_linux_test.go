@@ -15,8 +15,8 @@ import (
 // lastReleaseWithoutRoutes knows options, so it closes a site that has routes.
 const lastReleaseWithoutRoutes = "a55a30d8"
 
-// setRoutes sends the clients of the web site through a route to another app, and refuses two paths, one with a ban. From
-// then on, intruders ask each POP for those paths, and for the target at its default listener.
+// setRoutes sends the clients of the web site through a route to another app, and refuses one path. From
+// then on, intruders ask each POP for that path, and for the target at its default listener.
 func setRoutes(d *deployment) {
 	site := services[len(services)-1]
 	d.begin("option changed", nil, "routes")
@@ -37,7 +37,6 @@ func setRoutes(d *deployment) {
 				d.t.Errorf("%s has never answered the intruder", p.Listen)
 			}
 		})
-		intruders.Go(func() { d.intrude(ctx, transport, "https://"+websiteName+"/login") })
 		intruders.Go(func() { d.intrude(ctx, &http.Transport{DisableKeepAlives: true}, "http://"+p.Listen) })
 	}
 }
@@ -49,7 +48,7 @@ func (d *deployment) intrude(ctx context.Context, transport *http.Transport, url
 	defer pace.Stop()
 	for ; ctx.Err() == nil; <-pace.C {
 		if answer, err := client.Get(url); err == nil {
-			if answer.Body.Close(); answer.StatusCode != http.StatusNotFound && (answer.StatusCode != http.StatusTooManyRequests || !strings.HasSuffix(url, "/login")) {
+			if answer.Body.Close(); answer.StatusCode != http.StatusNotFound {
 				d.t.Errorf("%s: %s during %s", url, answer.Status, d.timeline.current().title)
 				break
 			}
@@ -59,27 +58,30 @@ func (d *deployment) intrude(ctx context.Context, transport *http.Transport, url
 	return refusals
 }
 
-// unbanIntruders checks that every POP has the ban of the intruders after all that has happened, and that one command ends it.
-func unbanIntruders(d *deployment) {
-	banEnds := func(p *pop) (time.Time, error) {
-		list, err := harness.GetJSON[api.LimitedClients](p.POP, "clients/limited")
-		if err != nil || list.Total == 0 || list.Clients[0].State != "banned" {
-			return time.Time{}, fmt.Errorf("%s has no ban: %+v, %v", p.name, list, err)
+// banGuesser lets a client exceed the limit of /login. It asks no more until unbanGuesser.
+func banGuesser(d *deployment) {
+	client := &http.Client{Transport: d.newHTTPClients(d.pops[0], services[len(services)-1])[0].transport, Timeout: clientTimeout}
+	harness.Eventually(d.t, harness.WaitTimeout, func() error {
+		if answer, err := client.Get("https://" + websiteName + "/login"); err == nil {
+			answer.Body.Close()
 		}
-		return list.Clients[0].Until, nil
-	}
-	d.begin("option changed", nil, "unban")
-	d.waitForAll(func(p *pop) error { _, err := banEnds(p); return err })
-	lifted := time.Now()
-	d.run("client", "unban", "0.0.0.0/0")
-	d.waitForAll(func(p *pop) error { // the intruders go on, so they are banned anew
-		end, err := banEnds(p)
-		if err == nil && end.Before(lifted.Add(2*time.Hour-time.Second)) {
-			err = fmt.Errorf("%s still has the old ban", p.name)
-		}
-		return err
+		return checkBans(d.pops[0], 1)
 	})
-	d.end()
+}
+
+// unbanGuesser checks that every POP still has the ban after all that has happened, and that one command ends it.
+func unbanGuesser(d *deployment) {
+	d.waitForAll(func(p *pop) error { return checkBans(p, 1) })
+	d.run("client", "unban", "0.0.0.0/0")
+	d.waitForAll(func(p *pop) error { return checkBans(p, 0) })
+}
+
+func checkBans(p *pop, want int) error {
+	list, err := harness.GetJSON[api.LimitedClients](p.POP, "clients/limited")
+	if err != nil || list.Total != want || want > 0 && list.Clients[0].State != "banned" {
+		return fmt.Errorf("%s lists %+v, %v; want %d bans", p.name, list, err, want)
+	}
+	return nil
 }
 
 // changeRoutesOften changes the routes of the web site 100 times, at all POPs in turn.

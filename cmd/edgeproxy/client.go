@@ -61,8 +61,8 @@ banned, with the time that they must wait. Each POP knows those of all POPs.`,
 			if by != "" && by != "client" {
 				return usagef("--by: %q is invalid; the only value is client", by)
 			}
-			if limited && q.Backend != "" {
-				return usagef("--backend: limited clients reach no backend; leave it out, or give --app")
+			if limited && q.Backend+by != "" {
+				return usagef("--limited lists clients, not connections: leave out --backend and --by")
 			}
 			q.ByClient = by != ""
 			return t.callPOP(cmd, func(ctx context.Context, pop *api.Client) error {

@@ -24,7 +24,7 @@ func (t *target) listLimited(ctx context.Context, pop *api.Client, q api.Connect
 	var rows [][]cell
 	for _, c := range list.Clients {
 		rows = append(rows, []cell{{text: c.Client}, {text: c.App}, {text: c.Route}, {text: c.State, paint: limitColours[c.State]},
-			{text: max(time.Until(c.Until), 0).Round(time.Second).String()}})
+			{text: max(time.Until(c.Until), time.Second).Round(time.Second).String()}})
 	}
 	if more := list.Total - len(list.Clients); more > 0 {
 		t.cli.printStderr(fmt.Sprintf("%d more clients are not shown; raise --limit", more))

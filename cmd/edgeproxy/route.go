@@ -135,7 +135,7 @@ func withRouteFlags(message string) string {
 	pairs := []string{"to, redirect and status", "--to, --redirect and --status"}
 	for _, s := range routes.Settings {
 		flag := ": --" + strings.ReplaceAll(s.Name, "_", "-")
-		pairs = append(pairs, ": "+s.Name+":", flag+":", ": "+s.Name+" needs ", flag+" needs --")
+		pairs = append(pairs, ": "+s.Name+":", flag+":", ": "+s.Name+" needs rate_limit", flag+" needs a --rate-limit", ": "+s.Name+" needs ", flag+" needs --")
 	}
 	return strings.NewReplacer(pairs...).Replace(message)
 }

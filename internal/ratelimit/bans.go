@@ -1,7 +1,6 @@
 package ratelimit
 
 import (
-	"cmp"
 	"maps"
 	"net/netip"
 	"slices"
@@ -34,7 +33,7 @@ func (t *Table) banLeftLocked(k key, now time.Time) time.Duration {
 
 // banLocked bans a client from now on. It returns false if the limit has no ban, or the POP has too many.
 func (t *Table) banLocked(k key, now time.Time) bool {
-	if k.limit.Ban == 0 || !t.addBanLocked(k, max(t.millisLocked(now), t.liftedLocked(k.client)+1)) {
+	if k.limit.Ban == 0 || !t.addBanLocked(k, max(t.millisLocked(now), t.lastLiftLocked(t.lifts, k.client)+1)) {
 		return false
 	}
 	if len(t.newBans) < maxBans { // a draining process reports none
@@ -46,19 +45,27 @@ func (t *Table) banLocked(k key, now time.Time) bool {
 
 // addBanLocked stores a ban, unless a later ban or lift is known, or there is no room.
 func (t *Table) addBanLocked(k key, began meshMillis) bool {
-	if known, exists := t.bans[k]; known >= began || !exists && len(t.bans) >= maxBans || t.liftedLocked(k.client) >= began {
+	if known, exists := t.bans[k]; known >= began || !exists && len(t.bans) >= maxBans || t.lastLiftLocked(t.lifts, k.client) >= began {
 		return false
 	}
 	t.bans[k] = began
 	return true
 }
 
-// liftedLocked returns the time of the last lift for a client, or 0.
-func (t *Table) liftedLocked(client netip.Addr) (last meshMillis) {
-	for network, at := range t.lifts {
-		if network.Contains(client) {
-			last = max(last, at)
+// inheritBansLocked gives a changed limit the bans of its route, because operators tighten a limit during an attack.
+func (t *Table) inheritBansLocked(limit *limitState) {
+	for k, began := range t.bans {
+		if k.limit != limit && k.limit.hasRouteOf(limit.SiteLimit) {
+			delete(t.bans, k)
+			t.bans[key{limit, k.client}] = began
 		}
+	}
+}
+
+// lastLiftLocked returns the time of the last of some known lifts that covers a client, or 0.
+func (t *Table) lastLiftLocked(lifts map[netip.Prefix]meshMillis, client netip.Addr) (last meshMillis) {
+	for _, bits := range t.liftLengths {
+		last = max(last, lifts[netip.PrefixFrom(client, bits).Masked()])
 	}
 	return last
 }
@@ -68,6 +75,7 @@ func (t *Table) liftedLocked(client netip.Addr) (last meshMillis) {
 func (t *Table) Lift(network netip.Prefix, now time.Time) (bans int, r Report) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	network = network.Masked()
 	if client := t.clientLocked(network.Addr()); client.Bits() < network.Bits() {
 		network = client
 	}
@@ -77,20 +85,31 @@ func (t *Table) Lift(network netip.Prefix, now time.Time) (bans int, r Report) {
 			bans, at = bans+1, max(at, began) // the clock of the POP that has banned it may be ahead
 		}
 	}
-	t.liftLocked(network, at)
-	return bans, Report{Lifts: map[netip.Prefix]meshMillis{network: at}}
+	r.Lifts = map[netip.Prefix]meshMillis{network: at}
+	t.liftLocked(r.Lifts, now)
+	return bans, r
 }
 
-func (t *Table) liftLocked(network netip.Prefix, at meshMillis) {
-	if t.lifts[network] >= at {
+// liftLocked applies those of some lifts that are valid and new.
+func (t *Table) liftLocked(lifts map[netip.Prefix]meshMillis, now time.Time) {
+	added := map[netip.Prefix]meshMillis{}
+	for network, at := range lifts {
+		if network.IsValid() && at > t.lifts[network] && t.sinceLocked(at, now) > -maxAhead {
+			added[network], t.lifts[network] = at, at
+			if !slices.Contains(t.liftLengths, network.Bits()) {
+				t.liftLengths = append(t.liftLengths, network.Bits())
+			}
+		}
+	}
+	if len(added) == 0 {
 		return
 	}
-	if t.lifts[network] = at; len(t.lifts) > maxLifts {
-		oldest := slices.MinFunc(slices.Collect(maps.Keys(t.lifts)), func(a, b netip.Prefix) int { return cmp.Compare(t.lifts[a], t.lifts[b]) })
-		delete(t.lifts, oldest)
+	maps.DeleteFunc(t.bans, func(k key, began meshMillis) bool { return began <= t.lastLiftLocked(added, k.client) })
+	maps.DeleteFunc(t.buckets, func(k key, _ bucket) bool { return t.lastLiftLocked(added, k.client) > 0 })
+	if excess := len(t.lifts) - maxLifts; excess > 0 {
+		oldest := slices.Sorted(maps.Values(t.lifts))[excess-1]
+		maps.DeleteFunc(t.lifts, func(_ netip.Prefix, at meshMillis) bool { return at <= oldest })
 	}
-	maps.DeleteFunc(t.bans, func(k key, began meshMillis) bool { return began <= at && network.Contains(k.client) })
-	maps.DeleteFunc(t.buckets, func(k key, _ bucket) bool { return network.Contains(k.client) })
 }
 
 // Limited is a client that a limit refuses now, or has refused since its bucket was last full.
@@ -107,12 +126,12 @@ func (t *Table) Limited(now time.Time) (all []Limited) {
 	defer t.mu.Unlock()
 	for k := range t.bans {
 		if left := t.banLeftLocked(k, now); left > 0 {
-			all = append(all, Limited{k.limit.SiteLimit, t.clientLocked(k.client), true, left})
+			all = append(all, Limited{k.limit.SiteLimit, t.clientLocked(k.client), true, max(left, t.waitLocked(k.limit, t.buckets[k], now))})
 		}
 	}
 	for k, b := range t.buckets {
 		wait := t.waitLocked(k.limit, b, now)
-		if (wait > 0 || b.refused > 0 && b.fullAt > now.Sub(t.start)) && t.banLeftLocked(k, now) == 0 {
+		if (wait > 0 || b.refused && b.fullAt > now.Sub(t.start)) && t.banLeftLocked(k, now) == 0 {
 			all = append(all, Limited{k.limit.SiteLimit, t.clientLocked(k.client), false, wait})
 		}
 	}

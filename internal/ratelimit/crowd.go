@@ -2,7 +2,6 @@ package ratelimit
 
 import (
 	"hash/maphash"
-	"math/bits"
 	"net/netip"
 	"time"
 )
@@ -13,48 +12,56 @@ const (
 	minRefused  = 8 // clients
 )
 
-// crowd follows the clients of a limit, to notice that it hits honest ones. A set has one of 64 bits for each client.
+// crowd follows the clients of a limit for a minute at a time, to notice that it hits honest ones.
 type crowd struct {
-	since           time.Time
-	direct, proxied uint64 // clients, by whether they name a visitor
-	refused         uint64 // clients
-	refusedVisitors uint64
+	since                   time.Time
+	direct, proxied         int // admitted requests, by whether they name a visitor
+	clients, refused        sketch
+	refusedVisitors         sketch
+	hiddenAt, manyRefusedAt time.Time // when that last held; see Finding
+}
 
-	hiddenAt, mostRefusedAt time.Time // when that last held; see Finding
+// sketch counts different values by one bit for each hash. The count is about right up to a few hundred, and grows more
+// slowly after that.
+type sketch struct {
+	bits  [32]uint64
+	count int
 }
 
 var seed = maphash.MakeSeed()
 
-func bitOf[T comparable](v T) uint64 { return 1 << (maphash.Comparable(seed, v) % 64) }
+func (s *sketch) add(hash uint64) {
+	if word, bit := &s.bits[hash/64%32], uint64(1)<<(hash%64); *word&bit == 0 {
+		*word, s.count = *word|bit, s.count+1
+	}
+}
 
 func (c *crowd) add(client netip.Addr, visitor string, refused bool, now time.Time) {
 	if now.Sub(c.since) > crowdWindow {
-		*c = crowd{since: now, hiddenAt: c.hiddenAt, mostRefusedAt: c.mostRefusedAt}
+		*c = crowd{since: now, hiddenAt: c.hiddenAt, manyRefusedAt: c.manyRefusedAt}
 	}
-	bit := bitOf(client)
-	if visitor == "" {
-		c.direct |= bit
-	} else {
-		c.proxied |= bit
-	}
-	if !refused {
+	hash := maphash.Comparable(seed, client)
+	switch c.clients.add(hash); {
+	case !refused && visitor == "":
+		c.direct++
 		return
+	case !refused:
+		c.proxied++
+		return
+	case visitor != "":
+		c.refusedVisitors.add(maphash.String(seed, visitor))
 	}
-	if c.refused |= bit; visitor != "" {
-		c.refusedVisitors |= bitOf(visitor)
-	}
-	count := bits.OnesCount64
-	if visitor != "" && count(c.refusedVisitors) >= minVisitors && count(c.proxied) > count(c.direct) {
+	if c.refused.add(hash); visitor != "" && c.refusedVisitors.count >= minVisitors && c.proxied >= 4*c.direct {
 		c.hiddenAt = now
-	} else if count(c.refused) >= minRefused && 2*count(c.refused) > count(c.direct|c.proxied) {
-		c.mostRefusedAt = now
+	} else if c.refused.count >= minRefused && 2*c.refused.count > c.clients.count {
+		c.manyRefusedAt = now
 	}
 }
 
 // Finding is a limit that has probably refused honest clients in the last minute.
 type Finding struct {
 	SiteLimit
-	Hidden bool // most of its clients are proxies, which hide their visitors; otherwise it refuses most of its clients
+	Hidden bool // most requests come through proxies, which hide their visitors; otherwise it refuses most clients, or over a thousand
 }
 
 // Findings returns the limits that probably refuse honest clients.
@@ -62,7 +69,7 @@ func (t *Table) Findings(now time.Time) (all []Finding) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, limit := range t.limits {
-		if hidden := now.Sub(limit.crowd.hiddenAt) < crowdWindow; hidden || now.Sub(limit.crowd.mostRefusedAt) < crowdWindow {
+		if hidden := now.Sub(limit.crowd.hiddenAt) < crowdWindow; hidden || now.Sub(limit.crowd.manyRefusedAt) < crowdWindow {
 			all = append(all, Finding{limit.SiteLimit, hidden})
 		}
 	}

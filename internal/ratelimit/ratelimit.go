@@ -16,7 +16,6 @@ package ratelimit
 import (
 	"maps"
 	"net/netip"
-	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -29,12 +28,13 @@ const (
 	maxBuckets = 1 << 16
 	maxBans    = 10_000
 	maxLifts   = 1000
+	maxDue     = 4 * maxEntries // buckets that wait to be reported
 )
 
 // evictionSample is the number of buckets of which the fullest makes room for a new one.
 const evictionSample = 8
 
-// Limit is the rate limit of a route. A limit that differs in any field has other buckets and bans.
+// Limit is the rate limit of a route. A limit that differs in any field has other buckets. It inherits the bans of its route.
 type Limit struct {
 	Route    string        `json:"route"`
 	Requests int           `json:"requests"`
@@ -62,6 +62,8 @@ type SiteLimit struct {
 	Limit
 }
 
+func (l SiteLimit) hasRouteOf(other SiteLimit) bool { return l.App == other.App && l.Route == other.Route }
+
 // Request is a request to a site.
 type Request struct {
 	App, Method string
@@ -74,16 +76,17 @@ type Table struct {
 	start time.Time
 	due   chan struct{}
 
-	mu         sync.Mutex
-	prefix     [2]int        // the bits of an IPv4 and an IPv6 address that make a client
-	pops       int           // that count together, with this one
-	meshOffset time.Duration // from the callers' clock to mesh time
-	limits     map[SiteLimit]*limitState
-	buckets    map[key]bucket
-	toReport   map[key]struct{} // buckets with enough unreported requests
-	bans       map[key]meshMillis
-	lifts      map[netip.Prefix]meshMillis
-	newBans    []key
+	mu          sync.Mutex
+	prefix      [2]int        // the bits of an IPv4 and an IPv6 address that make a client
+	pops        int           // that count together, with this one
+	meshOffset  time.Duration // from the callers' clock to mesh time
+	limits      map[SiteLimit]*limitState
+	buckets     map[key]bucket
+	toReport    map[key]struct{} // buckets with enough unreported requests
+	bans        map[key]meshMillis
+	lifts       map[netip.Prefix]meshMillis
+	liftLengths []int // of the networks in lifts
+	newBans     []key
 }
 
 type limitState struct {
@@ -99,7 +102,8 @@ type key struct {
 type bucket struct {
 	fullAt     time.Duration // since Table.start
 	unreported int32         // requests that this POP has admitted
-	refused    int32         // requests since it was last full
+	excess     int32         // refused requests minus the admitted ones after them
+	refused    bool          // a POP has refused the client since the bucket was last full
 }
 
 // NewTable returns an empty table. now must not be after any time that is passed later.
@@ -129,32 +133,38 @@ func (t *Table) clientLocked(addr netip.Addr) netip.Prefix {
 	return netip.PrefixFrom(addr, t.prefix[1]).Masked()
 }
 
-// Take returns 0 if a request may pass, and otherwise the time after which the client may try again. The last of the
-// limits that counts its method decides. A ban by one after that holds too.
+// Take returns 0 if a request may pass, and otherwise the time after which the client may try again. A ban by any of
+// the limits refuses it. Otherwise it counts for the last limit that counts its method.
 func (t *Table) Take(r Request, limits []Limit, now time.Time) (wait time.Duration) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	client := t.clientLocked(r.Client).Addr()
-	for _, limit := range slices.Backward(limits) {
-		k := key{t.stateLocked(SiteLimit{r.App, limit}), client}
-		wait = t.banLeftLocked(k, now)
-		if wait == 0 && !limit.counts(r.Method) {
-			continue
+	counted := key{client: t.clientLocked(r.Client).Addr()}
+	for _, limit := range limits {
+		k := key{t.stateLocked(SiteLimit{r.App, limit}), counted.client}
+		if left := t.banLeftLocked(k, now); left > 0 {
+			wait = max(left, t.waitLocked(k.limit, t.buckets[k], now))
+			k.limit.crowd.add(k.client, r.Visitor, true, now)
+			return wait
 		}
-		if wait == 0 {
-			wait = t.takeLocked(k, now)
+		if limit.counts(r.Method) {
+			counted = k
 		}
-		k.limit.crowd.add(client, r.Visitor, wait > 0, now)
-		break
+	}
+	if counted.limit != nil {
+		wait = t.takeLocked(counted, now)
+		counted.limit.crowd.add(counted.client, r.Visitor, wait > 0, now)
 	}
 	return wait
 }
 
+// stateLocked returns the state of a limit, and creates it if needed. It replaces an earlier limit of its route.
 func (t *Table) stateLocked(limit SiteLimit) *limitState {
 	state := t.limits[limit]
 	if state == nil {
 		state = &limitState{SiteLimit: limit}
+		maps.DeleteFunc(t.limits, func(old SiteLimit, _ *limitState) bool { return old.hasRouteOf(limit) })
 		t.limits[limit] = state
+		t.inheritBansLocked(state)
 	}
 	return state
 }
@@ -163,17 +173,20 @@ func (t *Table) stateLocked(limit SiteLimit) *limitState {
 func (t *Table) takeLocked(k key, now time.Time) time.Duration {
 	b, limit := t.bucketLocked(k, now), k.limit
 	wait := t.waitLocked(limit, b, now)
+	var hasNews bool
 	if wait == 0 {
-		b.fullAt, b.unreported = b.fullAt+limit.interval(), b.unreported+1
-		// The unreported requests of all POPs stay below a quarter of the limit.
-		if t.pops > 1 && int(b.unreported) >= limit.Requests/(4*t.pops) {
-			t.toReport[k] = struct{}{}
-			wakeup.Send(t.due)
-		}
-	} else if b.refused = min(b.refused+1, int32(limit.Requests)); int(b.refused) == limit.Requests && t.banLocked(k, now) {
-		b.refused, wait = 0, max(wait, limit.Ban)
+		b.fullAt, b.unreported, b.excess = b.fullAt+limit.interval(), b.unreported+1, max(b.excess-1, 0)
+		hasNews = int(b.unreported) >= limit.Requests/(4*t.pops) // so those of all POPs stay below a quarter of the limit
+	} else {
+		hasNews, b.refused, b.excess = !b.refused, true, min(b.excess+1, int32(limit.Requests))
 	}
-	t.buckets[k] = b
+	if wait > 0 && int(b.excess) >= limit.Requests && t.banLocked(k, now) {
+		b.excess, wait = 0, max(wait, limit.Ban)
+	}
+	if t.buckets[k] = b; hasNews && t.pops > 1 && len(t.toReport) < maxDue {
+		t.toReport[k] = struct{}{}
+		wakeup.Send(t.due)
+	}
 	return wait
 }
 
@@ -214,6 +227,9 @@ func (t *Table) evictLocked(now time.Time) {
 func (t *Table) Sweep(limits map[SiteLimit]bool, now time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	for limit := range limits {
+		t.stateLocked(limit) // it may inherit bans
+	}
 	maps.DeleteFunc(t.limits, func(limit SiteLimit, _ *limitState) bool { return !limits[limit] })
 	isGone := func(k key) bool { return t.limits[k.limit.SiteLimit] != k.limit }
 	maps.DeleteFunc(t.buckets, func(k key, b bucket) bool { return b.fullAt <= now.Sub(t.start) || isGone(k) })

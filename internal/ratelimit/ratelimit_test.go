@@ -14,7 +14,7 @@ import (
 var (
 	start  = time.Unix(1_800_000_000, 0)
 	client = netip.MustParseAddr("203.0.113.7")
-	login  = ratelimit.Limit{Route: "/login", Requests: 60, Period: time.Minute}
+	login  = ratelimit.Limit{Route: "/api", Requests: 60, Period: time.Minute}
 	strict = ratelimit.Limit{Route: "/login", Requests: 2, Period: time.Minute, Ban: 15 * time.Minute}
 	known  = map[ratelimit.SiteLimit]bool{{App: "web", Limit: login}: true, {App: "web", Limit: strict}: true}
 )
@@ -179,6 +179,42 @@ func TestLiftEndsABanForGood(t *testing.T) {
 	}
 }
 
+func TestOnlyTwiceTheLimitGetsABan(t *testing.T) {
+	limit := ratelimit.Limit{Route: "/", Requests: 10, Period: 10 * time.Second, Ban: time.Hour}
+	for pause, want := range map[time.Duration]bool{950 * time.Millisecond: false, 600 * time.Millisecond: false, 400 * time.Millisecond: true, 0: false} {
+		table, banned := ratelimit.NewTable(start), false
+		for at := time.Duration(0); at < time.Hour && !banned; at += pause {
+			wait := table.Take(ratelimit.Request{Client: client}, []ratelimit.Limit{limit}, start.Add(at))
+			if banned = wait >= limit.Ban; pause == 0 { // it obeys Retry-After
+				at += wait
+			}
+		}
+		if banned != want {
+			t.Errorf("a request each %v: banned: %t", pause, banned)
+		}
+	}
+}
+
+func TestBanOutlivesAChangeAndCoversLongerPaths(t *testing.T) {
+	table, tighter := ratelimit.NewTable(start), strict
+	passes(table, strict, client, 4, 0)
+	tighter.Requests, tighter.Ban = 1, time.Hour
+	table.Sweep(map[ratelimit.SiteLimit]bool{{App: "web", Limit: tighter}: true}, start)
+	below := ratelimit.Limit{Route: "/login/x", Requests: 100, Period: time.Second}
+	if wait := table.Take(ratelimit.Request{App: "web", Client: client}, []ratelimit.Limit{tighter, below}, start); wait != time.Hour {
+		t.Errorf("the client must wait %v", wait)
+	}
+}
+
+func TestOtherPOPsListARefusedClient(t *testing.T) {
+	pops := newMesh(2)
+	passes(pops[0], login, client, 61, 0)
+	deliver(t, pops[0].News(start), 0, pops[1])
+	if soon, later := pops[1].Limited(start.Add(5*time.Second)), pops[1].Limited(start.Add(time.Minute)); len(soon) != 1 || later != nil {
+		t.Errorf("it lists %v, and when the bucket is full %v", soon, later)
+	}
+}
+
 func TestFloodOfAddresses(t *testing.T) {
 	heap := func() int {
 		var m runtime.MemStats
@@ -244,9 +280,10 @@ func TestFindings(t *testing.T) {
 		forwarded    bool
 		want         string
 	}{
+		"bots at a busy site":        {60, 20_000, false, ""},
 		"one guesser":                {1, 0, false, ""},
 		"a guesser forges addresses": {1, 20, true, ""},
-		"a CDN":                      {2, 0, true, "hidden"},
+		"a CDN":                      {2, 10, true, "hidden"},
 		"a limit that is too low":    {40, 2, false, "most"},
 	} {
 		table := ratelimit.NewTable(start)

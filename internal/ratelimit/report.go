@@ -23,14 +23,15 @@ type Report struct {
 type LimitReport struct {
 	SiteLimit
 	Admitted map[netip.Addr]int32      `json:"admitted,omitempty"` // requests since the client was last reported
-	Bans     map[netip.Addr]meshMillis `json:"bans,omitempty"`     // their start
+	Refused  []netip.Addr              `json:"refused,omitempty"`
+	Bans     map[netip.Addr]meshMillis `json:"bans,omitempty"` // their start
 }
 
 // of returns the part for a limit, and adds it if needed.
 func (r *Report) of(limit *limitState) *LimitReport {
 	i := slices.IndexFunc(r.Limits, func(l LimitReport) bool { return l.SiteLimit == limit.SiteLimit })
 	if i < 0 {
-		i, r.Limits = len(r.Limits), append(r.Limits, LimitReport{limit.SiteLimit, map[netip.Addr]int32{}, map[netip.Addr]meshMillis{}})
+		i, r.Limits = len(r.Limits), append(r.Limits, LimitReport{SiteLimit: limit.SiteLimit, Admitted: map[netip.Addr]int32{}, Bans: map[netip.Addr]meshMillis{}})
 	}
 	return &r.Limits[i]
 }
@@ -59,7 +60,12 @@ func (t *Table) News(now time.Time) []Report {
 		owed := (b.fullAt - now.Sub(t.start) + interval - 1) / interval // the others have come back meanwhile
 		if n := min(time.Duration(b.unreported), owed); n > 0 {
 			r.of(k.limit).Admitted[k.client] = int32(n)
-			t.buckets[k] = bucket{fullAt: b.fullAt, refused: b.refused}
+			b.unreported = 0
+			t.buckets[k] = b
+		}
+		if b.refused {
+			l := r.of(k.limit)
+			l.Refused = append(l.Refused, k.client)
 		}
 	}
 	if r.Limits != nil {
@@ -103,11 +109,7 @@ func (t *Table) banReportsLocked(keys []key, now time.Time) (reports []Report) {
 func (t *Table) Merge(r Report, limits map[SiteLimit]bool, now time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	for network, at := range r.Lifts {
-		if network.IsValid() && t.sinceLocked(at, now) > -maxAhead {
-			t.liftLocked(network, at)
-		}
-	}
+	t.liftLocked(r.Lifts, now)
 	for _, l := range r.Limits {
 		if limits[l.SiteLimit] {
 			t.mergeLocked(t.stateLocked(l.SiteLimit), l, now)
@@ -121,7 +123,14 @@ func (t *Table) mergeLocked(limit *limitState, r LimitReport, now time.Time) {
 		if k := (key{limit, t.clientLocked(client).Addr()}); client.IsValid() && n > 0 {
 			b := t.bucketLocked(k, now)
 			b.fullAt = min(b.fullAt+time.Duration(min(int(n), 2*limit.Requests))*limit.interval(), deepest)
+			b.excess = max(b.excess-n, 0)
 			t.buckets[k] = b
+		}
+	}
+	for _, client := range r.Refused {
+		if b, exists := t.buckets[key{limit, client}]; exists {
+			b.refused = true
+			t.buckets[key{limit, client}] = b
 		}
 	}
 	for client, began := range r.Bans {

@@ -16,7 +16,7 @@ type Decision struct {
 	Ambiguous bool // apps can read the path or the host in two ways, so the request must be refused
 	Action
 	Rest            string            // of the escaped path, below the route of the Action
-	Limits          []ratelimit.Limit // the last one that counts the method decides
+	Limits          []ratelimit.Limit // the bans of all hold, and the last one that counts the method counts the request
 	Users           []User            // nil if no password is needed
 	MaxBody         int64             // 0: no limit
 	RequestHeaders  []Header
@@ -147,14 +147,15 @@ func (d *Decision) addRestrictions(h hit) {
 	}
 }
 
-// addLimit applies the rate limit of a route. If it counts only some methods, that of a shorter path counts the others.
+// addLimit applies the rate limit of a route. One that only restricts cannot loosen that of a shorter path.
 func (d *Decision) addLimit(h hit) {
 	switch {
-	case h.limits == nil, *h.limits == nil && h.onlyRestricts:
-	case *h.limits != nil && (*h.limits)[0].Methods != "":
-		d.Limits = slices.Concat(d.Limits, *h.limits)
-	default:
+	case h.limits == nil:
+	case h.onlyRestricts && len(d.Limits) > 0 && (*h.limits == nil || rate((*h.limits)[0]) > rate(d.Limits[len(d.Limits)-1])):
+	case *h.limits == nil || d.Limits == nil:
 		d.Limits = *h.limits
+	default:
+		d.Limits = slices.Concat(d.Limits, *h.limits)
 	}
 }
 

@@ -26,11 +26,13 @@ func (r Route) Limit() (ratelimit.Limit, bool) {
 		Methods: strings.Join(r.Settings["methods"], ","), Ban: timeOf(r.Value("ban"))}, true
 }
 
+func rate(l ratelimit.Limit) float64 { return float64(l.Requests) / l.Period.Seconds() }
+
 // parseRate reads a rate such as 10/1m, 10/min or nginx's 10r/m.
 func parseRate(text string) (string, error) {
 	requests, period := rateOf(text)
 	if requests < 1 || requests > maxRequests || period < time.Second || period > maxPeriod {
-		return "", fmt.Errorf("%.32q is not a rate such as 10/1m or 100/1s, of 1 to 1,000,000 requests in 1s to 1h; off means no limit", text)
+		return "", fmt.Errorf("%.32q is not a rate such as 10/1m or 100/1s, of 1 to 1,000,000 requests in 1s to 1h, in whole seconds; off means no limit", text)
 	}
 	return strconv.Itoa(requests) + "/" + timeText(period), nil
 }
@@ -51,13 +53,15 @@ func parseBan(text string) (string, error) {
 
 var timePattern = regexp.MustCompile(`^([0-9]{0,6}) ?(s|sec|seconds?|m|min|minutes?|h|hours?|d|days?)$`)
 
-// timeOf returns the whole seconds of a time such as 15m, 1h30m or "minute", or 0 if it is invalid.
+// timeOf returns a time such as 15m, 1h30m or "minute", or 0 if it is invalid or not in whole seconds.
 func timeOf(text string) time.Duration {
 	text = strings.ToLower(strings.TrimSpace(text))
 	found := timePattern.FindStringSubmatch(text)
 	if found == nil {
-		d, _ := time.ParseDuration(text) // 0 if it is invalid
-		return d.Truncate(time.Second)
+		if d, err := time.ParseDuration(text); err == nil && d%time.Second == 0 {
+			return d
+		}
+		return 0
 	}
 	n, err := strconv.Atoi(found[1])
 	if err != nil { // there is only a unit

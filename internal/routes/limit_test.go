@@ -15,7 +15,7 @@ func TestSettingsOfALimit(t *testing.T) {
 		"rate_limit=off":                              "rate_limit=off",
 		"rate_limit=10":                               "not a rate",
 		"rate_limit=0/1s":                             "not a rate",
-		"rate_limit=1/500ms":                          "not a rate",
+		"rate_limit=1/1500ms":                         "not a rate",
 		"rate_limit=1/999999d":                        "not a rate",
 		"rate_limit=1/1s ban=25h":                     "1s to 24h",
 		"rate_limit=1/1s methods=PSOT":                "not a method",
@@ -29,12 +29,12 @@ func TestSettingsOfALimit(t *testing.T) {
 }
 
 func TestLimitsOfAPath(t *testing.T) {
-	list, err := routes.Parse("/ rate_limit=100/1s\n/login rate_limit=10/1m methods=POST\n=/reset rate_limit=1/1m\n/static rate_limit=off")
+	list, err := routes.Parse("/ rate_limit=100/1s\n/login rate_limit=10/1m methods=POST\n=/reset rate_limit=1/1m\n/feed rate_limit=999/1s\n/static rate_limit=off")
 	if err != nil {
 		t.Fatal(err)
 	}
 	for path, want := range map[string]string{
-		"/x": "/", "/login/a": "/ /login", "/login.json": "/ /login", "/reset/": "=/reset", "/static/a": "", "/static.php": "/", "/LOGIN": "400", "//login": "400",
+		"/x": "/", "/login/a": "/ /login", "/login.json": "/ /login", "/reset/": "/ =/reset", "/feed.php": "/", "/static/a": "", "/static.php": "/", "/LOGIN": "400", "//login": "400",
 	} {
 		d := routes.NewTable(list).Match("example.com", path)
 		var got []string

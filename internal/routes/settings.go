@@ -43,7 +43,7 @@ var Settings = []Setting{
 	{Name: "allow", Kind: Many, limit: 256, parse: parseClients, Help: "`networks` or countries that may come, separated by commas; others get 403"},
 	{Name: "rate_limit", parse: parseRate, Help: "`rate` of requests that one client may send to all POPs together, such as 10/1m; further ones get 429"},
 	{Name: "methods", Kind: Many, limit: 17, needs: "rate_limit", parse: parseMethod, Help: "`methods` that the rate limit counts, separated by commas, such as POST (default all)"},
-	{Name: "ban", needs: "rate_limit", parse: parseBan, Help: "`time` for which the route refuses a client that has sent twice its rate limit, such as 15m"},
+	{Name: "ban", needs: "rate_limit", parse: parseBan, Help: "`time` for which the route refuses a client that sends twice its rate limit, such as 15m"},
 	{Name: "user", Kind: Named, limit: 20, parse: parseUser, Help: "`name` of a user who may log in with a password; -NAME removes one"},
 	{Name: "max_body", parse: parseSize, Help: "`size` of the largest request body, such as 10MB; a larger one gets 413"},
 	{Name: "to", parse: parseApp, Help: "`app` that gets the requests"},

@@ -24,9 +24,10 @@ func (l *Limits) Limited(q api.ConnectionQuery) (list api.LimitedClients, err er
 			return list, err
 		}
 	}
-	now, limits := time.Now(), l.limits()
+	now := time.Now()
+	l.table.Sweep(l.limits(), now)
 	all := slices.DeleteFunc(l.table.Limited(now), func(c ratelimit.Limited) bool {
-		return !limits[c.SiteLimit] || q.App != "" && c.App != q.App || network.IsValid() && !network.Overlaps(c.Client)
+		return q.App != "" && c.App != q.App || network.IsValid() && !network.Overlaps(c.Client)
 	})
 	slices.SortFunc(all, func(a, b ratelimit.Limited) int {
 		return cmp.Or(cmp.Compare(stateOf(a), stateOf(b)), cmp.Compare(b.Wait, a.Wait), a.Client.Compare(b.Client))

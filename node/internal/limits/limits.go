@@ -179,6 +179,13 @@ func (l *Limits) Receive(body []byte) error {
 	if err := json.Unmarshal(body, &r); err != nil {
 		return fmt.Errorf("invalid report of rate limits from another POP: %w", err)
 	}
-	l.table.Merge(r, l.limits(), time.Now())
+	l.Merge(r)
 	return nil
+}
+
+// Merge applies the reports of another POP, or of the process before this one.
+func (l *Limits) Merge(reports ...ratelimit.Report) {
+	for _, r := range reports {
+		l.table.Merge(r, l.limits(), time.Now())
+	}
 }

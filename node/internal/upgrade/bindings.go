@@ -24,13 +24,23 @@ type bound struct {
 	Last    int64 // unix ns of the client's last connection
 }
 
-// WriteBindings writes all bindings to a file beside the database. The file has no name
-// any more when it returns, so it disappears when both processes have closed it.
-func WriteBindings(db string, a *route.Affinity) (f *os.File, err error) {
-	if f, err = os.CreateTemp(filepath.Dir(db), filepath.Base(db)+".bindings.*"); err != nil {
+// createNameless creates a file beside the database that disappears when both processes have closed it.
+func createNameless(db, purpose string) (*os.File, error) {
+	f, err := os.CreateTemp(filepath.Dir(db), filepath.Base(db)+"."+purpose+".*")
+	if err != nil {
 		return nil, err
 	}
-	err = os.Remove(f.Name())
+	if err := os.Remove(f.Name()); err != nil {
+		return nil, errors.Join(err, f.Close())
+	}
+	return f, nil
+}
+
+// WriteBindings writes all bindings to a nameless file.
+func WriteBindings(db string, a *route.Affinity) (f *os.File, err error) {
+	if f, err = createNameless(db, FileBindings); err != nil {
+		return nil, err
+	}
 	buf := bufio.NewWriterSize(f, 64<<10)
 	enc := gob.NewEncoder(buf)
 	a.Each(func(k route.Key, backend string, last time.Time) {

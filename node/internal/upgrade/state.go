@@ -5,6 +5,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/internal/handover"
 	"github.com/edgeproxy/edgeproxy/internal/listenaddr"
+	"github.com/edgeproxy/edgeproxy/internal/ratelimit"
 )
 
 // Names of the sockets and files that a process passes to its successor. They are the same in all
@@ -16,6 +17,7 @@ const (
 	SocketDNSUDP        = "dnsudp"   // DNS over UDP
 	SocketDraining      = "elder"    // receives the connection counts of an older process that drains
 	FileBindings        = "bindings" // file with the backend of each client
+	FileBans            = "bans"     // file with the bans of rate limits
 	socketServicePrefix = "service " // followed by the listen address of a service; several sockets can share it
 )
 
@@ -27,6 +29,8 @@ type State struct {
 
 	Services []string `json:"services"`          // listen addresses of the services whose sockets are passed
 	Passing  []string `json:"passing,omitempty"` // ids of the backends with a check policy whose verdict is up
+
+	Bans []ratelimit.Report `json:"-"` // they travel in a file, see ReadBans
 }
 
 type listenAddr struct {

@@ -37,7 +37,7 @@ func routesIgnored(v *view) (all []api.Warning) {
 
 func limitsHitVisitors(v *view) (all []api.Warning) {
 	for _, f := range v.RateLimits {
-		text := "refuses most of its clients; raise it, unless they are an attack"
+		text := "refuses many different clients; raise it, unless they are an attack"
 		if f.Hidden {
 			text = "refuses requests that carry X-Forwarded-For, and counts all visitors of a proxy as one client; if that proxy is your CDN, add its networks to trusted_forwarders"
 		}
