@@ -96,7 +96,10 @@ func (s *Snapshot) HiddenFromDefault(app string) bool {
 		return false
 	}
 	v := s.Service(app)
-	needsTLS := func(r routes.Route) bool { return r.Restricts() && (r.Host != "" || r.Value("user") != "") }
+	needsTLS := func(r routes.Route) bool {
+		_, limits := r.Limit()
+		return r.Restricts() && r.Value("user") != "" || r.Host != "" && (r.Restricts() || limits)
+	}
 	return !v.NeedsHTTP() || len(s.Sites[app]) > 1 || v.Mode.TLS() && slices.ContainsFunc(v.Routes, needsTLS)
 }
 

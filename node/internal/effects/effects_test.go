@@ -31,7 +31,7 @@ func snapshotOf(t *testing.T, file string) *mesh.Snapshot {
 
 const site = `
 services:
-  web: {http: true, sni: "a.example, b.example", routes: {/admin: {allow: DE}, /api: {to: api}}}
+  web: {http: true, sni: "a.example, b.example", routes: {/admin: {allow: DE}, /api: {to: api}, /login: {rate_limit: 1/1s}}}
   api: {routed: true}
   db: {listen: "127.0.0.1:5432"}
 backends:
@@ -64,6 +64,9 @@ func TestCompare(t *testing.T) {
 		"a path is closed":                 {"/api:", "/m: {status: 404}, /api:", "", "the path /m of web now answers 404"},
 		"an app leaves loopback":           {"127.0.0.1:5432", ":5432", "app db is now open at :5432", ""},
 		"a rule loses its listener":        {`listen: "127.0.0.1:5432"`, "", "clients no longer reach app db .*\napp db is now open at the default listener.*\nthe rule .* has no effect.*", ""},
+		"a rule locks the app out":         {"clients: BR, app: db", "clients: all, action: deny}, {clients: DE, action: allow}, {clients: BR, app: db", "the rule that denies all at every app also refuses .* 127.0.0.1:5432, the listener of app db.*", "(?s).*"},
+		"a rule opens a closed app":        {"clients: BR,", "clients: DE, action: allow}, {clients: 127.0.0.1, action: allow}, {clients: all,", "app db denies all clients, but a rule without --app opens it to DE.*", "(?s).*"},
+		"a rate limit ends":                {"rate_limit: 1/1s", "rate_limit: off", "", "the path /login of web has no rate limit now"},
 		"a rule for no country":            {"clients: BR", "clients: KO", "KO is not a country code.*", "the rule that denies BR at app db is gone\na rule now denies KO at app db"},
 		"a fallback is misspelt":           {"db: {", "db: {fallback: wbe, ", `db: app wbe has no backends.*did you mean web\?`, ""},
 		"the app of a backend is misspelt": {"  db-1:", "  new: {app: wbe, region: eu, addr: 192.0.2.4:80}\n  db-1:", `the app "wbe" is new, .* "web": is one name misspelt\?`, "app wbe is now open at the default listener.*"},

@@ -70,8 +70,12 @@ func (s *state) mistakes(apps []string) (all []mistake) {
 			}
 		}
 	}
-	for _, w := range warnings.Bypasses(s.Snapshot) {
+	for _, w := range slices.Concat(warnings.Bypasses(s.Snapshot), warnings.Openings(s.Snapshot, s.pop.Now)) {
 		add("", "%s", w.Text)
+	}
+	for _, l := range clientrules.Lockouts(s.Snapshot, s.pop.Now) {
+		add("", "the rule that %s also refuses the programs of each machine at %s, the listener of app %s; to let them in: edgeproxy client allow %s --app %s",
+			ruleOf(*l.Rule), l.Listen, l.App, l.Client, shellword.Quote(l.App))
 	}
 	for _, r := range s.ClientRules {
 		s.checkRule(r, add)

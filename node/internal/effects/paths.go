@@ -14,6 +14,7 @@ import (
 // outcome is what happens to the clients of one path. A service without routes has only the path /.
 type outcome struct {
 	guard    routes.Guard
+	limited  bool   // by a rate limit
 	failure  string // why they are not served; "" if they are
 	remedy   string // for the failure
 	fallback string // the app that serves them, if only the fallback can
@@ -97,7 +98,7 @@ func hasHost(s *mesh.Service, p routes.Place) bool {
 
 // outcome follows a request through the steps of the proxy.
 func (s *state) outcome(site *mesh.Service, d routes.Decision) outcome {
-	o, target, ruleApp := outcome{guard: d.Guard()}, s.Service(cmp.Or(d.To, site.App)), site.App
+	o, target, ruleApp := outcome{guard: d.Guard(), limited: len(d.Limits) > 0}, s.Service(cmp.Or(d.To, site.App)), site.App
 	if len(site.Listen) == 0 && s.pop.Listener.App != site.App { // a default listener for several apps
 		if ruleApp = ""; len(s.atDefault) > 1 {
 			target.SendTo, target.Fallback = nil, ""
@@ -167,6 +168,9 @@ func differences(from, to outcome) (all []effect) {
 		all = append(all, effect{false, "clients of ", " are not served while " + to.caveat})
 	case to.failure == "" && (from.failure != "" || to.fallback != from.fallback || to.caveat != from.caveat):
 		all = append(all, effect{false, "clients of ", " are served now"})
+	}
+	if from.limited && !to.limited {
+		all = append(all, effect{false, "", " has no rate limit now"})
 	}
 	was, is := from.guard, to.guard
 	switch {

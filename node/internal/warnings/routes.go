@@ -83,8 +83,26 @@ func (w way) String() string {
 	return fmt.Sprintf("the route %s of %s", w.route.Place, w.service.App)
 }
 
+// protection is a kind of setting that another way to an app can lack.
+type protection struct {
+	name   string
+	isOn   func(routes.Route) bool
+	covers func(*routes.Decision) bool
+}
+
+var protections = []protection{
+	{"restriction", routes.Route.Restricts, (*routes.Decision).Restricts},
+	{"rate limit", limitsPath, func(d *routes.Decision) bool { return slices.ContainsFunc(d.Routes(), limitsPath) }},
+}
+
+// limitsPath reports whether a route has a rate limit for a part of the site, such as a login form.
+func limitsPath(r routes.Route) bool {
+	_, has := r.Limit()
+	return has && r.Path != "/"
+}
+
 // waysToApps returns the ways to each app.
-func waysToApps(snap *mesh.Snapshot) map[string][]way {
+func waysToApps(snap *mesh.Snapshot, p protection) map[string][]way {
 	all := map[string][]way{}
 	for i := range snap.Services {
 		s := &snap.Services[i]
@@ -95,7 +113,7 @@ func waysToApps(snap *mesh.Snapshot) map[string][]way {
 		add := func(r routes.Route, app string) {
 			for _, app := range snap.Service(app).ServingApps() {
 				if relayedAsBytes := s.HTTP == "" && new(snap.Service(app)).NeedsHTTP(); !relayedAsBytes { // the router refuses that
-					all[app] = append(all[app], way{s, r, guardsOn(s, table, r)})
+					all[app] = append(all[app], way{s, r, p.guardsOn(s, table, r)})
 				}
 			}
 		}
@@ -112,16 +130,16 @@ func waysToApps(snap *mesh.Snapshot) map[string][]way {
 }
 
 // guardsOn returns way.guards for a route of a service.
-func guardsOn(s *mesh.Service, table *routes.Table, via routes.Route) (paths []string) {
-	if d := table.Match(via.Host, cmp.Or(via.Path, "/*")); d.Restricts() {
+func (p protection) guardsOn(s *mesh.Service, table *routes.Table, via routes.Route) (paths []string) {
+	if d := table.Match(via.Host, cmp.Or(via.Path, "/*")); p.covers(&d) {
 		return []string{"/"}
 	}
 	for _, r := range s.Routes {
 		d := table.Match(cmp.Or(r.Host, via.Host), r.Path)
 		below := d.To == via.Target() || d.Status != 0 && strings.HasPrefix(r.Path+"/", strings.TrimSuffix(via.Path, "/")+"/")
-		if r.Restricts() && below && via.Value("strip") != "" {
+		if p.isOn(r) && below && via.Value("strip") != "" {
 			paths = append(paths, cmp.Or(strings.TrimPrefix(r.Path, strings.TrimSuffix(via.Path, "/")), "/"))
-		} else if r.Restricts() && below {
+		} else if p.isOn(r) && below {
 			paths = append(paths, r.Path)
 		}
 	}
@@ -143,18 +161,25 @@ func Bypasses(snap *mesh.Snapshot) (all []api.Warning) {
 	if len(snap.Sites) == 0 {
 		return nil
 	}
-	for app, ways := range waysToApps(snap) {
+	for _, p := range protections {
+		all = append(all, p.bypasses(snap)...)
+	}
+	slices.SortStableFunc(all, func(a, b api.Warning) int { return cmp.Compare(a.Subject, b.Subject) })
+	return all
+}
+
+func (p protection) bypasses(snap *mesh.Snapshot) (all []api.Warning) {
+	for app, ways := range waysToApps(snap, p) {
 		for _, open := range ways {
 			for _, guarded := range ways {
 				isSame := guarded.service == open.service && (guarded.route.Place == open.route.Place || open.route.Value("strip") == "")
 				if i := slices.IndexFunc(guarded.guards, open.exposes); i >= 0 && !isSame {
 					all = append(all, api.Warning{App: app, Subject: open.String() + " " + app, Text: fmt.Sprintf(
-						"%s leads to the app %s without the restriction that %s has for its path %s; restrict that way too, or remove it", open, app, guarded, guarded.guards[i])})
+						"%s leads to the app %s without the %s that %s has for its path %s; restrict that way too, or remove it", open, app, p.name, guarded, guarded.guards[i])})
 					break
 				}
 			}
 		}
 	}
-	slices.SortFunc(all, func(a, b api.Warning) int { return cmp.Compare(a.Subject, b.Subject) })
 	return all
 }

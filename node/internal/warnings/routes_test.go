@@ -22,6 +22,10 @@ func TestWhichWaysBypassARestriction(t *testing.T) {
 		{"/api to=api strip\n/api/admin allow=DE", "/public to=api", 0},
 		{"/metrics status=404\n/api to=api", "/ to=api", 0},
 		{"/tool to=tool strip allow=DE", "/tool to=tool strip", 1},
+		{"/ rate_limit=99/1s\n/login rate_limit=1/1m\n/v2 to=web strip", "", 1},
+		{"/ rate_limit=99/1s\n/admin allow=DE\n/v2 to=web strip", "", 1},
+		{"/login rate_limit=1/1m", "/ to=web\n/login rate_limit=1/1m", 0},
+		{"/ rate_limit=99/1s", "/ to=web", 0},
 		{"/ allow=DE\n/hook allow=off\n/api to=api strip", "", 0},
 	} {
 		var p fakePOP
