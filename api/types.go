@@ -81,6 +81,9 @@ type Backend struct {
 
 	ProxyProtocol string `json:"proxy_protocol,omitempty"` // v1 or v2, of the backend or its service; empty: none
 
+	Files string `json:"files,omitempty"` // the directory that its POP serves at Addr
+	SPA   bool   `json:"spa,omitempty"`   // a missing page is answered with /index.html
+
 	Checks       []Verdict `json:"checks,omitempty"`       // results of all POPs that check it
 	EjectedUntil time.Time `json:"ejected_until,omitzero"` // by this POP
 
@@ -130,6 +133,9 @@ type Patch struct {
 	HealthCheck   *string `json:"health_check,omitempty"`   // empty: as the service has it
 	ProxyProtocol *string `json:"proxy_protocol,omitempty"` // off, v1 or v2; empty: as the service has it
 	POP           *string `json:"pop,omitempty"`            // the only POP that can reach it directly; empty: every POP can
+
+	Files *string `json:"files,omitempty"` // an absolute path; a new backend without an address gets a free port on loopback
+	SPA   *bool   `json:"spa,omitempty"`
 
 	Unset string `json:"unset,omitempty"` // soft_limit, hard_limit or both, separated by a comma: the backend gets those of its service
 	Force bool   `json:"force,omitempty"` // set options although a POP does not know them

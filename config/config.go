@@ -44,6 +44,7 @@ type Config struct {
 	App        string        // "": every backend
 	GeoIPPath  string        // "": the embedded country database
 	CertDir    string        // of certificates for services that terminate TLS; "": none
+	FileRoots  []string      // absolute paths of the directories below which backends may serve files
 
 	ACMEEmail     string // "": none
 	ACMEDirectory string // URL of the authority that services with ordered certificates use
@@ -126,6 +127,8 @@ type Config struct {
 
 	// origins has an entry for each setting that a flag, variable or file sets.
 	origins map[string]origin
+
+	secretFiles []string
 }
 
 // Secret is a string that printing and logging do not show. Convert it with string(s) where it is used.

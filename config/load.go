@@ -75,6 +75,7 @@ func (l *loader) set(s Setting, layers ...map[string]raw) {
 	text, err := clean(r.text)
 	if path, isFile := strings.CutPrefix(text, "@"); isFile && s.secret && err == nil {
 		text, err = l.readSecret(path)
+		l.cfg.secretFiles = append(l.cfg.secretFiles, path)
 	}
 	r.text = text
 	if err == nil {

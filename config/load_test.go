@@ -48,7 +48,7 @@ func TestDefaults(t *testing.T) {
 		BindingTTL: 10 * time.Minute, BindingMax: 1 << 20, APIAddr: "127.0.0.1:8180", GossipAddr: "0.0.0.0:7946", SyncAddr: "0.0.0.0:7947",
 		FanoutLimit: 32, WG: "off", WGInterface: "wg0", WGPort: 51820, WGTopology: "full-mesh",
 		WGNetworks: []netip.Prefix{netip.MustParsePrefix("10.50.0.0/16"), netip.MustParsePrefix("fd50:ed9e::/48")}, WGMTU: 1420, SyncOver: "direct", DNSDomain: "internal",
-		ACMEDirectory: "https://acme-v02.api.letsencrypt.org/directory", HTTPAddr: ":80", BackendMetrics: 50_000,
+		FileRoots: []string{"/srv", "/var/www"}, ACMEDirectory: "https://acme-v02.api.letsencrypt.org/directory", HTTPAddr: ":80", BackendMetrics: 50_000,
 		Relay: "auto", PinWorkers: "auto", ClientPrefix: [2]int{32, 64}, HeartbeatTTL: 60, Drain: 30 * time.Second, ConnectTimeout: 2 * time.Second, ConnectAttempts: 3, BackendWait: 5 * time.Second, HeaderTimeout: 3 * time.Second,
 		HealthCheck: "tcp", IdleTimeout: time.Hour, LingerTimeout: 0, HTTPIdleTimeout: 75 * time.Second, HTTPBodyTimeout: 30 * time.Second, LogLevel: "info", LogFormat: "auto", RegionOrder: "round-trip",
 		origins: map[string]origin{},
@@ -76,6 +76,7 @@ node_id: sa-1.example
 app: shop
 geoip_path: /usr/share/GeoIP/GeoLite2-City.mmdb
 cert_dir: /etc/edgeproxy/certs
+file_roots: [/data]
 acme_email: admin@example.com
 acme_directory: https://ca.example/dir
 acme_ca: /etc/edgeproxy/ca.pem
@@ -148,7 +149,7 @@ regions: {eu-west: "53.34,-6.26"}
 	want := &Config{
 		File: path, Listen: "[::1]:0", DBPath: "/var/lib/edgeproxy/routing.db", Region: "eu-west",
 		DBReload: 250 * time.Millisecond, BindingTTL: 0, BindingMax: 7, Position: &[2]float64{-23.55, -46.63},
-		NodeID: "sa-1.example", App: "shop", GeoIPPath: "/usr/share/GeoIP/GeoLite2-City.mmdb", CertDir: "/etc/edgeproxy/certs",
+		NodeID: "sa-1.example", App: "shop", GeoIPPath: "/usr/share/GeoIP/GeoLite2-City.mmdb", CertDir: "/etc/edgeproxy/certs", FileRoots: []string{"/data"},
 		ACMEEmail: "admin@example.com", ACMEDirectory: "https://ca.example/dir", ACMEAuthority: "/etc/edgeproxy/ca.pem", ACMEKeyID: "kid-1", ACMEKey: "c2VjcmV0", HTTPAddr: "192.0.2.1:80", ProxyProtocol: true,
 		TrustedProxies: []netip.Prefix{
 			netip.MustParsePrefix("10.0.0.0/8"), netip.MustParsePrefix("192.0.2.1/32"), netip.MustParsePrefix("2001:db8::/32"),

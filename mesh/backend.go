@@ -33,6 +33,7 @@ type Backend struct {
 	Deleted   bool           // the row is kept, but gets no connections
 
 	Draining bool        // no new connections, not even from clients with affinity to it
+	SPA      bool        // with Files: a missing page is answered with /index.html
 	Country  string      // ISO 3166-1 alpha-2, or empty; for display, not for routing
 	Check    *Check      // from backend_options, otherwise from the service; nil: the POP's default
 	Checks   CheckPolicy // from the service
@@ -40,6 +41,8 @@ type Backend struct {
 	ProxyOut     ProxyVersion  // PROXY protocol header that the backend is sent; from backend_options, otherwise from the service
 	Registration *Registration // nil if the backend did not register itself
 	Expired      bool          // it registered itself, and its heartbeats have stopped for too long
+
+	Files string // the directory that its POP serves at Addr; "": another program listens there
 
 	At      string // the only POP that can connect to it, other POPs connect through that one; "": every POP can
 	Through string // At if that is another POP, otherwise ""
@@ -61,7 +64,7 @@ func (b *Backend) Routable() bool {
 // Failing reports whether the agent that registered the backend says that it is down.
 func (b *Backend) Failing() bool { return b.Registration != nil && b.Registration.Failing != "" }
 
-var backends = &schema.Table{Name: "backends", Help: "The servers that clients are sent to. A row with an invalid value is ignored.", Columns: []schema.Column{
+var backends = &schema.Table{Name: "backends", Help: "The servers that clients are sent to. A row with an invalid value is ignored.", Options: filesOptions, Columns: []schema.Column{
 	keyColumn("id", "name of the backend", func(b *Backend) *string { return &b.ID }),
 	{Name: "app", Flag: "app", New: "", Help: "`name` of its app", Default: "none",
 		Field: field(anyName, func(b *Backend) *string { return &b.App })},

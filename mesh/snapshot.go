@@ -173,6 +173,11 @@ func (s *Snapshot) extendBackends(rows Rows, named []option) {
 	if unusable := applyOptions(named, s.Backend); len(unusable) > 0 {
 		s.Backends = slices.DeleteFunc(s.Backends, func(b Backend) bool { return unusable[b.ID] != "" })
 	}
+	for _, o := range named {
+		if b, ok := s.Backend(o.key); ok && b.Files != "" {
+			b.ProxyOut = ProxyOff // a directory has no use for the client's address
+		}
+	}
 }
 
 var errDuplicateID = &FieldError{Field: "id", Message: "the same id occurs twice in this table: delete one of the two rows, and make this column the primary key to prevent duplicates"}

@@ -36,6 +36,7 @@ func (n *Node) publish(d *datalayer.Layer, u snapshot.Update) *mesh.Snapshot {
 	if now := time.Now(); !d.Replaced() {
 		n.router.Update(snap, now)
 		n.clientRules.Update(snap.ClientRules)
+		n.files.Signal()
 		n.health.Signal()
 		n.listeners.Signal()
 		n.health.Publish(n.eventFeed.SetSnapshot(snap, now), now)

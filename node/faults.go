@@ -9,7 +9,7 @@ import (
 
 // faults returns this POP's current faults, and those that other live POPs have published.
 func (n *Node) faults() []mesh.Fault {
-	all := append(append([]mesh.Fault{}, n.listeners.Faults()...), n.hostNames.Faults()...)
+	all := append(append([]mesh.Fault{}, n.listeners.Faults()...), slices.Concat(n.hostNames.Faults(), n.files.Faults())...)
 	list := n.db.POPs()
 	for _, f := range n.router.Snapshot().Faults {
 		if f.POP != n.self.Node && f.Unreached == "" && list.IsAlive(f.POP) {
@@ -30,5 +30,5 @@ func (n *Node) watchReach(ctx context.Context) { n.health.WatchReach(ctx, &n.db,
 // publishedFaults returns the faults for this POP's row of pop_status.
 func (n *Node) publishedFaults() []mesh.Fault {
 	unreached := slices.DeleteFunc(slices.Clone(n.health.Unreached()), func(f mesh.Fault) bool { return f.App != "" && !n.isPublic() })
-	return slices.Concat(n.listeners.Faults(), n.hostNames.Faults(), unreached)
+	return slices.Concat(n.listeners.Faults(), n.hostNames.Faults(), n.files.Faults(), unreached)
 }

@@ -34,6 +34,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/node/internal/dnsserver"
 	"github.com/edgeproxy/edgeproxy/node/internal/draining"
 	"github.com/edgeproxy/edgeproxy/node/internal/events"
+	"github.com/edgeproxy/edgeproxy/node/internal/files"
 	"github.com/edgeproxy/edgeproxy/node/internal/health"
 	"github.com/edgeproxy/edgeproxy/node/internal/hostnames"
 	"github.com/edgeproxy/edgeproxy/node/internal/installation"
@@ -116,6 +117,7 @@ type Node struct {
 	router           *route.Router
 	health           *health.Monitor
 	hostNames        *hostnames.Resolver
+	files            *files.Servers
 	loopGuard        *loopguard.Guard
 	server           *proxy.Server
 	tunnels          *tunnels.Tunnels

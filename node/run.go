@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -41,12 +42,14 @@ func (n *Node) Run(ctx context.Context) (err error) {
 	if err := n.publishAddrs(); err != nil {
 		return err
 	}
+	n.files.Start(n.sockets.Services) // before the first health check
 	n.db.Current().Start(support, n.cfg.DBReload)
 	background.run(support, n.backgroundTasks()...)
 
 	stopWaitingForAbort := n.killOnAbort()
 	err = n.serve(ctx, support, background)
 	n.tunnels.Close()
+	n.drainFiles()
 	stopWaitingForAbort()
 	n.upgrader.Close()
 	return err
@@ -61,6 +64,7 @@ func (n *Node) backgroundTasks() []task {
 		n.readiness.Announce,
 		n.announcer.Run,
 		n.certs.Run,
+		n.files.Run,
 		n.connections.Record,
 		n.rateLimits.Run,
 		func(ctx context.Context) {
@@ -184,6 +188,14 @@ func (n *Node) serveClients(ctx context.Context) error {
 		return nil
 	}
 	return n.server.Serve(ctx, n.sockets.Clients, n.listeners.DefaultPort(), n.sockets.Shared...)
+}
+
+// drainFiles closes the ports of the directories. After an upgrade it waits for their answers, which may be for clients
+// of the successor.
+func (n *Node) drainFiles() {
+	if n.files.Close(); n.upgrader.Retired() {
+		n.files.Wait(cmp.Or(n.latest.Load().UpgradeDrain, noDrainLimit), n.aborted)
+	}
 }
 
 func (n *Node) serveAPI(ctx context.Context) error {

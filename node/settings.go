@@ -71,6 +71,7 @@ func (n *Node) Reload(ctx context.Context, cfg *config.Config) {
 		logGeo(n.log, n.geo.Info(), err)
 	}
 	n.certs.Reload()
+	n.files.Configure(cfg)
 	n.affinity.SetTTL(cfg.BindingTTL)
 	n.latest.Store(cfg)
 	n.configure()

@@ -14,6 +14,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/node/internal/connections"
 	"github.com/edgeproxy/edgeproxy/node/internal/datalayer"
 	"github.com/edgeproxy/edgeproxy/node/internal/events"
+	"github.com/edgeproxy/edgeproxy/node/internal/files"
 	"github.com/edgeproxy/edgeproxy/node/internal/health"
 	"github.com/edgeproxy/edgeproxy/node/internal/hostnames"
 	"github.com/edgeproxy/edgeproxy/node/internal/installation"
@@ -135,10 +136,11 @@ func (n *Node) buildMonitors(context.Context) error {
 	}, n.log)
 	n.health = health.New(health.Config{Self: n.self, Incarnation: n.installation.Incarnation, DefaultCheck: check, OnDoubt: n.hostNames.Hurry}, n.router, n.overlay, n.eventFeed, n.log)
 	n.losses = losses.New(n.router, n.health, n.recentChanges)
+	n.files = files.New(cfg, n.router, n.log)
 	n.popAdmin = admin.New(admin.Config{
 		App: cfg.App, Countries: n.geo, Health: n.health, HostNames: n.hostNames, LoopGuard: n.loopGuard, EmptyRegion: n.regionIsEmpty, Lacking: n.popsWithoutOption,
 		Listen: func() string { return n.addrs.Listen }, Reserved: func() map[string]string { return reservedAddrs(n.addrs) },
-		Now: n.meshTime, POPs: n.popNames,
+		Now: n.meshTime, POPs: n.popNames, Files: n.files, Faults: n.faults,
 	}, n.router, &n.db)
 	return nil
 }

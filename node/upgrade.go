@@ -78,6 +78,13 @@ func (p upgradedPOP) Prepare(h *upgrade.Handover) error {
 	if err != nil {
 		return err
 	}
+	directories, err := n.files.Freeze()
+	for addr, socket := range directories {
+		h.AddService(addr, socket) // an older successor closes the sockets of services that it does not know
+	}
+	if err != nil {
+		return err
+	}
 	reports, err := n.drainingProcesses.Sockets()
 	h.Add(upgrade.SocketDraining, reports...)
 	if err != nil {
@@ -95,7 +102,10 @@ func (p upgradedPOP) Prepare(h *upgrade.Handover) error {
 }
 
 // Resume implements upgrade.POP.
-func (p upgradedPOP) Resume() { p.n.listeners.Unfreeze() }
+func (p upgradedPOP) Resume() {
+	p.n.listeners.Unfreeze()
+	p.n.files.Unfreeze()
+}
 
 func (n *Node) setHandoverState(s *upgrade.State) {
 	s.Kept, s.Passing = n.previous.Kept, n.router.Passing()
@@ -134,6 +144,7 @@ func (n *Node) handOver(ctx context.Context, retire func()) error {
 	set.Drain = cmp.Or(cfg.UpgradeDrain, noDrainLimit)
 	n.server.Configure(set)
 	n.server.GiveAway(n.listeners.Sockets()...)
+	n.files.Close()
 	if n.sockets.Clients != nil && !slices.Contains(unserved, upgrade.SocketListen) {
 		n.server.GiveAway(n.sockets.Clients)
 	}

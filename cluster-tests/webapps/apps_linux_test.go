@@ -103,10 +103,10 @@ func TestWordPress(t *testing.T) {
 
 	const start = "http://blog.example.com/wp-admin/"
 	b := s.browse(start)
-	waitInPage(t, b, "document.readyState + ' ' + location.origin + location.pathname", "complete https://blog.example.com/wp-login.php")
+	b.WaitFor("document.readyState + ' ' + location.origin + location.pathname", "complete https://blog.example.com/wp-login.php")
 	b.Eval("user_login.value = 'editor'; user_pass.value = 'only for this test'; document.querySelector('#wp-submit').click()")
-	waitInPage(t, b, "document.readyState + ' ' + document.querySelector('#wpbody h1').innerText", "complete Dashboard")
-	waitInPage(t, b, "location.href + ' ' + performance.getEntriesByType('navigation')[0].nextHopProtocol", "https://blog.example.com/wp-admin/ h2")
+	b.WaitFor("document.readyState + ' ' + document.querySelector('#wpbody h1').innerText", "complete Dashboard")
+	b.WaitFor("location.href + ' ' + performance.getEntriesByType('navigation')[0].nextHopProtocol", "https://blog.example.com/wp-admin/ h2")
 	for _, url := range b.Urls {
 		if url != start && strings.HasPrefix(url, "http://blog.example.com") {
 			t.Errorf("the page asks for %s without TLS", url)
@@ -141,10 +141,10 @@ func TestTwoSitesOnOneConnection(t *testing.T) {
 	s.serve("api", startNode(t, "second app").addr)
 
 	b := s.browse("https://www.example.com/")
-	waitInPage(t, b, "document.body.innerText", "first app")
+	b.WaitFor("document.body.innerText", "first app")
 	if got := b.Eval("fetch('https://api.example.com/', {credentials: 'include'}).then(answer => answer.text())"); got != "second app" {
 		t.Errorf("the second name gets %q", got)
 	}
-	waitInPage(t, b, "performance.getEntriesByName('https://api.example.com/').map(e => e.nextHopProtocol + ', connected in ' + (e.connectEnd - e.connectStart)).join()",
+	b.WaitFor("performance.getEntriesByName('https://api.example.com/').map(e => e.nextHopProtocol + ', connected in ' + (e.connectEnd - e.connectStart)).join()",
 		"h2, connected in 0")
 }

@@ -39,6 +39,7 @@ type site struct {
 	*harness.POP
 	t      *testing.T
 	ip     string
+	root   string         // for directories that the POPs serve
 	peers  []*harness.POP // the other POPs of its mesh
 	ca     *harness.CA
 	caFile string
@@ -63,12 +64,14 @@ func startSite(t *testing.T, pops int) *site {
 	s := &site{t: t, ip: fmt.Sprintf("127.80.0.%d", siteCount.Add(1)), ca: harness.NewCA(t), caFile: filepath.Join(t.TempDir(), "ca.pem")}
 	harness.Overwrite(t, s.caFile, s.ca.PEM)
 	certDir := t.TempDir()
+	s.root = t.TempDir()
 	s.cert = s.ca.Issue(t, "*.example.com")
 	s.cert.Install(t, filepath.Join(certDir, "site"))
 
 	m := &harness.Mesh{Key: harness.NewKey()}
 	for range pops {
-		m.Add(t, "EDGEPROXY_LOG_LEVEL=info", "EDGEPROXY_HTTP_ADDR=off", harness.LongHeaderTimeout)
+		p := m.Add(t, "EDGEPROXY_LOG_LEVEL=info", "EDGEPROXY_HTTP_ADDR=off", harness.LongHeaderTimeout)
+		p.SetEnv("EDGEPROXY_FILE_ROOTS", s.root+","+p.Dir)
 	}
 	s.POP, s.peers = m.POPs[0], m.POPs[1:]
 	s.SetEnv("EDGEPROXY_CERT_DIR", certDir)
@@ -154,17 +157,6 @@ func (s *site) browse(url string) *harness.Browser {
 	return harness.OpenBrowser(s.t, url, 1200, false, "--no-proxy-server", "--disable-background-networking",
 		"--host-resolver-rules=MAP *.example.com "+s.ip+", MAP * ~NOTFOUND",
 		"--ignore-certificate-errors-spki-list="+base64.StdEncoding.EncodeToString(key[:]))
-}
-
-// waitInPage waits until an expression has a value.
-func waitInPage(t *testing.T, b *harness.Browser, expression, want string) {
-	t.Helper()
-	harness.Eventually(t, harness.WaitTimeout, func() error {
-		if got := b.Eval(expression); got != want {
-			return fmt.Errorf("%s is %q, want %q; the page says: %s", expression, got, want, b.Eval("document.body.innerText"))
-		}
-		return nil
-	})
 }
 
 func mustRun(t *testing.T, cmd *exec.Cmd) string {

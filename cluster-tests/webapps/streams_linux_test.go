@@ -43,7 +43,7 @@ func TestWebSocket(t *testing.T) {
 	s.serve("www", startNode(t, "page").addr)
 
 	b := s.browse("https://www.example.com/")
-	waitInPage(t, b, "document.body.innerText", "page")
+	b.WaitFor("document.body.innerText", "page")
 	got := b.Eval(fmt.Sprintf(`(async () => {
 		const socket = new WebSocket('wss://chat.example.com/');
 		const closed = new Promise(done => socket.onclose = e => done(e.code + ' ' + e.reason + ' ' + e.wasClean));

@@ -109,6 +109,7 @@ func (c *cli) printBackends(list []api.Backend) error {
 		}
 		return list[i].IP
 	})
+	columns, rows = withColumn(columns, rows, "files", func(i int) string { return list[i].Files })
 	return c.printTable(withWhy(columns, rows, func(i int) string { return list[i].Why }))
 }
 

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/netip"
@@ -35,18 +36,22 @@ that receives this command. The other POPs reach the backend through that POP.
 For any address that only one POP can reach, give that POP's name with --pop.
 The POPs resolve a host name, and resolve it again every 5 seconds.
 
+With --files, that POP serves a directory of its machine, and needs no --addr.
+The directory must be below its setting file_roots: /srv or /var/www by default.
+
 Without --region, the backend gets the region of the POP that --pop names, or
 else of the POP that receives this command.` + limitsHelp,
 		Example: `  edgeproxy backend add sa-node-1 --app myapp --region sa --addr 10.50.1.1:8080 --weight 2 --soft 50 --hard 100
   edgeproxy backend add web-us --app web --addr 127.0.0.1:3000
+  edgeproxy backend add static-us --app static --files /srv/shop/static
   edgeproxy backend add us-1 --region us --addr '[fd00::1]:8080' --db routing.db
   sqlite3 -cmd '.timeout 5000' routing.db "INSERT INTO backends VALUES ('eu-1','myapp','eu','10.50.3.1',8080,1,2,50,100,0)"`,
 		Args:              checkArgs("an ID"),
 		ValidArgsFunction: cobra.NoFileCompletions,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			set := patch()
-			if set.Addr == nil || *set.Addr == "" {
-				return usagef("backend add needs --addr; for example: %s", firstExample(cmd))
+			if *cmp.Or(set.Addr, set.Files, new("")) == "" {
+				return usagef("backend add needs --addr, or --files for a directory; for example: %s", firstExample(cmd))
 			}
 			if wait.limit > 0 && set.Healthy != nil && !*set.Healthy {
 				return usagef(`--wait and --disabled cannot be used together, because a disabled backend gets no clients; give --wait later, to "edgeproxy backend enable"`)
@@ -70,7 +75,7 @@ else of the POP that receives this command.` + limitsHelp,
 
 // addPOPDefaults gives a new backend on loopback the POP that is asked, and a backend without a region that of its POP.
 func addPOPDefaults(ctx context.Context, pop api.POP, set *api.Patch) error {
-	local := set.POP == nil && isLoopback(*set.Addr)
+	local := set.POP == nil && (set.Addr == nil || isLoopback(*set.Addr))
 	if !local && set.Region != nil {
 		return nil
 	}

@@ -158,3 +158,14 @@ func (b *Browser) SaveScreenshot(name string) {
 	}
 	Overwrite(b.t, dir+"/"+name+".png", body)
 }
+
+// WaitFor waits until an expression has a value.
+func (b *Browser) WaitFor(expression, want string) {
+	b.t.Helper()
+	Eventually(b.t, WaitTimeout, func() error {
+		if got := b.Eval(expression); got != want {
+			return fmt.Errorf("%s is %q, want %q; the page says: %s", expression, got, want, b.Eval("document.body.innerText"))
+		}
+		return nil
+	})
+}

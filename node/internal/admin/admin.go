@@ -11,6 +11,7 @@ package admin
 
 import (
 	"context"
+	"sync"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
@@ -19,6 +20,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/geo/mmdb"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/effects"
+	"github.com/edgeproxy/edgeproxy/node/internal/files"
 	"github.com/edgeproxy/edgeproxy/node/internal/health"
 	"github.com/edgeproxy/edgeproxy/node/internal/hostnames"
 	"github.com/edgeproxy/edgeproxy/node/internal/loopguard"
@@ -38,6 +40,8 @@ type Config struct {
 
 	// These are nil without a daemon.
 	Health      *health.Monitor
+	Files       *files.Servers
+	Faults      func() []mesh.Fault // returns those of all live POPs
 	HostNames   *hostnames.Resolver
 	LoopGuard   *loopguard.Guard
 	EmptyRegion func(geo.Region) bool // reports whether a region has no POP, no country and no position
@@ -63,10 +67,14 @@ type Admin struct {
 	cfg    Config
 	router *route.Router
 	db     Database
+
+	addingFiles *sync.Mutex // held from the choice of a port until the snapshot has it
 }
 
 // New returns an Admin of a router that has a snapshot of the database.
-func New(cfg Config, router *route.Router, db Database) Admin { return Admin{cfg, router, db} }
+func New(cfg Config, router *route.Router, db Database) Admin {
+	return Admin{cfg, router, db, new(sync.Mutex)}
+}
 
 // Status returns the part of the status that does not need a daemon.
 func (a *Admin) Status(context.Context) (api.Status, error) {

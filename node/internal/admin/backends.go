@@ -89,6 +89,9 @@ func (a *Admin) view(b *mesh.Backend) api.Backend {
 		v.EjectedUntil = until.UTC()
 	}
 	v.Why = a.exclusionReason(why, b, now)
+	if fault := a.filesFault(b); fault != "" && b.Routable() { // its port is closed, whatever the checks have seen so far
+		v.State, v.Why = string(route.Down), fault
+	}
 	a.db.Registry().Describe(&v, b)
 	return v
 }
@@ -106,6 +109,13 @@ func (a *Admin) CreateBackend(ctx context.Context, set api.Patch) (api.Backend, 
 	}
 	if err := backendrows.CheckNewID(*set.ID); err != nil {
 		return api.Backend{}, err
+	}
+	if set.Files != nil && *set.Files != "" {
+		a.addingFiles.Lock()
+		defer a.addingFiles.Unlock()
+		if err := a.addFilesAddr(&set); err != nil {
+			return api.Backend{}, err
+		}
 	}
 	return a.savePatch(ctx, *set.ID, set, true, func(old *mesh.Backend) error {
 		if old != nil && !old.Deleted {
@@ -129,6 +139,9 @@ func (a *Admin) UpdateBackend(ctx context.Context, id string, set api.Patch) (ap
 // and can refuse the change. The changed row must be valid.
 func (a *Admin) savePatch(ctx context.Context, id string, set api.Patch, create bool, check func(old *mesh.Backend) error) (api.Backend, error) {
 	columns, extra, err := set.Columns()
+	if err == nil {
+		err = a.checkDirectory(id, set)
+	}
 	if err != nil {
 		return api.Backend{}, err
 	}
@@ -168,6 +181,9 @@ func (a *Admin) savePatch(ctx context.Context, id string, set api.Patch, create 
 		if err := options.Put(tx, sqlite.Backends, id, change); err != nil {
 			return err
 		}
+		if err := a.checkFilesRow(next, set, create); err != nil {
+			return err
+		}
 		if resolved.IsValid() {
 			next.Addr = netip.AddrPortFrom(resolved, next.Addr.Port())
 		}
@@ -189,10 +205,13 @@ func (a *Admin) savePatch(ctx context.Context, id string, set api.Patch, create 
 	if set.Healthy != nil && *set.Healthy {
 		a.router.Readmit(id) // the operator says that it is healthy
 	}
+	if a.cfg.Files != nil {
+		a.cfg.Files.CatchUp()
+	}
 	b, err := a.Backend(ctx, id)
 	b.Warnings, b.Notes = effects()
 	b.Warnings = append(b.Warnings, warnings.Advice(a.router.Snapshot(), id, set, a.cfg.EmptyRegion)...)
-	if b.State == "unresolved" {
+	if b.State == "unresolved" || b.Files != "" && b.State == string(route.Down) {
 		b.Warnings = append(b.Warnings, b.Why)
 	}
 	if err == nil && (create || set.App != nil) {

@@ -10,6 +10,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/backendrows"
 	"github.com/edgeproxy/edgeproxy/node/internal/dnsserver"
+	"github.com/edgeproxy/edgeproxy/node/internal/files"
 	"github.com/edgeproxy/edgeproxy/node/internal/listeners"
 	"github.com/edgeproxy/edgeproxy/node/internal/options"
 	"github.com/edgeproxy/edgeproxy/node/internal/services"
@@ -83,6 +84,9 @@ func (p *Plan) changedIDs(s *section) map[string]bool {
 // checkBackend returns an error if "backend add" would refuse the backend. It resolves no host name.
 func (c change) checkBackend(all []mesh.Service, cfg Config) error {
 	v := c.wanted.values
+	if v["ip"] == nil && v["files"] != nil {
+		return &mesh.FieldError{Field: "addr", Message: "is missing; give a free port on loopback, such as 127.0.0.1:7950, and the directory's POP as pop"}
+	}
 	if v["ip"] == nil {
 		return &mesh.FieldError{Field: "addr", Message: "is missing; give host:port, such as 10.50.1.1:8080"}
 	}
@@ -90,6 +94,9 @@ func (c change) checkBackend(all []mesh.Service, cfg Config) error {
 		return err
 	}
 	b, err := backendrows.Parse(c.old.id, c.section.row(c.old.id, v), nil, nil)
+	if err == nil && v["files"] != nil {
+		err = files.CheckAddr(b.Addr)
+	}
 	if err == nil && b.Addr.IsValid() && (v["pop"] == nil || v["pop"] == cfg.Snapshot.Self.Node) {
 		if why := cfg.LoopGuard.OperatorRefusal(all, b.Addr); why != "" {
 			return &mesh.FieldError{Field: "ip", Message: why}

@@ -29,7 +29,7 @@ func (x *exchange) answer(res *http.Response) error {
 	if kept, isHTTP1 := res.Body.(*keptBody); isHTTP1 {
 		pending, arrived = pending && kept.isPending(), kept.hasArrived(res.ContentLength)
 	}
-	if x.site.service.Buffer && !arrived && !isStream(res.Header) {
+	if x.site.service.Buffer && !arrived && !isStream(res.Header) && !x.isFromUnlimitedDirectory() {
 		return x.answerAhead(res, pending)
 	}
 	if g := x.client.gatherer; g != nil && !pending && res.ContentLength <= maxGathered && x.request.Method != http.MethodHead {
@@ -41,6 +41,13 @@ func (x *exchange) answer(res *http.Response) error {
 	}
 	x.awaitUpload(res)
 	return nil
+}
+
+// isFromUnlimitedDirectory reports whether the answer is a file whose backend has room for any number of slow clients.
+// A buffer would only copy it from one disk to another.
+func (x *exchange) isFromUnlimitedDirectory() bool {
+	b := x.choice.Backend
+	return b != nil && b.Files != "" && b.HardLimit == 0
 }
 
 // answerAhead reads an answer as fast as the backend sends it, and passes it on as fast as the client takes it.

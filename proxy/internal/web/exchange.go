@@ -131,6 +131,9 @@ func (x *exchange) forward() {
 		x.fail(err)
 		return
 	}
+	if lacksFile(res) && x.choice.Backend.Files != "" && isSafe(out) {
+		res = x.askOtherCopies(out, res)
+	}
 	if out.Header["Upgrade"] != nil {
 		respellWebSocket(res.Header)
 	}

@@ -3,7 +3,6 @@ package web
 import (
 	"errors"
 	"fmt"
-	"io"
 	"net/http"
 	"strings"
 	"time"
@@ -21,10 +20,7 @@ const (
 // replay drops an answer that asks for a replay, and sends the request where it says.
 func (x *exchange) replay(out *http.Request, first *http.Response) (*http.Response, error) {
 	from := x.choice.Backend
-	if first.ContentLength >= 0 && first.ContentLength <= maxPrefetch {
-		_, _ = io.Copy(io.Discard, first.Body) // so that its connection can be kept
-	}
-	first.Body.Close()
+	discard(first)
 	x.releaseBackend()
 	only, state, err := parseReplay(first.Header.Get(replayHeader))
 	if err != nil {

@@ -14,7 +14,7 @@
 //  3. Read its body, if that is short or the service buffers (upload.go).
 //  4. Remove the headers that only a POP may set, and set them (headers.go).
 //  5. Pick a backend and send the request. If that fails and it is safe, try the next (send.go).
-//  6. If the app asks for it, send the request to another backend (replay.go).
+//  6. If the app asks for it, or a directory lacks the file, send the request to another backend (replay.go, copies.go).
 //  7. Pass the answer on as it arrives; if the service buffers, read ahead of the client (answer.go).
 //  8. If the service compresses, encode each piece of a text on its way (compress.go).
 //

@@ -1,0 +1,201 @@
+package fileserver
+
+import (
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+)
+
+// Access says what a POP may read. It is immutable.
+type Access struct {
+	roots   []string          // without links
+	private map[fileID]string // the private files and all directories above them, each with its path
+}
+
+// fileID identifies a file or directory, also behind a bind mount or a hard link.
+type fileID struct{ device, inode uint64 }
+
+func statOf(info fs.FileInfo) *syscall.Stat_t { return info.Sys().(*syscall.Stat_t) }
+
+func idOf(info fs.FileInfo) fileID { return fileID{uint64(statOf(info).Dev), statOf(info).Ino} }
+
+// NewAccess returns the access to everything below the roots. It follows their links now, and never again. A root with
+// a link of another user than root and this process's matches nothing: a user that deploys must not be able to move it.
+func NewAccess(roots []string) *Access {
+	isTrusted := func(link fs.FileInfo) bool { return slices.Contains([]int{0, os.Geteuid()}, int(statOf(link).Uid)) }
+	a := &Access{}
+	for _, root := range roots {
+		a.roots = append(a.roots, resolve(filepath.Clean(root), maxLinks, isTrusted))
+	}
+	return a
+}
+
+const maxLinks = 40
+
+// resolve replaces the links of an absolute path, as far as the path can be read and follows allows.
+func resolve(path string, links int, follows func(link fs.FileInfo) bool) string {
+	names := strings.Split(path, "/")
+	for i := 2; i <= len(names) && links > 0; i++ {
+		link := strings.Join(names[:i], "/")
+		target, err := os.Readlink(link)
+		if err != nil {
+			continue
+		}
+		if info, err := os.Lstat(link); err != nil || !follows(info) {
+			break
+		}
+		if !filepath.IsAbs(target) {
+			target = filepath.Join(filepath.Dir(link), target)
+		}
+		return resolve(filepath.Join(target, filepath.Join(names[i:]...)), links-1, follows)
+	}
+	return path
+}
+
+// privateDepth is the number of levels of a private directory that are read, as many as cert_dir can have.
+const privateDepth = 2
+
+// Except returns the access to a's roots without these files and directories, as they are now. It ignores those
+// that do not exist.
+func (a *Access) Except(private []string) *Access {
+	next := &Access{roots: a.roots, private: map[fileID]string{}}
+	for _, path := range private {
+		next.addPrivate(path, privateDepth)
+	}
+	return next
+}
+
+func (a *Access) addPrivate(path string, depth int) {
+	path, _ = filepath.Abs(path) // without a working directory the next step fails
+	real, err := filepath.EvalSymlinks(path)
+	if err != nil {
+		return
+	}
+	for next := real; a.addID(next); {
+		next = filepath.Dir(next)
+	}
+	if depth == 0 {
+		return
+	}
+	entries, _ := os.ReadDir(real) // a file has none
+	for _, e := range entries {
+		a.addPrivate(filepath.Join(real, e.Name()), depth-1)
+	}
+}
+
+// addID adds one path to a.private. It returns false if that has it already, or the path does not exist.
+func (a *Access) addID(path string) bool {
+	info, err := os.Stat(path)
+	if err != nil || a.private[idOf(info)] != "" {
+		return false
+	}
+	a.private[idOf(info)] = path
+	return true
+}
+
+// isPrivate reports whether a file is private, or a directory holds one that is.
+func (a *Access) isPrivate(info fs.FileInfo) bool {
+	path, listed := a.private[idOf(info)]
+	if !listed {
+		return false
+	}
+	now, err := os.Stat(path) // a new file can have the inode of a removed one
+	return err == nil && os.SameFile(now, info)
+}
+
+// containing returns the first of dirs that is path or lies above it, or "".
+func containing(dirs []string, path string) string {
+	for _, dir := range dirs {
+		if rest, ok := strings.CutPrefix(path, dir); ok && (rest == "" || rest[0] == '/') {
+			return dir
+		}
+	}
+	return ""
+}
+
+// Check returns an error with a remedy if the directory cannot be served now. A *ForbiddenError means that it may not.
+func (a *Access) Check(path string) error {
+	dir, err := a.openDir(path)
+	if err != nil {
+		return a.explain(path, err)
+	}
+	return dir.Close()
+}
+
+// ForbiddenError is the error for a directory that a POP must not serve.
+type ForbiddenError struct{ reason string }
+
+func (e *ForbiddenError) Error() string { return e.reason }
+
+// openDir follows the links of a path, and checks the directory at which they have ended.
+func (a *Access) openDir(path string) (*handle, error) {
+	dir, err := locate(nil, path+"/.") // the dot needs the permission to search it
+	switch {
+	case err != nil:
+		return nil, err
+	case containing(a.roots, dir.path) == "":
+		err = outsideRoots(path, dir.path)
+	case a.isPrivate(dir.info):
+		err = &ForbiddenError{"it holds the POP's database, settings, keys or certificates; give the files a directory of their own"}
+	default:
+		return dir, nil
+	}
+	dir.Close()
+	return nil, err
+}
+
+// open opens a regular file in a directory, or returns errDirectory. It follows all links, and then checks the file
+// at which they have ended. What must not be served does not exist.
+func (a *Access) open(dir *handle, name string) (*os.File, fs.FileInfo, error) {
+	if !isPublic(name) {
+		return nil, nil, fs.ErrNotExist
+	}
+	found, err := locate(dir, "./"+name)
+	if os.IsPermission(err) && leaves(dir, name) {
+		err = fs.ErrNotExist
+	}
+	if err != nil {
+		return nil, nil, err
+	}
+	defer found.Close()
+	inside, isInside := strings.CutPrefix(found.path+"/", dir.path+"/")
+	switch {
+	case !isInside || !isPublic(strings.TrimSuffix(inside, "/")):
+		return nil, nil, fs.ErrNotExist
+	case found.info.IsDir():
+		return nil, nil, errDirectory
+	case !found.info.Mode().IsRegular() || a.isPrivate(found.info):
+		return nil, nil, fs.ErrNotExist
+	}
+	if parent, err := os.Stat(filepath.Dir(found.path)); err != nil || a.isPrivate(parent) { // mounted below dir
+		return nil, nil, fs.ErrNotExist
+	}
+	file, err := found.reopen()
+	return file, found.info, err
+}
+
+// leaves reports whether a name that cannot be looked up has a link out of the directory.
+func leaves(dir *handle, name string) bool {
+	root, err := os.OpenRoot(dir.path)
+	if err != nil {
+		return false
+	}
+	defer root.Close()
+	_, err = root.Stat(name)
+	return !os.IsPermission(err)
+}
+
+// isPublic reports whether a path within a directory may be served, as far as its names say.
+func isPublic(path string) bool {
+	for name := range strings.SplitSeq(path, "/") {
+		if strings.HasPrefix(name, ".") && name != ".well-known" {
+			return false
+		}
+	}
+	name := strings.ToLower(filepath.Base(path))
+	isSource := strings.Contains(name, ".php") || strings.Contains(name, ".phtml") // also .php8, .php~ and .php.bak
+	return !isSource || contentType(name) != unknownType
+}

@@ -1,0 +1,46 @@
+package fileserver
+
+import (
+	"io/fs"
+	"os"
+	"strconv"
+
+	"golang.org/x/sys/unix"
+)
+
+// handle refers to one file or directory, whatever happens to its name afterwards.
+type handle struct {
+	*os.File
+	fd   int
+	path string // without links, as the kernel reports it
+	info fs.FileInfo
+}
+
+// locate returns the handle of a name in a directory, or of an absolute path if dir is nil. It follows all links.
+func locate(dir *handle, name string) (*handle, error) {
+	at := unix.AT_FDCWD
+	if dir != nil {
+		at = dir.fd
+	}
+	fd, err := unix.Openat(at, name, locateFlags|unix.O_CLOEXEC, 0)
+	for err == unix.EINTR {
+		fd, err = unix.Openat(at, name, locateFlags|unix.O_CLOEXEC, 0)
+	}
+	if err != nil {
+		return nil, err
+	}
+	h := &handle{File: os.NewFile(uintptr(fd), name), fd: fd}
+	if h.info, err = h.Stat(); err == nil {
+		h.path, err = pathOf(fd, h.info.IsDir())
+	}
+	if err != nil {
+		h.Close()
+		return nil, err
+	}
+	return h, nil
+}
+
+// reopen opens the file for reading.
+func (h *handle) reopen() (*os.File, error) {
+	return os.OpenFile(descriptorDir+strconv.Itoa(h.fd), os.O_RDONLY|unix.O_NONBLOCK, 0) // the flag saves os four system calls
+}

@@ -1,0 +1,27 @@
+package fileserver
+
+import (
+	"fmt"
+	"os"
+	"strconv"
+	"strings"
+
+	"golang.org/x/sys/unix"
+)
+
+const (
+	locateFlags   = unix.O_PATH // opens nothing, so a pipe or a device does not notice
+	descriptorDir = "/proc/self/fd/"
+)
+
+// pathOf returns the path of an open file. For one that was replaced or removed meanwhile, that is its last path.
+func pathOf(fd int, isDir bool) (string, error) {
+	path, err := os.Readlink(descriptorDir + strconv.Itoa(fd))
+	if err != nil {
+		return "", fmt.Errorf("/proc must be mounted: %v", err)
+	}
+	if isDir { // a removed one is empty, and one that has such a name must not pass for another
+		return path, nil
+	}
+	return strings.TrimSuffix(path, " (deleted)"), nil
+}

@@ -1,0 +1,55 @@
+package web
+
+import (
+	"io"
+	"math/rand/v2"
+	"net/http"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/proxy/route"
+)
+
+const (
+	maxOtherCopies = 2 // that are asked for a file which the first one lacks
+	maxCopyPicks   = 8 // to find them, among backends that are down or no directories
+)
+
+// lacksFile reports whether an answer of a directory says that it does not have the file now.
+func lacksFile(res *http.Response) bool {
+	return res.StatusCode == http.StatusNotFound || res.StatusCode == http.StatusServiceUnavailable
+}
+
+// askOtherCopies returns the answer of another directory of the app that has the file, or else one that says it is
+// missing. During a deploy, a page of the new release names files that the nearest copy does not have yet.
+func (x *exchange) askOtherCopies(out *http.Request, res *http.Response) *http.Response {
+	router, query, tried := x.server.cfg.Router, x.goal.Query, []*route.Slot{x.choice.Slot}
+	for asked := 0; lacksFile(res) && asked < maxOtherCopies && len(tried) <= maxCopyPicks && x.ctx.Err() == nil; {
+		x.releaseBackend()
+		x.pickedAt = time.Now()
+		if x.choice = router.PickUnbound(query, x.goal.Only, tried, x.pickedAt, rand.Uint64()); x.choice.Backend == nil {
+			break
+		}
+		b := x.choice.Backend
+		tried = append(tried, x.choice.Slot)
+		if _, _, why := router.Load(b, x.pickedAt); b.Files == "" || why != route.Included && why != route.Full || b.App == x.site.service.Fallback && b.App != "" {
+			continue
+		}
+		asked++
+		x.client.setBackend(x)
+		if next, err := x.try(out); err == nil { // otherwise the answer before it holds
+			if next.StatusCode != http.StatusServiceUnavailable {
+				res, next = next, res
+			}
+			discard(next)
+		}
+	}
+	return res
+}
+
+// discard closes an answer. It reads a short one first, so that its connection can be kept.
+func discard(res *http.Response) {
+	if res.ContentLength >= 0 && res.ContentLength <= maxPrefetch {
+		_, _ = io.Copy(io.Discard, res.Body)
+	}
+	res.Body.Close()
+}
