@@ -29,6 +29,7 @@ type pop struct {
 	name     string
 	machine  int // its number in the network
 	clients  *clientGroup
+	fileRoot string
 	backends []string // ids of those that only this POP reaches
 
 	// rolledBack is set while the last release may serve its clients. That one sets no HTTP headers.
@@ -42,7 +43,8 @@ type deployment struct {
 	pops               []*pop // in service
 	spare              []*pop // not started yet
 	timeline           *timeline
-	appsDead, appsHang atomic.Bool // see publishedPort
+	staticFile         atomic.Pointer[string] // path of the web site that a directory serves; nil without one
+	appsDead, appsHang atomic.Bool            // see publishedPort
 
 	authority   *harness.CertAuthority
 	publicAddrs atomic.Pointer[[]netip.Addr] // what DNS answers to the authority
@@ -113,7 +115,8 @@ func (d *deployment) publish() {
 
 // prepare gives a POP its settings, its certificate files and today's program.
 func (d *deployment) prepare(planned *harness.POP, machine int) *pop {
-	p := &pop{POP: planned, name: popNames[machine], machine: machine}
+	p := &pop{POP: planned, name: popNames[machine], machine: machine, fileRoot: d.t.TempDir()}
+	p.SetEnv("EDGEPROXY_FILE_ROOTS", p.fileRoot)
 	certDir := d.t.TempDir()
 	d.fileCert.Install(d.t, filepath.Join(certDir, "site"))
 	p.SetEnv("EDGEPROXY_CERT_DIR", certDir)

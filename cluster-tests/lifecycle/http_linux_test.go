@@ -20,7 +20,7 @@ import (
 func (d *deployment) newHTTPClients(p *pop, s service) (clients []*client) {
 	for _, kind := range []struct{ keepsOpen, http2 bool }{{false, false}, {true, false}, {true, true}} {
 		c := d.newClient(p, s)
-		c.keepsOpen, c.rolledBack = kind.keepsOpen, &p.rolledBack
+		c.keepsOpen, c.rolledBack, c.staticFile = kind.keepsOpen, &p.rolledBack, &d.staticFile
 		c.transport = &http.Transport{
 			TLSClientConfig: c.tls, DisableKeepAlives: !kind.keepsOpen, ForceAttemptHTTP2: kind.http2,
 			DialContext: func(ctx context.Context, network, _ string) (net.Conn, error) {
@@ -60,7 +60,11 @@ func (c *client) sendRequest() (symptom, error) {
 	if c.keepsOpen && c.service.serverName == websiteName && c.attempts.Load()%8 == 0 {
 		body = strings.Repeat(body, 20_000) // it waits in a file, and so does its answer
 	}
-	req, err := http.NewRequestWithContext(ctx, method, "https://"+c.service.serverName, strings.NewReader(body))
+	url := "https://" + c.service.serverName
+	if file := c.staticFile.Load(); file != nil && !c.keepsOpen && c.service.serverName == websiteName && c.attempts.Load()%2 == 0 {
+		url += *file
+	}
+	req, err := http.NewRequestWithContext(ctx, method, url, strings.NewReader(body))
 	if err != nil {
 		return unserved, err
 	}
@@ -72,7 +76,7 @@ func (c *client) sendRequest() (symptom, error) {
 		page, err = io.ReadAll(answer.Body)
 		answer.Body.Close()
 	}
-	got, proto, _ := strings.Cut(string(page), " by ")
+	got, proto, _ := strings.Cut(strings.TrimSpace(string(page)), " by ")
 	switch {
 	case err != nil && reused.Load():
 		return cut, err

@@ -1,0 +1,66 @@
+package lifecycle
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
+)
+
+// serveDirectories gives the web site a directory beside each of its apps. From then on, every second GET asks for a file.
+func serveDirectories(d *deployment) {
+	d.begin("option changed", nil, "directories")
+	d.run("route", "set", "website", "/static", "--to", "static", "--strip")
+	for _, p := range d.pops[1:] {
+		id := "static-" + p.name
+		p.backends = append(p.backends, id)
+		d.run("backend", "add", id, "--app", "static", "--pop", p.name, "--files", d.releaseFiles(p, 1))
+	}
+	d.waitUntilSettled()
+	d.staticFile.Store(new("/static/1.txt"))
+	d.end()
+}
+
+// releaseFiles links a POP's directory to a release, which also has the files of the earlier ones. They say what the app would.
+func (d *deployment) releaseFiles(p *pop, release int) (link string) {
+	dir, link := filepath.Join(p.fileRoot, fmt.Sprint(release)), filepath.Join(p.fileRoot, "current")
+	if err := os.Mkdir(dir, 0o755); err != nil {
+		d.t.Fatal(err)
+	}
+	for i := range release {
+		harness.Overwrite(d.t, fmt.Sprintf("%s/%d.txt", dir, i+1), []byte("website:  by https"+strings.Repeat("\n", 50_000)))
+	}
+	if err := os.Symlink(dir, link+".new"); err != nil {
+		d.t.Fatal(err)
+	}
+	harness.Rename(d.t, link+".new", link)
+	return link
+}
+
+// deployFiles releases one copy after the other. Clients ask for the new file as soon as one copy has it.
+func deployFiles(d *deployment) {
+	for _, p := range d.pops[1:] {
+		d.begin("option changed", nil, "files deployed at", p.name)
+		d.releaseFiles(p, 2)
+		d.staticFile.Store(new("/static/2.txt"))
+		d.end()
+	}
+}
+
+// loseDirectory takes one copy away until all POPs say why it is down.
+func loseDirectory(d *deployment) {
+	p := d.pops[1]
+	d.begin("option changed", nil, "directory lost at", p.name)
+	harness.Rename(d.t, p.fileRoot+"/2", p.fileRoot+"/away")
+	d.waitForAll(func(other *pop) error {
+		if warnings := fmt.Sprint(other.Status(d.t).Warnings); !strings.Contains(warnings, "does not exist") {
+			return fmt.Errorf("no warning of the directory: %s", warnings)
+		}
+		return nil
+	})
+	harness.Rename(d.t, p.fileRoot+"/away", p.fileRoot+"/2")
+	d.waitUntilSettled()
+	d.end()
+}
