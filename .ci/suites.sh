@@ -281,6 +281,7 @@ package_for_this_machine() {
 # guides runs the commands of the manual's guides on machines with systemd.
 guides() {
 	make_packages
+	with_docker make_web_machine_image
 	EDGEPROXY_TEST=packages with_docker retest -timeout=25m -parallel=3 '-run=^TestGuides$' ./cluster-tests
 }
 
@@ -297,12 +298,18 @@ make_packages() {
 	with_docker make_machine_image
 }
 
-# make_machine_image makes the image of a Debian machine with systemd.
+# make_web_machine_image makes the image of a machine that also has the servers of the guides about web apps.
+make_web_machine_image() {
+	make_machine_image edgeproxy-test-web-machine apache2,gunicorn,nginx-light,postgresql,python3-django,python3-psycopg2
+}
+
+# make_machine_image [NAME PACKAGES] makes the image of a Debian machine with systemd. The further packages' servers do not start by themselves.
 make_machine_image() {
 	local mirror
 	mirror=$(apt-get indextargets --format '$(SITE) $(CREATED_BY) $(RELEASE)' | awk '$2=="Packages" && $3=="bookworm"{print $1}' | grep '/debian/\?$' | head -n 1)
-	debootstrap --variant=minbase --include=systemd,systemd-sysv,dbus,iproute2,curl,procps,sudo bookworm "$work/machine" "$mirror" >/dev/null
-	tar -C "$work/machine" -c . | docker import - edgeproxy-test-machine >/dev/null
+	debootstrap --variant=minbase --include=systemd,systemd-sysv,dbus,iproute2,curl,procps,sudo${2:+,$2} bookworm "$work/machine" "$mirror" >/dev/null
+	rm -f "$work"/machine/etc/systemd/system/multi-user.target.wants/{apache2,nginx,postgresql}.service
+	tar -C "$work/machine" -c . | docker import - "${1:-edgeproxy-test-machine}" >/dev/null
 	rm -rf "$work/machine"
 }
 

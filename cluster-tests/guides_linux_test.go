@@ -2,6 +2,7 @@ package clustertests
 
 import (
 	"cmp"
+	"crypto/x509"
 	"encoding/pem"
 	"fmt"
 	"maps"
@@ -21,6 +22,8 @@ import (
 type guide struct {
 	fresh   bool                // the page begins with machines on which nothing is installed
 	prepare func(s *guideStage) // does what the page expects of its reader, before its first command
+	check   func(s *guideStage) // shows what the commands of the page do not, after the last one
+	image   string              // of the machines; "": machineImage
 }
 
 // guides are the pages in docs that are not in docs/guides, or need more than the zero value.
@@ -29,6 +32,9 @@ var guides = map[string]guide{
 	"guides/install.md":              {fresh: true},
 	"guides/deploy.md":               {prepare: (*guideStage).startNextVersion},
 	"guides/routes.md":               {prepare: func(s *guideStage) { s.startMock("eu", 3001) }},
+	"guides/web-app.md":              {fresh: true, image: webMachineImage, prepare: (*guideStage).installDjango, check: (*guideStage).logInToDjango},
+	"guides/nginx-apache.md":         {image: webMachineImage, prepare: (*guideStage).configureWebServers, check: (*guideStage).checkWebServers},
+	"reference/files.md":             {},
 	"guides/postgresql.md":           {prepare: (*guideStage).startPatroniAPI},
 	"reference/certificate-files.md": {prepare: (*guideStage).runCertbot},
 }
@@ -47,7 +53,7 @@ func TestGuides(t *testing.T) {
 	for page, g := range allGuides(t) {
 		t.Run(strings.TrimSuffix(filepath.Base(page), ".md"), func(t *testing.T) {
 			t.Parallel()
-			s := newGuideStage(t)
+			s := newGuideStage(t, cmp.Or(g.image, machineImage))
 			if !g.fresh {
 				s.run(readSteps(t, "guides/first-mesh.md", "Start"))
 			}
@@ -55,6 +61,9 @@ func TestGuides(t *testing.T) {
 				g.prepare(s)
 			}
 			s.run(readSteps(t, page, ""))
+			if g.check != nil {
+				g.check(s)
+			}
 		})
 	}
 }
@@ -126,22 +135,24 @@ type guideStage struct {
 	t        *testing.T
 	machines map[string]*machine
 	addrs    *strings.Replacer // from the addresses in the manual to the real ones
+	roots    *x509.CertPool    // of the certificate authority
 	token    string            // the last join token that a command has printed
 }
 
-func newGuideStage(t *testing.T) *guideStage {
+func newGuideStage(t *testing.T, image string) *guideStage {
 	t.Helper()
 	s := &guideStage{t: t, machines: map[string]*machine{}}
 	network, gateway, files := prepareMachines(t)
 	var replacements []string
 	var addrs []netip.Addr
 	for _, m := range guideMachines {
-		s.machines[m.name] = startMachine(t, network, m.name, files...)
+		s.machines[m.name] = startMachineFrom(t, image, network, m.name, files...)
 		replacements = append(replacements, m.addr, s.machines[m.name].addr)
 		addrs = append(addrs, netip.MustParseAddr(s.machines[m.name].addr))
 	}
 	s.addrs = strings.NewReplacer(replacements...)
 	ca := harness.StartCertAuthority(t, gateway, 80, 443, addrs...)
+	s.roots = ca.Roots
 	serverRoot, err := os.ReadFile(ca.CAFile)
 	if err != nil {
 		t.Fatal(err)
@@ -164,7 +175,7 @@ mkdir -p /etc/systemd/system/edgeproxy.service.d /etc/ssl/certs
 printf '[Service]\nEnvironment=EDGEPROXY_ACME_DIRECTORY=%s EDGEPROXY_ACME_CA=/etc/ssl/acme.pem\n' >/etc/systemd/system/edgeproxy.service.d/acme.conf
 echo '%s' >/etc/ssl/acme.pem
 echo '%s' >/etc/ssl/certs/ca-certificates.crt
-echo '%s www.example.com shop.example.com' >>/etc/hosts
+echo '%s example.com www.example.com shop.example.com' >>/etc/hosts
 setsid /root/mock-backend -id web-$(hostname) -region x -addr 127.0.0.1 -port 3000 >/dev/null 2>&1 &`
 
 // startMock starts one more app at a port of 127.0.0.1.

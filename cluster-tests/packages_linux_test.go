@@ -24,9 +24,14 @@ type machine struct {
 
 func startMachine(t *testing.T, network, name string, files ...string) *machine {
 	t.Helper()
+	return startMachineFrom(t, machineImage, network, name, files...)
+}
+
+func startMachineFrom(t *testing.T, image, network, name string, files ...string) *machine {
+	t.Helper()
 	id, err := harness.Docker("run", "-d", "--name", network+"-"+name, "--hostname", name, "--network", network, "--cap-add", "SYS_ADMIN", "--cap-add", "NET_ADMIN",
 		"--security-opt", "seccomp=unconfined", "--cgroupns=private", "--tmpfs", "/run", "--tmpfs", "/run/lock", "--tmpfs", "/tmp", "-e", "container=docker",
-		machineImage, "/lib/systemd/systemd")
+		image, "/lib/systemd/systemd")
 	if err != nil {
 		t.Fatal(err)
 	}
