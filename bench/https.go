@@ -15,6 +15,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -32,8 +33,8 @@ const (
 // httpsMeasures returns the measures of the targets as proxies for HTTPS.
 func httpsMeasures() []measure {
 	return []measure{
-		httpsRequests("https1", "HTTP/1.1", "--h1"),
-		httpsRequests("https2", "HTTP/2", "--npn-list=h2"),
+		h2loadMeasure("https1", "HTTPS requests of 1 KB, HTTP/1.1", layerHTTPS, h2loadJob{"/", []string{"--h1"}}),
+		h2loadMeasure("https2", "HTTPS requests of 1 KB, HTTP/2", layerHTTPS, h2loadJob{"/", []string{"--npn-list=h2"}}),
 		{
 			name: "https-idle", layer: layerHTTPS, measureOne: idleMeasure(idleHTTP(1), idleHTTP(2)),
 			figures: []figures.Figure{
@@ -46,19 +47,28 @@ func httpsMeasures() []measure {
 
 // placeWebApp starts the web app and makes it the backend of the targets.
 func (r *rig) placeWebApp(ctx context.Context, targets []*target) error {
+	if r.webApp == nil { // otherwise another layer has started it
+		if err := r.launchWebApp(ctx); err != nil {
+			return err
+		}
+	}
+	for _, t := range targets {
+		t.backends = []netip.AddrPort{r.webAppAddr}
+	}
+	return nil
+}
+
+func (r *rig) launchWebApp(ctx context.Context) error {
 	port, err := r.ports.take()
 	if err != nil {
 		return err
 	}
-	app := netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 19, 0, 1}), port)
-	for _, t := range targets {
-		t.backends = []netip.AddrPort{app}
-	}
+	r.webAppAddr = netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 19, 0, 1}), port)
 	if r.webApp, err = startHelper(roleWebApp, r.dir); err != nil {
 		return err
 	}
 	var reply backendReply
-	if err := r.webApp.Ask(ctx, askGrace, app, &reply); err != nil {
+	if err := r.webApp.Ask(ctx, askGrace, r.webAppAddr, &reply); err != nil {
 		return err
 	}
 	if reply.Err != "" {
@@ -73,25 +83,37 @@ func startWebApp(addr netip.AddrPort) backendReply {
 	if err != nil {
 		return backendReply{Err: err.Error()}
 	}
-	page := bytes.Repeat([]byte("x"), pageSize)
-	go http.Serve(ln, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+	short, long := bytes.Repeat([]byte("x"), pageSize), longPage()
+	go http.Serve(ln, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		page := short
+		if r.URL.Path == longPagePath {
+			page = long
+			w.Header().Set("Content-Length", strconv.Itoa(len(page)))
+		}
 		w.Header().Set("Content-Type", "text/plain")
 		_, _ = w.Write(page) // the client counts what fails
 	}))
 	return backendReply{}
 }
 
-// httpsRequests returns a measure of requests over kept connections. protocolFlag is for h2load. Without h2load it measures nothing.
-func httpsRequests(name, protocol, protocolFlag string) measure {
+// h2loadJob is the request of a measure.
+type h2loadJob struct {
+	path  string
+	flags []string
+}
+
+// h2loadMeasure returns a measure of requests over kept connections. Without h2load it measures nothing.
+func h2loadMeasure(name, title string, l layer, job h2loadJob) measure {
 	return measure{
-		name: name, layer: layerHTTPS, windowed: true,
+		name: name, layer: l, windowed: true,
 		figures: []figures.Figure{
-			{Key: name + ".rate", Title: "HTTPS requests of 1 KB, " + protocol, Unit: "1/s", More: true},
+			{Key: name + ".rate", Title: title, Unit: "1/s", More: true},
 			{Key: name + ".cpu", Title: "  CPU per request", Unit: "µs", Digits: 1},
 			{Key: name + ".p99", Title: "  p99", Unit: "µs"},
+			{Key: name + ".body", Title: "  body as it is sent", Unit: "bytes"},
 		},
 		measureOne: func(ctx context.Context, r *rig, in *instance) (outcome, error) {
-			warmUp, err := r.h2load(ctx, in, protocolFlag, warmUpRequests, askGrace)
+			warmUp, err := r.h2load(ctx, in, job, warmUpRequests, askGrace)
 			if errors.Is(err, exec.ErrNotFound) {
 				return outcome{errors: 1, firstError: "h2load is not installed"}, nil
 			} else if err != nil {
@@ -99,13 +121,14 @@ func httpsRequests(name, protocol, protocolFlag string) measure {
 			}
 			proxy := map[string][]int{groupProxy: in.pids()}
 			before, errBefore := cpuTimes(proxy)
-			res, err := r.h2load(ctx, in, protocolFlag, max(warmUpRequests, int(warmUp.rate*r.cfg.window.Seconds())), 2*r.cfg.window+askGrace)
+			res, err := r.h2load(ctx, in, job, max(warmUpRequests, int(warmUp.rate*r.cfg.window.Seconds())), 2*r.cfg.window+askGrace)
 			after, errAfter := cpuTimes(proxy)
 			if err := errors.Join(errBefore, err, errAfter); err != nil {
 				return outcome{}, err
 			}
 			return outcome{errors: res.failed, firstError: "h2load counts failed requests", figures: sample{
 				name + ".rate": res.rate,
+				name + ".body": float64(res.bodyBytes) / float64(res.succeeded),
 				name + ".p99":  res.p99 / 1e3,
 				name + ".cpu":  float64((after[groupProxy] - before[groupProxy]).Microseconds()) / float64(res.succeeded),
 			}}, nil
@@ -118,23 +141,25 @@ type h2loadResult struct {
 	rate              float64 // per second
 	p99               float64 // ns
 	succeeded, failed int64
+	bodyBytes         int64
 }
 
-var h2loadSummary = regexp.MustCompile(`([\d.]+) req/s.*\n.* (\d+) succeeded, (\d+) failed`)
+var h2loadSummary = regexp.MustCompile(`([\d.]+) req/s.*\n.* (\d+) succeeded, (\d+) failed.*\n.*\n.*\((\d+)\) data`)
 
 // h2load sends a number of requests, because with --duration it sometimes does not end. It returns an error if none succeeded.
-func (r *rig) h2load(ctx context.Context, in *instance, protocolFlag string, requests int, limit time.Duration) (res h2loadResult, err error) {
+func (r *rig) h2load(ctx context.Context, in *instance, job h2loadJob, requests int, limit time.Duration) (res h2loadResult, err error) {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	log := filepath.Join(r.dir, "h2load.log")
 	defer os.Remove(log) // h2load would append to it
-	out, err := exec.CommandContext(ctx, "h2load", protocolFlag, "--requests="+strconv.Itoa(requests), "--clients="+strconv.Itoa(httpsConns),
-		"--log-file="+log, "--groups=X25519", "--tls13-ciphers=TLS_AES_128_GCM_SHA256", "--connect-to="+in.addrs[0].String(), "https://"+siteName+"/").CombinedOutput()
+	out, err := exec.CommandContext(ctx, "h2load", append(slices.Clone(job.flags), "--requests="+strconv.Itoa(requests), "--clients="+strconv.Itoa(httpsConns),
+		"--log-file="+log, "--groups=X25519", "--tls13-ciphers=TLS_AES_128_GCM_SHA256", "--connect-to="+in.addrs[0].String(),
+		"https://"+siteName+job.path)...).CombinedOutput()
 	if err != nil {
 		return res, fmt.Errorf("h2load: %w\n%s", err, out)
 	}
 	if found := h2loadSummary.FindSubmatch(out); found != nil {
-		_, err = fmt.Sscan(string(bytes.Join(found[1:], []byte(" "))), &res.rate, &res.succeeded, &res.failed)
+		_, err = fmt.Sscan(string(bytes.Join(found[1:], []byte(" "))), &res.rate, &res.succeeded, &res.failed, &res.bodyBytes)
 	}
 	if err != nil || res.succeeded == 0 {
 		return res, fmt.Errorf("nothing came through:\n%s", out)
@@ -240,4 +265,3 @@ func getPage(ctx context.Context, c net.Conn, major int) error {
 	}
 	return err
 }
-

@@ -16,6 +16,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
@@ -60,9 +61,13 @@ func writeCertificate(dir string) error {
 	return os.WriteFile(filepath.Join(dir, "site.pem"), both, 0o600)
 }
 
-// addEdgeproxyTwins adds the twins for TLS and, unless bin is a release without HTTP services, for HTTPS.
+// addEdgeproxyTwins adds the twins for TLS and, as far as the release of bin can, for web sites and HTTPS.
 func (t *target) addEdgeproxyTwins(ctx context.Context, bin string) {
 	t.addServiceTwin(layerTLS, bin, "--sni", siteName)
+	if help, _ := exec.CommandContext(ctx, bin, "backend", "add", "--help").Output(); bytes.Contains(help, []byte("--files ")) {
+		t.addServiceTwin(layerSite, bin, "--website", "--host", siteName)
+		t.addSiteFiles(addDirectory)
+	}
 	if t.name == edgeproxyWebsite {
 		t.addServiceTwin(layerHTTPS, bin, "--website", "--host", siteName)
 	} else if help, _ := exec.CommandContext(ctx, bin, "service", "add", "--help").Output(); bytes.Contains(help, []byte("--http ")) {
@@ -125,6 +130,8 @@ func (t *target) useCaddy(ctx context.Context) error {
 	}
 	t.version = versionOf(ctx, bin, "version")
 	t.addConfigTwin(layerHTTPS, caddyHTTPS, bin, "run", "--config", "config")
+	t.addConfigTwin(layerSite, strings.Replace(caddyHTTPS, `"routes": [`, caddySiteRoutes, 1), bin, "run", "--config", "config")
+	t.addSiteFiles(nil)
 	return nil
 }
 

@@ -16,7 +16,7 @@ func TestHTTPS(t *testing.T) {
 	if !slices.Contains(strings.Split(os.Getenv("EDGEPROXY_TEST"), ","), "servers") {
 		t.Skip("EDGEPROXY_TEST=servers runs this")
 	}
-	cfg := config{rounds: 1, window: time.Second, measures: append(tlsMeasures(), httpsMeasures()...), conns: 4, streams: 1, idleConns: 50, targets: []string{edgeproxy, haproxy, nginx, caddy}}
+	cfg := config{rounds: 1, window: time.Second, measures: slices.Concat(tlsMeasures(), httpsMeasures(), siteMeasures()), conns: 4, streams: 1, idleConns: 50, targets: []string{edgeproxy, haproxy, nginx, caddy}}
 	dir := t.TempDir()
 	targets, err := findTargets(t.Context(), cfg, dir)
 	if err != nil {
@@ -35,6 +35,8 @@ func TestHTTPS(t *testing.T) {
 		want := len(targets)
 		if m.layer == layerTLS {
 			want-- // Caddy
+		} else if m.layer == layerSite {
+			want = 2 // edgeproxy and Caddy
 		}
 		for _, f := range m.figures {
 			if rows := res.rows(f); len(rows) != want {
@@ -42,7 +44,12 @@ func TestHTTPS(t *testing.T) {
 			}
 		}
 	}
-	if notes := res.notes(); len(res.errorCounts) > 0 || strings.Count(notes, "edgeproxy to caddy") != len(httpsMeasures()) {
+	for _, name := range []string{edgeproxy, caddy} {
+		if page, file := res.values["gzip.body"][name][0], res.values["file.body"][name][0]; page > longPageSize/3 || file != fileSize {
+			t.Errorf("%s sends %v bytes of the page and %v of the file", name, page, file)
+		}
+	}
+	if notes := res.notes(); len(res.errorCounts) > 0 || strings.Count(notes, "edgeproxy to caddy") != len(httpsMeasures())+len(siteMeasures()) {
 		t.Errorf("want no errors, and ratios to Caddy:%s", notes)
 	}
 }

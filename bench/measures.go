@@ -32,6 +32,7 @@ const (
 	layerTCP   layer = ""
 	layerTLS   layer = "tls"
 	layerHTTPS layer = "https"
+	layerSite  layer = "site" // HTTPS with compression and files
 )
 
 // measure is a kind of measurement. It has either each, which measures one target, or all, which measures all together.
@@ -104,7 +105,7 @@ func allMeasures() []measure {
 				{Key: "start.reply", Title: "  exec to first reply", Unit: "ms", Digits: 1},
 			},
 		},
-	}, tlsMeasures(), httpsMeasures())
+	}, tlsMeasures(), httpsMeasures(), siteMeasures())
 }
 
 func churnFigures(key, title string) []figures.Figure {

@@ -26,15 +26,16 @@ const (
 
 // rig has all processes of a run: the helpers and the proxies.
 type rig struct {
-	cfg      config
-	dir      string
-	progress io.Writer
-	load     *child.Helper
-	backend  *child.Helper
-	tlsLoad  *child.Helper // nil without measures of TLS
-	webApp   *child.Helper // nil without measures of HTTPS
-	ports    *ports
-	running  []*instance
+	cfg        config
+	dir        string
+	progress   io.Writer
+	load       *child.Helper
+	backend    *child.Helper
+	tlsLoad    *child.Helper // nil without measures of TLS
+	webApp     *child.Helper // nil without measures of HTTPS
+	webAppAddr netip.AddrPort
+	ports      *ports
+	running    []*instance
 }
 
 // instance is one running target.
@@ -186,7 +187,7 @@ func (in *instance) awaitReply(ctx context.Context, begin time.Time) error {
 func (t *target) exchange(ctx context.Context, c net.Conn) error {
 	defer c.Close()
 	switch t.layer {
-	case layerHTTPS:
+	case layerHTTPS, layerSite:
 		return getPage(ctx, c, 1)
 	case layerTLS:
 		return echoByTLS(ctx, c)

@@ -1,0 +1,94 @@
+//go:build linux
+
+package main
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"net/netip"
+	"os"
+	"os/exec"
+	"path/filepath"
+)
+
+// As web sites, edgeproxy and Caddy compress the app's pages with their default settings, and serve a directory at /static.
+
+const (
+	longPagePath = "/long"
+	longPageSize = 50 << 10
+	fileName     = "photo.jpg" // is not compressed
+	fileSize     = 30 << 10
+)
+
+func siteMeasures() []measure {
+	gzip := []string{"--npn-list=h2", "--header=Accept-Encoding: gzip"}
+	return []measure{
+		h2loadMeasure("gzip", "compressed pages of 50 KB, HTTP/2", layerSite, h2loadJob{longPagePath, gzip}),
+		h2loadMeasure("file", "files of 30 KB, HTTP/2", layerSite, h2loadJob{"/static/" + fileName, gzip}),
+	}
+}
+
+// longPage returns HTML that shrinks to about a quarter, as real pages do.
+func longPage() (page []byte) {
+	random := rand.New(rand.NewPCG(1, 2))
+	words := make([]string, 1000)
+	for i := range words {
+		for range 2 + random.IntN(8) {
+			words[i] += string("eeeettaaooiinnsshrdlcumwfgypb"[random.IntN(29)])
+		}
+	}
+	rank := rand.NewZipf(random, 1.1, 2, uint64(len(words)-1))
+	for len(page) < longPageSize {
+		page = fmt.Appendf(page, "<li class=\"item\">\n  <a href=\"/products/%d/\">%s</a>\n  <p class=\"summary\">", random.IntN(10_000), words[rank.Uint64()])
+		for range 12 {
+			page = append(append(page, words[rank.Uint64()]...), ' ')
+		}
+		page = append(page, "</p>\n</li>\n"...)
+	}
+	return page[:longPageSize]
+}
+
+// addSiteFiles makes the command of t's twin for web sites write dir/static first. then runs before the process starts, and may be nil.
+func (t *target) addSiteFiles(then func(ctx context.Context, serve *exec.Cmd, dir string, free *ports) error) {
+	twin := t.twins[layerSite]
+	command := twin.command
+	twin.command = func(ctx context.Context, dir string, listen netip.AddrPort, backends []netip.AddrPort, free *ports) (*exec.Cmd, error) {
+		if err := os.MkdirAll(filepath.Join(dir, "static"), 0o755); err != nil {
+			return nil, err
+		}
+		if err := os.WriteFile(filepath.Join(dir, "static", fileName), longPage()[:fileSize], 0o644); err != nil {
+			return nil, err
+		}
+		serve, err := command(ctx, dir, listen, backends, free)
+		if err == nil && then != nil {
+			err = then(ctx, serve, dir, free)
+		}
+		return serve, err
+	}
+}
+
+// addDirectory gives edgeproxy's service the route /static to dir/static.
+func addDirectory(ctx context.Context, serve *exec.Cmd, dir string, free *ports) error {
+	port, err := free.take()
+	if err != nil {
+		return err
+	}
+	serve.Env = append(serve.Env, "EDGEPROXY_FILE_ROOTS="+dir)
+	for _, args := range [][]string{
+		{"route", "set", "bench", "/static", "--to", "static", "--strip"},
+		{"backend", "add", "static", "--app", "static", "--region", "sa", "--files", filepath.Join(dir, "static"), "--addr", fmt.Sprint("127.0.0.1:", port)},
+	} {
+		cmd := exec.CommandContext(ctx, serve.Path, append(args, "--db", filepath.Join(dir, "routing.db"))...)
+		cmd.Env = serve.Env
+		if out, err := cmd.CombinedOutput(); err != nil {
+			return fmt.Errorf("%s: %w: %s", cmd, err, out)
+		}
+	}
+	return nil
+}
+
+// caddySiteRoutes come before the route of caddyHTTPS.
+const caddySiteRoutes = `"routes": [
+        {"handle": [{"handler": "encode", "encodings": {"gzip": {}}}]},
+        {"match": [{"path": ["/static/*"]}], "handle": [{"handler": "file_server", "root": "%[3]s"}]},`
