@@ -6,6 +6,7 @@ import (
 	"compress/gzip"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"strconv"
 	"strings"
@@ -80,6 +81,7 @@ func TestWhatIsCompressed(t *testing.T) {
 			{"gzip", "", "", []string{"Set-Content-Type", "text/event-stream"}},
 			{"gzip", "", "", []string{"Set-Content-Type", "application/grpc-web+json"}},
 			{"gzip", "gzip", varies, []string{"Set-Size", "1024"}},
+			{"gzip", "gzip", varies, []string{"Set-Size", "50000"}},
 			{"gzip", "", varies, []string{"Set-Size", "1023"}},
 			{"gzip", "", varies, []string{"Range", "bytes=0-4999"}},
 			{"gzip", "", varies, []string{"Set-Cache-Control", "public, no-transform"}},
@@ -131,6 +133,25 @@ func TestConditionsOnCompressedAnswers(t *testing.T) {
 		if got.status != c.status || got.header.Get("Etag") != c.tag || got.header.Get("Vary") != "Accept-Encoding" {
 			t.Errorf("%v: %d with the header %v", c, got.status, got.header)
 		}
+	}
+}
+
+func TestPageThatHasArrivedIsCompressedInOnePiece(t *testing.T) {
+	page := longPage[:20_000]
+	service := site("web")
+	service.Compress, service.KeepAlive = true, time.Hour
+	r := startSites(t, setup{targets: []target{scriptedBackend(t, func(c net.Conn, in *bufio.Reader) {
+		for readHead(in) != "" {
+			fmt.Fprintf(c, "HTTP/1.1 200 OK\r\nContent-Type: text/html\r\nContent-Length: %d\r\n\r\n%s", len(page), page)
+		}
+	})}}, service)
+	b := r.browser(t, "HTTP/2.0")
+	eventually(t, "a page has no flush in it", func() bool {
+		got := b.get(t, "/", "Accept-Encoding", "gzip").text
+		return gunzip(t, got) == page && !strings.Contains(got[:len(got)-12], "\x00\x00\xff\xff")
+	})
+	if b.get(t, "/", "Accept-Encoding", "gzip"); r.slot(t, "a").Connects != 1 {
+		t.Error("the connection to the backend was not kept")
 	}
 }
 

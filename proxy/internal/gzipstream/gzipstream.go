@@ -108,12 +108,16 @@ func (s *Stream) Encode(piece []byte, isLast bool) []byte {
 // Size returns the number of bytes that were given to Encode.
 func (s *Stream) Size() int64 { return s.size }
 
-// Close gives the compressor back. It does not end the stream, so a decoder notices a missing last piece. Call it once.
+// Close gives the compressor back. It does not end the stream, so a decoder notices a missing last piece. It is safe to call twice.
 func (s *Stream) Close() {
+	if s.slot == nil {
+		return
+	}
 	s.pool.mu.Lock()
 	defer s.pool.mu.Unlock()
 	if s.slot.streams--; s.slot.streams == 0 {
 		s.pool.idle.Put(s.compressor)
 		s.slot.compressor = nil
 	}
+	s.slot = nil
 }

@@ -24,3 +24,9 @@ func call(trap uintptr, fd int, b []byte, flags uintptr) (int, error) {
 		}
 	}
 }
+
+// Unread returns the number of bytes that a socket has received and that were not read yet, or 0 if that is unknown.
+func Unread(fd int) int {
+	n, _ := unix.IoctlGetInt(fd, unix.SIOCINQ) // 0 after an error
+	return n
+}

@@ -27,6 +27,9 @@ func (x *exchange) answer(res *http.Response) error {
 	}
 	pending, arrived := res.ContentLength != 0, res.ContentLength == 0 // none of the body is here, and all of it
 	if kept, isHTTP1 := res.Body.(*keptBody); isHTTP1 {
+		if x.isCompressed() && res.ContentLength <= maxAtOnce && !x.body.isUploading() && kept.hasReachedSocket(res.ContentLength) {
+			return x.compressAtOnce(res)
+		}
 		pending, arrived = pending && kept.isPending(), kept.hasArrived(res.ContentLength)
 	}
 	if x.site.service.Buffer && !arrived && !isStream(res.Header) && !x.isFromUnlimitedDirectory() {

@@ -1,16 +1,21 @@
 package web
 
 import (
+	"bytes"
+	"cmp"
+	"io"
 	"net/http"
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 
 	"github.com/edgeproxy/edgeproxy/proxy/internal/gzipstream"
 )
 
 const (
 	minCompressed = 1 << 10   // bytes of the shortest body that is worth it
+	maxAtOnce     = 64 << 10  // bytes of the longest body that is compressed in one piece
 	maxShort      = 256 << 10 // bytes of the longest body that is compressed even if all compressors are in use
 )
 
@@ -139,6 +144,28 @@ func (x *exchange) encode(piece []byte, isLast bool) []byte {
 	piece = x.compression.stream.Encode(piece, isLast)
 	x.site.counters.gzipOut.Add(uint64(len(piece)))
 	return piece
+}
+
+var wholeBodies = sync.Pool{New: func() any { return new([maxAtOnce]byte) }}
+
+// compressAtOnce passes on a body that can be read without waiting. That takes one write, and the compressor is free
+// before it, so that a few compressors serve all such answers and stay in the CPU's cache.
+func (x *exchange) compressAtOnce(res *http.Response) error {
+	defer res.Body.Close()
+	whole := wholeBodies.Get().(*[maxAtOnce]byte)
+	n, err := io.ReadFull(res.Body, whole[:res.ContentLength])
+	encoded := bytes.Clone(x.encode(whole[:n], err == nil))
+	wholeBodies.Put(whole)
+	x.endCompression()
+	x.releaseBackend()
+	if g := x.client.gatherer; g != nil && len(encoded) <= maxGathered {
+		g.Gather(len(encoded))
+	}
+	if _, writeErr := x.response.Write(encoded); err != nil || writeErr != nil {
+		x.progress.cut = true
+		return cmp.Or(x.cause(), writeErr, err)
+	}
+	return nil
 }
 
 func (x *exchange) endCompression() {

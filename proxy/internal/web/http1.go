@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/proxy/internal/rawio"
 	proxyproto "github.com/pires/go-proxyproto"
 )
 
@@ -191,6 +192,15 @@ func (b *keptBody) isPending() bool { return b.from != http.NoBody && b.conn.in.
 // hasArrived reports whether all of a body with this length can be read without waiting.
 func (b *keptBody) hasArrived(length int64) bool {
 	return b.from == http.NoBody || length >= 0 && int64(b.conn.in.Buffered()) >= length
+}
+
+// hasReachedSocket is like hasArrived, but also asks the kernel.
+func (b *keptBody) hasReachedSocket(length int64) bool {
+	unread := 0
+	if !b.hasArrived(length) && b.conn.socket != nil {
+		_ = b.conn.socket.Control(func(fd uintptr) { unread = rawio.Unread(int(fd)) }) // if it fails, so does the read
+	}
+	return length >= 0 && b.hasArrived(max(length-int64(unread), 0))
 }
 
 func (b *keptBody) Read(p []byte) (int, error) {
