@@ -33,8 +33,8 @@ var guides = map[string]guide{
 	"guides/deploy.md":               {prepare: (*guideStage).startNextVersion},
 	"guides/routes.md":               {prepare: func(s *guideStage) { s.startMock("eu", 3001) }},
 	"guides/web-app.md":              {fresh: true, image: webMachineImage, prepare: (*guideStage).installDjango, check: (*guideStage).logInToDjango},
-	"guides/nginx-apache.md":         {image: webMachineImage, prepare: (*guideStage).configureWebServers, check: (*guideStage).checkWebServers},
-	"reference/files.md":             {},
+	"reference/nginx-apache.md":      {image: webMachineImage, prepare: (*guideStage).configureWebServers, check: (*guideStage).checkWebServers},
+	"reference/files.md":             {image: webMachineImage},
 	"guides/postgresql.md":           {prepare: (*guideStage).startPatroniAPI},
 	"reference/certificate-files.md": {prepare: (*guideStage).runCertbot},
 }
@@ -167,7 +167,7 @@ func newGuideStage(t *testing.T, image string) *guideStage {
 // and of what it issues, and the address for www.example.com.
 const prepareGuideMachine = `set -e
 useradd --create-home reader
-echo 'reader ALL=NOPASSWD: ALL' >/etc/sudoers.d/reader
+echo 'reader ALL=(ALL) NOPASSWD: ALL' >/etc/sudoers.d/reader
 cp /root/*.deb /home/reader
 cd /home/reader
 sha256sum *.deb >SHA256SUMS

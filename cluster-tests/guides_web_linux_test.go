@@ -17,7 +17,7 @@ const webMachineImage = "edgeproxy-test-web-machine"
 
 // appendBlock appends the first block of a language on a page of the manual to a file of a machine.
 func (s *guideStage) appendBlock(page, language, machine, file string) {
-	_, rest, found := strings.Cut(harness.RepoFile(s.t, "docs/guides/"+page), "```"+language+"\n")
+	_, rest, found := strings.Cut(harness.RepoFile(s.t, "docs/"+page), "```"+language+"\n")
 	if !found {
 		s.t.Fatalf("%s has no block of %s", page, language)
 	}
@@ -30,8 +30,8 @@ func (s *guideStage) installDjango() {
 	s.machines["eu"].run("systemctl start postgresql")
 	for _, name := range []string{"eu", "us"} {
 		s.machines[name].run(`cd /srv && django-admin startproject shop && echo 'SECRET_KEY = "only for this test"' >>shop/shop/settings.py`)
-		s.appendBlock("web-app.md", "python", name, "/srv/shop/shop/settings.py")
-		s.appendBlock("web-app.md", "ini", name, "/etc/systemd/system/shop.service")
+		s.appendBlock("guides/web-app.md", "python", name, "/srv/shop/shop/settings.py")
+		s.appendBlock("guides/web-app.md", "ini", name, "/etc/systemd/system/shop.service")
 	}
 }
 
@@ -84,8 +84,8 @@ func TestWebAppGuideIsShort(t *testing.T) {
 
 // configureWebServers writes the guide's lines. A CGI script, and a stand-in for PHP, show the variable HTTPS.
 func (s *guideStage) configureWebServers() {
-	s.appendBlock("nginx-apache.md", "nginx", "eu", "/etc/nginx/sites-enabled/shop")
-	s.appendBlock("nginx-apache.md", "apache", "us", "/etc/apache2/sites-enabled/blog.conf")
+	s.appendBlock("reference/nginx-apache.md", "nginx", "eu", "/etc/nginx/sites-enabled/shop")
+	s.appendBlock("reference/nginx-apache.md", "apache", "us", "/etc/apache2/sites-enabled/blog.conf")
 	s.machines["eu"].run(`cd /var/www/html; mkdir dir private /run/php; touch index.php; echo secret >private/index.html
 setsid python3 -c 'import os, socket
 os.umask(0); s = socket.socket(socket.AF_UNIX); s.bind("/run/php/php-fpm.sock"); s.listen()

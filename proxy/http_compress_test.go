@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"cmp"
 	"compress/gzip"
+	"context"
 	"fmt"
 	"io"
 	"net"
@@ -141,6 +142,7 @@ func TestPageThatHasArrivedIsCompressedInOnePiece(t *testing.T) {
 	service := site("web")
 	service.Compress, service.KeepAlive = true, time.Hour
 	r := startSites(t, setup{targets: []target{scriptedBackend(t, func(c net.Conn, in *bufio.Reader) {
+		context.AfterFunc(t.Context(), func() { c.Close() })
 		for readHead(in) != "" {
 			fmt.Fprintf(c, "HTTP/1.1 200 OK\r\nContent-Type: text/html\r\nContent-Length: %d\r\n\r\n%s", len(page), page)
 		}

@@ -123,6 +123,11 @@ func TestRowsCannotPublishSecrets(t *testing.T) {
 	if err := s.RunCommand("backend", "add", "own", "--files", "/etc"); err == nil || !strings.Contains(err.Error(), "file_roots") {
 		t.Errorf("a directory of the POP that is asked: %v", err)
 	}
+	if _, out, warning := s.Run(t, "backend", "add", "later", "--files", s.root+"/later"); !strings.Contains(out, "down") || !strings.Contains(warning, "create it") {
+		t.Errorf("a missing directory: %s%s", out, warning)
+	}
+	s.release("later")
+	s.waitForState("later", "up")
 	s.run("backend", "set", "files", "--files", public)
 	s.waitForBody("/passwd", "public")
 }

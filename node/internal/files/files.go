@@ -155,7 +155,9 @@ func (s *Servers) reconcileLocked(inherited map[string][]*net.TCPListener) {
 			errs[i] = s.serveLocked(b, inherited)
 		}
 		if errs[i] != nil && b.Healthy { // without an app: DNS would leave this POP out, although it can use the other copies
-			faults = append(faults, mesh.NewFault("", "", faultPrefix(b.ID)+mesh.Shorten(b.Files, 60)+": "+errs[i].Error()))
+			f := mesh.NewFault("", "", faultPrefix(b.ID)+mesh.Shorten(b.Files, 60)+": "+errs[i].Error())
+			f.POP = s.snap.Self.Node
+			faults = append(faults, f)
 		}
 	}
 	s.faults.Store(&faults)
