@@ -300,7 +300,7 @@ make_packages() {
 
 # make_web_machine_image makes the image of a machine that also has the servers of the guides about web apps.
 make_web_machine_image() {
-	make_machine_image edgeproxy-test-web-machine apache2,gunicorn,nginx-light,postgresql,python3-django,python3-psycopg2
+	make_machine_image edgeproxy-test-web-machine apache2,gunicorn,libjs-jquery,nginx-light,postgresql,python3-django,python3-psycopg2
 }
 
 # make_machine_image [NAME PACKAGES] makes the image of a Debian machine with systemd. The further packages' servers do not start by themselves.
