@@ -119,15 +119,7 @@ func (s *section) owner(c *setting, row []any) string {
 }
 
 // unset returns the values of an entry that has no rows.
-func (s *section) unset() values {
-	v := values{}
-	for _, c := range s.settings {
-		if value := c.normal(nil); value != nil {
-			v[c.Key()] = value
-		}
-	}
-	return v
-}
+func (s *section) unset() values { return maps.Clone(s.unsetValues) }
 
 // defaults returns the values of the keys that an entry may lack. They are those that the commands add write.
 // byApp has the services.

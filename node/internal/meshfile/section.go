@@ -23,9 +23,10 @@ import (
 
 // section is a top-level key of the file. It has the name of its table.
 type section struct {
-	table    sqlite.Table
-	settings []setting
-	byName   map[string]*setting // by key, and by the name of the column
+	table       sqlite.Table
+	settings    []setting
+	byName      map[string]*setting // by key, and by the name of the column
+	unsetValues values              // see unset
 
 	// identify is set for a section that is a list. It gives the values their usual spelling, and returns the name
 	// of the entry. The other sections are mappings from the primary key.
@@ -46,7 +47,7 @@ var website = setting{Column: schema.Column{Name: "website", Field: mesh.Tables.
 
 // newSection returns the section with the columns and options of a table and of the tables that extend it.
 func newSection(table sqlite.Table, identify func(values) (string, error), without ...string) *section {
-	s := &section{table: table, identify: identify, byName: map[string]*setting{}}
+	s := &section{table: table, identify: identify, byName: map[string]*setting{}, unsetValues: values{}}
 	for _, t := range mesh.Tables {
 		if t.Name != table.Name && (t.Extends != table.Name || t.ByPOPs) {
 			continue
@@ -62,6 +63,9 @@ func newSection(table sqlite.Table, identify func(values) (string, error), witho
 	}
 	for i, c := range slices.Backward(s.settings) {
 		s.byName[c.Name], s.byName[c.Key()] = &s.settings[i], &s.settings[i]
+		if value := c.normal(nil); value != nil {
+			s.unsetValues[c.Key()] = value
+		}
 	}
 	return s
 }
@@ -71,13 +75,15 @@ func (s *section) setting(name string) *setting { return s.byName[name] }
 
 // row returns an entry's row in the table of the section.
 func (s *section) row(id string, v values) []any {
-	columns := map[string]any{}
-	for _, c := range s.settings {
-		if c.table.Name == s.table.Name {
-			columns[c.Name] = v[c.Key()]
+	row := append(make([]any, 0, len(s.table.Columns)), id)
+	for _, name := range s.table.Columns[1:] {
+		var value any
+		if c := s.setting(name); c != nil {
+			value = v[c.Key()]
 		}
+		row = append(row, value)
 	}
-	return s.table.Changed(nil, id, columns)
+	return row
 }
 
 // setting is a key of an entry, with the table that stores it.

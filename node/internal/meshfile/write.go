@@ -53,8 +53,8 @@ func (c change) put(tx options.Writer, columns map[string]any) error {
 			return err
 		}
 	}
-	for _, s := range c.section.settings {
-		if s.table.Name == own.Name && !c.old.exists {
+	for i := range c.section.settings {
+		if s := &c.section.settings[i]; s.table.Name == own.Name && !c.old.exists {
 			columns[s.Name] = c.wanted.values[s.Key()]
 		}
 	}
