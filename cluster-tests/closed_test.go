@@ -73,7 +73,7 @@ func TestPrivateApp(t *testing.T) {
 	expectOutput(t, p, "service set db --private", "there was no service db", "no listener serves app db: the app is private")
 	waitUntilServed(t, false, m.POPs...)
 	expectOutput(t, p, "service list", " private")
-	expectOutput(t, p, "history --id db", "services --private off → on: db")
+	expectOutput(t, p, "history --id db", "services added (--private on): db")
 
 	other := m.POPs[1]
 	other.Stop(t)
