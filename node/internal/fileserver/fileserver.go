@@ -66,7 +66,8 @@ func (d Dir) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case isMissing(err):
 		fail(w, http.StatusNotFound)
 	case errors.Is(err, fs.ErrPermission):
-		d.Log.Warn().Str("file", path.Join(d.Path, name)).Str("user", userName()).Msg("the POP's user may not read a file; make it readable, as with chmod -R o+rX")
+		d.Log.Warn().Str("file", path.Join(d.Path, name)).Str("user", userName()).
+			Msg("the POP's user may not read a file; make it readable, as with chmod -R o+rX")
 		fail(w, http.StatusForbidden)
 	default:
 		d.Log.Warn().Err(err).Str("file", path.Join(d.Path, name)).Msg("cannot open a file")

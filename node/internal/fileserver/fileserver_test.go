@@ -57,7 +57,8 @@ func site(top string, private ...string) fileserver.Dir {
 
 func TestWhatIsServed(t *testing.T) {
 	top := tree(t, "srv/site -> @/srv/1", "srv/1/index.html", "srv/1/a b.CSS", "srv/1/docs/index.html", "srv/1/js/app.js", "srv/1/js/prism.php.js", "srv/1/data",
-		"srv/1/.well-known/security.txt", "srv/1/.well-known/.key", "srv/1/.env", "srv/1/.git/config", "srv/1/x.php", "srv/1/Y.PHP", "srv/1/x.php.bak", "srv/1/x.php~",
+		"srv/1/.well-known/security.txt", "srv/1/.well-known/.key", "srv/1/.env", "srv/1/.git/config", "srv/1/x.php", "srv/1/Y.PHP",
+		"srv/1/x.php.bak", "srv/1/x.php~",
 		"srv/key", "srv/10/key", "outside", "srv/1/relative.js -> js/app.js", "srv/1/absolute.js -> @/srv/1/js/app.js", "srv/1/scripts -> js",
 		"srv/1/up -> ..", "srv/1/key -> @/srv/key", "srv/1/next -> ../10/key", "srv/1/out -> @/outside", "srv/1/env.txt -> .env", "srv/1/git -> .git",
 		"srv/1/x.txt -> x.php", "srv/1/loop -> loop", "srv/1/zero -> /dev/zero", "srv/1/leak/index.html -> @/outside", "srv/1/odd/index.html/x")
@@ -65,16 +66,20 @@ func TestWhatIsServed(t *testing.T) {
 	d := site(top)
 	for path, want := range map[string]string{
 		"/": "index.html text/html", "/index.html": "index.html text/html", "/docs/": "docs/index.html text/html", "/a%20b.CSS?v=1": "a b.CSS text/css",
-		"/data": "data application/octet-stream", "/.well-known/security.txt": ".well-known/security.txt text/plain", "/js/prism.php.js": "js/prism.php.js text/javascript",
-		"/relative.js": "js/app.js text/javascript", "/absolute.js": "js/app.js text/javascript", "/scripts/app.js": "js/app.js text/javascript",
+		"/data": "data application/octet-stream", "/.well-known/security.txt": ".well-known/security.txt text/plain",
+		"/js/prism.php.js": "js/prism.php.js text/javascript",
+		"/relative.js":     "js/app.js text/javascript", "/absolute.js": "js/app.js text/javascript", "/scripts/app.js": "js/app.js text/javascript",
 	} {
 		w := request(d, "GET", path)
-		if got := w.Body.String() + " " + w.Header().Get("Content-Type"); !strings.HasPrefix(got, "srv/1/"+want) || w.Header().Get("X-Content-Type-Options") != "nosniff" {
+		if got := w.Body.String() + " " + w.Header().Get("Content-Type"); !strings.HasPrefix(got, "srv/1/"+want) ||
+			w.Header().Get("X-Content-Type-Options") != "nosniff" {
 			t.Errorf("%s: %d %q, want %q", path, w.Code, got, want)
 		}
 	}
-	for _, path := range []string{"/none", "/js", "/js/", "/data/", "/.env", "/%2eenv", "/.git/config", "/.well-known/.key", "/x.php", "/x.php/", "/Y.PHP", "/x.php.bak", "/x.php~",
-		"/../key", "/%2e%2e/key", "/js/../data", "/./data", "//data", "/js//app.js", "/js%2Fapp.js", "/" + top + "/outside", "/data%00", "/" + strings.Repeat("x", 5000),
+	for _, path := range []string{"/none", "/js", "/js/", "/data/", "/.env", "/%2eenv", "/.git/config", "/.well-known/.key", "/x.php",
+		"/x.php/", "/Y.PHP", "/x.php.bak", "/x.php~",
+		"/../key", "/%2e%2e/key", "/js/../data", "/./data", "//data", "/js//app.js", "/js%2Fapp.js", "/" + top + "/outside", "/data%00",
+		"/" + strings.Repeat("x", 5000),
 		"/up/key", "/up", "/key", "/next", "/out", "/env.txt", "/git/config", "/x.txt", "/loop", "/zero", "/pipe", "/leak", "/leak/", "/odd/"} {
 		if w := request(d, "GET", path); w.Code != http.StatusNotFound {
 			t.Errorf("%.50s: %d %.50q, want 404", path, w.Code, w.Body)
@@ -124,13 +129,15 @@ func TestSinglePageApp(t *testing.T) {
 }
 
 func TestWhichDirectoriesMayBeServed(t *testing.T) {
-	top := tree(t, "srv/site/a", "srv/pop/data/routing.db", "srv/pop/public/a", "srv/certs/shop/key.pem", "srv/certs/linked.pem -> @/srv/archive/1/key.pem", "srv/archive/1/key.pem",
+	top := tree(t, "srv/site/a", "srv/pop/data/routing.db", "srv/pop/public/a", "srv/certs/shop/key.pem",
+		"srv/certs/linked.pem -> @/srv/archive/1/key.pem", "srv/archive/1/key.pem",
 		"etc/a", "srv2/a", "srv (deleted)/a", "srv/to-etc -> @/etc", "srv/to-data -> pop/data", "into -> srv/site", "srv/gone -> @/nowhere", "linked-root -> srv")
 	access := fileserver.NewAccess([]string{top + "/linked-root/"}).Except([]string{top + "/srv/pop/data/routing.db", top + "/srv/certs", top + "/none"})
 	const outside, private = "outside this POP's file_roots", "holds the POP's database"
 	for dir, want := range map[string]string{
 		"srv/site": "", "srv/pop/public": "", "into": "", "linked-root/site": "",
-		"etc": outside, "srv2": outside, "srv (deleted)": outside, "srv/to-etc": "leads to " + top + "/etc, which is " + outside, "none": outside, "srv/gone": outside, "": outside,
+		"etc": outside, "srv2": outside, "srv (deleted)": outside, "srv/to-etc": "leads to " + top + "/etc, which is " + outside,
+		"none": outside, "srv/gone": outside, "": outside,
 		"srv": private, "srv/pop": private, "srv/pop/data": private, "srv/to-data": private, "srv/certs": private, "srv/certs/shop": private, "srv/archive": private,
 		"srv/none": "does not exist", "srv/site/a": "not a directory",
 	} {
@@ -213,7 +220,8 @@ func TestUnreadable(t *testing.T) {
 	if w := request(d, "GET", "/out"); w.Code != http.StatusNotFound {
 		t.Errorf("a link to an unreadable place outside: %d", w.Code)
 	}
-	for dir, want := range map[string]string{"/srv/own": "chmod o+rx " + top + "/srv/own", "/srv/current": "read " + top + "/srv/team: run", "/srv/team": "SupplementaryGroups=54321"} {
+	for dir, want := range map[string]string{"/srv/own": "chmod o+rx " + top + "/srv/own", "/srv/current": "read " + top + "/srv/team: run",
+		"/srv/team": "SupplementaryGroups=54321"} {
 		if err := d.Access.Check(top + dir); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v, want %q", dir, err, want)
 		}

@@ -31,7 +31,8 @@ func (x *exchange) askOtherCopies(out *http.Request, res *http.Response) *http.R
 		}
 		b := x.choice.Backend
 		tried = append(tried, x.choice.Slot)
-		if _, _, why := router.Load(b, x.pickedAt); b.Files == "" || why != route.Included && why != route.Full || b.App == x.site.service.Fallback && b.App != "" {
+		_, _, why := router.Load(b, x.pickedAt)
+		if b.Files == "" || why != route.Included && why != route.Full || b.App == x.site.service.Fallback && b.App != "" {
 			continue
 		}
 		asked++
