@@ -68,7 +68,7 @@ func (f *File) read(text string, aliases *yamldoc.Expander) {
 	switch {
 	case err != nil:
 		f.addMistake(0, "%v", err)
-	case root == nil:
+	case root == nil || root.Kind == yaml.SequenceNode && isEmpty(root):
 		f.addMistake(0, "is empty; %s", wantSections)
 	default:
 		for key, value := range f.pairs(root, "the file") {

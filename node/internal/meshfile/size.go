@@ -12,13 +12,21 @@ const (
 	maxExpanded   = 64 << 20  // bytes with all aliases written out; each key and value counts 8 more
 )
 
-var entryKeys = []string{"addr", "port", "clients", "value", "listen", "sni", "to", "redirect"}
+// entryKeys count only in a text that names their section: the data of other programs has such keys too.
+var entryKeys = map[string][]string{
+	"services": {"listen", "sni", "to", "redirect"}, "backends": {"addr", "port"}, "client_rules": {"clients"}, "dns_records": {"value"},
+}
 
 // isPlausible reports whether a text has so few keys and values that it can be a mesh file.
 func isPlausible(text string) bool {
 	nodes, allowed := 0, freeNodes
-	for _, key := range entryKeys {
-		allowed += nodesPerEntry * (strings.Count(text, key+":") + strings.Count(text, key+`"`))
+	for section, keys := range entryKeys {
+		if !strings.Contains(text, section) {
+			continue
+		}
+		for _, key := range keys {
+			allowed += nodesPerEntry * (strings.Count(text, key+":") + strings.Count(text, key+`"`) + strings.Count(text, key+"'"))
+		}
 	}
 	for _, start := range []string{",", "[", "{", "#", "- ", "-\n", "-\r"} {
 		nodes += strings.Count(text, start)
