@@ -31,8 +31,12 @@ func changeDNSRecords[T any](s *Server, change func(DNSRecords, context.Context,
 	return func(w http.ResponseWriter, r *http.Request) {
 		var result T
 		record, err := decode[DNSRecord](http.MaxBytesReader(w, r.Body, maxBody))
+		sendEffects := s.watchEffects(w)
 		if err == nil {
 			result, err = change(s.cfg.DNSRecords, r.Context(), record)
+		}
+		if err == nil {
+			sendEffects()
 		}
 		s.respond(w, http.StatusOK, result, err)
 	}

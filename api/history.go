@@ -95,8 +95,8 @@ type effectWatcher interface {
 	WatchEffects(backends ...string) func() (warnings, notes []string)
 }
 
-// watchEffects is called before a change whose response has no body. The function that it returns is called after
-// the change, and sets the headers.
+// watchEffects is called before a change whose response has no place for warnings. The function that it returns is
+// called after the change, and sets the headers.
 func (s *Server) watchEffects(w http.ResponseWriter, backends ...string) func() {
 	pop, ok := s.pop.(effectWatcher)
 	if !ok {

@@ -29,7 +29,9 @@ func TestDNSRecordCommands(t *testing.T) {
 		{"remove a.*.b MX", true, "no such record"},
 		{"remove @ MX 10 mail.example.net", false, "10 mail.example.net."},
 		{"remove @ MX 10 mail.example.net", true, "no such record"},
-		{"remove db.example.com a", false, "10.0.0.5"},
+		{"remove db.example.com a", false, "10.0.0.5 edgeproxy: warning: the DNS name db loses its last address record"},
+		{"add shop ALIAS none", false, "warning: the DNS name shop points to the app none, which does not exist"},
+		{"remove shop ALIAS", false, "shop ALIAS none"},
 		{"list", false, "NAME TYPE VALUE @ MX 20 backup"},
 	} {
 		code, out, errOut := p.Run(t, append([]string{"dns", "record", "--api", p.API}, strings.Fields(step.command)...)...)

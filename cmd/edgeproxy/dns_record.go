@@ -58,9 +58,7 @@ func (t *target) recordCommand(cmd *cobra.Command, do func(*api.Client, context.
 			}
 			var rows [][]cell
 			for _, r := range all {
-				for _, text := range r.Warnings {
-					t.cli.printStderr(text)
-				}
+				t.cli.printWarnings(r.Warnings)
 				rows = append(rows, []cell{{text: r.Name}, {text: r.Type}, {text: r.Value}})
 			}
 			return t.cli.printTable([]column{{name: "name"}, {name: "type"}, {name: "value"}}, rows)

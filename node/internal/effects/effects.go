@@ -4,8 +4,8 @@
 //	r.Warnings // clients no longer reach app web at www.example.com:443
 //	r.Notes    // app web is now open at shop.example.org:443
 //
-// It follows a client: to a listener (listeners.go), and along its path to a backend (paths.go). It also finds names
-// that lead nowhere (mistakes.go). It reports only what is new, so a change that changes nothing has no warning.
+// It follows a client: from DNS to a listener (listeners.go), and along its path to a backend (paths.go). It also finds
+// names that lead nowhere (mistakes.go). It reports only what is new, so a change that changes nothing has no warning.
 //
 // It cannot know whether a new address answers. Package warnings reports that later, in status.
 package effects
@@ -57,12 +57,14 @@ func Compare(change Change, pop POP) Report {
 	for _, app := range apps {
 		if rulesChanged || slices.ContainsFunc(append(c.after.appsBehind(app), app), func(app string) bool { return c.changed[app] }) {
 			c.compareListeners(app)
+			c.compareCertificates(app)
 			c.comparePaths(app)
 		}
 	}
 	if rulesChanged {
 		c.compareRules()
 	}
+	c.compareRecords()
 	c.findMistakes(slices.DeleteFunc(apps, func(app string) bool { return !c.changed[app] }))
 	return Report{shortened(c.warnings, "warnings"), shortened(c.notes, "notes")}
 }
@@ -79,6 +81,10 @@ type comparison struct {
 	changed         map[string]bool // has a key for each app; true if the change touches it
 	warnings, notes []string
 	guesses         int // searches for a similar name
+
+	// These are built when they are first needed.
+	taken  map[place]bool             // true for the places of the changed services afterwards
+	limits map[string][]*mesh.Backend // by app: the backends that its service gives limits
 }
 
 func newComparison(change Change, pop POP) *comparison {

@@ -1,6 +1,7 @@
 package effects_test
 
 import (
+	"fmt"
 	"regexp"
 	"slices"
 	"strings"
@@ -31,7 +32,7 @@ func snapshotOf(t *testing.T, file string) *mesh.Snapshot {
 
 const site = `
 services:
-  web: {http: true, sni: "a.example, b.example", routes: {/admin: {allow: DE}, /api: {to: api}, /login: {rate_limit: 1/1s}}}
+  web: {http: true, cert: acme, sni: "a.example, b.example", routes: {/admin: {allow: DE}, /api: {to: api}, /login: {rate_limit: 1/1s}}}
   api: {routed: true}
   db: {listen: "127.0.0.1:5432"}
 backends:
@@ -39,7 +40,8 @@ backends:
   web-2: {app: web, region: eu, addr: 192.0.2.1:9}
   api-1: {app: api, region: eu, addr: 192.0.2.2:80}
   db-1: {app: db, region: eu, addr: 192.0.2.3:80}
-client_rules: [{clients: BR, app: db, action: deny}]
+client_rules: [{clients: BR, app: db, action: deny}, {clients: 192.0.2.0/24, app: web, action: deny}, {clients: 192.0.2.7, app: web, action: allow}]
+dns_records: [{name: www, type: ALIAS, value: Web}, {name: www, type: MX, value: 10 mail}, {name: www, type: TXT, value: x}]
 `
 
 func matches(pattern string, lines []string) bool {
@@ -68,6 +70,17 @@ func TestCompare(t *testing.T) {
 		"a rule opens a closed app":        {"clients: BR,", "clients: DE, action: allow}, {clients: 127.0.0.1, action: allow}, {clients: all,", "app db denies all clients, but a rule without --app opens it to DE.*", "(?s).*"},
 		"a rate limit ends":                {"rate_limit: 1/1s", "rate_limit: off", "", "the path /login of web has no rate limit now"},
 		"a rule for no country":            {"clients: BR", "clients: KO", "KO is not a country code.*", "the rule that denies BR at app db is gone\na rule now denies KO at app db"},
+		"a route is lost":                  {"/api: {to: api}, ", "", "clients of the path /api of web no longer reach app api: no route leads there", ""},
+		"a route becomes a redirect":       {"{to: api}", "{redirect: /v2}", "", "web: route /api loses to=api.*"},
+		"a certificate is lost":            {"cert: acme, ", "", "app web loses --cert acme, so its clients need .* cert_dir .*", ""},
+		"a certificate is not trusted":     {"cert: acme", "cert: self-signed", "app web now has --cert self-signed, which no client trusts", ""},
+		"an exception is lost":             {", {clients: 192.0.2.7, app: web, action: allow}", "", "the rule that allows 192.0.2.7/32 at app web is gone, so .* denies 192.0.2.0/24 at app web .*", ""},
+		"an exception is widened":          {"192.0.2.7,", "192.0.2.0/25,", "", "the rule that allows .* is gone\na rule now allows .*"},
+		"a DNS name is lost":               {"{name: www, type: ALIAS, value: Web}, ", "", "the DNS name www loses its last address record", ""},
+		"a DNS name moves":                 {"ALIAS, value: Web", "A, value: 192.0.2.1", "", ""},
+		"a DNS name loses its mail":        {"MX, value: 10 mail", "TXT, value: y", "the DNS name www loses its last MX record", ""},
+		"a DNS name loses a text":          {", {name: www, type: TXT, value: x}", "", "", ""},
+		"a DNS name leads nowhere":         {"value: Web", "value: wbe", `the DNS name www points to the app wbe, .*did you mean web\?`, ""},
 		"a fallback is misspelt":           {"db: {", "db: {fallback: wbe, ", `db: app wbe has no backends.*did you mean web\?`, ""},
 		"the app of a backend is misspelt": {"  db-1:", "  new: {app: wbe, region: eu, addr: 192.0.2.4:80}\n  db-1:", `the app "wbe" is new, .* "web": is one name misspelt\?`, "app wbe is now open at the default listener.*"},
 		"an app with a number is no typo":  {"  db-1:", "  new: {app: web2, region: eu, addr: 192.0.2.4:80}\n  db-1:", "", "app web2 is now open at the default listener.*"},
@@ -76,6 +89,22 @@ func TestCompare(t *testing.T) {
 		if !matches(c.warning, r.Warnings) || !matches(c.notes, r.Notes) {
 			t.Errorf("%s: got %q and %q, want %q and %q", name, r.Warnings, r.Notes, c.warning, c.notes)
 		}
+	}
+}
+
+// TestManyChangedServices: apply compares while it blocks other writers, so the work must not grow with the square of a file.
+func TestManyChangedServices(t *testing.T) {
+	allocations := func(services int) float64 {
+		var file strings.Builder
+		for i := range services {
+			fmt.Fprintf(&file, "  s%d: {http: true, sni: s%[1]d.old.example}\n", i)
+		}
+		text := "services:\n" + file.String()
+		change := effects.Change{Before: snapshotOf(t, text), After: snapshotOf(t, strings.ReplaceAll(text, ".old.", ".new."))}
+		return testing.AllocsPerRun(1, func() { effects.Compare(change, pop) })
+	}
+	if few, many := allocations(50), allocations(500); many > 15*few {
+		t.Errorf("%v allocations for 50 services, and %v for 500", few, many)
 	}
 }
 

@@ -1,12 +1,15 @@
 package effects
 
 import (
+	"cmp"
+	"net/netip"
 	"slices"
 	"strings"
 
 	"github.com/edgeproxy/edgeproxy/internal/listenaddr"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/warnings"
+	"github.com/edgeproxy/edgeproxy/proxy/access"
 )
 
 // place is where clients connect to reach an app.
@@ -88,25 +91,63 @@ func (c *comparison) compareListeners(app string) {
 
 // areTakenOver reports whether services have all these places after the change.
 func (c *comparison) areTakenOver(places []place) bool {
-	for app, isChanged := range c.changed {
-		if isChanged && len(c.after.Service(app).Listen) > 0 {
-			taken := c.after.places(app)
-			places = slices.DeleteFunc(slices.Clone(places), func(p place) bool { return !p.isDefault && slices.Contains(taken, p) })
+	if c.taken == nil {
+		c.taken = map[place]bool{}
+		for app, isChanged := range c.changed {
+			for _, p := range c.after.places(app) {
+				c.taken[p] = c.taken[p] || isChanged && !p.isDefault
+			}
 		}
 	}
-	return len(places) == 0
+	return !slices.ContainsFunc(places, func(p place) bool { return !c.taken[p] })
+}
+
+// compareCertificates warns if the certificate that clients get may now be missing or untrusted.
+func (c *comparison) compareCertificates(app string) {
+	switch old, now := c.Before.Service(app), c.After.Service(app); {
+	case old.Mode != mesh.TLSTerminate || now.Mode != mesh.TLSTerminate || old.Cert == now.Cert:
+	case now.Cert == mesh.SourceSelfSigned:
+		c.say(true, "app %s now has --cert %s, which no client trusts", app, now.Cert)
+	case now.Cert == "":
+		c.say(true, "app %s loses --cert %s, so its clients need a certificate in the cert_dir of each POP", app, old.Cert)
+	}
+}
+
+// recordKinds are the types of DNS records that lead clients somewhere. Those of one kind can replace each other.
+var recordKinds = map[string]string{"A": "address", "AAAA": "address", "ALIAS": "address", "CNAME": "address", "MX": "MX", "SRV": "SRV"}
+
+// compareRecords warns if a DNS name loses its last record of a kind.
+func (c *comparison) compareRecords() {
+	type use struct{ name, kind string }
+	done := map[use]bool{}
+	for _, r := range c.After.DNSRecords {
+		done[use{r.Name, recordKinds[r.Type]}] = true
+	}
+	for _, r := range c.Before.DNSRecords {
+		if u := (use{r.Name, recordKinds[r.Type]}); u.kind != "" && !done[u] {
+			done[u] = true
+			c.say(true, "the DNS name %s loses its last %s record", u.name, u.kind)
+		}
+	}
 }
 
 // compareRules reports the client rules that begin or end.
 func (c *comparison) compareRules() {
 	old, now := c.before.rules(), c.after.rules()
+	remaining := access.New(c.after.ClientRules, c.after.pop.Now)
 	for _, r := range c.before.ClientRules {
-		if key := ruleOf(r); old[key] && !now[key] {
-			if !r.Allow && r.Clients.Country == "" && r.Clients.Network.Bits() <= 0 {
-				c.say(true, "the rule that %s is gone, so that is open to all clients that no other rule denies", key)
-			} else {
-				c.say(false, "the rule that %s is gone", key)
-			}
+		key := ruleOf(r)
+		if !old[key] || now[key] {
+			continue
+		}
+		next := remaining.Find(cmp.Or(r.Clients.Network.Addr(), netip.IPv4Unspecified()), r.App, func(netip.Addr) string { return r.Clients.Country })
+		switch {
+		case !r.Allow && r.Clients.Country == "" && r.Clients.Network.Bits() <= 0:
+			c.say(true, "the rule that %s is gone, so that is open to all clients that no other rule denies", key)
+		case r.Allow && next != nil && !next.Allow && (next.Clients != r.Clients || next.App != r.App): // not if a denial replaces it
+			c.say(true, "the rule that %s is gone, so the rule that %s refuses these clients", key, ruleOf(*next))
+		default:
+			c.say(false, "the rule that %s is gone", key)
 		}
 	}
 	for _, r := range c.after.ClientRules {

@@ -80,10 +80,8 @@ func (s *state) mistakes(apps []string) (all []mistake) {
 	for _, r := range s.ClientRules {
 		s.checkRule(r, add)
 	}
-	for _, r := range s.DNSRecords {
-		if r.Type == "ALIAS" && !warnings.HasApp(s.Snapshot, r.Value) {
-			add(r.Value, "the DNS name %s points to the app %s, which does not exist", r.Name, r.Value)
-		}
+	for _, r := range warnings.DanglingAliases(s.Snapshot) {
+		add(r.Value, "the DNS name %s points to the app %s, which does not exist", r.Name, r.Value)
 	}
 	return all
 }
@@ -171,8 +169,8 @@ func (c *comparison) compareLimits(app string) {
 			return
 		}
 		var ids []string
-		for b := range c.After.All() {
-			if (b.App == app || !c.after.apps[b.App].hasService && c.After.NamedBy[b.App] == app) && !b.Deleted && of(b) != to {
+		for _, b := range c.limitedBy(app) {
+			if of(b) != to {
 				ids = append(ids, b.ID)
 			}
 		}
@@ -183,4 +181,17 @@ func (c *comparison) compareLimits(app string) {
 	}
 	check("--hard", old.HardLimit, now.HardLimit, func(b *mesh.Backend) int64 { return b.HardLimit })
 	check("--soft", old.SoftLimit, now.SoftLimit, func(b *mesh.Backend) int64 { return b.SoftLimit })
+}
+
+// limitedBy returns the backends for which the service of an app has the default limits.
+func (c *comparison) limitedBy(app string) []*mesh.Backend {
+	if c.limits == nil {
+		c.limits = map[string][]*mesh.Backend{}
+		for b := range c.After.All() {
+			if s, ok := c.After.BackendService(b.App); ok && !b.Deleted {
+				c.limits[s.App] = append(c.limits[s.App], b)
+			}
+		}
+	}
+	return c.limits[app]
 }

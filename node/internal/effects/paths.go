@@ -15,6 +15,8 @@ import (
 type outcome struct {
 	guard    routes.Guard
 	limited  bool   // by a rate limit
+	target   string // the other app that a route sends them to
+	unrouted bool   // no route sends them anywhere or answers them
 	failure  string // why they are not served; "" if they are
 	remedy   string // for the failure
 	fallback string // the app that serves them, if only the fallback can
@@ -99,6 +101,10 @@ func hasHost(s *mesh.Service, p routes.Place) bool {
 // outcome follows a request through the steps of the proxy.
 func (s *state) outcome(site *mesh.Service, d routes.Decision) outcome {
 	o, target, ruleApp := outcome{guard: d.Guard(), limited: len(d.Limits) > 0}, s.Service(cmp.Or(d.To, site.App)), site.App
+	if d.To != site.App {
+		o.target = d.To
+	}
+	o.unrouted = d.To == "" && d.Redirect == "" && d.Status == 0
 	if len(site.Listen) == 0 && s.pop.Listener.App != site.App { // a default listener for several apps
 		if ruleApp = ""; len(s.atDefault) > 1 {
 			target.SendTo, target.Fallback = nil, ""
@@ -168,6 +174,9 @@ func differences(from, to outcome) (all []effect) {
 		all = append(all, effect{false, "clients of ", " are not served while " + to.caveat})
 	case to.failure == "" && (from.failure != "" || to.fallback != from.fallback || to.caveat != from.caveat):
 		all = append(all, effect{false, "clients of ", " are served now"})
+	}
+	if from.target != "" && to.unrouted {
+		all = append(all, effect{true, "clients of ", " no longer reach app " + from.target + ": no route leads there"})
 	}
 	if from.limited && !to.limited {
 		all = append(all, effect{false, "", " has no rate limit now"})

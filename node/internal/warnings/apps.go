@@ -164,18 +164,29 @@ func nameServers(v *view) (all []api.Warning) {
 }
 
 func aliasesWithoutApp(v *view) (all []api.Warning) {
-	for _, r := range v.snap.DNSRecords {
-		if r.Type == "ALIAS" && !HasApp(v.snap, r.Value) {
-			all = append(all, api.Warning{Subject: r.Name, Text: fmt.Sprintf("the DNS name %s points to the app %s, which does not exist; add the app, or remove the record", r.Name, r.Value)})
-		}
+	for _, r := range DanglingAliases(v.snap) {
+		text := fmt.Sprintf("the DNS name %s points to the app %s, which does not exist; add the app, or remove the record", r.Name, r.Value)
+		all = append(all, api.Warning{Subject: r.Name, Text: text})
 	}
 	return all
 }
 
-// HasApp reports whether there is an app of that name, in any letter case, as in DNS.
-func HasApp(snap *mesh.Snapshot, app string) bool {
-	return slices.ContainsFunc(snap.Services, func(s mesh.Service) bool { return strings.EqualFold(s.App, app) }) ||
-		slices.ContainsFunc(snap.Backends, func(b mesh.Backend) bool { return !b.Deleted && strings.EqualFold(b.App, app) })
+// DanglingAliases returns the ALIAS records whose app does not exist in any letter case.
+func DanglingAliases(snap *mesh.Snapshot) []mesh.DNSRecord {
+	aliases := slices.DeleteFunc(slices.Clone(snap.DNSRecords), func(r mesh.DNSRecord) bool { return r.Type != "ALIAS" })
+	if len(aliases) == 0 {
+		return nil
+	}
+	exists := map[string]bool{}
+	for i := range snap.Services {
+		exists[strings.ToLower(snap.Services[i].App)] = true
+	}
+	for i := range snap.Backends {
+		if b := &snap.Backends[i]; !b.Deleted {
+			exists[strings.ToLower(b.App)] = true
+		}
+	}
+	return slices.DeleteFunc(aliases, func(r mesh.DNSRecord) bool { return exists[strings.ToLower(r.Value)] })
 }
 
 func invalidRows(v *view) []api.Warning {
