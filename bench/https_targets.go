@@ -90,16 +90,19 @@ func (t *target) addServiceTwin(l layer, bin string, flags ...string) {
 		if out, err := add.CombinedOutput(); err != nil {
 			return nil, fmt.Errorf("%s: %w: %s", add, err, out)
 		}
-		if t.name == edgeproxyRoutes && l == layerHTTPS {
-			return serve, addRoutes(filepath.Join(dir, "routing.db"))
+		if (t.name == edgeproxyRoutes || t.name == edgeproxyLimit) && l == layerHTTPS {
+			return serve, addRoutes(filepath.Join(dir, "routing.db"), t.name == edgeproxyLimit)
 		}
 		return serve, nil
 	})
 }
 
-// addRoutes gives the service 200 routes. The page of the measures matches one that sets a header and a limit.
-func addRoutes(path string) error {
+// addRoutes gives the service 200 routes. The page of the measures matches one that sets a header and a body limit.
+func addRoutes(path string, rateLimit bool) error {
 	text := `/ max_body=10MB response_header="Strict-Transport-Security: max-age=31536000"`
+	if rateLimit {
+		text += " rate_limit=1000000/1s"
+	}
 	for i := range 199 {
 		text += fmt.Sprintf("\n/path-%d status=404", i)
 	}

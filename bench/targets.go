@@ -26,6 +26,7 @@ const (
 	edgeproxyGoroutine = "edgeproxy-goroutine" // the same binary with two goroutines per connection
 	edgeproxyWebsite   = "edgeproxy-website"   // for HTTPS, its service has --website
 	edgeproxyRoutes    = "edgeproxy-routes"    // for HTTPS, its service has 200 routes
+	edgeproxyLimit     = "edgeproxy-limit"     // as edgeproxy-routes, and the page has a rate limit
 	edgeproxyBefore    = "edgeproxy-before"    // the binary of -before
 	haproxy            = "haproxy"
 	nginx              = "nginx"
@@ -86,7 +87,7 @@ func findTargets(ctx context.Context, cfg config, dir string) ([]*target, error)
 		t := &target{name: name, twins: make(map[layer]*target)}
 		var err error
 		switch name {
-		case edgeproxy, edgeproxyWebsite, edgeproxyRoutes:
+		case edgeproxy, edgeproxyWebsite, edgeproxyRoutes, edgeproxyLimit:
 			err = t.useEdgeproxy(ctx, cfg.edgeproxy, dir, "auto")
 		case edgeproxyGoroutine:
 			err = t.useEdgeproxy(ctx, cfg.edgeproxy, dir, "goroutine")
@@ -100,7 +101,8 @@ func findTargets(ctx context.Context, cfg config, dir string) ([]*target, error)
 			err = t.useCaddy(ctx)
 		case direct:
 		default:
-			err = fmt.Errorf("unknown target %q; there are %s, %s, %s and %s", name, strings.Join(defaultTargets, ", "), edgeproxyWebsite, edgeproxyRoutes, direct)
+			others := []string{edgeproxyWebsite, edgeproxyRoutes, edgeproxyLimit, direct}
+			err = fmt.Errorf("unknown target %q; there are %s", name, strings.Join(slices.Concat(defaultTargets, others), ", "))
 		}
 		if errors.Is(err, exec.ErrNotFound) && len(cfg.targets) == 0 {
 			fmt.Fprintf(os.Stderr, "%s left out: %v\n", name, err)
