@@ -5,8 +5,9 @@
 //	go run ./bench/cost mesh                          # meshes of 3, 10 and 40 POPs
 //	go run ./bench/cost table                         # 100 and 100,000 backends; 100,000 client rules
 //	go run ./bench/cost -edgeproxy ./older mesh       # any binary
+//	go run ./bench/cost -before ./older mesh          # both, and the ratio of each figure
 //
-// Each takes less than two minutes. The POPs are processes of the binary. They run in a network namespace of
+// Each takes two or three minutes. The POPs are processes of the binary. They run in a network namespace of
 // their own, so that its loopback interface counts only their traffic.
 package main
 
@@ -37,6 +38,7 @@ const maxPOPs = 200
 type config struct {
 	measure   string // "mesh" or "table"
 	edgeproxy string // path of the binary
+	before    string // path of a binary to compare it with, or ""
 	pops      []int  // sizes of the meshes
 	rows      int    // of the large tables
 	window    time.Duration
@@ -71,10 +73,22 @@ func run(ctx context.Context, args []string) error {
 	measure := measureMeshes
 	if cfg.measure == "table" {
 		measure = measureTables
+		if err := errors.Join(startServer(serverPort, false), startServer(probePort, true)); err != nil {
+			return err
+		}
 	}
 	r, err := measure(ctx, cfg)
 	if err != nil {
 		return err
+	}
+	if cfg.before != "" {
+		progress("the same with %s", cfg.before)
+		cfg.edgeproxy, cfg.dir = cfg.before, filepath.Join(cfg.dir, "before")
+		before, err := measure(ctx, cfg)
+		if err != nil {
+			return err
+		}
+		r.compareWith(before)
 	}
 	if cfg.json {
 		return figures.WriteJSON(os.Stdout, r.values)
@@ -85,6 +99,7 @@ func run(ctx context.Context, args []string) error {
 func parseFlags(args []string) (cfg config, err error) {
 	flags := flag.NewFlagSet("cost [flags] mesh|table", flag.ContinueOnError)
 	flags.StringVar(&cfg.edgeproxy, "edgeproxy", "", "path of a built edgeproxy (default: build ./cmd/edgeproxy)")
+	flags.StringVar(&cfg.before, "before", "", "path of another built edgeproxy to measure afterwards, for ratios")
 	pops := flags.String("pops", "3,10,40", "sizes of the meshes, comma-separated")
 	flags.IntVar(&cfg.rows, "rows", 100_000, "backends, and client rules, in the large tables")
 	flags.DurationVar(&cfg.window, "window", 5*time.Second, "length of one measurement")
@@ -141,15 +156,34 @@ type report struct {
 	values  figures.Values
 }
 
+// ratioPrefix begins the name of a case whose values are ratios to the earlier binary.
+const ratioPrefix = "/ before: "
+
+// compareWith adds a case for each one that r has, with the ratios of its medians to those of before.
+func (r *report) compareWith(before report) {
+	for _, name := range before.cases {
+		r.cases = append(r.cases, ratioPrefix+name)
+		for _, f := range r.figures {
+			own, _ := r.values.Summary(f.Key, name)
+			if other, ok := before.values.Summary(f.Key, name); ok && other.Median > 0 {
+				r.values.Add(f.Key, ratioPrefix+name, own.Median/other.Median)
+			}
+		}
+	}
+}
+
 // lines returns the cells of the table: the median of each figure in each case.
 func (r report) lines() [][]string {
 	lines := [][]string{append([]string{"", ""}, r.cases...)}
 	for _, f := range r.figures {
 		line := []string{f.Title, f.Unit}
 		for _, name := range r.cases {
-			cell := ""
+			cell, digits := "", f.Digits
+			if strings.HasPrefix(name, ratioPrefix) {
+				digits = 2
+			}
 			if s, ok := r.values.Summary(f.Key, name); ok {
-				cell = strconv.FormatFloat(s.Median, 'f', f.Digits, 64)
+				cell = strconv.FormatFloat(s.Median, 'f', digits, 64)
 			}
 			line = append(line, cell)
 		}

@@ -17,6 +17,7 @@ import (
 
 const (
 	changesPerSecond = 50
+	singlesPerSecond = 2
 	fanoutLimit      = 32               // the default; a larger mesh closes most streams of its start
 	idleAfter        = 6 * time.Second  // a POP ticks less often 5 s after its last work
 	neighboursAfter  = 32 * time.Second // streams that are not needed end after 30 s
@@ -26,7 +27,11 @@ var meshFigures = []figures.Figure{
 	{Key: "idle.cpu", Title: "idle POP: CPU", Unit: "% of a core", Digits: 2},
 	{Key: "idle.sockets", Title: "  sockets", Digits: 1},
 	{Key: "idle.bytes", Title: "  sent", Unit: "B/s"},
-	{Key: "change.p50", Title: "change in force everywhere: p50", Unit: "ms"},
+	{Key: "single.p50", Title: "a single change acts everywhere: p50", Unit: "ms"},
+	{Key: "writer.p50", Title: "50 a second at one POP: p50", Unit: "ms"},
+	{Key: "writer.p99", Title: "  p99", Unit: "ms"},
+	{Key: "writer.cpu", Title: "  CPU of a POP", Unit: "% of a core", Digits: 2},
+	{Key: "change.p50", Title: "50 a second at the POPs in turn: p50", Unit: "ms"},
 	{Key: "change.p99", Title: "  p99", Unit: "ms"},
 	{Key: "change.cpu", Title: "  CPU of a POP", Unit: "% of a core", Digits: 2},
 }
@@ -64,8 +69,23 @@ func measureMesh(ctx context.Context, cfg config, network, pops int, record reco
 	if err := m.measureIdle(ctx, cfg.window, record); err != nil {
 		return err
 	}
-	progress("%d POPs: %d changes a second", pops, changesPerSecond)
-	return m.measureChanges(ctx, cfg.window, record)
+	weight := firstWeight
+	for _, w := range []workload{{"single", singlesPerSecond, pops}, {"writer", changesPerSecond, 1}, {"change", changesPerSecond, pops}} {
+		progress("%d POPs: %d changes a second at %d of them", pops, w.perSecond, w.writers)
+		c := &changes{all: make([]change, max(1, int(cfg.window.Seconds()*float64(w.perSecond)))), firstWeight: weight}
+		if err := m.measureChanges(ctx, w, c, record); err != nil {
+			return err
+		}
+		weight += len(c.all)
+	}
+	return nil
+}
+
+// workload says how often changes are made, and at how many POPs in turn.
+type workload struct {
+	key       string // prefix of its figures
+	perSecond int
+	writers   int
 }
 
 func (m mesh) measureIdle(ctx context.Context, window time.Duration, record recorder) error {
@@ -84,11 +104,11 @@ func (m mesh) measureIdle(ctx context.Context, window time.Duration, record reco
 	return err
 }
 
-// measureChanges changes weights at the POPs in turn, and watches when each change is in force at the last POP.
-func (m mesh) measureChanges(ctx context.Context, window time.Duration, record recorder) error {
-	ctx, cancel := context.WithTimeout(ctx, window+time.Minute)
+// measureChanges makes the changes, and watches when each one is in force at the last POP.
+func (m mesh) measureChanges(ctx context.Context, w workload, c *changes, record recorder) error {
+	interval := time.Second / time.Duration(w.perSecond)
+	ctx, cancel := context.WithTimeout(ctx, time.Duration(len(c.all))*interval+time.Minute)
 	defer cancel()
-	c := &changes{all: make([]change, int(window.Seconds()*changesPerSecond))}
 	g, ctx := errgroup.WithContext(ctx)
 	var watching sync.WaitGroup
 	for _, p := range m {
@@ -99,22 +119,24 @@ func (m mesh) measureChanges(ctx context.Context, window time.Duration, record r
 	cpu, err := m.cpuPercent(func() error {
 		began := time.Now()
 		for i := range c.all {
-			if pause(ctx, time.Until(began.Add(time.Duration(i)*time.Second/changesPerSecond))) != nil {
+			if pause(ctx, time.Until(began.Add(time.Duration(i)*interval))) != nil {
 				break
 			}
-			g.Go(func() error { return c.make(ctx, m[i%len(m)], i) })
+			g.Go(func() error { return c.make(ctx, m[i%w.writers], i) })
 		}
 		return g.Wait()
 	})
 	delays := c.sortedDelays()
-	record("change.p50", milliseconds(delays[len(delays)/2]))
-	record("change.p99", milliseconds(delays[len(delays)*99/100]))
-	record("change.cpu", cpu)
+	record(w.key+".p50", milliseconds(delays[len(delays)/2]))
+	record(w.key+".p99", milliseconds(delays[len(delays)*99/100]))
+	record(w.key+".cpu", cpu)
 	return err
 }
 
 // changes are the changes of one measurement. Number i gives backend i % fewBackends the weight firstWeight + i.
 type changes struct {
+	firstWeight int
+
 	mu  sync.Mutex
 	all []change
 }
@@ -130,7 +152,7 @@ func (c *changes) make(ctx context.Context, p *pop, i int) error {
 	c.mu.Lock()
 	c.all[i].requested = time.Now()
 	c.mu.Unlock()
-	_, err := p.api.UpdateBackend(ctx, fmt.Sprintf("b-%d", i%fewBackends), api.Patch{Weight: new(int64(firstWeight + i))})
+	_, err := p.api.UpdateBackend(ctx, fmt.Sprintf("b-%d", i%fewBackends), api.Patch{Weight: new(int64(c.firstWeight + i))})
 	return err
 }
 
@@ -150,7 +172,7 @@ func (c *changes) watch(ctx context.Context, p *pop, onReady func()) error {
 		}
 		var state api.BackendState
 		err := json.Unmarshal(e.State, &state)
-		if c.note(int(state.Weight-firstWeight), seen); len(seen) == len(c.all) {
+		if c.note(int(state.Weight)-c.firstWeight, seen); len(seen) == len(c.all) {
 			cancel()
 		}
 		return err

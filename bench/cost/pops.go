@@ -97,7 +97,7 @@ func startPOP(ctx context.Context, cfg config, ip string, settings ...string) (*
 	if p.api, err = api.Dial(p.addr(apiPort), apiToken); err != nil {
 		return nil, err
 	}
-	if err := os.Mkdir(dir, 0o700); err != nil {
+	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, err
 	}
 	if p.Process, err = child.Start("the POP at "+ip, cmd, filepath.Join(dir, "log")); err != nil {

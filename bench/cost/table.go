@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/bench/internal/figures"
 	"golang.org/x/sync/errgroup"
 )
@@ -19,8 +20,9 @@ import (
 const (
 	clients      = 16
 	messageSize  = 64
-	rateRounds   = 5                      // share one window
-	changeRounds = 4                      // of probeChanges
+	rateRounds   = 5 // share one window
+	changeRounds = 4 // of probeChanges
+	apiChanges   = 10
 	changePause  = 700 * time.Millisecond // so that a change does not wait for the one before
 	settleTime   = 5 * time.Second        // for what follows a large write: records, snapshot, checkpoint
 )
@@ -33,6 +35,7 @@ var tableFigures = []figures.Figure{
 	{Key: "change.update", Title: "a change of a backend acts", Unit: "ms"},
 	{Key: "change.insert", Title: "  a new or deleted backend", Unit: "ms"},
 	{Key: "change.longest", Title: "  the longest of all", Unit: "ms"},
+	{Key: "api.cpu", Title: "CPU of a change by the API", Unit: "ms"},
 }
 
 // insertRules adds ?1 client rules that apply to no client of the benchmark.
@@ -64,9 +67,6 @@ func (c tableCase) record(key string, v float64) { c.values.Add(key, c.name, v) 
 func measureTables(ctx context.Context, cfg config) (r report, err error) {
 	r = report{figures: tableFigures, values: figures.Values{},
 		cases: []string{fmt.Sprint(fewBackends, " backends"), fmt.Sprint(cfg.rows), fmt.Sprint(cfg.rows, " rules")}}
-	if err := errors.Join(startServer(serverPort, false), startServer(probePort, true)); err != nil {
-		return r, err
-	}
 	few, many := tableCase{name: r.cases[0], values: r.values}, tableCase{name: r.cases[1], values: r.values}
 	few.mesh, err = startMesh(ctx, cfg, 1, 2, fewBackends)
 	defer few.mesh.stop()
@@ -102,6 +102,9 @@ func measureBackends(ctx context.Context, cfg config, few, many tableCase) (err 
 	many.record("rate.ratio", figures.Ratio(many.values["rate"][many.name], few.values["rate"][few.name]))
 	progress("%d backends: changes", cfg.rows)
 	if err := many.measureChanges(ctx); err != nil {
+		return err
+	}
+	if err := errors.Join(few.measureAPI(ctx), many.measureAPI(ctx)); err != nil {
 		return err
 	}
 	progress("%d backends: idle", cfg.rows)
@@ -168,6 +171,21 @@ func (c tableCase) measureChanges(ctx context.Context) error {
 		}
 		return nil
 	})
+}
+
+// measureAPI measures the mean CPU time that the POP at which a backend is changed spends on the change.
+func (c tableCase) measureAPI(ctx context.Context) error {
+	before := c.mesh[:1].cpuTime()
+	for i := range apiChanges {
+		if _, err := c.mesh[0].api.UpdateBackend(ctx, "b-1", api.Patch{Weight: new(int64(firstWeight + i))}); err != nil {
+			return err
+		}
+		if err := pause(ctx, changePause); err != nil {
+			return err
+		}
+	}
+	c.record("api.cpu", milliseconds(c.mesh[:1].cpuTime()-before)/apiChanges)
+	return nil
 }
 
 // awaitProbe waits until a client reaches the probe, or another backend if up is false.
