@@ -17,7 +17,8 @@ const maxColumns = 64
 // Apply merges a delta from a peer and advances the heads over its ranges. An Atomic delta
 // takes one transaction. Otherwise each takes about 10 ms, and the last one contains the heads.
 // Apply first makes records of local changes, so that a later local write does not lose to an
-// earlier remote one. Changes with timestamps too far ahead go to the quarantine.
+// earlier remote one. Changes with timestamps too far ahead go to the quarantine. If peer
+// is "", the delta is from several peers, and the quarantine names the POP that made a change.
 func (s *Store) Apply(ctx context.Context, peer string, d crdt.Delta) (a crdt.Applied, err error) {
 	if err := s.makeAllRecords(ctx); err != nil {
 		return a, err

@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/edgeproxy/edgeproxy/internal/wakeup"
 	"golang.org/x/sys/unix"
@@ -84,6 +85,9 @@ func (w *fileWatcher) watchFiles() error {
 	return errors.Join(err, failed)
 }
 
+// noticePause lets the kernel merge its events: a commit writes to the log twice for each page.
+const noticePause = time.Millisecond
+
 func (w *fileWatcher) run(out chan<- struct{}) {
 	defer close(out)
 	events := make([]byte, 4096)
@@ -98,6 +102,7 @@ func (w *fileWatcher) run(out chan<- struct{}) {
 		}
 		if wrote || moved {
 			wakeup.Send(out)
+			time.Sleep(noticePause)
 		}
 		if over {
 			return

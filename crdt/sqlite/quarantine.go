@@ -1,6 +1,7 @@
 package sqlite
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"fmt"
@@ -67,7 +68,8 @@ func (b *batch) quarantine(records []crdt.Record, peer string) error {
 		if err := b.addOwners(owners); err != nil {
 			return err
 		}
-		if err := b.c.exec(b.ctx, "INSERT INTO crdt_quarantine (tbl, pk, rec, peer) VALUES (?, ?, ?, ?)", tbl, []byte(rec.PK), b.encode(rec, stamps), peer); err != nil {
+		newest, _ := newestStamp(rec)
+		if err := b.c.exec(b.ctx, "INSERT INTO crdt_quarantine (tbl, pk, rec, peer) VALUES (?, ?, ?, ?)", tbl, []byte(rec.PK), b.encode(rec, stamps), cmp.Or(peer, newest.Origin.Node)); err != nil {
 			return err
 		}
 		b.quarantined++

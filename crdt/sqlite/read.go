@@ -73,12 +73,12 @@ func (s *Store) readLocked(ctx context.Context, since Moment) (img *Image, err e
 		if !changed.unknown {
 			img.Changed = append([]string{}, changed.ids...)
 		}
-		for _, part := range img.tables() {
+		for i, part := range img.tables() {
 			add := func(row []any) { *part.rows = append(*part.rows, row) }
 			if !changed.unknown && isOfBackends(part.table.Name) {
 				err = s.eachChangedRowLocked(ctx, part.table, changed.ids, add)
-			} else if part.rows == &img.ClientRules && since.rules != nil && !changed.unknown && !changed.rules {
-				img.ClientRules = *since.rules
+			} else if changed.spares(part.table) {
+				*part.rows = *since.rest.tables()[i].rows
 			} else {
 				err = s.eachRowLocked(ctx, part.table, add, "")
 			}
@@ -91,9 +91,9 @@ func (s *Store) readLocked(ctx context.Context, since Moment) (img *Image, err e
 	if err != nil {
 		return nil, err
 	}
-	if len(img.ClientRules) >= minReusedRules {
-		img.At.rules = new(img.ClientRules)
-	}
+	rest := *img
+	rest.Backends, rest.BackendOptions, rest.BackendPops, rest.Registrations = nil, nil, nil, nil
+	img.At.rest = &rest
 	return img, nil
 }
 

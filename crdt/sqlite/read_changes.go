@@ -24,29 +24,26 @@ func isOfBackends(table string) bool {
 // reading the whole tables is faster.
 const maxChangedBackends = 10_000
 
-// minReusedRules is the number of client rules from which they are read only if they have changed.
-const minReusedRules = 100
-
 // Moment identifies a state of the tables that was read. The zero value stands for none.
 type Moment struct {
 	opening uint64 // number of the file's opening
 	nonce   string // of the replica, which is new after a restore and after each attachment
 	version int64  // of the replica, increased by each transaction that changes records
 	schema  int64
-	rules   *[][]any // the rows of client_rules if the next read can reuse them, or nil
+	rest    *Image // has the tables that are not about backends, for the next read to reuse
 }
 
 // changedBackends are the backends that a transaction changed.
 type changedBackends struct {
 	ids     []string
-	rules   bool // it changed client rules, too
-	unknown bool // it may have changed anything
+	tables  []string // the other tables that it changed
+	unknown bool     // it may have changed anything
 }
 
-// add adds the backend to which the row with this key belongs, or notes a client rule.
+// add adds the backend to which the row with this key belongs, or notes its table.
 func (c *changedBackends) add(key crdt.Key) {
 	if !isOfBackends(key.Table) {
-		c.rules = c.rules || key.Table == ClientRules.Name
+		c.addTable(key.Table)
 		return
 	}
 	id, err := rawPrimaryKey(key)
@@ -58,8 +55,22 @@ func (c *changedBackends) add(key crdt.Key) {
 	c.ids = append(c.ids, text)
 }
 
+func (c *changedBackends) addTable(name string) {
+	if !slices.Contains(c.tables, name) {
+		c.tables = append(c.tables, name)
+	}
+}
+
+// spares reports whether a table is known to be unchanged.
+func (c *changedBackends) spares(t Table) bool {
+	return !c.unknown && !slices.Contains(c.tables, t.Name)
+}
+
 func (c *changedBackends) merge(other changedBackends) {
-	c.ids, c.rules = append(c.ids, other.ids...), c.rules || other.rules
+	c.ids = append(c.ids, other.ids...)
+	for _, name := range other.tables {
+		c.addTable(name)
+	}
 	c.unknown = c.unknown || other.unknown || len(c.ids) > maxChangedBackends
 }
 
@@ -116,7 +127,7 @@ func (l *commitLog) between(from, to int64) (changed changedBackends) {
 // ReadChanges is Read for a caller that has read the tables before, at the moment since. If the
 // changes since then are known and few, the image has a list in Changed, and in the tables
 // backends, backend_options, backend_pops and registrations only the rows with these ids. The
-// other tables are complete. Many client rules that have not changed are the same slice as before, so the
+// other tables are complete. Those that have not changed are the same slice as before, so the
 // caller must not change them. The triggers do not capture rows whose id is NULL, so changes of
 // these may show only in the next complete image.
 func (s *Store) ReadChanges(ctx context.Context, since Moment) (*Image, error) {
@@ -151,7 +162,7 @@ func (s *Store) momentLocked(ctx context.Context) Moment {
 // reader's transaction. Their ids are sorted.
 func (s *Store) changedLocked(ctx context.Context, since, now Moment) changedBackends {
 	version := now.version
-	now.version, now.rules = since.version, since.rules
+	now.version, now.rest = since.version, since.rest
 	if since.nonce == "" || since != now || now.schema != s.commits.intact.Load() {
 		return changedBackends{unknown: true} // without the triggers, changes by other programs are not noted
 	}

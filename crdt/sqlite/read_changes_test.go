@@ -78,7 +78,7 @@ func TestReadChanges(t *testing.T) {
 		for range rapid.IntRange(1, 25).Draw(r, "steps") {
 			a, b, n := id.Draw(r, "id"), id.Draw(r, "other"), rapid.IntRange(0, 9).Draw(r, "number")
 			statement := ""
-			switch rapid.IntRange(0, 14).Draw(r, "what") {
+			switch rapid.IntRange(0, 17).Draw(r, "what") {
 			case 0, 1:
 				statement = fmt.Sprintf("INSERT OR REPLACE INTO backends (id, port) VALUES (%s, %d)", a, n)
 			case 2:
@@ -121,6 +121,12 @@ func TestReadChanges(t *testing.T) {
 				}
 			case 14:
 				must(p.Check(t.Context()))
+			case 15:
+				statement = fmt.Sprintf("INSERT OR REPLACE INTO options (id, value) VALUES (%s, '%d')", a, n)
+			case 16:
+				statement = fmt.Sprintf("DELETE FROM options WHERE id IS %s", a)
+			case 17:
+				execute(r, q.path, fmt.Sprintf("INSERT OR REPLACE INTO options (id, value) VALUES ('b', '%d')", n))
 			}
 			if statement != "" {
 				execute(r, p.path, statement)
@@ -134,7 +140,11 @@ func TestReadChanges(t *testing.T) {
 			img := must(p.ReadChanges(t.Context(), f.at))
 			f.follow(img)
 			checksum.Update(img)
-			want := backendRows(must(p.Read(t.Context())))
+			all := must(p.Read(t.Context()))
+			if !SameRows(img.Options, all.Options) {
+				r.Fatalf("options: by its changes\n%v\nby all rows\n%v", img.Options, all.Options)
+			}
+			want := backendRows(all)
 			for table := range want {
 				if got := f.rows[table]; !maps.EqualFunc(got, want[table], func(a, b []any) bool { return SameRows([][]any{a}, [][]any{b}) }) {
 					r.Fatalf("%s: by its changes\n%v\nby all rows\n%v", table, got, want[table])
@@ -153,7 +163,7 @@ func TestReadChanges(t *testing.T) {
 	}
 }
 
-// TestReadChangesReusesRules: many client rules are read again only after a change of one, by
+// TestReadChangesReusesRules: client rules are read again only after a change of one, by
 // another program or another POP.
 func TestReadChangesReusesRules(t *testing.T) {
 	p, q := newPop(t, newPath(t), "sa"), newPop(t, newPath(t), "us")

@@ -73,10 +73,12 @@ type Store struct {
 	telemetry        storedTelemetry // content of the telemetry tables in the file
 	lostLog          string          // the unreadable part of the log when the store was opened
 
-	commits    commitLog                // for ReadChanges
-	logWarning atomic.Value             // result of LogWarning
-	tableNames atomic.Pointer[[]string] // result of Tables
-	lastDigest atomic.Pointer[Digest]   // result of Digest; nil: not known yet
+	commits commitLog // for ReadChanges
+
+	committedAt atomic.Pointer[time.Time]
+	logWarning  atomic.Value             // result of LogWarning
+	tableNames  atomic.Pointer[[]string] // result of Tables
+	lastDigest  atomic.Pointer[Digest]   // result of Digest; nil: not known yet
 
 	writeMu    sync.Mutex // locked after mu if both are needed
 	writer     *conn      // nil if reader is

@@ -202,6 +202,7 @@ func (s *Store) writeTelemetryLocked(ctx context.Context, want map[telemetryKey]
 	if err != nil || !wrote {
 		return err
 	}
+	s.committedAt.Store(new(time.Now()))
 	s.scheduleCheckpointLocked(now)
 	return s.skipOwnCommitLocked(ctx, readerVersion, writerVersion)
 }

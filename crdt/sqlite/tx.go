@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 )
 
 // Tx is a write transaction. After a failed statement, all later ones and Write fail too. SQLite may
@@ -116,10 +117,20 @@ func (s *Store) writeLocked(ctx context.Context, fn func(tx *Tx) error) error {
 	if err != nil {
 		return s.explain("write", err)
 	}
+	s.committedAt.Store(new(time.Now()))
 	if now, err := identify(s.path); err != nil || !now.sameFile(s.writerFile) {
 		return fmt.Errorf("cannot write %s: %w: the file was moved away during the write; try again", s.path, ErrVanished)
 	}
 	return nil
+}
+
+// CommittedAt returns when this store last committed a transaction, or the zero time. Writers take turns,
+// so what other programs began to write before that time is visible or undone.
+func (s *Store) CommittedAt() time.Time {
+	if at := s.committedAt.Load(); at != nil {
+		return *at
+	}
+	return time.Time{}
 }
 
 // inTransaction runs fn between BEGIN IMMEDIATE and COMMIT.

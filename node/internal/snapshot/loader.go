@@ -78,8 +78,9 @@ type Loader struct {
 	reads     uint64
 	expired   map[string]bool // registered backends whose heartbeats have stopped
 	last      lastImage
-	rows      sqlite.Checksum // of the rows that the snapshot was made from
+	rows      sqlite.Checksum // of the rows that were read last
 
+	signalled      atomic.Bool   // the next read must publish a snapshot, even of the same rows
 	requests       atomic.Uint64 // calls of CatchUp
 	servedRequests uint64        // calls of CatchUp that the last read covers; guarded by mu
 }
@@ -96,25 +97,34 @@ func (l *Loader) SetReplication(r Replication) { l.replication = r }
 func (l *Loader) Refresh(ctx context.Context) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.refreshLocked(ctx)
+	return l.refreshLocked(ctx, true)
+}
+
+// refreshIfChanged is Refresh, but publishes nothing if the snapshot has the rows already and Signal was
+// not called. That is so after CatchUp.
+func (l *Loader) refreshIfChanged(ctx context.Context) error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.refreshLocked(ctx, l.signalled.Swap(false) || l.failure != nil)
 }
 
 // CatchUp is Refresh for callers that have just written. Concurrent callers share one read
 // if they all committed before it began.
 func (l *Loader) CatchUp(ctx context.Context) error {
 	ticket := l.requests.Add(1)
+	l.Written() // Run sends the change to the other POPs meanwhile
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.servedRequests >= ticket {
 		return nil
 	}
-	return l.refreshLocked(ctx)
+	return l.refreshLocked(ctx, true)
 }
 
-func (l *Loader) refreshLocked(ctx context.Context) error {
+func (l *Loader) refreshLocked(ctx context.Context, always bool) error {
 	requests := l.requests.Load()
-	img, snap, err := l.readLocked(ctx)
-	if err != nil {
+	img, snap, err := l.readLocked(ctx, always)
+	if err != nil || snap == nil {
 		return err
 	}
 	l.reads, l.servedRequests = l.reads+1, requests
@@ -194,11 +204,14 @@ func (l *Loader) Unexpire(id string) bool {
 	return true
 }
 
-// Signal makes Run read the tables soon. Call it when rows came from another POP, or when publish would
-// exclude other backends.
+// Signal makes Run publish a snapshot soon. Call it when publish would exclude other backends.
 func (l *Loader) Signal() {
+	l.signalled.Store(true)
 	wakeup.Send(l.wakeup)
 }
+
+// Written makes Run read the tables soon. Call it after a commit, such as of rows from another POP.
+func (l *Loader) Written() { wakeup.Send(l.wakeup) }
 
 // setFailure records why the snapshot may be out of date, or nil if it is current. It
 // returns true if it has just recovered.

@@ -112,6 +112,39 @@ func TestMissedChange(t *testing.T) {
 	}
 }
 
+func TestOneWriteGivesOneSnapshot(t *testing.T) {
+	store, err := sqlite.Open(t.Context(), filepath.Join(t.TempDir(), "routing.db"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer store.Close()
+	now := func() int64 { return time.Now().UnixMilli() }
+	if _, err := store.Replicate(t.Context(), sqlite.Replication{Life: sqlite.Life{Node: "sa"}, Save: func(sqlite.Life) error { return nil }, Now: now}); err != nil {
+		t.Fatal(err)
+	}
+	snapshots := 0
+	l := New(Config{}, store, func(u Update) *mesh.Snapshot { snapshots++; return u.Snapshot }, zerolog.Nop())
+	p := poller{loader: l, verifier: verifier{next: time.Now().Add(time.Hour)}}
+	write := func(port int) error {
+		return store.Write(t.Context(), func(tx *sqlite.Tx) error {
+			return tx.Put(sqlite.Backends, "sa-1", map[string]any{"app": "a", "region": "sa", "wg_ip": "10.0.0.1", "port": port})
+		})
+	}
+	for i, step := range []func() error{
+		func() error { return l.Refresh(t.Context()) },
+		func() error { return errors.Join(write(80), l.CatchUp(t.Context())) },
+		func() error { return write(81) },
+		func() error { l.Signal(); return nil },
+	} {
+		err := step()
+		_, foldErr := store.Fold(t.Context())
+		p.changed = true
+		if err := errors.Join(err, foldErr, p.poll(t.Context(), time.Now())); err != nil || snapshots != i+1 {
+			t.Fatalf("step %d: %d snapshots, want %d; %v", i, snapshots, i+1, err)
+		}
+	}
+}
+
 // TestCatchUpSharesReads: callers that have written while a slow read was running share the next one.
 func TestCatchUpSharesReads(t *testing.T) {
 	store, err := sqlite.Open(t.Context(), filepath.Join(t.TempDir(), "routing.db"))

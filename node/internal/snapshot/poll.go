@@ -43,6 +43,7 @@ func (l *Loader) Run(ctx context.Context, reload time.Duration) {
 			}
 		case now = <-timer.C:
 		}
+		committed := l.store.CommittedAt() // the poll sees all that was written before
 		l.loop.Begin()
 		l.polls.Begin(time.Now())
 		err := polling.poll(ctx, now)
@@ -55,7 +56,7 @@ func (l *Loader) Run(ctx context.Context, reload time.Duration) {
 			stop()
 			notices, stop = l.notices()
 		}
-		result := pollResult{failed: err != nil, pending: polling.changed || polling.localChanges, notices: notices != nil}
+		result := pollResult{failed: err != nil, pending: polling.changed || polling.localChanges, notices: notices != nil, committed: committed}
 		wait := schedule.onPolled(time.Now(), result)
 		if wait == idlePollInterval {
 			wait = ticks.Until(idlePollInterval)
@@ -133,7 +134,7 @@ func (p *poller) read(ctx context.Context, now time.Time) (err error) {
 		err = p.verifier.begin(ctx, p.changed)
 		p.changed = err != nil
 	case p.changed && (p.budget.allows(began) || p.loader.Err() != nil):
-		err = p.loader.Refresh(ctx)
+		err = p.loader.refreshIfChanged(ctx)
 		p.changed = err != nil
 		p.budget.spend(began, time.Now())
 	}

@@ -18,6 +18,7 @@ type lastImage struct {
 	expired  map[string]bool // the registered backends that it leaves out
 	orphaned map[string]string
 	rules    [][]any // the rows of client_rules
+	checksum uint64  // of all rows
 }
 
 // update returns the snapshot after the changes in img, or false if all rows must be read. It does not parse
@@ -53,12 +54,13 @@ func (l *Loader) forgetLast() {
 func (l *Loader) checksum() uint64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.rows.Sum()
+	return l.last.checksum
 }
 
 // readLocked reads the tables and makes a snapshot. If it can, it reads only the rows of backends
-// that have changed. The image may lack the backends.
-func (l *Loader) readLocked(ctx context.Context) (*sqlite.Image, *mesh.Snapshot, error) {
+// that have changed. The image may lack the backends. Unless always is set, the snapshot is nil if the
+// last one has the same rows.
+func (l *Loader) readLocked(ctx context.Context, always bool) (*sqlite.Image, *mesh.Snapshot, error) {
 	last, at := l.last, maps.Clone(l.positions)
 	maps.Copy(at, l.reported)
 	if !maps.Equal(last.expired, l.expired) {
@@ -69,14 +71,17 @@ func (l *Loader) readLocked(ctx context.Context) (*sqlite.Image, *mesh.Snapshot,
 		return nil, nil, err
 	}
 	if img.Changed != nil {
+		if l.rows.Update(img); !always && l.rows.Sum() == last.checksum {
+			l.last.at = img.At
+			return img, nil, nil
+		}
 		if snap, ok := last.update(img, at); ok {
 			orphaned := maps.Clone(last.orphaned)
 			for _, id := range img.Changed {
 				delete(orphaned, id)
 			}
 			maps.Copy(orphaned, orphanedRegistrations(img))
-			l.last = lastImage{at: img.At, snapshot: snap, expired: l.expired, orphaned: orphaned, rules: img.ClientRules}
-			l.rows.Update(img)
+			l.last = lastImage{at: img.At, snapshot: snap, expired: l.expired, orphaned: orphaned, rules: img.ClientRules, checksum: l.rows.Sum()}
 			return img, snap, nil
 		}
 		if img, err = l.store.Read(ctx); err != nil {
@@ -86,8 +91,9 @@ func (l *Loader) readLocked(ctx context.Context) (*sqlite.Image, *mesh.Snapshot,
 	rows := rowsOf(img)
 	rows.Expired = l.expired
 	snap := mesh.NewSnapshot(l.self, rows, at)
-	l.last = lastImage{at: img.At, snapshot: snap, expired: l.expired, orphaned: orphanedRegistrations(img), rules: img.ClientRules}
 	l.rows.Update(img)
+	l.last = lastImage{at: img.At, snapshot: snap, expired: l.expired, orphaned: orphanedRegistrations(img),
+		rules: img.ClientRules, checksum: l.rows.Sum()}
 	img.Backends = nil // the snapshot has them; 100,000 take 40 MB, which publishing needs too
 	return img, snap, nil
 }

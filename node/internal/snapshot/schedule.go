@@ -16,6 +16,13 @@ const (
 	activeWindow       = 100 * time.Millisecond
 )
 
+// A report that comes before the end of this POP's own commit, or up to noticeDelay after it, needs no
+// frequent polls. The first one comes after pollAfterOwnCommit, in case it was about another program's write.
+const (
+	noticeDelay        = 3 * time.Millisecond
+	pollAfterOwnCommit = 50 * time.Millisecond
+)
+
 // RetryInterval is the pause after a database could not be read, even if the kernel reports
 // writes: opening a broken database writes files beside it.
 const RetryInterval = 250 * time.Millisecond
@@ -48,6 +55,8 @@ type pollResult struct {
 	failed  bool // the database cannot be read
 	pending bool // a change has not been read or taken over yet
 	notices bool // the kernel reports writes
+
+	committed time.Time // end of this POP's last commit before the poll
 }
 
 // onPolled is called after each poll. It returns how long to wait before the next poll,
@@ -59,6 +68,8 @@ func (p *pollSchedule) onPolled(now time.Time, o pollResult) time.Duration {
 	switch {
 	case o.failed:
 		return RetryInterval
+	case o.notices && !o.pending && p.lastNotice.Before(o.committed.Add(noticeDelay)):
+		return max(4*min(now.Sub(p.lastNotice), idlePollInterval/4), pollAfterOwnCommit)
 	case o.notices && !o.pending && now.Sub(p.lastNotice) > activeWindow:
 		return min(now.Sub(p.lastNotice)/4, idlePollInterval)
 	}

@@ -8,11 +8,13 @@ import (
 
 const ms = time.Millisecond
 
+var simulationStart = time.Date(2026, 11, 23, 12, 0, 0, 0, time.UTC)
+
 // polls simulates the loop of Run in virtual time until end. The kernel reports writes at
 // the times in notices, and each poll takes the same time and has the same result. It
 // returns when the polls began.
 func polls(end time.Duration, notices []time.Duration, takes time.Duration, o pollResult) (polled []time.Duration) {
-	start := time.Date(2026, 11, 23, 12, 0, 0, 0, time.UTC)
+	start := simulationStart
 	p := newPollSchedule()
 	for now, next := time.Duration(0), activePollInterval; ; {
 		if len(notices) > 0 && notices[0] <= next {
@@ -85,6 +87,17 @@ func TestLongCommitIsSeenSoon(t *testing.T) {
 		i, _ := slices.BinarySearch(at, begun+takes)
 		if late := at[i] - begun - takes; late > max(activePollInterval, takes/4) || late > 250*ms {
 			t.Errorf("a commit that takes %v is found %v later", takes, late)
+		}
+	}
+}
+
+// TestOwnCommitIsFollowedByFewPolls: but not if the kernel reports a write after it.
+func TestOwnCommitIsFollowedByFewPolls(t *testing.T) {
+	own := pollResult{notices: true, committed: simulationStart.Add(time.Second)}
+	for notice, want := range map[time.Duration][2]int{time.Second: {2, 6}, time.Second + 5*ms: {15, 40}} {
+		at := polls(2*time.Second, []time.Duration{notice}, 0, own)
+		if i, _ := slices.BinarySearch(at, notice); len(at)-i < want[0] || len(at)-i > want[1] {
+			t.Errorf("a report at %v is followed by polls at %v, want %d to %d", notice, at[i:], want[0], want[1])
 		}
 	}
 }
