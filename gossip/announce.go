@@ -59,6 +59,10 @@ func (s *stream) appendAnnouncement(b []byte, now time.Time, nextWrite *earliest
 		interval = s.m.cfg.AntiEntropy // it learns of changes from its neighbours
 	case roleNeighbour:
 		interval *= 5 // under constant writes, announcements would outnumber the deltas
+	case roleFullMesh:
+		if len(b) == 0 {
+			interval += s.m.cfg.Gather // a delta may come that takes it along, and saves a packet
+		}
 	}
 	return s.announced.appendChanges(b, &s.m.local, interval, now, nextWrite)
 }

@@ -2,6 +2,7 @@ package gossip
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/crdt"
@@ -17,60 +18,120 @@ const (
 // runApplier stores what peers send until ctx ends. No other goroutine does this.
 func (m *Replicator) runApplier(ctx context.Context) {
 	ctx = progress.With(ctx, &m.Applying)
-	for s := m.applier.next(ctx); s != nil; s = m.applier.next(ctx) {
+	var pace pacer
+	for m.applier.await(ctx) {
+		m.gather(ctx, &pace)
 		m.Applying.Begin()
 		m.applier.span.Begin(time.Now())
-		items := s.drainInbox()
-		for len(items) > 0 && ctx.Err() == nil {
-			if items[0].pulled != nil {
-				m.finishPull(ctx, s, *items[0].pulled)
-				items = items[1:]
-				continue
-			}
-			n := 1
-			for n < len(items) && items[n].pulled == nil && items[n].repair == items[0].repair {
-				n++
-			}
-			m.applyDeltas(ctx, s, items[:n])
-			items = items[n:]
-		}
+		streams, waiting := m.applier.take()
+		m.applyInboxes(ctx, streams)
 		m.applier.span.End(time.Now())
 		m.Applying.End()
+		if ctx.Err() != nil {
+			return
+		}
+		for _, applied := range waiting {
+			close(applied)
+		}
 	}
 }
 
-// applyDeltas stores consecutive deltas of one peer in a single call of Store.Apply. If that
-// succeeds, it reports the result to Config.Applied and forwards the deltas to neighbours.
-func (m *Replicator) applyDeltas(ctx context.Context, s *stream, items []inboxItem) {
-	d := crdt.Delta{Declared: s.declaredTables(), Repair: items[0].repair}
-	var refused []crdt.Refusal
-	for n := range items {
-		i := &items[n]
-		d.Records = append(d.Records, i.delta.Records...)
-		d.Atomic = d.Atomic || i.delta.Atomic
-		d.Ranges = append(d.Ranges, m.usableRanges(s, i)...)
-		refused = append(refused, i.refused...)
+// applyInbox stores the items of one peer in their order.
+func (m *Replicator) applyInbox(ctx context.Context, s *stream, items []inboxItem) {
+	for len(items) > 0 && ctx.Err() == nil {
+		if items[0].pulled != nil {
+			m.finishPull(ctx, s, *items[0].pulled)
+			items = items[1:]
+			continue
+		}
+		n := 1
+		for n < len(items) && items[n].pulled == nil && items[n].repair == items[0].repair {
+			n++
+		}
+		m.applyDeltas(ctx, peerDeltas{s, items[:n]})
+		items = items[n:]
 	}
-	applied, err := m.cfg.Store.Apply(ctx, s.node, d)
+}
+
+// peerDeltas are consecutive deltas of one peer.
+type peerDeltas struct {
+	from  *stream
+	items []inboxItem
+}
+
+// hasRow reports whether the deltas have a record with this key.
+func (p peerDeltas) hasRow(key crdt.Key) bool {
+	return slices.ContainsFunc(p.items, func(i inboxItem) bool {
+		return slices.ContainsFunc(i.delta.Records, func(r crdt.Record) bool { return r.Key == key })
+	})
+}
+
+// applyDeltas stores deltas in a single call of Store.Apply. If that succeeds, it reports the result to
+// Config.Applied and forwards the deltas to neighbours.
+func (m *Replicator) applyDeltas(ctx context.Context, batch ...peerDeltas) {
+	peer, d := m.combine(batch)
+	applied, err := m.cfg.Store.Apply(ctx, peer, d)
 	if err != nil {
-		m.handleApplyError(ctx, s, err)
+		for _, p := range batch {
+			m.handleApplyError(ctx, p.from, err)
+		}
 		return
 	}
 	m.applier.err.Store(nil)
-	applied.Refused = append(refused, applied.Refused...)
-	s.peer.traffic.recordsIn.Add(uint64(len(d.Records)))
-	m.logApplied(s, applied, items[0].repair)
+	applied.Refused = m.countApplied(batch, applied)
 	if m.cfg.Applied != nil {
-		m.cfg.Applied(s.node, applied)
+		m.cfg.Applied(peer, applied)
 	}
 	if len(d.Ranges) > 0 {
 		if err := m.refreshHeads(ctx); err != nil {
 			m.markHeadsStale()
 		}
 	}
-	for _, i := range items {
-		m.forward(s, i)
+	for _, p := range batch {
+		for _, i := range p.items {
+			m.forward(p.from, i)
+		}
 	}
+}
+
+// combine returns the deltas as one, with the name of their peer or "" if there are several.
+func (m *Replicator) combine(batch []peerDeltas) (peer string, d crdt.Delta) {
+	d = crdt.Delta{Declared: batch[0].from.declaredTables(), Repair: batch[0].items[0].repair}
+	for _, p := range batch {
+		earlier := crdt.VersionVector{}
+		raiseHeads(earlier, d.Ranges)
+		for n := range p.items {
+			i := &p.items[n]
+			d.Records = append(d.Records, i.delta.Records...)
+			d.Atomic = d.Atomic || i.delta.Atomic
+			d.Ranges = append(d.Ranges, m.usableRanges(p.from, i, earlier)...)
+		}
+	}
+	if len(batch) == 1 {
+		return batch[0].from.node, d
+	}
+	sortRanges(d.Ranges) // one peer's range may continue that of a later one
+	return "", d
+}
+
+// countApplied counts and logs the result for each peer. It returns all refused records: those of the
+// store, and those that could not be decoded.
+func (m *Replicator) countApplied(batch []peerDeltas, applied crdt.Applied) (all []crdt.Refusal) {
+	for _, p := range batch {
+		var refused []crdt.Refusal
+		for _, i := range p.items {
+			refused = append(refused, i.refused...)
+			p.from.peer.traffic.recordsIn.Add(uint64(len(i.delta.Records)))
+		}
+		for _, f := range applied.Refused {
+			if len(batch) == 1 || p.hasRow(f.Key) {
+				refused = append(refused, f)
+			}
+		}
+		m.logApplied(p.from, crdt.Applied{Changed: applied.Changed, Refused: refused}, p.items[0].repair)
+		all = append(all, refused...)
+	}
+	return all
 }
 
 // Unable returns why the store does not take records from peers, or "" if it does or no
@@ -96,18 +157,19 @@ func (m *Replicator) Unable() string {
 func (m *Replicator) Lag() time.Duration { return 2 * m.applier.span.Takes(time.Now()) }
 
 // usableRanges returns the ranges of item i that may move heads once its records are stored, see
-// pullState.usableRanges. It also sets i.newRanges and updates the broadcast tree.
-func (m *Replicator) usableRanges(s *stream, i *inboxItem) []crdt.Range {
+// pullState.usableRanges. It also sets i.newRanges and updates the broadcast tree. The writes up to
+// earlier have come from other peers for the same transaction.
+func (m *Replicator) usableRanges(s *stream, i *inboxItem, earlier crdt.VersionVector) []crdt.Range {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	i.newRanges = nil
 	for _, r := range i.delta.Ranges {
-		if m.local.heads[r.Origin] < r.To {
+		if max(m.local.heads[r.Origin], earlier[r.Origin]) < r.To {
 			i.newRanges = append(i.newRanges, r)
 		}
 	}
 	if i.pull == 0 {
-		m.trackCopiesLocked(s, i.delta.Ranges)
+		m.trackCopiesLocked(s, i)
 	}
 	return s.pulls.usableRanges(*i, m.cfg.QueueKeys, time.Now())
 }

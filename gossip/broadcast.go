@@ -1,6 +1,8 @@
 package gossip
 
 import (
+	"slices"
+
 	"github.com/edgeproxy/edgeproxy/crdt"
 )
 
@@ -22,14 +24,14 @@ func (m *Replicator) forward(s *stream, i inboxItem) {
 
 // trackCopiesLocked updates the broadcast trees. It prunes a neighbour that sends writes that this
 // POP already has. It grafts a pruned neighbour if that was the first to send a write.
-func (m *Replicator) trackCopiesLocked(s *stream, ranges []crdt.Range) {
+func (m *Replicator) trackCopiesLocked(s *stream, i *inboxItem) {
 	if s.link.role != roleNeighbour {
 		return
 	}
-	for _, r := range ranges {
+	for _, r := range i.delta.Ranges {
 		origin := []string{r.Origin.Node}
 		switch {
-		case m.local.heads[r.Origin] < r.To:
+		case slices.Contains(i.newRanges, r):
 			if m.topology.trees.First(r.Origin.Node, s.node) {
 				s.queueTreeCommand(origin, commandGraft)
 			}

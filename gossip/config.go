@@ -97,6 +97,11 @@ type Config struct {
 	// earlier process. Default: the clock.
 	Life uint64
 
+	// Gather is the longest time for which received changes wait for further ones, while they keep coming.
+	// Those of several peers are then stored together, and Store.Apply and Applied get "" as the peer. It
+	// should be less than Grace. Default: nothing waits, and each peer's changes are stored alone.
+	Gather time.Duration
+
 	Flush       time.Duration // minimum time between two writes of new records to a peer; 10 ms
 	Ack         time.Duration // minimum time between two announcements of heads to a peer; 100 ms
 	Grace       time.Duration // time for announced records to arrive before they are pulled; 200 ms

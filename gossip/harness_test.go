@@ -26,6 +26,9 @@ var (
 	verbose = flag.Bool("mesh-log", false, "show what the POPs log")
 )
 
+// testGather is Config.Gather as a POP sets it.
+const testGather = 150 * time.Millisecond
+
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 // keys of the test nodes, created once and outside of all bubbles.
@@ -119,7 +122,7 @@ func bubble(t *testing.T, cfg memnet.Config, names string, change func(*Config),
 			p := &pop{lab: l, name: name, ip: fmt.Sprintf("10.0.0.%d", i+1), store: newMemStore(name)}
 			host := l.net.Host(p.ip)
 			p.cfg = Config{
-				Node: name, Credentials: creds[name], Store: p.store, Dial: host.Dial,
+				Node: name, Credentials: creds[name], Store: p.store, Dial: host.Dial, Gather: testGather,
 				Rand: func() float64 {
 					mu.Lock()
 					defer mu.Unlock()

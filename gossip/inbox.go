@@ -23,6 +23,8 @@ type inboxItem struct {
 type inbox struct {
 	items     []inboxItem
 	bytes     int
+	records   int
+	urgent    bool          // it has more than a few new changes, so the applier does not gather
 	scheduled bool          // it is in the queue of the applier
 	space     chan struct{} // size 1: wakes enqueue
 }
@@ -47,49 +49,49 @@ func (s *stream) enqueue(ctx context.Context, items ...inboxItem) error {
 	}
 	s.inbox.items = append(s.inbox.items, items...)
 	for _, i := range items {
-		s.inbox.bytes += i.size
+		s.inbox.bytes, s.inbox.records = s.inbox.bytes+i.size, s.inbox.records+len(i.delta.Records)
+		s.inbox.urgent = s.inbox.urgent || i.pull != 0 || i.pulled != nil || i.repair || s.inbox.records > maxGatheredRecords
 	}
-	scheduled := s.inbox.scheduled
+	scheduled, urgent := s.inbox.scheduled, s.inbox.urgent
 	s.inbox.scheduled = true
 	s.mu.Unlock()
 	if !scheduled {
 		s.m.applier.add(s)
 	}
+	if urgent {
+		wakeup.Send(s.m.applier.urgent)
+	}
 	return nil
 }
 
 // drainInbox removes and returns all items in the inbox.
-func (s *stream) drainInbox() []inboxItem {
+func (s *stream) drainInbox() (items []inboxItem, urgent bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	items := s.inbox.items
-	s.inbox.items, s.inbox.bytes, s.inbox.scheduled = nil, 0, false
+	items, urgent = s.inbox.items, s.inbox.urgent
+	s.inbox.items, s.inbox.bytes, s.inbox.records = nil, 0, 0
+	s.inbox.urgent, s.inbox.scheduled = false, false
 	wakeup.Send(s.inbox.space)
-	return items
+	return items, urgent
 }
 
 // applier schedules the inboxes in turn, so that a peer that sends much does not delay the others.
 // It also records the time that storing takes and the last error.
 type applier struct {
-	wakeup chan struct{}          // size 1: wakes next
+	wakeup chan struct{}          // size 1: wakes await
+	urgent chan struct{}          // size 1: ends gather
 	span   progress.Span          // time that the current batch takes
 	err    atomic.Pointer[string] // of the last delta that the store did not take; nil if it took it
 
-	mu    sync.Mutex
-	queue []applierEntry
-}
-
-// applierEntry is a stream whose inbox has items, or a channel to close once everything before it
-// is stored.
-type applierEntry struct {
-	stream  *stream
-	applied chan struct{}
+	mu      sync.Mutex
+	queue   []*stream       // whose inboxes have items
+	waiting []chan struct{} // to close once the queue is stored
 }
 
 // add schedules the inbox of s.
 func (a *applier) add(s *stream) {
 	a.mu.Lock()
-	a.queue = append(a.queue, applierEntry{stream: s})
+	a.queue = append(a.queue, s)
 	a.mu.Unlock()
 	wakeup.Send(a.wakeup)
 }
@@ -99,7 +101,7 @@ func (a *applier) add(s *stream) {
 func (a *applier) waitUntilApplied(ctx context.Context) bool {
 	applied := make(chan struct{})
 	a.mu.Lock()
-	a.queue = append(a.queue, applierEntry{applied: applied})
+	a.waiting = append(a.waiting, applied)
 	a.mu.Unlock()
 	wakeup.Send(a.wakeup)
 	select {
@@ -110,25 +112,26 @@ func (a *applier) waitUntilApplied(ctx context.Context) bool {
 	}
 }
 
-// next waits for a stream whose inbox has items and returns it. It returns nil when ctx has ended.
-func (a *applier) next(ctx context.Context) *stream {
-	for ctx.Err() == nil {
-		a.mu.Lock()
-		if len(a.queue) > 0 {
-			entry := a.queue[0]
-			a.queue = a.queue[1:]
-			a.mu.Unlock()
-			if entry.applied != nil {
-				close(entry.applied)
-				continue
-			}
-			return entry.stream
-		}
-		a.mu.Unlock()
+// await waits until take may have something. It returns false when ctx has ended.
+func (a *applier) await(ctx context.Context) bool {
+	select {
+	case <-a.wakeup:
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}
+
+// take removes and returns the queue, and the channels to close after it.
+func (a *applier) take() (streams []*stream, waiting []chan struct{}) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for _, signal := range []chan struct{}{a.wakeup, a.urgent} {
 		select {
-		case <-a.wakeup:
-		case <-ctx.Done():
+		case <-signal: // it was sent for what is taken now
+		default:
 		}
 	}
-	return nil
+	streams, waiting, a.queue, a.waiting = a.queue, a.waiting, nil, nil
+	return streams, waiting
 }

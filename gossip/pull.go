@@ -116,14 +116,14 @@ func (s *stream) appendPullIfDue(b []byte, now time.Time, nextWrite *earliestTim
 	if s.pulls.nextAt.IsZero() || s.peer.stream != s {
 		return b
 	}
-	if now.Before(s.pulls.nextAt) {
-		nextWrite.add(s.pulls.nextAt)
-		return b
-	}
 	if !s.pulls.gap && m.local.heads.Covers(s.pulls.wanted) { // it has arrived
 		m.markSynced()
 		s.pulls.nextAt = time.Time{}
 		s.schedulePullIfBehindLocked(m.cfg.Grace)
+		return b
+	}
+	if now.Before(s.pulls.nextAt) {
+		nextWrite.add(s.pulls.nextAt)
 		return b
 	}
 	if m.pulledElsewhereLocked(s, now) || m.needsSnapshotLocked(s.peer) {

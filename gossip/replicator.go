@@ -67,7 +67,7 @@ func New(cfg Config, log zerolog.Logger) (*Replicator, error) {
 	}
 	m := &Replicator{
 		cfg: cfg, log: log,
-		applier: applier{wakeup: make(chan struct{}, 1)},
+		applier: applier{wakeup: make(chan struct{}, 1), urgent: make(chan struct{}, 1)},
 		wakeup:  make(chan struct{}, 1), refreshSlot: make(chan struct{}, 1),
 		stopped: make(chan struct{}), synced: make(chan struct{}),
 		peers:       map[string]*peer{},

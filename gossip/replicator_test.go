@@ -28,7 +28,7 @@ func TestWritesReachEveryPOP(t *testing.T) {
 					}
 					return true
 				}))
-				time.Sleep(time.Duration(rnd.IntN(30)) * time.Millisecond)
+				time.Sleep(testGather + time.Duration(rnd.IntN(30))*time.Millisecond)
 			}
 			t.Logf("%s: worst %v over %v", names, worst, region)
 			if worst > region+50*time.Millisecond {

@@ -14,7 +14,7 @@ import (
 // row, not per write.
 func TestSlowPeer(t *testing.T) {
 	t.Parallel()
-	bubble(t, memnet.Config{Latency: region}, "a b c", nil, func(t *testing.T, l *lab) {
+	bubble(t, memnet.Config{Latency: region}, "a b c", func(c *Config) { c.Gather = 0 }, func(t *testing.T, l *lab) {
 		l.startAll()
 		a, c := l.pops["a"], l.pops["c"]
 		c.store.set(func() { c.store.slow = 2 * time.Second })

@@ -16,6 +16,7 @@ func (s *stream) runWriter(ctx context.Context) error {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	var flushed time.Time
+	var err error
 	for ctx.Err() == nil && !s.isClosed() {
 		now := time.Now()
 		nextWrite := earliestTime{at: now.Add(s.m.cfg.Ping)}
@@ -26,10 +27,10 @@ func (s *stream) runWriter(ctx context.Context) error {
 		if !s.queue.empty() {
 			if at := flushed.Add(s.m.cfg.Flush); at.After(now) {
 				nextWrite.add(at)
-			} else if err := s.flushQueue(ctx, b); err != nil {
+			} else if b, err = s.appendQueue(ctx, b); err != nil {
 				return err
 			} else {
-				flushed, b = now, nil
+				flushed = now
 			}
 		}
 		b = s.appendRound(b, now, &nextWrite)
@@ -93,22 +94,24 @@ func (s *stream) takeControlFrames(now time.Time) (b []byte) {
 	return s.pings.appendIfDue(s.appendTreeCommandsLocked(b), s.m.cfg.Ping, now)
 }
 
-// flushQueue writes b and then everything in the queue. No frame with heads may come between records
-// and their ranges, so it writes all of that at once.
-func (s *stream) flushQueue(ctx context.Context, b []byte) error {
+// appendQueue appends everything in the queue to b, and writes all but the last frame. The caller must write
+// the result next: no frame with heads may come between records and their ranges.
+func (s *stream) appendQueue(ctx context.Context, b []byte) ([]byte, error) {
 	d := s.queue.drain()
 	b = s.prependTables(b) // tables of these records may be new
-	err := s.m.splitIntoFrames(deltaFrame{delta: d}, func(frame []byte) error {
-		b = append(b, frame...)
-		err := s.writeConn(ctx, b)
-		b = b[:0]
+	var last []byte
+	err := s.m.splitIntoFrames(deltaFrame{delta: d}, func(frame []byte) (err error) {
+		if last != nil {
+			b, err = nil, s.writeConn(ctx, append(b, last...))
+		}
+		last = frame
 		return err
 	})
 	s.peer.traffic.recordsOut.Add(uint64(len(d.Records)))
 	s.m.mu.Lock()
 	defer s.m.mu.Unlock()
 	raiseHeads(s.announced.heads, d.Ranges) // the peer does the same when it gets the ranges
-	return err
+	return append(b, last...), err
 }
 
 // raiseHeads raises heads to the end of the ranges.
@@ -153,8 +156,12 @@ func (s *stream) sendBye(ctx context.Context) {
 		}
 	}
 	// Without a cause this POP stops.
-	if cause == nil && !s.queue.empty() && s.flushQueue(ctx, nil) != nil {
-		return
+	var b []byte
+	if cause == nil && !s.queue.empty() {
+		var err error
+		if b, err = s.appendQueue(ctx, nil); err != nil {
+			return
+		}
 	}
-	_ = s.writeConn(ctx, appendFrame(nil, kindBye, byeFor(cause).append))
+	_ = s.writeConn(ctx, appendFrame(b, kindBye, byeFor(cause).append))
 }

@@ -39,6 +39,9 @@ import (
 	"github.com/rs/zerolog"
 )
 
+// gatherTime is the longest time for which changes from other POPs wait for further ones in a burst.
+const gatherTime = 150 * time.Millisecond
+
 // Config configures a Replication.
 type Config struct {
 	Settings    *config.Config
@@ -168,7 +171,7 @@ func Open(ctx context.Context, cfg Config, db Database, before *Replication, bas
 		Tunnel:    func(peer string, conn net.Conn) { go cfg.POP.ServeTunnel(peer, conn) },
 		WholeLoad: r.load.Full, TookLoad: r.load.Receive, TookNote: r.receive, Now: cfg.Now, LoadSeq: loadSeq,
 		FanoutLimit: settings.FanoutLimit, Life: cfg.Incarnation, Dial: cfg.Overlay.DialPeer,
-		Silence: silenceLimit, PathChanged: r.onPathChanged, NATChanged: r.onNATChanged,
+		Gather: gatherTime, Silence: silenceLimit, PathChanged: r.onPathChanged, NATChanged: r.onNATChanged,
 	}, log)
 	r.forgetter = &forgetter{Self: cfg.Life.Node, Store: db.Store, Router: db.Router, Peers: r.knownPeers, Keys: db.KnownKeys, Streams: r.streams, Log: log}
 	return r, err
@@ -270,7 +273,7 @@ func (r *Replication) TakeLocalChanges(ctx context.Context) (bool, error) {
 func (r *Replication) onApplied(_ string, a crdt.Applied) {
 	r.counts.add(a, r.now())
 	if len(a.Changed) > 0 {
-		r.db.Loader.Signal()
+		r.db.Loader.Written()
 	}
 }
 
@@ -278,7 +281,7 @@ func (r *Replication) onApplied(_ string, a crdt.Applied) {
 func (r *Replication) write(ctx context.Context, fn func(tx *sqlite.Tx) error) error {
 	err := r.db.Store.Write(ctx, fn)
 	if err == nil {
-		r.db.Loader.Signal()
+		r.db.Loader.Written()
 	}
 	return err
 }

@@ -1,0 +1,65 @@
+package gossip
+
+import (
+	"context"
+	"maps"
+	"time"
+)
+
+// A transaction and the snapshot after it cost about the same for one change as for ten. So the applier
+// gathers changes that keep coming, and stores those of all peers together. See Config.Gather.
+const (
+	gatherBurst        = 8  // transactions that do not wait, after a quiet time
+	maxGatheredRecords = 32 // of one peer; more are stored at once
+	expectedHops       = 3  // of a change above the fanout limit; they share Config.Gather
+)
+
+// pacer is a token bucket for the applier's transactions. The zero value is a full bucket.
+type pacer struct{ fullAt time.Time }
+
+// take takes a token, of which there is a new one after each interval. It returns how long to wait for it.
+func (p *pacer) take(now time.Time, interval time.Duration) time.Duration {
+	debt := min(max(p.fullAt.Sub(now), 0), gatherBurst*interval) + interval
+	p.fullAt = now.Add(debt)
+	return debt - gatherBurst*interval
+}
+
+// gather waits for further changes if many have come lately. It returns early if something urgent
+// is scheduled, or ctx ends.
+func (m *Replicator) gather(ctx context.Context, pace *pacer) {
+	interval := m.cfg.Gather
+	m.mu.Lock()
+	if m.topology.aboveFanout {
+		interval /= expectedHops
+	}
+	m.mu.Unlock()
+	if wait := pace.take(time.Now(), interval); wait > 0 {
+		select {
+		case <-time.After(wait):
+		case <-m.applier.urgent:
+		case <-ctx.Done():
+		}
+	}
+}
+
+// applyInboxes stores the inboxes of these streams in their order. Those with a few new changes share a
+// transaction, if their peers have declared the same tables.
+func (m *Replicator) applyInboxes(ctx context.Context, streams []*stream) {
+	var batch []peerDeltas
+	for _, s := range streams {
+		items, urgent := s.drainInbox()
+		alone := urgent || m.cfg.Gather == 0
+		if len(batch) > 0 && (alone || !maps.Equal(batch[0].from.declaredTables(), s.declaredTables())) {
+			m.applyDeltas(ctx, batch...)
+			batch = nil
+		}
+		if alone {
+			m.applyInbox(ctx, s, items)
+		} else {
+			batch = append(batch, peerDeltas{s, items})
+		}
+	}
+	if len(batch) > 0 {
+		m.applyDeltas(ctx, batch...)
+	}
+}

@@ -1,0 +1,77 @@
+package gossip
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/gossip/memnet"
+)
+
+func (s *memStore) transactions() (n int) {
+	s.set(func() { n = s.applies })
+	return n
+}
+
+// writeInTurn lets the POPs take turns at 50 writes a second.
+func (l *lab) writeInTurn(writes int) {
+	for i := range writes {
+		l.pops[l.names[i%len(l.names)]].write(fmt.Sprint("row", i%100), i)
+		time.Sleep(20 * time.Millisecond)
+	}
+}
+
+func TestChangesOfSeveralPeersShareATransaction(t *testing.T) {
+	t.Parallel()
+	bubble(t, memnet.Config{Latency: region}, "a b c d e", nil, func(t *testing.T, l *lab) {
+		l.startAll()
+		a := l.pops["a"]
+		before, pulls := a.store.transactions(), a.mesh.Stats().Pulls
+		l.writeInTurn(500)
+		l.within(region+testGather, "equal", l.equal())
+		if got, most := a.store.transactions()-before, int(10*time.Second/testGather)+2*gatherBurst; got > most {
+			t.Errorf("400 changes took %d transactions, want at most %d", got, most)
+		}
+		if got := a.mesh.Stats().Pulls - pulls; got > 0 {
+			t.Errorf("changes that waited were pulled %d times", got)
+		}
+	})
+}
+
+func TestChangeOnAQuietMeshDoesNotWait(t *testing.T) {
+	t.Parallel()
+	bubble(t, memnet.Config{Latency: region}, "a b c", nil, func(t *testing.T, l *lab) {
+		l.startAll()
+		l.writeInTurn(100)
+		time.Sleep((gatherBurst + 1) * testGather)
+		for i := range gatherBurst {
+			l.pops["a"].write("single", i)
+			l.within(region+15*time.Millisecond, "equal", l.equal())
+		}
+	})
+}
+
+func TestLargeChangeDoesNotWait(t *testing.T) {
+	t.Parallel()
+	bubble(t, memnet.Config{Latency: region}, "a b c", func(c *Config) { c.Gather, c.Grace = time.Minute, time.Hour }, func(t *testing.T, l *lab) {
+		l.startAll()
+		l.writeInTurn(30)
+		for i := range 2 * maxGatheredRecords {
+			l.pops["a"].write(fmt.Sprint("large", i), 1)
+		}
+		l.within(region+15*time.Millisecond, "at b", func() bool { return l.pops["b"].weight(fmt.Sprint("large", maxGatheredRecords+1)) == 1 })
+	})
+}
+
+func TestFailedSharedTransactionLosesNothing(t *testing.T) {
+	t.Parallel()
+	bubble(t, memnet.Config{Latency: region}, "a b c d", nil, func(t *testing.T, l *lab) {
+		l.startAll()
+		a := l.pops["a"]
+		l.writeInTurn(100)
+		a.store.set(func() { a.store.fail = fmt.Errorf("disk full") })
+		l.writeInTurn(20)
+		a.store.set(func() { a.store.fail = nil })
+		l.within(5*time.Second, "equal", l.equal())
+	})
+}
