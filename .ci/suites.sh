@@ -211,13 +211,18 @@ services_and_names() {
 	EDGEPROXY_TEST=soak retest '-run=^TestDNSLoad$' ./cluster-tests -minutes=1
 }
 
-# life_cycle and life_cycle_faults play all groups of events. Each group takes at most six minutes.
+# life_cycle and life_cycle_faults play all groups of events. Each group takes at most eight minutes.
 life_cycle() {
-	EDGEPROXY_TEST=netns retest -timeout=20m '-run=^TestLifeCycle$/^(basics|changes|expel|routes)$' ./cluster-tests/lifecycle
+	side_by_side "life_cycle_groups -run 'basics|routes'" "life_cycle_groups -run 'changes|expel'"
 }
 
 life_cycle_faults() {
-	EDGEPROXY_TEST=netns retest -timeout=20m '-run=^TestLifeCycle$' '-skip=^TestLifeCycle$/^(basics|changes|expel|routes)$' ./cluster-tests/lifecycle
+	side_by_side "life_cycle_groups -run 'faults|paths'" "life_cycle_groups -skip 'basics|routes|changes|expel|faults|paths'"
+}
+
+# life_cycle_groups -run|-skip GROUPS
+life_cycle_groups() {
+	EDGEPROXY_TEST=netns isolated retest -timeout=25m '-run=^TestLifeCycle$' "$1=^TestLifeCycle\$/^($2)\$" ./cluster-tests/lifecycle
 }
 
 namespaces() {

@@ -98,6 +98,9 @@ func changeEachOption(d *deployment) {
 	d.run("service", "remove", unusedApp) // the last release does not know all its options
 }
 
+// notOptions are the flags of "service set" that store no option of their own.
+var notOptions = []string{"force", "add-host", "remove-host"}
+
 // checkEachFlagIsChanged fails the test if "service set" has a flag that optionChanges lacks.
 func checkEachFlagIsChanged(d *deployment) {
 	own, _, _ := strings.Cut(d.pops[0].MustRun(d.t, "service", "set", "--help"), "Global Flags:")
@@ -106,7 +109,7 @@ func checkEachFlagIsChanged(d *deployment) {
 		d.t.Errorf("found no flags in the help of service set:\n%s", own)
 	}
 	for _, flag := range flags {
-		if name := flag[1]; name != "force" && !slices.ContainsFunc(optionChanges, func(c optionChange) bool { return c.flag == name }) {
+		if name := flag[1]; !slices.Contains(notOptions, name) && !slices.ContainsFunc(optionChanges, func(c optionChange) bool { return c.flag == name }) {
 			d.t.Errorf("optionChanges has no change of --%s", name)
 		}
 	}
