@@ -20,9 +20,9 @@ func (m *Replicator) runApplier(ctx context.Context) {
 	ctx = progress.With(ctx, &m.Applying)
 	var pace pacer
 	for m.applier.await(ctx) {
+		m.applier.span.Begin(time.Now())
 		m.gather(ctx, &pace)
 		m.Applying.Begin()
-		m.applier.span.Begin(time.Now())
 		streams, waiting := m.applier.take()
 		m.applyInboxes(ctx, streams)
 		m.applier.span.End(time.Now())
@@ -98,8 +98,7 @@ func (m *Replicator) applyDeltas(ctx context.Context, batch ...peerDeltas) {
 func (m *Replicator) combine(batch []peerDeltas) (peer string, d crdt.Delta) {
 	d = crdt.Delta{Declared: batch[0].from.declaredTables(), Repair: batch[0].items[0].repair}
 	for _, p := range batch {
-		earlier := crdt.VersionVector{}
-		raiseHeads(earlier, d.Ranges)
+		earlier := m.headsAfter(d.Ranges)
 		for n := range p.items {
 			i := &p.items[n]
 			d.Records = append(d.Records, i.delta.Records...)
@@ -114,6 +113,19 @@ func (m *Replicator) combine(batch []peerDeltas) (peer string, d crdt.Delta) {
 	return "", d
 }
 
+// headsAfter returns the heads that the origins of these ranges get once they are stored. A range after
+// a gap does not count.
+func (m *Replicator) headsAfter(ranges []crdt.Range) crdt.VersionVector {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	heads := crdt.VersionVector{}
+	for _, r := range ranges {
+		heads[r.Origin] = max(heads[r.Origin], m.local.heads[r.Origin])
+		heads.Cover(r)
+	}
+	return heads
+}
+
 // countApplied counts and logs the result for each peer. It returns all refused records: those of the
 // store, and those that could not be decoded.
 func (m *Replicator) countApplied(batch []peerDeltas, applied crdt.Applied) (all []crdt.Refusal) {
@@ -123,15 +135,15 @@ func (m *Replicator) countApplied(batch []peerDeltas, applied crdt.Applied) (all
 			refused = append(refused, i.refused...)
 			p.from.peer.traffic.recordsIn.Add(uint64(len(i.delta.Records)))
 		}
+		all = append(all, refused...)
 		for _, f := range applied.Refused {
 			if len(batch) == 1 || p.hasRow(f.Key) {
 				refused = append(refused, f)
 			}
 		}
 		m.logApplied(p.from, crdt.Applied{Changed: applied.Changed, Refused: refused}, p.items[0].repair)
-		all = append(all, refused...)
 	}
-	return all
+	return append(all, applied.Refused...)
 }
 
 // Unable returns why the store does not take records from peers, or "" if it does or no
@@ -164,12 +176,13 @@ func (m *Replicator) usableRanges(s *stream, i *inboxItem, earlier crdt.VersionV
 	defer m.mu.Unlock()
 	i.newRanges = nil
 	for _, r := range i.delta.Ranges {
-		if max(m.local.heads[r.Origin], earlier[r.Origin]) < r.To {
+		isNew := max(m.local.heads[r.Origin], earlier[r.Origin]) < r.To
+		if isNew {
 			i.newRanges = append(i.newRanges, r)
 		}
-	}
-	if i.pull == 0 {
-		m.trackCopiesLocked(s, i)
+		if i.pull == 0 && s.link.role == roleNeighbour {
+			m.trackCopyLocked(s, r.Origin.Node, isNew)
+		}
 	}
 	return s.pulls.usableRanges(*i, m.cfg.QueueKeys, time.Now())
 }

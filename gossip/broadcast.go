@@ -1,8 +1,6 @@
 package gossip
 
 import (
-	"slices"
-
 	"github.com/edgeproxy/edgeproxy/crdt"
 )
 
@@ -22,22 +20,14 @@ func (m *Replicator) forward(s *stream, i inboxItem) {
 	}
 }
 
-// trackCopiesLocked updates the broadcast trees. It prunes a neighbour that sends writes that this
+// trackCopyLocked updates the broadcast trees. It prunes a neighbour that sends writes that this
 // POP already has. It grafts a pruned neighbour if that was the first to send a write.
-func (m *Replicator) trackCopiesLocked(s *stream, i *inboxItem) {
-	if s.link.role != roleNeighbour {
-		return
-	}
-	for _, r := range i.delta.Ranges {
-		origin := []string{r.Origin.Node}
-		switch {
-		case slices.Contains(i.newRanges, r):
-			if m.topology.trees.First(r.Origin.Node, s.node) {
-				s.queueTreeCommand(origin, commandGraft)
-			}
-		case m.topology.trees.Again(r.Origin.Node, s.node):
-			s.queueTreeCommand(origin, commandPrune)
-		}
+func (m *Replicator) trackCopyLocked(s *stream, origin string, isNew bool) {
+	switch {
+	case isNew && m.topology.trees.First(origin, s.node):
+		s.queueTreeCommand([]string{origin}, commandGraft)
+	case !isNew && m.topology.trees.Again(origin, s.node):
+		s.queueTreeCommand([]string{origin}, commandPrune)
 	}
 }
 

@@ -25,7 +25,7 @@ func (p *pacer) take(now time.Time, interval time.Duration) time.Duration {
 }
 
 // gather waits for further changes if many have come lately. It returns early if something urgent
-// is scheduled, or ctx ends.
+// is scheduled, or ctx ends. After a long wait in vain it fills the bucket: the writer probably awaits each change.
 func (m *Replicator) gather(ctx context.Context, pace *pacer) {
 	interval := m.cfg.Gather
 	m.mu.Lock()
@@ -33,12 +33,17 @@ func (m *Replicator) gather(ctx context.Context, pace *pacer) {
 		interval /= expectedHops
 	}
 	m.mu.Unlock()
-	if wait := pace.take(time.Now(), interval); wait > 0 {
-		select {
-		case <-time.After(wait):
-		case <-m.applier.urgent:
-		case <-ctx.Done():
+	wait, arrivals := pace.take(time.Now(), interval), m.applier.arrivals.Load()
+	if wait <= 0 {
+		return
+	}
+	select {
+	case <-time.After(wait):
+		if wait >= m.cfg.Gather/2 && m.applier.arrivals.Load() == arrivals {
+			*pace = pacer{}
 		}
+	case <-m.applier.urgent:
+	case <-ctx.Done():
 	}
 }
 

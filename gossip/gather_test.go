@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/crdt"
 	"github.com/edgeproxy/edgeproxy/gossip/memnet"
 )
 
@@ -49,6 +50,52 @@ func TestChangeOnAQuietMeshDoesNotWait(t *testing.T) {
 			l.within(region+15*time.Millisecond, "equal", l.equal())
 		}
 	})
+}
+
+func TestWriterThatAwaitsEachChangeSeldomWaits(t *testing.T) {
+	t.Parallel()
+	bubble(t, memnet.Config{Latency: time.Millisecond}, "a b", nil, func(t *testing.T, l *lab) {
+		l.startAll()
+		slow := 0
+		for i := range 80 {
+			l.pops["a"].write("row", i)
+			if l.within(time.Second, "equal", l.equal()) > 20*time.Millisecond {
+				slow++
+			}
+		}
+		if slow > 20 {
+			t.Errorf("%d of 80 changes waited, want at most 20", slow)
+		}
+	})
+}
+
+func TestLagIncludesGathering(t *testing.T) {
+	t.Parallel()
+	bubble(t, memnet.Config{Latency: region}, "a b c", nil, func(t *testing.T, l *lab) {
+		l.startAll()
+		l.writeInTurn(100)
+		if lag := l.pops["a"].mesh.Lag(); lag < testGather/2 {
+			t.Errorf("the lag is %v, but changes wait up to %v", lag, testGather)
+		}
+	})
+}
+
+// TestCopiesInOneTransaction: only new writes are forwarded, and a neighbour that sends a copy is pruned.
+func TestCopiesInOneTransaction(t *testing.T) {
+	x := crdt.Origin{Node: "x", Epoch: 1}
+	next, afterGap := crdt.Range{Origin: x, From: 4, To: 5}, crdt.Range{Origin: x, From: 5, To: 6}
+	for first, wantNew := range map[crdt.Range]bool{next: false, afterGap: true} {
+		m := &Replicator{local: localHeads{heads: crdt.VersionVector{x: 4}}}
+		var batch []peerDeltas
+		for _, r := range []crdt.Range{first, next} {
+			item := inboxItem{deltaFrame: deltaFrame{delta: crdt.Delta{Ranges: []crdt.Range{r}}}}
+			batch = append(batch, peerDeltas{&stream{m: m}, []inboxItem{item}})
+		}
+		m.combine(batch)
+		if isNew := len(batch[1].items[0].newRanges) > 0; isNew != wantNew {
+			t.Errorf("%v after %v of another peer: new is %t", next, first, isNew)
+		}
+	}
 }
 
 func TestLargeChangeDoesNotWait(t *testing.T) {

@@ -55,6 +55,7 @@ func (s *stream) enqueue(ctx context.Context, items ...inboxItem) error {
 	scheduled, urgent := s.inbox.scheduled, s.inbox.urgent
 	s.inbox.scheduled = true
 	s.mu.Unlock()
+	s.m.applier.arrivals.Add(1)
 	if !scheduled {
 		s.m.applier.add(s)
 	}
@@ -82,6 +83,8 @@ type applier struct {
 	urgent chan struct{}          // size 1: ends gather
 	span   progress.Span          // time that the current batch takes
 	err    atomic.Pointer[string] // of the last delta that the store did not take; nil if it took it
+
+	arrivals atomic.Uint64 // calls of enqueue that added items
 
 	mu      sync.Mutex
 	queue   []*stream       // whose inboxes have items
