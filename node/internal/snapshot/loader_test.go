@@ -2,6 +2,7 @@ package snapshot
 
 import (
 	"bytes"
+	"context"
 	"database/sql"
 	"errors"
 	"os"
@@ -142,6 +143,30 @@ func TestOneWriteGivesOneSnapshot(t *testing.T) {
 		if err := errors.Join(err, foldErr, p.poll(t.Context(), time.Now())); err != nil || snapshots != i+1 {
 			t.Fatalf("step %d: %d snapshots, want %d; %v", i, snapshots, i+1, err)
 		}
+	}
+}
+
+// TestRunPublishesOnce: what was built after the first snapshot gets one, though no row changes.
+func TestRunPublishesOnce(t *testing.T) {
+	store, err := sqlite.Open(t.Context(), filepath.Join(t.TempDir(), "routing.db"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer store.Close()
+	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+	defer cancel()
+	snapshots := 0
+	l := New(Config{}, store, func(u Update) *mesh.Snapshot {
+		if snapshots++; snapshots == 2 {
+			cancel()
+		}
+		return u.Snapshot
+	}, zerolog.Nop())
+	if err := l.Refresh(ctx); err != nil {
+		t.Fatal(err)
+	}
+	if l.Run(ctx, time.Hour); snapshots != 2 {
+		t.Errorf("%d snapshots, want 2", snapshots)
 	}
 }
 

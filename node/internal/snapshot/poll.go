@@ -18,6 +18,7 @@ const telemetryInterval = time.Second
 func (l *Loader) Run(ctx context.Context, reload time.Duration) {
 	polling := poller{loader: l, verifier: verifier{loader: l, interval: reload, next: time.Now().Add(reload)}}
 	defer polling.verifier.end()
+	l.Signal() // the first snapshot is older than some parts of the POP that use it
 	notices, stop := l.notices()
 	defer func() { stop() }()
 	schedule := newPollSchedule()
