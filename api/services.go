@@ -181,10 +181,8 @@ func (s *Server) setService(w http.ResponseWriter, r *http.Request) {
 		s.respond(w, 0, nil, err)
 		return
 	}
-	start := time.Now()
 	v, err := s.pop.SetService(r.Context(), r.PathValue("app"), set)
 	if err == nil {
-		v.Warnings = append(v.Warnings, s.lossesSince(r.Context(), start)...)
 		s.log.Info().Str("app", v.App).Msg("service changed through the admin API")
 	}
 	s.respond(w, http.StatusOK, v, err)

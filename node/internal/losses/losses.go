@@ -148,13 +148,13 @@ func (m *Monitor) Warnings() []api.AppWarning {
 	return nil
 }
 
-// WarningsSince returns the warnings about losses since begin, when a change was made. It waits up to a
+// WarningsSince returns the warnings about lost backends since begin, when a change was made. It waits up to a
 // second for the history to contain the change.
 func (m *Monitor) WarningsSince(ctx context.Context, begin time.Time) (texts []string) {
 	for {
 		m.Check(ctx)
 		for _, w := range m.Warnings() {
-			if !w.Since.Before(begin) {
+			if w.Lost > 0 && !w.Since.Before(begin) {
 				texts = append(texts, w.String())
 			}
 		}

@@ -143,15 +143,18 @@ func TestBlame(t *testing.T) {
 		"add service wait to-next to-next2":             "us:4 us:3",
 		"add add-next wait to-next disable wait to-own": "us:5",
 		"add add-next wait to-next wait crash-next":     "",
+		"add add-next wait to-next wait late to-next2":  "us:4",
 		"add service wait crash to-next":                "",
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			s := scene{router: route.NewRouter(route.NewAffinity(0, 0))}
-			m := losses.New(s.router, refused{}, func(context.Context, time.Duration) ([]history.Change, error) { return s.changes, nil })
+			m := losses.New(s.router, refused{}, s.history)
 			for step := range strings.FieldsSeq(script) {
 				s.play(step)
 				m.Check(t.Context())
 			}
+			s.isLate = false
+			m.Check(t.Context())
 			got := ""
 			for _, w := range m.Warnings() {
 				got = strings.TrimPrefix(w.Command, "edgeproxy undo ")
@@ -169,6 +172,14 @@ type scene struct {
 	backends []mesh.Backend
 	services []mesh.Service
 	changes  []history.Change
+	isLate   bool // the history lacks the latest change
+}
+
+func (s *scene) history(context.Context, time.Duration) ([]history.Change, error) {
+	if s.isLate {
+		return s.changes[1:], nil
+	}
+	return s.changes, nil
 }
 
 func (s *scene) play(step string) {
@@ -178,6 +189,9 @@ func (s *scene) play(step string) {
 	switch step {
 	case "wait":
 		time.Sleep(6 * time.Second)
+		return
+	case "late":
+		s.isLate = true
 		return
 	case "crash":
 		s.router.Judge([]route.HealthStatus{{Backend: "b0", Down: true}}, time.Now())
@@ -205,11 +219,13 @@ func (s *scene) play(step string) {
 		return
 	case "to-next", "to-next2", "to-own":
 		c = change(c.ID, "options", "value", "services/shop/send_to")
+		c.Rows[0].Cells[0].New = crdt.Value{}
 		if len(s.services) > 0 && s.services[0].SendTo != nil {
 			c.Rows[0].Cells[0].Old = crdt.TextValue(s.services[0].SendTo.String())
 		}
 		if s.services = []mesh.Service{{App: "shop"}}; step != "to-own" {
 			s.services[0].SendTo = mesh.Shares{{App: step[3:], Parts: mesh.AllParts}}
+			c.Rows[0].Cells[0].New = crdt.TextValue(step[3:])
 		}
 	case "del-service":
 		s.services = nil

@@ -80,6 +80,10 @@ func (m *Monitor) misdirected(snap *mesh.Snapshot, serving map[string]int, recen
 func (all *recentRows) redirectionsOf(snap *mesh.Snapshot, s mesh.Service, serving map[string]int) (cause []history.Change) {
 	for _, r := range all.directions[s.App] {
 		for _, c := range r.Cells {
+			written := s
+			if r.option.Field.Read(&written, c.New.Any()) != nil || appsOf(&written) != appsOf(&s) {
+				return nil // a later change is not in the history yet
+			}
 			if r.option.Field.Read(&s, c.Old.Any()) != nil {
 				return nil
 			}
