@@ -95,7 +95,7 @@ func parseBaseURL(addr string) (*url.URL, error) {
 
 // SetTerminal prepares the client for use by the command line. The history shows user, in the form
 // user@machine, as the author of changes. warn is called with warnings about a change if the
-// response has no body for them. Call SetTerminal before the first request.
+// response has no body for them, and with notes, which begin with "note: ". Call SetTerminal before the first request.
 func (c *Client) SetTerminal(user string, warn func(string)) { c.user, c.warn = user, warn }
 
 // withTimeout returns a copy of the client with another timeout for requests; 0: none. Both share
@@ -274,7 +274,7 @@ func (c *Client) sendRequest(ctx context.Context, req *http.Request) (code int, 
 	defer resp.Body.Close()
 	if c.warn != nil {
 		for _, text := range resp.Header.Values(warningHeader) {
-			c.warn("warning: " + text)
+			c.warn(text)
 		}
 		for _, text := range resp.Header.Values(noteHeader) {
 			c.warn("note: " + text)

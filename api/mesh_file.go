@@ -128,7 +128,7 @@ func (c *Client) Apply(ctx context.Context, file []byte, opts ApplyOptions) (App
 	}
 	code, body, err := c.withTimeout(undoTimeout).send(ctx, http.MethodPost, "/api/v1/apply", query, yamlBody(file))
 	var applied Applied
-	if err == nil && (code != http.StatusOK && code != http.StatusUnprocessableEntity || json.Unmarshal(body, &applied) != nil) {
+	if err == nil && (json.Unmarshal(body, &applied) != nil || code != http.StatusOK && !applied.Refused) {
 		err = c.responseError(code, body)
 	}
 	return applied, err

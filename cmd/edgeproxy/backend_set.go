@@ -179,6 +179,14 @@ func (c *cli) printWarnings(warnings []string) {
 	}
 }
 
+// printEffect prints a warning or a note from the headers of a response.
+func (c *cli) printEffect(text string) {
+	if !strings.HasPrefix(text, "note: ") {
+		text = "warning: " + text
+	}
+	c.printStderr(text)
+}
+
 // watchEffects is called before a removal. The function that it returns is called after it, and prints what the removal
 // has done to the clients of a database file. The client of a running POP prints that by itself.
 func (t *target) watchEffects(pop api.POP, backends ...string) (printEffects func()) {
@@ -189,9 +197,8 @@ func (t *target) watchEffects(pop api.POP, backends ...string) (printEffects fun
 	effects := file.WatchEffects(backends...)
 	return func() {
 		warnings, notes := effects()
-		t.cli.printWarnings(warnings)
-		for _, text := range notes {
-			t.cli.printStderr("note: " + text)
+		for _, text := range append(warnings, indent("note: ", notes)...) {
+			t.cli.printEffect(text)
 		}
 	}
 }

@@ -161,7 +161,7 @@ func (t *target) dial(addr string, cfg *config.Config) (*api.Client, error) {
 	}
 	c, err := api.Dial(addr, token)
 	if err == nil {
-		c.SetTerminal(t.cli.user(), t.cli.printStderr)
+		c.SetTerminal(t.cli.user(), t.cli.printEffect)
 	}
 	return c, err
 }
