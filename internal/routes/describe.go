@@ -72,10 +72,22 @@ func Replacements(before, after List) (sentences []string) {
 	return sentences
 }
 
+// LosesRoute reports whether a route serves the request, and after has no action at its place.
+func (d *Decision) LosesRoute(after List) bool {
+	var acting *rule
+	for _, h := range d.hits {
+		if h.replacesAction(acting) {
+			acting = h.rule
+		}
+	}
+	return acting != nil && after.Find(acting.Place).action() == ""
+}
+
 // Guard says which requests the routes keep away. The zero value keeps none away. Guards can be compared.
 type Guard struct {
 	allow, users, hashes string
 	status               int
+	isNarrow             bool // allow keeps some clients of each address family away
 }
 
 // Guard returns what a request must pass.
@@ -86,6 +98,7 @@ func (d *Decision) Guard() (g Guard) {
 	var allows, users []string
 	for _, sets := range d.allows {
 		if !slices.Contains(sets, clientset.Set{}) { // that is all clients
+			g.isNarrow = g.isNarrow || !slices.ContainsFunc(sets, func(s clientset.Set) bool { return s.Network.Bits() == 0 })
 			allows = append(allows, strings.ReplaceAll(strings.Trim(fmt.Sprint(sets), "[]"), " ", ", "))
 		}
 	}
@@ -98,7 +111,7 @@ func (d *Decision) Guard() (g Guard) {
 
 // Lacks reports whether g lets requests pass without a kind of restriction that old has.
 func (g Guard) Lacks(old Guard) bool {
-	return g.status == 0 && (old.status != 0 || old.allow != "" && g.allow == "" || old.users != "" && g.users == "")
+	return g.status == 0 && (old.status != 0 || old.isNarrow && !g.isNarrow || old.users != "" && g.users == "")
 }
 
 // String returns the end of a sentence about a path. It has no secrets.

@@ -3,6 +3,8 @@ package admin
 import (
 	"context"
 	"fmt"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
@@ -73,23 +75,35 @@ func (a *Admin) preview(plan *meshfile.Plan, before *mesh.Snapshot) (applied api
 // maxAdvised is the number of changed services that get advice. Each takes a pass over all backends.
 const maxAdvised = 20
 
-// keepReleases keeps the send_to of each service that the file would reset to an app without a usable backend.
-// It returns a sentence for each.
+// keepReleases keeps the send_to of each service that the file would reset to an app without a usable backend. If the
+// file leaves the apps of send_to none either, their backends are not pruned. It returns a sentence for each service.
 func keepReleases(plan *meshfile.Plan, change effects.Change, pop effects.POP) (notes []string) {
 	resets := plan.Resets(sendTo)
 	if resets == nil {
 		return nil
 	}
-	count := effects.Backends(change, pop)
+	before, after := effects.Backends(change.Before, change, pop), effects.Backends(change.After, change, pop)
+	unpruned := map[string]bool{}
 	for _, app := range resets {
-		old := change.Before.Service(app)
-		_, usable := count(app)
-		if released, _ := count(mesh.Service{SendTo: old.SendTo}.ServingApps()...); usable == 0 && released > 0 {
-			plan.Keep(app, sendTo)
-			notes = append(notes, fmt.Sprintf("service %s keeps send_to: %s (--to), because app %[1]s has no usable backend; "+
-				`to reset it all the same, write "send_to: null"`, app, old.SendTo))
+		shares := change.Before.Service(app).SendTo
+		released := slices.DeleteFunc(mesh.Service{SendTo: shares}.ServingApps(), func(other string) bool { return other == app })
+		had, _ := before(released...)
+		left, usable := after(released...)
+		if _, own := after(app); own > 0 || had+left == 0 {
+			continue
 		}
+		plan.Keep(app, sendTo)
+		kept := fmt.Sprintf("send_to: %s (--to)", shares)
+		if usable == 0 && left < had {
+			kept += " and the backends of " + strings.Join(released, ", ")
+			for _, other := range released {
+				unpruned[other] = true
+			}
+		}
+		notes = append(notes, fmt.Sprintf("service %s keeps %s, because app %[1]s has no usable backend; "+
+			`to reset it all the same, write "send_to: null"`, app, kept))
 	}
+	plan.KeepBackends(unpruned)
 	return notes
 }
 

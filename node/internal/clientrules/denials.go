@@ -21,7 +21,7 @@ func NewDenials(rules []mesh.ClientRule, now time.Time) Denials {
 	for _, r := range rules {
 		if r.Allow && (r.Until.IsZero() || now.Before(r.Until)) {
 			allowed[r.App] = true
-		} else if !r.Allow && isBroad(r.Clients) {
+		} else if !r.Allow && IsBroad(r.Clients) {
 			broad = append(broad, r)
 		}
 	}

@@ -28,7 +28,7 @@ func Openings(rules []mesh.ClientRule, now time.Time) (all []Opening) {
 		case !r.Until.IsZero() && !now.Before(r.Until):
 		case r.App != "":
 			byApp[r.App] = append(byApp[r.App], r)
-			closed[r.App] = closed[r.App] || !r.Allow && isBroad(r.Clients)
+			closed[r.App] = closed[r.App] || !r.Allow && IsBroad(r.Clients)
 		case r.Allow && r.Clients != mesh.Clients{} && !r.Clients.Network.Addr().IsLoopback():
 			allows = append(allows, r.Clients)
 		}
@@ -45,8 +45,8 @@ func Openings(rules []mesh.ClientRule, now time.Time) (all []Opening) {
 	return all
 }
 
-// isBroad reports whether c has all clients, or a whole address family.
-func isBroad(c mesh.Clients) bool { return c.Country == "" && c.Network.Bits() <= 0 }
+// IsBroad reports whether c has all clients, or a whole address family.
+func IsBroad(c mesh.Clients) bool { return c.Country == "" && c.Network.Bits() <= 0 }
 
 // overridesDenial reports whether the own rules of an app refuse some clients only by a broad rule.
 func overridesDenial(c mesh.Clients, own *access.Rules, app string) bool {
@@ -59,7 +59,7 @@ func overridesDenial(c mesh.Clients, own *access.Rules, app string) bool {
 		return false
 	}
 	coversOnlyPart := r.Clients.Network.Bits() > max(c.Network.Bits(), 0)
-	return coversOnlyPart || !r.Allow && isBroad(r.Clients)
+	return coversOnlyPart || !r.Allow && IsBroad(r.Clients)
 }
 
 // Lockout is a loopback listener at which a rule refuses the programs of the POP's own machine.

@@ -4,8 +4,9 @@
 //	r.Warnings // clients no longer reach app web at www.example.com:443
 //	r.Notes    // app web is now open at shop.example.org:443
 //
-// It follows a client: from DNS to a listener (listeners.go), and along its path to a backend (paths.go). It also finds
-// names that lead nowhere (mistakes.go). It reports only what is new, so a change that changes nothing has no warning.
+// It follows a client: from DNS to a listener (listeners.go), past the client rules (rules.go), and along its path
+// (paths.go) to a server (servers.go). It also finds names that lead nowhere (mistakes.go). It reports only what is
+// new, so a change that changes nothing has no warning.
 //
 // It cannot know whether a new address answers. Package warnings reports that later, in status.
 package effects
@@ -43,6 +44,11 @@ type Change struct {
 	NamesPlaces   bool     // the caller says where clients reach a new app, so that needs no note
 }
 
+// isAgents reports whether a backend counts as unchanged.
+func (c Change) isAgents(b *mesh.Backend) bool {
+	return b.Registration != nil && !slices.Contains(c.Backends, b.ID)
+}
+
 // Report has a sentence for each effect.
 type Report struct {
 	Warnings []string // clients lose something, something that was closed is open, or a name leads nowhere
@@ -57,21 +63,22 @@ func Compare(change Change, pop POP) Report {
 	for _, app := range apps {
 		if rulesChanged || slices.ContainsFunc(append(c.after.appsBehind(app), app), func(app string) bool { return c.changed[app] }) {
 			c.compareListeners(app)
-			c.compareCertificates(app)
+			c.compareTLS(app)
 			c.comparePaths(app)
 		}
 	}
 	if rulesChanged {
 		c.compareRules()
 	}
+	c.compareServers()
 	c.compareRecords()
 	c.findMistakes(slices.DeleteFunc(apps, func(app string) bool { return !c.changed[app] }))
 	return Report{shortened(c.warnings, "warnings"), shortened(c.notes, "notes")}
 }
 
-// Backends returns the number of backends that some apps have after a change, and how many of them are usable.
-func Backends(change Change, pop POP) func(apps ...string) (all, usable int) {
-	return newState(change.After, change, pop).count
+// Backends returns the number of backends that some apps have on one side of a change, and how many of them are usable.
+func Backends(side *mesh.Snapshot, change Change, pop POP) func(apps ...string) (all, usable int) {
+	return newState(side, change, pop).count
 }
 
 // comparison collects the effects of one change.
@@ -80,7 +87,8 @@ type comparison struct {
 	before, after   *state
 	changed         map[string]bool // has a key for each app; true if the change touches it
 	warnings, notes []string
-	guesses         int // searches for a similar name
+	guesses         int               // searches for a similar name
+	missing         map[string]string // the apps without backends that a warning names, with the result of reportMissing
 
 	// These are built when they are first needed.
 	taken  map[place]bool             // true for the places of the changed services afterwards
@@ -88,7 +96,8 @@ type comparison struct {
 }
 
 func newComparison(change Change, pop POP) *comparison {
-	c := &comparison{Change: change, before: newState(change.Before, change, pop), after: newState(change.After, change, pop), changed: map[string]bool{}}
+	c := &comparison{Change: change, changed: map[string]bool{}, missing: map[string]string{}}
+	c.before, c.after = newState(change.Before, change, pop), newState(change.After, change, pop)
 	for _, s := range []*state{c.before, c.after} {
 		for app := range s.apps {
 			c.changed[app] = c.before.apps[app] != c.after.apps[app] || c.before.Closed[app] != c.after.Closed[app] ||
@@ -142,15 +151,15 @@ type appState struct {
 }
 
 func newState(snap *mesh.Snapshot, change Change, pop POP) *state {
-	s := &state{Snapshot: snap, pop: pop, apps: map[string]appState{}, stranded: map[string]string{}, denials: clientrules.NewDenials(snap.ClientRules, pop.Now)}
-	isAgents := func(b *mesh.Backend) bool { return b.Registration != nil && !slices.Contains(change.Backends, b.ID) }
+	s := &state{Snapshot: snap, pop: pop, apps: map[string]appState{}, stranded: map[string]string{}}
+	s.denials = clientrules.NewDenials(snap.ClientRules, pop.Now)
 	for b := range snap.All() {
-		if !isAgents(b) {
+		if !change.isAgents(b) {
 			s.addBackend(b)
 		}
 	}
 	for b := range change.Before.All() {
-		if isAgents(b) {
+		if change.isAgents(b) {
 			s.addBackend(b)
 		}
 	}
@@ -160,7 +169,8 @@ func newState(snap *mesh.Snapshot, change Change, pop POP) *state {
 		s.apps[snap.Services[i].App] = app
 	}
 	for name, app := range s.apps {
-		if all, _ := s.count(append(snap.Service(name).ServingApps(), name)...); (all > 0 || name != "" && pop.Listener.App == name) && pop.Listener.Serves(snap, name) {
+		all, _ := s.count(append(snap.Service(name).ServingApps(), name)...)
+		if (all > 0 || name != "" && pop.Listener.App == name) && pop.Listener.Serves(snap, name) {
 			app.atDefault = true
 			s.apps[name], s.atDefault = app, append(s.atDefault, name)
 		}

@@ -1,15 +1,12 @@
 package effects
 
 import (
-	"cmp"
-	"net/netip"
 	"slices"
 	"strings"
 
 	"github.com/edgeproxy/edgeproxy/internal/listenaddr"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/warnings"
-	"github.com/edgeproxy/edgeproxy/proxy/access"
 )
 
 // place is where clients connect to reach an app.
@@ -60,7 +57,9 @@ func (s *state) places(app string) (all []place) {
 
 // without returns the places that none of others covers.
 func without(places, others []place) []place {
-	return slices.DeleteFunc(slices.Clone(places), func(p place) bool { return slices.ContainsFunc(others, func(o place) bool { return o.covers(p) }) })
+	return slices.DeleteFunc(slices.Clone(places), func(p place) bool {
+		return slices.ContainsFunc(others, func(o place) bool { return o.covers(p) })
+	})
 }
 
 // compareListeners reports the places that an app loses or gains, and the apps that its clients newly reach.
@@ -83,7 +82,8 @@ func (c *comparison) compareListeners(app string) {
 	reached := c.before.appsBehind(app)
 	for _, other := range c.after.appsBehind(app) {
 		wasClosed := c.before.Closed[other] != ""
-		if now != nil && other != app && c.after.apps[other].backends > 0 && c.after.Closed[other] == "" && (wasClosed || !slices.Contains(reached, other)) {
+		isOpen := now != nil && other != app && c.after.apps[other].backends > 0 && c.after.Closed[other] == ""
+		if isOpen && (wasClosed || !slices.Contains(reached, other)) {
 			c.say(wasClosed, "app %s is now open to the clients of the service %s", other, app)
 		}
 	}
@@ -102,10 +102,13 @@ func (c *comparison) areTakenOver(places []place) bool {
 	return !slices.ContainsFunc(places, func(p place) bool { return !c.taken[p] })
 }
 
-// compareCertificates warns if the certificate that clients get may now be missing or untrusted.
-func (c *comparison) compareCertificates(app string) {
+// compareTLS warns if another program now ends TLS, or if the certificate may now be missing or untrusted.
+func (c *comparison) compareTLS(app string) {
 	switch old, now := c.Before.Service(app), c.After.Service(app); {
-	case old.Mode != mesh.TLSTerminate || now.Mode != mesh.TLSTerminate || old.Cert == now.Cert:
+	case !old.Mode.TLS() || !now.Mode.TLS():
+	case old.Mode != now.Mode:
+		c.say(true, "app %s changes from --mode %s to %s, so its clients fail unless its backends change too", app, old.Mode, now.Mode)
+	case now.Mode != mesh.TLSTerminate || old.Cert == now.Cert:
 	case now.Cert == mesh.SourceSelfSigned:
 		c.say(true, "app %s now has --cert %s, which no client trusts", app, now.Cert)
 	case now.Cert == "":
@@ -129,53 +132,4 @@ func (c *comparison) compareRecords() {
 			c.say(true, "the DNS name %s loses its last %s record", u.name, u.kind)
 		}
 	}
-}
-
-// compareRules reports the client rules that begin or end.
-func (c *comparison) compareRules() {
-	old, now := c.before.rules(), c.after.rules()
-	remaining := access.New(c.after.ClientRules, c.after.pop.Now)
-	for _, r := range c.before.ClientRules {
-		key := ruleOf(r)
-		if !old[key] || now[key] {
-			continue
-		}
-		next := remaining.Find(cmp.Or(r.Clients.Network.Addr(), netip.IPv4Unspecified()), r.App, func(netip.Addr) string { return r.Clients.Country })
-		switch {
-		case !r.Allow && r.Clients.Country == "" && r.Clients.Network.Bits() <= 0:
-			c.say(true, "the rule that %s is gone, so that is open to all clients that no other rule denies", key)
-		case r.Allow && next != nil && !next.Allow && (next.Clients != r.Clients || next.App != r.App): // not if a denial replaces it
-			c.say(true, "the rule that %s is gone, so the rule that %s refuses these clients", key, ruleOf(*next))
-		default:
-			c.say(false, "the rule that %s is gone", key)
-		}
-	}
-	for _, r := range c.after.ClientRules {
-		if key := ruleOf(r); now[key] && !old[key] {
-			c.say(false, "a rule now %s", key)
-		}
-	}
-}
-
-// rules returns the client rules that are in force, as ruleOf describes them.
-func (s *state) rules() map[string]bool {
-	all := map[string]bool{}
-	for _, r := range s.ClientRules {
-		if r.Until.IsZero() || s.pop.Now.Before(r.Until) {
-			all[ruleOf(r)] = true
-		}
-	}
-	return all
-}
-
-// ruleOf returns a text such as "denies BR at app web".
-func ruleOf(r mesh.ClientRule) string {
-	verb, where := "denies ", " at every app"
-	if r.Allow {
-		verb = "allows "
-	}
-	if r.App != "" {
-		where = " at app " + r.App
-	}
-	return verb + r.Clients.String() + where
 }

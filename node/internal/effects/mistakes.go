@@ -27,11 +27,11 @@ type mistake struct {
 // findMistakes warns of the mistakes that are new. apps are those that the change touches.
 func (c *comparison) findMistakes(apps []string) {
 	known := map[mistake]bool{}
-	for _, m := range c.before.mistakes(apps) {
+	for _, m := range c.before.mistakes(c.changed) {
 		known[m] = true
 	}
-	for _, m := range c.after.mistakes(apps) {
-		if !known[m] {
+	for _, m := range c.after.mistakes(c.changed) {
+		if _, reported := c.missing[m.missingApp]; !known[m] && !reported {
 			known[m] = true
 			c.say(true, "%s%s", m.text, spelling.Question(c.similarApp(m.missingApp)))
 		}
@@ -47,18 +47,18 @@ func (c *comparison) findMistakes(apps []string) {
 	}
 }
 
-// mistakes returns those of some apps, and of all rules and DNS names.
-func (s *state) mistakes(apps []string) (all []mistake) {
+// mistakes returns those of the changed apps, and of all rules and DNS names.
+func (s *state) mistakes(changed map[string]bool) (all []mistake) {
 	add := func(missingApp, format string, args ...any) {
 		all = append(all, mistake{fmt.Sprintf(format, args...), missingApp})
 	}
 	for i := range s.Services {
 		v := &s.Services[i]
-		if !slices.ContainsFunc(append(v.ServingApps(), v.App), func(app string) bool { _, found := slices.BinarySearch(apps, app); return found }) {
+		if !slices.ContainsFunc(append(v.ServingApps(), v.App), func(app string) bool { return changed[app] }) {
 			continue
 		}
-		for text, missingApp := range warnings.PolicyAdvice(s.Snapshot, v.App) {
-			add(missingApp, "%s", text)
+		for _, m := range warnings.PolicyMistakes(s.Snapshot, v.App) {
+			add(m.MissingApp, "%s", m.Text)
 		}
 		table := routes.NewTable(v.Routes)
 		for _, r := range v.Routes {
@@ -138,7 +138,7 @@ func (c *comparison) findMixed(apps []string) {
 func (c *comparison) checkNewName(app string) {
 	_, existed := c.before.apps[app]
 	now := c.after.apps[app]
-	if existed || now.backends > 0 && (now.hasService || c.After.NamedBy[app] != "") {
+	if _, reported := c.missing[app]; existed || reported || now.backends > 0 && (now.hasService || c.After.NamedBy[app] != "") {
 		return
 	}
 	withoutDigits := func(s string) string { return strings.TrimRight(s, "0123456789-_") }
@@ -150,6 +150,15 @@ func (c *comparison) checkNewName(app string) {
 	case withoutDigits(other) != withoutDigits(app) && (now.backends == 0 || c.after.apps[other].hasService):
 		c.say(true, "the app %q is new, and shares no service or backends with %q: is one name misspelt?", app, other)
 	}
+}
+
+// reportMissing is called for a warning that an app has no backends, so that no other one repeats that. It returns
+// the question for a similar name, or "".
+func (c *comparison) reportMissing(app string) string {
+	if _, done := c.missing[app]; !done {
+		c.missing[app] = spelling.Question(c.similarApp(app))
+	}
+	return c.missing[app]
 }
 
 // similarApp returns another app whose name is near this one, or "".

@@ -15,10 +15,10 @@ import (
 type outcome struct {
 	guard    routes.Guard
 	limited  bool   // by a rate limit
-	target   string // the other app that a route sends them to
-	unrouted bool   // no route sends them anywhere or answers them
+	app      string // that they are sent to; "" if a route answers them
 	failure  string // why they are not served; "" if they are
 	remedy   string // for the failure
+	missing  string // the app without backends, if that is the failure
 	fallback string // the app that serves them, if only the fallback can
 	caveat   string // when they are not served, if the rows cannot tell
 }
@@ -42,10 +42,14 @@ func (c *comparison) comparePaths(app string) {
 			path = strings.TrimSuffix(path, "/") + "/*" // no route has that path
 		}
 		var from outcome
+		decision, to := oldTable.Match(p.Host, path), c.after.outcome(&now, newTable.Match(p.Host, path))
 		if !isNew {
-			from = c.before.outcome(&old, oldTable.Match(p.Host, path))
+			from = c.before.outcome(&old, decision)
 		}
-		for _, e := range differences(from, c.after.outcome(&now, newTable.Match(p.Host, path))) {
+		if to.missing != "" && to.missing != app && to.failure != from.failure {
+			to.remedy += c.reportMissing(to.missing)
+		}
+		for _, e := range differences(from, to, decision.LosesRoute(now.Routes)) {
 			if paths[e] == nil {
 				effects = append(effects, e)
 			}
@@ -100,20 +104,24 @@ func hasHost(s *mesh.Service, p routes.Place) bool {
 
 // outcome follows a request through the steps of the proxy.
 func (s *state) outcome(site *mesh.Service, d routes.Decision) outcome {
-	o, target, ruleApp := outcome{guard: d.Guard(), limited: len(d.Limits) > 0}, s.Service(cmp.Or(d.To, site.App)), site.App
-	if d.To != site.App {
-		o.target = d.To
+	o := outcome{guard: d.Guard(), limited: len(d.Limits) > 0}
+	target, ruleApp := s.Service(cmp.Or(d.To, site.App)), site.App
+	if d.Redirect == "" && d.Status == 0 {
+		o.app = target.App
 	}
-	o.unrouted = d.To == "" && d.Redirect == "" && d.Status == 0
 	if len(site.Listen) == 0 && s.pop.Listener.App != site.App { // a default listener for several apps
 		if ruleApp = ""; len(s.atDefault) > 1 {
 			target.SendTo, target.Fallback = nil, ""
 		}
 	}
-	switch inMaintenance := cmp.Or(maintained(site), maintained(&target)); {
+	inMaintenance := site
+	if !site.Maintenance {
+		inMaintenance = &target
+	}
+	switch {
 	case s.denials.Of(ruleApp) != nil || d.To != "" && s.denials.Of(d.To) != nil:
 		o.failure, o.remedy = "no rule allows any, so all clients are refused now", "add exceptions with: edgeproxy client allow"
-	case inMaintenance != nil:
+	case inMaintenance.Maintenance:
 		o.failure = subject(inMaintenance.App) + " is in maintenance"
 		if inMaintenance.MaintenanceExcept != nil {
 			o.failure += " except for " + strings.Join(inMaintenance.MaintenanceExcept, ", ")
@@ -125,14 +133,6 @@ func (s *state) outcome(site *mesh.Service, d routes.Decision) outcome {
 		s.findBackend(&target, &o)
 	}
 	return o
-}
-
-// maintained returns the service if it is in maintenance, and otherwise nil.
-func maintained(s *mesh.Service) *mesh.Service {
-	if s.Maintenance {
-		return s
-	}
-	return nil
 }
 
 // findBackend sets the failure of an outcome unless a backend can take the clients of a service.
@@ -154,7 +154,7 @@ func (s *state) findBackend(service *mesh.Service, o *outcome) {
 	}
 	o.failure, o.remedy = fmt.Sprintf("app %q has no backend that can serve", join(regular)), `"edgeproxy backend list" shows why`
 	if all, _ := s.count(regular...); all == 0 {
-		o.remedy = "add one with --app " + shellword.Quote(regular[0])
+		o.missing, o.remedy = regular[0], "add one with --app "+shellword.Quote(regular[0])
 	}
 }
 
@@ -164,7 +164,8 @@ type effect struct {
 	before, after string
 }
 
-func differences(from, to outcome) (all []effect) {
+// differences returns the effects on one path. losesRoute says that the route which has served it is gone.
+func differences(from, to outcome, losesRoute bool) (all []effect) {
 	switch {
 	case to.failure != "" && to.failure != from.failure:
 		all = append(all, effect{true, "clients of ", strings.TrimSuffix(fmt.Sprintf(" are not served: %s; %s", to.failure, to.remedy), "; ")})
@@ -175,8 +176,8 @@ func differences(from, to outcome) (all []effect) {
 	case to.failure == "" && (from.failure != "" || to.fallback != from.fallback || to.caveat != from.caveat):
 		all = append(all, effect{false, "clients of ", " are served now"})
 	}
-	if from.target != "" && to.unrouted {
-		all = append(all, effect{true, "clients of ", " no longer reach app " + from.target + ": no route leads there"})
+	if losesRoute && from.app != "" && to.app != from.app {
+		all = append(all, effect{true, "clients of ", " no longer reach app " + from.app + ": no route leads there"})
 	}
 	if from.limited && !to.limited {
 		all = append(all, effect{false, "", " has no rate limit now"})

@@ -142,6 +142,14 @@ func (p *Plan) Keep(app, key string) {
 	}
 }
 
+// KeepBackends takes back the removal of the backends of some apps.
+func (p *Plan) KeepBackends(apps map[string]bool) {
+	p.changes = slices.DeleteFunc(p.changes, func(c change) bool {
+		app, _ := c.old.values["app"].(string)
+		return c.section == backendSection && c.wanted == nil && apps[app]
+	})
+}
+
 // Differences returns the changes, in the order of the file. The removals of a section come last.
 func (p *Plan) Differences() []api.Difference {
 	all := make([]api.Difference, len(p.changes))

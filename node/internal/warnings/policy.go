@@ -2,7 +2,6 @@ package warnings
 
 import (
 	"fmt"
-	"iter"
 	"slices"
 
 	"github.com/edgeproxy/edgeproxy/api"
@@ -33,8 +32,8 @@ func fallbacksInUse(v *view) (all []api.Warning) {
 func servicePolicies(v *view) (all []api.Warning) {
 	for _, s := range v.snap.Services {
 		if hasPolicy(s) {
-			for text := range PolicyAdvice(v.snap, s.App) {
-				all = append(all, api.Warning{App: s.App, Subject: text, Text: text})
+			for _, m := range PolicyMistakes(v.snap, s.App) {
+				all = append(all, api.Warning{App: s.App, Subject: m.Text, Text: m.Text})
 			}
 		}
 	}
@@ -58,25 +57,32 @@ func primaries(v *view, s mesh.Service) (ids []string) {
 	return ids
 }
 
-// PolicyAdvice returns warnings about values of --checks, --to and --fallback that cannot work as they are. If the
-// cause is an app without backends, the second value is that app.
-func PolicyAdvice(snap *mesh.Snapshot, service string) iter.Seq2[string, string] {
-	return func(yield func(text, missingApp string) bool) {
-		s, more := snap.Service(service), true
-		if s.Checks != "" && s.Check != nil && s.Check.Kind == mesh.CheckOff {
-			more = yield(fmt.Sprintf("%s: --checks %s needs a health check, or no backend gets clients; set --health-check", service, s.Checks), "")
-		}
-		for _, app := range s.ServingApps() {
-			unused := slices.Contains(s.SendTo, mesh.Share{App: app})
-			switch {
-			case app == service || unused || !more:
-			case snap.Closed[app] != "" && snap.Closed[service] == "":
-				more = yield(fmt.Sprintf("%s: app %s gets no clients from this service: %s; an app in --to or --fallback does not need --private", service, app, snap.Closed[app]), "")
-			case !slices.ContainsFunc(snap.Backends, func(b mesh.Backend) bool { return b.App == app && !b.Deleted }):
-				more = yield(fmt.Sprintf("%s: app %s has no backends; add one with --app %s, or correct --to or --fallback", service, app, shellword.Quote(app)), app)
-			}
+// PolicyMistake is a value of --checks, --to or --fallback that cannot work as it is.
+type PolicyMistake struct {
+	Text       string
+	MissingApp string // the app without backends, if that is the cause
+}
+
+// PolicyMistakes returns the mistakes of a service.
+func PolicyMistakes(snap *mesh.Snapshot, service string) (all []PolicyMistake) {
+	add := func(missingApp, format string, args ...any) {
+		all = append(all, PolicyMistake{service + ": " + fmt.Sprintf(format, args...), missingApp})
+	}
+	s := snap.Service(service)
+	if s.Checks != "" && s.Check != nil && s.Check.Kind == mesh.CheckOff {
+		add("", "--checks %s needs a health check, or no backend gets clients; set --health-check", s.Checks)
+	}
+	for _, app := range s.ServingApps() {
+		unused := slices.Contains(s.SendTo, mesh.Share{App: app})
+		switch {
+		case app == service || unused:
+		case snap.Closed[app] != "" && snap.Closed[service] == "":
+			add("", "app %s gets no clients from this service: %s; an app in --to or --fallback does not need --private", app, snap.Closed[app])
+		case !slices.ContainsFunc(snap.Backends, func(b mesh.Backend) bool { return b.App == app && !b.Deleted }):
+			add(app, "app %s has no backends; add one with --app %s, or correct --to or --fallback", app, shellword.Quote(app))
 		}
 	}
+	return all
 }
 
 // extremeWeights is the ratio of two weights from which they probably imitate a standby or a canary.
