@@ -194,7 +194,7 @@ const (
 
 // describeCells returns what has changed, one line for each table and kind of change. rows is the number
 // of changed rows; cells may have only the first of them. If whole is set, every row in cells is named.
-// With asFlags, settings have the names of their flags.
+// With asFlags, it uses the words of the commands.
 func describeCells(cells []api.Cell, rows int, whole, asFlags bool) (lines []string) {
 	if asFlags {
 		rows -= countRows(cells)
@@ -214,7 +214,10 @@ func describeCells(cells []api.Cell, rows int, whole, asFlags bool) (lines []str
 		if n < 0 {
 			n = len(cells)
 		}
-		what := first.Table + " " + describeRow(cells[:n])
+		what, name := first.Table+" "+describeRow(cells[:n], asFlags), first.Key
+		if asFlags && first.Table == sqlite.ClientRules.Name && isRuleID(name) {
+			what, name = asClientCommand(cells[:n])
+		}
 		differences := routeDifferences(cells[:n])
 		cells = cells[n:]
 		if named++; differences != nil {
@@ -226,7 +229,7 @@ func describeCells(cells []api.Cell, rows int, whole, asFlags bool) (lines []str
 			g = &group{what: what}
 			byWhat[what], groups = g, append(groups, g)
 		}
-		g.keys = append(g.keys, first.Key)
+		g.keys = append(g.keys, name)
 	}
 	for i, g := range groups {
 		if i == maxLines && !whole {
@@ -266,7 +269,7 @@ func routeDifferences(cells []api.Cell) []string {
 }
 
 // describeRow returns what has changed in one row.
-func describeRow(cells []api.Cell) string {
+func describeRow(cells []api.Cell, asFlags bool) string {
 	first := cells[0]
 	isKey := first.Column == sqlite.KeyColumn(first.Table)
 	if isKey && first.Old == nil {
@@ -283,6 +286,10 @@ func describeRow(cells []api.Cell) string {
 	}
 	var values []string
 	for _, c := range cells {
+		if state, ok := backendStates[c.Column]; ok && asFlags {
+			values = append(values, state.word(c.New))
+			continue
+		}
 		if strings.HasPrefix(c.Column, "--") {
 			c.Old, c.New = cmp.Or(c.Old, any("default")), cmp.Or(c.New, any("default"))
 		}

@@ -4,11 +4,14 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
+	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
 	"github.com/edgeproxy/edgeproxy/internal/schema"
+	"github.com/edgeproxy/edgeproxy/internal/timetext"
 	"github.com/edgeproxy/edgeproxy/mesh"
 )
 
@@ -17,12 +20,9 @@ import (
 func inFlags(cells []api.Cell) (all []api.Cell) {
 	order := map[[2]string]int{}
 	for _, c := range cells {
-		c, isSetting := asFlag(c)
-		if row := [2]string{c.Table, c.Key}; isSetting && order[row] == 0 {
-			order[row] = len(order) + 1
-		}
-		if isSetting {
-			all = append(all, c)
+		if c, isSetting := asFlag(c); isSetting {
+			row := [2]string{c.Table, c.Key}
+			order[row], all = cmp.Or(order[row], len(order)+1), append(all, c)
 		}
 	}
 	rank := func(c api.Cell) int { // describeRow expects the key first
@@ -36,7 +36,7 @@ func inFlags(cells []api.Cell) (all []api.Cell) {
 }
 
 // asFlag returns a cell of a service or backend with the name of its flag, if it has one. It returns false if the cell
-// only says that a row for one setting has come or gone.
+// only says that a row for one setting has come or gone, or that a backend's state is as before.
 func asFlag(c api.Cell) (_ api.Cell, isSetting bool) {
 	owner, key, name := c.Table, c.Key, c.Column
 	if c.Table == sqlite.Options.Name {
@@ -49,9 +49,12 @@ func asFlag(c api.Cell) (_ api.Cell, isSetting bool) {
 	}
 	isSetting = owner == c.Table || c.Column != sqlite.KeyColumn(c.Table)
 	c.Table, c.Key, c.Column = owner, key, name
+	if state, ok := backendStates[name]; ok {
+		return c, isSetting && state.word(c.Old) != state.word(c.New)
+	}
 	settings := mesh.Tables.Settings(owner)
 	i := slices.IndexFunc(settings, func(s schema.Column) bool { return s.Name == name })
-	if i < 0 || settings[i].Flag == "" && name != "error_page" {
+	if i < 0 || settings[i].Flag == "" && name != "error_page" && name != "wg_ip" {
 		return c, isSetting
 	}
 	c.Column = flagOf(settings[i].Key())
@@ -63,6 +66,48 @@ func asFlag(c api.Cell) (_ api.Cell, isSetting bool) {
 		}
 	}
 	return c, isSetting
+}
+
+// backendState is a column that commands such as "backend drain" set, with their words for its values.
+type backendState struct{ unset, off, on string }
+
+var backendStates = map[string]backendState{
+	"healthy":  {"enabled", "disabled", "enabled"},
+	"draining": {"drain ended", "drain ended", "drained"},
+	"deleted":  {"restored", "restored", "marked as deleted"},
+}
+
+func (s backendState) word(value any) string {
+	return cmp.Or(map[string]string{"NULL": s.unset, "0": s.off}[formatValue(value)], s.on)
+}
+
+// isRuleID reports whether the key of a client rule is one that the commands write. SQL can choose any.
+func isRuleID(key string) bool {
+	clients, _, _ := strings.Cut(strings.TrimPrefix(key, "temporary "), " ")
+	_, err := mesh.ParseClients(clients)
+	return err == nil
+}
+
+// asClientCommand returns the command that makes a change of a client rule, and its argument.
+func asClientCommand(cells []api.Cell) (command, clients string) {
+	id, isTemporary := strings.CutPrefix(cells[0].Key, "temporary ")
+	clients, app, _ := strings.Cut(id, " ")
+	action, end := "rule renewed", ""
+	for _, c := range cells {
+		switch until, _ := strconv.ParseInt(formatValue(c.New), 10, 64); {
+		case c.Column == "action":
+			action = fmt.Sprint(cmp.Or(c.New, any("forget")))
+		case c.Column == "until_ms" && until > 0:
+			end = ", until " + timetext.Format(time.UnixMilli(until))
+		}
+	}
+	if app != "" {
+		action += " --app " + app
+	}
+	if isTemporary && end == "" {
+		end = " (a temporary rule)"
+	}
+	return "client " + action + end, clients
 }
 
 // countRows returns the number of rows that cells belong to. Those of one row follow each other.
