@@ -71,6 +71,10 @@ func TestExpelKeepsPOPsBehindNAT(t *testing.T) {
 				slices.Reverse(public)
 			}
 			staying, thief := append(public[:1:1], behindNAT...), public[1]
+			code, _, errs := behindNAT[0].Run(t, "pop", "expel", public[0].Node, public[1].Node, "--yes")
+			if code == 0 || !harness.ContainsAll(errs, []string{behindNAT[1].Node, "nothing was changed"}) {
+				t.Fatalf("without any public POP: exit code %d, %s", code, errs)
+			}
 			staying[at].MustRun(t, "pop", "expel", thief.Node, "--yes")
 			key := staying[at].MustRun(t, "keys", "show")
 			for _, p := range staying {

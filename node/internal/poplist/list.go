@@ -106,9 +106,8 @@ func newPOP(m membership.Member, regions map[geo.Region]geo.Vector) POP {
 	p := POP{
 		Name: m.Name, Version: tags[poptags.Version], Region: geo.Region(tags[poptags.Region]), Tags: tags,
 		Alive: m.Status == membership.StatusAlive, Failed: m.Status == membership.StatusFailed, Left: m.Status == membership.StatusLeft,
-		State: frontdoor.Of(frontdoor.State(tags[poptags.State])), RTT: m.RTT,
-		BehindNAT: tags[poptags.NAT] != "",
-		Addr:      m.Addr.Addr().Unmap(), ClientAddr: tags[poptags.Listen], PublicAddrs: poptags.PublicAddrs(tags), NameServer: tags[poptags.Zones] != "",
+		State: frontdoor.Of(frontdoor.State(tags[poptags.State])), RTT: m.RTT, BehindNAT: tags[poptags.NAT] != "",
+		Addr: m.Addr.Addr().Unmap(), ClientAddr: tags[poptags.Listen], PublicAddrs: poptags.PublicAddrs(tags), NameServer: tags[poptags.Zones] != "",
 		InternalPorts: append(strings.Split(tags[poptags.Ports], ","), tags[poptags.Sync], strconv.Itoa(int(m.Addr.Port()))),
 	}
 	p.Position = p.position(regions)

@@ -90,6 +90,10 @@ func (a *Admin) Expel(ctx context.Context, plan api.Expulsion) (done api.Expulsi
 
 // cutOff makes all POPs reject the expelled ones, and returns the POPs that have answered.
 func (e *expeller) cutOff(ctx context.Context) (api.Expulsion, error) {
+	if lost := lostBehindNAT(e.r.POPs(), e.r.Paths(), e.names); lost != nil {
+		return api.Expulsion{}, fmt.Errorf("%w: this POP and %s are behind different NATs, and no public POP would be left to connect them; "+
+			"nothing was changed: add a public POP first, or also expel %[2]s", api.ErrConflict, strings.Join(lost, ", "))
+	}
 	request := expelRequest{Step: stepCutOff, Names: e.names}
 	if err := e.r.expulsion.take(request); err != nil {
 		return api.Expulsion{}, fmt.Errorf("%w: %w", api.ErrConflict, err)
@@ -110,7 +114,9 @@ func (e *expeller) cutOff(ctx context.Context) (api.Expulsion, error) {
 	}
 	if len(silent) > 0 {
 		slices.Sort(silent)
-		return api.Expulsion{}, fmt.Errorf("%w: %s: try again, or also expel each POP that did not confirm the expulsion; the POPs that confirmed refuse %s only for the next %.0f minutes", api.ErrConflict, strings.Join(silent, "; "), strings.Join(e.names, ", "), cutOffDuration.Minutes())
+		return api.Expulsion{}, fmt.Errorf("%w: %s; no POP is expelled yet, but this POP and those that confirmed have cut off %s for %.0f minutes: "+
+			"try again, or also expel each POP that did not confirm",
+			api.ErrConflict, strings.Join(silent, "; "), strings.Join(e.names, ", "), cutOffDuration.Minutes())
 	}
 	proved[e.r.cfg.Life.Node] = e.r.key.Public()
 	return e.describe(proved), nil

@@ -11,6 +11,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/gossip"
 	"github.com/edgeproxy/edgeproxy/gossip/membership"
+	"github.com/edgeproxy/edgeproxy/internal/ticks"
 	"github.com/edgeproxy/edgeproxy/node/internal/poplist"
 	"github.com/edgeproxy/edgeproxy/node/internal/poptags"
 )
@@ -81,7 +82,7 @@ func (r *Replication) keepJoined(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 			return
-		case <-time.After(pause):
+		case <-time.After(ticks.Until(pause)):
 		}
 		if !r.Membership.behindNAT.Load() {
 			pause = firstRejoin
@@ -102,4 +103,18 @@ func (r *Replication) rejoin(x membership.Member) {
 	if err := r.Membership.pool.Join(x.Addr); err != nil {
 		r.log.Debug().Err(err).Str("peer", x.Name).Msg("cannot exchange the members with another POP")
 	}
+}
+
+// lostBehindNAT returns the POPs that this one cannot reach any more if it cuts off the expelled ones.
+func lostBehindNAT(list *poplist.List, paths map[string]poplist.Path, expelled []string) (lost []string) {
+	for _, p := range list.Alive {
+		switch {
+		case slices.Contains(expelled, p.Name):
+		case !p.BehindNAT || !list.Self.BehindNAT: // a public POP stays
+			return nil
+		case slices.Contains(expelled, paths[p.Name].Via):
+			lost = append(lost, p.Name)
+		}
+	}
+	return lost
 }
