@@ -40,9 +40,13 @@ func (m *Replicator) SendNote(peer string, msg DirectMessage) {
 	m.mu.Lock()
 	s := m.streamForMessageLocked(peer, msg, time.Now())
 	m.mu.Unlock()
-	if s == nil || s.protocol < protocolDirectMessage {
-		return
+	if s != nil && s.protocol >= protocolDirectMessage {
+		s.sendMessage(msg)
 	}
+}
+
+// sendMessage queues a direct message. Unlike SendNote, it does not keep the stream open.
+func (s *stream) sendMessage(msg DirectMessage) {
 	s.mu.Lock()
 	s.messages.add(msg)
 	s.mu.Unlock()

@@ -43,18 +43,18 @@ func (m *Replicator) watchNATLocked(ctx context.Context, wg *sync.WaitGroup) (be
 	return behindNAT
 }
 
-// testDial dials the peer of a stream, and tells it the result. If the last dial has failed, it says so first,
-// because the peer may have restarted.
+// testDial dials the peer of a stream, and tells it the result: also a success, because this POP may have said the
+// opposite before a restart. If the last dial has failed, it says so first, because the peer may have restarted.
 func (m *Replicator) testDial(ctx context.Context, s *stream, addr string, failedBefore bool) {
 	if failedBefore {
-		m.reportDial(s.node, true)
+		s.reportDial(true)
 	}
 	dialing, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	r := m.dialPath(dialing, s.node, addr, "")
 	r.discard()
 	failed := r.err != nil
-	if failed == failedBefore {
+	if failed && failedBefore {
 		return
 	}
 	undialable := failed && s.probe(ctx) // a peer that is gone is not behind NAT
@@ -63,11 +63,11 @@ func (m *Replicator) testDial(ctx context.Context, s *stream, addr string, faile
 		s.peer.nat.tested = nil
 	}
 	m.mu.Unlock()
-	m.reportDial(s.node, undialable)
+	s.reportDial(undialable)
 }
 
-func (m *Replicator) reportDial(node string, undialable bool) {
-	m.SendNote(node, DirectMessage{Key: undialableKey, Body: strconv.AppendBool(nil, undialable)})
+func (s *stream) reportDial(undialable bool) {
+	s.sendMessage(DirectMessage{Key: undialableKey, Body: strconv.AppendBool(nil, undialable)})
 }
 
 // handleNATMessage handles the direct messages of this file and of dial_back.go. It returns false for others.

@@ -94,3 +94,16 @@ func TestPOPWithOpenedPortIsNotBehindNAT(t *testing.T) {
 		l.expectBehindNAT("")
 	})
 }
+
+func TestPortThatWasOpenedWhileThePeersWereOff(t *testing.T) {
+	natBubble(t, 32, func(t *testing.T, l *detourLab, portsOpen *atomic.Bool) {
+		for _, name := range []string{"b", "c", "d"} {
+			l.pops[name].stop()
+		}
+		portsOpen.Store(true)
+		l.pops["c"].start()
+		l.list(func(p *Peer) { p.Down = p.Node == "b" || p.Node == "d" })
+		time.Sleep(30 * time.Second)
+		l.expectBehindNAT("b")
+	})
+}
