@@ -54,8 +54,8 @@ func (x *order) problem(err error) string {
 		}
 		reasons = append(reasons, reason)
 	}
-	if len(failed) > 1 { // all names are seen, even if the reasons are cut
-		reasons = slices.Insert(slices.Compact(reasons), 0, strings.Join(failed, ", ")+" have failed")
+	if len(failed) > 1 { // the names and the first reason are seen, even if the rest is cut
+		reasons = slices.Insert(slices.Compact(reasons), 0, mesh.Shorten(strings.Join(failed, ", "), maxProblem/2)+" have failed")
 	}
 	if err != nil && !errors.Is(err, errNothingNew) {
 		reasons = slices.Insert(reasons, 0, explain(err))

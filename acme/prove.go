@@ -27,7 +27,8 @@ var errCheckTimeout = errors.New("the certificate authority has not finished its
 var errNothingNew = errors.New("no new certificate is ordered: the certificate authority could not validate any host name that needs one")
 
 // setMethods decides by which types of challenges each name can be proved. Only DNS can prove a wildcard. Other
-// names of such a service try DNS first, because they may not lead to the POPs yet.
+// names of such a service try DNS first, because they may not lead to the POPs yet. A first certificate tries
+// port 443 before port 80: an operator waits for it, and a check of a port that a firewall drops takes long.
 func (x *order) setMethods(ctx context.Context) {
 	p, _ := x.mesh.Picture()
 	if !p.HTTP && !x.needed.onPort443 && sleep(ctx, propagationTime) == nil { // for a new service the POP begins to listen for HTTP in this moment
@@ -37,11 +38,15 @@ func (x *order) setMethods(ctx context.Context) {
 	if slices.ContainsFunc(x.needed.names, isWildcard) {
 		methods = append(methods, acme.ChallengeTypeDNS01)
 	}
+	byPort := len(methods)
 	if p.HTTP {
 		methods = append(methods, acme.ChallengeTypeHTTP01)
 	}
 	if x.needed.onPort443 {
 		methods = append(methods, acme.ChallengeTypeTLSALPN01)
+	}
+	if x.current.leaf == nil {
+		slices.Reverse(methods[byPort:])
 	}
 	for _, name := range x.needed.names {
 		if x.methods[name] = methods; isWildcard(name) {
@@ -120,10 +125,11 @@ func (x *order) authorize(ctx context.Context, ca *authority, placed acme.Order)
 	var challenges []acme.Challenge
 	proved = true
 	fail := func(name string, err error) {
-		proved, x.methods[name] = false, x.methods[name][1:]
-		if x.failed[name] == nil { // the first method's reason is the one that operators can act on
+		// Operators can act on the first method's reason. But TLS fails behind every CDN, so HTTP says more.
+		if left := x.methods[name]; x.failed[name] == nil && (left[0] != acme.ChallengeTypeTLSALPN01 || len(left) == 1) {
 			x.failed[name] = err
 		}
+		proved, x.methods[name] = false, x.methods[name][1:]
 	}
 	names := x.names()
 	for _, url := range placed.Authorizations {
@@ -137,7 +143,11 @@ func (x *order) authorize(ctx context.Context, ca *authority, placed acme.Order)
 		}
 		name := names[at]
 		names = slices.Delete(names, at, at+1)
-		if i := slices.IndexFunc(authz.Challenges, func(c acme.Challenge) bool { return c.Type == x.methods[name][0] }); i >= 0 {
+		isNext := func(c acme.Challenge) bool { return c.Type == x.methods[name][0] }
+		for len(x.methods[name]) > 1 && !slices.ContainsFunc(authz.Challenges, isNext) { // ZeroSSL offers no check by TLS
+			x.methods[name] = x.methods[name][1:]
+		}
+		if i := slices.IndexFunc(authz.Challenges, isNext); i >= 0 {
 			pending, challenges = append(pending, authz), append(challenges, authz.Challenges[i])
 		} else {
 			fail(name, errors.New("the certificate authority does not offer the challenge type "+x.methods[name][0]))

@@ -76,11 +76,12 @@ func (s *taskSet) start(ctx context.Context, due []task, now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	paused := now.Before(unlessFuture(s.pausedUntil, now))
-	due = slices.DeleteFunc(due, func(t task) bool {
-		return len(s.running) >= maxRunning[t.priority] || paused && t.priority != urgentOrder
-	})
 	slices.SortStableFunc(due, task.compare)
-	for _, t := range due[:min(len(due), startsPerStep)] {
+	stepLimit := len(s.running) + startsPerStep
+	for _, t := range due {
+		if len(s.running) >= min(stepLimit, maxRunning[t.priority]) || paused && t.priority != urgentOrder {
+			continue
+		}
 		s.running[t.id] = true
 		s.group.Go(func() {
 			ctx, cancel := context.WithTimeout(ctx, orderTimeout)

@@ -1,0 +1,56 @@
+package acme
+
+import (
+	"bytes"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+)
+
+// recordMethods makes the authority note the type of the first challenge in the row, each time that it starts a check.
+func recordMethods(m *memory, authority *pebble) *[]string {
+	var methods []string
+	authority.intercept = func(_ http.ResponseWriter, r *http.Request) bool {
+		if strings.HasPrefix(r.URL.Path, "/chalZ/") {
+			methods = append(methods, m.row().Challenges[0].Type)
+		}
+		return false
+	}
+	return &methods
+}
+
+func TestFirstCertificateIsProvedAtPort443(t *testing.T) {
+	t.Parallel()
+	for offered, want := range map[string][]string{"tls-alpn-01": {"tls-alpn-01", "http-01"}, "other-01": {"http-01", "http-01"}} {
+		authority := startPebble(t, 90*day, false)
+		authority.rewrite = func(_ http.Header, body []byte) []byte {
+			return bytes.ReplaceAll(body, []byte("tls-alpn-01"), []byte(offered))
+		}
+		m, _ := newMesh(t, authority.directory)
+		methods := recordMethods(m, authority)
+		m.http = true
+		m.after(0)
+		if orders := authority.orders.Load(); orders != 1 {
+			t.Errorf("%s: %d orders for the first certificate", offered, orders)
+		}
+		m.alive = slices.DeleteFunc(m.alive, func(pop string) bool { return pop == m.certs[m.row().ID].POP }) // its account has proved the name
+		m.setRenewalTime(m.now)
+		if m.after(time.Second); !slices.Equal(*methods, want) {
+			t.Errorf("%s: the first order and the renewal have used %v, want %v", offered, *methods, want)
+		}
+	}
+}
+
+func TestReasonIsSeenIfManyNamesFail(t *testing.T) {
+	x := &order{failed: map[string]error{}}
+	for i := range 100 {
+		name := fmt.Sprintf("shop%d.example.com", i)
+		x.needed.names, x.failed[name] = append(x.needed.names, name), errNoMethod
+	}
+	if problem := x.problem(nil); !strings.Contains(problem, errNoMethod.Error()) {
+		t.Errorf("problem: %s", problem)
+	}
+}
