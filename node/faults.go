@@ -5,18 +5,19 @@ import (
 	"slices"
 
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/node/internal/listeners"
 )
 
 // faults returns this POP's current faults, and those that other live POPs have published.
 func (n *Node) faults() []mesh.Fault {
 	all := append(append([]mesh.Fault{}, n.listeners.Faults()...), slices.Concat(n.hostNames.Faults(), n.files.Faults())...)
-	list := n.db.POPs()
-	for _, f := range n.router.Snapshot().Faults {
+	list, snap := n.db.POPs(), n.router.Snapshot()
+	for _, f := range snap.Faults {
 		if f.POP != n.self.Node && f.Unreached == "" && list.IsAlive(f.POP) {
 			all = append(all, f)
 		}
 	}
-	return all
+	return slices.DeleteFunc(all, func(f mesh.Fault) bool { return listeners.IsOutdated(f, snap, n.meshTime()) })
 }
 
 // isPublic reports whether public DNS or anycast may send clients to this POP, or depends on its probes.

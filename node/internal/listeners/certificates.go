@@ -1,8 +1,10 @@
 package listeners
 
 import (
+	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/edgeproxy/edgeproxy/mesh"
 )
@@ -35,19 +37,42 @@ func (l *Listeners) addMissingCertificates(snap *mesh.Snapshot, p plannedListene
 // orderState returns why a service whose certificate is ordered has none for some names. The warning about the
 // order has its reason.
 func orderState(snap *mesh.Snapshot, s mesh.Service, missing []string) string {
-	names := slices.DeleteFunc(slices.Clone(s.SNI), func(name string) bool { return name == "*" })
-	if len(names) == 0 {
+	if OrderedNames(s.SNI) == 0 {
 		return "cannot order a certificate for *: give the host names in sni"
 	}
 	text := "no certificate for " + summarize(missing)
-	if slices.ContainsFunc(snap.Certs, func(c mesh.Cert) bool { return c.ID == mesh.CertID(names) && c.Problem != "" }) {
-		return text + ": the order has failed"
+	if OrderRow(snap, s.SNI).Problem != "" {
+		return text + orderFailed
 	}
 	return text + BeingOrdered
 }
 
-// BeingOrdered ends the text of a fault that needs no action.
-const BeingOrdered = " yet: it is being ordered"
+const (
+	// BeingOrdered ends the text of a fault that needs no action.
+	BeingOrdered = " yet: it is being ordered"
+	orderFailed  = ": the order has failed"
+
+	// faultLag is the time in which each POP loads a new certificate and reports the end of its fault.
+	faultLag = 5 * time.Second
+)
+
+// OrderRow returns the row of the ordered certificate for a service's names, or the zero value.
+func OrderRow(snap *mesh.Snapshot, sni []string) (row mesh.Cert) {
+	id := mesh.CertID(slices.DeleteFunc(slices.Clone(sni), func(name string) bool { return name == "*" }))
+	if i := slices.IndexFunc(snap.Certs, func(c mesh.Cert) bool { return c.ID == id }); i >= 0 {
+		row = snap.Certs[i]
+	}
+	return row
+}
+
+// IsOutdated reports whether a fault of any POP is about a certificate that has just been issued. now is mesh time.
+func IsOutdated(f mesh.Fault, snap *mesh.Snapshot, now time.Time) bool {
+	if !strings.HasSuffix(f.Error, BeingOrdered) && !strings.HasSuffix(f.Error, orderFailed) {
+		return false
+	}
+	row := OrderRow(snap, snap.Service(f.App).SNI)
+	return row.Chain != "" && row.Problem == "" && now.Sub(row.Ended).Abs() < faultLag
+}
 
 // extent returns the beginning of a fault about these names of a service.
 func extent(names []string, s mesh.Service) string {
@@ -70,4 +95,10 @@ func OrderedNames(sni []string) (n int) {
 		}
 	}
 	return n
+}
+
+// TooManyNames returns what to say of a service that has more than MaxOrderedNames.
+func TooManyNames(sni []string) string {
+	return fmt.Sprintf("has %d names, but a certificate of Let's Encrypt takes %d; use a wildcard, or move names to a full copy of the service "+
+		"(a new service has none of its routes, passwords and client rules)", OrderedNames(sni), MaxOrderedNames)
 }

@@ -1,6 +1,7 @@
 package peers
 
 import (
+	"cmp"
 	"context"
 	"crypto/ed25519"
 	"encoding/base64"
@@ -27,6 +28,7 @@ type Keys struct {
 
 	mu      sync.Mutex
 	known   map[string]string    // content of the table
+	added   map[string]time.Time // when this process first read each key of known
 	unsaved map[string]string    // seen, but not in the table yet
 	missing map[string]time.Time // POPs whose rows have disappeared from the table, and when
 }
@@ -45,7 +47,7 @@ func NewKeys(store *sqlite.Store, log zerolog.Logger) *Keys {
 
 // Load updates the keys from the rows of the table.
 func (k *Keys) Load(rows [][]any) {
-	known := make(map[string]string, len(rows))
+	known, added := make(map[string]string, len(rows)), make(map[string]time.Time, len(rows))
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	for node := range k.known {
@@ -57,10 +59,10 @@ func (k *Keys) Load(rows [][]any) {
 		node, _ := row[0].(string)
 		delete(k.missing, node) // the row exists, even if its key was removed
 		if key, _ := sqlite.PopKeys.Value(row, "public_key").(string); key != "" {
-			known[node] = key
+			known[node], added[node] = key, cmp.Or(k.added[node], time.Now())
 		}
 	}
-	k.known = known
+	k.known, k.added = known, added
 	maps.DeleteFunc(k.unsaved, func(node, _ string) bool { return known[node] != "" })
 }
 
@@ -82,6 +84,18 @@ func (k *Keys) Contains(node string) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.known[node] != "" || k.unsaved[node] != ""
+}
+
+// AddedAfter returns the POPs whose keys this process has first read from the table after a time.
+func (k *Keys) AddedAfter(t time.Time) (pops []string) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	for node := range k.known {
+		if k.added[node].After(t) {
+			pops = append(pops, node)
+		}
+	}
+	return pops
 }
 
 // TakeForgotten returns the POPs whose rows were deleted since the last call.

@@ -53,3 +53,16 @@ func TestAnotherKey(t *testing.T) {
 		t.Errorf("%v", err)
 	}
 }
+
+func TestAddedAfter(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p, began := NewKeys(nil, zerolog.Nop()), time.Now()
+		both := [][]any{{"us-1", "key", "{}"}, {"eu-1", "key", "{}"}}
+		p.Load(both[:1])
+		time.Sleep(time.Second)
+		p.Load(both)
+		if got := fmt.Sprint(p.AddedAfter(began)); got != "[eu-1]" {
+			t.Errorf("added are %s, want [eu-1]", got)
+		}
+	})
+}

@@ -13,6 +13,9 @@ import (
 // lostLogTime is the time after the start for which a lost write-ahead log is a warning.
 const lostLogTime = time.Hour
 
+// joiningTime is the time by which the rows of a new POP can arrive before the membership knows it, as behind NAT.
+const joiningTime = time.Minute
+
 // sharedSettings returns the values of those poptags.SharedSettings that have an effect on this POP.
 func sharedSettings(c *config.Config) map[string]string {
 	values := map[string]string{"strict_limits": fmt.Sprint(c.StrictLimits), "fanout_limit": fmt.Sprint(c.FanoutLimit)}
@@ -35,6 +38,7 @@ type Condition struct {
 	Unsent      string   // why changes are not sent
 	LostLog     string   // what has happened to the write-ahead log before the start
 	Expelling   []string // the POPs whose expulsion is incomplete
+	Joining     []string // the POPs whose keys are so new that the membership may not know them yet
 	HubProblems []string
 	Offset      time.Duration // of mesh time from this machine's clock
 	Paths       map[string]poplist.Path
@@ -43,6 +47,7 @@ type Condition struct {
 // Condition returns the current condition.
 func (r *Replication) Condition() Condition {
 	c := Condition{Unsent: r.records.Unsent(), Expelling: r.expulsion.incomplete(), HubProblems: r.cfg.Overlay.HubProblems(), Offset: r.streams.Offset(), Paths: r.Paths()}
+	c.Joining = r.db.KnownKeys.AddedAfter(time.Now().Add(-joiningTime))
 	if r.clusterKeys.StoredID() != "" {
 		c.UnknownKey = r.clusterKeys.unconfirmedText()
 	}

@@ -21,7 +21,6 @@ import (
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
 	"github.com/edgeproxy/edgeproxy/internal/routes"
 	"github.com/edgeproxy/edgeproxy/internal/schema"
-	"github.com/edgeproxy/edgeproxy/internal/shellword"
 	"github.com/edgeproxy/edgeproxy/internal/spelling"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/listeners"
@@ -224,8 +223,8 @@ func CheckNames(old, s *mesh.Service, force bool) error {
 	if force || s.Cert != mesh.SourceACME || n <= listeners.MaxOrderedNames || old.Cert == mesh.SourceACME && n <= listeners.OrderedNames(old.SNI) {
 		return nil
 	}
-	return &mesh.FieldError{Field: "sni", Message: fmt.Sprintf("has %d names, but a certificate of Let's Encrypt takes %d: "+
-		"move some to another service with --to %s, or use --force if your certificate authority takes more", n, listeners.MaxOrderedNames, shellword.Quote(s.App))}
+	return &mesh.FieldError{Field: "sni",
+		Message: listeners.TooManyNames(s.SNI) + "; see troubleshooting.md#too-many-names, or use --force if your certificate authority takes more"}
 }
 
 // Delete deletes a service.

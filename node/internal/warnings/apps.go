@@ -109,10 +109,8 @@ func tooManyNames(v *view) (all []api.Warning) {
 		if s.Cert != mesh.SourceACME || listeners.OrderedNames(s.SNI) <= listeners.MaxOrderedNames {
 			continue
 		}
-		id := mesh.CertID(slices.DeleteFunc(slices.Clone(s.SNI), func(name string) bool { return name == "*" }))
-		if !slices.ContainsFunc(v.snap.Certs, func(c mesh.Cert) bool { return c.ID == id && c.Chain != "" && c.Problem == "" }) {
-			const text = "service %s has %d names, but a certificate of Let's Encrypt takes %d; move some to another service"
-			all = append(all, api.Warning{App: s.App, Text: fmt.Sprintf(text, s.App, listeners.OrderedNames(s.SNI), listeners.MaxOrderedNames)})
+		if row := listeners.OrderRow(v.snap, s.SNI); row.Chain == "" || row.Problem != "" {
+			all = append(all, api.Warning{App: s.App, Text: "service " + s.App + " " + listeners.TooManyNames(s.SNI)})
 		}
 	}
 	return all
@@ -124,7 +122,7 @@ func strandedBackends(v *view) []api.Warning {
 	var last string
 	for b := range v.snap.All() {
 		if b.Through != "" && !b.Deleted && v.pops.Self.Name != "" {
-			if p, _ := v.pops.Get(b.Through); p.Left || !v.pops.Knows(b.Through) {
+			if p, _ := v.pops.Get(b.Through); p.Left || !v.pops.Knows(b.Through) && !slices.Contains(v.Joining, b.Through) {
 				names, last = append(names, b.ID+" (POP "+b.Through+")"), b.ID
 			}
 		}

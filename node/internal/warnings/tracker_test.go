@@ -306,3 +306,12 @@ func TestReportsAreNotDecodedWithoutAReader(t *testing.T) {
 		}
 	})
 }
+
+func TestBackendOfAJoiningPOPIsNotLost(t *testing.T) {
+	us, _ := twoPOPs()
+	causes["backend-of-a-lost-pop"](us)
+	us.facts.Joining = []string{"gone"}
+	if all := us.list(); len(all) > 0 {
+		t.Errorf("warnings: %+v", all)
+	}
+}
