@@ -42,7 +42,8 @@ func (t *target) listCerts() *cobra.Command {
 		Use:   "list",
 		Short: "List the certificates",
 		Long: `Lists the ACME certificates of the mesh and the certificate files of this POP,
-with the certificate authority, expiry date, next order and last error.`,
+with the certificate authority, expiry date, next order and last error.
+Of more than three names it shows the first and a count; --json has all.`,
 		Example: `  edgeproxy cert list`,
 		Args:    checkArgs(), ValidArgsFunction: cobra.NoFileCompletions,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -75,7 +76,7 @@ func (t *target) printCerts(all []api.CertificateState) error {
 		}
 		problem := x.Problem
 		if problem != "" && len(x.Missing) > 0 {
-			problem = "does not cover " + strings.Join(x.Missing, ", ") + ": " + problem
+			problem = "does not cover " + shortNames(x.Missing, ", ") + ": " + problem
 		}
 		switch {
 		case x.File != "" && problem != "":
@@ -87,9 +88,17 @@ func (t *target) printCerts(all []api.CertificateState) error {
 		default:
 			next.text = timetext.Format(x.NextOrder)
 		}
-		rows = append(rows, []cell{{text: strings.Join(x.Names, ",")}, {text: x.Issuer}, end, next, {problem, red}})
+		rows = append(rows, []cell{{text: shortNames(x.Names, ",")}, {text: x.Issuer}, end, next, {problem, red}})
 	}
 	return t.cli.printTable([]column{{name: "names"}, {name: "authority"}, {name: "ends"}, {name: "next order"}, {name: "error"}}, rows)
+}
+
+// shortNames joins up to three host names. Of more it returns the first and the number of the others, as in "example.com,+99".
+func shortNames(names []string, separator string) string {
+	if len(names) > 3 {
+		return fmt.Sprintf("%s%s+%d", names[0], separator, len(names)-1)
+	}
+	return strings.Join(names, separator)
 }
 
 func (t *target) renewCerts() *cobra.Command {

@@ -2,12 +2,16 @@ package main
 
 import (
 	"bytes"
+	"errors"
+	"fmt"
 	"io"
 	"net/http"
 	"net/http/httptest"
 	"strings"
 	"testing"
+	"time"
 
+	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 )
 
@@ -100,5 +104,22 @@ func TestLeaveWarnsIfTheZonesAreUnknown(t *testing.T) {
 			t.Errorf("%s fails: exit code %d, %q", failing, code, errs.String())
 		}
 		pop.Close()
+	}
+}
+
+func TestCertificateWith100NamesTakesOneShortLine(t *testing.T) {
+	var names []string
+	for i := range 100 {
+		names = append(names, fmt.Sprintf("shop%d.example.com", i))
+	}
+	var out bytes.Buffer
+	c, now := &cli{stdout: &out}, time.Now()
+	err := errors.Join(
+		(&target{cli: c}).printCerts([]api.CertificateState{{Names: names, Issuer: "Let's Encrypt", NotAfter: now, NextOrder: now}}),
+		c.printPairs(statusLines(api.Status{Certs: []api.Certificate{{File: "acme " + strings.Join(names, ","), Names: names}}}, now)))
+	for line := range strings.Lines(out.String()) {
+		if err != nil || len(line) > 81 || strings.Contains(line, "shop0") && !strings.Contains(line, "shop0.example.com,+99") {
+			t.Errorf("%v: %s", err, line)
+		}
 	}
 }

@@ -223,6 +223,7 @@ func serviceCommand(t *target, cmd *cobra.Command, done string, isNew bool) *cob
 	}
 	patch := addTableFlags(cmd.Flags(), "services")
 	flags := cmd.Flags()
+	flags.Lookup("force").Usage += "; allow more than 100 names with --cert acme"
 	flags.Lookup("http").NoOptDefVal = string(mesh.HTTP1)
 	website := flags.Bool("website", false, "serve a site for browsers: short for --http --buffer --compress --reuse safe --answer-timeout 120s --early-data")
 	errorPage := flags.String("error-page", "", "`file` with up to 8 KB of HTML for maintenance and for the POP's own 502, 503 and 504; '' removes it")

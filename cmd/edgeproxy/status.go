@@ -135,7 +135,8 @@ func statusLines(st api.Status, now time.Time) [][2]string {
 	}
 	lines = append(lines, meshLines(st)...)
 	for _, c := range st.Certs {
-		text := fmt.Sprintf("%s: %s, until %s", c.File, strings.Join(c.Names, " "), c.NotAfter.UTC().Format(time.DateOnly))
+		c.File = shortNames(strings.Split(c.File, ","), ",") // that of an ordered certificate is its names
+		text := fmt.Sprintf("%s: %s, until %s", c.File, shortNames(c.Names, " "), c.NotAfter.UTC().Format(time.DateOnly))
 		if c.Problem != "" {
 			text = c.File + ": " + c.Problem
 		}

@@ -47,6 +47,9 @@ func (c *Certificates) List() (all []api.Certificate) {
 func Warnings(list []api.Certificate, now time.Time) (all []api.Warning) {
 	for _, c := range list {
 		w := api.Warning{Subject: c.File, Text: "certificate " + c.File}
+		if strings.HasPrefix(c.File, OrderedPrefix) { // it can have 100 names, and other POPs get only the start of a text
+			w.Text = mesh.Shorten(w.Text, 100)
+		}
 		switch end := timetext.Format(c.NotAfter); {
 		case c.Problem != "":
 			w.Subject, w.Text = c.File+" (problem)", w.Text+": "+c.Problem
