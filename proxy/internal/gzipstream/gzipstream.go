@@ -1,6 +1,6 @@
 // Package gzipstream compresses any number of bodies with a fixed number of compressors.
 //
-//	s := pool.Open(mayShare) // nil if no compressor is free
+//	s := pool.Open(isShort) // nil for a long stream if each compressor has one
 //	defer s.Close()
 //	encoded := s.Encode(piece, isLast)
 //
@@ -37,6 +37,7 @@ type Pool struct {
 type slot struct {
 	compressor *compressor // nil without streams
 	streams    int
+	long       *Stream // nil if all its streams are short
 }
 
 type compressor struct {
@@ -55,17 +56,18 @@ type Stream struct {
 	crc        uint32
 }
 
-// Open begins a stream on the compressor with the fewest streams. It returns nil if all are in use, unless mayShare is set.
-func (p *Pool) Open(mayShare bool) *Stream {
+// Open begins a stream on the compressor with the fewest streams. Two long streams never share one, so it
+// returns nil for a long stream if each compressor has one.
+func (p *Pool) Open(isShort bool) *Stream {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	best := &p.slots[0]
-	for i := 1; i < len(p.slots) && best.streams > 0; i++ {
-		if p.slots[i].streams < best.streams {
-			best = &p.slots[i]
+	var best *slot
+	for i := 0; i < len(p.slots) && (best == nil || best.streams > 0); i++ {
+		if next := &p.slots[i]; (isShort || next.long == nil) && (best == nil || next.streams < best.streams) {
+			best = next
 		}
 	}
-	if best.streams > 0 && !mayShare {
+	if best == nil {
 		return nil
 	}
 	if best.streams++; best.compressor == nil {
@@ -73,7 +75,11 @@ func (p *Pool) Open(mayShare bool) *Stream {
 			best.compressor = new(compressor)
 		}
 	}
-	return &Stream{pool: p, slot: best, compressor: best.compressor}
+	s := &Stream{pool: p, slot: best, compressor: best.compressor}
+	if !isShort {
+		best.long = s
+	}
+	return s
 }
 
 // Encode returns the next bytes of the stream, from which all of piece can be decoded. It overwrites piece, up to its
@@ -115,6 +121,9 @@ func (s *Stream) Close() {
 	}
 	s.pool.mu.Lock()
 	defer s.pool.mu.Unlock()
+	if s.slot.long == s {
+		s.slot.long = nil
+	}
 	if s.slot.streams--; s.slot.streams == 0 {
 		s.pool.idle.Put(s.compressor)
 		s.slot.compressor = nil

@@ -74,3 +74,15 @@ func TestStreamKeepsItsHistoryUnlessItShares(t *testing.T) {
 		t.Error("a compressor without streams is not free")
 	}
 }
+
+func TestShortStreamsLeaveRoomForLongOnes(t *testing.T) {
+	var pool gzipstream.Pool
+	for range 2 * gzipstream.Compressors {
+		pool.Open(true)
+	}
+	for i := range gzipstream.Compressors + 1 {
+		if got := pool.Open(false) != nil; got != (i < gzipstream.Compressors) {
+			t.Errorf("long stream %d has a compressor: %v", i, got)
+		}
+	}
+}
