@@ -7,6 +7,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -74,6 +75,26 @@ func TestRoutesLeadToOtherApps(t *testing.T) {
 		r.server.SetAccess(access.New([]mesh.ClientRule{{ID: "all", App: "api"}}, pastDeadline))
 		b.get(t, "/api").expect(t, 403, "")
 		b.get(t, "/").expect(t, 200, "web")
+	})
+}
+
+func TestStrippedPathOfADirectoryGetsItsSlash(t *testing.T) {
+	eachProto(t, func(t *testing.T, proto string) {
+		r := startSites(t, setup{targets: []target{webBackend(t, "a", saying("index")).of("docs"), webBackend(t, "b", http.NotFound).of("empty"),
+			webBackend(t, "c", saying("app")).of("api")}},
+			withRoutes(t, site("web"), "/ to=docs strip", "/v1/docs to=docs strip", "=/about to=docs strip", "/empty to=empty strip", "/api to=api strip"))
+		snap := *r.router.Snapshot()
+		snap.Backends = slices.Clone(snap.Backends)
+		snap.Backends[0].Files, snap.Backends[1].Files = "/srv/docs", "/srv/empty"
+		r.router.Update(&snap, time.Now())
+		b := r.browser(t, proto)
+		for path, want := range map[string]string{
+			"/v1/docs": "301 ./docs/", "/v1/docs?a=1": "301 ./docs/?a=1", "/v1/docs/": "200 ", "/": "200 ", "/about": "200 ", "/empty": "404 ", "/api": "200 ",
+		} {
+			if a := b.get(t, path); fmt.Sprint(a.status, " ", a.header.Get("Location")) != want {
+				t.Errorf("%s: %d with %v, want %q", path, a.status, a.header, want)
+			}
+		}
 	})
 }
 

@@ -4,6 +4,8 @@ import (
 	"io"
 	"math/rand/v2"
 	"net/http"
+	"net/url"
+	"path"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/proxy/route"
@@ -45,6 +47,22 @@ func (x *exchange) askOtherCopies(out *http.Request, res *http.Response) *http.R
 		}
 	}
 	return res
+}
+
+// addSlash replaces the index of a directory by a redirect if the request was for a stripped path without a slash,
+// such as /docs. Relative links need the slash, and the directory cannot see that it was missing.
+func (x *exchange) addSlash(res *http.Response) *http.Response {
+	rules := &x.rules
+	if !rules.Strip || rules.Rest != "" || res.StatusCode >= http.StatusBadRequest {
+		return res
+	}
+	to := url.URL{Path: x.request.URL.Path + "/"}
+	if host, _ := hostName(x.request.Host); x.entry.routes.Match(host, to.EscapedPath()).Action != rules.Action { // an exact route
+		return res
+	}
+	discard(res)
+	to = url.URL{Path: "./" + path.Base(to.Path) + "/", RawQuery: x.request.URL.RawQuery}
+	return &http.Response{StatusCode: http.StatusMovedPermanently, Header: http.Header{"Location": {to.String()}}, Body: http.NoBody}
 }
 
 // discard closes an answer. It reads a short one first, so that its connection can be kept.

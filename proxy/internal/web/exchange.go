@@ -131,8 +131,8 @@ func (x *exchange) forward() {
 		x.fail(err)
 		return
 	}
-	if lacksFile(res) && x.choice.Backend.Files != "" && isSafe(out) {
-		res = x.askOtherCopies(out, res)
+	if x.choice.Backend.Files != "" && isSafe(out) {
+		res = x.addSlash(x.askOtherCopies(out, res))
 	}
 	if out.Header["Upgrade"] != nil {
 		respellWebSocket(res.Header)
