@@ -99,7 +99,11 @@ func (m *Monitor) checkOfLocked(b *mesh.Backend) mesh.Check {
 	if b.Check != nil {
 		return *b.Check
 	}
-	return m.defaultCheck
+	check := m.defaultCheck
+	if b.Files != "" && check.Kind != mesh.CheckOff { // the default is meant for apps: a directory lacks their path and port
+		return mesh.Check{Kind: mesh.CheckTCP, Interval: check.Interval, Timeout: check.Timeout, Rise: check.Rise, Fall: check.Fall}
+	}
+	return check
 }
 
 // knownStateLocked returns the state of a backend by the verdicts of all POPs, from which this POP's

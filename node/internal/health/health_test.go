@@ -172,6 +172,21 @@ func TestShareResults(t *testing.T) {
 	})
 }
 
+func TestDirectoryDoesNotGetTheDefaultCheckOfApps(t *testing.T) {
+	startPOPs(t, func(us, _ *pop, _ func()) {
+		snap, check := *us.router.Snapshot(), mesh.DefaultCheck
+		snap.Backends = slices.Clone(snap.Backends)
+		snap.Backends[0].Files, check.Port = "/srv/static", 8081
+		us.router.Update(&snap, time.Now())
+		us.setRefused("10.0.0.1:8081", true)
+		us.setRefused("10.0.0.2:8081", true)
+		us.monitor.SetDefaultCheck(check)
+		time.Sleep(30 * time.Second)
+		expect(t, us, "us-web", "down; us: refused")
+		expect(t, us, "local", "up; us")
+	})
+}
+
 // TestBackendOfOnePOP: a backend that only one POP reaches is down for the others when that POP does
 // not answer or stops. For the POP itself it stays up if the others have gone.
 func TestBackendOfOnePOP(t *testing.T) {
