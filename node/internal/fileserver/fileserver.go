@@ -40,18 +40,17 @@ func (d Dir) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("X-Content-Type-Options", "nosniff")
 	if r.Method != http.MethodGet && r.Method != http.MethodHead {
 		w.Header().Set("Allow", "GET, HEAD")
-		fail(w, http.StatusMethodNotAllowed)
+		Fail(w, http.StatusMethodNotAllowed)
 		return
 	}
-	// A route may protect /a/b, so no other spelling may lead there.
 	name, isPath := strings.CutPrefix(r.URL.Path, "/")
-	if !isPath || !isPublic(name) || strings.Contains(r.URL.Path, "//") || strings.Contains(strings.ToLower(r.URL.RawPath), "%2f") {
-		fail(w, http.StatusNotFound)
+	if !isPath || !isPublic(name) {
+		Fail(w, http.StatusNotFound)
 		return
 	}
 	dir, err := d.Access.openDir(d.Path)
 	if err != nil {
-		fail(w, http.StatusServiceUnavailable)
+		Fail(w, http.StatusServiceUnavailable)
 		return
 	}
 	defer dir.Close()
@@ -64,19 +63,23 @@ func (d Dir) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	switch {
 	case err == nil:
 	case isMissing(err):
-		fail(w, http.StatusNotFound)
+		Fail(w, http.StatusNotFound)
 	case errors.Is(err, fs.ErrPermission):
 		d.Log.Warn().Str("file", path.Join(d.Path, name)).Str("user", userName()).
 			Msg("the POP's user may not read a file; make it readable, as with chmod -R o+rX")
-		fail(w, http.StatusForbidden)
+		Fail(w, http.StatusForbidden)
 	default:
 		d.Log.Warn().Err(err).Str("file", path.Join(d.Path, name)).Msg("cannot open a file")
-		fail(w, http.StatusServiceUnavailable)
+		Fail(w, http.StatusServiceUnavailable)
 	}
 }
 
 // serveName answers with a file, with the index of a directory, or with a redirect to that. After an error it has sent nothing.
 func (d Dir) serveName(w http.ResponseWriter, r *http.Request, dir *handle, name string) error {
+	// A route may protect /a/b, so no other spelling may lead there.
+	if strings.Contains(r.URL.Path, "//") || strings.Contains(strings.ToLower(r.URL.RawPath), "%2f") {
+		return fs.ErrNotExist
+	}
 	if name == "" || strings.HasSuffix(name, "/") {
 		return d.serveFile(w, r, dir, name+indexName)
 	}
@@ -100,11 +103,12 @@ func (d Dir) serveFile(w http.ResponseWriter, r *http.Request, dir *handle, name
 		return err
 	}
 	defer file.Close()
+	dir.Close() // a download holds only the descriptor of its file
 	h, modified := w.Header(), info.ModTime()
 	h.Set("Content-Type", contentType(name))
-	if modified.UTC().Year() > 1970 {
+	if modified.Year() >= 1990 {
 		h.Set("Etag", fmt.Sprintf(`"%x-%x"`, modified.UnixNano(), info.Size()))
-	} else { // reproducible builds give that date to every release
+	} else { // reproducible builds give one date to every release: 1970 with Nix, 1980 with buildpacks, 1985 with npm
 		modified = time.Time{}
 	}
 	if d.SPA && name == indexName { // it names the scripts of one release
@@ -122,7 +126,8 @@ func isMissing(err error) bool {
 	return false
 }
 
-func fail(w http.ResponseWriter, status int) {
+// Fail answers with an error that no cache keeps.
+func Fail(w http.ResponseWriter, status int) {
 	w.Header().Set("Cache-Control", "no-store")
 	http.Error(w, fmt.Sprintf("%d %s", status, http.StatusText(status)), status)
 }

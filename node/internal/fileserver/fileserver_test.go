@@ -103,9 +103,11 @@ func TestRangesAndConditions(t *testing.T) {
 	if w := request(d, "GET", "/a", "If-None-Match", tag); w.Code != http.StatusNotModified {
 		t.Errorf("the same ETag: %d", w.Code)
 	}
-	must(t, os.Chtimes(top+"/srv/site/a", time.Time{}, time.Unix(1, 0)))
-	if w := request(d, "GET", "/a", "If-None-Match", tag); w.Code != http.StatusOK || w.Header()["Etag"] != nil || w.Header()["Last-Modified"] != nil {
-		t.Errorf("a file of 1970: %d with %v", w.Code, w.Header())
+	for _, year := range []int{1970, 1980} {
+		must(t, os.Chtimes(top+"/srv/site/a", time.Time{}, time.Date(year, 1, 1, 0, 0, 1, 0, time.UTC)))
+		if w := request(d, "GET", "/a", "If-None-Match", tag); w.Code != http.StatusOK || w.Header()["Etag"] != nil || w.Header()["Last-Modified"] != nil {
+			t.Errorf("a file of %d: %d with %v", year, w.Code, w.Header())
+		}
 	}
 }
 
@@ -117,6 +119,7 @@ func TestSinglePageApp(t *testing.T) {
 	}{
 		{"/cart/7", "text/html,*/*", "srv/site/index.html", "no-cache"},
 		{"/js", "text/html", "srv/site/index.html", "no-cache"},
+		{"/js%2Fapp.js", "text/html", "srv/site/index.html", "no-cache"},
 		{"/", "*/*", "srv/site/index.html", "no-cache"},
 		{"/js/app.js", "text/html", "srv/site/js/app.js", ""},
 		{"/js/old.js", "*/*", "404 Not Found\n", "no-store"},
