@@ -1,12 +1,15 @@
 package clustertests
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"net/http"
+	"os"
 	"os/exec"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 )
@@ -64,16 +67,59 @@ func TestProtection(t *testing.T) {
 	refused("2001:db8:0:1::1", "too_many_new_connections")
 }
 
-// TestDescriptorsUsedUp: clients use all file descriptors that they may have. Open
-// connections go on, the API answers, and a waiting client is served once there is room.
-func TestDescriptorsUsedUp(t *testing.T) {
-	t.Parallel()
-	const limit = 200 // file descriptors; a quarter is reserved and a connection takes two: 75 connections
-	p := harness.NewPOP(t, harness.NoAffinity)
+// limitDescriptors sets the number of file descriptors that a POP may have.
+func limitDescriptors(p *harness.POP, limit int) {
 	p.Wrap = func(cmd *exec.Cmd) {
 		cmd.Args = append([]string{"sh", "-c", fmt.Sprintf(`ulimit -n %d && exec "$0" "$@"`, limit)}, cmd.Args...)
 		cmd.Path = "/bin/sh"
 	}
+}
+
+// TestDownloadsLeaveTheReservedDescriptors: a download from a directory takes four descriptors, and all of them count.
+func TestDownloadsLeaveTheReservedDescriptors(t *testing.T) {
+	t.Parallel()
+	dir, addr := t.TempDir(), harness.FreeAddress(t)
+	harness.Overwrite(t, dir+"/large", nil)
+	if err := os.Truncate(dir+"/large", 1<<30); err != nil {
+		t.Fatal(err)
+	}
+	p := harness.NewPOP(t, "EDGEPROXY_FILE_ROOTS="+dir)
+	limitDescriptors(p, 240) // 180 are for clients
+	p.Start(t)
+	if err := errors.Join(p.RunCommand("service", "add", "web", "--http", "--mode", "tcp", "--listen", addr),
+		p.RunCommand("backend", "add", "files", "--app", "web", "--files", dir, "--addr", harness.FreeAddress(t))); err != nil {
+		t.Fatal(err)
+	}
+	ctx, endDownloads := context.WithCancel(t.Context())
+	defer endDownloads()
+	download := func(ctx context.Context) error {
+		ctx, cancel := context.WithCancel(ctx)
+		defer time.AfterFunc(2*time.Second, cancel).Stop() // at the limit, the POP does not accept
+		request, _ := http.NewRequestWithContext(ctx, "GET", "http://"+addr+"/large", nil)
+		answer, err := (&http.Transport{DisableKeepAlives: true}).RoundTrip(request)
+		if err == nil && answer.StatusCode != http.StatusOK {
+			return errors.New(answer.Status)
+		}
+		return err
+	}
+	harness.Eventually(t, harness.WaitTimeout, func() error { return download(ctx) })
+	before, downloads := p.Descriptors(t)-4, 1
+	for download(ctx) == nil {
+		downloads++
+	}
+	if taken := p.Descriptors(t) - before; downloads < 43 || taken > 185 {
+		t.Errorf("%d downloads have taken %d descriptors, want 45 and 180", downloads, taken)
+	}
+	endDownloads()
+	harness.Eventually(t, harness.WaitTimeout, func() error { return download(t.Context()) })
+}
+
+// TestDescriptorsUsedUp: clients use all file descriptors that they may have. Open
+// connections go on, the API answers, and a waiting client is served once there is room.
+func TestDescriptorsUsedUp(t *testing.T) {
+	t.Parallel()
+	p := harness.NewPOP(t, harness.NoAffinity)
+	limitDescriptors(p, 200) // a quarter is reserved and a connection takes two: 75 connections
 	p.Seed(t, harness.StartBackends(t, "sa")...)
 	p.Start(t)
 	served, err := p.OpenMany(75)

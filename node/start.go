@@ -136,7 +136,7 @@ func (n *Node) buildMonitors(context.Context) error {
 	}, n.log)
 	n.health = health.New(health.Config{Self: n.self, Incarnation: n.installation.Incarnation, DefaultCheck: check, OnDoubt: n.hostNames.Hurry}, n.router, n.overlay, n.eventFeed, n.log)
 	n.losses = losses.New(n.router, n.health, n.recentChanges)
-	n.files = files.New(cfg, n.router, n.log)
+	n.files = files.New(cfg, n.router, n.checkDescriptors, n.log)
 	n.popAdmin = admin.New(admin.Config{
 		App: cfg.App, Countries: n.geo, Health: n.health, HostNames: n.hostNames, LoopGuard: n.loopGuard, EmptyRegion: n.regionIsEmpty, Lacking: n.popsWithoutOption,
 		Listen: func() string { return n.addrs.Listen }, Reserved: func() map[string]string { return reservedAddrs(n.addrs) },
@@ -164,10 +164,10 @@ func (n *Node) buildProxy(context.Context) (err error) {
 			return err
 		}
 	}
-	proxyCfg.Certificates = n.certs
+	proxyCfg.Certificates, proxyCfg.OtherDescriptors = n.certs, n.files.Descriptors
 	n.tunnels = tunnels.New(tunnels.Config{
 		ConnectTimeout:   func() time.Duration { return n.latest.Load().ConnectTimeout },
-		CheckDescriptors: func() error { return n.server.CheckDescriptors() },
+		CheckDescriptors: n.checkDescriptors,
 	}, &n.db, n.router, n.loopGuard, n.log)
 	proxyCfg.Tunnels = n.tunnels
 	if n.overlay.Userspace() {
@@ -194,6 +194,9 @@ func (n *Node) buildProxy(context.Context) (err error) {
 	n.clientRules = clientrules.New(clientrules.Config{App: cfg.App, Now: n.meshTime, Write: n.db.Write}, n.router, n.server)
 	return nil
 }
+
+// checkDescriptors is for the parts that are built before the proxy.
+func (n *Node) checkDescriptors() error { return n.server.CheckDescriptors() }
 
 // openSockets opens the sockets for clients, the API and DNS, and prepares the anycast addresses.
 func (n *Node) openSockets(ctx context.Context) error {

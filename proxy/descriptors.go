@@ -23,6 +23,9 @@ func (s *Server) hasDescriptors(n int64) bool {
 	if tunnels, ok := s.tunnels.(activeTunnels); ok {
 		used += tunnels.Active()
 	}
+	if s.otherDescriptors != nil {
+		used += s.otherDescriptors()
+	}
 	return used+n <= limit
 }
 

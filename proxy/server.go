@@ -127,6 +127,9 @@ type Config struct {
 	Certificates Certificates
 	// BufferDir is the directory for the bodies that wait for a slow client or backend. If it is empty, they are streamed.
 	BufferDir string
+	// OtherDescriptors returns the number of file descriptors that the rest of the process holds for clients. They
+	// count against Settings.Descriptors. It may be nil.
+	OtherDescriptors func() int64
 }
 
 // Relay is a way to relay connections. All ways behave the same.
@@ -174,20 +177,22 @@ type Server struct {
 
 	explainListener sync.Once // runs logListener for the first client that needs it
 
-	httpDescriptors atomic.Int64 // those of HTTP clients, less two for each client
-	shortages       shortages
-	inspectSlot     chan struct{} // semaphore for inspect: full while one runs
-	sessions        registry
-	sweeper         sweeper
-	listeners       servedListeners
-	killed          chan struct{} // closed by Kill
-	killOnce        sync.Once
+	httpDescriptors  atomic.Int64 // those of HTTP clients, less two for each client
+	otherDescriptors func() int64 // may be nil
+
+	shortages   shortages
+	inspectSlot chan struct{} // semaphore for inspect: full while one runs
+	sessions    registry
+	sweeper     sweeper
+	listeners   servedListeners
+	killed      chan struct{} // closed by Kill
+	killOnce    sync.Once
 }
 
 // New returns a server that does nothing until Serve.
 func New(cfg Config, router *route.Router, geo Geo, log zerolog.Logger) *Server {
 	s := &Server{guard: guard.New(time.Now()), router: router, finder: search.NewFinder(router), rights: cfg.Rights, overlay: cfg.Overlay, tunnels: cfg.Tunnels, certs: cfg.Certificates, geo: geo, log: log, killed: make(chan struct{}), inspectSlot: make(chan struct{}, 1)}
-	s.reactor = hasReactor && cfg.Relay != Goroutines
+	s.reactor, s.otherDescriptors = hasReactor && cfg.Relay != Goroutines, cfg.OtherDescriptors
 	s.sampledLog = log.Sample(&zerolog.BurstSampler{Burst: 10, Period: time.Second})
 	s.dialer = net.Dialer{KeepAlive: -1, Control: func(_, _ string, c syscall.RawConn) error { return keepAlive(c) }}
 	s.bodies = spool.NewStore(cfg.BufferDir, spool.DefaultLimits, fileDescriptors{webParts{s}})

@@ -123,6 +123,10 @@ func TestRowsCannotPublishSecrets(t *testing.T) {
 	if err := s.RunCommand("backend", "add", "own", "--files", "/etc"); err == nil || !strings.Contains(err.Error(), "file_roots") {
 		t.Errorf("a directory of the POP that is asked: %v", err)
 	}
+	harness.Overwrite(t, s.root+"/mesh.yaml", []byte(`backends: {own: {region: sa, addr: "127.0.0.1:7950", files: /etc}}`))
+	if err := s.RunCommand("apply", s.root+"/mesh.yaml"); err == nil || !strings.Contains(err.Error(), "file_roots") {
+		t.Errorf("the same in a file: %v", err)
+	}
 	if _, out, warning := s.Run(t, "backend", "add", "later", "--files", s.root+"/later"); !strings.Contains(out, "down") || !strings.Contains(warning, "create it") {
 		t.Errorf("a missing directory: %s%s", out, warning)
 	}

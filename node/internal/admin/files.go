@@ -2,13 +2,11 @@ package admin
 
 import (
 	"cmp"
-	"errors"
 	"net/netip"
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/files"
-	"github.com/edgeproxy/edgeproxy/node/internal/fileserver"
 )
 
 // addFilesAddr gives a new directory without an address a free port, at this POP unless it names another.
@@ -29,23 +27,18 @@ func (a *Admin) addFilesAddr(set *api.Patch) error {
 	return nil
 }
 
-// checkDirectory returns an error if a patch names a directory of this POP that it must not serve. One that is missing
-// or unreadable is accepted, and is down until that is mended.
+// checkDirectory returns an error if a patch names a directory of this POP that it must not serve.
 func (a *Admin) checkDirectory(id string, set api.Patch) error {
 	var b mesh.Backend
-	snap := a.router.Snapshot()
-	if old, ok := snap.Backend(id); ok {
+	if old, ok := a.router.Snapshot().Backend(id); ok {
 		b.At = old.At
 	}
-	pop := *cmp.Or(set.POP, &b.At)
-	if a.cfg.Files == nil || set.Files == nil || set.Force || pop != "" && pop != snap.Self.Node ||
+	b.At = *cmp.Or(set.POP, &b.At)
+	if a.cfg.Files == nil || set.Files == nil || set.Force ||
 		mesh.Tables.Get("backends").Option("files").Field.Read(&b, *set.Files) != nil || b.Files == "" {
 		return nil
 	}
-	if err, forbidden := errors.AsType[*fileserver.ForbiddenError](a.cfg.Files.Check(b.Files)); forbidden {
-		return &mesh.FieldError{Field: "files", Message: "cannot serve " + b.Files + ": " + err.Error()}
-	}
-	return nil
+	return a.cfg.Files.CheckAllowed(&b)
 }
 
 // checkFilesRow returns an error if a patch gives a directory rows with which it cannot be served. next has the columns
@@ -62,10 +55,7 @@ func (a *Admin) checkFilesRow(next mesh.Backend, set api.Patch, create bool) err
 	case next.Files == "" || cmp.Or(set.Files, set.POP, set.Addr, set.IP) == nil && set.Port == nil:
 		return nil
 	}
-	if err := files.CheckRow(snap, &next); err != nil {
-		return &mesh.FieldError{Field: "files", Message: err.Error()}
-	}
-	return nil
+	return files.CheckRow(snap, &next)
 }
 
 // filesFault returns why the directory of a backend is not served, or "".
@@ -73,5 +63,5 @@ func (a *Admin) filesFault(b *mesh.Backend) string {
 	if b.Files == "" || a.cfg.Faults == nil {
 		return ""
 	}
-	return files.FaultOf(b, a.cfg.Faults())
+	return files.FaultOf(b, a.router.Snapshot().Self.Node, a.cfg.Faults())
 }

@@ -31,7 +31,7 @@ func (a *Admin) Apply(ctx context.Context, text []byte, opts api.ApplyOptions) (
 	author, _ := history.AuthorOf(ctx)
 	err = a.db.Write(ctx, func(tx *sqlite.Tx) error {
 		cfg := meshfile.Config{Prune: opts.Prune, Force: opts.Force, Snapshot: a.router.Snapshot(),
-			Lacking: a.cfg.Lacking, Reserved: a.reserved(), LoopGuard: a.cfg.LoopGuard}
+			Lacking: a.cfg.Lacking, Reserved: a.reserved(), LoopGuard: a.cfg.LoopGuard, Files: a.cfg.Files}
 		plan, err := file.Plan(tx, cfg)
 		if err != nil {
 			return err

@@ -1,6 +1,6 @@
 // Package files serves the directories of the backends that have the option files, each at its loopback address.
 //
-//	s := files.New(cfg, router, log)
+//	s := files.New(cfg, router, checkDescriptors, log)
 //	s.Start(inherited) // returns when the ports are open
 //	go s.Run(ctx)      // follows the rows after each Signal, and the directories each second
 //	s.Close()          // then Wait, for the answers that have begun
@@ -42,12 +42,14 @@ const (
 
 // Servers are the file servers of a POP. They are safe for concurrent use.
 type Servers struct {
-	router      *route.Router
-	log         zerolog.Logger
-	wakeup      chan struct{}
-	access      atomic.Pointer[fileserver.Access]
-	faults      atomic.Pointer[[]mesh.Fault]
-	connections sync.WaitGroup // and the goroutines that accept them
+	router           *route.Router
+	checkDescriptors func() error
+	log              zerolog.Logger
+	wakeup           chan struct{}
+	access           atomic.Pointer[fileserver.Access]
+	faults           atomic.Pointer[[]mesh.Fault]
+	connections      sync.WaitGroup // and the goroutines that accept them
+	descriptors      atomic.Int64   // one for each connection, and one for each request
 
 	mu           sync.Mutex
 	started, cfg *config.Config // at the start, whose database is in use, and at the last reload
@@ -66,10 +68,10 @@ type portKey struct {
 	addr netip.AddrPort
 }
 
-// New returns servers without open ports.
-func New(cfg *config.Config, router *route.Router, log zerolog.Logger) *Servers {
-	s := &Servers{started: cfg, router: router, log: log.With().Str("component", "files").Logger(), wakeup: make(chan struct{}, 1),
-		open: map[portKey]*port{}, checks: map[string]chan error{}}
+// New returns servers without open ports. They open no file while checkDescriptors returns an error.
+func New(cfg *config.Config, router *route.Router, checkDescriptors func() error, log zerolog.Logger) *Servers {
+	s := &Servers{started: cfg, router: router, checkDescriptors: checkDescriptors, log: log.With().Str("component", "files").Logger(),
+		wakeup: make(chan struct{}, 1), open: map[portKey]*port{}, checks: map[string]chan error{}}
 	s.faults.Store(new([]mesh.Fault))
 	s.Configure(cfg)
 	return s
@@ -187,12 +189,22 @@ func (s *Servers) checkLocked(dir string) error {
 	}
 }
 
-// Check returns an error with a remedy if this POP cannot serve a directory now.
-func (s *Servers) Check(dir string) error {
+// CheckAllowed returns a *mesh.FieldError if a backend has a directory of this POP that it must not serve. One that is
+// missing or unreadable is allowed, and is down until that is mended.
+func (s *Servers) CheckAllowed(b *mesh.Backend) error {
+	if b.At != "" && b.At != s.router.Snapshot().Self.Node {
+		return nil
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.checkLocked(dir)
+	if err, forbidden := errors.AsType[*fileserver.ForbiddenError](s.checkLocked(b.Files)); forbidden {
+		return &mesh.FieldError{Field: "files", Message: "cannot serve " + b.Files + ": " + err.Error()}
+	}
+	return nil
 }
+
+// Descriptors returns the number of file descriptors that connections and their files hold.
+func (s *Servers) Descriptors() int64 { return s.descriptors.Load() }
 
 // Faults returns a fault for each enabled backend whose directory is not served.
 func (s *Servers) Faults() []mesh.Fault { return *s.faults.Load() }
@@ -201,10 +213,10 @@ func faultPrefix(id string) string {
 	return fmt.Sprintf("backend %s cannot serve ", mesh.Shorten(id, 60))
 }
 
-// FaultOf returns the text of the fault about a backend's directory, or "".
-func FaultOf(b *mesh.Backend, faults []mesh.Fault) string {
+// FaultOf returns the text of the fault about the directory that the POP self uses for a backend, or "".
+func FaultOf(b *mesh.Backend, self string, faults []mesh.Fault) string {
 	for _, f := range faults {
-		if strings.HasPrefix(f.Error, faultPrefix(b.ID)) && cmp.Or(b.At, f.POP) == f.POP {
+		if strings.HasPrefix(f.Error, faultPrefix(b.ID)) && f.POP == cmp.Or(b.At, self) {
 			return f.Error
 		}
 	}

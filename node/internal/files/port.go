@@ -52,6 +52,13 @@ func (s *Servers) newServer(p *port) *http.Server {
 	sampled := s.log.Sample(&zerolog.BurstSampler{Burst: 10, Period: time.Second})
 	server := &http.Server{
 		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if s.checkDescriptors() != nil { // the proxy has connected faster than this server has counted
+				w.Header().Set("Connection", "close")
+				fileserver.Fail(w, http.StatusServiceUnavailable)
+				return
+			}
+			s.descriptors.Add(1)
+			defer s.descriptors.Add(-1)
 			b := p.backend.Load()
 			fileserver.Dir{Path: b.Files, SPA: b.SPA, Access: s.access.Load(), Log: sampled}.ServeHTTP(w, r)
 		}),
@@ -59,7 +66,9 @@ func (s *Servers) newServer(p *port) *http.Server {
 			switch state {
 			case http.StateNew:
 				s.connections.Add(1)
+				s.descriptors.Add(1)
 			case http.StateClosed, http.StateHijacked:
+				s.descriptors.Add(-1)
 				s.connections.Done()
 			}
 		},

@@ -26,33 +26,30 @@ func directoriesAt(snap *mesh.Snapshot, pop string) (list []*mesh.Backend) {
 	return list
 }
 
-// CheckAddr returns an error unless a directory may be served at this address.
-func CheckAddr(addr netip.AddrPort) error {
-	if !addr.Addr().IsLoopback() {
-		return fmt.Errorf("a directory needs a loopback address, such as 127.0.0.1:%d", firstPort)
-	}
-	return nil
-}
-
 // checkRow returns an error if a backend's rows do not allow its directory. position is its place among the POP's directories.
 func checkRow(b *mesh.Backend, all []*mesh.Backend, position int) error {
 	// Neither is served, because the clients of one would get the files of the other.
 	if i := slices.IndexFunc(all, func(other *mesh.Backend) bool { return other.Addr == b.Addr && other.ID != b.ID }); i >= 0 {
-		return fmt.Errorf("backend %s has the address %s too; give one of them another --addr", all[i].ID, b.Addr)
+		return fmt.Errorf("backend %s has the address %s too; give one of them another address", all[i].ID, b.Addr)
 	}
 	switch {
 	case b.Registration != nil:
 		return errors.New("an agent has registered the backend; add another one for the directory")
 	case position >= maxDirectories:
 		return fmt.Errorf("a POP serves at most %d directories; remove a backend, or serve the directory above them", maxDirectories)
+	case !b.Addr.Addr().IsLoopback():
+		return fmt.Errorf("a directory needs a loopback address, such as 127.0.0.1:%d", firstPort)
 	}
-	return CheckAddr(b.Addr)
+	return nil
 }
 
-// CheckRow returns an error if a new or changed backend with a directory does not fit the rows in snap.
+// CheckRow returns a *mesh.FieldError if a new or changed backend with a directory does not fit the rows in snap.
 func CheckRow(snap *mesh.Snapshot, b *mesh.Backend) error {
 	others := slices.DeleteFunc(directoriesAt(snap, b.At), func(other *mesh.Backend) bool { return other.ID == b.ID })
-	return checkRow(b, others, len(others))
+	if err := checkRow(b, others, len(others)); err != nil {
+		return &mesh.FieldError{Field: "files", Message: err.Error()}
+	}
+	return nil
 }
 
 // FreeAddr returns an address for a new directory of a POP. It prefers one that no other POP has, because POPs can

@@ -34,3 +34,15 @@ func TestEachPOPHasFiftyDirectories(t *testing.T) {
 		t.Errorf("another POP gets %s: %v", addr, err)
 	}
 }
+
+func TestDirectoryOfEveryPOPIsDownOnlyWhereItFails(t *testing.T) {
+	faults := []mesh.Fault{{POP: "us", Error: "backend static cannot serve /srv/static: it does not exist"}}
+	for _, c := range []struct {
+		at, self string
+		down     bool
+	}{{"us", "eu", true}, {"", "us", true}, {"", "eu", false}} {
+		if got := files.FaultOf(&mesh.Backend{ID: "static", At: c.at}, c.self, faults); (got != "") != c.down {
+			t.Errorf("%+v: %q", c, got)
+		}
+	}
+}

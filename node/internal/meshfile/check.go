@@ -10,7 +10,6 @@ import (
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/backendrows"
 	"github.com/edgeproxy/edgeproxy/node/internal/dnsserver"
-	"github.com/edgeproxy/edgeproxy/node/internal/files"
 	"github.com/edgeproxy/edgeproxy/node/internal/listeners"
 	"github.com/edgeproxy/edgeproxy/node/internal/options"
 	"github.com/edgeproxy/edgeproxy/node/internal/services"
@@ -94,9 +93,6 @@ func (c change) checkBackend(all []mesh.Service, cfg Config) error {
 		return err
 	}
 	b, err := backendrows.Parse(c.old.id, c.section.row(c.old.id, v), nil, nil)
-	if err == nil && v["files"] != nil {
-		err = files.CheckAddr(b.Addr)
-	}
 	if err == nil && b.Addr.IsValid() && (v["pop"] == nil || v["pop"] == cfg.Snapshot.Self.Node) {
 		if why := cfg.LoopGuard.OperatorRefusal(all, b.Addr); why != "" {
 			return &mesh.FieldError{Field: "ip", Message: why}

@@ -5,6 +5,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/node/internal/files"
 	"github.com/edgeproxy/edgeproxy/node/internal/loopguard"
 	"github.com/edgeproxy/edgeproxy/node/internal/options"
 )
@@ -17,6 +18,7 @@ type Config struct {
 	Lacking   options.Lacking
 	Reserved  map[string]string // addresses that services cannot have, with their purpose
 	LoopGuard *loopguard.Guard
+	Files     *files.Servers // nil without a daemon
 }
 
 // Plan is the difference between a file and the database.
@@ -56,6 +58,7 @@ func (f *File) Plan(db Rows, cfg Config) (*Plan, error) {
 	after := sortedByApp(byApp)
 	f.checkListeners(before, after, cfg.Reserved)
 	f.checkChanges(p, after, cfg)
+	f.checkDirectories(p, cfg)
 	f.checkRecords(p, current[recordSection])
 	return p, f.err()
 }
