@@ -148,14 +148,14 @@ func (a *Access) openDir(path string) (*handle, error) {
 }
 
 // open opens a regular file in a directory, or returns errDirectory. It follows all links, and then checks the file
-// at which they have ended. What must not be served does not exist.
+// at which they have ended. What must not be served does not exist, or has errLinkLeaves.
 func (a *Access) open(dir *handle, name string) (*os.File, fs.FileInfo, error) {
 	if !isPublic(name) {
 		return nil, nil, fs.ErrNotExist
 	}
 	found, err := locate(dir, "./"+name)
 	if os.IsPermission(err) && leaves(dir, name) {
-		err = fs.ErrNotExist
+		err = errLinkLeaves
 	}
 	if err != nil {
 		return nil, nil, err
@@ -163,7 +163,9 @@ func (a *Access) open(dir *handle, name string) (*os.File, fs.FileInfo, error) {
 	defer found.Close()
 	inside, isInside := strings.CutPrefix(found.path+"/", dir.path+"/")
 	switch {
-	case !isInside || !isPublic(strings.TrimSuffix(inside, "/")):
+	case !isInside:
+		return nil, nil, errLinkLeaves
+	case !isPublic(strings.TrimSuffix(inside, "/")):
 		return nil, nil, fs.ErrNotExist
 	case found.info.IsDir():
 		return nil, nil, errDirectory

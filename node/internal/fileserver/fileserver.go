@@ -25,7 +25,10 @@ import (
 
 const indexName = "index.html"
 
-var errDirectory = errors.New("the name is that of a directory")
+var (
+	errDirectory  = errors.New("the name is that of a directory")
+	errLinkLeaves = errors.New("a link leads out of the directory")
+)
 
 // Dir is the handler of one directory.
 type Dir struct {
@@ -62,6 +65,9 @@ func (d Dir) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	switch {
 	case err == nil:
+	case err == errLinkLeaves:
+		d.Log.Warn().Str("file", path.Join(d.Path, name)).Msg("a link leads out of the served directory, so it gets 404; copy the file into the directory")
+		Fail(w, http.StatusNotFound)
 	case isMissing(err):
 		Fail(w, http.StatusNotFound)
 	case errors.Is(err, fs.ErrPermission):
@@ -120,7 +126,7 @@ func (d Dir) serveFile(w http.ResponseWriter, r *http.Request, dir *handle, name
 
 func isMissing(err error) bool {
 	switch err {
-	case fs.ErrNotExist, errDirectory, syscall.ENOENT, syscall.ENOTDIR, syscall.ELOOP, syscall.ENAMETOOLONG, syscall.EINVAL:
+	case fs.ErrNotExist, errDirectory, errLinkLeaves, syscall.ENOENT, syscall.ENOTDIR, syscall.ELOOP, syscall.ENAMETOOLONG, syscall.EINVAL:
 		return true
 	}
 	return false

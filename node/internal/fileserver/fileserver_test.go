@@ -88,6 +88,11 @@ func TestWhatIsServed(t *testing.T) {
 	if w := request(d, "GET", "/docs?a=1"); w.Code != http.StatusMovedPermanently || w.Header().Get("Location") != "./docs/?a=1" {
 		t.Errorf("a directory without a slash: %d to %q", w.Code, w.Header().Get("Location"))
 	}
+	var log bytes.Buffer
+	d.Log = zerolog.New(&log)
+	if request(d, "GET", "/out"); !strings.Contains(log.String(), "a link leads out") {
+		t.Errorf("the log of a link out of the directory: %q", &log)
+	}
 	if w := request(d, "POST", "/data"); w.Code != http.StatusMethodNotAllowed || w.Header().Get("Allow") != "GET, HEAD" {
 		t.Errorf("POST: %d with %v", w.Code, w.Header())
 	}

@@ -135,10 +135,11 @@ func strandedBackends(v *view) []api.Warning {
 }
 
 // backendsWithoutPOP warns of backends at a loopback address, which means another machine on each POP.
+// For a directory that is intended.
 func backendsWithoutPOP(v *view) []api.Warning {
 	var ids []string
 	for b := range v.snap.All() {
-		if b.At == "" && b.Addr.Addr().IsLoopback() && len(v.pops.Alive) > 0 && !b.Deleted && !v.POP.AllowsBackend(b.Addr.Addr()) {
+		if b.At == "" && b.Files == "" && b.Addr.Addr().IsLoopback() && len(v.pops.Alive) > 0 && !b.Deleted && !v.POP.AllowsBackend(b.Addr.Addr()) {
 			ids = append(ids, b.ID)
 		}
 	}
