@@ -127,6 +127,10 @@ func TestRowsCannotPublishSecrets(t *testing.T) {
 	if err := s.RunCommand("apply", s.root+"/mesh.yaml"); err == nil || !strings.Contains(err.Error(), "file_roots") {
 		t.Errorf("the same in a file: %v", err)
 	}
+	harness.Overwrite(t, s.root+"/mesh.yaml", []byte(`backends: {own: {region: sa, addr: "127.0.0.1:7950", files: `+s.root+`/later}}`))
+	if err := s.RunCommand("apply", s.root+"/mesh.yaml", "--fail-on-warning"); err == nil || !strings.Contains(err.Error(), "create it") {
+		t.Errorf("a missing directory in a file: %v", err)
+	}
 	if _, out, warning := s.Run(t, "backend", "add", "later", "--files", s.root+"/later"); !strings.Contains(out, "down") || !strings.Contains(warning, "create it") {
 		t.Errorf("a missing directory: %s%s", out, warning)
 	}

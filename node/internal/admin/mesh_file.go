@@ -39,6 +39,7 @@ func (a *Admin) Apply(ctx context.Context, text []byte, opts api.ApplyOptions) (
 		if applied, err = a.preview(plan, cfg.Snapshot); err != nil {
 			return err
 		}
+		applied.Warnings = append(applied.Warnings, plan.Warnings...)
 		if applied.Refused = opts.FailOnWarning && len(applied.Warnings) > 0; applied.Refused || opts.DryRun {
 			return nil
 		}

@@ -157,7 +157,7 @@ func (s *Servers) reconcileLocked(inherited map[string][]*net.TCPListener) {
 			errs[i] = s.serveLocked(b, inherited)
 		}
 		if errs[i] != nil && b.Healthy { // without an app: DNS would leave this POP out, although it can use the other copies
-			f := mesh.NewFault("", "", faultPrefix(b.ID)+mesh.Shorten(b.Files, 60)+": "+errs[i].Error())
+			f := mesh.NewFault("", "", faultText(b, errs[i]))
 			f.POP = s.snap.Self.Node
 			faults = append(faults, f)
 		}
@@ -189,15 +189,20 @@ func (s *Servers) checkLocked(dir string) error {
 	}
 }
 
-// CheckAllowed returns a *mesh.FieldError if a backend has a directory of this POP that it must not serve. One that is
-// missing or unreadable is allowed, and is down until that is mended.
-func (s *Servers) CheckAllowed(b *mesh.Backend) error {
+// checkOwn checks the directory of a backend, unless another POP serves it.
+func (s *Servers) checkOwn(b *mesh.Backend) error {
 	if b.At != "" && b.At != s.router.Snapshot().Self.Node {
 		return nil
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if err, forbidden := errors.AsType[*fileserver.ForbiddenError](s.checkLocked(b.Files)); forbidden {
+	return s.checkLocked(b.Files)
+}
+
+// CheckAllowed returns a *mesh.FieldError if a backend has a directory of this POP that it must not serve. One that is
+// missing or unreadable is allowed, and is down until that is mended.
+func (s *Servers) CheckAllowed(b *mesh.Backend) error {
+	if err, forbidden := errors.AsType[*fileserver.ForbiddenError](s.checkOwn(b)); forbidden {
 		return &mesh.FieldError{Field: "files", Message: "cannot serve " + b.Files + ": " + err.Error()}
 	}
 	return nil
@@ -206,11 +211,23 @@ func (s *Servers) CheckAllowed(b *mesh.Backend) error {
 // Descriptors returns the number of file descriptors that connections and their files hold.
 func (s *Servers) Descriptors() int64 { return s.descriptors.Load() }
 
+// Warning returns why this POP cannot serve the directory of an enabled backend now, or "".
+func (s *Servers) Warning(b *mesh.Backend) string {
+	if err := s.checkOwn(b); err != nil && b.Healthy {
+		return faultText(b, err)
+	}
+	return ""
+}
+
 // Faults returns a fault for each enabled backend whose directory is not served.
 func (s *Servers) Faults() []mesh.Fault { return *s.faults.Load() }
 
 func faultPrefix(id string) string {
 	return fmt.Sprintf("backend %s cannot serve ", mesh.Shorten(id, 60))
+}
+
+func faultText(b *mesh.Backend, err error) string {
+	return faultPrefix(b.ID) + mesh.Shorten(b.Files, 60) + ": " + err.Error()
 }
 
 // FaultOf returns the text of the fault about the directory that the POP self uses for a backend, or "".

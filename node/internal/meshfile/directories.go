@@ -21,7 +21,7 @@ func (f *File) checkDirectories(p *Plan, cfg Config) {
 			continue
 		}
 		if c.wanted.values["files"] != nil {
-			f.addError(c.section, c.wanted, c.checkDirectory(accepted, cfg))
+			f.addError(c.section, c.wanted, p.checkDirectory(c, accepted, cfg))
 		} else if c.wanted.values["spa"] != nil {
 			f.addError(c.section, c.wanted, &mesh.FieldError{Field: "spa", Message: "needs the key files"})
 		}
@@ -30,7 +30,7 @@ func (f *File) checkDirectories(p *Plan, cfg Config) {
 
 // checkDirectory returns an error if a directory does not fit the accepted ones, or if this POP must not serve it.
 // Otherwise it adds the directory to them.
-func (c change) checkDirectory(accepted *mesh.Snapshot, cfg Config) error {
+func (p *Plan) checkDirectory(c change, accepted *mesh.Snapshot, cfg Config) error {
 	v := c.wanted.values
 	b, err := backendrows.Parse(c.old.id, c.section.row(c.old.id, v), nil, nil)
 	if err != nil || b.Deleted { // checkBackend has reported the error
@@ -43,7 +43,13 @@ func (c change) checkDirectory(accepted *mesh.Snapshot, cfg Config) error {
 		return err
 	}
 	accepted.Backends = append(accepted.Backends, b)
-	if cfg.Files == nil || cfg.Force || v["files"] == c.old.values["files"] && v["pop"] == c.old.values["pop"] {
+	if cfg.Files == nil || v["files"] == c.old.values["files"] && v["pop"] == c.old.values["pop"] {
+		return nil
+	}
+	if warning := cfg.Files.Warning(&b); warning != "" {
+		p.Warnings = append(p.Warnings, warning)
+	}
+	if cfg.Force {
 		return nil
 	}
 	return cfg.Files.CheckAllowed(&b)

@@ -26,6 +26,8 @@ type Plan struct {
 	rows     Rows // that it was made from
 	changes  []change
 	Unlisted int // entries that only Config.Prune would remove
+
+	Warnings []string // about directories that this POP cannot serve now
 }
 
 // change is the difference in one entry.
