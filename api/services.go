@@ -60,6 +60,8 @@ type Service struct {
 
 	Buffer        bool   `json:"buffer,omitempty"`              // slow clients take no place at a backend
 	Compress      bool   `json:"compress,omitempty"`            // the POP compresses text with gzip
+	Cache         bool   `json:"cache,omitempty"`               // POPs keep the answers that are marked for shared caches
+	EarlyHints    bool   `json:"early_hints,omitempty"`         // POPs answer 103 with the cached styles and scripts of a page
 	Reuse         string `json:"reuse,omitempty"`               // safe or never; empty: every request may use a kept connection to a backend
 	AnswerTimeout int64  `json:"answer_timeout_secs,omitempty"` // for the header of an answer; 0: IdleTimeout
 
@@ -113,7 +115,9 @@ type ServicePatch struct {
 
 	Buffer        *bool   `json:"buffer,omitempty"`
 	Compress      *bool   `json:"compress,omitempty"`
-	Reuse         *string `json:"reuse,omitempty"` // always, safe or never
+	Cache         *bool   `json:"cache,omitempty"`
+	EarlyHints    *bool   `json:"early_hints,omitempty"` // needs Cache
+	Reuse         *string `json:"reuse,omitempty"`       // always, safe or never
 	AnswerTimeout *int64  `json:"answer_timeout_secs,omitempty"`
 
 	Routes *Routes `json:"routes,omitempty"` // replaces all routes

@@ -108,6 +108,7 @@ type Config struct {
 	LingerTimeout   time.Duration // of a half-closed connection; 0: IdleTimeout
 	HTTPIdleTimeout time.Duration // of an HTTP client between two requests
 	HTTPBodyTimeout time.Duration // of a pause in the body of a request
+	CacheMB         int           // memory of the cache
 
 	HealthCheck    string  // of backends without a check of their own or their service's: off, tcp … or http …; see mesh.ParseCheck
 	PanicThreshold int     // percent of an app's backends that must be up, or checks are ignored

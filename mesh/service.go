@@ -44,6 +44,8 @@ type Service struct {
 
 	Buffer        bool          // the POP holds bodies, so that slow clients take no place at a backend
 	Compress      bool          // the POP compresses text with gzip
+	Cache         bool          // the POP keeps the answers that are marked for shared caches
+	EarlyHints    bool          // the POP answers 103 with the cached styles and scripts of a page
 	Reuse         Reuse         // which requests use a kept connection to a backend
 	AnswerTimeout time.Duration // for the header of an answer; 0: IdleTimeout
 

@@ -200,3 +200,10 @@ type BufferStats = spool.Stats
 
 // Buffers returns the figures of those files.
 func (s *Server) Buffers() BufferStats { return s.bodies.Stats() }
+
+// Purge drops the cached answers of an app that have one of the prefixes or tags, or all if it is given neither.
+// Answers that are being fetched are not kept.
+func (s *Server) Purge(app string, prefixes, tags []string) { s.web.Cache.Purge(app, prefixes, tags) }
+
+// CacheBytes returns the memory that the cache uses.
+func (s *Server) CacheBytes() int64 { return s.web.Cache.Size() }

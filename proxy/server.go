@@ -80,6 +80,7 @@ type Settings struct {
 	Descriptors     int
 	HTTPIdleTimeout time.Duration // between two requests of a connection; 0: 75 s
 	HTTPBodyTimeout time.Duration // without a byte of a request's body; 0: 30 s
+	CacheBytes      int64         // memory for the answers of services with a cache; 0: 64 MB
 }
 
 func (s Settings) withDefaults() Settings {
@@ -93,6 +94,9 @@ func (s Settings) withDefaults() Settings {
 	orDuration(&s.HeaderTimeout, 3*time.Second)
 	orDuration(&s.HTTPIdleTimeout, 75*time.Second)
 	orDuration(&s.HTTPBodyTimeout, 30*time.Second)
+	if s.CacheBytes <= 0 {
+		s.CacheBytes = 64 << 20
+	}
 	if s.Attempts <= 0 {
 		s.Attempts = 3
 	}
@@ -210,6 +214,7 @@ func (s *Server) Configure(settings Settings) {
 	s.settings.Store(&settings)
 	s.guard.Set(settings.Guard)
 	s.web.RateLimits.SetPrefix(settings.Guard.IPv4Bits, settings.Guard.IPv6Bits)
+	s.web.Cache.SetLimit(settings.CacheBytes)
 	s.web.Configure(web.Settings{ConnectTimeout: settings.ConnectTimeout, Attempts: settings.Attempts, BackendWait: settings.BackendWait,
 		IdleTimeout: settings.IdleTimeout, ClientIdle: settings.HTTPIdleTimeout, BodyTimeout: settings.HTTPBodyTimeout,
 		AccessLog: settings.AccessLog, Forwarders: settings.Forwarders})

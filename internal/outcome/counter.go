@@ -41,7 +41,7 @@ func (c *Counter) Add(o Outcome, client netip.Addr) { c.AddAt(o, Wait{Client: cl
 // AddAt counts the client of a wait. It also adds it to the streak of w.Backend, unless that is nil.
 func (c *Counter) AddAt(o Outcome, w Wait) {
 	switch hash := hashOf(w.Client); {
-	case o == Served:
+	case o == Served, o == Cached:
 		if c.remember(hash); w.Backend != nil {
 			w.Backend.Served()
 		}

@@ -22,6 +22,7 @@ const (
 	Served   Outcome = iota // the backend sent data to the client
 	NoData                  // the client reached a backend and got no data; not counted as a failure
 	Stranger                // the client sent invalid data or was refused, and is not a regular client
+	Cached                  // the POP answered from its cache, which says nothing about the app
 
 	NoBackend // the first failure
 	ConnectFailed
@@ -51,6 +52,7 @@ var texts = [count]struct{ name, cause string }{
 	Served:        {name: "served"},
 	NoData:        {name: "no_data"},
 	Stranger:      {name: "stranger"},
+	Cached:        {name: "cached"},
 	NoBackend:     {"no_backend", "all backends are down, drained or full"},
 	ConnectFailed: {"connect_failed", "the POP cannot connect to a backend"},
 	ServiceFull:   {"service_full", "the service has reached its --max-connections"},

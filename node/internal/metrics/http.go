@@ -18,6 +18,11 @@ var (
 	descGzipOut     = desc("http_compression_output_bytes_total", "Bytes of responses that the POP has compressed, after compression.", "app")
 	descGzipSkipped = desc("http_compression_skipped_total", "Long responses that were sent uncompressed because all 64 compressors were in use.", "app")
 
+	descCache      = desc("http_cache_requests_total", "Requests for which the cache was searched: hit, miss, or stale for an expired response in place of a failure.", "app", "result")
+	descCacheSaved = desc("http_cache_saved_bytes_total", "Bytes of responses that came from the cache instead of a backend, before compression.", "app")
+	descCacheSize  = desc("http_cache_bytes", "Memory that the cache uses, of cache_mb.")
+	descHints      = desc("http_early_hints_total", "Responses 103 Early Hints that the POP has made.", "app")
+
 	descBuffered  = desc("http_buffer_bytes", "Size of the files in which the bodies of requests and responses wait.")
 	descOverflows = desc("http_buffer_overflows_total", "Times that a body met a limit of those files, so that its backend had to wait for the client.")
 )
@@ -27,6 +32,7 @@ func (c *collector) requests(counter func(*prometheus.Desc, float64, ...string),
 	buffers := c.parts.Server.Buffers()
 	out <- prometheus.MustNewConstMetric(descBuffered, prometheus.GaugeValue, float64(buffers.Bytes))
 	counter(descOverflows, float64(buffers.Overflows))
+	out <- prometheus.MustNewConstMetric(descCacheSize, prometheus.GaugeValue, float64(c.parts.Server.CacheBytes()))
 	for app, st := range c.parts.Server.Requests() {
 		for i, count := range st.Classes {
 			counter(descRequests, float64(count), app, strconv.Itoa(i+1)+"xx")
@@ -37,6 +43,11 @@ func (c *collector) requests(counter func(*prometheus.Desc, float64, ...string),
 		counter(descGzipIn, float64(st.GzipIn), app)
 		counter(descGzipOut, float64(st.GzipOut), app)
 		counter(descGzipSkipped, float64(st.GzipSkipped), app)
+		counter(descCache, float64(st.CacheHits), app, "hit")
+		counter(descCache, float64(st.CacheMisses), app, "miss")
+		counter(descCache, float64(st.CacheStale), app, "stale")
+		counter(descCacheSaved, float64(st.CacheSaved), app)
+		counter(descHints, float64(st.Hints), app)
 		out <- histogram(descRequestTime, proxy.RequestBounds[:], st.Durations[:], st.DurationSum, app)
 	}
 }

@@ -21,7 +21,9 @@ var (
 func (c *collector) outcomes(gauge, counter func(*prometheus.Desc, float64, ...string)) {
 	for app, counts := range outcomes.Totals(c.parts.Server, c.parts.Router.Snapshot()) {
 		for o, n := range counts {
-			counter(descClients, float64(n), app, outcome.Outcome(o).String())
+			if o := outcome.Outcome(o); o != outcome.Cached {
+				counter(descClients, float64(n), app, o.String())
+			}
 		}
 	}
 	for _, f := range c.parts.Outcomes.Failing(time.Now()) {

@@ -80,9 +80,14 @@ func (m *Monitor) publish(r report) bool {
 	return !maps.EqualFunc(r.failing, before.failing, func(a, b Failure) bool { return a.Reason == b.Reason })
 }
 
-// Totals returns the counts of each app since this process started.
+// Totals returns the counts of each app since this process started. Hits of the cache count as served.
 func Totals(server *proxy.Server, snap *mesh.Snapshot) map[string]outcome.Counts {
-	return byApp(server.Outcomes(), snap)
+	totals := byApp(server.Outcomes(), snap)
+	for app, c := range totals {
+		c[outcome.Served], c[outcome.Cached] = c[outcome.Served]+c[outcome.Cached], 0
+		totals[app] = c
+	}
+	return totals
 }
 
 // byApp moves the counts of the default listener to its app, if it has only one. It drops them if it has none,

@@ -89,7 +89,11 @@ func checkHTTP(s *mesh.Service, set api.ServicePatch) error {
 		return &mesh.FieldError{Field: "proxy_protocol", Message: "must be off with --http=h2c: one connection carries the requests of many clients; the app gets X-Forwarded-For"}
 	case s.HTTP != "" && servesPlain(set) && !s.Mode.TLS():
 		return &mesh.FieldError{Field: "plain", Message: "needs mode tls-terminate: mode tcp has no TLS, so the service already serves only plain HTTP"}
+	case s.EarlyHints && !s.Cache && (set.EarlyHints != nil || set.Cache != nil):
+		return &mesh.FieldError{Field: "early_hints", Message: "needs --cache, because hints name only cached files: turn both on, or both off"}
 	case s.HTTP != "":
+	case set.Cache != nil && *set.Cache:
+		return needsHTTP("cache")
 	case servesPlain(set):
 		return needsHTTP("plain")
 	case set.KeepAlive != nil && *set.KeepAlive != 0:

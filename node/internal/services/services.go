@@ -107,6 +107,7 @@ func (s Services) Set(ctx context.Context, app string, set api.ServicePatch, res
 		columns := set.Columns()
 		service, err := mesh.ParseService(sqlite.Services.Changed(row, app, columns))
 		service.HTTP = httpAfter(set, old)
+		service.Cache, service.EarlyHints = *cmp.Or(set.Cache, &old.Cache), *cmp.Or(set.EarlyHints, &old.EarlyHints)
 		if err := s.Check(&service, set, err); err != nil {
 			return err
 		}

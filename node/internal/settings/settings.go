@@ -60,7 +60,7 @@ func Proxy(cfg *config.Config, listeners int) proxy.Settings {
 	s := proxy.Settings{
 		ConnectTimeout: cfg.ConnectTimeout, Attempts: cfg.ConnectAttempts, BackendWait: cfg.BackendWait, HeaderTimeout: cfg.HeaderTimeout,
 		IdleTimeout: cfg.IdleTimeout, LingerTimeout: cfg.LingerTimeout,
-		HTTPIdleTimeout: cfg.HTTPIdleTimeout, HTTPBodyTimeout: cfg.HTTPBodyTimeout,
+		HTTPIdleTimeout: cfg.HTTPIdleTimeout, HTTPBodyTimeout: cfg.HTTPBodyTimeout, CacheBytes: int64(cfg.CacheMB) << 20,
 		Drain: cfg.Drain, AccessLog: cfg.AccessLog, Forwarders: cfg.TrustedForwarders,
 		MaxConnections: maxConnections(cfg.MaxConnections, listeners),
 		Descriptors:    clientDescriptors(listeners),

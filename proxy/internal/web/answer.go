@@ -32,7 +32,7 @@ func (x *exchange) answer(res *http.Response) error {
 		}
 		pending, arrived = pending && kept.isPending(), kept.hasArrived(res.ContentLength)
 	}
-	if x.site.service.Buffer && !arrived && !isStream(res.Header) && !x.isFromUnlimitedDirectory() {
+	if !arrived && (x.site.service.Buffer && !isStream(res.Header) && !x.isFromUnlimitedDirectory() || x.caching.isFilling()) {
 		return x.answerAhead(res, pending)
 	}
 	if g := x.client.gatherer; g != nil && !pending && res.ContentLength <= maxGathered && x.request.Method != http.MethodHead {
@@ -62,12 +62,13 @@ func (x *exchange) answerAhead(res *http.Response, pending bool) error {
 		if pipe.EndWith(err); err == nil {
 			x.awaitUpload(res)
 		}
+		x.caching.finishFill(res.Body) // if the client has left
 		res.Body.Close()
 		x.client.setLeftBackend(x)
 		x.releaseBackend()
 	})
 	err := x.passBody(res, pipe, pending, func() {})
-	if pipe.Close(); err != nil {
+	if pipe.Close(); err != nil && !x.caching.isFilling() {
 		x.cancel(nil) // ends the wait for the backend
 	}
 	reading.Wait()
@@ -95,7 +96,7 @@ func (x *exchange) passHeader(res *http.Response) {
 	}
 	x.response.completeHeader(res.StatusCode)
 	if x.compression != nil {
-		x.chooseEncoding(h, res)
+		x.chooseEncoding(h, res.StatusCode, res.ContentLength, false)
 	}
 	x.response.ResponseWriter.WriteHeader(res.StatusCode)
 }

@@ -84,16 +84,17 @@ func isText(h http.Header) bool {
 		strings.HasSuffix(subtype, "+json") || strings.HasSuffix(subtype, "+xml"))
 }
 
-// chooseEncoding decides whether an answer is compressed, and changes its header h to match.
-func (x *exchange) chooseEncoding(h http.Header, res *http.Response) {
-	c, status, length := x.compression, res.StatusCode, res.ContentLength
+// chooseEncoding decides whether an answer is compressed, and changes its header h to match. It reports whether
+// the body is. Unless that is whole in memory, it opens the stream for it.
+func (x *exchange) chooseEncoding(h http.Header, status int, length int64, isWhole bool) bool {
+	c := x.compression
 	encoded := h["Content-Encoding"] != nil
 	if strings.EqualFold(h.Get("Content-Encoding"), "none") {
 		delete(h, "Content-Encoding")
 	}
 	tag, revalidated := gzipTag(h.Get("Etag")), status == http.StatusNotModified
 	if !isText(h) && (!revalidated || h["Content-Type"] != nil) { // most servers leave the type out of a 304
-		return
+		return false
 	}
 	if !hasItem(h, "Vary", "Accept-Encoding") && !hasItem(h, "Vary", "*") {
 		h.Set("Vary", strings.Join(append(listItems(h, "Vary"), "Accept-Encoding"), ", "))
@@ -101,13 +102,15 @@ func (x *exchange) chooseEncoding(h http.Header, res *http.Response) {
 	switch {
 	case revalidated && tag != "" && strings.Contains(c.cached, tag):
 	case revalidated, status == http.StatusNoContent, status == http.StatusResetContent, status == http.StatusPartialContent:
-		return
+		return false
 	case !c.allowed, encoded, 0 <= length && length < minCompressed, hasItem(h, "Cache-Control", "no-transform"):
-		return
+		return false
+	case isWhole:
+		h.Set("Content-Encoding", "gzip")
 	default:
 		if c.stream = x.server.gzip.Open(0 <= length && length <= maxShort); c.stream == nil {
 			x.site.counters.gzipSkipped.Add(1)
-			return
+			return false
 		}
 		h.Set("Content-Encoding", "gzip")
 	}
@@ -117,6 +120,7 @@ func (x *exchange) chooseEncoding(h http.Header, res *http.Response) {
 	delete(h, "Content-Length")
 	delete(h, "Accept-Ranges")
 	removeDigests(h)
+	return !revalidated
 }
 
 // gzipTag returns the ETag for the compressed form of an answer, or "" if the app's is not a strong one.

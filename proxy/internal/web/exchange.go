@@ -34,6 +34,7 @@ type exchange struct {
 	response    response
 	progress    progress
 	compression *compression // nil without the option
+	caching     *caching     // nil without the option
 	err         error        // why the POP has answered by itself, or has cut the answer
 
 	goal     search.Goal
@@ -122,17 +123,33 @@ func (x *exchange) forward() {
 	if x.entry.service.Compress || x.site.service.Compress {
 		x.compression = newCompression(x.request)
 	}
+	if x.entry.service.Cache || x.site.service.Cache {
+		x.caching = x.newCaching()
+		x.forwardOrHit(x.outgoing())
+		return
+	}
 	out := x.outgoing()
+	res, err := x.fetch(out)
+	x.deliver(out, res, err)
+}
+
+// fetch returns the header of the app's answer. Its backend stays reserved.
+func (x *exchange) fetch(out *http.Request) (*http.Response, error) {
 	res, err := x.send(out)
 	if err == nil && x.site.service.Replay && res.Header[replayHeader] != nil {
 		res, err = x.replay(out, res)
 	}
+	if err == nil && x.choice.Backend.Files != "" && isSafe(out) {
+		res = x.addSlash(x.askOtherCopies(out, res))
+	}
+	return res, err
+}
+
+// deliver passes the result of fetch on to the client.
+func (x *exchange) deliver(out *http.Request, res *http.Response, err error) {
 	if err != nil {
 		x.fail(err)
 		return
-	}
-	if x.choice.Backend.Files != "" && isSafe(out) {
-		res = x.addSlash(x.askOtherCopies(out, res))
 	}
 	if out.Header["Upgrade"] != nil {
 		respellWebSocket(res.Header)
@@ -223,6 +240,9 @@ func (x *exchange) logRequest() {
 	}
 	if x.isCompressed() {
 		e.Int64("bytes_uncompressed", x.compression.stream.Size())
+	}
+	if x.caching != nil {
+		e.Str("cache", x.caching.status)
 	}
 	e.Str("app", x.route.App).Str("id", x.id).Stringer("client", x.route.Client.Addr()).Str("country", x.route.Country).
 		Str("method", clip(r.Method)).Str("host", clip(r.Host)).Str("path", clip(r.URL.EscapedPath())).Str("proto", r.Proto).

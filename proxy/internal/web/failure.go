@@ -39,6 +39,7 @@ var (
 	errSpeaksTLS   = &failure{http.StatusBadGateway, "the app sent no valid response: it seems to speak TLS, not plain HTTP"}
 	errReplay      = &failure{http.StatusBadGateway, "the request could not be replayed"}
 	errEnded       = &failure{http.StatusBadGateway, "the proxy aborted the request"}
+	errServerError = &failure{http.StatusBadGateway, "the app answered with a server error"}
 	errNoBackend   = &failure{http.StatusServiceUnavailable, "no server of the app is available"}
 	errMaintenance = &failure{http.StatusServiceUnavailable, "the site is in maintenance"}
 	errSilent      = &failure{http.StatusGatewayTimeout, "the app did not answer in time"}
@@ -56,13 +57,18 @@ func (x *exchange) cause() error {
 	return err
 }
 
-// fail answers with the error page of the failure in err. Other errors are the backend's.
-func (x *exchange) fail(err error) {
-	err = cmp.Or(x.cause(), err)
-	f, ok := errors.AsType[*failure](err)
-	if !ok {
-		f, err = errBroke, errBroke.because(err)
+// asFailure returns an error that has a failure. Errors without one are the backend's.
+func asFailure(err error) error {
+	if _, ok := errors.AsType[*failure](err); ok {
+		return err
 	}
+	return errBroke.because(err)
+}
+
+// fail answers with the error page of the failure in err.
+func (x *exchange) fail(err error) {
+	err = asFailure(cmp.Or(x.cause(), err))
+	f, _ := errors.AsType[*failure](err)
 	x.err = err
 	if f == errClientLeft {
 		x.response.begin(f.status)

@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/edgeproxy/edgeproxy/internal/rawurl"
+	"github.com/edgeproxy/edgeproxy/proxy/internal/headername"
 )
 
 const requestIDHeader = "X-Request-Id"
@@ -22,36 +23,15 @@ var (
 	reservedPrefixes = []string{"x-forwarded-", "edgeproxy-"}
 )
 
-// isReserved reports whether only a POP may set a header. CGI, WSGI and PHP read other punctuation, such as
-// that of X_Forwarded_For, as a hyphen.
+// isReserved reports whether only a POP may set a header, in any spelling that an app may take for it.
 func isReserved(name string) bool {
 	var buf [16]byte // longer than all reserved names
 	start := buf[:copy(buf[:], name)]
 	for i, c := range start {
-		start[i] = foldName(c)
+		start[i] = headername.Fold(c)
 	}
 	return slices.Contains(reservedNames, string(start)) ||
 		slices.ContainsFunc(reservedPrefixes, func(p string) bool { return string(start[:min(len(p), len(start))]) == p })
-}
-
-// isSpellingOf reports whether an app may take two names for the same header.
-func isSpellingOf(a, b string) bool {
-	same := len(a) == len(b)
-	for i := 0; same && i < len(a); i++ {
-		same = foldName(a[i]) == foldName(b[i])
-	}
-	return same
-}
-
-// foldName returns a byte of a header's name in lower case, and all punctuation as a hyphen.
-func foldName(c byte) byte {
-	switch {
-	case 'A' <= c && c <= 'Z':
-		return c + 'a' - 'A'
-	case (c < 'a' || c > 'z') && (c < '0' || c > '9'):
-		return '-'
-	}
-	return c
 }
 
 // hopByHop are the headers that are about one connection, besides those that Connection names (RFC 9110, 7.6.1).

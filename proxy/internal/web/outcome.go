@@ -15,6 +15,7 @@ import (
 var failureOutcomes = map[*failure]outcome.Outcome{
 	errNoBackend: outcome.NoBackend, errBroke: outcome.BadAnswer, errReplay: outcome.BadAnswer, errSilent: outcome.Timeout,
 	errSpeaksTLS: outcome.BackendTLS, errDenied: outcome.Denied, errTooMany: outcome.Limited, errClientLeft: outcome.NoData, errEnded: outcome.NoData,
+	errServerError: outcome.ServerError,
 }
 
 // progress is what an exchange needs to judge how its client fares.
@@ -92,6 +93,8 @@ func (x *exchange) count() {
 func (x *exchange) outcome(w outcome.Wait) outcome.Outcome {
 	status, isGet := x.response.status, x.request.Method == http.MethodGet
 	switch {
+	case x.caching != nil && x.caching.hit:
+		return outcome.Cached
 	case x.err != nil && !x.progress.cut:
 		return x.failureOutcome(w)
 	case status >= http.StatusInternalServerError && status != http.StatusNotImplemented && status != http.StatusHTTPVersionNotSupported: // scanners provoke these two

@@ -56,6 +56,9 @@ func (w *response) completeHeader(status int) {
 	}
 	w.begin(status)
 	x.setAnswerHeaders(h, status)
+	if x.caching != nil {
+		x.caching.completeHeader(h)
+	}
 }
 
 func (w *response) Write(b []byte) (int, error) {

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"math"
 	"net/http"
+	"reflect"
 	"strconv"
 	"strings"
 
@@ -14,6 +15,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/internal/rawurl"
 	"github.com/edgeproxy/edgeproxy/internal/routes"
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/proxy/internal/headername"
 )
 
 // ownAnswerHeader tells "edgeproxy probe" that a route or maintenance has answered, as the operator wants.
@@ -153,7 +155,7 @@ func (x *exchange) respond(status int, contentType, body string) {
 func (x *exchange) rewrite(out *http.Request) {
 	h, rules := out.Header, &x.rules
 	maps.DeleteFunc(h, func(name string, _ []string) bool { // some frameworks take their path from these
-		return isSpellingOf(name, "X-Original-Url") || isSpellingOf(name, "X-Rewrite-Url")
+		return headername.Same(name, "X-Original-Url") || headername.Same(name, "X-Rewrite-Url")
 	})
 	if rules.Users != nil {
 		delete(h, "Authorization")
@@ -166,7 +168,7 @@ func (x *exchange) rewrite(out *http.Request) {
 		h["X-Forwarded-Prefix"] = []string{rules.Prefix}
 	}
 	for _, set := range rules.RequestHeaders {
-		maps.DeleteFunc(h, func(name string, _ []string) bool { return isSpellingOf(name, set.Name) })
+		maps.DeleteFunc(h, func(name string, _ []string) bool { return headername.Same(name, set.Name) })
 	}
 	for _, set := range rules.RequestHeaders {
 		if set.Name == "Host" {
@@ -217,10 +219,14 @@ func (s *Site) target(app string) *Site {
 	}
 	t := s.targets.Load()
 	if t == nil || t.services != services {
+		before := cmp.Or(t, &targets{}).byApp
 		t = &targets{services, map[string]*Site{}}
 		for _, app := range s.service.Routes.Targets() {
-			t.byApp[app] = s.server.NewSite(s.targetService(snap.Service(app)))
-			t.byApp[app].closed = snap.Closed[app] != ""
+			site := s.server.NewSite(s.targetService(snap.Service(app)))
+			if old := before[app]; old != nil && reflect.DeepEqual(old.service, site.service) {
+				site.version = old.version
+			}
+			t.byApp[app], site.closed = site, snap.Closed[app] != ""
 		}
 		s.targets.Store(t)
 	}

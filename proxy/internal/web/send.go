@@ -20,7 +20,9 @@ const maxBoundRequests = 32
 // If it may have, only one that is safe to repeat is, and only once.
 func (x *exchange) send(out *http.Request) (*http.Response, error) {
 	defer x.search.End(x.server.cfg.Finder)
-	x.goal.Deadline = time.Now().Add(x.settings.BackendWait)
+	if x.goal.Deadline = time.Now(); !x.caching.hasFallback() {
+		x.goal.Deadline = x.goal.Deadline.Add(x.settings.BackendWait)
+	}
 	mayRepeat := isSafe(out)
 	var lastErr error = errNoBackend
 	for x.reserveBackend() {

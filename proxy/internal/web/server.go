@@ -13,10 +13,11 @@
 //  2. Follow the site's routes, which may refuse or answer it, or name another app (routes.go, login.go).
 //  3. Read its body, if that is short or the service buffers (upload.go).
 //  4. Remove the headers that only a POP may set, and set them (headers.go).
-//  5. Pick a backend and send the request. If that fails and it is safe, try the next (send.go).
-//  6. If the app asks for it, or a directory lacks the file, send the request to another backend (replay.go, copies.go).
-//  7. Pass the answer on as it arrives; if the service buffers, read ahead of the client (answer.go).
-//  8. If the service compresses, encode each piece of a text on its way (compress.go).
+//  5. If the service has a cache, answer from it, or send hints and go on to fill it (cache*.go, hints.go).
+//  6. Pick a backend and send the request. If that fails and it is safe, try the next (send.go).
+//  7. If the app asks for it, or a directory lacks the file, send the request to another backend (replay.go, copies.go).
+//  8. Pass the answer on as it arrives; if the service buffers, read ahead of the client (answer.go).
+//  9. If the service compresses, encode each piece of a text on its way (compress.go).
 //
 // A request holds its place at a backend until the POP has read its whole answer. The package opens no socket,
 // and leaves all parsing to net/http. It uses neither httputil.ReverseProxy nor, for HTTP/1.1,
@@ -37,6 +38,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/internal/ratelimit"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/guard"
+	"github.com/edgeproxy/edgeproxy/proxy/internal/cache"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/gzipstream"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/search"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/spool"
@@ -124,6 +126,7 @@ func (s *Settings) Forwards(addr netip.Addr) bool {
 type Server struct {
 	Outcomes   outcome.Apps // of requests; package proxy adds those of connections
 	RateLimits *ratelimit.Table
+	Cache      *cache.Store
 
 	cfg        Config
 	settings   atomic.Pointer[Settings]
@@ -131,6 +134,8 @@ type Server struct {
 	sampledLog zerolog.Logger // for events that any client can cause
 	logins     *logins
 	gzip       gzipstream.Pool
+	versions   atomic.Uint64 // of sites
+	background chan struct{} // has an element for each fill without a client
 
 	mu          sync.Mutex
 	counters    map[string]*counters // by app
@@ -140,6 +145,7 @@ type Server struct {
 // NewServer returns a server. Call Configure before its first client.
 func NewServer(cfg Config, log zerolog.Logger) *Server {
 	return &Server{cfg: cfg, log: log, sampledLog: log.Sample(&zerolog.BurstSampler{Burst: 10, Period: time.Second}),
+		Cache: cache.NewStore(), background: make(chan struct{}, maxBackground),
 		RateLimits: ratelimit.NewTable(time.Now()), logins: newLogins(), counters: map[string]*counters{}, connections: map[connectionsKey]*connections{}}
 }
 

@@ -24,6 +24,7 @@ const defaultKeepAlive = time.Second
 // Site is a service that speaks HTTP, or the target of one of its routes. It needs no Close.
 type Site struct {
 	service  mesh.Service
+	version  uint64 // of its options and routes, for the keys of the cache
 	server   *Server
 	counters *counters
 	outcomes *outcome.Counter
@@ -36,7 +37,7 @@ type Site struct {
 // NewSite returns the site of a service.
 func (s *Server) NewSite(service mesh.Service) *Site {
 	site := &Site{service: service, server: s, counters: s.countersOf(service.App), outcomes: s.Outcomes.Of(service.App),
-		kept: s.connectionsOf(&service)}
+		kept: s.connectionsOf(&service), version: s.versions.Add(1)}
 	if len(service.Routes) > 0 {
 		site.routes = routes.NewTable(service.Routes)
 	}

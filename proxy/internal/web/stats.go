@@ -23,6 +23,11 @@ type Stats struct {
 
 	GzipIn, GzipOut uint64 // bytes before and after compression
 	GzipSkipped     uint64 // answers that were not compressed because all compressors were in use
+
+	CacheHits, CacheMisses uint64 // requests for which the cache was searched, and the app was not asked or was
+	CacheStale             uint64 // expired answers in place of failures
+	CacheSaved             uint64 // bytes of bodies that came from the cache, before compression
+	Hints                  uint64 // answers 103 of the POP's own
 }
 
 // counters are the source of Stats. They outlive the changes of a service.
@@ -34,6 +39,8 @@ type counters struct {
 	limited          atomic.Uint64
 
 	gzipIn, gzipOut, gzipSkipped atomic.Uint64
+
+	cacheHits, cacheMisses, cacheStale, cacheSaved, hints atomic.Uint64
 }
 
 // observe counts an answer. A status above 599 counts as 5xx.
@@ -68,7 +75,8 @@ func (s *Server) Stats() map[string]Stats {
 	all := make(map[string]Stats, len(s.counters))
 	for app, c := range s.counters {
 		st := Stats{DurationSum: time.Duration(c.durationSum.Load()), Retries: c.retries.Load(), Replays: c.replays.Load(), Limited: c.limited.Load(),
-			GzipIn: c.gzipIn.Load(), GzipOut: c.gzipOut.Load(), GzipSkipped: c.gzipSkipped.Load()}
+			GzipIn: c.gzipIn.Load(), GzipOut: c.gzipOut.Load(), GzipSkipped: c.gzipSkipped.Load(),
+			CacheHits: c.cacheHits.Load(), CacheMisses: c.cacheMisses.Load(), CacheStale: c.cacheStale.Load(), CacheSaved: c.cacheSaved.Load(), Hints: c.hints.Load()}
 		for i := range st.Classes {
 			st.Classes[i] = c.classes[i].Load()
 		}

@@ -1,0 +1,198 @@
+package cache
+
+import (
+	"hash/maphash"
+	"net/http"
+	"slices"
+	"time"
+)
+
+// flight is what requests have in common that can wait for each other.
+type flight struct {
+	key  Key
+	form string // by the Vary that is known so far
+}
+
+// Fill is a request to the app whose answer may be kept. It is safe for concurrent use.
+type Fill struct {
+	store   *Store
+	id      flight
+	began   time.Time
+	expired *Entry        // that it would replace, or nil
+	done    chan struct{} // nil if other requests never wait for it
+
+	// Guarded by Store.mu.
+	body      []byte
+	receiving bool // between Expect and the end
+	awaited   bool
+	spoiled   bool
+}
+
+// Expect makes room for a body of this length, which is -1 if it is unknown. It returns why it cannot, or "".
+func (f *Fill) Expect(length int64) Reason {
+	s := f.store
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	switch {
+	case f.spoiled:
+		return Purged
+	case length > MaxBody:
+		return TooLarge
+	case !f.growLocked(int(max(length, 0))):
+		return NoRoom
+	}
+	f.receiving = true
+	return ""
+}
+
+// growLocked gives the body this capacity. All fills together get half of the store.
+func (f *Fill) growLocked(size int) bool {
+	s, more := f.store, int64(size-cap(f.body))
+	if s.filling+more > s.limit/2 {
+		return false
+	}
+	s.used += more
+	if s.evictLocked(); s.used > s.limit { // slow clients hold the rest
+		s.used -= more
+		return false
+	}
+	s.filling += more
+	f.body = append(make([]byte, 0, size), f.body...)
+	return true
+}
+
+// Append adds a piece of the body. It returns false, and ends the fill, if the answer cannot be kept any more.
+func (f *Fill) Append(piece []byte) bool {
+	s := f.store
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !f.receiving {
+		return false
+	}
+	if size := len(f.body) + len(piece); size > MaxBody || size > cap(f.body) && !f.growLocked(min(max(size, 2*cap(f.body)), MaxBody)) {
+		s.markUnsharedLocked(f.id.key, f.began)
+		f.endLocked()
+		return false
+	}
+	f.body = append(f.body, piece...)
+	return true
+}
+
+// Body returns the pieces so far.
+func (f *Fill) Body() []byte {
+	f.store.mu.Lock()
+	defer f.store.mu.Unlock()
+	if len(f.body) < cap(f.body) {
+		return slices.Clone(f.body)
+	}
+	return f.body
+}
+
+// Commit keeps a complete answer to a request with this header, unless a purge has come. It ends the fill.
+func (f *Fill) Commit(e *Entry, p Policy, request http.Header, now time.Time) {
+	e.policy, e.fetched, e.kept, e.form = p, f.began, now, formOf(p.vary, request)
+	e.measure()
+	s := f.store
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	isKept := f.receiving
+	if f.endLocked(); !isKept {
+		return
+	}
+	if i := s.unsharedIndex(f.id.key); s.unshared != nil {
+		s.unshared[i] = unshared{}
+	}
+	if res := s.resources[f.id.key]; res != nil {
+		if i := res.index(e.form); i >= 0 && res.forms[i].fetched.After(e.fetched) { // a later request was faster
+			return
+		}
+	}
+	s.addLocked(f.id.key, e)
+}
+
+// Refuse says that the answer is not kept. The waiting requests go on, and for a minute none waits for this key.
+// If outdates is set, the answer also shows that the expired entry is of no use any more.
+func (f *Fill) Refuse(outdates bool, now time.Time) {
+	s := f.store
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if res := s.resources[f.id.key]; res != nil && outdates {
+		s.dropFormsLocked(res, func(e *Entry) bool { return e == f.expired })
+	}
+	if !f.spoiled {
+		s.markUnsharedLocked(f.id.key, now)
+	}
+	f.endLocked()
+}
+
+// IsWanted reports whether the answer is being kept, or other requests wait for it.
+func (f *Fill) IsWanted() bool {
+	f.store.mu.Lock()
+	defer f.store.mu.Unlock()
+	return f.receiving || f.awaited && f.store.leaders[f.id] == f
+}
+
+// IsSpoiled reports whether a purge has come since the look-up.
+func (f *Fill) IsSpoiled() bool {
+	f.store.mu.Lock()
+	defer f.store.mu.Unlock()
+	return f.spoiled
+}
+
+// End releases the fill and its waiting requests. It is safe to call twice.
+func (f *Fill) End() {
+	f.store.mu.Lock()
+	defer f.store.mu.Unlock()
+	f.endLocked()
+	delete(f.store.fills, f)
+}
+
+func (f *Fill) endLocked() {
+	s, size := f.store, int64(cap(f.body))
+	s.used, s.filling = s.used-size, s.filling-size
+	f.body, f.receiving = nil, false
+	f.releaseWaitersLocked()
+}
+
+func (f *Fill) releaseWaitersLocked() {
+	if f.store.leaders[f.id] == f {
+		delete(f.store.leaders, f.id)
+		close(f.done)
+	}
+}
+
+// unshared marks a key whose last answer was not kept. Marks have a table of their own, in which they replace each
+// other, so that private pages push no entries out.
+type unshared struct {
+	hash  uint64
+	until int64 // Unix time
+}
+
+const (
+	maxUnshared  = 1 << 14
+	unsharedTime = time.Minute
+)
+
+func (s *Store) unsharedIndex(k Key) uint64 { return maphash.Comparable(s.seed, k) % maxUnshared }
+
+func (s *Store) markUnsharedLocked(k Key, now time.Time) {
+	if s.unshared == nil {
+		s.unshared = make([]unshared, maxUnshared)
+	}
+	s.unshared[s.unsharedIndex(k)] = unshared{maphash.Comparable(s.seed, k), now.Add(unsharedTime).Unix()}
+}
+
+func (s *Store) isUnsharedLocked(k Key, now time.Time) bool {
+	if s.unshared == nil {
+		return false
+	}
+	mark := s.unshared[s.unsharedIndex(k)]
+	return now.Unix() < mark.until && mark.hash == maphash.Comparable(s.seed, k)
+}
+
+// StopWaiting makes requests for a key go on at once for a minute, because a wait was in vain.
+func (s *Store) StopWaiting(k Key, now time.Time) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.markUnsharedLocked(k, now)
+}

@@ -1,0 +1,173 @@
+package cache
+
+import (
+	"errors"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// Limits. docs/reference/cache.md states them.
+const (
+	MaxBody      = 4 << 20
+	maxForms     = 8 // of one URL
+	maxStay      = 24 * time.Hour
+	defaultGrace = time.Hour // for which an expired answer replaces a failure, if it has no stale-if-error
+)
+
+// Reason says why an answer is not kept. Clients see it in the header Cache-Status.
+type Reason string
+
+const (
+	Unmarked    Reason = "Cache-Control has neither s-maxage, nor public with max-age"
+	Personal    Reason = "only a route marks it, and the request has a cookie or a login"
+	BadStatus   Reason = "its status is never kept"
+	SetsCookie  Reason = "it sets a cookie"
+	NoLifetime  Reason = "its lifetime is 0, or is over"
+	VariesByAll Reason = "it has Vary: *"
+	TooLarge    Reason = "it is larger than 4 MB"
+	NoRoom      Reason = "cache_mb leaves no room for it"
+	Purged      Reason = "a purge came while it was fetched"
+)
+
+// Answer is what decides whether an answer may be shared.
+type Answer struct {
+	Status   int
+	Header   http.Header // as the app sent it
+	ByRoutes http.Header // the headers that routes set in it
+	Personal bool        // the request has a cookie or a login, and an app has answered, not a directory
+}
+
+// Policy says how an answer may be used.
+type Policy struct {
+	lifetime   time.Duration
+	background time.Duration // after the lifetime, while the app is asked again
+	grace      time.Duration // after the lifetime, in place of a failure
+	age        time.Duration // when it arrived
+	vary       []string
+	tags       []string
+}
+
+// TagHeaders name the tags of an answer. They are not for clients.
+var TagHeaders = [...]string{"Cache-Tag", "Surrogate-Key"}
+
+// Judge returns the policy of an answer, or why it must not be shared. A route can forbid what the app allows,
+// but marks only answers that have no Cache-Control of their own.
+func Judge(a Answer) (Policy, Reason) {
+	own, byRoutes := parseControl(a.Header), parseControl(a.ByRoutes)
+	for _, name := range [...]string{"private", "no-store", "no-cache"} {
+		if own.has(name) || byRoutes.has(name) {
+			return Policy{}, Reason("Cache-Control has " + name)
+		}
+	}
+	control, hasOwn := own, a.Header["Cache-Control"] != nil
+	if !hasOwn && a.Status == http.StatusOK {
+		control = byRoutes
+	}
+	p := control.policy()
+	p.age, p.vary = seconds(a.Header.Get("Age")), a.vary()
+	switch {
+	case !slices.Contains([]int{200, 301, 308, 404, 410}, a.Status):
+		return Policy{}, BadStatus
+	case !control.has("s-maxage") && !(control.has("public") && control.has("max-age")):
+		return Policy{}, Unmarked
+	case a.Header["Set-Cookie"] != nil:
+		return Policy{}, SetsCookie
+	case !hasOwn && a.Personal:
+		return Policy{}, Personal
+	case p.lifetime <= p.age:
+		return Policy{}, NoLifetime
+	case slices.Contains(p.vary, "*"):
+		return Policy{}, VariesByAll
+	}
+	p.tags = a.words(TagHeaders[:]...)
+	return p, ""
+}
+
+// words returns the items of these headers, which commas or spaces separate.
+func (a Answer) words(names ...string) (all []string) {
+	for _, name := range names {
+		for _, line := range slices.Concat(a.Header[name], a.ByRoutes[name]) {
+			all = append(all, strings.FieldsFunc(line, func(r rune) bool { return r == ',' || r == ' ' || r == '\t' })...)
+		}
+	}
+	return all
+}
+
+// vary returns the sorted names of the request headers that select the answer.
+func (a Answer) vary() []string {
+	names := a.words("Vary")
+	for i, name := range names {
+		names[i] = http.CanonicalHeaderKey(name)
+	}
+	if a.Header["Content-Encoding"] != nil { // some apps forget it
+		names = append(names, "Accept-Encoding")
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
+// control has the directives of Cache-Control, with their numbers. Of a repeated one, the smallest counts.
+type control map[string]time.Duration
+
+func parseControl(h http.Header) control {
+	c := control{}
+	for _, line := range h["Cache-Control"] {
+		for _, item := range splitOutsideQuotes(line) {
+			name, value, _ := strings.Cut(item, "=")
+			name = strings.ToLower(strings.TrimSpace(name))
+			if length := seconds(value); !c.has(name) || length < c[name] {
+				c[name] = length
+			}
+		}
+	}
+	return c
+}
+
+// splitOutsideQuotes splits a header at its commas. After an open quote it splits at all, so that no "private" is lost.
+func splitOutsideQuotes(line string) (items []string) {
+	start, quoted := 0, false
+	for i := 0; i < len(line); i++ {
+		switch c := line[i]; {
+		case c == '\\' && quoted:
+			i++
+		case c == '"':
+			quoted = !quoted
+		case c == ',' && !quoted:
+			items, start = append(items, line[start:i]), i+1
+		}
+	}
+	if quoted {
+		return append(items, strings.Split(line[start:], ",")...)
+	}
+	return append(items, line[start:])
+}
+
+func (c control) has(name string) bool {
+	_, ok := c[name]
+	return ok
+}
+
+func (c control) policy() Policy {
+	p := Policy{lifetime: c["max-age"], background: c["stale-while-revalidate"], grace: c["stale-if-error"]}
+	if c.has("s-maxage") { // it implies proxy-revalidate (RFC 9111, 5.2.2.10)
+		p.lifetime = c["s-maxage"]
+	} else if !c.has("stale-if-error") {
+		p.grace = defaultGrace
+	}
+	if c.has("must-revalidate") || c.has("proxy-revalidate") {
+		p.background, p.grace = 0, 0
+	}
+	return p
+}
+
+// seconds reads a number of seconds. It returns 0 for anything else, and 68 years for more than that.
+func seconds(text string) time.Duration {
+	n, err := strconv.ParseUint(strings.Trim(text, " \t\""), 10, 31)
+	if err != nil && !errors.Is(err, strconv.ErrRange) {
+		return 0
+	}
+	return time.Duration(n) * time.Second
+}

@@ -1,0 +1,185 @@
+// Package cache keeps the answers that apps mark for shared caches (RFC 9111), in bounded memory.
+//
+//	switch found := store.Lookup(request, now); {
+//	case found.Wait != nil: // another request fetches it; look again when that has ended
+//	case found.Fill != nil: // ask the app, and Judge its answer; then Expect, Append and Commit, or Refuse; then End
+//	default:                // serve found.Entry
+//	}
+//
+// A purge drops entries and spoils the fills under way, so nothing that was asked for before it is kept after it.
+// The package has no clock and does no I/O. Its caller checks the rules for a client before each look-up.
+package cache
+
+import (
+	"container/list"
+	"hash/maphash"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+)
+
+// Key has all that selects an answer, except the headers in its Vary.
+type Key struct {
+	Versions          [2]uint64 // of the options and routes of Site and Target
+	Site, Target, App string    // the apps of the service, of its route, and of the client's share
+	Scheme, Host      string
+	URL               string // path and query, as the client sent them
+}
+
+func (k *Key) belongsTo(app string) bool { return k.Site == app || k.Target == app || k.App == app }
+
+// resource is all that is kept for one key.
+type resource struct {
+	key     Key
+	vary    []string // of all its forms
+	forms   []*Entry // the oldest first
+	hints   []Hint
+	learned time.Time // of the hints
+	size    int64     // without its forms
+	element *list.Element
+}
+
+// Store holds the entries of all apps of a POP. It is safe for concurrent use.
+type Store struct {
+	seed maphash.Seed
+
+	mu        sync.Mutex
+	limit     int64
+	used      int64 // by resources, entries and fills
+	filling   int64 // by fills
+	resources map[Key]*resource
+	recent    list.List // of resources, the last used first
+	fills     map[*Fill]struct{}
+	leaders   map[flight]*Fill
+	unshared  []unshared // by the hash of a key; nil until the first
+}
+
+// NewStore returns a store that keeps nothing until SetLimit.
+func NewStore() *Store {
+	return &Store{seed: maphash.MakeSeed(), resources: map[Key]*resource{}, fills: map[*Fill]struct{}{}, leaders: map[flight]*Fill{}}
+}
+
+// SetLimit sets the bytes that the store may use.
+func (s *Store) SetLimit(bytes int64) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.limit = bytes
+	s.evictLocked()
+}
+
+// Size returns the bytes in use.
+func (s *Store) Size() int64 {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.used
+}
+
+// Request is what a look-up needs of a request.
+type Request struct {
+	Key       Key
+	Header    http.Header // as the app gets it
+	Since     time.Time   // when it came; an entry that was kept later is new enough, however slow the app is
+	Partial   bool        // its answer cannot be kept, so no other request waits for it
+	Impatient bool        // it waits for no other request
+}
+
+// Found is the result of a look-up. If neither Wait nor Fill is set, Entry is a hit.
+type Found struct {
+	Entry *Entry          // nil if there is none; it may have expired
+	Wait  <-chan struct{} // is closed when the request that fetches this answer has ended
+	Fill  *Fill           // the caller must end it
+
+	Unshared bool // an answer for this key was not kept in the last minute
+}
+
+// Lookup returns the entry for a request, and says who asks the app if that is needed.
+func (s *Store) Lookup(r Request, now time.Time) (found Found) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	id := flight{key: r.Key}
+	if res := s.resources[r.Key]; res != nil {
+		s.recent.MoveToFront(res.element)
+		id.form = formOf(res.vary, r.Header)
+		if i := res.index(id.form); i >= 0 && now.Sub(res.forms[i].fetched) < maxStay {
+			found.Entry = res.forms[i]
+		}
+	}
+	if e := found.Entry; e.IsFresh(now) || e != nil && e.kept.After(r.Since) {
+		return found
+	}
+	found.Unshared = s.isUnsharedLocked(r.Key, now)
+	leader, inBackground := s.leaders[id], found.Entry.ServesWhileRefreshed(now)
+	if leader != nil && (inBackground || !r.Impatient && !found.Unshared) {
+		leader.awaited, found.Wait = true, leader.done
+		return found
+	}
+	found.Fill = &Fill{store: s, id: id, began: now, expired: found.Entry}
+	s.fills[found.Fill] = struct{}{}
+	if leader == nil && (inBackground || !r.Partial) {
+		s.leaders[id], found.Fill.done = found.Fill, make(chan struct{})
+	}
+	return found
+}
+
+func (r *resource) index(form string) int {
+	return slices.IndexFunc(r.forms, func(e *Entry) bool { return e.form == form })
+}
+
+// Has reports whether a key has a fresh entry in any form.
+func (s *Store) Has(k Key, now time.Time) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	res := s.resources[k]
+	return res != nil && slices.ContainsFunc(res.forms, func(e *Entry) bool { return e.IsFresh(now) })
+}
+
+// resourceLocked returns the resource of a key, and adds it if needed.
+func (s *Store) resourceLocked(k Key) *resource {
+	res := s.resources[k]
+	if res == nil {
+		k.Host, k.URL = strings.Clone(k.Host), strings.Clone(k.URL) // they may be parts of longer texts
+		res = &resource{key: k, size: perResource + sizeOf(k.Host, k.URL)}
+		s.resources[k], res.element = res, s.recent.PushFront(res)
+		s.used += res.size
+	}
+	return res
+}
+
+// addLocked keeps an entry in place of the one with its form. An entry with another Vary replaces all.
+func (s *Store) addLocked(k Key, e *Entry) {
+	res := s.resourceLocked(k)
+	s.dropFormsLocked(res, func(old *Entry) bool { return old.form == e.form || !slices.Equal(res.vary, e.policy.vary) })
+	if len(res.forms) == maxForms {
+		oldest := res.forms[0]
+		s.dropFormsLocked(res, func(old *Entry) bool { return old == oldest })
+	}
+	res.vary, res.forms = e.policy.vary, append(res.forms, e)
+	s.useLocked(e, +1)
+	s.evictLocked()
+}
+
+func (s *Store) dropFormsLocked(res *resource, matches func(*Entry) bool) {
+	res.forms = slices.DeleteFunc(res.forms, func(e *Entry) bool {
+		if !matches(e) {
+			return false
+		}
+		s.useLocked(e, -1)
+		return true
+	})
+}
+
+func (s *Store) dropLocked(res *resource) {
+	s.dropFormsLocked(res, func(*Entry) bool { return true })
+	s.used -= res.size
+	s.recent.Remove(res.element)
+	delete(s.resources, res.key)
+}
+
+// evictLocked drops the least recently used resources until the store is within its limit, or empty.
+func (s *Store) evictLocked() {
+	for s.used > s.limit && s.recent.Len() > 0 {
+		s.dropLocked(s.recent.Back().Value.(*resource))
+	}
+}

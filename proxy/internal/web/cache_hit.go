@@ -1,0 +1,118 @@
+package web
+
+import (
+	"bytes"
+	"maps"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/proxy/internal/cache"
+)
+
+// serveHit answers with an entry for which the app was not asked.
+func (x *exchange) serveHit(e *cache.Entry, now time.Time) {
+	x.caching.hit, x.caching.status = true, "hit; ttl="+wholeSeconds(e.TTL(now))
+	x.site.counters.cacheHits.Add(1)
+	x.serveEntry(e, now)
+}
+
+// serveInPlaceOf answers with an expired entry. The request counts as failed all the same.
+func (x *exchange) serveInPlaceOf(failure error, e *cache.Entry) {
+	x.releaseBackend()
+	now := time.Now()
+	x.err, x.caching.status = failure, "fwd=stale; ttl="+wholeSeconds(e.TTL(now))+`; detail="the app has failed"`
+	x.site.counters.cacheStale.Add(1)
+	x.server.sampledLog.Warn().Err(failure).Str("app", x.route.App).Str("backend", x.route.Backend).Str("id", x.id).
+		Msg("request failed, serving an expired answer from the cache")
+	x.serveEntry(e, now)
+}
+
+func wholeSeconds(d time.Duration) string { return strconv.FormatInt(int64(d/time.Second), 10) }
+
+// serveEntry sends an entry, or the part of it that the request asks for.
+func (x *exchange) serveEntry(e *cache.Entry, now time.Time) {
+	r, w, h := x.request, &x.response, x.response.Header()
+	if len(e.Body) > pieceSize {
+		defer x.server.Cache.Hold(e)()
+	}
+	maps.Copy(h, e.Header)
+	h["Age"] = []string{wholeSeconds(e.Age(now))}
+	status, body := e.Status, e.Body
+	switch {
+	case status != http.StatusOK:
+	case r.Header["Range"] != nil || r.Header["If-Match"] != nil || r.Header["If-Unmodified-Since"] != nil:
+		x.servePart(e)
+		return
+	case hasCopy(r.Header, e.Header):
+		status, body = http.StatusNotModified, nil
+		delete(h, "Content-Length")
+	}
+	if r.Method == http.MethodHead {
+		body = nil
+	}
+	x.site.counters.cacheSaved.Add(uint64(len(body)))
+	w.completeHeader(status)
+	if x.compression != nil && x.chooseEncoding(h, status, int64(len(e.Body)), true) {
+		body = x.server.Cache.Gzipped(e, x.compressWhole)
+		h["Content-Length"] = []string{strconv.Itoa(len(body))}
+	}
+	w.ResponseWriter.WriteHeader(status)
+	if g := x.client.gatherer; g != nil && len(body) <= maxGathered {
+		g.Gather(len(body))
+	}
+	for piece := range slices.Chunk(body, maxAtOnce) { // each one shows that the client still reads
+		if _, err := w.Write(piece); err != nil {
+			return // the client sees that the length is not reached
+		}
+	}
+}
+
+// servePart answers a request with a range, or with a condition that can fail. It never compresses.
+func (x *exchange) servePart(e *cache.Entry) {
+	h := x.response.Header()
+	if x.compression != nil {
+		x.chooseEncoding(h, http.StatusPartialContent, 0, true) // for Vary
+	}
+	delete(h, "Content-Length")
+	if h["Content-Type"] == nil {
+		h["Content-Type"] = nil // otherwise net/http guesses one
+	}
+	modified, _ := http.ParseTime(h.Get("Last-Modified")) // zero if there is none
+	http.ServeContent(&x.response, x.request, "", modified, bytes.NewReader(e.Body))
+	x.site.counters.cacheSaved.Add(uint64(x.response.bytes.Load()))
+}
+
+// hasCopy reports whether the conditions of a request say that its client has the answer with this header.
+func hasCopy(request, answer http.Header) bool {
+	if request["If-None-Match"] != nil {
+		own := strings.TrimPrefix(answer.Get("Etag"), "W/")
+		return slices.ContainsFunc(listItems(request, "If-None-Match"), func(tag string) bool {
+			return tag == "*" || own != "" && strings.TrimPrefix(tag, "W/") == own
+		})
+	}
+	if request["If-Modified-Since"] == nil {
+		return false
+	}
+	since, err := http.ParseTime(request.Get("If-Modified-Since"))
+	modified, unknown := http.ParseTime(answer.Get("Last-Modified"))
+	return err == nil && unknown == nil && !modified.After(since)
+}
+
+// compressWhole returns a body in gzip.
+func (x *exchange) compressWhole(plain []byte) []byte {
+	stream, piece := x.server.gzip.Open(true), wholeBodies.Get().(*[maxAtOnce]byte)
+	defer stream.Close()
+	defer wholeBodies.Put(piece)
+	var encoded []byte
+	for rest := plain; len(rest) > 0; {
+		n := copy(piece[:], rest)
+		rest = rest[n:]
+		encoded = append(encoded, stream.Encode(piece[:n], len(rest) == 0)...)
+	}
+	x.site.counters.gzipIn.Add(uint64(len(plain)))
+	x.site.counters.gzipOut.Add(uint64(len(encoded)))
+	return encoded
+}
