@@ -12,6 +12,7 @@ import (
 const (
 	RoleRead  = "read"  // permits to read everything that the web page shows
 	RoleAgent = "agent" // permits to register backends and to send their heartbeats, for one app if the token has one
+	RolePurge = "purge" // permits to purge the cache, of one app if the token has one
 	RoleAdmin = "admin"
 )
 
@@ -34,6 +35,7 @@ var allowedRoles = map[string][]string{
 	"GET /api/v1/services/{app}":    {RoleRead},
 	"PATCH /api/v1/services/{app}":  nil,
 	"DELETE /api/v1/services/{app}": nil,
+	"POST /api/v1/cache/purge":      {RolePurge},
 
 	"GET /api/v1/explain": {RoleRead},
 	"GET /api/v1/status":  {RoleRead},

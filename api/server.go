@@ -44,6 +44,7 @@ type Config struct {
 	Traffic   TrafficSource
 	Clients   Clients
 	Limits    Limits
+	Cache     Cache
 	MeshFile  MeshFile
 	// DNSRecords lists and changes the records of the public zones.
 	DNSRecords DNSRecords
@@ -165,6 +166,7 @@ func (s *Server) handler() http.Handler {
 	protected.HandleFunc("POST /api/v1/undo", s.undo)
 	protected.HandleFunc("GET /api/v1/export", s.export)
 	protected.HandleFunc("POST /api/v1/apply", s.apply)
+	protected.HandleFunc("POST /api/v1/cache/purge", s.purge)
 	protected.HandleFunc("GET /api/v1/clients", s.clients)
 	protected.HandleFunc("POST /api/v1/clients/end", s.endClients)
 	protected.HandleFunc("GET /api/v1/clients/limited", s.limitedClients)

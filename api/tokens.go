@@ -26,8 +26,8 @@ type Tokens interface {
 // Token is a token of the mesh, as created by "edgeproxy token add".
 type Token struct {
 	Name    string    `json:"name"`
-	Role    string    `json:"role"`          // read, agent or admin
-	App     string    `json:"app,omitempty"` // for the role agent: the only app whose backends it can register; empty: any
+	Role    string    `json:"role"`          // read, agent, purge or admin
+	App     string    `json:"app,omitempty"` // for the roles agent and purge: the only app that it is for; empty: any
 	Created time.Time `json:"created,omitzero"`
 	Revoked time.Time `json:"revoked,omitzero"` // zero: the token is not revoked
 	Until   time.Time `json:"until,omitzero"`   // when the token ends; zero: never
@@ -35,7 +35,7 @@ type Token struct {
 
 	// Only in a request.
 	For   int64 `json:"for_secs,omitempty"` // how long the token is valid; 0: until it is revoked
-	Force bool  `json:"force,omitempty"`    // set For although a POP runs an earlier version, which then refuses the token
+	Force bool  `json:"force,omitempty"`    // set For or the role purge although a POP runs an earlier version, which then refuses the token
 }
 
 // secretPrefix begins the secret of every token of the mesh.

@@ -34,6 +34,10 @@ type AppTraffic struct {
 	Outcomes map[string]uint64 `json:"outcomes,omitempty"` // all clients, by what became of them
 	BytesIn  uint64            `json:"bytes_in"`           // to the backends that it has now
 	BytesOut uint64            `json:"bytes_out"`          // from them
+
+	CacheHits   uint64 `json:"cache_hits,omitempty"`        // requests that a cache has answered without the app
+	CacheMisses uint64 `json:"cache_misses,omitempty"`      // requests for which a cache was searched, and the app was asked
+	CacheSaved  uint64 `json:"cache_saved_bytes,omitempty"` // of bodies that came from a cache, before compression
 }
 
 // BackendTraffic is the traffic of one backend.

@@ -6,7 +6,7 @@ import "github.com/edgeproxy/edgeproxy/internal/schema"
 // to edgeproxy; docs/reference/tables.md describes the tables for other programs.
 var Tables = schema.Tables{
 	backends, backendOptions, backendPops, services, popMaintenance, dnsRecords, serviceCerts, certs, certOrders, certKeys, tokens,
-	clientRules, serviceOptions, options, changes, registrations, popStatus, popKeys, wgPops, wgPeers,
+	clientRules, serviceOptions, options, changes, registrations, popStatus, popKeys, wgPops, wgPeers, purges,
 }
 
 // The columns of the tables, in the order in which the Parse functions expect the values of a row.
@@ -110,6 +110,13 @@ var (
 	popKeys = &schema.Table{Name: "pop_keys", ByPOPs: true, Help: "The first key of each POP. A POP with another key cannot use the name until the row is deleted.", Columns: []schema.Column{
 		plain("node", schema.Text, "name of the POP"),
 		plain("public_key", schema.Text, "Ed25519, in base64"),
+	}}
+	purges = &schema.Table{Name: "purges", ByPOPs: true, Help: "The purges of the last 25 hours. `edgeproxy cache purge` writes these rows. A POP purges when it first sees an id.", Columns: []schema.Column{
+		plain("id", schema.Text, "random"),
+		plain("app", schema.Text, "the app whose cached responses are dropped; all of them if the row has neither prefixes nor tags"),
+		plain("prefixes", schema.Text, "starts of URLs, separated by spaces"),
+		plain("tags", schema.Text, "tags, separated by spaces"),
+		plain("at_ms", schema.Integer, "time of the purge, in ms since 1970; it only says when the row is deleted"),
 	}}
 	wgPops = &schema.Table{Name: "wg_pops", ByPOPs: true, Help: "The POPs in the overlay. Each POP writes its own row, and any POP can delete it.", Columns: []schema.Column{
 		plain("node", schema.Text, "name of the POP"),

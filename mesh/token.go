@@ -13,11 +13,11 @@ var tokens = &schema.Table{Name: "tokens", Help: "Tokens of the API, beside the 
 	keyColumn("name", "name of the token", func(t *Token) *string { return &t.Name }),
 	{Name: "hash", Help: "SHA-256 of the token",
 		Field: field(convert(anyText, "64 hex digits", parseHash), func(t *Token) *string { return &t.Hash })},
-	{Name: "role", Help: "read changes nothing, agent registers backends, admin may do everything",
+	{Name: "role", Help: "read changes nothing, agent registers backends, purge purges the cache, admin may do everything",
 		Field: field(convert(anyText, enumerate(TokenRoles, "or"), parseRole), func(t *Token) *string { return &t.Role })},
 	{Name: "created_ms", Help: "when the token was added",
 		Field: field(unixTime(time.Millisecond), func(t *Token) *time.Time { return &t.Created })},
-	{Name: "app", Added: true, Help: "the only app whose backends an agent may register", Default: "any",
+	{Name: "app", Added: true, Help: "the only app that a token with the role agent or purge is for", Default: "any",
 		Field: field(anyName, func(t *Token) *string { return &t.App })},
 	{Name: "revoked_ms", Added: true, Help: "when the token was revoked; the row stays, because a deleted row could come back. A token that expires has its `restrict_until_ms` here, so that older POPs without options reject the token", Default: "it is valid",
 		Field: field(unixTime(time.Millisecond), func(t *Token) *time.Time { return &t.Revoked })},
@@ -30,15 +30,15 @@ var tokens = &schema.Table{Name: "tokens", Help: "Tokens of the API, beside the 
 type Token struct {
 	Name    string
 	Hash    string    // SHA-256 in hex; the token itself is not stored
-	Role    string    // read, agent or admin
-	App     string    // for agents: the only app whose backends the token may register; "": all apps
+	Role    string    // read, agent, purge or admin
+	App     string    // for the roles agent and purge: the only app that the token is for; "": all apps
 	Created time.Time // zero if not known
 	Revoked time.Time // zero if the token is not revoked
 	Until   time.Time // when the token ends; zero: never
 }
 
 // TokenRoles are the valid values of Token.Role.
-var TokenRoles = []string{"read", "agent", "admin"}
+var TokenRoles = []string{"read", "agent", "purge", "admin"}
 
 // ParseToken reads a row of tokens, with the values in the order of TokenColumns. The error is a
 // *FieldError or FieldErrors.

@@ -28,6 +28,7 @@ func (n *Node) publish(d *datalayer.Layer, u snapshot.Update) *mesh.Snapshot {
 	}
 	if !d.Replaced() {
 		n.overlay.SetRows(u.WGPops, u.WGPeers)
+		n.purges.SetRows(u.Purges)
 	}
 	snap := n.loopGuard.ExcludePOPs(n.hostNames.Apply(n.unconfirmed.Apply(u.Snapshot), n.router.Snapshot()))
 	if d.Registry != nil {

@@ -46,6 +46,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/node/internal/outcomes"
 	"github.com/edgeproxy/edgeproxy/node/internal/permits"
 	"github.com/edgeproxy/edgeproxy/node/internal/pops"
+	"github.com/edgeproxy/edgeproxy/node/internal/purges"
 	"github.com/edgeproxy/edgeproxy/node/internal/readiness"
 	"github.com/edgeproxy/edgeproxy/node/internal/registry"
 	"github.com/edgeproxy/edgeproxy/node/internal/replication"
@@ -132,6 +133,7 @@ type Node struct {
 	warnings         *warnings.Tracker
 	watchdog         *watchdog.Watchdog
 	pops             *pops.POPs
+	purges           *purges.Purges
 	clientRules      *clientrules.Rules
 	rateLimits       *limits.Limits
 	connections      *connections.Connections

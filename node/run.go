@@ -66,6 +66,7 @@ func (n *Node) backgroundTasks() []task {
 		n.certs.Run,
 		n.files.Run,
 		n.connections.Record,
+		n.purges.Run,
 		n.rateLimits.Run,
 		func(ctx context.Context) {
 			n.eventFeed.Follow(ctx, func(context.Context) bool { n.rateLimits.Signal(); return false })
@@ -201,7 +202,7 @@ func (n *Node) drainFiles() {
 func (n *Node) serveAPI(ctx context.Context) error {
 	cfg := api.Config{Token: string(n.cfg.APIToken), Ready: n.readiness.NotReady, Metrics: n.metrics(),
 		Mesh: n, Removals: n, FrontDoor: n, Watches: n.eventFeed, Queries: n, Registry: n, Recent: n, Traffic: n.connections, History: n, Clients: n, MeshFile: n,
-		Certificates: n.certs, Certificate: n.certs.ForAPI, Limits: n.rateLimits, Tokens: n, Page: webpage.Handler()}
+		Certificates: n.certs, Certificate: n.certs.ForAPI, Limits: n.rateLimits, Cache: n, Tokens: n, Page: webpage.Handler()}
 	cfg.DNSRecords = dnsserver.Records{Zones: n.cfg.PublicZones, Router: n.router, DB: &n.db}
 	cfg.MaxConnections = settings.APIConnections()
 	return api.New(cfg, n, n.log.With().Str("component", "api").Logger()).Serve(ctx, n.sockets.API)

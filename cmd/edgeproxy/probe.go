@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"math"
 	"slices"
 	"strings"
@@ -29,7 +30,9 @@ A POP behind NAT is left out, unless it has a public_addr or is the one asked.
   backend  the backend that got this connection; needs an admin token
   answer   the status of GET /, and the time for the whole answer (up to 64 MB).
            A cut answer, a 400 and a 5xx fail. A TCP backend gets no data:
-           "byte" if it speaks first, "silent" if it waits for the client.` + runningHelp,
+           "byte" if it speaks first, "silent" if it waits for the client.
+
+For a service with --cache, a line says whether the answer was kept, or why not.` + runningHelp,
 		Example: "  edgeproxy probe\n  edgeproxy probe web --json",
 		Args:    func(cmd *cobra.Command, args []string) error { return checkArgs()(cmd, args[min(1, len(args)):]) },
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -69,10 +72,31 @@ func (c *cli) printProbes(results []probe.Result) error {
 			notes = append(notes, fmt.Sprintf("%s (%s), %s: %s", r.POP, r.State, r.Failed, r.Error))
 		}
 	}
-	notes = append(notes, explainMarks(rows)...)
+	notes = slices.Concat(notes, explainCache(results), explainMarks(rows))
 	columns, rows, _ := fitTable([]column{{name: "pop"}, {name: "address"}, {"dns", true}, {"connect", true}, {"tls", true}, {name: "backend"}, {"answer", true}}, rows, 80)
 	title := strings.TrimSuffix(cmp.Or(results[0].App, "default listener")+": "+results[0].Name+results[0].Path, ": ")
 	return cmp.Or(c.printLines([]string{title}), c.printTable(columns, rows), c.printLines(append(notes, "")))
+}
+
+// explainCache returns a line for each thing that the caches of the POPs have done.
+func explainCache(results []probe.Result) (lines []string) {
+	pops := map[string][]string{}
+	for _, r := range results {
+		_, detail, _ := strings.Cut(r.Cache, "detail=")
+		switch {
+		case strings.HasPrefix(r.Cache, "hit"):
+			detail = "hit, so no backend was tried"
+		case strings.HasSuffix(r.Cache, "stored"):
+			detail = "miss, and now kept"
+		}
+		if detail = strings.Trim(detail, `"`); detail != "" && r.Failed == "" && !slices.Contains(pops[detail], r.POP) {
+			pops[detail] = append(pops[detail], r.POP)
+		}
+	}
+	for _, detail := range slices.Sorted(maps.Keys(pops)) {
+		lines = append(lines, fmt.Sprintf("cache at %s: %s", strings.Join(pops[detail], ", "), detail))
+	}
+	return lines
 }
 
 // probeMarks are the marks with which a cell can begin, and their meanings.

@@ -52,7 +52,7 @@ Without a command it runs a POP: "edgeproxy --region us" means "edgeproxy serve
 	check.SetUsageFunc(printGroupedUsage)
 	root.AddCommand(
 		newInit(c), newJoin(c), serve, newAgent(c), newLab(c), check, newHealthcheck(c), newKeygen(c),
-		newBackend(c), newService(c), newRoute(c), newCert(c), newClient(c), newExport(c), newApply(c), newHistory(c), newUndo(c), newExplain(c), newDNS(c), newStatus(c), newProbe(c), newTop(c), newWatch(c), newQuery(c), newQueryWorker(c),
+		newBackend(c), newService(c), newRoute(c), newCache(c), newCert(c), newClient(c), newExport(c), newApply(c), newHistory(c), newUndo(c), newExplain(c), newDNS(c), newStatus(c), newProbe(c), newTop(c), newWatch(c), newQuery(c), newQueryWorker(c),
 		newPOP(c), newKeys(c), newToken(c), newWG(c), newRecords(c), newBackup(c), newRestore(c),
 		newVersion(c), newManual(),
 	)

@@ -23,6 +23,7 @@ token.
 
   read   reads the web page, status, metrics, backends, explain and watch
   agent  registers backends and sends their heartbeats; with --app, of one app
+  purge  purges the cache; with --app, of one app
   admin  has all permissions, like api_token` + runningHelp,
 		Example: `  edgeproxy token add prometheus
   edgeproxy token add deploy --role agent --app web
@@ -64,10 +65,10 @@ its name can then be used again.`,
 			})
 		},
 	}
-	cmd.Flags().StringVar(&token.Role, "role", api.RoleRead, "`role` of the token: read, agent or admin")
-	cmd.Flags().StringVar(&token.App, "app", "", "`name` of the only app whose backends an agent token may register")
+	cmd.Flags().StringVar(&token.Role, "role", api.RoleRead, "`role` of the token: read, agent, purge or admin")
+	cmd.Flags().StringVar(&token.App, "app", "", "`name` of the only app that a token with the role agent or purge is for")
 	cmd.Flags().DurationVar(&lasts, "for", 0, "lifetime of the token, a `duration` such as 90d (default until it is revoked)")
-	cmd.Flags().BoolVar(&token.Force, "force", false, "with --for: create the token even if some POPs run an older version; the token never works at those POPs")
+	cmd.Flags().BoolVar(&token.Force, "force", false, "with --for or --role purge: create the token even if some POPs run an older version; the token never works at those POPs")
 	return cmd
 }
 

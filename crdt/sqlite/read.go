@@ -34,6 +34,7 @@ type Image struct {
 	PopKeys        [][]any
 	WGPops         [][]any
 	WGPeers        [][]any
+	Purges         [][]any
 }
 
 // Read reads the tables in one transaction.
@@ -61,6 +62,7 @@ func (img *Image) tables() []imageTable {
 		{PopMaintenance, &img.PopMaintenance}, {DNSRecords, &img.DNSRecords}, {ServiceCerts, &img.ServiceCerts}, {Certs, &img.Certs}, {CertOrders, &img.CertOrders},
 		{CertKeys, &img.CertKeys}, {Tokens, &img.Tokens}, {ClientRules, &img.ClientRules}, {ServiceOptions, &img.ServiceOptions}, {Options, &img.Options},
 		{Registrations, &img.Registrations}, {PopStatus, &img.PopStatus}, {PopKeys, &img.PopKeys}, {WGPops, &img.WGPops}, {WGPeers, &img.WGPeers},
+		{Purges, &img.Purges},
 	}
 }
 

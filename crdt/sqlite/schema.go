@@ -76,6 +76,7 @@ var (
 	PopKeys        = declared("pop_keys")
 	WGPops         = declared("wg_pops")
 	WGPeers        = declared("wg_peers")
+	Purges         = declared("purges")
 )
 
 // tables are in the order in which they are checked. schemaSQL creates those that do not exist.
@@ -118,7 +119,8 @@ func managedByPOPs(table string) bool {
 // counts its rows in the digest like an operator's. All POPs must do the same, or the digests would differ in a
 // mesh with both.
 func isLaterTable(table string) bool {
-	return table == Tokens.Name || table == Certs.Name || table == CertOrders.Name || table == CertKeys.Name || table == Changes.Name
+	return table == Tokens.Name || table == Certs.Name || table == CertOrders.Name || table == CertKeys.Name || table == Changes.Name ||
+		table == Purges.Name
 }
 
 // ownerOnly reports whether each POP may write only its own rows in the table.

@@ -214,6 +214,7 @@ func (r *labRun) play(ctx context.Context) error {
 
 	end := time.NewTimer(r.cfg.Duration)
 	defer end.Stop()
+	r.scenario.checkCache(ctx, r.probe.traffic.clients)
 	err := r.playScript(ctx)
 	select {
 	case <-end.C:

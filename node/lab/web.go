@@ -1,6 +1,7 @@
 package lab
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"fmt"
@@ -19,6 +20,7 @@ import (
 
 const (
 	webApp        = "web"
+	cachedPath    = "/api/latency" // its answer has the time at which it was made
 	visitInterval = 100 * time.Millisecond
 )
 
@@ -51,7 +53,8 @@ func (t *testbed) addWebsite(ctx context.Context, p *pop, in []geo.Region) error
 		return err
 	}
 	t.website.addr, t.website.regions = free.addr.String(), in
-	service := api.ServicePatch{Listen: &t.website.addr, Mode: new("tls-terminate"), Website: new(true), Cert: new("self-signed")}
+	service := api.ServicePatch{Listen: &t.website.addr, Mode: new("tls-terminate"), Website: new(true), Cert: new("self-signed"),
+		Cache: new(true), Routes: &api.Routes{cachedPath: {"response_header": "Cache-Control: s-maxage=3600"}}}
 	if _, err := p.node.SetService(ctx, webApp, service); err != nil {
 		return fmt.Errorf("cannot add the service %s: %w", webApp, err)
 	}
@@ -90,7 +93,7 @@ func (w *website) run(ctx context.Context, clients []client) {
 // visit gets the page as a client, and counts the result unless ctx has ended meanwhile.
 func (w *website) visit(ctx context.Context, c client) {
 	want := fmt.Sprintf("X-Forwarded-For: %s\nX-Forwarded-Proto: https\nEdgeproxy-Country: %s\n", c.addr, c.place.Country)
-	page, err := w.get(ctx, c)
+	page, _, err := w.get(ctx, c, "/")
 	inRegion := !slices.Contains(w.regions, c.place.Region) || strings.Contains(page, "Region: "+string(c.place.Region))
 	if err == nil && !(inRegion && strings.Contains(page, want)) {
 		err = fmt.Errorf("client %s from %s got an unexpected page: %q", c.addr, c.place.Country, page)
@@ -104,16 +107,16 @@ func (w *website) visit(ctx context.Context, c client) {
 	}
 }
 
-// get returns the page that a client gets by HTTP/2 if it claims another address in a header.
-func (w *website) get(ctx context.Context, c client) (string, error) {
+// get returns the page that a client gets by HTTP/2 if it claims another address in a header, and its Cache-Status.
+func (w *website) get(ctx context.Context, c client, path string) (page, cacheStatus string, err error) {
 	conn, err := dial(ctx, w.addr)
 	if err != nil {
-		return "", err
+		return "", "", err
 	}
 	defer conn.Close()
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "https://"+w.addr, nil)
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "https://"+w.addr+path, nil)
 	if err != nil {
-		return "", err
+		return "", "", err
 	}
 	req.Header.Set("X-Forwarded-For", "192.0.2.66")
 	answer, err := (&http.Transport{
@@ -121,11 +124,31 @@ func (w *website) get(ctx context.Context, c client) (string, error) {
 		TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, ForceAttemptHTTP2: true,
 	}).RoundTrip(req)
 	if err != nil {
-		return "", err
+		return "", "", err
 	}
 	defer answer.Body.Close()
-	page, err := io.ReadAll(answer.Body)
-	return string(page), err
+	body, err := io.ReadAll(answer.Body)
+	return string(body), answer.Header.Get("Cache-Status"), err
+}
+
+// checkCache lets two visitors get one page. Then another POP purges it, and a third visitor must get a new one.
+func (s *scenario) checkCache(ctx context.Context, clients []client) {
+	w, pops := &s.testbed.website, s.testbed.allPOPs()
+	first, _, firstErr := w.get(ctx, clients[0], cachedPath)
+	second, status, err := w.get(ctx, clients[len(clients)-1], cachedPath)
+	if err = cmp.Or(firstErr, err); ctx.Err() != nil {
+		return
+	}
+	s.record("the second visitor of a public page gets it from the cache", err == nil && second == first, "Cache-Status: %s%s", status, errorSuffix(err))
+
+	began, purger := time.Now(), pops[len(pops)-1]
+	purged, purgeErr := purger.node.Purge(ctx, api.Purge{App: webApp, Prefixes: []string{cachedPath}, Wait: maxWait.Milliseconds()})
+	took := time.Since(began).Round(time.Millisecond)
+	third, _, err := w.get(ctx, clients[0], cachedPath)
+	if err = cmp.Or(purgeErr, err); ctx.Err() == nil {
+		s.record("a purge at "+purger.name+" gives the next visitor a new page", err == nil && third != first && len(purged.Pending) == 0,
+			"purged at %d of %d POPs after %s%s", purged.POPs-len(purged.Pending), purged.POPs, took, errorSuffix(err))
+	}
 }
 
 // invariant returns the result of all visits so far. A lab that is interrupted early may have none.

@@ -99,6 +99,14 @@ function failureNote (app) {
   return faint('Failed clients: ' + reasons.sort((a, b) => b[1] - a[1]).map(([reason, n]) => `${count(n)} ${reason.replaceAll('_', ' ')}`).join(', '))
 }
 
+// cacheNote says how many requests the caches have answered for an app.
+function cacheNote (app) {
+  const t = own(traffic.apps, app.name)
+  const hits = t.cache_hits || 0
+  const all = hits + (t.cache_misses || 0)
+  return all ? faint(`Cache: ${count(hits)} hits in ${count(all)} requests (${Math.round(100 * hits / all)} %), ${bytes(t.cache_saved_bytes || 0)} saved`) : ''
+}
+
 // entryOf returns the element of an app. Its rows are filled when it is open.
 function entryOf (app, open) {
   if (!entries.has(app)) {
@@ -140,7 +148,8 @@ function showApp (app, most) {
   if (sendsTo && !app.all.length) entry.firstChild.children[1].replaceChildren('to ', name(sendsTo))
   if (!entry.open) return entry.lastChild.replaceChildren()
   const rows = app.all.sort((a, b) => (a.state === 'up') - (b.state === 'up') || a.id.localeCompare(b.id)).slice(0, most).map(backendRow)
-  entry.lastChild.replaceChildren(...rows, failureNote(app), app.all.length > most ? faint(`${app.all.length - most} more: use “Show only” above.`) : '')
+  entry.lastChild.replaceChildren(...rows, failureNote(app), cacheNote(app),
+    app.all.length > most ? faint(`${app.all.length - most} more: use “Show only” above.`) : '')
 }
 
 function showApps () {

@@ -1,6 +1,6 @@
 // Package connections lists and ends the connections of clients, at this POP and at all other POPs.
 //
-//	c := connections.New("us-1", server, router, health, drainingProcesses, peers, describe, log)
+//	c := connections.New("us-1", server, router, health, purges, drainingProcesses, peers, describe, log)
 //	list, err := c.List(ctx, api.ConnectionQuery{AllPOPs: true})
 //	ended, err := c.End(ctx, api.ConnectionQuery{Client: "203.0.113.7"})
 //	if connections.IsMessage(key) { // of a message from another POP
@@ -49,6 +49,7 @@ type Connections struct {
 	server   *proxy.Server
 	router   *route.Router
 	health   Health
+	purges   Purges
 	draining *draining.Processes
 	peers    Peers
 	describe func() api.POPTraffic // this POP
@@ -60,8 +61,10 @@ type Connections struct {
 }
 
 // New returns the connections of the POP self and of its peers.
-func New(self string, server *proxy.Server, router *route.Router, health Health, processes *draining.Processes, peers Peers, describe func() api.POPTraffic, log zerolog.Logger) *Connections {
-	return &Connections{self: self, server: server, router: router, health: health, draining: processes, peers: peers, describe: describe, log: log, waiting: map[string]chan answer{}}
+func New(self string, server *proxy.Server, router *route.Router, health Health, purges Purges, processes *draining.Processes,
+	peers Peers, describe func() api.POPTraffic, log zerolog.Logger) *Connections {
+	return &Connections{self: self, server: server, router: router, health: health, purges: purges, draining: processes,
+		peers: peers, describe: describe, log: log, waiting: map[string]chan answer{}}
 }
 
 // List returns the connections that a query selects, the latest first.

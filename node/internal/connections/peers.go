@@ -25,12 +25,14 @@ type request struct {
 	Query   api.ConnectionQuery `json:"query"`
 	End     bool                `json:"end,omitempty"`
 	Traffic bool                `json:"traffic,omitempty"` // instead of connections
+	Purges  []string            `json:"purges,omitempty"`  // instead: whether one of the purges with these ids is applied
 }
 
 type answer struct {
 	Connections api.Connections `json:"connections"`
 	Ended       int             `json:"ended,omitempty"`
 	Traffic     *api.Traffic    `json:"traffic,omitempty"`
+	Purged      bool            `json:"purged,omitempty"`
 	peer        string
 }
 
@@ -117,6 +119,8 @@ func (c *Connections) reply(peer, id string, r request) {
 	var err error
 	if r.Traffic {
 		a.Traffic = new(c.ownTraffic())
+	} else if r.Purges != nil {
+		a.Purged = c.purgedHere(ctx, r.Purges)
 	} else if r.Query.ByPOP {
 		a.Connections.POPs = []api.BackendAtPOP{c.backendHere(ctx, r.Query)}
 	} else if r.End {

@@ -37,6 +37,11 @@ func (c *Connections) ownTraffic() api.Traffic {
 	for app, counts := range outcomes.Totals(c.server, snap) {
 		t.Apps[app] = api.AppTraffic{Served: counts[outcome.Served], Failed: counts.Failed(), Outcomes: counts.ByName()}
 	}
+	for app, st := range c.server.Requests() {
+		if st.CacheHits+st.CacheMisses+st.CacheStale > 0 {
+			t.Apps[app] = addApp(t.Apps[app], api.AppTraffic{CacheHits: st.CacheHits, CacheMisses: st.CacheMisses + st.CacheStale, CacheSaved: st.CacheSaved})
+		}
+	}
 	for _, st := range c.router.Slots.Stats() {
 		clients := st.Picks[0] + st.Picks[1] + st.Picks[2]
 		if b, found := snap.Backend(st.ID); found && clients > 0 {
@@ -63,6 +68,7 @@ func addTraffic(sum, more api.Traffic) {
 
 func addApp(a, b api.AppTraffic) api.AppTraffic {
 	sum := api.AppTraffic{Served: a.Served + b.Served, Failed: a.Failed + b.Failed, BytesIn: a.BytesIn + b.BytesIn, BytesOut: a.BytesOut + b.BytesOut, Outcomes: map[string]uint64{}}
+	sum.CacheHits, sum.CacheMisses, sum.CacheSaved = a.CacheHits+b.CacheHits, a.CacheMisses+b.CacheMisses, a.CacheSaved+b.CacheSaved
 	maps.Copy(sum.Outcomes, a.Outcomes)
 	for name, n := range b.Outcomes {
 		sum.Outcomes[name] += n

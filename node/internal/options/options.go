@@ -94,6 +94,9 @@ func (change Change) needs(owner sqlite.Table) (all []need) {
 	} else if strings.HasPrefix(strings.TrimSpace(text), string(mesh.CheckGRPC)) {
 		all = append(all, need{string(poplist.GRPCChecks), "the health check grpc"})
 	}
+	if owner.Name == sqlite.Tokens.Name && change.Values["role"] == api.RolePurge {
+		all = append(all, need{string(poplist.Purges), "the role purge"})
+	}
 	if change.hasHostName() {
 		all = append(all, need{string(poplist.HostNames), "a host name as a backend's address"})
 	}

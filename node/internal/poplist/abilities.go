@@ -24,10 +24,11 @@ const (
 	WholeDomains Ability = "whole-domains" // answers with CNAME, MX, SRV, wildcard and long TXT records
 	GRPCChecks   Ability = "grpc-checks"   // makes health checks of the types grpc and grpcs
 	RateLimits   Ability = "rate-limits"   // takes reports about the rate limits of routes
+	Purges       Ability = "purges"        // applies purges, and accepts tokens with that role
 )
 
 // Own has the abilities of this version, except Tunnels and Certificates, which have tags of their own.
-var Own = append([]Ability{TwoWayLinks, HostNames, HTTPSChecks, Detours, WholeDomains, GRPCChecks, RateLimits, DialBacks}, options()...)
+var Own = append([]Ability{TwoWayLinks, HostNames, HTTPSChecks, Detours, WholeDomains, GRPCChecks, RateLimits, DialBacks, Purges}, options()...)
 
 // options returns an ability for each option of services, backends and tokens.
 func options() (all []Ability) {

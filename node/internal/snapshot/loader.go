@@ -41,7 +41,7 @@ type Update struct {
 	Orphans  map[string]string // registrations without a backend, each with the POP that received its last heartbeat
 
 	// Rows of tables that are not part of the snapshot.
-	PopKeys, WGPops, WGPeers [][]any
+	PopKeys, WGPops, WGPeers, Purges [][]any
 }
 
 // PublishFunc puts a new snapshot into use. It can exclude backends from it, and returns the snapshot
@@ -128,7 +128,7 @@ func (l *Loader) refreshLocked(ctx context.Context, always bool) error {
 		return err
 	}
 	l.reads, l.servedRequests = l.reads+1, requests
-	snap = l.publish(Update{Snapshot: snap, Orphans: l.last.orphaned, PopKeys: img.PopKeys, WGPops: img.WGPops, WGPeers: img.WGPeers})
+	snap = l.publish(Update{Snapshot: snap, Orphans: l.last.orphaned, PopKeys: img.PopKeys, WGPops: img.WGPops, WGPeers: img.WGPeers, Purges: img.Purges})
 	l.logNewProblemsLocked(hostnames.InvalidRows(snap))
 	return nil
 }

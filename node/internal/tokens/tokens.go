@@ -62,8 +62,8 @@ func viewToken(t mesh.Token) api.Token {
 // AddToken implements api.Tokens. The name of a token that was revoked or has ended can be used again.
 func (a *Tokens) AddToken(ctx context.Context, t api.Token, hash string) error {
 	switch {
-	case t.App != "" && t.Role != api.RoleAgent:
-		return &mesh.FieldError{Field: "app", Message: "is only for tokens with the role agent"}
+	case t.App != "" && t.Role != api.RoleAgent && t.Role != api.RolePurge:
+		return &mesh.FieldError{Field: "app", Message: "is only for tokens with the role agent or purge"}
 	case t.Name == "." || t.Name == "..":
 		return &mesh.FieldError{Field: "name", Message: `cannot be "." or "..", because it is used in URL paths of the API`}
 	case !t.Until.IsZero():
@@ -73,10 +73,10 @@ func (a *Tokens) AddToken(ctx context.Context, t api.Token, hash string) error {
 	}
 	now := a.now().UnixMilli()
 	columns := map[string]any{"hash": hash, "role": t.Role, "created_ms": now, "app": nullIfEmpty(t.App), "revoked_ms": nil}
-	change := options.Change{New: true, Force: t.Force, Lacking: a.lacking}
+	change := options.Change{New: true, Force: t.Force, Lacking: a.lacking, Values: map[string]any{"role": t.Role}}
 	if t.For > 0 {
 		until := now + 1000*t.For
-		columns["revoked_ms"], change.Values = until, map[string]any{"until_ms": until}
+		columns["revoked_ms"], change.Values["until_ms"] = until, until
 	}
 	if _, err := mesh.ParseToken(sqlite.Tokens.Changed(nil, t.Name, columns)); err != nil {
 		return err

@@ -48,6 +48,7 @@ type Result struct {
 	TLS     float64        `json:"tls_ms,omitempty"`
 	Backend string         `json:"backend,omitempty"` // empty: unknown
 	Answer  string         `json:"answer,omitempty"`  // an HTTP status, "byte" or "silent"; "own" before a status: a route or maintenance has answered
+	Cache   string         `json:"cache,omitempty"`   // the POP's part of the header Cache-Status
 	Waited  float64        `json:"answer_ms,omitempty"`
 	Failed  string         `json:"failed,omitempty"` // the first step that failed: dns, connect, tls or answer
 	Error   string         `json:"error,omitempty"`
@@ -294,6 +295,11 @@ func (a *attempt) get(context.Context) error {
 		a.result.Answer += " from the POP"
 		return nil
 	}
+	if statuses := answer.Header["Cache-Status"]; statuses != nil { // the POP adds the last one
+		if own, found := strings.CutPrefix(statuses[len(statuses)-1], "edgeproxy; "); found {
+			a.result.Cache = own
+		}
+	}
 	if strings.HasPrefix(answer.Header.Get("Content-Type"), "text/event-stream") {
 		answer.Body = http.NoBody // it has no end
 	}
@@ -308,6 +314,8 @@ func (a *attempt) get(context.Context) error {
 	switch text, _, own := strings.Cut(start.String(), ".\nRequest ID: "); {
 	case own && answer.StatusCode >= 400:
 		return fmt.Errorf("the POP answers %s; check: edgeproxy status", text)
+	case strings.HasSuffix(a.result.Cache, `"the app has failed"`):
+		return errors.New("the app has failed, so the POP serves an expired answer from its cache; check: edgeproxy status")
 	case answer.StatusCode >= 500 && a.service.ErrorPage != "" && answer.Header.Get("Cache-Control") == "no-store":
 		return fmt.Errorf("the POP or the app answers %s; check: edgeproxy status", answer.Status)
 	case answer.StatusCode >= 500:

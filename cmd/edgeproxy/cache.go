@@ -1,0 +1,90 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/spf13/cobra"
+)
+
+func newCache(c *cli) *cobra.Command {
+	t := &target{cli: c}
+	cmd := makeGroup(&cobra.Command{
+		Use:        "cache",
+		GroupID:    groupAsk,
+		SuggestFor: []string{"purge", "flush", "invalidate"},
+		Short:      "Purge the responses that POPs keep",
+		Long: `With "edgeproxy service set APP --cache", each POP keeps the responses that the
+app marks for shared caches. The header Cache-Status of a response says whether
+it came from the cache, and why it was not kept.` + runningHelp,
+		Example: `  edgeproxy cache purge web --wait 5s`,
+	})
+	t.addRunningFlags(cmd.PersistentFlags())
+	cmd.AddCommand(t.purgeCache())
+	return cmd
+}
+
+var purgeFlags = map[string]string{"app": "APP", "prefixes": "--prefix", "tags": "--tag"}
+
+func (t *target) purgeCache() *cobra.Command {
+	var p api.Purge
+	var wait time.Duration
+	cmd := &cobra.Command{
+		Use:        "purge APP",
+		SuggestFor: []string{"clear", "flush", "invalidate"},
+		Short:      "Drop cached responses at all POPs",
+		Long: `Drops the cached responses of an app at all POPs: those with one of the given
+prefixes or tags, or else all. The app sets tags in the header Cache-Tag or
+Surrogate-Key. A POP that is cut off purges when it is back. Browsers keep
+their own copies for max-age.`,
+		Example: `  edgeproxy cache purge web --wait 5s
+  edgeproxy cache purge web --prefix /blog --tag post-7`,
+		Args: checkArgs("an APP"), ValidArgsFunction: cobra.NoFileCompletions,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if cmd.Flags().Changed("wait") && (wait < time.Millisecond || wait > api.MaxPurgeWait) {
+				return usagef("--wait: %s is out of range; give a time limit up to 60s, such as 5s", wait)
+			}
+			p.App, p.Wait = args[0], wait.Milliseconds()
+			pop, err := t.find(cmd) // callPOP would ask for the status, which the role purge may not read
+			if err != nil {
+				return err
+			}
+			defer pop.Close()
+			result, err := pop.Purge(cmd.Context(), p)
+			if fe, ok := errors.AsType[*mesh.FieldError](err); ok && purgeFlags[fe.Field] != "" {
+				return usagef("%s: %s", purgeFlags[fe.Field], fe.Message)
+			} else if err != nil {
+				return err
+			}
+			return t.printPurged(result, wait)
+		},
+	}
+	cmd.Flags().StringArrayVar(&p.Prefixes, "prefix", nil, "purge the URLs that begin with this `path`; can be repeated")
+	cmd.Flags().StringArrayVar(&p.Tags, "tag", nil, "purge the responses with this `tag`; can be repeated")
+	cmd.Flags().DurationVar(&wait, "wait", 0, "wait until all POPs have purged; fail with exit code 1 if that takes longer than this `duration`, such as 5s")
+	return cmd
+}
+
+// printPurged prints the result of a purge. It returns an error if the command has waited for a POP in vain.
+func (t *target) printPurged(result api.Purged, wait time.Duration) (err error) {
+	for _, warning := range result.Warnings {
+		t.cli.printStderr("warning: " + warning)
+	}
+	switch {
+	case t.json:
+		err = t.cli.printJSON(result)
+	case wait == 0 && len(result.Pending) > 0:
+		err = t.cli.print("purged at this POP; the others follow, and --wait confirms it\n")
+	default:
+		err = t.cli.print(fmt.Sprintf("purged at %d of %d POPs\n", result.POPs-len(result.Pending), result.POPs))
+	}
+	if wait > 0 && len(result.Pending) > 0 {
+		return fmt.Errorf("POP %s has not confirmed the purge after %s: it may serve old responses until it reaches the others again, and purges then; see \"edgeproxy pop list\"",
+			strings.Join(result.Pending, ", "), wait)
+	}
+	return err
+}
