@@ -33,6 +33,15 @@ var groups = map[string][]event{
 		{"options", changeEachOption},
 		{"service added and removed", addAndRemoveService},
 	},
+	"cache": {
+		{"cache", setCache},
+		{"upgrade with a cache", upgradeEach},
+		{"purge after the upgrade", purgeAtEach},
+		{"crash with a cache", crashOne},
+		{"POP added with a cache", addPOP},
+		{"purge after the crash", purgeAtEach},
+		{"purge while cut off", purgeWhileCutOff},
+	},
 	"expel": {
 		{"POP expelled", expelPOP},
 		{"upgrade after the expulsion", upgradeEach},

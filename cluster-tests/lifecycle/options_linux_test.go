@@ -54,6 +54,8 @@ var optionChanges = []optionChange{
 	{flag: "replay", to: "true", back: "false", apps: httpApps},
 	{flag: "buffer", to: "true", back: "false", apps: httpApps},
 	{flag: "compress", to: "true", back: "false", apps: httpApps},
+	{flag: "cache", to: "true", back: "false", apps: httpApps},
+	{flag: "early-hints", to: "true --cache", back: "false --cache=false", apps: httpApps},
 	{flag: "reuse", to: "never", back: "", apps: httpApps},
 	{flag: "answer-timeout", to: "1m", back: "0", apps: httpApps},
 	{flag: "website", to: "false", back: "true", apps: []string{"website"}},
@@ -123,11 +125,12 @@ func (c optionChange) set(d *deployment, value string) {
 	if err != nil {
 		d.t.Fatal(err)
 	}
+	args := strings.Split(strings.ReplaceAll(arg, " --", "\n--"), "\n") // a value may end with a flag that it needs
 	var commands errgroup.Group
 	for app := range before {
 		if c.apps == nil || slices.Contains(c.apps, app) {
 			commands.Go(func() error {
-				return d.pops[0].RunCommand(append([]string{"service", "set", app, arg}, strings.Fields(c.with)...)...)
+				return d.pops[0].RunCommand(slices.Concat([]string{"service", "set", app}, args, strings.Fields(c.with))...)
 			})
 		}
 	}

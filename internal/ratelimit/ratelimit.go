@@ -62,7 +62,9 @@ type SiteLimit struct {
 	Limit
 }
 
-func (l SiteLimit) hasRouteOf(other SiteLimit) bool { return l.App == other.App && l.Route == other.Route }
+func (l SiteLimit) hasRouteOf(other SiteLimit) bool {
+	return l.App == other.App && l.Route == other.Route
+}
 
 // Request is a request to a site.
 type Request struct {
