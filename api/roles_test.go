@@ -22,7 +22,7 @@ type roleTokens struct{ tokensInterface }
 type tokensInterface interface{ Tokens }
 
 func (roleTokens) FindToken(hash string) (Token, bool) {
-	for _, role := range []string{RoleRead, RoleAgent, RoleAdmin} {
+	for _, role := range []string{RoleRead, RoleAgent, RolePurge, RoleAdmin} {
 		if hash == hashToken(role) {
 			return Token{Name: "a", Role: role, App: map[string]string{RoleAgent: "web"}[role]}, true
 		}
@@ -55,7 +55,7 @@ func TestRoles(t *testing.T) {
 		}
 		method, path, _ := strings.Cut(route, " ")
 		path = regexp.MustCompile(`\{[a-z]+\}`).ReplaceAllString(path, "x")
-		for _, token := range []string{"settings", RoleAdmin, RoleRead, RoleAgent, "wrong", ""} {
+		for _, token := range []string{"settings", RoleAdmin, RoleRead, RoleAgent, RolePurge, "wrong", ""} {
 			want := http.StatusForbidden
 			switch {
 			case token == "settings", token == RoleAdmin, strings.Contains(strings.Join(roles, " "), token) && token != "":

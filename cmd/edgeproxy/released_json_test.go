@@ -47,6 +47,7 @@ var exchanges = []exchange{
 		Services []api.Service `json:"services"`
 	}{}},
 	{"GET /api/v1/services/{app}", "/api/v1/services/web", "", nil, api.Service{}},
+	{"POST /api/v1/cache/purge", "/api/v1/cache/purge", `{"app":"web"}`, api.Purge{}, api.Purged{}},
 	{"GET /api/v1/explain", "/api/v1/explain?client=192.0.2.1&app=web", "", nil, route.Explanation{}},
 	{"GET /api/v1/status", "/api/v1/status", "", nil, api.Status{}},
 	{"GET /api/v1/load", "/api/v1/load", "", nil, api.Load{}},
@@ -173,6 +174,7 @@ var printed = map[string]struct {
 	"edgeproxy probe":                      {"-", []probe.Result{}},
 	"edgeproxy client list":                {"", api.Connections{}},
 	"edgeproxy client unban":               {"192.0.2.1", api.Unbanned{}},
+	"edgeproxy cache purge":                {"web", api.Purged{}},
 	"edgeproxy client end":                 {"--client 192.0.2.1", api.Ended{}},
 	"edgeproxy client deny":                {"192.0.2.9", api.ClientRule{}},
 	"edgeproxy client allow":               {"192.0.2.8", api.ClientRule{}},
