@@ -19,6 +19,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/bench/internal/hosts"
 )
 
 // With -balance, three proxies that are 100 ms apart spread HTTP requests over the same servers. It is
@@ -64,15 +66,15 @@ type farm struct {
 
 // measureBalance prints the p99 of each kind of proxy for each case.
 func (w *world) measureBalance(ctx context.Context) (err error) {
-	hosts, err := newTriangle()
+	all, err := newTriangle()
 	if err != nil {
 		return err
 	}
 	var farms []*farm
 	for _, name := range balancers {
-		f := &farm{pair: pair{port: w.newPort(), dir: filepath.Join(w.dir, name)}}
-		defer func() { err = errors.Join(err, f.stop()) }()
-		if err := w.startFarm(ctx, f, name, hosts); err != nil {
+		f := &farm{pair: pair{port: hosts.NewPort(), Group: hosts.Group{Dir: filepath.Join(w.dir, name)}}}
+		defer func() { err = errors.Join(err, f.Stop()) }()
+		if err := w.startFarm(ctx, f, name, all); err != nil {
 			return err
 		}
 		farms = append(farms, f)
@@ -88,69 +90,69 @@ func (w *world) measureBalance(ctx context.Context) (err error) {
 }
 
 // newTriangle returns three hosts. A packet takes 100 ms from one to another.
-func newTriangle() (hosts []*host, err error) {
+func newTriangle() (all []*hosts.Host, err error) {
 	for i := range 3 {
-		h, err := newHost(fmt.Sprint("192.0.2.", 11+i))
+		h, err := hosts.New(fmt.Sprint("192.0.2.", 11+i))
 		if err != nil {
 			return nil, err
 		}
-		for j, other := range hosts {
-			a, errA := h.addInterface(fmt.Sprint("to", j), other.addr, "cubic")
-			b, errB := other.addInterface(fmt.Sprint("to", i), h.addr, "cubic")
+		for j, other := range all {
+			a, errA := h.AddInterface(fmt.Sprint("to", j), other.Addr, "cubic")
+			b, errB := other.AddInterface(fmt.Sprint("to", i), h.Addr, "cubic")
 			if err := cmp.Or(errA, errB); err != nil {
 				return nil, err
 			}
-			newLine(a, b, quality{roundTrip: 2 * longRoundTrip, mbit: 1000})
+			hosts.NewLine(a, b, hosts.Quality{RoundTrip: 2 * longRoundTrip, Mbit: 1000})
 		}
-		hosts = append(hosts, h)
+		all = append(all, h)
 	}
-	return hosts, nil
+	return all, nil
 }
 
-func (w *world) startFarm(ctx context.Context, f *farm, name string, hosts []*host) error {
-	errs := []error{os.Mkdir(f.dir, 0o700)}
+func (w *world) startFarm(ctx context.Context, f *farm, name string, all []*hosts.Host) error {
+	errs := []error{os.Mkdir(f.Dir, 0o700)}
 	for i := range servers {
-		f.addrs = append(f.addrs, fmt.Sprint("127.0.0.1:", w.newPort()))
-		errs = append(errs, serveOnAll(hosts, f.addrs[i], server{first: i == 0, workers: make(chan struct{}, serverWorkers)}))
+		f.addrs = append(f.addrs, fmt.Sprint("127.0.0.1:", hosts.NewPort()))
+		errs = append(errs, serveOnAll(all, f.addrs[i], server{first: i == 0, workers: make(chan struct{}, serverWorkers)}))
 	}
 	if name == "edgeproxy" {
-		errs = append(errs, w.startMesh(ctx, &f.pair, f.pops(hosts)))
+		errs = append(errs, f.StartMesh(ctx, w.cfg.edgeproxy, w.certFile(), f.pops(all)))
 	} else {
-		errs = append(errs, f.startHAProxies(name, hosts))
+		errs = append(errs, f.startHAProxies(name, all))
 	}
 	if err := errors.Join(errs...); err != nil {
 		return err
 	}
-	for i, h := range hosts {
+	for i, h := range all {
 		f.clients = append(f.clients, clientOn(h))
-		if err := retry(ctx, func() error { return f.get(i, "length=1ms") }); err != nil {
+		if err := hosts.Retry(ctx, func() error { return f.get(i, "length=1ms") }); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (f *farm) pops(hosts []*host) (pops []pop) {
-	for i, h := range hosts {
-		pops = append(pops, pop{name: fmt.Sprint("pop-", i), host: h})
+func (f *farm) pops(all []*hosts.Host) (pops []hosts.POP) {
+	for i, h := range all {
+		pops = append(pops, hosts.POP{Name: fmt.Sprint("pop-", i), Host: h})
 	}
 	for i, addr := range f.addrs {
-		pops[0].commands = append(pops[0].commands, fmt.Sprintf("backend add web-%d --app web --region eu --pop= --addr %s", i, addr))
+		pops[0].Commands = append(pops[0].Commands, fmt.Sprintf("backend add web-%d --app web --region eu --pop= --addr %s", i, addr))
 	}
-	pops[0].commands = append(pops[0].commands, fmt.Sprintf("service add web --listen :%d --mode tcp --http=1.1 --affinity-ttl 0", f.port))
+	pops[0].Commands = append(pops[0].Commands, fmt.Sprintf("service add web --listen :%d --mode tcp --http=1.1 --affinity-ttl 0", f.port))
 	return pops
 }
 
-func (f *farm) startHAProxies(algorithm string, hosts []*host) (err error) {
+func (f *farm) startHAProxies(algorithm string, all []*hosts.Host) (err error) {
 	text := fmt.Sprintf("global\n nbthread 2\n maxconn 4000\nlisten web\n mode http\n option abortonclose\n"+
 		" timeout connect 2s\n timeout client 1h\n timeout server 1h\n bind :%d\n balance %s\n", f.port, algorithm)
 	for i, addr := range f.addrs {
 		text += fmt.Sprintf(" server web-%d %s\n", i, addr)
 	}
-	config := filepath.Join(f.dir, "haproxy.cfg")
+	config := filepath.Join(f.Dir, "haproxy.cfg")
 	err = os.WriteFile(config, []byte(text), 0o600)
-	for _, h := range hosts {
-		err = errors.Join(err, f.start(h, exec.Command("haproxy", "-db", "-f", config)))
+	for _, h := range all {
+		err = errors.Join(err, f.Start(h, exec.Command("haproxy", "-db", "-f", config)))
 	}
 	return err
 }
@@ -175,9 +177,9 @@ func (s server) ServeHTTP(_ http.ResponseWriter, r *http.Request) {
 }
 
 // serveOnAll makes the server equally near to all hosts.
-func serveOnAll(hosts []*host, addr string, s server) (err error) {
-	for _, h := range hosts {
-		err = errors.Join(err, h.do(func() error {
+func serveOnAll(all []*hosts.Host, addr string, s server) (err error) {
+	for _, h := range all {
+		err = errors.Join(err, h.Do(func() error {
 			ln, err := net.Listen("tcp", addr)
 			if err == nil {
 				go http.Serve(ln, s)
@@ -188,9 +190,9 @@ func serveOnAll(hosts []*host, addr string, s server) (err error) {
 	return err
 }
 
-func clientOn(h *host) *http.Client {
+func clientOn(h *hosts.Host) *http.Client {
 	dial := func(_ context.Context, network, addr string) (c net.Conn, err error) {
-		err = h.do(func() error { c, err = net.Dial(network, addr); return err })
+		err = h.Do(func() error { c, err = net.Dial(network, addr); return err })
 		return c, err
 	}
 	return &http.Client{Timeout: answerTimeout, Transport: &http.Transport{DialContext: dial, MaxIdleConnsPerHost: 1000}}

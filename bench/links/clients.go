@@ -11,6 +11,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/bench/internal/hosts"
 )
 
 const (
@@ -42,12 +44,12 @@ func serveApp(ln net.Listener) {
 
 // clients are the clients of a pair on one host.
 type clients struct {
-	host *host
+	host *hosts.Host
 	pair *pair
 }
 
 func (cs clients) dial() (c net.Conn, err error) {
-	err = cs.host.do(func() error {
+	err = cs.host.Do(func() error {
 		c, err = net.DialTimeout("tcp", cs.pair.addr(), requestTimeout)
 		return err
 	})
@@ -88,7 +90,7 @@ type timings struct {
 
 // repeat makes small requests as request does, until ctx ends.
 func (cs clients) repeat(ctx context.Context, c net.Conn, pause time.Duration, t *timings) {
-	for ; ctx.Err() == nil; sleep(ctx, pause) {
+	for ; ctx.Err() == nil; hosts.Sleep(ctx, pause) {
 		began := time.Now()
 		err := cs.request(c)
 		t.mu.Lock()

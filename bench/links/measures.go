@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/bench/internal/figures"
+	"github.com/edgeproxy/edgeproxy/bench/internal/hosts"
 	"golang.org/x/sync/errgroup"
 )
 
@@ -50,16 +51,16 @@ var measures = []measure{
 
 // measure starts a pair of the target, and returns its figures.
 func (w *world) measure(ctx context.Context, m measure, target string) (got map[string]float64, err error) {
-	p := &pair{front: w.near, back: w.far, port: w.newPort(), https: m.mbit > 0 && m.downloads == 0}
+	p := &pair{front: w.near, back: w.far, port: hosts.NewPort(), https: m.mbit > 0 && m.downloads == 0}
 	if m.mbit == 0 {
 		p.front = w.far
 	} else {
-		w.long.quality.Store(&quality{longRoundTrip, m.mbit, 0})
+		w.long.Set(hosts.Quality{RoundTrip: longRoundTrip, Mbit: m.mbit})
 	}
-	if p.dir, err = os.MkdirTemp(w.dir, target); err != nil {
+	if p.Dir, err = os.MkdirTemp(w.dir, target); err != nil {
 		return nil, err
 	}
-	defer func() { err = errors.Join(err, p.stop()) }()
+	defer func() { err = errors.Join(err, p.Stop()) }()
 	if target == "haproxy" {
 		err = w.startHAProxies(p)
 	} else {
@@ -67,7 +68,7 @@ func (w *world) measure(ctx context.Context, m measure, target string) (got map[
 	}
 	cs := clients{p.front, p}
 	if err == nil {
-		err = retry(ctx, func() error { return cs.request(nil) })
+		err = hosts.Retry(ctx, func() error { return cs.request(nil) })
 	}
 	switch {
 	case err != nil:
@@ -77,7 +78,7 @@ func (w *world) measure(ctx context.Context, m measure, target string) (got map[
 	case p.https:
 		return measureVisits(ctx, clients{w.visitor, p}, w.cfg.window/3)
 	}
-	w.long.quality.Store(&quality{longRoundTrip, m.mbit, m.lossPercent})
+	w.long.Set(hosts.Quality{RoundTrip: longRoundTrip, Mbit: m.mbit, LossPercent: m.lossPercent})
 	return w.measureDownloads(ctx, cs, m.downloads)
 }
 
@@ -114,12 +115,12 @@ func (w *world) measureDownloads(ctx context.Context, cs clients, n int) (map[st
 	for range n {
 		all.Go(func() error { return cs.download(ctx, &total) })
 	}
-	sleep(ctx, w.cfg.warmUp)
+	hosts.Sleep(ctx, w.cfg.warmUp)
 	total.Store(0)
 	for _, client := range small {
 		all.Go(func() error { client(); return nil })
 	}
-	sleep(ctx, w.cfg.window)
+	hosts.Sleep(ctx, w.cfg.window)
 	rate := float64(total.Load()) / 1e6 / w.cfg.window.Seconds()
 	cancel()
 	if err := all.Wait(); err != nil || kept.failed > 0 || len(kept.ms) == 0 {
