@@ -11,7 +11,7 @@ import (
 // Frames are those of yamux (https://github.com/hashicorp/yamux/blob/master/spec.md), which older
 // POPs use. Such a POP ignores signals, and is sent no other extension.
 const (
-	typeData     = iota // value bytes follow
+	typeData     = iota // value bytes follow; on stream 0 they are padding, an extension
 	typeWindow          // the receiver may send value bytes more; on stream 0 a signal
 	typePing            // with flagSYN a question, with flagACK its answer
 	typeGoAway          // an older POP ends the link
@@ -32,6 +32,7 @@ const (
 	signalJoin                    // first frame of a bulk connection; value is the link's ID
 	signalWant                    // asks the side that has dialled for value bulk connections
 	signalDrain                   // send no new streams, or on a bulk connection no more data; value is willRedial or 0
+	signalWarm                    // asks for padding on the main connection; earlier versions ignore it
 )
 
 const willRedial = 1 // a new link will follow, so clients should wait for it

@@ -19,10 +19,6 @@ const (
 	maxUnsent     = 32 << 10  // bytes that wait in a socket
 	maxUnsentBulk = 128 << 10 // the same for a bulk connection that rarely stalls
 
-	// maxLocalRTT is the round trip below which bulk connections keep the system's congestion control. BBR
-	// gains nothing there, and its timers cost CPU.
-	maxLocalRTT = 2 * time.Millisecond
-
 	// Limits of older POPs, which reset the streams beyond them.
 	oldMaxStreams = 1 << 14
 	oldMaxOpening = 256 // streams that they have not accepted yet
@@ -48,18 +44,19 @@ type link struct {
 
 	outdated bool // set by Renew; Tunnels.mu guards it
 
-	mu          sync.Mutex  // also guards the connections and the streams
-	conns       []*linkConn // main, then the bulk connections
-	streams     map[uint32]*stream
-	quick, bulk []*stream // streams with pieces to send, in the order of their turns
-	nextID      uint32
-	memory      int  // this link's part of Tunnels.memory
-	extended    bool // the peer has sent signalHello
-	draining    bool // this side opens no more streams
-	closing     bool // this side serves no more streams
-	activity    activity
-	progress    sync.Cond // for flushLocked
-	err         error     // why the link has ended
+	mu             sync.Mutex  // also guards the connections and the streams
+	conns          []*linkConn // main, then the bulk connections
+	streams        map[uint32]*stream
+	quick, bulk    []*stream // streams with pieces to send, in the order of their turns
+	nextID         uint32
+	memory         int  // this link's part of Tunnels.memory
+	extended       bool // the peer has sent signalHello
+	draining       bool // this side opens no more streams
+	closing        bool // this side serves no more streams
+	askedForWarmUp bool // this side has sent signalWarm
+	activity       activity
+	progress       sync.Cond // for flushLocked
+	err            error     // why the link has ended
 }
 
 // linkConn is one connection of a link.
@@ -68,6 +65,8 @@ type linkConn struct {
 	hasBBR    bool
 	batchSize int // bytes after which a write takes no further piece
 
+	warmUp    warmUp
+	isCold    bool      // a bulk connection that takes no data before its warm-up has ended
 	control   []byte    // frames that are sent before any data
 	hasWork   sync.Cond // wakes writeFrames
 	draining  bool      // a bulk connection that takes no more data
@@ -104,15 +103,16 @@ func newLink(t *Tunnels, p *peer, conn net.Conn, id uint32, dialled bool) *link 
 func (l *link) addConnLocked(conn net.Conn) *linkConn {
 	c := &linkConn{Conn: conn, batchSize: maxPiece, lastRead: time.Now()}
 	isBulk := l.main != nil
-	isLocal := isBulk && l.activity.rtt < maxLocalRTT
-	if c.hasBBR = !isLocal && sockopt.PreferBBR(conn); isLocal || isBulk && c.hasBBR {
+	isLocal := isBulk && l.activity.rtt < sockopt.LocalRTT
+	if c.hasBBR = !isLocal && l.tunnels.preferBBR(conn); isLocal || isBulk && c.hasBBR {
 		c.batchSize = maxWrite
 		sockopt.LimitUnsent(conn, maxUnsentBulk)
 	} else {
 		sockopt.LimitUnsent(conn, maxUnsent)
 	}
-	c.hasWork.L = &l.mu
+	c.hasWork.L, c.isCold = &l.mu, isBulk && c.hasBBR && l.isLongLocked()
 	l.conns = append(l.conns, c)
+	l.warmUpBulkLocked()
 	l.chargeLocked(connCost)
 	go l.writeFrames(c)
 	return c

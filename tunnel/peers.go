@@ -40,14 +40,19 @@ func (p *peer) isLinkExpected() bool {
 	return until != nil && time.Now().Before(*until)
 }
 
-// bestLinkLocked returns the newest link that takes streams, or nil.
-func (p *peer) bestLinkLocked() *link {
+// bestLinkLocked returns the newest link that takes streams, or nil. It returns one that is still warming up only if
+// there is no other.
+func (p *peer) bestLinkLocked() (best *link) {
 	for _, l := range slices.Backward(p.links) {
-		if l.canOpen() {
+		if !l.canOpen() {
+			continue
+		}
+		if !l.isWarming() {
 			return l
 		}
+		best = cmp.Or(best, l)
 	}
-	return nil
+	return best
 }
 
 func (p *peer) wakeClientsLocked() {
@@ -88,7 +93,7 @@ func (t *Tunnels) KeepOpen(peers []string) {
 }
 
 // Renew replaces the links with a peer, because the path to it has changed. It does not wait. The old
-// links get new clients only until there is a new one, and close after their last client.
+// links get new clients only until a new one is warm, and close after their last client.
 func (t *Tunnels) Renew(peer string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -116,7 +121,7 @@ func (t *Tunnels) LinkID(peer string) uint32 {
 
 // refreshLocked dials a link in the background if p has none that is good, unless it has just tried.
 func (t *Tunnels) refreshLocked(p *peer) {
-	if best := p.bestLinkLocked(); t.retired || best != nil && !best.outdated {
+	if t.retired || slices.ContainsFunc(p.links, func(l *link) bool { return !l.outdated && l.canOpen() }) {
 		return
 	}
 	pause := watchInterval
@@ -196,6 +201,8 @@ func (t *Tunnels) addLinkLocked(p *peer, conn net.Conn, id uint32, dialled bool)
 	p.expectedUntil.Store(nil)
 	if t.retired {
 		l.announceRetirement()
+	} else if slices.Contains(t.keptWarm, p.name) {
+		l.askForWarmUp()
 	}
 	t.log.Debug().Str("peer", p.name).Bool("dialled", dialled).Msg("link opened between this POP and another POP")
 	return l

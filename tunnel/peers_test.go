@@ -52,6 +52,7 @@ func TestOlderPeerServes(t *testing.T) {
 	})
 	local := New(Config{Open: openTo(old)}, zerolog.Nop())
 	defer local.Close()
+	local.KeepWarm([]string{"old"}) // it must ignore the signal
 	var clients sync.WaitGroup
 	for i := range 600 {
 		clients.Go(func() {

@@ -46,6 +46,7 @@ func (l *link) handle(c *linkConn, f frame) error {
 	case f.kind == typePing:
 		l.handlePingLocked(c, f.header)
 	case f.stream == 0:
+		pool.Put(f.data) // padding
 		l.handleSignalLocked(c, f.header)
 	default:
 		return l.handleStreamLocked(f)
@@ -64,6 +65,7 @@ func (l *link) handlePingLocked(c *linkConn, h header) {
 	case h.value != c.pings:
 	case c == l.main:
 		l.activity.measuredRTT(c.lastRead.Sub(c.pingedAt))
+		l.warmUpLocked(c, 0)
 	case c.draining && l.dialled: // the ping was sent after signalDrain, so no data is on its way
 		c.mayEnd = true
 		l.dropConnLocked(c)
@@ -74,6 +76,8 @@ func (l *link) handleSignalLocked(c *linkConn, h header) {
 	switch {
 	case h.isSignal(signalHello):
 		l.extended = true
+	case h.isSignal(signalWarm):
+		l.warmUpLocked(l.main, warmBytes)
 	case h.isSignal(signalWant) && l.dialled:
 		l.addBulkConnsLocked(int(min(h.value, maxBulkConns)))
 	case h.isSignal(signalDrain) && c != l.main:

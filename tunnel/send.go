@@ -47,12 +47,12 @@ func (l *link) scheduleLocked(s *stream) {
 }
 
 // takesBulkLocked reports whether c carries large writes. The main connection does so only while
-// there is no other.
+// no other does.
 func (l *link) takesBulkLocked(c *linkConn) bool {
 	if c == l.main {
-		return !slices.ContainsFunc(l.conns[1:], func(c *linkConn) bool { return !c.draining })
+		return !slices.ContainsFunc(l.conns[1:], l.takesBulkLocked)
 	}
-	return !c.draining
+	return !c.draining && !c.isCold
 }
 
 // nextLocked returns the stream whose turn it is on c, or nil.
@@ -107,7 +107,7 @@ func (l *link) writeFrames(c *linkConn) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for slices.Contains(l.conns, c) {
-		if batch = l.fillLocked(c, batch[:0]); len(batch) == 0 {
+		if batch = l.padLocked(c, l.fillLocked(c, batch[:0])); len(batch) == 0 {
 			c.hasWork.Wait()
 			continue
 		}

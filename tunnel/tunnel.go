@@ -9,7 +9,9 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/internal/sockopt"
 	"github.com/rs/zerolog"
+	"golang.org/x/time/rate"
 )
 
 // Config has the functions that connect to peers and find backends. They must be safe for
@@ -38,12 +40,15 @@ type Tunnels struct {
 	opened, served, bytesIn, bytesOut atomic.Uint64
 	active                            atomic.Int64 // connections that are served for peers now
 
-	memory memory
+	memory     memory
+	warmBudget *rate.Limiter       // bytes of padding for new links
+	preferBBR  func(net.Conn) bool // sockopt.PreferBBR; the lines of tests have no sockets
 
 	mu       sync.Mutex // is locked before the mutex of a link
 	peers    map[string]*peer
 	relayed  map[*clientConn]destination // the clients of other POPs
 	keptOpen []string                    // set by KeepOpen; nil before its first call
+	keptWarm []string                    // set by KeepWarm
 	retired  bool                        // set by Retire
 }
 
@@ -63,6 +68,7 @@ func New(cfg Config, log zerolog.Logger) *Tunnels {
 	return &Tunnels{
 		cfg: cfg, log: log, sampledLog: log.Sample(&zerolog.BurstSampler{Burst: 1, Period: time.Minute}),
 		memory: memory{limit: maxMemory}, peers: map[string]*peer{}, relayed: map[*clientConn]destination{},
+		warmBudget: newWarmBudget(), preferBBR: sockopt.PreferBBR,
 	}
 }
 

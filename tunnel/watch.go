@@ -119,6 +119,7 @@ func (l *link) checkBulkLocked(now time.Time) {
 			l.wantBulkConnsLocked()
 		}
 		a.lastBacklog = now
+		l.warmUpBulkLocked()
 	}
 	if !l.dialled || now.Sub(a.lastWanted) < bulkIdleTimeout {
 		return
@@ -238,7 +239,7 @@ func (t *Tunnels) idleLimit(l *link) time.Duration {
 	defer t.mu.Unlock()
 	later := l.peer.links[slices.Index(l.peer.links, l)+1:]
 	switch {
-	case slices.ContainsFunc(later, func(next *link) bool { return next.dialled || l.outdated }):
+	case slices.ContainsFunc(later, func(next *link) bool { return (next.dialled || l.outdated) && !next.isWarming() }):
 		return replacedTimeout
 	case slices.Contains(t.keptOpen, l.peer.name):
 		return math.MaxInt64

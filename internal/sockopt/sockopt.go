@@ -5,6 +5,7 @@ package sockopt
 import (
 	"net"
 	"syscall"
+	"time"
 )
 
 // PreferBBR chooses the congestion control BBR, which does not take a lost packet for a full line.
@@ -12,6 +13,18 @@ import (
 func PreferBBR(conn net.Conn) (ok bool) {
 	control(conn, func(fd int) { ok = setBBR(fd) == nil })
 	return ok
+}
+
+// LocalRTT is the round trip below which BBR gains nothing, while its timers cost CPU.
+const LocalRTT = 2 * time.Millisecond
+
+// PreferBBRIfRemote is PreferBBR for a connection whose handshake has taken at least LocalRTT.
+func PreferBBRIfRemote(conn net.Conn) {
+	control(conn, func(fd int) {
+		if roundTrip(fd) >= LocalRTT {
+			_ = setBBR(fd) // the connection works without it
+		}
+	})
 }
 
 // LimitUnsent limits the bytes that the socket takes although it cannot send them yet. No later

@@ -2,9 +2,13 @@
 
 package sockopt
 
-import "errors"
+import (
+	"errors"
+	"time"
+)
 
 func setBBR(int) error              { return errors.ErrUnsupported }
+func roundTrip(int) time.Duration   { return 0 }
 func setUnsentLimit(int, int) error { return errors.ErrUnsupported }
 func setCork(int, int) error        { return errors.ErrUnsupported }
 func setFreeBind(int) error         { return errors.ErrUnsupported }

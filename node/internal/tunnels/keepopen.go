@@ -15,18 +15,18 @@ const (
 )
 
 // peersToKeepOpen returns the POPs to which this one keeps links. If it serves backends and no POP
-// has dialled it, it is probably behind NAT, and only its own links bring it clients.
-func peersToKeepOpen(self string, hasBackends map[string]bool, list *poplist.List, wasDialled bool) (names []string) {
+// has dialled it, it is probably behind NAT, and only its own links bring it clients. warm has those of them that
+// serve backends for this POP.
+func peersToKeepOpen(self string, hasBackends map[string]bool, list *poplist.List, wasDialled bool) (names, warm []string) {
 	distance := func(p poplist.POP) float64 { return list.Self.Position.Distance(p.Position) }
 	nearest := slices.SortedStableFunc(slices.Values(list.Alive), func(a, b poplist.POP) int {
 		return cmp.Compare(distance(a), distance(b))
 	})
-	serving, served := 0, 0
+	served := 0
 	for _, p := range nearest {
-		keep := false
-		if hasBackends[p.Name] && p.Can(poplist.Tunnels) {
-			serving++
-			keep = serving <= nearestServing
+		keep := hasBackends[p.Name] && p.Can(poplist.Tunnels) && len(warm) < nearestServing
+		if keep {
+			warm = append(warm, p.Name)
 		}
 		if hasBackends[self] && p.Can(poplist.TwoWayLinks) {
 			served++
@@ -36,7 +36,7 @@ func peersToKeepOpen(self string, hasBackends map[string]bool, list *poplist.Lis
 			names = append(names, p.Name)
 		}
 	}
-	return names
+	return names, warm
 }
 
 // popsWithBackends returns the POPs that alone reach a backend.

@@ -23,19 +23,20 @@ func TestPeersToKeepOpen(t *testing.T) {
 	for _, test := range []struct {
 		backendsAt string
 		wasDialled bool
-		want       string
+		want, warm string
 	}{
-		{"", false, ""},
-		{"2 5 10 11 gone", false, "2 5 10"},
-		{"self 11", true, "1 3 4 5 6 7 8 9 11"},
-		{"self", false, "1 3 4 5 6 7 8 9 10 11"},
+		{"", false, "", ""},
+		{"2 5 10 11 gone", false, "2 5 10", "2 5 10"},
+		{"self 11", true, "1 3 4 5 6 7 8 9 11", "11"},
+		{"self", false, "1 3 4 5 6 7 8 9 10 11", ""},
 	} {
 		snap := &mesh.Snapshot{Self: mesh.POP{Node: "self"}}
 		for at := range strings.FieldsSeq(test.backendsAt) {
 			snap.Backends = append(snap.Backends, mesh.Backend{At: at})
 		}
-		if got := strings.Join(peersToKeepOpen("self", popsWithBackends(snap), list, test.wasDialled), " "); got != test.want {
-			t.Errorf("%+v: got %q", test, got)
+		got, warm := peersToKeepOpen("self", popsWithBackends(snap), list, test.wasDialled)
+		if strings.Join(got, " ") != test.want || strings.Join(warm, " ") != test.warm {
+			t.Errorf("%+v: got %q, warm %q", test, got, warm)
 		}
 	}
 }

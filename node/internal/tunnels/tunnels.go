@@ -175,7 +175,9 @@ func (t *Tunnels) keepOpen(ctx context.Context) {
 		if snap != scanned && len(list.Alive) > 0 {
 			scanned, hasBackends = snap, popsWithBackends(snap)
 		}
-		t.KeepOpen(peersToKeepOpen(snap.Self.Node, hasBackends, list, t.wasDialled.Load() && !list.Self.BehindNAT))
+		open, warm := peersToKeepOpen(snap.Self.Node, hasBackends, list, t.wasDialled.Load() && !list.Self.BehindNAT)
+		t.KeepWarm(warm)
+		t.KeepOpen(open)
 		select {
 		case <-ctx.Done():
 			return
