@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/geo"
+	"github.com/edgeproxy/edgeproxy/internal/sockopt"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/rawio"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/spool"
@@ -27,6 +28,9 @@ const httpStallTime = 15 * time.Second
 func (c *session) serveHTTP(received []byte, settings *Settings) {
 	plain := &httpConn{replayConn: c.replay(received), session: c}
 	plain.gatherer.to = &plain.replayConn
+	if c.service.Buffer { // a web site
+		sockopt.PreferBBRIfRemote(plain.connection)
+	}
 	var conn net.Conn = plain
 	if c.service.tls != nil {
 		secure := tls.Server(plain, c.service.tls)
