@@ -135,6 +135,7 @@ func TestPackages(t *testing.T) {
 		if out, _ := m.try("systemctl is-active edgeproxy"); out != "inactive" {
 			t.Errorf("before it is configured the service is %s", out)
 		}
+		m.run("grep -x tcp_bbr /usr/lib/modules-load.d/edgeproxy.conf")
 	}
 	token := regexp.MustCompile(`EPX2-\S+`).FindString(eu.run("edgeproxy init --secure --region eu"))
 	us.run("edgeproxy join --region us " + token)

@@ -41,7 +41,7 @@ func (p warnedPOP) Facts() warnings.Facts {
 		PublicAddrs: n.cfg.PublicAddrs, HasZones: len(n.cfg.PublicZones) > 0,
 		DB: n.db.Store().Path(), NetworkFileSystem: p.networkFileSystem, OpenTransaction: n.db.Store().LogWarning(),
 		HTTPClients: n.server.AppsWithHTTPClients(), Certificates: n.certs.List(), Losses: n.losses.Warnings(),
-		Maintenance: n.pops.Warnings(), PublicDNS: n.dnsServer.Warnings(),
+		Maintenance: n.pops.Warnings(), PublicDNS: n.dnsServer.Warnings(), PeersWithoutBBR: n.tunnels.PeersWithoutBBR(),
 	}
 	f.RateLimits = n.server.RateLimits().Findings(time.Now())
 	buffers := n.server.Buffers()

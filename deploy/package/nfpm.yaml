@@ -22,6 +22,7 @@ contents:
   - { src: cmd/edgeproxy/internal/setup/edgeproxy.yaml, dst: /usr/share/edgeproxy/edgeproxy.yaml, file_info: { mode: 0644 } }
   - { src: deploy/edgeproxy-overlay.conf, dst: /usr/share/edgeproxy/edgeproxy-overlay.conf, file_info: { mode: 0644 } }
   - { src: deploy/edgeproxy-agent.service, dst: /usr/share/edgeproxy/edgeproxy-agent.service, file_info: { mode: 0644 } }
+  - { src: deploy/package/modules.conf, dst: /usr/lib/modules-load.d/edgeproxy.conf, file_info: { mode: 0644 } }
   - { src: deploy/package/certbot-hook, dst: /usr/share/edgeproxy/certbot-hook, file_info: { mode: 0755 } }
   - { src: dist/package/man/, dst: /usr/share/man/man1/ }
   - { src: dist/package/edgeproxy.bash, dst: /usr/share/bash-completion/completions/edgeproxy }

@@ -57,6 +57,8 @@ if [ -e /usr/local/bin/edgeproxy ]; then
 	echo "edgeproxy: /usr/local/bin/edgeproxy is another copy, which your shell finds first: remove it if nothing uses it."
 fi
 if [ -d /run/systemd/system ]; then
+	# modules-load.d acts only at boot. If this fails, as in a container, "edgeproxy status" gives advice.
+	modprobe tcp_bbr 2>/dev/null || true
 	systemctl daemon-reload
 	if systemctl --quiet is-active edgeproxy; then
 		if [ ! -e "$own_unit" ]; then

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"runtime"
 	"slices"
 	"strings"
 	"time"
@@ -39,6 +40,7 @@ var popKinds = []kind{
 	{id: "clock", severity: risk, command: "timedatectl", local: true, polled: true, find: wrongClock},
 	{id: "maintenance", severity: advice, released: true, find: func(v *view) []api.Warning { return v.Maintenance }},
 	{id: "region-too-large", severity: advice, released: true, find: largeRegions},
+	{id: "links-without-bbr", severity: advice, command: "sudo modprobe tcp_bbr && sudo edgeproxy pop upgrade", local: true, polled: true, find: linksWithoutBBR},
 }
 
 func incompleteExpulsion(v *view) []api.Warning {
@@ -101,6 +103,12 @@ func detours(v *view) []api.Warning {
 	}
 	slices.Sort(all)
 	return warnIf(all != nil, "no direct path, so traffic takes a detour: %s; check the network and the firewalls", Names(all))
+}
+
+func linksWithoutBBR(v *view) []api.Warning {
+	return warnIf(v.PeersWithoutBBR != nil && runtime.GOOS == "linux",
+		"%s cannot use the congestion control BBR, so its links to %s are slow after each pause; load the kernel module on its machine",
+		v.Self, Names(v.PeersWithoutBBR))
 }
 
 // otherFamily warns if POPs advertise addresses of a family for which this machine has no route.

@@ -103,6 +103,7 @@ type Facts struct {
 	NetworkFileSystem string // the type of the file system of DB, if it is one
 	OpenTransaction   string
 	HTTPClients       []string // see proxy.Server.AppsWithHTTPClients
+	PeersWithoutBBR   []string // see tunnel.Tunnels.PeersWithoutBBR
 	BufferFault       error    // why a body could last not wait in a file
 	BufferFaultAt     time.Time
 	RateLimits        []ratelimit.Finding
