@@ -107,7 +107,7 @@ heavy_suites='
 4 overlay             220  wg
 5 properties           60  crdt
 5 policies            300  proxy/route node/internal/effects health node/internal/health node/internal/losses
-5 web_apps            180  proxy
+5 web_apps            240  proxy bench/page
 5 fuzzing             420
 6 life_cycle          900  acme node proxy tunnel
 7 cluster_keys         60  gossip node/internal/replication
@@ -335,13 +335,14 @@ policies() {
 	EDGEPROXY_TEST=long,netns,servers retest '-run=^(TestPolicy.*|TestChangesSayWhatClientsNotice)$' ./cluster-tests
 }
 
-# web_apps puts real web apps behind HTTP services, and tries the benchmark's measures of HTTPS.
+# web_apps puts real web apps behind HTTP services, and tries the benchmarks of HTTPS and of a page from afar.
 web_apps() {
 	install_without_starting caddy chromium curl gunicorn mariadb-server-core nghttp2-client nodejs php-cli php-mysql \
 		python3-django python3-grpcio python3-websockets wordpress wordpress-theme-twentytwentythree
 	side_by_side "EDGEPROXY_TEST=servers isolated retest -parallel=16 ./cluster-tests/webapps" \
 		"EDGEPROXY_TEST=servers,netns isolated retest '-run=^TestRateLimitOverThreePOPs$' ./cluster-tests"
 	EDGEPROXY_TEST=servers isolated retest '-run=^TestHTTPS$' ./bench
+	EDGEPROXY_TEST=servers retest ./bench/page
 }
 
 properties() {

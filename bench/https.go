@@ -86,9 +86,15 @@ func startWebApp(addr netip.AddrPort) backendReply {
 	short, long := bytes.Repeat([]byte("x"), pageSize), longPage()
 	go http.Serve(ln, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		page := short
-		if r.URL.Path == longPagePath {
+		switch r.URL.Path {
+		case longPagePath:
 			page = long
 			w.Header().Set("Content-Length", strconv.Itoa(len(page)))
+		case cachedPath:
+			time.Sleep(missTime)
+			page = long[:fileSize]
+			w.Header().Set("Content-Length", strconv.Itoa(len(page)))
+			w.Header().Set("Cache-Control", "public, max-age=86400")
 		}
 		w.Header().Set("Content-Type", "text/plain")
 		_, _ = w.Write(page) // the client counts what fails

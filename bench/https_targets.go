@@ -68,9 +68,13 @@ func (t *target) addEdgeproxyTwins(ctx context.Context, bin string) {
 		t.addServiceTwin(layerSite, bin, "--website", "--host", siteName)
 		t.addSiteFiles(addDirectory)
 	}
+	help, _ := exec.CommandContext(ctx, bin, "service", "add", "--help").Output()
+	if bytes.Contains(help, []byte("--cache ")) {
+		t.addServiceTwin(layerCache, bin, "--website", "--cache", "--host", siteName)
+	}
 	if t.name == edgeproxyWebsite {
 		t.addServiceTwin(layerHTTPS, bin, "--website", "--host", siteName)
-	} else if help, _ := exec.CommandContext(ctx, bin, "service", "add", "--help").Output(); bytes.Contains(help, []byte("--http ")) {
+	} else if bytes.Contains(help, []byte("--http ")) {
 		t.addServiceTwin(layerHTTPS, bin, "--http", "--host", siteName)
 	}
 }

@@ -35,8 +35,8 @@ func TestHTTPS(t *testing.T) {
 		want := len(targets)
 		if m.layer == layerTLS {
 			want-- // Caddy
-		} else if m.layer == layerSite {
-			want = 2 // edgeproxy and Caddy
+		} else if m.layer == layerSite || m.layer == layerCache {
+			want = 2 // edgeproxy, and Caddy or nginx
 		}
 		for _, f := range m.figures {
 			if rows := res.rows(f); len(rows) != want {
@@ -49,7 +49,15 @@ func TestHTTPS(t *testing.T) {
 			t.Errorf("%s sends %v bytes of the page and %v of the file", name, page, file)
 		}
 	}
-	if notes := res.notes(); len(res.errorCounts) > 0 || strings.Count(notes, "edgeproxy to caddy") != len(httpsMeasures())+len(siteMeasures()) {
+	for _, name := range []string{edgeproxy, nginx} {
+		if hit, _ := res.values.Summary("hit.body", name); hit.Median > fileSize/3 {
+			t.Errorf("%s sends %v bytes of a hit", name, hit.Median)
+		}
+		if rate, _ := res.values.Summary("hit.rate", name); rate.Median <= httpsConns/missTime.Seconds() {
+			t.Errorf("%s answers %v requests a second, as without a cache", name, rate.Median)
+		}
+	}
+	if notes := res.notes(); len(res.errorCounts) > 0 || strings.Count(notes, "edgeproxy to caddy") != len(httpsMeasures())+len(siteMeasures())-1 { // all but hit
 		t.Errorf("want no errors, and ratios to Caddy:%s", notes)
 	}
 }

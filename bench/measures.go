@@ -32,7 +32,8 @@ const (
 	layerTCP   layer = ""
 	layerTLS   layer = "tls"
 	layerHTTPS layer = "https"
-	layerSite  layer = "site" // HTTPS with compression and files
+	layerSite  layer = "site"  // HTTPS with compression and files
+	layerCache layer = "cache" // HTTPS with a cache and compression
 )
 
 // measure is a kind of measurement. It has either each, which measures one target, or all, which measures all together.

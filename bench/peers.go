@@ -89,6 +89,7 @@ func (t *target) useNginx(ctx context.Context) error {
 	}
 	t.addConfigTwin(layerTLS, nginxLoad(module)+nginxUser()+nginxTLS, bin, "-p", ".", "-c", "config", "-e", "stderr")
 	t.addConfigTwin(layerHTTPS, nginxUser()+nginxHTTPS, bin, "-p", ".", "-c", "config", "-e", "stderr")
+	t.addConfigTwin(layerCache, nginxUser()+strings.Replace(nginxHTTPS, "server {", nginxCache, 1), bin, "-p", ".", "-c", "config", "-e", "stderr")
 	return nil
 }
 

@@ -10,15 +10,19 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"time"
 )
 
 // As web sites, edgeproxy and Caddy compress the app's pages with their default settings, and serve a directory at /static.
+// As caches, edgeproxy and nginx keep an answer of the app, and send it compressed.
 
 const (
 	longPagePath = "/long"
 	longPageSize = 50 << 10
 	fileName     = "photo.jpg" // is not compressed
 	fileSize     = 30 << 10
+	cachedPath   = "/cached"              // fileSize bytes of text that shared caches may keep
+	missTime     = 200 * time.Millisecond // the app takes so long for it, so that misses show in the rate
 )
 
 func siteMeasures() []measure {
@@ -26,6 +30,7 @@ func siteMeasures() []measure {
 	return []measure{
 		h2loadMeasure("gzip", "compressed pages of 50 KB, HTTP/2", layerSite, h2loadJob{longPagePath, gzip}),
 		h2loadMeasure("file", "files of 30 KB, HTTP/2", layerSite, h2loadJob{"/static/" + fileName, gzip}),
+		h2loadMeasure("hit", "compressed cache hits of 30 KB, HTTP/2", layerCache, h2loadJob{cachedPath, gzip}),
 	}
 }
 
@@ -87,6 +92,14 @@ func addDirectory(ctx context.Context, serve *exec.Cmd, dir string, free *ports)
 	}
 	return nil
 }
+
+// nginxCache replaces the line "server {" of nginxHTTPS.
+const nginxCache = `proxy_cache_path %[3]s/cache keys_zone=site:1m;
+    proxy_cache site;
+    gzip on;
+    gzip_types text/plain;
+    gzip_comp_level 5;
+    server {`
 
 // caddySiteRoutes come before the route of caddyHTTPS.
 const caddySiteRoutes = `"routes": [

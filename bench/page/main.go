@@ -1,0 +1,142 @@
+//go:build linux
+
+// Command page measures how long a visitor waits for a whole page from a far app: through two POPs, through a tuned
+// nginx with a cache, and from Caddy at the app's machine.
+//
+//	sudo go run ./bench/page           # 5 rounds, about 4 minutes
+//	sudo go run ./bench/page -slow 3   # on a busy machine
+//
+// It makes network namespaces without names, which end with it:
+//
+//	visitor ── 20 ms, 50 Mbit/s ── near ── 150 ms, 500 Mbit/s ── far, with the app
+//
+// The lines, the app and the visitors other than Chromium are in this process. Each round has fresh proxies.
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"os/signal"
+	"path/filepath"
+	"runtime"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/bench/internal/child"
+)
+
+const maxSlow = 5 // beyond it, timeouts of TCP and of the proxies interfere
+
+// config has the command-line flags.
+type config struct {
+	rounds              int
+	targets             []string
+	edgeproxy, chromium string
+	service             string
+	slow, lossPercent   float64
+	silence             time.Duration
+	noBBR, json         bool
+}
+
+// slowed returns the time that d takes on the slowed lines.
+func (c config) slowed(d time.Duration) time.Duration { return time.Duration(float64(d) * c.slow) }
+
+func main() {
+	runtime.GOMAXPROCS(32) // the lines wait in system calls, and must not hold up each other
+	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP)
+	err := run(ctx, os.Args[1:], os.Stdout, os.Stderr)
+	stop()
+	if err != nil && !errors.Is(err, flag.ErrHelp) {
+		fmt.Fprintln(os.Stderr, "page:", err)
+		os.Exit(1)
+	}
+}
+
+// run measures and prints the results. If it ends early, it prints the results so far and returns an error.
+func run(ctx context.Context, args []string, out, progress io.Writer) error {
+	cfg, err := parseFlags(args)
+	if err != nil {
+		return err
+	}
+	if err := findPrograms(cfg); err != nil {
+		return err
+	}
+	dir, err := os.MkdirTemp("", "edgeproxy-page-")
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(dir)
+	if cfg.edgeproxy == "" && slices.Contains(cfg.targets, edgeproxy) {
+		cfg.edgeproxy = filepath.Join(dir, "edgeproxy")
+		if err := child.BuildEdgeproxy(ctx, cfg.edgeproxy); err != nil {
+			return err
+		}
+	}
+	b, err := newBench(cfg, dir, progress)
+	if err != nil {
+		return err
+	}
+	if err = b.measure(ctx); len(b.times) == 0 {
+		return err
+	}
+	return errors.Join(err, b.report().write(out, cfg.json))
+}
+
+func parseFlags(args []string) (cfg config, err error) {
+	flags := flag.NewFlagSet("page", flag.ContinueOnError)
+	flags.IntVar(&cfg.rounds, "rounds", 5, "rounds, at most 20; in each every target is started and measured once")
+	targets := flags.String("targets", strings.Join(allTargets, ","), "the proxies")
+	flags.StringVar(&cfg.edgeproxy, "edgeproxy", "", "path of a built edgeproxy (default: build ./cmd/edgeproxy)")
+	flags.StringVar(&cfg.service, "service", "--website --cache --early-hints", "flags of edgeproxy's service")
+	flags.StringVar(&cfg.chromium, "chromium", "chromium", "the browser; empty leaves its row out")
+	flags.Float64Var(&cfg.slow, "slow", 1, "for a busy machine: make the lines so many times slower, and divide the times by it; at most 5")
+	flags.Float64Var(&cfg.lossPercent, "loss", 0, "per cent of the packets that the visitor's line loses in each direction; at most 10")
+	flags.DurationVar(&cfg.silence, "silence", time.Minute, "pause before the last page of each round; 0 leaves its row out")
+	flags.BoolVar(&cfg.noBBR, "no-bbr", false, "allow edgeproxy only cubic, like a kernel without BBR")
+	flags.BoolVar(&cfg.json, "json", false, "print JSON with the times of every round instead of the tables")
+	if err := flags.Parse(args); err != nil {
+		return cfg, err
+	}
+	switch {
+	case flags.NArg() > 0:
+		return cfg, fmt.Errorf("unexpected argument %q; see -help", flags.Arg(0))
+	case cfg.rounds < 1 || cfg.rounds > 20:
+		return cfg, errors.New("-rounds must be from 1 to 20")
+	case !(cfg.slow >= 1 && cfg.slow <= maxSlow):
+		return cfg, fmt.Errorf("-slow must be from 1 to %d", maxSlow)
+	case !(cfg.lossPercent >= 0 && cfg.lossPercent <= 10):
+		return cfg, errors.New("-loss must be from 0 to 10")
+	case cfg.silence < 0 || cfg.silence > 30*time.Minute:
+		return cfg, errors.New("-silence must be from 0 to 30m")
+	}
+	for name := range strings.SplitSeq(*targets, ",") {
+		if !slices.Contains(allTargets, name) || slices.Contains(cfg.targets, name) {
+			return cfg, fmt.Errorf("unknown or repeated target %q: want some of %s", name, strings.Join(allTargets, ","))
+		}
+		cfg.targets = append(cfg.targets, name)
+	}
+	return cfg, nil
+}
+
+// findPrograms returns an error if a program that the run needs is missing.
+func findPrograms(cfg config) error {
+	programs := []string{"ip", cfg.chromium, cfg.edgeproxy}
+	for _, name := range cfg.targets {
+		if name != edgeproxy {
+			programs = append(programs, strings.TrimSuffix(name, withBBR))
+		}
+	}
+	for _, name := range programs {
+		if _, err := exec.LookPath(name); name != "" && err != nil {
+			return fmt.Errorf("%w; bench/README.md names the packages, and -targets and -chromium leave programs out", err)
+		}
+	}
+	return nil
+}
