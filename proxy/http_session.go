@@ -28,7 +28,7 @@ const httpStallTime = 15 * time.Second
 func (c *session) serveHTTP(received []byte, settings *Settings) {
 	plain := &httpConn{replayConn: c.replay(received), session: c}
 	plain.gatherer.to = &plain.replayConn
-	if c.service.Buffer { // a web site
+	if c.service.Buffer || c.service.Cache { // a web site
 		sockopt.PreferBBRIfRemote(plain.connection)
 	}
 	var conn net.Conn = plain

@@ -42,7 +42,8 @@ type link struct {
 	opening chan struct{} // has a value for each stream that an older POP has not accepted yet
 	ended   chan struct{}
 
-	outdated bool // set by Renew; Tunnels.mu guards it
+	outdated   bool      // set by Renew; Tunnels.mu guards it
+	outdatedAt time.Time // when Renew asked whether the link still works; mu guards it
 
 	mu             sync.Mutex  // also guards the connections and the streams
 	conns          []*linkConn // main, then the bulk connections

@@ -40,14 +40,14 @@ func (p *peer) isLinkExpected() bool {
 	return until != nil && time.Now().Before(*until)
 }
 
-// bestLinkLocked returns the newest link that takes streams, or nil. It returns one that is still warming up only if
-// there is no other.
+// bestLinkLocked returns the newest link that takes streams, or nil. It returns one that is still warming up or in doubt
+// only if there is no other.
 func (p *peer) bestLinkLocked() (best *link) {
 	for _, l := range slices.Backward(p.links) {
 		if !l.canOpen() {
 			continue
 		}
-		if !l.isWarming() {
+		if !l.isWarming() && !l.isInDoubt() {
 			return l
 		}
 		best = cmp.Or(best, l)
@@ -100,6 +100,7 @@ func (t *Tunnels) Renew(peer string) {
 	p := t.peerLocked(peer)
 	for _, l := range p.links {
 		l.outdated = true
+		l.doubt()
 	}
 	if p.lastDial = nil; len(p.links) > 0 && !t.retired {
 		t.dialLocked(p)

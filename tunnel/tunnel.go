@@ -40,9 +40,10 @@ type Tunnels struct {
 	opened, served, bytesIn, bytesOut atomic.Uint64
 	active                            atomic.Int64 // connections that are served for peers now
 
-	memory     memory
-	warmBudget *rate.Limiter       // bytes of padding for new links
-	preferBBR  func(net.Conn) bool // sockopt.PreferBBR; the lines of tests have no sockets
+	memory         memory
+	warmBudget     *rate.Limiter       // bytes of padding for new links
+	bulkWarmBudget *rate.Limiter       // the same for bulk connections
+	preferBBR      func(net.Conn) bool // sockopt.PreferBBR; the lines of tests have no sockets
 
 	mu       sync.Mutex // is locked before the mutex of a link
 	peers    map[string]*peer
@@ -68,7 +69,7 @@ func New(cfg Config, log zerolog.Logger) *Tunnels {
 	return &Tunnels{
 		cfg: cfg, log: log, sampledLog: log.Sample(&zerolog.BurstSampler{Burst: 1, Period: time.Minute}),
 		memory: memory{limit: maxMemory}, peers: map[string]*peer{}, relayed: map[*clientConn]destination{},
-		warmBudget: newWarmBudget(), preferBBR: sockopt.PreferBBR,
+		warmBudget: newWarmBudget(), bulkWarmBudget: newWarmBudget(), preferBBR: sockopt.PreferBBR,
 	}
 }
 

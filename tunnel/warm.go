@@ -17,7 +17,7 @@ const (
 	// minLongRTT is the round trip from which a line is long. On a shorter one, a cold connection costs little.
 	minLongRTT = 5 * time.Millisecond
 
-	// The padding of all new links together is limited, however many POPs there are.
+	// The padding of all new links together is limited, however many POPs there are. So is that of bulk connections.
 	warmBudget        = 32 << 20 // bytes at once
 	warmBudgetPerHour = 12 << 20
 )
@@ -70,7 +70,7 @@ func (t *Tunnels) PeersWithoutBBR() (peers []string) {
 	return slices.Compact(peers)
 }
 
-func (l *link) isLongLocked() bool { return l.activity.hasRTT && l.activity.rtt >= minLongRTT }
+func (l *link) isLongLocked() bool { return l.activity.hasRTT && l.activity.leastRTT >= minLongRTT }
 
 // askForWarmUp warms up both directions of the main connection, once.
 func (l *link) askForWarmUp() {
@@ -91,6 +91,21 @@ func (l *link) isWarming() bool {
 	return w.planned < w.wanted || time.Now().Before(w.ends)
 }
 
+// doubt asks whether the link still works, because its path may have failed.
+func (l *link) doubt() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.outdatedAt = time.Now()
+	l.pingLocked(l.main)
+}
+
+// isInDoubt reports whether nothing has arrived since doubt. A cold link is then the better one.
+func (l *link) isInDoubt() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return !l.main.lastRead.After(l.outdatedAt)
+}
+
 // warmUpLocked raises the padding of c to bytes in all. It must be called again when the round trip is known.
 func (l *link) warmUpLocked(c *linkConn, bytes int) {
 	w := &c.warmUp
@@ -105,8 +120,14 @@ func (l *link) warmUpLocked(c *linkConn, bytes int) {
 		return
 	}
 	w.ends = now.Add(warmRoundTrips * l.activity.rtt) // also without BBR, because the peer may have it
-	if c.hasBBR && (c != l.main || l.tunnels.warmBudget.AllowN(now, more)) {
+	budget := l.tunnels.bulkWarmBudget
+	if c == l.main {
+		budget = l.tunnels.warmBudget
+	}
+	if c.hasBBR && budget.AllowN(now, more) {
 		w.left += more
+	} else {
+		c.isCold = false
 	}
 }
 

@@ -159,6 +159,21 @@ func TestClientsStayOnWarmLink(t *testing.T) {
 	})
 }
 
+func TestClientsLeaveDeadLinkForColdOne(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newTappedLine(t, roundTrip, 100<<20, true)
+		l.keepWarm()
+		time.Sleep(10 * time.Second)
+		old := l.near.LinkID("far")
+		l.forget()
+		l.near.Renew("far")
+		time.Sleep(4 * roundTrip)
+		if id := l.near.LinkID("far"); id == old || id == 0 {
+			t.Errorf("clients get the link %d; the dead one is %d", id, old)
+		}
+	})
+}
+
 func TestBulkConnectionIsWarmBeforeItsFirstData(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newTappedLine(t, roundTrip, 4<<20, true)

@@ -29,6 +29,7 @@ const (
 // activity is what watch knows of a link.
 type activity struct {
 	rtt         time.Duration
+	leastRTT    time.Duration // which a busy processor does not raise
 	hasRTT      bool
 	silent      bool    // an answer on the main connection is overdue
 	sent        int     // bytes of data since lastCheck
@@ -46,6 +47,9 @@ type activity struct {
 // measuredRTT takes a lower round trip at once and a higher one slowly, because the ping may have
 // waited in a queue.
 func (a *activity) measuredRTT(rtt time.Duration) {
+	if !a.hasRTT || rtt < a.leastRTT {
+		a.leastRTT = rtt
+	}
 	if a.hasRTT && rtt > a.rtt {
 		rtt = a.rtt + min((rtt-a.rtt)/8, a.rtt)
 	}
