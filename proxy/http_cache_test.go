@@ -272,6 +272,57 @@ func TestExpiredEntries(t *testing.T) {
 	}
 }
 
+func TestRenewalKeepsWhatTheBodyDependsOn(t *testing.T) {
+	t.Parallel()
+	s := startCaching(t, "HTTP/2.0", func(w http.ResponseWriter, r *http.Request) {
+		h := w.Header()
+		if r.Header["If-None-Match"] != nil {
+			h["Cache-Control"], h["Vary"], h["Cache-Tag"] = []string{public}, []string{"Accept-Language"}, []string{"other"}
+			w.WriteHeader(http.StatusNotModified)
+			return
+		}
+		h["Cache-Control"], h["Vary"], h["Cache-Tag"] = []string{"public, max-age=1"}, []string{"Cookie, Accept-Language"}, []string{"user"}
+		h.Set("Etag", `"v1"`)
+		fmt.Fprint(w, "page of ", r.Header.Get("Cookie"))
+	})
+	awaitTrue(t, "it is renewed", func() bool {
+		return strings.Contains(s.get(t, "/", "Cookie", "a").header.Get("Cache-Status"), "fwd-status=304; stored")
+	})
+	s.get(t, "/", "Cookie", "b").expect(t, 200, "page of b")
+	s.get(t, "/", "Cookie", "a").expectCache(t, "hit")
+	s.server.Purge("web", nil, []string{"user"})
+	s.get(t, "/", "Cookie", "a").expectCache(t, "fwd=miss")
+}
+
+func TestExpiredEntryOutlastsOverloadAndHang(t *testing.T) {
+	t.Parallel()
+	var status atomic.Int64
+	hanging, release := make(chan struct{}), make(chan struct{})
+	s := startCaching(t, "HTTP/2.0", func(w http.ResponseWriter, _ *http.Request) {
+		if status.CompareAndSwap(1, 200) {
+			close(hanging)
+			<-release
+		}
+		w.Header().Set("Cache-Control", "public, max-age=1")
+		w.WriteHeader(int(cmp.Or(status.Load(), 200)))
+		fmt.Fprint(w, "page ", status.Load())
+	})
+	s.get(t, "/").expectCache(t, "stored")
+	status.Store(429)
+	awaitTrue(t, "it has expired", func() bool { return s.get(t, "/").status == 429 })
+	status.Store(503)
+	s.get(t, "/").expect(t, 200, "page 0")
+	status.Store(1)
+	var first sync.WaitGroup
+	first.Go(func() { s.get(t, "/") })
+	<-hanging
+	second := s.get(t, "/")
+	close(release)
+	first.Wait()
+	second.expect(t, 200, "page 0").expectCache(t, "the app has failed")
+	s.get(t, "/").expect(t, 200, "page 200")
+}
+
 func TestReturningVisitorFillsTheCache(t *testing.T) {
 	s := startCaching(t, "HTTP/2.0", publicPage)
 	s.get(t, "/private", "If-None-Match", `"v1"`, "Set-Cache-Control", "private").expect(t, 304, "")

@@ -28,6 +28,7 @@ import (
 const (
 	rowLifetime = 25 * time.Hour // longer than any answer stays in a cache
 	maxRows     = 1000           // of one app
+	maxAtOnce   = 50             // new rows of one app, as after a partition; for more, all of the app is dropped
 	maxText     = 2048           // bytes of the prefixes and tags of one purge
 )
 
@@ -61,6 +62,8 @@ func parseRow(values []any) (id string, r row) {
 	return text("id"), row{text("app"), text("prefixes"), text("tags")}
 }
 
+func (r row) isWholeApp() bool { return strings.TrimSpace(r.prefixes+r.tags) == "" }
+
 func (r row) covers(other row) bool { return r == other || r == row{app: other.app} }
 
 // Purges implements api.Cache. It is safe for concurrent use.
@@ -83,20 +86,36 @@ func New(cfg Config, pop POP, log zerolog.Logger) *Purges {
 func (p *Purges) SetRows(rows [][]any) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	applied := make(map[string]row, len(rows))
+	applied, added := make(map[string]row, len(rows)), map[string][]row{}
 	for _, values := range rows {
 		id, _ := values[0].(string)
 		r, known := p.applied[id]
 		if !known {
-			if _, r = parseRow(values); p.applied != nil {
-				p.pop.Drop(r.app, strings.Fields(r.prefixes), strings.Fields(r.tags))
-				p.log.Debug().Str("app", r.app).Str("prefixes", r.prefixes).Str("tags", r.tags).Msg("cache purged")
-			}
+			_, r = parseRow(values)
+			added[r.app] = append(added[r.app], r)
 		}
 		applied[id] = r
 	}
+	if p.applied != nil {
+		for app, rows := range added {
+			p.drop(app, rows)
+		}
+	}
 	close(p.changed)
 	p.applied, p.changed = applied, make(chan struct{})
+}
+
+// drop applies the rows of an app in one pass through the cache.
+func (p *Purges) drop(app string, rows []row) {
+	var prefixes, tags []string
+	for _, r := range rows {
+		prefixes, tags = append(prefixes, strings.Fields(r.prefixes)...), append(tags, strings.Fields(r.tags)...)
+	}
+	if len(rows) > maxAtOnce || slices.ContainsFunc(rows, row.isWholeApp) {
+		prefixes, tags = nil, nil
+	}
+	p.pop.Drop(app, prefixes, tags)
+	p.log.Debug().Str("app", app).Strs("prefixes", prefixes).Strs("tags", tags).Msg("cache purged")
 }
 
 // Purge implements api.Cache.

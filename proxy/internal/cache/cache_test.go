@@ -198,18 +198,32 @@ func TestMemoryIsBounded(t *testing.T) {
 	for i := range 9 { // slow clients hold what the store drops
 		r := request(fmt.Sprint("/large", i), "")
 		commit(s.Lookup(r, start).Fill, r, "CC: s-maxage=9", 1<<20)
-		if e := get(s, r, ""); e != nil {
-			releases = append(releases, s.Hold(e))
+		if found := s.Lookup(r, start); !found.Crowded {
+			releases = append(releases, s.Hold(found.Entry))
 		}
+		get(s, request("/popular", ""), "")
 	}
-	if len(releases) != 7 {
-		t.Errorf("clients hold %d MB of 8", len(releases))
+	if len(releases) != 5 || !s.Has(request("/popular", "").Key, start) {
+		t.Errorf("clients hold %d MB of 8, or the entry in use is gone", len(releases))
 	}
 	for _, release := range releases {
 		release()
 	}
 	if s.Purge("web", nil, nil); s.Size() != 0 {
 		t.Errorf("an empty store counts %d bytes", s.Size())
+	}
+}
+
+func TestHintsOfPrivatePagesPushFewEntriesOut(t *testing.T) {
+	s := newStore(1 << 20)
+	get(s, request("/a.css", ""), "CC: s-maxage=9")
+	for i := range 5000 {
+		f := s.Lookup(request(fmt.Sprint("/search?", i), ""), start).Fill
+		f.SetHints([]cache.Hint{{URL: "/a.css", Link: "</a.css>"}})
+		f.End()
+	}
+	if !s.Has(request("/a.css", "").Key, start) || s.Size() > 1<<20 {
+		t.Errorf("the entry is gone, or the store has %d bytes", s.Size())
 	}
 }
 

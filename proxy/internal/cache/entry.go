@@ -3,6 +3,7 @@ package cache
 import (
 	"net/http"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -19,10 +20,12 @@ type Entry struct {
 
 	compress sync.Once
 	gzipped  []byte
+	failing  atomic.Bool
 
 	// Guarded by Store.mu.
-	size  int64
-	users int // the store, and the clients that hold it
+	size    int64
+	users   int // the store, and the clients that hold it
+	holders int // these clients
 }
 
 // Age returns the time since the app made the answer.
@@ -41,6 +44,19 @@ func (e *Entry) ServesWhileRefreshed(now time.Time) bool {
 
 // ReplacesFailure reports whether the entry may be served if the app fails.
 func (e *Entry) ReplacesFailure(now time.Time) bool { return e != nil && e.lasts(e.policy.grace, now) }
+
+// SetFailing records whether the last request that should have replaced the entry has failed. e may be nil.
+func (e *Entry) SetFailing(failing bool) {
+	if e != nil {
+		e.failing.Store(failing)
+	}
+}
+
+// HidesFailure reports whether the app is known to fail, and the entry may be served in its place.
+func (e *Entry) HidesFailure(now time.Time) bool { return e.ReplacesFailure(now) && e.failing.Load() }
+
+// IsLarge reports whether a slow client needs Hold. A smaller body fits into the buffers of its connection.
+func (e *Entry) IsLarge() bool { return e != nil && len(e.Body) > 32<<10 }
 
 // lasts reports whether the entry is fresh, or has expired less than extra ago.
 func (e *Entry) lasts(extra time.Duration, now time.Time) bool {
@@ -89,6 +105,9 @@ func (s *Store) Hold(e *Entry) (release func()) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		s.useLocked(e, delta)
+		if e.holders += delta; e.holders == max(delta, 0) { // the first has come, or the last has gone
+			s.held += int64(delta * len(e.Body))
+		}
 	}
 	use(+1)
 	return func() { use(-1) }

@@ -15,13 +15,13 @@ type flight struct {
 
 // Fill is a request to the app whose answer may be kept. It is safe for concurrent use.
 type Fill struct {
-	store   *Store
-	id      flight
-	began   time.Time
-	expired *Entry        // that it would replace, or nil
-	done    chan struct{} // nil if other requests never wait for it
+	store *Store
+	id    flight
+	began time.Time
+	done  chan struct{} // nil if other requests never wait for it
 
 	// Guarded by Store.mu.
+	expired   *Entry // that it would replace, or nil
 	body      []byte
 	receiving bool // between Expect and the end
 	awaited   bool
@@ -69,7 +69,12 @@ func (f *Fill) Append(piece []byte) bool {
 	if !f.receiving {
 		return false
 	}
-	if size := len(f.body) + len(piece); size > MaxBody || size > cap(f.body) && !f.growLocked(min(max(size, 2*cap(f.body)), MaxBody)) {
+	size := len(f.body) + len(piece)
+	fits := size <= cap(f.body)
+	if !fits && size <= MaxBody {
+		fits = f.growLocked(min(max(size, 2*cap(f.body)), MaxBody))
+	}
+	if !fits {
 		s.markUnsharedLocked(f.id.key, f.began)
 		f.endLocked()
 		return false
@@ -81,11 +86,12 @@ func (f *Fill) Append(piece []byte) bool {
 // Body returns the pieces so far.
 func (f *Fill) Body() []byte {
 	f.store.mu.Lock()
-	defer f.store.mu.Unlock()
-	if len(f.body) < cap(f.body) {
-		return slices.Clone(f.body)
+	body := f.body
+	f.store.mu.Unlock()
+	if len(body) < cap(body) {
+		return slices.Clone(body)
 	}
-	return f.body
+	return body
 }
 
 // Commit keeps a complete answer to a request with this header, unless a purge has come. It ends the fill.
@@ -150,7 +156,7 @@ func (f *Fill) End() {
 func (f *Fill) endLocked() {
 	s, size := f.store, int64(cap(f.body))
 	s.used, s.filling = s.used-size, s.filling-size
-	f.body, f.receiving = nil, false
+	f.expired, f.body, f.receiving = nil, nil, false
 	f.releaseWaitersLocked()
 }
 

@@ -40,20 +40,30 @@ func (f *Fill) SetHints(hints []Hint) {
 		return
 	}
 	res := s.resourceLocked(f.id.key)
-	s.setHintsLocked(res, hints)
-	res.learned = f.began
+	s.setHintsLocked(res, hints, f.began)
 	s.evictLocked()
+	if len(res.forms) == 0 && s.hinted > s.limit/8 { // a crawler on private pages must not push the entries out
+		s.recent.MoveToBack(res.element) // does nothing if it has just been evicted
+	}
 }
 
-func (s *Store) setHintsLocked(res *resource, hints []Hint) {
-	var growth int64
+// setHintsLocked replaces the hints of a resource. The zero time says that it has none.
+func (s *Store) setHintsLocked(res *resource, hints []Hint, learned time.Time) {
+	if !res.learned.IsZero() {
+		s.hinted -= res.size
+	}
+	growth := sizeOfHints(hints) - sizeOfHints(res.hints)
+	res.hints, res.learned, res.size, s.used = hints, learned, res.size+growth, s.used+growth
+	if !learned.IsZero() {
+		s.hinted += res.size
+	}
+}
+
+func sizeOfHints(hints []Hint) (size int64) {
 	for _, h := range hints {
-		growth += sizeOf(h.URL, h.Link)
+		size += sizeOf(h.URL, h.Link)
 	}
-	for _, h := range res.hints {
-		growth -= sizeOf(h.URL, h.Link)
-	}
-	res.hints, res.learned, res.size, s.used = hints, time.Time{}, res.size+growth, s.used+growth
+	return size
 }
 
 // FindHints returns the styles and scripts of its own origin that an HTML page names. It ignores errors, so the page may be cut.

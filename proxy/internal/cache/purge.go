@@ -4,6 +4,7 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+	"time"
 )
 
 // Purge drops the entries of an app that have one of the prefixes or tags, or all if it is given neither. It also drops
@@ -23,15 +24,19 @@ func (s *Store) Purge(app string, prefixes, tags []string) {
 		if !res.key.belongsTo(app) {
 			continue
 		}
-		s.setHintsLocked(res, nil)
+		s.setHintsLocked(res, nil, time.Time{})
 		s.dropFormsLocked(res, isTagged)
-		if len(res.forms) == 0 || len(prefixes)+len(tags) == 0 || hasAnyPrefix(plainURL(res.key.URL), prefixes) {
+		if len(res.forms) == 0 || len(prefixes)+len(tags) == 0 || hasAnyPrefix(res.key.URL, prefixes) {
 			s.dropLocked(res)
 		}
 	}
 }
 
-func hasAnyPrefix(text string, prefixes []string) bool {
+func hasAnyPrefix(url string, prefixes []string) bool {
+	if len(prefixes) == 0 {
+		return false
+	}
+	text := plainURL(url)
 	return slices.ContainsFunc(prefixes, func(p string) bool { return strings.HasPrefix(text, p) })
 }
 

@@ -49,6 +49,8 @@ type Store struct {
 	limit     int64
 	used      int64 // by resources, entries and fills
 	filling   int64 // by fills
+	held      int64 // by bodies that clients read
+	hinted    int64 // by resources with hints, without their forms
 	resources map[Key]*resource
 	recent    list.List // of resources, the last used first
 	fills     map[*Fill]struct{}
@@ -92,6 +94,7 @@ type Found struct {
 	Fill  *Fill           // the caller must end it
 
 	Unshared bool // an answer for this key was not kept in the last minute
+	Crowded  bool // slow clients hold half of the store, so this one must go to the app; nothing else is set
 }
 
 // Lookup returns the entry for a request, and says who asks the app if that is needed.
@@ -106,12 +109,16 @@ func (s *Store) Lookup(r Request, now time.Time) (found Found) {
 			found.Entry = res.forms[i]
 		}
 	}
-	if e := found.Entry; e.IsFresh(now) || e != nil && e.kept.After(r.Since) {
+	e := found.Entry
+	if e.IsLarge() && e.holders == 0 && s.held > s.limit/2 {
+		return Found{Crowded: true}
+	}
+	if e.IsFresh(now) || e != nil && e.kept.After(r.Since) {
 		return found
 	}
 	found.Unshared = s.isUnsharedLocked(r.Key, now)
-	leader, inBackground := s.leaders[id], found.Entry.ServesWhileRefreshed(now)
-	if leader != nil && (inBackground || !r.Impatient && !found.Unshared) {
+	leader, inBackground := s.leaders[id], e.ServesWhileRefreshed(now)
+	if leader != nil && (inBackground || e.HidesFailure(now) || !r.Impatient && !found.Unshared) {
 		leader.awaited, found.Wait = true, leader.done
 		return found
 	}
@@ -156,6 +163,7 @@ func (s *Store) addLocked(k Key, e *Entry) {
 		s.dropFormsLocked(res, func(old *Entry) bool { return old == oldest })
 	}
 	res.vary, res.forms = e.policy.vary, append(res.forms, e)
+	s.recent.MoveToFront(res.element)
 	s.useLocked(e, +1)
 	s.evictLocked()
 }
@@ -172,6 +180,7 @@ func (s *Store) dropFormsLocked(res *resource, matches func(*Entry) bool) {
 
 func (s *Store) dropLocked(res *resource) {
 	s.dropFormsLocked(res, func(*Entry) bool { return true })
+	s.setHintsLocked(res, nil, time.Time{})
 	s.used -= res.size
 	s.recent.Remove(res.element)
 	delete(s.resources, res.key)

@@ -11,8 +11,10 @@ import (
 	"github.com/edgeproxy/edgeproxy/proxy/internal/headername"
 )
 
-// maxFillWait is how long a request waits for another one that fetches the same answer.
-const maxFillWait = 5 * time.Second
+const (
+	maxFillWait      = 5 * time.Second        // for another request that fetches the same answer
+	maxWaitWithEntry = 500 * time.Millisecond // for a full backend, if an expired entry can take its place
+)
 
 // caching is the state of a request to a service with a cache.
 type caching struct {
@@ -35,15 +37,21 @@ func (x *exchange) newCaching() *caching {
 	return &caching{
 		key:      x.keyOf(x.site, rawurl.Target(r.URL)),
 		personal: h["Cookie"] != nil || h["Authorization"] != nil,
-		partial:  r.Method == http.MethodHead || h["Range"] != nil || hasItem(h, "Cache-Control", "no-store"),
+		partial:  r.Method == http.MethodHead || asksForPart(h) || hasItem(h, "Cache-Control", "no-store"),
 	}
+}
+
+// asksForPart reports whether a request has a range, or a condition that can fail.
+func asksForPart(h http.Header) bool {
+	return h["Range"] != nil || h["If-Match"] != nil || h["If-Unmodified-Since"] != nil
 }
 
 // keyOf returns the key of a URL at the request's host, for this client. target is the site that its routes lead to.
 func (x *exchange) keyOf(target *Site, url string) cache.Key {
 	k := cache.Key{Versions: [2]uint64{x.entry.version, target.version}, Site: x.entry.service.App, Target: target.service.App,
 		Scheme: x.scheme, Host: x.request.Host, URL: url}
-	if k.App = x.server.cfg.Router.ShareOf(k.Target, x.route.Client.Addr()); k.Host == "" {
+	k.App = x.server.cfg.Router.ShareOf(k.Target, x.route.Client.Addr())
+	if k.Host == "" {
 		k.Host = x.client.local.String()
 	}
 	return k
@@ -81,12 +89,21 @@ func (x *exchange) forwardOrHit(out *http.Request) {
 	var patience <-chan time.Time
 	for now := x.started; ; now = time.Now() {
 		found := store.Lookup(request, now)
-		if found.Fill == nil && found.Wait == nil ||
-			found.Entry.ServesWhileRefreshed(now) && (found.Fill == nil || x.refreshInBackground(out, found.Fill, found.Entry)) {
-			x.serveHit(found.Entry, now)
+		switch e := found.Entry; {
+		case found.Crowded:
+			c.status = `fwd=bypass; detail="slow clients hold half of cache_mb"`
+			x.forwardPastCache(out)
+			return
+		case found.Fill == nil && found.Wait == nil,
+			e.ServesWhileRefreshed(now) && (found.Fill == nil || x.refreshInBackground(out, found.Fill, e)):
+			x.serveHit(e, now)
+			return
+		case found.Wait != nil && e.HidesFailure(now):
+			x.serveInPlaceOf(errSilent, e)
 			return
 		}
-		if c.status = "fwd=miss"; patience == nil {
+		c.status = "fwd=miss"
+		if patience == nil {
 			x.sendHints()
 			patience = time.After(maxFillWait)
 		}
@@ -101,6 +118,7 @@ func (x *exchange) forwardOrHit(out *http.Request) {
 			return
 		case now = <-patience:
 			if found.Entry.ReplacesFailure(now) {
+				found.Entry.SetFailing(true)
 				x.serveInPlaceOf(errSilent, found.Entry)
 				return
 			}
@@ -117,8 +135,9 @@ func (x *exchange) forwardPastCache(out *http.Request) {
 	if err == nil && !reads && res.StatusCode < http.StatusBadRequest {
 		var keys []cache.Key
 		k := x.caching.key
-		for _, k.App = range x.site.service.ServingApps() {
-			for _, k.Scheme = range [...]string{"http", "https"} {
+		for _, app := range x.site.service.ServingApps() {
+			for _, scheme := range [...]string{"http", "https"} {
+				k.App, k.Scheme = app, scheme
 				keys = append(keys, k)
 			}
 		}
@@ -140,17 +159,19 @@ func (x *exchange) forwardAndFill(out *http.Request, found cache.Found) {
 	}
 	res, err := x.fetch(out)
 	switch failure := x.failureOf(res, err); {
-	case failure != nil && c.hasFallback() && x.cause() != errClientLeft && x.cause() != errEnded:
-		c.fill.Refuse(false, time.Now())
+	case failure == errClientLeft, failure == errEnded: // that says nothing about the app
+		c.endFill()
+	case failure != nil && c.hasFallback():
+		c.noteFailure()
 		if err == nil {
 			res.Body.Close()
 		}
 		x.serveInPlaceOf(failure, c.expired)
 		return
 	case failure != nil:
-		c.fill.Refuse(false, time.Now())
+		c.noteFailure()
 	case c.partial:
-		c.status += `; detail="not kept: the request is a HEAD, or has Range or no-store"`
+		c.status += `; detail="not kept: the request is a HEAD, or has Range, If-Match or no-store"`
 		c.endFill()
 	case res.StatusCode == http.StatusNotModified && !c.revalidates:
 		x.fillBesideClient(out, res, found.Unshared)
@@ -161,6 +182,7 @@ func (x *exchange) forwardAndFill(out *http.Request, found cache.Found) {
 	default:
 		x.tapBody(out, res)
 	}
+	c.expired = nil // a slow client must not hold it
 	x.site.counters.cacheMisses.Add(1)
 	x.deliver(out, res, err)
 }
@@ -179,6 +201,24 @@ func (x *exchange) failureOf(res *http.Response, err error) error {
 // hasFallback reports whether an expired entry can take the place of a failure. c may be nil.
 func (c *caching) hasFallback() bool {
 	return c != nil && c.expired.ReplacesFailure(time.Now()) && !c.fill.IsSpoiled()
+}
+
+// noteFailure ends the fill because the app has failed.
+func (c *caching) noteFailure() {
+	c.expired.SetFailing(true)
+	c.fill.Refuse(false, time.Now())
+}
+
+// backendWait returns how long the request may wait for a backend. With an expired entry at hand, it waits
+// only for a backend that is full, and briefly.
+func (x *exchange) backendWait(now time.Time) time.Duration {
+	switch {
+	case !x.caching.hasFallback():
+		return x.settings.BackendWait
+	case x.server.cfg.Router.MayWait(x.goal.Query, now):
+		return 0
+	}
+	return min(x.settings.BackendWait, maxWaitWithEntry)
 }
 
 func (c *caching) endFill() {

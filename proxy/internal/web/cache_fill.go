@@ -5,6 +5,7 @@ import (
 	"io"
 	"maps"
 	"net/http"
+	"slices"
 	"strconv"
 	"time"
 
@@ -68,6 +69,7 @@ func (x *exchange) outliveClient(fill *cache.Fill) (stop func() bool) {
 // Reasons for which an answer is not kept, besides those of its headers.
 const (
 	fromOtherApp cache.Reason = "a fallback has answered"
+	aboutRequest cache.Reason = "the app has refused this request"
 	isEndless    cache.Reason = "it is a stream, or has trailers"
 	hasNoEnd     cache.Reason = "it has neither a length nor chunks, so a cut would go unnoticed"
 )
@@ -78,6 +80,9 @@ func (x *exchange) judge(status int, h http.Header) (cache.Policy, cache.Reason)
 	if b != nil && b.App != c.key.App {
 		return cache.Policy{}, fromOtherApp
 	}
+	if status == http.StatusBadRequest || status == http.StatusRequestTimeout || status == http.StatusTooManyRequests {
+		return cache.Policy{}, aboutRequest
+	}
 	byRoutes := http.Header{}
 	x.setAnswerHeaders(byRoutes, http.StatusOK)
 	return cache.Judge(cache.Answer{Status: status, Header: h, ByRoutes: byRoutes, Personal: c.personal && (b == nil || b.Files == "")})
@@ -85,6 +90,7 @@ func (x *exchange) judge(status int, h http.Header) (cache.Policy, cache.Reason)
 
 // admit makes room for the body of an answer, unless there is a reason not to keep it. It reports whether it has.
 func (c *caching) admit(why cache.Reason, length int64) bool {
+	c.expired.SetFailing(false)
 	if why == "" {
 		why = c.fill.Expect(length)
 	}
@@ -93,7 +99,7 @@ func (c *caching) admit(why cache.Reason, length int64) bool {
 		return true
 	}
 	c.status += `; detail="not kept: ` + string(why) + `"`
-	c.fill.Refuse(why != cache.Personal && why != fromOtherApp, time.Now())
+	c.fill.Refuse(why != cache.Personal && why != fromOtherApp && why != aboutRequest, time.Now())
 	return false
 }
 
@@ -116,14 +122,22 @@ func (x *exchange) renew(out *http.Request, res *http.Response) *cache.Entry {
 		delete(h, "Cache-Control")
 	}
 	for name, values := range res.Header {
-		if name != "Content-Length" && name != "Content-Encoding" && name != "Content-Type" && name != "Etag" { // they describe the body
+		switch name {
+		case "Content-Length", "Content-Encoding", "Content-Type", "Etag", "Cache-Tag", "Surrogate-Key": // they describe the body
+		case "Vary": // the body may depend on more than the condition did
+			h[name] = slices.Compact(slices.Sorted(slices.Values(slices.Concat(h[name], values))))
+		default:
 			h[name] = values
 		}
 	}
 	e := newEntry(c.expired.Status, h)
 	e.Body = c.expired.Body
 	c.status += "; fwd-status=304"
-	if policy, why := x.judge(e.Status, h); c.admit(why, 0) {
+	policy, why := x.judge(e.Status, h)
+	if why == cache.Unmarked && c.personal { // the entry is still good for others
+		why = cache.Personal
+	}
+	if c.admit(why, 0) {
 		c.fill.Commit(e, policy, out.Header, time.Now())
 	}
 	_, _ = io.Copy(io.Discard, res.Body) // there is no body, but its end frees the connection
@@ -207,9 +221,10 @@ func (x *exchange) refreshInBackground(out *http.Request, fill *cache.Fill, expi
 	default:
 		return false
 	}
+	request := &http.Request{Method: http.MethodGet, Host: x.request.Host, URL: new(*x.request.URL), RequestURI: x.request.RequestURI}
 	y := &exchange{server: x.server, settings: x.settings, client: x.client.listener.NewClient(x.client.peer, x.client.local),
 		entry: x.entry, site: x.site, rules: x.rules, id: x.id, scheme: x.scheme, started: time.Now(),
-		request: &http.Request{Method: http.MethodGet, RequestURI: x.request.RequestURI}, // without a version it is sent no 103
+		request: request, // without a version it is sent no 103
 		route:   Route{Client: x.route.Client, App: x.route.App},
 		goal:    search.Goal{Kind: search.Request, Attempts: x.goal.Attempts, Query: x.goal.Query},
 		caching: &caching{key: x.caching.key, personal: x.caching.personal, fill: fill, expired: expired}}
@@ -227,7 +242,7 @@ func (x *exchange) refresh(out *http.Request) {
 	x.progress.headerWait = time.Since(x.started)
 	switch x.err = x.failureOf(res, err); {
 	case x.err != nil:
-		c.fill.Refuse(false, time.Now())
+		c.noteFailure()
 	case res.StatusCode == http.StatusNotModified && c.revalidates:
 		x.renew(out, res)
 	default:

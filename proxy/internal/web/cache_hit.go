@@ -35,7 +35,7 @@ func wholeSeconds(d time.Duration) string { return strconv.FormatInt(int64(d/tim
 // serveEntry sends an entry, or the part of it that the request asks for.
 func (x *exchange) serveEntry(e *cache.Entry, now time.Time) {
 	r, w, h := x.request, &x.response, x.response.Header()
-	if len(e.Body) > pieceSize {
+	if e.IsLarge() {
 		defer x.server.Cache.Hold(e)()
 	}
 	maps.Copy(h, e.Header)
@@ -43,7 +43,7 @@ func (x *exchange) serveEntry(e *cache.Entry, now time.Time) {
 	status, body := e.Status, e.Body
 	switch {
 	case status != http.StatusOK:
-	case r.Header["Range"] != nil || r.Header["If-Match"] != nil || r.Header["If-Unmodified-Since"] != nil:
+	case asksForPart(r.Header):
 		x.servePart(e)
 		return
 	case hasCopy(r.Header, e.Header):

@@ -20,9 +20,8 @@ const maxBoundRequests = 32
 // If it may have, only one that is safe to repeat is, and only once.
 func (x *exchange) send(out *http.Request) (*http.Response, error) {
 	defer x.search.End(x.server.cfg.Finder)
-	if x.goal.Deadline = time.Now(); !x.caching.hasFallback() {
-		x.goal.Deadline = x.goal.Deadline.Add(x.settings.BackendWait)
-	}
+	now := time.Now()
+	x.goal.Deadline = now.Add(x.backendWait(now))
 	mayRepeat := isSafe(out)
 	var lastErr error = errNoBackend
 	for x.reserveBackend() {
