@@ -103,6 +103,7 @@ var causes = map[string]func(*fakePOP){
 	"lost-write-ahead-log": func(p *fakePOP) { p.facts.LostLog = "the log is gone" },
 	"network-file-system":  func(p *fakePOP) { p.facts.NetworkFileSystem = "nfs" },
 	"hub-drops-packets":    func(p *fakePOP) { p.facts.HubProblems = []string{"packets are lost"} },
+	"links-without-bbr":    func(p *fakePOP) { p.facts.PeersWithoutBBR = []string{"za"} },
 	"detour":               func(p *fakePOP) { p.facts.Paths = map[string]poplist.Path{"za": {Via: "eu"}} },
 	"address-family": func(p *fakePOP) { // no route leads to a link-local address without a zone
 		p.self.Addr, p.third.Addr = netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("fe80::1")
