@@ -30,7 +30,7 @@ func Unusable(snap *mesh.Snapshot, d DefaultListener, now time.Time) map[string]
 		} else if why := snap.Closed[app]; why != "" {
 			all[app] = api.Warning{Help: "no-backend", Text: fmt.Sprintf("clients of %s are not served: %s; the target of a route does not need --private", place, why)}
 		} else if s := snap.Service(app); app != "" && !slices.ContainsFunc(s.ServingApps(), func(a string) bool { return inUse[a] }) && s.Routes.UsesOwnApp(app, s.SNI) {
-			all[app] = api.Warning{Help: "no-backend", Text: fmt.Sprintf("app %q has no backend in use, so clients of %s are not served; add or enable a backend, or check the app's name", app, place)}
+			all[app] = api.Warning{Help: "no-backend", Text: fmt.Sprintf("app %q has no backend in use, so clients of %s are not served; add or enable a backend, or check the app's name", s.ServingApps()[0], place)}
 		} else {
 			all[app] = api.Warning{}
 		}
