@@ -275,7 +275,7 @@ func describeRow(cells []api.Cell, asFlags bool) string {
 	if isKey && first.Old == nil {
 		var values []string
 		for _, c := range cells[1:] {
-			if c.New != nil && (len(values) < 5 || first.Table == sqlite.Services.Name) {
+			if c.New != nil && (len(values) < 5 || first.Table == sqlite.Services.Name || c.Column == "--addr") {
 				values = append(values, c.Column+" "+formatValue(c.New))
 			}
 		}
