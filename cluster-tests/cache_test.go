@@ -82,7 +82,8 @@ func TestCacheFromTheCommandLine(t *testing.T) {
 		"cache purge web":                  "web has no cache",
 		"cache purge wbe":                  "wbe",
 		"cache purge web --prefix blog":    `--prefix: "blog" is not the start of a path`,
-		"cache purge web --prefix /blog/*": "is not the start of a path",
+		"cache purge web --prefix /blog/*": "leave the star out",
+		"cache purge web --prefix /a,/b":   "one prefix each",
 		"cache purge web --prefix=":        "is not the start of a path",
 		"cache purge web --tag a,b":        "is not one tag",
 		"cache purge web --wait 2m":        "up to 60s",
@@ -106,7 +107,14 @@ func TestCacheFromTheCommandLine(t *testing.T) {
 	p.MustRun(t, "service", "set", "web", "--cache", "--early-hints")
 	probeSays("not kept: Cache-Control has neither s-maxage")
 	p.MustRun(t, "route", "set", "web", "/", "--response-header", "Cache-Control: public, max-age=60")
-	probeSays("hit, so no backend was tried")
+	probeSays("hit; the table shows a second request")
+	p.MustRun(t, "backend", "set", "web-1", "--addr", harness.FreeAddress(t))
+	if code, out, _ := p.Run(t, "probe", "web"); code == 0 || !strings.Contains(out, "the POP answers 50") {
+		t.Errorf("a hit hides a dead app: probe exits with %d and prints %q", code, out)
+	}
+	if got := p.MustRequest(t, "POST", "/api/v1/cache/purge", `{"app":"web","tags":[]}`); got.Code != 400 {
+		t.Errorf("a purge of no tags gets %d %s", got.Code, got.Body)
+	}
 
 	// Beyond 1,000 rows, one purge of the whole app replaces them.
 	p.SQL(t, `WITH n(i) AS (SELECT 1 UNION ALL SELECT i+1 FROM n WHERE i < 999) INSERT INTO purges (id, app, tags) SELECT 'p' || i, 'web', 't' || i FROM n`)
@@ -122,11 +130,13 @@ func TestReleasedPOPPassesPurgesOn(t *testing.T) {
 	for _, commit := range append([]string{"a55a30d8"}, harness.Releases...) {
 		t.Run(commit, func(t *testing.T) {
 			t.Parallel()
-			m, lines := harness.PlanMesh(t, 3, "EDGEPROXY_APP=web"), harness.NewLoopback(t, 1, false)
+			m, lines := harness.PlanMesh(t, 3), harness.NewLoopback(t, 1, false)
 			old, purger, edge := m.POPs[0], m.POPs[1], m.POPs[2]
 			old.Program = harness.BuildCommit(t, commit)
 			for _, p := range m.POPs {
 				lines.Place(p)
+				p.SetEnv("EDGEPROXY_PROXY_PROTOCOL", "off")
+				p.SetEnv("EDGEPROXY_APP", "web")
 			}
 			m.Start(t)
 			var version atomic.Int64
@@ -134,7 +144,7 @@ func TestReleasedPOPPassesPurgesOn(t *testing.T) {
 				t.Errorf("token add exits with %d and says %q, want it to name the old POP", code, errs)
 			}
 			purger.MustRun(t, "service", "add", "web", "--http", "--mode", "tcp", "--cache", "--force")
-			purger.MustRun(t, "backend", "add", "web-1", "--app", "web", "--region", "eu", "--addr", startVersionedApp(t, &version))
+			purger.MustRun(t, "backend", "add", "web-1", "--app", "web", "--region", "eu", "--pop", edge.Node, "--addr", startVersionedApp(t, &version))
 			serves := func(words ...string) func() error {
 				return func() error { return newVisitor(t, edge.Listen, false).check("http://localhost/page", "", words...) }
 			}

@@ -116,7 +116,10 @@ func TestRoutesComeBeforeTheCache(t *testing.T) {
 	s := startCaching(t, "HTTP/2.0", servingPage, `/ response_header="Cache-Control: `+public+`"`, "/team user=anna:HASH")
 	s.get(t, "/", "Cookie", "a=1").expectCache(t, "only a route marks it")
 	s.get(t, "/", "Authorization", "Bearer a").expectCache(t, "only a route marks it")
-	s.get(t, "/", "Set-Cache-Control", "private").expectCache(t, "has private")
+	if a := s.get(t, "/", "Set-Cache-Control", "private").expectCache(t, "has private"); a.header.Get("Cache-Control") != "private" {
+		t.Errorf("the route has made a private answer %q", a.header.Get("Cache-Control"))
+	}
+	s.get(t, "/", "Set-Cache-Control", "max-age=5").expectCache(t, "not the route's")
 	s.get(t, "/").expectCache(t, "stored")
 	s.get(t, "/", "Cookie", "a=1").expectCache(t, "hit")
 

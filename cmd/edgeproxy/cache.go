@@ -83,8 +83,8 @@ func (t *target) printPurged(result api.Purged, wait time.Duration) (err error) 
 		err = t.cli.print(fmt.Sprintf("purged at %d of %d POPs\n", result.POPs-len(result.Pending), result.POPs))
 	}
 	if wait > 0 && len(result.Pending) > 0 {
-		return fmt.Errorf("POP %s has not confirmed the purge after %s: it may serve old responses until it reaches the others again, and purges then; see \"edgeproxy pop list\"",
-			strings.Join(result.Pending, ", "), wait)
+		return fmt.Errorf("no confirmation of the purge after %s from %s: a POP that runs but is cut off from this one serves old responses, and purges when it is back; see \"edgeproxy pop list\"",
+			wait, strings.Join(result.Pending, ", "))
 	}
 	return err
 }

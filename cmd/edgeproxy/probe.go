@@ -32,7 +32,8 @@ A POP behind NAT is left out, unless it has a public_addr or is the one asked.
            A cut answer, a 400 and a 5xx fail. A TCP backend gets no data:
            "byte" if it speaks first, "silent" if it waits for the client.
 
-For a service with --cache, a line says whether the answer was kept, or why not.` + runningHelp,
+For a service with --cache, a line says whether the answer was kept, or why not.
+After a hit, a second request goes past the cache to the app.` + runningHelp,
 		Example: "  edgeproxy probe\n  edgeproxy probe web --json",
 		Args:    func(cmd *cobra.Command, args []string) error { return checkArgs()(cmd, args[min(1, len(args)):]) },
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -85,11 +86,13 @@ func explainCache(results []probe.Result) (lines []string) {
 		_, detail, _ := strings.Cut(r.Cache, "detail=")
 		switch {
 		case strings.HasPrefix(r.Cache, "hit"):
-			detail = "hit, so no backend was tried"
+			detail = "hit; the table shows a second request, which went to the app"
 		case strings.HasSuffix(r.Cache, "stored"):
 			detail = "miss, and now kept"
+		case r.Answer == "404": // as for a directory without an index, which says nothing about its files
+			continue
 		}
-		if detail = strings.Trim(detail, `"`); detail != "" && r.Failed == "" && !slices.Contains(pops[detail], r.POP) {
+		if detail = strings.Trim(detail, `"`); detail != "" && r.Failed != "answer" && !slices.Contains(pops[detail], r.POP) {
 			pops[detail] = append(pops[detail], r.POP)
 		}
 	}

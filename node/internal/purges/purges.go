@@ -17,6 +17,7 @@ import (
 	"strings"
 	"sync"
 	"time"
+	"unicode"
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
@@ -141,21 +142,24 @@ func (p *Purges) Purge(ctx context.Context, q api.Purge) (result api.Purged, err
 }
 
 func check(q api.Purge, r row) error {
-	isBlank := func(c rune) bool { return c <= ' ' || c == 0x7f }
-	isWord := func(s string) bool { return len(strings.Fields(s)) == 1 && !strings.ContainsFunc(s, isBlank) }
+	const emptyList = "the list is empty; to purge all of the app, leave it out"
 	switch {
 	case q.App == "":
 		return &mesh.FieldError{Field: "app", Message: "is missing"}
 	case q.Wait < 0 || q.Wait > api.MaxPurgeWait.Milliseconds():
 		return &mesh.FieldError{Field: "wait_ms", Message: fmt.Sprintf("%d is not between 0 and %d", q.Wait, api.MaxPurgeWait.Milliseconds())}
+	case q.Prefixes != nil && len(q.Prefixes)+len(q.Tags) == 0:
+		return &mesh.FieldError{Field: "prefixes", Message: emptyList}
+	case q.Tags != nil && len(q.Prefixes)+len(q.Tags) == 0:
+		return &mesh.FieldError{Field: "tags", Message: emptyList}
 	case len(r.prefixes) > maxText:
 		return &mesh.FieldError{Field: "prefixes", Message: fmt.Sprintf("they have more than %d bytes in all; use several purges", maxText)}
 	case len(r.tags) > maxText:
 		return &mesh.FieldError{Field: "tags", Message: fmt.Sprintf("they have more than %d bytes in all; use several purges", maxText)}
 	}
 	for _, prefix := range q.Prefixes {
-		if !isWord(prefix) || prefix[0] != '/' || strings.Contains(prefix, "*") {
-			return &mesh.FieldError{Field: "prefixes", Message: fmt.Sprintf("%.80q is not the start of a path, such as /blog; write a space as %%20 and a star as %%2A", prefix)}
+		if why := prefixMistake(prefix); why != "" {
+			return &mesh.FieldError{Field: "prefixes", Message: fmt.Sprintf("%.80q is not the start of a path, such as /blog; %s", prefix, why)}
 		}
 	}
 	for _, tag := range q.Tags {
@@ -164,6 +168,27 @@ func check(q api.Purge, r row) error {
 		}
 	}
 	return nil
+}
+
+// prefixMistake returns the remedy for a prefix that would match nothing, or "".
+func prefixMistake(prefix string) string {
+	switch {
+	case !strings.HasPrefix(prefix, "/"):
+		return "begin it with a slash, and give no host"
+	case !isWord(prefix):
+		return "write a space as %20"
+	case strings.Contains(prefix, "*"):
+		return "leave the star out"
+	case strings.Contains(prefix, "#"):
+		return "leave out the part from #"
+	case strings.Contains(prefix, ",/"):
+		return "give several paths as one prefix each"
+	}
+	return ""
+}
+
+func isWord(text string) bool {
+	return len(strings.Fields(text)) == 1 && !strings.ContainsFunc(text, unicode.IsControl) && text == strings.TrimSpace(text)
 }
 
 // add writes a row, and deletes those that it covers. If the app has too many, the row purges all of it.

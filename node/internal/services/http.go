@@ -90,7 +90,7 @@ func checkHTTP(s *mesh.Service, set api.ServicePatch) error {
 	case s.HTTP != "" && servesPlain(set) && !s.Mode.TLS():
 		return &mesh.FieldError{Field: "plain", Message: "needs mode tls-terminate: mode tcp has no TLS, so the service already serves only plain HTTP"}
 	case s.EarlyHints && !s.Cache && (set.EarlyHints != nil || set.Cache != nil):
-		return &mesh.FieldError{Field: "early_hints", Message: "needs --cache, because hints name only cached files: turn both on, or both off"}
+		return &mesh.FieldError{Field: "early_hints", Message: "needs --cache, because hints name only cached files: give --cache --early-hints, or --cache=false --early-hints=false"}
 	case s.HTTP != "":
 	case set.Cache != nil && *set.Cache:
 		return needsHTTP("cache")

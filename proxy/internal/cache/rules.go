@@ -86,6 +86,15 @@ func Judge(a Answer) (Policy, Reason) {
 	return p, ""
 }
 
+// WouldPublish reports whether a value of Cache-Control would let shared caches keep an answer whose header forbids it.
+func WouldPublish(value string, answer http.Header) bool {
+	if answer["Cache-Control"] == nil {
+		return false
+	}
+	forbids := func(c control) bool { return c.has("private") || c.has("no-store") }
+	return value != "" && forbids(parseControl(answer)) && !forbids(parseControl(http.Header{"Cache-Control": {value}}))
+}
+
 // words returns the items of these headers, which commas or spaces separate.
 func (a Answer) words(names ...string) (all []string) {
 	for _, name := range names {

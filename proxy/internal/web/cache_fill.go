@@ -85,7 +85,11 @@ func (x *exchange) judge(status int, h http.Header) (cache.Policy, cache.Reason)
 	}
 	byRoutes := http.Header{}
 	x.setAnswerHeaders(byRoutes, http.StatusOK)
-	return cache.Judge(cache.Answer{Status: status, Header: h, ByRoutes: byRoutes, Personal: c.personal && (b == nil || b.Files == "")})
+	policy, why := cache.Judge(cache.Answer{Status: status, Header: h, ByRoutes: byRoutes, Personal: c.personal && (b == nil || b.Files == "")})
+	if (why == cache.Unmarked || why == cache.NoLifetime) && h["Cache-Control"] != nil && byRoutes["Cache-Control"] != nil {
+		why += " (the app's own Cache-Control counts, not the route's)"
+	}
+	return policy, why
 }
 
 // admit makes room for the body of an answer, unless there is a reason not to keep it. It reports whether it has.

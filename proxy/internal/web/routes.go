@@ -15,6 +15,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/internal/rawurl"
 	"github.com/edgeproxy/edgeproxy/internal/routes"
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/proxy/internal/cache"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/headername"
 )
 
@@ -180,12 +181,12 @@ func (x *exchange) rewrite(out *http.Request) {
 }
 
 // setAnswerHeaders applies the routes to the header of an answer. A Cache-Control of theirs is only for pages
-// that are worth keeping.
+// that are worth keeping, and never makes a private one public.
 func (x *exchange) setAnswerHeaders(h http.Header, status int) {
 	isPage := status == http.StatusOK || status == http.StatusPartialContent || status == http.StatusNotModified
 	for _, set := range x.rules.ResponseHeaders {
 		switch {
-		case set.Name == "Cache-Control" && !isPage:
+		case set.Name == "Cache-Control" && (!isPage || cache.WouldPublish(set.Value, h)):
 		case set.Value == "":
 			h[set.Name] = nil // net/http would add a missing Date
 		default:

@@ -281,12 +281,25 @@ func (a *attempt) handshake(context.Context) error {
 	return err
 }
 
-// get reads the whole answer. It fails for a cut one, a server error, a 400, a redirect to the same URL, and any
-// error page of the POP itself.
+// pastCache is a header that changes nothing for the app, and keeps the POP's cache from answering.
+const pastCache = "X-Http-Method-Override: GET\r\n"
+
+// get asks as a client does. If the cache has answered, it asks the app too, whose failure a hit would hide.
 func (a *attempt) get(context.Context) error {
+	err := a.ask("")
+	if hit := a.result.Cache; err == nil && strings.HasPrefix(hit, "hit") {
+		err = a.ask(pastCache)
+		a.result.Cache = hit
+	}
+	return err
+}
+
+// ask sends a request with these further header lines, and reads the whole answer. It fails for a cut one, a server
+// error, a 400, a redirect to the same URL, and any error page of the POP itself.
+func (a *attempt) ask(headers string) error {
 	path := cmp.Or(a.result.Path, "/")
 	host, limited := cmp.Or(a.host(), a.result.Addr.String()), &io.LimitedReader{R: a.conn, N: maxAnswer}
-	_, _ = fmt.Fprintf(a.conn, "GET %s HTTP/1.1\r\nHost: %s\r\nUser-Agent: edgeproxy-probe\r\n\r\n", path, host) // if it fails, so does the read
+	_, _ = fmt.Fprintf(a.conn, "GET %s HTTP/1.1\r\nHost: %s\r\nUser-Agent: edgeproxy-probe\r\n%s\r\n", path, host, headers) // if it fails, so does the read
 	answer, err := http.ReadResponse(bufio.NewReader(limited), nil)
 	if err != nil {
 		return err
