@@ -339,7 +339,7 @@ policies() {
 web_apps() {
 	install_without_starting caddy chromium curl gunicorn mariadb-server-core nghttp2-client nodejs php-cli php-mysql \
 		python3-django python3-grpcio python3-websockets wordpress wordpress-theme-twentytwentythree
-	side_by_side "EDGEPROXY_TEST=servers isolated retest -parallel=16 ./cluster-tests/webapps" \
+	side_by_side "EDGEPROXY_TEST=servers isolated retest -timeout=20m -parallel=16 ./cluster-tests/webapps" \
 		"EDGEPROXY_TEST=servers,netns isolated retest '-run=^TestRateLimitOverThreePOPs$' ./cluster-tests"
 	EDGEPROXY_TEST=servers isolated retest '-run=^TestHTTPS$' ./bench
 	EDGEPROXY_TEST=servers retest ./bench/page

@@ -20,7 +20,8 @@ import (
 // moments: they affect only the connections that are open then.
 //
 // The apps of httptunnel and website run beside those of tunnel. Their requests end before a
-// POP stops. A request that is sent into a link that has just been cut gets no answer.
+// POP stops. A request that is sent into a link that has just been cut gets no answer. With early
+// data, which website has, a POST is in that link before the POP can know, and cannot be repeated.
 //
 // The cells "late" are faults of the release 716e1d9, which today's program cannot make up for. It
 // takes clients before it has loaded its ordered certificates, and it neither takes port 80 over
@@ -39,6 +40,8 @@ pair cut                | all    | none | none        | none    | none  | cut   
 only server cut off     | all    | none | none        | none    | none  | any    | none   | none | any        | any
 detour                  | all    | none | none        | none    | none  | none   | none   | none | none       | none
 behind NAT              | all    | none | none        | none    | none  | none   | none   | none | none       | none
+just cut off            | it     | none | none        | none    | none  | any    | none   | none | any        | any
+just cut off            | others | none | none        | none    | none  | none   | none   | none | none       | any
 cut off                 | it     | none | none        | none    | none  | any    | none   | none | any        | any
 cut off                 | others | none | none        | none    | none  | none   | none   | none | none       | none
 restart while cut off   | it     | down | down        | down    | down  | any    | down   | down | any        | any

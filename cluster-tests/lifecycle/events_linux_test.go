@@ -6,6 +6,7 @@ import (
 	"errors"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 )
@@ -78,6 +79,9 @@ func crashOne(d *deployment) {
 	d.end()
 }
 
+// silenceNoticedWithin is the time after which a POP sends no client into a cut link: 2 s until it pings, and 1.5 s for the answer.
+const silenceNoticedWithin = 3500 * time.Millisecond
+
 // restartCutOff restarts a POP while it reaches no other POP: first one without an app beside it,
 // then one with.
 func restartCutOff(d *deployment) {
@@ -88,6 +92,8 @@ func restartCutOff(d *deployment) {
 		}
 		d.begin("links fail", p)
 		d.network.Cut(d.t, []int{p.machine}, machines)
+		d.begin("just cut off", p)
+		harness.WaitUntil(d.t.Context(), time.Now().Add(silenceNoticedWithin))
 		d.begin("cut off", p)
 		waitUntilFailed(d, p)
 		d.watch()

@@ -1,6 +1,7 @@
 package lifecycle
 
 import (
+	"cmp"
 	"context"
 	"regexp"
 	"slices"
@@ -54,6 +55,9 @@ func (w *statusWatch) run(ctx context.Context, clients []*client) {
 	}
 }
 
+// siteOfTarget has the service whose clients a route sends to an app.
+var siteOfTarget = map[string]string{"static": "website"}
+
 var numbers = regexp.MustCompile(`[0-9]+`)
 
 // warnings returns the warnings of the POP without their numbers, or those of a peer if it does not answer.
@@ -104,7 +108,7 @@ func (w *statusWatch) checkBegin(c *client, texts []string, now time.Time) {
 func (w *statusWatch) checkEnd(texts []string, now time.Time) {
 	for _, text := range texts {
 		if service, rest, _ := strings.Cut(text, ":"); strings.Contains(rest, "clients failed") {
-			w.pending[text] = service
+			w.pending[text] = cmp.Or(siteOfTarget[service], service)
 		}
 	}
 	for text, service := range w.pending {

@@ -128,9 +128,11 @@ func TestCacheAsksOnceForACrowd(t *testing.T) {
 func TestCachePurgeLeavesNoOldPage(t *testing.T) {
 	harness.SkipUnlessEnabled(t, "servers")
 	const longestTrip = 200 * time.Millisecond
-	m, lines := harness.PlanMesh(t, 3, "EDGEPROXY_APP=web"), harness.NewLoopback(t, 1, false)
+	m, lines := harness.PlanMesh(t, 3), harness.NewLoopback(t, 1, false)
 	for _, p := range m.POPs {
 		lines.Place(p)
+		p.SetEnv("EDGEPROXY_PROXY_PROTOCOL", "off")
+		p.SetEnv("EDGEPROXY_APP", "web")
 	}
 	m.Start(t)
 	purger, far := m.POPs[0], m.POPs[2]
@@ -346,7 +348,7 @@ func TestCacheServesWhileTheAppIsDown(t *testing.T) {
 				t.Fatalf("%s after %s: %v", path, time.Since(start), err)
 			}
 		}
-		if warnings := fmt.Sprint(p.Status(t).Warnings); !strings.Contains(warnings, "clients-fail") {
+		if warnings := fmt.Sprint(p.Status(t).Warnings); !strings.Contains(warnings, "clients failed") {
 			return fmt.Errorf("status warns of %s", warnings)
 		}
 		return nil
