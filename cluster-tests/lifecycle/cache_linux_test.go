@@ -65,14 +65,7 @@ func purgeAtEach(d *deployment) {
 func purgeWhileCutOff(d *deployment) {
 	p := d.pops[1]
 	d.waitForAll(func(p *pop) error { return d.checkNews(p, "hit") })
-	var machines []int
-	for _, other := range d.others(p) {
-		machines = append(machines, other.machine)
-	}
-	d.begin("links fail", p)
-	d.network.Cut(d.t, []int{p.machine}, machines)
-	d.begin("cut off", p)
-	waitUntilFailed(d, p)
+	cutOff(d, p)
 	newsVersion.Add(1)
 	if code, _, errs := d.pops[0].Run(d.t, "cache", "purge", "website", "--wait", "3s"); code != 1 || !strings.Contains(errs, p.name) {
 		d.t.Errorf("the purge exits with %d and says %q, want 1 and the name %s", code, errs, p.name)

@@ -82,20 +82,25 @@ func crashOne(d *deployment) {
 // silenceNoticedWithin is the time after which a POP sends no client into a cut link: 2 s until it pings, and 1.5 s for the answer.
 const silenceNoticedWithin = 3500 * time.Millisecond
 
+// cutOff cuts all links of a POP, and waits until the others count it as failed.
+func cutOff(d *deployment, p *pop) {
+	var machines []int
+	for _, other := range d.others(p) {
+		machines = append(machines, other.machine)
+	}
+	d.begin("links fail", p)
+	d.network.Cut(d.t, []int{p.machine}, machines)
+	d.begin("just cut off", p)
+	harness.WaitUntil(d.t.Context(), time.Now().Add(silenceNoticedWithin))
+	d.begin("cut off", p)
+	waitUntilFailed(d, p)
+}
+
 // restartCutOff restarts a POP while it reaches no other POP: first one without an app beside it,
 // then one with.
 func restartCutOff(d *deployment) {
 	for _, p := range d.pops[:2] {
-		var machines []int
-		for _, other := range d.others(p) {
-			machines = append(machines, other.machine)
-		}
-		d.begin("links fail", p)
-		d.network.Cut(d.t, []int{p.machine}, machines)
-		d.begin("just cut off", p)
-		harness.WaitUntil(d.t.Context(), time.Now().Add(silenceNoticedWithin))
-		d.begin("cut off", p)
-		waitUntilFailed(d, p)
+		cutOff(d, p)
 		d.watch()
 
 		d.begin("restart while cut off", p)
