@@ -114,14 +114,11 @@ func (s *state) outcome(site *mesh.Service, d routes.Decision) outcome {
 			target.SendTo, target.Fallback = nil, ""
 		}
 	}
-	inMaintenance := site
-	if !site.Maintenance {
-		inMaintenance = &target
-	}
+	inMaintenance := s.inMaintenance(site, &target)
 	switch {
 	case s.denials.Of(ruleApp) != nil || d.To != "" && s.denials.Of(d.To) != nil:
 		o.failure, o.remedy = "no rule allows any, so all clients are refused now", "add exceptions with: edgeproxy client allow"
-	case inMaintenance.Maintenance:
+	case inMaintenance != nil:
 		o.failure = subject(inMaintenance.App) + " is in maintenance"
 		if inMaintenance.MaintenanceExcept != nil {
 			o.failure += " except for " + strings.Join(inMaintenance.MaintenanceExcept, ", ")
@@ -133,6 +130,21 @@ func (s *state) outcome(site *mesh.Service, d routes.Decision) outcome {
 		s.findBackend(&target, &o)
 	}
 	return o
+}
+
+// inMaintenance returns the first service in maintenance among a site, its route's target and the apps of that one's
+// --to, or nil. Only a site with HTTP follows the last ones.
+func (s *state) inMaintenance(site, target *mesh.Service) *mesh.Service {
+	all := []*mesh.Service{site, target}
+	for _, share := range target.SendTo {
+		if share.Parts > 0 && site.HTTP != "" {
+			all = append(all, new(s.Service(share.App)))
+		}
+	}
+	if i := slices.IndexFunc(all, func(service *mesh.Service) bool { return service.Maintenance }); i >= 0 {
+		return all[i]
+	}
+	return nil
 }
 
 // findBackend sets the failure of an outcome unless a backend can take the clients of a service.
