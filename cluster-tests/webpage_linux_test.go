@@ -139,7 +139,7 @@ func TestWebPageWithToken(t *testing.T) {
 	says("The history needs an admin token")
 }
 
-// TestWebPageOfServices: the page shows services, traffic, the history and the map, and unfolds a broken app.
+// TestWebPageOfServices: the page shows services, traffic, the history and the map, and unfolds the apps with a problem.
 func TestWebPageOfServices(t *testing.T) {
 	harness.SkipUnlessEnabled(t, "servers")
 	t.Parallel()
@@ -156,7 +156,7 @@ func TestWebPageOfServices(t *testing.T) {
 		`byID('services').innerText`: "web\tlocalhost\t" + listen + ": 1 problem\tTLS\tself-signed", // only one POP of a machine gets the address
 		`byID('history').innerText`:  "backends <i>-1 added",
 		`byID('map').querySelectorAll('circle').length + ' dots, ' + /\d ms/.test(byID('map').textContent)`: "2 dots, true",
-		`[...entries].filter(([, e]) => e.open).map(([app]) => app) + ' is open'`:                           "dead is open",
+		`[...entries].filter(([, e]) => e.open).map(([app]) => app) + ' is open'`:                           "dead,web is open",
 		`/^[1-9].* B$/.test(entries.get('web').querySelector('[data-name="Bytes out"]').textContent)`:       "true",
 		`new Set([...document.querySelectorAll('[data-name=Failed]')].map(e => e.offsetLeft)).size + ' x'`:  "1 x",
 	} {
@@ -167,7 +167,7 @@ func TestWebPageOfServices(t *testing.T) {
 			return nil
 		})
 	}
-	if got := page.Eval(`document.querySelectorAll('details[open]').length + ' ' + document.querySelectorAll('i').length`); got != "1 0" {
+	if got := page.Eval(`document.querySelectorAll('details[open]').length + ' ' + document.querySelectorAll('i').length`); got != "2 0" {
 		t.Errorf("unfolded apps, and names that became HTML: %s", got)
 	}
 }
