@@ -15,6 +15,22 @@ import (
 	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 )
 
+func TestBanOutlivesAnUpgrade(t *testing.T) {
+	t.Parallel()
+	p := harness.NewPOP(t, "EDGEPROXY_APP=web")
+	p.Start(t)
+	p.MustRun(t, "service", "add", "web", "--http", "--mode", "tcp")
+	p.MustRun(t, "route", "set", "web", "/", "--status", "200", "--rate-limit", "1/1h", "--ban", "2h")
+	for _, status := range []string{"200", "429"} {
+		newVisitor(t, p.Listen, false).expect(t, "http://localhost/", "", status)
+	}
+	p.Upgrade(t)
+	if err := p.AdoptNewProcess(t); err != nil {
+		t.Fatal(err)
+	}
+	newVisitor(t, p.Listen, false).expect(t, "http://localhost/", "", "429")
+}
+
 // TestRateLimitOverThreePOPs: POPs that are 100 ms apart count together, which three nginx do not.
 func TestRateLimitOverThreePOPs(t *testing.T) {
 	harness.SkipUnlessEnabled(t, "netns")

@@ -92,22 +92,6 @@ func TestBanReachesEveryPOPAndIsLifted(t *testing.T) {
 	}
 }
 
-func TestBanOutlivesAnUpgrade(t *testing.T) {
-	t.Parallel()
-	p := harness.NewPOP(t, "EDGEPROXY_APP=web")
-	p.Start(t)
-	p.MustRun(t, "service", "add", "web", "--http", "--mode", "tcp")
-	p.MustRun(t, "route", "set", "web", "/", "--status", "200", "--rate-limit", "1/1h", "--ban", "2h")
-	for _, status := range []string{"200", "429"} {
-		newVisitor(t, p.Listen, false).expect(t, "http://localhost/", "", status)
-	}
-	p.Upgrade(t)
-	if err := p.AdoptNewProcess(t); err != nil {
-		t.Fatal(err)
-	}
-	newVisitor(t, p.Listen, false).expect(t, "http://localhost/", "", "429")
-}
-
 func TestLimitsForVisitorsSpareOwnPrograms(t *testing.T) {
 	t.Parallel()
 	harness.EachRelay(t, func(t *testing.T, relay string) {
