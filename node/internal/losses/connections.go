@@ -57,12 +57,13 @@ func (e *Ender) End(ctx context.Context) (again bool) {
 			return lost.Has(c.App, c.Backend, c.Server)
 		}
 		s, ok := snap.BackendService(c.App)
-		return ok && (s.EndConnections.Drained || e.router.Primary(c.App) != "") // the backend was removed
+		endsRemoved := ok && (s.EndConnections.Drained || e.router.Primary(c.App) != "")
+		return endsRemoved && e.router.Snapshot() == snap // otherwise the backend or the policy may be new
 	})
 	if len(ended) > 0 {
 		e.log.Info().Int("connections", len(ended)).Msg("connections ended: their backends are down or drained, or have moved")
 	}
-	return err != nil || now.Sub(e.changedAt) < connectingTime
+	return err != nil || now.Sub(e.changedAt) < connectingTime || e.router.Snapshot() != snap
 }
 
 // findLost returns the connections that must end. It has a key for each backend of a service that ends

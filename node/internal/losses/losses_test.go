@@ -276,9 +276,48 @@ func TestEndConnections(t *testing.T) {
 		router.Update(&mesh.Snapshot{Backends: backends(1), Services: []mesh.Service{{App: "shop", EndConnections: setting}}}, time.Now())
 		router.Judge([]route.HealthStatus{{Backend: "b1", Down: true}}, time.Now())
 		open := server{"b0", "b1", "b2", "b3", "b4", "removed"}
-		again := losses.NewEnder(router, &open, new(draining.Processes), zerolog.Nop()).End(t.Context())
+		again := newEnder(router, &open).End(t.Context())
 		if got := strings.Join(open, " "); got != want || again != (setting != mesh.EndConnections{}) {
 			t.Errorf("%v: open are %s, again %v; want %s", setting, got, again, want)
 		}
 	}
+}
+
+// slowServer is a server during whose End the rows change.
+type slowServer struct {
+	server
+	meanwhile func()
+}
+
+func (s *slowServer) End(ctx context.Context, why proxy.EndReason, matches func(*proxy.Connection) bool) ([]proxy.Connection, error) {
+	s.meanwhile()
+	return s.server.End(ctx, why, matches)
+}
+
+func TestChangeDuringEndEndsNoOtherConnections(t *testing.T) {
+	other := mesh.Service{App: "db", Checks: mesh.ChecksPrimary}
+	primary := backends(0)[:1]
+	primary[0].Checks = mesh.ChecksPrimary
+	ending := []mesh.Service{{App: "shop", EndConnections: mesh.EndConnections{Drained: true}}}
+	for name, test := range map[string]struct{ before, after mesh.Snapshot }{
+		"the service gets --checks primary": {
+			mesh.Snapshot{Backends: backends(0)[:1], Services: []mesh.Service{other, {App: "shop"}}},
+			mesh.Snapshot{Backends: primary, Services: []mesh.Service{other, {App: "shop", Checks: mesh.ChecksPrimary}}},
+		},
+		"a backend is added": {mesh.Snapshot{Services: ending}, mesh.Snapshot{Backends: backends(0), Services: ending}},
+	} {
+		router := route.NewRouter(route.NewAffinity(0, 0))
+		router.Update(&test.before, time.Now())
+		open := slowServer{server{"b0"}, func() {
+			router.Update(&test.after, time.Now())
+			router.Judge([]route.HealthStatus{{Backend: "b0"}}, time.Now())
+		}}
+		if again := newEnder(router, &open).End(t.Context()); len(open.server) == 0 || !again {
+			t.Errorf("%s: open are %q, again %v; want b0, true", name, open.server, again)
+		}
+	}
+}
+
+func newEnder(router *route.Router, s losses.Server) *losses.Ender {
+	return losses.NewEnder(router, s, new(draining.Processes), zerolog.Nop())
 }
