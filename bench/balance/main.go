@@ -6,7 +6,7 @@
 //	go run ./bench/balance --seeds 1 --only 'S=1'
 //
 // The exit code is 1 if a target is missed. The scenarios and their results are
-// in docs/performance.md.
+// in docs/internals/decisions/0004-balancing.md.
 package main
 
 import (

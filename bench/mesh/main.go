@@ -6,7 +6,7 @@
 //	go run ./bench/mesh --only 100 --seed 2
 //
 // Membership is scripted. The same seed gives the same run. The exit code is 1
-// if a target is missed. The results are in docs/performance.md.
+// if a target is missed. The results are in docs/internals/decisions/0006-overlay.md.
 package main
 
 import (
