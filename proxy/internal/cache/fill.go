@@ -7,10 +7,11 @@ import (
 	"time"
 )
 
-// flight is what requests have in common that can wait for each other.
+// flight identifies the answer that a request fetches. Requests with the same flight can share one fetch: the
+// first asks the app, and the others wait for it.
 type flight struct {
 	key  Key
-	form string // by the Vary that is known so far
+	form string // the request's values of the headers in the URL's last known Vary; "" before its first answer
 }
 
 // Fill is a request to the app whose answer may be kept. It is safe for concurrent use.

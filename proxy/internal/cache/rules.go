@@ -17,7 +17,8 @@ const (
 	defaultGrace = time.Hour // for which an expired answer replaces a failure, if it has no stale-if-error
 )
 
-// Reason says why an answer is not kept. Clients see it in the header Cache-Status.
+// Reason explains why the cache does not keep an answer. The empty Reason means that it does. The text is sent to
+// clients in the header Cache-Status.
 type Reason string
 
 const (
@@ -32,22 +33,23 @@ const (
 	Purged      Reason = "a purge came while it was fetched"
 )
 
-// Answer is what decides whether an answer may be shared.
+// Answer holds the parts of a response from which Judge decides whether the cache may keep it.
 type Answer struct {
 	Status   int
 	Header   http.Header // as the app sent it
-	ByRoutes http.Header // the headers that routes set in it
-	Personal bool        // the request has a cookie or a login, and an app has answered, not a directory
+	ByRoutes http.Header // the headers that the site's routes set in the response
+	Personal bool        // the request had Cookie or Authorization, and the backend is not a directory
 }
 
-// Policy says how an answer may be used.
+// Policy holds the rules of a kept answer: how long it may be served, to which requests, and which purges drop it.
+// Judge derives it from the headers.
 type Policy struct {
-	lifetime   time.Duration
-	background time.Duration // after the lifetime, while the app is asked again
-	grace      time.Duration // after the lifetime, in place of a failure
-	age        time.Duration // when it arrived
-	vary       []string
-	tags       []string
+	lifetime   time.Duration // how long it is fresh: s-maxage or max-age
+	background time.Duration // how much longer it is served while it is fetched again: stale-while-revalidate
+	grace      time.Duration // how much longer it is served if the app fails: stale-if-error or defaultGrace
+	age        time.Duration // its header Age, which counts against the lifetime
+	vary       []string      // names of the request headers that select it
+	tags       []string      // from TagHeaders
 }
 
 // TagHeaders name the tags of an answer. They are not for clients.

@@ -78,13 +78,13 @@ func (s *Store) Size() int64 {
 	return s.used
 }
 
-// Request is what a look-up needs of a request.
+// Request holds the parts of a client's request that Lookup needs.
 type Request struct {
 	Key       Key
-	Header    http.Header // as the app gets it
-	Since     time.Time   // when it came; an entry that was kept later is new enough, however slow the app is
-	Partial   bool        // its answer cannot be kept, so no other request waits for it
-	Impatient bool        // it waits for no other request
+	Header    http.Header // as it is sent to the app; compared by Vary
+	Since     time.Time   // its arrival; an entry that was stored after it is a hit even if it has expired
+	Partial   bool        // its answer will not be kept, as for HEAD or a range, so other requests must not wait for it
+	Impatient bool        // it has waited long enough for another request's fetch, and now asks the app itself
 }
 
 // Found is the result of a look-up. If neither Wait nor Fill is set, Entry is a hit.
