@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -24,10 +25,12 @@ type guide struct {
 	prepare func(s *guideStage) // does what the page expects of its reader, before its first command
 	check   func(s *guideStage) // shows what the commands of the page do not, after the last one
 	image   string              // of the machines; "": machineImage
+	section string              // the only one whose commands are run; "": all
 }
 
 // guides are the pages in docs that are not in docs/guides, or need more than the zero value.
 var guides = map[string]guide{
+	"../README.md":                   {fresh: true, section: "A web site on three machines", prepare: (*guideStage).installPackages},
 	"guides/first-mesh.md":           {fresh: true},
 	"guides/install.md":              {fresh: true},
 	"guides/deploy.md":               {prepare: (*guideStage).startNextVersion},
@@ -60,7 +63,7 @@ func TestGuides(t *testing.T) {
 			if g.prepare != nil {
 				g.prepare(s)
 			}
-			s.run(readSteps(t, page, ""))
+			s.run(readSteps(t, page, g.section))
 			if g.check != nil {
 				g.check(s)
 			}
@@ -70,8 +73,8 @@ func TestGuides(t *testing.T) {
 
 // TestGuidesHaveCommands: each guide has commands, and TestGuides can read them.
 func TestGuidesHaveCommands(t *testing.T) {
-	for page := range allGuides(t) {
-		readSteps(t, page, "")
+	for page, g := range allGuides(t) {
+		readSteps(t, page, g.section)
 	}
 }
 
@@ -177,6 +180,12 @@ echo '%s' >/etc/ssl/acme.pem
 echo '%s' >/etc/ssl/certs/ca-certificates.crt
 echo '%s example.com www.example.com shop.example.com' >>/etc/hosts
 setsid /root/mock-backend -id web-$(hostname) -region x -addr 127.0.0.1 -port 3000 >/dev/null 2>&1 &`
+
+// installPackages installs the package on each machine, as guides/first-mesh.md does.
+func (s *guideStage) installPackages() {
+	steps := readSteps(s.t, "guides/first-mesh.md", "Start")
+	s.run(slices.DeleteFunc(steps, func(step guideStep) bool { return !strings.Contains(step.command, "dpkg -i") }))
+}
 
 // startMock starts one more app at a port of 127.0.0.1.
 func (s *guideStage) startMock(machine string, port int) {
