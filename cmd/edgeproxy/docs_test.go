@@ -22,8 +22,11 @@ var foreignNames = strings.Fields(`--only --scale accept_ra add_header auth_basi
 	proxy_hide_header proxy_read_timeout remote_ip request_body response_header_timeout sched_yield temp_store tls_config use_backend
 	--volume file_server proxy_params real_ip_header set_real_ip_from try_files`)
 
+// generatedPages are the pages of docs/reference that tests write from the code, wholly or for the most part.
+var generatedPages = []string{"commands.md", "metrics.md", "settings.md", "tables.md"}
+
 // TestDocs checks that the links of all pages lead somewhere, and that the commands, flags, variables,
-// settings and metrics in them exist.
+// settings and metrics in them exist. It also limits the words of the guides and of the reference.
 func TestDocs(t *testing.T) {
 	m := readManual(t)
 	for name, p := range m.pages {
@@ -45,6 +48,9 @@ func TestDocs(t *testing.T) {
 	}
 	if words := m.wordsIn("docs/guides/"); words >= 14000 {
 		t.Errorf("the guides have %d words; move details to docs/reference to stay below 14,000", words)
+	}
+	if words := m.wordsIn("docs/reference/", generatedPages...); words > 24600 {
+		t.Errorf("the reference has %d words without its generated pages; to stay within 24,600, say each fact once, and move rare cases to docs/internals", words)
 	}
 	t.Run("mistakes are found", m.findsMistakes)
 }
@@ -180,9 +186,9 @@ func firstGroups(re *regexp.Regexp, text string) (groups []string) {
 	return groups
 }
 
-func (m *manual) wordsIn(dir string) (words int) {
+func (m *manual) wordsIn(dir string, except ...string) (words int) {
 	for name, p := range m.pages {
-		if strings.HasPrefix(name, dir) {
+		if file, ok := strings.CutPrefix(name, dir); ok && !slices.Contains(except, file) {
 			words += len(strings.Fields(p.text))
 		}
 	}
