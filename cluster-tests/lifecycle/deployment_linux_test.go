@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -50,6 +51,9 @@ type deployment struct {
 	publicAddrs atomic.Pointer[[]netip.Addr] // what DNS answers to the authority
 	fileCA      *harness.CA
 	fileCert    harness.IssuedCert // in the directories of the POPs, and at the apps
+
+	failedMu sync.Mutex
+	failed   []string // see fail
 }
 
 // deploy starts a mesh of three, and starts the clients when all services work at all POPs.
@@ -58,8 +62,14 @@ func deploy(t *testing.T) *deployment {
 	if err != nil {
 		t.Fatal(err)
 	}
+	d := &deployment{t: t, timeline: &timeline{table: table}, fileCA: harness.NewCA(t)}
+	t.Cleanup(func() { // the first one runs last
+		for _, text := range d.failed {
+			t.Log(text)
+		}
+	})
 	m, network := harness.PlanNetMesh(t, len(popNames), "EDGEPROXY_LOG_LEVEL=info", "EDGEPROXY_DRAIN_SECS=2", "EDGEPROXY_HTTP_ADDR=:80")
-	d := &deployment{t: t, network: network, timeline: &timeline{table: table}, fileCA: harness.NewCA(t)}
+	d.network = network
 	d.fileCert = d.fileCA.Issue(t, filesName, passthroughName, httpTunnelName, websiteName)
 	d.startAuthority()
 	for i, p := range m.POPs {

@@ -99,7 +99,7 @@ func (w *statusWatch) checkBegin(c *client, texts []string, now time.Time) {
 	}
 	w.judged[c] = began
 	if !slices.ContainsFunc(w.warned[name], func(at time.Time) bool { return at.After(since) && at.Sub(since) <= warnWithin }) {
-		w.d.t.Errorf("NO WARNING: %s: clients of %s at %s fail since %s", w.d.timeline.current().title, name, w.pop.name, since.Format(time.TimeOnly))
+		w.d.fail("NO WARNING: %s: clients of %s at %s fail since %s", w.d.timeline.current().title, name, w.pop.name, since.Format(time.TimeOnly))
 	}
 }
 
@@ -115,7 +115,7 @@ func (w *statusWatch) checkEnd(texts []string, now time.Time) {
 		if !slices.Contains(texts, text) {
 			delete(w.pending, text)
 		} else if now.Sub(w.d.timeline.lastTroubleOf(service)) > endWithin {
-			w.d.t.Errorf("STALE WARNING: %s: at %s: %s", w.d.timeline.current().title, w.pop.name, text)
+			w.d.fail("STALE WARNING: %s: at %s: %s", w.d.timeline.current().title, w.pop.name, text)
 			delete(w.pending, text)
 		}
 	}

@@ -77,12 +77,21 @@ func (d *deployment) report() {
 		if f.allowed {
 			allowed[fmt.Sprintf("%s at %s", f.first.symptom, f.first.pop)] += f.count
 		} else {
-			d.t.Error("NOT ALLOWED:", f)
+			d.fail("NOT ALLOWED: %v", f)
 		}
 	}
 	if len(allowed) > 0 {
 		d.t.Log("  allowed:", allowed)
 	}
+}
+
+// fail fails the test, and lets it go on. The text is logged again at the end, after the long logs of the POPs.
+func (d *deployment) fail(format string, args ...any) {
+	d.t.Helper()
+	d.t.Errorf(format, args...)
+	d.failedMu.Lock()
+	defer d.failedMu.Unlock()
+	d.failed = append(d.failed, fmt.Sprintf(format, args...))
 }
 
 // reconnectClients makes all clients close the connections that they keep open, and open new ones.
