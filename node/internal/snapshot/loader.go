@@ -105,7 +105,16 @@ func (l *Loader) Refresh(ctx context.Context) error {
 func (l *Loader) refreshIfChanged(ctx context.Context) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.refreshLocked(ctx, l.signalled.Swap(false) || l.failure != nil)
+	return l.refreshIfChangedLocked(ctx)
+}
+
+func (l *Loader) refreshIfChangedLocked(ctx context.Context) error {
+	signalled := l.signalled.Swap(false)
+	err := l.refreshLocked(ctx, signalled || l.failure != nil)
+	if err != nil && signalled {
+		l.signalled.Store(true)
+	}
+	return err
 }
 
 // CatchUp is Refresh for callers that have just written. Concurrent callers share one read
@@ -118,16 +127,19 @@ func (l *Loader) CatchUp(ctx context.Context) error {
 	if l.servedRequests >= ticket {
 		return nil
 	}
-	return l.refreshLocked(ctx, true)
+	return l.refreshIfChangedLocked(ctx) // Run may have read the write already
 }
 
 func (l *Loader) refreshLocked(ctx context.Context, always bool) error {
 	requests := l.requests.Load()
 	img, snap, err := l.readLocked(ctx, always)
-	if err != nil || snap == nil {
+	if err != nil {
 		return err
 	}
-	l.reads, l.servedRequests = l.reads+1, requests
+	if l.servedRequests = requests; snap == nil {
+		return nil
+	}
+	l.reads++
 	snap = l.publish(Update{Snapshot: snap, Orphans: l.last.orphaned, PopKeys: img.PopKeys, WGPops: img.WGPops, WGPeers: img.WGPeers, Purges: img.Purges})
 	l.logNewProblemsLocked(hostnames.InvalidRows(snap))
 	return nil
