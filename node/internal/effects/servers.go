@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/node/internal/snapshot"
 )
 
 // server is the program behind a backend. It stays the same if the backend gets another ID or app.
@@ -51,8 +52,9 @@ func (c *comparison) compareServers() {
 
 // arrivals returns the backends that the change adds to an app.
 func (c *comparison) arrivals() (all []*mesh.Backend) {
+	before := snapshot.Cursor{Snapshot: c.Before}
 	for b := range c.After.All() {
-		old, existed := c.Before.Backend(b.ID)
+		old, existed := before.Backend(b.ID)
 		if !b.Deleted && !c.isAgents(b) && (!existed || old.Deleted || old.App != b.App || serverOf(old) != serverOf(b)) {
 			all = append(all, b)
 		}

@@ -10,6 +10,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/health"
 	"github.com/edgeproxy/edgeproxy/health/checker"
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/node/internal/snapshot"
 )
 
 // checkerTimeout is the maximum age of a POP's last report for that POP to get backends to check.
@@ -44,9 +45,10 @@ func (m *Monitor) assignChecks(now time.Time) {
 	m.assignedFrom, m.checkers, m.withPolicy = snap, pops, nil
 	assignment := health.NewDuty(pops)
 	var targets []checker.Target
+	former := snapshot.Cursor{Snapshot: before}
 	for i := range snap.Backends {
 		b := &snap.Backends[i]
-		if hasMoved(b, before) {
+		if old, ok := former.Backend(b.ID); ok && isElsewhere(b, old) {
 			m.router.Readmit(b.ID) // the failed connects were to another server
 			if b.Checks != "" {
 				m.movedAt[b.ID] = now
