@@ -24,7 +24,9 @@ func (m *Replicator) runApplier(ctx context.Context) {
 		m.gather(ctx, &pace)
 		m.Applying.Begin()
 		streams, waiting := m.applier.take()
+		began := time.Now()
 		m.applyInboxes(ctx, streams)
+		pace.stored(time.Since(began), len(m.applier.wakeup) > 0)
 		m.applier.span.End(time.Now())
 		m.Applying.End()
 		if ctx.Err() != nil {

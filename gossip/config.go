@@ -99,7 +99,8 @@ type Config struct {
 
 	// Gather is the longest time for which received changes wait for further ones, while they keep coming.
 	// Those of several peers are then stored together, and Store.Apply and Applied get "" as the peer. It
-	// should be less than Grace. Default: nothing waits, and each peer's changes are stored alone.
+	// should be less than Grace. Above FanoutLimit they wait at each hop. Default: nothing waits, and
+	// each peer's changes are stored alone.
 	Gather time.Duration
 
 	Flush       time.Duration // minimum time between two writes of new records to a peer; 10 ms

@@ -12,10 +12,24 @@ const (
 	gatherBurst        = 8  // transactions that do not wait, after a quiet time
 	maxGatheredRecords = 32 // of one peer; more are stored at once
 	expectedHops       = 3  // of a change above the fanout limit; they share Config.Gather
+	storeShare         = 20 // unless storing would take more than one part in so many of the time
+
+	// In multiples of Config.Gather:
+	burstEndsAfter = 3  // without gathering
+	maxPullDelay   = 20 // in a burst
 )
 
 // pacer is a token bucket for the applier's transactions. The zero value is a full bucket.
-type pacer struct{ fullAt time.Time }
+type pacer struct {
+	fullAt  time.Time
+	storing time.Duration // moving average of the time that a batch takes
+	behind  bool          // changes came while the last batch was being stored
+}
+
+// stored is called after each batch.
+func (p *pacer) stored(took time.Duration, behind bool) {
+	p.storing, p.behind = (3*p.storing+took)/4, behind
+}
 
 // take takes a token, of which there is a new one after each interval. It returns how long to wait for it.
 func (p *pacer) take(now time.Time, interval time.Duration) time.Duration {
@@ -30,21 +44,34 @@ func (m *Replicator) gather(ctx context.Context, pace *pacer) {
 	interval := m.cfg.Gather
 	m.mu.Lock()
 	if m.topology.aboveFanout {
-		interval /= expectedHops
+		interval = min(max(interval/expectedHops, storeShare*pace.storing), interval)
 	}
 	m.mu.Unlock()
 	wait, arrivals := pace.take(time.Now(), interval), m.applier.arrivals.Load()
+	if wait > 0 || pace.behind {
+		m.applier.burstEnd.Store(new(time.Now().Add(burstEndsAfter*m.cfg.Gather + m.Lag())))
+	}
 	if wait <= 0 {
 		return
 	}
 	select {
 	case <-time.After(wait):
 		if wait >= m.cfg.Gather/2 && m.applier.arrivals.Load() == arrivals {
-			*pace = pacer{}
+			pace.fullAt = time.Time{}
 		}
 	case <-m.applier.urgent:
 	case <-ctx.Done():
 	}
+}
+
+// pullAtLocked returns the time of the scheduled pull. Above the fanout limit, the changes of a burst wait at
+// each hop, so announcements overtake them. Pulls would then add to the load and cause further pulls.
+func (s *stream) pullAtLocked() time.Time {
+	at, burstEnd := s.pulls.nextAt, s.m.applier.burstEnd.Load()
+	if s.link.role != roleNeighbour || s.pulls.gap || burstEnd == nil || !s.m.isSynced() {
+		return at
+	}
+	return at.Add(min(max(burstEnd.Sub(at), 0), maxPullDelay*s.m.cfg.Gather))
 }
 
 // applyInboxes stores the inboxes of these streams in their order. Those with a few new changes share a

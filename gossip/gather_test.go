@@ -122,3 +122,25 @@ func TestFailedSharedTransactionLosesNothing(t *testing.T) {
 		l.within(5*time.Second, "equal", l.equal())
 	})
 }
+
+func TestBurstAboveTheFanoutLimitCausesNoPulls(t *testing.T) {
+	t.Parallel()
+	runEightPOPs(t, nil, func(t *testing.T, l *lab) {
+		pulls := func() (n uint64) {
+			for _, p := range l.pops {
+				n += p.mesh.Stats().Pulls
+			}
+			return n
+		}
+		for _, p := range l.pops {
+			p.store.set(func() { p.store.slow = 100 * time.Millisecond })
+		}
+		l.writeInTurn(100)
+		before := pulls()
+		l.writeInTurn(500)
+		if got := pulls() - before; got > 0 {
+			t.Errorf("changes that were on their way were pulled %d times", got)
+		}
+		l.within(2*time.Second, "equal", l.equal())
+	})
+}

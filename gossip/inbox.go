@@ -4,6 +4,7 @@ import (
 	"context"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/edgeproxy/edgeproxy/crdt"
 	"github.com/edgeproxy/edgeproxy/internal/progress"
@@ -84,7 +85,8 @@ type applier struct {
 	span   progress.Span          // time that the current batch takes
 	err    atomic.Pointer[string] // of the last delta that the store did not take; nil if it took it
 
-	arrivals atomic.Uint64 // calls of enqueue that added items
+	arrivals atomic.Uint64             // calls of enqueue that added items
+	burstEnd atomic.Pointer[time.Time] // of the last burst of changes, unless it goes on; nil before the first
 
 	mu      sync.Mutex
 	queue   []*stream       // whose inboxes have items

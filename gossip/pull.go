@@ -122,8 +122,8 @@ func (s *stream) appendPullIfDue(b []byte, now time.Time, nextWrite *earliestTim
 		s.schedulePullIfBehindLocked(m.cfg.Grace)
 		return b
 	}
-	if now.Before(s.pulls.nextAt) {
-		nextWrite.add(s.pulls.nextAt)
+	if at := s.pullAtLocked(); now.Before(at) {
+		nextWrite.add(at)
 		return b
 	}
 	if m.pulledElsewhereLocked(s, now) || m.needsSnapshotLocked(s.peer) {

@@ -187,3 +187,12 @@ func (m *Replicator) KeyringChanged() {
 func (m *Replicator) Synced() <-chan struct{} { return m.synced }
 
 func (m *Replicator) markSynced() { m.syncedOnce.Do(func() { close(m.synced) }) }
+
+func (m *Replicator) isSynced() bool {
+	select {
+	case <-m.synced:
+		return true
+	default:
+		return false
+	}
+}
