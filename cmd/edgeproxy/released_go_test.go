@@ -30,6 +30,7 @@ var private = []string{"bench", "cluster-tests", "cmd", "internal"}
 //	api func Dial(string, string) (*api.Client, error)
 //	api type Backend struct
 //	api.Backend field Weight int64
+//	api.Backend is comparable
 //	api.Client method Status(context.Context) (api.Status, error)
 func goSurface(t *testing.T) surface { return exported(compiled(t)) }
 
@@ -141,6 +142,9 @@ func declaration(path string, o types.Object) []string {
 func members(of string, t types.Type) (lines []string) {
 	if s, ok := t.Underlying().(*types.Struct); ok {
 		lines = fields(of, s)
+		if types.Comparable(t) && isValue(t, s) {
+			lines = append(lines, of+" is comparable") // a new slice, map or function breaks == and keys of maps
+		}
 	}
 	byValue := types.NewMethodSet(t)
 	all := byValue
@@ -160,6 +164,13 @@ func members(of string, t types.Type) (lines []string) {
 		}
 	}
 	return lines
+}
+
+// isValue reports whether programs copy and compare a struct. They do not if it has unexported fields,
+// and methods only on its pointer.
+func isValue(t types.Type, s *types.Struct) bool {
+	hasHidden := slices.ContainsFunc(slices.Collect(s.Fields()), func(f *types.Var) bool { return !f.Exported() })
+	return !hasHidden || types.NewMethodSet(t).Len() > 0 || types.NewMethodSet(types.NewPointer(t)).Len() == 0
 }
 
 // resultMembers returns the members of results whose type has no exported name.
@@ -188,7 +199,7 @@ func fields(of string, s *types.Struct) (lines []string) {
 }
 
 // kind is what a type is made of. A new method in an interface breaks the types
-// that implement it, a new field in a struct breaks nobody.
+// that implement it, a new field in a struct does not.
 func kind(t types.Type) string {
 	switch u := t.Underlying().(type) {
 	case *types.Struct:
@@ -260,6 +271,22 @@ func TestRenamedType(t *testing.T) {
 	}
 	if gone, _ := exported(checked(t, renamed)).differences(released); !slices.Contains(gone, "p type Mesh struct") {
 		t.Errorf("without an alias only %q are gone", gone)
+	}
+}
+
+// TestTypeNoLongerComparable: a new field is a break if it ends ==, also if it is unexported or nested.
+func TestTypeNoLongerComparable(t *testing.T) {
+	const source = "type Info struct{ Load Load }\ntype Load struct{ N int; %[1]s }\ntype Server struct{ n int; %[1]s }\nfunc (*Server) Run() {}"
+	released := exported(checked(t, fmt.Sprintf(source, ""))).lines
+	for field, want := range map[string]string{
+		"Name string":    "",
+		"Addrs []string": "p.Info is comparable; p.Load is comparable",
+		"hook func()":    "p.Info is comparable; p.Load is comparable",
+	} {
+		gone, _ := exported(checked(t, fmt.Sprintf(source, field))).differences(released)
+		if got := strings.Join(gone, "; "); got != want {
+			t.Errorf("with %s, gone is %q, want %q", field, got, want)
+		}
 	}
 }
 
