@@ -1,0 +1,25 @@
+#cloud-config
+# A Debian or Ubuntu machine that joins a mesh at its first boot: docs/reference/cloud.md.
+# Replace the key, the region, the name, the two addresses and the URL of the package.
+#
+# NOT TRIED with cloud-init or in a cloud. The files and the service work on plain Debian.
+write_files:
+  - path: /etc/edgeproxy/cluster.key
+    permissions: "0640"
+    content: "PASTE THE SECRET"
+  - path: /etc/edgeproxy/edgeproxy.yaml
+    permissions: "0640"
+    content: |
+      region: us
+      node_id: us-1
+      advertise_addr: 198.51.100.7
+      cluster_key: "@/etc/edgeproxy/cluster.key"
+      join: 203.0.113.10:7946
+      listen_addr: "off"
+      api_token: "@/etc/edgeproxy/api.token"
+runcmd:
+  - curl -fsSLo /tmp/edgeproxy.deb https://packages.example.com/edgeproxy_0.4.0_amd64.deb
+  - dpkg -i /tmp/edgeproxy.deb
+  - (umask 027; edgeproxy keygen >/etc/edgeproxy/api.token)
+  - chgrp -R edgeproxy /etc/edgeproxy
+  - systemctl enable --now edgeproxy

@@ -1,0 +1,5 @@
+# Copy dist/edgeproxy-linux-amd64 into this directory first. deploy/package/package.sh builds it.
+FROM debian:bookworm-slim
+COPY edgeproxy-linux-amd64 /usr/bin/edgeproxy
+COPY start.sh /start.sh
+CMD ["sh", "/start.sh"]

@@ -1,0 +1,10 @@
+#!/bin/sh
+# Starts a POP in a region such as eu-fra, at the machine's address in Fly's private network.
+case $FLY_REGION in
+ams | arn | cdg | fra | lhr) region=eu ;;
+gru) region=sa ;;
+bom | nrt | sin | syd) region=ap ;;
+jnb) region=af ;;
+*) region=us ;;
+esac
+exec edgeproxy serve --region "$region-$FLY_REGION" --node "$FLY_MACHINE_ID" --advertise-addr "$FLY_PRIVATE_IP"
