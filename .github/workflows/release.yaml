@@ -1,4 +1,4 @@
-# Publishes a release when a tag such as v1.2.3 is pushed. A tag such as v1.2.3-rc.1 makes a pre-release.
+# Publishes a release when a tag such as v0.4.0 is pushed. A tag such as v0.4.0-rc.1 makes a pre-release.
 #
 # NOT TRIED: this workflow has never run on GitHub. Watch its first run.
 # It runs no tests: run .ci/run --all before you tag.
@@ -19,10 +19,9 @@ jobs:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
-      - uses: actions/setup-go@v5
-        with:
-          go-version-file: go.mod
-          cache: false
+      - uses: ./.github/actions/setup-go
+      - name: Look for known vulnerabilities
+        run: go run golang.org/x/vuln/cmd/govulncheck@latest ./...
       - name: Install the C compiler for arm64
         run: |
           sudo apt-get update
