@@ -2,8 +2,7 @@
 version: "3"
 
 vars:
-  VERSION:
-    sh: git describe --tags --always --dirty 2>/dev/null || echo dev
+  VERSION: "" # replaces the version of the source: task build:release VERSION=1.2.3
   PKG: ./cmd/edgeproxy
   # -trimpath keeps the paths of the machine that builds out of the binary.
   FLAGS: -trimpath -ldflags "-s -w -X main.release={{.VERSION}}"

@@ -123,7 +123,7 @@ func (m *Manager) upkeep(row mesh.Cert, current heldCert, w *watch, now time.Tim
 	return last, nil
 }
 
-// recordIssuers writes down the authority of the certificates that older POPs have ordered: the one that all
+// recordIssuers writes down the authority of the certificates that POPs before 0.3 have ordered: the one that all
 // POPs name now. Without that, a later change of the authority would not be noticed.
 func (m *Manager) recordIssuers(ctx context.Context, p Picture, state *heldState, running map[string]bool, now time.Time) {
 	orders := map[string]mesh.CertOrders{}

@@ -27,7 +27,7 @@ func (a *Agent) updateCheck(ctx context.Context) {
 	if a.sendsRequests() {
 		s, err := a.settings(ctx)
 		if err != nil && a.target.ID != "" {
-			return // the last settings stay; a POP of an earlier version has none
+			return // the last settings stay; a POP before 0.4 has none
 		}
 		a.addSettings(&target, s)
 	}

@@ -57,7 +57,7 @@ type BackendAtPOP struct {
 // States of a BackendAtPOP that say nothing about the backend.
 const (
 	StateSilent  = "no answer" // the POP is alive, but did not respond
-	StateUnknown = "unknown"   // the POP runs an earlier version
+	StateUnknown = "unknown"   // the POP runs a version before 0.3
 )
 
 // Connection is an open connection of a client.

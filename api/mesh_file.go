@@ -122,7 +122,7 @@ func (c *Client) Export(ctx context.Context) ([]byte, error) {
 func (c *Client) Apply(ctx context.Context, file []byte, opts ApplyOptions) (Applied, error) {
 	query := url.Values{}
 	for name, on := range opts.parameters() {
-		if *on { // an earlier version refuses a parameter that it does not know
+		if *on { // a POP before 0.4 refuses fail_on_warning, also if it is false
 			query.Set(name, "true")
 		}
 	}

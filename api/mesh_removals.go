@@ -111,7 +111,7 @@ func (s *Server) expel(w http.ResponseWriter, r *http.Request) {
 	s.respond(w, http.StatusOK, plan, err)
 }
 
-// ForgetAll implements Removals. With one name it also works with POPs of older versions.
+// ForgetAll implements Removals. With one name it also works with POPs before 0.3.
 func (c *Client) ForgetAll(ctx context.Context, nodes []string) error {
 	if len(nodes) == 1 {
 		return c.Forget(ctx, nodes[0])

@@ -85,7 +85,7 @@ type Heartbeat struct {
 	TTL     int64  `json:"ttl_secs,omitempty"` // only in the response: the backend expires after this time without a heartbeat
 
 	// Addr is the backend's address: in the request as the agent knows it, in the response as it is registered if that
-	// differs. The request has it in the query, because earlier versions reject an unknown key in the body.
+	// differs. The request has it in the query, because POPs before 0.3 reject an unknown key in the body.
 	Addr string `json:"addr,omitempty"`
 }
 

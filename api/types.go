@@ -180,9 +180,9 @@ type Warning struct {
 	Text    string    `json:"text"`
 	Command string    `json:"command,omitempty"` // shows details or solves the problem; one on each line
 	Since   time.Time `json:"since,omitzero"`    // zero: unknown
-	Help    string    `json:"help,omitempty"`    // anchor of its entry in docs/troubleshooting.md; empty from earlier versions
+	Help    string    `json:"help,omitempty"`    // anchor of its entry in docs/troubleshooting.md; empty before 0.3
 
-	Severity string `json:"severity,omitempty"` // Outage, Risk or Advice; empty from earlier versions
+	Severity string `json:"severity,omitempty"` // Outage, Risk or Advice; empty before 0.4
 	Subject  string `json:"subject,omitempty"`  // tells it from the other warnings of its kind
 	App      string `json:"app,omitempty"`      // if it is about one app
 	POP      string `json:"pop,omitempty"`      // the POP that has found it, unless all POPs can

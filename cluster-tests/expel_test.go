@@ -242,7 +242,7 @@ func TestExpelRefusesOlderVersion(t *testing.T) {
 	first, second, older := m.POPs[0], m.POPs[1], m.POPs[2]
 	older.Program = harness.BuildCommit(t, "716e1d9")
 	m.Start(t)
-	if code, _, errs := first.Run(t, "pop", "expel", second.Node, "--yes"); code == 0 || !harness.ContainsAll(errs, []string{"older version", older.Node}) {
+	if code, _, errs := first.Run(t, "pop", "expel", second.Node, "--yes"); code == 0 || !harness.ContainsAll(errs, []string{"before 0.3", older.Node}) {
 		t.Errorf("exit %d: %s", code, errs)
 	}
 	harness.WaitForMesh(t, m.POPs...)

@@ -154,6 +154,18 @@ func TestPackages(t *testing.T) {
 		t.Errorf("a client at eu1 got %s", out)
 	}
 
+	t.Run("manual", func(t *testing.T) {
+		// The pages that the program, the units and the settings name, and those that the index links to.
+		const pages = `cd /usr/share/doc/edgeproxy
+			grep -ahoE 'docs/[A-Za-z/-]+\.md' /usr/bin/edgeproxy /usr/lib/systemd/system/edgeproxy*.service /etc/edgeproxy/edgeproxy.yaml
+			grep -oE '[A-Za-z./-]+\.md' docs/README.md | sed 's|^|docs/|'`
+		named := strings.Fields(eu.run(pages))
+		if len(named) < 50 {
+			t.Errorf("found only the pages %q", named)
+		}
+		eu.run("cd /usr/share/doc/edgeproxy && ls -L troubleshooting.md deploy/prometheus/alerts.yaml " + strings.Join(named, " "))
+	})
+
 	t.Run("private", func(t *testing.T) {
 		if out, err := us.try("curl -s localhost:8080"); err == nil {
 			t.Errorf("the default listener answers: %s", out)

@@ -27,7 +27,7 @@ func unknownHint(name string, shown func(Setting) string) string {
 	if best := nearest(name, in); best != "" {
 		return "did you mean " + best + "?"
 	}
-	return "docs/reference/settings.md lists all settings"
+	return "docs/reference/settings.md in /usr/share/doc/edgeproxy/ or the source lists all settings"
 }
 
 func otherPlaceHint(s Setting) string {

@@ -10,8 +10,8 @@ import (
 	"github.com/edgeproxy/edgeproxy/gossip/identity"
 )
 
-// ErrNoCalls is returned by Call if the peer's version is too old for calls.
-var ErrNoCalls = errors.New("the other POP runs an older version that does not support this request")
+// ErrNoCalls is returned by Call if the peer runs a version before 0.3.
+var ErrNoCalls = errors.New("the other POP runs a version before 0.3, which does not support this request")
 
 // errCall means that a connection was for a call, which is answered.
 var errCall = errors.New("internal error: a request from another POP was handled as a replication connection")

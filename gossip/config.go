@@ -53,7 +53,7 @@ type Config struct {
 	Applied func(peer string, a crdt.Applied)
 
 	// Tables returns the tables that records of Store may belong to, always in the same order.
-	// Peers with an older version keep records of tables that they do not have if these were
+	// Peers keep records of tables that they do not have if these were
 	// declared. Default: no table is declared.
 	Tables func() []string
 

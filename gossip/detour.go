@@ -22,7 +22,7 @@ const (
 	maxDetours      = 3                      // that one dial tries
 
 	// detourSuffix follows the third POP's name in the TLS server name of a detour. So the far end
-	// learns the path, and an older version ignores it.
+	// learns the path, and a POP before 0.3 ignores it.
 	detourSuffix = ".detour"
 )
 

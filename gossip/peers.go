@@ -38,7 +38,7 @@ type peer struct {
 	forwards     bool           // from SetPeers
 	behindNAT    bool           // from SetPeers
 	dialsBack    bool           // from SetPeers
-	fullMesh     bool           // its last stream used the full mesh: it has a higher FanoutLimit or an older version
+	fullMesh     bool           // its last stream used the full mesh: it has a higher FanoutLimit or a version before 0.2
 	wantStream   bool           // keepConnected dials it
 	chosen       bool           // as a neighbour by this POP
 	refusesUntil time.Time      // it has too many neighbours to be one until then

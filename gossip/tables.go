@@ -8,7 +8,7 @@ import (
 )
 
 // A POP declares to each peer which tables its records may belong to: before the first record, and
-// again when there are more. Peers with an older version keep and forward records of tables that
+// again when there are more. Peers keep and forward records of tables that
 // they do not have if these are declared. Records of other unknown tables are refused.
 
 // maxTables is the number of tables that a POP can declare. Further ones are ignored.

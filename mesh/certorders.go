@@ -25,7 +25,7 @@ var certOrders = &schema.Table{Name: "cert_orders", Extends: "certs", ByPOPs: tr
 		Field: field(unixTime(time.Millisecond), func(o *CertOrders) *time.Time { return &o.RetryAfter })},
 }}
 
-// CertOrders is what the POPs remember of the orders for a row of certs. Older POPs do not
+// CertOrders is what the POPs remember of the orders for a row of certs. POPs before 0.3 do not
 // write it, so it names certificates by the fingerprints of their keys.
 type CertOrders struct {
 	Issued     []Issued  // the latest certificates, the oldest first

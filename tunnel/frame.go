@@ -8,13 +8,13 @@ import (
 	pool "github.com/libp2p/go-buffer-pool"
 )
 
-// Frames are those of yamux (https://github.com/hashicorp/yamux/blob/master/spec.md), which older
-// POPs use. Such a POP ignores signals, and is sent no other extension.
+// Frames are those of yamux (https://github.com/hashicorp/yamux/blob/master/spec.md), which POPs
+// before 0.3 use. Such a POP ignores signals, and is sent no other extension.
 const (
 	typeData     = iota // value bytes follow; on stream 0 they are padding, an extension
 	typeWindow          // the receiver may send value bytes more; on stream 0 a signal
 	typePing            // with flagSYN a question, with flagACK its answer
-	typeGoAway          // an older POP ends the link
+	typeGoAway          // a POP before 0.3 ends the link
 	typeNumbered        // extension: typeData with its number in the stream, so that it can take any connection
 )
 
@@ -32,7 +32,7 @@ const (
 	signalJoin                    // first frame of a bulk connection; value is the link's ID
 	signalWant                    // asks the side that has dialled for value bulk connections
 	signalDrain                   // send no new streams, or on a bulk connection no more data; value is willRedial or 0
-	signalWarm                    // asks for padding on the main connection; earlier versions ignore it
+	signalWarm                    // asks for padding on the main connection; POPs before 0.4 ignore it
 )
 
 const willRedial = 1 // a new link will follow, so clients should wait for it

@@ -19,7 +19,7 @@ const (
 	maxUnsent     = 32 << 10  // bytes that wait in a socket
 	maxUnsentBulk = 128 << 10 // the same for a bulk connection that rarely stalls
 
-	// Limits of older POPs, which reset the streams beyond them.
+	// Limits of POPs before 0.3, which reset the streams beyond them.
 	oldMaxStreams = 1 << 14
 	oldMaxOpening = 256 // streams that they have not accepted yet
 )
@@ -39,7 +39,7 @@ type link struct {
 	id      uint32 // chosen by the side that has dialled
 	dialled bool   // by this side
 	main    *linkConn
-	opening chan struct{} // has a value for each stream that an older POP has not accepted yet
+	opening chan struct{} // has a value for each stream that a POP before 0.3 has not accepted yet
 	ended   chan struct{}
 
 	outdated   bool      // set by Renew; Tunnels.mu guards it

@@ -146,7 +146,7 @@ func (w *backendWait) printReached(goal waitGoal, id string, list api.Connection
 		}
 	}
 	if len(unconfirmed) > 0 {
-		w.cli.printStderr(fmt.Sprintf("warning: backend %s is %s, but POP %s cannot confirm it: that POP has failed, or runs an earlier version", id, goal.name, strings.Join(unconfirmed, ", ")))
+		w.cli.printStderr(fmt.Sprintf("warning: backend %s is %s, but POP %s cannot confirm it: that POP has failed, or runs a version before 0.3", id, goal.name, strings.Join(unconfirmed, ", ")))
 	} else {
 		w.cli.printStderr(fmt.Sprintf("%s is %s at every POP", id, goal.name))
 	}

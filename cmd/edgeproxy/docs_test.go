@@ -52,6 +52,9 @@ func TestDocs(t *testing.T) {
 	if words := m.wordsIn("docs/reference/", generatedPages...); words > 24600 {
 		t.Errorf("the reference has %d words without its generated pages; to stay within 24,600, say each fact once, and move rare cases to docs/internals", words)
 	}
+	for _, name := range m.missingInIndex() {
+		t.Errorf("docs/README.md has no link to %s", name)
+	}
 	t.Run("mistakes are found", m.findsMistakes)
 }
 
@@ -184,6 +187,22 @@ func firstGroups(re *regexp.Regexp, text string) (groups []string) {
 		groups = append(groups, match[1])
 	}
 	return groups
+}
+
+// missingInIndex returns the pages below docs that neither the index nor the list of decisions links to.
+func (m *manual) missingInIndex() (names []string) {
+	linked := map[string]bool{"docs/README.md": true}
+	for _, index := range []string{"docs/README.md", "docs/internals/decisions/README.md"} {
+		for _, link := range m.pages[index].links {
+			linked[path.Join(path.Dir(index), link)] = true
+		}
+	}
+	for name := range m.pages {
+		if strings.HasPrefix(name, "docs/") && !linked[name] {
+			names = append(names, name)
+		}
+	}
+	return names
 }
 
 func (m *manual) wordsIn(dir string, except ...string) (words int) {

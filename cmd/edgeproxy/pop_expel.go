@@ -163,7 +163,7 @@ the list that "edgeproxy pop expel" shows. Run it on the machine of that POP.`,
 				case err != nil:
 					return err
 				case st.Fingerprint == "":
-					return fmt.Errorf("POP %s reports no fingerprint of its identity key: it runs an older version, or its database is read-only", st.Node)
+					return fmt.Errorf("POP %s reports no fingerprint of its identity key: it runs a version before 0.3, or its database is read-only", st.Node)
 				case t.json:
 					return t.cli.printJSON(st.Fingerprint)
 				}

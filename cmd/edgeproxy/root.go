@@ -28,7 +28,9 @@ It runs on each of your machines, as one POP (point of presence) of a mesh.
 Each POP has a full copy of the routes, in the SQLite file routing.db.
 
 Without a command it runs a POP: "edgeproxy --region us" means "edgeproxy serve
---region us". "edgeproxy serve --help" lists the settings.`,
+--region us". "edgeproxy serve --help" lists the settings.
+
+The manual begins at docs/README.md, in /usr/share/doc/edgeproxy/ or the source.`,
 		Example: `  edgeproxy lab
   sudo edgeproxy init --secure --region eu
   sudo edgeproxy backend add web-eu --app web --addr 127.0.0.1:3000
@@ -52,7 +54,9 @@ Without a command it runs a POP: "edgeproxy --region us" means "edgeproxy serve
 	check.SetUsageFunc(printGroupedUsage)
 	root.AddCommand(
 		newInit(c), newJoin(c), serve, newAgent(c), newLab(c), check, newHealthcheck(c), newKeygen(c),
-		newBackend(c), newService(c), newRoute(c), newCache(c), newCert(c), newClient(c), newExport(c), newApply(c), newHistory(c), newUndo(c), newExplain(c), newDNS(c), newStatus(c), newProbe(c), newTop(c), newWatch(c), newQuery(c), newQueryWorker(c),
+		newBackend(c), newService(c), newRoute(c), newCache(c), newCert(c), newClient(c),
+		newExport(c), newApply(c), newHistory(c), newUndo(c),
+		newExplain(c), newDNS(c), newStatus(c), newProbe(c), newTop(c), newWatch(c), newQuery(c), newQueryWorker(c),
 		newPOP(c), newKeys(c), newToken(c), newWG(c), newRecords(c), newBackup(c), newRestore(c),
 		newVersion(c), newManual(),
 	)

@@ -20,8 +20,7 @@ func newStatus(c *cli) *cobra.Command {
 		Short:   "Show the status of a POP and the problems of the mesh",
 		Long: `Prints "All is well", or the warnings of all POPs. Outages come first, then
 risks and advice. Each warning has a command that helps, and names its entry in
-troubleshooting.md. That page is in /usr/share/doc/edgeproxy/, and in docs/ of
-the source.
+docs/troubleshooting.md, which is in /usr/share/doc/edgeproxy/ or the source.
 
 The details of one POP follow: readiness, addresses, connections, backends,
 certificates, faults and invalid rows. POPs with the same rows print the same

@@ -1,15 +1,24 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
+	"regexp"
 	"runtime"
 	"runtime/debug"
+	"time"
 
 	"github.com/spf13/cobra"
 )
 
-// release is set by the linker: -ldflags "-X main.release=1.2.3".
+// sourceVersion is the version of this source. package.sh and release.sh read this line.
+const sourceVersion = "0.4"
+
+// release replaces that version. The linker sets it: -ldflags "-X main.release=1.2.3".
 var release string
+
+// tagVersion matches the version that Go gives to a build of a tag, but not a pseudo-version.
+var tagVersion = regexp.MustCompile(`^v\d+\.\d+\.\d+(-[\w.]+)?$`)
 
 // buildInfo describes how the binary was built.
 type buildInfo struct {
@@ -63,30 +72,43 @@ and its SQLite driver. "edgeproxy status" shows the version of a running POP.`,
 func version() string { return readBuild().Version }
 
 func readBuild() buildInfo {
-	b := buildInfo{Version: release, Go: runtime.Version(), Platform: runtime.GOOS + "/" + runtime.GOARCH}
 	info, ok := debug.ReadBuildInfo()
-	if ok {
-		for _, s := range info.Settings {
-			switch s.Key {
-			case "vcs.revision":
-				b.Commit = s.Value
-			case "vcs.time":
-				b.Date = s.Value
-			case "vcs.modified":
-				b.Modified = s.Value == "true"
-			}
-		}
-		for _, dep := range info.Deps {
-			if kind, ok := sqliteDrivers[dep.Path]; ok {
-				b.SQLite = fmt.Sprintf("%s %s (%s)", dep.Path, dep.Version, kind)
-			}
-		}
-		if b.Version == "" && info.Main.Version != "(devel)" {
-			b.Version = info.Main.Version
+	if !ok {
+		info = &debug.BuildInfo{}
+	}
+	return describeBuild(info)
+}
+
+func describeBuild(info *debug.BuildInfo) buildInfo {
+	b := buildInfo{Go: runtime.Version(), Platform: runtime.GOOS + "/" + runtime.GOARCH}
+	for _, s := range info.Settings {
+		switch s.Key {
+		case "vcs.revision":
+			b.Commit = s.Value
+		case "vcs.time":
+			b.Date = s.Value
+		case "vcs.modified":
+			b.Modified = s.Value == "true"
 		}
 	}
-	if b.Version == "" {
-		b.Version = "devel"
+	for _, dep := range info.Deps {
+		if kind, ok := sqliteDrivers[dep.Path]; ok {
+			b.SQLite = fmt.Sprintf("%s %s (%s)", dep.Path, dep.Version, kind)
+		}
 	}
+	b.Version = cmp.Or(release, versionOf(info.Main.Version, b.Date))
 	return b
+}
+
+// versionOf returns the tag of a build. Without one it returns the version of the source, and the time
+// of the commit if that is known, in the form that package.sh uses.
+func versionOf(moduleVersion, commitDate string) string {
+	if tagVersion.MatchString(moduleVersion) {
+		return moduleVersion
+	}
+	committed, err := time.Parse(time.RFC3339, commitDate)
+	if err != nil {
+		return sourceVersion
+	}
+	return sourceVersion + "+dev." + committed.UTC().Format("20060102150405")
 }

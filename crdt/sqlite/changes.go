@@ -305,7 +305,7 @@ func (p *replica) undo(tx *Tx, writes []history.Row) error {
 	return nil
 }
 
-// historySize is the size of the history that the mesh keeps, in bytes. Earlier versions, which do not
+// historySize is the size of the history that the mesh keeps, in bytes. POPs before 0.2, which do not
 // know the table, keep 32 MiB for such tables.
 const historySize = 16 << 20
 

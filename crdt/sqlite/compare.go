@@ -206,7 +206,7 @@ func (b *batch) resolve(d difference, restore bool, begun *Begun) error {
 }
 
 // wasEdited reports whether the difference was made in the operator's table. Otherwise the
-// table does not show the record: the column is new, an earlier version of edgeproxy did not
+// table does not show the record: the column is new, the version that last wrote the file did not
 // know the table, or the table's own constraints refuse the row.
 func (b *batch) wasEdited(d difference) (bool, error) {
 	if d.newColumns && d.mask == 0 {

@@ -195,10 +195,10 @@ type controlRow struct {
 	version int64
 	// allCaptured is false if rows can have changed without the triggers, see fileMark.
 	allCaptured bool
-	// refusedComplete is false if crdt_refused may lack rows, because an earlier version of
-	// edgeproxy has written the file.
+	// refusedComplete is false if crdt_refused may lack rows, because a version before 0.2
+	// has written the file.
 	refusedComplete bool
-	// shownHeads is set if an earlier version of edgeproxy has written the file since: the tables
+	// shownHeads is set if a version before 0.2 has written the file since: the tables
 	// may not show what is in the records beyond these heads.
 	shownHeads crdt.VersionVector
 }
@@ -236,7 +236,7 @@ func readControl(ctx context.Context, c *conn) (k controlRow, err error) {
 // contains it, too. So it does not match the nonce
 //   - in a file that was made of a dump: its rows were there before its triggers, and may have
 //     been edited in between;
-//   - after an earlier version of edgeproxy has written the file: of tables that it does not
+//   - after a version before 0.2 has written the file: of tables that it does not
 //     know it drops the changes, and does not show those that come from other POPs.
 func fileMark(nonce string) int32 {
 	h := fnv.New32a()

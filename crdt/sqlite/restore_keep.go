@@ -24,7 +24,7 @@ func KeepAccess(ctx context.Context, copied, current string, asWritten bool) err
 	}
 	defer c.Close()
 	_, missing := os.Stat(current)
-	if _, err := c.ExecContext(ctx, mesh.Tables.Get(Options.Name).DDL()); err != nil { // a copy of an earlier version lacks it
+	if _, err := c.ExecContext(ctx, mesh.Tables.Get(Options.Name).DDL()); err != nil { // a copy from before 0.3 lacks it
 		return s.explain("write", err)
 	}
 	for _, t := range []Table{Tokens, Options, Changes} {

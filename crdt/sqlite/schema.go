@@ -115,7 +115,7 @@ func managedByPOPs(table string) bool {
 	return table == PopKeys.Name || table == Registrations.Name || isLaterTable(table) || ownerOnly(table)
 }
 
-// isLaterTable reports whether POPs write the table, and the first release does not know it. That release
+// isLaterTable reports whether POPs write the table, and 0.1 does not know it. That release
 // counts its rows in the digest like an operator's. All POPs must do the same, or the digests would differ in a
 // mesh with both.
 func isLaterTable(table string) bool {

@@ -1,7 +1,8 @@
 # What the .deb and .rpm packages hold. package.sh fills dist/package and the variables.
 name: edgeproxy
 arch: ${ARCH}
-version: ${VERSION}
+version: ${PACKAGE_VERSION}
+version_schema: none # else 0.4+dev would become 0.4.0+dev, and sort after the release 0.4.0
 section: net
 priority: optional
 maintainer: ${MAINTAINER}
@@ -29,12 +30,13 @@ contents:
   - { src: dist/package/edgeproxy.fish, dst: /usr/share/fish/vendor_completions.d/edgeproxy.fish }
   - { src: dist/package/_edgeproxy, dst: /usr/share/zsh/vendor-completions/_edgeproxy, packager: deb }
   - { src: dist/package/_edgeproxy, dst: /usr/share/zsh/site-functions/_edgeproxy, packager: rpm }
+  - { src: dist/package/doc, dst: /usr/share/doc/edgeproxy, type: tree }
   - { src: LICENSE, dst: /usr/share/doc/edgeproxy/copyright, file_info: { mode: 0644 } }
   - { src: NOTICE, dst: /usr/share/doc/edgeproxy/NOTICE, file_info: { mode: 0644 } }
   - { src: webpage/files/uplot.license.txt, dst: /usr/share/doc/edgeproxy/uplot.license.txt, file_info: { mode: 0644 } }
   - { src: dist/package/changelog.gz, dst: /usr/share/doc/edgeproxy/changelog.gz, packager: deb }
   - { src: deploy/package/lintian-overrides, dst: /usr/share/lintian/overrides/edgeproxy, packager: deb, file_info: { mode: 0644 } }
-  - { src: docs/troubleshooting.md, dst: /usr/share/doc/edgeproxy/troubleshooting.md, file_info: { mode: 0644 } }
+  - { src: docs/troubleshooting.md, dst: /usr/share/doc/edgeproxy/troubleshooting.md, type: symlink } # the help of 0.3 names it
   - { src: deploy/package/needrestart.conf, dst: /etc/needrestart/conf.d/edgeproxy.conf, type: config|noreplace, file_info: { mode: 0644 } }
   - { dst: /etc/edgeproxy, type: dir, file_info: { mode: 0750 } }
 scripts:

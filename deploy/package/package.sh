@@ -14,6 +14,7 @@ usage() {
 		  package.sh                build edgeproxy for this machine, and its .deb and .rpm packages
 		  package.sh VERSION        the same, with a version of your choice, such as 1.2.3
 		  package.sh VERSION ARCH   package the existing dist/edgeproxy-linux-ARCH; ARCH is amd64 or arm64
+		  package.sh --version      print the version that the packages would get
 	END
 }
 
@@ -44,7 +45,7 @@ check_machine() {
 
 # clear_work empties the work directory, so that no file of an earlier build gets into a package.
 clear_work() {
-	{ rm -rf $work && mkdir -p $work/man $work/out; } || fail "cannot write to $PWD/dist; if another user built there, remove that directory"
+	{ rm -rf $work && mkdir -p $work/man $work/doc $work/out; } || fail "cannot write to $PWD/dist; if another user built there, remove that directory"
 }
 
 # has_history reports whether git can describe this source tree. An archive inside another repository has no history.
@@ -55,22 +56,27 @@ source_time() {
 	if has_history; then git log -1 --format=%ct; else stat -c %Y go.mod; fi
 }
 
-# source_version prints the version of this source tree. A clean checkout of the tag v1.2.3 is 1.2.3.
-# Anything else is LAST_TAG+dev.COMMIT_TIME, which dpkg and rpm sort after that tag and before the next.
-# Without a tag, LAST_TAG is 0.0.0. Uncommitted changes add the time of the build.
+# source_version prints the version of this source tree. A clean checkout of the tag v0.4.1 is 0.4.1.
+# Anything else is BASE+dev.COMMIT_TIME. BASE is the version in the source, such as 0.4, or the last tag if
+# that is higher. dpkg and rpm sort 0.4+dev.TIME before 0.4.0. Uncommitted changes add the time of the build.
 source_version() {
-	local tag='' dirty=''
+	local tag='' dirty='' base
 	if has_history; then
 		tag=$(git describe --tags --abbrev=0 --match 'v[0-9]*.[0-9]*.[0-9]*' 2>/dev/null) || true
 		[ -z "$(git status --porcelain)" ] || dirty=.dirty.$(date +%s)
 	fi
-	if [ -n "$tag" ] && [ -z "$dirty" ] && [ "$(git rev-list --count "$tag..HEAD")" = 0 ]; then
-		echo "${tag#v}"
-		return
+	base=$(printf '%s\n' "${tag#v}" "$(sed -n 's/^const sourceVersion = "\(.*\)"$/\1/p' cmd/edgeproxy/version.go)" | sort -V | tail -n 1)
+	if [ "v$base" = "$tag" ] && [ -z "$dirty" ] && [ "$(git rev-list --count "$tag..HEAD")" = 0 ]; then
+		echo "$base"
+	else
+		echo "${base%%+*}+dev.$(date -u -d "@$SOURCE_DATE_EPOCH" +%Y%m%d%H%M%S)$dirty"
 	fi
-	tag=${tag:-v0.0.0}
-	tag=${tag%%+*}
-	echo "${tag#v}+dev.$(date -u -d "@$SOURCE_DATE_EPOCH" +%Y%m%d%H%M%S)$dirty"
+}
+
+# package_version VERSION prints it as dpkg and rpm need it: 1.2.3-rc.1 becomes 1.2.3~rc.1, which sorts before 1.2.3.
+package_version() {
+	local version=${1/-/\~}
+	echo "${version//-/.}"
 }
 
 # can_link_c reports whether cgo is enabled and the C compiler can link statically. Fedora's needs glibc-static for that.
@@ -105,17 +111,26 @@ write_contents() {
 	"$program" manual $work/man
 	gzip -9nf $work/man/*.1
 	sed -e '1,/daemon-reload/c# The unit of the package. To change it: systemctl edit edgeproxy' \
+		-e 's|^Documentation=|&file:docs/README.md |' -e 's|docs/|/usr/share/doc/edgeproxy/&|' \
 		-e 's|^EnvironmentFile=|Environment=EDGEPROXY_CONFIG=/etc/edgeproxy/edgeproxy.yaml\n&|' \
 		-e 's|/usr/local/bin|/usr/bin|' deploy/edgeproxy.service >$work/edgeproxy.service
 	changelog | gzip -9n >$work/changelog.gz
+	write_manual
 }
 
-# changelog prints a Debian changelog with one entry. nfpm turns 1.2.3-rc.1 into 1.2.3~rc.1, and so does this.
+# write_manual copies the manual, and the examples that it links to. They keep their paths, so that the links work.
+write_manual() {
+	cp -r --parents --no-preserve=mode README.md CONTRIBUTING.md SECURITY.md docs docker-compose.yaml \
+		deploy/{cloud-init.yaml,fly,lab.yaml,prometheus} deploy/*.service $work/doc
+	find $work/doc -exec touch -d "@$SOURCE_DATE_EPOCH" {} +
+}
+
+# changelog prints a Debian changelog with one entry.
 changelog() {
 	cat <<-END
-		edgeproxy (${VERSION/-/\~}) unstable; urgency=medium
+		edgeproxy ($PACKAGE_VERSION) unstable; urgency=medium
 
-		  * For the changes, see https://github.com/edgeproxy/edgeproxy/commits
+		  * For the changes, see docs/reference/changes.md in this directory.
 
 		 -- $MAINTAINER  $(date -u -R -d "@$SOURCE_DATE_EPOCH")
 	END
@@ -143,14 +158,18 @@ print_install_command() {
 	fi
 }
 
-case "${1:-}" in -h | --help | help) usage && exit ;; esac
+case "${1:-}" in
+-h | --help | help) usage && exit ;;
+--version) SOURCE_DATE_EPOCH=$(source_time) && package_version "$(source_version)" && exit ;;
+esac
 check_arguments "$@"
 check_machine
-export GOOS=linux GOARCH VERSION ARCH SOURCE_DATE_EPOCH
+export GOOS=linux GOARCH VERSION PACKAGE_VERSION ARCH SOURCE_DATE_EPOCH
 GOARCH=$(go env GOHOSTARCH)
 SOURCE_DATE_EPOCH=$(source_time)
 VERSION=${1:-$(source_version)}
 VERSION=${VERSION#v}
+PACKAGE_VERSION=$(package_version "$VERSION")
 ARCH=${2:-$GOARCH}
 
 clear_work

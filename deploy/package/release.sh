@@ -5,9 +5,12 @@
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 
-tag=$(git describe --tags --exact-match 2>/dev/null) || { echo "this commit has no tag: git tag v1.2.3" >&2; exit 1; }
+tag=$(git describe --tags --exact-match 2>/dev/null) || { echo "this commit has no tag: git tag v0.4.0" >&2; exit 1; }
 [ -z "$(git status --porcelain)" ] || { echo "there are changes that are not committed: a release is made from a tag" >&2; exit 1; }
 version=${tag#v}
+source_version=$(sed -n 's/^const sourceVersion = "\(.*\)"$/\1/p' cmd/edgeproxy/version.go)
+[[ $version == "$source_version".* ]] ||
+	{ echo "the source has the version $source_version, not $tag: tag v$source_version.0, or change cmd/edgeproxy/version.go" >&2; exit 1; }
 rm -rf dist
 mkdir dist
 

@@ -37,7 +37,7 @@ type Column struct {
 	JSON    string // its key in the API, if that is not its name
 	New     any    // what commands and the API write into a new row; nil: NULL
 	SQL     string // the rest of its definition in the DDL, after the type
-	Added   bool   // files of an earlier version can lack the column
+	Added   bool   // files can lack the column, because it came after its table
 
 	Field Field
 }

@@ -7,7 +7,7 @@ import (
 )
 
 // Note is a short text about an app that a POP repeats in each of its reports. It travels as the rate 0
-// of a region that cannot exist, so that older POPs ignore it and pass it on.
+// of a region that cannot exist, so that POPs before 0.3 ignore it and pass it on.
 type Note struct{ App, Text string }
 
 // maxNoteBytes limits the app of a Note, and its topic and text together. Peers reject longer names.

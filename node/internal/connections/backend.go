@@ -29,7 +29,7 @@ func (c *Connections) backendAtPOPs(ctx context.Context, q api.ConnectionQuery) 
 	}
 	answers, silent := c.ask(ctx, request{Query: q})
 	for _, a := range answers {
-		at := api.BackendAtPOP{State: api.StateUnknown, Connections: int64(a.Connections.Total)} // of an earlier version
+		at := api.BackendAtPOP{State: api.StateUnknown, Connections: int64(a.Connections.Total)} // of a POP before 0.3
 		if len(a.Connections.POPs) > 0 {
 			at = a.Connections.POPs[0]
 		}

@@ -16,7 +16,7 @@ const maxTrafficBackends = 1000
 
 // Traffic implements api.TrafficSource.
 func (c *Connections) Traffic(ctx context.Context) api.Traffic {
-	// Older POPs take the request for one about connections. No backend has this ID, so they list none.
+	// POPs before 0.3 take the request for one about connections. No backend has this ID, so they list none.
 	answers, silent := c.ask(ctx, request{Traffic: true, Query: api.ConnectionQuery{Backend: "\x00"}})
 	sum := c.ownTraffic()
 	for _, a := range answers {

@@ -14,7 +14,7 @@ import (
 // apps, and the list may end with the result of Except. Its JSON is read and written by processes of different versions.
 type Lost map[string][]string
 
-// exceptPrefix begins no name of an app, so earlier versions ignore the entry.
+// exceptPrefix begins no name of an app, so versions before 0.4 ignore the entry.
 const exceptPrefix = "\nexcept "
 
 // Except returns an entry of Lost that stands for all connections to other servers than this one.
@@ -40,7 +40,7 @@ func (p *Processes) SetLost(lost Lost) {
 	p.lost = lost
 }
 
-// answer answers a report. It ignores errors: earlier versions do not read, and the next report is answered too.
+// answer answers a report. It ignores errors: versions before 0.3 do not read, and the next report is answered too.
 func (p *Processes) answer(conn net.Conn, m message) {
 	part := Lost{}
 	p.mu.Lock()

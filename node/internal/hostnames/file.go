@@ -10,7 +10,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/internal/atomicfile"
 )
 
-// savedAddrs is the JSON in Config.File. Earlier versions read it too, and use only the first kind of key:
+// savedAddrs is the JSON in Config.File. Version 0.3 reads it too, and uses only the first kind of key:
 //
 //	NAME            an address in use
 //	NAME ADDRESS    each address of the name

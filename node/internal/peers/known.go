@@ -63,7 +63,7 @@ type peer struct {
 	Description
 }
 
-// Description is what a POP has last said about itself. It is zero in the file of an earlier version.
+// Description is what a POP has last said about itself. It is zero in a file from before 0.4.
 type Description struct {
 	Gossip netip.AddrPort    `json:"gossip,omitzero"`
 	Tags   map[string]string `json:"tags,omitempty"`

@@ -110,7 +110,7 @@ func (e *expeller) cutOff(ctx context.Context) (api.Expulsion, error) {
 	if len(older) > 0 {
 		e.cancel(ctx)
 		slices.Sort(older)
-		return api.Expulsion{}, fmt.Errorf("%w: an older version runs on %s and would give the new cluster key to the expelled POP: upgrade, stop or also expel each older POP; nothing was changed", api.ErrConflict, strings.Join(older, ", "))
+		return api.Expulsion{}, fmt.Errorf("%w: a version before 0.3 runs on %s and would give the new cluster key to the expelled POP: upgrade, stop or also expel each such POP; nothing was changed", api.ErrConflict, strings.Join(older, ", "))
 	}
 	if len(silent) > 0 {
 		slices.Sort(silent)

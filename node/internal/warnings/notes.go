@@ -90,7 +90,7 @@ func received(v *view) (all []api.Warning) {
 			}
 		}
 	}
-	for _, p := range v.pops.Alive { // a POP of an earlier version sends no warnings
+	for _, p := range v.pops.Alive { // a POP before 0.4 sends no warnings
 		w := api.Warning{Help: "pop-not-ready", Severity: risk, Subject: p.Name, Text: p.Name + " is not ready: its state is failing; run edgeproxy status on it"}
 		if p.State == frontdoor.Failing && pops[keyOf(w)] == nil {
 			add(p.Name, w)

@@ -87,7 +87,7 @@ type epoch struct {
 
 // epochOf returns the epoch of a new connection. Through another POP it changes with the link. Otherwise a busy
 // connection would keep that POP's old process alive after an upgrade, and lose a request when the POP stops.
-// It also changes each minute, because an older POP does not announce its end.
+// It also changes each minute, because a POP before 0.3 does not announce its end.
 func (s *Site) epochOf(b *mesh.Backend) epoch {
 	if b.Through == "" {
 		return epoch{}

@@ -9,5 +9,5 @@
 //	err = setup.StartService(ctx)
 //	token, err = m.Token()                 // for the next machine
 //
-// It writes only settings that earlier versions know, so that a POP can be rolled back.
+// It writes only settings that 0.2 knows, so that a POP can be rolled back.
 package setup

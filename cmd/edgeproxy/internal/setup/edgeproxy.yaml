@@ -1,6 +1,6 @@
 # Settings of this POP. "edgeproxy init" or "edgeproxy join" fills this file in.
 # A setting with a # in front is not set; it shows the default or an example. All settings:
-# https://github.com/edgeproxy/edgeproxy/blob/main/docs/reference/settings.md
+# docs/reference/settings.md in /usr/share/doc/edgeproxy/ or the source.
 #
 # After a change: systemctl reload edgeproxy. The log names settings that need a restart.
 
