@@ -36,7 +36,7 @@ contents:
   - { src: webpage/files/uplot.license.txt, dst: /usr/share/doc/edgeproxy/uplot.license.txt, file_info: { mode: 0644 } }
   - { src: dist/package/changelog.gz, dst: /usr/share/doc/edgeproxy/changelog.gz, packager: deb }
   - { src: deploy/package/lintian-overrides, dst: /usr/share/lintian/overrides/edgeproxy, packager: deb, file_info: { mode: 0644 } }
-  - { src: docs/troubleshooting.md, dst: /usr/share/doc/edgeproxy/troubleshooting.md, type: symlink } # the help of 0.3 names it
+  - { src: docs/troubleshooting.md, dst: /usr/share/doc/edgeproxy/troubleshooting.md, type: symlink, file_info: { mode: 0777 } } # the help of 0.3 names it
   - { src: deploy/package/needrestart.conf, dst: /etc/needrestart/conf.d/edgeproxy.conf, type: config|noreplace, file_info: { mode: 0644 } }
   - { dst: /etc/edgeproxy, type: dir, file_info: { mode: 0750 } }
 scripts:
