@@ -45,19 +45,16 @@ install_packages() {
 		haproxy nginx-light openssl dnsutils >/dev/null
 }
 
-# install_without_starting installs packages, and keeps their servers from starting.
-install_without_starting() {
-	local policy=/usr/sbin/policy-rc.d status=0
+# install_without_starting installs packages, and keeps their servers from starting. The subshell
+# removes its policy also if the run is interrupted.
+install_without_starting() (
+	policy=/usr/sbin/policy-rc.d
 	if [ ! -e $policy ]; then
-		printf '#!/bin/sh\nexit 101\n' >"$work/policy-rc.d"
-		install "$work/policy-rc.d" $policy
+		trap 'rm -f $policy' EXIT
+		printf '#!/bin/sh\nexit 101\n' | install /dev/stdin $policy
 	fi
-	apt-get install -y -qq --no-install-recommends "$@" >/dev/null || status=$?
-	if [ -e "$work/policy-rc.d" ]; then
-		rm "$work/policy-rc.d" $policy
-	fi
-	return "$status"
-}
+	apt-get install -y -qq --no-install-recommends "$@" >/dev/null
+)
 
 check_code() {
 	go vet ./...
@@ -96,27 +93,31 @@ nemesis() {
 heavy_suites='
 0 pure_go_driver      180  crdt/sqlite go.mod
 0 namespaces          340  gossip tunnel anycast
+0 overlay             220  wg
 1 mixed_versions       70  gossip
 1 race_in_the_mesh    470  gossip node
-2 relays              210  proxy
+1 nemesis_seeds       140  crdt
+1 properties           60  crdt
 2 real_servers        320  proxy health dns
+2 fuzzing             420
 3 containers          380  docker-compose.yaml Dockerfile deploy/prebuilt.Dockerfile deploy/lab.sh deploy/lab.yaml internal/mockbackend cmd/edgeproxy/internal/containers
 3 packages            380  deploy cmd/edgeproxy/internal/setup
 4 services_and_names  140  dns agent api node/internal/listeners
-4 nemesis_seeds       140  crdt
-4 overlay             220  wg
-5 properties           60  crdt
-5 policies            300  proxy/route node/internal/effects health node/internal/health node/internal/losses
-5 web_apps            240  proxy bench/page
-5 fuzzing             420
+4 relays              210  proxy
+4 policies            300  proxy/route node/internal/effects health node/internal/health node/internal/losses
+4 cluster_keys         60  gossip node/internal/replication
+5 web_apps            450  proxy bench/page
+5 slow_faults         200  crdt gossip node/internal/replication
 6 life_cycle          900  acme node proxy tunnel
-7 cluster_keys         60  gossip node/internal/replication
-7 guides              480  deploy cmd/edgeproxy
+7 guides              750  deploy cmd/edgeproxy
 8 life_cycle_faults   720  node proxy tunnel
 '
 
 # time_limit is the number of seconds in which a run should end.
 time_limit=1200
+
+# never_left_out is the suite that runs for its changes whatever time_limit says.
+never_left_out=life_cycle
 
 run_heavy() {
 	step "heavy suite: $1"
@@ -148,14 +149,15 @@ suites_for_changes() {
 	done <<<"$heavy_suites"
 }
 
-# run_slice SLICE runs its suites, and then those that changes call for, as far as they fit into
-# time_limit.
+# run_slice SLICE runs its suites, and then those that changes call for: first never_left_out, then
+# the others as far as they fit into time_limit.
 run_slice() {
-	local suite left_out=
-	for suite in $(suites_of_slice "$1"); do
+	local suite called_for left_out=
+	called_for=$(suites_for_changes "$1")
+	for suite in $(suites_of_slice "$1") $(grep -x $never_left_out <<<"$called_for"); do
 		run_heavy "$suite"
 	done
-	for suite in $(suites_for_changes "$1"); do
+	for suite in $(grep -vx $never_left_out <<<"$called_for"); do
 		if ((SECONDS + $(seconds_of "$suite") <= time_limit)); then
 			run_heavy "$suite"
 		else
@@ -167,12 +169,15 @@ run_slice() {
 	fi
 }
 
-# changed_files prints what the newest commits changed: all that are at most
-# four hours older than the last one. Tests and documents call for no suite.
+# changed_files prints what the newest commits changed: all that are at most four hours older than
+# the last one, and all that origin/main lacks. Tests and documents call for no suite.
 changed_files() {
 	local before
 	before=$(git rev-list -1 --before="$(($(git log -1 --format=%ct) - 4 * 3600))" HEAD)
-	git diff --name-only "${before:-$(git hash-object -t tree /dev/null)}" HEAD | grep -vE '_test\.go$|\.md$|/testdata/' || true
+	{
+		git diff --name-only --no-renames "${before:-$(git hash-object -t tree /dev/null)}" HEAD
+		git diff --name-only --no-renames origin/main...HEAD 2>/dev/null || true
+	} | grep -vE '_test\.go$|\.md$|/testdata/' || true
 }
 
 pure_go_driver() {
@@ -190,6 +195,12 @@ mixed_versions() {
 
 cluster_keys() {
 	EDGEPROXY_TEST=long,netns retest '-run=^(TestExpel.*|TestNewKeyInSettings|TestForgetSeveral)$' ./cluster-tests
+}
+
+# slow_faults has the faults that take too long for go test ./..., and the long forms of two tests.
+slow_faults() {
+	EDGEPROXY_TEST=long retest -short '-run=^Test(FullDiskOfRegistrations|FailedSync|DroppedTable|RestoredIntoNewMesh|Mistakes|Garbage|Readiness|Registration)$' ./cluster-tests
+	EDGEPROXY_TEST=long retest '-run=^TestThirtyPOPs$' ./cluster-tests # alone: it measures
 }
 
 race_in_the_mesh() {
@@ -235,22 +246,23 @@ namespaces() {
 
 overlay() {
 	EDGEPROXY_TEST=netns retest ./wg/device ./bench/overlay
-	EDGEPROXY_TEST=netns side_by_side \
-		"isolated retest '-run=^TestOverlayNet[A-Q]' ./cluster-tests" \
-		"isolated retest '-run=^TestOverlayNet([^A-Q]|\$)' ./cluster-tests"
+	side_by_side "EDGEPROXY_TEST=netns isolated retest '-run=^TestOverlayNet[A-Q]' ./cluster-tests" \
+		"EDGEPROXY_TEST=netns isolated retest '-run=^TestOverlayNet([^A-Q]|\$)' ./cluster-tests"
 }
 
 # with_docker runs a command with a Docker engine, which it starts, and ends afterwards, if none
 # answers.
 with_docker() {
-	local engine=
+	local engine= new_key=
 	if ! docker version >/dev/null 2>&1; then
 		apt-get install -y -qq docker.io docker-compose >/dev/null
 	fi
 	if ! docker version >/dev/null 2>&1; then
+		[ -e /etc/docker/key.json ] || new_key=/etc/docker/key.json # Docker 20 writes it at its start, and never reads it again
 		dockerd >"$work/dockerd.log" 2>&1 &
 		engine=$!
 		timeout 60 sh -c 'until docker version >/dev/null 2>&1; do sleep 0.5; done'
+		rm -f $new_key
 	fi
 	"$@"
 	if [ -n "$engine" ]; then
@@ -320,18 +332,13 @@ make_machine_image() {
 
 # real_servers puts POPs between real clients, load balancers and databases.
 real_servers() {
-	mkdir -p /etc/postgresql-common
-	echo 'create_main_cluster = false' >/etc/postgresql-common/createcluster.conf # the tests make their own
-	apt-get install -y -qq --no-install-recommends -o Dpkg::Options::=--force-confold \
-		mariadb-server-core mariadb-client-core postgresql libnginx-mod-stream bind9 unbound prometheus chromium >/dev/null
+	install_without_starting mariadb-server-core mariadb-client-core postgresql libnginx-mod-stream bind9 unbound prometheus chromium
 	EDGEPROXY_TEST=servers,netns retest '-run=^(TestChecksOfDatabases|TestFullDatabase|TestPostgreSQLByName|TestBackendByHostName|TestBehindHAProxy|TestBehindNginx|TestResolvers.*|TestFrontDoor.*|TestMonitoring|TestProbeOf.*|TestWebPage.*)$' ./cluster-tests
 }
 
 # policies tries --checks, --to, --fallback and --wait, also with Patroni beside HAProxy.
 policies() {
-	mkdir -p /etc/postgresql-common
-	echo 'create_main_cluster = false' >/etc/postgresql-common/createcluster.conf # the test makes its own
-	install_without_starting -o Dpkg::Options::=--force-confold etcd-server patroni postgresql python3-etcd wrk
+	install_without_starting etcd-server patroni postgresql python3-etcd wrk
 	EDGEPROXY_TEST=long,netns,servers retest '-run=^(TestPolicy.*|TestChangesSayWhatClientsNotice)$' ./cluster-tests
 }
 

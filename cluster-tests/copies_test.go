@@ -149,6 +149,7 @@ func TestClonedDisk(t *testing.T) {
 // backup, although it has the keys of the old ones. Then one POP loses its files: the mesh
 // refuses it, and it is not ready until its name is forgotten.
 func TestRestoredIntoNewMesh(t *testing.T) {
+	harness.SkipUnlessEnabled(t, "long") // half a minute or more
 	t.Parallel()
 	named := func(m *harness.Mesh) *harness.Mesh {
 		for i, p := range m.POPs {

@@ -137,6 +137,7 @@ func (d *diskTest) failAndRepair(t *testing.T, n int, errno syscall.Errno) time.
 // TestFailedSync: while a disk accepts writes but cannot sync them, a change is refused. No
 // POP has it then or later, even if the POP is killed.
 func TestFailedSync(t *testing.T) {
+	harness.SkipUnlessEnabled(t, "long") // half a minute or more
 	t.Parallel()
 	for _, killed := range []bool{false, true} {
 		t.Run(fmt.Sprintf("killed=%v", killed), func(t *testing.T) {

@@ -39,6 +39,7 @@ func (d *diskTest) checkFaults(faults ...string) error {
 // disk. There, a refused heartbeat still brings an expired backend back. Once the disk has room, the
 // other POPs learn which faults of services have ended.
 func TestFullDiskOfRegistrations(t *testing.T) {
+	harness.SkipUnlessEnabled(t, "long") // half a minute or more
 	t.Parallel()
 	certs := t.TempDir()
 	d := newDiskTest(t, harness.LongTTL, harness.AllowLoopback, "EDGEPROXY_CERT_DIR="+certs, "EDGEPROXY_DB_RELOAD_SECS=60")

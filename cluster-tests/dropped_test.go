@@ -16,6 +16,7 @@ import (
 // When the table is made again, by hand, by a restart or by edgeproxy itself,
 // its rows come back. Rows deleted by DELETE stay deleted.
 func TestDroppedTable(t *testing.T) {
+	harness.SkipUnlessEnabled(t, "long") // half a minute or more
 	t.Parallel()
 	m := harness.NewMesh(t, 2, harness.NoHealthChecks)
 	here, there := m.POPs[0], m.POPs[1]

@@ -160,6 +160,7 @@ func (x *lyingPOP) sendBadStream(p *harness.POP, what []byte, stalls bool) error
 // it, and its memory stays bounded. All POPs serve clients meanwhile, and the
 // mesh still converges.
 func TestGarbage(t *testing.T) {
+	harness.SkipUnlessEnabled(t, "long") // half a minute or more
 	t.Parallel()
 	r := harness.NewRand(t)
 	rounds := harness.Rounds(5, 20) // each with about 40 pieces of garbage

@@ -18,6 +18,7 @@ func rowsOf(t testing.TB, p *harness.POP) string {
 // TestMistakes makes typical mistakes of operators on a mesh that serves clients. The history of another
 // POP shows each of them, and one command undoes it on all POPs.
 func TestMistakes(t *testing.T) {
+	harness.SkipUnlessEnabled(t, "long") // half a minute or more
 	t.Parallel()
 	m := harness.NewMesh(t, 3, append(harness.TrustProxyHeaders, harness.NoHealthChecks)...)
 	list := []harness.Row{harness.StartBackend(t, "sa-a", "sa").Row(), harness.StartBackend(t, "us-a", "us").Row(), harness.StartBackend(t, "us-b", "us").Row(), harness.StartBackend(t, "eu-a", "eu").Row()}
