@@ -14,6 +14,8 @@ const (
 	RoleAgent = "agent" // permits to register backends and to send their heartbeats, for one app if the token has one
 	RolePurge = "purge" // permits to purge the cache, of one app if the token has one
 	RoleAdmin = "admin"
+
+	RoleRequests = "requests" // permits what RoleRead does, and to see HTTP requests with their paths and clients
 )
 
 // allowedRoles contains all routes that need a token, with the roles besides RoleAdmin that permit
@@ -49,6 +51,8 @@ var allowedRoles = map[string][]string{
 	"POST /api/v1/undo":   nil,
 	"GET /api/v1/export":  nil, // contains addresses of clients
 	"POST /api/v1/apply":  nil,
+
+	"GET /api/v1/requests": {RoleRead}, // only for sums without paths and clients
 
 	"GET /api/v1/clients":              nil, // addresses are personal data
 	"POST /api/v1/clients/end":         nil,
@@ -106,8 +110,11 @@ var allowedRoles = map[string][]string{
 
 // mayUse reports whether the token permits a route.
 func (t Token) mayUse(route string) bool {
-	return t.Role == RoleAdmin || slices.Contains(allowedRoles[route], t.Role)
+	return t.Role == RoleAdmin || slices.Contains(allowedRoles[route], t.Role) || t.reads() && slices.Contains(allowedRoles[route], RoleRead)
 }
+
+// reads reports whether the token has the role RoleRead, or the one that extends it.
+func (t Token) reads() bool { return t.Role == RoleRead || t.Role == RoleRequests }
 
 // tokenKey is the context key for the Token of a request. Requests with the token of the settings
 // have none.

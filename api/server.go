@@ -42,6 +42,7 @@ type Config struct {
 	Registry  Registry
 	Recent    Recent
 	Traffic   TrafficSource
+	Requests  RequestSource
 	Clients   Clients
 	Limits    Limits
 	Cache     Cache
@@ -162,6 +163,7 @@ func (s *Server) handler() http.Handler {
 	protected.HandleFunc("GET /api/v1/load", s.load)
 	protected.HandleFunc("GET /api/v1/hour", s.hour)
 	protected.HandleFunc("GET /api/v1/traffic", s.traffic)
+	protected.HandleFunc("GET /api/v1/requests", s.requests)
 	protected.HandleFunc("GET /api/v1/history", s.changes)
 	protected.HandleFunc("POST /api/v1/undo", s.undo)
 	protected.HandleFunc("GET /api/v1/export", s.export)

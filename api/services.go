@@ -48,6 +48,7 @@ type Service struct {
 
 	Private   bool `json:"private,omitempty"`    // no listener serves the app
 	EarlyData bool `json:"early_data,omitempty"` // first bytes go to another POP with the request to connect
+	AccessLog bool `json:"access_log,omitempty"` // all POPs log its connections or requests
 
 	Checks   string `json:"checks,omitempty"`   // strict or primary; empty: checks are ignored if too many fail
 	SendTo   string `json:"send_to,omitempty"`  // the apps that get its clients, such as web=95,web-next=5; empty: its own
@@ -103,6 +104,7 @@ type ServicePatch struct {
 
 	Private   *bool `json:"private,omitempty"`    // no listener serves the app
 	EarlyData *bool `json:"early_data,omitempty"` // first bytes go to another POP with the request to connect
+	AccessLog *bool `json:"access_log,omitempty"`
 
 	Checks   *string `json:"checks,omitempty"`   // strict, primary or empty
 	SendTo   *string `json:"send_to,omitempty"`  // one app, or up to four with percentages

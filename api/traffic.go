@@ -4,6 +4,7 @@ import (
 	"context"
 	"net/http"
 	"net/netip"
+	"time"
 )
 
 // TrafficSource adds up the traffic of all POPs. Implementations are safe for concurrent use.
@@ -25,6 +26,7 @@ type POPTraffic struct {
 	DefaultApps    []string           `json:"default_apps,omitempty"`    // the apps that its default listener serves
 	TrustedProxies []netip.Prefix     `json:"trusted_proxies,omitempty"` // clients that must send a PROXY header
 	RoundTrips     map[string]float64 `json:"rtt_ms,omitempty"`          // to the POPs that it has a link with
+	Since          time.Time          `json:"since,omitzero"`            // when its counts began
 }
 
 // AppTraffic is the traffic of one app.

@@ -118,6 +118,8 @@ type Config struct {
 	LogFormat string // auto, console or json
 	AccessLog bool
 
+	KeepRequests time.Duration // how long failed and slow HTTP requests are remembered; 0: no request is
+
 	BackendMetrics int // up to this number of backends, each has metrics of its own
 
 	Countries map[string]string     // ISO 3166-1 alpha-2, upper case, to region code

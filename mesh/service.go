@@ -56,6 +56,7 @@ type Service struct {
 	ErrorPage         string      // HTML for the POP's own 502, 503 and 504; "": a line of text
 
 	EarlyData bool // a client's first bytes go to another POP before that has connected to the backend
+	AccessLog bool // all POPs log its connections or requests, whatever their setting access_log
 }
 
 var services = &schema.Table{Name: "services", Sparse: true, Help: "Where every POP listens for an app, and the defaults for its backends. An invalid value is ignored. If that could expose the app, no listener serves the app.", Columns: []schema.Column{
@@ -91,6 +92,8 @@ var services = &schema.Table{Name: "services", Sparse: true, Help: "Where every 
 		Field: field(onOff, func(s *Service) *bool { return &s.Private })},
 	{Name: "early_data", Flag: "early-data", Help: "save a round trip to backends behind other POPs; a new client is reset if that POP stops responding", Default: "off",
 		Field: field(onOff, func(s *Service) *bool { return &s.EarlyData })},
+	{Name: "access_log", Flag: "access-log", Help: "log each connection or HTTP request of the service, on all POPs", Default: "off",
+		Field: field(onOff, func(s *Service) *bool { return &s.AccessLog })},
 }, httpOptions, policyOptions, routeOptions)}
 
 // ParseService reads a row of services, with the values in the order of ServiceColumns. NULL means

@@ -13,7 +13,7 @@ var tokens = &schema.Table{Name: "tokens", Help: "Tokens of the API, beside the 
 	keyColumn("name", "name of the token", func(t *Token) *string { return &t.Name }),
 	{Name: "hash", Help: "SHA-256 of the token",
 		Field: field(convert(anyText, "64 hex digits", parseHash), func(t *Token) *string { return &t.Hash })},
-	{Name: "role", Help: "read changes nothing, agent registers backends, purge purges the cache, admin may do everything",
+	{Name: "role", Help: "read changes nothing, requests also sees single HTTP requests, agent registers backends, purge purges the cache, admin may do everything",
 		Field: field(convert(anyText, enumerate(TokenRoles, "or"), parseRole), func(t *Token) *string { return &t.Role })},
 	{Name: "created_ms", Help: "when the token was added",
 		Field: field(unixTime(time.Millisecond), func(t *Token) *time.Time { return &t.Created })},
@@ -30,7 +30,7 @@ var tokens = &schema.Table{Name: "tokens", Help: "Tokens of the API, beside the 
 type Token struct {
 	Name    string
 	Hash    string    // SHA-256 in hex; the token itself is not stored
-	Role    string    // read, agent, purge or admin
+	Role    string    // read, requests, agent, purge or admin
 	App     string    // for the roles agent and purge: the only app that the token is for; "": all apps
 	Created time.Time // zero if not known
 	Revoked time.Time // zero if the token is not revoked
@@ -38,7 +38,7 @@ type Token struct {
 }
 
 // TokenRoles are the valid values of Token.Role.
-var TokenRoles = []string{"read", "agent", "purge", "admin"}
+var TokenRoles = []string{"read", "requests", "agent", "purge", "admin"}
 
 // ParseToken reads a row of tokens, with the values in the order of TokenColumns. The error is a
 // *FieldError or FieldErrors.

@@ -34,7 +34,7 @@ func (n *Node) Load(ctx context.Context) (api.Load, error) {
 // popTraffic describes this POP for the probe and the web page.
 func (n *Node) popTraffic() api.POPTraffic {
 	apps := n.defaultListener().Apps(n.router.Snapshot())
-	t := api.POPTraffic{DefaultApps: apps, TrustedProxies: settings.Proxy(n.latest.Load(), 0).Trusted, RoundTrips: map[string]float64{}}
+	t := api.POPTraffic{DefaultApps: apps, TrustedProxies: settings.Proxy(n.latest.Load(), 0).Trusted, RoundTrips: map[string]float64{}, Since: n.started.UTC()}
 	for name, path := range n.paths() {
 		t.RoundTrips[name] = *path.RTT
 	}

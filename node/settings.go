@@ -36,6 +36,7 @@ func (n *Node) configure() {
 	cfg := n.latest.Load()
 	s := settings.Proxy(cfg, int(n.serviceListeners.Load()))
 	n.server.Configure(s)
+	n.server.RequestLog().Configure(n.cfg.DBPath+".requests", cfg.KeepRequests)
 	n.router.LimitLoops(settings.LoopLimit(s.MaxConnections), cfg.AllowBackends)
 }
 

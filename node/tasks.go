@@ -40,6 +40,24 @@ func (n *Node) runWatchdog(ctx context.Context) {
 	n.db.Current().WaitStopped(n.limits.StopTimeout)
 }
 
+// storeRequests writes failed and slow requests to their file until stop is called. It is not a background task,
+// because a process that drains after an upgrade still finishes requests.
+func (n *Node) storeRequests() (stop func()) {
+	ctx, cancel := context.WithCancel(context.Background())
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		n.server.RequestLog().Run(ctx, n.upgrader.Retired)
+	}()
+	return func() {
+		cancel()
+		select {
+		case <-done:
+		case <-time.After(n.limits.StopTimeout): // the disk hangs
+		}
+	}
+}
+
 // sweepAffinity removes expired bindings once a minute until ctx ends.
 func (n *Node) sweepAffinity(ctx context.Context) {
 	for {

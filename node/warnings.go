@@ -46,6 +46,7 @@ func (p warnedPOP) Facts() warnings.Facts {
 	f.RateLimits = n.server.RateLimits().Findings(time.Now())
 	buffers := n.server.Buffers()
 	f.BufferFault, f.BufferFaultAt = buffers.Fault, buffers.FaultAt
+	f.RequestsFault = n.server.RequestLog().Fault()
 	if r := n.db.Replication(); r != nil {
 		f.Condition = r.Condition()
 	}

@@ -263,7 +263,7 @@ func (c *connInfo) finish(why end, backendFirst bool, in, out int64, now time.Ti
 	c.counters.ended[why].Add(1)
 
 	level := s.log.Debug
-	if s.settings.Load().AccessLog && !(c.service.speaksHTTP() && why == endClosed) { // requests have lines of their own
+	if (s.settings.Load().AccessLog || c.service.AccessLog) && !(c.service.speaksHTTP() && why == endClosed) { // requests have lines of their own
 		level = s.log.Info
 	}
 	e := level()

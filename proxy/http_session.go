@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/geo"
+	"github.com/edgeproxy/edgeproxy/internal/requests"
 	"github.com/edgeproxy/edgeproxy/internal/sockopt"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/rawio"
@@ -198,6 +199,9 @@ var RequestBounds = web.DurationBounds
 
 // Requests returns the counts of the services that speak HTTP, by app.
 func (s *Server) Requests() map[string]RequestStats { return s.web.Stats() }
+
+// RequestLog returns the requests that the server remembers, for the POP that configures, stores and searches them.
+func (s *Server) RequestLog() *requests.Log { return s.web.Requests }
 
 // BufferStats describes the files in which bodies wait.
 type BufferStats = spool.Stats

@@ -37,6 +37,7 @@ var optionChanges = []optionChange{
 	{flag: "to", to: "tcp=50,next=50", back: "", apps: []string{"tcp"}},
 	{flag: "to", to: "http=1,next=99", back: "", apps: []string{"http"}},
 	{flag: "connect-timeout-ms", to: "4000", back: "0"},
+	{flag: "access-log", to: "true", back: "false"},
 	{flag: "early-data", to: "true", back: "false"},
 	{flag: "end-connections", to: "down,drained", back: ""},
 	{flag: "hard", to: "1000", back: "0"},

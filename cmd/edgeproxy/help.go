@@ -23,7 +23,7 @@ var settingGroups = []struct{ title, flags string }{
 	{"Timeouts", "connect-timeout-ms header-timeout-ms idle-timeout-secs linger-timeout-secs http-idle-timeout-secs http-body-timeout-secs"},
 	{"DNS and public addresses", "public-zone public-addr anycast dns-addr dns-domain dns-forward dns-clients"},
 	{"WireGuard overlay", "wg wg-interface wg-port wg-endpoint wg-topology wg-hubs wg-networks wg-mtu sync-over"},
-	{"API, metrics and log", "api api-token backend-metrics log-level log-format access-log"},
+	{"API, metrics and log", "api api-token backend-metrics log-level log-format access-log keep-requests-secs"},
 	{"Performance", "cache-mb relay pin-workers"},
 }
 

@@ -21,10 +21,11 @@ settings (api_token) has all permissions, so give people and programs a token
 with a role instead. A POP without api_token also accepts requests that have no
 token.
 
-  read   reads the web page, status, metrics, backends, explain and watch
-  agent  registers backends and sends their heartbeats; with --app, of one app
-  purge  purges the cache; with --app, of one app
-  admin  has all permissions, like api_token` + runningHelp,
+  read      reads the web page, status, metrics, backends, explain and watch
+  requests  as read, and sees HTTP requests with their paths and clients
+  agent     registers backends and sends heartbeats; with --app, of one app
+  purge     purges the cache; with --app, of one app
+  admin     has all permissions, like api_token` + runningHelp,
 		Example: `  edgeproxy token add prometheus
   edgeproxy token add deploy --role agent --app web
   edgeproxy token revoke prometheus`,
@@ -65,10 +66,10 @@ its name can then be used again.`,
 			})
 		},
 	}
-	cmd.Flags().StringVar(&token.Role, "role", api.RoleRead, "`role` of the token: read, agent, purge or admin")
+	cmd.Flags().StringVar(&token.Role, "role", api.RoleRead, "`role` of the token: read, requests, agent, purge or admin")
 	cmd.Flags().StringVar(&token.App, "app", "", "`name` of the only app that a token with the role agent or purge is for")
 	cmd.Flags().DurationVar(&lasts, "for", 0, "lifetime of the token, a `duration` such as 90d (default until it is revoked)")
-	cmd.Flags().BoolVar(&token.Force, "force", false, "create the token even if it never works at some POPs: those before 0.3 with --for, those before 0.4 with --role purge")
+	cmd.Flags().BoolVar(&token.Force, "force", false, "create the token even if it never works at some POPs: those before 0.3 with --for, those before 0.4 with --role purge or requests")
 	return cmd
 }
 

@@ -216,6 +216,14 @@ func (d *Decision) Routes() (all []Route) {
 	return all
 }
 
+// LongestPath returns the path of the last of Routes, or "" if no route matches.
+func (d *Decision) LongestPath() string {
+	if len(d.hits) == 0 {
+		return ""
+	}
+	return d.hits[len(d.hits)-1].Path
+}
+
 // Location returns the target of the Redirect, with the rest of the path and the request's query.
 func (d *Decision) Location(query string) string {
 	target, fragment, hasFragment := strings.Cut(d.Redirect, "#")

@@ -1,4 +1,5 @@
-// Package connections lists and ends the connections of clients, at this POP and at all other POPs.
+// Package connections lists and ends the connections of clients, at this POP and at all other POPs. It also
+// asks them for their traffic and for the HTTP requests that they remember.
 //
 //	c := connections.New("us-1", server, router, health, purges, drainingProcesses, peers, describe, log)
 //	list, err := c.List(ctx, api.ConnectionQuery{AllPOPs: true})

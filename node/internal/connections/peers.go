@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/node/internal/poplist"
 )
 
 // answerTimeout is the time within which other POPs must answer.
@@ -26,6 +27,8 @@ type request struct {
 	End     bool                `json:"end,omitempty"`
 	Traffic bool                `json:"traffic,omitempty"` // instead of connections
 	Purges  []string            `json:"purges,omitempty"`  // instead: whether one of the purges with these ids is applied
+
+	Requests *string `json:"requests,omitempty"` // instead: the HTTP requests that these URL parameters select
 }
 
 type answer struct {
@@ -33,6 +36,7 @@ type answer struct {
 	Ended       int             `json:"ended,omitempty"`
 	Traffic     *api.Traffic    `json:"traffic,omitempty"`
 	Purged      bool            `json:"purged,omitempty"`
+	Requests    *api.Requests   `json:"requests,omitempty"`
 	peer        string
 }
 
@@ -44,13 +48,18 @@ func IsMessage(key string) bool {
 // ask sends a request to all POPs that are alive, and returns their answers and the POPs that did not
 // answer.
 func (c *Connections) ask(ctx context.Context, r request) (answers []answer, silent []string) {
+	return c.askPeers(ctx, c.peers.POPs().Peers, r)
+}
+
+// askPeers is ask for some POPs.
+func (c *Connections) askPeers(ctx context.Context, peers []poplist.POP, r request) (answers []answer, silent []string) {
 	r.Query.AllPOPs = false
 	body, err := json.Marshal(r)
 	if err != nil {
 		return nil, nil // its types can always be encoded
 	}
 	asked := map[string]bool{}
-	for _, p := range c.peers.POPs().Peers {
+	for _, p := range peers {
 		if p.Alive {
 			asked[p.Name] = true
 		} else {
@@ -119,6 +128,8 @@ func (c *Connections) reply(peer, id string, r request) {
 	var err error
 	if r.Traffic {
 		a.Traffic = new(c.ownTraffic())
+	} else if r.Requests != nil {
+		a.Requests, err = c.requestsHere(ctx, *r.Requests)
 	} else if r.Purges != nil {
 		a.Purged = c.purgedHere(ctx, r.Purges)
 	} else if r.Query.ByPOP {

@@ -33,6 +33,7 @@ import (
 //	<db>.wg     WireGuard key of the overlay
 //	<db>.hosts  last addresses of the backends' host names
 //	<db>.pop    addresses of this POP, for the command line
+//	<db>.requests  failed and slow HTTP requests
 
 // Installation is the content of <db>.node: the name of this POP and the identity of its
 // database as loaded at the start. Later changes are only written to the file.

@@ -97,6 +97,9 @@ func (change Change) needs(owner sqlite.Table) (all []need) {
 	if owner.Name == sqlite.Tokens.Name && change.Values["role"] == api.RolePurge {
 		all = append(all, need{string(poplist.Purges), "the role purge"})
 	}
+	if owner.Name == sqlite.Tokens.Name && change.Values["role"] == api.RoleRequests {
+		all = append(all, need{string(poplist.Requests), "the role requests"})
+	}
 	if change.hasHostName() {
 		all = append(all, need{string(poplist.HostNames), "a host name as a backend's address"})
 	}

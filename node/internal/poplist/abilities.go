@@ -25,10 +25,11 @@ const (
 	GRPCChecks   Ability = "grpc-checks"   // makes health checks of the types grpc and grpcs
 	RateLimits   Ability = "rate-limits"   // takes reports about the rate limits of routes
 	Purges       Ability = "purges"        // applies purges, and accepts tokens with that role
+	Requests     Ability = "requests"      // remembers HTTP requests, and accepts tokens with that role
 )
 
 // Own has the abilities of this version, except Tunnels and Certificates, which have tags of their own.
-var Own = append([]Ability{TwoWayLinks, HostNames, HTTPSChecks, Detours, WholeDomains, GRPCChecks, RateLimits, DialBacks, Purges}, options()...)
+var Own = append([]Ability{TwoWayLinks, HostNames, HTTPSChecks, Detours, WholeDomains, GRPCChecks, RateLimits, DialBacks, Purges, Requests}, options()...)
 
 // options returns an ability for each option of services, backends and tokens.
 func options() (all []Ability) {

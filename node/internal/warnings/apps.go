@@ -29,6 +29,7 @@ var appKinds = []kind{
 	{id: "certificate", severity: risk, local: true, polled: true, find: func(v *view) []api.Warning { return certificates.Warnings(v.Certificates, v.now) }},
 	{id: "too-many-names", severity: risk, command: "edgeproxy cert list", find: tooManyNames},
 	{id: "buffers-full", severity: risk, local: true, polled: true, find: buffersFull},
+	{id: "requests-not-stored", severity: risk, local: true, polled: true, find: requestsNotStored},
 	{id: "app-opened", severity: risk, command: "edgeproxy client rules", find: func(v *view) []api.Warning { return Openings(v.snap, v.MeshTime) }},
 	{id: "apps-mixed", severity: risk, find: appsMixed},
 	{id: "backend-of-a-lost-pop", severity: risk, find: strandedBackends},

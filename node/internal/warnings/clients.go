@@ -31,6 +31,23 @@ var failureCommands = map[string]string{
 	outcome.Limited.String():       "edgeproxy client list",
 }
 
+// refusalFilters selects the requests of the failures that "edgeproxy requests --failed" does not list.
+var refusalFilters = map[string]string{
+	outcome.Rejected.String():   "--status 400",
+	outcome.Redirected.String(): "--status 3xx",
+	outcome.Denied.String():     "--status 403",
+	outcome.Limited.String():    "--status 429",
+}
+
+// withRequests adds a line with the command that lists an app's requests, if it gets any.
+func withRequests(v *view, app, filter, command string) string {
+	site := cmp.Or(v.snap.NamedBy[app], app)
+	if v.snap.Service(site).HTTP == "" && v.snap.SiteOf(site) == "" {
+		return command
+	}
+	return fmt.Sprintf("%s\nedgeproxy requests --app %s %s --since 15m", command, shellword.Quote(site), filter)
+}
+
 // failingClients returns one warning for each app, with the reason of the POP at which most clients fail. The
 // reason is not in the subject, because it changes while an outage lasts.
 func failingClients(v *view) (all []api.Warning) {
@@ -51,7 +68,7 @@ func failingClients(v *view) (all []api.Warning) {
 			command = "edgeproxy probe " + shellword.Quote(worst.App)
 		}
 		all = append(all, api.Warning{
-			App: worst.App, Subject: name, Command: command,
+			App: worst.App, Subject: name, Command: withRequests(v, worst.App, cmp.Or(refusalFilters[worst.Reason], "--failed"), cmp.Or(command, "edgeproxy backend list")),
 			Text: fmt.Sprintf("%s: %d of %d clients failed at %s in the last %d s: %s",
 				name, sum.Failed, sum.Failed+sum.Served, Names(pops), sum.Seconds, outcome.Cause(worst.Reason)),
 		})
@@ -65,7 +82,7 @@ func failingBackends(v *view) (all []api.Warning) {
 		if b.Reason == outcome.Closed {
 			cause = "it breaks their connections without an answer, so it is now the last choice"
 		}
-		all = append(all, api.Warning{App: b.App, Subject: b.ID, Command: "edgeproxy backend drain " + shellword.Quote(b.ID),
+		all = append(all, api.Warning{App: b.App, Subject: b.ID, Command: withRequests(v, b.App, "--backend "+shellword.Quote(b.ID), "edgeproxy backend drain "+shellword.Quote(b.ID)),
 			Text: fmt.Sprintf("%s: the backend %s fails most of its clients, while others serve: %s", cmp.Or(b.App, "(no app)"), b.ID, cause)})
 	}
 	return all

@@ -106,6 +106,7 @@ type Facts struct {
 	PeersWithoutBBR   []string // see tunnel.Tunnels.PeersWithoutBBR
 	BufferFault       error    // why a body could last not wait in a file
 	BufferFaultAt     time.Time
+	RequestsFault     error // why failed and slow requests cannot be stored
 	RateLimits        []ratelimit.Finding
 	Certificates      []api.Certificate
 	Losses            []api.AppWarning

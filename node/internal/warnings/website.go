@@ -17,6 +17,10 @@ func buffersFull(v *view) []api.Warning {
 		"%s cannot buffer large bodies, so slow clients hold places at backends: %v", v.Self, v.BufferFault)
 }
 
+func requestsNotStored(v *view) []api.Warning {
+	return warnIf(v.RequestsFault != nil, "%s cannot update its file of failed and slow requests, so a restart loses the new ones: %v", v.Self, v.RequestsFault)
+}
+
 // WebsiteHint returns the command that makes an app a web site, or "" if the app has a service or belongs to one.
 func WebsiteHint(snap *mesh.Snapshot, app string) string {
 	if app == "" || snap.Service(app).Mode != "" || snap.NamedBy[app] != "" || snap.Sites[app] != nil {

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"net/http"
 	"sync"
+	"time"
 
 	"github.com/edgeproxy/edgeproxy/proxy/internal/spool"
 )
@@ -23,7 +24,7 @@ const maxGathered = 16 << 10
 func (x *exchange) answer(res *http.Response) error {
 	defer x.endCompression()
 	if x.passHeader(res); res.ContentLength < 0 && isStream(res.Header) {
-		x.count() // it may last for days, and each restart of the app cuts it
+		x.beginStream()
 	}
 	pending, arrived := res.ContentLength != 0, res.ContentLength == 0 // none of the body is here, and all of it
 	if kept, isHTTP1 := res.Body.(*keptBody); isHTTP1 {
@@ -115,7 +116,9 @@ func (x *exchange) passBody(res *http.Response, from io.Reader, pending bool, on
 	}
 	for ended := false; !ended; {
 		x.progress.reading.Store(true)
+		began := time.Since(x.started)
 		n, err := from.Read(piece[:])
+		x.trace.body += time.Since(x.started) - began
 		x.progress.reading.Store(err != nil && err != io.EOF)
 		if ended = err == io.EOF; ended {
 			err = nil

@@ -26,6 +26,7 @@ type body struct {
 	passed   atomic.Int64 // to backends, unless it is inMemory
 	complete atomic.Bool  // all of it was read from the client
 	readAt   atomic.Int64 // time from the start of the request to that of a Read that waits; 0: none waits
+	waited   atomic.Int64 // time in the Reads that have returned
 	reader   atomic.Pointer[bodyReader]
 	dropped  atomic.Bool // held lacks bytes that were read
 	broken   atomic.Bool // reading has failed
@@ -48,6 +49,7 @@ func (b *body) init(x *exchange) {
 func (b *body) readClient(p []byte) (int, error) {
 	b.readAt.Store(int64(time.Since(b.x.started)) + 1)
 	n, err := b.from.Read(p)
+	b.waited.Add(int64(b.waitedFor()))
 	b.readAt.Store(0)
 	total := b.bytes.Add(int64(n))
 	if limit := b.x.rules.MaxBody; limit > 0 && total > limit {

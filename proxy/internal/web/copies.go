@@ -38,6 +38,7 @@ func (x *exchange) askOtherCopies(out *http.Request, res *http.Response) *http.R
 			continue
 		}
 		asked++
+		x.giveUp("it has not served the file")
 		x.client.setBackend(x)
 		if next, err := x.try(out); err == nil { // otherwise the answer before it holds
 			if next.StatusCode != http.StatusServiceUnavailable {

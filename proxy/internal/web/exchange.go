@@ -12,7 +12,6 @@ import (
 	"github.com/edgeproxy/edgeproxy/proxy/guard"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/search"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
-	"github.com/rs/zerolog"
 )
 
 // exchange is one request with its answer.
@@ -33,6 +32,7 @@ type exchange struct {
 	body        body
 	response    response
 	progress    progress
+	trace       trace
 	compression *compression // nil without the option
 	caching     *caching     // nil without the option
 	err         error        // why the POP has answered by itself, or has cut the answer
@@ -164,12 +164,13 @@ func (x *exchange) deliver(out *http.Request, res *http.Response, err error) {
 	}
 }
 
-// finish releases what the request holds, counts its client, and writes the access log.
+// finish releases what the request holds, counts its client, records it, and writes the access log.
 func (x *exchange) finish() {
 	x.count()
 	x.releaseBackend()
 	x.cancel(nil)
 	x.body.close()
+	x.record()
 	x.logRequest()
 	x.client.remove(x)
 }
@@ -221,32 +222,4 @@ func (x *exchange) abortLocked(why *failure) {
 	if begun {
 		_ = x.response.control.SetWriteDeadline(pastDeadline)
 	}
-}
-
-// maxLogged limits the texts in the access log that a client chooses.
-const maxLogged = 256
-
-func clip(s string) string { return s[:min(len(s), maxLogged)] }
-
-// logRequest writes the access log. It leaves out the query, which often holds secrets.
-func (x *exchange) logRequest() {
-	level := zerolog.DebugLevel
-	if x.settings.AccessLog {
-		level = zerolog.InfoLevel
-	}
-	e, r := x.server.log.WithLevel(level), x.request
-	if !e.Enabled() {
-		return
-	}
-	if x.isCompressed() {
-		e.Int64("bytes_uncompressed", x.compression.stream.Size())
-	}
-	if x.caching != nil {
-		e.Str("cache", x.caching.status)
-	}
-	e.Str("app", x.route.App).Str("id", x.id).Stringer("client", x.route.Client.Addr()).Str("country", x.route.Country).
-		Str("method", clip(r.Method)).Str("host", clip(r.Host)).Str("path", clip(r.URL.EscapedPath())).Str("proto", r.Proto).
-		Int("status", x.response.status).Str("backend", x.route.Backend).Str("reason", string(x.route.Reason)).Int("attempts", x.search.Attempts()).
-		Int64("bytes_in", x.body.bytes.Load()).Int64("bytes_out", x.response.bytes.Load()).
-		Dur("took_ms", time.Since(x.started)).Err(x.err).Msg("request")
 }

@@ -75,7 +75,7 @@ func (x *exchange) fail(err error) {
 		panic(http.ErrAbortHandler)
 	}
 	if f.status >= http.StatusInternalServerError && !x.byRoute {
-		x.server.sampledLog.Warn().Err(err).Str("app", x.route.App).Str("backend", x.route.Backend).Str("id", x.id).Int("status", f.status).Msg("request failed")
+		x.failureLine(err).Int("status", f.status).Msg("request failed")
 	}
 	x.response.Header().Set("Cache-Control", "no-store")
 	if f.status >= http.StatusInternalServerError && x.entry != nil && x.entry.service.ErrorPage != "" {

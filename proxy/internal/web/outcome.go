@@ -53,6 +53,12 @@ func (x *exchange) checkWaitLocked(now time.Time) {
 	p.overdue = p.overdue || x.site.outcomes.Waits(x.wait(p.length))
 }
 
+// beginStream counts the client of an answer that may last for days, and that each restart of the app cuts.
+func (x *exchange) beginStream() {
+	x.trace.isStream = true
+	x.count()
+}
+
 // count counts the client, unless that was done. It is called when the answer ends, or when a stream begins.
 func (x *exchange) count() {
 	if x.site == nil || x.byRoute {

@@ -21,6 +21,7 @@ const (
 func (x *exchange) replay(out *http.Request, first *http.Response) (*http.Response, error) {
 	from := x.choice.Backend
 	discard(first)
+	x.giveUp("it asked for a replay at another backend")
 	x.releaseBackend()
 	only, state, err := parseReplay(first.Header.Get(replayHeader))
 	if err != nil {

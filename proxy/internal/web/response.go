@@ -30,8 +30,9 @@ func (w *response) begin(status int) {
 	w.status = status
 	w.begun.Store(true)
 	w.Header()[requestIDHeader] = []string{w.x.id}
+	took := time.Since(w.x.started)
+	w.x.trace.header, w.x.trace.upload = took, time.Duration(w.x.body.waited.Load())+w.x.body.waitedFor()
 	if site := w.x.site; site != nil {
-		took := time.Since(w.x.started)
 		if site.counters.observe(status, took); w.x.request.ContentLength == 0 {
 			w.x.progress.headerWait = took
 		}
@@ -89,7 +90,7 @@ func (x *exchange) upgrade(res *http.Response) {
 	}
 	defer client.Close()
 	x.response.begin(res.StatusCode)
-	x.count()
+	x.beginStream()
 	res.Header.Set(requestIDHeader, x.id)
 	x.setAnswerHeaders(res.Header, res.StatusCode)
 	header := bytes.NewBufferString("HTTP/1.1 101 Switching Protocols\r\n")

@@ -1,6 +1,7 @@
 package web
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"math/rand/v2"
@@ -34,6 +35,7 @@ func (x *exchange) send(out *http.Request) (*http.Response, error) {
 			return res, nil
 		}
 		x.search.Failed(x.choice)
+		x.giveUp(describe(cmp.Or(x.cause(), err)))
 		_, unsent := errors.AsType[dialError](err)
 		broke := errBroke
 		if !unsent && x.ctx.Err() == nil {
@@ -95,11 +97,18 @@ func (x *exchange) reserveBackend() bool {
 			x.choice, x.pickedAt = step.Choice, now
 			x.client.setBackend(x)
 			return true
-		case step.Action == search.GiveUp || !Wait(x.ctx, step, cfg.Rights, x.site.kept.released):
+		case step.Action == search.GiveUp || !x.waitForPlace(step, now):
 			return false
 		}
 	}
 	return false
+}
+
+// waitForPlace is Wait for a request.
+func (x *exchange) waitForPlace(step search.Step, now time.Time) bool {
+	goesOn := Wait(x.ctx, step, x.server.cfg.Rights, x.site.kept.released)
+	x.trace.place += time.Since(now)
+	return goesOn
 }
 
 // Wait does the waiting of a step, or part of it. It returns false if ctx has ended. Without strict limits rights is

@@ -18,6 +18,7 @@
 //  7. If the app asks for it, or a directory lacks the file, send the request to another backend (replay.go, copies.go).
 //  8. Pass the answer on as it arrives; if the service buffers, read ahead of the client (answer.go).
 //  9. If the service compresses, encode each piece of a text on its way (compress.go).
+//  10. Remember the request, and write the access log (record.go).
 //
 // A request holds its place at a backend until the POP has read its whole answer. The package opens no socket,
 // and leaves all parsing to net/http. It uses neither httputil.ReverseProxy nor, for HTTP/1.1,
@@ -36,6 +37,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/geo"
 	"github.com/edgeproxy/edgeproxy/internal/outcome"
 	"github.com/edgeproxy/edgeproxy/internal/ratelimit"
+	"github.com/edgeproxy/edgeproxy/internal/requests"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/guard"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/cache"
@@ -127,6 +129,7 @@ type Server struct {
 	Outcomes   outcome.Apps // of requests; package proxy adds those of connections
 	RateLimits *ratelimit.Table
 	Cache      *cache.Store
+	Requests   *requests.Log
 
 	cfg        Config
 	settings   atomic.Pointer[Settings]
@@ -145,7 +148,7 @@ type Server struct {
 // NewServer returns a server. Call Configure before its first client.
 func NewServer(cfg Config, log zerolog.Logger) *Server {
 	return &Server{cfg: cfg, log: log, sampledLog: log.Sample(&zerolog.BurstSampler{Burst: 10, Period: time.Second}),
-		Cache: cache.NewStore(), background: make(chan struct{}, maxBackground),
+		Cache: cache.NewStore(), Requests: requests.NewLog(), background: make(chan struct{}, maxBackground),
 		RateLimits: ratelimit.NewTable(time.Now()), logins: newLogins(), counters: map[string]*counters{}, connections: map[connectionsKey]*connections{}}
 }
 

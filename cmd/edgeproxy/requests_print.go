@@ -1,0 +1,192 @@
+package main
+
+import (
+	"cmp"
+	"fmt"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/internal/requests"
+)
+
+// shortID is the number of digits of a request ID in a list. They are enough to look it up.
+const shortID = 8
+
+// localTime returns a time in the caller's zone, with that zone.
+func localTime(t time.Time) string { return t.Local().Format(time.DateTime + " MST") }
+
+// gapsOf returns a sentence for each reason why a result may lack requests.
+func gapsOf(found api.Requests) (gaps []string) {
+	if len(found.Silent) > 0 {
+		gaps = append(gaps, "no answer from POP "+strings.Join(found.Silent, ", "))
+	}
+	if len(found.Outdated) > 0 {
+		gaps = append(gaps, "POP "+strings.Join(found.Outdated, ", ")+" cannot answer: its version remembers no requests; upgrade it")
+	}
+	for _, p := range found.POPs {
+		if p.Off {
+			gaps = append(gaps, "POP "+p.POP+" remembers no requests: its setting keep_requests_secs is 0")
+		} else if p.Fault != "" {
+			gaps = append(gaps, "POP "+p.POP+" cannot read its stored requests: "+p.Fault)
+		}
+	}
+	return gaps
+}
+
+// requestColumns returns the columns of a list. The first is named after the caller's zone.
+func requestColumns() []column {
+	return []column{{name: time.Now().Format("time(MST)")}, {name: "id"}, {name: "pop"}, {name: "client"}, {name: "app"}, {"status", true}, {"took", true}, {name: "request"}}
+}
+
+func requestCells(r requests.Request, timeLayout string) []cell {
+	status, took := cell{text: strconv.Itoa(r.Status)}, cell{text: r.Took.String()}
+	if r.Failed {
+		if status.paint = red; r.Status < 499 {
+			status.text += "!"
+		}
+	}
+	if r.Took > requests.Slow {
+		took.paint = yellow
+	}
+	return []cell{{text: r.Time.Local().Format(timeLayout)}, {text: clip(r.ID, shortID)}, {text: r.POP}, {text: r.Client.String()},
+		{text: r.App}, status, took, {text: r.Method + " " + r.Path}}
+}
+
+// printList prints requests as a log has them, the latest last, unless the slowest were asked for.
+func (r *requestsRun) printList(found api.Requests) error {
+	layout, today := time.TimeOnly, time.Now().Format(time.DateOnly)
+	if slices.ContainsFunc(found.Requests, func(x requests.Request) bool { return x.Time.Local().Format(time.DateOnly) != today }) {
+		layout = "01-02 15:04:05"
+	}
+	var rows [][]cell
+	for _, x := range found.Requests {
+		rows = append(rows, requestCells(x, layout))
+	}
+	if !r.slowest {
+		slices.Reverse(rows)
+	}
+	if more := found.Total - int64(len(rows)); more > 0 {
+		defer r.cli.printStderr(fmt.Sprintf("%d more requests match; select fewer, raise --limit, or sum them up with --by", more))
+	} else if len(rows) == 0 && len(found.POPs) > 0 {
+		defer r.cli.printStderr(fmt.Sprintf("no remembered request matches from %s to %s", localTime(found.From), localTime(found.To)))
+	}
+	return r.cli.printTable(requestColumns(), rows)
+}
+
+func followHeader() string {
+	var names []cell
+	for _, c := range requestColumns() {
+		names = append(names, cell{text: strings.ToUpper(c.name)})
+	}
+	return followLine(names)
+}
+
+// followLine returns a line with fixed widths, because the lines that will follow are unknown.
+func followLine(cells []cell) string {
+	var texts []any
+	for _, c := range cells {
+		texts = append(texts, cmp.Or(printable(c.text), "-"))
+	}
+	return fmt.Sprintf("%-10s %-8s  %-6s %-15s %-6s %6s %6s  %s\n", texts...)
+}
+
+func (c *cli) printSums(found api.Requests, by string) error {
+	var rows [][]cell
+	for _, s := range found.Sums {
+		if minute, err := time.Parse(time.RFC3339, s.Key); err == nil && by == "minute" {
+			s.Key = minute.Local().Format("15:04")
+		}
+		rows = append(rows, sumCells(s))
+	}
+	if len(rows) > 0 && found.All != nil && found.All.Count > found.Sums[0].Count {
+		found.All.Key = "(all)"
+		rows = append(rows, sumCells(*found.All))
+	}
+	if err := c.printTable([]column{{name: by}, {"count", true}, {"errors", true}, {"median", true}, {"p95", true}}, rows); err != nil || len(found.POPs) == 0 {
+		return err
+	}
+	return c.printLines(coverageLines(found))
+}
+
+func sumCells(s requests.Sum) []cell {
+	errors := cell{text: formatCount(s.Errors)}
+	if s.Errors > 0 {
+		errors.paint = red
+	}
+	return []cell{{text: s.Key}, {text: formatCount(s.Count)}, errors, {text: s.Median.String()}, {text: s.P95.String()}}
+}
+
+// maxCoverageLines is the number of POPs that are named because they cover less than the others.
+const maxCoverageLines = 5
+
+// coverageLines says which time sums cover.
+func coverageLines(found api.Requests) []string {
+	lines := []string{"", fmt.Sprintf("The figures cover %s to %s.", localTime(found.From), localTime(found.To))}
+	slices.SortStableFunc(found.POPs, func(a, b requests.Coverage) int { return b.Since.Compare(a.Since) })
+	for i, p := range found.POPs {
+		if p.Since.Sub(found.From) < time.Second {
+			break
+		} else if i == maxCoverageLines {
+			return append(lines, "Further POPs lack some of that time too; --json names them.")
+		}
+		lines = append(lines, fmt.Sprintf("Those of %s are complete only since %s.", p.POP, localTime(p.Since)))
+	}
+	return lines
+}
+
+// printStories prints all that is known of each request.
+func (c *cli) printStories(all []requests.Request) (err error) {
+	for i, r := range all {
+		if i > 0 {
+			err = cmp.Or(err, c.print("\n"))
+		}
+		err = cmp.Or(err, c.printPairs(slices.DeleteFunc(story(r), func(pair [2]string) bool { return pair[1] == "" })))
+	}
+	return err
+}
+
+func story(r requests.Request) [][2]string {
+	pairs := [][2]string{
+		{"id", r.ID}, {"time", r.Time.Local().Format("2006-01-02 15:04:05.000 MST")},
+		{"client", r.Client.String() + around(" (", r.Country, ")")}, {"pop", r.POP},
+		{"request", r.Method + " " + r.Host + r.Path}, {"route", describeRequestRoute(r)}, {"cache", r.Cache},
+	}
+	for _, try := range r.GivenUp {
+		pairs = append(pairs, [2]string{"backend", fmt.Sprintf("%s, given up after %s: %s", try.Backend, try.Took, try.Cause)})
+	}
+	if n := len(r.GivenUp); r.Backend != "" && (n == 0 || r.GivenUp[n-1].Backend != r.Backend) {
+		pairs = append(pairs, [2]string{"backend", r.Backend + around(" through POP ", r.Via, "") + around(", chosen by ", r.Reason, "")})
+	}
+	status := strconv.Itoa(r.Status) + around(" ", http.StatusText(r.Status), "")
+	if r.Failed && r.Status < http.StatusInternalServerError {
+		status += ", failed"
+	}
+	took := r.Took.String()
+	if r.Stream > 0 {
+		took += ", then a stream for " + r.Stream.String()
+	}
+	return append(pairs, [][2]string{
+		{"status", status}, {"cause", r.Cause}, {"took", took},
+		{"waited", fmt.Sprintf("%s for the client, %s for a place, %s for the app", r.ForClient, r.ForPlace, r.ForApp)},
+		{"bytes", formatCount(r.BytesIn) + " in, " + formatCount(r.BytesOut) + " out"},
+	}...)
+}
+
+func describeRequestRoute(r requests.Request) string {
+	if r.App == "" {
+		return "no site serves this request"
+	}
+	return "site " + cmp.Or(r.Site, r.App) + around(", route ", r.Route, "") + ", app " + r.App
+}
+
+// around returns text between before and after, or "" if text is empty.
+func around(before, text, after string) string {
+	if text == "" {
+		return ""
+	}
+	return before + text + after
+}

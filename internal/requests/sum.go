@@ -1,0 +1,75 @@
+package requests
+
+import (
+	"math"
+	"slices"
+)
+
+// Sum describes a group of requests. Its percentiles are within 5 % of the exact ones.
+type Sum struct {
+	Key     string    `json:"key"` // what the requests have in common; for a minute its start in RFC 3339
+	Count   int64     `json:"count"`
+	Errors  int64     `json:"errors"`  // failed requests
+	Classes [5]int64  `json:"classes"` // requests with the status 1xx to 5xx
+	Median  Millis    `json:"median_ms"`
+	P95     Millis    `json:"p95_ms"`
+	Times   histogram `json:"times,omitempty"` // only between POPs: percentiles cannot be added up
+}
+
+func (s *Sum) add(r *Request) {
+	s.Count++
+	if r.Failed {
+		s.Errors++
+	}
+	s.Classes[min(max(r.Status/100, 1), 5)-1]++
+	s.Times.add(uint32(math.Round(math.Log2(max(float64(r.Took)*1000, 1))*bucketsPerDoubling)), 1)
+}
+
+func (s *Sum) merge(other *Sum) {
+	s.Count, s.Errors = s.Count+other.Count, s.Errors+other.Errors
+	for i, n := range other.Classes {
+		s.Classes[i] += n
+	}
+	for _, bucket := range other.Times {
+		s.Times.add(bucket[0], bucket[1])
+	}
+}
+
+// setPercentiles computes Median and P95.
+func (s *Sum) setPercentiles() {
+	s.Median, s.P95 = s.Times.value((s.Count+1)/2), s.Times.value((s.Count*95+99)/100)
+}
+
+const bucketsPerDoubling = 8
+
+// histogram has the number and the count of each bucket that is not empty, in order. Bucket n has the durations
+// near 2^(n/bucketsPerDoubling) microseconds.
+type histogram [][2]uint32
+
+func (h *histogram) add(bucket, count uint32) {
+	i, found := slices.BinarySearchFunc(*h, bucket, func(b [2]uint32, n uint32) int { return int(b[0]) - int(n) })
+	if !found {
+		*h = slices.Insert(*h, i, [2]uint32{bucket, 0})
+	}
+	(*h)[i][1] += count
+}
+
+// value returns the duration with this rank, of which 1 is the shortest.
+func (h histogram) value(rank int64) Millis {
+	for _, bucket := range h {
+		if rank -= int64(bucket[1]); rank <= 0 {
+			return Millis(math.Round(math.Exp2(float64(bucket[0])/bucketsPerDoubling))) / 1000
+		}
+	}
+	return 0
+}
+
+// groups are sums by their keys.
+type groups map[string]*Sum
+
+func (g groups) merge(s *Sum) {
+	if g[s.Key] == nil {
+		g[s.Key] = &Sum{Key: s.Key}
+	}
+	g[s.Key].merge(s)
+}

@@ -1,0 +1,160 @@
+package web
+
+import (
+	"errors"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/requests"
+	"github.com/rs/zerolog"
+)
+
+// patience is the wait for an answer after which a client that leaves has been failed. Browsers cancel many
+// requests sooner, when their user goes on.
+const patience = time.Second
+
+// trace is what only the record of a request needs. The goroutine of the request writes it.
+type trace struct {
+	via      string // the POP through which the last backend is reached
+	givenUp  []requests.Try
+	isStream bool // the answer may last for days
+
+	header time.Duration // from the start of the request to the header of its answer
+	upload time.Duration // of that, waiting for the client's body
+	place  time.Duration // of that, waiting for a place at a backend
+	body   time.Duration // after it, waiting for the app's body
+}
+
+// giveUp records why the reserved backend is left for another, or for an error page.
+func (x *exchange) giveUp(cause string) {
+	x.trace.givenUp = append(x.trace.givenUp, requests.Try{Backend: x.route.Backend, Took: requests.ToMillis(time.Since(x.pickedAt)), Cause: cause})
+}
+
+// record adds the request to the POP's log of requests. Unless it has failed, that allocates nothing.
+func (x *exchange) record() {
+	r := requests.Request{ID: x.id, Time: x.started, Client: x.route.Client.Addr(), Country: x.route.Country,
+		Method: x.request.Method, Host: x.request.Host, Path: x.path(), Route: x.rules.LongestPath(), App: x.route.App,
+		Backend: x.route.Backend, Via: x.trace.via, Reason: string(x.route.Reason), GivenUp: x.trace.givenUp,
+		Status: x.response.status, BytesIn: x.body.bytes.Load(), BytesOut: x.response.bytes.Load()}
+	if x.entry != x.site {
+		r.Site = x.entry.service.App
+	}
+	if x.caching != nil {
+		r.Cache, _, _ = strings.Cut(x.caching.status, ";")
+	}
+	x.setTimes(&r)
+	r.Failed, r.Cause = x.verdict()
+	x.server.Requests.Add(&r)
+}
+
+// setTimes divides the time of the request among the client, the wait for a place, and the app.
+func (x *exchange) setTimes(r *requests.Request) {
+	t, took := &x.trace, time.Since(x.started)
+	app := max(t.header-t.upload-t.place, 0)
+	if t.isStream {
+		r.Stream, took = requests.ToMillis(took-t.header), t.header
+	} else {
+		app += t.body
+	}
+	r.Took, r.ForClient = requests.ToMillis(took), requests.ToMillis(took-app-t.place)
+	r.ForPlace, r.ForApp = requests.ToMillis(t.place), requests.ToMillis(app)
+}
+
+// verdict reports whether the request has failed, and why the client has not got a whole answer of the app.
+func (x *exchange) verdict() (failed bool, cause string) {
+	p, status := &x.progress, x.response.status
+	failed = status >= http.StatusInternalServerError
+	switch {
+	case x.err == nil && x.byRoute:
+		return failed, "a route has answered"
+	case x.err == nil:
+		return failed, ""
+	case status == statusClientLeft:
+		return x.trace.header-x.trace.upload >= patience, "the client closed the connection before the answer began"
+	case !p.cut && status < http.StatusBadRequest:
+		return true, "the cache gave an expired answer, because " + describe(x.err)
+	case !p.cut:
+		return failed, describe(x.err)
+	case errors.Is(x.err, errClientLeft), !p.reading.Load() && !errors.Is(x.err, errEnded):
+		return failed || p.overdue, "the client did not take the whole answer"
+	}
+	return true, "the answer broke off, because " + describe(x.err)
+}
+
+// networkCauses has plain words for the errors of connections.
+var networkCauses = strings.NewReplacer("unexpected EOF", "the backend closed the connection", "EOF", "the backend closed the connection")
+
+// describe returns the text of an error up to its first quotation. Errors quote what the app or the client has
+// sent, which can be a query or a cookie.
+func describe(err error) string {
+	if f, ok := err.(*failure); ok {
+		return f.text
+	}
+	text, _, _ := strings.Cut(err.Error(), `"`)
+	return networkCauses.Replace(strings.TrimRight(text, " :"))
+}
+
+// path returns the path as the client has sent it.
+func (x *exchange) path() string {
+	if target := x.request.RequestURI; strings.HasPrefix(target, "/") {
+		return withoutQuery(target)
+	}
+	return x.request.URL.EscapedPath()
+}
+
+// withoutQuery cuts the query and the fragment off a URL. They often hold secrets.
+func withoutQuery(url string) string {
+	url, _, _ = strings.Cut(url, "?")
+	url, _, _ = strings.Cut(url, "#")
+	return url
+}
+
+// maxLogged limits the texts in the log that a client chooses.
+const maxLogged = 256
+
+func clip(s string) string { return s[:min(len(s), maxLogged)] }
+
+// logged returns a client's text for the log.
+func logged(s string) string { return requests.Escape(clip(s)) }
+
+// identify adds the fields that tell a request from others to a line of the log.
+func (x *exchange) identify(e *zerolog.Event) *zerolog.Event {
+	return e.Str("app", x.route.App).Str("id", x.id).Stringer("client", x.route.Client.Addr()).Str("method", logged(x.request.Method)).
+		Str("host", logged(x.request.Host)).Str("path", logged(x.request.URL.EscapedPath())).Str("backend", x.route.Backend)
+}
+
+// failureLine begins a line of the log about a failure. It returns nil if there are too many.
+func (x *exchange) failureLine(err error) *zerolog.Event {
+	e := x.server.sampledLog.Warn()
+	if !e.Enabled() {
+		return nil
+	}
+	var tried []string
+	for _, try := range x.trace.givenUp {
+		tried = append(tried, try.Backend+": "+logged(try.Cause))
+	}
+	return x.identify(e.Err(err)).Strs("given_up", tried)
+}
+
+// logRequest writes the access log.
+func (x *exchange) logRequest() {
+	level := zerolog.DebugLevel
+	if x.settings.AccessLog || x.site != nil && (x.entry.service.AccessLog || x.site.service.AccessLog) {
+		level = zerolog.InfoLevel
+	}
+	e, r := x.server.log.WithLevel(level), x.request
+	if !e.Enabled() {
+		return
+	}
+	if x.isCompressed() {
+		e.Int64("bytes_uncompressed", x.compression.stream.Size())
+	}
+	if x.caching != nil {
+		e.Str("cache", x.caching.status)
+	}
+	x.identify(e).Str("country", x.route.Country).Str("proto", r.Proto).Str("user_agent", logged(r.UserAgent())).Str("referrer", logged(withoutQuery(r.Referer()))).
+		Int("status", x.response.status).Str("reason", string(x.route.Reason)).Int("attempts", x.search.Attempts()).
+		Int64("bytes_in", x.body.bytes.Load()).Int64("bytes_out", x.response.bytes.Load()).
+		Dur("took_ms", time.Since(x.started)).Err(x.err).Msg("request")
+}
