@@ -106,7 +106,7 @@ heavy_suites='
 4 relays              210  proxy
 4 policies            300  proxy/route node/internal/effects health node/internal/health node/internal/losses
 4 cluster_keys         60  gossip node/internal/replication
-5 web_apps            450  proxy bench/page
+5 web_apps            450  proxy bench/page internal/requests
 5 slow_faults         200  crdt gossip node/internal/replication
 6 life_cycle          900  acme node proxy tunnel
 7 guides              750  deploy cmd/edgeproxy
@@ -348,6 +348,7 @@ web_apps() {
 		python3-django python3-grpcio python3-websockets wordpress wordpress-theme-twentytwentythree
 	side_by_side "EDGEPROXY_TEST=servers isolated retest -timeout=20m -parallel=16 ./cluster-tests/webapps" \
 		"EDGEPROXY_TEST=servers,netns isolated retest '-run=^TestRateLimitOverThreePOPs$' ./cluster-tests"
+	EDGEPROXY_TEST=long isolated retest '-run=^TestRequestAmongMany$' ./cluster-tests
 	EDGEPROXY_TEST=servers isolated retest '-run=^TestHTTPS$' ./bench
 	EDGEPROXY_TEST=servers retest ./bench/page
 }

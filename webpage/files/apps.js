@@ -72,6 +72,13 @@ function showServices () {
   byID('more-services').textContent = more ? `${more} more: “edgeproxy service list” lists all.` : last.services.length ? '' : 'There are no services. “edgeproxy service add” adds one.'
 }
 
+// countedNote says which time the counts of apps and backends cover.
+function countedNote () {
+  const starts = Object.entries(traffic.pops || {}).filter(([, p]) => p.since).map(([pop, p]) => ({ pop, since: dateTime(p.since) }))
+  const times = [...Map.groupBy(starts, s => s.since)].map(([since, pops]) => `${since} (${some(pops.map(s => s.pop))})`)
+  return `Counted since each POP started: ${some(times)}. A client is a connection, or an HTTP request.` + (traffic.silent ? ` No counts from ${traffic.silent.join(', ')}.` : '')
+}
+
 // appColumns are those of an app and of its backends. style.css has their widths.
 const appColumns = ['App or backend', 'State', 'Open', 'Clients', 'Failed', 'Bytes in', 'Bytes out']
 const cells = values => values.map((value, i) => element('span', { 'data-name': appColumns[i] }, value))

@@ -74,7 +74,7 @@ function showProblems () {
     box.dataset.text = text
     box.classList.toggle('wrong', warnings.length > 0)
     box.replaceChildren(element('p', {}, headline(warnings, last.backends.backends)), element('ul', {}, ...all.map(w => element('li', {},
-      w.text, element('span', { class: 'faint' }), w.command ? element('span', {}, ' — ', element('code', {}, w.command)) : null,
+      w.text, element('span', { class: 'faint' }), w.command ? element('span', {}, ' — ', element('code', {}, w.command)) : null, ' ', requestsButton(w),
       w.help ? element('small', {}, `See docs/troubleshooting.md#${w.help} (${w.severity})`) : null))))
   }
   box.querySelectorAll('li > .faint').forEach((e, i) => { e.textContent = all[i].since ? ', for ' + age(all[i].since) : '' })
@@ -171,6 +171,7 @@ async function refresh () {
     byID('about').textContent = `the mesh as seen from ${status.node}, version ${status.version}`
     document.title = (status.warnings?.length ? `(${status.warnings.length}) ` : '') + 'edgeproxy'
     showProblems()
+    showSites()
     showPOPs()
     showServices()
     showApps()
@@ -192,16 +193,16 @@ async function refreshSlow () {
   if (Date.now() - slowAsked < quiet - soonest) return
   slowAsked = Infinity
   const began = Date.now()
-  const history = refreshHistory()
+  const others = Promise.all([refreshHistory(), refreshSites()])
   try {
     traffic = await json('/api/v1/traffic')
-    byID('counted').textContent = 'Counted since each POP started. A client is a connection, or an HTTP request.' + (traffic.silent ? ` No counts from ${traffic.silent.join(', ')}.` : '')
+    byID('counted').textContent = countedNote()
     showPOPs()
     showApps()
   } catch (err) {
     byID('counted').textContent = 'Cannot update the counts: ' + err.message
   }
-  await history
+  await others
   slowAsked = began
 }
 
@@ -285,6 +286,10 @@ function look () {
 }
 
 byID('explain').addEventListener('submit', explain)
+byID('look-up').addEventListener('submit', submitted => {
+  submitted.preventDefault()
+  lookUp(byID('request-id').value.trim())
+})
 byID('filter').addEventListener('input', () => last && showApps())
 byID('pause').addEventListener('click', () => {
   paused = !paused
@@ -302,6 +307,7 @@ window.addEventListener('resize', () => {
   if (!last) return
   showPOPs()
   showChart()
+  resizeSites()
 })
 document.addEventListener('visibilitychange', look)
 look()

@@ -1,0 +1,138 @@
+// The last hour of each site: requests by class of status, response times, and the slowest paths.
+'use strict'
+
+const sites = new Map() // the elements and charts of each site that was shown
+const fewSites = 4 // so many are unfolded from the start
+const pathsEvery = 15000 // ms between two questions for the slowest paths, which search all remembered requests
+const chartHeight = 150
+
+// The classes are stacked from the bottom up. index is that in the classes of a sum; 101 counts with 2xx.
+const classes = [{ label: '2xx', index: 1 }, { label: '3xx', index: 2 }, { label: '4xx', index: 3 }, { label: '5xx', index: 4 }]
+
+const duration = ms => ms < 9.95 ? ms.toFixed(1) + ' ms' : ms < 999.5 ? Math.round(ms) + ' ms' : (ms / 1000).toFixed(1) + ' s'
+const hourAndMinute = at => new Date(at).toTimeString().slice(0, 5)
+const findRequests = parameters => json('/api/v1/requests?' + new URLSearchParams(parameters))
+
+// coverage says which time the sums of an answer cover, and which POPs they lack.
+function coverage (found) {
+  const late = found.pops.filter(p => new Date(p.complete_since) - new Date(found.from) > 60000)
+  return `From ${dateTime(found.from)} until now` + (late.length ? `; ${some(late.map(p => `${p.pop} since ${hourAndMinute(p.complete_since)}`))}.` : '.') + gaps(found)
+}
+
+function gaps (found) {
+  const off = found.pops.filter(p => p.off || p.fault).map(p => p.pop)
+  return (found.silent ? ` No answer from ${some(found.silent)}.` : '') +
+    (found.outdated ? ` Too old to remember requests: ${some(found.outdated)}.` : '') +
+    (off.length ? ` Requests are not kept, or cannot be read, at ${some(off)}.` : '')
+}
+
+// newFigure returns a figure with a chart of the last hour. Each series has a key in the caption, whose colour it takes.
+function newFigure (title, series, formatValue) {
+  const keys = series.map(s => element('span', { class: 'key key-' + s.label }, s.label))
+  const box = element('div', { class: 'chart', 'aria-hidden': 'true' })
+  const stroke = () => getComputedStyle(box).color
+  const colourOf = i => () => getComputedStyle(keys[i], '::before').backgroundColor
+  const chart = new uPlot({
+    width: 200, height: chartHeight, legend: { show: false }, cursor: { show: false }, padding: [10, 16, 0, 0],
+    scales: { x: { range: () => [popTime() / 1000 - 3600, popTime() / 1000 + 60] }, y: { range: (u, min, max) => [0, Math.max(2, max * 1.1)] } },
+    axes: [{ stroke, size: 30, grid: { show: false }, space: 70, values: (u, all) => all.map(at => hourAndMinute(at * 1000)) },
+      { stroke, size: 60, grid: { stroke: 'rgba(127,127,127,.2)', width: 1 }, ticks: { show: false }, values: (u, all) => all.map(formatValue) }],
+    series: [{}, ...series.map((s, i) => s.style(colourOf(i)))]
+  }, [[], ...series.map(() => [])], box)
+  const draw = data => {
+    chart.setSize({ width: Math.max(200, box.clientWidth), height: chartHeight })
+    chart.setData(data || chart.data)
+  }
+  return { draw, figure: element('figure', {}, element('figcaption', {}, title, ...keys.toSorted((a, b) => a.textContent.localeCompare(b.textContent))), box) }
+}
+
+const bars = fill => ({ fill, width: 0, paths: uPlot.paths.bars({ size: [0.85] }), points: { show: false } })
+const dots = fill => ({ paths: () => null, points: { show: true, size: 7, width: 0, fill } })
+const line = stroke => ({ stroke, width: 2, points: { show: true, size: 4, width: 0, fill: stroke } })
+
+function newSite (app, open) {
+  const site = {
+    // The highest stack is drawn first. A dot marks a minute with failures, which can be too few to see.
+    statuses: newFigure('Requests per minute', [...classes.toReversed().map(c => ({ label: c.label, style: bars })), { label: 'failed', style: dots }], count),
+    times: newFigure('Response time', [{ label: 'p95', style: line }, { label: 'median', style: line }], ms => ms < 1000 ? ms + ' ms' : ms / 1000 + ' s'),
+    hosts: element('span', { class: 'faint' }), totals: element('span', { class: 'totals' }), covers: faint(''),
+    paths: element('table'), pathsNote: faint(''), pathsAsked: 0
+  }
+  site.entry = element('details', open ? { open: '' } : {}, element('summary', {}, element('span', {}, name(app)), site.hosts, site.totals),
+    element('div', { class: 'figures' }, site.statuses.figure, site.times.figure), site.covers, site.paths, site.pathsNote)
+  site.entry.addEventListener('toggle', () => site.entry.open ? refreshSite(app) : site.totals.replaceChildren())
+  return site
+}
+
+function showHour (site, found) {
+  const sums = new Map((found.sums || []).map(s => [Date.parse(s.key) / 1000, s]))
+  const newest = Math.floor(Date.parse(found.to) / 60000) * 60
+  const minutes = Array.from({ length: 60 }, (_, i) => newest - (59 - i) * 60)
+  const series = value => minutes.map(at => sums.has(at) ? value(sums.get(at)) : null)
+  const stacks = classes.toReversed().map(c => series(s => s.classes.slice(0, c.index + 1).reduce((a, b) => a + b)))
+  const middles = minutes.map(at => at + 30)
+  site.statuses.draw([middles, ...stacks, series(s => s.errors ? s.count : null)])
+  site.times.draw([middles, series(s => s.p95_ms), series(s => s.median_ms)])
+  const all = found.all
+  site.totals.replaceChildren(...(all.count
+    ? [`${count(all.count)} ${all.count === 1 ? 'request' : 'requests'} · `, failed(all.errors), ` failed · median ${duration(all.median_ms)} · p95 ${duration(all.p95_ms)}`]
+    : ['no requests']))
+  site.covers.textContent = coverage(found)
+}
+
+async function refreshPaths (site, app) {
+  site.pathsAsked = Date.now()
+  try {
+    const found = await findRequests({ app, by: 'path', sort: 'slowest', since: '1h', limit: 5 })
+    table(site.paths, [
+      { name: 'Slowest paths', cell: s => s.key },
+      { name: 'Requests', number: true, cell: s => count(s.count) },
+      { name: 'Failed', number: true, cell: s => failed(s.errors) },
+      { name: 'Median', number: true, cell: s => duration(s.median_ms) },
+      { name: 'p95', number: true, cell: s => duration(s.p95_ms) }
+    ], found.sums || [])
+    site.paths.hidden = !found.sums
+    site.pathsNote.textContent = found.sums ? coverage(found) : ''
+    if (!found.sums) site.pathsAsked = 0
+  } catch (err) {
+    site.paths.hidden = true
+    site.pathsNote.textContent = err.status === 403 ? '' : 'Cannot update the slowest paths: ' + err.message
+  }
+}
+
+async function refreshSite (app) {
+  const site = sites.get(app)
+  if (!site?.entry.open) return
+  try {
+    showHour(site, await findRequests({ app, by: 'minute' }))
+  } catch (err) {
+    site.covers.textContent = 'Cannot update the graphs: ' + err.message
+  }
+  if (Date.now() - site.pathsAsked > pathsEvery) await refreshPaths(site, app)
+}
+
+// showSites adds and removes the elements of sites. Only those that are unfolded ask for their figures.
+function showSites () {
+  const all = last.services.filter(s => s.http || s.routed)
+  const shown = all.toSorted((a, b) => Boolean(a.routed) - Boolean(b.routed)).slice(0, maxRows)
+  for (const app of sites.keys()) {
+    if (!shown.some(s => s.app === app)) sites.delete(app)
+  }
+  shown.forEach((s, i) => {
+    if (!sites.has(s.app)) sites.set(s.app, newSite(s.app, i < fewSites))
+    sites.get(s.app).hosts.textContent = some(s.sni || [])
+  })
+  const next = shown.map(s => sites.get(s.app).entry)
+  if (next.length !== byID('sites').children.length || next.some((e, i) => byID('sites').children[i] !== e)) byID('sites').replaceChildren(...next)
+  byID('more-sites').textContent = all.length > shown.length ? `${all.length - shown.length} more: “edgeproxy requests --app NAME --by minute” has their figures.` : ''
+  byID('web').hidden = !all.length
+}
+
+function resizeSites () {
+  for (const site of sites.values()) {
+    site.statuses.draw()
+    site.times.draw()
+  }
+}
+
+const refreshSites = () => byID('web').hidden ? null : Promise.all([refreshRequests(), ...[...sites.keys()].map(refreshSite)])
