@@ -247,7 +247,7 @@ func TestRequestsThatCannotBeStored(t *testing.T) {
 	s.open(t)
 	waitForRequests(t, p, postTo(t, p, "/checkout"), "502", "cannot read its stored requests")
 	p.WaitFor(t, func() error {
-		if warnings := fmt.Sprint(p.Status(t).Warnings); !strings.Contains(warnings, "requests-not-stored") {
+		if warnings := fmt.Sprint(p.Status(t).Warnings); !strings.Contains(warnings, "cannot update its file of failed and slow requests") {
 			return fmt.Errorf("warnings: %s", warnings)
 		}
 		return nil

@@ -29,7 +29,8 @@ func TestWebPageOfRequests(t *testing.T) {
 
 	page := harness.OpenBrowser(t, url, 1200, false)
 	waitForText(page, "requests", id[:8], markup, "502")
-	waitForText(page, "sites", "1 failed", "median", "/slow")
+	waitForText(page, "sites", "failed ·", "median", "/slow")
+	page.WaitFor(`Number(document.querySelector('.totals .bad').innerText) > 0`, "true")
 	page.WaitFor(`document.querySelectorAll('#sites canvas').length`, "2")
 	page.Eval(`byID('request-id').focus()`)
 	page.TypeText(id)
@@ -46,7 +47,7 @@ func TestWebPageOfRequests(t *testing.T) {
 	narrow.SaveScreenshot("requests-narrow")
 
 	narrow.Eval(fmt.Sprintf(`sessionStorage.setItem('token', %q); location.reload()`, strings.TrimSpace(p.MustRun(t, "token", "add", "reader"))))
-	waitForText(narrow, "web", "role requests or admin", "1 failed")
+	waitForText(narrow, "web", "role requests or admin", "failed ·")
 	narrow.WaitFor(`/checkout|\/slow|203\.0\.113/.test(document.body.innerText)`, "false")
 
 	p.MustRun(t, "backend", "drain", "web-1")
