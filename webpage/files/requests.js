@@ -2,7 +2,7 @@
 'use strict'
 
 const latestFailures = { failed: 'true' }
-const requestsListed = 8
+const requestsListed = 5
 const needsRole = 'Single requests and paths need a token with the role requests or admin: “edgeproxy token add NAME --role requests”.'
 
 let listed = latestFailures // the parameters of the list

@@ -63,7 +63,8 @@ var causes = map[string]func(*fakePOP){
 		p.rows.Services = [][]any{row("services", "app", "web", "listen", ":443", "mode", "tls-terminate", "sni", names)}
 		p.rows.ServiceCerts = [][]any{{"web", "acme"}}
 	},
-	"buffers-full": func(p *fakePOP) { p.facts.BufferFault, p.facts.BufferFaultAt = os.ErrPermission, time.Now() },
+	"buffers-full":        func(p *fakePOP) { p.facts.BufferFault, p.facts.BufferFaultAt = os.ErrPermission, time.Now() },
+	"requests-not-stored": func(p *fakePOP) { p.facts.RequestsFault = os.ErrPermission },
 	"routes-ignored": func(p *fakePOP) {
 		p.addService("web", ":80", "http", "1.1", "restrict_routes", "/a status=404")
 		p.third.Tags = nil
