@@ -37,7 +37,7 @@ Without --public-key, the command generates a key pair, and the private key is
 only in that file. With --public-key, the file has no PrivateKey line.
 
 The device has a tunnel to every POP, or only to the POPs in --via. The other
-POPs then reach the device through the first POP in --via that is alive.`,
+POPs then reach the device through the first POP in --via.`,
 		Example: `  edgeproxy wg peer add --name laptop --region eu > laptop.conf
   edgeproxy wg peer add --name us-node-1 --region us --address 10.50.2.1 --endpoint 198.51.100.7:51820 --public-key xTIBA5rboUvnH4htodjb6e697QjLERt1NAB4mZqp8Dg=
   edgeproxy wg peer add --name office --region sa --via pop-sa --routes 192.168.7.0/24`,
