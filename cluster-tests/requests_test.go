@@ -122,7 +122,7 @@ func TestRequestAmongMany(t *testing.T) {
 	s.browse(t, each)
 	finds := func(when string) {
 		t.Helper()
-		waitForRequests(t, asked, id, id) // the POPs may have to connect first
+		waitForRequests(t, asked, id, "/checkout") // the POPs may have to connect first
 		for args, words := range map[string][]string{
 			id:                           {"203.0.113.7", failing.Node, "POST www.example.com/checkout\n", "web-1, given up", "502", "the backend closed the connection"},
 			"--failed --around " + clock: {"TIME(-03)", id[:8], "POST /checkout\n"},
@@ -264,8 +264,8 @@ func TestReleasedPOPAndRequests(t *testing.T) {
 	s.open(t)
 	id := postTo(t, today, "/checkout")
 	waitForRequests(t, today, "--failed", id[:8], "POP "+old.Node+" cannot answer")
-	waitForRequests(t, today, "--api "+old.APIAddr(), "too old to remember requests")
-	for _, command := range []string{"service set web --access-log", "token add anna --role requests"} {
+	waitForRequests(t, today, "--api "+old.APIAddr(), "before 0.4, which remembers no requests")
+	for _, command := range []string{"service set web --access-log", "token add developer --role requests"} {
 		if code, _, stderr := today.Run(t, strings.Fields(command)...); code == 0 || !strings.Contains(stderr, "not supported by POP "+old.Node) {
 			t.Errorf("%s: exit code %d, %s", command, code, stderr)
 		}

@@ -7,9 +7,11 @@ import (
 	"fmt"
 	"maps"
 	"net/url"
+	"os"
 	"os/signal"
 	"slices"
 	"strconv"
+	"strings"
 	"syscall"
 	"time"
 
@@ -32,7 +34,7 @@ var requestFlags = []struct{ name, usage string }{
 	{"backend", "only requests for which this backend was tried, an `id`"},
 	{"pop", "only requests that came to this POP, a `name`"},
 	{"slower", "only requests that took at least this `duration`, such as 2s"},
-	{"by", "sum the requests up by this `key`: path, status, client, backend or minute"},
+	{"by", "sum the requests up by this `key`: path, status, client, backend, or minute (the last hour of one --app)"},
 	{"limit", "maximum `number` of lines, up to 1000 (default 50)"},
 }
 
@@ -41,6 +43,7 @@ type requestsRun struct {
 	*target
 	failed, slowest, follow bool
 	parameters              url.Values
+	query                   *requests.Query // of the parameters
 }
 
 func newRequests(c *cli) *cobra.Command {
@@ -68,7 +71,7 @@ now such as 1h. Times are in the zone of this machine, or in that of TZ.` + runn
 	for _, f := range requestFlags {
 		cmd.Flags().String(f.name, "", f.usage)
 	}
-	cmd.Flags().BoolVar(&r.failed, "failed", false, "only requests that got a status 5xx or broke off")
+	cmd.Flags().BoolVar(&r.failed, "failed", false, "only requests that got a status 5xx, broke off, or whose client gave up waiting")
 	cmd.Flags().BoolVar(&r.slowest, "slowest", false, "list the slowest first; with --by, those with the highest p95")
 	cmd.Flags().BoolVarP(&r.follow, "follow", "f", false, "print new requests each second, until Ctrl-C")
 	return cmd
@@ -97,6 +100,9 @@ func (r *requestsRun) run(cmd *cobra.Command, args []string) error {
 
 // readFlags sets the parameters, and checks them as the POP will.
 func (r *requestsRun) readFlags(cmd *cobra.Command, args []string) (err error) {
+	if zone := os.Getenv("TZ"); zone != "" && time.Local.String() == "UTC" && !strings.Contains(zone, "UTC") { // Go falls back to UTC
+		return usagef("TZ: this machine knows no time zone %+.80q; write a name such as Asia/Tokyo, or install the package tzdata", zone)
+	}
 	r.parameters = url.Values{"id": args}
 	if len(args) == 0 {
 		clear(r.parameters)
@@ -106,7 +112,7 @@ func (r *requestsRun) readFlags(cmd *cobra.Command, args []string) (err error) {
 	for _, f := range requestFlags {
 		text := cmd.Flags().Lookup(f.name).Value.String()
 		if text != "" && slices.Contains([]string{"since", "until", "around"}, f.name) {
-			if text, err = timeParameter(text, time.Now()); err != nil {
+			if text, err = timeParameter(text, r.latestFor(f.name, time.Now())); err != nil {
 				return usagef("--%s: %v", f.name, err)
 			}
 		}
@@ -117,8 +123,22 @@ func (r *requestsRun) readFlags(cmd *cobra.Command, args []string) (err error) {
 	if r.follow && slices.ContainsFunc([]string{"id", "by", "until", "around", "sort"}, r.parameters.Has) {
 		return usagef("--follow prints new requests: leave out the ID, --by, --until, --around and --slowest")
 	}
-	_, err = requests.ParseQuery(r.parameters, time.Now())
+	r.query, err = requests.ParseQuery(r.parameters, time.Now())
 	return withFlagName(err)
+}
+
+// latestFor returns the time before which a flag's time of day lies. That of --until follows --since, or is today.
+func (r *requestsRun) latestFor(flag string, now time.Time) time.Time {
+	if flag != "until" {
+		return now
+	}
+	since := time.Date(now.Year(), now.Month(), now.Day(), 0, 0, 0, 0, now.Location())
+	if d, err := duration.Parse(r.parameters.Get("since")); err == nil && r.parameters.Has("since") {
+		since = now.Add(-d)
+	} else if t, err := time.Parse(time.RFC3339, r.parameters.Get("since")); err == nil {
+		since = t.In(now.Location())
+	}
+	return since.AddDate(0, 0, 1).Add(-requests.Around - time.Second)
 }
 
 func (r *requestsRun) setIf(given bool, name, value string) {
@@ -152,7 +172,7 @@ func timeParameter(text string, now time.Time) (string, error) {
 func (r *requestsRun) ask(ctx context.Context, pop *api.Client) (api.Requests, error) {
 	found, err := pop.Requests(ctx, r.parameters)
 	if errors.Is(err, api.ErrNotFound) {
-		return found, fmt.Errorf("the POP at %s is too old to remember requests: upgrade it, or name another POP with --api", pop.Addr())
+		return found, fmt.Errorf("the POP at %s has a version before 0.4, which remembers no requests: upgrade it, or name another POP with --api", pop.Addr())
 	}
 	return found, withFlagName(err)
 }
@@ -160,6 +180,8 @@ func (r *requestsRun) ask(ctx context.Context, pop *api.Client) (api.Requests, e
 func (r *requestsRun) print(found api.Requests) error {
 	id, by := r.parameters.Get("id"), r.parameters.Get("by")
 	switch {
+	case len(found.POPs) == 0:
+		return errors.New(`no POP that remembers requests has answered; "edgeproxy pop list" shows their states and versions`)
 	case id != "" && found.Total == 0:
 		return fmt.Errorf("no POP that has answered remembers the request %s; POPs keep only failed and slow requests for long, by default for 3 days", id)
 	case r.json:
@@ -175,6 +197,9 @@ func (r *requestsRun) print(found api.Requests) error {
 // followOverlap is the time that each question of --follow shares with the one before. A process that drains after
 // an upgrade reports its requests late.
 const followOverlap = 3 * time.Second
+
+// followSilence is how far back --follow asks while a POP is silent, so that its requests are printed when it is back.
+const followSilence = 30 * time.Second
 
 // follower prints each request once.
 type follower struct {
@@ -198,8 +223,13 @@ func (f *follower) run(ctx context.Context, pop *api.Client) error {
 		case err != nil:
 			return err
 		default:
-			if answered, err = began, f.printNew(found); err != nil {
+			if err := f.printNew(found); err != nil {
 				return err
+			}
+			if len(found.Silent) == 0 || answered.IsZero() {
+				answered = began
+			} else if oldest := began.Add(-followSilence); answered.Before(oldest) {
+				answered = oldest
 			}
 		}
 		select {

@@ -25,7 +25,7 @@ func gapsOf(found api.Requests) (gaps []string) {
 		gaps = append(gaps, "no answer from POP "+strings.Join(found.Silent, ", "))
 	}
 	if len(found.Outdated) > 0 {
-		gaps = append(gaps, "POP "+strings.Join(found.Outdated, ", ")+" cannot answer: its version remembers no requests; upgrade it")
+		gaps = append(gaps, "POP "+strings.Join(found.Outdated, ", ")+" cannot answer: a version before 0.4 remembers no requests; upgrade it")
 	}
 	for _, p := range found.POPs {
 		if p.Off {
@@ -69,12 +69,26 @@ func (r *requestsRun) printList(found api.Requests) error {
 	if !r.slowest {
 		slices.Reverse(rows)
 	}
+	if !r.query.SelectsStored() && (len(rows) == 0 || r.parameters.Has("since") || r.parameters.Has("around")) {
+		defer r.printForgotten(found)
+	}
 	if more := found.Total - int64(len(rows)); more > 0 {
 		defer r.cli.printStderr(fmt.Sprintf("%d more requests match; select fewer, raise --limit, or sum them up with --by", more))
-	} else if len(rows) == 0 && len(found.POPs) > 0 {
-		defer r.cli.printStderr(fmt.Sprintf("no remembered request matches from %s to %s", localTime(found.From), localTime(found.To)))
+	} else if len(rows) == 0 {
+		text := fmt.Sprintf("no remembered request matches from %s to %s", localTime(found.From), localTime(found.To))
+		if slices.ContainsFunc([]string{"app", "backend", "host"}, r.parameters.Has) {
+			text += "; a mistyped name matches nothing too"
+		}
+		defer r.cli.printStderr(text)
 	}
 	return r.cli.printTable(requestColumns(), rows)
+}
+
+// printForgotten names the POP whose memory of all requests is the shortest, if that does not cover the result.
+func (r *requestsRun) printForgotten(found api.Requests) {
+	if p := slices.MaxFunc(found.POPs, func(a, b requests.Coverage) int { return a.Since.Compare(b.Since) }); p.Since.After(found.From) {
+		r.cli.printStderr(fmt.Sprintf("of the time before %s, POP %s remembers only failed and slow requests", localTime(p.Since), p.POP))
+	}
 }
 
 func followHeader() string {
@@ -106,7 +120,7 @@ func (c *cli) printSums(found api.Requests, by string) error {
 		found.All.Key = "(all)"
 		rows = append(rows, sumCells(*found.All))
 	}
-	if err := c.printTable([]column{{name: by}, {"count", true}, {"errors", true}, {"median", true}, {"p95", true}}, rows); err != nil || len(found.POPs) == 0 {
+	if err := c.printTable([]column{{name: by}, {"count", true}, {"errors", true}, {"median", true}, {"p95", true}}, rows); err != nil {
 		return err
 	}
 	return c.printLines(coverageLines(found))
@@ -133,7 +147,7 @@ func coverageLines(found api.Requests) []string {
 		} else if i == maxCoverageLines {
 			return append(lines, "Further POPs lack some of that time too; --json names them.")
 		}
-		lines = append(lines, fmt.Sprintf("Those of %s are complete only since %s.", p.POP, localTime(p.Since)))
+		lines = append(lines, fmt.Sprintf("Those of POP %s are complete only since %s.", p.POP, localTime(p.Since)))
 	}
 	return lines
 }
@@ -158,7 +172,7 @@ func story(r requests.Request) [][2]string {
 	for _, try := range r.GivenUp {
 		pairs = append(pairs, [2]string{"backend", fmt.Sprintf("%s, given up after %s: %s", try.Backend, try.Took, try.Cause)})
 	}
-	if n := len(r.GivenUp); r.Backend != "" && (n == 0 || r.GivenUp[n-1].Backend != r.Backend) {
+	if n := len(r.GivenUp); r.Backend != "" && (n == 0 || !r.Failed || r.GivenUp[n-1].Backend != r.Backend) {
 		pairs = append(pairs, [2]string{"backend", r.Backend + around(" through POP ", r.Via, "") + around(", chosen by ", r.Reason, "")})
 	}
 	status := strconv.Itoa(r.Status) + around(" ", http.StatusText(r.Status), "")

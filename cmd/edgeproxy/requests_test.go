@@ -1,6 +1,7 @@
 package main
 
 import (
+	"net/url"
 	"testing"
 	"time"
 )
@@ -19,6 +20,22 @@ func TestTimesAreInTheCallersZone(t *testing.T) {
 	} {
 		if got, err := timeParameter(text, now); got != want || (err != nil) != (want == "") {
 			t.Errorf("%s: %q, %v; want %q", text, got, err, want)
+		}
+	}
+}
+
+func TestUntilFollowsSince(t *testing.T) {
+	now := time.Date(2026, 12, 20, 14, 30, 0, 0, time.UTC)
+	for _, c := range []struct{ since, until, want string }{
+		{"", "15:00", "2026-12-20T15:00:00Z"},
+		{"2026-12-20T14:00:00Z", "15:00", "2026-12-20T15:00:00Z"},
+		{"2026-12-18T23:00:00Z", "01:00", "2026-12-19T01:00:00Z"},
+		{"20h", "19:00", "2026-12-19T19:00:00Z"},
+	} {
+		r := requestsRun{parameters: url.Values{}}
+		r.setIf(c.since != "", "since", c.since)
+		if got, err := timeParameter(c.until, r.latestFor("until", now)); got != c.want {
+			t.Errorf("%+v: %q, %v", c, got, err)
 		}
 	}
 }

@@ -1,7 +1,6 @@
 package requests
 
 import (
-	"cmp"
 	"hash/maphash"
 	"slices"
 	"strings"
@@ -35,7 +34,8 @@ const (
 	openQueue   = 256 << 10 // bytes up to which it takes every request
 	maxQueue    = 512 << 10
 	rareFailure = 50 // requests of one failure that it takes beyond openQueue
-	rareSource  = 2  // of those, with one client or one path
+	rarePath    = 25 // of those, with one path
+	rareClient  = 2  // of those, from one client
 )
 
 // queue holds the records that wait for the disk. When it fills, it takes only requests that differ from the others.
@@ -51,7 +51,7 @@ func (q *queue) add(r *Request) {
 }
 
 func (q *queue) takesAsRare(l likeness) bool {
-	if q.counts[l.failure] >= rareFailure || q.counts[l.client] >= rareSource || q.counts[l.path] >= rareSource {
+	if q.counts[l.failure] >= rareFailure || q.counts[l.client] >= rareClient || q.counts[l.path] >= rarePath {
 		return false
 	}
 	if q.counts == nil {
@@ -82,22 +82,22 @@ func thin(b []byte, size int) []byte {
 		all = append(all, candidate{likeness: likenessOf(r), record: rec, index: len(all)})
 	}
 	slices.Reverse(all) // among equals, the newest stays
-	takeTurns(all, func(l likeness) (a, b uint64) { return l.client, l.path })
-	takeTurns(all, func(l likeness) (a, b uint64) { return l.minute, l.minute })
-	takeTurns(all, func(l likeness) (a, b uint64) { return l.failure, l.failure })
+	takeTurns(all, func(l likeness) uint64 { return l.client })
+	takeTurns(all, func(l likeness) uint64 { return l.path })
+	takeTurns(all, func(l likeness) uint64 { return l.minute })
+	takeTurns(all, func(l likeness) uint64 { return l.failure })
 	return joinFirst(all, size)
 }
 
-// takeTurns reorders the candidates: the first of each group, then the second of each, and so on. A candidate
-// is in two groups, and the fuller one counts.
-func takeTurns(all []candidate, groups func(likeness) (a, b uint64)) {
+// takeTurns reorders the candidates: the first of each group, then the second of each, and so on.
+func takeTurns(all []candidate, groupOf func(likeness) uint64) {
 	counts := map[uint64]int{}
 	for i := range all {
-		a, b := groups(all[i].likeness)
-		all[i].turn = max(counts[a], counts[b])
-		counts[a], counts[b] = counts[a]+1, counts[b]+1
+		group := groupOf(all[i].likeness)
+		all[i].turn = counts[group]
+		counts[group]++
 	}
-	slices.SortFunc(all, func(a, b candidate) int { return cmp.Or(a.turn-b.turn, b.index-a.index) })
+	slices.SortStableFunc(all, func(a, b candidate) int { return a.turn - b.turn })
 }
 
 // joinFirst returns the records of the first candidates that fit into size bytes, in their original order.

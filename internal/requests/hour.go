@@ -65,7 +65,10 @@ func (m *minutes) at(minute int64) *Sum {
 // of returns the sums of an app's minutes with requests, and the time from which they count.
 func (h *hour) of(app string, now time.Time) (groups, time.Time) {
 	since, all := now.Truncate(time.Minute).Add(-59*time.Minute), groups{}
-	m := h.copyOf(app)
+	m, counted := h.copyOf(app)
+	if !counted {
+		return all, now
+	}
 	for i := range m.sums {
 		if start := time.Unix(m.number[i]*60, 0); !start.Before(since) {
 			m.sums[i].Key = start.UTC().Format(time.RFC3339)
@@ -75,8 +78,9 @@ func (h *hour) of(app string, now time.Time) (groups, time.Time) {
 	return all, later(since, h.since)
 }
 
-func (h *hour) copyOf(app string) *minutes {
-	m := new(minutes)
+// copyOf returns false if the app is not counted because of maxApps.
+func (h *hour) copyOf(app string) (m *minutes, counted bool) {
+	m = new(minutes)
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.apps[app] != nil {
@@ -85,5 +89,5 @@ func (h *hour) copyOf(app string) *minutes {
 	for i := range m.sums {
 		m.sums[i].Times = slices.Clone(m.sums[i].Times)
 	}
-	return m
+	return m, h.apps[app] != nil || len(h.apps) < maxApps
 }

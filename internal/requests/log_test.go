@@ -169,6 +169,20 @@ func TestSumsSayWhatTheRingCovers(t *testing.T) {
 }
 
 func TestFloodDisplacesOnlyItself(t *testing.T) {
+	long := strings.Repeat("x", 100)
+	for name, vary := range map[string]func(r *requests.Request, i int){
+		"many paths":          func(r *requests.Request, i int) { r.Path = fmt.Sprint("/", long, i) },
+		"the customer's path": func(r *requests.Request, _ int) { r.Path, r.Host = "/checkout", long },
+		"many clients": func(r *requests.Request, i int) {
+			r.Host, r.Client = long, netip.AddrFrom4([4]byte{10, byte(i >> 16), byte(i >> 8), byte(i)})
+		},
+	} {
+		t.Run(name, func(t *testing.T) { checkFlood(t, vary) })
+	}
+}
+
+// checkFlood sends 90,000 equal failures, which vary changes, and checks that a few others are kept.
+func checkFlood(t *testing.T, vary func(r *requests.Request, i int)) {
 	synctest.Test(t, func(t *testing.T) {
 		path := newPath(t)
 		p := start(t, path, threeDays)
@@ -177,7 +191,7 @@ func TestFloodDisplacesOnlyItself(t *testing.T) {
 		time.Sleep(time.Hour)
 		for second := range 30 {
 			for i := range 3000 {
-				flood.Path = fmt.Sprintf("/%d/%0100d", second, i)
+				vary(&flood, 3000*second+i)
 				add(p.Log, flood)
 			}
 			if second == 0 { // while the queue is full

@@ -162,8 +162,8 @@ func (q *Query) IsPersonal() bool {
 	return q.By != "status" && q.By != "backend" && q.By != "minute" || q.hasAny("id", "host", "path", "client")
 }
 
-// selectsStored reports whether the query selects only requests that are stored.
-func (q *Query) selectsStored() bool { return q.failed || q.status[0] >= 500 || q.slower >= Slow }
+// SelectsStored reports whether the query selects only requests that are stored.
+func (q *Query) SelectsStored() bool { return q.failed || q.status[0] >= 500 || q.slower >= Slow }
 
 // matches reports whether the query selects a request. The time selects those that were in flight during it.
 func (q *Query) matches(r *Request) bool {

@@ -35,7 +35,10 @@ func appendRecord(b []byte, r *Request) []byte {
 }
 
 func appendFields(b []byte, r *Request) []byte {
-	givenUp, failed := r.GivenUp[:min(len(r.GivenUp), maxGivenUp)], int64(0)
+	givenUp, failed := r.GivenUp, int64(0)
+	if n := len(givenUp); n > maxGivenUp { // the last one says why the request has failed
+		givenUp = append(givenUp[:maxGivenUp-1:maxGivenUp-1], givenUp[n-1])
+	}
 	if r.Failed {
 		failed = 1
 	}

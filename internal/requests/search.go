@@ -23,7 +23,7 @@ type Result struct {
 	To       time.Time  `json:"to"`
 	POPs     []Coverage `json:"pops"`               // that have answered
 	Silent   []string   `json:"silent,omitempty"`   // POPs that did not answer
-	Outdated []string   `json:"outdated,omitempty"` // POPs whose version remembers no requests
+	Outdated []string   `json:"outdated,omitempty"` // POPs before 0.4, which remember no requests
 }
 
 // Coverage says which requests one POP remembers.
@@ -44,17 +44,19 @@ type search struct {
 
 // Search returns the part of the POP self in the result of a query. One search runs at a time. The error is that of ctx.
 func (l *Log) Search(ctx context.Context, self string, q *Query) (Result, error) {
+	s, c := &search{Query: *q, groups: groups{}}, Coverage{POP: self}
+	if q.By == "minute" {
+		s.groups, c.Since = l.hour.of(q.app, q.now)
+		s.result.From, s.result.All = c.Since, s.groups.total()
+		return s.finish(c), nil
+	}
 	select {
 	case l.searching <- struct{}{}:
 		defer func() { <-l.searching }()
 	case <-ctx.Done():
 		return Result{}, ctx.Err()
 	}
-	s, c := &search{Query: *q, groups: groups{}}, Coverage{POP: self}
-	if q.By == "minute" {
-		s.groups, c.Since = l.hour.of(q.app, q.now)
-		s.result.From, s.result.All = c.Since, s.groups.total()
-	} else if c.Off = l.keeps() == 0; !c.Off {
+	if c.Off = l.keeps() == 0; !c.Off {
 		l.scan(s, &c)
 	}
 	return s.finish(c), nil
@@ -64,7 +66,7 @@ func (l *Log) Search(ctx context.Context, self string, q *Query) (Result, error)
 // selects no others: errors would count for days, and other requests only for as long as the ring lasts.
 func (l *Log) scan(s *search, c *Coverage) {
 	s.since = later(s.since, s.now.Add(-l.keeps()))
-	withStored, seen := s.By == "" || s.selectsStored(), map[string]bool{}
+	withStored, seen := s.By == "" || s.SelectsStored(), map[string]bool{}
 	visit := func(rec record, r *Request) {
 		if !s.matches(r) || r.isStored() && seen[r.ID] {
 			return

@@ -10,6 +10,9 @@ let listed = latestFailures // the parameters of the list
 const exactTime = at => new Date(at).toLocaleString(undefined, { month: 'short', day: 'numeric', hour: '2-digit', minute: '2-digit', second: '2-digit', timeZoneName: 'short' })
 const statusOf = r => r.failed ? state(String(r.status), false) : String(r.status)
 
+// completeSince returns the time from which all POPs remember all requests of an answer.
+const completeSince = found => [found.from, ...found.pops.map(p => p.complete_since)].reduce((a, b) => new Date(a) > new Date(b) ? a : b)
+
 function button (text, onClick) {
   const e = element('button', { type: 'button', class: 'link' }, text)
   e.addEventListener('click', onClick)
@@ -24,7 +27,7 @@ async function refreshRequests () {
     if (parameters !== listed) return
     showRequests(list, found.requests || [])
     const more = found.total - (found.requests?.length || 0)
-    byID('requests-note').textContent = (found.total ? '' : `None since ${dateTime(found.from)}.`) + (more ? `${count(more)} more since ${dateTime(found.from)}: “edgeproxy requests” lists them.` : '') + gaps(found)
+    byID('requests-note').textContent = (found.total ? '' : `None since ${dateTime(parameters.failed ? found.from : completeSince(found))}.`) + (more ? `${count(more)} more since ${dateTime(found.from)}: “edgeproxy requests” lists them.` : '') + gaps(found)
   } catch (err) {
     showRequests(list, [])
     byID('requests-note').textContent = err.status === 403 ? needsRole : 'Cannot update the requests: ' + err.message
@@ -63,7 +66,7 @@ function requestsButton (warning) {
 
 function story (r) {
   const givenUp = r.given_up || []
-  const answered = r.backend && givenUp.at(-1)?.backend !== r.backend
+  const answered = r.backend && (!r.failed || givenUp.at(-1)?.backend !== r.backend)
   const facts = [
     ['ID', r.id], ['Time', exactTime(r.time)], ['Client', r.client + (r.country ? ` (${r.country})` : '')], ['POP', r.pop],
     ['Request', `${r.method} ${r.host}${r.path}`],

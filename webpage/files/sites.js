@@ -93,7 +93,6 @@ async function refreshPaths (site, app) {
     ], found.sums || [])
     site.paths.hidden = !found.sums
     site.pathsNote.textContent = found.sums ? coverage(found) : ''
-    if (!found.sums) site.pathsAsked = 0
   } catch (err) {
     site.paths.hidden = true
     site.pathsNote.textContent = err.status === 403 ? '' : 'Cannot update the slowest paths: ' + err.message
@@ -104,7 +103,9 @@ async function refreshSite (app) {
   const site = sites.get(app)
   if (!site?.entry.open) return
   try {
-    showHour(site, await findRequests({ app, by: 'minute' }))
+    const hour = await findRequests({ app, by: 'minute' })
+    showHour(site, hour)
+    if (!hour.all.count && !site.pathsAsked) return
   } catch (err) {
     site.covers.textContent = 'Cannot update the graphs: ' + err.message
   }

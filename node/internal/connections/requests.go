@@ -20,15 +20,18 @@ const maxRequestsAnswer = gossip.MaxNoteBody - 1<<10
 
 // Requests implements api.RequestSource.
 func (c *Connections) Requests(ctx context.Context, q *requests.Query) (api.Requests, error) {
-	parts, err := c.ownPart(ctx, q)
-	if err != nil {
-		return api.Requests{}, err
-	}
 	peers, outdated := c.peersFor(q)
-	if len(parts)+len(peers)+len(outdated) == 0 {
+	withSelf := q.POP == "" || q.POP == c.self
+	if !withSelf && len(peers)+len(outdated) == 0 {
 		return api.Requests{}, &mesh.FieldError{Field: "pop", Message: fmt.Sprintf(`the mesh has no POP %+.80q: "edgeproxy pop list" has the names`, q.POP)}
 	}
 	answers, silent := c.askPeers(ctx, peers, request{Requests: new(q.Values.Encode()), Query: api.ConnectionQuery{Backend: "\x00"}}) // as in Traffic
+	var parts []requests.Result
+	if withSelf {
+		if parts = c.ownPart(ctx, q); parts == nil {
+			silent = append(silent, c.self)
+		}
+	}
 	for _, a := range answers {
 		if a.Requests == nil { // it was rolled back a moment ago
 			outdated = append(outdated, a.peer)
@@ -41,13 +44,22 @@ func (c *Connections) Requests(ctx context.Context, q *requests.Query) (api.Requ
 	return found, nil
 }
 
-// ownPart returns this POP's part of the result, unless the query is for another POP.
-func (c *Connections) ownPart(ctx context.Context, q *requests.Query) ([]requests.Result, error) {
-	if q.POP != "" && q.POP != c.self {
-		return nil, nil
+// ownPart returns this POP's part of the result, or nil if that takes longer than other POPs may, as with a disk that hangs.
+func (c *Connections) ownPart(ctx context.Context, q *requests.Query) []requests.Result {
+	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
+	defer cancel()
+	found := make(chan requests.Result, 1)
+	go func() {
+		if own, err := c.server.RequestLog().Search(ctx, c.self, q); err == nil {
+			found <- own
+		}
+	}()
+	select {
+	case own := <-found:
+		return []requests.Result{own}
+	case <-ctx.Done():
+		return nil
 	}
-	own, err := c.server.RequestLog().Search(ctx, c.self, q)
-	return []requests.Result{own}, err
 }
 
 // peersFor returns the other POPs that a query is for, and apart from them those that remember no requests.

@@ -120,8 +120,8 @@ func logged(s string) string { return requests.Escape(clip(s)) }
 
 // identify adds the fields that tell a request from others to a line of the log.
 func (x *exchange) identify(e *zerolog.Event) *zerolog.Event {
-	return e.Str("app", x.route.App).Str("id", x.id).Stringer("client", x.route.Client.Addr()).Str("method", logged(x.request.Method)).
-		Str("host", logged(x.request.Host)).Str("path", logged(x.request.URL.EscapedPath())).Str("backend", x.route.Backend)
+	return e.Str("app", x.route.App).Str("id", x.id).Stringer("client", x.route.Client.Addr()).Str("country", x.route.Country).
+		Str("method", logged(x.request.Method)).Str("host", logged(x.request.Host)).Str("path", logged(x.request.URL.EscapedPath()))
 }
 
 // failureLine begins a line of the log about a failure. It returns nil if there are too many.
@@ -134,7 +134,7 @@ func (x *exchange) failureLine(err error) *zerolog.Event {
 	for _, try := range x.trace.givenUp {
 		tried = append(tried, try.Backend+": "+logged(try.Cause))
 	}
-	return x.identify(e.Err(err)).Strs("given_up", tried)
+	return x.identify(e.Err(err)).Str("backend", x.route.Backend).Strs("given_up", tried)
 }
 
 // logRequest writes the access log.
@@ -153,8 +153,8 @@ func (x *exchange) logRequest() {
 	if x.caching != nil {
 		e.Str("cache", x.caching.status)
 	}
-	x.identify(e).Str("country", x.route.Country).Str("proto", r.Proto).Str("user_agent", logged(r.UserAgent())).Str("referrer", logged(withoutQuery(r.Referer()))).
-		Int("status", x.response.status).Str("reason", string(x.route.Reason)).Int("attempts", x.search.Attempts()).
+	x.identify(e).Str("proto", r.Proto).Int("status", x.response.status).Str("backend", x.route.Backend).Str("reason", string(x.route.Reason)).Int("attempts", x.search.Attempts()).
 		Int64("bytes_in", x.body.bytes.Load()).Int64("bytes_out", x.response.bytes.Load()).
+		Str("user_agent", logged(r.UserAgent())).Str("referrer", logged(withoutQuery(r.Referer()))).
 		Dur("took_ms", time.Since(x.started)).Err(x.err).Msg("request")
 }
