@@ -56,6 +56,16 @@ install_without_starting() (
 	apt-get install -y -qq --no-install-recommends "$@" >/dev/null
 )
 
+# install_with_postgresql is install_without_starting, and drops the database that a new PostgreSQL creates.
+install_with_postgresql() {
+	local before version
+	before=$(ls /etc/postgresql 2>/dev/null || true)
+	install_without_starting postgresql "$@"
+	for version in $(ls /etc/postgresql 2>/dev/null); do
+		grep -qx "$version" <<<"$before" || pg_dropcluster "$version" main
+	done
+}
+
 check_code() {
 	go vet ./...
 	local unformatted
@@ -205,7 +215,7 @@ slow_faults() {
 
 race_in_the_mesh() {
 	retest -race -timeout=30m ./cluster-tests
-	EDGEPROXY_TEST=long retest -race -short '-run=^(TestKeyRotation|TestKilledWhileWritten|TestOverlay|TestTelemetryCostsNothing|TestSlowSync|TestStampFrom2262|TestSQLiteBesideTheDaemon)$' ./cluster-tests
+	EDGEPROXY_TEST=long retest -race -short '-run=^(TestKeyRotation|TestKilledWhileWritten|TestOverlay|TestTelemetryCostsNothing|TestSlowSync|TestStampFrom2262|TestSQLiteBesideTheDaemon|TestGarbage|TestFailedSync|TestDroppedTable)$' ./cluster-tests
 }
 
 relays() {
@@ -332,13 +342,13 @@ make_machine_image() {
 
 # real_servers puts POPs between real clients, load balancers and databases.
 real_servers() {
-	install_without_starting mariadb-server-core mariadb-client-core postgresql libnginx-mod-stream bind9 unbound prometheus chromium
+	install_with_postgresql mariadb-server-core mariadb-client-core libnginx-mod-stream bind9 unbound prometheus chromium
 	EDGEPROXY_TEST=servers,netns retest '-run=^(TestChecksOfDatabases|TestFullDatabase|TestPostgreSQLByName|TestBackendByHostName|TestBehindHAProxy|TestBehindNginx|TestResolvers.*|TestFrontDoor.*|TestMonitoring|TestProbeOf.*|TestWebPage.*)$' ./cluster-tests
 }
 
 # policies tries --checks, --to, --fallback and --wait, also with Patroni beside HAProxy.
 policies() {
-	install_without_starting etcd-server patroni postgresql python3-etcd wrk
+	install_with_postgresql etcd-server patroni python3-etcd wrk
 	EDGEPROXY_TEST=long,netns,servers retest '-run=^(TestPolicy.*|TestChangesSayWhatClientsNotice)$' ./cluster-tests
 }
 

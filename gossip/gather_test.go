@@ -144,3 +144,20 @@ func TestBurstAboveTheFanoutLimitCausesNoPulls(t *testing.T) {
 		l.within(2*time.Second, "equal", l.equal())
 	})
 }
+
+func TestBurstDelaysTheRepairOfALostChangeOnlyAWhile(t *testing.T) {
+	t.Parallel()
+	runEightPOPs(t, nil, func(t *testing.T, l *lab) {
+		l.writeInTurn(100)
+		a := l.pops["a"].store
+		a.set(func() {
+			a.replica.Write(backend("lost"), crdt.At(time.Now().UnixMilli()), map[string]crdt.Value{"weight": crdt.IntValue(1)})
+		}) // announced later, but never pushed
+		l.writeInTurn(300)
+		for _, name := range l.names {
+			if l.pops[name].weight("lost") != 1 {
+				t.Errorf("%s lacks the change after 6 s of a burst", name)
+			}
+		}
+	})
+}

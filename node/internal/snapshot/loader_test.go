@@ -133,6 +133,7 @@ func TestOneWriteGivesOneSnapshot(t *testing.T) {
 	}
 	for i, step := range []func() error{
 		func() error { return l.Refresh(t.Context()) },
+		func() error { return errors.Join(write(79), l.refreshIfChanged(t.Context()), l.CatchUp(t.Context())) },
 		func() error { return errors.Join(write(80), l.CatchUp(t.Context())) },
 		func() error { return write(81) },
 		func() error { l.Signal(); return nil },
