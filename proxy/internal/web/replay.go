@@ -1,10 +1,10 @@
 package web
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net/http"
-	"slices"
 	"strings"
 	"time"
 
@@ -41,7 +41,7 @@ func (x *exchange) replay(out *http.Request, first *http.Response) (*http.Respon
 	x.goal.Only, x.goal.Unbound = only, true
 	res, err := x.send(out)
 	if err != nil {
-		return nil, fmt.Errorf("the app asked to resend the request (Fly-Replay: %s), but that failed: %w", withoutState(first.Header.Get(replayHeader)), err)
+		return nil, fmt.Errorf("the app asked by %s to resend the request to %q, but that failed: %w", replayHeader, clip(cmp.Or(only.Backend, string(only.Region))), err)
 	}
 	if res.Header[replayHeader] != nil {
 		res.Body.Close()
@@ -71,10 +71,4 @@ func parseReplay(value string) (only route.Only, state string, err error) {
 		return only, "", errors.New("the response header " + replayHeader + " does not say where to resend the request: want region=REGION or instance=BACKEND_ID")
 	}
 	return only, state, nil
-}
-
-// withoutState returns a header Fly-Replay for logs. Its state can be a secret.
-func withoutState(header string) string {
-	fields := slices.DeleteFunc(strings.Split(header, ";"), func(f string) bool { return strings.HasPrefix(strings.ToLower(strings.TrimSpace(f)), "state") })
-	return clip(strings.Join(fields, ";"))
 }
