@@ -202,7 +202,8 @@ func (n *Node) drainFiles() {
 
 func (n *Node) serveAPI(ctx context.Context) error {
 	cfg := api.Config{Token: string(n.cfg.APIToken), Ready: n.readiness.NotReady, Metrics: n.metrics(),
-		Mesh: n, Removals: n, FrontDoor: n, Watches: n.eventFeed, Queries: n, Registry: n, Recent: n, Traffic: n.connections, Requests: n.connections, History: n, Clients: n, MeshFile: n,
+		Mesh: n, Removals: n, FrontDoor: n, Watches: n.eventFeed, Queries: n, Registry: n, Recent: n,
+		Traffic: n.connections, Requests: n.connections, History: n, Clients: n, MeshFile: n,
 		Certificates: n.certs, Certificate: n.certs.ForAPI, Limits: n.rateLimits, Cache: n, Tokens: n, Page: webpage.Handler()}
 	cfg.DNSRecords = dnsserver.Records{Zones: n.cfg.PublicZones, Router: n.router, DB: &n.db}
 	cfg.MaxConnections = settings.APIConnections()

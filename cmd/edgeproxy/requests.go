@@ -132,13 +132,11 @@ func (r *requestsRun) latestFor(flag string, now time.Time) time.Time {
 	if flag != "until" {
 		return now
 	}
-	since := time.Date(now.Year(), now.Month(), now.Day(), 0, 0, 0, 0, now.Location())
-	if d, err := duration.Parse(r.parameters.Get("since")); err == nil && r.parameters.Has("since") {
-		since = now.Add(-d)
-	} else if t, err := time.Parse(time.RFC3339, r.parameters.Get("since")); err == nil {
-		since = t.In(now.Location())
+	var since time.Time
+	if requests.ParseTime(&since, r.parameters.Get("since"), now) != nil {
+		since = time.Date(now.Year(), now.Month(), now.Day(), 0, 0, 0, 0, now.Location())
 	}
-	return since.AddDate(0, 0, 1).Add(-requests.Around - time.Second)
+	return since.In(now.Location()).AddDate(0, 0, 1).Add(-requests.Around - time.Second)
 }
 
 func (r *requestsRun) setIf(given bool, name, value string) {

@@ -137,7 +137,7 @@ func sumCells(s requests.Sum) []cell {
 // maxCoverageLines is the number of POPs that are named because they cover less than the others.
 const maxCoverageLines = 5
 
-// coverageLines says which time sums cover.
+// coverageLines returns sentences about the time that the sums cover.
 func coverageLines(found api.Requests) []string {
 	lines := []string{"", fmt.Sprintf("The figures cover %s to %s.", localTime(found.From), localTime(found.To))}
 	slices.SortStableFunc(found.POPs, func(a, b requests.Coverage) int { return b.Since.Compare(a.Since) })

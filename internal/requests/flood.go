@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// likeness says which requests belong to one flood. Each field is a hash that includes the ones above it,
+// likeness groups the requests of one flood. Each field is a hash that includes the ones above it,
 // except that path does not include client.
 type likeness struct {
 	failure      uint64 // app, backend, status and cause; nothing that a client can vary at will

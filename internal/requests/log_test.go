@@ -91,7 +91,7 @@ func TestFilters(t *testing.T) {
 		time.Sleep(time.Hour) // the bubble began at midnight
 		add(l, requests.Request{Status: 200, Host: "www.example.community", Path: "/", Client: netip.MustParseAddr("2001:db8::1"), Backend: "b", Took: 2000})
 		for parameters, want := range map[string]int64{
-			"": 2, "id=" + strings.ToUpper(id): 1, "failed=true": 1, "status=5xx": 1, "status=200": 1, "status=404": 0, "app=web": 2, "app=api": 1,
+			"": 2, "id=" + strings.ToUpper(id): 1, "failed=true": 1, "status=5xx": 1, "status=5XX": 1, "status=200": 1, "status=404": 0, "app=web": 2, "app=api": 1,
 			"host=www.example.com": 1, "path=/api/café": 1, "path=/pi": 0, "client=203.0.113.0/24": 1, "client=2001:db8::1": 1, "backend=a": 1, "backend=b": 2,
 			"slower=2s": 1, "slower=3s": 0, "since=10m": 1, "until=10m": 1, "around=2000-01-01T01:02:00%2B01:00": 1, "around=30m": 0, "since=2s&until=1s": 1,
 		} {

@@ -44,15 +44,15 @@ var (
 	statusPattern = regexp.MustCompile(`^[1-9](\d\d|xx)$`)
 )
 
-// parameters has a parser for each URL parameter. Its error says what is expected.
+// parameters has a parser for each URL parameter. Its error names the valid values.
 var parameters = map[string]func(q *Query, text string) error{
 	"app":     func(q *Query, text string) error { q.app = text[:min(len(text), maxName)]; return nil },
 	"backend": func(q *Query, text string) error { q.backend = text[:min(len(text), maxName)]; return nil },
 	"host":    func(q *Query, text string) error { q.host = Escape(text); return nil },
 	"pop":     func(q *Query, text string) error { q.POP = text; return nil },
-	"since":   func(q *Query, text string) error { return parseTime(&q.since, text, q.now) },
-	"until":   func(q *Query, text string) error { return parseTime(&q.until, text, q.now) },
-	"around":  func(q *Query, text string) error { return parseTime(&q.around, text, q.now) },
+	"since":   func(q *Query, text string) error { return ParseTime(&q.since, text, q.now) },
+	"until":   func(q *Query, text string) error { return ParseTime(&q.until, text, q.now) },
+	"around":  func(q *Query, text string) error { return ParseTime(&q.around, text, q.now) },
 	"id": func(q *Query, text string) error {
 		q.id = strings.ToLower(text)
 		return expect(idPattern.MatchString(q.id), "a request ID: 32 hexadecimal digits, or at least the first 8")
@@ -62,6 +62,7 @@ var parameters = map[string]func(q *Query, text string) error{
 		return expect(text[0] == '/' && !strings.Contains(text, "?"), "the start of a path, such as /api; queries are not kept")
 	},
 	"status": func(q *Query, text string) error {
+		text = strings.ToLower(text)
 		q.status[0], _ = strconv.Atoi(strings.ReplaceAll(text, "x", "0"))
 		q.status[1], _ = strconv.Atoi(strings.ReplaceAll(text, "x", "9"))
 		return expect(statusPattern.MatchString(text), "a status such as 502, or a class such as 5xx")
@@ -101,7 +102,8 @@ func expect(valid bool, what string) error {
 	return errors.New(what)
 }
 
-func parseTime(to *time.Time, text string, now time.Time) (err error) {
+// ParseTime reads a time in RFC 3339, or a duration before now, into to.
+func ParseTime(to *time.Time, text string, now time.Time) (err error) {
 	if d, err := duration.Parse(text); err == nil && d >= 0 {
 		*to = now.Add(-d)
 		return nil

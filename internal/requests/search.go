@@ -26,7 +26,7 @@ type Result struct {
 	Outdated []string   `json:"outdated,omitempty"` // POPs before 0.4, which remember no requests
 }
 
-// Coverage says which requests one POP remembers.
+// Coverage is the time for which one POP remembers requests.
 type Coverage struct {
 	POP   string    `json:"pop"`
 	Since time.Time `json:"complete_since"`  // of earlier requests it has only failed and slow ones, and of a flood a sample
