@@ -127,7 +127,7 @@ func TestCacheFromTheCommandLine(t *testing.T) {
 func TestReleasedPOPPassesPurgesOn(t *testing.T) {
 	harness.SkipUnlessEnabled(t, "long") // it builds the released programs
 	t.Parallel()
-	for _, commit := range append([]string{"a55a30d8"}, harness.Releases...) {
+	for _, commit := range harness.Releases {
 		t.Run(commit, func(t *testing.T) {
 			t.Parallel()
 			m, lines := harness.PlanMesh(t, 3), harness.NewLoopback(t, 1, false)

@@ -14,7 +14,7 @@ import (
 func TestReleasedPOP(t *testing.T) {
 	harness.SkipUnlessEnabled(t, "long") // it builds the released program
 	t.Parallel()
-	for _, commit := range append([]string{"a55a30d8"}, harness.Releases...) {
+	for _, commit := range harness.Releases {
 		t.Run(commit, func(t *testing.T) {
 			t.Parallel()
 			testReleasedPOP(t, commit)

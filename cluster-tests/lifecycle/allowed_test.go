@@ -12,7 +12,6 @@ import (
 //
 //	cut    open connections are cut
 //	down   open connections are cut, and new ones are refused
-//	late   open connections go on, and new ones fail until the first is served
 //	any    open and new connections fail in any way
 //
 // The apps of tunnel run on the machines of all POPs but the first. So the connections to an app
@@ -22,10 +21,6 @@ import (
 // The apps of httptunnel and website run beside those of tunnel. Their requests end before a
 // POP stops. A request that is sent into a link that has just been cut gets no answer. With early
 // data, which website has, a POST is in that link before the POP can know, and cannot be repeated.
-//
-// The cells "late" are faults of the release 716e1d9, which today's program cannot make up for. It
-// takes clients before it has loaded its ordered certificates, and it neither takes port 80 over
-// nor hands it on. They go when the last release is a later one.
 const allowedFailures = `
 event                   | at     | tcp  | passthrough | ordered | files | tunnel | port80 | http | httptunnel | website
 upgrade                 | all    | none | none        | none    | none  | none   | none   | none | none       | none
@@ -55,12 +50,10 @@ scanners                | all    | none | none        | none    | none  | none  
 POP added               | all    | none | none        | none    | none  | none   | none   | none | none       | none
 POP forgotten           | all    | none | none        | none    | none  | none   | none   | none | none       | none
 POP expelled            | all    | none | none        | none    | none  | none   | none   | none | none       | none
-rollback                | it     | none | none        | late    | none  | none   | late   | late | none       | none
-rollback                | others | none | none        | none    | none  | none   | none   | none | none       | none
+rollback                | all    | none | none        | none    | none  | none   | none   | none | none       | none
 rollback with routes    | it     | none | none        | none    | none  | none   | none   | none | none       | any
 rollback with routes    | others | none | none        | none    | none  | none   | none   | none | none       | none
-return from rollback    | it     | none | none        | none    | none  | none   | late   | none | none       | none
-return from rollback    | others | none | none        | none    | none  | none   | none   | none | none       | none
+return from rollback    | all    | none | none        | none    | none  | none   | none   | none | none       | none
 `
 
 // symptom is what a client notices of a failure.
@@ -78,7 +71,6 @@ var cellMeanings = map[string][]symptom{
 	"none": nil,
 	"cut":  {cut},
 	"down": {refused, cut},
-	"late": {refused, unserved},
 	"any":  {refused, cut, unserved},
 }
 

@@ -29,7 +29,6 @@ type client struct {
 
 	// Only for HTTP services.
 	transport  *http.Transport
-	rolledBack *atomic.Bool            // that of its POP
 	staticFile *atomic.Pointer[string] // that of the deployment
 
 	attempts     atomic.Int64 // that have ended

@@ -32,9 +32,6 @@ type pop struct {
 	clients  *clientGroup
 	fileRoot string
 	backends []string // ids of those that only this POP reaches
-
-	// rolledBack is set while the last release may serve its clients. That one sets no HTTP headers.
-	rolledBack atomic.Bool
 }
 
 // deployment is a mesh with all kinds of services, their apps and clients, and a certificate authority.

@@ -22,7 +22,6 @@ func upgradeEach(d *deployment) {
 func rollBackEach(d *deployment) {
 	released := harness.BuildCommit(d.t, harness.Releases[len(harness.Releases)-1])
 	for _, p := range d.pops {
-		p.rolledBack.Store(true)
 		replaceProgram(d, "rollback", p, released)
 	}
 }
@@ -31,7 +30,6 @@ func rollBackEach(d *deployment) {
 func returnFromRollback(d *deployment) {
 	for _, p := range d.pops {
 		replaceProgram(d, "return from rollback", p, harness.Binary)
-		p.rolledBack.Store(false)
 	}
 }
 

@@ -20,7 +20,7 @@ import (
 func (d *deployment) newHTTPClients(p *pop, s service) (clients []*client) {
 	for _, kind := range []struct{ keepsOpen, http2 bool }{{false, false}, {true, false}, {true, true}} {
 		c := d.newClient(p, s)
-		c.keepsOpen, c.rolledBack, c.staticFile = kind.keepsOpen, &p.rolledBack, &d.staticFile
+		c.keepsOpen, c.staticFile = kind.keepsOpen, &d.staticFile
 		c.transport = &http.Transport{
 			TLSClientConfig: c.tls, DisableKeepAlives: !kind.keepsOpen, ForceAttemptHTTP2: kind.http2,
 			DialContext: func(ctx context.Context, network, _ string) (net.Conn, error) {
@@ -69,7 +69,6 @@ func (c *client) sendRequest() (symptom, error) {
 		return unserved, err
 	}
 	req.Header.Set("X-Forwarded-Proto", "forged")
-	mayRelayBytes := c.rolledBack.Load()
 	answer, err := c.transport.RoundTrip(req)
 	var page []byte
 	if err == nil {
@@ -84,7 +83,7 @@ func (c *client) sendRequest() (symptom, error) {
 		return unserved, err
 	case answer.StatusCode != http.StatusOK:
 		return unserved, fmt.Errorf("%s by %s: %q", method, answer.Proto, page)
-	case got != c.service.name+": "+body || proto != "https" && !mayRelayBytes && !c.rolledBack.Load():
+	case got != c.service.name+": "+body || proto != "https":
 		return mixedUp, fmt.Errorf("%w %.200q", errMixedUp, page)
 	}
 	return "", nil
