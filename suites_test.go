@@ -22,10 +22,13 @@ const (
 var (
 	gatedCommand = regexp.MustCompile(`EDGEPROXY_TEST=([a-z,]+) [^"\n]*\bretest ((?:[^"\n]|"\$1=[^"]*")*)`)
 	runFlag      = regexp.MustCompile(`-run=([^'/]+)`)
-	gateInCode   = regexp.MustCompile(`SkipUnlessEnabled\([\w.]+, "(\w+)"\)|Skip\("EDGEPROXY_TEST=(\w+)`)
+	gateInCode   = regexp.MustCompile(`SkipUnlessEnabled\([\w.]+, "(\w+)"\)|Skip\("EDGEPROXY_TEST=(\w+)|Enabled\("(long|soak)"\)`)
 )
 
-// TestEveryTestHasASuite: a test that skips without EDGEPROXY_TEST is run by a suite that sets all its kinds.
+// thorough is the kind of a test that does more with long, unless it also gets -short.
+const thorough = "long without -short"
+
+// TestEveryTestHasASuite: a test that skips or does less without EDGEPROXY_TEST is run by a suite that sets all its kinds.
 func TestEveryTestHasASuite(t *testing.T) {
 	runs, all := readSuiteRuns(t), readTestFuncs(t)
 	gated := 0
@@ -83,7 +86,11 @@ func readSuiteRuns(t *testing.T) (runs []suiteRun) {
 		if flag := runFlag.FindStringSubmatch(m[2]); flag != nil {
 			pattern = strings.ReplaceAll(flag[1], `\$`, "$")
 		}
-		runs = append(runs, suiteRun{strings.Split(m[1], ","), strings.Fields(m[2]), regexp.MustCompile(pattern)})
+		run := suiteRun{strings.Split(m[1], ","), strings.Fields(m[2]), regexp.MustCompile(pattern)}
+		if slices.Contains(run.kinds, "long") && !slices.Contains(run.args, "-short") {
+			run.kinds = append(run.kinds, thorough)
+		}
+		runs = append(runs, run)
 	}
 	return runs
 }
@@ -96,7 +103,7 @@ func (r suiteRun) covers(f *testFunc, kinds []string) bool {
 // testFunc is a function of a test file or of the harness.
 type testFunc struct {
 	dir, name string
-	kinds     []string // it skips without them
+	kinds     []string // it skips, or does less, without them
 	uses      []string // keys of testFuncs, if they are functions
 }
 
@@ -105,7 +112,7 @@ func (f *testFunc) isTest() bool { return strings.HasPrefix(f.name, "Test") && f
 // testFuncs has functions by directory and name. It has no methods.
 type testFuncs map[string]*testFunc
 
-// gates returns the kinds without which f skips, or a function that it calls.
+// gates returns the kinds that f needs, or a function that it calls.
 func (all testFuncs) gates(f *testFunc, seen map[*testFunc]bool) []string {
 	if f == nil || seen[f] {
 		return nil
@@ -157,7 +164,10 @@ func (all testFuncs) add(dir string, d *ast.FuncDecl, source string) {
 	}
 	f := all[key]
 	for _, m := range gateInCode.FindAllStringSubmatch(source, -1) {
-		f.kinds = append(f.kinds, m[1]+m[2])
+		f.kinds = append(f.kinds, m[1]+m[2]+m[3])
+	}
+	if d.Name.Name == "IsThorough" {
+		f.kinds = append(f.kinds, thorough)
 	}
 	for n := range ast.Preorder(d) {
 		if call, ok := n.(*ast.CallExpr); ok {

@@ -41,8 +41,8 @@ link_fresh_tools() {
 install_packages() {
 	export DEBIAN_FRONTEND=noninteractive
 	apt-get update -qq
-	apt-get install -y -qq --no-install-recommends sqlite3 gcc libc6-dev serf iproute2 iputils-ping nftables wireguard-tools wireguard-go \
-		haproxy nginx-light openssl dnsutils >/dev/null
+	install_without_starting sqlite3 gcc libc6-dev serf iproute2 iputils-ping nftables wireguard-tools wireguard-go \
+		haproxy nginx-light openssl dnsutils
 }
 
 # install_without_starting installs packages, and keeps their servers from starting. The subshell
@@ -87,6 +87,11 @@ installed_tools() {
 	EDGEPROXY_TEST=tools retest "-run=$with_tools" ./cluster-tests
 }
 
+# slow_tests runs the tests that go test ./... leaves out only for their CPU time.
+slow_tests() {
+	EDGEPROXY_TEST=slow retest ./cluster-tests
+}
+
 # race_in_packages does without the second that the race detector sleeps at the end of each process.
 race_in_packages() {
 	GORACE=atexit_sleep_ms=0 retest -race $(go list ./... | grep -v '/cluster-tests$')
@@ -121,6 +126,8 @@ heavy_suites='
 6 life_cycle          900  acme node proxy tunnel
 7 guides              750  deploy cmd/edgeproxy
 8 life_cycle_faults   720  node proxy tunnel
+9 long_forms          500  crdt gossip
+9 slow_clients        250  proxy/reactor
 '
 
 # time_limit is the number of seconds in which a run should end.
@@ -213,8 +220,19 @@ slow_faults() {
 	EDGEPROXY_TEST=long retest '-run=^TestThirtyPOPs$' ./cluster-tests # alone: it measures
 }
 
+# long_forms runs tests with all their rounds, and with both relays. Other suites run their short forms.
+long_forms() {
+	EDGEPROXY_TEST=long retest '-run=^Test(SerfAgent|ProxyOut.*|PostgreSQLRequests|RemovedServiceDrains|PrimaryMoves|LimitsForVisitorsSpareOwnPrograms)$' ./cluster-tests
+	EDGEPROXY_TEST=long retest -timeout=15m '-run=^Test(DiskFaults|ColdStart|RestoreUnderWrites|Garbage|Overlay)$' ./cluster-tests
+	EDGEPROXY_TEST=long retest -timeout=15m -parallel=1 '-run=^Test(Liar|BadPeer|SlowSync|SQLiteBesideTheDaemon)$' ./cluster-tests # alone: they measure
+}
+
+slow_clients() {
+	EDGEPROXY_TEST=soak retest -timeout=15m '-run=^Test(Slowloris|SlowReaders)$' ./proxy
+}
+
 race_in_the_mesh() {
-	retest -race -timeout=30m ./cluster-tests
+	retest -race -timeout=30m -run=. ./cluster-tests # with the slow tests
 	EDGEPROXY_TEST=long retest -race -short '-run=^(TestKeyRotation|TestKilledWhileWritten|TestOverlay|TestTelemetryCostsNothing|TestSlowSync|TestStampFrom2262|TestSQLiteBesideTheDaemon|TestGarbage|TestFailedSync|TestDroppedTable)$' ./cluster-tests
 }
 
@@ -247,7 +265,7 @@ life_cycle_groups() {
 }
 
 namespaces() {
-	apt-get install -y -qq --no-install-recommends bird2 frr >/dev/null
+	install_without_starting bird2 frr
 	EDGEPROXY_TEST=netns,long retest '-run=^(TestPartition|TestKilledWhileWritten|TestKeyRotation|TestAwayForTooLong|TestBackendKilled|TestAppOnOwnMachine|TestAnycast|TestAnycastFaultEverywhere|TestAnycastWithoutWayToBackend|TestPrivateMachine)$' ./cluster-tests
 	EDGEPROXY_TEST=netns,long retest '-run=^(TestNewAddress|TestPeerOfOtherFamily|TestBackendsOfLostPOP|TestDrainResetsBehindPOP|TestNoPathToSilentPOP|TestPOPsBehindNAT)$' ./cluster-tests
 	EDGEPROXY_TEST=netns,long retest '-run=^(TestTwoCoasts|TestFullCoastOverflows|TestTenPOPsAndThirtyCountries)$' ./cluster-tests
@@ -256,7 +274,7 @@ namespaces() {
 
 overlay() {
 	EDGEPROXY_TEST=netns retest ./wg/device ./bench/overlay
-	side_by_side "EDGEPROXY_TEST=netns isolated retest '-run=^TestOverlayNet[A-Q]' ./cluster-tests" \
+	side_by_side "EDGEPROXY_TEST=netns,long isolated retest '-run=^TestOverlayNet[A-Q]' ./cluster-tests" \
 		"EDGEPROXY_TEST=netns isolated retest '-run=^TestOverlayNet([^A-Q]|\$)' ./cluster-tests"
 }
 
@@ -290,8 +308,7 @@ containers() {
 # packages checks the packages with lintian, installs, upgrades and removes them on machines with systemd,
 # and gets a page by HTTPS.
 packages() {
-	apt-get install -y -qq bind9 >/dev/null
-	apt-get install -y -qq --no-install-recommends lintian >/dev/null
+	install_without_starting bind9 lintian
 	package_for_this_machine
 	make_packages
 	EDGEPROXY_TEST=packages with_docker retest '-run=^(TestPackages|TestHTTPSFromNothing)$' ./cluster-tests
@@ -343,7 +360,7 @@ make_machine_image() {
 # real_servers puts POPs between real clients, load balancers and databases.
 real_servers() {
 	install_with_postgresql mariadb-server-core mariadb-client-core libnginx-mod-stream bind9 unbound prometheus chromium
-	EDGEPROXY_TEST=servers,netns retest '-run=^(TestChecksOfDatabases|TestFullDatabase|TestPostgreSQLByName|TestBackendByHostName|TestBehindHAProxy|TestBehindNginx|TestResolvers.*|TestFrontDoor.*|TestMonitoring|TestProbeOf.*|TestWebPage.*)$' ./cluster-tests
+	EDGEPROXY_TEST=servers,netns,long retest '-run=^(TestChecksOfDatabases|TestFullDatabase|TestPostgreSQLByName|TestBackendByHostName|TestBehindHAProxy|TestBehindNginx|TestResolvers.*|TestFrontDoor.*|TestMonitoring|TestProbeOf.*|TestWebPage.*)$' ./cluster-tests
 }
 
 # policies tries --checks, --to, --fallback and --wait, also with Patroni beside HAProxy.

@@ -29,6 +29,10 @@ var (
 	RepoRoot string   // directory of the module
 )
 
+// SlowTests is a pattern for -run that TestMain may set before it calls Main. These tests are left out if
+// EDGEPROXY_TEST is empty, and are the only ones if it has "slow". The flags -run and -skip override both.
+var SlowTests string
+
 // Main is the body of TestMain. It builds edgeproxy, runs the tests and exits.
 func Main(m *testing.M) {
 	switch os.Getenv(roleVariable) {
@@ -61,11 +65,9 @@ func runTests(m *testing.M) int {
 			return 1
 		}
 	}
-	if !isFlagSet("test.parallel") {
-		if err := flag.Set("test.parallel", strconv.Itoa(testsPerCPU*runtime.GOMAXPROCS(0))); err != nil {
-			fmt.Fprintln(os.Stderr, err)
-			return 1
-		}
+	if err := setDefaultFlags(); err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		return 1
 	}
 	code := m.Run()
 	if code == 0 {
@@ -76,6 +78,24 @@ func runTests(m *testing.M) int {
 		}
 	}
 	return code
+}
+
+// setDefaultFlags chooses the tests and how many run at a time, unless flags have done so.
+func setDefaultFlags() error {
+	if !isFlagSet("test.parallel") {
+		if err := flag.Set("test.parallel", strconv.Itoa(testsPerCPU*runtime.GOMAXPROCS(0))); err != nil {
+			return err
+		}
+	}
+	switch {
+	case SlowTests == "" || isFlagSet("test.run") || isFlagSet("test.skip"):
+	case IsKindEnabled("slow"):
+		return flag.Set("test.run", SlowTests)
+	case os.Getenv("EDGEPROXY_TEST") == "":
+		fmt.Println("This run leaves the slow tests out. EDGEPROXY_TEST=slow runs them.")
+		return flag.Set("test.skip", SlowTests)
+	}
+	return nil
 }
 
 func isFlagSet(name string) (set bool) {
@@ -95,7 +115,7 @@ func preparePrograms(dir string) error {
 		return err
 	}
 	Binary = filepath.Join(dir, "edgeproxy")
-	args := []string{"build", "-o", Binary}
+	args := []string{"build", "-ldflags=-w", "-o", Binary} // without DWARF it links faster
 	if RaceDetector {
 		args = append(args, "-race")
 	}

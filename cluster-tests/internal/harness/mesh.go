@@ -154,7 +154,7 @@ func SeedOf(t testing.TB) uint64 {
 	return seed
 }
 
-// IsKindEnabled reports whether EDGEPROXY_TEST contains a kind of tests that do not run by default: long
+// IsKindEnabled reports whether EDGEPROXY_TEST contains a kind of tests that do not run by default: slow (see SlowTests), long
 // (minutes), soak (an hour, with no other load on the machine, on Linux), netns (root on Linux), lab
 // (Docker and root on Linux), packages (Docker and built packages), tools and servers (installed
 // programs). Kinds are separated by commas.
