@@ -34,12 +34,13 @@ var guides = map[string]guide{
 	"guides/first-mesh.md":           {fresh: true},
 	"guides/install.md":              {fresh: true},
 	"guides/deploy.md":               {prepare: (*guideStage).startNextVersion},
+	"guides/from-nginx.md":           {fresh: true, image: webMachineImage, prepare: (*guideStage).serveWithNginx, check: (*guideStage).removeCertbot},
 	"guides/routes.md":               {prepare: func(s *guideStage) { s.startMock("eu", 3001) }},
 	"guides/web-app.md":              {fresh: true, image: webMachineImage, prepare: (*guideStage).installDjango, check: (*guideStage).logInToDjango},
 	"reference/nginx-apache.md":      {image: webMachineImage, prepare: (*guideStage).configureWebServers, check: (*guideStage).checkWebServers},
 	"reference/files.md":             {image: webMachineImage},
 	"guides/postgresql.md":           {prepare: (*guideStage).startPatroniAPI},
-	"reference/certificate-files.md": {prepare: (*guideStage).runCertbot},
+	"reference/certificate-files.md": {prepare: func(s *guideStage) { s.runCertbot("eu") }},
 }
 
 // guideMachines are the machines of the manual, with the addresses that it gives them.
@@ -205,14 +206,15 @@ func (s *guideStage) startPatroniAPI() {
 	s.machines["eu"].run(`setsid systemd-socket-activate --listen 8008 --accept --inetd sh -c '` + answer + `' >/dev/null 2>&1 &`)
 }
 
-// runCertbot leaves the files of certbot on eu, with its permissions.
-func (s *guideStage) runCertbot() {
-	eu, dir := s.machines["eu"], s.t.TempDir()
-	harness.NewCA(s.t).Issue(s.t, "www.example.com").Install(s.t, dir+"/site")
-	if _, err := harness.Docker("cp", dir, eu.id+":/root/issued"); err != nil {
+// runCertbot leaves the files of certbot on a machine, with its permissions. The machine trusts their authority.
+func (s *guideStage) runCertbot(machine string) {
+	m, dir, ca := s.machines[machine], s.t.TempDir(), harness.NewCA(s.t)
+	ca.Issue(s.t, "www.example.com").Install(s.t, dir+"/site")
+	if _, err := harness.Docker("cp", dir, m.id+":/root/issued"); err != nil {
 		s.t.Fatal(err)
 	}
-	eu.run(`set -e; mkdir -p /etc/letsencrypt/renewal-hooks/deploy; cd /etc/letsencrypt; umask 077
+	m.run(fmt.Sprintf("echo '%s' >>/etc/ssl/certs/ca-certificates.crt", ca.PEM))
+	m.run(`set -e; mkdir -p /etc/letsencrypt/renewal-hooks/deploy; cd /etc/letsencrypt; umask 077
 mkdir -p archive/www.example.com live/www.example.com
 cp /root/issued/site.crt archive/www.example.com/fullchain1.pem
 cp /root/issued/site.key archive/www.example.com/privkey1.pem

@@ -6,6 +6,7 @@ import (
 	"encoding/base64"
 	"fmt"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -108,4 +109,42 @@ func (s *guideStage) checkWebServers() {
 		{"nginx without the lines", "eu", "curl -ks https://shop.example.com/private/", []string{"secret"}},
 		{"Apache without the lines", "eu", "curl -ks https://www.example.com/server-status", []string{"...Apache Server Status..."}},
 	})
+}
+
+// serveWithNginx makes a mesh without a service. On each machine nginx serves the site, and the POP has certbot's files.
+func (s *guideStage) serveWithNginx() {
+	start := readSteps(s.t, "guides/first-mesh.md", "Start")
+	s.run(start[:slices.IndexFunc(start, func(step guideStep) bool { return strings.Contains(step.command, "backend add") })])
+	for name, m := range s.machines {
+		s.runCertbot(name)
+		m.run(`cd /etc/letsencrypt/live/www.example.com
+echo "server { listen 443 ssl; ssl_certificate $PWD/fullchain.pem; ssl_certificate_key $PWD/privkey.pem;
+	location / { proxy_pass http://127.0.0.1:3000; } }" >/etc/nginx/sites-enabled/site
+systemctl enable --now nginx`)
+		for _, step := range readSteps(s.t, "reference/certificate-files.md", "certbot and acme.sh with the package") {
+			step.machine = name
+			s.run([]guideStep{step})
+		}
+	}
+}
+
+// removeCertbot does the last step of the move from nginx. Each POP must then serve the ordered certificate, and redirect port 80.
+func (s *guideStage) removeCertbot() {
+	for name, m := range s.machines {
+		m.run("rm /etc/edgeproxy/certs/*")
+		err := harness.WaitFor(harness.WaitTimeout, func() error {
+			conn, err := tls.Dial("tcp", m.addr+":443", &tls.Config{ServerName: "www.example.com", RootCAs: s.roots})
+			if err == nil {
+				conn.Close()
+			}
+			return err
+		})
+		if err != nil {
+			s.t.Errorf("%s: %v", name, err)
+		}
+		s.run([]guideStep{
+			{"port 80", name, "curl -sw '%{redirect_url}' --connect-to ::127.0.0.1: http://www.example.com/a", []string{"...https://www.example.com/a"}},
+			{"without certbot", name, "sudo edgeproxy status", []string{"All is well: ..."}},
+		})
+	}
 }

@@ -267,7 +267,7 @@ var settings = withFlags([]Setting{
 		Help:    "time limit for one attempt to connect to a backend",
 		field:   newField(func(c *Config) *time.Duration { return &c.ConnectTimeout }, parseDurationIn(time.Millisecond), checkRange(1, 10*time.Minute))},
 	{Key: "connect_attempts", Default: "3", Unit: "count", Allowed: "a whole number, 1 to 10", Live: true,
-		Help:  "maximum number of backends that are tried for one client",
+		Help:  "number of backends that are tried before a client waits or is refused",
 		field: newField(func(c *Config) *int { return &c.ConnectAttempts }, parseInt, checkRange(1, 10))},
 	{Key: "backend_wait_secs", Default: "5", Unit: "seconds", Allowed: "seconds, 0 to 600, fractions allowed", Live: true,
 		Help:  "how long a client waits for a backend to restart, if no backend answers now but one did in the last minute; 0: no waiting",

@@ -120,7 +120,7 @@ write_contents() {
 
 # write_manual copies the manual, and the examples that it links to. They keep their paths, so that the links work.
 write_manual() {
-	cp -r --parents --no-preserve=mode README.md CONTRIBUTING.md SECURITY.md docs docker-compose.yaml \
+	cp -r --parents --no-preserve=mode README.md CONTRIBUTING.md SECURITY.md docs docker-compose.yaml bench/README.md geo/places.csv \
 		deploy/{cloud-init.yaml,fly,lab.yaml,prometheus} deploy/*.service $work/doc
 	find $work/doc -exec touch -d "@$SOURCE_DATE_EPOCH" {} +
 }
