@@ -4,7 +4,7 @@
 //
 // Tests of a whole mesh are scenarios: text files in testdata/scenarios with
 // one step per line and comments after #. The harness defines the steps, in
-// stage.go and words.go. The same scenarios run with processes on loopback (always),
+// stage.go and words.go. The same scenarios run with processes on loopback (most are slowTests),
 // in network namespaces (EDGEPROXY_TEST=netns, root on Linux) and in containers
 // (EDGEPROXY_TEST=lab, root and Docker on Linux). TestNemesis makes up its own.
 //

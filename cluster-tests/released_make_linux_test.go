@@ -136,7 +136,7 @@ func fillRelease(t *testing.T, m *harness.Mesh) {
 		INSERT INTO dns_records VALUES ('note', 'www', 'TXT', 'released');
 		INSERT INTO pop_maintenance (pop) VALUES ('newer');`)
 	first.MustRun(t, "service", "set", "myapp", "--end-connections", "down")
-	first.MustRun(t, "service", "add", "hidden", "--private")                      // a row of the table options
+	first.MustRun(t, "service", "add", "hidden", "--private")                               // a row of the table options
 	first.MustRun(t, "backend", "add", "undone", "--region", "eu", "--addr", addr.String()) // TestReleased takes this back
 	if a := first.MustRequest(t, "POST", "/api/v1/register", `{"id":"registered","app":"myapp","region":"us","addr":"`+addr.String()+`","failing":"disk full"}`); a.Code != 201 {
 		t.Fatalf("register: %d %s", a.Code, a.Body)

@@ -27,6 +27,8 @@ jobs:
         run: bash -euc '. .ci/suites.sh; check_code'
       - name: go test ./..., and failed tests once more
         run: go run ./internal/retest -count=1 ./...
+      - name: the slow tests of whole POPs
+        run: EDGEPROXY_TEST=slow go run ./internal/retest -count=1 ./cluster-tests
 
   vulnerabilities:
     runs-on: ubuntu-24.04
