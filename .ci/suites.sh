@@ -324,6 +324,7 @@ package_for_this_machine() {
 
 # guides runs the commands of the manual's guides on machines with systemd.
 guides() {
+	install_without_starting chromium
 	make_packages
 	with_docker make_web_machine_image
 	EDGEPROXY_TEST=packages with_docker retest -timeout=25m -parallel=3 '-run=^TestGuides$' ./cluster-tests
