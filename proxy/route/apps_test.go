@@ -232,3 +232,43 @@ func TestClientWaitsWhileTheOnlyContainerIsReplaced(t *testing.T) {
 		}
 	}
 }
+
+// The POP beside a new container may learn of it a moment after the client's POP has.
+func TestClientWaitsIfTheFirstConnectToANewContainerFails(t *testing.T) {
+	for _, registration := range []*mesh.Registration{{}, nil} {
+		r := routerWith(t, "eu", nil)
+		next := routerWith(t, "eu", nil, "web-2").Snapshot()
+		next.Backends[0].Registration = registration
+		r.Update(next, noon)
+		r.Failed(r.Pick(webClient, nil, noon, 0), noon)
+		waits := registration != nil // its agent has checked it
+		if r.MayWait(webClient, noon) != waits || r.WorthWaiting(webClient, Only{}, noon) != waits || r.MayRetry(webClient, noon) != waits {
+			t.Errorf("registered %v: want the same for waiting and trying again", waits)
+		}
+	}
+}
+
+func TestRequestWaitsAtTheMomentOfAReplacement(t *testing.T) {
+	r := routerWith(t, "eu", nil, "web-1")
+	running, replaced := r.Snapshot(), routerWith(t, "eu", nil).Snapshot()
+	running.Backends[0].Registration = &mesh.Registration{}
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		for range 5000 {
+			r.Update(replaced, noon)
+			r.Update(running, noon)
+		}
+	}()
+	for {
+		select {
+		case <-done:
+			return
+		default:
+		}
+		if !r.WorthWaiting(webClient, Only{}, noon) {
+			<-done
+			t.Fatal("a request saw neither the container nor that it had just gone")
+		}
+	}
+}

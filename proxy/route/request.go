@@ -78,7 +78,7 @@ func (r *Router) WorthWaiting(q Query, only Only, now time.Time) bool {
 	t := r.tableFor(q)
 	promising := func(s *Slot, _ bool) bool { return s.isWorking() || s.workedLately(now) }
 	if only == (Only{}) {
-		return t.awaitsVerdict(q) || r.awaitsAgent(q, now) || r.anyBackend(q, now, promising)
+		return t.awaitsVerdict(q) || t.awaitsAgent(q, now) || t.anyBackend(q, now, promising)
 	}
 	chosen := q
 	chosen.App = t.chooseApp(&q, only, &selection{now: now})
@@ -89,7 +89,7 @@ func (r *Router) WorthWaiting(q Query, only Only, now time.Time) bool {
 	case p == nil || p.byRegion[only.Region] == nil:
 		return false
 	}
-	return r.anyBackend(q, now, promising)
+	return t.anyBackend(q, now, promising)
 }
 
 // Served records that the backend has answered a request. Like a successful connect, that ends a row of failures.

@@ -17,47 +17,44 @@ const (
 // backend that worked within the last minute, and no operator has taken it out. A backend
 // that is full is not worth the wait. A client also waits for a verdict that a check policy needs.
 func (r *Router) MayWait(q Query, now time.Time) bool {
-	return r.tableFor(q).awaitsVerdict(q) || r.awaitsAgent(q, now) || r.anyBackend(q, now, func(s *Slot, hasRoom bool) bool {
+	t := r.tableFor(q)
+	return t.awaitsVerdict(q) || t.awaitsAgent(q, now) || t.anyBackend(q, now, func(s *Slot, hasRoom bool) bool {
 		return !s.isWorking() && hasRoom && s.workedLately(now)
 	})
 }
 
 // awaitsAgent reports whether agents have taken out the last backends of the client's app within the last minute,
 // as they do when a container is replaced.
-func (r *Router) awaitsAgent(q Query, now time.Time) bool {
-	vacated := *r.vacated.Load()
-	return slices.ContainsFunc(r.tableFor(q).servingApps(q), func(app string) bool { return now.Sub(vacated[app]) < workedWithin })
+func (t *Table) awaitsAgent(q Query, now time.Time) bool {
+	return slices.ContainsFunc(t.servingApps(q), func(app string) bool { return now.Sub(t.vacated[app]) < workedWithin })
 }
 
-// updateVacatedLocked records the apps that have no backend in t, and had a registered one in old. It leaves out
-// backends that an operator has drained or disabled.
-func (r *Router) updateVacatedLocked(old, t *Table, now time.Time) {
-	vacated := maps.Clone(*r.vacated.Load())
-	maps.DeleteFunc(vacated, func(app string, at time.Time) bool { return t.apps[app] != nil || now.Sub(at) >= workedWithin })
+// updateVacated records the apps that have no backend in t, and had a registered one in old. It leaves out
+// backends that an operator has drained or disabled. t must not be in use yet.
+func (t *Table) updateVacated(old *Table, now time.Time) {
+	maps.DeleteFunc(t.vacated, func(app string, at time.Time) bool { return t.apps[app] != nil || now.Sub(at) >= workedWithin })
 	byAgent := func(target *Target) bool {
 		b, exists := t.Snapshot.Backend(target.Backend.ID)
 		return target.Backend.Registration != nil && (!exists || b.Failing())
 	}
 	for app := range old.apps {
 		if app != "" && t.apps[app] == nil && old.hasTarget(app, byAgent) {
-			vacated[app] = now
+			t.vacated[app] = now
 		}
 	}
-	r.vacated.Store(&vacated)
 }
 
 // MayRetry reports whether a waiting client should try again: a backend of its app is back, or it
 // is this client's turn to find out whether one is.
 func (r *Router) MayRetry(q Query, now time.Time) bool {
-	return r.anyBackend(q, now, func(s *Slot, hasRoom bool) bool {
+	return r.tableFor(q).anyBackend(q, now, func(s *Slot, hasRoom bool) bool {
 		return s.isWorking() && hasRoom || s.workedLately(now) && s.takeTurn(now)
 	})
 }
 
 // anyBackend reports whether the condition is true for a backend of the client's apps. It
 // looks at a sample if there are many.
-func (r *Router) anyBackend(q Query, now time.Time, condition func(s *Slot, hasRoom bool) bool) bool {
-	t := r.tableFor(q)
+func (t *Table) anyBackend(q Query, now time.Time, condition func(s *Slot, hasRoom bool) bool) bool {
 	for _, q.App = range t.servingApps(q) {
 		if t.backendsFor(q).anyBackend(now, condition) {
 			return true

@@ -50,11 +50,10 @@ type Router struct {
 	estimate  estimate
 	bindings  Bindings
 	table     atomic.Pointer[Table]
-	ejectMu   sync.Mutex                           // serializes ejections, so that mayEject counts all
-	updateMu  sync.Mutex                           // serializes updates, so that none deletes slots of another's table
-	tuning    Tuning                               // guarded by updating
-	measured  map[geo.Region]time.Duration         // see SetRoundTrips; guarded by updateMu
-	vacated   atomic.Pointer[map[string]time.Time] // when each app lost its last backend; see awaitsAgent
+	ejectMu   sync.Mutex                   // serializes ejections, so that mayEject counts all
+	updateMu  sync.Mutex                   // serializes updates, so that none deletes slots of another's table
+	tuning    Tuning                       // guarded by updating
+	measured  map[geo.Region]time.Duration // see SetRoundTrips; guarded by updateMu
 	loopLimit atomic.Pointer[loopLimit]
 	hasRoom   atomic.Pointer[func() bool] // see AllowBursts
 }
@@ -83,7 +82,6 @@ func (r *Router) Tune(t Tuning) {
 func NewRouter(bindings Bindings) *Router {
 	r := &Router{bindings: bindings}
 	r.estimate.init(&r.Slots)
-	r.vacated.Store(&map[string]time.Time{})
 	r.table.Store(newTable(&mesh.Snapshot{}, nil, &r.estimate, 0))
 	return r
 }
@@ -96,7 +94,13 @@ func (r *Router) Update(snap *mesh.Snapshot, now time.Time) {
 	find := old.layout.finder()
 	for i := range t.targets {
 		target := &t.targets[i]
-		if target.Backend == nil || len(old.all.groups) == 0 || t.layout == old.layout && old.targets[i].Backend != nil {
+		if target.Backend == nil || t.layout == old.layout && old.targets[i].Backend != nil {
+			continue
+		}
+		if target.Backend.Registration != nil {
+			target.Slot.passedCheck.Store(true) // that of its agent
+		}
+		if len(old.all.groups) == 0 {
 			continue
 		}
 		if j, ok := find(target.Backend.ID); !ok || old.targets[j].Backend == nil {
@@ -108,7 +112,7 @@ func (r *Router) Update(snap *mesh.Snapshot, now time.Time) {
 			s.uncheckedSince.CompareAndSwap(0, now.UnixNano())
 		}
 	}
-	r.updateVacatedLocked(old, t, now)
+	t.updateVacated(old, now)
 	r.table.Store(t)
 	r.estimate.prune(t)
 }

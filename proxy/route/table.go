@@ -107,14 +107,15 @@ type Table struct {
 	defaultSplit *split               // for the default listener, or nil
 	withheld     map[string]Exclusion // routable backends that their check policy keeps out of the table, by id
 	awaited      []*mesh.Backend      // those of them whose apps have no other backends in the table
+	vacated      map[string]time.Time // when each app lost its last backend; see awaitsAgent
 	withoutPOPs  *Table               // the same without backends that are POPs, for clients that are POPs; nil if Snapshot.POPs is
 }
 
 // newTable prepares a snapshot for picking. old is the table before, or nil.
 func newTable(snap *mesh.Snapshot, old *Table, est *estimate, margin float64) *Table {
-	l := &layout{}
+	l, vacated := &layout{}, map[string]time.Time{}
 	if old != nil {
-		l = old.layout
+		l, vacated = old.layout, maps.Clone(old.vacated)
 	}
 	if old == nil || !haveSameLayout(old.Snapshot.Backends, snap.Backends) {
 		l = newLayout(snap.Backends, l, est)
@@ -126,10 +127,10 @@ func newTable(snap *mesh.Snapshot, old *Table, est *estimate, margin float64) *T
 			}
 		}
 	}
-	t := &Table{Snapshot: snap, layout: l, splits: newSplits(snap), withheld: withheldBackends(snap, l)}
+	t := &Table{Snapshot: snap, layout: l, splits: newSplits(snap), withheld: withheldBackends(snap, l), vacated: vacated}
 	t.fill(est, margin, func(*mesh.Backend) bool { return true })
 	if snap.POPs != nil {
-		t.withoutPOPs = &Table{Snapshot: snap, layout: l, splits: t.splits, withheld: t.withheld}
+		t.withoutPOPs = &Table{Snapshot: snap, layout: l, splits: t.splits, withheld: t.withheld, vacated: vacated}
 		t.withoutPOPs.fill(est, margin, func(b *mesh.Backend) bool { return b.POP == "" })
 	}
 	return t
