@@ -161,7 +161,7 @@ func (r *Router) Explain(q Query, now time.Time, random uint64) Explanation {
 		} else if !serves {
 			why = OwnListener
 		}
-		if why == Included && b.POP != "" && t.withoutPOPs == nil {
+		if getsClients := why == Included || why == HangsUp || why == PossibleLoop; getsClients && b.POP != "" && t.withoutPOPs == nil {
 			why = Loop
 		}
 		tier, score := t.regionScore(q.Place, b.Region, t.Snapshot.Positions[b.Region])

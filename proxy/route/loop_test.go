@@ -126,3 +126,16 @@ func TestBurstOrLoop(t *testing.T) {
 		})
 	}
 }
+
+// A backend that hangs up still gets some clients, but never one that is a POP.
+func TestExplainNamesTheLoopBeforeEarlyEnds(t *testing.T) {
+	q, pop := from("BR"), backend("a", "sa")
+	pop.POP = "other"
+	snap := snapshot("sa", pop)
+	snap.POPs = map[netip.Addr]bool{q.Client: true}
+	r := newRouter(snap)
+	r.SetBroken("a", true)
+	if got := r.Explain(q, noon, 0).Candidates[0].Excluded; got != Loop {
+		t.Errorf("the backend is %q, want %q", got, Loop)
+	}
+}
