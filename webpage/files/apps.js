@@ -17,7 +17,7 @@ function bytes (n = 0) {
 const some = list => list.slice(0, 5).join(', ') + (list.length > 5 ? ` and ${list.length - 5} more` : '')
 
 function protocol (s) {
-  if (s.http) return s.mode === 'tls-terminate' ? 'HTTPS' : 'HTTP'
+  if (s.http || (s.routed && !s.listen?.length)) return s.mode === 'tls-terminate' ? 'HTTPS' : 'HTTP'
   return { tcp: 'TCP', 'tls-terminate': 'TLS', 'tls-passthrough': 'TLS passthrough' }[s.mode] || s.mode
 }
 
