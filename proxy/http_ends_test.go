@@ -40,6 +40,25 @@ func TestH2CBackendEndsFirst(t *testing.T) {
 	}
 }
 
+// TestH2CBackendRefusesAnOpenCall: gRPC reads a status in the header only if that header also ends the stream.
+func TestH2CBackendRefusesAnOpenCall(t *testing.T) {
+	backend := webBackend(t, "a", func(w http.ResponseWriter, _ *http.Request) {
+		w.Header()["Content-Length"] = nil // the client then knows the length only if the header ends the stream
+		w.Header().Set("Content-Type", "application/grpc")
+		w.Header().Set("Grpc-Status", "16")
+	})
+	b := startSites(t, setup{targets: []target{backend}}, h2cSite()).browser(t, "HTTP/2.0")
+	for range 50 {
+		open, end := io.Pipe()
+		defer end.Close()
+		res, err := b.open(t, http.MethodPost, "/", open, "Content-Type", "application/grpc")
+		readAnswer(res, err).expect(t, http.StatusOK, "")
+		if res.Header.Get("Grpc-Status") != "16" || res.ContentLength != 0 {
+			t.Fatalf("header %v and length %d, want the status 16 in a header that ends the stream", res.Header, res.ContentLength)
+		}
+	}
+}
+
 // TestH2CBackendDoesNotProcessACall: a call whose client waits for the answer goes to the next backend, unless the
 // first one has found it malformed.
 func TestH2CBackendDoesNotProcessACall(t *testing.T) {

@@ -128,7 +128,8 @@ func (x *exchange) passBody(res *http.Response, from io.Reader, pending bool, on
 			_, writeErr := w.Write(encoded)
 			err = cmp.Or(writeErr, err)
 		}
-		if !ended || len(res.Trailer) > 0 || x.body.isUploading() { // HTTP/1 sends trailers only after chunks
+		// HTTP/1 sends trailers only after chunks. gRPC reads a status in the header only if that ends the stream.
+		if !ended || len(res.Trailer) > 0 || x.mustAwaitUpload(res) {
 			_ = w.control.Flush()
 		}
 		if err != nil {

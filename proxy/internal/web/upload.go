@@ -121,14 +121,18 @@ func (b *body) isUploading() bool {
 	}
 }
 
+// mustAwaitUpload reports whether the backend may still take the body after its answer. A call ends with its answer.
+func (x *exchange) mustAwaitUpload(res *http.Response) bool {
+	return x.body.isUploading() && !isCall(x.request.Header) && (res.ProtoMajor != 2 || x.body.length >= 0)
+}
+
 // awaitUpload lets a backend that has finished its answer take the rest of the body. It returns when the upload
 // has ended or pauses. The client may leave meanwhile, since it has its answer.
 func (x *exchange) awaitUpload(res *http.Response) {
-	b := &x.body
-	isDialogue := isCall(x.request.Header) || res.ProtoMajor == 2 && b.length < 0
-	if !b.isUploading() || isDialogue {
+	if !x.mustAwaitUpload(res) {
 		return
 	}
+	b := &x.body
 	pause := func() time.Duration {
 		switch {
 		case res.StatusCode >= http.StatusMultipleChoices || b.length < 0:
