@@ -24,6 +24,7 @@ type guide struct {
 	fresh   bool                // the page begins with machines on which nothing is installed
 	prepare func(s *guideStage) // does what the page expects of its reader, before its first command
 	check   func(s *guideStage) // shows what the commands of the page do not, after the last one
+	browses bool                // check uses Chromium, which drops its requests when another guide adds a network
 	image   string              // of the machines; "": machineImage
 	section string              // the only one whose commands are run; "": all
 }
@@ -36,7 +37,7 @@ var guides = map[string]guide{
 	"guides/deploy.md":               {prepare: (*guideStage).startNextVersion},
 	"guides/from-nginx.md":           {fresh: true, image: webMachineImage, prepare: (*guideStage).serveWithNginx, check: (*guideStage).removeCertbot},
 	"guides/routes.md":               {prepare: func(s *guideStage) { s.startMock("eu", 3001) }},
-	"guides/web-app.md":              {fresh: true, image: webMachineImage, prepare: (*guideStage).installDjango, check: (*guideStage).logInToDjango},
+	"guides/web-app.md":              {fresh: true, image: webMachineImage, prepare: (*guideStage).installDjango, check: (*guideStage).logInToDjango, browses: true},
 	"reference/nginx-apache.md":      {image: webMachineImage, prepare: (*guideStage).configureWebServers, check: (*guideStage).checkWebServers},
 	"reference/files.md":             {image: webMachineImage},
 	"guides/postgresql.md":           {prepare: (*guideStage).startPatroniAPI},
@@ -56,7 +57,9 @@ func TestGuides(t *testing.T) {
 	harness.SkipUnlessEnabled(t, "packages")
 	for page, g := range allGuides(t) {
 		t.Run(strings.TrimSuffix(filepath.Base(page), ".md"), func(t *testing.T) {
-			t.Parallel()
+			if !g.browses {
+				t.Parallel()
+			}
 			s := newGuideStage(t, cmp.Or(g.image, machineImage))
 			if !g.fresh {
 				s.run(readSteps(t, "guides/first-mesh.md", "Start"))
