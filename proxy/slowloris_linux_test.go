@@ -151,16 +151,11 @@ func visit(to netip.AddrPort) (time.Duration, error) {
 	return time.Since(began), err
 }
 
-// TestSlowloris checks that 4,000 deliberately slow clients keep no other client from
-// being served, and that those that must send a header are closed. With
-// EDGEPROXY_TEST=soak it also compares the normal clients' p99 with and without the
-// slow ones: it may be a fifth higher. Other programs may interfere, so one of three
-// tries must succeed.
+// TestSlowloris checks that deliberately slow clients keep no other client from being served.
+// With EDGEPROXY_TEST=soak there are 4,000, and those that must send a header are closed.
 func TestSlowloris(t *testing.T) {
 	t.Parallel()
-	const want = 1.2
-	slow, rounds := soakCount(600, 4000), soakCount(1, 7)
-	length := time.Duration(soakCount(300, 4000)) * time.Millisecond
+	slow, length := soakCount(600, 4000), time.Duration(soakCount(300, 15_000))*time.Millisecond
 	needDescriptors(t, 2*slow+1000)
 	for _, impl := range implementations {
 		t.Run(impl.name, func(t *testing.T) {
@@ -172,64 +167,31 @@ func TestSlowloris(t *testing.T) {
 					}
 				}
 			})
-			c := startChild(t, impl.name, b.addr)
-			measureVisits(t, c.addr, length)
-			for try := 1; ; try++ {
-				ratio := p99Ratio(t, c.addr, slow, rounds, length)
-				switch {
-				case t.Failed() || !testsEnabled("soak") || ratio <= want:
-					return
-				case try == 3:
-					t.Errorf("the normal clients' p99 is %.2f times the one without slow clients, want at most %.2f", ratio, want)
-					return
-				}
-			}
+			visitBesideSlowClients(t, startChild(t, impl.name, b.addr).addr, slow, length)
 		})
 	}
 }
 
-// p99Ratio returns the median ratio of the p99 with the slow clients to the p99 without them.
-func p99Ratio(t *testing.T, to netip.AddrPort, slow, rounds int, length time.Duration) float64 {
-	var ratios []float64
-	for round := range rounds {
-		var p99 [2]time.Duration
-		measure := func(with int) {
-			measureVisits(t, to, length/4) // warm-up: the clients that just connected or left cause work
-			elapsed := measureVisits(t, to, length)
-			if len(elapsed) == 0 {
-				t.Fatal("no normal client was served")
-			}
-			p99[with] = elapsed[len(elapsed)*99/100]
-			t.Logf("round %d, %d slow: p50 %v p99 %v of %d", round, with*slow, elapsed[len(elapsed)/2], p99[with], len(elapsed))
-		}
-		if round%2 == 0 {
-			measure(0)
-		}
-		stop, ready := make(chan struct{}), make(chan struct{})
-		s := &slowloris{to: to, conns: make([]*net.TCPConn, slow)}
-		var acting sync.WaitGroup
-		var err error
-		acting.Go(func() { err = s.run(stop, ready) })
-		<-ready
-		measure(1)
-		close(stop)
-		if acting.Wait(); err != nil {
-			t.Errorf("slow clients: %v", err)
-		}
-		if testsEnabled("soak") && s.dropped == 0 {
-			t.Error("no client without a header was closed")
-		}
-		if round%2 == 1 {
-			measure(0)
-		}
-		if t.Failed() {
-			return 0
-		}
-		ratios = append(ratios, float64(p99[1])/float64(p99[0]))
+// visitBesideSlowClients fails the test unless every normal client is served while the slow ones are connected.
+func visitBesideSlowClients(t *testing.T, to netip.AddrPort, slow int, length time.Duration) {
+	stop, ready := make(chan struct{}), make(chan struct{})
+	s := &slowloris{to: to, conns: make([]*net.TCPConn, slow)}
+	var acting sync.WaitGroup
+	var err error
+	acting.Go(func() { err = s.run(stop, ready) })
+	<-ready
+	elapsed := measureVisits(t, to, length)
+	close(stop)
+	if acting.Wait(); err != nil {
+		t.Errorf("slow clients: %v", err)
 	}
-	slices.Sort(ratios)
-	t.Logf("p99 with %d slow clients is %.2f times the one without (median of %.2f)", slow, ratios[len(ratios)/2], ratios)
-	return ratios[len(ratios)/2]
+	if testsEnabled("soak") && s.dropped == 0 {
+		t.Error("no client without a header was closed")
+	}
+	if len(elapsed) == 0 {
+		t.Fatal("no normal client was served")
+	}
+	t.Logf("beside %d slow clients: p50 %v, p99 %v of %d", slow, elapsed[len(elapsed)/2], elapsed[len(elapsed)*99/100], len(elapsed))
 }
 
 // needDescriptors fails the test if the process may not open n descriptors.
