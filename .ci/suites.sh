@@ -110,7 +110,7 @@ heavy_suites='
 0 namespaces          340  gossip tunnel anycast
 0 overlay             220  wg
 1 mixed_versions       70  gossip
-1 race_in_the_mesh    470  gossip node
+1 race_in_the_mesh    550  gossip node
 1 nemesis_seeds       140  crdt
 1 properties           60  crdt
 2 real_servers        320  proxy health dns
@@ -126,8 +126,8 @@ heavy_suites='
 6 life_cycle          900  acme node proxy tunnel
 7 guides              750  deploy cmd/edgeproxy
 8 life_cycle_faults   720  node proxy tunnel
-9 long_forms          500  crdt gossip
-9 slow_clients        250  proxy/reactor
+9 long_forms          450  crdt gossip
+9 slow_clients         70  proxy/reactor
 '
 
 # time_limit is the number of seconds in which a run should end.
