@@ -4,16 +4,21 @@ import "strings"
 
 // slowTests matches the tests that take the most CPU time. They need nothing but Go, but with
 // them go test ./... takes more than five minutes on two cores.
-var slowTests = `^TestScenarios$/loopback/^(backend|clocks.*|deletes|disk|flapping|lossy|oneway|pause|rough|skew.*|upgrade)$|^Test(` + strings.Join([]string{
+var slowTests = `^TestScenarios$/loopback/^(` + slowScenarios + `)$|^Test(` + strings.Join([]string{
 	// Faults of disks, files and peers.
-	"BadPeer", "ClonedDisk", "ColdStart", "Damaged.*", "DatabaseOverwrittenInABadMoment", "DiskFaults", "EmptyDisk", "KillAndRestart",
-	"Liar", "Nemesis", "OldCopyRestored", "PausedPOP", "RestoreUnderWrites", "SlowSync",
+	"BackupAndRestore", "BadPeer", "ClonedDisk", "ColdStart", "Damaged.*", "Database.*", "DataOfAnotherMesh", "DiskFaults", "EditsWithTheDaemonDown",
+	"EmptyDisk", "FileOfAnother", "KillAndRestart", "Liar", "Locked.*", "Nemesis", "OldCopyRestored", "PausedPOP", "RestoreUnderWrites", "SlowSync",
 	// Members, and their start and end.
-	"ExpelChecksKeys", "Members", "OwnSeed", "POPDrain", "Readiness", "RestartForgetsNoPOP", "SeedsThatDoNotAnswer", "SignalDuringTheStart",
-	"UpgradeFails", "WrongKey",
+	"ExpelChecksKeys", "Members", "OwnSeed", "POPDrain", "Readiness", "RestartForgetsNoPOP", "SeedsThatDoNotAnswer", "SettingsThatMustAgree",
+	"SignalDuringTheStart", "StartUp", "Twin", "UpgradeFails", "WrongKey",
 	// Backends.
-	"BackendKilled", "CheckerDies", "ChecksAreShared", "HeartbeatsThatAreNotSent", "Registration", "RegistrationsEnd", "StoppedBesideApp", "TakenOver",
+	"AppAtPOP", "BackendKilled", "CheckerDies", "ChecksAreShared", "HeartbeatsThatAreNotSent", "LoopbackWithoutPOP", "LossWarning", "Registration.*",
+	"StoppedBesideApp", "StrictLimits", "TakenOver", "ThroughPOPLikeDirect",
 	// Clients.
-	"BanOutlivesAnUpgrade", "Clients", "ClosedApp", "EarlyDataReachesOneBackend", "OverlayClaims", "OverlayTunnels", "PrivateApp", "PublicZone.*",
-	"QueryAttacks", "RequestAmongMany", "TelemetryTables", "ThroughPOPLikeDirect", "UnusableServiceIsNamed",
+	"Ban.*", "Clients", "ClosedApp", "EarlyDataReachesOneBackend", "IdleConnections", "NoListenerRelaysBytesPastRoutes", "Port80.*", "PrivateApp",
+	"RequestAmongMany", "RequestsKeepSecrets", "UnusableServiceIsNamed",
+	// DNS, the API and the overlay.
+	"DNSFollowsTheMesh", "DNSRecordCommands", "OverlayClaims", "OverlayTunnels", "PublicZone.*", "QueryAttacks", "TelemetryTables", "TokenEnds",
 }, "|") + `)$`
+
+const slowScenarios = "backend|clocks.*|deletes|disk|flapping|kill|lossy|oneway|partition|pause|rough|skew.*|upgrade|weights"
