@@ -64,9 +64,9 @@ func floor(pkg string) int {
 var pure = patterns{
 	"capacity", "crdt", "crdt/internal/...", "frontdoor", "geo", "gossip/overlay", "health", "history", "mesh/...", "wg",
 	"proxy/access", "proxy/guard", "proxy/internal/search", "proxy/reactor", "proxy/route/...", "proxy/sni",
-	"internal/outcome", "internal/clientset", "internal/progress", "internal/ratelimit", "internal/routes", "internal/schema", "internal/shellword",
-	"internal/spelling", "internal/varint", "internal/wakeup",
-	"node/internal/expiry", "node/internal/poplist", "node/internal/poptags",
+	"internal/outcome", "internal/clientset", "internal/progress", "internal/ratelimit", "internal/routes", "internal/schema", "internal/text/shellword",
+	"internal/text/spelling", "internal/varint", "internal/loops/wakeup",
+	"node/internal/backends/expiry", "node/internal/members/poplist", "node/internal/members/poptags",
 }
 
 var (
@@ -77,13 +77,21 @@ var (
 // independent parts do not import each other. The floors above join them.
 var independent = patterns{"api/...", "config/...", "crdt/sqlite/...", "dns/...", "gossip/...", "proxy/...", "tunnel/...", "wg/device/..."}
 
+// folders are those of node/internal, from the ground up. A package may import from its own folder and from those before it.
+var folders = []string{"members", "process", "rows", "backends", "traffic", "replica", "doors", "reports", "operator"}
+
+// folder returns the position of the folder of node/internal that has pkg, or -1.
+func folder(pkg string) int {
+	return slices.IndexFunc(folders, func(name string) bool { return strings.HasPrefix(pkg, "node/internal/"+name+"/") })
+}
+
 // wrappers names, for each large library, the packages that hide it from the rest. Programs may import any library.
 var wrappers = map[string]patterns{
 	"github.com/hashicorp/":       {"gossip/membership", "gossip/memnet"},
 	"github.com/mattn/go-sqlite3": {"crdt/sqlite"},
 	"modernc.org/sqlite":          {"crdt/sqlite"},
 	"github.com/miekg/dns":        {"dns/..."},
-	"github.com/prometheus/":      {"node", "node/internal/metrics"},
+	"github.com/prometheus/":      {"node", "node/internal/reports/metrics"},
 	"golang.zx2c4.com/":           {"wg/device"},
 	"gvisor.dev/":                 {"wg/device"},
 }
@@ -95,6 +103,8 @@ func checkImport(pkg, path string) string {
 		switch {
 		case floor(ours) > floor(pkg):
 			return "imports point down only; declare an interface, or pass a value"
+		case floor(pkg) == floorJobs && folder(ours) > folder(pkg):
+			return "a folder of node/internal imports only from those before it: " + strings.Join(folders, ", ")
 		case from >= 0 && to >= 0 && from != to && !pure.has(ours):
 			return "these parts are independent; join them under node"
 		}
@@ -122,17 +132,27 @@ func TestImportsFollowTheRules(t *testing.T) {
 	}
 }
 
+func TestEveryJobIsInAFolder(t *testing.T) {
+	for _, p := range packages(t) {
+		if floor(p.name()) == floorJobs && folder(p.name()) < 0 {
+			t.Errorf("%s belongs into one of these folders of node/internal: %v", p.name(), folders)
+		}
+	}
+}
+
 func TestRulesRejectWrongImports(t *testing.T) {
 	for _, c := range [][2]string{
 		{"mesh", module + "api"},
-		{"mesh/internal/new", module + "internal/ticks"},
-		{"internal/ticks", module + "proxy"},
-		{"new", module + "node/internal/health"},
+		{"mesh/internal/new", module + "internal/loops/ticks"},
+		{"internal/loops/ticks", module + "proxy"},
+		{"new", module + "node/internal/backends/health"},
 		{"node/internal/new", module + "node"},
+		{"node/internal/rows/new", module + "node/internal/backends/health"},
+		{"node/internal/reports/warnings", module + "node/internal/operator/admin"},
 		{"node", module + "node/lab"},
 		{"proxy", module + "gossip/identity"},
 		{"geo", "os"},
-		{"node/internal/expiry", "github.com/rs/zerolog"},
+		{"node/internal/backends/expiry", "github.com/rs/zerolog"},
 		{"node/internal/new", "github.com/hashicorp/serf/serf"},
 	} {
 		if checkImport(c[0], c[1]) == "" {

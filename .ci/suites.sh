@@ -115,14 +115,14 @@ heavy_suites='
 1 properties           60  crdt
 2 real_servers        320  proxy health dns
 2 fuzzing             420
-3 containers          380  docker-compose.yaml Dockerfile deploy/prebuilt.Dockerfile deploy/lab.sh deploy/lab.yaml internal/mockbackend cmd/edgeproxy/internal/containers
+3 containers          380  docker-compose.yaml Dockerfile deploy/prebuilt.Dockerfile deploy/lab.sh deploy/lab.yaml internal/testaids/mockbackend cmd/edgeproxy/internal/containers
 3 packages            380  deploy cmd/edgeproxy/internal/setup
-4 services_and_names  140  dns agent api node/internal/listeners
+4 services_and_names  140  dns agent api node/internal/traffic/listeners
 4 relays              210  proxy
-4 policies            300  proxy/route node/internal/effects health node/internal/health node/internal/losses
-4 cluster_keys         60  gossip node/internal/replication
+4 policies            300  proxy/route node/internal/reports/effects health node/internal/backends/health node/internal/reports/losses
+4 cluster_keys         60  gossip node/internal/replica/replication
 5 web_apps            450  proxy bench/page internal/requests
-5 slow_faults         200  crdt gossip node/internal/replication
+5 slow_faults         200  crdt gossip node/internal/replica/replication
 6 life_cycle          900  acme node proxy tunnel
 7 guides              750  deploy cmd/edgeproxy
 8 life_cycle_faults   720  node proxy tunnel

@@ -23,7 +23,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/ticks"
+	"github.com/edgeproxy/edgeproxy/internal/loops/ticks"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/certs"
 	"github.com/rs/zerolog"

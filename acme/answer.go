@@ -7,8 +7,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/edgeproxy/edgeproxy/internal/listenaddr"
-	"github.com/edgeproxy/edgeproxy/internal/rawurl"
+	"github.com/edgeproxy/edgeproxy/internal/system/listenaddr"
+	"github.com/edgeproxy/edgeproxy/internal/text/rawurl"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/mholt/acmez/v3"
 	"github.com/mholt/acmez/v3/acme"

@@ -27,7 +27,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/health/checker"
-	"github.com/edgeproxy/edgeproxy/internal/wakeup"
+	"github.com/edgeproxy/edgeproxy/internal/loops/wakeup"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/rs/zerolog"
 )

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/history"
-	"github.com/edgeproxy/edgeproxy/internal/duration"
+	"github.com/edgeproxy/edgeproxy/internal/text/duration"
 	"github.com/edgeproxy/edgeproxy/mesh"
 )
 

@@ -10,8 +10,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/edgeproxy/edgeproxy/internal/rawurl"
 	"github.com/edgeproxy/edgeproxy/internal/routes"
+	"github.com/edgeproxy/edgeproxy/internal/text/rawurl"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 )

@@ -17,7 +17,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
-	"github.com/edgeproxy/edgeproxy/internal/mockbackend"
+	"github.com/edgeproxy/edgeproxy/internal/testaids/mockbackend"
 )
 
 // agent is an "edgeproxy agent" that runs until the test ends.

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
-	"github.com/edgeproxy/edgeproxy/internal/mockbackend"
+	"github.com/edgeproxy/edgeproxy/internal/testaids/mockbackend"
 )
 
 // oneWayDelay is the time that a packet takes from one machine to the other.

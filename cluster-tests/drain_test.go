@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
-	"github.com/edgeproxy/edgeproxy/internal/testhost"
+	"github.com/edgeproxy/edgeproxy/internal/testaids/testhost"
 )
 
 // TestDrain: after SIGTERM open connections stay open, new ones are refused,

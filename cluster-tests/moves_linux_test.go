@@ -14,7 +14,7 @@ import (
 	"testing"
 
 	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
-	"github.com/edgeproxy/edgeproxy/internal/testhost"
+	"github.com/edgeproxy/edgeproxy/internal/testaids/testhost"
 )
 
 // TestPrimaryMoves: sessions at the former address end, and a change that keeps the address ends none.

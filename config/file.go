@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"unicode/utf8"
 
-	"github.com/edgeproxy/edgeproxy/internal/yamldoc"
+	"github.com/edgeproxy/edgeproxy/internal/text/yamldoc"
 	"go.yaml.in/yaml/v3"
 )
 

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/edgeproxy/edgeproxy/internal/spelling"
+	"github.com/edgeproxy/edgeproxy/internal/text/spelling"
 	"github.com/spf13/pflag"
 	"pgregory.net/rapid"
 )

@@ -6,7 +6,7 @@ import (
 	"os"
 	"strings"
 
-	"github.com/edgeproxy/edgeproxy/internal/pasted"
+	"github.com/edgeproxy/edgeproxy/internal/text/pasted"
 	"github.com/spf13/pflag"
 )
 

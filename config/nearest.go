@@ -3,7 +3,7 @@ package config
 import (
 	"strings"
 
-	"github.com/edgeproxy/edgeproxy/internal/spelling"
+	"github.com/edgeproxy/edgeproxy/internal/text/spelling"
 )
 
 // candidate is a name that exists: how to show it, and the names that people may use for it.

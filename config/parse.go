@@ -14,7 +14,7 @@ import (
 	"unicode"
 	"unicode/utf8"
 
-	"github.com/edgeproxy/edgeproxy/internal/duration"
+	"github.com/edgeproxy/edgeproxy/internal/text/duration"
 	"github.com/edgeproxy/edgeproxy/mesh"
 )
 

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"unicode"
 
-	"github.com/edgeproxy/edgeproxy/internal/yamldoc"
+	"github.com/edgeproxy/edgeproxy/internal/text/yamldoc"
 )
 
 // Problem is one mistake in the configuration, described for the person who made it.

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/listenaddr"
+	"github.com/edgeproxy/edgeproxy/internal/system/listenaddr"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/miekg/dns"
 )

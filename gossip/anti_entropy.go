@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/wakeup"
+	"github.com/edgeproxy/edgeproxy/internal/loops/wakeup"
 )
 
 // antiEntropy reads the store's heads and then pulls what this POP lacks from the nearest and from a

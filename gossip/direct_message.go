@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/wakeup"
+	"github.com/edgeproxy/edgeproxy/internal/loops/wakeup"
 )
 
 // DirectMessage is a direct message from one POP to another. While it waits to be sent, a later one with the

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/gossip/identity"
-	"github.com/edgeproxy/edgeproxy/internal/sockopt"
+	"github.com/edgeproxy/edgeproxy/internal/system/sockopt"
 )
 
 // A detour begins as a TLS connection to the third POP with one frame of kindForward in each

@@ -6,7 +6,7 @@ import (
 	"maps"
 
 	"github.com/edgeproxy/edgeproxy/crdt"
-	"github.com/edgeproxy/edgeproxy/internal/wakeup"
+	"github.com/edgeproxy/edgeproxy/internal/loops/wakeup"
 )
 
 // localHeads holds the heads of this POP's store, so that they are known without reading them.

@@ -3,7 +3,7 @@ package gossip
 import (
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/wakeup"
+	"github.com/edgeproxy/edgeproxy/internal/loops/wakeup"
 )
 
 // In a mesh of more than Config.FanoutLimit POPs most POPs are not connected directly. Their

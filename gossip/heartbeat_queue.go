@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/wakeup"
+	"github.com/edgeproxy/edgeproxy/internal/loops/wakeup"
 )
 
 // heartbeatQueue holds heartbeats that wait to be sent to a peer, one per POP. Guarded by stream.mu.

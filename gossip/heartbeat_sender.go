@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/wakeup"
+	"github.com/edgeproxy/edgeproxy/internal/loops/wakeup"
 )
 
 // heartbeatSender decides the time and the content of this POP's heartbeats. Guarded by

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/crdt"
+	"github.com/edgeproxy/edgeproxy/internal/loops/wakeup"
 	"github.com/edgeproxy/edgeproxy/internal/progress"
-	"github.com/edgeproxy/edgeproxy/internal/wakeup"
 )
 
 // inboxItem is a frame that waits to be stored.

@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/gossip/overlay"
-	"github.com/edgeproxy/edgeproxy/internal/wakeup"
+	"github.com/edgeproxy/edgeproxy/internal/loops/wakeup"
 )
 
 // streamRole is the purpose of a stream. It follows from the link modes of both sides:

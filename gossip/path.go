@@ -5,8 +5,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/ticks"
-	"github.com/edgeproxy/edgeproxy/internal/wakeup"
+	"github.com/edgeproxy/edgeproxy/internal/loops/ticks"
+	"github.com/edgeproxy/edgeproxy/internal/loops/wakeup"
 )
 
 const (

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/crdt"
-	"github.com/edgeproxy/edgeproxy/internal/wakeup"
+	"github.com/edgeproxy/edgeproxy/internal/loops/wakeup"
 )
 
 // peer is another POP, connected or not. Guarded by Replicator.mu, except where noted.

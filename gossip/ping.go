@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/wakeup"
+	"github.com/edgeproxy/edgeproxy/internal/loops/wakeup"
 )
 
 // pinger holds the last ping that was sent to a peer. Pings show that the peer still answers, and

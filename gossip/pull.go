@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/crdt"
-	"github.com/edgeproxy/edgeproxy/internal/wakeup"
+	"github.com/edgeproxy/edgeproxy/internal/loops/wakeup"
 )
 
 // schedulePullLocked schedules a pull from the peer at this time, or earlier if one is scheduled.

@@ -13,8 +13,8 @@ import (
 	"github.com/edgeproxy/edgeproxy/crdt"
 	"github.com/edgeproxy/edgeproxy/gossip/identity"
 	"github.com/edgeproxy/edgeproxy/gossip/overlay"
+	"github.com/edgeproxy/edgeproxy/internal/loops/wakeup"
 	"github.com/edgeproxy/edgeproxy/internal/progress"
-	"github.com/edgeproxy/edgeproxy/internal/wakeup"
 	"github.com/rs/zerolog"
 )
 

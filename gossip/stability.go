@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/crdt"
-	"github.com/edgeproxy/edgeproxy/internal/wakeup"
+	"github.com/edgeproxy/edgeproxy/internal/loops/wakeup"
 )
 
 // In a mesh of more than Config.FanoutLimit POPs no POP knows the heads of all others. So

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/gossip/overlay"
-	"github.com/edgeproxy/edgeproxy/internal/wakeup"
+	"github.com/edgeproxy/edgeproxy/internal/loops/wakeup"
 )
 
 // topology holds how this POP is connected to the other POPs. Up to Config.FanoutLimit POPs form a

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/wakeup"
+	"github.com/edgeproxy/edgeproxy/internal/loops/wakeup"
 )
 
 // treeCommand asks a neighbour to push the writes of an origin to this POP, or to stop that.

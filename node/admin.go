@@ -9,11 +9,11 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/mesh"
-	"github.com/edgeproxy/edgeproxy/node/internal/admin"
-	"github.com/edgeproxy/edgeproxy/node/internal/listeners"
-	"github.com/edgeproxy/edgeproxy/node/internal/poplist"
-	"github.com/edgeproxy/edgeproxy/node/internal/tokens"
-	"github.com/edgeproxy/edgeproxy/node/internal/warnings"
+	"github.com/edgeproxy/edgeproxy/node/internal/members/poplist"
+	"github.com/edgeproxy/edgeproxy/node/internal/operator/admin"
+	"github.com/edgeproxy/edgeproxy/node/internal/operator/tokens"
+	"github.com/edgeproxy/edgeproxy/node/internal/reports/warnings"
+	"github.com/edgeproxy/edgeproxy/node/internal/traffic/listeners"
 )
 
 // popAdmin implements the methods of api.POP that need only a database and a router.

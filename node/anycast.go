@@ -7,7 +7,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/anycast"
 	"github.com/edgeproxy/edgeproxy/config"
 	"github.com/edgeproxy/edgeproxy/frontdoor"
-	"github.com/edgeproxy/edgeproxy/node/internal/announcer"
+	"github.com/edgeproxy/edgeproxy/node/internal/traffic/announcer"
 )
 
 // openAnycast prepares the addresses if there are any.

@@ -4,7 +4,7 @@ import (
 	"context"
 	"io"
 
-	"github.com/edgeproxy/edgeproxy/node/internal/backup"
+	"github.com/edgeproxy/edgeproxy/node/internal/operator/backup"
 )
 
 // Backup writes a consistent copy of a database file, which may be in use.

@@ -8,7 +8,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/acme"
 	"github.com/edgeproxy/edgeproxy/config"
 	"github.com/edgeproxy/edgeproxy/gossip/identity"
-	"github.com/edgeproxy/edgeproxy/node/internal/certificates"
+	"github.com/edgeproxy/edgeproxy/node/internal/doors/certificates"
 	"github.com/rs/zerolog"
 )
 

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/edgeproxy/edgeproxy/api"
-	"github.com/edgeproxy/edgeproxy/node/internal/clientrules"
+	"github.com/edgeproxy/edgeproxy/node/internal/traffic/clientrules"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 )
 

@@ -8,8 +8,8 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
 	"github.com/edgeproxy/edgeproxy/mesh"
-	"github.com/edgeproxy/edgeproxy/node/internal/datalayer"
-	"github.com/edgeproxy/edgeproxy/node/internal/snapshot"
+	"github.com/edgeproxy/edgeproxy/node/internal/replica/datalayer"
+	"github.com/edgeproxy/edgeproxy/node/internal/rows/snapshot"
 )
 
 // startLoader creates the data layer's loader and publishes its first snapshot.

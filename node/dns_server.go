@@ -6,7 +6,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/config"
 	"github.com/edgeproxy/edgeproxy/dns"
-	"github.com/edgeproxy/edgeproxy/node/internal/dnsserver"
+	"github.com/edgeproxy/edgeproxy/node/internal/doors/dnsserver"
 )
 
 // openDNS creates the server if DNS is on, for the sockets that are open.

@@ -8,8 +8,8 @@ import (
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
 	"github.com/edgeproxy/edgeproxy/geo"
-	"github.com/edgeproxy/edgeproxy/node/internal/dnsserver"
-	"github.com/edgeproxy/edgeproxy/node/internal/poplist"
+	"github.com/edgeproxy/edgeproxy/node/internal/doors/dnsserver"
+	"github.com/edgeproxy/edgeproxy/node/internal/members/poplist"
 )
 
 // meshTime returns mesh time, or this machine's time without a mesh.

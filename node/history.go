@@ -7,8 +7,8 @@ import (
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
 	"github.com/edgeproxy/edgeproxy/history"
-	"github.com/edgeproxy/edgeproxy/node/internal/admin"
-	"github.com/edgeproxy/edgeproxy/node/internal/changes"
+	"github.com/edgeproxy/edgeproxy/node/internal/operator/admin"
+	"github.com/edgeproxy/edgeproxy/node/internal/operator/changes"
 )
 
 // Changes implements api.History.

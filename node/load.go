@@ -6,9 +6,9 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/gossip/membership"
-	"github.com/edgeproxy/edgeproxy/node/internal/admin"
-	"github.com/edgeproxy/edgeproxy/node/internal/replication"
-	"github.com/edgeproxy/edgeproxy/node/internal/settings"
+	"github.com/edgeproxy/edgeproxy/node/internal/operator/admin"
+	"github.com/edgeproxy/edgeproxy/node/internal/process/settings"
+	"github.com/edgeproxy/edgeproxy/node/internal/replica/replication"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 )
 

@@ -10,14 +10,14 @@ import (
 	"github.com/edgeproxy/edgeproxy/geo"
 	"github.com/edgeproxy/edgeproxy/gossip"
 	"github.com/edgeproxy/edgeproxy/mesh"
-	"github.com/edgeproxy/edgeproxy/node/internal/backup"
-	"github.com/edgeproxy/edgeproxy/node/internal/connections"
-	"github.com/edgeproxy/edgeproxy/node/internal/datalayer"
-	"github.com/edgeproxy/edgeproxy/node/internal/installation"
-	"github.com/edgeproxy/edgeproxy/node/internal/limits"
-	"github.com/edgeproxy/edgeproxy/node/internal/peers"
-	"github.com/edgeproxy/edgeproxy/node/internal/poplist"
-	"github.com/edgeproxy/edgeproxy/node/internal/replication"
+	"github.com/edgeproxy/edgeproxy/node/internal/members/peers"
+	"github.com/edgeproxy/edgeproxy/node/internal/members/poplist"
+	"github.com/edgeproxy/edgeproxy/node/internal/operator/backup"
+	"github.com/edgeproxy/edgeproxy/node/internal/process/installation"
+	"github.com/edgeproxy/edgeproxy/node/internal/replica/datalayer"
+	"github.com/edgeproxy/edgeproxy/node/internal/replica/replication"
+	"github.com/edgeproxy/edgeproxy/node/internal/reports/connections"
+	"github.com/edgeproxy/edgeproxy/node/internal/traffic/limits"
 )
 
 // startReplication creates the data layer's replication and registry. before is the

@@ -10,8 +10,8 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/config"
-	"github.com/edgeproxy/edgeproxy/internal/tempdir"
-	"github.com/edgeproxy/edgeproxy/node/internal/watchdog"
+	"github.com/edgeproxy/edgeproxy/internal/testaids/tempdir"
+	"github.com/edgeproxy/edgeproxy/node/internal/process/watchdog"
 	"github.com/rs/zerolog"
 	"go.uber.org/goleak"
 )

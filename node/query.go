@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"github.com/edgeproxy/edgeproxy/api"
-	"github.com/edgeproxy/edgeproxy/node/internal/queries"
+	"github.com/edgeproxy/edgeproxy/node/internal/operator/queries"
 )
 
 // QueryRequest is the stdin of the process that runs a query. The stdin stays open until the

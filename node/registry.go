@@ -10,10 +10,10 @@ import (
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
 	"github.com/edgeproxy/edgeproxy/history"
 	"github.com/edgeproxy/edgeproxy/mesh"
-	"github.com/edgeproxy/edgeproxy/node/internal/datalayer"
-	"github.com/edgeproxy/edgeproxy/node/internal/health"
-	"github.com/edgeproxy/edgeproxy/node/internal/registry"
-	"github.com/edgeproxy/edgeproxy/node/internal/replication"
+	"github.com/edgeproxy/edgeproxy/node/internal/backends/health"
+	"github.com/edgeproxy/edgeproxy/node/internal/backends/registry"
+	"github.com/edgeproxy/edgeproxy/node/internal/replica/datalayer"
+	"github.com/edgeproxy/edgeproxy/node/internal/replica/replication"
 )
 
 // newRegistry returns the registry of a data layer.

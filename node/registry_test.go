@@ -14,8 +14,8 @@ import (
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
 	"github.com/edgeproxy/edgeproxy/mesh"
-	"github.com/edgeproxy/edgeproxy/node/internal/backendrows"
-	"github.com/edgeproxy/edgeproxy/node/internal/watchdog"
+	"github.com/edgeproxy/edgeproxy/node/internal/process/watchdog"
+	"github.com/edgeproxy/edgeproxy/node/internal/rows/backendrows"
 	"github.com/rs/zerolog"
 )
 

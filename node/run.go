@@ -11,11 +11,11 @@ import (
 
 	"github.com/coreos/go-systemd/v22/daemon"
 	"github.com/edgeproxy/edgeproxy/api"
-	"github.com/edgeproxy/edgeproxy/internal/atomicfile"
-	"github.com/edgeproxy/edgeproxy/node/internal/admin"
-	"github.com/edgeproxy/edgeproxy/node/internal/dnsserver"
-	"github.com/edgeproxy/edgeproxy/node/internal/losses"
-	"github.com/edgeproxy/edgeproxy/node/internal/settings"
+	"github.com/edgeproxy/edgeproxy/internal/system/atomicfile"
+	"github.com/edgeproxy/edgeproxy/node/internal/doors/dnsserver"
+	"github.com/edgeproxy/edgeproxy/node/internal/operator/admin"
+	"github.com/edgeproxy/edgeproxy/node/internal/process/settings"
+	"github.com/edgeproxy/edgeproxy/node/internal/reports/losses"
 	"github.com/edgeproxy/edgeproxy/webpage"
 	"golang.org/x/sync/errgroup"
 )

@@ -5,7 +5,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/config"
 	"github.com/edgeproxy/edgeproxy/geo/mmdb"
-	"github.com/edgeproxy/edgeproxy/node/internal/settings"
+	"github.com/edgeproxy/edgeproxy/node/internal/process/settings"
 	"github.com/rs/zerolog"
 )
 

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/node/internal/poplist"
+	"github.com/edgeproxy/edgeproxy/node/internal/members/poplist"
 )
 
 // cacheTime is the time for which resolvers may still return a POP after the other POPs have left it out

@@ -10,10 +10,10 @@ import (
 
 	"github.com/coreos/go-systemd/v22/daemon"
 	"github.com/edgeproxy/edgeproxy/api"
-	"github.com/edgeproxy/edgeproxy/internal/descriptor"
-	"github.com/edgeproxy/edgeproxy/node/internal/draining"
-	"github.com/edgeproxy/edgeproxy/node/internal/settings"
-	"github.com/edgeproxy/edgeproxy/node/internal/upgrade"
+	"github.com/edgeproxy/edgeproxy/internal/system/descriptor"
+	"github.com/edgeproxy/edgeproxy/node/internal/process/draining"
+	"github.com/edgeproxy/edgeproxy/node/internal/process/settings"
+	"github.com/edgeproxy/edgeproxy/node/internal/process/upgrade"
 	"github.com/edgeproxy/edgeproxy/proxy"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 )

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/mesh"
-	"github.com/edgeproxy/edgeproxy/node/internal/installation"
-	"github.com/edgeproxy/edgeproxy/node/internal/warnings"
+	"github.com/edgeproxy/edgeproxy/node/internal/process/installation"
+	"github.com/edgeproxy/edgeproxy/node/internal/reports/warnings"
 )
 
 func (n *Node) newWarnings() *warnings.Tracker {

@@ -5,8 +5,8 @@ import (
 
 	"github.com/coreos/go-systemd/v22/daemon"
 	"github.com/edgeproxy/edgeproxy/internal/progress"
-	"github.com/edgeproxy/edgeproxy/node/internal/datalayer"
-	"github.com/edgeproxy/edgeproxy/node/internal/watchdog"
+	"github.com/edgeproxy/edgeproxy/node/internal/process/watchdog"
+	"github.com/edgeproxy/edgeproxy/node/internal/replica/datalayer"
 )
 
 // watchedPOP implements watchdog.POP.

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
-	"github.com/edgeproxy/edgeproxy/node/internal/watchdog"
+	"github.com/edgeproxy/edgeproxy/node/internal/process/watchdog"
 )
 
 // TestStuckInApply: the loop that stores records from other POPs blocks for ever at a lock.

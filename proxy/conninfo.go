@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/geo"
-	"github.com/edgeproxy/edgeproxy/internal/exhausted"
 	"github.com/edgeproxy/edgeproxy/internal/serverid"
+	"github.com/edgeproxy/edgeproxy/internal/system/exhausted"
 	"github.com/edgeproxy/edgeproxy/proxy/guard"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/search"
 	"github.com/edgeproxy/edgeproxy/proxy/route"

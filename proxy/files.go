@@ -7,7 +7,7 @@ import (
 	"os"
 	"sync"
 
-	"github.com/edgeproxy/edgeproxy/internal/descriptor"
+	"github.com/edgeproxy/edgeproxy/internal/system/descriptor"
 )
 
 // Files returns copies of the sockets that listen at ln's address, ln's own first, for

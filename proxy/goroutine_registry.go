@@ -5,7 +5,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/ticks"
+	"github.com/edgeproxy/edgeproxy/internal/loops/ticks"
 )
 
 // registry holds every session that is being relayed, for the tasks that need all of

@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/geo"
-	"github.com/edgeproxy/edgeproxy/internal/testhost"
+	"github.com/edgeproxy/edgeproxy/internal/testaids/testhost"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 	"github.com/rs/zerolog"

@@ -12,7 +12,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/geo"
 	"github.com/edgeproxy/edgeproxy/internal/requests"
-	"github.com/edgeproxy/edgeproxy/internal/sockopt"
+	"github.com/edgeproxy/edgeproxy/internal/system/sockopt"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/rawio"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/spool"

@@ -10,7 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/ticks"
+	"github.com/edgeproxy/edgeproxy/internal/loops/ticks"
 	"golang.org/x/sys/unix"
 )
 

@@ -7,7 +7,7 @@ import (
 	"os"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/memtune"
+	"github.com/edgeproxy/edgeproxy/internal/system/memtune"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/reactor"
 	"github.com/edgeproxy/edgeproxy/proxy/route"

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/testhost"
+	"github.com/edgeproxy/edgeproxy/internal/testaids/testhost"
 )
 
 // restartable is a server that can be ended and started again at its address.

@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/testhost"
+	"github.com/edgeproxy/edgeproxy/internal/testaids/testhost"
 	"golang.org/x/sys/unix"
 )
 

@@ -10,7 +10,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/sockopt"
+	"github.com/edgeproxy/edgeproxy/internal/system/sockopt"
 )
 
 const (

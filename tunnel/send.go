@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/sockopt"
+	"github.com/edgeproxy/edgeproxy/internal/system/sockopt"
 	pool "github.com/libp2p/go-buffer-pool"
 )
 

@@ -9,7 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/sockopt"
+	"github.com/edgeproxy/edgeproxy/internal/system/sockopt"
 	"github.com/rs/zerolog"
 	"golang.org/x/time/rate"
 )

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/ticks"
+	"github.com/edgeproxy/edgeproxy/internal/loops/ticks"
 )
 
 const (

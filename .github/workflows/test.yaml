@@ -26,9 +26,9 @@ jobs:
       - name: vet, gofmt, staticcheck, go mod tidy
         run: bash -euc '. .ci/suites.sh; check_code'
       - name: go test ./..., and failed tests once more
-        run: go run ./internal/retest -count=1 ./...
+        run: go run ./internal/testaids/retest -count=1 ./...
       - name: the slow tests of whole POPs
-        run: EDGEPROXY_TEST=slow go run ./internal/retest -count=1 ./cluster-tests
+        run: EDGEPROXY_TEST=slow go run ./internal/testaids/retest -count=1 ./cluster-tests
 
   vulnerabilities:
     runs-on: ubuntu-24.04

@@ -11,9 +11,9 @@ import (
 	"strings"
 
 	"github.com/edgeproxy/edgeproxy/api"
-	"github.com/edgeproxy/edgeproxy/internal/pasted"
 	"github.com/edgeproxy/edgeproxy/internal/routes"
-	"github.com/edgeproxy/edgeproxy/internal/yamldoc"
+	"github.com/edgeproxy/edgeproxy/internal/text/pasted"
+	"github.com/edgeproxy/edgeproxy/internal/text/yamldoc"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/spf13/cobra"
 )

@@ -11,8 +11,8 @@ import (
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/config"
 	"github.com/edgeproxy/edgeproxy/history"
-	"github.com/edgeproxy/edgeproxy/internal/atomicfile"
-	"github.com/edgeproxy/edgeproxy/internal/shellword"
+	"github.com/edgeproxy/edgeproxy/internal/system/atomicfile"
+	"github.com/edgeproxy/edgeproxy/internal/text/shellword"
 	"github.com/edgeproxy/edgeproxy/node"
 	"github.com/spf13/cobra"
 )

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
-	"github.com/edgeproxy/edgeproxy/internal/timetext"
+	"github.com/edgeproxy/edgeproxy/internal/text/timetext"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"

@@ -1,7 +1,7 @@
 package main
 
 import (
-	"github.com/edgeproxy/edgeproxy/internal/duration"
+	"github.com/edgeproxy/edgeproxy/internal/text/duration"
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 )

@@ -17,7 +17,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/history"
 	"github.com/edgeproxy/edgeproxy/internal/routes"
 	"github.com/edgeproxy/edgeproxy/internal/schema"
-	"github.com/edgeproxy/edgeproxy/internal/timetext"
+	"github.com/edgeproxy/edgeproxy/internal/text/timetext"
 	"github.com/spf13/cobra"
 )
 

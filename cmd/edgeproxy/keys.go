@@ -9,8 +9,8 @@ import (
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/config"
 	"github.com/edgeproxy/edgeproxy/gossip/identity"
-	"github.com/edgeproxy/edgeproxy/internal/pasted"
-	"github.com/edgeproxy/edgeproxy/internal/timetext"
+	"github.com/edgeproxy/edgeproxy/internal/text/pasted"
+	"github.com/edgeproxy/edgeproxy/internal/text/timetext"
 	"github.com/spf13/cobra"
 )
 

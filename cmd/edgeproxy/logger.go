@@ -4,7 +4,7 @@ import (
 	"io"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/timetext"
+	"github.com/edgeproxy/edgeproxy/internal/text/timetext"
 	"github.com/rs/zerolog"
 )
 

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
-	"github.com/edgeproxy/edgeproxy/internal/tempdir"
+	"github.com/edgeproxy/edgeproxy/internal/testaids/tempdir"
 	"github.com/rogpeppe/go-internal/testscript"
 	"github.com/spf13/cobra"
 )

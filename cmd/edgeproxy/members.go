@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/edgeproxy/edgeproxy/api"
-	"github.com/edgeproxy/edgeproxy/internal/shellword"
+	"github.com/edgeproxy/edgeproxy/internal/text/shellword"
 	"github.com/spf13/cobra"
 )
 

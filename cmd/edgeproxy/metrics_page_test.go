@@ -41,7 +41,7 @@ func TestMetricsPage(t *testing.T) {
 		slices.Sort(alerts[name])
 		rows = append(rows, fmt.Sprintf("| `%s` | %s | %s | %s | %s |", name, kind, cmp.Or(strings.Join(labels, ", "), "–"), help, cmp.Or(strings.Join(slices.Compact(alerts[name]), ", "), "–")))
 	}
-	inspect(t, "../../node/internal/metrics", func(n ast.Node) {
+	inspect(t, "../../node/internal/reports/metrics", func(n ast.Node) {
 		if name, args := calls(n); name == "desc" {
 			add("edgeproxy_"+args[0], args[1], args[2:])
 		} else if name == "descBackend" {

@@ -8,8 +8,8 @@ import (
 	"os"
 	"strings"
 
-	"github.com/edgeproxy/edgeproxy/internal/pasted"
 	"github.com/edgeproxy/edgeproxy/internal/routes"
+	"github.com/edgeproxy/edgeproxy/internal/text/pasted"
 	"golang.org/x/crypto/bcrypt"
 	"golang.org/x/term"
 )

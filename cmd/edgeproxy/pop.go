@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
-	"github.com/edgeproxy/edgeproxy/internal/timetext"
+	"github.com/edgeproxy/edgeproxy/internal/text/timetext"
 	"github.com/spf13/cobra"
 )
 

@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"github.com/edgeproxy/edgeproxy/api"
-	"github.com/edgeproxy/edgeproxy/internal/timetext"
+	"github.com/edgeproxy/edgeproxy/internal/text/timetext"
 	"github.com/spf13/cobra"
 )
 

@@ -130,7 +130,7 @@ func (p runningPOP) metrics(t *testing.T) surface {
 
 // describedMetrics finds the calls of desc and descBackend.
 func describedMetrics(t *testing.T) (lines []string) {
-	inspect(t, "../../node/internal/metrics", func(n ast.Node) {
+	inspect(t, "../../node/internal/reports/metrics", func(n ast.Node) {
 		if name, args := calls(n); name == "desc" || name == "descBackend" {
 			lines = append(lines, "edgeproxy_"+args[0])
 			labels := args[2:]

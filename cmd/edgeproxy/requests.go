@@ -16,8 +16,8 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
-	"github.com/edgeproxy/edgeproxy/internal/duration"
 	"github.com/edgeproxy/edgeproxy/internal/requests"
+	"github.com/edgeproxy/edgeproxy/internal/text/duration"
 	"github.com/spf13/cobra"
 )
 

@@ -14,8 +14,8 @@ import (
 	"unicode/utf8"
 
 	"github.com/edgeproxy/edgeproxy/api"
-	"github.com/edgeproxy/edgeproxy/internal/pasted"
 	"github.com/edgeproxy/edgeproxy/internal/schema"
+	"github.com/edgeproxy/edgeproxy/internal/text/pasted"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"

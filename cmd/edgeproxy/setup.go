@@ -14,8 +14,8 @@ import (
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/cmd/edgeproxy/internal/setup"
 	"github.com/edgeproxy/edgeproxy/config"
-	"github.com/edgeproxy/edgeproxy/internal/listenaddr"
-	"github.com/edgeproxy/edgeproxy/internal/shellword"
+	"github.com/edgeproxy/edgeproxy/internal/system/listenaddr"
+	"github.com/edgeproxy/edgeproxy/internal/text/shellword"
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 )

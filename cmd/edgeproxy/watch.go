@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
-	"github.com/edgeproxy/edgeproxy/internal/timetext"
+	"github.com/edgeproxy/edgeproxy/internal/text/timetext"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/spf13/cobra"
 )

@@ -9,7 +9,7 @@
 // routing.db (-register) and runs the clients (-call -from -every).
 //
 // On SIGTERM or SIGINT it closes all connections and exits with 0. Exit code 2 means that the command
-// line is wrong. The backends themselves are in internal/mockbackend.
+// line is wrong. The backends themselves are in internal/testaids/mockbackend.
 package main
 
 import (
@@ -27,7 +27,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/mockbackend"
+	"github.com/edgeproxy/edgeproxy/internal/testaids/mockbackend"
 )
 
 var errUsage = errors.New("usage")

@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/tempdir"
+	"github.com/edgeproxy/edgeproxy/internal/testaids/tempdir"
 	"go.uber.org/goleak"
 )
 

@@ -10,7 +10,7 @@ import (
 	"fmt"
 	"io/fs"
 
-	"github.com/edgeproxy/edgeproxy/internal/atomicfile"
+	"github.com/edgeproxy/edgeproxy/internal/system/atomicfile"
 )
 
 // Node is the private key of one POP, which never changes. Its public key is in all certificates of

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"io/fs"
 
-	"github.com/edgeproxy/edgeproxy/internal/atomicfile"
+	"github.com/edgeproxy/edgeproxy/internal/system/atomicfile"
 )
 
 // Start is the result of OpenKeyring or Configure: how it used the configured key.

@@ -36,7 +36,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/wakeup"
+	"github.com/edgeproxy/edgeproxy/internal/loops/wakeup"
 	"github.com/hashicorp/memberlist"
 	"github.com/hashicorp/serf/serf"
 	"github.com/rs/zerolog"

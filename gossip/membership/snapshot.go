@@ -8,7 +8,7 @@ import (
 	"os"
 	"strings"
 
-	"github.com/edgeproxy/edgeproxy/internal/atomicfile"
+	"github.com/edgeproxy/edgeproxy/internal/system/atomicfile"
 )
 
 // maxSnapshotSize is enough for more than 10,000 members.

@@ -26,8 +26,8 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/health"
-	"github.com/edgeproxy/edgeproxy/internal/exhausted"
-	"github.com/edgeproxy/edgeproxy/internal/wakeup"
+	"github.com/edgeproxy/edgeproxy/internal/loops/wakeup"
+	"github.com/edgeproxy/edgeproxy/internal/system/exhausted"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/rs/zerolog"
 )

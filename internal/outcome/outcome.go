@@ -7,7 +7,7 @@
 //
 // A scanner can provoke most failures. These count only if a known client has them, or several strangers
 // (counter.go). A wait is a failure only if it is much longer than usual (waits.go). The clients of each backend
-// and of each lost host name are followed too (streak.go, names.go). Package node/internal/outcomes turns all this
+// and of each lost host name are followed too (streak.go, names.go). Package node/internal/reports/outcomes turns all this
 // into warnings.
 package outcome
 

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/wakeup"
+	"github.com/edgeproxy/edgeproxy/internal/loops/wakeup"
 )
 
 // A ban and a lift have the time of their start. A lift ends the bans that began before it, also those that arrive

@@ -20,7 +20,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/wakeup"
+	"github.com/edgeproxy/edgeproxy/internal/loops/wakeup"
 )
 
 // Bounds of one POP. docs/reference/routes.md states them.

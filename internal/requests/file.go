@@ -11,7 +11,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/atomicfile"
+	"github.com/edgeproxy/edgeproxy/internal/system/atomicfile"
 )
 
 const (

@@ -13,7 +13,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/duration"
+	"github.com/edgeproxy/edgeproxy/internal/text/duration"
 	"github.com/edgeproxy/edgeproxy/mesh"
 )
 

@@ -11,7 +11,7 @@ import (
 	"unicode"
 	"unicode/utf8"
 
-	"github.com/edgeproxy/edgeproxy/internal/spelling"
+	"github.com/edgeproxy/edgeproxy/internal/text/spelling"
 )
 
 // Map has routes as JSON and YAML have them: the settings by name, for each place. A value is a string, a number, a

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/geo"
-	"github.com/edgeproxy/edgeproxy/internal/mockbackend"
+	"github.com/edgeproxy/edgeproxy/internal/testaids/mockbackend"
 )
 
 // backend is a mock backend. It can be killed and started again at the same address.

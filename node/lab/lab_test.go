@@ -13,7 +13,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/geo"
 	"github.com/edgeproxy/edgeproxy/geo/mmdb"
-	"github.com/edgeproxy/edgeproxy/internal/tempdir"
+	"github.com/edgeproxy/edgeproxy/internal/testaids/tempdir"
 	"github.com/rs/zerolog"
 	"go.uber.org/goleak"
 )

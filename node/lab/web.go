@@ -15,7 +15,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/geo"
-	"github.com/edgeproxy/edgeproxy/internal/mockbackend"
+	"github.com/edgeproxy/edgeproxy/internal/testaids/mockbackend"
 )
 
 const (

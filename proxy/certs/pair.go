@@ -10,7 +10,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/timetext"
+	"github.com/edgeproxy/edgeproxy/internal/text/timetext"
 )
 
 // pair is a certificate with its key, as last read and as last loaded without an error.

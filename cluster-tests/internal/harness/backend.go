@@ -12,8 +12,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/mockbackend"
-	"github.com/edgeproxy/edgeproxy/internal/testhost"
+	"github.com/edgeproxy/edgeproxy/internal/testaids/mockbackend"
+	"github.com/edgeproxy/edgeproxy/internal/testaids/testhost"
 )
 
 // Row is a row of the table backends, its fields in the order of the columns.

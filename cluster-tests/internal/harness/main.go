@@ -14,7 +14,7 @@ import (
 	"testing"
 
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
-	"github.com/edgeproxy/edgeproxy/internal/tempdir"
+	"github.com/edgeproxy/edgeproxy/internal/testaids/tempdir"
 	"go.uber.org/goleak"
 )
 

@@ -13,8 +13,8 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/edgeproxy/edgeproxy/internal/mockbackend"
-	"github.com/edgeproxy/edgeproxy/internal/testhost"
+	"github.com/edgeproxy/edgeproxy/internal/testaids/mockbackend"
+	"github.com/edgeproxy/edgeproxy/internal/testaids/testhost"
 )
 
 // Substrate runs the POPs of a scenario and causes faults. It belongs to one

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/rawurl"
+	"github.com/edgeproxy/edgeproxy/internal/text/rawurl"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/cache"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/headername"
 )

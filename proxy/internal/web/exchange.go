@@ -7,8 +7,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/memtune"
 	"github.com/edgeproxy/edgeproxy/internal/routes"
+	"github.com/edgeproxy/edgeproxy/internal/system/memtune"
 	"github.com/edgeproxy/edgeproxy/proxy/guard"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/search"
 	"github.com/edgeproxy/edgeproxy/proxy/route"

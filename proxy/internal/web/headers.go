@@ -10,7 +10,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/edgeproxy/edgeproxy/internal/rawurl"
+	"github.com/edgeproxy/edgeproxy/internal/text/rawurl"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/headername"
 )
 

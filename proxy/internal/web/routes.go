@@ -12,8 +12,8 @@ import (
 	"strings"
 
 	"github.com/edgeproxy/edgeproxy/internal/ratelimit"
-	"github.com/edgeproxy/edgeproxy/internal/rawurl"
 	"github.com/edgeproxy/edgeproxy/internal/routes"
+	"github.com/edgeproxy/edgeproxy/internal/text/rawurl"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/cache"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/headername"

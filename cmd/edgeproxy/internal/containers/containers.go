@@ -19,7 +19,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/agent"
 	"github.com/edgeproxy/edgeproxy/api"
-	"github.com/edgeproxy/edgeproxy/internal/wakeup"
+	"github.com/edgeproxy/edgeproxy/internal/loops/wakeup"
 	"github.com/rs/zerolog"
 )
 

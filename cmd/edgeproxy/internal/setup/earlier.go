@@ -8,7 +8,7 @@ import (
 	"slices"
 
 	"github.com/edgeproxy/edgeproxy/gossip/identity"
-	"github.com/edgeproxy/edgeproxy/internal/pasted"
+	"github.com/edgeproxy/edgeproxy/internal/text/pasted"
 )
 
 // serviceData is the database of the packages' service.

@@ -12,7 +12,7 @@ import (
 	"strings"
 	"syscall"
 
-	"github.com/edgeproxy/edgeproxy/internal/atomicfile"
+	"github.com/edgeproxy/edgeproxy/internal/system/atomicfile"
 )
 
 // Template is the configuration file of a new POP: comments, and settings that are not set.

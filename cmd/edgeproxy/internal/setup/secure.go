@@ -7,7 +7,7 @@ import (
 	"path/filepath"
 
 	"github.com/edgeproxy/edgeproxy/config"
-	"github.com/edgeproxy/edgeproxy/internal/pasted"
+	"github.com/edgeproxy/edgeproxy/internal/text/pasted"
 )
 
 // DefaultAPI is the default of the setting api_addr.

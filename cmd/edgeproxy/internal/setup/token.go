@@ -13,7 +13,7 @@ import (
 	"unicode"
 
 	"github.com/edgeproxy/edgeproxy/gossip/identity"
-	"github.com/edgeproxy/edgeproxy/internal/pasted"
+	"github.com/edgeproxy/edgeproxy/internal/text/pasted"
 )
 
 // A token is a prefix and base64 of these bytes, followed by their CRC-32:

@@ -1,0 +1,87 @@
+package files
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log"
+	"net"
+	"net/http"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/node/internal/backends/fileserver"
+	"github.com/edgeproxy/edgeproxy/proxy"
+	"github.com/rs/zerolog"
+)
+
+// port serves the directory of one backend.
+type port struct {
+	listener *net.TCPListener
+	server   *http.Server
+	backend  atomic.Pointer[mesh.Backend]
+}
+
+// serveLocked makes a backend's port serve its directory, and opens the port if necessary.
+func (s *Servers) serveLocked(b *mesh.Backend, inherited map[string][]*net.TCPListener) (err error) {
+	key, addr := portKey{b.ID, b.Addr}, b.Addr.String()
+	if p := s.open[key]; p != nil {
+		p.backend.Store(b)
+		return nil
+	}
+	p := &port{}
+	if sockets := inherited[addr]; len(sockets) == 1 {
+		p.listener = sockets[0]
+		delete(inherited, addr)
+	} else if p.listener, err = proxy.Listen(context.Background(), addr); errors.Is(err, syscall.EADDRINUSE) {
+		return fmt.Errorf("another program listens at %s; stop it, or give the backend another --addr", addr)
+	} else if err != nil {
+		return err
+	}
+	p.backend.Store(b)
+	p.server = s.newServer(p)
+	s.open[key] = p
+	s.connections.Go(func() { _ = p.server.Serve(p.listener) }) // returns when the listener is closed
+	s.log.Info().Str("backend", b.ID).Str("dir", b.Files).Str("listen", addr).Msg("serving a directory")
+	return nil
+}
+
+func (s *Servers) newServer(p *port) *http.Server {
+	sampled := s.log.Sample(&zerolog.BurstSampler{Burst: 10, Period: time.Second})
+	server := &http.Server{
+		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if s.checkDescriptors() != nil { // the proxy has connected faster than this server has counted
+				w.Header().Set("Connection", "close")
+				fileserver.Fail(w, http.StatusServiceUnavailable)
+				return
+			}
+			s.descriptors.Add(1)
+			defer s.descriptors.Add(-1)
+			b := p.backend.Load()
+			fileserver.Dir{Path: b.Files, SPA: b.SPA, Access: s.access.Load(), Log: sampled}.ServeHTTP(w, r)
+		}),
+		ConnState: func(_ net.Conn, state http.ConnState) {
+			switch state {
+			case http.StateNew:
+				s.connections.Add(1)
+				s.descriptors.Add(1)
+			case http.StateClosed, http.StateHijacked:
+				s.descriptors.Add(-1)
+				s.connections.Done()
+			}
+		},
+		ReadHeaderTimeout: 10 * time.Second, IdleTimeout: 2 * time.Minute, Protocols: new(http.Protocols), ErrorLog: log.New(sampled, "", 0),
+	}
+	server.Protocols.SetHTTP1(true)
+	server.Protocols.SetUnencryptedHTTP2(true) // for a service with --http=h2c
+	return server
+}
+
+// close accepts no more connections, and closes each open one after its answer. Shutdown would drop a request that
+// arrives on a connection that was just accepted.
+func (p *port) close() {
+	p.listener.Close()
+	p.server.SetKeepAlivesEnabled(false)
+}

@@ -1,0 +1,122 @@
+package health
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/health"
+	"github.com/edgeproxy/edgeproxy/health/checker"
+	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/node/internal/rows/snapshot"
+)
+
+// checkerTimeout is the maximum age of a POP's last report for that POP to get backends to check.
+// After that other POPs check its backends, before two of its own check intervals have passed.
+const checkerTimeout = 5 * time.Second
+
+// primaryGrace is the checker.Target.Grace of a primary. It is well below the time after which a database's
+// manager, such as Patroni, replaces a primary that it does not hear.
+const primaryGrace = 10 * time.Second
+
+// assignChecks determines which backends this POP has to check. It does nothing if
+// neither the snapshot nor the POPs have changed.
+func (m *Monitor) assignChecks(now time.Time) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	snap := m.router.Snapshot()
+	pops := []mesh.POP{m.self}
+	for _, p := range m.members {
+		if m.board.Fresh(p.Node, checkerTimeout, now) {
+			pops = append(pops, p)
+		}
+	}
+	moves := len(m.movedAt)
+	maps.DeleteFunc(m.movedAt, func(id string, at time.Time) bool { // verdicts name no address, so only time can tell
+		b, ok := snap.Backend(id)
+		return now.Sub(at) > health.Lease || ok && b.Through != "" && now.Sub(at) > maxSilence
+	})
+	if len(m.movedAt) == moves && snap == m.assignedFrom && slices.Equal(pops, m.checkers) {
+		return
+	}
+	before := m.assignedFrom
+	m.assignedFrom, m.checkers, m.withPolicy = snap, pops, nil
+	assignment := health.NewDuty(pops)
+	var targets []checker.Target
+	former := snapshot.Cursor{Snapshot: before}
+	for i := range snap.Backends {
+		b := &snap.Backends[i]
+		if old, ok := former.Backend(b.ID); ok && isElsewhere(b, old) {
+			m.router.Readmit(b.ID) // the failed connects were to another server
+			if b.Checks != "" {
+				m.movedAt[b.ID] = now
+			}
+		}
+		check := m.checkOfLocked(b)
+		if check.Kind == mesh.CheckOff || !b.Healthy || b.Deleted {
+			continue // the operator's setting has priority over checks
+		}
+		if b.Through != "" || b.At == "" && !m.mayDifferLocked(b) && !slices.Contains(assignment.Checkers(b.ID, b.Region, snap.Positions[b.Region]), m.self.Node) {
+			continue
+		}
+		target := Target(snap, b, check)
+		target.Start = m.startStateLocked(b, before, now)
+		targets = append(targets, target)
+		if b.Checks != "" {
+			m.withPolicy = append(m.withPolicy, b)
+		}
+	}
+	m.checker.Assign(targets)
+}
+
+// Target returns how a check is made of a backend: with the host name and the PROXY header that clients bring.
+func Target(snap *mesh.Snapshot, b *mesh.Backend, check mesh.Check) checker.Target {
+	target := checker.Target{ID: b.ID, Addr: b.Addr, Check: check, Proxy: b.ProxyOut}
+	if !check.IsHTTP() && !check.IsGRPC() {
+		return target
+	}
+	if b.Checks == mesh.ChecksPrimary {
+		target.Grace = primaryGrace
+	}
+	var serviceHost string // the name by which clients reach the backend
+	if s, ok := snap.BackendService(b.App); ok && s.HTTP != "" {
+		serviceHost, target.H2C, target.HTTPS = s.Host(), s.HTTP == mesh.H2C, s.Mode.TLS()
+	} else if ok && s.Mode == mesh.TLSPassthrough && (check.Kind == mesh.CheckHTTPS || check.Kind == mesh.CheckGRPCS) {
+		serviceHost = s.Host()
+	}
+	if site := snap.Service(snap.SiteOf(b.App)); serviceHost == "" && site.HTTP != "" { // the target of a route
+		serviceHost, target.HTTPS = site.Host(), site.Mode.TLS()
+	}
+	if s, ok := snap.BackendService(b.App); ok && serviceHost != "" && target.Check.Host == "" {
+		target.Names = strings.Join(s.SNI, " ")
+	}
+	target.Check.Host = cmp.Or(target.Check.Host, serviceHost, b.Host)
+	return target
+}
+
+// checkOfLocked returns the health check of a backend.
+func (m *Monitor) checkOfLocked(b *mesh.Backend) mesh.Check {
+	if b.Check != nil {
+		return *b.Check
+	}
+	check := m.defaultCheck
+	if b.Files != "" && check.Kind != mesh.CheckOff { // the default is meant for apps: a directory lacks their path and port
+		return mesh.Check{Kind: mesh.CheckTCP, Interval: check.Interval, Timeout: check.Timeout, Rise: check.Rise, Fall: check.Fall}
+	}
+	return check
+}
+
+// knownStateLocked returns the state of a backend by the verdicts of all POPs, from which this POP's
+// own checks continue.
+func (m *Monitor) knownStateLocked(id string, now time.Time) health.State {
+	known := m.currentVerdictsLocked(id)
+	switch {
+	case len(known) == 0:
+		return health.State{}
+	case m.downLocked(id):
+		return health.State{Known: true, Since: known[0].Since, Why: known[0].Why}
+	}
+	return health.State{Known: true, Up: true, Since: now}
+}

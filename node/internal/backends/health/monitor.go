@@ -1,0 +1,194 @@
+// Package health finds out which backends are down: it checks those that are assigned to this POP,
+// exchanges the results with the other POPs, and passes the combined result to the router.
+//
+//	m := health.New(health.Config{Self: self, Incarnation: 7, DefaultCheck: check}, router, overlay, feed, log)
+//	go m.Run(ctx)
+//	m.SetMembers(pops)             // after each change of the membership; Signal after each new snapshot
+//	m.AddChanges(&load, now)       // to each load report for the other POPs
+//	m.MergeRemote(peer, load, now) // for each load report from another POP
+//	verdicts := m.Verdicts("web-1")
+//
+// Every backend is checked by one or two POPs, which all POPs choose in the same way. A backend that
+// only one POP reaches is checked by that POP, and counts as down while that POP does not answer.
+//
+// The pure package edgeproxy/health assigns the checks to POPs, and decides if their verdicts
+// disagree. Package edgeproxy/health/checker makes the checks.
+package health
+
+import (
+	"context"
+	"net"
+	"net/netip"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/gossip"
+	"github.com/edgeproxy/edgeproxy/health"
+	"github.com/edgeproxy/edgeproxy/health/checker"
+	"github.com/edgeproxy/edgeproxy/internal/loops/ticks"
+	"github.com/edgeproxy/edgeproxy/internal/loops/wakeup"
+	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/rs/zerolog"
+)
+
+// updateInterval is the time between two checks for suspected backends and expired leases.
+const updateInterval = route.ReportEvery
+
+// Config configures a Monitor.
+type Config struct {
+	Self         mesh.POP
+	Incarnation  uint64     // of this process; later processes have greater numbers
+	DefaultCheck mesh.Check // for backends that have no check of their own
+
+	// OnDoubt is called with backends to which a connect has failed, or whose verdicts have changed. It must not
+	// block. It may be nil.
+	OnDoubt func(ids []string)
+}
+
+// Overlay connects to backends that the operating system cannot reach.
+type Overlay interface {
+	// Reaches reports whether an address can be reached only through DialContext.
+	Reaches(addr netip.Addr) bool
+	DialContext(ctx context.Context, network, addr string) (net.Conn, error)
+}
+
+// EventFeed sends the health of backends to the clients that watch it.
+type EventFeed interface {
+	UpdateHealth(states []api.HealthState, now time.Time)
+}
+
+// Monitor checks the backends that are assigned to this POP, and passes the combined result of all
+// POPs' checks to the router. It is safe for concurrent use.
+type Monitor struct {
+	self        mesh.POP
+	incarnation uint64
+	router      *route.Router
+	feed        EventFeed
+	checker     *checker.Checker
+	onDoubt     func(ids []string)
+	wakeup      chan struct{} // size 1: the snapshot, the members or a setting changed
+
+	unreached atomic.Pointer[[]mesh.Fault]
+	reached   atomic.Pointer[map[string]bool] // see probes.reachedApps
+	apps      map[string]bool                 // of appsFrom; both are used by WatchReach only
+	appsFrom  *mesh.Snapshot
+
+	withPolicy []*mesh.Backend // with a check policy, and checked by this POP; used by Run only
+
+	mu           sync.Mutex
+	defaultCheck mesh.Check
+	board        *health.Aggregator
+	seq          uint64
+	stoppingAt   time.Time  // when SetStopping was called
+	members      []mesh.POP // other POPs that are alive
+	own          map[string]health.Verdict
+	lastReported map[string]health.Verdict     // part of own that all other POPs have received
+	reported     map[string]bool               // backends for which another POP may have a verdict of this POP
+	suspects     map[string]bool               // backends to which this POP's clients could not connect, for the other POPs
+	checkers     []mesh.POP                    // POPs among which the backends are divided
+	assignedFrom *mesh.Snapshot                // snapshot that the assignment was made from
+	unreachable  map[string]health.Verdict     // backends that only another POP reaches, which does not answer
+	judged       map[string]route.HealthStatus // as the router has it, for backends with a check policy
+	movedAt      map[string]time.Time          // when such a backend got a new address, while only this POP's verdict counts
+}
+
+// New returns a monitor that checks nothing until Run is called.
+func New(cfg Config, router *route.Router, overlay Overlay, feed EventFeed, log zerolog.Logger) *Monitor {
+	if cfg.OnDoubt == nil {
+		cfg.OnDoubt = func([]string) {}
+	}
+	return &Monitor{
+		self: cfg.Self, incarnation: cfg.Incarnation, defaultCheck: cfg.DefaultCheck, router: router, feed: feed, onDoubt: cfg.OnDoubt,
+		checker: checker.New(checker.Config{Dial: dialer(overlay)}, log.With().Str("component", "health").Logger()),
+		wakeup:  make(chan struct{}, 1), board: health.NewBoard(), reported: map[string]bool{}, suspects: map[string]bool{},
+		judged: map[string]route.HealthStatus{}, movedAt: map[string]time.Time{},
+	}
+}
+
+// dialer returns a function that connects through the overlay if that is necessary.
+func dialer(overlay Overlay) func(ctx context.Context, network, addr string) (net.Conn, error) {
+	direct := &net.Dialer{KeepAlive: -1, ControlContext: checker.DelayACK}
+	return func(ctx context.Context, network, addr string) (net.Conn, error) {
+		if at, err := netip.ParseAddrPort(addr); err == nil && overlay.Reaches(at.Addr()) {
+			return overlay.DialContext(ctx, network, addr)
+		}
+		return direct.DialContext(ctx, network, addr)
+	}
+}
+
+// Run checks backends until ctx ends.
+func (m *Monitor) Run(ctx context.Context) {
+	var checks sync.WaitGroup
+	defer checks.Wait()
+	checks.Go(func() { _ = m.checker.Run(ctx) }) // returns nil when ctx ends
+	ticker := ticks.NewTicker(updateInterval)
+	defer ticker.Stop()
+	for {
+		woken, checked := false, false
+		select {
+		case <-ctx.Done():
+			return
+		case <-m.wakeup:
+			woken = true
+		case <-m.checker.Changed():
+			checked = true
+		case <-ticker.C:
+		}
+		now := time.Now()
+		m.suspect(m.router.Suspects())
+		m.assignChecks(now)
+		m.applyVerdicts(m.updateUnreachable(now), now)
+		m.applyVerdicts(m.mergeLocal(checked, now), now)
+		m.applyVerdicts(m.outdated(), now)
+		m.checkAwaited()
+		if woken {
+			m.updateRouter(append(m.checkedBackends(), m.router.Down()...), now) // the router may have forgotten some since
+		}
+	}
+}
+
+// Signal makes Run assign the checks again soon. Call it when the router has a new snapshot.
+func (m *Monitor) Signal() {
+	wakeup.Send(m.wakeup)
+}
+
+// SetMembers sets the other POPs that are alive, sorted by name.
+func (m *Monitor) SetMembers(members []mesh.POP) {
+	m.mu.Lock()
+	m.members = members
+	m.mu.Unlock()
+	m.Signal()
+}
+
+// SetDefaultCheck changes the check of backends that have none of their own.
+func (m *Monitor) SetDefaultCheck(c mesh.Check) {
+	m.mu.Lock()
+	m.defaultCheck, m.assignedFrom = c, nil
+	m.mu.Unlock()
+	m.Signal()
+}
+
+// Checks returns the number of checks by this POP that succeeded and that failed.
+func (m *Monitor) Checks() (ok, failed uint64) {
+	return m.checker.OK.Load(), m.checker.Failed.Load()
+}
+
+// suspect asks for an early check of backends to which a client could not connect. The
+// POPs that are assigned to these backends make the check.
+func (m *Monitor) suspect(ids []string) {
+	if len(ids) == 0 {
+		return
+	}
+	m.checker.Suspect(ids)
+	m.onDoubt(ids)
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, id := range ids {
+		if len(m.suspects) < gossip.MaxSuspects {
+			m.suspects[id] = true
+		}
+	}
+}

@@ -1,0 +1,72 @@
+package registry
+
+import (
+	"context"
+	"maps"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/node/internal/backends/expiry"
+)
+
+// evaluateExpiry updates which backends have expired.
+func (r *Registry) evaluateExpiry(context.Context) {
+	snap, steady := r.router.Snapshot(), time.Now()
+	in := &expiry.Input{Steady: steady, Expected: r.replication.Peers(), CannotStore: r.cannotStore(), Lag: r.replication.Lag() + r.loader.Lag(), Newest: r.newestRegistrations(snap)}
+	if r.replication.Ready() {
+		in.Now = r.replication.Now()
+	}
+	in.LastHeard = func(pop string) (time.Time, bool) {
+		at, ok := r.replication.LastHeard(pop)
+		return in.Now.Add(-steady.Sub(at)), ok
+	}
+	r.mu.Lock()
+	latest := r.router.Snapshot() // snap can be older than the registration of a backend that sent a heartbeat
+	maps.DeleteFunc(r.heartbeats, func(id string, _ heartbeat) bool {
+		_, registered := registrationOf(latest, id)
+		return !registered
+	})
+	heartbeats := maps.Clone(r.heartbeats)
+	r.mu.Unlock()
+	in.LocalHeartbeat = func(id string) time.Time { return heartbeats[id].at }
+	expired, deletables := r.expiry.Evaluate(in, snap)
+	r.mu.Lock()
+	r.deletables = deletables
+	r.mu.Unlock()
+	for _, id := range r.loader.SetExpired(expired) {
+		if reg, ok := registrationOf(snap, id); ok {
+			b, _ := snap.Backend(id)
+			if newest := in.Newest[expiry.AddressOf(b)]; newest.Replaces(b, reg.Heartbeat, in.Now) {
+				r.log.Warn().Str("backend", id).Str("by", newest.Backend).Msg("a newer backend has registered at the same address, so this backend gets no clients unless it sends a heartbeat again")
+				continue
+			}
+			r.log.Warn().Str("backend", id).Dur("ttl_ms", reg.TTL).Str("pop", reg.POP).Msg("backend expired: no heartbeat within its TTL, so it gets no clients")
+		}
+	}
+}
+
+// cannotStore reports whether the writes of other POPs cannot be stored, or are unlikely to
+// be.
+func (r *Registry) cannotStore() bool {
+	r.mu.Lock()
+	writeError := r.writeError
+	r.mu.Unlock()
+	return writeError != "" || r.replication.StoreProblem() != ""
+}
+
+// snapshotRegistrations are the newest registrations in a snapshot.
+type snapshotRegistrations struct {
+	snap   *mesh.Snapshot
+	newest map[expiry.Address]expiry.Registration
+}
+
+// newestRegistrations is like expiry.NewestRegistrations, but reads each snapshot only once,
+// because a list of backends calls it for each backend that has expired.
+func (r *Registry) newestRegistrations(snap *mesh.Snapshot) map[expiry.Address]expiry.Registration {
+	last := r.newest.Load()
+	if last == nil || last.snap != snap {
+		last = &snapshotRegistrations{snap, expiry.NewestRegistrations(snap)}
+		r.newest.Store(last)
+	}
+	return last.newest
+}

@@ -1,0 +1,87 @@
+package registry
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/node/internal/backends/expiry"
+)
+
+// heartbeat is a heartbeat that this POP received.
+type heartbeat struct {
+	at        time.Time // mesh time
+	failing   string
+	unwritten bool // not in the backend's row yet
+}
+
+// superseded reports whether another POP received a later heartbeat. One with a time in the
+// future does not count.
+func (b heartbeat) superseded(reg *mesh.Registration, now time.Time) bool {
+	return reg.Heartbeat.After(b.at) && !expiry.InFuture(reg.Heartbeat, now)
+}
+
+// Heartbeat processes a heartbeat. It answers from memory unless the heartbeat changes
+// routing: then it answers after the change is written and in the snapshot.
+func (r *Registry) Heartbeat(ctx context.Context, id string, request api.Heartbeat) (api.Heartbeat, error) {
+	b, ok := r.router.Snapshot().Backend(id)
+	if !ok || b.Registration == nil {
+		if err := r.replication.Incomplete(); err != nil {
+			return api.Heartbeat{}, err
+		}
+		r.cfg.Counts.Unknown.Add(1)
+		return api.Heartbeat{}, fmt.Errorf("%w: no backend is registered as %s: register the backend first", api.ErrNotFound, id)
+	}
+	r.cfg.Counts.Heartbeats.Add(1)
+	now := r.replication.Now()
+	if last := b.Registration.Heartbeat; !last.Before(now) && !expiry.InFuture(last, now) {
+		now = last.Add(time.Millisecond) // the POP that received the previous one has a faster clock
+	}
+	r.mu.Lock()
+	answer := api.Heartbeat{Failing: request.Failing, TTL: int64(r.cfg.TTL() / time.Second)}
+	if request.Addr != "" && request.Addr != b.Addr.String() {
+		r.clashes[id], answer.Addr = clash{request.Addr, time.Now()}, b.Addr.String()
+	}
+	previous, known := r.heartbeats[id]
+	if !known {
+		previous.failing = b.Registration.Failing
+	}
+	r.heartbeats[id] = heartbeat{now, request.Failing, true}
+	err := r.replicationErrorLocked(b.Registration.TTL)
+	r.mu.Unlock()
+	if b.Expired && r.loader.Unexpire(id) {
+		r.loader.Signal() // the backend is alive, even if that cannot be written
+	}
+	if err != nil {
+		return api.Heartbeat{}, err
+	}
+	// This also repeats a change that could not be written before.
+	if b.Expired || request.Failing != previous.failing || request.Failing != b.Registration.Failing {
+		if err := r.writeHeartbeats(ctx, func(b heartbeat) bool { return !b.at.After(now) }); err != nil {
+			return api.Heartbeat{}, err
+		}
+		if _, registered := registrationOf(r.router.Snapshot(), id); !registered {
+			return api.Heartbeat{}, fmt.Errorf("%w: no backend is registered as %s any more: register the backend again", api.ErrNotFound, id)
+		}
+	}
+	return answer, nil
+}
+
+// replicationErrorLocked returns an error if heartbeats cannot be replicated, for example
+// because the disk is full. The agent must then use another POP, or the other POPs would
+// see no heartbeat.
+func (r *Registry) replicationErrorLocked(ttl time.Duration) error {
+	reason := r.writeError
+	if reason == "" {
+		reason = r.replication.SendProblem()
+	}
+	switch {
+	case reason != "":
+		return fmt.Errorf("%w: heartbeat received, but it cannot be replicated (%s); send it to another POP", api.ErrUnavailable, reason)
+	case !r.writingSince.IsZero() && time.Since(r.writingSince) > max(ttl/4, time.Second):
+		return fmt.Errorf("%w: heartbeat received, but the database is too slow to replicate it; send it to another POP", api.ErrUnavailable)
+	}
+	return nil
+}

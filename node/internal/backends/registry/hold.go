@@ -1,0 +1,67 @@
+package registry
+
+import (
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/node/internal/backends/expiry"
+)
+
+// Hold does in memory what Unconfirm does in the database, for a POP that cannot write. The zero value holds no
+// backend back. It is safe for concurrent use.
+type Hold struct {
+	mu   sync.Mutex
+	held map[string]time.Time // by id of the backend: the last heartbeat in its row; another one ends the hold
+}
+
+// Start holds back the registered backends that only this POP reaches. It reports whether there are any.
+func (h *Hold) Start(snap *mesh.Snapshot) bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.held = map[string]time.Time{}
+	for b := range snap.All() {
+		if needsConfirmation(snap, b) {
+			h.held[b.ID] = b.Registration.Heartbeat
+		}
+	}
+	return len(h.held) > 0
+}
+
+// Release ends the hold of a backend. It reports whether there was one.
+func (h *Hold) Release(id string) bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	_, held := h.held[id]
+	delete(h.held, id)
+	return held
+}
+
+// Apply returns the snapshot in which the backends that are held back are failing.
+func (h *Hold) Apply(snap *mesh.Snapshot) *mesh.Snapshot {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for id, heartbeat := range h.held {
+		if reg, ok := registrationOf(snap, id); !ok || !reg.Heartbeat.Equal(heartbeat) {
+			delete(h.held, id)
+		}
+	}
+	if len(h.held) == 0 {
+		return snap
+	}
+	next := *snap
+	next.Backends = slices.Clone(snap.Backends) // the loader builds the next snapshot from these
+	for i := range next.Backends {
+		b := &next.Backends[i]
+		if _, held := h.held[b.ID]; held {
+			b.Registration = new(*b.Registration)
+			b.Registration.Failing = expiry.Unconfirmed
+		}
+	}
+	return &next
+}
+
+func needsConfirmation(snap *mesh.Snapshot, b *mesh.Backend) bool {
+	return b.Registration != nil && b.At == snap.Self.Node && !b.Failing()
+}

@@ -1,0 +1,173 @@
+package registry
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"net/netip"
+	"slices"
+
+	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
+	"github.com/edgeproxy/edgeproxy/history"
+	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/node/internal/backends/expiry"
+	"github.com/edgeproxy/edgeproxy/node/internal/rows/backendrows"
+)
+
+// Register writes a registration. For an existing backend it changes only the fields that
+// are given. healthy, deleted and draining belong to the operator, so agents never set
+// them.
+func (r *Registry) Register(ctx context.Context, set api.Registration) error {
+	columns, options, err := set.Columns()
+	if err != nil {
+		return err
+	}
+	if set.ID == nil {
+		return &mesh.FieldError{Field: "id", Message: "is missing; give the backend's ID"}
+	}
+	id := *set.ID
+	now := heartbeat{at: r.replication.Now(), failing: set.Failing}
+	err = r.cfg.Write(byPOP(ctx), func(tx *sqlite.Tx) error {
+		row, exists, err := tx.Get(sqlite.Backends, id)
+		if err != nil {
+			return err
+		}
+		_, registered, err := tx.Get(sqlite.Registrations, id)
+		if err != nil {
+			return err
+		}
+		if !registered { // not known to this POP, at least
+			if err := r.replication.Incomplete(); err != nil {
+				return err
+			}
+		}
+		registration := r.columns(now)
+		switch {
+		case exists && !registered:
+			return fmt.Errorf("%w: %s is static (added by an operator): choose another ID, or remove that backend first (edgeproxy backend remove)", api.ErrExists, id)
+		case !exists:
+			if err := backendrows.CheckNewID(id); err != nil {
+				return err
+			}
+			if set.Region == nil && set.App != nil {
+				columns["region"] = string(r.router.Snapshot().Self.Region)
+			}
+			if columns, options, err = backendrows.WithDefaults(tx, columns, options); err != nil {
+				return err
+			}
+		}
+		before, _ := mesh.ParseBackend(row)
+		b, err := backendrows.Parse(id, row, columns, options)
+		if err != nil {
+			return err
+		}
+		if b.Host != "" {
+			return &mesh.FieldError{Field: "ip", Message: fmt.Sprintf("%q is not an IP address; only an operator can give a backend a host name", b.Host)}
+		}
+		if b.At, err = r.putPOP(tx, set, b.Addr.Addr()); err != nil {
+			return err
+		}
+		if newest := r.newestRegistrations(r.router.Snapshot())[expiry.AddressOf(&b)]; b.Addr != before.Addr || newest.Backend != id { // it is the newest there
+			registration["registered_ms"] = now.at.UnixMilli()
+		}
+		if set.OwnAppOnly && sharesAddr(r.router.Snapshot(), b) {
+			registration["registered_ms"] = nil // a registration without a time replaces no other one
+		}
+		if !exists && set.App == nil {
+			return &mesh.FieldError{Field: "app", Message: "is missing; give the app that the backend serves, or \"\" if your POPs do not separate backends by app"}
+		}
+		if reason := r.cfg.LoopGuard.AgentRefusal(r.router.Snapshot().Services, b.Addr); reason != "" {
+			return &mesh.FieldError{Field: "ip", Message: reason}
+		}
+		if err := backendrows.Put(tx, id, columns, options); err != nil {
+			return err
+		}
+		return tx.Put(sqlite.Registrations, id, registration)
+	})
+	if err != nil {
+		return err
+	}
+	r.cfg.Counts.Registrations.Add(1)
+	r.mu.Lock()
+	if old, ok := r.heartbeats[id]; !ok || !old.at.After(now.at) {
+		r.heartbeats[id] = now
+	}
+	r.mu.Unlock()
+	if r.loader.Unexpire(id) {
+		return r.refreshSnapshot(ctx)
+	}
+	return nil
+}
+
+// putPOP records that only this POP reaches a local backend. It returns the only POP that reaches the backend,
+// or "" if every POP does.
+func (r *Registry) putPOP(tx *sqlite.Tx, set api.Registration, backend netip.Addr) (string, error) {
+	if !set.Local {
+		row, _, err := tx.Get(sqlite.BackendPops, *set.ID)
+		_, pop, _ := mesh.ParseBackendPop(row) // a missing or invalid row names no POP
+		return pop, err
+	}
+	agent, _ := netip.ParseAddrPort(set.From) // the zero value is beside no POP
+	if !isBeside(ownNetworks(), agent.Addr().Unmap(), backend) {
+		return "", &mesh.FieldError{Field: "local", Message: fmt.Sprintf("the agent at %s is not on the machine of POP %s, and that POP shares no local "+
+			"network with both the agent and the backend %s: run a POP on the backend's machine, or publish the port of the backend's container", agent.Addr(), r.cfg.Self, backend)}
+	}
+	return r.cfg.Self, tx.Put(sqlite.BackendPops, *set.ID, map[string]any{"pop": r.cfg.Self})
+}
+
+// isBeside reports whether the backend's address means the same to the agent and to a POP with these networks.
+// It does not if two machines are in one network, and each has its own containers.
+func isBeside(networks []netip.Prefix, agent, backend netip.Addr) bool {
+	return agent.IsLoopback() || slices.ContainsFunc(networks, func(n netip.Prefix) bool {
+		return n.Addr() == agent || n.Contains(agent) && n.Contains(backend)
+	})
+}
+
+// ownNetworks returns the addresses of this machine, each with the length of its network's prefix.
+func ownNetworks() (networks []netip.Prefix) {
+	addrs, _ := net.InterfaceAddrs() // without them, only agents on loopback are beside the POP
+	for _, a := range addrs {
+		if n, err := netip.ParsePrefix(a.String()); err == nil {
+			networks = append(networks, n)
+		}
+	}
+	return networks
+}
+
+// sharesAddr reports whether a backend of another app has registered at the address of b.
+func sharesAddr(snap *mesh.Snapshot, b mesh.Backend) bool {
+	for other := range snap.All() {
+		if expiry.AddressOf(other) == expiry.AddressOf(&b) && other.App != b.App && other.Registration != nil {
+			return true
+		}
+	}
+	return false
+}
+
+// Unregister deletes a registered backend if it has the address at, or any address if at is the zero
+// value. It returns api.ErrNotFound or api.ErrConflict otherwise.
+func Unregister(tx *sqlite.Tx, id string, at netip.AddrPort) error {
+	row, exists, err := tx.Get(sqlite.Backends, id)
+	if err != nil {
+		return err
+	}
+	_, registered, err := tx.Get(sqlite.Registrations, id)
+	switch {
+	case err != nil:
+		return err
+	case !exists:
+		return api.NotFound("backend", id)
+	case !registered:
+		return fmt.Errorf("%w: backend %s is static (added by an operator), so an agent cannot unregister it", api.ErrConflict, id)
+	}
+	if b, err := mesh.ParseBackend(row); at.IsValid() && (err != nil || b.Addr != netip.AddrPortFrom(at.Addr().Unmap(), at.Port())) { // IPv4-mapped addresses are stored as IPv4
+		return fmt.Errorf("%w: backend %s is registered at another address, %s", api.ErrConflict, id, b.Addr)
+	}
+	return backendrows.Delete(tx, id)
+}
+
+// byPOP returns a context for changes that are not an operator's, for the history.
+func byPOP(ctx context.Context) context.Context {
+	return history.WithAuthor(ctx, history.Author{Via: history.ViaPOP})
+}

@@ -1,0 +1,163 @@
+// Package readiness decides whether clients should come to a POP. It announces a state to the other POPs, and
+// returns the reasons if clients should not come.
+//
+//	r := readiness.New(db, upgraded)
+//	r.Watch("us-1", p, w, router)
+//	go r.Announce(ctx)
+//	r.SetReady()
+package readiness
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/frontdoor"
+	"github.com/edgeproxy/edgeproxy/internal/loops/ticks"
+	"github.com/edgeproxy/edgeproxy/node/internal/members/pops"
+	"github.com/edgeproxy/edgeproxy/node/internal/process/watchdog"
+	"github.com/edgeproxy/edgeproxy/node/internal/replica/datalayer"
+	"github.com/edgeproxy/edgeproxy/proxy/route"
+)
+
+const announceInterval = 250 * time.Millisecond // between two checks of the state
+
+// Readiness decides whether clients should come to this POP. It is safe for concurrent use.
+type Readiness struct {
+	db       *datalayer.Database
+	upgraded bool
+
+	self     string // set by Watch, as the next three
+	pops     *pops.POPs
+	watchdog *watchdog.Watchdog
+	router   *route.Router
+
+	rowsSince func() time.Time // time of its first call
+
+	ready    chan struct{} // closed once traffic is served
+	stopping atomic.Bool
+	draining atomic.Bool
+}
+
+// New returns the readiness of a POP that starts. upgraded means that this process takes over from another one,
+// and continues its state.
+func New(db *datalayer.Database, upgraded bool) *Readiness {
+	return &Readiness{db: db, upgraded: upgraded, rowsSince: sync.OnceValue(time.Now), ready: make(chan struct{})}
+}
+
+// Watch sets further sources of reasons. self is the name of this POP. Call it before State, NotReady and Announce.
+func (r *Readiness) Watch(self string, p *pops.POPs, w *watchdog.Watchdog, router *route.Router) {
+	r.self, r.pops, r.watchdog, r.router = self, p, w, router
+}
+
+// SetReady records that traffic is served. It is called once.
+func (r *Readiness) SetReady() { close(r.ready) }
+
+// Ready returns a channel that is closed when traffic is served.
+func (r *Readiness) Ready() <-chan struct{} { return r.ready }
+
+// Starting reports whether traffic is not served yet.
+func (r *Readiness) Starting() bool {
+	select {
+	case <-r.ready:
+		return false
+	default:
+		return true
+	}
+}
+
+// SetStopping records that the POP still accepts clients, but none should come.
+func (r *Readiness) SetStopping() { r.stopping.Store(true) }
+
+// SetDraining records that the POP accepts no more clients.
+func (r *Readiness) SetDraining() { r.draining.Store(true) }
+
+// Stopping reports whether SetStopping or SetDraining was called.
+func (r *Readiness) Stopping() bool { return r.stopping.Load() || r.draining.Load() }
+
+// State returns the state of this POP. A process that takes over continues the one before.
+func (r *Readiness) State() frontdoor.State {
+	var states []frontdoor.State
+	if r.Starting() && !r.upgraded {
+		states = append(states, frontdoor.Starting)
+	}
+	if r.Stopping() {
+		states = append(states, frontdoor.Stopping)
+	}
+	if _, out := r.pops.Maintenance(r.self); out {
+		states = append(states, frontdoor.Maintenance)
+	}
+	if len(r.waitingReason()) > 0 {
+		states = append(states, frontdoor.Starting)
+	}
+	if len(r.faults()) > 0 {
+		states = append(states, frontdoor.Failing)
+	}
+	return frontdoor.Of(states...)
+}
+
+// NotReady returns the reasons why no traffic should be sent to this POP.
+func (r *Readiness) NotReady() []string {
+	var reasons []string
+	if r.Starting() {
+		reasons = append(reasons, "starting")
+	}
+	if r.draining.Load() {
+		reasons = append(reasons, "draining")
+	} else if r.stopping.Load() {
+		reasons = append(reasons, "stopping")
+	}
+	if m, out := r.pops.Maintenance(r.self); out {
+		reasons = append(reasons, pops.MaintenanceText(m))
+	}
+	reasons = append(reasons, r.faults()...)
+	return append(reasons, r.waitingReason()...)
+}
+
+// faults returns the faults that make this POP worse than the other POPs.
+func (r *Readiness) faults() (reasons []string) {
+	if stuck := r.watchdog.Stuck(); stuck != "" {
+		reasons = append(reasons, "no progress: "+stuck)
+	} else if err := r.db.Loader().Err(); err != nil { // this takes a lock that a stuck loop may hold
+		reasons = append(reasons, err.Error())
+	}
+	if m := r.db.Replication(); m != nil {
+		reasons = append(reasons, m.Faults()...)
+	}
+	return reasons
+}
+
+// waitingReason returns a reason while this POP waits for its first exchange with another one, or for
+// private keys. A process that takes over does not wait, because the one before it has done so.
+func (r *Readiness) waitingReason() []string {
+	m := r.db.Replication()
+	if m == nil || r.upgraded {
+		return nil
+	}
+	if reasons := m.Waiting(); len(reasons) > 0 {
+		return reasons
+	}
+	if r.awaitsKeys() {
+		return []string{"waiting for the private keys of the ACME certificates"}
+	}
+	return nil
+}
+
+// Announce sends each change of the state to the other POPs, until ctx ends. It also ends the maintenance of this
+// POP when its time has come.
+func (r *Readiness) Announce(ctx context.Context) {
+	every := ticks.NewTicker(announceInterval)
+	defer every.Stop()
+	for {
+		if m := r.db.Replication(); m != nil {
+			m.Membership.SetState(r.State())
+			r.pops.EndMaintenance(ctx)
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case <-every.C:
+		}
+	}
+}

@@ -1,0 +1,130 @@
+// Package sockets opens the sockets at which a POP serves clients, its API and DNS, or inherits them from
+// systemd or the process before this one.
+//
+//	s := sockets.New(estate, &previous, log)
+//	err := s.Open(ctx, cfg)
+//	defer s.Close()
+//
+// Package listeners opens the addresses of the services. Sockets only has those that were inherited.
+package sockets
+
+import (
+	"context"
+	"net"
+	"os"
+	"strings"
+
+	"github.com/edgeproxy/edgeproxy/config"
+	"github.com/edgeproxy/edgeproxy/internal/handover"
+	"github.com/edgeproxy/edgeproxy/node/internal/doors/dnsserver"
+	"github.com/edgeproxy/edgeproxy/node/internal/process/upgrade"
+	"github.com/edgeproxy/edgeproxy/node/internal/traffic/listeners"
+	"github.com/rs/zerolog"
+)
+
+// Sockets are the sockets of a POP.
+type Sockets struct {
+	Clients  *net.TCPListener              // default listener; nil if it is off
+	Shared   []*net.TCPListener            // inherited, with the same address as Clients
+	API      *net.TCPListener              // nil before Open
+	DNS      *dnsserver.Sockets            // nil if DNS is off
+	Services map[string][]*net.TCPListener // inherited listeners of the services, by address
+	Reports  []*os.File                    // inherited: draining processes report their connections there
+	Unserved []string                      // names of the inherited sockets that this process does not serve
+
+	estate   *handover.Estate
+	previous *upgrade.State
+	log      zerolog.Logger
+}
+
+// New returns sockets that are not open yet. estate has those that can be inherited, and previous is the state
+// of the process before this one. Open sets in it whether systemd owns the sockets for clients.
+func New(estate *handover.Estate, previous *upgrade.State, log zerolog.Logger) *Sockets {
+	return &Sockets{estate: estate, previous: previous, log: log}
+}
+
+// Open opens the sockets for clients, the API and DNS. It uses inherited sockets if they have the configured
+// address, and opens new ones otherwise. Call Close even if there is an error.
+func (s *Sockets) Open(ctx context.Context, cfg *config.Config) error {
+	if err := s.openClients(ctx, cfg); err != nil {
+		return err
+	}
+	all, err := s.inherit(ctx, cfg, upgrade.SocketAPI, "api_addr", cfg.APIAddr)
+	if err != nil {
+		return err
+	}
+	s.API = all[0]
+	if err := s.openDNS(ctx, cfg); err != nil {
+		return err
+	}
+	s.Reports = s.estate.Take(upgrade.SocketDraining)
+	if s.Services, err = s.previous.ServiceListeners(s.estate); err != nil {
+		return err
+	}
+	for _, name := range s.estate.Left() {
+		s.log.Warn().Str("socket", name).Msg("inherited socket closed: its name (FileDescriptorName in systemd) must be one of " + strings.Join([]string{upgrade.SocketListen, upgrade.SocketAPI, upgrade.SocketDNS, upgrade.SocketDNSUDP}, ", "))
+	}
+	return nil
+}
+
+// openClients opens the default listener, unless the setting turns it off.
+func (s *Sockets) openClients(ctx context.Context, cfg *config.Config) error {
+	if cfg.Listen == config.Off {
+		for _, f := range s.estate.Take(upgrade.SocketListen) {
+			f.Close()
+			s.Unserved = append(s.Unserved, upgrade.SocketListen)
+		}
+		return nil
+	}
+	all, err := s.inherit(ctx, cfg, upgrade.SocketListen, "listen_addr", cfg.Listen)
+	if err != nil {
+		return err
+	}
+	s.Clients, s.Shared = all[0], all[1:]
+	return nil
+}
+
+// inherit returns the inherited listeners with this name, or a new one if
+// there are none or the configured address has changed.
+func (s *Sockets) inherit(ctx context.Context, cfg *config.Config, name, key, addr string) ([]*net.TCPListener, error) {
+	lns, err := s.estate.Listeners(name)
+	if err != nil {
+		return nil, err
+	}
+	if len(lns) > 0 {
+		// systemd's unit decides the address, not the setting.
+		fromSystemd := !s.estate.Succeeds()
+		if name == upgrade.SocketListen && fromSystemd {
+			s.previous.Kept = true
+		}
+		if fromSystemd || s.previous.Addr(key, addr) == lns[0].Addr().String() {
+			return lns, nil
+		}
+		s.log.Info().Str("setting", key).Str("from", lns[0].Addr().String()).Str("to", addr).Msg("listen address changed with the upgrade")
+		for _, ln := range lns {
+			ln.Close()
+		}
+		s.Unserved = append(s.Unserved, name)
+		if name == upgrade.SocketListen {
+			s.previous.Kept = false
+		}
+	}
+	// During an upgrade the old process may hold the port of a default address. Then
+	// this is an error: on a free port instead, clients would not find the service.
+	ln, err := listeners.Listen(ctx, cfg, key, addr, cfg.Explicit(key) || s.estate.Succeeds(), s.log)
+	return []*net.TCPListener{ln}, err
+}
+
+// Close closes the sockets. After an orderly shutdown they are closed already.
+func (s *Sockets) Close() {
+	all := append([]*net.TCPListener{s.Clients, s.API}, s.Shared...)
+	for _, lns := range s.Services {
+		all = append(all, lns...)
+	}
+	for _, ln := range all {
+		if ln != nil {
+			_ = ln.Close()
+		}
+	}
+	s.DNS.Close()
+}

@@ -1,0 +1,266 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
+	"github.com/edgeproxy/edgeproxy/internal/schema"
+	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/node/internal/reports/effects"
+	"github.com/edgeproxy/edgeproxy/node/internal/reports/warnings"
+	"github.com/edgeproxy/edgeproxy/node/internal/rows/backendrows"
+	"github.com/edgeproxy/edgeproxy/node/internal/rows/hostnames"
+	"github.com/edgeproxy/edgeproxy/node/internal/rows/options"
+	"github.com/edgeproxy/edgeproxy/proxy/route"
+)
+
+// Backends implements api.POP.
+func (a *Admin) Backends(context.Context) (api.BackendList, error) {
+	snap := a.router.Snapshot()
+	l := api.BackendList{Backends: make([]api.Backend, len(snap.Backends)), Problems: hostnames.InvalidRows(snap)}
+	for i := range snap.Backends {
+		l.Backends[i] = a.view(&snap.Backends[i])
+	}
+	for _, b := range snap.Left {
+		if v, _ := a.leftOut(snap, b.ID); !b.Addr.IsValid() { // a name without an address
+			at, _ := slices.BinarySearchFunc(l.Backends, b.ID, func(b api.Backend, id string) int { return cmp.Compare(b.ID, id) })
+			l.Backends = slices.Insert(l.Backends, at, v)
+		}
+	}
+	l.Total = len(l.Backends)
+	return l, nil
+}
+
+// Backend implements api.POP.
+func (a *Admin) Backend(_ context.Context, id string) (api.Backend, error) {
+	snap := a.router.Snapshot()
+	if b, ok := snap.Backend(id); ok {
+		return a.view(b), nil
+	}
+	return a.leftOut(snap, id)
+}
+
+// leftOut returns a backend that the snapshot leaves out because of its address.
+func (a *Admin) leftOut(snap *mesh.Snapshot, id string) (api.Backend, error) {
+	b, why, ok := snap.LeftOut(id)
+	if !ok {
+		return api.Backend{}, api.NotFound("backend", id)
+	}
+	v := a.view(b)
+	if b.Routable() { // otherwise the row itself says that the backend must not be used
+		v.State = string(route.Loop)
+	}
+	if b.Routable() && !b.Addr.IsValid() {
+		v.State = "unresolved"
+	}
+	v.Why = why
+	return v, nil
+}
+
+func (a *Admin) view(b *mesh.Backend) api.Backend {
+	now := time.Now()
+	own, n, why := a.router.Load(b, now)
+	v := api.Backend{
+		ID: b.ID, App: b.App, Region: string(b.Region), Addr: b.HostPort(), POP: b.At, Port: b.Addr.Port(), Healthy: b.Healthy,
+		Weight: b.Weight, SoftLimit: b.SoftLimit, HardLimit: b.HardLimit,
+		Connections: n, Own: own, State: cmp.Or(string(why), "up"), Country: b.Country, Checks: a.cfg.Health.Verdicts(b.ID),
+	}
+	if b.Addr.IsValid() {
+		v.IP = b.Addr.Addr().String()
+	}
+	if b.Check != nil {
+		v.HealthCheck = b.Check.String()
+	}
+	if b.ProxyOut != mesh.ProxyOff {
+		v.ProxyProtocol = b.ProxyOut.String()
+	}
+	if declared := mesh.Tables.Get(sqlite.Backends.Name).Options; len(declared) > 0 {
+		v = withOptions(v, b, declared)
+	}
+	until := a.router.EjectedUntil(b.ID)
+	if why == route.Ejected {
+		v.EjectedUntil = until.UTC()
+	}
+	v.Why = a.exclusionReason(why, b, now)
+	if fault := a.filesFault(b); fault != "" && b.Routable() { // its port is closed, whatever the checks have seen so far
+		v.State, v.Why = string(route.Down), fault
+	}
+	a.db.Registry().Describe(&v, b)
+	return v
+}
+
+// withOptions returns v with the options of b.
+func withOptions(v api.Backend, b *mesh.Backend, declared []schema.Column) api.Backend {
+	schema.Show(&v, b, declared)
+	return v
+}
+
+// CreateBackend implements api.POP. It replaces a row that is marked as deleted.
+func (a *Admin) CreateBackend(ctx context.Context, set api.Patch) (api.Backend, error) {
+	if set.ID == nil {
+		return api.Backend{}, &mesh.FieldError{Field: "id", Message: "is missing: give the backend an ID"}
+	}
+	if err := backendrows.CheckNewID(*set.ID); err != nil {
+		return api.Backend{}, err
+	}
+	if set.Files != nil && *set.Files != "" {
+		a.addingFiles.Lock()
+		defer a.addingFiles.Unlock()
+		if err := a.addFilesAddr(&set); err != nil {
+			return api.Backend{}, err
+		}
+	}
+	return a.savePatch(ctx, *set.ID, set, true, func(old *mesh.Backend) error {
+		if old != nil && !old.Deleted {
+			return fmt.Errorf("%w: %s: change the existing backend, or remove it first", api.ErrExists, *set.ID)
+		}
+		return nil
+	})
+}
+
+// UpdateBackend implements api.POP.
+func (a *Admin) UpdateBackend(ctx context.Context, id string, set api.Patch) (api.Backend, error) {
+	return a.savePatch(ctx, id, set, false, func(old *mesh.Backend) error {
+		if old == nil {
+			return api.NotFound("backend", id)
+		}
+		return nil
+	})
+}
+
+// savePatch writes the fields that are set. check is called with the existing row, or nil,
+// and can refuse the change. The changed row must be valid.
+func (a *Admin) savePatch(ctx context.Context, id string, set api.Patch, create bool, check func(old *mesh.Backend) error) (api.Backend, error) {
+	columns, extra, err := set.Columns()
+	if err == nil {
+		err = a.checkDirectory(id, set)
+	}
+	if err != nil {
+		return api.Backend{}, err
+	}
+	elsewhere := set.POP != nil && *set.POP != "" && *set.POP != a.router.Snapshot().Self.Node
+	var resolved netip.Addr
+	if name := hostName(columns); name != "" && !elsewhere {
+		resolved = a.cfg.HostNames.Resolve(ctx, name)
+	}
+	effects := a.watch(effects.Change{Backends: []string{id}, NamesPlaces: true})
+	err = a.db.Write(ctx, func(tx *sqlite.Tx) error {
+		row, found, err := tx.Get(sqlite.Backends, id)
+		if err != nil {
+			return err
+		}
+		var old *mesh.Backend
+		if found {
+			b, _ := mesh.ParseBackend(row) // errors are ignored, because a broken row can be repaired field by field
+			old = &b
+		}
+		if err := check(old); err != nil {
+			return err
+		}
+		if create {
+			if columns, extra, err = backendrows.WithDefaults(tx, columns, extra); err != nil {
+				return err
+			}
+			row = nil // a new row does not keep anything of a deleted one
+		}
+		if err := a.useServiceLimits(set, old, columns); err != nil {
+			return err
+		}
+		next, err := backendrows.Parse(id, row, columns, extra)
+		if err != nil {
+			return err
+		}
+		change := options.Change{Values: schema.Given(set), New: create, Force: set.Force, Lacking: a.cfg.Lacking}
+		if err := options.Put(tx, sqlite.Backends, id, change); err != nil {
+			return err
+		}
+		if err := a.checkFilesRow(next, set, create); err != nil {
+			return err
+		}
+		if resolved.IsValid() {
+			next.Addr = netip.AddrPortFrom(resolved, next.Addr.Port())
+		}
+		if (create || next.Addr != old.Addr) && next.Addr.IsValid() && !elsewhere {
+			if why := a.cfg.LoopGuard.OperatorRefusal(a.router.Snapshot().Services, next.Addr); why != "" {
+				return &mesh.FieldError{Field: "addr", Message: why}
+			}
+		}
+		if create { // an old registration with the same id would make the backend expire
+			if _, err := tx.Delete(sqlite.Registrations, id); err != nil {
+				return err
+			}
+		}
+		return backendrows.Put(tx, id, columns, extra)
+	})
+	if err != nil {
+		return api.Backend{}, err
+	}
+	if set.Healthy != nil && *set.Healthy {
+		a.router.Readmit(id) // the operator says that it is healthy
+	}
+	if a.cfg.Files != nil {
+		a.cfg.Files.CatchUp()
+	}
+	b, err := a.Backend(ctx, id)
+	b.Warnings, b.Notes = effects()
+	b.Warnings = append(b.Warnings, warnings.Advice(a.router.Snapshot(), id, set, a.cfg.EmptyRegion)...)
+	if b.State == "unresolved" || b.Files != "" && b.State == string(route.Down) {
+		b.Warnings = append(b.Warnings, b.Why)
+	}
+	if err == nil && (create || set.App != nil) {
+		b.Reach = a.listener().Reach(a.router.Snapshot(), b.App)
+		if hint := warnings.WebsiteHint(a.router.Snapshot(), b.App); hint != "" {
+			b.Reach += "; " + hint
+		}
+	}
+	return b, err
+}
+
+// useServiceLimits sets the columns of the limits that a patch unsets. old is nil for a new backend.
+func (a *Admin) useServiceLimits(set api.Patch, old *mesh.Backend, columns map[string]any) error {
+	app, isSet := columns["app"].(string)
+	if !isSet && old != nil {
+		app = old.App
+	}
+	for name := range strings.FieldsFuncSeq(set.Unset, func(r rune) bool { return r == ',' }) {
+		if name != "soft_limit" && name != "hard_limit" {
+			return &mesh.FieldError{Field: "unset", Message: fmt.Sprintf("%.64q is neither soft_limit nor hard_limit", name)}
+		}
+		columns[name] = nil
+		if s, ok := a.router.Snapshot().BackendService(app); name == "soft_limit" && (!ok || s.SoftLimit == 0) { // NULL would count as 1
+			defaults, _ := api.NewBackend(nil, nil, mesh.Service{})
+			columns[name] = defaults[name]
+		}
+	}
+	return nil
+}
+
+// hostName returns the name in the columns of a backend, if it is valid and has to be resolved.
+func hostName(columns map[string]any) string {
+	b, _ := mesh.ParseBackend(sqlite.Backends.Changed(nil, "", columns)) // the fields that are valid
+	if b.Addr.IsValid() {
+		return ""
+	}
+	return b.Host
+}
+
+// DeleteBackend implements api.POP.
+func (a *Admin) DeleteBackend(ctx context.Context, id string) error {
+	return a.db.Write(ctx, func(tx *sqlite.Tx) error {
+		_, found, err := tx.Get(sqlite.Backends, id)
+		if err == nil && !found {
+			return api.NotFound("backend", id)
+		}
+		if err != nil {
+			return err
+		}
+		return backendrows.Delete(tx, id)
+	})
+}

@@ -1,0 +1,101 @@
+package admin
+
+import (
+	"context"
+
+	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
+	"github.com/edgeproxy/edgeproxy/history"
+	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/node/internal/reports/effects"
+	"github.com/edgeproxy/edgeproxy/node/internal/reports/warnings"
+	"github.com/edgeproxy/edgeproxy/node/internal/rows/snapshot"
+)
+
+// WatchEffects is called before a change. The function that it returns is called after it, and says what the
+// change has done to clients. backends are the ids that the change writes.
+func (a *Admin) WatchEffects(backends ...string) func() (warnings, notes []string) {
+	return a.watch(effects.Change{Backends: backends})
+}
+
+func (a *Admin) watch(change effects.Change) func() (warnings, notes []string) {
+	change.Before = a.router.Snapshot()
+	pop := a.pop(change.Before)
+	return func() (warnings, notes []string) {
+		change.After = a.router.Snapshot()
+		r := effects.Compare(change, pop)
+		return r.Warnings, r.Notes
+	}
+}
+
+// pop returns what this POP knows now beside the rows. A backend that is down stays so until its address or its check changes.
+func (a *Admin) pop(current *mesh.Snapshot) effects.POP {
+	down := map[string]*mesh.Backend{}
+	for _, id := range a.router.Down() {
+		down[id], _ = current.Backend(id)
+	}
+	for i := range current.Left {
+		down[current.Left[i].ID] = &current.Left[i]
+	}
+	pop := effects.POP{Listener: a.listener(), Now: a.cfg.Now(), IsDown: func(b *mesh.Backend) bool {
+		old := down[b.ID]
+		return old != nil && old.HostPort() == b.HostPort() && old.At == b.At && old.ProxyOut == b.ProxyOut &&
+			(old.Check == b.Check || old.Check != nil && b.Check != nil && *old.Check == *b.Check)
+	}}
+	if a.cfg.POPs != nil {
+		pop.Names = a.cfg.POPs()
+	}
+	return pop
+}
+
+func (a *Admin) listener() warnings.DefaultListener {
+	return warnings.DefaultListener{Addr: a.cfg.Listen(), App: a.cfg.App}
+}
+
+// WatchUndo is WatchEffects for the rows that an undo writes. If it has not written them, the result says what it would do.
+func WatchUndo(ctx context.Context, a *Admin) func(rows []history.Row, written bool) (effects.Report, error) {
+	change := effects.Change{Before: a.router.Snapshot()}
+	pop := a.pop(change.Before)
+	return func(rows []history.Row, written bool) (r effects.Report, err error) {
+		for _, row := range rows {
+			id, _ := row.Key.Any().(string)
+			if b, ok := change.Before.Backend(id); ok && b.Registration != nil {
+				change.Backends = append(change.Backends, id)
+			}
+		}
+		if change.After = a.router.Snapshot(); !written {
+			if change.After, err = a.snapshotWith(ctx, rows); err != nil {
+				return r, err
+			}
+		}
+		return effects.Compare(change, pop), nil
+	}
+}
+
+// snapshotWith returns the snapshot that the writes of an undo would lead to.
+func (a *Admin) snapshotWith(ctx context.Context, writes []history.Row) (*mesh.Snapshot, error) {
+	image, err := a.db.Store().Read(ctx)
+	if err != nil {
+		return nil, err
+	}
+	draft, err := snapshot.NewDraft(image)
+	for _, row := range writes {
+		id, isText := row.Key.Any().(string)
+		declared := mesh.Tables.Get(row.Table)
+		if err != nil || !isText || declared == nil {
+			continue
+		}
+		table, columns := sqlite.Table{Name: row.Table, Columns: declared.Names()}, map[string]any{}
+		for _, c := range row.Cells {
+			columns[c.Column] = c.New.Any()
+		}
+		if row.Exists {
+			err = draft.Put(table, id, columns)
+		} else {
+			_, err = draft.Delete(table, id)
+		}
+	}
+	if err != nil {
+		return nil, err
+	}
+	return draft.Snapshot(a.router.Snapshot().Self), nil
+}

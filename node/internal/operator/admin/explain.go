@@ -1,0 +1,114 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"net/netip"
+	"strings"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/loops/ticks"
+	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/node/internal/traffic/listeners"
+	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/rs/zerolog"
+)
+
+// Explain implements api.POP.
+func (a *Admin) Explain(_ context.Context, client netip.Addr, app string) (route.Explanation, error) {
+	client = client.Unmap()
+	q := route.Query{App: cmp.Or(app, a.cfg.App), Client: client, Place: a.cfg.Countries.Lookup(client)}
+	if q.App == listeners.AllApps {
+		q.App = ""
+	} else if q.App == "" {
+		q.App = onlyListeningApp(a.router.Snapshot())
+		q.NoListener = q.App == ""
+	}
+	now := time.Now()
+	e := a.router.Explain(q, now, rand.Uint64())
+	for i := range e.Candidates {
+		if c := &e.Candidates[i]; c.Excluded != route.Included {
+			b, _ := a.router.Snapshot().Backend(c.ID)
+			c.Why = a.exclusionReason(c.Excluded, b, now)
+		}
+	}
+	return e, nil
+}
+
+// onlyListeningApp returns the app of all backends if it has a listener of its own, and otherwise "". The
+// default listener then serves nothing, so a question can only be about that app.
+func onlyListeningApp(snap *mesh.Snapshot) (app string) {
+	for i := range snap.Backends {
+		b := &snap.Backends[i]
+		switch service := cmp.Or(snap.SiteOf(b.App), snap.NamedBy[b.App], b.App); {
+		case b.Deleted || service == app && app != "":
+		case app == "" && len(snap.Service(service).Listen) > 0:
+			app = service
+		default:
+			return ""
+		}
+	}
+	return app
+}
+
+// exclusionReason describes in one line why a backend takes no new connections: the POP or
+// agent that reports it, since when and why. It returns "" if there is nothing to add to the
+// exclusion.
+func (a *Admin) exclusionReason(exclusion route.Exclusion, b *mesh.Backend, now time.Time) string {
+	switch {
+	case b == nil:
+		return ""
+	case exclusion == route.Failing && b.Registration != nil:
+		return "its agent reports: " + b.Registration.Failing
+	case exclusion == route.Expired && b.Registration != nil:
+		return a.db.Registry().ExpiryReason(b)
+	}
+	switch exclusion {
+	case route.Closed:
+		return "no listener serves its app: " + a.router.Snapshot().Closed[b.App]
+	case route.Unchecked:
+		return "--checks " + string(b.Checks) + " needs a health check result, and no POP has one yet"
+	case route.Ambiguous:
+		return "another backend also passes the health check for a primary, so neither gets clients"
+	case route.Ejected:
+		return fmt.Sprintf("this POP failed to connect to the backend, next try in %s", formatAge(a.router.EjectedUntil(b.ID).Sub(now)))
+	case route.Down:
+		var parts []string
+		for _, s := range a.cfg.Health.Verdicts(b.ID) {
+			parts = append(parts, fmt.Sprintf("%s for %s: %s", s.POP, formatAge(now.Sub(s.Since)), s.Why))
+		}
+		return strings.Join(parts, "; ")
+	case route.PossibleLoop:
+		client, _ := a.router.PossibleLoop(b.ID)
+		return loopReason(client)
+	}
+	return ""
+}
+
+// loopReason describes why a backend is a possible loop. client is the address from which its
+// connections seem to come back.
+func loopReason(client netip.Addr) string {
+	return fmt.Sprintf("the backend never sends data, and nearly all its clients connect from %s, so it may be forwarding them back to this POP; if it is not, add its address to allow_backends", client)
+}
+
+// LogLoops logs each backend that becomes a possible loop, until ctx ends.
+func LogLoops(ctx context.Context, router *route.Router, log zerolog.Logger) {
+	every := ticks.NewTicker(route.ReportEvery)
+	defer every.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-every.C:
+		}
+		for _, id := range router.NewLoops() {
+			client, _ := router.PossibleLoop(id)
+			log.Warn().Str("backend", id).Msg("possible loop, so the backend is limited to a tenth of this POP's connections: " + loopReason(client))
+		}
+	}
+}
+
+// formatAge formats a duration for people, rounded to seconds.
+func formatAge(d time.Duration) string { return max(0, d).Round(time.Second).String() }

@@ -1,0 +1,111 @@
+package admin
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
+	"github.com/edgeproxy/edgeproxy/history"
+	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/node/internal/operator/meshfile"
+	"github.com/edgeproxy/edgeproxy/node/internal/reports/effects"
+	"github.com/edgeproxy/edgeproxy/node/internal/reports/warnings"
+)
+
+// Export implements api.MeshFile.
+func (a *Admin) Export(ctx context.Context) ([]byte, error) {
+	image, err := a.db.Store().Read(ctx)
+	if err != nil {
+		return nil, fmt.Errorf("%w: %w", api.ErrUnavailable, err)
+	}
+	return meshfile.Export(image)
+}
+
+// Apply implements api.MeshFile.
+func (a *Admin) Apply(ctx context.Context, text []byte, opts api.ApplyOptions) (applied api.Applied, err error) {
+	file := meshfile.Parse(text) // outside the transaction, which blocks other writers
+	author, _ := history.AuthorOf(ctx)
+	err = a.db.Write(ctx, func(tx *sqlite.Tx) error {
+		cfg := meshfile.Config{Prune: opts.Prune, Force: opts.Force, Snapshot: a.router.Snapshot(),
+			Lacking: a.cfg.Lacking, Reserved: a.reserved(), LoopGuard: a.cfg.LoopGuard, Files: a.cfg.Files}
+		plan, err := file.Plan(tx, cfg)
+		if err != nil {
+			return err
+		}
+		if applied, err = a.preview(plan, cfg.Snapshot); err != nil {
+			return err
+		}
+		applied.Warnings = append(applied.Warnings, plan.Warnings...)
+		if applied.Refused = opts.FailOnWarning && len(applied.Warnings) > 0; applied.Refused || opts.DryRun {
+			return nil
+		}
+		return plan.Write(tx, author.Name, time.Now())
+	})
+	if err != nil {
+		return api.Applied{}, err
+	}
+	return applied, nil
+}
+
+// preview returns what a plan changes, and what that does to clients. It takes out of the plan what would end a release too early.
+func (a *Admin) preview(plan *meshfile.Plan, before *mesh.Snapshot) (applied api.Applied, err error) {
+	change, pop := effects.Change{Before: before}, a.pop(before)
+	if change.After, err = plan.Snapshot(before); err != nil {
+		return applied, err
+	}
+	if applied.Notes = keepReleases(plan, change, pop); applied.Notes != nil {
+		if change.After, err = plan.Snapshot(before); err != nil {
+			return applied, err
+		}
+	}
+	report := effects.Compare(change, pop)
+	applied.Differences, applied.Unlisted = plan.Differences(), plan.Unlisted
+	applied.Warnings, applied.Notes = report.Warnings, append(applied.Notes, report.Notes...)
+	for _, d := range applied.Differences[:min(len(applied.Differences), maxAdvised)] { // services come first
+		if d.Section == sqlite.Services.Name {
+			applied.Notes = append(applied.Notes, warnings.WebsiteAdvice(change.After, d.Name)...)
+		}
+	}
+	return applied, nil
+}
+
+// maxAdvised is the number of changed services that get advice. Each takes a pass over all backends.
+const maxAdvised = 20
+
+// keepReleases keeps the send_to of each service that the file would reset to an app without a usable backend. If the
+// file leaves the apps of send_to none either, their backends are not pruned. It returns a sentence for each service.
+func keepReleases(plan *meshfile.Plan, change effects.Change, pop effects.POP) (notes []string) {
+	resets := plan.Resets(sendTo)
+	if resets == nil {
+		return nil
+	}
+	before, after := effects.Backends(change.Before, change, pop), effects.Backends(change.After, change, pop)
+	unpruned := map[string]bool{}
+	for _, app := range resets {
+		shares := change.Before.Service(app).SendTo
+		released := slices.DeleteFunc(mesh.Service{SendTo: shares}.ServingApps(), func(other string) bool { return other == app })
+		had, _ := before(released...)
+		left, usable := after(released...)
+		if _, own := after(app); own > 0 || had+left == 0 {
+			continue
+		}
+		plan.Keep(app, sendTo)
+		kept := fmt.Sprintf("send_to: %s (--to)", shares)
+		if usable == 0 && left < had {
+			kept += " and the backends of " + strings.Join(released, ", ")
+			for _, other := range released {
+				unpruned[other] = true
+			}
+		}
+		notes = append(notes, fmt.Sprintf("service %s keeps %s, because app %[1]s has no usable backend; "+
+			`to reset it all the same, write "send_to: null"`, app, kept))
+	}
+	plan.KeepBackends(unpruned)
+	return notes
+}
+
+const sendTo = "send_to"

@@ -1,0 +1,142 @@
+package meshfile
+
+import (
+	"cmp"
+	"errors"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/node/internal/doors/dnsserver"
+	"github.com/edgeproxy/edgeproxy/node/internal/operator/services"
+	"github.com/edgeproxy/edgeproxy/node/internal/rows/backendrows"
+	"github.com/edgeproxy/edgeproxy/node/internal/rows/options"
+	"github.com/edgeproxy/edgeproxy/node/internal/traffic/listeners"
+)
+
+// A file is refused for the same reasons as the single commands. The checks look at the state after all its
+// changes, so that two services can swap their addresses.
+
+// checkServices checks the changes of a plan that has only services so far, and applies them to byApp.
+func (f *File) checkServices(p *Plan, byApp map[string]mesh.Service, cfg Config) {
+	for _, c := range p.changes {
+		if c.wanted == nil {
+			delete(byApp, c.old.name)
+			continue
+		}
+		service, err := parseService(c.wanted)
+		patch := servicePatch(c.wanted.values)
+		patch.Force = cfg.Force
+		err = services.Services{Lacking: cfg.Lacking}.Check(&service, patch, err)
+		old := byApp[c.old.name]
+		f.addError(c.section, c.wanted, cmp.Or(err, services.CheckRoutes(&old, &service, cfg.Force), services.CheckNames(&old, &service, cfg.Force)))
+		byApp[c.old.name] = service
+	}
+}
+
+// checkListeners adds a mistake for each address or name that a service would not get. It has the line of that
+// service, or else of one that listens at the address.
+func (f *File) checkListeners(before, after []mesh.Service, reserved map[string]string) {
+	for _, fault := range listeners.NewFaults(before, after, reserved) {
+		var at position
+		for _, e := range f.entries[serviceSection] {
+			if listen, _ := e.values["listen"].(string); e.name == fault.App || at.line == 0 && strings.Contains(listen, fault.Listen) {
+				at = e.position
+			}
+		}
+		f.addMistakeAt(at, "services: app %s would not be served at %s: %s; choose another address or name", fault.App, fault.Listen, fault.Error)
+	}
+}
+
+// checkChanges checks the added and changed entries against the other POPs, and against loops.
+func (f *File) checkChanges(p *Plan, after []mesh.Service, cfg Config) {
+	unchanged, changed := *cfg.Snapshot, p.changedIDs(backendSection)
+	unchanged.Backends = slices.DeleteFunc(slices.Clone(unchanged.Backends), func(b mesh.Backend) bool { return changed[b.ID] })
+	for _, c := range p.changes {
+		if c.wanted == nil {
+			continue
+		}
+		f.addError(c.section, c.wanted, c.checkKnown(cfg))
+		switch c.section {
+		case backendSection:
+			f.addError(c.section, c.wanted, c.checkBackend(after, cfg))
+		case serviceSection:
+			service, _ := parseService(c.wanted) // checkServices has reported the error
+			if why := cfg.LoopGuard.ListenRefusal(&unchanged, service.App, service.Listen); why != "" {
+				f.addError(c.section, c.wanted, errors.New(why))
+			}
+		}
+	}
+}
+
+func (p *Plan) changedIDs(s *section) map[string]bool {
+	ids := map[string]bool{}
+	for _, c := range p.changes {
+		if c.section == s {
+			ids[c.old.id] = true
+		}
+	}
+	return ids
+}
+
+// checkBackend returns an error if "backend add" would refuse the backend. It resolves no host name.
+func (c change) checkBackend(all []mesh.Service, cfg Config) error {
+	v := c.wanted.values
+	if v["ip"] == nil && v["files"] != nil {
+		return &mesh.FieldError{Field: "addr", Message: "is missing; give a free port on loopback, such as 127.0.0.1:7950, and the directory's POP as pop"}
+	}
+	if v["ip"] == nil {
+		return &mesh.FieldError{Field: "addr", Message: "is missing; give host:port, such as 10.50.1.1:8080"}
+	}
+	if err := backendrows.CheckNewID(c.old.id); err != nil && !c.old.exists {
+		return err
+	}
+	b, err := backendrows.Parse(c.old.id, c.section.row(c.old.id, v), nil, nil)
+	if err == nil && b.Addr.IsValid() && (v["pop"] == nil || v["pop"] == cfg.Snapshot.Self.Node) {
+		if why := cfg.LoopGuard.OperatorRefusal(all, b.Addr); why != "" {
+			return &mesh.FieldError{Field: "ip", Message: why}
+		}
+	}
+	return err
+}
+
+// checkKnown returns an error if the change sets an option that a POP does not know.
+func (c change) checkKnown(cfg Config) error {
+	changed := map[string]any{}
+	for _, s := range c.keys {
+		changed[s.Key()] = c.wanted.values[s.Key()]
+	}
+	return options.Change{Values: changed, Force: cfg.Force, Lacking: cfg.Lacking}.CheckKnown(c.section.table)
+}
+
+// checkRecords adds a mistake for each new DNS record that cannot stand beside another one, such as a CNAME.
+func (f *File) checkRecords(p *Plan, current []*entry) {
+	byName, changed := map[string][]mesh.DNSRecord{}, p.changedIDs(recordSection)
+	for _, e := range current {
+		if r := recordOf(e); !changed[e.id] {
+			byName[r.Name] = append(byName[r.Name], r)
+		}
+	}
+	for _, c := range p.changes {
+		if c.section != recordSection || c.wanted == nil {
+			continue
+		}
+		r := recordOf(c.wanted)
+		if i := slices.IndexFunc(byName[r.Name], func(other mesh.DNSRecord) bool { return dnsserver.Conflict(r, other) }); i >= 0 {
+			other := byName[r.Name][i]
+			f.addMistakeAt(c.wanted.position, "%s: conflicts with the record %s %.60s; remove that record, and apply with --prune", c.section.label(c.wanted), other.Type, other.Value)
+		}
+		byName[r.Name] = append(byName[r.Name], r)
+	}
+}
+
+// recordOf returns the valid columns of a DNS record.
+func recordOf(e *entry) mesh.DNSRecord {
+	r, _ := mesh.ParseDNSRecord(recordSection.row("-", e.values))
+	return r
+}
+
+func sortedByApp(byApp map[string]mesh.Service) []mesh.Service {
+	return slices.SortedFunc(maps.Values(byApp), func(a, b mesh.Service) int { return strings.Compare(a.App, b.App) })
+}

@@ -1,0 +1,246 @@
+package meshfile
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"iter"
+	"math"
+	"net"
+	"slices"
+	"strconv"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/edgeproxy/edgeproxy/internal/schema"
+	"github.com/edgeproxy/edgeproxy/internal/text/duration"
+	"github.com/edgeproxy/edgeproxy/internal/text/pasted"
+	"github.com/edgeproxy/edgeproxy/internal/text/spelling"
+	"github.com/edgeproxy/edgeproxy/internal/text/yamldoc"
+	"github.com/edgeproxy/edgeproxy/mesh"
+	"go.yaml.in/yaml/v3"
+)
+
+// File is a mesh file, or several that count as one, with the mistakes that were found in it.
+type File struct {
+	entries  state // has only the sections of the file
+	mistakes []mistake
+	name     string // of the file that is being read; "" if there is only one
+}
+
+const wantSections = "expected the sections services, backends, client_rules or dns_records"
+
+var errTypographicQuotes = errors.New(`has typographic quotes; write " instead`)
+
+// Parse reads a file, or several with a line of yamldoc.FileMark before each. Plan reports the mistakes.
+func Parse(data []byte) *File {
+	text := pasted.File(string(data))
+	if len(text) > 4*headSize { // many mistakes in the first lines save reading the rest
+		if head := parse(text[:strings.LastIndexByte(text[:headSize], '\n')+1]); len(head.mistakes) >= maxCounted {
+			return head
+		}
+	}
+	return parse(text)
+}
+
+func parse(text string) *File {
+	f, aliases := &File{entries: state{}}, &yamldoc.Expander{Left: maxExpanded}
+	if !isPlausible(text) {
+		f.addMistake(0, "is no mesh file: it has over %d keys and values, and too few entries for that; %s", freeNodes, wantSections)
+	} else if rest, isSeveral := strings.CutPrefix(text, yamldoc.FileMark); !isSeveral {
+		f.read(text, aliases)
+	} else {
+		for part := range strings.SplitSeq(rest, "\n"+yamldoc.FileMark) {
+			name, text, _ := strings.Cut(part, "\n")
+			f.name = mesh.Shorten(strings.TrimSpace(name), 255)
+			f.read(text, aliases)
+		}
+	}
+	return f
+}
+
+// read adds the sections of one file.
+func (f *File) read(text string, aliases *yamldoc.Expander) {
+	root, err := yamldoc.Parse([]byte(strings.TrimPrefix(text, "\ufeff")))
+	if root != nil {
+		err = aliases.Expand(root)
+	}
+	switch {
+	case err != nil:
+		f.addMistake(0, "%v", err)
+	case root == nil || root.Kind == yaml.SequenceNode && isEmpty(root):
+		f.addMistake(0, "is empty; %s", wantSections)
+	default:
+		for key, value := range f.pairs(root, "the file") {
+			if !strings.HasPrefix(key.Value, "x-") { // a place for anchors, as in Compose
+				f.addSection(key, value)
+			}
+		}
+	}
+}
+
+func (f *File) addSection(key, value *yaml.Node) {
+	i := slices.IndexFunc(sections, func(s *section) bool { return s.table.Name == key.Value })
+	if i < 0 {
+		f.addMistake(key.Line, "unknown section %.64q; %s", key.Value, wantSections)
+		return
+	}
+	s := sections[i]
+	f.entries[s] = slices.Clip(f.entries[s]) // the key must exist, even without entries
+	switch {
+	case isEmpty(value):
+	case s.identify == nil:
+		for name, keys := range f.pairs(value, s.table.Name) {
+			f.addEntry(s, &entry{name: name.Value, position: position{f.name, name.Line}}, keys)
+		}
+	case value.Kind == yaml.SequenceNode:
+		for _, keys := range value.Content {
+			if len(f.mistakes) < maxCounted {
+				f.addEntry(s, &entry{position: position{f.name, keys.Line}}, keys)
+			}
+		}
+	default:
+		f.addMistake(value.Line, `%s: is not a list; begin each entry with "- "`, s.table.Name)
+	}
+}
+
+// addEntry reads the keys of an entry. An entry with a mistake is left out.
+func (f *File) addEntry(s *section, e *entry, keys *yaml.Node) {
+	before := len(f.mistakes)
+	e.values, e.lines = values{}, map[string]int{}
+	for key, value := range f.pairs(keys, s.label(e)) {
+		if c := s.setting(key.Value); c != nil && c.Key() == routesKey {
+			f.setRoutes(e, key, value)
+		} else if err := s.set(e, key, value); err != nil {
+			f.addMistake(key.Line, "%s: %s: %v", s.label(e), mesh.Shorten(key.Value, 64), err)
+		}
+	}
+	if s.identify != nil && len(f.mistakes) == before {
+		name, err := s.identify(e.values)
+		f.addError(s, e, err)
+		e.name = name
+	}
+	if len(f.mistakes) == before {
+		f.entries[s] = append(f.entries[s], e)
+	}
+}
+
+// set reads one key of an entry.
+func (s *section) set(e *entry, key, value *yaml.Node) error {
+	c := s.setting(key.Value)
+	text, err := yamldoc.List(value)
+	switch {
+	case err != nil:
+		return err
+	case strings.IndexAny(text, "“”„‘’") == 0:
+		return errTypographicQuotes
+	case strings.ContainsRune(text, utf8.RuneError):
+		return errors.New("is not UTF-8 text; save the file as UTF-8")
+	case s == backendSection && key.Value == "addr":
+		host, port, err := net.SplitHostPort(strings.TrimSpace(text))
+		if err != nil {
+			return fmt.Errorf("%.80q is not host:port, such as 10.50.1.1:8080 or \"[fd00::1]:8080\"", text)
+		}
+		return cmp.Or(e.set(s.setting("ip"), host, key.Line), e.set(s.setting("port"), port, key.Line))
+	case s == serviceSection && key.Value == website.Name:
+		c = &website
+	case c == nil:
+		return s.unknownKey(key.Value)
+	case value.Kind == yaml.SequenceNode && s.identify != nil:
+		return errors.New("is a list, but takes only one value; repeat the whole item, from its \"-\", for each value")
+	}
+	return e.set(c, text, key.Line)
+}
+
+func (e *entry) set(c *setting, text string, line int) error {
+	if first, twice := e.lines[c.Key()]; twice {
+		return fmt.Errorf("is already set in line %d; remove one of the two", first)
+	}
+	value := c.normal(c.plain(text))
+	e.values[c.Key()], e.lines[c.Key()] = value, line
+	if _, isText := value.(string); isText && c.Field.Kind == schema.Bool {
+		return fmt.Errorf("%.64q is not true or false", text)
+	}
+	if _, isText := value.(string); isText && c.Field.Unit != "" {
+		return fmt.Errorf("%.64q is not a whole number of %s, or a duration such as 90s or 10m", text, map[string]string{"s": "seconds", "ms": "milliseconds"}[c.Field.Unit])
+	}
+	return c.Field.Check(value)
+}
+
+// plain returns a value of a file as the database spells it. Tools that rewrite YAML or JSON make false of off, and
+// 2.0 of 2. A duration becomes a number of the column's unit.
+func (c *setting) plain(text string) string {
+	if on, isWord := onOffWords[strings.ToLower(text)]; isWord && (c.Field.Kind == schema.Bool || c.Field.Kind == schema.Text && c.Field.Check(text) != nil) {
+		if word := map[bool]string{true: "on", false: "off"}[on]; c.Field.Check(word) == nil || c.Field.Kind == schema.Bool {
+			return word
+		}
+	}
+	if c.Field.Kind != schema.Integer || !strings.ContainsAny(text, ".eEdhms") {
+		return text
+	}
+	if number, ok := duration.InUnits(text, c.Field.Unit); ok {
+		return number
+	}
+	if n, err := strconv.ParseFloat(text, 64); err == nil && math.Abs(n) < 1<<53 {
+		return strconv.FormatFloat(n, 'f', -1, 64)
+	}
+	return text
+}
+
+// unknownKey returns the error for a key that an entry cannot have, with the one that was probably meant.
+func (s *section) unknownKey(key string) error {
+	flag := strings.ReplaceAll(strings.TrimLeft(key, "-"), "_", "-")
+	if s == serviceSection && (flag == "host" || flag == "hosts") {
+		return errors.New("unknown YAML key; the key for --host is sni")
+	}
+	if i := slices.IndexFunc(s.settings, func(c setting) bool { return c.Flag == flag }); i >= 0 && flag != "" {
+		return fmt.Errorf("unknown YAML key; the key for --%s is %s", flag, s.settings[i].Key())
+	}
+	return fmt.Errorf("unknown YAML key%s", cmp.Or(spelling.Question(spelling.Nearest(key, slices.Values(s.keys()))), "; want one of "+strings.Join(s.keys(), ", ")))
+}
+
+// isEmpty reports whether a node is null, [] or {}. Programs write any of them for an empty list or mapping.
+func isEmpty(n *yaml.Node) bool {
+	return yamldoc.IsNull(n) || n.Kind != yaml.ScalarNode && len(n.Content) == 0
+}
+
+// keys returns the keys that an entry can have.
+func (s *section) keys() (list []string) {
+	if s == backendSection {
+		list = append(list, "addr")
+	} else if s == serviceSection {
+		list = append(list, website.Name)
+	}
+	for _, c := range s.settings {
+		list = append(list, c.Key())
+	}
+	return list
+}
+
+// pairs returns the keys and values of a mapping. Null is an empty one. where names the mapping in mistakes.
+func (f *File) pairs(n *yaml.Node, where string) iter.Seq2[*yaml.Node, *yaml.Node] {
+	return func(yield func(key, value *yaml.Node) bool) {
+		if n.Kind == yaml.SequenceNode && !isEmpty(n) {
+			f.addMistake(n.Line, `%s: is a list, but needs keys; write one "key: value" per line, without "- " before it`, where)
+			return
+		} else if n.Kind == yaml.ScalarNode && !isEmpty(n) {
+			f.addMistake(n.Line, `%s: is a single value, but needs keys; write one "key: value" per line, with a space after the colon`, where)
+			return
+		}
+		lines := map[string]int{}
+		for pair := range slices.Chunk(n.Content, 2) {
+			if len(f.mistakes) >= maxCounted {
+				return
+			}
+			name, err := yamldoc.Scalar(pair[0])
+			if first, twice := lines[name]; err == nil && twice {
+				err = fmt.Errorf("%.64q appears twice, first in line %d; remove one of the two", name, first)
+			}
+			if lines[name] = pair[0].Line; err != nil {
+				f.addMistake(pair[0].Line, "%s: the YAML key %v", where, err)
+			} else if !yield(pair[0], pair[1]) {
+				return
+			}
+		}
+	}
+}

@@ -1,0 +1,101 @@
+package meshfile
+
+import (
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
+	"github.com/edgeproxy/edgeproxy/internal/schema"
+	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/node/internal/doors/dnsserver"
+	"github.com/edgeproxy/edgeproxy/node/internal/rows/backendrows"
+	"github.com/edgeproxy/edgeproxy/node/internal/rows/options"
+	"github.com/edgeproxy/edgeproxy/node/internal/rows/snapshot"
+)
+
+// Write makes the changes. tx is the transaction in which the plan was made. Client rules get the author and the time.
+func (p *Plan) Write(tx options.Writer, author string, now time.Time) (err error) {
+	for _, c := range p.changes {
+		switch {
+		case c.wanted == nil:
+			err = c.remove(tx)
+		case c.section == ruleSection:
+			err = c.put(tx, map[string]any{"until_ms": nil, "author": author, "created_ms": now.UnixMilli()})
+		default:
+			err = c.put(tx, map[string]any{})
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Snapshot returns the snapshot that Write would lead to. current is that of the POP.
+func (p *Plan) Snapshot(current *mesh.Snapshot) (*mesh.Snapshot, error) {
+	if len(p.changes) == 0 {
+		return current, nil
+	}
+	draft, err := snapshot.NewDraft(p.rows)
+	if err == nil {
+		err = p.Write(draft, "", time.Now())
+	}
+	if err != nil {
+		return nil, err
+	}
+	return draft.Snapshot(current.Self), nil
+}
+
+// put writes the changed keys. columns are further ones for the table of the section.
+func (c change) put(tx options.Writer, columns map[string]any) error {
+	id, own := c.old.id, c.section.table
+	if c.old.registered { // left over; it would make the backend expire
+		if _, err := tx.Delete(sqlite.Registrations, id); err != nil {
+			return err
+		}
+	}
+	for i := range c.section.settings {
+		if s := &c.section.settings[i]; s.table.Name == own.Name && !c.old.exists {
+			columns[s.Name] = c.wanted.values[s.Key()]
+		}
+	}
+	for _, s := range c.keys {
+		if value := c.wanted.values[s.Key()]; s.table.Name == own.Name {
+			columns[s.Name] = value
+		} else if err := s.put(tx, own, id, value); err != nil {
+			return err
+		}
+	}
+	return tx.Put(own, id, columns)
+}
+
+// put writes a setting that is not a column of the table owner. If it has a row of its own, nil deletes that.
+func (s *setting) put(tx options.Writer, owner sqlite.Table, id string, value any) error {
+	column := s.Name
+	if s.table.Name == sqlite.Options.Name {
+		id, column = schema.OptionID(owner.Name, id, s.Name), s.table.Columns[1]
+	}
+	if value == nil && len(s.table.Columns) == 2 {
+		_, err := tx.Delete(s.table, id)
+		return err
+	}
+	return tx.Put(s.table, id, map[string]any{column: value})
+}
+
+func (c change) remove(tx options.Writer) error {
+	if c.section == backendSection {
+		return backendrows.Delete(tx, c.old.id)
+	}
+	if _, err := options.Delete(tx, c.section.table, c.old.id); err != nil {
+		return err
+	}
+	_, err := tx.Delete(c.section.table, c.old.id)
+	return err
+}
+
+// newID returns the primary key of a new entry. POPs that apply the same file at the same time write the same row.
+func (s *section) newID(e *entry) string {
+	if s == recordSection {
+		return dnsserver.RecordID(recordOf(e))
+	}
+	return e.name
+}

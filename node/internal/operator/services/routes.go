@@ -1,0 +1,155 @@
+package services
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net/url"
+	"reflect"
+	"slices"
+	"strings"
+
+	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
+	"github.com/edgeproxy/edgeproxy/internal/routes"
+	"github.com/edgeproxy/edgeproxy/internal/schema"
+	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/node/internal/rows/options"
+)
+
+// routesAfter returns the routes of an app after a patch. It reads them in the transaction, so that two changes at
+// one POP do not lose each other.
+func routesAfter(tx *sqlite.Tx, app string, set api.ServicePatch) (list routes.List, err error) {
+	if set.Routes != nil {
+		list, err = routes.FromMap(*set.Routes)
+	} else if list, err = storedRoutes(tx, app); err != nil && set.ChangeRoutes == nil {
+		return nil, nil // the app is closed, and its other options can still be changed
+	}
+	if err == nil && set.ChangeRoutes != nil {
+		list, err = list.Change(*set.ChangeRoutes)
+	}
+	if err != nil {
+		return nil, &mesh.FieldError{Field: "routes", Message: err.Error()}
+	}
+	return list, nil
+}
+
+func storedRoutes(tx *sqlite.Tx, app string) (routes.List, error) {
+	row, found, err := tx.Get(sqlite.Options, schema.OptionID(sqlite.Services.Name, app, "restrict_routes"))
+	if err != nil || !found || row[1] == nil {
+		return nil, err
+	}
+	list, err := routes.Parse(fmt.Sprintf("%s", row[1])) // text or a blob
+	if err != nil {
+		return nil, fmt.Errorf(`this POP cannot use the stored routes (%w); replace them with "edgeproxy apply", or with "edgeproxy route remove --all"`, err)
+	}
+	return list, nil
+}
+
+// markTargets gives each new target without a listener a service with the option routed. A POP that does not know
+// routes then closes the target. Otherwise it would offer it at its default listener.
+func (s Services) markTargets(tx *sqlite.Tx, service *mesh.Service, force bool) error {
+	for _, app := range UnmarkedTargets(service, s.Router.Snapshot().Service) {
+		change := options.Change{Values: map[string]any{"routed": true}, Force: force, Lacking: s.Lacking}
+		if err := cmp.Or(options.Put(tx, sqlite.Services, app, change), tx.Put(sqlite.Services, app, map[string]any{})); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// unmarkFormerTargets deletes the services that markTargets has made for apps that no route names any more, such as
+// a misspelled one. An app with backends or further options keeps its service.
+func (s Services) unmarkFormerTargets(tx *sqlite.Tx, old, service *mesh.Service) error {
+	snap := s.Router.Snapshot()
+	unused := slices.DeleteFunc(old.Routes.Targets(), func(app string) bool {
+		isNamed := slices.Contains(service.Routes.Targets(), app) || snap.NamedBy[app] != "" ||
+			slices.ContainsFunc(snap.Sites[app], func(site string) bool { return site != service.App && site != app })
+		return isNamed || !reflect.DeepEqual(Row(new(snap.Service(app))), Row(&mesh.Service{App: app, Mode: mesh.TCP, Routed: true}))
+	})
+	for b := range snap.All() {
+		unused = slices.DeleteFunc(unused, func(app string) bool { return app == b.App })
+	}
+	for _, app := range unused {
+		if _, err := deleteRows(tx, app); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// keepMark adds the option routed to the values of a patch that leaves a target without a listener.
+func (s Services) keepMark(old, service *mesh.Service, set api.ServicePatch, values map[string]any) error {
+	if len(service.Listen) > 0 || *cmp.Or(set.Private, &old.Private) || *cmp.Or(set.Routed, &old.Routed) {
+		return nil
+	}
+	err := s.checkNotTarget(service.App)
+	if err != nil && set.Routed == nil {
+		values["routed"], err = true, nil
+	}
+	return err
+}
+
+// checkNotTarget returns an error if a route of another service names the app.
+func (s Services) checkNotTarget(app string) error {
+	snap := s.Router.Snapshot()
+	for _, site := range snap.Sites[app] {
+		if site != app && slices.Contains(snap.Service(site).Routes.Targets(), app) {
+			return fmt.Errorf(`%w: a route of %s leads to app %s; remove that route first, "edgeproxy route list" shows it`, api.ErrConflict, site, app)
+		}
+	}
+	return nil
+}
+
+// UnmarkedTargets returns the targets of a service's routes that need the option routed and lack it.
+func UnmarkedTargets(service *mesh.Service, serviceOf func(app string) mesh.Service) []string {
+	return slices.DeleteFunc(service.Routes.Targets(), func(app string) bool {
+		target := serviceOf(app)
+		return app == service.App || target.Routed || target.Private || len(target.Listen) > 0
+	})
+}
+
+// CheckRoutes returns an error if the routes or the maintenance of a service do not fit its other options.
+// old is the service before the change.
+func CheckRoutes(old, service *mesh.Service, force bool) error {
+	var err error
+	switch {
+	case service.HTTP == "" && service.NeedsHTTP() && old.NeedsHTTP() && old.HTTP != "":
+		return &mesh.FieldError{Field: "http", Message: "must stay on while the service has routes or is in maintenance: remove those first"}
+	case service.HTTP == "" && service.Maintenance && !old.Maintenance:
+		return &mesh.FieldError{Field: "maintenance", Message: "needs --http"}
+	case service.HTTP == "" && len(service.Routes) > 0 && service.Routes.String() != old.Routes.String():
+		err = errors.New("routes need a service with --website or --http")
+	case !force && showsPasswords(service) && !showsPasswords(old):
+		err = errors.New("without TLS anybody on the way can read the passwords: use a service with TLS and without --plain serve, or --force if another proxy ends TLS")
+	case service.Routes.String() != old.Routes.String():
+		err = checkLoops(service)
+	}
+	if err != nil {
+		return &mesh.FieldError{Field: "routes", Message: err.Error()}
+	}
+	return nil
+}
+
+func showsPasswords(s *mesh.Service) bool {
+	asks := func(r routes.Route) bool { return cmp.Or(r.Value("user"), routes.Off) != routes.Off }
+	return (!s.Mode.TLS() || s.ServePlain) && slices.ContainsFunc(s.Routes, asks)
+}
+
+// checkLoops returns an error if a redirect leads to a place for which the same route redirects again.
+func checkLoops(s *mesh.Service) error {
+	table := routes.NewTable(s.Routes)
+	for _, r := range s.Routes {
+		to, err := url.Parse(r.Value("redirect"))
+		if err != nil || r.Value("redirect") == "" || r.Value("redirect") == routes.Off {
+			continue
+		}
+		host := strings.ToLower(to.Hostname())
+		staysHere := host == "" || to.Scheme == "https" && to.Port() == "" && slices.Contains(s.SNI, host)
+		next := table.Match(cmp.Or(host, r.Host), cmp.Or(to.EscapedPath(), "/"))
+		if staysHere && next.Redirect == r.Value("redirect") && next.Prefix == strings.TrimSuffix(r.Path, "/") {
+			return fmt.Errorf("route %s also takes the place that it redirects to, so browsers would loop: give the route a host, or --exact", r.Place)
+		}
+	}
+	return nil
+}

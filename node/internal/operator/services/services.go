@@ -1,0 +1,253 @@
+// Package services reads and writes the services of the mesh, each with its rows in several tables.
+//
+//	s := services.Services{Router: router, Write: write}
+//	all := s.List()
+//	web, err := s.Set(ctx, "web", patch, reserved)
+//	err = s.Delete(ctx, "web")
+//
+// Package listeners opens the addresses at which services listen.
+package services
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
+	"github.com/edgeproxy/edgeproxy/internal/routes"
+	"github.com/edgeproxy/edgeproxy/internal/schema"
+	"github.com/edgeproxy/edgeproxy/internal/text/spelling"
+	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/node/internal/backends/loopguard"
+	"github.com/edgeproxy/edgeproxy/node/internal/rows/options"
+	"github.com/edgeproxy/edgeproxy/node/internal/traffic/listeners"
+	"github.com/edgeproxy/edgeproxy/proxy/route"
+)
+
+// Services are the services of the mesh. They are safe for concurrent use.
+type Services struct {
+	Router *route.Router // has the last snapshot
+
+	// Write runs fn in a transaction, and returns when the change is in the routing snapshot. Its
+	// errors are for clients of the API.
+	Write func(ctx context.Context, fn func(tx *sqlite.Tx) error) error
+
+	Lacking   options.Lacking  // nil without a daemon
+	LoopGuard *loopguard.Guard // nil without a daemon
+}
+
+// List returns all services.
+func (s Services) List() []api.Service {
+	snap := s.Router.Snapshot()
+	all := make([]api.Service, len(snap.Services))
+	for i := range snap.Services {
+		all[i] = s.view(&snap.Services[i])
+	}
+	return all
+}
+
+// view returns a service with the state of its backends on this POP.
+func (s Services) view(service *mesh.Service) api.Service {
+	v := Row(service)
+	snap, now := s.Router.Snapshot(), time.Now()
+	apps := mesh.Service{App: service.App, SendTo: service.SendTo}.ServingApps()
+	for i := range snap.Backends {
+		b := &snap.Backends[i]
+		if !slices.Contains(apps, b.App) {
+			continue
+		}
+		v.Backends++
+		if _, _, why := s.Router.Load(b, now); why == route.Included {
+			v.Up++
+		}
+	}
+	return v
+}
+
+// Row returns the fields of a service's row.
+func Row(s *mesh.Service) api.Service {
+	v := api.Service{App: s.App}
+	schema.Show(&v, s, mesh.Tables.Settings(sqlite.Services.Name))
+	return v
+}
+
+// PublicRow is Row without hashes and the values of request headers.
+func PublicRow(s *mesh.Service) api.Service {
+	v := Row(s)
+	v.Routes = routes.ForPeople(v.Routes).Map()
+	return v
+}
+
+// Set writes a service's row if it is valid and takes no address or name from another service. That check is
+// needed because if two services want an address, the first one by app gets it, which may be the new one.
+// reserved are the POP's other listen addresses, with their purpose.
+func (s Services) Set(ctx context.Context, app string, set api.ServicePatch, reserved map[string]string) (api.Service, error) {
+	old := s.Router.Snapshot().Service(app)
+	created := false
+	err := s.Write(ctx, func(tx *sqlite.Tx) error {
+		row, found, err := tx.Get(sqlite.Services, app)
+		if err != nil {
+			return err
+		}
+		if created = !found; found && set.New {
+			return api.Exists("service", app)
+		}
+		if !found && (set.ChangeRoutes != nil || set == api.ServicePatch{Routes: set.Routes} && set.Routes != nil) {
+			return api.NotFound("service", app)
+		}
+		if set.SNI, err = namesAfter(row, app, set); err != nil {
+			return err
+		}
+		set = WithDefaults(set, old)
+		columns := set.Columns()
+		service, err := mesh.ParseService(sqlite.Services.Changed(row, app, columns))
+		service.HTTP = httpAfter(set, old)
+		service.Cache, service.EarlyHints = *cmp.Or(set.Cache, &old.Cache), *cmp.Or(set.EarlyHints, &old.EarlyHints)
+		if err := s.Check(&service, set, err); err != nil {
+			return err
+		}
+		if set.Cert == nil {
+			service.Cert = old.Cert
+		} else if isCert(set, mesh.SourceACME) {
+			service.Cert = mesh.SourceACME
+		}
+		if err := CheckNames(&old, &service, set.Force); err != nil {
+			return err
+		}
+		if err := s.putOptions(tx, &old, &service, set); err != nil {
+			return err
+		}
+		if f := listeners.Conflict(s.Router.Snapshot().Services, service, reserved); f != nil {
+			return fmt.Errorf("%w: app %s would not be served at %s: %s; choose another address or name, or change the other service first", api.ErrConflict, f.App, f.Listen, f.Error)
+		}
+		if why := s.LoopGuard.ListenRefusal(s.Router.Snapshot(), app, service.Listen); why != "" {
+			return fmt.Errorf("%w: %s", api.ErrConflict, why)
+		}
+		return tx.Put(sqlite.Services, app, columns)
+	})
+	if err != nil {
+		return api.Service{}, err
+	}
+	service := s.Router.Snapshot().Service(app)
+	v := s.view(&service)
+	v.Created = created
+	return v, nil
+}
+
+// namesAfter returns the SNI of a patch with its AddSNI and RemoveSNI applied. row is the service's, or nil.
+func namesAfter(row []any, app string, set api.ServicePatch) (*string, error) {
+	switch {
+	case set.AddSNI == nil && set.RemoveSNI == nil:
+		return set.SNI, nil
+	case row == nil && !set.New:
+		return nil, api.NotFound("service", app)
+	}
+	service, _ := mesh.ParseService(sqlite.Services.Changed(row, app, set.Columns())) // Check reports invalid values
+	parse := func(field string, names *string) ([]string, error) {
+		var given mesh.Service
+		table := mesh.Tables.Get(sqlite.Services.Name)
+		if err := table.Columns[table.Index("sni")].Field.Read(&given, *cmp.Or(names, new(""))); err != nil {
+			return nil, &mesh.FieldError{Field: field, Message: err.Error()}
+		}
+		return given.SNI, nil
+	}
+	added, addErr := parse("add_sni", set.AddSNI)
+	removed, removeErr := parse("remove_sni", set.RemoveSNI)
+	for _, name := range removed {
+		if !slices.Contains(service.SNI, name) {
+			return nil, &mesh.FieldError{Field: "remove_sni", Message: fmt.Sprintf("service %s has no name %s%s", app, name, spelling.Question(spelling.Nearest(name, slices.Values(service.SNI))))}
+		}
+	}
+	names := slices.DeleteFunc(slices.Clone(service.SNI), func(name string) bool { return slices.Contains(removed, name) })
+	names = append(names, slices.DeleteFunc(added, func(name string) bool { return slices.Contains(names, name) })...)
+	return new(strings.Join(names, ",")), cmp.Or(addErr, removeErr)
+}
+
+// putOptions writes the options of a patch. service has the patch applied, except for its routes and maintenance.
+func (s Services) putOptions(tx *sqlite.Tx, old, service *mesh.Service, set api.ServicePatch) (err error) {
+	if service.Routes, err = routesAfter(tx, service.App, set); err != nil {
+		return err
+	}
+	service.Maintenance = *cmp.Or(set.Maintenance, &old.Maintenance)
+	service.ServePlain = set.Plain == nil && old.ServePlain || servesPlain(set)
+	if err := CheckRoutes(old, service, set.Force); err != nil {
+		return err
+	}
+	change := options.Change{Values: schema.Given(set), New: set.New, Force: set.Force, Lacking: s.Lacking}
+	if err := s.keepMark(old, service, set, change.Values); err != nil {
+		return err
+	}
+	if set.Routes == nil && set.ChangeRoutes == nil {
+		return options.Put(tx, sqlite.Services, service.App, change)
+	}
+	change.Values["routes"] = service.Routes.String()
+	return cmp.Or(options.Put(tx, sqlite.Services, service.App, change), s.markTargets(tx, service, set.Force), s.unmarkFormerTargets(tx, old, service))
+}
+
+// Check returns an error if the settings of a service do not fit together. The service has the patch applied, and
+// rowErr is the error of mesh.ParseService for it.
+func (s Services) Check(service *mesh.Service, set api.ServicePatch, rowErr error) error {
+	if e, ok := errors.AsType[*mesh.FieldError](rowErr); ok && e.Field == "sni" && set.SNI == nil && set.HTTP != nil && service.Mode == mesh.TLSTerminate {
+		return errNoHost
+	}
+	switch err := cmp.Or(rowErr, checkHTTP(service, set)); {
+	case err != nil:
+		return err
+	case isCert(set, mesh.SourceACME):
+		return checkOrdering(service)
+	case isCert(set, mesh.SourceSelfSigned):
+		return s.checkSelfSigned(service, set.Force)
+	}
+	return nil
+}
+
+// checkOrdering returns an error if no certificate can be ordered for the service.
+func checkOrdering(s *mesh.Service) error {
+	switch {
+	case s.Mode != mesh.TLSTerminate:
+		return &mesh.FieldError{Field: "cert", Message: "needs mode tls-terminate: in other modes the backend has the certificate"}
+	case slices.Equal(s.SNI, []string{"*"}):
+		return &mesh.FieldError{Field: "cert", Message: "needs host names: cannot order a certificate for *"}
+	}
+	return nil
+}
+
+// CheckNames returns an error if a change gives an ordered certificate more names than authorities take. A
+// service that has too many already may lose some.
+func CheckNames(old, s *mesh.Service, force bool) error {
+	n := listeners.OrderedNames(s.SNI)
+	if force || s.Cert != mesh.SourceACME || n <= listeners.MaxOrderedNames || old.Cert == mesh.SourceACME && n <= listeners.OrderedNames(old.SNI) {
+		return nil
+	}
+	return &mesh.FieldError{Field: "sni",
+		Message: listeners.TooManyNames(s.SNI) + "; see troubleshooting.md#too-many-names, or use --force if your certificate authority takes more"}
+}
+
+// Delete deletes a service.
+func (s Services) Delete(ctx context.Context, app string) error {
+	if err := s.checkNotTarget(app); err != nil {
+		return err
+	}
+	return s.Write(ctx, func(tx *sqlite.Tx) error {
+		found, err := deleteRows(tx, app)
+		if err == nil && !found {
+			return api.NotFound("service", app)
+		}
+		return err
+	})
+}
+
+// deleteRows deletes a service with its options, and reports whether there was either.
+func deleteRows(tx *sqlite.Tx, app string) (bool, error) {
+	hadOptions, err := options.Delete(tx, sqlite.Services, app)
+	if err != nil {
+		return false, err
+	}
+	found, err := tx.Delete(sqlite.Services, app)
+	return found || hadOptions, err
+}

@@ -1,0 +1,181 @@
+// Package draining counts the connections of the older processes of a POP, which drain after an
+// upgrade. They count as connections of this POP: for its own routing, and in what it reports to
+// other POPs.
+//
+//	draining.Report(conn, connections) // in an older process, until it has no connections
+//
+//	var p draining.Processes // in every newer process
+//	err := p.Start(sockets, &router.Slots)
+//	n := p.Active()
+//	sockets, err = p.Sockets() // for the next process
+//	p.Close()
+//
+// Each older process sends all its counts a few times a second to a datagram socket. It is passed on
+// from process to process, so that after several upgrades the newest one has a socket for each of
+// those that still drain. The answers name the connections that must end (see Lost).
+package draining
+
+import (
+	"encoding/json"
+	"errors"
+	"net"
+	"os"
+	"sync"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/system/descriptor"
+)
+
+const (
+	reportTimeout   = 5 * time.Second // after this time without a report, the older process and its connections count as ended
+	drainingTimeout = time.Minute     // after which its socket is closed
+)
+
+// Slots count the connections of each backend.
+type Slots interface {
+	// Inherit adds connections that another process has. delta is negative when they end.
+	Inherit(backend string, delta int64)
+}
+
+// Processes are the older processes that still drain. The zero value has none and is ready for
+// Start. It is safe for concurrent use.
+type Processes struct {
+	mu      sync.Mutex
+	slots   Slots // set by Start
+	lost    Lost
+	conns   map[net.Conn]*process
+	readers sync.WaitGroup
+}
+
+// process is the last report of one older process.
+type process struct {
+	counts  map[string]int64 // as added to slots
+	partial map[string]int64 // counts of a list that is not complete yet; nil if there is none
+}
+
+// Start reads the reports from these sockets until Close, and adds the connections to slots. It
+// closes the files.
+func (p *Processes) Start(sockets []*os.File, slots Slots) error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.slots, p.conns = slots, map[net.Conn]*process{}
+	for _, f := range sockets {
+		conn, err := net.FileConn(f)
+		f.Close()
+		if err != nil {
+			return err
+		}
+		older := &process{}
+		p.conns[conn] = older
+		p.readers.Go(func() { p.read(conn, older) })
+	}
+	return nil
+}
+
+// read applies the reports of one older process until it has ended or the socket is closed.
+func (p *Processes) read(conn net.Conn, older *process) {
+	buf := make([]byte, 64<<10)
+	lastReport := time.Now()
+	for {
+		_ = conn.SetReadDeadline(time.Now().Add(reportTimeout))
+		n, err := conn.Read(buf)
+		var m message
+		switch {
+		case err == nil && json.Unmarshal(buf[:n], &m) == nil:
+			lastReport = time.Now()
+			p.merge(older, m)
+			p.answer(conn, m)
+		case err == nil:
+			continue // not a report
+		case errors.Is(err, net.ErrClosed):
+			return // the next process reads the reports
+		default:
+			m.Over = time.Since(lastReport) > drainingTimeout
+			p.setCounts(older, nil)
+		}
+		if m.Over {
+			p.setCounts(older, nil)
+			p.mu.Lock()
+			delete(p.conns, conn)
+			p.mu.Unlock()
+			conn.Close()
+			return
+		}
+	}
+}
+
+// merge adds one message to the list, and applies the list if it is complete.
+func (p *Processes) merge(older *process, m message) {
+	if m.First {
+		older.partial = map[string]int64{}
+	}
+	if older.partial == nil {
+		return // the previous process read the beginning of this list
+	}
+	for id, n := range m.Counts {
+		older.partial[id] = max(n, 0)
+	}
+	if m.Last {
+		p.setCounts(older, older.partial)
+		older.partial = nil
+	}
+}
+
+// setCounts replaces the counts of an older process, also in slots.
+func (p *Processes) setCounts(older *process, counts map[string]int64) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for id, n := range counts {
+		if delta := n - older.counts[id]; delta != 0 {
+			p.slots.Inherit(id, delta)
+		}
+	}
+	for id, n := range older.counts {
+		if _, still := counts[id]; !still {
+			p.slots.Inherit(id, -n)
+		}
+	}
+	older.counts = counts
+}
+
+// Active returns the number of connections that the older processes have.
+func (p *Processes) Active() (n int64) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, older := range p.conns {
+		for _, c := range older.counts {
+			n += c
+		}
+	}
+	return n
+}
+
+// Sockets returns copies of the sockets for the next process. The caller closes them, also if there is
+// an error.
+func (p *Processes) Sockets() (sockets []*os.File, err error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for conn := range p.conns {
+		f, ferr := descriptor.Copy(conn.(*net.UnixConn))
+		if err = errors.Join(err, ferr); ferr == nil {
+			sockets = append(sockets, f)
+		}
+	}
+	return sockets, err
+}
+
+// Close stops reading and removes the counts. The next process reads these reports
+// itself, so this process only reports its own connections to it.
+func (p *Processes) Close() {
+	p.mu.Lock()
+	conns := p.conns
+	p.conns = nil
+	p.mu.Unlock()
+	for conn := range conns {
+		conn.Close()
+	}
+	p.readers.Wait()
+	for _, older := range conns {
+		p.setCounts(older, nil)
+	}
+}

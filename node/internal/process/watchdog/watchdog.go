@@ -1,0 +1,132 @@
+// Package watchdog checks the progress of the loops that keep a POP's snapshot current and accept
+// connections. While all of them do, it notifies systemd (Type=notify, WatchdogSec=).
+//
+//	w := watchdog.New(watchdog.DefaultLimits, pop, log)
+//	go w.Run(ctx)
+//	names := w.Stuck() // "" if all is well
+//
+// It replaces a data layer that is stuck. If that fails, or if the accept loop is stuck, the POP serves
+// with what it has, and the supervisor decides what to do.
+package watchdog
+
+import (
+	"context"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/coreos/go-systemd/v22/daemon"
+	"github.com/edgeproxy/edgeproxy/internal/loops/ticks"
+	"github.com/edgeproxy/edgeproxy/internal/progress"
+	"github.com/rs/zerolog"
+)
+
+// Limits define when a loop is stuck. A single step can take 5 s at most, which is the wait for a lock
+// of the database. StuckAfter must allow for that.
+type Limits struct {
+	Interval    time.Duration // between two checks
+	StuckAfter  int           // checks without progress
+	StopTimeout time.Duration // that a stuck data layer gets to stop
+}
+
+// DefaultLimits are those of a POP that serves clients.
+var DefaultLimits = Limits{Interval: time.Second, StuckAfter: 20, StopTimeout: 5 * time.Second}
+
+// POP is the POP that is watched.
+type POP interface {
+	// DataLayer returns the current data layer.
+	DataLayer() DataLayer
+	// AcceptProgress returns the progress of the accept loop in the form of progress.Loop.At.
+	AcceptProgress() uint64
+}
+
+// DataLayer is the part of a POP that can be replaced while the POP serves. Values are compared with ==.
+type DataLayer interface {
+	// Loops returns the loops that must make progress.
+	Loops() []*progress.Watch
+	// Replaced reports whether it was stopped to be replaced.
+	Replaced() bool
+	// Replace replaces it by a new data layer. It can block if the disk is stuck.
+	Replace(ctx context.Context) error
+}
+
+// Watchdog watches one POP.
+type Watchdog struct {
+	limits Limits
+	pop    POP
+	log    zerolog.Logger
+	stuck  atomic.Pointer[string]
+
+	// Used by Run only.
+	accept    progress.Watch
+	watched   DataLayer
+	loops     []*progress.Watch // loops of the watched data layer
+	replacing chan error        // result of the replacement that is running, or nil
+	retryIn   int               // checks until the next try to replace
+}
+
+// New returns a watchdog that checks nothing until Run is called.
+func New(limits Limits, pop POP, log zerolog.Logger) *Watchdog {
+	w := &Watchdog{limits: limits, pop: pop, log: log, accept: progress.Watch{Name: "accept", At: pop.AcceptProgress}}
+	w.stuck.Store(new(""))
+	return w
+}
+
+// Stuck returns the names of the loops that are stuck, or "". It is safe for concurrent use.
+func (w *Watchdog) Stuck() string { return *w.stuck.Load() }
+
+// Run checks the loops until ctx ends.
+func (w *Watchdog) Run(ctx context.Context) {
+	ticker := ticks.NewTicker(w.limits.Interval)
+	defer ticker.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case err := <-w.replacing:
+			w.onReplaced(err)
+		case <-ticker.C:
+			w.check(ctx)
+		}
+	}
+}
+
+func (w *Watchdog) check(ctx context.Context) {
+	if current := w.pop.DataLayer(); current != w.watched {
+		w.watched, w.loops = current, current.Loops()
+	}
+	var stuck []string
+	for _, l := range append(w.loops, &w.accept) {
+		if l.Look() >= w.limits.StuckAfter {
+			stuck = append(stuck, l.Name)
+		}
+	}
+	replaceable := len(stuck) > 0 && stuck[0] != w.accept.Name
+	if w.watched.Replaced() { // its loops have nothing to do any more, and there is no new data layer
+		replaceable, stuck = true, append(stuck, "restart")
+	}
+	text := strings.Join(stuck, ", ")
+	switch {
+	case text == "":
+		_, _ = daemon.SdNotify(false, daemon.SdNotifyWatchdog) // does nothing without systemd
+	case text != w.Stuck():
+		w.log.Error().Str("loops", text).Msg("watchdog: no progress, a part of the POP is stuck")
+	}
+	w.stuck.Store(&text)
+	w.retryIn--
+	if replaceable && w.replacing == nil && w.retryIn <= 0 {
+		// This can block, too, if the disk is stuck. The watchdog must keep checking.
+		done, old := make(chan error, 1), w.watched
+		w.replacing = done
+		go func() { done <- old.Replace(ctx) }()
+	}
+}
+
+func (w *Watchdog) onReplaced(err error) {
+	w.replacing, w.retryIn = nil, w.limits.StuckAfter
+	if err != nil {
+		w.log.Error().Err(err).Msg("watchdog: cannot restart the stuck part of the POP, retrying; serving with the last snapshot of the rows")
+		return
+	}
+	w.log.Warn().Msg("watchdog: the stuck part of the POP has been restarted")
+}

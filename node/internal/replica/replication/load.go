@@ -1,0 +1,111 @@
+package replication
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/geo"
+	"github.com/edgeproxy/edgeproxy/gossip"
+	"github.com/edgeproxy/edgeproxy/internal/loops/ticks"
+	"github.com/edgeproxy/edgeproxy/node/internal/backends/health"
+	"github.com/edgeproxy/edgeproxy/proxy/route"
+)
+
+// Load exchanges connection counts and check results with the other POPs. It is safe for
+// concurrent use.
+type Load struct {
+	node        string
+	incarnation uint64 // of this process; later processes have greater numbers
+	router      *route.Router
+	health      *health.Monitor
+	reporter    route.Reporter
+}
+
+// loadPeers are the POPs that get the load reports.
+type loadPeers interface {
+	// expectsPeers reports whether there should be other POPs.
+	expectsPeers() bool
+	// isFullMesh reports whether each POP has a stream to each other one.
+	isFullMesh() bool
+	// publishLoad sends a report to all of them.
+	publishLoad(l gossip.Load)
+}
+
+// NewLoad returns the load of a POP, node, that has reported nothing yet.
+func NewLoad(node string, incarnation uint64, router *route.Router, health *health.Monitor) *Load {
+	return &Load{node: node, incarnation: incarnation, router: router, health: health}
+}
+
+// run reports until ctx ends: every route.ReportEvery, or every second while nothing happens, and
+// urgent changes at once.
+func (l *Load) run(ctx context.Context, peers loadPeers) {
+	timer := time.NewTimer(route.UrgentEvery)
+	defer timer.Stop()
+	l.reporter.Divides.Store(peers.isFullMesh())
+	var opened <-chan struct{} // nil while there are connections
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-opened:
+			opened = nil
+			ticks.KeepActive()
+			timer.Reset(route.UrgentEvery)
+		case now := <-timer.C:
+			start := time.Now()
+			if report, due := l.router.Report(&l.reporter, now); due {
+				message := l.message(report)
+				l.health.AddChanges(&message, now)
+				peers.publishLoad(message)
+				l.reporter.Divides.Store(peers.isFullMesh())
+			}
+			if opened = l.router.WhenOpened(); opened == nil {
+				ticks.KeepActive()
+			}
+			pause := ticks.Next(route.ReportEvery)
+			if opened == nil && peers.expectsPeers() {
+				pause = route.UrgentEvery
+			}
+			// A report reads every backend. With very many backends it is sent less often.
+			timer.Reset(max(pause, 9*time.Since(start)))
+		}
+	}
+}
+
+// Full returns the complete report that a peer gets when its stream starts.
+func (l *Load) Full() gossip.Load {
+	now := time.Now()
+	message := l.message(l.router.Whole(&l.reporter, now))
+	l.health.AddAll(&message, now)
+	return message
+}
+
+func (l *Load) message(report route.Report) gossip.Load {
+	m := gossip.Load{Life: l.incarnation, Whole: report.Whole, Counts: report.Counts}
+	for id, n := range m.Counts {
+		m.Counts[id] = min(max(n, 0), gossip.MaxLoadCount)
+	}
+	for place, rate := range report.Rates {
+		m.Rates = append(m.Rates, gossip.LoadRate{App: place.App, Region: string(place.Region), Rate: min(rate, gossip.MaxLoadRate)})
+	}
+	slices.SortFunc(m.Rates, func(a, b gossip.LoadRate) int {
+		return cmp.Or(cmp.Compare(a.App, b.App), cmp.Compare(a.Region, b.Region))
+	})
+	return m
+}
+
+// Receive merges the report of another POP.
+func (l *Load) Receive(peer string, m gossip.Load) {
+	now := time.Now()
+	report := route.Report{
+		POP: peer, Incarnation: m.Life, Seq: m.Seq, At: now.Add(-m.Age), Whole: m.Whole, Counts: m.Counts,
+		Rates: make(map[route.AppRegion]float64, len(m.Rates)),
+	}
+	for _, r := range m.Rates {
+		report.Rates[route.AppRegion{App: r.App, Region: geo.Region(r.Region)}] = r.Rate
+	}
+	l.router.Learn(report, now)
+	l.health.MergeRemote(peer, m, now)
+}

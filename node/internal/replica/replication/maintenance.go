@@ -1,0 +1,81 @@
+package replication
+
+import (
+	"context"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/loops/ticks"
+	"github.com/edgeproxy/edgeproxy/node/internal/traffic/clientrules"
+)
+
+const (
+	releaseInterval      = 500 * time.Millisecond // for quarantined records whose time may have come, and for POPs that were forgotten
+	checkInterval        = time.Minute            // for triggers, rows against their records, and deletes that every POP has seen
+	damagedCheckInterval = 5 * time.Second        // while other POPs have records that are damaged here
+)
+
+// runMaintenance does the periodic tasks until ctx ends. The first check comes at once,
+// because a row may have been damaged while the POP was off.
+func (r *Replication) runMaintenance(ctx context.Context) {
+	release, check := ticks.NewTicker(releaseInterval), time.NewTimer(0)
+	defer release.Stop()
+	defer check.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-release.C:
+			r.forgetter.Follow(r.Membership.pool)
+			r.logRetry(ctx, "rows of expelled POPs", r.expulsion.CleanUp(ctx))
+			if r.timeUnknown() { // a release would make records of local writes, and so would the check
+				continue
+			}
+			applied, err := r.db.Store.Release(ctx)
+			r.onApplied("quarantine", applied)
+			r.logRetry(ctx, "records in quarantine", err)
+		case <-check.C:
+			if r.timeUnknown() {
+				check.Reset(releaseInterval)
+				continue
+			}
+			next := checkInterval
+			found, err := r.records.Check(ctx)
+			r.logRetry(ctx, "minute check", err)
+			if len(found.Restored) > 0 {
+				r.db.Loader.Signal()
+			}
+			if len(found.Damaged) > 0 && r.expectsPeers() {
+				r.streams.Compare(ctx)
+				next = damagedCheckInterval
+			}
+			r.logRetry(ctx, "collect deletes", r.records.PurgeDeletes(ctx, r.streams, r.knownPeers.Names()))
+			r.trimHistory(ctx)
+			r.deleteEndedRules(ctx)
+			check.Reset(next)
+		}
+	}
+}
+
+func (r *Replication) logRetry(ctx context.Context, task string, err error) {
+	if err != nil && ctx.Err() == nil {
+		r.log.Warn().Str("what", task).Err(err).Msg("a periodic task failed, retrying later")
+	}
+}
+
+// trimHistory deletes the oldest changes if there are too many.
+func (r *Replication) trimHistory(ctx context.Context) {
+	known := map[string]bool{}
+	for _, name := range r.knownPeers.Names() {
+		known[name] = true
+	}
+	r.logRetry(ctx, "history", r.db.Store.TrimChanges(ctx, func(pop string) bool { return !known[pop] }))
+}
+
+// deleteEndedRules deletes rules that ended some time ago. Only the first of the live POPs does so.
+func (r *Replication) deleteEndedRules(ctx context.Context) {
+	if alive := r.POPs().Alive; len(alive) > 0 && alive[0].Name < r.cfg.Life.Node {
+		return
+	}
+	err := clientrules.DeleteEnded(ctx, r.db.Store, r.db.Router.Snapshot().ClientRules, r.Now())
+	r.logRetry(ctx, "client rules that have ended", err)
+}

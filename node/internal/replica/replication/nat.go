@@ -1,0 +1,120 @@
+package replication
+
+import (
+	"context"
+	"math/rand/v2"
+	"slices"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/gossip"
+	"github.com/edgeproxy/edgeproxy/gossip/membership"
+	"github.com/edgeproxy/edgeproxy/internal/loops/ticks"
+	"github.com/edgeproxy/edgeproxy/node/internal/members/poplist"
+	"github.com/edgeproxy/edgeproxy/node/internal/members/poptags"
+)
+
+const (
+	packetKey        = "packet " // begins the key of a direct message with a packet of the membership
+	maxQueuedPackets = 64        // for one POP; a further one replaces one of them
+
+	firstRejoin   = time.Second // pause of keepJoined; doubles
+	longestRejoin = 15 * time.Second
+)
+
+// packetRelay sends the membership's packets for POPs behind NAT on their record streams, because UDP does
+// not reach them. It is safe for concurrent use.
+type packetRelay struct {
+	current atomic.Pointer[relayed]
+	sent    atomic.Uint64
+}
+
+// relayed are the POPs behind NAT, and the streams that lead to them.
+type relayed struct {
+	names   []string
+	streams *gossip.Replicator
+}
+
+func (p *packetRelay) update(list *poplist.List, streams *gossip.Replicator) {
+	next := &relayed{streams: streams}
+	for _, pop := range slices.Concat(list.Peers, list.Absent) {
+		if pop.BehindNAT {
+			next.names = append(next.names, pop.Name)
+		}
+	}
+	p.current.Store(next)
+}
+
+// send is membership.Config.Relay.
+func (p *packetRelay) send(node string, packet []byte) bool {
+	to := p.current.Load()
+	if to == nil || !slices.Contains(to.names, node) {
+		return false
+	}
+	key := packetKey + strconv.FormatUint(p.sent.Add(1)%maxQueuedPackets, 10)
+	to.streams.SendNote(node, gossip.DirectMessage{Key: key, Body: slices.Clone(packet)})
+	return true
+}
+
+// receive handles a direct message of another POP.
+func (r *Replication) receive(peer string, message gossip.DirectMessage) error {
+	if !strings.HasPrefix(message.Key, packetKey) {
+		return r.cfg.POP.Receive(peer, message)
+	}
+	r.Membership.pool.Receive(message.Body)
+	return nil
+}
+
+// onNATChanged announces whether this POP is behind NAT.
+func (r *Replication) onNATChanged(behindNAT bool) {
+	if r.Membership.behindNAT.Swap(behindNAT) != behindNAT {
+		r.log.Info().Bool("behind_nat", behindNAT).Msg("whether other POPs can dial this POP has changed")
+		r.Membership.UpdateTags()
+	}
+}
+
+// keepJoined exchanges the members with a random public POP while this one is behind NAT, until ctx ends. The
+// membership's own exchanges mostly fail then. The first ones come soon, because packets were lost so far.
+func (r *Replication) keepJoined(ctx context.Context) {
+	for pause := firstRejoin; ; {
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(ticks.Until(pause)):
+		}
+		if !r.Membership.behindNAT.Load() {
+			pause = firstRejoin
+			continue
+		}
+		public := slices.DeleteFunc(r.Membership.Members(), func(x membership.Member) bool {
+			return x.Self || x.Status != membership.StatusAlive || x.Tags[poptags.NAT] != ""
+		})
+		if len(public) > 0 {
+			go r.rejoin(public[rand.N(len(public))])
+		}
+		pause = min(2*pause, longestRejoin)
+	}
+}
+
+// rejoin exchanges the members with another POP, which cannot ask one behind NAT.
+func (r *Replication) rejoin(x membership.Member) {
+	if err := r.Membership.pool.Join(x.Addr); err != nil {
+		r.log.Debug().Err(err).Str("peer", x.Name).Msg("cannot exchange the members with another POP")
+	}
+}
+
+// lostBehindNAT returns the POPs that this one cannot reach any more if it cuts off the expelled ones.
+func lostBehindNAT(list *poplist.List, paths map[string]poplist.Path, expelled []string) (lost []string) {
+	for _, p := range list.Alive {
+		switch {
+		case slices.Contains(expelled, p.Name):
+		case !p.BehindNAT || !list.Self.BehindNAT: // a public POP stays
+			return nil
+		case slices.Contains(expelled, paths[p.Name].Via):
+			lost = append(lost, p.Name)
+		}
+	}
+	return lost
+}

@@ -1,0 +1,44 @@
+package replication
+
+import (
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/node/internal/members/poplist"
+	"github.com/edgeproxy/edgeproxy/node/internal/members/pops"
+)
+
+// silenceLimit is the time without data after which a record stream is checked. A peer reports its
+// load at least once a second.
+const silenceLimit = 2 * time.Second
+
+// Paths returns the path to each POP with which this one has a record stream. It leaves out POPs
+// that are silent, because a stream stays until another one replaces it.
+func (r *Replication) Paths() map[string]poplist.Path {
+	paths, list := map[string]poplist.Path{}, r.POPs()
+	for _, p := range r.streams.Peers() {
+		if heard, ok := r.LastHeard(p.Node); p.Connected && list.IsAlive(p.Node) && (!ok || time.Since(heard) <= pops.SilentAfter) {
+			paths[p.Node] = poplist.Path{Via: p.Via, RTT: new(milliseconds(p.RTT)), Since: p.Since}
+		}
+	}
+	return paths
+}
+
+// Pings returns the round trip to each POP with which this one keeps a record stream, or 0 if it is not known.
+func (r *Replication) Pings() map[string]time.Duration {
+	pings := map[string]time.Duration{}
+	for _, p := range r.streams.Peers() {
+		pings[p.Node] = p.RTT
+	}
+	return pings
+}
+
+// onPathChanged gives the backends behind a POP a new chance, and moves new clients to the new path.
+func (r *Replication) onPathChanged(peer string) {
+	snap := r.db.Router.Snapshot()
+	for i := range snap.Backends {
+		if b := &snap.Backends[i]; b.Through == peer {
+			r.db.Router.Readmit(b.ID)
+		}
+	}
+	r.cfg.POP.RenewLinks(peer)
+}

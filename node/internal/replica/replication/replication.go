@@ -1,0 +1,300 @@
+// Package replication connects a POP to the mesh. It exchanges with the other POPs the rows of the database,
+// the cluster keys, and the reports of load.
+//
+//	r, err := replication.Open(ctx, cfg, db, nil, log) // makes the database a replica
+//	ended, err := r.Membership.Join(ctx, gossipAddr)   // finds the other POPs
+//	r.Run(ctx)
+//	err = r.Close()
+//
+// If the database must be opened again, a new Replication replaces the old one and continues its membership.
+//
+// Package crdt/sqlite merges records, and package gossip sends them to the other POPs.
+package replication
+
+import (
+	"context"
+	"crypto/rand"
+	"fmt"
+	"net"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/config"
+	"github.com/edgeproxy/edgeproxy/crdt"
+	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
+	"github.com/edgeproxy/edgeproxy/geo"
+	"github.com/edgeproxy/edgeproxy/gossip"
+	"github.com/edgeproxy/edgeproxy/gossip/identity"
+	"github.com/edgeproxy/edgeproxy/gossip/membership"
+	"github.com/edgeproxy/edgeproxy/internal/system/atomicfile"
+	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/node/internal/backends/health"
+	"github.com/edgeproxy/edgeproxy/node/internal/members/peers"
+	"github.com/edgeproxy/edgeproxy/node/internal/members/poplist"
+	"github.com/edgeproxy/edgeproxy/node/internal/rows/snapshot"
+	"github.com/edgeproxy/edgeproxy/node/internal/traffic/listeners"
+	"github.com/edgeproxy/edgeproxy/node/internal/traffic/wgoverlay"
+	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/rs/zerolog"
+)
+
+// gatherTime is the longest time for which changes from other POPs wait for further ones in a burst.
+const gatherTime = 150 * time.Millisecond
+
+// Config configures a Replication.
+type Config struct {
+	Settings    *config.Config
+	Life        sqlite.Life // as it was saved last; has the POP's name
+	Incarnation uint64      // of this process; later processes have greater numbers
+	Started     time.Time   // when this process started
+	Version     string      // of the program
+
+	SyncAddr      string   // listen address for record streams
+	ClientAddr    string   // listen address for clients
+	InternalAddrs []string // listen addresses of the API and the DNS server
+
+	Now func() time.Time         // this machine's clock, used for records
+	Via func(addr string) string // returns the address to dial for another POP's address; nil: that address itself
+
+	Health  *health.Monitor
+	Overlay *wgoverlay.Overlay
+	POP     POP
+}
+
+// Database is the open routing database with what is read from it.
+type Database struct {
+	Store     *sqlite.Store
+	Loader    *snapshot.Loader
+	Router    *route.Router // has the last snapshot
+	KnownKeys *peers.Keys   // of the other POPs
+	Repaired  []string      // damage that was repaired when the database was opened
+}
+
+// POP has the other functions of this POP that a Replication needs.
+type POP interface {
+	// SaveLife writes the identity of the database to a file beside it.
+	SaveLife(next sqlite.Life) error
+	// SetPOPs is called with the POPs of the mesh when they may have changed.
+	SetPOPs(list *poplist.List)
+	// RegionPositions returns the positions of regions that the configuration sets.
+	RegionPositions() map[geo.Region]geo.Vector
+	// Receive handles a message of another POP. It must not block.
+	Receive(peer string, message gossip.DirectMessage) error
+	// ServeTunnel connects another POP to a backend of this one, and returns when the connection has ended.
+	ServeTunnel(peer string, conn net.Conn)
+	// RenewLinks makes new clients use new connections to another POP. It must not block.
+	RenewLinks(peer string)
+	// Faults returns the addresses at which this POP cannot serve a service.
+	Faults() []mesh.Fault
+	// ReplaceCertificates makes the mesh order all its certificates again, with new private keys.
+	ReplaceCertificates(ctx context.Context) error
+}
+
+// Replication exchanges the records of a database with the other POPs. It is safe for concurrent use.
+type Replication struct {
+	Membership *Membership
+
+	cfg         Config
+	db          Database
+	log         zerolog.Logger
+	records     *records
+	load        *Load
+	forgetter   *forgetter
+	knownPeers  *peers.Known
+	clusterKeys *clusterKeys
+	expulsion   *expulsion
+	key         *identity.Node // of this POP
+	streams     *gossip.Replicator
+	listener    *net.TCPListener // for record streams
+	counts      counts
+	roundTrips  poplist.RoundTrips // only onMembers uses it
+
+	timeKnown       atomic.Bool   // mesh time has been known at least once
+	startedEmpty    bool          // there were no rows at the start
+	initialSyncDone chan struct{} // closed when everything that one peer knew is in the routing snapshot
+}
+
+// Open makes the database a replica and opens the listener for record streams. It starts nothing. If before
+// is not nil, the result replaces it and continues its membership. If the result is not nil it must be
+// closed, even if there is an error.
+func Open(ctx context.Context, cfg Config, db Database, before *Replication, base zerolog.Logger) (*Replication, error) {
+	log, settings := base.With().Str("component", "mesh").Logger(), cfg.Settings
+	r := &Replication{
+		cfg: cfg, db: db, log: log, records: newRecords(db.Store, log), load: NewLoad(cfg.Life.Node, cfg.Incarnation, db.Router, cfg.Health),
+		initialSyncDone: make(chan struct{}),
+	}
+	for _, damage := range db.Repaired {
+		r.records.AddRepair(damage)
+	}
+	addr, loadSeq := cfg.SyncAddr, uint64(0)
+	if before != nil {
+		addr, loadSeq = before.SyncAddr(), before.streams.LoadSeq()
+	}
+	var random [4]byte
+	rand.Read(random[:])
+	nonce := fmt.Sprintf("%016x%x", cfg.Incarnation+uint64(time.Since(cfg.Started)), random) // a later process or data layer has the greater nonce
+
+	key, made, err := identity.LoadNode(settings.DBPath + ".key")
+	if err != nil {
+		return nil, err
+	}
+	if made {
+		log.Info().Str("file", settings.DBPath+".key").Msg("created this POP's identity key")
+	}
+	r.key = key
+	if r.clusterKeys, err = openClusterKeys(settings, cfg.Life.Node, key, r, log); err != nil {
+		return nil, err
+	}
+	if r.expulsion, err = openExpulsion(r); err != nil {
+		return nil, err
+	}
+	if r.knownPeers, err = peers.Open(settings.DBPath+".peers", atomicfile.WriteJSON); err != nil {
+		log.Warn().Err(err).Msg("starting without the list of known POPs")
+	}
+	if err := r.startReplica(ctx); err != nil {
+		return nil, err
+	}
+	if r.listener, err = listeners.Listen(ctx, settings, "sync_addr", bindAddr(settings, addr, "sync_addr"), settings.Explicit("sync_addr"), log); err != nil {
+		return nil, err
+	}
+	r.Membership = newMembership(cfg, nonce, r.clusterKeys, r.listener, log, base)
+	r.Membership.screen = r.screenMembers
+	if before != nil {
+		r.Membership.continueFrom(before.Membership)
+	}
+	r.streams, err = gossip.New(gossip.Config{
+		Node: cfg.Life.Node, Nonce: nonce, Credentials: r.clusterKeys.Credentials, Store: db.Store, Via: cfg.Via,
+		Tables:  db.Store.Tables,
+		Keyring: r.clusterKeys.Encode, MergeKeyring: r.clusterKeys.Merge,
+		Admit: r.admit, Called: r.expulsion.Handle, Revoked: r.clusterKeys.Revoked, Applied: r.onApplied, Conflict: r.Membership.onNameConflict,
+		Tunnel:    func(peer string, conn net.Conn) { go cfg.POP.ServeTunnel(peer, conn) },
+		WholeLoad: r.load.Full, TookLoad: r.load.Receive, TookNote: r.receive, Now: cfg.Now, LoadSeq: loadSeq,
+		FanoutLimit: settings.FanoutLimit, Life: cfg.Incarnation, Dial: cfg.Overlay.DialPeer,
+		Gather: gatherTime, Silence: silenceLimit, PathChanged: r.onPathChanged, NATChanged: r.onNATChanged,
+	}, log)
+	r.forgetter = &forgetter{Self: cfg.Life.Node, Store: db.Store, Router: db.Router, Peers: r.knownPeers, Keys: db.KnownKeys, Streams: r.streams, Log: log}
+	return r, err
+}
+
+// bindAddr returns the address to listen on. Without a cluster key a default address is
+// limited to loopback.
+func bindAddr(settings *config.Config, addr, key string) string {
+	if _, port, err := net.SplitHostPort(addr); err == nil && settings.Loopback() && !settings.Explicit(key) {
+		return net.JoinHostPort("127.0.0.1", port)
+	}
+	return addr
+}
+
+// startReplica makes the database a replica under this POP's name.
+func (r *Replication) startReplica(ctx context.Context) error {
+	started, err := r.db.Store.Replicate(ctx, sqlite.Replication{Life: r.cfg.Life, Save: r.cfg.POP.SaveLife, Now: r.now, History: true, Span: r.clockSpan, Heard: r.clockKnown, Untimed: r.timeUnknown})
+	if err != nil {
+		return err
+	}
+	r.records.LogStart(started)
+	err = r.db.Loader.Refresh(ctx) // includes restored rows and the keys of the other POPs
+	r.startedEmpty = len(r.db.Router.Snapshot().Backends) == 0
+	return err
+}
+
+// Run takes part in the mesh until ctx ends. Call Membership.Join first. If one of its loops fails, the
+// others and the proxy continue with what they have.
+func (r *Replication) Run(ctx context.Context) {
+	r.streams.SetPeers(r.knownPeers.List())
+	var g sync.WaitGroup
+	for _, loop := range []func(context.Context) error{
+		r.streams.Run, func(ctx context.Context) error { return r.streams.Serve(ctx, r.listener) },
+	} {
+		g.Go(func() {
+			if err := loop(ctx); err != nil {
+				r.log.Error().Err(err).Msg("replication stopped, serving with the last known rows")
+			}
+		})
+	}
+	g.Go(func() { r.Membership.watch(ctx, r.onMembers) })
+	g.Go(func() { r.awaitInitialSync(ctx) })
+	g.Go(func() { r.keepJoined(ctx) })
+	g.Go(func() { r.runMaintenance(ctx) })
+	g.Go(func() { r.load.run(ctx, r) })
+	g.Go(func() { r.db.KnownKeys.Run(ctx) })
+	g.Go(func() { r.cfg.Overlay.WriteRow(ctx, r.write) })
+	g.Go(func() { faultsRow{r.cfg.Life.Node, r.db}.run(ctx, r) })
+	g.Wait()
+}
+
+// awaitInitialSync waits until everything that the first peer knew is in the routing
+// snapshot. The POP is not ready before, because stored rows alone serve no clients.
+func (r *Replication) awaitInitialSync(ctx context.Context) {
+	select {
+	case <-r.streams.Synced():
+	case <-ctx.Done():
+		return
+	}
+	for r.db.Loader.Refresh(ctx) != nil {
+		select {
+		case <-time.After(snapshot.RetryInterval):
+		case <-ctx.Done():
+			return
+		}
+	}
+	close(r.initialSyncDone)
+}
+
+// onMembers passes changes of the membership to everything that depends on it.
+func (r *Replication) onMembers(members []membership.Member) {
+	r.confirmKeyByTags(members)
+	list := r.buildPOPs(r.screenMembers(members))
+	r.forgetter.ForgetDead(r.Membership.pool, members, time.Now())
+	alive, left := streamPeers(list)
+	r.describePeers(members, alive)
+	if err := r.knownPeers.Update(alive, left, time.Now()); err != nil {
+		r.log.Error().Err(err).Msg("cannot save the list of known POPs")
+	}
+	dialed := r.knownPeers.List()
+	if r.clusterKeys.StoredID() != "" { // the hello of a member can confirm the configured key
+		dialed = append(dialed, livePeers(members)...)
+	}
+	r.streams.SetPeers(addStatus(dialed, list))
+	r.Membership.relay.update(list, r.streams)
+	r.db.Loader.SetReportedPositions(list.RegionPositions())
+	r.db.Router.SetRoundTrips(r.roundTrips.Update(list, r.Pings(), time.Now()))
+	r.cfg.POP.SetPOPs(list)
+	r.expulsion.ForgetFailed(members) // last, because it can take seconds
+}
+
+// TakeLocalChanges implements snapshot.Replication.
+func (r *Replication) TakeLocalChanges(ctx context.Context) (bool, error) {
+	return r.records.TakeLocalChanges(ctx, r.streams)
+}
+
+// onApplied is called for every delta from a peer. The store has logged refused records
+// already, but not all of them if there are many, because a peer could send nothing else.
+func (r *Replication) onApplied(_ string, a crdt.Applied) {
+	r.counts.add(a, r.now())
+	if len(a.Changed) > 0 {
+		r.db.Loader.Written()
+	}
+}
+
+// write runs fn in a transaction, and makes the loader read the result soon.
+func (r *Replication) write(ctx context.Context, fn func(tx *sqlite.Tx) error) error {
+	err := r.db.Store.Write(ctx, fn)
+	if err == nil {
+		r.db.Loader.Written()
+	}
+	return err
+}
+
+// StopAccepting closes the listener for record streams, so that the replication that replaces this one can
+// use its address.
+func (r *Replication) StopAccepting() { _ = r.listener.Close() }
+
+// Close closes the replica in the database in an orderly way.
+func (r *Replication) Close() error {
+	r.StopAccepting() // done already after an orderly shutdown
+	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+	defer cancel()
+	_ = r.db.Store.WriteTelemetry(ctx, sqlite.Telemetry{}, time.Now()) // the next start removes the rest
+	return r.db.Store.End(ctx)
+}

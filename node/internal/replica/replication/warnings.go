@@ -1,0 +1,58 @@
+package replication
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/config"
+	"github.com/edgeproxy/edgeproxy/node/internal/members/poplist"
+)
+
+// lostLogTime is the time after the start for which a lost write-ahead log is a warning.
+const lostLogTime = time.Hour
+
+// joiningTime is the time by which the rows of a new POP can arrive before the membership knows it, as behind NAT.
+const joiningTime = time.Minute
+
+// sharedSettings returns the values of those poptags.SharedSettings that have an effect on this POP.
+func sharedSettings(c *config.Config) map[string]string {
+	values := map[string]string{"strict_limits": fmt.Sprint(c.StrictLimits), "fanout_limit": fmt.Sprint(c.FanoutLimit)}
+	if c.DNSListen() != "" {
+		values["dns_domain"] = c.DNSDomain
+	}
+	if len(c.PublicZones) > 0 {
+		values["public_zone"] = fmt.Sprint(slices.Sorted(slices.Values(c.PublicZones)))
+	}
+	if c.WG != config.Off {
+		values["wg_topology"], values["wg_hubs"] = c.WGTopology, fmt.Sprint(slices.Sorted(slices.Values(c.WGHubs)))
+		values["wg_networks"] = fmt.Sprint(slices.SortedFunc(slices.Values(c.WGNetworks), netip.Prefix.Compare))
+	}
+	return values
+}
+
+// Condition is the state of the replication that can cause warnings. The zero value causes none.
+type Condition struct {
+	UnknownKey  string   // why the configured cluster key is not used
+	Unsent      string   // why changes are not sent
+	LostLog     string   // what has happened to the write-ahead log before the start
+	Expelling   []string // the POPs whose expulsion is incomplete
+	Joining     []string // the POPs whose keys are so new that the membership may not know them yet
+	HubProblems []string
+	Offset      time.Duration // of mesh time from this machine's clock
+	Paths       map[string]poplist.Path
+}
+
+// Condition returns the current condition.
+func (r *Replication) Condition() Condition {
+	c := Condition{Unsent: r.records.Unsent(), Expelling: r.expulsion.incomplete(), HubProblems: r.cfg.Overlay.HubProblems(), Offset: r.streams.Offset(), Paths: r.Paths()}
+	c.Joining = r.db.KnownKeys.AddedAfter(time.Now().Add(-joiningTime))
+	if r.clusterKeys.StoredID() != "" {
+		c.UnknownKey = r.clusterKeys.unconfirmedText()
+	}
+	if time.Since(r.cfg.Started) < lostLogTime {
+		c.LostLog = r.db.Store.LostLog()
+	}
+	return c
+}

@@ -1,0 +1,151 @@
+// Package connections lists and ends the connections of clients, at this POP and at all other POPs. It also
+// asks them for their traffic and for the HTTP requests that they remember.
+//
+//	c := connections.New("us-1", server, router, health, purges, drainingProcesses, peers, describe, log)
+//	list, err := c.List(ctx, api.ConnectionQuery{AllPOPs: true})
+//	ended, err := c.End(ctx, api.ConnectionQuery{Client: "203.0.113.7"})
+//	if connections.IsMessage(key) { // of a message from another POP
+//		err = c.Receive(peer, key, body)
+//	}
+//
+//	go c.Record(ctx)
+//	hour := c.LastHour() // their number in the last hour
+//
+// A POP that does not answer within two seconds is named in the result.
+package connections
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/netip"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/node/internal/members/poplist"
+	"github.com/edgeproxy/edgeproxy/node/internal/process/draining"
+	"github.com/edgeproxy/edgeproxy/proxy"
+	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/rs/zerolog"
+)
+
+const (
+	defaultConnections = 1000 // in a list
+	maxConnections     = 1000 // in the answer of one POP to another
+)
+
+// Peers are the other POPs.
+type Peers interface {
+	poplist.Source
+	// Send sends a message to the Connections of a POP. It can be lost.
+	Send(peer, key string, body []byte)
+}
+
+// Connections lists and ends the connections of clients. It is safe for concurrent use.
+type Connections struct {
+	self     string
+	server   *proxy.Server
+	router   *route.Router
+	health   Health
+	purges   Purges
+	draining *draining.Processes
+	peers    Peers
+	describe func() api.POPTraffic // this POP
+	log      zerolog.Logger
+	lastHour lastHour
+
+	mu      sync.Mutex
+	waiting map[string]chan answer // by the id of the request
+}
+
+// New returns the connections of the POP self and of its peers.
+func New(self string, server *proxy.Server, router *route.Router, health Health, purges Purges, processes *draining.Processes,
+	peers Peers, describe func() api.POPTraffic, log zerolog.Logger) *Connections {
+	return &Connections{self: self, server: server, router: router, health: health, purges: purges, draining: processes,
+		peers: peers, describe: describe, log: log, waiting: map[string]chan answer{}}
+}
+
+// List returns the connections that a query selects, the latest first.
+func (c *Connections) List(ctx context.Context, q api.ConnectionQuery) (api.Connections, error) {
+	if q.ByPOP {
+		return c.backendAtPOPs(ctx, q), nil
+	}
+	list, err := c.listOwn(ctx, q)
+	if err != nil || !q.AllPOPs {
+		return list.limited(cmp.Or(q.Limit, defaultConnections)), err
+	}
+	answers, silent := c.ask(ctx, request{Query: q})
+	for _, a := range answers {
+		list.add(a.Connections)
+	}
+	list.Silent = silent
+	return list.limited(cmp.Or(q.Limit, defaultConnections)), nil
+}
+
+// End ends the connections that a query selects.
+func (c *Connections) End(ctx context.Context, q api.ConnectionQuery) (api.Ended, error) {
+	ended, err := c.endOwn(ctx, q)
+	if err != nil || !q.AllPOPs {
+		return ended, err
+	}
+	answers, silent := c.ask(ctx, request{Query: q, End: true})
+	for _, a := range answers {
+		ended.Ended, ended.Draining = ended.Ended+a.Ended, ended.Draining+a.Connections.Draining
+	}
+	ended.Silent = silent
+	return ended, nil
+}
+
+// listOwn returns the open connections of this POP.
+func (c *Connections) listOwn(ctx context.Context, q api.ConnectionQuery) (list connectionList, err error) {
+	matches, err := filter(q)
+	if err != nil {
+		return list, err
+	}
+	all, err := c.server.Connections(ctx, matches)
+	if err != nil {
+		return list, err
+	}
+	list.Total, list.Draining = len(all), c.draining.Active()
+	if q.ByClient {
+		list.Clients = countClients(all)
+		return list, nil
+	}
+	slices.SortFunc(all, func(a, b proxy.Connection) int { return b.Started.Compare(a.Started) })
+	for _, x := range all[:min(len(all), max(q.Limit, defaultConnections))] {
+		list.Connections.Connections = append(list.Connections.Connections, api.Connection{
+			Client: x.Client.String(), Country: x.Country, App: x.App, Backend: x.Backend, POP: c.self, Reason: x.Reason,
+			Started: x.Started.UTC().Round(time.Millisecond), In: x.In, Out: x.Out,
+		})
+	}
+	return list, nil
+}
+
+// endOwn ends connections of this POP.
+func (c *Connections) endOwn(ctx context.Context, q api.ConnectionQuery) (api.Ended, error) {
+	matches, err := filter(q)
+	if err != nil {
+		return api.Ended{}, err
+	}
+	all, err := c.server.End(ctx, proxy.ByOperator, matches)
+	return api.Ended{Ended: len(all), Draining: c.draining.Active()}, err
+}
+
+// filter returns a function that reports whether the query selects a connection.
+func filter(q api.ConnectionQuery) (func(*proxy.Connection) bool, error) {
+	var network netip.Prefix
+	if q.Client != "" {
+		clients, err := mesh.ParseClients(q.Client)
+		if err != nil || !clients.Network.IsValid() {
+			return nil, &mesh.FieldError{Field: "client", Message: fmt.Sprintf("%.80q is not an IP address or a network such as 203.0.113.0/24", q.Client)}
+		}
+		network = clients.Network
+	}
+	return func(c *proxy.Connection) bool {
+		return (q.App == "" || q.App == c.App) && (q.Backend == "" || q.Backend == c.Backend) &&
+			(!network.IsValid() || network.Contains(c.Client.Addr().WithZone("")))
+	}, nil
+}

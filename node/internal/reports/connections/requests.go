@@ -1,0 +1,101 @@
+package connections
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/url"
+	"slices"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/gossip"
+	"github.com/edgeproxy/edgeproxy/internal/requests"
+	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/node/internal/members/poplist"
+)
+
+// maxRequestsAnswer leaves room for the rest of a message.
+const maxRequestsAnswer = gossip.MaxNoteBody - 1<<10
+
+// Requests implements api.RequestSource.
+func (c *Connections) Requests(ctx context.Context, q *requests.Query) (api.Requests, error) {
+	peers, outdated := c.peersFor(q)
+	withSelf := q.POP == "" || q.POP == c.self
+	if !withSelf && len(peers)+len(outdated) == 0 {
+		return api.Requests{}, &mesh.FieldError{Field: "pop", Message: fmt.Sprintf(`the mesh has no POP %+.80q: "edgeproxy pop list" has the names`, q.POP)}
+	}
+	answers, silent := c.askPeers(ctx, peers, request{Requests: new(q.Values.Encode()), Query: api.ConnectionQuery{Backend: "\x00"}}) // as in Traffic
+	var parts []requests.Result
+	if withSelf {
+		if parts = c.ownPart(ctx, q); parts == nil {
+			silent = append(silent, c.self)
+		}
+	}
+	for _, a := range answers {
+		if a.Requests == nil { // it was rolled back a moment ago
+			outdated = append(outdated, a.peer)
+		} else {
+			parts = append(parts, *a.Requests)
+		}
+	}
+	found := requests.Merge(q, parts)
+	found.Silent, found.Outdated = slices.Sorted(slices.Values(silent)), slices.Sorted(slices.Values(outdated))
+	return found, nil
+}
+
+// ownPart returns this POP's part of the result, or nil if that takes longer than other POPs may, as with a disk that hangs.
+func (c *Connections) ownPart(ctx context.Context, q *requests.Query) []requests.Result {
+	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
+	defer cancel()
+	found := make(chan requests.Result, 1)
+	go func() {
+		if own, err := c.server.RequestLog().Search(ctx, c.self, q); err == nil {
+			found <- own
+		}
+	}()
+	select {
+	case own := <-found:
+		return []requests.Result{own}
+	case <-ctx.Done():
+		return nil
+	}
+}
+
+// peersFor returns the other POPs that a query is for, and apart from them those that remember no requests.
+func (c *Connections) peersFor(q *requests.Query) (peers []poplist.POP, outdated []string) {
+	list := c.peers.POPs()
+	all := slices.Clone(list.Peers)
+	for _, name := range list.Missing {
+		all = append(all, poplist.POP{Name: name})
+	}
+	for _, p := range all {
+		switch {
+		case q.POP != "" && q.POP != p.Name:
+		case p.Alive && !p.Can(poplist.Requests):
+			outdated = append(outdated, p.Name)
+		default:
+			peers = append(peers, p)
+		}
+	}
+	return peers, outdated
+}
+
+// requestsHere returns this POP's part of the result for another POP, cut to the size of a message.
+func (c *Connections) requestsHere(ctx context.Context, parameters string) (*requests.Result, error) {
+	values, err := url.ParseQuery(parameters)
+	if err != nil {
+		return nil, err
+	}
+	q, err := requests.ParseQuery(values, time.Now())
+	if err != nil {
+		return nil, err
+	}
+	part, err := c.server.RequestLog().Search(ctx, c.self, q)
+	for ; err == nil; part.Halve() {
+		if body, err := json.Marshal(part); err != nil || len(body) <= maxRequestsAnswer {
+			return &part, err
+		}
+	}
+	return nil, err
+}

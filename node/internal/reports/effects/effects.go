@@ -1,0 +1,218 @@
+// Package effects says what a change of rows does to clients. Commands, apply, undo and their dry runs all use it.
+//
+//	r := effects.Compare(effects.Change{Before: before, After: after}, pop)
+//	r.Warnings // clients no longer reach app web at www.example.com:443
+//	r.Notes    // app web is now open at shop.example.org:443
+//
+// It follows a client: from DNS to a listener (listeners.go), past the client rules (rules.go), and along its path
+// (paths.go) to a server (servers.go). It also finds names that lead nowhere (mistakes.go). It reports only what is
+// new, so a change that changes nothing has no warning.
+//
+// It cannot know whether a new address answers. Package warnings reports that later, in status.
+package effects
+
+import (
+	"fmt"
+	"maps"
+	"reflect"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/node/internal/reports/warnings"
+	"github.com/edgeproxy/edgeproxy/node/internal/traffic/clientrules"
+)
+
+const (
+	maxLines = 50 // warnings of a change, and notes
+	maxNames = 10 // in a line
+)
+
+// POP is what a POP knows beside the rows.
+type POP struct {
+	Listener warnings.DefaultListener
+	Names    []string                 // of all POPs of the mesh; nil if they are not known
+	IsDown   func(*mesh.Backend) bool // reports whether a backend is known not to work
+	Now      time.Time
+}
+
+// Change is the mesh before and after a change.
+type Change struct {
+	Before, After *mesh.Snapshot
+	Backends      []string // the ids that it writes; other registered backends count as unchanged, whatever their agents did meanwhile
+	NamesPlaces   bool     // the caller says where clients reach a new app, so that needs no note
+}
+
+// isAgents reports whether a backend counts as unchanged.
+func (c Change) isAgents(b *mesh.Backend) bool {
+	return b.Registration != nil && !slices.Contains(c.Backends, b.ID)
+}
+
+// Report has a sentence for each effect.
+type Report struct {
+	Warnings []string // clients lose something, something that was closed is open, or a name leads nowhere
+	Notes    []string // what else clients notice, such as a new host name or a new password
+}
+
+// Compare returns the effects of a change.
+func Compare(change Change, pop POP) Report {
+	c := newComparison(change, pop)
+	apps := slices.Sorted(maps.Keys(c.changed))
+	rulesChanged := !slices.Equal(c.before.ClientRules, c.after.ClientRules)
+	for _, app := range apps {
+		if rulesChanged || slices.ContainsFunc(append(c.after.appsBehind(app), app), func(app string) bool { return c.changed[app] }) {
+			c.compareListeners(app)
+			c.compareTLS(app)
+			c.comparePaths(app)
+		}
+	}
+	if rulesChanged {
+		c.compareRules()
+	}
+	c.compareServers()
+	c.compareRecords()
+	c.findMistakes(slices.DeleteFunc(apps, func(app string) bool { return !c.changed[app] }))
+	return Report{shortened(c.warnings, "warnings"), shortened(c.notes, "notes")}
+}
+
+// Backends returns the number of backends that some apps have on one side of a change, and how many of them are usable.
+func Backends(side *mesh.Snapshot, change Change, pop POP) func(apps ...string) (all, usable int) {
+	return newState(side, change, pop).count
+}
+
+// comparison collects the effects of one change.
+type comparison struct {
+	Change
+	before, after   *state
+	changed         map[string]bool // has a key for each app; true if the change touches it
+	warnings, notes []string
+	guesses         int               // searches for a similar name
+	missing         map[string]string // the apps without backends that a warning names, with the result of reportMissing
+
+	// These are built when they are first needed.
+	taken  map[place]bool             // true for the places of the changed services afterwards
+	limits map[string][]*mesh.Backend // by app: the backends that its service gives limits
+}
+
+func newComparison(change Change, pop POP) *comparison {
+	c := &comparison{Change: change, changed: map[string]bool{}, missing: map[string]string{}}
+	c.before, c.after = newState(change.Before, change, pop), newState(change.After, change, pop)
+	for _, s := range []*state{c.before, c.after} {
+		for app := range s.apps {
+			c.changed[app] = c.before.apps[app] != c.after.apps[app] || c.before.Closed[app] != c.after.Closed[app] ||
+				!reflect.DeepEqual(c.Before.Service(app), c.After.Service(app))
+		}
+	}
+	return c
+}
+
+// say adds a warning, or else a note.
+func (c *comparison) say(isWarning bool, format string, args ...any) {
+	if isWarning {
+		c.warnings = append(c.warnings, fmt.Sprintf(format, args...))
+	} else {
+		c.notes = append(c.notes, fmt.Sprintf(format, args...))
+	}
+}
+
+func shortened(lines []string, kind string) []string {
+	if more := len(lines) - maxLines; more > 0 {
+		return append(lines[:maxLines], fmt.Sprintf("and %d more %s", more, kind))
+	}
+	return lines
+}
+
+// join returns the first items, and the number of the others.
+func join[T any](items []T) string {
+	var words []string
+	for _, item := range items[:min(len(items), maxNames)] {
+		words = append(words, fmt.Sprint(item))
+	}
+	if more := len(items) - maxNames; more > 0 {
+		return fmt.Sprintf("%s and %d more", strings.Join(words, ", "), more)
+	}
+	return strings.Join(words, ", ")
+}
+
+// state is the mesh on one side of a change.
+type state struct {
+	*mesh.Snapshot
+	pop       POP
+	apps      map[string]appState // those with a backend or a service
+	atDefault []string            // the apps that the default listener serves, sorted
+	stranded  map[string]string   // by backend: its POP, if the mesh has none of that name
+	denials   clientrules.Denials
+}
+
+type appState struct {
+	backends, usable      int
+	hasService, atDefault bool
+}
+
+func newState(snap *mesh.Snapshot, change Change, pop POP) *state {
+	s := &state{Snapshot: snap, pop: pop, apps: map[string]appState{}, stranded: map[string]string{}}
+	s.denials = clientrules.NewDenials(snap.ClientRules, pop.Now)
+	for b := range snap.All() {
+		if !change.isAgents(b) {
+			s.addBackend(b)
+		}
+	}
+	for b := range change.Before.All() {
+		if change.isAgents(b) {
+			s.addBackend(b)
+		}
+	}
+	for i := range snap.Services {
+		app := s.apps[snap.Services[i].App]
+		app.hasService = true
+		s.apps[snap.Services[i].App] = app
+	}
+	for name, app := range s.apps {
+		all, _ := s.count(append(snap.Service(name).ServingApps(), name)...)
+		if (all > 0 || name != "" && pop.Listener.App == name) && pop.Listener.Serves(snap, name) {
+			app.atDefault = true
+			s.apps[name], s.atDefault = app, append(s.atDefault, name)
+		}
+	}
+	slices.Sort(s.atDefault)
+	return s
+}
+
+func (s *state) addBackend(b *mesh.Backend) {
+	if b.Deleted {
+		return
+	}
+	app := s.apps[b.App]
+	if app.backends++; b.At != "" && s.pop.Names != nil && !slices.Contains(s.pop.Names, b.At) {
+		s.stranded[b.ID] = b.At
+	} else if b.Routable() && !s.pop.IsDown(b) {
+		app.usable++
+	}
+	s.apps[b.App] = app
+}
+
+func (s *state) count(apps ...string) (all, usable int) {
+	for _, app := range apps {
+		all, usable = all+s.apps[app].backends, usable+s.apps[app].usable
+	}
+	return all, usable
+}
+
+// appsBehind returns the apps that can get the clients of an app's service, by --to, --fallback or routes.
+func (s *state) appsBehind(app string) []string {
+	service := s.Service(app)
+	apps := service.ServingApps()
+	for _, target := range service.Routes.Targets() {
+		apps = append(append(apps, target), s.Service(target).ServingApps()...)
+	}
+	return slices.Compact(slices.Sorted(slices.Values(apps)))
+}
+
+// subject names an app in a sentence.
+func subject(app string) string {
+	if app == "" {
+		return "the app without a name"
+	}
+	return "app " + app
+}

@@ -1,0 +1,206 @@
+package effects
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/edgeproxy/edgeproxy/internal/routes"
+	"github.com/edgeproxy/edgeproxy/internal/text/shellword"
+	"github.com/edgeproxy/edgeproxy/internal/text/spelling"
+	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/node/internal/reports/warnings"
+	"github.com/edgeproxy/edgeproxy/node/internal/traffic/clientrules"
+	"github.com/edgeproxy/edgeproxy/node/internal/traffic/listeners"
+)
+
+// maxGuesses limits the searches for a similar name in one change. Each compares the name with all apps.
+const maxGuesses = 20
+
+// mistake is a setting that cannot work as it is.
+type mistake struct {
+	text       string
+	missingApp string // the app that it names in vain, or ""
+}
+
+// findMistakes warns of the mistakes that are new. apps are those that the change touches.
+func (c *comparison) findMistakes(apps []string) {
+	known := map[mistake]bool{}
+	for _, m := range c.before.mistakes(c.changed) {
+		known[m] = true
+	}
+	for _, m := range c.after.mistakes(c.changed) {
+		if _, reported := c.missing[m.missingApp]; !known[m] && !reported {
+			known[m] = true
+			c.say(true, "%s%s", m.text, spelling.Question(c.similarApp(m.missingApp)))
+		}
+	}
+	for _, f := range listeners.NewFaults(c.Before.Services, c.After.Services, nil) { // only an undo gets this far
+		c.say(true, "app %s is not served at %s: %s", f.App, f.Listen, f.Error)
+	}
+	c.findStranded()
+	c.findMixed(apps)
+	for _, app := range apps {
+		c.checkNewName(app)
+		c.compareLimits(app)
+	}
+}
+
+// mistakes returns those of the changed apps, and of all rules and DNS names.
+func (s *state) mistakes(changed map[string]bool) (all []mistake) {
+	add := func(missingApp, format string, args ...any) {
+		all = append(all, mistake{fmt.Sprintf(format, args...), missingApp})
+	}
+	for i := range s.Services {
+		v := &s.Services[i]
+		if !slices.ContainsFunc(append(v.ServingApps(), v.App), func(app string) bool { return changed[app] }) {
+			continue
+		}
+		for _, m := range warnings.PolicyMistakes(s.Snapshot, v.App) {
+			add(m.MissingApp, "%s", m.Text)
+		}
+		table := routes.NewTable(v.Routes)
+		for _, r := range v.Routes {
+			if d := table.Match(r.Host, r.Path); r.Value("allow") != "" && d.AllowsNoClient() {
+				add("", "%s: route %s admits no client, because a client must also pass each --allow of a shorter path; widen that one", v.App, r.Place)
+			}
+			if !hasHost(v, r.Place) {
+				add("", "%s: route %s has no effect, because the service lacks that host; add it with --add-host", v.App, r.Place)
+			}
+		}
+	}
+	for _, w := range slices.Concat(warnings.Bypasses(s.Snapshot), warnings.Openings(s.Snapshot, s.pop.Now)) {
+		add("", "%s", w.Text)
+	}
+	for _, l := range clientrules.Lockouts(s.Snapshot, s.pop.Now) {
+		add("", "the rule that %s also refuses the programs of each machine at %s, the listener of app %s; to let them in: edgeproxy client allow %s --app %s",
+			ruleOf(*l.Rule), l.Listen, l.App, l.Client, shellword.Quote(l.App))
+	}
+	for _, r := range s.ClientRules {
+		s.checkRule(r, add)
+	}
+	for _, r := range warnings.DanglingAliases(s.Snapshot) {
+		add(r.Value, "the DNS name %s points to the app %s, which does not exist", r.Name, r.Value)
+	}
+	return all
+}
+
+// checkRule adds a mistake if a client rule guards nothing.
+func (s *state) checkRule(r mesh.ClientRule, add func(missingApp, format string, args ...any)) {
+	for _, text := range clientrules.CountryWarnings(r.Clients.Country) {
+		add("", "%s", text)
+	}
+	_, exists := s.apps[r.App]
+	isTarget := func(site string) bool { return slices.Contains(s.Service(site).Routes.Targets(), r.App) }
+	switch {
+	case r.App == "" || r.App == s.pop.Listener.App || s.Closed[r.App] != "" || !r.Until.IsZero() && r.Until.Before(s.pop.Now):
+	case !exists && strings.Contains(r.App, ","):
+		add("", "the rule that %s has no effect: there is no app %q; write one rule for each app", ruleOf(r), r.App)
+	case !exists:
+		add(r.App, "the rule that %s has no effect: there is no such app", ruleOf(r))
+	case len(s.Service(r.App).Listen) == 0 && !slices.ContainsFunc(s.Sites[r.App], isTarget):
+		add("", "the rule that %s has no effect: the app has no listener of its own; give it one with --listen, or name the service that its clients use", ruleOf(r))
+	}
+}
+
+// findStranded warns of backends that are newly behind a POP that does not exist.
+func (c *comparison) findStranded() {
+	byPOP := map[string][]string{}
+	for id, pop := range c.after.stranded {
+		if c.before.stranded[id] != pop {
+			byPOP[pop] = append(byPOP[pop], id)
+		}
+	}
+	for _, pop := range slices.Sorted(maps.Keys(byPOP)) {
+		slices.Sort(byPOP[pop])
+		hint := spelling.Question(spelling.Nearest(pop, slices.Values(c.after.pop.Names)))
+		if hint == "" {
+			hint = "; its POPs are " + join(c.after.pop.Names)
+		}
+		c.say(true, "the mesh has no POP %s, so no client reaches the backend %s%s", pop, join(byPOP[pop]), hint)
+	}
+}
+
+// findMixed warns if an app joins others at the default listener.
+func (c *comparison) findMixed(apps []string) {
+	mixed := c.after.atDefault
+	i := slices.IndexFunc(apps, func(app string) bool {
+		// A backend without an app beside one app is usually a backend of that app.
+		return c.after.apps[app].atDefault && !c.before.apps[app].atDefault && (len(mixed) > 2 || len(mixed) == 2 && app != "")
+	})
+	if i >= 0 && c.after.pop.Listener.App == "" {
+		c.say(true, "%s", warnings.MixWarning(mixed, apps[i]))
+	}
+}
+
+// checkNewName warns if a new app lacks its service or its backends, and an app of a similar name has them.
+func (c *comparison) checkNewName(app string) {
+	_, existed := c.before.apps[app]
+	now := c.after.apps[app]
+	if _, reported := c.missing[app]; existed || reported || now.backends > 0 && (now.hasService || c.After.NamedBy[app] != "") {
+		return
+	}
+	withoutDigits := func(s string) string { return strings.TrimRight(s, "0123456789-_") }
+	other := c.similarApp(app)
+	switch {
+	case other == "":
+	case strings.EqualFold(strings.ReplaceAll(app, " ", ""), strings.ReplaceAll(other, " ", "")):
+		c.say(true, "the apps %q and %q differ only by case or spaces, and do not share a service or backends: is one name misspelt?", app, other)
+	case withoutDigits(other) != withoutDigits(app) && (now.backends == 0 || c.after.apps[other].hasService):
+		c.say(true, "the app %q is new, and shares no service or backends with %q: is one name misspelt?", app, other)
+	}
+}
+
+// reportMissing is called for a warning that an app has no backends, so that no other one repeats that. It returns
+// the question for a similar name, or "".
+func (c *comparison) reportMissing(app string) string {
+	if _, done := c.missing[app]; !done {
+		c.missing[app] = spelling.Question(c.similarApp(app))
+	}
+	return c.missing[app]
+}
+
+// similarApp returns another app whose name is near this one, or "".
+func (c *comparison) similarApp(app string) string {
+	if app == "" || c.guesses == maxGuesses {
+		return ""
+	}
+	c.guesses++
+	return spelling.Nearest(app, maps.Keys(c.after.apps))
+}
+
+// compareLimits names the backends that a new limit of their service does not reach.
+func (c *comparison) compareLimits(app string) {
+	old, now := c.Before.Service(app), c.After.Service(app)
+	check := func(flag string, from, to int64, of func(*mesh.Backend) int64) {
+		if from == to || to == 0 {
+			return
+		}
+		var ids []string
+		for _, b := range c.limitedBy(app) {
+			if of(b) != to {
+				ids = append(ids, b.ID)
+			}
+		}
+		if ids != nil {
+			c.say(false, "%s %d does not reach %s: a backend keeps its own limit; for each of them run: edgeproxy backend set %s %[1]s ''",
+				flag, to, join(ids), shellword.Quote(ids[0]))
+		}
+	}
+	check("--hard", old.HardLimit, now.HardLimit, func(b *mesh.Backend) int64 { return b.HardLimit })
+	check("--soft", old.SoftLimit, now.SoftLimit, func(b *mesh.Backend) int64 { return b.SoftLimit })
+}
+
+// limitedBy returns the backends for which the service of an app has the default limits.
+func (c *comparison) limitedBy(app string) []*mesh.Backend {
+	if c.limits == nil {
+		c.limits = map[string][]*mesh.Backend{}
+		for b := range c.After.All() {
+			if s, ok := c.After.BackendService(b.App); ok && !b.Deleted {
+				c.limits[s.App] = append(c.limits[s.App], b)
+			}
+		}
+	}
+	return c.limits[app]
+}

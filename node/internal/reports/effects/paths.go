@@ -1,0 +1,210 @@
+package effects
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/edgeproxy/edgeproxy/internal/routes"
+	"github.com/edgeproxy/edgeproxy/internal/text/shellword"
+	"github.com/edgeproxy/edgeproxy/mesh"
+)
+
+// outcome is what happens to the clients of one path. A service without routes has only the path /.
+type outcome struct {
+	guard    routes.Guard
+	limited  bool   // by a rate limit
+	app      string // that they are sent to; "" if a route answers them
+	failure  string // why they are not served; "" if they are
+	remedy   string // for the failure
+	missing  string // the app without backends, if that is the failure
+	fallback string // the app that serves them, if only the fallback can
+	caveat   string // when they are not served, if the rows cannot tell
+}
+
+// comparePaths reports the paths of an app's service whose clients have another outcome.
+func (c *comparison) comparePaths(app string) {
+	places := c.after.places(app)
+	if places == nil {
+		return
+	}
+	old, now := c.Before.Service(app), c.After.Service(app)
+	oldTable, newTable, isNew := routes.NewTable(old.Routes), routes.NewTable(now.Routes), c.before.places(app) == nil
+	for _, sentence := range routes.Replacements(old.Routes, now.Routes) {
+		c.say(false, "%s: %s", app, sentence)
+	}
+	var effects []effect
+	paths := map[effect][]routes.Place{}
+	for _, p := range samplePaths(&old, &now) {
+		path := p.Path
+		if !p.Exact {
+			path = strings.TrimSuffix(path, "/") + "/*" // no route has that path
+		}
+		var from outcome
+		decision, to := oldTable.Match(p.Host, path), c.after.outcome(&now, newTable.Match(p.Host, path))
+		if !isNew {
+			from = c.before.outcome(&old, decision)
+		}
+		if to.missing != "" && to.missing != app && to.failure != from.failure {
+			to.remedy += c.reportMissing(to.missing)
+		}
+		for _, e := range differences(from, to, decision.LosesRoute(now.Routes)) {
+			if paths[e] == nil {
+				effects = append(effects, e)
+			}
+			if !slices.ContainsFunc(paths[e], func(outer routes.Place) bool { return outer.Contains(p) }) {
+				paths[e] = append(paths[e], p)
+			}
+		}
+	}
+	for _, e := range effects {
+		where := join(places)
+		if len(old.Routes)+len(now.Routes) > 0 {
+			where = "the path " + join(paths[e]) + " of " + app
+		}
+		c.say(e.isWarning, "%s%s%s", e.before, where, e.after)
+	}
+}
+
+// samplePaths returns a path for each group of requests that the routes of two versions of a service treat alike,
+// shorter ones first.
+func samplePaths(old, now *mesh.Service) (all []routes.Place) {
+	list, hosts := slices.Concat(old.Routes, now.Routes), []string{}
+	for _, r := range list {
+		if r.Host != "" && hasHost(now, r.Place) {
+			hosts = append(hosts, r.Host)
+		}
+	}
+	if len(now.SNI) == 0 || slices.ContainsFunc(now.SNI, func(name string) bool {
+		return !slices.ContainsFunc(hosts, func(host string) bool { return routes.Place{Host: host}.HasHost(name) })
+	}) {
+		hosts = append(hosts, "") // all names without routes of their own
+	}
+	for _, host := range slices.Compact(slices.Sorted(slices.Values(hosts))) {
+		all = append(all, routes.Place{Host: host, Path: "/"})
+		for _, r := range list {
+			if r.HasHost(host) {
+				all = append(all, routes.Place{Host: host, Path: r.Path, Exact: r.Exact})
+			}
+		}
+	}
+	slices.SortFunc(all, func(a, b routes.Place) int {
+		return cmp.Or(cmp.Compare(a.Host, b.Host), cmp.Compare(a.Path, b.Path), cmp.Compare(len(a.String()), len(b.String())))
+	})
+	return slices.Compact(all)
+}
+
+// hasHost reports whether clients of a service can ask for the host of a route.
+func hasHost(s *mesh.Service, p routes.Place) bool {
+	return len(s.SNI) == 0 || slices.ContainsFunc(s.SNI, func(name string) bool {
+		return name == "*" || p.HasHost(name) || routes.Place{Host: name}.HasHost(p.Host)
+	})
+}
+
+// outcome follows a request through the steps of the proxy.
+func (s *state) outcome(site *mesh.Service, d routes.Decision) outcome {
+	o := outcome{guard: d.Guard(), limited: len(d.Limits) > 0}
+	target, ruleApp := s.Service(cmp.Or(d.To, site.App)), site.App
+	if d.Redirect == "" && d.Status == 0 {
+		o.app = target.App
+	}
+	if len(site.Listen) == 0 && s.pop.Listener.App != site.App { // a default listener for several apps
+		if ruleApp = ""; len(s.atDefault) > 1 {
+			target.SendTo, target.Fallback = nil, ""
+		}
+	}
+	inMaintenance := s.inMaintenance(site, &target)
+	switch {
+	case s.denials.Of(ruleApp) != nil || d.To != "" && s.denials.Of(d.To) != nil:
+		o.failure, o.remedy = "no rule allows any, so all clients are refused now", "add exceptions with: edgeproxy client allow"
+	case inMaintenance != nil:
+		o.failure = subject(inMaintenance.App) + " is in maintenance"
+		if inMaintenance.MaintenanceExcept != nil {
+			o.failure += " except for " + strings.Join(inMaintenance.MaintenanceExcept, ", ")
+		}
+	case d.Redirect != "" || d.Status != 0:
+	case s.Closed[target.App] != "":
+		o.failure, o.remedy = subject(target.App)+" is closed: "+s.Closed[target.App], "the target of a route does not need --private"
+	default:
+		s.findBackend(&target, &o)
+	}
+	return o
+}
+
+// inMaintenance returns the first service in maintenance among a site, its route's target and the apps of that one's
+// --to, or nil. Only a site with HTTP follows the last ones.
+func (s *state) inMaintenance(site, target *mesh.Service) *mesh.Service {
+	all := []*mesh.Service{site, target}
+	for _, share := range target.SendTo {
+		if share.Parts > 0 && site.HTTP != "" {
+			all = append(all, new(s.Service(share.App)))
+		}
+	}
+	if i := slices.IndexFunc(all, func(service *mesh.Service) bool { return service.Maintenance }); i >= 0 {
+		return all[i]
+	}
+	return nil
+}
+
+// findBackend sets the failure of an outcome unless a backend can take the clients of a service.
+func (s *state) findBackend(service *mesh.Service, o *outcome) {
+	apps := service.ServingApps()
+	regular := apps[:max(len(service.SendTo), 1)]
+	for i, app := range apps {
+		skipsRoutes := service.HTTP == "" && app != service.App && new(s.Service(app)).NeedsHTTP()
+		if s.apps[app].usable == 0 || s.Closed[app] != "" || skipsRoutes {
+			continue
+		}
+		if owner, ok := s.BackendService(app); ok && owner.Checks == mesh.ChecksPrimary && s.apps[app].usable > 1 {
+			o.caveat = "several backends of " + app + " pass the check for a primary"
+		}
+		if i >= len(regular) {
+			o.fallback = app
+		}
+		return
+	}
+	o.failure, o.remedy = fmt.Sprintf("app %q has no backend that can serve", join(regular)), `"edgeproxy backend list" shows why`
+	if all, _ := s.count(regular...); all == 0 {
+		o.missing, o.remedy = regular[0], "add one with --app "+shellword.Quote(regular[0])
+	}
+}
+
+// effect is a sentence with a gap for the paths that it is about.
+type effect struct {
+	isWarning     bool
+	before, after string
+}
+
+// differences returns the effects on one path. losesRoute says that the route which has served it is gone.
+func differences(from, to outcome, losesRoute bool) (all []effect) {
+	switch {
+	case to.failure != "" && to.failure != from.failure:
+		all = append(all, effect{true, "clients of ", strings.TrimSuffix(fmt.Sprintf(" are not served: %s; %s", to.failure, to.remedy), "; ")})
+	case to.fallback != "" && to.fallback != from.fallback:
+		all = append(all, effect{from.failure == "", "clients of ", " are served now only by the fallback " + to.fallback + ": no other backend is usable"})
+	case to.caveat != "" && to.caveat != from.caveat:
+		all = append(all, effect{false, "clients of ", " are not served while " + to.caveat})
+	case to.failure == "" && (from.failure != "" || to.fallback != from.fallback || to.caveat != from.caveat):
+		all = append(all, effect{false, "clients of ", " are served now"})
+	}
+	if losesRoute && from.app != "" && to.app != from.app {
+		all = append(all, effect{true, "clients of ", " no longer reach app " + from.app + ": no route leads there"})
+	}
+	if from.limited && !to.limited {
+		all = append(all, effect{false, "", " has no rate limit now"})
+	}
+	was, is := from.guard, to.guard
+	switch {
+	case was == is:
+	case is == routes.Guard{}:
+		all = append(all, effect{true, "", " is now open to everyone; before: " + was.String()})
+	case was.String() == is.String():
+		all = append(all, effect{false, "", " has another password"})
+	case was == routes.Guard{}:
+		all = append(all, effect{false, "", " now " + is.String()})
+	default:
+		all = append(all, effect{is.Lacks(was), "", " now " + is.String() + "; before: " + was.String()})
+	}
+	return all
+}

@@ -1,0 +1,88 @@
+package effects
+
+import (
+	"net/netip"
+	"slices"
+
+	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/node/internal/rows/snapshot"
+)
+
+// server is the program behind a backend. It stays the same if the backend gets another ID or app.
+type server struct {
+	pop, host string
+	addr      netip.AddrPort
+}
+
+func serverOf(b *mesh.Backend) server {
+	if b.Host != "" { // a draft has not resolved the name
+		return server{b.At, b.Host, netip.AddrPortFrom(netip.Addr{}, b.Addr.Port())}
+	}
+	return server{b.At, "", b.Addr}
+}
+
+// compareServers warns if a server comes to another app, and that opens it.
+func (c *comparison) compareServers() {
+	type move struct{ from, to string }
+	var moves []move
+	ids := map[move][]string{}
+	apps := map[server][]string{} // the first ones that the server of an arrival had before
+	arrivals := c.arrivals()
+	for _, b := range arrivals {
+		apps[serverOf(b)] = nil
+	}
+	for b := range c.Before.All() {
+		if list, isArrival := apps[serverOf(b)]; isArrival && !b.Deleted && len(list) < maxNames {
+			apps[serverOf(b)] = slices.Compact(append(list, b.App))
+		}
+	}
+	for _, b := range arrivals {
+		if from := apps[serverOf(b)]; len(from) > 0 && !slices.ContainsFunc(from, func(app string) bool { return !c.opens(app, b.App) }) {
+			m := move{from[0], b.App}
+			if ids[m] = append(ids[m], b.ID); len(ids[m]) == 1 {
+				moves = append(moves, m)
+			}
+		}
+	}
+	for _, m := range moves {
+		c.say(true, "the backend %s is now open at %s, as a part of %s; its address belonged to %s",
+			join(ids[m]), join(c.after.entrances(m.to)), subject(m.to), subject(m.from))
+	}
+}
+
+// arrivals returns the backends that the change adds to an app.
+func (c *comparison) arrivals() (all []*mesh.Backend) {
+	before := snapshot.Cursor{Snapshot: c.Before}
+	for b := range c.After.All() {
+		old, existed := before.Backend(b.ID)
+		if !b.Deleted && !c.isAgents(b) && (!existed || old.Deleted || old.App != b.App || serverOf(old) != serverOf(b)) {
+			all = append(all, b)
+		}
+	}
+	return all
+}
+
+// opens reports whether a server becomes public, or joins the default listener, if it moves between these apps.
+func (c *comparison) opens(from, to string) bool {
+	old, now := c.before.entrances(from), c.after.entrances(to)
+	if from == to || old == nil && !c.before.apps[from].hasService && c.Before.Closed[from] == "" { // as when a misspelt app is corrected
+		return false
+	}
+	isDefault := func(p place) bool { return p.isDefault }
+	return slices.ContainsFunc(now, isDefault) && !slices.ContainsFunc(old, isDefault) ||
+		slices.ContainsFunc(now, place.isPublic) && !slices.ContainsFunc(old, place.isPublic)
+}
+
+// entrances returns the places of an app, and those of the services that send clients to it.
+func (s *state) entrances(app string) []place {
+	if s.Closed[app] != "" {
+		return nil
+	}
+	all := s.places(app)
+	for _, site := range append([]string{s.NamedBy[app]}, s.Sites[app]...) {
+		if site != "" {
+			all = append(all, without(s.places(site), all)...)
+		}
+	}
+	return all
+}

@@ -1,0 +1,128 @@
+package losses
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/serverid"
+	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/node/internal/process/draining"
+	"github.com/edgeproxy/edgeproxy/proxy"
+	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/rs/zerolog"
+)
+
+// connectingTime is the time for which clients may still be connecting to a backend that has just gone
+// out of service.
+const connectingTime = 10 * time.Second
+
+// Server has the connections of the clients.
+type Server interface {
+	// End ends the connections for which matches returns true, and returns them.
+	End(ctx context.Context, reason proxy.EndReason, matches func(*proxy.Connection) bool) ([]proxy.Connection, error)
+}
+
+// Ender ends the open connections to backends that are down, drained or no longer needed as a fallback, for the
+// services that want it, and those to the former address of a primary.
+// It must not be used by several goroutines at the same time.
+type Ender struct {
+	router *route.Router
+	server Server
+	older  *draining.Processes
+	log    zerolog.Logger
+
+	lost      draining.Lost // see findLost
+	changedAt time.Time     // when lost last changed
+}
+
+// NewEnder returns an Ender for the connections of server, and of the processes from before an upgrade.
+func NewEnder(router *route.Router, server Server, older *draining.Processes, log zerolog.Logger) *Ender {
+	return &Ender{router: router, server: server, older: older, log: log}
+}
+
+// End ends such connections. It reports whether it must be called again soon, because there may be more.
+func (e *Ender) End(ctx context.Context) (again bool) {
+	now, snap := time.Now(), e.router.Snapshot()
+	lost := e.findLost(snap, now)
+	if e.older.SetLost(lost); lost == nil {
+		return false
+	}
+	if !maps.EqualFunc(lost, e.lost, slices.Equal) {
+		e.lost, e.changedAt = lost, now
+	}
+	ended, err := e.server.End(ctx, proxy.BackendOut, func(c *proxy.Connection) bool {
+		if _, serves := lost[c.Backend]; serves {
+			return lost.Has(c.App, c.Backend, c.Server)
+		}
+		s, ok := snap.BackendService(c.App)
+		endsRemoved := ok && (s.EndConnections.Drained || e.router.Primary(c.App) != "")
+		return endsRemoved && e.router.Snapshot() == snap // otherwise the backend or the policy may be new
+	})
+	if len(ended) > 0 {
+		e.log.Info().Int("connections", len(ended)).Msg("connections ended: their backends are down or drained, or have moved")
+	}
+	return err != nil || now.Sub(e.changedAt) < connectingTime || e.router.Snapshot() != snap
+}
+
+// findLost returns the connections that must end. It has a key for each backend of a service that ends
+// connections, and is nil if there is no such service.
+func (e *Ender) findLost(snap *mesh.Snapshot, now time.Time) draining.Lost {
+	leaving := map[string][]string{} // by app of the backends: the apps whose clients must leave them all
+	for _, s := range snap.Services {
+		if s.EndConnections == (mesh.EndConnections{}) && s.Checks != mesh.ChecksPrimary {
+			continue
+		}
+		for _, app := range append(s.ServingApps(), s.App) {
+			leaving[app] = append(leaving[app], e.leavingFallback(snap, &s, app, now)...)
+		}
+	}
+	if len(leaving) == 0 {
+		return nil
+	}
+	lost := draining.Lost{}
+	for i := range snap.Backends {
+		b := &snap.Backends[i]
+		if apps, concerned := leaving[b.App]; concerned {
+			lost[b.ID] = apps
+			if s, _ := snap.BackendService(b.App); e.isLost(b, s.EndConnections, now) {
+				lost[b.ID] = []string{""}
+			} else if b.Checks == mesh.ChecksPrimary {
+				lost[b.ID] = append(slices.Clip(apps), draining.Except(serverid.Of(b)))
+			}
+		}
+	}
+	return lost
+}
+
+// leavingFallback returns the App of the service's connections if app is its fallback and they must leave that.
+func (e *Ender) leavingFallback(snap *mesh.Snapshot, s *mesh.Service, app string, now time.Time) []string {
+	isFallback := slices.Index(s.ServingApps(), app) >= max(len(s.SendTo), 1)
+	switch {
+	case !isFallback || !s.EndConnections.Fallback || e.router.NeedsFallback(s.App, now):
+		return nil
+	case len(s.Listen) == 0 && len(snap.Service(app).Listen) == 0: // the default listener names the app of the backend
+		return []string{s.App, app}
+	}
+	return []string{s.App}
+}
+
+// isLost reports whether a backend is out of service in a way for which its connections must end.
+func (e *Ender) isLost(b *mesh.Backend, setting mesh.EndConnections, now time.Time) bool {
+	if b.Checks == mesh.ChecksPrimary {
+		if primary := e.router.Primary(b.App); primary != "" && primary != b.ID || slices.Contains(e.router.Down(), b.ID) {
+			return true // also if it is drained, or has no verdict
+		}
+		setting.Down = true
+	}
+	switch _, _, why := e.router.Load(b, now); why {
+	case route.Down:
+		return setting.Down && !e.router.Doubts(b.App) // otherwise new clients are sent there, too
+	case route.Failing, route.Expired:
+		return setting.Down
+	case route.Unhealthy, route.Draining, route.Deleted:
+		return setting.Drained
+	}
+	return false
+}

@@ -1,0 +1,235 @@
+// Package metrics answers GET /metrics: it reads the counters of all parts of a POP.
+//
+//	handler := metrics.Handler(cfg, parts, pop, log)
+//
+// docs/reference/metrics.md is made from the calls of desc and descBackend.
+package metrics
+
+import (
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
+	"github.com/edgeproxy/edgeproxy/geo/mmdb"
+	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/node/internal/backends/health"
+	"github.com/edgeproxy/edgeproxy/node/internal/backends/registry"
+	"github.com/edgeproxy/edgeproxy/node/internal/doors/certificates"
+	"github.com/edgeproxy/edgeproxy/node/internal/doors/dnsserver"
+	"github.com/edgeproxy/edgeproxy/node/internal/replica/replication"
+	"github.com/edgeproxy/edgeproxy/node/internal/reports/events"
+	"github.com/edgeproxy/edgeproxy/node/internal/reports/losses"
+	"github.com/edgeproxy/edgeproxy/node/internal/reports/outcomes"
+	"github.com/edgeproxy/edgeproxy/node/internal/reports/warnings"
+	"github.com/edgeproxy/edgeproxy/node/internal/traffic/announcer"
+	"github.com/edgeproxy/edgeproxy/node/internal/traffic/permits"
+	"github.com/edgeproxy/edgeproxy/node/internal/traffic/tunnels"
+	"github.com/edgeproxy/edgeproxy/node/internal/traffic/wgoverlay"
+	"github.com/edgeproxy/edgeproxy/proxy"
+	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/collectors"
+	"github.com/prometheus/client_golang/prometheus/promhttp"
+	"github.com/rs/zerolog"
+)
+
+// Config has the properties of a POP that do not change.
+type Config struct {
+	Version, Node, Region string
+	MaxBackends           int  // with more backends there are no metrics of single ones
+	Forwards              bool // the DNS server passes queries for other names on
+}
+
+// Parts are the parts of a POP that the metrics are read from.
+type Parts struct {
+	Router        *route.Router
+	Server        *proxy.Server
+	Health        *health.Monitor
+	Countries     *mmdb.Resolver
+	Certificates  *certificates.Certificates
+	Events        *events.Feed
+	Losses        *losses.Monitor
+	Outcomes      *outcomes.Monitor
+	Warnings      *warnings.Tracker
+	Overlay       *wgoverlay.Overlay
+	Tunnels       *tunnels.Tunnels
+	Registrations *registry.Counts
+	Rights        *permits.Client      // nil without strict limits
+	DNS           *dnsserver.Server    // nil if DNS is off
+	Announcer     *announcer.Announcer // nil without an anycast address
+}
+
+// POP is the POP as a whole.
+type POP interface {
+	// NotReady returns the reasons why no traffic should be sent to the POP.
+	NotReady() []string
+	// Faults returns the faults of the listeners of all live POPs.
+	Faults() []mesh.Fault
+	// Unusable returns the apps that have a listener, each with a warning if no client can use it.
+	Unusable() map[string]api.Warning
+	// Reads returns the number of times that the routing tables were read.
+	Reads() uint64
+	// Replication returns the replication of the database, or nil if the database is
+	// read-only.
+	Replication() *replication.Replication
+}
+
+// Handler returns the handler for /metrics. Each POP has a registry of its own, so that
+// several can run in one process.
+func Handler(cfg Config, parts Parts, pop POP, log zerolog.Logger) http.Handler {
+	reg, c := prometheus.NewRegistry(), &collector{cfg, parts, pop, log}
+	reg.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), c)
+	return c.handler(promhttp.HandlerFor(reg, promhttp.HandlerOpts{ErrorLog: promErrors{log}}))
+}
+
+type promErrors struct{ log zerolog.Logger }
+
+func (p promErrors) Println(v ...any) { p.log.Error().Interface("err", v).Msg("cannot serve metrics") }
+
+// collector reads the counters when metrics are requested, so that counting costs a
+// connection only an atomic add.
+type collector struct {
+	cfg   Config
+	parts Parts
+	pop   POP
+	log   zerolog.Logger
+}
+
+func desc(name, help string, labels ...string) *prometheus.Desc {
+	return prometheus.NewDesc("edgeproxy_"+name, help, labels, nil)
+}
+
+var (
+	descBuild    = desc("build_info", "Always 1. The labels give the version, POP name, region and SQLite driver.", "version", "node", "region", "sqlite_driver")
+	descReady    = desc("ready", "1 while GET /ready answers 200.")
+	descActive   = desc("connections", "Client connections open now.")
+	descAccepted = desc("connections_accepted_total", "Client connections accepted.")
+	descEnded    = desc("connections_ended_total", "Client connections ended, by reason.", "end")
+	descAccErr   = desc("accept_errors_total", "Failures to accept a client connection; each pauses accepting for a moment.")
+	descAccPause = desc("accept_pauses_total", "Times that the POP paused accepting because it had reached its connection limit.")
+	descRights   = desc("right_waits_total", "With strict_limits: connections that waited until this POP got a connection slot (right) for a backend.")
+	descConnect  = desc("backend_connect_duration_seconds", "Duration of successful connection attempts to backends.")
+	descBindings = desc("bindings", "Clients bound to a backend by affinity. Expired bindings count until the next cleanup.")
+	descService  = desc("service_connections", "Client connections open now through this POP's listeners for the service.", "app")
+	descCert     = desc("certificate_not_after_timestamp_seconds", "When the certificate expires.", "file")
+	descCertFrom = desc("certificate_not_before_timestamp_seconds", "When a certificate from ACME became valid.", "file")
+	descCertBad  = desc("certificate_problems", "Certificate files with a problem, and ACME orders that fail. edgeproxy status shows the reasons.")
+	descFault    = desc("listener_fault", "1 for each address at which a POP cannot serve a service as configured. Covers all live POPs.", "pop", "app", "listen")
+	descProblems = desc("rows_left_out", "Rows of the routing database that are invalid or have an invalid field.", "table")
+	descReads    = desc("database_reads_total", "Times that this POP read the tables of the routing database.")
+	descWatchers = desc("watchers", "Open watch streams (GET /api/v1/watch).")
+	descGeo      = desc("geo_built_timestamp_seconds", "When the country database in use was built.", "source")
+	descGeoOK    = desc("geo_reload_ok", "0 if the last reload of the country database failed.")
+
+	descChecks = desc("health_checks_total", "Health checks that this POP ran, by result.", "result")
+)
+
+// Describe implements prometheus.Collector. It describes nothing, which makes this an
+// unchecked collector: the label values change with the backends.
+func (c *collector) Describe(chan<- *prometheus.Desc) {}
+
+// Collect implements prometheus.Collector.
+func (c *collector) Collect(out chan<- prometheus.Metric) {
+	send := func(d *prometheus.Desc, kind prometheus.ValueType, v float64, labels []string) {
+		for i, text := range labels { // a file's name can be anything, and one label that is not UTF-8 ends the whole scrape
+			labels[i] = strings.ToValidUTF8(text, "\uFFFD")
+		}
+		out <- prometheus.MustNewConstMetric(d, kind, v, labels...)
+	}
+	gauge := func(d *prometheus.Desc, v float64, labels ...string) { send(d, prometheus.GaugeValue, v, labels) }
+	counter := func(d *prometheus.Desc, v float64, labels ...string) { send(d, prometheus.CounterValue, v, labels) }
+	gauge(descBuild, 1, c.cfg.Version, c.cfg.Node, c.cfg.Region, sqlite.Driver)
+	gauge(descReady, boolValue(len(c.pop.NotReady()) == 0))
+	gauge(descBindings, float64(c.parts.Router.Bindings()))
+	counter(descReads, float64(c.pop.Reads()))
+	gauge(descWatchers, float64(c.parts.Events.Watchers()))
+	gauge(descGeo, float64(c.parts.Countries.Info().Built.Unix()), c.parts.Countries.Info().Source)
+	gauge(descGeoOK, boolValue(c.parts.Countries.Err() == nil))
+
+	st := c.parts.Server.Metrics.Stats()
+	gauge(descActive, float64(st.Active))
+	counter(descAccepted, float64(st.Accepted))
+	counter(descAccErr, float64(st.AcceptErrors))
+	counter(descAccPause, float64(st.AcceptPauses))
+	counter(descRights, float64(st.RightWaits))
+	for how, count := range st.Ended {
+		counter(descEnded, float64(count), how)
+	}
+	out <- histogram(descConnect, proxy.ConnectBounds[:], st.Connects[:], st.ConnectSum)
+	c.requests(counter, out)
+	c.outcomes(gauge, counter)
+
+	left := map[string]int{sqlite.Backends.Name: 0, sqlite.BackendOptions.Name: 0, sqlite.BackendPops.Name: 0, sqlite.Services.Name: 0, sqlite.PopMaintenance.Name: 0, sqlite.DNSRecords.Name: 0, sqlite.ServiceCerts.Name: 0, sqlite.ServiceOptions.Name: 0, sqlite.Options.Name: 0, sqlite.ClientRules.Name: 0, sqlite.Registrations.Name: 0}
+	last := mesh.Problem{}
+	for _, p := range c.parts.Router.Snapshot().Problems {
+		if p.Table != last.Table || p.ID != last.ID { // otherwise it is another problem of the same row
+			left[p.Table]++
+		}
+		last = p
+	}
+	for table, count := range left {
+		gauge(descProblems, float64(count), table)
+	}
+	ok, failed := c.parts.Health.Checks()
+	counter(descChecks, float64(ok), "ok")
+	counter(descChecks, float64(failed), "failed")
+	for app, open := range c.parts.Server.ServiceConnections() {
+		gauge(descService, float64(open), app)
+	}
+	bad, listed := 0, map[string]bool{}
+	for _, c := range c.parts.Certificates.List() {
+		if c.Problem != "" {
+			bad++
+		} else if !listed[c.File] { // a spare certificate can have the names of another one
+			listed[c.File] = true
+			gauge(descCert, float64(c.NotAfter.Unix()), c.File)
+			if strings.HasPrefix(c.File, certificates.OrderedPrefix) {
+				gauge(descCertFrom, float64(c.NotBefore.Unix()), c.File)
+			}
+		}
+	}
+	gauge(descCertBad, float64(bad))
+	seen := map[[3]string]bool{}
+	for _, f := range c.pop.Faults() {
+		if key := [3]string{f.POP, f.App, f.Listen}; !seen[key] {
+			seen[key] = true
+			gauge(descFault, 1, f.POP, f.App, f.Listen)
+		}
+	}
+	c.apps(gauge)
+	c.registry(gauge, counter)
+	c.overlay(gauge, counter)
+	c.tunnels(counter)
+	c.anycast(gauge)
+	c.dns(gauge, counter, out)
+	if c.pop.Replication() != nil {
+		c.mesh(gauge, counter, out)
+	}
+}
+
+// histogram converts counts to a histogram. counts has one value for each bound, and one
+// more for everything above the last.
+func histogram(desc *prometheus.Desc, bounds []time.Duration, counts []uint64, sum time.Duration, labels ...string) prometheus.Metric {
+	buckets, total := make(map[float64]uint64, len(bounds)), uint64(0)
+	for i, bound := range bounds {
+		total += counts[i]
+		buckets[bound.Seconds()] = total
+	}
+	return prometheus.MustNewConstHistogram(desc, total+counts[len(bounds)], sum.Seconds(), buckets, labels...)
+}
+
+func boolValue(b bool) float64 {
+	if b {
+		return 1
+	}
+	return 0
+}
+
+var descAnycast = desc("anycast_announced", "Whether this POP announces its anycast address.")
+
+// anycast collects the metric of the anycast address.
+func (c *collector) anycast(gauge func(*prometheus.Desc, float64, ...string)) {
+	gauge(descAnycast, boolValue(c.parts.Announcer.Announced()))
+}

@@ -1,0 +1,223 @@
+package warnings
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/internal/text/shellword"
+	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/node/internal/doors/certificates"
+	"github.com/edgeproxy/edgeproxy/node/internal/doors/dnsserver"
+	"github.com/edgeproxy/edgeproxy/node/internal/rows/hostnames"
+	"github.com/edgeproxy/edgeproxy/node/internal/traffic/listeners"
+)
+
+// appKinds are the warnings about backends, services, certificates and names.
+var appKinds = []kind{
+	{id: "backends-lost-by-a-change", severity: outage, polled: true, aboutBackends: true, find: losses},
+	{id: "several-primaries", severity: outage, command: "edgeproxy backend list", find: severalPrimaries},
+	{id: "backends-down", severity: risk, command: "edgeproxy backend list", aboutBackends: true, find: backendsDown},
+	{id: "backends-unreachable", severity: outage, command: "edgeproxy backend list", local: true, polled: true, aboutBackends: true, find: backendsUnreachable},
+	{id: "no-backend", severity: outage, command: "edgeproxy backend list", aboutBackends: true, find: unusable("no-backend")},
+	{id: "all-clients-denied", severity: outage, find: unusable("all-clients-denied")},
+	{id: "app-closed", severity: outage, command: "edgeproxy check", find: closedApps},
+	{id: "pop-fault", severity: outage, find: popFaults},
+	{id: "fallback-in-use", severity: risk, command: "edgeproxy backend list", aboutBackends: true, find: fallbacksInUse},
+	{id: "certificate", severity: risk, local: true, polled: true, find: func(v *view) []api.Warning { return certificates.Warnings(v.Certificates, v.now) }},
+	{id: "too-many-names", severity: risk, command: "edgeproxy cert list", find: tooManyNames},
+	{id: "buffers-full", severity: risk, local: true, polled: true, find: buffersFull},
+	{id: "requests-not-stored", severity: risk, local: true, polled: true, find: requestsNotStored},
+	{id: "app-opened", severity: risk, command: "edgeproxy client rules", find: func(v *view) []api.Warning { return Openings(v.snap, v.MeshTime) }},
+	{id: "apps-mixed", severity: risk, find: appsMixed},
+	{id: "backend-of-a-lost-pop", severity: risk, find: strandedBackends},
+	{id: "backend-without-pop", severity: risk, find: backendsWithoutPOP},
+	{id: "duplicate-agent-id", severity: risk, local: true, polled: true, find: func(v *view) []api.Warning { return v.AgentClashes }},
+	{id: "docker-agent", severity: risk, local: true, polled: true, find: func(v *view) []api.Warning { return v.DockerAgents }},
+	{id: "public-dns", severity: risk, local: true, polled: true, find: func(v *view) []api.Warning { return v.PublicDNS }},
+	{id: "name-server", severity: risk, command: "edgeproxy dns delegation --servers POP,POP", find: nameServers},
+	{id: "alias-without-app", severity: risk, find: aliasesWithoutApp},
+	{id: "invalid-rows", severity: risk, command: "edgeproxy check", find: invalidRows},
+	{id: "forwarded-headers", severity: advice, released: true, local: true, find: forwardedHeaders},
+	{id: "service-policy", severity: advice, released: true, command: "edgeproxy service list", find: servicePolicies},
+	{id: "weight-zero", severity: advice, released: true, command: "edgeproxy backend drain ID", find: weightZero},
+}
+
+func losses(v *view) (all []api.Warning) {
+	for _, l := range v.Losses {
+		l.Warning.App = l.App
+		all = append(all, l.Warning)
+	}
+	return all
+}
+
+func backendsDown(v *view) (all []api.Warning) {
+	for app, a := range v.Health.Apps(v.now) {
+		if len(a.Down) == 0 {
+			continue
+		}
+		name := cmp.Or(app, "(no app)")
+		w := api.Warning{App: app, Since: a.Since, Text: fmt.Sprintf("%s: %d of %d backends cannot serve: %s", name, len(a.Down), a.Serving+len(a.Down), Names(a.Down))}
+		if a.Serving == 0 {
+			w.Severity, w.Text = outage, name+": no backend can serve: "+Names(a.Down)
+		}
+		if a.Serving == 0 && a.Answers && isMaintenancePage(v.snap, app) {
+			w.Severity, w.Text = advice, name+" fails the health check that it inherits, and is still used as the fallback; if it is a maintenance page, give its backends --health-check tcp"
+		}
+		all = append(all, w)
+	}
+	return all
+}
+
+// isMaintenancePage reports whether an app is a fallback that serves although it fails its health check.
+func isMaintenancePage(snap *mesh.Snapshot, app string) bool {
+	s := snap.Service(snap.NamedBy[app])
+	return s.Fallback != "" && s.Check != nil && slices.ContainsFunc(snap.Backends, func(b mesh.Backend) bool { return b.App == app && snap.HasMaintenancePage(&s, &b) })
+}
+
+func backendsUnreachable(v *view) (all []api.Warning) {
+	faults := v.Health.Unreached()
+	if len(faults) == 0 {
+		return nil
+	}
+	apps := v.Health.Apps(v.now)
+	for _, f := range faults {
+		if a := apps[f.App]; f.App != "" && (a.Serving > 0 || len(a.Down) == 0) { // otherwise there is a warning about its backends
+			all = append(all, api.Warning{App: f.App, Subject: f.App + " at " + v.Self, Text: v.Self + " serves no client of " + f.App + ": " + f.Error + "; check routes and firewalls"})
+		}
+	}
+	return all
+}
+
+// popFaults returns the faults that POPs have published. Only a fault of a whole listener is an outage.
+func popFaults(v *view) (all []api.Warning) {
+	for _, f := range v.POP.Faults() {
+		w := api.Warning{App: f.App, POP: f.POP, Subject: f.String(), Text: f.String()}
+		if f.Listen == "" || strings.HasPrefix(f.Error, mesh.InPart) {
+			w.Severity = risk
+		}
+		all = append(all, w)
+	}
+	return all
+}
+
+// tooManyNames warns of services whose certificate cannot be ordered, unless their authority has issued it.
+func tooManyNames(v *view) (all []api.Warning) {
+	for i := range v.snap.Services {
+		s := &v.snap.Services[i]
+		if s.Cert != mesh.SourceACME || listeners.OrderedNames(s.SNI) <= listeners.MaxOrderedNames {
+			continue
+		}
+		if row := listeners.OrderRow(v.snap, s.SNI); row.Chain == "" || row.Problem != "" {
+			all = append(all, api.Warning{App: s.App, Text: "service " + s.App + " " + listeners.TooManyNames(s.SNI)})
+		}
+	}
+	return all
+}
+
+// strandedBackends warns of backends whose POP has left the mesh, or was never in it.
+func strandedBackends(v *view) []api.Warning {
+	var names []string
+	var last string
+	for b := range v.snap.All() {
+		if b.Through != "" && !b.Deleted && v.pops.Self.Name != "" {
+			if p, _ := v.pops.Get(b.Through); p.Left || !v.pops.Knows(b.Through) && !slices.Contains(v.Joining, b.Through) {
+				names, last = append(names, b.ID+" (POP "+b.Through+")"), b.ID
+			}
+		}
+	}
+	if names == nil {
+		return nil
+	}
+	text := "these backends are behind a POP that is not in the mesh: " + Names(names) + "; remove them, or give them another --pop"
+	return []api.Warning{{Text: text, Command: "edgeproxy backend remove " + shellword.Quote(last)}}
+}
+
+// backendsWithoutPOP warns of backends at a loopback address, which means another machine on each POP.
+// For a directory that is intended.
+func backendsWithoutPOP(v *view) []api.Warning {
+	var ids []string
+	for b := range v.snap.All() {
+		if b.At == "" && b.Files == "" && b.Addr.Addr().IsLoopback() && len(v.pops.Alive) > 0 && !b.Deleted && !v.POP.AllowsBackend(b.Addr.Addr()) {
+			ids = append(ids, b.ID)
+		}
+	}
+	if ids == nil {
+		return nil
+	}
+	text := "a backend has no --pop, so each POP connects to its own machine for a loopback address; set the POP that reaches " + Names(ids)
+	return []api.Warning{{Text: text, Command: "edgeproxy backend set " + shellword.Quote(ids[0]) + " --pop " + v.Self}}
+}
+
+func nameServers(v *view) (all []api.Warning) {
+	if !v.HasZones {
+		return nil
+	}
+	for _, s := range dnsserver.NameServers(v.snap.DNSRecords, v.PublicAddrs, v.pops) {
+		if s.Problem != "" {
+			all = append(all, api.Warning{Subject: s.Name, Text: "name server " + s.Name + " of the public zone: " + s.Problem})
+		}
+	}
+	return all
+}
+
+func aliasesWithoutApp(v *view) (all []api.Warning) {
+	for _, r := range DanglingAliases(v.snap) {
+		text := fmt.Sprintf("the DNS name %s points to the app %s, which does not exist; add the app, or remove the record", r.Name, r.Value)
+		all = append(all, api.Warning{Subject: r.Name, Text: text})
+	}
+	return all
+}
+
+// DanglingAliases returns the ALIAS records whose app does not exist in any letter case.
+func DanglingAliases(snap *mesh.Snapshot) []mesh.DNSRecord {
+	aliases := slices.DeleteFunc(slices.Clone(snap.DNSRecords), func(r mesh.DNSRecord) bool { return r.Type != "ALIAS" })
+	if len(aliases) == 0 {
+		return nil
+	}
+	exists := map[string]bool{}
+	for i := range snap.Services {
+		exists[strings.ToLower(snap.Services[i].App)] = true
+	}
+	for i := range snap.Backends {
+		if b := &snap.Backends[i]; !b.Deleted {
+			exists[strings.ToLower(b.App)] = true
+		}
+	}
+	return slices.DeleteFunc(aliases, func(r mesh.DNSRecord) bool { return exists[strings.ToLower(r.Value)] })
+}
+
+func invalidRows(v *view) []api.Warning {
+	invalid := hostnames.InvalidRows(v.snap)
+	if len(invalid) == 0 {
+		return nil
+	}
+	return []api.Warning{{Subject: "routing.db", Text: fmt.Sprintf("routing.db has invalid values, which are ignored: %d in all; correct or delete them", len(invalid))}}
+}
+
+// forwardedHeaders warns of web apps that some clients reach without the POP's headers.
+func forwardedHeaders(v *view) (all []api.Warning) {
+	for _, s := range v.snap.Services {
+		switch {
+		case v.snap.Closed[s.App] != "":
+		case s.HTTP != "" && v.Listener.App != s.App && v.Listener.Serves(v.snap, s.App):
+			all = append(all, api.Warning{App: s.App, Severity: risk, Text: "the default listener relays app " + s.App + " as plain TCP, so clients of that listener can forge X-Forwarded-For; " +
+				"give the app's service a --listen address, and do not start the POP with --app '*', which puts all apps on the default listener"})
+		case s.HTTP == "" && s.Mode == mesh.TLSTerminate && slices.Contains(v.HTTPClients, s.App):
+			all = append(all, api.Warning{App: s.App, Command: "edgeproxy service set " + shellword.Quote(s.App) + " --http",
+				Text: "the clients of app " + s.App + " speak HTTP, but without --http the app cannot see their addresses or that they use HTTPS; if that is intended, set --alpn http/1.1"})
+		}
+	}
+	return all
+}
+
+func weightZero(v *view) []api.Warning {
+	ids := weightlessIDs(v.snap)
+	if len(ids) == 0 {
+		return nil
+	}
+	text := "weight 0 counts as 1, and these backends get new clients: " + Names(ids) + "; to stop new clients, drain the backend"
+	return []api.Warning{{Subject: Names(ids), Text: text}} // other backends make it a new warning, which is logged
+}

@@ -1,0 +1,126 @@
+package warnings
+
+import (
+	"fmt"
+	"net/netip"
+	"os"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/frontdoor"
+	"github.com/edgeproxy/edgeproxy/geo"
+	"github.com/edgeproxy/edgeproxy/internal/outcome"
+	"github.com/edgeproxy/edgeproxy/internal/ratelimit"
+	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/node/internal/backends/health"
+	"github.com/edgeproxy/edgeproxy/node/internal/members/poplist"
+	"github.com/edgeproxy/edgeproxy/node/internal/members/poptags"
+	"github.com/edgeproxy/edgeproxy/node/internal/reports/outcomes"
+	"github.com/edgeproxy/edgeproxy/proxy/route"
+)
+
+// causes raise each kind of warning. Each is applied to one POP.
+var causes = map[string]func(*fakePOP){
+	"clients-fail": func(p *fakePOP) {
+		p.failing = []outcomes.Failure{{POP: "us", App: "web", Reason: "timeout", Failed: 5, Seconds: 10}}
+	},
+	"backend-fails": func(p *fakePOP) {
+		p.findings.Backends = []outcomes.BackendFailure{{ID: "a", App: "web", Reason: outcome.Cut}}
+	},
+	"name-lost": func(p *fakePOP) { p.findings.LostNames = []outcome.LostName{{Name: "shop.example", App: "web"}} },
+	"pop-full":  func(p *fakePOP) { p.findings.Full = true },
+	"backends-lost-by-a-change": func(p *fakePOP) {
+		p.facts.Losses = []api.AppWarning{{App: "web", Lost: 3, Warning: api.Warning{Text: "lost"}}}
+	},
+	"several-primaries": func(p *fakePOP) {
+		p.addService("db", ":5432", "checks", "primary")
+		p.addBackend("a", "db")
+		p.addBackend("b", "db")
+		p.verdicts = []route.HealthStatus{{Backend: "a"}, {Backend: "b"}}
+	},
+	"backends-down":        func(p *fakePOP) { p.apps = map[string]health.App{"web": {Down: []string{"a (down)"}}} },
+	"backends-unreachable": func(p *fakePOP) { p.unreached = []mesh.Fault{{App: "web", Error: "no route"}} },
+	"no-backend":           func(p *fakePOP) { p.addService("web", ":80") },
+	"all-clients-denied": func(p *fakePOP) {
+		p.addService("web", ":80")
+		p.rows.ClientRules = [][]any{row("client_rules", "id", "x", "clients", "all", "action", "deny")}
+	},
+	"app-opened": func(p *fakePOP) {
+		p.rows.ClientRules = [][]any{row("client_rules", "id", "x", "clients", "all", "app", "db", "action", "deny"), row("client_rules", "id", "y", "clients", "DE", "action", "allow")}
+	},
+	"app-closed": func(p *fakePOP) { p.addService("web", "nowhere") },
+	"pop-fault":  func(p *fakePOP) { p.faults = []mesh.Fault{{POP: "us", App: "web", Listen: ":80", Error: "in use"}} },
+	"fallback-in-use": func(p *fakePOP) {
+		p.addService("web", ":80", "fallback", "sorry")
+		p.addBackend("a", "sorry")
+	},
+	"certificate": func(p *fakePOP) { p.facts.Certificates = []api.Certificate{{File: "a.crt", NotAfter: time.Now()}} },
+	"too-many-names": func(p *fakePOP) {
+		names := "example.com"
+		for i := range 100 {
+			names += fmt.Sprintf(",%d.example.com", i)
+		}
+		p.rows.Services = [][]any{row("services", "app", "web", "listen", ":443", "mode", "tls-terminate", "sni", names)}
+		p.rows.ServiceCerts = [][]any{{"web", "acme"}}
+	},
+	"buffers-full":        func(p *fakePOP) { p.facts.BufferFault, p.facts.BufferFaultAt = os.ErrPermission, time.Now() },
+	"requests-not-stored": func(p *fakePOP) { p.facts.RequestsFault = os.ErrPermission },
+	"routes-ignored": func(p *fakePOP) {
+		p.addService("web", ":80", "http", "1.1", "restrict_routes", "/a status=404")
+		p.third.Tags = nil
+	},
+	"route-bypassed": func(p *fakePOP) {
+		p.addService("web", ":80", "http", "1.1", "restrict_routes", "/a status=404")
+		p.addService("side", ":81", "http", "1.1", "restrict_routes", "/web to=web strip")
+	},
+	"limit-hits-visitors": func(p *fakePOP) { p.facts.RateLimits = []ratelimit.Finding{{Hidden: true}} },
+	"site-in-maintenance": func(p *fakePOP) { p.addService("web", ":80", "http", "1.1", "restrict_maintenance", "on") },
+	"apps-mixed": func(p *fakePOP) {
+		p.facts.Listener.Addr = ":8080"
+		p.addBackend("a", "web")
+		p.addBackend("b", "db")
+	},
+	"backend-of-a-lost-pop": func(p *fakePOP) { p.addBackend("a", "web"); p.rows.Pops = [][]any{{"a", "gone"}} },
+	"backend-without-pop":   func(p *fakePOP) { p.addBackend("a", "web", "wg_ip", "127.0.0.1") },
+	"duplicate-agent-id":    func(p *fakePOP) { p.facts.AgentClashes = []api.Warning{{Text: "two agents"}} },
+	"docker-agent":          func(p *fakePOP) { p.facts.DockerAgents = []api.Warning{{Text: "Docker does not answer"}} },
+	"public-dns":            func(p *fakePOP) { p.facts.PublicDNS = []api.Warning{{Text: "leaves out"}} },
+	"name-server": func(p *fakePOP) {
+		p.facts.HasZones, p.rows.DNSRecords = true, [][]any{{"1", "@", "NS", "ns1"}, {"2", "ns1", "A", "203.0.113.1"}}
+	},
+	"alias-without-app": func(p *fakePOP) { p.rows.DNSRecords = [][]any{{"1", "@", "ALIAS", "web"}} },
+	"invalid-rows":      func(p *fakePOP) { p.addBackend("a", "web", "port", "eighty") },
+	"forwarded-headers": func(p *fakePOP) {
+		p.rows.Services, p.facts.HTTPClients = [][]any{row("services", "app", "web", "listen", ":443", "mode", "tls-terminate", "sni", "*")}, []string{"web"}
+	},
+	"service-policy":       func(p *fakePOP) { p.addService("web", ":80", "fallback", "nothing") },
+	"weight-zero":          func(p *fakePOP) { p.addBackend("a", "web", "weight", int64(0)) },
+	"unknown-cluster-key":  func(p *fakePOP) { p.facts.UnknownKey = "unknown key" },
+	"expulsion-incomplete": func(p *fakePOP) { p.facts.Expelling = []string{"stolen"} },
+	"pop-not-ready":        func(p *fakePOP) { p.state = frontdoor.Failing },
+	"pop-does-not-answer":  func(p *fakePOP) { p.third.Alive, p.third.Failed = false, true },
+	"changes-not-sent":     func(p *fakePOP) { p.facts.Unsent = "the disk is full" },
+	"open-transaction":     func(p *fakePOP) { p.facts.OpenTransaction = "sqlite3 keeps a transaction open" },
+	"lost-write-ahead-log": func(p *fakePOP) { p.facts.LostLog = "the log is gone" },
+	"network-file-system":  func(p *fakePOP) { p.facts.NetworkFileSystem = "nfs" },
+	"hub-drops-packets":    func(p *fakePOP) { p.facts.HubProblems = []string{"packets are lost"} },
+	"links-without-bbr":    func(p *fakePOP) { p.facts.PeersWithoutBBR = []string{"za"} },
+	"detour":               func(p *fakePOP) { p.facts.Paths = map[string]poplist.Path{"za": {Via: "eu"}} },
+	"address-family": func(p *fakePOP) { // no route leads to a link-local address without a zone
+		p.self.Addr, p.third.Addr = netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("fe80::1")
+	},
+	"settings-differ": func(p *fakePOP) {
+		p.self.Tags[poptags.Settings] = poptags.HashSettings(map[string]string{"strict_limits": "true"})
+		p.third.Tags[poptags.Settings] = poptags.HashSettings(map[string]string{"strict_limits": "false"})
+	},
+	"pop-too-old": func(p *fakePOP) { p.addService("web", ":80", "fallback", "sorry"); p.third.Tags = nil },
+	"clock":       func(p *fakePOP) { p.facts.Offset = -time.Second },
+	"maintenance": func(p *fakePOP) { p.facts.Maintenance = []api.Warning{{Text: "in maintenance"}} },
+	"region-too-large": func(p *fakePOP) {
+		p.self.Tags[poptags.Position], p.third.Tags[poptags.Position] = "set", "set"
+		p.self.Position = geo.Cities()[0].Position.Vector()
+		for i := 1; i == 1 || p.third.Position.Distance(p.self.Position) <= farKm; i++ {
+			p.third.Position = geo.Cities()[i].Position.Vector()
+		}
+	},
+}

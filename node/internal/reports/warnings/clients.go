@@ -1,0 +1,105 @@
+package warnings
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/internal/outcome"
+	"github.com/edgeproxy/edgeproxy/internal/text/shellword"
+	"github.com/edgeproxy/edgeproxy/node/internal/reports/outcomes"
+)
+
+// clientKinds are the warnings about how clients fare.
+var clientKinds = []kind{
+	{id: "clients-fail", severity: outage, command: "edgeproxy backend list", find: failingClients},
+	{id: "backend-fails", severity: outage, local: true, polled: true, find: failingBackends},
+	{id: "name-lost", severity: outage, command: "edgeproxy history --since 1h", local: true, polled: true, find: lostNames},
+	{id: "pop-full", severity: outage, command: "edgeproxy client list", local: true, polled: true, find: fullPOP},
+}
+
+// failureCommands has the commands that show more about a failure. The other failures are those of an app that
+// is up, so that only a probe shows them.
+var failureCommands = map[string]string{
+	outcome.NoBackend.String():     "edgeproxy backend list",
+	outcome.ConnectFailed.String(): "edgeproxy backend list",
+	outcome.Closed.String():        "edgeproxy backend list",
+	outcome.ServiceFull.String():   "edgeproxy service list",
+	outcome.Handshake.String():     "edgeproxy cert list",
+	outcome.Denied.String():        "edgeproxy client rules",
+	outcome.Limited.String():       "edgeproxy client list",
+}
+
+// refusalFilters selects the requests of the failures that "edgeproxy requests --failed" does not list.
+var refusalFilters = map[string]string{
+	outcome.Rejected.String():   "--status 400",
+	outcome.Redirected.String(): "--status 3xx",
+	outcome.Denied.String():     "--status 403",
+	outcome.Limited.String():    "--status 429",
+}
+
+// withRequests adds a line with the command that lists an app's requests, if it gets any.
+func withRequests(v *view, app, filter, command string) string {
+	site := cmp.Or(v.snap.NamedBy[app], app)
+	if v.snap.Service(site).HTTP == "" && v.snap.SiteOf(site) == "" {
+		return command
+	}
+	return fmt.Sprintf("%s\nedgeproxy requests --app %s %s --since 15m", command, shellword.Quote(site), filter)
+}
+
+// failingClients returns one warning for each app, with the reason of the POP at which most clients fail. The
+// reason is not in the subject, because it changes while an outage lasts.
+func failingClients(v *view) (all []api.Warning) {
+	for failing := v.Outcomes.Failing(v.now); len(failing) > 0; {
+		worst := failing[0]
+		var sum outcomes.Failure
+		var pops []string
+		for ; len(failing) > 0 && failing[0].App == worst.App; failing = failing[1:] {
+			f := failing[0]
+			if pops = append(pops, f.POP); f.Failed > worst.Failed {
+				worst = f
+			}
+			sum.Served, sum.Failed, sum.Seconds = sum.Served+f.Served, sum.Failed+f.Failed, max(sum.Seconds, f.Seconds)
+		}
+		slices.Sort(pops)
+		name, command := cmp.Or(worst.App, "default listener"), failureCommands[worst.Reason]
+		if command == "" && worst.App != "" {
+			command = "edgeproxy probe " + shellword.Quote(worst.App)
+		}
+		all = append(all, api.Warning{
+			App: worst.App, Subject: name, Command: withRequests(v, worst.App, cmp.Or(refusalFilters[worst.Reason], "--failed"), cmp.Or(command, "edgeproxy backend list")),
+			Text: fmt.Sprintf("%s: %d of %d clients failed at %s in the last %d s: %s",
+				name, sum.Failed, sum.Failed+sum.Served, Names(pops), sum.Seconds, outcome.Cause(worst.Reason)),
+		})
+	}
+	return all
+}
+
+func failingBackends(v *view) (all []api.Warning) {
+	for _, b := range v.Outcomes.Findings().Backends {
+		cause := outcome.Cause(b.Reason.String())
+		if b.Reason == outcome.Closed {
+			cause = "it breaks their connections without an answer, so it is now the last choice"
+		}
+		all = append(all, api.Warning{App: b.App, Subject: b.ID, Command: withRequests(v, b.App, "--backend "+shellword.Quote(b.ID), "edgeproxy backend drain "+shellword.Quote(b.ID)),
+			Text: fmt.Sprintf("%s: the backend %s fails most of its clients, while others serve: %s", cmp.Or(b.App, "(no app)"), b.ID, cause)})
+	}
+	return all
+}
+
+func lostNames(v *view) (all []api.Warning) {
+	for _, n := range v.Outcomes.Findings().LostNames {
+		all = append(all, api.Warning{App: n.App, Subject: n.Name,
+			Text: fmt.Sprintf("%s: clients still ask for %s, which the service had until a change; give it the name again, or undo the change", n.App, n.Name)})
+	}
+	return all
+}
+
+func fullPOP(v *view) []api.Warning {
+	found := v.Outcomes.Findings()
+	if found.OutOfFiles {
+		return warnIf(true, "POP %s is out of file descriptors, so new connections wait or fail; raise LimitNOFILE, or lower max_connections", v.Self)
+	}
+	return warnIf(found.Full, "POP %s has reached max_connections, so new clients of all apps wait; raise the setting, end idle connections, or add a POP", v.Self)
+}

@@ -1,0 +1,99 @@
+package warnings
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/internal/text/shellword"
+	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/proxy/route"
+)
+
+func severalPrimaries(v *view) (all []api.Warning) {
+	for _, s := range v.snap.Services {
+		if ids := primaries(v, s); len(ids) > 0 {
+			all = append(all, api.Warning{App: s.App, Text: fmt.Sprintf("app %s: the backends %s all pass the check for a primary, but only one primary is allowed, so none gets clients; "+
+				"correct the check or the app's database, or drain all but one", s.App, Names(ids))})
+		}
+	}
+	return all
+}
+
+func fallbacksInUse(v *view) (all []api.Warning) {
+	for _, s := range v.snap.Services {
+		if s.Fallback != "" && v.Router.NeedsFallback(s.App, v.now) && len(primaries(v, s)) == 0 {
+			all = append(all, api.Warning{App: s.App, Text: s.App + ": no backend is up, so its clients go to the fallback " + s.Fallback})
+		}
+	}
+	return all
+}
+
+func servicePolicies(v *view) (all []api.Warning) {
+	for _, s := range v.snap.Services {
+		if hasPolicy(s) {
+			for _, m := range PolicyMistakes(v.snap, s.App) {
+				all = append(all, api.Warning{App: s.App, Subject: m.Text, Text: m.Text})
+			}
+		}
+	}
+	return all
+}
+
+func hasPolicy(s mesh.Service) bool { return s.Checks != "" || s.SendTo != nil || s.Fallback != "" }
+
+// primaries returns the backends of a service that get no clients because several claim to be the primary.
+func primaries(v *view, s mesh.Service) (ids []string) {
+	if !hasPolicy(s) {
+		return nil
+	}
+	for b := range v.snap.All() {
+		if b.Checks == mesh.ChecksPrimary && slices.Contains(s.ServingApps(), b.App) {
+			if _, _, why := v.Router.Load(b, v.now); why == route.Ambiguous {
+				ids = append(ids, b.ID)
+			}
+		}
+	}
+	return ids
+}
+
+// PolicyMistake is a value of --checks, --to or --fallback that cannot work as it is.
+type PolicyMistake struct {
+	Text       string
+	MissingApp string // the app without backends, if that is the cause
+}
+
+// PolicyMistakes returns the mistakes of a service.
+func PolicyMistakes(snap *mesh.Snapshot, service string) (all []PolicyMistake) {
+	add := func(missingApp, format string, args ...any) {
+		all = append(all, PolicyMistake{service + ": " + fmt.Sprintf(format, args...), missingApp})
+	}
+	s := snap.Service(service)
+	if s.Checks != "" && s.Check != nil && s.Check.Kind == mesh.CheckOff {
+		add("", "--checks %s needs a health check, or no backend gets clients; set --health-check", s.Checks)
+	}
+	for _, app := range s.ServingApps() {
+		unused := slices.Contains(s.SendTo, mesh.Share{App: app})
+		switch {
+		case app == service || unused:
+		case snap.Closed[app] != "" && snap.Closed[service] == "":
+			add("", "app %s gets no clients from this service: %s; an app in --to or --fallback does not need --private", app, snap.Closed[app])
+		case !slices.ContainsFunc(snap.Backends, func(b mesh.Backend) bool { return b.App == app && !b.Deleted }):
+			add(app, "app %s has no backends; add one with --app %s, or correct --to or --fallback", app, shellword.Quote(app))
+		}
+	}
+	return all
+}
+
+// extremeWeights is the ratio of two weights from which they probably imitate a standby or a canary.
+const extremeWeights = 50
+
+// weightAdvice returns a warning if the weight of a backend is far from another one of its app.
+func weightAdvice(snap *mesh.Snapshot, b *mesh.Backend) []string {
+	for other := range snap.All() {
+		if other.App == b.App && !other.Deleted && max(b.Weight, other.Weight) >= extremeWeights*max(min(b.Weight, other.Weight), 1) {
+			return []string{"the weights of this app's backends differ greatly, but weights only divide the load; for a standby use service set --fallback, and for a canary service set --to"}
+		}
+	}
+	return nil
+}

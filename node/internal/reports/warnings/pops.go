@@ -1,0 +1,159 @@
+package warnings
+
+import (
+	"fmt"
+	"net"
+	"net/netip"
+	"runtime"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/frontdoor"
+	"github.com/edgeproxy/edgeproxy/internal/text/shellword"
+	"github.com/edgeproxy/edgeproxy/node/internal/members/poptags"
+)
+
+// maxClockOffset is the largest harmless difference between this machine's clock and mesh time.
+const maxClockOffset = 500 * time.Millisecond
+
+// lastReportAge is the greatest age of the last report of a POP that answers.
+const lastReportAge = 3 * time.Second
+
+// popKinds are the warnings about POPs, their machines and the paths between them.
+var popKinds = []kind{
+	{id: "unknown-cluster-key", severity: risk, local: true, polled: true, find: func(v *view) []api.Warning { return warnIf(v.UnknownKey != "", "%s", v.UnknownKey) }},
+	{id: "expulsion-incomplete", severity: risk, local: true, polled: true, find: incompleteExpulsion},
+	{id: "pop-not-ready", severity: risk, local: true, polled: true, find: notReady(frontdoor.Failing)},
+	{id: "pop-not-ready", severity: risk, find: notReady(frontdoor.Starting, frontdoor.Stopping)}, // routine for the other POPs
+	{id: "pop-does-not-answer", severity: risk, command: "edgeproxy pop list", find: silentPOPs},
+	{id: "changes-not-sent", severity: risk, local: true, polled: true, find: unsentChanges},
+	{id: "open-transaction", severity: risk, local: true, polled: true, find: func(v *view) []api.Warning { return warnIf(v.OpenTransaction != "", "%s", v.OpenTransaction) }},
+	{id: "lost-write-ahead-log", severity: risk, command: "edgeproxy history", local: true, find: lostLog},
+	{id: "network-file-system", severity: risk, local: true, find: networkFileSystem},
+	{id: "hub-drops-packets", severity: risk, local: true, polled: true, find: hubProblems},
+	{id: "detour", severity: risk, command: "edgeproxy pop list", local: true, polled: true, find: detours},
+	{id: "address-family", severity: risk, command: "edgeproxy pop members", local: true, find: otherFamily},
+	{id: "settings-differ", severity: risk, find: differentSettings},
+	{id: "pop-too-old", severity: risk, command: "edgeproxy pop list", find: oldPOPs},
+	{id: "clock", severity: risk, command: "timedatectl", local: true, polled: true, find: wrongClock},
+	{id: "maintenance", severity: advice, released: true, find: func(v *view) []api.Warning { return v.Maintenance }},
+	{id: "region-too-large", severity: advice, released: true, find: largeRegions},
+	{id: "links-without-bbr", severity: advice, command: "sudo modprobe tcp_bbr && sudo edgeproxy pop upgrade", local: true, polled: true, find: linksWithoutBBR},
+}
+
+func incompleteExpulsion(v *view) []api.Warning {
+	if len(v.Expelling) == 0 {
+		return nil
+	}
+	command, names := "edgeproxy pop expel", strings.Join(v.Expelling, ", ")
+	for _, name := range v.Expelling {
+		command += " " + shellword.Quote(name)
+	}
+	return []api.Warning{{Subject: names, Text: "the expulsion of " + names + " is incomplete: the old cluster key still works", Command: command}}
+}
+
+func notReady(states ...frontdoor.State) func(*view) []api.Warning {
+	return func(v *view) []api.Warning {
+		if !slices.Contains(states, v.Readiness.State()) {
+			return nil
+		}
+		reasons := v.Readiness.NotReady()
+		return warnIf(len(reasons) > 0, "%s is not ready: %s", v.Self, strings.Join(reasons, "; "))
+	}
+}
+
+func silentPOPs(v *view) (all []api.Warning) {
+	for _, p := range slices.Concat(v.pops.Peers, v.pops.Absent) {
+		// A POP behind NAT can serve before the membership has found it again.
+		if heard, _ := v.Health.LastHeard(p.Name); p.Failed && !(p.BehindNAT && v.now.Sub(heard) < lastReportAge) {
+			all = append(all, api.Warning{Subject: p.Name, Since: heard.UTC(),
+				Text: fmt.Sprintf("POP %s does not answer; if it will not return, run: edgeproxy pop forget %s", p.Name, shellword.Quote(p.Name))})
+		}
+	}
+	return all
+}
+
+func unsentChanges(v *view) []api.Warning {
+	return warnIf(v.Unsent != "", "POP %s cannot replicate: %s", v.Self, v.Unsent)
+}
+
+func lostLog(v *view) []api.Warning {
+	return warnIf(v.LostLog != "", "%s: %s; repeat the last changes if they are missing", v.DB, v.LostLog)
+}
+
+func networkFileSystem(v *view) []api.Warning {
+	return warnIf(v.NetworkFileSystem != "", "%s is on a network file system (%s), where SQLite can damage it; move its directory to a local disk", v.DB, v.NetworkFileSystem)
+}
+
+func hubProblems(v *view) (all []api.Warning) {
+	for i, text := range v.HubProblems {
+		all = append(all, api.Warning{Subject: fmt.Sprint(v.Self, " ", i+1), Text: text})
+	}
+	return all
+}
+
+func detours(v *view) []api.Warning {
+	var all []string
+	for name, p := range v.Paths {
+		if peer, _ := v.pops.Get(name); p.Via != "" && !(peer.BehindNAT && v.pops.Self.BehindNAT) { // two NATs allow no other path
+			all = append(all, name+" via "+p.Via)
+		}
+	}
+	slices.Sort(all)
+	return warnIf(all != nil, "no direct path, so traffic takes a detour: %s; check the network and the firewalls", Names(all))
+}
+
+func linksWithoutBBR(v *view) []api.Warning {
+	return warnIf(v.PeersWithoutBBR != nil && runtime.GOOS == "linux",
+		"%s cannot use the congestion control BBR, so its links to %s are slow after each pause; load the kernel module on its machine",
+		v.Self, Names(v.PeersWithoutBBR))
+}
+
+// otherFamily warns if POPs advertise addresses of a family for which this machine has no route.
+func otherFamily(v *view) []api.Warning {
+	var names []string
+	var peer netip.Addr
+	for _, p := range v.pops.Peers {
+		if p.Addr.IsValid() && v.pops.Self.Addr.IsValid() && p.Addr.Is4() != v.pops.Self.Addr.Is4() {
+			names, peer = append(names, fmt.Sprintf("%s (%s)", p.Name, p.Addr)), p.Addr
+		}
+	}
+	missing, present := "IPv4", "IPv6"
+	if peer.Is6() {
+		missing, present = present, missing
+	}
+	return warnIf(names != nil && !hasRoute(peer), "%s has no %s route to %s; give its machine %[2]s, or set advertise_addr of those POPs to an %[4]s address", v.Self, missing, Names(names), present)
+}
+
+// hasRoute reports whether the kernel has a route to addr. It sends nothing.
+func hasRoute(addr netip.Addr) bool {
+	c, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(netip.AddrPortFrom(addr, 1)))
+	return err == nil && c.Close() == nil
+}
+
+// differentSettings returns a warning for each setting that must be the same on all POPs, and is not.
+func differentSettings(v *view) (all []api.Warning) {
+	differing := map[string][]string{}
+	for _, p := range v.pops.Alive {
+		for _, name := range poptags.DifferentSettings(v.pops.Self.Tags, p.Tags) {
+			differing[name] = append(differing[name], p.Name)
+		}
+	}
+	for name, pops := range differing {
+		all = append(all, api.Warning{Subject: name, Text: fmt.Sprintf("the setting %s differs between %s and %s; give all POPs the same value, and restart them", name, v.Self, Names(pops))})
+	}
+	return all
+}
+
+func wrongClock(v *view) []api.Warning {
+	return warnIf(v.Offset.Abs() > maxClockOffset, "the clock of %s differs from mesh time (the time that the POPs share) by %+.1f s; turn on NTP", v.Self, -v.Offset.Seconds())
+}
+
+func largeRegions(v *view) []api.Warning {
+	if v.ByDistance {
+		return nil
+	}
+	return FarApart(v.pops, v.Paths, v.snap, v.now)
+}

@@ -1,0 +1,150 @@
+package warnings
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/internal/routes"
+	"github.com/edgeproxy/edgeproxy/internal/text/shellword"
+	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/node/internal/traffic/listeners"
+)
+
+// DefaultListener is the default listener of a POP.
+type DefaultListener struct {
+	Addr string // "" if the POP has none
+	App  string // the setting app: "" for the apps without a listener of their own, one app, or listeners.AllApps
+}
+
+// Serves reports whether the listener serves an app.
+func (d DefaultListener) Serves(snap *mesh.Snapshot, app string) bool {
+	if snap.Closed[app] != "" {
+		return false
+	}
+	if snap.Sites[app] != nil {
+		return d.Addr != "" && d.App == app && !snap.HiddenFromDefault(app)
+	}
+	if d.App == "" {
+		return d.Addr != "" && len(snap.Service(app).Listen) == 0 && snap.NamedBy[app] == ""
+	}
+	return d.Addr != "" && (d.App == app || d.App == listeners.AllApps)
+}
+
+// Apps returns the apps with backends that the listener serves, sorted.
+func (d DefaultListener) Apps(snap *mesh.Snapshot) []string {
+	apps := slices.Sorted(maps.Keys(backendApps(snap)))
+	return slices.DeleteFunc(apps, func(app string) bool { return !d.Serves(snap, app) })
+}
+
+// IsLoopback reports whether only clients on the POP's own machine can connect to a listen address.
+func IsLoopback(addr string) bool {
+	at, err := netip.ParseAddrPort(addr)
+	return err == nil && at.Addr().IsLoopback()
+}
+
+// Reach returns a sentence that says where clients reach an app.
+func (d DefaultListener) Reach(snap *mesh.Snapshot, app string) string {
+	subject := "app " + app
+	if app == "" {
+		subject = "a backend without an app"
+	}
+	if why := snap.Closed[app]; why != "" {
+		return fmt.Sprintf("no listener serves %s: %s", subject, why)
+	}
+	var places []string
+	addrs := slices.Clone(snap.Service(app).Listen)
+	if s := snap.Service(app); len(s.Listen) > 0 {
+		place := Names(s.Listen) + " of any POP"
+		if len(s.SNI) > 0 && !slices.Contains(s.SNI, "*") {
+			place += " and asks for " + Names(s.SNI)
+		}
+		places = append(places, place)
+	}
+	if d.Serves(snap, app) {
+		places, addrs = append(places, "the default listener of a POP ("+d.Addr+" here)"), append(addrs, d.Addr)
+	}
+	switch {
+	case len(places) == 0 && app == "":
+		return "no listener of this POP serves " + subject + "; set its app with --app"
+	case len(places) == 0 && snap.NamedBy[app] != "":
+		return fmt.Sprintf("%s gets only the clients that the service %s sends it", subject, snap.NamedBy[app])
+	case len(places) == 0 && (snap.Service(app).Routed || slices.ContainsFunc(snap.Sites[app], func(site string) bool { return site != app })):
+		return subject + " gets only the requests that routes send it"
+	case len(places) == 0:
+		return fmt.Sprintf("no listener of this POP serves %s; to publish it: %s", subject, listenCommand(app))
+	}
+	clients := "only to a client on a POP's own machine that connects"
+	if slices.ContainsFunc(addrs, func(addr string) bool { return !IsLoopback(addr) }) {
+		clients = "to every client that connects"
+	}
+	sentence := subject + " is open " + clients + " to " + strings.Join(places, ", or to ")
+	if slices.ContainsFunc(snap.ClientRules, func(r mesh.ClientRule) bool { return !r.Allow && (r.App == "" || r.App == app) }) {
+		sentence += ", unless a client rule denies it"
+	} else if s := snap.Service(app); s.Maintenance {
+		sentence += ", but is in maintenance"
+	} else if slices.ContainsFunc(s.Routes, routes.Route.Restricts) {
+		sentence += ", unless a route denies it"
+	}
+	return sentence
+}
+
+// closedApps warns of apps that are closed by mistake.
+func closedApps(v *view) (all []api.Warning) {
+	for app := range v.snap.Closed {
+		if !v.snap.Service(app).Private {
+			all = append(all, api.Warning{App: app, Text: v.Listener.Reach(v.snap, app)})
+		}
+	}
+	return all
+}
+
+func appsMixed(v *view) []api.Warning {
+	if mixed := v.Listener.mixedApps(v.snap, backendApps(v.snap)); len(mixed) > 1 {
+		return []api.Warning{MixWarning(mixed, "")}
+	}
+	return nil
+}
+
+// backendApps returns the apps that have backends, and the services that send clients to those.
+func backendApps(snap *mesh.Snapshot) map[string]bool {
+	apps := map[string]bool{}
+	var last *mesh.Backend
+	for i := range snap.Backends {
+		if b := &snap.Backends[i]; !b.Deleted && (last == nil || b.App != last.App) { // saves most writes to the map
+			apps[b.App], apps[cmp.Or(snap.NamedBy[b.App], b.App)], last = true, true, b
+		}
+	}
+	return apps
+}
+
+// mixedApps returns those of apps that the listener serves, sorted. It returns none if the operator has chosen
+// the apps of the listener.
+func (d DefaultListener) mixedApps(snap *mesh.Snapshot, apps map[string]bool) []string {
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(apps)), func(app string) bool {
+		return d.App != "" || !d.Serves(snap, app)
+	})
+}
+
+// MixWarning returns the warning about two or more apps at the default listener. Its command moves the app that
+// was changed, if that is one of them.
+func MixWarning(mixed []string, changed string) api.Warning {
+	if changed == "" || !slices.Contains(mixed, changed) {
+		changed = mixed[len(mixed)-1]
+	}
+	names := slices.Clone(mixed)
+	names[0] = cmp.Or(names[0], "(no app)")
+	return api.Warning{
+		Subject: "default listener",
+		Text:    "the default listener mixes the apps " + Names(names) + ", so a client of one can get a backend of another; give all apps but one their own listener, or make them --private",
+		Command: listenCommand(changed),
+	}
+}
+
+func listenCommand(app string) string {
+	return "edgeproxy service set " + shellword.Quote(app) + " --listen :PORT"
+}

@@ -1,0 +1,185 @@
+package warnings
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/internal/routes"
+	"github.com/edgeproxy/edgeproxy/internal/schema"
+	"github.com/edgeproxy/edgeproxy/internal/text/shellword"
+	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/node/internal/members/poplist"
+)
+
+// routeKinds are the warnings about routes and maintenance. A target without a backend has those of any app.
+var routeKinds = []kind{
+	{id: "routes-ignored", severity: outage, command: "edgeproxy pop list", find: routesIgnored},
+	{id: "route-bypassed", severity: risk, command: "edgeproxy route list", find: func(v *view) []api.Warning { return Bypasses(v.snap) }},
+	{id: "limit-hits-visitors", severity: risk, command: "edgeproxy client list --limited", local: true, polled: true, find: limitsHitVisitors},
+	{id: "site-in-maintenance", severity: advice, find: sitesInMaintenance},
+}
+
+// routesIgnored warns of POPs that are so old that they cannot even close a site.
+func routesIgnored(v *view) (all []api.Warning) {
+	for _, s := range v.snap.Services {
+		if !s.NeedsHTTP() {
+			continue
+		}
+		if pops := v.pops.Lacking(poplist.Ability(schema.Ability("services", "restrict_private"))); len(pops) > 0 {
+			all = append(all, api.Warning{App: s.App, Text: fmt.Sprintf("POP %s is too old to know routes, and serves every path of %s to every client; upgrade or stop that POP", Names(pops), s.App)})
+		}
+	}
+	return all
+}
+
+func limitsHitVisitors(v *view) (all []api.Warning) {
+	for _, f := range v.RateLimits {
+		text := "refuses many different clients; raise it, unless they are an attack"
+		if f.Hidden {
+			text = "refuses requests that carry X-Forwarded-For, and counts all visitors of a proxy as one client; if that proxy is your CDN, add its networks to trusted_forwarders"
+		}
+		all = append(all, api.Warning{App: f.App, Subject: f.App + " " + f.Route, Text: fmt.Sprintf("%s: the rate limit of %s %s", f.App, f.Route, text)})
+	}
+	return all
+}
+
+func sitesInMaintenance(v *view) (all []api.Warning) {
+	for _, s := range v.snap.Services {
+		if s.Maintenance {
+			text := s.App + " is in maintenance, and answers 503"
+			if s.MaintenanceExcept != nil {
+				text += " except to " + Names(s.MaintenanceExcept)
+			}
+			all = append(all, api.Warning{App: s.App, Text: text, Command: "edgeproxy service set " + shellword.Quote(s.App) + " --maintenance=false"})
+		}
+	}
+	return all
+}
+
+// inMaintenance reports whether all ways to an app are in maintenance, so that it may be down on purpose.
+func inMaintenance(snap *mesh.Snapshot, app string) bool {
+	sites := snap.Sites[app]
+	if sites == nil || snap.Service(app).Maintenance {
+		return sites != nil
+	}
+	isLive := func(site string) bool { return !snap.Service(site).Maintenance }
+	return len(snap.Service(app).Listen) == 0 && !slices.ContainsFunc(sites, isLive)
+}
+
+// way is how the clients of a service reach an app.
+type way struct {
+	service *mesh.Service
+	route   routes.Route // the zero value for all paths without a target
+	guards  []string     // the restricted paths on this way, as the app sees them; "/" if the whole way is restricted
+}
+
+func (w way) String() string {
+	if w.route.Path == "" {
+		return "the service " + w.service.App
+	}
+	return fmt.Sprintf("the route %s of %s", w.route.Place, w.service.App)
+}
+
+// protection is a kind of setting that another way to an app can lack.
+type protection struct {
+	name   string
+	isOn   func(routes.Route) bool
+	covers func(*routes.Decision) bool
+}
+
+var protections = []protection{
+	{"restriction", routes.Route.Restricts, (*routes.Decision).Restricts},
+	{"rate limit", limitsPath, func(d *routes.Decision) bool { return slices.ContainsFunc(d.Routes(), limitsPath) }},
+}
+
+// limitsPath reports whether a route has a rate limit for a part of the site, such as a login form.
+func limitsPath(r routes.Route) bool {
+	_, has := r.Limit()
+	return has && r.Path != "/"
+}
+
+// waysToApps returns the ways to each app.
+func waysToApps(snap *mesh.Snapshot, p protection) map[string][]way {
+	all := map[string][]way{}
+	for i := range snap.Services {
+		s := &snap.Services[i]
+		if snap.Closed[s.App] != "" || len(s.Listen) == 0 && len(s.Routes) == 0 {
+			continue
+		}
+		table := routes.NewTable(s.Routes)
+		add := func(r routes.Route, app string) {
+			for _, app := range snap.Service(app).ServingApps() {
+				if relayedAsBytes := s.HTTP == "" && new(snap.Service(app)).NeedsHTTP(); !relayedAsBytes { // the router refuses that
+					all[app] = append(all[app], way{s, r, p.guardsOn(s, table, r)})
+				}
+			}
+		}
+		if s.Routes.UsesOwnApp(s.App, s.SNI) {
+			add(routes.Route{}, s.App)
+		}
+		for _, r := range s.Routes {
+			if r.Target() != "" && (r.Target() != s.App || r.Value("strip") != "") {
+				add(r, r.Target())
+			}
+		}
+	}
+	return all
+}
+
+// guardsOn returns way.guards for a route of a service.
+func (p protection) guardsOn(s *mesh.Service, table *routes.Table, via routes.Route) (paths []string) {
+	if d := table.Match(via.Host, cmp.Or(via.Path, "/*")); p.covers(&d) {
+		return []string{"/"}
+	}
+	for _, r := range s.Routes {
+		d := table.Match(cmp.Or(r.Host, via.Host), r.Path)
+		below := d.To == via.Target() || d.Status != 0 && strings.HasPrefix(r.Path+"/", strings.TrimSuffix(via.Path, "/")+"/")
+		if p.isOn(r) && below && via.Value("strip") != "" {
+			paths = append(paths, cmp.Or(strings.TrimPrefix(r.Path, strings.TrimSuffix(via.Path, "/")), "/"))
+		} else if p.isOn(r) && below {
+			paths = append(paths, r.Path)
+		}
+	}
+	return paths
+}
+
+// exposes reports whether a client of the way can reach a path of the app that is guarded elsewhere.
+func (w way) exposes(path string) bool {
+	within := func(outer, inner string) bool {
+		return strings.HasPrefix(inner+"/", strings.TrimSuffix(outer, "/")+"/")
+	}
+	reaches := w.route.Path == "" || w.route.Value("strip") != "" || within(w.route.Path, path) || within(path, w.route.Path)
+	return reaches && !slices.ContainsFunc(w.guards, func(guard string) bool { return within(guard, path) })
+}
+
+// Bypasses returns a warning for each way to an app that lacks the restrictions of another one. Two ways within one
+// service count only if the open one strips its path: otherwise the operator has chosen which paths are open.
+func Bypasses(snap *mesh.Snapshot) (all []api.Warning) {
+	if len(snap.Sites) == 0 {
+		return nil
+	}
+	for _, p := range protections {
+		all = append(all, p.bypasses(snap)...)
+	}
+	slices.SortStableFunc(all, func(a, b api.Warning) int { return cmp.Compare(a.Subject, b.Subject) })
+	return all
+}
+
+func (p protection) bypasses(snap *mesh.Snapshot) (all []api.Warning) {
+	for app, ways := range waysToApps(snap, p) {
+		for _, open := range ways {
+			for _, guarded := range ways {
+				isSame := guarded.service == open.service && (guarded.route.Place == open.route.Place || open.route.Value("strip") == "")
+				if i := slices.IndexFunc(guarded.guards, open.exposes); i >= 0 && !isSame {
+					all = append(all, api.Warning{App: app, Subject: open.String() + " " + app, Text: fmt.Sprintf(
+						"%s leads to the app %s without the %s that %s has for its path %s; restrict that way too, or remove it", open, app, p.name, guarded, guarded.guards[i])})
+					break
+				}
+			}
+		}
+	}
+	return all
+}

@@ -1,0 +1,53 @@
+package warnings
+
+import (
+	"cmp"
+	"fmt"
+	"reflect"
+
+	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/internal/schema"
+	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/node/internal/doors/dnsserver"
+	"github.com/edgeproxy/edgeproxy/node/internal/members/poplist"
+)
+
+// oldPOPs returns a warning for each feature that rows use, and that a POP lacks.
+func oldPOPs(v *view) []api.Warning {
+	all := dnsserver.Outdated(v.snap.DNSRecords, v.pops)
+	for i := range v.snap.Services {
+		all = append(all, optionsLacking(v, &v.snap.Services[i])...)
+	}
+	check := func(ability poplist.Ability, feature string, uses func(*mesh.Backend) bool) {
+		pops := v.pops.Lacking(ability)
+		for i := 0; len(pops) > 0 && i < len(v.snap.Backends); i++ {
+			if b := &v.snap.Backends[i]; !b.Deleted && uses(b) {
+				all = append(all, tooOld(pops, feature, "the backend "+b.ID))
+				return
+			}
+		}
+	}
+	check(poplist.Tunnels, "--pop", func(b *mesh.Backend) bool { return b.At != "" })
+	check(poplist.HostNames, "host names", func(b *mesh.Backend) bool { return b.Host != "" })
+	check(poplist.GRPCChecks, "gRPC health checks", func(b *mesh.Backend) bool { return b.Check != nil && b.Check.IsGRPC() })
+	check(poplist.GRPCChecks, "a primary by host name", func(b *mesh.Backend) bool { // the same version brought both
+		return b.Checks == mesh.ChecksPrimary && b.Host != "" && b.At == ""
+	})
+	return all
+}
+
+// optionsLacking returns a warning for each option that a service sets, and that a POP lacks.
+func optionsLacking(v *view, s *mesh.Service) (all []api.Warning) {
+	for _, c := range mesh.Tables.Get("services").Options {
+		if c.Field.Show != nil && !reflect.DeepEqual(c.Field.Show(s), c.Field.Show(&mesh.Service{})) {
+			if pops := v.pops.Lacking(poplist.Ability(schema.Ability("services", c.Name))); len(pops) > 0 {
+				all = append(all, tooOld(pops, "--"+cmp.Or(c.Flag, c.Key()), "the service "+s.App))
+			}
+		}
+	}
+	return all
+}
+
+func tooOld(pops []string, feature, user string) api.Warning {
+	return api.Warning{Subject: feature, Text: fmt.Sprintf("POP %s does not support %s, so it does not serve %s as configured; upgrade that POP", Names(pops), feature, user)}
+}

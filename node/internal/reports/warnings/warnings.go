@@ -1,0 +1,126 @@
+// Package warnings finds what is wrong in the mesh, and holds the one list that status, the web page, watch
+// and the metrics show.
+//
+//	t := warnings.NewTracker(parts, feed, log)
+//	go t.Run(ctx)
+//	t.Signal() // after each change
+//	list, advice := t.List()
+//
+//	texts := warnings.Advice(snap, id, patch, emptyRegion) // about a change that is valid
+//	sentence := listener.Reach(snap, "db")                 // where clients reach an app
+//
+// Each kind of warning is one entry in the table of its topic: apps.go, clients.go or pops.go. Its ID is a heading
+// in docs/troubleshooting.md. A POP finds most kinds by itself. It sends the local kinds to the other POPs in
+// its load report, which needs no disk.
+package warnings
+
+import (
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/frontdoor"
+	"github.com/edgeproxy/edgeproxy/internal/ratelimit"
+	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/node/internal/backends/health"
+	"github.com/edgeproxy/edgeproxy/node/internal/members/poplist"
+	"github.com/edgeproxy/edgeproxy/node/internal/replica/replication"
+	"github.com/edgeproxy/edgeproxy/node/internal/reports/outcomes"
+	"github.com/edgeproxy/edgeproxy/proxy/route"
+)
+
+const outage, risk, advice = api.Outage, api.Risk, api.Advice
+
+// kind declares a kind of warning.
+type kind struct {
+	id       string // the anchor in docs/troubleshooting.md
+	severity string // unless find sets one
+	command  string // the remedy, unless find sets one
+
+	local    bool // other POPs cannot find it, so it is sent to them; not for rows, or all POPs would send it
+	polled   bool // it can begin without a change of rows, health or members; find must be cheap
+	released bool // it is advice, but scripts expect it in the JSON key warnings
+
+	aboutBackends bool // it is only advice while the app's site is in maintenance
+
+	// find returns the current warnings with their Text. If there can be several, each needs an App or a Subject.
+	find func(*view) []api.Warning
+}
+
+// kinds is in the order of the list. POPs come before apps, because a lost POP explains its lost backends.
+var kinds = slices.Concat(clientKinds, popKinds, appKinds, routeKinds)
+
+// Parts are the parts of a POP that warnings are found in.
+type Parts struct {
+	Self      string // name of this POP
+	Router    *route.Router
+	Mesh      poplist.Source
+	Health    Health
+	Readiness Readiness
+	Outcomes  Outcomes
+	POP       POP
+}
+
+// Health knows which backends and POPs answer.
+type Health interface {
+	Apps(now time.Time) map[string]health.App
+	LastHeard(pop string) (time.Time, bool)
+	Unreached() []mesh.Fault
+}
+
+// Readiness knows whether clients should come to this POP.
+type Readiness interface {
+	State() frontdoor.State
+	NotReady() []string
+}
+
+// Outcomes knows how clients fare.
+type Outcomes interface {
+	Failing(now time.Time) []outcomes.Failure
+	Findings() outcomes.Findings
+}
+
+// POP describes the rest of this POP.
+type POP interface {
+	// Facts is called every few seconds, so it must be cheap.
+	Facts() Facts
+	// Faults returns the faults of all live POPs.
+	Faults() []mesh.Fault
+	// AllowsBackend reports whether the setting allow_backends has this address.
+	AllowsBackend(netip.Addr) bool
+}
+
+// Facts are the settings and the state of a POP that can cause warnings. The zero value causes none.
+type Facts struct {
+	replication.Condition
+	MeshTime          time.Time
+	Listener          DefaultListener
+	ByDistance        bool // region_order is distance, so a region cannot be too large
+	PublicAddrs       []netip.Addr
+	HasZones          bool
+	DB                string
+	NetworkFileSystem string // the type of the file system of DB, if it is one
+	OpenTransaction   string
+	HTTPClients       []string // see proxy.Server.AppsWithHTTPClients
+	PeersWithoutBBR   []string // see tunnel.Tunnels.PeersWithoutBBR
+	BufferFault       error    // why a body could last not wait in a file
+	BufferFaultAt     time.Time
+	RequestsFault     error // why failed and slow requests cannot be stored
+	RateLimits        []ratelimit.Finding
+	Certificates      []api.Certificate
+	Losses            []api.AppWarning
+	Maintenance       []api.Warning
+	AgentClashes      []api.Warning
+	DockerAgents      []api.Warning
+	PublicDNS         []api.Warning
+}
+
+// view is a POP at one moment.
+type view struct {
+	*Parts
+	Facts
+	snap *mesh.Snapshot
+	pops *poplist.List
+	now  time.Time
+}

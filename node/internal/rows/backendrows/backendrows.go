@@ -1,0 +1,81 @@
+// Package backendrows changes the rows of one backend, which are spread over several tables. Its
+// functions run in the caller's transaction.
+//
+//	columns, options, err := backendrows.WithDefaults(tx, columns, options) // if the backend is new
+//	b, err := backendrows.Parse(id, row, columns, options) // the backend after the change
+//	err = backendrows.Put(tx, id, columns, options)
+//	err = backendrows.Delete(tx, id)
+//
+// The caller checks who may change a backend, and to which address.
+package backendrows
+
+import (
+	"fmt"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
+	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/node/internal/rows/options"
+)
+
+// CheckNewID returns an error if people could not type the id of a new backend or distinguish it
+// from another one. Rows with such ids, written by SQL, can still be changed and removed.
+func CheckNewID(id string) error {
+	switch {
+	case id != strings.TrimSpace(id):
+		return &mesh.FieldError{Field: "id", Message: fmt.Sprintf("%.80q begins or ends with white space", id)}
+	case strings.ContainsRune(id, utf8.RuneError):
+		return &mesh.FieldError{Field: "id", Message: fmt.Sprintf("%.80q contains invalid UTF-8 or the replacement character U+FFFD", id)}
+	}
+	return nil
+}
+
+// WithDefaults adds the defaults of a new backend to the columns that are set. They depend on
+// the service of its app.
+func WithDefaults(tx *sqlite.Tx, columns, options map[string]any) (allColumns, allOptions map[string]any, err error) {
+	app, _ := columns["app"].(string)
+	row, found, err := tx.Get(sqlite.Services, app)
+	if err != nil {
+		return columns, options, err
+	}
+	var service mesh.Service
+	if found {
+		service, _ = mesh.ParseService(row) // the fields that are valid
+	}
+	allColumns, allOptions = api.NewBackend(columns, options, service)
+	return allColumns, allOptions, nil
+}
+
+// Parse returns the backend as it would be after the change, or an error if that is not valid.
+// row is the current row in the table backends, or nil for a new one.
+func Parse(id string, row []any, columns, options map[string]any) (mesh.Backend, error) {
+	b, err := mesh.ParseBackend(sqlite.Backends.Changed(row, id, columns))
+	if err != nil {
+		return b, err
+	}
+	if id == "." || id == ".." {
+		return b, &mesh.FieldError{Field: "id", Message: `cannot be "." or "..", because it is used in URL paths of the API`}
+	}
+	return b, b.ApplyOptions(sqlite.BackendOptions.Changed(nil, id, options))
+}
+
+// Put writes the given columns of a backend.
+func Put(tx *sqlite.Tx, id string, columns, options map[string]any) error {
+	if err := tx.Put(sqlite.Backends, id, columns); err != nil || len(options) == 0 {
+		return err
+	}
+	return tx.Put(sqlite.BackendOptions, id, options)
+}
+
+// Delete deletes all rows of a backend, with its registration if it has one.
+func Delete(tx options.Writer, id string) error {
+	for _, t := range []sqlite.Table{sqlite.Registrations, sqlite.Backends, sqlite.BackendOptions} {
+		if _, err := tx.Delete(t, id); err != nil {
+			return err
+		}
+	}
+	_, err := options.Delete(tx, sqlite.Backends, id)
+	return err
+}

@@ -1,0 +1,209 @@
+// Package hostnames resolves the host names of backends in the background.
+//
+//	r := hostnames.New(hostnames.Config{File: "routing.db.hosts", Refusal: guard.ResolvedRefusal}, log)
+//	snap = r.Apply(snap, inUse)  // with the addresses that are known; it never waits
+//	go r.Run(ctx, loader.Signal) // resolves the names of the last snapshot again and again
+//	r.Hurry(ids)                 // these backends may have moved
+//
+// A backend uses one address of its name at a time, and changes to one that passes its health check if that is down.
+// A name keeps its addresses while lookups fail, also through a restart. A backend without an address is
+// left out of the snapshot. Package loopguard checks the addresses afterwards, like those in rows.
+package hostnames
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"net"
+	"net/netip"
+	"slices"
+	"sync"
+
+	"github.com/edgeproxy/edgeproxy/internal/loops/wakeup"
+	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/rs/zerolog"
+)
+
+// Config configures a Resolver.
+type Config struct {
+	Self    string                  // name of this POP
+	File    string                  // keeps the addresses for the next process
+	Refusal func(netip.Addr) string // returns why a name must not lead to an address, or ""
+
+	// Passes reports whether a backend passes a health check at its Addr.
+	Passes func(ctx context.Context, b *mesh.Backend) bool
+
+	// Fall returns how many checks in a row must fail before a backend leaves its address, or 0 if that needs no
+	// check now. inDoubt means that the backend may have failed.
+	Fall func(b *mesh.Backend, inDoubt bool) int
+
+	// Dial connects to a DNS server of /etc/resolv.conf. nil: a net.Dialer.
+	Dial func(ctx context.Context, network, addr string) (net.Conn, error)
+}
+
+// Resolver has the addresses of host names. It is safe for concurrent use.
+type Resolver struct {
+	cfg     Config
+	log     zerolog.Logger
+	lookups chan struct{} // semaphore: at most maxLookups lookups run at a time
+	checks  chan struct{} // semaphore for maxChecks
+	wakeup  chan struct{} // wakes Run when wanted or answers change; capacity 1
+
+	mu      sync.Mutex
+	wanted  map[string][]mesh.Backend // of the last snapshot, by name; replaced, never changed
+	answers map[string]answer
+	hurries map[string]chan struct{} // by id of a wanted backend; those of one name share a channel of capacity 1
+}
+
+// answer has the last known addresses of a host name, and the outcome of its last lookup. It is never changed.
+type answer struct {
+	addrs   []netip.Addr          // sorted
+	chosen  map[string]netip.Addr // by id of the backend; nil if no backend has had the name yet
+	failure string                // why the last lookup failed, or ""
+
+	failedChecks map[string]int // by id of the backend; see choice
+}
+
+// addrOf returns the address that a backend uses, or the zero value if the name has none.
+func (a answer) addrOf(id string) netip.Addr {
+	if len(a.addrs) == 0 || slices.Contains(a.addrs, a.chosen[id]) {
+		return a.chosen[id]
+	}
+	return a.addrs[0]
+}
+
+// New returns a Resolver with the addresses that the previous process has saved.
+func New(cfg Config, log zerolog.Logger) *Resolver {
+	if cfg.Dial == nil {
+		cfg.Dial = new(net.Dialer).DialContext
+	}
+	return &Resolver{
+		cfg: cfg, log: log, answers: load(cfg),
+		lookups: make(chan struct{}, maxLookups), checks: make(chan struct{}, maxChecks), wakeup: make(chan struct{}, 1),
+	}
+}
+
+// needsLookup reports whether this POP has to resolve the backend's name. The name of a backend behind
+// another POP may exist only there.
+func needsLookup(b *mesh.Backend) bool {
+	return b.Host != "" && !b.Addr.IsValid() && b.Through == "" && !b.Deleted
+}
+
+// Apply returns the snapshot with the addresses of host names, and without the backends that have none.
+// Until the first lookup of its new name has ended, a backend keeps the address that it has in inUse.
+func (r *Resolver) Apply(snap, inUse *mesh.Snapshot) *mesh.Snapshot {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.setWantedLocked(snap)
+	if len(r.wanted) == 0 {
+		return snap
+	}
+	next := *snap
+	next.Backends = slices.Clone(snap.Backends) // the loader builds the next snapshot from these
+	return next.Without(func(b *mesh.Backend) *mesh.FieldError { return r.setAddrLocked(b, inUse) })
+}
+
+func (r *Resolver) setWantedLocked(snap *mesh.Snapshot) {
+	wanted, hurries := map[string][]mesh.Backend{}, map[string]chan struct{}{}
+	for i := range snap.Backends {
+		if b := &snap.Backends[i]; needsLookup(b) {
+			wanted[b.Host] = append(wanted[b.Host], *b)
+		}
+	}
+	for name, backends := range wanted {
+		hurry := make(chan struct{}, 1)
+		if before := r.wanted[name]; before != nil {
+			hurry = r.hurries[before[0].ID]
+		}
+		for _, b := range backends {
+			hurries[b.ID] = hurry
+		}
+	}
+	if !maps.Equal(hurries, r.hurries) {
+		wakeup.Send(r.wakeup)
+	}
+	r.wanted, r.hurries = wanted, hurries
+}
+
+func (r *Resolver) setAddrLocked(b *mesh.Backend, inUse *mesh.Snapshot) *mesh.FieldError {
+	if !needsLookup(b) {
+		return nil
+	}
+	a, answered := r.answers[b.Host]
+	if old, ok := inUse.Backend(b.ID); ok && !answered && old.At == b.At && old.Addr.IsValid() {
+		b.Addr = old.Addr
+		return nil
+	}
+	if len(a.addrs) == 0 {
+		return &mesh.FieldError{Field: "wg_ip", Message: a.describe(b.Host)}
+	}
+	b.Addr = netip.AddrPortFrom(a.addrOf(b.ID), b.Addr.Port())
+	return nil
+}
+
+// describe returns the problem of a name that has no address, or whose last lookup failed.
+func (a answer) describe(name string) string {
+	switch {
+	case a.failure == "":
+		return name + " is being resolved"
+	case len(a.addrs) == 1:
+		return fmt.Sprintf("cannot resolve %s, still using %s: %s", name, a.addrs[0], a.failure)
+	case len(a.addrs) > 1:
+		return fmt.Sprintf("cannot resolve %s, still using its last %d addresses: %s", name, len(a.addrs), a.failure)
+	}
+	return fmt.Sprintf("cannot resolve %s, so its backends get no clients: %s", name, a.failure)
+}
+
+// InvalidRows returns the problems of a snapshot, except for the names that Apply has no address for: their rows are valid.
+func InvalidRows(snap *mesh.Snapshot) []mesh.Problem {
+	return slices.DeleteFunc(append([]mesh.Problem{}, snap.Problems...), func(p mesh.Problem) bool {
+		b, _, left := snap.LeftOut(p.ID)
+		return left && needsLookup(b) && p.Table == "backends" && p.Field == "wg_ip"
+	})
+}
+
+// Faults returns one fault for each name whose last lookup failed.
+func (r *Resolver) Faults() (faults []mesh.Fault) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	var texts []string
+	for name, a := range r.answers {
+		if a.failure != "" && r.wanted[name] != nil {
+			texts = append(texts, a.describe(name))
+		}
+	}
+	slices.Sort(texts)
+	for _, text := range texts {
+		f := mesh.NewFault("", "", text)
+		f.POP = r.cfg.Self
+		faults = append(faults, f)
+	}
+	return faults
+}
+
+// Resolve looks a name up now, so that a backend that is about to be written serves at once. It
+// returns the address, or the zero value. A nil Resolver resolves nothing.
+func (r *Resolver) Resolve(ctx context.Context, name string) netip.Addr {
+	if r == nil {
+		return netip.Addr{}
+	}
+	ctx, cancel := context.WithTimeout(ctx, resolveTimeout)
+	defer cancel()
+	r.refresh(ctx, name, false)
+	return r.answer(name).addrOf("")
+}
+
+func (r *Resolver) answer(name string) answer {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.answers[name]
+}
+
+// Hurry makes Run look up the names of these backends at once. It ignores backends without a name.
+func (r *Resolver) Hurry(ids []string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, id := range ids {
+		wakeup.Send(r.hurries[id])
+	}
+}

@@ -1,0 +1,190 @@
+package snapshot
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
+	"github.com/edgeproxy/edgeproxy/internal/loops/ticks"
+	"github.com/edgeproxy/edgeproxy/internal/progress"
+)
+
+// telemetryInterval is the minimum time between two writes of telemetry to the database.
+const telemetryInterval = time.Second
+
+// Run refreshes the snapshot after every change of the database, until ctx ends. After
+// each reload interval it also compares all rows with the snapshot, in case a change was missed.
+func (l *Loader) Run(ctx context.Context, reload time.Duration) {
+	polling := poller{loader: l, verifier: verifier{loader: l, interval: reload, next: time.Now().Add(reload)}}
+	defer polling.verifier.end()
+	l.Signal() // the first snapshot is older than some parts of the POP that use it
+	notices, stop := l.notices()
+	defer func() { stop() }()
+	schedule := newPollSchedule()
+	timer := time.NewTimer(activePollInterval)
+	defer timer.Stop()
+	for {
+		var now time.Time
+		select {
+		case <-ctx.Done():
+			return
+		case <-l.wakeup:
+			polling.changed = true
+			now = time.Now()
+			ticks.KeepActive()
+		case _, open := <-notices:
+			if !open {
+				notices = nil
+			}
+			now = time.Now()
+			if wait := schedule.onNotify(now); wait > 0 {
+				timer.Reset(wait)
+				continue
+			}
+		case now = <-timer.C:
+		}
+		committed := l.store.CommittedAt() // the poll sees all that was written before
+		l.loop.Begin()
+		l.polls.Begin(time.Now())
+		err := polling.poll(ctx, now)
+		l.polls.End(time.Now())
+		l.loop.End()
+		if ctx.Err() != nil {
+			return
+		}
+		if recovered := l.setFailure(err); recovered { // the file may be in another directory of the same name
+			stop()
+			notices, stop = l.notices()
+		}
+		result := pollResult{failed: err != nil, pending: polling.changed || polling.localChanges, notices: notices != nil, committed: committed}
+		wait := schedule.onPolled(time.Now(), result)
+		if wait == idlePollInterval {
+			wait = ticks.Until(idlePollInterval)
+			if l.store.NoticesAll() {
+				wait = ticks.Next(idlePollInterval)
+			}
+		}
+		if polling.verifier.running() {
+			wait = 0
+		}
+		timer.Reset(wait)
+	}
+}
+
+// notices returns a channel with the kernel's reports of writes, or nil if the kernel
+// reports none.
+func (l *Loader) notices() (notices <-chan struct{}, stop func()) {
+	notices, stop, err := l.store.Notices()
+	if err != nil {
+		l.log.Debug().Err(err).Msg("cannot watch the routing database for changes, polling instead")
+		return nil, func() {}
+	}
+	return notices, stop
+}
+
+// poller is the state that Run keeps between polls.
+type poller struct {
+	loader       *Loader
+	verifier     verifier
+	budget       readBudget
+	changed      bool      // the tables have changed since the last read
+	localChanges bool      // changes by other programs are not replicated yet
+	retryLocal   time.Time // earliest time for another try after TakeLocalChanges failed
+	telemetryAt  time.Time // when telemetry was last written
+}
+
+// poll checks once whether the database has changed, and processes the changes.
+func (p *poller) poll(ctx context.Context, now time.Time) error {
+	ctx = progress.With(ctx, &p.loader.loop)
+	changed, err := p.loader.store.Poll(ctx)
+	if changed {
+		ticks.KeepActive()
+	}
+	p.changed = p.changed || changed || p.loader.Err() != nil
+	p.localChanges = p.localChanges || changed
+	if err == nil && p.localChanges && p.loader.replication != nil && !now.Before(p.retryLocal) {
+		err = p.takeAllLocalChanges(ctx, now)
+	}
+	progress.Step(ctx)
+	if err == nil {
+		err = p.read(ctx, now)
+	}
+	if err != nil {
+		if p.verifier.running() || p.verifier.due(now) {
+			p.verifier.end()
+			p.loader.store.Reopen() // the file may be good and only this connection broken
+		}
+		return err
+	}
+	progress.Step(ctx)
+	if now.Sub(p.telemetryAt) >= telemetryInterval {
+		p.telemetryAt = now
+		p.loader.WriteTelemetry(ctx, now)
+	}
+	progress.Step(ctx)
+	return p.loader.store.Settle(ctx, changed, now)
+}
+
+// read refreshes the snapshot if the tables have changed and the budget allows it. It also begins or
+// continues a verification. After a failure it reads at once: "readable again" must mean that the snapshot
+// is current.
+func (p *poller) read(ctx context.Context, now time.Time) (err error) {
+	switch began := time.Now(); {
+	case p.verifier.due(now):
+		err = p.verifier.begin(ctx, p.changed)
+		p.changed = err != nil
+	case p.changed && (p.budget.allows(began) || p.loader.Err() != nil):
+		err = p.loader.refreshIfChanged(ctx)
+		p.changed = err != nil
+		p.budget.spend(began, time.Now())
+	}
+	if err != nil || !p.verifier.running() {
+		return err
+	}
+	return p.verifier.step(ctx)
+}
+
+// takeAllLocalChanges replicates all that other programs wrote. Its errors do not stop
+// reading and routing, and TakeLocalChanges reports them itself.
+func (p *poller) takeAllLocalChanges(ctx context.Context, now time.Time) error {
+	for {
+		more, err := p.loader.replication.TakeLocalChanges(ctx)
+		if errors.Is(err, sqlite.ErrUntimed) {
+			return nil // resolved by the first exchange with another POP
+		}
+		if err != nil {
+			p.retryLocal = now.Add(RetryInterval)
+			return nil
+		}
+		if !more {
+			p.localChanges = false
+			return nil
+		}
+		// Taking over the changes is a write, which Poll would report as a change. The
+		// tables need no read for it. The next iteration finds what other programs wrote in
+		// between.
+		if _, err := p.loader.store.Poll(ctx); err != nil {
+			return err
+		}
+	}
+}
+
+// WriteTelemetry writes the state of all POPs to the database. Run calls it each second; other callers
+// must do so before Run. An error is logged and does not stop the POP from serving.
+func (l *Loader) WriteTelemetry(ctx context.Context, now time.Time) {
+	if l.replication == nil {
+		return
+	}
+	err, text := l.store.WriteTelemetry(ctx, l.replication.Telemetry(now), now), ""
+	if errors.Is(err, sqlite.ErrLocked) {
+		return // the old values may still be right
+	}
+	if err != nil && ctx.Err() == nil {
+		text = err.Error()
+		if text != l.telemetryError {
+			l.log.Warn().Err(err).Msg("cannot write all telemetry (the state of the POPs) to the database")
+		}
+	}
+	l.telemetryError = text
+}

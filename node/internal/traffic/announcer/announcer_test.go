@@ -1,0 +1,71 @@
+package announcer_test
+
+import (
+	"context"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/frontdoor"
+	"github.com/edgeproxy/edgeproxy/node/internal/members/poplist"
+	"github.com/edgeproxy/edgeproxy/node/internal/members/poptags"
+	"github.com/edgeproxy/edgeproxy/node/internal/traffic/announcer"
+	"github.com/rs/zerolog"
+)
+
+// fakePOP stands for the POP, its addresses and its mesh.
+type fakePOP struct {
+	serves, retired atomic.Bool
+	announced       bool
+	tag             string
+	peers           atomic.Pointer[poplist.List]
+}
+
+func (p *fakePOP) State() frontdoor.State         { return frontdoor.Ready }
+func (p *fakePOP) Dead() map[string]bool          { return nil }
+func (p *fakePOP) ServesApp(time.Time) bool       { return p.serves.Load() }
+func (p *fakePOP) Retired() bool                  { return p.retired.Load() }
+func (p *fakePOP) Announce() error                { p.announced = true; return nil }
+func (p *fakePOP) Withdraw() error                { p.announced = false; return nil }
+func (p *fakePOP) Announced() bool                { return p.announced }
+func (p *fakePOP) POPs() *poplist.List            { return p.peers.Load() }
+func (p *fakePOP) InMaintenance(name string) bool { return name == "sa-1" }
+func (p *fakePOP) AnycastTag() string             { return p.tag }
+func (p *fakePOP) SetAnycastTag(tag string)       { p.tag = tag }
+
+// TestRun follows a POP that cannot serve for a while, and says so to the others.
+func TestRun(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := &fakePOP{}
+		p.serves.Store(true)
+		p.peers.Store(&poplist.List{})
+		now := func() time.Time { return time.UnixMilli(7) }
+		a := announcer.New(announcer.Config{Self: "us-1", Now: now}, p, p, p, zerolog.Nop())
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		go a.Run(ctx)
+		want := func(when string, after time.Duration, announced bool, tag string) {
+			t.Helper()
+			time.Sleep(after)
+			synctest.Wait()
+			if a.Announced() != announced || p.announced != announced || p.tag != tag {
+				t.Errorf("%s: announced %t, %t, tag %q; want %t, %q", when, a.Announced(), p.announced, p.tag, announced, tag)
+			}
+		}
+		want("alone", 0, true, "on")
+		p.serves.Store(false)
+		want("without a backend", 3*time.Second, true, "faulty 7")
+		p.peers.Store(&poplist.List{Peers: []poplist.POP{
+			{Name: "eu-1", Alive: true, Tags: map[string]string{poptags.Anycast: "on"}},
+			{Name: "sa-1", Alive: true, Tags: map[string]string{poptags.Anycast: "off"}},
+		}})
+		want("another POP announces it", 2*time.Second, false, "off")
+		p.serves.Store(true)
+		p.peers.Store(&poplist.List{})
+		want("it was the last one", 3*time.Second, true, "on")
+		p.retired.Store(true)
+		cancel()
+		want("taken over", 0, true, "on")
+	})
+}

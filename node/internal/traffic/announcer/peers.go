@@ -1,0 +1,79 @@
+package announcer
+
+import (
+	"cmp"
+	"strconv"
+	"strings"
+
+	"github.com/edgeproxy/edgeproxy/frontdoor"
+	"github.com/edgeproxy/edgeproxy/node/internal/members/poplist"
+	"github.com/edgeproxy/edgeproxy/node/internal/members/poptags"
+)
+
+// Values of the tag with which a POP reports whether it announces the address.
+const (
+	tagOn     = "on"      // the POP announces the address
+	tagFaulty = "faulty " // the POP announces the address, but has not been able to serve since this mesh time in milliseconds
+
+	// TagOff means that the POP has the address and does not announce it.
+	TagOff = "off"
+)
+
+// Mesh exchanges the tags of the POPs.
+type Mesh interface {
+	poplist.Source
+	// AnycastTag returns the last tag of this POP, or "".
+	AnycastTag() string
+	SetAnycastTag(tag string)
+}
+
+// updateTag updates this POP's tag: whether it announces the address, and since when it is faulty.
+func (a *Announcer) updateTag(faulty bool) {
+	old, tag := a.mesh.AnycastTag(), TagOff
+	switch {
+	case !a.Announced():
+	case faulty && strings.HasPrefix(old, tagFaulty):
+		return
+	case faulty:
+		tag = tagFaulty + strconv.FormatInt(a.cfg.Now().UnixMilli(), 10)
+	default:
+		tag = tagOn
+	}
+	if tag != old {
+		a.mesh.SetAnycastTag(tag)
+	}
+}
+
+// situation returns the facts by which package frontdoor decides whether this POP announces its
+// addresses.
+func (a *Announcer) situation(serves bool) frontdoor.Situation {
+	s := frontdoor.Situation{State: a.pop.State(), Serves: serves, InService: 1}
+	own := a.mesh.AnycastTag()
+	all, heard, dead := 1, 1, a.pop.Dead()
+	for _, p := range a.mesh.POPs().Peers {
+		tag := p.Tags[poptags.Anycast]
+		if tag == "" || !p.Alive && dead[p.Name] {
+			continue // it has no anycast address, or does not count
+		}
+		all++
+		if !p.Alive {
+			continue
+		}
+		heard++
+		if p.State == frontdoor.Stopping || a.pop.InMaintenance(p.Name) {
+			continue
+		}
+		s.InService++
+		if tag != TagOff {
+			s.Announcing++
+		}
+		if tag == tagOn {
+			s.Serving++
+		}
+		if strings.HasPrefix(tag, tagFaulty) && cmp.Or(cmp.Compare(tag, own), cmp.Compare(p.Name, a.cfg.Self)) < 0 {
+			s.Before++
+		}
+	}
+	s.Isolated = frontdoor.Isolated(heard, all)
+	return s
+}

@@ -1,0 +1,191 @@
+// Package limits lets the POPs count together for the rate limits of routes, and share their bans.
+//
+//	l := limits.New(cfg, table, log)
+//	go l.Run(ctx)
+//	if limits.IsMessage(key) { // of a message from another POP
+//		err = l.Receive(body)
+//	}
+//
+// A POP sends its news to the POPs with which it has a stream, at most four times a second. Every ten seconds it
+// repeats all bans and lifts to two of them, its neighbours by name. So a POP that was away catches up, and that
+// work does not grow with the mesh. No row is written, and a POP without news, bans and lifts sends nothing.
+// Package ratelimit does the counting.
+package limits
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/loops/ticks"
+	"github.com/edgeproxy/edgeproxy/internal/ratelimit"
+	"github.com/edgeproxy/edgeproxy/internal/same"
+	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/node/internal/members/poplist"
+	"github.com/rs/zerolog"
+)
+
+const (
+	newsInterval   = 250 * time.Millisecond
+	repeatInterval = 10 * time.Second
+
+	// A message replaces a waiting one with the same key. So a stalled stream holds no more than maxWaiting.
+	keyPrefix  = "rate/"
+	maxWaiting = 32
+)
+
+// Peers are the other POPs.
+type Peers interface {
+	poplist.Source
+	// Send sends a message. It does not wait, and the message may be lost.
+	Send(peer, key string, body []byte)
+}
+
+// Config has the parts of the POP that Limits uses.
+type Config struct {
+	Self     string
+	Peers    Peers
+	Paths    func() map[string]poplist.Path // to the POPs with a stream
+	Snapshot func() *mesh.Snapshot
+	MeshTime func() time.Time
+}
+
+// Limits connects the table of a POP with the mesh and the API. It is safe for concurrent use.
+type Limits struct {
+	cfg     Config
+	table   *ratelimit.Table
+	log     zerolog.Logger
+	sent    atomic.Uint64 // messages
+	current atomic.Pointer[limitSet]
+}
+
+// limitSet has the limits of some services.
+type limitSet struct {
+	services []mesh.Service
+	limits   map[ratelimit.SiteLimit]bool
+}
+
+// New returns the Limits of a table.
+func New(cfg Config, table *ratelimit.Table, log zerolog.Logger) *Limits {
+	l := &Limits{cfg: cfg, table: table, log: log.Sample(&zerolog.BurstSampler{Burst: 10, Period: time.Second})}
+	l.current.Store(&limitSet{})
+	return l
+}
+
+// Run reports to the other POPs, and sweeps the table, until ctx ends.
+func (l *Limits) Run(ctx context.Context) {
+	repeat := ticks.NewTicker(repeatInterval)
+	defer repeat.Stop()
+	l.Signal()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-repeat.C:
+			l.table.Sweep(l.limits(), time.Now())
+			l.Signal()
+			if reports := l.table.Standing(time.Now()); reports != nil {
+				l.send(neighbours(l.cfg.Self, l.connected()), reports...)
+			}
+		case <-l.table.Due():
+			reports := l.table.News(time.Now())
+			l.send(l.connected(), reports...)
+			l.logBans(reports)
+			select {
+			case <-ctx.Done():
+			case <-time.After(newsInterval):
+			}
+		}
+	}
+}
+
+// Signal passes the size and the time of the mesh to the table. Call it when the members have changed.
+func (l *Limits) Signal() {
+	l.table.SetMesh(len(l.cfg.Peers.POPs().Alive)+1, time.Until(l.cfg.MeshTime()))
+}
+
+// limits returns the limits of the current snapshot.
+func (l *Limits) limits() map[ratelimit.SiteLimit]bool {
+	services, set := l.cfg.Snapshot().Services, l.current.Load()
+	if same.Slice(services, set.services) {
+		return set.limits
+	}
+	set = &limitSet{services, map[ratelimit.SiteLimit]bool{}}
+	for i := range services {
+		for _, r := range services[i].Routes {
+			if limit, has := r.Limit(); has {
+				set.limits[ratelimit.SiteLimit{App: services[i].App, Limit: limit}] = true
+			}
+		}
+	}
+	l.current.Store(set)
+	return set.limits
+}
+
+// connected returns the sorted names of the POPs that have a stream with this one and know rate limits.
+func (l *Limits) connected() (names []string) {
+	paths := l.cfg.Paths()
+	for _, p := range l.cfg.Peers.POPs().Alive {
+		if _, has := paths[p.Name]; has && p.Can(poplist.RateLimits) {
+			names = append(names, p.Name)
+		}
+	}
+	return names
+}
+
+// neighbours returns the names before and after self in a sorted ring of names.
+func neighbours(self string, names []string) []string {
+	if len(names) <= 2 {
+		return names
+	}
+	next, _ := slices.BinarySearch(names, self)
+	return []string{names[(next+len(names)-1)%len(names)], names[next%len(names)]}
+}
+
+func (l *Limits) send(to []string, reports ...ratelimit.Report) {
+	for _, r := range reports {
+		body, err := json.Marshal(r)
+		if err != nil {
+			continue // its types can always be encoded
+		}
+		key := keyPrefix + strconv.FormatUint(l.sent.Add(1)%maxWaiting, 10)
+		for _, name := range to {
+			l.cfg.Peers.Send(name, key, body)
+		}
+	}
+}
+
+func (l *Limits) logBans(reports []ratelimit.Report) {
+	for _, r := range reports {
+		for _, limit := range r.Limits {
+			for client := range limit.Bans {
+				l.log.Info().Stringer("client", client).Str("app", limit.App).Str("route", limit.Route).Dur("ban_ms", limit.Ban).Msg("client is banned")
+			}
+		}
+	}
+}
+
+// IsMessage reports whether a message with this key is for Receive.
+func IsMessage(key string) bool { return strings.HasPrefix(key, keyPrefix) }
+
+// Receive processes a message of another POP.
+func (l *Limits) Receive(body []byte) error {
+	var r ratelimit.Report
+	if err := json.Unmarshal(body, &r); err != nil {
+		return fmt.Errorf("invalid report of rate limits from another POP: %w", err)
+	}
+	l.Merge(r)
+	return nil
+}
+
+// Merge applies the reports of another POP, or of the process before this one.
+func (l *Limits) Merge(reports ...ratelimit.Report) {
+	for _, r := range reports {
+		l.table.Merge(r, l.limits(), time.Now())
+	}
+}

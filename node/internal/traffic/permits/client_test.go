@@ -1,0 +1,96 @@
+package permits_test
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/node/internal/traffic/permits"
+	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/proxy/route/rights"
+)
+
+// pop is a POP that sends its messages straight to the other one.
+type pop struct {
+	t      *testing.T
+	name   string
+	router *route.Router
+	client *permits.Client
+	other  *pop
+}
+
+func (p *pop) RightsMesh() rights.Mesh {
+	return rights.Mesh{Roster: []string{p.other.name}, Alive: map[string]uint64{p.other.name: 1}, Met: true}
+}
+
+func (p *pop) Send(peer, _ string, body []byte) {
+	if peer != p.other.name {
+		p.t.Errorf("message from %s to %s", p.name, peer)
+	}
+	go func() {
+		if err := p.other.client.Receive(p.name, body); err != nil {
+			p.t.Error(err)
+		}
+	}()
+}
+
+// connect reserves a connection with a backend, as the proxy does for a client.
+func (p *pop) connect(ctx context.Context) error {
+	for {
+		c := p.router.Pick(route.Query{Waits: true}, nil, time.Now(), 1)
+		switch {
+		case c.Backend != nil:
+			return nil
+		case c.Lacks == "":
+			return errors.New("no backend")
+		}
+		if err := p.client.Wait(ctx, c.Lacks, c.Urgent); err != nil {
+			return err
+		}
+	}
+}
+
+// TestWait: a client gets a right, whichever POP grants it, and the POPs together have no more rights
+// than the limit. Without a free right the client waits until its context ends.
+func TestWait(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithCancel(t.Context())
+		var running sync.WaitGroup
+		defer running.Wait()
+		defer cancel()
+		us, eu := &pop{t: t, name: "us"}, &pop{t: t, name: "eu"}
+		us.other, eu.other = eu, us
+		for _, p := range []*pop{us, eu} {
+			p.router = route.NewRouter(route.NewAffinity(0, 0))
+			p.router.Strict()
+			p.router.Update(&mesh.Snapshot{Self: mesh.POP{Node: p.name}, Backends: []mesh.Backend{{ID: "web", Healthy: true, Weight: 1, HardLimit: 2}}}, time.Now())
+			p.client = permits.New(p.name, 1, p.router, p)
+		}
+		for _, p := range []*pop{us, eu} {
+			running.Go(func() { p.client.Run(ctx) })
+		}
+		waiting, stop := context.WithTimeout(ctx, time.Minute)
+		defer stop()
+		for _, p := range []*pop{us, eu} {
+			if err := p.connect(waiting); err != nil {
+				t.Fatalf("client of %s: %v", p.name, err)
+			}
+		}
+		home, ofUS := us.client.Home("web")
+		sameHome, ofEU := eu.client.Home("web")
+		if home == "" || home != sameHome || ofUS != 1 || ofEU != 1 {
+			t.Errorf("us has %d rights from %q, eu %d from %q; want one each from the same home", ofUS, home, ofEU, sameHome)
+		}
+		for _, p := range []*pop{us, eu} {
+			waiting, stop := context.WithTimeout(ctx, 10*time.Second)
+			if err := p.connect(waiting); !errors.Is(err, context.DeadlineExceeded) {
+				t.Errorf("client of %s beyond the limit: %v", p.name, err)
+			}
+			stop()
+		}
+	})
+}

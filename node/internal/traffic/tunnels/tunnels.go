@@ -1,0 +1,220 @@
+// Package tunnels connects clients through other POPs to the backends that only those reach, and lets the
+// other POPs reach the backends of this one.
+//
+//	t := tunnels.New(cfg, mesh, router, loopGuard, log)
+//	go t.Run(ctx)                // keeps links to the nearest POPs, and ends those of POPs that were forgotten
+//	t.Wait(limit, aborted)       // for the connections of other POPs, before the process ends
+//
+// Package tunnel makes the connections.
+package tunnels
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/loops/ticks"
+	"github.com/edgeproxy/edgeproxy/internal/serverid"
+	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/node/internal/backends/expiry"
+	"github.com/edgeproxy/edgeproxy/node/internal/members/poplist"
+	"github.com/edgeproxy/edgeproxy/node/internal/process/draining"
+	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/tunnel"
+	"github.com/rs/zerolog"
+)
+
+const (
+	// rowTimeout is the time for which this POP waits for a row that another POP has already.
+	rowTimeout = 250 * time.Millisecond
+	// checkInterval is the time between two checks of the POPs.
+	checkInterval = 5 * time.Second
+	// keepOpenInterval is the time between two checks that the links to the nearest POPs are open.
+	keepOpenInterval = 250 * time.Millisecond
+)
+
+// Config configures Tunnels.
+type Config struct {
+	// ConnectTimeout returns the timeout of a connect to a backend whose service sets none.
+	ConnectTimeout func() time.Duration
+	// CheckDescriptors returns an error if clients have taken the file descriptors that the POP has for them.
+	CheckDescriptors func() error
+}
+
+// Mesh connects to the other POPs.
+type Mesh interface {
+	poplist.Source
+	// OpenTunnel opens a connection to another POP for clients of this one.
+	OpenTunnel(ctx context.Context, pop string) (net.Conn, error)
+}
+
+// LoopGuard knows which addresses an operator has allowed for backends.
+type LoopGuard interface {
+	Allows(addr netip.Addr) bool
+}
+
+// Tunnels has the links between a POP and all others. It implements proxy.Tunnels and
+// warnings.Tunnels.
+type Tunnels struct {
+	*tunnel.Tunnels
+	cfg       Config
+	mesh      Mesh
+	router    *route.Router
+	loopGuard LoopGuard
+	log       zerolog.Logger
+
+	wasDialled atomic.Bool // another POP has opened a link to this process
+	drained    atomic.Bool // Wait has returned
+}
+
+// New returns Tunnels without links.
+func New(cfg Config, m Mesh, router *route.Router, guard LoopGuard, log zerolog.Logger) *Tunnels {
+	t := &Tunnels{cfg: cfg, mesh: m, router: router, loopGuard: guard, log: log}
+	t.Tunnels = tunnel.New(tunnel.Config{Open: t.open, Backend: t.awaitBackend}, log)
+	return t
+}
+
+func (t *Tunnels) open(ctx context.Context, pop string) (net.Conn, error) {
+	if p, known := t.mesh.POPs().Get(pop); known && !p.Can(poplist.Tunnels) {
+		return nil, errors.New("the backend's POP is too old to relay connections from other POPs: upgrade that POP")
+	}
+	return t.mesh.OpenTunnel(ctx, pop)
+}
+
+// Serve serves a connection that another POP has dialled, and returns when it has ended.
+func (t *Tunnels) Serve(pop string, conn net.Conn) {
+	t.wasDialled.Store(true)
+	t.Tunnels.Serve(pop, conn)
+}
+
+// awaitBackend is ownBackend for a row that this POP may not have read yet.
+func (t *Tunnels) awaitBackend(id string) (addr netip.AddrPort, timeout time.Duration, err error) {
+	if err := t.cfg.CheckDescriptors(); err != nil {
+		return addr, 0, err
+	}
+	for began := time.Now(); ; time.Sleep(10 * time.Millisecond) {
+		addr, timeout, err = ownBackend(t.router.Snapshot(), id, t.cfg.ConnectTimeout())
+		if err == nil && !t.isVerified(id) {
+			err = fmt.Errorf("backend %q gets no clients until its address is confirmed by its agent or its health check", id)
+		}
+		if err == nil || time.Since(began) > rowTimeout {
+			return addr, timeout, err
+		}
+	}
+}
+
+// isVerified reports whether the address of a backend is known to be the right server. The other POPs learn later
+// than this one that it is not.
+func (t *Tunnels) isVerified(id string) bool {
+	b, ok := t.router.Snapshot().Backend(id)
+	if ok && b.Host != "" && b.Checks != "" {
+		_, _, why := t.router.Load(b, time.Now())
+		return why != route.Unchecked && why != route.Down
+	}
+	return ok && (b.Registration == nil || b.Registration.Failing != expiry.Unconfirmed)
+}
+
+// EndMoved ends the connections of other POPs' clients to the former address of a primary. If that has a host name,
+// only this POP knows that it has moved. The result is for events.Feed.Follow.
+func (t *Tunnels) EndMoved(context.Context) (again bool) {
+	snap := t.router.Snapshot()
+	if !slices.ContainsFunc(snap.Services, func(s mesh.Service) bool { return s.Checks == mesh.ChecksPrimary }) {
+		return false
+	}
+	again = t.Connecting() // before End, which misses them
+	t.End(func(id string, addr netip.AddrPort) bool {
+		b, ok := snap.Backend(id)
+		return ok && b.Checks == mesh.ChecksPrimary && b.Addr != addr
+	})
+	return again
+}
+
+// EndLost ends the connections of other POPs' clients that the new process names after an upgrade.
+func (t *Tunnels) EndLost(lost draining.Lost) {
+	t.End(func(id string, addr netip.AddrPort) bool {
+		return lost.Has("", id, serverid.Of(&mesh.Backend{Addr: addr}))
+	})
+}
+
+// IsDrained reports whether Wait has returned.
+func (t *Tunnels) IsDrained() bool { return t.drained.Load() }
+
+// ownBackend returns the address of a backend that other POPs reach through this one, and how long
+// a connect to it may take. They reach nothing else on this machine or behind it.
+func ownBackend(snap *mesh.Snapshot, id string, timeout time.Duration) (netip.AddrPort, time.Duration, error) {
+	b, exists := snap.Backend(id)
+	if !exists || b.At != snap.Self.Node || b.Deleted || !b.Healthy {
+		return netip.AddrPort{}, 0, fmt.Errorf("backend %q cannot be reached through %s: that POP has no such backend, or the backend is disabled or belongs to another POP", id, snap.Self.Node)
+	}
+	return b.Addr, cmp.Or(snap.Service(b.App).ConnectTimeout, timeout), nil
+}
+
+// Run keeps links open and ends those of POPs that were forgotten, until ctx ends.
+func (t *Tunnels) Run(ctx context.Context) {
+	var tasks sync.WaitGroup
+	tasks.Go(func() { t.keepOpen(ctx) })
+	t.checkPOPs(ctx)
+	tasks.Wait()
+}
+
+// keepOpen keeps links to the POPs of peersToKeepOpen until ctx ends.
+func (t *Tunnels) keepOpen(ctx context.Context) {
+	var scanned *mesh.Snapshot // a large table takes milliseconds to scan
+	var hasBackends map[string]bool
+	every := ticks.NewTicker(keepOpenInterval)
+	defer every.Stop()
+	for {
+		snap, list := t.router.Snapshot(), t.mesh.POPs()
+		if snap != scanned && len(list.Alive) > 0 {
+			scanned, hasBackends = snap, popsWithBackends(snap)
+		}
+		open, warm := peersToKeepOpen(snap.Self.Node, hasBackends, list, t.wasDialled.Load() && !list.Self.BehindNAT)
+		t.KeepWarm(warm)
+		t.KeepOpen(open)
+		select {
+		case <-ctx.Done():
+			return
+		case <-every.C:
+		}
+	}
+}
+
+// checkPOPs ends the links of POPs that were forgotten, until ctx ends.
+func (t *Tunnels) checkPOPs(ctx context.Context) {
+	every := ticks.NewTicker(checkInterval)
+	defer every.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-every.C:
+		}
+		t.Keep(t.mesh.POPs().Knows)
+	}
+}
+
+// Wait returns when this POP serves no connections for other POPs any more, after limit, or when aborted
+// is closed.
+func (t *Tunnels) Wait(limit time.Duration, aborted <-chan struct{}) {
+	defer t.drained.Store(true)
+	end := time.NewTimer(limit)
+	defer end.Stop()
+	every := time.NewTicker(100 * time.Millisecond)
+	defer every.Stop()
+	for t.Active() > 0 {
+		select {
+		case <-every.C:
+		case <-end.C:
+			return
+		case <-aborted:
+			return
+		}
+	}
+}
