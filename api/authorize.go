@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"crypto/subtle"
 	"fmt"
@@ -18,11 +19,17 @@ type tokenRecords interface {
 // madeByMesh matches the secrets that addToken makes.
 var madeByMesh = regexp.MustCompile(`^` + secretPrefix + `[a-z2-7]{26,}$`)
 
-// authorize returns a handler that passes requests to next if their token permits the route: the
+// authorize returns a handler that passes requests to their endpoints if their token permits it: the
 // token of the settings permits all, a token of the mesh what its role permits. If the settings
 // have no token, it also passes requests without a token of the mesh. It rejects the others with
-// status 401 or 403. routes is used only to find the pattern of a request's route.
-func (s *Server) authorize(routes *http.ServeMux, next http.Handler) http.Handler {
+// status 401 or 403.
+func (s *Server) authorize(endpoints []endpoint) http.Handler {
+	routes, roles := http.NewServeMux(), map[string]string{}
+	for _, e := range endpoints {
+		routes.Handle(e.pattern, e.handler)
+		roles[e.pattern] = e.role
+	}
+	next := jsonErrors(routes)
 	settingsHash := hashToken(s.cfg.Token) // all hashes have the same length, so the comparison does not reveal the token's
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		secret := bearerToken(r)
@@ -35,19 +42,20 @@ func (s *Server) authorize(routes *http.ServeMux, next http.Handler) http.Handle
 		if !valid {
 			reason = s.invalidReason(secret, hash)
 		}
-		_, route := routes.Handler(r)
+		_, pattern := routes.Handler(r)
+		role := cmp.Or(roles[pattern], RoleAdmin)
 		switch {
 		case subtle.ConstantTimeCompare([]byte(hash), []byte(settingsHash)) == 1, s.cfg.Token == "" && !valid && reason == "":
 			next.ServeHTTP(w, withAuthor(r, ""))
 		case !valid:
 			writeUnauthorized(w, reason)
-		case !t.mayUse(route):
+		case !t.hasRole(role):
 			writeError(w, http.StatusForbidden, "", fmt.Sprintf("the token %s has the role %s, which does not allow this request: use a token with the role admin, or the POP's EDGEPROXY_API_TOKEN", t.Name, t.Role))
 		default:
 			ctx := context.WithValue(r.Context(), tokenKey{}, t)
 			ctx = context.WithValue(ctx, revokedKey{}, func() bool {
 				current, valid := s.findToken(hash)
-				return !valid || !current.mayUse(route)
+				return !valid || !current.hasRole(role)
 			})
 			next.ServeHTTP(w, withAuthor(r.WithContext(ctx), t.Name))
 		}

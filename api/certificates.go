@@ -46,29 +46,16 @@ type Revocation struct {
 	Compromised bool   `json:"compromised,omitempty"` // tell the authority that the private keys were stolen
 }
 
-func (s *Server) certificates(w http.ResponseWriter, r *http.Request) {
-	all, err := s.cfg.Certificates.Certificates(r.Context())
-	s.respond(w, http.StatusOK, orEmpty(all), err)
+func (s *Server) renewCertificates(r *http.Request, renewal Renewal) ([]CertificateState, error) {
+	all, err := s.cfg.Certificates.RenewCertificates(r.Context(), renewal)
+	return orEmpty(all), err
 }
 
-func (s *Server) renewCertificates(w http.ResponseWriter, r *http.Request) {
-	var all []CertificateState
-	renewal, err := decode[Renewal](http.MaxBytesReader(w, r.Body, maxBody))
-	if err == nil {
-		all, err = s.cfg.Certificates.RenewCertificates(r.Context(), renewal)
-	}
-	s.respond(w, http.StatusAccepted, orEmpty(all), err)
-}
-
-func (s *Server) revokeCertificates(w http.ResponseWriter, r *http.Request) {
-	var all []CertificateState
-	revocation, err := decode[Revocation](http.MaxBytesReader(w, r.Body, maxBody))
-	if err == nil {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), revokeTimeout) // what is revoked must be replaced
-		defer cancel()
-		all, err = s.cfg.Certificates.RevokeCertificates(ctx, revocation)
-	}
-	s.respond(w, http.StatusOK, orEmpty(all), err)
+func (s *Server) revokeCertificates(r *http.Request, revocation Revocation) ([]CertificateState, error) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), revokeTimeout) // what is revoked must be replaced
+	defer cancel()
+	all, err := s.cfg.Certificates.RevokeCertificates(ctx, revocation)
+	return orEmpty(all), err
 }
 
 // Certificates implements Certificates.

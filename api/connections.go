@@ -155,20 +155,12 @@ func (s *Server) endClients(w http.ResponseWriter, r *http.Request) {
 	s.respond(w, http.StatusOK, ended, err)
 }
 
-func (s *Server) clientRules(w http.ResponseWriter, r *http.Request) {
-	rules, err := s.cfg.Clients.ClientRules(r.Context())
-	s.respond(w, http.StatusOK, orEmpty(rules), err)
-}
-
-func (s *Server) setClientRule(w http.ResponseWriter, r *http.Request) {
-	rule, err := decode[ClientRule](http.MaxBytesReader(w, r.Body, maxBody))
-	if err == nil {
-		rule, err = s.cfg.Clients.SetClientRule(r.Context(), rule)
-	}
+func (s *Server) setClientRule(r *http.Request, rule ClientRule) (ClientRule, error) {
+	rule, err := s.cfg.Clients.SetClientRule(r.Context(), rule)
 	if err == nil {
 		s.log.Info().Str("rule", rule.ID).Str("action", rule.Action).Str("by", rule.By).Msg("client rule set through the admin API")
 	}
-	s.respond(w, http.StatusCreated, rule, err)
+	return rule, err
 }
 
 func (s *Server) deleteClientRule(w http.ResponseWriter, r *http.Request) {

@@ -21,11 +21,6 @@ type DNSRecord struct {
 	Warnings []string `json:"warnings,omitempty"`
 }
 
-func (s *Server) dnsRecords(w http.ResponseWriter, r *http.Request) {
-	all, err := s.cfg.DNSRecords.DNSRecords(r.Context())
-	s.respond(w, http.StatusOK, orEmpty(all), err)
-}
-
 // changeDNSRecords returns a handler that passes the record in the body to change.
 func changeDNSRecords[T any](s *Server, change func(DNSRecords, context.Context, DNSRecord) (T, error)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {

@@ -73,17 +73,12 @@ func (s *Server) getBackend(w http.ResponseWriter, r *http.Request) {
 	s.respond(w, http.StatusOK, b, err)
 }
 
-func (s *Server) createBackend(w http.ResponseWriter, r *http.Request) {
-	set, err := decode[Patch](http.MaxBytesReader(w, r.Body, maxBody))
-	if err != nil {
-		s.respond(w, 0, nil, err)
-		return
-	}
+func (s *Server) createBackend(r *http.Request, set Patch) (Backend, error) {
 	b, err := s.pop.CreateBackend(r.Context(), set)
 	if err == nil {
 		s.log.Info().Str("backend", b.ID).Msg("backend created through the admin API")
 	}
-	s.respond(w, http.StatusCreated, b, set.withRequestField(err, true))
+	return b, set.withRequestField(err, true)
 }
 
 func (s *Server) updateBackend(w http.ResponseWriter, r *http.Request) {
@@ -162,11 +157,6 @@ func (s *Server) explain(w http.ResponseWriter, r *http.Request) {
 	}
 	e.Text = e.Sentence()
 	s.respond(w, http.StatusOK, e, err)
-}
-
-func (s *Server) status(w http.ResponseWriter, r *http.Request) {
-	st, err := s.pop.Status(r.Context())
-	s.respond(w, http.StatusOK, st, err)
 }
 
 // respond sends body with the status code, or an error with the status that fits err. It logs

@@ -2,20 +2,6 @@ package api
 
 import "net/http"
 
-func (s *Server) load(w http.ResponseWriter, r *http.Request) {
-	l, err := s.cfg.Mesh.Load(r.Context())
-	s.respond(w, http.StatusOK, l, err)
-}
-
-func (s *Server) members(w http.ResponseWriter, r *http.Request) {
-	members, err := s.cfg.Mesh.Members(r.Context())
-	s.respond(w, http.StatusOK, orEmpty(members), err)
-}
-
-func (s *Server) forget(w http.ResponseWriter, r *http.Request) {
-	s.respondNoContent(w, s.cfg.Mesh.Forget(r.Context(), r.PathValue("node")))
-}
-
 func (s *Server) leave(w http.ResponseWriter, r *http.Request) {
 	s.respondNoContent(w, s.cfg.Mesh.Leave(r.Context()))
 }
@@ -25,24 +11,13 @@ func (s *Server) upgrade(w http.ResponseWriter, r *http.Request) {
 	s.respond(w, http.StatusAccepted, up, err)
 }
 
-func (s *Server) keys(w http.ResponseWriter, r *http.Request) {
-	keys, err := s.cfg.Mesh.Keys(r.Context())
-	s.respond(w, http.StatusOK, orEmpty(keys), err)
-}
-
 // addKeyRequest is the body of POST /api/v1/keys.
 type addKeyRequest struct {
 	Key string `json:"key"`
 }
 
-func (s *Server) addKey(w http.ResponseWriter, r *http.Request) {
-	body, err := decode[addKeyRequest](http.MaxBytesReader(w, r.Body, maxBody))
-	if err != nil {
-		s.respond(w, 0, nil, err)
-		return
-	}
-	key, err := s.cfg.Mesh.AddKey(r.Context(), body.Key)
-	s.respond(w, http.StatusCreated, key, err)
+func (s *Server) addKey(r *http.Request, body addKeyRequest) (ClusterKey, error) {
+	return s.cfg.Mesh.AddKey(r.Context(), body.Key)
 }
 
 func (s *Server) useKey(w http.ResponseWriter, r *http.Request) {
@@ -51,11 +26,6 @@ func (s *Server) useKey(w http.ResponseWriter, r *http.Request) {
 
 func (s *Server) removeKey(w http.ResponseWriter, r *http.Request) {
 	s.respondNoContent(w, s.cfg.Mesh.RemoveKey(r.Context(), r.PathValue("id"), r.FormValue("force") == "true"))
-}
-
-func (s *Server) quarantine(w http.ResponseWriter, r *http.Request) {
-	records, err := s.cfg.Mesh.Quarantine(r.Context())
-	s.respond(w, http.StatusOK, orEmpty(records), err)
 }
 
 // rowRequest is the body of a request about a quarantined record. The row is not in the path,

@@ -100,15 +100,11 @@ func (s *Server) cancelCutOff(w http.ResponseWriter, r *http.Request) {
 	s.respondNoContent(w, err)
 }
 
-func (s *Server) expel(w http.ResponseWriter, r *http.Request) {
-	plan, err := decode[Expulsion](http.MaxBytesReader(w, r.Body, maxBody))
-	if err == nil {
-		err = checkNodes(plan.Nodes)
+func (s *Server) expel(r *http.Request, plan Expulsion) (Expulsion, error) {
+	if err := checkNodes(plan.Nodes); err != nil {
+		return plan, err
 	}
-	if err == nil {
-		plan, err = s.cfg.Removals.Expel(r.Context(), plan)
-	}
-	s.respond(w, http.StatusOK, plan, err)
+	return s.cfg.Removals.Expel(r.Context(), plan)
 }
 
 // ForgetAll implements Removals. With one name it also works with POPs before 0.3.

@@ -40,11 +40,6 @@ type Drain struct {
 	Force   bool  `json:"force,omitempty"`    // drain the POP even if no other one is ready
 }
 
-func (s *Server) pops(w http.ResponseWriter, r *http.Request) {
-	pops, err := s.cfg.FrontDoor.POPs(r.Context())
-	s.respond(w, http.StatusOK, orEmpty(pops), err)
-}
-
 func (s *Server) drainPOP(w http.ResponseWriter, r *http.Request) {
 	var d Drain
 	var err error
@@ -55,10 +50,6 @@ func (s *Server) drainPOP(w http.ResponseWriter, r *http.Request) {
 		err = s.cfg.FrontDoor.DrainPOP(r.Context(), r.PathValue("node"), d)
 	}
 	s.respondNoContent(w, err)
-}
-
-func (s *Server) enablePOP(w http.ResponseWriter, r *http.Request) {
-	s.respondNoContent(w, s.cfg.FrontDoor.EnablePOP(r.Context(), r.PathValue("node")))
 }
 
 // POPs implements FrontDoor.

@@ -51,16 +51,12 @@ func (s *Server) limitedClients(w http.ResponseWriter, r *http.Request) {
 	s.respond(w, http.StatusOK, list, err)
 }
 
-func (s *Server) unbanClient(w http.ResponseWriter, r *http.Request) {
-	q, err := decode[unbanRequest](http.MaxBytesReader(w, r.Body, maxBody))
-	var result Unbanned
-	if err == nil {
-		result, err = s.cfg.Limits.Unban(q.Client)
-	}
+func (s *Server) unbanClient(r *http.Request, q unbanRequest) (Unbanned, error) {
+	result, err := s.cfg.Limits.Unban(q.Client)
 	if err == nil {
 		s.log.Info().Str("client", q.Client).Int("bans", result.Bans).Msg("client unbanned through the admin API")
 	}
-	s.respond(w, http.StatusOK, result, err)
+	return result, err
 }
 
 // LimitedClients returns the clients that rate limits refuse. It uses Client, App and Limit of the query.

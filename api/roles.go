@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"slices"
 )
 
 // Roles of tokens. RoleAdmin permits everything, like the token of the POP's settings.
@@ -18,99 +17,9 @@ const (
 	RoleRequests = "requests" // permits what RoleRead does, and to see HTTP requests with their paths and clients
 )
 
-// allowedRoles contains all routes that need a token, with the roles besides RoleAdmin that permit
-// them.
-var allowedRoles = map[string][]string{
-	"GET /metrics": {RoleRead},
-
-	"GET /api/v1/backends":         {RoleRead},
-	"POST /api/v1/backends":        nil,
-	"GET /api/v1/backends/{id}":    {RoleRead},
-	"PATCH /api/v1/backends/{id}":  nil,
-	"DELETE /api/v1/backends/{id}": {RoleAgent}, // only for backends that registered themselves
-	"POST /api/v1/register":        {RoleAgent},
-	"POST /api/v1/heartbeat/{id}":  {RoleAgent},
-	"POST /api/v1/agents/{name}":   {RoleAgent},
-	"GET /api/v1/checks/{id}":      {RoleAgent},
-
-	"GET /api/v1/services":          {RoleRead},
-	"GET /api/v1/services/{app}":    {RoleRead},
-	"PATCH /api/v1/services/{app}":  nil,
-	"DELETE /api/v1/services/{app}": nil,
-	"POST /api/v1/cache/purge":      {RolePurge},
-
-	"GET /api/v1/explain": {RoleRead},
-	"GET /api/v1/status":  {RoleRead},
-	"GET /api/v1/load":    {RoleRead},
-	"GET /api/v1/hour":    {RoleRead},
-	"GET /api/v1/traffic": {RoleRead},
-	"GET /api/v1/watch":   {RoleRead},
-	"GET /api/v1/members": {RoleRead},
-	"GET /api/v1/pops":    {RoleRead},
-	"GET /api/v1/history": nil, // contains addresses of clients
-	"POST /api/v1/undo":   nil,
-	"GET /api/v1/export":  nil, // contains addresses of clients
-	"POST /api/v1/apply":  nil,
-
-	"GET /api/v1/requests": {RoleRead}, // only for sums without paths and clients
-
-	"GET /api/v1/clients":              nil, // addresses are personal data
-	"POST /api/v1/clients/end":         nil,
-	"GET /api/v1/clients/limited":      nil,
-	"POST /api/v1/clients/unban":       nil,
-	"GET /api/v1/client-rules":         nil,
-	"POST /api/v1/client-rules":        nil,
-	"DELETE /api/v1/client-rules/{id}": nil,
-
-	"GET /api/v1/certificates":         {RoleRead},
-	"POST /api/v1/certificates/renew":  nil,
-	"POST /api/v1/certificates/revoke": nil,
-
-	"GET /api/v1/tokens":           nil,
-	"POST /api/v1/tokens":          nil,
-	"DELETE /api/v1/tokens/{name}": nil,
-
-	"GET /api/v1/zones/records":         nil,
-	"POST /api/v1/zones/records":        nil,
-	"POST /api/v1/zones/records/remove": nil,
-
-	"GET /api/v1/query":               nil, // can read hashes of tokens
-	"POST /api/v1/query":              nil,
-	"DELETE /api/v1/members/{node}":   nil,
-	"POST /api/v1/members/forget":     nil,
-	"POST /api/v1/expel/cut-off":      nil,
-	"POST /api/v1/expel/cancel":       nil,
-	"POST /api/v1/expel":              nil,
-	"POST /api/v1/pops/{node}/drain":  nil,
-	"POST /api/v1/pops/{node}/enable": nil,
-	"GET /api/v1/zones":               nil,
-	"PUT /api/v1/zones/servers":       nil,
-	"POST /api/v1/leave":              nil,
-	"POST /api/v1/upgrade":            nil,
-	"GET /api/v1/keys":                nil,
-	"POST /api/v1/keys":               nil,
-	"POST /api/v1/keys/{id}/use":      nil,
-	"DELETE /api/v1/keys/{id}":        nil,
-	"GET /api/v1/quarantine":          nil,
-	"POST /api/v1/quarantine/release": nil,
-	"POST /api/v1/quarantine/drop":    nil,
-	"GET /api/v1/wg":                  nil,
-	"GET /api/v1/wg/files/{name}":     nil,
-	"POST /api/v1/wg/rotate":          nil,
-	"GET /api/v1/wg/peers":            nil,
-	"POST /api/v1/wg/peers":           nil,
-	"DELETE /api/v1/wg/peers/{name}":  nil,
-	"GET /api/v1/backup":              nil,
-	"GET /debug/pprof/":               nil,
-	"GET /debug/pprof/cmdline":        nil,
-	"GET /debug/pprof/profile":        nil,
-	"GET /debug/pprof/symbol":         nil,
-	"GET /debug/pprof/trace":          nil,
-}
-
-// mayUse reports whether the token permits a route.
-func (t Token) mayUse(route string) bool {
-	return t.Role == RoleAdmin || slices.Contains(allowedRoles[route], t.Role) || t.reads() && slices.Contains(allowedRoles[route], RoleRead)
+// hasRole reports whether the token has a role, or one that includes it.
+func (t Token) hasRole(role string) bool {
+	return t.Role == RoleAdmin || t.Role == role || role == RoleRead && t.reads()
 }
 
 // reads reports whether the token has the role RoleRead, or the one that extends it.

@@ -7,7 +7,6 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
-	"os"
 	"regexp"
 	"strings"
 	"testing"
@@ -30,35 +29,23 @@ func (roleTokens) FindToken(hash string) (Token, bool) {
 	return Token{}, false
 }
 
-// Each route permits exactly the roles in allowedRoles, and each route is in that table.
+// Each route permits exactly the role in the table, and admins.
 func TestRoles(t *testing.T) {
-	source, err := os.ReadFile("server.go")
-	if err != nil {
-		t.Fatal(err)
-	}
-	found := regexp.MustCompile(`protected\.Handle(?:Func)?\("([^"]+)"`).FindAllStringSubmatch(string(source), -1)
-	if len(found) < 40 || len(found) != len(allowedRoles) {
-		t.Errorf("%d routes, and the table has %d", len(found), len(allowedRoles))
-	}
 	passed := false
 	s := New(Config{Token: "settings", Tokens: roleTokens{}, Metrics: http.NotFoundHandler()}, nil, zerolog.Nop())
-	routes := http.NewServeMux()
-	for _, f := range found {
-		routes.HandleFunc(f[1], func(http.ResponseWriter, *http.Request) { passed = true })
+	endpoints := s.endpoints()
+	for i := range endpoints {
+		endpoints[i].handler = func(http.ResponseWriter, *http.Request) { passed = true }
 	}
-	handler := s.authorize(routes, routes)
-	for _, f := range found {
-		route := f[1]
-		roles, known := allowedRoles[route]
-		if !known {
-			t.Errorf("%s is not in the table: which roles may use it?", route)
-		}
+	handler := s.authorize(endpoints)
+	for _, e := range endpoints {
+		route := e.pattern
 		method, path, _ := strings.Cut(route, " ")
 		path = regexp.MustCompile(`\{[a-z]+\}`).ReplaceAllString(path, "x")
 		for _, token := range []string{"settings", RoleAdmin, RoleRead, RoleAgent, RolePurge, "wrong", ""} {
 			want := http.StatusForbidden
 			switch {
-			case token == "settings", token == RoleAdmin, strings.Contains(strings.Join(roles, " "), token) && token != "":
+			case token == "settings", token == RoleAdmin, token == e.role:
 				want = http.StatusOK
 			case token == "wrong" || token == "":
 				want = http.StatusUnauthorized
@@ -74,10 +61,7 @@ func TestRoles(t *testing.T) {
 				t.Errorf("%s with the token %q: %d, want %d", route, token, w.Code, want)
 			}
 		}
-	}
-	// The role read must not change anything.
-	for route, roles := range allowedRoles {
-		if !strings.HasPrefix(route, "GET ") && strings.Contains(strings.Join(roles, " "), RoleRead) {
+		if method != http.MethodGet && e.role == RoleRead {
 			t.Errorf("%s changes something, and the role read may use it", route)
 		}
 	}

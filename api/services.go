@@ -181,17 +181,12 @@ func (s *Server) service(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-func (s *Server) setService(w http.ResponseWriter, r *http.Request) {
-	set, err := decode[ServicePatch](http.MaxBytesReader(w, r.Body, maxBody))
-	if err != nil {
-		s.respond(w, 0, nil, err)
-		return
-	}
+func (s *Server) setService(r *http.Request, set ServicePatch) (Service, error) {
 	v, err := s.pop.SetService(r.Context(), r.PathValue("app"), set)
 	if err == nil {
 		s.log.Info().Str("app", v.App).Msg("service changed through the admin API")
 	}
-	s.respond(w, http.StatusOK, v, err)
+	return v, err
 }
 
 func (s *Server) deleteService(w http.ResponseWriter, r *http.Request) {

@@ -51,11 +51,6 @@ func hashToken(token string) string {
 	return hex.EncodeToString(sum[:])
 }
 
-func (s *Server) tokens(w http.ResponseWriter, r *http.Request) {
-	tokens, err := s.cfg.Tokens.Tokens(r.Context())
-	s.respond(w, http.StatusOK, orEmpty(tokens), err)
-}
-
 // addToken creates a token with a random secret. Only the hash is stored.
 func (s *Server) addToken(w http.ResponseWriter, r *http.Request) {
 	t, err := decode[Token](http.MaxBytesReader(w, r.Body, maxBody))

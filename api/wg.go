@@ -73,36 +73,13 @@ type WGRotation struct {
 	Peers []string `json:"peers"` // WGPeers that cannot reach this POP until they get a new WGFile
 }
 
-func (s *Server) wg(w http.ResponseWriter, r *http.Request) {
-	v, err := s.cfg.Mesh.WG(r.Context())
-	s.respond(w, http.StatusOK, v, err)
-}
-
 func (s *Server) exportWG(w http.ResponseWriter, r *http.Request) {
 	v, err := s.cfg.Mesh.ExportWG(r.Context(), r.PathValue("name"))
 	s.respond(w, http.StatusOK, v, err)
 }
 
-func (s *Server) rotateWG(w http.ResponseWriter, r *http.Request) {
-	v, err := s.cfg.Mesh.RotateWG(r.Context())
-	s.respond(w, http.StatusOK, v, err)
-}
-
-func (s *Server) wgPeers(w http.ResponseWriter, r *http.Request) {
-	peers, err := s.cfg.Mesh.WGPeers(r.Context())
-	s.respond(w, http.StatusOK, orEmpty(peers), err)
-}
-
-func (s *Server) addWGPeer(w http.ResponseWriter, r *http.Request) {
-	p, err := decode[WGPeer](http.MaxBytesReader(w, r.Body, maxBody))
-	if err == nil {
-		p, err = s.cfg.Mesh.AddWGPeer(r.Context(), p)
-	}
-	s.respond(w, http.StatusCreated, p, err)
-}
-
-func (s *Server) removeWGPeer(w http.ResponseWriter, r *http.Request) {
-	s.respondNoContent(w, s.cfg.Mesh.RemoveWGPeer(r.Context(), r.PathValue("name")))
+func (s *Server) addWGPeer(r *http.Request, p WGPeer) (WGPeer, error) {
+	return s.cfg.Mesh.AddWGPeer(r.Context(), p)
 }
 
 // WG implements Overlay.

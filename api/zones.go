@@ -23,11 +23,6 @@ type NameServers struct {
 	POPs []string `json:"pops"` // that become the name servers, with their public addresses
 }
 
-func (s *Server) zones(w http.ResponseWriter, r *http.Request) {
-	z, err := s.cfg.FrontDoor.Zones(r.Context())
-	s.respond(w, http.StatusOK, z, err)
-}
-
 func (s *Server) setNameServers(w http.ResponseWriter, r *http.Request) {
 	body, err := decode[NameServers](http.MaxBytesReader(w, r.Body, maxBody))
 	if err == nil {

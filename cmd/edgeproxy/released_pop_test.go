@@ -99,11 +99,16 @@ func unnamed(pattern string) string {
 	return regexp.MustCompile(`{\w+}`).ReplaceAllString(pattern, "x")
 }
 
-// apiRoutes are the patterns given to Handle and HandleFunc.
+// apiRoutes are the patterns given to Handle and HandleFunc, and those in the table of endpoints.
 func apiRoutes(t *testing.T) (routes []string) {
 	inspect(t, "../../api", func(n ast.Node) {
 		if name, args := calls(n); (name == "HandleFunc" || name == "Handle") && strings.Contains(args[0], " /") {
 			routes = append(routes, args[0])
+		}
+		if row, ok := n.(*ast.CompositeLit); ok && len(row.Elts) == 3 {
+			if pattern, ok := row.Elts[0].(*ast.BasicLit); ok && strings.Contains(pattern.Value, " /") {
+				routes = append(routes, strings.Trim(pattern.Value, `"`))
+			}
 		}
 	})
 	return routes
