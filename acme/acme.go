@@ -189,13 +189,3 @@ func (m *Manager) currentRow(row mesh.Cert) mesh.Cert {
 	}
 	return row
 }
-
-// sleep waits for d. It returns an error if ctx ends first.
-func sleep(ctx context.Context, d time.Duration) error {
-	select {
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-time.After(d):
-		return nil
-	}
-}

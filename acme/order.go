@@ -12,6 +12,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/internal/loops/sleep"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/mholt/acmez/v3"
 )
@@ -57,7 +58,7 @@ func (m *Manager) order(ctx context.Context, needed neededCert, row mesh.Cert, c
 		return // the POP ends, and another one places the order
 	}
 	change := x.result(ctx, issued, err)
-	for m.write(context.WithoutCancel(ctx), change) != nil && sleep(ctx, interval) == nil { // a certificate must not get lost
+	for m.write(context.WithoutCancel(ctx), change) != nil && sleep.For(ctx, interval) { // a certificate must not get lost
 	}
 }
 
@@ -182,7 +183,7 @@ func (x *order) checkLimit(names []string) error {
 // result logs how the order has ended, and returns the rows that say so.
 func (x *order) result(ctx context.Context, issued issuedCert, err error) Change {
 	p, ok := x.mesh.Picture()
-	for !ok && sleep(ctx, interval) == nil { // the POP has opened another database
+	for !ok && sleep.For(ctx, interval) { // the POP has opened another database
 		p, ok = x.mesh.Picture()
 	}
 	row := x.row

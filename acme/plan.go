@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/internal/loops/backoff"
 	"github.com/edgeproxy/edgeproxy/mesh"
 )
 
@@ -122,7 +123,7 @@ func nextOrder(c mesh.Cert, current heldCert, replace, now time.Time) time.Time 
 }
 
 func retryPause(failures int64) time.Duration {
-	return min(firstRetry<<min(failures-1, 20), longestRetry)
+	return backoff.After(int(failures-1), firstRetry, longestRetry)
 }
 
 // limitEnd returns the time until which the POPs order no further certificate for some names, or zero if they

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/internal/loops/backoff"
+	"github.com/edgeproxy/edgeproxy/internal/loops/sleep"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/mholt/acmez/v3/acme"
 )
@@ -31,7 +33,7 @@ var errNothingNew = errors.New("no new certificate is ordered: the certificate a
 // port 443 before port 80: an operator waits for it, and a check of a port that a firewall drops takes long.
 func (x *order) setMethods(ctx context.Context) {
 	p, _ := x.mesh.Picture()
-	if !p.HTTP && !x.needed.onPort443 && sleep(ctx, propagationTime) == nil { // for a new service the POP begins to listen for HTTP in this moment
+	if !p.HTTP && !x.needed.onPort443 && sleep.For(ctx, propagationTime) { // for a new service the POP begins to listen for HTTP in this moment
 		p, _ = x.mesh.Picture()
 	}
 	var methods []string
@@ -175,9 +177,9 @@ func (x *order) authorize(ctx context.Context, ca *authority, placed acme.Order)
 // have failed. It ignores Retry-After, with which ZeroSSL asks to wait a day for a name that does not answer.
 func (x *order) awaitChecks(ctx context.Context, ca *authority, pending []acme.Authorization) (map[string]error, error) {
 	failures, deadline := map[string]error{}, time.Now().Add(x.checkTimeout)
-	for pause := firstPoll; len(pending) > 0; pause = min(2*pause, longestPoll) {
-		if err := sleep(ctx, pause); err != nil {
-			return failures, err
+	for pause := firstPoll; len(pending) > 0; pause = backoff.Next(pause, firstPoll, longestPoll) {
+		if !sleep.For(ctx, pause) {
+			return failures, ctx.Err()
 		}
 		var open []acme.Authorization
 		late := time.Now().After(deadline)
@@ -221,5 +223,6 @@ func (x *order) present(ctx context.Context, challenges []acme.Challenge) error 
 	if err := x.write(ctx, Change{Certs: []mesh.Cert{x.row}}); err != nil {
 		return err
 	}
-	return sleep(ctx, propagationTime)
+	sleep.For(ctx, propagationTime)
+	return ctx.Err()
 }

@@ -27,6 +27,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/health/checker"
+	"github.com/edgeproxy/edgeproxy/internal/loops/backoff"
 	"github.com/edgeproxy/edgeproxy/internal/loops/wakeup"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/rs/zerolog"
@@ -261,7 +262,7 @@ func (a *Agent) requestTimeout() time.Duration {
 
 // retryDelay returns the time until the next attempt after a number of earlier failures.
 func (a *Agent) retryDelay(failures int) time.Duration {
-	d := min(minRetryDelay<<min(failures, 10), maxRetryDelay, max(a.ttl/3, minRetryDelay))
+	d := min(backoff.After(failures, minRetryDelay, maxRetryDelay), max(a.ttl/3, minRetryDelay))
 	return d/2 + rand.N(d/2+1)
 }
 

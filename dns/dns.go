@@ -92,17 +92,17 @@ type Config struct {
 
 // Server answers DNS queries about the mesh.
 type Server struct {
-	mesh         Mesh
-	log          zerolog.Logger
-	forwarder    *forwarder // nil if nothing is forwarded
-	overlay      []netip.Prefix
-	zones        []*zone // the first is the domain's, the others are the reverse zones of the overlay
-	metrics      metrics
-	limiter      rateLimiter
-	lastPanicLog atomic.Int64 // Unix ns
-	index        atomic.Pointer[index]
-	indexMu      sync.Mutex // held while an index is built
-	nextIndexAt  time.Time  // earliest time of the next build; guarded by indexMu
+	mesh        Mesh
+	log         zerolog.Logger
+	forwarder   *forwarder // nil if nothing is forwarded
+	overlay     []netip.Prefix
+	zones       []*zone // the first is the domain's, the others are the reverse zones of the overlay
+	metrics     metrics
+	limiter     rateLimiter
+	panicLog    zerolog.Logger // sampled
+	index       atomic.Pointer[index]
+	indexMu     sync.Mutex // held while an index is built
+	nextIndexAt time.Time  // earliest time of the next build; guarded by indexMu
 
 	publicZones []*zone
 	frontDoor   FrontDoor
@@ -123,6 +123,7 @@ func New(cfg Config, m Mesh, log zerolog.Logger) (*Server, error) {
 		return nil, fmt.Errorf("domain %q is not valid: use a name of at most %d characters, such as internal or mesh.example.net", cfg.Domain, maxDomainSize)
 	}
 	s := &Server{mesh: m, log: log, overlay: cfg.Overlay, zones: []*zone{{name: domain}}, limiter: rateLimiter{multiplier: rand.Uint64() | 1}}
+	s.panicLog = log.Sample(&zerolog.BurstSampler{Burst: 1, Period: panicLogInterval})
 	for _, p := range cfg.Overlay {
 		addrZone := &zone{name: reverseZone(p)}
 		if p.Bits()%8 != 0 || addrZone.contains(domain) || s.zones[0].contains(addrZone.name) {

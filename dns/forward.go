@@ -65,7 +65,7 @@ func (f *forwarder) release() { <-f.slots }
 func (s *Server) resolve(ctx context.Context, req *request) (packet []byte, rcode int) {
 	defer func() {
 		if p := recover(); p != nil {
-			s.reportPanic(p, time.Now())
+			s.reportPanic(p)
 			packet, rcode = req.packServFail()
 		}
 	}()

@@ -219,7 +219,7 @@ type reply struct {
 func (s *Server) respondSafely(packet []byte, from netip.Addr, udp bool, now time.Time) (r reply) {
 	defer func() {
 		if p := recover(); p != nil {
-			s.reportPanic(p, now)
+			s.reportPanic(p)
 			r = reply{}
 		}
 	}()
@@ -229,10 +229,10 @@ func (s *Server) respondSafely(packet []byte, from netip.Addr, udp bool, now tim
 const panicLogInterval = 10 * time.Second // between two log entries
 
 // reportPanic counts a panic, and logs it if the last one was logged some time ago.
-func (s *Server) reportPanic(p any, now time.Time) {
+func (s *Server) reportPanic(p any) {
 	s.metrics.panics.Add(1)
-	if lastLog := s.lastPanicLog.Load(); now.UnixNano()-lastLog >= int64(panicLogInterval) && s.lastPanicLog.CompareAndSwap(lastLog, now.UnixNano()) {
-		s.log.Error().Interface("err", p).Bytes("stack", debug.Stack()).Msg("panic while answering a DNS query")
+	if entry := s.panicLog.Error(); entry.Enabled() {
+		entry.Interface("err", p).Bytes("stack", debug.Stack()).Msg("panic while answering a DNS query")
 	}
 }
 

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
+
+	"github.com/edgeproxy/edgeproxy/internal/loops/sleep"
 )
 
 // forwardGrace is the time for which forwarded queries may continue after the server has
@@ -50,10 +52,7 @@ func (s *Server) Serve(ctx context.Context, packets []net.PacketConn, listeners 
 
 // pauseAfterError waits a moment after a socket error that may be temporary, such as too many open files.
 func pauseAfterError(ctx context.Context) {
-	select {
-	case <-ctx.Done():
-	case <-time.After(50 * time.Millisecond):
-	}
+	sleep.For(ctx, 50*time.Millisecond)
 }
 
 // isClosed reports whether an error means that the socket is closed or the server stops.

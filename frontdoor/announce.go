@@ -1,6 +1,10 @@
 package frontdoor
 
-import "time"
+import (
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/loops/backoff"
+)
 
 const (
 	announceAfter   = 5 * time.Second  // a POP must be able to serve for this time
@@ -78,6 +82,6 @@ func (a *Announcement) Update(s Situation, now time.Time) (blocked bool) {
 	if !useless && (s.Isolated || 2*(s.Announcing-s.Before) < s.InService) {
 		return true
 	}
-	a.Announced, a.pausedAt, a.pause = false, now, min(max(firstPause, 2*a.pause), maxPause)
+	a.Announced, a.pausedAt, a.pause = false, now, backoff.Next(a.pause, firstPause, maxPause)
 	return false
 }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/crdt"
+	"github.com/edgeproxy/edgeproxy/internal/loops/throttle"
 	"github.com/edgeproxy/edgeproxy/internal/progress"
 )
 
@@ -235,13 +236,11 @@ func (m *Replicator) logApplied(s *stream, a crdt.Applied, repair bool) {
 func (m *Replicator) mayLog(p *peer, about string) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	now := time.Now()
-	if at, ok := p.lastWarned[about]; ok && now.Sub(at) < warnInterval {
-		return false
+	if p.warnings == nil {
+		p.warnings = map[string]*throttle.Throttle{}
 	}
-	if p.lastWarned == nil {
-		p.lastWarned = map[string]time.Time{}
+	if p.warnings[about] == nil {
+		p.warnings[about] = new(throttle.Throttle)
 	}
-	p.lastWarned[about] = now
-	return true
+	return p.warnings[about].Allow(time.Now(), warnInterval)
 }

@@ -4,6 +4,9 @@ import (
 	"context"
 	"errors"
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/loops/backoff"
+	"github.com/edgeproxy/edgeproxy/internal/loops/sleep"
 )
 
 // keepConnected dials the peer whenever it should have a stream and has none, until ctx ends. In a
@@ -29,8 +32,8 @@ func (m *Replicator) keepConnected(ctx context.Context, p *peer) {
 		} else if ctx.Err() == nil {
 			m.handleDialError(p, addr, err)
 		}
-		sleep(ctx, time.Duration(float64(retry)*(0.5+m.cfg.Rand()/2)))
-		retry = min(2*retry, m.longestRetryPause(p))
+		sleep.For(ctx, time.Duration(float64(retry)*(0.5+m.cfg.Rand()/2)))
+		retry = backoff.Next(retry, minRetryPause, m.longestRetryPause(p))
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/internal/loops/sleep"
 	"github.com/edgeproxy/edgeproxy/internal/loops/ticks"
 	"github.com/edgeproxy/edgeproxy/internal/loops/wakeup"
 )
@@ -146,11 +147,11 @@ func (m *Replicator) redialSilent(ctx context.Context, s *stream, addr string) (
 	s.pings.request()
 	s.mu.Unlock()
 	wakeup.Send(s.wakeup)
-	if !sleep(ctx, pongWait) || !s.isSilent() {
+	if !sleep.For(ctx, pongWait) || !s.isSilent() {
 		return r, false
 	}
 	if r = m.dialAnyPath(ctx, s.node, addr); r.err != nil {
-		sleep(ctx, redialPause)
+		sleep.For(ctx, redialPause)
 		return r, false
 	}
 	// Only in a full mesh a peer sends its load all the time. Another one may just be slow to read the ping.

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/crdt"
+	"github.com/edgeproxy/edgeproxy/internal/loops/throttle"
 	"github.com/edgeproxy/edgeproxy/internal/loops/wakeup"
 )
 
@@ -29,9 +30,9 @@ type peer struct {
 	clock         clockSamples
 	path          path
 	nat           natState
-	err           string               // why there is no stream
-	refusal       string               // why the peer rejects this POP
-	lastWarned    map[string]time.Time // by subject, see mayLog
+	err           string                        // why there is no stream
+	refusal       string                        // why the peer rejects this POP
+	warnings      map[string]*throttle.Throttle // by subject, see mayLog
 
 	rtt          time.Duration  // from SetPeers, 0 if unknown
 	down         bool           // from SetPeers

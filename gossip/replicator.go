@@ -13,6 +13,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/crdt"
 	"github.com/edgeproxy/edgeproxy/gossip/identity"
 	"github.com/edgeproxy/edgeproxy/gossip/overlay"
+	"github.com/edgeproxy/edgeproxy/internal/loops/sleep"
 	"github.com/edgeproxy/edgeproxy/internal/loops/wakeup"
 	"github.com/edgeproxy/edgeproxy/internal/progress"
 	"github.com/rs/zerolog"
@@ -123,20 +124,8 @@ func (m *Replicator) Run(ctx context.Context) error {
 
 // runEvery calls f at random intervals between 0.5 d and 1.5 d until ctx ends.
 func (m *Replicator) runEvery(ctx context.Context, d time.Duration, f func(context.Context)) {
-	for sleep(ctx, time.Duration(float64(d)*(0.5+m.cfg.Rand()))) {
+	for sleep.For(ctx, time.Duration(float64(d)*(0.5+m.cfg.Rand()))) {
 		f(ctx)
-	}
-}
-
-// sleep waits for d. It returns false if ctx ended first.
-func sleep(ctx context.Context, d time.Duration) bool {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return true
-	case <-ctx.Done():
-		return false
 	}
 }
 

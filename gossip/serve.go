@@ -10,6 +10,9 @@ import (
 	"sync"
 	"syscall"
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/loops/backoff"
+	"github.com/edgeproxy/edgeproxy/internal/loops/sleep"
 )
 
 const (
@@ -54,8 +57,8 @@ func (m *Replicator) Serve(ctx context.Context, ln net.Listener) error {
 			return fmt.Errorf("cannot accept connections from other POPs: %w", err)
 		}
 		m.log.Error().Err(err).Msg("cannot accept connections from other POPs, retrying")
-		sleep(ctx, retry)
-		retry = min(2*retry, maxAcceptPause)
+		sleep.For(ctx, retry)
+		retry = backoff.Next(retry, minAcceptPause, maxAcceptPause)
 	}
 }
 

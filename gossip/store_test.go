@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/crdt"
+	"github.com/edgeproxy/edgeproxy/internal/loops/sleep"
 )
 
 // memStore is a Store in memory that can fail and be slow.
@@ -61,7 +62,7 @@ func (s *memStore) Apply(ctx context.Context, _ string, d crdt.Delta) (crdt.Appl
 	s.mu.Lock()
 	slow, fail := s.slow, s.fail
 	s.mu.Unlock()
-	if slow > 0 && !sleep(ctx, slow) {
+	if slow > 0 && !sleep.For(ctx, slow) {
 		return crdt.Applied{}, ctx.Err()
 	}
 	if fail != nil {

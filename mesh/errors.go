@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"slices"
 	"unicode/utf8"
+
+	"github.com/edgeproxy/edgeproxy/internal/text/shortlist"
 )
 
 // FieldError is the error of one column of a row.
@@ -18,7 +20,9 @@ func (e *FieldError) Error() string { return e.Field + ": " + e.Message }
 // columns. It is never empty. errors.As finds the first one.
 type FieldErrors []*FieldError
 
-func (e FieldErrors) Error() string { return fmt.Sprintf("%v (and %d more)", e[0], len(e)-1) }
+func (e FieldErrors) Error() string {
+	return fmt.Sprintf("%v (%s)", e[0], shortlist.More(len(e)-1, ""))
+}
 
 // Unwrap returns the errors for errors.Is and errors.As.
 func (e FieldErrors) Unwrap() []error {

@@ -10,6 +10,7 @@ import (
 	"unicode"
 
 	"github.com/edgeproxy/edgeproxy/internal/schema"
+	"github.com/edgeproxy/edgeproxy/internal/text/shortlist"
 )
 
 var popStatus = &schema.Table{Name: "pop_status", ByPOPs: true, Help: "The status of each POP. Each POP writes its own row.", Columns: []schema.Column{
@@ -73,7 +74,7 @@ func FormatFaults(faults []Fault) any {
 	for i, f := range faults {
 		b.WriteByte("[,"[min(i, 1)])
 		if b.Len() > maxFaultsBytes || i == MaxFaults-1 && len(faults) > MaxFaults {
-			f = Fault{Error: fmt.Sprintf("and %d more faults", len(faults)-i)}
+			f = Fault{Error: shortlist.More(len(faults)-i, "faults")}
 			faults = nil
 		}
 		if err := encoder.Encode(faultJSON{f.App, f.Listen, f.Error, f.Unreached}); err != nil {

@@ -10,6 +10,10 @@ import (
 	"time"
 
 	"github.com/rs/zerolog"
+
+	"github.com/edgeproxy/edgeproxy/internal/loops/backoff"
+	"github.com/edgeproxy/edgeproxy/internal/loops/sleep"
+	"github.com/edgeproxy/edgeproxy/internal/loops/throttle"
 )
 
 // acceptFrom serves the connections of a listener until ctx ends, then closes the listener.
@@ -115,9 +119,9 @@ func (s *Server) runWorker(cl *clientListener, conn *net.TCPConn) {
 
 // pauser waits between failed accepts, longer each time. It logs at most once a second.
 type pauser struct {
-	log        zerolog.Logger
-	delay      time.Duration
-	lastLogged time.Time
+	log     zerolog.Logger
+	delay   time.Duration
+	warning throttle.Throttle
 }
 
 func (p *pauser) reset() { p.delay = 0 }
@@ -126,17 +130,13 @@ func (p *pauser) wait(ctx context.Context, err error) {
 	if errors.Is(err, syscall.ECONNABORTED) {
 		return // the client has gone; no resource is short
 	}
-	select {
-	case <-ctx.Done():
-	case <-time.After(p.nextDelay(err)):
-	}
+	sleep.For(ctx, p.nextDelay(err))
 }
 
 // nextDelay returns the time to wait after err, and logs err.
 func (p *pauser) nextDelay(err error) time.Duration {
-	p.delay = min(max(2*p.delay, 5*time.Millisecond), 500*time.Millisecond)
-	if now := time.Now(); now.Sub(p.lastLogged) >= time.Second {
-		p.lastLogged = now
+	p.delay = backoff.Next(p.delay, 5*time.Millisecond, 500*time.Millisecond)
+	if p.warning.Allow(time.Now(), time.Second) {
 		p.log.Warn().Err(err).Dur("pause_ms", p.delay).Msg("cannot accept connections, pausing")
 	}
 	return p.delay

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/internal/loops/sleep"
 	"github.com/spf13/cobra"
 )
 
@@ -111,10 +112,8 @@ func (w *backendWait) poll(ctx context.Context, pop *api.Client, goal waitGoal, 
 			shown, shownAt = pending, time.Now()
 			w.cli.printStderr(fmt.Sprintf("waiting until backend %s is %s: %s", id, goal.name, pending))
 		}
-		select {
-		case <-ctx.Done():
+		if !sleep.For(ctx, waitPollInterval) {
 			return errors.New("interrupted while waiting for backend " + id)
-		case <-time.After(waitPollInterval):
 		}
 	}
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/cmd/edgeproxy/internal/setup"
 	"github.com/edgeproxy/edgeproxy/config"
+	"github.com/edgeproxy/edgeproxy/internal/loops/sleep"
 	"github.com/edgeproxy/edgeproxy/internal/system/listenaddr"
 	"github.com/edgeproxy/edgeproxy/internal/text/shellword"
 	"github.com/spf13/cobra"
@@ -252,9 +253,7 @@ func waitUntilReady(ctx context.Context, addr string) error {
 		if err == nil && ready {
 			return nil
 		}
-		select {
-		case <-time.After(200 * time.Millisecond):
-		case <-ctx.Done():
+		if !sleep.For(ctx, 200*time.Millisecond) {
 			if err != nil {
 				return fmt.Errorf("the POP was started, but does not answer at %s: %w: see journalctl -u edgeproxy", addr, err)
 			}

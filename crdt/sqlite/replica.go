@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/crdt"
+	"github.com/edgeproxy/edgeproxy/internal/loops/sleep"
 	"github.com/edgeproxy/edgeproxy/internal/progress"
 )
 
@@ -130,10 +131,8 @@ func (s *Store) waitWhileOverwritten(ctx context.Context) {
 			return
 		}
 		last = now
-		select {
-		case <-ctx.Done():
+		if !sleep.For(ctx, between) {
 			return
-		case <-time.After(between):
 		}
 	}
 }

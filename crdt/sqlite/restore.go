@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/loops/sleep"
 )
 
 // Restore writes the content of a copy into a database that a running daemon has open, in
@@ -44,10 +46,8 @@ func Restore(ctx context.Context, path, from string, asWritten bool) error {
 		if !errors.Is(err, errPending) || time.Now().After(deadline) {
 			return s.explain("restore", err)
 		}
-		select {
-		case <-ctx.Done():
+		if !sleep.For(ctx, 10*time.Millisecond) { // the daemon makes records of them
 			return ctx.Err()
-		case <-time.After(10 * time.Millisecond): // the daemon makes records of them
 		}
 	}
 }

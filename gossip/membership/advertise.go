@@ -6,6 +6,8 @@ import (
 	"net/netip"
 	"slices"
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/loops/sleep"
 )
 
 // GuessAdvertise returns the address at which other machines can probably reach a socket that is
@@ -87,10 +89,8 @@ func (p *Pool) awaitNewAddress(ctx context.Context) {
 	old := p.Advertised().Addr()
 	source, _ := routeSource()
 	for {
-		select {
-		case <-ctx.Done():
+		if !sleep.For(ctx, addressCheckInterval) {
 			return
-		case <-time.After(addressCheckInterval):
 		}
 		if isOutdated(old, source == old) && !p.isLeaving() {
 			return

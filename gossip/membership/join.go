@@ -11,6 +11,9 @@ import (
 	"time"
 
 	"github.com/hashicorp/serf/serf"
+
+	"github.com/edgeproxy/edgeproxy/internal/loops/backoff"
+	"github.com/edgeproxy/edgeproxy/internal/loops/throttle"
 )
 
 const (
@@ -63,7 +66,7 @@ func (p *Pool) keepJoined(ctx context.Context, s *serf.Serf, transport *filter) 
 				}
 				j.setWaiting(alone && err != nil, err)
 				p.sleep(ctx, wait+rand.N(wait/2+1), alone)
-				wait = min(2*wait, maxWait)
+				wait = backoff.Next(wait, t.JoinMin, maxWait)
 				continue
 			}
 		}
@@ -252,24 +255,22 @@ func (j *joiner) setWaiting(alone bool, err error) {
 // waitLog limits how often the log says that the node waits to join: at once, then at growing
 // intervals, and when the error changes.
 type waitLog struct {
-	lastText   string
-	lastLogged time.Time
-	interval   time.Duration
+	lastText string
+	message  throttle.Throttle
+	interval time.Duration
 }
 
 // shouldLog reports whether to log text now. If it returns true it counts text as logged.
 func (w *waitLog) shouldLog(text string, now time.Time) bool {
 	switch {
-	case w.interval == 0:
+	case text != w.lastText && w.message.Allow(now, minLogInterval):
 		w.interval = firstLogInterval
-	case text != w.lastText && now.Sub(w.lastLogged) >= minLogInterval:
-		w.interval = firstLogInterval
-	case now.Sub(w.lastLogged) >= w.interval:
-		w.interval = min(2*w.interval, maxLogInterval)
+	case w.message.Allow(now, w.interval):
+		w.interval = backoff.Next(w.interval, firstLogInterval, maxLogInterval)
 	default:
 		return false
 	}
-	w.lastText, w.lastLogged = text, now
+	w.lastText = text
 	return true
 }
 

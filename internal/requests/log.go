@@ -22,6 +22,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/internal/loops/sleep"
 	"github.com/edgeproxy/edgeproxy/internal/loops/wakeup"
 )
 
@@ -116,7 +117,7 @@ func (l *Log) Run(ctx context.Context, isRetired func() bool) {
 		}
 		size, err := l.save()
 		l.setFault(err, expiryFault)
-		pause(ctx, time.Second*time.Duration(size)/openQueue+50*time.Millisecond) // limits what a flood writes
+		sleep.For(ctx, time.Second*time.Duration(size)/openQueue+50*time.Millisecond) // limits what a flood writes
 	}
 }
 
@@ -125,13 +126,6 @@ func (l *Log) nextExpiry(fault error) time.Duration {
 		return retryEvery
 	}
 	return min(max(l.keeps(), time.Minute), expireEvery)
-}
-
-func pause(ctx context.Context, d time.Duration) {
-	select {
-	case <-ctx.Done():
-	case <-time.After(d):
-	}
 }
 
 func (l *Log) setFault(saving, expiring error) {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/geo"
 	"github.com/edgeproxy/edgeproxy/geo/mmdb"
+	"github.com/edgeproxy/edgeproxy/internal/loops/sleep"
 	proxyproto "github.com/pires/go-proxyproto"
 )
 
@@ -99,7 +100,7 @@ func (s *session) run(ctx context.Context, addr netip.Addr, stay time.Duration) 
 	if s.err = conn.echo(s.backend, "hello from "+s.client.place.Country); s.err != nil || stay == 0 {
 		return
 	}
-	if sleep(ctx, stay) {
+	if sleep.For(ctx, stay) {
 		s.err = conn.echo(s.backend, "still here")
 	}
 }

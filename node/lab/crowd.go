@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/geo"
+	"github.com/edgeproxy/edgeproxy/internal/loops/sleep"
 )
 
 const (
@@ -84,12 +85,12 @@ func (s *scenario) sendCrowd(ctx context.Context, region geo.Region, round int, 
 		sess := &session{client: c, pop: pops[rand.IntN(len(pops))], inCrowd: true}
 		addr := c.sameNetwork(s.traffic.resolver, byte(round*crowdSize+i+1))
 		g.Go(func() { s.traffic.runSession(ctx, sess, addr, crowdStay) })
-		if !sleep(ctx, crowdInterval) {
+		if !sleep.For(ctx, crowdInterval) {
 			break
 		}
 	}
 	for range int((crowdStay-crowdSize*crowdInterval)/crowdInterval) - 1 {
-		if sample(); !sleep(ctx, crowdInterval) {
+		if sample(); !sleep.For(ctx, crowdInterval) {
 			break
 		}
 	}

@@ -34,6 +34,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/geo"
 	"github.com/edgeproxy/edgeproxy/geo/mmdb"
+	"github.com/edgeproxy/edgeproxy/internal/loops/sleep"
 	"github.com/rs/zerolog"
 )
 
@@ -272,7 +273,7 @@ func (r *labRun) playKeys(ctx context.Context) error {
 
 // show calls Config.Show with a new report every showInterval, until ctx ends.
 func (r *labRun) show(ctx context.Context) {
-	for sleep(ctx, showInterval) {
+	for sleep.For(ctx, showInterval) {
 		r.scenario.checkReturned(ctx)
 		r.cfg.Show(r.report())
 	}

@@ -9,6 +9,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/loops/sleep"
 )
 
 // network connects the POPs through relays, so that a POP can be cut off. There is one relay for
@@ -194,10 +196,7 @@ func (n *network) relayConns(ctx context.Context, l link, ln net.Listener) {
 			return
 		}
 		if err != nil { // probably too many open files
-			select {
-			case <-time.After(50 * time.Millisecond):
-			case <-ctx.Done():
-			}
+			sleep.For(ctx, 50*time.Millisecond)
 			continue
 		}
 		streams.Go(func() { n.relayConn(ctx, l, c) })

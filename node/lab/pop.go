@@ -16,6 +16,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/config"
 	"github.com/edgeproxy/edgeproxy/geo"
+	"github.com/edgeproxy/edgeproxy/internal/loops/sleep"
 	"github.com/edgeproxy/edgeproxy/node"
 	"github.com/rs/zerolog"
 )
@@ -158,7 +159,7 @@ func waitUntil(ctx context.Context, timeout time.Duration, done func() bool) (ti
 			return time.Since(start), nil
 		case time.Since(start) > timeout:
 			return timeout, errTimeout
-		case !sleep(ctx, time.Millisecond):
+		case !sleep.For(ctx, time.Millisecond):
 			return time.Since(start), ctx.Err()
 		}
 	}

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/loops/sleep"
 )
 
 // probe measures how much time the proxy adds to a connection, and how long a write takes to reach
@@ -33,7 +35,7 @@ const (
 // to the same backend. The difference is the latency of the proxy.
 func (p *probe) measureLatency(ctx context.Context) {
 	r := p.rand(1)
-	for sleep(ctx, latencyInterval) {
+	for sleep.For(ctx, latencyInterval) {
 		c := p.traffic.clients[r.IntN(len(p.traffic.clients))]
 		sess := &session{client: c, pop: p.testbed.nearest(c.place.At, r)}
 		start := time.Now()
@@ -71,7 +73,7 @@ func connectDirectly(ctx context.Context, b *backend) error {
 // the SQL statement until each other POP routes by the new value.
 func (p *probe) measurePropagation(ctx context.Context) {
 	r := p.rand(2)
-	for n := int64(2); sleep(ctx, propagationInterval); n++ {
+	for n := int64(2); sleep.For(ctx, propagationInterval); n++ {
 		pops := slices.DeleteFunc(p.testbed.allPOPs(), func(q *pop) bool { return p.testbed.network.isCut(q.name) })
 		if len(pops) < 2 {
 			continue

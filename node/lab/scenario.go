@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/geo"
+	"github.com/edgeproxy/edgeproxy/internal/loops/sleep"
 )
 
 // Invariant is a condition that must hold, with its result.
@@ -93,7 +94,7 @@ func (s *scenario) execute(ctx context.Context, step Step) (what string, err err
 		return s.join(ctx, step.arg(0))
 	}
 	d, err := step.duration()
-	sleep(ctx, d)
+	sleep.For(ctx, d)
 	return "", err
 }
 

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/geo"
+	"github.com/edgeproxy/edgeproxy/internal/loops/sleep"
 )
 
 // findBackend returns the backend with this ID, or a random one of those for which fits returns
@@ -50,7 +51,7 @@ func (s *scenario) kill(ctx context.Context, id string) (string, error) {
 		return sess.snapshot >= snapshot && sess.start.After(killedAt) && sess.client.place.Region == b.region.Parent()
 	})
 	err = waitServed(ctx, clients, minClients)
-	sleep(ctx, minDeadTime-time.Since(killedAt))
+	sleep.For(ctx, minDeadTime-time.Since(killedAt))
 	n, failed := clients.totals()
 	ofBackend := clients.stop()[b.id]
 	if ctx.Err() == nil {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/geo"
+	"github.com/edgeproxy/edgeproxy/internal/loops/sleep"
 )
 
 // partition is a POP that is cut off, with a row that both sides have changed meanwhile: each side
@@ -67,7 +68,7 @@ func (s *scenario) cut(ctx context.Context, name string) (string, error) {
 		}
 	}
 	err = waitServed(ctx, split.clients, minClients)
-	sleep(ctx, minCutTime-time.Since(start))
+	sleep.For(ctx, minCutTime-time.Since(start))
 	n, failed := split.clients.totals()
 	if ctx.Err() == nil {
 		s.record(p.name+" serves while it is cut off", err == nil && failed == 0, "%d served, %d failed", n, failed)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/geo/mmdb"
+	"github.com/edgeproxy/edgeproxy/internal/loops/sleep"
 )
 
 const (
@@ -42,7 +43,7 @@ func (t *traffic) user(ctx context.Context, i int, r *rand.Rand) {
 		c := t.clients[i%len(t.clients)]
 		sess := &session{client: c, pop: t.choosePOP(c, r)}
 		t.runSession(ctx, sess, c.sameNetwork(t.resolver, byte(r.IntN(200)+1)), time.Duration(r.Int64N(int64(maxStay))))
-		if sess.err != nil && !sess.backendDied && !sleep(ctx, 50*time.Millisecond) { // if all sessions fail, do not use all CPUs
+		if sess.err != nil && !sess.backendDied && !sleep.For(ctx, 50*time.Millisecond) { // if all sessions fail, do not use all CPUs
 			return
 		}
 	}

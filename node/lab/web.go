@@ -15,6 +15,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/geo"
+	"github.com/edgeproxy/edgeproxy/internal/loops/sleep"
 	"github.com/edgeproxy/edgeproxy/internal/testaids/mockbackend"
 )
 
@@ -85,7 +86,7 @@ func (b *backend) serveHTTP(ctx context.Context, running *sync.WaitGroup) error 
 
 // run lets one client after the other visit the website, until ctx ends.
 func (w *website) run(ctx context.Context, clients []client) {
-	for i := 0; sleep(ctx, visitInterval); i++ {
+	for i := 0; sleep.For(ctx, visitInterval); i++ {
 		w.visit(ctx, clients[i*7%len(clients)]) // neighbours in the list are of one region
 	}
 }

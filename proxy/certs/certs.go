@@ -229,10 +229,9 @@ func (s *Store) checkExpiry(p *pair, now time.Time) (changed bool) {
 // warnExpiry logs a warning, at most once a day, if the certificate has expired or expires soon.
 func (s *Store) warnExpiry(p *pair, now time.Time) {
 	end := p.active.cert.Leaf.NotAfter
-	if p.spareFor != nil || !EndsSoon(p.active.cert.Leaf.NotBefore, end, now) || !p.warnedAt.IsZero() && now.Sub(p.warnedAt) < warnInterval {
+	if p.spareFor != nil || !EndsSoon(p.active.cert.Leaf.NotBefore, end, now) || !p.warning.Allow(now, warnInterval) {
 		return
 	}
-	p.warnedAt = now
 	message := "certificate expires soon"
 	if !now.Before(end) {
 		message = "certificate has expired"

@@ -10,19 +10,20 @@ import (
 	"slices"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/internal/loops/throttle"
 	"github.com/edgeproxy/edgeproxy/internal/text/timetext"
 )
 
 // pair is a certificate with its key, as last read and as last loaded without an error.
 type pair struct {
 	file      string
-	keyFile   *file        // of the last load; nil if it failed
-	loadError string       // why the last load failed; "" if it succeeded
-	active    *certificate // the last that was loaded; nil if there is none
-	valid     bool         // whether active was valid at the last check
-	warnedAt  time.Time    // when its expiry was last logged
-	missing   bool         // from the directory at the last scan
-	spareFor  []string     // as in Ordered
+	keyFile   *file             // of the last load; nil if it failed
+	loadError string            // why the last load failed; "" if it succeeded
+	active    *certificate      // the last that was loaded; nil if there is none
+	valid     bool              // whether active was valid at the last check
+	warning   throttle.Throttle // of its expiry
+	missing   bool              // from the directory at the last scan
+	spareFor  []string          // as in Ordered
 }
 
 // certificate is a certificate in use. It is immutable.
@@ -42,7 +43,7 @@ func (p *pair) load(c candidate) (changed bool) {
 	if p.active != nil && slices.EqualFunc(p.active.cert.Certificate, c.cert.Certificate, bytes.Equal) {
 		return false
 	}
-	p.active, p.warnedAt = &certificate{file: p.file, cert: c.cert}, time.Time{}
+	p.active, p.warning = &certificate{file: p.file, cert: c.cert}, throttle.Throttle{}
 	return true
 }
 

@@ -1,6 +1,10 @@
 package route
 
-import "time"
+import (
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/loops/backoff"
+)
 
 // Passive ejection: this POP avoids a backend to which its own connects failed.
 const (
@@ -56,7 +60,7 @@ func (r *Router) Failed(c Choice, now time.Time) time.Duration {
 	if now.Sub(u.lastEjectionEnd) > maxEjection {
 		u.ejectedInRow = 0
 	}
-	last := min(maxEjection, firstEjection<<min(u.ejectedInRow, 10))
+	last := backoff.After(u.ejectedInRow, firstEjection, maxEjection)
 	u.ejectedInRow++
 	u.lastEjectionEnd = now.Add(last)
 	u.ejections.Add(1)

@@ -9,6 +9,8 @@ import (
 	"sync"
 	"syscall"
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/loops/sleep"
 )
 
 const (
@@ -74,10 +76,7 @@ func (b *TCP) accept(ctx context.Context, ln net.Listener, conns *sync.WaitGroup
 	for {
 		c, err := ln.Accept()
 		if isTemporary(err) {
-			select {
-			case <-ctx.Done():
-			case <-time.After(acceptPause):
-			}
+			sleep.For(ctx, acceptPause)
 			continue
 		}
 		if err != nil {

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/agent"
+	"github.com/edgeproxy/edgeproxy/internal/loops/sleep"
 	"github.com/rs/zerolog"
 	"golang.org/x/sys/unix"
 )
@@ -137,7 +138,7 @@ func (c *container) awaitAnswer(ctx context.Context, candidates []candidate) int
 			}
 			c.problem.Store(c.name + ": " + message)
 		}
-		if !sleep(ctx, min(time.Since(began)/4+20*time.Millisecond, probeTimeout)) {
+		if !sleep.For(ctx, min(time.Since(began)/4+20*time.Millisecond, probeTimeout)) {
 			return -1
 		}
 	}

@@ -19,6 +19,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/agent"
 	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/internal/loops/sleep"
 	"github.com/edgeproxy/edgeproxy/internal/loops/wakeup"
 	"github.com/rs/zerolog"
 )
@@ -67,7 +68,7 @@ func Run(ctx context.Context, cfg Config, log zerolog.Logger) error {
 	cfg.Labels, cfg.Agent.Backend.ID = append([]string{appLabel}, cfg.Labels...), new(fmt.Sprintf("%.64s", *cfg.Agent.Backend.ID))
 	w := &watcher{cfg: cfg, log: log, containers: map[string]*container{}, changed: make(chan struct{}, 1)}
 	w.running.Go(func() { w.followPOPs(ctx, pops) })
-	for delay, socketAt := time.Duration(0), time.Now(); sleep(ctx, delay); delay = reconnectDelay {
+	for delay, socketAt := time.Duration(0), time.Now(); sleep.For(ctx, delay); delay = reconnectDelay {
 		err := w.watch(ctx)
 		if w.lost == nil || !isDeleted(cfg.Socket) {
 			socketAt = time.Now()
@@ -209,13 +210,4 @@ func (w *watcher) inspect(ctx context.Context, id string) error {
 		w.mu.Unlock()
 	}
 	return nil
-}
-
-// sleep waits for the duration d. It returns false if ctx ends first.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-ctx.Done():
-	case <-time.After(d):
-	}
-	return ctx.Err() == nil
 }

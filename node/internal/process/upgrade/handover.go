@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/internal/handover"
+	"github.com/edgeproxy/edgeproxy/internal/loops/sleep"
 	"github.com/rs/zerolog"
 )
 
@@ -110,10 +111,8 @@ func (h *Handover) Finish(ctx context.Context) (unserved []string, err error) {
 		if err == nil {
 			break
 		}
-		select {
-		case <-ctx.Done():
+		if !sleep.For(ctx, successorRetry) {
 			return nil, ctx.Err()
-		case <-time.After(successorRetry):
 		}
 	}
 	h.closeSockets() // otherwise these copies keep addresses open that the successor does not serve

@@ -8,6 +8,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/crdt"
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
 	"github.com/edgeproxy/edgeproxy/gossip"
+	"github.com/edgeproxy/edgeproxy/internal/loops/sleep"
 )
 
 // sender sends records to the other POPs.
@@ -94,10 +95,8 @@ func (r *records) AwaitReceived(ctx context.Context, self string, streams *gossi
 		if lacking = peerLacking(streams.Peers(), self, heads); lacking == "" {
 			return "", nil
 		}
-		select {
-		case <-ctx.Done():
+		if !sleep.For(ctx, 20*time.Millisecond) {
 			return lacking, nil
-		case <-time.After(20 * time.Millisecond):
 		}
 	}
 }

@@ -11,6 +11,8 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/gossip"
 	"github.com/edgeproxy/edgeproxy/gossip/membership"
+	"github.com/edgeproxy/edgeproxy/internal/loops/backoff"
+	"github.com/edgeproxy/edgeproxy/internal/loops/sleep"
 	"github.com/edgeproxy/edgeproxy/internal/loops/ticks"
 	"github.com/edgeproxy/edgeproxy/node/internal/members/poplist"
 	"github.com/edgeproxy/edgeproxy/node/internal/members/poptags"
@@ -79,10 +81,8 @@ func (r *Replication) onNATChanged(behindNAT bool) {
 // membership's own exchanges mostly fail then. The first ones come soon, because packets were lost so far.
 func (r *Replication) keepJoined(ctx context.Context) {
 	for pause := firstRejoin; ; {
-		select {
-		case <-ctx.Done():
+		if !sleep.For(ctx, ticks.Until(pause)) {
 			return
-		case <-time.After(ticks.Until(pause)):
 		}
 		if !r.Membership.behindNAT.Load() {
 			pause = firstRejoin
@@ -94,7 +94,7 @@ func (r *Replication) keepJoined(ctx context.Context) {
 		if len(public) > 0 {
 			go r.rejoin(public[rand.N(len(public))])
 		}
-		pause = min(2*pause, longestRejoin)
+		pause = backoff.Next(pause, firstRejoin, longestRejoin)
 	}
 }
 

@@ -27,6 +27,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/gossip"
 	"github.com/edgeproxy/edgeproxy/gossip/identity"
 	"github.com/edgeproxy/edgeproxy/gossip/membership"
+	"github.com/edgeproxy/edgeproxy/internal/loops/sleep"
 	"github.com/edgeproxy/edgeproxy/internal/system/atomicfile"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/backends/health"
@@ -232,9 +233,7 @@ func (r *Replication) awaitInitialSync(ctx context.Context) {
 		return
 	}
 	for r.db.Loader.Refresh(ctx) != nil {
-		select {
-		case <-time.After(snapshot.RetryInterval):
-		case <-ctx.Done():
+		if !sleep.For(ctx, snapshot.RetryInterval) {
 			return
 		}
 	}

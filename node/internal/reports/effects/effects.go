@@ -16,9 +16,9 @@ import (
 	"maps"
 	"reflect"
 	"slices"
-	"strings"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/internal/text/shortlist"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/reports/warnings"
 	"github.com/edgeproxy/edgeproxy/node/internal/traffic/clientrules"
@@ -73,7 +73,7 @@ func Compare(change Change, pop POP) Report {
 	c.compareServers()
 	c.compareRecords()
 	c.findMistakes(slices.DeleteFunc(apps, func(app string) bool { return !c.changed[app] }))
-	return Report{shortened(c.warnings, "warnings"), shortened(c.notes, "notes")}
+	return Report{shortlist.Cut(c.warnings, maxLines, "warnings"), shortlist.Cut(c.notes, maxLines, "notes")}
 }
 
 // Backends returns the number of backends that some apps have on one side of a change, and how many of them are usable.
@@ -116,24 +116,8 @@ func (c *comparison) say(isWarning bool, format string, args ...any) {
 	}
 }
 
-func shortened(lines []string, kind string) []string {
-	if more := len(lines) - maxLines; more > 0 {
-		return append(lines[:maxLines], fmt.Sprintf("and %d more %s", more, kind))
-	}
-	return lines
-}
-
 // join returns the first items, and the number of the others.
-func join[T any](items []T) string {
-	var words []string
-	for _, item := range items[:min(len(items), maxNames)] {
-		words = append(words, fmt.Sprint(item))
-	}
-	if more := len(items) - maxNames; more > 0 {
-		return fmt.Sprintf("%s and %d more", strings.Join(words, ", "), more)
-	}
-	return strings.Join(words, ", ")
-}
+func join[T any](items []T) string { return shortlist.Join(items, maxNames) }
 
 // state is the mesh on one side of a change.
 type state struct {

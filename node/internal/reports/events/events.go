@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/internal/loops/sleep"
 	"github.com/edgeproxy/edgeproxy/internal/loops/ticks"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/mesh/feed"
@@ -224,10 +225,8 @@ func (f *Feed) Follow(ctx context.Context, do func(context.Context) (again bool)
 		f.mu.Unlock()
 		begin := time.Now()
 		again := do(ctx)
-		select {
-		case <-ctx.Done():
+		if !sleep.For(ctx, max(minFollowInterval, 50*time.Since(begin))) {
 			return
-		case <-time.After(max(minFollowInterval, 50*time.Since(begin))):
 		}
 		if again {
 			continue

@@ -26,6 +26,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/capacity"
 	"github.com/edgeproxy/edgeproxy/history"
+	"github.com/edgeproxy/edgeproxy/internal/loops/sleep"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 )
 
@@ -161,10 +162,8 @@ func (m *Monitor) WarningsSince(ctx context.Context, begin time.Time) (texts []s
 		if len(texts) > 0 || !m.searchesSince(begin) || time.Since(begin) > answerTimeout {
 			return texts
 		}
-		select {
-		case <-ctx.Done():
+		if !sleep.For(ctx, answerPause) {
 			return nil
-		case <-time.After(answerPause):
 		}
 	}
 }

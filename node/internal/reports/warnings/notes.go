@@ -9,6 +9,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/frontdoor"
+	"github.com/edgeproxy/edgeproxy/internal/text/shortlist"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 )
 
@@ -60,7 +61,7 @@ func limit(all []api.Warning) []api.Warning {
 			w.Command = "edgeproxy status  # on that POP"
 		}
 		if more > 0 && i == maxSent-1 {
-			w.Text = fmt.Sprintf("%s (and %d more warnings: run edgeproxy status on that POP)", clip(w.Text, maxText-maxName), more)
+			w.Text = fmt.Sprintf("%s (%s: run edgeproxy status on that POP)", clip(w.Text, maxText-maxName), shortlist.More(more, "warnings"))
 		}
 		w.Text, w.Help, w.App, w.Subject, w.POP = clip(w.Text, maxText), clip(w.Help, maxName), clip(w.App, maxName), clip(w.Subject, maxName), ""
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/frontdoor"
+	"github.com/edgeproxy/edgeproxy/internal/loops/sleep"
 	"github.com/edgeproxy/edgeproxy/internal/loops/ticks"
 	"github.com/rs/zerolog"
 )
@@ -65,10 +66,8 @@ func (t *Tracker) Signal() { t.changed.Store(true) }
 // Run polls until ctx ends. It pauses after a slow poll, to use about a fiftieth of a core at most.
 func (t *Tracker) Run(ctx context.Context) {
 	for pause := time.Duration(0); ; {
-		select {
-		case <-ctx.Done():
+		if !sleep.For(ctx, ticks.Until(pollInterval)+pause.Truncate(pollInterval)) {
 			return
-		case <-time.After(ticks.Until(pollInterval) + pause.Truncate(pollInterval)):
 		}
 		began := time.Now()
 		switch changed := t.changed.Swap(false); {

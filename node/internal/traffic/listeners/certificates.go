@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/internal/text/shortlist"
 	"github.com/edgeproxy/edgeproxy/mesh"
 )
 
@@ -29,7 +30,7 @@ func (l *Listeners) addMissingCertificates(snap *mesh.Snapshot, p plannedListene
 		case l.cfg.CertDir == "":
 			faults.add(s.App, p.addr, "there are no certificates: set EDGEPROXY_CERT_DIR to a directory with certificate files")
 		default:
-			faults.add(s.App, p.addr, prefix+"EDGEPROXY_CERT_DIR has no certificate for "+summarize(missing))
+			faults.add(s.App, p.addr, prefix+"EDGEPROXY_CERT_DIR has no certificate for "+shortlist.Join(missing, 1))
 		}
 	}
 }
@@ -40,7 +41,7 @@ func orderState(snap *mesh.Snapshot, s mesh.Service, missing []string) string {
 	if OrderedNames(s.SNI) == 0 {
 		return "cannot order a certificate for *: give the host names in sni"
 	}
-	text := "no certificate for " + summarize(missing)
+	text := "no certificate for " + shortlist.Join(missing, 1)
 	if OrderRow(snap, s.SNI).Problem != "" {
 		return text + orderFailed
 	}

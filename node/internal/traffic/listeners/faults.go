@@ -2,9 +2,9 @@ package listeners
 
 import (
 	"errors"
-	"fmt"
 	"syscall"
 
+	"github.com/edgeproxy/edgeproxy/internal/text/shortlist"
 	"github.com/edgeproxy/edgeproxy/mesh"
 )
 
@@ -71,5 +71,5 @@ func (f *faultList) list() []mesh.Fault {
 	if f.more == 0 {
 		return f.all
 	}
-	return append(f.all, mesh.NewFault("", "", fmt.Sprintf("and %d more faults", f.more)))
+	return append(f.all, mesh.NewFault("", "", shortlist.More(f.more, "faults")))
 }

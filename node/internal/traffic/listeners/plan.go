@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/edgeproxy/edgeproxy/internal/system/listenaddr"
+	"github.com/edgeproxy/edgeproxy/internal/text/shortlist"
 	"github.com/edgeproxy/edgeproxy/mesh"
 )
 
@@ -140,13 +141,5 @@ func (p *plannedListener) add(service mesh.Service) (problem string) {
 	if app, ok := p.names[unavailable[0]]; ok {
 		reason = "app " + app + " uses that name at the same address"
 	}
-	return extent(unavailable, service) + fmt.Sprintf("clients cannot reach the service by the name %s: %s", summarize(unavailable), reason)
-}
-
-// summarize returns the first name and the number of the others.
-func summarize(names []string) string {
-	if len(names) == 1 {
-		return names[0]
-	}
-	return fmt.Sprintf("%s and %d more", names[0], len(names)-1)
+	return extent(unavailable, service) + fmt.Sprintf("clients cannot reach the service by the name %s: %s", shortlist.Join(unavailable, 1), reason)
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/internal/loops/sleep"
 	"github.com/edgeproxy/edgeproxy/wg"
 )
 
@@ -101,10 +102,8 @@ func (o *Overlay) awaitOwnRow(ctx context.Context, current, next wg.Key) bool {
 		if own, _ := o.rows.Load().pop(o.node); own.Key == current && own.Next == next {
 			return true
 		}
-		select {
-		case <-ctx.Done():
+		if !sleep.For(ctx, rowInterval) {
 			return false
-		case <-time.After(rowInterval):
 		}
 	}
 }
