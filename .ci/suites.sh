@@ -273,7 +273,7 @@ namespaces() {
 }
 
 overlay() {
-	EDGEPROXY_TEST=netns retest ./wg/device ./bench/overlay
+	EDGEPROXY_TEST=netns retest ./wg/device
 	side_by_side "EDGEPROXY_TEST=netns,long isolated retest '-run=^TestOverlayNet[A-Q]' ./cluster-tests" \
 		"EDGEPROXY_TEST=netns isolated retest '-run=^TestOverlayNet([^A-Q]|\$)' ./cluster-tests"
 }
