@@ -127,7 +127,7 @@ func TestCacheFromTheCommandLine(t *testing.T) {
 func TestReleasedPOPPassesPurgesOn(t *testing.T) {
 	harness.SkipUnlessEnabled(t, "long") // it builds the released programs
 	t.Parallel()
-	for _, commit := range harness.Releases {
+	for i, commit := range harness.Releases {
 		t.Run(commit, func(t *testing.T) {
 			t.Parallel()
 			m, lines := harness.PlanMesh(t, 3), harness.NewLoopback(t, 1, false)
@@ -140,8 +140,9 @@ func TestReleasedPOPPassesPurgesOn(t *testing.T) {
 			}
 			m.Start(t)
 			var version atomic.Int64
-			if code, _, errs := purger.Run(t, "token", "add", "cms", "--role", "purge"); code == 0 || !strings.Contains(errs, old.Node) {
-				t.Errorf("token add exits with %d and says %q, want it to name the old POP", code, errs)
+			code, _, errs := purger.Run(t, "token", "add", "cms", "--role", "purge")
+			if lacksRole := i < 3; (code != 0) != lacksRole || strings.Contains(errs, old.Node) != lacksRole {
+				t.Errorf("token add exits with %d and says %q, want it to refuse and name only a POP before 0.4", code, errs)
 			}
 			purger.MustRun(t, "service", "add", "web", "--http", "--mode", "tcp", "--cache", "--force")
 			purger.MustRun(t, "backend", "add", "web-1", "--app", "web", "--region", "eu", "--pop", edge.Node, "--addr", startVersionedApp(t, &version))

@@ -62,6 +62,7 @@ func TestMakeRelease(t *testing.T) {
 	orderCertificate(t, m, "lasting", 30*365*24*time.Hour)
 	orderCertificate(t, m, "expired", time.Minute) // the clocks of these POPs say that it is not due
 	r.fillAccess(t, killed)
+	fillSite(t, killed)
 	fillRelease(t, m)
 
 	harness.StopAll(t, stopped)
@@ -120,6 +121,15 @@ func (r release) fillAccess(t *testing.T, p *harness.POP) {
 	p.MustRun(t, "token", "revoke", "revoked")
 	p.MustRun(t, "client", "deny", "203.0.113.0/24")
 	p.MustRun(t, "client", "allow", "203.0.113.7", "--app", "myapp")
+}
+
+// fillSite adds a web site with routes and a purge.
+func fillSite(t *testing.T, p *harness.POP) {
+	t.Helper()
+	p.MustRun(t, "service", "add", "site", "--website", "--cache", "--mode", "tcp", "--listen", "127.0.86.1:8081")
+	p.MustRun(t, "route", "set", "site", "/admin", "--allow", "203.0.113.0/24", "--response-header", "X-Robots-Tag: noindex")
+	p.MustRun(t, "route", "set", "site", "/old", "--redirect", "/new")
+	p.MustRun(t, "cache", "purge", "site", "--prefix", "/old")
 }
 
 // fillRelease puts rows into every table, in every way there is: by SQL, by the

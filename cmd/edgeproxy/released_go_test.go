@@ -25,6 +25,25 @@ const module = "github.com/edgeproxy/edgeproxy/"
 // private are the directories whose packages other programs do not import.
 var private = []string{"bench", "cluster-tests", "cmd", "internal"}
 
+// isWiring reports whether a line of go-api.txt belongs to a package that is not meant for other programs.
+func isWiring(line string) bool {
+	return !slices.Contains([]string{"api", "config", "mesh", "node"}, line[:strings.IndexAny(line, " .")])
+}
+
+func TestReleasedWiringGrowsOnlyWithReasons(t *testing.T) {
+	const released = 2091 // up to 0.4
+	withoutReason := 0
+	for _, line := range readLines(t, releasedDir+"/go-api.txt") {
+		if _, reason, _ := strings.Cut(line, reasonMark); isWiring(line) && strings.TrimSpace(reason) == "" {
+			withoutReason++
+		}
+	}
+	if withoutReason != released {
+		t.Errorf("go-api.txt has %d lines without a reason outside api, config, mesh and node, want %d: "+
+			"end each new one with %q and its reason, and remove none", withoutReason, released, reasonMark)
+	}
+}
+
 // goSurface is the exported API of all public packages, as the compiler has it.
 //
 //	api func Dial(string, string) (*api.Client, error)
@@ -37,7 +56,7 @@ func goSurface(t *testing.T) surface { return exported(compiled(t)) }
 // exported lists what packages export. A type that was renamed, and has its old
 // name as an alias, still has the lines of the old one.
 func exported(packages map[string]*types.Package) surface {
-	s := surface{file: "go-api.txt"}
+	s := surface{file: "go-api.txt", needsReason: isWiring}
 	aliases := map[string]string{}
 	for path, p := range packages {
 		if isInternal(path) {

@@ -12,12 +12,17 @@ import (
 // for each thing. docs/internals/compatibility.md describes the files.
 const releasedDir = "../../testdata/released"
 
+// reasonMark stands between a line and the reason for which it was added.
+const reasonMark = " // "
+
 // surface is all that this build offers of one kind.
 type surface struct {
 	file  string
 	lines []string
 	has   func(line string) bool   // reports whether a released line still holds; nil: lines has it
 	same  func(line string) string // rewrites lines that mean the same to one text; nil: as they are
+
+	needsReason func(line string) bool // reports whether a new line must be written by hand; nil: none
 }
 
 // TestReleased fails where something that a release offered is gone or different,
@@ -51,6 +56,14 @@ func (s surface) compare(t *testing.T) {
 			"Bring it back beside what is new (docs/internals/compatibility.md shows how to deprecate a name). Lines of testdata/released/%s are never removed.",
 			strings.Join(gone, "\n  "), s.file)
 	}
+	added = slices.DeleteFunc(added, func(line string) bool {
+		refused := s.needsReason != nil && s.needsReason(line)
+		if refused {
+			t.Errorf("this would have to be kept for ever: %s\nUnexport it, or move it under an internal directory. "+
+				"If neither works, add the line to testdata/released/%s, followed by %q and the reason.", line, s.file, reasonMark)
+		}
+		return refused
+	})
 	if len(added) > 0 && *update {
 		writeLines(t, path, append(released, added...))
 	} else if len(added) > 0 {
@@ -77,6 +90,7 @@ func (s surface) differences(released []string) (gone, added []string) {
 }
 
 func (s surface) meaning(line string) string {
+	line, _, _ = strings.Cut(line, reasonMark)
 	if s.same == nil {
 		return line
 	}

@@ -11,7 +11,7 @@ import (
 
 // Releases are the commits of the released versions, the oldest first. Later versions stay
 // compatible with their files, commands and gossip.
-var Releases = []string{"b44e68d", "716e1d9", "a55a30d8"}
+var Releases = []string{"b44e68d", "716e1d9", "a55a30d8", "c6e47cdd"}
 
 // builds has a function for each commit that builds it once, and returns the path of the program.
 var builds sync.Map
