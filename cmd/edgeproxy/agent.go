@@ -64,9 +64,8 @@ The agent reads the API token of the POPs from EDGEPROXY_API_TOKEN.`,
 		Example: `  edgeproxy agent --app myapp --addr 10.50.2.1:8080 --pop 10.50.0.1:8180,10.50.0.2:8180
   edgeproxy agent --id us-node-1 --app myapp --region us --addr 10.50.2.1:8080 --weight 2 --pop 10.50.0.1:8180 --check 'http path=/health interval=2s'
   edgeproxy agent --docker`,
-		Args:              checkArgs(),
-		ValidArgsFunction: cobra.NoFileCompletions,
-		RunE:              func(cmd *cobra.Command, _ []string) error { return f.run(cmd) },
+		Args: checkArgs(),
+		RunE: func(cmd *cobra.Command, _ []string) error { return f.run(cmd) },
 	}
 	fs := cmd.Flags()
 	fs.StringVar(&f.id, "id", "", "`name` of the backend (default HOSTNAME-PORT, such as web1-8080); with --docker, it replaces the host name in the names of the backends")

@@ -29,7 +29,7 @@ that agents register and temporary client rules are left out. The file has no
 keys, tokens or certificates. It has the password hashes and the request headers
 of routes. Maintenance is left out, so that the file does not begin it again.` + targetHelp,
 		Example: `  edgeproxy export > mesh.yaml`,
-		Args:    checkArgs(), ValidArgsFunction: cobra.NoFileCompletions,
+		Args:    checkArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return t.callPOPOrFile(cmd, false, func(ctx context.Context, pop api.POP) error {
 				file, err := pop.(api.MeshFile).Export(ctx)
@@ -71,7 +71,8 @@ Exit codes: 0 done or no difference, 1 failed, 2 the file is invalid or
 --fail-on-warning has refused it, 3 --dry-run has found a difference.` + targetHelp,
 		Example: `  edgeproxy apply mesh.yaml --dry-run
   edgeproxy apply services.yaml backends.json --prune --fail-on-warning`,
-		Args: checkArgs("a FILE..."),
+		Args:              checkArgs("a FILE..."),
+		ValidArgsFunction: completeFiles,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			file, err := readMeshFiles(args, cmd.InOrStdin())
 			if err != nil {
@@ -153,10 +154,10 @@ func readMeshFile(name string, from io.Reader) ([]byte, error) {
 
 func (t *target) printApplied(applied api.Applied) error {
 	t.cli.printWarnings(applied.Warnings)
-	if t.json {
-		return t.cli.printJSON(applied)
-	}
-	var lines []string
+	return t.cli.printResult(applied, func() error { return t.cli.printLines(appliedLines(applied)) })
+}
+
+func appliedLines(applied api.Applied) (lines []string) {
 	for _, d := range applied.Differences {
 		lines = append(lines, d.Action+" "+d.Section+" "+d.Name)
 		for _, v := range d.Values {
@@ -187,7 +188,7 @@ func (t *target) printApplied(applied api.Applied) error {
 	if applied.Change != "" {
 		lines = append(lines, "to undo this change: edgeproxy undo "+applied.Change+" --yes")
 	}
-	return t.cli.printLines(lines)
+	return lines
 }
 
 // routesIn returns the routes in a value of a difference, which may have come as JSON.

@@ -63,8 +63,7 @@ Invalid rows are ignored, and listed on stderr.`,
   edgeproxy backend list --app web
   edgeproxy backend list --json --db routing.db
   sqlite3 -cmd '.timeout 5000' routing.db "SELECT id, weight FROM backends"`,
-		Args:              checkArgs(),
-		ValidArgsFunction: cobra.NoFileCompletions,
+		Args: checkArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return t.callPOPOrFile(cmd, false, func(ctx context.Context, pop api.POP) error {
 				l, err := pop.Backends(ctx)
@@ -77,10 +76,7 @@ Invalid rows are ignored, and listed on stderr.`,
 				if cmd.Flags().Changed("app") {
 					l.Backends = slices.DeleteFunc(l.Backends, func(b api.Backend) bool { return b.App != app })
 				}
-				if t.json {
-					return t.cli.printJSON(append([]api.Backend{}, l.Backends...))
-				}
-				return t.cli.printBackends(l.Backends)
+				return t.cli.printResult(append([]api.Backend{}, l.Backends...), func() error { return t.cli.printBackends(l.Backends) })
 			})
 		},
 	}

@@ -46,8 +46,7 @@ else of the POP that receives this command.` + limitsHelp,
   edgeproxy backend add static-us --app static --files /srv/shop/static
   edgeproxy backend add us-1 --region us --addr '[fd00::1]:8080' --db routing.db
   sqlite3 -cmd '.timeout 5000' routing.db "INSERT INTO backends VALUES ('eu-1','myapp','eu','10.50.3.1',8080,1,2,50,100,0)"`,
-		Args:              checkArgs("an ID"),
-		ValidArgsFunction: cobra.NoFileCompletions,
+		Args: checkArgs("an ID"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			set := patch()
 			if *cmp.Or(set.Addr, set.Files, new("")) == "" {
@@ -110,8 +109,7 @@ An empty value restores a default: with --hard '' the service's limit applies.` 
 		Example: `  edgeproxy backend set sa-node-1 --weight 5
   edgeproxy backend set sa-node-1 --addr 10.50.1.9:8080 --soft 100 --hard 0
   sqlite3 -cmd '.timeout 5000' routing.db "UPDATE backends SET weight=5 WHERE id='sa-node-1'"`,
-		Args:              checkArgs("an ID"),
-		ValidArgsFunction: cobra.NoFileCompletions,
+		Args: checkArgs("an ID"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			set := patch()
 			if set == (api.Patch{Force: set.Force}) {
@@ -167,10 +165,8 @@ func (t *target) printBackend(b api.Backend, done string, err error) error {
 // printChange prints the warnings about a change, and then its result as JSON, or the lines that are not empty and the notes.
 func (t *target) printChange(result any, warnings, notes []string, lines ...string) error {
 	t.cli.printWarnings(warnings)
-	if t.json {
-		return t.cli.printJSON(result)
-	}
-	return t.cli.printLines(append(slices.DeleteFunc(lines, func(line string) bool { return line == "" }), indent("note: ", notes)...))
+	lines = append(slices.DeleteFunc(lines, func(line string) bool { return line == "" }), indent("note: ", notes)...)
+	return t.cli.printResult(result, func() error { return t.cli.printLines(lines) })
 }
 
 func (c *cli) printWarnings(warnings []string) {

@@ -69,7 +69,6 @@ they have ended, first run "edgeproxy backend drain" with --wait.`,
 	all := []*cobra.Command{enable, disable, drain, remove}
 	for _, cmd := range all {
 		cmd.Args = checkArgs("an ID...")
-		cmd.ValidArgsFunction = cobra.NoFileCompletions
 	}
 	return all
 }
@@ -102,13 +101,12 @@ func (t *target) updateBackends(done string, wait *backendWait, set func() api.P
 }
 
 func (t *target) printChanged(backends []api.Backend, done string) (err error) {
-	if t.json {
-		return t.cli.printJSON(backends)
-	}
-	for _, b := range backends {
-		err = errors.Join(err, t.printBackend(b, done, nil))
-	}
-	return err
+	return t.cli.printResult(backends, func() error {
+		for _, b := range backends {
+			err = errors.Join(err, t.printBackend(b, done, nil))
+		}
+		return err
+	})
 }
 
 func (t *target) removeBackends(cmd *cobra.Command, ids []string) error {
@@ -121,16 +119,13 @@ func (t *target) removeBackends(cmd *cobra.Command, ids []string) error {
 			}
 			printEffects()
 			removed = append(removed, id)
-			if t.json {
+			if t.cli.json {
 				return nil
 			}
 			_, err := fmt.Fprintln(t.cli.stdout, printable(id+" removed"))
 			return err
 		})
-		if t.json {
-			err = errors.Join(t.cli.printJSON(removed), err)
-		}
-		return err
+		return errors.Join(t.cli.printText(removed, ""), err)
 	})
 }
 

@@ -27,7 +27,8 @@ func newBackup(c *cli) *cobra.Command {
 normal SQLite database: sqlite3 can read it. "edgeproxy restore" restores it.` + targetHelp,
 		Example: `  edgeproxy backup routing-2026-11-23.db
   edgeproxy backup --db /var/lib/edgeproxy/routing.db copy.db`,
-		Args: checkArgs("a FILE"),
+		Args:              checkArgs("a FILE"),
+		ValidArgsFunction: completeFiles,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			err := writeNewFile(args[0], func(to *os.File) error {
 				if cmd.Flags().Changed("db") && t.api == "" {
@@ -78,7 +79,8 @@ backup, so these changes are not undone. To undo them on every POP, give
 of the mesh that are not in FILE are not deleted.`,
 		Example: `  edgeproxy restore routing-2026-11-23.db
   edgeproxy restore --as-written --db /var/lib/edgeproxy/routing.db copy.db`,
-		Args: checkArgs("a FILE"),
+		Args:              checkArgs("a FILE"),
+		ValidArgsFunction: completeFiles,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			cfg, _, err := config.Load(cmd.Flags(), c.selectEnviron("EDGEPROXY_CONFIG", "EDGEPROXY_DB_PATH"), config.ReadFile)
 			if err != nil {

@@ -43,7 +43,7 @@ Surrogate-Key. A POP that is cut off purges when it is back. Browsers keep
 their own copies for max-age.`,
 		Example: `  edgeproxy cache purge web --wait 5s
   edgeproxy cache purge web --prefix /blog --tag post-7`,
-		Args: checkArgs("an APP"), ValidArgsFunction: cobra.NoFileCompletions,
+		Args: checkArgs("an APP"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if cmd.Flags().Changed("wait") && (wait < time.Millisecond || wait > api.MaxPurgeWait) {
 				return usagef("--wait: %s is out of range; give a time limit up to 60s, such as 5s", wait)
@@ -74,14 +74,10 @@ func (t *target) printPurged(result api.Purged, wait time.Duration) (err error) 
 	for _, warning := range result.Warnings {
 		t.cli.printStderr("warning: " + warning)
 	}
-	switch {
-	case t.json:
-		err = t.cli.printJSON(result)
-	case wait == 0 && len(result.Pending) > 0:
-		err = t.cli.print("purged at this POP; the others follow, and --wait confirms it\n")
-	default:
-		err = t.cli.print(fmt.Sprintf("purged at %d of %d POPs\n", result.POPs-len(result.Pending), result.POPs))
+	if wait == 0 && len(result.Pending) > 0 {
+		return t.cli.printText(result, "purged at this POP; the others follow, and --wait confirms it\n")
 	}
+	err = t.cli.printText(result, fmt.Sprintf("purged at %d of %d POPs\n", result.POPs-len(result.Pending), result.POPs))
 	if wait > 0 && len(result.Pending) > 0 {
 		return fmt.Errorf("no confirmation of the purge after %s from %s: a POP that runs but is cut off from this one serves old responses, and purges when it is back; see \"edgeproxy pop list\"",
 			wait, strings.Join(result.Pending, ", "))

@@ -45,14 +45,14 @@ func (t *target) listCerts() *cobra.Command {
 with the certificate authority, expiry date, next order and last error.
 Of more than three names it shows the first and a count; --json has all.`,
 		Example: `  edgeproxy cert list`,
-		Args:    checkArgs(), ValidArgsFunction: cobra.NoFileCompletions,
+		Args:    checkArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return t.callPOP(cmd, func(ctx context.Context, pop *api.Client) error {
 				all, err := pop.Certificates(ctx)
 				if err != nil {
 					return err
 				}
-				if len(all) == 0 && !t.json {
+				if len(all) == 0 && !t.cli.json {
 					t.cli.printStderr(`there are no certificates: run "edgeproxy service set APP --cert acme", or set cert_dir`)
 				}
 				return t.printCerts(all)
@@ -62,9 +62,6 @@ Of more than three names it shows the first and a count; --json has all.`,
 }
 
 func (t *target) printCerts(all []api.CertificateState) error {
-	if t.json {
-		return t.cli.printJSON(all)
-	}
 	var rows [][]cell
 	for _, x := range all {
 		var end, next cell
@@ -90,7 +87,7 @@ func (t *target) printCerts(all []api.CertificateState) error {
 		}
 		rows = append(rows, []cell{{text: shortNames(x.Names, ",")}, {text: x.Issuer}, end, next, {problem, red}})
 	}
-	return t.cli.printTable([]column{{name: "names"}, {name: "authority"}, {name: "ends"}, {name: "next order"}, {name: "error"}}, rows)
+	return t.cli.printRows(all, []column{{name: "names"}, {name: "authority"}, {name: "ends"}, {name: "next order"}, {name: "error"}}, rows)
 }
 
 // shortNames joins up to three host names. Of more it returns the first and the number of the others, as in "example.com,+99".
@@ -116,7 +113,6 @@ certificates a week for the same names.`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			return checkArgs()(cmd, args[min(1, len(args)):])
 		},
-		ValidArgsFunction: cobra.NoFileCompletions,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return t.callPOP(cmd, func(ctx context.Context, pop *api.Client) error {
 				all, err := pop.RenewCertificates(ctx, api.Renewal{Name: strings.Join(args, "")})
@@ -178,10 +174,7 @@ func (t *target) printOrders(orders []api.CertificateState) error {
 			errs = append(errs, fmt.Errorf("the certificate order for %s has failed: %s; the POPs try again at %s", x.Apps[0], printable(x.Problem), timetext.Format(x.NextOrder)))
 		}
 	}
-	if t.json {
-		return cmp.Or(t.cli.printJSON(orders), errors.Join(errs...))
-	}
-	return cmp.Or(t.cli.print(text), errors.Join(errs...))
+	return cmp.Or(t.cli.printText(orders, text), errors.Join(errs...))
 }
 
 func (t *target) revokeCerts() *cobra.Command {
@@ -199,7 +192,7 @@ To avoid errors for clients, first run "edgeproxy cert renew", and then revoke
 with --previous.`,
 		Example: `  edgeproxy cert revoke www.example.com --yes
   edgeproxy cert revoke www.example.com --previous --compromised --yes`,
-		Args: checkArgs("a NAME"), ValidArgsFunction: cobra.NoFileCompletions,
+		Args: checkArgs("a NAME"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			r.Name = args[0]
 			if !yes {
@@ -210,9 +203,6 @@ with --previous.`,
 				if err != nil {
 					return err
 				}
-				if t.json {
-					return t.cli.printJSON(revoked)
-				}
 				var text string
 				for _, x := range revoked {
 					text += printable(fmt.Sprintf("%s: revoked the certificate with serial number %s", strings.Join(x.Names, ","), x.Serial)) + "\n"
@@ -220,7 +210,7 @@ with --previous.`,
 				if !r.Previous {
 					text += "If a revoked certificate is in use, the POPs replace it. Check with \"edgeproxy cert list\".\n"
 				}
-				return t.cli.print(text)
+				return t.cli.printText(revoked, text)
 			})
 		},
 	}

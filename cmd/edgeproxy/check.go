@@ -36,9 +36,8 @@ free. The database need not exist yet, unless --db names it.
 The exit code is 2 if there is a problem. Warnings do not count.`,
 		Example: `  edgeproxy check
   edgeproxy check --config /etc/edgeproxy/edgeproxy.yaml && systemctl reload edgeproxy`,
-		Args:              checkArgs(),
-		ValidArgsFunction: cobra.NoFileCompletions,
-		RunE:              func(cmd *cobra.Command, _ []string) error { return check(c, cmd) },
+		Args: checkArgs(),
+		RunE: func(cmd *cobra.Command, _ []string) error { return check(c, cmd) },
 	}
 	config.AddFlags(cmd.Flags())
 	return cmd

@@ -56,7 +56,7 @@ banned, with the time that they must wait. Each POP knows those of all POPs.`,
 		Example: `  edgeproxy client list --app web
   edgeproxy client list --by client --all-pops
   edgeproxy client list --limited`,
-		Args: checkArgs(), ValidArgsFunction: cobra.NoFileCompletions,
+		Args: checkArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if by != "" && by != "client" {
 				return usagef("--by: %q is invalid; the only value is client", by)
@@ -74,10 +74,7 @@ banned, with the time that they must wait. Each POP knows those of all POPs.`,
 					return withFlagName(err)
 				}
 				t.cli.warnOfMissing(list.Silent, list.Draining)
-				if t.json {
-					return t.cli.printJSON(list)
-				}
-				return t.cli.printConnections(list, q.ByClient)
+				return t.cli.printResult(list, func() error { return t.cli.printConnections(list, q.ByClient) })
 			})
 		},
 	}
@@ -134,7 +131,7 @@ Clients can connect again. To prevent that, use "edgeproxy client deny" for a
 client, or "edgeproxy backend drain" for a backend.`,
 		Example: `  edgeproxy client end --client 203.0.113.7 --all-pops
   edgeproxy client end --backend web-1`,
-		Args: checkArgs(), ValidArgsFunction: cobra.NoFileCompletions,
+		Args: checkArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if q.Client == "" && q.App == "" && q.Backend == "" {
 				return usagef("select the connections to end with --client, --app or --backend")
@@ -145,10 +142,7 @@ client, or "edgeproxy backend drain" for a backend.`,
 					return withFlagName(err)
 				}
 				t.cli.warnOfMissing(ended.Silent, ended.Draining)
-				if t.json {
-					return t.cli.printJSON(ended)
-				}
-				return t.cli.print(fmt.Sprintf("%d connections ended\n", ended.Ended))
+				return t.cli.printText(ended, fmt.Sprintf("%d connections ended\n", ended.Ended))
 			})
 		},
 	}
@@ -177,7 +171,7 @@ To allow only one network: deny all, and allow that network.`,
 		Example: map[string]string{"deny": `  edgeproxy client deny 203.0.113.0/24 --for 1h
   edgeproxy client deny all --app admin`, "allow": `  edgeproxy client allow 203.0.113.7
   edgeproxy client allow 198.51.100.0/24 --app admin`}[action],
-		Args: checkArgs("the CLIENTS"), ValidArgsFunction: cobra.NoFileCompletions,
+		Args: checkArgs("the CLIENTS"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if lasts < 0 || lasts > 0 && lasts < time.Second {
 				return usagef("--for: %s is less than a second; give a duration such as 1h", lasts)
@@ -191,13 +185,12 @@ To allow only one network: deny all, and allow that network.`,
 				if err != nil {
 					return err
 				}
-				if t.json {
-					return t.cli.printJSON(made)
-				}
-				if made.Connected > 0 {
-					t.cli.printStderr(openConnsWarning(made))
-				}
-				return errors.Join(t.cli.printRules([]api.ClientRule{made}), t.cli.printLines(indent("note: ", made.Notes)))
+				return t.cli.printResult(made, func() error {
+					if made.Connected > 0 {
+						t.cli.printStderr(openConnsWarning(made))
+					}
+					return errors.Join(t.cli.printRules([]api.ClientRule{made}), t.cli.printLines(indent("note: ", made.Notes)))
+				})
 			})
 		},
 	}
@@ -227,17 +220,14 @@ func (t *target) listRules() *cobra.Command {
 		Long: `Lists the client rules that apply on all POPs. The settings allow_clients and
 deny_clients of a POP also apply on that POP, but are not listed.`,
 		Example: `  edgeproxy client rules`,
-		Args:    checkArgs(), ValidArgsFunction: cobra.NoFileCompletions,
+		Args:    checkArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return t.callPOP(cmd, func(ctx context.Context, pop *api.Client) error {
 				all, err := pop.ClientRules(ctx)
 				if err != nil {
 					return err
 				}
-				if t.json {
-					return t.cli.printJSON(all)
-				}
-				return t.cli.printRules(all)
+				return t.cli.printResult(all, func() error { return t.cli.printRules(all) })
 			})
 		},
 	}
@@ -269,7 +259,7 @@ func (t *target) removeRule() *cobra.Command {
 both the permanent rule and the temporary rule.`,
 		Example: `  edgeproxy client forget 203.0.113.0/24
   edgeproxy client forget all --app admin`,
-		Args: checkArgs("the CLIENTS"), ValidArgsFunction: cobra.NoFileCompletions,
+		Args: checkArgs("the CLIENTS"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			clients, err := mesh.ParseClients(args[0])
 			if err != nil {

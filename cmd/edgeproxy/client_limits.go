@@ -18,18 +18,17 @@ func (t *target) listLimited(ctx context.Context, pop *api.Client, q api.Connect
 	if err != nil {
 		return withFlagName(err)
 	}
-	if t.json {
-		return t.cli.printJSON(list)
-	}
-	var rows [][]cell
-	for _, c := range list.Clients {
-		rows = append(rows, []cell{{text: c.Client}, {text: c.App}, {text: c.Route}, {text: c.State, paint: limitColours[c.State]},
-			{text: max(time.Until(c.Until), time.Second).Round(time.Second).String()}})
-	}
-	if more := list.Total - len(list.Clients); more > 0 {
-		t.cli.printStderr(fmt.Sprintf("%d more clients are not shown; raise --limit", more))
-	}
-	return t.cli.printTable([]column{{name: "client"}, {name: "app"}, {name: "route"}, {name: "state"}, {"wait", true}}, rows)
+	return t.cli.printResult(list, func() error {
+		var rows [][]cell
+		for _, c := range list.Clients {
+			rows = append(rows, []cell{{text: c.Client}, {text: c.App}, {text: c.Route}, {text: c.State, paint: limitColours[c.State]},
+				{text: max(time.Until(c.Until), time.Second).Round(time.Second).String()}})
+		}
+		if more := list.Total - len(list.Clients); more > 0 {
+			t.cli.printStderr(fmt.Sprintf("%d more clients are not shown; raise --limit", more))
+		}
+		return t.cli.printTable([]column{{name: "client"}, {name: "app"}, {name: "route"}, {name: "state"}, {"wait", true}}, rows)
+	})
 }
 
 var limitColours = map[string]colour{"limited": yellow, "banned": red}
@@ -43,7 +42,7 @@ client is banned again if it exceeds a limit again. Rules from "edgeproxy client
 deny" stay: "edgeproxy client forget" removes them.`,
 		Example: `  edgeproxy client list --limited
   edgeproxy client unban 203.0.113.7`,
-		Args: checkArgs("the CLIENT"), ValidArgsFunction: cobra.NoFileCompletions,
+		Args: checkArgs("the CLIENT"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return t.callPOP(cmd, func(ctx context.Context, pop *api.Client) error {
 				result, err := pop.Unban(ctx, args[0])
@@ -55,13 +54,10 @@ deny" stay: "edgeproxy client forget" removes them.`,
 				if len(result.Silent) > 0 {
 					t.cli.printStderr("POP " + strings.Join(result.Silent, ", ") + " does not answer, and keeps its bans until it reaches the others again")
 				}
-				if t.json {
-					return t.cli.printJSON(result)
-				}
 				if result.Bans == 0 {
-					return t.cli.print(args[0] + " has no ban; its counts are reset. If it is still refused, see: edgeproxy client rules\n")
+					return t.cli.printText(result, args[0]+" has no ban; its counts are reset. If it is still refused, see: edgeproxy client rules\n")
 				}
-				return t.cli.print(fmt.Sprintf("%s is unbanned, and its counts are reset\n", args[0]))
+				return t.cli.printText(result, fmt.Sprintf("%s is unbanned, and its counts are reset\n", args[0]))
 			})
 		},
 	}

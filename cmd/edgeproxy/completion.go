@@ -30,3 +30,17 @@ func addCompletion(root *cobra.Command) {
 		}
 	}
 }
+
+// completeFiles is the ValidArgsFunction of a command whose arguments are files.
+var completeFiles = cobra.FixedCompletions(nil, cobra.ShellCompDirectiveDefault)
+
+// completeNoFiles keeps shells from offering files as arguments of the commands below parent, unless a command
+// asks for them. Cobra's own default would also apply to the values of flags, such as --db.
+func completeNoFiles(parent *cobra.Command) {
+	for _, cmd := range parent.Commands() {
+		if cmd.ValidArgsFunction == nil {
+			cmd.ValidArgsFunction = cobra.NoFileCompletions
+		}
+		completeNoFiles(cmd)
+	}
+}

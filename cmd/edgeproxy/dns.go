@@ -63,8 +63,7 @@ server does not answer. It is 0 if the name exists, even without such records.` 
   edgeproxy dns query nearest.shop.internal --client 200.160.2.0/24
   edgeproxy dns query 10.50.2.7
   edgeproxy dns query internal SOA --server 127.0.0.1:5300 --tcp --json`,
-		Args:              cobra.ArbitraryArgs,
-		ValidArgsFunction: cobra.NoFileCompletions,
+		Args: cobra.ArbitraryArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			m, err := q.message(cmd, args)
 			if err != nil {
@@ -242,18 +241,13 @@ func (q *dnsQuery) print(ctx context.Context, server string, m *dns.Msg) error {
 			}
 		}
 	}
-	if q.json {
-		err = q.cli.printJSON(a)
-	} else {
-		err = q.cli.printDNSRecords(a.Answers)
-	}
-	if err != nil {
+	if err := q.cli.printResult(a, func() error { return q.cli.printDNSRecords(a.Answers) }); err != nil {
 		return err
 	}
 	if err := rcodeError(a); err != nil {
 		return err
 	}
-	if len(a.Answers) == 0 && !q.json {
+	if len(a.Answers) == 0 && !q.cli.json {
 		q.cli.printStderr(fmt.Sprintf("%s exists, but has no DNS records of type %s", a.Name, a.Type))
 	}
 	return nil

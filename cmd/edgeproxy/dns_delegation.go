@@ -32,8 +32,7 @@ The first time, choose two to four POPs in different places as name servers with
 records. The records stay the same until you give --servers again.` + runningHelp,
 		Example: `  edgeproxy dns delegation --servers us-1,eu-1
   edgeproxy dns delegation`,
-		Args:              checkArgs(),
-		ValidArgsFunction: cobra.NoFileCompletions,
+		Args: checkArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			var z api.Zones
 			err := t.callPOP(cmd, func(ctx context.Context, pop *api.Client) (err error) {
@@ -60,10 +59,7 @@ records. The records stay the same until you give --servers again.` + runningHel
 				d.check(cmd.Context(), &parentCheck{resolver: resolver, port: "53"}, z.Servers)
 				all = append(all, d)
 			}
-			if t.json {
-				return c.printJSON(all)
-			}
-			return c.print(delegationText(all))
+			return t.cli.printText(all, delegationText(all))
 		},
 	}
 	t.addRunningFlags(cmd.Flags())

@@ -46,22 +46,20 @@ name and type.`,
 
 // recordCommand makes cmd pass the record in its arguments to do, and print the result.
 func (t *target) recordCommand(cmd *cobra.Command, do func(*api.Client, context.Context, api.DNSRecord) ([]api.DNSRecord, error)) *cobra.Command {
-	cmd.ValidArgsFunction = cobra.NoFileCompletions
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		return t.callPOP(cmd, func(ctx context.Context, pop *api.Client) error {
 			all, err := do(pop, ctx, recordOf(args))
 			if err != nil {
 				return err
 			}
-			if t.json {
-				return t.cli.printJSON(all)
-			}
-			var rows [][]cell
-			for _, r := range all {
-				t.cli.printWarnings(r.Warnings)
-				rows = append(rows, []cell{{text: r.Name}, {text: r.Type}, {text: r.Value}})
-			}
-			return t.cli.printTable([]column{{name: "name"}, {name: "type"}, {name: "value"}}, rows)
+			return t.cli.printResult(all, func() error {
+				var rows [][]cell
+				for _, r := range all {
+					t.cli.printWarnings(r.Warnings)
+					rows = append(rows, []cell{{text: r.Name}, {text: r.Type}, {text: r.Value}})
+				}
+				return t.cli.printTable([]column{{name: "name"}, {name: "type"}, {name: "value"}}, rows)
+			})
 		})
 	}
 	return cmd

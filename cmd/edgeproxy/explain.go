@@ -52,7 +52,6 @@ The POP's region is then EDGEPROXY_REGION, and its app is EDGEPROXY_APP.` + targ
 			}
 			return checkArgs("an IP address")(cmd, args)
 		},
-		ValidArgsFunction: cobra.NoFileCompletions,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			client, err := netip.ParseAddr(append(args, "0.0.0.0")[0])
 			if err != nil || client.Zone() != "" {
@@ -68,10 +67,7 @@ The POP's region is then EDGEPROXY_REGION, and its app is EDGEPROXY_APP.` + targ
 				if err != nil {
 					return withFlagName(err)
 				}
-				if t.json {
-					return c.printJSON(e)
-				}
-				return c.printExplanation(e)
+				return c.printResult(e, func() error { return c.printExplanation(e) })
 			})
 		},
 	}

@@ -24,8 +24,7 @@ The command asks the POP at --api, or else the POP of this machine. It reads
 that POP's address from routing.db.pop, beside the database (EDGEPROXY_DB_PATH).`,
 		Example: `  edgeproxy healthcheck
   edgeproxy healthcheck --alive --api 127.0.0.1:8180`,
-		Args:              checkArgs(),
-		ValidArgsFunction: cobra.NoFileCompletions,
+		Args: checkArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			pop, err := t.find(cmd)
 			if err != nil {

@@ -47,7 +47,6 @@ as sqlite3, are recorded without an author.
 			}
 			return nil
 		},
-		ValidArgsFunction: cobra.NoFileCompletions,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) == 1 {
 				q.Change = args[0]
@@ -57,11 +56,10 @@ as sqlite3, are recorded without an author.
 				if err != nil {
 					return err
 				}
-				if t.json {
-					return c.printJSON(all)
-				}
-				c.warnOfSilent(ctx, pop)
-				return c.printChanges(all, q.Change != "")
+				return t.cli.printResult(all, func() error {
+					c.warnOfSilent(ctx, pop)
+					return c.printChanges(all, q.Change != "")
+				})
 			})
 		},
 	}
@@ -102,18 +100,14 @@ to get the first change back. Tokens are never restored.` + runningHelp,
 		Example: `  edgeproxy undo us-1:5311
   edgeproxy undo us-1:5311 --yes
   edgeproxy undo us-1:5311 us-1:5312 --yes`,
-		Args: checkArgs("a CHANGE..."), ValidArgsFunction: cobra.NoFileCompletions,
+		Args: checkArgs("a CHANGE..."),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return t.callPOP(cmd, func(ctx context.Context, pop *api.Client) error {
 				done, err := pop.Undo(ctx, api.Undo{Changes: args, Write: write})
 				if err != nil {
 					return err
 				}
-				if t.json {
-					err = c.printJSON(done)
-				} else {
-					err = c.printUndone(done, args, write)
-				}
+				err = c.printResult(done, func() error { return c.printUndone(done, args, write) })
 				if err == nil && write && done.Rows == 0 {
 					return errors.New(`nothing was undone; to see whether the rows were changed again, run "edgeproxy history"`)
 				}

@@ -32,9 +32,8 @@ configured machine it changes nothing and prints a new join command, which names
 up to three POPs.`,
 		Example: `  edgeproxy init
   edgeproxy init --secure --place frankfurt --name eu-1 --public-addr 203.0.113.10`,
-		Args:              checkArgs(),
-		ValidArgsFunction: cobra.NoFileCompletions,
-		RunE:              func(cmd *cobra.Command, _ []string) error { return withSudoHint(s.init(cmd)) },
+		Args: checkArgs(),
+		RunE: func(cmd *cobra.Command, _ []string) error { return withSudoHint(s.init(cmd)) },
 	}
 	s.addFlags(cmd.Flags())
 	return cmd

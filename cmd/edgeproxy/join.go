@@ -29,9 +29,8 @@ The token contains the mesh's secret. Give @file to read the token from a file,
 so that other users cannot see it in the process list.`,
 		Example: `  edgeproxy join EPX2-…
   edgeproxy join @token --place san-jose --name us-1 --public-addr 198.51.100.7`,
-		Args:              checkArgs("the token that \"edgeproxy init\" printed..."),
-		ValidArgsFunction: cobra.NoFileCompletions,
-		RunE:              func(cmd *cobra.Command, args []string) error { return withSudoHint(s.join(cmd, args)) },
+		Args: checkArgs("the token that \"edgeproxy init\" printed..."),
+		RunE: func(cmd *cobra.Command, args []string) error { return withSudoHint(s.join(cmd, args)) },
 	}
 	s.addFlags(cmd.Flags())
 	cmd.Flags().BoolVar(&s.answers.BehindNAT, "behind-nat", false, "for a machine that POPs and clients cannot reach: it connects to the other POPs itself, so that they can use its backends")

@@ -29,7 +29,8 @@ owner. Existing files are not changed. Use this on machines without a shell.`,
 		Example: `  edgeproxy keygen
   (umask 077 && edgeproxy keygen > cluster.key)
   edgeproxy keygen cluster.key api.token`,
-		Args: cobra.ArbitraryArgs,
+		Args:              cobra.ArbitraryArgs,
+		ValidArgsFunction: completeFiles,
 		RunE: func(_ *cobra.Command, files []string) error {
 			if len(files) == 0 {
 				_, err := fmt.Fprintln(c.stdout, newSecret())

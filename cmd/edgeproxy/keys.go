@@ -57,17 +57,13 @@ func (t *target) listKeys() *cobra.Command {
 		Short: "List the cluster keys (the mesh's secrets) that POPs accept",
 		Long: `Lists the keys by their IDs. The secrets are not shown. ADDED is - for a key
 that came from the settings. MEMBERS are the live POPs that accept the key.`,
-		Example:           `  edgeproxy keys list --json`,
-		Args:              checkArgs(),
-		ValidArgsFunction: cobra.NoFileCompletions,
+		Example: `  edgeproxy keys list --json`,
+		Args:    checkArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return t.callPOP(cmd, func(ctx context.Context, pop *api.Client) error {
 				keys, err := pop.Keys(ctx)
 				if err != nil {
 					return err
-				}
-				if t.json {
-					return t.cli.printJSON(keys)
 				}
 				var rows [][]cell
 				for _, k := range keys {
@@ -81,7 +77,7 @@ that came from the settings. MEMBERS are the live POPs that accept the key.`,
 					}
 					rows = append(rows, []cell{{text: k.ID}, state, added, {text: strings.Join(k.Members, ",")}})
 				}
-				return t.cli.printTable([]column{{name: "id"}, {name: "state"}, {name: "added"}, {name: "members"}}, rows)
+				return t.cli.printRows(keys, []column{{name: "id"}, {name: "state"}, {name: "added"}, {name: "members"}}, rows)
 			})
 		},
 	}
@@ -94,9 +90,8 @@ func (t *target) showKey() *cobra.Command {
 		Long: `Prints the cluster key that the POP of this machine uses, so that you can put it
 into the settings of other POPs. It reads the file routing.db.keys, so run it as
 root or as the user of the service. The API never returns a key.`,
-		Example:           `  (umask 077; sudo edgeproxy keys show > new.key)`,
-		Args:              checkArgs(),
-		ValidArgsFunction: cobra.NoFileCompletions,
+		Example: `  (umask 077; sudo edgeproxy keys show > new.key)`,
+		Args:    checkArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return t.callPOP(cmd, func(ctx context.Context, pop *api.Client) error {
 				key, err := keyInUse(ctx, pop)
@@ -104,10 +99,7 @@ root or as the user of the service. The API never returns a key.`,
 					return err
 				}
 				text := base64.StdEncoding.EncodeToString(key.Gossip())
-				if t.json {
-					return t.cli.printJSON(text)
-				}
-				return t.cli.print(text + "\n")
+				return t.cli.printText(text, text+"\n")
 			})
 		},
 	}
@@ -139,9 +131,8 @@ func (t *target) addKey() *cobra.Command {
 		Short: "Add a cluster key (a secret of the mesh) to every POP",
 		Long: `Makes every POP accept one more key, as printed by "edgeproxy keygen". Prefer
 @FILE, because other users of this machine can see command arguments.`,
-		Example:           `  edgeproxy keys add @new.key`,
-		Args:              checkArgs("a KEY or @FILE"),
-		ValidArgsFunction: cobra.NoFileCompletions,
+		Example: `  edgeproxy keys add @new.key`,
+		Args:    checkArgs("a KEY or @FILE"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			key := strings.TrimSpace(args[0])
 			if path, isFile := strings.CutPrefix(key, "@"); isFile {
@@ -156,10 +147,7 @@ func (t *target) addKey() *cobra.Command {
 				if err != nil {
 					return err
 				}
-				if t.json {
-					return t.cli.printJSON(added)
-				}
-				return t.cli.print(added.ID + " added\n")
+				return t.cli.printText(added, added.ID+" added\n")
 			})
 		},
 	}
@@ -170,9 +158,8 @@ func (t *target) keyCommand(use, short, done string, force *bool, long string, d
 	verb, _, _ := strings.Cut(use, " ")
 	cmd := &cobra.Command{
 		Use: use, Short: short, Long: long,
-		Example:           "  edgeproxy keys " + verb + " 3f2a9c0b1d4e5f60",
-		Args:              checkArgs("an ID"),
-		ValidArgsFunction: cobra.NoFileCompletions,
+		Example: "  edgeproxy keys " + verb + " 3f2a9c0b1d4e5f60",
+		Args:    checkArgs("an ID"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return t.callPOP(cmd, func(ctx context.Context, pop *api.Client) error {
 				if err := do(pop, ctx, args[0], *force); err != nil {

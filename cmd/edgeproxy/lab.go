@@ -45,9 +45,8 @@ was violated or the lab failed, 2 invalid usage.`,
   edgeproxy lab --duration 20s --json
   edgeproxy lab --script kill,revive,cut,heal
   edgeproxy lab --pops 4 --backends 12 --users 80 --seed 7 --duration 1m`,
-		Args:              checkArgs(),
-		ValidArgsFunction: cobra.NoFileCompletions,
-		RunE:              func(cmd *cobra.Command, _ []string) error { return l.run(cmd) },
+		Args: checkArgs(),
+		RunE: func(cmd *cobra.Command, _ []string) error { return l.run(cmd) },
 	}
 	f := cmd.Flags()
 	f.DurationVar(&l.cfg.Duration, "duration", 20*time.Second, "how long the lab sends test traffic; a slow step of the scenario can extend this time")
@@ -56,7 +55,7 @@ was violated or the lab failed, 2 invalid usage.`,
 	f.IntVar(&l.cfg.Users, "users", 40, "number of concurrent client connections")
 	f.Uint64Var(&l.cfg.Seed, "seed", 0, "seed for the lab's random choices; 0 picks a new seed and prints it")
 	f.StringVar(&l.script, "script", "", "steps for the lab (such as kill or cut), or a file of steps, to run instead of the default scenario")
-	addJSON(f, &l.json)
+	l.addJSON(f)
 	return cmd
 }
 
@@ -65,7 +64,6 @@ type labRun struct {
 	*cli
 	cfg    lab.Config
 	script string
-	json   bool
 
 	screen *screen // nil: in a pipe, or beside JSON
 
@@ -152,12 +150,8 @@ func (l *labRun) configure(asked bool) error {
 // finish prints the report.
 func (l *labRun) finish(r *lab.Report) error {
 	err := l.outputErr
-	switch {
-	case err != nil:
-	case l.json:
-		err = l.cli.printJSON(r)
-	default:
-		err = l.print(r.Table() + r.Verdicts())
+	if err == nil {
+		err = l.printText(r, r.Table()+r.Verdicts())
 	}
 	if err == nil && !r.OK() {
 		err = errors.New("lab: at least one check failed; see the report")

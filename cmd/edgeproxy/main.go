@@ -36,6 +36,7 @@ func main() {
 type cli struct {
 	stdout, stderr io.Writer
 	environ        []string
+	json           bool  // the command has --json
 	unknownCommand error // set if help was asked for a command that does not exist
 }
 

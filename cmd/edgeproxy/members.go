@@ -34,18 +34,14 @@ into network problems. "edgeproxy pop list" shows which POPs serve clients.
   rtt     round-trip time from this POP, estimated` + runningHelp,
 		Example: `  edgeproxy pop members
   edgeproxy pop members --json --api 10.50.0.1:8180`,
-		Args:              checkNoCommand,
-		ValidArgsFunction: cobra.NoFileCompletions,
+		Args: checkNoCommand,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return t.callPOP(cmd, func(ctx context.Context, pop *api.Client) error {
 				all, err := pop.Members(ctx)
 				if err != nil {
 					return err
 				}
-				if t.json {
-					return t.cli.printJSON(all)
-				}
-				return t.cli.printMembers(all)
+				return t.cli.printResult(all, func() error { return t.cli.printMembers(all) })
 			})
 		},
 	}
@@ -63,19 +59,15 @@ POP is alive, none is forgotten: stop that POP, or run "edgeproxy pop leave" on 
 
 A forgotten POP still has the cluster key. For a machine that was stolen or broken
 into, use "edgeproxy pop expel".`,
-		Example:           "  edgeproxy pop forget us-0badcafe\n  edgeproxy pop forget ap-1 ap-2",
-		Args:              checkArgs("a NAME..."),
-		ValidArgsFunction: cobra.NoFileCompletions,
+		Example: "  edgeproxy pop forget us-0badcafe\n  edgeproxy pop forget ap-1 ap-2",
+		Args:    checkArgs("a NAME..."),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return t.callPOP(cmd, func(ctx context.Context, pop *api.Client) error {
 				if err := pop.ForgetAll(ctx, args); err != nil {
 					return err
 				}
 				t.cli.warnOfBackends(ctx, pop, args...)
-				if t.json {
-					return t.cli.printJSON(args)
-				}
-				return t.cli.print(printable(strings.Join(args, ", ")) + " forgotten\n")
+				return t.cli.printText(args, printable(strings.Join(args, ", "))+" forgotten\n")
 			})
 		},
 	}
@@ -145,8 +137,7 @@ The POP stays out after a reboot, until you delete routing.db.left. The command
 names the backends and the public DNS addresses that the mesh loses with it.` + runningHelp,
 		Example: `  edgeproxy pop leave
   edgeproxy pop leave --api 10.50.0.1:8180 --token @token`,
-		Args:              checkArgs(),
-		ValidArgsFunction: cobra.NoFileCompletions,
+		Args: checkArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return t.callPOP(cmd, func(ctx context.Context, pop *api.Client) error {
 				st, unknown := pop.Status(ctx) // now, because it may not answer afterwards

@@ -34,16 +34,29 @@ type cell struct {
 	paint colour
 }
 
-func addJSON(fs *pflag.FlagSet, to *bool) {
-	fs.BoolVar(to, "json", false, "print the output as JSON")
+func (c *cli) addJSON(fs *pflag.FlagSet) {
+	fs.BoolVar(&c.json, "json", false, "print the output as JSON")
 }
 
-// printJSON prints v for a program.
-func (c *cli) printJSON(v any) error {
+// printResult prints the result v of a command: as JSON with --json, and otherwise by calling asText.
+func (c *cli) printResult(v any, asText func() error) error {
+	if !c.json {
+		return asText()
+	}
 	e := json.NewEncoder(c.stdout)
 	e.SetIndent("", "  ")
 	e.SetEscapeHTML(false)
 	return e.Encode(v)
+}
+
+// printText is printResult for a result whose text is ready.
+func (c *cli) printText(v any, text string) error {
+	return c.printResult(v, func() error { return c.print(text) })
+}
+
+// printRows is printResult for a result whose text is a table.
+func (c *cli) printRows(v any, columns []column, rows [][]cell) error {
+	return c.printResult(v, func() error { return c.printTable(columns, rows) })
 }
 
 // printJSONLine prints v as one line of JSON.

@@ -57,18 +57,14 @@ func (t *target) listPOPs() *cobra.Command {
            is down, and traffic takes a detour through that POP`,
 		Example: `  edgeproxy pop list
   edgeproxy pop list --json`,
-		Args:              checkArgs(),
-		ValidArgsFunction: cobra.NoFileCompletions,
+		Args: checkArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return t.callPOP(cmd, func(ctx context.Context, pop *api.Client) error {
 				all, err := pop.POPs(ctx)
 				if err != nil {
 					return err
 				}
-				if t.json {
-					return t.cli.printJSON(all)
-				}
-				return t.popTable(all)
+				return t.cli.printResult(all, func() error { return t.popTable(all) })
 			})
 		},
 	}
@@ -127,8 +123,7 @@ still arrive are served. A restart does not end this. Run it on any POP.`,
 		Example: `  edgeproxy pop drain us-1
   edgeproxy pop drain us-1 --for 1h
   sqlite3 -cmd '.timeout 5000' routing.db "INSERT OR REPLACE INTO pop_maintenance VALUES ('us-1', NULL)"`,
-		Args:              checkArgs("a NAME"),
-		ValidArgsFunction: cobra.NoFileCompletions,
+		Args: checkArgs("a NAME"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if cmd.Flags().Changed("for") && lasts < time.Second {
 				return usagef("--for: the duration must be at least 1s, such as 1h")
@@ -149,13 +144,12 @@ still arrive are served. A restart does not end this. Run it on any POP.`,
 
 func (t *target) enablePOP() *cobra.Command {
 	return &cobra.Command{
-		Use:               "enable NAME",
-		SuggestFor:        []string{"undrain", "start"},
-		Short:             "Put a POP back into service",
-		Long:              `Undoes "edgeproxy pop drain", so the POP gets new clients. Run it on any POP.`,
-		Example:           `  edgeproxy pop enable us-1`,
-		Args:              checkArgs("a NAME"),
-		ValidArgsFunction: cobra.NoFileCompletions,
+		Use:        "enable NAME",
+		SuggestFor: []string{"undrain", "start"},
+		Short:      "Put a POP back into service",
+		Long:       `Undoes "edgeproxy pop drain", so the POP gets new clients. Run it on any POP.`,
+		Example:    `  edgeproxy pop enable us-1`,
+		Args:       checkArgs("a NAME"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return t.callPOP(cmd, func(ctx context.Context, pop *api.Client) error {
 				if err := pop.EnablePOP(ctx, args[0]); err != nil {

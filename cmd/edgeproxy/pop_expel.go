@@ -35,10 +35,9 @@ that stay must run a version that has this command. The mesh is safe only after
 the command has succeeded. If it fails or is interrupted, run it again.`,
 		Example: `  edgeproxy pop expel us-1
   edgeproxy pop expel us-1 us-2 --yes --json`,
-		Args:              checkArgs("a NAME..."),
-		ValidArgsFunction: cobra.NoFileCompletions,
+		Args: checkArgs("a NAME..."),
 		RunE: func(cmd *cobra.Command, names []string) error {
-			if !yes && (t.json || !isTerminal(cmd.InOrStdin())) {
+			if !yes && (t.cli.json || !isTerminal(cmd.InOrStdin())) {
 				return usagef("cannot ask for confirmation: run this command in a terminal and without --json, or give --yes")
 			}
 			return t.callPOP(cmd, func(ctx context.Context, pop *api.Client) error {
@@ -68,7 +67,7 @@ the command has succeeded. If it fails or is interrupted, run it again.`,
 
 // confirmExpulsion shows the POPs that stay, and returns an error unless they are confirmed.
 func (t *target) confirmExpulsion(ctx context.Context, pop *api.Client, plan api.Expulsion, yes bool, in io.Reader) error {
-	if !t.json {
+	if !t.cli.json {
 		if err := t.printStaying(plan); err != nil {
 			return err
 		}
@@ -130,9 +129,6 @@ func (t *target) printStaying(plan api.Expulsion) error {
 }
 
 func (t *target) printExpelled(done api.Expulsion) error {
-	if t.json {
-		return t.cli.printJSON(done)
-	}
 	text := fmt.Sprintf("\n%s expelled. The new cluster key has the id %s.\n", printable(strings.Join(done.Nodes, ", ")), printable(done.KeyID))
 	if len(done.Absent) > 0 {
 		text += printable("These POPs must join again with the new key: "+strings.Join(done.Absent, ", ")) + "\n"
@@ -144,7 +140,7 @@ func (t *target) printExpelled(done api.Expulsion) error {
 			text += "      " + printable(check.Command) + "\n"
 		}
 	}
-	return t.cli.print(text)
+	return t.cli.printText(done, text)
 }
 
 func (t *target) fingerprint() *cobra.Command {
@@ -153,9 +149,8 @@ func (t *target) fingerprint() *cobra.Command {
 		Short: "Print the fingerprint of this POP's identity key",
 		Long: `Prints the name of the POP and the fingerprint of its own key, to compare with
 the list that "edgeproxy pop expel" shows. Run it on the machine of that POP.`,
-		Example:           `  ssh eu-1 sudo edgeproxy pop fingerprint`,
-		Args:              checkArgs(),
-		ValidArgsFunction: cobra.NoFileCompletions,
+		Example: `  ssh eu-1 sudo edgeproxy pop fingerprint`,
+		Args:    checkArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return t.callPOP(cmd, func(ctx context.Context, pop *api.Client) error {
 				st, err := pop.Status(ctx)
@@ -164,10 +159,8 @@ the list that "edgeproxy pop expel" shows. Run it on the machine of that POP.`,
 					return err
 				case st.Fingerprint == "":
 					return fmt.Errorf("POP %s reports no fingerprint of its identity key: it runs a version before 0.3, or its database is read-only", st.Node)
-				case t.json:
-					return t.cli.printJSON(st.Fingerprint)
 				}
-				return t.cli.print(printable(st.Node+"  "+st.Fingerprint) + "\n")
+				return t.cli.printText(st.Fingerprint, printable(st.Node+"  "+st.Fingerprint)+"\n")
 			})
 		},
 	}

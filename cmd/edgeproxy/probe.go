@@ -39,7 +39,6 @@ After a hit, a second request goes past the cache to the app.` + runningHelp,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return t.callPOP(cmd, func(ctx context.Context, pop *api.Client) error { return t.probe(ctx, pop, append(args, "")[0]) })
 		},
-		ValidArgsFunction: cobra.NoFileCompletions,
 	}
 	t.addRunningFlags(cmd.Flags())
 	return cmd
@@ -48,16 +47,14 @@ After a hit, a second request goes past the cache to the app.` + runningHelp,
 func (t *target) probe(ctx context.Context, pop *api.Client, app string) (printErr error) {
 	var all []probe.Result
 	err := probe.Run(ctx, pop, app, func(rows []probe.Result) {
-		if all = append(all, rows...); !t.json && len(rows) > 0 {
+		if all = append(all, rows...); !t.cli.json && len(rows) > 0 {
 			printErr = t.cli.printProbes(rows)
 		}
 	})
 	if err != nil || len(all) == 0 {
 		return cmp.Or(err, fmt.Errorf("no listener serves %s: see \"edgeproxy service list\"", cmp.Or(app, "any app")))
 	}
-	if t.json {
-		printErr = t.cli.printJSON(all)
-	}
+	printErr = cmp.Or(printErr, t.cli.printText(all, "")) // the text has been printed row by row
 	if i := slices.IndexFunc(all, func(r probe.Result) bool { return r.Failed != "" && r.State != "maintenance" }); i >= 0 {
 		return fmt.Errorf("the probe failed: the test connection to POP %s stopped at the step %q", all[i].POP, all[i].Failed)
 	}

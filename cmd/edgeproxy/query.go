@@ -33,8 +33,7 @@ is {"blob":"base64"}.`, sqlite.QueryTime/time.Second) + targetHelp,
 		Example: `  edgeproxy query 'SELECT id, weight FROM backends ORDER BY weight'
   edgeproxy query 'SELECT pop, sum(connections) FROM backend_load GROUP BY pop' --json
   edgeproxy query 'PRAGMA table_info(services)' --db routing.db`,
-		Args:              checkArgs("an SQL statement"),
-		ValidArgsFunction: cobra.NoFileCompletions,
+		Args: checkArgs("an SQL statement"),
 	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		sql := args[0]
@@ -52,7 +51,7 @@ is {"blob":"base64"}.`, sqlite.QueryTime/time.Second) + targetHelp,
 		if err != nil {
 			return err
 		}
-		return t.cli.printAnswer(a, t.json)
+		return t.printAnswer(a)
 	}
 	t.addFlags(cmd.Flags())
 	return cmd
@@ -81,16 +80,13 @@ func (t *target) query(cmd *cobra.Command, sql string) (a api.QueryAnswer, err e
 	}
 }
 
-func (c *cli) printAnswer(a api.QueryAnswer, asJSON bool) error {
+func (t *target) printAnswer(a api.QueryAnswer) error {
 	rows, err := a.Values()
 	if err != nil {
 		return err
 	}
 	if a.Truncated {
-		defer c.printStderr(fmt.Sprintf("the result has more rows than the %d shown: add WHERE or LIMIT", len(rows)))
-	}
-	if asJSON {
-		return c.printJSON(a)
+		defer t.cli.printStderr(fmt.Sprintf("the result has more rows than the %d shown: add WHERE or LIMIT", len(rows)))
 	}
 	columns := make([]column, len(a.Columns))
 	for i, name := range a.Columns {
@@ -113,5 +109,5 @@ func (c *cli) printAnswer(a api.QueryAnswer, asJSON bool) error {
 			cells[i] = append(cells[i], cell{text: text})
 		}
 	}
-	return c.printTable(columns, cells)
+	return t.cli.printRows(a, columns, cells)
 }

@@ -58,9 +58,8 @@ func newQueryWorker(c *cli) *cobra.Command {
 query in a separate process, with its own memory and time limits. It reads
 {"db":"routing.db","sql":"SELECT 1"} from stdin, which must stay open, and
 writes the result to stdout.`,
-		Example:           `  edgeproxy run-query`,
-		Args:              checkArgs(),
-		ValidArgsFunction: cobra.NoFileCompletions,
+		Example: `  edgeproxy run-query`,
+		Args:    checkArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			time.AfterFunc(workerTimeout, func() { os.Exit(1) })
 			if err := limitResources(); err != nil {

@@ -46,22 +46,18 @@ func (t *target) listQuarantine() *cobra.Command {
 		Long:  `Lists the quarantined records, each with the POP that sent it.`,
 		Example: `  edgeproxy records quarantine list
   edgeproxy records quarantine list --json`,
-		Args:              checkArgs(),
-		ValidArgsFunction: cobra.NoFileCompletions,
+		Args: checkArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return t.callPOP(cmd, func(ctx context.Context, pop *api.Client) error {
 				all, err := pop.Quarantine(ctx)
 				if err != nil {
 					return err
 				}
-				if t.json {
-					return t.cli.printJSON(all)
-				}
 				var rows [][]cell
 				for _, q := range all {
 					rows = append(rows, []cell{{text: q.Row}, {text: timetext.Format(q.Time)}, {text: q.From}, {text: q.Reason}})
 				}
-				return t.cli.printTable([]column{{name: "row"}, {name: "time"}, {name: "from"}, {name: "reason"}}, rows)
+				return t.cli.printRows(all, []column{{name: "row"}, {name: "time"}, {name: "from"}, {name: "reason"}}, rows)
 			})
 		},
 	}
@@ -71,9 +67,8 @@ func (t *target) listQuarantine() *cobra.Command {
 func (t *target) quarantineCommand(use, short, done, long string, do func(*api.Client, context.Context, string) error) *cobra.Command {
 	return &cobra.Command{
 		Use: use, Short: short, Long: long,
-		Example:           "  edgeproxy records quarantine " + use[:len(use)-len("ROW")] + "backends/sa-node-1",
-		Args:              checkArgs("a ROW"),
-		ValidArgsFunction: cobra.NoFileCompletions,
+		Example: "  edgeproxy records quarantine " + use[:len(use)-len("ROW")] + "backends/sa-node-1",
+		Args:    checkArgs("a ROW"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return t.callPOP(cmd, func(ctx context.Context, pop *api.Client) error {
 				if err := do(pop, ctx, args[0]); err != nil {

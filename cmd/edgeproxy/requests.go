@@ -63,9 +63,8 @@ now such as 1h. Times are in the zone of this machine, or in that of TZ.` + runn
   edgeproxy requests 6191ca86417e720a758c859b206344b0
   edgeproxy requests --app web --by path --since 1h
   edgeproxy requests --follow --path /api`,
-		Args:              func(cmd *cobra.Command, args []string) error { return checkArgs()(cmd, args[min(len(args), 1):]) },
-		ValidArgsFunction: cobra.NoFileCompletions,
-		RunE:              r.run,
+		Args: func(cmd *cobra.Command, args []string) error { return checkArgs()(cmd, args[min(len(args), 1):]) },
+		RunE: r.run,
 	}
 	r.addRunningFlags(cmd.Flags())
 	for _, f := range requestFlags {
@@ -182,14 +181,12 @@ func (r *requestsRun) print(found api.Requests) error {
 		return errors.New(`no POP that remembers requests has answered; "edgeproxy pop list" shows their states and versions`)
 	case id != "" && found.Total == 0:
 		return fmt.Errorf("no POP that has answered remembers the request %s; POPs keep only failed and slow requests for long, by default for 3 days", id)
-	case r.json:
-		return r.cli.printJSON(found)
 	case by != "":
-		return r.cli.printSums(found, by)
+		return r.cli.printResult(found, func() error { return r.cli.printSums(found, by) })
 	case id != "":
-		return r.cli.printStories(found.Requests)
+		return r.cli.printResult(found, func() error { return r.cli.printStories(found.Requests) })
 	}
-	return r.printList(found)
+	return r.cli.printResult(found, func() error { return r.printList(found) })
 }
 
 // followOverlap is the time that each question of --follow shares with the one before. A process that drains after
@@ -240,7 +237,7 @@ func (f *follower) run(ctx context.Context, pop *api.Client) error {
 func (f *follower) printNew(found api.Requests) error {
 	var err error
 	if f.printed == nil {
-		if f.printed = map[string]time.Time{}; !f.json {
+		if f.printed = map[string]time.Time{}; !f.cli.json {
 			err = f.cli.print(followHeader())
 		}
 	}
@@ -260,7 +257,7 @@ func (f *follower) printNew(found api.Requests) error {
 }
 
 func (f *follower) printOne(r requests.Request) error {
-	if f.json {
+	if f.cli.json {
 		return f.cli.printJSONLine(r)
 	}
 	return f.cli.print(followLine(requestCells(r, time.TimeOnly)))

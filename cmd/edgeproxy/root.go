@@ -61,6 +61,7 @@ The manual begins at docs/README.md, in /usr/share/doc/edgeproxy/ or the source.
 		newVersion(c), newManual(),
 	)
 	root.AddCommand(newOldMembers(c), withOldName(newLeave(c)), withOldName(newUpgrade(c)))
+	completeNoFiles(root)
 	root.AddCommand(newSystemdHints()...)
 	setUpHelp(c, root)
 	addCompletion(root)

@@ -39,9 +39,8 @@ func newRouteList(t *target) *cobra.Command {
 		Long: `Lists the routes of one service, or of all. A = before a path means --exact. Of
 users and request headers the table has only the names. With an admin token,
 --json has all values.`,
-		Example:           "  edgeproxy route list\n  edgeproxy route list web --json",
-		Args:              func(cmd *cobra.Command, args []string) error { return checkArgs()(cmd, args[min(1, len(args)):]) },
-		ValidArgsFunction: cobra.NoFileCompletions,
+		Example: "  edgeproxy route list\n  edgeproxy route list web --json",
+		Args:    func(cmd *cobra.Command, args []string) error { return checkArgs()(cmd, args[min(1, len(args)):]) },
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return t.callPOPOrFile(cmd, false, func(ctx context.Context, pop api.POP) error {
 				all, err := pop.Services(ctx)
@@ -66,10 +65,7 @@ func (t *target) printRoutes(services []api.Service) error {
 			byApp[s.App], rows = s.Routes, append(rows, []cell{{text: s.App}, {text: r.Place.String()}, {text: r.Words()}})
 		}
 	}
-	if t.json {
-		return t.cli.printJSON(byApp)
-	}
-	return t.cli.printTable([]column{{name: "app"}, {name: "path"}, {name: "settings"}}, rows)
+	return t.cli.printRows(byApp, []column{{name: "app"}, {name: "path"}, {name: "settings"}}, rows)
 }
 
 const exactHelp = "the route is only for this path, and not for those below it"
@@ -96,7 +92,7 @@ input. It adds to the route's users, and a header flag adds to its headers.
   edgeproxy route set web / --response-header 'Strict-Transport-Security: max-age=31536000'
   edgeproxy route set web /admin --allow 198.51.100.0/24 --user team
   edgeproxy route set web /metrics --status 404`,
-		Args: checkRouteArgs, ValidArgsFunction: cobra.NoFileCompletions,
+		Args: checkRouteArgs,
 	}
 	given := addRouteFlags(cmd.Flags())
 	exact := cmd.Flags().Bool("exact", false, exactHelp)
@@ -184,8 +180,7 @@ func newRouteRemove(t *target) *cobra.Command {
 		Short:      "Remove a route",
 		Long: `Removes a route with all its settings. If the app that it led to has backends,
 it keeps its service with --routed, so the default listener does not serve it.`,
-		Example:           "  edgeproxy route remove web /api\n  edgeproxy route remove web --all",
-		ValidArgsFunction: cobra.NoFileCompletions,
+		Example: "  edgeproxy route remove web /api\n  edgeproxy route remove web --all",
 	}
 	exact := cmd.Flags().Bool("exact", false, exactHelp)
 	all := cmd.Flags().Bool("all", false, "remove all routes of the service; give no path")

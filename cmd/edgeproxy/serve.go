@@ -46,9 +46,8 @@ or dnsudp.`,
 		Example: `  edgeproxy serve --region us --listen 127.0.0.1:8080
   EDGEPROXY_REGION=us EDGEPROXY_DB_PATH=us.db edgeproxy
   edgeproxy serve --config /etc/edgeproxy/edgeproxy.yaml --log-format json`,
-		Args:              checkArgs(),
-		ValidArgsFunction: cobra.NoFileCompletions,
-		RunE:              func(cmd *cobra.Command, _ []string) error { return serve(c, cmd) },
+		Args: checkArgs(),
+		RunE: func(cmd *cobra.Command, _ []string) error { return serve(c, cmd) },
 	}
 	config.AddFlags(cmd.Flags())
 	return cmd

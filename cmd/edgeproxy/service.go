@@ -64,18 +64,14 @@ POP's settings apply (check, panic), or the documented defaults.
            certificate expires`,
 		Example: `  edgeproxy service list
   edgeproxy service list --json`,
-		Args:              checkArgs(),
-		ValidArgsFunction: cobra.NoFileCompletions,
+		Args: checkArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return t.callPOPOrFile(cmd, false, func(ctx context.Context, pop api.POP) error {
 				all, err := pop.Services(ctx)
 				if err != nil {
 					return err
 				}
-				if t.json {
-					return t.cli.printJSON(all)
-				}
-				return t.cli.printServices(all)
+				return t.cli.printResult(all, func() error { return t.cli.printServices(all) })
 			})
 		},
 	}
@@ -214,7 +210,7 @@ The command warns if clients lose something, or if an app becomes open.` + servi
 
 func serviceCommand(t *target, cmd *cobra.Command, done string, isNew bool) *cobra.Command {
 	var app string
-	cmd.ValidArgsFunction, cmd.Args = cobra.NoFileCompletions, func(cmd *cobra.Command, args []string) error {
+	cmd.Args = func(cmd *cobra.Command, args []string) error {
 		args, err := takeSwitchValues(cmd.Flags(), args)
 		if len(args) > 0 {
 			app = args[0]
@@ -339,7 +335,7 @@ connections stay open.
 The backends stay, and the default listener then serves them, even if the app
 was private. To prevent that, remove the backends first.`,
 		Example: `  edgeproxy service remove myapp`,
-		Args:    checkArgs("an APP"), ValidArgsFunction: cobra.NoFileCompletions,
+		Args:    checkArgs("an APP"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return t.callPOPOrFile(cmd, false, func(ctx context.Context, pop api.POP) error {
 				printEffects := t.watchEffects(pop)

@@ -28,21 +28,16 @@ digest. The exit code is 0 even if the POP is not ready; to test that, use
 "edgeproxy healthcheck".` + targetHelp,
 		Example: `  edgeproxy status
   edgeproxy status --json --api 10.50.0.1:8180 --token @token`,
-		Args:              checkArgs(),
-		ValidArgsFunction: cobra.NoFileCompletions,
+		Args: checkArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return t.callPOPOrFile(cmd, false, func(ctx context.Context, pop api.POP) error {
 				st, err := pop.Status(ctx)
 				if err != nil {
 					return err
 				}
-				if t.json {
-					return c.printJSON(st)
-				}
-				if err := c.print(summary(st)); err != nil {
-					return err
-				}
-				return c.printPairs(statusLines(st, time.Now()))
+				return t.cli.printResult(st, func() error {
+					return cmp.Or(c.print(summary(st)), c.printPairs(statusLines(st, time.Now())))
+				})
 			})
 		},
 	}

@@ -25,7 +25,6 @@ import (
 type target struct {
 	cli        *cli
 	api, token string
-	json       bool
 }
 
 const targetHelp = `
@@ -38,7 +37,7 @@ beside the database (EDGEPROXY_DB_PATH), or else is 127.0.0.1:8180.`
 func (t *target) addFlags(fs *pflag.FlagSet) {
 	t.addAPIFlags(fs, "db_path")
 	fs.Lookup("db").Usage = "use this database file directly, whether edgeproxy runs or not"
-	addJSON(fs, &t.json)
+	t.cli.addJSON(fs)
 }
 
 // addAPIFlags adds the flags of commands that ask a running POP, and the flags of these settings.
@@ -59,7 +58,7 @@ read from routing.db.pop beside the database (EDGEPROXY_DB_PATH), or else is
 func (t *target) addRunningFlags(fs *pflag.FlagSet) {
 	t.addAPIFlags(fs, "db_path")
 	fs.Lookup("db").Usage = "database of the local POP; used only to find its API address [EDGEPROXY_DB_PATH]"
-	addJSON(fs, &t.json)
+	t.cli.addJSON(fs)
 }
 
 // callPOP calls do with the running POP.
@@ -201,10 +200,7 @@ func (t *target) dialDefault(ctx context.Context, cfg *config.Config) *api.Clien
 // printDone prints what was done to one thing. As JSON it prints a list with the name, as commands do that
 // take several names.
 func (t *target) printDone(name, what string) error {
-	if t.json {
-		return t.cli.printJSON([]string{name})
-	}
-	return t.cli.print(printable(name+" "+what) + "\n")
+	return t.cli.printText([]string{name}, printable(name+" "+what)+"\n")
 }
 
 // config reads only the settings that are needed to find a POP. Other variables of the environment may

@@ -48,7 +48,7 @@ its name can then be used again.`,
 		Example: `  edgeproxy token add prometheus
   edgeproxy token add anna --role admin --for 90d
   (umask 077; edgeproxy token add prometheus > prometheus-token)`,
-		Args: checkArgs("a NAME"), ValidArgsFunction: cobra.NoFileCompletions,
+		Args: checkArgs("a NAME"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if cmd.Flags().Changed("for") && lasts < time.Second {
 				return usagef("--for: %s is less than a second; give a duration such as 90d", lasts)
@@ -59,10 +59,7 @@ its name can then be used again.`,
 				if err != nil {
 					return err
 				}
-				if t.json {
-					return t.cli.printJSON(made)
-				}
-				return t.cli.print(made.Secret + "\n")
+				return t.cli.printText(made, made.Secret+"\n")
 			})
 		},
 	}
@@ -79,21 +76,18 @@ func (t *target) listTokens() *cobra.Command {
 		Short:   "List the API tokens",
 		Long:    `Lists the tokens by name. Their secrets are not stored and cannot be shown.`,
 		Example: `  edgeproxy token list`,
-		Args:    checkArgs(), ValidArgsFunction: cobra.NoFileCompletions,
+		Args:    checkArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return t.callPOP(cmd, func(ctx context.Context, pop *api.Client) error {
 				all, err := pop.Tokens(ctx)
 				if err != nil {
 					return err
 				}
-				if t.json {
-					return t.cli.printJSON(all)
-				}
 				var rows [][]cell
 				for _, x := range all {
 					rows = append(rows, []cell{{text: x.Name}, {text: x.Role}, {text: x.Created.Local().Format(time.DateOnly)}, {text: x.App}, tokenState(x)})
 				}
-				return t.cli.printTable([]column{{name: "name"}, {name: "role"}, {name: "created"}, {name: "app"}, {name: "state"}}, rows)
+				return t.cli.printRows(all, []column{{name: "name"}, {name: "role"}, {name: "created"}, {name: "app"}, {name: "state"}}, rows)
 			})
 		},
 	}
@@ -120,7 +114,7 @@ func (t *target) revokeToken() *cobra.Command {
 		Long: `Revokes a token on all POPs. A POP that is unreachable now rejects the token
 after it has reconnected to the mesh.`,
 		Example: `  edgeproxy token revoke prometheus`,
-		Args:    checkArgs("a NAME"), ValidArgsFunction: cobra.NoFileCompletions,
+		Args:    checkArgs("a NAME"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return t.callPOP(cmd, func(ctx context.Context, pop *api.Client) error {
 				if err := pop.RevokeToken(ctx, args[0]); err != nil {

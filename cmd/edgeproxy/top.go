@@ -59,8 +59,7 @@ Backends:
   edgeproxy top --sort room
   edgeproxy top --once --json --api 10.50.0.1:8180
   edgeproxy top --interval 5s > load.txt`,
-		Args:              checkArgs(),
-		ValidArgsFunction: cobra.NoFileCompletions,
+		Args: checkArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if sortOrders[t.sort] == nil {
 				return usagef("--sort: cannot sort by %q; use one of %s", t.sort, strings.Join(slices.Sorted(maps.Keys(sortOrders)), ", "))
@@ -73,7 +72,7 @@ Backends:
 				ctx, stop := signal.NotifyContext(ctx, syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP)
 				defer stop()
 				out, is := c.stdout.(*os.File)
-				if is && t.repeat && !t.json && isTerminal(out) {
+				if is && t.repeat && !t.cli.json && isTerminal(out) {
 					return t.showLive(ctx, pop, cmd.InOrStdin(), out)
 				}
 				return t.stream(ctx, pop)
@@ -139,17 +138,14 @@ func (t *top) stream(ctx context.Context, pop *api.Client) error {
 }
 
 func (t *top) print(l api.Load, first bool) error {
-	switch {
-	case t.json && t.repeat:
+	if t.cli.json && t.repeat {
 		return t.cli.printJSONLine(l)
-	case t.json:
-		return t.cli.printJSON(l)
 	}
 	text := strings.Join(screenLines(l, t.sort, nil, t.cli.hasColours(t.cli.stdout), math.MaxInt, math.MaxInt), "")
 	if !first {
 		text = "\n" + text
 	}
-	return t.cli.print(text)
+	return t.cli.printText(l, text)
 }
 
 // screenLines returns the load as lines that fit: as many POPs and backends as there is room for, and

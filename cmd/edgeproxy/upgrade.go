@@ -32,8 +32,7 @@ result is in the log. A POP with strict_limits, or as process 1 of a container,
 cannot upgrade: restart it instead.` + runningHelp,
 		Example: `  edgeproxy pop upgrade
   edgeproxy pop upgrade --api 10.50.0.1:8180 --token @token --json`,
-		Args:              checkArgs(),
-		ValidArgsFunction: cobra.NoFileCompletions,
+		Args: checkArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			began := time.Now()
 			var before api.Status
@@ -49,10 +48,7 @@ cannot upgrade: restart it instead.` + runningHelp,
 			if err := t.waitForTakeover(cmd, before.PID, up.PID); err != nil {
 				return err
 			}
-			if t.json {
-				return c.printJSON(up)
-			}
-			return c.print(fmt.Sprintf("process %d, version %s, has taken over in %d ms\n", up.PID, printable(up.Version), time.Since(began).Milliseconds()))
+			return t.cli.printText(up, fmt.Sprintf("process %d, version %s, has taken over in %d ms\n", up.PID, printable(up.Version), time.Since(began).Milliseconds()))
 		},
 	}
 	t.addRunningFlags(cmd.Flags())

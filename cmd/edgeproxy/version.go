@@ -38,7 +38,6 @@ var sqliteDrivers = map[string]string{
 }
 
 func newVersion(c *cli) *cobra.Command {
-	var asJSON bool
 	cmd := &cobra.Command{
 		Use:   "version",
 		Short: "Print the version",
@@ -46,25 +45,18 @@ func newVersion(c *cli) *cobra.Command {
 and its SQLite driver. "edgeproxy status" shows the version of a running POP.`,
 		Example: `  edgeproxy version
   edgeproxy version --json`,
-		Args:              checkArgs(),
-		ValidArgsFunction: cobra.NoFileCompletions,
+		Args: checkArgs(),
 		RunE: func(*cobra.Command, []string) error {
 			b := readBuild()
-			if asJSON {
-				return c.printJSON(b)
-			}
 			commit := b.Commit
 			if b.Modified {
 				commit += " (modified)"
 			}
-			_, err := fmt.Fprintf(c.stdout, "edgeproxy %s\n", b.Version)
-			if err != nil {
-				return err
-			}
-			return c.printPairs([][2]string{{"commit", commit}, {"date", b.Date}, {"go", b.Go + " " + b.Platform}, {"sqlite", b.SQLite}})
+			pairs := [][2]string{{"commit", commit}, {"date", b.Date}, {"go", b.Go + " " + b.Platform}, {"sqlite", b.SQLite}}
+			return c.printResult(b, func() error { return cmp.Or(c.print("edgeproxy "+b.Version+"\n"), c.printPairs(pairs)) })
 		},
 	}
-	addJSON(cmd.Flags(), &asJSON)
+	c.addJSON(cmd.Flags())
 	return cmd
 }
 

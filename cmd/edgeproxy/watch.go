@@ -51,8 +51,7 @@ resumes after that event. --from now prints only new changes.` + runningHelp,
 		Example: `  edgeproxy watch
   edgeproxy watch --kind health,member --from now
   edgeproxy watch --app myapp --json > events.ndjson`,
-		Args:              checkArgs(),
-		ValidArgsFunction: cobra.NoFileCompletions,
+		Args: checkArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			find := func() (*popClient, error) { return w.findChecked(cmd) }
 			r, err := find()
@@ -111,7 +110,7 @@ func (w *watchRun) follow(ctx context.Context, pop *popClient, find func() (*pop
 }
 
 func (w *watchRun) print(e api.Event) error {
-	if w.json {
+	if w.cli.json {
 		return w.cli.printJSONLine(e)
 	}
 	at := time.Now().UTC().Format(timetext.ClockLayout) + "  "

@@ -44,19 +44,15 @@ func (t *target) wgStatus() *cobra.Command {
 
   handshake  age of the last handshake; up to 3 minutes on an active tunnel
   loss, rtt  packet loss and round-trip time of the last 32 pings in the tunnel`,
-		Example:           `  edgeproxy wg status --json`,
-		Args:              checkArgs(),
-		ValidArgsFunction: cobra.NoFileCompletions,
+		Example: `  edgeproxy wg status --json`,
+		Args:    checkArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return t.callPOP(cmd, func(ctx context.Context, pop *api.Client) error {
 				v, err := pop.WG(ctx)
 				if err != nil {
 					return err
 				}
-				if t.json {
-					return t.cli.printJSON(v)
-				}
-				return t.cli.printWGStatus(v, time.Now())
+				return t.cli.printResult(v, func() error { return t.cli.printWGStatus(v, time.Now()) })
 			})
 		},
 	}
@@ -137,8 +133,7 @@ With --running, the file also has the private key, the port and the other peers
 of that interface. So the interface keeps them, and traffic is not interrupted.`,
 		Example: `  edgeproxy wg export laptop
   edgeproxy wg export laptop --running wg0`,
-		Args:              checkArgs("a NODE"),
-		ValidArgsFunction: cobra.NoFileCompletions,
+		Args: checkArgs("a NODE"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return t.callPOP(cmd, func(ctx context.Context, pop *api.Client) error {
 				f, err := pop.ExportWG(ctx, args[0])
@@ -150,10 +145,7 @@ of that interface. So the interface keeps them, and traffic is not interrupted.`
 						return err
 					}
 				}
-				if t.json {
-					return t.cli.printJSON(f)
-				}
-				return t.cli.print(f.File)
+				return t.cli.printText(f, f.File)
 			})
 		},
 	}
@@ -172,9 +164,8 @@ connections continue.
 Plain WireGuard devices are cut off until they get a new file from
 "edgeproxy wg export". The command lists them before it changes the key. In a
 terminal it then asks for confirmation.`,
-		Example:           `  edgeproxy wg rotate`,
-		Args:              checkArgs(),
-		ValidArgsFunction: cobra.NoFileCompletions,
+		Example: `  edgeproxy wg rotate`,
+		Args:    checkArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := t.warnOfRotation(cmd); err != nil {
 				return err
@@ -184,14 +175,11 @@ terminal it then asks for confirmation.`,
 				if err != nil {
 					return err
 				}
-				if t.json {
-					return t.cli.printJSON(r)
-				}
 				text := "old  " + r.Old + "\nnew  " + r.New + "\n"
 				if len(r.Peers) > 0 {
 					text += "these WireGuard devices need a new configuration file (\"edgeproxy wg export\"): " + printable(strings.Join(r.Peers, ", ")) + "\n"
 				}
-				return t.cli.print(text)
+				return t.cli.printText(r, text)
 			})
 		},
 	}

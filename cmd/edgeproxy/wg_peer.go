@@ -41,8 +41,7 @@ POPs then reach the device through the first POP in --via.`,
 		Example: `  edgeproxy wg peer add --name laptop --region eu > laptop.conf
   edgeproxy wg peer add --name us-node-1 --region us --address 10.50.2.1 --endpoint 198.51.100.7:51820 --public-key xTIBA5rboUvnH4htodjb6e697QjLERt1NAB4mZqp8Dg=
   edgeproxy wg peer add --name office --region sa --via pop-sa --routes 192.168.7.0/24`,
-		Args:              checkArgs(),
-		ValidArgsFunction: cobra.NoFileCompletions,
+		Args: checkArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return t.callPOP(cmd, func(ctx context.Context, pop *api.Client) error { return t.addPeer(ctx, pop, p) })
 		},
@@ -90,13 +89,10 @@ func (t *target) addPeer(ctx context.Context, pop *api.Client, p api.WGPeer) err
 	if private != "" {
 		f.File = strings.Replace(f.File, "# PrivateKey = the one of "+p.PublicKey, "PrivateKey = "+private, 1)
 	}
-	if t.json {
-		return t.cli.printJSON(struct {
-			api.WGPeer
-			File string `json:"file"`
-		}{added, f.File})
-	}
-	return t.cli.print(f.File)
+	return t.cli.printText(struct {
+		api.WGPeer
+		File string `json:"file"`
+	}{added, f.File}, f.File)
 }
 
 // clampKey returns a private key as "wg genkey" prints it (RFC 7748, section 5). It is equivalent to
@@ -109,27 +105,23 @@ func clampKey(key []byte) []byte {
 
 func (t *target) wgPeerList() *cobra.Command {
 	return &cobra.Command{
-		Use:               "list",
-		Short:             "List the WireGuard devices that do not run edgeproxy",
-		Long:              `Lists the plain WireGuard devices in the overlay.`,
-		Example:           `  edgeproxy wg peer list --json`,
-		Args:              checkArgs(),
-		ValidArgsFunction: cobra.NoFileCompletions,
+		Use:     "list",
+		Short:   "List the WireGuard devices that do not run edgeproxy",
+		Long:    `Lists the plain WireGuard devices in the overlay.`,
+		Example: `  edgeproxy wg peer list --json`,
+		Args:    checkArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return t.callPOP(cmd, func(ctx context.Context, pop *api.Client) error {
 				all, err := pop.WGPeers(ctx)
 				if err != nil {
 					return err
 				}
-				if t.json {
-					return t.cli.printJSON(all)
-				}
 				columns := []column{{name: "name"}, {name: "region"}, {name: "address"}, {name: "address6"}, {name: "endpoint"}, {name: "via"}, {name: "routes"}, {name: "public key"}}
 				rows := make([][]cell, len(all))
 				for i, p := range all {
 					rows[i] = []cell{{text: p.Name}, {text: p.Region}, {text: p.Address}, {text: p.Address6}, {text: p.Endpoint}, {text: strings.Join(p.Via, ",")}, {text: strings.Join(p.Routes, ",")}, {text: p.PublicKey}}
 				}
-				return t.cli.printTable(columns, rows)
+				return t.cli.printRows(all, columns, rows)
 			})
 		},
 	}
@@ -141,9 +133,8 @@ func (t *target) wgPeerRemove() *cobra.Command {
 		Short: "Remove a device from the WireGuard overlay",
 		Long: `Removes a device from the overlay. Each POP deletes the device's key when it
 receives the change, and then ignores the device's packets.`,
-		Example:           `  edgeproxy wg peer remove laptop`,
-		Args:              checkArgs("a NAME"),
-		ValidArgsFunction: cobra.NoFileCompletions,
+		Example: `  edgeproxy wg peer remove laptop`,
+		Args:    checkArgs("a NAME"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return t.callPOP(cmd, func(ctx context.Context, pop *api.Client) error {
 				err := pop.RemoveWGPeer(ctx, args[0])
