@@ -72,6 +72,9 @@ type Service struct {
 	MaintenanceExcept []string `json:"maintenance_except,omitempty"` // networks and countries that are served all the same
 	ErrorPage         string   `json:"error_page,omitempty"`         // HTML for maintenance, and for the POP's own 502, 503 and 504
 
+	// Off has the keys of the switches that a route's target without HTTP turns off, and "reuse" for always.
+	Off []string `json:"off,omitempty"`
+
 	// Only in the response to a change.
 	Created  bool     `json:"created,omitempty"`  // the service did not exist
 	Reach    string   `json:"reach,omitempty"`    // where clients reach the app now, in a sentence
@@ -133,6 +136,9 @@ type ServicePatch struct {
 	// Website is a short form, and is not stored. True stands for HTTP, Buffer, Compress, Reuse safe, AnswerTimeout 120 and
 	// EarlyData. False restores their defaults, except that of HTTP. A field beside it counts more.
 	Website *bool `json:"website,omitempty"`
+
+	// Unset names switches such as buffer, separated by commas, that a route's target gets from its site again.
+	Unset string `json:"unset,omitempty"`
 
 	New   bool `json:"new,omitempty"`   // fail if the service exists
 	Force bool `json:"force,omitempty"` // set options although a POP does not know them

@@ -34,19 +34,33 @@ var httpOptions = []schema.Column{
 	{Name: "keep_alive_ms", Flag: "keep-alive-ms", Help: "with http, `milliseconds` for which an idle connection to a backend is kept", Default: "1000",
 		Field: field(duration(time.Millisecond, 0, 0, time.Hour), func(s *Service) *time.Duration { return &s.KeepAlive })},
 	{Name: "replay", Flag: "replay", Help: "with http, send a request again to the target in the Fly-Replay header of its response", Default: "off",
-		Field: field(onOff, func(s *Service) *bool { return &s.Replay })},
+		Field: inheritable("replay", onOff, func(s *Service) *bool { return &s.Replay })},
 	{Name: "buffer", Flag: "buffer", Help: "with http, hold uploads and responses at the POP, so that slow clients take no place at a backend", Default: "off",
-		Field: field(onOff, func(s *Service) *bool { return &s.Buffer })},
+		Field: inheritable("buffer", onOff, func(s *Service) *bool { return &s.Buffer })},
 	{Name: "compress", Flag: "compress", Help: "with http, compress responses that are text with gzip", Default: "off",
-		Field: field(onOff, func(s *Service) *bool { return &s.Compress })},
+		Field: inheritable("compress", onOff, func(s *Service) *bool { return &s.Compress })},
 	{Name: "cache", Flag: "cache", Help: "with http, keep the responses that are marked for shared caches at each POP", Default: "off",
-		Field: field(onOff, func(s *Service) *bool { return &s.Cache })},
+		Field: inheritable("cache", onOff, func(s *Service) *bool { return &s.Cache })},
 	{Name: "early_hints", Flag: "early-hints", Help: "with cache, tell browsers the cached styles and scripts of a page while its request travels", Default: "off",
-		Field: field(onOff, func(s *Service) *bool { return &s.EarlyHints })},
+		Field: inheritable("early_hints", onOff, func(s *Service) *bool { return &s.EarlyHints })},
 	{Name: "reuse", Flag: "reuse", Help: "with http, the `requests` that use a kept connection to a backend: always, safe (those that can be repeated) or never", Default: "always",
-		Field: field(reuse, func(s *Service) *Reuse { return &s.Reuse })},
+		Field: inheritable("reuse", reuse, func(s *Service) *Reuse { return &s.Reuse })},
 	{Name: "answer_timeout_secs", Flag: "answer-timeout", Help: "with http, `seconds` to wait for the header of a response", Default: "the idle timeout",
 		Field: field(duration(time.Second, 0, 0, maxDuration), func(s *Service) *time.Duration { return &s.AnswerTimeout })},
+}
+
+// inheritable is field for an option that a route's target gets from its site. If the default is stored, the key joins Off.
+func inheritable[V comparable](key string, t valueType[V], of func(*Service) *V) schema.Field {
+	f := field(t, of)
+	read := f.Read
+	f.Read = func(into, value any) error {
+		s, err := into.(*Service), read(into, value)
+		if i, has := slices.BinarySearch(s.Off, key); err == nil && value != nil && *of(s) == *new(V) && !has {
+			s.Off = slices.Insert(slices.Clip(s.Off), i, key)
+		}
+		return err
+	}
+	return f
 }
 
 // ParseHTTPVersion reads the value of the option http. The words for on mean HTTP1.

@@ -37,7 +37,7 @@ type Service struct {
 
 	Private bool // no listener serves the app; see Snapshot.Closed
 
-	HTTP       HTTPVersion   // "" if the service does not speak HTTP; the fields below then have no effect
+	HTTP       HTTPVersion   // "" if the service does not speak HTTP; the fields below then count only for a route's target
 	ServePlain bool          // port 80 serves its names instead of redirecting
 	KeepAlive  time.Duration // for idle connections to backends; 0: 1 s
 	Replay     bool          // the app can send a request elsewhere by the header Fly-Replay
@@ -57,6 +57,10 @@ type Service struct {
 
 	EarlyData bool // a client's first bytes go to another POP before that has connected to the backend
 	AccessLog bool // all POPs log its connections or requests, whatever their setting access_log
+
+	// Off has the sorted keys of the switches that are stored as off, and "reuse" for always. A route's target without
+	// HTTP does not get these from its site.
+	Off []string
 }
 
 var services = &schema.Table{Name: "services", Sparse: true, Help: "Where every POP listens for an app, and the defaults for its backends. An invalid value is ignored. If that could expose the app, no listener serves the app.", Columns: []schema.Column{
@@ -91,9 +95,9 @@ var services = &schema.Table{Name: "services", Sparse: true, Help: "Where every 
 	{Name: "restrict_private", Flag: "private", Help: "do not serve the app on any listener, not even the default listener", Default: "off",
 		Field: field(onOff, func(s *Service) *bool { return &s.Private })},
 	{Name: "early_data", Flag: "early-data", Help: "save a round trip to backends behind other POPs; a new client is reset if that POP stops responding", Default: "off",
-		Field: field(onOff, func(s *Service) *bool { return &s.EarlyData })},
+		Field: inheritable("early_data", onOff, func(s *Service) *bool { return &s.EarlyData })},
 	{Name: "access_log", Flag: "access-log", Help: "log each connection or HTTP request of the service, on all POPs", Default: "off",
-		Field: field(onOff, func(s *Service) *bool { return &s.AccessLog })},
+		Field: inheritable("access_log", onOff, func(s *Service) *bool { return &s.AccessLog })},
 }, httpOptions, policyOptions, routeOptions)}
 
 // ParseService reads a row of services, with the values in the order of ServiceColumns. NULL means

@@ -1,0 +1,59 @@
+package ways
+
+import (
+	"cmp"
+	"net/url"
+	"slices"
+	"strings"
+
+	"github.com/edgeproxy/edgeproxy/mesh"
+)
+
+// AllApps is the setting app of a default listener that also serves the apps with a listener of their own.
+const AllApps = "*"
+
+// AtDefault reports whether a default listener serves an app. setting is the POP's setting app: "" for the apps
+// without a listener of their own, one app, or AllApps.
+func AtDefault(snap *mesh.Snapshot, setting, app string) bool {
+	switch {
+	case snap.Closed[app] != "":
+		return false
+	case setting == AllApps:
+		return snap.Sites[app] == nil
+	case setting == "":
+		return snap.Sites[app] == nil && snap.NamedBy[app] == "" && len(snap.Service(app).Listen) == 0
+	}
+	return setting == app && !snap.HiddenFromDefault(app)
+}
+
+// Host returns the host of a URL as routes and server names spell it.
+func Host(u *url.URL) string { return strings.TrimSuffix(strings.ToLower(u.Hostname()), ".") }
+
+// SiteAt returns the HTTP service that serves a URL or redirects it to HTTPS, or nil.
+func SiteAt(snap *mesh.Snapshot, u *url.URL) *mesh.Service {
+	port := cmp.Or(u.Port(), map[string]string{"https": "443", "http": "80"}[u.Scheme])
+	_, domain, _ := strings.Cut(Host(u), ".")
+	for _, name := range []string{"", Host(u), "*." + domain, "*"} { // a service without TLS takes every host
+		for i, s := range snap.Services {
+			listens := slices.ContainsFunc(s.Listen, func(addr string) bool { return strings.HasSuffix(addr, ":"+port) })
+			takesName := slices.Contains(s.SNI, name) && (u.Scheme == "https" && listens || u.Scheme == "http" && port == "80")
+			if s.HTTP != "" && (takesName || name == "" && len(s.SNI) == 0 && listens) {
+				return &snap.Services[i]
+			}
+		}
+	}
+	return nil
+}
+
+// RoutedFrom returns the other services that have a route to an app.
+func RoutedFrom(snap *mesh.Snapshot, app string) []string {
+	return slices.DeleteFunc(slices.Clone(snap.Sites[app]), func(site string) bool {
+		return site == app || !slices.Contains(snap.Service(site).Routes.Targets(), app)
+	})
+}
+
+// InMaintenance reports whether all ways to an app are in maintenance, so that it may be down on purpose.
+func InMaintenance(snap *mesh.Snapshot, app string) bool {
+	own, isLive := snap.Service(app), func(site string) bool { return !snap.Service(site).Maintenance }
+	return snap.Sites[app] != nil && (own.Maintenance || len(own.Listen) == 0 && !slices.ContainsFunc(snap.Sites[app], isLive))
+}
