@@ -12,11 +12,11 @@ import (
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/members/peers"
 	"github.com/edgeproxy/edgeproxy/node/internal/members/poplist"
+	"github.com/edgeproxy/edgeproxy/node/internal/members/questions"
 	"github.com/edgeproxy/edgeproxy/node/internal/operator/backup"
 	"github.com/edgeproxy/edgeproxy/node/internal/process/installation"
 	"github.com/edgeproxy/edgeproxy/node/internal/replica/datalayer"
 	"github.com/edgeproxy/edgeproxy/node/internal/replica/replication"
-	"github.com/edgeproxy/edgeproxy/node/internal/reports/connections"
 	"github.com/edgeproxy/edgeproxy/node/internal/traffic/limits"
 )
 
@@ -77,8 +77,8 @@ func (p replicatedPOP) RegionPositions() map[geo.Region]geo.Vector { return *p.n
 // Receive implements replication.POP.
 func (p replicatedPOP) Receive(peer string, message gossip.DirectMessage) error {
 	switch {
-	case connections.IsMessage(message.Key):
-		return p.n.connections.Receive(peer, message.Key, message.Body)
+	case questions.IsMessage(message.Key):
+		return p.n.questions.Receive(peer, message.Key, message.Body)
 	case limits.IsMessage(message.Key):
 		return p.n.rateLimits.Receive(message.Body)
 	case p.n.rightsClient != nil:

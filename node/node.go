@@ -35,6 +35,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/node/internal/doors/readiness"
 	"github.com/edgeproxy/edgeproxy/node/internal/doors/sockets"
 	"github.com/edgeproxy/edgeproxy/node/internal/members/pops"
+	"github.com/edgeproxy/edgeproxy/node/internal/members/questions"
 	"github.com/edgeproxy/edgeproxy/node/internal/process/draining"
 	"github.com/edgeproxy/edgeproxy/node/internal/process/installation"
 	"github.com/edgeproxy/edgeproxy/node/internal/process/lock"
@@ -133,6 +134,7 @@ type Node struct {
 	warnings         *warnings.Tracker
 	watchdog         *watchdog.Watchdog
 	pops             *pops.POPs
+	questions        *questions.Exchange
 	purges           *purges.Purges
 	clientRules      *clientrules.Rules
 	rateLimits       *limits.Limits

@@ -11,11 +11,5 @@ func (n *Node) Purge(ctx context.Context, p api.Purge) (api.Purged, error) {
 	return n.purges.Purge(ctx, p)
 }
 
-// purgedPOP implements purges.POP.
-type purgedPOP struct{ n *Node }
-
-func (p purgedPOP) Drop(app string, prefixes, tags []string) { p.n.server.Purge(app, prefixes, tags) }
-
-func (p purgedPOP) PurgedAt(ctx context.Context, ids []string) []string {
-	return p.n.connections.PurgedAt(ctx, ids)
-}
+// dropCached is for the purges, which are built before the proxy.
+func (n *Node) dropCached(app string, prefixes, tags []string) { n.server.Purge(app, prefixes, tags) }

@@ -13,6 +13,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/node/internal/backends/loopguard"
 	"github.com/edgeproxy/edgeproxy/node/internal/doors/certificates"
 	"github.com/edgeproxy/edgeproxy/node/internal/members/pops"
+	"github.com/edgeproxy/edgeproxy/node/internal/members/questions"
 	"github.com/edgeproxy/edgeproxy/node/internal/operator/admin"
 	"github.com/edgeproxy/edgeproxy/node/internal/operator/services"
 	"github.com/edgeproxy/edgeproxy/node/internal/operator/tokens"
@@ -137,7 +138,9 @@ func (n *Node) buildMonitors(context.Context) error {
 	}, n.log)
 	n.health = health.New(health.Config{Self: n.self, Incarnation: n.installation.Incarnation, DefaultCheck: check, OnDoubt: n.hostNames.Hurry}, n.router, n.overlay, n.eventFeed, n.log)
 	n.losses = losses.New(n.router, n.health, n.recentChanges)
-	n.purges = purges.New(purges.Config{Peers: &n.db, Snapshot: n.router.Snapshot, Now: n.meshTime, Write: n.db.Write}, purgedPOP{n}, n.log)
+	n.questions = questions.New(&n.db)
+	n.purges = purges.New(purges.Config{Peers: &n.db, Snapshot: n.router.Snapshot, Now: n.meshTime, Write: n.db.Write, Drop: n.dropCached},
+		n.questions, n.log)
 	n.files = files.New(cfg, n.router, n.checkDescriptors, n.log)
 	n.popAdmin = admin.New(admin.Config{
 		App: cfg.App, Countries: n.geo, Health: n.health, HostNames: n.hostNames, LoopGuard: n.loopGuard, EmptyRegion: n.regionIsEmpty, Lacking: n.popsWithoutOption,
@@ -188,7 +191,7 @@ func (n *Node) buildProxy(context.Context) (err error) {
 	n.server = proxy.New(proxyCfg, n.router, n.geo, n.log.With().Str("component", "proxy").Logger())
 	n.outcomes = outcomes.New(n.installation.Node, n.server, n.router, n.log)
 	n.warnings = n.newWarnings()
-	n.connections = connections.New(n.installation.Node, n.server, n.router, n.health, n.purges, &n.drainingProcesses, &n.db, n.popTraffic, n.log)
+	n.connections = connections.New(n.installation.Node, n.server, n.router, n.health, n.questions, &n.drainingProcesses, &n.db, n.popTraffic, n.log)
 	n.rateLimits = limits.New(limits.Config{Self: n.installation.Node, Peers: &n.db, Paths: n.paths, Snapshot: n.router.Snapshot, MeshTime: n.meshTime},
 		n.server.RateLimits(), n.log.With().Str("component", "limits").Logger())
 	n.rateLimits.Merge(n.previous.Bans...)

@@ -9,11 +9,12 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/node/internal/members/questions"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 )
 
-// checkTimeout limits a check, so that its result arrives within answerTimeout.
-const checkTimeout = answerTimeout - 300*time.Millisecond
+// checkTimeout limits a check, so that its result arrives within questions.Timeout.
+const checkTimeout = questions.Timeout - 300*time.Millisecond
 
 // Health checks backends.
 type Health interface {
@@ -27,13 +28,13 @@ func (c *Connections) backendAtPOPs(ctx context.Context, q api.ConnectionQuery) 
 	if !q.AllPOPs {
 		return list
 	}
-	answers, silent := c.ask(ctx, request{Query: q})
-	for _, a := range answers {
+	answers, silent := c.ask(ctx, question{Query: q})
+	for peer, a := range answers {
 		at := api.BackendAtPOP{State: api.StateUnknown, Connections: int64(a.Connections.Total)} // of a POP before 0.3
 		if len(a.Connections.POPs) > 0 {
 			at = a.Connections.POPs[0]
 		}
-		at.POP = a.peer
+		at.POP = peer
 		list.POPs = append(list.POPs, at)
 	}
 	for _, p := range c.peers.POPs().Peers {

@@ -6,6 +6,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/node/internal/members/questions"
 	"github.com/edgeproxy/edgeproxy/node/internal/reports/connections"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 	"github.com/rs/zerolog"
@@ -18,7 +19,7 @@ func TestLeftOutBackendAtPOP(t *testing.T) {
 	router.Update(snap, time.Now())
 	router.Slots.Inherit("drained", 2)
 	router.Update(snap.Without(func(*mesh.Backend) *mesh.FieldError { return &mesh.FieldError{Message: "no address"} }), time.Now())
-	c := connections.New("us", nil, router, nil, nil, nil, nil, nil, zerolog.Nop())
+	c := connections.New("us", nil, router, nil, questions.New(nil), nil, nil, nil, zerolog.Nop())
 	for id, want := range map[string]api.BackendAtPOP{
 		"drained": {POP: "us", State: "draining", Connections: 2},
 		"enabled": {POP: "us", State: "left out"},

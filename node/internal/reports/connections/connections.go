@@ -1,12 +1,9 @@
 // Package connections lists and ends the connections of clients, at this POP and at all other POPs. It also
 // asks them for their traffic and for the HTTP requests that they remember.
 //
-//	c := connections.New("us-1", server, router, health, purges, drainingProcesses, peers, describe, log)
+//	c := connections.New("us-1", server, router, health, exchange, drainingProcesses, peers, describe, log)
 //	list, err := c.List(ctx, api.ConnectionQuery{AllPOPs: true})
 //	ended, err := c.End(ctx, api.ConnectionQuery{Client: "203.0.113.7"})
-//	if connections.IsMessage(key) { // of a message from another POP
-//		err = c.Receive(peer, key, body)
-//	}
 //
 //	go c.Record(ctx)
 //	hour := c.LastHour() // their number in the last hour
@@ -20,12 +17,12 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/members/poplist"
+	"github.com/edgeproxy/edgeproxy/node/internal/members/questions"
 	"github.com/edgeproxy/edgeproxy/node/internal/process/draining"
 	"github.com/edgeproxy/edgeproxy/proxy"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
@@ -37,11 +34,15 @@ const (
 	maxConnections     = 1000 // in the answer of one POP to another
 )
 
-// Peers are the other POPs.
-type Peers interface {
-	poplist.Source
-	// Send sends a message to the Connections of a POP. It can be lost.
-	Send(peer, key string, body []byte)
+// question asks a POP for its connections, or to end them.
+type question struct {
+	Query api.ConnectionQuery `json:"query"`
+	End   bool                `json:"end,omitempty"`
+}
+
+type answer struct {
+	Connections api.Connections `json:"connections"`
+	Ended       int             `json:"ended,omitempty"`
 }
 
 // Connections lists and ends the connections of clients. It is safe for concurrent use.
@@ -50,22 +51,44 @@ type Connections struct {
 	server   *proxy.Server
 	router   *route.Router
 	health   Health
-	purges   Purges
 	draining *draining.Processes
-	peers    Peers
+	peers    poplist.Source
 	describe func() api.POPTraffic // this POP
 	log      zerolog.Logger
 	lastHour lastHour
 
-	mu      sync.Mutex
-	waiting map[string]chan answer // by the id of the request
+	askConnections questions.Ask[question, answer]
+	askTraffic     questions.Ask[bool, *api.Traffic]
+	askRequests    questions.Ask[string, *api.Requests]
 }
 
 // New returns the connections of the POP self and of its peers.
-func New(self string, server *proxy.Server, router *route.Router, health Health, purges Purges, processes *draining.Processes,
-	peers Peers, describe func() api.POPTraffic, log zerolog.Logger) *Connections {
-	return &Connections{self: self, server: server, router: router, health: health, purges: purges, draining: processes,
-		peers: peers, describe: describe, log: log, waiting: map[string]chan answer{}}
+func New(self string, server *proxy.Server, router *route.Router, health Health, x *questions.Exchange, processes *draining.Processes,
+	peers poplist.Source, describe func() api.POPTraffic, log zerolog.Logger) *Connections {
+	c := &Connections{self: self, server: server, router: router, health: health, draining: processes, peers: peers, describe: describe, log: log}
+	c.askConnections = questions.Add(x, questions.Whole, questions.Whole, c.answer)
+	c.askTraffic = questions.Add(x, "traffic", "traffic", c.answerTraffic)
+	c.askRequests = questions.Add(x, "requests", "requests", c.answerRequests)
+	return c
+}
+
+func (c *Connections) ask(ctx context.Context, q question) (answers map[string]answer, silent []string) {
+	q.Query.AllPOPs = false
+	return c.askConnections(ctx, c.peers.POPs().Peers, q)
+}
+
+func (c *Connections) answer(ctx context.Context, peer string, q question) (answer, error) {
+	switch {
+	case q.Query.ByPOP:
+		return answer{Connections: api.Connections{POPs: []api.BackendAtPOP{c.backendHere(ctx, q.Query)}}}, nil
+	case q.End:
+		ended, err := c.endOwn(ctx, q.Query)
+		c.log.Info().Str("peer", peer).Str("client", q.Query.Client).Str("app", q.Query.App).Str("backend", q.Query.Backend).
+			Int("ended", ended.Ended).Msg("connections ended at the request of another POP")
+		return answer{api.Connections{Draining: ended.Draining}, ended.Ended}, err
+	}
+	list, err := c.listOwn(ctx, q.Query)
+	return answer{Connections: list.limited(maxConnections)}, err
 }
 
 // List returns the connections that a query selects, the latest first.
@@ -77,7 +100,7 @@ func (c *Connections) List(ctx context.Context, q api.ConnectionQuery) (api.Conn
 	if err != nil || !q.AllPOPs {
 		return list.limited(cmp.Or(q.Limit, defaultConnections)), err
 	}
-	answers, silent := c.ask(ctx, request{Query: q})
+	answers, silent := c.ask(ctx, question{Query: q})
 	for _, a := range answers {
 		list.add(a.Connections)
 	}
@@ -91,7 +114,7 @@ func (c *Connections) End(ctx context.Context, q api.ConnectionQuery) (api.Ended
 	if err != nil || !q.AllPOPs {
 		return ended, err
 	}
-	answers, silent := c.ask(ctx, request{Query: q, End: true})
+	answers, silent := c.ask(ctx, question{Query: q, End: true})
 	for _, a := range answers {
 		ended.Ended, ended.Draining = ended.Ended+a.Ended, ended.Draining+a.Connections.Draining
 	}

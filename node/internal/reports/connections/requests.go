@@ -13,6 +13,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/internal/requests"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/members/poplist"
+	"github.com/edgeproxy/edgeproxy/node/internal/members/questions"
 )
 
 // maxRequestsAnswer leaves room for the rest of a message.
@@ -25,18 +26,18 @@ func (c *Connections) Requests(ctx context.Context, q *requests.Query) (api.Requ
 	if !withSelf && len(peers)+len(outdated) == 0 {
 		return api.Requests{}, &mesh.FieldError{Field: "pop", Message: fmt.Sprintf(`the mesh has no POP %+.80q: "edgeproxy pop list" has the names`, q.POP)}
 	}
-	answers, silent := c.askPeers(ctx, peers, request{Requests: new(q.Values.Encode()), Query: api.ConnectionQuery{Backend: "\x00"}}) // as in Traffic
+	answers, silent := c.askRequests(ctx, peers, q.Values.Encode())
 	var parts []requests.Result
 	if withSelf {
 		if parts = c.ownPart(ctx, q); parts == nil {
 			silent = append(silent, c.self)
 		}
 	}
-	for _, a := range answers {
-		if a.Requests == nil { // it was rolled back a moment ago
-			outdated = append(outdated, a.peer)
+	for peer, a := range answers {
+		if a == nil { // it was rolled back a moment ago
+			outdated = append(outdated, peer)
 		} else {
-			parts = append(parts, *a.Requests)
+			parts = append(parts, *a)
 		}
 	}
 	found := requests.Merge(q, parts)
@@ -46,7 +47,7 @@ func (c *Connections) Requests(ctx context.Context, q *requests.Query) (api.Requ
 
 // ownPart returns this POP's part of the result, or nil if that takes longer than other POPs may, as with a disk that hangs.
 func (c *Connections) ownPart(ctx context.Context, q *requests.Query) []requests.Result {
-	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
+	ctx, cancel := context.WithTimeout(ctx, questions.Timeout)
 	defer cancel()
 	found := make(chan requests.Result, 1)
 	go func() {
@@ -81,8 +82,8 @@ func (c *Connections) peersFor(q *requests.Query) (peers []poplist.POP, outdated
 	return peers, outdated
 }
 
-// requestsHere returns this POP's part of the result for another POP, cut to the size of a message.
-func (c *Connections) requestsHere(ctx context.Context, parameters string) (*requests.Result, error) {
+// answerRequests returns this POP's part of the result for another POP, cut to the size of a message.
+func (c *Connections) answerRequests(ctx context.Context, _, parameters string) (*requests.Result, error) {
 	values, err := url.ParseQuery(parameters)
 	if err != nil {
 		return nil, err

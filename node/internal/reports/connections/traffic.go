@@ -14,17 +14,20 @@ import (
 // maxTrafficBackends is the number of backends in the traffic of one POP.
 const maxTrafficBackends = 1000
 
+func (c *Connections) answerTraffic(context.Context, string, bool) (*api.Traffic, error) {
+	return new(c.ownTraffic()), nil
+}
+
 // Traffic implements api.TrafficSource.
 func (c *Connections) Traffic(ctx context.Context) api.Traffic {
-	// POPs before 0.3 take the request for one about connections. No backend has this ID, so they list none.
-	answers, silent := c.ask(ctx, request{Traffic: true, Query: api.ConnectionQuery{Backend: "\x00"}})
+	answers, silent := c.askTraffic(ctx, c.peers.POPs().Peers, true)
 	sum := c.ownTraffic()
-	for _, a := range answers {
-		if a.Traffic == nil {
-			silent = append(silent, a.peer)
+	for peer, a := range answers {
+		if a == nil { // a POP before 0.3
+			silent = append(silent, peer)
 		} else {
-			addTraffic(sum, *a.Traffic)
-			sum.POPs[a.peer] = a.Traffic.POPs[a.peer]
+			addTraffic(sum, *a)
+			sum.POPs[peer] = a.POPs[peer]
 		}
 	}
 	sum.Silent = slices.Sorted(slices.Values(silent))

@@ -1,6 +1,6 @@
 // Package purges makes all POPs drop cached answers.
 //
-//	p := purges.New(cfg, pop, log)
+//	p := purges.New(cfg, exchange, log)
 //	p.SetRows(rows) // after each read of the table purges
 //	go p.Run(ctx)   // deletes old rows
 //	result, err := p.Purge(ctx, api.Purge{App: "web", Wait: 5000})
@@ -23,6 +23,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/members/poplist"
+	"github.com/edgeproxy/edgeproxy/node/internal/members/questions"
 	"github.com/rs/zerolog"
 )
 
@@ -33,21 +34,15 @@ const (
 	maxText     = 2048           // bytes of the prefixes and tags of one purge
 )
 
-// Config has the parts of a POP that exist before its first snapshot.
+// Config has the parts of a POP that purges need.
 type Config struct {
 	Peers    poplist.Source
 	Snapshot func() *mesh.Snapshot
 	Now      func() time.Time // mesh time
 	// Write runs fn in a transaction, and returns after SetRows has got the result.
 	Write func(ctx context.Context, fn func(tx *sqlite.Tx) error) error
-}
-
-// POP has the parts that are built later.
-type POP interface {
 	// Drop drops the cached answers of an app that have one of the prefixes or tags, or all if it is given neither.
-	Drop(app string, prefixes, tags []string)
-	// PurgedAt returns the other POPs that confirm that they have applied one of these rows.
-	PurgedAt(ctx context.Context, ids []string) []string
+	Drop func(app string, prefixes, tags []string)
 }
 
 // row is a row of the table without its id and time. Spaces separate the items of its lists.
@@ -70,7 +65,7 @@ func (r row) covers(other row) bool { return r == other || r == row{app: other.a
 // Purges implements api.Cache. It is safe for concurrent use.
 type Purges struct {
 	cfg Config
-	pop POP
+	ask questions.Ask[[]string, bool]
 	log zerolog.Logger
 
 	mu      sync.Mutex
@@ -78,9 +73,11 @@ type Purges struct {
 	changed chan struct{}  // is closed and replaced when applied changes
 }
 
-// New returns the purges of a POP. It does not use pop before the second call of SetRows.
-func New(cfg Config, pop POP, log zerolog.Logger) *Purges {
-	return &Purges{cfg: cfg, pop: pop, log: log, changed: make(chan struct{})}
+// New returns the purges of a POP. It does not call Drop before the second call of SetRows.
+func New(cfg Config, x *questions.Exchange, log zerolog.Logger) *Purges {
+	p := &Purges{cfg: cfg, log: log, changed: make(chan struct{})}
+	p.ask = questions.Add(x, "purges", "purged", p.hasApplied)
+	return p
 }
 
 // SetRows applies the rows that are new. Those of the first call are older than the cache.
@@ -115,7 +112,7 @@ func (p *Purges) drop(app string, rows []row) {
 	if len(rows) > maxAtOnce || slices.ContainsFunc(rows, row.isWholeApp) {
 		prefixes, tags = nil, nil
 	}
-	p.pop.Drop(app, prefixes, tags)
+	p.cfg.Drop(app, prefixes, tags)
 	p.log.Debug().Str("app", app).Strs("prefixes", prefixes).Strs("tags", tags).Msg("cache purged")
 }
 

@@ -1,7 +1,6 @@
 package purges
 
 import (
-	"context"
 	"fmt"
 	"path/filepath"
 	"slices"
@@ -9,17 +8,16 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
+	"github.com/edgeproxy/edgeproxy/node/internal/members/questions"
 	"github.com/rs/zerolog"
 )
 
-// dropLog is a POP that notes what it must drop.
+// dropLog notes what a POP must drop.
 type dropLog []string
 
 func (d *dropLog) Drop(app string, prefixes, tags []string) {
 	*d = append(*d, fmt.Sprint(app, prefixes, tags))
 }
-
-func (*dropLog) PurgedAt(context.Context, []string) []string { return nil }
 
 func rowValues(id, prefixes, tags string) []any {
 	return sqlite.Purges.Changed(nil, id, map[string]any{"app": "web", "prefixes": prefixes, "tags": tags})
@@ -41,7 +39,7 @@ func TestNewRowsAreAppliedInOnePass(t *testing.T) {
 		{many, dropLog{"web[] []"}},
 	} {
 		var got dropLog
-		p := New(Config{}, &got, zerolog.Nop())
+		p := New(Config{Drop: got.Drop}, questions.New(nil), zerolog.Nop())
 		p.SetRows(old)
 		if p.SetRows(slices.Concat(old, c.added)); !slices.Equal(got, c.want) {
 			t.Errorf("%v drops %q, want %q", c.added, got, c.want)
@@ -56,7 +54,7 @@ func TestRowsOutliveEveryCachedAnswer(t *testing.T) {
 	}
 	defer store.Close()
 	now := time.Now()
-	p := New(Config{Now: func() time.Time { return now }}, nil, zerolog.Nop())
+	p := New(Config{Now: func() time.Time { return now }}, questions.New(nil), zerolog.Nop())
 	if err := store.Write(t.Context(), func(tx *sqlite.Tx) error { return p.add(tx, "1", row{app: "web"}) }); err != nil {
 		t.Fatal(err)
 	}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/node/internal/members/poplist"
+	"github.com/edgeproxy/edgeproxy/node/internal/members/questions"
 )
 
 // askInterval is the pause before POPs that have not confirmed a purge are asked again.
@@ -25,7 +26,8 @@ func (p *Purges) await(ctx context.Context, id string, r row, limit time.Duratio
 	all = slices.Compact(all)
 	pending := without(all, pops.Lacking(poplist.Purges)) // these keep nothing
 	for len(pending) > 0 && ctx.Err() == nil {
-		if pending = without(pending, p.pop.PurgedAt(ctx, p.idsFor(id, r))); len(pending) > 0 {
+		answers, _ := p.ask(ctx, p.cfg.Peers.POPs().Peers, p.idsFor(id, r))
+		if pending = slices.DeleteFunc(pending, func(name string) bool { return answers[name] }); len(pending) > 0 {
 			select {
 			case <-ctx.Done():
 			case <-time.After(askInterval):
@@ -54,18 +56,20 @@ func (p *Purges) idsFor(id string, r row) []string {
 	return ids
 }
 
-// AwaitAny waits until this POP has applied one of these rows. It returns false if ctx ends first.
-func (p *Purges) AwaitAny(ctx context.Context, ids []string) bool {
+// hasApplied reports whether this POP has applied one of these rows. It waits a moment for that.
+func (p *Purges) hasApplied(ctx context.Context, _ string, ids []string) (bool, error) {
+	ctx, cancel := context.WithTimeout(ctx, questions.Timeout/2)
+	defer cancel()
 	for {
 		p.mu.Lock()
 		applied, changed := p.applied, p.changed
 		p.mu.Unlock()
 		if slices.ContainsFunc(ids, func(id string) bool { _, has := applied[id]; return has }) {
-			return true
+			return true, nil
 		}
 		select {
 		case <-ctx.Done():
-			return false
+			return false, nil
 		case <-changed:
 		}
 	}
