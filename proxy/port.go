@@ -147,7 +147,7 @@ func (all *services) get(v mesh.Service, s *Server) *service {
 	if v.HTTP != "" {
 		svc.site = s.web.NewSite(v)
 	}
-	if old := all.byKey[key]; old != nil && old.Cache {
+	if old := all.byKey[key]; old != nil && !svc.site.InheritCache(old.site) && old.Cache {
 		s.Purge(v.App, nil, nil) // frees what the new site cannot find
 	}
 	all.byKey[key] = svc

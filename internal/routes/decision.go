@@ -17,7 +17,7 @@ type Decision struct {
 	Action
 	Rest            string            // of the escaped path, below the route of the Action
 	Limits          []ratelimit.Limit // the bans of all hold, and the last one that counts the method counts the request
-	Users           []User            // nil if no password is needed
+	Users           []User            // nil if no password is needed; empty if none is right
 	MaxBody         int64             // 0: no limit
 	RequestHeaders  []Header
 	ResponseHeaders []Header
@@ -37,8 +37,11 @@ type Action struct {
 	Text      string
 }
 
-// User may log in with the password whose bcrypt hash this is.
-type User struct{ Name, Hash string }
+// User may log in with a password that matches all of these bcrypt hashes. Each is from one route.
+type User struct {
+	Name   string
+	Hashes []string
+}
 
 // Header is set, or removed if Value is "".
 type Header struct {
@@ -84,7 +87,7 @@ func newRule(r Route) *rule {
 		c.users = new([]User)
 		for _, user := range on("user") {
 			name, hash, _ := strings.Cut(user, ":")
-			*c.users = append(*c.users, User{name, hash})
+			*c.users = append(*c.users, User{name, []string{hash}})
 		}
 	}
 	if size := r.Value("max_body"); size != "" {
@@ -110,8 +113,9 @@ func headersOf(values []string) (all []Header) {
 func decide(hits []hit, path string) Decision {
 	d := Decision{hits: hits}
 	var acting *rule
-	for _, h := range hits {
-		d.addRestrictions(h)
+	for i, h := range hits {
+		d.addAllow(h)
+		d.addUsers(h, hits[i+1:])
 		d.addLimit(h)
 		if h.replacesAction(acting) {
 			acting = h.rule
@@ -133,8 +137,8 @@ func decide(hits []hit, path string) Decision {
 	return d
 }
 
-// addRestrictions applies the allow and the users of a route. One that only restricts cannot turn them off.
-func (d *Decision) addRestrictions(h hit) {
+// addAllow applies the allow of a route. One that only restricts cannot turn it off.
+func (d *Decision) addAllow(h hit) {
 	switch {
 	case h.allow == nil:
 	case len(*h.allow) > 0:
@@ -142,15 +146,36 @@ func (d *Decision) addRestrictions(h hit) {
 	case !h.onlyRestricts:
 		d.allows = nil
 	}
-	if h.users != nil && (*h.users != nil || !h.onlyRestricts) {
+}
+
+// addUsers applies the users of a route. One that only restricts leaves those that both routes admit, unless a
+// later route has users for the same path.
+func (d *Decision) addUsers(h hit, later []hit) {
+	replaces := func(l hit) bool { return l.Path == h.Path && l.users != nil && *l.users != nil }
+	switch {
+	case h.users == nil, h.onlyRestricts && (*h.users == nil || slices.ContainsFunc(later, replaces)):
+	case h.onlyRestricts && d.Users != nil:
+		d.Users = commonUsers(d.Users, *h.users)
+	default:
 		d.Users = *h.users
 	}
+}
+
+// commonUsers returns the users that are in both lists. The result is not nil.
+func commonUsers(a, b []User) []User {
+	both := []User{}
+	for _, u := range a {
+		if i := slices.IndexFunc(b, func(other User) bool { return other.Name == u.Name }); i >= 0 {
+			both = append(both, User{u.Name, slices.Concat(u.Hashes, b[i].Hashes)})
+		}
+	}
+	return both
 }
 
 // addLimit applies the rate limit of a route. One that only restricts cannot loosen that of a shorter path.
 func (d *Decision) addLimit(h hit) {
 	switch {
-	case h.limits == nil:
+	case h.limits == nil, h.isIndex:
 	case h.onlyRestricts && len(d.Limits) > 0 && (*h.limits == nil || rate((*h.limits)[0]) > rate(d.Limits[len(d.Limits)-1])):
 	case *h.limits == nil || d.Limits == nil:
 		d.Limits = *h.limits
@@ -161,7 +186,7 @@ func (d *Decision) addLimit(h hit) {
 
 // replacesAction reports whether the action of a route counts more than that of an earlier one, which may be nil.
 func (h hit) replacesAction(earlier *rule) bool {
-	if h.action == nil || h.onlyRestricts && h.action.Status < 400 {
+	if h.action == nil || h.isIndex || h.onlyRestricts && h.action.Status < 400 {
 		return false
 	}
 	hostRedirects := earlier != nil && earlier.Host != "" && earlier.action.Redirect != ""

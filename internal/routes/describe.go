@@ -95,6 +95,9 @@ func (d *Decision) Guard() (g Guard) {
 	if d.Status >= 400 {
 		return Guard{status: d.Status}
 	}
+	if d.Users != nil && len(d.Users) == 0 {
+		return Guard{status: 401}
+	}
 	var allows, users []string
 	for _, sets := range d.allows {
 		if !slices.Contains(sets, clientset.Set{}) { // that is all clients
@@ -103,7 +106,7 @@ func (d *Decision) Guard() (g Guard) {
 		}
 	}
 	for _, u := range d.Users {
-		users, g.hashes = append(users, u.Name), g.hashes+u.Hash
+		users, g.hashes = append(users, u.Name), g.hashes+strings.Join(u.Hashes, "")
 	}
 	g.allow, g.users = strings.Join(allows, " and also from "), strings.Join(users, " or ")
 	return g

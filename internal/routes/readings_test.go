@@ -4,6 +4,7 @@ import (
 	"net/url"
 	"path"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -51,7 +52,8 @@ var frameworks = map[string]func(string) string{
 		p = authority.ReplaceAllString(strings.ReplaceAll(cutFragment(p), `\`, "/"), "")
 		return decode(path.Clean("/" + escapedDot.ReplaceAllString(p, ".")))
 	},
-	"Go": func(p string) string { return path.Clean(decode(p)) },
+	"Go":                func(p string) string { return path.Clean(decode(p)) },
+	"a server of files": func(p string) string { return path.Join(decode(cutFragment(p)), "index.html") },
 	"Tomcat": func(p string) string {
 		return path.Clean(strings.ReplaceAll(decode(parameters.ReplaceAllString(p, "")), `\`, "/"))
 	},
@@ -60,12 +62,13 @@ var frameworks = map[string]func(string) string{
 // isSecret reports whether an app serves a restricted page for the path that it has read.
 func isSecret(p string) bool {
 	within := func(prefix string) bool { return strings.HasPrefix(p+"/", prefix+"/") }
-	return within("/admin") && !within("/admin/open") || p == "/x/open"
+	return within("/admin") && !within("/admin/open") || p == "/x/open" || p == "/open/index.html"
 }
 
 // TestNoAppReadsAPathPastItsRule: if the POP passes a request on without a password, no app takes it for a restricted page.
 func TestNoAppReadsAPathPastItsRule(t *testing.T) {
-	table := routes.NewTable(mustParse(t, "/admin user=a:HASH\n/admin/open user=off\n=/x/open status=404\n/strip to=web strip\n/strip/admin status=404\n/strip/x status=404"))
+	table := routes.NewTable(mustParse(t, "/admin user=a:HASH\n/admin/open user=off\n=/x/open status=404\n/strip to=web strip\n/strip/admin status=404\n/strip/x status=404\n"+
+		"/open/index.html user=a:HASH\n/strip/open/index.html allow=DE"))
 	pieces := []string{"/", "/admin", "/open", "/x", "/strip", "admin", "ADMIN", "%61dmin", ".", "..", "%2e", "%2F", `\`, "%5c", ";", "%3b", ".json", "#", "%20", "\xa0"}
 	passed := 0
 	check := func(t interface{ Fatalf(string, ...any) }, p string) {
@@ -102,6 +105,38 @@ func TestNoAppReadsAPathPastItsRule(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		for _, words := range rapid.SliceOfN(rapid.SliceOfN(rapid.SampledFrom(pieces), 4, 9), 50, 50).Draw(t, "paths") {
 			check(t, "/"+strings.TrimPrefix(strings.Join(words, ""), "/"))
+		}
+	})
+}
+
+// TestAnotherPathToAFileOnlyRestricts: a path admits only the users whom both its own route and that of the file admit.
+func TestAnotherPathToAFileOnlyRestricts(t *testing.T) {
+	logins := []string{"anna:" + hash, "anna:" + strings.Replace(hash, "aa", "bb", 1), "ben:" + hash, "cleo:" + hash}
+	nameOf := func(login string) string { return strings.Split(login, ":")[0] }
+	admits := func(lines []string, path, login string) bool {
+		users := routes.NewTable(mustParse(t, strings.Join(lines, "\n"))).Match("h", path).Users
+		return users == nil || slices.ContainsFunc(users, func(u routes.User) bool {
+			return !slices.ContainsFunc(u.Hashes, func(hash string) bool { return u.Name+":"+hash != login })
+		})
+	}
+	rapid.Check(t, func(t *rapid.T) {
+		route := func(place string) string {
+			users := rapid.SliceOfNDistinct(rapid.SampledFrom(logins), 0, 3, nameOf).Draw(t, place)
+			if len(users) == 0 {
+				return place + " user=off"
+			}
+			return place + " user=" + strings.Join(users, " user=")
+		}
+		own := []string{route("/"), route("/a")}
+		for _, pair := range []string{"/a/b /a/b.sql", "=/a/b /a/b/", "/a/index.html /a/", "=/index.html /"} {
+			place, path, _ := strings.Cut(pair, " ")
+			file := []string{route(place)}
+			for _, login := range append(logins, "") {
+				want := admits(own, path, login) && admits(file, strings.TrimPrefix(place, "="), login)
+				if got := admits(slices.Concat(own, file), path, login); got != want {
+					t.Fatalf("with %q and %q, %s admits %q: %t", own, file, path, login, got)
+				}
+			}
 		}
 	})
 }

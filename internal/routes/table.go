@@ -9,6 +9,9 @@ import (
 // Table finds the routes of a request. It is immutable.
 type Table struct{ root node }
 
+// indexName is the file that web servers send for the path of its directory.
+const indexName = "index.html"
+
 // node is a path.
 type node struct {
 	rules        []*rule          // of the routes with this path, those that decide last
@@ -56,6 +59,7 @@ type hit struct {
 	// onlyRestricts is set if the path has an ending or a slash that the route lacks. Rails reads /login.json and
 	// /login/ as /login.
 	onlyRestricts bool
+	isIndex       bool // the route is that of the path's index.html, so only its allow and users count
 }
 
 // Match returns what happens to a request. host is in lower case. path is escaped, and begins with a slash.
@@ -64,6 +68,13 @@ func (t *Table) Match(host, path string) Decision {
 	d := decide(hits, path)
 	d.Ambiguous = strings.HasSuffix(host, ".") || !t.hasOneReading(hits, host, path) || d.beginsWithRest() && beginsLikeHost(d.Rest)
 	return d
+}
+
+// MatchIndex returns the decision of the routes that match the index.html of dir, but not the request that is
+// answered with that file. dir is escaped, and ends with a slash.
+func (t *Table) MatchIndex(host, dir string, request *Decision) Decision {
+	hits := t.find(nil, host, plainReading(dir+indexName), false)
+	return decide(slices.DeleteFunc(hits, func(h hit) bool { return slices.Contains(request.hits, h) }), dir+indexName)
 }
 
 // hasOneReading reports whether all apps read a path so that it has the hits of its plain reading.
@@ -84,6 +95,9 @@ func (t *Table) readsAs(hits []hit, host, path string) bool {
 func (t *Table) find(hits []hit, host string, rest []string, loose bool) []hit {
 	for n := &t.root; n != nil; rest = rest[1:] {
 		hits = n.addHits(hits, host, rest, false)
+		if isEnd(rest) && n.plain[indexName] != nil {
+			hits = n.plain[indexName].addIndexHits(hits, host)
+		}
 		if len(rest) == 0 {
 			break
 		}
@@ -112,7 +126,18 @@ func (n *node) addHits(hits []hit, host string, rest []string, hasEnding bool) [
 		}
 		otherSlash := r.Exact && (len(rest) == 1) != strings.HasSuffix(r.Path, "/")
 		if onlyRestricts := hasEnding || otherSlash; !onlyRestricts || r.restricts {
-			hits = append(hits, hit{r, onlyRestricts})
+			hits = append(hits, hit{rule: r, onlyRestricts: onlyRestricts})
+		}
+	}
+	return hits
+}
+
+// addIndexHits appends the routes of an index.html that also guard the path of its directory. A status does not:
+// an app may well have a home page and no /index.html.
+func (n *node) addIndexHits(hits []hit, host string) []hit {
+	for _, r := range n.rules {
+		if r.HasHost(host) && r.restricts && (r.allow != nil || r.users != nil) {
+			hits = append(hits, hit{rule: r, onlyRestricts: true, isIndex: true})
 		}
 	}
 	return hits

@@ -31,6 +31,8 @@ func describe(table *routes.Table, url, client string) string {
 		return "400"
 	case !d.Allows(netip.MustParseAddr(client), "DE"):
 		return "403"
+	case d.Users != nil && len(d.Users) == 0:
+		return "401"
 	case d.Redirect != "":
 		words = append(words, d.Location(query))
 	case d.Status != 0:
@@ -78,6 +80,10 @@ func TestWhichRouteDecides(t *testing.T) {
 			"h/login.json": "user a", "h/login.a.b/": "user a", "h/loginx": "", "h/login/open": "x", "h/login/open.json": "x, user a",
 			"h/key/": "404", "h/key.xml": "404", "h/key/x": "", "h/ok/": "", "h/ok.txt": "", "h/.env.local": "403",
 			"h//key.a%2Fb": "400"}},
+		"an ending opens nothing": {"/ user=a:HASH\n/demo user=a:HASH user=b:HASH\n/demo.zip user=b:HASH\n/boss user=c:HASH\nown/boss user=a:HASH",
+			map[string]string{"h/demo": "user a, user b", "h/demo.sql": "user a", "h/demo.zip": "user b", "h/boss.json": "401", "own/boss.json": "user a"}},
+		"index pages": {"/a/index.html user=a:HASH to=x\n=own/b/index.html allow=BR\n/index.html status=404", map[string]string{
+			"h/a/": "user a", "h/a": "user a", "h/a/x": "", "h/a//": "400", "own/b/": "403", "h/b/": "", "h/": ""}},
 		"two readings": {"/metrics status=404\n/Docs to=docs", map[string]string{
 			"h//metrics": "400", "h/METRICS": "400", "h/./metrics": "400", "h/a/%2e%2e/metrics": "400", "h/metrics;x": "400", "h/%2Fmetrics": "400",
 			`h/\metrics`: "400", "h/metrics#x": "400", "h/metrics%20": "400", "h/metrics\xa0": "400", "h//x/metrics": "400", "h/x/..;/y": "400",

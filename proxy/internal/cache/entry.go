@@ -12,6 +12,7 @@ type Entry struct {
 	Status int
 	Header http.Header
 	Body   []byte
+	IsFile bool // a directory has sent it
 
 	policy  Policy
 	fetched time.Time // when the app was asked

@@ -55,6 +55,11 @@ type Policy struct {
 // TagHeaders name the tags of an answer. They are not for clients.
 var TagHeaders = [...]string{"Cache-Tag", "Surrogate-Key"}
 
+// IsJudged reports whether Judge reads this header of Answer.ByRoutes.
+func IsJudged(name string) bool {
+	return name == "Cache-Control" || name == "Cdn-Cache-Control" || name == "Vary" || slices.Contains(TagHeaders[:], name)
+}
+
 // Judge returns the policy of an answer, or why it must not be shared. A route can forbid what the app allows,
 // but marks only answers that have no Cache-Control of their own.
 func Judge(a Answer) (Policy, Reason) {

@@ -22,7 +22,8 @@ import (
 
 // Key has all that selects an answer, except the headers in its Vary.
 type Key struct {
-	Versions          [2]uint64 // of the options and routes of Site and Target
+	Versions          [2]uint64 // of the options of Site and Target
+	Routes            uint64    // hash of what routes change in the request, and in the marks of the answer
 	Site, Target, App string    // the apps of the service, of its route, and of the client's share
 	Scheme, Host      string
 	URL               string // path and query, as the client sent them

@@ -35,7 +35,7 @@ type caching struct {
 func (x *exchange) newCaching() *caching {
 	r, h := x.request, x.request.Header
 	return &caching{
-		key:      x.keyOf(x.site, rawurl.Target(r.URL)),
+		key:      x.keyOf(x.site, &x.rules, rawurl.Target(r.URL)),
 		personal: h["Cookie"] != nil || h["Authorization"] != nil,
 		partial:  r.Method == http.MethodHead || asksForPart(h) || hasItem(h, "Cache-Control", "no-store"),
 	}
@@ -44,17 +44,6 @@ func (x *exchange) newCaching() *caching {
 // asksForPart reports whether a request has a range, or a condition that can fail.
 func asksForPart(h http.Header) bool {
 	return h["Range"] != nil || h["If-Match"] != nil || h["If-Unmodified-Since"] != nil
-}
-
-// keyOf returns the key of a URL at the request's host, for this client. target is the site that its routes lead to.
-func (x *exchange) keyOf(target *Site, url string) cache.Key {
-	k := cache.Key{Versions: [2]uint64{x.entry.version, target.version}, Site: x.entry.service.App, Target: target.service.App,
-		Scheme: x.scheme, Host: x.request.Host, URL: url}
-	k.App = x.server.cfg.Router.ShareOf(k.Target, x.route.Client.Addr())
-	if k.Host == "" {
-		k.Host = x.client.local.String()
-	}
-	return k
 }
 
 // overrides are headers with which some apps let a client change the method or the path.

@@ -108,8 +108,8 @@ func (c *caching) admit(why cache.Reason, length int64) bool {
 }
 
 // newEntry returns an entry without a body.
-func newEntry(status int, h http.Header) *cache.Entry {
-	e := &cache.Entry{Status: status, Header: h.Clone()}
+func (x *exchange) newEntry(status int, h http.Header) *cache.Entry {
+	e := &cache.Entry{Status: status, Header: h.Clone(), IsFile: x.isFromDirectory()}
 	removeHopByHop(e.Header)
 	if e.Header["Date"] == nil {
 		e.Header.Set("Date", time.Now().UTC().Format(http.TimeFormat))
@@ -134,7 +134,7 @@ func (x *exchange) renew(out *http.Request, res *http.Response) *cache.Entry {
 			h[name] = values
 		}
 	}
-	e := newEntry(c.expired.Status, h)
+	e := x.newEntry(c.expired.Status, h)
 	e.Body = c.expired.Body
 	c.status += "; fwd-status=304"
 	policy, why := x.judge(e.Status, h)
@@ -165,7 +165,7 @@ func (x *exchange) tapBody(out *http.Request, res *http.Response) {
 		res.Body = &hintReader{ReadCloser: res.Body, key: c.key, fill: c.fill, gzipped: res.Header.Get("Content-Encoding") == "gzip"}
 	}
 	if c.keeps = c.admit(why, res.ContentLength); c.keeps {
-		res.Body = &fillReader{ReadCloser: res.Body, fill: c.fill, entry: newEntry(res.StatusCode, res.Header), policy: policy, out: out, res: res}
+		res.Body = &fillReader{ReadCloser: res.Body, fill: c.fill, entry: x.newEntry(res.StatusCode, res.Header), policy: policy, out: out, res: res}
 	}
 }
 

@@ -34,6 +34,9 @@ func wholeSeconds(d time.Duration) string { return strconv.FormatInt(int64(d/tim
 // serveEntry sends an entry, or the part of it that the request asks for.
 func (x *exchange) serveEntry(e *cache.Entry, now time.Time) {
 	r, w, h := x.request, &x.response, x.response.Header()
+	if e.IsFile && x.refuseFile(e.Status, e.Header) {
+		return
+	}
 	if e.IsLarge() {
 		defer x.server.Cache.Hold(e)()
 	}

@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"net/url"
 	"path"
+	"strings"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/proxy/route"
@@ -64,6 +65,40 @@ func (x *exchange) addSlash(res *http.Response) *http.Response {
 	discard(res)
 	to = url.URL{Path: "./" + path.Base(to.Path) + "/", RawQuery: x.request.URL.RawQuery}
 	return &http.Response{StatusCode: http.StatusMovedPermanently, Header: http.Header{"Location": {to.String()}}, Body: http.NoBody}
+}
+
+// isFromDirectory reports whether the reserved backend is a directory.
+func (x *exchange) isFromDirectory() bool {
+	return x.choice.Backend != nil && x.choice.Backend.Files != ""
+}
+
+// refuseFile refuses the request if a directory's answer is an index.html that routes keep from the client.
+// It reports whether it has answered.
+func (x *exchange) refuseFile(status int, h http.Header) bool {
+	isFallback := h["Vary"] != nil // directories of all versions send it only with the page of --spa
+	if x.entry.routes == nil || status >= http.StatusBadRequest || !isFallback && !strings.HasSuffix(x.request.URL.Path, "/") {
+		return false
+	}
+	dir := "/"
+	if !isFallback {
+		dir = x.request.URL.EscapedPath()
+	} else if x.rules.Strip {
+		dir = x.rules.Prefix + "/"
+	}
+	host, _ := hostName(x.request.Host)
+	file := x.entry.routes.MatchIndex(host, dir, &x.rules)
+	var refusal *failure
+	if !file.Allows(x.route.Client.Addr(), x.route.Country) {
+		refusal = errDenied
+	} else if file.Users != nil {
+		refusal = x.checkLogin(file.Users)
+	}
+	if refusal == nil && file.Status < http.StatusBadRequest {
+		return false
+	}
+	x.rules.Action = file.Action
+	x.answerByRoute(refusal)
+	return true
 }
 
 // discard closes an answer. It reads a short one first, so that its connection can be kept.

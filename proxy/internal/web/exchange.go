@@ -22,7 +22,8 @@ type exchange struct {
 	entry       *Site // of the host; nil if that has none
 	site        *Site // entry, or the target of its route
 	rules       routes.Decision
-	byRoute     bool // a route or maintenance has answered, so the app is not to blame
+	password    []string // the header Authorization, which routes may remove from the request
+	byRoute     bool     // a route or maintenance has answered, so the app is not to blame
 	request     *http.Request
 	ctx         context.Context
 	cancel      context.CancelCauseFunc // the cause is a *failure
@@ -149,6 +150,10 @@ func (x *exchange) fetch(out *http.Request) (*http.Response, error) {
 func (x *exchange) deliver(out *http.Request, res *http.Response, err error) {
 	if err != nil {
 		x.fail(err)
+		return
+	}
+	if x.isFromDirectory() && x.refuseFile(res.StatusCode, res.Header) {
+		discard(res)
 		return
 	}
 	if out.Header["Upgrade"] != nil {

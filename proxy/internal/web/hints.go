@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/internal/routes"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/cache"
 	"github.com/klauspost/compress/gzip"
 )
@@ -44,17 +45,13 @@ func (x *exchange) sendHints() {
 
 // hasOpenEntry reports whether the cache has a fresh answer for a URL of the request's host that no route restricts.
 func (x *exchange) hasOpenEntry(url string) bool {
-	target := x.entry
+	var rules routes.Decision
 	if x.entry.routes != nil {
 		host, _ := hostName(x.request.Host)
 		path, _, _ := strings.Cut(url, "?")
-		rules := x.entry.routes.Match(host, path)
-		if rules.Restricts() {
-			return false
-		}
-		target = x.entry.target(rules.To)
+		rules = x.entry.routes.Match(host, path)
 	}
-	return x.server.Cache.Has(x.keyOf(target, url), x.started)
+	return !rules.Restricts() && x.server.Cache.Has(x.keyOf(x.entry.target(rules.To), &rules, url), x.started)
 }
 
 // isPage reports whether an answer is HTML that the POP can read.

@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"crypto/sha256"
 	"fmt"
+	"net/http"
 	"net/netip"
 	"slices"
 	"sync"
@@ -51,16 +52,23 @@ func newLogins() *logins {
 	return &logins{key: rand.Text(), turn: make(chan struct{}, 1), right: map[login]bool{}, checks: map[login]*check{}, byClient: map[netip.Prefix]int{}}
 }
 
-// checkLogin returns nil if the request has the password of one of its route's users.
-func (x *exchange) checkLogin() *failure {
-	name, password, ok := x.request.BasicAuth()
-	if !ok || len(password) > maxPassword {
+// checkLogin returns nil if the request has the password of one of these users.
+func (x *exchange) checkLogin(users []routes.User) *failure {
+	name, password, ok := (&http.Request{Header: http.Header{"Authorization": x.password}}).BasicAuth()
+	if !ok || len(password) > maxPassword || len(users) == 0 {
 		return errLogin
 	}
-	users := x.rules.Users
 	i := slices.IndexFunc(users, func(u routes.User) bool { return u.Name == name })
-	// An unknown user takes as long as a wrong password.
-	c := x.server.logins.begin(x.route.Client.Addr(), routes.User{Name: name, Hash: users[max(i, 0)].Hash}, password, i >= 0)
+	for _, hash := range users[max(i, 0)].Hashes { // an unknown user takes as long as a wrong password
+		if f := x.awaitCheck(x.server.logins.begin(x.route.Client.Addr(), name, hash, password, i >= 0)); f != nil {
+			return f
+		}
+	}
+	return nil
+}
+
+// awaitCheck returns nil if a check finds the password right.
+func (x *exchange) awaitCheck(c *check) *failure {
 	if c == nil {
 		return errLoginsBusy
 	}
@@ -83,10 +91,10 @@ var passed = func() *check {
 }()
 
 // begin returns the check of a password, or nil if too many wait.
-func (l *logins) begin(addr netip.Addr, user routes.User, password string, exists bool) *check {
+func (l *logins) begin(addr netip.Addr, name, hash, password string, exists bool) *check {
 	client, _ := addr.Prefix(min(addr.BitLen(), 64)) // the length is valid
 	mac := hmac.New(sha256.New, []byte(l.key))
-	_, _ = fmt.Fprintln(mac, client, exists, user.Hash, user.Name+":"+password) // a hash takes everything
+	_, _ = fmt.Fprintln(mac, client, exists, hash, name+":"+password) // a hash takes everything
 	id := login(mac.Sum(nil))
 
 	l.mu.Lock()
@@ -103,7 +111,7 @@ func (l *logins) begin(addr netip.Addr, user routes.User, password string, exist
 	l.checks[id] = c
 	l.byClient[client]++
 	go func() {
-		c.right = l.compare(user.Hash, password, exists)
+		c.right = l.compare(hash, password, exists)
 		l.end(id, client, c)
 	}()
 	return c

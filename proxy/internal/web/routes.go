@@ -7,7 +7,6 @@ import (
 	"maps"
 	"math"
 	"net/http"
-	"reflect"
 	"strconv"
 	"strings"
 
@@ -34,7 +33,7 @@ func (x *exchange) enter(site *Site, host string) {
 		}
 		x.rules = site.routes.Match(host, path)
 		x.rules.Ambiguous = x.rules.Ambiguous || !isPath && (r.Method != http.MethodOptions || r.RequestURI != "*")
-		x.site = site.target(x.rules.To)
+		x.site, x.password = site.target(x.rules.To), r.Header["Authorization"]
 	}
 	x.route.App = x.site.service.App
 }
@@ -52,6 +51,11 @@ func (x *exchange) followRoutes() {
 		x.forward()
 		return
 	}
+	x.answerByRoute(refusal)
+}
+
+// answerByRoute sends a refusal, or if that is nil the redirect or the status of the request's route.
+func (x *exchange) answerByRoute(refusal *failure) {
 	x.byRoute = true
 	h := x.response.Header()
 	if x.request.Header.Get("User-Agent") == "edgeproxy-probe" {
@@ -96,7 +100,7 @@ func (x *exchange) refusal() *failure {
 		return errRateLimit
 	}
 	if why == routes.NeedsPassword {
-		if f := x.checkLogin(); f != nil {
+		if f := x.checkLogin(x.rules.Users); f != nil {
 			return f
 		}
 	}
@@ -224,9 +228,7 @@ func (s *Site) target(app string) *Site {
 		t = &targets{services, map[string]*Site{}}
 		for _, app := range s.service.Routes.Targets() {
 			site := s.server.NewSite(s.targetService(snap.Service(app)))
-			if old := before[app]; old != nil && reflect.DeepEqual(old.service, site.service) {
-				site.version = old.version
-			}
+			site.InheritCache(before[app])
 			t.byApp[app], site.closed = site, snap.Closed[app] != ""
 		}
 		s.targets.Store(t)

@@ -24,7 +24,7 @@ const defaultKeepAlive = time.Second
 // Site is a service that speaks HTTP, or the target of one of its routes. It needs no Close.
 type Site struct {
 	service  mesh.Service
-	version  uint64 // of its options and routes, for the keys of the cache
+	version  uint64 // for the keys of the cache; see InheritCache
 	server   *Server
 	counters *counters
 	outcomes *outcome.Counter

@@ -1,0 +1,53 @@
+package web
+
+import (
+	"hash/maphash"
+
+	"github.com/edgeproxy/edgeproxy/internal/routes"
+	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/proxy/internal/cache"
+)
+
+// keyOf returns the key of a URL at the request's host, for this client. target is the site that its routes lead to.
+func (x *exchange) keyOf(target *Site, rules *routes.Decision, url string) cache.Key {
+	k := cache.Key{Versions: [2]uint64{x.entry.version, target.version}, Routes: hashRoutes(rules),
+		Site: x.entry.service.App, Target: target.service.App, Scheme: x.scheme, Host: x.request.Host, URL: url}
+	k.App = x.server.cfg.Router.ShareOf(k.Target, x.route.Client.Addr())
+	if k.Host == "" {
+		k.Host = x.client.local.String()
+	}
+	return k
+}
+
+var routesSeed = maphash.MakeSeed()
+
+// hashRoutes returns a hash of the settings on which a kept answer depends. All others are applied to each hit, so
+// they can change without a miss.
+func hashRoutes(rules *routes.Decision) (sum uint64) {
+	if rules.Strip {
+		sum = maphash.String(routesSeed, rules.Prefix)
+	}
+	for _, h := range rules.RequestHeaders {
+		sum += maphash.Comparable(routesSeed, [2]string{h.Name, h.Value})
+	}
+	for _, h := range rules.ResponseHeaders {
+		if cache.IsJudged(h.Name) {
+			sum += maphash.Comparable(routesSeed, h)
+		}
+	}
+	return sum
+}
+
+// InheritCache lets a new site use the entries of the one that it replaces, unless the app gets other requests from
+// it, or the cache was turned on or off. It reports whether it does. Both sites may be nil.
+func (s *Site) InheritCache(old *Site) bool {
+	options := func(v *mesh.Service) [4]any { return [...]any{v.Cache, v.HTTP, v.Replay, v.ProxyOut} }
+	if s == nil || old == nil || options(&s.service) != options(&old.service) {
+		return false
+	}
+	s.version = old.version
+	if t := old.targets.Load(); t != nil {
+		s.targets.Store(&targets{new(mesh.Service), t.byApp}) // of no snapshot, so new targets inherit from them
+	}
+	return true
+}
