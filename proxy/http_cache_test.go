@@ -68,7 +68,7 @@ func awaitTrue(t *testing.T, what string, holds func() bool) {
 func TestHitAnswersEveryKindOfRequest(t *testing.T) {
 	eachProto(t, func(t *testing.T, proto string) {
 		s := startCaching(t, proto, publicPage)
-		first := s.get(t, "/", "Accept-Encoding", "gzip", "Set-Cache-Tag", "a").expectCache(t, "fwd=miss; stored")
+		first := s.get(t, "/", "Accept-Encoding", "gzip", "Sec-Ch-Set-Cache-Tag", "a").expectCache(t, "fwd=miss; stored")
 		plain := s.get(t, "/", "Cache-Control", "no-cache").expect(t, 200, longPage).expectCache(t, "hit; ttl=3")
 		if h := plain.header; h.Get("Age") == "" || h.Get("X-Request-Id") == first.header.Get("X-Request-Id") || h.Get("Cache-Tag")+first.header.Get("Cache-Tag") != "" {
 			t.Errorf("a hit has the header %v", h)
@@ -108,22 +108,21 @@ func TestRequestsThatMissTheCache(t *testing.T) {
 	s.do(t, http.MethodPost, "/a/b", nil).expectCache(t, "fwd=method")
 	s.get(t, "/a/b").expectCache(t, "fwd=miss")
 
-	s.get(t, "/varies", "Set-Vary", "Cookie", "Cookie", "a=1", "Connection", "Cookie").expectCache(t, "stored") // the app got no cookie
+	s.get(t, "/varies", "Sec-Ch-Set-Vary", "Cookie", "Cookie", "a=1", "Connection", "Cookie").expectCache(t, "stored") // the app got no cookie
 	s.get(t, "/varies", "Cookie", "a=1").expectCache(t, "fwd=miss")
 }
 
 func TestRoutesComeBeforeTheCache(t *testing.T) {
 	s := startCaching(t, "HTTP/2.0", servingPage, `/ response_header="Cache-Control: `+public+`"`, "/team user=anna:HASH")
-	s.get(t, "/", "Cookie", "a=1").expectCache(t, "only a route marks it")
-	s.get(t, "/", "Authorization", "Bearer a").expectCache(t, "only a route marks it")
-	if a := s.get(t, "/", "Set-Cache-Control", "private").expectCache(t, "has private"); a.header.Get("Cache-Control") != "private" {
+	s.get(t, "/", "Cookie", "a=1").expectCache(t, "a login, in Cookie")
+	s.get(t, "/other", "Authorization", "Bearer a").expectCache(t, "a login, in Authorization")
+	if a := s.get(t, "/", "Sec-Ch-Set-Cache-Control", "private").expectCache(t, "has private"); a.header.Get("Cache-Control") != "private" {
 		t.Errorf("the route has made a private answer %q", a.header.Get("Cache-Control"))
 	}
-	s.get(t, "/", "Set-Cache-Control", "max-age=5").expectCache(t, "not the route's")
-	s.get(t, "/").expectCache(t, "stored")
+	s.get(t, "/", "Sec-Ch-Set-Cache-Control", "max-age=5").expectCache(t, "stored")
 	s.get(t, "/", "Cookie", "a=1").expectCache(t, "hit")
 
-	s.get(t, "/team", "Authorization", basic("anna:secret"), "Set-Cache-Control", public).expectCache(t, "stored")
+	s.get(t, "/team", "Authorization", basic("anna:secret"), "Sec-Ch-Set-Cache-Control", public).expectCache(t, "stored")
 	s.get(t, "/team").expect(t, 401, "")
 	s.get(t, "/team", "Authorization", basic("anna:secret")).expectCache(t, "hit")
 }
@@ -328,7 +327,7 @@ func TestExpiredEntryOutlastsOverloadAndHang(t *testing.T) {
 
 func TestReturningVisitorFillsTheCache(t *testing.T) {
 	s := startCaching(t, "HTTP/2.0", publicPage)
-	s.get(t, "/private", "If-None-Match", `"v1"`, "Set-Cache-Control", "private").expect(t, 304, "")
+	s.get(t, "/private", "If-None-Match", `"v1"`, "Sec-Ch-Set-Cache-Control", "private").expect(t, 304, "")
 	s.get(t, "/", "If-None-Match", `"v1"`).expect(t, 304, "")
 	if s.get(t, "/").expect(t, 200, longPage).expectCache(t, "hit"); s.asked.Load() != 3 {
 		t.Errorf("the app was asked %d times", s.asked.Load())
@@ -366,9 +365,9 @@ func TestEarlyHints(t *testing.T) {
 			t.Fatalf("%s with %q gets the hints %q, want %d", path, headers, got, want)
 		}
 	}
-	for _, path := range []string{"/a.css", "/b.js?private", "/team/c.js"} {
-		s.get(t, path, login...).expect(t, 200, "")
-	}
+	s.get(t, "/a.css").expect(t, 200, "")
+	s.get(t, "/b.js?private").expect(t, 200, "")
+	s.get(t, "/team/c.js", login...).expect(t, 200, "")
 	for range 2 {
 		expect(s.browser, 0, "/", "Cookie", "a=1")
 		expect(s.browser, 0, "/", "Authorization", "Bearer a")

@@ -26,6 +26,7 @@ func startCompressing(t *testing.T, buffer bool, app http.HandlerFunc) webRelay 
 }
 
 // servingPage answers with longPage. The headers of the request that begin with Set- change the answer.
+// So do those with Sec-Ch-Set-, which the cache does not take for logins.
 func servingPage(w http.ResponseWriter, r *http.Request) {
 	h := w.Header()
 	h.Set("Content-Type", "text/html")
@@ -36,7 +37,7 @@ func servingPage(w http.ResponseWriter, r *http.Request) {
 		if name == "Set-Size" {
 			size, _ := strconv.Atoi(values[0])
 			page = page[:size]
-		} else if name, ok := strings.CutPrefix(name, "Set-"); ok {
+		} else if name, ok := strings.CutPrefix(strings.TrimPrefix(name, "Sec-Ch-"), "Set-"); ok {
 			h[name] = values
 		}
 	}

@@ -59,11 +59,20 @@ func TestWhatIsShared(t *testing.T) {
 	for _, c := range []struct {
 		own, byRoutes string
 		status        int
-		personal      bool
+		logins        string
 		want          cache.Reason
 	}{
 		{own: public},
-		{own: "CC: S-MaxAge=\"60\"", personal: true},
+		{own: "CC: S-MaxAge=\"60\"|Vary: cookie", logins: "Cookie"},
+		{own: public + "|Vary: Cookie", logins: "Cookie X-Key", want: cache.Personal},
+		{own: public, logins: "Cookie", want: cache.Personal},
+		{own: "Vary: Cookie", byRoutes: public, logins: "Cookie", want: cache.Personal},
+		{own: public + "|CDN-Cache-Control: no-store", want: "CDN-Cache-Control has no-store"},
+		{own: public, byRoutes: "CDN-Cache-Control: s-maxage=0", want: cache.NoLifetime},
+		{own: "CC: s-maxage=0", byRoutes: public, want: cache.NoLifetime},
+		{own: "CC: public, max-age=0", byRoutes: public},
+		{byRoutes: public, status: 206, want: cache.Partial},
+		{own: public + "|Set-Cookie: a=1", status: 304, logins: "Cookie", want: cache.SetsCookie},
 		{own: "CC: public|CC: max-age=99999999999999999999"},
 		{own: public, status: 404},
 		{byRoutes: public},
@@ -71,9 +80,9 @@ func TestWhatIsShared(t *testing.T) {
 		{own: "CC: max-age=60", want: cache.Unmarked},
 		{own: "CC: public|Expires: Thu, 01 Jan 2099 00:00:00 GMT", want: cache.Unmarked},
 		{own: `CC: max-age=60, note="a, public, b"`, want: cache.Unmarked},
-		{own: "CC: max-age=60", byRoutes: public, want: cache.Unmarked},
+		{own: "CC: max-age=60", byRoutes: public},
 		{byRoutes: public, status: 404, want: cache.Unmarked},
-		{byRoutes: public, personal: true, want: cache.Personal},
+		{byRoutes: public, logins: "Cookie", want: cache.Personal},
 		{own: public, status: 302, want: cache.BadStatus},
 		{own: "CC: public, max-age=0", want: cache.NoLifetime},
 		{own: "CC: public, max-age=60, s-maxage=-1", want: cache.NoLifetime},
@@ -85,7 +94,7 @@ func TestWhatIsShared(t *testing.T) {
 		{own: public + `, note="open, no-store`, want: "Cache-Control has no-store"},
 		{own: public, byRoutes: "CC: no-cache", want: "Cache-Control has no-cache"},
 	} {
-		a := cache.Answer{Status: max(c.status, 200), Header: header(c.own), ByRoutes: header(c.byRoutes), Personal: c.personal}
+		a := cache.Answer{Status: max(c.status, 200), Header: header(c.own), ByRoutes: header(c.byRoutes), Logins: strings.Fields(c.logins)}
 		if _, got := cache.Judge(a); got != c.want {
 			t.Errorf("%+v: %q", c, got)
 		}

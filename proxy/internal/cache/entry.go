@@ -29,6 +29,15 @@ type Entry struct {
 	holders int // these clients
 }
 
+// Policy returns the rules under which the entry is kept.
+func (e *Entry) Policy() Policy { return e.policy }
+
+// IsMadeFor reports whether a request with these logins would get the entry from the app too. Only the answer to
+// such a request can renew or outdate it.
+func (e *Entry) IsMadeFor(logins []string) bool {
+	return e != nil && (e.IsFile || e.policy.variesByAll(logins))
+}
+
 // Age returns the time since the app made the answer.
 func (e *Entry) Age(now time.Time) time.Duration { return e.policy.age + max(now.Sub(e.fetched), 0) }
 

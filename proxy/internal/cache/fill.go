@@ -10,8 +10,14 @@ import (
 // flight identifies the answer that a request fetches. Requests with the same flight can share one fetch: the
 // first asks the app, and the others wait for it.
 type flight struct {
-	key  Key
+	crowd
 	form string // the request's values of the headers in the URL's last known Vary; "" before its first answer
+}
+
+// crowd is the requests for a key that have a login, or those that have none. Neither waits for the other.
+type crowd struct {
+	key      Key
+	hasLogin bool
 }
 
 // Fill is a request to the app whose answer may be kept. It is safe for concurrent use.
@@ -22,7 +28,8 @@ type Fill struct {
 	done  chan struct{} // nil if other requests never wait for it
 
 	// Guarded by Store.mu.
-	expired   *Entry // that it would replace, or nil
+	expired   *Entry    // that it would replace, or nil
+	paused    *sighting // that Sight has paused for it, or nil
 	body      []byte
 	receiving bool // between Expect and the end
 	awaited   bool
@@ -76,7 +83,7 @@ func (f *Fill) Append(piece []byte) bool {
 		fits = f.growLocked(min(max(size, 2*cap(f.body)), MaxBody))
 	}
 	if !fits {
-		s.markUnsharedLocked(f.id.key, f.began)
+		s.markUnsharedLocked(f.id.crowd, f.began)
 		f.endLocked()
 		return false
 	}
@@ -106,7 +113,8 @@ func (f *Fill) Commit(e *Entry, p Policy, request http.Header, now time.Time) {
 	if f.endLocked(); !isKept {
 		return
 	}
-	if i := s.unsharedIndex(f.id.key); s.unshared != nil {
+	f.endPauseLocked()
+	if i := s.unsharedIndex(f.id.crowd); s.unshared != nil {
 		s.unshared[i] = unshared{}
 	}
 	if res := s.resources[f.id.key]; res != nil {
@@ -117,7 +125,7 @@ func (f *Fill) Commit(e *Entry, p Policy, request http.Header, now time.Time) {
 	s.addLocked(f.id.key, e)
 }
 
-// Refuse says that the answer is not kept. The waiting requests go on, and for a minute none waits for this key.
+// Refuse says that the answer is not kept. The waiting requests go on, and for a minute none of its crowd waits.
 // If outdates is set, the answer also shows that the expired entry is of no use any more.
 func (f *Fill) Refuse(outdates bool, now time.Time) {
 	s := f.store
@@ -127,7 +135,7 @@ func (f *Fill) Refuse(outdates bool, now time.Time) {
 		s.dropFormsLocked(res, func(e *Entry) bool { return e == f.expired })
 	}
 	if !f.spoiled {
-		s.markUnsharedLocked(f.id.key, now)
+		s.markUnsharedLocked(f.id.crowd, now)
 	}
 	f.endLocked()
 }
@@ -168,7 +176,7 @@ func (f *Fill) releaseWaitersLocked() {
 	}
 }
 
-// unshared marks a key whose last answer was not kept. Marks have a table of their own, in which they replace each
+// unshared marks a crowd whose last answer was not kept. Marks have a table of their own, in which they replace each
 // other, so that private pages push no entries out.
 type unshared struct {
 	hash  uint64
@@ -180,16 +188,16 @@ const (
 	unsharedTime = time.Minute
 )
 
-func (s *Store) unsharedIndex(k Key) uint64 { return maphash.Comparable(s.seed, k) % maxUnshared }
+func (s *Store) unsharedIndex(k crowd) uint64 { return maphash.Comparable(s.seed, k) % maxUnshared }
 
-func (s *Store) markUnsharedLocked(k Key, now time.Time) {
+func (s *Store) markUnsharedLocked(k crowd, now time.Time) {
 	if s.unshared == nil {
 		s.unshared = make([]unshared, maxUnshared)
 	}
 	s.unshared[s.unsharedIndex(k)] = unshared{maphash.Comparable(s.seed, k), now.Add(unsharedTime).Unix()}
 }
 
-func (s *Store) isUnsharedLocked(k Key, now time.Time) bool {
+func (s *Store) isUnsharedLocked(k crowd, now time.Time) bool {
 	if s.unshared == nil {
 		return false
 	}
@@ -197,9 +205,9 @@ func (s *Store) isUnsharedLocked(k Key, now time.Time) bool {
 	return now.Unix() < mark.until && mark.hash == maphash.Comparable(s.seed, k)
 }
 
-// StopWaiting makes requests for a key go on at once for a minute, because a wait was in vain.
-func (s *Store) StopWaiting(k Key, now time.Time) {
+// StopWaiting makes the crowd of a request go on at once for a minute, because a wait was in vain.
+func (s *Store) StopWaiting(r Request, now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.markUnsharedLocked(k, now)
+	s.markUnsharedLocked(r.crowd(), now)
 }

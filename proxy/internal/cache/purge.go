@@ -67,6 +67,7 @@ func (s *Store) spoilLocked(matches func(*Key) bool) {
 	for f := range s.fills {
 		if matches(&f.id.key) {
 			f.spoiled = true
+			f.endPauseLocked()
 			f.endLocked()
 		}
 	}

@@ -1,12 +1,15 @@
 package cache
 
 import (
+	"cmp"
 	"errors"
 	"net/http"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/proxy/internal/headername"
 )
 
 // Limits. docs/reference/cache.md states them.
@@ -23,7 +26,8 @@ type Reason string
 
 const (
 	Unmarked    Reason = "Cache-Control has neither s-maxage, nor public with max-age"
-	Personal    Reason = "only a route marks it, and the request has a cookie or a login"
+	Personal    Reason = "the request may have a login"
+	Partial     Reason = "it is a range or a 304"
 	BadStatus   Reason = "its status is never kept"
 	SetsCookie  Reason = "it sets a cookie"
 	NoLifetime  Reason = "its lifetime is 0, or is over"
@@ -33,12 +37,16 @@ const (
 	Purged      Reason = "a purge came while it was fetched"
 )
 
+// NeedsStranger reports whether only the request is in the way, so that the answer to a stranger may be kept.
+func (r Reason) NeedsStranger() bool { return r == Personal || r == Partial }
+
 // Answer holds the parts of a response from which Judge decides whether the cache may keep it.
 type Answer struct {
 	Status   int
 	Header   http.Header // as the app sent it
 	ByRoutes http.Header // the headers that the site's routes set in the response
-	Personal bool        // the request had Cookie or Authorization, and the backend is not a directory
+	Logins   []string    // names of the request's headers that may be logins
+	IsFile   bool        // the backend is a directory
 }
 
 // Policy holds the rules of a kept answer: how long it may be served, to which requests, and which purges drop it.
@@ -50,6 +58,7 @@ type Policy struct {
 	age        time.Duration // its header Age, which counts against the lifetime
 	vary       []string      // names of the request headers that select it
 	tags       []string      // from TagHeaders
+	personal   bool          // it was made for a login
 }
 
 // TagHeaders name the tags of an answer. They are not for clients.
@@ -60,37 +69,63 @@ func IsJudged(name string) bool {
 	return name == "Cache-Control" || name == "Cdn-Cache-Control" || name == "Vary" || slices.Contains(TagHeaders[:], name)
 }
 
-// Judge returns the policy of an answer, or why it must not be shared. A route can forbid what the app allows,
-// but marks only answers that have no Cache-Control of their own.
+// Judge returns the policy of an answer, and why it must not be kept. The numbers are those of the rules in
+// docs/reference/cache.md.
 func Judge(a Answer) (Policy, Reason) {
-	own, byRoutes := parseControl(a.Header), parseControl(a.ByRoutes)
+	isPart := a.Status == http.StatusPartialContent || a.Status == http.StatusNotModified
+	mark, routesMark := parseControl(a.Header["Cache-Control"]), parseControl(a.ByRoutes["Cache-Control"])
+	// 2. If the app gives shared caches no lifetime, a route's mark counts.
+	byRoute := (!mark.isMark() || mark.policy().lifetime == 0) && routesMark.isMark() && (a.Status == http.StatusOK || isPart)
+	if byRoute {
+		mark = routesMark
+	}
+	p := mark.policy()
+	p.age, p.tags = seconds(a.Header.Get("Age")), a.words(TagHeaders[:]...)
+	p.vary = a.vary()                           // 6. Everybody gets what is kept, subject to Vary.
+	p.personal = len(a.Logins) > 0 && !a.IsFile // 7. Such an answer never replaces that of the guests.
+
+	switch veto := cmp.Or(a.veto("Cache-Control"), a.veto("CDN-Cache-Control")); {
+	case veto != "": // 3. private, no-store, no-cache and s-maxage=0 forbid keeping.
+		return p, veto
+	case !isPart && !slices.Contains([]int{200, 301, 308, 404, 410}, a.Status):
+		return p, BadStatus
+	case !mark.isMark(): // 1. An answer is marked by s-maxage, or by public with max-age.
+		return p, Unmarked
+	case a.Header["Set-Cookie"] != nil: // 3. Set-Cookie forbids keeping.
+		return p, SetsCookie
+	case p.lifetime <= p.age:
+		return p, NoLifetime
+	case slices.Contains(p.vary, "*"):
+		return p, VariesByAll
+	case p.personal && (byRoute || !p.variesByAll(a.Logins)): // 4. An answer to a login needs the app's own mark, and Vary.
+		return p, Personal
+	case isPart: // 5. In these last two cases, the POP asks once more as a stranger.
+		return p, Partial
+	}
+	return p, ""
+}
+
+// veto returns the reason that a header of the app or of a route gives against keeping, or "".
+func (a Answer) veto(header string) Reason {
+	c := parseControl(slices.Concat(a.Header.Values(header), a.ByRoutes.Values(header)))
 	for _, name := range [...]string{"private", "no-store", "no-cache"} {
-		if own.has(name) || byRoutes.has(name) {
-			return Policy{}, Reason("Cache-Control has " + name)
+		if c.has(name) {
+			return Reason(header + " has " + name)
 		}
 	}
-	control, hasOwn := own, a.Header["Cache-Control"] != nil
-	if !hasOwn && a.Status == http.StatusOK {
-		control = byRoutes
+	if c.has("s-maxage") && c["s-maxage"] == 0 {
+		return NoLifetime
 	}
-	p := control.policy()
-	p.age, p.vary = seconds(a.Header.Get("Age")), a.vary()
-	switch {
-	case !slices.Contains([]int{200, 301, 308, 404, 410}, a.Status):
-		return Policy{}, BadStatus
-	case !control.has("s-maxage") && !(control.has("public") && control.has("max-age")):
-		return Policy{}, Unmarked
-	case a.Header["Set-Cookie"] != nil:
-		return Policy{}, SetsCookie
-	case !hasOwn && a.Personal:
-		return Policy{}, Personal
-	case p.lifetime <= p.age:
-		return Policy{}, NoLifetime
-	case slices.Contains(p.vary, "*"):
-		return Policy{}, VariesByAll
-	}
-	p.tags = a.words(TagHeaders[:]...)
-	return p, ""
+	return ""
+}
+
+// VariesBy reports whether a request header selects the answer.
+func (p Policy) VariesBy(name string) bool {
+	return slices.ContainsFunc(p.vary, func(v string) bool { return headername.Same(v, name) })
+}
+
+func (p Policy) variesByAll(names []string) bool {
+	return !slices.ContainsFunc(names, func(name string) bool { return !p.VariesBy(name) })
 }
 
 // WouldPublish reports whether a value of Cache-Control would let shared caches keep an answer whose header forbids it.
@@ -99,7 +134,7 @@ func WouldPublish(value string, answer http.Header) bool {
 		return false
 	}
 	forbids := func(c control) bool { return c.has("private") || c.has("no-store") }
-	return value != "" && forbids(parseControl(answer)) && !forbids(parseControl(http.Header{"Cache-Control": {value}}))
+	return value != "" && forbids(parseControl(answer["Cache-Control"])) && !forbids(parseControl([]string{value}))
 }
 
 // words returns the items of these headers, which commas or spaces separate.
@@ -128,9 +163,9 @@ func (a Answer) vary() []string {
 // control has the directives of Cache-Control, with their numbers. Of a repeated one, the smallest counts.
 type control map[string]time.Duration
 
-func parseControl(h http.Header) control {
+func parseControl(lines []string) control {
 	c := control{}
-	for _, line := range h["Cache-Control"] {
+	for _, line := range lines {
 		for _, item := range splitOutsideQuotes(line) {
 			name, value, _ := strings.Cut(item, "=")
 			name = strings.ToLower(strings.TrimSpace(name))
@@ -165,6 +200,8 @@ func (c control) has(name string) bool {
 	_, ok := c[name]
 	return ok
 }
+
+func (c control) isMark() bool { return c.has("s-maxage") || c.has("public") && c.has("max-age") }
 
 func (c control) policy() Policy {
 	p := Policy{lifetime: c["max-age"], background: c["stale-while-revalidate"], grace: c["stale-if-error"]}

@@ -6,6 +6,7 @@
 //	default:                // serve found.Entry
 //	}
 //
+// An answer to a login is not shared. If visitors get the same one, Fill.Sight says when to fetch it as a stranger.
 // A purge drops entries and spoils the fills under way, so nothing that was asked for before it is kept after it.
 // The package has no clock and does no I/O. Its caller checks the rules for a client before each look-up.
 package cache
@@ -56,12 +57,14 @@ type Store struct {
 	recent    list.List // of resources, the last used first
 	fills     map[*Fill]struct{}
 	leaders   map[flight]*Fill
-	unshared  []unshared // by the hash of a key; nil until the first
+	unshared  []unshared           // by the hash of a crowd; nil until the first
+	sightings map[uint64]*sighting // by the hash of a flight
 }
 
 // NewStore returns a store that keeps nothing until SetLimit.
 func NewStore() *Store {
-	return &Store{seed: maphash.MakeSeed(), resources: map[Key]*resource{}, fills: map[*Fill]struct{}{}, leaders: map[flight]*Fill{}}
+	return &Store{seed: maphash.MakeSeed(), resources: map[Key]*resource{}, fills: map[*Fill]struct{}{},
+		leaders: map[flight]*Fill{}, sightings: map[uint64]*sighting{}}
 }
 
 // SetLimit sets the bytes that the store may use.
@@ -86,7 +89,13 @@ type Request struct {
 	Since     time.Time   // its arrival; an entry that was stored after it is a hit even if it has expired
 	Partial   bool        // its answer will not be kept, as for HEAD or a range, so other requests must not wait for it
 	Impatient bool        // it has waited long enough for another request's fetch, and now asks the app itself
+	Visitor   Visitor     // nil for a guest
 }
+
+// Visitor is the sender of a request. It is asked only after a miss, so that hits stay cheap.
+type Visitor interface{ HasLogin() bool }
+
+func (r Request) crowd() crowd { return crowd{r.Key, r.Visitor != nil && r.Visitor.HasLogin()} }
 
 // Found is the result of a look-up. If neither Wait nor Fill is set, Entry is a hit.
 type Found struct {
@@ -94,15 +103,14 @@ type Found struct {
 	Wait  <-chan struct{} // is closed when the request that fetches this answer has ended
 	Fill  *Fill           // the caller must end it
 
-	Unshared bool // an answer for this key was not kept in the last minute
-	Crowded  bool // slow clients hold half of the store, so this one must go to the app; nothing else is set
+	Crowded bool // slow clients hold half of the store, so this one must go to the app; nothing else is set
 }
 
 // Lookup returns the entry for a request, and says who asks the app if that is needed.
 func (s *Store) Lookup(r Request, now time.Time) (found Found) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	id := flight{key: r.Key}
+	var id flight
 	if res := s.resources[r.Key]; res != nil {
 		s.recent.MoveToFront(res.element)
 		id.form = formOf(res.vary, r.Header)
@@ -117,9 +125,9 @@ func (s *Store) Lookup(r Request, now time.Time) (found Found) {
 	if e.IsFresh(now) || e != nil && e.kept.After(r.Since) {
 		return found
 	}
-	found.Unshared = s.isUnsharedLocked(r.Key, now)
+	id.crowd = r.crowd()
 	leader, inBackground := s.leaders[id], e.ServesWhileRefreshed(now)
-	if leader != nil && (inBackground || e.HidesFailure(now) || !r.Impatient && !found.Unshared) {
+	if leader != nil && (inBackground || e.HidesFailure(now) || !r.Impatient && !s.isUnsharedLocked(id.crowd, now)) {
 		leader.awaited, found.Wait = true, leader.done
 		return found
 	}
@@ -155,14 +163,21 @@ func (s *Store) resourceLocked(k Key) *resource {
 	return res
 }
 
-// addLocked keeps an entry in place of the one with its form. An entry with another Vary replaces all.
+// addLocked keeps an entry in place of the one with its form. An entry with another Vary replaces all. Those of
+// logins make room first, and never replace one of the guests.
 func (s *Store) addLocked(k Key, e *Entry) {
 	res := s.resourceLocked(k)
-	s.dropFormsLocked(res, func(old *Entry) bool { return old.form == e.form || !slices.Equal(res.vary, e.policy.vary) })
-	if len(res.forms) == maxForms {
-		oldest := res.forms[0]
-		s.dropFormsLocked(res, func(old *Entry) bool { return old == oldest })
+	var surplus *Entry
+	if len(res.forms) == maxForms && res.index(e.form) < 0 {
+		surplus = res.forms[max(0, slices.IndexFunc(res.forms, func(old *Entry) bool { return old.policy.personal }))]
 	}
+	replaces := func(old *Entry) bool {
+		return old == surplus || old.form == e.form || !slices.Equal(res.vary, e.policy.vary)
+	}
+	if e.policy.personal && slices.ContainsFunc(res.forms, func(old *Entry) bool { return replaces(old) && !old.policy.personal }) {
+		return
+	}
+	s.dropFormsLocked(res, replaces)
 	res.vary, res.forms = e.policy.vary, append(res.forms, e)
 	s.recent.MoveToFront(res.element)
 	s.useLocked(e, +1)

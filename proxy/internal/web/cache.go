@@ -18,26 +18,27 @@ const (
 
 // caching is the state of a request to a service with a cache.
 type caching struct {
-	key      cache.Key
-	personal bool   // the client has sent a cookie or a login
-	partial  bool   // it asks for no whole answer, or forbids keeping it
-	status   string // for the header Cache-Status
-	hit      bool   // the app was not asked
+	key     cache.Key
+	partial bool   // it asks for no whole answer, or forbids keeping it
+	status  string // for the header Cache-Status
+	hit     bool   // the app was not asked
 
-	fill        *cache.Fill  // nil unless the app is asked
-	expired     *cache.Entry // nil if the cache has nothing for the request
-	revalidates bool         // the request to the app has the conditions of expired, not those of the client
-	keeps       bool         // the body goes into the fill
-	learns      bool         // the body is searched for hints, if it is a page
+	logins      []string       // names of the headers that may be logins; not set for a fresh hit
+	wanted      *cache.Version // if not nil, the POP asks for what visitors have got, and keeps nothing else
+	fill        *cache.Fill    // nil unless the app is asked
+	expired     *cache.Entry   // nil if the cache has nothing for the request
+	revalidates bool           // the request to the app has the conditions of expired, not those of the client
+	handedOver  bool           // a request in the background ends the fill
+	keeps       bool           // the body goes into the fill
+	learns      bool           // the body is searched for hints, if it is a page
 }
 
 // newCaching reads what the cache needs of a request, before its header is changed for the app.
 func (x *exchange) newCaching() *caching {
 	r, h := x.request, x.request.Header
 	return &caching{
-		key:      x.keyOf(x.site, &x.rules, rawurl.Target(r.URL)),
-		personal: h["Cookie"] != nil || h["Authorization"] != nil,
-		partial:  r.Method == http.MethodHead || asksForPart(h) || hasItem(h, "Cache-Control", "no-store"),
+		key:     x.keyOf(x.site, &x.rules, rawurl.Target(r.URL)),
+		partial: r.Method == http.MethodHead || asksForPart(h) || hasItem(h, "Cache-Control", "no-store"),
 	}
 }
 
@@ -74,7 +75,7 @@ func (x *exchange) forwardOrHit(out *http.Request) {
 		x.forwardPastCache(out)
 		return
 	}
-	request := cache.Request{Key: c.key, Header: out.Header, Since: x.started, Partial: c.partial}
+	request := cache.Request{Key: c.key, Header: out.Header, Since: x.started, Partial: c.partial, Visitor: x}
 	var patience <-chan time.Time
 	for now := x.started; ; now = time.Now() {
 		found := store.Lookup(request, now)
@@ -84,14 +85,14 @@ func (x *exchange) forwardOrHit(out *http.Request) {
 			x.forwardPastCache(out)
 			return
 		case found.Fill == nil && found.Wait == nil,
-			e.ServesWhileRefreshed(now) && (found.Fill == nil || x.refreshInBackground(out, found.Fill, e)):
+			e.ServesWhileRefreshed(now) && (found.Fill == nil || x.refreshInBackground(out, found)):
 			x.serveHit(e, now)
 			return
 		case found.Wait != nil && e.HidesFailure(now):
 			x.serveInPlaceOf(errSilent, e)
 			return
 		}
-		c.status = "fwd=miss"
+		c.status, c.logins = "fwd=miss", x.loginsOf(out.Header)
 		if patience == nil {
 			x.sendHints()
 			patience = time.After(maxFillWait)
@@ -111,7 +112,7 @@ func (x *exchange) forwardOrHit(out *http.Request) {
 				x.serveInPlaceOf(errSilent, found.Entry)
 				return
 			}
-			store.StopWaiting(c.key, now)
+			store.StopWaiting(request, now)
 			request.Impatient = true
 		}
 	}
@@ -161,9 +162,14 @@ func (x *exchange) forwardAndFill(out *http.Request, found cache.Found) {
 		c.noteFailure()
 	case c.partial:
 		c.status += `; detail="not kept: the request is a HEAD, or has Range, If-Match or no-store"`
+		if out.Method == http.MethodGet && !hasItem(out.Header, "Cache-Control", "no-store") {
+			x.askAsStranger(out, res)
+		}
 		c.endFill()
 	case res.StatusCode == http.StatusNotModified && !c.revalidates:
-		x.fillBesideClient(out, res, found.Unshared)
+		if c.status += "; fwd-status=304"; !x.askAsStranger(out, res) {
+			c.fill.Refuse(false, time.Now())
+		}
 	case res.StatusCode == http.StatusNotModified:
 		x.site.counters.cacheMisses.Add(1)
 		x.serveEntry(x.renew(out, res), time.Now())
@@ -211,7 +217,7 @@ func (x *exchange) backendWait(now time.Time) time.Duration {
 }
 
 func (c *caching) endFill() {
-	if c.fill != nil {
+	if !c.handedOver {
 		c.fill.End()
 	}
 }

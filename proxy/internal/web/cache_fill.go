@@ -2,22 +2,20 @@ package web
 
 import (
 	"context"
+	"fmt"
 	"io"
 	"maps"
 	"net/http"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/proxy/internal/cache"
-	"github.com/edgeproxy/edgeproxy/proxy/internal/search"
 )
 
-const (
-	orphanTime     = 10 * time.Second // for which a fill goes on after its client has left
-	backgroundTime = time.Minute      // for a fill without a client
-	maxBackground  = 64               // such fills at a time
-)
+// orphanTime is how long a fill goes on after its client has left.
+const orphanTime = 10 * time.Second
 
 // conditions are the headers with which a client asks for less than the whole answer.
 var conditions = [...]string{"If-None-Match", "If-Modified-Since", "If-Match", "If-Unmodified-Since", "If-Range", "Range"}
@@ -32,9 +30,10 @@ func unconditional(out *http.Request) *http.Request {
 	return &whole
 }
 
-// revalidation returns a request that asks whether the expired entry is still right, or out if that has no ETag or date.
+// revalidation returns a request that asks whether the expired entry is still right. It returns out if the entry
+// has no ETag or date, or if the request has a login that the entry was not made for.
 func (c *caching) revalidation(out *http.Request) *http.Request {
-	if c.expired == nil || c.expired.Status != http.StatusOK {
+	if !c.expired.IsMadeFor(c.logins) || c.expired.Status != http.StatusOK {
 		return out
 	}
 	name, value := "If-None-Match", c.expired.Header["Etag"]
@@ -72,6 +71,7 @@ const (
 	aboutRequest cache.Reason = "the app has refused this request"
 	isEndless    cache.Reason = "it is a stream, or has trailers"
 	hasNoEnd     cache.Reason = "it has neither a length nor chunks, so a cut would go unnoticed"
+	notTheSame   cache.Reason = "visitors have got another answer"
 )
 
 // judge returns the policy for an answer of the reserved backend, or why it must not be shared.
@@ -85,9 +85,9 @@ func (x *exchange) judge(status int, h http.Header) (cache.Policy, cache.Reason)
 	}
 	byRoutes := http.Header{}
 	x.setAnswerHeaders(byRoutes, http.StatusOK)
-	policy, why := cache.Judge(cache.Answer{Status: status, Header: h, ByRoutes: byRoutes, Personal: c.personal && (b == nil || b.Files == "")})
-	if (why == cache.Unmarked || why == cache.NoLifetime) && h["Cache-Control"] != nil && byRoutes["Cache-Control"] != nil {
-		why += " (the app's own Cache-Control counts, not the route's)"
+	policy, why := cache.Judge(cache.Answer{Status: status, Header: h, ByRoutes: byRoutes, Logins: c.logins, IsFile: x.isFromDirectory()})
+	if why == "" && c.wanted != nil && c.wanted.Differs(cache.VersionOf(status, h)) {
+		why = notTheSame
 	}
 	return policy, why
 }
@@ -103,7 +103,8 @@ func (c *caching) admit(why cache.Reason, length int64) bool {
 		return true
 	}
 	c.status += `; detail="not kept: ` + string(why) + `"`
-	c.fill.Refuse(why != cache.Personal && why != fromOtherApp && why != aboutRequest, time.Now())
+	outdates := c.expired.IsMadeFor(c.logins) && why != fromOtherApp && why != aboutRequest && why != notTheSame
+	c.fill.Refuse(outdates, time.Now())
 	return false
 }
 
@@ -122,9 +123,6 @@ func (x *exchange) renew(out *http.Request, res *http.Response) *cache.Entry {
 	c, h := x.caching, maps.Clone(x.caching.expired.Header)
 	delete(h, "Age")
 	delete(h, "Date")
-	if c.personal { // the 304 may have headers of this visitor, so it needs a mark of its own
-		delete(h, "Cache-Control")
-	}
 	for name, values := range res.Header {
 		switch name {
 		case "Content-Length", "Content-Encoding", "Content-Type", "Etag", "Cache-Tag", "Surrogate-Key": // they describe the body
@@ -138,9 +136,6 @@ func (x *exchange) renew(out *http.Request, res *http.Response) *cache.Entry {
 	e.Body = c.expired.Body
 	c.status += "; fwd-status=304"
 	policy, why := x.judge(e.Status, h)
-	if why == cache.Unmarked && c.personal { // the entry is still good for others
-		why = cache.Personal
-	}
 	if c.admit(why, 0) {
 		c.fill.Commit(e, policy, out.Header, time.Now())
 	}
@@ -155,7 +150,7 @@ func (x *exchange) tapBody(out *http.Request, res *http.Response) {
 	c := x.caching
 	policy, why := x.judge(res.StatusCode, res.Header)
 	switch {
-	case why != "":
+	case why != "" && why != cache.Personal:
 	case isStream(res.Header) || len(res.Trailer) > 0:
 		why = isEndless
 	case res.ProtoMajor == 1 && res.ContentLength < 0 && res.TransferEncoding == nil:
@@ -164,7 +159,13 @@ func (x *exchange) tapBody(out *http.Request, res *http.Response) {
 	if c.learns && isPage(res) {
 		res.Body = &hintReader{ReadCloser: res.Body, key: c.key, fill: c.fill, gzipped: res.Header.Get("Content-Encoding") == "gzip"}
 	}
-	if c.keeps = c.admit(why, res.ContentLength); c.keeps {
+	if why == cache.Personal {
+		c.expired.SetFailing(false)
+		c.status += fmt.Sprintf(`; detail="not kept: %s, in %.64s"`, why, strings.Join(c.logins, " or "))
+		if !x.askAsStranger(out, res) {
+			c.fill.Refuse(false, time.Now())
+		}
+	} else if c.keeps = c.admit(why, res.ContentLength); c.keeps {
 		res.Body = &fillReader{ReadCloser: res.Body, fill: c.fill, entry: x.newEntry(res.StatusCode, res.Header), policy: policy, out: out, res: res}
 	}
 }
@@ -204,62 +205,4 @@ func (c *caching) finishFill(body io.Reader) {
 	for err := error(nil); err == nil && c.isFilling(); {
 		_, err = io.CopyN(io.Discard, body, pieceSize)
 	}
-}
-
-// fillBesideClient handles a 304 for the client's own copy. If the answer may be shared, the POP fetches it for the
-// others. Otherwise returning visitors would never fill the cache.
-func (x *exchange) fillBesideClient(out *http.Request, res *http.Response, wasUnshared bool) {
-	c := x.caching
-	c.status += "; fwd-status=304"
-	if _, why := x.judge(http.StatusOK, res.Header); why == "" && !wasUnshared && x.refreshInBackground(out, c.fill, c.expired) {
-		c.fill = nil
-	} else {
-		c.fill.Refuse(false, time.Now())
-	}
-}
-
-// refreshInBackground takes a fill over, and fetches its answer without a client. It returns false if too many do so.
-func (x *exchange) refreshInBackground(out *http.Request, fill *cache.Fill, expired *cache.Entry) bool {
-	select {
-	case x.server.background <- struct{}{}:
-	default:
-		return false
-	}
-	request := &http.Request{Method: http.MethodGet, Host: x.request.Host, URL: new(*x.request.URL), RequestURI: x.request.RequestURI}
-	y := &exchange{server: x.server, settings: x.settings, client: x.client.listener.NewClient(x.client.peer, x.client.local),
-		entry: x.entry, site: x.site, rules: x.rules, id: x.id, scheme: x.scheme, started: time.Now(),
-		request: request, // without a version it is sent no 103
-		route:   Route{Client: x.route.Client, App: x.route.App},
-		goal:    search.Goal{Kind: search.Request, Attempts: x.goal.Attempts, Query: x.goal.Query},
-		caching: &caching{key: x.caching.key, personal: x.caching.personal, fill: fill, expired: expired}}
-	y.response.x = y
-	y.body.init(y)
-	y.ctx, y.cancel = context.WithCancelCause(y.client.ctx)
-	go y.refresh(y.caching.revalidation(unconditional(out)))
-	return true
-}
-
-// refresh is the whole exchange of a fill without a client. Its result counts in the outcomes of the app.
-func (x *exchange) refresh(out *http.Request) {
-	c, limit := x.caching, time.AfterFunc(backgroundTime, func() { x.cancel(errSilent) })
-	res, err := x.fetch(out)
-	x.progress.headerWait = time.Since(x.started)
-	switch x.err = x.failureOf(res, err); {
-	case x.err != nil:
-		c.noteFailure()
-	case res.StatusCode == http.StatusNotModified && c.revalidates:
-		x.renew(out, res)
-	default:
-		x.tapBody(out, res)
-		c.finishFill(res.Body)
-	}
-	if err == nil {
-		res.Body.Close()
-	}
-	c.fill.End()
-	x.count()
-	x.releaseBackend()
-	limit.Stop()
-	x.client.cancel()
-	<-x.server.background
 }

@@ -26,7 +26,7 @@ func (x *exchange) sendHints() {
 		return
 	}
 	hints, learned := x.server.Cache.Hints(c.key, x.started)
-	c.learns = !c.personal && x.started.Sub(learned) > learnInterval
+	c.learns = c.logins == nil && x.started.Sub(learned) > learnInterval
 	if r.ProtoMajor < 2 || r.Header.Get("Sec-Fetch-Mode") != "navigate" { // other clients may take a 103 for the answer
 		return
 	}

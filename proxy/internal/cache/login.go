@@ -1,0 +1,22 @@
+package cache
+
+import (
+	"slices"
+	"strings"
+)
+
+// AddressHeaders have the address of a client, from the POP or from a CDN before it.
+var AddressHeaders = []string{"X-Forwarded-For", "X-Real-Ip", "True-Client-Ip", "Fastly-Client-Ip", "Cf-Connecting-Ip"}
+
+// harmless are the headers that browsers, tools and CDNs send for everybody. docs/internals/http.md lists them.
+// A missing name costs two more requests to the app. A wrong one gives a user's answer to other visitors.
+var harmless = append(strings.Fields(`Accept Accept-Charset Accept-Encoding Accept-Language Cache-Control Pragma Priority
+	Range If-Range If-Match If-None-Match If-Modified-Since If-Unmodified-Since Te Content-Length Content-Type
+	User-Agent Referer Origin Dnt Sec-Gpc Sec-Purpose Purpose Save-Data Upgrade-Insecure-Requests
+	Via Cdn-Loop Cf-Ipcountry Cf-Ray Cf-Visitor X-Amz-Cf-Id X-Varnish
+	Traceparent Tracestate X-Amzn-Trace-Id X-Cloud-Trace-Context`), AddressHeaders...)
+
+// MayBeLogin reports whether an app may identify a user by a request header. name is in the spelling of net/http.
+func MayBeLogin(name string) bool {
+	return !slices.Contains(harmless, name) && !strings.HasPrefix(name, "Sec-Fetch-") && !strings.HasPrefix(name, "Sec-Ch-")
+}

@@ -1,0 +1,160 @@
+package web
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/routes"
+	"github.com/edgeproxy/edgeproxy/proxy/internal/cache"
+	"github.com/edgeproxy/edgeproxy/proxy/internal/search"
+)
+
+const (
+	backgroundTime = time.Minute // for a fill without a client
+	maxBackground  = 64          // such fills at a time
+)
+
+// strangerAddr is the client of the requests that the POP sends for everybody. Its network is out of use (RFC 7526).
+// An app may trust the POP's own address, and some libraries count those for documentation as private.
+var strangerAddr = netip.MustParseAddrPort("192.88.99.254:65535")
+
+// loginsOf returns the sorted names of the headers by which the app may identify the client. Those that the POP or a
+// route sets are not the client's.
+func (x *exchange) loginsOf(out http.Header) (names []string) {
+	for name := range out {
+		isSet := func(h routes.Header) bool { return h.Name == name }
+		if !isReserved(name) && cache.MayBeLogin(name) && !slices.ContainsFunc(x.rules.RequestHeaders, isSet) {
+			names = append(names, name)
+		}
+	}
+	slices.Sort(names)
+	return names
+}
+
+// HasLogin implements cache.Visitor. By then the header of the request is that for the app.
+func (x *exchange) HasLogin() bool { return x.loginsOf(x.request.Header) != nil }
+
+// dependsOnVisitor reports whether a login or the address selects an answer, so that a stranger would get another.
+func (c *caching) dependsOnVisitor(policy cache.Policy) bool {
+	return slices.ContainsFunc(c.logins, policy.VariesBy) || slices.ContainsFunc(cache.AddressHeaders, policy.VariesBy)
+}
+
+// askAsStranger fetches an answer for everybody if only a login, a range or a 304 keeps it out of the cache, and it
+// is known not to be for one visitor. It reports whether it has taken care of the fill.
+func (x *exchange) askAsStranger(out *http.Request, res *http.Response) bool {
+	c := x.caching
+	policy, why := x.judge(res.StatusCode, res.Header)
+	if why != "" && !why.NeedsStranger() || c.dependsOnVisitor(policy) || len(x.server.background) == maxBackground {
+		return false
+	}
+	seen := cache.Sighting{Policy: policy, Request: out.Header, Version: cache.VersionOf(res.StatusCode, res.Header),
+		Visitor:  x.route.Client.Addr().String(),
+		IsPublic: c.expired != nil || why == cache.Partial && res.StatusCode == http.StatusNotModified}
+	for _, name := range c.logins {
+		seen.Visitor += fmt.Sprint(name, out.Header[name])
+	}
+	fetch, isFirst := c.fill.Sight(seen, time.Now())
+	if !fetch {
+		if isFirst {
+			c.fill.End() // one request of a crowd goes on, and the others still wait
+		}
+		return isFirst
+	}
+	y := x.inBackground(c.fill, c.expired)
+	if c.handedOver = y != nil; c.handedOver {
+		y.caching.wanted = &seen.Version
+		go y.refresh(y.anonymize(unconditional(out), policy))
+	}
+	return c.handedOver
+}
+
+// refreshInBackground fetches an expired entry again while that is served. It returns false if too many do so.
+func (x *exchange) refreshInBackground(out *http.Request, found cache.Found) bool {
+	x.caching.logins = x.loginsOf(out.Header)
+	y := x.inBackground(found.Fill, found.Entry)
+	if y == nil {
+		return false
+	}
+	whole, policy := unconditional(out), found.Entry.Policy()
+	if y.caching.logins != nil && !y.caching.dependsOnVisitor(policy) {
+		whole = y.anonymize(whole, policy)
+	}
+	go y.refresh(whole)
+	return true
+}
+
+// inBackground returns an exchange without a client that takes a fill over, or nil if there are too many.
+// The caller must run its refresh.
+func (x *exchange) inBackground(fill *cache.Fill, expired *cache.Entry) *exchange {
+	select {
+	case x.server.background <- struct{}{}:
+	default:
+		return nil
+	}
+	request := &http.Request{Method: http.MethodGet, Host: x.request.Host, URL: new(*x.request.URL), RequestURI: x.request.RequestURI}
+	y := &exchange{server: x.server, settings: x.settings, client: x.client.listener.NewClient(x.client.peer, x.client.local),
+		entry: x.entry, site: x.site, rules: x.rules, id: x.id, scheme: x.scheme, started: time.Now(),
+		request: request, // without a version it is sent no 103
+		route:   Route{Client: x.route.Client, App: x.route.App},
+		goal:    search.Goal{Kind: search.Request, Attempts: x.goal.Attempts, Query: x.goal.Query},
+		caching: &caching{key: x.caching.key, logins: x.caching.logins, fill: fill, expired: expired}}
+	y.response.x = y
+	y.body.init(y)
+	y.ctx, y.cancel = context.WithCancelCause(y.client.ctx)
+	return y
+}
+
+// anonymize makes an exchange in the background that of a stranger. It removes the visitor's logins, address and
+// country from out, because an app may guard a file by each of them, and returns out.
+func (x *exchange) anonymize(out *http.Request, policy cache.Policy) *http.Request {
+	for _, name := range append([]string{"Edgeproxy-Country", "Cf-Ipcountry"}, x.caching.logins...) {
+		if !policy.VariesBy(name) {
+			delete(out.Header, name)
+		}
+	}
+	x.caching.logins, x.route.Client = nil, strangerAddr // also for the PROXY protocol
+	for _, name := range cache.AddressHeaders {
+		if out.Header[name] != nil {
+			out.Header.Set(name, strangerAddr.Addr().String())
+		}
+	}
+	for _, set := range x.rules.RequestHeaders {
+		if strings.Contains(set.Value, routes.ClientPlaceholder) {
+			out.Header.Set(set.Name, x.headerValue(set))
+		}
+	}
+	return out
+}
+
+// refresh is the whole exchange of a fill without a client.
+func (x *exchange) refresh(out *http.Request) {
+	c, limit := x.caching, time.AfterFunc(backgroundTime, func() { x.cancel(errSilent) })
+	out = c.revalidation(out)
+	res, err := x.fetch(out)
+	x.progress.headerWait = time.Since(x.started)
+	switch x.err = x.failureOf(res, err); {
+	case x.err != nil:
+		c.noteFailure()
+	case res.StatusCode == http.StatusNotModified && c.revalidates:
+		x.renew(out, res)
+	default:
+		x.tapBody(out, res)
+		c.finishFill(res.Body)
+	}
+	if err == nil {
+		res.Body.Close()
+	}
+	c.endFill()
+	if c.wanted == nil { // otherwise the app has just served a visitor, and may fail only for lack of a login
+		x.count()
+	}
+	x.releaseBackend()
+	limit.Stop()
+	x.client.cancel()
+	<-x.server.background
+}
