@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/internal/loops/sleep"
 	"github.com/edgeproxy/edgeproxy/internal/text/shellword"
 	"github.com/edgeproxy/edgeproxy/internal/text/timetext"
 	"github.com/spf13/cobra"
@@ -141,10 +142,8 @@ func (t *target) followOrders(ctx context.Context, pop *api.Client, orders []api
 		if !slices.ContainsFunc(orders, func(x api.CertificateState) bool { return x.Step != "" }) {
 			return nil
 		}
-		select {
-		case <-ctx.Done():
+		if !sleep.For(ctx, orderPoll) {
 			return errors.New(`interrupted, but the certificate order continues: "edgeproxy cert list" shows its result`)
-		case <-time.After(orderPoll):
 		}
 		all, err := pop.Certificates(ctx)
 		if err != nil {

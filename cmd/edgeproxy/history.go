@@ -17,6 +17,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/history"
 	"github.com/edgeproxy/edgeproxy/internal/routes"
 	"github.com/edgeproxy/edgeproxy/internal/schema"
+	"github.com/edgeproxy/edgeproxy/internal/text/shortlist"
 	"github.com/edgeproxy/edgeproxy/internal/text/timetext"
 	"github.com/spf13/cobra"
 )
@@ -236,13 +237,13 @@ func describeCells(cells []api.Cell, rows int, whole, asFlags bool) (lines []str
 			break
 		}
 		names := g.keys
-		if len(names) > maxNames && !whole {
-			names = append(slices.Clone(names[:maxNames]), fmt.Sprintf("and %d more", len(names)-maxNames))
+		if !whole {
+			names = shortlist.Cut(names, maxNames, "")
 		}
 		lines = append(lines, "  "+g.what+": "+strings.Join(names, ", "))
 	}
 	if more := rows - named; more > 0 {
-		lines = append(lines, fmt.Sprintf("  and %d more rows", more))
+		lines = append(lines, "  "+shortlist.More(more, "rows"))
 	}
 	return lines
 }

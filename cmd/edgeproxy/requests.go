@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/internal/loops/sleep"
 	"github.com/edgeproxy/edgeproxy/internal/requests"
 	"github.com/edgeproxy/edgeproxy/internal/text/duration"
 	"github.com/spf13/cobra"
@@ -227,10 +228,7 @@ func (f *follower) run(ctx context.Context, pop *api.Client) error {
 				answered = oldest
 			}
 		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(time.Until(began.Add(time.Second))):
-		}
+		sleep.For(ctx, time.Until(began.Add(time.Second)))
 	}
 }
 

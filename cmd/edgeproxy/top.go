@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/internal/loops/sleep"
 	"github.com/edgeproxy/edgeproxy/internal/text/timetext"
 	"github.com/spf13/cobra"
 )
@@ -129,10 +130,8 @@ func (t *top) stream(ctx context.Context, pop *api.Client) error {
 		if err := t.print(l, first); err != nil || !t.repeat {
 			return err
 		}
-		select {
-		case <-ctx.Done():
+		if !sleep.For(ctx, t.interval) {
 			return nil
-		case <-time.After(t.interval):
 		}
 	}
 }

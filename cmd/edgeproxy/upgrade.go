@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/internal/loops/sleep"
 	"github.com/spf13/cobra"
 )
 
@@ -76,10 +77,8 @@ func (t *target) waitForTakeover(cmd *cobra.Command, before, pid int) error {
 		if err == nil {
 			last = fmt.Errorf("the POP's process %d answers, but is not ready: %v", st.PID, st.Reasons)
 		}
-		select {
-		case <-cmd.Context().Done():
+		if !sleep.For(cmd.Context(), 20*time.Millisecond) {
 			return cmd.Context().Err()
-		case <-time.After(20 * time.Millisecond):
 		}
 	}
 	return fmt.Errorf("the new process %d has not taken over within %v: %w", pid, upgradeTimeout, last)

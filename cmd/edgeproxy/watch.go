@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/internal/loops/backoff"
+	"github.com/edgeproxy/edgeproxy/internal/loops/sleep"
 	"github.com/edgeproxy/edgeproxy/internal/text/timetext"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/spf13/cobra"
@@ -96,12 +98,10 @@ func (w *watchRun) follow(ctx context.Context, pop *popClient, find func() (*pop
 		default:
 			w.cli.printStderr(fmt.Sprintf("%v; trying again in %s", err, wait))
 		}
-		select {
-		case <-ctx.Done():
+		if !sleep.For(ctx, wait) {
 			return nil
-		case <-time.After(wait):
 		}
-		wait = min(2*wait, maxWatchRetry)
+		wait = backoff.Next(wait, minWatchRetry, maxWatchRetry)
 		if again, err := find(); err == nil {
 			pop.Close()
 			pop = again
