@@ -7,11 +7,11 @@ import (
 	"net/http"
 	"net/netip"
 	"net/url"
-	"slices"
 	"strings"
 
 	"github.com/edgeproxy/edgeproxy/internal/routes"
 	"github.com/edgeproxy/edgeproxy/internal/text/rawurl"
+	"github.com/edgeproxy/edgeproxy/internal/ways"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 )
@@ -42,22 +42,19 @@ func ExplainURL(ctx context.Context, pop POP, client netip.Addr, address string)
 	if err != nil {
 		return e, err
 	}
-	s, found := serviceAt(services, u)
-	if !found {
+	snap := ways.FromAPI(services)
+	s := ways.SiteAt(snap, u)
+	if s == nil {
 		return e, NotFound("web site", u.Scheme+"://"+u.Host+`; "edgeproxy service list" lists the names and ports`)
 	}
 	if e, err = pop.Explain(ctx, client, s.App); err != nil || e.Reason == route.ReasonDenied {
 		return e, err
 	}
-	if u.Scheme == "http" && len(s.SNI) > 0 && s.Plain != "serve" {
+	if u.Scheme == "http" && len(s.SNI) > 0 && !s.ServePlain {
 		return withAnswer(e, "a redirect to HTTPS"), nil
 	}
-	list, err := routes.FromMap(s.Routes)
-	var d routes.Decision
 	path, query, _ := strings.Cut(rawurl.Target(u), "?")
-	if len(list) > 0 {
-		d = routes.NewTable(list).Match(hostOf(u), path)
-	}
+	way, d := ways.Find(snap, s, ways.Host(u), path)
 	if pops := e.POPs; d.To != "" {
 		e, err = pop.Explain(ctx, client, d.To)
 		e.POPs = pops
@@ -68,8 +65,11 @@ func ExplainURL(ctx context.Context, pop POP, client netip.Addr, address string)
 	for _, r := range d.Routes() {
 		e.Routes = append(e.Routes, r.WithoutSecrets().String())
 	}
-	if answer := ownAnswer(&e, &d, client, maintenance(services, s.App, e.App), query); answer != "" {
+	if answer := ownAnswer(&e, &d, client, ways.Maintenance(snap, s, way.Target), query); answer != "" {
 		return withAnswer(e, answer), nil
+	}
+	if way.Target.Private {
+		return withAnswer(e, "503, because "+way.Apps[0].Cause), nil
 	}
 	if e.Path = path; d.Strip {
 		e.Path = cmp.Or(d.Rest, "/")
@@ -81,25 +81,6 @@ func ExplainURL(ctx context.Context, pop POP, client netip.Addr, address string)
 func withAnswer(e route.Explanation, answer string) route.Explanation {
 	e.Answer, e.Chosen, e.Candidates, e.Panic, e.Split, e.Overflow = answer, "", []route.Candidate{}, false, "", ""
 	return e
-}
-
-func hostOf(u *url.URL) string { return strings.TrimSuffix(strings.ToLower(u.Hostname()), ".") }
-
-// serviceAt returns the HTTP service that serves a URL, or redirects it to HTTPS.
-func serviceAt(all []Service, u *url.URL) (Service, bool) {
-	host := hostOf(u)
-	port := cmp.Or(u.Port(), map[string]string{"https": "443", "http": "80"}[u.Scheme])
-	_, domain, _ := strings.Cut(host, ".")
-	for _, name := range []string{"", host, "*." + domain, "*"} { // a service without TLS takes every host
-		for _, s := range all {
-			listens := slices.ContainsFunc(s.Listen, func(addr string) bool { return strings.HasSuffix(addr, ":"+port) })
-			takesName := slices.Contains(s.SNI, name) && (u.Scheme == "https" && listens || u.Scheme == "http" && port == "80")
-			if s.HTTP != "" && (takesName || name == "" && len(s.SNI) == 0 && listens) {
-				return s, true
-			}
-		}
-	}
-	return Service{}, false
 }
 
 // ownAnswer describes the answer of the POP, or returns "" if a backend gets the request. It adds the refusals that
@@ -131,22 +112,4 @@ func ownAnswer(e *route.Explanation, d *routes.Decision, client netip.Addr, clos
 		return fmt.Sprint("the status ", d.Status)
 	}
 	return ""
-}
-
-// maintenance returns the apps in maintenance among a site, the target of its route, and the apps of the target's --to.
-func maintenance(all []Service, site, target string) (closed []routes.Maintenance) {
-	apps := []string{site, target}
-	if i := slices.IndexFunc(all, func(s Service) bool { return s.App == target }); i >= 0 {
-		for share := range strings.SplitSeq(all[i].SendTo, ",") {
-			if app, percent, _ := strings.Cut(share, "="); percent != "0" {
-				apps = append(apps, app)
-			}
-		}
-	}
-	for _, s := range all {
-		if s.Maintenance && slices.Contains(apps, s.App) {
-			closed = append(closed, routes.Maintenance{App: s.App, Except: s.MaintenanceExcept})
-		}
-	}
-	return closed
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/geo"
+	"github.com/edgeproxy/edgeproxy/internal/ways"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/miekg/dns"
 )
@@ -284,8 +285,9 @@ func (x *index) addApps() {
 		}
 		apps[b.App][b.Region] |= familyOf(b.Addr.Addr())
 	}
-	for _, service := range x.snap.Services {
-		for _, other := range service.ServingApps() {
+	for i := range x.snap.Services {
+		service := &x.snap.Services[i]
+		for _, other := range ways.To(x.snap, service, "").Open() {
 			for region, families := range apps[other] {
 				apps[service.App][region] |= families
 			}

@@ -2,6 +2,8 @@ package ways
 
 import (
 	"cmp"
+	"iter"
+	"maps"
 	"net/url"
 	"slices"
 	"strings"
@@ -24,6 +26,25 @@ func AtDefault(snap *mesh.Snapshot, setting, app string) bool {
 		return snap.Sites[app] == nil && snap.NamedBy[app] == "" && len(snap.Service(app).Listen) == 0
 	}
 	return setting == app && !snap.HiddenFromDefault(app)
+}
+
+// NotAtDefault returns the apps for which AtDefault is false. setting is "" or AllApps.
+func NotAtDefault(snap *mesh.Snapshot, setting string) map[string]bool {
+	apps := map[string]bool{}
+	add := func(app string) {
+		if !apps[app] && !AtDefault(snap, setting, app) {
+			apps[app] = true
+		}
+	}
+	for i := range snap.Services {
+		add(snap.Services[i].App)
+	}
+	for _, named := range []iter.Seq[string]{maps.Keys(snap.Closed), maps.Keys(snap.Sites), maps.Keys(snap.NamedBy)} {
+		for app := range named {
+			add(app)
+		}
+	}
+	return apps
 }
 
 // Host returns the host of a URL as routes and server names spell it.

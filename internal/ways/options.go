@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"reflect"
 	"slices"
+	"strings"
 
 	"github.com/edgeproxy/edgeproxy/internal/schema"
 	"github.com/edgeproxy/edgeproxy/mesh"
@@ -12,9 +13,11 @@ import (
 // Switches are the keys of the options that a target without http can turn off. It stores 0 for that.
 var Switches = []string{"buffer", "compress", "cache", "early_hints", "replay", "early_data", "access_log"}
 
-// inherited are the keys of all options that a target can get from its site.
-var inherited = slices.Concat(Switches,
-	[]string{"reuse", "keep_alive_ms", "answer_timeout_secs", "connect_timeout_ms", "idle_timeout_secs", "error_page"})
+// inherited are the options that a target can get from its site.
+var inherited = slices.DeleteFunc(mesh.Tables.Settings("services"), func(c schema.Column) bool {
+	others := []string{"reuse", "keep_alive_ms", "answer_timeout_secs", "connect_timeout_ms", "idle_timeout_secs", "error_page"}
+	return !slices.Contains(Switches, c.Key()) && !slices.Contains(others, c.Key())
+})
 
 // Options returns the service by which the requests of a site go to a target. A target without http has each HTTP
 // option and timeout of the site that it does not set itself. One with http has only those that cover the whole site.
@@ -55,10 +58,7 @@ type Setting struct {
 // Settings returns the HTTP options and timeouts of Options that the site or the target sets.
 func (w Way) Settings() (all []Setting) {
 	options := Options(w.Site, w.Target)
-	for _, c := range mesh.Tables.Settings("services") {
-		if !slices.Contains(inherited, c.Key()) {
-			continue
-		}
+	for _, c := range inherited {
 		s, isOff := Setting{&c, c.Field.Show(&options), w.Site.App}, w.Target.HTTP == "" && slices.Contains(w.Target.Off, c.Key())
 		if s.Value == c.Field.Show(w.Target) {
 			s.From = w.Target.App
@@ -71,4 +71,15 @@ func (w Way) Settings() (all []Setting) {
 		}
 	}
 	return all
+}
+
+// Differences returns the flags of the Options in which two versions of a target differ.
+func Differences(site, a, b *mesh.Service) (flags []string) {
+	a, b = new(Options(site, a)), new(Options(site, b))
+	for _, c := range inherited {
+		if c.Field.Show(a) != c.Field.Show(b) {
+			flags = append(flags, "--"+cmp.Or(c.Flag, strings.ReplaceAll(c.Key(), "_", "-")))
+		}
+	}
+	return flags
 }

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/internal/ways"
 	"github.com/edgeproxy/edgeproxy/mesh"
 )
 
@@ -19,22 +20,22 @@ type split struct {
 	service string
 	shares  mesh.Shares // at least one
 	apps    []string    // those of shares in their order, and then the fallback
-	row     *mesh.Service
+	way     ways.Way
 }
 
-// closedApp replaces an app that no listener may serve. No backend can have this name.
+// closedApp replaces an app that is blocked on the way of a service. No backend can have this name.
 const closedApp = "\x00"
 
 func newSplit(s *mesh.Service, snap *mesh.Snapshot) *split {
-	sp := &split{service: s.App, row: s, shares: s.SendTo, apps: s.ServingApps()}
-	if s.SendTo == nil {
-		sp.shares = mesh.Shares{{App: s.App, Parts: mesh.AllParts}}
-	}
-	for i, app := range sp.apps {
-		skipsRoutes := s.HTTP == "" && new(snap.Service(app)).NeedsHTTP()
-		if (snap.Closed[app] != "" || skipsRoutes) && snap.Closed[s.App] == "" { // only DNS asks for a closed service
-			sp.apps[i] = closedApp
+	sp := &split{service: s.App, way: ways.To(snap, s, "")}
+	for _, app := range sp.way.Apps {
+		if !app.IsFallback {
+			sp.shares = append(sp.shares, mesh.Share{App: app.Name, Parts: app.Parts})
 		}
+		if app.Cause != "" {
+			app.Name = closedApp
+		}
+		sp.apps = append(sp.apps, app.Name)
 	}
 	return sp
 }
@@ -58,7 +59,7 @@ func newSplits(snap *mesh.Snapshot) (splits map[string]*split) {
 func (t *Table) addDefaultSplit() {
 	var only *split
 	for app, sp := range t.splits {
-		if t.listeners[app] || t.Snapshot.Closed[app] != "" || t.Snapshot.Sites[app] != nil {
+		if t.elsewhere[app] {
 			continue
 		}
 		if only != nil {
@@ -128,7 +129,7 @@ func (t *Table) chooseApp(q *Query, only Only, s *selection) string {
 			return only.allows(target.Backend) && !wasTried(target.Slot, s.tried) && (lastResort || target.Slot.answers(s))
 		}
 		isPage := func(target *Target) bool {
-			return usable(target) && !target.Slot.isEjected(s.now) && t.Snapshot.HasMaintenancePage(sp.row, target.Backend)
+			return usable(target) && !target.Slot.isEjected(s.now) && t.Snapshot.HasMaintenancePage(sp.way.Site, target.Backend)
 		}
 		if last := sp.apps[len(sp.apps)-1]; lastResort && t.hasTarget(last, isPage) {
 			return last
@@ -177,18 +178,24 @@ func (r *Router) NeedsFallback(service string, now time.Time) bool {
 		!slices.ContainsFunc(sp.apps[:len(sp.shares)], func(app string) bool { return t.hasTarget(app, works) })
 }
 
-// explainApp returns a sentence that says why the client goes to the app chosen, or "" if there is no choice.
-func (t *Table) explainApp(q Query, chosen string, random uint64) string {
+// explainApp returns a sentence that says why the client goes to the app chosen, or "" if there is no choice. It also
+// returns the app of the client's share.
+func (t *Table) explainApp(q Query, chosen string, random uint64) (text string, own ways.App) {
 	sp := t.splitFor(&q)
 	if sp == nil {
-		return ""
+		return "", own
 	}
-	share, text := sp.shares[sp.shareOf(q.Client, random)], ""
-	if share.Parts < mesh.AllParts || share.App != sp.service {
-		text = fmt.Sprintf(" This client is among the %g %% of %s that go to %s.", share.Percent(), sp.service, share.App)
+	i := sp.shareOf(q.Client, random)
+	if own = sp.way.Apps[i]; own.Parts < mesh.AllParts || own.Name != sp.service {
+		text = fmt.Sprintf(" This client is among the %g %% of %s that go to %s.", sp.shares[i].Percent(), sp.service, own.Name)
 	}
-	if chosen != share.App && chosen != closedApp {
-		text += fmt.Sprintf(" No backend of %s is up, so %s serves the client.", share.App, chosen)
+	switch {
+	case chosen == closedApp:
+		text += fmt.Sprintf(" But %s.", own.Block)
+	case own.Cause != "":
+		text += fmt.Sprintf(" But %s, so %s serves the client.", own.Cause, chosen)
+	case chosen != own.Name:
+		text += fmt.Sprintf(" No backend of %s is up, so %s serves the client.", own.Name, chosen)
 	}
-	return strings.TrimSpace(text)
+	return strings.TrimSpace(text), own
 }

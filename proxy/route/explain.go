@@ -72,7 +72,8 @@ const (
 	// app has a listener of its own.
 	OwnListener Exclusion = "own listener"
 
-	// Closed applies to a backend of an app that no listener serves, see mesh.Snapshot.Closed.
+	// Closed applies to a backend of an app that no listener serves (mesh.Snapshot.Closed), or that
+	// the client's service may not reach.
 	Closed Exclusion = "closed"
 
 	// HangsUp applies to a backend that ends its connections within a second, unlike the
@@ -146,8 +147,10 @@ func (r *Router) Explain(q Query, now time.Time, random uint64) Explanation {
 	s := r.newSelection(nil, now, random)
 	s.dryRun = true
 	chosen := t.chooseApp(&q, Only{}, &s)
-	e.Split = t.explainApp(q, chosen, random)
-	q.App = chosen
+	split, share := t.explainApp(q, chosen, random)
+	if e.Split, q.App = split, chosen; chosen == closedApp {
+		q.App = share.Name
+	}
 	regionScores := make(map[string]float64) // by id
 	for i := range t.Snapshot.Backends {
 		b := &t.Snapshot.Backends[i]
@@ -156,7 +159,7 @@ func (r *Router) Explain(q Query, now time.Time, random uint64) Explanation {
 			continue
 		}
 		own, n, why := r.Load(b, now)
-		if t.Snapshot.Closed[b.App] != "" {
+		if chosen == closedApp || t.Snapshot.Closed[b.App] != "" {
 			why = Closed
 		} else if !serves {
 			why = OwnListener
@@ -177,7 +180,7 @@ func (r *Router) Explain(q Query, now time.Time, random uint64) Explanation {
 	slices.SortStableFunc(e.Candidates, func(a, b Candidate) int {
 		return cmp.Or(cmp.Compare(regionScores[a.ID], regionScores[b.ID]), cmp.Compare(a.Score, b.Score))
 	})
-	if t.Snapshot.Closed[q.App] != "" {
+	if chosen == closedApp || t.Snapshot.Closed[q.App] != "" {
 		return e
 	}
 	if p := t.backendsFor(q); p != nil {

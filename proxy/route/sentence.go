@@ -60,6 +60,9 @@ func (e *Explanation) decision() string {
 		if len(e.Candidates) == 0 {
 			return fmt.Sprintf("%s cannot be served: there is no %s.", from, which)
 		}
+		if e.Split != "" && e.Candidates[0].Excluded == Closed { // Split has the cause
+			return from + " cannot be served."
+		}
 		return fmt.Sprintf("%s cannot be served: no %s takes new connections.", from, which)
 	}
 	return fmt.Sprintf("%s goes to %s: %s.", from, chosen, e.Reason) // of a newer POP

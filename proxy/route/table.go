@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/geo"
+	"github.com/edgeproxy/edgeproxy/internal/ways"
 	"github.com/edgeproxy/edgeproxy/mesh"
 )
 
@@ -98,7 +99,8 @@ type Table struct {
 	Snapshot     *mesh.Snapshot
 	all          *appBackends    // of every app that is not closed, for queries without an app
 	noListener   *appBackends    // of the apps that have no listener of their own
-	listeners    map[string]bool // apps that have a listener of their own
+	hidden       map[string]bool // the apps that all lacks
+	elsewhere    map[string]bool // the apps that noListener lacks
 	apps         map[string]*appBackends
 	layout       *layout
 	order        *regionOrder         // nil: regions are ordered by their distance from the client
@@ -147,17 +149,10 @@ func (t *Table) target(id string) *Target {
 // fill adds the routable backends for which include returns true.
 func (t *Table) fill(est *estimate, margin float64, include func(*mesh.Backend) bool) {
 	snap, l := t.Snapshot, t.layout
-	t.all, t.listeners, t.apps = newAppBackends(), map[string]bool{}, map[string]*appBackends{}
+	t.all, t.apps = newAppBackends(), map[string]*appBackends{}
 	t.noListener = t.all
-	for i := range snap.Services {
-		if s := &snap.Services[i]; len(s.Listen) > 0 {
-			t.listeners[s.App] = true
-		}
-	}
-	for app := range snap.NamedBy {
-		t.listeners[app] = true
-	}
-	if len(t.listeners) > 0 {
+	t.hidden, t.elsewhere = ways.NotAtDefault(snap, ways.AllApps), ways.NotAtDefault(snap, "")
+	if len(t.elsewhere) > len(t.hidden) {
 		t.noListener = newAppBackends()
 	}
 	t.targets = make([]Target, len(snap.Backends))
@@ -174,9 +169,9 @@ func (t *Table) fill(est *estimate, margin float64, include func(*mesh.Backend) 
 		if counts[i] == 0 {
 			continue
 		}
-		if snap.Closed[home.App] == "" && snap.Sites[home.App] == nil {
+		if !t.hidden[home.App] {
 			groups[i] = append(groups[i], t.all.group("", home.Region, snap, est))
-			if t.noListener != t.all && !t.listeners[home.App] {
+			if t.noListener != t.all && !t.elsewhere[home.App] {
 				groups[i] = append(groups[i], t.noListener.group("", home.Region, snap, est))
 			}
 		}
@@ -280,8 +275,11 @@ func (t *Table) allBackends() []*appBackends {
 
 // serves reports whether the backend may serve the client.
 func (t *Table) serves(b *mesh.Backend, q Query) bool {
-	if q.App == "" {
-		return (!q.NoListener || !t.listeners[b.App]) && t.Snapshot.Closed[b.App] == "" && t.Snapshot.Sites[b.App] == nil
+	switch {
+	case q.App != "":
+		return b.App == q.App
+	case q.NoListener:
+		return !t.elsewhere[b.App]
 	}
-	return b.App == q.App
+	return !t.hidden[b.App]
 }

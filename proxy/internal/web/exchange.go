@@ -121,10 +121,10 @@ func (x *exchange) forward() {
 		x.fail(err)
 		return
 	}
-	if x.entry.service.Compress || x.site.service.Compress {
+	if x.site.service.Compress {
 		x.compression = newCompression(x.request)
 	}
-	if x.entry.service.Cache || x.site.service.Cache {
+	if x.site.service.Cache {
 		x.caching = x.newCaching()
 		x.forwardOrHit(x.outgoing())
 		return

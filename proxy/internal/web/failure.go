@@ -78,8 +78,8 @@ func (x *exchange) fail(err error) {
 		x.failureLine(err).Int("status", f.status).Msg("request failed")
 	}
 	x.response.Header().Set("Cache-Control", "no-store")
-	if f.status >= http.StatusInternalServerError && x.entry != nil && x.entry.service.ErrorPage != "" {
-		x.respond(f.status, "text/html; charset=utf-8", strings.ReplaceAll(x.entry.service.ErrorPage, "{request_id}", x.id))
+	if f.status >= http.StatusInternalServerError && x.site != nil && x.site.service.ErrorPage != "" {
+		x.respond(f.status, "text/html; charset=utf-8", strings.ReplaceAll(x.site.service.ErrorPage, "{request_id}", x.id))
 		return
 	}
 	x.respond(f.status, plainText, fmt.Sprintf("%d %s: %s.\nRequest ID: %s\n", f.status, http.StatusText(f.status), f.text, x.id))

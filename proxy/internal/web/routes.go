@@ -13,6 +13,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/internal/ratelimit"
 	"github.com/edgeproxy/edgeproxy/internal/routes"
 	"github.com/edgeproxy/edgeproxy/internal/text/rawurl"
+	"github.com/edgeproxy/edgeproxy/internal/ways"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/cache"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/headername"
@@ -87,7 +88,8 @@ var refusalHeaders = map[*failure]http.Header{
 
 // refusal returns why the request may not go on, or nil.
 func (x *exchange) refusal() *failure {
-	why, _ := x.rules.Refusal(x.route.Client.Addr(), x.route.Country, x.maintenance())
+	maintenance := ways.Maintenance(x.server.cfg.Router.Snapshot(), &x.entry.service, &x.site.service)
+	why, _ := x.rules.Refusal(x.route.Client.Addr(), x.route.Country, maintenance)
 	switch why {
 	case routes.InMaintenance:
 		return errMaintenance
@@ -122,23 +124,6 @@ func (x *exchange) passesLimit() bool {
 		x.response.Header().Set("Retry-After", strconv.Itoa(int(math.Ceil(wait.Seconds()))))
 	}
 	return wait == 0
-}
-
-// maintenance returns the apps in maintenance among the site, the route's target, and the apps of its --to.
-func (x *exchange) maintenance() (closed []routes.Maintenance) {
-	add := func(s *mesh.Service) {
-		if s.Maintenance {
-			closed = append(closed, routes.Maintenance{App: s.App, Except: s.MaintenanceExcept})
-		}
-	}
-	add(&x.entry.service)
-	add(&x.site.service)
-	for _, share := range x.site.service.SendTo {
-		if share.Parts > 0 {
-			add(new(x.server.cfg.Router.Snapshot().Service(share.App)))
-		}
-	}
-	return closed
 }
 
 const plainText = "text/plain; charset=utf-8"
@@ -227,23 +212,11 @@ func (s *Site) target(app string) *Site {
 		before := cmp.Or(t, &targets{}).byApp
 		t = &targets{services, map[string]*Site{}}
 		for _, app := range s.service.Routes.Targets() {
-			site := s.server.NewSite(s.targetService(snap.Service(app)))
+			site := s.server.NewSite(ways.Options(&s.service, new(snap.Service(app))))
 			site.InheritCache(before[app])
 			t.byApp[app], site.closed = site, snap.Closed[app] != ""
 		}
 		s.targets.Store(t)
 	}
 	return t.byApp[app]
-}
-
-// targetService returns the options for a route's target. One without http has those of the site.
-func (s *Site) targetService(own mesh.Service) mesh.Service {
-	v := own
-	if own.HTTP == "" {
-		v = s.service
-		v.App, v.HTTP, v.SendTo = own.App, mesh.HTTP1, own.SendTo
-	}
-	v.ConnectTimeout, v.IdleTimeout = cmp.Or(own.ConnectTimeout, s.service.ConnectTimeout), cmp.Or(own.IdleTimeout, s.service.IdleTimeout)
-	v.Routes = nil // those of a target are not followed
-	return v
 }

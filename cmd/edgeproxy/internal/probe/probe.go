@@ -23,6 +23,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/internal/routes"
+	"github.com/edgeproxy/edgeproxy/internal/ways"
 	"golang.org/x/sync/errgroup"
 )
 
@@ -72,10 +73,12 @@ func Run(ctx context.Context, client *api.Client, app string, done func([]Result
 		pops[0].Addrs = ips[:min(1, len(ips))]
 	}
 	m, apps := &prober{client, pops, traffic.POPs}, []string{app}
+	snap := ways.FromAPI(services)
 	for _, s := range services {
-		leadsThere := app == "" || s.App == app || s.Fallback == app || strings.Contains(","+s.SendTo+"=", ","+app+"=")
-		for _, r := range targetRoutes(s) {
-			if len(s.Listen) > 0 && (leadsThere || r.Target() == app) {
+		own := ways.Own(snap, s.App)
+		leadsThere := app == "" || own.Names(app)
+		for _, r := range targetRoutes(own.Site.Routes) {
+			if len(s.Listen) > 0 && (leadsThere || ways.To(snap, own.Site, r.Target()).Names(app)) {
 				done(m.probe(ctx, s, cmp.Or(r.Host, append(s.SNI, "")[0]), r.Path, func(api.POPInfo) string { return s.Listen[0] }))
 			}
 		}
@@ -104,8 +107,7 @@ func Run(ctx context.Context, client *api.Client, app string, done func([]Result
 }
 
 // targetRoutes returns one route of a service for each target, an open one if there is any.
-func targetRoutes(s api.Service) (chosen []routes.Route) {
-	list := routes.ForPeople(s.Routes)
+func targetRoutes(list routes.List) (chosen []routes.Route) {
 	for _, app := range list.Targets() {
 		leads := func(r routes.Route) bool { return r.Target() == app }
 		open := slices.IndexFunc(list, func(r routes.Route) bool { return leads(r) && !r.Restricts() })

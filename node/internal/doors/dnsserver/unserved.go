@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/internal/ways"
 	"github.com/edgeproxy/edgeproxy/node/internal/backends/health"
 )
 
@@ -41,7 +42,8 @@ func (s *Server) updateUnserved(now time.Time) {
 	serves := func(app string) bool { return states[app].Serving > 0 }
 	isDown := func(app string) bool { return len(states[app].Down) > 0 }
 	for app := range states {
-		if from := snap.Service(app).ServingApps(); app == "" || slices.ContainsFunc(from, serves) || !slices.ContainsFunc(from, isDown) {
+		from := ways.Own(snap, app).Open()
+		if app == "" || slices.ContainsFunc(from, serves) || !slices.ContainsFunc(from, isDown) {
 			continue
 		}
 		apps = append(apps, app)

@@ -67,7 +67,9 @@ func (a *Admin) exclusionReason(exclusion route.Exclusion, b *mesh.Backend, now 
 	}
 	switch exclusion {
 	case route.Closed:
-		return "no listener serves its app: " + a.router.Snapshot().Closed[b.App]
+		if why := a.router.Snapshot().Closed[b.App]; why != "" {
+			return "no listener serves its app: " + why
+		}
 	case route.Unchecked:
 		return "--checks " + string(b.Checks) + " needs a health check result, and no POP has one yet"
 	case route.Ambiguous:

@@ -53,6 +53,11 @@ func expandWebsite(set api.ServicePatch, old mesh.Service) api.ServicePatch {
 		set.HTTP = cmp.Or(set.HTTP, new(string(cmp.Or(old.HTTP, mesh.HTTP1))))
 		reuse, timeout = string(mesh.ReuseSafe), websiteAnswerTimeout
 	}
+	for key, given := range map[string]*bool{"buffer": set.Buffer, "compress": set.Compress, "early_data": set.EarlyData} {
+		if !on && given == nil { // a target inherits it again
+			set.Unset += "," + key
+		}
+	}
 	set.Buffer, set.Compress, set.EarlyData = cmp.Or(set.Buffer, &on), cmp.Or(set.Compress, &on), cmp.Or(set.EarlyData, &on)
 	set.Reuse, set.AnswerTimeout = cmp.Or(set.Reuse, &reuse), cmp.Or(set.AnswerTimeout, &timeout)
 	set.Website = nil
@@ -89,6 +94,7 @@ func checkHTTP(s *mesh.Service, set api.ServicePatch) error {
 		return &mesh.FieldError{Field: "proxy_protocol", Message: "must be off with --http=h2c: one connection carries the requests of many clients; the app gets X-Forwarded-For"}
 	case s.HTTP != "" && servesPlain(set) && !s.Mode.TLS():
 		return &mesh.FieldError{Field: "plain", Message: "needs mode tls-terminate: mode tcp has no TLS, so the service already serves only plain HTTP"}
+	case inherits(s) && !servesPlain(set):
 	case s.EarlyHints && !s.Cache && (set.EarlyHints != nil || set.Cache != nil):
 		return &mesh.FieldError{Field: "early_hints", Message: "needs --cache, because hints name only cached files: give --cache --early-hints, or --cache=false --early-hints=false"}
 	case s.HTTP != "":

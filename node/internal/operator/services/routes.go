@@ -13,6 +13,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
 	"github.com/edgeproxy/edgeproxy/internal/routes"
 	"github.com/edgeproxy/edgeproxy/internal/schema"
+	"github.com/edgeproxy/edgeproxy/internal/ways"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/rows/options"
 )
@@ -92,11 +93,8 @@ func (s Services) keepMark(old, service *mesh.Service, set api.ServicePatch, val
 
 // checkNotTarget returns an error if a route of another service names the app.
 func (s Services) checkNotTarget(app string) error {
-	snap := s.Router.Snapshot()
-	for _, site := range snap.Sites[app] {
-		if site != app && slices.Contains(snap.Service(site).Routes.Targets(), app) {
-			return fmt.Errorf(`%w: a route of %s leads to app %s; remove that route first, "edgeproxy route list" shows it`, api.ErrConflict, site, app)
-		}
+	if sites := ways.RoutedFrom(s.Router.Snapshot(), app); len(sites) > 0 {
+		return fmt.Errorf(`%w: a route of %s leads to app %s; remove that route first, "edgeproxy route list" shows it`, api.ErrConflict, sites[0], app)
 	}
 	return nil
 }

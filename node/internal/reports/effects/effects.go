@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/internal/text/shortlist"
+	"github.com/edgeproxy/edgeproxy/internal/ways"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/reports/warnings"
 	"github.com/edgeproxy/edgeproxy/node/internal/traffic/clientrules"
@@ -33,6 +34,7 @@ const (
 type POP struct {
 	Listener warnings.DefaultListener
 	Names    []string                 // of all POPs of the mesh; nil if they are not known
+	Outdated []string                 // the POPs that lack poplist.TargetOptions
 	IsDown   func(*mesh.Backend) bool // reports whether a backend is known not to work
 	Now      time.Time
 }
@@ -65,6 +67,7 @@ func Compare(change Change, pop POP) Report {
 			c.compareListeners(app)
 			c.compareTLS(app)
 			c.comparePaths(app)
+			c.compareTargets(app)
 		}
 	}
 	if rulesChanged {
@@ -132,6 +135,7 @@ type state struct {
 type appState struct {
 	backends, usable      int
 	hasService, atDefault bool
+	unlimited             string // the first backend that needs a hard limit
 }
 
 func newState(snap *mesh.Snapshot, change Change, pop POP) *state {
@@ -168,6 +172,9 @@ func (s *state) addBackend(b *mesh.Backend) {
 		return
 	}
 	app := s.apps[b.App]
+	if app.unlimited == "" && warnings.NeedsLimit(b) {
+		app.unlimited = b.ID
+	}
 	if app.backends++; b.At != "" && s.pop.Names != nil && !slices.Contains(s.pop.Names, b.At) {
 		s.stranded[b.ID] = b.At
 	} else if b.Routable() && !s.pop.IsDown(b) {
@@ -183,12 +190,13 @@ func (s *state) count(apps ...string) (all, usable int) {
 	return all, usable
 }
 
-// appsBehind returns the apps that can get the clients of an app's service, by --to, --fallback or routes.
-func (s *state) appsBehind(app string) []string {
-	service := s.Service(app)
-	apps := service.ServingApps()
-	for _, target := range service.Routes.Targets() {
-		apps = append(append(apps, target), s.Service(target).ServingApps()...)
+// appsBehind returns the targets and apps on the ways of an app's service, also those that are blocked.
+func (s *state) appsBehind(app string) (apps []string) {
+	for _, way := range ways.All(s.Snapshot, new(s.Service(app))) {
+		apps = append(apps, way.Target.App)
+		for _, end := range way.Apps {
+			apps = append(apps, end.Name)
+		}
 	}
 	return slices.Compact(slices.Sorted(slices.Values(apps)))
 }

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/edgeproxy/edgeproxy/internal/system/listenaddr"
+	"github.com/edgeproxy/edgeproxy/internal/ways"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/reports/warnings"
 )
@@ -79,10 +80,10 @@ func (c *comparison) compareListeners(app string) {
 			c.say(opens, "%s is now open at %s", subject(app), join(gained))
 		}
 	}
-	reached := c.before.appsBehind(app)
-	for _, other := range c.after.appsBehind(app) {
+	reached := ways.Reached(c.Before, new(c.Before.Service(app)))
+	for _, other := range ways.Reached(c.After, new(c.After.Service(app))) {
 		wasClosed := c.before.Closed[other] != ""
-		isOpen := now != nil && other != app && c.after.apps[other].backends > 0 && c.after.Closed[other] == ""
+		isOpen := now != nil && other != app && c.after.apps[other].backends > 0
 		if isOpen && (wasClosed || !slices.Contains(reached, other)) {
 			c.say(wasClosed, "app %s is now open to the clients of the service %s", other, app)
 		}

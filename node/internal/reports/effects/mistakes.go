@@ -9,6 +9,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/internal/routes"
 	"github.com/edgeproxy/edgeproxy/internal/text/shellword"
 	"github.com/edgeproxy/edgeproxy/internal/text/spelling"
+	"github.com/edgeproxy/edgeproxy/internal/ways"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/reports/warnings"
 	"github.com/edgeproxy/edgeproxy/node/internal/traffic/clientrules"
@@ -70,7 +71,8 @@ func (s *state) mistakes(changed map[string]bool) (all []mistake) {
 			}
 		}
 	}
-	for _, w := range slices.Concat(warnings.Bypasses(s.Snapshot), warnings.Openings(s.Snapshot, s.pop.Now)) {
+	ignored := warnings.IgnoredOptions(s.Snapshot, s.pop.Outdated)
+	for _, w := range slices.Concat(warnings.Bypasses(s.Snapshot), warnings.Openings(s.Snapshot, s.pop.Now), ignored) {
 		add("", "%s", w.Text)
 	}
 	for _, l := range clientrules.Lockouts(s.Snapshot, s.pop.Now) {
@@ -92,14 +94,13 @@ func (s *state) checkRule(r mesh.ClientRule, add func(missingApp, format string,
 		add("", "%s", text)
 	}
 	_, exists := s.apps[r.App]
-	isTarget := func(site string) bool { return slices.Contains(s.Service(site).Routes.Targets(), r.App) }
 	switch {
 	case r.App == "" || r.App == s.pop.Listener.App || s.Closed[r.App] != "" || !r.Until.IsZero() && r.Until.Before(s.pop.Now):
 	case !exists && strings.Contains(r.App, ","):
 		add("", "the rule that %s has no effect: there is no app %q; write one rule for each app", ruleOf(r), r.App)
 	case !exists:
 		add(r.App, "the rule that %s has no effect: there is no such app", ruleOf(r))
-	case len(s.Service(r.App).Listen) == 0 && !slices.ContainsFunc(s.Sites[r.App], isTarget):
+	case len(s.Service(r.App).Listen) == 0 && len(ways.RoutedFrom(s.Snapshot, r.App)) == 0:
 		add("", "the rule that %s has no effect: the app has no listener of its own; give it one with --listen, or name the service that its clients use", ruleOf(r))
 	}
 }

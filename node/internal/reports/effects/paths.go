@@ -8,6 +8,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/internal/routes"
 	"github.com/edgeproxy/edgeproxy/internal/text/shellword"
+	"github.com/edgeproxy/edgeproxy/internal/ways"
 	"github.com/edgeproxy/edgeproxy/mesh"
 )
 
@@ -105,65 +106,43 @@ func hasHost(s *mesh.Service, p routes.Place) bool {
 // outcome follows a request through the steps of the proxy.
 func (s *state) outcome(site *mesh.Service, d routes.Decision) outcome {
 	o := outcome{guard: d.Guard(), limited: len(d.Limits) > 0}
-	target, ruleApp := s.Service(cmp.Or(d.To, site.App)), site.App
+	way, ruleApp := ways.To(s.Snapshot, site, d.To), site.App
 	if d.Redirect == "" && d.Status == 0 {
-		o.app = target.App
+		o.app = way.Target.App
 	}
 	if len(site.Listen) == 0 && s.pop.Listener.App != site.App { // a default listener for several apps
 		if ruleApp = ""; len(s.atDefault) > 1 {
-			target.SendTo, target.Fallback = nil, ""
+			way.Apps = []ways.App{{Name: site.App}} // it follows no --to
 		}
 	}
-	inMaintenance := s.inMaintenance(site, &target)
+	inMaintenance := ways.Maintenance(s.Snapshot, site, way.Target)
 	switch {
 	case s.denials.Of(ruleApp) != nil || d.To != "" && s.denials.Of(d.To) != nil:
 		o.failure, o.remedy = "no rule allows any, so all clients are refused now", "add exceptions with: edgeproxy client allow"
 	case inMaintenance != nil:
-		o.failure = subject(inMaintenance.App) + " is in maintenance"
-		if inMaintenance.MaintenanceExcept != nil {
-			o.failure += " except for " + strings.Join(inMaintenance.MaintenanceExcept, ", ")
+		o.failure = subject(inMaintenance[0].App) + " is in maintenance"
+		if inMaintenance[0].Except != nil {
+			o.failure += " except for " + strings.Join(inMaintenance[0].Except, ", ")
 		}
-	case d.Redirect != "" || d.Status != 0:
-	case s.Closed[target.App] != "":
-		o.failure, o.remedy = subject(target.App)+" is closed: "+s.Closed[target.App], "the target of a route does not need --private"
-	default:
-		s.findBackend(&target, &o)
+	case d.Redirect == "" && d.Status == 0:
+		s.findBackend(way, &o)
 	}
 	return o
 }
 
-// inMaintenance returns the first service in maintenance among a site, its route's target and the apps of that one's
-// --to, or nil. Only a site with HTTP follows the last ones.
-func (s *state) inMaintenance(site, target *mesh.Service) *mesh.Service {
-	all := []*mesh.Service{site, target}
-	for _, share := range target.SendTo {
-		if share.Parts > 0 && site.HTTP != "" {
-			all = append(all, new(s.Service(share.App)))
-		}
+// findBackend sets the failure of an outcome unless a backend can take the clients of a way.
+func (s *state) findBackend(way ways.Way, o *outcome) {
+	app, served := way.Serving(func(app string) bool { return s.apps[app].usable > 0 })
+	if owner, ok := s.BackendService(app.Name); ok && owner.Checks == mesh.ChecksPrimary && s.apps[app.Name].usable > 1 {
+		o.caveat = "several backends of " + app.Name + " pass the check for a primary"
 	}
-	if i := slices.IndexFunc(all, func(service *mesh.Service) bool { return service.Maintenance }); i >= 0 {
-		return all[i]
+	if app.IsFallback {
+		o.fallback = app.Name
 	}
-	return nil
-}
-
-// findBackend sets the failure of an outcome unless a backend can take the clients of a service.
-func (s *state) findBackend(service *mesh.Service, o *outcome) {
-	apps := service.ServingApps()
-	regular := apps[:max(len(service.SendTo), 1)]
-	for i, app := range apps {
-		skipsRoutes := service.HTTP == "" && app != service.App && new(s.Service(app)).NeedsHTTP()
-		if s.apps[app].usable == 0 || s.Closed[app] != "" || skipsRoutes {
-			continue
-		}
-		if owner, ok := s.BackendService(app); ok && owner.Checks == mesh.ChecksPrimary && s.apps[app].usable > 1 {
-			o.caveat = "several backends of " + app + " pass the check for a primary"
-		}
-		if i >= len(regular) {
-			o.fallback = app
-		}
+	if o.failure, o.remedy = app.Cause, app.Remedy; served || o.failure != "" {
 		return
 	}
+	regular := way.Regular()
 	o.failure, o.remedy = fmt.Sprintf("app %q has no backend that can serve", join(regular)), `"edgeproxy backend list" shows why`
 	if all, _ := s.count(regular...); all == 0 {
 		o.missing, o.remedy = regular[0], "add one with --app "+shellword.Quote(regular[0])

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/internal/serverid"
+	"github.com/edgeproxy/edgeproxy/internal/ways"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/process/draining"
 	"github.com/edgeproxy/edgeproxy/proxy"
@@ -98,7 +99,7 @@ func (e *Ender) findLost(snap *mesh.Snapshot, now time.Time) draining.Lost {
 
 // leavingFallback returns the App of the service's connections if app is its fallback and they must leave that.
 func (e *Ender) leavingFallback(snap *mesh.Snapshot, s *mesh.Service, app string, now time.Time) []string {
-	isFallback := slices.Index(s.ServingApps(), app) >= max(len(s.SendTo), 1)
+	isFallback := app == s.Fallback && !slices.Contains(ways.To(snap, s, "").Regular(), app)
 	switch {
 	case !isFallback || !s.EndConnections.Fallback || e.router.NeedsFallback(s.App, now):
 		return nil

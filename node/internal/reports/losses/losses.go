@@ -27,6 +27,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/capacity"
 	"github.com/edgeproxy/edgeproxy/history"
 	"github.com/edgeproxy/edgeproxy/internal/loops/sleep"
+	"github.com/edgeproxy/edgeproxy/internal/ways"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 )
 
@@ -84,8 +85,8 @@ func (m *Monitor) Check(ctx context.Context) (again bool) {
 	warnings := m.misdirected(snap, serving, recent, now)
 	misdirected := len(warnings)
 	for _, loss := range m.capacity.Losses() {
-		retired := snap.NamedBy[loss.App] == "" && !slices.Contains(snap.Service(loss.App).ServingApps(), loss.App)
-		sentThere := func(w api.AppWarning) bool { return slices.Contains(snap.Service(w.App).ServingApps(), loss.App) }
+		retired := snap.NamedBy[loss.App] == "" && !slices.Contains(ways.Own(snap, loss.App).Open(), loss.App)
+		sentThere := func(w api.AppWarning) bool { return slices.Contains(ways.Own(snap, w.App).Open(), loss.App) }
 		if retired || slices.ContainsFunc(warnings[:misdirected], sentThere) || m.router.Primary(loss.App) != "" { // its clients needed none of the lost backends
 			continue
 		}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/history"
+	"github.com/edgeproxy/edgeproxy/internal/ways"
 	"github.com/edgeproxy/edgeproxy/mesh"
 )
 
@@ -29,12 +30,10 @@ func appsOf(s *mesh.Service) string {
 
 // isServed reports whether all clients of a service find an app with a serving backend. A fallback does not count.
 func isServed(snap *mesh.Snapshot, s *mesh.Service, serving map[string]int) bool {
-	lacksBackend := func(s mesh.Service) bool {
-		s.Fallback = ""
-		return !slices.ContainsFunc(s.ServingApps(), func(app string) bool { return serving[app] > 0 })
-	}
-	return !(lacksBackend(*s) && s.Routes.UsesOwnApp(s.App, s.SNI)) &&
-		!slices.ContainsFunc(s.Routes.Targets(), func(app string) bool { return lacksBackend(snap.Service(app)) })
+	return !slices.ContainsFunc(ways.All(snap, s), func(w ways.Way) bool {
+		app, ok := w.Serving(func(app string) bool { return serving[app] > 0 })
+		return !ok || app.IsFallback
+	})
 }
 
 // misdirected returns a warning for each service that a change has sent to apps without a serving backend.

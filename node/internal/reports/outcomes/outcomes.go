@@ -11,7 +11,6 @@
 package outcomes
 
 import (
-	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -20,6 +19,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/internal/loops/ticks"
 	"github.com/edgeproxy/edgeproxy/internal/outcome"
+	"github.com/edgeproxy/edgeproxy/internal/ways"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
@@ -111,7 +111,7 @@ func byApp[T interface{ Plus(T) T }](counts map[string]T, snap *mesh.Snapshot) m
 func defaultApps(snap *mesh.Snapshot) (apps []string) {
 	for i := 0; i < len(snap.Backends) && len(apps) < 2; i++ {
 		b := &snap.Backends[i]
-		if !b.Deleted && !slices.Contains(apps, b.App) && snap.Closed[b.App] == "" && cmp.Or(snap.NamedBy[b.App], snap.SiteOf(b.App)) == "" && len(snap.Service(b.App).Listen) == 0 {
+		if !b.Deleted && !slices.Contains(apps, b.App) && ways.AtDefault(snap, "", b.App) {
 			apps = append(apps, b.App)
 		}
 	}

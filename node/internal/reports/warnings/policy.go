@@ -6,6 +6,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/internal/text/shellword"
+	"github.com/edgeproxy/edgeproxy/internal/ways"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 )
@@ -72,12 +73,11 @@ func PolicyMistakes(snap *mesh.Snapshot, service string) (all []PolicyMistake) {
 	if s.Checks != "" && s.Check != nil && s.Check.Kind == mesh.CheckOff {
 		add("", "--checks %s needs a health check, or no backend gets clients; set --health-check", s.Checks)
 	}
-	for _, app := range s.ServingApps() {
-		unused := slices.Contains(s.SendTo, mesh.Share{App: app})
-		switch {
-		case app == service || unused:
-		case snap.Closed[app] != "" && snap.Closed[service] == "":
-			add("", "app %s gets no clients from this service: %s; an app in --to or --fallback does not need --private", app, snap.Closed[app])
+	for _, a := range ways.To(snap, &s, "").Apps {
+		switch app := a.Name; {
+		case app == service || a.Parts == 0 && !a.IsFallback:
+		case a.Cause != "":
+			add("", "app %s gets no clients from this service: %s", app, a.Block)
 		case !slices.ContainsFunc(snap.Backends, func(b mesh.Backend) bool { return b.App == app && !b.Deleted }):
 			add(app, "app %s has no backends; add one with --app %s, or correct --to or --fallback", app, shellword.Quote(app))
 		}

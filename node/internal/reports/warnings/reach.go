@@ -11,8 +11,8 @@ import (
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/internal/routes"
 	"github.com/edgeproxy/edgeproxy/internal/text/shellword"
+	"github.com/edgeproxy/edgeproxy/internal/ways"
 	"github.com/edgeproxy/edgeproxy/mesh"
-	"github.com/edgeproxy/edgeproxy/node/internal/traffic/listeners"
 )
 
 // DefaultListener is the default listener of a POP.
@@ -23,16 +23,7 @@ type DefaultListener struct {
 
 // Serves reports whether the listener serves an app.
 func (d DefaultListener) Serves(snap *mesh.Snapshot, app string) bool {
-	if snap.Closed[app] != "" {
-		return false
-	}
-	if snap.Sites[app] != nil {
-		return d.Addr != "" && d.App == app && !snap.HiddenFromDefault(app)
-	}
-	if d.App == "" {
-		return d.Addr != "" && len(snap.Service(app).Listen) == 0 && snap.NamedBy[app] == ""
-	}
-	return d.Addr != "" && (d.App == app || d.App == listeners.AllApps)
+	return d.Addr != "" && ways.AtDefault(snap, d.App, app)
 }
 
 // Apps returns the apps with backends that the listener serves, sorted.

@@ -10,6 +10,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/internal/routes"
 	"github.com/edgeproxy/edgeproxy/internal/schema"
 	"github.com/edgeproxy/edgeproxy/internal/text/shellword"
+	"github.com/edgeproxy/edgeproxy/internal/ways"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/members/poplist"
 )
@@ -59,28 +60,10 @@ func sitesInMaintenance(v *view) (all []api.Warning) {
 	return all
 }
 
-// inMaintenance reports whether all ways to an app are in maintenance, so that it may be down on purpose.
-func inMaintenance(snap *mesh.Snapshot, app string) bool {
-	sites := snap.Sites[app]
-	if sites == nil || snap.Service(app).Maintenance {
-		return sites != nil
-	}
-	isLive := func(site string) bool { return !snap.Service(site).Maintenance }
-	return len(snap.Service(app).Listen) == 0 && !slices.ContainsFunc(sites, isLive)
-}
-
-// way is how the clients of a service reach an app.
+// way is a way to an app, with its protection.
 type way struct {
-	service *mesh.Service
-	route   routes.Route // the zero value for all paths without a target
-	guards  []string     // the restricted paths on this way, as the app sees them; "/" if the whole way is restricted
-}
-
-func (w way) String() string {
-	if w.route.Path == "" {
-		return "the service " + w.service.App
-	}
-	return fmt.Sprintf("the route %s of %s", w.route.Place, w.service.App)
+	ways.Way
+	guards []string // the restricted paths on this way, as the app sees them; "/" if the whole way is restricted
 }
 
 // protection is a kind of setting that another way to an app can lack.
@@ -110,19 +93,12 @@ func waysToApps(snap *mesh.Snapshot, p protection) map[string][]way {
 			continue
 		}
 		table := routes.NewTable(s.Routes)
-		add := func(r routes.Route, app string) {
-			for _, app := range snap.Service(app).ServingApps() {
-				if relayedAsBytes := s.HTTP == "" && new(snap.Service(app)).NeedsHTTP(); !relayedAsBytes { // the router refuses that
-					all[app] = append(all[app], way{s, r, p.guardsOn(s, table, r)})
-				}
+		for _, w := range ways.All(snap, s) {
+			if w.Route.Target() == s.App && w.Route.Value("strip") == "" {
+				continue // a part of the site's own way
 			}
-		}
-		if s.Routes.UsesOwnApp(s.App, s.SNI) {
-			add(routes.Route{}, s.App)
-		}
-		for _, r := range s.Routes {
-			if r.Target() != "" && (r.Target() != s.App || r.Value("strip") != "") {
-				add(r, r.Target())
+			for _, app := range w.Open() {
+				all[app] = append(all[app], way{w, p.guardsOn(s, table, w.Route)})
 			}
 		}
 	}
@@ -151,7 +127,7 @@ func (w way) exposes(path string) bool {
 	within := func(outer, inner string) bool {
 		return strings.HasPrefix(inner+"/", strings.TrimSuffix(outer, "/")+"/")
 	}
-	reaches := w.route.Path == "" || w.route.Value("strip") != "" || within(w.route.Path, path) || within(path, w.route.Path)
+	reaches := w.Route.Path == "" || w.Route.Value("strip") != "" || within(w.Route.Path, path) || within(path, w.Route.Path)
 	return reaches && !slices.ContainsFunc(w.guards, func(guard string) bool { return within(guard, path) })
 }
 
@@ -169,10 +145,10 @@ func Bypasses(snap *mesh.Snapshot) (all []api.Warning) {
 }
 
 func (p protection) bypasses(snap *mesh.Snapshot) (all []api.Warning) {
-	for app, ways := range waysToApps(snap, p) {
-		for _, open := range ways {
-			for _, guarded := range ways {
-				isSame := guarded.service == open.service && (guarded.route.Place == open.route.Place || open.route.Value("strip") == "")
+	for app, list := range waysToApps(snap, p) {
+		for _, open := range list {
+			for _, guarded := range list {
+				isSame := guarded.Site == open.Site && (guarded.Route.Place == open.Route.Place || open.Route.Value("strip") == "")
 				if i := slices.IndexFunc(guarded.guards, open.exposes); i >= 0 && !isSame {
 					all = append(all, api.Warning{App: app, Subject: open.String() + " " + app, Text: fmt.Sprintf(
 						"%s leads to the app %s without the %s that %s has for its path %s; restrict that way too, or remove it", open, app, p.name, guarded, guarded.guards[i])})

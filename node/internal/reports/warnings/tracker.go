@@ -13,6 +13,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/frontdoor"
 	"github.com/edgeproxy/edgeproxy/internal/loops/sleep"
 	"github.com/edgeproxy/edgeproxy/internal/loops/ticks"
+	"github.com/edgeproxy/edgeproxy/internal/ways"
 	"github.com/rs/zerolog"
 )
 
@@ -160,7 +161,7 @@ func (t *Tracker) update(selected func(*kind) bool) *view {
 		if k := &kinds[i]; selected(k) {
 			for _, w := range k.find(v) {
 				k.complete(&w, p.Self)
-				if k.aboutBackends && inMaintenance(v.snap, w.App) {
+				if k.aboutBackends && ways.InMaintenance(v.snap, w.App) {
 					w.Severity = advice
 				}
 				found[keyOf(w)] = cmp.Or(found[keyOf(w)], &entry{Warning: w, kind: k, began: v.now})

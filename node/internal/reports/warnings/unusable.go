@@ -9,9 +9,9 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/internal/text/shellword"
+	"github.com/edgeproxy/edgeproxy/internal/ways"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/traffic/clientrules"
-	"github.com/edgeproxy/edgeproxy/node/internal/traffic/listeners"
 )
 
 // Unusable returns the apps that have a listener, each with the reason why its rows let no client use it, or
@@ -24,41 +24,64 @@ func Unusable(snap *mesh.Snapshot, d DefaultListener, now time.Time) map[string]
 		}
 	}
 	all, denials := map[string]api.Warning{}, clientrules.NewDenials(snap.ClientRules, now)
-	for app, place := range d.listened(snap, inUse) {
-		if rule := denials.Of(app); rule != nil {
-			all[app] = deniedWarning(app, place, rule)
-		} else if why := snap.Closed[app]; why != "" {
-			all[app] = api.Warning{Help: "no-backend", Text: fmt.Sprintf("clients of %s are not served: %s; the target of a route does not need --private", place, why)}
-		} else if s := snap.Service(app); app != "" && !slices.ContainsFunc(s.ServingApps(), func(a string) bool { return inUse[a] }) && s.Routes.UsesOwnApp(app, s.SNI) {
-			all[app] = api.Warning{Help: "no-backend", Text: fmt.Sprintf("app %q has no backend in use, so clients of %s are not served; add or enable a backend, or check the app's name", s.ServingApps()[0], place)}
-		} else {
+	for app, e := range d.entrances(snap, inUse) {
+		first, served := e.Serving(func(app string) bool { return inUse[app] })
+		switch rule := denials.Of(app); {
+		case rule != nil:
+			all[app] = deniedWarning(app, e.place, rule)
+		case served || e.Apps == nil:
 			all[app] = api.Warning{}
+		case first.Cause != "":
+			all[app] = api.Warning{Help: "no-backend", Command: "edgeproxy service show " + shellword.Quote(e.Site.App),
+				Text: fmt.Sprintf("clients of %s are not served: %s", e.Way, first.Block)}
+		default:
+			all[app] = api.Warning{Help: "no-backend", Text: fmt.Sprintf("app %q has no backend in use, so clients of %s are not served; "+
+				"add or enable a backend, or check the app's name", e.Apps[0].Name, e.place)}
 		}
 	}
 	return all
 }
 
-// listened returns the apps that have a listener, with a description of it.
-func (d DefaultListener) listened(snap *mesh.Snapshot, inUse map[string]bool) map[string]string {
-	places := map[string]string{}
-	if d.App == "" || d.App == listeners.AllApps {
+// entrance is a listener or a route that leads to an app.
+type entrance struct {
+	place    string
+	ways.Way // the zero value if its clients need no backend of that app
+}
+
+// entrances returns an entrance for each app that has one. A listener comes before a route.
+func (d DefaultListener) entrances(snap *mesh.Snapshot, inUse map[string]bool) map[string]entrance {
+	all := map[string]entrance{}
+	addListener := func(s *mesh.Service, place string) {
+		e := entrance{place: place}
+		if s.Routes.UsesOwnApp(s.App, s.SNI) {
+			e.Way = ways.To(snap, s, "")
+		}
+		if e.Apps != nil || all[s.App].Apps == nil {
+			all[s.App] = e
+		}
+	}
+	if d.App == "" || d.App == ways.AllApps {
 		if slices.ContainsFunc(slices.Collect(maps.Keys(inUse)), func(app string) bool { return d.Serves(snap, app) }) {
-			places[""] = "the default listener"
+			all[""] = entrance{place: "the default listener"}
 		}
 	} else if d.Addr != "" && len(snap.Backends) > 0 && snap.Closed[d.App] == "" { // status has a line for a mesh without backends
-		places[d.App] = "the default listener (EDGEPROXY_APP)"
+		addListener(new(snap.Service(d.App)), "the default listener (EDGEPROXY_APP)")
 	}
-	for _, s := range snap.Services {
-		if len(s.Listen) > 0 && snap.Closed[s.App] == "" {
-			places[s.App] = Names(s.Listen)
+	for i := range snap.Services {
+		s := &snap.Services[i]
+		if snap.Closed[s.App] != "" {
+			continue
 		}
-		for _, r := range s.Routes {
-			if app := r.Target(); app != "" && places[app] == "" && snap.Closed[s.App] == "" {
-				places[app] = fmt.Sprintf("the route %s of %s", r.Place, s.App)
+		if len(s.Listen) > 0 {
+			addListener(s, Names(s.Listen))
+		}
+		for _, w := range ways.All(snap, s) {
+			if app := w.Route.Target(); app != "" && all[app].Apps == nil {
+				all[app] = entrance{w.String(), w}
 			}
 		}
 	}
-	return places
+	return all
 }
 
 func deniedWarning(app, place string, rule *mesh.ClientRule) api.Warning {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/internal/schema"
+	"github.com/edgeproxy/edgeproxy/internal/ways"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/doors/dnsserver"
 	"github.com/edgeproxy/edgeproxy/node/internal/members/poplist"
@@ -14,7 +15,7 @@ import (
 
 // oldPOPs returns a warning for each feature that rows use, and that a POP lacks.
 func oldPOPs(v *view) []api.Warning {
-	all := dnsserver.Outdated(v.snap.DNSRecords, v.pops)
+	all := append(dnsserver.Outdated(v.snap.DNSRecords, v.pops), IgnoredOptions(v.snap, v.pops.Lacking(poplist.TargetOptions))...)
 	for i := range v.snap.Services {
 		all = append(all, optionsLacking(v, &v.snap.Services[i])...)
 	}
@@ -42,6 +43,20 @@ func optionsLacking(v *view, s *mesh.Service) (all []api.Warning) {
 		if c.Field.Show != nil && !reflect.DeepEqual(c.Field.Show(s), c.Field.Show(&mesh.Service{})) {
 			if pops := v.pops.Lacking(poplist.Ability(schema.Ability("services", c.Name))); len(pops) > 0 {
 				all = append(all, tooOld(pops, "--"+cmp.Or(c.Flag, c.Key()), "the service "+s.App))
+			}
+		}
+	}
+	return all
+}
+
+// IgnoredOptions warns of targets without http whose own options the POPs before 0.5 replace by those of the site.
+func IgnoredOptions(snap *mesh.Snapshot, pops []string) (all []api.Warning) {
+	for i := 0; len(pops) > 0 && i < len(snap.Services); i++ {
+		for _, app := range snap.Services[i].Routes.Targets() {
+			target := snap.Service(app)
+			followed := mesh.Service{App: app, ConnectTimeout: target.ConnectTimeout, IdleTimeout: target.IdleTimeout}
+			if flags := ways.Differences(&snap.Services[i], &target, &followed); flags != nil && target.HTTP == "" {
+				all = append(all, tooOld(pops, "a target's own "+Names(flags), "the app "+app))
 			}
 		}
 	}

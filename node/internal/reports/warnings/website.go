@@ -1,11 +1,14 @@
 package warnings
 
 import (
+	"fmt"
 	"slices"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/internal/schema"
 	"github.com/edgeproxy/edgeproxy/internal/text/shellword"
+	"github.com/edgeproxy/edgeproxy/internal/ways"
 	"github.com/edgeproxy/edgeproxy/mesh"
 )
 
@@ -29,18 +32,51 @@ func WebsiteHint(snap *mesh.Snapshot, app string) string {
 	return "if it is a web site: edgeproxy service add " + shellword.Quote(app) + " --website --host NAME --cert acme"
 }
 
-// WebsiteAdvice returns a warning if nothing limits the requests that a web site sends to its backends. An overloaded
-// app then queues requests whose clients have left, and works on them for minutes.
-func WebsiteAdvice(snap *mesh.Snapshot, app string) []string {
-	hasBackends := slices.ContainsFunc(snap.Backends, func(b mesh.Backend) bool { return b.App == app && !b.Deleted })
-	unlimited := slices.IndexFunc(snap.Backends, func(b mesh.Backend) bool { return b.App == app && !b.Deleted && b.HardLimit == 0 })
-	if s := snap.Service(app); !s.Buffer || unlimited < 0 && (hasBackends || s.HardLimit > 0) {
+// WebsiteAdvice returns LimitAdvice for each app with unlimited servers that a web site reaches. If the site has no
+// backend yet, it is for the site's own app.
+func WebsiteAdvice(snap *mesh.Snapshot, app string) (all []string) {
+	site := snap.Service(app)
+	if !site.Buffer || site.HTTP == "" {
 		return nil
 	}
-	command := "service set " + shellword.Quote(app)
-	if unlimited >= 0 { // a backend keeps its own limit
-		command = "backend set " + shellword.Quote(snap.Backends[unlimited].ID)
+	apps, hasBackends := ways.Reached(snap, &site), false
+	for b := range snap.All() {
+		if i, ok := slices.BinarySearch(apps, b.App); ok && !b.Deleted {
+			if hasBackends = true; NeedsLimit(b) {
+				all, apps = append(all, LimitAdvice(snap, b.App, b.ID)), slices.Delete(apps, i, i+1)
+			}
+		}
 	}
-	return []string{"the site has no hard limit, so a short overload can leave it down for minutes; give the number of requests " +
-		"that one backend can serve at once, such as its workers: edgeproxy " + command + " --hard NUMBER"}
+	if !hasBackends && site.HardLimit == 0 && slices.Contains(apps, app) {
+		return []string{LimitAdvice(snap, app, "")}
+	}
+	return all
+}
+
+// NeedsLimit reports whether a backend is a server without a hard limit. If it is overloaded, it queues requests whose
+// clients have left, and works on them for minutes.
+func NeedsLimit(b *mesh.Backend) bool { return b.HardLimit == 0 && b.Files == "" }
+
+// LimitAdvice says how an app of a web site gets a hard limit. backend is one that needs it.
+func LimitAdvice(snap *mesh.Snapshot, app, backend string) string {
+	command := "backend set " + shellword.Quote(backend)
+	if s, ok := snap.BackendService(app); ok && s.HardLimit == 0 && (s.App == app || s.Fallback != app) {
+		command = "service set " + shellword.Quote(s.App)
+	}
+	return "app " + app + " has no hard limit, so a short overload can leave it down for minutes; give the number of requests " +
+		"that one server can serve at once, such as its workers: edgeproxy " + command + " --hard NUMBER"
+}
+
+// StillOn warns of the switches that a patch turns off in vain, because the app is a target with http.
+func StillOn(snap *mesh.Snapshot, app string, set api.ServicePatch) (all []string) {
+	given := schema.Given(set)
+	for _, site := range ways.RoutedFrom(snap, app) {
+		way := ways.To(snap, new(snap.Service(site)), app)
+		for _, s := range way.Settings() {
+			if s.Value == true && given[s.Key()] == false && way.Target.HTTP != "" {
+				all = append(all, fmt.Sprintf("--%s stays on for the requests from %s: only a target without --http can turn it off", s.Flag, site))
+			}
+		}
+	}
+	return all
 }

@@ -31,6 +31,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/internal/loops/ticks"
 	"github.com/edgeproxy/edgeproxy/internal/loops/wakeup"
 	"github.com/edgeproxy/edgeproxy/internal/system/listenaddr"
+	"github.com/edgeproxy/edgeproxy/internal/ways"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
@@ -41,7 +42,7 @@ import (
 const retryInterval = time.Second
 
 // AllApps is the App of a default listener that serves every backend.
-const AllApps = "*"
+const AllApps = ways.AllApps
 
 // Config configures Listeners.
 type Config struct {
@@ -271,7 +272,7 @@ func (l *Listeners) configureDefault(snap *mesh.Snapshot) {
 		return
 	}
 	s := snap.Service(l.cfg.App)
-	if snap.Closed[s.App] != "" || snap.HiddenFromDefault(s.App) {
+	if !ways.AtDefault(snap, l.cfg.App, s.App) {
 		l.server.Set(l.defaultPort)
 		return
 	}
