@@ -47,6 +47,7 @@ func (s *Server) endpoints() []endpoint {
 		{"GET /api/v1/history", RoleAdmin, s.changes}, // contains addresses of clients
 		{"POST /api/v1/undo", RoleAdmin, s.undo},
 		{"GET /api/v1/export", RoleAdmin, s.export}, // contains addresses of clients
+		{"GET /api/v1/export/short", RoleAdmin, s.export},
 		{"POST /api/v1/apply", RoleAdmin, s.apply},
 
 		{"GET /api/v1/requests", RoleRead, s.requests}, // only for sums without paths and clients

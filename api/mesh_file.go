@@ -3,6 +3,7 @@ package api
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"net/http"
 	"net/url"
 	"strconv"
@@ -20,6 +21,11 @@ type MeshFile interface {
 	// Apply writes the differences in one transaction. If the file has mistakes, it writes nothing and returns a
 	// *mesh.FieldError with a line for each.
 	Apply(ctx context.Context, file []byte, opts ApplyOptions) (Applied, error)
+}
+
+// ShortExporter is a MeshFile that can also write the short form: keys have the names of flags, and derived values are left out.
+type ShortExporter interface {
+	ExportShort(ctx context.Context) ([]byte, error)
 }
 
 // ApplyOptions are the parameters of POST /api/v1/apply.
@@ -67,8 +73,14 @@ func (o *ApplyOptions) parameters() map[string]*bool {
 	return map[string]*bool{"dry_run": &o.DryRun, "prune": &o.Prune, "force": &o.Force, "fail_on_warning": &o.FailOnWarning}
 }
 
+const shortExportPath = "/api/v1/export/short"
+
 func (s *Server) export(w http.ResponseWriter, r *http.Request) {
-	file, err := s.cfg.MeshFile.Export(r.Context())
+	export := s.cfg.MeshFile.Export
+	if short, ok := s.cfg.MeshFile.(ShortExporter); ok && r.URL.Path == shortExportPath {
+		export = short.ExportShort
+	}
+	file, err := export(r.Context())
 	if err != nil {
 		s.respond(w, 0, nil, err)
 		return
@@ -110,8 +122,19 @@ func parseApplyOptions(r *http.Request) (opts ApplyOptions, err error) {
 }
 
 // Export implements MeshFile.
-func (c *Client) Export(ctx context.Context) ([]byte, error) {
-	code, file, err := c.withTimeout(undoTimeout).send(ctx, http.MethodGet, "/api/v1/export", nil, nil)
+func (c *Client) Export(ctx context.Context) ([]byte, error) { return c.export(ctx, "/api/v1/export") }
+
+// ExportShort implements ShortExporter.
+func (c *Client) ExportShort(ctx context.Context) ([]byte, error) {
+	file, err := c.export(ctx, shortExportPath)
+	if errors.Is(err, ErrNotFound) {
+		err = errors.New("this POP is too old to write the short form: upgrade it")
+	}
+	return file, err
+}
+
+func (c *Client) export(ctx context.Context, path string) ([]byte, error) {
+	code, file, err := c.withTimeout(undoTimeout).send(ctx, http.MethodGet, path, nil, nil)
 	if err == nil && code != http.StatusOK {
 		return nil, c.responseError(code, file)
 	}

@@ -67,9 +67,9 @@ func (p Patch) withRequestField(err error, isNew bool) error {
 }
 
 // NewBackend returns the columns of a new backend: those in set and options, and the documented
-// defaults for all others. A limit that the app's service defines is NULL instead. The result
-// contains all options, because the new row may replace a deleted one with the same ID, whose
-// options must not apply.
+// defaults for all others. The hard limit is NULL, so that the service's applies also if it is set
+// later. So is a soft limit that the service defines. The result contains all options, because the
+// new row may replace a deleted one with the same ID, whose options must not apply.
 func NewBackend(set, options map[string]any, service mesh.Service) (columns, optionColumns map[string]any) {
 	columns, optionColumns = map[string]any{}, map[string]any{}
 	for _, c := range mesh.Tables.Get("backends").Columns[1:] {
@@ -83,9 +83,7 @@ func NewBackend(set, options map[string]any, service mesh.Service) (columns, opt
 	if service.SoftLimit > 0 {
 		columns["soft_limit"] = nil
 	}
-	if service.HardLimit > 0 {
-		columns["hard_limit"] = nil
-	}
+	columns["hard_limit"] = nil
 	maps.Copy(columns, set)
 	maps.Copy(optionColumns, options)
 	return columns, optionColumns

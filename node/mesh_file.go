@@ -2,11 +2,22 @@ package node
 
 import (
 	"context"
+	"slices"
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
 	"github.com/edgeproxy/edgeproxy/history"
 )
+
+// popRegions returns the region of each POP that this one has seen, by name.
+func (n *Node) popRegions() map[string]string {
+	regions := map[string]string{n.self.Node: string(n.self.Region)}
+	pops := n.db.POPs()
+	for _, p := range slices.Concat(pops.Peers, pops.Absent) {
+		regions[p.Name] = string(p.Region)
+	}
+	return regions
+}
 
 // Apply implements api.MeshFile. It returns when the change holds for new connections to this POP.
 func (n *Node) Apply(ctx context.Context, file []byte, opts api.ApplyOptions) (api.Applied, error) {

@@ -145,7 +145,7 @@ func (n *Node) buildMonitors(context.Context) error {
 	n.popAdmin = admin.New(admin.Config{
 		App: cfg.App, Countries: n.geo, Health: n.health, HostNames: n.hostNames, LoopGuard: n.loopGuard, EmptyRegion: n.regionIsEmpty, Lacking: n.popsWithoutOption,
 		Listen: func() string { return n.addrs.Listen }, Reserved: func() map[string]string { return reservedAddrs(n.addrs) },
-		Now: n.meshTime, POPs: n.popNames, Files: n.files, Faults: n.faults,
+		Now: n.meshTime, POPs: n.popNames, Regions: n.popRegions, Files: n.files, Faults: n.faults,
 	}, n.router, &n.db)
 	return nil
 }

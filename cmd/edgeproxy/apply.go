@@ -20,6 +20,7 @@ import (
 
 func newExport(c *cli) *cobra.Command {
 	t := &target{cli: c}
+	var short bool
 	cmd := &cobra.Command{
 		Use:     "export",
 		GroupID: groupAsk,
@@ -27,12 +28,19 @@ func newExport(c *cli) *cobra.Command {
 		Long: `Prints the services, backends, client rules and DNS records as YAML. Backends
 that agents register and temporary client rules are left out. The file has no
 keys, tokens or certificates. It has the password hashes and the request headers
-of routes. Maintenance is left out, so that the file does not begin it again.` + targetHelp,
-		Example: `  edgeproxy export > mesh.yaml`,
+of routes. Maintenance is left out, so that the file does not begin it again.
+
+--short writes the form for people: keys have the names of flags, and values
+that "edgeproxy apply" derives are left out. It needs a POP of 0.5 or later.` + targetHelp,
+		Example: `  edgeproxy export --short > mesh.yaml`,
 		Args:    checkArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return t.callPOPOrFile(cmd, false, func(ctx context.Context, pop api.POP) error {
-				file, err := pop.(api.MeshFile).Export(ctx)
+				export := pop.(api.MeshFile).Export
+				if short {
+					export = pop.(api.ShortExporter).ExportShort
+				}
+				file, err := export(ctx)
 				if err != nil {
 					return err
 				}
@@ -41,6 +49,7 @@ of routes. Maintenance is left out, so that the file does not begin it again.` +
 		},
 	}
 	t.addAPIFlags(cmd.Flags(), "db_path")
+	cmd.Flags().BoolVar(&short, "short", false, "name the keys as the flags, and leave out derived values")
 	cmd.Flags().Lookup("db").Usage = "read this database file, whether edgeproxy runs or not"
 	return cmd
 }
@@ -59,6 +68,20 @@ func newApply(c *cli) *cobra.Command {
 		Long: `Adds and changes services, backends, client rules and DNS records until they
 match a YAML or JSON file. "edgeproxy export" prints such a file. Several files
 count as one, of at most 8 MiB. If FILE is -, the standard input is read.
+
+A key has the name of its flag in "service add", "route set" or "backend add".
+"pop: [eu, us]" makes the backends api-eu and api-us of the app api:
+
+  services:
+    shop:
+      website: true
+      host: example.com
+      cert: acme
+      routes:
+        /api: {to: api}
+  backends:
+    shop: {pop: [eu, us], files: /srv/shop}
+    api: {pop: [eu, us], addr: "127.0.0.1:3000", hard: 8}
 
 A missing key gets its default. But a drain and maintenance go on, and --to
 stays if the service's own app has no usable backend.
@@ -99,7 +122,7 @@ Exit codes: 0 done or no difference, 1 failed, 2 the file is invalid or
 	cmd.Flags().BoolVar(&opts.DryRun, "dry-run", false, "show the differences and write nothing")
 	cmd.Flags().BoolVar(&opts.FailOnWarning, "fail-on-warning", false, "write nothing and exit with 2 if the change has a warning")
 	cmd.Flags().BoolVar(&opts.Prune, "prune", false, "also remove from the mesh the entries that the file does not list; nothing is removed for a section that the file omits, and backends that agents registered stay")
-	cmd.Flags().BoolVar(&opts.Force, "force", false, "apply the file even if it uses features that the version of some POP lacks")
+	cmd.Flags().BoolVar(&opts.Force, "force", false, "apply the file even if it uses features that the version of some POP lacks, or a POP's region is unknown")
 	return cmd
 }
 

@@ -31,7 +31,7 @@ SELECT b.id, b.app, b.region, b.wg_ip, b.port,
     COALESCE(b.healthy, 1) <> 0 AND (h.backend IS NULL OR h.up > 0) AS healthy, -- by the operator and by the checks
     COALESCE(h.up, 0) AS checks_up, COALESCE(h.down, 0) AS checks_down,
     COALESCE(o.draining, 0) <> 0 AS draining, COALESCE(b.deleted, 0) <> 0 AS deleted,
-    b.weight, COALESCE(b.soft_limit, s.soft_limit) AS soft_limit, COALESCE(b.hard_limit, s.hard_limit) AS hard_limit,
+    b.weight, COALESCE(b.soft_limit, s.soft_limit) AS soft_limit, COALESCE(b.hard_limit, s.hard_limit, 0) AS hard_limit,
     COALESCE(l.connections, 0) AS connections, COALESCE(l.own, 0) AS own, -- own: of the POP whose file this is
     CASE WHEN CAST(COALESCE(b.hard_limit, s.hard_limit) AS INTEGER) > 0
         THEN CAST(COALESCE(b.hard_limit, s.hard_limit) AS INTEGER) - COALESCE(l.connections, 0) END AS headroom -- NULL: unlimited

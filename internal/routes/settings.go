@@ -113,9 +113,17 @@ func sizeOf(text string) int64 {
 // addressPattern matches a URL, HOST:PORT, an IPv4 address and a Unix socket.
 var addressPattern = regexp.MustCompile(`://|:[0-9]+(/|$)|^([0-9]+\.){3}[0-9]+$|^unix:|^/`)
 
-func parseApp(text string) (string, error) {
+// CheckNoAddress returns an error if the name of an app looks like an address.
+func CheckNoAddress(text string) error {
 	if addressPattern.MatchString(text) {
-		return "", fmt.Errorf(`%.64q is an address: give the name of an app, and add the address with "edgeproxy backend add ID --app APP --addr HOST:PORT"`, text)
+		return fmt.Errorf(`%.64q is an address: give the name of an app, and add the address with "edgeproxy backend add ID --app APP --addr HOST:PORT"`, text)
+	}
+	return nil
+}
+
+func parseApp(text string) (string, error) {
+	if err := CheckNoAddress(text); err != nil {
+		return "", err
 	}
 	if len(text) > 255 || strings.ContainsAny(text, ",=") {
 		return "", fmt.Errorf("%.64q is not the name of one app; for a canary, give --to to the target's service", text)

@@ -33,6 +33,19 @@ func ParseDays(text string) (time.Duration, bool) {
 	return d, err == nil && withDays.MatchString(text)
 }
 
+// FromUnits is the reverse of InUnits. It uses the largest unit that leaves a whole number, up to hours.
+func FromUnits(n int64, unit string) string {
+	for _, step := range []struct {
+		from, to string
+		factor   int64
+	}{{"ms", "s", 1000}, {"s", "m", 60}, {"m", "h", 60}} {
+		if unit == step.from && n%step.factor == 0 {
+			n, unit = n/step.factor, step.to
+		}
+	}
+	return fmt.Sprint(n, unit)
+}
+
 // InUnits returns a duration as a number of seconds if unit is "s", or of milliseconds if it is "ms". The number may
 // have a fraction. It returns false for other units, and if text is no duration.
 func InUnits(text, unit string) (number string, ok bool) {

@@ -16,6 +16,9 @@ const (
 	maxDirectories = 50
 )
 
+// IsChosenPort reports whether FreeAddr can return a port.
+func IsChosenPort(port int64) bool { return port >= firstPort && port < firstPort+maxDirectories }
+
 // directoriesAt returns the backends whose directories a POP serves. One without a POP is a directory of every POP.
 func directoriesAt(snap *mesh.Snapshot, pop string) (list []*mesh.Backend) {
 	for i := range snap.Backends {

@@ -47,6 +47,7 @@ type Config struct {
 	EmptyRegion func(geo.Region) bool // reports whether a region has no POP, no country and no position
 	Lacking     options.Lacking
 	POPs        func() []string          // returns the names of the POPs of the mesh
+	Regions     func() map[string]string // returns the region of each POP
 	Reserved    func() map[string]string // returns the addresses that services cannot have, with their purpose
 }
 

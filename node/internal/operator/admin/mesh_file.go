@@ -25,12 +25,30 @@ func (a *Admin) Export(ctx context.Context) ([]byte, error) {
 	return meshfile.Export(image)
 }
 
+// ExportShort implements api.ShortExporter.
+func (a *Admin) ExportShort(ctx context.Context) ([]byte, error) {
+	image, err := a.db.Store().Read(ctx)
+	if err != nil {
+		return nil, fmt.Errorf("%w: %w", api.ErrUnavailable, err)
+	}
+	return meshfile.ExportShort(image, a.regions())
+}
+
+func (a *Admin) regions() meshfile.Regions {
+	if a.cfg.Regions == nil {
+		return nil
+	}
+	return a.cfg.Regions()
+}
+
 // Apply implements api.MeshFile.
 func (a *Admin) Apply(ctx context.Context, text []byte, opts api.ApplyOptions) (applied api.Applied, err error) {
 	file := meshfile.Parse(text) // outside the transaction, which blocks other writers
 	author, _ := history.AuthorOf(ctx)
+	a.addingFiles.Lock()
+	defer a.addingFiles.Unlock()
 	err = a.db.Write(ctx, func(tx *sqlite.Tx) error {
-		cfg := meshfile.Config{Prune: opts.Prune, Force: opts.Force, Snapshot: a.router.Snapshot(),
+		cfg := meshfile.Config{Prune: opts.Prune, Force: opts.Force, Snapshot: a.router.Snapshot(), Regions: a.regions(),
 			Lacking: a.cfg.Lacking, Reserved: a.reserved(), LoopGuard: a.cfg.LoopGuard, Files: a.cfg.Files}
 		plan, err := file.Plan(tx, cfg)
 		if err != nil {

@@ -19,7 +19,11 @@ import (
 // changes, so that two services can swap their addresses.
 
 // checkServices checks the changes of a plan that has only services so far, and applies them to byApp.
-func (f *File) checkServices(p *Plan, byApp map[string]mesh.Service, cfg Config) {
+func (f *File) checkServices(p *Plan, byApp map[string]mesh.Service, backends []*entry, cfg Config) {
+	hasBackends := func(app string) bool {
+		isOfApp := func(e *entry) bool { return e.values["app"] == app }
+		return slices.ContainsFunc(f.entries[backendSection], isOfApp) || slices.ContainsFunc(backends, isOfApp)
+	}
 	for _, c := range p.changes {
 		if c.wanted == nil {
 			delete(byApp, c.old.name)
@@ -28,9 +32,13 @@ func (f *File) checkServices(p *Plan, byApp map[string]mesh.Service, cfg Config)
 		service, err := parseService(c.wanted)
 		patch := servicePatch(c.wanted.values)
 		patch.Force = cfg.Force
-		err = services.Services{Lacking: cfg.Lacking}.Check(&service, patch, err)
+		checked := service
+		checked.Routed = service.Routed || c.wanted.isTarget // a target needs no http for the options of HTTP
+		err = services.Services{Lacking: cfg.Lacking}.Check(&checked, patch, err)
 		old := byApp[c.old.name]
 		f.addError(c.section, c.wanted, cmp.Or(err, services.CheckRoutes(&old, &service, cfg.Force), services.CheckNames(&old, &service, cfg.Force)))
+		old.App = c.old.name
+		f.addError(c.section, c.wanted, services.CheckMistaken(&old, patch, hasBackends))
 		byApp[c.old.name] = service
 	}
 }
@@ -83,9 +91,6 @@ func (p *Plan) changedIDs(s *section) map[string]bool {
 // checkBackend returns an error if "backend add" would refuse the backend. It resolves no host name.
 func (c change) checkBackend(all []mesh.Service, cfg Config) error {
 	v := c.wanted.values
-	if v["ip"] == nil && v["files"] != nil {
-		return &mesh.FieldError{Field: "addr", Message: "is missing; give a free port on loopback, such as 127.0.0.1:7950, and the directory's POP as pop"}
-	}
 	if v["ip"] == nil {
 		return &mesh.FieldError{Field: "addr", Message: "is missing; give host:port, such as 10.50.1.1:8080"}
 	}

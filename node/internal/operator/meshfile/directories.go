@@ -1,12 +1,50 @@
 package meshfile
 
 import (
+	"net/netip"
 	"path"
 
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/backends/files"
 	"github.com/edgeproxy/edgeproxy/node/internal/rows/backendrows"
 )
+
+// hasDirectoryPort reports whether a backend's address is among those that derivePort chooses from.
+func hasDirectoryPort(v values) bool {
+	port, _ := v["port"].(int64)
+	return v["ip"] == "127.0.0.1" && files.IsChosenPort(port)
+}
+
+// usedPorts returns a snapshot of the backends that have such an address.
+func usedPorts(backends []*entry, cfg Config) *mesh.Snapshot {
+	used := &mesh.Snapshot{Self: cfg.Snapshot.Self}
+	for _, e := range backends {
+		if hasDirectoryPort(e.values) {
+			b, _ := mesh.ParseBackend(backendSection.row(e.name, e.values)) // the valid columns
+			b.At = e.values.text("pop")
+			used.Backends = append(used.Backends, b)
+		}
+	}
+	return used
+}
+
+// derivePort gives a directory without an address the one that it has, or else a free one, which it adds to used.
+func derivePort(wanted, old values, used *mesh.Snapshot, all []mesh.Service, cfg Config) error {
+	if wanted["files"] == nil || wanted["ip"] != nil || wanted["port"] != nil {
+		return nil
+	}
+	if old["files"] != nil && old["ip"] != nil && old["pop"] == wanted["pop"] {
+		wanted["ip"], wanted["port"] = old["ip"], old["port"]
+		return nil
+	}
+	refused := func(addr netip.AddrPort) bool { return cfg.LoopGuard.OperatorRefusal(all, addr) != "" }
+	addr, err := files.FreeAddr(used, wanted.text("pop"), refused)
+	if err == nil {
+		wanted["ip"], wanted["port"] = addr.Addr().String(), int64(addr.Port())
+		used.Backends = append(used.Backends, mesh.Backend{Addr: addr, At: wanted.text("pop")})
+	}
+	return err
+}
 
 // checkDirectories adds a mistake for each added or changed directory that "backend add" would refuse.
 func (f *File) checkDirectories(p *Plan, cfg Config) {
@@ -36,9 +74,7 @@ func (p *Plan) checkDirectory(c change, accepted *mesh.Snapshot, cfg Config) err
 	if err != nil || b.Deleted { // checkBackend has reported the error
 		return nil
 	}
-	dir, _ := v["files"].(string)
-	b.Files = path.Clean(dir)
-	b.At, _ = v["pop"].(string)
+	b.Files, b.At = path.Clean(v.text("files")), v.text("pop")
 	if err := files.CheckRow(accepted, &b); err != nil {
 		return err
 	}

@@ -3,6 +3,7 @@ package meshfile
 import (
 	"bytes"
 	"fmt"
+	"maps"
 	"net"
 	"regexp"
 	"slices"
@@ -15,19 +16,35 @@ import (
 // Export returns the file for the rows. It leaves out values that are the default, but no restriction: apply then
 // refuses one that it does not know, and does not open the app.
 func Export(db Rows) ([]byte, error) {
-	current, err := read(db)
+	all, err := exported(db)
 	if err != nil {
 		return nil, err
 	}
-	byApp := servicesOf(current[serviceSection])
+	return all.text(false)
+}
+
+// exported returns the entries that belong in a file, without the values that are the default.
+func exported(db Rows) (state, error) {
+	all, err := read(db)
+	byApp := servicesOf(all[serviceSection])
+	for s := range all {
+		all[s] = slices.DeleteFunc(all[s], func(e *entry) bool { return !e.exists && !s.restricts(e) || e.registered })
+		for _, e := range all[s] {
+			defaults := s.defaults(e.values, byApp)
+			e.values = s.allKeys(e.values)
+			maps.DeleteFunc(e.values, func(key string, value any) bool { return value == defaults[key] })
+		}
+	}
+	return all, err
+}
+
+// text returns the file with these entries. If short is set, the keys have the names of the flags.
+func (all state) text(short bool) ([]byte, error) {
 	out := bytes.NewBufferString("# Apply this file with \"edgeproxy apply FILE\".\n")
 	for _, s := range sections {
 		fmt.Fprintf(out, "\n%s:\n", s.table.Name)
-		for _, e := range current[s] {
-			if !e.exists && !s.restricts(e) || e.registered {
-				continue
-			}
-			if err := writeIndented(out, s.node(e, s.defaults(e.values, byApp))); err != nil {
+		for _, e := range all[s] {
+			if err := writeIndented(out, s.node(e, short)); err != nil {
 				return nil, fmt.Errorf("cannot export %s %q: %w", s.table.Name, e.name, err)
 			}
 		}
@@ -42,30 +59,32 @@ func (s *section) restricts(e *entry) bool {
 }
 
 // node returns an entry as a mapping or list with one element.
-func (s *section) node(e *entry, defaults values) *yaml.Node {
+func (s *section) node(e *entry, short bool) *yaml.Node {
 	name, keys := scalar(e.name), &yaml.Node{Kind: yaml.MappingNode}
-	for _, c := range s.settings {
-		key, value := c.Key(), e.values[c.Key()]
-		if value == defaults[key] || s == backendSection && key == "port" {
-			continue
-		}
-		if s == serviceSection && key == "maintenance" { // a later apply of this file must not begin it again
+	add := func(key string, value *yaml.Node) { keys.Content = append(keys.Content, scalar(key), value) }
+	if e.pops != nil {
+		add("pop", flowList(e.pops))
+	}
+	for _, c := range slices.Concat([]setting{website}, s.settings) {
+		key := c.Key()
+		switch value, isSet := e.values[key]; {
+		case !isSet || key == "port":
+		case key == "maintenance": // a later apply of this file must not begin it again
 			name.LineComment = "is in maintenance; apply does not change that"
-			continue
+		case key == "ip":
+			add("addr", scalar(net.JoinHostPort(fmt.Sprint(value), fmt.Sprint(e.values["port"]))))
+		case key == routesKey && routesOf(value) != nil:
+			add(key, routesNode(routesOf(value)))
+		case short:
+			add(c.flagKey(), c.flagValue(value))
+		default:
+			add(key, scalar(c.shown(value)))
 		}
-		if s == backendSection && key == "ip" {
-			key, value = "addr", net.JoinHostPort(fmt.Sprint(value), fmt.Sprint(e.values["port"]))
-		}
-		n := scalar(c.shown(value))
-		if key == routesKey && routesOf(value) != nil {
-			n = routesNode(routesOf(value))
-		}
-		keys.Content = append(keys.Content, scalar(key), n)
 	}
 	for _, option := range e.unknown {
 		value := scalar(option[1])
 		value.LineComment = "this POP cannot use this restriction"
-		keys.Content = append(keys.Content, scalar(option[0]), value)
+		add(option[0], value)
 	}
 	if s.identify != nil {
 		return &yaml.Node{Kind: yaml.SequenceNode, Content: []*yaml.Node{keys}}

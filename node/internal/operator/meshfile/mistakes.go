@@ -61,11 +61,11 @@ func (f *File) addError(s *section, e *entry, err error) {
 		f.addMistakeAt(e.position, "%s: %v", s.label(e), err)
 	}
 	for _, fe := range all {
-		key := fe.Field
+		key, name := fe.Field, fe.Field
 		if c := s.setting(key); c != nil {
-			key = c.Key()
+			key, name = c.Key(), cmp.Or(e.written[c.Key()], c.flagKey())
 		}
-		f.addMistakeAt(position{e.file, cmp.Or(e.lines[key], e.line)}, "%s: %s: %s", s.label(e), key, fe.Message)
+		f.addMistakeAt(position{e.file, cmp.Or(e.lines[key], e.line)}, "%s: %s: %s", s.label(e), name, fe.Message)
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"maps"
 	"math"
 	"net"
 	"slices"
@@ -26,11 +27,16 @@ type File struct {
 	entries  state // has only the sections of the file
 	mistakes []mistake
 	name     string // of the file that is being read; "" if there is only one
+
+	fromLists int // number of backends that lists of POPs have made
 }
 
 const wantSections = "expected the sections services, backends, client_rules or dns_records"
 
-var errTypographicQuotes = errors.New(`has typographic quotes; write " instead`)
+var (
+	errTypographicQuotes = errors.New(`has typographic quotes; write " instead`)
+	errNoPOP             = errors.New("a name is missing; list the POPs, as in [eu, us]")
+)
 
 // Parse reads a file, or several with a line of yamldoc.FileMark before each. Plan reports the mistakes.
 func Parse(data []byte) *File {
@@ -107,12 +113,15 @@ func (f *File) addSection(key, value *yaml.Node) {
 // addEntry reads the keys of an entry. An entry with a mistake is left out.
 func (f *File) addEntry(s *section, e *entry, keys *yaml.Node) {
 	before := len(f.mistakes)
-	e.values, e.lines = values{}, map[string]int{}
+	e.values, e.lines, e.written = values{}, map[string]int{}, map[string]string{}
+	var pop *yaml.Node
 	for key, value := range f.pairs(keys, s.label(e)) {
 		if c := s.setting(key.Value); c != nil && c.Key() == routesKey {
 			f.setRoutes(e, key, value)
 		} else if err := s.set(e, key, value); err != nil {
 			f.addMistake(key.Line, "%s: %s: %v", s.label(e), mesh.Shorten(key.Value, 64), err)
+		} else if key.Value == "pop" {
+			pop = value
 		}
 	}
 	if s.identify != nil && len(f.mistakes) == before {
@@ -120,14 +129,19 @@ func (f *File) addEntry(s *section, e *entry, keys *yaml.Node) {
 		f.addError(s, e, err)
 		e.name = name
 	}
-	if len(f.mistakes) == before {
+	switch {
+	case len(f.mistakes) > before:
+	case pop != nil && listsPOPs(e.values, pop):
+		f.addForEachPOP(e)
+	default:
 		f.entries[s] = append(f.entries[s], e)
 	}
 }
 
 // set reads one key of an entry.
 func (s *section) set(e *entry, key, value *yaml.Node) error {
-	c := s.setting(key.Value)
+	name := withUnderscores(key.Value)
+	c := s.setting(name)
 	text, err := yamldoc.List(value)
 	switch {
 	case err != nil:
@@ -144,13 +158,32 @@ func (s *section) set(e *entry, key, value *yaml.Node) error {
 		return cmp.Or(e.set(s.setting("ip"), host, key.Line), e.set(s.setting("port"), port, key.Line))
 	case s == serviceSection && key.Value == website.Name:
 		c = &website
+	case s == backendSection && name == "pop" && len(value.Content) > 1: // addForEachPOP checks each name
+		e.values[name], e.lines[name] = text, key.Line
+		return nil
 	case c == nil:
 		return s.unknownKey(key.Value)
 	case value.Kind == yaml.SequenceNode && s.identify != nil:
 		return errors.New("is a list, but takes only one value; repeat the whole item, from its \"-\", for each value")
 	}
-	return e.set(c, text, key.Line)
+	if err := e.set(c, text, key.Line); err != nil {
+		return err
+	}
+	e.written[c.Key()] = key.Value
+	if name == disabledKey && text != "" {
+		e.values[c.Key()] = c.normal(e.values[c.Key()] == off)
+	}
+	if n, _ := strconv.ParseFloat(text, 64); n != 0 && slices.Contains(needUnits, name) {
+		return fmt.Errorf("%.64s needs a unit, as in 500ms, 90s or 10m", text)
+	}
+	return nil
 }
+
+// needUnits are the times whose flags take no bare number.
+var needUnits = []string{"connect_timeout", "idle_timeout", "keep_alive"}
+
+// withUnderscores returns the usual spelling of a key that has hyphens, as its flag does.
+func withUnderscores(key string) string { return strings.ReplaceAll(key, "-", "_") }
 
 func (e *entry) set(c *setting, text string, line int) error {
 	if first, twice := e.lines[c.Key()]; twice {
@@ -189,14 +222,8 @@ func (c *setting) plain(text string) string {
 
 // unknownKey returns the error for a key that an entry cannot have, with the one that was probably meant.
 func (s *section) unknownKey(key string) error {
-	flag := strings.ReplaceAll(strings.TrimLeft(key, "-"), "_", "-")
-	if s == serviceSection && (flag == "host" || flag == "hosts") {
-		return errors.New("unknown YAML key; the key for --host is sni")
-	}
-	if i := slices.IndexFunc(s.settings, func(c setting) bool { return c.Flag == flag }); i >= 0 && flag != "" {
-		return fmt.Errorf("unknown YAML key; the key for --%s is %s", flag, s.settings[i].Key())
-	}
-	return fmt.Errorf("unknown YAML key%s", cmp.Or(spelling.Question(spelling.Nearest(key, slices.Values(s.keys()))), "; want one of "+strings.Join(s.keys(), ", ")))
+	nearest := cmp.Or(spelling.Nearest(key, slices.Values(s.keys())), spelling.Nearest(key, maps.Keys(s.byName)))
+	return fmt.Errorf("unknown YAML key%s", cmp.Or(spelling.Question(nearest), "; want one of "+strings.Join(s.keys(), ", ")))
 }
 
 // isEmpty reports whether a node is null, [] or {}. Programs write any of them for an empty list or mapping.
@@ -212,7 +239,7 @@ func (s *section) keys() (list []string) {
 		list = append(list, website.Name)
 	}
 	for _, c := range s.settings {
-		list = append(list, c.Key())
+		list = append(list, c.flagKey())
 	}
 	return list
 }

@@ -15,6 +15,7 @@ type Config struct {
 	Prune     bool // remove the entries that the sections of the file lack
 	Force     bool // set options although a POP does not know them
 	Snapshot  *mesh.Snapshot
+	Regions   Regions
 	Lacking   options.Lacking
 	Reserved  map[string]string // addresses that services cannot have, with their purpose
 	LoopGuard *loopguard.Guard
@@ -27,7 +28,7 @@ type Plan struct {
 	changes  []change
 	Unlisted int // entries that only Config.Prune would remove
 
-	Warnings []string // about directories that this POP cannot serve now
+	Warnings []string // about directories that this POP cannot serve now, and unknown regions
 }
 
 // change is the difference in one entry.
@@ -51,13 +52,15 @@ func (f *File) Plan(db Rows, cfg Config) (*Plan, error) {
 	}
 	p, byApp := &Plan{rows: db}, servicesOf(current[serviceSection])
 	before := sortedByApp(byApp)
+	f.deriveRouted(current[serviceSection], cfg.Prune)
 	p.compare(f, serviceSection, current, nil, cfg.Prune)
-	f.checkServices(p, byApp, cfg) // the defaults of backends depend on the changed services
+	f.checkServices(p, byApp, current[backendSection], cfg) // the defaults of backends depend on the changed services
 	f.checkTargets(p, byApp)
+	after := sortedByApp(byApp)
+	f.deriveBackends(p, current[backendSection], after, cfg)
 	for _, s := range sections[1:] {
 		p.compare(f, s, current, byApp, cfg.Prune)
 	}
-	after := sortedByApp(byApp)
 	f.checkListeners(before, after, cfg.Reserved)
 	f.checkChanges(p, after, cfg)
 	f.checkDirectories(p, cfg)
@@ -70,12 +73,9 @@ func (p *Plan) compare(f *File, s *section, current state, byApp map[string]mesh
 	if _, inFile := f.entries[s]; !inFile {
 		return
 	}
-	byName, listed := map[string]*entry{}, map[string]*entry{}
-	for _, e := range current[s] {
-		byName[e.name] = e
-	}
+	stored, listed := byName(current[s]), map[string]*entry{}
 	for _, wanted := range f.entries[s] {
-		old := byName[wanted.name]
+		old := stored[wanted.name]
 		if old == nil {
 			old = &entry{name: wanted.name, id: s.newID(wanted), values: s.unset()}
 		}
@@ -92,7 +92,7 @@ func (p *Plan) compare(f *File, s *section, current state, byApp map[string]mesh
 	}
 	for _, old := range current[s] {
 		switch {
-		case !old.exists || old.registered || listed[old.name] != nil && byName[old.name] == old:
+		case !old.exists || old.registered || listed[old.name] != nil && stored[old.name] == old:
 		case prune:
 			p.changes = append(p.changes, change{section: s, old: old})
 		default:
@@ -109,11 +109,12 @@ func (s *section) fill(wanted, old *entry, byApp map[string]mesh.Service) {
 			defaults[key] = old.values[key]
 		}
 	}
-	for key, value := range defaults {
-		if _, given := wanted.values[key]; !given {
-			wanted.values[key] = value
-		}
+	// Versions before 0.5 stored 0 for a missing limit. It means the same as long as the service has none.
+	if s == backendSection && old.values["hard_limit"] == int64(0) && byApp[wanted.values.text("app")].HardLimit == 0 {
+		defaults["hard_limit"] = int64(0)
 	}
+	wanted.values = wanted.values.withDefaults(defaults)
+	dropOffSwitches(wanted, old)
 }
 
 // add adds a change if its entry is new or has other values.
@@ -131,7 +132,7 @@ func (p *Plan) add(c change) {
 // Resets returns the services that lose the value of a key only because their entries lack the key.
 func (p *Plan) Resets(key string) (apps []string) {
 	for _, c := range p.changes {
-		if c.section == serviceSection && c.wanted != nil && c.wanted.lines[key] == 0 && c.old.values[key] != nil {
+		if c.section == serviceSection && c.wanted != nil && c.wanted.lines[key] == 0 && c.old.values[key] != c.wanted.values[key] {
 			apps = append(apps, c.old.name)
 		}
 	}

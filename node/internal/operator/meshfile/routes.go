@@ -27,10 +27,13 @@ func (f *File) setRoutes(e *entry, key, mapping *yaml.Node) {
 		}
 		values := map[string]any{}
 		for name, value := range f.pairs(settings, route) {
-			if err := routes.CheckName(name.Value); err != nil {
+			setting := withUnderscores(name.Value)
+			if values[setting] != nil {
+				f.addMistake(name.Line, "%s: %.64s: is already set; remove one of the two", route, name.Value)
+			} else if err := routes.CheckName(setting); err != nil {
 				f.addMistake(name.Line, "%s: %.64s: %v", route, name.Value, err)
 			}
-			values[name.Value] = f.routeValues(value, route)
+			values[setting] = f.routeValues(value, route)
 		}
 		if r, err := routes.New(place.Value, values); err == nil {
 			all = append(all, r)
@@ -120,7 +123,7 @@ func (f *File) checkTargets(p *Plan, byApp map[string]mesh.Service) {
 				e := f.entries[serviceSection][i]
 				at = position{e.file, e.lines[routesKey]}
 			}
-			f.addMistakeAt(at, `services %s: a route leads to the app %s, which has no listener: give it a service with "routed: true"`, site, app)
+			f.addMistakeAt(at, `services %s: a route leads to the app %s, which has no listener: give it one, or remove its key routed`, site, app)
 		}
 	}
 }

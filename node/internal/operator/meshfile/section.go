@@ -7,12 +7,13 @@
 //	err = plan.Write(tx)
 //
 // The keys of an entry follow from the declarations in mesh.Tables, so a new column or option needs no change here.
-// An entry describes its whole row: a key that it lacks has its default. The result of Export has no differences
-// from the rows that it was made from.
+// Each has the name of its flag, and that of the API. An entry describes its whole row: a key that it lacks is derived
+// or has its default. The results of Export and ExportShort have no differences from the rows that they were made from.
 package meshfile
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"strconv"
 
@@ -25,7 +26,7 @@ import (
 type section struct {
 	table       sqlite.Table
 	settings    []setting
-	byName      map[string]*setting // by key, and by the name of the column
+	byName      map[string]*setting // by key, and by the names of the column and the flag
 	unsetValues values              // see unset
 
 	// identify is set for a section that is a list. It gives the values their usual spelling, and returns the name
@@ -45,6 +46,9 @@ var (
 // website is a key of services that stands for several options, and is not stored.
 var website = setting{Column: schema.Column{Name: "website", Field: mesh.Tables.Get(sqlite.Services.Name).Option("buffer").Field}, sparse: true}
 
+// disabledKey is the opposite of the column healthy.
+const disabledKey = "disabled"
+
 // newSection returns the section with the columns and options of a table and of the tables that extend it.
 func newSection(table sqlite.Table, identify func(values) (string, error), without ...string) *section {
 	s := &section{table: table, identify: identify, byName: map[string]*setting{}, unsetValues: values{}}
@@ -59,10 +63,10 @@ func newSection(table sqlite.Table, identify func(values) (string, error), witho
 		}
 	}
 	for _, c := range mesh.Tables.Get(table.Name).Options {
-		s.settings = append(s.settings, setting{c, sqlite.Options, true})
+		s.settings = append(s.settings, setting{c, sqlite.Options, !slices.Contains(switches, c.Name)})
 	}
 	for i, c := range slices.Backward(s.settings) {
-		s.byName[c.Name], s.byName[c.Key()] = &s.settings[i], &s.settings[i]
+		s.byName[c.Name], s.byName[c.Key()], s.byName[c.flagKey()] = &s.settings[i], &s.settings[i], &s.settings[i]
 		if value := c.normal(nil); value != nil {
 			s.unsetValues[c.Key()] = value
 		}
@@ -72,6 +76,18 @@ func newSection(table sqlite.Table, identify func(values) (string, error), witho
 
 // setting returns the setting with this key or column name, or nil.
 func (s *section) setting(name string) *setting { return s.byName[name] }
+
+// filled returns the given values with the defaults of the other keys.
+func (s *section) filled(given values) values { return given.withDefaults(s.defaults(given, nil)) }
+
+// allKeys returns a value or nil for each setting, so that no default applies.
+func (s *section) allKeys(v values) values {
+	all := values{}
+	for _, c := range s.settings {
+		all[c.Key()] = v[c.Key()]
+	}
+	return all
+}
 
 // row returns an entry's row in the table of the section.
 func (s *section) row(id string, v values) []any {
@@ -130,6 +146,22 @@ var onOffWords = map[string]bool{
 // values are the settings of an entry by key, in their normal form. A key that has nil is null in the file.
 type values map[string]any
 
+// The normal values of a switch.
+const off, on int64 = 0, 1
+
+func (v values) text(key string) string {
+	text, _ := v[key].(string)
+	return text
+}
+
+// withDefaults returns a copy of v that has the defaults for the keys that v lacks.
+func (v values) withDefaults(defaults values) values {
+	all := values{}
+	maps.Copy(all, defaults)
+	maps.Copy(all, v)
+	return all
+}
+
 // entry is a service, backend, client rule or DNS record in the file or in the database.
 type entry struct {
 	name   string // unique in its section of a file
@@ -140,10 +172,21 @@ type entry struct {
 	exists     bool        // false if only other tables have rows of this id
 	unknown    [][2]string // names and values of the options that restrict access and are not among the settings
 	registered bool        // an agent has registered the backend
+	pops       []string    // of the backends that the entry of a short export stands for
 
 	// Only in the file.
 	position
-	lines map[string]int // of each key
+	lines    map[string]int    // of each key
+	written  map[string]string // the spelling of each key
+	isTarget bool              // a route of another service leads to the app
+}
+
+func byName(entries []*entry) map[string]*entry {
+	all := map[string]*entry{}
+	for _, e := range entries {
+		all[e.name] = e
+	}
+	return all
 }
 
 func identifyRule(v values) (string, error) {

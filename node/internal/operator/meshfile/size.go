@@ -8,13 +8,15 @@ const (
 	freeNodes     = 400_000   // keys and values that every file may have
 	nodesPerEntry = 30        // further ones for each of entryKeys
 	maxNodes      = 2_500_000 // in all; 8 MiB of the shortest entries have fewer
+	maxFromLists  = 10_000    // backends that lists of POPs make
 	headSize      = 256 << 10 // bytes of a large file that are read first
 	maxExpanded   = 64 << 20  // bytes with all aliases written out; each key and value counts 8 more
 )
 
 // entryKeys count only in a text that names their section: the data of other programs has such keys too.
 var entryKeys = map[string][]string{
-	"services": {"listen", "sni", "to", "redirect"}, "backends": {"addr", "port"}, "client_rules": {"clients"}, "dns_records": {"value"},
+	"services": {"listen", "sni", "host", "to", "redirect"}, "backends": {"addr", "port", "files"},
+	"client_rules": {"clients"}, "dns_records": {"value"},
 }
 
 // isPlausible reports whether a text has so few keys and values that it can be a mesh file.

@@ -1,0 +1,45 @@
+package services
+
+import (
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
+	"github.com/edgeproxy/edgeproxy/internal/routes"
+	"github.com/edgeproxy/edgeproxy/internal/schema"
+	"github.com/edgeproxy/edgeproxy/mesh"
+)
+
+// fileName matches one word that is a path, a URL or the name of a page.
+var fileName = regexp.MustCompile(`(?i)^([^\s<]+\.([sx]?html?|http|txt|php)|(@|[.~]*/|\w+://)[^\s<]+)$`)
+
+func (s Services) hasBackends(app string) bool {
+	return slices.ContainsFunc(s.Router.Snapshot().Backends, func(b mesh.Backend) bool { return b.App == app })
+}
+
+// CheckMistaken returns an error if a patch has a file's name for a page, or an address for an app. It accepts the values
+// that the service has already, and any app that has backends.
+func CheckMistaken(old *mesh.Service, set api.ServicePatch, hasBackends func(app string) bool) error {
+	if set.Force {
+		return nil
+	}
+	given, s := schema.Given(set), mesh.Service{App: old.App}
+	for _, key := range []string{"error_page", "send_to", "fallback"} {
+		_ = mesh.Tables.Get(sqlite.Services.Name).Option(key).Field.Read(&s, given[key]) // the caller reports invalid values
+		for _, app := range s.ServingApps() {
+			err := routes.CheckNoAddress(app)
+			isNew := app != old.App && !slices.Contains(old.ServingApps(), app)
+			if err != nil && isNew && !hasBackends(app) {
+				return &mesh.FieldError{Field: key, Message: err.Error()}
+			}
+		}
+	}
+	if name := strings.TrimSpace(s.ErrorPage); s.ErrorPage != old.ErrorPage && fileName.MatchString(name) {
+		return &mesh.FieldError{Field: "error_page", Message: fmt.Sprintf("visitors would read the name %.64q; give the HTML itself, "+
+			`as in error_page: "<h1>Back soon</h1>", or indented below "error_page: |"`, name)}
+	}
+	return nil
+}
