@@ -75,11 +75,25 @@ type Service struct {
 	// Off has the keys of the switches that a route's target without HTTP turns off, and "reuse" for always.
 	Off []string `json:"off,omitempty"`
 
+	// Apps has the apps that its clients are sent to, once for each route that leads there. It is not stored, and is
+	// left out for a service without Routes, SendTo and Fallback.
+	Apps []ServiceApp `json:"apps,omitempty"`
+
 	// Only in the response to a change.
 	Created  bool     `json:"created,omitempty"`  // the service did not exist
 	Reach    string   `json:"reach,omitempty"`    // where clients reach the app now, in a sentence
 	Warnings []string `json:"warnings,omitempty"` // what clients lose, and probable mistakes
 	Notes    []string `json:"notes,omitempty"`    // what else clients notice
+}
+
+// ServiceApp is an app that a service sends clients to.
+type ServiceApp struct {
+	App      string  `json:"app"`
+	Route    string  `json:"route,omitempty"` // empty: the clients that no route sends elsewhere
+	Target   string  `json:"target"`          // the service or the route's target: App, unless its SendTo or Fallback names App
+	Percent  float64 `json:"percent"`         // of the target's clients
+	Fallback bool    `json:"fallback,omitempty"`
+	Blocked  string  `json:"blocked,omitempty"` // the setting that keeps these clients away from it
 }
 
 // ServicePatch contains the fields of a service to set. A field that is nil does not change. An

@@ -31,7 +31,7 @@ var httpOptions = []schema.Column{
 		Field: field(convert(anyText, "1.1, h2c or off", ParseHTTPVersion), func(s *Service) *HTTPVersion { return &s.HTTP })},
 	{Name: "plain", Flag: "plain", Help: "with http, the `action` at port 80: redirect to HTTPS, or serve", Default: "redirect",
 		Field: field(plainAction, func(s *Service) *bool { return &s.ServePlain })},
-	{Name: "keep_alive_ms", Flag: "keep-alive-ms", Help: "with http, `milliseconds` for which an idle connection to a backend is kept", Default: "1000",
+	{Name: "keep_alive_ms", Flag: "keep-alive", Help: "with http, `milliseconds` for which an idle connection to a backend is kept", Default: "1000",
 		Field: field(duration(time.Millisecond, 0, 0, time.Hour), func(s *Service) *time.Duration { return &s.KeepAlive })},
 	{Name: "replay", Flag: "replay", Help: "with http, send a request again to the target in the Fly-Replay header of its response", Default: "off",
 		Field: inheritable("replay", onOff, func(s *Service) *bool { return &s.Replay })},

@@ -36,13 +36,13 @@ var optionChanges = []optionChange{
 	{flag: "fallback", to: "standby", back: ""},
 	{flag: "to", to: "tcp=50,next=50", back: "", apps: []string{"tcp"}},
 	{flag: "to", to: "http=1,next=99", back: "", apps: []string{"http"}},
-	{flag: "connect-timeout-ms", to: "4000", back: "0"},
+	{flag: "connect-timeout", to: "4s", back: "0"},
 	{flag: "access-log", to: "true", back: "false"},
 	{flag: "early-data", to: "true", back: "false"},
 	{flag: "end-connections", to: "down,drained", back: ""},
 	{flag: "hard", to: "1000", back: "0"},
 	{flag: "health-check", to: "tcp interval=1s", back: ""},
-	{flag: "idle-timeout-secs", to: "600", back: "0"},
+	{flag: "idle-timeout", to: "10m", back: "0"},
 	{flag: "max-connections", to: "1000", back: "0"},
 	{flag: "panic-threshold", to: "50", back: "-1"},
 	{flag: "proxy-protocol", to: "v2", back: "off"},
@@ -106,7 +106,7 @@ var notOptions = []string{"force", "add-host", "remove-host"}
 
 // checkEachFlagIsChanged fails the test if "service set" has a flag that optionChanges lacks.
 func checkEachFlagIsChanged(d *deployment) {
-	own, _, _ := strings.Cut(d.pops[0].MustRun(d.t, "service", "set", "--help"), "Global Flags:")
+	own, _, _ := strings.Cut(d.pops[0].MustRun(d.t, "service", "set", "--help=all"), "Global Flags:")
 	flags := regexp.MustCompile(`(?m)^ +--([a-z-]+)`).FindAllStringSubmatch(own, -1)
 	if len(flags) == 0 {
 		d.t.Errorf("found no flags in the help of service set:\n%s", own)

@@ -41,8 +41,8 @@ The directory must be below its setting file_roots: /srv or /var/www by default.
 
 Without --region, the backend gets the region of the POP that --pop names, or
 else of the POP that receives this command.` + limitsHelp,
-		Example: `  edgeproxy backend add sa-node-1 --app myapp --region sa --addr 10.50.1.1:8080 --weight 2 --soft 50 --hard 100
-  edgeproxy backend add web-us --app web --addr 127.0.0.1:3000
+		Example: `  edgeproxy backend add sa-node-1 --app myapp --region sa --addr 10.50.1.1:8080
+  edgeproxy backend add web-us --app web --addr 127.0.0.1:3000 --hard 8
   edgeproxy backend add static-us --app static --files /srv/shop/static
   edgeproxy backend add us-1 --region us --addr '[fd00::1]:8080' --db routing.db
   sqlite3 -cmd '.timeout 5000' routing.db "INSERT INTO backends VALUES ('eu-1','myapp','eu','10.50.3.1',8080,1,2,50,100,0)"`,
@@ -139,11 +139,7 @@ func addBackendFlags(fs *pflag.FlagSet) (patch func() api.Patch) {
 	disabled := fs.Bool("disabled", false, "disable the backend, so that it gets no new clients; --disabled=false enables it")
 	return func() (set api.Patch) {
 		declared(&set)
-		for _, limit := range []string{"soft", "hard"} {
-			if fs.Lookup(limit).Value.(*option).isEmpty {
-				set.Unset = strings.TrimPrefix(set.Unset+","+limit+"_limit", ",")
-			}
-		}
+		set.Unset = emptied(fs, "soft_limit", "hard_limit")
 		if fs.Changed("addr") {
 			set.Addr = addr
 		}

@@ -15,7 +15,7 @@ const commandsPage = "../../docs/reference/commands.md"
 
 const commandsIntro = `# Commands
 
-This page has the text of ~edgeproxy COMMAND --help~. It is generated: ~go test ./cmd/edgeproxy -run TestCommandsPage -update~.
+This page has the text of ~edgeproxy COMMAND --help=all~. It is generated: ~go test ./cmd/edgeproxy -run TestCommandsPage -update~.
 
 A command finds the POP (point of presence) of its machine by ~routing.db.pop~ in the current directory or beside
 ~EDGEPROXY_DB_PATH~, or else at the API of the package's service, ~127.0.0.1:8180~. In a private mesh, run it with ~sudo~.

@@ -1,21 +1,62 @@
 package main
 
 import (
+	"cmp"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/schema"
 	"github.com/edgeproxy/edgeproxy/internal/text/duration"
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 )
 
-// allowDays makes flags of cmd and its subcommands accept days, as in --for 90d: those for a duration, and those
-// for a whole number of seconds or milliseconds.
+// oldTimeFlags has the hidden spellings of times. They also take a number without a unit.
+var oldTimeFlags = map[string]string{
+	"connect-timeout": "connect-timeout-ms", "idle-timeout": "idle-timeout-secs", "keep-alive": "keep-alive-ms",
+}
+
+// timeHelp turns the help of a column, which stores a number, into that of its flag.
+var timeHelp = strings.NewReplacer("timeout in `milliseconds`", "`time` limit", "`milliseconds`", "`time`", "`seconds`", "`time`")
+
+// addTimeFlag adds the flag of a column that stores seconds or milliseconds, and returns that number.
+func addTimeFlag(fs *pflag.FlagSet, c schema.Column) *int64 {
+	if d, err := time.ParseDuration(c.Default + c.Field.Unit); err == nil {
+		c.Default = d.String()
+	}
+	name, help := cmp.Or(oldTimeFlags[c.Flag], c.Flag), timeHelp.Replace(c.Description())
+	number, f := fs.Int64(name, 0, help), fs.Lookup(name)
+	value := daysValue{f.Value, c.Field.Unit}
+	f.Value, f.Hidden = value, name != c.Flag
+	makeOption(fs, name, fmt.Sprint(c.Field.Unset))
+	if f.Hidden {
+		fs.Var(&unitValue{daysValue: value}, c.Flag, help)
+		makeOption(fs, c.Flag, "0")
+	}
+	return number
+}
+
+// unitValue is a daysValue that needs a unit, because 5 could mean seconds or milliseconds.
+type unitValue struct {
+	daysValue
+	given time.Duration
+}
+
+func (v *unitValue) String() string { return v.given.String() }
+
+func (v *unitValue) Set(text string) (err error) {
+	if v.given, err = duration.Parse(text); err != nil {
+		return err
+	}
+	return v.daysValue.Set(v.given.Truncate(time.Millisecond).String())
+}
+
+// allowDays makes the durations of cmd and its subcommands accept days, as in --for 90d.
 func allowDays(cmd *cobra.Command) {
 	cmd.Flags().VisitAll(func(f *pflag.Flag) {
-		if unit := unitOf(f); f.Value.Type() == "duration" || unit != "" {
-			if o, ok := f.Value.(*option); ok {
-				o.Value = daysValue{o.Value, unit}
-			} else {
-				f.Value = daysValue{f.Value, unit}
-			}
+		if f.Value.Type() == "duration" {
+			f.Value = daysValue{Value: f.Value}
 		}
 	})
 	for _, sub := range cmd.Commands() {
@@ -32,14 +73,6 @@ func hideZeroDurations(cmd *cobra.Command) {
 	})
 }
 
-// unitOf returns "s" or "ms" for a flag that is a whole number of that unit, and otherwise "".
-func unitOf(f *pflag.Flag) string {
-	if name, _ := pflag.UnquoteUsage(f); f.Value.Type() == "int64" {
-		return map[string]string{"seconds": "s", "milliseconds": "ms"}[name]
-	}
-	return ""
-}
-
 // daysValue is a flag that also accepts days. One for a number of a unit accepts every duration.
 type daysValue struct {
 	pflag.Value
@@ -54,3 +87,6 @@ func (v daysValue) Set(text string) error {
 	}
 	return v.Value.Set(text)
 }
+
+// Type returns the unit, if the flag has one.
+func (v daysValue) Type() string { return cmp.Or(v.unit, v.Value.Type()) }

@@ -5,14 +5,13 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
-	"github.com/spf13/pflag"
 )
 
 // helpWidth is the number of columns at which the help of flags is wrapped.
 const helpWidth = 100
 
 // settingGroups orders the settings in the help of serve and check. A test checks that none is missing.
-var settingGroups = []struct{ title, flags string }{
+var settingGroups = []flagGroup{
 	{"This POP", "config db region position node db-reload-secs drain-secs upgrade-drain-secs"},
 	{"Listeners", "listen app http-addr proxy-protocol trusted-proxies trusted-forwarders"},
 	{"Certificates", "cert-dir acme-email acme-directory acme-ca acme-eab-key-id acme-eab-key"},
@@ -36,24 +35,7 @@ func setUpHelp(c *cli, root *cobra.Command) {
 
 // printGroupedUsage is the usage function of a command that has all settings as flags.
 func printGroupedUsage(cmd *cobra.Command) error {
-	usage := fmt.Sprintf("Usage:\n  %s\n\nExamples:\n%s\n", cmd.UseLine(), cmd.Example)
-	grouped := map[string]bool{}
-	for _, group := range settingGroups {
-		flags := pflag.FlagSet{}
-		for name := range strings.FieldsSeq(group.flags) {
-			flags.AddFlag(cmd.Flags().Lookup(name))
-			grouped[name] = true
-		}
-		// No setting has a short flag, so the column for one is dropped.
-		usage += "\n" + group.title + ":" + strings.ReplaceAll("\n"+flags.FlagUsagesWrapped(helpWidth), "\n    ", "\n")
-	}
-	others := pflag.FlagSet{}
-	cmd.Flags().VisitAll(func(f *pflag.Flag) {
-		if !grouped[f.Name] {
-			others.AddFlag(f)
-		}
-	})
-	_, err := fmt.Fprintf(cmd.OutOrStderr(), "%s\nOther flags:\n%s", usage, others.FlagUsagesWrapped(helpWidth))
+	_, err := fmt.Fprint(cmd.OutOrStderr(), groupedUsage(cmd, settingGroups, true, helpWidth))
 	return err
 }
 
@@ -67,6 +49,10 @@ func withArgsCheck(c *cli, show func(*cobra.Command, []string)) func(*cobra.Comm
 			}
 		}
 		hideZeroDurations(cmd)
+		if help, ok := groupedHelps[cmd.CommandPath()]; ok {
+			cmd.Print(help.text(cmd, c.fullHelp))
+			return
+		}
 		show(cmd, args)
 	}
 }

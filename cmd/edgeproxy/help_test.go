@@ -9,6 +9,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/config"
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 )
 
 // helpOf returns what --help prints for a command.
@@ -50,5 +51,27 @@ func TestHelpTeachesNoOldNames(t *testing.T) {
 		if name := old.FindString(cmd.Long + cmd.Example + cmd.Flags().FlagUsages()); name != "" {
 			t.Errorf("the help of %s teaches %q", cmd.CommandPath(), name)
 		}
+	})
+}
+
+func TestGroupedHelpIsShortAndFullHelpHasEveryFlag(t *testing.T) {
+	commands(func(cmd *cobra.Command) {
+		var full strings.Builder
+		code := run(append(strings.Fields(cmd.CommandPath())[1:], "--help=all"), nil, &full, io.Discard, nil)
+		if code != 0 && !cmd.DisableFlagParsing {
+			t.Errorf("%s --help=all: exit code %d", cmd.CommandPath(), code)
+		}
+		if _, ok := groupedHelps[cmd.CommandPath()]; !ok {
+			return
+		}
+		short := helpOf(t, cmd.CommandPath())
+		if strings.Count(short, "\n  --") > 12 || regexp.MustCompile(`.{81}`).MatchString(short) {
+			t.Errorf("more than 12 flags or 80 columns:\n%s", short)
+		}
+		cmd.LocalFlags().VisitAll(func(f *pflag.Flag) {
+			if n := strings.Count(full.String(), "\n  --"+f.Name+" "); (n == 1) == f.Hidden && f.Name != "force" {
+				t.Errorf("%s: --%s is in %d groups", cmd.CommandPath(), f.Name, n)
+			}
+		})
 	})
 }

@@ -61,6 +61,8 @@ func asFlag(c api.Cell) (_ api.Cell, isSetting bool) {
 	for _, value := range []*any{&c.Old, &c.New} {
 		if text := fmt.Sprint(*value); settings[i].Field.Kind == schema.Bool {
 			*value = cmp.Or(map[string]string{"1": "on", "0": "off", "<nil>": "off"}[text], text)
+		} else if _, err := strconv.Atoi(text); err == nil && settings[i].Field.Unit != "" {
+			*value = text + settings[i].Field.Unit
 		} else if strings.Contains(text, "\n") {
 			*value = describeSetting(text)
 		}

@@ -37,6 +37,7 @@ type cli struct {
 	stdout, stderr io.Writer
 	environ        []string
 	json           bool  // the command has --json
+	fullHelp       bool  // the command has --help=all
 	unknownCommand error // set if help was asked for a command that does not exist
 }
 

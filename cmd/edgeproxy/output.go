@@ -70,15 +70,16 @@ func (c *cli) printJSONLine(v any) error {
 // the same position. On a terminal the table fits the width.
 func (c *cli) printTable(columns []column, rows [][]cell) error {
 	var notes []string
+	width := 0
 	if f, ok := c.stdout.(*os.File); ok && isTerminal(f) {
-		if width, _, err := term.GetSize(int(f.Fd())); err == nil && width > 0 {
+		if width, _, _ = term.GetSize(int(f.Fd())); width > 0 {
 			columns, rows, notes = fitTable(columns, rows, width)
 		}
 	}
 	lines := tableLines(columns, rows, c.hasColours(c.stdout), math.MaxInt)
 	for i, note := range notes {
 		if note != "" && note != "-" {
-			lines[i+1] += "  " + printable(note) + "\n"
+			lines[i+1] += wrap("  ", note, width)
 		}
 	}
 	return c.print(strings.Join(lines, ""))
@@ -143,6 +144,23 @@ func clip(text string, width int) string {
 		}
 	}
 	return text
+}
+
+// textWidth is the number of columns that every terminal has.
+const textWidth = 80
+
+// wrap returns text in lines of at most width characters. The first begins with label, the others with as many spaces.
+func wrap(label, text string, width int) string {
+	var b strings.Builder
+	for text = printable(text); text != ""; label = strings.Repeat(" ", len(label)) {
+		line := clip(text, max(1, width-len(label)))
+		if end := strings.LastIndexByte(line, ' '); line != text && text[len(line)] != ' ' && end > 0 {
+			line = line[:end]
+		}
+		b.WriteString(label + strings.TrimRight(line, " ") + "\n")
+		text = strings.TrimLeft(text[len(line):], " ")
+	}
+	return b.String()
 }
 
 // printPairs prints names and values, one pair a line.

@@ -52,6 +52,9 @@ func filled(t *testing.T, of reflect.Type) string {
 
 // fill puts something into every field, one element into lists and maps.
 func fill(v reflect.Value) {
+	if !v.CanInterface() { // an unexported field, which JSON leaves out
+		return
+	}
 	switch v.Interface().(type) {
 	case time.Time:
 		v.Set(reflect.ValueOf(time.Unix(1, 0)))

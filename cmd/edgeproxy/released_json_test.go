@@ -159,6 +159,7 @@ var printed = map[string]struct {
 	"edgeproxy backend drain":              {"a", []api.Backend{}},
 	"edgeproxy backend remove":             {"-", []string{}},
 	"edgeproxy service list":               {"", []api.Service{}},
+	"edgeproxy service show":               {"web", shownSite{}},
 	"edgeproxy service add":                {"shop --hard 5", api.Service{}},
 	"edgeproxy service set":                {"web --hard 5", api.Service{}},
 	"edgeproxy service remove":             {"-", []string{}},

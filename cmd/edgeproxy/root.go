@@ -43,7 +43,7 @@ The manual begins at docs/README.md, in /usr/share/doc/edgeproxy/ or the source.
 		SilenceUsage:  true,
 	}
 	root.SetVersionTemplate("edgeproxy {{.Version}}\n")
-	root.SetFlagErrorFunc(flagError)
+	root.SetFlagErrorFunc(c.flagError)
 	config.AddFlags(root.Flags())
 	root.Flags().VisitAll(func(f *pflag.Flag) { f.Hidden = true }) // the help of serve has them
 
@@ -119,18 +119,25 @@ func firstExample(cmd *cobra.Command) string {
 }
 
 // flagError turns an error of the flag parser into a usage error that is easier to read.
-func flagError(cmd *cobra.Command, err error) error {
+func (c *cli) flagError(cmd *cobra.Command, err error) error {
 	if errors.Is(err, pflag.ErrHelp) {
 		return err
 	}
 	if bad, ok := errors.AsType[*pflag.InvalidValueError](err); ok {
+		if c.fullHelp = bad.GetFlag().Name == "help"; c.fullHelp { // cobra needs a switch, so --help=all arrives here
+			return pflag.ErrHelp
+		}
 		kind := "a " + bad.GetFlag().Value.Type()
 		switch bad.GetFlag().Value.Type() {
 		case "int64", "int", "uint64":
 			kind = "a whole number"
-			if unit, _ := pflag.UnquoteUsage(bad.GetFlag()); unitOf(bad.GetFlag()) != "" {
-				kind += " of " + unit + ", or a duration such as 90s, 2m or 1h"
+		case "s":
+			kind = "a whole number of seconds, or a duration such as 90s, 2m or 1h"
+			if oldTimeFlags[bad.GetFlag().Name] != "" {
+				kind = "a whole number of seconds with a unit, such as 90s, 2m or 1h"
 			}
+		case "ms":
+			kind = "a duration with a unit, such as 500ms or 2s"
 		case "duration":
 			kind = "a duration, such as 20s"
 		case "bool":

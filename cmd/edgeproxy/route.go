@@ -88,7 +88,8 @@ set, and '' removes a setting from this route. --allow, --user and a --status of
 input. It adds to the route's users, and a header flag adds to its headers.
 'Name:' takes a header off the route. --allow replaces the route's networks.`,
 		Example: `  edgeproxy route set web /api --to api --strip
-  edgeproxy route set web www.example.com/ --redirect https://example.com --permanent
+  edgeproxy route set web /old --redirect /new --permanent
+  edgeproxy route set web www.example.com/ --redirect https://example.com
   edgeproxy route set web / --response-header 'Strict-Transport-Security: max-age=31536000'
   edgeproxy route set web /admin --allow 198.51.100.0/24 --user team
   edgeproxy route set web /metrics --status 404`,

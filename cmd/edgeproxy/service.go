@@ -16,6 +16,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/internal/schema"
 	"github.com/edgeproxy/edgeproxy/internal/text/pasted"
+	"github.com/edgeproxy/edgeproxy/internal/ways"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -37,14 +38,14 @@ row of the table services. SQL can change it too, even while edgeproxy runs.` + 
   sqlite3 -cmd '.timeout 5000' routing.db "UPDATE services SET hard_limit=200 WHERE app='web'"`,
 	})
 	t.addFlags(cmd.PersistentFlags())
-	cmd.AddCommand(newServiceList(t), newServiceAdd(t), newServiceSet(t), newServiceRemove(t))
+	cmd.AddCommand(newServiceList(t), newServiceShow(t), newServiceAdd(t), newServiceSet(t), newServiceRemove(t))
 	return cmd
 }
 
 func newServiceList(t *target) *cobra.Command {
 	return &cobra.Command{
 		Use:        "list",
-		SuggestFor: []string{"ls", "show", "get"},
+		SuggestFor: []string{"ls"},
 		Short:      "List the services",
 		Long: `Lists the services. A - means that the service does not set the value. Then the
 POP's settings apply (check, panic), or the documented defaults.
@@ -61,7 +62,10 @@ POP's settings apply (check, panic), or the documented defaults.
            the apps in --to; the --fallback app is not counted
   faults   POPs that cannot listen for the app; "edgeproxy status" says why
   options  other options that are set; cert_until is the day on which the
-           certificate expires`,
+           certificate expires
+
+On a terminal, check, panic, soft and hard stand among the options.
+"edgeproxy service show APP" shows one site with its routes and backends.`,
 		Example: `  edgeproxy service list
   edgeproxy service list --json`,
 		Args: checkArgs(),
@@ -81,6 +85,10 @@ POP's settings apply (check, panic), or the documented defaults.
 func (c *cli) printServices(all []api.Service) error {
 	columns := []column{{name: "app"}, {name: "listen"}, {name: "mode"}, {name: "host"}, {name: "check"}, {"panic", true}, {"soft", true}, {"hard", true}, {"conns", true}, {"up", true}, {name: "faults"}, {name: "options"}}
 	rows := make([][]cell, len(all))
+	inColumns, from, to := []string{"health_check", "panic_threshold", "soft_limit", "hard_limit"}, 0, 0
+	if isTerminal(c.stdout) { // these columns would leave no room for the names
+		inColumns, from, to = nil, 4, 8
+	}
 	said := func(n int64) string {
 		if n == 0 {
 			return ""
@@ -109,16 +117,27 @@ func (c *cli) printServices(all []api.Service) error {
 			}
 		}
 		rows[i] = []cell{{text: s.App}, {text: strings.Join(s.Listen, ",")}, {text: mode}, {text: strings.Join(s.SNI, ",")}, {text: s.HealthCheck}, {text: threshold},
-			{text: said(s.SoftLimit)}, {text: said(s.HardLimit)}, {text: open}, up, {text: strings.Join(pops, ","), paint: red}, {text: serviceOptions(s)}}
+			{text: said(s.SoftLimit)}, {text: said(s.HardLimit)}, {text: open}, up, {text: strings.Join(pops, ","), paint: red},
+			{text: serviceOptions(s, inColumns)}}
+		rows[i] = slices.Delete(rows[i], from, to)
 	}
+	columns = slices.Delete(columns, from, to)
 	return c.printTable(columns, rows)
 }
 
+// optionWords returns the settings of a service, without its listeners, its routes and the keys in except.
+func optionWords(s api.Service, except ...string) []string {
+	except = slices.Concat(except, []string{"listen", "mode", "sni", "routes", "error_page"})
+	columns := slices.DeleteFunc(mesh.Tables.Settings("services"), func(c schema.Column) bool { return slices.Contains(except, c.Key()) })
+	return listOptions(s, columns)
+}
+
 // serviceOptions returns the settings that have no column of their own, if they are set.
-func serviceOptions(s api.Service) string {
-	words := listOptions(s, slices.DeleteFunc(mesh.Tables.Settings("services"), func(c schema.Column) bool {
-		return slices.Contains([]string{"listen", "mode", "sni", "health_check", "panic_threshold", "soft_limit", "hard_limit", "restrict_routes", "error_page"}, c.Name)
-	}))
+func serviceOptions(s api.Service, inColumns []string) string {
+	words := optionWords(s, inColumns...)
+	for _, key := range s.Off {
+		words = append(words, strings.Replace(key+"=false", "reuse=false", "reuse=always", 1))
+	}
 	if len(s.Routes) > 0 {
 		words = append(words, fmt.Sprint("routes=", len(s.Routes)))
 	}
@@ -148,7 +167,8 @@ Without --listen, the default listener of each POP serves the app. With
 A web site needs --website and --host. The POPs then serve HTTPS at port 443,
 redirect port 80, choose a backend for each request, and set X-Forwarded-For and
 X-Forwarded-Proto. Slow clients and graceful reloads do not hurt the app. Set
---hard to the number of requests that one backend can serve at once.
+--hard to the number of requests that one backend can serve at once. With
+--cert acme, you accept the terms of Let's Encrypt.
 
 --website is short for several options. A flag beside it overrides one of them.
 --http alone streams large bodies, and --http=h2c is for gRPC. For HTTP without
@@ -160,7 +180,7 @@ label. A * alone matches all other names, and clients that send no name.
 
 With tls-passthrough, the backend does the TLS handshake. With tls-terminate,
 each POP reads certificates from its --cert-dir. With --cert acme, the POPs
-order and renew them at Let's Encrypt. By using it, you accept their terms.
+order and renew them at Let's Encrypt.
 
 Open connections to a backend stay open by default. --end-connections closes
 them in the cases that you list, separated by commas:
@@ -178,10 +198,11 @@ func newServiceAdd(t *target) *cobra.Command {
 		SuggestFor: []string{"create", "new"},
 		Short:      "Add a service, so that all POPs listen for an app",
 		Long:       `Adds a service. If the app already has a service, the command fails.` + serviceHelp + checkHelp,
-		Example: `  edgeproxy service add web --website --host www.example.com --cert acme --hard 8
+		Example: `  edgeproxy service add web --website --host example.com --cert acme --hard 8
   edgeproxy service add web --website --cert self-signed
-  edgeproxy service add web --listen :443 --mode tls-passthrough --host www.example.com
+  edgeproxy service add web --listen :443 --mode tls-passthrough --host a.test
   edgeproxy service add db --listen :5432 --affinity-ttl 0
+  edgeproxy service add api --listen :8000 --health-check 'http path=/health'
   edgeproxy service add cache --private`,
 	}
 	return serviceCommand(t, cmd, "added", true)
@@ -223,14 +244,15 @@ func serviceCommand(t *target, cmd *cobra.Command, done string, isNew bool) *cob
 	flags.Lookup("http").NoOptDefVal = string(mesh.HTTP1)
 	website := flags.Bool("website", false, "serve a site for browsers: short for --http --buffer --compress --reuse safe --answer-timeout 120s --early-data")
 	errorPage := flags.String("error-page", "", "`file` with up to 8 KB of HTML for maintenance and for the POP's own 502, 503 and 504; '' removes it")
-	hosts := flags.StringArray("host", nil, "host `names` that the service answers for, separated by commas; they replace its names; the same as --sni")
+	hosts := flags.StringArray("host", nil, "host `names` that the service answers for, separated by commas; they replace its names")
 	addHosts := flags.StringArray("add-host", nil, "host `names` to add to those that the service has")
 	removeHosts := flags.StringArray("remove-host", nil, "host `names` to take off the service")
-	keepAlive := flags.Duration("keep-alive", 0, "--keep-alive-ms as a `duration`, such as 4s")
+	flags.Lookup("sni").Hidden = true // the old name of --host
 	makeOption(flags, "website", "false")
-	makeOption(flags, "keep-alive", "0")
 	cmd.MarkFlagsMutuallyExclusive("host", "sni")
-	cmd.MarkFlagsMutuallyExclusive("keep-alive", "keep-alive-ms")
+	for name, old := range oldTimeFlags {
+		cmd.MarkFlagsMutuallyExclusive(name, old)
+	}
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		if err := checkChoices(flags); err != nil {
 			return err
@@ -248,9 +270,7 @@ func serviceCommand(t *target, cmd *cobra.Command, done string, isNew bool) *cob
 			set.ErrorPage = &page
 		}
 		set.SNI, set.AddSNI, set.RemoveSNI = cmp.Or(joined(*hosts), set.SNI), joined(*addHosts), joined(*removeHosts)
-		if flags.Changed("keep-alive") {
-			set.KeepAlive = new(keepAlive.Milliseconds())
-		}
+		set.Unset = emptied(flags, ways.Switches...)
 		if set == (api.ServicePatch{Force: set.Force}) && !isNew { // add needs no settings: a row alone keeps the name of the app
 			return usagef("nothing to set: give at least one flag; for example: %s", firstExample(cmd))
 		}
@@ -262,6 +282,9 @@ func serviceCommand(t *target, cmd *cobra.Command, done string, isNew bool) *cob
 			}
 			if err != nil {
 				return withServiceArgName(err)
+			}
+			if flags.Changed("db") && *website && set.SNI != nil && s.Cert == "" { // a running POP knows its files, and warns
+				s.Notes = append(s.Notes, "give the service --cert acme, unless each POP has its certificate in cert_dir")
 			}
 			created := ""
 			if s.Created && !isNew {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/internal/text/shortlist"
 	"github.com/edgeproxy/edgeproxy/internal/text/timetext"
 	"github.com/spf13/cobra"
 )
@@ -18,9 +19,10 @@ func newStatus(c *cli) *cobra.Command {
 		Use:     "status",
 		GroupID: groupAsk,
 		Short:   "Show the status of a POP and the problems of the mesh",
-		Long: `Prints "All is well", or the warnings of all POPs. Outages come first, then
-risks and advice. Each warning has a command that helps, and names its entry in
-docs/troubleshooting.md, which is in /usr/share/doc/edgeproxy/ or the source.
+		Long: `Prints "All is well", the sites in maintenance, or the warnings of all POPs.
+Outages come first, then risks and advice. Each warning has a command that
+helps, and names its entry in docs/troubleshooting.md, which is in
+/usr/share/doc/edgeproxy/ or the source.
 
 The details of one POP follow: readiness, addresses, connections, backends,
 certificates, faults and invalid rows. POPs with the same rows print the same
@@ -65,6 +67,15 @@ func headline(st api.Status) string {
 	if len(st.Warnings) > 0 {
 		return plural(len(st.Warnings), "warning") + ":\n"
 	}
+	var closed []string
+	for _, w := range st.Advice {
+		if w.Help == "site-in-maintenance" {
+			closed = append(closed, w.App)
+		}
+	}
+	if len(closed) > 0 {
+		return wrap("", "In maintenance: "+shortlist.Join(closed, 5)+".", textWidth)
+	}
 	if st.Backends.Total == 0 {
 		return "There are no backends yet: edgeproxy backend add\n"
 	}
@@ -80,7 +91,7 @@ func headline(st api.Status) string {
 func warningLines(all []api.Warning) (text string) {
 	for i, w := range all {
 		if i >= maxWarnings && w.Severity != api.Outage {
-			return text + fmt.Sprintf("  and %d more: edgeproxy status --json\n", len(all)-i)
+			return text + "  " + shortlist.More(len(all)-i, "") + ": edgeproxy status --json\n"
 		}
 		text += "  " + printable(w.Text) + "\n"
 		for command := range strings.Lines(w.Command) {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/edgeproxy/edgeproxy/internal/schema"
@@ -25,6 +26,9 @@ func addTableFlags(fs *pflag.FlagSet, table string) (patch func(into any)) {
 		switch number, _ := c.New.(int64); {
 		case c.Flag == "":
 			continue
+		case c.Field.Unit != "":
+			values[c.Flag] = valueOf(addTimeFlag(fs, c))
+			continue
 		case c.Field.Kind == schema.Bool:
 			values[c.Flag] = valueOf(fs.Bool(c.Flag, false, c.Help+"; --"+c.Flag+"=false turns this off"))
 		case c.Field.Kind == schema.Integer:
@@ -38,7 +42,7 @@ func addTableFlags(fs *pflag.FlagSet, table string) (patch func(into any)) {
 	return func(into any) {
 		given := map[string]any{"force": *force}
 		for _, c := range columns {
-			if fs.Changed(c.Flag) {
+			if fs.Changed(c.Flag) || fs.Changed(oldTimeFlags[c.Flag]) {
 				given[c.Key()] = values[c.Flag]()
 			}
 		}
@@ -101,6 +105,13 @@ func takeSwitchValues(fs *pflag.FlagSet, args []string) (rest []string, err erro
 	return rest, nil
 }
 
+// emptied returns those keys of settings whose flags have an empty value, separated by commas.
+func emptied(fs *pflag.FlagSet, keys ...string) string {
+	return strings.Join(slices.DeleteFunc(slices.Clone(keys), func(key string) bool {
+		return !fs.Lookup(strings.TrimPrefix(flagOf(key), "--")).Value.(*option).isEmpty
+	}), ",")
+}
+
 func valueOf[T any](flag *T) func() any { return func() any { return *flag } }
 
 // flagOf returns the flag or argument that sets a field of the API.
@@ -136,17 +147,22 @@ func listOptions(view any, columns []schema.Column) []string {
 		if list, ok := value.([]string); ok {
 			value = strings.Join(list, ",")
 		}
-		name := strings.TrimSuffix(strings.TrimSuffix(c.Key(), "_ms"), "_secs")
-		if c.Key() == "send_to" {
-			name = c.Flag
-		}
-		switch {
-		case !isSet || value == "" || value == c.Default:
-		case value == true:
-			words = append(words, name)
-		default:
-			words = append(words, fmt.Sprint(name, "=", value)+c.Field.Unit)
+		if isSet && value != "" && value != c.Default {
+			words = append(words, optionWord(&c, value))
 		}
 	}
 	return words
+}
+
+// optionWord returns a setting with its value, as in "buffer" or "idle_timeout=60s".
+func optionWord(c *schema.Column, value any) string {
+	name := strings.ReplaceAll(cmp.Or(c.Flag, c.Key()), "-", "_")
+	if value == true || name == "error_page" {
+		return name
+	}
+	text := fmt.Sprint(value)
+	if strings.Contains(text, " ") {
+		text = strconv.Quote(text)
+	}
+	return name + "=" + text + c.Field.Unit
 }

@@ -22,6 +22,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/internal/routes"
 	"github.com/edgeproxy/edgeproxy/internal/schema"
 	"github.com/edgeproxy/edgeproxy/internal/text/spelling"
+	"github.com/edgeproxy/edgeproxy/internal/ways"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/backends/loopguard"
 	"github.com/edgeproxy/edgeproxy/node/internal/rows/options"
@@ -47,6 +48,21 @@ func (s Services) List() []api.Service {
 	all := make([]api.Service, len(snap.Services))
 	for i := range snap.Services {
 		all[i] = s.view(&snap.Services[i])
+		all[i].Apps = appsOf(snap, &snap.Services[i])
+	}
+	return all
+}
+
+// appsOf returns the apps at the end of all ways of a service, or nil if it can only have its own.
+func appsOf(snap *mesh.Snapshot, service *mesh.Service) (all []api.ServiceApp) {
+	if len(service.Routes) == 0 && service.SendTo == nil && service.Fallback == "" {
+		return nil
+	}
+	for _, w := range ways.All(snap, service) {
+		for _, app := range w.Apps {
+			all = append(all, api.ServiceApp{App: app.Name, Route: w.Route.Place.String(), Target: w.Target.App,
+				Percent: 100 * float64(app.Parts) / mesh.AllParts, Fallback: app.IsFallback, Blocked: app.Cause})
+		}
 	}
 	return all
 }

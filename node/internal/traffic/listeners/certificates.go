@@ -22,15 +22,18 @@ func (l *Listeners) addMissingCertificates(snap *mesh.Snapshot, p plannedListene
 				missing = append(missing, name)
 			}
 		}
-		prefix := extent(missing, s)
+		prefix, advice := extent(missing, s), ""
+		if OrderedNames(missing) > 0 {
+			advice = "give the service --cert acme, or "
+		}
 		switch {
 		case len(missing) == 0:
 		case s.Cert == mesh.SourceACME:
 			faults.add(s.App, p.addr, prefix+orderState(snap, s, missing))
 		case l.cfg.CertDir == "":
-			faults.add(s.App, p.addr, "there are no certificates: set EDGEPROXY_CERT_DIR to a directory with certificate files")
+			faults.add(s.App, p.addr, "there are no certificates: "+advice+"set EDGEPROXY_CERT_DIR to a directory with certificate files")
 		default:
-			faults.add(s.App, p.addr, prefix+"EDGEPROXY_CERT_DIR has no certificate for "+shortlist.Join(missing, 1))
+			faults.add(s.App, p.addr, prefix+"EDGEPROXY_CERT_DIR has no certificate for "+shortlist.Join(missing, 1)+": "+advice+"add one")
 		}
 	}
 }
