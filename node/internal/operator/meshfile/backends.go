@@ -65,7 +65,7 @@ func (p *Plan) deriveRegion(wanted, old values, cfg Config) error {
 	switch {
 	case region != "":
 		return nil
-	case pop == "":
+	case pop == "" && (!cfg.Force || len(cfg.Regions) > 0):
 		return &mesh.FieldError{Field: "region", Message: "is missing; give a code such as eu, or the backend's POP as pop"}
 	case !cfg.Force && len(cfg.Regions) == 0:
 		return &mesh.FieldError{Field: "region", Message: "is missing, and only a running POP can derive it; give it, or use --force"}

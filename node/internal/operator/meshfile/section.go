@@ -19,6 +19,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
 	"github.com/edgeproxy/edgeproxy/internal/schema"
+	"github.com/edgeproxy/edgeproxy/internal/ways"
 	"github.com/edgeproxy/edgeproxy/mesh"
 )
 
@@ -63,7 +64,7 @@ func newSection(table sqlite.Table, identify func(values) (string, error), witho
 		}
 	}
 	for _, c := range mesh.Tables.Get(table.Name).Options {
-		s.settings = append(s.settings, setting{c, sqlite.Options, !slices.Contains(switches, c.Name)})
+		s.settings = append(s.settings, setting{c, sqlite.Options, !slices.Contains(ways.Switches, c.Name)})
 	}
 	for i, c := range slices.Backward(s.settings) {
 		s.byName[c.Name], s.byName[c.Key()], s.byName[c.flagKey()] = &s.settings[i], &s.settings[i], &s.settings[i]

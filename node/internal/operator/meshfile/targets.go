@@ -3,10 +3,9 @@ package meshfile
 import (
 	"maps"
 	"slices"
-)
 
-// switches are the options that a target without http takes from its site, unless it stores 0 to turn them off.
-var switches = []string{"buffer", "compress", "cache", "early_hints", "replay", "early_data", "access_log"}
+	"github.com/edgeproxy/edgeproxy/internal/ways"
+)
 
 // targetsOf returns the apps that the routes of other services lead to.
 func targetsOf(sites map[string]*entry) map[string]bool {
@@ -57,7 +56,7 @@ func (f *File) deriveRouted(current []*entry, prune bool) {
 // dropOffSwitches makes a switch that is off a missing one, unless the service could inherit it.
 func dropOffSwitches(wanted, old *entry) {
 	inherits := (wanted.isTarget || wanted.values["routed"] != nil) && wanted.values["http"] == nil
-	for _, key := range switches {
+	for _, key := range ways.Switches {
 		if wanted.values[key] == off && old.values[key] != off && !inherits {
 			wanted.values[key] = nil
 		}
