@@ -68,7 +68,11 @@ func TestOwnSeed(t *testing.T) {
 	m := harness.PlanMesh(t, 2)
 	m.POPs[0].SetEnv("EDGEPROXY_JOIN", m.SeedAddr())
 	m.POPs[0].Seed(t, harness.StartBackends(t, "sa")...)
+	began := time.Now()
 	m.POPs[0].Start(t)
+	if took := time.Since(began); took >= 5*time.Second {
+		t.Errorf("it was ready after %s", took)
+	}
 	if w := m.POPs[0].Status(t).Waiting; w != "" {
 		t.Errorf("it waits for %q", w)
 	}
@@ -80,7 +84,7 @@ func TestOwnSeed(t *testing.T) {
 	}
 }
 
-// TestReadiness: a POP that has rows serves clients at once, and is ready after
+// TestReadiness: a POP that has rows serves clients and is ready after
 // five seconds if no seed answers. A POP that has none and is to join a mesh is
 // ready after its first exchange with the mesh, or after 30 seconds if no seed
 // answers.
@@ -91,17 +95,18 @@ func TestReadiness(t *testing.T) {
 	full.Seed(t, harness.StartBackends(t, "sa")...)
 	began := time.Now()
 	full.Launch(t)
-	full.WaitFor(t, func() error { return full.CheckBackend("", "sa-1") })
-	served := time.Since(began)
+	full.WaitFor(t, full.FindAddresses)
 	names := func() error { return full.CheckNotReady("first exchange", nobody.Setting("EDGEPROXY_GOSSIP_ADDR")) }
 	if err := harness.WaitFor(time.Second, names); err != nil && time.Since(began) < 4*time.Second {
 		t.Errorf("right after its start: %v", err)
 	}
+	full.WaitFor(t, func() error { return full.CheckBackend("", "sa-1") })
+	served := time.Since(began)
 	full.WaitFor(t, full.CheckReady)
 	ready := time.Since(began)
 	t.Logf("with rows and nobody there: served after %s, ready after %s", served, ready)
-	if ready < 2*time.Second || ready > 15*time.Second {
-		t.Errorf("with rows and nobody there it was ready after %s, want 5 s", ready)
+	if served < 5*time.Second || ready > 15*time.Second {
+		t.Errorf("with rows and nobody there it served after %s and was ready after %s, want 5 s", served, ready)
 	}
 
 	began = time.Now()

@@ -99,13 +99,13 @@ func (m *Replicator) applyDeltas(ctx context.Context, batch ...peerDeltas) {
 
 // combine returns the deltas as one, with the name of their peer or "" if there are several.
 func (m *Replicator) combine(batch []peerDeltas) (peer string, d crdt.Delta) {
-	d = crdt.Delta{Declared: batch[0].from.declaredTables(), Repair: batch[0].items[0].repair}
+	d = crdt.Delta{Declared: batch[0].from.declaredTables(), Repair: batch[0].items[0].repair, Atomic: true}
 	for _, p := range batch {
 		earlier := m.headsAfter(d.Ranges)
 		for n := range p.items {
 			i := &p.items[n]
 			d.Records = append(d.Records, i.delta.Records...)
-			d.Atomic = d.Atomic || i.delta.Atomic
+			d.Atomic = d.Atomic && i.delta.Atomic
 			d.Ranges = append(d.Ranges, m.usableRanges(p.from, i, earlier)...)
 		}
 	}

@@ -142,6 +142,7 @@ type Conflict struct {
 
 const (
 	largerIDDialDelay = 2 * time.Second        // before dialing, so that the peer with the smaller name dials first
+	restartDialDelay  = 200 * time.Millisecond // the same after a restart, of which the peer does not know yet
 	minRetryPause     = 100 * time.Millisecond // after a lost stream or a failed dial, doubles
 	maxRetryPause     = 5 * time.Second        // doubling up to this
 	closeTimeout      = time.Second            // to send what is queued when a stream closes

@@ -12,16 +12,23 @@ import (
 // keepConnected dials the peer whenever it should have a stream and has none, until ctx ends. In a
 // full mesh the node with the smaller name dials first. The other one waits for largerIDDialDelay.
 func (m *Replicator) keepConnected(ctx context.Context, p *peer) {
-	retry := minRetryPause
+	retry, delay := minRetryPause, largerIDDialDelay
+	if p.remembered {
+		delay = restartDialDelay
+	}
 	for ctx.Err() == nil {
 		s, addr, immediately := m.dialTarget(p)
+		if s != nil {
+			delay = largerIDDialDelay
+		}
 		switch {
 		case s != nil || addr == "":
 			waitForWakeup(ctx, p.wakeup, 0)
 			continue
-		case !immediately && m.cfg.Node > p.node && waitForWakeup(ctx, p.wakeup, largerIDDialDelay):
+		case !immediately && m.cfg.Node > p.node && waitForWakeup(ctx, p.wakeup, delay):
 			continue // the peer has changed: check again
 		}
+		delay = largerIDDialDelay
 		s, err := m.openStream(ctx, m.dialAnyPath(ctx, p.node, addr), addr)
 		if err == nil {
 			began := time.Now()

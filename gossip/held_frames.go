@@ -5,6 +5,7 @@ import "time"
 // Limits for the frames that a stream holds back. Beyond them, records are stored as they arrive.
 const (
 	maxHeldRecords = 50_000
+	maxHeldOfLarge = 4096 // records of a pull that may be much larger, and must not delay pushes for long
 	maxHeldBytes   = 16 << 20
 	maxHeldTime    = 10 * time.Second // so that a pull makes progress on a slow link that breaks often
 )
@@ -32,11 +33,14 @@ func (h *heldFrames) add(i inboxItem, now time.Time) []inboxItem {
 		h.inPush = len(i.delta.Ranges) == 0 // see crdt.Delta.Split
 	}
 	complete := !h.inPush && !h.inPull
-	if !complete && h.records <= maxHeldRecords && h.bytes <= maxHeldBytes && now.Sub(h.since) <= maxHeldTime {
+	full := h.records > maxHeldRecords || i.large && h.records > maxHeldOfLarge || h.bytes > maxHeldBytes
+	if !complete && !full && now.Sub(h.since) <= maxHeldTime {
 		return nil
 	}
 	items := h.items
-	items[0].delta.Atomic = complete && !items[0].repair
+	for n := range items {
+		items[n].delta.Atomic = complete && !items[n].repair
+	}
 	h.items, h.records, h.bytes = nil, 0, 0
 	return items
 }

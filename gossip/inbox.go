@@ -16,6 +16,7 @@ type inboxItem struct {
 	deltaFrame
 	pulled    *pulledFrame // the end of a pull; if nil, the item is a delta
 	size      int
+	large     bool         // part of a pull that may not fit into one transaction
 	newRanges []crdt.Range // ranges with writes that this POP did not have when the delta was stored
 }
 

@@ -15,9 +15,10 @@ import (
 
 // peer is another POP, connected or not. Guarded by Replicator.mu, except where noted.
 type peer struct {
-	node    string        // never changes
-	wakeup  chan struct{} // size 1: wakes keepConnected
-	traffic traffic       // atomic counters
+	node       string        // never changes
+	remembered bool          // it was listed before Run; never changes
+	wakeup     chan struct{} // size 1: wakes keepConnected
+	traffic    traffic       // atomic counters
 
 	addr          string             // sync address; empty if only the peer can dial
 	listed        bool               // by the last SetPeers
@@ -95,7 +96,7 @@ func (m *Replicator) SetPeers(peers []Peer) {
 func (m *Replicator) ensurePeerLocked(node string) *peer {
 	p := m.peers[node]
 	if p == nil {
-		p = &peer{node: node, wakeup: make(chan struct{}, 1), stateSince: time.Now()}
+		p = &peer{node: node, remembered: !m.running.Load(), wakeup: make(chan struct{}, 1), stateSince: time.Now()}
 		m.peers[node] = p
 	}
 	return p

@@ -77,11 +77,7 @@ func (s *stream) handleDelta(ctx context.Context, f deltaFrame, size int) error 
 	}
 	large := f.pull != 0 && (f.snapshot || s.pulls.active.isLarge)
 	s.m.mu.Unlock()
-	item := inboxItem{deltaFrame: f, size: size}
-	if large { // it cannot be stored at once, and must not delay pushes
-		return s.enqueue(ctx, item)
-	}
-	return s.enqueue(ctx, s.held.add(item, time.Now())...)
+	return s.enqueue(ctx, s.held.add(inboxItem{deltaFrame: f, size: size, large: large}, time.Now())...)
 }
 
 // handlePulled queues the end of a pull for the applier. It returns an error if the pull is not in

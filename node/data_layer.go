@@ -35,8 +35,9 @@ func (n *Node) publish(d *datalayer.Layer, u snapshot.Update) *mesh.Snapshot {
 		d.Registry.SetOrphans(u.Orphans)
 	}
 	if now := time.Now(); !d.Replaced() {
+		n.clientRules.Update(snap.ClientRules) // guards come before the backends that were written with them
+		n.listeners.GuardDefault(snap)
 		n.router.Update(snap, now)
-		n.clientRules.Update(snap.ClientRules)
 		n.files.Signal()
 		n.health.Signal()
 		n.listeners.Signal()

@@ -94,13 +94,20 @@ func (n *Node) serve(ctx, support context.Context, background *taskGroup) error 
 	if n.previous.Kept {
 		n.server.GiveAway(n.sockets.Clients)
 	}
-	g, accepting := errgroup.WithContext(n.untilCachesExpire(ctx))
-	n.listeners.Start(accepting, reservedAddrs(n.addrs))
-	background.run(support, n.listeners.Run)
-	g.Go(func() error {
-		defer background.cancel() // the API answers until the last connection has ended
-		return n.serveClients(accepting)
+	running, giveUp := context.WithCancel(n.untilCachesExpire(ctx))
+	defer giveUp()
+	g, accepting := errgroup.WithContext(running)
+	acceptClients := sync.OnceFunc(func() {
+		n.listeners.Start(accepting, reservedAddrs(n.addrs))
+		g.Go(func() error {
+			defer background.cancel() // the API answers until the last connection has ended
+			return n.serveClients(accepting)
+		})
 	})
+	if len(n.readiness.AwaitedRows()) == 0 {
+		acceptClients() // before the API, whose answers describe the listeners
+	}
+	background.run(support, n.listeners.Run)
 	if n.dnsServer != nil {
 		background.run(support, n.dnsServer.Run)
 		g.Go(func() error { return n.serveDNS(accepting, support) })
@@ -123,7 +130,14 @@ func (n *Node) serve(ctx, support context.Context, background *taskGroup) error 
 		n.reportDraining()
 		return nil
 	})
-	n.reportReady(accepting)
+	if n.awaitRows(ctx, accepting) {
+		acceptClients()
+		n.reportReady(accepting)
+	} else {
+		giveUp()
+		n.drainTunnels(accepting)
+		background.cancel()
+	}
 	return g.Wait()
 }
 

@@ -37,7 +37,9 @@ func (n *Node) upgradeRefusal() string {
 	if reason := n.upgrader.Refusal(); reason != "" {
 		return reason
 	}
-	switch {
+	switch r := n.db.Replication(); {
+	case r != nil && r.Partial(): // the new process would serve from a part of them
+		return "this POP is receiving many rows from another POP: try again in a minute"
 	case n.readiness.Stopping():
 		return "this POP is draining"
 	case n.cfg.StrictLimits:

@@ -19,7 +19,7 @@ func (p watchedPOP) DataLayer() watchdog.DataLayer { return watchedLayer{p.n, p.
 // accepted. It makes progress while the number of accepted connections, errors and pauses
 // grows.
 func (p watchedPOP) AcceptProgress() uint64 {
-	if !p.n.server.Waiting(p.n.sockets.Clients) {
+	if p.n.readiness.Starting() || !p.n.server.Waiting(p.n.sockets.Clients) {
 		return 0
 	}
 	st := p.n.server.Metrics.Stats()

@@ -177,15 +177,19 @@ type signals struct {
 //	running --USR2-------> retired, once a new process serves; there TERM, INT begin the usual drain
 func (s signals) handle() (draining bool) {
 	var began time.Time
+	var reloadDue <-chan struct{}
 	for {
 		select {
 		case <-s.ended:
 			return draining
+		case <-reloadDue:
+			reloadDue = nil
+			s.reload()
 		case sig := <-s.received:
 			s.log.Info().Stringer("signal", sig).Msg("signal received")
 			switch {
 			case sig == syscall.SIGHUP:
-				s.reload()
+				reloadDue = s.node.Ready() // a POP that starts cannot apply settings yet
 			case sig == syscall.SIGUSR2:
 				go func() { // in the background, so that other signals need not wait; the log has the result
 					if _, err := s.node.Upgrade(context.Background()); err != nil {
@@ -205,11 +209,6 @@ func (s signals) handle() (draining bool) {
 }
 
 func (s signals) reload() {
-	select {
-	case <-s.node.Ready():
-	default:
-		return // still starting: it has just read the settings, and cannot apply new ones yet
-	}
 	cfg, warnings, err := s.load()
 	logWarnings(s.log, warnings)
 	if err != nil {

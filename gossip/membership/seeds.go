@@ -20,6 +20,13 @@ type target struct {
 	source string // the seed as written in the configuration, or the member's name in the snapshot
 }
 
+// HasOtherSeeds reports whether a seed may be another node than this one. It looks up their names.
+func (p *Pool) HasOtherSeeds(ctx context.Context) bool {
+	j := joiner{pool: p, resolved: map[string][]netip.AddrPort{}}
+	targets, errs := j.resolve(ctx, p.seeds)
+	return len(errs) > 0 || slices.ContainsFunc(targets, func(t target) bool { return !p.isSelf(t.addr) })
+}
+
 // resolve looks up all seeds at the same time. It returns their addresses, and an error for each
 // seed that has none.
 func (j *joiner) resolve(ctx context.Context, seeds []seed) (targets []target, errs []error) {

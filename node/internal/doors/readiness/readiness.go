@@ -128,17 +128,21 @@ func (r *Readiness) faults() (reasons []string) {
 	return reasons
 }
 
-// waitingReason returns a reason while this POP waits for its first exchange with another one, or for
-// private keys. A process that takes over does not wait, because the one before it has done so.
-func (r *Readiness) waitingReason() []string {
-	m := r.db.Replication()
-	if m == nil || r.upgraded {
-		return nil
+// AwaitedRows returns a reason while this POP must accept no client, because it may lack rows of the other POPs.
+// A process that takes over does not wait, because the one before it has done so.
+func (r *Readiness) AwaitedRows() []string {
+	if m := r.db.Replication(); m != nil && !r.upgraded {
+		return m.Waiting()
 	}
-	if reasons := m.Waiting(); len(reasons) > 0 {
+	return nil
+}
+
+// waitingReason returns a reason while this POP waits for rows or for private keys.
+func (r *Readiness) waitingReason() []string {
+	if reasons := r.AwaitedRows(); len(reasons) > 0 {
 		return reasons
 	}
-	if r.awaitsKeys() {
+	if !r.upgraded && r.awaitsKeys() {
 		return []string{"waiting for the private keys of the ACME certificates"}
 	}
 	return nil

@@ -1,12 +1,5 @@
 package replication
 
-import "time"
-
-const (
-	joinTimeout      = 5 * time.Second  // for the first exchange, if there are rows to serve
-	emptyJoinTimeout = 30 * time.Second // for the first exchange, if there are none
-)
-
 // expectsPeers reports whether there should be other POPs.
 func (r *Replication) expectsPeers() bool {
 	return len(r.cfg.Settings.Join) > 0 || len(r.knownPeers.List()) > 0
@@ -33,7 +26,7 @@ func (r *Replication) Faults() (reasons []string) {
 // hasSynced reports whether this POP has had its first exchange with another one.
 func (r *Replication) hasSynced() bool {
 	select {
-	case <-r.initialSyncDone:
+	case <-r.streams.Synced():
 		return true
 	default:
 		return false
@@ -41,25 +34,20 @@ func (r *Replication) hasSynced() bool {
 }
 
 // Ready reports whether mesh time is known and this POP does not wait for the other POPs' rows.
-func (r *Replication) Ready() bool { return !r.timeUnknown() && len(r.Waiting()) == 0 }
+func (r *Replication) Ready() bool { return !r.timeUnknown() && len(r.Waiting()) == 0 && !r.Partial() }
 
-// Waiting returns a reason while the POP waits for its first exchange with another POP. The
-// wait is limited.
+// Waiting returns a reason while the POP waits for its first sync; see firstSync.
 func (r *Replication) Waiting() []string {
-	if !r.expectsPeers() || r.hasSynced() {
-		return nil
+	if reason := r.waiting.Load(); reason != nil {
+		return []string{*reason}
 	}
-	wait := joinTimeout
-	if r.startedEmpty {
-		wait = emptyJoinTimeout
-	}
-	if time.Since(r.Membership.joinedAt) > wait {
-		return nil
-	}
-	if waiting := r.Membership.pool.Waiting(); waiting != "" {
-		return []string{"waiting for the first exchange with another POP: " + waiting}
-	}
-	return []string{"waiting for the first exchange with another POP"}
+	return nil
+}
+
+// routesAnything reports whether the snapshot has a backend or a service.
+func (r *Replication) routesAnything() bool {
+	snap := r.db.Router.Snapshot()
+	return len(snap.Backends)+len(snap.Services) > 0
 }
 
 // HasRows reports whether this POP can know what the mesh serves: it had rows at its start, or does not wait

@@ -27,7 +27,6 @@ import (
 	"github.com/edgeproxy/edgeproxy/gossip"
 	"github.com/edgeproxy/edgeproxy/gossip/identity"
 	"github.com/edgeproxy/edgeproxy/gossip/membership"
-	"github.com/edgeproxy/edgeproxy/internal/loops/sleep"
 	"github.com/edgeproxy/edgeproxy/internal/system/atomicfile"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/backends/health"
@@ -111,9 +110,10 @@ type Replication struct {
 	counts      counts
 	roundTrips  poplist.RoundTrips // only onMembers uses it
 
-	timeKnown       atomic.Bool   // mesh time has been known at least once
-	startedEmpty    bool          // there were no rows at the start
-	initialSyncDone chan struct{} // closed when everything that one peer knew is in the routing snapshot
+	timeKnown    atomic.Bool              // mesh time has been known at least once
+	startedEmpty bool                     // there were no rows at the start
+	waiting      atomic.Pointer[string]   // see Waiting; nil after the first sync
+	transfer     atomic.Pointer[transfer] // nil unless rows arrive in parts
 }
 
 // Open makes the database a replica and opens the listener for record streams. It starts nothing. If before
@@ -123,7 +123,6 @@ func Open(ctx context.Context, cfg Config, db Database, before *Replication, bas
 	log, settings := base.With().Str("component", "mesh").Logger(), cfg.Settings
 	r := &Replication{
 		cfg: cfg, db: db, log: log, records: newRecords(db.Store, log), load: NewLoad(cfg.Life.Node, cfg.Incarnation, db.Router, cfg.Health),
-		initialSyncDone: make(chan struct{}),
 	}
 	for _, damage := range db.Repaired {
 		r.records.AddRepair(damage)
@@ -153,6 +152,9 @@ func Open(ctx context.Context, cfg Config, db Database, before *Replication, bas
 	if r.knownPeers, err = peers.Open(settings.DBPath+".peers", atomicfile.WriteJSON); err != nil {
 		log.Warn().Err(err).Msg("starting without the list of known POPs")
 	}
+	if r.expectsPeers() && (before == nil || len(before.Waiting()) > 0) {
+		r.waiting.Store(new(waitsForAnyPOP))
+	}
 	if err := r.startReplica(ctx); err != nil {
 		return nil, err
 	}
@@ -165,7 +167,7 @@ func Open(ctx context.Context, cfg Config, db Database, before *Replication, bas
 		r.Membership.continueFrom(before.Membership)
 	}
 	r.streams, err = gossip.New(gossip.Config{
-		Node: cfg.Life.Node, Nonce: nonce, Credentials: r.clusterKeys.Credentials, Store: db.Store, Via: cfg.Via,
+		Node: cfg.Life.Node, Nonce: nonce, Credentials: r.clusterKeys.Credentials, Store: watchedStore{db.Store, r}, Via: cfg.Via,
 		Tables:  db.Store.Tables,
 		Keyring: r.clusterKeys.Encode, MergeKeyring: r.clusterKeys.Merge,
 		Admit: r.admit, Called: r.expulsion.Handle, Revoked: r.clusterKeys.Revoked, Applied: r.onApplied, Conflict: r.Membership.onNameConflict,
@@ -195,7 +197,7 @@ func (r *Replication) startReplica(ctx context.Context) error {
 	}
 	r.records.LogStart(started)
 	err = r.db.Loader.Refresh(ctx) // includes restored rows and the keys of the other POPs
-	r.startedEmpty = len(r.db.Router.Snapshot().Backends) == 0
+	r.startedEmpty = !r.routesAnything()
 	return err
 }
 
@@ -214,7 +216,7 @@ func (r *Replication) Run(ctx context.Context) {
 		})
 	}
 	g.Go(func() { r.Membership.watch(ctx, r.onMembers) })
-	g.Go(func() { r.awaitInitialSync(ctx) })
+	g.Go(func() { r.awaitFirstSync(ctx) })
 	g.Go(func() { r.keepJoined(ctx) })
 	g.Go(func() { r.runMaintenance(ctx) })
 	g.Go(func() { r.load.run(ctx, r) })
@@ -222,22 +224,6 @@ func (r *Replication) Run(ctx context.Context) {
 	g.Go(func() { r.cfg.Overlay.WriteRow(ctx, r.write) })
 	g.Go(func() { faultsRow{r.cfg.Life.Node, r.db}.run(ctx, r) })
 	g.Wait()
-}
-
-// awaitInitialSync waits until everything that the first peer knew is in the routing
-// snapshot. The POP is not ready before, because stored rows alone serve no clients.
-func (r *Replication) awaitInitialSync(ctx context.Context) {
-	select {
-	case <-r.streams.Synced():
-	case <-ctx.Done():
-		return
-	}
-	for r.db.Loader.Refresh(ctx) != nil {
-		if !sleep.For(ctx, snapshot.RetryInterval) {
-			return
-		}
-	}
-	close(r.initialSyncDone)
 }
 
 // onMembers passes changes of the membership to everything that depends on it.

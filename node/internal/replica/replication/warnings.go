@@ -39,6 +39,7 @@ type Condition struct {
 	LostLog     string   // what has happened to the write-ahead log before the start
 	Expelling   []string // the POPs whose expulsion is incomplete
 	Joining     []string // the POPs whose keys are so new that the membership may not know them yet
+	SyncOverdue bool     // the first sync takes longer than a routine start
 	HubProblems []string
 	Offset      time.Duration // of mesh time from this machine's clock
 	Paths       map[string]poplist.Path
@@ -47,6 +48,7 @@ type Condition struct {
 // Condition returns the current condition.
 func (r *Replication) Condition() Condition {
 	c := Condition{Unsent: r.records.Unsent(), Expelling: r.expulsion.incomplete(), HubProblems: r.cfg.Overlay.HubProblems(), Offset: r.streams.Offset(), Paths: r.Paths()}
+	c.SyncOverdue = len(r.Waiting()) > 0 && time.Since(r.cfg.Started) > syncTimeout
 	c.Joining = r.db.KnownKeys.AddedAfter(time.Now().Add(-joiningTime))
 	if r.clusterKeys.StoredID() != "" {
 		c.UnknownKey = r.clusterKeys.unconfirmedText()

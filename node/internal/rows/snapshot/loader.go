@@ -7,13 +7,15 @@
 //	go l.Run(ctx, time.Minute)    // publishes a snapshot after each change
 //	err = l.CatchUp(ctx)          // after a write: returns when routing follows it
 //
-// If the tables cannot be read, the last good snapshot stays in use, and Err returns the reason.
+// If the tables cannot be read, the last good snapshot stays in use, and Err returns the reason. It also
+// stays in use while the rows of another POP arrive in parts.
 //
 // Package crdt/sqlite detects writes and the rows that they changed. Package mesh interprets the rows.
 package snapshot
 
 import (
 	"context"
+	"errors"
 	"maps"
 	"strings"
 	"sync"
@@ -56,7 +58,11 @@ type Replication interface {
 	TakeLocalChanges(ctx context.Context) (bool, error)
 	// Telemetry returns the state of all POPs, which is written to tables of the database.
 	Telemetry(now time.Time) sqlite.Telemetry
+	// Partial reports whether the database has only a part of the rows that another POP is sending.
+	Partial() bool
 }
+
+var errPartial = errors.New("this POP is receiving many rows from another POP: the change is stored, and takes effect with them")
 
 // Loader makes snapshots from the tables. It is safe for concurrent use.
 type Loader struct {
@@ -132,7 +138,7 @@ func (l *Loader) CatchUp(ctx context.Context) error {
 
 func (l *Loader) refreshLocked(ctx context.Context, always bool) error {
 	requests := l.requests.Load()
-	img, snap, err := l.readLocked(ctx, always)
+	img, snap, err := l.readWholeLocked(ctx, always)
 	if err != nil {
 		return err
 	}
@@ -143,6 +149,18 @@ func (l *Loader) refreshLocked(ctx context.Context, always bool) error {
 	snap = l.publish(Update{Snapshot: snap, Orphans: l.last.orphaned, PopKeys: img.PopKeys, WGPops: img.WGPops, WGPeers: img.WGPeers, Purges: img.Purges})
 	l.logNewProblemsLocked(hostnames.InvalidRows(snap))
 	return nil
+}
+
+// readWholeLocked is readLocked, but returns errPartial if rows that belong together may have arrived in part.
+func (l *Loader) readWholeLocked(ctx context.Context, always bool) (*sqlite.Image, *mesh.Snapshot, error) {
+	whole := func() bool { return l.replication == nil || !l.replication.Partial() }
+	if whole() {
+		if img, snap, err := l.readLocked(ctx, always); whole() {
+			return img, snap, err
+		}
+	}
+	l.last = lastImage{} // the next read publishes all rows
+	return nil, nil, errPartial
 }
 
 // logNewProblemsLocked logs the problems that the snapshot before did not have.

@@ -110,7 +110,10 @@ func (p *poller) poll(ctx context.Context, now time.Time) error {
 	if err == nil {
 		err = p.read(ctx, now)
 	}
-	if err != nil {
+	if errors.Is(err, errPartial) {
+		p.changed = true
+		p.verifier.end()
+	} else if err != nil {
 		if p.verifier.running() || p.verifier.due(now) {
 			p.verifier.end()
 			p.loader.store.Reopen() // the file may be good and only this connection broken

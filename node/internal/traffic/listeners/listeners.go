@@ -266,6 +266,14 @@ func (l *Listeners) appsLocked(snap *mesh.Snapshot) map[string]bool {
 	return apps
 }
 
+// GuardDefault stops the default listener from relaying bytes to an app that gets routes with the next snapshot.
+// Call it before the router has that snapshot. It does nothing if l is nil.
+func (l *Listeners) GuardDefault(next *mesh.Snapshot) {
+	if l != nil && next.Sites[l.cfg.App] != nil && l.router.Snapshot().Sites[l.cfg.App] == nil {
+		l.configureDefault(next)
+	}
+}
+
 // configureDefault applies the row of its app to the default listener.
 func (l *Listeners) configureDefault(snap *mesh.Snapshot) {
 	if l.cfg.App == "" || l.cfg.App == AllApps {

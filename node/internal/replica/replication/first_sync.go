@@ -1,0 +1,121 @@
+package replication
+
+import (
+	"context"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/crdt"
+	"github.com/edgeproxy/edgeproxy/frontdoor"
+	"github.com/edgeproxy/edgeproxy/gossip"
+	"github.com/edgeproxy/edgeproxy/internal/loops/sleep"
+	"github.com/edgeproxy/edgeproxy/node/internal/members/poplist"
+)
+
+// Limits of the wait for the first sync.
+const (
+	joinTimeout      = 5 * time.Second  // for any peer if there are rows to serve, and then for a peer that serves
+	emptyJoinTimeout = 30 * time.Second // for any peer if there are none
+	dialTimeout      = 2 * time.Second  // for further peers, which may have newer rows than the first
+	syncTimeout      = 30 * time.Second // for rows that a peer has announced and does not send
+)
+
+const waitsForAnyPOP = "waiting for the first exchange with another POP"
+
+// syncView is what a POP knows at one moment of its start.
+type syncView struct {
+	age     time.Duration // of its membership
+	pops    *poplist.List
+	peers   []gossip.PeerStatus
+	heads   crdt.VersionVector
+	hasRows bool
+
+	joining     bool // it has started without rows
+	receiving   bool // rows arrive in parts, or cannot be stored
+	interrupted bool // a transfer has begun, perhaps in an earlier process, and is not complete
+}
+
+// firstSync decides when a POP that starts has rows that it may serve from.
+type firstSync struct {
+	wanted    map[string]crdt.VersionVector // the heads of each peer when it was reached; later writes do not prolong the wait
+	reachedAt time.Duration                 // syncView.age when the first peer was reached
+	whole     bool                          // this POP has all rows of a peer that serves
+}
+
+// waitsFor returns why the POP must not serve yet, or "".
+func (f *firstSync) waitsFor(v syncView) string {
+	if len(f.wanted) == 0 {
+		f.wanted, f.reachedAt = map[string]crdt.VersionVector{}, v.age
+	}
+	var ahead []string
+	synced, dialing := map[string]bool{}, false
+	for _, p := range v.peers {
+		if _, reached := f.wanted[p.Node]; p.Connected && !reached {
+			f.wanted[p.Node] = p.Heads
+		}
+		switch pop, _ := v.pops.Get(p.Node); {
+		case !p.Connected:
+			dialing = dialing || p.Err == ""
+		case !v.heads.Covers(f.wanted[p.Node]):
+			ahead = append(ahead, p.Node)
+		default:
+			synced[p.Node], f.whole = true, f.whole || pop.Alive && pop.State != frontdoor.Starting
+		}
+	}
+	all := len(v.pops.Alive) > 0 && len(synced) >= max(len(v.peers), len(v.pops.Alive))
+	switch waited := v.age - f.reachedAt; {
+	case len(ahead) > 0 && (v.receiving || waited < syncTimeout):
+		return "catching up with the rows of " + ahead[0]
+	case !f.whole && (v.interrupted || v.joining && v.hasRows && v.hasOtherWriter(synced)):
+		return "its rows may be incomplete: waiting for a POP that serves"
+	case len(f.wanted) == 0 && (v.age < joinTimeout || !v.hasRows && v.age < emptyJoinTimeout):
+		return waitsForAnyPOP
+	case len(f.wanted) > 0 && !all && (!f.whole && waited < joinTimeout || dialing && waited < dialTimeout):
+		return "waiting for further POPs, which may have newer rows"
+	}
+	return ""
+}
+
+// hasOtherWriter reports whether this POP has writes of a POP other than itself and these peers.
+func (v syncView) hasOtherWriter(peers map[string]bool) bool {
+	for origin := range v.heads {
+		if origin.Node != v.pops.Self.Name && !peers[origin.Node] {
+			return true
+		}
+	}
+	return false
+}
+
+func (r *Replication) syncView() syncView {
+	receiving := r.Partial() || r.streams.Unable() != ""
+	_, err := os.Stat(r.partialFile())
+	return syncView{age: time.Since(r.Membership.joinedAt), pops: r.POPs(), peers: r.streams.Peers(), heads: r.streams.Heads(),
+		hasRows: r.routesAnything(), joining: r.startedEmpty, receiving: receiving, interrupted: err == nil}
+}
+
+// awaitFirstSync keeps the result of Waiting up to date, until the POP may serve from its snapshot or ctx ends.
+func (r *Replication) awaitFirstSync(ctx context.Context) {
+	if len(r.Peers()) == 0 && !r.Membership.pool.HasOtherSeeds(ctx) {
+		r.waiting.Store(nil)
+	}
+	var first firstSync
+	for r.waiting.Load() != nil {
+		if !sleep.For(ctx, 10*time.Millisecond) {
+			return
+		}
+		reason := first.waitsFor(r.syncView())
+		if reason == "" && len(first.wanted) > 0 {
+			if r.db.Loader.Refresh(ctx) != nil {
+				continue
+			}
+			reason = first.waitsFor(r.syncView()) // with the new snapshot
+		}
+		if reason == "" {
+			break
+		}
+		r.waiting.Store(new(strings.TrimSuffix(reason+": "+r.Membership.pool.Waiting(), ": ")))
+	}
+	_ = os.Remove(r.partialFile()) // usually there is none
+	r.waiting.Store(nil)
+}

@@ -1,0 +1,61 @@
+package replication
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/crdt"
+	"github.com/edgeproxy/edgeproxy/frontdoor"
+	"github.com/edgeproxy/edgeproxy/gossip"
+	"github.com/edgeproxy/edgeproxy/node/internal/members/poplist"
+)
+
+func TestLengthOfTheWaitForRows(t *testing.T) {
+	const forEver = 100
+	ofA, ofThird := crdt.VersionVector{{Node: "a"}: 1}, crdt.VersionVector{{Node: "third"}: 1}
+	for name, c := range map[string]struct {
+		peers   string // the states of a and b
+		view    syncView
+		seconds int
+	}{
+		"restart alone":                {"dead", syncView{hasRows: true}, 5},
+		"join with a dead seed":        {"", syncView{joining: true}, 30},
+		"rows added during the wait":   {"", syncView{joining: true, hasRows: true}, 5},
+		"one peer is dead":             {"ready dead", syncView{hasRows: true}, 0},
+		"one peer is far or silent":    {"ready dialed", syncView{hasRows: true}, 2},
+		"the only peer may be stale":   {"starting dead", syncView{hasRows: true}, 5},
+		"all start together":           {"starting starting", syncView{hasRows: true, heads: ofThird}, 0},
+		"all are new, one has rows":    {"starting starting", syncView{joining: true, hasRows: true, heads: ofA}, 0},
+		"the seed is still joining":    {"starting", syncView{joining: true, hasRows: true, heads: ofThird}, forEver},
+		"the seed serves":              {"ready", syncView{joining: true, hasRows: true, heads: ofThird}, 0},
+		"a peer never sends its rows":  {"ready ahead", syncView{hasRows: true}, 30},
+		"a long sync or a full disk":   {"ready ahead", syncView{hasRows: true, receiving: true}, forEver},
+		"interrupted, and alone":       {"dead", syncView{hasRows: true, interrupted: true}, forEver},
+		"interrupted, and then synced": {"ready", syncView{hasRows: true, interrupted: true}, 0},
+	} {
+		v := c.view
+		v.pops = &poplist.List{}
+		for i, state := range strings.Fields(c.peers) {
+			p := gossip.PeerStatus{Node: string(rune('a' + i))}
+			switch state {
+			case "dead":
+				p.Err = "connection refused"
+			case "ahead":
+				p.Heads = ofThird
+				fallthrough
+			case "ready", "starting":
+				p.Connected = true
+				v.pops.Alive = append(v.pops.Alive, poplist.POP{Name: p.Node, Alive: true, State: frontdoor.State(state)})
+			}
+			v.peers, v.pops.Peers = append(v.peers, p), v.pops.Alive
+		}
+		var first firstSync
+		for v.age < forEver*time.Second && first.waitsFor(v) != "" {
+			v.age += time.Second
+		}
+		if int(v.age.Seconds()) != c.seconds {
+			t.Errorf("%s: waits %s, want %d s", name, v.age, c.seconds)
+		}
+	}
+}
