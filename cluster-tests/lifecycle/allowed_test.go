@@ -21,6 +21,8 @@ import (
 // The apps of httptunnel and website run beside those of tunnel. Their requests end before a
 // POP stops. A request that is sent into a link that has just been cut gets no answer. With early
 // data, which website has, a POST is in that link before the POP can know, and cannot be repeated.
+//
+// "rollback" goes to the last release. "rollback before routes" goes to 0.3, which closes a site that has routes.
 const allowedFailures = `
 event                   | at     | tcp  | passthrough | ordered | files | tunnel | port80 | http | httptunnel | website
 upgrade                 | all    | none | none        | none    | none  | none   | none   | none | none       | none
@@ -51,8 +53,8 @@ POP added               | all    | none | none        | none    | none  | none  
 POP forgotten           | all    | none | none        | none    | none  | none   | none   | none | none       | none
 POP expelled            | all    | none | none        | none    | none  | none   | none   | none | none       | none
 rollback                | all    | none | none        | none    | none  | none   | none   | none | none       | none
-rollback with routes    | it     | none | none        | none    | none  | none   | none   | none | none       | any
-rollback with routes    | others | none | none        | none    | none  | none   | none   | none | none       | none
+rollback before routes  | it     | none | none        | none    | none  | none   | none   | none | none       | any
+rollback before routes  | others | none | none        | none    | none  | none   | none   | none | none       | none
 return from rollback    | all    | none | none        | none    | none  | none   | none   | none | none       | none
 `
 

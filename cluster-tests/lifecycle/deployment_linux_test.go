@@ -44,6 +44,9 @@ type deployment struct {
 	staticFile         atomic.Pointer[string] // path of the web site that a directory serves; nil without one
 	appsDead, appsHang atomic.Bool            // see publishedPort
 
+	closedPage    atomic.Pointer[string] // the path of the staging site that has last got a password
+	stopStrangers func()
+
 	authority   *harness.CertAuthority
 	publicAddrs atomic.Pointer[[]netip.Addr] // what DNS answers to the authority
 	fileCA      *harness.CA
@@ -67,7 +70,7 @@ func deploy(t *testing.T) *deployment {
 	})
 	m, network := harness.PlanNetMesh(t, len(popNames), "EDGEPROXY_LOG_LEVEL=info", "EDGEPROXY_DRAIN_SECS=2", "EDGEPROXY_HTTP_ADDR=:80")
 	d.network = network
-	d.fileCert = d.fileCA.Issue(t, filesName, passthroughName, httpTunnelName, websiteName)
+	d.fileCert = d.fileCA.Issue(t, filesName, passthroughName, httpTunnelName, websiteName, stagingName)
 	d.startAuthority()
 	for i, p := range m.POPs {
 		d.spare = append(d.spare, d.prepare(p, i))
@@ -76,6 +79,7 @@ func deploy(t *testing.T) *deployment {
 		d.startSparePOP()
 	}
 	d.addServices()
+	d.addStagingSite()
 	for _, p := range d.pops {
 		d.addAppsBeside(p)
 	}
@@ -88,12 +92,14 @@ func deploy(t *testing.T) *deployment {
 	for _, p := range d.pops {
 		d.startClientsAt(p)
 	}
+	d.startStrangers()
 	return d
 }
 
 // finish stops the clients, and reports their last failures. Call it before the test ends, which
 // stops the apps and the POPs.
 func (d *deployment) finish() {
+	d.stopStrangers()
 	for _, p := range d.pops {
 		p.clients.stop()
 	}

@@ -2,7 +2,8 @@
 // service of each kind, and steady clients use each service at each POP. Then events happen, one
 // after the other: upgrades, restarts, changed options and so on. One table says which failures an
 // event may cause. Any other failure of any client fails the test. In every step, status must warn
-// within 15 s if steady clients fail, and the warning must end within 75 s of the repair.
+// within 15 s if steady clients fail, and the warning must end within 75 s of the repair. A visitor
+// without a password asks every POP for a protected page all the time, and must never get it.
 //
 // It needs root, iproute2 and nftables on Linux:
 //

@@ -23,6 +23,7 @@ var groups = map[string][]event{
 		{"upgrade", upgradeEach},
 		{"restart", restartEach},
 		{"crash", crashOne},
+		{"password while down", closeWhileDown},
 		{"restart while cut off", restartCutOff},
 		{"POP added", addPOP},
 		{"POP forgotten", forgetPOP},
@@ -60,7 +61,9 @@ var groups = map[string][]event{
 		{"restart while cut off with routes", restartCutOff},
 		{"POP added with routes", addPOP},
 		{"unban", unbanGuesser},
-		{"rollback with routes", rollBackWithRoutes},
+		{"rollback with routes", rollBackEach},
+		{"return from the rollback with routes", returnFromRollback},
+		{"rollback before routes", rollBackBeforeRoutes},
 	},
 	"faults": {
 		{"app dead", killApps},

@@ -96,10 +96,10 @@ func changeRoutesOften(d *deployment) {
 	d.end()
 }
 
-// rollBackWithRoutes takes one POP back to a release without routes, and forward again.
-func rollBackWithRoutes(d *deployment) {
+// rollBackBeforeRoutes takes one POP back to a release without routes, and forward again.
+func rollBackBeforeRoutes(d *deployment) {
 	p := d.pops[1]
-	d.begin("rollback with routes", p)
+	d.begin("rollback before routes", p)
 	for _, program := range []string{harness.BuildCommit(d.t, lastReleaseWithoutRoutes), harness.Binary} {
 		d.install(p, program)
 		p.Upgrade(d.t)
