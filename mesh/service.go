@@ -3,6 +3,8 @@ package mesh
 import (
 	"cmp"
 	"slices"
+	"sort"
+	"strings"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/internal/routes"
@@ -141,7 +143,7 @@ func (s *Snapshot) Service(app string) Service {
 
 // findService returns the service of an app, or false if there is no row for it.
 func (s *Snapshot) findService(app string) (*Service, bool) {
-	i, ok := slices.BinarySearchFunc(s.Services, app, compareApp)
+	i, ok := sort.Find(len(s.Services), func(i int) int { return strings.Compare(app, s.Services[i].App) }) // copies no service
 	if !ok {
 		return nil, false
 	}

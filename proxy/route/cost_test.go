@@ -97,6 +97,25 @@ func BenchmarkPick50Bound(b *testing.B) {
 	}
 }
 
+// BenchmarkUpdate prepares 100,000 backends of 1,000 services, of which every tenth has a fallback.
+func BenchmarkUpdate(b *testing.B) {
+	snap := manyBackends(100_000)
+	for i := range 1000 {
+		snap.Services = append(snap.Services, mesh.Service{App: fmt.Sprintf("app-%03d", i), Listen: []string{":443"}})
+		if i%10 == 0 {
+			snap.Services[i].Fallback = "app-001"
+		}
+	}
+	for i := range snap.Backends {
+		snap.Backends[i].App = snap.Services[i/100].App
+	}
+	r := newRouter(snap)
+	b.ReportAllocs()
+	for b.Loop() {
+		r.Update(snap, noon)
+	}
+}
+
 func BenchmarkPick50Parallel(b *testing.B) {
 	r := newRouter(manyBackends(50))
 	var seed atomic.Uint64

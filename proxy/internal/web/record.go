@@ -142,7 +142,7 @@ func (x *exchange) failureLine(err error) *zerolog.Event {
 // logRequest writes the access log.
 func (x *exchange) logRequest() {
 	level := zerolog.DebugLevel
-	if x.settings.AccessLog || x.site != nil && (x.entry.service.AccessLog || x.site.service.AccessLog) {
+	if x.settings.AccessLog || x.site != nil && x.site.service.AccessLog {
 		level = zerolog.InfoLevel
 	}
 	e, r := x.server.log.WithLevel(level), x.request

@@ -11,6 +11,7 @@ package admin
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"time"
 
@@ -107,10 +108,12 @@ func (a *Admin) SetService(ctx context.Context, app string, set api.ServicePatch
 	s, err := a.services().Set(ctx, app, set, a.reserved())
 	if err == nil {
 		s.Warnings, s.Notes = effects()
+		s.Warnings = append(s.Warnings, warnings.StillOn(a.router.Snapshot(), app, set)...)
 		s.Reach = a.listener().Reach(a.router.Snapshot(), app)
 	}
 	if err == nil && set.Website != nil && *set.Website {
 		s.Warnings = append(s.Warnings, warnings.WebsiteAdvice(a.router.Snapshot(), app)...)
+		s.Notes = slices.DeleteFunc(s.Notes, func(note string) bool { return slices.Contains(s.Warnings, note) })
 	}
 	return s, err
 }

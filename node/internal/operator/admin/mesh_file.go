@@ -85,7 +85,8 @@ func (a *Admin) preview(plan *meshfile.Plan, before *mesh.Snapshot) (applied api
 	applied.Warnings, applied.Notes = report.Warnings, append(applied.Notes, report.Notes...)
 	for _, d := range applied.Differences[:min(len(applied.Differences), maxAdvised)] { // services come first
 		if d.Section == sqlite.Services.Name {
-			applied.Notes = append(applied.Notes, warnings.WebsiteAdvice(change.After, d.Name)...)
+			isNoted := func(advice string) bool { return slices.Contains(applied.Notes, advice) }
+			applied.Notes = append(applied.Notes, slices.DeleteFunc(warnings.WebsiteAdvice(change.After, d.Name), isNoted)...)
 		}
 	}
 	return applied, nil

@@ -71,7 +71,7 @@ func appsOf(snap *mesh.Snapshot, service *mesh.Service) (all []api.ServiceApp) {
 func (s Services) view(service *mesh.Service) api.Service {
 	v := Row(service)
 	snap, now := s.Router.Snapshot(), time.Now()
-	apps := mesh.Service{App: service.App, SendTo: service.SendTo}.ServingApps()
+	apps := ways.To(snap, service, "").Regular()
 	for i := range snap.Backends {
 		b := &snap.Backends[i]
 		if !slices.Contains(apps, b.App) {
@@ -88,6 +88,9 @@ func (s Services) view(service *mesh.Service) api.Service {
 // Row returns the fields of a service's row.
 func Row(s *mesh.Service) api.Service {
 	v := api.Service{App: s.App}
+	if s.HTTP == "" {
+		v.Off = s.Off
+	}
 	schema.Show(&v, s, mesh.Tables.Settings(sqlite.Services.Name))
 	return v
 }
@@ -123,6 +126,7 @@ func (s Services) Set(ctx context.Context, app string, set api.ServicePatch, res
 		columns := set.Columns()
 		service, err := mesh.ParseService(sqlite.Services.Changed(row, app, columns))
 		service.HTTP = httpAfter(set, old)
+		service.Routed = *cmp.Or(set.Routed, &old.Routed) || len(ways.RoutedFrom(s.Router.Snapshot(), app)) > 0
 		service.Cache, service.EarlyHints = *cmp.Or(set.Cache, &old.Cache), *cmp.Or(set.EarlyHints, &old.EarlyHints)
 		if err := s.Check(&service, set, err); err != nil {
 			return err
@@ -194,7 +198,11 @@ func (s Services) putOptions(tx *sqlite.Tx, old, service *mesh.Service, set api.
 	if err := CheckRoutes(old, service, set.Force); err != nil {
 		return err
 	}
-	change := options.Change{Values: schema.Given(set), New: set.New, Force: set.Force, Lacking: s.Lacking}
+	values, err := optionValues(service, set)
+	if err != nil {
+		return err
+	}
+	change := options.Change{Values: values, New: set.New, Force: set.Force, Lacking: s.Lacking}
 	if err := s.keepMark(old, service, set, change.Values); err != nil {
 		return err
 	}
@@ -206,7 +214,7 @@ func (s Services) putOptions(tx *sqlite.Tx, old, service *mesh.Service, set api.
 }
 
 // Check returns an error if the settings of a service do not fit together. The service has the patch applied, and
-// rowErr is the error of mesh.ParseService for it.
+// rowErr is the error of mesh.ParseService for it. Routed must be set for any target of a route.
 func (s Services) Check(service *mesh.Service, set api.ServicePatch, rowErr error) error {
 	if e, ok := errors.AsType[*mesh.FieldError](rowErr); ok && e.Field == "sni" && set.SNI == nil && set.HTTP != nil && service.Mode == mesh.TLSTerminate {
 		return errNoHost
