@@ -136,7 +136,7 @@ func (s Services) Set(ctx context.Context, app string, set api.ServicePatch, res
 		} else if isCert(set, mesh.SourceACME) {
 			service.Cert = mesh.SourceACME
 		}
-		if err := CheckNames(&old, &service, set.Force); err != nil {
+		if err := cmp.Or(CheckNames(&old, &service, set.Force), CheckMistaken(&old, set, s.hasBackends)); err != nil {
 			return err
 		}
 		if err := s.putOptions(tx, &old, &service, set); err != nil {
