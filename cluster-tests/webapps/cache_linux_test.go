@@ -101,7 +101,7 @@ func TestCacheAsksOnceForACrowd(t *testing.T) {
 			return
 		}
 		// After the first answer, none ends before all of its crowd are at the app.
-		switch n, round := private.Add(1), r.Header.Get("Round"); {
+		switch n, round := private.Add(1), r.UserAgent(); {
 		case n == 1:
 		case n%crowd == 0:
 			close(allArrived[round])
@@ -120,7 +120,7 @@ func TestCacheAsksOnceForACrowd(t *testing.T) {
 	}
 	for _, round := range []string{"first", "later"} {
 		atOnce(t, crowd, func(int) error {
-			return fetchPage(p, "/private", func(r *http.Request) { r.Header.Set("Round", round) }).check("", "has private")
+			return fetchPage(p, "/private", func(r *http.Request) { r.Header.Set("User-Agent", round) }).check("", "has private")
 		})
 	}
 }
@@ -140,7 +140,7 @@ func TestCachePurgeLeavesNoOldPage(t *testing.T) {
 	began, finish := make(chan struct{}), make(chan struct{})
 	serveCached(t, func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Cache-Control", "s-maxage=3600")
-		if fmt.Fprint(w, version.Load()); r.Header.Get("Slow") != "" {
+		if fmt.Fprint(w, version.Load()); r.UserAgent() == "slow" {
 			w.(http.Flusher).Flush()
 			close(began)
 			<-finish
@@ -155,7 +155,7 @@ func TestCachePurgeLeavesNoOldPage(t *testing.T) {
 	}
 
 	var slow sync.WaitGroup
-	slow.Go(func() { fetchPage(far, "/page", func(r *http.Request) { r.Header.Set("Slow", "1") }) })
+	slow.Go(func() { fetchPage(far, "/page", func(r *http.Request) { r.Header.Set("User-Agent", "slow") }) })
 	<-began
 	version.Add(1)
 	purger.MustRun(t, "cache", "purge", "web", "--wait", "5s")

@@ -4,6 +4,7 @@ from django.core.wsgi import get_wsgi_application
 from django.http import HttpResponse, JsonResponse
 from django.middleware.csrf import get_token
 from django.urls import path
+from django.views.decorators.cache import cache_control
 from django.views.decorators.csrf import csrf_exempt
 
 settings.configure(
@@ -36,5 +37,10 @@ def order(request):
     return HttpResponse(get_token(request))
 
 
-urlpatterns = [path("", visitor), path("order", order)]
+@cache_control(max_age=0, s_maxage=3600)
+def news(request):
+    return HttpResponse("news")
+
+
+urlpatterns = [path("", visitor), path("order", order), path("news", news)]
 application = get_wsgi_application()

@@ -257,3 +257,31 @@ func TestHintsOfAPage(t *testing.T) {
 		}
 	}
 }
+
+type user struct{}
+
+func (user) HasLogin() bool { return true }
+
+func TestGuestsCollapseBesideLogins(t *testing.T) {
+	s, guest, login := newStore(1<<20), request("/", ""), request("/", "Cookie: a")
+	login.Visitor = user{}
+	private := s.Lookup(login, start).Fill
+	if s.Lookup(guest, start).Fill == nil {
+		t.Error("a guest waits for a login")
+	}
+	if private.Refuse(false, start); s.Lookup(guest, start).Wait == nil {
+		t.Error("after a private answer, guests do not wait for each other")
+	}
+}
+
+func TestStrangerWaitsAMinuteAfterAFailure(t *testing.T) {
+	s := newStore(1 << 20)
+	for _, second := range []time.Duration{0, 1, 59, 60, 61} {
+		now := start.Add(second * time.Second)
+		fill := s.Lookup(request("/", ""), now).Fill
+		if fetch, _ := fill.Sight(cache.Sighting{IsPublic: true}, now); fetch != (second%60 == 0) {
+			t.Errorf("after %d s, fetch is %t", second, fetch)
+		}
+		fill.Refuse(false, now)
+	}
+}
