@@ -28,6 +28,7 @@ type Purge struct {
 type Purged struct {
 	POPs     int      `json:"pops"`              // number of all POPs
 	Pending  []string `json:"pending,omitempty"` // POPs that have not confirmed the purge; they purge when it reaches them
+	Stopped  []string `json:"stopped,omitempty"` // POPs that count as purged, because they will start with an empty cache
 	Warnings []string `json:"warnings,omitempty"`
 }
 

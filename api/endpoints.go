@@ -49,6 +49,7 @@ func (s *Server) endpoints() []endpoint {
 		{"GET /api/v1/export", RoleAdmin, s.export}, // contains addresses of clients
 		{"GET /api/v1/export/short", RoleAdmin, s.export},
 		{"POST /api/v1/apply", RoleAdmin, s.apply},
+		{"POST /api/v1/confirm", RoleAdmin, withBody(s, http.StatusOK, s.confirm)},
 
 		{"GET /api/v1/requests", RoleRead, s.requests}, // only for sums without paths and clients
 

@@ -46,6 +46,7 @@ type Config struct {
 	Limits    Limits
 	Cache     Cache
 	MeshFile  MeshFile
+	Confirmer Confirmer
 	// DNSRecords lists and changes the records of the public zones.
 	DNSRecords DNSRecords
 	// Certificates lists, renews and revokes certificates.

@@ -116,7 +116,7 @@ var (
 		plain("app", schema.Text, "the app whose cached responses are dropped; all of them if the row has neither prefixes nor tags"),
 		plain("prefixes", schema.Text, "starts of URLs, separated by spaces"),
 		plain("tags", schema.Text, "tags, separated by spaces"),
-		plain("at_ms", schema.Integer, "time of the purge, in ms since 1970; it only says when the row is deleted"),
+		plain("at_ms", schema.Integer, "time of the purge, in ms since 1970"),
 	}}
 	wgPops = &schema.Table{Name: "wg_pops", ByPOPs: true, Help: "The POPs in the overlay. Each POP writes its own row, and any POP can delete it.", Columns: []schema.Column{
 		plain("node", schema.Text, "name of the POP"),

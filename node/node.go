@@ -41,6 +41,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/node/internal/process/lock"
 	"github.com/edgeproxy/edgeproxy/node/internal/process/upgrade"
 	"github.com/edgeproxy/edgeproxy/node/internal/process/watchdog"
+	"github.com/edgeproxy/edgeproxy/node/internal/replica/confirm"
 	"github.com/edgeproxy/edgeproxy/node/internal/replica/datalayer"
 	"github.com/edgeproxy/edgeproxy/node/internal/replica/replication"
 	"github.com/edgeproxy/edgeproxy/node/internal/reports/connections"
@@ -135,6 +136,8 @@ type Node struct {
 	watchdog         *watchdog.Watchdog
 	pops             *pops.POPs
 	questions        *questions.Exchange
+	confirmer        *confirm.Confirmer
+	sendStopNotice   func(context.Context)
 	purges           *purges.Purges
 	clientRules      *clientrules.Rules
 	rateLimits       *limits.Limits

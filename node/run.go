@@ -101,6 +101,7 @@ func (n *Node) serve(ctx, support context.Context, background *taskGroup) error 
 		n.listeners.Start(accepting, reservedAddrs(n.addrs))
 		g.Go(func() error {
 			defer background.cancel() // the API answers until the last connection has ended
+			defer n.reportStopped(support)
 			return n.serveClients(accepting)
 		})
 	})
@@ -136,6 +137,7 @@ func (n *Node) serve(ctx, support context.Context, background *taskGroup) error 
 	} else {
 		giveUp()
 		n.drainTunnels(accepting)
+		n.reportStopped(support)
 		background.cancel()
 	}
 	return g.Wait()
@@ -217,7 +219,7 @@ func (n *Node) drainFiles() {
 func (n *Node) serveAPI(ctx context.Context) error {
 	cfg := api.Config{Token: string(n.cfg.APIToken), Ready: n.readiness.NotReady, Metrics: n.metrics(),
 		Mesh: n, Removals: n, FrontDoor: n, Watches: n.eventFeed, Queries: n, Registry: n, Recent: n,
-		Traffic: n.connections, Requests: n.connections, History: n, Clients: n, MeshFile: n,
+		Traffic: n.connections, Requests: n.connections, History: n, Clients: n, MeshFile: n, Confirmer: n.confirmer,
 		Certificates: n.certs, Certificate: n.certs.ForAPI, Limits: n.rateLimits, Cache: n, Tokens: n, Page: webpage.Handler()}
 	cfg.DNSRecords = dnsserver.Records{Zones: n.cfg.PublicZones, Router: n.router, DB: &n.db}
 	cfg.MaxConnections = settings.APIConnections()

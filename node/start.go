@@ -22,7 +22,9 @@ import (
 	"github.com/edgeproxy/edgeproxy/node/internal/process/settings"
 	"github.com/edgeproxy/edgeproxy/node/internal/process/upgrade"
 	"github.com/edgeproxy/edgeproxy/node/internal/process/watchdog"
+	"github.com/edgeproxy/edgeproxy/node/internal/replica/confirm"
 	"github.com/edgeproxy/edgeproxy/node/internal/replica/datalayer"
+	"github.com/edgeproxy/edgeproxy/node/internal/replica/replication"
 	"github.com/edgeproxy/edgeproxy/node/internal/reports/connections"
 	"github.com/edgeproxy/edgeproxy/node/internal/reports/events"
 	"github.com/edgeproxy/edgeproxy/node/internal/reports/losses"
@@ -139,8 +141,10 @@ func (n *Node) buildMonitors(context.Context) error {
 	n.health = health.New(health.Config{Self: n.self, Incarnation: n.installation.Incarnation, DefaultCheck: check, OnDoubt: n.hostNames.Hurry}, n.router, n.overlay, n.eventFeed, n.log)
 	n.losses = losses.New(n.router, n.health, n.recentChanges)
 	n.questions = questions.New(&n.db)
-	n.purges = purges.New(purges.Config{Peers: &n.db, Snapshot: n.router.Snapshot, Now: n.meshTime, Write: n.db.Write, Drop: n.dropCached},
-		n.questions, n.log)
+	n.confirmer = confirm.New(&n.db, n.questions, n.catchUp)
+	n.sendStopNotice = replication.AddStopNotice(n.questions, n.db.Replication)
+	n.purges = purges.New(purges.Config{Peers: &n.db, Snapshot: n.router.Snapshot, Now: n.meshTime, Write: n.db.Write, Drop: n.dropCached,
+		Upgraded: n.opts.Estate.Succeeds()}, n.questions, n.log)
 	n.files = files.New(cfg, n.router, n.checkDescriptors, n.log)
 	n.popAdmin = admin.New(admin.Config{
 		App: cfg.App, Countries: n.geo, Health: n.health, HostNames: n.hostNames, LoopGuard: n.loopGuard, EmptyRegion: n.regionIsEmpty, Lacking: n.popsWithoutOption,

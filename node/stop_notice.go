@@ -41,3 +41,10 @@ func (n *Node) inPublicZone() bool {
 	answers := len(n.cfg.PublicZones) > 0 || slices.ContainsFunc(n.db.POPs().Peers, func(p poplist.POP) bool { return p.NameServer })
 	return answers && len(n.cfg.PublicAddrs) > 0
 }
+
+// reportStopped tells the other POPs that this one has served its last client, unless a successor serves.
+func (n *Node) reportStopped(ctx context.Context) {
+	if !n.upgrader.Retired() {
+		n.sendStopNotice(ctx)
+	}
+}

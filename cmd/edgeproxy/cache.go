@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/internal/text/shortlist"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/spf13/cobra"
 )
@@ -39,14 +40,15 @@ func (t *target) purgeCache() *cobra.Command {
 		Short:      "Drop cached responses at all POPs",
 		Long: `Drops the cached responses of an app at all POPs: those with one of the given
 prefixes or tags, or else all. The app sets tags in the header Cache-Tag or
-Surrogate-Key. A POP that is cut off purges when it is back. Browsers keep
-their own copies for max-age.`,
+Surrogate-Key. A POP that is cut off purges when it is back. One that is
+stopped counts as purged. Each POP repeats the purge after 10 s, in case the app
+reads a replica that lags. Browsers keep their own copies for max-age.`,
 		Example: `  edgeproxy cache purge web --wait 5s
   edgeproxy cache purge web --prefix /blog --tag post-7`,
 		Args: checkArgs("an APP"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if cmd.Flags().Changed("wait") && (wait < time.Millisecond || wait > api.MaxPurgeWait) {
-				return usagef("--wait: %s is out of range; give a time limit up to 60s, such as 5s", wait)
+			if err := checkWait(cmd, wait, api.MaxPurgeWait); err != nil {
+				return err
 			}
 			p.App, p.Wait = args[0], wait.Milliseconds()
 			pop, err := t.find(cmd) // callPOP would ask for the status, which the role purge may not read
@@ -73,6 +75,9 @@ their own copies for max-age.`,
 func (t *target) printPurged(result api.Purged, wait time.Duration) (err error) {
 	for _, warning := range result.Warnings {
 		t.cli.printStderr("warning: " + warning)
+	}
+	if len(result.Stopped) > 0 {
+		t.cli.printStderr("note: stopped POPs start with an empty cache: " + shortlist.Join(result.Stopped, 10))
 	}
 	if wait == 0 && len(result.Pending) > 0 {
 		return t.cli.printText(result, "purged at this POP; the others follow, and --wait confirms it\n")

@@ -48,6 +48,7 @@ var exchanges = []exchange{
 	}{}},
 	{"GET /api/v1/services/{app}", "/api/v1/services/web", "", nil, api.Service{}},
 	{"POST /api/v1/cache/purge", "/api/v1/cache/purge", `{"app":"web"}`, api.Purge{}, api.Purged{}},
+	{"POST /api/v1/confirm", "/api/v1/confirm", `{}`, api.Confirm{}, api.Confirmed{}},
 	{"GET /api/v1/explain", "/api/v1/explain?client=192.0.2.1&app=web", "", nil, route.Explanation{}},
 	{"GET /api/v1/status", "/api/v1/status", "", nil, api.Status{}},
 	{"GET /api/v1/load", "/api/v1/load", "", nil, api.Load{}},

@@ -63,6 +63,7 @@ The manual begins at docs/README.md, in /usr/share/doc/edgeproxy/ or the source.
 	root.AddCommand(newOldMembers(c), withOldName(newLeave(c)), withOldName(newUpgrade(c)))
 	completeNoFiles(root)
 	root.AddCommand(newSystemdHints()...)
+	addConfirmFlags(root)
 	setUpHelp(c, root)
 	addCompletion(root)
 	addAliases(root)

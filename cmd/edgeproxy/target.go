@@ -61,14 +61,17 @@ func (t *target) addRunningFlags(fs *pflag.FlagSet) {
 	t.cli.addJSON(fs)
 }
 
-// callPOP calls do with the running POP.
+// callPOP calls do with the running POP, and then has the other POPs confirm a change.
 func (t *target) callPOP(cmd *cobra.Command, do func(context.Context, *api.Client) error) error {
 	r, err := t.findChecked(cmd)
 	if err != nil {
 		return err
 	}
 	defer r.Close()
-	return do(cmd.Context(), r.Client)
+	if err := do(cmd.Context(), r.Client); err != nil || !needsConfirmation(cmd) {
+		return err
+	}
+	return t.cli.confirm(cmd, r.Client)
 }
 
 // findChecked returns the running POP, after checking that it is the one that is meant. The caller closes it.
@@ -99,6 +102,9 @@ func (t *target) callPOPOrFile(cmd *cobra.Command, create bool, do func(context.
 	ctx := cmd.Context()
 	if !cmd.Flags().Changed("db") {
 		return t.callPOP(cmd, func(ctx context.Context, pop *api.Client) error { return do(ctx, pop) })
+	}
+	if cmd.Flags().Changed("wait") {
+		return usagef("--wait needs a running POP; use --api instead of --db")
 	}
 	cfg, err := t.fileConfig(cmd)
 	if err != nil {

@@ -61,6 +61,7 @@ type peer struct {
 	Addr string    `json:"addr"` // of its record streams, ip:port
 	Seen time.Time `json:"seen"` // when it was last alive
 	Description
+	Stopped string `json:"stopped,omitempty"` // nonce of its last process, if that has reported a clean stop
 }
 
 // Description is what a POP has last said about itself. It is zero in a file from before 0.4.
@@ -80,6 +81,30 @@ func (k *Known) Describe(node string, d Description) {
 
 // Description returns the description of a POP. It does not wait while the file is written.
 func (k *Known) Description(node string) Description { return (*k.last.Load())[node].Description }
+
+// SetStopped records that the process of a POP with this nonce has stopped. The next Update saves it.
+func (k *Known) SetStopped(node, nonce string) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if e, known := k.peers[node]; known {
+		e.Stopped = nonce
+		k.peers[node] = e
+		k.updateNamesLocked()
+	}
+}
+
+// SetRunning undoes SetStopped if the nonce is that of another process.
+func (k *Known) SetRunning(node, nonce string) {
+	if stopped := (*k.last.Load())[node].Stopped; stopped != "" && stopped != nonce {
+		k.SetStopped(node, "")
+	}
+}
+
+// Stopped returns the sorted names of the POPs that have stopped.
+func (k *Known) Stopped() []string {
+	last := *k.last.Load()
+	return slices.DeleteFunc(k.Names(), func(node string) bool { return last[node].Stopped == "" })
+}
 
 // Open reads the file. If it is damaged, the result is empty and the error is for the log: the
 // membership finds the POPs again.
@@ -137,7 +162,7 @@ func (k *Known) Update(alive []gossip.Peer, left []string, now time.Time) error 
 		if e, ok := k.peers[p.Node]; ok && e.Addr == p.Addr && now.Sub(e.Seen) < time.Hour {
 			seen = e.Seen
 		}
-		k.peers[p.Node] = peer{Addr: p.Addr, Seen: seen, Description: k.peers[p.Node].Description}
+		k.peers[p.Node] = peer{Addr: p.Addr, Seen: seen, Description: k.peers[p.Node].Description, Stopped: k.peers[p.Node].Stopped}
 	}
 	maps.DeleteFunc(k.peers, func(_ string, e peer) bool { return now.Sub(e.Seen) > expectedFor+time.Hour })
 	for len(k.peers) > maxKnown {

@@ -36,6 +36,7 @@ type List struct {
 	Left    []POP    // they do not come back
 	Missing []string // expected back, but not seen since this process started
 	Absent  []POP    // those of Missing that have described themselves to an earlier process
+	Stopped []string // those of Peers and Missing that have reported a clean stop, and were not heard since
 }
 
 // POP is a POP as it describes itself and as the membership sees it.
@@ -125,6 +126,16 @@ func (l *List) Get(name string) (POP, bool) {
 		}
 	}
 	return POP{}, false
+}
+
+// Names returns the sorted names of the other POPs that are in the mesh or expected back.
+func (l *List) Names() []string {
+	names := slices.Clone(l.Missing)
+	for _, p := range l.Peers {
+		names = append(names, p.Name)
+	}
+	slices.Sort(names)
+	return names
 }
 
 // IsAlive reports whether the POP with this name answers.

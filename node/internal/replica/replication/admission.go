@@ -26,6 +26,9 @@ func (r *Replication) admit(peer gossip.Hello) error {
 	if r.expulsion.isRemoved(peer.Node) {
 		defer r.Membership.Refresh() // it has joined again
 	}
+	if peer.Nonce != "" {
+		r.knownPeers.SetRunning(peer.Node, peer.Nonce) // the membership can learn it much later
+	}
 	return r.db.KnownKeys.Verify(peer)
 }
 

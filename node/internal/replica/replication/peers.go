@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/crdt"
 	"github.com/edgeproxy/edgeproxy/gossip"
 	"github.com/edgeproxy/edgeproxy/gossip/identity"
 	"github.com/edgeproxy/edgeproxy/internal/progress"
@@ -50,6 +51,19 @@ func (r *Replication) PublicKeys() map[string]ed25519.PublicKey {
 // LastHeard returns when a POP last reported, by this machine's clock. It returns false if this process has
 // not heard it.
 func (r *Replication) LastHeard(pop string) (time.Time, bool) { return r.cfg.Health.LastHeard(pop) }
+
+// Heads returns the heads of the writes that this POP has stored.
+func (r *Replication) Heads() crdt.VersionVector { return r.streams.Heads() }
+
+// Stream returns the state of the record stream to a POP, or the zero value.
+func (r *Replication) Stream(pop string) gossip.PeerStatus {
+	for _, p := range r.streams.Peers() {
+		if p.Node == pop {
+			return p
+		}
+	}
+	return gossip.PeerStatus{}
+}
 
 // Lag returns the time by which the database can be behind the other POPs' writes.
 func (r *Replication) Lag() time.Duration { return r.streams.Lag() }

@@ -34,6 +34,7 @@ func (r *Replication) POPs() *poplist.List {
 func (r *Replication) buildPOPs(members []membership.Member) *poplist.List {
 	expected := r.knownPeers.Names()
 	list := poplist.New(members, expected, r.cfg.POP.RegionPositions())
+	list.Stopped = r.knownPeers.Stopped()
 	for _, m := range r.absentMembers(list) {
 		list.AddAbsent(m, r.cfg.POP.RegionPositions())
 	}
@@ -54,6 +55,7 @@ func (r *Replication) describePeers(members []membership.Member, alive []gossip.
 		if _, found := slices.BinarySearchFunc(alive, m.Name, func(p gossip.Peer, name string) int { return cmp.Compare(p.Node, name) }); found {
 			tags := maps.Clone(m.Tags)
 			maps.DeleteFunc(tags, func(name, _ string) bool { return !slices.Contains(lastingTags, name) })
+			r.knownPeers.SetRunning(m.Name, m.Tags[membership.NonceTag])
 			r.knownPeers.Describe(m.Name, peers.Description{Gossip: m.Addr, Tags: tags})
 		}
 	}

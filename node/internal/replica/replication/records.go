@@ -31,7 +31,8 @@ type records struct {
 	damaged      []crdt.Key      // records that the last check could not read
 	agreement    agreement       // which deletes can be purged next
 
-	unsent atomic.Pointer[unsent] // why local changes are not sent
+	sending sync.Mutex             // keeps local changes in their order
+	unsent  atomic.Pointer[unsent] // why local changes are not sent
 
 	mu      sync.Mutex
 	repairs []string // last messages about repairs

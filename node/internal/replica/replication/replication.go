@@ -99,6 +99,7 @@ type Replication struct {
 	db          Database
 	log         zerolog.Logger
 	records     *records
+	store       *failureStore
 	load        *Load
 	forgetter   *forgetter
 	knownPeers  *peers.Known
@@ -166,8 +167,9 @@ func Open(ctx context.Context, cfg Config, db Database, before *Replication, bas
 	if before != nil {
 		r.Membership.continueFrom(before.Membership)
 	}
+	r.store = &failureStore{Store: watchedStore{db.Store, r}, unstored: map[string]bool{}}
 	r.streams, err = gossip.New(gossip.Config{
-		Node: cfg.Life.Node, Nonce: nonce, Credentials: r.clusterKeys.Credentials, Store: watchedStore{db.Store, r}, Via: cfg.Via,
+		Node: cfg.Life.Node, Nonce: nonce, Credentials: r.clusterKeys.Credentials, Store: r.store, Via: cfg.Via,
 		Tables:  db.Store.Tables,
 		Keyring: r.clusterKeys.Encode, MergeKeyring: r.clusterKeys.Merge,
 		Admit: r.admit, Called: r.expulsion.Handle, Revoked: r.clusterKeys.Revoked, Applied: r.onApplied, Conflict: r.Membership.onNameConflict,

@@ -36,6 +36,7 @@ func sharedSettings(c *config.Config) map[string]string {
 type Condition struct {
 	UnknownKey  string   // why the configured cluster key is not used
 	Unsent      string   // why changes are not sent
+	Unstored    []string // the subjects of the changes of other POPs that cannot be stored
 	LostLog     string   // what has happened to the write-ahead log before the start
 	Expelling   []string // the POPs whose expulsion is incomplete
 	Joining     []string // the POPs whose keys are so new that the membership may not know them yet
@@ -50,6 +51,9 @@ func (r *Replication) Condition() Condition {
 	c := Condition{Unsent: r.records.Unsent(), Expelling: r.expulsion.incomplete(), HubProblems: r.cfg.Overlay.HubProblems(), Offset: r.streams.Offset(), Paths: r.Paths()}
 	c.SyncOverdue = len(r.Waiting()) > 0 && time.Since(r.cfg.Started) > syncTimeout
 	c.Joining = r.db.KnownKeys.AddedAfter(time.Now().Add(-joiningTime))
+	if r.StoreProblem() != "" {
+		c.Unstored = r.store.Unstored()
+	}
 	if r.clusterKeys.StoredID() != "" {
 		c.UnknownKey = r.clusterKeys.unconfirmedText()
 	}

@@ -29,6 +29,7 @@ var popKinds = []kind{
 	{id: "pop-not-ready", severity: risk, find: notReady(frontdoor.Starting, frontdoor.Stopping)}, // routine for the other POPs
 	{id: "pop-does-not-answer", severity: risk, command: "edgeproxy pop list", find: silentPOPs},
 	{id: "changes-not-sent", severity: risk, local: true, polled: true, find: unsentChanges},
+	{id: "changes-not-stored", severity: risk, local: true, polled: true, find: unstoredChanges},
 	{id: "open-transaction", severity: risk, local: true, polled: true, find: func(v *view) []api.Warning { return warnIf(v.OpenTransaction != "", "%s", v.OpenTransaction) }},
 	{id: "lost-write-ahead-log", severity: risk, command: "edgeproxy history", local: true, find: lostLog},
 	{id: "network-file-system", severity: risk, local: true, find: networkFileSystem},
@@ -77,6 +78,10 @@ func silentPOPs(v *view) (all []api.Warning) {
 
 func unsentChanges(v *view) []api.Warning {
 	return warnIf(v.Unsent != "", "POP %s cannot replicate: %s", v.Self, v.Unsent)
+}
+
+func unstoredChanges(v *view) []api.Warning {
+	return warnIf(len(v.Unstored) > 0, "POP %s cannot store changes, and serves clients without those to: %s", v.Self, Names(v.Unstored))
 }
 
 func lostLog(v *view) []api.Warning {

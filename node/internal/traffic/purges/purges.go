@@ -6,7 +6,7 @@
 //	result, err := p.Purge(ctx, api.Purge{App: "web", Wait: 5000})
 //
 // A purge is a replicated row with a random id, so it also reaches a POP that was cut off. A POP purges when it sees
-// an id for the first time, and compares no clocks. Rows never change: a later purge that covers one deletes it.
+// an id for the first time, and again after ten seconds. Rows never change: a later purge that covers one deletes it.
 package purges
 
 import (
@@ -28,10 +28,11 @@ import (
 )
 
 const (
-	rowLifetime = 25 * time.Hour // longer than any answer stays in a cache
-	maxRows     = 1000           // of one app
-	maxAtOnce   = 50             // new rows of one app, as after a partition; for more, all of the app is dropped
-	maxText     = 2048           // bytes of the prefixes and tags of one purge
+	rowLifetime = 25 * time.Hour   // longer than any answer stays in a cache
+	replicaLag  = 10 * time.Second // until a purge is repeated: the app may have answered from a replica that lags
+	maxRows     = 1000             // of one app
+	maxAtOnce   = 50               // new rows of one app, as after a partition; for more, all of the app is dropped
+	maxText     = 2048             // bytes of the prefixes and tags of one purge
 )
 
 // Config has the parts of a POP that purges need.
@@ -39,6 +40,7 @@ type Config struct {
 	Peers    poplist.Source
 	Snapshot func() *mesh.Snapshot
 	Now      func() time.Time // mesh time
+	Upgraded bool             // this process has taken over from another one
 	// Write runs fn in a transaction, and returns after SetRows has got the result.
 	Write func(ctx context.Context, fn func(tx *sqlite.Tx) error) error
 	// Drop drops the cached answers of an app that have one of the prefixes or tags, or all if it is given neither.
@@ -68,12 +70,14 @@ type Purges struct {
 	ask questions.Ask[[]string, bool]
 	log zerolog.Logger
 
+	beforeStart map[string][]row // the recent rows of the first read, by app
+
 	mu      sync.Mutex
 	applied map[string]row // by id; nil before the first read
 	changed chan struct{}  // is closed and replaced when applied changes
 }
 
-// New returns the purges of a POP. It does not call Drop before the second call of SetRows.
+// New returns the purges of a POP. It does not call Drop before Run or the second call of SetRows.
 func New(cfg Config, x *questions.Exchange, log zerolog.Logger) *Purges {
 	p := &Purges{cfg: cfg, log: log, changed: make(chan struct{})}
 	p.ask = questions.Add(x, "purges", "purged", p.hasApplied)
@@ -90,21 +94,35 @@ func (p *Purges) SetRows(rows [][]any) {
 		r, known := p.applied[id]
 		if !known {
 			_, r = parseRow(values)
+		}
+		if !known && (p.applied != nil || p.age(values) < replicaLag) {
 			added[r.app] = append(added[r.app], r)
 		}
 		applied[id] = r
 	}
-	if p.applied != nil {
-		for app, rows := range added {
-			p.drop(app, rows)
-		}
+	if p.applied == nil {
+		p.beforeStart = added
+	} else if len(added) > 0 {
+		p.drop(added)
+		time.AfterFunc(replicaLag, func() { p.drop(added) })
 	}
 	close(p.changed)
 	p.applied, p.changed = applied, make(chan struct{})
 }
 
-// drop applies the rows of an app in one pass through the cache.
-func (p *Purges) drop(app string, rows []row) {
+func (p *Purges) age(values []any) time.Duration {
+	at, _ := sqlite.Purges.Value(values, "at_ms").(int64)
+	return p.cfg.Now().Sub(time.UnixMilli(at))
+}
+
+func (p *Purges) drop(byApp map[string][]row) {
+	for app, rows := range byApp {
+		p.dropApp(app, rows)
+	}
+}
+
+// dropApp applies the rows of an app in one pass through the cache.
+func (p *Purges) dropApp(app string, rows []row) {
 	var prefixes, tags []string
 	for _, r := range rows {
 		prefixes, tags = append(prefixes, strings.Fields(r.prefixes)...), append(tags, strings.Fields(r.tags)...)
@@ -213,8 +231,9 @@ func (p *Purges) add(tx *sqlite.Tx, id string, r row) error {
 	return tx.Put(sqlite.Purges, id, map[string]any{"app": r.app, "prefixes": r.prefixes, "tags": r.tags, "at_ms": p.cfg.Now().UnixMilli()})
 }
 
-// Run deletes the rows that no cache needs any more, once an hour, until ctx ends.
+// Run purges what the start calls for. Then it deletes the rows that no cache needs, once an hour, until ctx ends.
 func (p *Purges) Run(ctx context.Context) {
+	p.purgeAfterStart(ctx)
 	for hours := time.Tick(time.Hour); ; {
 		select {
 		case <-ctx.Done():
@@ -236,8 +255,7 @@ func (p *Purges) Run(ctx context.Context) {
 func (p *Purges) deleteOld(tx *sqlite.Tx) error {
 	all, err := tx.Rows(sqlite.Purges)
 	for _, values := range all {
-		at, _ := sqlite.Purges.Value(values, "at_ms").(int64)
-		if id, _ := parseRow(values); err == nil && p.cfg.Now().Sub(time.UnixMilli(at)) > rowLifetime {
+		if id, _ := parseRow(values); err == nil && p.age(values) > rowLifetime {
 			_, err = tx.Delete(sqlite.Purges, id)
 		}
 	}

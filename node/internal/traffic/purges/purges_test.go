@@ -39,7 +39,7 @@ func TestNewRowsAreAppliedInOnePass(t *testing.T) {
 		{many, dropLog{"web[] []"}},
 	} {
 		var got dropLog
-		p := New(Config{Drop: got.Drop}, questions.New(nil), zerolog.Nop())
+		p := New(Config{Drop: got.Drop, Now: time.Now}, questions.New(nil), zerolog.Nop())
 		p.SetRows(old)
 		if p.SetRows(slices.Concat(old, c.added)); !slices.Equal(got, c.want) {
 			t.Errorf("%v drops %q, want %q", c.added, got, c.want)

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/internal/loops/sleep"
 	"github.com/edgeproxy/edgeproxy/node/internal/members/poplist"
 	"github.com/edgeproxy/edgeproxy/node/internal/members/questions"
 )
@@ -13,28 +14,24 @@ import (
 // askInterval is the pause before POPs that have not confirmed a purge are asked again.
 const askInterval = 100 * time.Millisecond
 
-// await waits until all POPs have applied a row, or for limit.
+// await waits until all POPs have applied a row or stopped, or for limit.
 func (p *Purges) await(ctx context.Context, id string, r row, limit time.Duration) api.Purged {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	pops := p.cfg.Peers.POPs()
-	all := slices.Clone(pops.Missing)
-	for _, peer := range pops.Peers {
-		all = append(all, peer.Name)
-	}
-	slices.Sort(all)
-	all = slices.Compact(all)
-	pending := without(all, pops.Lacking(poplist.Purges)) // these keep nothing
-	for len(pending) > 0 && ctx.Err() == nil {
-		answers, _ := p.ask(ctx, p.cfg.Peers.POPs().Peers, p.idsFor(id, r))
-		if pending = slices.DeleteFunc(pending, func(name string) bool { return answers[name] }); len(pending) > 0 {
-			select {
-			case <-ctx.Done():
-			case <-time.After(askInterval):
-			}
+	result := api.Purged{POPs: len(pops.Names()) + 1}
+	unconfirmed := without(pops.Names(), pops.Lacking(poplist.Purges)) // these keep nothing
+	for pause := time.Duration(0); ; pause = askInterval {
+		pops = p.cfg.Peers.POPs()
+		result.Pending = without(unconfirmed, pops.Stopped)
+		result.Stopped = without(unconfirmed, result.Pending)
+		if len(result.Pending) == 0 || ctx.Err() != nil || !sleep.For(ctx, pause) {
+			return result
 		}
+		isDone := func(peer poplist.POP) bool { return !slices.Contains(result.Pending, peer.Name) }
+		purged, _ := p.ask(ctx, slices.DeleteFunc(slices.Clone(pops.Peers), isDone), p.idsFor(id, r))
+		unconfirmed = slices.DeleteFunc(unconfirmed, func(name string) bool { return purged[name] })
 	}
-	return api.Purged{POPs: len(all) + 1, Pending: pending}
 }
 
 func without(names, others []string) []string {

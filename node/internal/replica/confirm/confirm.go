@@ -1,0 +1,156 @@
+// Package confirm finds the POPs at which a change does not hold yet.
+//
+//	c := confirm.New(db, exchange, catchUp)
+//	confirmed, err := c.Confirm(ctx, api.Confirm{}) // after a write
+//
+// It does not look at the change. It sends this POP's heads, and another POP confirms them when it serves by all writes
+// up to there. For a POP that is gone or older than 0.5, the last heads on its record stream count.
+package confirm
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/crdt"
+	"github.com/edgeproxy/edgeproxy/frontdoor"
+	"github.com/edgeproxy/edgeproxy/internal/loops/sleep"
+	"github.com/edgeproxy/edgeproxy/node/internal/members/poplist"
+	"github.com/edgeproxy/edgeproxy/node/internal/members/questions"
+	"github.com/edgeproxy/edgeproxy/node/internal/replica/datalayer"
+)
+
+const (
+	defaultWait  = 2 * time.Second
+	askInterval  = 50 * time.Millisecond  // before a POP is asked again
+	arrivalWait  = 500 * time.Millisecond // before a POP answers that writes have not arrived
+	pollInterval = 5 * time.Millisecond   // during arrivalWait
+)
+
+// question has what the asking POP serves by.
+type question struct {
+	Writes      []crdt.Range `json:"writes"`
+	Quarantined int          `json:"quarantined"` // rows that are in Writes, but have no effect there either
+}
+
+func (q question) isCoveredBy(heads crdt.VersionVector) bool {
+	return !slices.ContainsFunc(q.Writes, func(r crdt.Range) bool { return heads[r.Origin] < r.To })
+}
+
+// verdict says why a POP lacks the writes. The zero value confirms them.
+type verdict struct {
+	Reason  string `json:"reason,omitempty"`
+	Lasting bool   `json:"lasting,omitempty"` // a short wait will not help
+}
+
+var silent = verdict{Reason: "it does not answer; it may be cut off"}
+
+// Confirmer implements api.Confirmer. It is safe for concurrent use.
+type Confirmer struct {
+	db      *datalayer.Database
+	catchUp func(context.Context) error
+	ask     questions.Ask[question, *verdict]
+}
+
+// New returns the confirmer of a POP. catchUp returns when new clients are served by all stored rows.
+func New(db *datalayer.Database, x *questions.Exchange, catchUp func(context.Context) error) *Confirmer {
+	c := &Confirmer{db: db, catchUp: catchUp}
+	c.ask = questions.Add(x, "confirm", "confirmed", c.answer)
+	return c
+}
+
+// Confirm implements api.Confirmer.
+func (c *Confirmer) Confirm(ctx context.Context, request api.Confirm) (api.Confirmed, error) {
+	names := c.db.POPs().Names()
+	pending := make([]api.PendingPOP, len(names))
+	if len(names) == 0 {
+		return api.Confirmed{Pending: pending}, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, cmp.Or(time.Duration(request.Wait)*time.Millisecond, defaultWait))
+	defer cancel()
+	q, err := c.question(ctx)
+	for err != nil && sleep.For(ctx, askInterval) {
+		q, err = c.question(ctx)
+	}
+	var all sync.WaitGroup
+	for i, name := range names {
+		if pending[i].POP = name; err != nil {
+			pending[i].Reason = "this POP cannot send the change: " + err.Error()
+		} else {
+			all.Go(func() { pending[i].Reason = c.await(ctx, name, q, request.Wait > 0) })
+		}
+	}
+	all.Wait()
+	return api.Confirmed{Pending: slices.DeleteFunc(pending, func(p api.PendingPOP) bool { return p.Reason == "" })}, nil
+}
+
+// question first sends the local changes, because they are not in the heads before.
+func (c *Confirmer) question(ctx context.Context) (question, error) {
+	ctx = context.WithoutCancel(ctx)
+	_, sendErr := c.db.Replication().TakeLocalChanges(ctx)
+	heads, headsErr := c.db.Store().Heads(ctx)
+	held, err := c.db.Store().Quarantine(ctx)
+	return question{crdt.VersionVector{}.Missing(heads), len(held)}, cmp.Or(sendErr, headsErr, err)
+}
+
+// await returns "" when a POP has confirmed, or else the reason. If patient is set, it waits through lasting faults too.
+func (c *Confirmer) await(ctx context.Context, name string, q question, patient bool) string {
+	v := c.check(ctx, name, q)
+	for v.Reason != "" && (patient || !v.Lasting) && sleep.For(ctx, askInterval) {
+		if next := c.check(ctx, name, q); next != silent || ctx.Err() == nil { // the last question may be cut short
+			v = next
+		}
+	}
+	return v.Reason
+}
+
+// check asks a POP once.
+func (c *Confirmer) check(ctx context.Context, name string, q question) verdict {
+	pops := c.db.POPs()
+	pop, _ := pops.Get(name)
+	stopped := slices.Contains(pops.Stopped, name)
+	if pop.Alive && !stopped {
+		answers, _ := c.ask(ctx, []poplist.POP{pop}, q)
+		if v, answered := answers[name]; !answered {
+			return silent
+		} else if v != nil {
+			return *v
+		}
+	}
+	switch stream := c.db.Replication().Stream(name); {
+	case pop.Left || q.isCoveredBy(stream.Heads):
+		return verdict{}
+	case stopped:
+		return verdict{"it is stopped, and gets the change when it starts", true}
+	case pop.Failed || !stream.Connected:
+		return verdict{silent.Reason, pop.Failed}
+	case pop.State == frontdoor.Failing:
+		return verdict{Reason: `it is failing; "edgeproxy status" says why`}
+	}
+	return verdict{Reason: "it has not confirmed the change"}
+}
+
+// answer returns the verdict of this POP for another one.
+func (c *Confirmer) answer(ctx context.Context, _ string, q question) (*verdict, error) {
+	r := c.db.Replication()
+	for began := time.Now(); !q.isCoveredBy(r.Heads()); {
+		if time.Since(began) < arrivalWait && sleep.For(ctx, pollInterval) {
+			continue
+		}
+		if why := r.StoreProblem(); why != "" {
+			return &verdict{"it cannot store changes: " + why, true}, nil
+		}
+		return &verdict{Reason: "it has not stored the change yet"}, nil
+	}
+	held, err := c.db.Store().Quarantine(ctx)
+	if len(held) > q.Quarantined {
+		return &verdict{Reason: "it holds changes in quarantine: " + held[0].Reason}, nil
+	}
+	if err := cmp.Or(err, c.catchUp(ctx)); err != nil {
+		return &verdict{Reason: "it cannot read its rows: " + err.Error()}, nil
+	}
+	return &verdict{}, ctx.Err()
+}
