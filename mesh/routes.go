@@ -13,8 +13,8 @@ import (
 // maxErrorPage is the size of the largest error page of a service, in bytes.
 const maxErrorPage = 8 << 10
 
-// routeOptions restrict access if a POP must not serve the app without them. All routes of a service are one value,
-// so that no POP merges half of two changes.
+// routeOptions restrict access if a POP must not serve the app without them. All routes of a service are one value.
+// Package crdt/internal/lists merges concurrent changes of it.
 var routeOptions = []schema.Column{
 	{Name: "restrict_routes", Help: "with http, what happens to each path; `edgeproxy route set` writes a line for each route", Default: "none",
 		Field: field(routeList, func(s *Service) *routes.List { return &s.Routes })},

@@ -44,6 +44,7 @@ func (p warnedPOP) Facts() warnings.Facts {
 		Maintenance: n.pops.Warnings(), PublicDNS: n.dnsServer.Warnings(), PeersWithoutBBR: n.tunnels.PeersWithoutBBR(),
 	}
 	f.RateLimits = n.server.RateLimits().Findings(time.Now())
+	f.Conflicts = n.db.Store().Conflicts(n.router.Snapshot(), time.Now())
 	buffers := n.server.Buffers()
 	f.BufferFault, f.BufferFaultAt = buffers.Fault, buffers.FaultAt
 	f.RequestsFault = n.server.RequestLog().Fault()

@@ -254,8 +254,8 @@ func (b *batch) merge(records []crdt.Record, options mergeOptions, a *crdt.Appli
 		b.put(w)
 		a.Changed = append(a.Changed, w.now)
 	}
-	if options.fromQuarantine {
-		return nil
+	if err := b.mergeLists(changes); err != nil || options.fromQuarantine {
+		return err
 	}
 	a.Held += len(held)
 	return b.quarantine(held, options.peer)

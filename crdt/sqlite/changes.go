@@ -232,10 +232,14 @@ func (s *Store) planUndoLocked(ctx context.Context, ids []string) (u Undone, err
 			delete(records, key)
 		}
 	}
-	writes, skipped := history.Undo(rows, func(key crdt.Key) crdt.Record { return records[key] })
+	var plan Undone
+	plan.Writes, plan.Skipped = history.Undo(rows, func(key crdt.Key) crdt.Record { return records[key] })
+	if err := b.undoItems(rows, &plan); err != nil {
+		return u, s.explain("read", err)
+	}
 	// Rows that belong to a backend or service that is skipped must stay as they are, too.
 	stays := map[crdt.Key]bool{}
-	for _, k := range skipped {
+	for _, k := range plan.Skipped {
 		if k.Column == "" {
 			stays[crdt.Key{Table: k.Table, PK: crdt.PK(k.Key)}] = true
 		}
@@ -243,7 +247,7 @@ func (s *Store) planUndoLocked(ctx context.Context, ids []string) (u Undone, err
 			u.Skipped = append(u.Skipped, k)
 		}
 	}
-	for _, w := range writes {
+	for _, w := range plan.Writes {
 		if owner := ownerOf(w); owner.Table == w.Table || !stays[owner] {
 			u.Writes = append(u.Writes, w)
 		}

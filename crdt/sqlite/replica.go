@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/crdt"
+	"github.com/edgeproxy/edgeproxy/crdt/internal/lists"
+	"github.com/edgeproxy/edgeproxy/history"
 	"github.com/edgeproxy/edgeproxy/internal/loops/sleep"
 	"github.com/edgeproxy/edgeproxy/internal/progress"
 )
@@ -56,6 +58,8 @@ type replica struct {
 	maxRows                       int                // maximum number of records of one other POP
 	rowQuotas                     map[string]*rowQuota
 	recorder                      changeRecorder
+	searcher                      history.Searcher
+	listResults                   map[lists.List]lists.Result // replaced, never changed
 }
 
 func (p *replica) seq() uint64 { return p.heads[p.self] }
@@ -184,6 +188,7 @@ type batch struct {
 	registrations   map[crdt.Key]crdt.Record // of backends that were deleted
 	commits         *commitLog               // nil: the transaction is not in it
 	changed         changedBackends
+	nextListResults map[lists.List]lists.Result // nil if no list was merged
 }
 
 // commitLocked runs fn in one transaction, during which the triggers do nothing. If durable
@@ -221,6 +226,11 @@ func (s *Store) commitLocked(ctx context.Context, durable bool, fn func(b *batch
 	p.sum, p.rows, p.tombstones = p.sum.Plus(b.sum), p.rows+b.rows, p.tombstones+b.tombstones
 	if b.repaired { // the sums may contain its values
 		p.attached, p.reloadDue = false, true
+	}
+	if b.nextListResults != nil {
+		p.listResults = b.nextListResults
+		s.listResults.Store(p.listResults)
+		durable = true // a correction is a write of this POP, and peers will have its number
 	}
 	if durable {
 		if err := syncFile(s.logPath); err != nil && !errors.Is(err, fs.ErrNotExist) {

@@ -77,6 +77,7 @@ type Store struct {
 
 	committedAt atomic.Pointer[time.Time]
 	logWarning  atomic.Value             // result of LogWarning
+	listResults atomic.Value             // those of the replica, for Conflicts
 	tableNames  atomic.Pointer[[]string] // result of Tables
 	lastDigest  atomic.Pointer[Digest]   // result of Digest; nil: not known yet
 

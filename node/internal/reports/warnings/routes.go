@@ -3,6 +3,7 @@ package warnings
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -19,6 +20,7 @@ import (
 var routeKinds = []kind{
 	{id: "routes-ignored", severity: outage, command: "edgeproxy pop list", find: routesIgnored},
 	{id: "route-bypassed", severity: risk, command: "edgeproxy route list", find: func(v *view) []api.Warning { return Bypasses(v.snap) }},
+	{id: "changes-conflict", severity: risk, command: "edgeproxy history", local: true, polled: true, find: changesConflict},
 	{id: "limit-hits-visitors", severity: risk, command: "edgeproxy client list --limited", local: true, polled: true, find: limitsHitVisitors},
 	{id: "site-in-maintenance", severity: advice, find: sitesInMaintenance},
 }
@@ -32,6 +34,13 @@ func routesIgnored(v *view) (all []api.Warning) {
 		if pops := v.pops.Lacking(poplist.Ability(schema.Ability("services", "restrict_private"))); len(pops) > 0 {
 			all = append(all, api.Warning{App: s.App, Text: fmt.Sprintf("POP %s is too old to know routes, and serves every path of %s to every client; upgrade or stop that POP", Names(pops), s.App)})
 		}
+	}
+	return all
+}
+
+func changesConflict(v *view) (all []api.Warning) {
+	for _, app := range slices.Sorted(maps.Keys(v.Conflicts)) {
+		all = append(all, api.Warning{App: app, Text: fmt.Sprintf("%s was changed at two POPs at once: %s", app, Names(v.Conflicts[app]))})
 	}
 	return all
 }

@@ -108,6 +108,7 @@ type Facts struct {
 	BufferFaultAt     time.Time
 	RequestsFault     error // why failed and slow requests cannot be stored
 	RateLimits        []ratelimit.Finding
+	Conflicts         map[string][]string // see sqlite.Store.Conflicts
 	Certificates      []api.Certificate
 	Losses            []api.AppWarning
 	Maintenance       []api.Warning

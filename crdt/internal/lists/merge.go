@@ -1,0 +1,235 @@
+package lists
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/crdt"
+	"github.com/edgeproxy/edgeproxy/internal/routes"
+	"github.com/edgeproxy/edgeproxy/mesh"
+)
+
+const (
+	// maxCorrections limits how often a POP corrects a list until another change of it arrives. Otherwise two POPs
+	// would answer each other for as long as their histories differ.
+	maxCorrections = 100
+	// correctionTicks is the time after a change in which its corrections lie. It is less than a millisecond.
+	correctionTicks = 1 << 15
+)
+
+// Result is the result of a merge. A POP remembers it until the next merge of the list.
+type Result struct {
+	Text  string
+	Notes []string // about changes that did not fit together; they have no secrets
+
+	at          time.Time
+	undecided   map[routes.Item]bool // until a gap in the history is filled
+	corrections int
+}
+
+// Warnings returns the notes of a result for a day, and as long as the service has the merged list.
+func (l List) Warnings(r Result, s mesh.Service, now time.Time) []string {
+	if r.Notes == nil || now.Sub(r.at) > 24*time.Hour {
+		return nil
+	}
+	text := strings.Join(s.SNI, ",")
+	if l.isRoutes() {
+		text = s.Routes.String()
+	}
+	if !l.hasSameItems(text, r.Text) {
+		return nil
+	}
+	return r.Notes
+}
+
+// Dispute has the items of a list that may be wrong in the stored text.
+type Dispute struct {
+	list        List
+	stored      Version
+	items       map[routes.Item]bool
+	corrections int
+}
+
+// Dispute compares the versions before and after records were merged, with which the changes in arrived came. It
+// returns nil if these changes lead from one version to the other, as they do unless two POPs have written at once.
+func (l List) Dispute(before, after Version, arrived []Change, last Result) *Dispute {
+	expected, _ := l.split(before.Text)
+	stored, _ := l.split(after.Text)
+	d := &Dispute{l, after, differing(expected, stored), last.corrections}
+	maps.Copy(d.items, last.undecided)
+	inOrder := len(last.undecided) == 0
+	for _, c := range slices.SortedFunc(slices.Values(arrived), Change.compare) {
+		inOrder, d.corrections = inOrder && c.time > before.Time, 0
+		for item := range differing(c.old, c.new) {
+			d.items[item] = true
+			set(expected, item, c.new[item])
+		}
+	}
+	if inOrder && maps.Equal(expected, stored) || before.Time == 0 && len(arrived) == 0 {
+		return nil
+	}
+	return d
+}
+
+// Resolve returns the text in which each disputed item is as its latest change has left it.
+func (d *Dispute) Resolve(changes []Change, now time.Time) Result {
+	r := Result{Text: d.stored.Text, at: now, undecided: maps.Clone(d.items), corrections: d.corrections}
+	if !d.list.isValid(r.Text) { // invalid routes close the site
+		return r
+	}
+	if d.corrections >= maxCorrections {
+		r.Notes = []string{"POPs have different histories, so a change may be lost"}
+		return r
+	}
+	items, _ := d.list.split(r.Text)
+	log, stored := newChangeLog(changes, d.stored.Time), maps.Clone(items)
+	for item := range d.items {
+		switch c, known := log.latest[item]; {
+		case !known:
+			delete(r.undecided, item)
+		case c.time >= log.completeSince:
+			set(items, item, c.new[item])
+			delete(r.undecided, item)
+		case stored[item] != c.new[item] && log.closes(item, stored):
+			set(items, item, c.new[item])
+			r.Notes = append(r.Notes, fmt.Sprintf("route %s keeps %s despite a write that the history lacks", item.Place, item.Setting))
+		}
+	}
+	r.Notes = append(r.Notes, d.keepGuards(items, log.latest)...)
+	text, notes := d.list.join(items, log.latest, d.stored.Text)
+	r.Notes = slices.Compact(slices.Sorted(slices.Values(append(r.Notes, notes...))))
+	if !d.list.hasSameItems(text, r.Text) {
+		r.Text = text
+		r.corrections++
+	}
+	return r
+}
+
+// changeLog is what the history says about the items of a list.
+type changeLog struct {
+	latest   map[routes.Item]Change
+	values   routes.Items             // that the latest changes have left
+	replaced map[routes.Item][]string // the earlier values
+	// completeSince is the time of the latest text that no change explains, or 0. Its change is still on its way, or
+	// it came from a replaced file. It may have overwritten any earlier change.
+	completeSince crdt.Time
+}
+
+// newChangeLog reads the changes up to the time of the stored text. A restore can leave later ones behind.
+func newChangeLog(changes []Change, stored crdt.Time) changeLog {
+	log := changeLog{latest: map[routes.Item]Change{}, values: routes.Items{}, replaced: map[routes.Item][]string{}}
+	var times []crdt.Time
+	checkExplained := func(t crdt.Time) {
+		if i, found := slices.BinarySearch(times, t); !found && (i == 0 || t-times[i-1] > correctionTicks) {
+			log.completeSince = max(log.completeSince, t)
+		}
+	}
+	for _, c := range slices.SortedFunc(slices.Values(changes), Change.compare) {
+		if c.time > stored {
+			break
+		}
+		checkExplained(c.base)
+		times = append(times, c.time)
+		if c.removesService { // with the items that its POP did not know
+			for item := range log.latest {
+				log.latest[item] = c
+			}
+		}
+		for item := range differing(c.old, c.new) {
+			log.latest[item], log.replaced[item] = c, append(log.replaced[item], c.old[item])
+		}
+	}
+	checkExplained(stored)
+	for item, c := range log.latest {
+		set(log.values, item, c.new[item])
+	}
+	return log
+}
+
+// closes reports whether the history restricts an item's setting more than stored does, or has replaced one of its
+// stored guards, such as an old password.
+func (log changeLog) closes(item routes.Item, stored routes.Items) bool {
+	setting := settingOf(item)
+	wanted := max(strengthOf(item, log.values), strengthOf(item, log.latest[setting].new))
+	for other, value := range stored {
+		if wanted == guarded && settingOf(other) == setting && value != log.values[other] && slices.Contains(log.replaced[other], value) {
+			return true
+		}
+	}
+	return wanted > strengthOf(item, stored)
+}
+
+// The strengths of a route's setting.
+const (
+	turnedOff = iota // it ends what shorter paths have set
+	neutral
+	guarded
+)
+
+// strengthOf returns the strength that the setting of an item has in items.
+func strengthOf(item routes.Item, items routes.Items) int {
+	strength := neutral
+	for other, value := range items {
+		switch {
+		case settingOf(other) != settingOf(item):
+		case routes.Guards(other.Setting, value):
+			return guarded
+		case value == routes.Off:
+			strength = turnedOff
+		}
+	}
+	return strength
+}
+
+// lockedUser has a hash that no password has.
+var lockedUser = "locked:$2a$04$" + strings.Repeat(".", 53)
+
+// keepGuards adds guards to items if two changes would together open a path that neither has opened.
+func (d *Dispute) keepGuards(items routes.Items, latest map[routes.Item]Change) (notes []string) {
+	merged := maps.Clone(items)
+	for item := range d.items { // one change removes a route, the other sends it to an app
+		to := routes.Item{Place: item.Place, Setting: "to"}
+		value := latest[to].new[item]
+		if merged[to] != "" && value != "" && routes.Guards(item.Setting, value) &&
+			latest[item].removes(item.Place) && strengthOf(item, merged) == neutral {
+			items[item] = value
+			notes = append(notes, fmt.Sprintf("route %s was both removed and changed, and keeps %s", item.Place, item.Setting))
+		}
+	}
+	for item := range d.items { // each change removes the users that the other leaves
+		if item.Setting == "user" && strengthOf(item, latest[settingOf(item)].new) == guarded && strengthOf(item, items) != guarded {
+			items[routes.Item{Place: item.Place, Setting: "user", Name: "locked"}] = lockedUser
+			notes = append(notes, fmt.Sprintf("route %s lost all its users, and admits no client", item.Place))
+		}
+	}
+	return notes
+}
+
+// removes reports whether the change of a route removes all of it.
+func (c Change) removes(place routes.Place) bool {
+	return c.old != nil && !slices.ContainsFunc(slices.Collect(maps.Keys(c.new)), func(i routes.Item) bool { return i.Place == place })
+}
+
+// Undo returns the stored text without the changes for whose times isUndone returns true. It returns false if another
+// change has written one of their items since, or needs one.
+func (l List) Undo(stored string, changes []Change, isUndone func(crdt.Time) bool) (text string, ok bool) {
+	items, ok := l.split(stored)
+	writtenSince := map[routes.Item]bool{}
+	for _, c := range slices.Backward(slices.SortedFunc(slices.Values(changes), Change.compare)) {
+		for item := range differing(c.old, c.new) {
+			switch {
+			case c.old[item] == c.new[item]:
+			case !isUndone(c.time):
+				writtenSince[item] = true
+			default:
+				ok = ok && !writtenSince[item] && items[item] == c.new[item]
+				set(items, item, c.old[item])
+			}
+		}
+	}
+	text, notes := l.join(items, nil, stored)
+	return text, ok && notes == nil && !l.hasSameItems(text, stored) && l.isValid(text)
+}

@@ -1,0 +1,195 @@
+package sqlite
+
+import (
+	"database/sql"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/crdt"
+	"github.com/edgeproxy/edgeproxy/crdt/internal/lists"
+	"github.com/edgeproxy/edgeproxy/history"
+	"github.com/edgeproxy/edgeproxy/mesh"
+)
+
+// changesByList has changes from the history for some lists: routes and host names, see package lists.
+type changesByList map[lists.List][]lists.Change
+
+// mergeLists corrects the lists in which merged records have overwritten a concurrent change, or have lost to one.
+// It is part of the merge's transaction, so this POP never serves an uncorrected text.
+func (b *batch) mergeLists(merged []change) error {
+	before, arrived := b.listsIn(merged)
+	if len(arrived) == 0 {
+		return nil
+	}
+	if err := b.flush(); err != nil {
+		return err
+	}
+	records, err := b.listRecords(arrived)
+	if err != nil {
+		return err
+	}
+	disputes := map[lists.List]*lists.Dispute{}
+	for l, changes := range arrived {
+		after := l.Read(records[l.Row])
+		if _, changed := before[l]; !changed {
+			before[l] = after
+		}
+		isRemoved := !records[l.Row].Live() && !records[l.Service()].Live()
+		if d := l.Dispute(before[l], after, changes, b.listResults[l]); d != nil && !isRemoved {
+			disputes[l] = d
+		}
+	}
+	if len(disputes) == 0 {
+		return nil
+	}
+	return b.resolveLists(disputes, records)
+}
+
+// listsIn returns the earlier versions of the lists that merged records have written. arrived has these lists too,
+// and the changes that are new in the history.
+func (b *batch) listsIn(merged []change) (before map[lists.List]lists.Version, arrived changesByList) {
+	before, arrived = map[lists.List]lists.Version{}, changesByList{}
+	for _, w := range merged {
+		switch w.now.Table {
+		case Changes.Name:
+			cell := w.now.Cell("changed")
+			if part, ok := cell.Value.Any().([]byte); ok && w.old.Cells == nil && !b.predatesJoin(cell.Stamp) {
+				b.addListChanges(arrived, part, cell.Stamp.Origin.Node, func(lists.List) bool { return true })
+			}
+		case Services.Name, Options.Name:
+			id, _ := primaryKey(w.now.Key) // validate has checked it
+			if l, ok := lists.In(w.now.Table, id); ok && l.Read(w.old) != l.Read(w.now) {
+				before[l] = l.Read(w.old)
+				if arrived[l] == nil {
+					arrived[l] = []lists.Change{}
+				}
+			}
+		}
+	}
+	return before, arrived
+}
+
+// predatesJoin reports whether a write is older than this POP, and comes with its first sync. Such a change may have
+// been lost long ago between POPs before 0.5, and must not take effect now.
+func (p *replica) predatesJoin(s crdt.Stamp) bool {
+	if p.heads[s.Origin] > 0 {
+		return false
+	}
+	return !slices.ContainsFunc(p.origins, func(o crdt.Origin) bool {
+		return o.Node == p.self.Node && int64(o.Epoch) <= s.Time.Milli()/1000
+	})
+}
+
+// resolveLists writes the corrected texts as writes of this POP, outside the history.
+func (b *batch) resolveLists(disputes map[lists.List]*lists.Dispute, records map[crdt.Key]crdt.Record) error {
+	changes, err := b.readListChanges(func(l lists.List) bool { return disputes[l] != nil })
+	if err != nil {
+		return err
+	}
+	b.nextListResults = map[lists.List]lists.Result{}
+	maps.Copy(b.nextListResults, b.listResults)
+	for l, d := range disputes {
+		b.nextListResults[l] = d.Resolve(changes[l], time.Now())
+		old, text := records[l.Row], b.nextListResults[l].Text
+		now := l.Write(old, text, crdt.Stamp{Time: l.Read(old).Time + 1, Origin: b.self, Seq: b.seq() + 1})
+		if text == l.Read(old).Text || unreplicable(now) != "" {
+			continue
+		}
+		if err := b.markDirty(); err != nil {
+			return err
+		}
+		b.heads[b.self], b.changedHeads[b.self] = b.seq()+1, true
+		b.put(change{old: old, now: now, writeTable: true})
+	}
+	return nil
+}
+
+// listRecords returns the records of lists and of their services.
+func (b *batch) listRecords(of changesByList) (map[crdt.Key]crdt.Record, error) {
+	var keys []crdt.Key
+	for l := range of {
+		keys = append(keys, l.Row, l.Service())
+	}
+	slices.SortFunc(keys, crdt.Key.Compare)
+	return b.get(keys)
+}
+
+// readListChanges reads the whole history, and returns the changes of the wanted lists.
+func (b *batch) readListChanges(wanted func(lists.List) bool) (changesByList, error) {
+	all := changesByList{}
+	return all, b.c.eachRow(b.ctx, func(rows *sql.Rows) error {
+		var id, part sql.RawBytes
+		err := rows.Scan(&id, &part)
+		pop, _, _ := history.CutID(string(id))
+		b.addListChanges(all, part, pop, wanted)
+		return err
+	}, "SELECT id, changed FROM changes")
+}
+
+// addListChanges adds the changes of the wanted lists that a part of the history has.
+func (p *replica) addListChanges(to changesByList, part []byte, pop string, wanted func(lists.List) bool) {
+	if !p.searcher.Contains(part, crdt.TextValue(Options.Name)) && !p.searcher.Contains(part, crdt.TextValue("sni")) {
+		return
+	}
+	rows, _ := history.Decode(part) // a damaged part is a gap in the history
+	for _, r := range rows {
+		if l, ok := lists.In(r.Table, r.Key); ok && wanted(l) {
+			if c, ok := l.Change(r, rows, pop); ok {
+				to[l] = append(to[l], c)
+			}
+		}
+	}
+}
+
+// Conflicts describes, by app, the concurrent changes of routes or host names that did not fit together and that snap
+// still shows. It does not access the disk.
+func (s *Store) Conflicts(snap *mesh.Snapshot, now time.Time) map[string][]string {
+	results, _ := s.listResults.Load().(map[lists.List]lists.Result)
+	all := map[string][]string{}
+	for l, r := range results {
+		if notes := l.Warnings(r, snap.Service(l.App), now); notes != nil {
+			all[l.App] = slices.Sorted(slices.Values(append(all[l.App], notes...)))
+		}
+	}
+	return all
+}
+
+// undoItems changes the plan to undo rows. A list that it skips is reverted item by item, if later writes have only
+// changed other items.
+func (b *batch) undoItems(rows []history.Row, plan *Undone) error {
+	skipped := map[lists.List]history.Skipped{}
+	for _, k := range plan.Skipped {
+		if l, ok := lists.In(k.Table, k.Key); ok && (k.Table == Options.Name || k.Column == l.Column) {
+			skipped[l] = k
+		}
+	}
+	if len(skipped) == 0 {
+		return nil
+	}
+	changes, err := b.readListChanges(func(l lists.List) bool { return skipped[l].Table != "" })
+	if err != nil {
+		return err
+	}
+	records, err := b.listRecords(changes)
+	for l, k := range skipped {
+		isList := func(r history.Row) bool { return r.Table == k.Table && r.Key == k.Key }
+		old := records[l.Row]
+		old.Key = l.Row
+		text, ok := l.Undo(l.Read(old).Text, changes[l], func(t crdt.Time) bool {
+			return slices.ContainsFunc(rows, func(r history.Row) bool { return isList(r) && r.Time == t })
+		})
+		if !ok || !records[l.Service()].Live() || l.RemovesService(plan.Writes) {
+			continue
+		}
+		if k.Table == Options.Name {
+			plan.Writes = slices.DeleteFunc(plan.Writes, isList)
+		}
+		write, _ := history.Diff(k.Key, old, l.Write(old, text, crdt.Stamp{Time: old.Latest() + 1}))
+		plan.Writes = append(plan.Writes, write)
+		plan.Skipped = slices.DeleteFunc(plan.Skipped, func(s history.Skipped) bool {
+			return s.Table == k.Table && s.Key == k.Key && (s.Table == Options.Name || s.Column == l.Column)
+		})
+	}
+	return err
+}

@@ -1,0 +1,105 @@
+package sqlite
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/edgeproxy/edgeproxy/history"
+)
+
+const routesID = "services/web/restrict_routes"
+
+// newSite returns two POPs that have the service web. Each write is later than all before it.
+func newSite(t *testing.T) (a, b *pop) {
+	a, b = newRecordingPop(t, newPath(t), "a"), newRecordingPop(t, newPath(t), "b")
+	now := wall()
+	a.now = func() int64 { now += 1000; return now }
+	b.now = a.now
+	a.setLists("/ to=x", "x.test,old.test")
+	b.pull(a, 1<<20)
+	return a, b
+}
+
+// setLists writes the routes and the host names of web.
+func (p *pop) setLists(routes, names string) {
+	p.writeAs("ann", history.ViaCLI, func(tx *Tx) error {
+		_ = tx.Put(Options, routesID, map[string]any{"value": routes}) // tx keeps the error
+		return tx.Put(Services, "web", map[string]any{"sni": names})
+	})
+	p.takeLocalChanges()
+}
+
+func (p *pop) wantLists(routes, names string) {
+	p.t.Helper()
+	img, err := p.Read(p.t.Context())
+	if err != nil || len(img.Options) != 1 || img.Options[0][1] != routes || Services.Value(img.Services[0], "sni") != names {
+		p.t.Fatalf("%s has %q and %v, %v; want %q and %s", p.life.Node, img.Options, img.Services, err, routes, names)
+	}
+}
+
+func (p *pop) undoSkips(ids ...string) int {
+	p.t.Helper()
+	u, err := p.Undo(p.t.Context(), ids, history.Author{}, true)
+	if err != nil {
+		p.t.Fatal(err)
+	}
+	return len(u.Skipped)
+}
+
+func TestConcurrentChangesOfListsSurviveAndCanBeUndone(t *testing.T) {
+	for _, partBytes := range []int{1, 1 << 20} {
+		a, b := newSite(t)
+		a.setLists("/ allow=DE to=x", "x.test,a.test")
+		b.setLists("/ to=y", "x.test,old.test,b.test")
+		a.pull(b, partBytes)
+		a.wantLists("/ allow=DE to=y", "x.test,b.test,a.test")
+		b.pull(a, partBytes)
+		a.pull(b, partBytes)
+		wantEqual(t, a, b)
+		if changes := b.changes(ChangeQuery{}); len(changes) != 3 {
+			t.Errorf("the history has %q", changes)
+		}
+		if skipped := b.undoSkips("a:2"); skipped != 0 {
+			t.Errorf("undo skips %d values", skipped)
+		}
+		a.pull(b, 1<<20)
+		a.wantLists("/ to=y", "x.test,b.test,old.test")
+	}
+}
+
+func TestChangesInOrderNeedNoCorrection(t *testing.T) {
+	a, b := newSite(t)
+	for i := range 3 {
+		a.setLists(fmt.Sprintf("/%d allow=DE", i), fmt.Sprintf("%d.test", i))
+	}
+	if b.pull(a, 1<<20); b.takeLocalChanges() != nil || b.replica.listResults != nil {
+		t.Errorf("b has merged %v", b.replica.listResults)
+	}
+}
+
+func TestUndoSkipsAnItemThatWasWrittenAgain(t *testing.T) {
+	a, _ := newSite(t)
+	for _, routes := range []string{"/ allow=DE to=x", "/ to=x", "/ allow=DE to=y"} {
+		a.setLists(routes, "x.test,old.test")
+	}
+	if skipped := a.undoSkips("a:2"); skipped != 1 {
+		t.Errorf("undo skips %d values", skipped)
+	}
+	a.wantLists("/ allow=DE to=y", "x.test,old.test")
+}
+
+func TestListsOfARemovedServiceStayAway(t *testing.T) {
+	a, b := newSite(t)
+	b.setLists("/ to=x\n/b to=y", "x.test,b.test")
+	a.writeAs("ann", history.ViaCLI, func(tx *Tx) error {
+		_, _ = tx.Delete(Options, routesID) // tx keeps the error
+		_, err := tx.Delete(Services, "web")
+		return err
+	})
+	if a.pull(b, 1<<20); a.digest().Tombstones != 2 {
+		t.Errorf("a row is back: %+v", a.digest())
+	}
+	a.setLists("/new to=z", "new.test")
+	b.pull(a, 1<<20)
+	b.wantLists("/new to=z", "new.test")
+}

@@ -1,0 +1,129 @@
+package routes
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+)
+
+// Item is the smallest part of the routes that a command changes: a setting of a route, a user or a header.
+type Item struct {
+	Place   Place
+	Setting string
+	Name    string // of the user or header; "" for the value Off, and for other settings
+}
+
+// Items has the value of each item. Line breaks separate the values of a setting of the kind Many.
+type Items map[Item]string
+
+// Split returns the items of the valid lines of a text, and reports whether all lines are valid.
+func Split(text string) (items Items, ok bool) {
+	items, ok = Items{}, true
+	for line := range strings.Lines(text) {
+		list, err := Parse(strings.Clone(line)) // so that an item does not keep the whole text in memory
+		ok = ok && err == nil
+		for _, r := range list {
+			items.add(r)
+		}
+	}
+	return items, ok
+}
+
+func (items Items) add(r Route) {
+	for name, values := range r.Settings {
+		if settingOf(name).Kind != Named || values[0] == Off {
+			items[Item{r.Place, name, ""}] = strings.Join(values, "\n")
+			continue
+		}
+		for _, value := range values {
+			items[Item{r.Place, name, nameIn(value)}] = value
+		}
+	}
+}
+
+// Join returns the text of items, which are listed with the oldest first. If they do not fit together, it prefers
+// those that restrict, and returns a note for each conflict.
+func Join(oldestFirst []Item, items Items) (text string, notes []string) {
+	var all []Route
+	for _, item := range oldestFirst {
+		i := slices.IndexFunc(all, func(r Route) bool { return r.Place == item.Place })
+		if i < 0 {
+			i, all = len(all), append(all, Route{item.Place, map[string][]string{}})
+		}
+		if note := all[i].addItem(item, items[item]); note != "" {
+			notes = append(notes, fmt.Sprintf("route %s %s", item.Place, note))
+		}
+	}
+	for _, r := range all {
+		for _, s := range Settings {
+			if s.needs != "" && r.Value(s.Name) != "" && cmp.Or(r.Value(s.needs), Off) == Off {
+				delete(r.Settings, s.Name)
+				notes = append(notes, fmt.Sprintf("route %s lost %s, which needs %s", r.Place, s.Name, s.needs))
+			}
+		}
+	}
+	text, more := fit(slices.DeleteFunc(all, func(r Route) bool { return len(r.Settings) == 0 }))
+	return text, append(notes, more...)
+}
+
+// addItem adds an item to a route. It returns a note if that item or an older one has to give way.
+func (r Route) addItem(item Item, value string) (note string) {
+	s, values := settingOf(item.Setting), r.Settings[item.Setting]
+	switch other := r.action(); {
+	case other != "" && slices.Contains(actions, s.Name):
+		if Guards(other, r.Value(other)) {
+			return fmt.Sprintf("has %s, not %s", other, s.Name)
+		}
+		delete(r.Settings, other)
+		note = fmt.Sprintf("has %s, not %s", s.Name, other)
+	case len(values) > 0 && value == Off:
+		return fmt.Sprintf("keeps %s on", s.Name)
+	case r.Value(s.Name) == Off:
+		values, note = nil, fmt.Sprintf("keeps %s on", s.Name)
+	case s.Kind == Named && len(values) == s.limit:
+		return fmt.Sprintf("has no room for %s %s", s.Name, item.Name)
+	}
+	r.Settings[s.Name] = append(values, strings.Split(value, "\n")...)
+	slices.Sort(r.Settings[s.Name])
+	return note
+}
+
+// Guards reports whether a setting with this value refuses some requests.
+func Guards(setting, value string) bool {
+	return value != Off && (setting == "status" && value >= "400" ||
+		slices.Contains([]string{"allow", "user", "rate_limit", "max_body"}, setting))
+}
+
+func (r Route) guards() bool {
+	return slices.ContainsFunc(Settings, func(s Setting) bool { return r.Value(s.Name) != "" && Guards(s.Name, r.Value(s.Name)) })
+}
+
+// fit returns the text of as many routes as can be in one List. Those that guard go first, and then the older ones.
+// If a guard would be lost, the text is invalid, so that every POP closes the site.
+func fit(oldestFirst []Route) (text string, notes []string) {
+	kept, err := NewList(oldestFirst)
+	if err == nil {
+		return kept.String(), nil
+	}
+	guarding := slices.DeleteFunc(slices.Clone(oldestFirst), func(r Route) bool { return !r.guards() })
+	for _, r := range append(guarding, slices.DeleteFunc(slices.Clone(oldestFirst), Route.guards)...) {
+		switch list, err := NewList(append(slices.Clip(kept), r)); {
+		case err == nil:
+			kept = list
+		case r.guards() && !NewTable(kept).Match(r.Host, strings.TrimSuffix(r.Path, "/")+"/*").Ambiguous: // or it gets 400
+			return storable(List(oldestFirst).String()), nil
+		default:
+			notes = append(notes, fmt.Sprintf("route %s was dropped (%v)", r.Place, err))
+		}
+	}
+	return kept.String(), notes
+}
+
+// storable cuts an invalid text so that it fits into a replicated row. Split then rejects its last line.
+func storable(text string) string {
+	if limit := MaxBytes + 6<<10; len(text) > limit {
+		return strings.ToValidUTF8(text[:limit], "") + "\n..."
+	}
+	return text
+}
