@@ -302,7 +302,7 @@ var settings = withFlags([]Setting{
 		Help:  "an HTTP request gets status 408 if its body pauses for this time",
 		field: newField(func(c *Config) *time.Duration { return &c.HTTPBodyTimeout }, parseDurationIn(time.Second), checkRange(time.Second, 24*time.Hour))},
 	{Key: "cache_mb", Default: "64", Unit: "MB", Allowed: "a whole number, 1 to 65536", Live: true,
-		Help:  "memory for the responses of all services with --cache; the process can grow by 2.5 times as much",
+		Help:  "memory for the responses of all services with --cache; the process can grow by 3.8 times as much",
 		field: newField(func(c *Config) *int { return &c.CacheMB }, parseInt, checkRange(1, 1<<16))},
 	{Key: "log_level", Default: "info", Unit: "level", Allowed: oneOfRule(logLevels), Live: true,
 		Help:  "least severe level that is logged",
