@@ -178,6 +178,13 @@ func TestCachePurgeLeavesNoOldPage(t *testing.T) {
 		t.Errorf("a purge takes %s with a round trip of %s", harness.Median(times), longestTrip)
 	}
 
+	// When the last purge has been repeated, the earlier ones drop nothing any more.
+	purger.MustRun(t, "cache", "purge", "web", "--prefix", "/last", "--wait", "5s")
+	for _, status := range []string{"hit", "miss"} {
+		far.WaitFor(t, func() error { return fetchPage(far, "/last").check(fmt.Sprint(version.Load()), status) })
+	}
+	expectAll("")
+
 	cutOff := func(cut bool) {
 		for i := range 2 {
 			_ = lines.Change(i, 2, func(l *harness.Link) { l.Cut = cut }) // never fails on loopback

@@ -16,10 +16,17 @@ import (
 var confirmedCommands = []string{"service add", "service set", "service remove", "route set", "route remove",
 	"client allow", "client deny", "client forget", "token revoke", "apply", "undo"}
 
-// addConfirmFlags gives confirmedCommands the flag --wait.
-func addConfirmFlags(root *cobra.Command) {
-	for _, name := range confirmedCommands {
-		cmd, _, _ := root.Find(strings.Fields(name))
+func isConfirmed(cmd *cobra.Command) bool {
+	_, name, _ := strings.Cut(cmd.CommandPath(), " ")
+	return slices.Contains(confirmedCommands, name)
+}
+
+// addConfirmFlags gives the flag --wait to the confirmedCommands below cmd.
+func addConfirmFlags(cmd *cobra.Command) {
+	for _, sub := range cmd.Commands() {
+		addConfirmFlags(sub)
+	}
+	if isConfirmed(cmd) {
 		wait := cmd.Flags().Duration("wait", 0,
 			"wait until the change holds at all POPs; fail with exit code 1 if that takes longer than this `duration`, such as 10s")
 		cmd.PreRunE = func(*cobra.Command, []string) error { return checkWait(cmd, *wait, api.MaxConfirmWait) }
@@ -35,10 +42,9 @@ func checkWait(cmd *cobra.Command, wait, most time.Duration) error {
 
 // needsConfirmation reports whether cmd is one of confirmedCommands, and not its preview.
 func needsConfirmation(cmd *cobra.Command) bool {
-	_, name, _ := strings.Cut(cmd.CommandPath(), " ")
 	dryRun, _ := cmd.Flags().GetBool("dry-run")
 	yes, _ := cmd.Flags().GetBool("yes")
-	return slices.Contains(confirmedCommands, name) && !dryRun && (yes || name != "undo")
+	return isConfirmed(cmd) && !dryRun && (yes || cmd.Name() != "undo")
 }
 
 // confirm warns of the POPs at which the change of cmd does not hold yet. With --wait they are an error.

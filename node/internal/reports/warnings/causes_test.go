@@ -101,6 +101,7 @@ var causes = map[string]func(*fakePOP){
 	"pop-not-ready":        func(p *fakePOP) { p.state = frontdoor.Failing },
 	"pop-does-not-answer":  func(p *fakePOP) { p.third.Alive, p.third.Failed = false, true },
 	"changes-not-sent":     func(p *fakePOP) { p.facts.Unsent = "the disk is full" },
+	"changes-not-stored":   func(p *fakePOP) { p.facts.Unstored = []string{"service web"} },
 	"open-transaction":     func(p *fakePOP) { p.facts.OpenTransaction = "sqlite3 keeps a transaction open" },
 	"lost-write-ahead-log": func(p *fakePOP) { p.facts.LostLog = "the log is gone" },
 	"network-file-system":  func(p *fakePOP) { p.facts.NetworkFileSystem = "nfs" },
