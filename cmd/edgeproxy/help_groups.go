@@ -18,7 +18,7 @@ type groupedHelp struct {
 
 var serviceGroups = []flagGroup{
 	{"A web site", "website host cert hard cache | add-host remove-host"},
-	{"Releases and outages", "health-check to fallback maintenance | maintenance-except error-page panic-threshold"},
+	{"Releases and outages", "health-check to fallback maintenance | maintenance-except error-page panic-threshold wait"},
 	{"Databases and other TCP", "listen checks private | mode alpn proxy-protocol end-connections"},
 	{"HTTP in detail", "| http plain buffer compress early-hints reuse replay routed"},
 	{"Times, such as 500ms, 90s or 2h", "| answer-timeout connect-timeout idle-timeout keep-alive affinity-ttl"},
@@ -35,7 +35,7 @@ var backendGroups = []flagGroup{
 var routeGroups = []flagGroup{
 	{"Send a path elsewhere", "to strip redirect permanent | exact"},
 	{"Answers and headers", "status response-header | request-header text"},
-	{"Keep clients out", "allow user rate-limit ban | methods max-body"},
+	{"Keep clients out", "allow user rate-limit ban | methods max-body wait"},
 }
 
 var groupedHelps = map[string]groupedHelp{
