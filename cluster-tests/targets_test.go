@@ -1,0 +1,70 @@
+package clustertests
+
+import (
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
+)
+
+func TestRoutesThatCutOffATCPServiceAreNamed(t *testing.T) {
+	t.Parallel()
+	p, _ := startRoutedSite(t)
+	const cause = "app web has routes, which the service raw would skip"
+	_, _, errs := p.Run(t, "service", "add", "raw", "--listen", harness.FreeAddress(t), "--to", "web")
+	expectWords(t, errs, "are not served: "+cause)
+	expectWords(t, fmt.Sprint(p.Status(t).Warnings), "clients of the service raw are not served: "+cause)
+	_, out, _ := p.Run(t, "explain", "192.0.2.1", "--app", "raw", "--json")
+	expectWords(t, out, "cannot be served. ", cause)
+
+	p.MustRun(t, "service", "set", "raw", "--fallback", "api")
+	expectWords(t, p.MustRun(t, "explain", "192.0.2.1", "--app", "raw", "--json"), cause+", so api serves the client")
+}
+
+// A POP of 0.4 goes on with the options of the site, and both the command and status say so.
+func TestReleasedPOPBesideATargetWithOwnOptions(t *testing.T) {
+	harness.SkipUnlessEnabled(t, "long") // it builds the released program
+	t.Parallel()
+	m := harness.PlanMesh(t, 2)
+	old, current := m.POPs[0], m.POPs[1]
+	old.Program = harness.BuildCommit(t, "c6e47cdd")
+	for _, p := range m.POPs {
+		p.SetEnv("EDGEPROXY_PROXY_PROTOCOL", "off")
+		p.SetEnv("EDGEPROXY_APP", "web")
+	}
+	m.Start(t)
+	app := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, strings.Repeat("text ", 400)) }))
+	defer app.Close()
+	compresses := func(p *harness.POP, want bool) {
+		t.Helper()
+		p.WaitFor(t, func() error {
+			res, err := app.Client().Get("http://" + p.Listen + "/api")
+			if err != nil {
+				return err
+			}
+			if res.Body.Close(); res.StatusCode != http.StatusOK || res.Uncompressed != want {
+				return fmt.Errorf("%s answers %s, compressed: %v", p.Node, res.Status, res.Uncompressed)
+			}
+			return nil
+		})
+	}
+	current.MustRun(t, "service", "add", "web", "--website", "--mode", "tcp")
+	current.MustRun(t, "route", "set", "web", "/api", "--to", "api")
+	_, _, errs := current.Run(t, "service", "set", "api", "--compress=false")
+	expectWords(t, errs, old.Node, "a target's own --compress")
+	expectWords(t, fmt.Sprint(current.Status(t).Warnings), old.Node, "a target's own --compress")
+	current.MustRun(t, "backend", "add", "api-1", "--app", "api", "--region", "eu", "--pop", current.Node, "--addr", app.Listener.Addr().String())
+	compresses(current, false)
+	compresses(old, true)
+	old.MustRun(t, "check")
+
+	old.Kill(t)
+	old.Program = current.Program
+	old.Start(t)
+	compresses(old, false)
+	current.MustRun(t, "service", "set", "api", "--compress=")
+	compresses(old, true)
+}
