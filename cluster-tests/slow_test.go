@@ -16,7 +16,7 @@ var slowTests = `^TestScenarios$/loopback/^(` + slowScenarios + `)$|^Test(` + st
 	"StoppedBesideApp", "StrictLimits", "TakenOver", "ThroughPOPLikeDirect",
 	// Clients.
 	"Ban.*", "Clients", "ClosedApp", "EarlyDataReachesOneBackend", "IdleConnections", "NoListenerRelaysBytesPastRoutes", "Port80.*", "PrivateApp",
-	"RequestAmongMany", "RequestsKeepSecrets", "UnusableServiceIsNamed",
+	"IndexPageIsGuardedAtEachPath", "RequestAmongMany", "RequestsKeepSecrets", "UnusableServiceIsNamed",
 	"ClosingNames.*", "PurgeHoldsAtAPOPThatStartsCutOff", "PurgeOutlastsALaggingReplica", "PurgeSkipsOnlyAStoppedPOP",
 	// DNS, the API and the overlay.
 	"DNSFollowsTheMesh", "DNSRecordCommands", "OverlayClaims", "OverlayTunnels", "PublicZone.*", "QueryAttacks", "TelemetryTables", "TokenEnds",

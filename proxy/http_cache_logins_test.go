@@ -94,7 +94,9 @@ func TestStrangerHasNothingOfTheVisitor(t *testing.T) {
 	}()
 	s := setup{quiet: true, targets: []target{{id: "a", app: "web", addr: netip.MustParseAddrPort(ln.Addr().String()), out: mesh.ProxyV1}}}
 	s.Forwarders = []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}
-	b := startSites(t, s, cachingService(t, `/ request_header="X-Client: at {client}" request_header="X-Site: key"`)).browser(t, "HTTP/2.0")
+	r := startSites(t, s, cachingService(t, `/ request_header="X-Client: at {client}" request_header="X-Site: key"`))
+	defer r.awaitBackground(t)
+	b := r.browser(t, "HTTP/2.0")
 	for _, addr := range []string{"10.1.1.1", "10.1.1.2"} {
 		b.get(t, "/", "X-Forwarded-For", addr, "True-Client-Ip", addr, "Cf-Ipcountry", addr, "Cookie", addr, "X-Token", addr)
 		<-requests
@@ -171,7 +173,7 @@ func TestLoginLeavesTheEntryOfGuests(t *testing.T) {
 }
 
 func TestChangeOfARouteKeepsTheCache(t *testing.T) {
-	s := setup{quiet: true, port: NewPort(), targets: []target{webBackend(t, "a", publicPage), webBackend(t, "b", publicPage).of("api")}}
+	s := setup{quiet: true, targets: []target{webBackend(t, "a", publicPage), webBackend(t, "b", publicPage).of("api")}}
 	r := startSites(t, s)
 	b := r.browser(t, "HTTP/2.0")
 	for _, step := range []struct{ routes, home, api string }{
@@ -185,7 +187,7 @@ func TestChangeOfARouteKeepsTheCache(t *testing.T) {
 		{"/api to=api\n/ response_header=CDN-Cache-Control:no-store", "not kept", "not kept"},
 	} {
 		t.Log(step.routes)
-		r.server.Set(s.port, cachingService(t, step.routes))
+		r.server.Set(r.port, cachingService(t, step.routes))
 		b.get(t, "/").expectCache(t, step.home)
 		b.get(t, "/api/a").expectCache(t, step.api)
 	}

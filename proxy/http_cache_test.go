@@ -39,7 +39,20 @@ func startCaching(t *testing.T, proto string, app http.HandlerFunc, routes ...st
 	asked := new(atomic.Int64)
 	backend := webBackend(t, "a", func(w http.ResponseWriter, r *http.Request) { asked.Add(1); app(w, r) })
 	r := startSites(t, setup{quiet: true, targets: []target{backend}}, cachingService(t, routes...))
+	t.Cleanup(func() { r.awaitBackground(t) })
 	return cachedSite{r, r.browser(t, proto), asked}
+}
+
+// awaitBackground waits until the POP's own requests have left their backends. Serve waits only for clients.
+func (r webRelay) awaitBackground(t *testing.T) {
+	awaitTrue(t, "no backend is reserved", func() bool {
+		for _, s := range r.router.Slots.Stats() {
+			if s.Connections != 0 {
+				return false
+			}
+		}
+		return true
+	})
 }
 
 // publicPage is servingPage, marked for shared caches.

@@ -66,9 +66,7 @@ func startSites(t testing.TB, s setup, services ...mesh.Service) webRelay {
 
 func startSitesWith(t testing.TB, impl implementation, s setup, services ...mesh.Service) webRelay {
 	t.Helper()
-	if s.port == nil {
-		s.port = NewPort()
-	}
+	s.port = NewPort()
 	s.HeaderTimeout = patience
 	r := start(t, impl.make, s)
 	server := r.relayUnderTest.(counting).Server
