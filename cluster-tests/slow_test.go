@@ -10,7 +10,7 @@ var slowTests = `^TestScenarios$/loopback/^(` + slowScenarios + `)$|^Test(` + st
 	"EmptyDisk", "FileOfAnother", "KillAndRestart", "Liar", "Locked.*", "Nemesis", "OldCopyRestored", "PausedPOP", "RestoreUnderWrites", "SlowSync",
 	// Members, and their start and end.
 	"ExpelChecksKeys", "Members", "OwnSeed", "POPDrain", "Readiness", "RestartForgetsNoPOP", "SeedsThatDoNotAnswer", "SettingsThatMustAgree",
-	"SignalDuringTheStart", "StartUp", "Twin", "UpgradeFails", "WrongKey",
+	"FirstSync.*", "SignalDuringTheStart", "StartUp", "Twin", "UpgradeFails", "WrongKey",
 	// Backends.
 	"AppAtPOP", "BackendKilled", "CheckerDies", "ChecksAreShared", "HeartbeatsThatAreNotSent", "LoopbackWithoutPOP", "LossWarning", "Registration.*",
 	"StoppedBesideApp", "StrictLimits", "TakenOver", "ThroughPOPLikeDirect",

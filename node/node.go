@@ -6,7 +6,7 @@
 //	err := n.Run(ctx) // returns when ctx has ended and open connections have finished
 //
 // Start: lock, name, database, countries, routing snapshot, listeners, mesh, address file,
-// traffic. Stop: not ready, no new connections, open connections finish until the drain
+// first sync, traffic. Stop: not ready, no new connections, open connections finish until the drain
 // deadline, API, mesh, address file, database, lock. Run has released everything when it
 // returns.
 //

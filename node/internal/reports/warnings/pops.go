@@ -57,7 +57,11 @@ func incompleteExpulsion(v *view) []api.Warning {
 
 func notReady(states ...frontdoor.State) func(*view) []api.Warning {
 	return func(v *view) []api.Warning {
-		if !slices.Contains(states, v.Readiness.State()) {
+		state := v.Readiness.State()
+		if state == frontdoor.Starting && v.SyncOverdue {
+			state = frontdoor.Failing
+		}
+		if !slices.Contains(states, state) {
 			return nil
 		}
 		reasons := v.Readiness.NotReady()

@@ -172,6 +172,20 @@ func TestKindsAreTheEntriesOfTheManual(t *testing.T) {
 	}
 }
 
+func TestOnlyALongStartWarnsAtOtherPOPs(t *testing.T) {
+	for _, overdue := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			us, eu := twoPOPs()
+			us.state, us.facts.SyncOverdue = "starting", overdue
+			us.list()
+			time.Sleep(pollInterval)
+			if own, remote := us.list(), eu.list(); len(own) != 1 || (len(remote) == 1) != overdue {
+				t.Errorf("overdue %v: it has the warnings %v, and its peer %v", overdue, own, remote)
+			}
+		})
+	}
+}
+
 func TestWarningBeginsAndEndsOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		us, eu := twoPOPs()
