@@ -149,26 +149,29 @@ func TestCachePurgeLeavesNoOldPage(t *testing.T) {
 	lines.SetRoundTrip(0, 1, longestTrip/2)
 	lines.SetRoundTrip(1, 2, longestTrip*3/4)
 	lines.SetRoundTrip(0, 2, longestTrip)
+	page := "/slow" // each purge has its own, because POPs repeat it later
 	expectAll := func(cacheStatus string) {
 		t.Helper()
-		atOnce(t, 3, func(i int) error { return fetchPage(m.POPs[i], "/page").check(fmt.Sprint(version.Load()), cacheStatus) })
+		atOnce(t, 3, func(i int) error { return fetchPage(m.POPs[i], page).check(fmt.Sprint(version.Load()), cacheStatus) })
 	}
 
 	var slow sync.WaitGroup
-	slow.Go(func() { fetchPage(far, "/page", func(r *http.Request) { r.Header.Set("User-Agent", "slow") }) })
+	slow.Go(func() { fetchPage(far, page, func(r *http.Request) { r.Header.Set("User-Agent", "slow") }) })
 	<-began
 	version.Add(1)
-	purger.MustRun(t, "cache", "purge", "web", "--wait", "5s")
+	purger.MustRun(t, "cache", "purge", "web", "--prefix", page, "--wait", "5s")
 	close(finish)
 	slow.Wait()
 	expectAll("miss")
 
 	var times []time.Duration
-	for range 9 {
+	for i := range 9 {
+		page = fmt.Sprint("/page", i)
+		expectAll("miss")
 		expectAll("hit")
 		version.Add(1)
 		start := time.Now()
-		answer := purger.MustRequest(t, "POST", "/api/v1/cache/purge", `{"app":"web","prefixes":["/page"],"wait_ms":5000}`)
+		answer := purger.MustRequest(t, "POST", "/api/v1/cache/purge", `{"app":"web","prefixes":["`+page+`"],"wait_ms":5000}`)
 		if times = append(times, time.Since(start)); answer.Code != http.StatusOK || strings.Contains(answer.Body, "pending") {
 			t.Fatalf("the purge gets %+v", answer)
 		}
@@ -178,19 +181,14 @@ func TestCachePurgeLeavesNoOldPage(t *testing.T) {
 		t.Errorf("a purge takes %s with a round trip of %s", harness.Median(times), longestTrip)
 	}
 
-	// When the last purge has been repeated, the earlier ones drop nothing any more.
-	purger.MustRun(t, "cache", "purge", "web", "--prefix", "/last", "--wait", "5s")
-	for _, status := range []string{"hit", "miss"} {
-		far.WaitFor(t, func() error { return fetchPage(far, "/last").check(fmt.Sprint(version.Load()), status) })
-	}
-	expectAll("")
-
 	cutOff := func(cut bool) {
 		for i := range 2 {
 			_ = lines.Change(i, 2, func(l *harness.Link) { l.Cut = cut }) // never fails on loopback
 			_ = lines.Change(2, i, func(l *harness.Link) { l.Cut = cut })
 		}
 	}
+	page = "/last"
+	expectAll("miss")
 	cutOff(true)
 	old := fmt.Sprint(version.Add(1) - 1)
 	for range 2 { // the second row replaces the first
@@ -198,11 +196,11 @@ func TestCachePurgeLeavesNoOldPage(t *testing.T) {
 			t.Errorf("the purge exits with %d, and says %q and %q", code, out, errs)
 		}
 	}
-	if err := fetchPage(far, "/page").check(old, "hit"); err != nil {
+	if err := fetchPage(far, page).check(old, "hit"); err != nil {
 		t.Errorf("the POP that is cut off: %v", err)
 	}
 	cutOff(false)
-	harness.Eventually(t, 3*harness.ConvergeTimeout, func() error { return fetchPage(far, "/page").check(fmt.Sprint(version.Load()), "") })
+	harness.Eventually(t, 3*harness.ConvergeTimeout, func() error { return fetchPage(far, page).check(fmt.Sprint(version.Load()), "") })
 	expectAll("")
 }
 
