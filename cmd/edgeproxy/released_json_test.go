@@ -101,6 +101,7 @@ var exchanges = []exchange{
 
 	{route: "GET /metrics"},
 	{route: "GET /api/v1/export"},
+	{route: "GET /api/v1/export/short"},
 	{route: "DELETE /api/v1/backends/{id}"},
 	{route: "DELETE /api/v1/services/{app}"},
 	{route: "DELETE /api/v1/members/{node}"},
