@@ -1,9 +1,10 @@
 // The services, and the apps with their backends.
 'use strict'
 
-const entries = new Map() // the element of each app that was shown, so that it stays open
-const wasBroken = new Set() // apps that were unfolded for it, and that the reader may have folded again
-const fewApps = 3 // so many are unfolded from the start
+const entries = new Map() // the element of each app that was shown outside a site, so that it stays open
+const wasBroken = new WeakSet() // elements that were unfolded for it, and that the reader may have folded again
+const fewApps = 3 // so many are unfolded from the start, if there is no site
+const fewBackends = 10 // so many of each open app are always shown
 
 const own = (object, key) => Object.hasOwn(object, key) ? object[key] : {} // an app can be called "constructor"
 const count = n => (n || 0).toLocaleString('en')
@@ -47,19 +48,10 @@ function settingText ([name, value]) {
   return name.replace('_', ' ') + (value === true ? '' : ' ' + values.join(', '))
 }
 
-function showRoutes () {
-  const all = last.services.flatMap(s => Object.entries(s.routes || {}).map(([path, settings]) => ({ app: s.app, path, settings })))
-  const more = table(byID('routes'), [
-    { name: 'Site', cell: r => r.app },
-    { name: 'Route', cell: r => r.path },
-    { name: 'Settings', cell: r => Object.entries(r.settings).map(settingText).join(' · ') }
-  ], all)
-  byID('routes').hidden = !all.length
-  byID('more-routes').textContent = more ? `${more} more: “edgeproxy route list” lists all.` : ''
-}
-
+// showServices lists the services that no site shows.
 function showServices () {
-  showRoutes()
+  const inside = appsOfSites()
+  const others = last.services.filter(s => !sites.has(s.app) && (s.listen?.length || !inside.has(s.app)))
   const more = table(byID('services'), [
     { name: 'App', cell: s => s.app },
     { name: 'Host names', cell: s => some(s.sni || []) },
@@ -67,8 +59,9 @@ function showServices () {
     { name: 'Protocol', cell: protocol },
     { name: 'Certificate', cell: certificate },
     { name: 'Backends', cell: destination }
-  ], last.services)
-  byID('services').hidden = !last.services.length
+  ], others)
+  byID('services').hidden = !others.length
+  byID('other-services').hidden = !others.length && sites.size > 0
   byID('more-services').textContent = more ? `${more} more: “edgeproxy service list” lists all.` : last.services.length ? '' : 'There are no services. “edgeproxy service add” adds one.'
 }
 
@@ -114,66 +107,66 @@ function cacheNote (app) {
   return all ? faint(`Cache: ${count(hits)} hits in ${count(all)} requests (${Math.round(100 * hits / all)} %), ${bytes(t.cache_saved_bytes || 0)} saved`) : ''
 }
 
-// entryOf returns the element of an app. Its rows are filled when it is open.
-function entryOf (app, open) {
-  if (!entries.has(app)) {
+// entryOf returns the element of an app in a map of elements. Its rows are filled when it is open.
+function entryOf (known, app, open) {
+  if (!known.has(app)) {
     const entry = element('details', open ? { open: '' } : {}, element('summary', { class: 'row' }), element('div'))
     entry.addEventListener('toggle', () => entry.open && !entry.lastChild.firstChild && showApps())
-    entries.set(app, entry)
+    known.set(app, entry)
   }
-  return entries.get(app)
+  return known.get(app)
 }
 
-// isBroken reports whether a backend of the app is not up, or a warning names the app.
-function isBroken (app) {
-  return app.up < app.all.length || (last.status.warnings || []).some(w => w.app === app.name || w.text.startsWith(app.name + ': ') || w.text.includes(`app ${app.name} `) || w.text.includes(`app "${app.name}"`))
+const hasWarning = app => (last.status.warnings || []).some(w =>
+  w.app === app || w.text.startsWith(app + ': ') || w.text.includes(`app ${app} `) || w.text.includes(`app "${app}"`))
+
+// appOf sums up the backends of an app. It is broken if one is not up, or a warning names it.
+function appOf (name, all = []) {
+  const up = all.filter(b => b.state === 'up').length
+  return { name, all, up, connections: all.reduce((sum, b) => sum + b.connections, 0), broken: up < all.length || hasWarning(name) }
 }
 
-// unfoldIfBroken unfolds an app once each time that it breaks.
-function unfoldIfBroken (app, entry) {
-  if (!app.broken) return wasBroken.delete(app.name)
-  if (!wasBroken.has(app.name)) entry.open = true
-  wasBroken.add(app.name)
+// unfoldIfBroken unfolds an element once each time that it breaks.
+function unfoldIfBroken (entry, broken) {
+  if (!broken) return wasBroken.delete(entry)
+  if (!wasBroken.has(entry)) entry.open = true
+  wasBroken.add(entry)
 }
 
-// matchingApps groups the backends that are to be shown by app, the worst app first.
+// matchingApps groups the backends that are to be shown by app, the worst app first. Only a search finds those of sites.
 function matchingApps (wanted) {
   const matches = (...texts) => texts.some(v => v.toLowerCase().includes(wanted))
   const groups = Map.groupBy(last.backends.backends.filter(b => matches(b.id, b.app, b.region, b.addr, b.state)), b => b.app)
   for (const s of last.services) {
-    if (!groups.has(s.app) && (s.listen?.length && !s.routes || s.routed) && matches(s.app)) groups.set(s.app, [])
+    if (!groups.has(s.app) && !sites.has(s.app) && (s.listen?.length || s.routed) && matches(s.app)) groups.set(s.app, [])
   }
-  const apps = [...groups].map(([name, all]) => ({ name, all, up: all.filter(b => b.state === 'up').length, connections: all.reduce((sum, b) => sum + b.connections, 0) }))
-  for (const app of apps) app.broken = isBroken(app)
+  if (!wanted) for (const app of appsOfSites()) groups.delete(app)
+  const apps = [...groups].map(([name, all]) => appOf(name, all))
   return apps.sort((a, b) => b.broken - a.broken || a.up / (a.all.length || 1) - b.up / (b.all.length || 1) || a.name.localeCompare(b.name))
 }
 
-function showApp (app, most) {
-  const entry = entryOf(app.name)
+function showApp (entry, app, most) {
   entry.firstChild.replaceChildren(...appCells(app))
   const sendsTo = last.services.find(s => s.app === app.name)?.send_to
   if (sendsTo && !app.all.length) entry.firstChild.children[1].replaceChildren('to ', name(sendsTo))
   if (!entry.open) return entry.lastChild.replaceChildren()
   const rows = app.all.sort((a, b) => (a.state === 'up') - (b.state === 'up') || a.id.localeCompare(b.id)).slice(0, most).map(backendRow)
   entry.lastChild.replaceChildren(...rows, failureNote(app), cacheNote(app),
-    app.all.length > most ? faint(`${app.all.length - most} more: use “Show only” above.`) : '')
+    app.all.length > most ? faint(`${app.all.length - most} more: use “Show only” under “Apps”.`) : '')
 }
 
 function showApps () {
+  const backends = Map.groupBy(last.backends.backends, b => b.app)
+  for (const site of sites.values()) showTargets(site, backends)
   const wanted = byID('filter').value.trim().toLowerCase()
   const apps = matchingApps(wanted)
   const shown = apps.slice(0, maxRows)
-  const next = shown.map(app => entryOf(app.name, !wanted && apps.length <= fewApps))
-  shown.forEach((app, i) => unfoldIfBroken(app, next[i]))
-  const share = Math.max(10, Math.floor(maxRows / Math.max(1, next.filter(e => e.open).length))) // rows of each open app
-  for (const app of shown) showApp(app, share)
+  const next = shown.map(app => entryOf(entries, app.name, !wanted && !sites.size && apps.length <= fewApps))
+  shown.forEach((app, i) => unfoldIfBroken(next[i], app.broken))
+  const share = Math.max(fewBackends, Math.floor(maxRows / Math.max(1, next.filter(e => e.open).length))) // rows of each open app
+  shown.forEach((app, i) => showApp(next[i], app, share))
   byID('app-columns').replaceChildren(...(apps.length ? cells(appColumns) : []))
-  const target = byID('apps')
-  if (next.some((e, i) => target.children[i] !== e) || target.children.length !== next.length) {
-    const focused = document.activeElement
-    target.replaceChildren(...next)
-    if (target.contains(focused)) focused.focus({ preventScroll: true })
-  }
+  setChildren(byID('apps'), next)
   byID('more-apps').textContent = apps.length > shown.length ? `${apps.length - shown.length} more apps: use “Show only” above.`
-    : apps.length ? '' : wanted ? 'Nothing matches.' : 'There are no backends.'
+    : apps.length ? '' : wanted ? 'Nothing matches.' : backends.size ? 'All apps are inside their sites.' : 'There are no backends.'
 }

@@ -1,7 +1,7 @@
 // The latest changes that operators made on any POP, as "edgeproxy history" lists them.
 'use strict'
 
-const historyLength = 10
+const historyLength = () => byID('more-history').ariaPressed === 'true' ? 20 : 3
 const rowsOfChange = 3
 
 const valueText = v => v === null ? 'none' : String(typeof v === 'object' ? JSON.stringify(v) : v).slice(0, 40)
@@ -24,7 +24,7 @@ function describeChange (change) {
 async function refreshHistory () {
   const note = byID('history-note')
   try {
-    const changes = await json('/api/v1/history?limit=' + historyLength)
+    const changes = await json('/api/v1/history?limit=' + historyLength())
     table(byID('history'), [
       { name: 'Change', cell: c => c.change },
       { name: 'Time', cell: c => dateTime(c.at) },

@@ -55,8 +55,19 @@ function table (target, columns, rows, most = maxRows) {
   return Math.max(0, rows.length - most)
 }
 
+// setChildren replaces the children of an element only if they are others, and keeps the focus.
+function setChildren (target, next) {
+  if (next.length === target.children.length && next.every((e, i) => target.children[i] === e)) return
+  const focused = document.activeElement
+  target.replaceChildren(...next)
+  if (target.contains(focused)) focused.focus({ preventScroll: true })
+}
+
+const inMaintenance = () => last.services.filter(s => s.maintenance).map(s => s.app)
+
 function headline (warnings, backends) {
   if (warnings.length) return warnings.length === 1 ? '1 problem' : warnings.length + ' problems'
+  if (inMaintenance().length) return `In maintenance: ${some(inMaintenance())}.`
   const up = backends.filter(b => b.state === 'up').length
   const apps = new Set(backends.map(b => b.app)).size
   if (!backends.length) return 'No backends yet. “edgeproxy backend add” adds one.'
@@ -72,7 +83,7 @@ function showProblems () {
   const text = JSON.stringify([headline(warnings, last.backends.backends), all.map(w => [w.text, w.command, w.help, w.severity])])
   if (box.dataset.text !== text) {
     box.dataset.text = text
-    box.classList.toggle('wrong', warnings.length > 0)
+    box.classList.toggle('wrong', warnings.length + inMaintenance().length > 0)
     box.replaceChildren(element('p', {}, headline(warnings, last.backends.backends)), element('ul', {}, ...all.map(w => element('li', {},
       w.text, element('span', { class: 'faint' }), w.command ? element('span', {}, ' — ', element('code', {}, w.command)) : null, ' ', requestsButton(w),
       w.help ? element('small', {}, `See docs/troubleshooting.md#${w.help} (${w.severity})`) : null))))
@@ -291,6 +302,10 @@ byID('look-up').addEventListener('submit', submitted => {
   lookUp(byID('request-id').value.trim())
 })
 byID('filter').addEventListener('input', () => last && showApps())
+byID('more-history').addEventListener('click', ({ target }) => {
+  target.ariaPressed = target.ariaPressed !== 'true'
+  refreshHistory()
+})
 byID('pause').addEventListener('click', () => {
   paused = !paused
   byID('pause').setAttribute('aria-pressed', paused)

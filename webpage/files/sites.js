@@ -1,8 +1,8 @@
-// The last hour of each site: requests by class of status, response times, and the slowest paths.
+// Each site with its apps and routes, and its last hour: requests by class of status, response times, and the slowest paths.
 'use strict'
 
 const sites = new Map() // the elements and charts of each site that was shown
-const fewSites = 4 // so many are unfolded from the start
+const fewSites = 6 // so many show their totals while they are folded
 const pathsEvery = 15000 // ms between two questions for the slowest paths, which search all remembered requests
 const chartHeight = 150
 
@@ -56,11 +56,15 @@ function newSite (app, open) {
     statuses: newFigure('Requests per minute', [...classes.toReversed().map(c => ({ label: c.label, style: bars })), { label: 'failed', style: dots }], count),
     times: newFigure('Response time', [{ label: 'p95', style: line }, { label: 'median', style: line }], ms => ms < 1000 ? ms + ' ms' : ms / 1000 + ' s'),
     hosts: element('span', { class: 'faint' }), totals: element('span', { class: 'totals' }), covers: faint(''),
-    paths: element('table'), pathsNote: faint(''), pathsAsked: 0
+    paths: element('table'), pathsNote: faint(''), pathsAsked: 0,
+    state: element('span'), about: faint(''), targets: element('div'), entries: new Map(), routes: element('table')
   }
-  site.entry = element('details', open ? { open: '' } : {}, element('summary', {}, element('span', {}, name(app)), site.hosts, site.totals),
+  site.entry = element('details', open ? { open: '' } : {},
+    element('summary', {}, element('span', {}, name(app)), site.hosts, site.state, site.totals), site.about,
+    element('div', { class: 'row columns', 'aria-hidden': 'true' }, ...cells(appColumns)), site.targets,
+    element('details', {}, element('summary', {}, element('span', {}, 'Routes')), site.routes),
     element('div', { class: 'figures' }, site.statuses.figure, site.times.figure), site.covers, site.paths, site.pathsNote)
-  site.entry.addEventListener('toggle', () => site.entry.open ? refreshSite(app) : site.totals.replaceChildren())
+  site.entry.addEventListener('toggle', () => refreshSite(app))
   return site
 }
 
@@ -101,7 +105,7 @@ async function refreshPaths (site, app) {
 
 async function refreshSite (app) {
   const site = sites.get(app)
-  if (!site?.entry.open) return
+  if (!site?.entry.open && !site?.hasTotals) return site?.totals.replaceChildren()
   try {
     const hour = await findRequests({ app, by: 'minute' })
     showHour(site, hour)
@@ -109,22 +113,63 @@ async function refreshSite (app) {
   } catch (err) {
     site.covers.textContent = 'Cannot update the graphs: ' + err.message
   }
-  if (Date.now() - site.pathsAsked > pathsEvery) await refreshPaths(site, app)
+  if (site.entry.open && Date.now() - site.pathsAsked > pathsEvery) await refreshPaths(site, app)
 }
 
-// showSites adds and removes the elements of sites. Only those that are unfolded ask for their figures.
+// waysOf returns the apps that a service sends its clients to, once for each route. The POP has worked them out.
+const waysOf = s => s.apps || (s.routes ? [] : [{ app: s.app, target: s.app, percent: 100 }])
+const appsBehind = s => waysOf(s).flatMap(w => [w.target, w.app])
+const appsOfSites = () => new Set([...sites.values()].flatMap(site => appsBehind(site.service)))
+const wayText = w => (w.fallback ? 'fallback of ' : w.percent < 100 ? w.percent + ' % of ' : '') + (w.route || '/')
+
+// showTargets shows the apps inside a site, and unfolds what is not well.
+function showTargets (site, backends) {
+  const s = site.service
+  const closed = inMaintenance()
+  const apps = [...new Set(appsBehind(s))].map(name => appOf(name, backends.get(name)))
+  setChildren(site.targets, apps.map(app => {
+    const entry = entryOf(site.entries, app.name)
+    const ways = waysOf(s).filter(w => w.app === app.name)
+    const blocked = closed.includes(app.name) ? 'in maintenance' : ways.find(w => w.blocked)?.blocked
+    unfoldIfBroken(entry, app.broken)
+    showApp(entry, app, fewBackends)
+    entry.firstChild.firstChild.append(' ', element('span', { class: 'faint' }, some(ways.map(wayText))))
+    if (blocked) entry.firstChild.append(element('small', { class: 'bad' }, blocked))
+    app.broken ||= Boolean(blocked)
+    return entry
+  }))
+  const { up, all } = appOf(s.app, apps.flatMap(app => app.all))
+  const broken = s.maintenance || hasWarning(s.app) || apps.some(app => app.broken)
+  site.state.replaceChildren(state(s.maintenance ? 'in maintenance' : apps.length ? `${up} of ${all.length} up` : '', !broken))
+  unfoldIfBroken(site.entry, broken)
+}
+
+function showSite (site, s) {
+  site.service = s
+  site.hosts.textContent = some(s.sni || [])
+  site.about.replaceChildren(protocol(s), ' · ', listeners(s), ...(certificate(s) ? [' · certificate: ', certificate(s)] : []))
+  site.routes.parentNode.hidden = !s.routes
+  table(site.routes, [
+    { name: 'Route', cell: ([path]) => path },
+    { name: 'Settings', cell: ([, settings]) => Object.entries(settings).map(settingText).join(' · ') }
+  ], Object.entries(s.routes || {}), Infinity)
+}
+
+// showSites adds and removes the elements of sites. An HTTP service that only other sites lead to is inside those.
 function showSites () {
-  const all = last.services.filter(s => s.http || s.routed)
-  const shown = all.toSorted((a, b) => Boolean(a.routed) - Boolean(b.routed)).slice(0, maxRows)
+  const web = last.services.filter(s => s.http)
+  const inside = new Set(web.flatMap(s => appsBehind(s).filter(app => app !== s.app)))
+  const all = web.filter(s => s.listen?.length || s.routes || !inside.has(s.app))
+  const shown = all.slice(0, maxRows)
   for (const app of sites.keys()) {
     if (!shown.some(s => s.app === app)) sites.delete(app)
   }
   shown.forEach((s, i) => {
-    if (!sites.has(s.app)) sites.set(s.app, newSite(s.app, i < fewSites))
-    sites.get(s.app).hosts.textContent = some(s.sni || [])
+    if (!sites.has(s.app)) sites.set(s.app, newSite(s.app, all.length === 1))
+    sites.get(s.app).hasTotals = i < fewSites
+    showSite(sites.get(s.app), s)
   })
-  const next = shown.map(s => sites.get(s.app).entry)
-  if (next.length !== byID('sites').children.length || next.some((e, i) => byID('sites').children[i] !== e)) byID('sites').replaceChildren(...next)
+  setChildren(byID('sites'), shown.map(s => sites.get(s.app).entry))
   byID('more-sites').textContent = all.length > shown.length ? `${all.length - shown.length} more: “edgeproxy requests --app NAME --by minute” has their figures.` : ''
   byID('web').hidden = !all.length
 }
