@@ -14,6 +14,16 @@ type Item struct {
 	Name    string // of the user or header; "" for the value Off, and for other settings
 }
 
+// Alternatives returns the other actions of the route if the item is an action.
+func (item Item) Alternatives() (all []Item) {
+	for _, name := range actions {
+		if name != item.Setting && slices.Contains(actions, item.Setting) {
+			all = append(all, Item{item.Place, name, ""})
+		}
+	}
+	return all
+}
+
 // Items has the value of each item. Line breaks separate the values of a setting of the kind Many.
 type Items map[Item]string
 

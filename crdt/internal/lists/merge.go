@@ -133,20 +133,31 @@ func newChangeLog(changes []Change, stored crdt.Time) changeLog {
 		}
 		checkExplained(c.base)
 		times = append(times, c.time)
-		if c.removesService { // with the items that its POP did not know
-			for item := range log.latest {
-				log.latest[item] = c
-			}
-		}
-		for item := range differing(c.old, c.new) {
-			log.latest[item], log.replaced[item] = c, append(log.replaced[item], c.old[item])
-		}
+		log.add(c)
 	}
 	checkExplained(stored)
 	for item, c := range log.latest {
 		set(log.values, item, c.new[item])
 	}
 	return log
+}
+
+// add records a change that is later than all others. The removal of a service or of an action also overwrites items
+// that its POP did not show. Otherwise a POP that catches up would bring back an action that has lost a conflict.
+func (log changeLog) add(c Change) {
+	if c.removesService {
+		for item := range log.latest {
+			log.latest[item] = c
+		}
+	}
+	for item := range differing(c.old, c.new) {
+		log.latest[item], log.replaced[item] = c, append(log.replaced[item], c.old[item])
+		for _, action := range item.Alternatives() {
+			if value := log.latest[action].new[action]; c.new[item] == "" && value != "" && !routes.Guards(action.Setting, value) {
+				log.latest[action] = c
+			}
+		}
+	}
 }
 
 // closes reports whether the history restricts an item's setting more than stored does, or has replaced one of its

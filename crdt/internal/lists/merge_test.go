@@ -213,6 +213,17 @@ func TestChangesThatDoNotFitTogether(t *testing.T) {
 	}
 }
 
+func TestAPOPThatCatchesUpBringsNoLostActionBack(t *testing.T) {
+	a, b, late := newPOP("a"), newPOP("b"), newPOP("late")
+	a.write("/a status=404", crdt.At(1))
+	b.write("/a to=x", crdt.At(2))
+	a.receive(b, always)
+	a.write("/a allow=DE", crdt.At(3))
+	if late.receive(a, always); late.text() != a.text() {
+		t.Errorf("it has %q", late.text())
+	}
+}
+
 func TestAWriteWithoutHistoryLiftsNoGuard(t *testing.T) {
 	a, b := newPOP("a"), newPOP("old")
 	a.write("/a allow=DE\n/b to=x", crdt.At(1))
