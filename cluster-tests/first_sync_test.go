@@ -31,9 +31,13 @@ func addOpenSite(t *testing.T, p *harness.POP) {
 
 // closeSite gives /admin a password, and waits until the POP can send that to others.
 func closeSite(t *testing.T, p *harness.POP) {
+	addPassword(t, p)
+	p.WaitFor(t, func() error { return p.CheckQuery(t, "SELECT count(*) FROM crdt_inbox", "0") })
+}
+
+func addPassword(t *testing.T, p *harness.POP) {
 	p.MustRun(t, "service", "add", "web", "--http", "--mode", "tcp", "--listen", harness.FreeAddress(t))
 	p.MustRun(t, "route", "set", "web", "/admin", "--user", "team:$2a$04$"+strings.Repeat("a", 53), "--force")
-	p.WaitFor(t, func() error { return p.CheckQuery(t, "SELECT count(*) FROM crdt_inbox", "0") })
 }
 
 // askWithoutPassword asks a POP for /admin from now on, and fails the test if the app answers. The result waits
@@ -88,6 +92,24 @@ func restartWithOldRows(t *testing.T, programOfPeer string) {
 	current.Signal(t, syscall.SIGCONT)
 	first()
 	second()
+}
+
+// TestFirstSyncWithPeerThatWasAlone: a POP that has started alone sends its changes only after its first hello.
+func TestFirstSyncWithPeerThatWasAlone(t *testing.T) {
+	t.Parallel()
+	pops := planSite(t, 2)
+	current, stale := pops[0], pops[1]
+	current.Start(t)
+	addOpenSite(t, current)
+	stale.Start(t)
+	harness.WaitForMesh(t, pops...)
+	harness.StopAll(t, pops...)
+	current.Start(t)
+	addPassword(t, current)
+
+	waitUntilGuarded := askWithoutPassword(t, stale)
+	stale.Launch(t)
+	waitUntilGuarded()
 }
 
 func waitForFirstPart(t *testing.T, p *harness.POP) {

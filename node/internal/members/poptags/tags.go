@@ -31,6 +31,7 @@ const (
 	NAT      = "nat"      // "1" if another POP cannot dial it
 	WG       = "wg"       // WireGuard key and port in the overlay
 	MTU      = "mtu"      // largest packets that reach the other POPs, if they are smaller than those of Ethernet
+	Unsent   = "unsent"   // "1" if it has started alone, and has changes that wait for the first contact
 	State    = "state"    // a frontdoor.State; none if it is ready
 )
 

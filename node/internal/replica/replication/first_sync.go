@@ -11,6 +11,8 @@ import (
 	"github.com/edgeproxy/edgeproxy/gossip"
 	"github.com/edgeproxy/edgeproxy/internal/loops/sleep"
 	"github.com/edgeproxy/edgeproxy/node/internal/members/poplist"
+	"github.com/edgeproxy/edgeproxy/node/internal/members/poptags"
+	"github.com/edgeproxy/edgeproxy/node/internal/rows/snapshot"
 )
 
 // Limits of the wait for the first sync.
@@ -20,6 +22,11 @@ const (
 	dialTimeout      = 2 * time.Second  // for further peers, which may have newer rows than the first
 	syncTimeout      = 30 * time.Second // for rows that a peer has announced and does not send
 )
+
+// announceTime is how long a peer that was just reached gets to announce further writes. Its hello lacks those that
+// have no timestamp yet: the latest, or all since its start if it has been alone (see timeUnknown). In that case
+// a POP of 0.5 or later prolongs the time with poptags.Unsent.
+const announceTime = 250 * time.Millisecond
 
 const waitsForAnyPOP = "waiting for the first exchange with another POP"
 
@@ -31,6 +38,8 @@ type syncView struct {
 	heads   crdt.VersionVector
 	hasRows bool
 
+	startHeads crdt.VersionVector // before the first exchange
+
 	joining     bool // it has started without rows
 	receiving   bool // rows arrive in parts, or cannot be stored
 	interrupted bool // a transfer has begun, perhaps in an earlier process, and is not complete
@@ -38,9 +47,10 @@ type syncView struct {
 
 // firstSync decides when a POP that starts has rows that it may serve from.
 type firstSync struct {
-	wanted    map[string]crdt.VersionVector // the heads of each peer when it was reached; later writes do not prolong the wait
-	reachedAt time.Duration                 // syncView.age when the first peer was reached
-	whole     bool                          // this POP has all rows of a peer that serves
+	wanted      map[string]crdt.VersionVector // the heads of each peer at announcedAt; later writes do not prolong the wait
+	reachedAt   time.Duration                 // syncView.age when the first peer was reached
+	announcedAt time.Duration                 // syncView.age when the announceTime of all reached peers ends
+	whole       bool                          // this POP has all rows of a peer that serves
 }
 
 // waitsFor returns why the POP must not serve yet, or "".
@@ -51,10 +61,15 @@ func (f *firstSync) waitsFor(v syncView) string {
 	var ahead []string
 	synced, dialing := map[string]bool{}, false
 	for _, p := range v.peers {
-		if _, reached := f.wanted[p.Node]; p.Connected && !reached {
+		pop, _ := v.pops.Get(p.Node)
+		unsent := pop.Tags[poptags.Unsent] != "" && v.age-f.reachedAt < joinTimeout
+		if _, reached := f.wanted[p.Node]; p.Connected && (!reached || unsent) {
+			f.announcedAt = max(f.announcedAt, v.age+announceTime+p.RTT)
+		}
+		if p.Connected && v.age <= f.announcedAt {
 			f.wanted[p.Node] = p.Heads
 		}
-		switch pop, _ := v.pops.Get(p.Node); {
+		switch {
 		case !p.Connected:
 			dialing = dialing || p.Err == ""
 		case !v.heads.Covers(f.wanted[p.Node]):
@@ -64,23 +79,27 @@ func (f *firstSync) waitsFor(v syncView) string {
 		}
 	}
 	all := len(v.pops.Alive) > 0 && len(synced) >= max(len(v.peers), len(v.pops.Alive))
+	relayed := v.hasWritesBeyond(synced)
 	switch waited := v.age - f.reachedAt; {
 	case len(ahead) > 0 && (v.receiving || waited < syncTimeout):
 		return "catching up with the rows of " + ahead[0]
-	case !f.whole && (v.interrupted || v.joining && v.hasRows && v.hasOtherWriter(synced)):
+	case !f.whole && (v.interrupted && (!all || relayed) || v.joining && v.hasRows && relayed):
 		return "its rows may be incomplete: waiting for a POP that serves"
 	case len(f.wanted) == 0 && (v.age < joinTimeout || !v.hasRows && v.age < emptyJoinTimeout):
 		return waitsForAnyPOP
 	case len(f.wanted) > 0 && !all && (!f.whole && waited < joinTimeout || dialing && waited < dialTimeout):
 		return "waiting for further POPs, which may have newer rows"
+	case v.hasRows && v.age < f.announcedAt:
+		return "catching up with the rows of the other POPs"
 	}
 	return ""
 }
 
-// hasOtherWriter reports whether this POP has writes of a POP other than itself and these peers.
-func (v syncView) hasOtherWriter(peers map[string]bool) bool {
-	for origin := range v.heads {
-		if origin.Node != v.pops.Self.Name && !peers[origin.Node] {
+// hasWritesBeyond reports whether this POP has writes of a POP other than itself and these peers. Those that
+// it had at its start count only after an interrupted transfer.
+func (v syncView) hasWritesBeyond(peers map[string]bool) bool {
+	for origin, head := range v.heads {
+		if (v.interrupted || head > v.startHeads[origin]) && origin.Node != v.pops.Self.Name && !peers[origin.Node] {
 			return true
 		}
 	}
@@ -91,7 +110,7 @@ func (r *Replication) syncView() syncView {
 	receiving := r.Partial() || r.streams.Unable() != ""
 	_, err := os.Stat(r.partialFile())
 	return syncView{age: time.Since(r.Membership.joinedAt), pops: r.POPs(), peers: r.streams.Peers(), heads: r.streams.Heads(),
-		hasRows: r.routesAnything(), joining: r.startedEmpty, receiving: receiving, interrupted: err == nil}
+		startHeads: r.startHeads, hasRows: r.routesAnything(), joining: r.startedEmpty, receiving: receiving, interrupted: err == nil}
 }
 
 // awaitFirstSync keeps the result of Waiting up to date, until the POP may serve from its snapshot or ctx ends.
@@ -100,6 +119,7 @@ func (r *Replication) awaitFirstSync(ctx context.Context) {
 		r.waiting.Store(nil)
 	}
 	var first firstSync
+	waits := r.waiting.Load() != nil
 	for r.waiting.Load() != nil {
 		if !sleep.For(ctx, 10*time.Millisecond) {
 			return
@@ -107,6 +127,7 @@ func (r *Replication) awaitFirstSync(ctx context.Context) {
 		reason := first.waitsFor(r.syncView())
 		if reason == "" && len(first.wanted) > 0 {
 			if r.db.Loader.Refresh(ctx) != nil {
+				sleep.For(ctx, snapshot.RetryInterval)
 				continue
 			}
 			reason = first.waitsFor(r.syncView()) // with the new snapshot
@@ -115,6 +136,9 @@ func (r *Replication) awaitFirstSync(ctx context.Context) {
 			break
 		}
 		r.waiting.Store(new(strings.TrimSuffix(reason+": "+r.Membership.pool.Waiting(), ": ")))
+	}
+	if waits && len(first.wanted) == 0 && len(r.Peers()) > 0 {
+		r.log.Warn().Msg("reached no other POP: routes, passwords and client rules may be out of date")
 	}
 	_ = os.Remove(r.partialFile()) // usually there is none
 	r.waiting.Store(nil)

@@ -33,6 +33,9 @@ func TestLengthOfTheWaitForRows(t *testing.T) {
 		"a long sync or a full disk":   {"ready ahead", syncView{hasRows: true, receiving: true}, forEver},
 		"interrupted, and alone":       {"dead", syncView{hasRows: true, interrupted: true}, forEver},
 		"interrupted, and then synced": {"ready", syncView{hasRows: true, interrupted: true}, 0},
+		"all were interrupted":         {"starting starting", syncView{hasRows: true, interrupted: true, heads: ofA}, 0},
+		"the sender is still away":     {"starting", syncView{hasRows: true, interrupted: true, heads: ofThird, startHeads: ofThird}, forEver},
+		"first rows, the peer is dead": {"dead", syncView{joining: true, hasRows: true, heads: ofA, startHeads: ofA}, 5},
 	} {
 		v := c.view
 		v.pops = &poplist.List{}
@@ -52,10 +55,24 @@ func TestLengthOfTheWaitForRows(t *testing.T) {
 		}
 		var first firstSync
 		for v.age < forEver*time.Second && first.waitsFor(v) != "" {
-			v.age += time.Second
+			v.age += announceTime
 		}
 		if int(v.age.Seconds()) != c.seconds {
 			t.Errorf("%s: waits %s, want %d s", name, v.age, c.seconds)
 		}
+	}
+}
+
+func TestTransferHoldsRoutingOnlyWhileItChangesRows(t *testing.T) {
+	ofA, ofB, now := crdt.VersionVector{{Node: "a"}: 1}, crdt.VersionVector{{Node: "b"}: 1}, time.Now()
+	changed := crdt.Applied{Changed: make([]crdt.Record, 1)}
+	var none *transfer
+	both := none.withPart(ofA).afterPart(changed, now).withPart(ofB).afterPart(changed, now)
+	if !both.isActive(ofB, now) {
+		t.Error("the last part of one sender has ended the transfer of another")
+	}
+	later := now.Add(syncTimeout)
+	if both.withPart(ofA).afterPart(crdt.Applied{}, later).isActive(ofB, later) {
+		t.Error("a part that is repeated or cannot be stored has prolonged the transfer")
 	}
 }

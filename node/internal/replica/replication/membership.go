@@ -45,6 +45,7 @@ type Membership struct {
 	state       atomic.Pointer[frontdoor.State] // as the tags show it
 	anycast     atomic.Value                    // string: value of the tag of that name
 	behindNAT   atomic.Bool
+	unsent      atomic.Bool // see poptags.Unsent
 }
 
 func newMembership(cfg Config, nonce string, keys *clusterKeys, streams net.Listener, log, base zerolog.Logger) *Membership {
@@ -154,6 +155,9 @@ func (m *Membership) tags() map[string]string {
 		if tag, set := m.anycast.Load().(string); set {
 			tags[poptags.Anycast] = tag
 		}
+	}
+	if m.unsent.Load() {
+		tags[poptags.Unsent] = "1"
 	}
 	if m.behindNAT.Load() {
 		tags[poptags.NAT] = "1"

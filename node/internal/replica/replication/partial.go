@@ -13,8 +13,35 @@ import (
 // transfer is a sync that is too large for one transaction. Until it is complete, the database can have
 // a backend without the options that guard it.
 type transfer struct {
-	heads    crdt.VersionVector // of the sender; it is complete when this POP has them
-	storedAt time.Time          // of the last part; zero while one is being stored
+	heads     crdt.VersionVector // of the senders; it is complete when this POP has them
+	storing   bool               // a part is being stored
+	changedAt time.Time          // when a part last changed a row; a sync that fails again and again changes none
+}
+
+// withPart returns the transfer while a part from a sender with these heads is being stored. t may be nil.
+func (t *transfer) withPart(heads crdt.VersionVector) transfer {
+	next := transfer{heads: crdt.VersionVector{}, storing: true}
+	if t != nil {
+		next.heads, next.changedAt = t.heads.Clone(), t.changedAt
+	}
+	for origin, head := range heads {
+		next.heads[origin] = max(next.heads[origin], head)
+	}
+	return next
+}
+
+// afterPart returns the transfer after the store has returned this result.
+func (t transfer) afterPart(a crdt.Applied, now time.Time) *transfer {
+	if t.storing = false; len(a.Changed) > 0 {
+		t.changedAt = now
+	}
+	return &t
+}
+
+// isActive reports whether routing must wait for further parts. A transfer that has stopped counts for
+// syncTimeout, because a POP that serves must follow other changes.
+func (t *transfer) isActive(own crdt.VersionVector, now time.Time) bool {
+	return t.storing || !own.Covers(t.heads) && now.Sub(t.changedAt) < syncTimeout
 }
 
 // watchedStore is a store that notices transfers.
@@ -24,7 +51,7 @@ type watchedStore struct {
 }
 
 // Apply implements gossip.Store.
-func (s watchedStore) Apply(ctx context.Context, peer string, d crdt.Delta) (crdt.Applied, error) {
+func (s watchedStore) Apply(ctx context.Context, peer string, d crdt.Delta) (a crdt.Applied, err error) {
 	if d.Atomic || d.Repair || len(d.Records) == 0 {
 		return s.Store.Apply(ctx, peer, d)
 	}
@@ -34,8 +61,9 @@ func (s watchedStore) Apply(ctx context.Context, peer string, d crdt.Delta) (crd
 			heads = p.Heads
 		}
 	}
-	s.r.transfer.Store(&transfer{heads: heads})
-	defer func() { s.r.transfer.Store(&transfer{heads, time.Now()}) }()
+	t := s.r.transfer.Load().withPart(heads)
+	s.r.transfer.Store(&t)
+	defer func() { s.r.transfer.Store(t.afterPart(a, time.Now())) }()
 	if err := os.WriteFile(s.r.partialFile(), nil, 0o600); err != nil {
 		return crdt.Applied{}, fmt.Errorf("cannot record that rows arrive in parts: %w", err)
 	}
@@ -45,18 +73,17 @@ func (s watchedStore) Apply(ctx context.Context, peer string, d crdt.Delta) (crd
 // partialFile returns the name of a file that exists during a transfer, so that the next process knows of it.
 func (r *Replication) partialFile() string { return r.cfg.Settings.DBPath + ".partial" }
 
-// Partial implements snapshot.Replication. A transfer that has stopped counts for syncTimeout, because
-// a POP that serves must follow further changes.
+// Partial implements snapshot.Replication.
 func (r *Replication) Partial() bool {
 	t := r.transfer.Load()
 	if t == nil {
 		return false
 	}
-	complete := r.streams.Heads().Covers(t.heads)
-	if t.storedAt.IsZero() || !complete && time.Since(t.storedAt) < syncTimeout {
+	heads := r.streams.Heads()
+	if t.isActive(heads, time.Now()) {
 		return true
 	}
-	if r.transfer.CompareAndSwap(t, nil) && (complete || len(r.Waiting()) == 0) {
+	if r.transfer.CompareAndSwap(t, nil) && (heads.Covers(t.heads) || len(r.Waiting()) == 0) {
 		_ = os.Remove(r.partialFile()) // if it stays, the next start needs a peer
 	}
 	return r.transfer.Load() != nil

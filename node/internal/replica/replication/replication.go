@@ -14,6 +14,7 @@ package replication
 import (
 	"context"
 	"crypto/rand"
+	"errors"
 	"fmt"
 	"net"
 	"sync"
@@ -113,6 +114,7 @@ type Replication struct {
 
 	timeKnown    atomic.Bool              // mesh time has been known at least once
 	startedEmpty bool                     // there were no rows at the start
+	startHeads   crdt.VersionVector       // of the database at the start
 	waiting      atomic.Pointer[string]   // see Waiting; nil after the first sync
 	transfer     atomic.Pointer[transfer] // nil unless rows arrive in parts
 }
@@ -198,6 +200,9 @@ func (r *Replication) startReplica(ctx context.Context) error {
 		return err
 	}
 	r.records.LogStart(started)
+	if r.startHeads, err = r.db.Store.Heads(ctx); err != nil {
+		return err
+	}
 	err = r.db.Loader.Refresh(ctx) // includes restored rows and the keys of the other POPs
 	r.startedEmpty = !r.routesAnything()
 	return err
@@ -252,7 +257,11 @@ func (r *Replication) onMembers(members []membership.Member) {
 
 // TakeLocalChanges implements snapshot.Replication.
 func (r *Replication) TakeLocalChanges(ctx context.Context) (bool, error) {
-	return r.records.TakeLocalChanges(ctx, r.streams)
+	found, err := r.records.TakeLocalChanges(ctx, r.streams)
+	if unsent := errors.Is(err, sqlite.ErrUntimed) && len(r.Waiting()) == 0; r.Membership.unsent.Swap(unsent) != unsent {
+		r.Membership.UpdateTags()
+	}
+	return found, err
 }
 
 // onApplied is called for every delta from a peer. The store has logged refused records

@@ -24,6 +24,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
 	"github.com/edgeproxy/edgeproxy/geo"
+	"github.com/edgeproxy/edgeproxy/internal/loops/sleep"
 	"github.com/edgeproxy/edgeproxy/internal/loops/wakeup"
 	"github.com/edgeproxy/edgeproxy/internal/progress"
 	"github.com/edgeproxy/edgeproxy/mesh"
@@ -61,6 +62,9 @@ type Replication interface {
 	// Partial reports whether the database has only a part of the rows that another POP is sending.
 	Partial() bool
 }
+
+// maxPartialWait is how long CatchUp waits for the last part of a sync.
+const maxPartialWait = 5 * time.Second
 
 var errPartial = errors.New("this POP is receiving many rows from another POP: the change is stored, and takes effect with them")
 
@@ -128,6 +132,11 @@ func (l *Loader) refreshIfChangedLocked(ctx context.Context) error {
 func (l *Loader) CatchUp(ctx context.Context) error {
 	ticket := l.requests.Add(1)
 	l.Written() // Run sends the change to the other POPs meanwhile
+	for began := time.Now(); l.partial() && time.Since(began) < maxPartialWait; {
+		if !sleep.For(ctx, 20*time.Millisecond) {
+			break
+		}
+	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.servedRequests >= ticket {
@@ -151,11 +160,12 @@ func (l *Loader) refreshLocked(ctx context.Context, always bool) error {
 	return nil
 }
 
+func (l *Loader) partial() bool { return l.replication != nil && l.replication.Partial() }
+
 // readWholeLocked is readLocked, but returns errPartial if rows that belong together may have arrived in part.
 func (l *Loader) readWholeLocked(ctx context.Context, always bool) (*sqlite.Image, *mesh.Snapshot, error) {
-	whole := func() bool { return l.replication == nil || !l.replication.Partial() }
-	if whole() {
-		if img, snap, err := l.readLocked(ctx, always); whole() {
+	if !l.partial() {
+		if img, snap, err := l.readLocked(ctx, always); !l.partial() {
 			return img, snap, err
 		}
 	}
