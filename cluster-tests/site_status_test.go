@@ -17,14 +17,16 @@ func TestMaintenanceIsNeitherWellNorAFailure(t *testing.T) {
 	postTo(t, p, "/closed-site")
 	mustRunAt(t, p, "service set web --maintenance=false")
 	expectOutput(t, p, "status", "All is well")
-	mustRunAt(t, p, "route set web /closed-path --status 503")
-	postTo(t, p, "/closed-path")
+	mustRunAt(t, p, "route set web /by-route --status 503")
+	postTo(t, p, "/by-route")
 	postTo(t, p, "/checkout")
+	p.Stop(t) // only stored requests remain
+	p.Start(t)
 
 	expectOutput(t, p, "requests --status 503", "/closed-site")
-	expectOutput(t, p, "requests --failed", "/checkout")
+	expectOutput(t, p, "requests --failed", "/checkout", "/by-route")
 	if out := p.MustRun(t, "requests", "--failed"); strings.Contains(out, "/closed") {
-		t.Errorf("answers that the operator wants are failures:\n%s", out)
+		t.Errorf("answers of maintenance are failures:\n%s", out)
 	}
 }
 

@@ -75,8 +75,8 @@ func (r *Request) end() time.Time {
 	return r.Time.Add(time.Duration((r.Took + r.Stream).micros()) * time.Microsecond)
 }
 
-// isStored reports whether the request belongs into the file.
-func (r *Request) isStored() bool { return r.Failed || r.Took > Slow }
+// isStored reports whether the request belongs into the file. An answer of maintenance does, although it is no failure.
+func (r *Request) isStored() bool { return r.Failed || r.Status >= 500 || r.Took > Slow }
 
 // Escape writes each byte that is not printable ASCII as in a URL, such as %1B. The result can neither control a
 // terminal nor reorder the text around it.

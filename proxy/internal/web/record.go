@@ -67,7 +67,7 @@ func (x *exchange) verdict() (failed bool, cause string) {
 	failed = status >= http.StatusInternalServerError
 	switch {
 	case x.err == nil && x.byRoute:
-		return false, "a route has answered"
+		return failed, "a route has answered"
 	case x.byRoute && errors.Is(x.err, errMaintenance): // such answers would displace the real failures
 		return false, errMaintenance.text
 	case x.err == nil:
