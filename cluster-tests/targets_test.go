@@ -24,6 +24,17 @@ func TestRoutesThatCutOffATCPServiceAreNamed(t *testing.T) {
 	expectWords(t, p.MustRun(t, "explain", "192.0.2.1", "--app", "raw", "--json"), cause+", so api serves the client")
 }
 
+func TestMaintenanceBehindATargetIsNoOutage(t *testing.T) {
+	t.Parallel()
+	p, _ := startRoutedSite(t)
+	p.MustRun(t, "backend", "add", "blue-1", "--app", "blue", "--region", "eu", "--addr", startWebApp(t, "blue-1", nil))
+	p.MustRun(t, "service", "set", "api", "--to", "blue")
+	p.MustRun(t, "service", "add", "blue", "--routed", "--http", "--maintenance")
+	if warnings := fmt.Sprint(p.Status(t).Warnings); strings.Contains(warnings, "are not served") {
+		t.Error(warnings)
+	}
+}
+
 // A POP of 0.4 goes on with the options of the site, and both the command and status say so.
 func TestReleasedPOPBesideATargetWithOwnOptions(t *testing.T) {
 	harness.SkipUnlessEnabled(t, "long") // it builds the released program

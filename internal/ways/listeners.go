@@ -73,6 +73,21 @@ func RoutedFrom(snap *mesh.Snapshot, app string) []string {
 	})
 }
 
+// Senders returns the other services that lead to an app by a route, --to or --fallback, sorted. A way may be blocked.
+func Senders(snap *mesh.Snapshot, app string) []string {
+	all := slices.Clone(snap.Sites[app])
+	if snap.NamedBy[app] != "" { // it has only the first
+		isApp := func(share mesh.Share) bool { return share.App == app }
+		for i := range snap.Services {
+			if s := &snap.Services[i]; s.Fallback == app || slices.ContainsFunc(s.SendTo, isApp) {
+				all = append(all, s.App)
+			}
+		}
+	}
+	slices.Sort(all)
+	return slices.DeleteFunc(slices.Compact(all), func(sender string) bool { return sender == app })
+}
+
 // InMaintenance reports whether all ways to an app are in maintenance, so that it may be down on purpose.
 func InMaintenance(snap *mesh.Snapshot, app string) bool {
 	own, isLive := snap.Service(app), func(site string) bool { return !snap.Service(site).Maintenance }

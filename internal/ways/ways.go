@@ -171,7 +171,7 @@ func Reached(snap *mesh.Snapshot, site *mesh.Service) (apps []string) {
 // a share of the target's --to. It allocates nothing if there are none.
 func Maintenance(snap *mesh.Snapshot, site, target *mesh.Service) (all []routes.Maintenance) {
 	add := func(s *mesh.Service) {
-		if s.Maintenance {
+		if s.Maintenance && !slices.ContainsFunc(all, func(m routes.Maintenance) bool { return m.App == s.App }) {
 			all = append(all, routes.Maintenance{App: s.App, Except: s.MaintenanceExcept})
 		}
 	}

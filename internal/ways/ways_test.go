@@ -83,6 +83,13 @@ func TestTargetKeepsItsLimitsAndApps(t *testing.T) {
 	}
 }
 
+func TestMaintenanceNamesAnAppOnce(t *testing.T) {
+	snap := snapshotOf(t, "api/send_to=api=90,b=10 api/http=1.1 api/restrict_maintenance=1")
+	if all := ways.Maintenance(snap, new(snap.Service("web")), new(snap.Service("api"))); len(all) != 1 {
+		t.Errorf("%v, want only api", all)
+	}
+}
+
 func TestMaintenanceAllocatesNothing(t *testing.T) {
 	snap := snapshotOf(t, "api/send_to=tcp=90,b=10")
 	way := ways.To(snap, new(snap.Service("web")), "api")

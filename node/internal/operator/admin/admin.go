@@ -108,7 +108,7 @@ func (a *Admin) SetService(ctx context.Context, app string, set api.ServicePatch
 	s, err := a.services().Set(ctx, app, set, a.reserved())
 	if err == nil {
 		s.Warnings, s.Notes = effects()
-		s.Warnings = append(s.Warnings, warnings.StillOn(a.router.Snapshot(), app, set)...)
+		s.Warnings = append(s.Warnings, warnings.IneffectiveSwitches(a.router.Snapshot(), app, set)...)
 		s.Reach = a.listener().Reach(a.router.Snapshot(), app)
 	}
 	if err == nil && set.Website != nil && *set.Website {

@@ -86,7 +86,9 @@ var errNoHost = &mesh.FieldError{Field: "host", Message: "is missing: name the s
 
 // checkHTTP returns an error if the options for HTTP do not fit the service s, which has the patch applied.
 func checkHTTP(s *mesh.Service, set api.ServicePatch) error {
-	needsHTTP := func(field string) error { return &mesh.FieldError{Field: field, Message: "needs --http"} }
+	needsHTTP := func(field string) error {
+		return &mesh.FieldError{Field: field, Message: "needs --http; for the target of a route, add the route first or give --routed"}
+	}
 	switch {
 	case s.HTTP != "" && s.Mode == mesh.TLSPassthrough:
 		return &mesh.FieldError{Field: "http", Message: "needs mode tls-terminate or tcp: with tls-passthrough the POP cannot read requests"}
@@ -101,7 +103,7 @@ func checkHTTP(s *mesh.Service, set api.ServicePatch) error {
 	case set.Cache != nil && *set.Cache:
 		return needsHTTP("cache")
 	case servesPlain(set):
-		return needsHTTP("plain")
+		return &mesh.FieldError{Field: "plain", Message: "needs --http"}
 	case set.KeepAlive != nil && *set.KeepAlive != 0:
 		return needsHTTP("keep_alive_ms")
 	case set.Replay != nil && *set.Replay:

@@ -65,7 +65,7 @@ func (s Services) unmarkFormerTargets(tx *sqlite.Tx, old, service *mesh.Service)
 	snap := s.Router.Snapshot()
 	unused := slices.DeleteFunc(old.Routes.Targets(), func(app string) bool {
 		isNamed := slices.Contains(service.Routes.Targets(), app) || snap.NamedBy[app] != "" ||
-			slices.ContainsFunc(snap.Sites[app], func(site string) bool { return site != service.App && site != app })
+			slices.ContainsFunc(ways.RoutedFrom(snap, app), func(site string) bool { return site != service.App })
 		return isNamed || !reflect.DeepEqual(Row(new(snap.Service(app))), Row(&mesh.Service{App: app, Mode: mesh.TCP, Routed: true}))
 	})
 	for b := range snap.All() {

@@ -92,6 +92,7 @@ type comparison struct {
 	warnings, notes []string
 	guesses         int               // searches for a similar name
 	missing         map[string]string // the apps without backends that a warning names, with the result of reportMissing
+	advised         map[string]bool   // the apps that a note advises a hard limit for
 
 	// These are built when they are first needed.
 	taken  map[place]bool             // true for the places of the changed services afterwards
@@ -99,7 +100,7 @@ type comparison struct {
 }
 
 func newComparison(change Change, pop POP) *comparison {
-	c := &comparison{Change: change, changed: map[string]bool{}, missing: map[string]string{}}
+	c := &comparison{Change: change, changed: map[string]bool{}, missing: map[string]string{}, advised: map[string]bool{}}
 	c.before, c.after = newState(change.Before, change, pop), newState(change.After, change, pop)
 	for _, s := range []*state{c.before, c.after} {
 		for app := range s.apps {

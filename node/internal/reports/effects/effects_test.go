@@ -114,6 +114,14 @@ func TestCompare(t *testing.T) {
 	}
 }
 
+func TestServerOpensThroughTheSecondServiceThatNamesItsApp(t *testing.T) {
+	file := strings.NewReplacer("db: {", "db: {fallback: spare, ", "staging: {", "staging: {fallback: spare, ").Replace(site)
+	change := effects.Change{Before: snapshotOf(t, file), After: snapshotOf(t, strings.Replace(file, "app: cache", "app: spare", 1))}
+	if r := effects.Compare(change, pop); !matches("the backend cache-1 is now open at .*:8001.*", r.Warnings) {
+		t.Errorf("got %q", r.Warnings)
+	}
+}
+
 // TestManyChangedServices: apply compares while it blocks other writers, so the work must not grow with the square of a file.
 func TestManyChangedServices(t *testing.T) {
 	allocations := func(services int) float64 {

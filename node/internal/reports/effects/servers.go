@@ -4,6 +4,7 @@ import (
 	"net/netip"
 	"slices"
 
+	"github.com/edgeproxy/edgeproxy/internal/ways"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/rows/snapshot"
 )
@@ -79,10 +80,8 @@ func (s *state) entrances(app string) []place {
 		return nil
 	}
 	all := s.places(app)
-	for _, site := range append([]string{s.NamedBy[app]}, s.Sites[app]...) {
-		if site != "" {
-			all = append(all, without(s.places(site), all)...)
-		}
+	for _, site := range ways.Senders(s.Snapshot, app) {
+		all = append(all, without(s.places(site), all)...)
 	}
 	return all
 }

@@ -64,7 +64,7 @@ func (d DefaultListener) Reach(snap *mesh.Snapshot, app string) string {
 		return "no listener of this POP serves " + subject + "; set its app with --app"
 	case len(places) == 0 && snap.NamedBy[app] != "":
 		return fmt.Sprintf("%s gets only the clients that the service %s sends it", subject, snap.NamedBy[app])
-	case len(places) == 0 && (snap.Service(app).Routed || slices.ContainsFunc(snap.Sites[app], func(site string) bool { return site != app })):
+	case len(places) == 0 && (snap.Service(app).Routed || len(ways.RoutedFrom(snap, app)) > 0):
 		return subject + " gets only the requests that routes send it"
 	case len(places) == 0:
 		return fmt.Sprintf("no listener of this POP serves %s; to publish it: %s", subject, listenCommand(app))

@@ -31,6 +31,8 @@ func Unusable(snap *mesh.Snapshot, d DefaultListener, now time.Time) map[string]
 			all[app] = deniedWarning(app, e.place, rule)
 		case served || e.Apps == nil:
 			all[app] = api.Warning{}
+		case first.Cause != "" && e.Site.HTTP != "" && ways.Maintenance(snap, e.Site, e.Target) != nil:
+			all[app] = api.Warning{} // its clients get the page for maintenance
 		case first.Cause != "":
 			all[app] = api.Warning{Help: "no-backend", Command: "edgeproxy service show " + shellword.Quote(e.Site.App),
 				Text: fmt.Sprintf("clients of %s are not served: %s", e.Way, first.Block)}

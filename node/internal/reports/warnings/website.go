@@ -26,7 +26,7 @@ func requestsNotStored(v *view) []api.Warning {
 
 // WebsiteHint returns the command that makes an app a web site, or "" if the app has a service or belongs to one.
 func WebsiteHint(snap *mesh.Snapshot, app string) string {
-	if app == "" || snap.Service(app).Mode != "" || snap.NamedBy[app] != "" || snap.Sites[app] != nil {
+	if app == "" || snap.Service(app).Mode != "" || snap.Closed[app] != "" || len(ways.Senders(snap, app)) > 0 {
 		return ""
 	}
 	return "if it is a web site: edgeproxy service add " + shellword.Quote(app) + " --website --host NAME --cert acme"
@@ -67,11 +67,14 @@ func LimitAdvice(snap *mesh.Snapshot, app, backend string) string {
 		"that one server can serve at once, such as its workers: edgeproxy " + command + " --hard NUMBER"
 }
 
-// StillOn warns of the switches that a patch turns off in vain, because the app is a target with http.
-func StillOn(snap *mesh.Snapshot, app string, set api.ServicePatch) (all []string) {
+// IneffectiveSwitches warns of the switches of a patch that change nothing for the requests that routes send to an app.
+func IneffectiveSwitches(snap *mesh.Snapshot, app string, set api.ServicePatch) (all []string) {
 	given := schema.Given(set)
 	for _, site := range ways.RoutedFrom(snap, app) {
 		way := ways.To(snap, new(snap.Service(site)), app)
+		if given["early_hints"] == true && !ways.Options(way.Site, way.Target).EarlyHints {
+			all = append(all, fmt.Sprintf("--early-hints has no effect on the requests from %s: it needs --cache", site))
+		}
 		for _, s := range way.Settings() {
 			if s.Value == true && given[s.Key()] == false && way.Target.HTTP != "" {
 				all = append(all, fmt.Sprintf("--%s stays on for the requests from %s: only a target without --http can turn it off", s.Flag, site))
