@@ -74,7 +74,23 @@ func ExplainURL(ctx context.Context, pop POP, client netip.Addr, address string)
 	if e.Path = path; d.Strip {
 		e.Path = cmp.Or(d.Rest, "/")
 	}
+	if b, err := pop.Backend(ctx, e.Chosen); err == nil && b.Files != "" { // it fails if no backend was chosen
+		e.Conditions = append(e.Conditions, indexConditions(routes.NewTable(s.Routes), &d, ways.Host(u), path, b.SPA)...)
+	}
 	return e, nil
+}
+
+// indexConditions describes the refusals that depend on which index.html a directory sends for a path.
+func indexConditions(table *routes.Table, d *routes.Decision, host, path string, isSPA bool) (all []string) {
+	if strings.HasSuffix(path, "/") { // d has the allow and the users of this index
+		if index := table.MatchIndex(host, path, d); index.Status >= http.StatusBadRequest {
+			all = append(all, fmt.Sprintf("If %sindex.html exists, its route %s.", path, index.Guard()))
+		}
+	}
+	if index := table.MatchIndex(host, d.Root(), d); isSPA && path != d.Root() && index.Guard() != (routes.Guard{}) {
+		all = append(all, fmt.Sprintf("If the file is missing, --spa leads to %sindex.html, which %s.", d.Root(), index.Guard()))
+	}
+	return all
 }
 
 // withAnswer returns the explanation of an answer of the POP's own, without the choice of a backend.

@@ -51,7 +51,8 @@ func testGuardedIndex(t *testing.T, program string) {
 			return nil
 		})
 	}
-	run("service add web --http --mode tcp --cache")
+	listen := harness.FreeAddress(t) // explain finds a site by its port
+	run("service add web --http --mode tcp --cache --listen " + listen)
 	run("route set web /app --to files --strip --response-header Cache-Control:s-maxage=3600")
 	run("backend add files --app files --spa --files " + dir + " --pop " + owner.Node + " --addr " + harness.FreeAddress(t))
 	expect("", "/app/stats/", "200 edgeproxy; hit")
@@ -59,8 +60,10 @@ func testGuardedIndex(t *testing.T, program string) {
 
 	hash, _ := bcrypt.GenerateFromPassword([]byte("secret"), bcrypt.MinCost)
 	password := "--user anna:" + string(hash)
-	for _, c := range []struct{ flags, guest, user string }{
-		{password, "401", "200"}, {"--user off --status 410", "410", "410"}, {"--allow 192.0.2.0/24", "403", "403"},
+	for _, c := range []struct{ flags, guest, user, reason string }{
+		{password, "401", "200", "the password of"},
+		{"--user off --status 410", "410", "410", "answers 410"},
+		{"--allow 192.0.2.0/24", "403", "403", "answers 410"},
 	} {
 		for _, page := range []string{"/app/index.html", "/app/stats/index.html"} {
 			run("route set web " + page + " --force " + c.flags)
@@ -68,6 +71,9 @@ func testGuardedIndex(t *testing.T, program string) {
 		for _, path := range []string{"/app/stats/", "/app/st%61ts/?a", "/app/", "/app/cart/7"} {
 			expect("", path, c.guest)
 			expect("anna:secret@", path, c.user)
+			if text := edge.MustRun(t, "explain", "--json", "--url", "http://"+listen+path); !strings.Contains(text, c.reason) {
+				t.Errorf("the explanation of %s lacks %q: %s", path, c.reason, text)
+			}
 		}
 		expect("", "/app/a.css", "200")
 	}

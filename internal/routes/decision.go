@@ -37,6 +37,14 @@ type Action struct {
 	Text      string
 }
 
+// Root returns the visitor's path for the root of the app. It ends with a slash.
+func (a Action) Root() string {
+	if a.Strip {
+		return a.Prefix + "/"
+	}
+	return "/"
+}
+
 // User may log in with a password that matches all of these bcrypt hashes. Each is from one route.
 type User struct {
 	Name   string

@@ -79,11 +79,9 @@ func (x *exchange) refuseFile(status int, h http.Header) bool {
 	if x.entry.routes == nil || status >= http.StatusBadRequest || !isFallback && !strings.HasSuffix(x.request.URL.Path, "/") {
 		return false
 	}
-	dir := "/"
-	if !isFallback {
-		dir = x.request.URL.EscapedPath()
-	} else if x.rules.Strip {
-		dir = x.rules.Prefix + "/"
+	dir := x.request.URL.EscapedPath()
+	if isFallback {
+		dir = x.rules.Root()
 	}
 	host, _ := hostName(x.request.Host)
 	file := x.entry.routes.MatchIndex(host, dir, &x.rules)
