@@ -202,3 +202,40 @@ func TestEndingNeedsThePasswordOfBothRoutes(t *testing.T) {
 		s.get(t, "/admin.json", "Authorization", basic(user+":secret")).expect(t, 401, "")
 	}
 }
+
+// TestStrangerWithAnotherFormHasFailed: its answer is kept, but is of no use to the visitors.
+func TestStrangerWithAnotherFormHasFailed(t *testing.T) {
+	s := startCaching(t, "HTTP/2.0", func(w http.ResponseWriter, r *http.Request) {
+		if r.Header["Cookie"] == nil {
+			w.Header().Set("Vary", "Cookie")
+		}
+		publicPage(w, r)
+	})
+	for i := range 6 {
+		s.get(t, "/", "Cookie", fmt.Sprint(i)).expect(t, 200, longPage)
+		s.awaitBackground(t)
+	}
+	awaitTrue(t, "the POP has asked", func() bool { return s.asked.Load() > 6 })
+	if asks := s.asked.Load() - 6; asks != 1 {
+		t.Errorf("the POP has asked %d times in a minute", asks)
+	}
+}
+
+func TestGuestsOfBrowsersAndCDNsFillTheCache(t *testing.T) {
+	s := startCaching(t, "HTTP/2.0", publicPage)
+	for sender, names := range map[string]string{
+		"firefox":    "Alt-Used X-Moz Service-Worker",
+		"chrome":     "Sec-Speculation-Tags Sec-Fetch-Storage-Access",
+		"fastly":     "Fastly-Client Fastly-FF Fastly-SSL Fastly-Orig-Accept-Encoding X-Timer X-Varnish",
+		"cloudfront": "CloudFront-Forwarded-Proto CloudFront-Is-Mobile-Viewer X-Amz-Cf-Id",
+	} {
+		var headers []string
+		for name := range strings.FieldsSeq(names) {
+			headers = append(headers, name, "1")
+		}
+		s.get(t, "/"+sender, headers...).expectCache(t, "stored")
+	}
+	for _, name := range []string{"Cf-Access-Jwt-Assertion", "CloudFront-Viewer-Address", "Fastly-Key"} {
+		s.get(t, "/"+name, name, "1").expectCache(t, "may have a login")
+	}
+}

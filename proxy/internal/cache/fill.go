@@ -28,8 +28,9 @@ type Fill struct {
 	done  chan struct{} // nil if other requests never wait for it
 
 	// Guarded by Store.mu.
-	expired   *Entry    // that it would replace, or nil
-	paused    *sighting // that Sight has paused for it, or nil
+	expired   *Entry      // that it would replace, or nil
+	paused    *sighting   // that Sight has paused for it, or nil
+	visitor   http.Header // of the request that led to paused
 	body      []byte
 	receiving bool // between Expect and the end
 	awaited   bool
@@ -113,7 +114,9 @@ func (f *Fill) Commit(e *Entry, p Policy, request http.Header, now time.Time) {
 	if f.endLocked(); !isKept {
 		return
 	}
-	f.endPauseLocked()
+	if formOf(p.vary, f.visitor) == e.form { // otherwise each visitor would miss, and cause another fetch
+		f.endPauseLocked()
+	}
 	if i := s.unsharedIndex(f.id.crowd); s.unshared != nil {
 		s.unshared[i] = unshared{}
 	}
@@ -122,7 +125,9 @@ func (f *Fill) Commit(e *Entry, p Policy, request http.Header, now time.Time) {
 			return
 		}
 	}
-	s.addLocked(f.id.key, e)
+	if !s.addLocked(f.id.key, e) {
+		s.markUnsharedLocked(f.id.crowd, now)
+	}
 }
 
 // Refuse says that the answer is not kept. The waiting requests go on, and for a minute none of its crowd waits.

@@ -13,10 +13,15 @@ var AddressHeaders = []string{"X-Forwarded-For", "X-Real-Ip", "True-Client-Ip", 
 var harmless = append(strings.Fields(`Accept Accept-Charset Accept-Encoding Accept-Language Cache-Control Pragma Priority
 	Range If-Range If-Match If-None-Match If-Modified-Since If-Unmodified-Since Te Content-Length Content-Type
 	User-Agent Referer Origin Dnt Sec-Gpc Sec-Purpose Purpose Save-Data Upgrade-Insecure-Requests
-	Via Cdn-Loop Cf-Ipcountry Cf-Ray Cf-Visitor X-Amz-Cf-Id X-Varnish
-	Traceparent Tracestate X-Amzn-Trace-Id X-Cloud-Trace-Context`), AddressHeaders...)
+	Alt-Used Sec-Speculation-Tags Service-Worker X-Moz
+	Via Cdn-Loop Cf-Ipcountry Cf-Ray Cf-Visitor Cloudfront-Forwarded-Proto X-Amz-Cf-Id
+	Fastly-Client Fastly-Ff Fastly-Orig-Accept-Encoding Fastly-Ssl X-Timer X-Varnish
+	Sentry-Trace Traceparent Tracestate X-Amzn-Trace-Id X-Cloud-Trace-Context`), AddressHeaders...)
+
+var harmlessPrefixes = []string{"Sec-Fetch-", "Sec-Ch-", "Cloudfront-Is-"}
 
 // MayBeLogin reports whether an app may identify a user by a request header. name is in the spelling of net/http.
 func MayBeLogin(name string) bool {
-	return !slices.Contains(harmless, name) && !strings.HasPrefix(name, "Sec-Fetch-") && !strings.HasPrefix(name, "Sec-Ch-")
+	hasPrefix := func(prefix string) bool { return strings.HasPrefix(name, prefix) }
+	return !slices.Contains(harmless, name) && !slices.ContainsFunc(harmlessPrefixes, hasPrefix)
 }

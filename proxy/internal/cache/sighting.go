@@ -61,7 +61,8 @@ type sighting struct {
 const maxSightings = 1 << 14
 
 // Sight reports whether the POP should fetch an answer as a stranger: if it is public, or another visitor has got
-// the same. Then it says no for a minute, unless the fill is kept. isFirst means that the next visitor decides it.
+// the same. After that it returns false for a minute, unless the fill is kept in a form that the visitor can use.
+// isFirst means that no earlier visitor is known.
 func (f *Fill) Sight(seen Sighting, now time.Time) (fetch, isFirst bool) {
 	s := f.store
 	id := maphash.Comparable(s.seed, flight{crowd{key: f.id.key}, formOf(seen.Policy.vary, seen.Request)})
@@ -76,7 +77,7 @@ func (f *Fill) Sight(seen Sighting, now time.Time) (fetch, isFirst bool) {
 		return false, false
 	}
 	if fetch = seen.IsPublic || last != nil && last.visitor != next.visitor && !next.version.Differs(last.version); fetch {
-		next.pausedUntil, f.paused = now.Add(unsharedTime), next
+		next.pausedUntil, f.paused, f.visitor = now.Add(unsharedTime), next, seen.Request.Clone()
 	}
 	if last == nil && len(s.sightings) >= maxSightings {
 		clear(s.sightings) // most are of URLs that had one visitor

@@ -164,8 +164,8 @@ func (s *Store) resourceLocked(k Key) *resource {
 }
 
 // addLocked keeps an entry in place of the one with its form. An entry with another Vary replaces all. Those of
-// logins make room first, and never replace one of the guests.
-func (s *Store) addLocked(k Key, e *Entry) {
+// logins make room first, and never replace one of the guests: then it returns false.
+func (s *Store) addLocked(k Key, e *Entry) bool {
 	res := s.resourceLocked(k)
 	var surplus *Entry
 	if len(res.forms) == maxForms && res.index(e.form) < 0 {
@@ -175,13 +175,14 @@ func (s *Store) addLocked(k Key, e *Entry) {
 		return old == surplus || old.form == e.form || !slices.Equal(res.vary, e.policy.vary)
 	}
 	if e.policy.personal && slices.ContainsFunc(res.forms, func(old *Entry) bool { return replaces(old) && !old.policy.personal }) {
-		return
+		return false
 	}
 	s.dropFormsLocked(res, replaces)
 	res.vary, res.forms = e.policy.vary, append(res.forms, e)
 	s.recent.MoveToFront(res.element)
 	s.useLocked(e, +1)
 	s.evictLocked()
+	return true
 }
 
 func (s *Store) dropFormsLocked(res *resource, matches func(*Entry) bool) {
