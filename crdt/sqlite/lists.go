@@ -55,7 +55,7 @@ func (b *batch) listsIn(merged []change) (before map[lists.List]lists.Version, a
 		case Changes.Name:
 			cell := w.now.Cell("changed")
 			if part, ok := cell.Value.Any().([]byte); ok && w.old.Cells == nil && !b.predatesJoin(cell.Stamp) {
-				b.addListChanges(arrived, part, cell.Stamp.Origin.Node, func(lists.List) bool { return true })
+				b.addListChanges(arrived, part, cell.Stamp.Origin.Node, nil)
 			}
 		case Services.Name, Options.Name:
 			id, _ := primaryKey(w.now.Key) // validate has checked it
@@ -70,12 +70,9 @@ func (b *batch) listsIn(merged []change) (before map[lists.List]lists.Version, a
 	return before, arrived
 }
 
-// predatesJoin reports whether a write is older than this POP, and comes with its first sync. Such a change may have
-// been lost long ago between POPs before 0.5, and must not take effect now.
+// predatesJoin reports whether a write is older than this POP. Such a change may have been lost long ago
+// between POPs before 0.5, and must not take effect now.
 func (p *replica) predatesJoin(s crdt.Stamp) bool {
-	if p.heads[s.Origin] > 0 {
-		return false
-	}
 	return !slices.ContainsFunc(p.origins, func(o crdt.Origin) bool {
 		return o.Node == p.self.Node && int64(o.Epoch) <= s.Time.Milli()/1000
 	})
@@ -83,7 +80,7 @@ func (p *replica) predatesJoin(s crdt.Stamp) bool {
 
 // resolveLists writes the corrected texts as writes of this POP, outside the history.
 func (b *batch) resolveLists(disputes map[lists.List]*lists.Dispute, records map[crdt.Key]crdt.Record) error {
-	changes, err := b.readListChanges(func(l lists.List) bool { return disputes[l] != nil })
+	changes, err := b.readListChanges(slices.Collect(maps.Keys(disputes)))
 	if err != nil {
 		return err
 	}
@@ -116,7 +113,7 @@ func (b *batch) listRecords(of changesByList) (map[crdt.Key]crdt.Record, error) 
 }
 
 // readListChanges reads the whole history, and returns the changes of the wanted lists.
-func (b *batch) readListChanges(wanted func(lists.List) bool) (changesByList, error) {
+func (b *batch) readListChanges(wanted []lists.List) (changesByList, error) {
 	all := changesByList{}
 	return all, b.c.eachRow(b.ctx, func(rows *sql.Rows) error {
 		var id, part sql.RawBytes
@@ -127,14 +124,18 @@ func (b *batch) readListChanges(wanted func(lists.List) bool) (changesByList, er
 	}, "SELECT id, changed FROM changes")
 }
 
-// addListChanges adds the changes of the wanted lists that a part of the history has.
-func (p *replica) addListChanges(to changesByList, part []byte, pop string, wanted func(lists.List) bool) {
-	if !p.searcher.Contains(part, crdt.TextValue(Options.Name)) && !p.searcher.Contains(part, crdt.TextValue("sni")) {
+// addListChanges adds the changes of the wanted lists that a part of the history has. nil wants all.
+func (p *replica) addListChanges(to changesByList, part []byte, pop string, wanted []lists.List) {
+	marks := []crdt.Value{crdt.TextValue(Options.Name), crdt.TextValue("sni")}
+	if len(wanted) == 1 { // searching costs much less than decoding
+		marks, _ = wanted[0].Row.Columns()
+	}
+	if !slices.ContainsFunc(marks, func(v crdt.Value) bool { return p.searcher.Contains(part, v) }) {
 		return
 	}
 	rows, _ := history.Decode(part) // a damaged part is a gap in the history
 	for _, r := range rows {
-		if l, ok := lists.In(r.Table, r.Key); ok && wanted(l) {
+		if l, ok := lists.In(r.Table, r.Key); ok && (wanted == nil || slices.Contains(wanted, l)) {
 			if c, ok := l.Change(r, rows, pop); ok {
 				to[l] = append(to[l], c)
 			}
@@ -167,7 +168,7 @@ func (b *batch) undoItems(rows []history.Row, plan *Undone) error {
 	if len(skipped) == 0 {
 		return nil
 	}
-	changes, err := b.readListChanges(func(l lists.List) bool { return skipped[l].Table != "" })
+	changes, err := b.readListChanges(slices.Collect(maps.Keys(skipped)))
 	if err != nil {
 		return err
 	}

@@ -103,3 +103,15 @@ func TestListsOfARemovedServiceStayAway(t *testing.T) {
 	b.pull(a, 1<<20)
 	b.wantLists("/new to=z", "new.test")
 }
+
+func TestAJoinInPartsReplaysNoOldChange(t *testing.T) {
+	a, _ := newSite(t)
+	a.setLists("/ to=y", "x.test")
+	later := func() int64 { return wall() + 60_000 }
+	c := &pop{Store: openStore(t, newPath(t)), t: t, life: Life{Node: "c"}, now: later, history: true}
+	c.begin()
+	if c.pull(a, 1); c.replica.listResults != nil {
+		t.Errorf("c has merged %v", c.replica.listResults)
+	}
+	c.wantLists("/ to=y", "x.test")
+}

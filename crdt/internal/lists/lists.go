@@ -9,7 +9,7 @@
 //	result := dispute.Resolve(changes, now) // all changes of the list in the history
 //
 // The caller stores its text in the same transaction, one tick after the text that it corrects. So a correction
-// never wins over a later command. Other items are never touched, so an old or incomplete history does no harm.
+// never wins over a later command. Other items are never touched.
 //
 // The package does no I/O. docs/internals/replication.md has the rules for operators.
 package lists
@@ -160,6 +160,8 @@ type Change struct {
 	old, new   routes.Items // of the lines that differ
 
 	removesService bool
+	hasTypo        bool // one of its new lines is invalid
+	fixesTypo      bool // it makes such a text valid again
 }
 
 // Change returns what a row of the history has changed in the list, or false if that is nothing. all are the rows
@@ -177,10 +179,10 @@ func (l List) Change(r history.Row, all []history.Row, pop string) (Change, bool
 	} else if !r.Existed {
 		c.base = c.time // a gap, since the names of an earlier service do not count
 	}
-	if items, ok := l.split(after); ok { // a typing error removes nothing
-		c.old, _ = l.split(before)
-		c.new = items
-	}
+	var wasValid, isValid bool
+	c.old, wasValid = l.split(before)
+	c.new, isValid = l.split(after)
+	c.hasTypo, c.fixesTypo = !isValid, !wasValid && l.isValid(textOf(r.Cells[i].New))
 	return c, true
 }
 

@@ -26,7 +26,9 @@ type Result struct {
 	Notes []string // about changes that did not fit together; they have no secrets
 
 	at          time.Time
-	undecided   map[routes.Item]bool // until a gap in the history is filled
+	stored      crdt.Time // of the text that was merged
+	disputed    map[routes.Item]bool
+	undecided   map[routes.Item]string // until a gap in the history is filled; with its note, if it has one
 	corrections int
 }
 
@@ -47,10 +49,11 @@ func (l List) Warnings(r Result, s mesh.Service, now time.Time) []string {
 
 // Dispute has the items of a list that may be wrong in the stored text.
 type Dispute struct {
-	list        List
-	stored      Version
-	items       map[routes.Item]bool
-	corrections int
+	list   List
+	stored Version
+	before routes.Items
+	items  map[routes.Item]bool
+	last   Result // empty if a command has written the list since
 }
 
 // Dispute compares the versions before and after records were merged, with which the changes in arrived came. It
@@ -58,11 +61,11 @@ type Dispute struct {
 func (l List) Dispute(before, after Version, arrived []Change, last Result) *Dispute {
 	expected, _ := l.split(before.Text)
 	stored, _ := l.split(after.Text)
-	d := &Dispute{l, after, differing(expected, stored), last.corrections}
-	maps.Copy(d.items, last.undecided)
-	inOrder := len(last.undecided) == 0
+	d := &Dispute{list: l, stored: after, before: maps.Clone(expected), items: differing(expected, stored)}
+	d.resume(last, len(arrived) > 0)
+	inOrder := true
 	for _, c := range slices.SortedFunc(slices.Values(arrived), Change.compare) {
-		inOrder, d.corrections = inOrder && c.time > before.Time, 0
+		inOrder = inOrder && c.time > before.Time
 		for item := range differing(c.old, c.new) {
 			d.items[item] = true
 			set(expected, item, c.new[item])
@@ -74,13 +77,34 @@ func (l List) Dispute(before, after Version, arrived []Change, last Result) *Dis
 	return d
 }
 
+// resume takes over what the last merge has left open. Changes arrive in parts, so its notes hold until the next command.
+func (d *Dispute) resume(last Result, historyGrew bool) {
+	for item := range last.undecided {
+		d.items[item] = true
+	}
+	if d.stored.Time > last.stored+correctionTicks {
+		return
+	}
+	d.last = last
+	if !historyGrew { // deciding its items again could answer a peer's correction without end
+		return
+	}
+	if d.last.Notes, d.last.corrections = nil, 0; last.Notes != nil {
+		maps.Copy(d.items, last.disputed) // Resolve finds the notes that still hold
+	}
+}
+
 // Resolve returns the text in which each disputed item is as its latest change has left it.
 func (d *Dispute) Resolve(changes []Change, now time.Time) Result {
-	r := Result{Text: d.stored.Text, at: now, undecided: maps.Clone(d.items), corrections: d.corrections}
+	r := Result{Text: d.stored.Text, at: now, stored: d.stored.Time, disputed: d.items, corrections: d.last.corrections}
+	r.undecided = map[routes.Item]string{}
+	for item := range d.items {
+		r.undecided[item] = d.last.undecided[item]
+	}
 	if !d.list.isValid(r.Text) { // invalid routes close the site
 		return r
 	}
-	if d.corrections >= maxCorrections {
+	if r.corrections >= maxCorrections {
 		r.Notes = []string{"POPs have different histories, so a change may be lost"}
 		return r
 	}
@@ -88,19 +112,24 @@ func (d *Dispute) Resolve(changes []Change, now time.Time) Result {
 	log, stored := newChangeLog(changes, d.stored.Time), maps.Clone(items)
 	for item := range d.items {
 		switch c, known := log.latest[item]; {
-		case !known:
-			delete(r.undecided, item)
-		case c.time >= log.completeSince:
+		case known && c.time >= log.completeSince:
 			set(items, item, c.new[item])
 			delete(r.undecided, item)
-		case stored[item] != c.new[item] && log.closes(item, stored):
+		case known && stored[item] != c.new[item] && log.closes(item, stored):
 			set(items, item, c.new[item])
-			r.Notes = append(r.Notes, fmt.Sprintf("route %s keeps %s despite a write that the history lacks", item.Place, item.Setting))
+			r.undecided[item] = fmt.Sprintf("route %s keeps %s despite a write that the history lacks", item.Place, item.Setting)
+		case known && stored[item] == c.new[item], stored[item] == d.before[item], item.Name == lockedName:
+		case strengthOf(item, d.before) == guarded:
+			r.undecided[item] = fmt.Sprintf("route %s may have lost a change of %s that the history lacks", item.Place, item.Setting)
+		}
+		if note := r.undecided[item]; note != "" {
+			r.Notes = append(r.Notes, note)
 		}
 	}
 	r.Notes = append(r.Notes, d.keepGuards(items, log.latest)...)
+	r.Notes = append(r.Notes, d.partlyRemoved(items, log.latest)...)
 	text, notes := d.list.join(items, log.latest, d.stored.Text)
-	r.Notes = slices.Compact(slices.Sorted(slices.Values(append(r.Notes, notes...))))
+	r.Notes = slices.Compact(slices.Sorted(slices.Values(slices.Concat(r.Notes, notes, d.last.Notes))))
 	if !d.list.hasSameItems(text, r.Text) {
 		r.Text = text
 		r.corrections++
@@ -127,13 +156,17 @@ func newChangeLog(changes []Change, stored crdt.Time) changeLog {
 			log.completeSince = max(log.completeSince, t)
 		}
 	}
-	for _, c := range slices.SortedFunc(slices.Values(changes), Change.compare) {
-		if c.time > stored {
-			break
-		}
+	changes = slices.DeleteFunc(slices.SortedFunc(slices.Values(changes), Change.compare), func(c Change) bool { return c.time > stored })
+	fixed := map[crdt.Time]bool{}
+	for _, c := range slices.Backward(changes) {
+		fixed[c.base] = fixed[c.base] || c.fixesTypo || fixed[c.time]
+	}
+	for _, c := range changes {
 		checkExplained(c.base)
 		times = append(times, c.time)
-		log.add(c)
+		if !c.hasTypo || fixed[c.time] { // a typing error alone removes nothing
+			log.add(c)
+		}
 	}
 	checkExplained(stored)
 	for item, c := range log.latest {
@@ -195,8 +228,10 @@ func strengthOf(item routes.Item, items routes.Items) int {
 	return strength
 }
 
+const lockedName = "locked"
+
 // lockedUser has a hash that no password has.
-var lockedUser = "locked:$2a$04$" + strings.Repeat(".", 53)
+var lockedUser = lockedName + ":$2a$04$" + strings.Repeat(".", 53)
 
 // keepGuards adds guards to items if two changes would together open a path that neither has opened.
 func (d *Dispute) keepGuards(items routes.Items, latest map[routes.Item]Change) (notes []string) {
@@ -210,10 +245,27 @@ func (d *Dispute) keepGuards(items routes.Items, latest map[routes.Item]Change) 
 			notes = append(notes, fmt.Sprintf("route %s was both removed and changed, and keeps %s", item.Place, item.Setting))
 		}
 	}
+	unlocked := maps.Clone(items)
+	maps.DeleteFunc(unlocked, func(_ routes.Item, value string) bool { return value == lockedUser })
 	for item := range d.items { // each change removes the users that the other leaves
-		if item.Setting == "user" && strengthOf(item, latest[settingOf(item)].new) == guarded && strengthOf(item, items) != guarded {
-			items[routes.Item{Place: item.Place, Setting: "user", Name: "locked"}] = lockedUser
+		if item.Setting == "user" && strengthOf(item, latest[settingOf(item)].new) == guarded && strengthOf(item, unlocked) != guarded {
+			items[routes.Item{Place: item.Place, Setting: "user", Name: lockedName}] = lockedUser
 			notes = append(notes, fmt.Sprintf("route %s lost all its users, and admits no client", item.Place))
+		}
+	}
+	return notes
+}
+
+// partlyRemoved returns notes about the routes that one change has removed, and that stay for a setting of another.
+func (d *Dispute) partlyRemoved(items routes.Items, latest map[routes.Item]Change) (notes []string) {
+	for gone := range d.items {
+		if !d.list.isRoutes() || items[gone] != "" || !latest[gone].removes(gone.Place) {
+			continue
+		}
+		for kept := range items {
+			if kept.Place == gone.Place && latest[kept].new[gone] != "" {
+				notes = append(notes, fmt.Sprintf("route %s was both removed and changed, and lost %s", gone.Place, gone.Setting))
+			}
 		}
 	}
 	return notes
@@ -236,7 +288,7 @@ func (l List) Undo(stored string, changes []Change, isUndone func(crdt.Time) boo
 			case !isUndone(c.time):
 				writtenSince[item] = true
 			default:
-				ok = ok && !writtenSince[item] && items[item] == c.new[item]
+				ok = ok && !c.fixesTypo && !writtenSince[item] && items[item] == c.new[item]
 				set(items, item, c.old[item])
 			}
 		}

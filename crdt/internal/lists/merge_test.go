@@ -185,7 +185,7 @@ func TestChangesThatDoNotFitTogether(t *testing.T) {
 		"user and off":       {"/a to=x", "/a user=ann:# to=x", "/a user=off to=x", "/a user=ann:# to=x", "keeps user on"},
 		"no user is left": {"/a user=ann:# user=bob:#", "/a user=ann:#", "/a user=bob:#",
 			"/a user=locked:$2a$04$" + strings.Repeat(".", 53), "admits no client"},
-		"removed, new setting": {"/a allow=DE to=x", "", "/a allow=DE max_body=1MB to=x", "/a max_body=1MB", ""},
+		"removed, new setting": {"/a allow=DE to=x", "", "/a allow=DE max_body=1MB to=x", "/a max_body=1MB", "lost to"},
 		"removed, new app":     {"/a allow=DE to=x", "", "/a allow=DE to=y", "/a allow=DE to=y", "keeps allow"},
 		"case":                 {"/ to=x", "/a to=x", "/A allow=DE", "/A allow=DE", "/a was dropped"},
 		"case of two guards":   {"/ to=x", "/a allow=BR", "/A allow=DE", "/a allow=BR", "/A was dropped"},
@@ -238,7 +238,66 @@ func TestCorrectionsEndIfHistoriesStayDifferent(t *testing.T) {
 	a.write("/a allow=DE", crdt.At(1))
 	b.receive(a, always)
 	b.write("/a to=x", crdt.At(2))
-	if !settle(200, func() bool { return false }, a, b) || len(a.last.Notes)+len(b.last.Notes) == 0 {
+	if !settle(200, never, a, b) || len(a.last.Notes)+len(b.last.Notes) == 0 {
 		t.Errorf("no end, or no note: %v %v", a.last, b.last)
+	}
+}
+
+func never() bool { return false }
+
+func TestAUserThatWasRemovedWithATypingErrorStaysAway(t *testing.T) {
+	a, b, ann := newPOP("a"), newPOP("b"), " user=ann:"+hash
+	a.write("/a"+ann+" user=bob:"+hash, crdt.At(1))
+	b.receive(a, always)
+	a.write("/a alow=DE"+ann, crdt.At(2))
+	a.write("/a allow=DE"+ann, crdt.At(3))
+	b.write(b.text()+"\n/b to=x", crdt.At(4))
+	if !settle(3, always, a, b) || b.text() != "/a allow=DE"+ann+"\n/b to=x" {
+		t.Errorf("b has %q", b.text())
+	}
+}
+
+func TestAGuardThatIsLostWithItsHistoryGetsANote(t *testing.T) {
+	a, b := newPOP("a"), newPOP("b")
+	a.store("/a allow=DE", crdt.At(1))
+	b.write("/a to=x", crdt.At(2))
+	a.receive(b, never)
+	if a.receive(b, always); len(a.last.Notes) != 1 {
+		t.Errorf("%q, notes %q", a.text(), a.last.Notes)
+	}
+}
+
+func TestANoteEndsWhenTheMissingChangeArrives(t *testing.T) {
+	a, b := newPOP("a"), newPOP("b")
+	b.store("/a allow=DE", crdt.At(1))
+	a.receive(b, always)
+	b.write("/a to=x", crdt.At(2))
+	a.receive(b, never)
+	if a.receive(b, always); a.text() != b.text() || a.last.Notes != nil {
+		t.Errorf("%q, notes %q", a.text(), a.last.Notes)
+	}
+}
+
+func TestNotesOutlastALateChangeOfAnotherRoute(t *testing.T) {
+	a, b, c, ann, bob := newPOP("a"), newPOP("b"), newPOP("c"), " user=ann:"+hash, " user=bob:"+hash
+	c.write("/c to=x", crdt.At(1))
+	a.write("/a"+ann+bob, crdt.At(2))
+	b.receive(a, always)
+	a.write("/a status=404"+ann, crdt.At(3))
+	b.write("/a to=x"+bob, crdt.At(4))
+	a.receive(b, always)
+	if a.receive(c, always); len(a.last.Notes) != 2 {
+		t.Errorf("%q, notes %q", a.text(), a.last.Notes)
+	}
+}
+
+func TestChangesInOrderAreNotDisputedAfterAGap(t *testing.T) {
+	a, b := newPOP("a"), newPOP("b")
+	a.write("/a to=x", crdt.At(1))
+	b.store("/b to=x", crdt.At(2))
+	a.receive(b, always)
+	b.write("/b to=y", crdt.At(3))
+	if web.Dispute(web.Read(a.record), web.Read(b.record), []lists.Change{b.history[crdt.At(3)]}, a.last) != nil {
+		t.Error("the change is disputed")
 	}
 }
