@@ -35,6 +35,9 @@ type PendingPOP struct {
 }
 
 func (s *Server) confirm(r *http.Request, c Confirm) (Confirmed, error) {
+	if s.cfg.Confirmer == nil { // in a program that was written before the field
+		return Confirmed{}, ErrNotFound
+	}
 	if most := MaxConfirmWait.Milliseconds(); c.Wait < 0 || c.Wait > most {
 		return Confirmed{}, &mesh.FieldError{Field: "wait_ms", Message: fmt.Sprintf("%d is not between 0 and %d", c.Wait, most)}
 	}

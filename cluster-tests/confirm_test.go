@@ -52,6 +52,13 @@ func (s *cuttableSite) farServes(t *testing.T, path, words string) func() error 
 func expectExit(t *testing.T, p *harness.POP, command string, want int, words ...string) string {
 	t.Helper()
 	code, out, errs := p.Run(t, strings.Fields(command+" --json")...)
+	_, reasons, _ := strings.Cut(errs, " POPs:\n")
+	for line := range strings.SplitSeq(reasons, "\n") {
+		if len(line) > 80 {
+			t.Errorf("%s prints more than 80 columns: %s", command, line)
+		}
+	}
+	errs = strings.ReplaceAll(errs, "\nedgeproxy:     ", " ")
 	if code != want || !harness.ContainsAll(errs, words) || want != 2 && !json.Valid([]byte(out)) {
 		t.Errorf("%s exits with %d, prints %q and says %q; want %d, JSON and %q", command, code, out, errs, want, words)
 	}
@@ -73,7 +80,7 @@ func TestConfirmedChangeHoldsAtOnce(t *testing.T) {
 		t.Errorf("a negative wait gets %d %s", got.Code, got.Body)
 	}
 	s.far.Stop(t)
-	expectExit(t, s.near, "service set web --maintenance", 0, s.far.Node+": it is stopped")
+	expectExit(t, s.near, "service set web --maintenance", 0, s.far.Node+": it was stopped")
 }
 
 func TestClosingNamesThePOPThatIsCutOff(t *testing.T) {
@@ -118,6 +125,46 @@ func TestReleasedPOPConfirmsChanges(t *testing.T) {
 	for _, p := range s.POPs {
 		expectExit(t, p, "cache purge web --wait 30s", 0)
 	}
+	s.near.Stop(t)
+	expectNotified(t, s.near, false)
+	s.near.Start(t)
+	harness.WaitForMesh(t, s.POPs...)
+	s.far.SQL(t, refuseRecords)
+	awaitReason(t, s.near, "client deny 192.0.2.9", s.far.Node+": it is failing")
 	s.cutOffFar(true)
-	expectExit(t, s.near, "service set web --maintenance --wait 1s", 1, s.far.Node+": it does not answer")
+	awaitReason(t, s.near, "service set web --maintenance", s.far.Node+": it does not answer")
+}
+
+// refuseRecords makes a database fail to store the record of a new row.
+const refuseRecords = "CREATE TRIGGER no_more BEFORE INSERT ON crdt_rows BEGIN SELECT RAISE(ABORT, 'no more'); END"
+
+// awaitReason repeats a command with --wait until it fails with the reason.
+func awaitReason(t *testing.T, p *harness.POP, command, reason string) {
+	t.Helper()
+	p.WaitFor(t, func() error {
+		if code, _, errs := p.Run(t, strings.Fields(command+" --wait 1s")...); code != 1 || !strings.Contains(errs, reason) {
+			return fmt.Errorf("%s exits with %d and says %q, want 1 and %q", command, code, errs, reason)
+		}
+		return nil
+	})
+}
+
+func TestClosingNamesABrokenDatabase(t *testing.T) {
+	t.Parallel()
+	m := harness.NewMesh(t, 2)
+	near, far := m.POPs[0], m.POPs[1]
+	near.MustRun(t, "service", "add", "db", "--private", "--wait", "30s")
+	far.SQL(t, "ALTER TABLE backends RENAME COLUMN port TO door")
+	awaitReason(t, near, "service set db --private", far.Node+": it cannot read its rows")
+	near.SQL(t, refuseRecords+";"+harness.InsertSQL(harness.BackendRow("new", "sa", harness.RefusingAddr(t))))
+	expectWords(t, string(near.MustRequest(t, "POST", "/api/v1/confirm", `{"wait_ms":100}`).Body), near.Node+" cannot send the change")
+	near.Kill(t) // a stop would fail with such a database
+	far.Kill(t)
+}
+
+func TestTokenCanRevokeItself(t *testing.T) {
+	t.Parallel()
+	p := harness.NewMesh(t, 1).POPs[0]
+	token := strings.TrimSpace(p.MustRun(t, "token", "add", "anna", "--role", "admin"))
+	expectExit(t, p, "token revoke anna --token "+token, 0, "cannot ask", "anna was revoked")
 }

@@ -17,7 +17,7 @@ var slowTests = `^TestScenarios$/loopback/^(` + slowScenarios + `)$|^Test(` + st
 	// Clients.
 	"Ban.*", "Clients", "ClosedApp", "EarlyDataReachesOneBackend", "IdleConnections", "NoListenerRelaysBytesPastRoutes", "Port80.*", "PrivateApp",
 	"IndexPageIsGuardedAtEachPath", "RequestAmongMany", "RequestsKeepSecrets", "UnusableServiceIsNamed",
-	"ClosingNames.*", "PurgeHoldsAtAPOPThatStartsCutOff", "PurgeOutlastsALaggingReplica", "PurgeSkipsOnlyAStoppedPOP",
+	"ClosingNames.*", "LastSurvivorKeepsItsCache", "PurgeHoldsAtAPOPThatStartsCutOff", "PurgeOutlastsALaggingReplica", "PurgeSkipsOnlyAStoppedPOP",
 	// DNS, the API and the overlay.
 	"DNSFollowsTheMesh", "DNSRecordCommands", "OverlayClaims", "OverlayTunnels", "PublicZone.*", "QueryAttacks", "TelemetryTables", "TokenEnds",
 }, "|") + `)$`

@@ -143,8 +143,8 @@ func (n *Node) buildMonitors(context.Context) error {
 	n.questions = questions.New(&n.db)
 	n.confirmer = confirm.New(&n.db, n.questions, n.catchUp)
 	n.sendStopNotice = replication.AddStopNotice(n.questions, n.db.Replication)
-	n.purges = purges.New(purges.Config{Peers: &n.db, Snapshot: n.router.Snapshot, Now: n.meshTime, Write: n.db.Write, Drop: n.dropCached,
-		Upgraded: n.opts.Estate.Succeeds()}, n.questions, n.log)
+	n.purges = purges.New(purges.Config{Peers: &n.db, Snapshot: n.router.Snapshot, Now: n.meshTime, Write: n.db.Write, Drop: n.dropCached},
+		n.questions, n.log)
 	n.files = files.New(cfg, n.router, n.checkDescriptors, n.log)
 	n.popAdmin = admin.New(admin.Config{
 		App: cfg.App, Countries: n.geo, Health: n.health, HostNames: n.hostNames, LoopGuard: n.loopGuard, EmptyRegion: n.regionIsEmpty, Lacking: n.popsWithoutOption,

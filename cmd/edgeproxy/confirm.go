@@ -58,18 +58,22 @@ func (c *cli) confirm(cmd *cobra.Command, pop *api.Client) error {
 	}
 	var lines []string
 	if err != nil {
-		lines = []string{"cannot ask whether the change holds at the other POPs:", "  " + err.Error()}
+		lines = []string{"cannot ask whether the change holds at the other POPs:", err.Error()}
 	} else if len(confirmed.Pending) > 0 {
 		lines = []string{"the change does not hold yet at these POPs:"}
 	} else {
 		return nil
 	}
 	for _, p := range confirmed.Pending {
-		lines = append(lines, "  "+p.POP+": "+p.Reason)
+		lines = append(lines, p.POP+": "+p.Reason)
 	}
 	c.printEffect(lines[0])
 	for _, line := range shortlist.Cut(lines[1:], 20, "POPs") {
-		c.printStderr(line)
+		indent := "  "
+		for part := range strings.Lines(wrap("", line, textWidth-len("edgeproxy:     "))) {
+			c.printStderr(indent + strings.TrimSpace(part))
+			indent = "    "
+		}
 	}
 	if wait > 0 {
 		return fmt.Errorf("the change is saved, but not confirmed by all POPs within %s", wait)

@@ -61,7 +61,8 @@ type peer struct {
 	Addr string    `json:"addr"` // of its record streams, ip:port
 	Seen time.Time `json:"seen"` // when it was last alive
 	Description
-	Stopped string `json:"stopped,omitempty"` // nonce of its last process, if that has reported a clean stop
+	Stopped  string `json:"stopped,omitempty"`  // nonce of its last process, if that has reported a clean stop
+	Notified string `json:"notified,omitempty"` // nonce of the process of this POP that has reported its own stop there
 }
 
 // Description is what a POP has last said about itself. It is zero in a file from before 0.4.
@@ -104,6 +105,25 @@ func (k *Known) SetRunning(node, nonce string) {
 func (k *Known) Stopped() []string {
 	last := *k.last.Load()
 	return slices.DeleteFunc(k.Names(), func(node string) bool { return last[node].Stopped == "" })
+}
+
+// SetNotified saves that this POP's process with this nonce reports its stop to these POPs. An empty nonce undoes that.
+func (k *Known) SetNotified(nodes []string, nonce string) error {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	for _, node := range nodes {
+		if e, known := k.peers[node]; known {
+			e.Notified = nonce
+			k.peers[node] = e
+		}
+	}
+	return k.saveLocked()
+}
+
+// Notified returns the sorted names of the POPs to which a process with another nonce has reported its stop.
+func (k *Known) Notified(nonce string) []string {
+	last := *k.last.Load()
+	return slices.DeleteFunc(k.Names(), func(node string) bool { return last[node].Notified == "" || last[node].Notified == nonce })
 }
 
 // Open reads the file. If it is damaged, the result is empty and the error is for the log: the
@@ -162,7 +182,9 @@ func (k *Known) Update(alive []gossip.Peer, left []string, now time.Time) error 
 		if e, ok := k.peers[p.Node]; ok && e.Addr == p.Addr && now.Sub(e.Seen) < time.Hour {
 			seen = e.Seen
 		}
-		k.peers[p.Node] = peer{Addr: p.Addr, Seen: seen, Description: k.peers[p.Node].Description, Stopped: k.peers[p.Node].Stopped}
+		e := k.peers[p.Node]
+		e.Addr, e.Seen = p.Addr, seen
+		k.peers[p.Node] = e
 	}
 	maps.DeleteFunc(k.peers, func(_ string, e peer) bool { return now.Sub(e.Seen) > expectedFor+time.Hour })
 	for len(k.peers) > maxKnown {

@@ -37,6 +37,9 @@ type List struct {
 	Missing []string // expected back, but not seen since this process started
 	Absent  []POP    // those of Missing that have described themselves to an earlier process
 	Stopped []string // those of Peers and Missing that have reported a clean stop, and were not heard since
+
+	// Notified are the POPs that may still take this one for stopped. It is empty once this one has met any POP.
+	Notified []string
 }
 
 // POP is a POP as it describes itself and as the membership sees it.

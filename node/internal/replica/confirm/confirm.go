@@ -11,6 +11,7 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -78,7 +79,7 @@ func (c *Confirmer) Confirm(ctx context.Context, request api.Confirm) (api.Confi
 	var all sync.WaitGroup
 	for i, name := range names {
 		if pending[i].POP = name; err != nil {
-			pending[i].Reason = "this POP cannot send the change: " + err.Error()
+			pending[i].Reason = c.db.POPs().Self.Name + " cannot send the change: " + strings.ReplaceAll(err.Error(), "this POP", "it")
 		} else {
 			all.Go(func() { pending[i].Reason = c.await(ctx, name, q, request.Wait > 0) })
 		}
@@ -124,7 +125,7 @@ func (c *Confirmer) check(ctx context.Context, name string, q question) verdict 
 	case pop.Left || q.isCoveredBy(stream.Heads):
 		return verdict{}
 	case stopped:
-		return verdict{"it is stopped, and gets the change when it starts", true}
+		return verdict{"it was stopped, and gets the change when it reaches a POP", true}
 	case pop.Failed || !stream.Connected:
 		return verdict{silent.Reason, pop.Failed}
 	case pop.State == frontdoor.Failing:
@@ -144,6 +145,9 @@ func (c *Confirmer) answer(ctx context.Context, _ string, q question) (*verdict,
 			return &verdict{"it cannot store changes: " + why, true}, nil
 		}
 		return &verdict{Reason: "it has not stored the change yet"}, nil
+	}
+	if what := r.Rejected(); what != "" {
+		return &verdict{"it has rejected a change to " + what, true}, nil
 	}
 	held, err := c.db.Store().Quarantine(ctx)
 	if len(held) > q.Quarantined {

@@ -34,7 +34,7 @@ func (r *Replication) POPs() *poplist.List {
 func (r *Replication) buildPOPs(members []membership.Member) *poplist.List {
 	expected := r.knownPeers.Names()
 	list := poplist.New(members, expected, r.cfg.POP.RegionPositions())
-	list.Stopped = r.knownPeers.Stopped()
+	list.Stopped, list.Notified = r.knownPeers.Stopped(), r.knownPeers.Notified(r.Membership.nonce)
 	for _, m := range r.absentMembers(list) {
 		list.AddAbsent(m, r.cfg.POP.RegionPositions())
 	}
@@ -51,6 +51,9 @@ var lastingTags = []string{poptags.Role, poptags.Region, poptags.Version, poptag
 
 // describePeers passes the descriptions of these live POPs to the list of known POPs.
 func (r *Replication) describePeers(members []membership.Member, alive []gossip.Peer) {
+	if notified := r.knownPeers.Notified(r.Membership.nonce); len(alive) > 0 && len(notified) > 0 {
+		_ = r.knownPeers.SetNotified(notified, "") // Update tries it again, and its error is logged
+	}
 	for _, m := range members {
 		if _, found := slices.BinarySearchFunc(alive, m.Name, func(p gossip.Peer, name string) int { return cmp.Compare(p.Node, name) }); found {
 			tags := maps.Clone(m.Tags)

@@ -268,6 +268,7 @@ func (r *Replication) TakeLocalChanges(ctx context.Context) (bool, error) {
 // already, but not all of them if there are many, because a peer could send nothing else.
 func (r *Replication) onApplied(_ string, a crdt.Applied) {
 	r.counts.add(a, r.now())
+	r.store.noteRejected(a.Refused)
 	if len(a.Changed) > 0 {
 		r.db.Loader.Written()
 	}

@@ -28,12 +28,26 @@ func AddStopNotice(x *questions.Exchange, current func() *Replication) (send fun
 		if r == nil {
 			return
 		}
+		pops, names := r.runningPeers()
+		if len(pops) == 0 || r.knownPeers.SetNotified(names, r.Membership.nonce) != nil {
+			return // the next process would not know that purges can skip it
+		}
 		ctx, cancel := context.WithTimeout(ctx, stopNoticeTimeout)
 		defer cancel()
-		streams := r.streams.Peers()
-		isGone := func(p poplist.POP) bool {
-			return slices.ContainsFunc(streams, func(s gossip.PeerStatus) bool { return s.Node == p.Name && !s.Connected })
-		}
-		tell(ctx, slices.DeleteFunc(slices.Clone(r.POPs().Alive), isGone), r.Membership.nonce)
+		noted, silent := tell(ctx, pops, r.Membership.nonce)
+		tooOld := slices.DeleteFunc(names, func(name string) bool { return noted[name] || slices.Contains(silent, name) })
+		_ = r.knownPeers.SetNotified(tooOld, "") // a failure costs only cache hits
 	}
+}
+
+// runningPeers returns the live POPs that have neither stopped nor lost their record stream, and their names.
+func (r *Replication) runningPeers() (pops []poplist.POP, names []string) {
+	list, streams := r.POPs(), r.streams.Peers()
+	for _, p := range list.Alive {
+		lost := slices.ContainsFunc(streams, func(s gossip.PeerStatus) bool { return s.Node == p.Name && !s.Connected })
+		if !lost && !slices.Contains(list.Stopped, p.Name) {
+			pops, names = append(pops, p), append(names, p.Name)
+		}
+	}
+	return pops, names
 }

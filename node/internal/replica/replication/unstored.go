@@ -6,20 +6,27 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/edgeproxy/edgeproxy/crdt"
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
 	"github.com/edgeproxy/edgeproxy/gossip"
+	"github.com/edgeproxy/edgeproxy/mesh"
 )
 
-const maxUnstored = 1000 // names that a failureStore remembers
+const (
+	maxUnstored = 1000            // names that a failureStore remembers
+	rejectedFor = 5 * time.Minute // for which it remembers a rejected record
+)
 
 // failureStore is a gossip.Store that remembers which changes it has failed to store since its last success.
 type failureStore struct {
 	gossip.Store
 
-	mu       sync.Mutex
-	unstored map[string]bool
+	mu         sync.Mutex
+	unstored   map[string]bool
+	rejected   crdt.Refusal // the last one of a row that operators write
+	rejectedAt time.Time
 }
 
 // Apply implements gossip.Store.
@@ -39,7 +46,29 @@ func (s *failureStore) Apply(ctx context.Context, peer string, d crdt.Delta) (cr
 	return applied, err
 }
 
-// Unstored returns the subjects of those changes. Backends come last, because they restrict nothing and can be many.
+// noteRejected remembers the last of the rejected records. The heads advance past them, so they look stored.
+func (s *failureStore) noteRejected(all []crdt.Refusal) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, f := range all {
+		if t := mesh.Tables.Get(f.Key.Table); t != nil && !t.ByPOPs {
+			s.rejected, s.rejectedAt = f, time.Now()
+		}
+	}
+}
+
+// Rejected returns the subject and the fault of a record that this POP has recently rejected, or "".
+func (r *Replication) Rejected() string {
+	s := r.store
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if time.Since(s.rejectedAt) > rejectedFor {
+		return ""
+	}
+	return subject(s.rejected.Key) + ": " + s.rejected.Err.Error()
+}
+
+// Unstored returns the subjects of the failed changes. Backends come last, because they restrict nothing and can be many.
 func (s *failureStore) Unstored() []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()

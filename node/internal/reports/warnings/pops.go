@@ -12,6 +12,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/frontdoor"
 	"github.com/edgeproxy/edgeproxy/internal/text/shellword"
+	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/members/poptags"
 )
 
@@ -28,6 +29,7 @@ var popKinds = []kind{
 	{id: "pop-not-ready", severity: risk, local: true, polled: true, find: notReady(frontdoor.Failing)},
 	{id: "pop-not-ready", severity: risk, find: notReady(frontdoor.Starting, frontdoor.Stopping)}, // routine for the other POPs
 	{id: "pop-does-not-answer", severity: risk, command: "edgeproxy pop list", find: silentPOPs},
+	{id: "pop-does-not-answer", severity: risk, command: "edgeproxy pop list", local: true, polled: true, find: emptiedCache},
 	{id: "changes-not-sent", severity: risk, local: true, polled: true, find: unsentChanges},
 	{id: "changes-not-stored", severity: risk, local: true, polled: true, find: unstoredChanges},
 	{id: "open-transaction", severity: risk, local: true, polled: true, find: func(v *view) []api.Warning { return warnIf(v.OpenTransaction != "", "%s", v.OpenTransaction) }},
@@ -78,6 +80,14 @@ func silentPOPs(v *view) (all []api.Warning) {
 		}
 	}
 	return all
+}
+
+func emptiedCache(v *view) []api.Warning {
+	hasFailed := func(name string) bool { p, _ := v.pops.Get(name); return p.Failed }
+	hasCache := func(s mesh.Service) bool { return s.Cache }
+	return warnIf(slices.ContainsFunc(v.pops.Notified, hasFailed) && slices.ContainsFunc(v.snap.Services, hasCache),
+		"POP %s empties its cache every 10 s until another POP answers, because purges at %s take it for stopped",
+		v.Self, Names(v.pops.Notified))
 }
 
 func unsentChanges(v *view) []api.Warning {

@@ -40,7 +40,6 @@ type Config struct {
 	Peers    poplist.Source
 	Snapshot func() *mesh.Snapshot
 	Now      func() time.Time // mesh time
-	Upgraded bool             // this process has taken over from another one
 	// Write runs fn in a transaction, and returns after SetRows has got the result.
 	Write func(ctx context.Context, fn func(tx *sqlite.Tx) error) error
 	// Drop drops the cached answers of an app that have one of the prefixes or tags, or all if it is given neither.

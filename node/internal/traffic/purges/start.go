@@ -13,21 +13,11 @@ func (p *Purges) purgeAfterStart(ctx context.Context) {
 		return
 	}
 	p.drop(p.beforeStart)
-	if p.cfg.Upgraded || !p.startedCutOff() {
-		return
-	}
-	p.log.Info().Msg("no other POP answers since the start: cached responses are kept for at most 10 s until one does")
-	for ok := true; ok && p.startedCutOff(); ok = sleep.For(ctx, replicaLag) {
+	for ok := true; ok && len(p.cfg.Peers.POPs().Notified) > 0; ok = sleep.For(ctx, replicaLag) {
 		for _, s := range p.cfg.Snapshot().Services {
 			if s.Cache {
 				p.cfg.Drop(s.App, nil, nil)
 			}
 		}
 	}
-}
-
-// startedCutOff reports whether this process has met no other POP, although one may be running.
-func (p *Purges) startedCutOff() bool {
-	pops := p.cfg.Peers.POPs()
-	return len(pops.Peers) == 0 && len(without(pops.Missing, pops.Stopped)) > 0
 }

@@ -20,21 +20,19 @@ func (l *fixedPOPs) POPs() *poplist.List { return (*poplist.List)(l) }
 func TestDropsInTheFirstMinute(t *testing.T) {
 	eu := []string{"eu"}
 	for name, c := range map[string]struct {
-		pops             fixedPOPs
-		upgraded, recent bool
-		drops            int
+		pops   fixedPOPs
+		recent bool
+		drops  int
 	}{
-		"alone":                    {},
-		"after a recent purge":     {recent: true, drops: 1},
-		"cut off":                  {pops: fixedPOPs{Missing: eu}, drops: 5},
-		"upgraded while cut off":   {pops: fixedPOPs{Missing: eu}, upgraded: true},
-		"the other POP is stopped": {pops: fixedPOPs{Missing: eu, Stopped: eu}},
-		"one of two was met":       {pops: fixedPOPs{Missing: eu, Peers: []poplist.POP{{Name: "us"}}}},
+		"alone":                {},
+		"after a recent purge": {recent: true, drops: 1},
+		"taken for stopped":    {pops: fixedPOPs{Missing: eu, Notified: eu}, drops: 5},
+		"only cut off":         {pops: fixedPOPs{Missing: eu}},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			var got dropLog
 			snapshot := func() *mesh.Snapshot { return &mesh.Snapshot{Services: []mesh.Service{{App: "web", Cache: true}}} }
-			p := New(Config{Peers: &c.pops, Snapshot: snapshot, Now: time.Now, Upgraded: c.upgraded, Drop: got.Drop}, questions.New(nil), zerolog.Nop())
+			p := New(Config{Peers: &c.pops, Snapshot: snapshot, Now: time.Now, Drop: got.Drop}, questions.New(nil), zerolog.Nop())
 			at := time.Now().Add(-11 * time.Second)
 			if c.recent {
 				at = at.Add(2 * time.Second)
