@@ -127,7 +127,7 @@ func fact(label, text string) string { return wrap(fmt.Sprintf("%-15s", label), 
 func (s *shownSite) text() string {
 	v, site := s.Service, s.snap.Service(s.Service.App)
 	text := fact("service", v.App) + fact("names", strings.Join(v.SNI, ", ")) +
-		fact("listen", around("", strings.Join(v.Listen, ", "), " ("+v.Mode+")")) +
+		fact("listen", cmp.Or(around("", strings.Join(v.Listen, ", "), " ("+v.Mode+")"), "no listener of its own")) +
 		fact("certificate", certificateText(v)) + fact("maintenance", maintenanceText(v))
 	if !slices.ContainsFunc(s.Targets, func(t shownTarget) bool { return t.App == v.App }) { // routes take all requests
 		text += fact("options", strings.Join(optionWords(v, ownLines...), " "))

@@ -114,6 +114,9 @@ func CheckRoutes(old, service *mesh.Service, force bool) error {
 	switch {
 	case service.HTTP == "" && service.NeedsHTTP() && old.NeedsHTTP() && old.HTTP != "":
 		return &mesh.FieldError{Field: "http", Message: "must stay on while the service has routes or is in maintenance: remove those first"}
+	case inherits(service) && service.Maintenance && !old.Maintenance:
+		return &mesh.FieldError{Field: "maintenance", Message: "needs --http, with which a target inherits fewer options; " +
+			"or give its route --status 503, and --to again afterwards"}
 	case service.HTTP == "" && service.Maintenance && !old.Maintenance:
 		return &mesh.FieldError{Field: "maintenance", Message: "needs --http"}
 	case service.HTTP == "" && len(service.Routes) > 0 && service.Routes.String() != old.Routes.String():
