@@ -33,13 +33,17 @@ func TestReleasedFileHasNoDifference(t *testing.T) {
 	m.Start(t)
 	file := writeMeshFile(t, fmt.Sprintf(releasedFile, old.Node))
 	mustApply(t, upgraded, 0, file)
-	exported := writeMeshFile(t, upgraded.MustRun(t, "export"))
+	exported := upgraded.MustRun(t, "export")
 
 	upgraded.Stop(t)
 	upgraded.Program = current
 	upgraded.Start(t)
 	harness.WaitForMesh(t, m.POPs...)
-	for _, same := range []string{file, exported, writeMeshFile(t, upgraded.MustRun(t, "export", "--short"))} {
+	want := strings.Replace(exported, ":3004\n", ":3004\n    hard_limit: 0\n", 1) // or a new mesh would give spare the limit of api
+	if got := upgraded.MustRun(t, "export"); got != want {
+		t.Errorf("the export after the upgrade is\n%s\nwant\n%s", got, want)
+	}
+	for _, same := range []string{file, writeMeshFile(t, exported), writeMeshFile(t, upgraded.MustRun(t, "export", "--short"))} {
 		mustApply(t, upgraded, 0, same, "--prune", "--dry-run")
 	}
 

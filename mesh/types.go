@@ -195,12 +195,18 @@ func listOf(maxWords int, parse func(string) (word, problem string)) valueType[[
 // integer returns the type of a whole number from lowest to highest. NULL and empty text count as ifNull, which
 // must be in the range too.
 func integer(ifNull, lowest, highest int64) valueType[int64] {
+	return quantity("", ifNull, lowest, highest)
+}
+
+// quantity is like integer. Its limits and errors have a suffix after the numbers, such as " ms".
+func quantity(suffix string, ifNull, lowest, highest int64) valueType[int64] {
+	limits := fmt.Sprintf("%d to %d%s", lowest, highest, suffix)
 	return valueType[int64]{
-		Type: schema.Type{Kind: schema.Integer, Limits: fmt.Sprintf("%d to %d", lowest, highest), Unset: int64(0)},
+		Type: schema.Type{Kind: schema.Integer, Limits: limits, Unset: int64(0)},
 		parse: func(value any) (int64, error) {
 			n, err := parseInteger(value, ifNull)
 			if err == nil && (n < lowest || n > highest) {
-				err = fmt.Errorf("%d is out of range %d to %d", n, lowest, highest)
+				err = fmt.Errorf("%d%s is out of range %s", n, suffix, limits)
 			}
 			return n, err
 		},
@@ -280,8 +286,8 @@ var unitNames = map[time.Duration]string{time.Second: "s", time.Millisecond: "ms
 
 // duration returns the type of a whole number of units. The other arguments are those of integer.
 func duration(unit, ifNull, lowest, highest time.Duration) valueType[time.Duration] {
-	number := integer(int64(ifNull/unit), int64(lowest/unit), int64(highest/unit))
-	t := convert(number, number.Limits+" "+unitNames[unit], func(n int64) (time.Duration, error) { return time.Duration(n) * unit, nil })
+	number := quantity(" "+unitNames[unit], int64(ifNull/unit), int64(lowest/unit), int64(highest/unit))
+	t := convert(number, number.Limits, func(n int64) (time.Duration, error) { return time.Duration(n) * unit, nil })
 	t.Unit, t.show = unitNames[unit], func(d time.Duration) any { return int64(d / unit) }
 	return t
 }

@@ -20,7 +20,30 @@ func Export(db Rows) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+	all.dropZeroLimits()
 	return all.text(false)
+}
+
+// dropZeroLimits removes a backend's hard limit of 0, unless it overrides the limit of a service. Versions before 0.5
+// stored 0 for a missing limit, and an upgrade must not change the export.
+func (all state) dropZeroLimits() {
+	limited, byApp := map[string]bool{}, servicesOf(all[serviceSection])
+	for app, service := range byApp {
+		if service.HardLimit == 0 {
+			continue
+		}
+		limited[app] = true
+		for _, serving := range service.ServingApps() {
+			if _, hasService := byApp[serving]; !hasService {
+				limited[serving] = true
+			}
+		}
+	}
+	for _, e := range all[backendSection] {
+		if e.values["hard_limit"] == int64(0) && !limited[e.values.text("app")] {
+			delete(e.values, "hard_limit")
+		}
+	}
 }
 
 // exported returns the entries that belong in a file, without the values that are the default.
