@@ -80,7 +80,7 @@ var backends = &schema.Table{Name: "backends", Help: "The servers that clients a
 		Field: field(integer(1, 0, MaxNumber), func(b *Backend) *int64 { return &b.Weight })},
 	{Name: "soft_limit", Flag: "soft", New: int64(100), Help: "soft limit: `number` of connections that the backend handles well, multiplied by its weight", Default: "the service's, or 1",
 		Field: field(integer(1, 0, MaxNumber), func(b *Backend) *int64 { return &b.SoftLimit })},
-	{Name: "hard_limit", Flag: "hard", Help: "maximum `number` of connections, 0 for no limit", Default: "the service's, or 0",
+	{Name: "hard_limit", Flag: "hard", Help: "maximum `number` of connections, or with http, of requests at once; 0 for no limit", Default: "the service's, or 0",
 		Field: field(integer(0, 0, MaxNumber), func(b *Backend) *int64 { return &b.HardLimit })},
 	{Name: "deleted", SQL: "DEFAULT 0", New: int64(0), Help: "1 keeps the row, but the backend gets no connections", Default: "0",
 		Field: field(boolean(0), func(b *Backend) *bool { return &b.Deleted })},

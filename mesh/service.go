@@ -73,7 +73,7 @@ var services = &schema.Table{Name: "services", Sparse: true, Help: "Where every 
 		Field: field(optional(integer(0, 0, 100)), func(s *Service) **int64 { return &s.Panic })},
 	{Name: "soft_limit", Flag: "soft", Help: "default soft limit of its backends, a `number` of connections",
 		Field: field(integer(0, 0, MaxNumber), func(s *Service) *int64 { return &s.SoftLimit })},
-	{Name: "hard_limit", Flag: "hard", Help: "default hard limit of its backends, a `number` of connections",
+	{Name: "hard_limit", Flag: "hard", Help: "default hard limit of its backends: `number` of connections, or with http, of requests at once",
 		Field: field(integer(0, 0, MaxNumber), func(s *Service) *int64 { return &s.HardLimit })},
 	{Name: "listen", Flag: "listen", Added: true, Help: "`addresses` at which every POP listens for the app, such as :443,192.0.2.1:8443", Default: "the default listener",
 		Field: field(listOf(maxListen, parseListenAddr), func(s *Service) *[]string { return &s.Listen })},

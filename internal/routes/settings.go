@@ -82,7 +82,8 @@ var userPattern = regexp.MustCompile(`^[^-:\s][^:]{0,63}:\$2[aby]\$(0[4-9]|1[0-3
 
 func parseUser(text string) (string, error) {
 	if !userPattern.MatchString(text) {
-		return "", errors.New(`want a name of up to 64 characters, a colon and a bcrypt hash of the cost 4 to 13; "edgeproxy route set … --user NAME" or "htpasswd -nB NAME" makes one`)
+		return "", errors.New(`want a name of up to 64 characters, a colon and a bcrypt hash of the cost 4 to 13; ` +
+			`"htpasswd -nB NAME" makes one (package apache2-utils or httpd-tools), or "edgeproxy route set … --user NAME" if the service exists`)
 	}
 	return text, nil
 }

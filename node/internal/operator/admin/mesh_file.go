@@ -85,8 +85,12 @@ func (a *Admin) preview(plan *meshfile.Plan, before *mesh.Snapshot) (applied api
 	applied.Warnings, applied.Notes = report.Warnings, append(applied.Notes, report.Notes...)
 	for _, d := range applied.Differences[:min(len(applied.Differences), maxAdvised)] { // services come first
 		if d.Section == sqlite.Services.Name {
-			isNoted := func(advice string) bool { return slices.Contains(applied.Notes, advice) }
-			applied.Notes = append(applied.Notes, slices.DeleteFunc(warnings.WebsiteAdvice(change.After, d.Name), isNoted)...)
+			for _, advice := range warnings.WebsiteAdvice(change.After, d.Name) {
+				// The next apply would undo the command alone.
+				if advice += `; also add "hard: NUMBER" to the file`; !slices.Contains(applied.Notes, advice) {
+					applied.Notes = append(applied.Notes, advice)
+				}
+			}
 		}
 	}
 	return applied, nil

@@ -28,7 +28,8 @@ type File struct {
 	mistakes []mistake
 	name     string // of the file that is being read; "" if there is only one
 
-	fromLists int // number of backends that lists of POPs have made
+	fromLists  int  // number of backends that lists of POPs have made
+	lostRoutes bool // a service with routes was left out for a mistake, so any app may be a target
 }
 
 const wantSections = "expected the sections services, backends, client_rules or dns_records"
@@ -115,8 +116,10 @@ func (f *File) addEntry(s *section, e *entry, keys *yaml.Node) {
 	before := len(f.mistakes)
 	e.values, e.lines, e.written = values{}, map[string]int{}, map[string]string{}
 	var pop *yaml.Node
+	var hasRoutes bool
 	for key, value := range f.pairs(keys, s.label(e)) {
 		if c := s.setting(key.Value); c != nil && c.Key() == routesKey {
+			hasRoutes = true
 			f.setRoutes(e, key, value)
 		} else if err := s.set(e, key, value); err != nil {
 			f.addMistake(key.Line, "%s: %s: %v", s.label(e), mesh.Shorten(key.Value, 64), err)
@@ -131,6 +134,7 @@ func (f *File) addEntry(s *section, e *entry, keys *yaml.Node) {
 	}
 	switch {
 	case len(f.mistakes) > before:
+		f.lostRoutes = f.lostRoutes || hasRoutes
 	case pop != nil && listsPOPs(e.values, pop):
 		f.addForEachPOP(e)
 	default:

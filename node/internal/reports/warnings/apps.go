@@ -42,6 +42,7 @@ var appKinds = []kind{
 	{id: "invalid-rows", severity: risk, command: "edgeproxy check", find: invalidRows},
 	{id: "forwarded-headers", severity: advice, released: true, local: true, find: forwardedHeaders},
 	{id: "service-policy", severity: advice, released: true, command: "edgeproxy service list", find: servicePolicies},
+	{id: "site-has-no-listener", severity: advice, find: sitesWithoutListener},
 	{id: "weight-zero", severity: advice, released: true, command: "edgeproxy backend drain ID", find: weightZero},
 }
 
@@ -208,6 +209,19 @@ func forwardedHeaders(v *view) (all []api.Warning) {
 		case s.HTTP == "" && s.Mode == mesh.TLSTerminate && slices.Contains(v.HTTPClients, s.App):
 			all = append(all, api.Warning{App: s.App, Command: "edgeproxy service set " + shellword.Quote(s.App) + " --http",
 				Text: "the clients of app " + s.App + " speak HTTP, but without --http the app cannot see their addresses or that they use HTTPS; if that is intended, set --alpn http/1.1"})
+		}
+	}
+	return all
+}
+
+// sitesWithoutListener names the HTTP services that no listener of this POP and no other service leads to.
+func sitesWithoutListener(v *view) (all []api.Warning) {
+	for _, s := range v.snap.Services {
+		if s.HTTP == "" || len(s.Listen) > 0 || s.Routed || v.snap.Closed[s.App] != "" || v.snap.NamedBy[s.App] != "" {
+			continue
+		}
+		if !v.Listener.Serves(v.snap, s.App) {
+			all = append(all, api.Warning{App: s.App, Text: "no listener of this POP serves app " + s.App, Command: listenCommand(s.App)})
 		}
 	}
 	return all

@@ -95,6 +95,7 @@ var causes = map[string]func(*fakePOP){
 		p.rows.Services, p.facts.HTTPClients = [][]any{row("services", "app", "web", "listen", ":443", "mode", "tls-terminate", "sni", "*")}, []string{"web"}
 	},
 	"service-policy":       func(p *fakePOP) { p.addService("web", ":80", "fallback", "nothing") },
+	"site-has-no-listener": func(p *fakePOP) { p.addService("web", "", "http", "1.1") },
 	"weight-zero":          func(p *fakePOP) { p.addBackend("a", "web", "weight", int64(0)) },
 	"unknown-cluster-key":  func(p *fakePOP) { p.facts.UnknownKey = "unknown key" },
 	"expulsion-incomplete": func(p *fakePOP) { p.facts.Expelling = []string{"stolen"} },
