@@ -1,6 +1,7 @@
 package simulation
 
 import (
+	"slices"
 	"testing"
 	"time"
 
@@ -80,6 +81,9 @@ func TestClockAheadAtStart(t *testing.T) {
 		writtenAt := time.Now()
 		sim.net.HealAll()
 		sim.waitFor(membershipTimeout, "joined", func() bool { return fullyConnected(all) })
+		sim.waitFor(time.Second, "caught up", func() bool { // if both ends have dialed, one stream first replaces the other
+			return !slices.ContainsFunc(rest, func(p *pop) bool { return !p.store.heads().Covers(c.store.heads()) })
+		})
 		for i := range 30 {
 			sim.timeWrite(replicationTime, all[i%5], all)
 			time.Sleep(time.Second)
