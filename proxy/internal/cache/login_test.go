@@ -18,7 +18,7 @@ func TestLoginsDoNotWaitForAnswersThatGuestsKeepOut(t *testing.T) {
 		t.Fatal("the answer is refused: ", why)
 	}
 	fill.Commit(&cache.Entry{Status: 200}, policy, r.Header, later)
-	if s.Lookup(r, later).Fill == nil || s.Lookup(r, later).Fill == nil {
+	if first, second := s.Lookup(r, later), s.Lookup(r, later); first.Fill == nil || second.Fill == nil {
 		t.Error("two requests with logins do not ask the app at the same time")
 	}
 }
