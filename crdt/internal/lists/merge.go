@@ -137,7 +137,7 @@ func (d *Dispute) Resolve(changes []Change, now time.Time) Result {
 	return r
 }
 
-// changeLog is what the history says about the items of a list.
+// changeLog holds the changes of a list's items, as the history has them.
 type changeLog struct {
 	latest   map[routes.Item]Change
 	values   routes.Items             // that the latest changes have left

@@ -41,7 +41,7 @@ func (q question) isCoveredBy(heads crdt.VersionVector) bool {
 	return !slices.ContainsFunc(q.Writes, func(r crdt.Range) bool { return heads[r.Origin] < r.To })
 }
 
-// verdict says why a POP lacks the writes. The zero value confirms them.
+// verdict is the reason why a POP lacks the writes. The zero value confirms them.
 type verdict struct {
 	Reason  string `json:"reason,omitempty"`
 	Lasting bool   `json:"lasting,omitempty"` // a short wait will not help

@@ -30,7 +30,7 @@ const announceTime = 250 * time.Millisecond
 
 const waitsForAnyPOP = "waiting for the first exchange with another POP"
 
-// syncView is what a POP knows at one moment of its start.
+// syncView is a POP's view of the mesh at one moment of its start.
 type syncView struct {
 	age     time.Duration // of its membership
 	pops    *poplist.List

@@ -57,7 +57,7 @@ func WebsiteAdvice(snap *mesh.Snapshot, app string) (all []string) {
 // clients have left, and works on them for minutes.
 func NeedsLimit(b *mesh.Backend) bool { return b.HardLimit == 0 && b.Files == "" }
 
-// LimitAdvice says how an app of a web site gets a hard limit. backend is one that needs it.
+// LimitAdvice returns advice on giving an app of a web site a hard limit. backend is one that needs it.
 func LimitAdvice(snap *mesh.Snapshot, app, backend string) string {
 	command := "backend set " + shellword.Quote(backend)
 	if s, ok := snap.BackendService(app); ok && s.HardLimit == 0 && (s.App == app || s.Fallback != app) {
