@@ -102,12 +102,12 @@ func changeEachOption(d *deployment) {
 }
 
 // notOptions are the flags of "service set" that store no option of their own.
-var notOptions = []string{"force", "add-host", "remove-host"}
+var notOptions = []string{"force", "wait", "add-host", "remove-host"}
 
 // checkEachFlagIsChanged fails the test if "service set" has a flag that optionChanges lacks.
 func checkEachFlagIsChanged(d *deployment) {
 	own, _, _ := strings.Cut(d.pops[0].MustRun(d.t, "service", "set", "--help=all"), "Global Flags:")
-	flags := regexp.MustCompile(`(?m)^ +--([a-z-]+)`).FindAllStringSubmatch(own, -1)
+	flags := regexp.MustCompile(`(?m)^ {1,6}--([a-z-]+)`).FindAllStringSubmatch(own, -1) // descriptions are indented further
 	if len(flags) == 0 {
 		d.t.Errorf("found no flags in the help of service set:\n%s", own)
 	}
