@@ -372,7 +372,7 @@ policies() {
 
 # web_apps puts real web apps behind HTTP services, and tries the benchmarks of HTTPS and of a page from afar.
 web_apps() {
-	install_without_starting caddy chromium curl gunicorn mariadb-server-core nghttp2-client nodejs php-cli php-mysql \
+	install_without_starting caddy chromium curl gunicorn libnginx-mod-stream mariadb-server-core nghttp2-client nodejs php-cli php-mysql \
 		node-express python3-django python3-flask python3-grpcio python3-websockets wordpress wordpress-theme-twentytwentythree
 	side_by_side "EDGEPROXY_TEST=servers isolated retest -timeout=20m -parallel=16 ./cluster-tests/webapps" \
 		"EDGEPROXY_TEST=servers,netns isolated retest '-run=^TestRateLimitOverThreePOPs$' ./cluster-tests"
