@@ -28,6 +28,7 @@ const (
 	Requests     Ability = "requests"      // remembers HTTP requests, and accepts tokens with that role
 
 	TargetOptions Ability = "target-options" // follows the HTTP options of a route's target that has no http
+	RouteWords            = TargetOptions    // reads routes.List.NewWords; the same version brought both
 )
 
 // Own has the abilities of this version, except Tunnels and Certificates, which have tags of their own.

@@ -202,7 +202,7 @@ func (s Services) putOptions(tx *sqlite.Tx, old, service *mesh.Service, set api.
 	if err != nil {
 		return err
 	}
-	change := options.Change{Values: values, New: set.New, Force: set.Force, Lacking: s.Lacking}
+	change := options.Change{Values: values, New: set.New, Force: set.Force, Lacking: s.Lacking, Routes: old.Routes}
 	if err := s.keepMark(old, service, set, change.Values); err != nil {
 		return err
 	}

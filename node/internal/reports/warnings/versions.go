@@ -39,6 +39,11 @@ func oldPOPs(v *view) []api.Warning {
 
 // optionsLacking returns a warning for each option that a service sets, and that a POP lacks.
 func optionsLacking(v *view, s *mesh.Service) (all []api.Warning) {
+	for _, word := range s.Routes.NewWords() {
+		if pops := v.pops.Lacking(poplist.RouteWords); len(pops) > 0 {
+			all = append(all, tooOld(pops, word+" in a route", "the service "+s.App))
+		}
+	}
 	for _, c := range mesh.Tables.Get("services").Options {
 		if c.Field.Show != nil && !reflect.DeepEqual(c.Field.Show(s), c.Field.Show(&mesh.Service{})) {
 			if pops := v.pops.Lacking(poplist.Ability(schema.Ability("services", c.Name))); len(pops) > 0 {

@@ -11,10 +11,12 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"slices"
 	"strings"
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
+	"github.com/edgeproxy/edgeproxy/internal/routes"
 	"github.com/edgeproxy/edgeproxy/internal/schema"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/members/poplist"
@@ -36,6 +38,7 @@ type Change struct {
 	New     bool           // remove what an earlier row of that name has left behind
 	Force   bool           // set an option although a POP does not know it
 	Lacking Lacking        // nil if no other POPs are known
+	Routes  routes.List    // before the change; their words pass, so that they can be removed one by one
 }
 
 // Put writes a change for the row of owner with this key. A default value deletes its row. Put returns a
@@ -102,6 +105,13 @@ func (change Change) needs(owner sqlite.Table) (all []need) {
 	}
 	if change.hasHostName() {
 		all = append(all, need{string(poplist.HostNames), "a host name as a backend's address"})
+	}
+	text, _ := change.Values["routes"].(string)
+	list, _ := routes.Parse(text) // put reports the error
+	for _, word := range list.NewWords() {
+		if !slices.Contains(change.Routes.NewWords(), word) {
+			all = append(all, need{string(poplist.RouteWords), word + " in a route"})
+		}
 	}
 	return all
 }
