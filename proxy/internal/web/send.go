@@ -8,7 +8,6 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/search"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 )
@@ -68,23 +67,11 @@ func isSafe(r *http.Request) bool {
 }
 
 // try sends the request to the reserved backend.
-func (x *exchange) try(out *http.Request) (res *http.Response, err error) {
+func (x *exchange) try(out *http.Request) (*http.Response, error) {
 	if x.search.Retrying() {
 		x.site.counters.retries.Add(1)
 	}
-	// A PROXY header names one client, and HTTP/2 has no upgrades.
-	to := destination{x.site, x.choice, x.route.Client}
-	byH2C := x.site.service.HTTP == mesh.H2C && to.choice.Backend.ProxyOut == mesh.ProxyOff && out.Header["Upgrade"] == nil
-	if out.ContentLength != 0 && (byH2C || x.body.inMemory == nil) {
-		out = new(*out) // an earlier attempt may still read it
-		if out.Body, err = x.body.open(); err != nil {
-			return nil, err
-		}
-	}
-	if byH2C {
-		return x.sendH2C(to, out)
-	}
-	return x.sendHTTP1(to, out)
+	return transportOf(x.choice.Backend).send(x, out)
 }
 
 // reserveBackend follows the steps of the search until it has reserved a place. It returns false if there is none.
