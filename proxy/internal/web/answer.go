@@ -12,11 +12,6 @@ import (
 	"github.com/edgeproxy/edgeproxy/proxy/internal/spool"
 )
 
-// pieceSize is the most that is read or written of a body at once.
-const pieceSize = 32 << 10
-
-var pieces = sync.Pool{New: func() any { return new([pieceSize]byte) }}
-
 // maxGathered is the largest answer whose header and body are worth one write.
 const maxGathered = 16 << 10
 
@@ -109,21 +104,21 @@ func (x *exchange) passBody(res *http.Response, from io.Reader, pending bool, on
 	if pending {
 		_ = w.control.Flush() // if it fails, so does the next write
 	}
-	piece := pieces.Get().(*[pieceSize]byte)
-	defer pieces.Put(piece)
 	if res.StatusCode == http.StatusNoContent && res.ProtoMajor == 2 { // its length may promise a body
 		from = http.NoBody
 	}
 	for ended := false; !ended; {
+		piece := x.takePiece(res.ContentLength)
 		x.progress.reading.Store(true)
 		began := time.Since(x.started)
-		n, err := from.Read(piece[:])
+		n, err := from.Read(piece)
 		x.trace.body += time.Since(x.started) - began
 		x.progress.reading.Store(err != nil && err != io.EOF)
 		if ended = err == io.EOF; ended {
 			err = nil
 			onEOF()
 		}
+		writes.Add(1)
 		if encoded := x.encode(piece[:n], ended); len(encoded) > 0 {
 			_, writeErr := w.Write(encoded)
 			err = cmp.Or(writeErr, err)
@@ -132,6 +127,8 @@ func (x *exchange) passBody(res *http.Response, from io.Reader, pending bool, on
 		if !ended || len(res.Trailer) > 0 || x.mustAwaitUpload(res) {
 			_ = w.control.Flush()
 		}
+		writes.Add(-1)
+		releasePiece(piece)
 		if err != nil {
 			x.progress.cut = true
 			return cmp.Or(x.cause(), fmt.Errorf("the backend's response is incomplete: %w", err))

@@ -209,3 +209,32 @@ func TestWhichRequestsShareAConnection(t *testing.T) {
 		})
 	}
 }
+
+func TestDownloadHasSmallPiecesOnlyIfItIsOneOfManySlowOnes(t *testing.T) {
+	inBubble(t, mesh.Service{}, "", func(r *rig) {
+		body := make([]byte, 4<<20)
+		r.app = func(conn net.Conn, _ *http.Request) {
+			fmt.Fprintf(conn, "HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n", len(body))
+			_, _ = conn.Write(body)
+		}
+		download := func(size int) (largestWrite int) {
+			c, piece := r.connect(), make([]byte, 64<<10)
+			for c.send(get); size > 0; {
+				n, err := c.conn.Read(piece)
+				if err != nil {
+					r.t.Fatal(err)
+				}
+				size, largestWrite = size-n, max(largestWrite, n)
+			}
+			synctest.Wait()
+			return largestWrite
+		}
+		alone := download(100_000)
+		for range 70 {
+			download(1000)
+		}
+		if slow, fast := download(100_000), download(2<<20); alone < 16<<10 || slow > 4<<10 || fast < 16<<10 {
+			r.t.Errorf("writes of %d bytes alone, %d among many, and %d for a fast client", alone, slow, fast)
+		}
+	})
+}

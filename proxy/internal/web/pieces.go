@@ -1,0 +1,44 @@
+package web
+
+import (
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+const (
+	pieceSize      = 32 << 10 // the most that is read or written of a body at once
+	smallPieceSize = 4 << 10
+	manyWrites     = 64        // with more writes under way, slow downloads get small pieces
+	maxPage        = 256 << 10 // a longer answer is a download
+	fastClient     = 1 << 20   // bytes a second
+)
+
+var (
+	pieces      = sync.Pool{New: func() any { return new([pieceSize]byte) }}
+	smallPieces = sync.Pool{New: func() any { return new([smallPieceSize]byte) }}
+
+	writes atomic.Int64 // of pieces to clients, under way in this process
+)
+
+// takePiece returns a buffer for the next piece of an answer with this length. A write that waits for its client holds
+// the piece and a TLS record. Small ones cost more CPU, so they are used only while many writes wait.
+func (x *exchange) takePiece(length int64) []byte {
+	if writes.Load() > manyWrites && (length > maxPage || x.response.bytes.Load() > maxPage) && x.isSlow() {
+		return smallPieces.Get().(*[smallPieceSize]byte)[:]
+	}
+	return pieces.Get().(*[pieceSize]byte)[:]
+}
+
+// isSlow reports whether the client has not proved fast. The added second discounts what the kernel takes at once.
+func (x *exchange) isSlow() bool {
+	return float64(x.response.bytes.Load()) < fastClient*(time.Since(x.started).Seconds()+1)
+}
+
+func releasePiece(piece []byte) {
+	if len(piece) == smallPieceSize {
+		smallPieces.Put((*[smallPieceSize]byte)(piece))
+	} else {
+		pieces.Put((*[pieceSize]byte)(piece))
+	}
+}
