@@ -44,7 +44,9 @@ const (
 type Servers struct {
 	router           *route.Router
 	checkDescriptors func() error
-	log              zerolog.Logger
+	log, sampledLog  zerolog.Logger
+	memory           *fileserver.Memory
+	served           sync.Map // a copy of open for requests, because mu may wait for a file system
 	wakeup           chan struct{}
 	access           atomic.Pointer[fileserver.Access]
 	faults           atomic.Pointer[[]mesh.Fault]
@@ -72,6 +74,7 @@ type portKey struct {
 func New(cfg *config.Config, router *route.Router, checkDescriptors func() error, log zerolog.Logger) *Servers {
 	s := &Servers{started: cfg, router: router, checkDescriptors: checkDescriptors, log: log.With().Str("component", "files").Logger(),
 		wakeup: make(chan struct{}, 1), open: map[portKey]*port{}, checks: map[string]chan error{}}
+	s.memory, s.sampledLog = fileserver.NewMemory(), s.log.Sample(&zerolog.BurstSampler{Burst: 10, Period: time.Second})
 	s.faults.Store(new([]mesh.Fault))
 	s.Configure(cfg)
 	return s
@@ -149,6 +152,7 @@ func (s *Servers) reconcileLocked(inherited map[string][]*net.TCPListener) {
 		if !usable[key] {
 			p.close()
 			delete(s.open, key)
+			s.served.Delete(key)
 		}
 	}
 	var faults []mesh.Fault
@@ -268,6 +272,7 @@ func (s *Servers) Close() {
 		p.close()
 	}
 	clear(s.open)
+	s.served.Clear()
 }
 
 // Wait returns when the last answer after Close has ended, after limit, or when aborted is closed.

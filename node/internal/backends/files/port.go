@@ -14,7 +14,6 @@ import (
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/backends/fileserver"
 	"github.com/edgeproxy/edgeproxy/proxy"
-	"github.com/rs/zerolog"
 )
 
 // port serves the directory of one backend.
@@ -43,13 +42,26 @@ func (s *Servers) serveLocked(b *mesh.Backend, inherited map[string][]*net.TCPLi
 	p.backend.Store(b)
 	p.server = s.newServer(p)
 	s.open[key] = p
+	s.served.Store(key, p)
 	s.connections.Go(func() { _ = p.server.Serve(p.listener) }) // returns when the listener is closed
 	s.log.Info().Str("backend", b.ID).Str("dir", b.Files).Str("listen", addr).Msg("serving a directory")
 	return nil
 }
 
+// Directory returns the directory of a backend if its port is open in this process, or else nil.
+func (s *Servers) Directory(b *mesh.Backend) http.RoundTripper {
+	if p, isOpen := s.served.Load(portKey{b.ID, b.Addr}); isOpen {
+		return s.dirOf(p.(*port))
+	}
+	return nil
+}
+
+func (s *Servers) dirOf(p *port) fileserver.Dir {
+	b := p.backend.Load()
+	return fileserver.Dir{Path: b.Files, SPA: b.SPA, Access: s.access.Load(), Memory: s.memory, Log: s.sampledLog}
+}
+
 func (s *Servers) newServer(p *port) *http.Server {
-	sampled := s.log.Sample(&zerolog.BurstSampler{Burst: 10, Period: time.Second})
 	server := &http.Server{
 		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if s.checkDescriptors() != nil { // the proxy has connected faster than this server has counted
@@ -59,8 +71,7 @@ func (s *Servers) newServer(p *port) *http.Server {
 			}
 			s.descriptors.Add(1)
 			defer s.descriptors.Add(-1)
-			b := p.backend.Load()
-			fileserver.Dir{Path: b.Files, SPA: b.SPA, Access: s.access.Load(), Log: sampled}.ServeHTTP(w, r)
+			s.dirOf(p).ServeHTTP(w, r)
 		}),
 		ConnState: func(_ net.Conn, state http.ConnState) {
 			switch state {
@@ -72,7 +83,7 @@ func (s *Servers) newServer(p *port) *http.Server {
 				s.connections.Done()
 			}
 		},
-		ReadHeaderTimeout: 10 * time.Second, IdleTimeout: 2 * time.Minute, Protocols: new(http.Protocols), ErrorLog: log.New(sampled, "", 0),
+		ReadHeaderTimeout: 10 * time.Second, IdleTimeout: 2 * time.Minute, Protocols: new(http.Protocols), ErrorLog: log.New(s.sampledLog, "", 0),
 	}
 	server.Protocols.SetHTTP1(true)
 	server.Protocols.SetUnencryptedHTTP2(true) // for a service with --http=h2c

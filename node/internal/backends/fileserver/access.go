@@ -147,36 +147,39 @@ func (a *Access) openDir(path string) (*handle, error) {
 	return nil, err
 }
 
-// open opens a regular file in a directory, or returns errDirectory. It follows all links, and then checks the file
-// at which they have ended. What must not be served does not exist, or has errLinkLeaves.
-func (a *Access) open(dir *handle, name string) (*os.File, fs.FileInfo, error) {
-	if !isPublic(name) {
-		return nil, nil, fs.ErrNotExist
-	}
+// find returns a regular file in a directory. It follows all links, and then checks the file at which they have ended.
+func (a *Access) find(dir *handle, name string) (*handle, error) {
 	found, err := locate(dir, "./"+name)
 	if os.IsPermission(err) && leaves(dir, name) {
 		err = errLinkLeaves
 	}
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
-	defer found.Close()
-	inside, isInside := strings.CutPrefix(found.path+"/", dir.path+"/")
-	switch {
+	if err := a.checkFile(dir, found); err != nil {
+		found.Close()
+		return nil, err
+	}
+	return found, nil
+}
+
+// checkFile returns errDirectory or a hiddenError, unless the file may be served.
+func (a *Access) checkFile(dir, file *handle) error {
+	inside, isInside := strings.CutPrefix(file.path+"/", dir.path+"/")
+	switch err := checkName(strings.TrimSuffix(inside, "/")); {
 	case !isInside:
-		return nil, nil, errLinkLeaves
-	case !isPublic(strings.TrimSuffix(inside, "/")):
-		return nil, nil, fs.ErrNotExist
-	case found.info.IsDir():
-		return nil, nil, errDirectory
-	case !found.info.Mode().IsRegular() || a.isPrivate(found.info):
-		return nil, nil, fs.ErrNotExist
+		return errLinkLeaves
+	case err != nil:
+		return err
+	case file.info.IsDir():
+		return errDirectory
+	case !file.info.Mode().IsRegular() || a.isPrivate(file.info):
+		return errPrivate
 	}
-	if parent, err := os.Stat(filepath.Dir(found.path)); err != nil || a.isPrivate(parent) { // mounted below dir
-		return nil, nil, fs.ErrNotExist
+	if parent, err := os.Stat(filepath.Dir(file.path)); err != nil || a.isPrivate(parent) { // mounted below dir
+		return errPrivate
 	}
-	file, err := found.reopen()
-	return file, found.info, err
+	return nil
 }
 
 // leaves reports whether a name that cannot be looked up has a link out of the directory.
@@ -190,14 +193,19 @@ func leaves(dir *handle, name string) bool {
 	return !os.IsPermission(err)
 }
 
-// isPublic reports whether a path within a directory may be served, as far as its names say.
-func isPublic(path string) bool {
+// checkName returns a hiddenError if the names of a path within a directory forbid serving it.
+func checkName(path string) error {
+	parent := ""
 	for name := range strings.SplitSeq(path, "/") {
-		if strings.HasPrefix(name, ".") && name != ".well-known" {
-			return false
+		if strings.HasPrefix(name, ".") && name != ".well-known" && (name != ".pnpm" || parent != "node_modules") {
+			return errDotName
 		}
+		parent = name
 	}
 	name := strings.ToLower(filepath.Base(path))
 	isSource := strings.Contains(name, ".php") || strings.Contains(name, ".phtml") // also .php8, .php~ and .php.bak
-	return !isSource || contentType(name) != unknownType
+	if isSource && contentType(name) == unknownType {
+		return errSource
+	}
+	return nil
 }

@@ -6,12 +6,13 @@
 //
 // No check relies on a name, because links can move at any moment. Each request opens the directory and the file, and
 // asks the kernel what it has opened: the directory must lie below a root, the file must lie in the directory, and
-// neither may be private. The package opens no socket.
+// neither may be private. That also holds for a file in Memory. The package opens no socket.
 package fileserver
 
 import (
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"net/http"
 	"net/url"
@@ -20,51 +21,128 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/internal/fileheader"
 	"github.com/rs/zerolog"
 )
 
 const indexName = "index.html"
 
+// hiddenError says why a name gets 404 although it may exist.
+type hiddenError string
+
+func (e hiddenError) Error() string { return string(e) }
+
+const (
+	errLinkLeaves hiddenError = "a link leads out of the directory"
+	errDotName    hiddenError = "a name that begins with a dot is hidden"
+	errSource     hiddenError = "PHP source is hidden"
+	errPrivate    hiddenError = "pipes, devices and the POP's own files are hidden"
+)
+
 var (
 	errDirectory  = errors.New("the name is that of a directory")
-	errLinkLeaves = errors.New("a link leads out of the directory")
+	errNeedsSlash = errors.New("the name is that of a directory with an index")
+	errMethod     = errors.New("the method is neither GET nor HEAD")
+	errClosed     = errors.New("the directory cannot be served")
 )
 
 // Dir is the handler of one directory.
 type Dir struct {
 	Path   string
-	SPA    bool // a browser that asks for a missing page gets /index.html
+	SPA    bool // index.html is the page of a single-page app
 	Access *Access
+	Memory *Memory // for RoundTrip
 	Log    zerolog.Logger
+
+	guarded bool // of one request; see fileheader.Guarded
 }
 
 // ServeHTTP implements http.Handler. It answers 503 if the directory cannot be served.
 func (d Dir) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	w.Header().Set("X-Content-Type-Options", "nosniff")
-	if r.Method != http.MethodGet && r.Method != http.MethodHead {
-		w.Header().Set("Allow", "GET, HEAD")
-		Fail(w, http.StatusMethodNotAllowed)
+	d.guarded = r.Header[fileheader.Guarded] != nil
+	found, err := d.find(w.Header(), r)
+	if err != nil {
+		d.refuse(w, r, err)
 		return
 	}
-	name, isPath := strings.CutPrefix(r.URL.Path, "/")
-	if !isPath || !isPublic(name) {
-		Fail(w, http.StatusNotFound)
+	file, err := found.reopen()
+	found.Close() // a download holds only one descriptor
+	if err != nil {
+		d.refuse(w, r, err)
 		return
+	}
+	defer file.Close()
+	d.serve(w, r, found, file)
+}
+
+// find returns the file for a request. It tells the client's POP in h if that has another name.
+func (d Dir) find(h http.Header, r *http.Request) (*handle, error) {
+	if r.Method != http.MethodGet && r.Method != http.MethodHead {
+		return nil, errMethod
+	}
+	name := r.URL.Path
+	for d.guarded && strings.Contains(name, "//") {
+		name = strings.ReplaceAll(name, "//", "/")
+	}
+	if err := checkName(name); err != nil {
+		return nil, err
 	}
 	dir, err := d.Access.openDir(d.Path)
 	if err != nil {
-		Fail(w, http.StatusServiceUnavailable)
-		return
+		return nil, errClosed
 	}
 	defer dir.Close()
-	if err = d.serveName(w, r, dir, name); isMissing(err) && d.SPA {
-		w.Header().Set("Vary", "Accept")
+	file, err := d.findName(h, r, dir, name)
+	if isMissing(err) && d.SPA && !d.guarded {
+		h.Set("Vary", "Accept")
 		if strings.Contains(strings.Join(r.Header["Accept"], ","), "text/html") {
-			err = d.serveFile(w, r, dir, indexName)
+			return d.Access.find(dir, indexName)
 		}
 	}
+	return file, err
+}
+
+// findName returns the file of a path, or else the index of its directory, or else NAME.html.
+func (d Dir) findName(h http.Header, r *http.Request, dir *handle, urlPath string) (*handle, error) {
+	name, isPath := strings.CutPrefix(urlPath, "/")
+	// A route may protect /a/b, so no other spelling may lead there.
+	if !isPath || strings.Contains(urlPath, "//") || strings.Contains(strings.ToLower(r.URL.RawPath), "%2f") {
+		return nil, fs.ErrNotExist
+	}
+	if strings.HasSuffix(urlPath, "/") {
+		return d.Access.find(dir, name+indexName)
+	}
+	file, err := d.Access.find(dir, name)
+	if err == errDirectory {
+		if file, err = d.Access.find(dir, name+"/"+indexName); err == nil {
+			file.Close()
+			return nil, errNeedsSlash
+		}
+	}
+	if err == syscall.ENOENT && d.guarded {
+		if file, err = d.Access.find(dir, name+".html"); err == nil {
+			h.Set("Content-Location", "./"+url.PathEscape(path.Base(name))+".html")
+		}
+	}
+	return file, err
+}
+
+// refuse answers a request that gets no file.
+func (d Dir) refuse(w http.ResponseWriter, r *http.Request, err error) {
+	h, name := w.Header(), r.URL.Path
+	h.Set("X-Content-Type-Options", "nosniff")
+	if why, isHidden := err.(hiddenError); isHidden && d.guarded {
+		h.Set(fileheader.Hidden, string(why))
+	}
 	switch {
-	case err == nil:
+	case err == errNeedsSlash: // relative, because a route may have stripped the beginning of the path
+		h.Set("Location", (&url.URL{Path: "./" + path.Base(name) + "/", RawQuery: r.URL.RawQuery}).String())
+		w.WriteHeader(http.StatusMovedPermanently)
+	case err == errMethod:
+		h.Set("Allow", "GET, HEAD")
+		Fail(w, http.StatusMethodNotAllowed)
+	case err == errClosed:
+		Fail(w, http.StatusServiceUnavailable)
 	case err == errLinkLeaves:
 		d.Log.Warn().Str("file", path.Join(d.Path, name)).Msg("a link leads out of the served directory, so it gets 404; copy the file into the directory")
 		Fail(w, http.StatusNotFound)
@@ -80,56 +158,29 @@ func (d Dir) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// serveName answers with a file, with the index of a directory, or with a redirect to that. After an error it has sent nothing.
-func (d Dir) serveName(w http.ResponseWriter, r *http.Request, dir *handle, name string) error {
-	// A route may protect /a/b, so no other spelling may lead there.
-	if strings.Contains(r.URL.Path, "//") || strings.Contains(strings.ToLower(r.URL.RawPath), "%2f") {
-		return fs.ErrNotExist
-	}
-	if name == "" || strings.HasSuffix(name, "/") {
-		return d.serveFile(w, r, dir, name+indexName)
-	}
-	if err := d.serveFile(w, r, dir, name); err != errDirectory {
-		return err
-	}
-	index, _, err := d.Access.open(dir, name+"/"+indexName)
-	if err != nil {
-		return err
-	}
-	index.Close()
-	// Relative, because a route may have stripped the beginning of the path.
-	w.Header().Set("Location", (&url.URL{Path: "./" + path.Base(name) + "/", RawQuery: r.URL.RawQuery}).String())
-	w.WriteHeader(http.StatusMovedPermanently)
-	return nil
-}
-
-func (d Dir) serveFile(w http.ResponseWriter, r *http.Request, dir *handle, name string) error {
-	file, info, err := d.Access.open(dir, name)
-	if err != nil {
-		return err
-	}
-	defer file.Close()
-	dir.Close() // a download holds only the descriptor of its file
-	h, modified := w.Header(), info.ModTime()
+// serve answers with a file, or with the part that the request asks for.
+func (d Dir) serve(w http.ResponseWriter, r *http.Request, file *handle, content io.ReadSeeker) {
+	h, name, info, modified := w.Header(), file.Name(), file.info, file.info.ModTime()
+	h.Set("X-Content-Type-Options", "nosniff")
 	h.Set("Content-Type", contentType(name))
 	if modified.Year() >= 1990 {
 		h.Set("Etag", fmt.Sprintf(`"%x-%x"`, modified.UnixNano(), info.Size()))
 	} else { // reproducible builds give one date to every release: 1970 with Nix, 1980 with buildpacks, 1985 with npm
 		modified = time.Time{}
 	}
-	if d.SPA && name == indexName { // it names the scripts of one release
+	if d.SPA && name == "./"+indexName { // it names the scripts of one release
 		h.Set("Cache-Control", "no-cache")
 	}
-	http.ServeContent(w, r, "", modified, file)
-	return nil
+	http.ServeContent(w, r, "", modified, content)
 }
 
 func isMissing(err error) bool {
 	switch err {
-	case fs.ErrNotExist, errDirectory, errLinkLeaves, syscall.ENOENT, syscall.ENOTDIR, syscall.ELOOP, syscall.ENAMETOOLONG, syscall.EINVAL:
+	case fs.ErrNotExist, errDirectory, syscall.ENOENT, syscall.ENOTDIR, syscall.ELOOP, syscall.ENAMETOOLONG, syscall.EINVAL:
 		return true
 	}
-	return false
+	_, isHidden := err.(hiddenError)
+	return isHidden
 }
 
 // Fail answers with an error that no cache keeps.

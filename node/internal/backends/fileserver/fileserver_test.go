@@ -52,7 +52,7 @@ func request(d fileserver.Dir, method, path string, headers ...string) *httptest
 }
 
 func site(top string, private ...string) fileserver.Dir {
-	return fileserver.Dir{Path: top + "/srv/site", Access: fileserver.NewAccess([]string{top + "/srv"}).Except(private)}
+	return fileserver.Dir{Path: top + "/srv/site", Access: fileserver.NewAccess([]string{top + "/srv"}).Except(private), Memory: fileserver.NewMemory()}
 }
 
 func TestWhatIsServed(t *testing.T) {

@@ -1,6 +1,7 @@
 package fileserver
 
 import (
+	"os"
 	"syscall"
 	"unsafe"
 
@@ -11,6 +12,9 @@ const (
 	locateFlags   = unix.O_RDONLY | unix.O_NONBLOCK | unix.O_NOCTTY
 	descriptorDir = "/dev/fd/"
 )
+
+// changedAt returns the ctime of a file, which no program can set.
+func changedAt(info os.FileInfo) int64 { return statOf(info).Ctimespec.Nano() }
 
 // pathOf returns the path of an open file.
 func pathOf(fd int, _ bool) (string, error) {

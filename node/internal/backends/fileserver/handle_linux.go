@@ -14,6 +14,9 @@ const (
 	descriptorDir = "/proc/self/fd/"
 )
 
+// changedAt returns the ctime of a file, which no program can set.
+func changedAt(info os.FileInfo) int64 { return statOf(info).Ctim.Nano() }
+
 // pathOf returns the path of an open file. For one that was replaced or removed meanwhile, that is its last path.
 func pathOf(fd int, isDir bool) (string, error) {
 	path, err := os.Readlink(descriptorDir + strconv.Itoa(fd))

@@ -1,0 +1,136 @@
+package fileserver
+
+import (
+	"bytes"
+	"io"
+	"io/fs"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// Limits. docs/reference/limits.md states them.
+const (
+	maxMemory   = 16 << 20
+	maxKeptFile = 2 << 20
+	settleTime  = 2 * time.Second // a younger file is not kept: two writes within one tick of the clock have one ctime
+)
+
+// Memory keeps small files and their compressed forms. It is safe for concurrent use.
+type Memory struct {
+	mu    sync.Mutex
+	files map[version]*keptFile
+	used  int64
+}
+
+// NewMemory returns an empty Memory.
+func NewMemory() *Memory { return &Memory{files: map[version]*keptFile{}} }
+
+// version identifies the content of a file. Time and size would not: rsync -t and reproducible builds keep both.
+type version struct {
+	fileID
+	size, modified, changed int64
+}
+
+func versionOf(info fs.FileInfo) version {
+	return version{idOf(info), info.Size(), info.ModTime().UnixNano(), changedAt(info)}
+}
+
+// cost returns the bytes that a file counts for, with room for its compressed form.
+func (v version) cost() int64 { return 2*v.size + 512 }
+
+type keptFile struct {
+	readers        atomic.Int32 // it stays while it has any, so slow clients hold no memory beyond the limit
+	load, compress sync.Once
+	plain, gzipped []byte // plain is nil if loading has failed
+}
+
+// open returns the content of a file that was checked, from memory if possible.
+func (m *Memory) open(found *handle) (io.ReadSeekCloser, error) {
+	v := versionOf(found.info)
+	kept := m.hold(v)
+	if kept == nil {
+		return found.reopen()
+	}
+	kept.load.Do(func() {
+		if kept.plain = readUnchanged(found); kept.plain == nil {
+			m.mu.Lock()
+			defer m.mu.Unlock()
+			m.removeLocked(v)
+		}
+	})
+	if kept.plain == nil {
+		return found.reopen()
+	}
+	return &keptReader{Reader: *bytes.NewReader(kept.plain), file: kept}, nil
+}
+
+// hold returns the entry of a file with one more reader, or nil if it cannot be kept. Random others make room.
+func (m *Memory) hold(v version) *keptFile {
+	if v.size > maxKeptFile || time.Since(time.Unix(0, v.changed)) < settleTime {
+		return nil
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.files[v] == nil {
+		if !m.makeRoomLocked(v.cost()) {
+			return nil
+		}
+		m.files[v], m.used = &keptFile{}, m.used+v.cost()
+	}
+	m.files[v].readers.Add(1)
+	return m.files[v]
+}
+
+func (m *Memory) makeRoomLocked(size int64) bool {
+	for v, kept := range m.files {
+		if m.used+size <= maxMemory {
+			break
+		}
+		if kept.readers.Load() == 0 {
+			m.removeLocked(v)
+		}
+	}
+	return m.used+size <= maxMemory
+}
+
+func (m *Memory) removeLocked(v version) {
+	delete(m.files, v)
+	m.used -= v.cost()
+}
+
+// readUnchanged returns all of a file, or nil if it cannot be read or has changed since it was found.
+func readUnchanged(found *handle) []byte {
+	file, err := found.reopen()
+	if err != nil {
+		return nil
+	}
+	defer file.Close()
+	all := make([]byte, found.info.Size())
+	_, readErr := io.ReadFull(file, all)
+	if after, err := file.Stat(); readErr != nil || err != nil || versionOf(after) != versionOf(found.info) {
+		return nil
+	}
+	return all
+}
+
+// keptReader reads a file in memory.
+type keptReader struct {
+	bytes.Reader
+	file   *keptFile
+	closed sync.Once
+}
+
+// Bytes returns the whole file. The caller must not change it.
+func (r *keptReader) Bytes() []byte { return r.file.plain }
+
+// Gzipped returns the compressed file. Only its first reader calls compress.
+func (r *keptReader) Gzipped(compress func([]byte) []byte) []byte {
+	r.file.compress.Do(func() { r.file.gzipped = compress(r.file.plain) })
+	return r.file.gzipped
+}
+
+func (r *keptReader) Close() error {
+	r.closed.Do(func() { r.file.readers.Add(-1) })
+	return nil
+}

@@ -1,0 +1,74 @@
+package fileserver
+
+import (
+	"bytes"
+	"io"
+	"net/http"
+	"strconv"
+)
+
+// RoundTrip implements http.RoundTripper for the clients of this POP, and never fails. The request must have at most
+// one range. The body of a whole file from Memory has the methods Bytes and Gzipped.
+func (d Dir) RoundTrip(r *http.Request) (*http.Response, error) {
+	d.guarded = true
+	w := &recorder{res: http.Response{ProtoMajor: 1, ProtoMinor: 1, Header: make(http.Header, 8), Body: http.NoBody}}
+	if err := d.record(w, r); err != nil {
+		d.refuse(w, r, err)
+	}
+	if w.Len() > 0 {
+		w.Header().Set("Content-Length", strconv.Itoa(w.Len()))
+		w.res.Body, w.res.ContentLength = io.NopCloser(&w.Buffer), int64(w.Len())
+	}
+	return &w.res, nil
+}
+
+// record gives w the answer with a file. It lets net/http answer a HEAD, and adds the body that this announces.
+func (d Dir) record(w *recorder, r *http.Request) error {
+	found, err := d.find(w.Header(), r)
+	if err != nil {
+		return err
+	}
+	defer found.Close()
+	content, err := d.Memory.open(found)
+	if err != nil {
+		return err
+	}
+	d.serve(w, &http.Request{Method: http.MethodHead, Header: r.Header}, found, content)
+	_, isKept := content.(*keptReader)
+	switch res := &w.res; {
+	case r.Method == http.MethodHead || res.StatusCode > http.StatusPartialContent:
+		content.Close()
+	case res.StatusCode == http.StatusOK && isKept:
+		res.Body, res.ContentLength = content, found.info.Size()
+	default:
+		res.ContentLength, _ = strconv.ParseInt(res.Header.Get("Content-Length"), 10, 64)
+		res.Body = &section{content, res.ContentLength} // ServeContent has set that header, and has moved to the start
+	}
+	return nil
+}
+
+// recorder is an http.ResponseWriter for a header, and for the text of an error.
+type recorder struct {
+	bytes.Buffer
+	res http.Response
+}
+
+func (w *recorder) Header() http.Header { return w.res.Header }
+
+func (w *recorder) WriteHeader(status int) { w.res.StatusCode = status }
+
+// section reads a number of bytes. It fails if the file has shrunk, so that no cache takes the rest for all.
+type section struct {
+	io.ReadCloser
+	left int64
+}
+
+func (s *section) Read(p []byte) (int, error) {
+	n, err := s.ReadCloser.Read(p[:min(int64(len(p)), s.left)])
+	if s.left -= int64(n); s.left == 0 {
+		err = io.EOF
+	} else if err == io.EOF {
+		err = io.ErrUnexpectedEOF
+	}
+	return n, err
+}
