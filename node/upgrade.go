@@ -14,7 +14,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/node/internal/process/draining"
 	"github.com/edgeproxy/edgeproxy/node/internal/process/settings"
 	"github.com/edgeproxy/edgeproxy/node/internal/process/upgrade"
-	"github.com/edgeproxy/edgeproxy/proxy"
+	"github.com/edgeproxy/edgeproxy/node/internal/reports/losses"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 )
 
@@ -153,7 +153,7 @@ func (n *Node) handOver(ctx context.Context, retire func()) error {
 	n.log.Info().Int("pid", h.PID()).Int64("connections", n.server.Active()).Msg("upgraded: the new process serves, this one drains")
 	n.shutDown()
 	go draining.ReadLost(h.Reports, func(lost draining.Lost) { // until h.Close
-		_, _ = n.server.End(context.WithoutCancel(ctx), proxy.BackendOut, func(c *proxy.Connection) bool { return lost.Has(c.App, c.Backend, c.Server) }) // fails only if ctx ends
+		_, _ = losses.EndLost(context.WithoutCancel(ctx), n.server, lost, nil) // fails only if ctx ends
 		n.tunnels.EndLost(lost)
 	})
 	draining.Report(h.Reports, n.openConnections)

@@ -135,7 +135,11 @@ func (c *session) inspectHTTP(v *inspection) {
 		v.add([]Connection{whole})
 		c.end(v.endReason, true)
 	default:
-		for _, r := range c.http.End(matches) {
+		end := c.http.End
+		if v.onlyStreams {
+			end = c.http.EndStreams
+		}
+		for _, r := range end(matches) {
 			v.add([]Connection{view(r)})
 		}
 	}

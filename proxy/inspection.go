@@ -24,9 +24,10 @@ type Connection struct {
 
 // inspection is one pass over all open connections.
 type inspection struct {
-	matches   func(*Connection) bool
-	endReason end            // how to end the matching connections; endOpen: not at all
-	pending   sync.WaitGroup // workers that have not checked all their connections
+	matches     func(*Connection) bool
+	endReason   end            // how to end the matching connections; endOpen: not at all
+	onlyStreams bool           // other HTTP requests go on
+	pending     sync.WaitGroup // workers that have not checked all their connections
 
 	mu    sync.Mutex
 	found []Connection
@@ -53,14 +54,16 @@ func (s *Server) Connections(ctx context.Context, matches func(*Connection) bool
 type EndReason uint8
 
 const (
-	ByOperator EndReason = iota
-	BackendOut           // the backend is down or drained
+	ByOperator     EndReason = iota
+	BackendOut               // the backend is down or drained
+	BackendDrained           // as BackendOut, but HTTP requests that are no streams go on
 )
 
 // End ends the open connections for which matches returns true, and returns them. Clients and
 // backends see a reset, so that neither takes it for the end of an answer.
 func (s *Server) End(ctx context.Context, reason EndReason, matches func(*Connection) bool) ([]Connection, error) {
-	return s.inspect(ctx, &inspection{matches: matches, endReason: [...]end{ByOperator: endByOperator, BackendOut: endBackendOut}[reason]})
+	why := [...]end{ByOperator: endByOperator, BackendOut: endBackendOut, BackendDrained: endBackendOut}[reason]
+	return s.inspect(ctx, &inspection{matches: matches, endReason: why, onlyStreams: reason == BackendDrained})
 }
 
 // inspect checks all connections. Only one inspection runs at a time, so that workers have time for

@@ -185,7 +185,8 @@ order and renew them at Let's Encrypt.
 Open connections to a backend stay open by default. --end-connections closes
 them in the cases that you list, separated by commas:
   down      the backend is down
-  drained   the backend is drained, disabled or removed
+  drained   the backend is drained, disabled or removed; HTTP requests finish,
+            except for WebSockets, event streams and gRPC streams
   fallback  the backend belongs to the --fallback app, and a regular backend is
             up again
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/tls"
 	"net"
+	"net/http"
 	"net/netip"
 	"slices"
 	"sync"
@@ -23,6 +24,9 @@ type Route struct {
 	Server      uint64 // of the backend, see package serverid
 	Reason      route.Reason
 	LeftBackend bool // the backend has finished its answer, which the client may still read
+
+	isCall      bool      // of gRPC or Connect
+	streamSince time.Time // zero unless the answer is a stream
 }
 
 // Client is one connection of a client, with its requests in flight. It is safe for concurrent use.
@@ -129,12 +133,16 @@ func (c *Client) Find(matches func(Route) bool) (r Route, found bool) {
 }
 
 // End ends the requests in flight that match, and returns their routes. The others go on.
-func (c *Client) End(matches func(Route) bool) (ended []Route) {
+func (c *Client) End(matches func(Route) bool) []Route {
+	return c.end(errEnded, func(x *exchange) bool { return matches(x.route) })
+}
+
+func (c *Client) end(why *failure, matches func(*exchange) bool) (ended []Route) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, x := range c.inFlight {
-		if x.ctx.Err() == nil && matches(x.route) {
-			x.abortLocked(errEnded)
+		if x.ctx.Err() == nil && matches(x) {
+			x.abortLocked(why)
 			ended = append(ended, x.route)
 		}
 	}
@@ -163,6 +171,7 @@ func (c *Client) setBackend(x *exchange) {
 	x.route.Backend, x.route.Server, x.route.Reason = x.choice.Backend.ID, serverid.Of(x.choice.Backend), x.choice.Reason
 	x.progress.backend, x.trace.via = x.choice.Slot.Streak(), x.choice.Backend.Through
 	x.lastBytes, x.lastActive = x.movedBytes(), x.pickedAt
+	x.route.isCall = x.request.Method == http.MethodPost && isCall(x.request.Header)
 }
 
 // setLeftBackend records that a request needs its backend no more.

@@ -15,7 +15,7 @@ import (
 var failureOutcomes = map[*failure]outcome.Outcome{
 	errNoBackend: outcome.NoBackend, errBroke: outcome.BadAnswer, errReplay: outcome.BadAnswer, errSilent: outcome.Timeout,
 	errSpeaksTLS: outcome.BackendTLS, errDenied: outcome.Denied, errTooMany: outcome.Limited, errClientLeft: outcome.NoData, errEnded: outcome.NoData,
-	errServerError: outcome.ServerError,
+	errServerError: outcome.ServerError, errDrained: outcome.NoData,
 }
 
 // progress is what an exchange needs to judge how its client fares.
@@ -56,6 +56,7 @@ func (x *exchange) checkWaitLocked(now time.Time) {
 // beginStream counts the client of an answer that may last for days, and that each restart of the app cuts.
 func (x *exchange) beginStream() {
 	x.trace.isStream = true
+	x.client.setStream(x)
 	x.count()
 }
 

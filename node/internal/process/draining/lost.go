@@ -11,11 +11,17 @@ import (
 )
 
 // Lost has the connections that must end: by backend, the apps that their clients asked for. "" stands for all
-// apps, and the list may end with the result of Except. Its JSON is read and written by processes of different versions.
+// apps, and the list may end with Drained or the result of Except. Its JSON passes between processes of different versions.
 type Lost map[string][]string
 
 // exceptPrefix begins no name of an app, so versions before 0.4 ignore the entry.
 const exceptPrefix = "\nexcept "
+
+// Drained is an entry of Lost that lets HTTP requests finish. Versions before 0.5 ignore it.
+const Drained = "\ndrained"
+
+// IsDrained reports whether a backend has the entry Drained.
+func (l Lost) IsDrained(backend string) bool { return slices.Contains(l[backend], Drained) }
 
 // Except returns an entry of Lost that stands for all connections to other servers than this one.
 func Except(server uint64) string { return exceptPrefix + strconv.FormatUint(server, 10) }

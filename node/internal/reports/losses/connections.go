@@ -1,6 +1,7 @@
 package losses
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -53,18 +54,31 @@ func (e *Ender) End(ctx context.Context) (again bool) {
 	if !maps.EqualFunc(lost, e.lost, slices.Equal) {
 		e.lost, e.changedAt = lost, now
 	}
-	ended, err := e.server.End(ctx, proxy.BackendOut, func(c *proxy.Connection) bool {
-		if _, serves := lost[c.Backend]; serves {
-			return lost.Has(c.App, c.Backend, c.Server)
-		}
-		s, ok := snap.BackendService(c.App)
-		endsRemoved := ok && (s.EndConnections.Drained || e.router.Primary(c.App) != "")
-		return endsRemoved && e.router.Snapshot() == snap // otherwise the backend or the policy may be new
+	ended, err := EndLost(ctx, e.server, lost, func(app string, drained bool) bool {
+		s, ok := snap.BackendService(app)
+		ends := ok && (drained && s.EndConnections.Drained || e.router.Primary(app) != "")
+		return ends && e.router.Snapshot() == snap // otherwise the backend or the policy may be new
 	})
-	if len(ended) > 0 {
-		e.log.Info().Int("connections", len(ended)).Msg("connections ended: their backends are down or drained, or have moved")
+	if ended > 0 {
+		e.log.Info().Int("connections", ended).Msg("connections ended: their backends are down or drained, or have moved")
 	}
 	return err != nil || now.Sub(e.changedAt) < connectingTime || e.router.Snapshot() != snap
+}
+
+// EndLost ends the connections that lost names, and returns their number. endsRemoved decides about backends that
+// lost lacks, once for a cut and once for a drain. It may be nil.
+func EndLost(ctx context.Context, server Server, lost draining.Lost, endsRemoved func(app string, drained bool) bool) (int, error) {
+	matches := func(drained bool) func(*proxy.Connection) bool {
+		return func(c *proxy.Connection) bool {
+			if _, serves := lost[c.Backend]; serves {
+				return lost.IsDrained(c.Backend) == drained && lost.Has(c.App, c.Backend, c.Server)
+			}
+			return endsRemoved != nil && endsRemoved(c.App, drained)
+		}
+	}
+	cut, cutErr := server.End(ctx, proxy.BackendOut, matches(false))
+	drained, err := server.End(ctx, proxy.BackendDrained, matches(true))
+	return len(cut) + len(drained), cmp.Or(cutErr, err)
 }
 
 // findLost returns the connections that must end. It has a key for each backend of a service that ends
@@ -89,6 +103,8 @@ func (e *Ender) findLost(snap *mesh.Snapshot, now time.Time) draining.Lost {
 			lost[b.ID] = apps
 			if s, _ := snap.BackendService(b.App); e.isLost(b, s.EndConnections, now) {
 				lost[b.ID] = []string{""}
+			} else if s.EndConnections.Drained && isDrained(b) {
+				lost[b.ID] = []string{"", draining.Drained}
 			} else if b.Checks == mesh.ChecksPrimary {
 				lost[b.ID] = append(slices.Clip(apps), draining.Except(serverid.Of(b)))
 			}
@@ -109,7 +125,10 @@ func (e *Ender) leavingFallback(snap *mesh.Snapshot, s *mesh.Service, app string
 	return []string{s.App}
 }
 
-// isLost reports whether a backend is out of service in a way for which its connections must end.
+// isDrained reports whether a backend is drained, disabled or removed.
+func isDrained(b *mesh.Backend) bool { return b.Draining || !b.Healthy || b.Deleted }
+
+// isLost reports whether a backend is out of service in a way for which its connections must end at once.
 func (e *Ender) isLost(b *mesh.Backend, setting mesh.EndConnections, now time.Time) bool {
 	if b.Checks == mesh.ChecksPrimary {
 		if primary := e.router.Primary(b.App); primary != "" && primary != b.ID || slices.Contains(e.router.Down(), b.ID) {
@@ -123,7 +142,8 @@ func (e *Ender) isLost(b *mesh.Backend, setting mesh.EndConnections, now time.Ti
 	case route.Failing, route.Expired:
 		return setting.Down
 	case route.Unhealthy, route.Draining, route.Deleted:
-		return setting.Drained
+		isDown := setting.Down && slices.Contains(e.router.Down(), b.ID)
+		return setting.Drained && (isDown || b.Checks == mesh.ChecksPrimary)
 	}
 	return false
 }

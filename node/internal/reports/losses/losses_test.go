@@ -283,6 +283,26 @@ func TestEndConnections(t *testing.T) {
 	}
 }
 
+// requestServer is a server whose connections are ordinary HTTP requests.
+type requestServer struct{ server }
+
+func (s *requestServer) End(ctx context.Context, why proxy.EndReason, matches func(*proxy.Connection) bool) ([]proxy.Connection, error) {
+	return s.server.End(ctx, why, func(c *proxy.Connection) bool { return why != proxy.BackendDrained && matches(c) })
+}
+
+func TestRequestsOutlastADrainUnlessTheirBackendIsDown(t *testing.T) {
+	router, all := newRouter(), backends(1)
+	all[1].Draining, all[2].Draining = true, true
+	shop := mesh.Service{App: "shop", EndConnections: mesh.EndConnections{Down: true, Drained: true}}
+	router.Update(&mesh.Snapshot{Backends: all, Services: []mesh.Service{shop}}, time.Now())
+	router.Judge([]route.HealthStatus{{Backend: "b2", Down: true}, {Backend: "b3", Down: true}}, time.Now())
+	open := requestServer{server{"b0", "b1", "b2", "b3", "b4", "removed"}}
+	newEnder(router, &open).End(t.Context())
+	if got, want := strings.Join(open.server, " "), "b0 b1 b4 removed"; got != want {
+		t.Errorf("open are %s, want %s", got, want)
+	}
+}
+
 // slowServer is a server during whose End the rows change.
 type slowServer struct {
 	server

@@ -139,7 +139,8 @@ func (t *Tunnels) EndMoved(context.Context) (again bool) {
 // EndLost ends the connections of other POPs' clients that the new process names after an upgrade.
 func (t *Tunnels) EndLost(lost draining.Lost) {
 	t.End(func(id string, addr netip.AddrPort) bool {
-		return lost.Has("", id, serverid.Of(&mesh.Backend{Addr: addr}))
+		// In a drain, only the client's POP can tell a stream from a request.
+		return !lost.IsDrained(id) && lost.Has("", id, serverid.Of(&mesh.Backend{Addr: addr}))
 	})
 }
 
