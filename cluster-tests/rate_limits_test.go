@@ -41,8 +41,8 @@ func TestRateLimitOfARoute(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if answer.Body.Close(); answer.StatusCode != http.StatusTooManyRequests || len(answer.Header.Get("Retry-After")) != len("360") {
-		t.Errorf("%s with Retry-After %q, want 429 and about 360", answer.Status, answer.Header.Get("Retry-After"))
+	if answer.Body.Close(); answer.StatusCode != http.StatusTooManyRequests || len(answer.Header.Get("Retry-After")) != len("3600") {
+		t.Errorf("%s with Retry-After %q, want 429 and the last turn of the hour", answer.Status, answer.Header.Get("Retry-After"))
 	}
 	https.expect(t, "https://localhost/login", "", "200")
 	https.expect(t, "https://localhost/other", "x", "200")

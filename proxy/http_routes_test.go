@@ -181,46 +181,6 @@ func TestPasswords(t *testing.T) {
 	b.get(t, "/", "Authorization", basic("team:other")).expect(t, 200, "")
 }
 
-func TestGuessesOfOneClientDoNotQueue(t *testing.T) {
-	slow, _ := bcrypt.GenerateFromPassword([]byte("secret"), 8)
-	b := startSites(t, setup{quiet: true}, withRoutes(t, site("web"), "/ status=200 user=team:"+string(slow))).browser(t, "HTTP/2.0")
-	b.get(t, "/", "Authorization", basic("team:secret")).expect(t, 200, "")
-	var refused atomic.Int64
-	var guesses sync.WaitGroup
-	for i := range 100 {
-		guesses.Go(func() {
-			if b.get(t, "/", "Authorization", basic(fmt.Sprint("team:", i))).status == http.StatusTooManyRequests {
-				refused.Add(1)
-			}
-		})
-	}
-	eventually(t, "a guess is refused unchecked", func() bool { return refused.Load() > 0 })
-	b.get(t, "/", "Authorization", basic("team:secret")).expect(t, 200, "")
-	guesses.Wait()
-}
-
-func TestLoginIsRememberedOnlyForItsAddress(t *testing.T) {
-	slow, _ := bcrypt.GenerateFromPassword([]byte("secret"), 10)
-	cfg := setup{Config: Config{Settings: Settings{Forwarders: loopback}}, quiet: true}
-	b := startSites(t, cfg, withRoutes(t, site("web"), "/ status=200 user=team:"+string(slow))).browser(t, "HTTP/2.0")
-	try := func(client, password string) int {
-		return b.get(t, "/", "X-Forwarded-For", client, "Authorization", basic("team:"+password)).status
-	}
-	try("203.0.113.1", "secret")
-	var refused atomic.Bool
-	var guesses sync.WaitGroup
-	for i := range 8 {
-		guesses.Go(func() { refused.CompareAndSwap(false, try("203.0.113.2", fmt.Sprint(i)) == http.StatusTooManyRequests) })
-	}
-	eventually(t, "a guess is refused unchecked", refused.Load)
-	// One place may have become free, but then the check waits for three wrong ones.
-	began := time.Now()
-	if status := try("203.0.113.2", "secret"); status == 200 && time.Since(began) < 50*time.Millisecond {
-		t.Error("the stranger learns at once that a guess is right")
-	}
-	guesses.Wait()
-}
-
 func TestTargetInMaintenance(t *testing.T) {
 	web := withRoutes(t, site("web"), "/api to=api")
 	r := startSites(t, setup{targets: []target{webBackend(t, "a", saying("web")), webBackend(t, "b", saying("api")).of("api")}}, web)

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"regexp"
 	"strings"
 
 	"github.com/edgeproxy/edgeproxy/internal/routes"
@@ -17,8 +18,12 @@ import (
 // maxPassword is the length of the longest password that bcrypt takes, in bytes.
 const maxPassword = 72
 
+// hashedPattern matches a line of htpasswd, or only its hash.
+var hashedPattern = regexp.MustCompile(`(?m)(^|:)(\$(2[abxy]|apr1|[156y])\$|\{S?SHA\})\S{20}`)
+
 // addPasswords adds a hash to each of the values of --user that is only a name. The password never leaves this process.
 func (c *cli) addPasswords(in io.Reader, users []string) error {
+	var input string
 	var lines *bufio.Scanner
 	for i, name := range users {
 		if name == "" || name == routes.Off || strings.HasPrefix(name, "-") || strings.Contains(name, ":") {
@@ -33,7 +38,12 @@ func (c *cli) addPasswords(in io.Reader, users []string) error {
 		} else {
 			if lines == nil {
 				text, _ := io.ReadAll(io.LimitReader(in, 1<<16)) // an error leaves the password empty
-				lines = bufio.NewScanner(strings.NewReader(pasted.File(string(text))))
+				input = pasted.File(string(text))
+				lines = bufio.NewScanner(strings.NewReader(input))
+			}
+			if hashedPattern.MatchString(input) || strings.Contains("\n"+input, "\n"+name+":") {
+				return usagef(`--user %s: the standard input looks like a file from htpasswd: give only the password there, `+
+					`or give each line of "htpasswd -B" as --user 'NAME:HASH'`, name)
 			}
 			lines.Scan()
 			password = lines.Text()

@@ -166,7 +166,7 @@ func (c *cli) printStories(all []requests.Request) (err error) {
 func story(r requests.Request) [][2]string {
 	pairs := [][2]string{
 		{"id", r.ID}, {"time", r.Time.Local().Format("2006-01-02 15:04:05.000 MST")},
-		{"client", r.Client.String() + around(" (", r.Country, ")")}, {"pop", r.POP},
+		{"client", r.Client.String() + around(" (", r.Country, ")")}, {"user", r.User}, {"pop", r.POP},
 		{"request", r.Method + " " + r.Host + r.Path}, {"route", describeRequestRoute(r)}, {"cache", r.Cache},
 	}
 	for _, try := range r.GivenUp {

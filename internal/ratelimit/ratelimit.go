@@ -71,6 +71,7 @@ type Request struct {
 	App, Method string
 	Client      netip.Addr
 	Visitor     string // the client that a proxy names which is no trusted forwarder, or ""
+	IsUser      bool   // it has a password that is no guess, so its refusal leads to no ban
 }
 
 // Table has the buckets and bans of a POP. It is safe for concurrent use.
@@ -104,7 +105,8 @@ type key struct {
 type bucket struct {
 	fullAt     time.Duration // since Table.start
 	unreported int32         // requests that this POP has admitted
-	excess     int32         // refused requests minus the admitted ones after them
+	turns      int32         // refused requests minus the admitted ones after them
+	excess     int32         // the same, without the refusals of users
 	refused    bool          // a POP has refused the client since the bucket was last full
 }
 
@@ -153,7 +155,7 @@ func (t *Table) Take(r Request, limits []Limit, now time.Time) (wait time.Durati
 		}
 	}
 	if counted.limit != nil {
-		wait = t.takeLocked(counted, now)
+		wait = t.takeLocked(counted, r.IsUser, now)
 		counted.limit.crowd.add(counted.client, r.Visitor, wait > 0, now)
 	}
 	return wait
@@ -171,19 +173,24 @@ func (t *Table) stateLocked(limit SiteLimit) *limitState {
 	return state
 }
 
-// takeLocked takes one request from a bucket, or returns the time until it has one.
-func (t *Table) takeLocked(k key, now time.Time) time.Duration {
+// takeLocked takes one request from a bucket, or returns the time until its turn. That is after the turns of earlier
+// refused requests: if all came back at once, most would be refused again, and their address banned.
+func (t *Table) takeLocked(k key, isUser bool, now time.Time) time.Duration {
 	b, limit := t.bucketLocked(k, now), k.limit
 	wait := t.waitLocked(limit, b, now)
 	var hasNews bool
 	if wait == 0 {
-		b.fullAt, b.unreported, b.excess = b.fullAt+limit.interval(), b.unreported+1, max(b.excess-1, 0)
+		b.fullAt, b.unreported = b.fullAt+limit.interval(), b.unreported+1
+		b.turns, b.excess = max(b.turns-1, 0), max(b.excess-1, 0)
 		hasNews = int(b.unreported) >= limit.Requests/(4*t.pops) // so those of all POPs stay below a quarter of the limit
 	} else {
-		hasNews, b.refused, b.excess = !b.refused, true, min(b.excess+1, int32(limit.Requests))
+		hasNews, b.refused, b.turns = !b.refused, true, min(b.turns+1, int32(limit.Requests))
+		wait += time.Duration(b.turns-1) * limit.interval()
 	}
-	if wait > 0 && int(b.excess) >= limit.Requests && t.banLocked(k, now) {
-		b.excess, wait = 0, max(wait, limit.Ban)
+	if wait > 0 && !isUser {
+		if b.excess = min(b.excess+1, int32(limit.Requests)); int(b.excess) == limit.Requests && t.banLocked(k, now) {
+			b.turns, b.excess, wait = 0, 0, max(t.waitLocked(limit, b, now), limit.Ban)
+		}
 	}
 	if t.buckets[k] = b; hasNews && t.pops > 1 && len(t.toReport) < maxDue {
 		t.toReport[k] = struct{}{}

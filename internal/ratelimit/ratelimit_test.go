@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/netip"
 	"runtime"
+	"slices"
 	"testing"
 	"time"
 
@@ -65,7 +66,7 @@ func TestBucketRefillsEvenly(t *testing.T) {
 		}
 	}
 	r := ratelimit.Request{App: "web", Client: client}
-	if wait := table.Take(r, []ratelimit.Limit{login}, start.Add(time.Hour)); wait != time.Second {
+	if wait := table.Take(r, []ratelimit.Limit{login}, start.Add(time.Hour)); wait != 41*time.Second { // 40 were refused before it
 		t.Errorf("the client must wait %v", wait)
 	}
 	if r.App = "shop"; table.Take(r, []ratelimit.Limit{login}, start.Add(time.Hour)) != 0 {
@@ -191,6 +192,27 @@ func TestOnlyTwiceTheLimitGetsABan(t *testing.T) {
 		}
 		if banned != want {
 			t.Errorf("a request each %v: banned: %t", pause, banned)
+		}
+	}
+}
+
+func TestWorkersThatObeyAreNeverBanned(t *testing.T) {
+	for _, period := range []time.Duration{time.Second, 3 * time.Second, 10 * time.Second, 47 * time.Second} {
+		for _, workers := range []int{2, 3, 9} {
+			limit := ratelimit.Limit{Route: "/", Requests: 10, Period: period, Ban: time.Hour}
+			table, next, passed := ratelimit.NewTable(start), make([]time.Duration, workers), 0
+			for at := time.Duration(0); at < 50*period; at = slices.Min(next) {
+				wait, i := table.Take(ratelimit.Request{Client: client}, []ratelimit.Limit{limit}, start.Add(at)), slices.Index(next, at)
+				if wait > period {
+					t.Fatalf("%d workers at 10/%v: after %v one must wait %v", workers, period, at, wait)
+				} else if wait == 0 {
+					passed++
+				}
+				next[i] += (wait + time.Second - 1).Truncate(time.Second) + time.Duration(i+1)*time.Millisecond
+			}
+			if passed < 480 || passed > 510 {
+				t.Errorf("%d workers at 10/%v: %d pass, want about 500", workers, period, passed)
+			}
 		}
 	}
 }

@@ -123,7 +123,7 @@ func (t *Table) mergeLocked(limit *limitState, r LimitReport, now time.Time) {
 		if k := (key{limit, t.clientLocked(client).Addr()}); client.IsValid() && n > 0 {
 			b := t.bucketLocked(k, now)
 			b.fullAt = min(b.fullAt+time.Duration(min(int(n), 2*limit.Requests))*limit.interval(), deepest)
-			b.excess = max(b.excess-n, 0)
+			b.turns, b.excess = max(b.turns-n, 0), max(b.excess-n, 0)
 			t.buckets[k] = b
 		}
 	}

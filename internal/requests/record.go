@@ -17,7 +17,7 @@ const (
 	headerSize = 7
 	maxRecord  = 4 << 10 // more than all fields at their limits
 
-	maxText    = 256 // bytes of a path or a cause
+	maxText    = 256 // bytes of a path, a cause or a user
 	maxName    = 100 // bytes of the other texts
 	maxGivenUp = 5
 )
@@ -54,7 +54,7 @@ func appendFields(b []byte, r *Request) []byte {
 	for _, try := range givenUp {
 		b = binary.AppendUvarint(appendText(appendText(b, try.Backend, maxName), try.Cause, maxText), uint64(try.Took.micros()))
 	}
-	return b
+	return appendText(b, r.User, maxText)
 }
 
 // names returns the short texts in the order of a record.
@@ -82,6 +82,7 @@ func (rec record) decode(r *Request) {
 	for range givenUp {
 		r.GivenUp = append(r.GivenUp, Try{Backend: f.text(), Cause: Escape(f.text()), Took: f.millis()})
 	}
+	r.User = f.text()
 }
 
 // fieldReader reads the fields of a record. After their end it returns zero values.

@@ -19,6 +19,7 @@ type Request struct {
 	POP     string     `json:"pop"`
 	Client  netip.Addr `json:"client"`
 	Country string     `json:"country,omitempty"`
+	User    string     `json:"user,omitempty"` // that has logged in at a route
 	Method  string     `json:"method"`
 	Host    string     `json:"host"`
 	Path    string     `json:"path"`

@@ -22,8 +22,9 @@ type Decision struct {
 	RequestHeaders  []Header
 	ResponseHeaders []Header
 
-	hits   []hit
-	allows []clientset.Sets // a client must be in each
+	hits      []hit
+	usersFrom *rule            // the last route that has set Users
+	allows    []clientset.Sets // a client must be in each
 }
 
 // Action serves a request that is not refused. At most one of To, Redirect and Status is set.
@@ -66,6 +67,8 @@ type rule struct {
 	allow             *clientset.Sets
 	limits            *[]ratelimit.Limit // at most one
 	users             *[]User
+	except            clientset.Sets
+	excepted          *rule // for the clients in except
 	maxBody           *int64
 	request, response []Header
 }
@@ -100,6 +103,9 @@ func newRule(r Route) *rule {
 	}
 	if size := r.Value("max_body"); size != "" {
 		c.maxBody = new(sizeOf(size))
+	}
+	if r.Value("except") != "" {
+		c.except, c.excepted = clientset.MustParse(on("except")), c.forExcepted()
 	}
 	return c
 }
@@ -163,9 +169,9 @@ func (d *Decision) addUsers(h hit, later []hit) {
 	switch {
 	case h.users == nil, h.onlyRestricts && (*h.users == nil || slices.ContainsFunc(later, replaces)):
 	case h.onlyRestricts && d.Users != nil:
-		d.Users = commonUsers(d.Users, *h.users)
+		d.Users, d.usersFrom = commonUsers(d.Users, *h.users), h.rule
 	default:
-		d.Users = *h.users
+		d.Users, d.usersFrom = *h.users, h.rule
 	}
 }
 
@@ -239,7 +245,7 @@ func (d *Decision) Allows(client netip.Addr, country string) bool {
 }
 
 // Restricts reports whether some clients are kept away.
-func (d *Decision) Restricts() bool { return d.allows != nil || d.Users != nil || d.Status >= 400 }
+func (d *Decision) Restricts() bool { return d.SelectsClients() || d.Status >= 400 }
 
 // Routes returns the routes that match, the one with the longest path last.
 func (d *Decision) Routes() (all []Route) {

@@ -52,7 +52,7 @@ var Settings = []Setting{
 	{Name: "permanent", Kind: Switch, needs: "redirect", Help: "redirect with status 308, which browsers remember"},
 	{Name: "status", parse: parseStatus, Help: "`code` with which the POP answers, such as 404"},
 	{Name: "text", needs: "status", parse: parseText, Help: "`body` of that answer, up to 1 KB"},
-	{Name: "request_header", Kind: Named, limit: 32, parse: parseHeader, Help: "`header` that the app gets, as 'Name: value'; -Name removes it; {client} is the client's address"},
+	{Name: "request_header", Kind: Named, limit: 32, parse: parseHeader, Help: "`header` that the app gets, as 'Name: value'; -Name removes it; {client} is the client's address, {user} its login"},
 	{Name: "response_header", Kind: Named, limit: 32, parse: parseHeader, Help: "`header` that the client gets, as 'Name: value'; -Name removes it"},
 }
 
@@ -191,8 +191,8 @@ func parseHeader(text string) (string, error) {
 		return "", fmt.Errorf("the value of %s has %d bytes, at most 4096 are allowed", name, len(value))
 	case name == "Host" && !hostValuePattern.MatchString(value):
 		return "", errors.New("the header Host needs a host name")
-	case placeholderPattern.MatchString(strings.ReplaceAll(value, ClientPlaceholder, "")):
-		return "", fmt.Errorf("the value of %s has a variable of another proxy; the only placeholder is %s, the client's address", name, ClientPlaceholder)
+	case placeholderPattern.MatchString(strings.ReplaceAll(strings.ReplaceAll(value, ClientPlaceholder, ""), UserPlaceholder, "")):
+		return "", fmt.Errorf("the value of %s has a variable of another proxy; the only placeholders are %s and %s", name, ClientPlaceholder, UserPlaceholder)
 	case removes:
 		return "-" + name, nil
 	}

@@ -68,7 +68,7 @@ function story (r) {
   const givenUp = r.given_up || []
   const answered = r.backend && (!r.failed || givenUp.at(-1)?.backend !== r.backend)
   const facts = [
-    ['ID', r.id], ['Time', exactTime(r.time)], ['Client', r.client + (r.country ? ` (${r.country})` : '')], ['POP', r.pop],
+    ['ID', r.id], ['Time', exactTime(r.time)], ['Client', r.client + (r.country ? ` (${r.country})` : '')], ['User', r.user], ['POP', r.pop],
     ['Request', `${r.method} ${r.host}${r.path}`],
     ['Route', r.app ? `site ${r.site || r.app}${r.route ? ', route ' + r.route : ''}, app ${r.app}` : 'no site serves this request'], ['Cache', r.cache],
     ...givenUp.map(t => ['Backend', `${t.backend}, given up after ${duration(t.took_ms)}: ${t.cause}`]),

@@ -24,12 +24,17 @@ const (
 var strangerAddr = netip.MustParseAddrPort("192.88.99.254:65535")
 
 // loginsOf returns the sorted names of the headers by which the app may identify the client. Those that the POP or a
-// route sets are not the client's.
+// route sets are not the client's, unless they name its user.
 func (x *exchange) loginsOf(out http.Header) (names []string) {
 	for name := range out {
 		isSet := func(h routes.Header) bool { return h.Name == name }
 		if !isReserved(name) && cache.MayBeLogin(name) && !slices.ContainsFunc(x.rules.RequestHeaders, isSet) {
 			names = append(names, name)
+		}
+	}
+	for _, set := range x.rules.RequestHeaders {
+		if x.user != "" && strings.Contains(set.Value, routes.UserPlaceholder) {
+			names = append(names, set.Name)
 		}
 	}
 	slices.Sort(names)

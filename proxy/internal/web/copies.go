@@ -85,11 +85,12 @@ func (x *exchange) refuseFile(status int, h http.Header) bool {
 	}
 	host, _ := hostName(x.request.Host)
 	file := x.entry.routes.MatchIndex(host, dir, &x.rules)
+	x.isPrivate = x.isPrivate || file.SelectsClients()
 	var refusal *failure
 	if !file.Allows(x.route.Client.Addr(), x.route.Country) {
 		refusal = errDenied
-	} else if file.Users != nil {
-		refusal = x.checkLogin(file.Users)
+	} else if own := file.For(x.route.Client.Addr(), x.route.Country); own.Users != nil {
+		refusal = x.checkLogin(x.loginAs(own.Users), own)
 	}
 	if refusal == nil && file.Status < http.StatusBadRequest {
 		return false

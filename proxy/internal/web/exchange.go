@@ -23,6 +23,8 @@ type exchange struct {
 	site        *Site // entry, or the target of its route
 	rules       routes.Decision
 	password    []string // the header Authorization, which routes may remove from the request
+	user        string   // that has logged in at a route
+	isPrivate   bool     // a route gives the answer only to some clients
 	byRoute     bool     // a route or maintenance has answered, so the app is not to blame
 	request     *http.Request
 	ctx         context.Context

@@ -32,7 +32,7 @@ var (
 	errMisdirected = &failure{http.StatusMisdirectedRequest, "this host name needs a separate connection"}
 	errTooMany     = &failure{http.StatusTooManyRequests, "your IP address sends too many requests"}
 	errRateLimit   = &failure{http.StatusTooManyRequests, "your IP address has sent too many requests for this page; try again later"}
-	errLoginsBusy  = &failure{http.StatusTooManyRequests, "too many passwords wait to be checked"}
+	errLoginsBusy  = &failure{http.StatusTooManyRequests, "too many passwords were wrong, or wait to be checked; try again later"}
 	errHeaderSize  = &failure{http.StatusRequestHeaderFieldsTooLarge, fmt.Sprintf("the header of the request is larger than %d KB", maxHeaderBytes>>10)}
 	errClientLeft  = &failure{statusClientLeft, "the client closed the connection"}
 	errBroke       = &failure{http.StatusBadGateway, "the app sent no valid response"}

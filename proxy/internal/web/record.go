@@ -33,7 +33,7 @@ func (x *exchange) giveUp(cause string) {
 
 // record adds the request to the POP's log of requests. Unless it has failed, that allocates nothing.
 func (x *exchange) record() {
-	r := requests.Request{ID: x.id, Time: x.started, Client: x.route.Client.Addr(), Country: x.route.Country,
+	r := requests.Request{ID: x.id, Time: x.started, Client: x.route.Client.Addr(), Country: x.route.Country, User: x.user,
 		Method: x.request.Method, Host: x.request.Host, Path: x.path(), Route: x.rules.LongestPath(), App: x.route.App,
 		Backend: x.route.Backend, Via: x.trace.via, Reason: string(x.route.Reason), GivenUp: x.trace.givenUp,
 		Status: x.response.status, BytesIn: x.body.bytes.Load(), BytesOut: x.response.bytes.Load()}
@@ -148,6 +148,9 @@ func (x *exchange) logRequest() {
 	e, r := x.server.log.WithLevel(level), x.request
 	if !e.Enabled() {
 		return
+	}
+	if x.user != "" {
+		e.Str("user", x.user)
 	}
 	if x.isCompressed() {
 		e.Int64("bytes_uncompressed", x.compression.stream.Size())

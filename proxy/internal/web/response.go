@@ -9,6 +9,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/proxy/internal/cache"
 )
 
 // response is the http.ResponseWriter of an exchange. It counts the answer.
@@ -57,6 +59,9 @@ func (w *response) completeHeader(status int) {
 	}
 	w.begin(status)
 	x.setAnswerHeaders(h, status)
+	if x.isPrivate {
+		cache.MakePrivate(h)
+	}
 	if x.caching != nil {
 		x.caching.completeHeader(h)
 	}

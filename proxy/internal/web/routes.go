@@ -17,6 +17,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/cache"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/headername"
+	"github.com/edgeproxy/edgeproxy/proxy/internal/passwords"
 )
 
 // ownAnswerHeader tells "edgeproxy probe" that a route or maintenance has answered, as the operator wants.
@@ -35,6 +36,7 @@ func (x *exchange) enter(site *Site, host string) {
 		x.rules = site.routes.Match(host, path)
 		x.rules.Ambiguous = x.rules.Ambiguous || !isPath && (r.Method != http.MethodOptions || r.RequestURI != "*")
 		x.site, x.password = site.target(x.rules.To), r.Header["Authorization"]
+		x.isPrivate = x.rules.SelectsClients()
 	}
 	x.route.App = x.site.service.App
 }
@@ -82,11 +84,10 @@ func (x *exchange) answerByRoute(refusal *failure) {
 
 var refusalHeaders = map[*failure]http.Header{
 	errMaintenance: {"Retry-After": {"60"}},
-	errLoginsBusy:  {"Retry-After": {"1"}},
-	errLogin:       {"Www-Authenticate": {`Basic realm="restricted", charset="UTF-8"`}},
+	errLoginsBusy:  {"Retry-After": {wholeSeconds(passwords.GuessInterval)}},
 }
 
-// refusal returns why the request may not go on, or nil.
+// refusal returns why the request may not go on, or nil. A preflight for a route with users gets a fixed answer.
 func (x *exchange) refusal() *failure {
 	maintenance := ways.Maintenance(x.server.cfg.Router.Snapshot(), &x.entry.service, &x.site.service)
 	why, _ := x.rules.Refusal(x.route.Client.Addr(), x.route.Country, maintenance)
@@ -98,13 +99,12 @@ func (x *exchange) refusal() *failure {
 	case routes.Denied:
 		return errDenied
 	}
-	if x.rules.Limits != nil && !x.passesLimit() {
-		return errRateLimit
+	if x.rules.Users != nil && isPreflight(x.request) {
+		x.rules.Action = routes.Action{Status: http.StatusNoContent}
+		return nil
 	}
-	if why == routes.NeedsPassword {
-		if f := x.checkLogin(x.rules.Users); f != nil {
-			return f
-		}
+	if f := x.admit(x.rules.For(x.route.Client.Addr(), x.route.Country)); f != nil {
+		return f
 	}
 	if x.rules.MaxBody > 0 && x.request.ContentLength > x.rules.MaxBody {
 		return errTooLarge
@@ -112,13 +112,27 @@ func (x *exchange) refusal() *failure {
 	return nil
 }
 
+// admit applies the rate limit and the users that hold for the client.
+func (x *exchange) admit(own *routes.Decision) *failure {
+	login := x.loginAs(own.Users)
+	if own.Limits != nil && !x.passesLimit(own.Limits, login) {
+		return errRateLimit
+	}
+	if own.Users == nil {
+		return x.hidePassword()
+	}
+	delete(x.request.Header, "Authorization")
+	return x.checkLogin(login, own)
+}
+
 // passesLimit counts the request for its rate limit. If it may not pass, it sets Retry-After.
-func (x *exchange) passesLimit() bool {
-	r := ratelimit.Request{App: x.entry.service.App, Method: x.request.Method, Client: x.route.Client.Addr()}
+func (x *exchange) passesLimit(limits []ratelimit.Limit, login *passwords.Login) bool {
+	r := ratelimit.Request{App: x.entry.service.App, Method: x.request.Method, Client: x.route.Client.Addr(),
+		IsUser: login != nil && !x.server.logins.IsGuess(login)}
 	if named := x.request.Header["X-Forwarded-For"]; named != nil && x.route.Client == x.client.peer {
 		r.Visitor = named[len(named)-1]
 	}
-	wait := x.server.RateLimits.Take(r, x.rules.Limits, x.started)
+	wait := x.server.RateLimits.Take(r, limits, x.started)
 	if wait > 0 {
 		x.entry.counters.limited.Add(1)
 		x.response.Header().Set("Retry-After", strconv.Itoa(int(math.Ceil(wait.Seconds()))))
@@ -147,9 +161,6 @@ func (x *exchange) rewrite(out *http.Request) {
 	maps.DeleteFunc(h, func(name string, _ []string) bool { // some frameworks take their path from these
 		return headername.Same(name, "X-Original-Url") || headername.Same(name, "X-Rewrite-Url")
 	})
-	if rules.Users != nil {
-		delete(h, "Authorization")
-	}
 	if rules.Strip && rules.Prefix != "" {
 		_, query, hasQuery := strings.Cut(out.RequestURI, "?")
 		if out.RequestURI = cmp.Or(rules.Rest, "/"); hasQuery {
@@ -163,8 +174,8 @@ func (x *exchange) rewrite(out *http.Request) {
 	for _, set := range rules.RequestHeaders {
 		if set.Name == "Host" {
 			out.Host = set.Value
-		} else if set.Value != "" {
-			h[set.Name] = []string{x.headerValue(set)}
+		} else if value := x.headerValue(set); value != "" {
+			h[set.Name] = []string{value}
 		}
 	}
 }
@@ -185,10 +196,11 @@ func (x *exchange) setAnswerHeaders(h http.Header, status int) {
 }
 
 func (x *exchange) headerValue(h routes.Header) string {
-	if !strings.Contains(h.Value, routes.ClientPlaceholder) {
-		return h.Value
+	value := h.Value
+	if strings.Contains(value, routes.ClientPlaceholder) {
+		value = strings.ReplaceAll(value, routes.ClientPlaceholder, x.route.Client.Addr().WithZone("").String())
 	}
-	return strings.ReplaceAll(h.Value, routes.ClientPlaceholder, x.route.Client.Addr().WithZone("").String())
+	return strings.ReplaceAll(value, routes.UserPlaceholder, x.user)
 }
 
 // targets are the sites of the apps that the routes of a site name.
