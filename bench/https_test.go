@@ -33,10 +33,10 @@ func TestHTTPS(t *testing.T) {
 	}
 	for _, m := range cfg.measures {
 		want := len(targets)
-		if m.layer == layerTLS {
-			want-- // Caddy
-		} else if m.layer == layerSite || m.layer == layerCache {
-			want = 2 // edgeproxy, and Caddy or nginx
+		if m.layer == layerTLS || m.layer == layerSite {
+			want-- // Caddy, or HAProxy
+		} else if m.layer == layerCache {
+			want = 2 // edgeproxy and nginx
 		}
 		for _, f := range m.figures {
 			if rows := res.rows(f); len(rows) != want {
@@ -47,6 +47,9 @@ func TestHTTPS(t *testing.T) {
 	for _, name := range []string{edgeproxy, caddy} {
 		if page, file := res.values["gzip.body"][name][0], res.values["file.body"][name][0]; page > longPageSize/3 || file != fileSize {
 			t.Errorf("%s sends %v bytes of the page and %v of the file", name, page, file)
+		}
+		if script := res.values["script.body"][name][0]; script > scriptSize/3 {
+			t.Errorf("%s sends %v bytes of the script", name, script)
 		}
 	}
 	for _, name := range []string{edgeproxy, nginx} {

@@ -13,7 +13,7 @@ import (
 	"time"
 )
 
-// As web sites, edgeproxy and Caddy compress the app's pages with their default settings, and serve a directory at /static.
+// As web sites, edgeproxy, Caddy and nginx compress text with their default levels, and serve a directory at /static.
 // As caches, edgeproxy and nginx keep an answer of the app, and send it compressed.
 
 const (
@@ -21,6 +21,8 @@ const (
 	longPageSize = 50 << 10
 	fileName     = "photo.jpg" // is not compressed
 	fileSize     = 30 << 10
+	scriptName   = "app.js"
+	scriptSize   = 300 << 10
 	cachedPath   = "/cached"              // fileSize bytes of text that shared caches may keep
 	missTime     = 200 * time.Millisecond // the app takes so long for it, so that misses show in the rate
 )
@@ -30,12 +32,16 @@ func siteMeasures() []measure {
 	return []measure{
 		h2loadMeasure("gzip", "compressed pages of 50 KB, HTTP/2", layerSite, h2loadJob{longPagePath, gzip}),
 		h2loadMeasure("file", "files of 30 KB, HTTP/2", layerSite, h2loadJob{"/static/" + fileName, gzip}),
+		h2loadMeasure("file1", "files of 30 KB, HTTP/1.1", layerSite, h2loadJob{"/static/" + fileName, []string{"--h1"}}),
+		h2loadMeasure("script", "compressed files of 300 KB, HTTP/2", layerSite, h2loadJob{"/static/" + scriptName, gzip}),
 		h2loadMeasure("hit", "compressed cache hits of 30 KB, HTTP/2", layerCache, h2loadJob{cachedPath, gzip}),
 	}
 }
 
-// longPage returns HTML that shrinks to about a quarter, as real pages do.
-func longPage() (page []byte) {
+func longPage() []byte { return pageOf(longPageSize) }
+
+// pageOf returns HTML that shrinks to about a quarter, as real pages do.
+func pageOf(size int) (page []byte) {
 	random := rand.New(rand.NewPCG(1, 2))
 	words := make([]string, 1000)
 	for i := range words {
@@ -44,14 +50,14 @@ func longPage() (page []byte) {
 		}
 	}
 	rank := rand.NewZipf(random, 1.1, 2, uint64(len(words)-1))
-	for len(page) < longPageSize {
+	for len(page) < size {
 		page = fmt.Appendf(page, "<li class=\"item\">\n  <a href=\"/products/%d/\">%s</a>\n  <p class=\"summary\">", random.IntN(10_000), words[rank.Uint64()])
 		for range 12 {
 			page = append(append(page, words[rank.Uint64()]...), ' ')
 		}
 		page = append(page, "</p>\n</li>\n"...)
 	}
-	return page[:longPageSize]
+	return page[:size]
 }
 
 // addSiteFiles makes the command of t's twin for web sites write dir/static first. then runs before the process starts, and may be nil.
@@ -62,8 +68,10 @@ func (t *target) addSiteFiles(then func(ctx context.Context, serve *exec.Cmd, di
 		if err := os.MkdirAll(filepath.Join(dir, "static"), 0o755); err != nil {
 			return nil, err
 		}
-		if err := os.WriteFile(filepath.Join(dir, "static", fileName), longPage()[:fileSize], 0o644); err != nil {
-			return nil, err
+		for name, size := range map[string]int{fileName: fileSize, scriptName: scriptSize} {
+			if err := os.WriteFile(filepath.Join(dir, "static", name), pageOf(size), 0o644); err != nil {
+				return nil, err
+			}
 		}
 		serve, err := command(ctx, dir, listen, backends, free)
 		if err == nil && then != nil {
@@ -100,6 +108,13 @@ const nginxCache = `proxy_cache_path %[3]s/cache keys_zone=site:1m;
     gzip_types text/plain;
     gzip_comp_level 5;
     server {`
+
+// nginxSite replaces the same line.
+const nginxSite = `types { image/jpeg jpg; text/javascript js; }
+    gzip on;
+    gzip_types text/plain text/javascript;
+    server {
+        location /static/ { root %[3]s; }`
 
 // caddySiteRoutes come before the route of caddyHTTPS.
 const caddySiteRoutes = `"routes": [
