@@ -14,8 +14,15 @@ import (
 	"sync"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/internal/loops/sleep"
 	"github.com/mholt/acmez/v3/acme"
 	"golang.org/x/crypto/x509roots/fallback/bundle"
+)
+
+const (
+	requestTimeout = time.Minute      // with the pauses that the authority asks for
+	issuingTimeout = 5 * time.Minute  // the same after beginIssuing
+	repeatTime     = 10 * time.Second // must be left of these after a pause
 )
 
 // authority is one conversation with a certificate authority. It is not safe for concurrent use.
@@ -24,7 +31,8 @@ type authority struct {
 	transport  *http.Transport
 	account    acme.Account  // set by logIn
 	retryAfter time.Duration // the longest pause that the authority has asked for with a refusal
-	overloaded bool          // it has asked for that pause because it is out of order
+	issuing    bool          // see beginIssuing
+	overloaded bool          // it is out of order for longer than a request can wait
 }
 
 // newAuthority returns a client of a directory. The caller closes it.
@@ -34,11 +42,15 @@ func (m *Manager) newAuthority(directory string) *authority {
 		roots = publicRoots()
 	}
 	a := &authority{transport: &http.Transport{Proxy: http.ProxyFromEnvironment, TLSClientConfig: &tls.Config{RootCAs: roots}, ForceAttemptHTTP2: true}}
-	a.client = &acme.Client{Directory: directory, UserAgent: "edgeproxy/" + m.cfg.Version, HTTPClient: &http.Client{Timeout: time.Minute, Transport: a}}
+	a.transport.ResponseHeaderTimeout = requestTimeout
+	a.client = &acme.Client{Directory: directory, UserAgent: "edgeproxy/" + m.cfg.Version, HTTPClient: &http.Client{Timeout: requestTimeout, Transport: a}}
 	return a
 }
 
 func (a *authority) close() { a.transport.CloseIdleConnections() }
+
+// beginIssuing makes requests wait longer, and also for a 503 without Retry-After. From now on a failure can lose a certificate.
+func (a *authority) beginIssuing() { a.issuing, a.client.HTTPClient.Timeout = true, issuingTimeout }
 
 // publicRoots returns the system's root certificates, or Mozilla's if it has none, as in the container image.
 // They are parsed only if a certificate is ordered.
@@ -57,26 +69,43 @@ var publicRoots = sync.OnceValue(func() *x509.CertPool {
 
 var errOverloaded = errors.New("the certificate authority is unavailable and asks to retry later")
 
-// RoundTrip implements http.RoundTripper. It records Retry-After, and keeps the client from repeating a
-// request before that time.
+// RoundTrip implements http.RoundTripper. It sits out the pauses that end before the request's deadline. It records a
+// longer one, and keeps the client from repeating a request before that time.
 func (a *authority) RoundTrip(r *http.Request) (*http.Response, error) {
 	if a.overloaded {
 		return nil, errOverloaded
 	}
-	answer, err := a.transport.RoundTrip(r)
-	if err != nil || answer.StatusCode != http.StatusTooManyRequests && answer.StatusCode != http.StatusServiceUnavailable {
-		return answer, err
+	deadline, _ := r.Context().Deadline()
+	for least := time.Second; ; least *= 2 {
+		answer, err := a.transport.RoundTrip(r)
+		if err != nil || answer.StatusCode != http.StatusTooManyRequests && answer.StatusCode != http.StatusServiceUnavailable {
+			return answer, err
+		}
+		pause, unavailable := askedPause(answer), answer.StatusCode == http.StatusServiceUnavailable
+		isPause := pause > 0 || unavailable && a.issuing
+		if !isPause || max(pause, least) > time.Until(deadline)-repeatTime {
+			a.retryAfter, a.overloaded = max(a.retryAfter, min(pause, week)), isPause && unavailable
+			return answer, nil
+		}
+		answer.Body.Close()
+		if !sleep.For(r.Context(), max(pause, least)) {
+			return nil, r.Context().Err()
+		}
+		if r = r.Clone(r.Context()); r.GetBody != nil { // if its nonce is used up, the client signs it again
+			r.Body, _ = r.GetBody() // it is in memory
+		}
 	}
-	var pause time.Duration
+}
+
+// askedPause returns the time in the header Retry-After, or 0.
+func askedPause(answer *http.Response) time.Duration {
 	header := answer.Header.Get("Retry-After")
 	if seconds, err := strconv.ParseInt(header, 10, 32); err == nil {
-		pause = time.Duration(seconds) * time.Second
+		return time.Duration(seconds) * time.Second
 	} else if at, err := http.ParseTime(header); err == nil {
-		pause = time.Until(at)
+		return time.Until(at)
 	}
-	a.retryAfter = max(a.retryAfter, min(pause, week))
-	a.overloaded = pause > 0 && answer.StatusCode == http.StatusServiceUnavailable
-	return answer, nil
+	return 0
 }
 
 // logIn finds this POP's account at an authority, and makes one if there is none. Its key is derived from the POP's own.

@@ -128,6 +128,7 @@ func (x *order) obtain(ctx context.Context, ca *authority) (none issuedCert, err
 		if err != nil {
 			return none, err
 		}
+		ca.beginIssuing()
 		if placed, err = ca.client.FinalizeOrder(ctx, ca.account, placed, csr.Raw); err == nil {
 			return download(ctx, ca, placed.Certificate, key)
 		}
