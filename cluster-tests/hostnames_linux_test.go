@@ -18,7 +18,7 @@ import (
 // oneNameDNS is a DNS server that knows only db.example, with a TTL of ten minutes.
 type oneNameDNS struct {
 	host string
-	addr atomic.Value // a string with addresses; "": the server fails
+	addr atomic.Value // a string with addresses; "": the server fails; "gone": it has no names
 }
 
 func startOneNameDNS(t *testing.T) *oneNameDNS {
@@ -33,12 +33,19 @@ func startOneNameDNS(t *testing.T) *oneNameDNS {
 	return s
 }
 
+// searched are further records: a name, and the next one of its search list.
+var searched = map[string]string{"six.test.": " AAAA ::1", "six.test.example.": " A 127.0.0.9"}
+
 func (s *oneNameDNS) ServeDNS(w dns.ResponseWriter, q *dns.Msg) {
 	reply := new(dns.Msg).SetReply(q)
 	reply.RecursionAvailable = true
 	if addr := s.addr.Load().(string); addr == "" {
 		reply.Rcode = dns.RcodeServerFailure
-	} else if q.Question[0].Name != "db.example." {
+	} else if text := searched[q.Question[0].Name]; text != "" && addr != "gone" {
+		if rr, _ := dns.NewRR(q.Question[0].Name + text); rr.Header().Rrtype == q.Question[0].Qtype {
+			reply.Answer = append(reply.Answer, rr)
+		}
+	} else if q.Question[0].Name != "db.example." || addr == "gone" {
 		reply.Rcode = dns.RcodeNameError
 	} else if q.Question[0].Qtype == dns.TypeA {
 		for ip := range strings.FieldsSeq(addr) {
@@ -162,4 +169,23 @@ func TestLocalhostBackend(t *testing.T) {
 	if !strings.Contains(answer.Body, "only an operator") {
 		t.Errorf("a registration with a name: %+v", answer)
 	}
+}
+
+// resolv.conf(5): the search ends at the first name that matches. If DNS loses that name, its address stays.
+func TestHostNameWithOnlyIPv6EndsTheSearch(t *testing.T) {
+	harness.SkipUnlessEnabled(t, "netns")
+	server, m := startOneNameDNS(t), harness.PlanMesh(t, 1)
+	p := m.POPs[0]
+	server.useFor(t, p)
+	server.addr.Store("127.0.0.9")
+	m.Start(t)
+	p.MustRun(t, "backend", "add", "db", "--region", "sa", "--addr", "six.test:5432", "--health-check", "off")
+	harness.Eventually(t, harness.WaitTimeout, func() error {
+		if out := p.MustRun(t, "backend", "list"); !strings.Contains(out, "::1") {
+			return fmt.Errorf("want the address ::1 in %s", out)
+		}
+		return nil
+	})
+	server.addr.Store("gone")
+	expectNameWarning(t, p, "cannot resolve six.test, still using ::1: no such host")
 }

@@ -24,12 +24,18 @@ const name = "db.example."
 type zone struct {
 	records atomic.Pointer[[]string]
 	passing atomic.Value // string: the addresses that pass their check; unset: all
+	forIPv6 atomic.Value // string: "silence" or "failure" in the place of an answer
 }
 
 func (z *zone) ServeDNS(w dns.ResponseWriter, q *dns.Msg) {
 	reply := new(dns.Msg).SetReply(q)
 	reply.RecursionAvailable = true
 	records := *z.records.Load()
+	if how := z.forIPv6.Load(); how != nil && q.Question[0].Qtype == dns.TypeAAAA {
+		if records = nil; how == "silence" {
+			return
+		}
+	}
 	if records == nil {
 		reply.Rcode = dns.RcodeServerFailure
 	}
@@ -214,4 +220,22 @@ func TestBackendsOfANameAreCheckedTogether(t *testing.T) {
 			t.Errorf("took %s, want the time of two checks", took)
 		}
 	})
+}
+
+func TestServerThatCannotAnswerForIPv6(t *testing.T) {
+	for _, c := range []struct{ how, before, want string }{
+		{"silence", "A 127.0.0.1", "127.0.0.2:5432"},
+		{"failure", "A 127.0.0.1", "127.0.0.2:5432"},
+		{"failure", "AAAA ::1", "[::1]:5432"}, // the IPv4 address may belong to a later name of the search list
+	} {
+		var z zone
+		r := newResolver(t, &z)
+		z.records.Store(&[]string{name + " 5 " + c.before})
+		r.refresh(t.Context(), name, false)
+		z.forIPv6.Store(c.how)
+		z.records.Store(&[]string{name + " 5 A 127.0.0.2"})
+		if r.refresh(t.Context(), name, false); addrIn(r) != c.want {
+			t.Errorf("%+v: got %q", c, addrIn(r))
+		}
+	}
 }

@@ -9,13 +9,16 @@ import (
 	"net/netip"
 	"slices"
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/loops/sleep"
 )
 
 const (
-	lookupTimeout  = 15 * time.Second // enough to reach the third server of /etc/resolv.conf
-	resolveTimeout = 2 * time.Second  // while an operator waits
-	maxLookups     = 32               // at the same time
-	maxAddrs       = 32               // of a name and a family, besides those in use
+	lookupTimeout  = 15 * time.Second       // enough to reach the third server of /etc/resolv.conf
+	resolveTimeout = 2 * time.Second        // while an operator waits
+	ipv6Wait       = 500 * time.Millisecond // before a lookup of IPv4 alone, and again after it
+	maxLookups     = 32                     // at the same time
+	maxAddrs       = 32                     // of a name and a family, besides those in use
 )
 
 // The texts of errors do not change between retries, because other POPs are sent each new one.
@@ -25,7 +28,7 @@ var (
 	errRefused = errors.New("the resolved address is not allowed for a backend")
 )
 
-// lookup returns the sorted addresses of a name. It asks for IPv6 only if IPv4 may not do: this machine has no route
+// lookup returns the sorted addresses of a name. It includes IPv6 only if IPv4 may not do: this machine has no route
 // to it, a backend is in doubt, or the old answer has IPv6.
 func (r *Resolver) lookup(ctx context.Context, name string, old answer, inDoubt bool) ([]netip.Addr, error) {
 	select {
@@ -34,17 +37,18 @@ func (r *Resolver) lookup(ctx context.Context, name string, old answer, inDoubt 
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
-	four, err := r.lookupFamily(ctx, "ip4", name, old, lookupTimeout)
-	if err == errNoHost {
-		return r.lookupFamily(ctx, "ip6", name, old, lookupTimeout)
+	all, err := r.lookupBoth(ctx, name, old.addrs)
+	if err != nil {
+		return nil, err
 	}
-	oldSix := slices.DeleteFunc(slices.Clone(old.addrs), netip.Addr.Is4)
-	if err != nil || hasRoute(four[0]) && !inDoubt && len(oldSix) == 0 {
+	inUse := slices.Collect(maps.Values(old.chosen))
+	four, err := r.allowed(slices.DeleteFunc(slices.Clone(all), isIPv6), inUse)
+	six, refusal := r.allowed(onlyIPv6(all), inUse)
+	if four == nil && err == nil {
+		return six, refusal
+	}
+	if err != nil || hasRoute(four[0]) && !inDoubt && !slices.ContainsFunc(old.addrs, isIPv6) {
 		return four, err
-	}
-	six, err := r.lookupFamily(ctx, "ip6", name, old, resolveTimeout) // some servers never answer this question
-	if err == errDNS {
-		six = oldSix
 	}
 	if len(six) == 0 || !hasRoute(six[0]) {
 		return four, nil
@@ -54,26 +58,43 @@ func (r *Resolver) lookup(ctx context.Context, name string, old answer, inDoubt 
 	return append(four, six...), nil
 }
 
-// lookupFamily returns at least one address of the family ip4 or ip6, by /etc/hosts and /etc/resolv.conf.
-func (r *Resolver) lookupFamily(ctx context.Context, family, name string, old answer, timeout time.Duration) ([]netip.Addr, error) {
-	ctx, cancel := context.WithTimeout(ctx, timeout)
+// lookupBoth returns the addresses of the first name in the search list that has any, by /etc/hosts and
+// /etc/resolv.conf. Some servers fail every question for IPv6. Then it returns IPv4 with the old IPv6 addresses.
+func (r *Resolver) lookupBoth(ctx context.Context, name string, old []netip.Addr) ([]netip.Addr, error) {
+	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
 	defer cancel()
 	resolver := net.Resolver{PreferGo: true, StrictErrors: true, Dial: r.cfg.Dial}
-	addrs, err := resolver.LookupNetIP(ctx, family, name)
-	if err != nil {
-		return nil, lookupError(err)
+	fallback := make(chan []netip.Addr, 1)
+	go func() {
+		defer close(fallback)
+		if len(old) > 0 && isIPv6(old[0]) || !sleep.For(ctx, ipv6Wait) { // IPv4 alone would skip a name that has only IPv6
+			return
+		}
+		if four, err := resolver.LookupNetIP(ctx, "ip4", name); err == nil {
+			fallback <- append(four, onlyIPv6(old)...)
+			time.AfterFunc(ipv6Wait, cancel)
+		}
+	}()
+	all, err := resolver.LookupNetIP(ctx, "ip", name)
+	if err == nil {
+		return all, nil
 	}
-	return r.allowed(addrs, slices.Collect(maps.Values(old.chosen)))
+	if e, ok := errors.AsType[*net.DNSError](err); ok && e.IsNotFound {
+		return nil, errNoHost
+	}
+	if all = <-fallback; all == nil {
+		return nil, errDNS
+	}
+	return all, nil
 }
 
-func lookupError(err error) error {
-	if e, ok := errors.AsType[*net.DNSError](err); ok && !e.IsNotFound {
-		return errDNS
-	}
-	return errNoHost // also a net.AddrError: /etc/hosts has only the other family
+func isIPv6(addr netip.Addr) bool { return addr.Unmap().Is6() }
+
+func onlyIPv6(addrs []netip.Addr) []netip.Addr {
+	return slices.DeleteFunc(slices.Clone(addrs), func(a netip.Addr) bool { return !isIPv6(a) })
 }
 
-// allowed returns the lowest addresses that are not refused, and those in use. It returns an error if there are none.
+// allowed returns the lowest addresses that are not refused, and those in use. It returns an error if all are refused.
 func (r *Resolver) allowed(addrs, inUse []netip.Addr) (kept []netip.Addr, err error) {
 	slices.SortFunc(addrs, netip.Addr.Compare)
 	for _, addr := range slices.Compact(addrs) {
