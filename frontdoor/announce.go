@@ -33,7 +33,7 @@ type Situation struct {
 	State      State
 	Serves     bool // the POP can serve at least one app
 	Announcing int  // number of other POPs that announce the address
-	Serving    int  // number of those that are not faulty
+	Serving    int  // number of those that are not faulty; a POP that is cut off counts the silent ones too
 	InService  int  // number of POPs that could announce it, with this one: not silent, stopping or in maintenance
 	Before     int  // number of other POPs that announce it, are faulty, and may withdraw it before this one
 	Isolated   bool // the POP hears fewer than half of the others

@@ -69,3 +69,34 @@ func TestRun(t *testing.T) {
 		want("taken over", 0, true, "on")
 	})
 }
+
+func TestCutOffPOPWithdrawsWhileItServesNoApp(t *testing.T) {
+	on := map[string]string{poptags.Anycast: "on"}
+	silent := poplist.POP{Name: "eu-1", Tags: on}
+	faulty := poplist.POP{Name: "eu-2", Alive: true, Tags: map[string]string{poptags.Anycast: "faulty 1"}}
+	for name, c := range map[string]struct {
+		pops  poplist.List
+		keeps bool
+	}{
+		"one of three":                {poplist.List{Peers: []poplist.POP{silent, silent}}, false},
+		"one of two":                  {poplist.List{Peers: []poplist.POP{silent}}, false},
+		"after a restart":             {poplist.List{Absent: []poplist.POP{silent}}, false},
+		"it hears most POPs":          {poplist.List{Peers: []poplist.POP{silent, faulty}}, true},
+		"the other has stopped":       {poplist.List{Peers: []poplist.POP{silent}, Stopped: []string{"eu-1"}}, true},
+		"the other is in maintenance": {poplist.List{Peers: []poplist.POP{{Name: "sa-1", Tags: on}}}, true},
+		"the other has no address":    {poplist.List{Peers: []poplist.POP{{Name: "home"}}}, true},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			p := &fakePOP{}
+			p.peers.Store(&c.pops)
+			a := announcer.New(announcer.Config{Self: "us-1", Now: time.Now}, p, p, p, zerolog.Nop())
+			go a.Run(t.Context())
+			for _, serves := range []bool{true, false, true} {
+				p.serves.Store(serves)
+				if time.Sleep(15 * time.Second); a.Announced() != (serves || c.keeps) {
+					t.Errorf("%s: serves %t, announced %t", name, serves, a.Announced())
+				}
+			}
+		})
+	}
+}

@@ -2,6 +2,7 @@ package announcer
 
 import (
 	"cmp"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -75,5 +76,22 @@ func (a *Announcer) situation(serves bool) frontdoor.Situation {
 		}
 	}
 	s.Isolated = frontdoor.Isolated(heard, all)
+	if silent := a.silentPeers(); silent >= heard { // this POP may be the one that is cut off, also if it is one of two
+		s.Serving += silent
+	}
 	return s
+}
+
+// silentPeers returns the number of POPs with the address that do not answer, and may still serve.
+func (a *Announcer) silentPeers() (n int) {
+	pops := a.mesh.POPs()
+	for _, peers := range [...][]poplist.POP{pops.Peers, pops.Absent} {
+		for _, p := range peers {
+			stopped := p.State == frontdoor.Stopping || slices.Contains(pops.Stopped, p.Name)
+			if !p.Alive && p.Tags[poptags.Anycast] != "" && !stopped && !a.pop.InMaintenance(p.Name) {
+				n++
+			}
+		}
+	}
+	return n
 }
