@@ -95,12 +95,11 @@ func TestHitAnswersEveryKindOfRequest(t *testing.T) {
 			t.Errorf("the 304 has the header %v", a.header)
 		}
 		s.get(t, "/", "If-None-Match", `"v0"`).expect(t, 200, longPage)
-		s.get(t, "/", "If-Match", `"v0"`).expect(t, 412, "")
 		s.get(t, "/", "Range", "bytes=4-9", "Accept-Encoding", "gzip").expect(t, 206, "A line").expectCache(t, "hit")
 		if a := s.do(t, http.MethodHead, "/", nil); a.header.Get("Content-Length") != fmt.Sprint(len(longPage)) {
 			t.Errorf("HEAD gets %v", a.header)
 		}
-		if stats := s.server.Requests()["web"]; s.asked.Load() != 1 || stats.CacheHits != 8 || stats.CacheSaved != uint64(4*len(longPage)+6) {
+		if stats := s.server.Requests()["web"]; s.asked.Load() != 1 || stats.CacheHits != 7 || stats.CacheSaved != uint64(4*len(longPage)+6) {
 			t.Errorf("the app was asked %d times; %+v", s.asked.Load(), stats)
 		}
 	})

@@ -1,6 +1,7 @@
 package cache
 
 import (
+	"bytes"
 	"io"
 	"net/url"
 	"slices"
@@ -20,6 +21,10 @@ type Hint struct {
 	URL  string // path and query
 	Link string // value of the header Link
 }
+
+// IsModule reports whether the hint names a JavaScript module. A browser keeps the outcome of such a hint for the
+// page, also a failure, and may ignore import maps from then on.
+func (h Hint) IsModule() bool { return strings.Contains(h.Link, "; rel=modulepreload") }
 
 // Hints returns the hints of a page, and when they were learned.
 func (s *Store) Hints(page Key, now time.Time) ([]Hint, time.Time) {
@@ -66,8 +71,23 @@ func sizeOfHints(hints []Hint) (size int64) {
 	return size
 }
 
-// FindHints returns the styles and scripts of its own origin that an HTML page names. It ignores errors, so the page may be cut.
-func FindHints(page Key, body io.Reader) (hints []Hint) {
+// FindHints returns the styles and scripts of its own origin that an HTML page names, unless a hint could change what
+// the page does. It ignores errors, so the page may be cut.
+func FindHints(page Key, body io.Reader) []Hint {
+	text, _ := io.ReadAll(body)
+	hints := namedFiles(page, bytes.NewReader(text))
+	// The words count anywhere: a script can write the import map, and a module passes its nonce on to its imports.
+	text = bytes.ToLower(text)
+	for _, word := range [...]string{"importmap", "nonce=", "integrity="} {
+		if bytes.Contains(text, []byte(word)) {
+			return slices.DeleteFunc(hints, Hint.IsModule)
+		}
+	}
+	return hints
+}
+
+// namedFiles returns a hint for each style and script of the page's origin.
+func namedFiles(page Key, body io.Reader) (hints []Hint) {
 	origin, err := url.Parse(page.Scheme + "://" + page.Host + page.URL)
 	if err != nil {
 		return nil
@@ -114,6 +134,7 @@ func preload(tag string, attributes map[string]string) (address, parameters stri
 	lower := func(name string) string { return strings.ToLower(attributes[name]) }
 	has := func(name string) bool { _, ok := attributes[name]; return ok }
 	switch kind := lower("type"); {
+	case has("nonce") || has("integrity"): // the page's policy may refuse a request without them
 	case tag == "link" && lower("rel") == "stylesheet" && lower("media") != "print" && !has("disabled"):
 		address, parameters = attributes["href"], "rel=preload; as=style"
 	case tag == "link" && lower("rel") == "modulepreload":

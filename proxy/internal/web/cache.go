@@ -18,10 +18,11 @@ const (
 
 // caching is the state of a request to a service with a cache.
 type caching struct {
-	key     cache.Key
-	partial bool   // it asks for no whole answer, or forbids keeping it
-	status  string // for the header Cache-Status
-	hit     bool   // the app was not asked
+	key       cache.Key
+	partial   bool   // it asks for no whole answer, or forbids keeping it
+	status    string // for the header Cache-Status
+	hit       bool   // the app was not asked
+	showsTags bool   // the answer goes to a trusted forwarder
 
 	logins      []string       // names of the headers that may be logins; not set for a fresh hit
 	wanted      *cache.Version // if not nil, the POP asks for what visitors have got, and keeps nothing else
@@ -37,14 +38,10 @@ type caching struct {
 func (x *exchange) newCaching() *caching {
 	r, h := x.request, x.request.Header
 	return &caching{
-		key:     x.keyOf(x.site, &x.rules, rawurl.Target(r.URL)),
-		partial: r.Method == http.MethodHead || asksForPart(h) || hasItem(h, "Cache-Control", "no-store"),
+		key:       x.keyOf(x.site, &x.rules, rawurl.Target(r.URL)),
+		partial:   r.Method == http.MethodHead || h["Range"] != nil || hasItem(h, "Cache-Control", "no-store"),
+		showsTags: x.settings.Forwards(x.client.peer.Addr()),
 	}
-}
-
-// asksForPart reports whether a request has a range, or a condition that can fail.
-func asksForPart(h http.Header) bool {
-	return h["Range"] != nil || h["If-Match"] != nil || h["If-Unmodified-Since"] != nil
 }
 
 // overrides are headers with which some apps let a client change the method or the path.
@@ -59,6 +56,8 @@ func (x *exchange) bypass(out *http.Request) string {
 		return `fwd=bypass; detail="the request has a body or asks for an upgrade"`
 	case x.site.closed, x.client.listener.shedding.Load(): // a process that drains gets no purges
 		return "fwd=bypass"
+	case !cache.Understands(out):
+		return `fwd=bypass; detail="only the app can judge the range or the condition"`
 	}
 	for name := range out.Header {
 		if slices.ContainsFunc(overrides, func(o string) bool { return headername.Same(o, name) }) {
@@ -161,7 +160,7 @@ func (x *exchange) forwardAndFill(out *http.Request, found cache.Found) {
 	case failure != nil:
 		c.noteFailure()
 	case c.partial:
-		c.status += `; detail="not kept: the request is a HEAD, or has Range, If-Match or no-store"`
+		c.status += `; detail="not kept: the request is a HEAD, or has Range or no-store"`
 		if out.Method == http.MethodGet && !hasItem(out.Header, "Cache-Control", "no-store") {
 			x.askAsStranger(out, res)
 		}
@@ -222,9 +221,12 @@ func (c *caching) endFill() {
 	}
 }
 
-// completeHeader adds Cache-Status to the header of an answer, and removes its tags.
+// completeHeader adds Cache-Status to the header of an answer. Only a trusted forwarder gets the tags, for its own purges.
 func (c *caching) completeHeader(h http.Header) {
 	h["Cache-Status"] = append(slices.Clip(h["Cache-Status"]), "edgeproxy; "+c.status)
+	if c.showsTags {
+		return
+	}
 	for _, name := range cache.TagHeaders {
 		delete(h, name)
 	}

@@ -18,7 +18,7 @@ import (
 const orphanTime = 10 * time.Second
 
 // conditions are the headers with which a client asks for less than the whole answer.
-var conditions = [...]string{"If-None-Match", "If-Modified-Since", "If-Match", "If-Unmodified-Since", "If-Range", "Range"}
+var conditions = [...]string{"If-None-Match", "If-Modified-Since", "If-Range", "Range"}
 
 // unconditional returns a copy of a request that asks for the whole answer.
 func unconditional(out *http.Request) *http.Request {

@@ -45,7 +45,7 @@ func (x *exchange) serveEntry(e *cache.Entry, now time.Time) {
 	status, body := e.Status, e.Body
 	switch {
 	case status != http.StatusOK:
-	case asksForPart(r.Header):
+	case r.Header["Range"] != nil:
 		x.servePart(e)
 		return
 	case hasCopy(r.Header, e.Header):
@@ -72,7 +72,7 @@ func (x *exchange) serveEntry(e *cache.Entry, now time.Time) {
 	}
 }
 
-// servePart answers a request with a range, or with a condition that can fail. It never compresses.
+// servePart answers a request with a range. It never compresses.
 func (x *exchange) servePart(e *cache.Entry) {
 	h := x.response.Header()
 	if x.compression != nil {

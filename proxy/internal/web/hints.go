@@ -33,6 +33,9 @@ func (x *exchange) sendHints() {
 	var links []string
 	size := 0
 	for _, hint := range hints {
+		if c.logins != nil && hint.IsModule() { // the page of a user may have an import map that the page of guests lacks
+			continue
+		}
 		if size+len(hint.Link) <= maxHintBytes && x.hasOpenEntry(hint.URL) {
 			links, size = append(links, hint.Link), size+len(hint.Link)
 		}

@@ -1,0 +1,84 @@
+package proxy
+
+import (
+	"io"
+	"net/http"
+	"net/netip"
+	"testing"
+)
+
+// RFC 9110, 14.2: ranges have other units too, and only GET has them. RFC 9111, 4.3.2: a cache does not evaluate
+// the conditions that are meant for the origin.
+func TestUnknownRangesAndConditionsReachTheApp(t *testing.T) {
+	s := startCaching(t, "HTTP/1.1", func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Cache-Control", public)
+		_, _ = io.WriteString(w, "got <"+r.Header.Get(r.Header.Get("Echo"))+">")
+	})
+	s.get(t, "/").expectCache(t, "stored")
+	for name, values := range map[string][]string{
+		"Range":               {"items=0-9", "0-24", "Bytes=0-1", "bytes=", "bytes=3", "bytes=3-1", "bytes=-0", "bytes=0-1,x", "bytes=0-99999999999999999999"},
+		"If-Match":            {`"v2"`},
+		"If-Unmodified-Since": {"Sun, 06 Nov 1994 08:49:37 GMT"},
+		"If":                  {`(["v2"])`},
+	} {
+		for _, value := range values {
+			s.get(t, "/", name, value, "Echo", name).expect(t, 200, "got <"+value+">").expectCache(t, "fwd=bypass")
+		}
+	}
+	s.do(t, http.MethodHead, "/", nil, "Range", "bytes=0-1").expect(t, 200, "").expectCache(t, "fwd=bypass")
+	for _, value := range []string{"bytes=0-", "bytes=-2", "bytes=4-99", "bytes=0-0, 4-5"} {
+		s.get(t, "/", "Range", value).expect(t, 206, "<>").expectCache(t, "hit")
+	}
+}
+
+// startBehindForwarder starts a site whose test clients are trusted forwarders.
+func startBehindForwarder(t *testing.T, routes ...string) (webRelay, browser) {
+	s := setup{quiet: true, targets: []target{webBackend(t, "a", publicPage)}}
+	s.Forwarders = []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}
+	r := startSites(t, s, cachingService(t, routes...))
+	return r, r.browser(t, "HTTP/1.1")
+}
+
+func TestTrustedForwarderGetsTheTags(t *testing.T) {
+	_, cdn := startBehindForwarder(t)
+	for _, status := range []string{"stored", "hit"} {
+		a := cdn.get(t, "/", "X-Forwarded-For", "192.0.2.7", "Sec-Ch-Set-Cache-Tag", "a", "Sec-Ch-Set-Surrogate-Key", "b")
+		if h := a.expectCache(t, status).header; h.Get("Cache-Tag") != "a" || h.Get("Surrogate-Key") != "b" {
+			t.Errorf("%s: %v", status, h)
+		}
+	}
+}
+
+// A modulepreload in a header disallows import maps (HTML Standard, discussed in whatwg/html 9274). Nonces and hashes
+// belong to the tag, so a hint lacks them.
+func TestHintsChangeNoPage(t *testing.T) {
+	const module = `<link rel=modulepreload href=/a.js>`
+	pages := map[string]struct {
+		text          string
+		guests, users int // hints besides the style
+	}{
+		"/module":       {module, 1, 0},
+		"/map":          {`<script type=ImportMap>{}</script>` + module, 0, 0},
+		"/late-map":     {module + `<script type=importmap>{}</script>`, 0, 0},
+		"/written-map":  {`<script>s.type = "importmap"</script>` + module, 0, 0},
+		"/classic":      {`<script type=importmap>{}</script><script src=/a.js></script>`, 1, 1},
+		"/nonce":        {`<script nonce=n src=/a.js></script>`, 0, 0},
+		"/passed-nonce": {module + `<script type=module nonce=n>import "/a.js"</script>`, 0, 0},
+		"/hash":         {module + `<script type=module integrity=sha256-x src=/a.js></script>`, 0, 0},
+	}
+	s := startCaching(t, "HTTP/2.0", func(w http.ResponseWriter, r *http.Request) {
+		if page, ok := pages[r.URL.Path]; ok {
+			_, _ = io.WriteString(w, `<html><link rel=stylesheet href=/a.css>`+page.text)
+		} else {
+			w.Header().Set("Cache-Control", public)
+		}
+	})
+	s.get(t, "/a.css")
+	s.get(t, "/a.js")
+	for path, page := range pages {
+		s.get(t, path)
+		if guests, users := s.hints(t, path), s.hints(t, path, "Cookie", "a=1"); len(guests) != 1+page.guests || len(users) != 1+page.users {
+			t.Errorf("%s: guests get %q, and users %q", path, guests, users)
+		}
+	}
+}
