@@ -18,6 +18,12 @@ var errStatus = errors.New("status")
 
 // Check makes one check, which is not counted. It returns nil if the backend passes.
 func (c *Checker) Check(ctx context.Context, t Target) error {
+	_, err := c.check(ctx, t)
+	return err
+}
+
+// check is Check. It also returns where the backend redirects to, if it passes only by that redirect.
+func (c *Checker) check(ctx context.Context, t Target) (redirect string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, t.Check.Timeout)
 	defer cancel()
 	addr := t.Addr
@@ -27,19 +33,18 @@ func (c *Checker) Check(ctx context.Context, t Target) error {
 	if t.Check.Port == 0 || t.Check.Port == t.Addr.Port() {
 		ctx = context.WithValue(ctx, proxyKey{}, t.Proxy)
 	}
-	var err error
 	switch {
 	case t.Check.IsHTTP():
-		err = c.checkHTTP(ctx, addr, t)
+		redirect, err = c.checkHTTP(ctx, addr, t)
 	case t.Check.IsGRPC():
 		err = c.checkGRPC(ctx, addr, t.Check)
 	default:
 		err = c.checkTCP(ctx, addr)
 	}
 	if err != nil && ctx.Err() == context.DeadlineExceeded {
-		return fmt.Errorf("no answer within %s", t.Check.Timeout)
+		return "", fmt.Errorf("no answer within %s", t.Check.Timeout)
 	}
-	return err
+	return redirect, err
 }
 
 // proxyKey is the context key of the mesh.ProxyVersion that the backend expects.

@@ -17,6 +17,7 @@ import (
 	"container/heap"
 	"context"
 	"errors"
+	"maps"
 	"math/rand/v2"
 	"net"
 	"net/http"
@@ -80,10 +81,11 @@ type Checker struct {
 	wakeup  chan struct{} // size 1
 	checks  sync.WaitGroup
 
-	mu       sync.Mutex
-	backends map[string]*backend
-	passing  lane // backends that are up or not known yet
-	failing  lane // backends that are down or whose last check failed
+	mu        sync.Mutex
+	backends  map[string]*backend
+	redirects map[string]string // see Redirects
+	passing   lane              // backends that are up or not known yet
+	failing   lane              // backends that are down or whose last check failed
 }
 
 // lane is a queue of backends with its own limit of concurrent checks.
@@ -107,6 +109,7 @@ type backend struct {
 // New returns a Checker. It checks nothing until Run.
 func New(cfg Config, log zerolog.Logger) *Checker {
 	c := &Checker{dial: cfg.Dial, log: log, changed: make(chan struct{}, 1), wakeup: make(chan struct{}, 1), backends: map[string]*backend{}}
+	c.redirects = map[string]string{}
 	if c.dial == nil {
 		c.dial = (&net.Dialer{KeepAlive: -1, ControlContext: DelayACK}).DialContext
 	}
@@ -131,6 +134,13 @@ func (c *Checker) States() map[string]health.State {
 		}
 	}
 	return m
+}
+
+// Redirects returns, by id, where those backends redirect to whose last check has passed only by a redirect.
+func (c *Checker) Redirects() map[string]string {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return maps.Clone(c.redirects)
 }
 
 // Assign replaces the list of backends to check. A backend keeps its state if its address
@@ -165,6 +175,7 @@ func (c *Checker) Assign(targets []Target) {
 
 func (c *Checker) dropLocked(b *backend) {
 	b.unassigned = true
+	delete(c.redirects, b.ID)
 	if b.queueIndex >= 0 {
 		heap.Remove(&b.lane.queue, b.queueIndex)
 	}
@@ -241,8 +252,8 @@ func (c *Checker) startDueLocked(ctx context.Context, l *lane, now time.Time) ti
 		b.checkStartedAt = now
 		l.running++
 		c.checks.Go(func() {
-			err := c.Check(ctx, b.Target)
-			c.applyResult(b, err, ctx.Err() != nil || exhausted.Is(err) || c.excuses(ctx, b, err))
+			redirect, err := c.check(ctx, b.Target)
+			c.applyResult(b, redirect, err, ctx.Err() != nil || exhausted.Is(err) || c.excuses(ctx, b, err))
 		})
 	}
 	return time.Hour // the end of a check and Assign wake Run
@@ -266,7 +277,7 @@ func (c *Checker) excuses(ctx context.Context, b *backend, err error) bool {
 }
 
 // applyResult applies the result of a check, unless it says nothing about the backend.
-func (c *Checker) applyResult(b *backend, err error, void bool) {
+func (c *Checker) applyResult(b *backend, redirect string, err error, void bool) {
 	now := time.Now()
 	c.mu.Lock()
 	b.lane.running--
@@ -281,6 +292,9 @@ func (c *Checker) applyResult(b *backend, err error, void bool) {
 		b.state = was.Next(b.Check, r)
 	}
 	if !b.unassigned {
+		if delete(c.redirects, b.ID); redirect != "" {
+			c.redirects[b.ID] = redirect
+		}
 		b.due = b.checkStartedAt.Add(max(minInterval, b.state.Pause(b.Check)))
 		if b.due.Before(now) {
 			b.due = now

@@ -71,8 +71,8 @@ func (c *drainingConn) drain() {
 	}
 }
 
-// checkHTTP returns nil if the backend answers with an expected status, whatever the body is.
-func (c *Checker) checkHTTP(outer context.Context, addr netip.AddrPort, t Target) error {
+// checkHTTP returns no error if the backend answers with an expected status, whatever the body is.
+func (c *Checker) checkHTTP(outer context.Context, addr netip.AddrPort, t Target) (redirect string, err error) {
 	transport := c.http1
 	if t.H2C && addr == t.Addr && t.Proxy == mesh.ProxyOff && t.Check.Kind == mesh.CheckHTTP {
 		transport = c.h2
@@ -81,39 +81,32 @@ func (c *Checker) checkHTTP(outer context.Context, addr netip.AddrPort, t Target
 	defer cancel()
 	req, err := newRequest(addr, t)
 	if err != nil {
-		return err
+		return "", err
 	}
 	resp, err := c.send(ctx, transport, addr, req)
 	if err != nil {
-		return err
+		return "", err
 	}
 	defer resp.Body.Close()           // without keep-alive this closes the connection, even if the body goes on
 	if err := ctx.Err(); err != nil { // some servers answer when the client gives up
-		return err
+		return "", err
 	}
 	defer time.AfterFunc(maxDrainTime, cancel).Stop()
 	_, _ = io.CopyN(io.Discard, resp.Body, maxDrainBytes)
 	if resp.StatusCode < t.Check.From || resp.StatusCode >= t.Check.Below {
-		return fmt.Errorf("%w %d", errStatus, resp.StatusCode)
+		return "", fmt.Errorf("%w %d", errStatus, resp.StatusCode)
 	}
-	if name := otherName(resp, t); name != "" {
+	to, err := url.Parse(resp.Header.Get("Location"))
+	if err != nil || resp.StatusCode/100 != 3 || t.Check.From >= http.StatusMultipleChoices {
+		return "", nil // it is no redirect, or the check expects one
+	}
+	// A web server often redirects to another name of the service without asking the app.
+	if name := strings.ToLower(to.Hostname()); name != t.Check.Host && slices.Contains(strings.Fields(t.Names), name) {
 		t.Check.Host, t.Names = name, ""
 		return c.checkHTTP(outer, addr, t)
 	}
-	return nil
-}
-
-// otherName returns the name of the service to which an answer redirects, unless the check has used that name
-// or expects only redirects. A web server often makes such a redirect without asking the app.
-func otherName(resp *http.Response, t Target) string {
-	to, err := resp.Location()
-	if err != nil || resp.StatusCode/100 != 3 || t.Check.From >= http.StatusMultipleChoices {
-		return ""
-	}
-	if name := strings.ToLower(to.Hostname()); name != t.Check.Host && slices.Contains(strings.Fields(t.Names), name) {
-		return name
-	}
-	return ""
+	public := url.URL{Scheme: to.Scheme, Host: to.Host, Path: to.Path} // the query may have a token
+	return fmt.Sprintf("%.100s", &public), nil
 }
 
 // send sends a request on a new connection to addr.

@@ -12,6 +12,7 @@ import (
 	"net/netip"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/rs/zerolog"
@@ -81,6 +82,31 @@ func TestRedirectToAnotherNameOfTheServiceIsFollowedOnce(t *testing.T) {
 		target := Target{Addr: netip.MustParseAddrPort(server.Listener.Addr().String()), Check: check, Names: "a b c d e dead"}
 		if err := New(Config{}, zerolog.Nop()).Check(t.Context(), target); (err == nil) != passes {
 			t.Errorf("%s: %v", options, err)
+		}
+	}
+}
+
+func TestCheckThatPassesByARedirectIsNamed(t *testing.T) {
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if to := map[string]string{"closed": "/login?token=1", "www": "https://open/", "old": "https://closed/"}[r.Host]; to != "" {
+			http.Redirect(w, r, to, http.StatusFound)
+		}
+	}))
+	defer server.Close()
+	for options, want := range map[string]string{"closed": "/login", "old": "/login", "www": "", "closed status=302": "", "closed status=200": ""} {
+		check, err := mesh.ParseCheck("http interval=200ms timeout=30s host=" + options)
+		if err != nil {
+			t.Fatal(err)
+		}
+		c := New(Config{}, zerolog.Nop())
+		c.Assign([]Target{{ID: "a", Addr: netip.MustParseAddrPort(server.Listener.Addr().String()), Check: check, Names: "open closed"}})
+		c.backends["a"].due = time.Now()
+		c.startDue(t.Context())
+		if c.checks.Wait(); c.Redirects()["a"] != want {
+			t.Errorf("%s: %v, want %q", options, c.Redirects(), want)
+		}
+		if c.Assign(nil); len(c.Redirects()) > 0 {
+			t.Errorf("%s: a removed backend is still named", options)
 		}
 	}
 }

@@ -13,7 +13,7 @@
 //
 // If a file is broken, half-written or does not match its key, the certificate that it contained
 // before stays in use, and Problems returns the error. A handshake takes no lock and never waits
-// for a file. The package does not verify chains: clients do. SetOrdered adds certificates from
+// for a file. An incomplete chain is a problem, but is served. SetOrdered adds certificates from
 // other sources.
 package certs
 

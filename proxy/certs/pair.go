@@ -6,6 +6,7 @@ import (
 	"crypto/ed25519"
 	"crypto/rsa"
 	"crypto/tls"
+	"crypto/x509"
 	"fmt"
 	"slices"
 	"time"
@@ -21,6 +22,7 @@ type pair struct {
 	loadError string            // why the last load failed; "" if it succeeded
 	active    *certificate      // the last that was loaded; nil if there is none
 	valid     bool              // whether active was valid at the last check
+	partial   bool              // the chain of active seems to lack a certificate
 	warning   throttle.Throttle // of its expiry
 	missing   bool              // from the directory at the last scan
 	spareFor  []string          // as in Ordered
@@ -44,6 +46,7 @@ func (p *pair) load(c candidate) (changed bool) {
 		return false
 	}
 	p.active, p.warning = &certificate{file: p.file, cert: c.cert}, throttle.Throttle{}
+	p.partial = lacksIssuer(c.cert, x509.SystemCertPool)
 	return true
 }
 
@@ -66,6 +69,9 @@ func (p *pair) problems(now time.Time) (all []Problem) {
 		if now.Before(leaf.NotBefore) {
 			add(p.file, "the certificate is not valid before %s; it is served anyway", timetext.Format(leaf.NotBefore))
 		}
+	}
+	if p.partial {
+		add(p.file, "the chain lacks an intermediate certificate, so many clients refuse it: use fullchain.pem, or append a private root")
 	}
 	if p.keyFile != nil && p.keyFile.info.Mode().Perm()&0o004 != 0 {
 		add(p.keyFile.name, "every user can read this private key: run chmod o-r on the file")

@@ -209,3 +209,28 @@ func TestBackendOfOnePOP(t *testing.T) {
 		expect(t, eu, "us-web", "up; us")
 	})
 }
+
+func TestLivePOPWithoutReportsIsUnheard(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := &pop{router: route.NewRouter(route.NewAffinity(0, 0))}
+		m := health.New(health.Config{}, p.router, p, p, zerolog.Nop())
+		for i, step := range []struct{ alive, reports, want string }{
+			{"a b", "a", ""}, // both are new
+			{"a b", "a", "b"},
+			{"a b", "b", "a"},
+			{"b", "b", ""},
+			{"a b", "b", ""}, // a has just returned
+		} {
+			time.Sleep(time.Minute)
+			var alive []mesh.POP
+			for name := range strings.FieldsSeq(step.alive) {
+				alive = append(alive, mesh.POP{Node: name})
+			}
+			m.SetMembers(alive)
+			m.MergeRemote(step.reports, gossip.Load{Life: 1, Seq: uint64(i + 1), Whole: true}, time.Now())
+			if got := m.Unheard(time.Now().Add(-time.Second)); strings.Join(got, " ") != step.want {
+				t.Errorf("%+v: got %q", step, got)
+			}
+		}
+	})
+}

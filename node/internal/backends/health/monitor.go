@@ -16,6 +16,7 @@
 package health
 
 import (
+	"cmp"
 	"context"
 	"net"
 	"net/netip"
@@ -82,8 +83,9 @@ type Monitor struct {
 	defaultCheck mesh.Check
 	board        *health.Aggregator
 	seq          uint64
-	stoppingAt   time.Time  // when SetStopping was called
-	members      []mesh.POP // other POPs that are alive
+	stoppingAt   time.Time            // when SetStopping was called
+	members      []mesh.POP           // other POPs that are alive
+	aliveSince   map[string]time.Time // of each of members
 	own          map[string]health.Verdict
 	lastReported map[string]health.Verdict     // part of own that all other POPs have received
 	reported     map[string]bool               // backends for which another POP may have a verdict of this POP
@@ -158,7 +160,11 @@ func (m *Monitor) Signal() {
 // SetMembers sets the other POPs that are alive, sorted by name.
 func (m *Monitor) SetMembers(members []mesh.POP) {
 	m.mu.Lock()
-	m.members = members
+	since := make(map[string]time.Time, len(members))
+	for _, p := range members {
+		since[p.Node] = cmp.Or(m.aliveSince[p.Node], time.Now())
+	}
+	m.members, m.aliveSince = members, since
 	m.mu.Unlock()
 	m.Signal()
 }
@@ -175,6 +181,9 @@ func (m *Monitor) SetDefaultCheck(c mesh.Check) {
 func (m *Monitor) Checks() (ok, failed uint64) {
 	return m.checker.OK.Load(), m.checker.Failed.Load()
 }
+
+// Redirects returns the backends that pass this POP's checks only by a redirect, with its target.
+func (m *Monitor) Redirects() map[string]string { return m.checker.Redirects() }
 
 // suspect asks for an early check of backends to which a client could not connect. The
 // POPs that are assigned to these backends make the check.

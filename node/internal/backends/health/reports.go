@@ -38,6 +38,18 @@ func (m *Monitor) LastHeard(pop string) (time.Time, bool) {
 	return m.board.Heard(pop)
 }
 
+// Unheard returns the POPs that have been alive since a time, and of which no report has arrived since then.
+func (m *Monitor) Unheard(since time.Time) (pops []string) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, p := range m.members {
+		if at, _ := m.board.Heard(p.Node); at.Before(since) && m.aliveSince[p.Node].Before(since) {
+			pops = append(pops, p.Node)
+		}
+	}
+	return pops
+}
+
 // RemovePOP removes the verdicts of a POP that has left the mesh.
 func (m *Monitor) RemovePOP(pop string, now time.Time) {
 	m.mu.Lock()

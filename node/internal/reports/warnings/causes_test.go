@@ -45,6 +45,12 @@ var causes = map[string]func(*fakePOP){
 		p.addService("web", ":80")
 		p.rows.ClientRules = [][]any{row("client_rules", "id", "x", "clients", "all", "action", "deny")}
 	},
+	"reports-missing": func(p *fakePOP) { p.facts.Unheard, p.peer.facts.Unheard = []string{"za"}, []string{"za"} },
+	"check-redirected": func(p *fakePOP) {
+		p.addBackend("a", "web")
+		p.addBackend("b", "web")
+		p.facts.Redirects = map[string]string{"a": "/login", "b": "/login"}
+	},
 	"app-opened": func(p *fakePOP) {
 		p.rows.ClientRules = [][]any{row("client_rules", "id", "x", "clients", "all", "app", "db", "action", "deny"), row("client_rules", "id", "y", "clients", "DE", "action", "allow")}
 	},

@@ -49,7 +49,7 @@ func limitsHitVisitors(v *view) (all []api.Warning) {
 	for _, f := range v.RateLimits {
 		text := "refuses many different clients; raise it, unless they are an attack"
 		if f.Hidden {
-			text = "refuses requests that carry X-Forwarded-For, and counts all visitors of a proxy as one client; if that proxy is your CDN, add its networks to trusted_forwarders"
+			text = "refuses requests that carry X-Forwarded-For, and counts all visitors of a proxy as one client; if that proxy is your CDN or load balancer, add its networks and its public address to trusted_forwarders"
 		}
 		all = append(all, api.Warning{App: f.App, Subject: f.App + " " + f.Route, Text: fmt.Sprintf("%s: the rate limit of %s %s", f.App, f.Route, text)})
 	}

@@ -49,7 +49,7 @@ type kind struct {
 }
 
 // kinds is in the order of the list. POPs come before apps, because a lost POP explains its lost backends.
-var kinds = slices.Concat(clientKinds, popKinds, appKinds, routeKinds)
+var kinds = slices.Concat(clientKinds, popKinds, unseenKinds, appKinds, routeKinds)
 
 // Parts are the parts of a POP that warnings are found in.
 type Parts struct {
@@ -102,9 +102,11 @@ type Facts struct {
 	DB                string
 	NetworkFileSystem string // the type of the file system of DB, if it is one
 	OpenTransaction   string
-	HTTPClients       []string // see proxy.Server.AppsWithHTTPClients
-	PeersWithoutBBR   []string // see tunnel.Tunnels.PeersWithoutBBR
-	BufferFault       error    // why a body could last not wait in a file
+	HTTPClients       []string          // see proxy.Server.AppsWithHTTPClients
+	PeersWithoutBBR   []string          // see tunnel.Tunnels.PeersWithoutBBR
+	Unheard           []string          // live POPs without a report for ReportsOverdue
+	Redirects         map[string]string // see health.Monitor.Redirects
+	BufferFault       error             // why a body could last not wait in a file
 	BufferFaultAt     time.Time
 	RequestsFault     error // why failed and slow requests cannot be stored
 	RateLimits        []ratelimit.Finding

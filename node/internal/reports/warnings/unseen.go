@@ -1,0 +1,38 @@
+package warnings
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/frontdoor"
+)
+
+// ReportsOverdue is the time without a report after which a live POP is named. Reports are at most 4 s apart.
+const ReportsOverdue = 15 * time.Second
+
+// unseenKinds are the warnings about what can hide an outage.
+var unseenKinds = []kind{
+	{id: "reports-missing", severity: risk, command: "edgeproxy pop list", polled: true, find: reportsMissing},
+	{id: "check-redirected", severity: advice, local: true, polled: true, find: checksRedirected},
+}
+
+func reportsMissing(v *view) []api.Warning {
+	isStopping := func(name string) bool { p, _ := v.pops.Get(name); return p.State == frontdoor.Stopping }
+	pops := slices.DeleteFunc(slices.Clone(v.Unheard), isStopping)
+	return warnIf(len(pops) > 0 && v.Readiness.State() != frontdoor.Stopping,
+		"POP %s is alive, but its reports do not reach %s, so its clients may fail unseen; open TCP port 7947 (sync_addr) between them", Names(pops), v.Self)
+}
+
+// checksRedirected returns advice for each backend. The tracker keeps the first one of an app.
+func checksRedirected(v *view) (all []api.Warning) {
+	for _, id := range slices.Sorted(maps.Keys(v.Redirects)) {
+		if b, ok := v.snap.Backend(id); ok {
+			all = append(all, api.Warning{App: b.App, Text: fmt.Sprintf("backend %s passes its health check only by a redirect to %s, "+
+				"which a broken app may send too; give --health-check a path that answers 200", id, v.Redirects[id])})
+		}
+	}
+	return all
+}
