@@ -66,7 +66,8 @@ func (f *firstSync) waitsFor(v syncView) string {
 		if _, reached := f.wanted[p.Node]; p.Connected && (!reached || unsent) {
 			f.announcedAt = max(f.announcedAt, v.age+announceTime+p.RTT)
 		}
-		if p.Connected && v.age <= f.announcedAt {
+		withdrawn := !p.Heads.Covers(f.wanted[p.Node]) // the peer has corrected its timestamps, or was restored
+		if p.Connected && (v.age <= f.announcedAt || withdrawn) {
 			f.wanted[p.Node] = p.Heads
 		}
 		switch {

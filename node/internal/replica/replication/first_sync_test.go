@@ -63,6 +63,26 @@ func TestLengthOfTheWaitForRows(t *testing.T) {
 	}
 }
 
+func TestNoWaitForWritesThatThePeerHasGivenUp(t *testing.T) {
+	a := []poplist.POP{{Name: "a", Alive: true, State: frontdoor.Ready}}
+	v := syncView{joining: true, hasRows: true, pops: &poplist.List{Alive: a, Peers: a}, heads: crdt.VersionVector{{Node: "a", Epoch: 2}: 3}}
+	v.peers = []gossip.PeerStatus{{Node: "a", Connected: true, Heads: crdt.VersionVector{{Node: "a", Epoch: 1}: 3}}}
+	var first firstSync
+	for ; v.age < 2*announceTime; v.age += announceTime / 2 {
+		if first.waitsFor(v) == "" {
+			t.Fatal("serves without the writes that the peer has announced")
+		}
+	}
+	v.peers[0].Heads = crdt.VersionVector{{Node: "a", Epoch: 2}: 4}
+	if first.waitsFor(v) == "" {
+		t.Fatal("serves without the writes that have replaced them")
+	}
+	v.heads = v.peers[0].Heads
+	if reason := first.waitsFor(v); reason != "" {
+		t.Errorf("has all that the peer has, but: %s", reason)
+	}
+}
+
 func TestTransferHoldsRoutingOnlyWhileItChangesRows(t *testing.T) {
 	ofA, ofB, now := crdt.VersionVector{{Node: "a"}: 1}, crdt.VersionVector{{Node: "b"}: 1}, time.Now()
 	changed := crdt.Applied{Changed: make([]crdt.Record, 1)}
