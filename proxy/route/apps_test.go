@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/edgeproxy/edgeproxy/geo"
 	"github.com/edgeproxy/edgeproxy/mesh"
@@ -246,6 +247,31 @@ func TestClientWaitsIfTheFirstConnectToANewContainerFails(t *testing.T) {
 			t.Errorf("registered %v: want the same for waiting and trying again", waits)
 		}
 	}
+}
+
+func TestNoClientWaitsForAnUncheckedBackendThatHasFailedForAMinute(t *testing.T) {
+	r, registered := routerWith(t, "eu", nil), routerWith(t, "eu", nil, "web-1").Snapshot()
+	registered.Backends[0].Registration = &mesh.Registration{}
+	stopped := routerWith(t, "eu", nil, "web-1").Snapshot()
+	stopped.Backends[0].Registration = &mesh.Registration{Failing: "stopping"}
+	r.Update(registered, noon)
+	now := noon
+	failAfter := func(d time.Duration, waits bool) {
+		t.Helper()
+		now = now.Add(d)
+		if r.Failed(r.Pick(webClient, nil, now, 0), now); r.MayWait(webClient, now) != waits || r.WorthWaiting(webClient, Only{}, now) != waits {
+			t.Errorf("after %v: want waiting %v", now.Sub(noon), waits)
+		}
+	}
+	failAfter(time.Hour, true)
+	failAfter(workedWithin/2, true)
+	failAfter(workedWithin/2, false)
+	r.Update(stopped, now)
+	r.Update(registered, now)
+	failAfter(0, true)
+	failAfter(workedWithin, false)
+	r.judge(now, false, "web-1")
+	failAfter(time.Hour, true)
 }
 
 func TestRequestWaitsAtTheMomentOfAReplacement(t *testing.T) {

@@ -49,6 +49,9 @@ func (r *Router) Failed(c Choice, now time.Time) time.Duration {
 	u.failures.Add(1)
 	s.suspect.Store(true)
 	u.failedAt.Store(now.UnixNano())
+	if s.failedInRow.Load() == 0 || u.failingSince.Load() == 0 {
+		u.failingSince.Store(now.UnixNano())
+	}
 	if s.failedInRow.Add(1) < ejectAfter {
 		return 0
 	}

@@ -80,12 +80,16 @@ func (p *appBackends) anyBackend(now time.Time, condition func(s *Slot, hasRoom 
 // isWorking reports whether neither the last connect nor the health checks failed.
 func (s *Slot) isWorking() bool { return s.failedInRow.Load() == 0 && s.downSince.Load() == 0 }
 
-// workedLately reports whether a connect or a health check succeeded within the last minute.
+// workedLately reports whether a connect or a health check succeeded within the last minute. Without a
+// verdict, the check of an agent counts until connects have failed for that long.
 func (s *Slot) workedLately(now time.Time) bool {
 	if now.UnixNano()-s.readUsage().connectedAt.Load() < int64(workedWithin) {
 		return true
 	}
 	down := s.downSince.Load()
+	if down == 0 && !s.passesCheck.Load() && s.failedInRow.Load() > 0 {
+		down = s.readUsage().failingSince.Load()
+	}
 	return s.passedCheck.Load() && (down == 0 || now.UnixNano()-down < int64(workedWithin))
 }
 

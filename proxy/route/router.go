@@ -100,10 +100,13 @@ func (r *Router) Update(snap *mesh.Snapshot, now time.Time) {
 		if target.Backend.Registration != nil {
 			target.Slot.passedCheck.Store(true) // that of its agent
 		}
-		if len(old.all.groups) == 0 {
+		if j, ok := find(target.Backend.ID); ok && old.targets[j].Backend != nil {
 			continue
 		}
-		if j, ok := find(target.Backend.ID); !ok || old.targets[j].Backend == nil {
+		if u := target.Slot.usage.Load(); u != nil {
+			u.failingSince.Store(0)
+		}
+		if len(old.all.groups) > 0 {
 			target.Slot.recoveredAt.Store(now.UnixNano()) // slow start
 		}
 	}

@@ -41,6 +41,7 @@ type usage struct {
 	closedRecent    atomic.Int64   // sum over closed connections of the share that was still recent, in units of 1/fixedPoint
 	closedOld       atomic.Int64   // sum of the remaining shares, in the same unit
 	failedAt        atomic.Int64   // unix ns of the last failed connect
+	failingSince    atomic.Int64   // unix ns of the first connect in Slot.failedInRow; 0 after the backend was added again
 	connectedAt     atomic.Int64   // unix ns of the last successful connect
 	triedAt         atomic.Int64   // unix ns when a waiting client last tried it
 	recent          recentActivity // guarded by estimate.mu
