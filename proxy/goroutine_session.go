@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/proxy/internal/queue"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/search"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/web"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
@@ -155,7 +156,7 @@ func (c *session) connectBackend(q route.Query, settings *Settings, first *first
 			if why := c.connect(q, step.Choice, settings, first); why != endConnectFailed {
 				return why
 			}
-		} else if !web.Wait(c.listener.cutoff, step, c.server.rights, nil) {
+		} else if !queue.Wait(c.listener.cutoff, step, c.server.rights) {
 			return endDrained
 		}
 	}

@@ -3,8 +3,8 @@ package proxy
 import (
 	"net/netip"
 
+	"github.com/edgeproxy/edgeproxy/proxy/internal/queue"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/search"
-	"github.com/edgeproxy/edgeproxy/proxy/internal/web"
 )
 
 // message tells a worker that a wait for a right has ended, gives it a connection that another
@@ -24,7 +24,7 @@ func (w *worker) waitForRight(c *conn, step search.Step) {
 	w.rightWaits++
 	id := c.key
 	w.group.running.Go(func() {
-		web.Wait(w.group.listener.cutoff, step, w.server.rights, nil)
+		queue.Wait(w.group.listener.cutoff, step, w.server.rights)
 		w.enqueue(message{conn: id})
 	})
 }

@@ -51,6 +51,7 @@ type slotShare struct {
 	ceiling    atomic.Int64 // connections that this POP may have
 	reach      atomic.Int64 // the ceiling that a higher claim could get
 	turnedAway atomic.Int64 // picks that found no place since the last call of Report
+	contested  atomic.Bool  // the backend is full, and another POP claims more places than it has
 
 	// Guarded by estimate.mu.
 	peak, lastPeak int64 // most places needed in this period and in the one before
@@ -58,6 +59,7 @@ type slotShare struct {
 	raised         int64 // becomes settled when all POPs have answered the report of raisedAt
 	raisedAt       time.Time
 	addedAt        time.Time // to a division
+	turn           turn
 }
 
 func (h *slotShare) claim() int64 { return max(h.peak, h.lastPeak) }
@@ -66,7 +68,8 @@ func (h *slotShare) claim() int64 { return max(h.peak, h.lastPeak) }
 func (h *slotShare) isIdle() bool { return h.claim() == 0 && h.raised == 0 && !h.divided.Load() }
 
 func (h *slotShare) reset() {
-	h.peak, h.lastPeak, h.raised = 0, 0, 0
+	h.peak, h.lastPeak, h.raised, h.turn = 0, 0, 0, turn{}
+	h.contested.Store(false)
 	h.settled.Store(0)
 	h.divided.Store(false)
 	h.turnedAway.Store(0)
@@ -215,6 +218,7 @@ type division struct {
 	lasting   float64         // places that a waiting client needs: short requests take turns on one
 	claimed   map[string]bool // backends that a POP claims
 	slots     []limitedSlot
+	tickets   []Note // of this POP
 }
 
 // limitedSlot is a backend with a hard limit that this POP has used or another one claims.
@@ -276,11 +280,16 @@ func (d *division) renewClaim(s limitedSlot, reported int64) int64 {
 	if !d.now.Before(h.periodEnd) {
 		h.peak, h.lastPeak, h.periodEnd = 0, h.peak, d.now.Add(claimPeriod)
 	}
-	if turnedAway := h.turnedAway.Swap(0); turnedAway > 0 || h.claim() > 0 && own > min(reported, limit/int64(len(d.peers)+1)) {
+	turnedAway := h.turnedAway.Swap(0)
+	d.renewTicket(s, turnedAway > 0)
+	if turnedAway > 0 || h.claim() > 0 && own > min(reported, limit/int64(len(d.peers)+1)) {
 		h.peak = max(h.peak, min(own+int64(math.Ceil(d.lasting*float64(turnedAway))), limit))
 	}
-	return h.claim()
+	return d.claim(s)
 }
+
+// claim returns the claim that this POP reports for a backend.
+func (d *division) claim(s limitedSlot) int64 { return min(s.share.claim(), d.leftByTickets(s)) }
 
 // settle records the count or claim that the other POPs were told last. A lower one applies at
 // once, a higher one when they have answered.
@@ -299,6 +308,8 @@ func (d *division) settle(h *slotShare, told int64) {
 // behind a partition, so it keeps its share until its lease ends.
 func (d *division) setCeiling(s limitedSlot) {
 	h, limit := s.share, s.limit
+	h.contested.Store(s.Connections()+s.peerConnections.Load() >= limit &&
+		slices.ContainsFunc(d.peers, func(p *peer) bool { return p.claims[s.ID] > p.counts[s.ID] }))
 	if !d.claimed[s.ID] && !d.hasSilent {
 		h.divided.Store(false)
 		return
@@ -315,9 +326,10 @@ func (d *division) setCeiling(s limitedSlot) {
 	first := len(parties) - int(rankAt(s.Slot, 0, int64(len(parties))))
 	parties = slices.Concat(parties[first:], parties[:first])
 	self := int(rankAt(s.Slot, int64(d.self), int64(len(parties))))
-	h.ceiling.Store(divide(limit, parties, self))
+	left := d.leftByTickets(s)
+	h.ceiling.Store(min(divide(limit, parties, self), left))
 	parties[self].wanted = limit
-	h.reach.Store(divide(limit, parties, self))
+	h.reach.Store(min(divide(limit, parties, self), left))
 	h.divided.Store(true)
 	if soon := d.now.Add(ReportEvery); wanted > limit && soon.Before(h.periodEnd) {
 		h.periodEnd = soon

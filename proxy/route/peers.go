@@ -13,6 +13,7 @@ type peer struct {
 	counts      map[string]int64
 	rates       map[AppRegion]float64
 	claims      map[string]int64
+	tickets     map[string]ticket
 	delay       time.Duration // that its last report took to arrive
 	expired     bool          // its lease has ended: its counts are left out until it reports again
 }
@@ -179,6 +180,7 @@ func (r *Router) Learn(rep Report, now time.Time) {
 		b.wakeReporter()
 	}
 	p.at, p.seq, p.delay, p.claims = rep.At, rep.Seq, now.Sub(rep.At), claims
+	p.tickets = ticketsIn(rep.Rates)
 	if now.Sub(rep.At) > Lease {
 		b.suspendLocked(p) // its counts are kept, but are not used before a newer report
 	} else {

@@ -32,6 +32,7 @@ type Reporter struct {
 	mu          sync.Mutex
 	sent        map[string]sentCount
 	claims      map[string]int64 // of the last report
+	tickets     int              // number of those in the last report
 	sharing     []*Slot          // whose share is not idle
 	last        time.Time        // of the last report
 	lastRegular time.Time        // of the last regular report
@@ -54,8 +55,8 @@ type change struct {
 
 // Report returns what to send to the other POPs, or false if nothing is due. Every
 // ReportEvery it has the eight counts whose change is the largest share of their backend's
-// soft limit. Small changes wait up to reportSmallAfter. The limit for them shrinks with the square
-// root of the number of POPs, because their errors add up but partly cancel out. In between a
+// soft limit. Small changes wait up to reportSmallAfter, unless the backend is claimed. The limit for them shrinks
+// with the square root of the number of POPs, because their errors add up but partly cancel out. In between a
 // report has urgent changes only. It is also due if this POP or another one has raised a claim.
 // Call Report every UrgentEvery unless WhenOpened says otherwise: it also moves the ceilings.
 func (r *Router) Report(rep *Reporter, now time.Time) (Report, bool) {
@@ -72,7 +73,7 @@ func (r *Router) Report(rep *Reporter, now time.Time) (Report, bool) {
 		changes = append(changes, r.prunedChangesLocked(rep)...)
 	}
 	changes = slices.DeleteFunc(changes, func(c change) bool {
-		return (c.small || !due && !c.urgent) && !(exchange && d.claimed[c.id])
+		return (c.small && !d.claimed[c.id] || !due && !c.urgent) && !(exchange && d.claimed[c.id])
 	})
 	slices.SortFunc(changes, func(a, b change) int {
 		return cmp.Or(cmp.Compare(b.share, a.share), cmp.Compare(a.id, b.id))
@@ -85,7 +86,8 @@ func (r *Router) Report(rep *Reporter, now time.Time) (Report, bool) {
 	if due {
 		rep.lastRegular = now
 	}
-	rep.last, rep.claims = now, claims
+	rep.last, rep.claims, rep.tickets = now, claims, len(d.tickets)
+	r.SetNotes(ticketTopic, d.tickets)
 	r.SetNotes(claimTopic, claimNotes(claims))
 	out := Report{At: now, Counts: map[string]int64{}, Rates: r.withNotes(r.Rates(now))}
 	for _, c := range changes {
@@ -97,7 +99,7 @@ func (r *Router) Report(rep *Reporter, now time.Time) (Report, bool) {
 }
 
 // renewClaimsLocked returns the claims for the next report. exchange is true if it has to be sent now:
-// a claim is higher than before, or another POP waits for an answer.
+// a claim is higher than before, a ticket was drawn or returned, or another POP waits for an answer.
 func (r *Router) renewClaimsLocked(rep *Reporter, now time.Time) (d *division, claims map[string]int64, exchange bool) {
 	e := &r.estimate
 	e.mu.Lock()
@@ -120,14 +122,14 @@ func (r *Router) renewClaimsLocked(rep *Reporter, now time.Time) (d *division, c
 		}
 	}
 	for _, s := range append(needed, covered...) {
-		if n := s.share.claim(); n > 0 && len(claims) < maxClaims {
+		if n := d.claim(s); n > 0 && len(claims) < maxClaims {
 			claims[s.ID], d.claimed[s.ID] = n, true
 		}
 	}
 	// The answer counts only if it was surely made after the claim arrived, see division.answered.
 	answerUntil := e.sharers.askedAt.Add(UrgentEvery)
 	e.sharers.active.Store(len(d.claimed) > 1 || now.Before(answerUntil))
-	return d, claims, raisesClaim(rep.claims, claims) || rep.last.Before(answerUntil)
+	return d, claims, raisesClaim(rep.claims, claims) || len(d.tickets) != rep.tickets || rep.last.Before(answerUntil)
 }
 
 // setCeilingsLocked derives the ceilings from what this POP has reported.

@@ -31,8 +31,11 @@ const (
 	Request                // also waits for a full backend, because requests are short
 )
 
+// MaxWaitingRequests is the number of requests that may wait at one POP.
+const MaxWaitingRequests = 10000
+
 // maxWaiting is the number of searches of each Kind that may wait for a backend at one POP.
-var maxWaiting = [...]int64{Connection: 1000, Request: 10000}
+var maxWaiting = [...]int64{Connection: 1000, Request: MaxWaitingRequests}
 
 // pollInterval is the longest time between two checks whether a waiting client can try again.
 const pollInterval = 50 * time.Millisecond
@@ -53,6 +56,7 @@ type Goal struct {
 	Unbound  bool       // the client's affinity is ignored
 	Only     route.Only // needs Unbound
 	Attempts int        // backends that are tried before the client waits
+	Since    time.Time  // when a Request first looked for a backend
 	Deadline time.Time  // of the wait for a backend
 }
 
@@ -74,6 +78,9 @@ type Step struct {
 	Repeated bool         // the step before was WaitForPlace too
 }
 
+// IsWait reports whether the step is one of the two waits.
+func (s Step) IsWait() bool { return s.Action == WaitForPlace || s.Action == WaitForBackend }
+
 // Search is the state of one client's search. The zero value is ready. It is not safe for concurrent use. It is
 // small, because every idle connection has one.
 type Search struct {
@@ -90,6 +97,11 @@ func (s *Search) Attempts() int { return int(s.attempts) }
 
 // Retrying reports whether a backend has failed since the last wait for a backend.
 func (s *Search) Retrying() bool { return len(s.tried) > 0 }
+
+// App returns the app among whose backends the search picks now.
+func (s *Search) App(f *Finder, g *Goal, now time.Time) string {
+	return f.router.AppFor(g.Query, g.Only, s.tried, now)
+}
 
 // Failed records that the backend of the last Connect step has failed.
 func (s *Search) Failed(choice route.Choice) { s.tried = append(s.tried, choice.Slot) }
@@ -120,6 +132,11 @@ func (s *Search) decide(f *Finder, g *Goal, now time.Time, random uint64) Step {
 		return s.pause(f, g, now)
 	}
 	choice := s.pick(f, g, true, now, random)
+	if choice.Lacks != "" && g.Kind == Request && s.counted && now.Sub(g.Since) >= choice.MaxWait() {
+		if farther := s.pick(f, g, false, now, random); farther.Backend != nil { // its time in the queue counts
+			choice = farther
+		}
+	}
 	if choice.Lacks != "" {
 		repeated := s.last == WaitForPlace
 		if !repeated {

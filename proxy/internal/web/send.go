@@ -2,9 +2,7 @@ package web
 
 import (
 	"cmp"
-	"context"
 	"errors"
-	"math/rand/v2"
 	"net/http"
 	"time"
 
@@ -21,7 +19,7 @@ const maxBoundRequests = 32
 func (x *exchange) send(out *http.Request) (*http.Response, error) {
 	defer x.search.End(x.server.cfg.Finder)
 	now := time.Now()
-	x.goal.Deadline = now.Add(x.backendWait(now))
+	x.goal.Since, x.goal.Deadline = cmp.Or(x.goal.Since, now), now.Add(x.backendWait(now))
 	mayRepeat := isSafe(out)
 	var lastErr error = errNoBackend
 	for x.reserveBackend() {
@@ -74,59 +72,36 @@ func (x *exchange) try(out *http.Request) (*http.Response, error) {
 	return transportOf(x.choice.Backend).send(x, out)
 }
 
-// reserveBackend follows the steps of the search until it has reserved a place. It returns false if there is none.
+// reserveBackend reserves a place, after the requests that wait for one. It returns false if there is none.
 func (x *exchange) reserveBackend() bool {
-	cfg := &x.server.cfg
-	for !x.site.closed {
-		now := time.Now()
-		switch step := x.search.Next(cfg.Finder, &x.goal, now, rand.Uint64()); {
-		case step.Action == search.Connect:
-			x.choice, x.pickedAt = step.Choice, now
-			x.client.setBackend(x)
-			return true
-		case step.Action == search.GiveUp || !x.waitForPlace(step, now):
-			return false
-		}
+	if x.site.closed {
+		return false
 	}
-	return false
-}
-
-// waitForPlace is Wait for a request.
-func (x *exchange) waitForPlace(step search.Step, now time.Time) bool {
-	goesOn := Wait(x.ctx, step, x.server.cfg.Rights, x.site.kept.released)
-	x.trace.place += time.Since(now)
-	return goesOn
-}
-
-// Wait does the waiting of a step, or part of it. It returns false if ctx has ended. Without strict limits rights is
-// nil: a client that lacks a place then picks again after a moment, which renews its claim. released may be nil.
-func Wait(ctx context.Context, step search.Step, rights Rights, released <-chan struct{}) bool {
-	pause := time.Until(step.Until)
-	if step.Action == search.WaitForPlace && rights != nil {
-		limited, cancel := context.WithDeadline(ctx, step.Until)
-		defer cancel()
-		_ = rights.Wait(limited, step.Choice.Lacks, step.Choice.Urgent) // the next pick shows the result
-		return ctx.Err() == nil
-	} else if step.Action == search.WaitForPlace {
-		pause = min(pause, route.UrgentEvery)
+	queues, now := &x.server.queues, time.Now()
+	step := queues.Next(&x.search, &x.goal, now)
+	if began := now; step.IsWait() {
+		x.site.counters.beginWait(began)
+		step, now = queues.Await(x.ctx, &x.search, &x.goal, step), time.Now()
+		x.site.counters.endWait(now.Sub(began))
+		x.trace.place += now.Sub(began)
 	}
-	select {
-	case <-ctx.Done():
-	case <-released:
-	case <-time.After(pause):
+	if step.Action != search.Connect {
+		return false
 	}
-	return ctx.Err() == nil
+	x.choice, x.pickedAt = step.Choice, now
+	x.client.setBackend(x)
+	return true
 }
 
 // releaseBackend gives the reserved place back, if there is one.
 func (x *exchange) releaseBackend() {
-	if x.choice.Slot == nil {
-		return
+	if x.choice.Slot != nil {
+		x.server.queues.Release(x.choice, time.Since(x.pickedAt))
+		x.choice = route.Choice{}
 	}
-	x.choice.Slot.Release(time.Since(x.pickedAt))
-	x.choice = route.Choice{}
-	select {
-	case x.site.kept.released <- struct{}{}:
-	default:
-	}
+}
+
+// isWanted reports whether another request, at any POP, waits for a place such as this one. It is safe for concurrent use.
+func (s *Site) isWanted(c route.Choice) bool {
+	return c.Slot != nil && (s.server.queues.IsWaiting(c.Backend.App) || s.server.cfg.Router.IsWanted(c))
 }

@@ -28,6 +28,7 @@ package web
 import (
 	"context"
 	"net"
+	"net/http"
 	"net/netip"
 	"slices"
 	"sync"
@@ -42,6 +43,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/proxy/guard"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/cache"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/gzipstream"
+	"github.com/edgeproxy/edgeproxy/proxy/internal/queue"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/search"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/spool"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
@@ -88,11 +90,6 @@ type Gate interface {
 	Denies(client netip.Addr, app string) bool
 }
 
-// Rights is proxy.Rights.
-type Rights interface {
-	Wait(ctx context.Context, backend string, urgent bool) error
-}
-
 // Config has the parts of the proxy that a Server uses.
 type Config struct {
 	Router *route.Router
@@ -101,10 +98,12 @@ type Config struct {
 	Gate   Gate
 	Guard  *guard.Guard // limits the clients behind trusted forwarders
 	Store  *spool.Store // holds bodies
-	Rights Rights       // nil without strict limits
+	Rights queue.Rights // nil without strict limits
 
 	// ChallengeProof returns the answer to a certificate authority's open challenge with this token, or "".
 	ChallengeProof func(token string) string
+	// Directory returns the directory of a backend if this process serves it, or else nil. The field may be nil.
+	Directory func(*mesh.Backend) http.RoundTripper
 }
 
 // Settings can change while the server runs. They are those of proxy.Settings, after its defaults.
@@ -136,6 +135,7 @@ type Server struct {
 	log        zerolog.Logger
 	sampledLog zerolog.Logger // for events that any client can cause
 	logins     *logins
+	queues     queue.Set
 	gzip       gzipstream.Pool
 	versions   atomic.Uint64 // of sites
 	background chan struct{} // has an element for each fill without a client
@@ -148,7 +148,8 @@ type Server struct {
 // NewServer returns a server. Call Configure before its first client.
 func NewServer(cfg Config, log zerolog.Logger) *Server {
 	return &Server{cfg: cfg, log: log, sampledLog: log.Sample(&zerolog.BurstSampler{Burst: 10, Period: time.Second}),
-		Cache: cache.NewStore(), Requests: requests.NewLog(), background: make(chan struct{}, maxBackground),
+		queues: queue.Set{Finder: cfg.Finder, Rights: cfg.Rights},
+		Cache:  cache.NewStore(), Requests: requests.NewLog(), background: make(chan struct{}, maxBackground),
 		RateLimits: ratelimit.NewTable(time.Now()), logins: newLogins(), counters: map[string]*counters{}, connections: map[connectionsKey]*connections{}}
 }
 

@@ -50,7 +50,6 @@ type connections struct {
 	http1     pool
 	h2c       *http.Transport
 	malformed atomic.Uint64 // streams that h2c backends have reset as malformed
-	released  chan struct{} // wakes one waiting request when another leaves its backend
 }
 
 type connectionsKey struct {
@@ -63,7 +62,7 @@ func (s *Server) connectionsOf(service *mesh.Service) *connections {
 	defer s.mu.Unlock()
 	key := connectionsKey{service.App, cmp.Or(service.KeepAlive, defaultKeepAlive)}
 	if s.connections[key] == nil {
-		c := &connections{http1: pool{keepAlive: key.keepAlive, idle: map[poolKey][]*keptConn{}}, released: make(chan struct{})}
+		c := &connections{http1: pool{keepAlive: key.keepAlive, idle: map[poolKey][]*keptConn{}}}
 		c.h2c = newH2CTransport(key.keepAlive, &c.malformed)
 		s.connections[key] = c
 	}

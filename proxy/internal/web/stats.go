@@ -21,6 +21,10 @@ type Stats struct {
 	Retries, Replays uint64
 	Limited          uint64 // requests that a rate limit has refused
 
+	Waiting       int64     // requests that wait for a backend now
+	WaitingSince  time.Time // since when some always have; valid only while some do
+	WaitedSeconds float64   // sum of the waits that have ended
+
 	GzipIn, GzipOut uint64 // bytes before and after compression
 	GzipSkipped     uint64 // answers that were not compressed because all compressors were in use
 
@@ -38,6 +42,8 @@ type counters struct {
 	retries, replays atomic.Uint64
 	limited          atomic.Uint64
 
+	waiting, waitingSince, waited atomic.Int64 // a count, unix ns, and µs
+
 	gzipIn, gzipOut, gzipSkipped atomic.Uint64
 
 	cacheHits, cacheMisses, cacheStale, cacheSaved, hints atomic.Uint64
@@ -49,6 +55,17 @@ func (c *counters) observe(status int, took time.Duration) {
 	c.classes[min(status/100, 5)-1].Add(1)
 	c.durations[bucket].Add(1)
 	c.durationSum.Add(int64(took))
+}
+
+func (c *counters) beginWait(now time.Time) {
+	if c.waiting.Add(1) == 1 {
+		c.waitingSince.Store(now.UnixNano())
+	}
+}
+
+func (c *counters) endWait(took time.Duration) {
+	c.waiting.Add(-1)
+	c.waited.Add(took.Microseconds())
 }
 
 func (s *Server) countersOf(app string) *counters {
@@ -75,6 +92,7 @@ func (s *Server) Stats() map[string]Stats {
 	all := make(map[string]Stats, len(s.counters))
 	for app, c := range s.counters {
 		st := Stats{DurationSum: time.Duration(c.durationSum.Load()), Retries: c.retries.Load(), Replays: c.replays.Load(), Limited: c.limited.Load(),
+			Waiting: c.waiting.Load(), WaitingSince: time.Unix(0, c.waitingSince.Load()), WaitedSeconds: float64(c.waited.Load()) / 1e6,
 			GzipIn: c.gzipIn.Load(), GzipOut: c.gzipOut.Load(), GzipSkipped: c.gzipSkipped.Load(),
 			CacheHits: c.cacheHits.Load(), CacheMisses: c.cacheMisses.Load(), CacheStale: c.cacheStale.Load(), CacheSaved: c.cacheSaved.Load(), Hints: c.hints.Load()}
 		for i := range st.Classes {

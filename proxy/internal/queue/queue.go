@@ -1,0 +1,186 @@
+// Package queue does the waiting of package search, and serves waiting requests in the order of their arrival.
+//
+// Each app has one queue, whichever services lead to it. A request that frees a place or wants one first picks for the
+// older ones. Each request also picks for itself when its step ends. That renews its claim, finds the places that other
+// POPs have freed, and lets it go to a farther backend. While no request waits, none takes a lock.
+package queue
+
+import (
+	"container/list"
+	"context"
+	"math/rand/v2"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/proxy/internal/search"
+	"github.com/edgeproxy/edgeproxy/proxy/route"
+)
+
+// pausePerTurn is added, at most, to a request's pause for each one in its queue. It limits the picks of a long queue.
+const pausePerTurn = 200 * time.Microsecond
+
+// maxPassed is the number of requests that a free place passes at once because they need another backend.
+const maxPassed = 16
+
+// Rights is proxy.Rights.
+type Rights interface {
+	Wait(ctx context.Context, backend string, urgent bool) error
+}
+
+// Set has the queues of a POP. It is safe for concurrent use.
+type Set struct {
+	Finder *search.Finder
+	Rights Rights // nil without strict limits
+
+	length atomic.Int64 // of all queues
+	byApp  sync.Map     // of *queue
+}
+
+type queue struct {
+	length atomic.Int64
+	mu     sync.Mutex // guards turns, and their searches
+	turns  list.List  // of *turn, the oldest first
+}
+
+// turn is a request in a queue.
+type turn struct {
+	search *search.Search
+	goal   *search.Goal
+	step   search.Step
+	at     *list.Element // nil outside a queue
+	wake   context.CancelFunc
+}
+
+// IsWaiting reports whether a request waits for a backend of the app.
+func (s *Set) IsWaiting(app string) bool { return s.length.Load() > 0 && s.of(app).length.Load() > 0 }
+
+func (s *Set) of(app string) *queue {
+	q, ok := s.byApp.Load(app)
+	if !ok {
+		q, _ = s.byApp.LoadOrStore(app, new(queue))
+	}
+	return q.(*queue)
+}
+
+// Next is Search.Next for a request that must not pass those that wait. If the step is a wait, pass it to Await.
+func (s *Set) Next(se *search.Search, g *search.Goal, now time.Time) search.Step {
+	if s.length.Load() > 0 && s.IsWaiting(se.App(s.Finder, g, now)) {
+		return search.Step{Action: search.WaitForBackend, Until: now}
+	}
+	return se.Next(s.Finder, g, now, rand.Uint64())
+}
+
+// Await queues a request, and returns the step that ends its wait: Connect, or GiveUp also if ctx ends.
+func (s *Set) Await(ctx context.Context, se *search.Search, g *search.Goal, step search.Step) search.Step {
+	defer s.length.Add(-1)
+	if s.length.Add(1) > search.MaxWaitingRequests {
+		return search.Step{Action: search.GiveUp}
+	}
+	ctx, wake := context.WithCancel(ctx)
+	defer wake()
+	t := &turn{search: se, goal: g, step: step, wake: wake}
+	for t.step.IsWait() {
+		if ctx.Err() != nil {
+			return search.Step{Action: search.GiveUp}
+		}
+		s.waitAt(ctx, se.App(s.Finder, g, time.Now()), t)
+	}
+	return t.step
+}
+
+// waitAt keeps a request in the queue of an app, until its wait ends or its service sends it to another app.
+func (s *Set) waitAt(ctx context.Context, app string, t *turn) {
+	q := s.of(app)
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.insertLocked(t)
+	defer q.removeLocked(t)
+	for step := t.step; t.at != nil; {
+		q.mu.Unlock()
+		Wait(ctx, step, s.Rights)
+		q.mu.Lock()
+		if ctx.Err() != nil || t.search.App(s.Finder, t.goal, time.Now()) != app {
+			return
+		}
+		q.serveLocked(s.Finder, t)
+		q.advanceLocked(s.Finder, t)
+		if step = t.step; step.Action == search.WaitForBackend {
+			step.Until = step.Until.Add(min(rand.N(time.Duration(q.turns.Len())*pausePerTurn), t.goal.Deadline.Sub(step.Until)))
+		}
+	}
+}
+
+// Release frees a place that was held for the given time, and passes it on.
+func (s *Set) Release(c route.Choice, held time.Duration) {
+	if !s.IsWaiting(c.Backend.App) {
+		c.Slot.Release(held)
+		return
+	}
+	q := s.of(c.Backend.App)
+	q.mu.Lock() // before the place is free, or a younger request might find it first
+	defer q.mu.Unlock()
+	c.Slot.Release(held)
+	q.serveLocked(s.Finder, nil)
+}
+
+// serveLocked gives the free places to the requests before end, or to all if end is nil.
+func (q *queue) serveLocked(f *search.Finder, end *turn) {
+	for at, passed := q.turns.Front(), 0; at != nil && at.Value != end && passed < maxPassed; {
+		t := at.Value.(*turn)
+		at = at.Next()
+		if q.advanceLocked(f, t); !t.step.IsWait() {
+			continue
+		}
+		if passed++; t.goal.Only == (route.Only{}) && !t.search.Retrying() {
+			return
+		}
+	}
+}
+
+// advanceLocked takes the next step of a request, and wakes it if that ends its wait.
+func (q *queue) advanceLocked(f *search.Finder, t *turn) {
+	if t.step = t.search.Next(f, t.goal, time.Now(), rand.Uint64()); !t.step.IsWait() {
+		q.removeLocked(t)
+		t.wake()
+	}
+}
+
+// insertLocked adds a request by its age, so that it keeps its turn after a backend has failed.
+func (q *queue) insertLocked(t *turn) {
+	q.length.Add(1)
+	for at := q.turns.Back(); at != nil; at = at.Prev() {
+		if !at.Value.(*turn).goal.Since.After(t.goal.Since) {
+			t.at = q.turns.InsertAfter(t, at)
+			return
+		}
+	}
+	t.at = q.turns.PushFront(t)
+}
+
+func (q *queue) removeLocked(t *turn) {
+	if t.at != nil {
+		q.turns.Remove(t.at)
+		q.length.Add(-1)
+		t.at = nil
+	}
+}
+
+// Wait does the waiting of a step, or part of it. It returns false if ctx has ended. Without strict limits rights is
+// nil: a client that lacks a place then picks again after a moment, which renews its claim.
+func Wait(ctx context.Context, step search.Step, rights Rights) bool {
+	pause := time.Until(step.Until)
+	if step.Action == search.WaitForPlace && rights != nil {
+		limited, cancel := context.WithDeadline(ctx, step.Until)
+		defer cancel()
+		_ = rights.Wait(limited, step.Choice.Lacks, step.Choice.Urgent) // the next pick shows the result
+		return ctx.Err() == nil
+	} else if step.Action == search.WaitForPlace {
+		pause = min(pause, route.UrgentEvery)
+	}
+	select {
+	case <-ctx.Done():
+	case <-time.After(pause):
+	}
+	return ctx.Err() == nil
+}
