@@ -2,7 +2,6 @@ package proxy
 
 import (
 	"bufio"
-	"cmp"
 	"compress/gzip"
 	"context"
 	"fmt"
@@ -13,8 +12,6 @@ import (
 	"strings"
 	"testing"
 	"time"
-
-	"github.com/edgeproxy/edgeproxy/proxy/internal/gzipstream"
 )
 
 var longPage = strings.Repeat("<li>A line of a long page</li>\n", 3000)
@@ -202,38 +199,51 @@ func TestNothingWaitsInTheCompressor(t *testing.T) {
 	})
 }
 
-func TestShortAnswersAreCompressedWhileAllCompressorsAreInUse(t *testing.T) {
+func TestPagesAreCompressedBesideManyQuietStreams(t *testing.T) {
 	r := startCompressing(t, false, func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Path == "/" {
-			servingPage(w, r)
-			return
-		}
 		w.Header().Set("Content-Type", "text/plain")
-		_ = http.NewResponseController(w).Flush()
-		<-r.Context().Done()
+		if _ = http.NewResponseController(w).Flush(); r.URL.Path == "/quiet" {
+			<-r.Context().Done()
+		}
+		fmt.Fprint(w, longPage)
 	})
 	b := r.browser(t, "HTTP/2.0")
-	var bodies []io.Closer
-	openEndless := func() (encoding string) {
-		res, err := b.open(t, "GET", "/endless", nil, "Accept-Encoding", "gzip")
-		if err != nil {
-			t.Fatal(err)
-		}
-		bodies = append(bodies, res.Body)
-		return cmp.Or(res.Header.Get("Content-Encoding"), "plain")
-	}
-	for i := range gzipstream.Compressors + 1 {
-		if got := openEndless(); (got == "gzip") != (i < gzipstream.Compressors) {
-			t.Fatalf("long answer %d is %s", i, got)
+	for i := range 65 {
+		if res, err := b.open(t, "GET", "/quiet", nil, "Accept-Encoding", "gzip"); err != nil || res.Header["Content-Encoding"] == nil {
+			t.Fatalf("stream %d: %v, %v", i, res, err)
 		}
 	}
 	page := b.get(t, "/", "Accept-Encoding", "gzip").text
 	if gunzip(t, page) != longPage {
-		t.Error("the short answer differs")
+		t.Error("the page differs")
 	}
-	if st := r.server.Requests()["web"]; st.GzipSkipped != 1 || st.GzipIn != uint64(len(longPage)) || st.GzipOut != uint64(len(page)) {
+	if st := r.server.Requests()["web"]; st.GzipIn != uint64(len(longPage)) || st.GzipOut != uint64(len(page)) {
 		t.Errorf("counts %+v", st)
 	}
-	bodies[0].Close()
-	eventually(t, "a compressor is free again", func() bool { return openEndless() == "gzip" })
+}
+
+func TestEveryETagReturnsToTheAppAsItWas(t *testing.T) {
+	b := startCompressing(t, false, func(w http.ResponseWriter, r *http.Request) {
+		if r.Method == http.MethodPut {
+			fmt.Fprint(w, "got ", r.Header.Get(r.URL.Path[1:]), ".")
+		} else {
+			servingPage(w, r)
+		}
+	}).browser(t, "HTTP/2.0")
+	for _, own := range []string{`"v"`, `""`, `"v-"`, `"v--"`, `"v-gzip"`, `W/"v-gzip"`, `"v--gzip"`, `"v-gzip-2"`, `"v.edgeproxy"`, `"v.edgeproxy-gzip"`} {
+		for _, accept := range []string{"gzip", "identity"} {
+			headers := []string{"Set-Etag", own, "Accept-Encoding", accept}
+			tag := b.get(t, "/", headers...).header.Get("Etag")
+			if again := b.get(t, "/", append(headers, "If-None-Match", tag)...); again.status != 304 || again.header.Get("Etag") != tag {
+				t.Errorf("%s as %s: %d with %v", own, tag, again.status, again.header)
+			}
+			forms := map[string]string{"If-Match": `"x", %s`, "If": "</a-gzip> (<lock:1> [%s]) (Not [%[1]s])", "X-Amz-Copy-Source-If-None-Match": "%s"}
+			if accept != "gzip" {
+				forms["If-Range"] = "%s"
+			}
+			for name, form := range forms {
+				b.do(t, "PUT", "/"+name, nil, name, fmt.Sprintf(form, tag)).expect(t, 200, "got "+fmt.Sprintf(form, own)+".")
+			}
+		}
+	}
 }

@@ -1,6 +1,6 @@
 // Package gzipstream compresses any number of bodies with a fixed number of compressors.
 //
-//	s := pool.Open(isShort) // nil for a long stream if each compressor has one
+//	s := pool.Open()
 //	defer s.Close()
 //	encoded := s.Encode(piece, isLast)
 //
@@ -13,13 +13,16 @@ import (
 	"bytes"
 	"encoding/binary"
 	"hash/crc32"
+	"runtime"
 	"sync"
 
 	"github.com/klauspost/compress/flate"
 )
 
 // Compressors is the number of compressors of a Pool. Each takes 1 MB while a stream is open on it.
-const Compressors = 64
+var Compressors = min(8*runtime.GOMAXPROCS(0), maxCompressors)
+
+const maxCompressors = 64
 
 const level = 5
 
@@ -31,13 +34,12 @@ type Pool struct {
 	idle sync.Pool // of *compressor
 
 	mu    sync.Mutex
-	slots [Compressors]slot
+	slots [maxCompressors]slot
 }
 
 type slot struct {
 	compressor *compressor // nil without streams
 	streams    int
-	long       *Stream // nil if all its streams are short
 }
 
 type compressor struct {
@@ -56,30 +58,22 @@ type Stream struct {
 	crc        uint32
 }
 
-// Open begins a stream on the compressor with the fewest streams. Two long streams never share one, so it
-// returns nil for a long stream if each compressor has one.
-func (p *Pool) Open(isShort bool) *Stream {
+// Open begins a stream on the compressor with the fewest streams.
+func (p *Pool) Open() *Stream {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	var best *slot
-	for i := 0; i < len(p.slots) && (best == nil || best.streams > 0); i++ {
-		if next := &p.slots[i]; (isShort || next.long == nil) && (best == nil || next.streams < best.streams) {
-			best = next
+	best := &p.slots[0]
+	for i := 1; i < Compressors && best.streams > 0; i++ {
+		if p.slots[i].streams < best.streams {
+			best = &p.slots[i]
 		}
-	}
-	if best == nil {
-		return nil
 	}
 	if best.streams++; best.compressor == nil {
 		if best.compressor, _ = p.idle.Get().(*compressor); best.compressor == nil {
 			best.compressor = new(compressor)
 		}
 	}
-	s := &Stream{pool: p, slot: best, compressor: best.compressor}
-	if !isShort {
-		best.long = s
-	}
-	return s
+	return &Stream{pool: p, slot: best, compressor: best.compressor}
 }
 
 // Encode returns the next bytes of the stream, from which all of piece can be decoded. It overwrites piece, up to its
@@ -121,9 +115,6 @@ func (s *Stream) Close() {
 	}
 	s.pool.mu.Lock()
 	defer s.pool.mu.Unlock()
-	if s.slot.long == s {
-		s.slot.long = nil
-	}
 	if s.slot.streams--; s.slot.streams == 0 {
 		s.pool.idle.Put(s.compressor)
 		s.slot.compressor = nil

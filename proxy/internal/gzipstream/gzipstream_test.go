@@ -24,7 +24,7 @@ func TestStreamsThatShareCompressorsStayApart(t *testing.T) {
 	var pool gzipstream.Pool
 	var streams sync.WaitGroup
 	for i := range 3 * gzipstream.Compressors {
-		s := pool.Open(true)
+		s := pool.Open()
 		streams.Go(func() {
 			defer s.Close()
 			var plain, encoded []byte
@@ -49,40 +49,21 @@ func TestStreamKeepsItsHistoryUnlessItShares(t *testing.T) {
 	noise := make([]byte, 2000)
 	_, _ = rand.NewChaCha8([32]byte{}).Read(noise) // never fails
 	noise = fmt.Appendf(nil, "%x%[1]x", noise)
-	first := pool.Open(false)
+	first := pool.Open()
 	encoded := first.Encode(bytes.Clone(noise), false)
 	again := first.Encode(bytes.Clone(noise), false)
 	if len(again) > len(encoded)/10 {
 		t.Errorf("a piece takes %d bytes, and %d when it is repeated", len(encoded), len(again))
 	}
 	for range gzipstream.Compressors - 1 {
-		pool.Open(false)
+		pool.Open()
 	}
-	if pool.Open(false) != nil {
-		t.Error("the pool has too many compressors")
-	}
-	second := pool.Open(true)
+	second := pool.Open()
 	if got, err := decode(second.Encode(bytes.Clone(noise), true)); err != nil || !bytes.Equal(got, noise) {
 		t.Errorf("the second stream of a compressor: %v", err)
 	}
 	encoded = append(append(encoded, again...), first.Encode(bytes.Clone(noise), true)...)
 	if got, err := decode(encoded); err != nil || !bytes.Equal(got, bytes.Repeat(noise, 3)) {
 		t.Errorf("the first stream of a compressor: %v", err)
-	}
-	first.Close()
-	if second.Close(); pool.Open(false) == nil {
-		t.Error("a compressor without streams is not free")
-	}
-}
-
-func TestShortStreamsLeaveRoomForLongOnes(t *testing.T) {
-	var pool gzipstream.Pool
-	for range 2 * gzipstream.Compressors {
-		pool.Open(true)
-	}
-	for i := range gzipstream.Compressors + 1 {
-		if got := pool.Open(false) != nil; got != (i < gzipstream.Compressors) {
-			t.Errorf("long stream %d has a compressor: %v", i, got)
-		}
 	}
 }

@@ -105,7 +105,7 @@ func hasCopy(request, answer http.Header) bool {
 
 // compressWhole returns a body in gzip.
 func (x *exchange) compressWhole(plain []byte) []byte {
-	stream, piece := x.server.gzip.Open(true), wholeBodies.Get().(*[maxAtOnce]byte)
+	stream, piece := x.server.gzip.Open(), wholeBodies.Get().(*[maxAtOnce]byte)
 	defer stream.Close()
 	defer wholeBodies.Put(piece)
 	var encoded []byte

@@ -14,18 +14,14 @@ import (
 )
 
 const (
-	minCompressed = 1 << 10   // bytes of the shortest body that is worth it
-	maxAtOnce     = 64 << 10  // bytes of the longest body that is compressed in one piece
-	maxShort      = 256 << 10 // bytes of the longest body that is compressed even if all compressors are in use
+	minCompressed = 1 << 10  // bytes of the shortest body that is worth it
+	maxAtOnce     = 64 << 10 // bytes of the longest body that is compressed in one piece
 )
-
-// gzipTagEnd is the end of a strong ETag of a compressed answer.
-const gzipTagEnd = `-gzip"`
 
 // compression is the state of a request to a service that compresses.
 type compression struct {
 	allowed bool               // by the request
-	cached  string             // If-None-Match as the client sent it, if it has ETags of compressed answers
+	cached  string             // If-None-Match as the client sent it
 	stream  *gzipstream.Stream // nil unless the answer is compressed
 }
 
@@ -36,25 +32,11 @@ func newCompression(r *http.Request) *compression {
 	risky := h["Cookie"] != nil && h.Get("Sec-Fetch-Site") == "cross-site"
 	accepts := acceptsGzip(h)
 	c := &compression{allowed: accepts && !risky && r.Method != http.MethodHead}
-	// A cache that asks for a client without gzip must not be told to use its compressed copy.
-	if accepts || r.Method != http.MethodGet && r.Method != http.MethodHead {
-		c.cached = restoreTags(h, "If-None-Match")
+	if accepts {
+		c.cached = strings.Join(h["If-None-Match"], ", ")
 	}
-	if h["Range"] == nil { // a range of the plain body does not continue the compressed one
-		restoreTags(h, "If-Match")
-	}
+	restoreTags(r, accepts)
 	return c
-}
-
-// restoreTags replaces the ETags of compressed answers in a header by the app's. It returns the former value, or ""
-// if that had none.
-func restoreTags(h http.Header, name string) string {
-	value := strings.Join(h[name], ", ")
-	if !strings.Contains(value, gzipTagEnd) {
-		return ""
-	}
-	h.Set(name, strings.ReplaceAll(value, gzipTagEnd, `"`))
-	return value
 }
 
 // acceptsGzip reports whether Accept-Encoding allows gzip, by its name or by "*".
@@ -97,7 +79,7 @@ func (x *exchange) chooseEncoding(h http.Header, status int, length int64, isWho
 		return false
 	}
 	if !hasItem(h, "Vary", "Accept-Encoding") && !hasItem(h, "Vary", "*") {
-		h.Set("Vary", strings.Join(append(listItems(h, "Vary"), "Accept-Encoding"), ", "))
+		h.Set("Vary", strings.TrimLeft(strings.Join(h["Vary"], ", ")+", Accept-Encoding", ", "))
 	}
 	switch {
 	case revalidated && tag != "" && strings.Contains(c.cached, tag):
@@ -108,10 +90,7 @@ func (x *exchange) chooseEncoding(h http.Header, status int, length int64, isWho
 	case isWhole:
 		h.Set("Content-Encoding", "gzip")
 	default:
-		if c.stream = x.server.gzip.Open(0 <= length && length <= maxShort); c.stream == nil {
-			x.site.counters.gzipSkipped.Add(1)
-			return false
-		}
+		c.stream = x.server.gzip.Open()
 		h.Set("Content-Encoding", "gzip")
 	}
 	if tag != "" {
@@ -121,14 +100,6 @@ func (x *exchange) chooseEncoding(h http.Header, status int, length int64, isWho
 	delete(h, "Accept-Ranges")
 	removeDigests(h)
 	return !revalidated
-}
-
-// gzipTag returns the ETag for the compressed form of an answer, or "" if the app's is not a strong one.
-func gzipTag(tag string) string {
-	if len(tag) < 2 || tag[0] != '"' || tag[len(tag)-1] != '"' {
-		return ""
-	}
-	return tag[:len(tag)-1] + gzipTagEnd
 }
 
 func removeDigests(h http.Header) {

@@ -62,6 +62,9 @@ func (w *response) completeHeader(status int) {
 	if x.isPrivate {
 		cache.MakePrivate(h)
 	}
+	if x.compression != nil {
+		markTag(h)
+	}
 	if x.caching != nil {
 		x.caching.completeHeader(h)
 	}

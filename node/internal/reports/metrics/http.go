@@ -16,7 +16,7 @@ var (
 
 	descGzipIn      = desc("http_compression_input_bytes_total", "Bytes of responses that the POP has compressed, before compression.", "app")
 	descGzipOut     = desc("http_compression_output_bytes_total", "Bytes of responses that the POP has compressed, after compression.", "app")
-	descGzipSkipped = desc("http_compression_skipped_total", "Long responses that were sent uncompressed because all 64 compressors were in use.", "app")
+	descGzipSkipped = desc("http_compression_skipped_total", "Always 0 since 0.5, because responses share the compressors.", "app")
 
 	descCache      = desc("http_cache_requests_total", "Requests for which the cache was searched: hit, miss, or stale for an expired response in place of a failure.", "app", "result")
 	descCacheSaved = desc("http_cache_saved_bytes_total", "Bytes of responses that came from the cache instead of a backend, before compression.", "app")
