@@ -62,6 +62,13 @@ func ExplainURL(ctx context.Context, pop POP, client netip.Addr, address string)
 	if err != nil || e.Reason == route.ReasonDenied {
 		return e, err
 	}
+	for _, app := range d.OtherTargets {
+		other, err := pop.Explain(ctx, client, cmp.Or(app, s.App))
+		if err != nil {
+			return e, err
+		}
+		d.Ambiguous = d.Ambiguous || other.Reason == route.ReasonDenied || ways.IsClosed(snap, s, app, client, e.Country)
+	}
 	for _, r := range d.Routes() {
 		e.Routes = append(e.Routes, r.WithoutSecrets().String())
 	}

@@ -63,7 +63,7 @@ func TestRoutesLeadToOtherApps(t *testing.T) {
 		}
 		b.get(t, "/shop.Cart/Add").expect(t, 200, "GET /shop.Cart/Add HTTP/2.0")
 		for path, want := range map[string]string{
-			"/apiary": "200 max-age=9 ", "/ping": "200 max-age=9 ", "/gone": "503 no-store ", "//api": "400 no-store ", "/old/a?b": "308  https://new.example/a?b",
+			"/apiary": "200 max-age=9 ", "/ping": "200 max-age=9 ", "/gone": "503 no-store ", "/x/../api": "400 no-store ", "/old/a?b": "308  https://new.example/a?b",
 		} {
 			a := b.get(t, path)
 			if got := fmt.Sprint(a.status, " ", a.header.Get("Cache-Control"), " ", a.header.Get("Location")); got != want || a.header.Get("X-Site") != "1" || a.header["Date"] != nil {
@@ -205,7 +205,7 @@ func TestServiceFollowsTheMaintenanceOfItsApps(t *testing.T) {
 }
 
 func TestMaintenanceAndErrorPage(t *testing.T) {
-	service := withRoutes(t, site("web"), "/ping status=200", "/gone to=nothing")
+	service := withRoutes(t, site("web"), "/ping status=404", "/gone to=nothing")
 	service.Maintenance, service.MaintenanceExcept, service.ErrorPage = true, []string{"203.0.113.0/24"}, "<h1>Back soon {request_id}</h1>"
 	r := startSites(t, setup{Config: Config{Settings: Settings{Forwarders: loopback}}, targets: []target{webBackend(t, "a", saying("web"))}}, service)
 	b := r.browser(t, "HTTP/2.0")

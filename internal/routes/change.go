@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"net/textproto"
 	"slices"
 	"strconv"
 	"strings"
@@ -187,33 +188,74 @@ func (s *Setting) merge(old, texts []string) (values []string, err error) {
 			return nil, errors.New("the list is empty")
 		}
 	}
+	return s.addAll(values, texts)
+}
+
+// addAll adds the values of a change. For Named they replace the old ones of the same name, which "-user" and
+// "Header:" only remove.
+func (s *Setting) addAll(old, texts []string) (given []string, err error) {
 	for _, text := range texts {
-		if values, err = s.add(values, text); err != nil {
+		before, name := len(old)+len(given), s.nameOf(text)
+		hasName := func(v string) bool { return s.nameOf(v) == name }
+		old = slices.DeleteFunc(old, hasName)
+		if !s.removes(text) {
+			given, err = s.add(given, text)
+		} else if given = slices.DeleteFunc(given, hasName); len(old)+len(given) == before {
+			err = fmt.Errorf("the route has no %.64q to remove", name)
+		}
+		if err != nil {
 			return nil, err
 		}
-		if s.Kind != Single && len(values) > s.limit {
+		if s.Kind != Single && len(old)+len(given) > s.limit {
 			return nil, fmt.Errorf("at most %d values are allowed", s.limit)
 		}
 	}
-	slices.Sort(values)
-	return slices.Compact(values), nil
+	return s.sorted(append(old, given...)), nil
 }
 
-// add adds one value. For Named it replaces that of the same name, which "-user" and "Header:" only remove.
-func (s *Setting) add(values []string, text string) ([]string, error) {
-	if s.Kind == Named {
-		before, name := len(values), nameIn(text)
-		values = slices.DeleteFunc(values, func(v string) bool {
-			return nameIn(v) == name || s.Name != "user" && strings.EqualFold(nameIn(v), name)
-		})
-		if removes := s.Name == "user" && text == "-"+name || s.Name != "user" && text == name+":"; removes && len(values) < before {
-			return values, nil
-		} else if removes {
-			return nil, fmt.Errorf("the route has no %.64q to remove", name)
-		}
+// add adds a value to the earlier ones of the same change.
+func (s *Setting) add(earlier []string, text string) ([]string, error) {
+	plus := ""
+	if s.Name == "request_header" && text[0] == '+' {
+		return nil, errors.New("+ would keep a value that the client has forged: write 'Name: value'")
+	} else if s.Name == "response_header" && text[0] == '+' && !strings.HasPrefix(text, "+-") {
+		plus, text = "+", text[1:]
 	}
 	value, err := s.parse(text)
-	return append(values, value), err
+	value = plus + value
+	return append(slices.DeleteFunc(earlier, func(v string) bool { return s.replaces(value, v) }), value), err
+}
+
+// replaces reports whether a value takes the place of an earlier one of the same change.
+func (s *Setting) replaces(value, earlier string) bool {
+	if s.Kind != Named || value == earlier || s.nameOf(value) != s.nameOf(earlier) {
+		return value == earlier
+	}
+	a, b := headerOf(value), headerOf(earlier)
+	return s.Name == "user" || a.Name == "Host" || !a.Adds && !b.Adds && (!a.hasValue() || !b.hasValue())
+}
+
+func (s *Setting) removes(text string) bool {
+	return s.Name == "user" && text == "-"+nameIn(text) || s.Kind == Named && s.Name != "user" && text == nameIn(text)+":"
+}
+
+// nameOf returns the name of the user or header in a value, in its usual spelling.
+func (s *Setting) nameOf(value string) string {
+	if s.Name == "user" {
+		return nameIn(value)
+	}
+	return textproto.CanonicalMIMEHeaderKey(nameIn(strings.TrimPrefix(value, "+")))
+}
+
+// sorted sorts values in place. Those of one header keep their order.
+func (s *Setting) sorted(values []string) []string {
+	slices.SortStableFunc(values, func(a, b string) int {
+		if s.Kind == Named && a[0] == b[0] && nameIn(a) == nameIn(b) {
+			return 0
+		}
+		return strings.Compare(a, b)
+	})
+	return values
 }
 
 // textsOf returns a value of a Map as texts, none of which is empty.

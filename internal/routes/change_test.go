@@ -3,6 +3,8 @@ package routes_test
 import (
 	"encoding/json"
 	"fmt"
+	"maps"
+	"slices"
 	"strings"
 	"testing"
 
@@ -29,6 +31,23 @@ func TestChanges(t *testing.T) {
 	}
 }
 
+func TestValuesOfOneHeaderChangeAndMergeTogether(t *testing.T) {
+	before := mustParse(t, "/ response_header=+Link:old response_header=Link:older response_header=X:1")
+	for given, want := range map[string]string{
+		"link:b Link:a Link:a": "Link: b|Link: a|X: 1", "+link:b +Link:a": "+Link: b|+Link: a|X: 1", "-Link +Link:a": "+Link: a|-Link|X: 1",
+		"Link:a -Link": "-Link|X: 1", "Link:off Link:a": "Link: a|X: 1", "link:": "X: 1", "+Link:": "X: 1",
+	} {
+		list, err := before.Change(routes.Map{"/": {"response_header": strings.Fields(given)}})
+		if err != nil || strings.Join(list[0].Settings["response_header"], "|") != want {
+			t.Errorf("%s: %s, %v", given, list, err)
+		}
+		items, _ := routes.Split(list.String())
+		if text, notes := routes.Join(slices.Collect(maps.Keys(items)), items); text != list.String() || notes != nil || len(items) > 2 {
+			t.Errorf("%s: the items %v give %s, %q", given, items, text, notes)
+		}
+	}
+}
+
 func TestEmptyRestrictionInAFileIsRefused(t *testing.T) {
 	for _, values := range []map[string]any{{"to": "a", "allow": nil}, {"to": "a", "allow": []any{}}, {"to": "a", "user": ""}} {
 		if list, err := routes.FromMap(routes.Map{"/": values}); err == nil {
@@ -51,6 +70,7 @@ func TestMistakesAreRefusedWithoutQuotingSecrets(t *testing.T) {
 		"/ user=a:SECRET": "bcrypt", "/ user=a": "bcrypt", "/ request_header=X-Key": "Name: value", `/ request_header="X: SECRET\r\nY: 1"`: "line break",
 		"/ request_header=X-Key: SECRET": "unknown", "/ request_header=X:{SECRET}": "placeholder", "/ request_header=-Host": "needs a host name",
 		"/ response_header=content-length:1": "belongs to the connection", `/ status=200 text="SECRET`: "no end",
+		"/ request_header=+X:SECRET": "forged", "/ response_header=+-X": "Name: value", "/ response_header=+": "Name: value", "/ response_header=+Te:a": "connection",
 		"/ status=200 text=" + strings.Repeat("x", 1025): "1024", many.String(): "at most 200",
 	} {
 		if _, err := routes.Parse(text); err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "SECRET") {

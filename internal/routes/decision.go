@@ -21,6 +21,7 @@ type Decision struct {
 	MaxBody         int64             // 0: no limit
 	RequestHeaders  []Header
 	ResponseHeaders []Header
+	OtherTargets    []string // To of the other readings; the request is Ambiguous if one of them refuses the client
 
 	hits      []hit
 	usersFrom *rule            // the last route that has set Users
@@ -55,6 +56,7 @@ type User struct {
 // Header is set, or removed if Value is "".
 type Header struct {
 	Name, Value string
+	Adds        bool // the earlier values of an answer stay
 	off         bool // it only ends what a shorter path has set: for this name, or without one for all
 }
 
@@ -108,19 +110,6 @@ func newRule(r Route) *rule {
 		c.except, c.excepted = clientset.MustParse(on("except")), c.forExcepted()
 	}
 	return c
-}
-
-func headersOf(values []string) (all []Header) {
-	for _, text := range values {
-		_, value, _ := strings.Cut(text, ": ")
-		name := nameIn(text)
-		if text == Off {
-			all = append(all, Header{off: true})
-		} else { // one header has "off" as a value of its own
-			all = append(all, Header{name, value, value == Off && name != "X-Dns-Prefetch-Control"})
-		}
-	}
-	return all
 }
 
 // decide merges the routes of a request, of which the later ones count more.
@@ -207,9 +196,9 @@ func (h hit) replacesAction(earlier *rule) bool {
 	return !hostRedirects || h.Host != ""
 }
 
-// beginsWithRest reports whether the path for the app, or that of the redirect, is only the Rest.
-func (d *Decision) beginsWithRest() bool {
-	return d.Strip || d.Redirect == "/" || strings.HasPrefix(d.Redirect, "/?") || strings.HasPrefix(d.Redirect, "/#")
+// redirectsToRest reports whether the path of the redirect is only the Rest.
+func (d *Decision) redirectsToRest() bool {
+	return d.Redirect == "/" || strings.HasPrefix(d.Redirect, "/?") || strings.HasPrefix(d.Redirect, "/#")
 }
 
 // below returns a path without its first segments.

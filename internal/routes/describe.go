@@ -62,12 +62,16 @@ func Differences(before, after List) (lines []string) {
 	return lines
 }
 
-// Replacements returns a sentence for each action that another kind of action replaces.
+// Replacements returns a sentence for each action that another kind of action replaces, and for the headers
+// of the app that get lost.
 func Replacements(before, after List) (sentences []string) {
 	for _, old := range before {
 		if was, is := old.action(), after.Find(old.Place).action(); was != "" && is != "" && was != is && old.Value(was) != Off {
 			sentences = append(sentences, fmt.Sprintf("route %s loses %s=%s, because %s replaces it", old.Place, was, old.Value(was), is))
 		}
+	}
+	for _, r := range after {
+		sentences = append(sentences, lostHeaders(before.Find(r.Place), r)...)
 	}
 	return sentences
 }

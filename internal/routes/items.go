@@ -24,7 +24,7 @@ func (item Item) Alternatives() (all []Item) {
 	return all
 }
 
-// Items has the value of each item. Line breaks separate the values of a setting of the kind Many.
+// Items has the value of each item. Line breaks separate the values of a setting of the kind Many, and of a header.
 type Items map[Item]string
 
 // Split returns the items of the valid lines of a text, and reports whether all lines are valid.
@@ -47,7 +47,8 @@ func (items Items) add(r Route) {
 			continue
 		}
 		for _, value := range values {
-			items[Item{r.Place, name, nameIn(value)}] = value
+			item := Item{r.Place, name, settingOf(name).nameOf(value)}
+			items[item] = strings.TrimPrefix(items[item]+"\n"+value, "\n")
 		}
 	}
 }
@@ -91,11 +92,10 @@ func (r Route) addItem(item Item, value string) (note string) {
 		return fmt.Sprintf("keeps %s on", s.Name)
 	case r.Value(s.Name) == Off:
 		values, note = nil, fmt.Sprintf("keeps %s on", s.Name)
-	case s.Kind == Named && len(values) == s.limit:
+	case s.Kind == Named && len(values)+strings.Count(value, "\n") >= s.limit:
 		return fmt.Sprintf("has no room for %s %s", s.Name, item.Name)
 	}
-	r.Settings[s.Name] = append(values, strings.Split(value, "\n")...)
-	slices.Sort(r.Settings[s.Name])
+	r.Settings[s.Name] = s.sorted(append(values, strings.Split(value, "\n")...))
 	return note
 }
 

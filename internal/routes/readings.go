@@ -8,9 +8,9 @@ import (
 	"unicode/utf8"
 )
 
-// Apps differ in how they read a path. The plain reading only decodes each segment. The loose one also does all
-// that some app does: it takes %2F and \ for a slash, drops ;… and blanks, merges slashes and ignores case. A path
-// is safe to pass on if its readings match the same routes.
+// Apps differ in how they read a path. The plain reading only decodes each segment, and chooses the routes. Other
+// readings take any of the rewrites in any order, and then merge slashes and ignore case and blanks. They keep the
+// segments by which the plain reading has matched, so only the routes that they add can be bypassed.
 
 // plainReading returns the decoded segments of an escaped path. The last one is "" if it ends with a slash.
 func plainReading(path string) []string {
@@ -21,31 +21,66 @@ func plainReading(path string) []string {
 	return segments
 }
 
-// mergedReading is plainReading with merged slashes. The loose reading does not cover it: Rails takes a%2Fb in
-// //login.a%2Fb for an ending.
-func mergedReading(path string) []string {
-	all := plainReading(path)
-	last := all[len(all)-1]
-	return append(slices.DeleteFunc(all[:len(all)-1], func(s string) bool { return s == "" }), last)
+// rewrites are what some app, or a server in front of it, does to an escaped path.
+var rewrites = []func(string) string{
+	strings.NewReplacer("%2F", "/", "%2f", "/").Replace,
+	strings.NewReplacer("%5C", `\`, "%5c", `\`).Replace,
+	strings.NewReplacer("%3B", ";", "%3b", ";").Replace,
+	strings.NewReplacer(`\`, "/").Replace,
+	func(path string) string { return before(path, "#") },
+	func(path string) string { return before(path, "%00") },
+	withoutParameters,
+	withoutHost,
 }
 
-// looseReading is plainReading for the most tolerant app. It returns false if the result would depend on the order
-// of its steps, or if the path has a dot segment or a fragment.
-func looseReading(path string) (segments []string, ok bool) {
-	decoded := strings.ReplaceAll(unescape(path), `\`, "/")
-	hidesSlash := strings.Count(decoded, "/") != strings.Count(path, "/")
-	if hidesSlash && strings.Contains(decoded, ";") || strings.Contains(path, "#") || strings.Contains(decoded, "\x00") {
-		return nil, false
+// Limits of the forms of one path. docs/reference/routes.md states them.
+const (
+	maxForms     = 128
+	maxFormBytes = 128 << 10
+)
+
+// appendForms appends all that the rewrites can make of the paths in a list. It returns nil if that exceeds a limit.
+func appendForms(forms []string) []string {
+	for i, size := 0, 0; i < len(forms); i++ {
+		if size += len(forms[i]); size > maxFormBytes || i == maxForms {
+			return nil
+		}
+		if !strings.ContainsAny(forms[i], `%\;#`) && !beginsLikeHost(forms[i]) {
+			continue
+		}
+		for _, rewrite := range rewrites {
+			if form := rewrite(forms[i]); !slices.Contains(forms, form) {
+				forms = append(forms, form)
+			}
+		}
 	}
-	all := strings.Split(decoded[1:], "/")
-	segments = all[:0]
+	return forms
+}
+
+// looseReading is plainReading with merged slashes and folded segments.
+func looseReading(path string) []string {
+	all := plainReading(path)
+	segments := all[:0]
 	for i, s := range all {
-		s, _, _ = strings.Cut(s, ";")
 		if s = fold(s); s != "" || i == len(all)-1 {
 			segments = append(segments, s)
 		}
 	}
-	return segments, !slices.Contains(segments, ".") && !slices.Contains(segments, "..")
+	return segments
+}
+
+func before(s, separator string) string {
+	s, _, _ = strings.Cut(s, separator)
+	return s
+}
+
+// withoutParameters drops ;… from each segment.
+func withoutParameters(path string) string {
+	segments := strings.Split(path, "/")
+	for i, s := range segments {
+		segments[i] = before(s, ";")
+	}
+	return strings.Join(segments, "/")
 }
 
 // beginsLikeHost reports whether a path begins with two slashes. Browsers, and the URL class of Node, take what
@@ -54,8 +89,11 @@ func beginsLikeHost(path string) bool {
 	return strings.HasPrefix(path, "//") || strings.HasPrefix(path, `/\`)
 }
 
-// withoutHost returns what they take for the path then.
+// withoutHost returns what they take for the path.
 func withoutHost(path string) string {
+	if !beginsLikeHost(path) {
+		return path
+	}
 	rest := strings.TrimLeft(path, `/\`)
 	if i := strings.IndexAny(rest, `/\`); i >= 0 {
 		return "/" + rest[i+1:]

@@ -1,6 +1,7 @@
 package routes_test
 
 import (
+	"fmt"
 	"net/url"
 	"path"
 	"regexp"
@@ -107,6 +108,43 @@ func TestNoAppReadsAPathPastItsRule(t *testing.T) {
 			check(t, "/"+strings.TrimPrefix(strings.Join(words, ""), "/"))
 		}
 	})
+}
+
+// TestNoSpellingPassesARestriction: for each kind of restriction, and for apps that take their steps in any order.
+func TestNoSpellingPassesARestriction(t *testing.T) {
+	isPrivate := func(d routes.Decision) bool { return len(d.ResponseHeaders) > 0 }
+	applies := map[string]func(routes.Decision) bool{
+		"user=a:HASH":                            func(d routes.Decision) bool { return d.Users != nil },
+		"allow=DE":                               func(d routes.Decision) bool { return d.Restricts() },
+		"status=404":                             func(d routes.Decision) bool { return d.Status == 404 },
+		"rate_limit=1/1s":                        func(d routes.Decision) bool { return len(d.Limits) > 0 },
+		"max_body=1":                             func(d routes.Decision) bool { return d.MaxBody == 1 },
+		"request_header=-X-Role":                 func(d routes.Decision) bool { return len(d.RequestHeaders) > 0 },
+		"to=closed":                              func(d routes.Decision) bool { return d.To == "closed" || slices.Contains(d.OtherTargets, "closed") },
+		"response_header=+Cache-Control:Private": isPrivate,
+		"response_header=CDN-Cache-Control:no-store": isPrivate,
+	}
+	steps := []func(string) string{decode, strings.ToLower, strings.TrimSpace, cutFragment, path.Clean, strings.NewReplacer(`\`, "/").Replace,
+		func(p string) string { return parameters.ReplaceAllString(p, "") },
+		func(p string) string { return authority.ReplaceAllString(p, "") }}
+	oneOf := func(words string) string { return "(" + strings.ReplaceAll(regexp.QuoteMeta(words), " ", "|") + ")" }
+	slash := oneOf(`/ / / // %2F %5c \ ;x/ %3Bx/ ;x%2Fy/ ;x\y%2f //x/ /x/../`)
+	spellings := rapid.StringMatching("/" + slash + "?(a|A|%61)" + slash + "(b|B)" + oneOf(` / /x ;x %2Fx #x %20 /OPEN /open;x`))
+	for setting, isApplied := range applies {
+		name, _, _ := strings.Cut(setting, "=")
+		table := routes.NewTable(mustParse(t, fmt.Sprintf("/a/b %s\n/a/b/open %s=off\n/s to=api strip\n/s/a/b %[1]s", setting, name)))
+		rapid.Check(t, func(t *rapid.T) {
+			order, prefix := rapid.Permutation(steps).Draw(t, "steps"), rapid.SampledFrom([]string{"", "/s"}).Draw(t, "prefix")
+			for _, sent := range rapid.SliceOfN(spellings, 5, 5).Draw(t, "paths") {
+				d, read := table.Match("h", prefix+sent), sent
+				for _, step := range order {
+					if read = step(read); strings.HasPrefix(read+"/", "/a/b/") && read != "/a/b/open" && !d.Ambiguous && !isApplied(d) {
+						t.Fatalf("%q passes %s, and an app reads it as %q", prefix+sent, setting, read)
+					}
+				}
+			}
+		})
+	}
 }
 
 // TestAnotherPathToAFileOnlyRestricts: a path admits only the users whom both its own route and that of the file admit.

@@ -28,7 +28,7 @@ type Maintenance struct {
 // request's way that are in maintenance. country is "" if it is unknown.
 func (d *Decision) Refusal(client netip.Addr, country string, closed []Maintenance) (_ Refusal, app string) {
 	for _, m := range closed {
-		if !clientset.MustParse(m.Except).Contains(client, country) {
+		if !d.PassesMaintenance() && !clientset.MustParse(m.Except).Contains(client, country) {
 			return InMaintenance, m.App
 		}
 	}
@@ -42,6 +42,9 @@ func (d *Decision) Refusal(client netip.Addr, country string, closed []Maintenan
 	}
 	return Admitted, ""
 }
+
+// PassesMaintenance reports whether the answer is a fixed 2xx, as for the health check of a load balancer.
+func (d *Decision) PassesMaintenance() bool { return d.Status/100 == 2 }
 
 // WithoutAllows returns the decision for a client that passes every allow.
 func (d *Decision) WithoutAllows() *Decision {

@@ -5,8 +5,8 @@
 //	decision := routes.NewTable(list).Match("www.example.com", "/api/users")
 //
 // A route is a place with settings (settings.go). For each setting, the matching route with the longest path
-// decides, so the order of routes never matters (table.go). A path that apps can read in two ways is refused,
-// and never cleaned (readings.go).
+// decides, so the order of routes never matters (table.go). A path is never cleaned. It is refused if an app
+// can read it as one with further restrictions (readings.go).
 //
 // The package does no I/O. Its errors never quote a hash or the value of a header, since every token may read them.
 package routes

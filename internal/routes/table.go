@@ -66,7 +66,7 @@ type hit struct {
 func (t *Table) Match(host, path string) Decision {
 	hits := t.find(make([]hit, 0, 4), host, plainReading(path), false)
 	d := decide(hits, path)
-	d.Ambiguous = strings.HasSuffix(host, ".") || !t.hasOneReading(hits, host, path) || d.beginsWithRest() && beginsLikeHost(d.Rest)
+	d.Ambiguous = strings.HasSuffix(host, ".") || d.redirectsToRest() && beginsLikeHost(d.Rest) || !t.checkReadings(&d, host, path)
 	return d
 }
 
@@ -77,18 +77,38 @@ func (t *Table) MatchIndex(host, dir string, request *Decision) Decision {
 	return decide(slices.DeleteFunc(hits, func(h hit) bool { return slices.Contains(request.hits, h) }), dir+indexName)
 }
 
-// hasOneReading reports whether all apps read a path so that it has the hits of its plain reading.
-func (t *Table) hasOneReading(hits []hit, host, path string) bool {
-	if strings.Contains(path, "//") && !slices.Equal(hits, t.find(nil, host, mergedReading(path), false)) {
-		return false
+// checkReadings reports whether no reading of a path has a dot segment, or meets a restriction that d lacks.
+// It sets d.OtherTargets.
+func (t *Table) checkReadings(d *Decision, host, path string) bool {
+	stripped := ""
+	if d.Strip {
+		stripped, path = strings.TrimSuffix(path, d.Rest), d.Rest
 	}
-	return t.readsAs(hits, host, path) && (!beginsLikeHost(path) || t.readsAs(hits, host, withoutHost(path)))
+	forms := appendForms([]string{path})
+	for _, form := range forms {
+		segments := looseReading(stripped + form)
+		if slices.Contains(segments, ".") || slices.Contains(segments, "..") {
+			return false
+		}
+		for _, h := range t.find(make([]hit, 0, 4), host, segments, true) {
+			switch {
+			case slices.Contains(d.hits, h):
+			case h.mustApply():
+				return false
+			case h.Value("to") != "" && h.action.To != d.To && !slices.Contains(d.OtherTargets, h.action.To):
+				d.OtherTargets = append(d.OtherTargets, h.action.To)
+			}
+		}
+	}
+	return forms != nil
 }
 
-// readsAs reports whether the loose reading of a path has exactly these hits.
-func (t *Table) readsAs(hits []hit, host, path string) bool {
-	segments, ok := looseReading(path)
-	return ok && slices.Equal(hits, t.find(make([]hit, 0, 4), host, segments, true))
+// mustApply reports whether harm is done if a request gets past the route by another spelling of its path.
+func (r *rule) mustApply() bool {
+	return r.guards() || r.request != nil || slices.ContainsFunc(r.response, func(h Header) bool {
+		value := strings.ToLower(h.Value)
+		return strings.HasSuffix(h.Name, "Cache-Control") && (strings.Contains(value, "private") || strings.Contains(value, "no-store"))
+	})
 }
 
 // find appends the routes that match a reading, those that decide last.

@@ -61,7 +61,7 @@ func TestWhichRouteDecides(t *testing.T) {
 	}{
 		"whole segments": {"/api to=api\n/api/v1 to=old strip\n/api/v1/own to=off", map[string]string{
 			"h/api": "api", "h/api/": "api", "h/apiary": "", "h/api.json": "", "h/%61pi/x": "api", "h/api/v1": "old /api/v1|",
-			"h/api/v%31/a%2Fb/": "old /api/v1|/a%2Fb/", "h/api/v1/own/x": "", "h/files/a%2Fb": "", "h/a//b": "", "h/api/v1//x/y": "400"}},
+			"h/api/v%31/a%2Fb/": "old /api/v1|/a%2Fb/", "h/api/v1/own/x": "", "h/files/a%2Fb": "", "h/a//b": "", "h/api/v1//x/y": "old /api/v1|//x/y"}},
 		"each setting by itself": {"/ max_body=1KB response_header=A:1 response_header=B:1\n/up max_body=off response_header=b:2\n/up/x to=x response_header=A:off\n/no response_header=off",
 			map[string]string{"h/": "max 1024, A:1, B:1", "h/up": "A:1, B:2", "h/up/x": "x, B:2", "h/no": "max 1024"}},
 		"off as a real value": {"/ response_header=X-DNS-Prefetch-Control:off response_header=-Server", map[string]string{"h/": "Server:, X-Dns-Prefetch-Control:off"}},
@@ -87,7 +87,15 @@ func TestWhichRouteDecides(t *testing.T) {
 		"two readings": {"/metrics status=404\n/Docs to=docs", map[string]string{
 			"h//metrics": "400", "h/METRICS": "400", "h/./metrics": "400", "h/a/%2e%2e/metrics": "400", "h/metrics;x": "400", "h/%2Fmetrics": "400",
 			`h/\metrics`: "400", "h/metrics#x": "400", "h/metrics%20": "400", "h/metrics\xa0": "400", "h//x/metrics": "400", "h/x/..;/y": "400",
-			"h/metrics%00": "400", "h/metricſ": "400", "h/%6detrics": "404", "h/Docs": "docs", "h/docs": "400", "h/A;b//C": ""}},
+			"h/metrics%00": "400", "h/metricſ": "400", "h/%6detrics": "404", "h/Docs": "docs", "h/docs": "", "h/A;b//C": ""}},
+		"harmless readings": {"/admin user=a:HASH\n/admin/open user=off\n/api to=api strip\n/api/keys allow=BR\n/About redirect=/about\n/css response_header=Cache-Control:public", map[string]string{
+			"h//api/users": "", "h/about": "", "h/CSS": "", "h/signin;to=%2Fadmin": "", "h/admin/a;b=%2F": "user a", "h/admin/OPEN": "user a", "h/a%00b": "",
+			`h/a;b=%2Fc%5Cd%3Be\f/g`: "", "h/ADMIN/open;x": "400", "h/api//x/keys": "400", "h/;a%2Fb/admin": "400"}},
+		"limits of readings": {"/api to=api", map[string]string{
+			"h" + strings.Repeat("//a", 100): "", "h" + strings.Repeat("//a", 200): "400",
+			"h/%2Fa" + strings.Repeat("a", 60<<10): "", "h/a%2F%5C" + strings.Repeat("a", 60<<10): "400"}},
+		"several values": {"/ response_header=+A:3 response_header=A:2 response_header=A:1\n/b response_header=+a:4\n/c response_header=+A:off", map[string]string{
+			"h/": "A:2, A:3, A:1", "h/b": "A:4", "h/c": ""}},
 	} {
 		table := routes.NewTable(mustParse(t, c.routes))
 		for url, want := range c.want {

@@ -5,25 +5,33 @@ import (
 	"strings"
 )
 
-// newWords are what version 0.5 has added to routes. An older POP closes a site that uses one.
+// newWords are what version 0.5 has added to routes. An older POP closes a site that uses one, or drops a value.
 var newWords = []struct {
 	name, setting string
-	isIn          func(value string) bool // nil: every value of the setting
+	isIn          func(values []string) bool // nil: any value
 }{
 	{"--except", "except", nil},
 	{"--if-missing", "if_missing", nil},
 	{"{user}", "request_header", hasUser},
 	{"{user}", "response_header", hasUser},
-	{"+Name or a second value of a header", "response_header", func(v string) bool { return v[0] == '+' }},
+	{"+Name", "response_header", func(values []string) bool { return values[0][0] == '+' }}, // it is sorted first
+	{"a second value of a header", "request_header", repeatsName},
+	{"a second value of a header", "response_header", repeatsName},
 }
 
-func hasUser(value string) bool { return strings.Contains(value, "{user}") }
+func hasUser(values []string) bool { return strings.Contains(strings.Join(values, "\n"), "{user}") }
+
+func repeatsName(values []string) bool {
+	return len(slices.CompactFunc(slices.Clone(values), func(a, b string) bool { return nameIn(a) == nameIn(b) })) < len(values)
+}
 
 // NewWords returns the names of all that the routes use, and that POPs before version 0.5 cannot read.
 func (l List) NewWords() (names []string) {
 	for _, w := range newWords {
-		isNew := func(value string) bool { return w.isIn == nil || w.isIn(value) }
-		if slices.ContainsFunc(l, func(r Route) bool { return slices.ContainsFunc(r.Settings[w.setting], isNew) }) {
+		uses := func(r Route) bool {
+			return r.Value(w.setting) != "" && (w.isIn == nil || w.isIn(r.Settings[w.setting]))
+		}
+		if slices.ContainsFunc(l, uses) {
 			names = append(names, w.name)
 		}
 	}

@@ -17,6 +17,7 @@ package ways
 import (
 	"cmp"
 	"fmt"
+	"net/netip"
 	"slices"
 
 	"github.com/edgeproxy/edgeproxy/internal/routes"
@@ -165,6 +166,12 @@ func Reached(snap *mesh.Snapshot, site *mesh.Service) (apps []string) {
 	}
 	slices.Sort(apps)
 	return slices.Compact(apps)
+}
+
+// IsClosed reports whether --private or maintenance keeps a client from the target of a route, as for To.
+func IsClosed(snap *mesh.Snapshot, site *mesh.Service, target string, client netip.Addr, country string) bool {
+	why, _ := new(routes.Decision).Refusal(client, country, Maintenance(snap, site, To(snap, site, target).Target))
+	return why != routes.Admitted || target != "" && snap.Closed[target] != ""
 }
 
 // Maintenance returns the apps whose maintenance answers the requests of a way: the site, the target, and those with

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"math"
 	"net/http"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -45,6 +46,12 @@ func (x *exchange) enter(site *Site, host string) {
 func (x *exchange) isDenied() bool {
 	gate, client := x.server.cfg.Gate, x.route.Client.Addr()
 	return gate.Denies(client, x.entry.service.App) || x.site != x.entry && gate.Denies(client, x.route.App)
+}
+
+// isKeptFrom reports whether the target of another route would refuse the client.
+func (x *exchange) isKeptFrom(app string) bool {
+	cfg, client, site := &x.server.cfg, x.route.Client.Addr(), &x.entry.service
+	return cfg.Gate.Denies(client, cmp.Or(app, site.App)) || ways.IsClosed(cfg.Router.Snapshot(), site, app, client, x.route.Country)
 }
 
 // followRoutes answers the request for maintenance or by a route, or else forwards it.
@@ -89,6 +96,7 @@ var refusalHeaders = map[*failure]http.Header{
 
 // refusal returns why the request may not go on, or nil. A preflight for a route with users gets a fixed answer.
 func (x *exchange) refusal() *failure {
+	x.rules.Ambiguous = x.rules.Ambiguous || slices.ContainsFunc(x.rules.OtherTargets, x.isKeptFrom)
 	maintenance := ways.Maintenance(x.server.cfg.Router.Snapshot(), &x.entry.service, &x.site.service)
 	why, _ := x.rules.Refusal(x.route.Client.Addr(), x.route.Country, maintenance)
 	switch why {
@@ -175,7 +183,7 @@ func (x *exchange) rewrite(out *http.Request) {
 		if set.Name == "Host" {
 			out.Host = set.Value
 		} else if value := x.headerValue(set); value != "" {
-			h[set.Name] = []string{value}
+			h[set.Name] = append(h[set.Name], value)
 		}
 	}
 }
@@ -186,9 +194,15 @@ func (x *exchange) setAnswerHeaders(h http.Header, status int) {
 	isPage := status == http.StatusOK || status == http.StatusPartialContent || status == http.StatusNotModified
 	for _, set := range x.rules.ResponseHeaders {
 		switch {
-		case set.Name == "Cache-Control" && (!isPage || cache.WouldPublish(set.Value, h)):
+		case set.Name == "Cache-Control" && (!isPage || !set.Adds && cache.WouldPublish(set.Value, h)):
 		case set.Value == "":
 			h[set.Name] = nil // net/http would add a missing Date
+		case set.Name == "Vary": // a lost "Vary: Cookie" mixes users up in a cache, and some caches read only one line
+			if !hasItem(h, "Vary", set.Value) {
+				h.Set("Vary", strings.Join(append(listItems(h, "Vary"), set.Value), ", "))
+			}
+		case set.Adds:
+			h[set.Name] = append(slices.Clip(h[set.Name]), x.headerValue(set)) // the cache may own the list
 		default:
 			h[set.Name] = []string{x.headerValue(set)}
 		}

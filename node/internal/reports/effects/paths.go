@@ -26,11 +26,14 @@ type outcome struct {
 
 // comparePaths reports the paths of an app's service whose clients have another outcome.
 func (c *comparison) comparePaths(app string) {
+	old, now := c.Before.Service(app), c.After.Service(app)
+	if now.Maintenance && !old.Maintenance {
+		c.say(false, "%s: open WebSockets and streams go on during maintenance; to end them: edgeproxy client end --all-pops --app %s", app, shellword.Quote(app))
+	}
 	places := c.after.places(app)
 	if places == nil {
 		return
 	}
-	old, now := c.Before.Service(app), c.After.Service(app)
 	oldTable, newTable, isNew := routes.NewTable(old.Routes), routes.NewTable(now.Routes), c.before.places(app) == nil
 	for _, sentence := range routes.Replacements(old.Routes, now.Routes) {
 		c.say(false, "%s: %s", app, sentence)
@@ -119,7 +122,7 @@ func (s *state) outcome(site *mesh.Service, d routes.Decision) outcome {
 	switch {
 	case s.denials.Of(ruleApp) != nil || d.To != "" && s.denials.Of(d.To) != nil:
 		o.failure, o.remedy = "no rule allows any, so all clients are refused now", "add exceptions with: edgeproxy client allow"
-	case inMaintenance != nil:
+	case inMaintenance != nil && !d.PassesMaintenance():
 		o.failure = subject(inMaintenance[0].App) + " is in maintenance"
 		if inMaintenance[0].Except != nil {
 			o.failure += " except for " + strings.Join(inMaintenance[0].Except, ", ")

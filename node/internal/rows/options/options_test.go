@@ -9,6 +9,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
+	"github.com/edgeproxy/edgeproxy/internal/routes"
 	"github.com/edgeproxy/edgeproxy/node/internal/rows/options"
 )
 
@@ -61,6 +62,24 @@ func TestChecksThatAPOPLacks(t *testing.T) {
 		}}
 		if err := change.CheckKnown(sqlite.Services); errors.Is(err, api.ErrConflict) != refused {
 			t.Errorf("%q: %v", check, err)
+		}
+	}
+}
+
+func TestWordsOfRoutesThatAPOPLacks(t *testing.T) {
+	for words, refused := range map[string]bool{
+		"response_header=-A response_header=+B:1": true, "response_header=A:1 response_header=A:2": true, "request_header=A:1 request_header=A:2": true,
+		"response_header=Vary:A response_header=B:+1 request_header=B:{client}": false,
+	} {
+		change := options.Change{Values: map[string]any{"routes": "/ " + words}, Lacking: func(ability string) []string {
+			return map[string][]string{"target-options": {"old"}}[ability]
+		}}
+		if err := change.CheckKnown(sqlite.Services); errors.Is(err, api.ErrConflict) != refused {
+			t.Errorf("%s: %v", words, err)
+		}
+		change.Routes, _ = routes.Parse("/ " + words)
+		if err := change.CheckKnown(sqlite.Services); err != nil {
+			t.Errorf("%s is in use already: %v", words, err)
 		}
 	}
 }
