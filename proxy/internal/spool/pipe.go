@@ -3,6 +3,7 @@ package spool
 import (
 	"io"
 	"sync"
+	"time"
 )
 
 // Pipe is like io.Pipe, but its writer waits for the reader only while a Buffer is full. It then overwrites what
@@ -44,6 +45,23 @@ func (p *Pipe) Write(b []byte) (n int, err error) {
 	}
 	p.full = p.full || !p.buffer.Append(b)
 	return len(b), nil
+}
+
+// AwaitBelow waits until fewer than n bytes are unread, or the pipe is closed. It returns false after the timeout.
+func (p *Pipe) AwaitBelow(n int64, timeout time.Duration) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	expired := false
+	defer time.AfterFunc(timeout, func() {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		expired = true
+		p.changed.Broadcast()
+	}).Stop()
+	for p.buffer.Len()-p.offset+p.wrapped >= n && !p.closed && !expired {
+		p.changed.Wait()
+	}
+	return !expired
 }
 
 // EndWith makes Read return err after the last byte, or io.EOF if err is nil.

@@ -28,7 +28,7 @@ func (x *exchange) answer(res *http.Response) error {
 		}
 		pending, arrived = pending && kept.isPending(), kept.hasArrived(res.ContentLength)
 	}
-	if !arrived && (x.site.service.Buffer && !isStream(res.Header) && !x.isFromUnlimitedDirectory() || x.caching.isFilling()) {
+	if !arrived && (x.buffers(res) || x.caching.isFilling()) {
 		return x.answerAhead(res, pending)
 	}
 	if g := x.client.gatherer; g != nil && !pending && res.ContentLength <= maxGathered && x.request.Method != http.MethodHead {
@@ -42,6 +42,11 @@ func (x *exchange) answer(res *http.Response) error {
 	return nil
 }
 
+// buffers reports whether the option buffer covers an answer.
+func (x *exchange) buffers(res *http.Response) bool {
+	return x.site.service.Buffer && !isStream(res.Header) && !refusesBuffer(res.Header) && !x.isFromUnlimitedDirectory()
+}
+
 // isFromUnlimitedDirectory reports whether the answer is a file whose backend has room for any number of slow clients.
 // A buffer would only copy it from one disk to another.
 func (x *exchange) isFromUnlimitedDirectory() bool {
@@ -49,12 +54,16 @@ func (x *exchange) isFromUnlimitedDirectory() bool {
 	return b != nil && b.Files != "" && b.HardLimit == 0
 }
 
-// answerAhead reads an answer as fast as the backend sends it, and passes it on as fast as the client takes it.
+// answerAhead reads an answer ahead of its client, and passes it on as fast as the client takes it.
 func (x *exchange) answerAhead(res *http.Response, pending bool) error {
 	pipe := spool.NewPipe(x.server.cfg.Store.NewBuffer(x.route.Client.Addr()))
+	var to io.Writer = pipe
+	if isPlayed(res) || refusesBuffer(res.Header) { // the latter is here only for the cache
+		to = pacedPipe{x, pipe}
+	}
 	var reading sync.WaitGroup
 	reading.Go(func() {
-		err := copyPieces(pipe, res.Body)
+		err := copyPieces(to, res.Body)
 		if pipe.EndWith(err); err == nil {
 			x.awaitUpload(res)
 		}

@@ -5,7 +5,9 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -39,6 +41,10 @@ func TestUploadTakesItsPlaceWhenItIsWhole(t *testing.T) {
 		{"in a file", "", 1 << 20, 0, 1 << 20},
 		{"beyond the limit", "", 3 << 20, 1, -1},
 		{"offers an upgrade", "Connection: Upgrade\nUpgrade: h2c\n", 10, 0, 10},
+		{"tus", "Tus-Resumable: 1.0.0\n", 10, 1, -1},
+		{"resumable", "Upload-Complete: ?0\n", 10, 1, -1},
+		{"incremental", "Incremental: ?1;a=b\n", 10, 1, -1},
+		{"not incremental", "Incremental: ?0\n", 10, 0, 10},
 		{"gRPC", "Content-Type: application/grpc-web+proto\n", 10, 1, -1},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -85,6 +91,10 @@ func TestAnswerFreesItsPlaceWhenTheAppHasFinished(t *testing.T) {
 		{"in memory", "", 50_000, 0},
 		{"in a file", "", 1 << 20, 0},
 		{"beyond the limit", "", 3 << 20, 1},
+		{"incremental", "Incremental: ?1\r\n", 1 << 20, 1},
+		{"buffering off", "X-Accel-Buffering: No\r\n", 1 << 20, 1},
+		{"buffering on", "X-Accel-Buffering: yes\r\n", 1 << 20, 0},
+		{"short video", "Content-Type: video/mp4\r\n", 1 << 20, 0},
 		{"events", "Content-Type: text/event-stream\r\n", 1 << 20, 1},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -237,4 +247,49 @@ func TestDownloadHasSmallPiecesOnlyIfItIsOneOfManySlowOnes(t *testing.T) {
 			r.t.Errorf("writes of %d bytes alone, %d among many, and %d for a fast client", alone, slow, fast)
 		}
 	})
+}
+
+func TestPausedPlayerIsBufferedOnlyForAWaitingRequest(t *testing.T) {
+	before := limits
+	defer func() { limits = before }()
+	limits.Body, limits.Client = limits.Disk, limits.Disk
+	const size = 5 << 20
+	for _, head := range []string{"206 Partial Content", "200 OK\r\nContent-Type: Video/mp4", "200 OK\r\nContent-Type: audio/ogg"} {
+		inBubble(t, buffering, "", func(r *rig) {
+			row := []any{"a", "web", "eu", "192.0.2.1", int64(80), nil, nil, int64(1), int64(1), nil} // with one place
+			r.router.Update(mesh.NewSnapshot(r.router.Snapshot().Self, mesh.Rows{Backends: [][]any{row}}, nil), time.Now())
+			settings := *r.server.Settings()
+			settings.BackendWait = 5 * time.Second
+			r.server.Configure(settings)
+			var sent atomic.Int64
+			r.app = func(conn net.Conn, _ *http.Request) {
+				fmt.Fprintf(conn, "HTTP/1.1 %s\r\nContent-Length: %d\r\n\r\n", head, size)
+				for piece := range slices.Chunk(make([]byte, size), 32<<10) {
+					n, _ := conn.Write(piece)
+					sent.Add(int64(n))
+				}
+			}
+			play := func() (client, io.Reader) {
+				c := r.connect()
+				c.send(get)
+				res, err := http.ReadResponse(c.in, nil)
+				if err != nil || res.ContentLength != size {
+					r.t.Fatalf("%s: %v, %v", head, res, err)
+				}
+				time.Sleep(time.Minute)
+				return c, res.Body
+			}
+			_, film := play()
+			_, _ = io.CopyN(io.Discard, film, 1<<20)
+			if r.expectPlaces(1); sent.Load()>>20 != 3 {
+				r.t.Errorf("%s: the app has sent %d bytes, and the player has read 1 MB", head, sent.Load())
+			}
+			second, _ := play()
+			second.conn.Close()
+			r.expectPlaces(0)
+			if n, err := io.Copy(io.Discard, film); n != size-1<<20 || err != nil {
+				r.t.Errorf("%s: the rest has %d bytes: %v", head, n, err)
+			}
+		})
+	}
 }

@@ -26,7 +26,7 @@ type Stats struct {
 	WaitedSeconds float64   // sum of the waits that have ended
 
 	GzipIn, GzipOut uint64 // bytes before and after compression
-	GzipSkipped     uint64 // answers that were not compressed because all compressors were in use
+	GzipSkipped     uint64 // always 0, since answers share the compressors
 
 	CacheHits, CacheMisses uint64 // requests for which the cache was searched, and the app was not asked or was
 	CacheStale             uint64 // expired answers in place of failures
@@ -44,7 +44,7 @@ type counters struct {
 
 	waiting, waitingSince, waited atomic.Int64 // a count, unix ns, and µs
 
-	gzipIn, gzipOut, gzipSkipped atomic.Uint64
+	gzipIn, gzipOut atomic.Uint64
 
 	cacheHits, cacheMisses, cacheStale, cacheSaved, hints atomic.Uint64
 }
@@ -93,7 +93,7 @@ func (s *Server) Stats() map[string]Stats {
 	for app, c := range s.counters {
 		st := Stats{DurationSum: time.Duration(c.durationSum.Load()), Retries: c.retries.Load(), Replays: c.replays.Load(), Limited: c.limited.Load(),
 			Waiting: c.waiting.Load(), WaitingSince: time.Unix(0, c.waitingSince.Load()), WaitedSeconds: float64(c.waited.Load()) / 1e6,
-			GzipIn: c.gzipIn.Load(), GzipOut: c.gzipOut.Load(), GzipSkipped: c.gzipSkipped.Load(),
+			GzipIn: c.gzipIn.Load(), GzipOut: c.gzipOut.Load(),
 			CacheHits: c.cacheHits.Load(), CacheMisses: c.cacheMisses.Load(), CacheStale: c.cacheStale.Load(), CacheSaved: c.cacheSaved.Load(), Hints: c.hints.Load()}
 		for i := range st.Classes {
 			st.Classes[i] = c.classes[i].Load()

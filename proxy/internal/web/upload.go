@@ -51,10 +51,10 @@ func (b *body) prepare() error {
 	}
 	x, service, store := b.x, &b.x.site.service, b.x.server.cfg.Store
 	var err error
-	switch {
-	case service.Buffer && !isCall(x.request.Header) && b.length <= store.Limits().Body:
+	switch mayWait := !refusesBuffer(x.request.Header) && !isResumable(x.request.Header); {
+	case mayWait && service.Buffer && !isCall(x.request.Header) && b.length <= store.Limits().Body:
 		err = b.prefetch(store.NewBuffer(x.route.Client.Addr()))
-	case b.length > 0 && b.length <= maxPrefetch && x.request.Header["Expect"] == nil:
+	case mayWait && b.length > 0 && b.length <= maxPrefetch && x.request.Header["Expect"] == nil:
 		err = b.prefetch(store.NewMemoryBuffer(maxPrefetch))
 	case (service.Replay || x.site.service.HTTP == mesh.H2C) && b.length <= maxReplayed: // an h2c backend can refuse a stream late
 		b.held, b.holds = store.NewMemoryBuffer(maxReplayed), true

@@ -1,0 +1,44 @@
+package web
+
+import (
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/proxy/internal/spool"
+)
+
+const (
+	maxAhead    = 2 << 20                // bytes of a paced answer that wait for the client
+	wantedEvery = 250 * time.Millisecond // how often a paused answer checks whether a request waits for its place
+)
+
+// refusesBuffer reports whether a request or an answer asks to be streamed.
+func refusesBuffer(h http.Header) bool {
+	incremental, _, _ := strings.Cut(h.Get("Incremental"), ";")
+	return incremental == "?1" || strings.EqualFold(h.Get("X-Accel-Buffering"), "no")
+}
+
+// isResumable reports whether the app keeps a part of this upload, by tus or by the IETF's resumable uploads.
+func isResumable(h http.Header) bool {
+	return h["Tus-Resumable"] != nil || h["Upload-Complete"] != nil || h["Upload-Draft-Interop-Version"] != nil
+}
+
+// isPlayed reports whether a client may well pause an answer, and never read the rest.
+func isPlayed(res *http.Response) bool {
+	kind, _, _ := strings.Cut(res.Header.Get("Content-Type"), "/")
+	return res.StatusCode == http.StatusPartialContent || strings.EqualFold(kind, "video") || strings.EqualFold(kind, "audio")
+}
+
+// pacedPipe stays at most maxAhead before the client, except while the cache wants the answer or a request its place.
+type pacedPipe struct {
+	x    *exchange
+	pipe *spool.Pipe
+}
+
+func (p pacedPipe) Write(b []byte) (int, error) {
+	for ready := false; !ready; {
+		ready = p.x.caching.isFilling() || p.x.site.isWanted(p.x.choice) || p.pipe.AwaitBelow(maxAhead, wantedEvery)
+	}
+	return p.pipe.Write(b)
+}
