@@ -34,6 +34,7 @@ const (
 	layerHTTPS layer = "https"
 	layerSite  layer = "site"  // HTTPS with compression and files
 	layerCache layer = "cache" // HTTPS with a cache and compression
+	layerQueue layer = "queue" // plain HTTP with a limit; its measure starts the processes
 )
 
 // measure is a kind of measurement. It has either each, which measures one target, or all, which measures all together.
@@ -106,7 +107,7 @@ func allMeasures() []measure {
 				{Key: "start.reply", Title: "  exec to first reply", Unit: "ms", Digits: 1},
 			},
 		},
-	}, tlsMeasures(), httpsMeasures(), siteMeasures())
+	}, tlsMeasures(), httpsMeasures(), siteMeasures(), queueMeasures())
 }
 
 func churnFigures(key, title string) []figures.Figure {

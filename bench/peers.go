@@ -28,6 +28,7 @@ func (t *target) useHAProxy(ctx context.Context) error {
 		}
 		return exec.Command(bin, "-db", "-f", conf), nil // -db: one process, in the foreground
 	}
+	t.twins[layerQueue] = &target{name: t.name, program: bin}
 	t.addConfigTwin(layerTLS, haproxyTLS, bin, "-db", "-f", "config")
 	t.addConfigTwin(layerHTTPS, haproxyHTTPS, bin, "-db", "-f", "config")
 	return nil

@@ -17,6 +17,7 @@ const (
 	roleTLSLoad = "tls-load" // unlike roleLoad it makes garbage
 	roleBackend = "backend"
 	roleWebApp  = "web-app"
+	roleCrowd   = "crowd"
 )
 
 // helperEnv turns off preemption. The Go runtime does not see that a loop waits in the kernel, and would interrupt it.
@@ -45,6 +46,8 @@ func runRole(role string) int {
 		})
 	case roleWebApp:
 		err = child.AnswerEach(startWebApp)
+	case roleCrowd:
+		err = child.AnswerEach(serveCrowd)
 	default:
 		err = fmt.Errorf("unknown role %q", role)
 	}

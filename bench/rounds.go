@@ -71,7 +71,7 @@ func (r *rig) twinsFor(ctx context.Context, l layer, targets []*target) (twins [
 		}
 	}
 	switch {
-	case len(twins) == 0:
+	case len(twins) == 0, l == layerQueue:
 	case l == layerTLS:
 		r.tlsLoad, err = startHelper(roleTLSLoad, r.dir)
 	default:

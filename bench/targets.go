@@ -46,6 +46,7 @@ type target struct {
 	backends []netip.AddrPort // nine that no other target uses; the measure many repeats them
 	sources  []netip.Addr     // addresses of its clients; no other target has them
 	command  commandFunc      // nil for direct: clients connect to the backends
+	program  string           // replaces command for layerQueue
 
 	layer layer
 	twins map[layer]*target // the same program as a proxy for other layers

@@ -1,0 +1,210 @@
+//go:build linux
+
+package main
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/bench/internal/child"
+	"github.com/edgeproxy/edgeproxy/bench/internal/figures"
+)
+
+// In the measure queue, more visitors ask at a time than the app has workers, and the proxy keeps to that limit.
+// edgeproxy is also measured as two POPs that share it. HAProxy cannot share one, so one process takes all visitors.
+
+const (
+	appWorkers = 4
+	workTime   = 100 * time.Millisecond
+)
+
+// crowds are the numbers of visitors at each POP.
+var crowds = [][]int{{50}, {25, 25}, {45, 5}}
+
+func crowdKey(crowd []int) string { return fmt.Sprint("queue.", crowd[0]) }
+
+func queueMeasures() []measure {
+	return []measure{{name: "queue", windowed: true, layer: layerQueue, measureOne: measureQueue, figures: []figures.Figure{
+		{Key: crowdKey(crowds[0]), Title: "50 visitors at 4 workers of 100 ms: p99", Unit: "ms"},
+		{Key: crowdKey(crowds[1]), Title: "  25 at each of two POPs", Unit: "ms"},
+		{Key: crowdKey(crowds[2]), Title: "  45 and 5", Unit: "ms"},
+	}}}
+}
+
+// crowdJob has the helper serve the app, and visit it through the proxies.
+type crowdJob struct {
+	App      string
+	Proxies  []string
+	Visitors []int
+	Window   time.Duration
+}
+
+type crowdResult struct {
+	P99    time.Duration
+	Errors int64
+	First  string // of the errors
+	Err    string // why nothing was measured
+}
+
+func measureQueue(ctx context.Context, r *rig, in *instance) (outcome, error) {
+	out := outcome{figures: sample{}}
+	for _, crowd := range crowds {
+		res, err := r.runCrowd(ctx, in.target, crowd)
+		if err != nil {
+			return out, err
+		}
+		out.figures[crowdKey(crowd)] = res.P99.Seconds() * 1e3
+		out.errors, out.firstError = out.errors+res.Errors, cmp.Or(out.firstError, res.First)
+	}
+	return out, nil
+}
+
+// runCrowd measures fresh processes of a target.
+func (r *rig) runCrowd(ctx context.Context, t *target, crowd []int) (res crowdResult, err error) {
+	addrs := make([]string, 1+4*len(crowd))
+	for i := range addrs {
+		port, err := r.ports.take()
+		if err != nil {
+			return res, err
+		}
+		addrs[i] = fmt.Sprint("127.0.0.1:", port)
+	}
+	dir, err := os.MkdirTemp(r.dir, "queue")
+	if err != nil {
+		return res, err
+	}
+	job, prepare := &crowdJob{App: addrs[0], Visitors: crowd, Window: r.cfg.window}, prepareQueuePOPs
+	if t.name == haproxy {
+		prepare = prepareQueueHAProxy
+	}
+	commands, err := prepare(t.program, dir, addrs[1:], job)
+	if err != nil {
+		return res, err
+	}
+	var proc *child.Process
+	for _, cmd := range commands {
+		if proc, err = child.Start(t.name, cmd, filepath.Join(dir, "output.log")); err != nil {
+			return res, err
+		}
+		defer proc.Stop()
+	}
+	helper, err := startHelper(roleCrowd, dir)
+	if err != nil {
+		return res, err
+	}
+	defer helper.Stop()
+	if err = helper.Ask(ctx, launchLimit+job.Window+askGrace, job, &res); res.Err != "" {
+		err = fmt.Errorf("%s\n%s", res.Err, proc.Output())
+	}
+	return res, err
+}
+
+func prepareQueueHAProxy(bin, dir string, addrs []string, job *crowdJob) ([]*exec.Cmd, error) {
+	const template = "global\nnbthread %d\nmaxconn 400\nlisten bench\nmode http\nbind %s\ntimeout queue 5s\nserver app %s maxconn %d\n"
+	job.Proxies = slices.Repeat(addrs[:1], len(job.Visitors))
+	path := filepath.Join(dir, "config")
+	return []*exec.Cmd{exec.Command(bin, "-db", "-f", path)}, os.WriteFile(path, fmt.Appendf(nil, template, threads, addrs[0], job.App, appWorkers), 0o644)
+}
+
+// prepareQueuePOPs returns the commands of one POP for each four addresses.
+func prepareQueuePOPs(bin, dir string, addrs []string, job *crowdJob) (serve []*exec.Cmd, err error) {
+	key := base64.StdEncoding.EncodeToString([]byte(rand.Text() + rand.Text())[:32])
+	for own := range slices.Chunk(addrs, 4) {
+		name := fmt.Sprint("pop-", len(serve))
+		cmd := exec.Command(bin, "serve")
+		cmd.Env = []string{fmt.Sprint("GOMAXPROCS=", threads)}
+		for _, setting := range []string{"NODE_ID=" + name, "DB_PATH=" + filepath.Join(dir, name, "routing.db"), "REGION=sa", "APP=bench",
+			"LISTEN_ADDR=" + own[0], "API_ADDR=" + own[1], "GOSSIP_ADDR=" + own[2], "SYNC_ADDR=" + own[3], "ADVERTISE_ADDR=127.0.0.1",
+			"CLUSTER_KEY=" + key, "JOIN=" + addrs[2], "HEALTH_CHECK=off", "HTTP_ADDR=off"} {
+			cmd.Env = append(cmd.Env, "EDGEPROXY_"+setting)
+		}
+		serve, job.Proxies = append(serve, cmd), append(job.Proxies, own[0])
+		if err := os.Mkdir(filepath.Join(dir, name), 0o700); err != nil {
+			return nil, err
+		}
+	}
+	for _, args := range [][]string{
+		{"backend", "add", "app", "--app", "bench", "--region", "sa", "--addr", job.App, "--hard", fmt.Sprint(appWorkers)},
+		{"service", "set", "bench", "--http", "--mode", "tcp"},
+	} {
+		cmd := exec.Command(bin, append(args, "--db", filepath.Join(dir, "pop-0", "routing.db"))...)
+		cmd.Env = serve[0].Env
+		if out, err := cmd.CombinedOutput(); err != nil {
+			return nil, fmt.Errorf("%s: %w: %s", cmd, err, out)
+		}
+	}
+	return serve, nil
+}
+
+// serveCrowd does a job in the helper, which ends after it.
+func serveCrowd(job crowdJob) crowdResult {
+	ln, err := net.Listen("tcp", job.App)
+	if err != nil {
+		return crowdResult{Err: err.Error()}
+	}
+	workers := make(chan struct{}, appWorkers)
+	go http.Serve(ln, http.HandlerFunc(func(http.ResponseWriter, *http.Request) {
+		workers <- struct{}{}
+		time.Sleep(workTime)
+		<-workers
+	}))
+	client, limit := &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: 100}}, time.Now().Add(launchLimit)
+	for _, proxy := range job.Proxies {
+		for err := visit(client, proxy); err != nil; err = visit(client, proxy) {
+			if time.Sleep(workTime); time.Now().After(limit) {
+				return crowdResult{Err: err.Error()}
+			}
+		}
+	}
+	time.Sleep(1500 * time.Millisecond) // until the POPs have reported to each other
+	return job.visitAll(client)
+}
+
+// visitAll has each visitor ask again as soon as it has its answer.
+func (job crowdJob) visitAll(client *http.Client) (res crowdResult) {
+	var mu sync.Mutex
+	var times []time.Duration
+	var visitors sync.WaitGroup
+	start := time.Now()
+	for i, n := range job.Visitors {
+		for range n {
+			visitors.Go(func() {
+				for began := start; began.Sub(start) < job.Window; began = time.Now() {
+					err := visit(client, job.Proxies[i])
+					mu.Lock()
+					if times = append(times, time.Since(began)); err != nil {
+						res.Errors, res.First = res.Errors+1, cmp.Or(res.First, err.Error())
+					}
+					mu.Unlock()
+				}
+			})
+		}
+	}
+	visitors.Wait()
+	slices.Sort(times)
+	res.P99 = times[len(times)*99/100]
+	return res
+}
+
+func visit(client *http.Client, proxy string) error {
+	res, err := client.Get("http://" + proxy)
+	if err != nil {
+		return err
+	}
+	if res.Body.Close(); res.StatusCode != http.StatusOK {
+		return errors.New(res.Status)
+	}
+	return nil
+}
