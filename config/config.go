@@ -109,6 +109,7 @@ type Config struct {
 	HTTPIdleTimeout time.Duration // of an HTTP client between two requests
 	HTTPBodyTimeout time.Duration // of a pause in the body of a request
 	CacheMB         int           // memory of the cache
+	MemoryMB        int           // of the POP; 0: that of its cgroup or machine
 
 	HealthCheck    string  // of backends without a check of their own or their service's: off, tcp … or http …; see mesh.ParseCheck
 	PanicThreshold int     // percent of an app's backends that must be up, or checks are ignored

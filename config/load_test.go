@@ -135,6 +135,7 @@ linger_timeout_secs: 1
 http_idle_timeout_secs: 620
 http_body_timeout_secs: 90
 cache_mb: 512
+memory_mb: 2048
 keep_requests_secs: 1d
 log_level: WARN
 log_format: json
@@ -168,7 +169,7 @@ regions: {eu-west: "53.34,-6.26"}
 		AllowBackends: []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}, HeartbeatTTL: 30,
 		Drain: 1500 * time.Millisecond, UpgradeDrain: time.Minute, ConnectTimeout: 500 * time.Microsecond,
 		ConnectAttempts: 10, BackendWait: 1500 * time.Millisecond, HeaderTimeout: 1500 * time.Millisecond, HealthCheck: "http path=/health", PanicThreshold: 50, HardMargin: 0.03, IdleTimeout: 365 * 24 * time.Hour, LingerTimeout: time.Second,
-		HTTPIdleTimeout: 620 * time.Second, HTTPBodyTimeout: 90 * time.Second, CacheMB: 512, KeepRequests: 24 * time.Hour, LogLevel: "warn", LogFormat: "json", AccessLog: true, RegionOrder: "round-trip",
+		HTTPIdleTimeout: 620 * time.Second, HTTPBodyTimeout: 90 * time.Second, CacheMB: 512, MemoryMB: 2048, KeepRequests: 24 * time.Hour, LogLevel: "warn", LogFormat: "json", AccessLog: true, RegionOrder: "round-trip",
 		Countries: map[string]string{"NO": "eu", "BR": "sa"}, Regions: map[string][2]float64{"eu-west": {53.34, -6.26}},
 	}
 	if !reflect.DeepEqual(got, want) {

@@ -120,6 +120,8 @@ func checkRange[T cmp.Ordered](lo, hi T) func(T) error {
 	}
 }
 
+func checkMemory(mb int) error { return checkRange(128, 1<<24)(cmp.Or(mb, 128)) }
+
 func checkNotEmpty(s string) error {
 	if s == "" {
 		return fault{what: "is empty"}

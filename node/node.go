@@ -81,6 +81,8 @@ type Options struct {
 	Query func(ctx context.Context) *exec.Cmd
 	// Estate is the set of sockets from the old process or from systemd, or nil.
 	Estate *handover.Estate
+	// LimitMemory keeps the whole process within its memory. Set it only for the one POP of a process.
+	LimitMemory bool
 }
 
 // Node is one POP.

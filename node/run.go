@@ -47,6 +47,7 @@ func (n *Node) Run(ctx context.Context) (err error) {
 	background.run(support, n.backgroundTasks()...)
 
 	defer n.storeRequests()()
+	defer n.limitMemory()()
 	stopWaitingForAbort := n.killOnAbort()
 	err = n.serve(ctx, support, background)
 	n.tunnels.Close()

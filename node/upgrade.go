@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"runtime/debug"
 	"slices"
 	"time"
 
@@ -144,7 +145,9 @@ func (n *Node) handOver(ctx context.Context, retire func()) error {
 	cfg := n.latest.Load()
 	set := settings.Proxy(cfg, int(n.serviceListeners.Load()))
 	set.Drain = cmp.Or(cfg.UpgradeDrain, noDrainLimit)
+	set.CacheBytes = 1 // a draining process serves no hits, and the successor needs the memory
 	n.server.Configure(set)
+	go debug.FreeOSMemory()
 	n.server.GiveAway(n.listeners.Sockets()...)
 	n.files.Close()
 	if n.sockets.Clients != nil && !slices.Contains(unserved, upgrade.SocketListen) {

@@ -46,6 +46,7 @@ func (p warnedPOP) Facts() warnings.Facts {
 	f.RateLimits = n.server.RateLimits().Findings(time.Now())
 	f.Conflicts = n.db.Store().Conflicts(n.router.Snapshot(), time.Now())
 	f.Unheard, f.Redirects = n.health.Unheard(time.Now().Add(-warnings.ReportsOverdue)), n.health.Redirects()
+	f.Memory, f.MemoryRefusedAt = n.server.Memory()
 	buffers := n.server.Buffers()
 	f.BufferFault, f.BufferFaultAt = buffers.Fault, buffers.FaultAt
 	f.RequestsFault = n.server.RequestLog().Fault()

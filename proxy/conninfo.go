@@ -74,13 +74,15 @@ const (
 	endServiceFull       // the service reached its limit of open connections
 	endByOperator        // ended by "edgeproxy client end"
 	endBackendOut        // the backend is down or drained, and the service ends its connections
+	endNoMemory          // the POP is out of memory
 	endCount
 )
 
 var endNames = [endCount]string{"open", "closed", "client_reset", "backend_reset", "idle_timeout",
 	"linger_timeout", "drained", "no_backend", "connect_failed", "bad_proxy_header",
 	"denied", "too_many_connections", "too_many_new_connections",
-	"bad_client_hello", "unknown_name", "tls_handshake_failed", "service_full", "by_operator", "backend_out"}
+	"bad_client_hello", "unknown_name", "tls_handshake_failed", "service_full", "by_operator", "backend_out",
+	"out_of_memory"}
 
 func (e end) String() string { return endNames[e] }
 
@@ -91,6 +93,9 @@ const maxAttempts = 10
 func (c *connInfo) admit() end {
 	if c.isOwnProgram() && !c.server.guard.Denies(c.peer.Addr()) {
 		return endOpen
+	}
+	if c.server.web.Memory.Refuses(c.server.Active(), 0) {
+		return endNoMemory
 	}
 	var verdict guard.Verdict
 	if c.admission, verdict = c.server.guard.Admit(c.peer.Addr(), c.started); verdict == guard.Admitted {

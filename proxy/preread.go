@@ -174,5 +174,5 @@ func (c *connInfo) alert(why end) string {
 // resets reports whether the client gets a reset instead of a FIN. If many are refused,
 // their connections then leave no TIME_WAIT behind.
 func (e end) resets() bool {
-	return e == endDenied || e == endTooMany || e == endTooFast || e == endServiceFull || e == endDrained
+	return e == endDenied || e == endTooMany || e == endTooFast || e == endServiceFull || e == endDrained || e == endNoMemory
 }

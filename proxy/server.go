@@ -214,7 +214,8 @@ func (s *Server) Configure(settings Settings) {
 	s.settings.Store(&settings)
 	s.guard.Set(settings.Guard)
 	s.web.RateLimits.SetPrefix(settings.Guard.IPv4Bits, settings.Guard.IPv6Bits)
-	s.web.Cache.SetLimit(settings.CacheBytes)
+	plan, _ := s.Memory()
+	s.LimitMemory(plan)
 	s.web.Configure(web.Settings{ConnectTimeout: settings.ConnectTimeout, Attempts: settings.Attempts, BackendWait: settings.BackendWait,
 		IdleTimeout: settings.IdleTimeout, ClientIdle: settings.HTTPIdleTimeout, BodyTimeout: settings.HTTPBodyTimeout,
 		AccessLog: settings.AccessLog, Forwarders: settings.Forwarders})

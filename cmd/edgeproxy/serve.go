@@ -65,7 +65,7 @@ func serve(c *cli, cmd *cobra.Command) error {
 	setLevel(cfg.LogLevel)
 	logWarnings(log, warnings)
 
-	opts := node.Options{Version: version(), Successor: successorCommand(), Query: queryCommand}
+	opts := node.Options{Version: version(), Successor: successorCommand(), Query: queryCommand, LimitMemory: true}
 	if opts.Estate, err = handover.Inherit(); err != nil {
 		return err
 	}

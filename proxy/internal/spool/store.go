@@ -45,6 +45,7 @@ type Store struct {
 	descriptors Descriptors
 	spillable   atomic.Int64 // memory of the buffers that can use a file; Limits.Spill bounds it
 	memory      atomic.Int64 // of the other buffers; Limits.Memory bounds it
+	withheld    atomic.Int64 // of Limits.Memory, and a quarter as much of Limits.Spill
 	unwritten   atomic.Int64 // bytes that are granted, and that the file system does not count yet
 
 	mu       sync.Mutex
@@ -73,6 +74,9 @@ func NewStore(dir string, limits Limits, descriptors Descriptors) *Store {
 
 // Limits returns the limits of the store.
 func (s *Store) Limits() Limits { return s.limits }
+
+// LimitMemory lowers Limits.Memory to bytes, and Limits.Spill with it.
+func (s *Store) LimitMemory(bytes int64) { s.withheld.Store(max(s.limits.Memory-bytes, 0)) }
 
 // Stats returns the current figures.
 func (s *Store) Stats() Stats {

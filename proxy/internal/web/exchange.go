@@ -76,7 +76,8 @@ func serveRequest(w http.ResponseWriter, r *http.Request) {
 		Query: route.Query{App: x.route.App, Client: x.route.Client.Addr(), Place: s.cfg.Gate.Locate(x.route.Client.Addr())}}
 	x.route.Country = x.goal.Query.Place.Country
 	x.ctx, x.cancel = context.WithCancelCause(r.Context())
-	x.goal.Unbound = c.add(x) > maxBoundRequests && r.Header["Sec-Fetch-Dest"] == nil
+	inFlight := c.add(x)
+	x.goal.Unbound = inFlight > maxBoundRequests && r.Header["Sec-Fetch-Dest"] == nil
 	defer x.finish()
 
 	switch {
@@ -97,6 +98,9 @@ func serveRequest(w http.ResponseWriter, r *http.Request) {
 		x.fail(errUnknownHost)
 	case x.isDenied():
 		x.fail(errDenied)
+	case s.Memory.Refuses(0, inFlight):
+		w.Header().Set("Connection", "close")
+		x.fail(errMemory)
 	case x.route.Client != c.peer:
 		x.followWithinLimits()
 	default:

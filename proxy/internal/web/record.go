@@ -66,6 +66,8 @@ func (x *exchange) verdict() (failed bool, cause string) {
 	p, status := &x.progress, x.response.status
 	failed = status >= http.StatusInternalServerError
 	switch {
+	case x.trace.isStream && x.cause() == errDrained:
+		return failed, errDrained.text
 	case x.err == nil && x.byRoute:
 		return failed, "a route has answered"
 	case x.byRoute && errors.Is(x.err, errMaintenance): // such answers would displace the real failures

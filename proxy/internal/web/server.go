@@ -129,6 +129,7 @@ type Server struct {
 	RateLimits *ratelimit.Table
 	Cache      *cache.Store
 	Requests   *requests.Log
+	Memory     Memory
 
 	cfg        Config
 	settings   atomic.Pointer[Settings]

@@ -21,6 +21,7 @@ import (
 	"net"
 	"os"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/internal/system/descriptor"
@@ -51,6 +52,7 @@ type Processes struct {
 type process struct {
 	counts  map[string]int64 // as added to slots
 	partial map[string]int64 // counts of a list that is not complete yet; nil if there is none
+	memory  atomic.Int64
 }
 
 // Start reads the reports from these sockets until Close, and adds the connections to slots. It
@@ -116,6 +118,7 @@ func (p *Processes) merge(older *process, m message) {
 		older.partial[id] = max(n, 0)
 	}
 	if m.Last {
+		older.memory.Store(m.Memory)
 		p.setCounts(older, older.partial)
 		older.partial = nil
 	}
@@ -148,6 +151,16 @@ func (p *Processes) Active() (n int64) {
 		}
 	}
 	return n
+}
+
+// Memory returns the bytes that the older processes hold. Versions before 0.5 report none.
+func (p *Processes) Memory() (bytes int64) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, older := range p.conns {
+		bytes += older.memory.Load()
+	}
+	return bytes
 }
 
 // Sockets returns copies of the sockets for the next process. The caller closes them, also if there is

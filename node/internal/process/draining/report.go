@@ -4,6 +4,8 @@ import (
 	"encoding/json"
 	"net"
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/system/memtune"
 )
 
 const (
@@ -18,6 +20,7 @@ type message struct {
 	Last   bool             `json:"last,omitempty"`
 	Over   bool             `json:"over,omitempty"` // the process has no connections any more and ends
 	Counts map[string]int64 `json:"counts,omitempty"`
+	Memory int64            `json:"memory,omitempty"` // bytes of the process, in the last message of a list
 }
 
 // Report reports to the newer processes how many connections to each backend are still open in this
@@ -48,6 +51,6 @@ func sendCounts(conn net.Conn, counts map[string]int64, over bool) {
 			send()
 		}
 	}
-	m.Last, m.Over = true, over
+	m.Last, m.Over, m.Memory = true, over, memtune.Held()
 	send()
 }

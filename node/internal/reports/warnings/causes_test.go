@@ -69,6 +69,8 @@ var causes = map[string]func(*fakePOP){
 		p.rows.Services = [][]any{row("services", "app", "web", "listen", ":443", "mode", "tls-terminate", "sni", names)}
 		p.rows.ServiceCerts = [][]any{{"web", "acme"}}
 	},
+	"out-of-memory":       func(p *fakePOP) { p.facts.MemoryRefusedAt = time.Now() },
+	"low-memory":          func(p *fakePOP) { p.facts.Memory.Limit = 256 << 20 },
 	"buffers-full":        func(p *fakePOP) { p.facts.BufferFault, p.facts.BufferFaultAt = os.ErrPermission, time.Now() },
 	"requests-not-stored": func(p *fakePOP) { p.facts.RequestsFault = os.ErrPermission },
 	"routes-ignored": func(p *fakePOP) {

@@ -17,6 +17,8 @@ var clientKinds = []kind{
 	{id: "backend-fails", severity: outage, local: true, polled: true, find: failingBackends},
 	{id: "name-lost", severity: outage, command: "edgeproxy history --since 1h", local: true, polled: true, find: lostNames},
 	{id: "pop-full", severity: outage, command: "edgeproxy client list", local: true, polled: true, find: fullPOP},
+	{id: "out-of-memory", severity: outage, command: "edgeproxy client list", local: true, polled: true, find: outOfMemory},
+	{id: "low-memory", severity: risk, command: "edgeproxy client list", local: true, polled: true, find: lowMemory},
 }
 
 // failureCommands has the commands that show more about a failure. The other failures are those of an app that

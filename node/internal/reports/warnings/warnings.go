@@ -22,6 +22,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/frontdoor"
 	"github.com/edgeproxy/edgeproxy/internal/ratelimit"
+	"github.com/edgeproxy/edgeproxy/internal/system/memtune"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/backends/health"
 	"github.com/edgeproxy/edgeproxy/node/internal/members/poplist"
@@ -107,6 +108,8 @@ type Facts struct {
 	Unheard           []string          // live POPs without a report for ReportsOverdue
 	Redirects         map[string]string // see health.Monitor.Redirects
 	BufferFault       error             // why a body could last not wait in a file
+	Memory            memtune.Plan
+	MemoryRefusedAt   time.Time
 	BufferFaultAt     time.Time
 	RequestsFault     error // why failed and slow requests cannot be stored
 	RateLimits        []ratelimit.Finding

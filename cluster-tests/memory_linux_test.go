@@ -1,0 +1,190 @@
+package clustertests
+
+import (
+	"bufio"
+	"crypto/tls"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"runtime"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
+)
+
+const downloadSize = 1 << 20
+
+// TestMemoryLimit gives a POP a full cache, 2,000 slow downloads, an upgrade, and then more of both.
+func TestMemoryLimit(t *testing.T) {
+	harness.SkipUnlessEnabled(t, "lab")
+	for _, test := range []struct {
+		name, limit, setting string
+		later                int // downloads that begin after the upgrade
+		fits                 bool
+	}{{"512", "512m", "0", 0, true}, {"256", "256m", "0", 2000, false}, {"setting", "512m", "256", 2000, false}} {
+		t.Run(test.name, func(t *testing.T) {
+			p := startSmallPOP(t, test.limit, test.setting)
+			failed := p.fillCache()
+			downloads := p.beginDownloads(2000)
+			before := len(downloads)
+			mustRun(t, p.command("pop", "upgrade")...)
+			failed += p.fillCache()
+			downloads = append(downloads, p.beginDownloads(test.later)...)
+			status := p.shell("/edgeproxy status || true")
+			t.Logf("%d + %d downloads, %d pages failed; peaks:\n%s\n%s", before, len(downloads)-before, failed, p.shell("grep VmHWM /proc/[0-9]*/status"), status)
+			if before < 500 || test.fits && (before < 2000 || failed > 0) {
+				t.Error("too many clients were refused")
+			}
+			if strings.Contains(status, "is out of memory") == test.fits {
+				t.Error("status is wrong about the memory")
+			}
+			for _, res := range downloads {
+				if err := readDownload(res, nil); err != nil {
+					t.Fatal("a download was cut: ", err)
+				}
+			}
+			harness.Eventually(t, time.Minute, p.checkRecovery)
+			if events := p.shell("cd /sys/fs/cgroup; cat memory.events || cat memory/memory.oom_control"); !strings.Contains(events, "oom_kill 0") {
+				t.Errorf("the kernel has killed a process: %s", events)
+			}
+		})
+	}
+}
+
+// smallPOP is a POP with a web site, in a container with little memory and only a loopback network.
+type smallPOP struct {
+	t             *testing.T
+	name, network string
+	clients       atomic.Uint32
+}
+
+func startSmallPOP(t *testing.T, limit, setting string) *smallPOP {
+	p, dir := &smallPOP{t: t, name: fmt.Sprint("edgeproxy-memory-", os.Getpid())}, t.TempDir()
+	mustRun(t, "sh", "-c", "cd / && tar c --no-recursion bin lib* tmp | docker import - "+p.name) // links into /usr
+	t.Cleanup(func() { mustRun(t, "sh", "-c", "docker rm -f $0; docker rmi $0", p.name) })
+	mustRun(t, "docker", "run", "-d", "--name", p.name, "--network", "none", "--memory", limit, "--memory-swap", limit,
+		"--sysctl", "net.ipv4.tcp_wmem=4096 16384 65536", // as on a slow line, the kernel takes little of an answer
+		"-v", "/usr:/usr:ro", "-v", harness.Binary+":/edgeproxy:ro", "-v", dir+":/data", "-w", "/data",
+		"-e", "EDGEPROXY_MEMORY_MB="+setting, p.name, "sh", "-c", "/edgeproxy serve; sleep 600")
+	p.network = "/proc/" + p.output("docker", "inspect", "-f", "{{.State.Pid}}", p.name) + "/ns/net"
+	leave := p.enter()
+	ln := harness.Listen(t)
+	leave()
+	body := make([]byte, downloadSize)
+	go http.Serve(ln, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if w.Header().Set("Content-Length", fmt.Sprint(len(body))); r.URL.Path == "/public" {
+			w.Header().Set("Cache-Control", "public, max-age=3600")
+		}
+		_, _ = w.Write(body)
+	}))
+	p.shell("until test -e routing.db.pop; do sleep 0.1; done")
+	mustRun(t, p.command("service", "add", "web", "--website", "--cache", "--host", "a.test", "--cert", "self-signed")...)
+	mustRun(t, p.command("backend", "add", "web-1", "--app", "web", "--addr", ln.Addr().String(), "--wait", "60s")...)
+	harness.Eventually(t, time.Minute, func() error { return readDownload(p.get("/")) })
+	return p
+}
+
+func (p *smallPOP) command(args ...string) []string {
+	return append([]string{"docker", "exec", p.name, "/edgeproxy"}, args...)
+}
+
+func (p *smallPOP) shell(line string) string {
+	return p.output("docker", "exec", p.name, "sh", "-c", line)
+}
+
+func (p *smallPOP) output(args ...string) string {
+	out, err := harness.RunTool(time.Minute, "", args...)
+	if err != nil {
+		p.t.Fatal(err)
+	}
+	return strings.TrimSpace(out)
+}
+
+// enter moves the goroutine into the container's network.
+func (p *smallPOP) enter() (leave func()) {
+	runtime.LockOSThread()
+	back, err := harness.EnterNamespace("/proc/thread-self/ns/net", p.network)
+	if err != nil {
+		p.t.Error(err)
+		runtime.Goexit()
+	}
+	return func() { back(); runtime.UnlockOSThread() }
+}
+
+// get returns the header of an answer, on a new connection with a small window.
+func (p *smallPOP) get(path string) (*http.Response, error) {
+	dialer := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 1, byte(p.clients.Add(1)))}}
+	dialer.Control = func(_, _ string, c syscall.RawConn) error {
+		return c.Control(func(fd uintptr) {
+			_ = syscall.SetsockoptInt(int(fd), syscall.SOL_SOCKET, syscall.SO_RCVBUF, 16<<10)
+			_ = syscall.SetsockoptInt(int(fd), syscall.IPPROTO_TCP, syscall.TCP_MAXSEG, 1400)
+		})
+	}
+	leave := p.enter()
+	conn, err := dialer.Dial("tcp", "127.0.0.1:443")
+	if leave(); err != nil {
+		return nil, err
+	}
+	p.t.Cleanup(func() { conn.Close() })
+	_ = conn.SetDeadline(time.Now().Add(8 * time.Minute))
+	secure := tls.Client(conn, &tls.Config{ServerName: "a.test", InsecureSkipVerify: true})
+	fmt.Fprintf(secure, "GET %s HTTP/1.1\r\nHost: a.test\r\nConnection: close\r\n\r\n", path)
+	return http.ReadResponse(bufio.NewReader(secure), nil)
+}
+
+func readDownload(res *http.Response, err error) error {
+	if err == nil {
+		_, err = io.CopyN(io.Discard, res.Body, downloadSize)
+	}
+	return err
+}
+
+func (p *smallPOP) fillCache() (failed int) {
+	for i := range 100 {
+		if readDownload(p.get(fmt.Sprint("/public?", i))) != nil {
+			failed++
+		}
+	}
+	return failed
+}
+
+// beginDownloads tries n downloads, 50 at a time, and returns those that have begun.
+func (p *smallPOP) beginDownloads(n int) (begun []*http.Response) {
+	var mu sync.Mutex
+	var clients sync.WaitGroup
+	for range 50 {
+		clients.Go(func() {
+			for range n / 50 {
+				if res, err := p.get("/"); err == nil && res.StatusCode == http.StatusOK {
+					mu.Lock()
+					begun = append(begun, res)
+					mu.Unlock()
+				}
+			}
+		})
+	}
+	clients.Wait()
+	return begun
+}
+
+// checkRecovery returns an error unless the POP caches again, and takes more clients than it does in any case.
+func (p *smallPOP) checkRecovery() error {
+	res, err := p.get("/public")
+	if err = readDownload(res, err); err != nil {
+		return err
+	}
+	if status := res.Header.Get("Cache-Status"); !strings.Contains(status, "hit") {
+		return fmt.Errorf("Cache-Status is %q", status)
+	}
+	if n := len(p.beginDownloads(100)); n < 100 {
+		return fmt.Errorf("%d of 100 downloads have begun", n)
+	}
+	return nil
+}

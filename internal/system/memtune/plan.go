@@ -1,0 +1,51 @@
+package memtune
+
+import "math"
+
+// docs/internals/relay.md explains these numbers.
+const (
+	maxReserve     = 64 << 20  // stays free for the program's code, the kernel and a successor
+	minShare       = 48 << 20  // other processes cannot take this from a POP
+	connectionCost = 128 << 10 // assumed for a connection until the next collection has measured it
+	minConnections = 32        // are admitted in any case, each with minRequests
+	minRequests    = 6
+)
+
+// Plan says what the parts of a process may take.
+type Plan struct {
+	Limit          int64 // bytes of the whole POP
+	Cache, Buffers int64 // bytes
+	Connections    int64 // open at a time
+	Requests       int   // in flight on one connection
+
+	softLimit int64 // for Go
+}
+
+// NoLimit is the plan of a process that knows no limit.
+var NoLimit = Plan{Cache: math.MaxInt64, Buffers: math.MaxInt64, Connections: math.MaxInt64, Requests: math.MaxInt, softLimit: math.MaxInt64}
+
+// load is the state of a process after a garbage collection.
+type load struct {
+	held        int64 // see Held
+	needed      int64 // bytes that are neither garbage nor cache
+	connections int64
+}
+
+// newPlan divides the share of the limit that others leave. The cache can fill the share to a half, new connections
+// to three quarters, and new requests to seven eighths. The rest is for garbage.
+func newPlan(limit, others int64, l load) Plan {
+	if limit == 0 {
+		return NoLimit
+	}
+	reserve := min(limit/4, maxReserve)
+	share := max(limit-reserve-others, minShare)
+	p := Plan{Limit: limit, Cache: max(share/2-l.needed, 0), Buffers: limit / 8, Requests: math.MaxInt}
+	p.Connections = max(l.connections+(share*3/4-l.needed)/connectionCost, minConnections)
+	p.softLimit = max(share, l.needed*5/4) // without room for garbage, Go would collect all the time
+	if l.needed > share*7/8 || l.held > share+reserve/2 && p.Cache == 0 {
+		if p.Connections, p.Requests = minConnections, minRequests; l.connections > minConnections {
+			p.Requests = 0
+		}
+	}
+	return p
+}

@@ -1,0 +1,17 @@
+package proxy
+
+import (
+	"cmp"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/system/memtune"
+)
+
+// LimitMemory sizes the cache and the buffers, and refuses the clients that the plan has no room for.
+func (s *Server) LimitMemory(p memtune.Plan) { s.web.LimitMemory(&p, s.settings.Load().CacheBytes) }
+
+// Memory returns the present plan, and when a client was last refused for lack of memory.
+func (s *Server) Memory() (p memtune.Plan, refusedAt time.Time) {
+	m := &s.web.Memory
+	return *cmp.Or(m.Plan.Load(), &memtune.NoLimit), *cmp.Or(m.RefusedAt.Load(), &time.Time{})
+}
