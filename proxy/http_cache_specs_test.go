@@ -1,10 +1,12 @@
 package proxy
 
 import (
+	"fmt"
 	"io"
 	"net/http"
 	"net/netip"
 	"testing"
+	"time"
 )
 
 // RFC 9110, 14.2: ranges have other units too, and only GET has them. RFC 9111, 4.3.2: a cache does not evaluate
@@ -45,6 +47,25 @@ func TestTrustedForwarderGetsTheTags(t *testing.T) {
 		a := cdn.get(t, "/", "X-Forwarded-For", "192.0.2.7", "Sec-Ch-Set-Cache-Tag", "a", "Sec-Ch-Set-Surrogate-Key", "b")
 		if h := a.expectCache(t, status).header; h.Get("Cache-Tag") != "a" || h.Get("Surrogate-Key") != "b" {
 			t.Errorf("%s: %v", status, h)
+		}
+	}
+}
+
+// Google's "External Application Load Balancer overview": it appends the client's address, and then its own.
+func TestLimitNoticesVisitorsBehindATrustedBalancer(t *testing.T) {
+	for format, hidden := range map[string]bool{
+		"192.0.2.%d,203.0.113.80":               true,
+		"2001:db8::%d, 203.0.113.80, 127.0.0.7": true,
+		"192.0.2.1:100%d":                       false,
+		"192.0.2.1 , 127.0.0.%d":                false,
+		"10.0.0.1, 192.0.2.1, 127.0.0.%d":       false,
+	} {
+		r, balancer := startBehindForwarder(t, "/ rate_limit=2/1h")
+		for i := range 20 {
+			balancer.get(t, "/", "X-Forwarded-For", fmt.Sprintf(format, i))
+		}
+		if found := r.server.RateLimits().Findings(time.Now()); (len(found) > 0 && found[0].Hidden) != hidden {
+			t.Errorf("%s: %+v", format, found)
 		}
 	}
 }

@@ -121,19 +121,41 @@ func (x *exchange) origin() (client netip.AddrPort, scheme string) {
 		}
 	}
 	for _, item := range slices.Backward(listItems(x.request.Header, "X-Forwarded-For")) {
-		addr, err := netip.ParseAddr(item)
-		if err != nil {
-			withPort, _ := netip.ParseAddrPort(item) // as Azure's gateways write it
-			addr = withPort.Addr()
-		}
+		addr := forwardedAddr(item)
 		if !addr.IsValid() {
 			break
 		}
-		if client = netip.AddrPortFrom(addr.Unmap().WithZone(""), 0); !x.settings.Forwards(client.Addr()) {
+		if client = netip.AddrPortFrom(addr, 0); !x.settings.Forwards(client.Addr()) {
 			break
 		}
 	}
 	return client, scheme
+}
+
+// forwardedAddr returns the address in an item of X-Forwarded-For, or the zero value.
+func forwardedAddr(item string) netip.Addr {
+	addr, err := netip.ParseAddr(item)
+	if err != nil {
+		withPort, _ := netip.ParseAddrPort(item) // as Azure's gateways write it
+		addr = withPort.Addr()
+	}
+	return addr.Unmap().WithZone("")
+}
+
+// hiddenVisitor returns what X-Forwarded-For names before the client, or "". Such a client may be a proxy that
+// trusted_forwarders lacks, or the public address of a trusted balancer.
+func (x *exchange) hiddenVisitor() string {
+	lines := x.request.Header["X-Forwarded-For"]
+	if lines == nil {
+		return ""
+	}
+	if x.route.Client == x.client.peer {
+		return lines[len(lines)-1]
+	}
+	if first, _, _ := strings.Cut(lines[0], ","); forwardedAddr(strings.TrimSpace(first)) != x.route.Client.Addr() {
+		return first
+	}
+	return ""
 }
 
 // listItems returns the items of a header that is a list.

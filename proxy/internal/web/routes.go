@@ -137,9 +137,7 @@ func (x *exchange) admit(own *routes.Decision) *failure {
 func (x *exchange) passesLimit(limits []ratelimit.Limit, login *passwords.Login) bool {
 	r := ratelimit.Request{App: x.entry.service.App, Method: x.request.Method, Client: x.route.Client.Addr(),
 		IsUser: login != nil && !x.server.logins.IsGuess(login)}
-	if named := x.request.Header["X-Forwarded-For"]; named != nil && x.route.Client == x.client.peer {
-		r.Visitor = named[len(named)-1]
-	}
+	r.Visitor = x.hiddenVisitor()
 	wait := x.server.RateLimits.Take(r, limits, x.started)
 	if wait > 0 {
 		x.entry.counters.limited.Add(1)
