@@ -109,6 +109,9 @@ func withAnswer(e route.Explanation, answer string) route.Explanation {
 // ownAnswer describes the answer of the POP, or returns "" if a backend gets the request. It adds the refusals that
 // depend on the request to e.Conditions.
 func ownAnswer(e *route.Explanation, d *routes.Decision, client netip.Addr, closed []routes.Maintenance, query string) string {
+	if !client.IsUnspecified() {
+		d = d.For(client, e.Country)
+	}
 	why, app := d.Refusal(client, e.Country, closed)
 	if why == routes.Denied && client.IsUnspecified() { // no client was named
 		e.Conditions = []string{"Clients that a route does not allow get 403; give an IP address to check one."}

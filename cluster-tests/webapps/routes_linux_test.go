@@ -94,7 +94,7 @@ func p99BesideLogins(s *site, guess bool) time.Duration {
 	visitor, guesser := s.clientOf("shop"), s.clientOf("staging")
 	var logins sync.WaitGroup
 	var refused atomic.Int64
-	for range 20 + 4 { // four wait for the checks of their passwords
+	for range 20 + 4 { // some wait for the checks of their passwords
 		logins.Go(func() {
 			for tick := time.Tick(20 * time.Millisecond); ctx.Err() == nil; <-tick {
 				answer, err := guesser.Get("https://" + map[bool]string{true: "team:" + rand.Text() + "@"}[guess] + "staging.example.com/")

@@ -35,7 +35,7 @@ var backendGroups = []flagGroup{
 var routeGroups = []flagGroup{
 	{"Send a path elsewhere", "to strip redirect permanent | exact"},
 	{"Answers and headers", "status response-header | request-header text"},
-	{"Keep clients out", "allow user rate-limit ban | methods max-body wait"},
+	{"Keep clients out", "allow user rate-limit ban | except methods max-body wait"},
 }
 
 var groupedHelps = map[string]groupedHelp{

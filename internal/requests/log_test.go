@@ -117,9 +117,12 @@ func TestInvalidQueries(t *testing.T) {
 func TestTextsAreCutAndHarmless(t *testing.T) {
 	l := start(t, newPath(t), threeDays).Log
 	long := "\x1b[2J\u009b\u202e\xff\x7f" + strings.Repeat("x", 40000)
-	add(l, requests.Request{Status: 502, Method: long, Host: long, Path: long, Cause: long, Backend: long, Site: long, Route: long, Via: long, Cache: long,
+	add(l, requests.Request{Status: 502, Method: long, Host: long, Path: long, Cause: long, Backend: long, Site: long, Route: long, Via: long, Cache: long, User: long[20:],
 		GivenUp: slices.Repeat([]requests.Try{{Backend: long, Cause: long}}, 20)})
 	r := search(t, "", l).Requests[0]
+	if r.User != strings.Repeat("x", 256) {
+		t.Errorf("user %q", r.User)
+	}
 	for _, text := range []string{r.Method, r.Host, r.Path, r.Cause, r.GivenUp[4].Cause} {
 		if !strings.HasPrefix(text, "%1B[2J%C2%9B%E2%80%AE%FF%7Fx") || len(text) > 300 {
 			t.Errorf("text %q", text)

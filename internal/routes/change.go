@@ -148,7 +148,7 @@ func (r Route) set(given map[string][]string) (err error) {
 	}
 	for _, s := range Settings {
 		texts, isGiven := given[s.Name]
-		hasMeaning := s.needs == "" || r.Value(s.needs) != "" && r.Value(s.needs) != Off
+		hasMeaning := s.hasMeaning(r)
 		values := r.Settings[s.Name]
 		if isGiven {
 			if values, err = s.merge(values, texts); err != nil {

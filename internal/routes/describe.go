@@ -90,6 +90,7 @@ func (d *Decision) LosesRoute(after List) bool {
 // Guard says which requests the routes keep away. The zero value keeps none away. Guards can be compared.
 type Guard struct {
 	allow, users, hashes string
+	except               string // clients that need no password of users
 	status               int
 	isNarrow             bool // allow keeps some clients of each address family away
 }
@@ -112,13 +113,17 @@ func (d *Decision) Guard() (g Guard) {
 	for _, u := range d.Users {
 		users, g.hashes = append(users, u.Name), g.hashes+strings.Join(u.Hashes, "")
 	}
+	if d.Users != nil {
+		g.except = strings.Join(d.usersFrom.Settings["except"], ", ")
+	}
 	g.allow, g.users = strings.Join(allows, " and also from "), strings.Join(users, " or ")
 	return g
 }
 
 // Lacks reports whether g lets requests pass without a kind of restriction that old has.
 func (g Guard) Lacks(old Guard) bool {
-	return g.status == 0 && (old.status != 0 || old.isNarrow && !g.isNarrow || old.users != "" && g.users == "")
+	lacksUsers := g.users == "" || g.except != "" && g.except != old.except
+	return g.status == 0 && (old.status != 0 || old.isNarrow && !g.isNarrow || old.users != "" && lacksUsers)
 }
 
 // String returns the end of a sentence about a path. It has no secrets.
@@ -132,6 +137,9 @@ func (g Guard) String() string {
 	}
 	if g.users != "" {
 		text += " with the password of " + g.users
+	}
+	if g.except != "" {
+		text += ", which those from " + g.except + " do not need"
 	}
 	return text
 }

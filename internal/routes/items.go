@@ -1,7 +1,6 @@
 package routes
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -68,7 +67,7 @@ func Join(oldestFirst []Item, items Items) (text string, notes []string) {
 	}
 	for _, r := range all {
 		for _, s := range Settings {
-			if s.needs != "" && r.Value(s.Name) != "" && cmp.Or(r.Value(s.needs), Off) == Off {
+			if r.Value(s.Name) != "" && !s.hasMeaning(r) {
 				delete(r.Settings, s.Name)
 				notes = append(notes, fmt.Sprintf("route %s lost %s, which needs %s", r.Place, s.Name, s.needs))
 			}

@@ -32,7 +32,7 @@ type Setting struct {
 	Name  string
 	Kind  Kind
 	Help  string // a word in back quotes names the value of the flag
-	needs string // the setting without which it has no meaning
+	needs string // the setting without which it has no meaning; " or " separates several
 	limit int    // of its values, for Many and Named
 	parse func(string) (string, error)
 }
@@ -45,6 +45,7 @@ var Settings = []Setting{
 	{Name: "methods", Kind: Many, limit: 17, needs: "rate_limit", parse: parseMethod, Help: "`methods` that the rate limit counts, separated by commas, such as POST (default all)"},
 	{Name: "ban", needs: "rate_limit", parse: parseBan, Help: "`time` for which the route refuses a client that sends twice its rate limit, such as 15m"},
 	{Name: "user", Kind: Named, limit: 20, parse: parseUser, Help: "`name` of a user who may log in with a password; -NAME removes one"},
+	{Name: "except", Kind: Many, limit: 256, needs: "rate_limit or user", parse: parseClients, Help: "`networks` or countries that are free from this route's own rate limit and password"},
 	{Name: "max_body", parse: parseSize, Help: "`size` of the largest request body, such as 10MB; a larger one gets 413"},
 	{Name: "to", parse: parseApp, Help: "`app` that gets the requests"},
 	{Name: "strip", Kind: Switch, needs: "to", Help: "remove the route's path before the app gets the request"},
@@ -64,6 +65,12 @@ func settingOf(name string) *Setting {
 		return &Settings[i]
 	}
 	return nil
+}
+
+// hasMeaning reports whether a route has what the setting needs.
+func (s *Setting) hasMeaning(r Route) bool {
+	isSet := func(name string) bool { return r.Value(name) != "" && r.Value(name) != Off }
+	return s.needs == "" || slices.ContainsFunc(strings.Split(s.needs, " or "), isSet)
 }
 
 // nameIn returns the name of the user or header in a value.

@@ -21,6 +21,7 @@ type Browser struct {
 	conn   *websocket.Conn
 	lastID int
 	Urls   []string // of all requests of the page
+	login  func(url string) (name, password string)
 }
 
 // message is a message of the DevTools protocol.
@@ -75,12 +76,42 @@ func OpenBrowser(t *testing.T, page string, width int, dark bool, flags ...strin
 	b.do("Page.enable", nil)
 	b.do("Emulation.setDeviceMetricsOverride", map[string]any{"width": width, "height": 900, "deviceScaleFactor": 1, "mobile": width < 500})
 	b.do("Emulation.setEmulatedMedia", map[string]any{"features": []map[string]string{{"name": "prefers-color-scheme", "value": colours}}})
-	b.do("Page.navigate", map[string]any{"url": page})
+	b.Open(page)
 	return b
 }
 
-// do sends a command and returns its result.
-func (b *Browser) do(method string, params any) json.RawMessage {
+// Open goes to a page.
+func (b *Browser) Open(page string) { b.do("Page.navigate", map[string]any{"url": page}) }
+
+// AnswerLogins calls login each time that Chromium would ask its user for a password.
+func (b *Browser) AnswerLogins(login func(url string) (name, password string)) {
+	b.login = login
+	b.do("Fetch.enable", map[string]any{"handleAuthRequests": true})
+}
+
+// handleEvent follows the requests of the page.
+func (b *Browser) handleEvent(m message) {
+	var event struct {
+		RequestID string
+		Request   struct{ URL string }
+	}
+	if json.Unmarshal(m.Params, &event) != nil {
+		return
+	}
+	switch m.Method {
+	case "Network.requestWillBeSent":
+		b.Urls = append(b.Urls, event.Request.URL)
+	case "Fetch.requestPaused":
+		b.send("Fetch.continueRequest", map[string]any{"requestId": event.RequestID})
+	case "Fetch.authRequired":
+		name, password := b.login(event.Request.URL)
+		b.send("Fetch.continueWithAuth", map[string]any{"requestId": event.RequestID,
+			"authChallengeResponse": map[string]string{"response": "ProvideCredentials", "username": name, "password": password}})
+	}
+}
+
+// send sends a command and returns its ID.
+func (b *Browser) send(method string, params any) int {
 	b.t.Helper()
 	b.lastID++
 	body, err := json.Marshal(params)
@@ -90,18 +121,20 @@ func (b *Browser) do(method string, params any) json.RawMessage {
 	if err != nil {
 		b.t.Fatal(err)
 	}
+	return b.lastID
+}
+
+// do sends a command and returns its result.
+func (b *Browser) do(method string, params any) json.RawMessage {
+	b.t.Helper()
+	id := b.send(method, params)
 	for {
 		var m message
 		if err := websocket.JSON.Receive(b.conn, &m); err != nil {
 			b.t.Fatal(err)
 		}
-		if m.Method == "Network.requestWillBeSent" {
-			var sent struct{ Request struct{ URL string } }
-			if json.Unmarshal(m.Params, &sent) == nil {
-				b.Urls = append(b.Urls, sent.Request.URL)
-			}
-		}
-		if m.ID != b.lastID {
+		if m.ID != id {
+			b.handleEvent(m)
 			continue
 		}
 		if m.Error != nil {
