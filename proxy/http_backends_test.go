@@ -124,6 +124,7 @@ func TestRequestsWaitAtTheHardLimit(t *testing.T) {
 	}
 	r.Configure(Settings{BackendWait: patience})
 	h.start(b, 27)
+	eventually(t, "27 requests wait", func() bool { st := r.server.Requests()["web"]; return st.Waiting == 27 && st.WaitedSeconds > 0 })
 	h.release()
 	for range 30 {
 		(<-h.answers).expect(t, 200, "a")
@@ -181,10 +182,47 @@ func TestOnlySafeRequestsAreRepeated(t *testing.T) {
 			b := r.browser(t, "HTTP/2.0")
 			b.get(t, "/").expect(t, 200, "") // the next request takes a kept connection
 			b.do(t, c.method, "/break", strings.NewReader(c.body), "Idempotency-Key", "k").expect(t, int(c.status), "")
-			if atSecond.Load() != c.arrivals || c.body+c.method != "GET" && c.method != "OPTIONS" && atFirst.Load() != 1 {
+			if atSecond.Load() != c.arrivals || atFirst.Load() != 1 {
 				t.Errorf("arrived %d times at the first backend and %d times at the second", atFirst.Load(), atSecond.Load())
 			}
 		})
+	}
+}
+
+func TestSafeRequestOnKeptConnectionsArrivesAtMostTwice(t *testing.T) {
+	for _, ids := range [][]string{{"a"}, {"a", "b", "c"}} {
+		var arrivals atomic.Int64
+		var used sync.Map
+		h := newHolder(t)
+		app := func(_ http.ResponseWriter, r *http.Request) {
+			_, kept := used.LoadOrStore(fmt.Sprint(r.RemoteAddr, r.Context().Value(http.LocalAddrContextKey)), true)
+			if arrivals.Add(1); r.URL.Path == "/fatal" || r.URL.Path == "/stale" && kept {
+				panic(http.ErrAbortHandler)
+			}
+			h.held.Add(1)
+			<-h.released
+		}
+		var s setup
+		for _, id := range ids {
+			s.targets = append(s.targets, webBackend(t, id, app))
+		}
+		service := site("web")
+		service.KeepAlive = time.Hour
+		b := startSites(t, s, service).browser(t, "HTTP/2.0")
+		for n := range int64(12) {
+			h.start(b, 1)
+			h.waitFor(n + 1)
+		}
+		h.release()
+		for range 12 {
+			(<-h.answers).expect(t, 200, "")
+		}
+		for path, status := range map[string]int{"/fatal": 502, "/stale": 200} {
+			arrivals.Store(0)
+			if b.get(t, path).expect(t, status, ""); arrivals.Load() > 2 {
+				t.Errorf("%s arrived %d times at %v", path, arrivals.Load(), ids)
+			}
+		}
 	}
 }
 

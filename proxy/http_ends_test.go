@@ -68,7 +68,7 @@ func TestH2CBackendDoesNotProcessACall(t *testing.T) {
 	}{
 		"GOAWAY":    {func(f *http2.Framer, _ uint32) error { return f.WriteGoAway(0, http2.ErrCodeNo, nil) }, 3, 200},
 		"refused":   {func(f *http2.Framer, id uint32) error { return f.WriteRSTStream(id, http2.ErrCodeRefusedStream) }, 3, 200},
-		"malformed": {func(f *http2.Framer, id uint32) error { return f.WriteRSTStream(id, http2.ErrCodeProtocol) }, 2, 502},
+		"malformed": {func(f *http2.Framer, id uint32) error { return f.WriteRSTStream(id, http2.ErrCodeProtocol) }, 1, 502},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

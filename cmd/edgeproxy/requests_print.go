@@ -109,29 +109,40 @@ func followLine(cells []cell) string {
 }
 
 func (c *cli) printSums(found api.Requests, by string) error {
+	columns := []column{{name: by}, {"count", true}, {"errors", true}, {"median", true}, {"p95", true}}
+	if by == "backend" {
+		columns = append(columns, column{"failed attempts", true})
+	}
 	var rows [][]cell
 	for _, s := range found.Sums {
 		if minute, err := time.Parse(time.RFC3339, s.Key); err == nil && by == "minute" {
 			s.Key = minute.Local().Format("15:04")
 		}
-		rows = append(rows, sumCells(s))
+		rows = append(rows, sumCells(s)[:len(columns)])
 	}
 	if len(rows) > 0 && found.All != nil && found.All.Count > found.Sums[0].Count {
 		found.All.Key = "(all)"
-		rows = append(rows, sumCells(*found.All))
+		rows = append(rows, sumCells(*found.All)[:len(columns)])
 	}
-	if err := c.printTable([]column{{name: by}, {"count", true}, {"errors", true}, {"median", true}, {"p95", true}}, rows); err != nil {
+	if err := c.printTable(columns, rows); err != nil {
 		return err
 	}
 	return c.printLines(coverageLines(found))
 }
 
 func sumCells(s requests.Sum) []cell {
-	errors := cell{text: formatCount(s.Errors)}
-	if s.Errors > 0 {
-		errors.paint = red
+	var median, p95 cell
+	if s.Count > 0 {
+		median.text, p95.text = s.Median.String(), s.P95.String()
 	}
-	return []cell{{text: s.Key}, {text: formatCount(s.Count)}, errors, {text: s.Median.String()}, {text: s.P95.String()}}
+	return []cell{{text: s.Key}, {text: formatCount(s.Count)}, failuresCell(s.Errors), median, p95, failuresCell(s.FailedAttempts)}
+}
+
+func failuresCell(n int64) cell {
+	if n == 0 {
+		return cell{text: "0"}
+	}
+	return cell{text: formatCount(n), paint: red}
 }
 
 // maxCoverageLines is the number of POPs that are named because they cover less than the others.

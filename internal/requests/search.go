@@ -39,6 +39,7 @@ type search struct {
 	Query
 	result Result
 	groups groups
+	others Sum
 	worst  *Request // of a full list
 }
 
@@ -120,14 +121,22 @@ func (s *search) sum(r *Request) {
 		s.result.All = new(Sum)
 	}
 	s.result.All.add(r)
-	key := groupKeys[s.By](r)
+	s.group(groupKeys[s.By](r)).add(r)
+	for i, try := range r.GivenUp {
+		if s.By == "backend" && r.hasFailedAt(i) {
+			s.group(try.Backend).FailedAttempts++
+			s.result.All.FailedAttempts++
+		}
+	}
+}
+
+// group returns the sum of a key. Beyond maxGroups it returns one that is not in the result.
+func (s *search) group(key string) *Sum {
 	if s.groups[key] == nil && len(s.groups) < maxGroups {
 		key = strings.Clone(key)
 		s.groups[key] = &Sum{Key: key}
 	}
-	if group := s.groups[key]; group != nil {
-		group.add(r)
-	}
+	return cmp.Or(s.groups[key], &s.others)
 }
 
 func (s *search) list(rec record) {

@@ -14,6 +14,22 @@ type Sum struct {
 	Median  Millis    `json:"median_ms"`
 	P95     Millis    `json:"p95_ms"`
 	Times   histogram `json:"times,omitempty"` // only between POPs: percentiles cannot be added up
+
+	// FailedAttempts counts, in sums by backend, the attempts that it has not answered, also if another backend then has.
+	FailedAttempts int64 `json:"failed_attempts,omitempty"`
+}
+
+// Causes of a Try in which the backend has not failed.
+const (
+	Replayed  = "it asked for a replay at another backend"
+	LacksFile = "it has not served the file"
+)
+
+// hasFailedAt reports whether the try with this index is a failure of its backend.
+func (r *Request) hasFailedAt(i int) bool {
+	try := r.GivenUp[i]
+	byClient := r.Status/100 == 4 && r.Cause != "" && !r.Failed && try.Backend == r.Backend && i == len(r.GivenUp)-1
+	return !byClient && try.Cause != Replayed && try.Cause != LacksFile
 }
 
 func (s *Sum) add(r *Request) {
@@ -27,6 +43,7 @@ func (s *Sum) add(r *Request) {
 
 func (s *Sum) merge(other *Sum) {
 	s.Count, s.Errors = s.Count+other.Count, s.Errors+other.Errors
+	s.FailedAttempts += other.FailedAttempts
 	for i, n := range other.Classes {
 		s.Classes[i] += n
 	}

@@ -90,6 +90,8 @@ type Search struct {
 	last       Action
 	counted    bool // among the waiting searches of its kind
 	kind       Kind
+
+	Resent bool // the caller sends a request again that may have arrived
 }
 
 // Attempts returns the number of Connect steps so far.

@@ -19,18 +19,16 @@ import (
 	"time"
 )
 
-// How often a request is sent to an h2c backend that does not process it. http.Transport alone would try for ever.
-const (
-	maxStreamTries    = 3 // if the backend refuses the stream, or ends its connection with a GOAWAY; then the search goes on
-	maxMalformedTries = 2 // if the backend resets it as malformed
-)
+// maxStreamTries is how often a request is sent to an h2c backend that refuses its stream, or ends its connection with a
+// GOAWAY. Then the search goes on. http.Transport alone would try for ever.
+const maxStreamTries = 3
 
 var (
 	errStreamRefused = errors.New("the backend refused the HTTP/2 stream of the request again and again")
 	errStreamReset   = errors.New("the backend reset the HTTP/2 stream of the request as malformed")
 )
 
-func newH2CTransport(keepAlive time.Duration, malformed *atomic.Uint64) *http.Transport {
+func newH2CTransport(keepAlive time.Duration) *http.Transport {
 	t := &http.Transport{
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 			to := ctx.Value(destinationKey{}).(destination)
@@ -38,7 +36,7 @@ func newH2CTransport(keepAlive time.Duration, malformed *atomic.Uint64) *http.Tr
 			if err != nil {
 				return nil, err
 			}
-			return &h2cConn{Conn: conn, malformed: malformed}, nil
+			return &h2cConn{Conn: conn}, nil
 		},
 		Protocols:              new(http.Protocols),
 		DisableCompression:     true,
@@ -55,11 +53,12 @@ func newH2CTransport(keepAlive time.Duration, malformed *atomic.Uint64) *http.Tr
 func (x *exchange) sendH2C(to destination, out *http.Request) (*http.Response, error) {
 	ctx, cancel := context.WithCancelCause(context.WithValue(x.ctx, destinationKey{}, to))
 	var tries atomic.Int32
-	malformed := x.site.kept.malformed.Load()
+	var last atomic.Pointer[h2cConn]
 	out = out.WithContext(httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
 		WroteHeaders: func() { tries.Add(1) },
+		GotConn:      func(info httptrace.GotConnInfo) { last.Store(info.Conn.(*h2cConn)) },
 		GetConn: func(string) {
-			if n := tries.Load(); n >= maxMalformedTries && x.site.kept.malformed.Load() != malformed {
+			if n := tries.Load(); n > 0 && last.Load().malformed.Load() { // the backend may have processed it
 				cancel(errStreamReset)
 			} else if n >= maxStreamTries {
 				cancel(dialError{errStreamRefused})
@@ -92,11 +91,11 @@ func (x *exchange) sendH2C(to destination, out *http.Request) (*http.Response, e
 	return res, nil
 }
 
-// h2cConn is a connection with an h2c backend. It counts the streams that the backend resets as malformed, because
-// http.Transport sends those again like refused ones, and does not tell which it was.
+// h2cConn is a connection with an h2c backend. It notes whether the backend has reset a stream as malformed, because
+// http.Transport sends such a request again like a refused one, and does not tell which it was.
 type h2cConn struct {
 	net.Conn
-	malformed *atomic.Uint64
+	malformed atomic.Bool
 	start     [frameHeaderSize + 4]byte // of the current frame; in a reset, the error code follows the header
 	have      int                       // bytes of start
 	skip      int                       // bytes until the next frame
@@ -121,7 +120,7 @@ func (c *h2cConn) Read(p []byte) (int, error) {
 			c.have, c.skip = 0, int(binary.BigEndian.Uint32(c.start[:])>>8)
 		} else if c.have == len(c.start) {
 			if c.have = 0; binary.BigEndian.Uint32(c.start[frameHeaderSize:]) == protocolError {
-				c.malformed.Add(1)
+				c.malformed.Store(true)
 			}
 		}
 	}

@@ -44,12 +44,15 @@ func (x *exchange) sendHTTP1(to destination, out *http.Request) (*http.Response,
 	}
 	writeHead(message, out)
 	message.Write(x.body.inMemory)
-	if reuses {
+	if reuses && !x.search.Resent { // the last attempt must not meet a connection that is being closed
 		if c := x.site.kept.http1.take(key); c != nil {
 			res, err := x.roundTrip(c, message.Bytes(), out, reuses)
 			if err == nil || !isSafe(out) || x.ctx.Err() != nil {
 				return res, err
-			} // the backend may have closed it in that moment
+			}
+			if b.Files == "" { // no request harms a directory, so it is simply asked again
+				return nil, keptError{err}
+			}
 		}
 	}
 	var early Early

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/geo"
+	"github.com/edgeproxy/edgeproxy/internal/requests"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 )
 
@@ -22,7 +23,7 @@ const (
 func (x *exchange) replay(out *http.Request, first *http.Response) (*http.Response, error) {
 	from := x.choice.Backend
 	discard(first)
-	x.giveUp("it asked for a replay at another backend")
+	x.giveUp(requests.Replayed)
 	x.releaseBackend()
 	only, state, err := parseReplay(first.Header.Get(replayHeader))
 	if err != nil {

@@ -3,6 +3,7 @@ package web
 import (
 	"cmp"
 	"errors"
+	"math/rand/v2"
 	"net/http"
 	"time"
 
@@ -20,10 +21,12 @@ func (x *exchange) send(out *http.Request) (*http.Response, error) {
 	defer x.search.End(x.server.cfg.Finder)
 	now := time.Now()
 	x.goal.Since, x.goal.Deadline = cmp.Or(x.goal.Since, now), now.Add(x.backendWait(now))
-	mayRepeat := isSafe(out)
 	var lastErr error = errNoBackend
 	for x.reserveBackend() {
 		res, err := x.try(out)
+		if _, ok := err.(keptError); ok {
+			res, err = x.resend(out, err)
+		}
 		if err == nil {
 			x.choice.Slot.Served()
 			if !x.goal.Unbound {
@@ -50,13 +53,36 @@ func (x *exchange) send(out *http.Request) (*http.Response, error) {
 			if errors.Is(lastErr, errNoBackend) {
 				lastErr = errNoBackend.because(err)
 			}
-		case mayRepeat:
-			mayRepeat, lastErr = false, broke.because(err)
+		case isSafe(out) && !x.search.Resent:
+			x.search.Resent, lastErr = true, broke.because(err)
 		default:
 			return nil, broke.because(err)
 		}
 	}
 	return nil, lastErr
+}
+
+// keptError means that a safe request has failed on a kept connection. The backend may have broken, or may only have
+// closed the connection in that moment.
+type keptError struct{ error }
+
+// resend follows a keptError. It is the last attempt, so it prefers another backend of the same app. But the first one
+// may be sound: it is not blamed, keeps its client, and comes before a wait or a fallback.
+func (x *exchange) resend(out *http.Request, err error) (*http.Response, error) {
+	x.giveUp(describe(err))
+	x.search.Resent = true
+	router, now := x.server.cfg.Router, time.Now()
+	if other := router.PickUnbound(x.goal.Query, x.goal.Only, []*route.Slot{x.choice.Slot}, now, rand.Uint64()); other.Backend != nil {
+		if _, _, why := router.Load(other.Backend, now); other.Backend.App == x.choice.Backend.App && (why == route.Included || why == route.Full) {
+			x.releaseBackend()
+			x.choice, x.goal.Unbound = other, true
+			x.client.setBackend(x)
+		} else {
+			x.server.queues.Release(other, 0)
+		}
+	}
+	x.pickedAt = now
+	return x.try(out)
 }
 
 // isSafe reports whether a request may arrive twice.
@@ -66,7 +92,7 @@ func isSafe(r *http.Request) bool {
 
 // try sends the request to the reserved backend.
 func (x *exchange) try(out *http.Request) (*http.Response, error) {
-	if x.search.Retrying() {
+	if x.search.Retrying() || x.search.Resent {
 		x.site.counters.retries.Add(1)
 	}
 	return transportOf(x.choice.Backend).send(x, out)

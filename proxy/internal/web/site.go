@@ -47,9 +47,8 @@ func (s *Server) NewSite(service mesh.Service) *Site {
 // connections are those to the backends of an app. They outlive the changes of its service, and close by themselves
 // when they are idle.
 type connections struct {
-	http1     pool
-	h2c       *http.Transport
-	malformed atomic.Uint64 // streams that h2c backends have reset as malformed
+	http1 pool
+	h2c   *http.Transport
 }
 
 type connectionsKey struct {
@@ -63,7 +62,7 @@ func (s *Server) connectionsOf(service *mesh.Service) *connections {
 	key := connectionsKey{service.App, cmp.Or(service.KeepAlive, defaultKeepAlive)}
 	if s.connections[key] == nil {
 		c := &connections{http1: pool{keepAlive: key.keepAlive, idle: map[poolKey][]*keptConn{}}}
-		c.h2c = newH2CTransport(key.keepAlive, &c.malformed)
+		c.h2c = newH2CTransport(key.keepAlive)
 		s.connections[key] = c
 	}
 	return s.connections[key]
