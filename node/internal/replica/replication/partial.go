@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"slices"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/crdt"
@@ -41,7 +42,7 @@ func (t transfer) afterPart(a crdt.Applied, now time.Time) *transfer {
 // isActive reports whether routing must wait for further parts. A transfer that has stopped counts for
 // syncTimeout, because a POP that serves must follow other changes.
 func (t *transfer) isActive(own crdt.VersionVector, now time.Time) bool {
-	return t.storing || !own.Covers(t.heads) && now.Sub(t.changedAt) < syncTimeout
+	return !own.Covers(t.heads) && now.Sub(t.changedAt) < syncTimeout
 }
 
 // watchedStore is a store that notices transfers.
@@ -80,7 +81,9 @@ func (r *Replication) Partial() bool {
 		return false
 	}
 	heads := r.streams.Heads()
-	if t.isActive(heads, time.Now()) {
+	// A sender can give up the heads that it had, for example if it corrects its timestamps.
+	behind := slices.ContainsFunc(r.streams.Peers(), func(p gossip.PeerStatus) bool { return !heads.Covers(p.Heads) })
+	if t.storing || behind && t.isActive(heads, time.Now()) {
 		return true
 	}
 	if r.transfer.CompareAndSwap(t, nil) && (heads.Covers(t.heads) || len(r.Waiting()) == 0) {
