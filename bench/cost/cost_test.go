@@ -12,6 +12,8 @@ func TestInvalidArguments(t *testing.T) {
 		"":                 "want mesh or table",
 		"mesh -json":       "want mesh or table",
 		"-pops 3,1 mesh":   `-pops "1"`,
+		"-rounds 0 mesh":   "-rounds 0",
+		"-changes x mesh":  `-changes "x"`,
 		"-rows 100 table":  "-rows 100",
 		"-window 0s table": "-window 0s",
 	} {

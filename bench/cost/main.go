@@ -5,7 +5,7 @@
 //	go run ./bench/cost mesh                          # meshes of 3, 10 and 40 POPs
 //	go run ./bench/cost table                         # 100 and 100,000 backends; 100,000 client rules
 //	go run ./bench/cost -edgeproxy ./older mesh       # any binary
-//	go run ./bench/cost -before ./older mesh          # both, and the ratio of each figure
+//	go run ./bench/cost -before ./a,./b mesh          # these too, and the ratio of each figure
 //
 // Each takes two or three minutes. The POPs are processes of the binary. They run in a network namespace of
 // their own, so that its loopback interface counts only their traffic.
@@ -36,11 +36,13 @@ const maxPOPs = 200
 
 // config has the settings of a run.
 type config struct {
-	measure   string // "mesh" or "table"
-	edgeproxy string // path of the binary
-	before    string // path of a binary to compare it with, or ""
-	pops      []int  // sizes of the meshes
-	rows      int    // of the large tables
+	measure   string   // "mesh" or "table"
+	edgeproxy string   // path of the binary
+	before    []string // paths of binaries to compare it with
+	pops      []int    // sizes of the meshes
+	rows      int      // of the large tables
+	rounds    int      // of each workload in a mesh
+	workloads []workload
 	window    time.Duration
 	json      bool
 	dir       string
@@ -81,14 +83,14 @@ func run(ctx context.Context, args []string) error {
 	if err != nil {
 		return err
 	}
-	if cfg.before != "" {
-		progress("the same with %s", cfg.before)
-		cfg.edgeproxy, cfg.dir = cfg.before, filepath.Join(cfg.dir, "before")
+	for _, binary := range cfg.before {
+		progress("the same with %s", binary)
+		cfg.edgeproxy, cfg.dir = binary, filepath.Join(cfg.dir, "before")
 		before, err := measure(ctx, cfg)
 		if err != nil {
 			return err
 		}
-		r.compareWith(before)
+		r.compareWith(before, filepath.Base(binary))
 	}
 	if cfg.json {
 		return figures.WriteJSON(os.Stdout, r.values)
@@ -99,7 +101,12 @@ func run(ctx context.Context, args []string) error {
 func parseFlags(args []string) (cfg config, err error) {
 	flags := flag.NewFlagSet("cost [flags] mesh|table", flag.ContinueOnError)
 	flags.StringVar(&cfg.edgeproxy, "edgeproxy", "", "path of a built edgeproxy (default: build ./cmd/edgeproxy)")
-	flags.StringVar(&cfg.before, "before", "", "path of another built edgeproxy to measure afterwards, for ratios")
+	flags.Func("before", "`paths` of other builds to measure afterwards, for ratios; comma-separated", func(paths string) error {
+		cfg.before = strings.Split(paths, ",")
+		return nil
+	})
+	flags.IntVar(&cfg.rounds, "rounds", 1, "rounds of changes in each mesh; the table has their median")
+	keys := flags.String("changes", "single,writer,sqlite,change", "kinds of changes in each mesh, comma-separated")
 	pops := flags.String("pops", "3,10,40", "sizes of the meshes, comma-separated")
 	flags.IntVar(&cfg.rows, "rows", 100_000, "backends, and client rules, in the large tables")
 	flags.DurationVar(&cfg.window, "window", 5*time.Second, "length of one measurement")
@@ -112,6 +119,8 @@ func parseFlags(args []string) (cfg config, err error) {
 		return cfg, errors.New("want mesh or table after the flags; run with -help for the flags")
 	case cfg.rows <= fewBackends || cfg.rows > 120_000:
 		return cfg, fmt.Errorf("-rows %d: want %d to 120000", cfg.rows, fewBackends+1)
+	case cfg.rounds < 1 || cfg.rounds > 100:
+		return cfg, fmt.Errorf("-rounds %d: want 1 to 100", cfg.rounds)
 	case cfg.window < 100*time.Millisecond || cfg.window > 10*time.Minute:
 		return cfg, fmt.Errorf("-window %s: want 100ms to 10m", cfg.window)
 	}
@@ -122,7 +131,8 @@ func parseFlags(args []string) (cfg config, err error) {
 		}
 		cfg.pops = append(cfg.pops, n)
 	}
-	return cfg, nil
+	cfg.workloads, err = findWorkloads(*keys)
+	return cfg, err
 }
 
 // runInNamespace builds the binary if there is none, and runs this program again in a new network namespace.
@@ -156,17 +166,18 @@ type report struct {
 	values  figures.Values
 }
 
-// ratioPrefix begins the name of a case whose values are ratios to the earlier binary.
-const ratioPrefix = "/ before: "
+// ratioPrefix begins the name of a case whose values are ratios to another binary.
+const ratioPrefix = "/ "
 
 // compareWith adds a case for each one that r has, with the ratios of its medians to those of before.
-func (r *report) compareWith(before report) {
+func (r *report) compareWith(before report, binary string) {
 	for _, name := range before.cases {
-		r.cases = append(r.cases, ratioPrefix+name)
+		ratios := ratioPrefix + binary + ": " + name
+		r.cases = append(r.cases, ratios)
 		for _, f := range r.figures {
 			own, _ := r.values.Summary(f.Key, name)
 			if other, ok := before.values.Summary(f.Key, name); ok && other.Median > 0 {
-				r.values.Add(f.Key, ratioPrefix+name, own.Median/other.Median)
+				r.values.Add(f.Key, ratios, own.Median/other.Median)
 			}
 		}
 	}

@@ -4,9 +4,12 @@ package main
 
 import (
 	"context"
+	"database/sql"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -27,10 +30,16 @@ var meshFigures = []figures.Figure{
 	{Key: "idle.cpu", Title: "idle POP: CPU", Unit: "% of a core", Digits: 2},
 	{Key: "idle.sockets", Title: "  sockets", Digits: 1},
 	{Key: "idle.bytes", Title: "  sent", Unit: "B/s"},
-	{Key: "single.p50", Title: "a single change acts everywhere: p50", Unit: "ms"},
-	{Key: "writer.p50", Title: "50 a second at one POP: p50", Unit: "ms"},
-	{Key: "writer.p99", Title: "  p99", Unit: "ms"},
+	{Key: "single.p50", Title: "a single change acts everywhere: p50", Unit: "ms", Digits: 1},
+	{Key: "writer.p50", Title: "50 a second at one POP: p50", Unit: "ms", Digits: 1},
+	{Key: "writer.p90", Title: "  p90", Unit: "ms", Digits: 1},
+	{Key: "writer.p99", Title: "  p99", Unit: "ms", Digits: 1},
 	{Key: "writer.cpu", Title: "  CPU of a POP", Unit: "% of a core", Digits: 2},
+	{Key: "writer.receiver", Title: "  CPU of a receiver", Unit: "% of a core", Digits: 2},
+	{Key: "sqlite.p50", Title: "the same by SQL: p50", Unit: "ms", Digits: 1},
+	{Key: "sqlite.p90", Title: "  p90", Unit: "ms", Digits: 1},
+	{Key: "sqlite.p99", Title: "  p99", Unit: "ms", Digits: 1},
+	{Key: "sqlite.receiver", Title: "  CPU of a receiver", Unit: "% of a core", Digits: 2},
 	{Key: "change.p50", Title: "50 a second at the POPs in turn: p50", Unit: "ms"},
 	{Key: "change.p99", Title: "  p99", Unit: "ms"},
 	{Key: "change.cpu", Title: "  CPU of a POP", Unit: "% of a core", Digits: 2},
@@ -70,10 +79,11 @@ func measureMesh(ctx context.Context, cfg config, network, pops int, record reco
 		return err
 	}
 	weight := firstWeight
-	for _, w := range []workload{{"single", singlesPerSecond, pops}, {"writer", changesPerSecond, 1}, {"change", changesPerSecond, pops}} {
-		progress("%d POPs: %d changes a second at %d of them", pops, w.perSecond, w.writers)
+	for _, w := range slices.Repeat(cfg.workloads, cfg.rounds) {
+		progress("%d POPs: %s, %d a second", pops, w.key, w.perSecond)
 		c := &changes{all: make([]change, max(1, int(cfg.window.Seconds()*float64(w.perSecond)))), firstWeight: weight}
-		if err := m.measureChanges(ctx, w, c, record); err != nil {
+		err := m[0].withDatabase(func(db *sql.DB) error { return m.measureChanges(ctx, w, c, db, record) })
+		if err != nil {
 			return err
 		}
 		weight += len(c.all)
@@ -81,11 +91,31 @@ func measureMesh(ctx context.Context, cfg config, network, pops int, record reco
 	return nil
 }
 
-// workload says how often changes are made, and at how many POPs in turn.
+// workload says how often changes are made, and where. The default is the first POP's API.
 type workload struct {
 	key       string // prefix of its figures
 	perSecond int
-	writers   int
+	inTurn    bool // at all POPs
+	bySQL     bool
+}
+
+var workloads = []workload{
+	{key: "single", perSecond: singlesPerSecond, inTurn: true},
+	{key: "writer", perSecond: changesPerSecond},
+	{key: "sqlite", perSecond: changesPerSecond, bySQL: true},
+	{key: "change", perSecond: changesPerSecond, inTurn: true},
+}
+
+// findWorkloads returns the workloads with these comma-separated keys.
+func findWorkloads(keys string) (found []workload, err error) {
+	for key := range strings.SplitSeq(keys, ",") {
+		i := slices.IndexFunc(workloads, func(w workload) bool { return w.key == key })
+		if i < 0 {
+			return nil, fmt.Errorf("-changes %q: want single, writer, sqlite or change", key)
+		}
+		found = append(found, workloads[i])
+	}
+	return found, nil
 }
 
 func (m mesh) measureIdle(ctx context.Context, window time.Duration, record recorder) error {
@@ -104,8 +134,9 @@ func (m mesh) measureIdle(ctx context.Context, window time.Duration, record reco
 	return err
 }
 
-// measureChanges makes the changes, and watches when each one is in force at the last POP.
-func (m mesh) measureChanges(ctx context.Context, w workload, c *changes, record recorder) error {
+// measureChanges makes the changes, and watches when each one is in force at the last POP. db is
+// the first POP's database.
+func (m mesh) measureChanges(ctx context.Context, w workload, c *changes, db *sql.DB, record recorder) error {
 	interval := time.Second / time.Duration(w.perSecond)
 	ctx, cancel := context.WithTimeout(ctx, time.Duration(len(c.all))*interval+time.Minute)
 	defer cancel()
@@ -116,18 +147,30 @@ func (m mesh) measureChanges(ctx context.Context, w workload, c *changes, record
 		g.Go(func() error { return c.watch(ctx, p, watching.Done) })
 	}
 	watching.Wait()
+	began, ofReceiver := time.Now(), m[1:].cpuTime()
 	cpu, err := m.cpuPercent(func() error {
-		began := time.Now()
 		for i := range c.all {
 			if pause(ctx, time.Until(began.Add(time.Duration(i)*interval))) != nil {
 				break
 			}
-			g.Go(func() error { return c.make(ctx, m[i%w.writers], i) })
+			switch {
+			case w.bySQL:
+				if err := c.commit(ctx, db, i); err != nil {
+					cancel()
+					return errors.Join(err, g.Wait())
+				}
+			case w.inTurn:
+				g.Go(func() error { return c.make(ctx, m[i%len(m)], i) })
+			default:
+				g.Go(func() error { return c.make(ctx, m[0], i) })
+			}
 		}
 		return g.Wait()
 	})
+	record(w.key+".receiver", 100*float64(m[1:].cpuTime()-ofReceiver)/float64(time.Since(began)))
 	delays := c.sortedDelays()
 	record(w.key+".p50", milliseconds(delays[len(delays)/2]))
+	record(w.key+".p90", milliseconds(delays[len(delays)*9/10]))
 	record(w.key+".p99", milliseconds(delays[len(delays)*99/100]))
 	record(w.key+".cpu", cpu)
 	return err
@@ -148,10 +191,23 @@ type change struct {
 	inForce   time.Time // at the last POP so far
 }
 
-func (c *changes) make(ctx context.Context, p *pop, i int) error {
+// begin starts the time of change i.
+func (c *changes) begin(i int) {
 	c.mu.Lock()
+	defer c.mu.Unlock()
 	c.all[i].requested = time.Now()
-	c.mu.Unlock()
+}
+
+// commit makes change i by SQL. Its time begins with the end of the commit.
+func (c *changes) commit(ctx context.Context, db *sql.DB, i int) error {
+	_, err := db.ExecContext(ctx, "UPDATE backends SET weight = ? WHERE id = ?", c.firstWeight+i, fmt.Sprintf("b-%d", i%fewBackends))
+	c.begin(i)
+	return err
+}
+
+// make makes change i by the API. Its time begins with the request.
+func (c *changes) make(ctx context.Context, p *pop, i int) error {
+	c.begin(i)
 	_, err := p.api.UpdateBackend(ctx, fmt.Sprintf("b-%d", i%fewBackends), api.Patch{Weight: new(int64(c.firstWeight + i))})
 	return err
 }

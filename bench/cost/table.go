@@ -32,8 +32,9 @@ var tableFigures = []figures.Figure{
 	{Key: "rate.ratio", Title: "  of those with 100", Digits: 2, More: true},
 	{Key: "rate.cpu", Title: "  CPU for each", Unit: "µs", Digits: 1},
 	{Key: "idle.cpu", Title: "CPU of an idle POP", Unit: "%", Digits: 1},
-	{Key: "change.update", Title: "a change of a backend acts", Unit: "ms"},
-	{Key: "change.insert", Title: "  a new or deleted backend", Unit: "ms"},
+	{Key: "change.update", Title: "a change of a backend acts", Unit: "ms", Digits: 1},
+	{Key: "change.insert", Title: "  a new or deleted backend", Unit: "ms", Digits: 1},
+	{Key: "change.following", Title: "  one that follows another", Unit: "ms", Digits: 1},
 	{Key: "change.longest", Title: "  the longest of all", Unit: "ms"},
 	{Key: "api.cpu", Title: "CPU of a change by the API", Unit: "ms"},
 }
@@ -153,7 +154,8 @@ func (c tableCase) measureChanges(ctx context.Context) error {
 	var longest time.Duration
 	defer func() { c.record("change.longest", milliseconds(longest)) }()
 	return c.mesh[0].withDatabase(func(db *sql.DB) error {
-		for i := range changeRounds * len(probeChanges) {
+		paused := changeRounds * len(probeChanges) // as many more follow each other without a pause
+		for i := range 2 * paused {
 			change := probeChanges[i%len(probeChanges)]
 			if _, err := db.ExecContext(ctx, change.statement); err != nil {
 				return err
@@ -163,6 +165,10 @@ func (c tableCase) measureChanges(ctx context.Context) error {
 				return err
 			}
 			took := time.Since(committed)
+			if i >= paused {
+				c.record("change.following", milliseconds(took))
+				continue
+			}
 			c.record(change.key, milliseconds(took))
 			longest = max(longest, took)
 			if err := pause(ctx, changePause); err != nil {
