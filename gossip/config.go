@@ -97,7 +97,7 @@ type Config struct {
 	// earlier process. Default: the clock.
 	Life uint64
 
-	// Gather is the longest time for which received changes wait for further ones, while they keep coming.
+	// Gather is the longest time for which received changes wait for further ones, if storing them keeps the POP busy.
 	// Those of several peers are then stored together, and Store.Apply and Applied get "" as the peer. It
 	// should be less than Grace. Above FanoutLimit they wait at each hop. Default: nothing waits, and
 	// each peer's changes are stored alone.

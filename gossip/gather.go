@@ -7,12 +7,14 @@ import (
 )
 
 // A transaction and the snapshot after it cost about the same for one change as for ten. So the applier
-// gathers changes that keep coming, and stores those of all peers together. See Config.Gather.
+// gathers changes that keep it busy, and stores those of all peers together. See Config.Gather.
 const (
 	gatherBurst        = 8  // transactions that do not wait, after a quiet time
 	maxGatheredRecords = 32 // of one peer; more are stored at once
-	expectedHops       = 3  // of a change above the fanout limit; they share Config.Gather
-	storeShare         = 20 // unless storing would take more than one part in so many of the time
+
+	// In a stream of changes, storing takes one part in so many of the time:
+	fullMeshShare = 4
+	fanoutShare   = 20 // above the fanout limit, where each change is also forwarded
 
 	// In multiples of Config.Gather:
 	burstEndsAfter = 3  // without gathering
@@ -38,16 +40,16 @@ func (p *pacer) take(now time.Time, interval time.Duration) time.Duration {
 	return debt - gatherBurst*interval
 }
 
-// gather waits for further changes if many have come lately. It returns early if something urgent
-// is scheduled, or ctx ends. After a long wait in vain it fills the bucket: the writer probably awaits each change.
+// gather waits for further changes if storing has lately taken more than its share of the time. It returns
+// early if something urgent is scheduled, or ctx ends.
 func (m *Replicator) gather(ctx context.Context, pace *pacer) {
-	interval := m.cfg.Gather
+	interval := fullMeshShare * pace.storing
 	m.mu.Lock()
 	if m.topology.aboveFanout {
-		interval = min(max(interval/expectedHops, storeShare*pace.storing), interval)
+		interval = fanoutShare * pace.storing
 	}
 	m.mu.Unlock()
-	wait, arrivals := pace.take(time.Now(), interval), m.applier.arrivals.Load()
+	wait := pace.take(time.Now(), min(interval, m.cfg.Gather))
 	if wait > 0 || pace.behind {
 		m.applier.burstEnd.Store(new(time.Now().Add(burstEndsAfter*m.cfg.Gather + m.Lag())))
 	}
@@ -56,9 +58,6 @@ func (m *Replicator) gather(ctx context.Context, pace *pacer) {
 	}
 	select {
 	case <-time.After(wait):
-		if wait >= m.cfg.Gather/2 && m.applier.arrivals.Load() == arrivals {
-			pace.fullAt = time.Time{}
-		}
 	case <-m.applier.urgent:
 	case <-ctx.Done():
 	}

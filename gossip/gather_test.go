@@ -22,14 +22,22 @@ func (l *lab) writeInTurn(writes int) {
 	}
 }
 
+// slowStores makes each transaction take this long at all POPs.
+func (l *lab) slowStores(d time.Duration) {
+	for _, p := range l.pops {
+		p.store.set(func() { p.store.slow = d })
+	}
+}
+
 func TestChangesOfSeveralPeersShareATransaction(t *testing.T) {
 	t.Parallel()
 	bubble(t, memnet.Config{Latency: region}, "a b c d e", nil, func(t *testing.T, l *lab) {
 		l.startAll()
 		a := l.pops["a"]
+		l.slowStores(testGather / 3)
 		before, pulls := a.store.transactions(), a.mesh.Stats().Pulls
 		l.writeInTurn(500)
-		l.within(region+testGather, "equal", l.equal())
+		l.within(region+testGather+testGather/3, "equal", l.equal())
 		if got, most := a.store.transactions()-before, int(10*time.Second/testGather)+2*gatherBurst; got > most {
 			t.Errorf("400 changes took %d transactions, want at most %d", got, most)
 		}
@@ -43,28 +51,24 @@ func TestChangeOnAQuietMeshDoesNotWait(t *testing.T) {
 	t.Parallel()
 	bubble(t, memnet.Config{Latency: region}, "a b c", nil, func(t *testing.T, l *lab) {
 		l.startAll()
+		l.slowStores(testGather / 3)
 		l.writeInTurn(100)
 		time.Sleep((gatherBurst + 1) * testGather)
 		for i := range gatherBurst {
 			l.pops["a"].write("single", i)
-			l.within(region+15*time.Millisecond, "equal", l.equal())
+			l.within(region+testGather/3+15*time.Millisecond, "equal", l.equal())
 		}
 	})
 }
 
-func TestWriterThatAwaitsEachChangeSeldomWaits(t *testing.T) {
+func TestStreamDoesNotWaitIfStoringIsCheap(t *testing.T) {
 	t.Parallel()
-	bubble(t, memnet.Config{Latency: time.Millisecond}, "a b", nil, func(t *testing.T, l *lab) {
+	bubble(t, memnet.Config{Latency: time.Millisecond}, "a b c", nil, func(t *testing.T, l *lab) {
 		l.startAll()
-		slow := 0
-		for i := range 80 {
+		l.slowStores(2 * time.Millisecond)
+		for i := range 200 {
 			l.pops["a"].write("row", i)
-			if l.within(time.Second, "equal", l.equal()) > 20*time.Millisecond {
-				slow++
-			}
-		}
-		if slow > 20 {
-			t.Errorf("%d of 80 changes waited, want at most 20", slow)
+			time.Sleep(20*time.Millisecond - l.within(5*time.Millisecond, "equal", l.equal()))
 		}
 	})
 }
@@ -73,6 +77,7 @@ func TestLagIncludesGathering(t *testing.T) {
 	t.Parallel()
 	bubble(t, memnet.Config{Latency: region}, "a b c", nil, func(t *testing.T, l *lab) {
 		l.startAll()
+		l.slowStores(testGather / 4)
 		l.writeInTurn(100)
 		if lag := l.pops["a"].mesh.Lag(); lag < testGather/2 {
 			t.Errorf("the lag is %v, but changes wait up to %v", lag, testGather)
@@ -102,7 +107,10 @@ func TestLargeChangeDoesNotWait(t *testing.T) {
 	t.Parallel()
 	bubble(t, memnet.Config{Latency: region}, "a b c", func(c *Config) { c.Gather, c.Grace = time.Minute, time.Hour }, func(t *testing.T, l *lab) {
 		l.startAll()
-		l.writeInTurn(30)
+		l.slowStores(time.Second)
+		l.writeInTurn(1500)
+		l.slowStores(0)
+		l.within(time.Minute, "equal", l.equal())
 		for i := range 2 * maxGatheredRecords {
 			l.pops["a"].write(fmt.Sprint("large", i), 1)
 		}
@@ -115,6 +123,7 @@ func TestFailedSharedTransactionLosesNothing(t *testing.T) {
 	bubble(t, memnet.Config{Latency: region}, "a b c d", nil, func(t *testing.T, l *lab) {
 		l.startAll()
 		a := l.pops["a"]
+		l.slowStores(testGather / 3)
 		l.writeInTurn(100)
 		a.store.set(func() { a.store.fail = fmt.Errorf("disk full") })
 		l.writeInTurn(20)
@@ -132,9 +141,7 @@ func TestBurstAboveTheFanoutLimitCausesNoPulls(t *testing.T) {
 			}
 			return n
 		}
-		for _, p := range l.pops {
-			p.store.set(func() { p.store.slow = 100 * time.Millisecond })
-		}
+		l.slowStores(100 * time.Millisecond)
 		l.writeInTurn(100)
 		before := pulls()
 		l.writeInTurn(500)
@@ -148,6 +155,7 @@ func TestBurstAboveTheFanoutLimitCausesNoPulls(t *testing.T) {
 func TestBurstDelaysTheRepairOfALostChangeOnlyAWhile(t *testing.T) {
 	t.Parallel()
 	runEightPOPs(t, nil, func(t *testing.T, l *lab) {
+		l.slowStores(5 * time.Millisecond)
 		l.writeInTurn(100)
 		a := l.pops["a"].store
 		a.set(func() {

@@ -57,7 +57,6 @@ func (s *stream) enqueue(ctx context.Context, items ...inboxItem) error {
 	scheduled, urgent := s.inbox.scheduled, s.inbox.urgent
 	s.inbox.scheduled = true
 	s.mu.Unlock()
-	s.m.applier.arrivals.Add(1)
 	if !scheduled {
 		s.m.applier.add(s)
 	}
@@ -86,7 +85,6 @@ type applier struct {
 	span   progress.Span          // time that the current batch takes
 	err    atomic.Pointer[string] // of the last delta that the store did not take; nil if it took it
 
-	arrivals atomic.Uint64             // calls of enqueue that added items
 	burstEnd atomic.Pointer[time.Time] // of the last burst of changes, unless it goes on; nil before the first
 
 	mu      sync.Mutex
