@@ -21,7 +21,7 @@ func (l *Loader) Run(ctx context.Context, reload time.Duration) {
 	l.Signal() // the first snapshot is older than some parts of the POP that use it
 	notices, stop := l.notices()
 	defer func() { stop() }()
-	schedule := newPollSchedule()
+	var schedule pollSchedule
 	timer := time.NewTimer(activePollInterval)
 	defer timer.Stop()
 	for {
@@ -57,7 +57,8 @@ func (l *Loader) Run(ctx context.Context, reload time.Duration) {
 			stop()
 			notices, stop = l.notices()
 		}
-		result := pollResult{failed: err != nil, pending: polling.changed || polling.localChanges, notices: notices != nil, committed: committed}
+		result := pollResult{failed: err != nil, pending: polling.changed || polling.localChanges, notices: notices != nil,
+			took: time.Since(now), committed: committed}
 		wait := schedule.onPolled(time.Now(), result)
 		if wait == idlePollInterval {
 			wait = ticks.Until(idlePollInterval)

@@ -29,25 +29,29 @@ const RetryInterval = 250 * time.Millisecond
 
 // pollSchedule decides when to poll the database next. It has no clock and does not wait.
 type pollSchedule struct {
-	interval   time.Duration // between two polls while the database is written
-	lastPoll   time.Time     // when the last poll ended
-	lastNotice time.Time     // when the kernel last reported a write
-	failed     bool          // the last poll failed
+	began      time.Time // the first report after a pause: the start of a commit, or of constant writes
+	lastPoll   time.Time // when the last poll ended
+	pollTook   time.Duration
+	lastNotice time.Time // when the kernel last reported a write
+	failed     bool      // the last poll failed
 }
 
-func newPollSchedule() pollSchedule { return pollSchedule{interval: activePollInterval} }
+// interval returns the time from the last poll to the next one while the database is written.
+func (p *pollSchedule) interval() time.Duration {
+	return min(max(p.lastPoll.Sub(p.began)/4, pollFirst), activePollInterval)
+}
 
 // onNotify is called when the kernel reports a write. It returns how long to wait before
 // the next poll, because there may be thousands of writes. 0 or less means poll now.
 func (p *pollSchedule) onNotify(now time.Time) time.Duration {
-	if now.Sub(p.lastNotice) > activeWindow {
-		p.interval = pollFirst
+	if now.Sub(p.lastNotice) > activePollInterval+p.pollTook { // reports wait during a poll
+		p.began = now
 	}
 	p.lastNotice = now
 	if p.failed {
 		return RetryInterval - now.Sub(p.lastPoll)
 	}
-	return p.interval - now.Sub(p.lastPoll)
+	return p.interval() - now.Sub(p.lastPoll)
 }
 
 // pollResult is the result of a poll.
@@ -56,15 +60,14 @@ type pollResult struct {
 	pending bool // a change has not been read or taken over yet
 	notices bool // the kernel reports writes
 
+	took      time.Duration
 	committed time.Time // end of this POP's last commit before the poll
 }
 
 // onPolled is called after each poll. It returns how long to wait before the next poll,
 // unless the kernel reports a write before.
 func (p *pollSchedule) onPolled(now time.Time, o pollResult) time.Duration {
-	p.lastPoll, p.failed = now, o.failed
-	wait := p.interval
-	p.interval = min(2*p.interval, activePollInterval)
+	p.lastPoll, p.pollTook, p.failed = now, o.took, o.failed
 	switch {
 	case o.failed:
 		return RetryInterval
@@ -73,12 +76,12 @@ func (p *pollSchedule) onPolled(now time.Time, o pollResult) time.Duration {
 	case o.notices && !o.pending && now.Sub(p.lastNotice) > activeWindow:
 		return min(now.Sub(p.lastNotice)/4, idlePollInterval)
 	}
-	return wait
+	return p.interval()
 }
 
 const (
-	readShare    = 5                      // reads take at most one part in so many of the time
-	readBurst    = 200 * time.Millisecond // of reads without a pause, after a quiet time
+	readShare    = 5               // reads take at most one part in so many of the time
+	readBurst    = 2 * time.Second // of reads without a pause, after a quiet time
 	maxReadPause = time.Second
 )
 

@@ -15,7 +15,8 @@ var simulationStart = time.Date(2026, 11, 23, 12, 0, 0, 0, time.UTC)
 // returns when the polls began.
 func polls(end time.Duration, notices []time.Duration, takes time.Duration, o pollResult) (polled []time.Duration) {
 	start := simulationStart
-	p := newPollSchedule()
+	o.took = takes
+	var p pollSchedule
 	for now, next := time.Duration(0), activePollInterval; ; {
 		if len(notices) > 0 && notices[0] <= next {
 			now = max(now, notices[0])
@@ -78,6 +79,17 @@ func TestCommitAfterIdleIsSeenAtOnce(t *testing.T) {
 	}
 }
 
+func TestEachCommitOfAStreamIsSeenAtOnce(t *testing.T) {
+	const lasts = 5 * ms / 2
+	notices := every(20*ms, time.Second, 2*time.Second)
+	at := polls(3*time.Second, notices, 0, idle)
+	for _, begun := range notices {
+		if i, _ := slices.BinarySearch(at, begun+lasts); at[i] > begun+lasts+ms {
+			t.Errorf("a commit at %v is seen at %v", begun+lasts, at[i])
+		}
+	}
+}
+
 // TestLongCommitIsSeenSoon: a commit that ends long after the last report, as on a slow disk, is
 // found within 10 ms or a quarter of the time that it took.
 func TestLongCommitIsSeenSoon(t *testing.T) {
@@ -106,13 +118,11 @@ func TestOwnCommitIsFollowedByFewPolls(t *testing.T) {
 // matter how long a poll takes.
 func TestStormIsLookedAtSeldom(t *testing.T) {
 	const begun, lasts = 1050 * ms, 2 * time.Second
-	for _, step := range []time.Duration{ms / 100, ms / 10, 3 * ms, 30 * ms} {
+	for _, step := range []time.Duration{ms / 100, ms / 10, 3 * ms, 9 * ms} {
 		for _, takes := range []time.Duration{0, 5 * ms, 50 * ms} {
 			at := polls(begun+lasts, every(step, begun, begun+lasts), takes, idle)
-			i, _ := slices.BinarySearch(at, begun)
-			storm := gaps(at[i:])
-			const first = 4 // polls are close together at first, for the first commit
-			for _, gap := range storm[first:] {
+			i, _ := slices.BinarySearch(at, begun+40*ms) // polls are close together at first, for the first commit
+			for _, gap := range gaps(at[i:]) {
 				if rest := gap - takes; rest < activePollInterval || rest > activePollInterval+ms {
 					t.Fatalf("a notice each %v, looks of %v: %v between two, want 10 ms", step, takes, rest)
 				}
@@ -172,7 +182,7 @@ func TestReadBudget(t *testing.T) {
 			t.Fatalf("a pause after only %v of reads", reading)
 		}
 	}
-	if reading < 19*time.Second || reading > 21*time.Second {
+	if reading -= readBurst; reading < 19*time.Second || reading > 21*time.Second {
 		t.Errorf("reads took %v of 100 s", reading)
 	}
 }
