@@ -54,7 +54,7 @@ var Settings = []Setting{
 	{Name: "status", parse: parseStatus, Help: "`code` with which the POP answers, such as 404"},
 	{Name: "text", needs: "status", parse: parseText, Help: "`body` of that answer, up to 1 KB"},
 	{Name: "request_header", Kind: Named, limit: 32, parse: parseHeader, Help: "`header` that the app gets, as 'Name: value'; -Name removes it; {client} is the client's address, {user} its login"},
-	{Name: "response_header", Kind: Named, limit: 32, parse: parseHeader, Help: "`header` that the client gets, as 'Name: value'; -Name removes it"},
+	{Name: "response_header", Kind: Named, limit: 32, parse: parseHeader, Help: "`header` that the client gets, as 'Name: value'; '+Name: value' keeps the app's too; -Name removes it"},
 }
 
 // actions are the settings of which a route can have only one.
