@@ -81,21 +81,33 @@ func ExplainURL(ctx context.Context, pop POP, client netip.Addr, address string)
 	if e.Path = path; d.Strip {
 		e.Path = cmp.Or(d.Rest, "/")
 	}
+	if d.OtherApp() != "" {
+		e.Conditions = append(e.Conditions, "If the file is missing, or the method is neither GET nor HEAD, the app "+d.IfMissing+" gets the request.")
+	} else if d.IfMissing != "" {
+		e.Conditions = append(e.Conditions, "If the file is missing, "+d.IfMissing+" is served.")
+	}
 	if b, err := pop.Backend(ctx, e.Chosen); err == nil && b.Files != "" { // it fails if no backend was chosen
-		e.Conditions = append(e.Conditions, indexConditions(routes.NewTable(s.Routes), &d, ways.Host(u), path, b.SPA)...)
+		e.Conditions = append(e.Conditions, fileConditions(routes.NewTable(s.Routes), &d, ways.Host(u), path, b.SPA)...)
 	}
 	return e, nil
 }
 
-// indexConditions describes the refusals that depend on which index.html a directory sends for a path.
-func indexConditions(table *routes.Table, d *routes.Decision, host, path string, isSPA bool) (all []string) {
-	if strings.HasSuffix(path, "/") { // d has the allow and the users of this index
-		if index := table.MatchIndex(host, path, d); index.Status >= http.StatusBadRequest {
-			all = append(all, fmt.Sprintf("If %sindex.html exists, its route %s.", path, index.Guard()))
+// fileConditions describes the refusals that depend on which file a directory sends for a path.
+func fileConditions(table *routes.Table, d *routes.Decision, host, path string, isSPA bool) (all []string) {
+	add := func(format, file string) {
+		if guard := new(table.MatchFile(host, file, d)).Guard(); guard != (routes.Guard{}) && guard != d.Guard() {
+			all = append(all, fmt.Sprintf(format, file, guard))
 		}
 	}
-	if index := table.MatchIndex(host, d.Root(), d); isSPA && path != d.Root() && index.Guard() != (routes.Guard{}) {
-		all = append(all, fmt.Sprintf("If the file is missing, --spa leads to %sindex.html, which %s.", d.Root(), index.Guard()))
+	if strings.HasSuffix(path, "/") {
+		add("If %s exists, its route %s.", path+"index.html")
+	} else {
+		add("If only %s exists, its route %s.", path+".html")
+	}
+	if page := d.OtherPage(); page != "" {
+		add("The route of %s %s.", d.Root()+page[1:])
+	} else if isSPA && d.IfMissing == "" && path != d.Root() {
+		add("If the file is missing, --spa leads to %s, which %s.", d.Root()+"index.html")
 	}
 	return all
 }

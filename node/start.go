@@ -173,7 +173,7 @@ func (n *Node) buildProxy(context.Context) (err error) {
 			return err
 		}
 	}
-	proxyCfg.Certificates, proxyCfg.OtherDescriptors = n.certs, n.files.Descriptors
+	proxyCfg.Certificates, proxyCfg.OtherDescriptors, proxyCfg.Directory = n.certs, n.files.Descriptors, n.files.Directory
 	n.tunnels = tunnels.New(tunnels.Config{
 		ConnectTimeout:   func() time.Duration { return n.latest.Load().ConnectTimeout },
 		CheckDescriptors: n.checkDescriptors,

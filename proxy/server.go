@@ -30,6 +30,7 @@ import (
 	"context"
 	"errors"
 	"net"
+	"net/http"
 	"net/netip"
 	"os"
 	"sync"
@@ -134,6 +135,9 @@ type Config struct {
 	// OtherDescriptors returns the number of file descriptors that the rest of the process holds for clients. They
 	// count against Settings.Descriptors. It may be nil.
 	OtherDescriptors func() int64
+	// Directory returns what answers for a backend with the option files in this process, or nil if the request must
+	// go to the backend's address. The field may be nil.
+	Directory func(*mesh.Backend) http.RoundTripper
 }
 
 // Relay is a way to relay connections. All ways behave the same.
@@ -201,7 +205,7 @@ func New(cfg Config, router *route.Router, geo Geo, log zerolog.Logger) *Server 
 	s.dialer = net.Dialer{KeepAlive: -1, Control: func(_, _ string, c syscall.RawConn) error { return keepAlive(c) }}
 	s.bodies = spool.NewStore(cfg.BufferDir, spool.DefaultLimits, fileDescriptors{webParts{s}})
 	s.web = web.NewServer(web.Config{Router: router, Finder: s.finder, Dialer: webParts{s}, Gate: webParts{s}, Guard: s.guard, Store: s.bodies, Rights: cfg.Rights,
-		ChallengeProof: s.challengeProof}, log)
+		ChallengeProof: s.challengeProof, Directory: cfg.Directory}, log)
 	s.Configure(cfg.Settings)
 	router.AllowBursts(s.hasRoom)
 	return s

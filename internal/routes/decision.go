@@ -32,6 +32,8 @@ type Decision struct {
 type Action struct {
 	To        string
 	Strip     bool
+	IfMissing string // see OtherApp and OtherPage
+	StandsIn  bool   // the file is missing, and another app or page answers
 	Prefix    string // the path of the route, without a slash at its end
 	Redirect  string
 	Permanent bool
@@ -85,7 +87,7 @@ func newRule(r Route) *rule {
 		c.action = &Action{}
 	} else if action != "" {
 		c.action = &Action{To: r.Value("to"), Strip: r.Value("strip") != "", Prefix: strings.TrimSuffix(r.Path, "/"),
-			Redirect: r.Value("redirect"), Permanent: r.Value("permanent") != "", Text: r.Value("text")}
+			Redirect: r.Value("redirect"), Permanent: r.Value("permanent") != "", Text: r.Value("text"), IfMissing: r.Value("if_missing")}
 		c.action.Status, _ = strconv.Atoi(r.Value("status")) // 0 if there is none
 	}
 	if r.Value("allow") != "" {
@@ -289,7 +291,7 @@ func escapeUnusual(url string) string {
 // UsesOwnApp reports whether any request for these hosts reaches the app of the service. No hosts stand for all.
 func (l List) UsesOwnApp(app string, hosts []string) bool {
 	isOwn := func(r Route) bool {
-		return r.Target() == app || r.Value(r.action()) == Off
+		return r.Target() == app || r.Value("if_missing") == app || r.Value(r.action()) == Off
 	}
 	if len(l) == 0 || slices.ContainsFunc(l, isOwn) {
 		return true

@@ -104,10 +104,8 @@ func (l List) Find(place Place) Route {
 
 // Targets returns the apps that the routes send requests to, sorted.
 func (l List) Targets() (apps []string) {
-	for _, r := range l {
-		if r.Target() != "" {
-			apps = append(apps, r.Target())
-		}
+	for _, r := range l.Leading() {
+		apps = append(apps, r.Target())
 	}
 	slices.Sort(apps)
 	return slices.Compact(apps)

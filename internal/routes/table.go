@@ -70,11 +70,14 @@ func (t *Table) Match(host, path string) Decision {
 	return d
 }
 
-// MatchIndex returns the decision of the routes that match the index.html of dir, but not the request that is
-// answered with that file. dir is escaped, and ends with a slash.
-func (t *Table) MatchIndex(host, dir string, request *Decision) Decision {
-	hits := t.find(nil, host, plainReading(dir+indexName), false)
-	return decide(slices.DeleteFunc(hits, func(h hit) bool { return slices.Contains(request.hits, h) }), dir+indexName)
+// MatchFile returns the decision of the routes that match a file, but not the request that is answered with it.
+// path is escaped, and is read as a directory does: it merges slashes, and takes one at the end for index.html.
+func (t *Table) MatchFile(host, path string, request *Decision) Decision {
+	if strings.HasSuffix(path, "/") {
+		path += indexName
+	}
+	hits := t.find(nil, host, slices.DeleteFunc(plainReading(path), func(s string) bool { return s == "" }), false)
+	return decide(slices.DeleteFunc(hits, func(h hit) bool { return slices.Contains(request.hits, h) }), path)
 }
 
 // checkReadings reports whether no reading of a path has a dot segment, or meets a restriction that d lacks.

@@ -55,17 +55,15 @@ func Find(snap *mesh.Snapshot, site *mesh.Service, host, path string) (_ Way, d 
 	return To(snap, site, d.To), d
 }
 
-// All returns the ways of a site: its own, unless routes take all requests, and one for each route with a target.
+// All returns the ways of a site: its own, unless routes take all requests, and one for each target of each route.
 func All(snap *mesh.Snapshot, site *mesh.Service) (all []Way) {
 	if site.Routes.UsesOwnApp(site.App, site.SNI) {
 		all = append(all, To(snap, site, ""))
 	}
-	for _, r := range site.Routes {
-		if r.Target() != "" {
-			w := To(snap, site, r.Target())
-			w.Route = r
-			all = append(all, w)
-		}
+	for _, r := range site.Routes.Leading() {
+		w := To(snap, site, r.Target())
+		w.Route = r
+		all = append(all, w)
 	}
 	return all
 }

@@ -17,6 +17,9 @@ const maxGathered = 16 << 10
 
 // answer passes an answer on, and leaves its backend. It returns an error if the client has not got all of it.
 func (x *exchange) answer(res *http.Response) error {
+	if file, isKept := res.Body.(keptFile); isKept {
+		return x.answerKept(res, file)
+	}
 	defer x.endCompression()
 	if x.passHeader(res); res.ContentLength < 0 && isStream(res.Header) {
 		x.beginStream()

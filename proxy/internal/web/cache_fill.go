@@ -71,6 +71,7 @@ const (
 	aboutRequest cache.Reason = "the app has refused this request"
 	isEndless    cache.Reason = "it is a stream, or has trailers"
 	hasNoEnd     cache.Reason = "it has neither a length nor chunks, so a cut would go unnoticed"
+	hasStandIn   cache.Reason = "the file is missing"
 	notTheSame   cache.Reason = "visitors have got another answer"
 )
 
@@ -82,6 +83,9 @@ func (x *exchange) judge(status int, h http.Header) (cache.Policy, cache.Reason)
 	}
 	if status == http.StatusBadRequest || status == http.StatusRequestTimeout || status == http.StatusTooManyRequests {
 		return cache.Policy{}, aboutRequest
+	}
+	if status == http.StatusNotFound && x.rules.IfMissing != "" && !x.rules.StandsIn {
+		return cache.Policy{}, hasStandIn
 	}
 	byRoutes := http.Header{}
 	x.setAnswerHeaders(byRoutes, http.StatusOK)

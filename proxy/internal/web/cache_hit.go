@@ -33,8 +33,8 @@ func wholeSeconds(d time.Duration) string { return strconv.FormatInt(int64(d/tim
 
 // serveEntry sends an entry, or the part of it that the request asks for.
 func (x *exchange) serveEntry(e *cache.Entry, now time.Time) {
-	r, w, h := x.request, &x.response, x.response.Header()
-	if e.IsFile && x.refuseFile(e.Status, e.Header) {
+	r, h := x.request, x.response.Header()
+	if e.IsFile && x.refuseFile(e.Status, e.Header, http.NoBody) {
 		return
 	}
 	if e.IsLarge() {
@@ -56,9 +56,15 @@ func (x *exchange) serveEntry(e *cache.Entry, now time.Time) {
 		body = nil
 	}
 	x.site.counters.cacheSaved.Add(uint64(len(body)))
+	_ = x.writeWhole(status, body, func() []byte { return x.server.Cache.Gzipped(e, x.compressWhole) }) // the client sees a missing rest
+}
+
+// writeWhole sends an answer whose header is set, and whose body is in memory.
+func (x *exchange) writeWhole(status int, body []byte, gzipped func() []byte) error {
+	w, h := &x.response, x.response.Header()
 	w.completeHeader(status)
-	if x.compression != nil && x.chooseEncoding(h, status, int64(len(e.Body)), true) {
-		body = x.server.Cache.Gzipped(e, x.compressWhole)
+	if x.compression != nil && x.chooseEncoding(h, status, int64(len(body)), true) {
+		body = gzipped()
 		h["Content-Length"] = []string{strconv.Itoa(len(body))}
 	}
 	w.ResponseWriter.WriteHeader(status)
@@ -67,9 +73,10 @@ func (x *exchange) serveEntry(e *cache.Entry, now time.Time) {
 	}
 	for piece := range slices.Chunk(body, maxAtOnce) { // each one shows that the client still reads
 		if _, err := w.Write(piece); err != nil {
-			return // the client sees that the length is not reached
+			return err
 		}
 	}
+	return nil
 }
 
 // servePart answers a request with a range. It never compresses.

@@ -27,6 +27,9 @@ func hashRoutes(rules *routes.Decision) (sum uint64) {
 	if rules.Strip {
 		sum = maphash.String(routesSeed, rules.Prefix)
 	}
+	if rules.IfMissing != "" {
+		sum++ // it changes what is kept
+	}
 	for _, h := range rules.RequestHeaders {
 		sum += maphash.Comparable(routesSeed, [2]string{h.Name, h.Value})
 	}

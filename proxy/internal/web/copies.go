@@ -1,6 +1,7 @@
 package web
 
 import (
+	"cmp"
 	"io"
 	"math/rand/v2"
 	"net/http"
@@ -9,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/internal/routes"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 )
 
@@ -17,16 +19,19 @@ const (
 	maxCopyPicks   = 8 // to find them, among backends that are down or no directories
 )
 
-// lacksFile reports whether an answer of a directory says that it does not have the file now.
-func lacksFile(res *http.Response) bool {
-	return res.StatusCode == http.StatusNotFound || res.StatusCode == http.StatusServiceUnavailable
+// lacksFile reports whether an answer says that its backend does not have the file now.
+func (x *exchange) lacksFile(res *http.Response) bool {
+	return res.StatusCode == http.StatusNotFound || res.StatusCode == http.StatusServiceUnavailable && x.files.asked
 }
 
 // askOtherCopies returns the answer of another directory of the app that has the file, or else one that says it is
 // missing. During a deploy, a page of the new release names files that the nearest copy does not have yet.
 func (x *exchange) askOtherCopies(out *http.Request, res *http.Response) *http.Response {
+	if !x.isFromDirectory() || !x.lacksFile(res) || !isSafe(out) {
+		return res
+	}
 	router, query, tried := x.server.cfg.Router, x.goal.Query, []*route.Slot{x.choice.Slot}
-	for asked := 0; lacksFile(res) && asked < maxOtherCopies && len(tried) <= maxCopyPicks && x.ctx.Err() == nil; {
+	for asked := 0; x.lacksFile(res) && asked < maxOtherCopies && len(tried) <= maxCopyPicks && x.ctx.Err() == nil; {
 		x.releaseBackend()
 		x.pickedAt = time.Now()
 		if x.choice = router.PickUnbound(query, x.goal.Only, tried, x.pickedAt, rand.Uint64()); x.choice.Backend == nil {
@@ -55,7 +60,7 @@ func (x *exchange) askOtherCopies(out *http.Request, res *http.Response) *http.R
 // such as /docs. Relative links need the slash, and the directory cannot see that it was missing.
 func (x *exchange) addSlash(res *http.Response) *http.Response {
 	rules := &x.rules
-	if !rules.Strip || rules.Rest != "" || res.StatusCode >= http.StatusBadRequest {
+	if !rules.Strip || rules.Rest != "" || x.files.page != "" || res.StatusCode >= http.StatusBadRequest {
 		return res
 	}
 	to := url.URL{Path: x.request.URL.Path + "/"}
@@ -72,19 +77,25 @@ func (x *exchange) isFromDirectory() bool {
 	return x.choice.Backend != nil && x.choice.Backend.Files != ""
 }
 
-// refuseFile refuses the request if a directory's answer is an index.html that routes keep from the client.
-// It reports whether it has answered.
-func (x *exchange) refuseFile(status int, h http.Header) bool {
-	isFallback := h["Vary"] != nil // directories of all versions send it only with the page of --spa
-	if x.entry.routes == nil || status >= http.StatusBadRequest || !isFallback && !strings.HasSuffix(x.request.URL.Path, "/") {
-		return false
-	}
-	dir := x.request.URL.EscapedPath()
-	if isFallback {
-		dir = x.rules.Root()
+// rulesOfFile returns the routes of the file at a visitor's path, without those of the request.
+func (x *exchange) rulesOfFile(path string) routes.Decision {
+	if x.entry.routes == nil {
+		return routes.Decision{}
 	}
 	host, _ := hostName(x.request.Host)
-	file := x.entry.routes.MatchIndex(host, dir, &x.rules)
+	return x.entry.routes.MatchFile(host, path, &x.rules)
+}
+
+// refuseFile refuses the request if its answer is a file of another name, which routes keep from the client:
+// index.html, NAME.html or a stand-in. It reports whether it has answered, and has then closed body.
+func (x *exchange) refuseFile(status int, h http.Header, body io.Closer) bool {
+	served := cmp.Or(x.files.page, x.path())
+	if h["Content-Location"] != nil && (x.files.asked || x.files.page == "") {
+		served += ".html"
+	} else if status >= http.StatusBadRequest || x.files.page == "" && !strings.HasSuffix(served, "/") {
+		return false
+	}
+	file := x.rulesOfFile(served)
 	x.isPrivate = x.isPrivate || file.SelectsClients()
 	var refusal *failure
 	if !file.Allows(x.route.Client.Addr(), x.route.Country) {
@@ -95,6 +106,7 @@ func (x *exchange) refuseFile(status int, h http.Header) bool {
 	if refusal == nil && file.Status < http.StatusBadRequest {
 		return false
 	}
+	body.Close()
 	x.rules.Action = file.Action
 	x.answerByRoute(refusal)
 	return true

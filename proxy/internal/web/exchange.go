@@ -36,6 +36,7 @@ type exchange struct {
 	response    response
 	progress    progress
 	trace       trace
+	files       files
 	compression *compression // nil without the option
 	caching     *caching     // nil without the option
 	err         error        // why the POP has answered by itself, or has cut the answer
@@ -127,7 +128,9 @@ func (x *exchange) forward() {
 		x.fail(err)
 		return
 	}
-	if x.site.service.Compress {
+	if !x.site.service.Compress {
+		x.compression = nil
+	} else if x.compression == nil { // otherwise this is the app of if_missing
 		x.compression = newCompression(x.request)
 	}
 	if x.site.service.Cache {
@@ -146,20 +149,26 @@ func (x *exchange) fetch(out *http.Request) (*http.Response, error) {
 	if err == nil && x.site.service.Replay && res.Header[replayHeader] != nil {
 		res, err = x.replay(out, res)
 	}
-	if err == nil && x.choice.Backend.Files != "" && isSafe(out) {
-		res = x.addSlash(x.askOtherCopies(out, res))
+	if err != nil {
+		return nil, err
 	}
-	return res, err
+	return x.askOtherCopies(out, res), nil
 }
 
 // deliver passes the result of fetch on to the client.
 func (x *exchange) deliver(out *http.Request, res *http.Response, err error) {
+	if x.needsOtherApp(res, err) {
+		x.forwardToOtherApp(res)
+		return
+	}
 	if err != nil {
 		x.fail(err)
 		return
 	}
-	if x.isFromDirectory() && x.refuseFile(res.StatusCode, res.Header) {
-		discard(res)
+	if res.StatusCode == http.StatusNotFound && asksForFile(x.request) {
+		res = x.replaceMissing(res)
+	}
+	if (x.files.asked || x.files.page != "") && x.refuseFile(res.StatusCode, res.Header, res.Body) {
 		return
 	}
 	if out.Header["Upgrade"] != nil {

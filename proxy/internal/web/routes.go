@@ -36,6 +36,9 @@ func (x *exchange) enter(site *Site, host string) {
 		}
 		x.rules = site.routes.Match(host, path)
 		x.rules.Ambiguous = x.rules.Ambiguous || !isPath && (r.Method != http.MethodOptions || r.RequestURI != "*")
+		if x.rules.OtherApp() != "" && !asksForFile(r) {
+			x.rules.UseOtherApp()
+		}
 		x.site, x.password = site.target(x.rules.To), r.Header["Authorization"]
 		x.isPrivate = x.rules.SelectsClients()
 	}
@@ -192,6 +195,8 @@ func (x *exchange) setAnswerHeaders(h http.Header, status int) {
 	isPage := status == http.StatusOK || status == http.StatusPartialContent || status == http.StatusNotModified
 	for _, set := range x.rules.ResponseHeaders {
 		switch {
+		case x.rules.StandsIn && givesLifetime(set.Name):
+			addLimits(h, set.Name, set.Value)
 		case set.Name == "Cache-Control" && (!isPage || !set.Adds && cache.WouldPublish(set.Value, h)):
 		case set.Value == "":
 			h[set.Name] = nil // net/http would add a missing Date

@@ -13,7 +13,12 @@ type transport interface {
 	send(x *exchange, out *http.Request) (*http.Response, error)
 }
 
-func transportOf(*mesh.Backend) transport { return network{} }
+func transportOf(b *mesh.Backend) transport {
+	if b.Files != "" {
+		return directory{}
+	}
+	return network{}
+}
 
 // network is the transport over a connection.
 type network struct{}

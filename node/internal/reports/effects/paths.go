@@ -130,6 +130,12 @@ func (s *state) outcome(site *mesh.Service, d routes.Decision) outcome {
 	case d.Redirect == "" && d.Status == 0:
 		s.findBackend(way, &o)
 	}
+	if o.failure == "" && d.OtherApp() != "" {
+		d.UseOtherApp()
+		if other := s.outcome(site, d); other.failure != "" {
+			return other
+		}
+	}
 	return o
 }
 

@@ -121,7 +121,8 @@ func (p protection) guardsOn(s *mesh.Service, table *routes.Table, via routes.Ro
 	}
 	for _, r := range s.Routes {
 		d := table.Match(cmp.Or(r.Host, via.Host), r.Path)
-		below := d.To == via.Target() || d.Status != 0 && strings.HasPrefix(r.Path+"/", strings.TrimSuffix(via.Path, "/")+"/")
+		below := d.To == via.Target() || d.IfMissing == cmp.Or(via.Target(), s.App) ||
+			d.Status != 0 && strings.HasPrefix(r.Path+"/", strings.TrimSuffix(via.Path, "/")+"/")
 		if p.isOn(r) && below && via.Value("strip") != "" {
 			paths = append(paths, cmp.Or(strings.TrimPrefix(r.Path, strings.TrimSuffix(via.Path, "/")), "/"))
 		} else if p.isOn(r) && below {

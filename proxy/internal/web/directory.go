@@ -1,0 +1,112 @@
+package web
+
+import (
+	"cmp"
+	"io"
+	"maps"
+	"net/http"
+	"net/url"
+	"strings"
+	"sync"
+
+	"github.com/edgeproxy/edgeproxy/internal/fileheader"
+	"github.com/edgeproxy/edgeproxy/proxy/route"
+)
+
+// directory is the transport to a backend with the option files.
+type directory struct{}
+
+// files is what an exchange has learned from directories.
+type files struct {
+	asked  bool   // one has answered
+	isSPA  bool   // one has the option spa
+	hidden string // why one never serves the name
+	page   string // the visitor's path of the page that is asked for in place of the file
+}
+
+func (d directory) send(x *exchange, out *http.Request) (res *http.Response, err error) {
+	b := x.choice.Backend
+	var local http.RoundTripper
+	if find := x.server.cfg.Directory; find != nil && b.Through == "" && out.ContentLength == 0 && !strings.Contains(out.Header.Get("Range"), ",") {
+		local = find(b)
+	}
+	if local != nil {
+		res, err = d.sendInProcess(x, local, out)
+	} else {
+		res, err = d.sendToPort(x, out)
+	}
+	if err != nil {
+		return nil, err
+	}
+	f := &x.files
+	f.asked, f.isSPA, f.hidden = true, f.isSPA || b.SPA, cmp.Or(f.hidden, res.Header.Get(fileheader.Hidden))
+	delete(res.Header, fileheader.Hidden)
+	return x.addSlash(res), nil
+}
+
+func (directory) sendToPort(x *exchange, out *http.Request) (*http.Response, error) {
+	out = new(*out)
+	out.Header = maps.Clone(out.Header)
+	out.Header.Set(fileheader.Guarded, "1")
+	delete(out.Header, "Accept") // otherwise a directory of 0.4 sends the page of spa at once
+	return network{}.send(x, out)
+}
+
+func (directory) sendInProcess(x *exchange, local http.RoundTripper, out *http.Request) (*http.Response, error) {
+	target, err := url.ParseRequestURI(out.RequestURI)
+	if err != nil {
+		target = &url.URL{} // it names no file
+	}
+	dialer, slot := x.server.cfg.Dialer, x.choice.Slot
+	if err := dialer.TakeDescriptor(); err != nil {
+		return nil, dialError{err}
+	}
+	res, err := local.RoundTrip(&http.Request{Method: out.Method, URL: target, Header: out.Header})
+	if err != nil {
+		dialer.ReleaseDescriptor()
+		return nil, err
+	}
+	if _, isKept := res.Body.(keptFile); isKept {
+		slot.Relayed(0, res.ContentLength)
+		dialer.ReleaseDescriptor()
+	} else {
+		res.Body = &openFile{res.Body, slot, sync.OnceFunc(dialer.ReleaseDescriptor)}
+	}
+	return res, nil
+}
+
+// keptFile is the body of a file that its directory has in memory.
+type keptFile interface {
+	Bytes() []byte
+	Gzipped(compress func([]byte) []byte) []byte
+}
+
+// answerKept is answer for a keptFile.
+func (x *exchange) answerKept(res *http.Response, file keptFile) error {
+	defer res.Body.Close()
+	x.releaseBackend()
+	maps.Copy(x.response.Header(), res.Header)
+	err := x.writeWhole(res.StatusCode, file.Bytes(), func() []byte { return file.Gzipped(x.compressWhole) })
+	if x.progress.cut = err != nil; x.progress.cut {
+		return cmp.Or(x.cause(), err)
+	}
+	return nil
+}
+
+// openFile is the body of any other answer in this process. It counts its bytes and its descriptor.
+type openFile struct {
+	body    io.ReadCloser
+	slot    *route.Slot
+	release func()
+}
+
+func (f *openFile) Read(p []byte) (int, error) {
+	n, err := f.body.Read(p)
+	f.slot.Relayed(0, int64(n))
+	return n, err
+}
+
+func (f *openFile) Close() error {
+	f.release()
+	return f.body.Close()
+}

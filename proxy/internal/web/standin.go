@@ -1,0 +1,118 @@
+package web
+
+import (
+	"errors"
+	"net/http"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/edgeproxy/edgeproxy/proxy/internal/search"
+)
+
+// A stand-in answers for a file that no directory has: the app or the page of a route's if_missing, the page of a
+// backend's spa, or 404.html. It is asked after the cache has seen the 404, so it is never kept as the file.
+
+// asksForFile reports whether a directory could serve a request.
+func asksForFile(r *http.Request) bool {
+	return (r.Method == http.MethodGet || r.Method == http.MethodHead) && r.ContentLength == 0 && !hasItem(r.Header, "Upgrade", "websocket")
+}
+
+// needsOtherApp reports whether the result of fetch leads to the app of if_missing. A directory that is down has no file.
+func (x *exchange) needsOtherApp(res *http.Response, err error) bool {
+	return x.rules.OtherApp() != "" && !x.site.closed && (errors.Is(err, errNoBackend) || err == nil && x.lacksFile(res))
+}
+
+// forwardToOtherApp drops res, which may be nil, and begins again with the app of if_missing as the target.
+func (x *exchange) forwardToOtherApp(res *http.Response) {
+	if res != nil {
+		discard(res)
+	}
+	x.releaseBackend()
+	x.client.mu.Lock()
+	x.rules.UseOtherApp()
+	x.site, x.progress.backend = x.entry.target(x.rules.To), nil
+	x.route = Route{Client: x.route.Client, Country: x.route.Country, App: x.site.service.App}
+	x.client.mu.Unlock()
+	x.goal.Query.App, x.search, x.caching, x.files, x.trace.givenUp = x.route.App, search.Search{}, nil, files{}, nil
+	switch {
+	case x.isDenied():
+		x.fail(errDenied)
+	case !x.site.closed && x.isKeptFrom(x.route.App):
+		x.answerByRoute(errMaintenance)
+	default:
+		x.forward()
+	}
+}
+
+// replaceMissing returns the page that stands in for a 404, or else that 404.
+func (x *exchange) replaceMissing(missing *http.Response) *http.Response {
+	page, bySPA := x.rules.OtherPage(), false
+	if page == "" && x.files.isSPA && wantsPage(x.request) {
+		page, bySPA = "/index.html", true
+	}
+	if page != "" && x.files.hidden == "" {
+		out := x.outgoing()
+		delete(out.Header, "If-Modified-Since") // the client may have a file that was removed
+		if res := x.fetchPage(out, page, x.fetch); res != nil {
+			if bySPA {
+				res.Header.Set("Vary", "Accept")
+			}
+			addLimits(res.Header, "Cache-Control", "no-cache")
+			discard(missing)
+			return res
+		}
+	}
+	if !x.files.asked || new(x.rulesOfFile(x.rules.Root()+"404.html")).Restricts() {
+		return missing
+	}
+	out := unconditional(x.outgoing())
+	out.Method = x.request.Method
+	res := x.fetchPage(out, "/404.html", x.send) // most directories have none, so only the nearest is asked
+	if res == nil {
+		return missing
+	}
+	res.StatusCode = http.StatusNotFound
+	res.Header.Set("Cache-Control", "no-store")
+	for _, name := range [...]string{"Etag", "Last-Modified", "Accept-Ranges"} {
+		delete(res.Header, name)
+	}
+	discard(missing)
+	return res
+}
+
+// wantsPage reports whether a request is for a page of a single-page app. A missing script must not get HTML.
+func wantsPage(r *http.Request) bool {
+	accept := strings.Join(r.Header["Accept"], ",")
+	return strings.Contains(accept, "text/html") || (accept == "" || accept == "*/*") && path.Ext(r.URL.Path) == ""
+}
+
+// fetchPage asks for another path of the app. It returns nil if that is not served.
+func (x *exchange) fetchPage(out *http.Request, page string, fetch func(*http.Request) (*http.Response, error)) *http.Response {
+	x.releaseBackend()
+	out.RequestURI, x.files.page = page, x.rules.Root()+page[1:]
+	res, err := fetch(out)
+	if err == nil && (res.StatusCode/100 == 2 || res.StatusCode == http.StatusNotModified) {
+		x.rules.StandsIn = true
+		return res
+	}
+	if x.files.page = ""; err == nil {
+		discard(res)
+	}
+	return nil
+}
+
+// givesLifetime reports whether a header tells caches how long they may keep an answer.
+func givesLifetime(name string) bool {
+	return strings.HasSuffix(name, "Cache-Control") || name == "Surrogate-Control" || name == "Expires"
+}
+
+// addLimits adds only the directives of a value that limit keeping to a header.
+func addLimits(h http.Header, name, value string) {
+	for _, limit := range [...]string{"private", "no-store", "no-cache"} {
+		if strings.Contains(strings.ToLower(value), limit) && !hasItem(h, name, limit) {
+			items := slices.DeleteFunc(listItems(h, name), func(item string) bool { return strings.EqualFold(item, "public") })
+			h.Set(name, strings.Join(append(items, limit), ", "))
+		}
+	}
+}
