@@ -80,6 +80,7 @@ type sampleApp struct {
 
 func startSampleApp(t *testing.T) *sampleApp {
 	ln := harness.Listen(t)
+	t.Cleanup(func() { ln.Close() })
 	app := &sampleApp{addr: ln.Addr().String(), answers: sampleAnswers()}
 	go func() {
 		for conn, err := ln.Accept(); err == nil; conn, err = ln.Accept() {
