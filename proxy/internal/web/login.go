@@ -8,10 +8,6 @@ import (
 	"github.com/edgeproxy/edgeproxy/proxy/internal/passwords"
 )
 
-type logins = passwords.Checker
-
-var newLogins = passwords.NewChecker
-
 const maxPassword = 72 // bytes; bcrypt ignores the rest
 
 // credentials returns the name and password of the request, if they can be those of a route.

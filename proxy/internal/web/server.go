@@ -43,6 +43,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/proxy/guard"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/cache"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/gzipstream"
+	"github.com/edgeproxy/edgeproxy/proxy/internal/passwords"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/queue"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/search"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/spool"
@@ -135,7 +136,7 @@ type Server struct {
 	settings   atomic.Pointer[Settings]
 	log        zerolog.Logger
 	sampledLog zerolog.Logger // for events that any client can cause
-	logins     *logins
+	logins     *passwords.Checker
 	queues     queue.Set
 	gzip       gzipstream.Pool
 	versions   atomic.Uint64 // of sites
@@ -151,7 +152,7 @@ func NewServer(cfg Config, log zerolog.Logger) *Server {
 	return &Server{cfg: cfg, log: log, sampledLog: log.Sample(&zerolog.BurstSampler{Burst: 10, Period: time.Second}),
 		queues: queue.Set{Finder: cfg.Finder, Rights: cfg.Rights},
 		Cache:  cache.NewStore(), Requests: requests.NewLog(), background: make(chan struct{}, maxBackground),
-		RateLimits: ratelimit.NewTable(time.Now()), logins: newLogins(), counters: map[string]*counters{}, connections: map[connectionsKey]*connections{}}
+		RateLimits: ratelimit.NewTable(time.Now()), logins: passwords.NewChecker(), counters: map[string]*counters{}, connections: map[connectionsKey]*connections{}}
 }
 
 // Configure changes the settings for requests that begin from now on.
