@@ -25,12 +25,17 @@ const downloadSize = 1 << 20
 func TestMemoryLimit(t *testing.T) {
 	harness.SkipUnlessEnabled(t, "lab")
 	for _, test := range []struct {
-		name, limit, setting string
-		later                int // downloads that begin after the upgrade
-		fits                 bool
-	}{{"512", "512m", "0", 0, true}, {"256", "256m", "0", 2000, false}, {"setting", "512m", "256", 2000, false}} {
+		name, limit, setting, data string
+		later                      int // downloads that begin after the upgrade
+		fits                       bool
+	}{
+		{"512", "512m", "0", "volume", 0, true},
+		{"256", "256m", "0", "volume", 2000, false},
+		{"tmpfs", "256m", "0", "tmpfs", 2000, false},
+		{"setting", "512m", "256", "volume", 2000, false},
+	} {
 		t.Run(test.name, func(t *testing.T) {
-			p := startSmallPOP(t, test.limit, test.setting)
+			p := startSmallPOP(t, test.limit, test.setting, test.data)
 			failed := p.fillCache()
 			downloads := p.beginDownloads(2000)
 			before := len(downloads)
@@ -39,7 +44,7 @@ func TestMemoryLimit(t *testing.T) {
 			downloads = append(downloads, p.beginDownloads(test.later)...)
 			status := p.shell("/edgeproxy status || true")
 			t.Logf("%d + %d downloads, %d pages failed; peaks:\n%s\n%s", before, len(downloads)-before, failed, p.shell("grep VmHWM /proc/[0-9]*/status"), status)
-			if before < 500 || test.fits && (before < 2000 || failed > 0) {
+			if before < 500 && test.data != "tmpfs" || test.fits && (before < 2000 || failed > 0) {
 				t.Error("too many clients were refused")
 			}
 			if strings.Contains(status, "is out of memory") == test.fits {
@@ -65,13 +70,13 @@ type smallPOP struct {
 	clients       atomic.Uint32
 }
 
-func startSmallPOP(t *testing.T, limit, setting string) *smallPOP {
-	p, dir := &smallPOP{t: t, name: fmt.Sprint("edgeproxy-memory-", os.Getpid())}, t.TempDir()
+func startSmallPOP(t *testing.T, limit, setting, data string) *smallPOP {
+	p := &smallPOP{t: t, name: fmt.Sprint("edgeproxy-memory-", os.Getpid())}
 	mustRun(t, "sh", "-c", "cd / && tar c --no-recursion bin lib* tmp | docker import - "+p.name) // links into /usr
-	t.Cleanup(func() { mustRun(t, "sh", "-c", "docker rm -f $0; docker rmi $0", p.name) })
+	t.Cleanup(func() { mustRun(t, "sh", "-c", "docker rm -fv $0; docker rmi $0", p.name) })
 	mustRun(t, "docker", "run", "-d", "--name", p.name, "--network", "none", "--memory", limit, "--memory-swap", limit,
 		"--sysctl", "net.ipv4.tcp_wmem=4096 16384 65536", // as on a slow line, the kernel takes little of an answer
-		"-v", "/usr:/usr:ro", "-v", harness.Binary+":/edgeproxy:ro", "-v", dir+":/data", "-w", "/data",
+		"-v", "/usr:/usr:ro", "-v", harness.Binary+":/edgeproxy:ro", "--mount", "dst=/data,type="+data, "-w", "/data",
 		"-e", "EDGEPROXY_MEMORY_MB="+setting, p.name, "sh", "-c", "/edgeproxy serve; sleep 600")
 	p.network = "/proc/" + p.output("docker", "inspect", "-f", "{{.State.Pid}}", p.name) + "/ns/net"
 	leave := p.enter()

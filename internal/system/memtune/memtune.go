@@ -1,5 +1,6 @@
 // Package memtune adapts Go's memory management to a POP. Go collects garbage when the heap has doubled. A POP's
 // heap is a few megabytes, so TLS handshakes and HTTP requests would cause dozens of collections a second.
+// Run makes them rare. Limit keeps the process within the memory of its cgroup or machine.
 package memtune
 
 import (

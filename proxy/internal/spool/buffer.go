@@ -64,9 +64,9 @@ func (b *Buffer) Append(p []byte) bool {
 // sharedMemory returns the memory of all buffers of this kind, and its limit.
 func (b *Buffer) sharedMemory() (used *atomic.Int64, limit int64) {
 	if b.client.IsValid() {
-		return &b.store.spillable, b.store.limits.Spill - b.store.withheld.Load()/4
+		return &b.store.spillable, min(b.store.limits.Spill, b.store.memoryBudget()/4)
 	}
-	return &b.store.memory, b.store.limits.Memory - b.store.withheld.Load()
+	return &b.store.memory, min(b.store.limits.Memory, b.store.memoryBudget())
 }
 
 // growMemory makes room for n more bytes in memory. It returns false if that would exceed a limit.

@@ -9,8 +9,10 @@
 package spool
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
+	"math"
 	"net/netip"
 	"sync"
 	"sync/atomic"
@@ -45,7 +47,7 @@ type Store struct {
 	descriptors Descriptors
 	spillable   atomic.Int64 // memory of the buffers that can use a file; Limits.Spill bounds it
 	memory      atomic.Int64 // of the other buffers; Limits.Memory bounds it
-	withheld    atomic.Int64 // of Limits.Memory, and a quarter as much of Limits.Spill
+	budget      atomic.Int64 // see LimitMemory; 0: none
 	unwritten   atomic.Int64 // bytes that are granted, and that the file system does not count yet
 
 	mu       sync.Mutex
@@ -75,8 +77,11 @@ func NewStore(dir string, limits Limits, descriptors Descriptors) *Store {
 // Limits returns the limits of the store.
 func (s *Store) Limits() Limits { return s.limits }
 
-// LimitMemory lowers Limits.Memory to bytes, and Limits.Spill with it.
-func (s *Store) LimitMemory(bytes int64) { s.withheld.Store(max(s.limits.Memory-bytes, 0)) }
+// LimitMemory lowers Limits.Memory to bytes, and Limits.Spill to a quarter of them. Files on a tmpfs take memory
+// too, so bytes is also their limit.
+func (s *Store) LimitMemory(bytes int64) { s.budget.Store(bytes) }
+
+func (s *Store) memoryBudget() int64 { return cmp.Or(s.budget.Load(), math.MaxInt64) }
 
 // Stats returns the current figures.
 func (s *Store) Stats() Stats {
@@ -123,6 +128,10 @@ func (s *Store) checkReserve() error {
 	var fs unix.Statfs_t
 	if err := unix.Statfs(s.dir, &fs); err != nil {
 		return fmt.Errorf("cannot find the free space of %s: %w", s.dir, err)
+	}
+	const tmpfs = 0x01021994 // as Linux names it
+	if fs.Type == tmpfs && s.Stats().Bytes+unwritten > s.memoryBudget() {
+		return fmt.Errorf("%s is in memory (tmpfs), so bodies may take only %d MB there", s.dir, s.memoryBudget()>>20)
 	}
 	if int64(fs.Bavail)*int64(fs.Bsize)-unwritten < s.limits.Reserve {
 		return fmt.Errorf("the disk of %s has less than %d MB free", s.dir, s.limits.Reserve>>20)
