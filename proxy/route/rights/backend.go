@@ -5,6 +5,7 @@ import "time"
 const (
 	resendInterval  = 500 * time.Millisecond // until an unacknowledged message is sent again
 	refreshInterval = 2 * time.Second        // until an unchanged claim is sent again
+	turnTime        = 500 * time.Millisecond // for which a POP keeps new rights although others wait
 	// deposedBackoff is the time for which a POP does not become home again after a POP that it
 	// cannot reach has replaced it. Otherwise the two would replace each other for ever. It is
 	// longer than a candidate waits.
@@ -51,8 +52,8 @@ func (b *backendState) setDemand(d Demand) {
 	b.updateHold()
 }
 
-// updateHold withholds the rights of connections that end if the limit is exceeded, or may be
-// because the home does not know of a lower limit yet.
+// updateHold withholds the rights of connections that end if the home asks for them, or if the limit may be
+// exceeded because the home does not know of a lower limit yet.
 func (b *backendState) updateHold() {
 	holding := b.Limit > 0 && (b.lastGrant.Short || b.lastGrant.Limit > b.Limit)
 	if holding != b.holding {

@@ -27,6 +27,7 @@ type popState struct {
 	heardAt       time.Time
 	granted       int64 // rights that it has, or may have
 	grantNumber   uint64
+	gainedAt      time.Time // when it last got more rights
 	want          int64
 	urgent        bool
 	ledgerVersion uint64 // of its copy of the ledger
@@ -100,7 +101,7 @@ func (h *homeState) update(now time.Time) {
 			h.becomeCandidate(now)
 			return
 		}
-		h.grantFree()
+		h.grantFree(now)
 		h.updateLedger(now)
 	}
 	for _, name := range h.popNames() {
@@ -241,7 +242,7 @@ func (h *homeState) missingUrgent(p *popState) (missing int64) {
 // grantFree grants free rights, first to POPs with clients that have no other backend, and in
 // equal shares. POPs that are not in the roster get none: they would count as gone as soon as
 // they are silent.
-func (h *homeState) grantFree() {
+func (h *homeState) grantFree(now time.Time) {
 	for _, urgent := range []bool{true, false} {
 		var receivers []string
 		for name, p := range h.pops {
@@ -256,13 +257,16 @@ func (h *homeState) grantFree() {
 		if !urgent {
 			free -= h.missingUrgent(nil) // reserved for POPs that must wait for the next version of the ledger
 		}
+		if free < int64(len(receivers)) { // they take turns
+			slices.SortStableFunc(receivers, func(a, b string) int { return h.pops[a].gainedAt.Compare(h.pops[b].gainedAt) })
+		}
 		for i, name := range receivers {
 			p, remaining := h.pops[name], int64(len(receivers)-i)
 			n := min(h.missingRights(name), (free+remaining-1)/remaining, free)
 			if n <= 0 {
 				break
 			}
-			p.granted += n
+			p.granted, p.gainedAt = p.granted+n, now
 			p.grantNumber++
 			free -= n
 		}
@@ -346,7 +350,7 @@ func (h *homeState) hasLeft(name string, p *popState, now time.Time) bool {
 // sendGrantIfChanged sends a POP the current grant if it may not have that yet.
 func (h *homeState) sendGrantIfChanged(name string, now time.Time) {
 	p := h.pop(name)
-	g := h.newGrant(p)
+	g := h.newGrant(p, now)
 	last := &p.lastGrant
 	unchanged := last.Seq > 0 && g.Life == last.Life && g.Number == last.Number && g.Limit == last.Limit && g.Version == last.Version &&
 		g.Short == last.Short && g.Tight == last.Tight && (g.Some == last.Some || p.want <= p.granted)
@@ -360,7 +364,7 @@ func (h *homeState) sendGrantIfChanged(name string, now time.Time) {
 // sendGrant sends a POP the current grant.
 func (h *homeState) sendGrant(name string, now time.Time) {
 	p := h.pop(name)
-	g := h.newGrant(p)
+	g := h.newGrant(p, now)
 	h.seq++
 	g.Seq = h.seq
 	p.lastGrant, p.lastGrantAt = g, now
@@ -369,7 +373,7 @@ func (h *homeState) sendGrant(name string, now time.Time) {
 
 // newGrant returns the current grant of a POP, without Seq. It contains the ledger if the POP has
 // an earlier version.
-func (h *homeState) newGrant(p *popState) Grant {
+func (h *homeState) newGrant(p *popState, now time.Time) Grant {
 	g := Grant{Backend: h.id, Term: h.term, Life: p.incarnation, Number: p.grantNumber, Rights: p.granted, Limit: h.Limit, Version: h.ledger.Version}
 	if p.ledgerVersion < h.ledger.Version {
 		g.Entries = h.ledger.Entries
@@ -379,7 +383,22 @@ func (h *homeState) newGrant(p *popState) Grant {
 	}
 	free := h.freeRights()
 	g.Some = free > 0
-	g.Short = h.Limit > 0 && free < 0
 	g.Tight = h.missingUrgent(p) > max(0, free)
+	g.Short = h.Limit > 0 && (free < 0 || g.Tight && h.mustYield(p, now))
 	return g
+}
+
+// mustYield reports whether p has had its turn, and clients wait at a POP that has no rights or clearly fewer. A POP
+// with a queue uses each right again at once, so it never has an unused one to give back.
+func (h *homeState) mustYield(p *popState, now time.Time) bool {
+	if p.granted == 0 || now.Sub(p.gainedAt) < turnTime {
+		return false
+	}
+	for name, other := range h.pops {
+		waits := other.urgent && h.isMember(name) && h.missingRights(name) > 0 && now.Sub(other.heardAt) < refreshInterval+resendInterval
+		if waits && other.granted < max(1, p.granted-1) {
+			return true
+		}
+	}
+	return false
 }

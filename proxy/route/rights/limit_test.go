@@ -36,6 +36,28 @@ func TestNeverMoreThanTheLimit(t *testing.T) {
 	})
 }
 
+func TestPOPsWithQueuesTakeTurns(t *testing.T) {
+	for _, limit := range []int64{1, 2, 4, 30} {
+		s := newSimulation(3, limit)
+		s.openAll(s.pops[0])
+		served := make([]int64, len(s.pops))
+		for range 120 {
+			for i, pop := range s.pops {
+				for pop.waiting = 50; pop.close(); {
+				}
+				for pop.open() {
+					served[i]++
+				}
+			}
+			s.runFor(250 * time.Millisecond)
+			s.checkLimit(t)
+		}
+		if slices.Min(served) < 120*limit/6 {
+			t.Errorf("limit %d: served %v, want at least half of an equal share at each POP", limit, served)
+		}
+	}
+}
+
 // restartAll starts the POPs that are dead and lets all POPs reach each other.
 func (s *simulation) restartAll() {
 	for _, pop := range s.pops {

@@ -71,7 +71,7 @@ type Grant struct {
 	Rights  int64            // all rights that the POP has now, not only new ones
 	Limit   int64            // the hard limit that the home applies; 0 if it knows none
 	Some    bool             // there are free rights
-	Short   bool             // the limit is exceeded: give back the rights of connections that end
+	Short   bool             // the limit is exceeded, or it is another POP's turn: give back the rights of connections that end
 	Tight   bool             // other POPs wait: give back unused rights
 	Version uint64           // of the ledger; 0 from a candidate
 	Entries map[string]Entry // of the ledger; nil if the POP has that version
