@@ -45,9 +45,10 @@ func TestRoutesOfARunningPOP(t *testing.T) {
 		}
 	}
 
+	p.MustRun(t, "route", "set", "web", "/v2", "--to", "api")
 	p.MustRun(t, "client", "deny", "192.0.2.1", "--app", "api", "--wait", "60s")
 	for client, want := range map[string]string{"192.0.2.1": "two ways", "192.0.2.2": "goes to web-1"} {
-		expectWords(t, p.MustRun(t, "explain", client, "--url", "https://localhost:"+port+"/API"), want)
+		expectWords(t, p.MustRun(t, "explain", client, "--url", "https://localhost:"+port+"/V2"), want)
 	}
 
 	before := p.MustRun(t, "export")
