@@ -15,7 +15,7 @@ func (l *writeLog) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-func TestGathererJoinsOnlyAHeaderWithItsBody(t *testing.T) {
+func TestGathererJoinsOnlyWhatWasAnnounced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var sent writeLog
 		g := &gatherer{to: &sent}
@@ -30,10 +30,14 @@ func TestGathererJoinsOnlyAHeaderWithItsBody(t *testing.T) {
 		write(0, "a", "b")
 		write(4, "c", "body", "d")
 		write(4, "e+body")
+		g.GatherAll(4)
+		write(0, "1", "2", "34", "5")
+		g.GatherAll(40)
 		write(40, "f")
 		time.Sleep(maxGatherTime)
 		synctest.Wait()
-		if want := (writeLog{"a", "b", "cbody", "d", "e+body", "f"}); !slices.Equal(sent, want) {
+		write(0, "g")
+		if want := (writeLog{"a", "b", "cbody", "d", "e+body", "1234", "5", "f", "g"}); !slices.Equal(sent, want) {
 			t.Errorf("writes %q, want %q", sent, want)
 		}
 	})

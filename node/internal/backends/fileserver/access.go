@@ -176,6 +176,9 @@ func (a *Access) checkFile(dir, file *handle) error {
 	case !file.info.Mode().IsRegular() || a.isPrivate(file.info):
 		return errPrivate
 	}
+	if strings.Count(inside, "/") == 1 { // its parent is dir
+		return nil
+	}
 	if parent, err := os.Stat(filepath.Dir(file.path)); err != nil || a.isPrivate(parent) { // mounted below dir
 		return errPrivate
 	}

@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// Limits. docs/reference/limits.md states them.
+// Limits. docs/reference/files.md states them.
 const (
 	maxMemory   = 16 << 20
 	maxKeptFile = 2 << 20
