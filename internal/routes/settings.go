@@ -49,6 +49,7 @@ var Settings = []Setting{
 	{Name: "max_body", parse: parseSize, Help: "`size` of the largest request body, such as 10MB; a larger one gets 413"},
 	{Name: "to", parse: parseApp, Help: "`app` that gets the requests"},
 	{Name: "strip", Kind: Switch, needs: "to", Help: "remove the route's path before the app gets the request"},
+	{Name: "if_missing", needs: "to", parse: parseMissing, Help: "`app`, or path of a file such as /index.html, that answers if the app of --to lacks the file"},
 	{Name: "redirect", parse: parseRedirect, Help: "`URL` or path to redirect to, with status 307; the rest of the path and the query are added"},
 	{Name: "permanent", Kind: Switch, needs: "redirect", Help: "redirect with status 308, which browsers remember"},
 	{Name: "status", parse: parseStatus, Help: "`code` with which the POP answers, such as 404"},
