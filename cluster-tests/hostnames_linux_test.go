@@ -82,6 +82,7 @@ func expectNameWarning(t *testing.T, p *harness.POP, words ...string) {
 // in a restart and an upgrade, and never becomes the API.
 func TestBackendByHostName(t *testing.T) {
 	harness.SkipUnlessEnabled(t, "netns")
+	t.Run("a name with only IPv6 ends the search", testSearchList)
 	server, m := startOneNameDNS(t), harness.PlanMesh(t, 2)
 	for _, p := range m.POPs {
 		server.useFor(t, p)
@@ -172,8 +173,7 @@ func TestLocalhostBackend(t *testing.T) {
 }
 
 // resolv.conf(5): the search ends at the first name that matches. If DNS loses that name, its address stays.
-func TestHostNameWithOnlyIPv6EndsTheSearch(t *testing.T) {
-	harness.SkipUnlessEnabled(t, "netns")
+func testSearchList(t *testing.T) {
 	server, m := startOneNameDNS(t), harness.PlanMesh(t, 1)
 	p := m.POPs[0]
 	server.useFor(t, p)
