@@ -18,8 +18,10 @@ const (
 	KnownWitness = ^uint64(0)
 )
 
-// Counter counts the clients of one app. It is safe for concurrent use. Its methods take no lock.
+// Counter counts the clients of one app. It is safe for concurrent use. Its own methods take no lock.
 type Counter struct {
+	Site Site // what the visitors have got, also from routes and their targets
+
 	counts [count]atomic.Uint64
 	// clients has the latest served clients by their hash. An entry is the hash, with the number of
 	// times that the client was served in its low bits.

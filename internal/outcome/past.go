@@ -1,0 +1,90 @@
+package outcome
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/gob"
+	"maps"
+	"slices"
+	"strings"
+)
+
+// past is what a POP has learned about a site. Later versions read it, so fields keep their names and types.
+type past struct {
+	Paths    pathSet // that were served
+	Places   map[Place]*place
+	Accepted bool // the pasts of other POPs no longer apply
+}
+
+func newPast() *past { return &past{Places: map[Place]*place{{}: {}}} }
+
+func (p *past) site() *place { return p.Places[Place{}] }
+
+// place returns a place, or nil. If add is true, it adds a missing one if there is room.
+func (p *past) place(key Place, add bool) *place {
+	found := p.Places[key]
+	if found == nil && add && len(p.Places) < maxPlaces && len(key.Name) < 256 {
+		found = new(place)
+		p.Places[Place{strings.Clone(key.Name), key.Writes, key.TLS}] = found
+	}
+	return found
+}
+
+// prune drops the places with the fewest clients, if there is no room for another.
+func (p *past) prune() {
+	if len(p.Places) < maxPlaces {
+		return
+	}
+	keys := slices.DeleteFunc(slices.Collect(maps.Keys(p.Places)), func(k Place) bool { return k.Name == "" || p.Places[k].Run.Warns })
+	slices.SortFunc(keys, func(k, l Place) int {
+		a, b := p.Places[k], p.Places[l]
+		return cmp.Or(cmp.Compare(a.All, b.All), cmp.Compare(a.LastServed, b.LastServed), cmp.Compare(k.Name, l.Name))
+	})
+	for _, k := range keys[:min(len(keys), sparePlaces)] {
+		delete(p.Places, k)
+	}
+}
+
+// Past returns all that the site has learned, in less than 350 KB, or nil if it has had no visit.
+func (s *Site) Past() []byte {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	var b bytes.Buffer
+	if s.past != nil {
+		_ = gob.NewEncoder(&b).Encode(s.past) // it fails only for other types
+	}
+	return b.Bytes()
+}
+
+// Restore continues with the Past of an earlier process. It ignores invalid data.
+func (s *Site) Restore(data []byte) {
+	if p := decodePast(data); p != nil {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.past = p
+	}
+}
+
+// Borrow expects what the Past of another POP has served, and this POP has not. It ignores invalid data.
+func (s *Site) Borrow(data []byte) {
+	peer := decodePast(data)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if peer == nil || s.past == nil || s.past.Accepted {
+		return
+	}
+	s.past.Paths.merge(&peer.Paths)
+	for key, remote := range peer.Places {
+		if p := s.past.place(key, remote.LastServed != 0); p != nil && p.LastServed == 0 && remote.LastServed != 0 {
+			p.Refused, p.All, p.Borrowed = remote.Refused, remote.All, true
+		}
+	}
+}
+
+func decodePast(data []byte) *past {
+	p := newPast()
+	if gob.NewDecoder(bytes.NewReader(data)).Decode(p) != nil || len(p.Places) > maxPlaces {
+		return nil
+	}
+	return p
+}

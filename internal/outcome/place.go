@@ -1,0 +1,197 @@
+package outcome
+
+import (
+	"cmp"
+	"math"
+	"slices"
+)
+
+// second is a Unix time, or a number of seconds.
+type second = uint32
+
+const (
+	voteInterval  = 3       // of one client at one place
+	learnAgain    = 10 * 60 // after which a client counts again for the usual share
+	witnessTime   = 15 * 60 // for which a failed client counts towards enoughClients
+	minQuiet      = 20      // without a failure, before a warning can end in spite of its score
+	hour, day     = 3600, 24 * 3600
+	enoughClients = 5
+	youngVotes    = 300
+	maxInRow      = 12
+	maxVoters     = 64
+
+	hardScore, warnScore, maxScore = 4.0, 20.0, 30.0
+	blipTime, blipScore            = 5, 13.0 // the score pauses there, so that the restart of an app raises nothing
+)
+
+// place follows the visitors of one part of a site. Its score is the evidence that they fare worse than usual: a
+// cumulative sum of log-likelihood ratios (CUSUM). The fields of the state are exported for encoding/gob.
+type place struct {
+	Refused, All float64 // votes from which the usual share of refusals is learned
+	LastServed   second
+	Borrowed     bool // another POP has served it, and this one has not
+	Run          run
+
+	IDs    [maxVoters]uint16 // of the latest clients
+	Voters [maxVoters]voter
+	Next   uint8 // the one that is replaced next
+}
+
+// run is the time since the score has left 0.
+type run struct {
+	Score          float64
+	Since, Last    second // of the first and the last failure
+	Low            second // of the last failure at a low score
+	Votes          uint32 // failed ones
+	Served, Failed uint64 // requests
+	Symptom        Symptom
+	Lead           int // of Symptom over all others, up to maxLead
+	Warns          bool
+	Changed        bool // a vote after the last failure had another symptom, or none
+	WithSite       bool // the whole site had a warning at the last failure
+}
+
+type voter struct {
+	Voted, Learned, Served second
+	InRow                  uint8 // failed votes since it was served
+	Fails, Ignored         bool
+}
+
+func (p *place) voter(id uint16) *voter {
+	i := slices.Index(p.IDs[:], id)
+	if i < 0 {
+		i = int(p.Next % maxVoters)
+		p.IDs[i], p.Voters[i], p.Next = id, voter{}, p.Next+1
+	}
+	return &p.Voters[i]
+}
+
+// exists reports whether a POP has served the place, which may be nil.
+func (p *place) exists() bool { return p != nil && (p.LastServed != 0 || p.Borrowed) }
+
+func (p *place) hasServed(id uint16) bool {
+	i := slices.Index(p.IDs[:], id)
+	return i >= 0 && p.Voters[i].Served != 0
+}
+
+// vote counts a visit. site is the place of the whole site.
+func (p *place) vote(b *ballot, site *place, now second) {
+	c, r, usual := p.voter(b.client), &p.Run, max((p.Refused+1)/(p.All+2), 0.01)
+	if now-c.Voted >= voteInterval || b.Outcome == Redirected && !c.Fails { // the first step of a loop looks good
+		c.Voted = now
+		if p.learn(c, b, now); b.Grade != Good {
+			c.InRow = min(c.InRow+1, maxInRow)
+		}
+		r.Changed = r.Changed || b.Symptom != r.Symptom
+		switch {
+		case b.Grade == Good, b.Grade == Refused && usual > 0.5:
+			c.Fails, c.Ignored = false, false
+			p.lower(usual)
+		case !c.Ignored:
+			p.raise(c, b, usual, site, now)
+		}
+	}
+	if b.Grade == Good {
+		p.LastServed, p.Borrowed, c.Served, c.InRow = now, false, now, 0
+	}
+	if r.Score > 0 && b.Grade == Good {
+		r.Served++
+	} else if r.Score > 0 && c.Fails && !c.Ignored {
+		r.Failed++
+	}
+}
+
+// learn adds a vote to the usual share. A young place takes all votes, except those of a client that only fails.
+func (p *place) learn(c *voter, b *ballot, now second) {
+	isDue := now-c.Learned >= learnAgain || p.All < youngVotes && c.InRow < maxInRow
+	if !isDue || b.Grade == Broken || p.Run.Warns || p.Borrowed {
+		return
+	}
+	weight := 1.0
+	if !b.known && b.Status != 0 { // most refusals of such paths are left out
+		weight = 0.2
+	}
+	if c.Learned, p.All = now, p.All+weight; b.Grade == Refused {
+		p.Refused += weight
+	}
+}
+
+func (p *place) lower(usual float64) {
+	if r := &p.Run; r.Score > 0 {
+		if r.Score -= max(math.Log(10*(1-usual)), 1.6); r.Score <= 0 {
+			p.endRun()
+		}
+	}
+}
+
+// endRun ignores the clients that still fail, such as bots, until they are served.
+func (p *place) endRun() {
+	p.Run = run{}
+	for i := range p.Voters {
+		p.Voters[i].Ignored = p.Voters[i].Fails
+	}
+}
+
+func (p *place) raise(c *voter, b *ballot, usual float64, site *place, now second) {
+	r, again := &p.Run, c.Fails
+	c.Fails = true
+	enough := p.enoughFail(b, c.InRow/3, site, now) // a bot is not confirmed by visitors that fail now and then
+	if again && !enough {
+		return
+	}
+	if r.Score == 0 {
+		r.Since = now
+	}
+	weight, limit := hardScore, maxScore
+	if b.Grade == Refused {
+		weight = math.Log(0.9 / min(usual, 0.5))
+	}
+	if r.Score <= blipScore-hardScore {
+		r.Low = now
+	}
+	if now-r.Low < blipTime {
+		limit = blipScore
+	}
+	r.Score, r.Last, r.Votes, r.Changed = min(r.Score+weight, limit), now, r.Votes+1, false
+	r.Warns, r.WithSite = r.Warns || enough && r.Score >= warnScore, site.Run.Warns
+	if r.Lead == 0 || r.Symptom == b.Symptom {
+		r.Symptom, r.Lead = b.Symptom, min(r.Lead+1, maxLead)
+	} else {
+		r.Lead--
+	}
+}
+
+// enoughFail reports whether five clients fail, or most of those that were served. One or two are enough only for a
+// path that was served. If they are refused, they must be most of the whole site: otherwise they may be banned bots.
+func (p *place) enoughFail(b *ballot, inRow uint8, site *place, now second) bool {
+	from := cmp.Or(p.Run.Since, now) - day
+	failed, served, both := p.clients(inRow, from, now)
+	if both <= 2 && b.Grade == Refused {
+		_, served, _ = site.clients(inRow, from, now)
+	}
+	return failed >= enoughClients || 2*both > served && (both > 2 || b.known)
+}
+
+// clients returns the numbers of clients that have failed inRow times, that were served after from, and for which both hold.
+func (p *place) clients(inRow uint8, from, now second) (failed, served, both int) {
+	for i := range p.Voters {
+		c, fails := &p.Voters[i], 0
+		if c.Fails && !c.Ignored && c.InRow >= inRow && now-c.Voted < witnessTime {
+			fails = 1
+		}
+		if failed += fails; c.Served > from {
+			served, both = served+1, both+fails
+		}
+	}
+	return failed, served, both
+}
+
+// isOver reports whether the failures have ceased, although too few visitors have come to bring the score to 0.
+func (p *place) isOver(site *place, now second) bool {
+	r := &p.Run
+	quiet, mended := now-r.Last, r.Changed || r.WithSite && !site.Run.Warns
+	if !r.Warns {
+		return quiet > witnessTime
+	}
+	return quiet > day || mended && quiet > max(minQuiet, 10*(r.Last-r.Since)/max(r.Votes, 1))
+}
