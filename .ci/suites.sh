@@ -239,7 +239,8 @@ race_in_the_mesh() {
 relays() {
 	EDGEPROXY_TEST=long retest '-run=^TestHardLimit(InABurst|ForRequests)$' ./cluster-tests
 	EDGEPROXY_RELAY=goroutine retest '-run=^(TestSeedREADME|TestDrain|TestDrainDeadline|TestFailover|TestGeography|TestAffinity|TestHangup|TestIdleConnections|TestProtection|TestDescriptorsUsedUp|TestUpgrade|TestUpgradeFails|TestSocketActivation)$' ./cluster-tests
-	EDGEPROXY_TEST=long retest '-run=^(TestFailingClientsAreReported|TestDeadAppBehindOpenPort|TestOutagesAreNamed)$' ./cluster-tests
+	EDGEPROXY_TEST=long retest '-run=^(TestFailingClientsAreReported|TestDeadAppBehindOpenPort|TestOutagesAreNamed|TestVisitorsFareWorse)$' ./cluster-tests
+	EDGEPROXY_TEST=long retest '-run=^TestInvented' ./internal/outcome
 	EDGEPROXY_TEST=soak retest '-run=^TestRelay$/^(goroutines|reactor)$/^random_transfers$' ./proxy
 	EDGEPROXY_TEST=soak retest '-run=^TestSoak$' ./cluster-tests -minutes=1
 }

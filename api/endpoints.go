@@ -33,6 +33,7 @@ func (s *Server) endpoints() []endpoint {
 		{"GET /api/v1/services/{app}", RoleRead, s.service},
 		{"PATCH /api/v1/services/{app}", RoleAdmin, withBody(s, http.StatusOK, s.setService)},
 		{"DELETE /api/v1/services/{app}", RoleAdmin, s.deleteService},
+		{"POST /api/v1/services/{app}/accept", RoleAdmin, s.accept},
 		{"POST /api/v1/cache/purge", RolePurge, s.purge},
 
 		{"GET /api/v1/explain", RoleRead, s.explain},

@@ -47,6 +47,7 @@ type Config struct {
 	Cache     Cache
 	MeshFile  MeshFile
 	Confirmer Confirmer
+	Accepter  Accepter
 	// DNSRecords lists and changes the records of the public zones.
 	DNSRecords DNSRecords
 	// Certificates lists, renews and revokes certificates.

@@ -91,6 +91,7 @@ func outages(certificate *tls.Config) map[string]outage {
 		"body-is-cut":    {broken: says("200 OK\r\nContent-Length: 4\r\n\r\npa"), want: "break off"},
 		"body-stalls":    {broken: func(c net.Conn, r *http.Request) { says("200 OK\r\nContent-Length: 4\r\n\r\npa")(c, r); hangs(c, r) }, want: waits},
 		"rejects-host":   {broken: says("400 Bad Request\r\nConnection: close\r\n\r\n"), want: "status 400"},
+		"all-throttled":  {broken: says("429 Slow Down\r\nConnection: close\r\n\r\n"), want: "status 429"},
 		"loop":           {broken: redirects("/"), want: "form a loop"},
 		"loop-of-two": {broken: func(c net.Conn, r *http.Request) {
 			redirects(map[string]string{"/": "/cart", "/cart": "/"}[r.URL.Path])(c, r)
@@ -107,7 +108,7 @@ func outages(certificate *tls.Config) map[string]outage {
 
 		"scanner":             {broken: onPath("/.env", says500), visitors: []guest{{from: "127.0.9.9", path: "/.env"}}},
 		"not-found":           {broken: says("404 Not Found\r\nConnection: close\r\n\r\n"), visitors: []guest{{from: "new", path: "/.env"}}},
-		"throttled":           {broken: says("429 Slow Down\r\nConnection: close\r\n\r\n")},
+		"throttled":           {broken: says("429 Slow Down\r\nConnection: close\r\n\r\n"), visitors: []guest{{from: "127.0.9.9", path: "/"}}},
 		"login":               {broken: onPath("/", redirects("/login"))},
 		"long-polls":          {broken: hangs, visitors: []guest{known("/poll", 3*time.Second), known("/poll", 20*time.Second)}},
 		"polls-after-a-burst": {polls: true, broken: hangs, visitors: []guest{known("/poll?wait=", 7*time.Second)}},

@@ -145,6 +145,7 @@ type Node struct {
 	rateLimits       *limits.Limits
 	connections      *connections.Connections
 	outcomes         *outcomes.Monitor
+	keeper           *outcomes.Keeper
 	dnsServer        *dnsserver.Server    // nil if DNS is off
 	announcer        *announcer.Announcer // nil without an anycast address
 	addrs            Addrs

@@ -77,6 +77,7 @@ func (n *Node) backgroundTasks() []task {
 		n.signalWarnings,
 		func(ctx context.Context) { n.outcomes.Run(ctx, n.warnings.Signal) },
 		n.outcomes.CheckHollow,
+		n.keeper.Keep,
 		func(ctx context.Context) { n.eventFeed.Follow(ctx, n.losses.Check) },
 		func(ctx context.Context) {
 			n.eventFeed.Follow(ctx, losses.NewEnder(n.router, n.server, &n.drainingProcesses, n.log).End)
@@ -220,7 +221,7 @@ func (n *Node) drainFiles() {
 func (n *Node) serveAPI(ctx context.Context) error {
 	cfg := api.Config{Token: string(n.cfg.APIToken), Ready: n.readiness.NotReady, Metrics: n.metrics(),
 		Mesh: n, Removals: n, FrontDoor: n, Watches: n.eventFeed, Queries: n, Registry: n, Recent: n,
-		Traffic: n.connections, Requests: n.connections, History: n, Clients: n, MeshFile: n, Confirmer: n.confirmer,
+		Traffic: n.connections, Requests: n.connections, History: n, Clients: n, MeshFile: n, Confirmer: n.confirmer, Accepter: n.keeper,
 		Certificates: n.certs, Certificate: n.certs.ForAPI, Limits: n.rateLimits, Cache: n, Tokens: n, Page: webpage.Handler()}
 	cfg.DNSRecords = dnsserver.Records{Zones: n.cfg.PublicZones, Router: n.router, DB: &n.db}
 	cfg.MaxConnections = settings.APIConnections()

@@ -5,12 +5,16 @@ import (
 	"net/netip"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/process/installation"
+	"github.com/edgeproxy/edgeproxy/node/internal/reports/outcomes"
 	"github.com/edgeproxy/edgeproxy/node/internal/reports/warnings"
 )
 
+// newWarnings also builds the keeper, which the tracker asks.
 func (n *Node) newWarnings() *warnings.Tracker {
+	n.keeper = outcomes.NewKeeper(n.outcomes, n.cfg.DBPath+".visits", n.questions, &n.db)
 	pop := warnedPOP{n, installation.NetworkFileSystem(n.db.Store().Path())}
 	parts := warnings.Parts{Self: n.self.Node, Router: n.router, Mesh: &n.db, Health: n.health, Readiness: n.readiness, Outcomes: n.outcomes, POP: pop}
 	return warnings.NewTracker(parts, n.eventFeed, n.log.With().Str("component", "warnings").Logger())
@@ -33,6 +37,20 @@ type warnedPOP struct {
 
 func (p warnedPOP) Faults() []mesh.Fault            { return p.n.faults() }
 func (p warnedPOP) AllowsBackend(a netip.Addr) bool { return p.n.loopGuard.Allows(a) }
+func (p warnedPOP) HadClients(pop string) bool      { return p.n.keeper.HadClients(pop) }
+
+// ChangeBefore looks only at the latest changes, and only briefly, because status waits for it.
+func (p warnedPOP) ChangeBefore(t time.Time) (string, time.Duration) {
+	ctx, cancel := context.WithTimeout(context.Background(), 200*time.Millisecond)
+	defer cancel()
+	changes, _ := p.n.db.Store().Changes(ctx, sqlite.ChangeQuery{Since: t.Add(-24 * time.Hour).UnixMilli(), Limit: 20}) // the warning does without
+	for _, c := range changes {
+		if distance := t.Sub(time.UnixMilli(c.At)); distance > -2*time.Second { // t is rounded down, and is one tick old
+			return c.ID, max(distance, time.Second).Round(time.Second)
+		}
+	}
+	return "", 0
+}
 
 func (p warnedPOP) Facts() warnings.Facts {
 	n := p.n

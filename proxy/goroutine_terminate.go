@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/internal/outcome"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/rawio"
 )
@@ -94,6 +95,7 @@ func (c *session) handshake(secure *tls.Conn, timeout time.Duration) end {
 			return endDrained
 		}
 		c.server.sampledLog.Warn().Err(fmt.Errorf("TLS handshake failed: %w", err)).Stringer("client", c.peer).Str("name", c.hello.name).Msg("closing the connection of a TLS client")
+		c.addVisit(outcome.Handshake, outcome.Refused, c.hello.name)
 		return endHandshake
 	}
 	c.hello.alpn = secure.ConnectionState().NegotiatedProtocol
@@ -101,6 +103,7 @@ func (c *session) handshake(secure *tls.Conn, timeout time.Duration) end {
 		_ = secure.Close() // the handshake was all that the authority wanted
 		return endHandshake
 	}
+	c.addVisit(outcome.Handshake, outcome.Good, c.hello.name)
 	return endOpen
 }
 

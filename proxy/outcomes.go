@@ -136,7 +136,9 @@ func (c *connInfo) countEnd(why end, byBackend bool, in, out int64, now time.Tim
 		c.countGreeted()
 	case c.connectTime == 0:
 		if o, refused := refusals[why]; refused {
-			counter.Add(o, client)
+			if counter.Add(o, client); o != outcome.Handshake {
+				c.addVisit(o, outcome.Refused, "")
+			}
 		}
 	case c.answered: // with a greeting
 		w := c.wait(in, out, length)
@@ -157,6 +159,13 @@ func (c *connInfo) countEnd(why end, byBackend bool, in, out int64, now time.Tim
 	default:
 		w := c.wait(in, out, now.Sub(c.pickedAt))
 		counter.AddAt(counter.Left(w), w)
+	}
+}
+
+// addVisit tells a web site of a refused connection, or of the handshake for a name.
+func (c *connInfo) addVisit(o outcome.Outcome, grade outcome.Grade, name string) {
+	if v := c.service; v.site != nil && v.outcomes != nil && (name != "" || o != outcome.Handshake) {
+		v.outcomes.Site.Add(&outcome.Visit{Symptom: outcome.Symptom{Outcome: o, App: v.App}, Grade: grade, Time: c.started, Client: c.peer.Addr(), Host: name})
 	}
 }
 

@@ -8,7 +8,7 @@
 // There is one file per command, and none has logic of its own: they read flags, ask an api.POP (a
 // running one or a file) and print. Results go to stdout, everything else to stderr as lines that begin
 // with "edgeproxy: ". Exit codes: 0 done, 1 failed, 2 bad usage, bad configuration or findings of check,
-// 3 differences that apply --dry-run has found.
+// 3 differences that apply --dry-run has found, or warnings for status --fail-on.
 package main
 
 import (
@@ -101,7 +101,7 @@ func exitCode(err error) int {
 	switch {
 	case err == nil:
 		return 0
-	case errors.Is(err, errDifferent):
+	case errors.Is(err, errDifferent), errors.Is(err, errWarned):
 		return 3
 	case errors.Is(err, node.ErrLeft): // see deploy/edgeproxy.service
 		return 4

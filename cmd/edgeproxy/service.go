@@ -38,7 +38,7 @@ row of the table services. SQL can change it too, even while edgeproxy runs.` + 
   sqlite3 -cmd '.timeout 5000' routing.db "UPDATE services SET hard_limit=200 WHERE app='web'"`,
 	})
 	t.addFlags(cmd.PersistentFlags())
-	cmd.AddCommand(newServiceList(t), newServiceShow(t), newServiceAdd(t), newServiceSet(t), newServiceRemove(t))
+	cmd.AddCommand(newServiceList(t), newServiceShow(t), newServiceAdd(t), newServiceSet(t), newServiceAccept(t), newServiceRemove(t))
 	return cmd
 }
 

@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 	"time"
@@ -15,6 +16,7 @@ import (
 
 func newStatus(c *cli) *cobra.Command {
 	t := &target{cli: c}
+	var failOn string
 	cmd := &cobra.Command{
 		Use:     "status",
 		GroupID: groupAsk,
@@ -26,25 +28,46 @@ helps, and names its entry in docs/troubleshooting.md, which is in
 
 The details of one POP follow: readiness, addresses, connections, backends,
 certificates, faults and invalid rows. POPs with the same rows print the same
-digest. The exit code is 0 even if the POP is not ready; to test that, use
-"edgeproxy healthcheck".` + targetHelp,
+digest.
+
+Exit codes: 0 even in an outage, 1 the POP does not answer, 3 --fail-on has
+found a warning. To test whether one POP is ready, use "edgeproxy healthcheck".` + targetHelp,
 		Example: `  edgeproxy status
+  edgeproxy status --fail-on outage
   edgeproxy status --json --api 10.50.0.1:8180 --token @token`,
 		Args: checkArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			if given := cmd.Flags().Changed; given("fail-on") && (failOn != api.Outage && failOn != api.Risk || given("db")) {
+				return usagef("--fail-on takes outage or risk, and needs a running POP instead of --db")
+			}
 			return t.callPOPOrFile(cmd, false, func(ctx context.Context, pop api.POP) error {
 				st, err := pop.Status(ctx)
 				if err != nil {
 					return err
 				}
-				return t.cli.printResult(st, func() error {
+				err = t.cli.printResult(st, func() error {
 					return cmp.Or(c.print(summary(st)), c.printPairs(statusLines(st, time.Now())))
 				})
+				return cmp.Or(err, checkWarnings(st.Warnings, failOn))
 			})
 		},
 	}
 	t.addFlags(cmd.Flags())
+	cmd.Flags().StringVar(&failOn, "fail-on", "", "exit with 3 if a warning has at least this `severity`: outage or risk")
 	return cmd
+}
+
+var errWarned = errors.New("the mesh has a warning")
+
+// checkWarnings returns errWarned if a warning has at least this severity. A POP before 0.4 gives none, so all of
+// its warnings count.
+func checkWarnings(all []api.Warning, severity string) error {
+	for _, w := range all {
+		if severity != "" && (w.Severity == severity || w.Severity == api.Outage || w.Severity == "") {
+			return fmt.Errorf("%w: %s", errWarned, w.Text)
+		}
+	}
+	return nil
 }
 
 // maxWarnings is the number of warnings that status prints, unless there are more outages.

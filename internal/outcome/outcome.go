@@ -12,6 +12,7 @@
 package outcome
 
 import (
+	"cmp"
 	"math/bits"
 )
 
@@ -93,7 +94,7 @@ func Cause(name string) string {
 			return t.cause
 		}
 	}
-	return name
+	return cmp.Or(map[string]string{ByApp: "the app answers", ByPOP: "a route or the POP answers"}[name], name)
 }
 
 // Counts are numbers of clients, by Outcome.
@@ -162,6 +163,7 @@ func (s Sample) Plus(t Sample) Sample {
 
 // Credible returns the counts without the failures that are probably the clients' own fault.
 func (s Sample) Credible() Counts {
+	s.Counts[Served], s.Counts[Rejected] = s.Counts[Served]+s.Counts[Rejected], 0 // Site judges it, as every 4xx
 	if bits.OnesCount64(s.Witnesses) < minStrangers {
 		clear(s.Counts[BadAnswer:])
 	} else if s.Counts[Served] > 0 {

@@ -14,14 +14,15 @@ const (
 	learnAgain    = 10 * 60 // after which a client counts again for the usual share
 	witnessTime   = 15 * 60 // for which a failed client counts towards enoughClients
 	minQuiet      = 20      // without a failure, before a warning can end in spite of its score
-	hour, day     = 3600, 24 * 3600
 	enoughClients = 5
-	youngVotes    = 300
+	youngVotes    = 40
 	maxInRow      = 12
 	maxVoters     = 64
 
+	minute, hour, day = 60, 3600, 24 * 3600
+
 	hardScore, warnScore, maxScore = 4.0, 20.0, 30.0
-	blipTime, blipScore            = 5, 13.0 // the score pauses there, so that the restart of an app raises nothing
+	blipTime, blipScore            = 4, 13.0 // the score pauses there, so that the restart of an app raises nothing
 )
 
 // place follows the visitors of one part of a site. Its score is the evidence that they fare worse than usual: a
@@ -53,6 +54,7 @@ type run struct {
 
 type voter struct {
 	Voted, Learned, Served second
+	Lessons                uint8 // votes that were learned, up to youngVotes
 	InRow                  uint8 // failed votes since it was served
 	Fails, Ignored         bool
 }
@@ -101,17 +103,20 @@ func (p *place) vote(b *ballot, site *place, now second) {
 	}
 }
 
-// learn adds a vote to the usual share. A young place takes all votes, except those of a client that only fails.
+// learn adds a vote to the usual share. It takes the first votes of a client, and then one in ten minutes.
 func (p *place) learn(c *voter, b *ballot, now second) {
-	isDue := now-c.Learned >= learnAgain || p.All < youngVotes && c.InRow < maxInRow
+	isDue := now-c.Learned >= learnAgain || c.Lessons < youngVotes && c.InRow < maxInRow
 	if !isDue || b.Grade == Broken || p.Run.Warns || p.Borrowed {
 		return
 	}
 	weight := 1.0
-	if !b.known && b.Status != 0 { // most refusals of such paths are left out
-		weight = 0.2
+	if now-c.Learned < learnAgain { // so that one busy client does not outweigh the others
+		weight = 0.3
 	}
-	if c.Learned, p.All = now, p.All+weight; b.Grade == Refused {
+	if !b.known && b.Status != 0 { // most refusals of such paths are left out
+		weight /= 5
+	}
+	if c.Learned, c.Lessons, p.All = now, min(c.Lessons+1, youngVotes), p.All+weight; b.Grade == Refused {
 		p.Refused += weight
 	}
 }
@@ -139,14 +144,15 @@ func (p *place) raise(c *voter, b *ballot, usual float64, site *place, now secon
 	if again && !enough {
 		return
 	}
-	if r.Score == 0 {
-		r.Since = now
+	isLow := r.Score <= blipScore-hardScore
+	if isLow && !r.Warns && now-r.Last > minute { // earlier failures were something else
+		*r = run{Score: r.Score, Since: now}
 	}
 	weight, limit := hardScore, maxScore
 	if b.Grade == Refused {
 		weight = math.Log(0.9 / min(usual, 0.5))
 	}
-	if r.Score <= blipScore-hardScore {
+	if isLow {
 		r.Low = now
 	}
 	if now-r.Low < blipTime {

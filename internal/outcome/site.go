@@ -32,7 +32,7 @@ type Site struct {
 	mu             sync.Mutex
 	past           *past  // nil until the first visit
 	now            second // of the last Judge
-	visits, misses uint64 // see Verdict
+	visits, misses uint64 // since the process started
 }
 
 // Add counts a visit. It allocates only for a new place. It never waits: a busy site is judged by a sample.
@@ -118,9 +118,7 @@ type Verdict struct {
 	Outages  []Outage // the first one explains the failures best
 	Gone     []string // paths that have answered 404 for a day
 	Unserved bool     // it has had requests, and has served none
-
-	Visits uint64 // since the process started
-	Misses uint64 // of these, failures that did not count; the past of another POP may know their paths
+	Misses   uint64   // failures that did not count; the past of another POP may know their paths
 }
 
 // Judge sets the site's clock and returns its state. Call it once a second.
@@ -133,7 +131,7 @@ func (s *Site) Judge(at time.Time) Verdict {
 		return Verdict{}
 	}
 	site := s.past.site()
-	v := Verdict{Visits: s.visits, Misses: s.misses, Unserved: !site.exists() && !s.past.Accepted && s.misses >= minUnserved}
+	v := Verdict{Misses: s.misses, Unserved: !site.exists() && !s.past.Accepted && s.misses >= minUnserved}
 	for key, p := range s.past.Places {
 		switch r := &p.Run; {
 		case r.Score > 0 && p.isOver(site, now):
@@ -179,9 +177,16 @@ func (s *Site) Accept() {
 		p.Refused, p.All, p.Borrowed = 0, 0, false
 		p.endRun()
 		for i := range p.Voters {
-			p.Voters[i].Learned = 0
+			p.Voters[i].Lessons = 0
 		}
 	}
+}
+
+// Changes returns a number that grows when the Past changes.
+func (s *Site) Changes() uint64 {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.visits
 }
 
 // Sites returns the Site of each app. It has no visits unless the app speaks HTTP.

@@ -19,9 +19,23 @@ const (
 
 // Symptom is what a visitor has got.
 type Symptom struct {
-	Outcome Outcome // may be no failure, if the status says all
+	Outcome Outcome // Served for a refusal of the app, Stranger for one of the POP
 	Status  int     // 0 for a connection
 	App     string  // that the request was for: the site, or the target of a route
+}
+
+// The reasons of failures that only their status shows.
+const ByApp, ByPOP = "app_status", "pop_status"
+
+// Reason returns the name of a failure, for Cause.
+func (s Symptom) Reason() string {
+	switch s.Outcome {
+	case Served, Cached:
+		return ByApp
+	case Stranger:
+		return ByPOP
+	}
+	return s.Outcome.String()
 }
 
 // Visit is a request to a site, a refused connection, or with the outcome Handshake a good or failed TLS handshake.

@@ -30,6 +30,7 @@ type exchange struct {
 	ctx         context.Context
 	cancel      context.CancelCauseFunc // the cause is a *failure
 	id          string
+	host        string // see hostName
 	scheme      string // that the client has used
 	started     time.Time
 	body        body
@@ -67,6 +68,7 @@ func serveRequest(w http.ResponseWriter, r *http.Request) {
 	x.body.init(x)
 	x.route.Client, x.scheme = x.origin()
 	host, valid := hostName(r.Host)
+	x.host = host
 	target := c.listener.port.Find(host)
 	redirects := target.Redirect != nil &&
 		(target.Site == nil || !target.Site.service.ServePlain && x.scheme != "https" || strings.HasPrefix(r.URL.Path, ACMEPath))

@@ -62,7 +62,10 @@ func (x *exchange) beginStream() {
 
 // count counts the client, unless that was done. It is called when the answer ends, or when a stream begins.
 func (x *exchange) count() {
-	if x.site == nil || x.byRoute {
+	if x.site == nil {
+		return
+	} else if x.byRoute {
+		x.addVisit(x.routeOutcome())
 		return
 	}
 	p, counter, status := &x.progress, x.site.outcomes, x.response.status
@@ -80,6 +83,7 @@ func (x *exchange) count() {
 	w := x.wait(length)
 	w.Overdue = p.overdue
 	o := x.outcome(w)
+	x.addVisit(o)
 	if o == outcome.Served && x.err == nil && status < http.StatusBadRequest {
 		counter.Answered(w)
 	}
@@ -104,7 +108,7 @@ func (x *exchange) outcome(w outcome.Wait) outcome.Outcome {
 		return outcome.Cached
 	case x.err != nil && !x.progress.cut:
 		return x.failureOutcome(w)
-	case status >= http.StatusInternalServerError && status != http.StatusNotImplemented && status != http.StatusHTTPVersionNotSupported: // scanners provoke these two
+	case isServerError(status):
 		return outcome.ServerError
 	case x.err != nil && x.progress.reading.Load():
 		return x.cutOutcome(w)
@@ -114,6 +118,14 @@ func (x *exchange) outcome(w outcome.Wait) outcome.Outcome {
 		return outcome.Redirected
 	}
 	return outcome.Served
+}
+
+// routeOutcome is outcome for the answer of a route.
+func (x *exchange) routeOutcome() outcome.Outcome {
+	if x.request.Method == http.MethodGet && x.loops() {
+		return outcome.Redirected
+	}
+	return outcome.Stranger
 }
 
 // cutOutcome is outcome for an answer that has ended while its next piece was awaited.

@@ -19,6 +19,7 @@ type Findings struct {
 	LostNames  []outcome.LostName // that clients still ask for
 	Full       bool               // the POP is at max_connections
 	OutOfFiles bool
+	Sites      map[string]outcome.Verdict
 }
 
 // BackendFailure says that a backend fails most of its clients, while the others of its service serve.

@@ -6,11 +6,13 @@
 //	failing := m.Failing(now) // of all POPs
 //	found := m.Findings()     // of this POP: backends, lost names and shortages
 //
-// Each POP judges its own counts once a second. It puts the apps that fail, and the number of its new
+// Each POP judges its own counts once a second: each app as a whole (judge.go), and each site against its past
+// (sites.go, keeper.go). It puts the apps that fail, and the number of its new
 // clients, into its load reports as notes. A POP without clients adds nothing.
 package outcomes
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -65,17 +67,24 @@ func (m *Monitor) Run(ctx context.Context, onChange func()) {
 			snap := m.router.Snapshot()
 			h.add(m.server.Clients().Take(), now)
 			short, long := byApp(h.sum(shortWindow, now), snap), byApp(h.sum(longWindow, now), snap)
-			if m.publish(judge(short, long, m.latest.Load().failing)) {
+			r, found := judge(short, long, m.latest.Load().failing), f.find(&h, snap, now)
+			found.Sites = m.judgeSites(snap, now)
+			r.addOutages(found, now)
+			if m.findings.Store(found); m.publish(r, now) {
 				onChange()
 			}
-			m.findings.Store(f.find(&h, snap, now))
 		}
 	}
 }
 
 // publish makes r this POP's report. It reports whether other apps fail than before.
-func (m *Monitor) publish(r report) bool {
-	before := m.latest.Swap(&r)
+func (m *Monitor) publish(r report, now time.Time) bool {
+	before, second := m.latest.Load(), uint32(now.Unix())
+	for app, f := range r.failing {
+		f.Since = min(cmp.Or(f.Since, second), cmp.Or(before.failing[app].Since, second))
+		r.failing[app] = f
+	}
+	m.latest.Store(&r)
 	r.setNotes(m.router)
 	return !maps.EqualFunc(r.failing, before.failing, func(a, b Failure) bool { return a.Reason == b.Reason })
 }

@@ -86,7 +86,7 @@ func TestReportsCarryFailuresAndNothingIfIdle(t *testing.T) {
 		return sent
 	}
 	m := New("us", nil, receiver, zerolog.Nop())
-	f := Failure{Reason: "of_a_later_version", Served: 1, Failed: 9, Seconds: 10}
+	f := Failure{Reason: "of_a_later_version", Served: 1, Failed: 9, Seconds: 10, Since: 1e9, Status: 403, Place: "/a", Where: "writes to /a"}
 	send(report{lastMinute: 10, failing: map[string]Failure{strings.Repeat("x", 1000): f}}, 1)
 	f.POP, f.App = "eu", strings.Repeat("x", 250)
 	if got := m.Failing(now); len(got) != 1 || got[0] != f {
@@ -170,5 +170,20 @@ func TestBackendIsNamedOnlyIfAnotherServes(t *testing.T) {
 		if got := state.othersServe([]*outcome.Streak{w.Backend}); got != c.want {
 			t.Errorf("%s: others serve: %t", name, got)
 		}
+	}
+}
+
+func TestOutageOfASiteDoublesNoOtherFailure(t *testing.T) {
+	o := outcome.Outage{Place: outcome.Place{Name: "/api"}, Symptom: outcome.Symptom{Outcome: outcome.ServerError, App: "api"}}
+	found := &Findings{Sites: map[string]outcome.Verdict{"web": {Outages: []outcome.Outage{o, {Place: outcome.Place{Name: "/api/v1"}}, {}}}}}
+	for app, failing := range map[string]map[string]Failure{"web": {}, "api": {"api": {Reason: "http_error"}}} {
+		if (report{failing: failing}).addOutages(found, time.Now()); len(failing) != 1 || failing[app].Where != "/api" {
+			t.Errorf("want only %s, got %+v", app, failing)
+		}
+	}
+	r := report{failing: map[string]Failure{}}
+	found.Backends = []BackendFailure{{App: "api", Reason: outcome.ServerError}}
+	if r.addOutages(found, time.Now()); len(r.failing) > 0 {
+		t.Errorf("beside a failing backend: %+v", r.failing)
 	}
 }

@@ -11,12 +11,17 @@ import (
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 )
 
-// Failure says that most clients of an app have failed at a POP.
+// Failure says that most clients of an app have failed at a POP, or that those of a site fare worse than they did.
 type Failure struct {
 	POP, App       string
 	Reason         string // the name of the most frequent outcome
 	Served, Failed uint64
 	Seconds        int // length of the period in which Served and Failed were counted
+
+	// These are zero from a POP before 0.5. All but Since are from an outcome.Outage.
+	Since        uint32 // Unix time
+	Status       int
+	Place, Where string // the name of its place, and all places for people
 }
 
 // report holds the client counts that a POP sends to the other POPs.
@@ -28,7 +33,7 @@ type report struct {
 // The topics and formats of notes. Later versions may append to the texts.
 const (
 	clientsTopic, clientsFormat = "new", "%d %d"
-	failingTopic, failingFormat = "fail", "%d %d %d %s"
+	failingTopic, failingFormat = "fail", "%d %d %d %s %d %d %q %q" // four values before 0.5
 
 	maxFailing = 32 // apps in a report
 )
@@ -39,7 +44,7 @@ func (r report) setNotes(router *route.Router) {
 		clients = append(clients, route.Note{Text: fmt.Sprintf(clientsFormat, r.lastSeconds, r.lastMinute)})
 	}
 	for app, f := range r.failing {
-		failing = append(failing, route.Note{App: app, Text: fmt.Sprintf(failingFormat, f.Served, f.Failed, f.Seconds, f.Reason)})
+		failing = append(failing, route.Note{App: app, Text: fmt.Sprintf(failingFormat, f.Served, f.Failed, f.Seconds, f.Reason, f.Since, f.Status, f.Place, f.Where)})
 	}
 	router.SetNotes(clientsTopic, clients)
 	router.SetNotes(failingTopic, failing)
@@ -53,7 +58,8 @@ func parseReport(peer route.Reported) report {
 	}
 	for _, n := range peer.Notes(failingTopic) {
 		var f Failure
-		if _, err := fmt.Sscanf(n.Text, failingFormat, &f.Served, &f.Failed, &f.Seconds, &f.Reason); err == nil && len(r.failing) < maxFailing {
+		values, _ := fmt.Sscanf(n.Text, failingFormat, &f.Served, &f.Failed, &f.Seconds, &f.Reason, &f.Since, &f.Status, &f.Place, &f.Where)
+		if values >= 4 && len(r.failing) < maxFailing {
 			r.failing[strings.ToValidUTF8(n.App, "\uFFFD")] = f
 		}
 	}

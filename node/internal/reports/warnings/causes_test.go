@@ -27,8 +27,9 @@ var causes = map[string]func(*fakePOP){
 	"backend-fails": func(p *fakePOP) {
 		p.findings.Backends = []outcomes.BackendFailure{{ID: "a", App: "web", Reason: outcome.Cut}}
 	},
-	"name-lost": func(p *fakePOP) { p.findings.LostNames = []outcome.LostName{{Name: "shop.example", App: "web"}} },
-	"pop-full":  func(p *fakePOP) { p.findings.Full = true },
+	"pages-not-served": func(p *fakePOP) { p.findings.Sites = map[string]outcome.Verdict{"web": {Gone: []string{"/old"}}} },
+	"name-lost":        func(p *fakePOP) { p.findings.LostNames = []outcome.LostName{{Name: "shop.example", App: "web"}} },
+	"pop-full":         func(p *fakePOP) { p.findings.Full = true },
 	"backends-lost-by-a-change": func(p *fakePOP) {
 		p.facts.Losses = []api.AppWarning{{App: "web", Lost: 3, Warning: api.Warning{Text: "lost"}}}
 	},

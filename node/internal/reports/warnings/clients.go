@@ -15,6 +15,7 @@ import (
 var clientKinds = []kind{
 	{id: "clients-fail", severity: outage, command: "edgeproxy backend list", find: failingClients},
 	{id: "backend-fails", severity: outage, local: true, polled: true, find: failingBackends},
+	{id: "pages-not-served", severity: advice, local: true, polled: true, find: pagesNotServed},
 	{id: "name-lost", severity: outage, command: "edgeproxy history --since 1h", local: true, polled: true, find: lostNames},
 	{id: "pop-full", severity: outage, command: "edgeproxy client list", local: true, polled: true, find: fullPOP},
 	{id: "out-of-memory", severity: outage, command: "edgeproxy client list", local: true, polled: true, find: outOfMemory},
@@ -63,17 +64,11 @@ func failingClients(v *view) (all []api.Warning) {
 				worst = f
 			}
 			sum.Served, sum.Failed, sum.Seconds = sum.Served+f.Served, sum.Failed+f.Failed, max(sum.Seconds, f.Seconds)
+			sum.Since = cmp.Or(min(sum.Since, f.Since), sum.Since, f.Since)
 		}
 		slices.Sort(pops)
-		name, command := cmp.Or(worst.App, "default listener"), failureCommands[worst.Reason]
-		if command == "" && worst.App != "" {
-			command = "edgeproxy probe " + shellword.Quote(worst.App)
-		}
-		all = append(all, api.Warning{
-			App: worst.App, Subject: name, Command: withRequests(v, worst.App, cmp.Or(refusalFilters[worst.Reason], "--failed"), cmp.Or(command, "edgeproxy backend list")),
-			Text: fmt.Sprintf("%s: %d of %d clients failed at %s in the last %d s: %s",
-				name, sum.Failed, sum.Failed+sum.Served, Names(pops), sum.Seconds, outcome.Cause(worst.Reason)),
-		})
+		worst.Served, worst.Failed, worst.Seconds, worst.Since = sum.Served, sum.Failed, sum.Seconds, sum.Since
+		all = append(all, failureWarning(v, worst, pops))
 	}
 	return all
 }

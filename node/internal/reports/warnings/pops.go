@@ -13,6 +13,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/frontdoor"
 	"github.com/edgeproxy/edgeproxy/internal/text/shellword"
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/node/internal/members/poplist"
 	"github.com/edgeproxy/edgeproxy/node/internal/members/poptags"
 )
 
@@ -75,11 +76,20 @@ func silentPOPs(v *view) (all []api.Warning) {
 	for _, p := range slices.Concat(v.pops.Peers, v.pops.Absent) {
 		// A POP behind NAT can serve before the membership has found it again.
 		if heard, _ := v.Health.LastHeard(p.Name); p.Failed && !(p.BehindNAT && v.now.Sub(heard) < lastReportAge) {
-			all = append(all, api.Warning{Subject: p.Name, Since: heard.UTC(),
+			all = append(all, api.Warning{Severity: silenceSeverity(v, p), Subject: p.Name, Since: heard.UTC(),
 				Text: fmt.Sprintf("POP %s does not answer; if it will not return, run: edgeproxy pop forget %s", p.Name, shellword.Quote(p.Name))})
 		}
 	}
 	return all
+}
+
+// silenceSeverity is outage for a POP that had clients, and was neither stopped nor drained.
+func silenceSeverity(v *view, p poplist.POP) string {
+	isDrained := slices.ContainsFunc(v.Maintenance, func(w api.Warning) bool { return w.Subject == p.Name })
+	if isDrained || p.State == frontdoor.Stopping || slices.Contains(v.pops.Stopped, p.Name) || !v.POP.HadClients(p.Name) {
+		return risk
+	}
+	return outage
 }
 
 func emptiedCache(v *view) []api.Warning {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
+	"net/http"
 	"slices"
 	"strings"
 
@@ -47,6 +48,9 @@ func changesConflict(v *view) (all []api.Warning) {
 
 func limitsHitVisitors(v *view) (all []api.Warning) {
 	for _, f := range v.RateLimits {
+		if !f.Hidden && hasFailure(v, f.App, http.StatusTooManyRequests) {
+			continue
+		}
 		text := "refuses many different clients; raise it, unless they are an attack"
 		if f.Hidden {
 			text = "refuses requests that carry X-Forwarded-For, and counts all visitors of a proxy as one client; if that proxy is your CDN or load balancer, add its networks and its public address to trusted_forwarders"

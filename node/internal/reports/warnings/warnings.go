@@ -90,6 +90,10 @@ type POP interface {
 	Faults() []mesh.Fault
 	// AllowsBackend reports whether the setting allow_backends has this address.
 	AllowsBackend(netip.Addr) bool
+	// HadClients reports whether a POP had clients when it last reported.
+	HadClients(pop string) bool
+	// ChangeBefore returns the last change in the day before a time and their distance, or "".
+	ChangeBefore(time.Time) (id string, distance time.Duration)
 }
 
 // Facts are the settings and the state of a POP that can cause warnings. The zero value causes none.

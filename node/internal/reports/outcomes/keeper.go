@@ -1,0 +1,157 @@
+package outcomes
+
+import (
+	"context"
+	"encoding/gob"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/internal/loops/sleep"
+	"github.com/edgeproxy/edgeproxy/internal/loops/ticks"
+	"github.com/edgeproxy/edgeproxy/internal/outcome"
+	"github.com/edgeproxy/edgeproxy/internal/system/atomicfile"
+	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/node/internal/members/poplist"
+	"github.com/edgeproxy/edgeproxy/node/internal/members/questions"
+)
+
+const (
+	keepInterval = 4 * time.Second
+	saveRounds   = 15          // of keepInterval
+	saveTimeout  = time.Second // so that a disk that hangs does not hold up a stop
+)
+
+// Keeper looks after the past with which visitors are compared. It saves it, completes it from other POPs, and
+// resets it for an operator. It is safe for concurrent use.
+type Keeper struct {
+	*Monitor
+	path       string
+	peers      poplist.Source
+	askPast    questions.Ask[string, []byte]
+	askAccept  questions.Ask[string, bool]
+	hadClients sync.Map   // by POP, a bool
+	saving     sync.Mutex // guards saved
+	saved      uint64     // the sum of Site.Changes
+}
+
+// NewKeeper returns a keeper that saves to the file at path.
+func NewKeeper(m *Monitor, path string, x *questions.Exchange, peers poplist.Source) *Keeper {
+	k := &Keeper{Monitor: m, path: path, peers: peers}
+	k.askPast = questions.Add(x, "past", "past", func(_ context.Context, _, app string) ([]byte, error) { return k.site(app).Past(), nil })
+	k.askAccept = questions.Add(x, "accept", "accepted", func(_ context.Context, _, app string) (bool, error) { k.accept(app); return true, nil })
+	return k
+}
+
+// site returns the Site of an app, or an unused one if that has no HTTP service.
+func (k *Keeper) site(app string) *outcome.Site {
+	if k.router.Snapshot().Service(app).HTTP == "" {
+		return new(outcome.Site)
+	}
+	return &k.server.Clients().Of(app).Site
+}
+
+// Keep restores the past, and saves it each minute and when ctx ends.
+func (k *Keeper) Keep(ctx context.Context) {
+	k.restore()
+	defer k.save()
+	loans := map[string]loan{}
+	for round := 1; sleep.For(ctx, ticks.Until(keepInterval)); round++ {
+		for pop, r := range k.reports(time.Now()) {
+			k.hadClients.Store(pop, r.lastMinute > 0)
+		}
+		if k.borrow(ctx, loans, round); round%saveRounds == 0 {
+			k.save()
+		}
+	}
+}
+
+// HadClients reports whether a POP had clients in the minute before its last report.
+func (k *Keeper) HadClients(pop string) bool {
+	had, _ := k.hadClients.Load(pop)
+	return had == true
+}
+
+func (k *Keeper) restore() {
+	var pasts map[string][]byte
+	if f, err := os.Open(k.path); err == nil {
+		_ = gob.NewDecoder(f).Decode(&pasts) // the sites learn again
+		f.Close()
+	}
+	for app, past := range pasts {
+		k.site(app).Restore(past)
+	}
+}
+
+func (k *Keeper) save() {
+	ctx, done := context.WithTimeout(context.Background(), saveTimeout)
+	go func() {
+		defer done()
+		if err := k.write(); err != nil {
+			k.log.Warn().Err(err).Msg("cannot save how visitors usually fare; after a restart, status can miss an outage")
+		}
+	}()
+	<-ctx.Done()
+}
+
+// write replaces the file, if a site has changed.
+func (k *Keeper) write() error {
+	k.saving.Lock()
+	defer k.saving.Unlock()
+	sites, pasts, changes := k.server.Clients().Sites(), map[string][]byte{}, uint64(0)
+	for _, site := range sites {
+		changes += site.Changes()
+	}
+	if changes == k.saved {
+		return nil
+	}
+	for app, site := range sites {
+		pasts[app] = site.Past()
+	}
+	k.saved = changes
+	return atomicfile.Replace(k.path, func(f *os.File) error { return gob.NewEncoder(f).Encode(pasts) })
+}
+
+// loan says when a site may next ask for the past of another POP.
+type loan struct {
+	misses       uint64
+	round, pause int
+}
+
+// borrow asks a random POP about one site that has failed paths which it never served. Scanners cause that too,
+// so the pauses grow to an hour.
+func (k *Keeper) borrow(ctx context.Context, loans map[string]loan, round int) {
+	peers := slices.DeleteFunc(slices.Clone(k.peers.POPs().Alive), func(p poplist.POP) bool { return !k.HadClients(p.Name) })
+	for app, v := range k.Findings().Sites {
+		if l := loans[app]; len(peers) > 0 && v.Misses != l.misses && round >= l.round+l.pause {
+			loans[app] = loan{v.Misses, round, min(2*l.pause+1, int(time.Hour/keepInterval))}
+			peer := peers[rand.IntN(len(peers))]
+			pasts, _ := k.askPast(ctx, []poplist.POP{peer}, app)
+			k.site(app).Borrow(pasts[peer.Name])
+			return
+		}
+	}
+}
+
+func (k *Keeper) accept(app string) {
+	k.site(app).Accept()
+	k.save()
+}
+
+// Accept implements api.Accepter.
+func (k *Keeper) Accept(ctx context.Context, app string) (api.Confirmed, error) {
+	if k.router.Snapshot().Service(app).HTTP == "" {
+		return api.Confirmed{}, &mesh.FieldError{Field: "app", Message: fmt.Sprintf(`%+.80q is no site: "edgeproxy service list" has the names`, app)}
+	}
+	k.accept(app)
+	list, pending := k.peers.POPs(), []api.PendingPOP{}
+	_, silent := k.askAccept(ctx, list.Peers, app)
+	for _, pop := range slices.Sorted(slices.Values(append(silent, list.Missing...))) {
+		pending = append(pending, api.PendingPOP{POP: pop, Reason: "it does not answer"})
+	}
+	return api.Confirmed{Pending: pending}, nil
+}

@@ -1,0 +1,61 @@
+package outcomes
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/outcome"
+	"github.com/edgeproxy/edgeproxy/internal/text/shortlist"
+	"github.com/edgeproxy/edgeproxy/mesh"
+)
+
+// judgeSites returns the verdict of each site that is not in maintenance.
+func (m *Monitor) judgeSites(snap *mesh.Snapshot, now time.Time) map[string]outcome.Verdict {
+	all := map[string]outcome.Verdict{}
+	for app, site := range m.server.Clients().Sites() {
+		if v, s := site.Judge(now), snap.Service(app); s.HTTP != "" && !s.Maintenance {
+			all[app] = v
+		}
+	}
+	return all
+}
+
+// addOutages adds a failure for each site with an outage, unless the failure of an app or a backend explains it.
+func (r report) addOutages(found *Findings, now time.Time) {
+	for site, v := range found.Sites {
+		if len(v.Outages) == 0 {
+			continue
+		}
+		o := v.Outages[0]
+		if _, fails := r.failing[o.App]; fails {
+			site = o.App
+		}
+		f, fails := r.failing[site]
+		explains := func(b BackendFailure) bool { return b.App == o.App && b.Reason == o.Outcome }
+		if !fails && len(r.failing) < maxFailing && !slices.ContainsFunc(found.Backends, explains) {
+			f = Failure{Reason: o.Reason(), Served: o.Served, Failed: o.Failed, Seconds: int(now.Sub(o.Since).Seconds())}
+		}
+		if f.Reason == o.Reason() {
+			f.Since, f.Status, f.Place, f.Where = uint32(o.Since.Unix()), o.Status, o.Name, where(v.Outages)
+			r.failing[site] = f
+		}
+	}
+}
+
+// where names the first place. If that is a path, it adds the other paths.
+func where(all []outcome.Outage) string {
+	var names, segments []string
+	for i, o := range all {
+		segment, _, _ := strings.Cut(strings.TrimPrefix(o.Name, "/"), "/")
+		if i > 0 && (!all[0].IsPath() || !o.IsPath() || slices.Contains(segments, segment)) {
+			continue
+		}
+		if o.Writes {
+			o.Name = "writes to " + cmp.Or(o.Name, "the site")
+		}
+		names, segments = append(names, o.Name), append(segments, segment)
+	}
+	return shortlist.Join(names, 3)
+}
