@@ -222,7 +222,7 @@ slow_faults() {
 
 # long_forms runs tests with all their rounds, and with both relays. Other suites run their short forms.
 long_forms() {
-	EDGEPROXY_TEST=long retest '-run=^Test(SerfAgent|ProxyOut.*|PostgreSQLRequests|RemovedServiceDrains|PrimaryMoves|LimitsForVisitorsSpareOwnPrograms)$' ./cluster-tests
+	EDGEPROXY_TEST=long retest '-run=^Test(SerfAgent|POPChangesOnlyWhatItsSettingsName|ProxyOut.*|PostgreSQLRequests|RemovedServiceDrains|PrimaryMoves|LimitsForVisitorsSpareOwnPrograms)$' ./cluster-tests
 	EDGEPROXY_TEST=long retest -timeout=15m '-run=^Test(DiskFaults|ColdStart|RestoreUnderWrites|Garbage|Overlay)$' ./cluster-tests
 	EDGEPROXY_TEST=long retest -timeout=15m -parallel=1 '-run=^Test(Liar|BadPeer|SlowSync|SQLiteBesideTheDaemon)$' ./cluster-tests # alone: they measure
 }
