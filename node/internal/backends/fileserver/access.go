@@ -160,6 +160,7 @@ func (a *Access) find(dir *handle, name string) (*handle, error) {
 		found.Close()
 		return nil, err
 	}
+	found.dir = idOf(dir.info)
 	return found, nil
 }
 
@@ -175,9 +176,6 @@ func (a *Access) checkFile(dir, file *handle) error {
 		return errDirectory
 	case !file.info.Mode().IsRegular() || a.isPrivate(file.info):
 		return errPrivate
-	}
-	if strings.Count(inside, "/") == 1 { // its parent is dir
-		return nil
 	}
 	if parent, err := os.Stat(filepath.Dir(file.path)); err != nil || a.isPrivate(parent) { // mounted below dir
 		return errPrivate

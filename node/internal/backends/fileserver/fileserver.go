@@ -6,7 +6,8 @@
 //
 // No check relies on a name, because links can move at any moment. Each request opens the directory and the file, and
 // asks the kernel what it has opened: the directory must lie below a root, the file must lie in the directory, and
-// neither may be private. That also holds for a file in Memory. The package opens no socket.
+// neither may be private. For a file in Memory, the kernel must report what was checked (repeat.go).
+// The package opens no socket.
 package fileserver
 
 import (

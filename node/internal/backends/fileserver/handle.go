@@ -14,6 +14,7 @@ type handle struct {
 	fd   int
 	path string // without links, as the kernel reports it
 	info fs.FileInfo
+	dir  fileID // in which Access.find has found it
 }
 
 // locate returns the handle of a name in a directory, or of an absolute path if dir is nil. It follows all links.

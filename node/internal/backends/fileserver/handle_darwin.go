@@ -1,7 +1,6 @@
 package fileserver
 
 import (
-	"os"
 	"syscall"
 	"unsafe"
 
@@ -13,8 +12,10 @@ const (
 	descriptorDir = "/dev/fd/"
 )
 
-// changedAt returns the ctime of a file, which no program can set.
-func changedAt(info os.FileInfo) int64 { return statOf(info).Ctimespec.Nano() }
+// timesOf returns the mtime of a file, and its ctime, which no program can set.
+func timesOf(s *syscall.Stat_t) (modified, changed int64) {
+	return s.Mtimespec.Nano(), s.Ctimespec.Nano()
+}
 
 // pathOf returns the path of an open file.
 func pathOf(fd int, _ bool) (string, error) {

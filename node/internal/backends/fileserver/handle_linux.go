@@ -5,6 +5,7 @@ import (
 	"os"
 	"strconv"
 	"strings"
+	"syscall"
 
 	"golang.org/x/sys/unix"
 )
@@ -14,8 +15,8 @@ const (
 	descriptorDir = "/proc/self/fd/"
 )
 
-// changedAt returns the ctime of a file, which no program can set.
-func changedAt(info os.FileInfo) int64 { return statOf(info).Ctim.Nano() }
+// timesOf returns the mtime of a file, and its ctime, which no program can set.
+func timesOf(s *syscall.Stat_t) (modified, changed int64) { return s.Mtim.Nano(), s.Ctim.Nano() }
 
 // pathOf returns the path of an open file. For one that was replaced or removed meanwhile, that is its last path.
 func pathOf(fd int, isDir bool) (string, error) {

@@ -3,9 +3,9 @@ package fileserver
 import (
 	"bytes"
 	"io"
-	"io/fs"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 )
 
@@ -18,13 +18,16 @@ const (
 
 // Memory keeps small files and their compressed forms. It is safe for concurrent use.
 type Memory struct {
-	mu    sync.Mutex
-	files map[version]*keptFile
-	used  int64
+	mu      sync.Mutex
+	files   map[version]*keptFile
+	answers map[question]*answer // at most one for each file
+	used    int64
 }
 
 // NewMemory returns an empty Memory.
-func NewMemory() *Memory { return &Memory{files: map[version]*keptFile{}} }
+func NewMemory() *Memory {
+	return &Memory{files: map[version]*keptFile{}, answers: map[question]*answer{}}
+}
 
 // version identifies the content of a file. Time and size would not: rsync -t and reproducible builds keep both.
 type version struct {
@@ -32,22 +35,24 @@ type version struct {
 	size, modified, changed int64
 }
 
-func versionOf(info fs.FileInfo) version {
-	return version{idOf(info), info.Size(), info.ModTime().UnixNano(), changedAt(info)}
+func versionOf(s *syscall.Stat_t) version {
+	modified, changed := timesOf(s)
+	return version{fileID{uint64(s.Dev), s.Ino}, s.Size, modified, changed}
 }
 
-// cost returns the bytes that a file counts for, with room for its compressed form.
-func (v version) cost() int64 { return 2*v.size + 512 }
+// cost returns the bytes that a file counts for, with room for its compressed form and its answer.
+func (v version) cost() int64 { return 2*v.size + 2048 }
 
 type keptFile struct {
 	readers        atomic.Int32 // it stays while it has any, so slow clients hold no memory beyond the limit
 	load, compress sync.Once
-	plain, gzipped []byte // plain is nil if loading has failed
+	plain, gzipped []byte   // plain is nil if loading has failed
+	asked          question // its key in Memory.answers
 }
 
 // open returns the content of a file that was checked, from memory if possible.
 func (m *Memory) open(found *handle) (io.ReadSeekCloser, error) {
-	v := versionOf(found.info)
+	v := versionOf(statOf(found.info))
 	kept := m.hold(v)
 	if kept == nil {
 		return found.reopen()
@@ -62,7 +67,7 @@ func (m *Memory) open(found *handle) (io.ReadSeekCloser, error) {
 	if kept.plain == nil {
 		return found.reopen()
 	}
-	return &keptReader{Reader: *bytes.NewReader(kept.plain), file: kept}, nil
+	return kept.newReader(), nil
 }
 
 // hold returns the entry of a file with one more reader, or nil if it cannot be kept. Random others make room.
@@ -95,6 +100,7 @@ func (m *Memory) makeRoomLocked(size int64) bool {
 }
 
 func (m *Memory) removeLocked(v version) {
+	delete(m.answers, m.files[v].asked)
 	delete(m.files, v)
 	m.used -= v.cost()
 }
@@ -108,7 +114,7 @@ func readUnchanged(found *handle) []byte {
 	defer file.Close()
 	all := make([]byte, found.info.Size())
 	_, readErr := io.ReadFull(file, all)
-	if after, err := file.Stat(); readErr != nil || err != nil || versionOf(after) != versionOf(found.info) {
+	if after, err := file.Stat(); readErr != nil || err != nil || versionOf(statOf(after)) != versionOf(statOf(found.info)) {
 		return nil
 	}
 	return all
@@ -119,6 +125,11 @@ type keptReader struct {
 	bytes.Reader
 	file   *keptFile
 	closed sync.Once
+}
+
+// newReader returns a reader that the caller has counted.
+func (f *keptFile) newReader() *keptReader {
+	return &keptReader{Reader: *bytes.NewReader(f.plain), file: f}
 }
 
 // Bytes returns the whole file. The caller must not change it.

@@ -10,6 +10,9 @@ import (
 // RoundTrip implements http.RoundTripper for the clients of this POP, and never fails. The request must have at most
 // one range. The body of a whole file from Memory has the methods Bytes and Gzipped.
 func (d Dir) RoundTrip(r *http.Request) (*http.Response, error) {
+	if res := d.repeat(r); res != nil {
+		return res, nil
+	}
 	d.guarded = true
 	w := &recorder{res: http.Response{ProtoMajor: 1, ProtoMinor: 1, Header: make(http.Header, 8), Body: http.NoBody}}
 	if err := d.record(w, r); err != nil {
@@ -40,6 +43,7 @@ func (d Dir) record(w *recorder, r *http.Request) error {
 		content.Close()
 	case res.StatusCode == http.StatusOK && isKept:
 		res.Body, res.ContentLength = content, found.info.Size()
+		d.remember(r, found, res.Header)
 	default:
 		res.ContentLength, _ = strconv.ParseInt(res.Header.Get("Content-Length"), 10, 64)
 		res.Body = &section{content, res.ContentLength} // ServeContent has set that header, and has moved to the start

@@ -144,6 +144,33 @@ func TestKeptFileFollowsTheDisk(t *testing.T) {
 	})
 }
 
+func TestKeptFileIsCheckedAgain(t *testing.T) {
+	for name, moves := range map[string][]string{
+		"its folder leaves the directory":    {"srv/1/js", "js", "to-js", "srv/1/js"},
+		"the directory leaves the roots":     {"srv/1", "1", "to-1", "srv/1"},
+		"the next release links to the last": {"srv/next", "srv/site"},
+		"it becomes private":                 nil,
+	} {
+		top := tree(t, "srv/site -> 1", "srv/1/js/a", "to-js -> @/js", "to-1 -> @/1", "srv/next -> 2", "srv/2/js -> ../1/js")
+		synctest.Test(t, func(t *testing.T) {
+			settle()
+			d := site(top)
+			if got := bodyOf(t, roundTrip(d, "/js/a")) + bodyOf(t, roundTrip(d, "/js%2Fa")); got != "srv/1/js/a404 Not Found\n" {
+				t.Fatal(got)
+			}
+			for i := 0; i < len(moves); i += 2 {
+				must(t, os.Rename(top+"/"+moves[i], top+"/"+moves[i+1]))
+			}
+			if moves == nil {
+				d.Access = d.Access.Except([]string{top + "/srv/1/js/a"})
+			}
+			if res := roundTrip(d, "/js/a"); res.StatusCode == http.StatusOK {
+				t.Errorf("the file is served after %s", name)
+			}
+		})
+	}
+}
+
 func TestSlowClientsHoldNoMemoryBeyondTheLimit(t *testing.T) {
 	d := site(tree(t, "srv/site/0", "srv/site/1", "srv/site/2", "srv/site/3", "srv/site/4"))
 	for i := range 5 {
