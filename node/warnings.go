@@ -67,7 +67,7 @@ func (p warnedPOP) Facts() warnings.Facts {
 	f.Memory, f.MemoryRefusedAt = n.server.Memory()
 	buffers := n.server.Buffers()
 	f.BufferFault, f.BufferFaultAt = buffers.Fault, buffers.FaultAt
-	f.RequestsFault = n.server.RequestLog().Fault()
+	f.Requests, f.RequestsFault = n.server.Requests(), n.server.RequestLog().Fault()
 	if r := n.db.Replication(); r != nil {
 		f.Condition = r.Condition()
 	}

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/internal/requests"
 	"github.com/edgeproxy/edgeproxy/internal/routes"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 )
@@ -44,7 +45,7 @@ func (x *exchange) askOtherCopies(out *http.Request, res *http.Response) *http.R
 			continue
 		}
 		asked++
-		x.giveUp("it has not served the file")
+		x.giveUp(requests.LacksFile)
 		x.client.setBackend(x)
 		if next, err := x.try(out); err == nil { // otherwise the answer before it holds
 			if next.StatusCode != http.StatusServiceUnavailable {

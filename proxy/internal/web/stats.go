@@ -58,9 +58,10 @@ func (c *counters) observe(status int, took time.Duration) {
 }
 
 func (c *counters) beginWait(now time.Time) {
-	if c.waiting.Add(1) == 1 {
+	if c.waiting.Load() == 0 {
 		c.waitingSince.Store(now.UnixNano())
 	}
+	c.waiting.Add(1)
 }
 
 func (c *counters) endWait(took time.Duration) {

@@ -16,6 +16,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/node/internal/members/poplist"
 	"github.com/edgeproxy/edgeproxy/node/internal/members/poptags"
 	"github.com/edgeproxy/edgeproxy/node/internal/reports/outcomes"
+	"github.com/edgeproxy/edgeproxy/proxy"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 )
 
@@ -30,6 +31,9 @@ var causes = map[string]func(*fakePOP){
 	"pages-not-served": func(p *fakePOP) { p.findings.Sites = map[string]outcome.Verdict{"web": {Gone: []string{"/old"}}} },
 	"name-lost":        func(p *fakePOP) { p.findings.LostNames = []outcome.LostName{{Name: "shop.example", App: "web"}} },
 	"pop-full":         func(p *fakePOP) { p.findings.Full = true },
+	"requests-wait": func(p *fakePOP) {
+		p.facts.Requests = map[string]proxy.RequestStats{"web": {Waiting: 3, WaitingSince: time.Now().Add(-longQueue)}}
+	},
 	"backends-lost-by-a-change": func(p *fakePOP) {
 		p.facts.Losses = []api.AppWarning{{App: "web", Lost: 3, Warning: api.Warning{Text: "lost"}}}
 	},

@@ -28,6 +28,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/node/internal/members/poplist"
 	"github.com/edgeproxy/edgeproxy/node/internal/replica/replication"
 	"github.com/edgeproxy/edgeproxy/node/internal/reports/outcomes"
+	"github.com/edgeproxy/edgeproxy/proxy"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 )
 
@@ -107,7 +108,8 @@ type Facts struct {
 	DB                string
 	NetworkFileSystem string // the type of the file system of DB, if it is one
 	OpenTransaction   string
-	HTTPClients       []string          // see proxy.Server.AppsWithHTTPClients
+	HTTPClients       []string // see proxy.Server.AppsWithHTTPClients
+	Requests          map[string]proxy.RequestStats
 	PeersWithoutBBR   []string          // see tunnel.Tunnels.PeersWithoutBBR
 	Unheard           []string          // live POPs without a report for ReportsOverdue
 	Redirects         map[string]string // see health.Monitor.Redirects
