@@ -128,6 +128,7 @@ heavy_suites='
 8 life_cycle_faults   720  node proxy tunnel
 9 long_forms          450  crdt gossip
 9 slow_clients         70  proxy/reactor
+9 small_memory        200  internal/system/memtune proxy/internal/spool
 '
 
 # time_limit is the number of seconds in which a run should end.
@@ -229,6 +230,10 @@ long_forms() {
 
 slow_clients() {
 	EDGEPROXY_TEST=soak retest -timeout=15m '-run=^Test(Slowloris|SlowReaders)$' ./proxy
+}
+
+small_memory() {
+	EDGEPROXY_TEST=lab with_docker retest -timeout=15m '-run=^TestMemoryLimit$' ./cluster-tests
 }
 
 race_in_the_mesh() {

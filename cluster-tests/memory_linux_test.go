@@ -44,7 +44,7 @@ func TestMemoryLimit(t *testing.T) {
 			downloads = append(downloads, p.beginDownloads(test.later)...)
 			status := p.shell("/edgeproxy status || true")
 			t.Logf("%d + %d downloads, %d pages failed; peaks:\n%s\n%s", before, len(downloads)-before, failed, p.shell("grep VmHWM /proc/[0-9]*/status"), status)
-			if before < 500 && test.data != "tmpfs" || test.fits && (before < 2000 || failed > 0) {
+			if before < 500 || test.fits && (before < 2000 || failed > 0) {
 				t.Error("too many clients were refused")
 			}
 			if strings.Contains(status, "is out of memory") == test.fits {
@@ -91,7 +91,7 @@ func startSmallPOP(t *testing.T, limit, setting, data string) *smallPOP {
 	}))
 	p.shell("until test -e routing.db.pop; do sleep 0.1; done")
 	mustRun(t, p.command("service", "add", "web", "--website", "--cache", "--host", "a.test", "--cert", "self-signed")...)
-	mustRun(t, p.command("backend", "add", "web-1", "--app", "web", "--addr", ln.Addr().String(), "--wait", "60s")...)
+	mustRun(t, p.command("backend", "add", "web-1", "--app", "web", "--addr", ln.Addr().String(), "--hard", "5000", "--wait", "60s")...)
 	harness.Eventually(t, time.Minute, func() error { return readDownload(p.get("/")) })
 	return p
 }
