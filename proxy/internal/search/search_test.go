@@ -111,6 +111,23 @@ func TestWaitingClientStaysIfAnotherFindsTheBackendBack(t *testing.T) {
 	}
 }
 
+func TestQueuedRequestWaitsOnlyOnceForANearPlace(t *testing.T) {
+	router, g := newRouter(true), goal(search.Request)
+	snap := newRouter(true, "far", "near").Snapshot()
+	snap.Backends[0].Region, g.Since = "us", start
+	router.Update(snap, start)
+	router.Slots.Get("near").Rights().Offer(true)
+	var s search.Search
+	finder, now := search.NewFinder(router), start
+	for range 2 { // the wait for near, and a pause because far has no place either
+		now = s.Next(finder, g, now, 1).Until
+	}
+	router.Slots.Get("far").Rights().AddRights(1)
+	if step := s.Next(finder, g, now, 1); step.Action != search.Connect {
+		t.Errorf("step %v after %v, want the farther backend", step.Action, now.Sub(start))
+	}
+}
+
 func TestOnlySoManyWait(t *testing.T) {
 	router := newRouter(false, "a")
 	router.Pick(route.Query{App: "web"}, nil, start, 1)

@@ -104,7 +104,7 @@ func waitingRequests(v *view) (all []api.Warning) {
 	for app, st := range v.Requests {
 		if st.Waiting > 0 && v.now.Sub(st.WaitingSince) >= longQueue && !v.Router.MayWait(route.Query{App: app}, v.now) {
 			all = append(all, api.Warning{App: app,
-				Text: fmt.Sprintf("%s: requests wait for a place at a full backend, %d in the queue now; add a backend, or more workers and a higher --hard", app, st.Waiting)})
+				Text: fmt.Sprintf("%s: requests wait for a place at a full backend, %d of them now at POP %s; add a backend, or more workers and a higher --hard", app, st.Waiting, v.Self)})
 		}
 	}
 	return all
