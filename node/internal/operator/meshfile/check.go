@@ -112,7 +112,8 @@ func (c change) checkKnown(cfg Config) error {
 	for _, s := range c.keys {
 		changed[s.Key()] = c.wanted.values[s.Key()]
 	}
-	return options.Change{Values: changed, Force: cfg.Force, Lacking: cfg.Lacking}.CheckKnown(c.section.table)
+	before := routesOf(c.old.values[routesKey])
+	return options.Change{Values: changed, Force: cfg.Force, Lacking: cfg.Lacking, Routes: before}.CheckKnown(c.section.table)
 }
 
 // checkRecords adds a mistake for each new DNS record that cannot stand beside another one, such as a CNAME.
