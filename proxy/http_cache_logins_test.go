@@ -94,7 +94,7 @@ func TestStrangerHasNothingOfTheVisitor(t *testing.T) {
 	}()
 	s := setup{quiet: true, targets: []target{{id: "a", app: "web", addr: netip.MustParseAddrPort(ln.Addr().String()), out: mesh.ProxyV1}}}
 	s.Forwarders = []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}
-	r := startSites(t, s, cachingService(t, `/ request_header="X-Client: at {client}" request_header="X-Site: key"`))
+	r := startSites(t, s, cachingService(t, `/ request_header="X-Client: at {client}" request_header=X-Client:second request_header="X-Site: key"`))
 	defer r.awaitBackground(t)
 	b := r.browser(t, "HTTP/2.0")
 	for _, addr := range []string{"10.1.1.1", "10.1.1.2"} {
@@ -102,7 +102,8 @@ func TestStrangerHasNothingOfTheVisitor(t *testing.T) {
 		<-requests
 	}
 	b.get(t, "/", "Cookie", "third").expectCache(t, "hit")
-	if got := <-requests; strings.Contains(got, "10.1.1.") || strings.Count(got, "192.88.99.254") != 5 || !strings.Contains(got, "X-Site: key") {
+	if got := <-requests; strings.Contains(got, "10.1.1.") || strings.Count(got, "192.88.99.254") != 5 ||
+		!strings.Contains(got, "X-Site: key") || !strings.Contains(got, "second") {
 		t.Errorf("the POP asks with\n%s", got)
 	}
 }

@@ -52,7 +52,7 @@ func TestRoutesAddToHeaders(t *testing.T) {
 		headers := strings.ReplaceAll(" +Link:2 +Link:1 Vary:Origin Vary:App X-Two:2 X-Two:1 +X-New:1 -X-New Cache-Control:private Cache-Control:max-age=9", " ", " response_header=")
 		web := withRoutes(t, site("web"), "/ request_header=X-Role:a request_header=X-Role:b"+headers)
 		got := startSites(t, setup{targets: []target{webBackend(t, "a", app)}}, web).browser(t, proto).get(t, "/", "X-Role", "forged")
-		got.expect(t, 200, "X-Role: a\r\nX-Role: b\r\n")
+		got.expect(t, 200, "X-Role: a, b\r\n")
 		if strings.Contains(got.text, "forged") {
 			t.Errorf("the app got\n%s", got.text)
 		}

@@ -21,7 +21,7 @@ type Decision struct {
 	MaxBody         int64             // 0: no limit
 	RequestHeaders  []Header
 	ResponseHeaders []Header
-	OtherTargets    []string // To of the other readings; the request is Ambiguous if one of them refuses the client
+	OtherTargets    []string // apps of the other readings; the request is Ambiguous if one of them refuses the client
 
 	hits      []hit
 	usersFrom *rule            // the last route that has set Users
@@ -79,7 +79,7 @@ type rule struct {
 
 func newRule(r Route) *rule {
 	c := &rule{Route: r, restricts: r.Restricts(), depth: len(r.segments()),
-		request: headersOf(r.Settings["request_header"]), response: headersOf(r.Settings["response_header"])}
+		request: headersOf(r.Settings["request_header"], true), response: headersOf(r.Settings["response_header"], false)}
 	on := func(name string) []string {
 		return slices.DeleteFunc(slices.Clone(r.Settings[name]), func(v string) bool { return v == Off })
 	}

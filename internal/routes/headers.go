@@ -21,18 +21,18 @@ func headerOf(text string) Header {
 
 func (h Header) hasValue() bool { return h.Value != "" && !h.off }
 
-// separators join the values of the headers that must be read as one line.
-var separators = map[string]string{"Cache-Control": ", ", "Cookie": "; "}
-
-// headersOf returns the headers of a setting in the order in which they act.
-func headersOf(values []string) []Header {
+// headersOf returns the headers of a setting in the order in which they act. The values of a request header
+// become one line, since many apps read only one. So do those of Cache-Control, which are judged together.
+func headersOf(values []string, ofRequest bool) []Header {
 	var set, added []Header
 	for _, text := range values {
 		h, last := headerOf(text), len(set)-1
 		repeats := last >= 0 && set[last].Name == h.Name
 		switch {
-		case repeats && separators[h.Name] != "":
-			set[last].Value += separators[h.Name] + h.Value
+		case repeats && h.Name == "Cookie":
+			set[last].Value += "; " + h.Value
+		case repeats && (ofRequest || h.Name == "Cache-Control"):
+			set[last].Value += ", " + h.Value
 		case repeats || h.Adds:
 			h.Adds = true
 			added = append(added, h)

@@ -23,14 +23,20 @@ func plainReading(path string) []string {
 
 // rewrites are what some app, or a server in front of it, does to an escaped path.
 var rewrites = []func(string) string{
-	strings.NewReplacer("%2F", "/", "%2f", "/").Replace,
-	strings.NewReplacer("%5C", `\`, "%5c", `\`).Replace,
-	strings.NewReplacer("%3B", ";", "%3b", ";").Replace,
+	decoder("%2F"), decoder("%5C"), decoder("%3B"),
 	strings.NewReplacer(`\`, "/").Replace,
 	func(path string) string { return before(path, "#") },
 	func(path string) string { return before(path, "%00") },
 	withoutParameters,
 	withoutHost,
+}
+
+// decoder returns a rewrite that decodes one escape. It allocates nothing for a path without it.
+func decoder(escape string) func(string) string {
+	lower, char := strings.ToLower(escape), unescape(escape)
+	return func(path string) string {
+		return strings.ReplaceAll(strings.ReplaceAll(path, escape, char), lower, char)
+	}
 }
 
 // Limits of the forms of one path. docs/reference/routes.md states them.

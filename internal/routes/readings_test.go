@@ -113,6 +113,9 @@ func TestNoAppReadsAPathPastItsRule(t *testing.T) {
 // TestNoSpellingPassesARestriction: for each kind of restriction, and for apps that take their steps in any order.
 func TestNoSpellingPassesARestriction(t *testing.T) {
 	isPrivate := func(d routes.Decision) bool { return len(d.ResponseHeaders) > 0 }
+	meetsClosed := func(d routes.Decision) bool {
+		return slices.Contains(append(d.OtherTargets, d.To, d.IfMissing), "closed")
+	}
 	applies := map[string]func(routes.Decision) bool{
 		"user=a:HASH":                            func(d routes.Decision) bool { return d.Users != nil },
 		"allow=DE":                               func(d routes.Decision) bool { return d.Restricts() },
@@ -120,7 +123,8 @@ func TestNoSpellingPassesARestriction(t *testing.T) {
 		"rate_limit=1/1s":                        func(d routes.Decision) bool { return len(d.Limits) > 0 },
 		"max_body=1":                             func(d routes.Decision) bool { return d.MaxBody == 1 },
 		"request_header=-X-Role":                 func(d routes.Decision) bool { return len(d.RequestHeaders) > 0 },
-		"to=closed":                              func(d routes.Decision) bool { return d.To == "closed" || slices.Contains(d.OtherTargets, "closed") },
+		"to=closed":                              meetsClosed,
+		"to=api if_missing=closed":               meetsClosed,
 		"response_header=+Cache-Control:Private": isPrivate,
 		"response_header=CDN-Cache-Control:no-store": isPrivate,
 	}

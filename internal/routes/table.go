@@ -98,11 +98,13 @@ func (t *Table) checkReadings(d *Decision, host, path string) bool {
 			case slices.Contains(d.hits, h):
 			case h.mustApply():
 				return false
-			case h.Value("to") != "" && h.action.To != d.To && !slices.Contains(d.OtherTargets, h.action.To):
-				d.OtherTargets = append(d.OtherTargets, h.action.To)
+			case h.Value("to") != "":
+				d.OtherTargets = append(d.OtherTargets, h.action.To, cmp.Or(h.action.OtherApp(), h.action.To))
 			}
 		}
 	}
+	slices.Sort(d.OtherTargets)
+	d.OtherTargets = slices.DeleteFunc(slices.Compact(d.OtherTargets), func(app string) bool { return app == d.To })
 	return forms != nil
 }
 
