@@ -1,0 +1,58 @@
+package web
+
+import (
+	"net/http/httptest"
+	"net/netip"
+	"testing"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/outcome"
+)
+
+func servedExchange() *exchange {
+	x := &exchange{entry: &Site{outcomes: new(outcome.Counter)}, host: "www.example.com", started: time.Now(),
+		request: httptest.NewRequest("GET", "/api/orders/12345", nil)}
+	x.response.status = 200
+	return x
+}
+
+func (x *exchange) visitFrom(client int) {
+	x.route.Client = netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 0, byte(client >> 8), byte(client)}), 1)
+	x.addVisit(outcome.Served)
+}
+
+func TestWhichAnswersAreAnOutage(t *testing.T) {
+	for name, c := range map[string]struct {
+		status         int
+		err            error
+		byRoute, warns bool
+	}{
+		"the app refuses":      {403, nil, false, true},
+		"a limit refuses":      {413, errTooLarge, true, true},
+		"a route has a status": {404, nil, true, false},
+		"the page is gone":     {410, nil, false, false},
+		"maintenance":          {503, errMaintenance, true, false},
+		"the clients leave":    {statusClientLeft, errClientLeft, false, false},
+	} {
+		x, verdict := servedExchange(), outcome.Verdict{}
+		for n := range 130 {
+			if n == 100 {
+				x.response.status, x.err, x.byRoute = c.status, c.err, c.byRoute
+			}
+			x.visitFrom(n)
+			verdict = x.entry.outcomes.Site.Judge(x.started.Add(time.Duration(n) * time.Second))
+		}
+		if len(verdict.Outages) > 0 != c.warns {
+			t.Errorf("%s: %+v", name, verdict)
+		}
+	}
+}
+
+// BenchmarkAddVisit has a new client for each request, which costs most.
+func BenchmarkAddVisit(b *testing.B) {
+	x := servedExchange()
+	b.ReportAllocs()
+	for n := 0; b.Loop(); n++ {
+		x.visitFrom(n)
+	}
+}
