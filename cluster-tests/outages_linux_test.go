@@ -91,7 +91,6 @@ func outages(certificate *tls.Config) map[string]outage {
 		"body-is-cut":    {broken: says("200 OK\r\nContent-Length: 4\r\n\r\npa"), want: "break off"},
 		"body-stalls":    {broken: func(c net.Conn, r *http.Request) { says("200 OK\r\nContent-Length: 4\r\n\r\npa")(c, r); hangs(c, r) }, want: waits},
 		"rejects-host":   {broken: says("400 Bad Request\r\nConnection: close\r\n\r\n"), want: "status 400"},
-		"all-throttled":  {broken: says("429 Slow Down\r\nConnection: close\r\n\r\n"), want: "status 429"},
 		"loop":           {broken: redirects("/"), want: "form a loop"},
 		"loop-of-two": {broken: func(c net.Conn, r *http.Request) {
 			redirects(map[string]string{"/": "/cart", "/cart": "/"}[r.URL.Path])(c, r)

@@ -163,7 +163,6 @@ func (s Sample) Plus(t Sample) Sample {
 
 // Credible returns the counts without the failures that are probably the clients' own fault.
 func (s Sample) Credible() Counts {
-	s.Counts[Served], s.Counts[Rejected] = s.Counts[Served]+s.Counts[Rejected], 0 // Site judges it, as every 4xx
 	if bits.OnesCount64(s.Witnesses) < minStrangers {
 		clear(s.Counts[BadAnswer:])
 	} else if s.Counts[Served] > 0 {
