@@ -43,6 +43,29 @@ func TestOnlyGuessesLeadToABan(t *testing.T) {
 	}
 }
 
+// TestPicturesElsewhereLeadToNoBan: a browser first sends the password that it has for the picture's directory
+// (RFC 7617, 2.2). That may be none, or that of another realm.
+func TestPicturesElsewhereLeadToNoBan(t *testing.T) {
+	other, _ := bcrypt.GenerateFromPassword([]byte("other"), bcrypt.MinCost)
+	for _, c := range []struct {
+		page, login string
+		ofPictures  []string
+	}{
+		{"/news/a", "a:secret", nil},
+		{"/admin", "b:secret", []string{"Authorization", basic("b:secret")}},
+		{"/admin", "a:other", []string{"Authorization", basic("a:other")}},
+	} {
+		b := visitBehindCDN(t, "/ user=a:HASH rate_limit=3/1h ban=24h", "/admin user=b:HASH user=a:"+string(other))
+		b.get(t, c.page, "Authorization", basic(c.login)).expect(t, 200, "")
+		for range 10 {
+			b.get(t, "/pictures/a.png", c.ofPictures...)
+		}
+		if wait := b.get(t, c.page).expect(t, 429, "").header.Get("Retry-After"); len(wait) == len("86400") {
+			t.Errorf("%s is banned for %s s", c.login, wait)
+		}
+	}
+}
+
 func TestExceptFreesOnlyFromItsOwnRoute(t *testing.T) {
 	const except = " except=192.0.2.0/24"
 	b := visitBehindCDN(t, "/a user=a:HASH"+except, "/a/own user=b:HASH", "/a/own/x user=c:HASH"+except, "/a/own/open user=off rate_limit=1/1h"+except,
@@ -131,6 +154,7 @@ func TestHeaderWithTheUserIsALogin(t *testing.T) {
 }
 
 // TestRestrictedAnswersLeaveAsPrivate: public and s-maxage let a cache share the answer to a login (RFC 9111, 3.5).
+// A CDN that finds a header of its own ignores Cache-Control (RFC 9213, 2.2).
 func TestRestrictedAnswersLeaveAsPrivate(t *testing.T) {
 	s := startCaching(t, "HTTP/2.0", func(w http.ResponseWriter, _ *http.Request) {
 		h := w.Header()

@@ -2,8 +2,8 @@ package webapps
 
 import (
 	"context"
-	"crypto/rand"
 	"fmt"
+	"math/rand/v2"
 	"net/http"
 	"path/filepath"
 	"slices"
@@ -65,10 +65,8 @@ func TestRoutesBesideNginx(t *testing.T) {
 // TestWrongPasswordsSpareOtherSites: 1,000 wrong passwords a second do not double the p99 of another site. The same
 // requests without a password are the baseline, because the test's own clients share the cores with the POP.
 func TestWrongPasswordsSpareOtherSites(t *testing.T) {
-	s, ln := startSite(t, 1), harness.Listen(t)
-	t.Cleanup(func() { ln.Close() })
-	go http.Serve(ln, http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
-	s.serve("shop", ln.Addr().String())
+	s := startSite(t, 1, "EDGEPROXY_TRUSTED_FORWARDERS=127.0.0.0/8")
+	s.serveHandler("shop", func(http.ResponseWriter, *http.Request) {})
 	s.publish("staging", "--website")
 	hash, err := bcrypt.GenerateFromPassword([]byte("secret"), bcrypt.DefaultCost)
 	if err != nil {
@@ -88,20 +86,28 @@ func TestWrongPasswordsSpareOtherSites(t *testing.T) {
 }
 
 // p99BesideLogins measures the site shop for 2 s, while 20 clients ask the site staging 50 times a second each.
+// They share an address, whose guesses soon go unchecked. Four more clients change theirs, so checks never end.
 func p99BesideLogins(s *site, guess bool) time.Duration {
 	ctx, stop := context.WithTimeout(s.t.Context(), 2*time.Second)
 	defer stop()
 	visitor, guesser := s.clientOf("shop"), s.clientOf("staging")
 	var logins sync.WaitGroup
 	var refused atomic.Int64
-	for range 20 + 4 { // some wait for the checks of their passwords
+	for i := range 20 + 4 {
 		logins.Go(func() {
 			for tick := time.Tick(20 * time.Millisecond); ctx.Err() == nil; <-tick {
-				answer, err := guesser.Get("https://" + map[bool]string{true: "team:" + rand.Text() + "@"}[guess] + "staging.example.com/")
+				r, _ := http.NewRequest("GET", "https://staging.example.com/", nil)
+				if guess {
+					r.SetBasicAuth("team", fmt.Sprint(rand.Int()))
+				}
+				if i >= 20 {
+					r.Header.Set("X-Forwarded-For", fmt.Sprintf("2001:db8:%x:%x::1", rand.N(1<<16), rand.N(1<<16)))
+				}
+				answer, err := guesser.Do(r)
 				if err == nil {
 					err = answer.Body.Close()
 				}
-				if err != nil || answer.StatusCode != http.StatusUnauthorized && answer.StatusCode != http.StatusTooManyRequests {
+				if err != nil || answer.StatusCode != http.StatusUnauthorized && (answer.StatusCode != http.StatusTooManyRequests || i >= 20) {
 					s.t.Errorf("a wrong login gets %v, %v", answer, err)
 					return
 				}

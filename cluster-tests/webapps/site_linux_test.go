@@ -59,7 +59,7 @@ func newSiteInMesh(t *testing.T, pops int) *site {
 }
 
 // startSite is newSiteInMesh for a test that runs alone.
-func startSite(t *testing.T, pops int) *site {
+func startSite(t *testing.T, pops int, env ...string) *site {
 	harness.SkipUnlessEnabled(t, "servers")
 	s := &site{t: t, ip: fmt.Sprintf("127.80.0.%d", siteCount.Add(1)), ca: harness.NewCA(t), caFile: filepath.Join(t.TempDir(), "ca.pem")}
 	harness.Overwrite(t, s.caFile, s.ca.PEM)
@@ -70,7 +70,7 @@ func startSite(t *testing.T, pops int) *site {
 
 	m := &harness.Mesh{Key: harness.NewKey()}
 	for range pops {
-		p := m.Add(t, "EDGEPROXY_LOG_LEVEL=info", "EDGEPROXY_HTTP_ADDR=off", harness.LongHeaderTimeout)
+		p := m.Add(t, append(env, "EDGEPROXY_LOG_LEVEL=info", "EDGEPROXY_HTTP_ADDR=off", harness.LongHeaderTimeout)...)
 		p.SetEnv("EDGEPROXY_FILE_ROOTS", s.root+","+p.Dir)
 	}
 	s.POP, s.peers = m.POPs[0], m.POPs[1:]

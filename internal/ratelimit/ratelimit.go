@@ -71,7 +71,7 @@ type Request struct {
 	App, Method string
 	Client      netip.Addr
 	Visitor     string // the client that a proxy names which is no trusted forwarder, or ""
-	IsUser      bool   // it has a password that is no guess, so its refusal leads to no ban
+	NoBan       bool   // its refusal does not count toward a ban
 }
 
 // Table has the buckets and bans of a POP. It is safe for concurrent use.
@@ -106,7 +106,7 @@ type bucket struct {
 	fullAt     time.Duration // since Table.start
 	unreported int32         // requests that this POP has admitted
 	turns      int32         // refused requests minus the admitted ones after them
-	excess     int32         // the same, without the refusals of users
+	excess     int32         // the same, without the refusals with NoBan
 	refused    bool          // a POP has refused the client since the bucket was last full
 }
 
@@ -155,7 +155,7 @@ func (t *Table) Take(r Request, limits []Limit, now time.Time) (wait time.Durati
 		}
 	}
 	if counted.limit != nil {
-		wait = t.takeLocked(counted, r.IsUser, now)
+		wait = t.takeLocked(counted, r.NoBan, now)
 		counted.limit.crowd.add(counted.client, r.Visitor, wait > 0, now)
 	}
 	return wait
@@ -175,7 +175,7 @@ func (t *Table) stateLocked(limit SiteLimit) *limitState {
 
 // takeLocked takes one request from a bucket, or returns the time until its turn. That is after the turns of earlier
 // refused requests: if all came back at once, most would be refused again, and their address banned.
-func (t *Table) takeLocked(k key, isUser bool, now time.Time) time.Duration {
+func (t *Table) takeLocked(k key, noBan bool, now time.Time) time.Duration {
 	b, limit := t.bucketLocked(k, now), k.limit
 	wait := t.waitLocked(limit, b, now)
 	var hasNews bool
@@ -187,7 +187,7 @@ func (t *Table) takeLocked(k key, isUser bool, now time.Time) time.Duration {
 		hasNews, b.refused, b.turns = !b.refused, true, min(b.turns+1, int32(limit.Requests))
 		wait += time.Duration(b.turns-1) * limit.interval()
 	}
-	if wait > 0 && !isUser {
+	if wait > 0 && !noBan {
 		if b.excess = min(b.excess+1, int32(limit.Requests)); int(b.excess) == limit.Requests && t.banLocked(k, now) {
 			b.turns, b.excess, wait = 0, 0, max(t.waitLocked(limit, b, now), limit.Ban)
 		}

@@ -10,8 +10,8 @@ import (
 	"crypto/rand"
 	"crypto/sha256"
 	"errors"
-	"fmt"
 	"net/netip"
+	"strings"
 	"sync"
 	"time"
 
@@ -23,7 +23,7 @@ const (
 	GuessInterval = 5 * time.Second // in which a client gets the place of one wrong password back
 	clientPlaces  = 16
 	maxChecks     = 64   // that wait for their turn
-	maxRemembered = 4096 // entries of each map
+	maxRemembered = 8192 // entries of each map
 
 	// wrongPause is the pause after a wrong password, as a multiple of the time of its check. So guesses take at most a
 	// fifth of one core.
@@ -39,32 +39,48 @@ type Checker struct {
 	turn chan struct{} // full during a check
 
 	mu      sync.Mutex
-	right   map[digest]int     // the number of hashes that match
-	wrong   map[digest]bool    // apart from right, so that guesses displace no user
+	right   map[attempt]int    // the number of hashes that match
+	wrong   map[attempt]bool   // apart from right, so that guesses displace no user
 	latest  map[account]digest // the last unchecked login that IsGuess got
-	checks  map[digest]*check
+	checks  map[question]*check
 	clients map[netip.Prefix]*client // that use a place
 }
 
+// digest is the keyed hash of a name and a password.
 type digest [sha256.Size]byte
+
+// question is what a check answers.
+type question struct {
+	secret digest
+	hashes string
+	exists bool // the user
+}
+
+// attempt is the question of a client.
+type attempt struct {
+	client netip.Prefix
+	question
+}
 
 // account is a user of a route at one client.
 type account struct {
-	client     netip.Prefix
-	Name, hash string
+	client       netip.Prefix
+	name, hashes string
 }
 
 // Login is a client's name and password, with the hashes that they are checked against.
 type Login struct {
-	account
-	Hashes   []string
-	password string
-	exists   bool
-	id       digest // of all that; if clients shared results, a stranger could guess without waiting for any check
+	attempt
+	Name, password string
+	Hashes         []string
 }
 
-// check is shared by all requests with the same login, such as those of one page.
+func (a attempt) ofAnyClient() attempt { return attempt{question: a.question} }
+func (a attempt) atAnyRoute() attempt  { return attempt{a.client, question{secret: a.secret}} }
+
+// check is shared by all requests with the same question, such as those of one page.
 type check struct {
+	client  netip.Prefix // whose place it uses
 	done    chan struct{}
 	matches int
 }
@@ -77,29 +93,31 @@ type client struct {
 
 // NewChecker returns a checker that remembers nothing yet.
 func NewChecker() *Checker {
-	return &Checker{key: []byte(rand.Text()), turn: make(chan struct{}, 1), right: map[digest]int{}, wrong: map[digest]bool{},
-		latest: map[account]digest{}, checks: map[digest]*check{}, clients: map[netip.Prefix]*client{}}
+	return &Checker{key: []byte(rand.Text()), turn: make(chan struct{}, 1), right: map[attempt]int{}, wrong: map[attempt]bool{},
+		latest: map[account]digest{}, checks: map[question]*check{}, clients: map[netip.Prefix]*client{}}
 }
 
 // Login prepares a check against at least one bcrypt hash. If the user does not exist, it takes as long, but nothing matches.
 func (c *Checker) Login(addr netip.Addr, name, password string, hashes []string, exists bool) *Login {
 	client, _ := addr.Prefix(min(addr.BitLen(), 64)) // the length is valid
 	mac := hmac.New(sha256.New, c.key)
-	_, _ = fmt.Fprintln(mac, client, exists, hashes, name+":"+password) // a hash takes everything
-	return &Login{account{client, name, hashes[0]}, hashes, password, exists, digest(mac.Sum(nil))}
+	mac.Write([]byte(name + ":" + password))
+	return &Login{attempt{client, question{digest(mac.Sum(nil)), strings.Join(hashes, ""), exists}}, name, password, hashes}
 }
 
 // IsGuess reports whether a login is known to be wrong, or is unchecked and follows another password of its client
-// for that user. It starts no check, so a client beyond a rate limit cannot try a password with it.
+// for that user. One that is right at any route is no guess, since browsers send it to other paths too.
+// IsGuess starts no check, so a client beyond a rate limit cannot try a password with it.
 func (c *Checker) IsGuess(l *Login) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if matches := c.right[l.id]; matches > 0 || c.wrong[l.id] || !l.exists {
-		return matches < len(l.Hashes)
+	if isRight := c.right[l.atAnyRoute()] > 0; isRight || c.wrong[l.attempt] || !l.exists {
+		return !isRight
 	}
-	last, exists := c.latest[l.account]
-	remember(c.latest, l.account, l.id)
-	return exists && last != l.id
+	user := account{l.client, l.Name, l.hashes}
+	last, exists := c.latest[user]
+	remember(c.latest, l.secret, user)
+	return exists && last != l.secret
 }
 
 // Check returns the number of hashes that the password matches. The error is ErrBusy, or that of ctx.
@@ -116,23 +134,31 @@ func (c *Checker) Check(ctx context.Context, l *Login) (matches int, err error) 
 	}
 }
 
-// begin returns the remembered result of a login, or else its check.
+// begin returns the remembered result of a login, or else its check. A client shares those of other clients only
+// while a miss would cost it a place. Otherwise it could guess at full speed.
 func (c *Checker) begin(l *Login) (matches int, _ *check, _ error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	from := c.clients[l.client]
+	from, running := c.clients[l.client], c.checks[l.question]
+	isBusy := len(c.checks) >= maxChecks || from != nil && from.used >= clientPlaces
 	switch {
-	case c.right[l.id] > 0 || c.wrong[l.id] || c.checks[l.id] != nil:
-		return c.right[l.id], c.checks[l.id], nil
-	case len(c.checks) >= maxChecks || from != nil && from.used >= clientPlaces:
+	case c.right[l.attempt] > 0 || c.wrong[l.attempt]:
+		return c.right[l.attempt], nil, nil
+	case running != nil && (running.client == l.client || !isBusy):
+		return 0, running, nil
+	case isBusy:
 		return 0, nil, ErrBusy
+	case c.right[l.ofAnyClient()] > 0 || c.wrong[l.ofAnyClient()]:
+		matches = c.right[l.ofAnyClient()]
+		c.storeLocked(l, matches)
+		return matches, nil, nil
 	case from == nil:
 		from = &client{turn: make(chan struct{}, 1)}
 	}
 	from.used++
-	c.clients[l.client], c.checks[l.id] = from, &check{done: make(chan struct{})}
+	c.clients[l.client], c.checks[l.question] = from, &check{client: l.client, done: make(chan struct{})}
 	go func() { c.end(l, from, c.compare(l, from)) }()
-	return 0, c.checks[l.id], nil
+	return 0, c.checks[l.question], nil
 }
 
 // compare waits for its turns, and returns the number of hashes that match.
@@ -156,14 +182,12 @@ func (c *Checker) compare(l *Login, from *client) (matches int) {
 func (c *Checker) end(l *Login, from *client, matches int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.checks[l.id].matches = matches
-	close(c.checks[l.id].done)
-	delete(c.checks, l.id)
+	c.checks[l.question].matches = matches
+	close(c.checks[l.question].done)
+	delete(c.checks, l.question)
+	c.storeLocked(l, matches)
 	var keep time.Duration
-	if matches > 0 {
-		remember(c.right, l.id, matches)
-	} else {
-		remember(c.wrong, l.id, true)
+	if matches == 0 {
 		keep = max(time.Until(from.freeAt), 0) + GuessInterval
 		from.freeAt = time.Now().Add(keep)
 	}
@@ -176,10 +200,20 @@ func (c *Checker) end(l *Login, from *client, matches int) {
 	})
 }
 
-// remember adds an entry to a map, which it empties first if it is full. Most entries are out of use by then.
-func remember[K comparable, V any](m map[K]V, key K, value V) {
+func (c *Checker) storeLocked(l *Login, matches int) {
+	if matches > 0 {
+		remember(c.right, matches, l.attempt, l.ofAnyClient(), l.atAnyRoute())
+	} else {
+		remember(c.wrong, true, l.attempt, l.ofAnyClient())
+	}
+}
+
+// remember stores a value under each key. It empties a full map first: most entries are out of use by then.
+func remember[K comparable, V any](m map[K]V, value V, keys ...K) {
 	if len(m) >= maxRemembered {
 		clear(m)
 	}
-	m[key] = value
+	for _, key := range keys {
+		m[key] = value
+	}
 }

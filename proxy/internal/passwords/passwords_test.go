@@ -86,6 +86,25 @@ func TestScriptWithAnOldPasswordLocksNobodyOut(t *testing.T) {
 	})
 }
 
+// TestManyClientsShareOneCheck: so do devices that log in at the app under the name of a route's user.
+func TestManyClientsShareOneCheck(t *testing.T) {
+	withSite(t, func(s site) {
+		for _, password := range []string{"own", "secret"} {
+			var devices sync.WaitGroup
+			for i := range 250 {
+				devices.Go(func() {
+					s.expect(fmt.Sprint("192.0.2.", i), "team", password, map[string]int{"secret": 1}[password], nil)
+				})
+			}
+			devices.Wait()
+		}
+		for i := range 16 {
+			s.expect(stranger, "team", fmt.Sprint(i), 0, nil)
+		}
+		s.expect(stranger, "team", "own", 0, passwords.ErrBusy) // or it could guess the app's password at full speed
+	})
+}
+
 func TestIsGuess(t *testing.T) {
 	withSite(t, func(s site) {
 		s.expect(office, "team", "secret", 1, nil)

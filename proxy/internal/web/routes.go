@@ -126,7 +126,7 @@ func (x *exchange) refusal() *failure {
 // admit applies the rate limit and the users that hold for the client.
 func (x *exchange) admit(own *routes.Decision) *failure {
 	login := x.loginAs(own.Users)
-	if own.Limits != nil && !x.passesLimit(own.Limits, login) {
+	if own.Limits != nil && !x.passesLimit(own, login) {
 		return errRateLimit
 	}
 	if own.Users == nil {
@@ -136,12 +136,12 @@ func (x *exchange) admit(own *routes.Decision) *failure {
 	return x.checkLogin(login, own)
 }
 
-// passesLimit counts the request for its rate limit. If it may not pass, it sets Retry-After.
-func (x *exchange) passesLimit(limits []ratelimit.Limit, login *passwords.Login) bool {
-	r := ratelimit.Request{App: x.entry.service.App, Method: x.request.Method, Client: x.route.Client.Addr(),
-		IsUser: login != nil && !x.server.logins.IsGuess(login)}
-	r.Visitor = x.hiddenVisitor()
-	wait := x.server.RateLimits.Take(r, limits, x.started)
+// passesLimit counts the request for its rate limit. If it may not pass, it sets Retry-After. At a path with
+// users only guesses lead to a ban: a browser first asks for the pictures in other directories without its password.
+func (x *exchange) passesLimit(own *routes.Decision, login *passwords.Login) bool {
+	r := ratelimit.Request{App: x.entry.service.App, Method: x.request.Method, Client: x.route.Client.Addr(), Visitor: x.hiddenVisitor(),
+		NoBan: own.Users != nil && (login == nil || !x.server.logins.IsGuess(login))}
+	wait := x.server.RateLimits.Take(r, own.Limits, x.started)
 	if wait > 0 {
 		x.entry.counters.limited.Add(1)
 		x.response.Header().Set("Retry-After", strconv.Itoa(int(math.Ceil(wait.Seconds()))))
