@@ -49,7 +49,7 @@ func (m *Manager) newAuthority(directory string) *authority {
 
 func (a *authority) close() { a.transport.CloseIdleConnections() }
 
-// beginIssuing makes requests wait longer, and also for a 503 without Retry-After. From now on a failure can lose a certificate.
+// beginIssuing makes requests wait longer, also for an authority that is down. From now on a failure can lose a certificate.
 func (a *authority) beginIssuing() { a.issuing, a.client.HTTPClient.Timeout = true, issuingTimeout }
 
 // publicRoots returns the system's root certificates, or Mozilla's if it has none, as in the container image.
@@ -78,16 +78,21 @@ func (a *authority) RoundTrip(r *http.Request) (*http.Response, error) {
 	deadline, _ := r.Context().Deadline()
 	for least := time.Second; ; least *= 2 {
 		answer, err := a.transport.RoundTrip(r)
-		if err != nil || answer.StatusCode != http.StatusTooManyRequests && answer.StatusCode != http.StatusServiceUnavailable {
+		status, pause := http.StatusBadGateway, time.Duration(0) // no answer counts as that
+		if err == nil {
+			status, pause = answer.StatusCode, askedPause(answer)
+		}
+		unavailable := status >= http.StatusBadGateway && status <= http.StatusGatewayTimeout
+		if isPause := pause > 0 || unavailable && a.issuing; !isPause {
 			return answer, err
 		}
-		pause, unavailable := askedPause(answer), answer.StatusCode == http.StatusServiceUnavailable
-		isPause := pause > 0 || unavailable && a.issuing
-		if !isPause || max(pause, least) > time.Until(deadline)-repeatTime {
-			a.retryAfter, a.overloaded = max(a.retryAfter, min(pause, week)), isPause && unavailable
-			return answer, nil
+		if max(pause, least) > time.Until(deadline)-repeatTime {
+			a.retryAfter, a.overloaded = max(a.retryAfter, min(pause, week)), unavailable
+			return answer, err
 		}
-		answer.Body.Close()
+		if err == nil {
+			answer.Body.Close()
+		}
 		if !sleep.For(r.Context(), max(pause, least)) {
 			return nil, r.Context().Err()
 		}
@@ -97,8 +102,11 @@ func (a *authority) RoundTrip(r *http.Request) (*http.Response, error) {
 	}
 }
 
-// askedPause returns the time in the header Retry-After, or 0.
+// askedPause returns the time in the header Retry-After of a refusal, or 0.
 func askedPause(answer *http.Response) time.Duration {
+	if answer.StatusCode != http.StatusTooManyRequests && answer.StatusCode != http.StatusServiceUnavailable {
+		return 0
+	}
 	header := answer.Header.Get("Retry-After")
 	if seconds, err := strconv.ParseInt(header, 10, 32); err == nil {
 		return time.Duration(seconds) * time.Second

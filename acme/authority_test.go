@@ -30,7 +30,7 @@ func TestPauseAtTheDownloadCostsNoCertificate(t *testing.T) {
 	}
 }
 
-// pausing is an authority that refuses its first requests.
+// pausing is an authority that refuses its first requests. With the status 0 it closes their connections.
 type pausing struct {
 	refusals, status int
 	retryAfter       string
@@ -41,7 +41,9 @@ func (p *pausing) RoundTrip(r *http.Request) (*http.Response, error) {
 	if body, _ := io.ReadAll(r.Body); string(body) == "signed" && p.refusals == 0 {
 		answer.StatusCode = http.StatusOK
 	}
-	p.refusals--
+	if p.refusals--; answer.StatusCode == 0 {
+		return nil, io.EOF
+	}
 	return answer, nil
 }
 
@@ -57,6 +59,10 @@ func TestWhichPausesAreSatOut(t *testing.T) {
 		{pausing{1, 503, "Sat, 01 Jan 2000 00:00:07 GMT"}, false, 200, 7, 0},
 		{pausing{3, 503, ""}, false, 503, 0, 0},
 		{pausing{3, 503, ""}, true, 200, 7, 0},
+		{pausing{3, 502, ""}, true, 200, 7, 0},
+		{pausing{3, 0, ""}, true, 200, 7, 0},
+		{pausing{99, 504, ""}, true, 504, 255, 0},
+		{pausing{1, 500, ""}, true, 500, 0, 0},
 		{pausing{1, 503, "120"}, true, 200, 120, 0},
 		{pausing{99, 503, "1"}, false, 503, 31, 1},
 		{pausing{1, 503, "600"}, false, 503, 0, 600},
