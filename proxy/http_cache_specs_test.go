@@ -5,6 +5,7 @@ import (
 	"io"
 	"net/http"
 	"net/netip"
+	"sync/atomic"
 	"testing"
 	"time"
 )
@@ -41,6 +42,7 @@ func startBehindForwarder(t *testing.T, routes ...string) (webRelay, browser) {
 	return r, r.browser(t, "HTTP/1.1")
 }
 
+// Cloudflare's "Purge cache by cache-tags": the CDN reads the tags from the origin's answer, and hides them from visitors.
 func TestTrustedForwarderGetsTheTags(t *testing.T) {
 	_, cdn := startBehindForwarder(t)
 	for _, status := range []string{"stored", "hit"} {
@@ -100,6 +102,28 @@ func TestHintsChangeNoPage(t *testing.T) {
 		s.get(t, path)
 		if guests, users := s.hints(t, path), s.hints(t, path, "Cookie", "a=1"); len(guests) != 1+page.guests || len(users) != 1+page.users {
 			t.Errorf("%s: guests get %q, and users %q", path, guests, users)
+		}
+	}
+}
+
+func TestModuleHintsEndAfterADeploy(t *testing.T) {
+	for name, deployed := range map[string]func(http.ResponseWriter){
+		"import map": func(w http.ResponseWriter) { _, _ = io.WriteString(w, `<script type=importmap>{}</script>`) },
+		"unreadable": func(w http.ResponseWriter) { w.Header().Set("Content-Encoding", "br") },
+	} {
+		var pages atomic.Int32
+		s := startCaching(t, "HTTP/2.0", func(w http.ResponseWriter, r *http.Request) {
+			if w.Header().Set("Content-Type", "text/html"); r.URL.Path == "/a.js" {
+				w.Header().Set("Cache-Control", public)
+			} else if pages.Add(1) > 1 {
+				deployed(w)
+			}
+			_, _ = io.WriteString(w, `<script type=module src=/a.js></script>`)
+		})
+		s.get(t, "/a.js")
+		s.get(t, "/")
+		if first, next := s.hints(t, "/"), s.hints(t, "/"); len(first) != 1 || len(next) != 0 {
+			t.Errorf("%s: the first visit gets %q, and the next one %q", name, first, next)
 		}
 	}
 }

@@ -32,6 +32,7 @@ type caching struct {
 	handedOver  bool           // a request in the background ends the fill
 	keeps       bool           // the body goes into the fill
 	learns      bool           // the body is searched for hints, if it is a page
+	sentModule  bool           // a hint has named a module, so the answer must confirm the hints
 }
 
 // newCaching reads what the cache needs of a request, before its header is changed for the app.

@@ -160,8 +160,10 @@ func (x *exchange) tapBody(out *http.Request, res *http.Response) {
 	case res.ProtoMajor == 1 && res.ContentLength < 0 && res.TransferEncoding == nil:
 		why = hasNoEnd
 	}
-	if c.learns && isPage(res) {
+	if (c.learns || c.sentModule) && isPage(res) {
 		res.Body = &hintReader{ReadCloser: res.Body, key: c.key, fill: c.fill, gzipped: res.Header.Get("Content-Encoding") == "gzip"}
+	} else if c.sentModule {
+		c.fill.SetHints(nil)
 	}
 	if why == cache.Personal {
 		c.expired.SetFailing(false)

@@ -15,7 +15,7 @@ import (
 const (
 	maxSearched   = 128 << 10        // bytes at the start of a page in which hints are found
 	maxHintBytes  = 8 << 10          // of the links in one 103
-	learnInterval = 10 * time.Second // between two searches of one page
+	learnInterval = 10 * time.Second // between two searches of one page, unless a hint names a module
 )
 
 // sendHints answers 103 with the styles and scripts that the page had last time and that the cache has, which makes
@@ -38,6 +38,7 @@ func (x *exchange) sendHints() {
 		}
 		if size+len(hint.Link) <= maxHintBytes && x.hasOpenEntry(hint.URL) {
 			links, size = append(links, hint.Link), size+len(hint.Link)
+			c.sentModule = c.sentModule || hint.IsModule()
 		}
 	}
 	if links != nil {
