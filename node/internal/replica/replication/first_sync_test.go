@@ -91,6 +91,9 @@ func TestTransferHoldsRoutingOnlyWhileItChangesRows(t *testing.T) {
 	if !both.isActive(ofB, now) {
 		t.Error("the last part of one sender has ended the transfer of another")
 	}
+	if both.isWithdrawn(ofB, []gossip.PeerStatus{{Heads: ofA}}) || !both.isWithdrawn(ofB, []gossip.PeerStatus{{Heads: ofB}}) {
+		t.Error("the transfer must last exactly as long as a peer has the missing writes")
+	}
 	later := now.Add(syncTimeout)
 	if both.withPart(ofA).afterPart(crdt.Applied{}, later).isActive(ofB, later) {
 		t.Error("a part that is repeated or cannot be stored has prolonged the transfer")

@@ -42,7 +42,13 @@ func (t transfer) afterPart(a crdt.Applied, now time.Time) *transfer {
 // isActive reports whether routing must wait for further parts. A transfer that has stopped counts for
 // syncTimeout, because a POP that serves must follow other changes.
 func (t *transfer) isActive(own crdt.VersionVector, now time.Time) bool {
-	return !own.Covers(t.heads) && now.Sub(t.changedAt) < syncTimeout
+	return t.storing || !own.Covers(t.heads) && now.Sub(t.changedAt) < syncTimeout
+}
+
+// isWithdrawn reports whether no further part can come, because no peer has more than this POP. A sender gives up
+// heads if it corrects its timestamps. peers must be all other POPs.
+func (t *transfer) isWithdrawn(own crdt.VersionVector, peers []gossip.PeerStatus) bool {
+	return !t.storing && !slices.ContainsFunc(peers, func(p gossip.PeerStatus) bool { return !own.Covers(p.Heads) })
 }
 
 // watchedStore is a store that notices transfers.
@@ -81,9 +87,7 @@ func (r *Replication) Partial() bool {
 		return false
 	}
 	heads := r.streams.Heads()
-	// A sender can give up the heads that it had, for example if it corrects its timestamps.
-	behind := slices.ContainsFunc(r.streams.Peers(), func(p gossip.PeerStatus) bool { return !heads.Covers(p.Heads) })
-	if t.storing || behind && t.isActive(heads, time.Now()) {
+	if t.isActive(heads, time.Now()) && !(r.isFullMesh() && t.isWithdrawn(heads, r.streams.Peers())) {
 		return true
 	}
 	if r.transfer.CompareAndSwap(t, nil) && (heads.Covers(t.heads) || len(r.Waiting()) == 0) {
