@@ -33,7 +33,7 @@ var backendGroups = []flagGroup{
 }
 
 var routeGroups = []flagGroup{
-	{"Send a path elsewhere", "to strip redirect permanent | exact"},
+	{"Send a path elsewhere", "to strip redirect permanent | exact if-missing"},
 	{"Answers and headers", "status response-header | request-header text"},
 	{"Keep clients out", "allow user rate-limit ban | except methods max-body wait"},
 }

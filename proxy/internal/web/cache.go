@@ -204,11 +204,11 @@ func (c *caching) noteFailure() {
 	c.fill.Refuse(false, time.Now())
 }
 
-// backendWait returns how long the request may wait for a backend. With an expired entry at hand, it waits
+// backendWait returns how long the request may wait for a backend. With an expired entry or another app at hand, it waits
 // only for a backend that is full, and briefly.
 func (x *exchange) backendWait(now time.Time) time.Duration {
 	switch {
-	case !x.caching.hasFallback():
+	case !x.caching.hasFallback() && x.rules.OtherApp() == "":
 		return x.settings.BackendWait
 	case x.server.cfg.Router.MayWait(x.goal.Query, now):
 		return 0
