@@ -38,7 +38,7 @@ var allowances = []allowance{
 	{"--compress", "", `answer Vary: (none => |(Cookie\|Origin => Cookie, Origin, )| => )Accept-Encoding`, "there are two forms"},
 	{"--compress", `Accept-Encoding: gzip\|`, `answer Content-Encoding: none => gzip`, "it is the setting"},
 	{"--compress", "answer Content-Encoding:gzip", `answer (Content-Length|Accept-Ranges|Content-Digest): .*|answer Etag: "v1" => "v1-gzip"`, "they describe the plain form"},
-	{"--compress", "", `answer Etag: "v1-gzip" => "v1-gzip.edgeproxy"`, "it would come back without its ending"},
+	{"--compress", "", `answer Etag: "v1-gzip" => "v1-gzip-gzip"`, "it would come back without its ending"},
 	{"--cache", "", `answer (Cache-Status|Age): none => .*`, "the cache's own headers"},
 	{"--cache", "Cache-Status:[^ ]* hit", `request .* => none`, "the app is not asked"},
 	{"--cache", "answer status:(304|416)", `answer (Accept-Ranges|Last-Modified|Content-Type): none => .*`, "they are the app's, from the kept answer"},

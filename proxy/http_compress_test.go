@@ -230,7 +230,8 @@ func TestEveryETagReturnsToTheAppAsItWas(t *testing.T) {
 			servingPage(w, r)
 		}
 	}).browser(t, "HTTP/2.0")
-	for _, own := range []string{`"v"`, `""`, `"v-"`, `"v--"`, `"v-gzip"`, `W/"v-gzip"`, `"v--gzip"`, `"v-gzip-2"`, `"v.edgeproxy"`, `"v.edgeproxy-gzip"`} {
+	for _, own := range []string{`"v"`, `""`, `"v-"`, `"v--"`, `"v-gzip"`, `W/"v-gzip"`, `"v--gzip"`, `"v-gzip-2"`,
+		`"v-gzip-gzip"`, `"v--gzip-gzip"`, `"v.edgeproxy"`, `"v.edgeproxy-gzip"`} {
 		for _, accept := range []string{"gzip", "identity"} {
 			headers := []string{"Set-Etag", own, "Accept-Encoding", accept}
 			tag := b.get(t, "/", headers...).header.Get("Etag")

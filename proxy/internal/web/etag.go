@@ -7,36 +7,39 @@ import (
 
 // Any POP must get the app's ETag back from the one that a client has, without remembering either:
 //
-//	of the app   passed on            compressed
-//	v1           v1                   v1-gzip
-//	v1--gzip     v1--gzip             v1--gzip-gzip
-//	v1-gzip      v1-gzip.edgeproxy    v1-gzip.edgeproxy-gzip
-//	v1-          v1-                  v1-.edgeproxy-gzip
+//	of the app   passed on       compressed
+//	v1           v1              v1-gzip
+//	v1-gzip      v1-gzip-gzip    v1-gzip.edgeproxy-gzip
+//	v1--gzip     v1--gzip        v1--gzip.edgeproxy-gzip
+//	v1-          v1-             v1-.edgeproxy-gzip
+//
+// Apache and Caddy end the tags of their compressed answers as we do. With the ending doubled, a 0.4 POP restores them too.
 const (
-	gzipEnd  = `-gzip"`
-	jettyEnd = `--gzip"`    // is never ours
-	tagMark  = `.edgeproxy` // follows an app's tag that would otherwise be misread
+	gzipEnd   = `-gzip"`
+	doubleEnd = `-gzip-gzip"`
+	jettyEnd  = `--gzip"`    // is never ours
+	tagMark   = `.edgeproxy` // precedes our ending if that would otherwise be misread
 )
 
 var (
-	withoutMarks   = strings.NewReplacer(tagMark+`"`, `"`)
-	withoutEndings = strings.NewReplacer(tagMark+`"`, `"`, tagMark+gzipEnd, `"`, jettyEnd, jettyEnd, gzipEnd, `"`)
+	withoutDoubles = strings.NewReplacer(doubleEnd, gzipEnd)
+	withoutEndings = strings.NewReplacer(tagMark+gzipEnd, `"`, jettyEnd, jettyEnd, gzipEnd, `"`)
 )
 
-// markTag marks the ETag of an answer if it ends like one of ours.
+// markTag doubles the ending of an app's ETag that ends like one of ours.
 func markTag(h http.Header) {
-	tag := h.Get("Etag")
-	if strings.HasSuffix(tag, gzipEnd) && !strings.HasSuffix(tag, jettyEnd) || strings.HasSuffix(tag, tagMark+`"`) {
-		h.Set("Etag", tag[:len(tag)-1]+tagMark+`"`)
+	if tag, ok := strings.CutSuffix(h.Get("Etag"), gzipEnd); ok && !strings.HasSuffix(tag, "-") {
+		h.Set("Etag", tag+doubleEnd)
 	}
 }
 
-// gzipTag returns the ETag for the compressed form of an answer, or "" if the app's is not a strong one.
+// gzipTag returns the ETag for the compressed form of an answer, or "" if the one from markTag is not strong.
 func gzipTag(tag string) string {
 	if len(tag) < 2 || tag[0] != '"' || tag[len(tag)-1] != '"' {
 		return ""
 	}
-	if tag = tag[:len(tag)-1]; strings.HasSuffix(tag, "-") {
+	tag = strings.TrimSuffix(withoutDoubles.Replace(tag), `"`)
+	if strings.HasSuffix(tag, "-") || strings.HasSuffix(tag, "-gzip") || strings.HasSuffix(tag, tagMark) {
 		tag += tagMark
 	}
 	return tag + gzipEnd
@@ -51,7 +54,7 @@ func restoreTags(r *http.Request, acceptsGzip bool) {
 		switch {
 		case name == "If-Range", name == "If-Match" && r.Header["Range"] != nil, // plain bytes do not continue compressed ones
 			name == "If-None-Match" && needsPlain: // a cache must not use its compressed copy for this client
-			tags = withoutMarks
+			tags = withoutDoubles
 		case name != "If" && !strings.HasSuffix(name, "If-Match") && !strings.HasSuffix(name, "If-None-Match"):
 			continue
 		}
