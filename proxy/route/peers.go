@@ -181,6 +181,7 @@ func (r *Router) Learn(rep Report, now time.Time) {
 	}
 	p.at, p.seq, p.delay, p.claims = rep.At, rep.Seq, now.Sub(rep.At), claims
 	p.tickets = ticketsIn(rep.Rates)
+	r.learnStalls(rep, now)
 	if now.Sub(rep.At) > Lease {
 		b.suspendLocked(p) // its counts are kept, but are not used before a newer report
 	} else {

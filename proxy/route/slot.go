@@ -48,6 +48,7 @@ type usage struct {
 	outcomes        outcomes
 	loop            loopSigns
 	share           slotShare
+	stall           stall
 	picks           [tiers]atomic.Uint64
 	failures        atomic.Uint64
 	connects        atomic.Uint64 // that succeeded

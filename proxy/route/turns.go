@@ -80,13 +80,3 @@ func ticketsIn(rates map[AppRegion]float64) map[string]ticket {
 	}
 	return tickets
 }
-
-// IsWanted reports whether clients of other POPs may be waiting for a place at the chosen backend. If POPs make no
-// claims, that holds for each backend that is full.
-func (r *Router) IsWanted(c Choice) bool {
-	if r.estimate.sharers.peers.Load() > 0 {
-		return c.Slot.readUsage().share.contested.Load()
-	}
-	limit := c.Backend.HardLimit
-	return limit > 0 && !r.estimate.alone.Load() && c.Slot.Connections()+c.Slot.peerConnections.Load() >= limit
-}

@@ -62,7 +62,7 @@ func TestPlaceIsWantedWhileAnotherPOPWaits(t *testing.T) {
 			m.pick(1, waiting, true)
 			m.pass(UrgentEvery)
 		}
-		if got := m.routers[0].IsWanted(m.open[0][0]); got != (waiting > 0) {
+		if got := m.routers[0].IsWanted(m.open[0][0], m.now); got != (waiting > 0) {
 			t.Errorf("wanted: %v while %d wait", got, waiting)
 		}
 	}

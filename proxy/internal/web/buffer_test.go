@@ -293,3 +293,39 @@ func TestPausedPlayerIsBufferedOnlyForAWaitingRequest(t *testing.T) {
 		})
 	}
 }
+
+func TestPausedPlayerLeavesABackendWithoutLimit(t *testing.T) {
+	before := limits
+	defer func() { limits = before }()
+	limits.Body, limits.Client = limits.Disk, limits.Disk
+	for name, event := range map[string]func(*rig){
+		"for a request that waits in the app": func(r *rig) {
+			c := r.connect()
+			c.send(get)
+			go io.Copy(io.Discard, c.in)
+		},
+		"that is removed": func(r *rig) {
+			r.router.Update(mesh.NewSnapshot(r.router.Snapshot().Self, mesh.Rows{}, nil), time.Now())
+		},
+		"after an upgrade": func(r *rig) { close(r.rested) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, buffering, "", func(r *rig) {
+				worker, film := make(chan bool, 1), make([]byte, 3<<20)
+				r.app = func(conn net.Conn, _ *http.Request) {
+					worker <- true
+					fmt.Fprintf(conn, "HTTP/1.1 206 Partial Content\r\nContent-Length: %d\r\n\r\n%s", len(film), film)
+					<-worker
+				}
+				player := r.connect()
+				defer player.conn.Close()
+				player.send(get)
+				time.Sleep(time.Minute)
+				r.expectPlaces(1)
+				event(r)
+				time.Sleep(3 * time.Second)
+				r.expectPlaces(0)
+			})
+		})
+	}
+}

@@ -10,7 +10,7 @@ import (
 
 const (
 	maxAhead    = 2 << 20                // bytes of a paced answer that wait for the client
-	wantedEvery = 250 * time.Millisecond // how often a paused answer checks whether a request waits for its place
+	wantedEvery = 250 * time.Millisecond // how often a paused answer checks whether its place is wanted
 )
 
 // refusesBuffer reports whether a request or an answer asks to be streamed.
@@ -30,7 +30,7 @@ func isPlayed(res *http.Response) bool {
 	return res.StatusCode == http.StatusPartialContent || strings.EqualFold(kind, "video") || strings.EqualFold(kind, "audio")
 }
 
-// pacedPipe stays at most maxAhead before the client, except while the cache wants the answer or a request its place.
+// pacedPipe stays at most maxAhead ahead of the client, except while the cache stores the answer or its place is wanted.
 type pacedPipe struct {
 	x    *exchange
 	pipe *spool.Pipe
@@ -38,7 +38,14 @@ type pacedPipe struct {
 
 func (p pacedPipe) Write(b []byte) (int, error) {
 	for ready := false; !ready; {
-		ready = p.x.caching.isFilling() || p.x.site.isWanted(p.x.choice) || p.pipe.AwaitBelow(maxAhead, wantedEvery)
+		ready = p.x.caching.isFilling() || p.x.isPlaceWanted() || p.pipe.AwaitBelow(maxAhead, wantedEvery)
 	}
 	return p.pipe.Write(b)
+}
+
+// isPlaceWanted reports whether the request should leave its backend soon. After an upgrade that always holds, since
+// the old process does not see the requests that wait.
+func (x *exchange) isPlaceWanted() bool {
+	c, s := x.choice, x.server
+	return c.Slot != nil && (x.client.listener.shedding.Load() || s.queues.IsWaiting(c.Backend.App) || s.cfg.Router.IsWanted(c, time.Now()))
 }

@@ -95,7 +95,10 @@ func (x *exchange) try(out *http.Request) (*http.Response, error) {
 	if x.search.Retrying() || x.search.Resent {
 		x.site.counters.retries.Add(1)
 	}
-	return transportOf(x.choice.Backend).send(x, out)
+	x.choice.Slot.BeginRequest(x.pickedAt)
+	res, err := transportOf(x.choice.Backend).send(x, out)
+	x.choice.Slot.EndRequest(err == nil, time.Now())
+	return res, err
 }
 
 // reserveBackend reserves a place, after the requests that wait for one. It returns false if there is none.
@@ -125,9 +128,4 @@ func (x *exchange) releaseBackend() {
 		x.server.queues.Release(x.choice, time.Since(x.pickedAt))
 		x.choice = route.Choice{}
 	}
-}
-
-// isWanted reports whether another request, at any POP, waits for a place such as this one. It is safe for concurrent use.
-func (s *Site) isWanted(c route.Choice) bool {
-	return c.Slot != nil && (s.server.queues.IsWaiting(c.Backend.App) || s.server.cfg.Router.IsWanted(c))
 }

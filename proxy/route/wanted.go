@@ -1,0 +1,74 @@
+package route
+
+import (
+	"sync/atomic"
+	"time"
+)
+
+// If an app has fewer workers than places, requests wait in the app and not in a POP. The sign of that is a stall:
+// the backend has requests, and begins no answer for stallTime.
+const (
+	stallTime  = 2 * time.Second
+	stallTopic = "stall" // of the notes with the id of such a backend
+	maxStalls  = 4       // notes in a report
+)
+
+type stall struct {
+	unanswered atomic.Int64 // requests of this POP
+	since      atomic.Int64 // unix ns of the first of them, or of the last answer if that is later
+	reportedAt atomic.Int64 // unix ns when another POP last reported a stall
+}
+
+// BeginRequest records that a request waits for the header of the backend's answer, until EndRequest is called.
+func (s *Slot) BeginRequest(now time.Time) {
+	st := &s.ensureUsage().stall
+	if st.unanswered.Load() == 0 {
+		st.since.Store(now.UnixNano())
+	}
+	st.unanswered.Add(1)
+}
+
+// EndRequest follows BeginRequest.
+func (s *Slot) EndRequest(answered bool, now time.Time) {
+	if st := &s.ensureUsage().stall; st.unanswered.Add(-1) > 0 && answered {
+		st.since.Store(now.UnixNano())
+	}
+}
+
+func (st *stall) isSeen(now time.Time) bool {
+	return st.unanswered.Load() > 0 && now.UnixNano()-st.since.Load() >= int64(stallTime)
+}
+
+// stallNotes names the stalled backends that other POPs use too.
+func (r *Router) stallNotes(now time.Time) (notes []Note) {
+	for _, s := range r.Slots.inUse() {
+		if len(notes) < maxStalls && s.peerConnections.Load() > 0 && s.readUsage().stall.isSeen(now) {
+			notes = append(notes, Note{App: s.ID})
+		}
+	}
+	return notes
+}
+
+func (r *Router) learnStalls(rep Report, now time.Time) {
+	for _, note := range (Reported{rates: rep.Rates}).Notes(stallTopic) {
+		if s := r.Slots.find(note.App); s != nil && s.Connections() > 0 {
+			s.ensureUsage().stall.reportedAt.Store(now.UnixNano())
+		}
+	}
+}
+
+// IsWanted reports whether a place should be given back soon: its backend is drained, down or stalled, or clients of
+// other POPs may be waiting for it. If POPs make no claims, that holds for each backend that is full.
+func (r *Router) IsWanted(c Choice, now time.Time) bool {
+	u := c.Slot.readUsage()
+	switch b, exists := r.Snapshot().Backend(c.Backend.ID); {
+	case !exists, Excluded(b, 0) != Included, c.Slot.downSince.Load() != 0:
+		return true
+	case u.stall.isSeen(now), now.UnixNano()-u.stall.reportedAt.Load() < int64(stallTime):
+		return true
+	case r.estimate.sharers.peers.Load() > 0:
+		return u.share.contested.Load()
+	default:
+		return !r.estimate.alone.Load() && Excluded(b, c.Slot.Connections()+c.Slot.peerConnections.Load()) == Full
+	}
+}
