@@ -130,7 +130,7 @@ func (x *exchange) passBody(res *http.Response, from io.Reader, pending bool, on
 			err = nil
 			onEOF()
 		}
-		writes.Add(1)
+		x.client.beginWrite()
 		if encoded := x.encode(piece[:n], ended); len(encoded) > 0 {
 			_, writeErr := w.Write(encoded)
 			err = cmp.Or(writeErr, err)
@@ -139,7 +139,7 @@ func (x *exchange) passBody(res *http.Response, from io.Reader, pending bool, on
 		if !ended || len(res.Trailer) > 0 || x.mustAwaitUpload(res) {
 			_ = w.control.Flush()
 		}
-		writes.Add(-1)
+		x.client.endWrite()
 		releasePiece(piece)
 		if err != nil {
 			x.progress.cut = true

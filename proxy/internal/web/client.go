@@ -39,6 +39,7 @@ type Client struct {
 	socket      Gatherer      // the same also with HTTP/1; nil without TLS
 	idle        time.Duration // Settings.ClientIdle when it connected
 	uploads     atomic.Int32  // requests whose bodies are streamed
+	writes      atomic.Int32  // of pieces, under way
 	cancelled   atomic.Bool   // by the POP
 	ctx         context.Context
 	cancel      context.CancelFunc

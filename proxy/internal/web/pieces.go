@@ -9,7 +9,7 @@ import (
 const (
 	pieceSize      = 32 << 10 // the most that is read or written of a body at once
 	smallPieceSize = 4 << 10
-	manyWrites     = 64        // with more writes under way, slow downloads get small pieces
+	manyWriting    = 64        // with more connections in a write, slow downloads get small pieces
 	maxPage        = 256 << 10 // a longer answer is a download
 	fastClient     = 1 << 20   // bytes a second
 )
@@ -18,13 +18,26 @@ var (
 	pieces      = sync.Pool{New: func() any { return new([pieceSize]byte) }}
 	smallPieces = sync.Pool{New: func() any { return new([smallPieceSize]byte) }}
 
-	writes atomic.Int64 // of pieces to clients, under way in this process
+	writing atomic.Int64 // connections of this process to which a piece is being written
 )
 
+// beginWrite counts the connection once, since the streams of HTTP/2 wait for each other even on a fast line.
+func (c *Client) beginWrite() {
+	if c.writes.Add(1) == 1 {
+		writing.Add(1)
+	}
+}
+
+func (c *Client) endWrite() {
+	if c.writes.Add(-1) == 0 {
+		writing.Add(-1)
+	}
+}
+
 // takePiece returns a buffer for the next piece of an answer with this length. A write that waits for its client holds
-// the piece and a TLS record. Small ones cost more CPU, so they are used only while many writes wait.
+// the piece and a TLS record. Small ones cost more CPU and compress badly, so only plain answers get them, while many wait.
 func (x *exchange) takePiece(length int64) []byte {
-	if writes.Load() > manyWrites && (length > maxPage || x.response.bytes.Load() > maxPage) && x.isSlow() {
+	if writing.Load() > manyWriting && !x.isCompressed() && (length > maxPage || x.response.bytes.Load() > maxPage) && x.isSlow() {
 		return smallPieces.Get().(*[smallPieceSize]byte)[:]
 	}
 	return pieces.Get().(*[pieceSize]byte)[:]
