@@ -49,7 +49,8 @@ var allowances = []allowance{
 	{"HTTP/2", "", `answer Trailer: .* => none`, "the test's client removes it"},
 	{"--strip", "", `request X-Forwarded-Prefix: none => /outer`, "it is the setting"},
 	{"--request-header", "", `request X-Set: none => 1`, "it is the setting"},
-	{"--response-header", "", `answer X-Frame-Options: none => DENY`, "it is the setting"},
+	{"+Content-Security-Policy", "", `answer Content-Security-Policy: (none => |sandbox => sandbox\|)img-src`, "it is the setting"},
+	{"X-Frame-Options", "", `answer X-Frame-Options: none => DENY`, "it is the setting"},
 }
 
 // setUps returns the commands for each site. APP stands for its app.
@@ -66,6 +67,7 @@ func setUps() map[string][]string {
 		"body":     {"route set APP / --max-body 1MB"},
 		"request":  {"route set APP / --request-header X-Set:1"},
 		"response": {"route set APP / --response-header X-Frame-Options:DENY"},
+		"add":      {"route set APP / --response-header +Content-Security-Policy:img-src"},
 		"redirect": {"route set APP /app/old --redirect /new"},
 		"status":   {"route set APP /app/closed --status 404"},
 		"strip":    {"route set APP /outer --to APP-target --strip"},
