@@ -82,6 +82,7 @@ func startSmallPOP(t *testing.T, limit, setting, data string) *smallPOP {
 	leave := p.enter()
 	ln := harness.Listen(t)
 	leave()
+	t.Cleanup(func() { ln.Close() })
 	body := make([]byte, downloadSize)
 	go http.Serve(ln, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if w.Header().Set("Content-Length", fmt.Sprint(len(body))); r.URL.Path == "/public" {
@@ -91,7 +92,7 @@ func startSmallPOP(t *testing.T, limit, setting, data string) *smallPOP {
 	}))
 	p.shell("until test -e routing.db.pop; do sleep 0.1; done")
 	mustRun(t, p.command("service", "add", "web", "--website", "--cache", "--host", "a.test", "--cert", "self-signed")...)
-	mustRun(t, p.command("backend", "add", "web-1", "--app", "web", "--addr", ln.Addr().String(), "--hard", "5000", "--wait", "60s")...)
+	mustRun(t, p.command("backend", "add", "web-1", "--app", "web", "--addr", ln.Addr().String(), "--wait", "60s")...)
 	harness.Eventually(t, time.Minute, func() error { return readDownload(p.get("/")) })
 	return p
 }

@@ -5,7 +5,7 @@ import "math"
 // docs/internals/relay.md explains these numbers.
 const (
 	maxReserve     = 64 << 20  // stays free for the program's code, the kernel and a successor
-	minShare       = 48 << 20  // other processes cannot take this from a POP
+	minShare       = 32 << 20  // other processes cannot take this from a POP
 	connectionCost = 128 << 10 // assumed for a connection until the next collection has measured it
 	minConnections = 32        // are admitted in any case, each with minRequests
 	minRequests    = 6
@@ -39,7 +39,7 @@ func newPlan(limit, others int64, l load) Plan {
 	}
 	reserve := min(limit/4, maxReserve)
 	share := max(limit-reserve-others, minShare)
-	p := Plan{Limit: limit, Cache: max(share/2-l.needed, 0), Buffers: limit / 8, Requests: math.MaxInt}
+	p := Plan{Limit: limit, Cache: max(share/2-l.needed, 0), Buffers: share / 6, Requests: math.MaxInt}
 	p.Connections = max(l.connections+(share*3/4-l.needed)/connectionCost, minConnections)
 	p.softLimit = max(share, l.needed*5/4) // without room for garbage, Go would collect all the time
 	if l.needed > share*7/8 || l.held > share+reserve/2 && p.Cache == 0 {

@@ -131,7 +131,7 @@ func (s *Store) checkReserve() error {
 	}
 	const tmpfs = 0x01021994 // as Linux names it
 	if fs.Type == tmpfs && s.Stats().Bytes+unwritten > s.memoryBudget() {
-		return fmt.Errorf("%s is in memory (tmpfs), so bodies may take only %d MB there", s.dir, s.memoryBudget()>>20)
+		return fmt.Errorf("the directory %q is in memory (tmpfs), so bodies may take only %d MB there", s.dir, s.memoryBudget()>>20)
 	}
 	if int64(fs.Bavail)*int64(fs.Bsize)-unwritten < s.limits.Reserve {
 		return fmt.Errorf("the disk of %s has less than %d MB free", s.dir, s.limits.Reserve>>20)
