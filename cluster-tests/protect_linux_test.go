@@ -75,7 +75,7 @@ func limitDescriptors(p *harness.POP, limit int) {
 	}
 }
 
-// TestDownloadsLeaveTheReservedDescriptors: a download from a directory takes four descriptors, and all of them count.
+// TestDownloadsLeaveTheReservedDescriptors: a download from a directory takes two descriptors, and both count.
 func TestDownloadsLeaveTheReservedDescriptors(t *testing.T) {
 	t.Parallel()
 	dir, addr := t.TempDir(), harness.FreeAddress(t)
@@ -103,12 +103,12 @@ func TestDownloadsLeaveTheReservedDescriptors(t *testing.T) {
 		return err
 	}
 	harness.Eventually(t, harness.WaitTimeout, func() error { return download(ctx) })
-	before, downloads := p.Descriptors(t)-4, 1
+	before, downloads := p.Descriptors(t)-2, 1
 	for download(ctx) == nil {
 		downloads++
 	}
-	if taken := p.Descriptors(t) - before; downloads < 43 || taken > 185 {
-		t.Errorf("%d downloads have taken %d descriptors, want 45 and 180", downloads, taken)
+	if taken := p.Descriptors(t) - before; downloads < 86 || taken > 185 {
+		t.Errorf("%d downloads have taken %d descriptors, want 90 and 180", downloads, taken)
 	}
 	endDownloads()
 	harness.Eventually(t, harness.WaitTimeout, func() error { return download(t.Context()) })
