@@ -20,7 +20,7 @@ func TestVisitorsFareWorse(t *testing.T) {
 	harness.SkipUnlessEnabled(t, "long")
 	m := harness.NewMesh(t, 2, "EDGEPROXY_HTTP_ADDR=off")
 	front, asked, addr := m.POPs[0], m.POPs[1], harness.FreeAddress(t)
-	front.MustRun(t, "backend", "add", "b", "--app", "shop", "--region", "us", "--addr", startWebApp(t, "b", func(http.ResponseWriter, *http.Request) {}))
+	front.MustRun(t, "backend", "add", "b", "--app", "shop", "--pop", asked.Node, "--region", "us", "--addr", startWebApp(t, "b", func(http.ResponseWriter, *http.Request) {}))
 	asked.Signal(t, syscall.SIGSTOP) // front must get the address
 	front.MustRun(t, "service", "add", "shop", "--website", "--host", "a.test,b.test", "--cert", "self-signed", "--listen", addr)
 	asked.Signal(t, syscall.SIGCONT)
@@ -48,7 +48,8 @@ func TestVisitorsFareWorse(t *testing.T) {
 		harness.Eventually(t, 2*time.Minute, func() error {
 			harness.WaitUntil(t.Context(), time.Now().Add(time.Second))
 			code, out, _ := asked.Run(t, "status", "--fail-on", "outage")
-			if want := min(len(words), 1); visits.Load() < enough || code != 3*want || strings.Count(out, "(outage)") != want || !harness.ContainsAll(out, words) {
+			all, faults := strings.Count(out, "(outage)"), strings.Count(out, "#pop-fault (outage)") // both POPs want the address
+			if visits.Load() < enough || code != 3*min(all, 1) || all-faults != min(len(words), 1) || !harness.ContainsAll(out, words) {
 				return fmt.Errorf("want %q, got exit code %d and\n%s", words, code, out)
 			}
 			t.Log(strings.Split(out, "\n\n")[0])
