@@ -13,6 +13,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/backends/fileserver"
+	"github.com/edgeproxy/edgeproxy/node/internal/process/installation"
 	"github.com/edgeproxy/edgeproxy/proxy"
 )
 
@@ -21,13 +22,21 @@ type port struct {
 	listener *net.TCPListener
 	server   *http.Server
 	backend  atomic.Pointer[mesh.Backend]
+	mayHang  atomic.Bool // the directory is on a network file system
+}
+
+// setBackend makes the port serve the directory of b. It does not wait for the file system.
+func (p *port) setBackend(b *mesh.Backend) {
+	if old := p.backend.Swap(b); old == nil || old.Files != b.Files {
+		go func() { p.mayHang.Store(installation.NetworkFileSystem(b.Files) != "") }()
+	}
 }
 
 // serveLocked makes a backend's port serve its directory, and opens the port if necessary.
 func (s *Servers) serveLocked(b *mesh.Backend, inherited map[string][]*net.TCPListener) (err error) {
 	key, addr := portKey{b.ID, b.Addr}, b.Addr.String()
 	if p := s.open[key]; p != nil {
-		p.backend.Store(b)
+		p.setBackend(b)
 		return nil
 	}
 	p := &port{}
@@ -39,7 +48,7 @@ func (s *Servers) serveLocked(b *mesh.Backend, inherited map[string][]*net.TCPLi
 	} else if err != nil {
 		return err
 	}
-	p.backend.Store(b)
+	p.setBackend(b)
 	p.server = s.newServer(p)
 	s.open[key] = p
 	s.served.Store(key, p)
@@ -48,9 +57,10 @@ func (s *Servers) serveLocked(b *mesh.Backend, inherited map[string][]*net.TCPLi
 	return nil
 }
 
-// Directory returns the directory of a backend if its port is open in this process, or else nil.
+// Directory returns the directory of a backend if its port is open in this process, or else nil. One that may hang
+// is left to its port, because no timeout ends a system call.
 func (s *Servers) Directory(b *mesh.Backend) http.RoundTripper {
-	if p, isOpen := s.served.Load(portKey{b.ID, b.Addr}); isOpen {
+	if p, isOpen := s.served.Load(portKey{b.ID, b.Addr}); isOpen && !p.(*port).mayHang.Load() {
 		return s.dirOf(p.(*port))
 	}
 	return nil
