@@ -89,9 +89,26 @@ func TestReleasedPOPBesideStandIns(t *testing.T) {
 	s.expect("GET /f/about text/html", "200 index.html")
 }
 
+// expectOneRequest checks that the limit of a route counts each request for a path once.
+func (s fileSite) expectOneRequest(route, path string) {
+	s.run("route set web " + route + " --rate-limit 1/1h")
+	s.expect("GET "+path, "200")
+	s.expect("GET "+path, "429")
+	s.run("route remove web " + route + " --force")
+}
+
 func TestStandIns(t *testing.T) {
 	s := startFileSite(t, harness.Binary)
 	s.expectFilesBeforePages()
+	s.expectOneRequest("/f/about.html", "/f/about")
+	s.expectOneRequest("/f/about", "/f/about")
+	s.expectOneRequest("/f/index.html", "/f/cart/7")
+
+	s.run("route set web /f --allow 127.0.0.0/8 --force")
+	s.run("route set web /f/open --allow off --force")
+	s.expect("GET /f/open/gone.js", "404 404 Not Found")
+	s.expect("GET /f/gone.js", "404 404.html")
+	s.run("route set web /f --allow off --force")
 	s.near.WaitFor(t, func() error {
 		if text := s.run("requests --json --status 404"); !strings.Contains(text, "begins with a dot") {
 			return fmt.Errorf("no request has the cause of its 404: %s", text)
@@ -121,6 +138,9 @@ func TestStandIns(t *testing.T) {
 	s.run("route set web /f --if-missing shop --force")
 	s.run("backend add shop --app shop --addr " + app.Listener.Addr().String())
 	s.expect("GET /f/cart text/html", `200 GET /f/cart||edgeproxy; fwd=miss; detail="not kept`)
+	for _, id := range []string{"files-2", "files-3"} { // the file is now in the fourth copy
+		s.run("backend add " + id + " --app files --files " + s.dir + " --addr " + harness.FreeAddress(t))
+	}
 	s.expect("GET /f/far.pdf", "200 far.pdf")
 	s.expect("PUT /f/near.pdf */* +body", "200 PUT /f/near.pdf+body||")
 	s.expect("GET /f/new?mark=s-maxage=600", "200 GET /f/new|s-maxage=600|edgeproxy; hit")
@@ -132,8 +152,9 @@ func TestStandIns(t *testing.T) {
 	s.expect("GET /f/cart", "503")
 	s.expect("GET /f/near.pdf", "200")
 	s.run("service set shop --maintenance=false")
-	s.run("backend remove files-0")
-	s.run("backend remove files-1")
+	for i := range 4 {
+		s.run(fmt.Sprint("backend remove files-", i))
+	}
 	s.expect("GET /f/cart", "200 GET /f/cart")
 	s.run("client deny 127.0.0.0/8 --app shop")
 	s.expect("GET /f/cart", "403")

@@ -2,22 +2,24 @@ package web
 
 import (
 	"cmp"
+	"context"
 	"io"
 	"math/rand/v2"
 	"net/http"
 	"net/url"
 	"path"
+	"slices"
 	"strings"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/internal/ratelimit"
 	"github.com/edgeproxy/edgeproxy/internal/requests"
-	"github.com/edgeproxy/edgeproxy/internal/routes"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 )
 
 const (
-	maxOtherCopies = 2 // that are asked for a file which the first one lacks
-	maxCopyPicks   = 8 // to find them, among backends that are down or no directories
+	maxOtherCopies = 8               // backends that are picked for a file which the first one lacks
+	maxCopyWait    = 2 * time.Second // for each of them, if there is a stand-in
 )
 
 // lacksFile reports whether an answer says that its backend does not have the file now.
@@ -32,7 +34,7 @@ func (x *exchange) askOtherCopies(out *http.Request, res *http.Response) *http.R
 		return res
 	}
 	router, query, tried := x.server.cfg.Router, x.goal.Query, []*route.Slot{x.choice.Slot}
-	for asked := 0; x.lacksFile(res) && asked < maxOtherCopies && len(tried) <= maxCopyPicks && x.ctx.Err() == nil; {
+	for x.lacksFile(res) && len(tried) <= maxOtherCopies && x.ctx.Err() == nil {
 		x.releaseBackend()
 		x.pickedAt = time.Now()
 		if x.choice = router.PickUnbound(query, x.goal.Only, tried, x.pickedAt, rand.Uint64()); x.choice.Backend == nil {
@@ -44,10 +46,9 @@ func (x *exchange) askOtherCopies(out *http.Request, res *http.Response) *http.R
 		if b.Files == "" || why != route.Included && why != route.Full || b.App == x.site.service.Fallback && b.App != "" {
 			continue
 		}
-		asked++
 		x.giveUp(requests.LacksFile)
 		x.client.setBackend(x)
-		if next, err := x.try(out); err == nil { // otherwise the answer before it holds
+		if next, err := x.tryCopy(out); err == nil { // otherwise the answer before it holds
 			if next.StatusCode != http.StatusServiceUnavailable {
 				res, next = next, res
 			}
@@ -55,6 +56,23 @@ func (x *exchange) askOtherCopies(out *http.Request, res *http.Response) *http.R
 		}
 	}
 	return res
+}
+
+// tryCopy is try for another copy. One that is silent must not stop the pages that a stand-in serves.
+func (x *exchange) tryCopy(out *http.Request) (*http.Response, error) {
+	if x.rules.IfMissing == "" && !x.files.isSPA {
+		return x.try(out)
+	}
+	setContext := func(ctx context.Context) {
+		x.client.mu.Lock()
+		defer x.client.mu.Unlock()
+		x.ctx = ctx
+	}
+	defer setContext(x.ctx)
+	ctx, cancel := context.WithCancel(x.ctx) // the body needs it until the request ends
+	defer time.AfterFunc(maxCopyWait, cancel).Stop()
+	setContext(ctx)
+	return x.try(out)
 }
 
 // addSlash replaces the index of a directory by a redirect if the request was for a stripped path without a slash,
@@ -65,7 +83,7 @@ func (x *exchange) addSlash(res *http.Response) *http.Response {
 		return res
 	}
 	to := url.URL{Path: x.request.URL.Path + "/"}
-	if host, _ := hostName(x.request.Host); x.entry.routes.Match(host, to.EscapedPath()).Action != rules.Action { // an exact route
+	if x.entry.routes.Match(x.host, to.EscapedPath()).Action != rules.Action { // an exact route
 		return res
 	}
 	discard(res)
@@ -78,31 +96,31 @@ func (x *exchange) isFromDirectory() bool {
 	return x.choice.Backend != nil && x.choice.Backend.Files != ""
 }
 
-// rulesOfFile returns the routes of the file at a visitor's path, without those of the request.
-func (x *exchange) rulesOfFile(path string) routes.Decision {
-	if x.entry.routes == nil {
-		return routes.Decision{}
-	}
-	host, _ := hostName(x.request.Host)
-	return x.entry.routes.MatchFile(host, path, &x.rules)
-}
-
 // refuseFile refuses the request if its answer is a file of another name, which routes keep from the client:
 // index.html, NAME.html or a stand-in. It reports whether it has answered, and has then closed body.
 func (x *exchange) refuseFile(status int, h http.Header, body io.Closer) bool {
+	if x.entry.routes == nil {
+		return false
+	}
 	served := cmp.Or(x.files.page, x.path())
 	if h["Content-Location"] != nil && (x.files.asked || x.files.page == "") {
 		served += ".html"
 	} else if status >= http.StatusBadRequest || x.files.page == "" && !strings.HasSuffix(served, "/") {
 		return false
 	}
-	file := x.rulesOfFile(served)
+	file := x.entry.routes.MatchFile(x.host, served, &x.rules)
 	x.isPrivate = x.isPrivate || file.SelectsClients()
+	own := file.For(x.route.Client.Addr(), x.route.Country)
+	isCounted := func(l ratelimit.Limit) bool { return slices.Contains(x.rules.Limits, l) } // a route for /a also matches /a.html
+	own.Limits = slices.DeleteFunc(slices.Clone(own.Limits), isCounted)
 	var refusal *failure
-	if !file.Allows(x.route.Client.Addr(), x.route.Country) {
+	switch login := x.loginAs(own.Users); {
+	case !file.Allows(x.route.Client.Addr(), x.route.Country):
 		refusal = errDenied
-	} else if own := file.For(x.route.Client.Addr(), x.route.Country); own.Users != nil {
-		refusal = x.checkLogin(x.loginAs(own.Users), own)
+	case len(own.Limits) > 0 && !x.passesLimit(own, login):
+		refusal = errRateLimit
+	case own.Users != nil:
+		refusal = x.checkLogin(login, own)
 	}
 	if refusal == nil && file.Status < http.StatusBadRequest {
 		return false

@@ -7,7 +7,9 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/edgeproxy/edgeproxy/internal/routes"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/search"
+	"github.com/edgeproxy/edgeproxy/proxy/route"
 )
 
 // A stand-in answers for a file that no directory has: the app or the page of a route's if_missing, the page of a
@@ -34,7 +36,8 @@ func (x *exchange) forwardToOtherApp(res *http.Response) {
 	x.site, x.progress.backend = x.entry.target(x.rules.To), nil
 	x.route = Route{Client: x.route.Client, Country: x.route.Country, App: x.site.service.App}
 	x.client.mu.Unlock()
-	x.goal.Query.App, x.search, x.caching, x.files, x.trace.givenUp = x.route.App, search.Search{}, nil, files{}, nil
+	x.goal.Query.App, x.goal.Only, x.search = x.route.App, route.Only{}, search.Search{}
+	x.caching, x.files, x.trace.givenUp = nil, files{}, nil
 	switch {
 	case x.isDenied():
 		x.fail(errDenied)
@@ -63,7 +66,7 @@ func (x *exchange) replaceMissing(missing *http.Response) *http.Response {
 			return res
 		}
 	}
-	if !x.files.asked || new(x.rulesOfFile(x.rules.Root()+"404.html")).Restricts() {
+	if !x.files.asked || x.hidesErrorPage() {
 		return missing
 	}
 	out := unconditional(x.outgoing())
@@ -79,6 +82,15 @@ func (x *exchange) replaceMissing(missing *http.Response) *http.Response {
 	}
 	discard(missing)
 	return res
+}
+
+// hidesErrorPage reports whether routes guard 404.html in another way than the path of the request.
+func (x *exchange) hidesErrorPage() bool {
+	if x.entry.routes == nil {
+		return false
+	}
+	page := x.entry.routes.MatchFile(x.host, x.rules.Root()+"404.html", &routes.Decision{})
+	return page.Restricts() && page.Guard() != x.rules.Guard()
 }
 
 // wantsPage reports whether a request is for a page of a single-page app. A missing script must not get HTML.
@@ -104,7 +116,7 @@ func (x *exchange) fetchPage(out *http.Request, page string, fetch func(*http.Re
 
 // givesLifetime reports whether a header tells caches how long they may keep an answer.
 func givesLifetime(name string) bool {
-	return strings.HasSuffix(name, "Cache-Control") || name == "Surrogate-Control" || name == "Expires"
+	return strings.HasSuffix(name, "Cache-Control") || name == "Surrogate-Control" || name == "Edge-Control" || name == "Expires" || name == "X-Accel-Expires"
 }
 
 // addLimits adds only the directives of a value that limit keeping to a header.
