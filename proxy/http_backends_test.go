@@ -226,6 +226,19 @@ func TestSafeRequestOnKeptConnectionsArrivesAtMostTwice(t *testing.T) {
 	}
 }
 
+// The listener of a killed process outlives its connections for a moment.
+func TestRepeatOutlastsADyingBackend(t *testing.T) {
+	var killedAt atomic.Pointer[time.Time]
+	backend := webBackend(t, "a", func(_ http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/kill" && (killedAt.CompareAndSwap(nil, new(time.Now())) || time.Since(*killedAt.Load()) < 40*time.Millisecond) {
+			panic(http.ErrAbortHandler)
+		}
+	})
+	b := startSites(t, setup{targets: []target{backend}}, site("web")).browser(t, "HTTP/2.0")
+	b.get(t, "/").expect(t, 200, "") // the next request takes a kept connection
+	b.get(t, "/kill").expect(t, 200, "")
+}
+
 func TestErrorPages(t *testing.T) {
 	h := newHolder(t)
 	var crashes atomic.Int64

@@ -54,15 +54,19 @@ func (x *exchange) sendH2C(to destination, out *http.Request) (*http.Response, e
 	ctx, cancel := context.WithCancelCause(context.WithValue(x.ctx, destinationKey{}, to))
 	var tries atomic.Int32
 	var last atomic.Pointer[h2cConn]
+	limitTries := func(string) {
+		if n := tries.Load(); n > 0 && last.Load().malformed.Load() { // the backend may have processed it
+			cancel(errStreamReset)
+		} else if n >= maxStreamTries {
+			cancel(dialError{errStreamRefused})
+		}
+	}
 	out = out.WithContext(httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
 		WroteHeaders: func() { tries.Add(1) },
-		GotConn:      func(info httptrace.GotConnInfo) { last.Store(info.Conn.(*h2cConn)) },
-		GetConn: func(string) {
-			if n := tries.Load(); n > 0 && last.Load().malformed.Load() { // the backend may have processed it
-				cancel(errStreamReset)
-			} else if n >= maxStreamTries {
-				cancel(dialError{errStreamRefused})
-			}
+		GetConn:      limitTries,
+		GotConn: func(info httptrace.GotConnInfo) {
+			limitTries("") // net/http skips GetConn for a connection that another request has just opened
+			last.Store(info.Conn.(*h2cConn))
 		},
 	}))
 	// The transport keeps connections by this host. Backends behind different POPs can have the same address.

@@ -14,6 +14,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/internal/loops/sleep"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/rawio"
 	proxyproto "github.com/pires/go-proxyproto"
@@ -24,6 +25,9 @@ const (
 	maxInOnePacket  = 1 << 10     // bytes of a body that have reached the backend if its header has
 	continueTimeout = time.Second // until a body with Expect is sent although the backend has not asked for it
 )
+
+// resendPause precedes the last attempt of a request. The listener of a killed app outlives its connections for a moment.
+const resendPause = 50 * time.Millisecond
 
 var messages = sync.Pool{New: func() any { return new(bytes.Buffer) }}
 
@@ -51,6 +55,9 @@ func (x *exchange) sendHTTP1(to destination, out *http.Request) (*http.Response,
 				return res, err
 			}
 			if b.Files == "" { // no request harms a directory, so it is simply asked again
+				if !sleep.For(x.ctx, resendPause) {
+					return nil, err
+				}
 				return nil, keptError{err}
 			}
 		}
