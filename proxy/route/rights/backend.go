@@ -6,6 +6,7 @@ const (
 	resendInterval  = 500 * time.Millisecond // until an unacknowledged message is sent again
 	refreshInterval = 2 * time.Second        // until an unchanged claim is sent again
 	turnTime        = 500 * time.Millisecond // for which a POP keeps new rights although others wait
+	turnEvery       = 2 * time.Second        // for a POP that has its share, because streams may fill that
 	// deposedBackoff is the time for which a POP does not become home again after a POP that it
 	// cannot reach has replaced it. Otherwise the two would replace each other for ever. It is
 	// longer than a candidate waits.
@@ -90,6 +91,9 @@ func (b *backendState) heldRights() int64 { return b.rights + max(0, -b.Places.S
 // wantedRights returns how many rights to ask the home for, or 0 to ask for none. It asks once half of the
 // unused rights are taken.
 func (b *backendState) wantedRights() int64 {
+	if b.holding && b.lastGrant.Tight && b.Urgent { // for its next turn, in case none of its connections ends
+		return b.heldRights() + 1
+	}
 	spare, target := max(0, b.Places.Spare()), b.spareTarget()
 	if 2*spare > target || target == 0 {
 		return 0

@@ -246,7 +246,8 @@ func (h *homeState) grantFree(now time.Time) {
 	for _, urgent := range []bool{true, false} {
 		var receivers []string
 		for name, p := range h.pops {
-			if p.hasClaimed && h.isMember(name) && p.urgent == urgent && p.want > p.granted && h.allowedRights(name) > p.granted {
+			yields := p.lastGrant.Short && now.Sub(p.gainedAt) < turnEvery
+			if p.hasClaimed && h.isMember(name) && p.urgent == urgent && !yields && h.missingRights(name) > 0 {
 				receivers = append(receivers, name)
 			}
 		}
@@ -388,15 +389,15 @@ func (h *homeState) newGrant(p *popState, now time.Time) Grant {
 	return g
 }
 
-// mustYield reports whether p has had its turn, and clients wait at a POP that has no rights or clearly fewer. A POP
-// with a queue uses each right again at once, so it never has an unused one to give back.
+// mustYield reports whether p has had its turn, and clients wait at a POP that has no rights, clearly fewer, or
+// no new ones for turnEvery. A POP with a queue uses each right again at once, so it never has an unused one to give back.
 func (h *homeState) mustYield(p *popState, now time.Time) bool {
 	if p.granted == 0 || now.Sub(p.gainedAt) < turnTime {
 		return false
 	}
 	for name, other := range h.pops {
 		waits := other.urgent && h.isMember(name) && h.missingRights(name) > 0 && now.Sub(other.heardAt) < refreshInterval+resendInterval
-		if waits && other.granted < max(1, p.granted-1) {
+		if waits && other != p && (other.granted < max(1, p.granted-1) || now.Sub(other.gainedAt) >= turnEvery) {
 			return true
 		}
 	}

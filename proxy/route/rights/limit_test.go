@@ -58,6 +58,27 @@ func TestPOPsWithQueuesTakeTurns(t *testing.T) {
 	}
 }
 
+func TestPOPWhoseStreamsFillItsShareGetsTurns(t *testing.T) {
+	for _, streams := range []int64{2, 3} {
+		s := newSimulation(2, 4)
+		s.openAll(s.pops[0])
+		last := []int{0, 0}
+		for step := range 120 {
+			for i, pop := range s.pops {
+				for pop.waiting = 50; (i > 0 || pop.connections > streams) && pop.close(); {
+				}
+				for pop.open() {
+					last[i] = step
+				}
+			}
+			s.runFor(250 * time.Millisecond)
+			if s.checkLimit(t); step-slices.Min(last) > 12 {
+				t.Fatalf("%d streams: a POP has had no place for 3 s\n%s", streams, s.state())
+			}
+		}
+	}
+}
+
 // restartAll starts the POPs that are dead and lets all POPs reach each other.
 func (s *simulation) restartAll() {
 	for _, pop := range s.pops {
