@@ -75,6 +75,8 @@ func (b *backendState) handleClaim(from string, c *Claim, now time.Time) {
 	}
 	p := h.pop(from)
 	switch {
+	case c.Seq == 0: // from sendTerm, which does not say what the POP holds
+		return
 	case c.Life < p.incarnation || c.Life == p.incarnation && c.Seq <= p.claimSeq:
 		return
 	case c.Life > p.incarnation: // its process has restarted, so its rights have ended

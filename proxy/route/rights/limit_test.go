@@ -36,6 +36,18 @@ func TestNeverMoreThanTheLimit(t *testing.T) {
 	})
 }
 
+func TestNoticeOfATermIsNoClaim(t *testing.T) {
+	s := newSimulation(2, 1)
+	holder, candidate := s.pops[0], s.pops[1]
+	s.openAll(holder)
+	b := candidate.rights.backends[testBackend]
+	b.becomeCandidate(s.now)
+	candidate.rights.Receive(s.now, holder.name, Message{Claim: &Claim{Backend: testBackend, Term: b.term, Life: holder.incarnation}})
+	if b.home.granting {
+		t.Errorf("the new home grants without knowing the rights of %s\n%s", holder.name, s.state())
+	}
+}
+
 func TestPOPsWithQueuesTakeTurns(t *testing.T) {
 	for _, limit := range []int64{1, 2, 4, 30} {
 		s := newSimulation(3, limit)
