@@ -92,6 +92,8 @@ func addPOPDefaults(ctx context.Context, pop api.POP, set *api.Patch) error {
 		set.Region = &st.Members[i].Region
 	case running && (set.POP == nil || *set.POP == "" || *set.POP == st.Node):
 		set.Region = &st.Region
+	case running:
+		return usagef(`the mesh has no POP %q: "edgeproxy pop list" shows the names; for a POP that joins later, backend add needs --region`, *set.POP)
 	default:
 		return usagef("backend add needs --region: there is no running POP whose region the backend could use")
 	}

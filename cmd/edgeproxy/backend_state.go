@@ -42,7 +42,10 @@ a disabled backend. Open connections stay, unless the service closes them
 		Long: `Drains backends before maintenance: new connections go to other backends, and
 open connections can finish, unless the service closes them (--end-connections
 drained, --checks primary). With --wait the command returns when every POP has
-the change and no connection is left. "backend enable" or --off ends the drain.`,
+the change and no connection is left. "backend enable" or --off ends the drain.
+
+An open WebSocket makes --wait fail. To let a drain close WebSockets, first run
+"edgeproxy service set APP --end-connections drained".`,
 		Example: `  edgeproxy backend drain sa-node-1
   edgeproxy backend drain sa-node-1 --wait 60s && systemctl restart myapp
   edgeproxy backend drain --off sa-node-1`,

@@ -23,7 +23,7 @@ var settingGroups = []flagGroup{
 	{"DNS and public addresses", "public-zone public-addr anycast dns-addr dns-domain dns-forward dns-clients"},
 	{"WireGuard overlay", "wg wg-interface wg-port wg-endpoint wg-topology wg-hubs wg-networks wg-mtu sync-over"},
 	{"API, metrics and log", "api api-token backend-metrics log-level log-format access-log keep-requests-secs"},
-	{"Performance", "cache-mb relay pin-workers"},
+	{"Performance", "memory-mb cache-mb relay pin-workers"},
 }
 
 // setUpHelp wraps the help of flags, and makes help fail for a command that does not exist.

@@ -21,7 +21,7 @@ func parseMissing(text string) (string, error) {
 			return escaped, nil
 		}
 	}
-	return "", fmt.Errorf("%.64q is neither one app, nor the path of one file of up to 1 KB without a query or placeholders, such as /index.html", text)
+	return "", fmt.Errorf("%.64q is neither one app, such as web, nor the path of one file of up to 1 KB without a query or placeholders, such as /index.html", text)
 }
 
 // OtherApp returns the app that gets the request if To lacks the file, or "".
