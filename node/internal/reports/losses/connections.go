@@ -62,7 +62,10 @@ func (e *Ender) End(ctx context.Context) (again bool) {
 	if ended > 0 {
 		e.log.Info().Int("connections", ended).Msg("connections ended: their backends are down or drained, or have moved")
 	}
-	return err != nil || now.Sub(e.changedAt) < connectingTime || e.router.Snapshot() != snap
+	for id := range lost { // a request that goes on may yet become a stream
+		again = again || lost.IsDrained(id) && e.router.Slots.Get(id).Connections() > 0
+	}
+	return again || err != nil || now.Sub(e.changedAt) < connectingTime || e.router.Snapshot() != snap
 }
 
 // EndLost ends the connections that lost names, and returns their number. endsRemoved decides about backends that

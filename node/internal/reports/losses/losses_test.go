@@ -303,6 +303,22 @@ func TestRequestsOutlastADrainUnlessTheirBackendIsDown(t *testing.T) {
 	}
 }
 
+func TestDrainLooksForStreamsUntilTheLastRequestEnds(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		router, shop := newRouter(), mesh.Service{App: "shop", EndConnections: mesh.EndConnections{Drained: true}}
+		router.Update(&mesh.Snapshot{Backends: backends(1), Services: []mesh.Service{shop}}, time.Now())
+		ender := newEnder(router, &server{})
+		ender.End(t.Context())
+		time.Sleep(time.Minute)
+		for _, requests := range []int64{+1, -1} {
+			router.Slots.Inherit("b0", requests)
+			if again := ender.End(t.Context()); again != (requests > 0) {
+				t.Errorf("after %+d requests: again is %v", requests, again)
+			}
+		}
+	})
+}
+
 // slowServer is a server during whose End the rows change.
 type slowServer struct {
 	server
