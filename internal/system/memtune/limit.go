@@ -24,41 +24,39 @@ func Limit(ctx context.Context, proxy Proxy, override func() (limit, others int6
 	var sys system
 	var foundAt time.Time
 	for collected := true; ctx.Err() == nil; {
-		if time.Since(foundAt) > 10*time.Second { // limits can change
+		if sys.limit == 0 || time.Since(foundAt) > maxAge {
 			sys, foundAt = findSystem(os.DirFS("/")), time.Now()
 		}
 		if l.held = Held(); collected {
-			l.needed, l.connections = max(needed()-proxy.CacheBytes(), 0), proxy.Active()
+			live := sum("/gc/heap/live:bytes", "/memory/classes/heap/stacks:bytes", "/memory/classes/metadata/other:bytes")
+			l.needed, l.connections, l.measuredAt = max(live-proxy.CacheBytes(), 0), proxy.Active(), time.Now()
 		}
 		limit, others := override()
 		if limit == 0 {
 			limit, others = sys.limit, max(sys.used()-l.held, 0)
 		}
 		plan := newPlan(limit, others, l)
+		plan.expiry = time.NewTimer(ticks.Until(time.Second))
 		if proxy.LimitMemory(plan); os.Getenv("GOMEMLIMIT") == "" {
 			debug.SetMemoryLimit(plan.softLimit)
 		}
-		if collected = awaitCollection(ctx, time.After(ticks.Until(time.Second))); !collected && l.isStale(plan, proxy.Active()) {
+		if collected = awaitCollection(ctx, plan.expiry.C); !collected && l.isStale(plan, proxy.Active()) {
 			debug.FreeOSMemory()
 			collected = true
 		}
 	}
 }
 
-// isStale reports whether a collection is worth its cost: memory is short, or most connections have ended.
+// isStale reports whether a collection is worth its cost: memory seems short, or most connections have ended.
 func (l load) isStale(p Plan, open int64) bool {
-	isShort := l.held > p.softLimit || open-l.connections >= (p.Connections-l.connections)/2
-	return isShort || l.held > minShare && l.connections > minConnections && open < l.connections/2
+	return l.held > p.softLimit || max(open, l.connections) >= min(p.halfway, p.Connections) ||
+		p.Cache == 0 && time.Since(l.measuredAt) > maxAge ||
+		l.held > minShare && l.connections > minConnections && open < l.connections/2
 }
 
 // Held returns the bytes that Go has from the system.
 func Held() int64 {
 	return sum("/memory/classes/total:bytes") - sum("/memory/classes/heap/released:bytes")
-}
-
-// needed returns the bytes that the last collection could not free.
-func needed() int64 {
-	return sum("/gc/heap/live:bytes", "/memory/classes/heap/stacks:bytes", "/memory/classes/metadata/other:bytes")
 }
 
 func sum(names ...string) (bytes int64) {

@@ -1,6 +1,9 @@
 package memtune
 
-import "math"
+import (
+	"math"
+	"time"
+)
 
 // docs/internals/relay.md explains these numbers.
 const (
@@ -9,6 +12,7 @@ const (
 	connectionCost = 128 << 10 // assumed for a connection until the next collection has measured it
 	minConnections = 32        // are admitted in any case, each with minRequests
 	minRequests    = 6
+	maxAge         = 10 * time.Second // of the system's limit, and of a measurement that leaves no cache
 )
 
 // Plan says what the parts of a process may take.
@@ -18,17 +22,31 @@ type Plan struct {
 	Connections    int64 // open at a time
 	Requests       int   // in flight on one connection
 
-	softLimit int64 // for Go
+	softLimit int64       // for Go
+	halfway   int64       // connections that take half of the room for new ones
+	expiry    *time.Timer // wakes Limit
+}
+
+// Admits reports whether so many connections fit, and so many requests on one of them. A burst of connections
+// ends the plan early, because most of them cost far less than it assumes.
+func (p *Plan) Admits(connections int64, requests int) bool {
+	fits := connections <= p.Connections && requests <= p.Requests
+	if fits && connections >= p.halfway {
+		p.expiry.Reset(0)
+	}
+	return fits
 }
 
 // NoLimit is the plan of a process that knows no limit.
-var NoLimit = Plan{Cache: math.MaxInt64, Buffers: math.MaxInt64, Connections: math.MaxInt64, Requests: math.MaxInt, softLimit: math.MaxInt64}
+var NoLimit = Plan{Cache: math.MaxInt64, Buffers: math.MaxInt64, Connections: math.MaxInt64, Requests: math.MaxInt,
+	softLimit: math.MaxInt64, halfway: math.MaxInt64}
 
 // load is the state of a process after a garbage collection.
 type load struct {
 	held        int64 // see Held
 	needed      int64 // bytes that are neither garbage nor cache
 	connections int64
+	measuredAt  time.Time
 }
 
 // newPlan divides the share of the limit that others leave. The cache can fill the share to a half, new connections
@@ -41,6 +59,7 @@ func newPlan(limit, others int64, l load) Plan {
 	share := max(limit-reserve-others, minShare)
 	p := Plan{Limit: limit, Cache: max(share/2-l.needed, 0), Buffers: share / 6, Requests: math.MaxInt}
 	p.Connections = max(l.connections+(share*3/4-l.needed)/connectionCost, minConnections)
+	p.halfway = l.connections + max((p.Connections-l.connections)/2, minConnections)
 	p.softLimit = max(share, l.needed*5/4) // without room for garbage, Go would collect all the time
 	if l.needed > share*7/8 || l.held > share+reserve/2 && p.Cache == 0 {
 		if p.Connections, p.Requests = minConnections, minRequests; l.connections > minConnections {

@@ -1,8 +1,12 @@
 package memtune
 
 import (
+	"context"
+	"runtime/debug"
 	"testing"
 	"testing/fstest"
+	"testing/synctest"
+	"time"
 )
 
 func TestLowestLimitCounts(t *testing.T) {
@@ -45,9 +49,61 @@ func TestCacheGoesFirstThenConnectionsThenRequests(t *testing.T) {
 		"no limit":                     {0, 0, 9000, 90000, true, true, true},
 	} {
 		needed := test.needed << 20
-		p := newPlan(test.limit<<20, test.others<<20, load{needed, needed, test.open})
+		p := newPlan(test.limit<<20, test.others<<20, load{held: needed, needed: needed, connections: test.open})
 		if p.Cache > 0 != test.cache || p.Connections > test.open != test.connections || p.Requests > 0 != test.requests || p.softLimit <= needed {
 			t.Errorf("%s: %+v", name, p)
+		}
+	}
+}
+
+func TestShortageIsMeasuredAgain(t *testing.T) {
+	for name, test := range map[string]struct {
+		needed, before, open int64
+		age                  time.Duration
+		stale                bool
+	}{
+		"idle":                         {10, 5, 5, time.Hour, false},
+		"burst":                        {10, 5, 1500, 0, true},
+		"full, and a few clients left": {400, 40, 30, 0, true},
+		"no cache":                     {250, 5, 5, 0, false},
+		"no cache for some time":       {250, 5, 5, time.Minute, true},
+	} {
+		l := load{test.needed << 20, test.needed << 20, test.before, time.Now().Add(-test.age)}
+		if l.isStale(newPlan(512<<20, 0, l), test.open) != test.stale {
+			t.Errorf("%s: stale is not %v", name, test.stale)
+		}
+	}
+}
+
+func TestBurstEndsThePlanEarly(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		for open, want := range map[int64]time.Duration{100: time.Second, 1500: 0, 9000: time.Second} {
+			p, begin := newPlan(512<<20, 0, load{}), time.Now()
+			p.expiry = time.NewTimer(time.Second)
+			p.Admits(open, 0)
+			if <-p.expiry.C; time.Since(begin) != want {
+				t.Errorf("%d connections: the plan lasts %v, want %v", open, time.Since(begin), want)
+			}
+		}
+	})
+}
+
+// onePlan is a proxy that stops Limit at the first plan.
+type onePlan context.CancelFunc
+
+func (onePlan) Active() int64         { return 0 }
+func (onePlan) CacheBytes() int64     { return 0 }
+func (stop onePlan) LimitMemory(Plan) { stop() }
+
+func TestOperatorsGOMEMLIMITIsKept(t *testing.T) {
+	defer debug.SetMemoryLimit(debug.SetMemoryLimit(-1))
+	for given, want := range map[string]int64{"": 448 << 20, "1GiB": 1 << 30} {
+		t.Setenv("GOMEMLIMIT", given)
+		debug.SetMemoryLimit(1 << 30)
+		ctx, stop := context.WithCancel(t.Context())
+		Limit(ctx, onePlan(stop), func() (int64, int64) { return 512 << 20, 0 })
+		if got := debug.SetMemoryLimit(-1); got != want {
+			t.Errorf("GOMEMLIMIT=%s: the soft limit is %d, want %d", given, got, want)
 		}
 	}
 }

@@ -16,16 +16,9 @@ type Memory struct {
 	RefusedAt atomic.Pointer[time.Time]
 }
 
-// LimitMemory applies a plan. cacheBytes is the cache's own limit.
-func (s *Server) LimitMemory(p *memtune.Plan, cacheBytes int64) {
-	s.Memory.Plan.Store(p)
-	s.Cache.SetLimit(min(cacheBytes, p.Cache))
-	s.cfg.Store.LimitMemory(p.Buffers)
-}
-
 // Refuses reports whether so many connections, or so many requests on one of them, do not fit.
 func (m *Memory) Refuses(connections int64, requests int) bool {
-	if p := m.Plan.Load(); p == nil || connections <= p.Connections && requests <= p.Requests {
+	if p := m.Plan.Load(); p == nil || p.Admits(connections, requests) {
 		return false
 	}
 	m.RefusedAt.Store(new(time.Now()))
