@@ -37,7 +37,7 @@ func (s *Server) endpoints() []endpoint {
 		{"POST /api/v1/cache/purge", RolePurge, s.purge},
 
 		{"GET /api/v1/explain", RoleRead, s.explain},
-		{"GET /api/v1/status", RoleRead, sendValue(s, s.pop, POP.Status)},
+		{"GET /api/v1/status", RoleRead, s.status},
 		{"GET /api/v1/load", RoleRead, sendValue(s, c.Mesh, Mesh.Load)},
 		{"GET /api/v1/hour", RoleRead, s.hour},
 		{"GET /api/v1/traffic", RoleRead, s.traffic},

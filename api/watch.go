@@ -175,6 +175,9 @@ func (s *Server) stream(ctx context.Context, stream Stream, out eventWriter) err
 		if revoked != nil && revoked() {
 			return out.write(endWriteTimeout, Event{ID: stream.At(), Type: "end", Reason: "the token was revoked or has expired"})
 		}
+		for i := range events {
+			events[i].hidePaths(ctx)
+		}
 		timeout := watchWriteTimeout
 		ended := slices.ContainsFunc(events, func(e Event) bool { return e.Type == "end" })
 		if ended {
