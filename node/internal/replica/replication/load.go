@@ -68,8 +68,9 @@ func (l *Load) run(ctx context.Context, peers loadPeers) {
 			if opened == nil && peers.expectsPeers() {
 				pause = route.UrgentEvery
 			}
-			// A report reads every backend. With very many backends it is sent less often.
-			timer.Reset(max(pause, 9*time.Since(start)))
+			// A report reads every backend. With very many backends it is sent less often. The limit is for
+			// a report that was slow because the process stood still.
+			timer.Reset(max(pause, min(9*time.Since(start), route.Lease/4)))
 		}
 	}
 }

@@ -225,7 +225,7 @@ func (f *Feed) Follow(ctx context.Context, do func(context.Context) (again bool)
 		f.mu.Unlock()
 		begin := time.Now()
 		again := do(ctx)
-		if !sleep.For(ctx, max(minFollowInterval, 50*time.Since(begin))) {
+		if !sleep.For(ctx, max(minFollowInterval, min(50*time.Since(begin), maxFollowInterval))) {
 			return
 		}
 		if again {

@@ -1,0 +1,41 @@
+package replication
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/gossip"
+	"github.com/edgeproxy/edgeproxy/node/internal/backends/health"
+	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/rs/zerolog"
+)
+
+// stallingPeers hold up each report until it is read.
+type stallingPeers struct {
+	reports chan gossip.Load
+	done    <-chan struct{}
+}
+
+func (stallingPeers) expectsPeers() bool { return true }
+func (stallingPeers) isFullMesh() bool   { return true }
+
+func (p stallingPeers) publishLoad(l gossip.Load) {
+	select {
+	case p.reports <- l:
+	case <-p.done:
+	}
+}
+
+func TestReportsGoOnAfterAStall(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		router, peers := route.NewRouter(route.NewAffinity(time.Minute, 1)), stallingPeers{make(chan gossip.Load), t.Context().Done()}
+		go NewLoad("eu", 1, router, health.New(health.Config{}, router, nil, nil, zerolog.Nop())).run(t.Context(), peers)
+		time.Sleep(20 * time.Second)
+		<-peers.reports
+		resumed := time.Now()
+		if <-peers.reports; time.Since(resumed) >= route.Lease {
+			t.Errorf("the next report comes after %s", time.Since(resumed))
+		}
+	})
+}
