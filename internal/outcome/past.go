@@ -3,7 +3,9 @@ package outcome
 import (
 	"bytes"
 	"cmp"
+	"encoding/binary"
 	"encoding/gob"
+	"hash/crc32"
 	"maps"
 	"slices"
 	"strings"
@@ -49,11 +51,12 @@ func (p *past) prune() {
 func (s *Site) Past() []byte {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	var b bytes.Buffer
-	if s.past != nil {
-		_ = gob.NewEncoder(&b).Encode(s.past) // it fails only for other types
+	if s.past == nil {
+		return nil
 	}
-	return b.Bytes()
+	var b bytes.Buffer
+	_ = gob.NewEncoder(&b).Encode(s.past) // it fails only for other types
+	return binary.BigEndian.AppendUint32(b.Bytes(), crc32.ChecksumIEEE(b.Bytes()))
 }
 
 // Restore continues with the Past of an earlier process. It ignores invalid data.
@@ -82,7 +85,10 @@ func (s *Site) Borrow(data []byte) {
 }
 
 func decodePast(data []byte) *past {
-	p := newPast()
+	p, end := newPast(), len(data)-crc32.Size
+	if end < 0 || crc32.ChecksumIEEE(data[:end]) != binary.BigEndian.Uint32(data[end:]) {
+		return nil
+	}
 	if gob.NewDecoder(bytes.NewReader(data)).Decode(p) != nil || len(p.Places) > maxPlaces {
 		return nil
 	}

@@ -266,6 +266,18 @@ func TestNewPOPIsComparedWithAnother(t *testing.T) {
 	}
 }
 
+func TestDamagedPastIsIgnored(t *testing.T) {
+	past := shop().site.Past()
+	for i := 0; i < len(past); i += 17 {
+		site, damaged := new(outcome.Site), slices.Clone(past)
+		damaged[i] ^= 1
+		site.Restore(past[:i])
+		if site.Restore(damaged); site.Past() != nil {
+			t.Fatalf("restored in spite of a wrong byte %d", i)
+		}
+	}
+}
+
 func TestTheOnlyClientOfASite(t *testing.T) {
 	for name, c := range map[string]struct {
 		fault func(*outcome.Visit)

@@ -35,8 +35,9 @@ type Keeper struct {
 	askPast    questions.Ask[string, []byte]
 	askAccept  questions.Ask[string, bool]
 	hadClients sync.Map   // by POP, a bool
-	saving     sync.Mutex // guards saved
+	saving     sync.Mutex // guards saved and failed
 	saved      uint64     // the sum of Site.Changes
+	failed     bool
 }
 
 // NewKeeper returns a keeper that saves to the file at path.
@@ -91,29 +92,30 @@ func (k *Keeper) save() {
 	ctx, done := context.WithTimeout(context.Background(), saveTimeout)
 	go func() {
 		defer done()
-		if err := k.write(); err != nil {
-			k.log.Warn().Err(err).Msg("cannot save how visitors usually fare; after a restart, status can miss an outage")
-		}
+		k.write()
 	}()
 	<-ctx.Done()
 }
 
-// write replaces the file, if a site has changed.
-func (k *Keeper) write() error {
+// write replaces the file, if a site has changed or the last attempt has failed.
+func (k *Keeper) write() {
 	k.saving.Lock()
 	defer k.saving.Unlock()
 	sites, pasts, changes := k.server.Clients().Sites(), map[string][]byte{}, uint64(0)
 	for _, site := range sites {
 		changes += site.Changes()
 	}
-	if changes == k.saved {
-		return nil
+	if changes == k.saved && !k.failed {
+		return
 	}
 	for app, site := range sites {
 		pasts[app] = site.Past()
 	}
-	k.saved = changes
-	return atomicfile.Replace(k.path, func(f *os.File) error { return gob.NewEncoder(f).Encode(pasts) })
+	err := atomicfile.Replace(k.path, func(f *os.File) error { return gob.NewEncoder(f).Encode(pasts) })
+	if err != nil && !k.failed {
+		k.log.Warn().Err(err).Msg("cannot save how visitors usually fare; after a restart, status can miss an outage")
+	}
+	k.saved, k.failed = changes, err != nil
 }
 
 // loan says when a site may next ask for the past of another POP.
