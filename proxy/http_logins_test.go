@@ -140,6 +140,17 @@ func TestAppAndLogLearnTheUser(t *testing.T) {
 	}
 }
 
+func TestUserCannotBeForgedAtAnotherPath(t *testing.T) {
+	service := withRoutes(t, site("web"), "/admin user=ann:HASH request_header=X-User:{user}")
+	b := startSites(t, setup{targets: []target{webBackend(t, "a", describing)}}, service).browser(t, "HTTP/1.1")
+	b.get(t, "/admin.json", "Authorization", basic("ann:secret"), "X-User", "forged").expect(t, 200, "X-User: ann\r")
+	for _, name := range []string{"X-User", "x_user"} {
+		if a := b.get(t, "/api", name, "forged").expect(t, 200, ""); strings.Contains(a.text, "forged") {
+			t.Errorf("at a path without the route the app gets\n%s", a.text)
+		}
+	}
+}
+
 func TestHeaderWithTheUserIsALogin(t *testing.T) {
 	for _, name := range []string{"X-User", "X-Forwarded-User", "Via"} { // from a client, the last two are none
 		s := startCaching(t, "HTTP/2.0", func(w http.ResponseWriter, r *http.Request) {

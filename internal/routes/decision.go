@@ -126,6 +126,7 @@ func decide(hits []hit, path string) Decision {
 			acting = h.rule
 		}
 		if h.onlyRestricts {
+			d.RequestHeaders = mergeHeaders(d.RequestHeaders, h.userHeaders())
 			continue
 		}
 		if h.maxBody != nil {

@@ -9,6 +9,26 @@ import (
 // UserPlaceholder stands for the name of the user who has logged in, in the value of a header.
 const UserPlaceholder = "{user}"
 
+// userHeaders returns the request headers by which the route tells the app the user.
+func (r *rule) userHeaders() (list []Header) {
+	for _, h := range r.request {
+		if strings.Contains(h.Value, UserPlaceholder) {
+			list = append(list, h)
+		}
+	}
+	return list
+}
+
+// reserveUserHeaders makes all paths remove the client's own value of the route's userHeaders, because the app
+// believes them everywhere. Headers that other paths need from the client stay.
+func (t *Table) reserveUserHeaders(r *rule) {
+	for _, h := range r.userHeaders() {
+		if h.Name != "Authorization" && h.Name != "Cookie" && h.Name != "Host" {
+			t.reserved = mergeHeaders(t.reserved, []Header{{Name: h.Name}})
+		}
+	}
+}
+
 // For returns the decision for one client. A route that excepts it counts as if it had no users and no rate limit,
 // so those of shorter paths hold. country is "" if it is unknown.
 func (d *Decision) For(client netip.Addr, country string) *Decision {

@@ -7,7 +7,10 @@ import (
 )
 
 // Table finds the routes of a request. It is immutable.
-type Table struct{ root node }
+type Table struct {
+	root     node
+	reserved []Header // removed from each request, unless its routes set them
+}
 
 // indexName is the file that web servers send for the path of its directory.
 const indexName = "index.html"
@@ -33,7 +36,9 @@ func NewTable(list List) *Table {
 			}
 			n = n.plain[segment]
 		}
-		n.rules = append(n.rules, newRule(r))
+		added := newRule(r)
+		t.reserveUserHeaders(added)
+		n.rules = append(n.rules, added)
 		slices.SortFunc(n.rules, func(a, b *rule) int { return cmp.Compare(rank(a.Place), rank(b.Place)) })
 	}
 	return t
@@ -66,6 +71,7 @@ type hit struct {
 func (t *Table) Match(host, path string) Decision {
 	hits := t.find(make([]hit, 0, 4), host, plainReading(path), false)
 	d := decide(hits, path)
+	d.RequestHeaders = mergeHeaders(t.reserved, d.RequestHeaders)
 	d.Ambiguous = strings.HasSuffix(host, ".") || d.redirectsToRest() && beginsLikeHost(d.Rest) || !t.checkReadings(&d, host, path)
 	return d
 }
