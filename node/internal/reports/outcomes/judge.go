@@ -83,6 +83,17 @@ func (h *history) add(totals map[string]outcome.Sample, now time.Time) {
 	h.totals = totals
 }
 
+// failingSince returns the Unix time from which a quarter of an app's clients have failed, with no pause as long as
+// the window. They become the majority of the window only later.
+func (h *history) failingSince(app string, window time.Duration, now time.Time) uint32 {
+	for _, s := range slices.Backward(h.steps) {
+		if s.app == app && 4*s.Failed() > newClients(s.Counts) && now.Sub(s.at) < window {
+			now = s.at
+		}
+	}
+	return uint32(now.Unix() - 1) // a step has the clients of the second before it
+}
+
 // sum returns the growth in a window, with the clients that wait now.
 func (h *history) sum(window time.Duration, now time.Time) map[string]outcome.Sample {
 	sums := map[string]outcome.Sample{}

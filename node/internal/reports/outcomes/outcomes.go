@@ -70,7 +70,7 @@ func (m *Monitor) Run(ctx context.Context, onChange func()) {
 			r, found := judge(short, long, m.latest.Load().failing), f.find(&h, snap, now)
 			found.Sites = m.judgeSites(snap, now)
 			r.addOutages(found, now)
-			if m.findings.Store(found); m.publish(r, now) {
+			if m.findings.Store(found); m.publish(r, &h, now) {
 				onChange()
 			}
 		}
@@ -78,10 +78,12 @@ func (m *Monitor) Run(ctx context.Context, onChange func()) {
 }
 
 // publish makes r this POP's report. It reports whether other apps fail than before.
-func (m *Monitor) publish(r report, now time.Time) bool {
-	before, second := m.latest.Load(), uint32(now.Unix())
+func (m *Monitor) publish(r report, h *history, now time.Time) bool {
+	before := m.latest.Load()
 	for app, f := range r.failing {
-		f.Since = min(cmp.Or(f.Since, second), cmp.Or(before.failing[app].Since, second))
+		if f.Since = cmp.Or(min(f.Since, before.failing[app].Since), f.Since, before.failing[app].Since); f.Since == 0 {
+			f.Since = h.failingSince(app, time.Duration(f.Seconds)*time.Second, now)
+		}
 		r.failing[app] = f
 	}
 	m.latest.Store(&r)

@@ -133,6 +133,27 @@ func TestWarningOfAQuietAppLastsUntilAClientIsServed(t *testing.T) {
 	}
 }
 
+func TestFailureBeginsBeforeItIsTheMajority(t *testing.T) {
+	var apps outcome.Apps
+	var h history
+	m := New("us", nil, route.NewRouter(route.NewAffinity(time.Minute, 1)), zerolog.Nop())
+	for second := int64(1000); second < 1200; second++ {
+		for n := range 10 {
+			o := outcome.Served
+			if n == 0 || second == 1070 || second >= 1100 && n < 6 {
+				o = outcome.NoBackend
+			}
+			apps.Of("web").Add(o, netip.MustParseAddr("192.0.2.1"))
+		}
+		now := time.Unix(second+1, 0)
+		h.add(apps.Take(), now)
+		m.publish(judge(h.sum(shortWindow, now), h.sum(longWindow, now), nil), &h, now)
+	}
+	if f := m.latest.Load().failing["web"]; f.Since != 1100 {
+		t.Errorf("want the start 1100, got %+v", f)
+	}
+}
+
 func TestOneKnownClientThatWaitsIsEnough(t *testing.T) {
 	waits := outcome.Sample{Counts: outcome.Counts{outcome.Stuck: 1}, Witnesses: outcome.KnownWitness, Waiting: 1}
 	stranger, left, served := waits, waits, outcome.Sample{Counts: outcome.Counts{outcome.Served: 5}}
