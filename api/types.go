@@ -222,7 +222,8 @@ type Certificate struct {
 // BackendCounts contains numbers of backends.
 type BackendCounts struct {
 	Total int `json:"total"`
-	Up    int `json:"up"` // that take new connections
+	Up    int `json:"up"`             // that take new connections
+	Full  int `json:"full,omitempty"` // that are at their hard limit, and so not in Up
 
 	// Only backends that registered themselves.
 	Registered int `json:"registered,omitempty"`

@@ -108,7 +108,7 @@ func headline(st api.Status) string {
 			alive++
 		}
 	}
-	return fmt.Sprintf("All is well: %s up, %s.\n", plural(st.Backends.Up, "backend"), plural(alive, "POP"))
+	return fmt.Sprintf("All is well: %s up, %s.\n", plural(st.Backends.Up+st.Backends.Full, "backend"), plural(alive, "POP"))
 }
 
 func warningLines(all []api.Warning) (text string) {
@@ -181,7 +181,7 @@ func statusLines(st api.Status, now time.Time) [][2]string {
 
 // backendCounts returns how many backends there are, and how many of each kind that exists.
 func backendCounts(c api.BackendCounts) string {
-	text := fmt.Sprintf("%d, %d up", c.Total, c.Up)
+	text := fmt.Sprintf("%d, %d up", c.Total, c.Up+c.Full)
 	if c.Registered > 0 {
 		text += fmt.Sprintf(", %d registered themselves", c.Registered)
 	}

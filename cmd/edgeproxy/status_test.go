@@ -33,3 +33,9 @@ func TestFailOnIncludesWorseWarnings(t *testing.T) {
 		}
 	}
 }
+
+func TestHeadlineCountsFullBackendsAsUp(t *testing.T) {
+	if got := headline(api.Status{Backends: api.BackendCounts{Total: 6, Up: 3, Full: 2}}); !strings.Contains(got, "5 backends up") {
+		t.Error(got)
+	}
+}

@@ -93,6 +93,8 @@ func (a *Admin) Status(context.Context) (api.Status, error) {
 		b := &snap.Backends[i]
 		if _, _, why := a.router.Load(b, time.Now()); why == route.Included {
 			st.Backends.Up++
+		} else if why == route.Full {
+			st.Backends.Full++
 		}
 	}
 	registry.Count(snap, &st.Backends)
