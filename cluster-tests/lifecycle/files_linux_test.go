@@ -49,6 +49,23 @@ func deployFiles(d *deployment) {
 	}
 }
 
+// upgradeWithStandIn upgrades each POP while clients ask for a file that no copy has.
+func upgradeWithStandIn(d *deployment) {
+	setStandIn := func(page string) {
+		d.begin("option changed", nil, "stand-in", page)
+		d.run("route", "set", "website", "/static", "--if-missing", page)
+		d.waitUntilSettled()
+		d.end()
+	}
+	setStandIn("/1.txt")
+	file := d.staticFile.Swap(new("/static/gone.txt"))
+	upgradeEach(d)
+	d.begin("option changed", nil, "no file is missing")
+	d.staticFile.Store(file)
+	d.end()
+	setStandIn("")
+}
+
 // loseDirectory takes one copy away until all POPs say why it is down.
 func loseDirectory(d *deployment) {
 	p := d.pops[1]

@@ -55,7 +55,7 @@ var groups = map[string][]event{
 		{"directories", serveDirectories},
 		{"files deployed", deployFiles},
 		{"directory lost", loseDirectory},
-		{"upgrade with routes", upgradeEach},
+		{"upgrade with routes", upgradeWithStandIn},
 		{"restart with routes", restartEach},
 		{"crash with routes", crashOne},
 		{"restart while cut off with routes", restartCutOff},
