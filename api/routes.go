@@ -84,7 +84,7 @@ func ExplainURL(ctx context.Context, pop POP, client netip.Addr, address string)
 	if d.OtherApp() != "" {
 		e.Conditions = append(e.Conditions, "If the file is missing, or the method is neither GET nor HEAD, the app "+d.IfMissing+" gets the request.")
 	} else if d.IfMissing != "" {
-		e.Conditions = append(e.Conditions, "If the file is missing, "+d.IfMissing+" is served.")
+		e.Conditions = append(e.Conditions, "If the file is missing, "+d.Root()+d.IfMissing[1:]+" is served if it exists.")
 	}
 	if b, err := pop.Backend(ctx, e.Chosen); err == nil && b.Files != "" { // it fails if no backend was chosen
 		e.Conditions = append(e.Conditions, fileConditions(routes.NewTable(s.Routes), &d, ways.Host(u), path, b.SPA)...)
