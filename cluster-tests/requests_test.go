@@ -213,7 +213,7 @@ func TestFollowRequests(t *testing.T) {
 	s := planShop(t, 1)
 	s.open(t)
 	p, out := s.POPs[0], new(harness.LogBuffer)
-	follow := p.Command("requests", "--follow", "--path", "/slow", "--json")
+	follow := p.Command("requests", "--follow", "--since", "1h", "--path", "/slow", "--json") // it may start late
 	follow.Stdout, follow.Stderr = out, out
 	if err := follow.Start(); err != nil {
 		t.Fatal(err)
