@@ -1,6 +1,7 @@
 package clustertests
 
 import (
+	"context"
 	"crypto/tls"
 	"fmt"
 	"net"
@@ -35,7 +36,9 @@ func TestVisitorsFareWorse(t *testing.T) {
 			page, dialer := []string{"a.test/", "a.test/cart", "a.test/shop", "a.test/old", "b.test/"}[n%5], net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IP{127, 0, 1, byte(1 + n%23)}}}
 			client := http.Client{Timeout: 5 * time.Second, Transport: &http.Transport{DisableKeepAlives: true,
 				TLSClientConfig: &tls.Config{InsecureSkipVerify: page != "b.test/" || !distrusts.Load()},
-				Dial:            func(network, _ string) (net.Conn, error) { return dialer.Dial(network, addr) }}}
+				DialContext: func(ctx context.Context, network, _ string) (net.Conn, error) {
+					return dialer.DialContext(ctx, network, addr)
+				}}}
 			if answer, err := client.Get("https://" + page); err == nil {
 				answer.Body.Close()
 			}
