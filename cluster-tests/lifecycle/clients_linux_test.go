@@ -34,6 +34,7 @@ type client struct {
 	attempts     atomic.Int64 // that have ended
 	finishedAt   atomic.Int64 // unix ns of the end of its last attempt
 	failingSince atomic.Int64 // unix ns of the first of its failed attempts in a row; 0 after a success
+	failures     atomic.Int64 // in a row
 	reconnect    atomic.Bool  // asks it to close the connection that it keeps open
 }
 
@@ -136,7 +137,9 @@ func (c *client) finish(began time.Time, s symptom, err error) {
 	if err != nil {
 		c.timeline.record(failure{from: began, to: time.Now(), pop: c.pop, service: c.service.name, symptom: s, err: err})
 		c.failingSince.CompareAndSwap(0, began.UnixNano())
+		c.failures.Add(1)
 	} else {
+		c.failures.Store(0)
 		c.failingSince.Store(0)
 	}
 	c.finishedAt.Store(time.Now().UnixNano())

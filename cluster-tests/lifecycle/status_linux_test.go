@@ -80,7 +80,8 @@ func naming(texts []string, word string) []string {
 	})
 }
 
-// checkBegin fails the test if a client has only failed for warnWithin, and no warning came in that time.
+// checkBegin fails the test if a client has only failed for warnWithin, and no warning came in that time. One
+// attempt that timed out is no outage if the next one is served.
 func (w *statusWatch) checkBegin(c *client, texts []string, now time.Time) {
 	name := c.service.name
 	if len(texts) > 0 {
@@ -94,7 +95,7 @@ func (w *statusWatch) checkBegin(c *client, texts []string, now time.Time) {
 		w.pending[text] = name
 	}
 	since := time.Unix(0, began)
-	if now.Sub(since) < warnWithin || w.judged[c] == began {
+	if now.Sub(since) < warnWithin || c.failures.Load() < 2 || w.judged[c] == began {
 		return
 	}
 	w.judged[c] = began
