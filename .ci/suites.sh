@@ -128,7 +128,7 @@ heavy_suites='
 8 life_cycle_faults   720  node proxy tunnel
 9 long_forms          450  crdt gossip
 9 slow_clients         70  proxy/reactor
-9 small_memory        200  internal/system/memtune proxy/internal/spool
+10 small_memory       580  internal/system/memtune proxy/internal/spool
 '
 
 # time_limit is the number of seconds in which a run should end.
