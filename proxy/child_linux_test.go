@@ -121,9 +121,10 @@ func usageOf(r *relay) usage {
 	u.PooledPipes = len(pipes.idle)
 	pipes.mu.Unlock()
 	statm, _ := os.ReadFile("/proc/self/statm")
-	if f := bytes.Fields(statm); len(f) > 1 {
+	if f := bytes.Fields(statm); len(f) > 2 {
 		pages, _ := strconv.ParseInt(string(f[1]), 10, 64)
-		u.RSS = pages * int64(os.Getpagesize())
+		ofFiles, _ := strconv.ParseInt(string(f[2]), 10, 64) // the program's code, which is loaded when it first runs
+		u.RSS = (pages - ofFiles) * int64(os.Getpagesize())
 	}
 	fds, _ := os.ReadDir("/proc/self/fd")
 	piped := map[string]int{} // by pipe: both ends report the same bytes
