@@ -11,7 +11,7 @@ import (
 	"strings"
 )
 
-// past is what a POP has learned about a site. Later versions read it, so fields keep their names and types.
+// past is the saved state of a site. Later versions read it, so fields keep their names and types.
 type past struct {
 	Paths    pathSet // that were served
 	Places   map[Place]*place

@@ -17,7 +17,7 @@ const (
 	Broken         // a status 5xx, a cut answer or a loop
 )
 
-// Symptom is what a visitor has got.
+// Symptom describes the answer that a visitor has got.
 type Symptom struct {
 	Outcome Outcome // Served for a refusal of the app, Stranger for one of the POP
 	Status  int     // 0 for a connection

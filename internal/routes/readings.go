@@ -21,7 +21,7 @@ func plainReading(path string) []string {
 	return segments
 }
 
-// rewrites are what some app, or a server in front of it, does to an escaped path.
+// rewrites are the changes that some apps, or servers in front of them, make to an escaped path.
 var rewrites = []func(string) string{
 	decoder("%2F"), decoder("%5C"), decoder("%3B"),
 	strings.NewReplacer(`\`, "/").Replace,

@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// newWords are what version 0.5 has added to routes. An older POP closes a site that uses one, or drops a value.
+// newWords are the words of routes that need version 0.5. An older POP closes a site that uses one, or drops a value.
 var newWords = []struct {
 	name, setting string
 	isIn          func(values []string) bool // nil: any value

@@ -15,7 +15,7 @@ const (
 	maxAge         = 10 * time.Second // of the system's limit, and of a measurement that leaves no cache
 )
 
-// Plan says what the parts of a process may take.
+// Plan has the memory limits for the parts of a process.
 type Plan struct {
 	Limit          int64 // bytes of the whole POP
 	Cache, Buffers int64 // bytes
