@@ -1,4 +1,4 @@
-// Package sleep pauses a goroutine that must end with its context.
+// Package sleep pauses a goroutine that must end with its context, and chooses the pauses of background work.
 package sleep
 
 import (

@@ -216,16 +216,17 @@ const (
 	maxFollowInterval = time.Minute
 )
 
-// Follow calls do at once, after each change and every minute until ctx ends, but uses at most a
-// fiftieth of a core. do reports whether it must be called again soon even if nothing changes.
+// Follow calls do at once, after each change and every minute until ctx ends, within a sleep.Budget.
+// do reports whether it must be called again soon even if nothing changes.
 func (f *Feed) Follow(ctx context.Context, do func(context.Context) (again bool)) {
+	budget := sleep.Background(maxFollowInterval)
 	for {
 		f.mu.Lock()
 		changed := f.changed
 		f.mu.Unlock()
 		begin := time.Now()
 		again := do(ctx)
-		if !sleep.For(ctx, max(minFollowInterval, min(50*time.Since(begin), maxFollowInterval))) {
+		if !sleep.For(ctx, max(minFollowInterval, budget.Spend(begin, time.Now()))) {
 			return
 		}
 		if again {

@@ -41,8 +41,9 @@ func TestReadableAgainIsCurrent(t *testing.T) {
 	p := poller{
 		loader:   New(Config{}, store, publish, zerolog.Nop()),
 		verifier: verifier{next: time.Now().Add(time.Hour)},
-		budget:   readBudget{emptyUntil: time.Now().Add(time.Hour)}, // an expensive read has just ended
+		budget:   readBudget(),
 	}
+	p.budget.Spend(time.Now(), time.Now().Add(time.Hour)) // no read is due during the test
 	err = store.Write(t.Context(), func(tx *sqlite.Tx) error {
 		return tx.Put(sqlite.Backends, "sa-1", map[string]any{"app": "a", "region": "sa", "wg_ip": "10.0.0.1", "port": 80})
 	})

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
+	"github.com/edgeproxy/edgeproxy/internal/loops/sleep"
 	"github.com/edgeproxy/edgeproxy/internal/loops/ticks"
 	"github.com/edgeproxy/edgeproxy/internal/progress"
 )
@@ -13,10 +14,15 @@ import (
 // telemetryInterval is the minimum time between two writes of telemetry to the database.
 const telemetryInterval = time.Second
 
+// readBudget lets a few changes in a row act at once, while constant changes leave the processor to clients.
+func readBudget() sleep.Budget {
+	return sleep.Budget{Share: 5, Burst: 2 * time.Second, MaxPause: time.Second}
+}
+
 // Run refreshes the snapshot after every change of the database, until ctx ends. After
 // each reload interval it also compares all rows with the snapshot, in case a change was missed.
 func (l *Loader) Run(ctx context.Context, reload time.Duration) {
-	polling := poller{loader: l, verifier: verifier{loader: l, interval: reload, next: time.Now().Add(reload)}}
+	polling := poller{loader: l, budget: readBudget(), verifier: verifier{loader: l, interval: reload, next: time.Now().Add(reload)}}
 	defer polling.verifier.end()
 	l.Signal() // the first snapshot is older than some parts of the POP that use it
 	notices, stop := l.notices()
@@ -88,7 +94,7 @@ func (l *Loader) notices() (notices <-chan struct{}, stop func()) {
 type poller struct {
 	loader       *Loader
 	verifier     verifier
-	budget       readBudget
+	budget       sleep.Budget
 	changed      bool      // the tables have changed since the last read
 	localChanges bool      // changes by other programs are not replicated yet
 	retryLocal   time.Time // earliest time for another try after TakeLocalChanges failed
@@ -138,10 +144,10 @@ func (p *poller) read(ctx context.Context, now time.Time) (err error) {
 	case p.verifier.due(now):
 		err = p.verifier.begin(ctx, p.changed)
 		p.changed = err != nil
-	case p.changed && (p.budget.allows(began) || p.loader.Err() != nil):
+	case p.changed && (p.budget.Allows(began) || p.loader.Err() != nil):
 		err = p.loader.refreshIfChanged(ctx)
 		p.changed = err != nil
-		p.budget.spend(began, time.Now())
+		p.budget.Spend(began, time.Now())
 	}
 	if err != nil || !p.verifier.running() {
 		return err

@@ -78,25 +78,3 @@ func (p *pollSchedule) onPolled(now time.Time, o pollResult) time.Duration {
 	}
 	return p.interval()
 }
-
-const (
-	readShare    = 5               // reads take at most one part in so many of the time
-	readBurst    = 2 * time.Second // of reads without a pause, after a quiet time
-	maxReadPause = time.Second
-)
-
-// readBudget is a token bucket for the time that reads take. A few changes in a row act at once, and
-// constant changes leave the processor to clients. The zero value is a full bucket.
-type readBudget struct {
-	emptyUntil time.Time
-}
-
-// allows reports whether a read may begin now.
-func (b *readBudget) allows(now time.Time) bool { return !now.Before(b.emptyUntil) }
-
-// spend takes the time of a read from the budget.
-func (b *readBudget) spend(began, ended time.Time) {
-	saved := min(began.Sub(b.emptyUntil), readShare*readBurst)
-	pause := (readShare-1)*ended.Sub(began) - saved
-	b.emptyUntil = ended.Add(min(pause, maxReadPause))
-}

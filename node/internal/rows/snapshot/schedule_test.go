@@ -171,18 +171,18 @@ func TestUnreadableIsLeftAlone(t *testing.T) {
 // TestReadBudget: under constant changes the first reads follow each other at once, and in the long run
 // they take a fifth of the time.
 func TestReadBudget(t *testing.T) {
-	var b readBudget
+	b := readBudget()
 	var reading time.Duration
 	start := time.Now()
 	for now := start; now.Sub(start) < 100*time.Second; now = now.Add(10 * ms) {
-		if b.allows(now) {
-			b.spend(now, now.Add(10*ms))
+		if b.Allows(now) {
+			b.Spend(now, now.Add(10*ms))
 			reading += 10 * ms
-		} else if reading < readBurst {
+		} else if reading < b.Burst {
 			t.Fatalf("a pause after only %v of reads", reading)
 		}
 	}
-	if reading -= readBurst; reading < 19*time.Second || reading > 21*time.Second {
+	if reading -= b.Burst; reading < 19*time.Second || reading > 21*time.Second {
 		t.Errorf("reads took %v of 100 s", reading)
 	}
 }
