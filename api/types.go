@@ -186,6 +186,11 @@ type Warning struct {
 	Subject  string `json:"subject,omitempty"`  // tells it from the other warnings of its kind
 	App      string `json:"app,omitempty"`      // if it is about one app
 	POP      string `json:"pop,omitempty"`      // the POP that has found it, unless all POPs can
+	Group    string `json:"group,omitempty"`    // the same for the effect and the causes of an app's outage, which people see as one warning
+
+	// If Text or Command has paths of visitors, a token with RoleRead gets these in their place.
+	PathlessText    string `json:"pathless_text,omitempty"`
+	PathlessCommand string `json:"pathless_command,omitempty"`
 }
 
 // AppWarning is a warning as watchers get it.

@@ -1,28 +1,30 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"net/http"
-	"regexp"
 )
 
-var pathInText, pathFlag = regexp.MustCompile(` /[^ ,]+`), regexp.MustCompile(` --path \S+`)
-
-// hidePaths removes the paths of visitors from a warning if the token has the role RoleRead, which may see none.
-// It reports whether the warning can have changed.
-func (w *Warning) hidePaths(ctx context.Context) bool {
-	if t, _ := ctx.Value(tokenKey{}).(Token); t.Role != RoleRead || w.Help != "clients-fail" && w.Help != "pages-not-served" {
-		return false
-	}
-	w.Text, w.Command = pathInText.ReplaceAllString(w.Text, " /…"), pathFlag.ReplaceAllString(w.Command, "")
-	return true
+// seesPaths reports whether the token of a request may see the paths of visitors.
+func seesPaths(ctx context.Context) bool {
+	t, _ := ctx.Value(tokenKey{}).(Token)
+	return t.Role != RoleRead
 }
 
-// hidePaths is Warning.hidePaths for an event of any kind.
+func (w *Warning) hidePaths(ctx context.Context) {
+	if !seesPaths(ctx) {
+		w.Text, w.Command = cmp.Or(w.PathlessText, w.Text), cmp.Or(w.PathlessCommand, w.Command)
+	}
+}
+
 func (e *Event) hidePaths(ctx context.Context) {
-	var w AppWarning
-	if e.Kind == "warning" && json.Unmarshal(e.State, &w) == nil && w.hidePaths(ctx) {
+	if e.Kind != "warning" || seesPaths(ctx) {
+		return
+	}
+	if w := new(AppWarning); json.Unmarshal(e.State, w) == nil {
+		w.hidePaths(ctx)
 		e.State, _ = json.Marshal(w) // it was JSON before
 	}
 }

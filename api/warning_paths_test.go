@@ -15,8 +15,8 @@ type warnedPOP struct{ POP }
 
 func (warnedPOP) Status(context.Context) (Status, error) {
 	return Status{
-		Warnings: []Warning{{Help: "clients-fail", Text: "failed at eu for /users/jane, writes to /jane in the last 9 s", Command: "requests --path /users/jane --since 15m"}},
-		Advice:   []Warning{{Help: "pages-not-served", Text: "visitors still ask for /jane, and have got status 404"}},
+		Warnings: []Warning{{Text: "/jane in the last 9 s", PathlessText: "in the last 9 s", Command: "requests --path /jane", PathlessCommand: "requests"}},
+		Advice:   []Warning{{Text: "visitors still ask for /jane", PathlessText: "visitors still ask"}},
 	}, nil
 }
 

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
+	"github.com/edgeproxy/edgeproxy/history"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/process/installation"
 	"github.com/edgeproxy/edgeproxy/node/internal/reports/outcomes"
@@ -39,17 +40,12 @@ func (p warnedPOP) Faults() []mesh.Fault            { return p.n.faults() }
 func (p warnedPOP) AllowsBackend(a netip.Addr) bool { return p.n.loopGuard.Allows(a) }
 func (p warnedPOP) HadClients(pop string) bool      { return p.n.keeper.HadClients(pop) }
 
-// ChangeBefore looks only at the latest changes, and only briefly, because status waits for it.
-func (p warnedPOP) ChangeBefore(t time.Time) (string, time.Duration) {
+// Changes looks only at the latest changes, and only briefly, because status waits for it.
+func (p warnedPOP) Changes(since time.Time) []history.Change {
 	ctx, cancel := context.WithTimeout(context.Background(), 200*time.Millisecond)
 	defer cancel()
-	changes, _ := p.n.db.Store().Changes(ctx, sqlite.ChangeQuery{Since: t.Add(-24 * time.Hour).UnixMilli(), Limit: 20}) // the warning does without
-	for _, c := range changes {
-		if distance := t.Sub(time.UnixMilli(c.At)); distance > -2*time.Second { // t is rounded down, and is one tick old
-			return c.ID, max(distance, time.Second).Round(time.Second)
-		}
-	}
-	return "", 0
+	changes, _ := p.n.db.Store().Changes(ctx, sqlite.ChangeQuery{Since: since.UnixMilli(), Limit: 50}) // the warning does without
+	return changes
 }
 
 func (p warnedPOP) Facts() warnings.Facts {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -88,7 +89,7 @@ func summary(st api.Status) string {
 
 func headline(st api.Status) string {
 	if len(st.Warnings) > 0 {
-		return plural(len(st.Warnings), "warning") + ":\n"
+		return plural(len(groupWarnings(st.Warnings)), "warning") + ":\n"
 	}
 	var closed []string
 	for _, w := range st.Advice {
@@ -111,20 +112,44 @@ func headline(st api.Status) string {
 	return fmt.Sprintf("All is well: %s up, %s.\n", plural(st.Backends.Up+st.Backends.Full, "backend"), plural(alive, "POP"))
 }
 
-func warningLines(all []api.Warning) (text string) {
-	for i, w := range all {
-		if i >= maxWarnings && w.Severity != api.Outage {
-			return text + "  " + shortlist.More(len(all)-i, "") + ": edgeproxy status --json\n"
-		}
-		text += "  " + printable(w.Text) + "\n"
-		for command := range strings.Lines(w.Command) {
-			text += "    " + printable(strings.TrimSuffix(command, "\n")) + "\n"
-		}
-		if w.Help != "" {
-			text += "    see troubleshooting.md#" + printable(w.Help) + strings.TrimSuffix(" ("+printable(w.Severity)+")", " ()") + "\n"
+// groupWarnings returns the warnings as people count them: those with the same Group are one.
+func groupWarnings(all []api.Warning) (groups [][]api.Warning) {
+	for _, w := range all {
+		if i := slices.IndexFunc(groups, func(g []api.Warning) bool { return w.Group != "" && g[0].Group == w.Group }); i >= 0 {
+			groups[i] = append(groups[i], w)
+		} else {
+			groups = append(groups, []api.Warning{w})
 		}
 	}
+	return groups
+}
+
+func warningLines(all []api.Warning) (text string) {
+	groups := groupWarnings(all)
+	for i, group := range groups {
+		if i >= maxWarnings && group[0].Severity != api.Outage {
+			return text + "  " + shortlist.More(len(groups)-i, "") + ": edgeproxy status --json\n"
+		}
+		text += "  " + strings.Join(groupLines(group), "\n    ") + "\n"
+	}
 	return text
+}
+
+// groupLines returns the texts of a group, then its commands, then its entries in the manual, each once.
+func groupLines(group []api.Warning) (lines []string) {
+	var texts, commands, entries []string
+	for _, w := range group {
+		texts, commands = append(texts, w.Text), append(commands, strings.Split(w.Command, "\n")...)
+		if w.Help != "" {
+			entries = append(entries, strings.TrimSuffix("see troubleshooting.md#"+w.Help+" ("+w.Severity+")", " ()"))
+		}
+	}
+	for _, line := range slices.Concat(texts, commands, entries) {
+		if line = printable(line); line != "" && !slices.Contains(lines, line) {
+			lines = append(lines, line)
+		}
+	}
+	return lines
 }
 
 func plural(n int, what string) string {

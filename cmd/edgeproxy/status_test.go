@@ -17,6 +17,13 @@ func TestSummaryCutsNoOutage(t *testing.T) {
 	}
 }
 
+func TestSummaryShowsAGroupAsOneWarning(t *testing.T) {
+	all := []api.Warning{{Text: "effect", Command: "list", Group: "web"}, {Text: "clock"}, {Text: "cause", Command: "undo\nlist", Group: "web"}}
+	if text := summary(api.Status{Started: time.Now(), Warnings: all}); text != "2 warnings:\n  effect\n    cause\n    list\n    undo\n  clock\n\n" {
+		t.Error(text)
+	}
+}
+
 func TestAdviceStandsBelowAllIsWell(t *testing.T) {
 	text := summary(api.Status{Started: time.Now(), Backends: api.BackendCounts{Total: 1}, Advice: []api.Warning{{Text: "a hint"}}})
 	if !strings.HasPrefix(text, "All is well") || !strings.Contains(text, "\n\nAdvice:\n  a hint\n") {

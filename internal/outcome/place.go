@@ -27,6 +27,10 @@ const (
 
 // place follows the visitors of one part of a site. Its score is the evidence that they fare worse than usual: a
 // cumulative sum of log-likelihood ratios (CUSUM). The fields of the state are exported for encoding/gob.
+//
+// Each client has one vote in voteInterval. A refusal raises the score, by more if refusals are rare here. A hard
+// failure adds hardScore, and a good vote lowers the score. A warning begins at warnScore if enough clients fail, and
+// ends at 0. The usual share is not learned during a warning, so that an outage does not become usual.
 type place struct {
 	Refused, All float64 // votes from which the usual share of refusals is learned
 	LastServed   second

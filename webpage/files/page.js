@@ -75,10 +75,18 @@ function headline (warnings, backends) {
   return up === 1 ? 'The only backend is up.' : `All ${up} backends of ${apps} ${apps === 1 ? 'app' : 'apps'} are up.`
 }
 
+// groupedWarnings returns the warnings of the status, with one for each group.
+function groupedWarnings () {
+  const all = last.status.warnings || []
+  const join = (group, key, separator) => [...new Set(group.flatMap(w => w[key]?.split('\n') ?? []))].join(separator)
+  return all.map(w => w.group ? all.filter(o => o.group === w.group) : [w]).filter((group, i) => group[0] === all[i])
+    .map(group => ({ ...group[0], text: join(group, 'text', '; '), command: join(group, 'command', '\n'), help: join(group, 'help', ', #') }))
+}
+
 // showProblems replaces the list only if it says something else: a screen reader reads what is new.
 function showProblems () {
   const box = byID('problems')
-  const warnings = last.status.warnings || []
+  const warnings = groupedWarnings()
   const all = warnings.concat(last.status.advice || [])
   const text = JSON.stringify([headline(warnings, last.backends.backends), all.map(w => [w.text, w.command, w.help, w.severity])])
   if (box.dataset.text !== text) {
@@ -180,7 +188,7 @@ async function refresh () {
     byID('all').hidden = false
     byID('all').classList.remove('old')
     byID('about').textContent = `the mesh as seen from ${status.node}, version ${status.version}`
-    document.title = (status.warnings?.length ? `(${status.warnings.length}) ` : '') + 'edgeproxy'
+    document.title = (status.warnings?.length ? `(${groupedWarnings().length}) ` : '') + 'edgeproxy'
     showProblems()
     showSites()
     showPOPs()

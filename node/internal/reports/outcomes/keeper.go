@@ -8,6 +8,7 @@ import (
 	"os"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
@@ -30,19 +31,22 @@ const (
 // resets it for an operator. It is safe for concurrent use.
 type Keeper struct {
 	*Monitor
-	path       string
-	peers      poplist.Source
-	askPast    questions.Ask[string, []byte]
-	askAccept  questions.Ask[string, bool]
-	hadClients sync.Map   // by POP, a bool
-	saving     sync.Mutex // guards saved and failed
-	saved      uint64     // the sum of Site.Changes
-	failed     bool
+	path      string
+	peers     poplist.Source
+	askPast   questions.Ask[string, []byte]
+	askAccept questions.Ask[string, bool]
+	busyPOPs  atomic.Pointer[[]string] // the peers that had clients when they last reported, sorted
+
+	saving    sync.Mutex
+	saved     uint64 // the sum of Site.Changes
+	savedPOPs []string
+	failed    bool
 }
 
 // NewKeeper returns a keeper that saves to the file at path.
 func NewKeeper(m *Monitor, path string, x *questions.Exchange, peers poplist.Source) *Keeper {
 	k := &Keeper{Monitor: m, path: path, peers: peers}
+	k.busyPOPs.Store(new([]string))
 	k.askPast = questions.Add(x, "past", "past", func(_ context.Context, _, app string) ([]byte, error) { return k.site(app).Past(), nil })
 	k.askAccept = questions.Add(x, "accept", "accepted", func(_ context.Context, _, app string) (bool, error) { k.accept(app); return true, nil })
 	return k
@@ -56,34 +60,55 @@ func (k *Keeper) site(app string) *outcome.Site {
 	return &k.server.Clients().Of(app).Site
 }
 
-// Keep restores the past, and saves it each minute and when ctx ends.
+// Keep restores the past, and saves it each minute, when a POP with clients falls silent, and when ctx ends.
 func (k *Keeper) Keep(ctx context.Context) {
 	k.restore()
 	defer k.save()
-	loans := map[string]loan{}
+	loans, lastSilent := map[string]loan{}, 0
 	for round := 1; sleep.For(ctx, ticks.Until(keepInterval)); round++ {
-		for pop, r := range k.reports(time.Now()) {
-			k.hadClients.Store(pop, r.lastMinute > 0)
-		}
-		if k.borrow(ctx, loans, round); round%saveRounds == 0 {
+		silent := k.updateBusyPOPs()
+		if k.borrow(ctx, loans, round); round%saveRounds == 0 || silent != lastSilent {
 			k.save()
 		}
+		lastSilent = silent
 	}
 }
 
-// HadClients reports whether a POP had clients in the minute before its last report.
-func (k *Keeper) HadClients(pop string) bool {
-	had, _ := k.hadClients.Load(pop)
-	return had == true
+// updateBusyPOPs returns how many of them no longer report.
+func (k *Keeper) updateBusyPOPs() (silent int) {
+	reports, list := k.reports(time.Now()), k.peers.POPs()
+	busy := slices.DeleteFunc(slices.Clone(*k.busyPOPs.Load()), func(pop string) bool {
+		_, hasReport := reports[pop]
+		return hasReport || list.Self.Name != "" && !list.Knows(pop)
+	})
+	silent = len(busy)
+	for pop, r := range reports {
+		if r.lastMinute > 0 && pop != k.self {
+			busy = append(busy, pop)
+		}
+	}
+	slices.Sort(busy)
+	k.busyPOPs.Store(&busy)
+	return silent
+}
+
+// HadClients reports whether a peer had clients in the minute before its last report, also to an earlier process.
+func (k *Keeper) HadClients(pop string) bool { return slices.Contains(*k.busyPOPs.Load(), pop) }
+
+// savedState is the content of the file.
+type savedState struct {
+	Pasts    map[string][]byte // by app
+	BusyPOPs []string
 }
 
 func (k *Keeper) restore() {
-	var pasts map[string][]byte
+	var state savedState
 	if f, err := os.Open(k.path); err == nil {
-		_ = gob.NewDecoder(f).Decode(&pasts) // the sites learn again
+		_ = gob.NewDecoder(f).Decode(&state) // the sites learn again
 		f.Close()
 	}
-	for app, past := range pasts {
+	k.busyPOPs.Store(&state.BusyPOPs)
+	for app, past := range state.Pasts {
 		k.site(app).Restore(past)
 	}
 }
@@ -97,7 +122,7 @@ func (k *Keeper) save() {
 	<-ctx.Done()
 }
 
-// write replaces the file, if a site has changed or the last attempt has failed.
+// write replaces the file, if its content has changed or the last attempt has failed.
 func (k *Keeper) write() {
 	k.saving.Lock()
 	defer k.saving.Unlock()
@@ -105,17 +130,18 @@ func (k *Keeper) write() {
 	for _, site := range sites {
 		changes += site.Changes()
 	}
-	if changes == k.saved && !k.failed {
+	busy := *k.busyPOPs.Load()
+	if changes == k.saved && slices.Equal(busy, k.savedPOPs) && !k.failed {
 		return
 	}
 	for app, site := range sites {
 		pasts[app] = site.Past()
 	}
-	err := atomicfile.Replace(k.path, func(f *os.File) error { return gob.NewEncoder(f).Encode(pasts) })
+	err := atomicfile.Replace(k.path, func(f *os.File) error { return gob.NewEncoder(f).Encode(savedState{pasts, busy}) })
 	if err != nil && !k.failed {
 		k.log.Warn().Err(err).Msg("cannot save how visitors usually fare; after a restart, status can miss an outage")
 	}
-	k.saved, k.failed = changes, err != nil
+	k.saved, k.savedPOPs, k.failed = changes, busy, err != nil
 }
 
 // loan says when a site may next ask for the past of another POP.

@@ -69,7 +69,7 @@ func (m *Monitor) Run(ctx context.Context, onChange func()) {
 			short, long := byApp(h.sum(shortWindow, now), snap), byApp(h.sum(longWindow, now), snap)
 			r, found := judge(short, long, m.latest.Load().failing), f.find(&h, snap, now)
 			found.Sites = m.judgeSites(snap, now)
-			r.addOutages(found, now)
+			r.addOutages(found.Sites, now)
 			if m.findings.Store(found); m.publish(r, &h, now) {
 				onChange()
 			}

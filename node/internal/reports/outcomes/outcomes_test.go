@@ -4,11 +4,16 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/internal/outcome"
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/node/internal/members/poplist"
+	"github.com/edgeproxy/edgeproxy/node/internal/members/questions"
+	"github.com/edgeproxy/edgeproxy/proxy"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 	"github.com/rs/zerolog"
 )
@@ -75,19 +80,22 @@ func TestScannersOfTheDefaultListenerAreNoClientsOfATarget(t *testing.T) {
 	}
 }
 
+func newRouter() *route.Router { return route.NewRouter(route.NewAffinity(time.Minute, 1)) }
+
+func send(r report, pop string, seq uint64, sender, receiver *route.Router) route.Report {
+	r.setNotes(sender)
+	sent := sender.Whole(new(route.Reporter), time.Now())
+	sent.POP, sent.Seq = pop, seq
+	receiver.Learn(sent, time.Now())
+	return sent
+}
+
 func TestReportsCarryFailuresAndNothingIfIdle(t *testing.T) {
-	newRouter := func() *route.Router { return route.NewRouter(route.NewAffinity(time.Minute, 1)) }
-	sender, receiver, now := newRouter(), newRouter(), time.Now()
-	send := func(r report, seq uint64) route.Report {
-		r.setNotes(sender)
-		sent := sender.Whole(new(route.Reporter), now)
-		sent.POP, sent.Seq = "eu", seq
-		receiver.Learn(sent, now)
-		return sent
-	}
+	sender, receiver := newRouter(), newRouter()
 	m := New("us", nil, receiver, zerolog.Nop())
 	f := Failure{Reason: "of_a_later_version", Served: 1, Failed: 9, Seconds: 10, Since: 1e9, Status: 403, Place: "/a", Where: "writes to /a"}
-	send(report{lastMinute: 10, failing: map[string]Failure{strings.Repeat("x", 1000): f}}, 1)
+	send(report{lastMinute: 10, failing: map[string]Failure{strings.Repeat("x", 1000): f}}, "eu", 1, sender, receiver)
+	now := time.Now()
 	f.POP, f.App = "eu", strings.Repeat("x", 250)
 	if got := m.Failing(now); len(got) != 1 || got[0] != f {
 		t.Errorf("got %+v, want %+v", got, f)
@@ -98,7 +106,7 @@ func TestReportsCarryFailuresAndNothingIfIdle(t *testing.T) {
 	if got := m.Failing(now.Add(route.Lease + time.Second)); len(got) > 0 {
 		t.Errorf("a silent POP still has the failures %+v", got)
 	}
-	if idle := send(report{}, 2); len(idle.Rates) > 0 {
+	if idle := send(report{}, "eu", 2, sender, receiver); len(idle.Rates) > 0 {
 		t.Errorf("an idle POP sends %v", idle.Rates)
 	}
 }
@@ -136,7 +144,7 @@ func TestWarningOfAQuietAppLastsUntilAClientIsServed(t *testing.T) {
 func TestFailureBeginsBeforeItIsTheMajority(t *testing.T) {
 	var apps outcome.Apps
 	var h history
-	m := New("us", nil, route.NewRouter(route.NewAffinity(time.Minute, 1)), zerolog.Nop())
+	m := New("us", nil, newRouter(), zerolog.Nop())
 	for second := int64(1000); second < 1200; second++ {
 		for n := range 10 {
 			o := outcome.Served
@@ -196,15 +204,39 @@ func TestBackendIsNamedOnlyIfAnotherServes(t *testing.T) {
 
 func TestOutageOfASiteDoublesNoOtherFailure(t *testing.T) {
 	o := outcome.Outage{Place: outcome.Place{Name: "/api"}, Symptom: outcome.Symptom{Outcome: outcome.ServerError, App: "api"}}
-	found := &Findings{Sites: map[string]outcome.Verdict{"web": {Outages: []outcome.Outage{o, {Place: outcome.Place{Name: "/api/v1"}}, {}}}}}
+	sites := map[string]outcome.Verdict{"web": {Outages: []outcome.Outage{o, {Place: outcome.Place{Name: "/api/v1"}}, {}}}}
 	for app, failing := range map[string]map[string]Failure{"web": {}, "api": {"api": {Reason: "http_error"}}} {
-		if (report{failing: failing}).addOutages(found, time.Now()); len(failing) != 1 || failing[app].Where != "/api" {
+		if (report{failing: failing}).addOutages(sites, time.Now()); len(failing) != 1 || failing[app].Where != "/api" {
 			t.Errorf("want only %s, got %+v", app, failing)
 		}
 	}
-	r := report{failing: map[string]Failure{}}
-	found.Backends = []BackendFailure{{App: "api", Reason: outcome.ServerError}}
-	if r.addOutages(found, time.Now()); len(r.failing) > 0 {
-		t.Errorf("beside a failing backend: %+v", r.failing)
-	}
+}
+
+type missingPOPs []string
+
+func (m missingPOPs) POPs() *poplist.List {
+	return &poplist.List{Self: poplist.POP{Name: "us"}, Missing: m}
+}
+
+func TestClientsOfASilentPOPAreRememberedThroughACrash(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		path := t.TempDir() + "/visits"
+		start := func(clients map[string]uint64, known ...string) *Keeper {
+			server := proxy.New(proxy.Config{}, newRouter(), nil, zerolog.Nop())
+			k := NewKeeper(New("us", server, newRouter(), zerolog.Nop()), path, questions.New(nil), missingPOPs(known))
+			for pop, n := range clients {
+				send(report{lastMinute: n}, pop, 1, newRouter(), k.router)
+			}
+			var running sync.WaitGroup
+			running.Go(func() { k.Keep(t.Context()) })
+			t.Cleanup(running.Wait)
+			time.Sleep(route.Lease + 2*keepInterval)
+			return k
+		}
+		start(map[string]uint64{"busy": 5, "idle": 0, "forgotten": 5, "back": 5}, "busy", "idle", "forgotten", "back")
+		k := start(map[string]uint64{"back": 0}, "busy", "idle", "back")
+		if busy := *k.busyPOPs.Load(); !k.HadClients("busy") || len(busy) != 1 {
+			t.Errorf("%v had clients", busy)
+		}
+	})
 }

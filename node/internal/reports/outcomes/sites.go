@@ -22,9 +22,9 @@ func (m *Monitor) judgeSites(snap *mesh.Snapshot, now time.Time) map[string]outc
 	return all
 }
 
-// addOutages adds a failure for each site with an outage, unless the failure of an app or a backend explains it.
-func (r report) addOutages(found *Findings, now time.Time) {
-	for site, v := range found.Sites {
+// addOutages adds a failure for each site with an outage, unless the failure of an app explains it.
+func (r report) addOutages(sites map[string]outcome.Verdict, now time.Time) {
+	for site, v := range sites {
 		if len(v.Outages) == 0 {
 			continue
 		}
@@ -33,8 +33,7 @@ func (r report) addOutages(found *Findings, now time.Time) {
 			site = o.App
 		}
 		f, fails := r.failing[site]
-		explains := func(b BackendFailure) bool { return b.App == o.App && b.Reason == o.Outcome }
-		if !fails && len(r.failing) < maxFailing && !slices.ContainsFunc(found.Backends, explains) {
+		if !fails && len(r.failing) < maxFailing {
 			f = Failure{Reason: o.Reason(), Served: o.Served, Failed: o.Failed, Seconds: int(now.Sub(o.Since).Seconds())}
 		}
 		if f.Reason == o.Reason() {

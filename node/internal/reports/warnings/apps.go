@@ -18,12 +18,12 @@ import (
 // appKinds are the warnings about backends, services, certificates and names.
 var appKinds = []kind{
 	{id: "backends-lost-by-a-change", severity: outage, polled: true, aboutBackends: true, find: losses},
-	{id: "several-primaries", severity: outage, command: "edgeproxy backend list", find: severalPrimaries},
+	{id: "several-primaries", severity: outage, command: "edgeproxy backend list", grouped: true, find: severalPrimaries},
 	{id: "backends-down", severity: risk, command: "edgeproxy backend list", aboutBackends: true, find: backendsDown},
 	{id: "backends-unreachable", severity: outage, command: "edgeproxy backend list", local: true, polled: true, aboutBackends: true, find: backendsUnreachable},
 	{id: "no-backend", severity: outage, command: "edgeproxy backend list", aboutBackends: true, find: unusable("no-backend")},
-	{id: "all-clients-denied", severity: outage, find: unusable("all-clients-denied")},
-	{id: "app-closed", severity: outage, command: "edgeproxy check", find: closedApps},
+	{id: "all-clients-denied", severity: outage, grouped: true, find: unusable("all-clients-denied")},
+	{id: "app-closed", severity: outage, command: "edgeproxy check", grouped: true, find: closedApps},
 	{id: "pop-fault", severity: outage, find: popFaults},
 	{id: "fallback-in-use", severity: risk, command: "edgeproxy backend list", aboutBackends: true, find: fallbacksInUse},
 	{id: "certificate", severity: risk, local: true, polled: true, find: func(v *view) []api.Warning { return certificates.Warnings(v.Certificates, v.now) }},

@@ -15,12 +15,12 @@ import (
 
 // clientKinds are the warnings about how clients fare.
 var clientKinds = []kind{
-	{id: "clients-fail", severity: outage, command: "edgeproxy backend list", find: failingClients},
-	{id: "backend-fails", severity: outage, local: true, polled: true, find: failingBackends},
+	{id: "clients-fail", severity: outage, command: "edgeproxy backend list", grouped: true, find: failingClients},
+	{id: "backend-fails", severity: outage, local: true, polled: true, grouped: true, find: failingBackends},
 	{id: "pages-not-served", severity: advice, local: true, polled: true, find: pagesNotServed},
 	{id: "name-lost", severity: outage, command: "edgeproxy history --since 1h", local: true, polled: true, find: lostNames},
 	{id: "pop-full", severity: outage, command: "edgeproxy client list", local: true, polled: true, find: fullPOP},
-	{id: "requests-wait", severity: risk, command: "edgeproxy backend list", local: true, polled: true, find: waitingRequests},
+	{id: "requests-wait", severity: risk, command: "edgeproxy backend list", local: true, polled: true, grouped: true, find: waitingRequests},
 	{id: "out-of-memory", severity: outage, command: "edgeproxy client list", local: true, polled: true, find: outOfMemory},
 	{id: "low-memory", severity: risk, command: "edgeproxy client list", local: true, polled: true, find: lowMemory},
 }
@@ -45,13 +45,18 @@ var refusalFilters = map[string]string{
 	outcome.Limited.String():    "--status 429",
 }
 
+// getsRequests reports whether the POP counts HTTP requests for an app, and not connections.
+func getsRequests(v *view, app string) bool {
+	site := cmp.Or(v.snap.NamedBy[app], app)
+	return v.snap.Service(site).HTTP != "" || v.snap.SiteOf(site) != ""
+}
+
 // withRequests adds a line with the command that lists an app's requests, if it gets any.
 func withRequests(v *view, app, filter, command string) string {
-	site := cmp.Or(v.snap.NamedBy[app], app)
-	if v.snap.Service(site).HTTP == "" && v.snap.SiteOf(site) == "" {
+	if !getsRequests(v, app) {
 		return command
 	}
-	return fmt.Sprintf("%s\nedgeproxy requests --app %s %s --since 15m", command, shellword.Quote(site), filter)
+	return fmt.Sprintf("%s\nedgeproxy requests --app %s %s --since 15m", command, shellword.Quote(cmp.Or(v.snap.NamedBy[app], app)), filter)
 }
 
 // failingClients returns one warning for each app, with the reason of the POP at which most clients fail. The

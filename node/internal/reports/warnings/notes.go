@@ -57,13 +57,14 @@ func limit(all []api.Warning) []api.Warning {
 		if w.Severity != outage && w.Severity != advice {
 			w.Severity = risk
 		}
-		if len(w.Command) > maxText { // a part of a command could do harm
-			w.Command = "edgeproxy status  # on that POP"
+		if max(len(w.Command), len(w.PathlessCommand)) > maxText { // a part of a command could do harm
+			w.Command, w.PathlessCommand = "edgeproxy status  # on that POP", ""
 		}
 		if more > 0 && i == maxSent-1 {
 			w.Text = fmt.Sprintf("%s (%s: run edgeproxy status on that POP)", clip(w.Text, maxText-maxName), shortlist.More(more, "warnings"))
 		}
 		w.Text, w.Help, w.App, w.Subject, w.POP = clip(w.Text, maxText), clip(w.Help, maxName), clip(w.App, maxName), clip(w.Subject, maxName), ""
+		w.PathlessText, w.Group = clip(w.PathlessText, maxText), ""
 	}
 	return all
 }

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
-	"net/http"
 	"slices"
 	"strings"
 
@@ -22,7 +21,7 @@ var routeKinds = []kind{
 	{id: "routes-ignored", severity: outage, command: "edgeproxy pop list", find: routesIgnored},
 	{id: "route-bypassed", severity: risk, command: "edgeproxy route list", find: func(v *view) []api.Warning { return Bypasses(v.snap) }},
 	{id: "changes-conflict", severity: risk, command: "edgeproxy history", local: true, polled: true, find: changesConflict},
-	{id: "limit-hits-visitors", severity: risk, command: "edgeproxy client list --limited", local: true, polled: true, find: limitsHitVisitors},
+	{id: "limit-hits-visitors", severity: risk, command: "edgeproxy client list --limited", local: true, polled: true, grouped: true, find: limitsHitVisitors},
 	{id: "site-in-maintenance", severity: advice, find: sitesInMaintenance},
 }
 
@@ -48,9 +47,6 @@ func changesConflict(v *view) (all []api.Warning) {
 
 func limitsHitVisitors(v *view) (all []api.Warning) {
 	for _, f := range v.RateLimits {
-		if !f.Hidden && hasFailure(v, f.App, http.StatusTooManyRequests) {
-			continue
-		}
 		text := "refuses many different clients; raise it, unless they are an attack"
 		if f.Hidden {
 			text = "refuses requests that carry X-Forwarded-For, and counts all visitors of a proxy as one client; if that proxy is your CDN or load balancer, add its networks and its public address to trusted_forwarders"

@@ -14,6 +14,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/internal/loops/sleep"
 	"github.com/edgeproxy/edgeproxy/internal/loops/ticks"
 	"github.com/edgeproxy/edgeproxy/internal/ways"
+	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/rs/zerolog"
 )
 
@@ -64,8 +65,9 @@ func NewTracker(parts Parts, feed Feed, log zerolog.Logger) *Tracker {
 // Signal makes the next poll look for all kinds. Call it after a change of rows, health or members.
 func (t *Tracker) Signal() { t.changed.Store(true) }
 
-// Run polls until ctx ends. It pauses after a slow poll, to use about a fiftieth of a core at most.
+// Run polls until ctx ends, within a sleep.Budget.
 func (t *Tracker) Run(ctx context.Context) {
+	budget := sleep.Background(maxPause)
 	for pause := time.Duration(0); ; {
 		if !sleep.For(ctx, ticks.Until(pollInterval)+pause.Truncate(pollInterval)) {
 			return
@@ -80,7 +82,7 @@ func (t *Tracker) Run(ctx context.Context) {
 			sent := t.sentKinds()
 			t.update(func(k *kind) bool { return k.polled || sent[k] })
 		}
-		pause = min(50*time.Since(began), maxPause)
+		pause = budget.Spend(began, time.Now())
 	}
 }
 
@@ -126,8 +128,27 @@ func (t *Tracker) publish(v *view) []api.Warning {
 		}
 	}
 	slices.SortFunc(all, worstFirst)
+	setGroups(all, v.snap)
 	t.feed.SetWarnings(forWatchers(all, v.Losses), v.now)
 	return all
+}
+
+// setGroups puts the warnings about an app, and about those of its --to and --fallback, into the group of its first
+// outage. all has the worst first.
+func setGroups(all []api.Warning, snap *mesh.Snapshot) {
+	groups := map[string]string{} // by app
+	for i, w := range all {
+		if k := kindIndex(w); k < 0 || w.Severity == advice || !kinds[k].grouped && !kinds[k].aboutBackends {
+			continue
+		}
+		if w.Severity == outage && groups[w.App] == "" {
+			groups[w.App] = cmp.Or(w.App, "(no app)")
+			for _, app := range ways.Own(snap, w.App).Apps {
+				groups[app.Name] = cmp.Or(groups[app.Name], groups[w.App])
+			}
+		}
+		all[i].Group = groups[w.App]
+	}
 }
 
 // kindIndex returns the position of the warning's kind in kinds, or -1 if only a later version knows it.

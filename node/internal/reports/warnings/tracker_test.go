@@ -15,6 +15,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/frontdoor"
+	"github.com/edgeproxy/edgeproxy/history"
 	"github.com/edgeproxy/edgeproxy/internal/outcome"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/backends/health"
@@ -28,6 +29,7 @@ import (
 // fakePOP has a real router and a real tracker, and plays all other parts.
 type fakePOP struct {
 	hadClients bool
+	changes    []history.Change
 	facts      Facts
 	rows       mesh.Rows
 	verdicts   []route.HealthStatus
@@ -48,20 +50,20 @@ type fakePOP struct {
 	seq     uint64
 }
 
-func (p *fakePOP) Facts() Facts                                   { return p.facts }
-func (p *fakePOP) Faults() []mesh.Fault                           { return p.faults }
-func (p *fakePOP) AllowsBackend(netip.Addr) bool                  { return false }
-func (p *fakePOP) Apps(time.Time) map[string]health.App           { return p.apps }
-func (p *fakePOP) LastHeard(string) (time.Time, bool)             { return time.Time{}, false }
-func (p *fakePOP) Unreached() []mesh.Fault                        { return p.unreached }
-func (p *fakePOP) State() frontdoor.State                         { return p.state }
-func (p *fakePOP) NotReady() []string                             { return []string{"the disk is full"} }
-func (p *fakePOP) Failing(time.Time) []outcomes.Failure           { return p.failing }
-func (p *fakePOP) Findings() outcomes.Findings                    { return p.findings }
-func (p *fakePOP) HadClients(string) bool                         { return p.hadClients }
-func (p *fakePOP) ChangeBefore(time.Time) (string, time.Duration) { return "eu:7", time.Minute }
-func (p *fakePOP) Watchers() int                                  { return 0 }
-func (p *fakePOP) SetWarnings(w []api.AppWarning, _ time.Time)    { p.watched = w }
+func (p *fakePOP) Facts() Facts                                { return p.facts }
+func (p *fakePOP) Faults() []mesh.Fault                        { return p.faults }
+func (p *fakePOP) AllowsBackend(netip.Addr) bool               { return false }
+func (p *fakePOP) Apps(time.Time) map[string]health.App        { return p.apps }
+func (p *fakePOP) LastHeard(string) (time.Time, bool)          { return time.Time{}, false }
+func (p *fakePOP) Unreached() []mesh.Fault                     { return p.unreached }
+func (p *fakePOP) State() frontdoor.State                      { return p.state }
+func (p *fakePOP) NotReady() []string                          { return []string{"the disk is full"} }
+func (p *fakePOP) Failing(time.Time) []outcomes.Failure        { return p.failing }
+func (p *fakePOP) Findings() outcomes.Findings                 { return p.findings }
+func (p *fakePOP) HadClients(string) bool                      { return p.hadClients }
+func (p *fakePOP) Changes(time.Time) []history.Change          { return p.changes }
+func (p *fakePOP) Watchers() int                               { return 0 }
+func (p *fakePOP) SetWarnings(w []api.AppWarning, _ time.Time) { p.watched = w }
 
 func (p *fakePOP) POPs() *poplist.List {
 	l := &poplist.List{Self: p.self, Peers: []poplist.POP{p.peer.self, p.third}}

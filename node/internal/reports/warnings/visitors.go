@@ -17,25 +17,34 @@ import (
 // failureWarning returns the warning about the sum of an app's failures at these POPs.
 func failureWarning(v *view, f outcomes.Failure, pops []string) api.Warning {
 	w := api.Warning{App: f.App, Subject: cmp.Or(f.App, "default listener"), Command: failureCommand(v, f)}
-	where, period := Names(pops), fmt.Sprint(f.Seconds, " s")
+	began := ""
+	if f.Since != 0 {
+		w.Since = time.Unix(int64(f.Since), 0).UTC()
+		began = "; it began at " + timetext.Format(w.Since) + lastChange(v, f.App, w.Since)
+	}
+	w.Text = w.Subject + ": " + failureText(v, f, pops) + began
+	if strings.HasPrefix(f.Place, "/") {
+		f.Place, f.Where = "", "some paths"
+		w.PathlessText, w.PathlessCommand = w.Subject+": "+failureText(v, f, pops)+began, failureCommand(v, f)
+	}
+	return w
+}
+
+func failureText(v *view, f outcomes.Failure, pops []string) string {
+	unit, where, period, cause := "clients", Names(pops), fmt.Sprint(f.Seconds, " s"), outcome.Cause(f.Reason)
+	if getsRequests(v, f.App) && f.Reason != outcome.Handshake.String() {
+		unit = "requests"
+	}
 	if f.Where != "" {
 		where += " for " + f.Where
 	}
 	if f.Seconds > 120 {
 		period = (time.Duration(f.Seconds) * time.Second).String()
 	}
-	w.Text = fmt.Sprintf("%s: %d of %d clients failed at %s in the last %s: %s", w.Subject, f.Failed, f.Failed+f.Served, where, period, outcome.Cause(f.Reason))
 	if f.Reason == outcome.ByApp || f.Reason == outcome.ByPOP {
-		w.Text += fmt.Sprint(" with status ", f.Status)
+		cause += fmt.Sprint(" with status ", f.Status)
 	}
-	if f.Since != 0 {
-		w.Since = time.Unix(int64(f.Since), 0).UTC()
-		w.Text += "; it began at " + timetext.Format(w.Since)
-		if id, before := v.POP.ChangeBefore(w.Since); id != "" {
-			w.Text += fmt.Sprintf(", %s after the change %s", before, id)
-		}
-	}
-	return w
+	return fmt.Sprintf("%d of %d %s failed at %s in the last %s: %s", f.Failed, f.Failed+f.Served, unit, where, period, cause)
 }
 
 func failureCommand(v *view, f outcomes.Failure) string {
@@ -65,19 +74,17 @@ func acceptCommand(app string) string {
 }
 
 func pagesNotServed(v *view) (all []api.Warning) {
+	const gone = "%s: visitors still ask for %s, and have got status 404 for over a day; add a route with --redirect or --status 410"
 	for app, site := range v.Outcomes.Findings().Sites {
-		text := "the site has had requests, but has served no visitor yet"
+		w := api.Warning{App: app, Text: app + ": the site has had requests, but has served no visitor yet"}
 		if site.Gone != nil {
-			text = "visitors still ask for " + Names(site.Gone) + ", and have got status 404 for over a day; add a route with --redirect or --status 410"
+			w.Text, w.PathlessText = fmt.Sprintf(gone, app, Names(site.Gone)), fmt.Sprintf(gone, app, "some paths")
 		}
-		if site.Gone != nil || site.Unserved && !hasFailure(v, app, 0) {
-			all = append(all, api.Warning{App: app, Text: app + ": " + text, Command: withRequests(v, app, "--status 4xx", acceptCommand(app))})
+		isOfApp := func(f outcomes.Failure) bool { return f.App == app }
+		if site.Gone != nil || site.Unserved && !slices.ContainsFunc(v.Outcomes.Failing(v.now), isOfApp) {
+			w.Command = withRequests(v, app, "--status 4xx", acceptCommand(app))
+			all = append(all, w)
 		}
 	}
 	return all
-}
-
-// hasFailure reports whether clients-fail names an app: with this status, or for 0 with any.
-func hasFailure(v *view, app string, status int) bool {
-	return slices.ContainsFunc(v.Outcomes.Failing(v.now), func(f outcomes.Failure) bool { return f.App == app && (status == 0 || f.Status == status) })
 }

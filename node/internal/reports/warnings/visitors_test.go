@@ -5,21 +5,79 @@ import (
 	"testing"
 
 	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/crdt"
 	"github.com/edgeproxy/edgeproxy/frontdoor"
+	"github.com/edgeproxy/edgeproxy/history"
 	"github.com/edgeproxy/edgeproxy/internal/outcome"
 	"github.com/edgeproxy/edgeproxy/internal/ratelimit"
+	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/node/internal/backends/health"
 	"github.com/edgeproxy/edgeproxy/node/internal/reports/outcomes"
 )
 
 func TestOneOutageIsOneSentence(t *testing.T) {
 	us, _ := twoPOPs()
-	us.facts.RateLimits = []ratelimit.Finding{{SiteLimit: ratelimit.SiteLimit{App: "web"}}}
+	us.changes = []history.Change{{ID: "eu:8", At: 1e12 + 60e3}, {ID: "eu:7", At: 1e12 - 60e3}}
 	us.failing = []outcomes.Failure{{POP: "eu", App: "web", Reason: "timeout", Failed: 3}, // from an older version
 		{POP: "us", App: "web", Reason: outcome.ByPOP, Served: 1, Failed: 9, Seconds: 20, Since: 1e9, Status: 429, Where: "/cart"}}
 	const want = "web: 12 of 13 clients failed at eu, us for /cart in the last 20 s: a route or the POP answers with status 429; " +
 		"it began at 2001-09-09 01:46:40 UTC, 1m0s after the change eu:7"
 	if all := us.list(); len(all) != 1 || all[0].Text != want || !strings.Contains(all[0].Command, "service accept web") {
 		t.Errorf("got %+v", all)
+	}
+}
+
+func TestWarningsOfASiteCountRequestsAndHaveAPathlessWording(t *testing.T) {
+	us, eu := twoPOPs()
+	us.findings.Sites = map[string]outcome.Verdict{"web": {Gone: []string{"/jane"}}}
+	us.list()
+	v := &view{snap: &mesh.Snapshot{Services: []mesh.Service{{App: "web", HTTP: "http/1.1"}}}}
+	w := failureWarning(v, outcomes.Failure{App: "web", Failed: 9, Place: "/jane", Where: "writes to /jane"}, nil)
+	if !strings.Contains(w.Text, "9 of 9 requests failed") || !strings.Contains(w.PathlessCommand, "requests --app web") {
+		t.Errorf("got %+v", w)
+	}
+	for _, w := range []api.Warning{w, eu.list()[0]} {
+		if !strings.Contains(w.Text, "jane") || w.PathlessText == "" || strings.Contains(w.PathlessText+w.PathlessCommand, "jane") {
+			t.Errorf("got %+v", w)
+		}
+	}
+}
+
+func TestOnlyAChangeOfTheAppIsCited(t *testing.T) {
+	us, _ := twoPOPs()
+	us.addService("web", ":80", "send_to", "blue")
+	us.addBackend("a", "blue")
+	us.addBackend("b", "shop")
+	us.failing = []outcomes.Failure{{App: "web", Since: 1e9}}
+	for row, want := range map[[3]string]bool{ // table, key and former app
+		{"services", "web"}: true, {"options", "services/web/routes"}: true, {"backend_pops", "a"}: true, {"backends", "b", "blue"}: true, {"client_rules", "all"}: true,
+		{"services", "shop"}: false, {"options", "services/shop/routes"}: false, {"backends", "b"}: false, {"client_rules", "x", "shop"}: false, {"tokens", "web"}: false,
+	} {
+		r := history.Row{Table: row[0], Key: crdt.TextValue(row[1])}
+		if row[2] != "" {
+			r.Cells = []history.Cell{{Column: "app", Old: crdt.TextValue(row[2])}}
+		}
+		us.changes = []history.Change{{ID: "eu:7", At: 1e12, Rows: []history.Row{r}}}
+		if text := us.list()[0].Text; strings.Contains(text, "eu:7") != want {
+			t.Errorf("%v: %s", row, text)
+		}
+	}
+}
+
+func TestEffectAndCausesOfAnOutageKeepTheirIDsInOneGroup(t *testing.T) {
+	us, _ := twoPOPs()
+	us.addService("web", ":80", "send_to", "blue")
+	us.addBackend("a", "blue")
+	us.failing = []outcomes.Failure{{App: "web", Status: 429}}
+	us.apps = map[string]health.App{"blue": {Down: []string{"a"}}, "db": {Down: []string{"b"}}, "mail": {Serving: 1, Down: []string{"c"}}}
+	us.facts.RateLimits = []ratelimit.Finding{{SiteLimit: ratelimit.SiteLimit{App: "web"}}}
+	us.facts.Conflicts = map[string][]string{"web": {"routes"}}
+	got := ""
+	for _, w := range us.list() {
+		got += w.Help + "=" + w.Group + " "
+	}
+	if got != "clients-fail=web backends-down=web backends-down=db backends-down= changes-conflict= limit-hits-visitors=web " {
+		t.Error(got)
 	}
 }
 

@@ -21,6 +21,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/frontdoor"
+	"github.com/edgeproxy/edgeproxy/history"
 	"github.com/edgeproxy/edgeproxy/internal/ratelimit"
 	"github.com/edgeproxy/edgeproxy/internal/system/memtune"
 	"github.com/edgeproxy/edgeproxy/mesh"
@@ -45,6 +46,7 @@ type kind struct {
 	released bool // it is advice, but scripts expect it in the JSON key warnings
 
 	aboutBackends bool // it is only advice while the app's site is in maintenance
+	grouped       bool // it can be the effect or a cause of an app's outage; aboutBackends implies it
 
 	// find returns the current warnings with their Text. If there can be several, each needs an App or a Subject.
 	find func(*view) []api.Warning
@@ -93,8 +95,8 @@ type POP interface {
 	AllowsBackend(netip.Addr) bool
 	// HadClients reports whether a POP had clients when it last reported.
 	HadClients(pop string) bool
-	// ChangeBefore returns the last change in the day before a time and their distance, or "".
-	ChangeBefore(time.Time) (id string, distance time.Duration)
+	// Changes returns some of the changes since a time, the latest first.
+	Changes(since time.Time) []history.Change
 }
 
 // Facts are the settings and the state of a POP that can cause warnings. The zero value causes none.
