@@ -97,6 +97,7 @@ type comparison struct {
 	// These are built when they are first needed.
 	taken  map[place]bool             // true for the places of the changed services afterwards
 	limits map[string][]*mesh.Backend // by app: the backends that its service gives limits
+	index  *ruleIndex                 // the client rules afterwards
 }
 
 func newComparison(change Change, pop POP) *comparison {
@@ -106,6 +107,11 @@ func newComparison(change Change, pop POP) *comparison {
 		for app := range s.apps {
 			c.changed[app] = c.before.apps[app] != c.after.apps[app] || c.before.Closed[app] != c.after.Closed[app] ||
 				!reflect.DeepEqual(c.Before.Service(app), c.After.Service(app))
+		}
+	}
+	for p, old := range c.before.owners {
+		if now, ok := c.after.owners[p]; ok && now != old && !p.isDefault {
+			c.changed[old], c.changed[now] = true, true
 		}
 	}
 	return c
@@ -130,12 +136,14 @@ type state struct {
 	apps      map[string]appState // those with a backend or a service
 	atDefault []string            // the apps that the default listener serves, sorted
 	stranded  map[string]string   // by backend: its POP, if the mesh has none of that name
+	owners    map[place]string    // the app that gets the clients of a place
 	denials   clientrules.Denials
 }
 
 type appState struct {
 	backends, usable      int
 	hasService, atDefault bool
+	ignoresSplit          bool   // the default listener serves the app without its --to and --fallback
 	unlimited             string // the first backend that needs a hard limit
 }
 
@@ -165,7 +173,25 @@ func newState(snap *mesh.Snapshot, change Change, pop POP) *state {
 		}
 	}
 	slices.Sort(s.atDefault)
+	s.markIgnoredSplits()
+	s.owners = s.findOwners()
 	return s
+}
+
+// markIgnoredSplits sets ignoresSplit if the default listener has several apps. As in package route, a service with
+// --to or --fallback counts even without backends.
+func (s *state) markIgnoredSplits() {
+	var splits []string
+	for i := range s.Services {
+		if v := &s.Services[i]; (v.SendTo != nil || v.Fallback != "") && s.pop.Listener.Serves(s.Snapshot, v.App) {
+			splits = append(splits, v.App)
+		}
+	}
+	for _, name := range splits {
+		app := s.apps[name]
+		app.ignoresSplit = len(splits) > 1 || len(s.atDefault) > 1
+		s.apps[name] = app
+	}
 }
 
 func (s *state) addBackend(b *mesh.Backend) {

@@ -116,6 +116,61 @@ func TestCompare(t *testing.T) {
 	}
 }
 
+func TestPathGetsTheClientRulesOfItsTarget(t *testing.T) {
+	const denyAll, others = "{clients: all, app: api, action: deny}, ", "all clients that no other rule names"
+	for name, c := range map[string]struct{ rules, clients string }{
+		"a network":                 {"{clients: 10.0.0.0/8, app: api, action: deny}, {clients: 10.0.0.0/24, app: api, action: allow}", "10.0.0.0/8"},
+		"a part of a network":       {"{clients: 10.0.0.0/8, app: shop, action: allow}, {clients: 10.0.0.0/24, app: api, action: deny}", "10.0.0.0/24"},
+		"all but a country":         {denyAll + "{clients: DE, app: api, action: allow}", others},
+		"all, despite a wider rule": {denyAll + "{clients: all, action: allow}", others},
+		"an exception of the site":  {"{clients: BR, action: deny}, {clients: BR, app: shop, action: allow}", "BR"},
+		"the site denies them too":  {"{clients: BR, app: api, action: deny}, {clients: BR, app: shop, action: deny}", ""},
+	} {
+		file, _, _ := strings.Cut(site, "client_rules:")
+		file += "client_rules: [" + c.rules + "]"
+		own, routed := snapshotOf(t, file), snapshotOf(t, strings.Replace(file, "{to: shop}", "{to: api}", 1))
+		for verb, change := range map[string]effects.Change{"now denies": {Before: own, After: routed}, "is now open to": {Before: routed, After: own}} {
+			want := ""
+			if c.clients != "" {
+				want = fmt.Sprintf("the path /cart of shop %s %s: the client rules for app api .*", verb, c.clients)
+			}
+			if r := effects.Compare(change, pop); !matches(want, r.Warnings) {
+				t.Errorf("%s: got %q, want %q", name, r.Warnings, want)
+			}
+		}
+	}
+}
+
+func TestDefaultListenerFollowsToOnlyForItsOnlyApp(t *testing.T) {
+	const file = "services: {web: {send_to: blue}%s}\nbackends: {blue-1: {app: blue, region: eu, addr: 192.0.2.1:80}%s}"
+	alone := snapshotOf(t, fmt.Sprintf(file, "", ""))
+	for name, text := range map[string]string{
+		"a service without backends": fmt.Sprintf(file, ", shop: {fallback: spare}", ""),
+		"a backend that is down":     fmt.Sprintf(file, "", ", shop-1: {app: shop, region: eu, addr: 192.0.2.2:9}"),
+	} {
+		shared := snapshotOf(t, text)
+		if r := effects.Compare(effects.Change{Before: alone, After: shared}, pop); !matches(`(?s).*default listener \S+ are not served: app "web".*`, r.Warnings) {
+			t.Errorf("%s is added: got %q", name, r.Warnings)
+		}
+		if r := effects.Compare(effects.Change{Before: shared, After: alone}, pop); !matches(`clients of the default listener \S+ are served now`, r.Notes) {
+			t.Errorf("%s is removed: got %q", name, r.Notes)
+		}
+	}
+}
+
+func TestFirstAppTakesAnAddressThatTwoWant(t *testing.T) {
+	apart, both := snapshotOf(t, site), snapshotOf(t, site)
+	shop := slices.IndexFunc(both.Services, func(s mesh.Service) bool { return s.App == "shop" })
+	both.Services[shop].Listen = []string{":8000", ":8001"} // as after an undo
+	r := effects.Compare(effects.Change{Before: apart, After: both}, pop)
+	if !matches("app staging is not served at :8001: .* used by app shop.*", r.Warnings) || !slices.Contains(r.Notes, "clients no longer reach app staging at :8001") {
+		t.Errorf("the conflict begins: got %q", r)
+	}
+	if r = effects.Compare(effects.Change{Before: both, After: apart}, pop); !slices.Contains(r.Notes, "app staging is now open at :8001") {
+		t.Errorf("the conflict ends: got %q", r)
+	}
+}
+
 func TestServerOpensThroughTheSecondServiceThatNamesItsApp(t *testing.T) {
 	file := strings.NewReplacer("db: {", "db: {fallback: spare, ", "staging: {", "staging: {fallback: spare, ").Replace(site)
 	change := effects.Change{Before: snapshotOf(t, file), After: snapshotOf(t, strings.Replace(file, "app: cache", "app: spare", 1))}

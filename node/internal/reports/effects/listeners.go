@@ -38,6 +38,27 @@ func (p place) isPublic() bool { return !warnings.IsLoopback(p.addr) }
 
 // places returns where clients reach an app.
 func (s *state) places(app string) (all []place) {
+	for _, p := range s.wantedPlaces(app) {
+		if p.isDefault || s.owners[p] == app {
+			all = append(all, p)
+		}
+	}
+	return all
+}
+
+// findOwners returns the app of each place. As in package listeners, the first service that wants a place gets it.
+func (s *state) findOwners() map[place]string {
+	owners := map[place]string{}
+	for _, service := range slices.Backward(s.Services) {
+		for _, p := range s.wantedPlaces(service.App) {
+			owners[p] = service.App
+		}
+	}
+	return owners
+}
+
+// wantedPlaces returns the places of an app, including those that another service has taken.
+func (s *state) wantedPlaces(app string) (all []place) {
 	service := s.Service(app)
 	addrs, names := service.Listen, service.SNI
 	if !service.Mode.TLS() {

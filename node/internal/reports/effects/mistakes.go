@@ -37,14 +37,28 @@ func (c *comparison) findMistakes(apps []string) {
 			c.say(true, "%s%s", m.text, spelling.Question(c.similarApp(m.missingApp)))
 		}
 	}
-	for _, f := range listeners.NewFaults(c.Before.Services, c.After.Services, nil) { // only an undo gets this far
-		c.say(true, "app %s is not served at %s: %s", f.App, f.Listen, f.Error)
-	}
+	c.findConflicts()
 	c.findStranded()
 	c.findMixed(apps)
 	for _, app := range apps {
 		c.checkNewName(app)
 		c.compareLimits(app)
+	}
+}
+
+// findConflicts warns of the services that newly lose an address or a name to another one. The loser need not be
+// the one that has changed.
+func (c *comparison) findConflicts() {
+	if slices.EqualFunc(c.Before.Services, c.After.Services, func(a, b mesh.Service) bool {
+		return a.App == b.App && a.Mode == b.Mode && slices.Equal(a.Listen, b.Listen) && slices.Equal(a.SNI, b.SNI)
+	}) {
+		return
+	}
+	known := listeners.PlanFaults(c.Before.Services, nil)
+	for _, f := range listeners.PlanFaults(c.After.Services, nil) {
+		if !slices.Contains(known, f) {
+			c.say(true, "app %s is not served at %s: %s", f.App, f.Listen, f.Error)
+		}
 	}
 }
 

@@ -53,7 +53,11 @@ func (c *comparison) comparePaths(app string) {
 		if to.missing != "" && to.missing != app && to.failure != from.failure {
 			to.remedy += c.reportMissing(to.missing)
 		}
-		for _, e := range differences(from, to, decision.LosesRoute(now.Routes)) {
+		found := differences(from, to, decision.LosesRoute(now.Routes))
+		if !isNew && to.app != "" && to.failure == "" {
+			found = append(found, c.ruleDifferences(app, cmp.Or(from.app, app), to.app)...)
+		}
+		for _, e := range found {
 			if paths[e] == nil {
 				effects = append(effects, e)
 			}
@@ -114,8 +118,8 @@ func (s *state) outcome(site *mesh.Service, d routes.Decision) outcome {
 		o.app = way.Target.App
 	}
 	if len(site.Listen) == 0 && s.pop.Listener.App != site.App { // a default listener for several apps
-		if ruleApp = ""; len(s.atDefault) > 1 {
-			way.Apps = []ways.App{{Name: site.App}} // it follows no --to
+		if ruleApp = ""; s.apps[site.App].ignoresSplit {
+			way.Apps = []ways.App{{Name: site.App}}
 		}
 	}
 	inMaintenance := ways.Maintenance(s.Snapshot, site, way.Target)
@@ -153,7 +157,9 @@ func (s *state) findBackend(way ways.Way, o *outcome) {
 	}
 	regular := way.Regular()
 	o.failure, o.remedy = fmt.Sprintf("app %q has no backend that can serve", join(regular)), `"edgeproxy backend list" shows why`
-	if all, _ := s.count(regular...); all == 0 {
+	if s.apps[way.Site.App].ignoresSplit && len(way.Site.Listen) == 0 {
+		o.remedy = "a listener for several apps ignores --to and --fallback, so give " + way.Site.App + " its own with --listen"
+	} else if all, _ := s.count(regular...); all == 0 {
 		o.missing, o.remedy = regular[0], "add one with --app "+shellword.Quote(regular[0])
 	}
 }
