@@ -70,7 +70,9 @@ func (r *Router) Down() []string {
 // the fault may lie elsewhere.
 func (t *Table) updatePanic(byDefault int64) {
 	t.all.updatePanic(byDefault)
-	t.noListener.updatePanic(byDefault)
+	if t.noListener != t.all {
+		t.noListener.updatePanic(byDefault)
+	}
 	for app, p := range t.apps {
 		percent := byDefault
 		if s, ok := t.Snapshot.BackendService(app); ok && s.Panic != nil {

@@ -102,6 +102,7 @@ func TestQuotaSearchIsLimited(t *testing.T) {
 	for targets, found := range map[int]bool{maxQuotaSearch: true, 2 * maxQuotaSearch: false} {
 		r := newMeshOfTwo(targets)
 		p := r.table.Load().all.groups[0].plan
+		p.quotas = make([]targetQuota, targets)
 		last := &p.quotas[targets-1]
 		last.quota.Store(1)
 		last.room.Store(1)

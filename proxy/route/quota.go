@@ -2,6 +2,7 @@ package route
 
 import (
 	"math"
+	"slices"
 	"sync/atomic"
 	"time"
 )
@@ -15,7 +16,7 @@ const slowStart = 10 * time.Second
 // (water-filling).
 type quotaPlan struct {
 	targets []Target
-	quotas  []targetQuota // one for each target
+	quotas  []targetQuota // one for each target; nil until the plan is first computed, so read arrivals before
 	demands []*demand
 	usable  []int // indices of the targets that take connections; guarded by estimate.mu
 	bins    []bin // of the usable targets; guarded by estimate.mu
@@ -49,7 +50,6 @@ func newQuotaPlan(groups ...*regionGroup) *quotaPlan {
 		}
 		p.demands = append(p.demands, g.demand)
 	}
-	p.quotas = make([]targetQuota, len(p.targets))
 	p.version.Store(-1)
 	return p
 }
@@ -58,6 +58,9 @@ func newQuotaPlan(groups ...*regionGroup) *quotaPlan {
 func (p *quotaPlan) prepareLocked(s *selection) {
 	est, now := s.estimate, s.now
 	retention, window := est.retention.Load(), est.window.Load()
+	if p.quotas == nil { // most plans of a table are never used
+		p.quotas, p.usable = make([]targetQuota, len(p.targets)), make([]int, 0, len(p.targets))
+	}
 	p.usable = p.usable[:0]
 	for i := range p.targets {
 		if !s.unavailable(p.targets[i].Slot) {
@@ -167,7 +170,7 @@ func (b *bin) roomBelow(level float64) float64 {
 
 // fillLevel returns the level (connections/capacity) up to which the arrivals fill the targets.
 func (p *quotaPlan) fillLevel(arrivals, retention float64, now time.Time) float64 {
-	p.bins = p.bins[:0]
+	p.bins = slices.Grow(p.bins[:0], len(p.usable))
 	high := 0.0
 	for _, i := range p.usable {
 		t := &p.targets[i]

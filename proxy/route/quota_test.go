@@ -47,6 +47,7 @@ func TestPeersOpenConnectionsToo(t *testing.T) {
 	} {
 		r := newRouter(snapshot("sa", backend("a", "sa", hard(100))))
 		p := r.table.Load().all.groups[0].plan
+		p.quotas = make([]targetQuota, 1)
 		slot := p.targets[0].Slot
 		slot.peerConnections.Store(c.others)
 		slot.opens.Store(2) // since the plan was made
