@@ -13,20 +13,22 @@ import (
 // Conn is a TCP connection whose Read and Write use this package.
 type Conn struct {
 	*net.TCPConn
-	raw     syscall.RawConn
 	readyFD int // the descriptor during WhenReadable, otherwise -1
 }
 
 // NewConn wraps a connection.
-func NewConn(tcp *net.TCPConn) *Conn {
-	raw, _ := tcp.SyscallConn() // fails only for a nil connection
-	return &Conn{TCPConn: tcp, raw: raw, readyFD: -1}
+func NewConn(tcp *net.TCPConn) *Conn { return &Conn{TCPConn: tcp, readyFD: -1} }
+
+// raw is not a field, so that the compiler sees the type of its result, and keeps callbacks on the stack.
+func (c *Conn) raw() syscall.RawConn {
+	raw, _ := c.SyscallConn() // fails only for a nil connection
+	return raw
 }
 
 // WhenReadable calls fn at once and each time more arrives, until it returns something other than EAGAIN.
 // Meanwhile only fn may call Read, which returns EAGAIN instead of waiting.
 func (c *Conn) WhenReadable(fn func() error) (err error) {
-	waitErr := c.raw.Read(func(fd uintptr) bool {
+	waitErr := c.raw().Read(func(fd uintptr) bool {
 		c.readyFD = int(fd)
 		err = fn()
 		c.readyFD = -1
@@ -38,7 +40,7 @@ func (c *Conn) WhenReadable(fn func() error) (err error) {
 func (c *Conn) Read(b []byte) (n int, err error) {
 	if c.readyFD >= 0 {
 		n, err = Read(c.readyFD, b)
-	} else if c.raw.Read(func(fd uintptr) bool {
+	} else if c.raw().Read(func(fd uintptr) bool {
 		n, err = Read(int(fd), b)
 		return err != syscall.EAGAIN
 	}) != nil {
@@ -51,7 +53,7 @@ func (c *Conn) Read(b []byte) (n int, err error) {
 }
 
 func (c *Conn) Write(b []byte) (n int, err error) {
-	waitErr := c.raw.Write(func(fd uintptr) bool {
+	waitErr := c.raw().Write(func(fd uintptr) bool {
 		for err = nil; err == nil && n < len(b); {
 			var more int
 			more, err = Write(int(fd), b[n:])

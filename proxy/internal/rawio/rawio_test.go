@@ -46,6 +46,22 @@ func TestWriteLargerThanTheSocketsBuffers(t *testing.T) {
 	}
 }
 
+func TestReadAndWriteAllocateNothing(t *testing.T) {
+	near, far := pair(t)
+	b := make([]byte, 1)
+	allocations := testing.AllocsPerRun(100, func() {
+		if _, err := near.Write(b); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := far.Read(b); err != nil {
+			t.Fatal(err)
+		}
+	})
+	if allocations > 0 {
+		t.Errorf("got %v allocations, want none", allocations)
+	}
+}
+
 func TestReadErrors(t *testing.T) {
 	for want, cause := range map[error]func(near, far *rawio.Conn){
 		io.EOF:                 func(_, far *rawio.Conn) { far.Close() },

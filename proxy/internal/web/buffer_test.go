@@ -315,6 +315,7 @@ func TestPausedPlayerLeavesABackendWithoutLimit(t *testing.T) {
 				r.app = func(conn net.Conn, _ *http.Request) {
 					worker <- true
 					fmt.Fprintf(conn, "HTTP/1.1 206 Partial Content\r\nContent-Length: %d\r\n\r\n%s", len(film), film)
+					time.Sleep(time.Millisecond) // the POP stores the last piece before the next answer ends the stall
 					<-worker
 				}
 				player := r.connect()

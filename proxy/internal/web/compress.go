@@ -1,7 +1,6 @@
 package web
 
 import (
-	"bytes"
 	"cmp"
 	"io"
 	"net/http"
@@ -121,15 +120,18 @@ func (x *exchange) encode(piece []byte, isLast bool) []byte {
 	return piece
 }
 
-var wholeBodies = sync.Pool{New: func() any { return new([maxAtOnce]byte) }}
+var (
+	wholeBodies   = sync.Pool{New: func() any { return new([maxAtOnce]byte) }}
+	encodedBodies = sync.Pool{New: func() any { return new([maxGathered]byte) }} // smaller, since a slow client holds one
+)
 
 // compressAtOnce passes on a body that can be read without waiting. That takes one write, and the compressor is free
 // before it, so that a few compressors serve all such answers and stay in the CPU's cache.
 func (x *exchange) compressAtOnce(res *http.Response) error {
 	defer res.Body.Close()
-	whole := wholeBodies.Get().(*[maxAtOnce]byte)
+	whole, small := wholeBodies.Get().(*[maxAtOnce]byte), encodedBodies.Get().(*[maxGathered]byte)
 	n, err := io.ReadFull(res.Body, whole[:res.ContentLength])
-	encoded := bytes.Clone(x.encode(whole[:n], err == nil))
+	encoded := append(small[:0], x.encode(whole[:n], err == nil)...)
 	wholeBodies.Put(whole)
 	x.endCompression()
 	x.releaseBackend()
@@ -140,6 +142,7 @@ func (x *exchange) compressAtOnce(res *http.Response) error {
 		x.progress.cut = true
 		return cmp.Or(x.cause(), writeErr, err)
 	}
+	encodedBodies.Put(small) // after a failed write, HTTP/2 may still read it
 	return nil
 }
 
