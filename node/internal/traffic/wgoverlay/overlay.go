@@ -91,7 +91,7 @@ type Overlay struct {
 	silentPeers    map[wg.Key]*silentPeer // POPs that are alive but have no handshake
 	newKeys        map[string]wg.Key      // keys that POPs are changing to and already use
 	echoes         map[string]*echo       // by name of the peer
-	streams        streamListener
+	streams        streamListeners
 }
 
 // New returns an overlay and opens nothing.

@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/config"
@@ -122,52 +121,76 @@ func (o *Overlay) DialPeer(ctx context.Context, addr string) (net.Conn, error) {
 	return o.direct.DialContext(ctx, "tcp", target)
 }
 
-// streamListener accepts record streams in the overlay. The zero value is closed.
-type streamListener struct {
+// streamListeners accept record streams in the overlay. The zero value is closed.
+type streamListeners struct {
 	replication Replication
-	addrs       []netip.Prefix
-	cancel      context.CancelFunc
-	ended       chan struct{} // closed when the last stream has ended
+	byAddr      map[netip.Prefix]streamListener
+}
+
+// streamListener accepts record streams at one address.
+type streamListener struct {
+	cancel context.CancelFunc
+	ended  chan struct{} // closed when the last stream has ended
 }
 
 // stopTimeout is the time for record streams to end.
 const stopTimeout = 5 * time.Second
 
-// close ends the streams. It does not wait for one that is stuck and never ends.
-func (l *streamListener) close() {
-	if l.cancel == nil {
-		return
-	}
-	l.cancel()
-	select {
-	case <-l.ended:
-	case <-time.After(stopTimeout):
-	}
-	*l = streamListener{}
+// close ends all streams.
+func (s *streamListeners) close() {
+	s.closeExcept(nil)
+	*s = streamListeners{}
 }
 
-// acceptStreams accepts record streams at this POP's addresses in the overlay, as long as the
-// device has them.
-func (o *Overlay) acceptStreams(ctx context.Context, r Replication) {
-	if o.cfg.SyncOver != "overlay" || o.streams.replication == r && slices.Equal(o.streams.addrs, o.addrs) {
-		return
-	}
-	o.streams.close() // the replication was replaced, or the addresses have changed
-	ctx, cancel := context.WithCancel(ctx)
-	var serving sync.WaitGroup
-	for _, at := range o.addrs {
-		ln, err := o.device.Listen(ctx, netip.AddrPortFrom(at.Addr(), r.StreamPort()))
-		if err != nil { // a listener at 0.0.0.0 has the address already
-			o.log.Debug().Err(err).Msg("cannot open a separate replication listener on this POP's overlay address")
+// closeExcept ends the streams at all addresses but these. It does not wait for one that is stuck and never ends.
+func (s *streamListeners) closeExcept(addrs []netip.Prefix) {
+	deadline := time.Now().Add(stopTimeout)
+	for addr, l := range s.byAddr {
+		if slices.Contains(addrs, addr) {
 			continue
 		}
-		serving.Go(func() {
-			if err := r.ServeStreams(ctx, ln); err != nil {
-				o.log.Error().Err(err).Msg("replication listener in the overlay failed")
-			}
-		})
+		delete(s.byAddr, addr)
+		l.cancel()
+		select {
+		case <-l.ended:
+		case <-time.After(time.Until(deadline)):
+		}
 	}
-	ended := make(chan struct{})
-	go func() { serving.Wait(); close(ended) }()
-	o.streams = streamListener{replication: r, addrs: slices.Clone(o.addrs), cancel: cancel, ended: ended}
+}
+
+// acceptStreams accepts record streams at each of this POP's addresses in the overlay, as long as the
+// device has it. A new POP gets its IPv4 address while streams and calls already use its IPv6 address.
+func (o *Overlay) acceptStreams(ctx context.Context, r Replication) {
+	if o.cfg.SyncOver != "overlay" {
+		return
+	}
+	if o.streams.replication != r {
+		o.streams.close()
+		o.streams = streamListeners{replication: r, byAddr: map[netip.Prefix]streamListener{}}
+	}
+	o.streams.closeExcept(o.addrs)
+	for _, addr := range o.addrs {
+		if _, found := o.streams.byAddr[addr]; !found {
+			o.streams.byAddr[addr] = o.listenForStreams(ctx, r, addr.Addr())
+		}
+	}
+}
+
+// listenForStreams starts a listener at addr. If it cannot listen there, it returns one that has ended.
+func (o *Overlay) listenForStreams(ctx context.Context, r Replication, addr netip.Addr) streamListener {
+	ctx, cancel := context.WithCancel(ctx)
+	l := streamListener{cancel: cancel, ended: make(chan struct{})}
+	ln, err := o.device.Listen(ctx, netip.AddrPortFrom(addr, r.StreamPort()))
+	if err != nil { // a listener at 0.0.0.0 has the address already
+		o.log.Debug().Err(err).Msg("cannot open a separate replication listener on this POP's overlay address")
+		close(l.ended)
+		return l
+	}
+	go func() {
+		defer close(l.ended)
+		if err := r.ServeStreams(ctx, ln); err != nil {
+			o.log.Error().Err(err).Msg("replication listener in the overlay failed")
+		}
+	}()
+	return l
 }
