@@ -191,6 +191,7 @@ func (p *Pool) runSerf(ctx context.Context, bind netip.AddrPort, started func())
 	if err != nil {
 		return errors.Join(fmt.Errorf("cannot start gossip: %w", err), transport.Shutdown())
 	}
+	keepQueueFilled(s.Memberlist())
 	p.mu.Lock()
 	p.serf, p.stopping = s, false
 	p.mu.Unlock()
