@@ -9,6 +9,7 @@ import (
 const (
 	announceAfter   = 5 * time.Second  // a POP must be able to serve for this time
 	withdrawAfter   = 2 * time.Second  // after a fault; the other POPs hear of it in that time
+	sharedFault     = 6 * time.Second  // replaces withdrawAfter if other POPs have a fault too: much news slows gossip
 	lastingFault    = 10 * time.Second // by then a fault of all POPs has shown on each
 	firstPause      = 30 * time.Second // after a withdrawal for a fault; each one doubles it
 	maxPause        = 5 * time.Minute
@@ -34,6 +35,7 @@ type Situation struct {
 	Serves     bool // the POP can serve at least one app
 	Announcing int  // number of other POPs that announce the address
 	Serving    int  // number of those that are not faulty; a POP that is cut off counts the silent ones too
+	NotServing int  // number of other POPs in service that are faulty or do not announce it
 	InService  int  // number of POPs that could announce it, with this one: not silent, stopping or in maintenance
 	Before     int  // number of other POPs that announce it, are faulty, and may withdraw it before this one
 	Isolated   bool // the POP hears fewer than half of the others
@@ -75,7 +77,7 @@ func (a *Announcement) Update(s Situation, now time.Time) (blocked bool) {
 	if a.faultySince.IsZero() {
 		a.faultySince = now
 	}
-	if !a.Announced || now.Sub(a.faultySince) < withdrawAfter {
+	if lasted := now.Sub(a.faultySince); !a.Announced || lasted < withdrawAfter || s.NotServing > 0 && lasted < sharedFault {
 		return false
 	}
 	useless := !s.Serves && s.Serving > 0 && now.Sub(a.servedAt) >= lastingFault

@@ -91,3 +91,12 @@ func TestPauseEndsIfOnlyFaultyPOPsAnnounce(t *testing.T) {
 		t.Error("the only POP that can serve does not announce the address")
 	}
 }
+
+func TestFaultyPOPsWaitToHearOfEachOther(t *testing.T) {
+	a, s := Announcement{Announced: true}, Situation{State: Ready, Announcing: 4, Serving: 3, NotServing: 1, Before: 1, InService: 5}
+	for second := range int64(8) {
+		if a.Update(s, time.Unix(second, 0)); a.Announced != (second < 6) {
+			t.Errorf("after %d s: announced %t", second, a.Announced)
+		}
+	}
+}

@@ -19,6 +19,12 @@ func TestFaultEverywhere(t *testing.T) {
 			heardAfter[i] = time.Duration(r.Int64N(int64(withdrawAfter - 300*time.Millisecond)))
 			clock[i] = time.Duration(r.Int64N(int64(200 * time.Millisecond)))
 		}
+		if len(pops) > 2 && seed%2 == 0 { // the first POP is heard in time, and the others are late
+			faultAt[0], clock[0] = healthy, 0
+			for i := 1; i < len(pops); i++ {
+				heardAfter[i] += sharedFault - withdrawAfter
+			}
+		}
 		var past [][]Announcement // by tick
 		for now := time.Duration(0); now < end; now += tick {
 			past = append(past, append([]Announcement(nil), pops...))
@@ -27,6 +33,9 @@ func TestFaultEverywhere(t *testing.T) {
 				s := Situation{State: Ready, Serves: now < faultAt[i], InService: len(pops)}
 				for j := range pops {
 					heard := past[max(0, now-heardAfter[j])/tick][j]
+					if i != j && (heard.Faulty || !heard.Announced) {
+						s.NotServing++
+					}
 					if i != j && heard.Announced {
 						s.Announcing++
 						if heard.Faulty && faultAt[j]+clock[j] < faultAt[i]+clock[i] {

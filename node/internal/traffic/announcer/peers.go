@@ -70,6 +70,8 @@ func (a *Announcer) situation(serves bool) frontdoor.Situation {
 		}
 		if tag == tagOn {
 			s.Serving++
+		} else {
+			s.NotServing++
 		}
 		if strings.HasPrefix(tag, tagFaulty) && cmp.Or(cmp.Compare(tag, own), cmp.Compare(p.Name, a.cfg.Self)) < 0 {
 			s.Before++
