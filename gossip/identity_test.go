@@ -101,6 +101,43 @@ func TestHalfDeadStream(t *testing.T) {
 	})
 }
 
+// TestUnfinishedProbeIsNoConflict: a stops while it asks whether b's earlier process still answers. If it
+// reported a conflict, the new process would end.
+func TestUnfinishedProbeIsNoConflict(t *testing.T) {
+	bubble(t, memnet.Config{Latency: region}, "a b", func(c *Config) { c.Dead = time.Hour; c.Ping = time.Minute }, func(t *testing.T, l *lab) {
+		l.startAll()
+		a, b := l.pops["a"], l.pops["b"]
+		l.net.Cut(a.ip, b.ip)
+		b.stop() // a does not notice
+		ctx, cancel := context.WithTimeout(t.Context(), probeTimeout/2)
+		defer cancel()
+		err := a.mesh.register(ctx, &stream{m: a.mesh, node: "b"}, hello{nonce: "b life 2"}, 0)
+		if !errors.Is(err, errDuplicate) {
+			t.Errorf("got %v, want b to dial again", err)
+		}
+	})
+}
+
+// TestLatePongAnswersNoProbe: the network can deliver a pong after its process has ended.
+func TestLatePongAnswersNoProbe(t *testing.T) {
+	var p pinger
+	first := p.request()
+	p.appendIfDue(nil, time.Second, time.Now())
+	second := p.request()
+	p.appendIfDue(nil, time.Second, time.Now())
+	p.answer(1, time.Now())
+	select {
+	case <-first:
+	default:
+		t.Error("its own pong has not answered the first probe")
+	}
+	select {
+	case <-second:
+		t.Error("the pong of an earlier ping has answered the second probe")
+	default:
+	}
+}
+
 // TestOneIDTwice checks that all POPs refuse the second of two running nodes with one name, and that it
 // learns why.
 func TestOneIDTwice(t *testing.T) {

@@ -144,7 +144,7 @@ func (m *Replicator) checkPath(ctx context.Context, old *stream, addr string) {
 // redialSilent pings the peer. If the stream stays silent, it returns a new connection on any path.
 func (m *Replicator) redialSilent(ctx context.Context, s *stream, addr string) (r dialResult, found bool) {
 	s.mu.Lock()
-	s.pings.request()
+	s.pings.due = true
 	s.mu.Unlock()
 	wakeup.Send(s.wakeup)
 	if !sleep.For(ctx, pongWait) || !s.isSilent() {

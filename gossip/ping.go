@@ -12,8 +12,8 @@ import (
 type pinger struct {
 	lastID   uint64
 	sentAt   time.Time
-	due      bool          // send the next one now
-	answered chan struct{} // closed by the next pong; nil if nothing waits for it
+	due      bool                     // send the next one now
+	answered map[uint64]chan struct{} // by the ID of a requested ping; closed when that is answered
 }
 
 // appendIfDue appends a ping to b if the last one was sent interval ago or if one was requested.
@@ -27,27 +27,31 @@ func (p *pinger) appendIfDue(b []byte, interval time.Duration, now time.Time) []
 	return appendFrame(b, kindPing, appendPing(p.lastID))
 }
 
-// request makes the next ping due now. It returns a channel that is closed by the next pong.
+// request makes the next ping due now, and returns a channel that is closed when that ping is answered.
+// An earlier pong does not count: it may come from a process that has ended since.
 func (p *pinger) request() <-chan struct{} {
 	if p.answered == nil {
-		p.answered = make(chan struct{})
+		p.answered = map[uint64]chan struct{}{}
+	}
+	next := p.lastID + 1
+	if p.answered[next] == nil {
+		p.answered[next] = make(chan struct{})
 	}
 	p.due = true
-	return p.answered
+	return p.answered[next]
 }
 
 // answer records that the ping with this id was answered. It returns the round trip, or false if that
 // was not the last ping.
 func (p *pinger) answer(id uint64, now time.Time) (rtt time.Duration, ok bool) {
-	if p.answered != nil {
-		close(p.answered)
-		p.answered = nil
+	if answered := p.answered[id]; answered != nil {
+		close(answered)
+		delete(p.answered, id)
 	}
 	return now.Sub(p.sentAt), id == p.lastID
 }
 
-// probe pings the peer and reports whether it answered within probeTimeout. It also returns
-// true if ctx ended first.
+// probe pings the peer and reports whether it answered within probeTimeout, and before ctx ended.
 func (s *stream) probe(ctx context.Context) bool {
 	s.mu.Lock()
 	answered := s.pings.request()
@@ -61,7 +65,6 @@ func (s *stream) probe(ctx context.Context) bool {
 	case <-s.closing:
 	case <-t.C:
 	case <-ctx.Done():
-		return true // unknown: keep the stream
 	}
 	return false
 }

@@ -10,8 +10,8 @@ import (
 )
 
 // register makes s the peer's stream. If the peer has another stream that has to be checked, it
-// waits for an answer there. It returns errDuplicate if the old stream stays, or errConflict if
-// the old stream is of another running process.
+// waits for an answer there. It returns errDuplicate if the old stream stays, also because ctx has ended,
+// or errConflict if the old stream is of another running process.
 func (m *Replicator) register(ctx context.Context, s *stream, h hello, rtt time.Duration) error {
 	s.protocol = min(h.max, protocolMax)
 	s.id = streamID{nonce: h.nonce, dialer: s.node}
@@ -24,6 +24,9 @@ func (m *Replicator) register(ctx context.Context, s *stream, h hello, rtt time.
 			return nil
 		}
 		if !old.probe(ctx) {
+			if ctx.Err() != nil {
+				return errDuplicate // nothing is known, so the old stream stays
+			}
 			old.close(fmt.Errorf("the other POP did not answer, so %w", errReplaced))
 			m.unregister(old, errReplaced)
 			continue
