@@ -12,7 +12,7 @@ import (
 const (
 	maxRemovals  = 256             // POPs in one request
 	maxNodeName  = 128             // bytes, as in the membership
-	expelTimeout = 2 * time.Minute // three steps, in each of which POPs can be slow
+	expelTimeout = 2 * time.Minute // three steps, whose failed calls are repeated for a minute
 )
 
 // Removals contains the operations that remove other POPs from the mesh. All return ErrConflict if a

@@ -9,20 +9,30 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
+	"net"
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/gossip"
 	"github.com/edgeproxy/edgeproxy/gossip/identity"
 	"github.com/edgeproxy/edgeproxy/gossip/membership"
+	"github.com/edgeproxy/edgeproxy/internal/loops/sleep"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"golang.org/x/sync/errgroup"
 )
 
-// maxCalls is the number of POPs that are called at the same time.
-const maxCalls = 128
+const (
+	maxCalls = 128 // POPs that are called at the same time
+
+	// retryTime limits how long failed calls are repeated, for all steps after the confirmation. If the
+	// expelled POP was a hub, the overlay loses packets until all POPs have tunnels with the next one.
+	retryTime = time.Minute
+	callPause = time.Second // before a call is repeated
+)
 
 // expeller runs "edgeproxy pop expel" on this POP. It sends each step to the other POPs on connections of
 // their own, because the expelled POP can write to rows and to the membership. Type expulsion takes the steps.
@@ -31,6 +41,8 @@ type expeller struct {
 	names []string          // of the expelled POPs
 	addrs map[string]string // of the record streams of all other POPs that have one
 	alive map[string]bool   // the POPs that the membership lists as alive
+
+	retryUntil time.Time // zero before the confirmation
 }
 
 // withExpeller calls do with an expeller for these names. Only one runs at a time.
@@ -146,6 +158,7 @@ func (e *expeller) expel(ctx context.Context, confirmed []api.ProvedPOP) (api.Ex
 // replaceKey takes the steps after the confirmation. No POP switches to the key before all have it, so the
 // mesh stays connected wherever this stops.
 func (e *expeller) replaceKey(ctx context.Context, staying map[string]ed25519.PublicKey, key identity.Key) error {
+	e.retryUntil = time.Now().Add(retryTime)
 	// The cut-off is repeated, because it fails on a POP that runs the same command.
 	if err := e.everywhere(ctx, expelRequest{Step: stepCutOff, Names: e.names}, staying, nil); err != nil {
 		return err
@@ -208,20 +221,7 @@ func (e *expeller) callAll(ctx context.Context, request expelRequest, staying ma
 			continue
 		}
 		calls.Go(func() error {
-			var key ed25519.PublicKey
-			err := e.r.streams.Call(ctx, gossip.Peer{Node: name, Addr: addr}, func(peer identity.Peer) ([]byte, error) {
-				if err := e.r.expulsion.Admit(peer.Node, peer.ClusterKey); err != nil { // completes an earlier expulsion
-					return nil, err
-				}
-				if key = peer.Key; staying != nil && !key.Equal(staying[name]) {
-					return nil, fmt.Errorf("the POP's identity key is not the key that you confirmed: its fingerprint is now %s", fingerprint(key))
-				}
-				sealed, err := request.sealedFor(key, secret)
-				if err != nil {
-					return nil, err
-				}
-				return json.Marshal(sealed)
-			})
+			key, err := e.call(ctx, gossip.Peer{Node: name, Addr: addr}, request, staying[name], secret)
 			mu.Lock()
 			defer mu.Unlock()
 			if err != nil {
@@ -234,6 +234,44 @@ func (e *expeller) callAll(ctx context.Context, request expelRequest, staying ma
 	}
 	_ = calls.Wait()
 	return proved, failed
+}
+
+// call sends a request to one POP, and returns the key that it has proved. If confirmed is not nil, the POP
+// must prove that key. If the connection fails, it tries again until e.retryUntil, so a POP may take a step twice.
+func (e *expeller) call(ctx context.Context, to gossip.Peer, request expelRequest, confirmed ed25519.PublicKey, secret []byte) (key ed25519.PublicKey, err error) {
+	encode := func(peer identity.Peer) ([]byte, error) {
+		key = peer.Key
+		if err := e.r.expulsion.Admit(peer.Node, peer.ClusterKey); err != nil { // completes an earlier expulsion
+			return nil, err
+		}
+		if confirmed != nil && !key.Equal(confirmed) {
+			return nil, fmt.Errorf("the POP's identity key is not the key that you confirmed: its fingerprint is now %s", fingerprint(key))
+		}
+		sealed, err := request.sealedFor(key, secret)
+		if err != nil {
+			return nil, err
+		}
+		return json.Marshal(sealed)
+	}
+	for first := true; ; first = false {
+		key = nil
+		err = e.r.streams.Call(ctx, to, encode)
+		unreached := key == nil && !errors.Is(err, identity.ErrNoCommonKey)
+		if !unreached && !isInterrupted(err) || time.Now().After(e.retryUntil) || !sleep.For(ctx, callPause) {
+			return key, err
+		}
+		if first {
+			e.r.log.Warn().Err(err).Str("peer", to.Node).Str("step", request.Step).Msg("cannot send a step of the expulsion to another POP, retrying")
+		}
+	}
+}
+
+// isInterrupted reports whether a connection has ended or timed out, without a refusal by the other side.
+func isInterrupted(err error) bool {
+	if op, ok := errors.AsType[*net.OpError](err); ok {
+		return op.Op != "remote error" // an alert of TLS
+	}
+	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)
 }
 
 // sealedFor returns the request with a secret that only the POP with this key can read, if there is one.

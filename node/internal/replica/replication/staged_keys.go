@@ -33,6 +33,9 @@ func (k *clusterKeys) loadStaged() error {
 func (k *clusterKeys) Stage(next identity.Keyring) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
+	if k.Credentials.Keyring().Primary().ID() == next.Primary().ID() {
+		return nil // a repeated request has arrived after the switch
+	}
 	if !next.Knows(k.configured.ID()) { // the expelled POP has pushed it out with other keys, and a restart would use it again
 		next = next.Merge(identity.NewKeyring(k.configured).Replace(next.Primary(), next.List()[0].Since))
 	}

@@ -55,5 +55,9 @@ func TestStagedKeyring(t *testing.T) {
 		t.Fatal(err)
 	}
 	expect("switched", keys, false, true)
+	if err := keys.Stage(keys.Credentials.Keyring()); err != nil {
+		t.Fatal(err)
+	}
+	expect("staged again by a late request", keys, false, true)
 	expect("switched and restarted", open(), false, true)
 }
