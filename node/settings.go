@@ -18,6 +18,7 @@ func (n *Node) openGeo(cfg *config.Config) error {
 	n.geo, err = mmdb.New(mmdb.Config{Path: cfg.GeoIPPath, OnReload: func(info mmdb.Info, err error) { logGeo(log, info, err) }}, table)
 	if err == nil {
 		n.geo.SetNetworks(settings.Networks(cfg))
+		warnIfIPv4Only(log, n.geo.Info())
 	}
 	return err
 }
@@ -28,6 +29,14 @@ func logGeo(log zerolog.Logger, info mmdb.Info, err error) {
 		return
 	}
 	log.Info().Str("source", info.Source).Str("type", info.Type).Time("built", info.Built).Msg("country database loaded")
+	warnIfIPv4Only(log, info)
+}
+
+func warnIfIPv4Only(log zerolog.Logger, info mmdb.Info) {
+	if info.IPVersion == 4 {
+		log.Warn().Str("source", info.Source).
+			Msg("the country database has only IPv4 addresses, so IPv6 clients have no country: use a file that has both")
+	}
 }
 
 // configure applies the current configuration and the number of service listeners to the
