@@ -125,9 +125,9 @@ tasks:
 
   docker-test:
     desc: The scenarios of cluster-tests in a lab of their own, which is removed afterwards, also after Ctrl-C; needs root
-    env: { EDGEPROXY_TEST: lab }
+    env: { EDGEPROXY_TEST: variants }
     cmds:
-      - go test -count=1 -v -timeout 20m -run '^TestScenarios$/^lab$' ./cluster-tests
+      - go test -count=1 -v -timeout 20m -run '^TestLabVariant$' ./cluster-tests/machines
 
   docker-logs:
     desc: Follow the logs of the lab

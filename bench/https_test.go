@@ -4,22 +4,27 @@ package main
 
 import (
 	"io"
-	"os"
 	"slices"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 )
 
 // TestHTTPS: one tiny round of the measures of TLS and HTTPS has every figure of every proxy, and no errors.
 func TestHTTPS(t *testing.T) {
-	if !slices.Contains(strings.Split(os.Getenv("EDGEPROXY_TEST"), ","), "servers") {
-		t.Skip("EDGEPROXY_TEST=servers runs this")
+	needs.Declare(t, needs.Machine, needs.Root, needs.Debian("caddy", "haproxy", "libnginx-mod-stream", "nghttp2-client", "nginx-light"))
+	cfg := config{
+		rounds: 1, window: 200 * time.Millisecond, measures: slices.Concat(tlsMeasures(), httpsMeasures(), siteMeasures()),
+		conns: 4, streams: 1, idleConns: 50, targets: []string{edgeproxy, haproxy, nginx, caddy},
 	}
-	cfg := config{rounds: 1, window: time.Second, measures: slices.Concat(tlsMeasures(), httpsMeasures(), siteMeasures()), conns: 4, streams: 1, idleConns: 50, targets: []string{edgeproxy, haproxy, nginx, caddy}}
 	dir := t.TempDir()
 	targets, err := findTargets(t.Context(), cfg, dir)
 	if err != nil {
+		t.Fatal(err)
+	}
+	if err := enterOwnNetwork(); err != nil {
 		t.Fatal(err)
 	}
 	rig, err := newRig(cfg, dir, io.Discard)

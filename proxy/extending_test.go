@@ -16,7 +16,7 @@ import (
 	"github.com/rs/zerolog"
 )
 
-// The example in docs/internals/extending.md: a server with every interface replaced.
+// The example for docs/internals/architecture.md#swapping-parts: a server with every interface replaced.
 
 type mapBindings struct{ sync.Map }
 

@@ -8,14 +8,13 @@ import (
 	"math/rand/v2"
 	"net"
 	"net/netip"
-	"os"
-	"slices"
 	"strings"
 	"sync"
 	"testing"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/geo"
+	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 	"github.com/edgeproxy/edgeproxy/internal/testaids/testhost"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
@@ -331,15 +330,9 @@ func random(t testing.TB) *rand.Rand {
 	return rand.New(rand.NewPCG(s, 0))
 }
 
-// testsEnabled reports whether EDGEPROXY_TEST lists a kind of tests that need more than
-// time and Go: soak (minutes, an otherwise idle machine, 20,000 descriptors).
-func testsEnabled(kind string) bool {
-	return slices.Contains(strings.Split(os.Getenv("EDGEPROXY_TEST"), ","), kind)
-}
-
-// soakCount returns all in soak tests, otherwise few.
-func soakCount(few, all int) int {
-	if testsEnabled("soak") {
+// longCount returns all in the long form of a test, otherwise few.
+func longCount(few, all int) int {
+	if needs.Long() {
 		return all
 	}
 	return few

@@ -9,6 +9,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 )
 
 // slowFlow is a writer that sends as much as it can and a reader of 1 kB/s.
@@ -66,9 +68,10 @@ func maxBuffer(t *testing.T, file string) int64 {
 // flight are in the kernel's buffers and one pipe, which are limited, and the relay's
 // own memory does not grow.
 func TestSlowReaders(t *testing.T) {
+	needs.Declare(t)
 	const flows = 8
 	const maxGrowth = 2 << 20 // how much the relay's memory may grow: a fraction of what one flow sends
-	lasts := time.Duration(soakCount(1, 30)) * time.Second
+	lasts := time.Duration(longCount(1, 30)) * time.Second
 	inFlight := 2*(maxBuffer(t, "tcp_wmem")+maxBuffer(t, "tcp_rmem")) + pipeSize
 	for _, impl := range implementations {
 		t.Run(impl.name, func(t *testing.T) {

@@ -12,16 +12,40 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 )
 
-// Bulk data arrives unchanged in both directions at once: 20 MB, or 100 MB in soak tests.
+// TestLongTransfers runs those cases of TestRelay that have a long form.
+func TestLongTransfers(t *testing.T) {
+	needs.Declare(t, needs.CPU)
+	runWithEachRelay(t, "bulk", caseBulk)
+	runWithEachRelay(t, "small chunks", caseSmallChunks)
+	runWithEachRelay(t, "random", caseRandomTransfers)
+	runWithEachRelay(t, "no mixing", caseNoMixing)
+}
+
+func TestRandomTransfersVariant(t *testing.T) {
+	needs.Declare(t, needs.Variant, needs.CPU)
+	runWithEachRelay(t, "random", func(t *testing.T, start starter) { randomTransfers(t, start, 10_000) })
+}
+
+func runWithEachRelay(t *testing.T, name string, run func(*testing.T, starter)) {
+	for _, impl := range implementations {
+		t.Run(impl.name+"/"+name, func(t *testing.T) {
+			run(t, func(t testing.TB, s setup) *relay { return start(t, impl.make, s) })
+		})
+	}
+}
+
+// Bulk data arrives unchanged in both directions at once: 20 MB, or 100 MB in the long form.
 func caseBulk(t *testing.T, start starter) {
-	transfer(t, start, soakCount(20, 100)<<20, func(*rand.Rand) int { return 1_000_003 })
+	transfer(t, start, longCount(20, 100)<<20, func(*rand.Rand) int { return 1_000_003 })
 }
 
 // The same for writes of odd lengths.
 func caseSmallChunks(t *testing.T, start starter) {
-	transfer(t, start, soakCount(3, 10)<<20, func(rnd *rand.Rand) int { return 1 + rnd.IntN(1500) })
+	transfer(t, start, longCount(3, 10)<<20, func(rnd *rand.Rand) int { return 1 + rnd.IntN(1500) })
 }
 
 // transfer sends size bytes each way at once and compares digests.
@@ -167,9 +191,13 @@ func readChunks(c *net.TCPConn, s *stream, left int) error {
 
 // Data of any length arrives unchanged and is followed by the FIN, whichever side ends first.
 func caseRandomTransfers(t *testing.T, start starter) {
+	randomTransfers(t, start, longCount(60, 1000))
+}
+
+func randomTransfers(t *testing.T, start starter, n int) {
 	const workers = 8
 	rnd := random(t)
-	plans := make([]plan, soakCount(60, 10_000))
+	plans := make([]plan, n)
 	moved := 0
 	for i := range plans {
 		plans[i] = randomPlan(rnd, uint64(i))
@@ -342,7 +370,7 @@ func caseNoMixing(t *testing.T, start starter) {
 			}
 		})
 	}
-	for i := range int64(soakCount(60, 1000)) {
+	for i := range int64(longCount(60, 1000)) {
 		next <- [3]int64{i, rnd.Int64N(size), rnd.Int64N(size)}
 	}
 	close(next)

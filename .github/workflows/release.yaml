@@ -1,7 +1,7 @@
 # Publishes a release when a tag such as v0.4.0 is pushed. A tag such as v0.4.0-rc.1 makes a pre-release.
 #
 # NOT TRIED: this workflow has never run on GitHub. Watch its first run.
-# It runs no tests: run .ci/run --all before you tag.
+# It runs no tests: run .ci/run --variants before you tag.
 name: release
 
 on:

@@ -1,4 +1,4 @@
-# Runs the tests that need only Go and a C compiler, and govulncheck. The heavy suites need root
+# Runs the tests that need only Go and a C compiler, and govulncheck. The other tests need root
 # on Debian: .ci/run.
 #
 # NOT TRIED: this workflow has never run on GitHub. Watch its first run.
@@ -17,18 +17,19 @@ permissions:
 jobs:
   test:
     runs-on: ubuntu-24.04
-    timeout-minutes: 30
+    timeout-minutes: 60
     steps:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
+          fetch-depth: 0 # tests build the released versions
       - uses: ./.github/actions/setup-go
       - name: vet, gofmt, staticcheck, go mod tidy
-        run: bash -euc '. .ci/suites.sh; check_code'
-      - name: go test ./..., and failed tests once more
+        run: .ci/check
+      - name: go test ./...
         run: go run ./internal/testaids/retest -count=1 ./...
       - name: the slow tests of whole POPs
-        run: EDGEPROXY_TEST=slow go run ./internal/testaids/retest -count=1 ./cluster-tests
+        run: EDGEPROXY_TEST=local go run ./internal/testaids/retest -count=1 -short -p=16 -timeout=40m ./cluster-tests/...
 
   vulnerabilities:
     runs-on: ubuntu-24.04

@@ -6,25 +6,18 @@ import (
 	"bytes"
 	"encoding/json"
 	"io"
-	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 
 	"github.com/edgeproxy/edgeproxy/bench/internal/child"
 	"github.com/edgeproxy/edgeproxy/bench/internal/hosts"
+	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 )
-
-func skipWithoutServers(t *testing.T) {
-	if !slices.Contains(strings.Split(os.Getenv("EDGEPROXY_TEST"), ","), "servers") {
-		t.Skip("EDGEPROXY_TEST=servers runs this")
-	}
-}
 
 // TestOneRound checks that every target has every time, and that none beats the lines.
 func TestOneRound(t *testing.T) {
-	skipWithoutServers(t)
+	needs.Declare(t, needs.Root, needs.Debian("caddy", "chromium", "iproute2", "nginx-light"))
 	var out bytes.Buffer
 	if err := run(t.Context(), []string{"-rounds=1", "-silence=1s", "-targets=edgeproxy,nginx,caddy", "-json"}, &out, io.Discard); err != nil {
 		t.Fatal(err)
@@ -53,7 +46,7 @@ func TestOneRound(t *testing.T) {
 // TestBBR checks on machines whose default is cubic that visitors of a web site get BBR, and that a POP gives advice if
 // its links cannot.
 func TestBBR(t *testing.T) {
-	skipWithoutServers(t)
+	needs.Declare(t, needs.Root, needs.Debian("iproute2"))
 	bin := filepath.Join(t.TempDir(), "edgeproxy")
 	if err := child.BuildEdgeproxy(t.Context(), bin); err != nil {
 		t.Fatal(err)

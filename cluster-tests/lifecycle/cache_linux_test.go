@@ -5,24 +5,20 @@ import (
 	"io"
 	"net/http"
 	"strings"
-	"sync/atomic"
 
 	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 )
-
-// newsVersion is the text of the web site's page /news, which POPs may keep for a day.
-var newsVersion atomic.Int64
 
 // setCache gives the web site a cache and a public page. Its other pages are not marked, so their clients miss.
 func setCache(d *deployment) {
 	ln := harness.ListenAt(d.t, d.network.HostAddr())
 	app := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Cache-Control", "s-maxage=86400")
-		fmt.Fprint(w, newsVersion.Load())
+		fmt.Fprint(w, d.newsVersion.Load())
 	})}
 	go app.Serve(ln)
 	d.t.Cleanup(func() { app.Close() })
-	d.begin("option changed", nil, "cache")
+	d.beginChange(onlyWebsite, "cache")
 	d.run("service", "set", "website", "--cache", "--early-hints")
 	d.run("route", "set", "website", "/news", "--to", "news")
 	d.run("backend", "add", "news", "--app", "news", "--region", "us", "--addr", ln.Addr().String(), "--wait", "30s")
@@ -32,15 +28,15 @@ func setCache(d *deployment) {
 
 // checkNews returns an error unless a POP serves the current page, with this Cache-Status.
 func (d *deployment) checkNews(p *pop, status string) error {
-	client := &http.Client{Transport: d.newHTTPClients(p, services[len(services)-1])[0].transport, Timeout: clientTimeout}
+	client := &http.Client{Transport: d.newHTTPClients(p, serviceNamed("website"))[0].transport, Timeout: clientTimeout}
 	answer, err := client.Get("https://" + websiteName + "/news")
 	if err != nil {
 		return err
 	}
 	defer answer.Body.Close()
 	page, err := io.ReadAll(answer.Body)
-	if got := answer.Header.Get("Cache-Status"); err != nil || string(page) != fmt.Sprint(newsVersion.Load()) || !strings.Contains(got, status) {
-		return fmt.Errorf("%s serves %q (%s, %v), want %d (%s)", p.name, page, got, err, newsVersion.Load(), status)
+	if got := answer.Header.Get("Cache-Status"); err != nil || string(page) != fmt.Sprint(d.newsVersion.Load()) || !strings.Contains(got, status) {
+		return fmt.Errorf("%s serves %q (%s, %v), want %d (%s)", p.name, page, got, err, d.newsVersion.Load(), status)
 	}
 	return nil
 }
@@ -49,10 +45,9 @@ func (d *deployment) checkNews(p *pop, status string) error {
 func purgeAtEach(d *deployment) {
 	for _, purger := range d.pops {
 		d.waitForAll(func(p *pop) error { return d.checkNews(p, "hit") })
-		newsVersion.Add(1)
-		if err := purger.RunCommand("cache", "purge", "website", "--prefix", "/news", "--wait", "10s"); err != nil {
-			d.t.Fatal(err)
-		}
+		d.pace.hurry(focus{pop: purger.name, services: onlyWebsite})
+		d.newsVersion.Add(1)
+		purger.MustRun(d.t, "cache", "purge", "website", "--prefix", "/news", "--wait", "30s")
 		for _, p := range d.pops {
 			if err := d.checkNews(p, "miss"); err != nil {
 				d.t.Error(err)
@@ -66,12 +61,12 @@ func purgeWhileCutOff(d *deployment) {
 	p := d.pops[1]
 	d.waitForAll(func(p *pop) error { return d.checkNews(p, "hit") })
 	cutOff(d, p)
-	newsVersion.Add(1)
+	d.newsVersion.Add(1)
 	if code, _, errs := d.pops[0].Run(d.t, "cache", "purge", "website", "--wait", "3s"); code != 1 || !strings.Contains(errs, p.name) {
 		d.t.Errorf("the purge exits with %d and says %q, want 1 and the name %s", code, errs, p.name)
 	}
 	d.watch()
-	d.network.Heal(d.t)
+	d.heal()
 	d.waitUntilSettled()
 	d.waitForAll(func(p *pop) error { return d.checkNews(p, "hit") })
 	d.end()

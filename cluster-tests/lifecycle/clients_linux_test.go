@@ -12,11 +12,8 @@ import (
 	"time"
 )
 
-const (
-	clientPause = 25 * time.Millisecond // between two attempts of a client
-	// clientTimeout is the limit of an attempt. It is longer than a POP waits for a backend.
-	clientTimeout = 15 * time.Second
-)
+// clientTimeout is the limit of an attempt. It is longer than a POP waits for a backend.
+const clientTimeout = 15 * time.Second
 
 // client uses one service at one POP steadily, and records its failures. It connects for each
 // exchange, or it keeps one connection open.
@@ -26,17 +23,26 @@ type client struct {
 	tls       *tls.Config // nil: no TLS
 	keepsOpen bool
 	timeline  *timeline
+	pace      *pace
 
 	// Only for HTTP services.
 	transport  *http.Transport
 	staticFile *atomic.Pointer[string] // that of the deployment
 
 	attempts     atomic.Int64 // that have ended
-	finishedAt   atomic.Int64 // unix ns of the end of its last attempt
+	beganAt      atomic.Int64 // unix ns of the end of its last pause; 0 during a pause
 	failingSince atomic.Int64 // unix ns of the first of its failed attempts in a row; 0 after a success
 	failures     atomic.Int64 // in a row
 	reconnect    atomic.Bool  // asks it to close the connection that it keeps open
 }
+
+// waitsLong reports whether its current attempt has taken seconds.
+func (c *client) waitsLong() bool {
+	at := c.beganAt.Load()
+	return at != 0 && time.Since(time.Unix(0, at)) > 2*time.Second
+}
+
+func (c *client) hasTrouble() bool { return c.failures.Load() > 0 || c.waitsLong() }
 
 // clientGroup is the clients at one POP.
 type clientGroup struct {
@@ -77,12 +83,12 @@ func (c *client) visit(ctx context.Context) {
 	if err == nil {
 		defer conn.Close()
 	}
-	c.finish(began, unserved, err)
+	c.finish(ctx, began, unserved, err)
 	for err == nil && c.keepsOpen && !c.reconnect.Load() && ctx.Err() == nil {
 		previous := began // the connection may have broken at any time since it last worked
 		began = time.Now()
 		err = c.use(conn)
-		c.finish(previous, cut, err)
+		c.finish(ctx, previous, cut, err)
 	}
 }
 
@@ -127,7 +133,7 @@ func (c *client) use(conn net.Conn) error {
 
 // finish ends an attempt and pauses. It records an error with the symptom s, unless the error
 // shows another one.
-func (c *client) finish(began time.Time, s symptom, err error) {
+func (c *client) finish(ctx context.Context, began time.Time, s symptom, err error) {
 	switch {
 	case errors.Is(err, syscall.ECONNREFUSED):
 		s = refused
@@ -136,13 +142,18 @@ func (c *client) finish(began time.Time, s symptom, err error) {
 	}
 	if err != nil {
 		c.timeline.record(failure{from: began, to: time.Now(), pop: c.pop, service: c.service.name, symptom: s, err: err})
-		c.failingSince.CompareAndSwap(0, began.UnixNano())
+		c.failingSince.CompareAndSwap(0, max(began.UnixNano(), c.beganAt.Load()))
 		c.failures.Add(1)
 	} else {
 		c.failures.Store(0)
 		c.failingSince.Store(0)
 	}
-	c.finishedAt.Store(time.Now().UnixNano())
+	c.beganAt.Store(0)
 	c.attempts.Add(1)
-	<-time.After(clientPause)
+	pause := fastPause
+	if c.keepsOpen {
+		pause = keptPause
+	}
+	c.pace.pause(ctx, c.pop, c.service, pause)
+	c.beganAt.Store(time.Now().UnixNano())
 }

@@ -41,6 +41,11 @@ type deployment struct {
 	pops               []*pop // in service
 	spare              []*pop // not started yet
 	timeline           *timeline
+	pace               *pace
+	focus              focus // of the latest event
+	clock              clock
+	faultLasts         atomic.Bool            // see playFault
+	newsVersion        atomic.Int64           // the text of the web site's page /news, which POPs may keep for a day
 	staticFile         atomic.Pointer[string] // path of the web site that a directory serves; nil without one
 	appsDead, appsHang atomic.Bool            // see publishedPort
 
@@ -62,13 +67,14 @@ func deploy(t *testing.T) *deployment {
 	if err != nil {
 		t.Fatal(err)
 	}
-	d := &deployment{t: t, timeline: &timeline{table: table}, fileCA: harness.NewCA(t)}
+	d := &deployment{t: t, timeline: &timeline{table: table}, pace: newPace(), fileCA: harness.NewCA(t)}
+	go d.clock.run(t.Context())
 	t.Cleanup(func() { // the first one runs last
 		for _, text := range d.failed {
 			t.Log(text)
 		}
 	})
-	m, network := harness.PlanNetMesh(t, len(popNames), "EDGEPROXY_LOG_LEVEL=info", "EDGEPROXY_DRAIN_SECS=2", "EDGEPROXY_HTTP_ADDR=:80")
+	m, network := harness.PlanNetMesh(t, len(popNames), "EDGEPROXY_LOG_LEVEL=info", "EDGEPROXY_DRAIN_SECS=4", "EDGEPROXY_HTTP_ADDR=:80")
 	d.network = network
 	d.fileCert = d.fileCA.Issue(t, filesName, passthroughName, httpTunnelName, websiteName, stagingName)
 	d.startAuthority()
@@ -171,9 +177,7 @@ func (d *deployment) others(p *pop) []*pop {
 // run runs a command at the first POP.
 func (d *deployment) run(args ...string) {
 	d.t.Helper()
-	if err := d.pops[0].RunCommand(args...); err != nil {
-		d.t.Fatal(err)
-	}
+	d.pops[0].MustRun(d.t, args...)
 }
 
 func (d *deployment) addServices() {
@@ -236,6 +240,12 @@ func (d *deployment) waitUntilSettled() {
 	})
 }
 
+// waitForRows waits until the POPs in service have the same rows.
+func (d *deployment) waitForRows() {
+	d.t.Helper()
+	d.waitForAll(func(p *pop) error { return harness.CheckEqual(d.pops[0].POP, p.POP) })
+}
+
 // waitForAll waits until check returns nil for each POP in service.
 func (d *deployment) waitForAll(check func(*pop) error) {
 	d.t.Helper()
@@ -243,6 +253,13 @@ func (d *deployment) waitForAll(check func(*pop) error) {
 		if err := harness.WaitFor(harness.WaitTimeout, func() error { return check(p) }); err != nil {
 			d.t.Fatalf("at %s: %v", p.name, err)
 		}
+	}
+}
+
+// waitForWarning waits until each POP in service has a warning with this text.
+func (d *deployment) waitForWarning(text string) {
+	for _, p := range d.pops {
+		harness.WaitForWarning(d.t, p.POP, true, text)
 	}
 }
 
@@ -272,9 +289,9 @@ func (d *deployment) newClients(p *pop, s service) []*client {
 }
 
 func (d *deployment) newClient(p *pop, s service) *client {
-	c := &client{pop: p.name, addr: d.addr(p, s.port), service: s, timeline: d.timeline}
+	c := &client{pop: p.name, addr: d.addr(p, s.port), service: s, timeline: d.timeline, pace: d.pace}
 	if s.serverName != "" {
-		c.tls = &tls.Config{ServerName: s.serverName, RootCAs: d.roots()}
+		c.tls = &tls.Config{ServerName: s.serverName, RootCAs: d.roots(), CurvePreferences: []tls.CurveID{tls.CurveP256}} // the cheapest
 	}
 	return c
 }

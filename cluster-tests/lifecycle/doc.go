@@ -5,15 +5,18 @@
 // within 15 s if steady clients fail, and the warning must end within 75 s of the repair. A visitor
 // without a password asks every POP for a protected page all the time, and must never get it.
 //
-// It needs root, iproute2 and nftables on Linux:
+// Clients ask fast around an event, and slowly in between (pace_linux_test.go). Limits on time do not
+// count the stalls of a busy machine (clock_linux_test.go).
 //
-//	EDGEPROXY_TEST=netns go test -v ./cluster-tests/lifecycle
-//	EDGEPROXY_TEST=netns go test -v ./cluster-tests/lifecycle -run /basics -events 'upgrade|restart'
+// It needs root, iproute2, nftables and sqlite3 on Linux:
+//
+//	EDGEPROXY_TEST=all go test -v ./cluster-tests/lifecycle
+//	EDGEPROXY_TEST=all go test -v ./cluster-tests/lifecycle -run /expel -events 'upgrade|restart'
 //
 // To add
 //
 //   - a group: list its events in groups (lifecycle_linux_test.go). A group has a mesh of its own,
-//     and takes at most 6 minutes.
+//     and takes at most 8 minutes beside the other tests.
 //   - an event: write a function (events_linux_test.go), and give it rows in the table (allowed_test.go).
 //   - a kind of service: add it to services (services_linux_test.go), and give it a column in the table.
 //   - an option of services: add it to optionChanges (options_linux_test.go).

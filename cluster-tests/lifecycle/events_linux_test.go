@@ -61,10 +61,21 @@ func addAndRemoveService(d *deployment) {
 func restartEach(d *deployment) {
 	for _, p := range d.pops {
 		d.begin("restart", p)
-		p.Stop(d.t)
-		p.Start(d.t)
+		d.stop(p)
+		d.start(p)
 		d.end()
 	}
+}
+
+// stop stops a POP. Clients are fast only at the start of its drain, in which it closes its listeners.
+func (d *deployment) stop(p *pop) {
+	defer time.AfterFunc(time.Second, func() { d.pace.hurry(noClients) }).Stop()
+	p.Stop(d.t)
+}
+
+func (d *deployment) start(p *pop) {
+	d.pace.hurry(d.focus)
+	p.Start(d.t)
 }
 
 // crashOne kills a POP that has an app beside it, and starts it again.
@@ -89,7 +100,8 @@ func cutOff(d *deployment, p *pop) {
 	d.begin("links fail", p)
 	d.network.Cut(d.t, []int{p.machine}, machines)
 	d.begin("just cut off", p)
-	harness.WaitUntil(d.t.Context(), time.Now().Add(silenceNoticedWithin))
+	d.pace.hurry(noClients)
+	d.clock.wait(time.Now(), silenceNoticedWithin)
 	d.begin("cut off", p)
 	waitUntilFailed(d, p)
 }
@@ -102,12 +114,12 @@ func restartCutOff(d *deployment) {
 		d.watch()
 
 		d.begin("restart while cut off", p)
-		p.Stop(d.t)
-		p.Start(d.t)
+		d.stop(p)
+		d.start(p)
 		d.begin("cut off", p, "after its restart")
 		d.watch()
 
-		d.network.Heal(d.t)
+		d.heal()
 		d.waitUntilSettled()
 		d.end()
 	}
@@ -115,6 +127,7 @@ func restartCutOff(d *deployment) {
 
 // waitUntilFailed waits until all other POPs see p as failed.
 func waitUntilFailed(d *deployment, p *pop) {
+	d.pace.hurry(noClients)
 	for _, other := range d.others(p) {
 		harness.Eventually(d.t, harness.WaitTimeout, func() error { return other.CheckMember(p.name, "failed") })
 	}

@@ -23,7 +23,15 @@ func killApps(d *deployment) {
 
 // freezeApps keeps all apps from answering, while their ports accept connections.
 func freezeApps(d *deployment) {
-	d.playFault("app hangs", nil, func() { d.appsHang.Store(true) }, func() { d.appsHang.Store(false) })
+	var visitor sync.WaitGroup
+	defer visitor.Wait()
+	freeze := func() {
+		d.appsHang.Store(true)
+		// A POP cannot see a hang that begins after the app's TLS handshake, and all steady clients may be in one.
+		visitor.Go(func() { _ = d.newClient(d.pops[0], serviceNamed("passthrough")).try() })
+	}
+	defer d.appsHang.Store(false) // also if the test ends early
+	d.playFault("app hangs", nil, freeze, func() { d.appsHang.Store(false) })
 }
 
 // shutPort drops the packets between the first POP and one backend, which the other POPs still reach.
@@ -63,9 +71,12 @@ func writeWrongRows(d *deployment) {
 func (d *deployment) playFault(event string, target *pop, cause, repair func()) {
 	d.begin(event, target)
 	cause()
+	d.faultLasts.Store(true)
+	d.clock.wait(time.Now(), fastTime)
+	d.pace.slowDown()
 	harness.Eventually(d.t, harness.WaitTimeout, func() error {
 		for _, c := range d.pops[0].clients.clients {
-			if since := c.failingSince.Load(); since != 0 && time.Since(time.Unix(0, since)) > warnWithin+2*time.Second {
+			if since := c.failingSince.Load(); since != 0 && d.clock.since(time.Unix(0, since)) > warnWithin+2*time.Second {
 				return nil
 			}
 		}
@@ -74,17 +85,29 @@ func (d *deployment) playFault(event string, target *pop, cause, repair func()) 
 	for _, w := range d.pops[0].Status(d.t).Warnings {
 		d.t.Log("  warning:", w.Text)
 	}
+	d.faultLasts.Store(false)
 	repair()
-	repaired := time.Now()
-	harness.Eventually(d.t, endWithin, d.checkNoWarnings)
-	d.t.Logf("  no warning %.0f s after the repair", time.Since(repaired).Seconds())
+	d.waitUntilNoWarnings()
 	d.end()
+}
+
+// waitUntilNoWarnings ends the test if a POP still warns after endWithin.
+func (d *deployment) waitUntilNoWarnings() {
+	repaired := time.Now()
+	for asked := repaired; ; asked = time.Now() {
+		if err := d.checkNoWarnings(); err == nil {
+			break
+		} else if d.clock.between(repaired, asked) > endWithin {
+			d.t.Fatalf("%s after the repair: %v", endWithin, err)
+		}
+		d.clock.wait(asked, time.Second)
+	}
+	d.t.Logf("  no warning %.0f s after the repair", time.Since(repaired).Seconds())
 }
 
 func (d *deployment) checkNoWarnings() error {
 	for _, p := range d.pops {
 		if st, err := harness.GetJSON[api.Status](p.POP, "status"); err != nil || len(st.Warnings) > 0 {
-			<-time.After(200 * time.Millisecond) // a status costs more than most checks
 			return fmt.Errorf("%s warns: %+v, %v", p.name, st.Warnings, err)
 		}
 	}
@@ -94,6 +117,7 @@ func (d *deployment) checkNoWarnings() error {
 // scanHealthyMesh sends scanners to all ports for two minutes, from the address of the steady clients.
 func scanHealthyMesh(d *deployment) {
 	d.begin("scanners", nil)
+	d.pace.slowDown()
 	ctx, cancel := context.WithTimeout(d.t.Context(), 2*time.Minute)
 	var scanners sync.WaitGroup
 	defer scanners.Wait()
@@ -123,7 +147,7 @@ func scan(ctx context.Context, addr string) {
 		greet(&tls.Config{ServerName: "scanner.example"}), greet(&tls.Config{ServerName: filesName}), // it trusts no certificate
 		greet(&tls.Config{ServerName: httpName, MinVersion: tls.VersionTLS10, MaxVersion: tls.VersionTLS10}),
 	}
-	for i := 0; harness.WaitUntil(ctx, time.Now().Add(clientPause)); i++ {
+	for i := 0; harness.WaitUntil(ctx, time.Now().Add(mediumPause)); i++ {
 		if c, err := net.DialTimeout("tcp", addr, time.Second); err == nil {
 			_ = c.SetDeadline(time.Now().Add(100 * time.Millisecond))
 			visits[i%len(visits)](c)
@@ -159,7 +183,7 @@ type publishedConn struct {
 
 func (c publishedConn) Write(b []byte) (int, error) {
 	for c.hangs.Load() {
-		harness.WaitUntil(context.Background(), time.Now().Add(clientPause))
+		harness.WaitUntil(context.Background(), time.Now().Add(mediumPause))
 	}
 	if c.dead.Load() {
 		c.Close()

@@ -11,13 +11,14 @@ import (
 
 // serveDirectories gives the web site a directory beside each of its apps. From then on, every second GET asks for a file.
 func serveDirectories(d *deployment) {
-	d.begin("option changed", nil, "directories")
+	d.beginChange(onlyWebsite, "directories")
 	d.run("route", "set", "website", "/static", "--to", "static", "--strip")
 	for _, p := range d.pops[1:] {
 		id := "static-" + p.name
 		p.backends = append(p.backends, id)
 		d.run("backend", "add", id, "--app", "static", "--pop", p.name, "--files", d.releaseFiles(p, 1))
 	}
+	d.waitForRows()
 	d.waitUntilSettled()
 	d.staticFile.Store(new("/static/1.txt"))
 	d.end()
@@ -42,7 +43,7 @@ func (d *deployment) releaseFiles(p *pop, release int) (link string) {
 // deployFiles releases one copy after the other. Clients ask for the new file as soon as one copy has it.
 func deployFiles(d *deployment) {
 	for _, p := range d.pops[1:] {
-		d.begin("option changed", nil, "files deployed at", p.name)
+		d.beginChange(onlyWebsite, "files deployed at", p.name)
 		d.releaseFiles(p, 2)
 		d.staticFile.Store(new("/static/2.txt"))
 		d.end()
@@ -52,15 +53,15 @@ func deployFiles(d *deployment) {
 // upgradeWithStandIn upgrades each POP while clients ask for a file that no copy has.
 func upgradeWithStandIn(d *deployment) {
 	setStandIn := func(page string) {
-		d.begin("option changed", nil, "stand-in", page)
+		d.beginChange(onlyWebsite, "stand-in", page)
 		d.run("route", "set", "website", "/static", "--if-missing", page)
-		d.waitUntilSettled()
+		d.waitForRows()
 		d.end()
 	}
 	setStandIn("/1.txt")
 	file := d.staticFile.Swap(new("/static/gone.txt"))
 	upgradeEach(d)
-	d.begin("option changed", nil, "no file is missing")
+	d.beginChange(onlyWebsite, "no file is missing")
 	d.staticFile.Store(file)
 	d.end()
 	setStandIn("")
@@ -69,14 +70,9 @@ func upgradeWithStandIn(d *deployment) {
 // loseDirectory takes one copy away until all POPs say why it is down.
 func loseDirectory(d *deployment) {
 	p := d.pops[1]
-	d.begin("option changed", nil, "directory lost at", p.name)
+	d.beginChange(onlyWebsite, "directory lost at", p.name)
 	harness.Rename(d.t, p.fileRoot+"/2", p.fileRoot+"/away")
-	d.waitForAll(func(other *pop) error {
-		if warnings := fmt.Sprint(other.Status(d.t).Warnings); !strings.Contains(warnings, "does not exist") {
-			return fmt.Errorf("no warning of the directory: %s", warnings)
-		}
-		return nil
-	})
+	d.waitForWarning("does not exist")
 	harness.Rename(d.t, p.fileRoot+"/away", p.fileRoot+"/2")
 	d.waitUntilSettled()
 	d.end()

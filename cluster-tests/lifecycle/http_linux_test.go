@@ -21,6 +21,9 @@ func (d *deployment) newHTTPClients(p *pop, s service) (clients []*client) {
 	for _, kind := range []struct{ keepsOpen, http2 bool }{{false, false}, {true, false}, {true, true}} {
 		c := d.newClient(p, s)
 		c.keepsOpen, c.staticFile = kind.keepsOpen, &d.staticFile
+		if kind.http2 {
+			c.tls.CurvePreferences = nil // those of a browser
+		}
 		c.transport = &http.Transport{
 			TLSClientConfig: c.tls, DisableKeepAlives: !kind.keepsOpen, ForceAttemptHTTP2: kind.http2,
 			DialContext: func(ctx context.Context, network, _ string) (net.Conn, error) {
@@ -39,9 +42,9 @@ func (c *client) visitByHTTP(ctx context.Context) {
 	for previous := time.Now(); !c.reconnect.Load() && ctx.Err() == nil; {
 		began := time.Now()
 		if symptom, err := c.sendRequest(); symptom == cut {
-			c.finish(previous, cut, err) // the connection may have broken at any time since it last worked
+			c.finish(ctx, previous, cut, err) // the connection may have broken at any time since it last worked
 		} else {
-			c.finish(began, symptom, err)
+			c.finish(ctx, began, symptom, err)
 		}
 		previous = began
 	}

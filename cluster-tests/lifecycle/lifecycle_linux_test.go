@@ -4,9 +4,11 @@ import (
 	"flag"
 	"os"
 	"regexp"
+	"runtime/debug"
 	"testing"
 
 	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
+	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 )
 
 var onlyEvents = flag.String("events", "", "play only the events whose names match this regular expression")
@@ -20,15 +22,10 @@ type event struct {
 // groups has the events that happen to one mesh, in their order.
 var groups = map[string][]event{
 	"basics": {
-		{"upgrade", upgradeEach},
-		{"restart", restartEach},
 		{"crash", crashOne},
 		{"password while down", closeWhileDown},
-		{"restart while cut off", restartCutOff},
 		{"POP added", addPOP},
 		{"POP forgotten", forgetPOP},
-		{"rollback", rollBackEach},
-		{"return from the rollback", returnFromRollback},
 	},
 	"changes": {
 		{"options", changeEachOption},
@@ -94,21 +91,38 @@ var groups = map[string][]event{
 	},
 }
 
+// variantGroups replaces groups in the variants. Every run has these events in a mesh with routes.
+var variantGroups = map[string][]event{
+	"plain": {
+		{"upgrade", upgradeEach},
+		{"restart", restartEach},
+		{"restart while cut off", restartCutOff},
+		{"rollback", rollBackEach},
+		{"return from the rollback", returnFromRollback},
+	},
+}
+
 func TestMain(m *testing.M) {
-	if !harness.IsKindEnabled("netns") {
+	if !needs.All() {
 		os.Exit(m.Run()) // without building edgeproxy
 	}
+	debug.SetGCPercent(400) // the handshakes of the clients make much garbage
 	harness.Main(m)
 }
 
 func TestLifeCycle(t *testing.T) {
-	harness.SkipUnlessEnabled(t, "netns")
+	needs.Check(t, needs.Root, needs.Debian("iproute2", "nftables", "sqlite3"))
 	chosen, err := regexp.Compile(*onlyEvents)
 	if err != nil {
 		t.Fatalf("-events: %v", err)
 	}
+	groups := groups
+	if needs.Variant.IsMet() {
+		groups = variantGroups
+	}
 	for _, name := range harness.SortedKeys(groups) {
 		t.Run(name, func(t *testing.T) {
+			needs.Declare(t)
 			d := deploy(t)
 			defer d.finish()
 			d.watch()

@@ -121,7 +121,7 @@ func checkEachFlagIsChanged(d *deployment) {
 // set gives the option a value, and waits until all POPs have it.
 func (c optionChange) set(d *deployment, value string) {
 	arg := "--" + c.flag + "=" + value
-	d.begin("option changed", nil, append([]string{arg}, c.apps...)...)
+	d.beginChange(c.apps, append([]string{arg}, c.apps...)...)
 	before, err := serviceOptions(d.pops[0])
 	if err != nil {
 		d.t.Fatal(err)

@@ -7,7 +7,6 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 	"golang.org/x/crypto/bcrypt"
@@ -68,7 +67,7 @@ func (d *deployment) startStrangers() {
 	var strangers sync.WaitGroup
 	var refusals atomic.Int64
 	ask := func(p *pop, transport *http.Transport, site string) {
-		for harness.WaitUntil(ctx, time.Now().Add(clientPause)) {
+		for d.pace.pause(ctx, p.name, staging, fastPause) {
 			switch url := site + *d.closedPage.Load(); statusOf(ctx, transport, url) {
 			case http.StatusUnauthorized:
 				refusals.Add(1)
@@ -96,8 +95,8 @@ func (d *deployment) startStrangers() {
 func closeWhileDown(d *deployment) {
 	p := d.pops[1]
 	d.begin("restart", p, "with a new password")
-	p.Stop(d.t)
+	d.stop(p)
 	d.closePage("/drafts", p)
-	p.Start(d.t)
+	d.start(p)
 	d.end()
 }

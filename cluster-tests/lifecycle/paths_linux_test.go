@@ -2,7 +2,6 @@ package lifecycle
 
 import (
 	"fmt"
-	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -39,9 +38,9 @@ func cutFromOnlyServer(d *deployment) {
 func moveBehindNAT(d *deployment) {
 	home := d.pops[1]
 	d.begin("restart", home, "behind NAT")
-	home.Stop(d.t)
+	d.stop(home)
 	d.dropAt(home, "nat", "ip saddr != "+d.network.HostAddr()+" iif eth0 ct state new")
-	home.Start(d.t)
+	d.start(home)
 	d.end()
 
 	d.begin("behind NAT", home)
@@ -66,14 +65,16 @@ func breakPath(d *deployment, event, details string, cut func()) {
 	d.begin("links fail", nil)
 	cut()
 	d.begin(event, nil, details)
+	d.pace.hurry(noClients)
 	checkNewClients(d, d.timeline.table.allows(cell{event, "tunnel", false}, unserved))
 	d.begin("detour", nil)
+	d.pace.hurry(noClients)
 	waitForPath(d, d.pops[2].name)
 }
 
 // healPath ends the cut, waits for the direct path and enables all servers. Connections on the detour must go on.
 func healPath(d *deployment) {
-	d.network.Heal(d.t)
+	d.heal()
 	waitForPath(d, "")
 	d.run("backend", "enable", "tunnel-"+d.pops[2].name)
 	d.end()
@@ -83,7 +84,7 @@ func healPath(d *deployment) {
 // Each must be served within that limit. If mayFail, it is enough that all are served from some moment
 // within the limit on.
 func checkNewClients(d *deployment, mayFail bool) {
-	tunnel := services[slices.IndexFunc(services, func(s service) bool { return s.name == "tunnel" })]
+	tunnel := serviceNamed("tunnel")
 	type visit struct {
 		began, ended time.Duration // since the cut
 		err          error
@@ -92,11 +93,11 @@ func checkNewClients(d *deployment, mayFail bool) {
 	visits, cutAt := make([]visit, recoveryLimit/pause), time.Now()
 	var clients sync.WaitGroup
 	for i := range visits {
-		harness.WaitUntil(d.t.Context(), cutAt.Add(time.Duration(i)*pause))
+		d.clock.wait(cutAt, time.Duration(i)*pause)
 		clients.Go(func() {
-			began := time.Since(cutAt)
+			began := d.clock.since(cutAt)
 			conn, err := d.newClient(d.pops[0], tunnel).connect()
-			if visits[i] = (visit{began, time.Since(cutAt), err}); err == nil {
+			if visits[i] = (visit{began, d.clock.since(cutAt), err}); err == nil {
 				conn.Close()
 			}
 		})

@@ -5,7 +5,7 @@ import "github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 // setPolicies gives a service with one backend a primary, a fallback and a canary, and one with several backends
 // strict checks. The fallback answers as another app, so that a client that reaches it fails the test.
 func setPolicies(d *deployment) {
-	d.begin("option changed", nil, "policies")
+	d.beginChange(nil, "policies")
 	for _, s := range services {
 		switch s.backends {
 		case besidePOPs:
@@ -31,7 +31,7 @@ func (d *deployment) addOwnMachine(s service, app string) {
 
 // deployEach takes each backend of the HTTP services out and back, with --wait.
 func deployEach(d *deployment) {
-	d.begin("option changed", nil, "deploy")
+	d.beginChange(httpApps, "deploy")
 	for _, id := range []string{"http", "http-next", "httptunnel-" + d.pops[1].name, "httptunnel-" + d.pops[2].name} {
 		d.run("backend", "drain", id, "--wait", "30s")
 		d.run("backend", "enable", id, "--wait", "30s")

@@ -4,9 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net/http"
-	"strings"
 	"sync"
-	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
@@ -18,13 +16,14 @@ const lastReleaseWithoutRoutes = "a55a30d8"
 // setRoutes sends the clients of the web site through a route to another app, and refuses one path. From
 // then on, intruders ask each POP for that path, and for the target at its default listener.
 func setRoutes(d *deployment) {
-	site := services[len(services)-1]
-	d.begin("option changed", nil, "routes")
+	site := serviceNamed("website")
+	d.beginChange(onlyWebsite, "routes")
 	d.run("route", "set", site.name, "/admin", "--status", "404")
 	d.run("route", "set", site.name, "/next", "--to", "website-next")
 	d.addOwnMachine(site, "website-next")
 	d.run("route", "set", site.name, "/", "--to", "website-next", "--max-body", "1MB", "--rate-limit", "100000/10s")
 	d.run("route", "set", site.name, "/login", "--rate-limit", "1/1h", "--ban", "2h", "--status", "404")
+	d.waitForRows()
 	d.end()
 
 	ctx, stop := context.WithCancel(context.Background())
@@ -33,26 +32,22 @@ func setRoutes(d *deployment) {
 	for _, p := range d.pops {
 		transport := d.newHTTPClients(p, site)[0].transport
 		intruders.Go(func() {
-			if refusals := d.intrude(ctx, transport, "https://"+websiteName+"/admin"); refusals == 0 {
+			if refusals := d.intrude(ctx, p, transport, "https://"+websiteName+"/admin"); refusals == 0 {
 				d.t.Errorf("%s has never answered the intruder", p.Listen)
 			}
 		})
-		intruders.Go(func() { d.intrude(ctx, &http.Transport{DisableKeepAlives: true}, "http://"+p.Listen) })
+		intruders.Go(func() { d.intrude(ctx, p, &http.Transport{DisableKeepAlives: true}, "http://"+p.Listen) })
 	}
 }
 
 // intrude asks for a URL until ctx ends. No app may answer. It returns how often the POP has.
-func (d *deployment) intrude(ctx context.Context, transport *http.Transport, url string) (refusals int) {
-	client := &http.Client{Transport: transport, Timeout: clientTimeout}
-	pace := time.NewTicker(20 * time.Millisecond)
-	defer pace.Stop()
-	for ; ctx.Err() == nil; <-pace.C {
-		if answer, err := client.Get(url); err == nil {
-			if answer.Body.Close(); answer.StatusCode != http.StatusNotFound {
-				d.t.Errorf("%s: %s during %s", url, answer.Status, d.timeline.current().title)
-				break
-			}
+func (d *deployment) intrude(ctx context.Context, p *pop, transport *http.Transport, url string) (refusals int) {
+	for d.pace.pause(ctx, p.name, serviceNamed("website"), fastPause) {
+		if status := statusOf(ctx, transport, url); status == http.StatusNotFound {
 			refusals++
+		} else if status != 0 {
+			d.t.Errorf("%s: status %d during %s", url, status, d.timeline.current().title)
+			break
 		}
 	}
 	return refusals
@@ -60,11 +55,9 @@ func (d *deployment) intrude(ctx context.Context, transport *http.Transport, url
 
 // banGuesser lets a client exceed the limit of /login. It asks no more until unbanGuesser.
 func banGuesser(d *deployment) {
-	client := &http.Client{Transport: d.newHTTPClients(d.pops[0], services[len(services)-1])[0].transport, Timeout: clientTimeout}
+	transport := d.newHTTPClients(d.pops[0], serviceNamed("website"))[0].transport
 	harness.Eventually(d.t, harness.WaitTimeout, func() error {
-		if answer, err := client.Get("https://" + websiteName + "/login"); err == nil {
-			answer.Body.Close()
-		}
+		statusOf(d.t.Context(), transport, "https://"+websiteName+"/login")
 		return checkBans(d.pops[0], 1)
 	})
 }
@@ -86,12 +79,10 @@ func checkBans(p *pop, want int) error {
 
 // changeRoutesOften changes the routes of the web site 100 times, at all POPs in turn.
 func changeRoutesOften(d *deployment) {
-	d.begin("option changed", nil, "100 changes of routes")
+	d.beginChange(onlyWebsite, "100 changes of routes")
 	for i := range 100 {
 		header := fmt.Sprint("X-Release: ", i)
-		if err := d.pops[i/34].RunCommand("route", "set", "website", "/", "--response-header", header, "--request-header", header); err != nil {
-			d.t.Fatal(err)
-		}
+		d.pops[i/34].MustRun(d.t, "route", "set", "website", "/", "--response-header", header, "--request-header", header)
 	}
 	d.end()
 }
@@ -99,8 +90,10 @@ func changeRoutesOften(d *deployment) {
 // rollBackBeforeRoutes takes one POP back to a release without routes, and forward again.
 func rollBackBeforeRoutes(d *deployment) {
 	p := d.pops[1]
+	released := harness.BuildCommit(d.t, lastReleaseWithoutRoutes)
 	d.begin("rollback before routes", p)
-	for _, program := range []string{harness.BuildCommit(d.t, lastReleaseWithoutRoutes), harness.Binary} {
+	for _, program := range []string{released, harness.Binary} {
+		d.pace.hurry(d.focus)
 		d.install(p, program)
 		p.Upgrade(d.t)
 		d.reconnectClients()
@@ -111,12 +104,7 @@ func rollBackBeforeRoutes(d *deployment) {
 			break
 		}
 		d.watch()
-		d.waitForAll(func(other *pop) error {
-			if warnings := fmt.Sprint(other.Status(d.t).Warnings); !strings.Contains(warnings, "routes") {
-				return fmt.Errorf("no warning of the routes: %s", warnings)
-			}
-			return nil
-		})
+		d.waitForWarning("routes")
 	}
 	d.waitUntilServed(p)
 	d.end()

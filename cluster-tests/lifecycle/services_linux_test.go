@@ -9,6 +9,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"slices"
 	"sync"
 	"testing"
 
@@ -57,6 +58,12 @@ var services = []service{
 	{name: "http", port: "443", serverName: httpName, http: true, flags: []string{"--http", "--cert", "acme"}},
 	{name: "httptunnel", port: "443", serverName: httpTunnelName, http: true, flags: []string{"--http"}, backends: besidePOPs},
 	{name: "website", port: "443", serverName: websiteName, http: true, flags: []string{"--website"}, backends: besidePOPs},
+}
+
+var onlyWebsite = []string{"website"}
+
+func serviceNamed(name string) service {
+	return services[slices.IndexFunc(services, func(s service) bool { return s.name == name })]
 }
 
 // serve runs an app of the service until the test ends.

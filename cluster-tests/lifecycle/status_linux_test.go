@@ -19,6 +19,9 @@ const (
 	endWithin  = 75 * time.Second
 )
 
+// statusInterval is the pause between two looks at status. While all clients are served, it is calmFactor times as long.
+const statusInterval, calmFactor = 500 * time.Millisecond, 4
+
 // statusWatch checks that rule for the clients at one POP. One goroutine uses it.
 type statusWatch struct {
 	d     *deployment
@@ -36,11 +39,14 @@ func (d *deployment) watchStatus(p *pop, g *clientGroup) {
 }
 
 func (w *statusWatch) run(ctx context.Context, clients []*client) {
-	for harness.WaitUntil(ctx, time.Now().Add(500*time.Millisecond)) {
+	for i := 0; harness.WaitUntil(ctx, time.Now().Add(statusInterval)); i++ {
+		if i%calmFactor != 0 && !slices.ContainsFunc(clients, (*client).hasTrouble) {
+			continue
+		}
 		texts, own := w.warnings()
 		now := time.Now()
 		for _, c := range clients {
-			if at := c.finishedAt.Load(); at != 0 && now.Sub(time.Unix(0, at)) > 2*time.Second {
+			if c.waitsLong() {
 				w.d.timeline.addWait(c.service.name, now)
 			}
 			subject := c.service.name
@@ -81,7 +87,7 @@ func naming(texts []string, word string) []string {
 }
 
 // checkBegin fails the test if a client has only failed for warnWithin, and no warning came in that time. One
-// attempt that timed out is no outage if the next one is served.
+// attempt that timed out is no outage, because the next one may be served, unless the test keeps up a fault.
 func (w *statusWatch) checkBegin(c *client, texts []string, now time.Time) {
 	name := c.service.name
 	if len(texts) > 0 {
@@ -95,11 +101,11 @@ func (w *statusWatch) checkBegin(c *client, texts []string, now time.Time) {
 		w.pending[text] = name
 	}
 	since := time.Unix(0, began)
-	if now.Sub(since) < warnWithin || c.failures.Load() < 2 || w.judged[c] == began {
+	if w.d.clock.between(since, now) < warnWithin || c.failures.Load() < 2 && !w.d.faultLasts.Load() || w.judged[c] == began {
 		return
 	}
 	w.judged[c] = began
-	if !slices.ContainsFunc(w.warned[name], func(at time.Time) bool { return at.After(since) && at.Sub(since) <= warnWithin }) {
+	if !slices.ContainsFunc(w.warned[name], func(at time.Time) bool { return at.After(since) && w.d.clock.between(since, at) <= warnWithin }) {
 		w.d.fail("NO WARNING: %s: clients of %s at %s fail since %s", w.d.timeline.current().title, name, w.pop.name, since.Format(time.TimeOnly))
 	}
 }
@@ -108,14 +114,14 @@ func (w *statusWatch) checkBegin(c *client, texts []string, now time.Time) {
 // POP count, because each POP shows the warnings of all. A warning about clients of which none has failed is stale too.
 func (w *statusWatch) checkEnd(texts []string, now time.Time) {
 	for _, text := range texts {
-		if service, rest, _ := strings.Cut(text, ":"); strings.Contains(rest, "clients failed") {
+		if service, rest, _ := strings.Cut(text, ":"); strings.Contains(rest, "clients failed") || strings.Contains(rest, "requests failed") {
 			w.pending[text] = cmp.Or(siteOfTarget[service], service)
 		}
 	}
 	for text, service := range w.pending {
 		if !slices.Contains(texts, text) {
 			delete(w.pending, text)
-		} else if now.Sub(w.d.timeline.lastTroubleOf(service)) > endWithin {
+		} else if last := w.d.timeline.lastTroubleOf(service); last.IsZero() || w.d.clock.between(last, now) > endWithin {
 			w.d.fail("STALE WARNING: %s: at %s: %s", w.d.timeline.current().title, w.pop.name, text)
 			delete(w.pending, text)
 		}

@@ -8,9 +8,12 @@ import (
 	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 )
 
-// watchedAttempts is the number of attempts that each client makes after an event. They take
-// longer than the second in which a POP does its periodic work.
-const watchedAttempts = 60
+const (
+	// fastTime is the time for which clients stay fast after a step.
+	fastTime = 200 * time.Millisecond
+	// watchTime is longer than the second in which a POP does its periodic work.
+	watchTime = 1500 * time.Millisecond
+)
 
 // begin starts an event that has rows in the table. It lasts until the next call of begin or end.
 // The target is nil if it happens to the whole mesh.
@@ -34,30 +37,60 @@ func (d *deployment) begin(event string, target *pop, details ...string) {
 	}
 	d.t.Log(p.began.Format(time.TimeOnly), p.title)
 	d.timeline.begin(p)
+	d.focus = focus{pop: p.target}
+	d.pace.hurry(d.focus)
+}
+
+// beginChange starts the event "option changed" for some services, or with nil for all.
+func (d *deployment) beginChange(services []string, details ...string) {
+	d.t.Helper()
+	d.begin("option changed", nil, details...)
+	d.focus = focus{pop: d.pops[1].name, services: services} // all POPs apply it alike
+	d.pace.hurry(d.focus)
+}
+
+// heal ends all cuts. The POPs take seconds to notice that.
+func (d *deployment) heal() {
+	d.pace.hurry(noClients)
+	d.network.Heal(d.t)
 }
 
 // end ends the event, so that no failure is allowed any more, and watches the clients.
 func (d *deployment) end() {
 	d.t.Helper()
 	d.timeline.begin(period{began: time.Now(), title: "after " + d.timeline.current().title})
+	d.pace.hurry(d.focus)
+	d.clock.wait(time.Now(), fastTime)
+	d.pace.calm(d.focus)
 	d.waitUntilSettled()
 	d.watch()
 }
 
-// watch waits until each client has made more attempts, and reports the failures so far. A client
-// that may be left unserved now makes only one, because each can take seconds.
+// watch lets the clients go on for watchTime, and reports the failures so far. It leaves the clients slow.
 func (d *deployment) watch() {
+	d.t.Helper()
+	d.pace.calm(d.focus)
+	d.clock.wait(time.Now(), watchTime)
+	d.waitForAttempts() // otherwise the next event could excuse a connection that is cut already
+	d.report()
+}
+
+// waitForAttempts hurries the clients, and waits until each has ended two more attempts, and so has begun one.
+// A client that may be left unserved now ends only one, because each can take seconds.
+func (d *deployment) waitForAttempts() {
 	d.t.Helper()
 	now := d.timeline.current()
 	goals := map[*client]int64{}
 	for _, p := range d.pops {
 		for _, c := range p.clients.clients {
-			goals[c] = c.attempts.Load() + watchedAttempts
+			goals[c] = c.attempts.Load() + 2
 			if d.timeline.table.allows(cell{now.event, c.service.name, now.target == c.pop}, unserved) {
-				goals[c] -= watchedAttempts - 1
+				goals[c]--
 			}
 		}
 	}
+	d.pace.hurry(noClients)
+	defer d.pace.slowDown()
 	harness.Eventually(d.t, harness.WaitTimeout, func() error {
 		for c, goal := range goals {
 			if c.attempts.Load() < goal {
@@ -66,7 +99,6 @@ func (d *deployment) watch() {
 		}
 		return nil
 	})
-	d.report()
 }
 
 // report fails the test for each failure that the table does not allow, and logs a count of the others.
@@ -101,4 +133,5 @@ func (d *deployment) reconnectClients() {
 			c.reconnect.Store(true)
 		}
 	}
+	d.pace.hurry(d.focus)
 }

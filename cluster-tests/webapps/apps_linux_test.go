@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
+	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 )
 
 // forgedHeaders are curl's arguments for a client that claims another address, protocol and host.
@@ -18,18 +19,20 @@ var forgedHeaders = []string{
 	"-H", "X-Forwarded-Host: 192.0.2.66", "-H", "Edgeproxy-Country: 192.0.2.66", "-H", "X-Request-Id: 192.0.2.66",
 }
 
-// startDjango returns the address of testdata/shop.py under gunicorn. Its workers with threads keep
-// idle connections for 2 s.
-func startDjango(t *testing.T) string {
+// startDjango returns the address of testdata/shop.py under gunicorn, which keeps idle connections for
+// keepAlive seconds. Without --preload, it would listen before Django can answer, and kill each worker that needs 30 s to load it.
+func startDjango(t *testing.T, keepAlive string) string {
 	addr := harness.FreeAddress(t)
-	startApp(t, addr, "gunicorn", "--bind", addr, "--threads", "2", "--graceful-timeout", "1", "--chdir", "testdata", "shop:application")
+	startApp(t, addr, "gunicorn", "--bind", addr, "--preload", "--threads", "2", "--keep-alive", keepAlive,
+		"--graceful-timeout", "1", "--chdir", "testdata", "shop:application")
 	return addr
 }
 
 // TestDjango: an app that redirects to HTTPS is served, knows its visitor, and accepts a form.
 func TestDjango(t *testing.T) {
-	s := newSite(t)
-	s.serve("shop", startDjango(t), "--health-check", "http path=/ interval=1s") // Django answers 400 to another host
+	needs.Declare(t, needs.Root, needsDjango)
+	s := startSite(t, 1)
+	s.serve("shop", startDjango(t, "75"), "--health-check", "http path=/ interval=1s timeout=1m") // Django answers 400 to another host
 	harness.Eventually(t, harness.WaitTimeout, func() error { return s.CheckVerdicts("shop", true, 1) })
 
 	eachProtocol(func(protocol string) {
@@ -57,7 +60,8 @@ func TestDjango(t *testing.T) {
 
 // TestNode: the app gets true headers, and the client learns when the app breaks or is gone.
 func TestNode(t *testing.T) {
-	s := newSite(t)
+	needs.Declare(t, needs.Root, needsNode)
+	s := startSite(t, 1)
 	app := startNode(t, "www")
 	s.serve("www", app.addr)
 
@@ -98,7 +102,8 @@ func TestNode(t *testing.T) {
 
 // TestWordPress: a user comes by plain HTTP, logs in with Chromium, and gets the dashboard.
 func TestWordPress(t *testing.T) {
-	s := newSite(t)
+	needs.Declare(t, needs.Root, needsWordPress, needs.Debian("chromium"))
+	s := startSite(t, 1)
 	s.serve("blog", startWordPress(t))
 
 	const start = "http://blog.example.com/wp-admin/"
@@ -136,7 +141,8 @@ func startWordPress(t *testing.T) string {
 // TestTwoSitesOnOneConnection: Chromium uses one connection for all names of a certificate, and
 // each name still gets its own app.
 func TestTwoSitesOnOneConnection(t *testing.T) {
-	s := newSite(t)
+	needs.Declare(t, needs.Root, needsNode, needs.Debian("chromium"))
+	s := startSite(t, 1)
 	s.serve("www", startNode(t, "first app").addr)
 	s.serve("api", startNode(t, "second app").addr)
 

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
+	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 )
 
 // The marks that docs/guides/fast.md advises.
@@ -38,7 +39,8 @@ func (s *site) waitForHit(url string, hasCookie bool) {
 
 // TestCacheBeforeExpressAndFlask: both add "public" to a file that they send after checking a login.
 func TestCacheBeforeExpressAndFlask(t *testing.T) {
-	s, dir := newSite(t), t.TempDir()
+	needs.Declare(t, needs.Root, needs.Debian("node-express", "nodejs", "python3-flask"))
+	s, dir := startSite(t, 1), t.TempDir()
 	users, released := []string{"u1", "u2", "u3"}, time.Now()
 	for _, name := range append(users, "shared", "app.css") {
 		harness.Overwrite(t, filepath.Join(dir, name), []byte(name))
@@ -70,15 +72,17 @@ func TestCacheBeforeExpressAndFlask(t *testing.T) {
 }
 
 func TestCacheBeforeDjango(t *testing.T) {
-	s := newSite(t)
-	s.serve("shop", startDjango(t), "--cache")
+	needs.Declare(t, needs.Root, needsDjango)
+	s := startSite(t, 1)
+	s.serve("shop", startDjango(t, "75"), "--cache")
 	s.waitForHit("https://shop.example.com/news", true)
 }
 
 // TestCacheBeforeWordPress: guests get the kept page, and an editor gets the one with the toolbar.
 func TestCacheBeforeWordPress(t *testing.T) {
+	needs.Declare(t, needs.Root, needsWordPress)
 	const home = "https://blog.example.com/"
-	s, cookies := newSite(t), filepath.Join(t.TempDir(), "cookies")
+	s, cookies := startSite(t, 1), filepath.Join(t.TempDir(), "cookies")
 	// PHP's own server ends a page by closing the connection. This one sends chunks, as Apache and nginx do.
 	server := httptest.NewServer(httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: startWordPress(t)}))
 	defer server.Close()

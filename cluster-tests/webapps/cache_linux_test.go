@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
+	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 	"golang.org/x/crypto/bcrypt"
 	"golang.org/x/sync/errgroup"
 )
@@ -36,7 +37,6 @@ func serveCached(t *testing.T, app http.HandlerFunc, pops ...*harness.POP) *http
 }
 
 func startCachingPOP(t *testing.T, env ...string) *harness.POP {
-	harness.SkipUnlessEnabled(t, "servers")
 	p := harness.NewPOP(t, append(env, "EDGEPROXY_APP=web", "EDGEPROXY_LOG_LEVEL=info")...)
 	p.Start(t)
 	return p
@@ -84,6 +84,7 @@ func atOnce(t *testing.T, n int, do func(i int) error) {
 }
 
 func TestCacheAsksOnceForACrowd(t *testing.T) {
+	needs.Declare(t, needs.Machine) // a request waits for another one for only 5 s
 	const crowd = 200
 	p := startCachingPOP(t)
 	var cold, private atomic.Int64
@@ -126,7 +127,7 @@ func TestCacheAsksOnceForACrowd(t *testing.T) {
 }
 
 func TestCachePurgeLeavesNoOldPage(t *testing.T) {
-	harness.SkipUnlessEnabled(t, "servers")
+	needs.Declare(t, needs.Stopwatch, needs.Time)
 	const longestTrip = 200 * time.Millisecond
 	m, lines := harness.PlanMesh(t, 3), harness.NewLoopback(t, 1, false)
 	for _, p := range m.POPs {
@@ -159,7 +160,7 @@ func TestCachePurgeLeavesNoOldPage(t *testing.T) {
 	slow.Go(func() { fetchPage(far, page, func(r *http.Request) { r.Header.Set("User-Agent", "slow") }) })
 	<-began
 	version.Add(1)
-	purger.MustRun(t, "cache", "purge", "web", "--prefix", page, "--wait", "5s")
+	purger.MustRun(t, "cache", "purge", "web", "--prefix", page, "--wait", harness.TimeLimit(t, 9*time.Second).String()) // it is repeated after 10 s
 	close(finish)
 	slow.Wait()
 	expectAll("miss")
@@ -171,13 +172,13 @@ func TestCachePurgeLeavesNoOldPage(t *testing.T) {
 		expectAll("hit")
 		version.Add(1)
 		start := time.Now()
-		answer := purger.MustRequest(t, "POST", "/api/v1/cache/purge", `{"app":"web","prefixes":["`+page+`"],"wait_ms":5000}`)
+		answer := purger.MustRequest(t, "POST", "/api/v1/cache/purge", `{"app":"web","prefixes":["`+page+`"],"wait_ms":30000}`)
 		if times = append(times, time.Since(start)); answer.Code != http.StatusOK || strings.Contains(answer.Body, "pending") {
 			t.Fatalf("the purge gets %+v", answer)
 		}
 		expectAll("miss")
 	}
-	if t.Log("purges take", harness.Quantiles(times)); harness.Median(times) > longestTrip+100*time.Millisecond {
+	if t.Log("purges take", harness.Quantiles(times)); harness.Median(times) > harness.TimeLimit(t, longestTrip+100*time.Millisecond) {
 		t.Errorf("a purge takes %s with a round trip of %s", harness.Median(times), longestTrip)
 	}
 
@@ -192,7 +193,7 @@ func TestCachePurgeLeavesNoOldPage(t *testing.T) {
 	cutOff(true)
 	old := fmt.Sprint(version.Add(1) - 1)
 	for range 2 { // the second row replaces the first
-		if code, out, errs := purger.Run(t, "cache", "purge", "web", "--wait", "3s"); code != 1 || !strings.Contains(out, "2 of 3") || !strings.Contains(errs, far.Node) {
+		if code, out, errs := purger.Run(t, "cache", "purge", "web", "--wait", "6s"); code != 1 || !strings.Contains(out, "2 of 3") || !strings.Contains(errs, far.Node) {
 			t.Errorf("the purge exits with %d, and says %q and %q", code, out, errs)
 		}
 	}
@@ -200,7 +201,7 @@ func TestCachePurgeLeavesNoOldPage(t *testing.T) {
 		t.Errorf("the POP that is cut off: %v", err)
 	}
 	cutOff(false)
-	harness.Eventually(t, 3*harness.ConvergeTimeout, func() error { return fetchPage(far, page).check(fmt.Sprint(version.Load()), "") })
+	harness.Eventually(t, harness.ConvergeTimeout, func() error { return fetchPage(far, page).check(fmt.Sprint(version.Load()), "") })
 	expectAll("")
 }
 
@@ -217,12 +218,17 @@ var markings = map[string]http.Header{
 }
 
 func TestCacheKeepsVisitorsApart(t *testing.T) {
-	const users, requests = 100, 100_000
+	needs.Declare(t, needs.CPU)
+	const users = 100
+	requests, public := harness.Rounds(20_000, 100_000), "public, max-age=1"
+	if harness.RaceDetector { // the POP is ten times slower, and a page must last for as many requests
+		public = "public, max-age=10"
+	}
 	p := startCachingPOP(t, "EDGEPROXY_TRUSTED_FORWARDERS=127.0.0.0/8", "EDGEPROXY_CACHE_MB=1")
 	serveCached(t, func(w http.ResponseWriter, r *http.Request) {
 		h, personal := markings[r.URL.Path]
 		if !personal {
-			w.Header().Set("Cache-Control", "public, max-age=1")
+			w.Header().Set("Cache-Control", public)
 			fmt.Fprint(w, r.RequestURI)
 			return
 		}
@@ -278,7 +284,7 @@ func TestCacheKeepsVisitorsApart(t *testing.T) {
 		}
 		return nil
 	})
-	if hits := p.Metric(t, "edgeproxy_http_cache_requests_total", `result="hit"`); hits < requests/10 {
+	if hits := p.Metric(t, "edgeproxy_http_cache_requests_total", `result="hit"`); int(hits) < requests/10 {
 		t.Errorf("only %v requests were hits", hits)
 	}
 }
@@ -313,11 +319,20 @@ func flood(t *testing.T, p *harness.POP, path string, n int) {
 }
 
 func TestCacheStaysInItsMemory(t *testing.T) {
-	const cacheBytes = 64 << 20
-	queries := 1_000_000
-	if testing.Short() {
-		queries = 150_000
+	needs.Declare(t, needs.CPU)
+	fillCache(t, 200_000) // five times its size
+}
+
+func TestCacheStaysInItsMemoryVariant(t *testing.T) {
+	needs.Declare(t, needs.Variant, needs.CPU)
+	fillCache(t, 1_000_000)
+}
+
+func fillCache(t *testing.T, queries int) {
+	if harness.RaceDetector {
+		t.Skip("the race detector multiplies the POP's memory")
 	}
+	const cacheBytes = 64 << 20
 	p, page := startCachingPOP(t), strings.Repeat("a", 3000)
 	serveCached(t, func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Cache-Control", r.URL.Path[1:])
@@ -336,7 +351,9 @@ func TestCacheStaysInItsMemory(t *testing.T) {
 }
 
 func TestCacheServesWhileTheAppIsDown(t *testing.T) {
-	p := startCachingPOP(t, harness.NoHealthChecks) // so only the clients' outcomes can show the outage
+	needs.Declare(t, needs.Stopwatch, needs.Time)
+	// Only the clients' outcomes can show the outage, and a client that waits for the app times out.
+	p := startCachingPOP(t, harness.NoHealthChecks, "EDGEPROXY_BACKEND_WAIT_SECS=600")
 	app := serveCached(t, func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Cache-Control", "public, max-age="+r.URL.Path[1:])
 		fmt.Fprint(w, "page")
@@ -349,11 +366,11 @@ func TestCacheServesWhileTheAppIsDown(t *testing.T) {
 	harness.Eventually(t, harness.WaitTimeout, func() error {
 		start := time.Now()
 		for _, path := range strings.Fields("/1 /3600 /3600 /3600 /3600") { // most clients get hits
-			if err := fetchPage(p, path).check("page", ""); err != nil || time.Since(start) > 2*time.Second {
+			if err := fetchPage(p, path).check("page", ""); err != nil || time.Since(start) > harness.TimeLimit(t, 2*time.Second) {
 				t.Fatalf("%s after %s: %v", path, time.Since(start), err)
 			}
 		}
-		if warnings := fmt.Sprint(p.Status(t).Warnings); !strings.Contains(warnings, "clients failed") {
+		if warnings := fmt.Sprint(p.Status(t).Warnings); !strings.Contains(warnings, "requests failed") {
 			return fmt.Errorf("status warns of %s", warnings)
 		}
 		return nil

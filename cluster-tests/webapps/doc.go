@@ -3,9 +3,9 @@
 // Each app has only the proxy setting that its own manual names. The apps are in testdata.
 //
 // The POPs listen at the ports 80 and 443 of loopback addresses, so the tests need root on Linux.
-// The suite installs the programs, and runs the tests in a network namespace of their own:
+// A test that lacks a package skips, and names it:
 //
-//	.ci/run web_apps
+//	EDGEPROXY_TEST=all go test -v ./cluster-tests/webapps
 //
 // With -short, the long streams last 3 s instead of 90 s, and the uploads have 200 MB instead of 2 GB.
 package webapps

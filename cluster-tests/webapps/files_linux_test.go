@@ -16,14 +16,13 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
+	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 )
 
 // release makes a directory below the site's root with files that contain its name.
 func (s *site) release(name string, files ...string) (dir string) {
 	dir = filepath.Join(s.root, name)
-	if err := os.MkdirAll(dir, 0o755); err != nil {
-		s.t.Fatal(err)
-	}
+	harness.Mkdir(s.t, dir)
 	for _, file := range files {
 		harness.Overwrite(s.t, filepath.Join(dir, file), []byte(name))
 	}
@@ -67,7 +66,8 @@ func (s *site) waitForStatus(words ...string) {
 
 // TestCopiesOfADirectory: the nearest copy answers, and the others step in for a missing file or directory.
 func TestCopiesOfADirectory(t *testing.T) {
-	s := newSiteInMesh(t, 3)
+	needs.Declare(t, needs.Root, needsNode)
+	s := startSite(t, 3)
 	s.publish("www", "--website")
 	near := s.release("near", "all.css", "old.css")
 	s.addDirectory("near", near, s.POP, s.Status(t).Region)
@@ -84,11 +84,12 @@ func TestCopiesOfADirectory(t *testing.T) {
 	}
 
 	harness.Rename(t, near, near+".away")
-	for down := false; !down; down = s.CheckVerdicts("near", false, 1) == nil {
+	harness.Eventually(t, harness.WaitTimeout, func() error {
 		if got := s.curl("https://www.example.com/all.css"); got != "middle" && got != "far" {
 			t.Fatalf("without the nearest copy: %q", got)
 		}
-	}
+		return s.CheckVerdicts("near", false, 1)
+	})
 	s.waitForStatus("backend near cannot serve", "does not exist")
 	s.run("backend", "set", "near", "--files", near+".away")
 	s.waitForBody("/old.css", "near")
@@ -99,7 +100,8 @@ func TestCopiesOfADirectory(t *testing.T) {
 
 // TestRowsCannotPublishSecrets: rows that another POP writes, and links that move, reach nothing but the roots.
 func TestRowsCannotPublishSecrets(t *testing.T) {
-	s := newSiteInMesh(t, 2)
+	needs.Declare(t, needs.Root)
+	s := startSite(t, 2)
 	s.publish("www", "--website")
 	owner, public := s.peers[0], s.release("public", "passwd", "routing.db")
 	s.addDirectory("files", s.link(public), owner, "sa")
@@ -142,16 +144,15 @@ func TestRowsCannotPublishSecrets(t *testing.T) {
 
 // TestDirectoryThroughUpgradesAndDeploys: no request fails, and a download that has begun stays that of its release.
 func TestDirectoryThroughUpgradesAndDeploys(t *testing.T) {
-	s, size := newSite(t), int64(1<<30)
+	needs.Declare(t, needs.Root, needs.CPU)
+	s, size := startSite(t, 1, longPauses), int64(1<<30)
 	if testing.Short() {
 		size = 200 << 20
 	}
 	s.publish("www", "--website")
 	first := s.release("1", "app.css", "large")
-	if err := os.Truncate(first+"/large", size); err != nil {
-		t.Fatal(err)
-	}
-	s.run("backend", "add", "files", "--app", "www", "--files", s.link(first))
+	harness.Truncate(t, first+"/large", size)
+	s.addDirectory("files", s.link(first), s.POP, "sa")
 	download, err := s.client().Get("https://www.example.com/large")
 	if err != nil {
 		t.Fatal(err)
@@ -180,22 +181,25 @@ func TestDirectoryThroughUpgradesAndDeploys(t *testing.T) {
 		s.link(s.release(strconv.Itoa(i+2), "app.css"))
 		s.waitForBody("/app.css", strconv.Itoa(i+2))
 	}
-	if buffered := s.Metric(t, "edgeproxy_http_buffer_bytes"); served.Load() < 100 || buffered > 0 {
-		t.Errorf("%d requests, %v bytes in buffers", served.Load(), buffered)
+	harness.Eventually(t, harness.WaitTimeout, func() error {
+		if n := served.Load(); n < 100 {
+			return fmt.Errorf("only %d requests", n)
+		}
+		return nil
+	})
+	if buffered := s.Metric(t, "edgeproxy_http_buffer_bytes"); buffered > 0 {
+		t.Errorf("%v bytes in buffers", buffered)
 	}
 	stop.Store(true)
-	got := sha256.New()
-	if _, err := io.Copy(got, download.Body); err != nil {
-		t.Fatal(err)
-	}
-	if want := mustRun(t, exec.Command("sha256sum", first+"/large")); !strings.HasPrefix(want, fmt.Sprintf("%x ", got.Sum(nil))) {
-		t.Error("the download differs from the file")
-	}
+	compare := exec.Command("cmp", "-", first+"/large")
+	compare.Stdin = download.Body
+	mustRun(t, compare)
 }
 
 // TestTextThroughAnotherPOP: the POP of the client compresses a file of another one.
 func TestTextThroughAnotherPOP(t *testing.T) {
-	s := newSiteInMesh(t, 2)
+	needs.Declare(t, needs.Root)
+	s := startSite(t, 2)
 	s.publish("www", "--website")
 	dir, text := s.release("1"), strings.Repeat("p { margin: 0 }\n", 20_000)
 	harness.Overwrite(t, dir+"/app.css", []byte(text))
@@ -216,9 +220,10 @@ func TestTextThroughAnotherPOP(t *testing.T) {
 
 // TestSlowClientsOfCompression: 2,000 clients that do not read a long text cost little more with --compress, and others are served.
 func TestSlowClientsOfCompression(t *testing.T) {
+	needs.Declare(t, needs.Root, needs.CPU)
 	growth := map[bool]int{}
 	for _, compress := range []bool{false, true} {
-		s := startSite(t, 1)
+		s := startSite(t, 1, longPauses)
 		s.publish("www", "--http", fmt.Sprint("--compress=", compress))
 		dir := s.release("1")
 		var text []byte
@@ -227,12 +232,12 @@ func TestSlowClientsOfCompression(t *testing.T) {
 		}
 		harness.Overwrite(t, dir+"/long.html", text)
 		harness.Overwrite(t, dir+"/short.html", text[:50<<10])
-		s.run("backend", "add", "files", "--app", "www", "--files", dir)
+		s.addDirectory("files", dir, s.POP, "sa")
 		before := s.ResidentMemory(t)
 		var bodies []io.Closer
 		for range 5 {
 			client := s.client()
-			client.Timeout, client.Transport.(*http.Transport).HTTP2 = time.Minute, &http.HTTP2Config{MaxReceiveBufferPerStream: 16 << 10}
+			client.Timeout, client.Transport.(*http.Transport).HTTP2 = 5*time.Minute, &http.HTTP2Config{MaxReceiveBufferPerStream: 16 << 10}
 			for range 400 {
 				answer, err := client.Get("https://www.example.com/long.html")
 				if err != nil {

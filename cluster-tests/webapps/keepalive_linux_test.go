@@ -3,18 +3,21 @@ package webapps
 import (
 	"io"
 	"net"
+	"strings"
 	"sync"
 	"testing"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
+	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 )
 
 // TestPausesBetweenPosts: no POST fails because a distant server closes an idle connection while the
 // request is on its way. gunicorn closes it after 2 to 3 s, and Node after 5 to 6 s.
 func TestPausesBetweenPosts(t *testing.T) {
-	s := newSite(t)
-	s.serve("shop", farAway(t, startDjango(t)))
+	needs.Declare(t, needs.Stopwatch, needs.Root, needsDjango, needsNode)
+	s := startSite(t, 1)
+	s.serve("shop", farAway(t, startDjango(t, "2")))
 	s.serve("www", farAway(t, startNode(t, "www").addr))
 
 	client := s.client()
@@ -24,11 +27,20 @@ func TestPausesBetweenPosts(t *testing.T) {
 		"https://www.example.com/":  {0, 900, 1000, 4850, 4950, 5100, 5850, 5950},
 	} {
 		all.Go(func() {
+			var previous time.Time // when the last POST began
 			for _, pause := range pauses {
 				<-time.After(pause * time.Millisecond)
-				if _, err := fetch(client, "POST", url, "an order"); err != nil {
+				began := time.Now()
+				_, err := fetch(client, "POST", url, "an order")
+				// A POP keeps a connection for a second less than gunicorn. A stall of the machine can use that up.
+				delay := time.Since(previous) - pause*time.Millisecond
+				stalled := strings.Contains(url, "shop") && pause > 0 && pause < 1000 && delay > time.Second
+				if err != nil && stalled && !needs.IsTimed(t) {
+					t.Logf("%s after %d ms and a delay of %s: %v", url, pause, delay, err)
+				} else if err != nil {
 					t.Errorf("%s after %d ms: %v", url, pause, err)
 				}
+				previous = began
 			}
 		})
 	}

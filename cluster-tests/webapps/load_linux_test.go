@@ -13,15 +13,17 @@ import (
 	"testing"
 
 	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
+	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 )
 
 // TestNoRequestFails: under h2load, the backends are drained and restarted, the POP that leads to one
 // of them is restarted, and the POPs are upgraded three times. Every request succeeds, and every POST
 // arrives once.
 func TestNoRequestFails(t *testing.T) {
-	s := newSiteInMesh(t, 2)
+	needs.Declare(t, needs.Root, needs.CPU, needsNode, needs.Debian("nghttp2-client"))
+	s := startSite(t, 2)
 	near, far, farPOP := startNode(t, "near"), startNode(t, "far"), s.peers[0]
-	s.publish("www", "--http", "--health-check", "tcp interval=1s rise=1")
+	s.publish("www", "--http", "--health-check", "tcp interval=1s rise=1 timeout=30s")
 	s.addBackend("near", "www", near.addr)
 	s.addBackend("far", "www", far.addr, "--pop", farPOP.Node)
 
@@ -72,7 +74,8 @@ func TestNoRequestFails(t *testing.T) {
 
 // TestBackendKilled: if one of two backends is killed under load, no GET fails and no POST arrives twice.
 func TestBackendKilled(t *testing.T) {
-	s := newSite(t)
+	needs.Declare(t, needs.Root, needsNode, needs.Debian("nghttp2-client"))
+	s := startSite(t, 1)
 	victim, survivor := startNode(t, "victim"), startNode(t, "survivor")
 	s.publish("www", "--http")
 	s.addBackend("victim", "www", victim.addr)
@@ -164,13 +167,7 @@ func (l *load) succeeded(method string) (n int) {
 func (l *load) waitUntilServedBy(apps ...*countingApp) {
 	l.site.t.Helper()
 	for _, app := range apps {
-		goal := len(app.received("POST")) + 100
-		harness.Eventually(l.site.t, harness.WaitTimeout, func() error {
-			if missing := goal - len(app.received("POST")); missing > 0 {
-				return fmt.Errorf("%s: %s lacks %d POSTs", l.event.Load(), app.name, missing)
-			}
-			return nil
-		})
+		app.waitForCount(l.site.t, "POST", len(app.received("POST"))+100)
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
+	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 	"golang.org/x/crypto/bcrypt"
 )
 
@@ -33,7 +34,8 @@ func (s *site) addUser(app, path, name string, flags ...string) {
 // TestChromiumAsksOnceForEachPassword: it keeps a password for each realm. It can also call an API with a password
 // at another origin.
 func TestChromiumAsksOnceForEachPassword(t *testing.T) {
-	s := newSite(t)
+	needs.Declare(t, needs.Root, needs.Debian("chromium"))
+	s := startSite(t, 1)
 	for _, app := range []string{"www", "api"} {
 		s.serveHandler(app, func(w http.ResponseWriter, r *http.Request) {
 			fmt.Fprint(w, r.URL.Path, ":", r.Header.Get("X-User"), r.Header.Get("Authorization"))
@@ -66,7 +68,8 @@ func TestChromiumAsksOnceForEachPassword(t *testing.T) {
 
 // TestCacheInFrontSharesNoClosedPath: nginx keeps what is marked as public, also for a login (RFC 9111, 3.5).
 func TestCacheInFrontSharesNoClosedPath(t *testing.T) {
-	s := newSite(t)
+	needs.Declare(t, needs.Root, needs.Debian("nginx-light"))
+	s := startSite(t, 1)
 	s.serveHandler("www", func(w http.ResponseWriter, r *http.Request) {
 		for name, values := range r.URL.Query() {
 			w.Header()[name] = values

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
+	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 	"golang.org/x/crypto/bcrypt"
 )
 
@@ -27,7 +28,8 @@ var layouts = map[string][][3]string{
 
 // TestRoutesBesideNginx: each URL reaches the same app, with the same path, as through the same locations of nginx.
 func TestRoutesBesideNginx(t *testing.T) {
-	s, apps := newSite(t), map[string]string{}
+	needs.Declare(t, needs.Root, needs.Debian("nginx-light"))
+	s, apps := startSite(t, 1), map[string]string{}
 	for _, app := range []string{"front", "space", "admin", "live", "api", "store"} {
 		ln := harness.Listen(t)
 		t.Cleanup(func() { ln.Close() })
@@ -65,6 +67,7 @@ func TestRoutesBesideNginx(t *testing.T) {
 // TestWrongPasswordsSpareOtherSites: 1,000 wrong passwords a second do not double the p99 of another site. The same
 // requests without a password are the baseline, because the test's own clients share the cores with the POP.
 func TestWrongPasswordsSpareOtherSites(t *testing.T) {
+	needs.Declare(t, needs.Root, needs.Machine)
 	s := startSite(t, 1, "EDGEPROXY_TRUSTED_FORWARDERS=127.0.0.0/8")
 	s.serveHandler("shop", func(http.ResponseWriter, *http.Request) {})
 	s.publish("staging", "--website")

@@ -18,20 +18,31 @@ import (
 	"testing"
 
 	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
+	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 )
 
 func TestMain(m *testing.M) {
-	if !harness.IsKindEnabled("servers") {
-		os.Exit(m.Run()) // without building edgeproxy
+	if os.Getenv("EDGEPROXY_TEST") == "" {
+		os.Exit(m.Run()) // all tests skip, so edgeproxy is not built
 	}
 	harness.Main(m)
 }
+
+// What the apps need.
+var (
+	needsNode      = needs.Debian("nodejs")
+	needsGunicorn  = needs.Debian("gunicorn")
+	needsDjango    = needs.Debian("gunicorn", "python3-django")
+	needsWordPress = needs.Debian("mariadb-server-core", "php-cli", "php-mysql", "wordpress", "wordpress-theme-twentytwentythree")
+)
 
 const (
 	// visitorAddr is the address of curl. The POPs connect to the apps from another one.
 	visitorAddr = "127.99.0.7"
 	// python is Debian's, which finds the modules of Debian's packages.
 	python = "/usr/bin/python3"
+	// longPauses lets a client pause in a body for as long as a test takes.
+	longPauses = "EDGEPROXY_HTTP_BODY_TIMEOUT_SECS=3600"
 )
 
 // site is a POP at which all names below example.com arrive, with a certificate for all of them.
@@ -48,19 +59,9 @@ type site struct {
 
 var siteCount atomic.Int32
 
-// newSite starts a POP alone, and lets the test run in parallel.
-func newSite(t *testing.T) *site { return newSiteInMesh(t, 1) }
-
-// newSiteInMesh is newSite with a mesh of this many POPs. Only the first listens for clients.
-func newSiteInMesh(t *testing.T, pops int) *site {
-	harness.SkipUnlessEnabled(t, "servers")
-	t.Parallel()
-	return startSite(t, pops)
-}
-
-// startSite is newSiteInMesh for a test that runs alone.
+// startSite starts a mesh of this many POPs. Only the first listens for clients.
 func startSite(t *testing.T, pops int, env ...string) *site {
-	harness.SkipUnlessEnabled(t, "servers")
+	needs.Check(t, needs.Root, needs.Debian("curl"))
 	s := &site{t: t, ip: fmt.Sprintf("127.80.0.%d", siteCount.Add(1)), ca: harness.NewCA(t), caFile: filepath.Join(t.TempDir(), "ca.pem")}
 	harness.Overwrite(t, s.caFile, s.ca.PEM)
 	certDir := t.TempDir()
@@ -70,7 +71,7 @@ func startSite(t *testing.T, pops int, env ...string) *site {
 
 	m := &harness.Mesh{Key: harness.NewKey()}
 	for range pops {
-		p := m.Add(t, append(env, "EDGEPROXY_LOG_LEVEL=info", "EDGEPROXY_HTTP_ADDR=off", harness.LongHeaderTimeout)...)
+		p := m.Add(t, append(env, "EDGEPROXY_LOG_LEVEL=info", "EDGEPROXY_HTTP_ADDR=off")...)
 		p.SetEnv("EDGEPROXY_FILE_ROOTS", s.root+","+p.Dir)
 	}
 	s.POP, s.peers = m.POPs[0], m.POPs[1:]
@@ -89,9 +90,7 @@ func startSite(t *testing.T, pops int, env ...string) *site {
 // run runs a command of edgeproxy.
 func (s *site) run(args ...string) {
 	s.t.Helper()
-	if err := s.RunCommand(args...); err != nil {
-		s.t.Fatal(err)
-	}
+	s.MustRun(s.t, args...)
 }
 
 // publish adds the service of an app under the name APP.example.com.
@@ -122,7 +121,7 @@ func (s *site) serve(app, addr string, flags ...string) {
 
 // curlCommand returns curl with these arguments. It reaches only the site.
 func (s *site) curlCommand(args ...string) *exec.Cmd {
-	return exec.CommandContext(s.t.Context(), "curl", append([]string{"-q", "--silent", "--show-error", "--max-time", "170", "--noproxy", "*",
+	return exec.CommandContext(s.t.Context(), "curl", append([]string{"-q", "--silent", "--show-error", "--max-time", "300", "--noproxy", "*",
 		"--cacert", s.caFile, "--interface", visitorAddr, "--connect-to", "::" + s.ip + ":"}, args...)...)
 }
 
@@ -213,6 +212,17 @@ func (a *countingApp) received(method string) (ids []string) {
 		}
 	}
 	return ids
+}
+
+// waitForCount waits until the app has printed n lines for a method or another event.
+func (a *countingApp) waitForCount(t *testing.T, event string, n int) {
+	t.Helper()
+	harness.Eventually(t, harness.WaitTimeout, func() error {
+		if missing := n - len(a.received(event)); missing > 0 {
+			return fmt.Errorf("%s lacks %d lines %s", a.name, missing, event)
+		}
+		return nil
+	})
 }
 
 // eachProtocol calls check with curl's flag for each version of HTTP.

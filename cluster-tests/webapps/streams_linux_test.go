@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
+	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 )
 
 // streamTime returns how long a stream lasts: longer than every time limit for headers and idle clients.
@@ -27,7 +28,8 @@ func streamTime() time.Duration {
 
 // TestGRPC: messages, trailers, errors and cancellations pass, and a stream in both directions lasts.
 func TestGRPC(t *testing.T) {
-	s := newSite(t)
+	needs.Declare(t, needs.Root, needs.Debian("python3-grpcio"))
+	s := startSite(t, 1)
 	addr := harness.FreeAddress(t)
 	startApp(t, addr, python, "testdata/rpc.py", "serve", addr)
 	s.serve("rpc", addr, "--http=h2c")
@@ -36,7 +38,8 @@ func TestGRPC(t *testing.T) {
 
 // TestWebSocket: Chromium chats with a server, and gets the server's reason for the end.
 func TestWebSocket(t *testing.T) {
-	s := newSite(t)
+	needs.Declare(t, needs.Root, needsNode, needs.Debian("chromium", "python3-websockets"))
+	s := startSite(t, 1)
 	addr := harness.FreeAddress(t)
 	startApp(t, addr, python, "testdata/chat.py", addr)
 	s.serve("chat", addr)
@@ -70,7 +73,8 @@ func TestWebSocket(t *testing.T) {
 // TestEventsAndSlowUpload: each line of a long upload comes back as a server-sent event before the
 // next line is sent. So nothing is buffered in either direction.
 func TestEventsAndSlowUpload(t *testing.T) {
-	s := newSite(t)
+	needs.Declare(t, needs.Root, needsNode)
+	s := startSite(t, 1)
 	s.serve("www", startNode(t, "www").addr)
 
 	listeners := map[string]*bufio.Reader{}
@@ -122,7 +126,8 @@ func TestEventsAndSlowUpload(t *testing.T) {
 
 // TestLargeUpload: 2 GB arrive unchanged, and the POP's memory grows by less than 20 MB.
 func TestLargeUpload(t *testing.T) {
-	s := newSite(t)
+	needs.Declare(t, needs.Root, needs.CPU, needsNode)
+	s := startSite(t, 1)
 	s.serve("www", startNode(t, "www").addr, "--replay") // with it the POP holds the start of a body
 	size := int64(2 << 30)
 	if testing.Short() {

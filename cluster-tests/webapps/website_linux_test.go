@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
+	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 )
 
 // startGunicorn runs testdata/workers.py. It logs its requests like testdata/app.js.
@@ -28,33 +29,37 @@ func startGunicorn(t *testing.T, flags ...string) *countingApp {
 	return a
 }
 
-// atEachPlace runs a test for a web site whose app is beside its POP, and for one whose app is behind another POP.
-// The tests measure time or memory, so each runs alone.
-func atEachPlace(t *testing.T, start func(*testing.T) *countingApp, flags []string, test func(*testing.T, *site, *countingApp)) {
-	for name, pops := range map[string]int{"beside": 1, "through": 2} {
-		t.Run(name, func(t *testing.T) {
-			s := startSite(t, pops)
-			app := start(t)
-			s.publish("www", append([]string{"--website"}, flags...)...)
-			if pops == 1 {
-				s.addBackend("www", "www", app.addr)
-			} else {
-				s.addBackend("www", "www", app.addr, "--pop", s.peers[0].Node)
-			}
-			test(t, s, app)
-		})
+// places has the number of POPs for an app that is beside the POP of its site, and for one that is behind another POP.
+var places = map[string]int{"beside": 1, "through": 2}
+
+// startWebsite starts a web site whose app is at one of the places.
+func startWebsite(t *testing.T, place string, app *countingApp, flags ...string) *site {
+	s := startSite(t, places[place])
+	s.publish("www", append([]string{"--website"}, flags...)...)
+	if len(s.peers) == 0 {
+		s.addBackend("www", "www", app.addr)
+	} else {
+		s.addBackend("www", "www", app.addr, "--pop", s.peers[0].Node)
 	}
+	return s
 }
 
 func fourWorkers(t *testing.T) *countingApp { return startGunicorn(t, "--workers", "4") }
 
 // TestGracefulReloads: 20 reloads under POSTs lose no request, and double none.
 func TestGracefulReloads(t *testing.T) {
+	needs.Declare(t, needs.Root, needsGunicorn, needsNode)
 	for name, start := range map[string]func(*testing.T) *countingApp{
 		"gunicorn": func(t *testing.T) *countingApp { return startGunicorn(t) },
 		"node":     func(t *testing.T) *countingApp { return startNode(t, "node") },
 	} {
-		t.Run(name, func(t *testing.T) { atEachPlace(t, start, nil, reloadUnderPosts) })
+		for place := range places {
+			t.Run(name+"/"+place, func(t *testing.T) {
+				needs.Declare(t)
+				app := start(t)
+				reloadUnderPosts(t, startWebsite(t, place, app), app)
+			})
+		}
 	}
 }
 
@@ -77,23 +82,13 @@ func reloadUnderPosts(t *testing.T, s *site, app *countingApp) {
 			}
 		})
 	}
-	waitFor := func(event string, more int) {
-		goal := len(app.received(event)) + more
-		if event == "RELOADED" {
-			if err := app.process.Signal(syscall.SIGHUP); err != nil {
-				t.Fatal(err)
-			}
-		}
-		harness.Eventually(t, harness.WaitTimeout, func() error {
-			if missing := goal - len(app.received(event)); missing > 0 {
-				return fmt.Errorf("the app lacks %d lines %s", missing, event)
-			}
-			return nil
-		})
-	}
 	for range 20 {
-		waitFor("POST", 6)
-		waitFor("RELOADED", 1)
+		app.waitForCount(t, "POST", len(app.received("POST"))+6)
+		reloads := len(app.received("RELOADED"))
+		if err := app.process.Signal(syscall.SIGHUP); err != nil {
+			t.Fatal(err)
+		}
+		app.waitForCount(t, "RELOADED", reloads+1)
 	}
 	stop()
 	visitors.Wait()
@@ -165,22 +160,27 @@ func slowestHomePage(t *testing.T, client *http.Client) (slowest time.Duration) 
 
 // TestSlowClientsDelayNobody: four workers serve the home page beside 200 paused uploads and downloads, which all arrive.
 func TestSlowClientsDelayNobody(t *testing.T) {
-	atEachPlace(t, fourWorkers, []string{"--hard", "4"}, func(t *testing.T, s *site, _ *countingApp) {
-		client := s.client()
-		before := slowestHomePage(t, client)
-		finish := s.beginSlowClients(100, 100)
-		if beside := slowestHomePage(t, client); beside > before+500*time.Millisecond {
-			t.Errorf("the home page takes %v beside slow clients, and %v without", beside, before)
-		} else {
-			t.Logf("the home page takes %v beside slow clients, and %v without", beside, before)
-		}
-		finish()
-	})
+	needs.Declare(t, needs.Root, needs.Machine, needsGunicorn)
+	for place := range places {
+		t.Run(place, func(t *testing.T) {
+			s := startWebsite(t, place, fourWorkers(t), "--hard", "4")
+			client := s.client()
+			before := slowestHomePage(t, client)
+			finish := s.beginSlowClients(100, 100)
+			if beside := slowestHomePage(t, client); beside > before+500*time.Millisecond {
+				t.Errorf("the home page takes %v beside slow clients, and %v without", beside, before)
+			} else {
+				t.Logf("the home page takes %v beside slow clients, and %v without", beside, before)
+			}
+			finish()
+		})
+	}
 }
 
 // TestMemoryOfSlowClients: 1,000 paused uploads and downloads take less than 200 MB.
 func TestMemoryOfSlowClients(t *testing.T) {
-	s := startSite(t, 1)
+	needs.Declare(t, needs.Root, needs.CPU, needsGunicorn)
+	s := startSite(t, 1, longPauses)
 	s.serve("www", fourWorkers(t).addr, "--website", "--hard", "4")
 	before := s.ResidentMemory(t)
 	finish := s.beginSlowClients(850, 150)
@@ -193,26 +193,35 @@ func TestMemoryOfSlowClients(t *testing.T) {
 
 // TestSiteRecoversFromOverload: four workers can serve 20 requests a second, and get 100 for 15 s.
 func TestSiteRecoversFromOverload(t *testing.T) {
-	atEachPlace(t, fourWorkers, []string{"--hard", "4"}, func(t *testing.T, s *site, _ *countingApp) {
-		var visitors sync.WaitGroup
-		var served atomic.Int64
-		clients := []*http.Client{s.client(), s.client(), s.client(), s.client()}
-		arrivals := time.NewTicker(10 * time.Millisecond)
-		defer arrivals.Stop()
-		for i := range 1500 {
-			<-arrivals.C
-			visitors.Go(func() {
-				if _, err := fetch(clients[i%len(clients)], "GET", "https://www.example.com/work", ""); err == nil {
-					served.Add(1)
-				}
-			})
-		}
-		ended := time.Now()
-		visitors.Wait()
-		home, took := slowestHomePage(t, s.client()), time.Since(ended)
-		t.Logf("%d requests were served; %v after the overload, the home page takes %v", served.Load(), took, home)
-		if took > 10*time.Second || home > 500*time.Millisecond || served.Load() < 200 {
-			t.Error("want at least 200 served, and a normal site within 10 s")
-		}
-	})
+	needs.Declare(t, needs.Root, needs.Machine, needsGunicorn)
+	recoverFromOverload(t, "through")
+}
+
+func TestSiteRecoversFromOverloadVariant(t *testing.T) {
+	needs.Declare(t, needs.Variant, needs.Root, needs.Machine, needsGunicorn)
+	recoverFromOverload(t, "beside")
+}
+
+func recoverFromOverload(t *testing.T, place string) {
+	s := startWebsite(t, place, fourWorkers(t), "--hard", "4")
+	var visitors sync.WaitGroup
+	var served atomic.Int64
+	clients := []*http.Client{s.client(), s.client(), s.client(), s.client()}
+	arrivals := time.NewTicker(10 * time.Millisecond)
+	defer arrivals.Stop()
+	for i := range 1500 {
+		<-arrivals.C
+		visitors.Go(func() {
+			if _, err := fetch(clients[i%len(clients)], "GET", "https://www.example.com/work", ""); err == nil {
+				served.Add(1)
+			}
+		})
+	}
+	ended := time.Now()
+	visitors.Wait()
+	home, took := slowestHomePage(t, s.client()), time.Since(ended)
+	t.Logf("%d requests were served; %v after the overload, the home page takes %v", served.Load(), took, home)
+	if took > 10*time.Second || home > 500*time.Millisecond || served.Load() < 200 {
+		t.Error("want at least 200 served, and a normal site within 10 s")
+	}
 }

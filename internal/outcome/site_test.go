@@ -4,13 +4,13 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net/netip"
-	"os"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/internal/outcome"
+	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 )
 
 const minute, hour, day = 60, 3600, 24 * 3600
@@ -164,13 +164,16 @@ func (w *world) breakPart(p part) (description string, fits func(outcome.Outage)
 }
 
 func shortOrLong(short, long int) int {
-	if slices.Contains(strings.Split(os.Getenv("EDGEPROXY_TEST"), ","), "long") {
+	if needs.Long() {
 		return long
 	}
 	return short
 }
 
 func TestInventedOutagesAreNamed(t *testing.T) {
+	if needs.Long() {
+		needs.Declare(t, needs.CPU)
+	}
 	runs, named := shortOrLong(100, 1000), 0
 	for seed := range runs {
 		w := newWorld(seed)
@@ -194,6 +197,9 @@ func TestInventedOutagesAreNamed(t *testing.T) {
 }
 
 func TestInventedNoiseRaisesNothing(t *testing.T) {
+	if needs.Long() {
+		needs.Declare(t, needs.CPU)
+	}
 	for seed := range shortOrLong(2, 12) {
 		w := newWorld(seed)
 		w.invent(pick(w, 0.02, 0.2, 1))

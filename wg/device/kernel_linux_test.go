@@ -15,6 +15,7 @@ import (
 	"golang.zx2c4.com/wireguard/wgctrl"
 	"golang.zx2c4.com/wireguard/wgctrl/wgtypes"
 
+	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 	"github.com/edgeproxy/edgeproxy/wg"
 )
 
@@ -26,7 +27,6 @@ func onKernel(n int) func(*Config) {
 // Open. testdata/kernel.sh runs the tests on a kernel that has it.
 func needsKernel(t testing.TB) {
 	t.Helper()
-	needsNetns(t)
 	cfg := Config{Mode: Kernel, PrivateKey: newKeys(t).private, Interface: testInterface(19), Node: "pop-test"}
 	d, err := Open(cfg, zerolog.Nop())
 	if err == nil {
@@ -43,7 +43,7 @@ func needsKernel(t testing.TB) {
 
 // TestSystemTunnels runs the tests of TestTunnels on devices with a Linux interface.
 func TestSystemTunnels(t *testing.T) {
-	needsNetns(t)
+	needs.Declare(t, realInterfaces()...)
 	for name, test := range tunnelTests {
 		t.Run("tun/"+name, func(t *testing.T) { test(t, onTUN(10)) })
 		t.Run("kernel/"+name, func(t *testing.T) {
@@ -54,6 +54,7 @@ func TestSystemTunnels(t *testing.T) {
 }
 
 func TestKernel(t *testing.T) {
+	needs.Declare(t, realInterfaces()...)
 	needsKernel(t)
 	name := testInterface(7)
 	a, b := newPOP(t, 201, onKernel(7)), newPOP(t, 202)
@@ -149,6 +150,7 @@ func TestKernel(t *testing.T) {
 }
 
 func TestKernelIsDeleted(t *testing.T) {
+	needs.Declare(t, realInterfaces()...)
 	needsKernel(t)
 	a := newPOP(t, 203, onKernel(8))
 	runIP(t, "link", "del", testInterface(8))
@@ -198,6 +200,7 @@ func TestKernelIsDeleted(t *testing.T) {
 }
 
 func TestKernelForeign(t *testing.T) {
+	needs.Declare(t, realInterfaces()...)
 	needsKernel(t)
 	name := testInterface(9)
 	cfg := Config{Mode: Kernel, PrivateKey: newKeys(t).private, Interface: name, Node: "pop-test"}
@@ -227,6 +230,7 @@ func TestKernelForeign(t *testing.T) {
 }
 
 func TestKernelPortTaken(t *testing.T) {
+	needs.Declare(t, realInterfaces()...)
 	needsKernel(t)
 	taken := newPOP(t, 204)
 	cfg := Config{Mode: Kernel, PrivateKey: newKeys(t).private, Interface: testInterface(11), Port: taken.Port(), Node: "pop-test"}
@@ -242,6 +246,7 @@ func TestKernelPortTaken(t *testing.T) {
 // TestKernelManyPeers checks configurations and states that do not fit into one netlink
 // message.
 func TestKernelManyPeers(t *testing.T) {
+	needs.Declare(t, realInterfaces()...)
 	needsKernel(t)
 	a := newPOP(t, 208, onKernel(14))
 	var last []wg.Peer
@@ -299,6 +304,7 @@ func (p *pop) simulateKill(t testing.TB) {
 // TestKernelTakeOver checks that a device takes over the interface of a killed process, and
 // removes all settings that it does not have itself.
 func TestKernelTakeOver(t *testing.T) {
+	needs.Declare(t, realInterfaces()...)
 	needsKernel(t)
 	name := testInterface(12)
 	a, b := newPOP(t, 205, onKernel(12), withForwarding), newPOP(t, 206)

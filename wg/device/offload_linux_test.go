@@ -8,13 +8,14 @@ import (
 	"golang.org/x/sys/unix"
 	"golang.zx2c4.com/wireguard/tun"
 
+	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 	"github.com/edgeproxy/edgeproxy/wg"
 )
 
 // TestOffloads checks that an interface of createTUN has the same segmentation offload and
 // batch size as one of wireguard-go.
 func TestOffloads(t *testing.T) {
-	needsNetns(t)
+	needs.Declare(t, realInterfaces()...)
 	created, err := createTUN(testInterface(20), wg.MTU)
 	if err != nil {
 		t.Fatal(err)

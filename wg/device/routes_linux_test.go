@@ -4,13 +4,15 @@ import (
 	"net/netip"
 	"strings"
 	"testing"
+
+	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 )
 
 // TestForeignRoutes checks that SetRoutes does not replace the route to a network that this machine
 // is connected to itself. It routes the other networks through the device, until the next SetRoutes
 // removes them.
 func TestForeignRoutes(t *testing.T) {
-	needsNetns(t)
+	needs.Declare(t, realInterfaces()...)
 	d := newPOP(t, 231, onTUN(31))
 	name, lan, other := testInterface(31), testInterface(32), testInterface(33)
 	runIP(t, "link", "add", lan, "type", "veth", "peer", "name", other)
@@ -45,7 +47,7 @@ func TestForeignRoutes(t *testing.T) {
 // and reports it. If this machine has got its own route to a network behind a peer, Restore changes
 // nothing and returns an error.
 func TestRestore(t *testing.T) {
-	needsNetns(t)
+	needs.Declare(t, realInterfaces()...)
 	d := newPOP(t, 241, onTUN(41))
 	name, lan := testInterface(41), testInterface(42)
 	routes := []netip.Prefix{netip.MustParsePrefix("192.168.7.0/24"), netip.MustParsePrefix("192.168.8.0/24")}

@@ -10,25 +10,27 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"strings"
 	"syscall"
 	"testing"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 	"github.com/rs/zerolog"
 	"github.com/vishvananda/netlink"
 )
 
-// isolate runs the tests again in a new network namespace, if EDGEPROXY_TEST=netns asks for
-// real interfaces, and exits with their status. So no firewall affects the tests, and no
-// interface remains if they are killed.
+// isolatedVariable is set in a test program that has a network namespace of its own.
+const isolatedVariable = "DEVICETESTS_ISOLATED"
+
+// isolate runs the tests again in a new network namespace, if they may make real interfaces,
+// and exits with their status. So no firewall affects the tests, and no interface remains if
+// they are killed.
 func isolate() {
-	requested := os.Getenv("EDGEPROXY_TEST")
-	if !slices.Contains(strings.Split(requested, ","), "netns") || os.Getuid() != 0 {
-		return // needsNetns reports it
+	if !needs.All() || os.Getuid() != 0 {
+		return
 	}
-	if strings.HasSuffix(requested, ",inside") {
+	if os.Getenv(isolatedVariable) != "" {
 		lo, err := netlink.LinkByName("lo")
 		if err == nil {
 			err = netlink.LinkSetUp(lo)
@@ -43,7 +45,7 @@ func isolate() {
 		return
 	}
 	c := exec.Command(os.Args[0], os.Args[1:]...)
-	c.Env = append(os.Environ(), "EDGEPROXY_TEST="+requested+",inside")
+	c.Env = append(os.Environ(), isolatedVariable+"=1")
 	c.Stdin, c.Stdout, c.Stderr = os.Stdin, os.Stdout, os.Stderr
 	c.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNET}
 	if err := c.Run(); c.ProcessState == nil {
@@ -53,22 +55,13 @@ func isolate() {
 	os.Exit(c.ProcessState.ExitCode())
 }
 
-// needsNetns skips a test that needs real interfaces. It fails if they were requested but
-// are not possible. To run these tests: EDGEPROXY_TEST=netns go test ./wg/device, as root.
-func needsNetns(t testing.TB) {
-	t.Helper()
-	if !slices.Contains(strings.Split(os.Getenv("EDGEPROXY_TEST"), ","), "netns") {
-		t.Skip("EDGEPROXY_TEST=netns runs this")
+// realInterfaces returns the needs of a test that makes interfaces. All such tests use the same addresses.
+func realInterfaces() []needs.Need {
+	all := []needs.Need{needs.Root, needs.Exclusive("wg-device")}
+	if _, err := exec.LookPath("ip"); err != nil { // the machine of testdata/kernel.sh has ip, but no packages
+		all = append(all, needs.Debian("iproute2"))
 	}
-	if os.Getuid() != 0 {
-		t.Fatal("EDGEPROXY_TEST=netns makes interfaces, which needs root")
-	}
-	if _, err := exec.LookPath("ip"); err != nil {
-		t.Fatal("EDGEPROXY_TEST=netns needs iproute2: apt-get install iproute2")
-	}
-	if _, err := os.Stat(tunPath); err != nil {
-		t.Fatalf("EDGEPROXY_TEST=netns needs TUN devices: %v", err)
-	}
+	return all
 }
 
 // testInterface returns an interface name that no other running test uses.
@@ -95,7 +88,7 @@ func checkNoInterface(t testing.TB, name string) {
 }
 
 func TestTUN(t *testing.T) {
-	needsNetns(t)
+	needs.Declare(t, realInterfaces()...)
 	// One side uses the kernel's TCP and the other one our stack, so both can be on one
 	// machine.
 	a, b := newPOP(t, 201, onTUN(1), withForwarding), newPOP(t, 202)
@@ -163,7 +156,7 @@ func TestTUN(t *testing.T) {
 }
 
 func TestTUNIsDeleted(t *testing.T) {
-	needsNetns(t)
+	needs.Declare(t, realInterfaces()...)
 	a := newPOP(t, 203, onTUN(2))
 	runIP(t, "link", "del", testInterface(2))
 	select {
@@ -177,7 +170,7 @@ func TestTUNIsDeleted(t *testing.T) {
 }
 
 func TestLinkWatch(t *testing.T) {
-	needsNetns(t)
+	needs.Declare(t, realInterfaces()...)
 	name := testInterface(3)
 	for _, before := range []bool{false, true} {
 		runIP(t, "tuntap", "add", "dev", name, "mode", "tun")
@@ -207,7 +200,7 @@ func TestLinkWatch(t *testing.T) {
 
 // TestLinkWatchGivesUp checks that the watch continues if the library ends its updates.
 func TestLinkWatchGivesUp(t *testing.T) {
-	needsNetns(t)
+	needs.Declare(t, realInterfaces()...)
 	name := testInterface(13)
 	runIP(t, "tuntap", "add", "dev", name, "mode", "tun")
 	link, err := findLink(name)
@@ -228,7 +221,7 @@ func TestLinkWatchGivesUp(t *testing.T) {
 }
 
 func TestForeignInterfaceIsLeftAlone(t *testing.T) {
-	needsNetns(t)
+	needs.Declare(t, realInterfaces()...)
 	name := testInterface(4)
 	runIP(t, "tuntap", "add", "dev", name, "mode", "tun")
 	defer runIP(t, "link", "del", name)
@@ -261,7 +254,7 @@ func TestForeignInterfaceIsLeftAlone(t *testing.T) {
 }
 
 func TestTUNPortTaken(t *testing.T) {
-	needsNetns(t)
+	needs.Declare(t, realInterfaces()...)
 	a := newPOP(t, 204)
 	cfg := Config{Mode: TUN, PrivateKey: newKeys(t).private, Interface: testInterface(6), Port: a.Port()}
 	if d, err := Open(cfg, zerolog.Nop()); err == nil {
@@ -274,7 +267,7 @@ func TestTUNPortTaken(t *testing.T) {
 }
 
 func BenchmarkTUN(b *testing.B) {
-	needsNetns(b)
+	needs.Check(b, realInterfaces()...)
 	from, to := newPOP(b, 209, onTUN(8)), newPOP(b, 210)
 	connectPeers(b, from, to)
 	streamBetween(b, from, to)

@@ -20,9 +20,6 @@ import (
 // HTTPClient opens a new connection for each request, as curl does, so that none stays open.
 var HTTPClient = &http.Client{Timeout: WaitTimeout, Transport: &http.Transport{DisableKeepAlives: true}}
 
-// shortTimeoutClient is HTTPClient with a short timeout, for POPs that may be paused.
-var shortTimeoutClient = &http.Client{Timeout: 5 * time.Second, Transport: HTTPClient.Transport}
-
 // HTTPResponse is the response to an HTTP request.
 type HTTPResponse struct {
 	Code int

@@ -2,8 +2,10 @@ package harness
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
+	"math/rand/v2"
 	"net"
 	"net/netip"
 	"strings"
@@ -253,6 +255,39 @@ func FreeAddress(t testing.TB) string {
 	}
 }
 
-// givenAddresses has the addresses that FreeAddress has returned. Where all tests
+// givenAddresses has what FreeAddress and FreeUDP have returned. Where all tests
 // share 127.0.0.1, the kernel may soon choose a released port again.
 var givenAddresses sync.Map
+
+// StartWithTwoBackends starts a POP with two backends in one region. Without affinity, a
+// client's second connection would go to the other backend, which has none yet.
+func StartWithTwoBackends(t testing.TB, env ...string) *POP {
+	t.Helper()
+	rows := []Row{StartBackend(t, "a", "sa").Row(), StartBackend(t, "b", "sa").Row()}
+	return StartPOP(t, rows, append(TrustProxyHeaders, env...)...)
+}
+
+func OtherBackend(id string) string {
+	if id == "a" {
+		return "b"
+	}
+	return "a"
+}
+
+// FreeUDP returns a UDP port that is free on all addresses. It is below the range of ephemeral
+// ports, so that the kernel gives it to no other socket.
+func FreeUDP(t testing.TB) int {
+	t.Helper()
+	for {
+		port := 20000 + rand.IntN(12000)
+		if _, given := givenAddresses.LoadOrStore(port, true); given {
+			continue
+		}
+		if c, err := net.ListenPacket("udp", fmt.Sprintf(":%d", port)); err == nil {
+			c.Close()
+			return port
+		} else if !errors.Is(err, syscall.EADDRINUSE) {
+			t.Fatal(err)
+		}
+	}
+}

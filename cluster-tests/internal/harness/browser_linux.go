@@ -1,16 +1,18 @@
 package harness
 
 import (
+	"bufio"
 	"encoding/base64"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net"
 	"net/http"
-	"net/url"
 	"os"
 	"os/exec"
 	"regexp"
 	"testing"
+	"time"
 
 	"golang.org/x/net/websocket"
 )
@@ -36,6 +38,7 @@ type message struct {
 }
 
 // OpenBrowser opens a page of this width, in light or dark colours. The flags are for Chromium.
+// It runs in the network namespace of the calling thread, and drops its requests if an address changes there.
 func OpenBrowser(t *testing.T, page string, width int, dark bool, flags ...string) *Browser {
 	t.Helper()
 	log := StartServer(t, exec.Command("chromium", append(flags, "--headless=new", "--no-sandbox", "--disable-gpu", "--disable-dev-shm-usage", "--remote-debugging-port=0",
@@ -49,23 +52,7 @@ func OpenBrowser(t *testing.T, page string, width int, dark bool, flags ...strin
 		port = found[1]
 		return nil
 	})
-	req, err := http.NewRequestWithContext(t.Context(), http.MethodPut, "http://127.0.0.1:"+port+"/json/new?"+url.QueryEscape("about:blank"), nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	answer, err := http.DefaultClient.Do(req)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer answer.Body.Close()
-	var target struct{ WebSocketDebuggerURL string }
-	if err := json.NewDecoder(answer.Body).Decode(&target); err != nil {
-		t.Fatal(err)
-	}
-	b := &Browser{t: t}
-	if b.conn, err = websocket.Dial(target.WebSocketDebuggerURL, "", "http://127.0.0.1"); err != nil {
-		t.Fatal(err)
-	}
+	b := &Browser{t: t, conn: openTab(t, "127.0.0.1:"+port)}
 	b.conn.MaxPayloadBytes = 64 << 20
 	t.Cleanup(func() { b.conn.Close() })
 	colours := "light"
@@ -78,6 +65,31 @@ func OpenBrowser(t *testing.T, page string, width int, dark bool, flags ...strin
 	b.do("Emulation.setEmulatedMedia", map[string]any{"features": []map[string]string{{"name": "prefers-color-scheme", "value": colours}}})
 	b.Open(page)
 	return b
+}
+
+// openTab connects to a new tab. It does without http.Client, which would dial on another thread.
+func openTab(t *testing.T, addr string) *websocket.Conn {
+	t.Helper()
+	conn, err := net.Dial("tcp", addr)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close()
+	_ = conn.SetDeadline(time.Now().Add(WaitTimeout))
+	fmt.Fprintf(conn, "PUT /json/new?about:blank HTTP/1.1\r\nHost: %s\r\n\r\n", addr)
+	answer, err := http.ReadResponse(bufio.NewReader(conn), nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var target struct{ WebSocketDebuggerURL string }
+	if err := json.NewDecoder(answer.Body).Decode(&target); err != nil {
+		t.Fatal(err)
+	}
+	tab, err := websocket.Dial(target.WebSocketDebuggerURL, "", "http://127.0.0.1")
+	if err != nil {
+		t.Fatal(err)
+	}
+	return tab
 }
 
 // Open goes to a page.
@@ -127,20 +139,26 @@ func (b *Browser) send(method string, params any) int {
 // do sends a command and returns its result.
 func (b *Browser) do(method string, params any) json.RawMessage {
 	b.t.Helper()
+	m := b.ask(method, params)
+	if m.Error != nil {
+		b.t.Fatalf("%s: %s", method, m.Error.Message)
+	}
+	return m.Result
+}
+
+// ask is do for a command that may fail.
+func (b *Browser) ask(method string, params any) message {
+	b.t.Helper()
 	id := b.send(method, params)
 	for {
 		var m message
 		if err := websocket.JSON.Receive(b.conn, &m); err != nil {
 			b.t.Fatal(err)
 		}
-		if m.ID != id {
-			b.handleEvent(m)
-			continue
+		if m.ID == id {
+			return m
 		}
-		if m.Error != nil {
-			b.t.Fatalf("%s: %s", method, m.Error.Message)
-		}
-		return m.Result
+		b.handleEvent(m)
 	}
 }
 
@@ -151,7 +169,11 @@ func (b *Browser) Eval(expression string) string {
 		Result           struct{ Value any }
 		ExceptionDetails *struct{ Text string }
 	}
-	if err := json.Unmarshal(b.do("Runtime.evaluate", map[string]any{"expression": expression, "returnByValue": true, "awaitPromise": true}), &answer); err != nil {
+	m := b.ask("Runtime.evaluate", map[string]any{"expression": expression, "returnByValue": true, "awaitPromise": true})
+	if m.Error != nil {
+		return "exception: " + m.Error.Message // the page is being left
+	}
+	if err := json.Unmarshal(m.Result, &answer); err != nil {
 		b.t.Fatal(err)
 	}
 	if answer.ExceptionDetails != nil {

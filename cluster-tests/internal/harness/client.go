@@ -263,3 +263,29 @@ func (p *POP) CheckConnectRefused() error {
 	}
 	return err
 }
+
+func CountByBackend(visits []*ClientConn) map[string]int {
+	n := map[string]int{}
+	for _, v := range visits {
+		n[v.Backend]++
+	}
+	return n
+}
+
+// OpenBurst opens n connections at each of the POPs, all at the same time. It
+// returns those that got through, which stay open.
+func OpenBurst(t *testing.T, n int, pops ...*POP) (open []*ClientConn) {
+	t.Helper()
+	var mu sync.Mutex
+	var all sync.WaitGroup
+	for _, p := range pops {
+		all.Go(func() {
+			got, _ := p.HoldConnections(t, n)
+			mu.Lock()
+			defer mu.Unlock()
+			open = append(open, got...)
+		})
+	}
+	all.Wait()
+	return open
+}

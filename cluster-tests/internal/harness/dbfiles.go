@@ -84,3 +84,45 @@ func (p *POP) MakeDatabase(t testing.TB, name string, rows ...Row) string {
 	makeDB(t, path, rows...)
 	return path
 }
+
+// MakeReadOnly takes the right to write its database away from a POP that does not run.
+func MakeReadOnly(t *testing.T, p *POP) {
+	files, _ := filepath.Glob(p.DB + "*") // the pattern is valid
+	modes := map[string]os.FileMode{p.Dir: 0o555}
+	for _, file := range files {
+		modes[file] = 0o400
+	}
+	if os.Getuid() == 0 { // root may write to read-only files
+		p.User = &syscall.Credential{Uid: 65534, Gid: 65534}
+		for _, file := range files {
+			if err := os.Chown(file, 65534, 65534); err != nil {
+				t.Fatal(err)
+			}
+		}
+		for dir := p.Dir; len(dir) > len(os.TempDir()); dir = filepath.Dir(dir) {
+			if err := os.Chmod(dir, 0o755); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+	for path, mode := range modes {
+		if err := os.Chmod(path, mode); err != nil {
+			t.Fatal(err)
+		}
+	}
+	t.Cleanup(func() { _ = os.Chmod(p.Dir, 0o755) })
+}
+
+func Truncate(t testing.TB, path string, size int64) {
+	t.Helper()
+	if err := os.Truncate(path, size); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func Mkdir(t testing.TB, path string) {
+	t.Helper()
+	if err := os.Mkdir(path, 0o755); err != nil {
+		t.Fatal(err)
+	}
+}

@@ -28,8 +28,8 @@ func mountDisk(t testing.TB, dir string) {
 	})
 }
 
-// RemoveOldDisks unmounts and deletes the disks of interrupted test runs.
-func RemoveOldDisks() {
+// removeOldDisks unmounts and deletes the disks of interrupted test runs.
+func removeOldDisks() {
 	mounts, _ := os.ReadFile("/proc/mounts")
 	for line := range strings.Lines(string(mounts)) {
 		var pid int
@@ -42,8 +42,8 @@ func RemoveOldDisks() {
 	}
 }
 
-// RemoveOldNamespaces deletes the network namespaces of interrupted test runs, and kills the POPs in them.
-func RemoveOldNamespaces() {
+// removeOldNamespaces deletes the network namespaces of interrupted test runs, and kills the POPs in them.
+func removeOldNamespaces() {
 	out, _ := exec.Command("ip", "netns", "list").Output()
 	for line := range strings.Lines(string(out)) {
 		var pid, n int

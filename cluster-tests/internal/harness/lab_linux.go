@@ -2,7 +2,6 @@ package harness
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"net/netip"
 	"os"
@@ -36,6 +35,14 @@ func RunTool(within time.Duration, stdin string, args ...string) (string, error)
 	return execute(context.Background(), within, stdin, args...)
 }
 
+// MustRunTool runs a program that must succeed within five minutes.
+func MustRunTool(t testing.TB, args ...string) {
+	t.Helper()
+	if _, err := RunTool(5*time.Minute, "", args...); err != nil {
+		t.Fatal(err)
+	}
+}
+
 // execute runs a program in a process group of its own, so that Ctrl-C does not
 // end it: an interrupted command might leave things behind.
 func execute(ctx context.Context, within time.Duration, stdin string, args ...string) (string, error) {
@@ -57,28 +64,12 @@ func execute(ctx context.Context, within time.Duration, stdin string, args ...st
 	return strings.TrimSpace(string(out)), err
 }
 
-// findLab returns the lab, without starting it, if this machine can run it. Else the error says what is missing.
-func findLab() (*Lab, error) {
-	l := &Lab{}
-	if os.Getuid() != 0 {
-		return nil, errors.New("EDGEPROXY_TEST=lab looks into volumes and namespaces of containers, which needs root")
+// composeCommand returns Docker's compose plugin if it is installed, else docker-compose.
+func composeCommand() []string {
+	if _, err := Docker("compose", "version"); err != nil {
+		return []string{"docker-compose"}
 	}
-	for _, program := range []string{"docker", "nsenter", "nft"} {
-		if _, err := exec.LookPath(program); err != nil {
-			return nil, fmt.Errorf("EDGEPROXY_TEST=lab needs %s, which is not installed", program)
-		}
-	}
-	if _, err := RunTool(20*time.Second, "", "docker", "version", "--format", "{{.Server.Version}}"); err != nil {
-		return nil, fmt.Errorf("EDGEPROXY_TEST=lab needs a Docker engine that answers: %w", err)
-	}
-	if _, err := RunTool(20*time.Second, "", "docker", "compose", "version"); err == nil {
-		l.compose = []string{"docker", "compose"}
-	} else if _, err := exec.LookPath("docker-compose"); err == nil {
-		l.compose = []string{"docker-compose"}
-	} else {
-		return nil, errors.New("EDGEPROXY_TEST=lab needs Docker's compose plugin, or docker-compose 1.29")
-	}
-	return l, nil
+	return []string{"docker", "compose"}
 }
 
 // inLab returns the command line that runs a program with the settings of the tests' own project.
@@ -103,27 +94,20 @@ func (l *Lab) command(args ...string) []string {
 func (l *Lab) run(args ...string) (string, error) {
 	removalMu.RLock()
 	defer removalMu.RUnlock()
-	return execute(composeCtx, 3*time.Minute, "", l.command(args...)...)
+	return execute(composeCtx, 5*time.Minute, "", l.command(args...)...)
 }
 
-// StartLab builds the image, starts the lab, and removes both when the test ends.
+// StartLab builds the image, starts the lab, and removes both when the test ends. The test must
+// declare needs.Exclusive("lab").
 func StartLab(t *testing.T) *Lab {
 	t.Helper()
-	l, err := findLab()
-	if err != nil {
-		t.Fatal(err)
-	}
-	l.lock(t)
+	l := &Lab{compose: composeCommand()}
 	if err := l.remove(); err != nil { // what a killed run has left
 		t.Fatal(err)
 	}
 	l.removeAtEnd(t)
 	dir := t.TempDir()
-	build := exec.Command("go", "build", "-o", dir+"/", "./cmd/edgeproxy", "./cmd/mock-backend")
-	build.Dir, build.Env = RepoRoot, append(os.Environ(), "CGO_ENABLED=0")
-	if out, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("build: %v\n%s", err, out)
-	}
+	BuildStatic(t, dir, "edgeproxy", "mock-backend")
 	if _, err := RunTool(3*time.Minute, "", "docker", "build", "-t", labImage, "-f", filepath.Join(RepoRoot, "deploy/prebuilt.Dockerfile"), dir); err != nil {
 		t.Fatal(err)
 	}
@@ -142,21 +126,9 @@ func StartLab(t *testing.T) *Lab {
 	return l
 }
 
-// lock locks the lab until the test ends, and fails the test if another run has it.
-func (l *Lab) lock(t testing.TB) {
-	f, err := os.OpenFile(filepath.Join(os.TempDir(), labProject+".lock"), os.O_CREATE|os.O_RDWR, 0o600)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { f.Close() })
-	if err := syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); err != nil {
-		t.Fatalf("another run has the lab %s (%s is locked): wait for its end", labProject, f.Name())
-	}
-}
-
 // volume returns the directory of a volume on this machine.
 func (l *Lab) volume(name string) (string, error) {
-	return RunTool(20*time.Second, "", "docker", "volume", "inspect", "-f", "{{.Mountpoint}}", labProject+"_"+name)
+	return Docker("volume", "inspect", "-f", "{{.Mountpoint}}", labProject+"_"+name)
 }
 
 // container returns the ID of a service's only container. It asks docker, which starts faster than docker-compose.

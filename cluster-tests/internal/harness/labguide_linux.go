@@ -3,6 +3,7 @@ package harness
 import (
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -17,15 +18,15 @@ func (l *Lab) TestGuide(t *testing.T) {
 	}
 	const project = labProject + "guide"
 	compose, dir := strings.Join(l.compose, " "), t.TempDir()
-	text := strings.NewReplacer(
-		"docker load < edgeproxy-1.0.0-image-amd64.tar.gz\n", "",
-		"edgeproxy:1.0.0", labImage,
+	text := regexp.MustCompile(`docker load <.*\n`).ReplaceAllString(string(page), "")
+	text = regexp.MustCompile(`edgeproxy:\d+\.\d+\.\d+`).ReplaceAllString(text, labImage)
+	text = strings.NewReplacer(
 		"image: my-app", "image: "+labImage+"\n    entrypoint: /mock-backend -port 3000",
 		"agent --docker", "agent --docker --label com.docker.compose.project="+project,
 		`"8000:8000"`, `"127.0.0.1::8000"`,
 		"localhost:8000", "$("+compose+" port pop 8000)",
 		"docker compose", compose,
-	).Replace(string(page))
+	).Replace(text)
 	block := func(language string) string {
 		_, rest, _ := strings.Cut(text, "```"+language+"\n")
 		block, _, _ := strings.Cut(rest, "```")

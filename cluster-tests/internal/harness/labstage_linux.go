@@ -170,7 +170,7 @@ func (c *Containers) setFirewallRules() error {
 			}
 		}
 		script := "table inet scenario\ndelete table inet scenario\ntable inet scenario {\n chain in {\n  type filter hook input priority 0\n" + rules.String() + " }\n}\n"
-		if _, err := RunTool(20*time.Second, script, "nsenter", "-t", pid, "-n", "nft", "-f", "-"); err != nil {
+		if _, err := RunTool(WaitTimeout, script, "nsenter", "-t", pid, "-n", "nft", "-f", "-"); err != nil {
 			return err
 		}
 	}

@@ -15,11 +15,13 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 )
 
 // TestWeb runs the commands of deploy/lab.sh while clients get pages of the app web from every POP.
 func (l *Lab) TestWeb(t *testing.T) {
 	pops := NewContainers(t, l).Raise(len(labRegions)).POPs
+	defer pageClient.CloseIdleConnections()
 	waitForWeb := func(n int, pops ...*POP) {
 		t.Helper()
 		Eventually(t, WaitTimeout, func() error {
@@ -29,41 +31,38 @@ func (l *Lab) TestWeb(t *testing.T) {
 			return nil
 		})
 	}
-	run := func(args ...string) {
-		t.Helper()
-		if _, err := RunTool(3*time.Minute, "", args...); err != nil {
-			t.Fatal(err)
-		}
-	}
 	script := func(args ...string) []string {
 		return append(inLab(filepath.Join(RepoRoot, "deploy/lab.sh")), args...)
 	}
 	waitForWeb(3, pops...)
-	stopLoad, checkDelays := startWebLoad(t, pops, false), watchWebDelays(t, pops)
-	run(script("scale", "us", "10")...)
+	stopLoad, checkDelays := startWebLoad(t, pops, false), func(int) {}
+	if needs.IsTimed(t) { // the watching takes much CPU
+		checkDelays = watchWebDelays(t, pops)
+	}
+	MustRunTool(t, script("scale", "us", "10")...)
 	waitForWeb(12, pops...)
-	run(script("scale", "us", "1")...)
+	MustRunTool(t, script("scale", "us", "1")...)
 	waitForWeb(3, pops...)
 	stopLoad()
 	stopLoad = startWebLoad(t, pops, true) // the app has no container for as long as Docker takes
-	run(l.command("up", "-d", "--no-build", "--no-deps", "--force-recreate", "web-sa", "web-us", "web-eu")...)
+	MustRunTool(t, l.command("up", "-d", "--no-build", "--no-deps", "--force-recreate", "web-sa", "web-us", "web-eu")...)
 	waitForWeb(3, pops...)
 	checkDelays(2 * (9 + 3))
 	stopLoad()
 
-	run(script("cut", "us")...)
+	MustRunTool(t, script("cut", "us")...)
 	waitForWeb(2, pops[0], pops[2])
 	Eventually(t, WaitTimeout, func() error { return getPage("http://"+l.addrOf(t, "pop-us", "us")+":8000", "web-us") })
-	run(script("heal", "us")...)
+	MustRunTool(t, script("heal", "us")...)
 	waitForWeb(3, pops...)
 
-	run(script("add-pop")...)
+	MustRunTool(t, script("add-pop")...)
 	url := "http://" + l.addrOf(t, "extra", "backbone") + ":8000"
 	Eventually(t, WaitTimeout, func() error { return getPage(url, "web-") })
 	served := time.Now()
 	started, err := time.Parse(time.RFC3339Nano, l.inspect(t, "extra", "{{.State.StartedAt}}"))
 	t.Logf("the fourth POP serves %s after its start", served.Sub(started))
-	if err != nil || served.Sub(started) > 5*time.Second {
+	if err != nil || served.Sub(started) > TimeLimit(t, 5*time.Second) {
 		t.Errorf("want that within 5 s: %v", err)
 	}
 }
@@ -103,7 +102,7 @@ func webBackends(pops []*POP) (anywhere map[string]int, everywhere []string, err
 	return anywhere, everywhere, nil
 }
 
-var pageClient = http.Client{Timeout: 10 * time.Second, Transport: &http.Transport{}}
+var pageClient = http.Client{Timeout: WaitTimeout, Transport: &http.Transport{}}
 
 // getPage returns an error unless the page comes from a mock backend whose name begins with backend.
 func getPage(url, backend string) error {
@@ -130,7 +129,7 @@ func startWebLoad(t *testing.T, pops []*POP, mayGiveUp bool) (stop func()) {
 	for _, p := range pops {
 		clients.Go(func() {
 			url, n := "http://"+strings.Replace(p.Listen, ":8080", ":8000", 1), 0
-			for tick := time.Tick(5 * time.Millisecond); ctx.Err() == nil; <-tick {
+			for tick := time.Tick(20 * time.Millisecond); ctx.Err() == nil; <-tick {
 				began := time.Now()
 				err := getPage(url, "web-")
 				if took := time.Since(began); err != nil && mayGiveUp && took >= backendWait && strings.Contains(err.Error(), "Request ID") {

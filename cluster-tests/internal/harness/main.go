@@ -1,19 +1,19 @@
 package harness
 
 import (
+	"errors"
 	"flag"
 	"fmt"
 	"io/fs"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"runtime"
-	"strconv"
 	"strings"
 	"sync"
+	"syscall"
 	"testing"
 
-	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
+	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 	"github.com/edgeproxy/edgeproxy/internal/testaids/tempdir"
 	"go.uber.org/goleak"
 )
@@ -29,12 +29,37 @@ var (
 	RepoRoot string   // directory of the module
 )
 
-// SlowTests is a pattern for -run that TestMain may set before it calls Main. These tests are left out if
-// EDGEPROXY_TEST is empty, and are the only ones if it has "slow". The flags -run and -skip override both.
-var SlowTests string
+// Minutes is the flag -minutes.
+var Minutes = flag.Float64("minutes", 0, "how long TestNemesis, TestSoak and TestDNSLoad go on; 0 is their default")
 
-// Main is the body of TestMain. It builds edgeproxy, runs the tests and exits.
+// isolatedVariable is set in a test program that has a network namespace of its own.
+const isolatedVariable = "CLUSTERTESTS_ISOLATED"
+
+// Main is the body of TestMain. It builds edgeproxy, runs the tests and exits. If root runs all tests,
+// each package gets a network namespace, so that its fixed ports and made-up networks disturb nothing else.
 func Main(m *testing.M) {
+	if os.Getenv(isolatedVariable) == "" && os.Getenv(roleVariable) == "" && needs.Root.IsMet() {
+		fmt.Fprintln(os.Stderr, isolate())
+		os.Exit(1)
+	}
+	MainOnHost(m)
+}
+
+// isolate starts this program again in a new network namespace, and returns only if that fails.
+// It builds the released programs first, because Go cannot fetch their modules from there.
+func isolate() error {
+	if err := findRepo(); err != nil {
+		return err
+	}
+	for _, commit := range Releases {
+		_ = buildCommit(commit, os.DevNull) // the tests that need the program report the error
+	}
+	const script = `go mod download; exec unshare --net sh -c 'ip link set lo up && exec "$@"' sh "$@"`
+	return syscall.Exec("/bin/sh", append([]string{"sh", "-c", script, "sh"}, os.Args...), append(os.Environ(), isolatedVariable+"=1"))
+}
+
+// MainOnHost is Main without the network namespace, for tests that reach the containers of the machine's Docker.
+func MainOnHost(m *testing.M) {
 	switch os.Getenv(roleVariable) {
 	case "sqlite3":
 		os.Exit(sqliteCLI(os.Args[1:], os.Stdin, os.Stdout, os.Stderr))
@@ -47,25 +72,13 @@ func Main(m *testing.M) {
 
 func runTests(m *testing.M) int {
 	tempdir.InMemory()
-	lowerPriority()
 	dir, err := os.MkdirTemp("", "edgeproxy-cluster-tests-")
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		return 1
 	}
 	defer os.RemoveAll(dir)
-	if err := adoptOrphans(); err != nil {
-		fmt.Fprintln(os.Stderr, err)
-		return 1
-	}
-	flag.Parse()
-	if fuzzing := isFlagSet("test.fuzz") || isFlagSet("test.fuzzworker"); !fuzzing { // fuzz tests do not run edgeproxy
-		if err := preparePrograms(dir); err != nil {
-			fmt.Fprintln(os.Stderr, err)
-			return 1
-		}
-	}
-	if err := setDefaultFlags(); err != nil {
+	if err := prepare(dir); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		return 1
 	}
@@ -80,55 +93,34 @@ func runTests(m *testing.M) int {
 	return code
 }
 
-// setDefaultFlags chooses the tests and how many run at a time, unless flags have done so.
-func setDefaultFlags() error {
-	if !isFlagSet("test.parallel") {
-		if err := flag.Set("test.parallel", strconv.Itoa(testsPerCPU*runtime.GOMAXPROCS(0))); err != nil {
-			return err
-		}
-	}
-	switch {
-	case SlowTests == "" || isFlagSet("test.run") || isFlagSet("test.skip"):
-	case IsKindEnabled("slow"):
-		return flag.Set("test.run", SlowTests)
-	case os.Getenv("EDGEPROXY_TEST") == "":
-		fmt.Println("This run leaves the slow tests out. EDGEPROXY_TEST=slow runs them.")
-		return flag.Set("test.skip", SlowTests)
-	}
-	return nil
-}
-
-func isFlagSet(name string) (set bool) {
-	flag.Visit(func(f *flag.Flag) { set = set || f.Name == name })
-	return set
-}
-
-// preparePrograms builds edgeproxy in dir, with the race detector and cgo if the tests
-// have them, and finds sqlite3 or a replacement.
-func preparePrograms(dir string) error {
+func findRepo() error {
 	goMod, err := exec.Command("go", "env", "GOMOD").Output()
 	if err != nil {
 		return fmt.Errorf("find the module: %w", err)
 	}
 	RepoRoot = filepath.Dir(string(goMod))
-	if err := os.Chmod(dir, 0o755); err != nil { // one test runs edgeproxy as another user
+	return nil
+}
+
+// prepare builds edgeproxy in dir, and finds sqlite3 or a replacement.
+func prepare(dir string) error {
+	flag.Parse()
+	if flag.Lookup("test.fuzz").Value.String() != "" {
+		return nil // fuzz tests do not run edgeproxy
+	}
+	err := errors.Join(
+		findRepo(),
+		adoptOrphans(),
+		flag.Set("test.parallel", "1000"), // package needs decides how many run; a lower value could block it
+		os.Chmod(dir, 0o755),              // some tests run edgeproxy as another user
+	)
+	if err != nil {
 		return err
 	}
 	Binary = filepath.Join(dir, "edgeproxy")
-	args := []string{"build", "-ldflags=-w", "-o", Binary} // without DWARF it links faster
-	if RaceDetector {
-		args = append(args, "-race")
+	if err := buildBinary(); err != nil {
+		return err
 	}
-	build := exec.Command("go", append(args, "./cmd/edgeproxy")...)
-	cgo := "0"
-	if sqlite.Driver == "sqlite3" {
-		cgo = "1"
-	}
-	build.Dir, build.Env = RepoRoot, append(os.Environ(), "CGO_ENABLED="+cgo)
-	if out, err := build.CombinedOutput(); err != nil {
-		return fmt.Errorf("build edgeproxy: %w\n%s", err, out)
-	}
-
 	if cli, err := exec.LookPath("sqlite3"); err == nil {
 		SQLite3 = []string{cli}
 		return nil

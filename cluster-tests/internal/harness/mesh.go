@@ -15,16 +15,13 @@ import (
 	"testing"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 	"github.com/edgeproxy/edgeproxy/internal/testaids/testhost"
-	"golang.org/x/sync/semaphore"
 )
 
-// popSlots limits how many POPs of meshes run at the same time, because the tests may have only two
-// cores, and share them with other programs.
-var popSlots = semaphore.NewWeighted(allSlots)
-
-// ConvergeTimeout is the time limit for what a mesh should do within a second.
-const ConvergeTimeout = 10 * time.Second
+// ConvergeTimeout is the time limit for what a mesh should do within a second. It is shorter than the
+// minute after which a POP syncs as a fallback, so that a lost change still fails a test.
+const ConvergeTimeout = 30 * time.Second
 
 // Mesh is a set of POPs with the same cluster key. The first POP is the seed of the others.
 type Mesh struct {
@@ -41,14 +38,9 @@ func NewMesh(t testing.TB, n int, env ...string) *Mesh {
 	return m
 }
 
-// PlanMesh is NewMesh without starting the POPs. It waits until there are slots for them.
+// PlanMesh is NewMesh without starting the POPs.
 func PlanMesh(t testing.TB, n int, env ...string) *Mesh {
 	t.Helper()
-	taken := int64(min(n, allSlots))
-	if err := popSlots.Acquire(t.Context(), taken); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { popSlots.Release(taken) })
 	m := &Mesh{Key: NewKey()}
 	for range n {
 		m.Add(t, env...)
@@ -113,6 +105,17 @@ func (m *Mesh) Start(t testing.TB) {
 	WaitForMesh(t, m.POPs...)
 }
 
+// AddRows inserts backends that refuse connections on one POP, and waits until all POPs have them.
+func (m *Mesh) AddRows(t testing.TB, on *POP, ids ...string) {
+	t.Helper()
+	var rows []Row
+	for _, id := range ids {
+		rows = append(rows, BackendRow(id, "sa", RefusingAddr(t)))
+	}
+	on.SQL(t, InsertSQL(rows...))
+	WaitForEqualRows(t, ConvergeTimeout, m.POPs...)
+}
+
 // StartAll starts POPs at the same time and waits until all are ready.
 func StartAll(t testing.TB, pops ...*POP) {
 	t.Helper()
@@ -143,39 +146,20 @@ func NewRand(t testing.TB) *mathrand.Rand {
 	return mathrand.New(mathrand.NewPCG(SeedOf(t), 1))
 }
 
-// SeedOf returns the seed in CLUSTERTESTS_SEED, or a new one, and logs it.
+// SeedOf returns the seed in CLUSTERTESTS_SEED, or 1, and logs it. The variants set a new one in each run.
 func SeedOf(t testing.TB) uint64 {
 	t.Helper()
 	seed, err := strconv.ParseUint(os.Getenv("CLUSTERTESTS_SEED"), 10, 64)
 	if err != nil {
-		seed = mathrand.Uint64()
+		seed = 1
 	}
 	t.Logf("CLUSTERTESTS_SEED=%d", seed)
 	return seed
 }
 
-// IsKindEnabled reports whether EDGEPROXY_TEST contains a kind of tests that do not run by default: slow (see SlowTests), long
-// (minutes), soak (an hour, with no other load on the machine, on Linux), netns (root on Linux), lab
-// (Docker and root on Linux), packages (Docker and built packages), tools and servers (installed
-// programs). Kinds are separated by commas.
-func IsKindEnabled(kind string) bool {
-	return slices.Contains(strings.Split(os.Getenv("EDGEPROXY_TEST"), ","), kind)
-}
-
-// SkipUnlessEnabled skips the test if EDGEPROXY_TEST does not contain its kind.
-func SkipUnlessEnabled(t testing.TB, kind string) {
-	t.Helper()
-	if !IsKindEnabled(kind) {
-		t.Skip("EDGEPROXY_TEST=" + kind + " runs this")
-	}
-}
-
-// IsThorough reports whether tests may take their time: with long, and without -short.
-func IsThorough() bool { return IsKindEnabled("long") && !testing.Short() }
-
-// Rounds returns the number of rounds for a test: all if thorough, else few.
+// Rounds returns the number of rounds for a test: all in its long form, else few.
 func Rounds(few, all int) int {
-	if IsThorough() {
+	if needs.Long() {
 		return all
 	}
 	return few

@@ -38,12 +38,13 @@ func subnetOf(run int) string {
 // newNetwork makes a network with namespaces for n POPs, and removes it when the test ends. It needs root.
 func newNetwork(t testing.TB, n int) *Network {
 	t.Helper()
+	needNamespaces(t)
 	pid, run := os.Getpid(), int(namespaceRuns.Add(1))
 	net := &Network{name: fmt.Sprintf("ep%d.%d", pid%100000, run), Subnet: subnetOf(run)}
 	must := func(args ...string) {
 		t.Helper()
 		if err := IP(args...); err != nil {
-			t.Fatalf("EDGEPROXY_TEST=netns needs root, iproute2 and nftables: %v", err)
+			t.Fatal(err)
 		}
 	}
 	hub := fmt.Sprintf("ep%d-hub%d", pid, run)

@@ -5,9 +5,11 @@ import (
 	"fmt"
 	"net/netip"
 	"os"
-	"os/exec"
+	"sync"
 	"sync/atomic"
 	"testing"
+
+	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 )
 
 // Namespaces is a substrate on which each POP has a network namespace. A fabric
@@ -26,23 +28,22 @@ type Namespaces struct {
 // names contain the count, so that they differ.
 var namespaceRuns atomic.Int64
 
-// CheckNamespaceSupport returns nil if this machine can make network namespaces and TUN
-// devices. Else the error says what is missing.
-func CheckNamespaceSupport() error {
-	if os.Getuid() != 0 {
-		return errors.New("EDGEPROXY_TEST=netns makes network namespaces, which needs root")
-	}
-	if _, err := exec.LookPath("ip"); err != nil {
-		return errors.New("EDGEPROXY_TEST=netns needs iproute2: apt-get install iproute2")
-	}
-	if _, err := os.Stat("/dev/net/tun"); err != nil {
-		return fmt.Errorf("EDGEPROXY_TEST=netns needs TUN devices: %w", err)
-	}
-	return nil
+// needNamespaces skips the test unless this machine can make network namespaces.
+func needNamespaces(t testing.TB) {
+	t.Helper()
+	needs.Check(t, needs.Root, needs.Debian("iproute2", "nftables"))
+	removeLeftovers()
 }
+
+// removeLeftovers removes what interrupted runs have left behind, once.
+var removeLeftovers = sync.OnceFunc(func() {
+	removeOldNamespaces()
+	removeOldDisks()
+})
 
 func NewNamespaces(t testing.TB, seed uint64, disks bool) *Namespaces {
 	t.Helper()
+	needNamespaces(t)
 	n, pid := int(namespaceRuns.Add(1)), os.Getpid()
 	l := newLinks(seed)
 	subnet := subnetOf(n)

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 )
 
 // POP is one edgeproxy: its directory, its settings and, while it runs, its process. It can be
@@ -52,6 +53,7 @@ func NewPOP(t testing.TB, env ...string) *POP {
 	if err := statSources(); err != nil {
 		t.Fatal(err)
 	}
+	needs.CountPOP(t)
 	p := &POP{Dir: t.TempDir(), Log: &LogBuffer{}}
 	p.DB = filepath.Join(p.Dir, "routing.db")
 	gossip, sync := OwnAddrs(t) // addresses of its own, because an upgrade closes these ports for a moment
@@ -61,6 +63,7 @@ func NewPOP(t testing.TB, env ...string) *POP {
 		"EDGEPROXY_LISTEN_ADDR=127.0.0.1:0", "EDGEPROXY_API_ADDR=127.0.0.1:0",
 		"EDGEPROXY_GOSSIP_ADDR=" + gossip, "EDGEPROXY_SYNC_ADDR=" + sync,
 		"EDGEPROXY_DB_PATH=" + p.DB, "EDGEPROXY_LOG_LEVEL=debug",
+		"EDGEPROXY_HEADER_TIMEOUT_MS=30000", // a client of a busy machine can take longer than the default
 	}, env...)
 	for _, name := range []string{FanoutLimit, RelayPath} {
 		if value := os.Getenv(name); value != "" && p.Setting(name) == "" {

@@ -1,13 +1,17 @@
 package harness
 
 import (
+	"errors"
 	"fmt"
+	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"golang.org/x/sys/unix"
 )
@@ -17,22 +21,15 @@ import (
 // a process and get its exit status.
 func adoptOrphans() error { return unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0) }
 
-// lowerPriority lowers the priority of this process, so that its many children
-// leave CPU time to the tests of other packages, which go test runs at the same
-// time. Linux has a priority for each thread; new threads and processes inherit
-// it.
-func lowerPriority() {
-	threads, _ := os.ReadDir("/proc/self/task")
-	for _, thread := range threads {
-		if id, err := strconv.Atoi(thread.Name()); err == nil {
-			_ = unix.Setpriority(unix.PRIO_PROCESS, id, 5) // if it fails, tests only take longer
-		}
-	}
-}
-
 // upgradeAndFollow upgrades the POP and waits until the old process has drained and ended.
 // From then on, the methods of p act on the new process.
 func (p *POP) upgradeAndFollow(t testing.TB) error {
+	Eventually(t, WaitTimeout, func() error {
+		if p.CheckNotReady("starting") == nil {
+			return errors.New("the POP is starting, and would refuse an upgrade")
+		}
+		return nil
+	})
 	p.Upgrade(t)
 	return p.AdoptNewProcess(t)
 }
@@ -101,4 +98,32 @@ func (p *POP) ResidentMemory(t testing.TB) int {
 	}
 	t.Fatal("no VmRSS")
 	return 0
+}
+
+// NotifySocket listens in the place of systemd. hears waits for a message, and
+// ends the test if one of never comes first.
+func NotifySocket(t *testing.T) (path string, hears func(want string, never ...string)) {
+	path = filepath.Join(t.TempDir(), "notify")
+	ln, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: path, Net: "unixgram"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { ln.Close() })
+	return path, func(want string, never ...string) {
+		t.Helper()
+		_ = ln.SetReadDeadline(time.Now().Add(WaitTimeout))
+		buf := make([]byte, 4096)
+		for got := ""; ; {
+			n, err := ln.Read(buf)
+			if err != nil {
+				t.Fatalf("%q, and then %v; want %s", got, err, want)
+			}
+			if got = string(buf[:n]); strings.TrimSpace(got) == want {
+				return
+			}
+			if slices.Contains(never, strings.TrimSpace(got)) {
+				t.Fatalf("%q before %s", got, want)
+			}
+		}
+	}
 }

@@ -19,6 +19,4 @@ func mountDisk(testing.TB, string) {}
 
 func adoptOrphans() error { return nil }
 
-func lowerPriority() {}
-
 func (*POP) upgradeAndFollow(testing.TB) error { return errors.New("refused") }

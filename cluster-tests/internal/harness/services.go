@@ -21,6 +21,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 )
 
 // EachRelay runs a test with each implementation of the relay in the long tests,
@@ -30,7 +31,7 @@ func EachRelay(t *testing.T, test func(t *testing.T, relay string)) {
 	relays := []string{"auto", "goroutine"}[:Rounds(1, 2)]
 	for _, relay := range relays {
 		t.Run(relay, func(t *testing.T) {
-			t.Parallel()
+			needs.Declare(t)
 			test(t, RelayPath+"="+relay)
 		})
 	}
@@ -236,5 +237,8 @@ func (s *TLSConn) Echo(line string) error {
 	return err
 }
 
-// LongHeaderTimeout gives clients of a busy machine time for their handshakes.
-const LongHeaderTimeout = "EDGEPROXY_HEADER_TIMEOUT_MS=30000"
+// LongConnectTimeout keeps a POP from giving up on a backend because the machine stalls.
+const LongConnectTimeout = "EDGEPROXY_CONNECT_TIMEOUT_MS=30000"
+
+// ServeAllApps makes the default listener serve all apps, also those with a listener of their own.
+const ServeAllApps = "EDGEPROXY_APP=*"

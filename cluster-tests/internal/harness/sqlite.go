@@ -14,6 +14,7 @@ import (
 	"testing"
 
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
+	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 )
 
 // sqliteCommand returns a command that runs sqlite3 with args. If sqlite3 is not
@@ -23,11 +24,13 @@ func sqliteCommand(args ...string) *exec.Cmd {
 	return exec.Command(all[0], all[1:]...)
 }
 
-// RunSQLite runs sqlite3 and returns its output. It uses the stand-in, in this
-// process, unless EDGEPROXY_TEST=tools asks for the installed program: a
-// process for each statement takes a tenth of the time of all tests.
+// UseInstalledSQLite makes RunSQLite use the installed sqlite3 if all tests run. TestMain may set it.
+// It is off by default, because a process for each statement takes a tenth of the tests' time.
+var UseInstalledSQLite bool
+
+// RunSQLite runs the stand-in for sqlite3 in this process, or the installed program, and returns its output.
 func RunSQLite(stdin io.Reader, args ...string) ([]byte, error) {
-	if len(SQLite3) == 1 && IsKindEnabled("tools") {
+	if len(SQLite3) == 1 && needs.All() && UseInstalledSQLite {
 		cmd := sqliteCommand(args...)
 		cmd.Stdin = stdin
 		return cmd.CombinedOutput()

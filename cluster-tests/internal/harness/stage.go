@@ -44,7 +44,7 @@ type workerGroup struct {
 	all sync.WaitGroup
 }
 
-// stop ends the goroutines and waits for them. A nil crowd has none.
+// stop ends the goroutines and waits for them. A nil group has none.
 func (c *workerGroup) stop() {
 	if c != nil {
 		c.end()
@@ -102,6 +102,16 @@ func (s *Stage) Play(name string, steps []Step) {
 	}
 }
 
+// PlayLines is Play for lines of text.
+func (s *Stage) PlayLines(lines ...string) {
+	s.T.Helper()
+	steps, err := ParseScript(strings.Join(lines, "\n"))
+	if err != nil {
+		s.T.Fatal(err)
+	}
+	s.Play(s.T.Name(), steps)
+}
+
 // RunStep does one step.
 func (s *Stage) RunStep(words []string) error {
 	switch words[0] {
@@ -114,7 +124,7 @@ func (s *Stage) RunStep(words []string) error {
 			return err
 		}
 		began := time.Now()
-		if err := WaitFor(limit, func() error { return s.RunStep(words[2:]) }); err != nil {
+		if err := WaitFor(TimeLimit(s.T, limit), func() error { return s.RunStep(words[2:]) }); err != nil {
 			return err
 		}
 		s.AddToTimeline("  after %s", time.Since(began).Round(time.Millisecond))

@@ -54,8 +54,9 @@ type Substrate interface {
 type Processes struct {
 	t           testing.TB
 	links       *links
-	Host        string // address of clients, and of backends if home is empty
-	disks       bool   // each POP has its own disk
+	Host        string   // address of clients, and of backends if backendHost is empty
+	Env         []string // further settings of each POP
+	disks       bool     // each POP has its own disk
 	mocks       map[string]*mockBackend
 	backendHost string // address of backends; no other test gets their ports while they are down
 }
@@ -248,6 +249,7 @@ func commonSettings(region string) []string {
 // configurePOP gives a POP the common settings, and its own disk if there are any.
 func (s *Processes) configurePOP(p *POP) {
 	p.Env = append(p.Env, commonSettings(p.Setting("EDGEPROXY_REGION"))...)
+	p.Env = append(p.Env, s.Env...)
 	p.SetEnv("EDGEPROXY_TRUSTED_PROXIES", s.Host)
 	if s.disks {
 		mountDisk(s.t, p.Dir)

@@ -128,3 +128,14 @@ func ExpectLines(t *testing.T, what, got string, want ...string) {
 		t.Errorf("%s:\n got %q\nwant %q", what, lines, want)
 	}
 }
+
+// PollFast calls check every half millisecond until it returns nil, or for WaitTimeout.
+func PollFast(check func() error) error {
+	for began := time.Now(); ; {
+		err := check()
+		if err == nil || time.Since(began) > WaitTimeout {
+			return err
+		}
+		<-time.After(500 * time.Microsecond)
+	}
+}

@@ -25,14 +25,14 @@ type echoResult struct {
 	err     error         // error that ended it
 }
 
-// StartEchoTraffic starts a chat, which runs until Stop is called or the test ends.
+// StartEchoTraffic starts the traffic, which runs until Stop is called or the test ends.
 func StartEchoTraffic(t testing.TB, visits []*ClientConn) *EchoTraffic {
 	ctx, end := context.WithCancel(context.Background())
 	c := &EchoTraffic{end: end, results: make([]echoResult, len(visits))}
 	for i, v := range visits {
 		c.results[i].backend = v.Backend
 		c.all.Go(func() {
-			for n := 0; WaitUntil(ctx, time.Now().Add(100*time.Millisecond)); n++ {
+			for n := 0; WaitUntil(ctx, time.Now().Add(500*time.Millisecond)); n++ {
 				began := time.Now()
 				err := v.Echo(fmt.Sprintf("line %d of connection %d", n, i))
 				c.record(i, time.Since(began), err)
@@ -59,7 +59,7 @@ func (c *EchoTraffic) record(i int, took time.Duration, err error) {
 	}
 }
 
-// Stop ends the chat after the lines that are on their way have come back.
+// Stop ends the traffic after the lines that are on their way have come back.
 func (c *EchoTraffic) Stop() {
 	c.end()
 	c.all.Wait()

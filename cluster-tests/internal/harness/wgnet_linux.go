@@ -1,7 +1,6 @@
 package harness
 
 import (
-	"errors"
 	"fmt"
 	"net"
 	"net/netip"
@@ -13,7 +12,8 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 )
 
 // WGNet is a mesh of POPs with an overlay, and plain devices, each in its own
@@ -31,7 +31,7 @@ type WGNet struct {
 	*Mesh
 	t              testing.TB
 	Mode           string
-	Uapi           []string   // directory mounted at /var/run/wireguard, by namespace
+	UAPI           []string   // directory mounted at /var/run/wireguard, by namespace
 	Wrappers       [][]string // command that runs each POP; usually none
 	plainDevices   []*PlainDevice
 	freeNamespaces int // number of free namespaces for plain devices
@@ -41,32 +41,27 @@ type WGNet struct {
 // the overlay, each at its own address.
 const WGPort = 51820
 
-// checkWGSupport returns an error that names the missing programs or rights, or nil.
-func checkWGSupport() error {
-	err := CheckNamespaceSupport()
-	for program, pkg := range map[string]string{"wg": "wireguard-tools", "wg-quick": "wireguard-tools", "wireguard-go": "wireguard-go", "nft": "nftables", "ping": "iputils-ping"} {
-		if _, missing := exec.LookPath(program); missing != nil {
-			err = errors.Join(err, fmt.Errorf("EDGEPROXY_TEST=netns needs %s: apt-get install %s", program, pkg))
-		}
-	}
-	return err
-}
-
-// EachMode runs a test with the overlay in each mode: with an interface, and in
+// EachMode runs a test with the overlay in each mode, in parallel: with an interface, and in
 // user space.
 func EachMode(t *testing.T, do func(t *testing.T, mode string)) {
 	EachInterface(t, do)
-	t.Run("netstack", func(t *testing.T) { do(t, "netstack") })
+	runInMode(t, "netstack", do)
 }
 
 // EachInterface runs a test in each mode in which the overlay has an interface:
 // a TUN device, and the kernel's WireGuard if there is any.
 func EachInterface(t *testing.T, do func(t *testing.T, mode string)) {
-	SkipUnlessEnabled(t, "netns")
-	t.Run("tun", func(t *testing.T) { do(t, "tun") })
+	runInMode(t, "tun", do)
 	if hasKernelWG() {
-		t.Run("kernel", func(t *testing.T) { do(t, "kernel") })
+		runInMode(t, "kernel", do)
 	}
+}
+
+func runInMode(t *testing.T, mode string, do func(t *testing.T, mode string)) {
+	t.Run(mode, func(t *testing.T) {
+		needs.Declare(t, needs.Root)
+		do(t, mode)
+	})
 }
 
 // hasKernelWG reports whether this machine's kernel has WireGuard.
@@ -82,10 +77,7 @@ var hasKernelWG = sync.OnceValue(func() bool {
 // devices. It starts nothing.
 func PlanWG(t testing.TB, mode string, regions []string, devices int, env ...string) *WGNet {
 	t.Helper()
-	SkipUnlessEnabled(t, "netns")
-	if err := checkWGSupport(); err != nil {
-		t.Fatal(err)
-	}
+	needs.Check(t, needs.Root, needs.Debian("wireguard-tools", "wireguard-go", "iputils-ping"))
 	if err := os.MkdirAll("/var/run/wireguard", 0o755); err != nil {
 		t.Fatal(err)
 	}
@@ -93,7 +85,7 @@ func PlanWG(t testing.TB, mode string, regions []string, devices int, env ...str
 	n.Mesh = PlanMesh(t, len(regions), append([]string{"EDGEPROXY_WG=" + mode, "EDGEPROXY_DRAIN_SECS=1"}, env...)...)
 	n.Wrappers = make([][]string, len(regions))
 	for range n.Namespaces {
-		n.Uapi = append(n.Uapi, t.TempDir())
+		n.UAPI = append(n.UAPI, t.TempDir())
 	}
 	for i, p := range n.POPs {
 		n.place(i, p, regions)
@@ -160,18 +152,18 @@ func (n *WGNet) LogIfFailed() {
 // commandIn returns a command that runs args in a namespace. Its process becomes
 // args and keeps its id.
 func (n *WGNet) commandIn(i int, args ...string) []string {
-	return append([]string{"ip", "netns", "exec", n.Namespaces[i], "sh", "-c", `mount --bind "$0" /var/run/wireguard && exec "$@"`, n.Uapi[i]}, args...)
+	return append([]string{"ip", "netns", "exec", n.Namespaces[i], "sh", "-c", `mount --bind "$0" /var/run/wireguard && exec "$@"`, n.UAPI[i]}, args...)
 }
 
 // RunIn runs a command in a namespace.
 func (n *WGNet) RunIn(i int, args ...string) (string, error) { return n.RunWithInput(i, "", args...) }
 
-// RunWithInput is in with text on standard input.
+// RunWithInput is RunIn with text on standard input.
 func (n *WGNet) RunWithInput(i int, stdin string, args ...string) (string, error) {
-	return RunTool(20*time.Second, stdin, n.commandIn(i, args...)...)
+	return RunTool(WaitTimeout, stdin, n.commandIn(i, args...)...)
 }
 
-// MustRunIn is in for a command that must succeed.
+// MustRunIn is RunIn for a command that must succeed.
 func (n *WGNet) MustRunIn(t testing.TB, i int, args ...string) string {
 	t.Helper()
 	out, err := n.RunIn(i, args...)
@@ -312,7 +304,7 @@ func (n *WGNet) PingAll(t testing.TB) {
 		all = append(all, place{p.Node, i, [2]netip.Addr{four, six}, true})
 	}
 	for _, d := range n.plainDevices {
-		all = append(all, place{d.Name, d.Namespace, [2]netip.Addr{d.Ipv4, d.Ipv6}, false})
+		all = append(all, place{d.Name, d.Namespace, [2]netip.Addr{d.IPv4, d.IPv6}, false})
 	}
 	for _, from := range all {
 		for _, to := range all {
@@ -320,7 +312,7 @@ func (n *WGNet) PingAll(t testing.TB) {
 				continue
 			}
 			for _, addr := range to.addrs {
-				if err := WaitFor(ConvergeTimeout, func() error { return n.CheckPing(from.space, addr) }); err != nil {
+				if err := WaitFor(WaitTimeout, func() error { return n.CheckPing(from.space, addr) }); err != nil {
 					t.Errorf("%s to %s: %v", from.name, to.name, err)
 				}
 			}

@@ -16,13 +16,12 @@ import (
 // configured by wg.
 type PlainDevice struct {
 	*WGNet
-	T          testing.TB
 	Namespace  int // number of its namespace
 	Name       string
 	PrivateKey string
 	port       int // UDP port at which it listens
-	Ipv4       netip.Addr
-	Ipv6       netip.Addr
+	IPv4       netip.Addr
+	IPv6       netip.Addr
 	newHost    string // its address in the underlay after it has moved, else empty
 	Log        *LogBuffer
 }
@@ -35,7 +34,7 @@ func (n *WGNet) NewPlainDevice(t testing.TB, name string) *PlainDevice {
 		t.Fatal("no namespace is left for a device")
 	}
 	n.freeNamespaces--
-	d := &PlainDevice{WGNet: n, T: t, Namespace: len(n.POPs) + len(n.plainDevices), Name: name, port: WGPort, Log: &LogBuffer{}}
+	d := &PlainDevice{WGNet: n, Namespace: len(n.POPs) + len(n.plainDevices), Name: name, port: WGPort, Log: &LogBuffer{}}
 	n.plainDevices = append(n.plainDevices, d)
 	key, err := RunTool(WaitTimeout, "", "wg", "genkey")
 	if err != nil {
@@ -86,7 +85,7 @@ func (d *PlainDevice) BringUp(t testing.TB, file QuickConfig) {
 	d.MustRunIn(t, d.Namespace, "ip", "link", "set", "wg0", "mtu", strconv.Itoa(mtu), "up")
 	d.addRoutes(t, file)
 	var err error
-	if d.Ipv4, d.Ipv6, err = AddrsByFamily(file.Addresses); err != nil {
+	if d.IPv4, d.IPv6, err = AddrsByFamily(file.Addresses); err != nil {
 		t.Fatalf("%s: %v in:\n%s", d.Name, err, file.Text)
 	}
 }
@@ -109,7 +108,7 @@ func (d *PlainDevice) Run(t testing.TB) {
 	})
 	// Not with wg: it deletes a socket that exists but does not listen yet, and wireguard-go then ends.
 	Eventually(t, WaitTimeout, func() error {
-		c, err := net.Dial("unix", d.Uapi[d.Namespace]+"/wg0.sock")
+		c, err := net.Dial("unix", d.UAPI[d.Namespace]+"/wg0.sock")
 		if err != nil {
 			return err
 		}

@@ -14,7 +14,7 @@ import (
 // word is a command or a condition in a scenario.
 type word struct {
 	usage            string
-	minArgs, maxArgs int // number of arguments; most is -1 if there is no limit
+	minArgs, maxArgs int // number of arguments; maxArgs is -1 if there is no limit
 	do               func(*Stage, []string) error
 }
 
@@ -72,21 +72,23 @@ func vocabulary() map[string]word {
 		"ready": {"POP...", 1, -1, func(s *Stage, names []string) error {
 			return s.eachPOP(names, func(_ string, p *POP) error { return p.CheckReady() })
 		}},
-		"equal":    {"; all POPs hold the same rows and print the same digest", 0, 0, func(s *Stage, _ []string) error { return CheckEqual(s.runningPOPs()...) }},
-		"no-loss":  {"; each POP has what was acknowledged, and nothing else", 0, 0, (*Stage).checkNoLoss},
-		"together": {"; all POPs see each other and have streams", 0, 0, func(s *Stage, _ []string) error { return CheckMesh(s.runningPOPs()...) }},
-		"latest":   {"ROW; all POPs have what was written to it last", 1, 1, (*Stage).checkLatest},
-		"held":     {"POP|all N; so many rows wait in its quarantine", 2, 2, (*Stage).checkQuarantine},
-		"beside":   {"POP DURATION; its status says that its clock is so far from the mesh's, to half a second", 2, 2, (*Stage).checkClockOffset},
-		"wait":     {"DURATION; six times as long in the long tests", 1, 1, (*Stage).wait},
-		"looking":  {"; from now on what POPs say of each other is noted", 0, 0, (*Stage).startVerdicts},
-		"alive":    {"DURATION; no more, and no POP had another as not alive for longer", 1, 1, (*Stage).aliveWithin},
-		"state":    {"POP|all BACKEND up|down|full|...", 3, 3, (*Stage).checkBackendState},
-		"sees":     {"POP POP STATUS", 3, 3, (*Stage).checkMember},
-		"has":      {"POP|all SELECT TEXT", 3, 3, (*Stage).checkQuery},
-		"connect":  {"POP [from COUNTRY] [times N] gets BACKENDS|one", 3, -1, (*Stage).checkClient},
-		"shares":   {"POP from COUNTRY N ID=WEIGHT...", 5, -1, (*Stage).checkShares},
-		"direct":   {"; each backend answers by itself", 0, 0, (*Stage).checkDirect},
+		"equal":      {"; all POPs hold the same rows and print the same digest", 0, 0, func(s *Stage, _ []string) error { return CheckEqual(s.runningPOPs()...) }},
+		"no-loss":    {"; each POP has what was acknowledged, and nothing else", 0, 0, (*Stage).checkNoLoss},
+		"together":   {"; all POPs see each other and have streams", 0, 0, func(s *Stage, _ []string) error { return CheckMesh(s.runningPOPs()...) }},
+		"latest":     {"ROW; all POPs have what was written to it last", 1, 1, (*Stage).checkLatest},
+		"held":       {"POP|all N; so many rows wait in its quarantine", 2, 2, (*Stage).checkQuarantine},
+		"never-held": {"; no POP has quarantined a row since its start", 0, 0, (*Stage).checkNeverQuarantined},
+		"beside":     {"POP DURATION; its status says that its clock is so far from the mesh's, to half a second", 2, 2, (*Stage).checkClockOffset},
+		"wait":       {"DURATION; six times as long in the long tests", 1, 1, (*Stage).wait},
+		"looking":    {"; from now on what POPs say of each other is noted", 0, 0, (*Stage).startVerdicts},
+		"alive":      {"DURATION; no more, and no POP had another as not alive for longer", 1, 1, (*Stage).aliveWithin},
+		"state":      {"POP|all BACKEND up|down|full|...", 3, 3, (*Stage).checkBackendState},
+		"weight":     {"POP|all BACKEND N; it routes by that weight", 3, 3, (*Stage).checkWeight},
+		"sees":       {"POP POP STATUS", 3, 3, (*Stage).checkMember},
+		"has":        {"POP|all SELECT TEXT", 3, 3, (*Stage).checkQuery},
+		"connect":    {"POP [from COUNTRY] [times N] gets BACKENDS|one", 3, -1, (*Stage).checkClient},
+		"shares":     {"POP from COUNTRY N ID=WEIGHT...", 5, -1, (*Stage).checkShares},
+		"direct":     {"; each backend answers by itself", 0, 0, (*Stage).checkDirect},
 	}
 }
 
@@ -123,7 +125,7 @@ func (s *Stage) startBackends([]string) (err error) {
 	if s.backends, err = s.Substrate.backends(s.Mesh); err != nil {
 		return err
 	}
-	return WaitFor(ConvergeTimeout, func() error {
+	return WaitFor(WaitTimeout, func() error {
 		for _, p := range s.Mesh.POPs {
 			if got, err := p.Query("SELECT count(*) FROM backends WHERE app='myapp'"); err != nil || strings.TrimSpace(got) != "9" {
 				return fmt.Errorf("%s has %q backends: %v", p.Node, got, err)

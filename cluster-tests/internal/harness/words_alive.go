@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 )
 
 // verdicts collects what the POPs report about each other.
@@ -80,6 +81,9 @@ func (s *Stage) aliveWithin(args []string) error {
 	s.verdicts = nil
 	s.AddToTimeline("  at most %s: %s", v.longest.Round(time.Millisecond), v.which)
 	s.T.Logf("at most %s: %s", v.longest.Round(time.Millisecond), v.which)
+	if needs.Long() { // the short forms end before the longer limit
+		limit = TimeLimit(s.T, limit)
+	}
 	if v.longest > limit {
 		return fmt.Errorf("for %s %s, want at most %s", v.longest, v.which, limit)
 	}

@@ -66,6 +66,15 @@ func (s *Stage) checkQuarantine(args []string) error {
 	})
 }
 
+func (s *Stage) checkNeverQuarantined([]string) error {
+	return s.eachPOP(s.Names(), func(_ string, p *POP) error {
+		if n := p.Metric(s.T, "edgeproxy_records_held_total"); n != 0 {
+			return fmt.Errorf("it has quarantined %g records", n)
+		}
+		return nil
+	})
+}
+
 // checkClockOffset checks the clock's offset in the API and in the output of "edgeproxy
 // status".
 func (s *Stage) checkClockOffset(args []string) error {

@@ -24,10 +24,10 @@ func writeRow(p *POP, row string, value int, sqlite bool) error {
 		return p.Write(fmt.Sprintf("INSERT INTO backends VALUES ('%s','%s','sa','127.0.0.1',9,0,%d,10,0,0) ON CONFLICT (id) DO UPDATE SET weight=excluded.weight",
 			row, scenarioApp, value))
 	}
-	err := p.ChangeWithTimeout("POST", "backends", fmt.Sprintf(`{"id":"%s","app":"%s","region":"sa","addr":"127.0.0.1:9","healthy":false,"weight":%d,"soft_limit":10}`,
+	err := p.changeWithStatus("POST", "backends", fmt.Sprintf(`{"id":"%s","app":"%s","region":"sa","addr":"127.0.0.1:9","healthy":false,"weight":%d,"soft_limit":10}`,
 		row, scenarioApp, value), http.StatusCreated)
 	if errors.Is(err, errConflict) {
-		err = p.ChangeWithTimeout("PATCH", "backends/"+row, fmt.Sprintf(`{"weight":%d}`, value), http.StatusOK)
+		err = p.changeWithStatus("PATCH", "backends/"+row, fmt.Sprintf(`{"weight":%d}`, value), http.StatusOK)
 	}
 	return err
 }
@@ -36,15 +36,14 @@ func deleteRow(p *POP, row string, sqlite bool) error {
 	if sqlite {
 		return p.Write("DELETE FROM backends WHERE id='" + row + "'")
 	}
-	return p.ChangeWithTimeout("DELETE", "backends/"+row, "", http.StatusNoContent)
+	return p.changeWithStatus("DELETE", "backends/"+row, "", http.StatusNoContent)
 }
 
 var errConflict = errors.New("it is there")
 
-// ChangeWithTimeout is change that gives up after five seconds. It returns an error
-// unless the status code is want, and errConflict for 409.
-func (p *POP) ChangeWithTimeout(method, path, body string, want int) error {
-	a, err := p.RequestBy(shortTimeoutClient, method, "/api/v1/"+path, body)
+// changeWithStatus returns an error unless the status code is want, and errConflict for 409.
+func (p *POP) changeWithStatus(method, path, body string, want int) error {
+	a, err := p.Request(method, "/api/v1/"+path, body)
 	switch {
 	case err != nil:
 		return err
@@ -183,6 +182,16 @@ func (s *Stage) checkBackendState(args []string) error {
 		b, err := GetJSON[api.Backend](p, "backends/"+args[1])
 		if err == nil && b.State != args[2] {
 			err = fmt.Errorf("%s is %s", args[1], b.State)
+		}
+		return err
+	})
+}
+
+func (s *Stage) checkWeight(args []string) error {
+	return s.eachPOP(args[:1], func(_ string, p *POP) error {
+		b, err := GetJSON[api.Backend](p, "backends/"+args[1])
+		if err == nil && fmt.Sprint(b.Weight) != args[2] {
+			err = fmt.Errorf("%s has the weight %d", args[1], b.Weight)
 		}
 		return err
 	})

@@ -1,25 +1,18 @@
-// Command retest runs go test and repeats the tests that failed, once and each
-// alone. It succeeds if all of them pass then, and ends with their names and
-// seeds:
+// Command retest runs go test, and repeats a failed test once if its source marks it with
+// needs.Flaky. It ends with the slowest tests and those that it repeated:
 //
 //	go run ./internal/testaids/retest -race ./proxy/...
 //
-// Its arguments are those of go test; a flag and its value are one argument
-// (-run=X). It runs in the directory of the module.
+// Its arguments are those of go test; a flag and its value are one argument (-run=X).
 //
-// Some failures are never repeated: those of tests in .ci/never-repeated, data
-// races, panics, time-outs, and packages that fail without a failed test.
-// .ci/known-failures names the tests whose rare failures are known.
-//
-// Several of these commands may run at the same time. Tests are repeated only
-// while no other one in the directory runs tests.
+// Data races, panics and time-outs are never repeated. A test that skips because the machine lacks
+// one of its needs counts as failed.
 package main
 
 import (
 	"bufio"
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -28,13 +21,6 @@ import (
 	"regexp"
 	"strings"
 	"syscall"
-)
-
-const (
-	neverFile = ".ci/never-repeated"
-	knownFile = ".ci/known-failures"
-	// reportVariable names a file to which the repeated tests are appended.
-	reportVariable = "RETEST_REPORT"
 )
 
 func main() {
@@ -47,56 +33,41 @@ func main() {
 	}
 }
 
-// retest runs go test with these arguments, then the failed tests again.
+// retest runs go test with these arguments, then the failed tests again if all of them are flaky.
 func retest(ctx context.Context, args []string, out io.Writer) error {
-	rules, err := readRules(neverFile, knownFile)
+	first, err := goTest(ctx, out, args)
 	if err != nil {
 		return err
 	}
-	first, err := goTest(ctx, out, shared, args)
-	if err != nil {
-		return err
+	fmt.Fprint(out, first.slowest())
+	defer func() { fmt.Fprintf(out, "\n%s\n", first.counts()) }()
+	if final := first.finalFailures(); len(final) > 0 {
+		return fmt.Errorf("tests failed:\n  %s", strings.Join(final, "\n  "))
 	}
-	final := first.finalFailures(rules)
-	if len(final) > 0 {
-		fmt.Fprintf(out, "\nnot repeated:\n  %s\n\n%s\n", strings.Join(final, "\n  "), first.counts())
-		return errors.New("tests failed")
-	}
-	var report []string
 	for _, f := range first.failedTests() {
-		fmt.Fprintf(out, "\n=== again, alone: %s %s\n", f.pkg, f.test)
-		again, err := goTest(ctx, out, exclusive, repeatArgs(args, f))
+		fmt.Fprintf(out, "\nREPEATED %s: %s\n", f.testID, first.flakyCause(f.testID))
+		again, err := goTest(ctx, out, repeatArgs(args, f.testID))
 		if err != nil {
 			return err
 		}
 		if !again.ok() || again.passed == 0 {
-			fmt.Fprintf(out, "\n%s\n", first.counts())
-			return fmt.Errorf("%s %s failed twice", f.pkg, f.test)
+			return fmt.Errorf("%s failed twice", f.testID)
 		}
-		report = append(report, rules.describe(f))
 	}
-	first.passed += len(first.failedTests())
+	first.passed += len(first.failures)
 	first.failures = nil
-	if len(report) > 0 {
-		text := strings.Join(report, "\n") + "\n"
-		fmt.Fprintf(out, "\nfailed once and passed when repeated alone:\n%s", text)
-		if err := appendTo(os.Getenv(reportVariable), text); err != nil {
-			return err
-		}
-	}
-	fmt.Fprintf(out, "\n%s\n", first.counts())
 	return nil
 }
 
 // repeatArgs returns the arguments that run one test again, with the flags that
 // the first run had. The package comes first, as flags that only the test
 // binary knows have to follow it.
-func repeatArgs(args []string, f failure) []string {
+func repeatArgs(args []string, id testID) []string {
 	var names []string
-	for name := range strings.SplitSeq(f.test, "/") {
+	for name := range strings.SplitSeq(id.test, "/") {
 		names = append(names, "^"+regexp.QuoteMeta(name)+"$")
 	}
-	again := []string{f.pkg, "-count=1", "-run=" + strings.Join(names, "/")}
+	again := []string{id.pkg, "-count=1", "-run=" + strings.Join(names, "/")}
 	for _, arg := range args {
 		if name, _, _ := strings.Cut(strings.TrimLeft(arg, "-"), "="); strings.HasPrefix(arg, "-") && name != "run" && name != "count" {
 			again = append(again, arg)
@@ -105,15 +76,10 @@ func repeatArgs(args []string, f failure) []string {
 	return again
 }
 
-// goTest takes the lock, runs go test and prints what it prints without -v: a line for each
+// goTest runs go test and prints what it prints without -v: a line for each
 // package, and the output of failed tests. It returns an error only if go test
 // cannot be run; failed tests are in the results.
-func goTest(ctx context.Context, out io.Writer, mode lockMode, args []string) (*results, error) {
-	held, err := lock(ctx, knownFile, mode)
-	if err != nil {
-		return nil, err
-	}
-	defer held.Close()
+func goTest(ctx context.Context, out io.Writer, args []string) (*results, error) {
 	cmd := exec.CommandContext(ctx, "go", append([]string{"test", "-json"}, args...)...)
 	cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) }
 	cmd.Stderr = os.Stderr
@@ -134,16 +100,4 @@ func goTest(ctx context.Context, out io.Writer, mode lockMode, args []string) (*
 		return nil, fmt.Errorf("go test: %w", waitErr)
 	}
 	return r, nil
-}
-
-func appendTo(path, text string) error {
-	if path == "" {
-		return nil
-	}
-	f, err := os.OpenFile(path, os.O_APPEND|os.O_CREATE|os.O_WRONLY, 0o644)
-	if err != nil {
-		return err
-	}
-	_, err = f.WriteString(text)
-	return errors.Join(err, f.Close())
 }

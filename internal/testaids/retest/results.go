@@ -2,32 +2,68 @@ package main
 
 import (
 	"bufio"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"regexp"
 	"slices"
 	"strings"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 )
 
 // event is a line of go test -json; see go doc test2json.
-type event struct{ Action, Package, Test, Output string }
+type event struct{ Action, Package, Test, Output, Key, Value string }
 
-// failure is a failed test or subtest, or with test "" a package that failed
-// without one.
-type failure struct{ pkg, test, output string }
+// testID names a test or a subtest, or with test "" a package.
+type testID struct{ pkg, test string }
+
+func (id testID) String() string {
+	return strings.TrimSpace(strings.TrimPrefix(id.pkg, "github.com/edgeproxy/edgeproxy/") + " " + id.test)
+}
+
+// isBelow reports whether id is a subtest of parent.
+func (id testID) isBelow(parent testID) bool {
+	return id.pkg == parent.pkg && strings.HasPrefix(id.test, parent.test+"/")
+}
+
+// failure is a failed test, or a package that failed without one.
+type failure struct {
+	testID
+	output string
+}
+
+// firstLines returns the beginning of the output, which has the reason. The end of a run repeats it,
+// because the logs of POPs bury it.
+func (f failure) firstLines() (text string) {
+	lines := slices.Collect(strings.Lines(f.output))
+	for _, line := range lines[:min(len(lines), 10)] {
+		text += fmt.Sprintf("\n%.300s", strings.TrimSuffix(line, "\n"))
+	}
+	return text
+}
 
 // results are the results of one run of go test.
 type results struct {
 	out             io.Writer
 	passed, skipped int
 	failures        []failure
-	output          map[[2]string]*strings.Builder // by package and test, while they run
+	output          map[testID]*strings.Builder // while they run
+	flaky           map[testID]string           // causes
+	ran             map[testID]time.Duration
+	inRace          map[string]bool // the packages that are printing a report of the race detector
+	missing         []string        // a line for each test whose needs are not met
 }
 
 func newResults(out io.Writer) *results {
-	return &results{out: out, output: map[[2]string]*strings.Builder{}}
+	return &results{
+		out: out, output: map[testID]*strings.Builder{}, inRace: map[string]bool{},
+		flaky: map[testID]string{}, ran: map[testID]time.Duration{},
+	}
 }
 
 // read adds the events of in until its end. It prints lines that are no events, such as the
@@ -51,10 +87,12 @@ func (r *results) read(in *bufio.Reader) error {
 }
 
 func (r *results) add(e event) {
-	key := [2]string{e.Package, e.Test}
+	key := testID{e.Package, e.Test}
 	switch e.Action {
 	case "output":
 		r.addOutput(key, e.Output)
+	case "attr":
+		r.addAttr(key, e)
 	case "build-output":
 		fmt.Fprint(r.out, e.Output)
 	case "pass", "skip", "fail":
@@ -67,12 +105,32 @@ func (r *results) add(e event) {
 	}
 }
 
+func (r *results) addAttr(id testID, e event) {
+	switch e.Key {
+	case needs.AttrFlaky:
+		r.flaky[id] = e.Value
+	case needs.AttrRan:
+		r.ran[id], _ = time.ParseDuration(e.Value)
+	case needs.AttrMissing:
+		r.missing = append(r.missing, id.String()+": it needs "+e.Value)
+	}
+}
+
+// dataRace is the first line of a report of the race detector.
+const dataRace = "WARNING: DATA RACE"
+
 // progressLine matches what -json adds to the output of a test.
 var progressLine = regexp.MustCompile(`^=== (RUN|PAUSE|CONT|NAME|ATTR) `)
 
-func (r *results) addOutput(key [2]string, text string) {
+func (r *results) addOutput(key testID, text string) {
 	if progressLine.MatchString(text) {
 		return
+	}
+	if text == dataRace+"\n" {
+		r.inRace[key.pkg] = true
+	}
+	if r.inRace[key.pkg] { // go test gives the report to any test, also to one that has ended
+		key.test, r.inRace[key.pkg] = "", !strings.HasPrefix(text, "=====")
 	}
 	if r.output[key] == nil {
 		r.output[key] = &strings.Builder{}
@@ -89,7 +147,7 @@ func (r *results) countEnded(e event, output string) {
 		fmt.Fprint(r.out, output)
 		inPackage := func(f failure) bool { return f.pkg == e.Package }
 		if !slices.ContainsFunc(r.failures, inPackage) || faultIn(output) != "" {
-			r.failures = append(r.failures, failure{pkg: e.Package, output: output})
+			r.failures = append(r.failures, failure{testID{pkg: e.Package}, output})
 		}
 	case e.Test == "":
 		lines := slices.Collect(strings.Lines(output))
@@ -102,7 +160,7 @@ func (r *results) countEnded(e event, output string) {
 		r.skipped++
 	default:
 		fmt.Fprint(r.out, output)
-		r.failures = append(r.failures, failure{e.Package, e.Test, output})
+		r.failures = append(r.failures, failure{testID{e.Package, e.Test}, output})
 	}
 }
 
@@ -110,7 +168,7 @@ func (r *results) countEnded(e event, output string) {
 // panic or a time-out.
 func (r *results) unfinished(pkg string) (text string) {
 	for key, output := range r.output {
-		if key[0] == pkg {
+		if key.pkg == pkg {
 			text += output.String()
 			delete(r.output, key)
 		}
@@ -123,34 +181,49 @@ func (r *results) ok() bool { return len(r.failures) == 0 }
 // failedTests returns the failures without tests that failed because a subtest did.
 func (r *results) failedTests() []failure {
 	return slices.DeleteFunc(slices.Clone(r.failures), func(f failure) bool {
-		return slices.ContainsFunc(r.failures, func(sub failure) bool {
-			return sub.pkg == f.pkg && strings.HasPrefix(sub.test, f.test+"/") && f.test != ""
-		})
+		return slices.ContainsFunc(r.failures, func(sub failure) bool { return sub.isBelow(f.testID) })
 	})
 }
 
 // finalFailures returns a line for each failure that must not be repeated.
-func (r *results) finalFailures(rules *rules) (lines []string) {
+func (r *results) finalFailures() []string {
+	lines, failed := slices.Clone(r.missing), r.failedTests()
 	for _, f := range r.failures {
-		why := faultIn(f.output)
-		switch {
-		case why != "":
-		case f.test == "":
-			why = "the package failed, and no test of it"
-		case rules.neverRepeated(f):
-			why = "named in " + neverFile
-		default:
-			continue
+		if fault := faultIn(f.output); fault != "" {
+			lines = append(lines, f.String()+": "+fault)
+		} else if slices.Contains(failed, f) && r.flakyCause(f.testID) == "" {
+			lines = append(lines, f.String()+f.firstLines())
 		}
-		lines = append(lines, strings.TrimSpace(f.pkg+" "+f.test)+": "+why)
 	}
 	return lines
+}
+
+// flakyCause returns the cause with which a test or a parent of it is marked, or "".
+func (r *results) flakyCause(id testID) string {
+	for marked, cause := range r.flaky {
+		if id == marked || id.isBelow(marked) {
+			return cause
+		}
+	}
+	return ""
+}
+
+// slowest returns a line for each of the fifteen slowest tests that declare their needs.
+func (r *results) slowest() (text string) {
+	ids := slices.SortedFunc(maps.Keys(r.ran), func(a, b testID) int { return cmp.Compare(r.ran[b], r.ran[a]) })
+	for i, id := range ids[:min(len(ids), 15)] {
+		if i == 0 {
+			text = "\nThe slowest tests:\n"
+		}
+		text += fmt.Sprintf("%8s  %s\n", r.ran[id], id)
+	}
+	return text
 }
 
 // faultIn returns the fault in the output of a test that no test may have, such as a data race,
 // or "" if there is none.
 func faultIn(output string) string {
-	for _, text := range []string{"WARNING: DATA RACE", "panic: ", "fatal error: "} {
+	for _, text := range []string{dataRace, "panic: ", "fatal error: "} {
 		if strings.Contains(output, text) {
 			return strings.TrimSuffix(text, ": ")
 		}
@@ -160,5 +233,5 @@ func faultIn(output string) string {
 
 // counts returns the number of tests and subtests by result.
 func (r *results) counts() string {
-	return fmt.Sprintf("%d passed, %d failed, %d skipped", r.passed, len(r.failures), r.skipped)
+	return fmt.Sprintf("%d passed, %d failed, %d skipped", r.passed, len(r.failures)+len(r.missing), r.skipped-len(r.missing))
 }

@@ -2,20 +2,23 @@ package main
 
 import (
 	"bufio"
-	"fmt"
-	"os/exec"
+	"encoding/json"
 	"slices"
 	"strings"
 	"testing"
 )
 
-// played returns the results of events, written as "action package test output".
+// played returns the results of events, written as "action package test output". The output of
+// the action attr is KEY=VALUE.
 func played(t *testing.T, out *strings.Builder, events ...string) *results {
 	t.Helper()
 	var lines strings.Builder
 	for _, e := range events {
 		f := strings.SplitN(e, " ", 4)
-		fmt.Fprintf(&lines, `{"Action":%q,"Package":%q,"Test":%q,"Output":%q}`+"\n", f[0], modulePath+f[1], f[2], f[3])
+		key, value, _ := strings.Cut(f[3], "=")
+		if err := json.NewEncoder(&lines).Encode(event{f[0], f[1], f[2], f[3], key, value}); err != nil {
+			t.Fatal(err)
+		}
 	}
 	r := newResults(out)
 	if err := r.read(bufio.NewReader(strings.NewReader(lines.String()))); err != nil {
@@ -24,42 +27,25 @@ func played(t *testing.T, out *strings.Builder, events ...string) *results {
 	return r
 }
 
-func testRules(t *testing.T, known string) *rules {
-	t.Helper()
-	var r rules
-	if err := r.parseNever("never", "# rows\ncrdt|crdt/sqlite .*\nproxy Test(Relay|Drain.*)\n"); err != nil {
-		t.Fatal(err)
-	}
-	if err := r.parseKnown("known", known); err != nil {
-		t.Fatal(err)
-	}
-	return &r
-}
-
-func TestFaults(t *testing.T) {
+func TestOnlyFlakyTestsAreRepeated(t *testing.T) {
 	for name, c := range map[string]struct {
 		events []string
-		fault  string // in the line about it; empty: the tests may be repeated
+		final  string // empty: the tests may be repeated
 	}{
-		"an ordinary test":        {[]string{"fail proxy TestSlow ", "fail proxy  "}, ""},
-		"a test that is named":    {[]string{"fail proxy TestDrainDeadline ", "fail proxy  "}, "never-repeated"},
-		"its subtest":             {[]string{"fail proxy TestRelay/tcp ", "fail proxy TestRelay ", "fail proxy  "}, "never-repeated"},
-		"a package that is":       {[]string{"fail crdt/sqlite TestX ", "fail crdt/sqlite  "}, "never-repeated"},
-		"one of a similar name":   {[]string{"fail node/crdt TestX ", "fail node/crdt  "}, ""},
-		"a race":                  {[]string{"output proxy TestSlow WARNING: DATA RACE", "fail proxy TestSlow ", "fail proxy  "}, "DATA RACE"},
-		"a race beside a test":    {[]string{"fail proxy TestSlow ", "output proxy  WARNING: DATA RACE", "fail proxy  "}, "DATA RACE"},
-		"a panic":                 {[]string{"output proxy TestSlow panic: nil map", "fail proxy TestSlow ", "fail proxy  "}, "panic"},
-		"a time-out":              {[]string{"output proxy  panic: test timed out after 10m0s", "fail proxy  "}, "panic"},
-		"a package without tests": {[]string{"output proxy  goroutines left behind", "fail proxy  "}, "no test of it"},
+		"a flaky test":              {[]string{"fail a TestSlow "}, ""},
+		"its subtest":               {[]string{"fail a TestSlow/tcp ", "fail a TestSlow "}, ""},
+		"a test of a similar name":  {[]string{"fail a TestSlower "}, "a TestSlower"},
+		"a test of another package": {[]string{"fail a TestSlow ", "fail b TestSlow "}, "b TestSlow"},
+		"a race":                    {[]string{"output a TestSlow WARNING: DATA RACE", "fail a TestSlow "}, "a TestSlow: WARNING: DATA RACE"},
+		"a race beside a test":      {[]string{"fail a TestSlow ", "output a  WARNING: DATA RACE"}, "a: WARNING: DATA RACE"},
+		"a race in a passed test":   {[]string{"output a TestB WARNING: DATA RACE\n", "pass a TestB ", "fail a TestSlow "}, "a: WARNING: DATA RACE"},
+		"a panic":                   {[]string{"output a TestSlow panic: nil map", "fail a TestSlow "}, "a TestSlow: panic"},
+		"a package without tests":   {[]string{"output a  goroutines left behind"}, "a\ngoroutines left behind"},
+		"a missing need":            {[]string{"attr a TestB missing=root", "skip a TestB ", "fail a TestSlow "}, "a TestB: it needs root"},
 	} {
-		var out strings.Builder
-		r := played(t, &out, c.events...)
-		if r.ok() {
-			t.Errorf("%s: no failure", name)
-		}
-		faults := strings.Join(r.finalFailures(testRules(t, "")), "\n")
-		if (faults == "") != (c.fault == "") || !strings.Contains(faults, c.fault) {
-			t.Errorf("%s: faults %q, want %q", name, faults, c.fault)
+		r := played(t, new(strings.Builder), slices.Concat([]string{"attr a TestSlow flaky=a port is taken"}, c.events, []string{"fail a  "})...)
+		if got := strings.Join(r.finalFailures(), "\n"); got != c.final {
+			t.Errorf("%s: %q, want %q", name, got, c.final)
 		}
 	}
 }
@@ -68,8 +54,8 @@ func TestFaults(t *testing.T) {
 func TestOutputOfTimeout(t *testing.T) {
 	var out strings.Builder
 	r := played(t, &out, "output a TestHangs panic: test timed out after 10m0s\n", "output a  FAIL\ta\t600s\n", "fail a  ")
-	if !strings.HasPrefix(out.String(), "panic: test timed out") || len(r.finalFailures(testRules(t, ""))) != 1 {
-		t.Errorf("printed %q, faults %q", out.String(), r.finalFailures(testRules(t, "")))
+	if !strings.HasPrefix(out.String(), "panic: test timed out") || len(r.finalFailures()) != 1 {
+		t.Errorf("printed %q, faults %q", out.String(), r.finalFailures())
 	}
 }
 
@@ -92,48 +78,15 @@ func TestOutput(t *testing.T) {
 }
 
 func TestRepeatArgs(t *testing.T) {
-	got := repeatArgs([]string{"-race", "-run=Test", "-count=5", "./...", "-minutes=1"}, failure{pkg: "p", test: "TestA/b.c"})
+	got := repeatArgs([]string{"-race", "-run=Test", "-count=5", "./...", "-minutes=1"}, testID{pkg: "p", test: "TestA/b.c"})
 	if want := []string{"p", "-count=1", `-run=^TestA$/^b\.c$`, "-race", "-minutes=1"}; !slices.Equal(got, want) {
 		t.Errorf("%q, want %q", got, want)
 	}
 }
 
-func TestDescribe(t *testing.T) {
-	r := testRules(t, "2026-12-01 proxy TestSlow a port is taken\n")
-	for _, c := range []struct{ pkg, test, want string }{
-		{"proxy", "TestSlow/x", "  proxy TestSlow/x, seed 12: known since 2026-12-01: a port is taken"},
-		{"proxy", "TestOther", "  proxy TestOther, seed 12: not in .ci/known-failures: look for the cause"},
-	} {
-		if got := r.describe(failure{modulePath + c.pkg, c.test, "x\nseed 12; y"}); got != c.want {
-			t.Errorf("%q, want %q", got, c.want)
-		}
-	}
-	if err := new(rules).parseKnown("known", strings.Repeat("2026-12-01 proxy TestSlow why\n", maxKnown+1)); err == nil {
-		t.Error("more known failures than allowed are accepted")
-	}
-}
-
-// TestRulesOfThisRepository reads the files, and looks for names in them that
-// no test has any more.
-func TestRulesOfThisRepository(t *testing.T) {
-	const root = "../../../"
-	r, err := readRules(root+neverFile, root+knownFile)
-	if err != nil {
-		t.Fatal(err)
-	}
-	out, err := exec.Command("git", "-C", root, "grep", "-hoE", "^func (Test|Fuzz)[A-Za-z0-9_]+", "--", "*_test.go").Output()
-	if err != nil {
-		t.Skip("needs a checkout: ", err)
-	}
-	names := strings.Fields(strings.ReplaceAll(string(out), "func ", ""))
-	for _, p := range r.never {
-		if !slices.ContainsFunc(names, p.test.MatchString) {
-			t.Errorf("%s: no test matches %s", neverFile, p.test)
-		}
-	}
-	for _, k := range r.known {
-		if !slices.Contains(names, k.test) {
-			t.Errorf("%s: there is no test %s", knownFile, k.test)
-		}
+func TestSlowestComesFirst(t *testing.T) {
+	r := played(t, new(strings.Builder), "attr a TestA ran=9s", "attr a TestB ran=1m2s")
+	if got, want := r.slowest(), "\nThe slowest tests:\n    1m2s  a TestB\n      9s  a TestA\n"; got != want {
+		t.Errorf("%q, want %q", got, want)
 	}
 }

@@ -35,7 +35,7 @@ mkdir -p "$root/bin" "$root/dev" "$root/proc" "$root/sys" "$root/run" "$root/tmp
 
 CGO_ENABLED=0 go test -c -o "$root/bin/device.test" ./wg/device
 cat >"$root/script.sh" <<-END
-	EDGEPROXY_TEST=netns device.test -test.v -test.run '${RUN:-TUN|Kernel|LinkWatch|Foreign|Tunnels}'
+	HOME=/tmp EDGEPROXY_TEST=all device.test -test.v -test.run '${RUN:-TUN|Kernel|LinkWatch|Foreign|Tunnels}'
 END
 if [ $# -gt 0 ]; then
 	CGO_ENABLED=0 go build -o "$root/bin/edgeproxy" ./cmd/edgeproxy

@@ -1,0 +1,143 @@
+package backends
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
+	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
+)
+
+// composeStage is a Docker engine of its own that runs the Compose file of the guide.
+type composeStage struct {
+	t              *testing.T
+	host, dir, url string
+}
+
+// guideBlock returns the block of code in the Docker guide that contains a text.
+func guideBlock(t *testing.T, text string) string {
+	page, err := os.ReadFile(filepath.Join(harness.RepoRoot, "docs/guides/docker.md"))
+	for _, block := range regexp.MustCompile("(?s)```\\w+\n(.*?)```").FindAllStringSubmatch(string(page), -1) {
+		if strings.Contains(block[1], text) {
+			return block[1]
+		}
+	}
+	t.Fatalf("the guide has no block with %q: %v", text, err)
+	return ""
+}
+
+func startComposeStage(t *testing.T) *composeStage {
+	m, network := harness.NewNetMesh(t, 1)
+	s := &composeStage{t: t, host: startEngine(t, m.POPs[0].Netns), dir: t.TempDir(), url: "http://" + network.Addr(0)}
+	harness.BuildStatic(t, s.dir, "edgeproxy", "mock-backend")
+	file := strings.Replace(guideBlock(t, "services:"), `"/var/run/docker.sock:`, `"`+strings.TrimPrefix(s.host, "unix://")+":", 1)
+	harness.Overwrite(t, s.dir+"/compose.yaml", []byte(file))
+	t.Cleanup(func() {
+		if t.Failed() {
+			t.Log(s.run("docker compose logs --tail 40 agent; docker compose exec -T pop /edgeproxy backend list || true"))
+		}
+		s.run("docker ps -aq | xargs docker rm -f")
+	})
+	s.run(`tar -c edgeproxy | docker import -c 'ENTRYPOINT ["/edgeproxy"]' -c 'WORKDIR /data' - ` + regexp.MustCompile(`edgeproxy:\S+`).FindString(file))
+	s.importApp("one")
+	s.run(`echo "TOKEN=$(./edgeproxy keygen)" >.env && docker compose up -d --scale web=3`)
+	harness.Eventually(t, harness.StartupTimeout, func() error { _, err := s.try("docker compose exec -T pop /edgeproxy healthcheck"); return err })
+	s.run("docker compose exec -T pop /edgeproxy service add web --listen :8000 --mode tcp --http")
+	return s
+}
+
+func (s *composeStage) importApp(version string) {
+	s.run(`tar -c mock-backend | docker import -c 'ENTRYPOINT ["/mock-backend", "-http", "-port", "3000", "-id", "version-` + version + `"]' - my-app`)
+}
+
+// try runs a script. Debian has Compose as a program of its own.
+func (s *composeStage) try(script string) (string, error) {
+	const compose = `docker() { if [ "$1" = compose ]; then shift; docker-compose "$@"; else command docker "$@"; fi; }; `
+	return harness.RunTool(5*time.Minute, "", "env", "-C", s.dir, "DOCKER_HOST="+s.host, "sh", "-c", compose+script)
+}
+
+func (s *composeStage) run(script string) string {
+	s.t.Helper()
+	out, err := s.try(script)
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	return out
+}
+
+// ask sends a request, and returns an error unless the answer contains a text.
+func (s *composeStage) ask(method, want string) error {
+	client := http.Client{Timeout: harness.WaitTimeout, Transport: &http.Transport{DisableKeepAlives: true}}
+	request, _ := http.NewRequest(method, s.url+":8000", nil) // the URL is valid
+	answer, err := client.Do(request)
+	if err != nil {
+		return err
+	}
+	defer answer.Body.Close()
+	if body, err := io.ReadAll(answer.Body); !strings.Contains(string(body), want) {
+		return fmt.Errorf("want %s, got %s: %.200s, %v", want, answer.Status, body, err)
+	}
+	return nil
+}
+
+func (s *composeStage) expect(text string) {
+	s.t.Helper()
+	harness.Eventually(s.t, harness.StartupTimeout, func() error { return s.ask(http.MethodGet, text) })
+}
+
+// underLoad runs a script, during which no request may fail.
+func (s *composeStage) underLoad(script string) {
+	ctx, cancel := context.WithCancel(s.t.Context())
+	var clients sync.WaitGroup
+	defer clients.Wait()
+	defer cancel()
+	for range 4 {
+		clients.Go(func() {
+			for pace := time.Tick(50 * time.Millisecond); ctx.Err() == nil; <-pace {
+				if err := s.ask(http.MethodPost, "Method Not Allowed"); err != nil { // the answer of the app; a POST is never repeated
+					s.t.Error(err)
+					return
+				}
+			}
+		})
+	}
+	s.run(script)
+}
+
+// TestDockerGuide runs the Compose file and the release script of the guide, and then the other kinds of network.
+func TestDockerGuide(t *testing.T) {
+	needs.Declare(t, needs.Root, needs.Docker, needs.Debian("docker-compose"))
+	s := startComposeStage(t)
+	s.expect("version-one")
+	s.importApp("two")
+	s.underLoad(guideBlock(t, "--no-recreate"))
+	if err := s.ask(http.MethodGet, "version-two"); err != nil {
+		t.Error(err)
+	}
+	s.underLoad(`agent=$(docker compose ps -q agent); docker kill -s HUP $agent; docker wait $agent; docker start $agent
+		until [ $(docker logs $agent 2>&1 | grep -c '"backend registered"') -ge 9 ]; do sleep 0.2; done`)
+	s.run("docker compose restart pop")
+	s.expect("version-two")
+
+	s.run("docker compose rm -sf web")
+	network := s.run(`docker network ls --format '{{.Name}}' | grep _default`)
+	const run = "docker run -d --name app -l edgeproxy.app=web -l edgeproxy.port=3000 "
+	for name, script := range map[string]string{
+		"host":   run + "--network host my-app -id in-host",
+		"shared": "docker run -d --name vpn --network " + network + " my-app -port 1 && " + run + "--network container:vpn my-app -id in-shared",
+		"later":  run + "my-app -id in-later && docker network connect " + network + " app",
+	} {
+		s.run(script)
+		s.expect("in-" + name)
+		s.run("docker rm -f app")
+	}
+}

@@ -1,0 +1,54 @@
+package harness
+
+import (
+	"cmp"
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+)
+
+// GuideStep is one command of a page.
+type GuideStep struct {
+	Place, Machine, Command string
+	Output                  []string
+}
+
+var promptLine = regexp.MustCompile(`^(\w*)\$ (.*)`)
+
+// ReadSteps returns the commands in one section of a page, or in all if section is "".
+func ReadSteps(t *testing.T, page, section string) (steps []GuideStep) {
+	t.Helper()
+	text, err := os.ReadFile(filepath.Join(RepoRoot, "docs", page))
+	if err != nil {
+		t.Fatal(err)
+	}
+	var heading, fence string
+	for i, line := range strings.Split(string(text), "\n") {
+		line = strings.TrimSpace(line)
+		place, prompt := fmt.Sprintf("docs/%s:%d", page, i+1), promptLine.FindStringSubmatch(line)
+		switch {
+		case fence == "" && strings.HasPrefix(line, "```"):
+			fence = line
+		case line == "```":
+			fence = ""
+		case fence == "" && strings.HasPrefix(line, "## "):
+			heading = line[len("## "):]
+		case fence != "```console" || section != "" && heading != section:
+		case prompt != nil:
+			steps = append(steps, GuideStep{Place: place, Machine: cmp.Or(prompt[1], "eu"), Command: prompt[2]})
+		case len(steps) == 0:
+			t.Fatalf("%s: output without a command", place)
+		case strings.HasSuffix(steps[len(steps)-1].Command, `\`):
+			steps[len(steps)-1].Command += "\n" + line
+		default:
+			steps[len(steps)-1].Output = append(steps[len(steps)-1].Output, line)
+		}
+	}
+	if len(steps) == 0 {
+		t.Fatalf("docs/%s has no commands in a console block", page)
+	}
+	return steps
+}

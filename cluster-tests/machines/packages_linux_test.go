@@ -1,0 +1,125 @@
+package machines
+
+import (
+	"fmt"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
+	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
+)
+
+func TestLintianFindsNoError(t *testing.T) {
+	needs.Declare(t, needs.Debian("lintian"))
+	if out, err := harness.RunTool(5*time.Minute, "", "lintian", "--allow-root", "--fail-on", "error", builtPackages(t)[0]); err != nil {
+		t.Errorf("%v\n%s", err, out)
+	}
+}
+
+// TestPackages checks the package on two machines: install, init and join of a private mesh,
+// traffic, an upgrade under load, removal.
+func TestPackages(t *testing.T) {
+	needs.Declare(t, needs.Root, needs.Systemd)
+	eu, us, _ := startMachines(t)
+
+	for _, m := range []*machine{eu, us} {
+		if out := m.run("dpkg -i /mnt/edgeproxy_0.5.0_amd64.deb"); !strings.Contains(out, "edgeproxy init") {
+			t.Errorf("the package does not say what comes next: %s", out)
+		}
+		if out, _ := m.try("systemctl is-active edgeproxy"); out != "inactive" {
+			t.Errorf("before it is configured the service is %s", out)
+		}
+		m.run("grep -x tcp_bbr /usr/lib/modules-load.d/edgeproxy.conf")
+	}
+	token := regexp.MustCompile(`EPX2-\S+`).FindString(eu.run("edgeproxy init --secure --region eu"))
+	us.run("edgeproxy join --region us " + token)
+	us.run("edgeproxy join --region us " + token) // as a playbook does
+	eu.run("edgeproxy service add web --listen :8000")
+	us.run("cd / && edgeproxy backend add web-eu --app web --region eu --addr " + eu.addr + ":3000 && edgeproxy backend add web-us --app web --region us --addr " + us.addr + ":3000")
+	harness.Eventually(t, harness.WaitTimeout, func() error {
+		if out, _ := eu.try("edgeproxy status"); !strings.HasPrefix(out, "All is well: 2 backends up, 2 POPs.") {
+			return fmt.Errorf("status says %.200s", out)
+		}
+		return nil
+	})
+	if out := eu.run("curl -s localhost:8000"); !strings.Contains(out, "web-eu1") {
+		t.Errorf("a client at eu1 got %s", out)
+	}
+
+	t.Run("manual", func(t *testing.T) {
+		// The pages that the program, the units and the settings name, and those that the index links to.
+		const pages = `cd /usr/share/doc/edgeproxy
+			grep -ahoE 'docs/[A-Za-z/-]+\.md' /usr/bin/edgeproxy /usr/lib/systemd/system/edgeproxy*.service /etc/edgeproxy/edgeproxy.yaml
+			grep -oE '[A-Za-z./-]+\.md' docs/README.md | sed 's|^|docs/|'`
+		named := strings.Fields(eu.run(pages))
+		if len(named) < 50 {
+			t.Errorf("found only the pages %q", named)
+		}
+		eu.run("cd /usr/share/doc/edgeproxy && ls -L troubleshooting.md deploy/prometheus/alerts.yaml " + strings.Join(named, " "))
+	})
+
+	t.Run("private", func(t *testing.T) {
+		if out, err := us.try("curl -s localhost:8080"); err == nil {
+			t.Errorf("the default listener answers: %s", out)
+		}
+		if out, err := us.try("runuser -u nobody -- edgeproxy backend remove web-us 2>&1"); err == nil || !strings.Contains(out, "sudo") {
+			t.Errorf("another user changes the mesh, or is not told of sudo: %s, %v", out, err)
+		}
+		us.run("systemctl reload edgeproxy && edgeproxy backend list | grep web-us")
+	})
+
+	t.Run("upgrade", func(t *testing.T) {
+		const load = `until [ -e /tmp/done ]; do curl -s -m 30 localhost:8000 >/dev/null && curl -fs -m 30 localhost:8001 >/dev/null || echo failed; : >/tmp/asked; sleep 0.02; done`
+		const agentPID = "systemctl show --property=MainPID --value edgeproxy-docker"
+		us.startDockerAgent()
+		oldAgent := us.run(agentPID)
+		failed := make(chan string, 1)
+		go func() { out, err := us.try(load); failed <- fmt.Sprint(out, err) }()
+		us.run("until [ -e /tmp/asked ]; do sleep 0.1; done")
+		us.run("dpkg -i /mnt/edgeproxy_0.5.1_amd64.deb && sleep 5 && touch /tmp/done") // clients go on while the old processes end
+		if out := <-failed; out != "<nil>" {
+			t.Errorf("clients failed: %s", out)
+		}
+		if out := us.run(`curl -s -H "Authorization: Bearer $(cat /etc/edgeproxy/api.token)" localhost:8180/api/v1/status`); !strings.Contains(out, `"version":"0.5.1"`) {
+			t.Errorf("the old version still runs: %.300s", out)
+		}
+		us.run(`perl -e 'do "/etc/needrestart/conf.d/edgeproxy.conf"; %r = %{$nrconf{override_rc}}; exit !grep { "edgeproxy.service" =~ $_ && !$r{$_} } keys %r'`)
+		if pid, log := us.run(agentPID), us.run("journalctl -u edgeproxy-docker -o cat"); pid == oldAgent || pid == "0" || strings.Contains(log, "unregistered") {
+			t.Errorf("the agent was process %s and is %s, and has logged: %s", oldAgent, pid, log)
+		}
+	})
+
+	t.Run("a unit of one's own", func(t *testing.T) {
+		mustDocker(t, "cp", filepath.Join(harness.RepoRoot, "deploy/edgeproxy.service"), eu.id+":/etc/systemd/system/")
+		if out := eu.run("dpkg -i /mnt/edgeproxy_0.5.1_amd64.deb"); !strings.Contains(out, "/etc/systemd/system/edgeproxy.service stays in use") {
+			t.Errorf("the package does not name the unit: %s", out)
+		}
+		eu.run("test -e /etc/systemd/system/edgeproxy.service && systemctl is-active edgeproxy")
+	})
+
+	t.Run("remove and purge", func(t *testing.T) {
+		us.run("dpkg -r edgeproxy && test -s /etc/edgeproxy/cluster.key && test -s /var/lib/edgeproxy/routing.db")
+		us.run("dpkg -i /mnt/edgeproxy_0.5.1_amd64.deb && systemctl enable --now edgeproxy && edgeproxy backend list | grep web-eu")
+		us.run("rm /etc/edgeproxy/*.yaml; systemctl stop edgeproxy; dpkg -i /mnt/edgeproxy_0.5.1_amd64.deb")
+		if out, err := us.try("edgeproxy init --region us 2>&1"); err == nil || strings.Contains(out, "serves") {
+			t.Errorf("init takes the data of another mesh for its own: %s", out)
+		}
+		us.run("dpkg -P edgeproxy")
+		if left := us.run(`find / -xdev \( -name '*edgeproxy*' -o -nouser -o -nogroup \) -not -path '/proc/*' -not -path '/root/*'`); left != "" {
+			t.Errorf("purge leaves %s", left)
+		}
+	})
+
+	t.Run("installed anew", func(t *testing.T) {
+		us.run("dpkg -i /mnt/edgeproxy_0.5.1_amd64.deb")
+		if out, err := us.try("edgeproxy join --region us " + token + " 2>&1"); err == nil || !strings.Contains(out, "pop forget us1") {
+			t.Errorf("a POP without its key is let in, or does not say what helps: %s, %v", out, err)
+		}
+		eu.waitFor("edgeproxy members forget us1")
+		us.waitFor("edgeproxy join --region us " + token)
+		us.run("edgeproxy healthcheck")
+	})
+}

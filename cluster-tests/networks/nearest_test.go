@@ -1,0 +1,121 @@
+package networks
+
+import (
+	"fmt"
+	"math"
+	"testing"
+
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
+	"github.com/edgeproxy/edgeproxy/geo"
+	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
+	"github.com/miekg/dns"
+)
+
+// largestCities has a client's network in each of 30 countries, with the position of that country's largest city in GeoNames.
+var largestCities = map[string]geo.Position{
+	"200.160.2.0/24":   {Lat: -23.5, Lon: -46.6}, // BR Sao Paulo
+	"200.45.191.0/24":  {Lat: -34.6, Lon: -58.4}, // AR Buenos Aires
+	"146.83.100.0/24":  {Lat: -33.5, Lon: -70.6}, // CL Santiago
+	"181.48.0.0/24":    {Lat: 4.6, Lon: -74.1},   // CO Bogota
+	"200.62.191.0/24":  {Lat: -12.0, Lon: -77.0}, // PE Lima
+	"142.103.1.0/24":   {Lat: 45.5, Lon: -73.6},  // CA Montreal
+	"132.248.10.0/24":  {Lat: 19.4, Lon: -99.1},  // MX Mexico City
+	"193.99.144.0/24":  {Lat: 52.5, Lon: 13.4},   // DE Berlin
+	"212.27.48.0/24":   {Lat: 48.9, Lon: 2.3},    // FR Paris
+	"212.58.244.0/24":  {Lat: 51.5, Lon: -0.1},   // GB City of London
+	"193.206.158.0/24": {Lat: 41.9, Lon: 12.5},   // IT Rome
+	"130.206.1.0/24":   {Lat: 40.4, Lon: -3.7},   // ES Madrid
+	"194.204.159.0/24": {Lat: 52.2, Lon: 21.0},   // PL Warsaw
+	"130.242.0.0/24":   {Lat: 59.3, Lon: 18.1},   // SE Stockholm
+	"95.24.0.0/24":     {Lat: 55.8, Lon: 37.6},   // RU Moscow
+	"203.178.141.0/24": {Lat: 35.7, Lon: 139.7},  // JP Tokyo
+	"165.21.83.0/24":   {Lat: 1.3, Lon: 103.9},   // SG Singapore
+	"168.126.63.0/24":  {Lat: 37.6, Lon: 127.0},  // KR Seoul
+	"14.139.34.0/24":   {Lat: 19.1, Lon: 72.9},   // IN Mumbai
+	"202.96.209.0/24":  {Lat: 31.2, Lon: 121.5},  // CN Shanghai
+	"203.162.4.0/24":   {Lat: 10.8, Lon: 106.6},  // VN Ho Chi Minh City
+	"202.134.0.0/24":   {Lat: -6.2, Lon: 106.8},  // ID Jakarta
+	"213.42.20.0/24":   {Lat: 25.1, Lon: 55.2},   // AE Dubai
+	"1.128.0.0/24":     {Lat: -33.9, Lon: 151.2}, // AU Sydney
+	"202.27.184.0/24":  {Lat: -36.9, Lon: 174.8}, // NZ Auckland
+	"197.248.0.0/24":   {Lat: -1.3, Lon: 36.8},   // KE Nairobi
+	"196.4.160.0/24":   {Lat: -33.9, Lon: 18.4},  // ZA Cape Town
+	"41.67.128.0/24":   {Lat: 6.5, Lon: 3.4},     // NG Lagos
+	"163.121.128.0/24": {Lat: 30.1, Lon: 31.2},   // EG Cairo
+	"212.217.0.0/24":   {Lat: 33.6, Lon: -7.6},   // MA Casablanca
+}
+
+// TestTenPOPsAndThirtyCountries: the first answer of DNS is at most 1,000 km farther from a country's largest city than the best POP.
+func TestTenPOPsAndThirtyCountries(t *testing.T) {
+	needs.Declare(t, needs.Time)
+	regions := []geo.Region{"us-iad", "us-sjc", "sa-gru", "eu-lhr", "eu-fra", "af-jnb", "ap-bom", "ap-sin", "ap-nrt", "ap-syd"}
+	m, positions := harness.PlanMesh(t, len(regions), harness.WithDNS, "EDGEPROXY_PUBLIC_ZONE=edge.example.com"), map[string]geo.Position{}
+	for i, p := range m.POPs {
+		addr := fmt.Sprint("203.0.113.", i+1)
+		positions[addr], _ = geo.RegionPosition(regions[i])
+		p.SetEnv("EDGEPROXY_REGION", string(regions[i]))
+		p.SetEnv("EDGEPROXY_PUBLIC_ADDR", addr)
+	}
+	m.Start(t)
+	m.POPs[0].SQL(t, harness.InsertSQL(harness.StartBackend(t, "b", "us-iad").Row().WithApp("web")))
+	var worst float64
+	harness.Eventually(t, harness.WaitTimeout, func() error { // DNS names a POP ten seconds after it has become ready
+		worst = 0
+		for network, city := range largestCities {
+			answer, err := m.POPs[0].QueryDNS(harness.Lookup{Name: "web.edge.example.com", Qtype: "A", Subnet: network})
+			if err != nil || len(answer.Answer) == 0 {
+				return fmt.Errorf("%s: no answer: %v", network, err)
+			}
+			best := math.Inf(1)
+			for _, at := range positions {
+				best = min(best, geo.Distance(at, city))
+			}
+			first := answer.Answer[0].(*dns.A).A.String()
+			if worst = max(worst, geo.Distance(positions[first], city)-best); worst > 1000 {
+				return fmt.Errorf("%s gets %s, which is %.0f km farther than the best POP", network, first, worst)
+			}
+		}
+		return nil
+	})
+	t.Logf("%d countries: at most %.0f km farther than the best POP", len(largestCities), worst)
+}
+
+// TestReleasedPOPInNestedRegions: a POP of the last release serves its own region first, as it always did, and shares the
+// backends with a POP that nests regions.
+func TestReleasedPOPInNestedRegions(t *testing.T) {
+	needs.Declare(t, needs.Time)
+	m := harness.PlanMesh(t, 2, "EDGEPROXY_PROXY_PROTOCOL=on", "EDGEPROXY_TRUSTED_PROXIES=127.0.0.0/8", harness.LongConnectTimeout)
+	today, old := m.POPs[0], m.POPs[1]
+	today.SetEnv("EDGEPROXY_REGION", "us-sjc")
+	old.SetEnv("EDGEPROXY_REGION", "us-iad")
+	old.Program = harness.BuildCommit(t, "716e1d9")
+	m.Start(t)
+	west, east := harness.StartBackend(t, "west", "us-sjc"), harness.StartBackend(t, "east", "us-iad")
+	today.MustRun(t, "backend", "add", "west", "--app", "myapp", "--addr", west.Addr.String())
+	today.MustRun(t, "backend", "add", "east", "--app", "myapp", "--addr", east.Addr.String(), "--pop", old.Node)
+	serves := func(p *harness.POP, want string) {
+		t.Helper()
+		harness.Eventually(t, harness.WaitTimeout, func() error { return p.CheckBackend("73.5.1.8", want) })
+		for range 20 {
+			if got := p.BackendFor(t, "73.5.1.8"); got != want {
+				t.Fatalf("%s sends a client to %s, want %s", p.Node, got, want)
+			}
+		}
+	}
+	serves(today, "west")
+	serves(old, "east")
+	today.MustRun(t, "backend", "drain", "west")
+	serves(today, "east")
+}
+
+func TestAgentTakesTheRegionOfItsPOP(t *testing.T) {
+	needs.Declare(t)
+	p := harness.StartPOP(t, nil, "EDGEPROXY_REGION=us-sjc", "EDGEPROXY_ALLOW_BACKENDS=127.0.0.0/8")
+	harness.StartAgent(t, harness.StartBackend(t, "web-1", "eu"), []*harness.POP{p}, "--region", "")
+	harness.Eventually(t, harness.WaitTimeout, func() error {
+		if got := p.Backends(t)["web-1"].Region; got != "us-sjc" {
+			return fmt.Errorf("region %q", got)
+		}
+		return nil
+	})
+}

@@ -1,0 +1,33 @@
+package operator
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
+	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
+)
+
+// TestWarnsOfWhatWasNotMeant: edgeproxy warns of valid changes that do something else than
+// in other load balancers, or than the operator probably expects.
+func TestWarnsOfWhatWasNotMeant(t *testing.T) {
+	needs.Declare(t)
+	b := harness.StartBackend(t, "b", "us")
+	p := harness.StartPOP(t, []harness.Row{b.Row()}, append(harness.TrustProxyHeaders, harness.NoAffinity, harness.NoHealthChecks, "EDGEPROXY_REGION=us", "EDGEPROXY_DENY_CLIENTS=8.8.8.0/24")...)
+	says := func(want string, args ...string) {
+		t.Helper()
+		if _, out, errs := p.Run(t, args...); !strings.Contains(out+errs, want) || want == "" && errs != "" {
+			t.Errorf("%s: want %q in %q and %q", strings.Join(args, " "), want, out, errs)
+		}
+	}
+	says("", "backend", "add", "known", "--region", "eu", "--addr", b.Addr.String())
+	says("region uss has no POP", "backend", "add", "typo", "--region", "uss", "--addr", b.Addr.String())
+	says("edgeproxy backend drain b", "backend", "set", "b", "--weight", "0")
+	says("weight 0 counts as 1", "check")
+	says("", "backend", "set", "b", "--weight", "2")
+	p.SQL(t, "UPDATE backends SET weight=0 WHERE id='known'")
+	p.ExpectLog(t, "weight 0 counts as 1", "known")
+
+	says("8.8.8.8 (US, region us) is refused by this POP's deny_clients", "explain", "8.8.8.8")
+	says("8.8.4.4 (US, region us) goes to b", "explain", "8.8.4.4")
+}

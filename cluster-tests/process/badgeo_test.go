@@ -1,0 +1,159 @@
+package process
+
+import (
+	"bytes"
+	"net"
+	"testing"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
+	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
+	"github.com/maxmind/mmdbwriter"
+	"github.com/maxmind/mmdbwriter/mmdbtype"
+)
+
+// countryFile returns a country database that has 193.99.0.0/16 in this
+// country. The embedded one has it in Germany, so a test sees which database
+// was used.
+func countryFile(t testing.TB, ipVersion int, country string) []byte {
+	t.Helper()
+	tree, err := mmdbwriter.New(mmdbwriter.Options{
+		DatabaseType: "Test-Country", IPVersion: ipVersion, BuildEpoch: time.Date(2026, 5, 4, 0, 0, 0, 0, time.UTC).Unix(),
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	record := mmdbtype.Map{"country": mmdbtype.Map{"iso_code": mmdbtype.String(country)}}
+	networks := []string{"193.99.0.0/16"}
+	if ipVersion == 6 {
+		networks = append(networks, "2a01:4f8::/32")
+	}
+	for _, n := range networks {
+		_, network, err := net.ParseCIDR(n)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := tree.Insert(network, record); err != nil {
+			t.Fatal(err)
+		}
+	}
+	var b bytes.Buffer
+	if _, err := tree.WriteTo(&b); err != nil {
+		t.Fatal(err)
+	}
+	return b.Bytes()
+}
+
+// damagedCopy returns a copy of a file with errors in its search tree.
+func damagedCopy(file []byte) []byte {
+	file = bytes.Clone(file)
+	for i := range len(file) / 3 {
+		file[i] = 0xee
+	}
+	return file
+}
+
+// TestBadCountryFile: serve and check refuse an invalid country database and
+// say what is wrong with it.
+func TestBadCountryFile(t *testing.T) {
+	needs.Declare(t)
+	good := countryFile(t, 6, "BR")
+	for name, c := range map[string]struct {
+		body []byte
+		word string
+	}{
+		"corrupt":   {damagedCopy(good), "damaged"},
+		"truncated": {good[:len(good)/2], "download is incomplete"},
+		"text":      {[]byte("country,network\nBR,200.160.0.0/11\n"), "is text"},
+		"empty":     {nil, "is empty"},
+		"gzip":      {append([]byte{0x1f, 0x8b, 8}, good...)[:300], "gzip"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			p := harness.NewPOP(t)
+			p.Seed(t)
+			file := p.Dir + "/geo.mmdb"
+			harness.Overwrite(t, file, c.body)
+			p.Args = []string{"serve", "--geoip", file}
+			p.CheckStartFails(t, 1, file, c.word)
+			if code, out, _ := p.Run(t, "check", "--geoip", file); code != 2 || len(harness.LinesWith(out, "country database", file, c.word)) != 1 {
+				t.Errorf("check: %d %q", code, out)
+			}
+		})
+	}
+	t.Run("missing", func(t *testing.T) {
+		harness.NewPOP(t, "EDGEPROXY_GEOIP_PATH=/no/such.mmdb").CheckStartFails(t, 1, "/no/such.mmdb", "no such file", "embedded")
+	})
+	t.Run("directory", func(t *testing.T) {
+		p := harness.NewPOP(t, "EDGEPROXY_GEOIP_PATH="+t.TempDir())
+		p.CheckStartFails(t, 1, "is a directory")
+	})
+}
+
+// TestCountryFile: a POP uses the configured country database. It loads a new
+// file by itself or on SIGHUP, and keeps the old data if the file is invalid.
+func TestCountryFile(t *testing.T) {
+	needs.Declare(t, needs.Time)
+	p := harness.NewPOP(t, append(harness.TrustProxyHeaders, harness.NoAffinity, "EDGEPROXY_REGION=us")...)
+	file := p.Dir + "/geo.mmdb"
+	p.Env = append(p.Env, "EDGEPROXY_GEOIP_PATH="+file)
+	harness.Overwrite(t, file, countryFile(t, 6, "BR"))
+	p.Seed(t, harness.StartBackends(t, "sa", "eu", "ap", "us")...)
+	p.Start(t)
+	follows := func(from, want string) {
+		t.Helper()
+		if err := p.CheckBackend(from, want); err != nil {
+			t.Error(err)
+		}
+	}
+	follows("193.99.144.80", "sa-1")
+	follows("2a01:4f8::1", "sa-1")
+	follows("8.8.8.8", "us-1") // not in the file
+	if st := p.Status(t); st.Geo.Source != file || st.Geo.Built.Year() != 2026 {
+		t.Errorf("status says %+v", st.Geo)
+	}
+
+	harness.Overwrite(t, file+".new", countryFile(t, 6, "JP"))
+	harness.Rename(t, file+".new", file)
+	p.Reload(t, "configuration reloaded")
+	follows("193.99.144.80", "ap-1")
+
+	for i, broken := range [][]byte{damagedCopy(countryFile(t, 6, "BR")), []byte("hello"), nil} {
+		harness.Overwrite(t, file, broken)
+		p.Reload(t, `"level":"error"`, "cannot load the new country database", file)
+		follows("193.99.144.80", "ap-1")
+		if n := p.Metric(t, "edgeproxy_geo_reload_ok"); n != 0 {
+			t.Errorf("broken file %d: the metric says the reload went well", i)
+		}
+	}
+	harness.Overwrite(t, file+".new", countryFile(t, 6, "DE"))
+	harness.Rename(t, file+".new", file)
+	harness.Eventually(t, harness.WaitTimeout, func() error { return p.CheckBackend("193.99.144.80", "eu-1") }) // without SIGHUP
+	p.ExpectLog(t, "country database loaded", file)
+	if n := p.Metric(t, "edgeproxy_geo_reload_ok"); n != 1 {
+		t.Error("the metric says the reload failed")
+	}
+}
+
+// TestIPv4CountryFile: with a country database for IPv4 only, IPv6 clients are
+// served as from an unknown country.
+func TestIPv4CountryFile(t *testing.T) {
+	needs.Declare(t)
+	p := harness.NewPOP(t, append(harness.TrustProxyHeaders, harness.NoAffinity, "EDGEPROXY_REGION=us")...)
+	file := p.Dir + "/geo.mmdb"
+	harness.Overwrite(t, file, countryFile(t, 4, "BR"))
+	p.Env = append(p.Env, "EDGEPROXY_GEOIP_PATH="+file)
+	p.Seed(t, harness.StartBackends(t, "sa", "us")...)
+	p.Start(t)
+	for from, want := range map[string]string{"193.99.144.80": "sa-1", "::ffff:193.99.144.80": "sa-1", "2a01:4f8::1": "us-1", "2001:12ff::10": "us-1"} {
+		v, err := p.DialBackendWith(harness.ProxyHeader(1, from))
+		if err != nil {
+			t.Error(err)
+			continue
+		}
+		if v.Backend != want {
+			t.Errorf("%s went to %s, want %s", from, v.Backend, want)
+		}
+		v.Close()
+	}
+	p.ExpectLog(t, "the country database has only IPv4 addresses")
+}

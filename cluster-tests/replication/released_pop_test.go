@@ -1,0 +1,77 @@
+package replication
+
+import (
+	"os"
+	"testing"
+
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
+	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
+)
+
+// TestReleasedPOP: a POP of each release and one of today form a mesh. Each has
+// the other's rows, checks and connection counts, and either can change the cluster
+// key. Another old POP joins through the new one. The new one can go back to the
+// released program, and the old one is upgraded while its connections stay open.
+func TestReleasedPOP(t *testing.T) {
+	needs.Declare(t, needs.Time)
+	for _, commit := range harness.Releases {
+		t.Run(commit, func(t *testing.T) {
+			needs.Declare(t)
+			testReleasedPOP(t, commit)
+		})
+	}
+}
+
+func testReleasedPOP(t *testing.T, commit string) {
+	m := harness.PlanMesh(t, 2, "EDGEPROXY_HEALTH_CHECK=tcp interval=1s", "EDGEPROXY_REGION=sa", harness.LongConnectTimeout) // one region, so that both check
+	old, today := m.POPs[0], m.POPs[1]
+	old.Program = harness.BuildCommit(t, commit)
+	m.Start(t)
+
+	old.SQL(t, harness.InsertSQL(harness.StartBackend(t, "kept", "sa").Row()))
+	for _, p := range m.POPs {
+		harness.Eventually(t, harness.WaitTimeout, func() error { return p.CheckVerdicts("kept", true, 2) })
+	}
+	open, _ := old.HoldConnections(t, 3)
+	harness.Eventually(t, harness.WaitTimeout, func() error { return today.CheckConnections("kept", 3) })
+	more, _ := today.HoldConnections(t, 4)
+	harness.Eventually(t, harness.WaitTimeout, func() error { return old.CheckConnections("kept", 7) })
+	harness.CloseAll(more)
+
+	stops := harness.NewStoppableBackend(t)
+	today.SQL(t, harness.InsertSQL(harness.BackendRow("stops", "sa", stops.Addr))+"UPDATE backends SET weight = 5 WHERE id = 'kept'")
+	harness.WaitForResult(t, "SELECT id, weight FROM backends ORDER BY id", "kept|5\nstops|1", m.POPs...)
+	for _, p := range m.POPs {
+		harness.Eventually(t, harness.WaitTimeout, func() error { return p.CheckVerdicts("stops", true, 2) })
+	}
+	stops.Stop()
+	for _, p := range m.POPs {
+		harness.Eventually(t, harness.WaitTimeout, func() error { return p.CheckVerdicts("stops", false, 2) })
+	}
+
+	m.RotateKey(t, old)
+	m.RotateKey(t, today)
+	third := m.Add(t)
+	third.Program = old.Program
+	third.SetEnv("EDGEPROXY_JOIN", today.Setting("EDGEPROXY_GOSSIP_ADDR"))
+	third.Start(t)
+	harness.WaitForMesh(t, m.POPs...)
+	harness.CheckReplication(t, "mixed", m.POPs...)
+
+	today.Stop(t)
+	today.Program = old.Program
+	today.Start(t)
+	harness.WaitForMesh(t, m.POPs...)
+	harness.CheckReplication(t, "back", m.POPs...)
+
+	harness.RemoveAll(t, old.Program)
+	if err := os.Symlink(harness.Binary, old.Program); err != nil {
+		t.Fatal(err)
+	}
+	old.Upgrade(t)
+	for _, v := range open {
+		v.CheckAlive(t)
+	}
+	harness.WaitForMesh(t, m.POPs...)
+	harness.CheckReplication(t, "upgraded", m.POPs...)
+}

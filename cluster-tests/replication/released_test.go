@@ -1,0 +1,244 @@
+package replication
+
+import (
+	"archive/tar"
+	"bytes"
+	"compress/gzip"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/pem"
+	"errors"
+	"io"
+	"net/http"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
+	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
+)
+
+// releasesDir has one directory for each released format; its README describes the files.
+const releasesDir = "../testdata/released"
+
+// planReleased returns two POPs that are not started, with the settings for writing a
+// release and for opening its files.
+func planReleased(t *testing.T, more ...string) *harness.Mesh {
+	t.Helper()
+	m := harness.PlanMesh(t, 2, append(more, "EDGEPROXY_WG=netstack", "EDGEPROXY_WG_ENDPOINT=none", "EDGEPROXY_HEARTBEAT_TTL_SECS=86400", harness.NoHealthChecks)...)
+	for _, p := range m.POPs {
+		p.SetEnv("EDGEPROXY_WG_PORT", strconv.Itoa(harness.FreeUDP(t)))
+		p.SetEnv("EDGEPROXY_HTTP_ADDR", "off")
+		p.SetEnv("EDGEPROXY_ACME_DIRECTORY", "https://"+harness.RefusingAddr(t).String()+"/directory") // an expired certificate is ordered again
+	}
+	return m
+}
+
+// quarantinedRow is the row whose record waits in the quarantine of a released POP.
+const quarantinedRow = "backends/of-2262"
+
+// release is one directory of testdata/released.
+type release struct{ dir string }
+
+// text returns a file of the release.
+func (r release) text(t testing.TB, name string) string {
+	t.Helper()
+	body, err := os.ReadFile(filepath.Join(r.dir, name))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(body)
+}
+
+// unpack writes the files of a released POP, with their modes, to where p has its own.
+func (r release) unpack(t testing.TB, name string, p *harness.POP) {
+	t.Helper()
+	unzipped, err := gzip.NewReader(strings.NewReader(r.text(t, name+".tar.gz")))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for files := tar.NewReader(unzipped); ; {
+		file, err := files.Next()
+		if errors.Is(err, io.EOF) {
+			return
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		var body bytes.Buffer
+		if _, err := io.Copy(&body, files); err != nil {
+			t.Fatal(err)
+		}
+		path := filepath.Join(p.Dir, filepath.Base(file.Name))
+		if err := errors.Join(os.WriteFile(path, body.Bytes(), 0o600), os.Chmod(path, file.FileInfo().Mode())); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+// TestReleased opens the files of every release with today's program: those of a POP that
+// was killed, and those of one that was stopped. Rows, records, names and keys are what
+// the released program left. A row that was deleted while one POP was stopped is deleted
+// there, too. The files keep their format.
+func TestReleased(t *testing.T) {
+	needs.Declare(t, needs.Time)
+	dirs, err := filepath.Glob(releasesDir + "/*/rows.sql")
+	if err != nil || len(dirs) == 0 {
+		t.Fatalf("no releases in %s: %v", releasesDir, err)
+	}
+	for _, file := range dirs {
+		r := release{filepath.Dir(file)}
+		t.Run(filepath.Base(r.dir), func(t *testing.T) { testReleased(t, r) })
+	}
+}
+
+func testReleased(t *testing.T, r release) {
+	needs.Declare(t)
+	m := planReleased(t)
+	killed, stopped := m.POPs[0], m.POPs[1]
+	stopped.SetEnv("EDGEPROXY_JOIN", "") // each alone at first, so that neither gets from the other what it has lost
+	for name, p := range map[string]*harness.POP{"killed": killed, "stopped": stopped} {
+		p.SetEnv("EDGEPROXY_CLUSTER_KEY", strings.TrimSpace(r.text(t, "cluster.key")))
+		p.Token = harness.NewKey()
+		p.SetEnv("EDGEPROXY_API_TOKEN", p.Token)
+		r.unpack(t, name, p)
+	}
+	harness.StartAll(t, m.POPs...)
+	r.checkData(t, "killed", killed)
+	r.checkData(t, "stopped", stopped)
+	if t.Failed() {
+		return
+	}
+	isV1 := filepath.Base(r.dir) == "v1" // it has no tokens, rules, certificates or history
+	if !isV1 {
+		for _, p := range m.POPs {
+			r.checkAccess(t, p)
+			checkReleasedCertificate(t, p)
+		}
+	}
+
+	for _, p := range m.POPs {
+		p.SQL(t, "UPDATE backends SET weight = weight+1 WHERE id = 'static'; DELETE FROM backends WHERE id IS NULL") // such a row is not replicated, so the POPs would differ
+	}
+	harness.StopAll(t, stopped)
+	stopped.SetEnv("EDGEPROXY_JOIN", m.SeedAddr())
+	stopped.Start(t)
+	harness.WaitForMesh(t, m.POPs...)
+	harness.WaitForEqualRows(t, harness.ConvergeTimeout, m.POPs...)
+	harness.WaitForResult(t, "SELECT id FROM backends WHERE id IN ('static', 'deleted')", "static", m.POPs...)
+	if !isV1 {
+		checkReleasedHistory(t, killed)
+	}
+	for _, p := range m.POPs {
+		format := "user_version|" + strings.TrimSpace(p.SQL(t, "PRAGMA user_version"))
+		if len(harness.LinesWith(r.text(t, "killed.txt"), format)) == 0 {
+			t.Errorf("today's program has written %s: the released one cannot open the file any more", format)
+		}
+	}
+}
+
+// checkData checks that a POP has all that its files held when the released program wrote them.
+func (r release) checkData(t *testing.T, name string, p *harness.POP) {
+	t.Helper()
+	want := r.text(t, name+".txt")
+	got := p.SQL(t, r.text(t, "rows.sql"))
+	for _, line := range missingLines(want, got) {
+		t.Errorf("the POP that was %s lost: %s", name, line)
+	}
+	for _, line := range missingLines(got, want) {
+		t.Errorf("the POP that was %s has instead, or besides: %s", name, line)
+	}
+	if t.Failed() {
+		return
+	}
+	p.ExpectLog(t, "the configured cluster key was removed by a rotation") // so it has read the keyring
+	four, six := p.OverlayAddrs(t)                                         // waits until the device is up
+	device, err := p.WG()
+	if err != nil {
+		t.Fatal(err)
+	}
+	own := harness.LinesWith(want, "wg_pops|"+p.Node+"|")
+	if len(own) != 1 || !harness.ContainsAll(own[0], []string{device.PublicKey, four.String(), six.String()}) {
+		t.Errorf("the POP that was %s lost its WireGuard key or address: it has %s, %s and %s, want those of %q", name, device.PublicKey, four, six, own)
+	}
+	waiting, err := harness.GetJSON[[]api.Quarantined](p, "quarantine")
+	if err != nil || len(waiting) != 1 || waiting[0].Row != quarantinedRow {
+		t.Errorf("the POP that was %s lost its quarantine: %+v, %v; want %s", name, waiting, err, quarantinedRow)
+	}
+}
+
+// checkAccess checks that the tokens and client rules of the release are in force.
+func (r release) checkAccess(t *testing.T, p *harness.POP) {
+	t.Helper()
+	for _, c := range []struct {
+		token, method, path string
+		want                int
+	}{
+		{"reader", "GET", "backends", http.StatusOK},
+		{"reader", "DELETE", "backends/static", http.StatusForbidden},
+		{"agent", "DELETE", "services/myapp", http.StatusForbidden},
+		{"revoked", "GET", "backends", http.StatusUnauthorized},
+	} {
+		header := "Authorization: Bearer " + strings.TrimSpace(r.text(t, c.token+".token"))
+		if a := p.MustRequest(t, c.method, "/api/v1/"+c.path, "", header); a.Code != c.want {
+			t.Errorf("%s %s with the token %s: %d %s, want %d", c.method, c.path, c.token, a.Code, a.Body, c.want)
+		}
+	}
+	if _, out, errs := p.Run(t, "explain", "203.0.113.8"); !strings.Contains(out+errs, "203.0.113.0/24") {
+		t.Errorf("explain does not name the rule that denies the client: %s%s", out, errs)
+	}
+}
+
+// checkReleasedCertificate checks that a POP serves the certificate in its files, without another
+// POP and without an authority. It checks nothing at a time when the certificate is not valid.
+func checkReleasedCertificate(t *testing.T, p *harness.POP) {
+	t.Helper()
+	const name = "lasting.example.com"
+	block, _ := pem.Decode([]byte(p.SQL(t, "SELECT chain FROM certs WHERE names = '"+name+"'")))
+	if block == nil {
+		t.Fatalf("%s has no certificate for %s", p.Node, name)
+	}
+	leaf, err := x509.ParseCertificate(block.Bytes)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if now := time.Now(); now.Before(leaf.NotBefore) || now.After(leaf.NotAfter) {
+		t.Logf("the certificate for %s is not valid today", name)
+		return
+	}
+	pinned := x509.NewCertPool()
+	pinned.AddCert(leaf)
+	addr := harness.FreeAddress(t)
+	p.MustRun(t, "service", "set", "lasting", "--listen", addr)
+	harness.Eventually(t, harness.WaitTimeout, func() error {
+		c, err := harness.DialTLS(addr, &tls.Config{ServerName: name, RootCAs: pinned}, nil)
+		if err == nil {
+			c.Close()
+		}
+		return err
+	})
+}
+
+// checkReleasedHistory takes back a change that the released program has recorded.
+func checkReleasedHistory(t *testing.T, p *harness.POP) {
+	t.Helper()
+	out := p.MustRun(t, "history", "--table", "backends", "--id", "undone")
+	change := regexp.MustCompile(`\S+-\w+:\d+`).FindString(out)
+	if change == "" {
+		t.Fatalf("the history has no change of the backend undone:\n%s", out)
+	}
+	p.MustRun(t, "undo", change, "--yes")
+	harness.WaitForResult(t, "SELECT count(*) FROM backends WHERE id = 'undone'", "0", p)
+}
+
+// missingLines returns the lines of a that b lacks.
+func missingLines(a, b string) []string {
+	in := strings.Split(b, "\n")
+	return slices.DeleteFunc(strings.Split(a, "\n"), func(line string) bool { return slices.Contains(in, line) })
+}

@@ -1,0 +1,129 @@
+package services
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
+	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
+)
+
+// waitUntilServed waits until the listeners serve clients, or until they refuse them.
+func waitUntilServed(t *testing.T, want bool, listeners ...*harness.POP) {
+	t.Helper()
+	for _, p := range listeners {
+		harness.Eventually(t, harness.ConvergeTimeout, func() error {
+			v, err := p.DialBackend("")
+			if err == nil {
+				v.Close()
+			}
+			if (err == nil) != want {
+				return fmt.Errorf("a client of %s: %v; want it served: %v", p.Listen, err, want)
+			}
+			return nil
+		})
+	}
+}
+
+// TestClosedApp: no listener serves an app that is private, or whose rows the POP cannot use, whichever apps the
+// default listener is set to serve.
+func TestClosedApp(t *testing.T) {
+	needs.Declare(t, needs.Time)
+	for _, app := range []string{"", "*", "db"} {
+		t.Run("app="+app, func(t *testing.T) {
+			needs.Declare(t)
+			p := harness.StartPOP(t, []harness.Row{harness.StartBackend(t, "db-1", "sa").Row().WithApp("db")}, harness.NoHealthChecks,
+				"EDGEPROXY_APP="+app, "EDGEPROXY_HEADER_TIMEOUT_MS=200")
+			for _, c := range []struct{ closes, status string }{
+				{"INSERT INTO services (app, listen) VALUES ('db', 'localhost:5432')", "no listener serves app db: the app's row in services is invalid"},
+				{"INSERT INTO options VALUES ('services/db/restrict_from', '10.0.0.0/8')", `does not know the option "restrict_from"`},
+				{"INSERT INTO options VALUES ('services/db/restrict_private', 'on')", "All is well"},
+			} {
+				waitUntilServed(t, true, p) // the client now has affinity to the backend
+				p.SQL(t, c.closes)
+				waitUntilServed(t, false, p)
+				harness.ExpectOutput(t, p, "status", c.status)
+				harness.ExpectOutput(t, p, "explain 8.8.8.8", "cannot be served", "no listener serves its app")
+				harness.ExpectOutput(t, p, "service remove db", "warning: app db is now open at the default listener")
+			}
+		})
+	}
+}
+
+// TestPrivateApp: the option holds on all POPs and after a restart, and undo takes it back.
+func TestPrivateApp(t *testing.T) {
+	needs.Declare(t, needs.Time)
+	m := harness.NewMesh(t, 2, harness.NoHealthChecks)
+	p := m.POPs[0]
+	p.SQL(t, harness.InsertSQL(harness.StartBackend(t, "db-1", "sa").Row().WithApp("db")))
+	waitUntilServed(t, true, m.POPs...)
+	harness.ExpectOutput(t, p, "service set db --private", "there was no service db", "no listener serves app db: the app is private")
+	waitUntilServed(t, false, m.POPs...)
+	harness.ExpectOutput(t, p, "service list", " private")
+	harness.ExpectOutput(t, p, "history --id db", "services added (--private on): db")
+
+	other := m.POPs[1]
+	other.Stop(t)
+	other.Start(t)
+	if v, err := other.DialBackend(""); err == nil {
+		v.Close()
+		t.Error("the app is served after a restart")
+	}
+	harness.ExpectOutput(t, p, "undo --yes "+p.LatestChange(t).Change, "warning: app db is now open")
+	waitUntilServed(t, true, m.POPs...)
+}
+
+// TestCommandsSayWhereClientsConnect follows an operator who adds a second app.
+func TestCommandsSayWhereClientsConnect(t *testing.T) {
+	needs.Declare(t)
+	b, addr := harness.StartBackend(t, "b", "sa"), harness.FreeAddress(t)
+	p := harness.StartPOP(t, nil, harness.NoHealthChecks)
+	add := "backend add --region sa --addr " + b.Addr.String()
+	if warnings := harness.ExpectOutput(t, p, add+" shop-1 --app shop", "app shop is open only to a client on a POP's own machine that connects to the default listener", p.Listen); warnings != "" {
+		t.Errorf("one app: %s", warnings)
+	}
+	harness.ExpectOutput(t, p, add+" cache-1 --app cache", "warning: the default listener mixes the apps cache, shop", "edgeproxy service set cache --listen")
+	harness.ExpectOutput(t, p, "status", "mixes the apps cache, shop")
+	if warnings := harness.ExpectOutput(t, p, "service set cache --listen "+addr, "connects to "+addr+" of any POP"); warnings != "" {
+		t.Errorf("after the remedy: %s", warnings)
+	}
+	harness.ExpectOutput(t, p, "status", "All is well")
+	harness.ExpectOutput(t, p, "service add Shop --json", `\"Shop\" and \"shop\" differ only by case`, `"reach": "app Shop is open`)
+	harness.ExpectOutput(t, p, "service remove cache", "app cache is now open at the default listener", "mixes the apps cache, shop")
+}
+
+// TestReleasedPOPAndOptions: an option that a POP does not know needs --force. That POP keeps the row, and obeys
+// it after its upgrade.
+func TestReleasedPOPAndOptions(t *testing.T) {
+	needs.Declare(t, needs.Time)
+	m := harness.PlanMesh(t, 2, harness.NoHealthChecks)
+	old, today := m.POPs[0], m.POPs[1]
+	old.Program = harness.BuildCommit(t, "716e1d9")
+	m.Start(t)
+	today.SQL(t, harness.InsertSQL(harness.StartBackend(t, "db-1", "sa").Row().WithApp("db")))
+	waitUntilServed(t, true, m.POPs...)
+	if code, _, stderr := today.Run(t, "service", "add", "db", "--private"); code == 0 || !strings.Contains(stderr, "not supported by POP "+old.Node) {
+		t.Errorf("without --force: exit code %d, %s", code, stderr)
+	}
+	harness.ExpectOutput(t, today, "service add db --private --force", "db added")
+	waitUntilServed(t, false, today)
+	harness.CheckReplication(t, "mixed", m.POPs...)
+
+	released := old.Program
+	old.Stop(t)
+	old.Program = today.Program
+	old.Start(t)
+	waitUntilServed(t, false, old)
+	harness.Eventually(t, harness.ConvergeTimeout, func() error {
+		return errors.Join(today.RunCommand("service", "set", "db", "--private"), harness.CheckEqual(m.POPs...))
+	})
+
+	today.Stop(t) // a rollback, with the table options in the file
+	today.Program = released
+	today.Start(t)
+	harness.CheckReplication(t, "rolled back", m.POPs...)
+	harness.ExpectOutput(t, old, "service set db --private=false", "db set")
+	waitUntilServed(t, true, m.POPs...)
+}

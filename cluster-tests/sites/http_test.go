@@ -1,0 +1,184 @@
+package sites
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"net/http"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
+	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
+)
+
+func TestHTTPServiceFromTheCommandLine(t *testing.T) {
+	needs.Declare(t)
+	secure, plain := harness.FreeAddress(t), harness.FreeAddress(t)
+	p := harness.NewPOP(t, "EDGEPROXY_HTTP_ADDR="+plain, "EDGEPROXY_ACCESS_LOG=on")
+	p.Start(t)
+	p.MustRun(t, "service", "add", "web", "--http", "--host", "www.example.com", "--cert", "self-signed", "--listen", secure)
+	p.MustRun(t, "service", "add", "api", "--http=h2c", "--cert", "self-signed", "--listen", secure)
+	https, port80 := harness.NewVisitor(t, secure, true), harness.NewVisitor(t, plain, false)
+	https.Expect(t, "https://www.example.com/", "", "503", "Request ID")
+
+	var checked sync.Map
+	noteCheck := func(_ http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/health" {
+			checked.Store(r.Proto+" "+r.Header.Get("X-Forwarded-Proto")+"://"+r.Host, true)
+		}
+	}
+	api := harness.StartWebApp(t, "api-1", noteCheck)
+	p.MustRun(t, "backend", "add", "web-1", "--app", "web", "--region", "eu", "--addr", harness.StartWebApp(t, "web-1", noteCheck), "--health-check", "http path=/health")
+	p.MustRun(t, "backend", "add", "api-1", "--app", "api", "--region", "eu", "--addr", api, "--health-check", "http path=/health")
+	https.Expect(t, "https://www.example.com/page?secret", "", "HTTP/2.0 200", "web-1 HTTP/1.1 https://www.example.com pop="+p.Node+" for=127.")
+	https.Expect(t, "https://192.0.2.1/", "x", "api-1 HTTP/2.0 https://192.0.2.1", "body=x")
+	p.ExpectLog(t, "request", "/page", "web-1")
+	for _, want := range []string{"HTTP/1.1 https://www.example.com", "HTTP/2.0 https://" + api} {
+		p.WaitFor(t, func() error {
+			if _, ok := checked.Load(want); !ok {
+				return fmt.Errorf("no health check like %s", want)
+			}
+			return nil
+		})
+	}
+
+	_, port, _ := net.SplitHostPort(secure)
+	port80.Expect(t, "http://www.example.com/a?b", "", "301", "https://www.example.com:"+port+"/a?b")
+	p.MustRun(t, "service", "set", "web", "--plain", "serve", "--keep-alive", "3s")
+	port80.Expect(t, "http://www.example.com/", "", "200", "web-1 HTTP/1.1 http://www.example.com")
+	port80.Expect(t, "http://other.example.com/", "x", "308")
+
+	harness.ExpectWords(t, p.MustRun(t, "service", "list", "--json"), `"http": "h2c"`, `"plain": "serve"`, `"keep_alive_ms": 3000`)
+	harness.ExpectWords(t, p.MustRun(t, "client", "list", "--backend", "api-1"), "api-1")
+	if ok, failed := p.Metric(t, "edgeproxy_http_requests_total", `app="web"`, `class="2xx"`), p.Metric(t, "edgeproxy_http_requests_total", `app="web"`, `class="5xx"`); ok != 2 || failed != 1 {
+		t.Errorf("%v requests with 2xx and %v with 5xx, want 2 and 1", ok, failed)
+	}
+	if st := p.Status(t); len(st.Faults) > 0 || len(p.Log.Lines("secret")) > 0 {
+		t.Errorf("faults %v; queries in the log: %q", st.Faults, p.Log.Lines("secret"))
+	}
+
+	p.MustRun(t, "client", "deny", "127.0.0.0/8", "--app", "web")
+	p.WaitFor(t, func() error { return port80.Check("http://www.example.com/", "", "403") })
+}
+
+func TestStatusSuggestsHTTP(t *testing.T) {
+	needs.Declare(t)
+	addr := harness.FreeAddress(t)
+	p := harness.NewPOP(t, "EDGEPROXY_HTTP_ADDR=off", "EDGEPROXY_TRUSTED_FORWARDERS=127.0.0.0/8")
+	p.Start(t)
+	p.MustRun(t, "service", "add", "web", "--mode", "tls-terminate", "--cert", "self-signed", "--listen", addr)
+	p.MustRun(t, "backend", "add", "web-1", "--app", "web", "--region", "eu", "--addr", harness.StartWebApp(t, "web-1", nil))
+	harness.ExpectWords(t, p.MustRun(t, "explain", "8.8.8.8"), "goes to web-1") // the only app
+	harness.NewVisitor(t, addr, true).Expect(t, "https://localhost/", "", "HTTP/1.1 200", " ://localhost")
+	harness.WaitForWarning(t, p, true, "edgeproxy service set web --http")
+
+	p.MustRun(t, "service", "set", "web", "--http", "--plain", "serve")
+	harness.NewVisitor(t, addr, true).Expect(t, "https://localhost/", "", "HTTP/2.0 200", "https://localhost", "for=203.0.113.7")
+	if got := fmt.Sprint(p.Status(t).Warnings); strings.Contains(got, "--http") || !strings.Contains(got, "plain HTTP is not served") {
+		t.Errorf("warnings: %s", got)
+	}
+}
+
+// A POP of the last release relays the service as bytes, with the certificate from files.
+func TestReleasedPOPAndHTTP(t *testing.T) {
+	needs.Declare(t, needs.Time)
+	m := harness.PlanMesh(t, 2, "EDGEPROXY_HTTP_ADDR=off")
+	old, today, addr, certs := m.POPs[0], m.POPs[1], harness.FreeAddress(t), t.TempDir()
+	harness.NewCA(t).Issue(t, "www.example.com").Install(t, certs+"/www")
+	old.Program = harness.BuildCommit(t, "716e1d9")
+	old.SetEnv("EDGEPROXY_CERT_DIR", certs)
+	today.SetEnv("EDGEPROXY_LISTEN_ADDR", "off")
+	m.Start(t)
+	expectRefusal(t, today, "service add web --http --host www.example.com", old.Node)
+	expectRefusal(t, today, "service add web --mode tls-terminate --cert self-signed", old.Node)
+	today.MustRun(t, "service", "add", "web", "--http", "--host", "www.example.com", "--listen", "", "--force")
+	old.MustRun(t, "backend", "add", "web-1", "--app", "web", "--region", "eu", "--addr", harness.StartWebApp(t, "web-1", nil))
+	harness.ExpectWords(t, fmt.Sprint(today.Status(t).Warnings), "POP "+old.Node+" does not support --http")
+	harness.CheckReplication(t, "mixed", m.POPs...)
+
+	today.Stop(t) // the two share this machine's addresses
+	old.MustRun(t, "service", "set", "web", "--listen", addr)
+	old.WaitFor(t, func() error {
+		return harness.NewVisitor(t, addr, true).Check("https://www.example.com/", "", "HTTP/1.1 200", "for=203.0.113.7")
+	})
+	old.Stop(t)
+	old.Program = today.Program
+	old.Start(t)
+	harness.NewVisitor(t, addr, true).Expect(t, "https://www.example.com/", "", "HTTP/2.0 200", "for=127.")
+}
+
+// The apps are behind a second POP, so each new connection with them goes through a link.
+func TestHTTPThroughAnotherPOP(t *testing.T) {
+	needs.Declare(t)
+	m := harness.PlanMesh(t, 2, "EDGEPROXY_HTTP_ADDR=off")
+	near, far, addr := m.POPs[0], m.POPs[1], harness.FreeAddress(t)
+	near.SetEnv("EDGEPROXY_APP", "web")
+	near.SetEnv("EDGEPROXY_LISTEN_ADDR", addr)
+	m.Start(t)
+	var posts atomic.Int64
+	replica := harness.StartWebApp(t, "replica", func(w http.ResponseWriter, r *http.Request) {
+		if r.Method == http.MethodPost {
+			w.Header().Set("Fly-Replay", "instance=primary")
+		}
+	})
+	primary := harness.StartWebApp(t, "primary", func(_ http.ResponseWriter, r *http.Request) {
+		if r.Method == http.MethodPost {
+			posts.Add(1)
+		}
+	})
+	// With so short a keep-alive, the old process of an upgrade needs new connections too.
+	far.MustRun(t, "service", "add", "web", "--http", "--mode", "tcp", "--replay", "--keep-alive-ms", "1", "--affinity-ttl", "0")
+	far.MustRun(t, "backend", "add", "replica", "--app", "web", "--region", "eu", "--addr", replica, "--pop", far.Node)
+	far.MustRun(t, "backend", "add", "primary", "--app", "web", "--region", "eu", "--addr", primary, "--pop", far.Node)
+	idle := harness.NewVisitor(t, addr, false)
+	near.WaitFor(t, func() error { return idle.Check("http://web/", "", "200", "replica", "pop="+near.Node) })
+	near.WaitFor(t, func() error { return idle.Check("http://web/", "", "200", "primary") })
+
+	var clients sync.WaitGroup
+	var sent, answers atomic.Int64
+	ctx, stop := context.WithCancel(t.Context())
+	defer clients.Wait()
+	defer stop()
+	for _, body := range []string{"", "", "write", "write"} {
+		v := harness.NewVisitor(t, addr, false)
+		clients.Go(func() {
+			for harness.WaitUntil(ctx, time.Now().Add(harness.Poll)) {
+				want := "200"
+				if body != "" {
+					sent.Add(1)
+					want = "200 OK  primary"
+				}
+				if err := v.Check("http://web/", body, want, "body="+body); err != nil {
+					t.Error(err)
+					return
+				}
+				answers.Add(1)
+			}
+		})
+	}
+	waitForAnswers := func() {
+		before := answers.Load()
+		harness.Eventually(t, harness.WaitTimeout, func() error {
+			if n := answers.Load() - before; n < 100 && !t.Failed() {
+				return fmt.Errorf("%d answers", n)
+			}
+			return nil
+		})
+	}
+	waitForAnswers()
+	near.MustRun(t, "backend", "drain", "replica")
+	near.WaitFor(t, func() error { return near.CheckConnections("replica", 0) })
+	near.MustRun(t, "service", "set", "web", "--replay=false")
+	near.Upgrade(t)
+	idle.Expect(t, "http://web/", "", "200", "primary") // its connection is still with the old process
+	waitForAnswers()
+	stop()
+	clients.Wait()
+	if posts.Load() != sent.Load() {
+		t.Errorf("%d POSTs were sent, and %d have arrived", sent.Load(), posts.Load())
+	}
+}

@@ -1,0 +1,43 @@
+// Package sites tests HTTP services: certificates, routes, the cache, limits and the log of requests.
+package sites
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
+)
+
+func TestMain(m *testing.M) { harness.Main(m) }
+
+// waitForOutput repeats a command until it prints the words, whatever its exit code. It returns the last stdout.
+func waitForOutput(t *testing.T, p *harness.POP, command string, words ...string) (out string) {
+	t.Helper()
+	p.WaitFor(t, func() error {
+		var stderr string
+		if _, out, stderr = p.Run(t, strings.Fields(command)...); !harness.ContainsAll(out+stderr, words) {
+			return fmt.Errorf("%s at %s: want %q in:\n%s%s", command, p.Node, words, out, stderr)
+		}
+		return nil
+	})
+	return out
+}
+
+// expectRefusal runs a command that must fail with these words.
+func expectRefusal(t *testing.T, p *harness.POP, command, words string) {
+	t.Helper()
+	if code, _, errs := p.Run(t, strings.Fields(command)...); code == 0 || !strings.Contains(errs, words) {
+		t.Errorf("%.80s exits with %d and says %q, want a failure with %q", command, code, errs, words)
+	}
+}
+
+// waitForPage waits until the default listener of a POP answers with the words.
+func waitForPage(t *testing.T, p *harness.POP, path string, words ...string) {
+	t.Helper()
+	harness.Eventually(t, harness.WaitTimeout, func() error {
+		v := harness.NewVisitor(t, p.Listen, false)
+		defer v.Transport.CloseIdleConnections()
+		return v.Check("http://localhost"+path, "", words...)
+	})
+}

@@ -1,0 +1,110 @@
+package needs
+
+import (
+	"fmt"
+	"sync/atomic"
+	"testing"
+)
+
+// ownBudget keeps the test's tickets apart from those of other test programs.
+func ownBudget(t *testing.T) (dir string) {
+	t.Setenv("HOME", t.TempDir())
+	t.Setenv("XDG_CACHE_HOME", "")
+	dir, err := Dir()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return dir
+}
+
+func TestTicketCountsThePOPsOfSubtests(t *testing.T) {
+	dir := ownBudget(t)
+	t.Run("parent", func(t *testing.T) {
+		if err := waitForTurn(t, nil); err != nil {
+			t.Fatal(err)
+		}
+		for range budget {
+			CountPOP(t)
+		}
+		t.Run("starts although the budget is used up", func(t *testing.T) {
+			if err := waitForTurn(t, nil); err != nil {
+				t.Fatal(err)
+			}
+			CountPOP(t)
+			if got := runningPOPs(dir); got != budget+1 {
+				t.Errorf("%d POPs, want %d", got, budget+1)
+			}
+		})
+		if ticket, err := (&waiter{weight: wholeMachine, idle: 1, emptySamples: maxSamples}).try(); ticket != nil || err != nil {
+			t.Errorf("a test gets the whole machine beside another: %v", err)
+		}
+	})
+	if got := runningPOPs(dir); got != 0 {
+		t.Errorf("%d POPs after the test's end", got)
+	}
+}
+
+func TestNoTestStartsWhileTheBudgetIsUsedUp(t *testing.T) {
+	ownBudget(t)
+	var running atomic.Int32
+	overlaps := make(chan bool)
+	for range 3 {
+		go func() {
+			ticket, err := takeTicket(budget)
+			if err != nil {
+				t.Error(err)
+			}
+			running.Add(1)
+			idleShare() // two samples, in which another test could start
+			idleShare()
+			overlap := running.Add(-1) > 0
+			ticket.Close()
+			overlaps <- overlap
+		}()
+	}
+	for range 3 {
+		if <-overlaps {
+			t.Error("two tests had the whole budget at the same time")
+		}
+	}
+}
+
+// recorder keeps what Check reports.
+type recorder struct {
+	testing.TB
+	skipped, missing string
+}
+
+func (r *recorder) Skipf(format string, args ...any) { r.skipped = fmt.Sprintf(format, args...) }
+func (r *recorder) Attr(_, value string)             { r.missing = value }
+
+func TestSkipNamesTheNeed(t *testing.T) {
+	for _, c := range []struct {
+		mode             string
+		need             Need
+		skipped, missing string
+	}{
+		{"", Exclusive("a port"), "", ""},
+		{"", Time, "the test needs time; EDGEPROXY_TEST=local runs it", ""},
+		{"all", Time, "", ""},
+		{"all", Debian("no-such-package"), "the test needs Debian's no-such-package", "Debian's no-such-package"},
+	} {
+		t.Setenv("EDGEPROXY_TEST", c.mode)
+		r := &recorder{TB: t}
+		if Check(r, c.need); r.skipped != c.skipped || r.missing != c.missing {
+			t.Errorf("skipped with %q, missing %q; want %q and %q", r.skipped, r.missing, c.skipped, c.missing)
+		}
+	}
+}
+
+func TestOnlyVariantsAreTimed(t *testing.T) {
+	for mode, want := range map[string]bool{"all": false, "variants": true} {
+		t.Run(mode, func(t *testing.T) {
+			t.Setenv("EDGEPROXY_TEST", mode)
+			(&turn{weight: stopwatch().weight}).begin(t)
+			if IsTimed(t) != want {
+				t.Errorf("IsTimed is not %v", want)
+			}
+		})
+	}
+}
