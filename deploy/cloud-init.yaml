@@ -2,6 +2,12 @@
 # A Debian or Ubuntu machine that joins a mesh at its first boot: docs/reference/cloud.md.
 # Replace the key, the region, the name, the two addresses and the URL of the package.
 #
+# Behind 1:1 NAT, advertise_addr must be the public address. The machine can read it here:
+#   AWS, with a token of IMDSv2:
+#     http://169.254.169.254/latest/meta-data/public-ipv4
+#   GCP, with the header "Metadata-Flavor: Google":
+#     http://169.254.169.254/computeMetadata/v1/instance/network-interfaces/0/access-configs/0/external-ip
+#
 # NOT TRIED with cloud-init or in a cloud. The files and the service work on plain Debian.
 write_files:
   - path: /etc/edgeproxy/cluster.key

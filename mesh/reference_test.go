@@ -4,6 +4,7 @@ import (
 	"flag"
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 
@@ -23,7 +24,7 @@ This page is generated from the declarations in ~mesh/~: ~go test ./mesh -run Te
 ## How options work
 
 A released table never gets another column. Later settings of services, backends and tokens are rows of the table
-~options~. History and undo cover them.
+~options~. Their values have the type TEXT. History and undo cover them.
 
 ~~~console
 $ sqlite3 -cmd '.timeout 5000' routing.db "REPLACE INTO options VALUES ('services/db/restrict_private', 'on')"
@@ -67,11 +68,11 @@ func writeColumns(page *strings.Builder, title string, columns []schema.Column) 
 	if len(columns) == 0 {
 		return
 	}
-	fmt.Fprintf(page, "\n| %s | type | meaning | values | NULL | flag |\n|---|---|---|---|---|---|\n", title)
+	rows := [][]string{{title, "type", "meaning", "values", "NULL", "flag"}}
 	for _, c := range columns {
 		kind, help, flag := c.Field.Kind.SQL(), strings.NewReplacer("`", "", "*", `\*`).Replace(c.Help), ""
 		if title == "option" {
-			kind = schema.Text.SQL()
+			kind = "" // the introduction has it
 		}
 		if c.Flag != "" {
 			flag = "`--" + c.Flag + "`"
@@ -79,6 +80,23 @@ func writeColumns(page *strings.Builder, title string, columns []schema.Column) 
 		if c.Flag != "" && c.New != nil && c.New != "" {
 			flag += fmt.Sprintf(", default %v", c.New)
 		}
-		fmt.Fprintf(page, "| `%s` | %s | %s | %s | %s | %s |\n", c.Name, kind, help, c.Field.Limits, c.Default, flag)
+		rows = append(rows, []string{"`" + c.Name + "`", kind, help, c.Field.Limits, c.Default, flag})
+	}
+	dropEmptyColumns(rows)
+	fmt.Fprintf(page, "\n| %s |\n|%s\n", strings.Join(rows[0], " | "), strings.Repeat("---|", len(rows[0])))
+	for _, row := range rows[1:] {
+		fmt.Fprintf(page, "| %s |\n", strings.Join(row, " | "))
+	}
+}
+
+// dropEmptyColumns removes the columns that have only a heading, which is in the first row.
+func dropEmptyColumns(rows [][]string) {
+	for column := len(rows[0]) - 1; column >= 0; column-- {
+		if slices.ContainsFunc(rows[1:], func(row []string) bool { return row[column] != "" }) {
+			continue
+		}
+		for i, row := range rows {
+			rows[i] = slices.Delete(row, column, column+1)
+		}
 	}
 }

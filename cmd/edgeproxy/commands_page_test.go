@@ -2,7 +2,9 @@ package main
 
 import (
 	"fmt"
+	"maps"
 	"os"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -15,7 +17,8 @@ const commandsPage = "../../docs/reference/commands.md"
 
 const commandsIntro = `# Commands
 
-This page has the text of ~edgeproxy COMMAND --help=all~. It is generated: ~go test ./cmd/edgeproxy -run TestCommandsPage -update~.
+This page has the text of ~edgeproxy COMMAND --help=all~. If commands share a paragraph or a flag, only the first one describes it.
+The page is generated: ~go test ./cmd/edgeproxy -run TestCommandsPage -update~.
 
 A command finds the POP (point of presence) of its machine by ~routing.db.pop~ in the current directory or beside
 ~EDGEPROXY_DB_PATH~, or else at the API of the package's service, ~127.0.0.1:8180~. In a private mesh, run it with ~sudo~.
@@ -29,24 +32,28 @@ Most commands have these flags:
 | ~--config FILE~ | read the [settings](settings.md) from this file |
 | ~--json~ | print JSON |
 
+To turn off an option that takes no value, add ~=false~, as in ~--cache=false~.
+
 ~ls~ means ~list~, and ~rm~ means ~remove~ or ~forget~. Plurals work too, and a plural alone lists: ~edgeproxy backends~.
 ~members~, ~leave~ and ~upgrade~ also work without ~pop~ before them. To start, stop, restart or reload the package's POP, use
 ~systemctl~; for its log, ~journalctl -u edgeproxy~.
 
-| command | purpose |
-|---|---|
+| command | purpose | subcommands |
+|---|---|---|
 `
 
 // TestCommandsPage checks that the reference of commands has their help.
 func TestCommandsPage(t *testing.T) {
 	var index, sections strings.Builder
+	seen := firstUses{}
 	commands(func(cmd *cobra.Command) {
-		if !cmd.HasParent() || !cmd.IsAvailableCommand() || cmd.Parent().Hidden || cmd.Parent().Name() == "completion" {
+		if !hasSection(cmd) {
 			return
 		}
-		name := strings.TrimPrefix(cmd.CommandPath(), "edgeproxy ")
-		fmt.Fprintf(&index, "| [`%s`](#%s) | %s |\n", name, strings.ReplaceAll(name, " ", "-"), cmd.Short)
-		fmt.Fprintf(&sections, "\n## %s\n\n%s", name, commandSection(cmd))
+		if cmd.Parent() == cmd.Root() {
+			fmt.Fprintf(&index, "| %s | %s | %s |\n", sectionLink(cmd, cmd.Root()), cmd.Short, strings.Join(subcommandLinks(cmd), ", "))
+		}
+		fmt.Fprintf(&sections, "\n## %s\n\n%s%s", nameBelow(cmd, cmd.Root()), seen.help(cmd), seen.flags(cmd))
 	})
 	want := strings.ReplaceAll(commandsIntro, "~", "`") + index.String() + sections.String()
 	if *update {
@@ -59,32 +66,106 @@ func TestCommandsPage(t *testing.T) {
 	}
 }
 
-func commandSection(cmd *cobra.Command) string {
-	help := strings.TrimSpace(strings.ReplaceAll(cmd.Long, targetHelp, ""))
-	section := fmt.Sprintf("```text\n%s\n\n%s\n\nExamples:\n%s\n```\n", strings.TrimSuffix(cmd.UseLine(), " [flags]"), help, cmd.Example)
-	if cmd.Name() == "serve" || cmd.Name() == "check" {
-		return section + "\nEvery [setting](settings.md#all-settings) with a flag can be given.\n"
-	}
-	if rows := flagRows(cmd); rows != "" {
-		section += "\n| flag | meaning | default |\n|---|---|---|\n" + rows
-	}
-	return section
+func hasSection(cmd *cobra.Command) bool {
+	return cmd.HasParent() && cmd.IsAvailableCommand() && !cmd.Parent().Hidden && cmd.Parent().Name() != "completion"
 }
 
-// flagRows returns a table row for each flag that the introduction does not describe.
-func flagRows(cmd *cobra.Command) (rows string) {
-	common := []string{"api", "token", "db", "config", "json", "help"}
-	escape := strings.NewReplacer("|", `\|`, "*", `\*`, "<", `\<`, "\n", " ")
+// nameBelow returns the words that follow those of ancestor in a call of cmd.
+func nameBelow(cmd, ancestor *cobra.Command) string {
+	return strings.TrimPrefix(cmd.CommandPath(), ancestor.CommandPath()+" ")
+}
+
+func sectionLink(cmd, ancestor *cobra.Command) string {
+	return fmt.Sprintf("[`%s`](#%s)", nameBelow(cmd, ancestor), strings.ReplaceAll(nameBelow(cmd, cmd.Root()), " ", "-"))
+}
+
+func subcommandLinks(parent *cobra.Command) (links []string) {
+	for _, cmd := range parent.Commands() {
+		if hasSection(cmd) {
+			links = append(links, sectionLink(cmd, parent))
+		}
+	}
+	return links
+}
+
+// firstUses maps each paragraph and each row of a flag to a link to the section that has it.
+type firstUses map[string]string
+
+// earlier returns the link to an earlier section with this text. If there is none, it records cmd and returns "".
+func (u firstUses) earlier(cmd *cobra.Command, text string) string {
+	link := u[text]
+	if link == "" {
+		u[text] = sectionLink(cmd, cmd.Root())
+	}
+	return link
+}
+
+// help returns the usage, text and examples of cmd, with links in place of repeated paragraphs.
+func (u firstUses) help(cmd *cobra.Command) string {
+	usage := strings.TrimSuffix(cmd.UseLine(), " [flags]")
+	text := strings.NewReplacer(targetHelp, "", runningHelp, "").Replace(cmd.Long) // the introduction has both
+	paragraphs, links := []string{usage}, ""
+	for paragraph := range strings.SplitSeq(strings.TrimSpace(text), "\n\n") {
+		if link := u.earlier(cmd, paragraph); link == "" {
+			paragraphs = append(paragraphs, paragraph)
+		} else if !strings.Contains(links, link) {
+			links += fmt.Sprintf("\nSee also %s, from \"%s …\".\n", link, firstWords.FindString(paragraph))
+		}
+	}
+	if len(paragraphs) == 1 {
+		paragraphs = append(paragraphs, cmd.Short+".")
+	}
+	if examples := ownExamples(cmd, usage); len(examples) > 0 {
+		paragraphs = append(paragraphs, "Examples:\n"+strings.Join(examples, "\n"))
+	}
+	return "```text\n" + strings.Join(paragraphs, "\n\n") + "\n```\n" + links
+}
+
+var firstWords = regexp.MustCompile(`\S+( \S+){0,4}`)
+
+// ownExamples returns the examples of cmd, except those that repeat its usage or an example of a subcommand.
+func ownExamples(cmd *cobra.Command, usage string) []string {
+	repeated := []string{"  " + usage}
+	for _, sub := range cmd.Commands() {
+		if hasSection(sub) {
+			repeated = append(repeated, strings.Split(sub.Example, "\n")...)
+		}
+	}
+	return slices.DeleteFunc(strings.Split(cmd.Example, "\n"), func(line string) bool { return slices.Contains(repeated, line) })
+}
+
+// flags returns a table of the flags that are new on the page, and links for the others.
+func (u firstUses) flags(cmd *cobra.Command) (text string) {
+	if cmd.Name() == "serve" || cmd.Name() == "check" {
+		return "\nEvery [setting](settings.md#all-settings) with a flag can be given.\n"
+	}
+	inIntro := []string{"api", "token", "db", "config", "json", "help"}
+	shared := map[string][]string{} // names of flags by link
 	cmd.LocalFlags().VisitAll(func(f *pflag.Flag) {
-		if f.Hidden || slices.Contains(common, f.Name) {
+		if f.Hidden || slices.Contains(inIntro, f.Name) {
 			return
 		}
-		value, usage := pflag.UnquoteUsage(f)
-		def := "`" + f.DefValue + "`"
-		if slices.Contains([]string{"", "0", "0s", "false", "[]"}, f.DefValue) {
-			def = ""
+		if link := u.earlier(cmd, flagRow(f)); link != "" {
+			shared[link] = append(shared[link], "`--"+f.Name+"`")
+		} else {
+			text += flagRow(f)
 		}
-		rows += fmt.Sprintf("| `%s` | %s | %s |\n", strings.TrimSpace("--"+f.Name+" "+strings.ToUpper(escape.Replace(value))), escape.Replace(usage), def)
 	})
-	return rows
+	if text != "" {
+		text = "\n| flag | meaning |\n|---|---|\n" + text
+	}
+	for _, link := range slices.Sorted(maps.Keys(shared)) {
+		text += fmt.Sprintf("\nLike %s, it takes %s.\n", link, strings.Join(shared[link], ", "))
+	}
+	return text
+}
+
+func flagRow(f *pflag.Flag) string {
+	escape := strings.NewReplacer("|", `\|`, "*", `\*`, "<", `\<`, "\n", " ")
+	value, usage := pflag.UnquoteUsage(f)
+	usage = escape.Replace(strings.TrimSuffix(usage, "; --"+f.Name+"=false turns this off")) // the introduction says so
+	if !slices.Contains([]string{"", "0", "0s", "false", "[]"}, f.DefValue) {
+		usage += " (default `" + f.DefValue + "`)"
+	}
+	return fmt.Sprintf("| `%s` | %s |\n", strings.TrimSpace("--"+f.Name+" "+strings.ToUpper(escape.Replace(value))), usage)
 }

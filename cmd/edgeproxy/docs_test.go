@@ -22,11 +22,8 @@ var foreignNames = strings.Fields(`--only --scale accept_ra add_header auth_basi
 	proxy_hide_header proxy_read_timeout remote_ip request_body response_header_timeout sched_yield temp_store tls_config use_backend
 	--volume expires_in file_server proxy_params real_ip_header server_name set_real_ip_from try_files`)
 
-// generatedPages are the pages of docs/reference that tests write from the code, wholly or for the most part.
-var generatedPages = []string{"commands.md", "metrics.md", "settings.md", "tables.md"}
-
 // TestDocs checks that the links of all pages lead somewhere, and that the commands, flags, variables,
-// settings and metrics in them exist. It also limits the words of the guides and of the reference.
+// settings and metrics in them exist. It also limits the words of the guides and of the whole manual.
 func TestDocs(t *testing.T) {
 	m := readManual(t)
 	for name, p := range m.pages {
@@ -49,8 +46,8 @@ func TestDocs(t *testing.T) {
 	if words := m.wordsIn("docs/guides/"); words >= 14000 {
 		t.Errorf("the guides have %d words; move details to docs/reference to stay below 14,000", words)
 	}
-	if words := m.wordsIn("docs/reference/", generatedPages...); words > 24600 {
-		t.Errorf("the reference has %d words without its generated pages; to stay within 24,600, say each fact once, and move rare cases to docs/internals", words)
+	if words := m.wordsIn("docs/") + m.wordsIn("README.md"); words > 78000 {
+		t.Errorf("the manual has %d words; to stay within 78,000, say each fact once, and leave fixed thresholds to the code", words)
 	}
 	for _, name := range m.missingInIndex() {
 		t.Errorf("docs/README.md has no link to %s", name)
@@ -205,9 +202,9 @@ func (m *manual) missingInIndex() (names []string) {
 	return names
 }
 
-func (m *manual) wordsIn(dir string, except ...string) (words int) {
+func (m *manual) wordsIn(prefix string) (words int) {
 	for name, p := range m.pages {
-		if file, ok := strings.CutPrefix(name, dir); ok && !slices.Contains(except, file) {
+		if strings.HasPrefix(name, prefix) {
 			words += len(strings.Fields(p.text))
 		}
 	}

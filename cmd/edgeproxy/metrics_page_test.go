@@ -38,8 +38,11 @@ func TestMetricsPage(t *testing.T) {
 		if said := regexp.MustCompile(`(?m)^# TYPE ` + name + ` (\w+)$`).FindStringSubmatch(answer); said != nil {
 			kind = said[1]
 		}
-		slices.Sort(alerts[name])
-		rows = append(rows, fmt.Sprintf("| `%s` | %s | %s | %s | %s |", name, kind, cmp.Or(strings.Join(labels, ", "), "–"), help, cmp.Or(strings.Join(slices.Compact(alerts[name]), ", "), "–")))
+		if len(alerts[name]) > 0 {
+			slices.Sort(alerts[name])
+			help += " Alert: " + strings.Join(slices.Compact(alerts[name]), ", ") + "."
+		}
+		rows = append(rows, fmt.Sprintf("| `%s` | %s | %s | %s |", name, kind, cmp.Or(strings.Join(labels, ", "), "–"), help))
 	}
 	inspect(t, "../../node/internal/reports/metrics", func(n ast.Node) {
 		if name, args := calls(n); name == "desc" {
@@ -62,7 +65,7 @@ func TestMetricsPage(t *testing.T) {
 	if !found {
 		t.Fatalf("%s has no line %q", metricsPage, metricsBegin)
 	}
-	want := before + metricsBegin + "| metric | type | labels | meaning | alerts |\n|---|---|---|---|---|\n" + strings.Join(rows, "\n") + "\n"
+	want := before + metricsBegin + "| metric | type | labels | meaning |\n|---|---|---|---|\n" + strings.Join(rows, "\n") + "\n"
 	if want == string(page) {
 		return
 	}

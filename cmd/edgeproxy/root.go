@@ -25,7 +25,7 @@ func newRoot(c *cli) *cobra.Command {
 		Short: "Proxy that sends clients to the nearest healthy server",
 		Long: `edgeproxy sends HTTP requests and TCP connections to the nearest healthy server.
 It runs on each of your machines, as one POP (point of presence) of a mesh.
-Each POP has a full copy of the routes, in the SQLite file routing.db.
+Each POP has all services and backends in the SQLite file routing.db.
 
 Without a command it runs a POP: "edgeproxy --region us" means "edgeproxy serve
 --region us". "edgeproxy serve --help" lists the settings.
