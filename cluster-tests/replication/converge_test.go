@@ -70,7 +70,14 @@ func TestWritesReachEveryPOP(t *testing.T) {
 	for i, only := range []string{"eu-1", "sa-1", "us-1"} {
 		m.POPs[i].SQL(t, "UPDATE backends SET healthy=(id='"+only+"'); UPDATE backend_options SET draining=0")
 		for _, p := range m.POPs {
-			harness.Eventually(t, harness.WaitTimeout, func() error { return p.CheckBackend("", only) })
+			harness.Eventually(t, harness.WaitTimeout, func() error {
+				for id, backend := range p.Backends(t) { // a client in eu gets eu-1 before the change, too
+					if backend.Healthy != (id == only) {
+						return fmt.Errorf("%s has %s with healthy=%v", p.Node, id, backend.Healthy)
+					}
+				}
+				return p.CheckBackend("", only)
+			})
 			code, out, errs := p.Run(t, "explain", "--json", "200.160.2.3")
 			var e route.Explanation
 			if err := json.Unmarshal([]byte(out), &e); code != 0 || err != nil || e.Chosen != only || len(e.Candidates) != 3 {

@@ -32,8 +32,10 @@ func addOpenSite(t *testing.T, p *harness.POP) {
 
 // closeSite gives /admin a password, and waits until the POP can send that to others.
 func closeSite(t *testing.T, p *harness.POP) {
+	inboxEmpty := func() error { return p.CheckQuery(t, "SELECT count(*) FROM crdt_inbox", "0") }
+	p.WaitFor(t, inboxEmpty) // making records of manyRows blocks writes, and a command waits only 10 s
 	addPassword(t, p)
-	p.WaitFor(t, func() error { return p.CheckQuery(t, "SELECT count(*) FROM crdt_inbox", "0") })
+	p.WaitFor(t, inboxEmpty)
 }
 
 func addPassword(t *testing.T, p *harness.POP) {

@@ -81,8 +81,8 @@ func TestForgetSeveral(t *testing.T) {
 	harness.WaitForResult(t, "SELECT count(*) FROM pop_keys", "4", left...)
 	a.Kill(t)
 	b.Kill(t)
-	waitForMember(t, a.Node, "failed", left[0])
-	waitForMember(t, b.Node, "failed", left[0])
+	waitForMember(t, a.Node, "failed", left...) // a POP keeps a forgotten member that it still sees alive
+	waitForMember(t, b.Node, "failed", left...)
 	for _, wrong := range []string{"typo", left[1].Node, left[0].Node} {
 		if code, _, errs := left[0].Run(t, "pop", "forget", a.Node, wrong); code == 0 || !strings.Contains(errs, wrong) {
 			t.Errorf("with %s: exit %d: %s", wrong, code, errs)
