@@ -1,6 +1,7 @@
 package storage
 
 import (
+	"errors"
 	"net/http"
 	"strings"
 	"testing"
@@ -44,9 +45,12 @@ func TestLockedDatabase(t *testing.T) {
 		}
 	}
 	open.CheckAlive(t)
-	if n := p.Metric(t, "edgeproxy_database_reads_total"); n <= reads {
-		t.Error("the safety net read nothing while the database was locked for writing")
-	}
+	p.WaitFor(t, func() error { // after a slow read, the next one waits 50 times as long
+		if p.Metric(t, "edgeproxy_database_reads_total") <= reads {
+			return errors.New("the safety net read nothing while the database was locked for writing")
+		}
+		return nil
+	})
 	if w := p.Backends(t)["sa-1"].Weight; w != 1 {
 		t.Errorf("weight %d while the transaction is open, want 1", w)
 	}
