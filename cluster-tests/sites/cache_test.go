@@ -31,6 +31,7 @@ func TestPurgeReachesEveryPOP(t *testing.T) {
 	first.MustRun(t, "service", "add", "web", "--http", "--mode", "tcp", "--cache")
 	first.MustRun(t, "backend", "add", "web-1", "--app", "web", "--region", "eu", "--addr", startVersionedApp(t, &version), "--wait", "30s")
 	token := strings.TrimSpace(first.MustRun(t, "token", "add", "cms", "--role", "purge", "--app", "web"))
+	waitForHistory(t, first)
 	history := first.MustRun(t, "history", "--json")
 	expectVersions := func(want ...int) {
 		t.Helper()

@@ -41,3 +41,9 @@ func waitForPage(t *testing.T, p *harness.POP, path string, words ...string) {
 		return v.Check("http://localhost"+path, "", words...)
 	})
 }
+
+// waitForHistory waits until the history of a POP has all its writes. A command returns before that.
+func waitForHistory(t *testing.T, p *harness.POP) {
+	t.Helper()
+	harness.WaitForResult(t, "SELECT count(*) FROM crdt_inbox", "0", p)
+}

@@ -32,6 +32,7 @@ func TestRoutesOfARunningPOP(t *testing.T) {
 	p, https := startRoutedSite(t)
 	https.Expect(t, "https://localhost/api/x", "", "200", "api-1")
 	harness.ExpectWords(t, p.MustRun(t, "probe"), "web: */api", "api-1", "web-1")
+	waitForHistory(t, p)
 	harness.ExpectWords(t, p.MustRun(t, "history"), "routes of web: + /admin status=404")
 
 	site, err := harness.GetJSON[api.Service](p, "services/web")
@@ -55,6 +56,7 @@ func TestRoutesOfARunningPOP(t *testing.T) {
 	before := p.MustRun(t, "export")
 	p.MustRun(t, "route", "remove", "web", "/admin")
 	https.Expect(t, "https://localhost/admin", "", "200", "web-1")
+	waitForHistory(t, p)
 	p.MustRun(t, "undo", strings.Fields(p.MustRun(t, "history", "--limit", "1"))[0], "--yes")
 	p.WaitFor(t, func() error { return https.Check("https://localhost/admin", "", "404") })
 	if after := p.MustRun(t, "export"); after != before {
