@@ -150,12 +150,17 @@ func TestCachePurgeLeavesNoOldPage(t *testing.T) {
 	lines.SetRoundTrip(0, 1, longestTrip/2)
 	lines.SetRoundTrip(1, 2, longestTrip*3/4)
 	lines.SetRoundTrip(0, 2, longestTrip)
-	page := "/slow" // each purge has its own, because POPs repeat it later
-	expectAll := func(cacheStatus string) {
+	expectAll := func(page string, version int64, cacheStatus string) {
 		t.Helper()
-		atOnce(t, 3, func(i int) error { return fetchPage(m.POPs[i], page).check(fmt.Sprint(version.Load()), cacheStatus) })
+		atOnce(t, 3, func(i int) error { return fetchPage(m.POPs[i], page).check(fmt.Sprint(version), cacheStatus) })
+	}
+	// POPs repeat a purge later, which spoils all running fills. So each purge has its own page, which is cached first.
+	pages := strings.Fields("/0 /1 /2 /3 /4 /5 /6 /7 /8")
+	for _, page := range append(pages, "/last") {
+		expectAll(page, 0, "miss")
 	}
 
+	page := "/slow"
 	var slow sync.WaitGroup
 	slow.Go(func() { fetchPage(far, page, func(r *http.Request) { r.Header.Set("User-Agent", "slow") }) })
 	<-began
@@ -163,20 +168,18 @@ func TestCachePurgeLeavesNoOldPage(t *testing.T) {
 	purger.MustRun(t, "cache", "purge", "web", "--prefix", page, "--wait", harness.TimeLimit(t, 9*time.Second).String()) // it is repeated after 10 s
 	close(finish)
 	slow.Wait()
-	expectAll("miss")
+	expectAll(page, version.Load(), "miss")
 
 	var times []time.Duration
-	for i := range 9 {
-		page = fmt.Sprint("/page", i)
-		expectAll("miss")
-		expectAll("hit")
+	for _, page := range pages {
+		expectAll(page, 0, "hit")
 		version.Add(1)
 		start := time.Now()
 		answer := purger.MustRequest(t, "POST", "/api/v1/cache/purge", `{"app":"web","prefixes":["`+page+`"],"wait_ms":30000}`)
 		if times = append(times, time.Since(start)); answer.Code != http.StatusOK || strings.Contains(answer.Body, "pending") {
 			t.Fatalf("the purge gets %+v", answer)
 		}
-		expectAll("miss")
+		expectAll(page, version.Load(), "miss")
 	}
 	if t.Log("purges take", harness.Quantiles(times)); harness.Median(times) > harness.TimeLimit(t, longestTrip+100*time.Millisecond) {
 		t.Errorf("a purge takes %s with a round trip of %s", harness.Median(times), longestTrip)
@@ -189,20 +192,19 @@ func TestCachePurgeLeavesNoOldPage(t *testing.T) {
 		}
 	}
 	page = "/last"
-	expectAll("miss")
 	cutOff(true)
-	old := fmt.Sprint(version.Add(1) - 1)
+	version.Add(1)
 	for range 2 { // the second row replaces the first
 		if code, out, errs := purger.Run(t, "cache", "purge", "web", "--wait", "6s"); code != 1 || !strings.Contains(out, "2 of 3") || !strings.Contains(errs, far.Node) {
 			t.Errorf("the purge exits with %d, and says %q and %q", code, out, errs)
 		}
 	}
-	if err := fetchPage(far, page).check(old, "hit"); err != nil {
+	if err := fetchPage(far, page).check("0", "hit"); err != nil {
 		t.Errorf("the POP that is cut off: %v", err)
 	}
 	cutOff(false)
 	harness.Eventually(t, harness.ConvergeTimeout, func() error { return fetchPage(far, page).check(fmt.Sprint(version.Load()), "") })
-	expectAll("")
+	expectAll(page, version.Load(), "")
 }
 
 // markings are the headers of the pages in TestCacheKeepsVisitorsApart that name their visitor.
