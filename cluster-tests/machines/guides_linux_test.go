@@ -61,6 +61,8 @@ func TestGuides(t *testing.T) {
 			s := newGuideStage(t, cmp.Or(g.image, needs.MachineImage))
 			if !g.fresh {
 				s.run(harness.ReadSteps(t, "guides/first-mesh.md", "Start"))
+				// That section writes its last rows at us, and most pages go on at eu.
+				s.expect("the rows of us", "eu", "sudo edgeproxy service list --json", "...self-signed...")
 			}
 			if g.prepare != nil {
 				g.prepare(s)
