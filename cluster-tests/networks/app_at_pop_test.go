@@ -102,7 +102,7 @@ func TestThroughPOPLikeDirect(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, id := range []string{"heavy", "light"} {
-		harness.Eventually(t, harness.WaitTimeout, func() error { return sa.CheckState(id, "up") })
+		harness.WaitForStateOnAll(t, harness.WaitTimeout, m.POPs, id, "up")
 	}
 	var open []*harness.ClientConn
 	for i := range 90 {
@@ -122,7 +122,9 @@ func TestThroughPOPLikeDirect(t *testing.T) {
 	harness.CloseAll(open)
 	us.MustRun(t, "backend", "remove", "heavy")
 	us.MustRun(t, "backend", "set", "light", "--hard", "10")
-	harness.Eventually(t, harness.WaitTimeout, func() error { return sa.CheckConnections("light", 0) })
+	for _, p := range m.POPs { // or an old report could make it look full at us
+		p.WaitFor(t, func() error { return p.CheckConnections("light", 0) })
+	}
 	harness.Eventually(t, harness.WaitTimeout, func() error {
 		if b, err := sa.BackendInfo("light"); err != nil || b.HardLimit != 10 {
 			return fmt.Errorf("the limit is %d, %v", b.HardLimit, err)

@@ -167,6 +167,7 @@ func TestNoPathToSilentPOP(t *testing.T) {
 			return nil
 		}
 	}
+	a.WaitFor(t, func() error { return a.CheckPOPState(b, "ready") }) // before its first report, b is listed as silent too
 	harness.Eventually(t, harness.WaitTimeout, showsPath(true))
 	b.Signal(t, syscall.SIGSTOP)
 	defer b.Signal(t, syscall.SIGCONT)
