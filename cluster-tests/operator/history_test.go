@@ -42,6 +42,7 @@ func TestMistakes(t *testing.T) {
 	}
 	good := rowsOf(t, m.POPs[0])
 	harness.Eventually(t, harness.WaitTimeout, same(good))
+	harness.WaitForStateOnAll(t, harness.WaitTimeout, m.POPs, list[0].ID, "up") // the router has the rows later than the table
 	client := m.POPs[2].ConnectToBackend(t, "192.0.2.1")
 
 	for i, mistake := range []struct {

@@ -77,6 +77,7 @@ func TestProbeOfMesh(t *testing.T) {
 	silent := harness.StartHandler(t, func(c *net.TCPConn) { n, _ := io.Copy(io.Discard, c); received.Add(n); c.Close() })
 	m := harness.PlanMesh(t, 2, "EDGEPROXY_ALLOW_BACKENDS=127.0.0.0/8")
 	p, other := m.POPs[0], m.POPs[1]
+	other.SetEnv("EDGEPROXY_LISTEN_ADDR", harness.FreeAddress(t)) // no other test gets it when the POP is gone
 	other.SetEnv("EDGEPROXY_PROXY_PROTOCOL", "on")
 	other.SetEnv("EDGEPROXY_TRUSTED_PROXIES", "127.0.0.0/8")
 	m.Start(t)
