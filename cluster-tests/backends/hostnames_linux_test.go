@@ -138,6 +138,7 @@ func TestBackendByHostName(t *testing.T) {
 		t.Errorf("backend set with a wrong name warns: %s", errs)
 	}
 	harness.WaitForWarning(t, b, true, "cannot resolve typo.example, so its backends get no clients")
+	b.WaitFor(t, func() error { return b.CheckState("db", "unresolved") }) // the warning may be that of the other POP
 	if _, out, errs := b.Run(t, "backend", "list"); errs != "" || !harness.ContainsAll(out, []string{"typo.example:1", "unresolved", "check the spelling"}) {
 		t.Errorf("backend list with a wrong name: %s%s", out, errs)
 	}

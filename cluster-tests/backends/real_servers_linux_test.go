@@ -227,6 +227,10 @@ func TestBehindHAProxy(t *testing.T) {
 	p.Signal(t, syscall.SIGTERM)
 	harness.Eventually(t, harness.WaitTimeout, func() error { return log.CheckLine("is DOWN") })
 	v.CheckAlive(t)
+	v.Close()
+	if code := p.Wait(t, harness.WaitTimeout); code != 0 {
+		t.Errorf("exit code %d, want 0", code)
+	}
 }
 
 const nginxBetween = `daemon off;

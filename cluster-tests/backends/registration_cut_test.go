@@ -78,7 +78,8 @@ func TestAgentLeavesWhatIsNotItsOwn(t *testing.T) {
 		p.WaitFor(t, func() error { return a.Log.CheckLine(`"backend registered"`) })
 	}
 	p.Register(t, successors, "")
-	p.SQL(t, fmt.Sprintf("DELETE FROM registrations WHERE id = 'sa-1'; UPDATE backends SET wg_ip = '%s', port = %d WHERE id = 'sa-1'", operators.Addr.Addr(), operators.Addr.Port()))
+	// The address comes first, so that the POP has it when it refuses the agent.
+	p.SQL(t, fmt.Sprintf("UPDATE backends SET wg_ip = '%s', port = %d WHERE id = 'sa-1'; DELETE FROM registrations WHERE id = 'sa-1'", operators.Addr.Addr(), operators.Addr.Port()))
 	harness.Eventually(t, harness.WaitTimeout, func() error { return first.Log.CheckLine("is static") })
 	for _, a := range []*harness.Agent{first, second} {
 		if err := a.Process.Signal(syscall.SIGTERM); err != nil {
