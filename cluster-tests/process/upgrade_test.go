@@ -184,6 +184,7 @@ func TestUpgradeFails(t *testing.T) {
 	install("exec " + harness.Binary + ` "$@" --db /proc/no/such/routing.db`)
 	refused("did not take over", "previous binary")
 	p.FollowUpgrade(t)
+	harness.Eventually(t, harness.WaitTimeout, p.CheckReady) // a process that is starting refuses the next upgrade
 	p.ExpectLog(t, "rolling back")
 	one.CheckAlive(t)
 
@@ -291,4 +292,7 @@ func TestUpgradeAndEnd(t *testing.T) {
 		return nil
 	})
 	harness.Eventually(t, harness.WaitTimeout, p.CheckConnectRefused) // the POP logs "draining" a moment before it refuses connects
+	if code := p.Wait(t, harness.WaitTimeout); code != 0 {
+		t.Errorf("exit code %d, want 0", code)
+	}
 }
