@@ -42,6 +42,7 @@ func setRoutes(d *deployment) {
 
 // intrude asks for a URL until ctx ends. No app may answer. It returns how often the POP has.
 func (d *deployment) intrude(ctx context.Context, p *pop, transport *http.Transport, url string) (refusals int) {
+	defer transport.CloseIdleConnections() // also ends a connect, which outlives its request
 	for d.pace.pause(ctx, p.name, serviceNamed("website"), fastPause) {
 		if status := statusOf(ctx, transport, url); status == http.StatusNotFound {
 			refusals++
@@ -96,6 +97,7 @@ func rollBackBeforeRoutes(d *deployment) {
 		d.pace.hurry(d.focus)
 		d.install(p, program)
 		p.Upgrade(d.t)
+		d.watch() // meanwhile the other POPs learn that new tunnels must go to the new process
 		d.reconnectClients()
 		if err := p.AdoptNewProcess(d.t); err != nil {
 			d.t.Fatal(err)

@@ -3,7 +3,6 @@ package names
 import (
 	"errors"
 	"fmt"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -41,9 +40,7 @@ func TestDNSThroughUpgradesAndDrain(t *testing.T) {
 		})
 	}
 	before := p.DNS
-	var oldPIDs []int
 	for range 2 {
-		oldPIDs = append(oldPIDs, p.PID)
 		p.Upgrade(t)
 	}
 	if p.DNS != before {
@@ -54,12 +51,6 @@ func TestDNSThroughUpgradesAndDrain(t *testing.T) {
 	if err := failed.Load(); err != nil {
 		t.Error(*err)
 	}
-	harness.Eventually(t, harness.WaitTimeout, func() error { // the latest process must get the next client
-		if slices.ContainsFunc(oldPIDs, harness.IsRunning) {
-			return errors.New("an old process still runs")
-		}
-		return nil
-	})
 	v := p.ConnectToBackend(t, "")
 	defer v.Close()
 	pid := p.PID

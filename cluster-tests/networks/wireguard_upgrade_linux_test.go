@@ -30,7 +30,6 @@ func TestOverlayNetUpgrade(t *testing.T) {
 			open = append(open, p.ConnectToBackend(t, ""))
 		}
 		p.Upgrade(t)
-		p.ExpectLog(t, "this one drains") // until then the old process accepts clients, but has closed its device
 		began := time.Now()
 		harness.Eventually(t, harness.WaitTimeout, func() error { return p.CheckBackend("", "on-laptop") })
 		t.Logf("new clients are served %s after the upgrade", time.Since(began).Round(time.Millisecond))

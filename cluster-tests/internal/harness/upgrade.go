@@ -3,6 +3,7 @@ package harness
 import (
 	"fmt"
 	"os"
+	"path/filepath"
 	"strings"
 	"syscall"
 	"testing"
@@ -20,8 +21,8 @@ func (p *POP) Upgrade(t testing.TB) {
 	p.FollowUpgrade(t)
 }
 
-// FollowUpgrade updates p to the process that serves after an upgrade, and ends the
-// test if that is still the old one.
+// FollowUpgrade updates p to the process that serves after an upgrade, and ends the test if that is
+// still the old one. Both accept clients for a moment, so it waits until only the new one does.
 func (p *POP) FollowUpgrade(t testing.TB) {
 	t.Helper()
 	old := p.PID
@@ -52,6 +53,27 @@ func (p *POP) FollowUpgrade(t testing.TB) {
 			return nil
 		})
 	})
+	Eventually(t, WaitTimeout, func() error { return checkNoListener(old) })
+}
+
+// checkNoListener returns an error if a process has a listening TCP socket. Only Linux tells that.
+func checkNoListener(pid int) error {
+	const addrColumn, stateColumn, inodeColumn, listening = 1, 3, 9, "0A"
+	descriptors, _ := filepath.Glob(fmt.Sprintf("/proc/%d/fd/*", pid))
+	isOpen := map[string]bool{}
+	for _, descriptor := range descriptors {
+		target, _ := os.Readlink(descriptor)
+		isOpen[target] = true
+	}
+	for _, table := range []string{"tcp", "tcp6"} {
+		sockets, _ := os.ReadFile(fmt.Sprintf("/proc/%d/net/%s", pid, table)) // fails if the process has ended
+		for line := range strings.Lines(string(sockets)) {
+			if f := strings.Fields(line); len(f) > inodeColumn && f[stateColumn] == listening && isOpen["socket:["+f[inodeColumn]+"]"] {
+				return fmt.Errorf("process %d still listens at %s (hexadecimal)", pid, f[addrColumn])
+			}
+		}
+	}
+	return nil
 }
 
 // IsRunning reports whether there is such a process. Zombies do not count: in a
