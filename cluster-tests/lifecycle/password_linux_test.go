@@ -67,6 +67,7 @@ func (d *deployment) startStrangers() {
 	var strangers sync.WaitGroup
 	var refusals atomic.Int64
 	ask := func(p *pop, transport *http.Transport, site string) {
+		defer transport.CloseIdleConnections() // also ends a connect, which outlives its request
 		for d.pace.pause(ctx, p.name, staging, fastPause) {
 			switch url := site + *d.closedPage.Load(); statusOf(ctx, transport, url) {
 			case http.StatusUnauthorized:

@@ -85,7 +85,7 @@ func runTests(m *testing.M) int {
 	code := m.Run()
 	if code == 0 {
 		pebble := goleak.IgnoreAnyFunction("github.com/letsencrypt/pebble/v2/va.VAImpl.processTasks") // it never ends
-		if err := goleak.Find(pebble); err != nil {
+		if err := WaitFor(WaitTimeout, func() error { return goleak.Find(pebble) }); err != nil {
 			fmt.Fprintln(os.Stderr, "goroutines left behind:", err)
 			return 1
 		}

@@ -156,9 +156,16 @@ func CheckEqual(pops ...*POP) error {
 		}
 		digest = st.Records.Digest
 	}
-	for _, p := range pops[1:] {
-		if d := pops[0].DiffTables(p); d != "" {
-			return errors.New("equal digests" + d)
+	var first string // read once, because a write that is on its way could match each POP in turn
+	for i, p := range pops {
+		tables, err := p.Query(TablesQuery)
+		switch {
+		case err != nil:
+			return err
+		case i == 0:
+			first = tables
+		case tables != first:
+			return errors.New("equal digests, but other rows" + pops[0].DiffTables(p))
 		}
 	}
 	return nil

@@ -126,7 +126,7 @@ func (n *WGNet) StartOverlay(t testing.TB) {
 	t.Helper()
 	defer n.LogIfFailed()
 	n.Start(t)
-	WaitForResult(t, "SELECT count(*) FROM wg_pops WHERE public_key<>''", strconv.Itoa(len(n.POPs)), n.POPs...)
+	WaitForResult(t, "SELECT count(*) FROM wg_pops WHERE public_key<>'' AND address<>''", strconv.Itoa(len(n.POPs)), n.POPs...)
 	for _, p := range n.POPs {
 		p.OverlayAddrs(t)
 		if s, err := p.WGCLI(); err != nil || s.Error != "" || s.Mode != n.Mode {
