@@ -37,11 +37,18 @@ type failure struct {
 	output string
 }
 
-// firstLines returns the beginning of the output, which has the reason. The end of a run repeats it,
-// because the logs of POPs bury it.
-func (f failure) firstLines() (text string) {
-	lines := slices.Collect(strings.Lines(f.output))
-	for _, line := range lines[:min(len(lines), 10)] {
+// popState matches the line with which the harness begins to describe the POPs of a failed test.
+var popState = regexp.MustCompile(`(?m)^ *\S+\.go:\d+: POP in `)
+
+// excerpt returns the first and the last lines of the test's own output, which have the reason. The end
+// of a run repeats them, because the logs of POPs bury them.
+func (f failure) excerpt() (text string) {
+	const atEachEnd = 8
+	lines := slices.Collect(strings.Lines(popState.Split(f.output, 2)[0]))
+	if len(lines) > 2*atEachEnd {
+		lines = slices.Replace(lines, atEachEnd, len(lines)-atEachEnd, "    …")
+	}
+	for _, line := range lines {
 		text += fmt.Sprintf("\n%.300s", strings.TrimSuffix(line, "\n"))
 	}
 	return text
@@ -192,7 +199,7 @@ func (r *results) finalFailures() []string {
 		if fault := faultIn(f.output); fault != "" {
 			lines = append(lines, f.String()+": "+fault)
 		} else if slices.Contains(failed, f) && r.flakyCause(f.testID) == "" {
-			lines = append(lines, f.String()+f.firstLines())
+			lines = append(lines, f.String()+f.excerpt())
 		}
 	}
 	return lines

@@ -77,6 +77,14 @@ func TestOutput(t *testing.T) {
 	}
 }
 
+func TestReasonIsFoundBetweenProgressAndLogs(t *testing.T) {
+	output := strings.Repeat("a step\n", 50) + "the reason\n    pop.go:144: POP in /a: node us\n" + strings.Repeat("its log\n", 50)
+	got := played(t, new(strings.Builder), "output a TestA "+output, "fail a TestA ").finalFailures()[0]
+	if !strings.HasSuffix(got, "the reason") || strings.Count(got, "\n") > 20 {
+		t.Errorf("the end of the run has %q", got)
+	}
+}
+
 func TestRepeatArgs(t *testing.T) {
 	got := repeatArgs([]string{"-race", "-run=Test", "-count=5", "./...", "-minutes=1"}, testID{pkg: "p", test: "TestA/b.c"})
 	if want := []string{"p", "-count=1", `-run=^TestA$/^b\.c$`, "-race", "-minutes=1"}; !slices.Equal(got, want) {
