@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"runtime"
 	"sync"
 	"syscall"
 	"testing"
@@ -63,6 +64,17 @@ func TestDrainWithoutConnections(t *testing.T) {
 		if code := p.Wait(t, harness.WaitTimeout); code != 0 {
 			t.Errorf("%s: exit code %d, want 0", sig, code)
 		}
+	}
+}
+
+func TestSignalDuringTheExit(t *testing.T) {
+	needs.Declare(t)
+	p := harness.StartPOP(t, nil)
+	for end := time.Now().Add(harness.WaitTimeout); time.Now().Before(end) && p.Cmd.Process.Signal(syscall.SIGTERM) == nil; {
+		runtime.Gosched()
+	}
+	if code := p.Wait(t, harness.WaitTimeout); code != 0 {
+		t.Errorf("it ended with %s, want exit code 0", p.Cmd.ProcessState)
 	}
 }
 

@@ -78,8 +78,12 @@ func serve(c *cli, cmd *cobra.Command) error {
 	// If the reader of the log is gone, lines are lost but the POP goes on.
 	signal.Ignore(syscall.SIGPIPE)
 	go memtune.Run(cmd.Context())
+	// Signals are caught before anything is opened and until the exit, so that none kills the process.
+	// There is room for a few, so that the second TERM is not lost during a reload.
+	s := signals{received: make(chan os.Signal, 8), load: load, log: log}
+	signal.Notify(s.received, syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGUSR2)
 	for {
-		signalled, err := serveOnce(cmd.Context(), cfg, opts, load, log)
+		signalled, err := serveOnce(cmd.Context(), node.New(cfg, opts, log), s)
 		opts.Estate = nil // the first run has taken its files
 		if renamed := errors.Is(err, node.ErrRenamed); !renamed {
 			return err
@@ -90,16 +94,10 @@ func serve(c *cli, cmd *cobra.Command) error {
 }
 
 // serveOnce runs a POP until it ends. signalled is true if a signal asked for that.
-func serveOnce(ctx context.Context, cfg *config.Config, opts node.Options, load func() (*config.Config, []string, error), log zerolog.Logger) (signalled bool, err error) {
+func serveOnce(ctx context.Context, n *node.Node, s signals) (signalled bool, err error) {
 	ctx, drain := context.WithCancel(ctx)
 	defer drain()
-	n := node.New(cfg, opts, log)
-	s := signals{node: n, drain: drain, load: load, log: log, ended: make(chan struct{})}
-	// Before anything is opened: a signal during the start must not kill the process. Room for a
-	// few, so that the second TERM is not lost during a reload.
-	s.received = make(chan os.Signal, 8)
-	signal.Notify(s.received, syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGUSR2)
-	defer signal.Stop(s.received)
+	s.node, s.drain, s.ended = n, drain, make(chan struct{})
 	var handler sync.WaitGroup
 	handler.Go(func() { signalled = s.handle() })
 	err = n.Run(ctx)
