@@ -17,6 +17,7 @@ type verifier struct {
 	loader   *Loader
 	interval time.Duration // minimum time between two verifications
 	next     time.Time     // when the next one is due
+	lastCost time.Duration // of the previous one
 
 	scan *sqlite.Scan  // nil between two verifications
 	want uint64        // the loader's checksum when the scan began
@@ -67,12 +68,12 @@ func (v *verifier) rebuild(ctx context.Context) error {
 	return v.loader.Refresh(ctx)
 }
 
-// end closes the scan, if there is one, and schedules the next verification. Verifications take at most a
-// fiftieth of a core.
+// end closes the scan, if there is one, and schedules the next verification. Verifications take about a
+// fiftieth of a core. One slow verification does not count, because the machine may have stalled during it.
 func (v *verifier) end() {
 	if v.running() {
 		v.scan.Close()
 	}
-	v.next = time.Now().Add(max(v.interval, 50*v.cost))
-	v.scan, v.cost = nil, 0
+	v.next = time.Now().Add(max(v.interval, 50*min(v.cost, v.lastCost)))
+	v.scan, v.cost, v.lastCost = nil, 0, v.cost
 }

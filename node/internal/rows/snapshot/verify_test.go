@@ -11,6 +11,20 @@ import (
 	"github.com/rs/zerolog"
 )
 
+func TestOnlyRepeatedSlownessDelaysVerifications(t *testing.T) {
+	v := verifier{interval: 5 * time.Second}
+	for i, c := range []struct{ cost, pause time.Duration }{
+		{time.Millisecond, v.interval}, {time.Minute, v.interval}, {time.Minute, 50 * time.Minute}, {time.Millisecond, v.interval},
+	} {
+		before := time.Now()
+		v.cost = c.cost
+		v.end()
+		if v.due(before.Add(c.pause-1)) || !v.due(time.Now().Add(c.pause)) {
+			t.Errorf("verification %d is followed by a pause of %s, want %s", i, v.next.Sub(before), c.pause)
+		}
+	}
+}
+
 // TestChangeDuringVerification: a change does not wait for a verification, and does not look like a missed one.
 func TestChangeDuringVerification(t *testing.T) {
 	store, err := sqlite.Open(t.Context(), filepath.Join(t.TempDir(), "routing.db"))
