@@ -42,7 +42,7 @@ func waitForPage(t *testing.T, p *harness.POP, path string, words ...string) {
 	})
 }
 
-// waitForHistory waits until the history of a POP has all its writes. A command returns before that.
+// waitForHistory waits until the history of a POP has all its writes. "history" itself waits only a second.
 func waitForHistory(t *testing.T, p *harness.POP) {
 	t.Helper()
 	harness.WaitForResult(t, "SELECT count(*) FROM crdt_inbox", "0", p)

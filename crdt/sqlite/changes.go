@@ -10,9 +10,11 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/edgeproxy/edgeproxy/crdt"
 	"github.com/edgeproxy/edgeproxy/history"
+	"github.com/edgeproxy/edgeproxy/internal/loops/sleep"
 	"github.com/edgeproxy/edgeproxy/internal/schema"
 	"github.com/edgeproxy/edgeproxy/mesh"
 )
@@ -29,6 +31,9 @@ type ChangeQuery struct {
 	Table string // only rows of this table
 	Key   string // only rows with this primary key
 	Limit int    // number of changes
+
+	// Wait limits the wait for writes that are stored, but that Fold has not put into the history yet.
+	Wait time.Duration
 }
 
 // matches reports whether the query selects a row. An option counts as a part of its service or backend.
@@ -50,6 +55,7 @@ func (s *Store) Changes(ctx context.Context, q ChangeQuery) (found []history.Cha
 		return nil, err
 	}
 	defer c.Close()
+	waitForRecords(ctx, c, q.Wait)
 	if q.ID != "" {
 		change, err := readChange(ctx, c, q.ID)
 		return []history.Change{change}, s.explainHistory(err)
@@ -71,6 +77,15 @@ func (s *Store) Changes(ctx context.Context, q ChangeQuery) (found []history.Cha
 		}
 	}
 	return found, s.explain("read", err)
+}
+
+// waitForRecords returns when no captured change is left, after limit, or if it cannot tell.
+func waitForRecords(ctx context.Context, c *conn, limit time.Duration) {
+	for began := time.Now(); time.Since(began) < limit; {
+		if yes, err := hasPending(ctx, c); err != nil || !yes || !sleep.For(ctx, 10*time.Millisecond) {
+			return
+		}
+	}
 }
 
 // listChanges returns the ids of the changes that q may select, the latest first. It reads the history once

@@ -7,6 +7,8 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/edgeproxy/edgeproxy/history"
 )
@@ -58,6 +60,19 @@ func wantChanges(t *testing.T, got []string, want ...string) {
 	if strings.Join(got, "\n") != strings.Join(want, "\n") {
 		t.Errorf("got\n%s\nwant\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))
 	}
+}
+
+func TestChangesWaitForTheLastWrite(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		us := newRecordingPop(t, filepath.Join(t.TempDir(), "us.db"), "us-1")
+		raw(t, us.path, "INSERT INTO backends (id) VALUES ('a')")
+		time.AfterFunc(2*time.Second, func() { us.takeLocalChanges() })
+		wantChanges(t, us.changes(ChangeQuery{Wait: time.Second}))
+		began := time.Now()
+		if got := us.changes(ChangeQuery{Wait: time.Hour}); len(got) != 1 || time.Since(began) > 2*time.Second {
+			t.Errorf("got %q after %s, want one change after a second", got, time.Since(began))
+		}
+	})
 }
 
 // TestChanges: the history names who changed what, also if several programs write between two looks,

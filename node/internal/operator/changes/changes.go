@@ -24,11 +24,14 @@ const (
 	defaultChanges = 100    // default number in an answer
 	shownCells     = 1000   // of each change, in a list of changes
 	maxCells       = 50_000 // of a single one
+
+	// recordWait lets a script find its last write. It is short, because a POP with a full disk makes no records.
+	recordWait = time.Second
 )
 
 // List returns the changes that q selects, the latest first. now returns mesh time.
 func List(ctx context.Context, store *sqlite.Store, q api.ChangeQuery, now func() time.Time) ([]api.Change, error) {
-	query := sqlite.ChangeQuery{ID: q.Change, Table: q.Table, Key: q.ID, Limit: q.Limit}
+	query := sqlite.ChangeQuery{ID: q.Change, Table: q.Table, Key: q.ID, Limit: q.Limit, Wait: recordWait}
 	if q.Since > 0 {
 		query.Since = now().Add(-q.Since).UnixMilli()
 	}
