@@ -50,7 +50,7 @@ func purgeAtEach(d *deployment) {
 		purger.MustRun(d.t, "cache", "purge", "website", "--prefix", "/news", "--wait", "30s")
 		for _, p := range d.pops {
 			if err := d.checkNews(p, "miss"); err != nil {
-				d.t.Error(err)
+				d.fail("%v", err)
 			}
 		}
 	}
@@ -63,7 +63,7 @@ func purgeWhileCutOff(d *deployment) {
 	cutOff(d, p)
 	d.newsVersion.Add(1)
 	if code, _, errs := d.pops[0].Run(d.t, "cache", "purge", "website", "--wait", "3s"); code != 1 || !strings.Contains(errs, p.name) {
-		d.t.Errorf("the purge exits with %d and says %q, want 1 and the name %s", code, errs, p.name)
+		d.fail("the purge exits with %d and says %q, want 1 and the name %s", code, errs, p.name)
 	}
 	d.watch()
 	d.heal()

@@ -69,11 +69,6 @@ func deploy(t *testing.T) *deployment {
 	}
 	d := &deployment{t: t, timeline: &timeline{table: table}, pace: newPace(), fileCA: harness.NewCA(t)}
 	go d.clock.run(t.Context())
-	t.Cleanup(func() { // the first one runs last
-		for _, text := range d.failed {
-			t.Log(text)
-		}
-	})
 	m, network := harness.PlanNetMesh(t, len(popNames), "EDGEPROXY_LOG_LEVEL=info", "EDGEPROXY_DRAIN_SECS=4", "EDGEPROXY_HTTP_ADDR=:80")
 	d.network = network
 	d.fileCert = d.fileCA.Issue(t, filesName, passthroughName, httpTunnelName, websiteName, stagingName)
@@ -110,6 +105,11 @@ func (d *deployment) finish() {
 		p.clients.stop()
 	}
 	d.report()
+	d.failedMu.Lock()
+	defer d.failedMu.Unlock()
+	for _, text := range d.failed {
+		d.t.Log(text)
+	}
 }
 
 func (d *deployment) startAuthority() {
@@ -243,6 +243,7 @@ func (d *deployment) waitUntilSettled() {
 // waitForRows waits until the POPs in service have the same rows.
 func (d *deployment) waitForRows() {
 	d.t.Helper()
+	harness.WaitForResult(d.t, "SELECT count(*) FROM crdt_inbox", "0", d.pops[0].POP) // until then its digest is the old one
 	d.waitForAll(func(p *pop) error { return harness.CheckEqual(d.pops[0].POP, p.POP) })
 }
 

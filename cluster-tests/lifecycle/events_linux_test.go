@@ -83,6 +83,9 @@ func crashOne(d *deployment) {
 	p := d.pops[1]
 	d.begin("crash", p)
 	p.Kill(d.t)
+	for _, other := range d.others(p) {
+		other.Status(d.t) // a POP that has not run since the crash cannot know that its link is closed
+	}
 	d.begin("restart", p, "after a crash")
 	p.Start(d.t)
 	d.end()

@@ -113,7 +113,7 @@ func checkNewClients(d *deployment, mayFail bool) {
 	}
 	result := fmt.Sprintf("%d of %d new clients failed, the others waited up to %.1f s; served again after %.1f s", failed, len(visits), longest.Seconds(), recovered.Seconds())
 	if failed > 0 && !mayFail || longest > recoveryLimit || recovered > recoveryLimit {
-		d.t.Error("NOT ALLOWED:", result)
+		d.fail("NOT ALLOWED: %s", result)
 	} else {
 		d.t.Log(" ", result)
 	}

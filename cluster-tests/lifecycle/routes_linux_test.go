@@ -47,7 +47,7 @@ func (d *deployment) intrude(ctx context.Context, p *pop, transport *http.Transp
 		if status := statusOf(ctx, transport, url); status == http.StatusNotFound {
 			refusals++
 		} else if status != 0 {
-			d.t.Errorf("%s: status %d during %s", url, status, d.timeline.current().title)
+			d.fail("%s: status %d during %s", url, status, d.timeline.current().title)
 			break
 		}
 	}
@@ -97,7 +97,7 @@ func rollBackBeforeRoutes(d *deployment) {
 		d.pace.hurry(d.focus)
 		d.install(p, program)
 		p.Upgrade(d.t)
-		d.watch() // meanwhile the other POPs learn that new tunnels must go to the new process
+		d.watch() // meanwhile the old process stops taking tunnels
 		d.reconnectClients()
 		if err := p.AdoptNewProcess(d.t); err != nil {
 			d.t.Fatal(err)

@@ -117,7 +117,7 @@ func (d *deployment) report() {
 	}
 }
 
-// fail fails the test, and lets it go on. The text is logged again at the end, after the long logs of the POPs.
+// fail fails the test, and lets it go on. The text is logged again after the last event.
 func (d *deployment) fail(format string, args ...any) {
 	d.t.Helper()
 	d.t.Errorf(format, args...)
