@@ -47,7 +47,7 @@ func TestFrontDoorWithoutWay(t *testing.T) {
 	}
 	t.Logf("without its backends and without clients, the POP was named for %s", time.Since(began))
 	harness.WaitForWarning(t, sa, true, "public DNS leaves out POP "+us.Node+" for web: the POP reaches none of the backends")
-	us.Upgrade(t)
+	us.UpgradeWithOverlap(t)
 	for end := time.Now().Add(4 * time.Second); time.Now().Before(end); <-time.After(100 * time.Millisecond) {
 		if err := sa.CheckDNSAnswer("US", net.Addr(2)); err != nil {
 			t.Fatalf("after an upgrade: %v", err)

@@ -53,7 +53,7 @@ func TestPublicZone(t *testing.T) {
 	answers("US", public["us"])
 
 	// A POP stays in the answers while it is upgraded.
-	us.Upgrade(t)
+	us.UpgradeWithOverlap(t)
 	for end := time.Now().Add(3 * time.Second); time.Now().Before(end); <-time.After(50 * time.Millisecond) {
 		for _, p := range m.POPs {
 			if err := p.CheckDNSAnswer("US", public["us"]); err != nil {

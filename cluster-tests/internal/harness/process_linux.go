@@ -61,7 +61,6 @@ func (p *POP) AdoptNewProcess(t testing.TB) error {
 	}
 	cmd, ended := &exec.Cmd{Process: process}, make(chan struct{})
 	p.Cmd, p.Ended = cmd, ended
-	p.pid.Store(int64(process.Pid))
 	go func() {
 		defer close(ended)
 		cmd.ProcessState, _ = process.Wait()
@@ -109,20 +108,23 @@ func NotifySocket(t *testing.T) (path string, hears func(want string, never ...s
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { ln.Close() })
+	messages := make(chan string, 10_000) // the kernel keeps only ten, and then blocks the POP
+	go func() {
+		buf := make([]byte, 4096)
+		for n, err := ln.Read(buf); err == nil; n, err = ln.Read(buf) {
+			messages <- strings.TrimSpace(string(buf[:n]))
+		}
+	}()
 	return path, func(want string, never ...string) {
 		t.Helper()
-		_ = ln.SetReadDeadline(time.Now().Add(WaitTimeout))
-		buf := make([]byte, 4096)
-		for got := ""; ; {
-			n, err := ln.Read(buf)
-			if err != nil {
-				t.Fatalf("%q, and then %v; want %s", got, err, want)
-			}
-			if got = string(buf[:n]); strings.TrimSpace(got) == want {
-				return
-			}
-			if slices.Contains(never, strings.TrimSpace(got)) {
+		for got, timeout := "", time.After(WaitTimeout); got != want; {
+			if slices.Contains(never, got) {
 				t.Fatalf("%q before %s", got, want)
+			}
+			select {
+			case got = <-messages:
+			case <-timeout:
+				t.Fatalf("the last message is %q, want %s", got, want)
 			}
 		}
 	}

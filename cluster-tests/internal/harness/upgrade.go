@@ -10,9 +10,17 @@ import (
 	"time"
 )
 
-// Upgrade runs "edgeproxy upgrade". Afterwards another process serves, which
-// ends with the test.
+// Upgrade runs "edgeproxy upgrade", and waits until only the new process accepts clients. That
+// process ends with the test.
 func (p *POP) Upgrade(t testing.TB) {
+	t.Helper()
+	old := p.PID
+	p.UpgradeWithOverlap(t)
+	Eventually(t, WaitTimeout, func() error { return checkNoListener(old) })
+}
+
+// UpgradeWithOverlap is Upgrade without the wait, so the old process may still accept clients.
+func (p *POP) UpgradeWithOverlap(t testing.TB) {
 	t.Helper()
 	code, out, stderr := p.Run(t, "upgrade", "--api", p.APIAddr())
 	if code != 0 {
@@ -21,8 +29,8 @@ func (p *POP) Upgrade(t testing.TB) {
 	p.FollowUpgrade(t)
 }
 
-// FollowUpgrade updates p to the process that serves after an upgrade, and ends the test if that is
-// still the old one. Both accept clients for a moment, so it waits until only the new one does.
+// FollowUpgrade updates p to the process that serves after an upgrade, and ends the
+// test if that is still the old one.
 func (p *POP) FollowUpgrade(t testing.TB) {
 	t.Helper()
 	old := p.PID
@@ -34,6 +42,7 @@ func (p *POP) FollowUpgrade(t testing.TB) {
 		t.Error(err)
 	}
 	pid := st.PID
+	p.pid.Store(int64(pid))
 	process, err := os.FindProcess(pid) // on Linux, signals to it cannot reach a later process with this id
 	if err != nil {
 		t.Fatal(err)
@@ -53,10 +62,9 @@ func (p *POP) FollowUpgrade(t testing.TB) {
 			return nil
 		})
 	})
-	Eventually(t, WaitTimeout, func() error { return checkNoListener(old) })
 }
 
-// checkNoListener returns an error if a process has a listening TCP socket. Only Linux tells that.
+// checkNoListener returns an error if a process has a listening TCP socket. Without /proc it returns nil.
 func checkNoListener(pid int) error {
 	const addrColumn, stateColumn, inodeColumn, listening = 1, 3, 9, "0A"
 	descriptors, _ := filepath.Glob(fmt.Sprintf("/proc/%d/fd/*", pid))
