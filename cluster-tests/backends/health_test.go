@@ -22,7 +22,7 @@ import (
 func TestBackendKilled(t *testing.T) {
 	needs.Declare(t, needs.Machine)
 	a, b := harness.NewStoppableBackend(t), harness.NewStoppableBackend(t)
-	m := harness.PlanMesh(t, 3, "EDGEPROXY_HEALTH_CHECK=tcp interval=2s")
+	m := harness.PlanMesh(t, 3, harness.NoAffinity, "EDGEPROXY_HEALTH_CHECK=tcp interval=2s")
 	m.POPs[0].Seed(t, harness.BackendRow("a", "sa", a.Addr), harness.BackendRow("b", "sa", b.Addr))
 	m.POPs[1].SetEnv("EDGEPROXY_REGION", "sa") // so that two POPs check
 	m.Start(t)
@@ -74,6 +74,9 @@ func TestBackendKilled(t *testing.T) {
 		t.Errorf("%q does not say who judged and why, %v", info.Why, err)
 	}
 	harness.ExpectOutput(t, m.POPs[2], "explain 200.160.2.3", "down", "connection refused")
+	a.Mu.Lock()
+	a.Clients = 0
+	a.Mu.Unlock()
 	a.Restart(t)
 	back := time.Now()
 	waitForAll(t, m.POPs, func(p *harness.POP) error { return p.CheckState("a", "up") })

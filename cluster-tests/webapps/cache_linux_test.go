@@ -203,7 +203,7 @@ func TestCachePurgeLeavesNoOldPage(t *testing.T) {
 		t.Errorf("the POP that is cut off: %v", err)
 	}
 	cutOff(false)
-	harness.Eventually(t, harness.ConvergeTimeout, func() error { return fetchPage(far, page).check(fmt.Sprint(version.Load()), "") })
+	harness.Eventually(t, harness.ConvergeTimeout, func() error { return fetchPage(far, page).check(fmt.Sprint(version.Load()), "hit") })
 	expectAll(page, version.Load(), "")
 }
 
