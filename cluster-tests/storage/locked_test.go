@@ -45,7 +45,7 @@ func TestLockedDatabase(t *testing.T) {
 		}
 	}
 	open.CheckAlive(t)
-	p.WaitFor(t, func() error { // after slow reads, the next one waits 50 times as long
+	p.WaitFor(t, func() error { // after two slow reads in a row, the next one waits 50 times as long
 		if p.Metric(t, "edgeproxy_database_reads_total") <= reads {
 			return errors.New("the safety net read nothing while the database was locked for writing")
 		}

@@ -3,11 +3,14 @@ package main
 import (
 	"bytes"
 	"os"
+	"os/signal"
 	"strings"
+	"syscall"
 	"testing"
 )
 
 func TestServeAndCheckKnowThatThePOPHasLeft(t *testing.T) {
+	defer signal.Reset(syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP) // serve catches signals until the process ends
 	db := t.TempDir() + "/routing.db"
 	if err := os.WriteFile(db+".left", []byte("an earlier boot"), 0o600); err != nil {
 		t.Fatal(err)

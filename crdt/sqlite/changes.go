@@ -32,7 +32,7 @@ type ChangeQuery struct {
 	Key   string // only rows with this primary key
 	Limit int    // number of changes
 
-	// Wait limits the wait for writes that are stored, but that Fold has not put into the history yet.
+	// Wait limits the wait for writes that are stored, but that Fold has not put into the history yet. 0: no wait.
 	Wait time.Duration
 }
 

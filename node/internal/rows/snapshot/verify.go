@@ -68,7 +68,7 @@ func (v *verifier) rebuild(ctx context.Context) error {
 	return v.loader.Refresh(ctx)
 }
 
-// end closes the scan, if there is one, and schedules the next verification. Verifications take about a
+// end closes the scan, if there is one, and schedules the next verification. Verifications take at most about a
 // fiftieth of a core. One slow verification does not count, because the machine may have stalled during it.
 func (v *verifier) end() {
 	if v.running() {
