@@ -46,6 +46,7 @@ func TestPOPDrain(t *testing.T) {
 
 	us.MustRun(t, "pop", "enable", us.Node)
 	agree(us, "ready")
+	agree(sa, "ready") // a drain needs another ready POP, and after the restart sa is silent until its first report
 	us.MustRun(t, "pop", "drain", us.Node, "--for", "15s")
 	agree(us, "maintenance")
 	agree(us, "ready")
