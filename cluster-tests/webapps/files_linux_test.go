@@ -75,7 +75,9 @@ func TestCopiesOfADirectory(t *testing.T) {
 	s.addDirectory("far", s.release("far", "all.css", "newest.css"), s.peers[1], "ap")
 	s.addBackend("app", "www", startNode(t, "app").addr, "--region", "af") // it answers every path, and is no copy
 	// The first health check can come before the directory's port is open.
-	s.WaitFor(t, func() error { return s.CheckVerdicts("near", true, 1) })
+	for _, id := range []string{"near", "middle", "far"} {
+		s.WaitFor(t, func() error { return s.CheckVerdicts(id, true, 1) })
+	}
 	s.waitForBody("/new.css", "middle")
 	s.waitForBody("/newest.css", "far")
 	s.run("backend", "set", "app", "--disabled")

@@ -39,7 +39,9 @@ func startWebsite(t *testing.T, place string, app *countingApp, flags ...string)
 	if len(s.peers) == 0 {
 		s.addBackend("www", "www", app.addr)
 	} else {
-		s.addBackend("www", "www", app.addr, "--pop", s.peers[0].Node)
+		owner := s.peers[0]
+		s.addBackend("www", "www", app.addr, "--pop", owner.Node)
+		owner.WaitFor(t, func() error { return owner.CheckState("www", "up") }) // a tunnel waits only 250 ms for the row
 	}
 	return s
 }
