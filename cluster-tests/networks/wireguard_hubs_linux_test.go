@@ -160,7 +160,15 @@ func testHubLoss(t testing.TB, n *harness.WGNet, hub int, clients []*harness.POP
 	t.Helper()
 	var open []*harness.ClientConn
 	for _, p := range clients {
-		open = append(open, p.ConnectToBackend(t, ""))
+		// The POPs may still be changing back to the last hub, and lose packets until all have.
+		harness.Eventually(t, harness.TimeLimit(t, hubLimit), func() error {
+			v, err := p.DialBackend("")
+			if err == nil {
+				t.Cleanup(func() { v.Close() })
+				open = append(open, v)
+			}
+			return err
+		})
 	}
 	n.POPs[hub].Kill(t)
 	began, limit := time.Now(), harness.TimeLimit(t, hubLimit)
