@@ -86,9 +86,6 @@ func TestAllowedLoopsEnd(t *testing.T) {
 	m.POPs[0].SQL(t, harness.InsertSQL(rows...))
 	harness.WaitForStateOnAll(t, harness.WaitTimeout, m.POPs, "pop-0", "up")
 	harness.WaitForStateOnAll(t, harness.WaitTimeout, m.POPs, "pop-1", "up")
-	accepted := func() float64 {
-		return m.POPs[0].Metric(t, "edgeproxy_connections_accepted_total") + m.POPs[1].Metric(t, "edgeproxy_connections_accepted_total")
-	}
 	// from connects to the first POP from a local address, and returns the first line
 	// that it receives.
 	from := func(host string) (string, error) {
@@ -109,12 +106,13 @@ func TestAllowedLoopsEnd(t *testing.T) {
 			t.Fatalf("without a backend a client got %q, %v; want it refused", line, err)
 		}
 	}
-	if n := accepted(); n != 40 {
-		t.Errorf("20 clients made %v connections to POPs, want two each", n)
-	}
 	expectWithin(t, 5*time.Second, began, "refusing 20 clients")
 	for _, p := range m.POPs {
 		p.WaitForNoConnections(t)
+	}
+	const picks = "edgeproxy_backend_picks_total" // accepted connections would include the probes of backends that hang up
+	if n := m.POPs[0].Metric(t, picks) + m.POPs[1].Metric(t, picks); n != 20 {
+		t.Errorf("20 clients were passed on to a POP %v times, want once each", n)
 	}
 	// If there is a real backend, even far away, clients reach it, directly or through
 	// the other POP.
