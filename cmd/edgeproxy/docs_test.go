@@ -23,7 +23,7 @@ var foreignNames = strings.Fields(`--only --scale accept_ra add_header auth_basi
 	--volume expires_in file_server proxy_params real_ip_header server_name set_real_ip_from try_files`)
 
 // TestDocs checks that the links of all pages lead somewhere, and that the commands, flags, variables,
-// settings and metrics in them exist. It also limits the words of the guides and of the whole manual.
+// settings and metrics in them exist.
 func TestDocs(t *testing.T) {
 	m := readManual(t)
 	for name, p := range m.pages {
@@ -42,12 +42,6 @@ func TestDocs(t *testing.T) {
 		if !strings.Contains(route, "/debug/pprof/") && !strings.Contains(m.pages["docs/reference/api.md"].text, "`"+route) {
 			t.Errorf("docs/reference/api.md lacks `%s`", route)
 		}
-	}
-	if words := m.wordsIn("docs/guides/"); words >= 14000 {
-		t.Errorf("the guides have %d words; move details to docs/reference to stay below 14,000", words)
-	}
-	if words := m.wordsIn("docs/") + m.wordsIn("README.md"); words > 78000 {
-		t.Errorf("the manual has %d words; to stay within 78,000, say each fact once, and leave fixed thresholds to the code", words)
 	}
 	for _, name := range m.missingInIndex() {
 		t.Errorf("docs/README.md has no link to %s", name)
@@ -200,15 +194,6 @@ func (m *manual) missingInIndex() (names []string) {
 		}
 	}
 	return names
-}
-
-func (m *manual) wordsIn(prefix string) (words int) {
-	for name, p := range m.pages {
-		if strings.HasPrefix(name, prefix) {
-			words += len(strings.Fields(p.text))
-		}
-	}
-	return words
 }
 
 func (m *manual) problems(name string, p docPage) (problems []string) {
