@@ -94,13 +94,18 @@ func TestBackendsThatKeepFailingAreEjectedWhileAnotherWorks(t *testing.T) {
 func TestThirdAttemptAvoidsAFailingPOP(t *testing.T) {
 	behindHome := func(b *mesh.Backend) { b.At, b.Through = "home", "home" }
 	r := newRouter(snapshot("sa", backend("a", "sa", behindHome), backend("b", "sa", behindHome), backend("c", "sa", behindHome), backend("far", "us")))
-	var tried []*Slot
-	for i, region := range []geo.Region{"sa", "sa", "us", "sa"} {
-		c := r.Pick(from("BR"), tried, noon, 1)
-		if c.Backend == nil || c.Backend.Region != region {
-			t.Fatalf("attempt %d picked %+v, want one in %s", i+1, c, region)
+	for name, pick := range map[string]func([]*Slot) Choice{
+		"Pick":        func(tried []*Slot) Choice { return r.Pick(from("BR"), tried, noon, 1) },
+		"PickUnbound": func(tried []*Slot) Choice { return r.PickUnbound(from("BR"), Only{}, tried, noon, 1) },
+	} {
+		var tried []*Slot
+		for i, region := range []geo.Region{"sa", "sa", "us", "sa"} {
+			c := pick(tried)
+			if c.Backend == nil || c.Backend.Region != region {
+				t.Fatalf("attempt %d of %s picked %+v, want one in %s", i+1, name, c, region)
+			}
+			tried = append(tried, c.Slot)
 		}
-		tried = append(tried, c.Slot)
 	}
 }
 

@@ -1,7 +1,6 @@
 package route
 
 import (
-	"slices"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/geo"
@@ -22,26 +21,9 @@ func (o Only) allows(b *mesh.Backend) bool {
 
 // PickUnbound is like Pick, but ignores the client's affinity and takes only a backend that only allows.
 func (r *Router) PickUnbound(q Query, only Only, tried []*Slot, now time.Time, random uint64) Choice {
-	s := r.newSelection(tried, now, random)
-	s.waitsForRight = q.Waits
-	q.App = r.tableFor(q).chooseApp(&q, only, &s)
-	for {
-		target, tier := r.tableFor(q).pickOnly(q, only, &s)
-		switch {
-		case target != nil && r.countAndCheckLoop(target, q.Client):
-			s.tried = append(slices.Clip(s.tried), target.Slot)
-		case target != nil && s.reserve(target):
-			return r.countPick(target, tier, tierReasons[tier])
-		case target != nil: // another pick has taken the last place
-			s.random = mix(s.random)
-		case s.ignoreEjection || q.Waits && s.obtainable.target != nil:
-			return s.emptyChoice(q)
-		case s.ignoreEstimate:
-			s.ignoreEjection = true
-		default:
-			s.ignoreEstimate = true
-		}
-	}
+	t, s, service := r.tableFor(q), r.newSelection(tried, now, random), q.App
+	t.begin(&q, only, &s)
+	return r.reserveBest(t, service, &q, only, &s)
 }
 
 // AppFor returns the app among whose backends a pick chooses: that of the query, unless its service names others.
@@ -50,15 +32,15 @@ func (r *Router) AppFor(q Query, only Only, tried []*Slot, now time.Time) string
 }
 
 // pickOnly is pick among the backends that only allows.
-func (t *Table) pickOnly(q Query, only Only, s *selection) (*Target, int) {
+func (t *Table) pickOnly(q *Query, only Only, s *selection) (*Target, int) {
 	if only.Backend == "" {
-		return t.pickIn(q, only.Region, s)
+		return t.pickIn(*q, only.Region, s)
 	}
-	target := t.named(q, only)
+	target := t.named(*q, only)
 	if target == nil || wasTried(target.Slot, s.tried) {
 		return nil, 0
 	}
-	s.trustDownBefore = t.backendsFor(q).trustDownBefore.Load()
+	s.trustDownBefore = t.backendsFor(*q).trustDownBefore.Load()
 	own := target.Slot.Connections()
 	if s.unavailable(target.Slot) || target.strict && s.lacksRight(target, own, true) || !target.strict && own >= min(target.limit(s.retention), s.ceiling(target)) {
 		s.noteMissingPlace(t.targets[t.layout.indexOf(only.Backend):][:1])
