@@ -40,7 +40,8 @@ const (
 // measure is a kind of measurement. It has either each, which measures one target, or all, which measures all together.
 type measure struct {
 	name       string
-	windowed   bool // lasts config.window; other measures take about a second
+	windowed   bool                                     // lasts config.window; other measures take about a second
+	length     func(window time.Duration) time.Duration // if it takes much longer than a window; or nil
 	layer      layer
 	figures    []figures.Figure
 	measureOne func(context.Context, *rig, *instance) (outcome, error)

@@ -40,15 +40,18 @@ func queueMeasures() []measure {
 		{Key: crowdKey(crowds[0]), Title: "50 visitors at 4 workers of 100 ms: p99", Unit: "ms"},
 		{Key: crowdKey(crowds[1]), Title: "  25 at each of two POPs", Unit: "ms"},
 		{Key: crowdKey(crowds[2]), Title: "  45 and 5", Unit: "ms"},
-	}}}
+	}}, overloadMeasure()}
 }
 
 // crowdJob has the helper serve the app, and visit it through the proxies.
 type crowdJob struct {
 	App      string
 	Proxies  []string
-	Visitors []int
+	Visitors []int // at each POP; a rush uses only the length
 	Window   time.Duration
+	WorkTime time.Duration
+	IsRush   bool // see the measure overload
+	Strict   bool // the POPs have strict limits
 }
 
 type crowdResult struct {
@@ -56,12 +59,15 @@ type crowdResult struct {
 	Errors int64
 	First  string // of the errors
 	Err    string // why nothing was measured
+
+	Useful    float64 // share of the capacity that has reached a client during a rush
+	Recovered float64 // share of the clients that were served after it
 }
 
 func measureQueue(ctx context.Context, r *rig, in *instance) (outcome, error) {
 	out := outcome{figures: sample{}}
 	for _, crowd := range crowds {
-		res, err := r.runCrowd(ctx, in.target, crowd)
+		res, err := r.runCrowd(ctx, in.target, &crowdJob{Visitors: crowd, WorkTime: workTime})
 		if err != nil {
 			return out, err
 		}
@@ -72,8 +78,8 @@ func measureQueue(ctx context.Context, r *rig, in *instance) (outcome, error) {
 }
 
 // runCrowd measures fresh processes of a target.
-func (r *rig) runCrowd(ctx context.Context, t *target, crowd []int) (res crowdResult, err error) {
-	addrs := make([]string, 1+4*len(crowd))
+func (r *rig) runCrowd(ctx context.Context, t *target, job *crowdJob) (res crowdResult, err error) {
+	addrs := make([]string, 1+4*len(job.Visitors))
 	for i := range addrs {
 		port, err := r.ports.take()
 		if err != nil {
@@ -85,7 +91,8 @@ func (r *rig) runCrowd(ctx context.Context, t *target, crowd []int) (res crowdRe
 	if err != nil {
 		return res, err
 	}
-	job, prepare := &crowdJob{App: addrs[0], Visitors: crowd, Window: r.cfg.window}, prepareQueuePOPs
+	job.App, job.Window = addrs[0], r.cfg.window
+	prepare := prepareQueuePOPs
 	if t.name == haproxy {
 		prepare = prepareQueueHAProxy
 	}
@@ -105,7 +112,7 @@ func (r *rig) runCrowd(ctx context.Context, t *target, crowd []int) (res crowdRe
 		return res, err
 	}
 	defer helper.Stop()
-	if err = helper.Ask(ctx, launchLimit+job.Window+askGrace, job, &res); res.Err != "" {
+	if err = helper.Ask(ctx, launchLimit+overloadTime(job.Window)+askGrace, job, &res); res.Err != "" {
 		err = fmt.Errorf("%s\n%s", res.Err, proc.Output())
 	}
 	return res, err
@@ -127,7 +134,7 @@ func prepareQueuePOPs(bin, dir string, addrs []string, job *crowdJob) (serve []*
 		cmd.Env = []string{fmt.Sprint("GOMAXPROCS=", threads)}
 		for _, setting := range []string{"NODE_ID=" + name, "DB_PATH=" + filepath.Join(dir, name, "routing.db"), "REGION=sa", "APP=bench",
 			"LISTEN_ADDR=" + own[0], "API_ADDR=" + own[1], "GOSSIP_ADDR=" + own[2], "SYNC_ADDR=" + own[3], "ADVERTISE_ADDR=127.0.0.1",
-			"CLUSTER_KEY=" + key, "JOIN=" + addrs[2], "HEALTH_CHECK=off", "HTTP_ADDR=off"} {
+			"CLUSTER_KEY=" + key, "JOIN=" + addrs[2], "HEALTH_CHECK=off", "HTTP_ADDR=off", fmt.Sprint("STRICT_LIMITS=", job.Strict)} {
 			cmd.Env = append(cmd.Env, "EDGEPROXY_"+setting)
 		}
 		serve, job.Proxies = append(serve, cmd), append(job.Proxies, own[0])
@@ -157,7 +164,7 @@ func serveCrowd(job crowdJob) crowdResult {
 	workers := make(chan struct{}, appWorkers)
 	go http.Serve(ln, http.HandlerFunc(func(http.ResponseWriter, *http.Request) {
 		workers <- struct{}{}
-		time.Sleep(workTime)
+		time.Sleep(job.WorkTime)
 		<-workers
 	}))
 	client, limit := &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: 100}}, time.Now().Add(launchLimit)
@@ -169,6 +176,9 @@ func serveCrowd(job crowdJob) crowdResult {
 		}
 	}
 	time.Sleep(1500 * time.Millisecond) // until the POPs have reported to each other
+	if job.IsRush {
+		return job.rush(client)
+	}
 	return job.visitAll(client)
 }
 
