@@ -54,7 +54,7 @@ var texts = [count]struct{ name, cause string }{
 	NoData:        {name: "no_data"},
 	Stranger:      {name: "stranger"},
 	Cached:        {name: "cached"},
-	NoBackend:     {"no_backend", "all backends are down, drained or full"},
+	NoBackend:     {"no_backend", "no backend takes new clients"},
 	ConnectFailed: {"connect_failed", "the POP cannot connect to a backend"},
 	ServiceFull:   {"service_full", "the service has reached its --max-connections"},
 	Closed:        {"backend_closed", "the backend accepts connections and closes them without sending data"},

@@ -70,6 +70,7 @@ func (m *Monitor) Run(ctx context.Context, onChange func()) {
 			r, found := judge(short, long, m.latest.Load().failing), f.find(&h, snap, now)
 			found.Sites = m.judgeSites(snap, now)
 			r.addOutages(found.Sites, now)
+			m.addDetails(r, snap, now)
 			if m.findings.Store(found); m.publish(r, &h, now) {
 				onChange()
 			}

@@ -22,6 +22,9 @@ type Failure struct {
 	Since        uint32 // Unix time
 	Status       int
 	Place, Where string // the name of its place, and all places for people
+
+	Detail string // why clients find no backend, or ""; see Cause
+	target string // the app whose backends have failed a site, or ""; it is not sent
 }
 
 // report holds the client counts that a POP sends to the other POPs.
@@ -33,7 +36,7 @@ type report struct {
 // The topics and formats of notes. Later versions may append to the texts.
 const (
 	clientsTopic, clientsFormat = "new", "%d %d"
-	failingTopic, failingFormat = "fail", "%d %d %d %s %d %d %q %q" // four values before 0.5
+	failingTopic, failingFormat = "fail", "%d %d %d %s %d %d %q %q %q" // four values before 0.5, and eight before 0.6
 
 	maxFailing = 32 // apps in a report
 )
@@ -44,7 +47,7 @@ func (r report) setNotes(router *route.Router) {
 		clients = append(clients, route.Note{Text: fmt.Sprintf(clientsFormat, r.lastSeconds, r.lastMinute)})
 	}
 	for app, f := range r.failing {
-		failing = append(failing, route.Note{App: app, Text: fmt.Sprintf(failingFormat, f.Served, f.Failed, f.Seconds, f.Reason, f.Since, f.Status, f.Place, f.Where)})
+		failing = append(failing, route.Note{App: app, Text: fmt.Sprintf(failingFormat, f.Served, f.Failed, f.Seconds, f.Reason, f.Since, f.Status, f.Place, f.Where, f.Detail)})
 	}
 	router.SetNotes(clientsTopic, clients)
 	router.SetNotes(failingTopic, failing)
@@ -58,7 +61,7 @@ func parseReport(peer route.Reported) report {
 	}
 	for _, n := range peer.Notes(failingTopic) {
 		var f Failure
-		values, _ := fmt.Sscanf(n.Text, failingFormat, &f.Served, &f.Failed, &f.Seconds, &f.Reason, &f.Since, &f.Status, &f.Place, &f.Where)
+		values, _ := fmt.Sscanf(n.Text, failingFormat, &f.Served, &f.Failed, &f.Seconds, &f.Reason, &f.Since, &f.Status, &f.Place, &f.Where, &f.Detail)
 		if values >= 4 && len(r.failing) < maxFailing {
 			r.failing[strings.ToValidUTF8(n.App, "\uFFFD")] = f
 		}

@@ -34,7 +34,7 @@ func (r report) addOutages(sites map[string]outcome.Verdict, now time.Time) {
 		}
 		f, fails := r.failing[site]
 		if !fails && len(r.failing) < maxFailing {
-			f = Failure{Reason: o.Reason(), Served: o.Served, Failed: o.Failed, Seconds: int(now.Sub(o.Since).Seconds())}
+			f = Failure{Reason: o.Reason(), Served: o.Served, Failed: o.Failed, Seconds: int(now.Sub(o.Since).Seconds()), target: o.App}
 		}
 		if f.Reason == o.Reason() {
 			f.Since, f.Status, f.Place, f.Where = uint32(o.Since.Unix()), o.Status, o.Name, where(v.Outages)

@@ -31,7 +31,7 @@ func failureWarning(v *view, f outcomes.Failure, pops []string) api.Warning {
 }
 
 func failureText(v *view, f outcomes.Failure, pops []string) string {
-	unit, where, period, cause := "clients", Names(pops), fmt.Sprint(f.Seconds, " s"), outcome.Cause(f.Reason)
+	unit, where, period, cause := "clients", Names(pops), fmt.Sprint(f.Seconds, " s"), f.Cause()
 	if getsRequests(v, f.App) && f.Reason != outcome.Handshake.String() {
 		unit = "requests"
 	}

@@ -1,0 +1,79 @@
+package outcomes
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/outcome"
+	"github.com/edgeproxy/edgeproxy/internal/ways"
+	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/proxy/route"
+)
+
+// The values of Failure.Detail for clients that find no backend. They pass between POPs.
+const (
+	backendsFull    = "full"
+	backendsDown    = "down"
+	backendsDrained = "drained"
+	backendsMixed   = "mixed"
+	backendsMissing = "missing"
+)
+
+var detailCauses = map[string]string{
+	backendsFull:    "all working backends are full (--hard)",
+	backendsDown:    "all backends are down",
+	backendsDrained: "all backends are drained or disabled",
+	backendsMixed:   "some backends are down, and the others are drained or disabled",
+	backendsMissing: "the app has no backend",
+}
+
+// Cause explains the failure to people.
+func (f Failure) Cause() string { return cmp.Or(detailCauses[f.Detail], outcome.Cause(f.Reason)) }
+
+// addDetails says for each app whose clients find no backend why that is so. A failure is reported for a while after
+// its end, so it keeps its last detail if a backend has room again.
+func (m *Monitor) addDetails(r report, snap *mesh.Snapshot, now time.Time) {
+	for app, f := range r.failing {
+		if f.Reason == outcome.NoBackend.String() {
+			f.Detail = cmp.Or(m.whyNoBackend(cmp.Or(f.target, app), snap, now), m.latest.Load().failing[app].Detail)
+			r.failing[app] = f
+		}
+	}
+}
+
+// whyNoBackend returns the present detail for an app, or "" if one of its backends has room.
+func (m *Monitor) whyNoBackend(app string, snap *mesh.Snapshot, now time.Time) string {
+	var full, down, drained bool
+	service := snap.Service(app)
+	apps := service.ServingApps()
+	for b := range snap.All() {
+		if serves := slices.Contains(apps, b.App) || app == "" && ways.AtDefault(snap, "", b.App); !serves {
+			continue
+		}
+		switch _, _, why := m.router.Load(b, now); why {
+		case route.Deleted:
+		case route.Full:
+			full = true
+		case route.Draining, route.Unhealthy:
+			drained = true
+		case route.Down, route.Ejected, route.Expired, route.Failing:
+			down = true
+		default:
+			if isSpare := b.App == service.Fallback && b.App != ""; !isSpare { // it gets no clients of full backends
+				return ""
+			}
+		}
+	}
+	switch {
+	case full:
+		return backendsFull
+	case down && drained:
+		return backendsMixed
+	case down:
+		return backendsDown
+	case drained:
+		return backendsDrained
+	}
+	return backendsMissing
+}
