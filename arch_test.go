@@ -63,9 +63,9 @@ func floor(pkg string) int {
 // pure packages have no clock, socket, file, log, random source or third-party library.
 var pure = patterns{
 	"capacity", "crdt", "crdt/internal/...", "frontdoor", "geo", "gossip/overlay", "health", "history", "mesh/...", "wg",
-	"proxy/access", "proxy/guard", "proxy/internal/search", "proxy/reactor", "proxy/route/...", "proxy/sni",
+	"proxy/access", "proxy/guard", "proxy/internal/search", "proxy/internal/sticky", "proxy/reactor", "proxy/route/...", "proxy/sni",
 	"internal/outcome", "internal/clientset", "internal/progress", "internal/ratelimit", "internal/routes", "internal/schema", "internal/text/shellword",
-	"internal/text/spelling", "internal/varint", "internal/ways", "internal/text/shortlist",
+	"internal/occupancy", "internal/text/spelling", "internal/varint", "internal/ways", "internal/text/shortlist",
 	"internal/loops/backoff", "internal/loops/throttle", "internal/loops/wakeup",
 	"node/internal/backends/expiry", "node/internal/members/poplist", "node/internal/members/poptags",
 }

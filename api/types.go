@@ -81,6 +81,10 @@ type Backend struct {
 
 	ProxyProtocol string `json:"proxy_protocol,omitempty"` // v1 or v2, of the backend or its service; empty: none
 
+	// Of Connections, if it has a hard limit: WebSockets and event streams.
+	HeldStreams int64 `json:"held_streams,omitempty"` // they count against the limit
+	FreeStreams int64 `json:"free_streams,omitempty"` // they do not
+
 	Files string `json:"files,omitempty"` // the directory that its POP serves at Addr
 	SPA   bool   `json:"spa,omitempty"`   // a missing page is answered with /index.html
 

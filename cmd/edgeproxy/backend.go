@@ -2,9 +2,11 @@ package main
 
 import (
 	"context"
+	"fmt"
 	"net"
 	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/spf13/cobra"
@@ -105,8 +107,21 @@ func (c *cli) printBackends(list []api.Backend) error {
 		}
 		return list[i].IP
 	})
+	columns, rows = withColumn(columns, rows, "streams", func(i int) string { return describeStreams(list[i]) })
 	columns, rows = withColumn(columns, rows, "files", func(i int) string { return list[i].Files })
 	return c.printTable(withWhy(columns, rows, func(i int) string { return list[i].Why }))
+}
+
+// describeStreams says how many connections of a backend are streams, or returns "".
+func describeStreams(b api.Backend) string {
+	var parts []string
+	if b.HeldStreams > 0 {
+		parts = append(parts, fmt.Sprint(b.HeldStreams))
+	}
+	if b.FreeStreams > 0 {
+		parts = append(parts, fmt.Sprint(b.FreeStreams, " free"))
+	}
+	return strings.Join(parts, " + ")
 }
 
 // withWhy adds a last column with reasons, if there are any.

@@ -107,7 +107,7 @@ func (w *backendWait) poll(ctx context.Context, pop *api.Client, goal waitGoal, 
 			}
 			return nil
 		case time.Now().After(w.deadline):
-			return fmt.Errorf("backend %s is not %s after %s; gave up waiting for POP %s; %s", id, goal.name, w.limit, pending, goal.afterTimeout())
+			return fmt.Errorf("backend %s is not %s after %s; gave up waiting for POP %s; %s", id, goal.name, w.limit, pending, goal.afterTimeout(list.POPs))
 		case pending != shown && time.Since(shownAt) >= waitShowInterval:
 			shown, shownAt = pending, time.Now()
 			w.cli.printStderr(fmt.Sprintf("waiting until backend %s is %s: %s", id, goal.name, pending))
@@ -119,9 +119,13 @@ func (w *backendWait) poll(ctx context.Context, pop *api.Client, goal waitGoal, 
 }
 
 // afterTimeout returns the end of the timeout error, which says whether the backend was changed.
-func (g waitGoal) afterTimeout() string {
+func (g waitGoal) afterTimeout(pops []api.BackendAtPOP) string {
 	if g.before {
 		return "nothing was changed"
+	}
+	hasConnections := func(at api.BackendAtPOP) bool { return at.Connections > 0 }
+	if g.name == goalDrained.name && slices.ContainsFunc(pops, hasConnections) {
+		return "the change stays in place; a drain ends WebSockets, streams and TCP connections only if the service has --end-connections drained"
 	}
 	return "the change stays in place"
 }

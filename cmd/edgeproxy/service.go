@@ -170,6 +170,10 @@ X-Forwarded-Proto. Slow clients and graceful reloads do not hurt the app. Set
 --hard to the number of requests that one backend can serve at once. With
 --cert acme, you accept the terms of Let's Encrypt.
 
+WebSockets and event streams count against --hard. If they need no worker, as in
+Node or Go, add --free-streams. If the app has sessions in memory, as Socket.IO
+does, add --affinity-cookie for sticky sessions.
+
 --website is short for several options. A flag beside it overrides one of them.
 --http alone streams large bodies, and --http=h2c is for gRPC. For HTTP without
 TLS, add --mode tcp and --listen.

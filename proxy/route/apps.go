@@ -3,6 +3,7 @@ package route
 import (
 	"encoding/binary"
 	"fmt"
+	"iter"
 	"net/netip"
 	"slices"
 	"strings"
@@ -167,6 +168,24 @@ func (t *Table) hasTarget(app string, condition func(*Target) bool) bool {
 		}
 	}
 	return false
+}
+
+// targetsWithShare returns the targets that get the clients of a service while all are up. Those of a
+// fallback or of a share of 0 are not among them.
+func (t *Table) targetsWithShare(service string) iter.Seq[*Target] {
+	return func(yield func(*Target) bool) {
+		stops := func(target *Target) bool { return !yield(target) }
+		sp := t.splits[service]
+		if sp == nil {
+			t.hasTarget(service, stops)
+			return
+		}
+		for i, share := range sp.shares {
+			if share.Parts > 0 && t.hasTarget(sp.apps[i], stops) {
+				return
+			}
+		}
+	}
 }
 
 // NeedsFallback reports whether a service has a fallback, and none of its other backends is known to work.

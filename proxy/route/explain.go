@@ -86,7 +86,7 @@ const (
 )
 
 // Load returns this POP's connections with the backend, those of all POPs, and why it
-// takes no new ones.
+// takes no new ones. Both numbers include free streams.
 func (r *Router) Load(b *mesh.Backend, now time.Time) (own, all int64, why Exclusion) {
 	s := r.Slots.find(b.ID)
 	if s == nil {
@@ -108,7 +108,8 @@ func (r *Router) Load(b *mesh.Backend, now time.Time) (own, all int64, why Exclu
 	case why == Included && s.readUsage().loop.possibleLoop.Load():
 		why = PossibleLoop
 	}
-	return own, all, why
+	ownStreams, allStreams := s.streams()
+	return own + ownStreams.Free, all + allStreams.Free, why
 }
 
 // Excluded returns why a backend with this many connections takes no new ones. It looks only at

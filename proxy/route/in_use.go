@@ -29,7 +29,7 @@ func (s *Slot) markUsed() {
 }
 
 func (s *Slot) isInUse() bool {
-	return s.Connections() > 0 || s.readUsage().share.turnedAway.Load() > 0
+	return s.Connections() > 0 || s.hasFreeStreams() || s.readUsage().share.turnedAway.Load() > 0
 }
 
 // inUse returns the slots that have connections or have turned a client away. It takes time only for those that had one since the last call.

@@ -3,6 +3,8 @@ package route
 import (
 	"maps"
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/occupancy"
 )
 
 // peer is the last report of another POP.
@@ -14,6 +16,7 @@ type peer struct {
 	rates       map[AppRegion]float64
 	claims      map[string]int64
 	tickets     map[string]ticket
+	streams     map[string]occupancy.Streams
 	delay       time.Duration // that its last report took to arrive
 	expired     bool          // its lease has ended: its counts are left out until it reports again
 }
@@ -54,6 +57,7 @@ func (e *estimate) suspendLocked(p *peer) {
 		e.addPeerCountLocked(id, -n)
 	}
 	e.replaceRatesLocked(p.rates, nil)
+	e.replaceStreamsLocked(p.streams, nil)
 }
 
 // resumeLocked adds a suspended POP's counts to the sums again.
@@ -66,6 +70,7 @@ func (e *estimate) resumeLocked(p *peer) {
 		e.addPeerCountLocked(id, n)
 	}
 	e.replaceRatesLocked(nil, p.rates)
+	e.replaceStreamsLocked(nil, p.streams)
 }
 
 // addPeerCountLocked adds n to the other POPs' connections with a backend. Backends
@@ -88,6 +93,7 @@ func (e *estimate) slotFor(id string) *Slot {
 	for _, p := range e.peers {
 		if !p.expired {
 			s.peerConnections.Add(p.counts[id])
+			s.addPeerStreams(p.streams[id])
 		}
 	}
 	return s
@@ -210,7 +216,7 @@ func (r *Router) Learn(rep Report, now time.Time) {
 			delete(p.counts, id)
 		}
 	}
-	rates := maps.Clone(rep.Rates)
+	rates, streams := maps.Clone(rep.Rates), streamsIn(rep.Rates)
 	for place, rate := range rates {
 		if !(rate >= 0) { // NaN too
 			rate = 0
@@ -219,8 +225,9 @@ func (r *Router) Learn(rep Report, now time.Time) {
 	}
 	if !p.expired {
 		b.replaceRatesLocked(p.rates, rates)
+		b.replaceStreamsLocked(p.streams, streams)
 	}
-	p.rates = rates
+	p.rates, p.streams = rates, streams
 }
 
 // Forget removes the counts of a POP that left the mesh.

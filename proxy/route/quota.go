@@ -137,7 +137,7 @@ func (t *Target) knownLoad(retention float64) float64 {
 // update computes the quota of a target that is filled up to the level. Share is this
 // POP's part of the mesh's arrivals.
 func (q *targetQuota) update(t *Target, level, share, retention float64, now time.Time) {
-	limit := level * t.capacityAt(now)
+	limit := level*t.capacityAt(now) - float64(t.Slot.freeStreams.Load())
 	if t.hardLimit > 0 {
 		limit = min(limit, float64(t.meshLimit))
 	}
@@ -174,10 +174,11 @@ func (p *quotaPlan) fillLevel(arrivals, retention float64, now time.Time) float6
 	high := 0.0
 	for _, i := range p.usable {
 		t := &p.targets[i]
-		b := bin{t.knownLoad(retention), t.capacityAt(now), math.Inf(1)}
+		streams := float64(t.Slot.freeStreams.Load()) // they are load, but leave the limit to others
+		b := bin{t.knownLoad(retention) + streams, t.capacityAt(now), math.Inf(1)}
 		high = max(high, (b.load+arrivals)/b.capacity)
 		if t.hardLimit > 0 {
-			b.limit = float64(t.meshLimit)
+			b.limit = float64(t.meshLimit) + streams
 			high = max(high, b.limit/b.capacity)
 		}
 		p.bins = append(p.bins, b)

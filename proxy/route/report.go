@@ -88,6 +88,7 @@ func (r *Router) Report(rep *Reporter, now time.Time) (Report, bool) {
 	}
 	rep.last, rep.claims, rep.tickets = now, claims, len(d.tickets)
 	r.SetNotes(stallTopic, r.stallNotes(now))
+	r.SetNotes(streamsTopic, r.streamNotes())
 	r.SetNotes(ticketTopic, d.tickets)
 	r.SetNotes(claimTopic, claimNotes(claims))
 	out := Report{At: now, Counts: map[string]int64{}, Rates: r.withNotes(r.Rates(now))}

@@ -41,8 +41,7 @@ func (t *Table) pickOnly(q *Query, only Only, s *selection) (*Target, int) {
 		return nil, 0
 	}
 	s.trustDownBefore = t.backendsFor(*q).trustDownBefore.Load()
-	own := target.Slot.Connections()
-	if s.unavailable(target.Slot) || target.strict && s.lacksRight(target, own, true) || !target.strict && own >= min(target.limit(s.retention), s.ceiling(target)) {
+	if s.unavailable(target.Slot) || s.isFull(target) || s.isAtCeiling(target) {
 		s.noteMissingPlace(t.targets[t.layout.indexOf(only.Backend):][:1])
 		return nil, 0
 	}

@@ -76,11 +76,17 @@ function countedNote () {
 const appColumns = ['App or backend', 'State', 'Open', 'Clients', 'Failed', 'Bytes in', 'Bytes out']
 const cells = values => values.map((value, i) => element('span', { 'data-name': appColumns[i] }, value))
 
+// openAt compares the connections of a backend with its hard limit, for which free streams do not count.
+function openAt (b) {
+  const free = b.free_streams || 0
+  return count(b.connections - free) + (b.hard_limit ? ' of ' + count(b.hard_limit) : '') + (free ? ' + ' + count(free) + ' streams' : '')
+}
+
 function backendRow (b) {
   const t = own(traffic.backends, b.id)
   const about = element('span', {}, name(b.id), ' ', element('span', { class: 'faint' }, name(b.region), ' · ', name(b.addr)))
   return element('div', { class: 'row' },
-    ...cells([about, state(b.state, b.state === 'up'), count(b.connections) + (b.hard_limit ? ' of ' + count(b.hard_limit) : ''), count(t.clients), failed(t.failed), bytes(t.bytes_in), bytes(t.bytes_out)]),
+    ...cells([about, state(b.state, b.state === 'up'), openAt(b), count(t.clients), failed(t.failed), bytes(t.bytes_in), bytes(t.bytes_out)]),
     b.why ? element('small', {}, b.why) : null)
 }
 

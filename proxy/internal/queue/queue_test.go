@@ -22,7 +22,7 @@ type pop struct {
 
 func withPOP(t *testing.T, test func(*testing.T, *pop)) {
 	synctest.Test(t, func(t *testing.T) {
-		p := &pop{router: route.NewRouter(route.NewAffinity(0, 0))}
+		p := &pop{router: route.NewRouter(route.NewAffinity(time.Hour, 0))}
 		p.Finder = search.NewFinder(p.router)
 		p.sendShopTo("web")
 		p.a, p.b = (<-p.ask(t.Context(), "web", "a")).Choice, (<-p.ask(t.Context(), "web", "b")).Choice
@@ -46,12 +46,15 @@ func (p *pop) ask(ctx context.Context, app, backend string) <-chan search.Step {
 }
 
 func (p *pop) askSince(ctx context.Context, app, backend string, since time.Time) <-chan search.Step {
+	return p.askFor(ctx, &search.Goal{Query: route.Query{App: app}, Unbound: true, Only: route.Only{Backend: backend}, Since: since})
+}
+
+func (p *pop) askFor(ctx context.Context, g *search.Goal) <-chan search.Step {
+	g.Kind, g.Attempts, g.Deadline = search.Request, 2, g.Since.Add(5*time.Second)
 	result := make(chan search.Step, 1)
 	go func() {
 		var s search.Search
 		defer s.End(p.Finder)
-		g := &search.Goal{Kind: search.Request, Query: route.Query{App: app}, Unbound: true, Only: route.Only{Backend: backend},
-			Attempts: 2, Since: since, Deadline: since.Add(5 * time.Second)}
 		step := p.Next(&s, g, time.Now())
 		if step.IsWait() {
 			step = p.Await(ctx, &s, g, step)
@@ -139,4 +142,23 @@ func TestRequestFollowsItsServiceToAnotherQueue(t *testing.T) {
 		p.Release(c, 0)
 		want(t, "the request from before the change", old, "c")
 	})
+}
+
+func TestWasteGivesSixteenSlotsToTheNewestUnlessItIsOld(t *testing.T) {
+	for age, credits := range map[time.Duration]int{time.Second: 16, time.Minute: 0} {
+		withPOP(t, func(t *testing.T, p *pop) {
+			p.Wasted("web")
+			time.Sleep(age)
+			var all []<-chan search.Step
+			for range 20 {
+				all = append(all, p.ask(t.Context(), "web", ""))
+			}
+			for i := range credits {
+				p.Release(p.a, 0)
+				want(t, "the newest", all[len(all)-1-i], "a")
+			}
+			p.Release(p.a, 0)
+			want(t, "the oldest", all[0], "a")
+		})
+	}
 }

@@ -2,6 +2,7 @@ package web
 
 import (
 	"net/http"
+	"strings"
 	"time"
 )
 
@@ -10,6 +11,11 @@ var errDrained = &failure{http.StatusBadGateway, "the stream was closed because 
 // unaryTime is how long the request or the answer of a call may stay open before the call counts as a stream. The
 // headers of a unary gRPC call look like those of a stream.
 const unaryTime = 3 * time.Second
+
+const (
+	grpcUnavailable = "14"
+	statusTime      = 2 * time.Second // for a client to take the status of its call
+)
 
 // EndStreams is End for WebSockets, event streams and streaming calls. Other requests go on.
 func (c *Client) EndStreams(matches func(Route) bool) []Route {
@@ -24,9 +30,15 @@ func (x *exchange) isStreamLocked() bool {
 	return answers && time.Since(x.route.streamSince) > unaryTime || !x.body.complete.Load() && time.Since(x.started) > unaryTime
 }
 
-// setStream records that the answer to a request is a stream.
-func (c *Client) setStream(x *exchange) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	x.route.streamSince = time.Now()
+// endDrainedCall gives a gRPC stream that a drain has cut the status UNAVAILABLE, at which clients call again.
+// They would take a reset for INTERNAL. It reports whether it has.
+func (x *exchange) endDrainedCall() bool {
+	h := x.response.Header()
+	kind, _, _ := strings.Cut(h.Get("Content-Type"), "+") // gRPC-Web and Connect have their status in the body
+	if x.err != errDrained || !strings.EqualFold(kind, "application/grpc") {
+		return false
+	}
+	h.Set(http.TrailerPrefix+"Grpc-Status", grpcUnavailable)
+	h.Set(http.TrailerPrefix+"Grpc-Message", errDrained.text)
+	return true
 }

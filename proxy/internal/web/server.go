@@ -12,7 +12,7 @@
 //  1. Find its site by the header Host, and its client behind trusted forwarders (exchange.go).
 //  2. Follow the site's routes, which may refuse or answer it, or name another app (routes.go, login.go).
 //  3. Read its body, if that is short or the service buffers (upload.go).
-//  4. Remove the headers that only a POP may set, and set them (headers.go).
+//  4. Take the POP's cookies out. Remove the headers that only a POP may set, and set them (affinity.go, headers.go).
 //  5. If the service has a cache, answer from it, or send hints and go on to fill it (cache*.go, hints.go).
 //  6. Pick a backend and send the request. If that fails and it is safe, try the next (send.go).
 //  7. If the app asks for it, or a directory lacks the file, send the request to another backend (replay.go, copies.go).
@@ -20,7 +20,10 @@
 //  9. If the service compresses, encode each piece of a text on its way (compress.go).
 //  10. Remember the request, and write the access log (record.go).
 //
-// A request holds its place at a backend until the POP has read its whole answer. The package opens no socket,
+// A request holds its slot at a backend until the POP has read its whole response. A stream can release it
+// sooner (streams.go), and a cancelled request keeps it while the backend works (cancelled.go).
+//
+// The package opens no socket,
 // and leaves all parsing to net/http. It uses neither httputil.ReverseProxy nor, for HTTP/1.1,
 // http.Transport: these take a quarter more CPU, and the transport repeats requests by rules of its own.
 package web

@@ -14,6 +14,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/internal/routes"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/spool"
+	"github.com/edgeproxy/edgeproxy/proxy/internal/sticky"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 )
 
@@ -32,6 +33,8 @@ type Site struct {
 	routes   *routes.Table // nil without routes
 	targets  atomic.Pointer[targets]
 	closed   bool // the target is private, or has a restriction that this POP cannot use
+
+	cookieName string // "" without affinity by cookie
 }
 
 // NewSite returns the site of a service.
@@ -40,6 +43,9 @@ func (s *Server) NewSite(service mesh.Service) *Site {
 		kept: s.connectionsOf(&service), version: s.versions.Add(1)}
 	if len(service.Routes) > 0 {
 		site.routes = routes.NewTable(service.Routes)
+	}
+	if service.AffinityCookie {
+		site.cookieName = sticky.Name(service.App)
 	}
 	return site
 }

@@ -107,8 +107,13 @@ func (r *rig) Dial(_ context.Context, _ *mesh.Backend, _ time.Duration, early we
 			r.app(far, req)
 		}
 	}()
-	return near, 0, nil
+	return backendPipe{near}, 0, nil
 }
+
+// backendPipe leads to an app that does not notice a half-close.
+type backendPipe struct{ net.Conn }
+
+func (backendPipe) CloseWrite() error { return nil }
 
 // client is the client's end of a connection.
 type client struct {

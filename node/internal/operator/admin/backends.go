@@ -67,9 +67,10 @@ func (a *Admin) leftOut(snap *mesh.Snapshot, id string) (api.Backend, error) {
 func (a *Admin) view(b *mesh.Backend) api.Backend {
 	now := time.Now()
 	own, n, why := a.router.Load(b, now)
+	_, streams := a.router.Streams(b.ID)
 	v := api.Backend{
 		ID: b.ID, App: b.App, Region: string(b.Region), Addr: b.HostPort(), POP: b.At, Port: b.Addr.Port(), Healthy: b.Healthy,
-		Weight: b.Weight, SoftLimit: b.SoftLimit, HardLimit: b.HardLimit,
+		Weight: b.Weight, SoftLimit: b.SoftLimit, HardLimit: b.HardLimit, HeldStreams: streams.Held, FreeStreams: streams.Free,
 		Connections: n, Own: own, State: cmp.Or(string(why), "up"), Country: b.Country, Checks: a.cfg.Health.Verdicts(b.ID),
 	}
 	if b.Addr.IsValid() {

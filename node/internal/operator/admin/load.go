@@ -23,7 +23,7 @@ func Load(node string, backends []api.Backend, rates map[string]float64, reporte
 			}
 		}
 		if b.HardLimit > 0 {
-			load.Headroom = new(b.HardLimit - b.Connections)
+			load.Headroom = new(b.HardLimit - b.Connections + b.FreeStreams)
 		}
 		l.Backends[i] = load
 	}

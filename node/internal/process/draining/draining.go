@@ -25,6 +25,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/internal/system/descriptor"
+	"github.com/edgeproxy/edgeproxy/proxy/route"
 )
 
 const (
@@ -32,17 +33,11 @@ const (
 	drainingTimeout = time.Minute     // after which its socket is closed
 )
 
-// Slots count the connections of each backend.
-type Slots interface {
-	// Inherit adds connections that another process has. delta is negative when they end.
-	Inherit(backend string, delta int64)
-}
-
 // Processes are the older processes that still drain. The zero value has none and is ready for
 // Start. It is safe for concurrent use.
 type Processes struct {
 	mu      sync.Mutex
-	slots   Slots // set by Start
+	slots   *route.Slots // set by Start
 	lost    Lost
 	conns   map[net.Conn]*process
 	readers sync.WaitGroup
@@ -50,14 +45,14 @@ type Processes struct {
 
 // process is the last report of one older process.
 type process struct {
-	counts  map[string]int64 // as added to slots
-	partial map[string]int64 // counts of a list that is not complete yet; nil if there is none
+	counts  map[string]Count // as added to slots
+	partial map[string]Count // counts of a list that is not complete yet; nil if there is none
 	memory  atomic.Int64
 }
 
 // Start reads the reports from these sockets until Close, and adds the connections to slots. It
 // closes the files.
-func (p *Processes) Start(sockets []*os.File, slots Slots) error {
+func (p *Processes) Start(sockets []*os.File, slots *route.Slots) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.slots, p.conns = slots, map[net.Conn]*process{}
@@ -109,13 +104,13 @@ func (p *Processes) read(conn net.Conn, older *process) {
 // merge adds one message to the list, and applies the list if it is complete.
 func (p *Processes) merge(older *process, m message) {
 	if m.First {
-		older.partial = map[string]int64{}
+		older.partial = map[string]Count{}
 	}
 	if older.partial == nil {
 		return // the previous process read the beginning of this list
 	}
 	for id, n := range m.Counts {
-		older.partial[id] = max(n, 0)
+		older.partial[id] = Count{max(n, 0), m.Streams[id]}
 	}
 	if m.Last {
 		older.memory.Store(m.Memory)
@@ -125,20 +120,26 @@ func (p *Processes) merge(older *process, m message) {
 }
 
 // setCounts replaces the counts of an older process, also in slots.
-func (p *Processes) setCounts(older *process, counts map[string]int64) {
+func (p *Processes) setCounts(older *process, counts map[string]Count) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for id, n := range counts {
-		if delta := n - older.counts[id]; delta != 0 {
-			p.slots.Inherit(id, delta)
-		}
+		p.inheritLocked(id, older.counts[id], n)
 	}
 	for id, n := range older.counts {
 		if _, still := counts[id]; !still {
-			p.slots.Inherit(id, -n)
+			p.inheritLocked(id, n, Count{})
 		}
 	}
 	older.counts = counts
+}
+
+// inheritLocked applies the change of one count to slots.
+func (p *Processes) inheritLocked(backend string, from, to Count) {
+	if from != to {
+		p.slots.Get(backend).AddStreams(to.Streams.Minus(from.Streams))
+		p.slots.Inherit(backend, to.Slots-from.Slots)
+	}
 }
 
 // Active returns the number of connections that the older processes have.
@@ -147,7 +148,7 @@ func (p *Processes) Active() (n int64) {
 	defer p.mu.Unlock()
 	for _, older := range p.conns {
 		for _, c := range older.counts {
-			n += c
+			n += c.Slots + c.Streams.Free
 		}
 	}
 	return n

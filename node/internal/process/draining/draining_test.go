@@ -24,10 +24,10 @@ func TestCounts(t *testing.T) {
 	}
 	writer.Close()
 	defer old.Close()
-	list := func(backends int, each int64) map[string]int64 {
-		counts := map[string]int64{}
+	list := func(backends int, each int64) map[string]Count {
+		counts := map[string]Count{}
 		for i := range backends {
-			counts[fmt.Sprintf("b%d", i)] = each
+			counts[fmt.Sprintf("b%d", i)] = Count{Slots: each}
 		}
 		return counts
 	}

@@ -3,6 +3,7 @@ package metrics
 import (
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/internal/occupancy"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 	"github.com/prometheus/client_golang/prometheus"
 )
@@ -12,12 +13,14 @@ var (
 	descAppUp       = desc("app_backends_up", "Backends of the app in the region that take new connections.", "app", "region")
 	descAppLost     = desc("app_backends_taken_away", "Serving backends that the app lost through a change. Reported only if it lost most of them.", "app")
 	descAppConns    = desc("app_connections", "Connections of this POP to the app's backends in the region.", "app", "region")
+	descAppStreams  = desc("app_streams", "WebSockets and event streams of this POP at backends with a hard limit. Their slot is held, or free by --free-streams.", "app", "region", "slot")
 )
 
 // appSums are the sums over the backends of an app in a region.
 type appSums struct {
 	backends, up int
 	connections  int64
+	streams      occupancy.Streams
 }
 
 // apps collects the sums. Unlike the metrics of single backends, they exist however many backends
@@ -27,6 +30,7 @@ func (c *collector) apps(gauge func(*prometheus.Desc, float64, ...string)) {
 	for _, s := range snap.Services {
 		sums[route.AppRegion{App: s.App}] = &appSums{}
 	}
+	streams := c.parts.Router.Slots.Streams()
 	for i := range snap.Backends {
 		b := &snap.Backends[i]
 		place := route.AppRegion{App: b.App, Region: b.Region}
@@ -38,6 +42,7 @@ func (c *collector) apps(gauge func(*prometheus.Desc, float64, ...string)) {
 		}
 		own, _, why := c.parts.Router.Load(b, now)
 		s.connections += own
+		s.streams = s.streams.Plus(streams[b.ID])
 		if b.Healthy && !b.Deleted && !b.Draining {
 			s.backends++
 		}
@@ -51,6 +56,8 @@ func (c *collector) apps(gauge func(*prometheus.Desc, float64, ...string)) {
 	for place, s := range sums {
 		gauge(descAppBackends, float64(s.backends), place.App, string(place.Region))
 		gauge(descAppUp, float64(s.up), place.App, string(place.Region))
+		gauge(descAppStreams, float64(s.streams.Held), place.App, string(place.Region), "held")
+		gauge(descAppStreams, float64(s.streams.Free), place.App, string(place.Region), "free")
 		gauge(descAppConns, float64(s.connections), place.App, string(place.Region))
 	}
 }

@@ -14,8 +14,9 @@ var (
 	descLimited     = desc("http_limited_total", "Requests that got status 429 from the rate limit or the ban of a route.", "app")
 	descReplays     = desc("http_replays_total", "Requests that were replayed elsewhere because the app answered with the header Fly-Replay.", "app")
 
-	descQueued    = desc("http_queued_requests", "Requests that wait for a place at a backend.", "app")
-	descQueueTime = desc("http_queue_seconds_total", "Time that requests have waited for a place at a backend.", "app")
+	descQueued    = desc("http_queued_requests", "Requests that wait for a slot at a backend.", "app")
+	descCancelled = desc("http_cancelled_requests", "Requests whose clients have left, and that hold a slot until their backend has finished.", "app")
+	descQueueTime = desc("http_queue_seconds_total", "Time that requests have waited for a slot at a backend.", "app")
 
 	descGzipIn      = desc("http_compression_input_bytes_total", "Bytes of responses that the POP has compressed, before compression.", "app")
 	descGzipOut     = desc("http_compression_output_bytes_total", "Bytes of responses that the POP has compressed, after compression.", "app")
@@ -41,6 +42,7 @@ func (c *collector) requests(counter func(*prometheus.Desc, float64, ...string),
 			counter(descRequests, float64(count), app, strconv.Itoa(i+1)+"xx")
 		}
 		out <- prometheus.MustNewConstMetric(descQueued, prometheus.GaugeValue, float64(st.Waiting), app)
+		out <- prometheus.MustNewConstMetric(descCancelled, prometheus.GaugeValue, float64(st.Cancelled), app)
 		counter(descQueueTime, st.WaitedSeconds, app)
 		counter(descRetries, float64(st.Retries), app)
 		counter(descLimited, float64(st.Limited), app)

@@ -9,6 +9,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/frontdoor"
 	"github.com/edgeproxy/edgeproxy/geo"
+	"github.com/edgeproxy/edgeproxy/internal/occupancy"
 	"github.com/edgeproxy/edgeproxy/internal/outcome"
 	"github.com/edgeproxy/edgeproxy/internal/ratelimit"
 	"github.com/edgeproxy/edgeproxy/mesh"
@@ -31,6 +32,12 @@ var causes = map[string]func(*fakePOP){
 	"pages-not-served": func(p *fakePOP) { p.findings.Sites = map[string]outcome.Verdict{"web": {Gone: []string{"/old"}}} },
 	"name-lost":        func(p *fakePOP) { p.findings.LostNames = []outcome.LostName{{Name: "shop.example", App: "web"}} },
 	"pop-full":         func(p *fakePOP) { p.findings.Full = true },
+	"streams-hold-slots": func(p *fakePOP) {
+		p.addBackend("a", "web", "hard_limit", int64(4))
+		p.router.Slots.Get("a").AddStreams(occupancy.Streams{Held: 3})
+		p.router.Slots.Inherit("a", 3)
+		p.facts.Requests = map[string]proxy.RequestStats{"web": {}}
+	},
 	"requests-wait": func(p *fakePOP) {
 		p.facts.Requests = map[string]proxy.RequestStats{"web": {Waiting: 3, WaitingSince: time.Now().Add(-longQueue)}}
 	},

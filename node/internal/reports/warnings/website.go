@@ -64,7 +64,8 @@ func LimitAdvice(snap *mesh.Snapshot, app, backend string) string {
 		command = "service set " + shellword.Quote(s.App)
 	}
 	return "app " + app + " has no hard limit, so a short overload can leave it down for minutes; give the number of requests " +
-		"that one server can serve at once, such as its workers: edgeproxy " + command + " --hard NUMBER"
+		"that one server can serve at once, such as its workers: edgeproxy " + command + " --hard NUMBER; " +
+		"if it has WebSockets or event streams that need no worker, as in Node or Go, its service also needs --free-streams"
 }
 
 // IneffectiveSwitches warns of the switches of a patch that change nothing for the requests that routes send to an app.

@@ -1,0 +1,33 @@
+// Package occupancy counts the WebSockets and event streams at backends that have a hard limit, and judges whether
+// they leave too few slots for other requests. Package route keeps the counts.
+package occupancy
+
+// Streams counts the open streams of one backend. Its JSON passes between processes of different versions.
+type Streams struct {
+	Held int64 `json:"held,omitempty"` // they are among its connections, so each holds a slot
+	Free int64 `json:"free,omitempty"` // they have released their slots, but count for balancing and for a drain
+}
+
+// Plus returns the sum of two counts.
+func (s Streams) Plus(t Streams) Streams { return Streams{s.Held + t.Held, s.Free + t.Free} }
+
+// Minus returns the change from t to s.
+func (s Streams) Minus(t Streams) Streams { return Streams{s.Held - t.Held, s.Free - t.Free} }
+
+// IsZero reports whether both counts are 0.
+func (s Streams) IsZero() bool { return s == Streams{} }
+
+// Sum describes the working backends of a service, with the streams of all POPs.
+type Sum struct {
+	Slots   int64 // their hard limits; 0 if one of them has none
+	Streams int64 // slots that streams hold
+}
+
+// BlamesStreams reports whether streams hold three quarters of the slots, or a quarter while requests wait.
+func (s Sum) BlamesStreams(requestsWait bool) bool {
+	quarters := int64(3)
+	if requestsWait {
+		quarters = 1
+	}
+	return s.Slots > 0 && 4*s.Streams >= quarters*s.Slots
+}

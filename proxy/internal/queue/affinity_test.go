@@ -1,0 +1,88 @@
+package queue_test
+
+import (
+	"net/netip"
+	"testing"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/proxy/internal/search"
+	"github.com/edgeproxy/edgeproxy/proxy/internal/sticky"
+	"github.com/edgeproxy/edgeproxy/proxy/route"
+)
+
+var (
+	visitor = route.Query{App: "web", Client: netip.MustParseAddr("203.0.113.7")}
+	browser = sticky.Session{Waits: true}
+)
+
+func cookieFor(backend string) sticky.Session {
+	return sticky.Session{Waits: true, ByCookie: true, Token: sticky.Token("web", backend)}
+}
+
+func (p *pop) askAs(t *testing.T, session sticky.Session) <-chan search.Step {
+	return p.askFor(t.Context(), &search.Goal{Query: visitor, Session: session, Since: time.Now()})
+}
+
+// visit makes a whole request, which must get this backend after about this time.
+func (p *pop) visit(t *testing.T, session sticky.Session, backend string, wait time.Duration) {
+	t.Helper()
+	began := time.Now()
+	c := (<-p.askAs(t, session)).Choice
+	if took := time.Since(began); c.Backend == nil || c.Backend.ID != backend || took.Truncate(time.Second/2) != wait {
+		t.Fatalf("got %+v after %s, want %s after %s", c.Backend, took, backend, wait)
+	}
+	p.router.Bind(visitor, c, time.Now())
+	p.Release(c, 0)
+}
+
+// withBoundVisitor runs a test in which the visitor is bound to a, which is full. b has room.
+func withBoundVisitor(t *testing.T, test func(*testing.T, *pop)) {
+	withPOP(t, func(t *testing.T, p *pop) {
+		p.router.Bind(visitor, p.a, time.Now())
+		p.Release(p.b, 0)
+		test(t, p)
+	})
+}
+
+func TestBrowserWaitsForItsBackendInEachBusyMoment(t *testing.T) {
+	withBoundVisitor(t, func(t *testing.T, p *pop) {
+		for range 5 {
+			p.visit(t, sticky.Session{}, "b", 0) // a program does not wait, and moves no binding
+			time.AfterFunc(time.Second, func() { p.Release(p.a, 0) })
+			p.visit(t, browser, "a", time.Second)
+			<-p.ask(t.Context(), "web", "a")
+		}
+	})
+}
+
+func TestSpillRebindsOnlyIfItLasts(t *testing.T) {
+	for seconds, backend := range map[int]string{20: "a", 35: "b"} {
+		withBoundVisitor(t, func(t *testing.T, p *pop) {
+			p.visit(t, browser, "b", 2*time.Second)
+			for range seconds {
+				time.Sleep(time.Second)
+				p.visit(t, browser, "b", 0)
+			}
+			p.Release(p.a, 0)
+			p.visit(t, browser, backend, 0)
+		})
+	}
+}
+
+func TestCookieWaitsUntilItsDeadline(t *testing.T) {
+	withBoundVisitor(t, func(t *testing.T, p *pop) {
+		p.visit(t, cookieFor("a"), "b", 5*time.Second)
+		p.visit(t, cookieFor("a"), "b", 5*time.Second)
+	})
+}
+
+func TestWaitersForOneBackendDoNotBlockAnother(t *testing.T) {
+	withPOP(t, func(t *testing.T, p *pop) {
+		for range 100 {
+			p.askAs(t, cookieFor("a"))
+		}
+		needsB := p.askAs(t, cookieFor("b"))
+		p.Release(p.b, 0)
+		want(t, "the request behind the others", needsB, "b")
+	})
+}

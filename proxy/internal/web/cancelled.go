@@ -1,0 +1,55 @@
+package web
+
+import (
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/proxy/route"
+)
+
+// Most workers do not notice that their client has left. If its slot were free at once, cancelled requests would
+// pile up in the app, which a hard limit is meant to prevent.
+
+// maxCancelledTime is how long a request keeps its slot after its client has left.
+const maxCancelledTime = 30 * time.Second
+
+// cancelledError means that the client has left, and that the backend may still work on the request. Its
+// connection is open, and must be passed to releaseWhenDone.
+type cancelledError struct {
+	error
+	conn *keptConn
+}
+
+// keepsSlotIfCancelled reports whether the reserved backend is an app with a hard limit.
+func (x *exchange) keepsSlotIfCancelled() bool {
+	return x.choice.Backend.HardLimit > 0 && !x.isFromDirectory()
+}
+
+// releaseWhenDone takes the slot from the exchange, and releases it when the backend responds or closes. It does not
+// block. An app that watches its client sees the half-close.
+func (x *exchange) releaseWhenDone(c *keptConn) {
+	x.reportWaste()
+	queues, cancelled, choice, pickedAt := &x.server.queues, &x.site.counters.cancelled, x.choice, x.pickedAt
+	x.choice = route.Choice{}
+	cancelled.Add(1)
+	go func() {
+		if closeWrite(c.Conn) == nil && c.SetReadDeadline(time.Now().Add(maxCancelledTime)) == nil {
+			_, _ = c.in.Peek(1) // any result ends the wait
+		}
+		c.Close()
+		queues.Release(choice, time.Since(pickedAt))
+		cancelled.Add(-1)
+	}()
+}
+
+// reportWaste tells the queue if the client has waited its turn, and has left while the reserved backend worked.
+func (x *exchange) reportWaste() {
+	if !x.waitedInTurn {
+		return
+	}
+	x.waitedInTurn = false
+	hasLeft := x.request.Context().Err() != nil                         // x.ctx can outlive the client
+	wasWorking := !x.response.begun.Load() || x.progress.reading.Load() // some apps send the header before they work
+	if hasLeft && wasWorking && !x.trace.isStream {
+		x.server.queues.Wasted(x.choice.Backend.App)
+	}
+}

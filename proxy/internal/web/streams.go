@@ -1,0 +1,77 @@
+package web
+
+import (
+	"net/http"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/occupancy"
+	"github.com/edgeproxy/edgeproxy/internal/ways"
+	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/proxy/route"
+)
+
+// openStream is a WebSocket or an event stream, which needs no worker in some apps. It owns the reserved backend of
+// its exchange. Its fields are guarded by Client.mu.
+type openStream struct {
+	choice  route.Choice
+	counted occupancy.Streams // what it has added to its backend; zero while that has no hard limit
+	snap    *mesh.Snapshot    // by which it was counted
+}
+
+var heldStream, freeStream = occupancy.Streams{Held: 1}, occupancy.Streams{Free: 1}
+
+func (s *openStream) countAs(kind occupancy.Streams) {
+	s.choice.Slot.AddStreams(kind.Minus(s.counted))
+	s.counted = kind
+}
+
+// beginStream counts the client of a response that may last for days, and that each restart of the app cuts.
+func (x *exchange) beginStream() {
+	x.trace.isStream = true
+	x.count()
+	x.client.mu.Lock()
+	defer x.client.mu.Unlock()
+	x.route.streamSince = time.Now()
+	if isWork := x.request.Method != http.MethodGet; !isWork && x.choice.Slot != nil {
+		x.stream, x.choice = &openStream{choice: x.choice}, route.Choice{}
+		x.checkStreamLocked()
+	}
+}
+
+// checkStreamLocked releases the slot of a stream if its service frees streams. It follows the present rows, so
+// that the switch also helps with the streams that are open. A released slot is never taken again.
+func (x *exchange) checkStreamLocked() {
+	s, snap := x.stream, x.server.cfg.Router.Snapshot()
+	if s == nil || s.counted == freeStream || s.snap == snap {
+		return
+	}
+	s.snap = snap
+	switch b, exists := snap.Backend(s.choice.Backend.ID); {
+	case !exists || b.HardLimit == 0:
+		s.countAs(occupancy.Streams{})
+	case x.freesStreams(snap):
+		s.countAs(freeStream)
+		s.snap = nil // it would stay in memory
+		x.server.queues.Release(s.choice, time.Since(x.pickedAt))
+	default:
+		s.countAs(heldStream)
+	}
+}
+
+// freesStreams reports whether the request's target had the option free_streams at its start, or has it in snap.
+func (x *exchange) freesStreams(snap *mesh.Snapshot) bool {
+	site, target := snap.Service(x.entry.service.App), snap.Service(x.route.App)
+	return x.site.service.FreeStreams || ways.Options(&site, &target).FreeStreams
+}
+
+// endStream is releaseBackend for a stream.
+func (x *exchange) endStream() {
+	x.client.mu.Lock()
+	defer x.client.mu.Unlock()
+	holdsSlot := x.stream.counted != freeStream
+	x.stream.countAs(occupancy.Streams{})
+	if holdsSlot {
+		x.server.queues.Release(x.stream.choice, time.Since(x.pickedAt))
+	}
+	x.stream = nil
+}

@@ -1,0 +1,121 @@
+package route
+
+import (
+	"sync"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/proxy/internal/sticky"
+)
+
+// PickSession is Pick for the first attempt of an HTTP request. If the request should wait for its own backend,
+// the choice has Awaits. If it goes to another one only for now, the choice has Spilled.
+func (r *Router) PickSession(q Query, session sticky.Session, now time.Time, random uint64) Choice {
+	if !session.ByCookie {
+		return r.pickByAddress(q, session.Waits, now, random)
+	}
+	t := r.tableFor(q)
+	bound := t.tokenTarget(q.App, session.Token, now)
+	if bound == nil {
+		return r.pickAndBind(q, session.Waits, now, random)
+	}
+	s := r.newSelection(nil, now, random)
+	c := r.reserveOrAwait(t, q, bound, ReasonCookie, &s)
+	if c.Backend != nil {
+		return c
+	}
+	if fullFor := bound.Slot.noteFull(now); !session.Waits {
+		return r.PickUnbound(q, Only{}, nil, now, random).spilledFrom(bound, fullFor)
+	}
+	return c
+}
+
+// pickByAddress picks for a request that only its address binds.
+func (r *Router) pickByAddress(q Query, waits bool, now time.Time, random uint64) Choice {
+	t, s, chosen := r.tableFor(q), r.newSelection(nil, now, random), q
+	t.begin(&chosen, Only{}, &s)
+	bound := t.addressTarget(r.bindings, q.App, chosen, &s)
+	if bound == nil {
+		return r.reserveBest(t, q.App, &chosen, Only{}, &s)
+	}
+	if !s.isFull(bound) {
+		if c, ok := r.reserveBound(t, bound, &chosen, &s); ok {
+			return c
+		}
+	}
+	fullFor := bound.Slot.noteFull(now)
+	if waits && fullFor < spillAfter {
+		return r.reserveOrAwait(t, q, bound, ReasonAffinity, &s)
+	}
+	return r.reserveBest(t, q.App, &chosen, Only{}, &s).spilledFrom(bound, fullFor)
+}
+
+// pickAndBind picks for a request that lacks its cookie. It binds the address at once, so that the parallel
+// first requests of a browser get the same backend, and so the same cookie.
+func (r *Router) pickAndBind(q Query, waits bool, now time.Time, random uint64) Choice {
+	key := KeyOf(q.App, q.Client)
+	address := key.Client.As16()
+	mu := &r.bindMu[fingerprint(string(address[:]))%uint64(len(r.bindMu))]
+	mu.Lock()
+	defer mu.Unlock()
+	c := r.pickByAddress(q, waits, now, random)
+	if c.Backend != nil {
+		c.Spilled = false // its session begins at this backend
+		r.bindings.Put(key, c.Backend.ID, now)
+	}
+	return c
+}
+
+// reserveOrAwait reserves a connection at the bound target, or else returns a choice that awaits it.
+func (r *Router) reserveOrAwait(t *Table, q Query, bound *Target, reason Reason, s *selection) Choice {
+	service := q.App
+	q.App = bound.Backend.App
+	c := r.reserveBest(t, service, &q, Only{Backend: bound.Backend.ID}, s)
+	if c.Backend == nil {
+		c.Awaits = bound.Slot
+	} else {
+		c.Reason = reason
+	}
+	return c
+}
+
+// AppOfToken returns the app of the backend that a cookie leads to, or "" if the cookie does not count.
+func (r *Router) AppOfToken(q Query, token string, now time.Time) string {
+	if target := r.tableFor(q).tokenTarget(q.App, token, now); target != nil {
+		return target.Backend.App
+	}
+	return ""
+}
+
+// tokenTarget returns the target that a cookie names, or nil if that gets no new clients of the service.
+func (t *Table) tokenTarget(service, token string, now time.Time) *Target {
+	if token == "" {
+		return nil
+	}
+	index, ok := t.tokens.Load(service)
+	if !ok {
+		index, _ = t.tokens.LoadOrStore(service, sync.OnceValue(func() tokenIndex { return t.indexTokens(service) }))
+	}
+	target := index.(func() tokenIndex)()[token]
+	if target == nil {
+		return nil
+	}
+	s := selection{now: now, hangsUp: true, trustDownBefore: trustAlways}
+	if t.splits[service] == nil { // otherwise another app goes before panic mode
+		s.trustDownBefore = t.apps[service].trustDownBefore.Load()
+	}
+	if s.unavailable(target.Slot) {
+		return nil
+	}
+	return target
+}
+
+// tokenIndex has the targets of a service by the values of their cookies.
+type tokenIndex map[string]*Target
+
+func (t *Table) indexTokens(service string) tokenIndex {
+	index := tokenIndex{}
+	for target := range t.targetsWithShare(service) {
+		index[sticky.Token(service, target.Backend.ID)] = target
+	}
+	return index
+}

@@ -1,0 +1,117 @@
+package route
+
+import (
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/occupancy"
+)
+
+const (
+	streamsTopic   = "streams" // of the notes with the id of a backend and its occupancy.Streams
+	maxStreamNotes = 64        // in a report
+)
+
+type streamCounter struct{ held, free atomic.Int64 }
+
+func (c *streamCounter) load() occupancy.Streams {
+	return occupancy.Streams{Held: c.held.Load(), Free: c.free.Load()}
+}
+
+// AddStreams changes the number of this POP's streams.
+func (s *Slot) AddStreams(delta occupancy.Streams) {
+	s.addStreamsTo(&s.ensureUsage().ownStreams, delta)
+	s.markUsed()
+}
+
+func (s *Slot) addStreamsTo(c *streamCounter, delta occupancy.Streams) {
+	c.held.Add(delta.Held)
+	c.free.Add(delta.Free)
+	s.freeStreams.Add(delta.Free)
+}
+
+func (s *Slot) streams() (own, all occupancy.Streams) {
+	u := s.readUsage()
+	own, peers := u.ownStreams.load(), u.peerStreams.load()
+	return own, own.Plus(peers)
+}
+
+func (s *Slot) hasFreeStreams() bool { return s.readUsage().ownStreams.free.Load() > 0 }
+
+// Streams returns this POP's streams with a backend, and those of all POPs.
+func (r *Router) Streams(backend string) (own, all occupancy.Streams) {
+	if s := r.Slots.find(backend); s != nil {
+		own, all = s.streams()
+	}
+	return own, all
+}
+
+// Streams returns this POP's streams with each backend that has any.
+func (s *Slots) Streams() map[string]occupancy.Streams {
+	streams := map[string]occupancy.Streams{}
+	for _, slot := range s.inUse() {
+		if own, _ := slot.streams(); !own.IsZero() {
+			streams[slot.ID] = own
+		}
+	}
+	return streams
+}
+
+// Occupancy sums the working backends that get a share of a service's clients.
+func (r *Router) Occupancy(service string, now time.Time) (o occupancy.Sum) {
+	for target := range r.table.Load().targetsWithShare(service) {
+		if !target.Slot.isWorking() || target.Slot.isEjected(now) {
+			continue
+		}
+		if target.hardLimit == 0 {
+			return occupancy.Sum{}
+		}
+		_, all := target.Slot.streams()
+		o.Slots += target.hardLimit
+		o.Streams += min(all.Held, target.hardLimit)
+	}
+	return o
+}
+
+// streamNotes returns this POP's streams for a report.
+func (r *Router) streamNotes() (notes []Note) {
+	for _, s := range r.Slots.inUse() {
+		if own, _ := s.streams(); !own.IsZero() && len(notes) < maxStreamNotes {
+			notes = append(notes, Note{s.ID, fmt.Sprint(own.Held, own.Free)})
+		}
+	}
+	return notes
+}
+
+// streamsIn returns the streams among the rates of a report. It ignores invalid notes.
+func streamsIn(rates map[AppRegion]float64) map[string]occupancy.Streams {
+	streams := map[string]occupancy.Streams{}
+	for _, note := range (Reported{rates: rates}).Notes(streamsTopic) {
+		var n occupancy.Streams
+		_, err := fmt.Sscan(note.Text, &n.Held, &n.Free)
+		if inRange := min(n.Held, n.Free) >= 0 && max(n.Held, n.Free) <= MostConnections; err == nil && inRange {
+			streams[note.App] = n
+		}
+	}
+	return streams
+}
+
+// replaceStreamsLocked replaces the streams of one other POP in the sums.
+func (e *estimate) replaceStreamsLocked(old, new map[string]occupancy.Streams) {
+	for id, n := range new {
+		e.slots.find(id).addPeerStreams(n.Minus(old[id]))
+	}
+	for id, n := range old {
+		if _, stays := new[id]; !stays {
+			e.slots.find(id).addPeerStreams(occupancy.Streams{}.Minus(n))
+		}
+	}
+}
+
+// addPeerStreams changes the number of the other POPs' streams. s may be nil.
+func (s *Slot) addPeerStreams(delta occupancy.Streams) {
+	if s != nil && !delta.IsZero() {
+		s.addStreamsTo(&s.ensureUsage().peerStreams, delta)
+	}
+}
