@@ -44,8 +44,9 @@ type deployment struct {
 	pace               *pace
 	focus              focus // of the latest event
 	clock              clock
-	faultLasts         atomic.Bool            // see playFault
-	newsVersion        atomic.Int64           // the text of the web site's page /news, which POPs may keep for a day
+	faultLasts         atomic.Bool  // see playFault
+	newsVersion        atomic.Int64 // the text of the web site's page /news, which POPs may keep for a day
+	session            stickySession
 	staticFile         atomic.Pointer[string] // path of the web site that a directory serves; nil without one
 	appsDead, appsHang atomic.Bool            // see publishedPort
 

@@ -33,10 +33,12 @@ var groups = map[string][]event{
 	},
 	"cache": {
 		{"cache", setCache},
+		{"sticky session", beginSession},
 		{"upgrade with a cache", upgradeEach},
 		{"purge after the upgrade", purgeAtEach},
 		{"crash with a cache", crashOne},
 		{"POP added with a cache", addPOP},
+		{"sticky session after the upgrade and the crash", checkSession},
 		{"purge after the crash", purgeAtEach},
 		{"purge while cut off", purgeWhileCutOff},
 	},

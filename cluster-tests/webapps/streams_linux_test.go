@@ -36,6 +36,19 @@ func TestGRPC(t *testing.T) {
 	mustRun(t, exec.CommandContext(t.Context(), python, "testdata/rpc.py", "call", s.ip+":443", s.caFile, fmt.Sprint(streamTime().Seconds())))
 }
 
+func TestDrainEndsGRPCStreamsAsUnavailable(t *testing.T) {
+	needs.Declare(t, needs.Root, needs.Debian("python3-grpcio"))
+	s := startSite(t, 1)
+	addr := harness.FreeAddress(t)
+	startApp(t, addr, python, "testdata/rpc.py", "serve", addr)
+	s.serve("rpc", addr, "--http=h2c", "--end-connections", "drained")
+	client := harness.StartServer(t, exec.Command(python, "testdata/rpc.py", "drained", s.ip+":443", s.caFile))
+	s.WaitFor(t, func() error { return client.CheckLine("open", "begun", "hello") })
+	s.run("backend", "drain", "rpc", "--wait", "60s")
+	s.WaitFor(t, func() error { return client.CheckLine("ended") })
+	harness.ExpectWords(t, client.String(), "ended UNAVAILABLE UNAVAILABLE")
+}
+
 // TestWebSocket: Chromium chats with a server, and gets the server's reason for the end.
 func TestWebSocket(t *testing.T) {
 	needs.Declare(t, needs.Root, needsNode, needs.Debian("chromium", "python3-websockets"))

@@ -2,6 +2,7 @@
 
 python3 rpc.py serve HOST:PORT
 python3 rpc.py call HOST:PORT CA_FILE SECONDS
+python3 rpc.py drained HOST:PORT CA_FILE
 """
 import queue
 import sys
@@ -99,4 +100,13 @@ def call(addr, ca_file, seconds):
     expect("trailers of the chat", dict(answers.trailing_metadata()), {"end": "clean"})
 
 
-{"serve": serve, "call": call}[sys.argv[1]](*sys.argv[2:])
+def drained(addr, ca_file):
+    """Opens a stream of each kind, and prints the statuses with which they end."""
+    channel, outgoing = connect(addr, ca_file, "rpc.example.com"), queue.Queue()
+    outgoing.put(b"hello")
+    streams = [channel.unary_stream("/Test/Hang")(b""), channel.stream_stream("/Test/Chat")(iter(outgoing.get, None))]
+    print("open", [next(stream) for stream in streams], flush=True)
+    print("ended", *[stream.code().name for stream in streams], flush=True)
+
+
+{"serve": serve, "call": call, "drained": drained}[sys.argv[1]](*sys.argv[2:])

@@ -1,0 +1,158 @@
+package sites
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"sync"
+	"testing"
+
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
+	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
+)
+
+// serveEvents responds to /events with a stream that lasts until its client leaves.
+func serveEvents(w http.ResponseWriter, r *http.Request) {
+	if r.URL.Path == "/events" {
+		w.Header().Set("Content-Type", "text/event-stream")
+		_ = http.NewResponseController(w).Flush()
+		<-r.Context().Done()
+	}
+}
+
+// startLimitedSite starts two POPs, and the backend web-1 with a hard limit. The second POP reaches it through the first.
+func startLimitedSite(t *testing.T, hard int, app http.HandlerFunc) (near, far *harness.POP) {
+	m := harness.NewMesh(t, 2, "EDGEPROXY_APP=web", "EDGEPROXY_BACKEND_WAIT_SECS=1")
+	near, far = m.POPs[0], m.POPs[1]
+	harness.MustRunAt(t, near, "service add web --website --mode tcp --cache --hard %d", hard)
+	harness.MustRunAt(t, near, "backend add web-1 --app web --region eu --addr %s --pop %s --wait 60s", harness.StartWebApp(t, "web-1", app), near.Node)
+	waitForPage(t, far, "/", "web-1")
+	return near, far
+}
+
+// openPath returns the status of a GET, or 0. The response stays open until ctx ends.
+func openPath(ctx context.Context, p *harness.POP, path string) int {
+	req, _ := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+p.Listen+path, nil) // the URL is valid
+	res, err := (&http.Transport{DisableKeepAlives: true}).RoundTrip(req)
+	if err != nil {
+		return 0
+	}
+	return res.StatusCode
+}
+
+func waitForStatus(t *testing.T, p *harness.POP, path string, want int) {
+	t.Helper()
+	p.WaitFor(t, func() error {
+		if got := openPath(t.Context(), p, path); got != want {
+			return fmt.Errorf("%s has the status %d, want %d", path, got, want)
+		}
+		return nil
+	})
+}
+
+func waitForStreams(t *testing.T, p *harness.POP, held, free int64) {
+	t.Helper()
+	p.WaitFor(t, func() error {
+		if b, err := p.BackendInfo("web-1"); err != nil || b.HeldStreams != held || b.FreeStreams != free || b.Connections != held+free {
+			return fmt.Errorf("want %d held and %d free streams: %+v, %v", held, free, b, err)
+		}
+		return nil
+	})
+}
+
+func TestStreamsHoldSlotsUntilTheyAreFreed(t *testing.T) {
+	needs.Declare(t, needs.Time)
+	near, far := startLimitedSite(t, 4, serveEvents)
+	for _, p := range []*harness.POP{near, far, near, far} {
+		waitForStatus(t, p, "/events", http.StatusOK)
+	}
+	waitForStreams(t, near, 4, 0)
+	harness.WaitForWarning(t, far, true, "hold 4 of its 4 slots", "--free-streams")
+	waitForStatus(t, near, "/", http.StatusServiceUnavailable)
+	harness.ExpectWords(t, far.MustRun(t, "requests", "--failed", "--json"), "streams hold 4 of its 4 slots")
+
+	near.MustRun(t, "service", "set", "web", "--free-streams")
+	waitForStatus(t, far, "/events", http.StatusOK)
+	waitForStreams(t, near, 0, 5)
+	harness.ExpectWords(t, near.MustRun(t, "backend", "list"), "5 free")
+	harness.WaitForWarning(t, far, false, "--free-streams")
+
+	far.Upgrade(t)
+	waitForStreams(t, far, 0, 5)
+	harness.ExpectExit(t, near, "backend drain web-1 --wait 3s", 1, "connections: ", "--end-connections drained")
+	near.MustRun(t, "service", "set", "web", "--end-connections", "drained")
+	near.MustRun(t, "backend", "drain", "web-1", "--wait", "60s")
+	waitForStreams(t, far, 0, 0)
+}
+
+func TestCancelledRequestKeepsItsSlotThroughAnUpgrade(t *testing.T) {
+	needs.Declare(t, needs.Time)
+	request, cancel := context.WithCancel(t.Context())
+	work, finish := context.WithCancel(t.Context())
+	defer finish()
+	arrived, sawCancel := make(chan struct{}), make(chan struct{})
+	_, far := startLimitedSite(t, 1, func(_ http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/search" {
+			close(arrived)
+			<-r.Context().Done()
+			close(sawCancel)
+			<-work.Done()
+		}
+	})
+	go func() {
+		for openPath(request, far, "/search") == http.StatusServiceUnavailable { // the other POP had the slot
+		}
+	}()
+	<-arrived
+	far.Upgrade(t)
+	cancel()
+	<-sawCancel
+	far.WaitFor(t, func() error { return far.CheckConnections("web-1", 1) })
+	if got := openPath(t.Context(), far, "/"); got != http.StatusServiceUnavailable {
+		t.Errorf("a request beside the cancelled one has the status %d", got)
+	}
+	finish()
+	waitForStatus(t, far, "/", http.StatusOK)
+}
+
+func TestStatusSaysWhyThereIsNoBackend(t *testing.T) {
+	needs.Declare(t, needs.Time)
+	near, far := startLimitedSite(t, 1, serveEvents)
+	waitForStatus(t, far, "/events", http.StatusOK)
+	expectCause := func(cause string) {
+		t.Helper()
+		near.WaitFor(t, func() error {
+			var visitors sync.WaitGroup
+			for i := range 6 {
+				visitors.Go(func() { openPath(t.Context(), far, fmt.Sprint("/", i)) })
+			}
+			visitors.Wait()
+			if all := fmt.Sprint(near.Status(t).Warnings); !harness.ContainsAll(all, []string{cause}) {
+				return fmt.Errorf("no warning has %q: %s", cause, all)
+			}
+			return nil
+		})
+	}
+	expectCause("all working backends are full")
+	near.MustRun(t, "backend", "drain", "web-1")
+	expectCause("all backends are drained")
+	near.MustRun(t, "backend", "remove", "web-1", "--force")
+	expectCause("the app has no backend")
+}
+
+func TestStreamAndCookieSwitchesNeedForceBeside05(t *testing.T) {
+	needs.Declare(t, needs.Time)
+	m := harness.PlanMesh(t, 2, "EDGEPROXY_APP=web")
+	current, old := m.POPs[0], m.POPs[1]
+	old.Program = harness.BuildCommit(t, "870dd705")
+	m.Start(t)
+	harness.MustRunAt(t, current, "service add web --http --mode tcp --hard 1")
+	for _, flag := range []string{"--free-streams", "--affinity-cookie"} {
+		harness.ExpectExit(t, current, "service set web "+flag, 1, old.Node, "--force")
+		current.MustRun(t, "service", "set", "web", flag, "--force")
+	}
+	harness.MustRunAt(t, current, "backend add web-1 --app web --region eu --addr %s --wait 60s", harness.StartWebApp(t, "web-1", serveEvents))
+	for _, p := range []*harness.POP{current, current, old} {
+		waitForStatus(t, p, "/events", http.StatusOK)
+	}
+}
