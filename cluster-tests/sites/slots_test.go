@@ -42,7 +42,7 @@ func openPath(ctx context.Context, p *harness.POP, path string) int {
 
 func waitForStatus(t *testing.T, p *harness.POP, path string, want int) {
 	t.Helper()
-	p.WaitFor(t, func() error {
+	harness.Eventually(t, harness.WaitTimeout, func() error {
 		if got := openPath(t.Context(), p, path); got != want {
 			return fmt.Errorf("%s has the status %d, want %d", path, got, want)
 		}
@@ -52,7 +52,7 @@ func waitForStatus(t *testing.T, p *harness.POP, path string, want int) {
 
 func waitForStreams(t *testing.T, p *harness.POP, held, free int64) {
 	t.Helper()
-	p.WaitFor(t, func() error {
+	harness.Eventually(t, harness.WaitTimeout, func() error {
 		if b, err := p.BackendInfo("web-1"); err != nil || b.HeldStreams != held || b.FreeStreams != free || b.Connections != held+free {
 			return fmt.Errorf("want %d held and %d free streams: %+v, %v", held, free, b, err)
 		}
@@ -79,7 +79,7 @@ func TestStreamsHoldSlotsUntilTheyAreFreed(t *testing.T) {
 
 	far.Upgrade(t)
 	waitForStreams(t, far, 0, 5)
-	harness.ExpectExit(t, near, "backend drain web-1 --wait 3s", 1, "connections: ", "--end-connections drained")
+	harness.AwaitReason(t, near, "backend drain web-1", "--end-connections drained")
 	near.MustRun(t, "service", "set", "web", "--end-connections", "drained")
 	near.MustRun(t, "backend", "drain", "web-1", "--wait", "60s")
 	waitForStreams(t, far, 0, 0)
@@ -90,24 +90,25 @@ func TestCancelledRequestKeepsItsSlotThroughAnUpgrade(t *testing.T) {
 	request, cancel := context.WithCancel(t.Context())
 	work, finish := context.WithCancel(t.Context())
 	defer finish()
-	arrived, sawCancel := make(chan struct{}), make(chan struct{})
-	_, far := startLimitedSite(t, 1, func(_ http.ResponseWriter, r *http.Request) {
+	log := new(harness.LogBuffer)
+	near, far := startLimitedSite(t, 1, func(_ http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/search" {
-			close(arrived)
+			fmt.Fprintln(log, "arrived")
 			<-r.Context().Done()
-			close(sawCancel)
+			fmt.Fprintln(log, "cancelled")
 			<-work.Done()
 		}
 	})
 	go func() {
-		for openPath(request, far, "/search") == http.StatusServiceUnavailable { // the other POP had the slot
+		for status := http.StatusServiceUnavailable; status == http.StatusServiceUnavailable; { // while the other POP has the slot
+			status = openPath(request, far, "/search")
 		}
 	}()
-	<-arrived
+	near.WaitFor(t, func() error { return log.CheckLine("arrived") })
 	far.Upgrade(t)
 	cancel()
-	<-sawCancel
-	far.WaitFor(t, func() error { return far.CheckConnections("web-1", 1) })
+	near.WaitFor(t, func() error { return log.CheckLine("cancelled") })
+	harness.Eventually(t, harness.WaitTimeout, func() error { return far.CheckConnections("web-1", 1) })
 	if got := openPath(t.Context(), far, "/"); got != http.StatusServiceUnavailable {
 		t.Errorf("a request beside the cancelled one has the status %d", got)
 	}
@@ -136,7 +137,7 @@ func TestStatusSaysWhyThereIsNoBackend(t *testing.T) {
 	expectCause("all working backends are full")
 	near.MustRun(t, "backend", "drain", "web-1")
 	expectCause("all backends are drained")
-	near.MustRun(t, "backend", "remove", "web-1", "--force")
+	near.MustRun(t, "backend", "remove", "web-1")
 	expectCause("the app has no backend")
 }
 
@@ -148,7 +149,7 @@ func TestStreamAndCookieSwitchesNeedForceBeside05(t *testing.T) {
 	m.Start(t)
 	harness.MustRunAt(t, current, "service add web --http --mode tcp --hard 1")
 	for _, flag := range []string{"--free-streams", "--affinity-cookie"} {
-		harness.ExpectExit(t, current, "service set web "+flag, 1, old.Node, "--force")
+		harness.ExpectWords(t, fmt.Sprint(current.RunCommand("service", "set", "web", flag)), "not supported by POP "+old.Node, "--force")
 		current.MustRun(t, "service", "set", "web", flag, "--force")
 	}
 	harness.MustRunAt(t, current, "backend add web-1 --app web --region eu --addr %s --wait 60s", harness.StartWebApp(t, "web-1", serveEvents))
