@@ -11,11 +11,15 @@ import (
 	"github.com/edgeproxy/edgeproxy/proxy/internal/sticky"
 )
 
-// stickyBackend responds with its id and the cookies that it has got. Its path /public is for shared caches.
+// stickyBackend responds with its id and the cookies that it has got. Its path /public is for shared caches,
+// and it breaks at /break/ID.
 func stickyBackend(t *testing.T, id string) target {
 	return webBackend(t, id, func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/public" {
 			w.Header().Set("Cache-Control", "public, max-age=60")
+		}
+		if r.URL.Path == "/break/"+id {
+			panic(http.ErrAbortHandler)
 		}
 		http.ServeContent(w, r, "", time.Time{}, strings.NewReader(fmt.Sprint(id, r.Header["Cookie"])))
 	})
@@ -43,6 +47,7 @@ func TestCookieGoesBeforeTheRegionButNotBeforeAFailure(t *testing.T) {
 		service.AffinityCookie = true
 		b := startSites(t, setup{targets: []target{stickyBackend(t, "near"), stickyBackend(t, "far").at(1), deadBackend(t, "dead").at(2)}}, service).browser(t, proto)
 		b.get(t, "/").expect(t, 200, "near[]").expectCookie(t, "near")
+		b.get(t, "/break/far", "Cookie", cookieFor("far")).expect(t, 200, "near[]").expectCookie(t, "")
 		b.get(t, "/", "Cookie", "a=1; "+cookieFor("far")).expect(t, 200, "far[a=1]").expectCookie(t, "")
 		b.get(t, "/closed", "Cookie", cookieFor("far")).expect(t, 403, "").expectCookie(t, "")
 		for _, lost := range []string{"dead", "removed"} {

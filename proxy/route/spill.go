@@ -7,32 +7,43 @@ import (
 
 // A request spills if it goes to another backend because its own is full.
 //
-// Both times count from when the backend last had room, not from when a request came. So many clients behind one
-// address cannot keep other backends idle, and a backend that stays full does not delay each request.
+// Both times count from when the backend became full, not from when a request came. So many clients behind one address
+// cannot keep other backends idle, and a backend that stays full does not delay each request. Spilling itself makes
+// room, so it ends only when no request has found the backend full for spillAfter.
 const (
 	spillAfter  = 2 * time.Second  // requests that their address binds stop waiting
-	rebindAfter = 30 * time.Second // a request that spills takes its client along
+	rebindAfter = 30 * time.Second // a request that spills rebinds its client
 )
 
 // fullClock measures for how long bound requests have found a backend full. Its times are unix ns.
 type fullClock struct {
 	since   atomic.Int64
 	latest  atomic.Int64 // when a request last found it full
-	isStuck atomic.Bool  // no slot has stayed free after since
+	isStuck atomic.Bool  // NoteRoom was not called since the clock started
 }
 
 // noteFull records that a bound request has found no room, and returns for how long that has been so.
 func (s *Slot) noteFull(now time.Time) time.Duration {
 	c, at := &s.ensureUsage().full, now.UnixNano()
 	latest := c.latest.Swap(at)
-	pause := time.Duration(at - latest)
-	isSpilling := time.Duration(latest-c.since.Load()) >= spillAfter && pause < spillAfter
-	hadRoom := !c.isStuck.Load() && !isSpilling // room that comes from spilling does not count
-	if hadRoom || pause.Abs() >= rebindAfter {  // room that other POPs make is not noted
+	if c.hasEnded(time.Duration(latest-c.since.Load()), time.Duration(at-latest).Abs()) {
 		c.since.Store(at)
 		c.isStuck.Store(true)
 	}
 	return time.Duration(at - c.since.Load())
+}
+
+// hasEnded reports whether a busy time of this length is over, after a pause in which no request found the backend
+// full. A long pause is enough, because NoteRoom does not see the room that other POPs make.
+func (c *fullClock) hasEnded(length, pause time.Duration) bool {
+	hadRoom := !c.isStuck.Load()
+	if isSpilling := length >= spillAfter; !isSpilling {
+		return hadRoom || pause >= spillAfter
+	}
+	if hadRoom {
+		return pause >= spillAfter
+	}
+	return pause >= rebindAfter
 }
 
 // NoteRoom records that a connection was released, and that no waiting request has taken its slot.

@@ -86,3 +86,24 @@ func TestWaitersForOneBackendDoNotBlockAnother(t *testing.T) {
 		want(t, "the request behind the others", needsB, "b")
 	})
 }
+
+func TestRequestsOfAnIdleBackendLeaveTheOrderAlone(t *testing.T) {
+	withBoundVisitor(t, func(t *testing.T, p *pop) {
+		p.Wasted("web")
+		p.askAs(t, cookieFor("a"))
+		newest := p.askAs(t, cookieFor("a"))
+		for range 50 {
+			p.visit(t, cookieFor("b"), "b", 0)
+		}
+		p.Release(p.a, 0)
+		want(t, "the newest", newest, "a")
+	})
+}
+
+func TestShortBusyMomentIsForgotten(t *testing.T) {
+	withBoundVisitor(t, func(t *testing.T, p *pop) {
+		p.visit(t, sticky.Session{}, "b", 0)
+		time.Sleep(10 * time.Second) // another POP may have made room
+		p.visit(t, browser, "b", 2*time.Second)
+	})
+}

@@ -41,12 +41,14 @@ func (x *exchange) findSession() {
 func (x *exchange) bind() {
 	c, router, session := x.choice, x.server.cfg.Router, x.goal.Session
 	router.Bind(x.goal.Query, c, x.pickedAt)
-	keepsCookie := c.Reason == route.ReasonCookie || c.Spilled
-	if !session.ByCookie || keepsCookie || x.isFromDirectory() {
+	if !session.ByCookie || c.Reason == route.ReasonCookie || x.isFromDirectory() {
 		return
 	}
-	token := sticky.Token(x.route.App, c.Backend.ID)
-	if wouldCount := router.AppOfToken(x.goal.Query, token, x.pickedAt) != ""; wouldCount && token != session.Token {
+	counts := func(token string) bool { return router.AppOfToken(x.goal.Query, token, x.pickedAt) != "" }
+	if movedOnce := c.Spilled || x.search.Resent; movedOnce && counts(session.Token) { // its backend still has the session
+		return
+	}
+	if token := sticky.Token(x.route.App, c.Backend.ID); token != session.Token && counts(token) {
 		x.affinity.newToken = token
 	}
 }

@@ -49,7 +49,7 @@ func (x *exchange) reportWaste() {
 	x.waitedInTurn = false
 	hasLeft := x.request.Context().Err() != nil                         // x.ctx can outlive the client
 	wasWorking := !x.response.begun.Load() || x.progress.reading.Load() // some apps send the header before they work
-	if hasLeft && wasWorking && !x.trace.isStream {
+	if hasLeft && wasWorking {
 		x.server.queues.Wasted(x.choice.Backend.App)
 	}
 }

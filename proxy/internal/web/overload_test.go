@@ -46,11 +46,18 @@ func (r *rig) startWorkers() {
 
 // isServedWithin reports whether a client with this patience gets its page.
 func (r *rig) isServedWithin(patience time.Duration) bool {
+	return r.getsWholeResponse(http.MethodGet, patience)
+}
+
+func (r *rig) getsWholeResponse(method string, patience time.Duration) bool {
 	c := r.connect()
 	defer c.conn.Close()
 	_ = c.conn.SetDeadline(time.Now().Add(patience))
-	c.send("GET / HTTP/1.1\nHost: h\n\n")
+	c.send(method + " / HTTP/1.1\nHost: h\n\n")
 	res, err := http.ReadResponse(c.in, nil)
+	if err == nil {
+		_, err = io.Copy(io.Discard, res.Body)
+	}
 	return err == nil && res.StatusCode == http.StatusOK
 }
 
@@ -104,6 +111,26 @@ func TestOverloadedAppWorksForClientsThatWait(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestOverloadOfAnAppThatStreamsItsWork(t *testing.T) {
+	inBubble(t, mesh.Service{FreeStreams: true}, "", func(r *rig) {
+		r.limit(workers)
+		r.app = func(conn net.Conn, _ *http.Request) {
+			client{conn: conn}.send("HTTP/1.1 200 OK\nContent-Type: text/event-stream\nTransfer-Encoding: chunked\n\n")
+			time.Sleep(workTime)
+			client{conn: conn}.sendChunk(0)
+		}
+		var served atomic.Int64
+		arrive(2, time.Minute, func() {
+			if r.getsWholeResponse(http.MethodPost, 3*time.Second) {
+				served.Add(1)
+			}
+		})
+		if useful := float64(served.Load()) / capacity / 60; useful < 0.85 {
+			t.Errorf("%.0f %% of the capacity has reached a client, want 85", 100*useful)
+		}
+	})
 }
 
 func TestPatientVisitorsKeepTheirOrder(t *testing.T) {

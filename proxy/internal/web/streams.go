@@ -32,7 +32,7 @@ func (x *exchange) beginStream() {
 	x.client.mu.Lock()
 	defer x.client.mu.Unlock()
 	x.route.streamSince = time.Now()
-	if isWork := x.request.Method != http.MethodGet; !isWork && x.choice.Slot != nil {
+	if x.request.Method == http.MethodGet && x.choice.Slot != nil { // a POST streams the result of work
 		x.stream, x.choice = &openStream{choice: x.choice}, route.Choice{}
 		x.checkStreamLocked()
 	}

@@ -63,9 +63,15 @@ func (e *Ender) End(ctx context.Context) (again bool) {
 		e.log.Info().Int("connections", ended).Msg("connections ended: their backends are down or drained, or have moved")
 	}
 	for id := range lost { // a request that goes on may yet become a stream
-		again = again || lost.IsDrained(id) && e.router.Slots.Get(id).Connections() > 0
+		again = again || lost.IsDrained(id) && e.hasClients(id)
 	}
 	return again || err != nil || now.Sub(e.changedAt) < connectingTime || e.router.Snapshot() != snap
+}
+
+func (e *Ender) hasClients(backend string) bool {
+	slots := e.router.Slots.Get(backend).Connections() // first, because a request can become a free stream
+	streams, _ := e.router.Streams(backend)
+	return slots+streams.Free > 0
 }
 
 // EndLost ends the connections that lost names, and returns their number. endsRemoved decides about backends that
