@@ -74,7 +74,7 @@ func TestStreamsHoldSlotsUntilTheyAreFreed(t *testing.T) {
 	near.MustRun(t, "service", "set", "web", "--free-streams")
 	waitForStatus(t, far, "/events", http.StatusOK)
 	waitForStreams(t, near, 0, 5)
-	harness.ExpectWords(t, near.MustRun(t, "backend", "list"), "5 free")
+	harness.ExpectWords(t, near.MustRun(t, "backend", "list"), "5 without slot")
 	harness.WaitForWarning(t, far, false, "--free-streams")
 
 	far.Upgrade(t)
@@ -83,6 +83,15 @@ func TestStreamsHoldSlotsUntilTheyAreFreed(t *testing.T) {
 	near.MustRun(t, "service", "set", "web", "--end-connections", "drained")
 	near.MustRun(t, "backend", "drain", "web-1", "--wait", "60s")
 	waitForStreams(t, far, 0, 0)
+}
+
+func TestStatusNamesStreamsThatTheSwitchCannotFree(t *testing.T) {
+	needs.Declare(t, needs.Time)
+	near, far := startLimitedSite(t, 1, serveEvents)
+	waitForStatus(t, far, "/events", http.StatusOK)
+	far.Upgrade(t)
+	near.MustRun(t, "service", "set", "web", "--free-streams")
+	harness.WaitForWarning(t, near, true, "hold 1 of its 1 slots", "from before an upgrade")
 }
 
 func TestCancelledRequestKeepsItsSlotThroughAnUpgrade(t *testing.T) {

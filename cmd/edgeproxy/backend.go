@@ -119,7 +119,7 @@ func describeStreams(b api.Backend) string {
 		parts = append(parts, fmt.Sprint(b.HeldStreams))
 	}
 	if b.FreeStreams > 0 {
-		parts = append(parts, fmt.Sprint(b.FreeStreams, " free"))
+		parts = append(parts, fmt.Sprint(b.FreeStreams, " without slot"))
 	}
 	return strings.Join(parts, " + ")
 }

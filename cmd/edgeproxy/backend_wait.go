@@ -125,7 +125,8 @@ func (g waitGoal) afterTimeout(pops []api.BackendAtPOP) string {
 	}
 	hasConnections := func(at api.BackendAtPOP) bool { return at.Connections > 0 }
 	if g.name == goalDrained.name && slices.ContainsFunc(pops, hasConnections) {
-		return "the change stays in place; a drain ends WebSockets, streams and TCP connections only if the service has --end-connections drained"
+		return "the change stays in place; to let a drain end WebSockets, streams and TCP connections, " +
+			"set --end-connections drained on the service of the backend's app (a route's target does not inherit it)"
 	}
 	return "the change stays in place"
 }

@@ -196,7 +196,7 @@ func story(r requests.Request) [][2]string {
 	}
 	return append(pairs, [][2]string{
 		{"status", status}, {"cause", r.Cause}, {"took", took},
-		{"waited", fmt.Sprintf("%s for the client, %s for a place, %s for the app", r.ForClient, r.ForPlace, r.ForApp)},
+		{"waited", fmt.Sprintf("%s for the client, %s for a slot, %s for the app", r.ForClient, r.ForPlace, r.ForApp)},
 		{"bytes", formatCount(r.BytesIn) + " in, " + formatCount(r.BytesOut) + " out"},
 	}...)
 }

@@ -195,11 +195,15 @@ func (s *shownSite) backendLines(app string) string {
 		if b.App != app {
 			continue
 		}
-		line := fmt.Sprintf("%s: %s, %s%s, %d", b.ID, b.State, cmp.Or(b.Files, b.Addr), around(" at ", b.POP, ""), b.Connections)
+		line := fmt.Sprintf("%s: %s, %s%s, %d", b.ID, b.State, cmp.Or(b.Files, b.Addr), around(" at ", b.POP, ""), b.Connections-b.FreeStreams)
 		if b.HardLimit > 0 {
 			line += fmt.Sprint(" of ", b.HardLimit)
 		}
-		text.WriteString(fact("    backend", line+" open") + fact("", b.Why))
+		line += " open"
+		if b.FreeStreams > 0 {
+			line += fmt.Sprintf(", and %d streams without slot", b.FreeStreams)
+		}
+		text.WriteString(fact("    backend", line) + fact("", b.Why))
 	}
 	return text.String()
 }

@@ -21,12 +21,13 @@ func (s Streams) IsZero() bool { return s == Streams{} }
 type Sum struct {
 	Slots   int64 // their hard limits; 0 if one of them has none
 	Streams int64 // slots that streams hold
+	Blocked bool  // streams hold all slots of one backend, so its clients with affinity wait
 }
 
 // BlamesStreams reports whether streams hold three quarters of the slots, or a quarter while requests wait.
 func (s Sum) BlamesStreams(requestsWait bool) bool {
 	quarters := int64(3)
-	if requestsWait {
+	if requestsWait || s.Blocked {
 		quarters = 1
 	}
 	return s.Slots > 0 && 4*s.Streams >= quarters*s.Slots

@@ -70,6 +70,7 @@ func (r *Router) Occupancy(service string, now time.Time) (o occupancy.Sum) {
 		_, all := target.Slot.streams()
 		o.Slots += target.hardLimit
 		o.Streams += min(all.Held, target.hardLimit)
+		o.Blocked = o.Blocked || all.Held >= target.hardLimit
 	}
 	return o
 }

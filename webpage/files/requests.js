@@ -75,7 +75,7 @@ function story (r) {
     ['Backend', answered && r.backend + (r.via ? ' through POP ' + r.via : '')],
     ['Status', statusOf(r)], ['Cause', r.cause],
     ['Took', duration(r.took_ms) + (r.stream_ms ? ', then a stream for ' + duration(r.stream_ms) : '')],
-    ['Waited', `${duration(r.wait_client_ms)} for the client, ${duration(r.wait_place_ms)} for a place, ${duration(r.wait_app_ms)} for the app`],
+    ['Waited', `${duration(r.wait_client_ms)} for the client, ${duration(r.wait_place_ms)} for a slot, ${duration(r.wait_app_ms)} for the app`],
     ['Bytes', `${bytes(r.bytes_in)} in, ${bytes(r.bytes_out)} out`]
   ]
   return element('dl', {}, ...facts.filter(([, value]) => value).flatMap(([term, value]) => [element('dt', {}, term), element('dd', {}, value)]))

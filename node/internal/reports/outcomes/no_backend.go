@@ -2,6 +2,7 @@ package outcomes
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 	"time"
 
@@ -42,9 +43,10 @@ func (m *Monitor) addDetails(r report, snap *mesh.Snapshot, now time.Time) {
 	}
 }
 
-// whyNoBackend returns the present detail for an app, or "" if one of its backends has room.
+// whyNoBackend returns the present detail for an app, or "" if a new client may find a backend.
 func (m *Monitor) whyNoBackend(app string, snap *mesh.Snapshot, now time.Time) string {
-	var full, down, drained bool
+	var down, drained bool
+	full, hasRoom := map[string]bool{}, map[string]bool{} // by app
 	service := snap.Service(app)
 	apps := service.ServingApps()
 	for b := range snap.All() {
@@ -54,20 +56,21 @@ func (m *Monitor) whyNoBackend(app string, snap *mesh.Snapshot, now time.Time) s
 		switch _, _, why := m.router.Load(b, now); why {
 		case route.Deleted:
 		case route.Full:
-			full = true
+			full[b.App] = true
 		case route.Draining, route.Unhealthy:
 			drained = true
 		case route.Down, route.Ejected, route.Expired, route.Failing:
 			down = true
 		default:
-			if isSpare := b.App == service.Fallback && b.App != ""; !isSpare { // it gets no clients of full backends
-				return ""
-			}
+			hasRoom[b.App] = true
 		}
 	}
+	maps.DeleteFunc(full, func(app string, _ bool) bool { return hasRoom[app] })
 	switch {
-	case full:
+	case len(full) > 0: // its clients do not go to a canary or a fallback that has room
 		return backendsFull
+	case len(hasRoom) > 0:
+		return ""
 	case down && drained:
 		return backendsMixed
 	case down:

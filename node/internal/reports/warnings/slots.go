@@ -2,10 +2,14 @@ package warnings
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/internal/occupancy"
 	"github.com/edgeproxy/edgeproxy/internal/text/shellword"
+	"github.com/edgeproxy/edgeproxy/internal/ways"
+	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 )
 
@@ -29,8 +33,6 @@ func waitingRequests(v *view) (all []api.Warning) {
 }
 
 func streamsHoldSlots(v *view) (all []api.Warning) {
-	const text = "%s: WebSockets and event streams hold %d of its %d slots (--hard); " +
-		"set --free-streams if they need no worker, as in Node or Go, or else add workers"
 	hasStreams := len(v.Router.Slots.Streams()) > 0 // saves a pass over all backends
 	for app := range v.Requests {
 		requestsWait := hasLongQueue(v, app)
@@ -38,9 +40,25 @@ func streamsHoldSlots(v *view) (all []api.Warning) {
 			continue
 		}
 		if o := v.Router.Occupancy(app, v.now); o.BlamesStreams(requestsWait) {
-			all = append(all, api.Warning{App: app, Text: fmt.Sprintf(text, app, o.Streams, o.Slots),
-				Command: "edgeproxy service set " + shellword.Quote(app) + " --free-streams"})
+			all = append(all, streamsWarning(v.snap, app, o))
 		}
 	}
 	return all
+}
+
+func streamsWarning(snap *mesh.Snapshot, app string, o occupancy.Sum) api.Warning {
+	text := fmt.Sprintf("%s: WebSockets and event streams hold %d of its %d slots; ", app, o.Streams, o.Slots)
+	if freesStreams(snap, app) {
+		return api.Warning{App: app, Command: "edgeproxy backend list",
+			Text: text + "--free-streams does not reach streams from before an upgrade, so raise --hard until they have ended"}
+	}
+	return api.Warning{App: app, Command: "edgeproxy service set " + shellword.Quote(app) + " --free-streams",
+		Text: text + "if they need no worker, as in Node or Go, set --free-streams; otherwise add workers and raise --hard"}
+}
+
+// freesStreams reports whether an app has the option free_streams, or inherits it from each site that leads to it.
+func freesStreams(snap *mesh.Snapshot, app string) bool {
+	target, sites := snap.Service(app), ways.RoutedFrom(snap, app)
+	lacksOption := func(site string) bool { return !ways.Options(new(snap.Service(site)), &target).FreeStreams }
+	return target.FreeStreams || len(sites) > 0 && !slices.ContainsFunc(sites, lacksOption)
 }
