@@ -24,6 +24,7 @@ type Decision struct {
 	OtherTargets    []string // apps of the other readings; the request is Ambiguous if one of them refuses the client
 
 	hits      []hit
+	pageHits  []hit            // see findPage
 	usersFrom *rule            // the last route that has set Users
 	allows    []clientset.Sets // a client must be in each
 }
@@ -239,15 +240,15 @@ func (d *Decision) Allows(client netip.Addr, country string) bool {
 // Restricts reports whether some clients are kept away.
 func (d *Decision) Restricts() bool { return d.SelectsClients() || d.Status >= 400 }
 
-// Routes returns the routes that match, the one with the longest path last.
+// Routes returns the routes that match, the one with the longest path last. Those of the path without index.php follow.
 func (d *Decision) Routes() (all []Route) {
-	for _, h := range d.hits {
+	for _, h := range slices.Concat(d.hits, d.pageHits) {
 		all = append(all, h.Route)
 	}
 	return all
 }
 
-// LongestPath returns the path of the last of Routes, or "" if no route matches.
+// LongestPath returns the longest path of the routes that match, or "" if none does.
 func (d *Decision) LongestPath() string {
 	if len(d.hits) == 0 {
 		return ""

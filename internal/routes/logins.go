@@ -33,7 +33,7 @@ func (t *Table) reserveUserHeaders(r *rule) {
 // so those of shorter paths hold. country is "" if it is unknown.
 func (d *Decision) For(client netip.Addr, country string) *Decision {
 	excepts := func(h hit) bool { return h.except != nil && h.except.Contains(client, country) }
-	if !slices.ContainsFunc(d.hits, excepts) {
+	if !slices.ContainsFunc(d.hits, excepts) && !slices.ContainsFunc(d.pageHits, excepts) {
 		return d
 	}
 	own, hits := *d, slices.Clone(d.hits)
@@ -46,6 +46,9 @@ func (d *Decision) For(client netip.Addr, country string) *Decision {
 	for i, h := range hits {
 		own.addUsers(h, hits[i+1:])
 		own.addLimit(h)
+	}
+	if d.pageHits != nil {
+		own.addUsersAndLimits(new(decide(d.pageHits, "/")).For(client, country))
 	}
 	return &own
 }

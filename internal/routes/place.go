@@ -80,6 +80,14 @@ func ParsePlace(text string) (p Place, err error) {
 	return p, nil
 }
 
+// SlashNotes returns a sentence if ParsePlace has dropped a slash from the end of text to make p.
+func (p Place) SlashNotes(text string) []string {
+	if strings.HasSuffix(p.Path, "/") || !strings.HasSuffix(strings.TrimSpace(text), "/") {
+		return nil
+	}
+	return []string{fmt.Sprintf("%s/ is read as %[1]s: the route is for %s itself and for all paths below it", p, p.Path)}
+}
+
 // escapePath returns a path in its usual spelling. The argument lacks the first slash.
 func escapePath(path string) (escaped string, err error) {
 	if strings.ContainsAny(path, "*?#") {

@@ -15,6 +15,9 @@ import (
 // plainReading returns the decoded segments of an escaped path. The last one is "" if it ends with a slash.
 func plainReading(path string) []string {
 	segments := strings.Split(path[1:], "/")
+	if !strings.Contains(path, "%") {
+		return segments
+	}
 	for i, s := range segments {
 		segments[i] = unescape(s)
 	}
@@ -24,7 +27,7 @@ func plainReading(path string) []string {
 // rewrites are the changes that some apps, or servers in front of them, make to an escaped path.
 var rewrites = []func(string) string{
 	decoder("%2F"), decoder("%5C"), decoder("%3B"),
-	strings.NewReplacer(`\`, "/").Replace,
+	func(path string) string { return strings.ReplaceAll(path, `\`, "/") },
 	func(path string) string { return before(path, "#") },
 	func(path string) string { return before(path, "%00") },
 	withoutParameters,
@@ -39,32 +42,53 @@ func decoder(escape string) func(string) string {
 	}
 }
 
-// Limits of the forms of one path. docs/reference/routes.md states them.
+// Limits of the other forms of one path. docs/internals/http.md states them. Together they may cost twice as much as
+// the path itself, and spareCost more.
 const (
-	maxForms     = 128
-	maxFormBytes = 128 << 10
+	maxForms  = 64
+	spareCost = 20_000
+	signCost  = 8 // of a byte that is no ASCII letter or digit; those cost 1
 )
 
-// appendForms appends all that the rewrites can make of the paths in a list. It returns nil if that exceeds a limit.
+// appendForms appends all that the rewrites can make of the one path in forms. It returns nil if that exceeds a limit.
 func appendForms(forms []string) []string {
-	for i, size := 0, 0; i < len(forms); i++ {
-		if size += len(forms[i]); size > maxFormBytes || i == maxForms {
-			return nil
-		}
-		if !strings.ContainsAny(forms[i], `%\;#`) && !beginsLikeHost(forms[i]) {
-			continue
-		}
+	if !strings.ContainsAny(forms[0], `%\;#`) && !beginsLikeHost(forms[0]) {
+		return forms
+	}
+	budget := 2*costOf(forms[0]) + spareCost
+	for i := 0; i < len(forms); i++ {
 		for _, rewrite := range rewrites {
-			if form := rewrite(forms[i]); !slices.Contains(forms, form) {
-				forms = append(forms, form)
+			form := rewrite(forms[i])
+			if slices.Contains(forms, form) {
+				continue
 			}
+			if budget -= costOf(form); budget < 0 || len(forms) == maxForms {
+				return nil
+			}
+			forms = append(forms, form)
 		}
 	}
 	return forms
 }
 
+// costOf estimates the work to read a form. Most of it is for segments, escapes and letters beyond ASCII.
+func costOf(form string) (cost int) {
+	for _, c := range []byte(form) {
+		switch {
+		case 'a' <= c && c <= 'z', 'A' <= c && c <= 'Z', '0' <= c && c <= '9':
+			cost++
+		default:
+			cost += signCost
+		}
+	}
+	return cost
+}
+
 // looseReading is plainReading with merged slashes and folded segments.
 func looseReading(path string) []string {
+	if isVisibleASCII(path) {
+		path = strings.ToLower(path) // one allocation instead of one for each segment
+	}
 	all := plainReading(path)
 	segments := all[:0]
 	for i, s := range all {
@@ -82,6 +106,9 @@ func before(s, separator string) string {
 
 // withoutParameters drops ;… from each segment.
 func withoutParameters(path string) string {
+	if !strings.Contains(path, ";") {
+		return path
+	}
 	segments := strings.Split(path, "/")
 	for i, s := range segments {
 		segments[i] = before(s, ";")
@@ -116,7 +143,19 @@ func unescape(s string) string {
 
 // fold returns the same for all segments that differ only by case, or by blanks at their ends.
 func fold(segment string) string {
+	if isVisibleASCII(segment) {
+		return strings.ToLower(segment)
+	}
 	return strings.Map(func(r rune) rune { return unicode.ToLower(unicode.ToUpper(r)) }, trimBlanks(segment))
+}
+
+func isVisibleASCII(s string) bool {
+	for _, c := range []byte(s) {
+		if c <= ' ' || c > '~' {
+			return false
+		}
+	}
+	return true
 }
 
 func trimBlanks(s string) string {

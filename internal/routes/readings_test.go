@@ -55,6 +55,9 @@ var frameworks = map[string]func(string) string{
 	},
 	"Go":                func(p string) string { return path.Clean(decode(p)) },
 	"a server of files": func(p string) string { return path.Join(decode(cutFragment(p)), "index.html") },
+	"PHP under nginx": func(p string) string {
+		return strings.TrimPrefix(path.Clean(decode(cutFragment(p))), "/index.php")
+	},
 	"Tomcat": func(p string) string {
 		return path.Clean(strings.ReplaceAll(decode(parameters.ReplaceAllString(p, "")), `\`, "/"))
 	},
@@ -100,6 +103,8 @@ func TestNoAppReadsAPathPastItsRule(t *testing.T) {
 	}
 	extend("", 4)
 	extend("//admin.json", 2)
+	extend("/index.php", 3)
+	extend("/strip/index.php", 2)
 	if passed < 10_000 {
 		t.Errorf("only %d short paths pass", passed)
 	}

@@ -19,6 +19,7 @@ const indexName = "index.html"
 type node struct {
 	rules        []*rule          // of the routes with this path, those that decide last
 	plain, loose map[string]*node // the paths below it, by their next segment in each reading
+	isScript     bool             // it also runs for the paths below it
 }
 
 // NewTable prepares routes for requests.
@@ -31,7 +32,7 @@ func NewTable(list List) *Table {
 				n.plain, n.loose = map[string]*node{}, map[string]*node{}
 			}
 			if n.plain[segment] == nil {
-				n.plain[segment] = &node{}
+				n.plain[segment] = &node{isScript: isScript(fold(segment))}
 				n.loose[fold(segment)] = n.plain[segment]
 			}
 			n = n.plain[segment]
@@ -62,15 +63,18 @@ func rank(p Place) (n int) {
 type hit struct {
 	*rule
 	// onlyRestricts is set if the path has an ending or a slash that the route lacks. Rails reads /login.json and
-	// /login/ as /login.
+	// /login/ as /login. It is also set for the other paths to a PHP script.
 	onlyRestricts bool
-	isIndex       bool // the route is that of the path's index.html, so only its allow and users count
+	isIndex       bool // the route is that of the path's index page, and only its allow and users count
 }
 
 // Match returns what happens to a request. host is in lower case. path is escaped, and begins with a slash.
 func (t *Table) Match(host, path string) Decision {
-	hits := t.find(make([]hit, 0, 4), host, plainReading(path), false)
-	d := decide(hits, path)
+	segments := plainReading(path)
+	d := decide(t.find(make([]hit, 0, 4), host, segments, false), path)
+	if hits := t.findPage(d.hits, host, segments, false); len(hits) > 0 {
+		d.addPage(hits)
+	}
 	d.RequestHeaders = mergeHeaders(t.reserved, d.RequestHeaders)
 	d.Ambiguous = strings.HasSuffix(host, ".") || d.redirectsToRest() && beginsLikeHost(d.Rest) || !t.checkReadings(&d, host, path)
 	return d
@@ -99,7 +103,13 @@ func (t *Table) checkReadings(d *Decision, host, path string) bool {
 		if slices.Contains(segments, ".") || slices.Contains(segments, "..") {
 			return false
 		}
-		for _, h := range t.find(make([]hit, 0, 4), host, segments, true) {
+		hits := t.find(make([]hit, 0, 4), host, segments, true)
+		for _, h := range t.findPage(hits, host, segments, true) {
+			if h.guards() && !slices.Contains(d.pageHits, h) {
+				return false
+			}
+		}
+		for _, h := range hits {
 			switch {
 			case slices.Contains(d.hits, h):
 			case h.mustApply():
@@ -126,8 +136,9 @@ func (r *rule) mustApply() bool {
 func (t *Table) find(hits []hit, host string, rest []string, loose bool) []hit {
 	for n := &t.root; n != nil; rest = rest[1:] {
 		hits = n.addHits(hits, host, rest, false)
-		if isEnd(rest) && n.plain[indexName] != nil {
-			hits = n.plain[indexName].addIndexHits(hits, host)
+		if isEnd(rest) {
+			hits = n.plain[indexName].addIndexHits(hits, host, true)
+			hits = n.plain[indexScript].addIndexHits(hits, host, n == &t.root)
 		}
 		if len(rest) == 0 {
 			break
@@ -136,9 +147,10 @@ func (t *Table) find(hits []hit, host string, rest []string, loose bool) []hit {
 		if loose {
 			below = n.loose
 		}
-		for i := 1; isEnd(rest[1:]) && i < min(len(next), maxPlace); i++ {
+		isLast := isEnd(rest[1:]) || isScript(next)
+		for i := 1; isLast && i < min(len(next), maxPlace); i++ {
 			if next[i] == '.' && below[next[:i]] != nil {
-				hits = below[next[:i]].addHits(hits, host, rest[1:], true)
+				hits = below[next[:i]].addHits(hits, host, nil, true)
 			}
 		}
 		n = below[next]
@@ -152,23 +164,27 @@ func isEnd(rest []string) bool { return len(rest) == 0 || len(rest) == 1 && rest
 // addHits appends the routes of a node that match. rest has the segments of the request below the node.
 func (n *node) addHits(hits []hit, host string, rest []string, hasEnding bool) []hit {
 	for _, r := range n.rules {
-		if !r.HasHost(host) || r.Exact && !isEnd(rest) {
+		if !r.HasHost(host) || r.Exact && !isEnd(rest) && !n.isScript {
 			continue
 		}
-		otherSlash := r.Exact && (len(rest) == 1) != strings.HasSuffix(r.Path, "/")
-		if onlyRestricts := hasEnding || otherSlash; !onlyRestricts || r.restricts {
+		otherEnd := !isEnd(rest) || (len(rest) == 1) != strings.HasSuffix(r.Path, "/")
+		if onlyRestricts := hasEnding || r.Exact && otherEnd; !onlyRestricts || r.restricts {
 			hits = append(hits, hit{rule: r, onlyRestricts: onlyRestricts})
 		}
 	}
 	return hits
 }
 
-// addIndexHits appends the routes of an index.html that also guard the path of its directory. A status does not:
-// an app may well have a home page and no /index.html.
-func (n *node) addIndexHits(hits []hit, host string) []hit {
+// addIndexHits appends the routes of an index page that also guard the path of its directory. n may be nil. With
+// onlyClients a status does not count: an app may well have a home page, and hide /index.html or /index.php.
+func (n *node) addIndexHits(hits []hit, host string, onlyClients bool) []hit {
+	if n == nil {
+		return hits
+	}
 	for _, r := range n.rules {
-		if r.HasHost(host) && r.restricts && (r.allow != nil || r.users != nil) {
-			hits = append(hits, hit{rule: r, onlyRestricts: true, isIndex: true})
+		counts := !onlyClients || r.allow != nil || r.users != nil
+		if r.HasHost(host) && r.restricts && counts {
+			hits = append(hits, hit{rule: r, onlyRestricts: true, isIndex: onlyClients})
 		}
 	}
 	return hits

@@ -3,6 +3,7 @@ package routes_test
 import (
 	"fmt"
 	"net/netip"
+	"runtime"
 	"strings"
 	"testing"
 
@@ -84,6 +85,19 @@ func TestWhichRouteDecides(t *testing.T) {
 			map[string]string{"h/demo": "user a, user b", "h/demo.sql": "user a", "h/demo.zip": "user b", "h/boss.json": "401", "own/boss.json": "user a"}},
 		"index pages": {"/a/index.html user=a:HASH to=x\n=own/b/index.html allow=BR\n/index.html status=404", map[string]string{
 			"h/a/": "user a", "h/a": "user a", "h/a/x": "", "h/a//": "400", "own/b/": "403", "h/b/": "", "h/": ""}},
+		"pages below index.php": {"/staff allow=BR user=a:HASH\n/staff/help allow=off\n/staff/faq allow=off user=off\n/x status=404\n/x/y status=off\n" +
+			"/up max_body=1KB to=up\n/old redirect=/\n/b/login user=a:HASH\n=/c/ allow=BR", map[string]string{
+			"h/index.php/staff/1": "403", "h/index.php/staff.json": "403", "h/index.phpstaff": "403", "h/index%2ephp/staff": "403", "h/index.php/staffs": "",
+			"h/index.php/staff/help": "user a", "h/index.php/staff/faq": "", "h/index.php/staff/faq.json": "403", "h/staff/index.php/faq": "403",
+			"h/index.php/x": "404", "h/index.php/x/y": "", "h/index.php/up": "max 1024", "h/index.php/old": "", "h/index.php/Old": "",
+			"h/b/index.php/login": "user a", "h/c/index.php": "403", "h/c/index.php/d": "",
+			"h/index.php//staff": "400", "h/INDEX.PHP/staff": "400", "h/index.php%2Fstaff": "400", "h//index.php/staff": "400"}},
+		"index.php opens nothing": {"/ user=a:HASH\n/hook user=off\n/demo user=a:HASH user=b:HASH\n/index.php/s user=off", map[string]string{
+			"h/index.php/hook": "user a", "h/index.php/demo": "user a", "h/index.php/s/1": ""}},
+		"scripts": {"=/job.php allow=BR\n=/a.php to=a\n/setup status=404\n/db/index.php user=a:HASH\n/install/index.php status=410\n=/index.php status=404\n" +
+			"/dav.php user=a:HASH\n/dav.php/open user=off", map[string]string{
+			"h/job.php/a/b.css": "403", "h/job.php%2Fa": "400", "h/job.phpx/a": "", "h/a.php/b": "", "h/setup.php/a": "404",
+			"h/db/": "user a", "h/db": "user a", "h/db/a.css": "", "h/install/": "410", "h/": "", "h/dav.php/open": ""}},
 		"two readings": {"/metrics status=404\n/Docs to=docs", map[string]string{
 			"h//metrics": "400", "h/METRICS": "400", "h/./metrics": "400", "h/a/%2e%2e/metrics": "400", "h/metrics;x": "400", "h/%2Fmetrics": "400",
 			`h/\metrics`: "400", "h/metrics#x": "400", "h/metrics%20": "400", "h/metrics\xa0": "400", "h//x/metrics": "400", "h/x/..;/y": "400",
@@ -92,8 +106,10 @@ func TestWhichRouteDecides(t *testing.T) {
 			"h//api/users": "", "h/about": "", "h/CSS": "", "h/signin;to=%2Fadmin": "", "h/admin/a;b=%2F": "user a", "h/admin/OPEN": "user a", "h/a%00b": "",
 			`h/a;b=%2Fc%5Cd%3Be\f/g`: "", "h/ADMIN/open;x": "400", "h/api//x/keys": "400", "h/;a%2Fb/admin": "400"}},
 		"limits of readings": {"/api to=api", map[string]string{
-			"h" + strings.Repeat("//a", 100): "", "h" + strings.Repeat("//a", 200): "400",
-			"h/%2Fa" + strings.Repeat("a", 60<<10): "", "h/a%2F%5C" + strings.Repeat("a", 60<<10): "400"}},
+			"h" + strings.Repeat("//a", 20): "", "h" + strings.Repeat("//a", 100): "400",
+			"h/resize;w=300/https%3A%2F%2Fcdn.example%2Fa%3Bb.png/" + strings.Repeat("signature", 40): "",
+			"h/wiki/a%2F" + strings.Repeat("%D0%96", 200) + ";jsessionid=1":                           "",
+			"h/%2Fa" + strings.Repeat("a", 60<<10):                                                    "", "h/a%2F%5C" + strings.Repeat("a", 60<<10): "400"}},
 		"several values": {"/ response_header=+A:3 response_header=A:2 response_header=A:1\n/b response_header=+a:4\n/c response_header=+A:off", map[string]string{
 			"h/": "A:2, A:3, A:1", "h/b": "A:4", "h/c": ""}},
 	} {
@@ -101,6 +117,22 @@ func TestWhichRouteDecides(t *testing.T) {
 		for url, want := range c.want {
 			if got := describe(table, url, "203.0.113.7"); got != want {
 				t.Errorf("%s: %s: %q, want %q", name, url, got, want)
+			}
+		}
+	}
+}
+
+func TestPageBelowIndexPHPHasItsLimitsAndExceptions(t *testing.T) {
+	table := routes.NewTable(mustParse(t, "/ rate_limit=99/1s\n/a user=a:HASH rate_limit=5/1s except=BR request_header=X-User:{user}\n"+
+		"/a/b user=b:HASH rate_limit=9/1s except=DE"))
+	for _, country := range []string{"BR", "DE", "US"} {
+		guards := func(path string) string {
+			d := new(table.Match("h", path)).For(netip.MustParseAddr("203.0.113.7"), country)
+			return fmt.Sprint(d.Users, d.Limits, d.RequestHeaders)
+		}
+		for _, path := range []string{"/", "/a", "/a/b"} {
+			if got, want := guards("/index.php"+path), guards(path); got != want {
+				t.Errorf("%s from %s: %s, want %s", path, country, got, want)
 			}
 		}
 	}
@@ -125,5 +157,41 @@ func BenchmarkMatch(b *testing.B) {
 	table := routes.NewTable(mustParse(b, text))
 	for b.Loop() {
 		table.Match("www.example.com", "/shop/77/items/4711.json")
+	}
+}
+
+// craftedPaths have about 1.2 KB, and many readings or costly ones.
+func craftedPaths() map[string]string {
+	all := map[string]string{"hosts": strings.Repeat("//a", 100) + strings.Repeat("/a", 450)}
+	for name, filler := range map[string]string{"segments": "/A", "letters": "A", "escapes": "%2F", "dots": "a.", "unicode": "Ж"} {
+		for _, hosts := range []int{2, 3, 10, 100} {
+			all[fmt.Sprint(name, hosts)] = strings.Repeat("//a", hosts) + "/" + strings.Repeat(filler, (1200-3*hosts)/len(filler))
+		}
+		all[name] = "/" + strings.Repeat(filler, 1170/len(filler)) + `/a;b%2Fc%5Cd%3Be\f/g%00h#i`
+	}
+	return all
+}
+
+func TestCraftedPathsMakeLittleGarbage(t *testing.T) {
+	table := routes.NewTable(mustParse(t, "/admin allow=DE"))
+	for name, path := range craftedPaths() {
+		var before, after runtime.MemStats
+		runtime.ReadMemStats(&before)
+		table.Match("h", path)
+		runtime.ReadMemStats(&after)
+		if bytes := after.TotalAlloc - before.TotalAlloc; bytes > 200<<10 {
+			t.Errorf("%s: %d bytes", name, bytes)
+		}
+	}
+}
+
+func BenchmarkCraftedPaths(b *testing.B) {
+	table := routes.NewTable(mustParse(b, "/admin allow=DE"))
+	for name, path := range craftedPaths() {
+		b.Run(name, func(b *testing.B) {
+			for b.Loop() {
+				table.Match("h", path)
+			}
+		})
 	}
 }

@@ -1,0 +1,68 @@
+package routes
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+)
+
+// PHP has three other paths to a page. A web server runs /a.php for /a.php/b, and /a/index.php for /a/: Table.find
+// covers these two. And frameworks read /index.php/b as /b, which is called the page in this file.
+
+const indexScript = "index.php"
+
+func isScript(segment string) bool { return strings.HasSuffix(segment, ".php") }
+
+// findPage returns the routes that match a reading only without its index.php. own are those that match with it.
+func (t *Table) findPage(own []hit, host string, segments []string, loose bool) []hit {
+	i := slices.IndexFunc(segments, func(s string) bool { return strings.HasPrefix(s, indexScript) })
+	if i < 0 {
+		return nil
+	}
+	page := slices.Clone(segments)
+	page[i] = page[i][len(indexScript):] // Symfony needs no slash after it
+	if page[i] == "" && i < len(page)-1 {
+		page = slices.Delete(page, i, i+1)
+	}
+	return slices.DeleteFunc(t.find(nil, host, page, loose), func(h hit) bool { return hasRule(own, h.rule) })
+}
+
+func hasRule(hits []hit, r *rule) bool {
+	return slices.ContainsFunc(hits, func(h hit) bool { return h.rule == r })
+}
+
+// addPage adds the restrictions that the routes of the page have together. Their off lifts none of d's own: a script
+// that ignores the rest of its path would then be open.
+func (d *Decision) addPage(hits []hit) {
+	page := decide(hits, "/")
+	d.pageHits, d.allows = hits, append(d.allows, page.allows...)
+	d.addUsersAndLimits(&page)
+	if page.MaxBody > 0 {
+		d.MaxBody = min(cmp.Or(d.MaxBody, page.MaxBody), page.MaxBody)
+	}
+	if page.Status >= 400 && d.Redirect == "" {
+		d.Action = page.Action
+	}
+	for _, h := range hits {
+		d.RequestHeaders = mergeHeaders(d.RequestHeaders, h.userHeaders())
+	}
+}
+
+// addUsersAndLimits adds the restrictions of the page from which a client can be excepted.
+func (d *Decision) addUsersAndLimits(page *Decision) {
+	if page.Users != nil && d.Users != nil {
+		d.Users, d.usersFrom = commonUsers(d.Users, page.Users), page.usersFrom
+	} else if page.Users != nil {
+		d.Users, d.usersFrom = page.Users, page.usersFrom
+	}
+	if len(d.Limits) == 0 {
+		d.Limits = page.Limits
+		return
+	}
+	own := rate(d.Limits[len(d.Limits)-1])
+	for _, limit := range page.Limits {
+		if rate(limit) <= own {
+			d.Limits = append(slices.Clip(d.Limits), limit)
+		}
+	}
+}
