@@ -240,3 +240,21 @@ func TestGuestsOfBrowsersAndCDNsFillTheCache(t *testing.T) {
 		s.get(t, "/"+name, name, "1").expectCache(t, "may have a login")
 	}
 }
+
+func TestPageOfASessionIsNeverCached(t *testing.T) {
+	var version atomic.Int64
+	s := startCaching(t, "HTTP/2.0", func(w http.ResponseWriter, _ *http.Request) {
+		w.Header()["Cache-Control"], w.Header()["Vary"] = []string{public}, []string{"Cookie, Authorization, X-Tenant"}
+		fmt.Fprint(w, "version ", version.Load())
+	}, "/team user=anna:HASH")
+	for _, login := range []string{"Cookie", "Cookie", "Authorization", "Authorization"} {
+		want := fmt.Sprint("version ", version.Add(1))
+		s.get(t, "/", login, "same").expect(t, 200, want).expectCache(t, "may have a login")
+	}
+	for _, want := range []string{"stored", "hit"} {
+		s.get(t, "/").expectCache(t, want)
+		s.get(t, "/", "X-Tenant", "a").expectCache(t, want)
+		s.get(t, "/index.php/team", "Authorization", basic("anna:secret")).expectCache(t, want) // the app does not get a route's password
+	}
+	s.get(t, "/index.php/team").expect(t, 401, "")
+}

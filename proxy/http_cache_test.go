@@ -295,17 +295,17 @@ func TestRenewalKeepsWhatTheBodyDependsOn(t *testing.T) {
 			w.WriteHeader(http.StatusNotModified)
 			return
 		}
-		h["Cache-Control"], h["Vary"], h["Cache-Tag"] = []string{"public, max-age=1"}, []string{"Cookie, Accept-Language"}, []string{"user"}
+		h["Cache-Control"], h["Vary"], h["Cache-Tag"] = []string{"public, max-age=1"}, []string{"X-Key, Accept-Language"}, []string{"user"}
 		h.Set("Etag", `"v1"`)
-		fmt.Fprint(w, "page of ", r.Header.Get("Cookie"))
+		fmt.Fprint(w, "page of ", r.Header.Get("X-Key"))
 	})
 	awaitTrue(t, "it is renewed", func() bool {
-		return strings.Contains(s.get(t, "/", "Cookie", "a").header.Get("Cache-Status"), "fwd-status=304; stored")
+		return strings.Contains(s.get(t, "/", "X-Key", "a").header.Get("Cache-Status"), "fwd-status=304; stored")
 	})
-	s.get(t, "/", "Cookie", "b").expect(t, 200, "page of b")
-	s.get(t, "/", "Cookie", "a").expectCache(t, "hit")
+	s.get(t, "/", "X-Key", "b").expect(t, 200, "page of b")
+	s.get(t, "/", "X-Key", "a").expectCache(t, "hit")
 	s.server.Purge("web", nil, []string{"user"})
-	s.get(t, "/", "Cookie", "a").expectCache(t, "fwd=miss")
+	s.get(t, "/", "X-Key", "a").expectCache(t, "fwd=miss")
 }
 
 func TestExpiredEntryOutlastsOverloadAndHang(t *testing.T) {

@@ -63,10 +63,13 @@ func TestWhatIsShared(t *testing.T) {
 		want          cache.Reason
 	}{
 		{own: public},
-		{own: "CC: S-MaxAge=\"60\"|Vary: cookie", logins: "Cookie"},
-		{own: public + "|Vary: Cookie", logins: "Cookie X-Key", want: cache.Personal},
+		{own: "CC: S-MaxAge=\"60\"|Vary: x-key", logins: "X-Key"},
+		{own: public + "|Vary: cookie", logins: "Cookie", want: cache.Personal},
+		{own: public + "|Vary: Authorization, X-Key", logins: "Authorization X-Key", want: cache.Personal},
+		{own: public + "|Vary: Cookie, Authorization"},
+		{own: public + "|Vary: X-Team", logins: "X-Key X-Team", want: cache.Personal},
 		{own: public, logins: "Cookie", want: cache.Personal},
-		{own: "Vary: Cookie", byRoutes: public, logins: "Cookie", want: cache.Personal},
+		{own: "Vary: X-Key", byRoutes: public, logins: "X-Key", want: cache.Personal},
 		{own: public + "|CDN-Cache-Control: no-store", want: "CDN-Cache-Control has no-store"},
 		{own: public, byRoutes: "CDN-Cache-Control: s-maxage=0", want: cache.NoLifetime},
 		{own: "CC: s-maxage=0", byRoutes: public, want: cache.NoLifetime},

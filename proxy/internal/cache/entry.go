@@ -35,7 +35,7 @@ func (e *Entry) Policy() Policy { return e.policy }
 // IsMadeFor reports whether a request with these logins would get the entry from the app too. Only the answer to
 // such a request can renew or outdate it.
 func (e *Entry) IsMadeFor(logins []string) bool {
-	return e != nil && (e.IsFile || e.policy.variesByAll(logins))
+	return e != nil && (e.IsFile || e.policy.separates(logins))
 }
 
 // Age returns the time since the app made the answer.

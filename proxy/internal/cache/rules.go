@@ -97,7 +97,7 @@ func Judge(a Answer) (Policy, Reason) {
 		return p, NoLifetime
 	case slices.Contains(p.vary, "*"):
 		return p, VariesByAll
-	case p.personal && (byRoute || !p.variesByAll(a.Logins)): // 4. An answer to a login needs the app's own mark, and Vary.
+	case p.personal && (byRoute || !p.separates(a.Logins)): // 4. An answer to a login needs the app's own mark, and Vary.
 		return p, Personal
 	case isPart: // 5. In these last two cases, the POP asks once more as a stranger.
 		return p, Partial
@@ -124,8 +124,10 @@ func (p Policy) VariesBy(name string) bool {
 	return slices.ContainsFunc(p.vary, func(v string) bool { return headername.Same(v, name) })
 }
 
-func (p Policy) variesByAll(names []string) bool {
-	return !slices.ContainsFunc(names, func(name string) bool { return !p.VariesBy(name) })
+// separates reports whether an answer may be kept for each value of these logins. That never holds for a session,
+// because its state changes while its header stays the same.
+func (p Policy) separates(logins []string) bool {
+	return !slices.ContainsFunc(logins, func(name string) bool { return name == "Cookie" || name == "Authorization" || !p.VariesBy(name) })
 }
 
 // WouldPublish reports whether a value of Cache-Control would let shared caches keep an answer whose header forbids it.

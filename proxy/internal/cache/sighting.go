@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"hash/maphash"
 	"net/http"
+	"net/netip"
 	"strconv"
 	"strings"
 	"time"
@@ -47,14 +48,15 @@ type Sighting struct {
 	Policy   Policy
 	Request  http.Header
 	Version  Version
-	Visitor  string // its address and logins
-	IsPublic bool   // the URL is known not to be a link for one use
+	Client   netip.Addr
+	Logins   []string // as in Answer
+	IsPublic bool     // the URL is known not to be a link for one use
 }
 
 // sighting is the last Sighting of one form of a URL.
 type sighting struct {
 	version     Version
-	visitor     uint64 // hash
+	sender      sender
 	pausedUntil time.Time
 }
 
@@ -66,7 +68,7 @@ const maxSightings = 1 << 14
 func (f *Fill) Sight(seen Sighting, now time.Time) (fetch, isFirst bool) {
 	s := f.store
 	id := maphash.Comparable(s.seed, flight{crowd{key: f.id.key}, formOf(seen.Policy.vary, seen.Request)})
-	next := &sighting{version: seen.Version, visitor: maphash.String(s.seed, seen.Visitor)}
+	next := &sighting{version: seen.Version, sender: senderOf(seen, s.seed)}
 	if seen.Version.length > MaxBody || !seen.IsPublic && !seen.Version.isKnown() {
 		return false, false
 	}
@@ -76,7 +78,8 @@ func (f *Fill) Sight(seen Sighting, now time.Time) (fetch, isFirst bool) {
 	if f.spoiled || last != nil && now.Before(last.pausedUntil) {
 		return false, false
 	}
-	if fetch = seen.IsPublic || last != nil && last.visitor != next.visitor && !next.version.Differs(last.version); fetch {
+	isShared := last != nil && !last.sender.mayBe(next.sender) && !next.version.Differs(last.version)
+	if fetch = seen.IsPublic || isShared; fetch {
 		next.pausedUntil, f.paused, f.visitor = now.Add(unsharedTime), next, seen.Request.Clone()
 	}
 	if last == nil && len(s.sightings) >= maxSightings {
