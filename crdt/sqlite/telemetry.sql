@@ -37,7 +37,13 @@ SELECT b.id, b.app, b.region, b.wg_ip, b.port,
         THEN CAST(COALESCE(b.hard_limit, s.hard_limit) AS INTEGER) - COALESCE(l.connections, 0) END AS headroom -- NULL: unlimited
 FROM backends AS b
 LEFT JOIN backend_options AS o ON o.id = b.id
-LEFT JOIN services AS s ON s.app = b.app
+LEFT JOIN (SELECT a.app, MIN(v.app) AS sender -- for an app without a service: the first that names it in --to or --fallback
+    FROM services AS v
+    CROSS JOIN options AS p ON p.id IN ('services/' || v.app || '/send_to', 'services/' || v.app || '/fallback')
+    CROSS JOIN (SELECT DISTINCT app FROM backends WHERE app <> '' EXCEPT SELECT app FROM services) AS a
+    WHERE instr(replace(',' || p.value || '=', ' ', ''), replace(',' || a.app || '=', ' ', ''))
+    GROUP BY a.app) AS n ON n.app = b.app
+LEFT JOIN services AS s ON s.app = COALESCE(n.sender, b.app)
 LEFT JOIN (SELECT backend, SUM(connections) AS connections,
         SUM(CASE WHEN pop IN (SELECT node FROM pops WHERE self) THEN connections END) AS own
     FROM backend_load GROUP BY backend) AS l ON l.backend = b.id

@@ -93,6 +93,16 @@ d healthy 0 checks 1/0 draining 0 deleted 1 connections 0 own 0 headroom 3
 e healthy 1 checks 0/0 draining 0 deleted 0 connections 0 own 0 headroom 3`))
 }
 
+func TestMeshBackendsShowsLimitsOfSenders(t *testing.T) {
+	s := openStore(t, newPath(t))
+	raw(t, s.path, "INSERT INTO backends (id, app) VALUES ('1', 'blue'), ('2', 'green'), ('3', 'spare'), ('4', 'own'), ('5', 'blu'), ('6', 'solo')",
+		"INSERT INTO services (app, hard_limit) VALUES ('a', 7), ('b', 9), ('own', NULL)",
+		`INSERT INTO options VALUES ('services/a/send_to', 'blue=90, green = 5,own=5'), ('services/a/fallback', 'spare'),
+			('services/b/send_to', 'solo'), ('services/b/fallback', 'blue')`)
+	writeTelemetry(t, s, Telemetry{})
+	wantLines(t, s.path, "SELECT app || ' ' || hard_limit AS line FROM mesh_backends ORDER BY app", "blu 0\nblue 7\ngreen 7\nown 0\nsolo 9\nspare 7")
+}
+
 // TestTelemetryIsNoChange: Poll does not report it, and no records are made. Rows are
 // written only if more than their timestamps has changed.
 func TestTelemetryIsNoChange(t *testing.T) {
