@@ -40,6 +40,7 @@ func TestReleasedFileHasNoDifference(t *testing.T) {
 	upgraded.Start(t)
 	harness.WaitForMesh(t, m.POPs...)
 	want := strings.Replace(exported, ":3004\n", ":3004\n    hard_limit: 0\n", 1) // or a new mesh would give spare the limit of api
+	want = strings.Replace(want, "  listed:\n", "  listed:\n    app: \"\"\n", 1)
 	if got := upgraded.MustRun(t, "export"); got != want {
 		t.Errorf("the export after the upgrade is\n%s\nwant\n%s", got, want)
 	}

@@ -82,7 +82,7 @@ func (a *Admin) preview(plan *meshfile.Plan, before *mesh.Snapshot) (applied api
 	}
 	report := effects.Compare(change, pop)
 	applied.Differences, applied.Unlisted = plan.Differences(), plan.Unlisted
-	applied.Warnings, applied.Notes = report.Warnings, append(applied.Notes, report.Notes...)
+	applied.Warnings, applied.Notes = report.Warnings, slices.Concat(applied.Notes, plan.Notes, report.Notes)
 	for _, d := range applied.Differences[:min(len(applied.Differences), maxAdvised)] { // services come first
 		if d.Section == sqlite.Services.Name {
 			for _, advice := range warnings.WebsiteAdvice(change.After, d.Name) {

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/edgeproxy/edgeproxy/internal/text/shortlist"
 	"github.com/edgeproxy/edgeproxy/internal/text/spelling"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"go.yaml.in/yaml/v3"
@@ -43,6 +44,35 @@ func (f *File) addForEachPOP(e *entry) {
 		backend.values["pop"] = pop
 		f.entries[backendSection] = append(f.entries[backendSection], &backend)
 	}
+}
+
+// checkApps warns of backends that get no app and do not say so. It refuses a new one in the short form, which has no
+// region, because "pop: eu" for "pop: [eu]" is an easy slip. Exports before 0.6 have such entries on purpose.
+func (f *File) checkApps(p *Plan, stored map[string]*entry, force bool) {
+	const risk = "the default listener may serve the backend without the restrictions of any service"
+	var names []string
+	for _, e := range f.entries[backendSection] {
+		isNew := stored[e.name] == nil || !stored[e.name].exists
+		switch {
+		case e.namesApp || e.values.text("app") != "":
+		case isNew && e.values["region"] == nil && !e.exported && !force:
+			f.addError(backendSection, e, &mesh.FieldError{Field: "app", Message: "is missing, so " + risk + "; " + e.appRemedy()})
+		default:
+			names = append(names, e.name)
+		}
+	}
+	if names != nil {
+		p.Warnings = append(p.Warnings, fmt.Sprintf("backend %s gets no app, so %s; %s", shortlist.Join(names, maxMistakes), risk, giveApp))
+	}
+}
+
+const giveApp = `add "app: NAME", or app: "" if it needs none`
+
+func (e *entry) appRemedy() string {
+	if pop := e.values.text("pop"); pop != "" && e.lines["app"] == 0 {
+		return fmt.Sprintf(`write "pop: [%s]" for a backend of the app %.64s, or %s`, pop, e.name, giveApp)
+	}
+	return giveApp
 }
 
 // deriveRegion gives a backend without a region that of its POP. If that is not known, the backend keeps the region that it

@@ -13,6 +13,9 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
+// exportMark is the first line of the exports of all versions.
+const exportMark = `# Apply this file with "edgeproxy apply FILE".`
+
 // Export returns the file for the rows. It leaves out values that are the default, but no restriction: apply then
 // refuses one that it does not know, and does not open the app.
 func Export(db Rows) ([]byte, error) {
@@ -56,6 +59,9 @@ func exported(db Rows) (state, error) {
 			defaults := s.defaults(e.values, byApp)
 			e.values = s.allKeys(e.values)
 			maps.DeleteFunc(e.values, func(key string, value any) bool { return value == defaults[key] })
+			if s == backendSection {
+				e.values["app"] = e.values.text("app") // see checkApps
+			}
 		}
 	}
 	return all, err
@@ -63,7 +69,7 @@ func exported(db Rows) (state, error) {
 
 // text returns the file with these entries. If short is set, the keys have the names of the flags.
 func (all state) text(short bool) ([]byte, error) {
-	out := bytes.NewBufferString("# Apply this file with \"edgeproxy apply FILE\".\n")
+	out := bytes.NewBufferString(exportMark + "\n")
 	for _, s := range sections {
 		fmt.Fprintf(out, "\n%s:\n", s.table.Name)
 		for _, e := range all[s] {

@@ -8,6 +8,7 @@ import (
 	"maps"
 	"math"
 	"net"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -26,7 +27,9 @@ import (
 type File struct {
 	entries  state // has only the sections of the file
 	mistakes []mistake
+	warnings []string
 	name     string // of the file that is being read; "" if there is only one
+	exported bool   // that file begins with exportMark
 
 	fromLists  int  // number of backends that lists of POPs have made
 	lostRoutes bool // a service with routes was left out for a mistake, so any app may be a target
@@ -68,7 +71,9 @@ func parse(text string) *File {
 
 // read adds the sections of one file.
 func (f *File) read(text string, aliases *yamldoc.Expander) {
-	root, err := yamldoc.Parse([]byte(strings.TrimPrefix(text, "\ufeff")))
+	text = strings.TrimPrefix(text, "\ufeff")
+	f.exported = strings.HasPrefix(text, exportMark)
+	root, err := yamldoc.Parse([]byte(text))
 	if root != nil {
 		err = aliases.Expand(root)
 	}
@@ -98,7 +103,7 @@ func (f *File) addSection(key, value *yaml.Node) {
 	case isEmpty(value):
 	case s.identify == nil:
 		for name, keys := range f.pairs(value, s.table.Name) {
-			f.addEntry(s, &entry{name: name.Value, position: position{f.name, name.Line}}, keys)
+			f.addEntry(s, &entry{name: name.Value, position: position{f.name, name.Line}, exported: f.exported}, keys)
 		}
 	case value.Kind == yaml.SequenceNode:
 		for _, keys := range value.Content {
@@ -118,13 +123,17 @@ func (f *File) addEntry(s *section, e *entry, keys *yaml.Node) {
 	var pop *yaml.Node
 	var hasRoutes bool
 	for key, value := range f.pairs(keys, s.label(e)) {
-		if c := s.setting(key.Value); c != nil && c.Key() == routesKey {
+		if c := s.setting(withUnderscores(key.Value)); c != nil && c.Key() == routesKey {
 			hasRoutes = true
 			f.setRoutes(e, key, value)
 		} else if err := s.set(e, key, value); err != nil {
 			f.addMistake(key.Line, "%s: %s: %v", s.label(e), mesh.Shorten(key.Value, 64), err)
 		} else if key.Value == "pop" {
 			pop = value
+		} else if key.Value == "app" {
+			e.namesApp = !isEmpty(value)
+		} else if c != nil && c.Field.Kind == schema.Integer {
+			f.checkThousands(s.label(e), key, value)
 		}
 	}
 	if s.identify != nil && len(f.mistakes) == before {
@@ -139,6 +148,17 @@ func (f *File) addEntry(s *section, e *entry, keys *yaml.Node) {
 		f.addForEachPOP(e)
 	default:
 		f.entries[s] = append(f.entries[s], e)
+	}
+}
+
+// thousands matches the whole numbers that are a thousand times as large in many countries.
+var thousands = regexp.MustCompile(`^[1-9][0-9]{0,2}\.000$`)
+
+// checkThousands warns of a valid number such as 2.000.
+func (f *File) checkThousands(label string, key, value *yaml.Node) {
+	if text, _ := yamldoc.List(value); thousands.MatchString(text) && len(f.warnings) < maxMistakes {
+		f.warnings = append(f.warnings, fmt.Sprintf("%s: %s: %s: %s is read as %s; write %[5]s or %[5]s000",
+			position{f.name, key.Line}.from(position{}), label, key.Value, text, strings.TrimSuffix(text, ".000")))
 	}
 }
 
@@ -169,6 +189,8 @@ func (s *section) set(e *entry, key, value *yaml.Node) error {
 		return s.unknownKey(key.Value)
 	case value.Kind == yaml.SequenceNode && s.identify != nil:
 		return errors.New("is a list, but takes only one value; repeat the whole item, from its \"-\", for each value")
+	case len(value.Content) > 1 && slices.Contains(freeTexts, c.Key()):
+		return errors.New("is a list, but takes only one value; remove the others")
 	}
 	if err := e.set(c, text, key.Line); err != nil {
 		return err
@@ -182,6 +204,9 @@ func (s *section) set(e *entry, key, value *yaml.Node) error {
 	}
 	return nil
 }
+
+// freeTexts are the keys with one value that may have commas, so that a list would pass for one name.
+var freeTexts = []string{"app", "fallback", "files", "error_page"}
 
 // needUnits are the times whose flags take no bare number.
 var needUnits = []string{"connect_timeout", "idle_timeout", "keep_alive"}

@@ -28,7 +28,8 @@ type Plan struct {
 	changes  []change
 	Unlisted int // entries that only Config.Prune would remove
 
-	Warnings []string // about directories that this POP cannot serve now, and unknown regions
+	Warnings []string // about values that are probably mistakes, and directories that this POP cannot serve now
+	Notes    []string // about how the changed entries were read
 }
 
 // change is the difference in one entry.
@@ -50,13 +51,16 @@ func (f *File) Plan(db Rows, cfg Config) (*Plan, error) {
 	if err != nil {
 		return nil, err
 	}
-	p, byApp := &Plan{rows: db}, servicesOf(current[serviceSection])
+	p, byApp := &Plan{rows: db, Warnings: slices.Clone(f.warnings)}, servicesOf(current[serviceSection])
 	before := sortedByApp(byApp)
 	f.deriveRouted(current[serviceSection], cfg.Prune)
 	p.compare(f, serviceSection, current, nil, cfg.Prune)
 	f.checkServices(p, byApp, current[backendSection], cfg) // the defaults of backends depend on the changed services
 	f.checkTargets(p, byApp)
 	after := sortedByApp(byApp)
+	if len(before)+len(after) > 0 {
+		f.checkApps(p, byName(current[backendSection]), cfg.Force)
+	}
 	f.deriveBackends(p, current[backendSection], after, cfg)
 	for _, s := range sections[1:] {
 		p.compare(f, s, current, byApp, cfg.Prune)
@@ -125,7 +129,7 @@ func (p *Plan) add(c change) {
 		}
 	}
 	if len(c.keys) > 0 || !c.old.exists {
-		p.changes = append(p.changes, c)
+		p.changes, p.Notes = append(p.changes, c), append(p.Notes, c.wanted.notes...)
 	}
 }
 

@@ -36,7 +36,7 @@ func (f *File) setRoutes(e *entry, key, mapping *yaml.Node) {
 			values[setting] = f.routeValues(value, route)
 		}
 		if r, err := routes.New(place.Value, values); err == nil {
-			all = append(all, r)
+			all, e.notes = append(all, r), append(e.notes, r.SlashNotes(place.Value)...)
 		} else if len(f.mistakes) == before {
 			f.addMistake(place.Line, "%s: %v", serviceSection.label(e), err)
 		}

@@ -180,6 +180,9 @@ type entry struct {
 	lines    map[string]int    // of each key
 	written  map[string]string // the spelling of each key
 	isTarget bool              // a route of another service leads to the app
+	namesApp bool              // the key app has a text, which may be ""
+	exported bool              // its file begins with exportMark
+	notes    []string          // about how it was read
 }
 
 func byName(entries []*entry) map[string]*entry {

@@ -59,7 +59,7 @@ func shortenBackends(all []*entry, regions Regions) []*entry {
 		}
 		delete(e.values, "region")
 		name, hasSuffix := strings.CutSuffix(e.name, "-"+pop)
-		shared := e.values.withDefaults(values{"app": ""})
+		shared := maps.Clone(e.values)
 		maps.DeleteFunc(shared, func(key string, value any) bool { return key == "pop" || key == "app" && value == name })
 		switch first := taken[name]; {
 		case !hasSuffix || e.unknown != nil:

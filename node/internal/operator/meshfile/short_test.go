@@ -51,7 +51,7 @@ func drawFile(t *rapid.T) string {
 	text.WriteString("backends:\n")
 	for _, name := range rapid.SliceOfDistinct(rapid.SampledFrom([]string{"api", "api-eu", "api-us", "api-x-eu", "api-eu-us"}), rapid.ID).Draw(t, "ids") {
 		pop := map[bool]string{true: "us", false: "eu"}[strings.HasSuffix(name, "us")]
-		entry(name, "pop: "+pop+"|pop: "+pop+"|pop: x-eu|region: ap|pop: eu; region: us", "app: api|app: api|app: web|",
+		entry(name, "pop: "+pop+"|pop: "+pop+"|pop: x-eu|region: ap|pop: eu; region: us", "app: api|app: api|app: web|app: ''",
 			"addr: 127.0.0.1:3000|files: /srv/a", "|||hard: 0|soft: 100|disabled: true|draining: true")
 	}
 	return text.String()
