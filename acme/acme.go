@@ -94,6 +94,7 @@ type Manager struct {
 
 	held       *held
 	answers    atomic.Pointer[answers]
+	services   atomic.Pointer[indexedServices]
 	writeFails atomic.Bool // the last write has failed
 	tasks      taskSet
 	account    account

@@ -36,7 +36,7 @@ func TestHTTP(t *testing.T) {
 		answer             string
 	}{
 		{"GET", "www.example.com", "/.well-known/acme-challenge/abc", 200, "abc.def"},
-		{"GET", "www.example.com", "/.well-known/acme-challenge/other", 404, ""},
+		{"GET", "www.example.com", "/.well-known/acme-challenge/other", 301, "https://www.example.com/.well-known/acme-challenge/other"},
 		{"GET", "www.example.com:80", "/a?b=c%20d", 301, "https://www.example.com/a?b=c%20d"},
 		{"POST", "www.example.com", "/a", 308, "https://www.example.com/a"},
 		{"GET", "[2001:db8::1]:80", "/", 301, "https://[2001:db8::1]/"},

@@ -4,11 +4,10 @@ import (
 	"crypto/tls"
 	"net"
 	"net/http"
-	"slices"
 	"strings"
 
-	"github.com/edgeproxy/edgeproxy/internal/system/listenaddr"
 	"github.com/edgeproxy/edgeproxy/internal/text/rawurl"
+	"github.com/edgeproxy/edgeproxy/internal/ways"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/mholt/acmez/v3"
 	"github.com/mholt/acmez/v3/acme"
@@ -61,7 +60,7 @@ func (m *Manager) currentAnswers() *answers {
 const challengePath = "/.well-known/acme-challenge/"
 
 // ServeHTTP answers the checks of authorities at port 80. It redirects all other requests to HTTPS, at the
-// port of the host's service.
+// port of the host's service. That includes unknown tokens: they may be those of another program, such as certbot.
 func (m *Manager) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if token, ok := strings.CutPrefix(r.URL.Path, challengePath); ok {
 		if proof := m.currentAnswers().http[token]; proof != "" {
@@ -69,8 +68,6 @@ func (m *Manager) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			_, _ = w.Write([]byte(proof)) // if it fails, the client has gone
 			return
 		}
-		http.NotFound(w, r)
-		return
 	}
 	host := r.Host
 	if name, _, err := net.SplitHostPort(host); err == nil {
@@ -84,7 +81,7 @@ func (m *Manager) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		host = "[" + host + "]"
 	}
 	if p, _ := m.mesh.Picture(); p.Snapshot != nil {
-		if port := httpsPort(p.Snapshot.Services, host); port != defaultHTTPSPort {
+		if port := m.httpsPort(p.Snapshot.Services, host); port != defaultHTTPSPort {
 			host += ":" + port
 		}
 	}
@@ -98,30 +95,21 @@ func (m *Manager) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 const defaultHTTPSPort = "443"
 
-// httpsPort returns the port at which clients reach a host by TLS. That is 443 if a service has the host or
-// its wildcard there, or if no service has the host. Otherwise it is the first port of the service that
-// names the host most exactly.
-func httpsPort(services []mesh.Service, host string) string {
-	host = strings.ToLower(strings.TrimSuffix(host, "."))
-	_, parent, _ := strings.Cut(host, ".")
-	ports := slices.Concat(tlsPorts(services, host), tlsPorts(services, "*."+parent))
-	if len(ports) == 0 {
-		ports = tlsPorts(services, "*")
-	}
-	if len(ports) == 0 || slices.Contains(ports, defaultHTTPSPort) {
-		return defaultHTTPSPort
-	}
-	return ports[0]
+// indexedServices are the services of one snapshot, prepared for redirects.
+type indexedServices struct {
+	first     *mesh.Service // identifies them
+	listeners *ways.Listeners
 }
 
-// tlsPorts returns the ports of the services with TLS that have this name or pattern.
-func tlsPorts(services []mesh.Service, pattern string) (ports []string) {
-	for i := range services {
-		if s := &services[i]; s.Mode.TLS() && slices.Contains(s.SNI, pattern) {
-			for _, addr := range s.Listen {
-				ports = append(ports, listenaddr.Port(addr))
-			}
-		}
+// httpsPort returns the port at which clients reach a host by TLS.
+func (m *Manager) httpsPort(services []mesh.Service, host string) string {
+	if len(services) == 0 {
+		return defaultHTTPSPort
 	}
-	return ports
+	index := m.services.Load()
+	if index == nil || index.first != &services[0] {
+		index = &indexedServices{&services[0], ways.NewListeners(services)}
+		m.services.Store(index)
+	}
+	return index.listeners.HTTPSPort(strings.ToLower(strings.TrimSuffix(host, ".")))
 }

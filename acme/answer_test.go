@@ -18,11 +18,11 @@ func TestRedirectGoesToThePortOfTheService(t *testing.T) {
 		"www.example.com": "8443", "WWW.example.com.": "8443", "shop.example.com": "9443", "a.b.example.com": "443",
 		"both.example.com": "443", "www.example.org": "443", "unknown": "443",
 	} {
-		if got := httpsPort(services, host); got != want {
+		if got := new(Manager).httpsPort(services, host); got != want {
 			t.Errorf("%s: port %s, want %s", host, got, want)
 		}
 	}
-	if got := httpsPort(append(services, service("*", ":6443")), "unknown"); got != "6443" {
+	if got := new(Manager).httpsPort(append(services, service("*", ":6443")), "unknown"); got != "6443" {
 		t.Errorf("port %s, want that of the service for all names", got)
 	}
 }

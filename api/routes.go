@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"net/netip"
 	"net/url"
+	"slices"
 	"strings"
 
 	"github.com/edgeproxy/edgeproxy/internal/routes"
@@ -43,10 +44,23 @@ func ExplainURL(ctx context.Context, pop POP, client netip.Addr, address string)
 		return e, err
 	}
 	snap := ways.FromAPI(services)
-	s := ways.SiteAt(snap, u)
-	if s == nil {
+	matches := ways.NewListeners(snap.Services).ForURL(u)
+	i := slices.IndexFunc(matches, func(m ways.Match) bool { return m.Service.HTTP != "" })
+	if i < 0 {
 		return e, NotFound("web site", u.Scheme+"://"+u.Host+`; "edgeproxy service list" lists the names and ports`)
 	}
+	site := matches[i]
+	e, err = explainAtSite(ctx, pop, client, u, snap, site.Service)
+	for _, other := range matches {
+		if other.Service != site.Service {
+			e.Conditions = append(e.Conditions, fmt.Sprintf("This holds at %s. At %s, the service %s gets the request.", site.Addr, other.Addr, other.Service.App))
+		}
+	}
+	return e, err
+}
+
+// explainAtSite is ExplainURL for a request that reaches the service s.
+func explainAtSite(ctx context.Context, pop POP, client netip.Addr, u *url.URL, snap *mesh.Snapshot, s *mesh.Service) (e route.Explanation, err error) {
 	if e, err = pop.Explain(ctx, client, s.App); err != nil || e.Reason == route.ReasonDenied {
 		return e, err
 	}

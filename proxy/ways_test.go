@@ -12,6 +12,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/internal/ways"
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"pgregory.net/rapid"
 )
 
 var wayApps = []string{"a", "b", "c", "d"}
@@ -108,4 +109,41 @@ func checkWay(t *testing.T, r webRelay, site *mesh.Service, host, path string) (
 		t.Errorf("%s%s at %s: got %d %v %.40q, want %s with %#v", host, path, site.App, got.status, got.header, got.text, kind, way.Apps)
 	}
 	return kind
+}
+
+// TestHostsReachWhatWaysSays gives random names to services at two addresses with one port, and at the port for plain HTTP.
+func TestHostsReachWhatWaysSays(t *testing.T) {
+	t.Parallel()
+	var backends []target
+	for _, app := range wayApps {
+		backends = append(backends, webBackend(t, app, saying("app "+app)).of(app))
+	}
+	r, addrs := startSites(t, setup{quiet: true, targets: backends}), []string{"192.0.2.1:443", "192.0.2.2:443"}
+	door := site("web") // only for the handshake
+	b := r.browser(t, "HTTP/2.0")
+	rapid.Check(t, func(rt *rapid.T) {
+		some := func(values ...string) []string {
+			return rapid.SliceOfNDistinct(rapid.SampledFrom(values), 1, 2, rapid.ID).Draw(rt, "choice")
+		}
+		var all []mesh.Service
+		for _, app := range wayApps {
+			s := site(app)
+			s.Listen, s.SNI, s.ServePlain = some(addrs...), some("a.test", "b.test", "x.a.test", "*.test", "*.a.test", "*"), true
+			all = append(all, s)
+		}
+		host := some("a.test", "b.test", "c.test", "x.a.test", "y.a.test", "other")[0]
+		check := func(addr string, got answer) {
+			want := ways.NewListeners(all).Find(addr, host).Service
+			if app, served := strings.CutPrefix(got.text, "app "); served != (want != nil) || served && app != want.App {
+				rt.Fatalf("%s at %s: got %q, want %+v", host, addr, got.text, want)
+			}
+		}
+		for _, addr := range addrs {
+			there := slices.DeleteFunc(slices.Clone(all), func(s mesh.Service) bool { return !slices.Contains(s.Listen, addr) })
+			r.server.Set(r.port, append(there, door)...)
+			check(addr, b.get(t, "/", "Host", host))
+		}
+		r.server.SetHandler(r.port, redirector{}, all...)
+		check(ways.PlainAddr, sendRaw(t, r.addr, "GET / HTTP/1.1\nHost: "+host+"\n\n"))
+	})
 }

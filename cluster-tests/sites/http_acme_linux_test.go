@@ -69,6 +69,22 @@ func TestCertificateBehindCDN(t *testing.T) {
 	}
 }
 
+// The authority asks at port 80 of a POP that does not have the token yet. Its redirect leads to a POP that has it.
+func TestOrderPassesAPOPWithoutItsToken(t *testing.T) {
+	needs.Declare(t)
+	plain, lateSecure := netip.MustParseAddrPort(harness.FreeAddress(t)), netip.MustParseAddrPort(harness.FreeAddress(t))
+	secure := netip.AddrPortFrom(plain.Addr(), lateSecure.Port()).String()
+	p, late := harness.NewPOP(t, "EDGEPROXY_HTTP_ADDR="+harness.FreeAddress(t)), harness.NewPOP(t, "EDGEPROXY_HTTP_ADDR="+plain.String())
+	authority := harness.StartCertAuthority(t, "127.0.0.1", int(plain.Port()), 1, plain.Addr())
+	authority.Configure(p)
+	p.Start(t)
+	late.Start(t)
+	late.MustRun(t, "service", "add", "web", "--http", "--host", "www.example.com", "--cert", "self-signed", "--listen", lateSecure.String())
+	harness.WaitForListener(t, plain.String())
+	p.MustRun(t, "service", "add", "web", "--http", "--maintenance", "--host", "www.example.com", "--cert", "acme", "--listen", secure)
+	waitForCertificate(t, authority, secure, "www.example.com")
+}
+
 func TestRightNameBehindWrongNames(t *testing.T) {
 	needs.Declare(t, needs.Time)
 	secure, plain := harness.FreeAddress(t), netip.MustParseAddrPort(harness.FreeAddress(t))

@@ -82,7 +82,7 @@ For each setting, the route with the longest path that has it decides, and then
 one with a host. Only the redirect of a host goes before all paths. A client
 must pass every --allow that matches. The value off ends what a shorter path has
 set, and '' removes a setting from this route. --allow, --user and a --status of
-400 or more for /admin also cover /admin.json and /admin.css.
+400 or more for /admin also cover /admin.json, /admin.css and /index.php/admin.
 
 --user asks for the password, or reads one line for each user from the standard
 input. It adds to the route's users, and a header flag adds to its headers.
@@ -110,7 +110,8 @@ input. It adds to the route's users, and a header flag adds to its headers.
 		if err != nil {
 			return err
 		}
-		return t.changeRoutes(cmd, args[0], api.ServicePatch{ChangeRoutes: &api.Routes{place.String(): values}, Force: *force}, func(s api.Service) string {
+		set := api.ServicePatch{ChangeRoutes: &api.Routes{place.String(): values}, Force: *force}
+		return t.changeRoutes(cmd, args[0], set, place.SlashNotes(args[1]), func(s api.Service) string {
 			if r := routes.ForPeople(s.Routes).Find(place); r.Settings != nil {
 				return s.App + " " + r.String()
 			}
@@ -194,20 +195,22 @@ it keeps its service with --routed, so the default listener does not serve it.`,
 	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if *all {
-			return t.changeRoutes(cmd, args[0], api.ServicePatch{Routes: &api.Routes{}}, func(s api.Service) string { return s.App + " has no routes" })
+			return t.changeRoutes(cmd, args[0], api.ServicePatch{Routes: &api.Routes{}}, nil, func(s api.Service) string { return s.App + " has no routes" })
 		}
 		place, err := parsePlace(args[1], *exact)
 		if err != nil {
 			return err
 		}
 		set := api.ServicePatch{ChangeRoutes: &api.Routes{place.String(): nil}, Force: *force}
-		return t.changeRoutes(cmd, args[0], set, func(s api.Service) string { return s.App + " " + place.String() + " removed" })
+		return t.changeRoutes(cmd, args[0], set, place.SlashNotes(args[1]), func(s api.Service) string {
+			return s.App + " " + place.String() + " removed"
+		})
 	}
 	return cmd
 }
 
-// changeRoutes sends a patch, and prints the line that describe returns for the result.
-func (t *target) changeRoutes(cmd *cobra.Command, app string, set api.ServicePatch, describe func(api.Service) string) error {
+// changeRoutes sends a patch, and prints the line that describe returns for the result. It adds notes to the POP's.
+func (t *target) changeRoutes(cmd *cobra.Command, app string, set api.ServicePatch, notes []string, describe func(api.Service) string) error {
 	return t.callPOPOrFile(cmd, false, func(ctx context.Context, pop api.POP) error {
 		s, err := pop.SetService(ctx, app, set)
 		switch fe, ok := errors.AsType[*mesh.FieldError](err); {
@@ -220,6 +223,7 @@ func (t *target) changeRoutes(cmd *cobra.Command, app string, set api.ServicePat
 		case err != nil:
 			return withServiceArgName(err)
 		}
+		s.Notes = append(notes, s.Notes...)
 		return t.printChange(s, s.Warnings, s.Notes, describe(s))
 	})
 }

@@ -27,8 +27,8 @@ func TestVersionOfABuild(t *testing.T) {
 
 func TestChangesHaveThisVersion(t *testing.T) {
 	page, err := os.ReadFile("../../docs/reference/changes.md")
-	if first := regexp.MustCompile(`\n## (.*)`).FindSubmatch(page); err != nil || string(first[1]) != sourceVersion {
-		t.Errorf("docs/reference/changes.md must begin with the section %s: %v", sourceVersion, err)
+	if first := regexp.MustCompile(`\n## ([0-9.]+)\n`).FindSubmatch(page); err != nil || string(first[1]) != sourceVersion {
+		t.Errorf("the first released version in docs/reference/changes.md must be %s: %v", sourceVersion, err)
 	}
 }
 

@@ -1,12 +1,9 @@
 package ways
 
 import (
-	"cmp"
 	"iter"
 	"maps"
-	"net/url"
 	"slices"
-	"strings"
 
 	"github.com/edgeproxy/edgeproxy/mesh"
 )
@@ -45,25 +42,6 @@ func NotAtDefault(snap *mesh.Snapshot, setting string) map[string]bool {
 		}
 	}
 	return apps
-}
-
-// Host returns the host of a URL as routes and server names spell it.
-func Host(u *url.URL) string { return strings.TrimSuffix(strings.ToLower(u.Hostname()), ".") }
-
-// SiteAt returns the HTTP service that serves a URL or redirects it to HTTPS, or nil.
-func SiteAt(snap *mesh.Snapshot, u *url.URL) *mesh.Service {
-	port := cmp.Or(u.Port(), map[string]string{"https": "443", "http": "80"}[u.Scheme])
-	_, domain, _ := strings.Cut(Host(u), ".")
-	for _, name := range []string{"", Host(u), "*." + domain, "*"} { // a service without TLS takes every host
-		for i, s := range snap.Services {
-			listens := slices.ContainsFunc(s.Listen, func(addr string) bool { return strings.HasSuffix(addr, ":"+port) })
-			takesName := slices.Contains(s.SNI, name) && (u.Scheme == "https" && listens || u.Scheme == "http" && port == "80")
-			if s.HTTP != "" && (takesName || name == "" && len(s.SNI) == 0 && listens) {
-				return &snap.Services[i]
-			}
-		}
-	}
-	return nil
 }
 
 // RoutedFrom returns the other services that have a route to an app.

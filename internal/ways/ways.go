@@ -1,7 +1,7 @@
 // Package ways says where the clients of a snapshot go: from a listener, a host and a path to the apps that can serve
 // them, with which options, and if there are none, why.
 //
-//	site := ways.SiteAt(snap, url)
+//	site := ways.NewListeners(snap.Services).Find(":443", "www.example.com").Service
 //	way, decision := ways.Find(snap, site, "www.example.com", "/api/users")
 //	way.Open()                         // api, api-next
 //	way.Apps[2].Cause                  // app spare is closed: the app is private

@@ -110,7 +110,7 @@ func newComparison(change Change, pop POP) *comparison {
 		}
 	}
 	for p, old := range c.before.owners {
-		if now, ok := c.after.owners[p]; ok && now != old && !p.isDefault {
+		if now, ok := c.after.owners[p]; ok && now != old {
 			c.changed[old], c.changed[now] = true, true
 		}
 	}

@@ -70,7 +70,7 @@ func TestCompare(t *testing.T) {
 		"an allow is removed":              {"/admin: {allow: DE}, ", "", "the path /admin of web is now open to everyone; before: takes only clients from DE", ""},
 		"an allow for all":                 {"allow: DE", "allow: all", "the path /admin of web is now open to everyone.*", ""},
 		"an allow ends below":              {"/api:", "/admin/x: {allow: off}, /api:", "the path /admin/x of web is now open to everyone.*", ""},
-		"an allow is only for one host":    {"/admin:", "a.example/admin:", "the path /admin of web is now open to everyone.*", ""},
+		"an allow is only for one host":    {"/admin:", "a.example/admin:", "the path /admin of web is now open to everyone.*", ".* stays open at b.example;.*"},
 		"a path is closed":                 {"/api:", "/m: {status: 404}, /api:", "", "the path /m of web now answers 404"},
 		"an app leaves loopback":           {"127.0.0.1:5432", ":5432", "app db is now open at :5432", ""},
 		"a rule loses its listener":        {`listen: "127.0.0.1:5432"`, "", "clients no longer reach app db .*\napp db is now open at the default listener.*\nthe rule .* has no effect.*", ""},

@@ -46,12 +46,14 @@ func (s *state) places(app string) (all []place) {
 	return all
 }
 
-// findOwners returns the app of each place. As in package listeners, the first service that wants a place gets it.
+// findOwners returns the app of each place that a service wants, except the default listener.
 func (s *state) findOwners() map[place]string {
-	owners := map[place]string{}
-	for _, service := range slices.Backward(s.Services) {
+	owners, listeners := map[place]string{}, ways.NewListeners(s.Services)
+	for _, service := range s.Services {
 		for _, p := range s.wantedPlaces(service.App) {
-			owners[p] = service.App
+			if owner := listeners.Find(p.addr, p.name).Service; owner != nil && !p.isDefault {
+				owners[p] = owner.App
+			}
 		}
 	}
 	return owners
@@ -64,7 +66,7 @@ func (s *state) wantedPlaces(app string) (all []place) {
 	if !service.Mode.TLS() {
 		names = []string{""}
 	} else if service.ServePlain && service.HTTP != "" && addrs != nil {
-		addrs = append(slices.Clip(addrs), ":80")
+		addrs = append(slices.Clip(addrs), ways.PlainAddr)
 	}
 	for _, name := range names {
 		for _, addr := range addrs {

@@ -73,6 +73,34 @@ func (c *comparison) comparePaths(app string) {
 		}
 		c.say(e.isWarning, "%s%s%s", e.before, where, e.after)
 	}
+	for _, r := range now.Routes {
+		if r.Host == "" || !r.Restricts() || old.Routes.Find(r.Place).Restricts() {
+			continue
+		}
+		if open := openHosts(&now, newTable, r.Place); open != nil {
+			c.say(false, "%s: the path %s stays open at %s; to restrict it at all hosts, set the route without a host", app, r.Path, join(open))
+		}
+	}
+}
+
+// openHosts returns the hosts of a site at which every client reaches what a route restricts at its own host.
+func openHosts(site *mesh.Service, table *routes.Table, p routes.Place) (open []string) {
+	own, hosts := table.Match(p.Host, p.Path), site.SNI
+	if len(hosts) == 0 {
+		hosts = []string{"*"}
+	}
+	for _, host := range hosts {
+		d := table.Match(host, p.Path)
+		isSameApp := own.Status != 0 || cmp.Or(d.To, site.App) == cmp.Or(own.To, site.App)
+		switch {
+		case d.Restricts(), d.Redirect != "", d.Status != 0, !isSameApp:
+		case host == "*":
+			open = append(open, "all other hosts")
+		default:
+			open = append(open, host)
+		}
+	}
+	return open
 }
 
 // samplePaths returns a path for each group of requests that the routes of two versions of a service treat alike,
