@@ -163,12 +163,14 @@ func isEnd(rest []string) bool { return len(rest) == 0 || len(rest) == 1 && rest
 
 // addHits appends the routes of a node that match. rest has the segments of the request below the node.
 func (n *node) addHits(hits []hit, host string, rest []string, hasEnding bool) []hit {
+	isSamePage := isEnd(rest) || n.isScript
 	for _, r := range n.rules {
-		if !r.HasHost(host) || r.Exact && !isEnd(rest) && !n.isScript {
+		if !r.HasHost(host) || r.Exact && !isSamePage {
 			continue
 		}
-		otherEnd := !isEnd(rest) || (len(rest) == 1) != strings.HasSuffix(r.Path, "/")
-		if onlyRestricts := hasEnding || r.Exact && otherEnd; !onlyRestricts || r.restricts {
+		isSamePath := isEnd(rest) && (len(rest) == 1) == strings.HasSuffix(r.Path, "/")
+		onlyRestricts := hasEnding || r.Exact && !isSamePath
+		if !onlyRestricts || r.restricts {
 			hits = append(hits, hit{rule: r, onlyRestricts: onlyRestricts})
 		}
 	}
