@@ -21,7 +21,7 @@ const (
 	Position = "position" // lat,lon if the operator sets it
 	Listen   = "listen"   // listen address for clients: ip:port, or :port for every address
 	Ports    = "ports"    // ports of the API and the DNS server if other machines can reach them
-	Keys     = "keys"     // ids of the cluster keys that the member accepts
+	Keys     = "keys"     // ids of the cluster keys that the member accepts; see AddKeys
 	Tunnel   = "tunnel"   // "1": it reaches backends through other POPs
 	Certs    = "certs"    // "1": it orders certificates
 	ACME     = "acme"     // a hash of the setting acme_directory
