@@ -44,19 +44,20 @@ type Replicator struct {
 	publishMu   sync.Mutex // keeps local writes in order in all queues; locked before mu
 	heartbeatMu sync.Mutex // keeps heartbeats in order; locked before mu
 
-	mu           sync.Mutex // guards all fields below: one frame may change several of them
-	peers        map[string]*peer
-	tunnels      map[weak.Pointer[tls.Conn]]identity.Peer // see trackTunnel
-	forwards     map[string]int                           // connections of detours through this POP, by the peer that opened them
-	awaited      map[dialBackRequest]chan<- net.Conn      // see awaitDialBack
-	behindNAT    bool                                     // a peer cannot dial this POP
-	unknownPeers peer                                     // limits the log messages about peers that are not in peers
-	steadyClock  steadyClock
-	local        localHeads
-	unconfirmed  writeTimes // local writes that not every peer has
-	topology     topology
-	heartbeats   heartbeatSender
-	stability    stabilityRounds
+	mu            sync.Mutex // guards all fields below: one frame may change several of them
+	peers         map[string]*peer
+	tunnels       map[weak.Pointer[tls.Conn]]identity.Peer // see trackTunnel
+	forwards      map[string]int                           // connections of detours through this POP, by the peer that opened them
+	awaited       map[dialBackRequest]chan<- net.Conn      // see awaitDialBack
+	behindNAT     bool                                     // a peer cannot dial this POP
+	firstRejected time.Time                                // see recordRejection
+	unknownPeers  peer                                     // limits the log messages about peers that are not in peers
+	steadyClock   steadyClock
+	local         localHeads
+	unconfirmed   writeTimes // local writes that not every peer has
+	topology      topology
+	heartbeats    heartbeatSender
+	stability     stabilityRounds
 }
 
 // New returns a Replicator that does nothing until Run and Serve are called. It returns an error if

@@ -74,7 +74,7 @@ func (j *joiner) dialAll(ctx context.Context, targets []target) (reachable []tar
 	var wg sync.WaitGroup
 	for i, t := range targets {
 		wg.Go(func() {
-			c, err := j.transport.DialTimeout(t.addr.String(), j.transport.dialTimeout)
+			c, err := j.transport.DialTimeout(t.addr.String(), j.pool.cfg.Timing.Dial)
 			if err != nil {
 				dialErrs[i] = fmt.Errorf("%s: %s: %s", t.source, t.addr, shortError(err))
 				return
