@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -129,6 +130,16 @@ func (k *Keys) Verify(h gossip.Hello) error {
 		wakeup.Send(k.wakeup)
 	}
 	return nil
+}
+
+// IsKeyMismatch reports whether the text with which another POP rejects this one is the error of its Verify.
+func IsKeyMismatch(refusal string) bool { return strings.Contains(refusal, "another key") }
+
+// Matches reports whether key is the one that is known for a name.
+func (k *Keys) Matches(node string, key ed25519.PublicKey) bool {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.known[node] == base64.RawStdEncoding.EncodeToString(key)
 }
 
 // Forget removes a POP's key, so that another machine can take the name.

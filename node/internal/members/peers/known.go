@@ -14,14 +14,9 @@
 package peers
 
 import (
-	"encoding/json"
 	"errors"
-	"fmt"
-	"io/fs"
 	"maps"
 	"net/netip"
-	"os"
-	"reflect"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -41,16 +36,18 @@ const maxKnown = 4096
 // Known are the other POPs of the mesh, kept in a file over restarts. This POP connects to them
 // before the membership has found any, and waits for their confirmation before it purges a
 // delete. A POP is removed when it leaves, when it is forgotten by name, or when it has not
-// answered for a day. Known is safe for concurrent use.
+// answered for a day. In the last case it is lost; see PickLost. Known is safe for concurrent use.
 type Known struct {
-	path  string
-	write WriteFunc
+	// Retention is the time for which a silent POP is expected back. Tests shorten it before the first Update.
+	Retention time.Duration
+
 	names atomic.Pointer[[]string]        // sorted keys of peers
 	last  atomic.Pointer[map[string]peer] // copy of peers
 
-	mu    sync.Mutex
-	peers map[string]peer
-	saved map[string]peer // content of the file
+	mu                  sync.Mutex
+	peers               map[string]peer
+	lost                map[string]peer
+	peersFile, lostFile file
 }
 
 // WriteFunc replaces a file atomically by v as JSON.
@@ -126,27 +123,16 @@ func (k *Known) Notified(nonce string) []string {
 	return slices.DeleteFunc(k.Names(), func(node string) bool { return last[node].Notified == "" || last[node].Notified == nonce })
 }
 
-// Open reads the file. If it is damaged, the result is empty and the error is for the log: the
+// Open reads the files. If one is damaged, its POPs are missing and the error is for the log: the
 // membership finds the POPs again.
 func Open(path string, write WriteFunc) (*Known, error) {
-	k := &Known{path: path, write: write, peers: map[string]peer{}}
-	defer k.updateNamesLocked()
-	body, err := os.ReadFile(path)
-	if errors.Is(err, fs.ErrNotExist) {
-		return k, nil
-	}
-	if err == nil {
-		err = json.Unmarshal(body, &k.peers)
-	}
-	if err != nil || k.peers == nil {
-		k.peers = map[string]peer{}
-	}
-	if err != nil {
-		return k, fmt.Errorf("cannot read the list of known POPs: %w", err)
-	}
-	k.saved = maps.Clone(k.peers)
+	k := &Known{Retention: expectedFor, peersFile: file{path: path, write: write}, lostFile: file{path: path + ".lost", write: write}}
+	var peersErr, lostErr error
+	k.peers, peersErr = k.peersFile.load()
+	k.lost, lostErr = k.lostFile.load()
 	k.extendAfterOutage(time.Now())
-	return k, nil
+	k.updateNamesLocked()
+	return k, errors.Join(peersErr, lostErr)
 }
 
 // extendAfterOutage prevents that all POPs are removed at once after a long time. In that
@@ -174,23 +160,22 @@ func (k *Known) Update(alive []gossip.Peer, left []string, now time.Time) error 
 	defer k.mu.Unlock()
 	for _, name := range left {
 		delete(k.peers, name)
+		delete(k.lost, name)
 	}
 	k.limitSeenLocked(now)
+	accuracy := k.Retention / 24 // of Seen, to avoid a write each second
 	for _, p := range alive {
 		seen := now.UTC().Round(0)
-		// Avoid a write each second. For a wait of a day an hour is accurate enough.
-		if e, ok := k.peers[p.Node]; ok && e.Addr == p.Addr && now.Sub(e.Seen) < time.Hour {
+		if e, ok := k.peers[p.Node]; ok && e.Addr == p.Addr && now.Sub(e.Seen) < accuracy {
 			seen = e.Seen
 		}
 		e := k.peers[p.Node]
 		e.Addr, e.Seen = p.Addr, seen
 		k.peers[p.Node] = e
+		delete(k.lost, p.Node)
 	}
-	maps.DeleteFunc(k.peers, func(_ string, e peer) bool { return now.Sub(e.Seen) > expectedFor+time.Hour })
-	for len(k.peers) > maxKnown {
-		oldest := slices.MinFunc(slices.Collect(maps.Keys(k.peers)), func(a, b string) int { return k.peers[a].Seen.Compare(k.peers[b].Seen) })
-		delete(k.peers, oldest)
-	}
+	k.loseSilentLocked(now.Add(-k.Retention - accuracy))
+	keepLatest(k.peers, maxKnown)
 	return k.saveLocked()
 }
 
@@ -210,20 +195,14 @@ func (k *Known) Remove(node string) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	delete(k.peers, node)
+	delete(k.lost, node)
 	return k.saveLocked()
 }
 
-// saveLocked writes the file if its content has changed.
+// saveLocked writes the files whose content has changed.
 func (k *Known) saveLocked() error {
 	k.updateNamesLocked()
-	if len(k.saved)+len(k.peers) == 0 || reflect.DeepEqual(k.saved, k.peers) {
-		return nil
-	}
-	err := k.write(k.path, k.peers)
-	if err == nil {
-		k.saved = maps.Clone(k.peers)
-	}
-	return err
+	return errors.Join(k.lostFile.save(k.lost), k.peersFile.save(k.peers))
 }
 
 // List returns all known POPs as peers to connect to.

@@ -2,16 +2,15 @@ package replication
 
 import (
 	"slices"
-	"strings"
 
 	"github.com/edgeproxy/edgeproxy/node/internal/members/poptags"
 )
 
 // acceptance implements keyMembers.
 func (r *Replication) acceptance(id string) (yes, no []string) {
-	list := r.POPs()
+	list, local := r.POPs(), r.clusterKeys.IDs()
 	for _, p := range list.WithSelf(list.Alive) {
-		if slices.Contains(strings.Split(p.Tags[poptags.Keys], ","), id) {
+		if poptags.AcceptsKey(p.Tags, id, local) {
 			yes = append(yes, p.Name)
 		} else {
 			no = append(no, p.Name)

@@ -1,0 +1,210 @@
+package node
+
+import (
+	"errors"
+	"flag"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/gossip/memnet"
+)
+
+var (
+	firstSeed = flag.Uint64("seed", 1, "first seed of TestHistories")
+	seedCount = flag.Uint64("seeds", 3, "number of seeds of TestHistories")
+)
+
+const (
+	historyLength = 16
+	maxPOPs       = 5
+)
+
+// TestHistories puts whole POPs through random steps. Then it ends all faults, and the mesh must keep the promises of
+// virtualMesh.check. The scheduler and memberlist do not follow the seed, so repeat a failure several times:
+//
+//	go test ./node -run TestHistories -seed 17 -seeds 1 -count 20 -failfast -pop-log
+func TestHistories(t *testing.T) {
+	for seed := *firstSeed; seed < *firstSeed+*seedCount; seed++ {
+		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
+			h := &inventor{random: rand.New(rand.NewPCG(seed, 0)), writers: map[string]*virtualPOP{}}
+			kinds := []string{public}
+			for range 1 + h.random.IntN(maxPOPs-1) {
+				kinds = append(kinds, h.addressKind())
+			}
+			network := memnet.Config{Seed: seed, Latency: time.Duration(1+h.random.IntN(100)) * time.Millisecond, Loss: 0.01}
+			t.Logf("POPs in %q, latency %v", kinds, network.Latency)
+			simulate(t, network, kinds, h.run)
+		})
+	}
+}
+
+// inventor invents one history. The first POP stays in the mesh and keeps its public address, because POPs
+// that have all moved cannot find each other.
+type inventor struct {
+	*virtualMesh
+	random   *rand.Rand
+	writers  map[string]*virtualPOP    // of the last write to each backend
+	rotation []func(*virtualPOP) error // the remaining commands of a change of keys
+}
+
+var errSkipped = errors.New("skipped")
+
+// historySteps has frequent steps several times.
+var historySteps = strings.Fields(`create create create update delete delete restart restart stop crash start start move move readvertise
+isolate cut cut-one-way heal heal wait join leave forget keys keys keys`)
+
+func (h *inventor) run(t *testing.T, m *virtualMesh) {
+	h.virtualMesh = m
+	for range historyLength {
+		step, p, q := pick(h.random, historySteps), pick(h.random, h.pops), pick(h.random, h.pops)
+		began := time.Now().Format("04:05.0")
+		if err := h.take(step, p, q); err != errSkipped {
+			t.Logf("%s %s %s (%s), peer %s: error %v", began, step, p.name, p.ip, q.name, err)
+		}
+		time.Sleep(time.Duration(h.random.ExpFloat64() * float64(2*time.Second)))
+	}
+	t.Log(time.Now().Format("04:05.0"), "heal and start all")
+	h.net.HealAll()
+	for _, p := range h.pops {
+		p.start()
+	}
+	h.settle()
+}
+
+func pick[T any](random *rand.Rand, from []T) T { return from[random.IntN(len(from))] }
+
+func (h *inventor) addressKind() string { return pick(h.random, []string{public, public, private}) }
+
+// take takes a step at p. Some steps concern a second POP, q. It returns errSkipped if the step is not possible
+// now, or the error with which p refuses a command.
+func (h *inventor) take(step string, p, q *virtualPOP) error {
+	switch movable := p != h.pops[0]; {
+	case step == "start":
+		p.start()
+	case step == "stop":
+		p.stop()
+	case step == "crash": // to its peers, which hear nothing of the stop
+		h.net.Partition(p.ip)
+		p.stop()
+	case step == "restart":
+		p.restartAt(p.ip)
+	case step == "move" && movable:
+		p.restartAt(h.newIP(h.addressKind()))
+	case step == "readvertise" && movable:
+		p.readvertise()
+	case step == "isolate":
+		h.net.Partition(p.ip)
+	case step == "cut" && p != q:
+		h.net.Cut(p.ip, q.ip)
+	case step == "cut-one-way" && p != q:
+		h.net.CutOneWay(p.ip, q.ip)
+	case step == "heal":
+		h.net.HealAll()
+	case step == "wait": // until silent POPs have failed
+		time.Sleep(15 * time.Second)
+	case step == "join" && len(h.pops) < maxPOPs && len(h.rotation) == 0:
+		h.add(h.addressKind()).start()
+	case p.isOn():
+		return h.command(step, p, q)
+	default:
+		return errSkipped
+	}
+	return nil
+}
+
+func (h *inventor) command(step string, p, q *virtualPOP) error {
+	switch {
+	case step == "create":
+		id := fmt.Sprint("b", len(h.writers))
+		h.writers[id] = p
+		return p.create(id)
+	case step == "update":
+		return h.change(p, p.update)
+	case step == "delete":
+		return h.change(p, p.delete)
+	case step == "keys":
+		return h.rotateKeys(p)
+	case step == "leave" && h.isRemovable(p):
+		defer h.retire(p)
+		return p.Leave(h.t.Context())
+	case step == "forget" && h.isRemovable(q) && p != q:
+		h.retire(q)
+		time.Sleep(time.Second)
+		return p.Forget(h.t.Context(), q.name)
+	}
+	return errSkipped
+}
+
+// change writes to a backend whose last write p has seen. So the new write must win.
+func (h *inventor) change(p *virtualPOP, write func(id string) error) error {
+	for _, id := range slices.Sorted(maps.Keys(h.weights)) {
+		if weight := h.weights[id]; weight > 0 && p.weight(id) == weight {
+			err := write(id)
+			if err == nil {
+				h.writers[id] = p
+			}
+			return err
+		}
+	}
+	return errSkipped
+}
+
+func (h *inventor) isRemovable(p *virtualPOP) bool { return p != h.pops[0] && len(h.pops) > 2 }
+
+// retire stops a POP for good. Writes that no other POP has may be lost with it.
+func (h *inventor) retire(p *virtualPOP) {
+	p.stop()
+	h.remove(p)
+	maps.DeleteFunc(h.weights, func(id string, weight int) bool {
+		copied := slices.ContainsFunc(h.pops, func(q *virtualPOP) bool { return q.weight(id) == weight })
+		if weight == 0 { // a POP without the row may have missed both the row and its delete
+			copied = !slices.ContainsFunc(h.pops, func(q *virtualPOP) bool { return q.weight(id) > 0 })
+		}
+		return !copied && slices.Contains(h.removed, h.writers[id])
+	})
+}
+
+// rotateKeys gives the next of the commands "keys add", "keys use" and "keys remove", without --force.
+func (h *inventor) rotateKeys(p *virtualPOP) error {
+	if len(h.rotation) == 0 {
+		return h.beginRotation(p)
+	}
+	err := h.rotation[0](p)
+	if err == nil {
+		h.rotation = h.rotation[1:]
+	}
+	return err
+}
+
+func (h *inventor) beginRotation(p *virtualPOP) error {
+	if !h.haveAllMet() {
+		return errSkipped // the commands cannot protect a POP that is still joining
+	}
+	ctx, key := h.t.Context(), newClusterKey()
+	old, err := p.Keys(ctx)
+	h.must(err)
+	added, err := p.AddKey(ctx, key)
+	h.must(err)
+	h.key = key
+	h.rotation = []func(*virtualPOP) error{
+		func(p *virtualPOP) error { return p.UseKey(ctx, added.ID, false) },
+		func(p *virtualPOP) error { return p.RemoveKey(ctx, old[0].ID, false) },
+	}
+	return nil
+}
+
+func (h *inventor) haveAllMet() bool {
+	for _, p := range h.pops {
+		for _, q := range h.pops {
+			if p != q && !slices.Contains(p.db.Replication().Peers(), q.name) {
+				return false
+			}
+		}
+	}
+	return true
+}

@@ -1,0 +1,77 @@
+package replication
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/gossip/identity"
+	"github.com/edgeproxy/edgeproxy/gossip/membership"
+	"github.com/edgeproxy/edgeproxy/internal/loops/sleep"
+	"github.com/edgeproxy/edgeproxy/internal/loops/ticks"
+)
+
+// After a day the membership no longer tries a silent POP. The parts of a mesh then join again in three steps:
+//
+//  1. A POP calls a lost one, and both check that they still have the other's key. "pop forget" and "pop expel" delete it.
+//  2. The record stream opens. It brings the cluster keys up to date, which the membership needs.
+//  3. The two POPs exchange their members.
+
+const (
+	searchInterval = 15 * time.Second
+	// searchRequest is the body of the call. It is not JSON, so a POP before 0.6 rejects it without a warning.
+	searchRequest = "search"
+)
+
+// searchLostPeers tries one POP in each interval, until ctx ends.
+func (r *Replication) searchLostPeers(ctx context.Context) {
+	for sleep.For(ctx, ticks.Until(searchInterval)) {
+		r.joinHeardPeer()
+		r.callLostPeer(ctx)
+	}
+}
+
+func (r *Replication) callLostPeer(ctx context.Context) {
+	peer, found := r.knownPeers.PickLost()
+	if !found {
+		return
+	}
+	err := r.streams.Call(ctx, peer, func(id identity.Peer) ([]byte, error) { return []byte(searchRequest), r.checkStillInMesh(id) })
+	if err != nil {
+		r.log.Debug().Err(err).Str("peer", peer.Node).Msg("cannot rejoin a POP that has been silent for over a day")
+		return
+	}
+	r.log.Info().Str("peer", peer.Node).Msg("found a POP that was silent for over a day")
+	r.knownPeers.SetFound(peer.Node, time.Now())
+	r.Membership.Refresh()
+	r.joinKnownPeer(peer.Node) // at once, because in a large mesh not every pair has a stream
+}
+
+// answerCall is gossip.Config.Called.
+func (r *Replication) answerCall(caller identity.Peer, request []byte) error {
+	if string(request) == searchRequest {
+		return r.checkStillInMesh(caller)
+	}
+	return r.expulsion.Handle(caller, request)
+}
+
+func (r *Replication) checkStillInMesh(peer identity.Peer) error {
+	if !r.db.KnownKeys.Matches(peer.Node, peer.Key) || r.expulsion.Excludes(peer.Node) {
+		return fmt.Errorf("POP %s was removed from the mesh", peer.Node)
+	}
+	return nil
+}
+
+// joinHeardPeer exchanges the members with a known POP that has a record stream, but is no member.
+func (r *Replication) joinHeardPeer() {
+	heard := slices.DeleteFunc(slices.Clone(r.POPs().Missing), func(name string) bool { return !r.streams.Heard(name) })
+	if len(heard) > 0 {
+		r.joinKnownPeer(heard[rand.N(len(heard))])
+	}
+}
+
+func (r *Replication) joinKnownPeer(name string) {
+	go r.rejoin(membership.Member{Name: name, Addr: r.knownPeers.Description(name).Gossip})
+}

@@ -1,0 +1,17 @@
+package replication
+
+import (
+	"context"
+	"net"
+	"time"
+
+	"github.com/hashicorp/memberlist"
+)
+
+// Simulation replaces the sockets between POPs, so that tests can run whole POPs in virtual time.
+type Simulation struct {
+	Gossip    memberlist.NodeAwareTransport
+	Streams   net.Listener
+	Dial      func(ctx context.Context, addr string) (net.Conn, error)
+	Retention time.Duration // replaces the day for which a silent POP is expected back
+}

@@ -1,0 +1,287 @@
+package node
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"encoding/base64"
+	"errors"
+	"flag"
+	"fmt"
+	"maps"
+	"os"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/config"
+	"github.com/edgeproxy/edgeproxy/frontdoor"
+	"github.com/edgeproxy/edgeproxy/gossip/memnet"
+	"github.com/edgeproxy/edgeproxy/node/internal/replica/replication"
+	"github.com/rs/zerolog"
+)
+
+var popLog = flag.Bool("pop-log", false, "print the logs of POPs in virtual time")
+
+const (
+	// virtualDay replaces the day for which a silent POP is expected back. A real one would take too much CPU.
+	virtualDay = 2 * time.Minute
+	// settleTimeout is the time in which a mesh must recover after its last fault.
+	settleTimeout = 3 * time.Minute
+)
+
+// virtualMesh has whole POPs with their SQLite files, in virtual time and on a network in memory.
+type virtualMesh struct {
+	t       *testing.T
+	net     *virtualNetwork
+	key     string        // the cluster key for new POPs
+	pops    []*virtualPOP // the first one is the seed of new POPs
+	removed []*virtualPOP
+	hosts   int
+	weights map[string]int // that each backend must have on all POPs; 0: it must not exist
+}
+
+// virtualPOP is a POP with its files. Node is its latest process.
+type virtualPOP struct {
+	*Node
+	mesh                     *virtualMesh
+	name, ip, dir, seed, key string
+	cancel                   context.CancelFunc // nil while it is off
+	ended                    chan error         // size 1: the result of Run
+}
+
+// simulate starts a POP for each kind of address, waits until they are a mesh, and calls test.
+func simulate(t *testing.T, cfg memnet.Config, kinds []string, test func(*testing.T, *virtualMesh)) {
+	synctest.Test(t, func(t *testing.T) {
+		m := &virtualMesh{t: t, net: &virtualNetwork{Net: memnet.New(cfg)}, key: newClusterKey(), weights: map[string]int{}}
+		defer m.close()
+		for _, kind := range kinds {
+			m.add(kind).start()
+		}
+		m.must(m.pops[0].create("first"))
+		m.settle()
+		test(t, m)
+	})
+}
+
+func newClusterKey() string {
+	secret := make([]byte, 32)
+	rand.Read(secret)
+	return base64.StdEncoding.EncodeToString(secret)
+}
+
+func (m *virtualMesh) close() {
+	for _, p := range slices.Concat(m.pops, m.removed) {
+		p.stop()
+	}
+	m.net.Close()
+	time.Sleep(time.Minute) // for the timers of memberlist
+}
+
+func (m *virtualMesh) must(err error) {
+	m.t.Helper()
+	if err != nil {
+		m.t.Fatal(err)
+	}
+}
+
+func (m *virtualMesh) newIP(kind string) string {
+	m.hosts++
+	return fmt.Sprint(kind, m.hosts)
+}
+
+// add returns a new POP, which is off.
+func (m *virtualMesh) add(kind string) *virtualPOP {
+	p := &virtualPOP{mesh: m, ip: m.newIP(kind), dir: m.t.TempDir(), key: m.key}
+	p.name = fmt.Sprint("p", m.hosts)
+	if len(m.pops) > 0 {
+		p.seed = m.pops[0].ip
+	}
+	m.pops = append(m.pops, p)
+	return p
+}
+
+// remove notes that no POP may list p as alive any more.
+func (m *virtualMesh) remove(p *virtualPOP) {
+	m.pops = slices.DeleteFunc(m.pops, func(q *virtualPOP) bool { return q == p })
+	m.removed = append(m.removed, p)
+}
+
+func (p *virtualPOP) isOn() bool { return p.cancel != nil }
+
+func (p *virtualPOP) start() {
+	if p.isOn() {
+		return
+	}
+	cfg, _, err := config.Load(nil, []string{
+		"EDGEPROXY_DB_PATH=" + p.dir + "/routing.db", "EDGEPROXY_NODE_ID=" + p.name, "EDGEPROXY_CLUSTER_KEY=" + p.key, "EDGEPROXY_JOIN=" + p.seed,
+		"EDGEPROXY_REGION=eu", "EDGEPROXY_LISTEN_ADDR=off", "EDGEPROXY_API_ADDR=127.0.0.1:0", "EDGEPROXY_HEALTH_CHECK=off", "EDGEPROXY_DRAIN_SECS=0",
+	}, nil)
+	p.mesh.must(err)
+	log := zerolog.Nop()
+	if *popLog {
+		log = zerolog.New(os.Stdout).Level(zerolog.InfoLevel).With().Timestamp().Str("pop", p.name).Logger()
+	}
+	ctx, cancel := context.WithCancel(context.Background())
+	p.Node, p.cancel, p.ended = New(cfg, Options{Version: "0.6.0", simulation: p.openSockets()}, log), cancel, make(chan error, 1)
+	go func() { p.ended <- p.Run(ctx) }()
+	time.Sleep(50 * time.Millisecond)
+	synctest.Wait()
+}
+
+func (p *virtualPOP) openSockets() *replication.Simulation {
+	host := p.mesh.net.Host(p.ip)
+	streams, err := host.Listen(7947)
+	p.mesh.must(err)
+	sockets := virtualSockets{host.Transport(7946), p.mesh.net, p.ip}
+	return &replication.Simulation{Gossip: sockets, Streams: streams, Dial: sockets.dial, Retention: virtualDay}
+}
+
+func (p *virtualPOP) stop() {
+	if err := p.end(); err != nil {
+		p.mesh.t.Errorf("%s has ended with: %v", p.name, err)
+	}
+}
+
+// end stops the POP if it is on, and returns the result of Run.
+func (p *virtualPOP) end() error {
+	if !p.isOn() {
+		return nil
+	}
+	p.cancel()
+	p.cancel = nil
+	return <-p.ended
+}
+
+func (p *virtualPOP) restartAt(ip string) {
+	p.stop()
+	p.ip = ip
+	p.start()
+}
+
+// readvertise restarts the POP at a new address, to which its former address leads too.
+func (p *virtualPOP) readvertise() {
+	p.stop()
+	ip := p.mesh.newIP(public)
+	p.mesh.net.forwarded.Store(p.ip, ip)
+	p.restartAt(ip)
+}
+
+// create adds a backend. Its address is never dialed, because there are neither clients nor health checks.
+func (p *virtualPOP) create(id string) error {
+	_, err := p.CreateBackend(context.Background(), api.Patch{ID: &id, App: &id, Region: new("eu"), Addr: new("198.51.100.1:3000"), Weight: new(int64(1))})
+	return p.mesh.expectWeight(id, 1, err)
+}
+
+func (p *virtualPOP) update(id string) error {
+	weight := p.weight(id) + 1
+	_, err := p.UpdateBackend(context.Background(), id, api.Patch{Weight: new(int64(weight))})
+	return p.mesh.expectWeight(id, weight, err)
+}
+
+func (p *virtualPOP) delete(id string) error {
+	return p.mesh.expectWeight(id, 0, p.DeleteBackend(context.Background(), id))
+}
+
+// expectWeight notes the result of a write if the write was acknowledged, and returns its error.
+func (m *virtualMesh) expectWeight(id string, weight int, err error) error {
+	if err == nil {
+		m.weights[id] = weight
+	}
+	return err
+}
+
+// weight returns the weight by which the POP routes to a backend, or 0 if it has no such backend.
+func (p *virtualPOP) weight(id string) int {
+	for _, b := range p.router.Snapshot().Backends {
+		if b.ID == id {
+			return int(b.Weight)
+		}
+	}
+	return 0
+}
+
+// settle waits until check finds nothing wrong.
+func (m *virtualMesh) settle() {
+	m.t.Helper()
+	for began := time.Now(); ; time.Sleep(time.Second) {
+		synctest.Wait()
+		if err := m.check(); err == nil {
+			return
+		} else if time.Since(began) > settleTimeout {
+			m.t.Fatalf("after %v:\n%v", settleTimeout, err)
+		}
+	}
+}
+
+// check returns the first broken promise of each POP.
+func (m *virtualMesh) check() error {
+	var errs []error
+	for _, p := range m.pops {
+		if len(p.ended) > 0 {
+			m.t.Fatalf("%s has ended by itself: %v", p.name, p.end())
+		}
+		errs = append(errs, cmp.Or(p.checkPeers(), p.checkReady(), p.checkWrites()))
+	}
+	if err := errors.Join(errs...); err != nil {
+		return err
+	}
+	return m.checkDigests()
+}
+
+func (p *virtualPOP) checkReady() error {
+	if reasons := p.readiness.NotReady(); len(reasons) > 0 {
+		return fmt.Errorf("%s is not ready: %q", p.name, reasons)
+	}
+	return nil
+}
+
+// checkPeers returns an error unless p knows the present process, address and state of exactly the other POPs.
+func (p *virtualPOP) checkPeers() error {
+	list := p.db.POPs()
+	for _, q := range p.mesh.pops {
+		seen, _ := list.Get(q.name)
+		switch tags := q.db.POPs().Self.Tags; {
+		case q == p:
+		case !seen.Alive || seen.Addr.String() != q.ip || seen.State != frontdoor.Ready:
+			return fmt.Errorf("%s lists %s (%s) at %s: alive %v, state %q", p.name, q.name, q.ip, seen.Addr, seen.Alive, seen.State)
+		case !maps.Equal(seen.Tags, tags):
+			return fmt.Errorf("%s lists %s with the tags %v, want %v", p.name, q.name, seen.Tags, tags)
+		case slices.Contains(list.Stopped, q.name):
+			return fmt.Errorf("%s lists %s as stopped", p.name, q.name)
+		}
+	}
+	if len(list.Alive) >= len(p.mesh.pops) {
+		return fmt.Errorf("%s lists a removed POP as alive: %v", p.name, list.Names())
+	}
+	return nil
+}
+
+func (p *virtualPOP) checkWrites() error {
+	for id, want := range p.mesh.weights {
+		if got := p.weight(id); got != want {
+			return fmt.Errorf("%s has the weight %d for %s, want %d (0: no such backend)", p.name, got, id, want)
+		}
+	}
+	return nil
+}
+
+func (m *virtualMesh) checkDigests() error {
+	byDigest := map[string][]string{}
+	for _, p := range m.pops {
+		digest := p.records().Digest
+		byDigest[digest] = append(byDigest[digest], p.name)
+	}
+	if len(byDigest) > 1 || byDigest[""] != nil {
+		return fmt.Errorf("the rows differ: %v", byDigest)
+	}
+	return nil
+}
+
+func (p *virtualPOP) records() api.RecordStatus {
+	status, err := p.Status(context.Background())
+	p.mesh.must(err)
+	return status.Records
+}

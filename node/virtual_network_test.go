@@ -1,0 +1,55 @@
+package node
+
+import (
+	"context"
+	"net"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/gossip/memnet"
+	"github.com/hashicorp/memberlist"
+)
+
+// Prefixes of the addresses in a virtualNetwork. A host with a private address is alone behind its NAT.
+const (
+	public  = "192.0.2."
+	private = "10.0.0."
+)
+
+// virtualNetwork adds address translation to a network in memory.
+type virtualNetwork struct {
+	*memnet.Net
+	forwarded sync.Map // from an IP address to that of the host which gets its traffic
+}
+
+// translate returns the address at which traffic from a host to addr arrives.
+func (n *virtualNetwork) translate(from, addr string) string {
+	const noHost = "203.0.113.1"
+	ip, port, _ := net.SplitHostPort(addr)
+	if to, found := n.forwarded.Load(ip); found {
+		ip = to.(string)
+	} else if strings.HasPrefix(ip, private) && ip != from {
+		ip = noHost
+	}
+	return net.JoinHostPort(ip, port)
+}
+
+// virtualSockets are the sockets of one host.
+type virtualSockets struct {
+	*memnet.Transport
+	network *virtualNetwork
+	ip      string
+}
+
+func (s virtualSockets) WriteToAddress(b []byte, a memberlist.Address) (time.Time, error) {
+	return s.WriteTo(b, s.network.translate(s.ip, a.Addr))
+}
+
+func (s virtualSockets) DialAddressTimeout(a memberlist.Address, timeout time.Duration) (net.Conn, error) {
+	return s.DialTimeout(s.network.translate(s.ip, a.Addr), timeout)
+}
+
+func (s virtualSockets) dial(ctx context.Context, addr string) (net.Conn, error) {
+	return s.network.Host(s.ip).Dial(ctx, s.network.translate(s.ip, addr))
+}
