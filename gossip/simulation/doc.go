@@ -1,5 +1,5 @@
-// Package simulation only has tests. They run whole POPs against each other in virtual time, with
-// membership, record streams, cluster keys and known keys.
+// Package simulation only has tests. They check how fast membership and record streams recover in virtual
+// time, also with bad links and wrong clocks. TestHistories in package node checks that whole POPs recover.
 //
 //	go test ./gossip/simulation                        # minutes of virtual time in seconds
 //	go test ./gossip/simulation -run Partition -v      # with the measured times

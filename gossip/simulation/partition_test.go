@@ -83,29 +83,3 @@ func TestOneWayCut(t *testing.T) {
 		}
 	})
 }
-
-// a can receive from all others, but cannot send to any.
-func TestMutePOP(t *testing.T) {
-	simulate(t, defaultNetwork, func(sim *simulation) {
-		all := sim.startMesh(5)
-		a, others := all[0], all[1:]
-		for _, p := range others {
-			sim.net.CutOneWay(a.ip, p.ip)
-		}
-		lastWrite := a.write("mute", 1)
-		var longest time.Duration
-		for i := range 40 {
-			longest = max(longest, sim.timeWrite(replicationTime, others[i%4], others))
-			a.write("mute", i)
-			lastWrite = a.write("mute2", i)
-			time.Sleep(time.Second)
-		}
-		sim.net.HealAll()
-		equalAfter := sim.waitFor(10*time.Second, "equal", func() bool { return sameRows(all) })
-		joinedAfter := equalAfter + sim.waitFor(membershipTimeout, "joined", func() bool { return fullyConnected(all) })
-		if !haveWrite(all, "mute2", lastWrite) {
-			t.Error("a's writes are lost")
-		}
-		t.Logf("among the others a write took at most %v; healed: equal after %v, joined after %v", longest, equalAfter, joinedAfter)
-	})
-}
