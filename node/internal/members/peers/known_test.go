@@ -105,3 +105,27 @@ func TestSavedLater(t *testing.T) {
 		t.Errorf("kept %v", names)
 	}
 }
+
+func TestSilentPOPIsLost(t *testing.T) {
+	now := time.Now()
+	for name, end := range map[string]func(*peers.Known) error{
+		"it leaves":          func(k *peers.Known) error { return k.Update(nil, []string{"a"}, now) },
+		"it is forgotten":    func(k *peers.Known) error { return k.Remove("a") },
+		"it is back":         func(k *peers.Known) error { return k.Update(alive("a"), nil, now) },
+		"months have passed": func(k *peers.Known) error { return k.Update(nil, nil, now.AddDate(0, 0, 91)) },
+	} {
+		t.Run("until "+name, func(t *testing.T) {
+			path := filepath.Join(t.TempDir(), "peers")
+			known := open(t, path)
+			err := errors.Join(known.Update(alive("a"), nil, now.Add(-26*time.Hour)), known.Update(nil, nil, now))
+			known = open(t, path)
+			if lost, _ := known.PickLost(); err != nil || lost != alive("a")[0] || known.Contains("a") {
+				t.Fatalf("lost %v, expected %v: %v", lost, known.Names(), err)
+			}
+			err = end(known)
+			if lost, found := open(t, path).PickLost(); err != nil || found {
+				t.Errorf("lost %v: %v", lost, err)
+			}
+		})
+	}
+}

@@ -12,21 +12,18 @@ import (
 func AddKeys(tags map[string]string, ids []string) {
 	tags[Keys] = strings.Join(ids, ",")
 	for n := len(ids) - 1; n >= 0 && Size(tags) > MaxSize; n-- {
-		tags[Keys] = strings.Join(append(ids[:n:n], keysDigest(ids)), ",")
-	}
-	if Size(tags) > MaxSize {
-		delete(tags, Keys)
+		tags[Keys] = strings.Join(append(ids[:n:n], KeysDigest(ids)), ",")
 	}
 }
 
 // AcceptsKey reports whether the tags prove that their POP accepts a cluster key. local has the keys that this POP accepts.
 func AcceptsKey(tags map[string]string, id string, local []string) bool {
 	listed := strings.Split(tags[Keys], ",")
-	return slices.Contains(listed, id) || slices.Contains(local, id) && slices.Contains(listed, keysDigest(local))
+	return slices.Contains(listed, id) || slices.Contains(local, id) && slices.Contains(listed, KeysDigest(local))
 }
 
-// keysDigest is shorter than an id, so POPs before 0.6 take it for no key of theirs.
-func keysDigest(ids []string) string {
+// KeysDigest returns the shortest value of the tag Keys. POPs before 0.6 read it as the id of an unknown key.
+func KeysDigest(ids []string) string {
 	sum := sha256.Sum256([]byte(strings.Join(slices.Sorted(slices.Values(ids)), ",")))
 	return base64.RawURLEncoding.EncodeToString(sum[:6])
 }
