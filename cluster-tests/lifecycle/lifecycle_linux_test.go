@@ -107,7 +107,7 @@ func TestMain(m *testing.M) {
 		os.Exit(m.Run()) // without building edgeproxy
 	}
 	debug.SetGCPercent(400) // the handshakes of the clients make much garbage
-	harness.Main(m)
+	harness.MainWithoutBarrier(m)
 }
 
 func TestLifeCycle(t *testing.T) {

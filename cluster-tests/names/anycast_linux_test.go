@@ -150,8 +150,8 @@ func testAnycast(t *testing.T, speaker string) {
 		t.Error(err)
 	}
 
-	other.MustRun(t, "pop", "drain", p.Node)
 	began := time.Now()
+	other.MustRun(t, "pop", "drain", p.Node)
 	harness.Eventually(t, harness.WaitTimeout, r.checkNoRoute)
 	t.Logf("in maintenance the route is gone after %s", time.Since(began).Round(time.Millisecond))
 	harness.MustRunTool(t, "ip", "-n", r.namespace, "route", "add", anycastAddr, "via", "198.51.100.2")

@@ -9,7 +9,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 )
 
-func TestMain(m *testing.M) { harness.Main(m) }
+func TestMain(m *testing.M) { harness.MainWithoutBarrier(m) }
 
 // numbered returns n ids, from prefix-00 on.
 func numbered(prefix string, n int) (ids []string) {

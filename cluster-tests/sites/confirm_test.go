@@ -142,6 +142,7 @@ const refuseRecords = "CREATE TRIGGER no_more BEFORE INSERT ON crdt_rows BEGIN S
 func TestClosingNamesABrokenDatabase(t *testing.T) {
 	needs.Declare(t, needs.Time)
 	m := harness.NewMesh(t, 2)
+	m.NoBarrier = true
 	near, far := m.POPs[0], m.POPs[1]
 	near.MustRun(t, "service", "add", "db", "--private", "--wait", "30s")
 	far.SQL(t, "ALTER TABLE backends RENAME COLUMN port TO door")

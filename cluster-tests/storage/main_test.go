@@ -11,7 +11,7 @@ import (
 
 func TestMain(m *testing.M) {
 	harness.UseInstalledSQLite = true
-	harness.Main(m)
+	harness.MainWithoutBarrier(m)
 }
 
 // waitForWeight waits until the POP routes by this weight of a backend.

@@ -14,5 +14,8 @@
 // Functions that take a testing.TB end the test if they fail, and the end of the test stops
 // what they started. Functions that return an error are conditions for [Eventually].
 //
+// In a [Mesh], [POP.MustRun], [POP.SQL], [POP.Change] and [POP.Register] return when all POPs serve by the write.
+// barrier.go has the exceptions. [POP.Run], [POP.RunCommand], [POP.Write] and [POP.Request] never wait.
+//
 // What only the tests of one topic need stays in their files.
 package harness

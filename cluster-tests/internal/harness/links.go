@@ -49,6 +49,17 @@ func (l *links) heal() {
 	l.notifyLocked()
 }
 
+func (l *links) hasCut() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, link := range l.all {
+		if link.Cut {
+			return true
+		}
+	}
+	return false
+}
+
 func (l *links) notifyLocked() {
 	close(l.changed)
 	l.changed = make(chan struct{})

@@ -27,6 +27,9 @@ const ConvergeTimeout = 30 * time.Second
 type Mesh struct {
 	Key  string
 	POPs []*POP
+
+	// NoBarrier lets the helpers that write return before the other POPs serve by the write.
+	NoBarrier bool
 }
 
 // NewMesh starts a mesh of n POPs and waits until all know each other. Their regions are sa, us, eu,
@@ -67,6 +70,7 @@ func (m *Mesh) Add(t testing.TB, env ...string) *POP {
 		all = append(all, "EDGEPROXY_JOIN="+m.SeedAddr())
 	}
 	p := NewPOP(t, append(all, env...)...)
+	p.mesh = m
 	m.POPs = append(m.POPs, p)
 	return p
 }

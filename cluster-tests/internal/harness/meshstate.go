@@ -130,6 +130,9 @@ func (p *POP) Change(method, path, body string) error {
 	if err == nil && a.Code/100 != 2 {
 		err = fmt.Errorf("%s %s: %d %s", method, path, a.Code, strings.TrimSpace(a.Body))
 	}
+	if err == nil {
+		p.afterWrite()
+	}
 	return err
 }
 
@@ -203,13 +206,16 @@ func (p *POP) DiffTables(q *POP) string {
 }
 
 // WaitForEqualRows waits until all POPs have the same rows, and returns how long that took.
+// Then it waits until they serve by these rows, even with Mesh.NoBarrier.
 func WaitForEqualRows(t testing.TB, within time.Duration, pops ...*POP) time.Duration {
 	t.Helper()
 	began := time.Now()
 	if err := WaitFor(within, func() error { return CheckEqual(pops...) }); err != nil {
 		t.Fatalf("%v%s", err, States(pops...))
 	}
-	return time.Since(began)
+	took := time.Since(began)
+	pops[0].awaitRouters(pops)
+	return took
 }
 
 // WaitForResult waits until a query has this result on all POPs.

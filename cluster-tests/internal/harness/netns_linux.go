@@ -88,6 +88,8 @@ func (n *Network) Addr(i int) string { return fmt.Sprintf("%s.%d", n.Subnet, i+1
 // Nft runs an nftables script in the namespace of POP i.
 func (n *Network) Nft(t testing.TB, i int, script string) {
 	t.Helper()
+	filteredNamespaces.Store(n.Namespaces[i], true)
+	t.Cleanup(func() { filteredNamespaces.Delete(n.Namespaces[i]) })
 	cmd := exec.Command("ip", "netns", "exec", n.Namespaces[i], "nft", "-f", "-")
 	cmd.Stdin = strings.NewReader(script)
 	if out, err := cmd.CombinedOutput(); err != nil {
@@ -116,6 +118,7 @@ func (n *Network) Heal(t testing.TB) {
 	t.Helper()
 	for i := range n.Namespaces {
 		n.Nft(t, i, "table inet cut\ndelete table inet cut\n")
+		filteredNamespaces.Delete(n.Namespaces[i])
 	}
 }
 

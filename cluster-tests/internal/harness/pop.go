@@ -35,6 +35,9 @@ type POP struct {
 	Token     string              // for its API
 	Log       *LogBuffer          // output of all its runs
 
+	mesh  *Mesh  // nil if it is in none
+	links *links // nil unless a Substrate connects it
+
 	Cmd   *exec.Cmd
 	pid   atomic.Int64  // of the last launched process
 	Ended chan struct{} // closed when the process has ended

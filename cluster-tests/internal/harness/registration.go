@@ -30,6 +30,7 @@ func (p *POP) Register(t testing.TB, b *Backend, more string) {
 	if a := p.MustRequest(t, "POST", "/api/v1/register", b.registrationJSON(more)); a.Code != http.StatusCreated {
 		t.Fatalf("register %s: %d %s", b.ID(), a.Code, a.Body)
 	}
+	p.afterWrite()
 }
 
 // SendHeartbeat sends a heartbeat, and fails the test unless the answer has this status code. A 503 instead

@@ -61,7 +61,9 @@ func RunSQL(t testing.TB, db, statements string) string {
 // output.
 func (p *POP) SQL(t testing.TB, statements string) string {
 	t.Helper()
-	return RunSQL(t, p.DB, statements)
+	out := RunSQL(t, p.DB, statements)
+	p.afterSQL(statements)
+	return out
 }
 
 // RunScript feeds text to sqlite3, as in "sqlite3 routing.db < file".

@@ -248,6 +248,7 @@ func commonSettings(region string) []string {
 
 // configurePOP gives a POP the common settings, and its own disk if there are any.
 func (s *Processes) configurePOP(p *POP) {
+	p.links = s.links
 	p.Env = append(p.Env, commonSettings(p.Setting("EDGEPROXY_REGION"))...)
 	p.Env = append(p.Env, s.Env...)
 	p.SetEnv("EDGEPROXY_TRUSTED_PROXIES", s.Host)

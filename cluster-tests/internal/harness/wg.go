@@ -64,6 +64,7 @@ func (p *POP) MustRun(t testing.TB, args ...string) string {
 	if code != 0 {
 		t.Fatalf("edgeproxy %s on %s: exit code %d: %s%s", strings.Join(args, " "), p.Node, code, errs, WGStates(p))
 	}
+	p.afterCommand(args)
 	return out
 }
 
