@@ -24,19 +24,23 @@ func TestOwnEchoIsNoNameConflict(t *testing.T) {
 	})
 }
 
-// A POP that is cut off misses a restart, and then reports the former process as alive.
-func TestLateMessageIsNoNameConflict(t *testing.T) {
-	simulate(t, nearby, []string{public, public, public, public, public}, func(t *testing.T, m *virtualMesh) {
-		p := m.pops[1]
-		for range 3 {
-			p.restartAt(p.ip)
-			time.Sleep(800 * time.Millisecond)
-			m.net.Partition(m.pops[4].ip)
-			p.restartAt(p.ip)
-			time.Sleep(10500 * time.Millisecond)
-			m.net.HealAll()
-			m.settle()
+// Packets that report a POP's former process as alive arrive again and again after its restart.
+func TestLateMessagesAreNoNameConflict(t *testing.T) {
+	simulate(t, nearby, []string{public, public}, func(t *testing.T, m *virtualMesh) {
+		p, sender := m.pops[1], m.net.Host(m.newIP(public)).Transport(7946)
+		late := m.net.record(func() {
+			p.db.Replication().Membership.UpdateTags()
+			time.Sleep(time.Second)
+		})
+		p.restartAt(p.ip)
+		for range 5 {
+			for _, packet := range late {
+				_, err := sender.WriteTo(packet, p.ip+":7946")
+				m.must(err)
+			}
+			time.Sleep(4 * time.Second)
 		}
+		m.settle()
 	})
 }
 

@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"net"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -21,6 +22,20 @@ const (
 type virtualNetwork struct {
 	*memnet.Net
 	forwarded sync.Map // from an IP address to that of the host which gets its traffic
+
+	mu      sync.Mutex
+	packets [][]byte // all that were sent
+}
+
+// record returns the packets that are sent while f runs.
+func (n *virtualNetwork) record(f func()) [][]byte {
+	n.mu.Lock()
+	before := len(n.packets)
+	n.mu.Unlock()
+	f()
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.packets[before:]
 }
 
 // translate returns the address at which traffic from a host to addr arrives.
@@ -43,6 +58,9 @@ type virtualSockets struct {
 }
 
 func (s virtualSockets) WriteToAddress(b []byte, a memberlist.Address) (time.Time, error) {
+	s.network.mu.Lock()
+	s.network.packets = append(s.network.packets, slices.Clone(b))
+	s.network.mu.Unlock()
 	return s.WriteTo(b, s.network.translate(s.ip, a.Addr))
 }
 
