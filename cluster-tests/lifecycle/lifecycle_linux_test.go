@@ -109,7 +109,7 @@ func TestMain(m *testing.M) {
 		os.Exit(m.Run()) // without building edgeproxy
 	}
 	debug.SetGCPercent(400) // the handshakes of the clients make much garbage
-	harness.Main(m)
+	harness.MainWithoutBarrier(m)
 }
 
 func TestLifeCycle(t *testing.T) {
