@@ -2,9 +2,11 @@ package node
 
 import (
 	"context"
+	"os"
 
 	"github.com/coreos/go-systemd/v22/daemon"
 	"github.com/edgeproxy/edgeproxy/internal/progress"
+	"github.com/edgeproxy/edgeproxy/internal/system/atomicfile"
 	"github.com/edgeproxy/edgeproxy/node/internal/process/watchdog"
 	"github.com/edgeproxy/edgeproxy/node/internal/replica/datalayer"
 )
@@ -25,6 +27,16 @@ func (p watchedPOP) AcceptProgress() uint64 {
 	st := p.n.server.Metrics.Stats()
 	return 2*(st.Accepted+st.AcceptErrors+st.AcceptPauses) + 1
 }
+
+// TestDisk implements watchdog.POP.
+func (p watchedPOP) TestDisk() {
+	path := p.n.cfg.DBPath + ".test"
+	_ = atomicfile.Write(path, []byte("\n"), 0o600) // a disk that fails does not hang
+	_ = os.Remove(path)
+}
+
+// NotifyAlive implements watchdog.POP.
+func (watchedPOP) NotifyAlive() { notify(daemon.SdNotifyWatchdog) }
 
 // watchedLayer implements watchdog.DataLayer.
 type watchedLayer struct {

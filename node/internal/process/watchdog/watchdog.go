@@ -6,7 +6,8 @@
 //	names := w.Stuck() // "" if all is well
 //
 // It replaces a data layer that is stuck. If that fails, or if the accept loop is stuck, the POP serves
-// with what it has, and the supervisor decides what to do.
+// with what it has, and the supervisor decides what to do. If the disk hangs, it only waits and keeps notifying:
+// a new data layer or process would hang too, and this one still serves.
 package watchdog
 
 import (
@@ -15,7 +16,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/coreos/go-systemd/v22/daemon"
 	"github.com/edgeproxy/edgeproxy/internal/loops/ticks"
 	"github.com/edgeproxy/edgeproxy/internal/progress"
 	"github.com/rs/zerolog"
@@ -38,6 +38,10 @@ type POP interface {
 	DataLayer() DataLayer
 	// AcceptProgress returns the progress of the accept loop in the form of progress.Loop.At.
 	AcceptProgress() uint64
+	// TestDisk writes to the disk of the database. It returns when that has succeeded or failed.
+	TestDisk()
+	// NotifyAlive tells the supervisor that the POP needs no restart.
+	NotifyAlive()
 }
 
 // DataLayer is the part of a POP that can be replaced while the POP serves. Values are compared with ==.
@@ -59,6 +63,7 @@ type Watchdog struct {
 
 	// Used by Run only.
 	accept    progress.Watch
+	disk      diskTest
 	watched   DataLayer
 	loops     []*progress.Watch // loops of the watched data layer
 	replacing chan error        // result of the replacement that is running, or nil
@@ -91,30 +96,43 @@ func (w *Watchdog) Run(ctx context.Context) {
 	}
 }
 
-func (w *Watchdog) check(ctx context.Context) {
+// stuckInDataLayer returns the names of the data layer's loops that are stuck.
+func (w *Watchdog) stuckInDataLayer() (stuck []string) {
 	if current := w.pop.DataLayer(); current != w.watched {
 		w.watched, w.loops = current, current.Loops()
 	}
-	var stuck []string
-	for _, l := range append(w.loops, &w.accept) {
+	for _, l := range w.loops {
 		if l.Look() >= w.limits.StuckAfter {
 			stuck = append(stuck, l.Name)
 		}
 	}
-	replaceable := len(stuck) > 0 && stuck[0] != w.accept.Name
 	if w.watched.Replaced() { // its loops have nothing to do any more, and there is no new data layer
-		replaceable, stuck = true, append(stuck, "restart")
+		stuck = append(stuck, "restart")
+	}
+	return stuck
+}
+
+func (w *Watchdog) check(ctx context.Context) {
+	stuck, disk := w.stuckInDataLayer(), diskUnknown
+	if len(stuck) > 0 {
+		disk = w.disk.check(w.pop.TestDisk)
+	} else {
+		w.disk = diskTest{} // its result would be stale
+	}
+	if w.accept.Look() >= w.limits.StuckAfter {
+		stuck = append(stuck, w.accept.Name)
+	} else if len(stuck) == 0 || disk == diskHangs {
+		w.pop.NotifyAlive()
 	}
 	text := strings.Join(stuck, ", ")
-	switch {
-	case text == "":
-		_, _ = daemon.SdNotify(false, daemon.SdNotifyWatchdog) // does nothing without systemd
-	case text != w.Stuck():
+	if disk == diskHangs {
+		text += " (the disk hangs)"
+	}
+	if before := w.stuck.Swap(&text); text != "" && text != *before {
 		w.log.Error().Str("loops", text).Msg("watchdog: no progress, a part of the POP is stuck")
 	}
-	w.stuck.Store(&text)
 	w.retryIn--
-	if replaceable && w.replacing == nil && w.retryIn <= 0 {
+	if disk == diskResponds && w.replacing == nil && w.retryIn <= 0 {
 		// This can block, too, if the disk is stuck. The watchdog must keep checking.
 		done, old := make(chan error, 1), w.watched
 		w.replacing = done
