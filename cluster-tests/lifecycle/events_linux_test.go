@@ -78,6 +78,24 @@ func (d *deployment) start(p *pop) {
 	p.Start(d.t)
 }
 
+// restartWithFullDisk restarts a POP that cannot write a byte, and later frees its disk.
+func restartWithFullDisk(d *deployment) {
+	p := d.pops[1]
+	d.waitForRows()
+	d.begin("restart", p, "with a full disk")
+	d.stop(p)
+	p.MoveToSmallDisk(d.t)
+	p.SetDiskFull(d.t, true)
+	p.Launch(d.t)
+	harness.Eventually(d.t, harness.WaitTimeout, p.CheckReady)
+	d.end()
+	d.waitForWarning("takes no changes")
+	p.SetDiskFull(d.t, false)
+	p.WaitFor(d.t, p.CheckReady)
+	d.closePage("/after-the-full-disk")
+	d.watch()
+}
+
 // crashOne kills a POP that has an app beside it, and starts it again.
 func crashOne(d *deployment) {
 	p := d.pops[1]

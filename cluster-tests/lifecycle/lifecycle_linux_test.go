@@ -70,6 +70,7 @@ var groups = map[string][]event{
 		{"port shut", shutPort},
 		{"link cut", cutLinks},
 		{"wrong row", writeWrongRows},
+		{"restart with a full disk", restartWithFullDisk},
 	},
 	"scanners": {
 		{"scanners", scanHealthyMesh},

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -144,6 +145,11 @@ func (t *target) find(cmd *cobra.Command) (*popClient, error) {
 				return &popClient{Client: c}, nil
 			}
 		}
+		if errors.Is(err, errNoPOP) {
+			if c := t.dialConfigured(cmd.Context(), cfg); c != nil {
+				return &popClient{Client: c}, nil
+			}
+		}
 		if err != nil {
 			return nil, err
 		}
@@ -201,6 +207,33 @@ func (t *target) dialDefault(ctx context.Context, cfg *config.Config) *api.Clien
 		}
 	}
 	return nil
+}
+
+// dialConfigured returns a client of the POP at api_addr if that has the configured database, or else nil. It is for
+// a POP whose disk has not taken its address file.
+func (t *target) dialConfigured(ctx context.Context, cfg *config.Config) *api.Client {
+	name := storedName(cfg.DBPath)
+	if name == "" {
+		return nil
+	}
+	c, err := t.dial(cmp.Or(t.cli.env("EDGEPROXY_API_ADDR"), cfg.APIAddr), cfg)
+	if err != nil {
+		return nil
+	}
+	if st, err := c.Status(ctx); err != nil || st.DB != cfg.DBPath || st.Node != name {
+		c.Close()
+		return nil
+	}
+	return c
+}
+
+// storedName returns the name of the POP that a database belongs to, or "".
+func storedName(db string) string {
+	var stored struct{ Node string }
+	if body, err := config.ReadFile(db + ".node"); err == nil {
+		_ = json.Unmarshal(body, &stored) // the name stays empty
+	}
+	return stored.Node
 }
 
 // printDone prints what was done to one thing. As JSON it prints a list with the name, as commands do that

@@ -18,7 +18,7 @@ func Copy(ctx context.Context, from, to string) error {
 	if _, err := os.Stat(from); err != nil {
 		return fmt.Errorf("cannot copy %s: %w", from, err)
 	}
-	c, err := connect(ctx, uri(from, "ro"), busyTimeout)
+	c, err := connectToRead(ctx, from, "ro", busyTimeout)
 	if err != nil {
 		return s.explain("open", err)
 	}
@@ -27,7 +27,7 @@ func Copy(ctx context.Context, from, to string) error {
 		return err
 	}
 	// With mode=ro, SQLite would leave an empty log beside a file that is not in use.
-	if c, err = connect(ctx, uri(from, "rw"), busyTimeout); err != nil {
+	if c, err = connectToRead(ctx, from, "rw", busyTimeout); err != nil {
 		return s.explain("back up", err)
 	}
 	return errors.Join(s.writeBackup(ctx, c, to), c.Close())

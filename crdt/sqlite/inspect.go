@@ -18,7 +18,7 @@ func Inspect(ctx context.Context, path string) (*Image, error) {
 		return nil, fmt.Errorf("cannot open %s: %w: create it with edgeproxy serve or sql/create_routing_db.sql", path, ErrVanished)
 	}
 	s := &Store{path: path, readOnly: true}
-	c, err := connect(ctx, uri(path, "ro"), busyTimeout)
+	c, err := connectToRead(ctx, path, "ro", busyTimeout)
 	if err != nil {
 		return nil, s.explain("open", err)
 	}

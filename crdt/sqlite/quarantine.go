@@ -213,7 +213,7 @@ func (s *Store) releaseLocked(ctx context.Context, limit crdt.Time, keys []crdt.
 
 // Quarantine lists the rows in the quarantine, sorted by key.
 func (s *Store) Quarantine(ctx context.Context) (list []Held, err error) {
-	err = s.withReplica(ctx, func(p *replica) error {
+	err = s.readReplica(ctx, func(p *replica) error {
 		if p.quarantined == 0 {
 			return nil
 		}

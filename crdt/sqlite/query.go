@@ -59,7 +59,7 @@ func Query(ctx context.Context, path, statement string) (*Answer, error) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, QueryTime)
 	defer cancel()
-	c, err := connect(ctx, uri(path, "ro"), queryBusyTimeout)
+	c, err := connectToRead(ctx, path, "ro", queryBusyTimeout)
 	if err != nil {
 		return nil, s.explain("open", err)
 	}

@@ -216,7 +216,9 @@ func (s *Processes) visit(p *POP) error {
 // WAL, and is soon filled.
 const diskSize = 64 << 20
 
-func (s *Processes) disk(p *POP, full bool) error {
+func (s *Processes) disk(p *POP, full bool) error { return p.setDiskFull(full) }
+
+func (p *POP) setDiskFull(full bool) error {
 	filler := filepath.Join(p.Dir, "filler")
 	if !full {
 		return os.Remove(filler)

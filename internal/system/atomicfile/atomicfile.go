@@ -87,3 +87,8 @@ func syncFile(path string) error {
 	defer f.Close()
 	return f.Sync()
 }
+
+// IsDiskFault reports whether a write has failed because the disk is full, read-only or broken.
+func IsDiskFault(err error) bool {
+	return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) || errors.Is(err, syscall.EROFS) || errors.Is(err, syscall.EIO)
+}

@@ -5,6 +5,7 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -32,28 +33,36 @@ func WriteStore(ctx context.Context, store *sqlite.Store, to io.Writer) error {
 	return writeCopy(store.Path(), to, func(path string) error { return store.Backup(ctx, path) })
 }
 
-// writeCopy lets makeCopy create a temporary file beside the database, and writes that file to to.
-func writeCopy(db string, to io.Writer, makeCopy func(path string) error) error {
-	dir := filepath.Dir(db)
+// writeCopy lets makeCopy create a temporary file, and writes that file to to. It tries the directory of the database
+// first. The others are for a disk that is full or read-only.
+func writeCopy(db string, to io.Writer, makeCopy func(path string) error) (firstErr error) {
+	for _, dir := range []string{filepath.Dir(db), os.TempDir(), "/dev/shm"} {
+		copied, err := openCopyIn(dir, makeCopy)
+		if err == nil {
+			defer copied.Close()
+			_, err = io.Copy(to, copied)
+			return err
+		}
+		firstErr = cmp.Or(firstErr, err)
+	}
+	return firstErr
+}
+
+// openCopyIn returns the file that makeCopy has created in dir. Its name is removed already.
+func openCopyIn(dir string, makeCopy func(path string) error) (*os.File, error) {
 	tmp, err := os.MkdirTemp(dir, ".edgeproxy-backup-*")
 	if pe, ok := errors.AsType[*fs.PathError](err); ok {
-		return fmt.Errorf("cannot create a temporary copy in the database's directory %s: %w", dir, pe.Err)
+		return nil, fmt.Errorf("cannot create a temporary copy in the database's directory %s: %w", dir, pe.Err)
 	}
 	if err != nil {
-		return err
+		return nil, err
 	}
 	defer os.RemoveAll(tmp)
 	copied := filepath.Join(tmp, "copy.db")
 	if err := makeCopy(copied); err != nil {
-		return err
+		return nil, err
 	}
-	f, err := os.Open(copied)
-	if err != nil {
-		return err
-	}
-	defer f.Close()
-	_, err = io.Copy(to, f)
-	return err
+	return os.Open(copied)
 }
 
 // Restore replaces the database db by a copy of the file from, and returns the number of

@@ -73,7 +73,7 @@ type Metrics struct {
 // Metrics returns the current numbers.
 func (r *Replication) Metrics(ctx context.Context) Metrics {
 	m := Metrics{
-		Missing: r.missingWrites(), DiskProblem: r.records.DiskProblem() != "" || r.streams.Unable() != "",
+		Missing: r.missingWrites(), DiskProblem: r.records.DiskProblem() != "" || r.streams.Unable() != "" || r.isPaused(),
 		Offset: r.streams.Offset(), Peers: r.streams.Peers(), Streams: r.streams.Stats(),
 	}
 	if d, err := r.db.Store.Digest(ctx); err == nil {

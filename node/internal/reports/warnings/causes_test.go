@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net/netip"
 	"os"
+	"syscall"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
@@ -38,6 +39,7 @@ var causes = map[string]func(*fakePOP){
 		p.router.Slots.Inherit("a", 3)
 		p.facts.Requests = map[string]proxy.RequestStats{"web": {}}
 	},
+	"pop-cannot-write": func(p *fakePOP) { p.facts.Paused = syscall.ENOSPC },
 	"requests-wait": func(p *fakePOP) {
 		p.facts.Requests = map[string]proxy.RequestStats{"web": {Waiting: 3, WaitingSince: time.Now().Add(-longQueue)}}
 	},

@@ -31,6 +31,7 @@ var popKinds = []kind{
 	{id: "pop-not-ready", severity: risk, find: notReady(frontdoor.Starting, frontdoor.Stopping)}, // routine for the other POPs
 	{id: "pop-does-not-answer", severity: risk, command: "edgeproxy pop list", find: silentPOPs},
 	{id: "pop-does-not-answer", severity: risk, command: "edgeproxy pop list", local: true, polled: true, find: emptiedCache},
+	{id: "pop-cannot-write", severity: risk, local: true, polled: true, find: cannotWrite},
 	{id: "changes-not-sent", severity: risk, local: true, polled: true, find: unsentChanges},
 	{id: "changes-not-stored", severity: risk, local: true, polled: true, find: unstoredChanges},
 	{id: "open-transaction", severity: risk, local: true, polled: true, find: func(v *view) []api.Warning { return warnIf(v.OpenTransaction != "", "%s", v.OpenTransaction) }},
@@ -98,6 +99,14 @@ func emptiedCache(v *view) []api.Warning {
 	return warnIf(slices.ContainsFunc(v.pops.Notified, hasFailed) && slices.ContainsFunc(v.snap.Services, hasCache),
 		"POP %s empties its cache every 10 s until another POP answers, because purges at %s take it for stopped",
 		v.Self, Names(v.pops.Notified))
+}
+
+func cannotWrite(v *view) []api.Warning {
+	if v.Paused != nil && v.IsClosed {
+		const text = "POP %s takes no clients, because it cannot store the newer rows of other POPs: %v"
+		return []api.Warning{{Severity: outage, Text: fmt.Sprintf(text, v.Self, v.Paused)}}
+	}
+	return warnIf(v.Paused != nil, "POP %s has started with its stored rows, and takes no changes: %v", v.Self, v.Paused)
 }
 
 func unsentChanges(v *view) []api.Warning {
