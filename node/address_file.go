@@ -15,7 +15,7 @@ import (
 func popFile(db string) string { return db + ".pop" }
 
 // publishAddrs gives the listen addresses to the loop guard, and writes the address file, with which the
-// command line finds the POP. If the disk takes nothing, a background task writes it later.
+// command line finds the POP. If the disk cannot be written, a background task writes it later.
 func (n *Node) publishAddrs(ctx context.Context, background *taskGroup) error {
 	n.loopGuard.SetListenAddrs(n.addrs.Listen, n.addrs.API, n.addrs.Gossip, n.addrs.Sync, n.addrs.DNS)
 	n.router.Update(n.loopGuard.ExcludePOPs(n.router.Snapshot()), time.Now()) // the first snapshot is older than these addresses

@@ -75,7 +75,7 @@ func checkWritable(cfg *config.Config) error {
 		if err := unix.Access(filepath.Dir(cfg.DBPath), unix.W_OK); err != nil {
 			return fmt.Errorf("cannot create %s: %w: create its directory and make it writable, or name another file in EDGEPROXY_DB_PATH", cfg.DBPath, err)
 		}
-	case err != nil && cfg.StrictLimits:
+	case errors.Is(err, fs.ErrPermission) && cfg.StrictLimits:
 		return errStrictReadOnly
 	}
 	return nil

@@ -89,7 +89,7 @@ func TestStartWithoutWriting(t *testing.T) {
 func checkCommandsOnlyRead(t *testing.T, p *harness.POP) {
 	t.Helper()
 	const query = "SELECT weight FROM backends"
-	harness.ExpectWords(t, p.MustRun(t, "status"), "cannot")
+	harness.ExpectWords(t, p.MustRun(t, "status", "--json"), "takes no changes")
 	harness.ExpectWords(t, p.MustRun(t, "query", query), "4711")
 	harness.ExpectWords(t, p.MustRun(t, "history", "--json"), `app"`)
 	for _, flags := range [][]string{nil, {"--db", p.DB}} {
@@ -124,11 +124,24 @@ func TestUnwritableOldDiskStaysClosedAndLosesNoWrite(t *testing.T) {
 		harness.Eventually(t, harness.WaitTimeout, func() error { return p.CheckPOPState(bad, "starting") })
 	}
 	good.WaitFor(t, func() error { return good.CheckBackend("", "app") })
+	good.Stop(t)
+	good.Start(t)
+	if err := bad.CheckNotReady("starting", "cannot be written"); err != nil {
+		t.Errorf("after a restart of the other POP: %v", err)
+	}
 
 	bad.SetDiskFull(t, false)
 	bad.WaitFor(t, bad.CheckReady)
 	harness.WaitForResult(t, "SELECT weight, soft_limit FROM backends", "3|7", good, bad)
 	harness.WaitForEqualRows(t, harness.WaitTimeout, good, bad)
+}
+
+func TestCommandForAStoppedPOPDoesNotReachTheOneAtItsPort(t *testing.T) {
+	needs.Declare(t, needs.Time)
+	good, bad := startPair(t)
+	bad.Stop(t)
+	bad.SetEnv("EDGEPROXY_API_ADDR", good.API)
+	harness.ExpectWords(t, fmt.Sprint(bad.RunCommand("backend", "drain", "app")), "no edgeproxy runs here")
 }
 
 func TestHungDiskKeepsSystemdNotified(t *testing.T) {

@@ -125,7 +125,7 @@ func (t *target) callPOPOrFile(cmd *cobra.Command, create bool, do func(context.
 // popClient is a POP that should answer. It may not run any more.
 type popClient struct {
 	*api.Client
-	file string      // file with its address; empty if the address is from --api or the default
+	file string      // file with its address; empty if the address is from --api, api_addr or the default
 	pop  api.PopFile // what file holds
 }
 
@@ -140,13 +140,13 @@ func (t *target) find(cmd *cobra.Command) (*popClient, error) {
 	if addr == "" {
 		r.file = cfg.DBPath + ".pop"
 		r.pop, err = readPop(r.file)
-		if (errors.Is(err, errNoPOP) || errors.Is(err, fs.ErrPermission)) && !cfg.Explicit("db_path") {
-			if c := t.dialDefault(cmd.Context(), cfg); c != nil {
-				return &popClient{Client: c}, nil
-			}
-		}
 		if errors.Is(err, errNoPOP) {
 			if c := t.dialConfigured(cmd.Context(), cfg); c != nil {
+				return c, nil
+			}
+		}
+		if (errors.Is(err, errNoPOP) || errors.Is(err, fs.ErrPermission)) && !cfg.Explicit("db_path") {
+			if c := t.dialDefault(cmd.Context(), cfg); c != nil {
 				return &popClient{Client: c}, nil
 			}
 		}
@@ -210,8 +210,8 @@ func (t *target) dialDefault(ctx context.Context, cfg *config.Config) *api.Clien
 }
 
 // dialConfigured returns a client of the POP at api_addr if that has the configured database, or else nil. It is for
-// a POP whose disk has not taken its address file.
-func (t *target) dialConfigured(ctx context.Context, cfg *config.Config) *api.Client {
+// a POP that cannot write its address file.
+func (t *target) dialConfigured(ctx context.Context, cfg *config.Config) *popClient {
 	name := storedName(cfg.DBPath)
 	if name == "" {
 		return nil
@@ -220,11 +220,21 @@ func (t *target) dialConfigured(ctx context.Context, cfg *config.Config) *api.Cl
 	if err != nil {
 		return nil
 	}
-	if st, err := c.Status(ctx); err != nil || st.DB != cfg.DBPath || st.Node != name {
+	st, err := c.Status(ctx)
+	isMeant := err == nil && st.Node == name && mayBeSameFile(st.DB, cfg.DBPath)
+	if !isMeant && !errors.Is(err, api.ErrToken) { // the command then fails in the same way, and names the token
 		c.Close()
 		return nil
 	}
-	return c
+	return &popClient{Client: c, pop: api.PopFile{Node: name}}
+}
+
+// mayBeSameFile reports whether a path of another process can name the file at path. A copy of a POP's
+// directory has the same name in it.
+func mayBeSameFile(remote, path string) bool {
+	a, errA := os.Stat(remote)
+	b, errB := os.Stat(path)
+	return !filepath.IsAbs(remote) || errA == nil && errB == nil && os.SameFile(a, b)
 }
 
 // storedName returns the name of the POP that a database belongs to, or "".

@@ -64,7 +64,7 @@ func (s *Store) explain(doing string, err error) error {
 	case codeBusy, codeLocked:
 		kind, remedy = ErrLocked, "another process holds the lock; end its transaction (fuser "+s.path+" shows the process)"
 	case codeReadOnly:
-		kind, remedy = ErrReadOnly, "give this user write permission for the file and its directory"
+		kind, remedy = ErrReadOnly, "give this user write permission for the file and its directory, and for its -wal and -shm files"
 	case codeCorrupt:
 		kind, remedy = ErrDamaged, "restore it from a backup, or move it away to start with an empty database"
 	case codeNotADB:

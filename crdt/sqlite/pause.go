@@ -21,7 +21,7 @@ type pause struct {
 	isAllowed  bool  // from OpenUsed until the replica has written
 	connectErr error // why both connections can only read, or nil
 
-	loadedAt uint64 // Store.openCount when the replica has read the file; guarded by Store.writeMu
+	loadedOpenCount uint64 // Store.openCount when the replica has read the file; guarded by Store.writeMu
 }
 
 // OpenUsed is Open for a file that this POP has replicated before. It also succeeds if the disk is full or
@@ -38,8 +38,9 @@ func (s *Store) Paused() error {
 	return nil
 }
 
-// pauseOrDropReplica follows the first attempt to write, whose result is err. It returns err unless it has paused.
-func (s *Store) pauseOrDropReplica(ctx context.Context, err error) error {
+// finishStart follows the first attempt to write, whose result is err. After a failure it pauses the
+// replica if it may. Otherwise it drops it, and returns err.
+func (s *Store) finishStart(ctx context.Context, err error) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.writeMu.Lock()
@@ -72,7 +73,7 @@ func (s *Store) loadPausedLocked(ctx context.Context) error {
 	if err := p.load(ctx, s.writer); err != nil {
 		return s.explain("read", err)
 	}
-	p.self, s.pause.loadedAt = crdt.Origin{Node: k.node, Epoch: uint32(k.epoch)}, s.openCount
+	p.self, s.pause.loadedOpenCount = crdt.Origin{Node: k.node, Epoch: uint32(k.epoch)}, s.openCount
 	names := slices.Collect(maps.Keys(p.unknownBytes))
 	for _, t := range tables {
 		names = append(names, t.Name)
@@ -90,7 +91,7 @@ func (s *Store) readReplica(ctx context.Context, fn func(p *replica) error) erro
 		return s.withReplica(ctx, fn)
 	}
 	defer s.writeMu.Unlock()
-	if s.pause.loadedAt != s.openCount {
+	if s.pause.loadedOpenCount != s.openCount {
 		if err := s.loadPausedLocked(ctx); err != nil {
 			return err
 		}
@@ -147,7 +148,7 @@ func (s *Store) endPauseLocked(ctx context.Context) error {
 		return err
 	}
 	if err := s.attachLocked(ctx, p); err != nil {
-		p.started, s.pause.loadedAt = false, 0 // the attempt has changed the replica in memory
+		p.started, s.pause.loadedOpenCount = false, 0 // the attempt has changed the replica in memory
 		return err
 	}
 	p.unreported.Crashed = p.crashed

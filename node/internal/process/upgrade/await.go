@@ -22,8 +22,8 @@ func Await(ctx context.Context, estate *handover.Estate, version string) error {
 	return estate.Await(ctx)
 }
 
-// CheckDiskSpace returns an error if the disk of the database is full, because the start
-// would fail after Await. It ignores other write errors: a POP can run on a read-only disk.
+// CheckDiskSpace returns an error if the disk of the database is full, because the new
+// process may have to add tables after Await. It ignores other write errors: a POP can run on a read-only disk.
 func CheckDiskSpace(db string) error {
 	f, err := os.CreateTemp(filepath.Dir(db), filepath.Base(db)+".room.*")
 	if err == nil {

@@ -14,8 +14,9 @@ const (
 
 // diskTest tells a hung disk from a deadlock. It has at most one write in flight.
 type diskTest struct {
-	done   chan struct{} // of that write, or nil
-	checks int           // since it began
+	done    chan struct{} // of that write, or nil
+	checks  int           // since it began
+	hasHung bool          // a write has hung, and none has ended in time since then
 }
 
 // check returns the state of the disk, and begins a write if there is none. It does not block. The end of a write
@@ -28,17 +29,18 @@ func (t *diskTest) check(write func()) diskState {
 			defer close(done)
 			write()
 		}()
-		return diskUnknown
 	}
-	state := diskUnknown
 	select {
 	case <-t.done:
-		t.done, state = nil, diskResponds
+		t.done, t.hasHung = nil, t.checks >= hungAfter
+		if !t.hasHung {
+			return diskResponds
+		}
 	default:
 		t.checks++
 	}
-	if t.checks >= hungAfter {
+	if t.hasHung || t.checks >= hungAfter {
 		return diskHangs
 	}
-	return state
+	return diskUnknown
 }

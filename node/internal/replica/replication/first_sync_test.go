@@ -31,6 +31,9 @@ func TestLengthOfTheWaitForRows(t *testing.T) {
 		"the seed serves":              {"ready", syncView{joining: true, hasRows: true, heads: ofThird}, 0},
 		"a peer never sends its rows":  {"ready ahead", syncView{hasRows: true}, 30},
 		"a long sync or a full disk":   {"ready ahead", syncView{hasRows: true, receiving: true}, forEver},
+		"cannot write, and behind":     {"ready ahead", syncView{hasRows: true, paused: true}, forEver},
+		"cannot write, but current":    {"ready", syncView{hasRows: true, paused: true}, 0},
+		"cannot write, and alone":      {"dead", syncView{hasRows: true, paused: true}, 5},
 		"interrupted, and alone":       {"dead", syncView{hasRows: true, interrupted: true}, forEver},
 		"interrupted, and then synced": {"ready", syncView{hasRows: true, interrupted: true}, 0},
 		"all were interrupted":         {"starting starting", syncView{hasRows: true, interrupted: true, heads: ofA}, 0},
@@ -97,5 +100,15 @@ func TestTransferHoldsRoutingOnlyWhileItChangesRows(t *testing.T) {
 	later := now.Add(syncTimeout)
 	if both.withPart(ofA).afterPart(crdt.Applied{}, later).isActive(ofB, later) {
 		t.Error("a part that is repeated or cannot be stored has prolonged the transfer")
+	}
+}
+
+func TestPausedPOPStaysClosedIfThePeerWithNewerRowsIsGone(t *testing.T) {
+	v := syncView{hasRows: true, paused: true, pops: &poplist.List{}}
+	v.peers = []gossip.PeerStatus{{Node: "a", Connected: true, Heads: crdt.VersionVector{{Node: "a"}: 1}}}
+	var first firstSync
+	first.waitsFor(v)
+	if v.peers, v.age = nil, time.Hour; first.waitsFor(v) == "" {
+		t.Error("serves without the rows that it knows of")
 	}
 }

@@ -34,18 +34,18 @@ func sharedSettings(c *config.Config) map[string]string {
 
 // Condition is the state of the replication that can cause warnings. The zero value causes none.
 type Condition struct {
-	UnknownKey  string   // why the configured cluster key is not used
-	Paused      error    // why the database could not be written since the start
-	IsClosed    bool     // it lacks rows that it cannot store, so it takes no clients
-	Unsent      string   // why changes are not sent
-	Unstored    []string // the subjects of the changes of other POPs that cannot be stored
-	LostLog     string   // what has happened to the write-ahead log before the start
-	Expelling   []string // the POPs whose expulsion is incomplete
-	Joining     []string // the POPs whose keys are so new that the membership may not know them yet
-	SyncOverdue bool     // the first sync takes longer than a routine start
-	HubProblems []string
-	Offset      time.Duration // of mesh time from this machine's clock
-	Paths       map[string]poplist.Path
+	UnknownKey   string   // why the configured cluster key is not used
+	Paused       error    // why the database could not be written since the start
+	StoreProblem string   // why the changes of other POPs cannot be stored
+	Unsent       string   // why changes are not sent
+	Unstored     []string // the subjects of the changes of other POPs that cannot be stored
+	LostLog      string   // what has happened to the write-ahead log before the start
+	Expelling    []string // the POPs whose expulsion is incomplete
+	Joining      []string // the POPs whose keys are so new that the membership may not know them yet
+	SyncOverdue  bool     // the first sync takes longer than a routine start
+	HubProblems  []string
+	Offset       time.Duration // of mesh time from this machine's clock
+	Paths        map[string]poplist.Path
 }
 
 // Condition returns the current condition.
@@ -53,8 +53,8 @@ func (r *Replication) Condition() Condition {
 	c := Condition{Unsent: r.records.Unsent(), Expelling: r.expulsion.incomplete(), HubProblems: r.cfg.Overlay.HubProblems(), Offset: r.streams.Offset(), Paths: r.Paths()}
 	c.SyncOverdue = len(r.Waiting()) > 0 && time.Since(r.cfg.Started) > syncTimeout
 	c.Joining = r.db.KnownKeys.AddedAfter(time.Now().Add(-joiningTime))
-	c.Paused, c.IsClosed = r.db.Store.Paused(), len(r.Waiting()) > 0 && r.StoreProblem() != ""
-	if r.StoreProblem() != "" && !c.IsClosed {
+	c.Paused, c.StoreProblem = r.db.Store.Paused(), r.StoreProblem()
+	if c.StoreProblem != "" {
 		c.Unstored = r.store.Unstored()
 	}
 	if r.clusterKeys.StoredID() != "" {

@@ -102,9 +102,9 @@ func emptiedCache(v *view) []api.Warning {
 }
 
 func cannotWrite(v *view) []api.Warning {
-	if v.Paused != nil && v.IsClosed {
+	if v.AwaitsRows && v.StoreProblem != "" {
 		const text = "POP %s takes no clients, because it cannot store the newer rows of other POPs: %v"
-		return []api.Warning{{Severity: outage, Text: fmt.Sprintf(text, v.Self, v.Paused)}}
+		return []api.Warning{{Severity: outage, Text: fmt.Sprintf(text, v.Self, v.StoreProblem)}}
 	}
 	return warnIf(v.Paused != nil, "POP %s has started with its stored rows, and takes no changes: %v", v.Self, v.Paused)
 }
@@ -114,7 +114,7 @@ func unsentChanges(v *view) []api.Warning {
 }
 
 func unstoredChanges(v *view) []api.Warning {
-	return warnIf(len(v.Unstored) > 0, "POP %s cannot store changes, and serves clients without those to: %s", v.Self, Names(v.Unstored))
+	return warnIf(len(v.Unstored) > 0 && !v.AwaitsRows, "POP %s cannot store changes, and serves clients without those to: %s", v.Self, Names(v.Unstored))
 }
 
 func lostLog(v *view) []api.Warning {
