@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -124,7 +125,7 @@ func (t *target) callPOPOrFile(cmd *cobra.Command, create bool, do func(context.
 // popClient is a POP that should answer. It may not run any more.
 type popClient struct {
 	*api.Client
-	file string      // file with its address; empty if the address is from --api or the default
+	file string      // file with its address; empty if the address is from --api, api_addr or the default
 	pop  api.PopFile // what file holds
 }
 
@@ -139,6 +140,11 @@ func (t *target) find(cmd *cobra.Command) (*popClient, error) {
 	if addr == "" {
 		r.file = cfg.DBPath + ".pop"
 		r.pop, err = readPop(r.file)
+		if errors.Is(err, errNoPOP) {
+			if c := t.dialConfigured(cmd.Context(), cfg); c != nil {
+				return c, nil
+			}
+		}
 		if (errors.Is(err, errNoPOP) || errors.Is(err, fs.ErrPermission)) && !cfg.Explicit("db_path") {
 			if c := t.dialDefault(cmd.Context(), cfg); c != nil {
 				return &popClient{Client: c}, nil
@@ -201,6 +207,43 @@ func (t *target) dialDefault(ctx context.Context, cfg *config.Config) *api.Clien
 		}
 	}
 	return nil
+}
+
+// dialConfigured returns a client of the POP at api_addr if that has the configured database, or else nil. It is for
+// a POP that cannot write its address file.
+func (t *target) dialConfigured(ctx context.Context, cfg *config.Config) *popClient {
+	name := storedName(cfg.DBPath)
+	if name == "" {
+		return nil
+	}
+	c, err := t.dial(cmp.Or(t.cli.env("EDGEPROXY_API_ADDR"), cfg.APIAddr), cfg)
+	if err != nil {
+		return nil
+	}
+	st, err := c.Status(ctx)
+	isMeant := err == nil && st.Node == name && mayBeSameFile(st.DB, cfg.DBPath)
+	if !isMeant && !errors.Is(err, api.ErrToken) { // the command then fails in the same way, and names the token
+		c.Close()
+		return nil
+	}
+	return &popClient{Client: c, pop: api.PopFile{Node: name}}
+}
+
+// mayBeSameFile reports whether a path of another process can name the file at path. A copy of a POP's
+// directory has the same name in it.
+func mayBeSameFile(remote, path string) bool {
+	a, errA := os.Stat(remote)
+	b, errB := os.Stat(path)
+	return !filepath.IsAbs(remote) || errA == nil && errB == nil && os.SameFile(a, b)
+}
+
+// storedName returns the name of the POP that a database belongs to, or "".
+func storedName(db string) string {
+	var stored struct{ Node string }
+	if body, err := config.ReadFile(db + ".node"); err == nil {
+		_ = json.Unmarshal(body, &stored) // the name stays empty
+	}
+	return stored.Node
 }
 
 // printDone prints what was done to one thing. As JSON it prints a list with the name, as commands do that
