@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"slices"
 	"strings"
+
+	"github.com/edgeproxy/edgeproxy/internal/ratelimit"
 )
 
 // PHP has three other paths to a page. A web server runs /a.php for /a.php/b, and /a/index.php for /a/: Table.find
@@ -46,6 +48,14 @@ func (d *Decision) addPage(hits []hit) {
 	for _, h := range hits {
 		d.RequestHeaders = mergeHeaders(d.RequestHeaders, h.userHeaders())
 	}
+	if page.To == "" || page.To == d.To { // the headers for another app may hold its secrets
+		d.RequestHeaders = mergeHeaders(d.RequestHeaders, page.RequestHeaders)
+	}
+	for _, h := range page.ResponseHeaders {
+		if h.forbidsSharing() {
+			d.ResponseHeaders = mergeHeaders(d.ResponseHeaders, []Header{h})
+		}
+	}
 }
 
 // addUsersAndLimits adds the restrictions of the page from which a client can be excepted.
@@ -55,14 +65,14 @@ func (d *Decision) addUsersAndLimits(page *Decision) {
 	} else if page.Users != nil {
 		d.Users, d.usersFrom = page.Users, page.usersFrom
 	}
-	if len(d.Limits) == 0 {
-		d.Limits = page.Limits
-		return
+	if isLooser(page.Limits, d.Limits) { // its bans still hold, and it counts the methods that the other does not
+		d.Limits = slices.Concat(page.Limits, d.Limits)
+	} else {
+		d.Limits = slices.Concat(d.Limits, page.Limits)
 	}
-	own := rate(d.Limits[len(d.Limits)-1])
-	for _, limit := range page.Limits {
-		if rate(limit) <= own {
-			d.Limits = append(slices.Clip(d.Limits), limit)
-		}
-	}
+}
+
+// isLooser reports whether the last limit of a has a higher rate than that of b.
+func isLooser(a, b []ratelimit.Limit) bool {
+	return len(a) > 0 && len(b) > 0 && rate(a[len(a)-1]) > rate(b[len(b)-1])
 }

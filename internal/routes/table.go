@@ -105,7 +105,7 @@ func (t *Table) checkReadings(d *Decision, host, path string) bool {
 		}
 		hits := t.find(make([]hit, 0, 4), host, segments, true)
 		for _, h := range t.findPage(hits, host, segments, true) {
-			if h.guards() && !slices.Contains(d.pageHits, h) {
+			if h.mustApply() && !slices.Contains(d.pageHits, h) {
 				return false
 			}
 		}
@@ -126,10 +126,13 @@ func (t *Table) checkReadings(d *Decision, host, path string) bool {
 
 // mustApply reports whether harm is done if a request gets past the route by another spelling of its path.
 func (r *rule) mustApply() bool {
-	return r.guards() || r.request != nil || slices.ContainsFunc(r.response, func(h Header) bool {
-		value := strings.ToLower(h.Value)
-		return strings.HasSuffix(h.Name, "Cache-Control") && (strings.Contains(value, "private") || strings.Contains(value, "no-store"))
-	})
+	return r.guards() || r.request != nil || slices.ContainsFunc(r.response, Header.forbidsSharing)
+}
+
+// forbidsSharing reports whether a header keeps its response out of shared caches.
+func (h Header) forbidsSharing() bool {
+	value := strings.ToLower(h.Value)
+	return strings.HasSuffix(h.Name, "Cache-Control") && (strings.Contains(value, "private") || strings.Contains(value, "no-store"))
 }
 
 // find appends the routes that match a reading, those that decide last.

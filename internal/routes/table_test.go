@@ -138,6 +138,21 @@ func TestPageBelowIndexPHPHasItsLimitsAndExceptions(t *testing.T) {
 	}
 }
 
+func TestPageBelowIndexPHPStaysPrivateAndLimited(t *testing.T) {
+	table := routes.NewTable(mustParse(t, "/ rate_limit=5/1s response_header=Cache-Control:s-maxage=60\n"+
+		"/account rate_limit=9/1s response_header=Cache-Control:private request_header=X-Role:guest\n/api to=api request_header=X-Key:secret"))
+	got, want := table.Match("h", "/index.php/account"), table.Match("h", "/account")
+	if fmt.Sprint(got.RequestHeaders, got.ResponseHeaders) != fmt.Sprint(want.RequestHeaders, want.ResponseHeaders) {
+		t.Errorf("the headers are %v and %v", got.RequestHeaders, got.ResponseHeaders)
+	}
+	if len(got.Limits) != 2 || got.Limits[1] != want.Limits[0] {
+		t.Errorf("the limits are %v, want both, and the stricter one last", got.Limits)
+	}
+	if leaked := table.Match("h", "/index.php/api").RequestHeaders; len(leaked) > 0 {
+		t.Errorf("the site's own app gets %v", leaked)
+	}
+}
+
 func TestUsesOwnApp(t *testing.T) {
 	for text, want := range map[string]bool{
 		"/api to=api": true, "=/ redirect=/x": true, "a.example/ status=404": true, "/ to=front\n/x to=off": true, "/ to=web": true,
