@@ -11,9 +11,9 @@ func TestOneRejectionIsNoNameConflict(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		reports := 0
 		m := &Replicator{cfg: Config{Node: "a", Conflict: func(Conflict) { reports++ }}}
-		for want := range 2 {
-			if m.reportConflict(&byeError{byeFor(errConflict)}, "b", ""); reports != want {
-				t.Errorf("%d reports after %d rejections", reports, want+1)
+		for i, peer := range []string{"b", "c", "d", "b"} {
+			if m.reportConflict(&byeError{byeFor(errConflict)}, peer, ""); reports != i/3 {
+				t.Errorf("%d reports after %d rejections", reports, i+1)
 			}
 			time.Sleep(time.Second)
 		}

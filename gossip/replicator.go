@@ -50,7 +50,7 @@ type Replicator struct {
 	forwards      map[string]int                           // connections of detours through this POP, by the peer that opened them
 	awaited       map[dialBackRequest]chan<- net.Conn      // see awaitDialBack
 	behindNAT     bool                                     // a peer cannot dial this POP
-	firstRejected time.Time                                // see recordRejection
+	firstRejected map[string]time.Time                     // see recordRejection
 	unknownPeers  peer                                     // limits the log messages about peers that are not in peers
 	steadyClock   steadyClock
 	local         localHeads

@@ -74,6 +74,8 @@ func (h *inventor) run(t *testing.T, m *virtualMesh) {
 		p.start()
 	}
 	h.settle()
+	time.Sleep(15 * time.Second) // a false name conflict takes over ten
+	h.settle()
 }
 
 func pick[T any](random *rand.Rand, from []T) T { return from[random.IntN(len(from))] }

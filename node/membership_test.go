@@ -95,7 +95,7 @@ func (m *virtualMesh) dropSeed() {
 }
 
 func TestLongPartitionHeals(t *testing.T) {
-	simulate(t, nearby, []string{public, public, public, public, private}, func(t *testing.T, m *virtualMesh) {
+	simulateWithDay(t, virtualDay, nearby, []string{public, public, public, public, private}, func(t *testing.T, m *virtualMesh) {
 		m.must(m.pops[1].create("second"))
 		m.dropSeed()
 		left, right := m.pops[0], m.pops[2]
@@ -124,7 +124,7 @@ func TestRemovedPOPStaysOutAfterLongPartition(t *testing.T) {
 		"expelled":  (*virtualPOP).expel,
 	} {
 		t.Run(name, func(t *testing.T) {
-			simulate(t, nearby, []string{public, public, public, public}, func(t *testing.T, m *virtualMesh) {
+			simulateWithDay(t, virtualDay, nearby, []string{public, public, public, public}, func(t *testing.T, m *virtualMesh) {
 				m.dropSeed()
 				removed := m.pops[2]
 				m.net.Partition(removed.ip)

@@ -40,6 +40,7 @@ type virtualMesh struct {
 	pops    []*virtualPOP // the first one is the seed of new POPs
 	removed []*virtualPOP
 	hosts   int
+	day     time.Duration  // for which a silent POP is expected back
 	weights map[string]int // that each backend must have on all POPs; 0: it must not exist
 }
 
@@ -54,8 +55,13 @@ type virtualPOP struct {
 
 // simulate starts a POP for each kind of address, waits until they are a mesh, and calls test.
 func simulate(t *testing.T, cfg memnet.Config, kinds []string, test func(*testing.T, *virtualMesh)) {
+	simulateWithDay(t, 24*time.Hour, cfg, kinds, test)
+}
+
+// simulateWithDay is simulate with another length of a day. A short one hides the faults that end with the day.
+func simulateWithDay(t *testing.T, day time.Duration, cfg memnet.Config, kinds []string, test func(*testing.T, *virtualMesh)) {
 	synctest.Test(t, func(t *testing.T) {
-		m := &virtualMesh{t: t, net: &virtualNetwork{Net: memnet.New(cfg)}, key: newClusterKey(), weights: map[string]int{}}
+		m := &virtualMesh{t: t, day: day, net: &virtualNetwork{Net: memnet.New(cfg)}, key: newClusterKey(), weights: map[string]int{}}
 		defer m.close()
 		for _, kind := range kinds {
 			m.add(kind).start()
@@ -136,7 +142,7 @@ func (p *virtualPOP) openSockets() *replication.Simulation {
 	streams, err := host.Listen(7947)
 	p.mesh.must(err)
 	sockets := virtualSockets{host.Transport(7946), p.mesh.net, p.ip}
-	return &replication.Simulation{Gossip: sockets, Streams: streams, Dial: sockets.dial, Retention: virtualDay}
+	return &replication.Simulation{Gossip: sockets, Streams: streams, Dial: sockets.dial, Retention: p.mesh.day}
 }
 
 func (p *virtualPOP) stop() {
