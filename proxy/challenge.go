@@ -41,6 +41,14 @@ func (s *Server) challengeProof(token string) string {
 	return ""
 }
 
+// knownProofs returns challengeProof, or nil if the certificates do not list their challenges.
+func (s *Server) knownProofs() func(token string) string {
+	if _, ok := s.certs.(httpChallenges); !ok {
+		return nil
+	}
+	return s.challengeProof
+}
+
 // isChallenged reports whether an authority is checking a name of a service by HTTP.
 func (s *Server) isChallenged(v *mesh.Service, name string) bool {
 	return v.Cert == mesh.SourceACME && slices.ContainsFunc(s.openChallenges(), func(c mesh.Challenge) bool { return strings.EqualFold(c.Name, name) })

@@ -194,16 +194,15 @@ func TestPlainPortServesOnlyServicesThatSaySo(t *testing.T) {
 		return sendRaw(t, r.addr, "GET "+path+" HTTP/1.1\nX-Forwarded-Proto: https\nHost: "+host+"\n\n")
 	}
 	get("/", "web.example").expect(t, 200, "X-Forwarded-Proto: http\r")
-	get("/.well-known/acme-challenge/token", "web.example").expect(t, 200, "GET /.well-known") // of another program
+	get("/.well-known/acme-challenge/token", "web.example").expect(t, 200, "handler")
 	for _, host := range []string{"shop.example", "db.example", "other.test"} {
 		get("/", host).expect(t, 200, "handler")
 	}
 	r.Configure(Settings{Forwarders: loopback})
 	get("/", "shop.example").expect(t, 200, "shop") // a redirect would loop, since the client has used HTTPS
-	get("/.well-known/acme-challenge/token", "shop.example").expect(t, 200, "shop")
 
 	r.Configure(Settings{Guard: guard.Rules{Deny: loopback}})
-	get("/.well-known/acme-challenge/token", "shop.example").expect(t, 200, "handler")
+	get("/.well-known/acme-challenge/token", "web.example").expect(t, 200, "handler")
 	get("/", "web.example").expect(t, 403, "")
 }
 

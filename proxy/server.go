@@ -205,7 +205,7 @@ func New(cfg Config, router *route.Router, geo Geo, log zerolog.Logger) *Server 
 	s.dialer = net.Dialer{KeepAlive: -1, Control: func(_, _ string, c syscall.RawConn) error { return keepAlive(c) }}
 	s.bodies = spool.NewStore(cfg.BufferDir, spool.DefaultLimits, fileDescriptors{webParts{s}})
 	s.web = web.NewServer(web.Config{Router: router, Finder: s.finder, Dialer: webParts{s}, Gate: webParts{s}, Guard: s.guard, Store: s.bodies, Rights: cfg.Rights,
-		ChallengeProof: s.challengeProof, Directory: cfg.Directory}, log)
+		ChallengeProof: s.knownProofs(), Directory: cfg.Directory}, log)
 	s.Configure(cfg.Settings)
 	router.AllowBursts(s.hasRoom)
 	return s

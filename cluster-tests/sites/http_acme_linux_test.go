@@ -25,6 +25,7 @@ func TestHTTPServiceGetsItsCertificate(t *testing.T) {
 	waitForCertificate(t, authority, secure, "www.example.com")
 	harness.NewVisitor(t, secure, true).Expect(t, "https://www.example.com/", "", "HTTP/2.0 200", "web-1")
 	harness.NewVisitor(t, plain.String(), false).Expect(t, "http://www.example.com/", "", "200", "web-1")
+	harness.NewVisitor(t, plain.String(), false).Expect(t, "http://www.example.com/.well-known/acme-challenge/of-certbot", "", "200", "web-1")
 }
 
 // startCDN returns the address of a server that fetches every request from origin by HTTPS, as a CDN does after
