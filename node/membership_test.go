@@ -64,15 +64,30 @@ func TestSecondPOPOfANameEnds(t *testing.T) {
 					m.must(os.CopyFS(second.dir, os.DirFS(first.dir)))
 					m.must(errors.Join(os.Chmod(second.dir+"/routing.db.key", 0o600), os.Chmod(second.dir+"/routing.db.keys", 0o600)))
 				}
-				second.start()
-				time.Sleep(15 * time.Second)
-				if err := second.end(); err == nil || !strings.Contains(err.Error(), "another live POP is called "+first.name) {
-					t.Errorf("the second POP has ended with %v", err)
-				}
-				m.settle()
+				second.expectNameConflict(15 * time.Second)
 			})
 		})
 	}
+}
+
+// Two containers behind different NATs have the same name and the same private address, so neither can dial the other.
+func TestSecondPOPOfANameAndAddressEnds(t *testing.T) {
+	simulate(t, nearby, []string{public, private}, func(t *testing.T, m *virtualMesh) {
+		first, second := m.pops[1], m.add(private)
+		m.remove(second)
+		second.name, second.advertise = first.name, first.ip
+		second.expectNameConflict(conflictWindow)
+	})
+}
+
+// expectNameConflict starts the POP. It must end, and the mesh must recover.
+func (p *virtualPOP) expectNameConflict(within time.Duration) {
+	p.start()
+	time.Sleep(within)
+	if err := p.end(); err == nil || !strings.Contains(err.Error(), "another live POP is called "+p.name) {
+		p.mesh.t.Errorf("the second POP has ended with %v", err)
+	}
+	p.mesh.settle()
 }
 
 func TestNewAddressBehindNAT(t *testing.T) {

@@ -18,6 +18,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/config"
 	"github.com/edgeproxy/edgeproxy/frontdoor"
+	"github.com/edgeproxy/edgeproxy/gossip/membership"
 	"github.com/edgeproxy/edgeproxy/gossip/memnet"
 	"github.com/edgeproxy/edgeproxy/node/internal/replica/replication"
 	"github.com/rs/zerolog"
@@ -48,6 +49,7 @@ type virtualPOP struct {
 	*Node
 	mesh                     *virtualMesh
 	name, ip, dir, seed, key string
+	advertise                string             // empty: ip
 	cancel                   context.CancelFunc // nil while it is off
 	ended                    chan error         // size 1: the result of Run
 }
@@ -118,6 +120,7 @@ func (p *virtualPOP) start() {
 	cfg, _, err := config.Load(nil, []string{
 		"EDGEPROXY_DB_PATH=" + p.dir + "/routing.db", "EDGEPROXY_NODE_ID=" + p.name, "EDGEPROXY_CLUSTER_KEY=" + p.key, "EDGEPROXY_JOIN=" + p.seed,
 		"EDGEPROXY_REGION=eu", "EDGEPROXY_LISTEN_ADDR=off", "EDGEPROXY_API_ADDR=127.0.0.1:0", "EDGEPROXY_HEALTH_CHECK=off", "EDGEPROXY_DRAIN_SECS=0",
+		"EDGEPROXY_ADVERTISE_ADDR=" + p.advertise,
 	}, nil)
 	p.mesh.must(err)
 	log := zerolog.Nop()
@@ -136,7 +139,7 @@ func (p *virtualPOP) openSockets() *replication.Simulation {
 	streams, err := host.Listen(7947)
 	p.mesh.must(err)
 	sockets := virtualSockets{host.Transport(7946), p.mesh.net, p.ip}
-	return &replication.Simulation{Gossip: sockets, Streams: streams, Dial: sockets.dial, Retention: virtualDay}
+	return &replication.Simulation{Gossip: membership.Config{Transport: sockets}, Streams: streams, Dial: sockets.dial, Retention: virtualDay}
 }
 
 func (p *virtualPOP) stop() {

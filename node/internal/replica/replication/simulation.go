@@ -5,12 +5,12 @@ import (
 	"net"
 	"time"
 
-	"github.com/hashicorp/memberlist"
+	"github.com/edgeproxy/edgeproxy/gossip/membership"
 )
 
 // Simulation replaces the sockets between POPs, so that tests can run whole POPs in virtual time.
 type Simulation struct {
-	Gossip    memberlist.NodeAwareTransport
+	Gossip    membership.Config // only its Transport is used
 	Streams   net.Listener
 	Dial      func(ctx context.Context, addr string) (net.Conn, error)
 	Retention time.Duration // replaces the day for which a silent POP is expected back
