@@ -99,7 +99,7 @@ func (f *agentFlags) run(cmd *cobra.Command) error {
 		return err
 	}
 	setLevel(logging.LogLevel)
-	log := f.cli.newLogger(f.cli.stderr, logging.LogFormat)
+	log := f.cli.newDaemonLogger(logging.LogFormat)
 	if f.docker {
 		return f.runDocker(cmd, cfg, log)
 	}

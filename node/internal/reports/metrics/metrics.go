@@ -13,6 +13,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
 	"github.com/edgeproxy/edgeproxy/geo/mmdb"
+	"github.com/edgeproxy/edgeproxy/internal/system/logwriter"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/backends/health"
 	"github.com/edgeproxy/edgeproxy/node/internal/backends/registry"
@@ -120,6 +121,7 @@ var (
 	descProblems = desc("rows_left_out", "Rows of the routing database that are invalid or have an invalid field.", "table")
 	descReads    = desc("database_reads_total", "Times that this POP read the tables of the routing database.")
 	descWatchers = desc("watchers", "Open watch streams (GET /api/v1/watch).")
+	descDropped  = desc("log_lines_dropped_total", "Log lines that were lost, because their reader was too slow or the write failed.")
 	descGeo      = desc("geo_built_timestamp_seconds", "When the country database in use was built.", "source")
 	descGeoOK    = desc("geo_reload_ok", "0 if the last reload of the country database failed.")
 
@@ -147,6 +149,8 @@ func (c *collector) Collect(out chan<- prometheus.Metric) {
 	gauge(descWatchers, float64(c.parts.Events.Watchers()))
 	gauge(descGeo, float64(c.parts.Countries.Info().Built.Unix()), c.parts.Countries.Info().Source)
 	gauge(descGeoOK, boolValue(c.parts.Countries.Err() == nil))
+	dropped, _ := logwriter.Dropped()
+	counter(descDropped, float64(dropped))
 
 	st := c.parts.Server.Metrics.Stats()
 	gauge(descActive, float64(st.Active))
