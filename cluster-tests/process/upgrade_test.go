@@ -237,6 +237,46 @@ func TestUpgradeMoves(t *testing.T) {
 	harness.WaitForNoListener(t, from)
 }
 
+// TestUpgradeMovesAPI: an upgrade applies each change of api_addr, also between addresses that overlap.
+func TestUpgradeMovesAPI(t *testing.T) {
+	needs.Declare(t)
+	p := harness.NewPOP(t, "EDGEPROXY_API_TOKEN="+harness.NewKey())
+	config := p.Dir + "/edgeproxy.yaml"
+	p.Args = []string{"serve", "--config", config}
+	p.Env = slices.DeleteFunc(p.Env, func(e string) bool { return strings.HasPrefix(e, "EDGEPROXY_API_ADDR=") })
+	configure := func(addr, more string) {
+		harness.Overwrite(t, config, fmt.Appendf(nil, "api_addr: %q\n%s", addr, more))
+	}
+	upgrade := func(flags string, want int, words string) {
+		t.Helper()
+		if code, out, errs := p.Run(t, strings.Fields("pop upgrade"+flags)...); code != want || !strings.Contains(out+errs, words) {
+			t.Errorf("pop upgrade%s exits with %d, want %d and %q: %s%s", flags, code, want, words, out, errs)
+		}
+	}
+	move := func(to, flags string, code int, words string) {
+		t.Helper()
+		configure(to, "")
+		upgrade(flags, code, words)
+		p.API = harness.ReachableAddr(to)
+		p.FollowUpgrade(t)
+	}
+	ln := harness.ListenAt(t, "0.0.0.0")
+	port := fmt.Sprint(":", harness.AddrOf(ln).Port())
+	ln.Close()
+	configure("127.0.0.1"+port, "")
+	p.Start(t)
+
+	move("0.0.0.0"+port, "", 0, "has taken over")
+	harness.WaitForListener(t, "127.0.0.9"+port)
+	configure("127.0.0.1"+port, "dns_addr: "+p.Listen) // fails after the API has its new socket
+	upgrade("", 1, "not upgraded")
+	harness.WaitForListener(t, "127.0.0.9"+port)
+	move("127.0.0.1"+port, " --api 127.0.0.9"+port, 0, "has taken over")
+	harness.WaitForNoListener(t, "127.0.0.9"+port)
+	move(harness.FreeAddress(t), "", 0, "has taken over")
+	move(harness.FreeAddress(t), " --db elsewhere.db --api "+p.APIAddr(), 1, "if api_addr has changed")
+}
+
 // TestUpgradeKeepsAffinity: after an upgrade a client still gets the same
 // backend, although another one has less load.
 func TestUpgradeKeepsAffinity(t *testing.T) {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/cmd/edgeproxy/internal/setup"
 	"github.com/edgeproxy/edgeproxy/internal/loops/sleep"
 	"github.com/spf13/cobra"
 )
@@ -14,6 +15,10 @@ import (
 // upgradeTimeout is the time that the new process has to become ready, or if it fails, the previous
 // binary to be back.
 const upgradeTimeout = 90 * time.Second
+
+// maxUnanswered is the number of requests in a row without an answer after which the API has left its address. While
+// the processes change, its socket stays open and requests wait.
+const maxUnanswered = 50
 
 func newUpgrade(c *cli) *cobra.Command {
 	t := &target{cli: c}
@@ -46,7 +51,7 @@ cannot upgrade: restart it instead.` + runningHelp,
 			}); err != nil {
 				return err
 			}
-			if err := t.waitForTakeover(cmd, before.PID, up.PID); err != nil {
+			if err := t.waitForTakeover(cmd, before, up.PID); err != nil {
 				return err
 			}
 			return t.cli.printText(up, fmt.Sprintf("process %d, version %s, has taken over in %d ms\n", up.PID, printable(up.Version), time.Since(began).Milliseconds()))
@@ -57,21 +62,28 @@ cannot upgrade: restart it instead.` + runningHelp,
 }
 
 // waitForTakeover waits until process pid answers for the POP and is ready or in maintenance. It returns
-// an error if a third process answers, or after upgradeTimeout.
-func (t *target) waitForTakeover(cmd *cobra.Command, before, pid int) error {
+// an error if a third process answers, if the API has moved to an unknown address, or after upgradeTimeout.
+func (t *target) waitForTakeover(cmd *cobra.Command, before api.Status, pid int) error {
 	last := errors.New("the POP did not answer a status request")
+	unanswered := 0
 	for end := time.Now().Add(upgradeTimeout); time.Now().Before(end); {
 		var st api.Status
 		err := t.callPOP(cmd, func(ctx context.Context, pop *api.Client) (err error) {
 			st, err = pop.Status(ctx)
 			return err
 		})
+		if unanswered++; !errors.Is(err, api.ErrUnreachable) {
+			unanswered = 0
+		}
 		switch {
+		case unanswered == maxUnanswered && !t.followAPI(cmd, before.Node, pid):
+			return fmt.Errorf("the new process %d has started, but the result of the upgrade is unknown: %w\n"+
+				`if api_addr has changed, run "edgeproxy status --api" with the new address`, pid, err)
 		case err != nil:
 			last = err // neither process answers during the change
 		case st.PID == pid && (st.Ready || st.State == "maintenance"):
 			return nil
-		case st.PID != pid && st.PID != before:
+		case st.PID != pid && st.PID != before.PID:
 			return fmt.Errorf("upgrade failed: the new process %d did not take over: the previous binary runs again, as process %d; the log of the POP says why", pid, st.PID)
 		}
 		if err == nil {
@@ -82,4 +94,20 @@ func (t *target) waitForTakeover(cmd *cobra.Command, before, pid int) error {
 		}
 	}
 	return fmt.Errorf("the new process %d has not taken over within %v: %w", pid, upgradeTimeout, last)
+}
+
+// followAPI points t at the API of the POP's process pid. It returns false if no address file of this machine
+// names that process.
+func (t *target) followAPI(cmd *cobra.Command, node string, pid int) bool {
+	var local api.PopFile
+	if cfg, err := t.config(cmd); err == nil {
+		local, _ = readPop(cfg.DBPath + ".pop") // the POP may run on another machine
+	}
+	for _, pop := range []api.PopFile{local, setup.RunningService()} {
+		if pop.Node == node && pop.PID == pid {
+			t.api = pop.API
+			return true
+		}
+	}
+	return false
 }

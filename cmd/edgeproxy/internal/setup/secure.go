@@ -1,6 +1,7 @@
 package setup
 
 import (
+	"cmp"
 	"crypto/rand"
 	"errors"
 	"io/fs"
@@ -43,9 +44,10 @@ func (m *Machine) makeSecure() error {
 // is none, or if this user cannot read it. If the configuration file is invalid, the result is what --secure
 // writes by default, because the POP runs on with its earlier settings.
 func ServiceAPI() (addr, token string) {
+	inUse := RunningService().API // differs from a changed setting until the next upgrade or restart
 	if m, err := Open(DefaultFile); err == nil {
-		return m.Config.APIAddr, string(m.Config.APIToken)
+		return cmp.Or(inUse, m.Config.APIAddr), string(m.Config.APIToken)
 	}
 	text, _ := config.ReadFile(apiTokenFile(DefaultFile))
-	return DefaultAPI, pasted.Secret(string(text))
+	return cmp.Or(inUse, DefaultAPI), pasted.Secret(string(text))
 }

@@ -2,11 +2,16 @@ package setup
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
 	"os/exec"
 	"strings"
+	"syscall"
+
+	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/config"
 )
 
 const service = "edgeproxy.service"
@@ -39,12 +44,32 @@ func StartService(ctx context.Context) error {
 	if err == nil {
 		return nil
 	}
-	log, _ := exec.CommandContext(ctx, "journalctl", "--unit", service, "--lines=5", "--no-pager", "--output=cat").Output()
-	return fmt.Errorf("cannot start %s: %w\n%s%s", service, err, out, log)
+	log, _ := exec.CommandContext(ctx, "journalctl", "--unit", service, "--lines=10", "--no-pager", "--output=cat").Output()
+	return fmt.Errorf("cannot start %s: %w\n%s%s%s", service, err, out, log, retryHint(ctx))
+}
+
+// retryHint says that systemd goes on after a failed start. It returns "" if systemd does not.
+func retryHint(ctx context.Context) string {
+	state, _ := exec.CommandContext(ctx, "systemctl", "is-active", service).Output() // fails unless the unit is active
+	if strings.TrimSpace(string(state)) != "activating" {
+		return ""
+	}
+	return `systemd tries again each second, and shows the unit as "activating": correct the cause, or run "sudo systemctl stop edgeproxy"`
 }
 
 // ServiceState reports whether the service of the packages is installed, and whether it is running.
 func ServiceState(ctx context.Context) (installed, running bool) {
 	out, _ := exec.CommandContext(ctx, "systemctl", "show", "--property=LoadState,ActiveState", service).Output() // empty without systemd
 	return strings.Contains(string(out), "LoadState=loaded"), strings.Contains(string(out), "ActiveState=active")
+}
+
+// RunningService returns the address file of this machine's service. The result is zero if this user cannot read
+// the file, or if its process has ended.
+func RunningService() api.PopFile {
+	var pop api.PopFile
+	body, err := config.ReadFile(serviceData + ".pop")
+	if err != nil || json.Unmarshal(body, &pop) != nil || errors.Is(syscall.Kill(pop.PID, 0), syscall.ESRCH) {
+		return api.PopFile{}
+	}
+	return pop
 }

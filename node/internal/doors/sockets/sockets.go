@@ -16,6 +16,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/config"
 	"github.com/edgeproxy/edgeproxy/internal/handover"
+	"github.com/edgeproxy/edgeproxy/internal/system/listenaddr"
 	"github.com/edgeproxy/edgeproxy/node/internal/doors/dnsserver"
 	"github.com/edgeproxy/edgeproxy/node/internal/process/upgrade"
 	"github.com/edgeproxy/edgeproxy/node/internal/traffic/listeners"
@@ -102,11 +103,16 @@ func (s *Sockets) inherit(ctx context.Context, cfg *config.Config, name, key, ad
 		}
 		s.log.Info().Str("setting", key).Str("from", lns[0].Addr().String()).Str("to", addr).Msg("listen address changed with the upgrade")
 		for _, ln := range lns {
-			ln.Close()
+			defer ln.Close()
 		}
 		s.Unserved = append(s.Unserved, name)
 		if name == upgrade.SocketListen {
 			s.previous.Kept = false
+		}
+		if name == upgrade.SocketAPI && listenaddr.Overlap(lns[0].Addr().String(), addr) {
+			if ln, err := listenBeside(ctx, lns[0], addr); err == nil { // otherwise Listen fails too, and names the remedy
+				return []*net.TCPListener{ln}, nil
+			}
 		}
 	}
 	// During an upgrade the old process may hold the port of a default address. Then
