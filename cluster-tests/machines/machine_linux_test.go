@@ -71,6 +71,11 @@ func (m *machine) waitFor(script string) {
 	harness.Eventually(m.t, harness.WaitTimeout, func() error { _, err := m.try(script); return err })
 }
 
+// configure replaces a setting in the file of the package.
+func (m *machine) configure(key, value string) {
+	m.run(fmt.Sprintf(`cd /etc/edgeproxy && sed -i '/^%[1]s:/d' edgeproxy.yaml && echo '%[1]s: %[2]q' >>edgeproxy.yaml`, key, value))
+}
+
 // startListener runs a command in the background, and waits until it listens at a TCP port.
 func (m *machine) startListener(port int, command string) {
 	m.t.Helper()

@@ -92,6 +92,28 @@ func TestPackages(t *testing.T) {
 		}
 	})
 
+	t.Run("the API moves", func(t *testing.T) {
+		for _, addr := range []string{":8180", "127.0.0.1:8180", "127.0.0.1:8190", us.addr + ":8180"} {
+			us.configure("api_addr", addr)
+			us.run("edgeproxy pop upgrade && edgeproxy healthcheck --api " + addr)
+		}
+	})
+
+	t.Run("a key file comes late", func(t *testing.T) {
+		us.run("systemctl stop edgeproxy && mv /etc/edgeproxy/cluster.key /root/ && ! systemctl start edgeproxy")
+		us.waitFor("test $(systemctl show --property=NRestarts --value edgeproxy) -gt 6")
+		us.run("systemctl is-active edgeproxy | grep -x activating && mv /root/cluster.key /etc/edgeproxy/")
+		us.waitFor("edgeproxy healthcheck")
+	})
+
+	t.Run("an address comes late", func(t *testing.T) {
+		us.configure("api_addr", "198.51.100.9:8180")
+		out, _ := us.try("systemctl stop edgeproxy; edgeproxy join --region us " + token + " 2>&1")
+		harness.ExpectWords(t, out, "cannot assign requested address", "systemd tries again")
+		harness.MustRunTool(t, "nsenter", "--net="+networkOf(t, us.id), "ip", "addr", "add", "198.51.100.9/32", "dev", "lo")
+		us.waitFor("edgeproxy healthcheck")
+	})
+
 	t.Run("a unit of one's own", func(t *testing.T) {
 		mustDocker(t, "cp", filepath.Join(harness.RepoRoot, "deploy/edgeproxy.service"), eu.id+":/etc/systemd/system/")
 		if out := eu.run("dpkg -i /mnt/edgeproxy_0.5.1_amd64.deb"); !strings.Contains(out, "/etc/systemd/system/edgeproxy.service stays in use") {
