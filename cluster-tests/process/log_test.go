@@ -75,6 +75,7 @@ func TestStalledLogCostsOnlyLines(t *testing.T) {
 		}
 		p.visit(t, 500)
 	}
+	harness.WaitForWarning(t, p.POP, true, "has dropped log lines")
 	go p.readLog()
 	harness.Eventually(t, harness.WaitTimeout, func() error { return p.Log.CheckLine("log lines were dropped") })
 }

@@ -86,6 +86,7 @@ var causes = map[string]func(*fakePOP){
 	"out-of-memory":       func(p *fakePOP) { p.facts.MemoryRefusedAt = time.Now() },
 	"low-memory":          func(p *fakePOP) { p.facts.Memory.Limit = 256 << 20 },
 	"buffers-full":        func(p *fakePOP) { p.facts.BufferFault, p.facts.BufferFaultAt = os.ErrPermission, time.Now() },
+	"log-lines-dropped":   func(p *fakePOP) { p.facts.DroppedLogLines, p.facts.LogDroppedAt = 3, time.Now() },
 	"requests-not-stored": func(p *fakePOP) { p.facts.RequestsFault = os.ErrPermission },
 	"routes-ignored": func(p *fakePOP) {
 		p.addService("web", ":80", "http", "1.1", "restrict_routes", "/a status=404")

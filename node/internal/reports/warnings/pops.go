@@ -23,6 +23,9 @@ const maxClockOffset = 500 * time.Millisecond
 // lastReportAge is the greatest age of the last report of a POP that answers.
 const lastReportAge = 3 * time.Second
 
+// droppedLinesFor is how long a warning stays after the last log line that was dropped.
+const droppedLinesFor = 5 * time.Minute
+
 // popKinds are the warnings about POPs, their machines and the paths between them.
 var popKinds = []kind{
 	{id: "unknown-cluster-key", severity: risk, local: true, polled: true, find: func(v *view) []api.Warning { return warnIf(v.UnknownKey != "", "%s", v.UnknownKey) }},
@@ -43,6 +46,7 @@ var popKinds = []kind{
 	{id: "settings-differ", severity: risk, find: differentSettings},
 	{id: "pop-too-old", severity: risk, command: "edgeproxy pop list", find: oldPOPs},
 	{id: "clock", severity: risk, command: "timedatectl", local: true, polled: true, find: wrongClock},
+	{id: "log-lines-dropped", severity: risk, local: true, polled: true, find: droppedLogLines},
 	{id: "maintenance", severity: advice, released: true, find: func(v *view) []api.Warning { return v.Maintenance }},
 	{id: "region-too-large", severity: advice, released: true, find: largeRegions},
 	{id: "links-without-bbr", severity: advice, command: "sudo modprobe tcp_bbr && sudo edgeproxy pop upgrade", local: true, polled: true, find: linksWithoutBBR},
@@ -123,6 +127,11 @@ func lostLog(v *view) []api.Warning {
 
 func networkFileSystem(v *view) []api.Warning {
 	return warnIf(v.NetworkFileSystem != "", "%s is on a network file system (%s), where SQLite can damage it; move its directory to a local disk", v.DB, v.NetworkFileSystem)
+}
+
+func droppedLogLines(v *view) []api.Warning {
+	return warnIf(v.now.Sub(v.LogDroppedAt) < droppedLinesFor,
+		"%s has dropped log lines (%d since its start); check the program or the disk that takes its log", v.Self, v.DroppedLogLines)
 }
 
 func hubProblems(v *view) (all []api.Warning) {
