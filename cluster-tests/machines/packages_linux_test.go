@@ -144,4 +144,19 @@ func TestPackages(t *testing.T) {
 		us.waitFor("edgeproxy join --region us " + token)
 		us.run("edgeproxy healthcheck")
 	})
+
+	const staysOut = "systemctl is-failed edgeproxy && systemctl show --property=ExecMainStatus --value edgeproxy | grep -x "
+	t.Run("a POP that has left stays out", func(t *testing.T) {
+		us.run("edgeproxy pop leave && echo an-earlier-boot >/var/lib/edgeproxy/routing.db.left && ! systemctl restart edgeproxy")
+		us.waitFor(staysOut + "4")
+	})
+
+	t.Run("a copy stays out", func(t *testing.T) {
+		identity := eu.run("cd /var/lib/edgeproxy/ && tar cz routing.db.node routing.db.key | base64 -w0")
+		us.configure("node_id", "eu1")
+		us.run("cd /var/lib/edgeproxy/ && rm -r ./* && echo " + identity + " | base64 -d | tar xz && chown --reference=. ./*")
+		us.run("systemctl start --no-block edgeproxy")
+		us.waitFor(staysOut + "78")
+		eu.run("edgeproxy healthcheck")
+	})
 }
