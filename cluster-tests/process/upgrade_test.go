@@ -1,6 +1,7 @@
 package process
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
@@ -258,7 +259,12 @@ func TestUpgradeMovesAPI(t *testing.T) {
 		configure(to, "")
 		upgrade(flags, code, words)
 		p.API = harness.ReachableAddr(to)
-		p.FollowUpgrade(t)
+		var st api.Status // the command has the token, unlike FollowUpgrade
+		if err := json.Unmarshal([]byte(p.MustRun(t, "status", "--json", "--api", p.API)), &st); err != nil || st.PID == 0 {
+			t.Fatalf("status names no process: %v", err)
+		}
+		process, _ := os.FindProcess(st.PID) // never fails on Unix
+		t.Cleanup(func() { _ = process.Kill() })
 	}
 	ln := harness.ListenAt(t, "0.0.0.0")
 	port := fmt.Sprint(":", harness.AddrOf(ln).Port())
