@@ -100,6 +100,9 @@ func explainAtSite(ctx context.Context, pop POP, client netip.Addr, u *url.URL, 
 	} else if d.IfMissing != "" {
 		e.Conditions = append(e.Conditions, "If the file is missing, "+d.Root()+d.IfMissing[1:]+" is served if it exists.")
 	}
+	if ways.Options(s, way.Target).AffinityCookie {
+		e.Conditions = append(e.Conditions, "A browser with the affinity cookie keeps its backend.")
+	}
 	if b, err := pop.Backend(ctx, e.Chosen); err == nil && b.Files != "" { // it fails if no backend was chosen
 		e.Conditions = append(e.Conditions, fileConditions(routes.NewTable(s.Routes), &d, ways.Host(u), path, b.SPA)...)
 	}
