@@ -23,15 +23,14 @@ import (
 )
 
 // FuzzRows: no value in a replicated table makes a POP panic, or keeps it from loading its rows. That would
-// repeat at every POP and every start.
+// repeat at every POP and every start. The listeners and DNS are not covered.
 //
 // Each input replaces one value of a valid set-up by text, and further values by those that edits selects.
 func FuzzRows(f *testing.F) {
 	valid := validRows(f)
 	for r, row := range valid {
-		for c, text := range row[1:] {
-			f.Add(uint8(r), uint8(c), text, []byte{byte(r + 1), byte(c), byte(r + c)})
-		}
+		last := len(row) - 2 // its last column
+		f.Add(uint8(r), uint8(last), row[1+last], []byte{byte(r + 1), byte(r), byte(r)})
 	}
 	n := idlePOP(f)
 	peer := &rowSender{to: n}

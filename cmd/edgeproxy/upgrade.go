@@ -72,13 +72,14 @@ func (t *target) waitForTakeover(cmd *cobra.Command, before api.Status, pid int)
 			st, err = pop.Status(ctx)
 			return err
 		})
-		if unanswered++; !errors.Is(err, api.ErrUnreachable) {
+		isLost := errors.Is(err, api.ErrUnreachable) || errors.Is(err, errNoPOP) || errors.Is(err, api.ErrToken)
+		if unanswered++; !isLost {
 			unanswered = 0
 		}
 		switch {
-		case unanswered == maxUnanswered && !t.followAPI(cmd, before.Node, pid):
+		case unanswered%maxUnanswered == 0 && isLost && !t.followAPI(cmd, before):
 			return fmt.Errorf("the new process %d has started, but the result of the upgrade is unknown: %w\n"+
-				`if api_addr has changed, run "edgeproxy status --api" with the new address`, pid, err)
+				`if api_addr has changed, run "edgeproxy status --api" with the new address and token`, pid, err)
 		case err != nil:
 			last = err // neither process answers during the change
 		case st.PID == pid && (st.Ready || st.State == "maintenance"):
@@ -96,15 +97,15 @@ func (t *target) waitForTakeover(cmd *cobra.Command, before api.Status, pid int)
 	return fmt.Errorf("the new process %d has not taken over within %v: %w", pid, upgradeTimeout, last)
 }
 
-// followAPI points t at the API of the POP's process pid. It returns false if no address file of this machine
-// names that process.
-func (t *target) followAPI(cmd *cobra.Command, node string, pid int) bool {
+// followAPI points t at the API of the POP's next process. It returns false if no address file of this machine
+// names such a process at an address that t has not tried.
+func (t *target) followAPI(cmd *cobra.Command, before api.Status) bool {
 	var local api.PopFile
 	if cfg, err := t.config(cmd); err == nil {
 		local, _ = readPop(cfg.DBPath + ".pop") // the POP may run on another machine
 	}
 	for _, pop := range []api.PopFile{local, setup.RunningService()} {
-		if pop.Node == node && pop.PID == pid {
+		if pop.Node == before.Node && pop.PID != before.PID && pop.API != t.api {
 			t.api = pop.API
 			return true
 		}

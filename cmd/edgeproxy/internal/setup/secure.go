@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 
 	"github.com/edgeproxy/edgeproxy/config"
+	"github.com/edgeproxy/edgeproxy/internal/system/listenaddr"
 	"github.com/edgeproxy/edgeproxy/internal/text/pasted"
 )
 
@@ -46,7 +47,10 @@ func (m *Machine) makeSecure() error {
 func ServiceAPI() (addr, token string) {
 	inUse := RunningService().API // differs from a changed setting until the next upgrade or restart
 	if m, err := Open(DefaultFile); err == nil {
-		return cmp.Or(inUse, m.Config.APIAddr), string(m.Config.APIToken)
+		if inUse == "" || listenaddr.Same(inUse, m.Config.APIAddr) {
+			inUse = m.Config.APIAddr // as the user writes it
+		}
+		return inUse, string(m.Config.APIToken)
 	}
 	text, _ := config.ReadFile(apiTokenFile(DefaultFile))
 	return cmp.Or(inUse, DefaultAPI), pasted.Secret(string(text))
