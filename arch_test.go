@@ -65,7 +65,7 @@ var pure = patterns{
 	"capacity", "crdt", "crdt/internal/...", "frontdoor", "geo", "gossip/overlay", "health", "history", "mesh/...", "wg",
 	"proxy/access", "proxy/guard", "proxy/internal/search", "proxy/internal/sticky", "proxy/reactor", "proxy/route/...", "proxy/sni",
 	"internal/outcome", "internal/clientset", "internal/progress", "internal/ratelimit", "internal/routes", "internal/schema", "internal/text/shellword",
-	"internal/occupancy", "internal/text/spelling", "internal/varint", "internal/ways", "internal/text/shortlist",
+	"internal/endpoint", "internal/occupancy", "internal/text/spelling", "internal/varint", "internal/ways", "internal/text/shortlist",
 	"internal/loops/backoff", "internal/loops/throttle", "internal/loops/wakeup",
 	"node/internal/backends/expiry", "node/internal/members/poplist", "node/internal/members/poptags",
 }

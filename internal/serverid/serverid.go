@@ -5,14 +5,18 @@ package serverid
 import (
 	"encoding/binary"
 
+	"github.com/edgeproxy/edgeproxy/internal/endpoint"
 	"github.com/edgeproxy/edgeproxy/mesh"
 )
 
 // Of returns the number of the server at which this POP reaches a backend. It is never 0.
-func Of(b *mesh.Backend) uint64 {
-	ip := b.Addr.Addr().As16()
-	id := mix(mix(mix(0, binary.BigEndian.Uint64(ip[:8])), binary.BigEndian.Uint64(ip[8:])), uint64(b.Addr.Port()))
-	for _, c := range []byte(b.Through) {
+func Of(b *mesh.Backend) uint64 { return At(b.Endpoint(), b.Through) }
+
+// At is Of for an endpoint. through is the POP that connects to it, or "" for this one.
+func At(e endpoint.Endpoint, through string) uint64 {
+	ip := e.Addr.Addr().As16()
+	id := mix(mix(mix(0, binary.BigEndian.Uint64(ip[:8])), binary.BigEndian.Uint64(ip[8:])), uint64(e.Addr.Port()))
+	for _, c := range []byte(through) {
 		id = mix(id, uint64(c))
 	}
 	return id | 1

@@ -4,9 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/binary"
-	"encoding/hex"
 	"errors"
-	"fmt"
 	"io"
 	"maps"
 	"net"
@@ -69,9 +67,7 @@ func (x *exchange) sendH2C(to destination, out *http.Request) (*http.Response, e
 			last.Store(info.Conn.(*h2cConn))
 		},
 	}))
-	// The transport keeps connections by this host. Backends behind different POPs can have the same address.
-	b := to.choice.Backend
-	out.URL = &url.URL{Scheme: "http", Host: hex.EncodeToString(fmt.Append(nil, b.ID, "\x00", b.Through, "\x00", b.Addr, x.site.epochOf(b)))}
+	out.URL = &url.URL{Scheme: "http", Host: to.poolKey().asHost()}
 	if out.URL.Opaque = out.RequestURI; strings.HasPrefix(out.RequestURI, "//") {
 		out.URL.Opaque = "//" + out.Host + out.RequestURI // it takes two slashes for the start of a host, and removes this one
 	}

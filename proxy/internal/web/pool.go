@@ -2,14 +2,16 @@ package web
 
 import (
 	"bufio"
+	"encoding/hex"
+	"fmt"
 	"io"
 	"net"
-	"net/netip"
 	"slices"
 	"sync"
 	"syscall"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/internal/endpoint"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/rawio"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 )
@@ -25,12 +27,20 @@ type pool struct {
 	idle map[poolKey][]*keptConn // the latest last
 }
 
-// poolKey identifies a backend and the way to it.
+// poolKey is what connections share if they may replace each other, with HTTP/1.1 and with HTTP/2.
 type poolKey struct {
-	slot    *route.Slot
-	addr    netip.AddrPort
-	through string
-	epoch   epoch
+	slot     *route.Slot
+	endpoint endpoint.Endpoint
+	epoch    epoch
+}
+
+func (to destination) poolKey() poolKey {
+	return poolKey{to.choice.Slot, to.choice.Backend.Endpoint(), to.site.epochOf(to.choice.Backend)}
+}
+
+// asHost returns the key as the host of a URL, by which http.Transport pools its connections.
+func (k poolKey) asHost() string {
+	return hex.EncodeToString(fmt.Append(nil, k.slot.ID, "\x00", k.endpoint, k.epoch))
 }
 
 // keptConn is an HTTP/1.1 connection with a backend. One request uses it at a time.
@@ -47,8 +57,8 @@ type keptConn struct {
 func newKeptConn(conn net.Conn, key poolKey) *keptConn {
 	c := &keptConn{Conn: conn, key: key, limit: io.LimitedReader{R: conn}}
 	c.in = bufio.NewReader(&c.limit)
-	if tcp, ok := conn.(*backendConn).Conn.(*rawio.Conn); ok {
-		c.socket, _ = tcp.SyscallConn() // fails only for a nil connection
+	if socket, ok := conn.(*backendConn).Conn.(syscall.Conn); ok {
+		c.socket, _ = socket.SyscallConn() // fails only for a nil connection
 	}
 	return c
 }

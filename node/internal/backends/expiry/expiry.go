@@ -112,7 +112,7 @@ func (t *Tracker) Evaluate(in *Input, snap *mesh.Snapshot) (expired map[string]b
 		stamp := latest(r.Heartbeat, in.LocalHeartbeat(b.ID))
 		heartbeat := t.heartbeatTime(b.ID, stamp, in.Now, future)
 		silence := pop.until.Sub(latest(heartbeat, latest(t.countFrom, pop.countFrom(r.TTL))))
-		replaced := in.Newest[AddressOf(b)].Replaces(b, stamp, in.Now)
+		replaced := in.Newest[b.Endpoint()].Replaces(b, stamp, in.Now)
 		if previous, wasExpired := t.expired[b.ID]; silence <= r.TTL && !replaced && !(wasExpired && previous.Equal(stamp)) {
 			continue
 		}

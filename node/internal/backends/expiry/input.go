@@ -3,16 +3,18 @@ package expiry
 import (
 	"slices"
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/endpoint"
 )
 
 // Input has the facts for an evaluation. All times except Steady are mesh times.
 type Input struct {
-	Now         time.Time                // zero if mesh time or the other POPs' records are not known yet
-	Steady      time.Time                // of a clock that is never set
-	CannotStore bool                     // the other POPs' writes cannot be stored
-	Lag         time.Duration            // how far the database can be behind the other POPs' writes
-	Expected    []string                 // other POPs that are there or expected to come back, sorted
-	Newest      map[Address]Registration // see NewestRegistrations
+	Now         time.Time                          // zero if mesh time or the other POPs' records are not known yet
+	Steady      time.Time                          // of a clock that is never set
+	CannotStore bool                               // the other POPs' writes cannot be stored
+	Lag         time.Duration                      // how far the database can be behind the other POPs' writes
+	Expected    []string                           // other POPs that are there or expected to come back, sorted
+	Newest      map[endpoint.Endpoint]Registration // see NewestRegistrations
 
 	// LastHeard returns when another POP last reported. It returns false if this process has not
 	// heard it.

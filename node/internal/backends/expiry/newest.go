@@ -1,20 +1,11 @@
 package expiry
 
 import (
-	"net/netip"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/internal/endpoint"
 	"github.com/edgeproxy/edgeproxy/mesh"
 )
-
-// Address is an address in the whole mesh. 172.17.0.2:80 is another one on the machine of each POP.
-type Address struct {
-	pop  string // the only POP that reaches addr; "": every POP does
-	addr netip.AddrPort
-}
-
-// AddressOf returns the address of a backend.
-func AddressOf(b *mesh.Backend) Address { return Address{b.At, b.Addr} }
 
 // Registration is the newest registration at an address.
 type Registration struct {
@@ -23,11 +14,11 @@ type Registration struct {
 }
 
 // NewestRegistrations returns the newest registration at each address.
-func NewestRegistrations(snap *mesh.Snapshot) map[Address]Registration {
-	newest := map[Address]Registration{}
+func NewestRegistrations(snap *mesh.Snapshot) map[endpoint.Endpoint]Registration {
+	newest := map[endpoint.Endpoint]Registration{}
 	for b := range snap.All() {
-		if r := b.Registration; r != nil && b.Addr.IsValid() && r.Registered.After(newest[AddressOf(b)].At) {
-			newest[AddressOf(b)] = Registration{b.ID, r.Registered}
+		if r := b.Registration; r != nil && b.Addr.IsValid() && r.Registered.After(newest[b.Endpoint()].At) {
+			newest[b.Endpoint()] = Registration{b.ID, r.Registered}
 		}
 	}
 	return newest

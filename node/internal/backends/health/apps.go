@@ -58,7 +58,7 @@ func (m *Monitor) hasOtherRole(snap *mesh.Snapshot, b *mesh.Backend) bool {
 	}
 	return slices.ContainsFunc(snap.Services, func(s mesh.Service) bool {
 		primary, ok := snap.Backend(m.router.Primary(s.App))
-		return ok && primary.Addr == b.Addr && primary.At == b.At
+		return ok && primary.Endpoint() == b.Endpoint()
 	})
 }
 

@@ -48,7 +48,7 @@ func (m *Monitor) assignChecks(now time.Time) {
 	former := snapshot.Cursor{Snapshot: before}
 	for i := range snap.Backends {
 		b := &snap.Backends[i]
-		if old, ok := former.Backend(b.ID); ok && isElsewhere(b, old) {
+		if old, ok := former.Backend(b.ID); ok && b.Endpoint() != old.Endpoint() {
 			m.router.Readmit(b.ID) // the failed connects were to another server
 			if b.Checks != "" {
 				m.movedAt[b.ID] = now

@@ -59,10 +59,8 @@ func hasMoved(b *mesh.Backend, before *mesh.Snapshot) bool {
 		return false
 	}
 	old, ok := before.Backend(b.ID)
-	return ok && isElsewhere(b, old)
+	return ok && b.Endpoint() != old.Endpoint()
 }
-
-func isElsewhere(b, old *mesh.Backend) bool { return old.Addr != b.Addr || old.At != b.At }
 
 // outdated returns the backends with a check policy whose state differs from the one that the router has.
 func (m *Monitor) outdated() []string {

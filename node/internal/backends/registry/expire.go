@@ -5,6 +5,7 @@ import (
 	"maps"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/internal/endpoint"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/backends/expiry"
 )
@@ -36,7 +37,7 @@ func (r *Registry) evaluateExpiry(context.Context) {
 	for _, id := range r.loader.SetExpired(expired) {
 		if reg, ok := registrationOf(snap, id); ok {
 			b, _ := snap.Backend(id)
-			if newest := in.Newest[expiry.AddressOf(b)]; newest.Replaces(b, reg.Heartbeat, in.Now) {
+			if newest := in.Newest[b.Endpoint()]; newest.Replaces(b, reg.Heartbeat, in.Now) {
 				r.log.Warn().Str("backend", id).Str("by", newest.Backend).Msg("a newer backend has registered at the same address, so this backend gets no clients unless it sends a heartbeat again")
 				continue
 			}
@@ -57,12 +58,12 @@ func (r *Registry) cannotStore() bool {
 // snapshotRegistrations are the newest registrations in a snapshot.
 type snapshotRegistrations struct {
 	snap   *mesh.Snapshot
-	newest map[expiry.Address]expiry.Registration
+	newest map[endpoint.Endpoint]expiry.Registration
 }
 
 // newestRegistrations is like expiry.NewestRegistrations, but reads each snapshot only once,
 // because a list of backends calls it for each backend that has expired.
-func (r *Registry) newestRegistrations(snap *mesh.Snapshot) map[expiry.Address]expiry.Registration {
+func (r *Registry) newestRegistrations(snap *mesh.Snapshot) map[endpoint.Endpoint]expiry.Registration {
 	last := r.newest.Load()
 	if last == nil || last.snap != snap {
 		last = &snapshotRegistrations{snap, expiry.NewestRegistrations(snap)}

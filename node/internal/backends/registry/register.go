@@ -11,7 +11,6 @@ import (
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
 	"github.com/edgeproxy/edgeproxy/history"
 	"github.com/edgeproxy/edgeproxy/mesh"
-	"github.com/edgeproxy/edgeproxy/node/internal/backends/expiry"
 	"github.com/edgeproxy/edgeproxy/node/internal/rows/backendrows"
 )
 
@@ -68,7 +67,7 @@ func (r *Registry) Register(ctx context.Context, set api.Registration) error {
 		if b.At, err = r.putPOP(tx, set, b.Addr.Addr()); err != nil {
 			return err
 		}
-		if newest := r.newestRegistrations(r.router.Snapshot())[expiry.AddressOf(&b)]; b.Addr != before.Addr || newest.Backend != id { // it is the newest there
+		if newest := r.newestRegistrations(r.router.Snapshot())[b.Endpoint()]; b.Addr != before.Addr || newest.Backend != id { // it is the newest there
 			registration["registered_ms"] = now.at.UnixMilli()
 		}
 		if set.OwnAppOnly && sharesAddr(r.router.Snapshot(), b) {
@@ -138,7 +137,7 @@ func ownNetworks() (networks []netip.Prefix) {
 // sharesAddr reports whether a backend of another app has registered at the address of b.
 func sharesAddr(snap *mesh.Snapshot, b mesh.Backend) bool {
 	for other := range snap.All() {
-		if expiry.AddressOf(other) == expiry.AddressOf(&b) && other.App != b.App && other.Registration != nil {
+		if other.Endpoint() == b.Endpoint() && other.App != b.App && other.Registration != nil {
 			return true
 		}
 	}

@@ -6,7 +6,6 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/mesh"
-	"github.com/edgeproxy/edgeproxy/node/internal/backends/expiry"
 )
 
 // Describe adds the registration of a backend to its view, if it has one. On a nil Registry it does so
@@ -26,7 +25,7 @@ func (r *Registry) Describe(v *api.Backend, b *mesh.Backend) {
 func (r *Registry) ExpiryReason(b *mesh.Backend) string {
 	now := r.now()
 	if r != nil {
-		if newest := r.newestRegistrations(r.router.Snapshot())[expiry.AddressOf(b)]; newest.Replaces(b, b.Registration.Heartbeat, now) {
+		if newest := r.newestRegistrations(r.router.Snapshot())[b.Endpoint()]; newest.Replaces(b, b.Registration.Heartbeat, now) {
 			return fmt.Sprintf("replaced by %s, which registered at the same address %s ago", newest.Backend, formatAge(now.Sub(newest.At)))
 		}
 	}

@@ -39,7 +39,7 @@ func (a *Admin) pop(current *mesh.Snapshot) effects.POP {
 	}
 	pop := effects.POP{Listener: a.listener(), Now: a.cfg.Now(), IsDown: func(b *mesh.Backend) bool {
 		old := down[b.ID]
-		return old != nil && old.HostPort() == b.HostPort() && old.At == b.At && old.ProxyOut == b.ProxyOut &&
+		return old != nil && old.RowEndpoint() == b.RowEndpoint() && old.ProxyOut == b.ProxyOut &&
 			(old.Check == b.Check || old.Check != nil && b.Check != nil && *old.Check == *b.Check)
 	}}
 	if a.cfg.Lacking != nil {

@@ -1,33 +1,23 @@
 package effects
 
 import (
-	"net/netip"
 	"slices"
 
+	"github.com/edgeproxy/edgeproxy/internal/endpoint"
 	"github.com/edgeproxy/edgeproxy/internal/ways"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/rows/snapshot"
 )
 
-// server is the program behind a backend. It stays the same if the backend gets another ID or app.
-type server struct {
-	pop, host string
-	addr      netip.AddrPort
-}
-
-func serverOf(b *mesh.Backend) server {
-	if b.Host != "" { // a draft has not resolved the name
-		return server{b.At, b.Host, netip.AddrPortFrom(netip.Addr{}, b.Addr.Port())}
-	}
-	return server{b.At, "", b.Addr}
-}
+// serverOf identifies the program behind a backend. It stays the same if the backend gets another ID or app.
+func serverOf(b *mesh.Backend) endpoint.Endpoint { return b.RowEndpoint() }
 
 // compareServers warns if a server comes to another app, and that opens it.
 func (c *comparison) compareServers() {
 	type move struct{ from, to string }
 	var moves []move
 	ids := map[move][]string{}
-	apps := map[server][]string{} // the first ones that the server of an arrival had before
+	apps := map[endpoint.Endpoint][]string{} // the first ones that the server of an arrival had before
 	arrivals := c.arrivals()
 	for _, b := range arrivals {
 		apps[serverOf(b)] = nil

@@ -1,13 +1,13 @@
 package losses
 
 import (
-	"net/netip"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/history"
+	"github.com/edgeproxy/edgeproxy/internal/endpoint"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 )
@@ -32,9 +32,9 @@ type backend struct {
 	backendKey
 	round uint64 // of the last update that found it in the snapshot
 
-	access   access
-	worked   access    // the last one that is known to work
-	edits    int       // changes of access since then
+	setup    setup
+	worked   *setup    // the last one that is known to work; nil before the first change
+	edits    int       // changes of setup since then
 	editedAt time.Time // of the last one before the loss
 
 	why    route.Exclusion // Included while it serves; Down for every failure of checks and connections
@@ -44,21 +44,20 @@ type backend struct {
 	cause    []history.Change // without their rows; undoing them brings the backend back
 }
 
-// access has the settings with which checks of a working backend, or connections to it, can fail.
-type access struct {
-	addr  netip.AddrPort
-	pop   string
-	proxy mesh.ProxyVersion
-	check mesh.Check
+// setup has the settings with which checks of a working backend, or connections to it, can fail.
+type setup struct {
+	endpoint endpoint.Endpoint
+	proxy    mesh.ProxyVersion
+	check    mesh.Check
 }
 
-func accessOf(b *mesh.Backend) access {
+func setupOf(b *mesh.Backend) setup {
 	check := mesh.DefaultCheck
 	if b.Check != nil {
 		check = *b.Check
 	}
 	check.Interval, check.Rise = 0, 0
-	return access{b.Addr, b.At, b.ProxyOut, check}
+	return setup{b.Endpoint(), b.ProxyOut, check}
 }
 
 // track updates m.backends, and returns the number of serving backends of each app.
@@ -72,13 +71,13 @@ func (m *Monitor) track(snap *mesh.Snapshot, now time.Time) map[string]int {
 		if why == route.Included {
 			serving[row.App]++
 			if b == nil || b.why != why {
-				b = b.revived(key, accessOf(row))
+				b = b.revived(key, setupOf(row))
 				m.backends[key] = b
 			}
 		}
 		if b != nil {
 			b.round = m.round
-			b.setAccess(accessOf(row), now)
+			b.setSetup(setupOf(row), now)
 			m.setExclusion(b, why, now)
 		}
 	}
@@ -107,29 +106,29 @@ func (m *Monitor) exclusion(b *mesh.Backend, now time.Time) route.Exclusion {
 
 // revived returns the state of a backend that begins to serve. b is nil if it is new. Edits still count if
 // they are the same, because an ejected backend gets clients again without having worked.
-func (b *backend) revived(key backendKey, a access) *backend {
-	if b != nil && b.access == a {
-		return &backend{backendKey: key, access: a, worked: b.worked, edits: b.edits, editedAt: b.editedAt}
+func (b *backend) revived(key backendKey, a setup) *backend {
+	if b != nil && b.setup == a {
+		return &backend{backendKey: key, setup: a, worked: b.worked, edits: b.edits, editedAt: b.editedAt}
 	}
-	return &backend{backendKey: key, access: a}
+	return &backend{backendKey: key, setup: a}
 }
 
-// setAccess counts a change of access, unless the backend has failed without one.
-func (b *backend) setAccess(a access, now time.Time) {
-	if a == b.access {
+// setSetup counts a change of setup, unless the backend has failed without one.
+func (b *backend) setSetup(a setup, now time.Time) {
+	if a == b.setup {
 		return
 	}
 	switch {
 	case b.why == route.Included && now.Sub(b.editedAt) > b.detectionTime(false):
-		b.worked, b.edits, b.editedAt = b.access, 1, now
-	case a == b.worked:
+		b.worked, b.edits, b.editedAt = new(b.setup), 1, now
+	case b.worked != nil && a == *b.worked:
 		b.edits = 0
 	case b.why == route.Included:
 		b.edits, b.editedAt = b.edits+1, now
 	case b.why == route.Down && b.edits > 0:
 		b.edits, b.cause, b.searches = b.edits+1, nil, 0
 	}
-	b.access = a
+	b.setup = a
 }
 
 // setExclusion records why a backend does not serve. It forgets a backend that is out for a second reason,
@@ -142,17 +141,17 @@ func (m *Monitor) setExclusion(b *backend, why route.Exclusion, now time.Time) {
 	}
 }
 
-// detectionTime returns the time in which health checks notice a wrong access.
+// detectionTime returns the time in which health checks notice a wrong setup.
 func (b *backend) detectionTime(timesOut bool) time.Duration {
 	each := recheckPause
 	if timesOut {
-		each += b.access.check.Timeout
+		each += b.setup.check.Timeout
 	}
-	return verdictDelay + time.Duration(b.access.check.Fall)*each
+	return verdictDelay + time.Duration(b.setup.check.Fall)*each
 }
 
 // maybeChanged reports whether a change can be the reason why a backend does not serve. One that has
-// passed its checks after the last change of its access has failed by itself.
+// passed its checks after the last change of its setup has failed by itself.
 func (m *Monitor) maybeChanged(b *backend) bool {
 	if b.why != route.Down || b.edits == 0 {
 		return b.why != route.Down && columns[b.why] != nil
