@@ -20,7 +20,7 @@ func (s *Server) hasDescriptors(n int64) bool {
 		return true
 	}
 	used := 2*s.Active() + s.httpDescriptors.Load()
-	if tunnels, ok := s.tunnels.(activeTunnels); ok {
+	if tunnels, ok := s.dialer.Links.(activeTunnels); ok {
 		used += tunnels.Active()
 	}
 	if s.otherDescriptors != nil {

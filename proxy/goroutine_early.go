@@ -10,15 +10,11 @@ import (
 	"slices"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/internal/dialer"
 	"github.com/edgeproxy/edgeproxy/mesh"
 )
 
-// earlyTunnels are Tunnels that send data together with the request to connect. first is safe to
-// repeat. What more writes is not: if it may have arrived, the error is a maybeDelivered.
-type earlyTunnels interface {
-	DialEarly(ctx context.Context, pop, backend string, first []byte, more func(context.Context, io.Writer)) (net.Conn, error)
-}
-
+// maybeDelivered is the error of a connect whose early data may have arrived.
 type maybeDelivered interface {
 	error
 	MaybeDelivered()
@@ -39,11 +35,10 @@ type firstBytes struct {
 // that is passed through, and all of them if the service has EarlyData.
 func (c *session) dialBackend(b *mesh.Backend, timeout time.Duration, f *firstBytes) (connection, time.Duration, error) {
 	f.sent, f.headerSent = 0, false
-	tunnels, ok := c.server.tunnels.(earlyTunnels)
-	if !ok || b.Through == "" || c.passesPostgres() || !c.hasEarlyData(b) && c.service.Mode != mesh.TLSPassthrough {
-		return c.server.dial(c.listener.cutoff, b, timeout)
+	to := dialer.To(b)
+	if !c.server.dialer.CanSendEarly(to) || c.passesPostgres() || !c.hasEarlyData(b) && c.service.Mode != mesh.TLSPassthrough {
+		return c.server.dial(c.listener.cutoff, to, timeout)
 	}
-	began := time.Now()
 	ctx, cancel := context.WithTimeout(c.listener.cutoff, timeout)
 	defer cancel()
 	var hello int
@@ -55,12 +50,7 @@ func (c *session) dialBackend(b *mesh.Backend, timeout time.Duration, f *firstBy
 		more = func(ctx context.Context, w io.Writer) { f.forward(ctx, c.client, hello, w) }
 	}
 	f.sent, f.headerSent = hello, true
-	conn, err := tunnels.DialEarly(ctx, b.Through, b.ID, c.withHeader(b.ProxyOut, f.received[:hello]), more)
-	if err != nil {
-		return nil, time.Since(began), err
-	}
-	halfCloser, err := asConnection(conn)
-	return halfCloser, time.Since(began), err
+	return c.server.dialer.DialEarly(ctx, to, c.withHeader(b.ProxyOut, f.received[:hello]), more)
 }
 
 // hasEarlyData reports whether the backend's service has that option.

@@ -14,7 +14,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/mesh"
 )
 
-// scriptedPOP is an earlyTunnels. It answers a request only when it has all the early data that it
+// scriptedPOP takes early data. It answers a request only when it has all the early data that it
 // expects. The backend "refuses" then refuses, "silent" gives no answer, and any other is an echo.
 type scriptedPOP struct {
 	tunnelTo

@@ -3,14 +3,13 @@ package proxy
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"io"
 	"net"
 	"net/netip"
 	"syscall"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/internal/dialer"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/rawio"
 )
 
@@ -33,42 +32,12 @@ type Tunnels interface {
 }
 
 // connection is a connection with the methods that a session needs.
-type connection interface {
-	net.Conn
-	CloseWrite() error
-	SetLinger(seconds int) error
-}
+type connection = dialer.Conn
 
-func (s *Server) dial(ctx context.Context, b *mesh.Backend, timeout time.Duration) (connection, time.Duration, error) {
-	began := time.Now()
-	ctx, cancel := context.WithDeadline(ctx, began.Add(timeout))
+func (s *Server) dial(ctx context.Context, to dialer.Target, timeout time.Duration) (connection, time.Duration, error) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	// DialTCP cannot leave out the local address: it binds the socket to port 0 first,
-	// and the kernel then searches a port that is free for all destinations (measured:
-	// 900 µs a connect with 20,000 in use).
-	dial := s.dialer.DialContext
-	if s.overlay != nil && s.overlay.Reaches(b.Addr.Addr()) {
-		dial = s.overlay.DialContext
-	}
-	if b.Through != "" {
-		dial = func(ctx context.Context, _, _ string) (net.Conn, error) { return s.tunnels.Dial(ctx, b.Through, b.ID) }
-	}
-	conn, err := dial(ctx, "tcp", b.Addr.String())
-	if err != nil {
-		return nil, time.Since(began), err
-	}
-	halfCloser, err := asConnection(conn)
-	return halfCloser, time.Since(began), err
-}
-
-// asConnection closes conn and returns an error if it lacks the methods of a connection.
-func asConnection(conn net.Conn) (connection, error) {
-	halfCloser, ok := conn.(connection)
-	if !ok {
-		conn.Close()
-		return nil, fmt.Errorf("a connection of type %T cannot be half-closed", conn)
-	}
-	return halfCloser, nil
+	return s.dialer.Dial(ctx, to)
 }
 
 // copyInProcess is pump for a src without a descriptor. It holds a buffer while it waits for src,

@@ -9,6 +9,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/internal/dialer"
 	"github.com/edgeproxy/edgeproxy/internal/outcome"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
@@ -179,7 +180,7 @@ func (c *connInfo) countGreeted() {
 // ClosesAtOnce connects to a backend and sends nothing. It reports whether the backend accepts the connection,
 // and closes it within route.EarlyEnd without a byte.
 func (s *Server) ClosesAtOnce(ctx context.Context, b *mesh.Backend) bool {
-	conn, _, err := s.dial(ctx, b, s.settings.Load().ConnectTimeout)
+	conn, _, err := s.dial(ctx, dialer.To(b), s.settings.Load().ConnectTimeout)
 	if err != nil {
 		return errors.Is(err, syscall.ECONNRESET) // it was established before
 	}
@@ -192,7 +193,7 @@ func (s *Server) ClosesAtOnce(ctx context.Context, b *mesh.Backend) bool {
 
 // SpeaksTLS connects to a backend, and reports whether it answers a TLS handshake within route.EarlyEnd.
 func (s *Server) SpeaksTLS(ctx context.Context, b *mesh.Backend) bool {
-	conn, _, err := s.dial(ctx, b, s.settings.Load().ConnectTimeout)
+	conn, _, err := s.dial(ctx, dialer.To(b), s.settings.Load().ConnectTimeout)
 	if err != nil {
 		return false
 	}

@@ -39,6 +39,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/geo"
+	"github.com/edgeproxy/edgeproxy/internal/dialer"
 	"github.com/edgeproxy/edgeproxy/internal/ratelimit"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/access"
@@ -172,9 +173,7 @@ type Server struct {
 	geo          Geo
 	log          zerolog.Logger
 	sampledLog   zerolog.Logger // for events that any client can cause: a few lines a second, the metrics count all
-	dialer       net.Dialer
-	overlay      Overlay
-	tunnels      Tunnels
+	dialer       *dialer.Dialer
 	certs        Certificates
 	services     services
 	web          *web.Server
@@ -199,10 +198,10 @@ type Server struct {
 
 // New returns a server that does nothing until Serve.
 func New(cfg Config, router *route.Router, geo Geo, log zerolog.Logger) *Server {
-	s := &Server{guard: guard.New(time.Now()), router: router, finder: search.NewFinder(router), rights: cfg.Rights, overlay: cfg.Overlay, tunnels: cfg.Tunnels, certs: cfg.Certificates, geo: geo, log: log, killed: make(chan struct{}), inspectSlot: make(chan struct{}, 1)}
+	s := &Server{guard: guard.New(time.Now()), router: router, finder: search.NewFinder(router), rights: cfg.Rights, certs: cfg.Certificates, geo: geo, log: log, killed: make(chan struct{}), inspectSlot: make(chan struct{}, 1)}
 	s.reactor, s.otherDescriptors = hasReactor && cfg.Relay != Goroutines, cfg.OtherDescriptors
 	s.sampledLog = log.Sample(&zerolog.BurstSampler{Burst: 10, Period: time.Second})
-	s.dialer = net.Dialer{KeepAlive: -1, Control: func(_, _ string, c syscall.RawConn) error { return keepAlive(c) }}
+	s.dialer = &dialer.Dialer{Overlay: cfg.Overlay, Links: cfg.Tunnels}
 	s.bodies = spool.NewStore(cfg.BufferDir, spool.DefaultLimits, fileDescriptors{webParts{s}})
 	s.web = web.NewServer(web.Config{Router: router, Finder: s.finder, Dialer: webParts{s}, Gate: webParts{s}, Guard: s.guard, Store: s.bodies, Rights: cfg.Rights,
 		ChallengeProof: s.knownProofs(), Directory: cfg.Directory}, log)

@@ -1,6 +1,8 @@
 package tunnel
 
 import (
+	"cmp"
+	"context"
 	"errors"
 	"net"
 	"net/netip"
@@ -9,6 +11,8 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/internal/dialer"
+	"github.com/edgeproxy/edgeproxy/internal/endpoint"
 	pool "github.com/libp2p/go-buffer-pool"
 	"golang.org/x/sys/unix"
 )
@@ -16,6 +20,7 @@ import (
 const (
 	requestTimeout  = 5 * time.Second // until the ID of the backend has arrived
 	lastDataTimeout = 3 * time.Second // for a backend to read the rest from a client that has gone
+	noTimeout       = time.Hour       // of a connect; the kernel gives up long before
 )
 
 // serveClient connects one client to its backend, and copies data until the connection ends. The
@@ -40,17 +45,22 @@ func (t *Tunnels) serveClient(c *clientConn) {
 
 // destination is where the client of another POP is connected.
 type destination struct {
-	id   string // of the backend
-	addr netip.AddrPort
-	conn *net.TCPConn
+	id       string // of the backend
+	endpoint endpoint.Endpoint
+	conn     dialer.KernelConn
 }
 
 // End resets the connections of other POPs' clients for which matches returns true. matches must be quick.
 func (t *Tunnels) End(matches func(backend string, addr netip.AddrPort) bool) {
+	t.EndAt(func(backend string, e endpoint.Endpoint) bool { return matches(backend, e.Addr) })
+}
+
+// EndAt is End for all kinds of endpoint.
+func (t *Tunnels) EndAt(matches func(backend string, e endpoint.Endpoint) bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for c, to := range t.relayed {
-		if matches(to.id, to.addr) {
+		if matches(to.id, to.endpoint) {
 			resetOnError(c, to.conn, net.ErrClosed)
 		}
 	}
@@ -87,21 +97,27 @@ func (t *Tunnels) connectBackend(c *clientConn) (destination, error) {
 		_, _ = c.Write(appendText([]byte{answerTakenOver}, ""))
 		return destination{}, errTakenOver
 	}
-	addr, timeout, err := t.cfg.Backend(id)
-	var conn net.Conn
-	if err == nil {
-		d := net.Dialer{Timeout: timeout, KeepAliveConfig: net.KeepAliveConfig{Enable: true, Idle: time.Minute, Interval: 15 * time.Second}}
-		conn, err = d.Dial("tcp", addr.String())
-	}
+	to, err := t.dialBackend(id)
 	if err != nil {
 		_, _ = c.Write(appendText([]byte{answerFailed}, err.Error()))
 		return destination{}, err
 	}
 	if _, err := c.Write([]byte{answerConnected}); err != nil {
-		_ = conn.Close()
+		_ = to.conn.Close()
 		return destination{}, err
 	}
-	return destination{id, addr, conn.(*net.TCPConn)}, nil
+	return to, nil
+}
+
+func (t *Tunnels) dialBackend(id string) (destination, error) {
+	e, timeout, err := t.cfg.endpointOf(id)
+	if err != nil {
+		return destination{}, err
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), cmp.Or(timeout, noTimeout))
+	defer cancel()
+	conn, err := t.cfg.Dialer.DialForLink(ctx, e)
+	return destination{id, e, conn}, err
 }
 
 // isServing reports whether new streams of a link are connected to backends.
@@ -115,7 +131,7 @@ func (t *Tunnels) isServing(l *link) bool {
 
 // relay copies data in both directions until both sides have ended. If one side resets its
 // connection, relay resets the other one. It closes both connections.
-func relay(c *clientConn, backend *net.TCPConn) {
+func relay(c *clientConn, backend dialer.KernelConn) {
 	c.afterBreak(func() { // both copies may wait for the backend and not notice
 		if !c.resetOnClose.Load() {
 			_ = backend.SetDeadline(time.Now().Add(lastDataTimeout))
@@ -131,7 +147,7 @@ func relay(c *clientConn, backend *net.TCPConn) {
 
 // resetOnError does nothing if err is nil. Otherwise it stops copying in both directions, and makes
 // Close reset both connections.
-func resetOnError(c *clientConn, backend *net.TCPConn, err error) {
+func resetOnError(c *clientConn, backend dialer.KernelConn, err error) {
 	if err == nil {
 		return
 	}
@@ -146,8 +162,8 @@ func resetOnError(c *clientConn, backend *net.TCPConn, err error) {
 //
 // It also returns nil if a write to the backend fails. copyToPeer then first sends the client all
 // that the backend has sent, and after that the reset.
-func copyToBackend(c *clientConn, backend *net.TCPConn) error {
-	w := backendWriter{TCPConn: backend}
+func copyToBackend(c *clientConn, backend dialer.KernelConn) error {
+	w := backendWriter{KernelConn: backend}
 	if _, err := c.WriteTo(&w); err != nil && !w.failed {
 		return err
 	}
@@ -161,12 +177,12 @@ func copyToBackend(c *clientConn, backend *net.TCPConn) error {
 // backendWriter records whether the backend has made the last write fail. A deadline is not its fault: the
 // backend must then get a reset, or it would take the data for complete.
 type backendWriter struct {
-	*net.TCPConn
+	dialer.KernelConn
 	failed bool
 }
 
 func (w *backendWriter) Write(b []byte) (int, error) {
-	n, err := w.TCPConn.Write(b)
+	n, err := w.KernelConn.Write(b)
 	w.failed = err != nil && !errors.Is(err, os.ErrDeadlineExceeded)
 	return n, err
 }
@@ -183,7 +199,7 @@ func isBackendReset(fd int, c *clientConn) bool {
 // copyToPeer copies data from the backend to the client. When the backend has closed its writing
 // side, it closes the writing side to the client and returns nil. If the backend has reset its
 // connection, it tells the peer so and returns an error. It holds no buffer while it waits.
-func copyToPeer(backend *net.TCPConn, c *clientConn) error {
+func copyToPeer(backend dialer.KernelConn, c *clientConn) error {
 	raw, err := backend.SyscallConn()
 	if err != nil {
 		return err

@@ -1,6 +1,7 @@
 package tunnel
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"net"
@@ -9,6 +10,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/internal/dialer"
+	"github.com/edgeproxy/edgeproxy/internal/endpoint"
 	"github.com/edgeproxy/edgeproxy/internal/system/sockopt"
 	"github.com/rs/zerolog"
 	"golang.org/x/time/rate"
@@ -23,6 +26,18 @@ type Config struct {
 	// Backend returns the address of a backend and the timeout to connect to it. It returns an
 	// error if peers may not reach a backend with this ID through this POP.
 	Backend func(id string) (netip.AddrPort, time.Duration, error)
+	// Endpoint is Backend for all kinds of endpoint. If it is set, Backend is not used.
+	Endpoint func(id string) (endpoint.Endpoint, time.Duration, error)
+	// Dialer connects to the backends. It may be nil.
+	Dialer *dialer.Dialer
+}
+
+func (cfg *Config) endpointOf(id string) (endpoint.Endpoint, time.Duration, error) {
+	if cfg.Endpoint != nil {
+		return cfg.Endpoint(id)
+	}
+	addr, timeout, err := cfg.Backend(id)
+	return endpoint.Endpoint{Addr: addr}, timeout, err
 }
 
 // Stats has counters since the start.
@@ -65,6 +80,7 @@ func New(cfg Config, log zerolog.Logger) *Tunnels {
 			return netip.AddrPort{}, 0, errors.New("internal error: this POP cannot look up backends for clients that arrive over a link")
 		}
 	}
+	cfg.Dialer = cmp.Or(cfg.Dialer, new(dialer.Dialer))
 	log = log.With().Str("component", "tunnel").Logger()
 	return &Tunnels{
 		cfg: cfg, log: log, sampledLog: log.Sample(&zerolog.BurstSampler{Burst: 1, Period: time.Minute}),

@@ -11,6 +11,8 @@ import (
 	"syscall"
 
 	"github.com/edgeproxy/edgeproxy/health"
+	"github.com/edgeproxy/edgeproxy/internal/dialer"
+	"github.com/edgeproxy/edgeproxy/internal/endpoint"
 	"github.com/edgeproxy/edgeproxy/mesh"
 )
 
@@ -26,20 +28,13 @@ func (c *Checker) Check(ctx context.Context, t Target) error {
 func (c *Checker) check(ctx context.Context, t Target) (redirect string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, t.Check.Timeout)
 	defer cancel()
-	addr := t.Addr
-	if t.Check.Port != 0 {
-		addr = netip.AddrPortFrom(addr.Addr(), t.Check.Port)
-	}
-	if t.Check.Port == 0 || t.Check.Port == t.Addr.Port() {
-		ctx = context.WithValue(ctx, proxyKey{}, t.Proxy)
-	}
-	switch {
+	switch t = t.atCheckedPort(); {
 	case t.Check.IsHTTP():
-		redirect, err = c.checkHTTP(ctx, addr, t)
+		redirect, err = c.checkHTTP(ctx, t)
 	case t.Check.IsGRPC():
-		err = c.checkGRPC(ctx, addr, t.Check)
+		err = c.checkGRPC(ctx, t)
 	default:
-		err = c.checkTCP(ctx, addr)
+		err = c.checkTCP(ctx, t)
 	}
 	if err != nil && ctx.Err() == context.DeadlineExceeded {
 		return "", fmt.Errorf("no answer within %s", t.Check.Timeout)
@@ -47,12 +42,23 @@ func (c *Checker) check(ctx context.Context, t Target) (redirect string, err err
 	return redirect, err
 }
 
-// proxyKey is the context key of the mesh.ProxyVersion that the backend expects.
-type proxyKey struct{}
+// atCheckedPort returns the target at the port of its check. Another port has its own protocol.
+func (t Target) atCheckedPort() Target {
+	if t.Check.Port != 0 && t.Check.Port != t.Addr.Port() {
+		t.Addr = netip.AddrPortFrom(t.Addr.Addr(), t.Check.Port)
+		t.Proxy, t.H2C = mesh.ProxyOff, false
+	}
+	return t
+}
+
+// dial connects to a backend as its clients do.
+func (c *Checker) dial(ctx context.Context, t Target) (dialer.Conn, error) {
+	conn, _, err := c.dialer.Dial(ctx, dialer.Target{Endpoint: endpoint.Endpoint{Addr: t.Addr}})
+	return conn, err
+}
 
 // sendHeader sends the PROXY header that the backend expects, if any.
-func sendHeader(ctx context.Context, conn net.Conn) error {
-	v, _ := ctx.Value(proxyKey{}).(mesh.ProxyVersion)
+func sendHeader(conn net.Conn, v mesh.ProxyVersion) error {
 	if v == mesh.ProxyOff {
 		return nil
 	}
@@ -66,18 +72,16 @@ type unseenKey struct{}
 
 // checkTCP returns nil if the backend accepts a connection. The server must not take the check for a
 // broken client: it sees no connection at all, or one that is closed in the ordinary way.
-func (c *Checker) checkTCP(ctx context.Context, addr netip.AddrPort) error {
+func (c *Checker) checkTCP(ctx context.Context, t Target) error {
 	unseen := false
-	conn, err := c.dial(context.WithValue(ctx, unseenKey{}, &unseen), "tcp", addr.String())
+	conn, err := c.dial(context.WithValue(ctx, unseenKey{}, &unseen), t)
 	if err != nil {
 		return err
 	}
-	tcp, ok := conn.(*net.TCPConn)
-	if ok && unseen {
-		_ = tcp.SetLinger(0)
+	if unseen && conn.SetLinger(0) == nil {
 		return conn.Close()
 	}
-	return errors.Join(sendHeader(ctx, conn), conn.Close())
+	return errors.Join(sendHeader(conn, t.Proxy), conn.Close())
 }
 
 // errorReason returns the cause of the error in a few words, without the backend's address.

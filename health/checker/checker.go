@@ -27,6 +27,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/health"
+	"github.com/edgeproxy/edgeproxy/internal/dialer"
 	"github.com/edgeproxy/edgeproxy/internal/loops/wakeup"
 	"github.com/edgeproxy/edgeproxy/internal/system/exhausted"
 	"github.com/edgeproxy/edgeproxy/mesh"
@@ -41,7 +42,8 @@ const (
 
 // Config of a Checker. The zero value is ready for use.
 type Config struct {
-	Dial func(ctx context.Context, network, addr string) (net.Conn, error) // nil: a net.Dialer with DelayACK
+	Dial    func(ctx context.Context, network, addr string) (net.Conn, error) // nil: a net.Dialer with DelayACK
+	Overlay dialer.Overlay                                                    // may be nil
 }
 
 // Target is a backend to check.
@@ -70,7 +72,7 @@ func (t Target) sameAs(other Target) bool {
 
 // Checker checks backends. Its methods may be called by any goroutine.
 type Checker struct {
-	dial      func(ctx context.Context, network, addr string) (net.Conn, error)
+	dialer    *dialer.Dialer
 	http1, h2 *http.Transport
 	log       zerolog.Logger
 
@@ -108,10 +110,11 @@ type backend struct {
 
 // New returns a Checker. It checks nothing until Run.
 func New(cfg Config, log zerolog.Logger) *Checker {
-	c := &Checker{dial: cfg.Dial, log: log, changed: make(chan struct{}, 1), wakeup: make(chan struct{}, 1), backends: map[string]*backend{}}
+	c := &Checker{log: log, changed: make(chan struct{}, 1), wakeup: make(chan struct{}, 1), backends: map[string]*backend{}}
 	c.redirects = map[string]string{}
-	if c.dial == nil {
-		c.dial = (&net.Dialer{KeepAlive: -1, ControlContext: DelayACK}).DialContext
+	c.dialer = &dialer.Dialer{TCP: cfg.Dial, Overlay: cfg.Overlay}
+	if cfg.Dial == nil {
+		c.dialer.TCP = (&net.Dialer{KeepAlive: -1, ControlContext: DelayACK}).DialContext
 	}
 	c.http1, c.h2 = newTransport(), newTransport()
 	c.h2.Protocols = new(http.Protocols)

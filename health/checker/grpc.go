@@ -34,8 +34,8 @@ var (
 )
 
 // checkGRPC returns nil if the backend's health service answers SERVING.
-func (c *Checker) checkGRPC(ctx context.Context, addr netip.AddrPort, check mesh.Check) error {
-	resp, err := c.send(ctx, c.h2, addr, newGRPCRequest(addr, check))
+func (c *Checker) checkGRPC(ctx context.Context, t Target) error {
+	resp, err := c.send(ctx, c.h2, t, newGRPCRequest(t.Addr, t.Check))
 	if err != nil {
 		return err
 	}

@@ -8,13 +8,13 @@ import (
 	"io"
 	"net"
 	"net/http"
-	"net/netip"
 	"net/url"
 	"slices"
 	"strings"
 	"sync"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/internal/dialer"
 	"github.com/edgeproxy/edgeproxy/mesh"
 )
 
@@ -42,19 +42,19 @@ func connectForRequest(ctx context.Context, _, _ string) (net.Conn, error) {
 }
 
 // connect connects to the backend for an HTTP check. The connection is closed when ctx ends.
-func (c *Checker) connect(ctx context.Context, addr netip.AddrPort) (net.Conn, error) {
-	conn, err := c.dial(ctx, "tcp", addr.String())
+func (c *Checker) connect(ctx context.Context, t Target) (net.Conn, error) {
+	conn, err := c.dial(ctx, t)
 	if err != nil {
 		return nil, err
 	}
 	draining := &drainingConn{Conn: conn}
 	context.AfterFunc(ctx, func() { draining.Close() })
-	return draining, sendHeader(ctx, conn)
+	return draining, sendHeader(conn, t.Proxy)
 }
 
 // drainingConn is a connection whose Close waits in the background until the server has closed too.
 type drainingConn struct {
-	net.Conn
+	dialer.Conn
 	once sync.Once
 }
 
@@ -65,25 +65,25 @@ func (c *drainingConn) Close() error {
 
 func (c *drainingConn) drain() {
 	defer c.Conn.Close()
-	if half, ok := c.Conn.(interface{ CloseWrite() error }); ok && half.CloseWrite() == nil {
+	if c.CloseWrite() == nil {
 		_ = c.SetDeadline(time.Now().Add(maxDrainTime)) // if it fails, so does the read
 		_, _ = io.CopyN(io.Discard, c.Conn, maxDrainBytes)
 	}
 }
 
 // checkHTTP returns no error if the backend answers with an expected status, whatever the body is.
-func (c *Checker) checkHTTP(outer context.Context, addr netip.AddrPort, t Target) (redirect string, err error) {
+func (c *Checker) checkHTTP(outer context.Context, t Target) (redirect string, err error) {
 	transport := c.http1
-	if t.H2C && addr == t.Addr && t.Proxy == mesh.ProxyOff && t.Check.Kind == mesh.CheckHTTP {
+	if t.H2C && t.Proxy == mesh.ProxyOff && t.Check.Kind == mesh.CheckHTTP {
 		transport = c.h2
 	}
 	ctx, cancel := context.WithCancel(outer)
 	defer cancel()
-	req, err := newRequest(addr, t)
+	req, err := newRequest(t)
 	if err != nil {
 		return "", err
 	}
-	resp, err := c.send(ctx, transport, addr, req)
+	resp, err := c.send(ctx, transport, t, req)
 	if err != nil {
 		return "", err
 	}
@@ -103,24 +103,24 @@ func (c *Checker) checkHTTP(outer context.Context, addr netip.AddrPort, t Target
 	// A web server often redirects to another name of the service without asking the app.
 	if name := strings.ToLower(to.Hostname()); name != t.Check.Host && slices.Contains(strings.Fields(t.Names), name) {
 		t.Check.Host, t.Names = name, ""
-		return c.checkHTTP(outer, addr, t)
+		return c.checkHTTP(outer, t)
 	}
 	public := url.URL{Scheme: to.Scheme, Host: to.Host, Path: to.Path} // the query may have a token
 	return fmt.Sprintf("%.100s", &public), nil
 }
 
-// send sends a request on a new connection to addr.
-func (c *Checker) send(ctx context.Context, transport *http.Transport, addr netip.AddrPort, req *http.Request) (*http.Response, error) {
-	connect := func() (net.Conn, error) { return c.connect(ctx, addr) }
+// send sends a request on a new connection.
+func (c *Checker) send(ctx context.Context, transport *http.Transport, t Target, req *http.Request) (*http.Response, error) {
+	connect := func() (net.Conn, error) { return c.connect(ctx, t) }
 	return transport.RoundTrip(req.WithContext(context.WithValue(ctx, connectKey{}, connect)))
 }
 
-func newRequest(addr netip.AddrPort, t Target) (*http.Request, error) {
+func newRequest(t Target) (*http.Request, error) {
 	u, err := url.ParseRequestURI(t.Check.Path)
 	if err != nil {
 		return nil, err
 	}
-	u.Scheme, u.Host = string(t.Check.Kind), cmp.Or(t.Check.Host, addr.String())
+	u.Scheme, u.Host = string(t.Check.Kind), cmp.Or(t.Check.Host, t.Addr.String())
 	req := &http.Request{Method: http.MethodGet, URL: u, Host: t.Check.Host, Header: http.Header{"User-Agent": {"edgeproxy-health"}}}
 	if t.HTTPS {
 		req.Header.Set("X-Forwarded-Proto", "https")

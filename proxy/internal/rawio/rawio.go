@@ -19,6 +19,14 @@ type Conn struct {
 // NewConn wraps a connection.
 func NewConn(tcp *net.TCPConn) *Conn { return &Conn{TCPConn: tcp, readyFD: -1} }
 
+// Wrap is NewConn for any connection. It returns those unchanged that this package cannot speed up.
+func Wrap(conn net.Conn) net.Conn {
+	if tcp, ok := conn.(*net.TCPConn); ok {
+		return NewConn(tcp)
+	}
+	return conn
+}
+
 // raw is not a field, so that the compiler sees the type of its result, and keeps callbacks on the stack.
 func (c *Conn) raw() syscall.RawConn {
 	raw, _ := c.SyscallConn() // fails only for a nil connection

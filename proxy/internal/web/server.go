@@ -38,6 +38,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/geo"
+	"github.com/edgeproxy/edgeproxy/internal/dialer"
 	"github.com/edgeproxy/edgeproxy/internal/outcome"
 	"github.com/edgeproxy/edgeproxy/internal/ratelimit"
 	"github.com/edgeproxy/edgeproxy/internal/requests"
@@ -72,7 +73,7 @@ type Dialer interface {
 	// Dial returns a connection with the method CloseWrite, on which it has sent early, and the time that
 	// connecting took. If it fails although bytes that are not safe may have arrived, the error has the
 	// method MaybeDelivered.
-	Dial(ctx context.Context, b *mesh.Backend, timeout time.Duration, early Early) (net.Conn, time.Duration, error)
+	Dial(ctx context.Context, to dialer.Target, timeout time.Duration, early Early) (net.Conn, time.Duration, error)
 	// DialFailed counts a failed Dial against the backend.
 	DialFailed(choice route.Choice, client netip.AddrPort, err error)
 	// LinkID returns a number that changes when the link with another POP is replaced or takes no more clients.

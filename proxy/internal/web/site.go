@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/internal/dialer"
 	"github.com/edgeproxy/edgeproxy/internal/outcome"
 	"github.com/edgeproxy/edgeproxy/internal/routes"
 	"github.com/edgeproxy/edgeproxy/mesh"
@@ -104,15 +105,15 @@ type dialError struct{ error }
 
 // dial connects to a backend, and tells the router the result.
 func (s *Site) dial(ctx context.Context, to destination, early Early) (net.Conn, error) {
-	dialer, slot := s.server.cfg.Dialer, to.choice.Slot
+	d, slot := s.server.cfg.Dialer, to.choice.Slot
 	var descriptors spool.Descriptors
 	if to.choice.Backend.Through == "" {
-		if err := dialer.TakeDescriptor(); err != nil {
+		if err := d.TakeDescriptor(); err != nil {
 			return nil, dialError{err}
 		}
-		descriptors = dialer
+		descriptors = d
 	}
-	conn, rtt, err := dialer.Dial(ctx, to.choice.Backend, cmp.Or(s.service.ConnectTimeout, s.server.Settings().ConnectTimeout), early)
+	conn, rtt, err := d.Dial(ctx, dialer.To(to.choice.Backend), cmp.Or(s.service.ConnectTimeout, s.server.Settings().ConnectTimeout), early)
 	if err == nil {
 		slot.Connected(rtt)
 		slot.Relayed(int64(len(early.Bytes)), 0)
@@ -122,7 +123,7 @@ func (s *Site) dial(ctx context.Context, to destination, early Early) (net.Conn,
 		descriptors.ReleaseDescriptor()
 	}
 	if ctx.Err() == nil {
-		dialer.DialFailed(to.choice, to.client, err)
+		d.DialFailed(to.choice, to.client, err)
 	}
 	if errors.As(err, new(interface{ MaybeDelivered() })) {
 		return nil, err

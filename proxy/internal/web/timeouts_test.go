@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/geo"
+	"github.com/edgeproxy/edgeproxy/internal/dialer"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/search"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/spool"
@@ -91,7 +92,7 @@ func (r *rig) ReleaseDescriptor()    { r.descriptors.Add(-1) }
 
 func (r *rig) LinkID(string) uint32 { return 1 }
 
-func (r *rig) Dial(_ context.Context, _ *mesh.Backend, _ time.Duration, early web.Early) (net.Conn, time.Duration, error) {
+func (r *rig) Dial(_ context.Context, _ dialer.Target, _ time.Duration, early web.Early) (net.Conn, time.Duration, error) {
 	r.dials.Add(1)
 	r.early = early
 	near, far := net.Pipe()

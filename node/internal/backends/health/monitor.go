@@ -18,8 +18,6 @@ package health
 import (
 	"cmp"
 	"context"
-	"net"
-	"net/netip"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -28,6 +26,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/gossip"
 	"github.com/edgeproxy/edgeproxy/health"
 	"github.com/edgeproxy/edgeproxy/health/checker"
+	"github.com/edgeproxy/edgeproxy/internal/dialer"
 	"github.com/edgeproxy/edgeproxy/internal/loops/ticks"
 	"github.com/edgeproxy/edgeproxy/internal/loops/wakeup"
 	"github.com/edgeproxy/edgeproxy/mesh"
@@ -47,13 +46,6 @@ type Config struct {
 	// OnDoubt is called with backends to which a connect has failed, or whose verdicts have changed. It must not
 	// block. It may be nil.
 	OnDoubt func(ids []string)
-}
-
-// Overlay connects to backends that the operating system cannot reach.
-type Overlay interface {
-	// Reaches reports whether an address can be reached only through DialContext.
-	Reaches(addr netip.Addr) bool
-	DialContext(ctx context.Context, network, addr string) (net.Conn, error)
 }
 
 // EventFeed sends the health of backends to the clients that watch it.
@@ -98,26 +90,15 @@ type Monitor struct {
 }
 
 // New returns a monitor that checks nothing until Run is called.
-func New(cfg Config, router *route.Router, overlay Overlay, feed EventFeed, log zerolog.Logger) *Monitor {
+func New(cfg Config, router *route.Router, overlay dialer.Overlay, feed EventFeed, log zerolog.Logger) *Monitor {
 	if cfg.OnDoubt == nil {
 		cfg.OnDoubt = func([]string) {}
 	}
 	return &Monitor{
 		self: cfg.Self, incarnation: cfg.Incarnation, defaultCheck: cfg.DefaultCheck, router: router, feed: feed, onDoubt: cfg.OnDoubt,
-		checker: checker.New(checker.Config{Dial: dialer(overlay)}, log.With().Str("component", "health").Logger()),
+		checker: checker.New(checker.Config{Overlay: overlay}, log.With().Str("component", "health").Logger()),
 		wakeup:  make(chan struct{}, 1), board: health.NewBoard(), reported: map[string]bool{}, suspects: map[string]bool{},
 		judged: map[string]route.HealthStatus{}, movedAt: map[string]time.Time{},
-	}
-}
-
-// dialer returns a function that connects through the overlay if that is necessary.
-func dialer(overlay Overlay) func(ctx context.Context, network, addr string) (net.Conn, error) {
-	direct := &net.Dialer{KeepAlive: -1, ControlContext: checker.DelayACK}
-	return func(ctx context.Context, network, addr string) (net.Conn, error) {
-		if at, err := netip.ParseAddrPort(addr); err == nil && overlay.Reaches(at.Addr()) {
-			return overlay.DialContext(ctx, network, addr)
-		}
-		return direct.DialContext(ctx, network, addr)
 	}
 }
 

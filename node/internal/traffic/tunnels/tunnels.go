@@ -20,6 +20,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/internal/endpoint"
 	"github.com/edgeproxy/edgeproxy/internal/loops/ticks"
 	"github.com/edgeproxy/edgeproxy/internal/serverid"
 	"github.com/edgeproxy/edgeproxy/mesh"
@@ -77,7 +78,7 @@ type Tunnels struct {
 // New returns Tunnels without links.
 func New(cfg Config, m Mesh, router *route.Router, guard LoopGuard, log zerolog.Logger) *Tunnels {
 	t := &Tunnels{cfg: cfg, mesh: m, router: router, loopGuard: guard, log: log}
-	t.Tunnels = tunnel.New(tunnel.Config{Open: t.open, Backend: t.awaitBackend}, log)
+	t.Tunnels = tunnel.New(tunnel.Config{Open: t.open, Endpoint: t.awaitBackend}, log)
 	return t
 }
 
@@ -95,17 +96,17 @@ func (t *Tunnels) Serve(pop string, conn net.Conn) {
 }
 
 // awaitBackend is ownBackend for a row that this POP may not have read yet.
-func (t *Tunnels) awaitBackend(id string) (addr netip.AddrPort, timeout time.Duration, err error) {
+func (t *Tunnels) awaitBackend(id string) (e endpoint.Endpoint, timeout time.Duration, err error) {
 	if err := t.cfg.CheckDescriptors(); err != nil {
-		return addr, 0, err
+		return e, 0, err
 	}
 	for began := time.Now(); ; time.Sleep(10 * time.Millisecond) {
-		addr, timeout, err = ownBackend(t.router.Snapshot(), id, t.cfg.ConnectTimeout())
+		e, timeout, err = ownBackend(t.router.Snapshot(), id, t.cfg.ConnectTimeout())
 		if err == nil && !t.isVerified(id) {
 			err = fmt.Errorf("backend %q gets no clients until its address is confirmed by its agent or its health check", id)
 		}
 		if err == nil || time.Since(began) > rowTimeout {
-			return addr, timeout, err
+			return e, timeout, err
 		}
 	}
 }
@@ -129,32 +130,32 @@ func (t *Tunnels) EndMoved(context.Context) (again bool) {
 		return false
 	}
 	again = t.Connecting() // before End, which misses them
-	t.End(func(id string, addr netip.AddrPort) bool {
+	t.EndAt(func(id string, e endpoint.Endpoint) bool {
 		b, ok := snap.Backend(id)
-		return ok && b.Checks == mesh.ChecksPrimary && b.Addr != addr
+		return ok && b.Checks == mesh.ChecksPrimary && b.Endpoint() != e
 	})
 	return again
 }
 
 // EndLost ends the connections of other POPs' clients that the new process names after an upgrade.
 func (t *Tunnels) EndLost(lost draining.Lost) {
-	t.End(func(id string, addr netip.AddrPort) bool {
+	t.EndAt(func(id string, e endpoint.Endpoint) bool {
 		// In a drain, only the client's POP can tell a stream from a request.
-		return !lost.IsDrained(id) && lost.Has("", id, serverid.Of(&mesh.Backend{Addr: addr}))
+		return !lost.IsDrained(id) && lost.Has("", id, serverid.At(e, ""))
 	})
 }
 
 // IsDrained reports whether Wait has returned.
 func (t *Tunnels) IsDrained() bool { return t.drained.Load() }
 
-// ownBackend returns the address of a backend that other POPs reach through this one, and how long
+// ownBackend returns the endpoint of a backend that other POPs reach through this one, and how long
 // a connect to it may take. They reach nothing else on this machine or behind it.
-func ownBackend(snap *mesh.Snapshot, id string, timeout time.Duration) (netip.AddrPort, time.Duration, error) {
+func ownBackend(snap *mesh.Snapshot, id string, timeout time.Duration) (endpoint.Endpoint, time.Duration, error) {
 	b, exists := snap.Backend(id)
 	if !exists || b.At != snap.Self.Node || b.Deleted || !b.Healthy {
-		return netip.AddrPort{}, 0, fmt.Errorf("backend %q cannot be reached through %s: that POP has no such backend, or the backend is disabled or belongs to another POP", id, snap.Self.Node)
+		return endpoint.Endpoint{}, 0, fmt.Errorf("backend %q cannot be reached through %s: that POP has no such backend, or the backend is disabled or belongs to another POP", id, snap.Self.Node)
 	}
-	return b.Addr, cmp.Or(snap.Service(b.App).ConnectTimeout, timeout), nil
+	return b.Endpoint(), cmp.Or(snap.Service(b.App).ConnectTimeout, timeout), nil
 }
 
 // Run keeps links open and ends those of POPs that were forgotten, until ctx ends.

@@ -22,7 +22,7 @@ func tunnelSnapshot() *mesh.Snapshot {
 // TestOwnBackend: other POPs reach only what the table says that they reach through this one.
 func TestOwnBackend(t *testing.T) {
 	snap := tunnelSnapshot()
-	if addr, timeout, err := ownBackend(snap, "ours", time.Second); err != nil || addr.String() != "127.0.0.1:3000" || timeout != 7*time.Second {
+	if addr, timeout, err := ownBackend(snap, "ours", time.Second); err != nil || addr.Addr.String() != "127.0.0.1:3000" || timeout != 7*time.Second {
 		t.Errorf("ours: %v within %s, %v; want the timeout of the service", addr, timeout, err)
 	}
 	for _, id := range []string{"theirs", "nobody's", "disabled", "deleted", "without a row", "", "127.0.0.1:22"} {

@@ -1,0 +1,46 @@
+package dialer
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"syscall"
+)
+
+// Conn is a connection with a backend.
+type Conn interface {
+	net.Conn
+	// CloseWrite tells the backend that no more data follows.
+	CloseWrite() error
+	// SetLinger with 0 makes Close reset the connection, if it can be reset.
+	SetLinger(seconds int) error
+}
+
+// KernelConn is a Conn whose data can also be read from its descriptor.
+type KernelConn interface {
+	Conn
+	syscall.Conn
+}
+
+// asConn converts the result of a connect.
+func asConn(conn net.Conn, err error) (Conn, error) {
+	if err != nil {
+		return nil, err
+	}
+	if complete, ok := conn.(Conn); ok {
+		return complete, nil
+	}
+	return basicConn{conn}, nil
+}
+
+// basicConn is a connection from another program's dial function that lacks a method of Conn.
+type basicConn struct{ net.Conn }
+
+func (c basicConn) CloseWrite() error {
+	if half, ok := c.Conn.(interface{ CloseWrite() error }); ok {
+		return half.CloseWrite()
+	}
+	return fmt.Errorf("a connection of type %T cannot be half-closed", c.Conn)
+}
+
+func (basicConn) SetLinger(int) error { return errors.ErrUnsupported }

@@ -1,0 +1,112 @@
+// Package dialer connects to the endpoint of a backend: directly, by the overlay or through another POP.
+//
+//	d := &dialer.Dialer{Overlay: overlay, Links: links}
+//	conn, rtt, err := d.Dial(ctx, dialer.To(backend))
+//
+// The goroutine relay, HTTP, the far end of a link and the health checks all use it, so they succeed and fail alike.
+// The caller chooses the backend, sets the time limit and counts the result.
+package dialer
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/netip"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/endpoint"
+	"github.com/edgeproxy/edgeproxy/mesh"
+)
+
+// Dialer connects to backends. It is safe for concurrent use. Each field may be left out.
+type Dialer struct {
+	TCP     func(ctx context.Context, network, addr string) (net.Conn, error) // nil: the kernel's, with keep-alive
+	Overlay Overlay
+	Links   Links
+}
+
+// Overlay connects to addresses that the kernel cannot reach.
+type Overlay interface {
+	Reaches(netip.Addr) bool
+	DialContext(ctx context.Context, network, addr string) (net.Conn, error)
+}
+
+// Links connect to backends through other POPs.
+type Links interface {
+	Dial(ctx context.Context, pop, backend string) (net.Conn, error)
+}
+
+// earlyLinks are Links that can send data together with the request to connect.
+type earlyLinks interface {
+	DialEarly(ctx context.Context, pop, backend string, first []byte, more func(context.Context, io.Writer)) (net.Conn, error)
+}
+
+// Target is what a Dialer connects to.
+type Target struct {
+	Endpoint endpoint.Endpoint
+	Through  string // the POP that connects to it; "": this one
+	ID       string // of the backend, for that POP
+}
+
+// To returns the target for a backend.
+func To(b *mesh.Backend) Target { return Target{Endpoint: b.Endpoint(), Through: b.Through, ID: b.ID} }
+
+// kernel probes a silent backend after a minute, and gives it up after about two more.
+var kernel = net.Dialer{KeepAliveConfig: net.KeepAliveConfig{Enable: true, Idle: time.Minute, Interval: 15 * time.Second, Count: -1}}
+
+// Dial returns a connection that is ready for a client's bytes. rtt is the time until the backend accepted it.
+func (d *Dialer) Dial(ctx context.Context, to Target) (_ Conn, rtt time.Duration, _ error) {
+	began := time.Now()
+	conn, err := asConn(d.connect(ctx, to))
+	return conn, time.Since(began), err
+}
+
+func (d *Dialer) connect(ctx context.Context, to Target) (net.Conn, error) {
+	switch e := to.Endpoint; {
+	case to.Through != "" && d.Links == nil:
+		return nil, fmt.Errorf("this POP has no link to POP %s", to.Through)
+	case to.Through != "":
+		return d.Links.Dial(ctx, to.Through, to.ID)
+	case d.Overlay != nil && d.Overlay.Reaches(e.Addr.Addr()):
+		return d.Overlay.DialContext(ctx, "tcp", e.Addr.String())
+	case d.TCP != nil:
+		return d.TCP(ctx, "tcp", e.Addr.String())
+	default:
+		// DialTCP cannot leave out the local address: it binds the socket to port 0 first, and the kernel then
+		// searches a port that is free for all destinations (measured: 900 µs a connect with 20,000 in use).
+		return kernel.DialContext(ctx, "tcp", e.Addr.String())
+	}
+}
+
+// CanSendEarly reports whether DialEarly works for a target.
+func (d *Dialer) CanSendEarly(to Target) bool {
+	_, ok := d.Links.(earlyLinks)
+	return ok && to.Through != ""
+}
+
+// DialEarly is Dial, but sends data to the other POP together with the request to connect. first must be safe to
+// repeat. If what more has written may have arrived, the error has the method MaybeDelivered.
+func (d *Dialer) DialEarly(ctx context.Context, to Target, first []byte, more func(context.Context, io.Writer)) (_ Conn, rtt time.Duration, _ error) {
+	if !d.CanSendEarly(to) {
+		return nil, 0, errors.New("internal error: this backend takes no early data")
+	}
+	began := time.Now()
+	conn, err := asConn(d.Links.(earlyLinks).DialEarly(ctx, to.Through, to.ID, first, more))
+	return conn, time.Since(began), err
+}
+
+// DialForLink connects the client of another POP to an endpoint of this one.
+func (d *Dialer) DialForLink(ctx context.Context, e endpoint.Endpoint) (KernelConn, error) {
+	conn, err := d.connect(ctx, Target{Endpoint: e})
+	if err != nil {
+		return nil, err
+	}
+	socket, ok := conn.(KernelConn)
+	if !ok {
+		conn.Close()
+		return nil, fmt.Errorf("internal error: a link cannot relay a connection of type %T", conn)
+	}
+	return socket, nil
+}
