@@ -2,12 +2,9 @@ package api
 
 import (
 	"errors"
-	"fmt"
 	"maps"
-	"net/netip"
-	"strconv"
-	"strings"
 
+	backendendpoint "github.com/edgeproxy/edgeproxy/internal/endpoint"
 	"github.com/edgeproxy/edgeproxy/internal/schema"
 	"github.com/edgeproxy/edgeproxy/mesh"
 )
@@ -18,32 +15,22 @@ func (p Patch) Columns() (backend, options map[string]any, err error) {
 	values := schema.Given(p)
 	backend, options = mesh.Tables.Get("backends").Changes(values), mesh.Tables.Get("backend_options").Changes(values)
 	if p.Addr != nil {
-		host, port, err := splitAddr(strings.TrimSpace(*p.Addr))
+		host, port, err := backendendpoint.Split(*p.Addr)
 		if err != nil {
-			return nil, nil, &mesh.FieldError{Field: "addr", Message: fmt.Sprintf("%.80q is not ip:port or host:port, such as 10.50.1.1:8080, [fd00::1]:8080 or db.example.com:5432", *p.Addr)}
+			return nil, nil, &mesh.FieldError{Field: "addr", Message: err.Error()}
 		}
 		if p.IP != nil || p.Port != nil {
 			return nil, nil, &mesh.FieldError{Field: "addr", Message: "the backend's address is given twice: give addr, or ip and port, not both"}
 		}
-		backend["wg_ip"], backend["port"] = host, int64(port)
+		backend["wg_ip"], backend["port"] = host, port
 	}
 	return backend, options, nil
-}
-
-// splitAddr splits ip:port or host:port. It does not validate a host name.
-func splitAddr(addr string) (host string, port uint64, err error) {
-	if a, err := netip.ParseAddrPort(addr); err == nil {
-		return a.Addr().String(), uint64(a.Port()), nil
-	}
-	host, digits, _ := strings.Cut(addr, ":")
-	port, err = strconv.ParseUint(digits, 10, 16)
-	return host, port, err
 }
 
 // canStopServing reports whether the patch can make a serving backend stop taking new connections.
 func (p Patch) canStopServing() bool {
 	return p.App != nil || p.Addr != nil || p.IP != nil || p.Port != nil || p.POP != nil ||
-		p.Healthy != nil || p.Deleted != nil || p.Draining != nil || p.HealthCheck != nil
+		p.Healthy != nil || p.Deleted != nil || p.Draining != nil || p.HealthCheck != nil || p.TLSName != nil || p.Trust != nil
 }
 
 // withRequestField returns err. If err is about a column of the address, it names the field that

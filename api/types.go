@@ -64,7 +64,7 @@ type Backend struct {
 	ID          string `json:"id"`
 	App         string `json:"app"`
 	Region      string `json:"region"`
-	Addr        string `json:"addr"`          // ip:port
+	Addr        string `json:"addr"`          // ip:port, host:port, https://host[:port] or unix:PATH
 	POP         string `json:"pop,omitempty"` // the only POP that can reach it directly; empty: every POP can
 	IP          string `json:"ip"`            // of Addr
 	Port        uint16 `json:"port"`          // of Addr
@@ -87,6 +87,9 @@ type Backend struct {
 
 	Files string `json:"files,omitempty"` // the directory that its POP serves at Addr
 	SPA   bool   `json:"spa,omitempty"`   // a missing page is answered with /index.html
+
+	TLSName string `json:"tls_name,omitempty"` // with https://: replaces the name in Addr
+	Trust   string `json:"trust,omitempty"`    // with https://: certificates as PEM, sha256:FINGERPRINT or any
 
 	Checks       []Verdict `json:"checks,omitempty"`       // results of all POPs that check it
 	EjectedUntil time.Time `json:"ejected_until,omitzero"` // by this POP
@@ -140,6 +143,9 @@ type Patch struct {
 
 	Files *string `json:"files,omitempty"` // an absolute path; a new backend without an address gets a free port on loopback
 	SPA   *bool   `json:"spa,omitempty"`
+
+	TLSName *string `json:"tls_name,omitempty"` // empty: the name in the address
+	Trust   *string `json:"trust,omitempty"`    // certificates as PEM, sha256:FINGERPRINT or any; empty: the public authorities
 
 	Unset string `json:"unset,omitempty"` // soft_limit, hard_limit or both, separated by a comma: the backend gets those of its service
 	Force bool   `json:"force,omitempty"` // set options although a POP does not know them

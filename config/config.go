@@ -46,6 +46,8 @@ type Config struct {
 	CertDir    string        // of certificates for services that terminate TLS; "": none
 	FileRoots  []string      // absolute paths of the directories below which backends may serve files
 
+	SocketRoots []string // absolute paths of the Unix sockets that may be backends, or of their directories
+
 	ACMEEmail     string // "": none
 	ACMEDirectory string // URL of the authority that services with ordered certificates use
 	ACMEAuthority string // PEM file with the certificate authorities for that URL; "": the system's

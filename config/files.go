@@ -22,5 +22,26 @@ func checkRoots(all []string) error {
 	return nil
 }
 
+func parseSocketRoots(r raw) ([]string, error) {
+	out, _ := parseRoots(r) // checkSocketRoots refuses the same paths, with its own hint
+	return out, checkSocketRoots(out)
+}
+
+// systemSocketDirs hold sockets that give their clients the rights of root.
+var systemSocketDirs = []string{"/", "/run", "/var", "/var/run", "/var/lib"}
+
+func checkSocketRoots(all []string) error {
+	const hint = "name your app's socket or its directory, e.g. /run/shop"
+	for _, root := range all {
+		if !filepath.IsAbs(root) {
+			return fault{what: "has " + quote(root) + ", which is not an absolute path", hint: hint}
+		}
+		if slices.Contains(systemSocketDirs, filepath.Clean(root)) {
+			return fault{what: "has " + quote(root) + ", which holds the system's sockets", hint: hint}
+		}
+	}
+	return nil
+}
+
 // SecretFiles returns the files from which settings were read with @file.
 func (c *Config) SecretFiles() []string { return slices.Clone(c.secretFiles) }

@@ -255,7 +255,7 @@ func (x *index) addBackends() {
 	suffix := wordBackends + "." + x.domain()
 	regions := map[geo.Region]addrFamilies{}
 	for i := range x.snap.Backends {
-		if b := &x.snap.Backends[i]; !b.Deleted {
+		if b := &x.snap.Backends[i]; !b.Deleted && !b.Transport.IsSocket() {
 			regions[b.Region] |= familyOf(b.Addr.Addr())
 		}
 	}
@@ -263,7 +263,7 @@ func (x *index) addBackends() {
 		x.addForms(string(r), suffix, &entry{kind: rankedAddrs, region: r, maxAddrs: maxAddrs, families: regions[r]})
 	}
 	for _, b := range lowerCaseFirst(x.snap.Backends, func(b *mesh.Backend) string { return b.ID }) {
-		if !b.Deleted {
+		if !b.Deleted && !b.Transport.IsSocket() {
 			x.backendNames[b.ID] = x.addForms(b.ID, suffix, &entry{kind: staticRecords, addrs: []netip.Addr{b.Addr.Addr()}})
 		}
 	}
@@ -283,7 +283,9 @@ func (x *index) addApps() {
 		if apps[b.App] == nil {
 			apps[b.App] = map[geo.Region]addrFamilies{}
 		}
-		apps[b.App][b.Region] |= familyOf(b.Addr.Addr())
+		if !b.Transport.IsSocket() {
+			apps[b.App][b.Region] |= familyOf(b.Addr.Addr())
+		}
 	}
 	for i := range x.snap.Services {
 		service := &x.snap.Services[i]

@@ -5,10 +5,12 @@ import (
 	"fmt"
 	"math"
 	"net/netip"
+	"slices"
 	"strings"
 	"unicode"
 
 	"github.com/edgeproxy/edgeproxy/geo"
+	"github.com/edgeproxy/edgeproxy/internal/endpoint"
 	"github.com/edgeproxy/edgeproxy/internal/schema"
 )
 
@@ -24,7 +26,7 @@ type Backend struct {
 	ID        string
 	App       string
 	Region    geo.Region
-	Addr      netip.AddrPort // if Host is a name, it has only the port until the POP has resolved that
+	Addr      netip.AddrPort // if Host is a name, it has only the port until the POP has resolved that; zero for a Unix socket
 	Host      string         // the host name in the row, in lower case; "" if the row has an IP address
 	Healthy   bool           // set by the operator; the results of health checks are not part of it
 	Weight    int64          // ≥ 0; 0 counts as 1
@@ -39,8 +41,10 @@ type Backend struct {
 	Checks   CheckPolicy // from the service
 
 	ProxyOut     ProxyVersion  // PROXY protocol header that the backend is sent; from backend_options, otherwise from the service
-	Registration *Registration // nil if the backend did not register itself
 	Expired      bool          // it registered itself, and its heartbeats have stopped for too long
+	Registration *Registration // nil if the backend did not register itself
+
+	Transport endpoint.Transport // a Unix socket or TLS; zero for plain TCP
 
 	Files string // the directory that its POP serves at Addr; "": another program listens there
 
@@ -64,16 +68,16 @@ func (b *Backend) Routable() bool {
 // Failing reports whether the agent that registered the backend says that it is down.
 func (b *Backend) Failing() bool { return b.Registration != nil && b.Registration.Failing != "" }
 
-var backends = &schema.Table{Name: "backends", Help: "The servers that clients are sent to. A row with an invalid value is ignored.", Options: filesOptions, Columns: []schema.Column{
+var backends = &schema.Table{Name: "backends", Help: "The servers that clients are sent to. A row with an invalid value is ignored.", Options: slices.Concat(filesOptions, tlsOptions), Columns: []schema.Column{
 	keyColumn("id", "name of the backend", func(b *Backend) *string { return &b.ID }),
 	{Name: "app", Flag: "app", New: "", Help: "`name` of its app", Default: "none",
 		Field: field(anyName, func(b *Backend) *string { return &b.App })},
 	{Name: "region", Flag: "region", Help: "its region, a `code` such as sa, us, eu or ap",
 		Field: field(region, func(b *Backend) *geo.Region { return &b.Region })},
-	{Name: "wg_ip", JSON: "ip", Help: "its IP address or host name",
-		Field: setter(convert(anyText, "IPv4, IPv6, or a name of up to 253 bytes", parseBackendHost), (*Backend).setHost)},
-	{Name: "port", Help: "its TCP port",
-		Field: setter(integer(0, 1, 65535), func(b *Backend, port int64) { b.Addr = netip.AddrPortFrom(b.Addr.Addr(), uint16(port)) })},
+	{Name: "wg_ip", JSON: "ip", Help: "its IP address or host name, with https:// before it for TLS; or unix:PATH",
+		Field: setter(convert(anyText, "IPv4, IPv6, a name of up to 253 bytes, or a path of up to 107", parseBackendAddress), (*Backend).setHost)},
+	{Name: "port", Help: "its TCP port; 1 for a Unix socket",
+		Field: setter(integer(0, 1, 65535), (*Backend).setPort)},
 	{Name: "healthy", New: int64(1), Help: "0 disables the backend", Default: "1",
 		Field: field(boolean(1), func(b *Backend) *bool { return &b.Healthy })},
 	{Name: "weight", Flag: "weight", New: int64(1), Help: "its share of the load, a `number`; 0 counts as 1", Default: "1",

@@ -1,13 +1,20 @@
 package mesh
 
 import (
+	"cmp"
 	"fmt"
 	"net/netip"
 	"regexp"
 	"strings"
+	"unicode"
+
+	"github.com/edgeproxy/edgeproxy/internal/endpoint"
 )
 
-const maxHostBytes = 253
+const (
+	maxHostBytes   = 253
+	maxSocketBytes = 107 // of the path at which Linux lets a program listen
+)
 
 // hostSyntax matches a host name in lower case. Container engines make names with underscores.
 var hostSyntax = regexp.MustCompile(`^([a-z0-9_][a-z0-9_-]{0,62}\.)*[a-z0-9_][a-z0-9_-]{0,62}\.?$`)
@@ -17,8 +24,33 @@ var numericEnd = regexp.MustCompile(`(^|\.)[0-9]+\.?$`)
 
 // backendHost is a value of the column wg_ip.
 type backendHost struct {
-	name string     // "" for an IP address
-	ip   netip.Addr // zero for a name that has to be resolved
+	name      string     // "" for an IP address
+	ip        netip.Addr // zero for a name that has to be resolved
+	transport endpoint.Transport
+}
+
+// parseBackendAddress reads the column wg_ip.
+func parseBackendAddress(s string) (backendHost, error) {
+	if socket, ok := strings.CutPrefix(strings.TrimSpace(s), endpoint.SocketPrefix); ok {
+		return parseSocket(socket)
+	}
+	if host, ok := strings.CutPrefix(strings.TrimSpace(s), endpoint.TLSPrefix); ok {
+		h, err := parseBackendHost(host)
+		h.transport = endpoint.Spec{TLS: true, Host: h.name}.Transport()
+		return h, err
+	}
+	return parseBackendHost(s)
+}
+
+func parseSocket(s string) (backendHost, error) {
+	path, err := parseDirectory(s)
+	switch {
+	case err != nil || path == "" || strings.ContainsFunc(s, unicode.IsControl):
+		return backendHost{}, fmt.Errorf("%q is not an absolute path without \"..\": give a socket such as unix:/run/shop/app.sock", clip(s))
+	case len(s) > maxSocketBytes:
+		return backendHost{}, fmt.Errorf("the socket's path is %d bytes long, at most %d are allowed", len(s), maxSocketBytes)
+	}
+	return backendHost{transport: endpoint.Spec{Socket: path}.Transport()}, nil
 }
 
 // parseBackendHost reads an IP address or a host name. localhost is 127.0.0.1 without a lookup.
@@ -29,20 +61,35 @@ func parseBackendHost(s string) (backendHost, error) {
 	}
 	switch name := strings.ToLower(strings.TrimSpace(s)); {
 	case name == "localhost" || name == "localhost.":
-		return backendHost{name, netip.AddrFrom4([4]byte{127, 0, 0, 1})}, nil
-	case len(name) <= maxHostBytes && hostSyntax.MatchString(name) && !numericEnd.MatchString(name):
+		return backendHost{name: name, ip: netip.AddrFrom4([4]byte{127, 0, 0, 1})}, nil
+	case isHostName(name):
 		return backendHost{name: name}, nil
 	}
 	return backendHost{}, fmt.Errorf("%q is not an IP address or a host name", clip(s))
 }
 
-func (b *Backend) setHost(h backendHost) {
-	b.Host, b.Addr = h.name, netip.AddrPortFrom(h.ip, b.Addr.Port())
+func isHostName(name string) bool {
+	return len(name) <= maxHostBytes && hostSyntax.MatchString(name) && !numericEnd.MatchString(name)
 }
 
-// HostPort returns the address as the row has it: host:port or ip:port.
+func (b *Backend) setHost(h backendHost) {
+	b.Host, b.Addr, b.Transport = h.name, netip.AddrPortFrom(h.ip, b.Addr.Port()), h.transport
+}
+
+func (b *Backend) setPort(port int64) {
+	if !b.Transport.IsSocket() {
+		b.Addr = netip.AddrPortFrom(b.Addr.Addr(), uint16(port))
+	}
+}
+
+// HostPort returns the address as the row has it: ip:port, host:port, https://host[:port] or unix:PATH.
 func (b *Backend) HostPort() string {
-	if b.Host == "" {
+	switch {
+	case b.Transport.IsSocket():
+		return endpoint.SocketPrefix + b.Transport.Spec().Socket
+	case b.Transport.IsTLS():
+		return endpoint.Join(endpoint.TLSPrefix+cmp.Or(b.Host, b.Addr.Addr().String()), fmt.Sprint(b.Addr.Port()))
+	case b.Host == "":
 		return b.Addr.String()
 	}
 	return fmt.Sprintf("%s:%d", b.Host, b.Addr.Port())

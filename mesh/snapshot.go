@@ -119,6 +119,7 @@ func NewSnapshot(self POP, rows Rows, positions map[geo.Region]geo.Vector) *Snap
 	s.ClientRules = validRows(s, clientRules, rows.ClientRules, ParseClientRule)
 	s.addBackends(rows.Backends)
 	s.extendBackends(rows, named[backends])
+	s.checkTLSBackends()
 	s.setPositions(positions)
 	return s
 }

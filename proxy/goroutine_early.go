@@ -36,6 +36,9 @@ type firstBytes struct {
 func (c *session) dialBackend(b *mesh.Backend, timeout time.Duration, f *firstBytes) (connection, time.Duration, error) {
 	f.sent, f.headerSent = 0, false
 	to := dialer.To(b)
+	if c.service.tls != nil {
+		to.Protocol = c.hello.alpn // the client speaks what it has agreed on with this POP
+	}
 	if !c.server.dialer.CanSendEarly(to) || c.passesPostgres() || !c.hasEarlyData(b) && c.service.Mode != mesh.TLSPassthrough {
 		return c.server.dial(c.listener.cutoff, to, timeout)
 	}

@@ -7,6 +7,7 @@ import (
 	"net"
 	"syscall"
 
+	"github.com/edgeproxy/edgeproxy/internal/dialer"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/rawio"
 	"golang.org/x/sys/unix"
 )
@@ -109,6 +110,9 @@ func (d *direction) whenWritable(fn func() error) error {
 // not been reported yet: the FIN came before the reset, or this read would have
 // returned the error.
 func (d *direction) srcEndError() error {
+	if !dialer.HangupIsReset(d.src.connection) {
+		return io.EOF
+	}
 	if o := d.opposite(); o.phase.Load() != srcEnded && poll(d.src.fd)&(unix.POLLHUP|unix.POLLERR) == unix.POLLHUP &&
 		o.phase.Load() != srcEnded { // the opposite direction may have shut it down meanwhile
 		return syscall.ECONNRESET

@@ -1,6 +1,7 @@
 package proxy
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -175,6 +176,22 @@ func (c *connInfo) countGreeted() {
 	if c.uncounted {
 		c.counter().Add(outcome.Served, c.peer.Addr())
 	}
+}
+
+// TryConnect connects to a backend as its clients do, and sends nothing. It returns the time until the backend accepted.
+func (s *Server) TryConnect(ctx context.Context, b *mesh.Backend) (time.Duration, error) {
+	to, timeout := dialer.To(b), s.settings.Load().ConnectTimeout
+	if service, ok := s.router.Snapshot().BackendService(b.App); ok {
+		timeout = cmp.Or(service.ConnectTimeout, timeout)
+		if service.HTTP == mesh.H2C {
+			to.Protocol = dialer.HTTP2
+		}
+	}
+	conn, rtt, err := s.dial(ctx, to, timeout)
+	if err == nil {
+		conn.Close()
+	}
+	return rtt, err
 }
 
 // ClosesAtOnce connects to a backend and sends nothing. It reports whether the backend accepts the connection,

@@ -139,6 +139,8 @@ type Config struct {
 	// Directory returns what answers for a backend with the option files in this process, or nil if the request must
 	// go to the backend's address. The field may be nil.
 	Directory func(*mesh.Backend) http.RoundTripper
+	// Sockets decides which Unix sockets may be backends; nil allows none.
+	Sockets dialer.Sockets
 }
 
 // Relay is a way to relay connections. All ways behave the same.
@@ -201,7 +203,7 @@ func New(cfg Config, router *route.Router, geo Geo, log zerolog.Logger) *Server 
 	s := &Server{guard: guard.New(time.Now()), router: router, finder: search.NewFinder(router), rights: cfg.Rights, certs: cfg.Certificates, geo: geo, log: log, killed: make(chan struct{}), inspectSlot: make(chan struct{}, 1)}
 	s.reactor, s.otherDescriptors = hasReactor && cfg.Relay != Goroutines, cfg.OtherDescriptors
 	s.sampledLog = log.Sample(&zerolog.BurstSampler{Burst: 10, Period: time.Second})
-	s.dialer = &dialer.Dialer{Overlay: cfg.Overlay, Links: cfg.Tunnels}
+	s.dialer = &dialer.Dialer{Overlay: cfg.Overlay, Links: cfg.Tunnels, Sockets: cfg.Sockets, ResumesTLS: true}
 	s.bodies = spool.NewStore(cfg.BufferDir, spool.DefaultLimits, fileDescriptors{webParts{s}})
 	s.web = web.NewServer(web.Config{Router: router, Finder: s.finder, Dialer: webParts{s}, Gate: webParts{s}, Guard: s.guard, Store: s.bodies, Rights: cfg.Rights,
 		ChallengeProof: s.knownProofs(), Directory: cfg.Directory}, log)

@@ -217,7 +217,7 @@ func copyToPeer(backend dialer.KernelConn, c *clientConn) error {
 			if n, readErr = syscall.Read(int(fd), buf[chunkHeader:]); readErr == syscall.EAGAIN {
 				return false // Read waits for data and then calls this function again
 			}
-			if n == 0 && readErr == nil && isBackendReset(int(fd), c) {
+			if n == 0 && readErr == nil && dialer.HangupIsReset(backend) && isBackendReset(int(fd), c) {
 				readErr = syscall.ECONNRESET
 			}
 			if n > 0 {

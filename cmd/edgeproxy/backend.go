@@ -1,14 +1,15 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
-	"net"
 	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/internal/endpoint"
 	"github.com/spf13/cobra"
 )
 
@@ -96,20 +97,34 @@ func (c *cli) printBackends(list []api.Backend) error {
 	rows := make([][]cell, len(list))
 	for i, b := range list {
 		rows[i] = []cell{
-			{text: b.ID}, {text: b.App}, {text: b.Region}, {text: b.Addr}, {text: b.State, paint: stateColours[b.State]},
+			{text: b.ID}, {text: b.App}, {text: b.Region}, {text: cmp.Or(b.Files, b.Addr)}, {text: b.State, paint: stateColours[b.State]},
 			{text: strconv.FormatInt(b.Connections, 10)}, {text: strconv.FormatInt(b.Weight, 10)},
 			{text: strconv.FormatInt(b.SoftLimit, 10)}, {text: strconv.FormatInt(b.HardLimit, 10)}, {text: b.Country},
 		}
 	}
 	columns, rows = withColumn(columns, rows, "ip", func(i int) string {
-		if host, _, _ := net.SplitHostPort(list[i].Addr); host == list[i].IP { // the POP has checked the address
+		if host, _, _ := endpoint.Split(list[i].Addr); strings.TrimPrefix(host, endpoint.TLSPrefix) == list[i].IP { // the POP has checked the address
 			return ""
 		}
 		return list[i].IP
 	})
 	columns, rows = withColumn(columns, rows, "streams", func(i int) string { return describeStreams(list[i]) })
-	columns, rows = withColumn(columns, rows, "files", func(i int) string { return list[i].Files })
+	columns, rows = withColumn(columns, rows, "tls", func(i int) string { return describeTLS(list[i]) })
 	return c.printTable(withWhy(columns, rows, func(i int) string { return list[i].Why }))
+}
+
+// describeTLS returns a backend's own TLS name and the kind of its trust, or "".
+func describeTLS(b api.Backend) string {
+	trust := "own authority"
+	switch {
+	case b.Trust == "":
+		return b.TLSName
+	case b.Trust == endpoint.TrustAny:
+		trust = "unverified"
+	case endpoint.IsTrustWord(b.Trust):
+		trust = "fingerprint"
+	}
+	return around("", b.TLSName, ", ") + trust
 }
 
 // describeStreams says how many connections of a backend are streams, or returns "".

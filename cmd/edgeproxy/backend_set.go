@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/internal/endpoint"
 	"github.com/edgeproxy/edgeproxy/node"
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -31,24 +32,33 @@ func newBackendAdd(t *target) *cobra.Command {
 connections at once, unless you give --disabled. With --db, a missing database
 file is created.
 
-An address such as 127.0.0.1:3000 or localhost:3000 means the machine of the POP
-that receives this command. The other POPs reach the backend through that POP.
+An address such as :3000, 127.0.0.1:3000 or unix:PATH means the machine of the
+POP that receives this command. The other POPs reach the backend through it.
 For any address that only one POP can reach, give that POP's name with --pop.
 The POPs resolve a host name, and resolve it again every 5 seconds.
 
 With --files, that POP serves a directory of its machine, and needs no --addr.
 The directory must be below its setting file_roots: /srv or /var/www by default.
 
+A Unix socket must be in that POP's setting socket_roots, which is empty by
+default. With https://, the POPs use TLS and verify the certificate. For both
+kinds the command connects once, and says what it found.
+
 Without --region, the backend gets the region of the POP that --pop names, or
 else of the POP that receives this command.` + limitsHelp,
 		Example: `  edgeproxy backend add sa-node-1 --app myapp --region sa --addr 10.50.1.1:8080
   edgeproxy backend add web-us --app web --addr 127.0.0.1:3000 --hard 8
   edgeproxy backend add static-us --app static --files /srv/shop/static
+  edgeproxy backend add api-us --app api --addr unix:/run/shop/app.sock
+  edgeproxy backend add media --app media --addr https://bucket.example.net
   edgeproxy backend add us-1 --region us --addr '[fd00::1]:8080' --db routing.db
   sqlite3 -cmd '.timeout 5000' routing.db "INSERT INTO backends VALUES ('eu-1','myapp','eu','10.50.3.1',8080,1,2,50,100,0)"`,
 		Args: checkArgs("an ID"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			set := patch()
+			if err := readTrust(&set); err != nil {
+				return err
+			}
 			if *cmp.Or(set.Addr, set.Files, new("")) == "" {
 				return usagef("backend add needs --addr, or --files for a directory; for example: %s", firstExample(cmd))
 			}
@@ -74,7 +84,7 @@ else of the POP that receives this command.` + limitsHelp,
 
 // addPOPDefaults gives a new backend on loopback the POP that is asked, and a backend without a region that of its POP.
 func addPOPDefaults(ctx context.Context, pop api.POP, set *api.Patch) error {
-	local := set.POP == nil && (set.Addr == nil || isLoopback(*set.Addr))
+	local := set.POP == nil && (set.Addr == nil || isOnThisMachine(*set.Addr))
 	if !local && set.Region != nil {
 		return nil
 	}
@@ -114,6 +124,9 @@ An empty value restores a default: with --hard '' the service's limit applies.` 
 		Args: checkArgs("an ID"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			set := patch()
+			if err := readTrust(&set); err != nil {
+				return err
+			}
 			if set == (api.Patch{Force: set.Force}) {
 				return usagef("nothing to set: give at least one flag; for example: %s", firstExample(cmd))
 			}
@@ -127,17 +140,20 @@ An empty value restores a default: with --hard '' the service's limit applies.` 
 	return cmd
 }
 
-// isLoopback reports whether addr is an ip:port on loopback, or localhost:port.
-func isLoopback(addr string) bool {
-	a, err := netip.ParseAddrPort(strings.TrimSpace(addr))
-	host, _, _ := strings.Cut(strings.TrimSpace(addr), ":")
-	return err == nil && a.Addr().Unmap().IsLoopback() || strings.EqualFold(strings.TrimSuffix(host, "."), "localhost")
+// isOnThisMachine reports whether a backend's address is a Unix socket, is on loopback, or names localhost.
+func isOnThisMachine(addr string) bool {
+	host, _, _ := endpoint.Split(addr) // the POP reports an error
+	host = strings.TrimPrefix(host, endpoint.TLSPrefix)
+	if ip, err := netip.ParseAddr(host); err == nil {
+		return ip.Unmap().IsLoopback()
+	}
+	return strings.HasPrefix(host, endpoint.SocketPrefix) || strings.EqualFold(strings.TrimSuffix(host, "."), "localhost")
 }
 
 // addBackendFlags adds the flags of add and set. patch returns the fields whose flags are on the command line.
 func addBackendFlags(fs *pflag.FlagSet) (patch func() api.Patch) {
 	declared := addTableFlags(fs, "backends")
-	addr := fs.String("addr", "", "address of the backend, `host:port` with an IP address or a host name")
+	addr := fs.String("addr", "", "address of the backend, `host:port`, https://host[:port] or unix:PATH")
 	disabled := fs.Bool("disabled", false, "disable the backend, so that it gets no new clients; --disabled=false enables it")
 	return func() (set api.Patch) {
 		declared(&set)
@@ -157,7 +173,7 @@ func (t *target) printBackend(b api.Backend, done string, err error) error {
 	if err != nil {
 		return err
 	}
-	return t.printChange(b, b.Warnings, b.Notes, fmt.Sprintf("%s %s: %s, %s, %s", b.ID, done, b.Region, b.Addr, b.State), b.Reach)
+	return t.printChange(b, b.Warnings, b.Notes, fmt.Sprintf("%s %s: %s, %s, %s", b.ID, done, b.Region, cmp.Or(b.Files, b.Addr), b.State), b.Reach)
 }
 
 // printChange prints the warnings about a change, and then its result as JSON, or the lines that are not empty and the notes.

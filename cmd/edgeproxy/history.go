@@ -270,7 +270,7 @@ func describeRow(cells []api.Cell, asFlags bool) string {
 	if isKey && first.Old == nil {
 		var values []string
 		for _, c := range cells[1:] {
-			if c.New != nil && (len(values) < 5 || first.Table == sqlite.Services.Name || c.Column == "--addr") {
+			if c.New != nil && (len(values) < 5 || first.Table == sqlite.Services.Name || slices.Contains(endpointFlags, c.Column)) {
 				values = append(values, c.Column+" "+formatValue(c.New))
 			}
 		}
@@ -292,6 +292,9 @@ func describeRow(cells []api.Cell, asFlags bool) string {
 	}
 	return strings.Join(values, ", ")
 }
+
+// endpointFlags say where a backend is, so they are always shown for a new one.
+var endpointFlags = []string{"--addr", "--files", "--tls-name", "--trust"}
 
 // formatValue returns a value of a row in few characters.
 func formatValue(v any) string {

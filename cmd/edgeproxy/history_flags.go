@@ -10,6 +10,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
+	"github.com/edgeproxy/edgeproxy/internal/endpoint"
 	"github.com/edgeproxy/edgeproxy/internal/schema"
 	"github.com/edgeproxy/edgeproxy/internal/text/timetext"
 	"github.com/edgeproxy/edgeproxy/mesh"
@@ -32,8 +33,24 @@ func inFlags(cells []api.Cell) (all []api.Cell) {
 		return 2*order[[2]string{c.Table, c.Key}] + 1
 	}
 	slices.SortStableFunc(all, func(a, b api.Cell) int { return rank(a) - rank(b) })
-	return all
+	return withoutUnusedAddresses(all)
 }
+
+// withoutUnusedAddresses leaves out the port of a Unix socket, and the address of a new directory.
+func withoutUnusedAddresses(cells []api.Cell) []api.Cell {
+	isSocket, isDirectory := map[string]bool{}, map[string]bool{}
+	for _, c := range cells {
+		isSocket[c.Key] = isSocket[c.Key] || c.Column == "--addr" && namesSocket(c.New)
+		isDirectory[c.Key] = isDirectory[c.Key] || c.Column == "--files" && c.New != nil
+	}
+	return slices.DeleteFunc(cells, func(c api.Cell) bool {
+		isNewAddress := c.Old == nil && (c.Column == "--addr" || c.Column == "port")
+		return c.Table == sqlite.Backends.Name && (isSocket[c.Key] && c.Column == "port" || isDirectory[c.Key] && isNewAddress)
+	})
+}
+
+// namesSocket reports whether a value of the column wg_ip is a Unix socket.
+func namesSocket(value any) bool { return strings.HasPrefix(fmt.Sprint(value), endpoint.SocketPrefix) }
 
 // asFlag returns a cell of a service or backend with the name of its flag, if it has one. It returns false if the cell
 // only says that a row for one setting has come or gone, or that a backend's state is as before.

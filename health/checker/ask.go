@@ -1,6 +1,7 @@
 package checker
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -45,15 +46,38 @@ func (c *Checker) check(ctx context.Context, t Target) (redirect string, err err
 // atCheckedPort returns the target at the port of its check. Another port has its own protocol.
 func (t Target) atCheckedPort() Target {
 	if t.Check.Port != 0 && t.Check.Port != t.Addr.Port() {
+		if t.Transport.IsSocket() {
+			t.Addr = netip.MustParseAddrPort("127.0.0.1:0")
+		}
 		t.Addr = netip.AddrPortFrom(t.Addr.Addr(), t.Check.Port)
-		t.Proxy, t.H2C = mesh.ProxyOff, false
+		t.Transport, t.Proxy, t.H2C = endpoint.Transport{}, mesh.ProxyOff, false
 	}
 	return t
 }
 
+// protocol returns the version of HTTP that the check speaks or asks for, or "".
+func (t Target) protocol() string {
+	hasOwnTLS := t.Check.Kind == mesh.CheckHTTPS && !t.Transport.IsTLS()
+	switch {
+	case t.Check.IsGRPC(), t.H2C && t.Proxy == mesh.ProxyOff && !hasOwnTLS:
+		return dialer.HTTP2
+	case t.Check.IsHTTP():
+		return dialer.HTTP1
+	}
+	return ""
+}
+
+// host returns the host for the URL of a check.
+func (t Target) host() string {
+	if t.Transport.IsSocket() {
+		return cmp.Or(t.Check.Host, "localhost")
+	}
+	return cmp.Or(t.Check.Host, t.Addr.String())
+}
+
 // dial connects to a backend as its clients do.
 func (c *Checker) dial(ctx context.Context, t Target) (dialer.Conn, error) {
-	conn, _, err := c.dialer.Dial(ctx, dialer.Target{Endpoint: endpoint.Endpoint{Addr: t.Addr}})
+	conn, _, err := c.dialer.Dial(ctx, dialer.Target{Endpoint: endpoint.Endpoint{Addr: t.Addr, Transport: t.Transport}, Protocol: t.protocol()})
 	return conn, err
 }
 
@@ -73,6 +97,10 @@ type unseenKey struct{}
 // checkTCP returns nil if the backend accepts a connection. The server must not take the check for a
 // broken client: it sees no connection at all, or one that is closed in the ordinary way.
 func (c *Checker) checkTCP(ctx context.Context, t Target) error {
+	if !t.Transport.IsPlainTCP() {
+		_, err := c.connect(ctx, t) // it is closed when the check ends
+		return err
+	}
 	unseen := false
 	conn, err := c.dial(context.WithValue(ctx, unseenKey{}, &unseen), t)
 	if err != nil {

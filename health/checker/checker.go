@@ -14,6 +14,7 @@
 package checker
 
 import (
+	"cmp"
 	"container/heap"
 	"context"
 	"errors"
@@ -28,6 +29,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/health"
 	"github.com/edgeproxy/edgeproxy/internal/dialer"
+	"github.com/edgeproxy/edgeproxy/internal/endpoint"
 	"github.com/edgeproxy/edgeproxy/internal/loops/wakeup"
 	"github.com/edgeproxy/edgeproxy/internal/system/exhausted"
 	"github.com/edgeproxy/edgeproxy/mesh"
@@ -44,6 +46,7 @@ const (
 type Config struct {
 	Dial    func(ctx context.Context, network, addr string) (net.Conn, error) // nil: a net.Dialer with DelayACK
 	Overlay dialer.Overlay                                                    // may be nil
+	Sockets dialer.Sockets                                                    // nil: no Unix socket is allowed
 }
 
 // Target is a backend to check.
@@ -54,8 +57,10 @@ type Target struct {
 	Proxy mesh.ProxyVersion // PROXY header that the backend expects on its own port
 	Start health.State
 
+	Transport endpoint.Transport // of the backend's own port
+
 	// For an HTTP check.
-	H2C   bool   // the backend's own port speaks HTTP/2 without TLS
+	H2C   bool   // the backend's own port speaks HTTP/2; with TLS, a TCP check asks for that too
 	HTTPS bool   // send X-Forwarded-Proto: https, as the requests of clients have it
 	Names string // of its service, separated by spaces; the check follows a redirect to another one of them
 
@@ -74,6 +79,7 @@ func (t Target) sameAs(other Target) bool {
 type Checker struct {
 	dialer    *dialer.Dialer
 	http1, h2 *http.Transport
+	h2InTLS   *http.Transport // for connections whose handshake the dialer makes
 	log       zerolog.Logger
 
 	// OK and Failed count the checks.
@@ -112,14 +118,15 @@ type backend struct {
 func New(cfg Config, log zerolog.Logger) *Checker {
 	c := &Checker{log: log, changed: make(chan struct{}, 1), wakeup: make(chan struct{}, 1), backends: map[string]*backend{}}
 	c.redirects = map[string]string{}
-	c.dialer = &dialer.Dialer{TCP: cfg.Dial, Overlay: cfg.Overlay}
+	c.dialer = &dialer.Dialer{TCP: cfg.Dial, Overlay: cfg.Overlay, Sockets: cfg.Sockets}
 	if cfg.Dial == nil {
 		c.dialer.TCP = (&net.Dialer{KeepAlive: -1, ControlContext: DelayACK}).DialContext
 	}
-	c.http1, c.h2 = newTransport(), newTransport()
+	c.http1, c.h2, c.h2InTLS = newTransport(), newTransport(), newTransport()
 	c.h2.Protocols = new(http.Protocols)
 	c.h2.Protocols.SetHTTP2(true)
 	c.h2.Protocols.SetUnencryptedHTTP2(true)
+	c.h2InTLS.Protocols, c.h2InTLS.DialTLSContext = c.h2.Protocols, connectForRequest
 	return c
 }
 
@@ -276,7 +283,7 @@ func (c *Checker) excuses(ctx context.Context, b *backend, err error) bool {
 	}
 	inGrace := time.Now().Before(b.graceEnd)
 	c.mu.Unlock()
-	return inGrace && c.Check(ctx, Target{Addr: b.Addr, Proxy: b.Proxy, Check: mesh.Check{Kind: mesh.CheckTCP, Timeout: b.Check.Timeout}}) == nil
+	return inGrace && c.Check(ctx, Target{Addr: b.Addr, Transport: b.Transport, Proxy: b.Proxy, Check: mesh.Check{Kind: mesh.CheckTCP, Timeout: b.Check.Timeout}}) == nil
 }
 
 // applyResult applies the result of a check, unless it says nothing about the backend.
@@ -318,7 +325,7 @@ func (c *Checker) applyResult(b *backend, redirect string, err error, void bool)
 	if !state.Up {
 		e = c.log.Warn().Str("why", state.Why)
 	}
-	e.Str("backend", b.ID).Stringer("addr", b.Addr).Bool("up", state.Up).Msg("health check result of a backend changed: the field up shows the new result")
+	e.Str("backend", b.ID).Str("addr", cmp.Or(b.Transport.Spec().Socket, b.Addr.String())).Bool("up", state.Up).Msg("health check result of a backend changed: the field up shows the new result")
 }
 
 // queue is a heap of backends, ordered by when they are due.

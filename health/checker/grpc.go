@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"net/netip"
 	"net/url"
 
 	"github.com/edgeproxy/edgeproxy/mesh"
@@ -35,7 +34,7 @@ var (
 
 // checkGRPC returns nil if the backend's health service answers SERVING.
 func (c *Checker) checkGRPC(ctx context.Context, t Target) error {
-	resp, err := c.send(ctx, c.h2, t, newGRPCRequest(t.Addr, t.Check))
+	resp, err := c.send(ctx, t, newGRPCRequest(t.host(), t.Check))
 	if err != nil {
 		return err
 	}
@@ -54,10 +53,10 @@ func (c *Checker) checkGRPC(ctx context.Context, t Target) error {
 	return servingError(body[grpcPrefixBytes:])
 }
 
-func newGRPCRequest(addr netip.AddrPort, check mesh.Check) *http.Request {
+func newGRPCRequest(host string, check mesh.Check) *http.Request {
 	message := append(binary.AppendUvarint([]byte{grpcServiceField}, uint64(len(check.Service))), check.Service...)
 	body := append(binary.BigEndian.AppendUint32([]byte{0}, uint32(len(message))), message...)
-	u := &url.URL{Scheme: "http", Host: cmp.Or(check.Host, addr.String()), Path: grpcPath}
+	u := &url.URL{Scheme: "http", Host: host, Path: grpcPath}
 	if check.Kind == mesh.CheckGRPCS {
 		u.Scheme = "https"
 	}

@@ -1,7 +1,6 @@
 package checker
 
 import (
-	"cmp"
 	"context"
 	"crypto/tls"
 	"fmt"
@@ -15,7 +14,6 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/internal/dialer"
-	"github.com/edgeproxy/edgeproxy/mesh"
 )
 
 // A socket that is closed with unread data sends a reset, which servers log as an error. So a check
@@ -41,7 +39,7 @@ func connectForRequest(ctx context.Context, _, _ string) (net.Conn, error) {
 	return ctx.Value(connectKey{}).(func() (net.Conn, error))()
 }
 
-// connect connects to the backend for an HTTP check. The connection is closed when ctx ends.
+// connect connects to the backend, and sends its PROXY header. The connection is closed when ctx ends.
 func (c *Checker) connect(ctx context.Context, t Target) (net.Conn, error) {
 	conn, err := c.dial(ctx, t)
 	if err != nil {
@@ -73,17 +71,13 @@ func (c *drainingConn) drain() {
 
 // checkHTTP returns no error if the backend answers with an expected status, whatever the body is.
 func (c *Checker) checkHTTP(outer context.Context, t Target) (redirect string, err error) {
-	transport := c.http1
-	if t.H2C && t.Proxy == mesh.ProxyOff && t.Check.Kind == mesh.CheckHTTP {
-		transport = c.h2
-	}
 	ctx, cancel := context.WithCancel(outer)
 	defer cancel()
 	req, err := newRequest(t)
 	if err != nil {
 		return "", err
 	}
-	resp, err := c.send(ctx, transport, t, req)
+	resp, err := c.send(ctx, t, req)
 	if err != nil {
 		return "", err
 	}
@@ -110,7 +104,16 @@ func (c *Checker) checkHTTP(outer context.Context, t Target) (redirect string, e
 }
 
 // send sends a request on a new connection.
-func (c *Checker) send(ctx context.Context, transport *http.Transport, t Target, req *http.Request) (*http.Response, error) {
+func (c *Checker) send(ctx context.Context, t Target, req *http.Request) (*http.Response, error) {
+	transport := c.http1
+	switch isHTTP2 := t.protocol() == dialer.HTTP2; {
+	case isHTTP2 && t.Transport.IsTLS():
+		transport, req.URL.Scheme = c.h2InTLS, "https"
+	case isHTTP2:
+		transport = c.h2
+	case t.Transport.IsTLS():
+		req.URL.Scheme = "http" // the dialer makes the handshake, and HTTP/1.1 does not send the scheme
+	}
 	connect := func() (net.Conn, error) { return c.connect(ctx, t) }
 	return transport.RoundTrip(req.WithContext(context.WithValue(ctx, connectKey{}, connect)))
 }
@@ -120,7 +123,7 @@ func newRequest(t Target) (*http.Request, error) {
 	if err != nil {
 		return nil, err
 	}
-	u.Scheme, u.Host = string(t.Check.Kind), cmp.Or(t.Check.Host, t.Addr.String())
+	u.Scheme, u.Host = string(t.Check.Kind), t.host()
 	req := &http.Request{Method: http.MethodGet, URL: u, Host: t.Check.Host, Header: http.Header{"User-Agent": {"edgeproxy-health"}}}
 	if t.HTTPS {
 		req.Header.Set("X-Forwarded-Proto", "https")

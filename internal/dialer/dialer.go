@@ -1,10 +1,10 @@
 // Package dialer connects to the endpoint of a backend: directly, by the overlay or through another POP.
 //
-//	d := &dialer.Dialer{Overlay: overlay, Links: links}
+//	d := &dialer.Dialer{Overlay: overlay, Links: links, Sockets: sockets}
 //	conn, rtt, err := d.Dial(ctx, dialer.To(backend))
 //
 // The goroutine relay, HTTP, the far end of a link and the health checks all use it, so they succeed and fail alike.
-// The caller chooses the backend, sets the time limit and counts the result.
+// A kind of endpoint has one file: socket.go, tls.go. The caller chooses the backend, sets the time limit and counts the result.
 package dialer
 
 import (
@@ -25,6 +25,11 @@ type Dialer struct {
 	TCP     func(ctx context.Context, network, addr string) (net.Conn, error) // nil: the kernel's, with keep-alive
 	Overlay Overlay
 	Links   Links
+	Sockets Sockets // nil: no Unix socket is allowed
+
+	// ResumesTLS saves the full handshake with a known backend. A check must not, or it would miss a new certificate.
+	ResumesTLS bool
+	tlsConfigs tlsConfigs
 }
 
 // Overlay connects to addresses that the kernel cannot reach.
@@ -48,6 +53,7 @@ type Target struct {
 	Endpoint endpoint.Endpoint
 	Through  string // the POP that connects to it; "": this one
 	ID       string // of the backend, for that POP
+	Protocol string // that a TLS handshake offers by ALPN; "": none
 }
 
 // To returns the target for a backend.
@@ -60,7 +66,11 @@ var kernel = net.Dialer{KeepAliveConfig: net.KeepAliveConfig{Enable: true, Idle:
 func (d *Dialer) Dial(ctx context.Context, to Target) (_ Conn, rtt time.Duration, _ error) {
 	began := time.Now()
 	conn, err := asConn(d.connect(ctx, to))
-	return conn, time.Since(began), err
+	rtt = time.Since(began)
+	if err == nil && to.Endpoint.Transport.IsTLS() {
+		conn, err = d.startTLS(ctx, conn, to)
+	}
+	return conn, rtt, err
 }
 
 func (d *Dialer) connect(ctx context.Context, to Target) (net.Conn, error) {
@@ -69,6 +79,8 @@ func (d *Dialer) connect(ctx context.Context, to Target) (net.Conn, error) {
 		return nil, fmt.Errorf("this POP has no link to POP %s", to.Through)
 	case to.Through != "":
 		return d.Links.Dial(ctx, to.Through, to.ID)
+	case e.Transport.IsSocket():
+		return d.connectSocket(ctx, e.Transport.Spec().Socket)
 	case d.Overlay != nil && d.Overlay.Reaches(e.Addr.Addr()):
 		return d.Overlay.DialContext(ctx, "tcp", e.Addr.String())
 	case d.TCP != nil:
@@ -83,7 +95,7 @@ func (d *Dialer) connect(ctx context.Context, to Target) (net.Conn, error) {
 // CanSendEarly reports whether DialEarly works for a target.
 func (d *Dialer) CanSendEarly(to Target) bool {
 	_, ok := d.Links.(earlyLinks)
-	return ok && to.Through != ""
+	return ok && to.Through != "" && !to.Endpoint.Transport.IsTLS()
 }
 
 // DialEarly is Dial, but sends data to the other POP together with the request to connect. first must be safe to
@@ -97,7 +109,7 @@ func (d *Dialer) DialEarly(ctx context.Context, to Target, first []byte, more fu
 	return conn, time.Since(began), err
 }
 
-// DialForLink connects the client of another POP to an endpoint of this one.
+// DialForLink connects the client of another POP to an endpoint of this one. That POP makes the TLS handshake.
 func (d *Dialer) DialForLink(ctx context.Context, e endpoint.Endpoint) (KernelConn, error) {
 	conn, err := d.connect(ctx, Target{Endpoint: e})
 	if err != nil {
@@ -107,6 +119,9 @@ func (d *Dialer) DialForLink(ctx context.Context, e endpoint.Endpoint) (KernelCo
 	if !ok {
 		conn.Close()
 		return nil, fmt.Errorf("internal error: a link cannot relay a connection of type %T", conn)
+	}
+	if e.Transport.IsTLS() {
+		return &tlsOnlyConn{KernelConn: socket}, nil
 	}
 	return socket, nil
 }

@@ -19,7 +19,7 @@ func At(e endpoint.Endpoint, through string) uint64 {
 	for _, c := range []byte(through) {
 		id = mix(id, uint64(c))
 	}
-	return id | 1
+	return (id ^ e.Transport.Hash()) | 1
 }
 
 func mix(id, value uint64) uint64 {

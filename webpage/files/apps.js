@@ -84,7 +84,7 @@ function openAt (b) {
 
 function backendRow (b) {
   const t = own(traffic.backends, b.id)
-  const about = element('span', {}, name(b.id), ' ', element('span', { class: 'faint' }, name(b.region), ' · ', name(b.addr)))
+  const about = element('span', {}, name(b.id), ' ', element('span', { class: 'faint' }, name(b.region), ' · ', name(b.files || b.addr)))
   return element('div', { class: 'row' },
     ...cells([about, state(b.state, b.state === 'up'), openAt(b), count(t.clients), failed(t.failed), bytes(t.bytes_in), bytes(t.bytes_out)]),
     b.why ? element('small', {}, b.why) : null)
@@ -142,7 +142,7 @@ function unfoldIfBroken (entry, broken) {
 // matchingApps groups the backends that are to be shown by app, the worst app first. Only a search finds those of sites.
 function matchingApps (wanted) {
   const matches = (...texts) => texts.some(v => v.toLowerCase().includes(wanted))
-  const groups = Map.groupBy(last.backends.backends.filter(b => matches(b.id, b.app, b.region, b.addr, b.state)), b => b.app)
+  const groups = Map.groupBy(last.backends.backends.filter(b => matches(b.id, b.app, b.region, b.files || b.addr, b.state)), b => b.app)
   for (const s of last.services) {
     if (!groups.has(s.app) && !sites.has(s.app) && (s.listen?.length || s.routed) && matches(s.app)) groups.set(s.app, [])
   }

@@ -15,6 +15,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/dialer"
 )
 
 // maxStreamTries is how often a request is sent to an h2c backend that refuses its stream, or ends its connection with a
@@ -30,7 +32,7 @@ func newH2CTransport(keepAlive time.Duration) *http.Transport {
 	t := &http.Transport{
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 			to := ctx.Value(destinationKey{}).(destination)
-			conn, err := to.site.dial(ctx, to, Early{})
+			conn, err := to.site.dial(ctx, to, dialer.HTTP2, Early{})
 			if err != nil {
 				return nil, err
 			}
@@ -44,6 +46,7 @@ func newH2CTransport(keepAlive time.Duration) *http.Transport {
 		HTTP2:                  &http.HTTP2Config{MaxReceiveBufferPerStream: streamWindow},
 	}
 	t.Protocols.SetUnencryptedHTTP2(true)
+	t.DialTLSContext = t.DialContext // the dialer makes the handshake
 	return t
 }
 
@@ -68,6 +71,9 @@ func (x *exchange) sendH2C(to destination, out *http.Request) (*http.Response, e
 		},
 	}))
 	out.URL = &url.URL{Scheme: "http", Host: to.poolKey().asHost()}
+	if to.choice.Backend.Transport.IsTLS() {
+		out.URL.Scheme = "https"
+	}
 	if out.URL.Opaque = out.RequestURI; strings.HasPrefix(out.RequestURI, "//") {
 		out.URL.Opaque = "//" + out.Host + out.RequestURI // it takes two slashes for the start of a host, and removes this one
 	}

@@ -40,7 +40,8 @@ func (to destination) poolKey() poolKey {
 
 // asHost returns the key as the host of a URL, by which http.Transport pools its connections.
 func (k poolKey) asHost() string {
-	return hex.EncodeToString(fmt.Append(nil, k.slot.ID, "\x00", k.endpoint, k.epoch))
+	e := k.endpoint
+	return hex.EncodeToString(fmt.Append(nil, k.slot.ID, "\x00", e.POP, "\x00", e.Addr, e.Transport.Hash(), k.epoch))
 }
 
 // keptConn is an HTTP/1.1 connection with a backend. One request uses it at a time.
@@ -50,7 +51,7 @@ type keptConn struct {
 	limit  io.LimitedReader // of Conn, below in
 	in     *bufio.Reader
 	expiry *time.Timer     // runs while it is idle
-	socket syscall.RawConn // nil if it has no descriptor, as through another POP
+	socket syscall.RawConn // nil with TLS, or if it has no descriptor, as through another POP
 	watch  chan error      // without a socket: gets the result of a Peek that began when it became idle
 }
 

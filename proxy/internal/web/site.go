@@ -92,19 +92,23 @@ type epoch struct {
 
 // epochOf returns the epoch of a new connection. Through another POP it changes with the link. Otherwise a busy
 // connection would keep that POP's old process alive after an upgrade, and lose a request when the POP stops.
-// It also changes each minute, because a POP before 0.3 does not announce its end.
+// It also changes each minute, because a POP before 0.3 does not announce its end, and because socket_roots
+// may no longer allow a socket.
 func (s *Site) epochOf(b *mesh.Backend) epoch {
-	if b.Through == "" {
-		return epoch{}
+	switch {
+	case b.Through != "":
+		return epoch{s.server.cfg.Dialer.LinkID(b.Through), time.Now().Unix() / 60}
+	case b.Transport.IsSocket():
+		return epoch{minute: time.Now().Unix() / 60}
 	}
-	return epoch{s.server.cfg.Dialer.LinkID(b.Through), time.Now().Unix() / 60}
+	return epoch{}
 }
 
 // dialError means that a request has not reached the backend.
 type dialError struct{ error }
 
 // dial connects to a backend, and tells the router the result.
-func (s *Site) dial(ctx context.Context, to destination, early Early) (net.Conn, error) {
+func (s *Site) dial(ctx context.Context, to destination, protocol string, early Early) (net.Conn, error) {
 	d, slot := s.server.cfg.Dialer, to.choice.Slot
 	var descriptors spool.Descriptors
 	if to.choice.Backend.Through == "" {
@@ -113,7 +117,9 @@ func (s *Site) dial(ctx context.Context, to destination, early Early) (net.Conn,
 		}
 		descriptors = d
 	}
-	conn, rtt, err := d.Dial(ctx, dialer.To(to.choice.Backend), cmp.Or(s.service.ConnectTimeout, s.server.Settings().ConnectTimeout), early)
+	target := dialer.To(to.choice.Backend)
+	target.Protocol = protocol
+	conn, rtt, err := d.Dial(ctx, target, cmp.Or(s.service.ConnectTimeout, s.server.Settings().ConnectTimeout), early)
 	if err == nil {
 		slot.Connected(rtt)
 		slot.Relayed(int64(len(early.Bytes)), 0)

@@ -14,8 +14,11 @@ type transport interface {
 }
 
 func transportOf(b *mesh.Backend) transport {
-	if b.Files != "" {
+	switch {
+	case b.Files != "":
 		return directory{}
+	case b.Transport.IsTLS():
+		return virtualHost{}
 	}
 	return network{}
 }

@@ -7,6 +7,8 @@
 //
 // To the rest of the mesh such a backend is an ordinary one. Its port is closed while its directory cannot be served,
 // so the backend is down, and a fault says why. Package fileserver answers the requests, and checks each of them.
+//
+// The same check of paths decides which Unix sockets may be backends: see sockets.go.
 package files
 
 import (
@@ -49,6 +51,7 @@ type Servers struct {
 	served           sync.Map // a copy of open for requests, because mu may wait for a file system
 	wakeup           chan struct{}
 	access           atomic.Pointer[fileserver.Access]
+	socketRoots      atomic.Pointer[fileserver.Access]
 	faults           atomic.Pointer[[]mesh.Fault]
 	connections      sync.WaitGroup // and the goroutines that accept them
 	descriptors      atomic.Int64   // one for each connection, and one for each request
@@ -80,8 +83,9 @@ func New(cfg *config.Config, router *route.Router, checkDescriptors func() error
 	return s
 }
 
-// Configure applies the setting file_roots.
+// Configure applies the settings file_roots and socket_roots.
 func (s *Servers) Configure(cfg *config.Config) {
+	s.socketRoots.Store(fileserver.NewAccess(cfg.SocketRoots))
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.cfg, s.roots, s.privateAt = cfg, fileserver.NewAccess(cfg.FileRoots), time.Time{}
@@ -193,9 +197,14 @@ func (s *Servers) checkLocked(dir string) error {
 	}
 }
 
+// isOwn reports whether a backend's directory or socket is on this machine.
+func (s *Servers) isOwn(b *mesh.Backend) bool {
+	return b.At == "" || b.At == s.router.Snapshot().Self.Node
+}
+
 // checkOwn checks the directory of a backend, unless another POP serves it.
 func (s *Servers) checkOwn(b *mesh.Backend) error {
-	if b.At != "" && b.At != s.router.Snapshot().Self.Node {
+	if !s.isOwn(b) {
 		return nil
 	}
 	s.mu.Lock()

@@ -40,7 +40,7 @@ func checkRow(b *mesh.Backend, all []*mesh.Backend, position int) error {
 		return errors.New("an agent has registered the backend; add another one for the directory")
 	case position >= maxDirectories:
 		return fmt.Errorf("a POP serves at most %d directories; remove a backend, or serve the directory above them", maxDirectories)
-	case !b.Addr.Addr().IsLoopback():
+	case !b.Addr.Addr().IsLoopback() || !b.Transport.IsPlainTCP():
 		return fmt.Errorf("a directory needs a loopback address, such as 127.0.0.1:%d", firstPort)
 	}
 	return nil

@@ -125,7 +125,7 @@ func (a *Access) Check(path string) error {
 	return dir.Close()
 }
 
-// ForbiddenError is the error for a directory that a POP must not serve.
+// ForbiddenError is the error for a directory or a socket that a POP must not use.
 type ForbiddenError struct{ reason string }
 
 func (e *ForbiddenError) Error() string { return e.reason }

@@ -1,6 +1,8 @@
 package fileserver
 
 import (
+	"os"
+	"path/filepath"
 	"syscall"
 	"unsafe"
 
@@ -25,3 +27,16 @@ func pathOf(fd int, _ bool) (string, error) {
 	}
 	return unix.ByteSliceToString(path[:]), nil
 }
+
+// locateSocket returns a handle without a file, because macOS cannot open a socket.
+func locateSocket(path string) (*handle, error) {
+	real, err := filepath.EvalSymlinks(path)
+	if err != nil {
+		return nil, err
+	}
+	info, err := os.Lstat(real)
+	return &handle{path: real, info: info}, err
+}
+
+// socketName returns the socket's path. A user that can write to its directory can replace it after the check.
+func (h *handle) socketName() string { return h.path }

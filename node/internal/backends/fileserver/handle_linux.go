@@ -29,3 +29,8 @@ func pathOf(fd int, isDir bool) (string, error) {
 	}
 	return strings.TrimSuffix(path, " (deleted)"), nil
 }
+
+func locateSocket(path string) (*handle, error) { return locate(nil, path) }
+
+// socketName returns a name that leads to this socket, whatever happens to its path.
+func (h *handle) socketName() string { return descriptorDir + strconv.Itoa(h.fd) }

@@ -45,16 +45,29 @@ func (a *Access) explain(path string, err error) error {
 	case !errors.Is(err, fs.ErrPermission):
 		return err
 	}
-	closed := real // the last directory on the way that can be seen
-	info, err := os.Stat(closed)
-	for err != nil && closed != "/" {
-		closed = filepath.Dir(closed)
-		info, err = os.Stat(closed)
-	}
-	if err == nil && info.Mode()&0o010 != 0 && statOf(info).Gid != 0 {
-		return fmt.Errorf("only a group may read %s: "+dropIn, closed, "SupplementaryGroups="+groupName(statOf(info).Gid))
+	closed, info := lastVisible(real)
+	if group := groupWith(info, 0o010); group != "" {
+		return fmt.Errorf("only a group may read %s: "+dropIn, closed, "SupplementaryGroups="+group)
 	}
 	return fmt.Errorf("user %s may not read it; run: chmod o+rx %s", userName(), closed)
+}
+
+// lastVisible returns the last directory on the way to path that can be seen. The info is nil if there is none.
+func lastVisible(path string) (string, fs.FileInfo) {
+	info, err := os.Stat(path)
+	for err != nil && path != "/" {
+		path = filepath.Dir(path)
+		info, err = os.Stat(path)
+	}
+	return path, info
+}
+
+// groupWith returns the group of a file if that has a permission and is not root, and otherwise "".
+func groupWith(info fs.FileInfo, bit fs.FileMode) string {
+	if info == nil || info.Mode()&bit == 0 || statOf(info).Gid == 0 {
+		return ""
+	}
+	return groupName(statOf(info).Gid)
 }
 
 // isHidden reports whether ProtectHome has replaced a home by a closed directory, or by one that lacks the root.

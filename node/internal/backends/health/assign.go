@@ -73,7 +73,11 @@ func (m *Monitor) assignChecks(now time.Time) {
 
 // Target returns how a check is made of a backend: with the host name and the PROXY header that clients bring.
 func Target(snap *mesh.Snapshot, b *mesh.Backend, check mesh.Check) checker.Target {
-	target := checker.Target{ID: b.ID, Addr: b.Addr, Check: check, Proxy: b.ProxyOut}
+	target := checker.Target{ID: b.ID, Addr: b.Addr, Transport: b.Transport, Check: check, Proxy: b.ProxyOut}
+	if b.Transport.IsTLS() {
+		s, ok := snap.BackendService(b.App)
+		target.H2C, target.Check.Host = ok && s.HTTP == mesh.H2C, cmp.Or(check.Host, b.Endpoint().HostHeader())
+	}
 	if !check.IsHTTP() && !check.IsGRPC() {
 		return target
 	}

@@ -8,7 +8,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/health/checker"
 	"github.com/edgeproxy/edgeproxy/internal/loops/ticks"
 	"github.com/edgeproxy/edgeproxy/internal/system/exhausted"
 	"github.com/edgeproxy/edgeproxy/mesh"
@@ -221,7 +220,7 @@ func (m *Monitor) probeBackend(ctx context.Context, b *mesh.Backend) error {
 	check, down := m.checkOfLocked(b), m.downLocked(b.ID)
 	m.mu.Unlock()
 	if check.Kind != mesh.CheckOff && b.Through == "" {
-		if err := m.checker.Check(ctx, checker.Target{Addr: b.Addr, Proxy: b.ProxyOut, Check: probeCheck}); err != nil {
+		if err := m.checker.Check(ctx, Target(m.router.Snapshot(), b, probeCheck)); err != nil {
 			return fmt.Errorf("%s: %w", b.ID, err)
 		}
 	} else if at, failures := m.router.LastConnect(b.ID); down || failures >= lostAfter && time.Since(at) < time.Minute {

@@ -61,6 +61,9 @@ func (r *Registry) Register(ctx context.Context, set api.Registration) error {
 		if err != nil {
 			return err
 		}
+		if !b.Transport.IsPlainTCP() {
+			return &mesh.FieldError{Field: "ip", Message: "is not an IP address; only an operator can give a backend a Unix socket or TLS"}
+		}
 		if b.Host != "" {
 			return &mesh.FieldError{Field: "ip", Message: fmt.Sprintf("%q is not an IP address; only an operator can give a backend a host name", b.Host)}
 		}

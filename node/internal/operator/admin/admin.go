@@ -50,6 +50,7 @@ type Config struct {
 	POPs        func() []string          // returns the names of the POPs of the mesh
 	Regions     func() map[string]string // returns the region of each POP
 	Reserved    func() map[string]string // returns the addresses that services cannot have, with their purpose
+	TryConnect  func(context.Context, *mesh.Backend) (rtt time.Duration, err error)
 }
 
 // Database is the routing database of a POP, which can be opened anew.

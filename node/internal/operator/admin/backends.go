@@ -178,11 +178,11 @@ func (a *Admin) savePatch(ctx context.Context, id string, set api.Patch, create 
 		if err != nil {
 			return err
 		}
-		change := options.Change{Values: schema.Given(set), New: create, Force: set.Force, Lacking: a.cfg.Lacking}
+		change := options.Change{Values: optionValues(set, old, &next), New: create, Force: set.Force, Lacking: a.cfg.Lacking}
 		if err := options.Put(tx, sqlite.Backends, id, change); err != nil {
 			return err
 		}
-		if err := a.checkFilesRow(next, set, create); err != nil {
+		if err := cmp.Or(a.checkFilesRow(next, set, create), a.checkSocket(next, set, create), a.checkTLS(tx, next, set, create)); err != nil {
 			return err
 		}
 		if resolved.IsValid() {
@@ -214,6 +214,9 @@ func (a *Admin) savePatch(ctx context.Context, id string, set api.Patch, create 
 	b.Warnings = append(b.Warnings, warnings.Advice(a.router.Snapshot(), id, set, a.cfg.EmptyRegion)...)
 	if b.State == "unresolved" || b.Files != "" && b.State == string(route.Down) {
 		b.Warnings = append(b.Warnings, b.Why)
+	}
+	if changesEndpoint(set) {
+		a.addFirstConnect(ctx, &b)
 	}
 	if err == nil && (create || set.App != nil) {
 		b.Reach = a.listener().Reach(a.router.Snapshot(), b.App)

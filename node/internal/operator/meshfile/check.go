@@ -98,12 +98,20 @@ func (c change) checkBackend(all []mesh.Service, cfg Config) error {
 		return err
 	}
 	b, err := backendrows.Parse(c.old.id, c.section.row(c.old.id, v), nil, nil)
-	if err == nil && b.Addr.IsValid() && (v["pop"] == nil || v["pop"] == cfg.Snapshot.Self.Node) {
+	if err != nil {
+		return err
+	}
+	if b.Addr.IsValid() && (v["pop"] == nil || v["pop"] == cfg.Snapshot.Self.Node) {
 		if why := cfg.LoopGuard.OperatorRefusal(all, b.Addr); why != "" {
 			return &mesh.FieldError{Field: "ip", Message: why}
 		}
 	}
-	return err
+	b.At = v.text("pop")
+	if moves := v["ip"] != c.old.values["ip"] || v["pop"] != c.old.values["pop"]; moves && cfg.Files != nil && !cfg.Force {
+		err = cfg.Files.CheckSocket(&b)
+	}
+	service, _ := (&mesh.Snapshot{Services: all}).BackendService(b.App)
+	return cmp.Or(err, backendrows.CheckTLS(b, v, service))
 }
 
 // checkKnown returns an error if the change sets an option that a POP does not know.

@@ -99,7 +99,7 @@ func (s *state) mistakes(changed map[string]bool) (all []mistake) {
 	for _, r := range warnings.DanglingAliases(s.Snapshot) {
 		add(r.Value, "the DNS name %s points to the app %s, which does not exist", r.Name, r.Value)
 	}
-	return all
+	return append(all, s.endpointMistakes()...)
 }
 
 // checkRule adds a mistake if a client rule guards nothing.

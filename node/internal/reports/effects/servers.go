@@ -9,8 +9,14 @@ import (
 	"github.com/edgeproxy/edgeproxy/node/internal/rows/snapshot"
 )
 
-// serverOf identifies the program behind a backend. It stays the same if the backend gets another ID or app.
-func serverOf(b *mesh.Backend) endpoint.Endpoint { return b.RowEndpoint() }
+// serverOf identifies the program behind a backend. It stays the same if the backend gets another ID or app, or TLS.
+func serverOf(b *mesh.Backend) endpoint.Endpoint {
+	e := b.RowEndpoint()
+	if e.Transport.IsTLS() {
+		e.Transport = endpoint.Transport{}
+	}
+	return e
+}
 
 // compareServers warns if a server comes to another app, and that opens it.
 func (c *comparison) compareServers() {

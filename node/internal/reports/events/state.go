@@ -47,7 +47,7 @@ func backendState(b *mesh.Backend) api.BackendState {
 		Weight: b.Weight, SoftLimit: b.SoftLimit, HardLimit: b.HardLimit, Country: b.Country,
 		State: cmp.Or(string(route.Excluded(b, 0)), "up"), Failing: failing(b),
 	}
-	if !b.Addr.IsValid() { // only the POP that reaches it resolves its name
+	if !b.Addr.IsValid() || !b.Transport.IsPlainTCP() { // only the POP that reaches it resolves its name
 		s.Addr = b.HostPort()
 	}
 	if b.Check != nil {

@@ -16,9 +16,12 @@ var columns = map[route.Exclusion][]string{
 	route.Unhealthy: {"healthy"},
 	route.Deleted:   {"deleted"},
 	route.Draining:  {"draining"},
-	route.Down:      {"wg_ip", "port", "pop", "health_check", "proxy_protocol"},
+	route.Down:      {"wg_ip", "port", "pop", "health_check", "proxy_protocol", "value"}, // of one of tlsOptions
 	gone:            {"app"},
 }
+
+// tlsOptions are the options of a backend that can make its handshakes fail.
+var tlsOptions = []string{"restrict_tls_name", "restrict_trust"}
 
 // rowChange is the change of one row.
 type rowChange struct {
@@ -45,8 +48,10 @@ func newRecentRows(changes []history.Change, snap *mesh.Snapshot) *recentRows {
 			case sqlite.Services.Name:
 				all.byApp[key] = append(all.byApp[key], rowChange{&rows[i], c, nil, order})
 			case sqlite.Options.Name:
-				if table, app, name := schema.CutOptionID(key); table == sqlite.Services.Name && slices.Contains(directions, name) {
-					all.directions[app] = append(all.directions[app], rowChange{&rows[i], c, mesh.Tables.Get(table).Option(name), order})
+				if table, owner, name := schema.CutOptionID(key); table == sqlite.Services.Name && slices.Contains(directions, name) {
+					all.directions[owner] = append(all.directions[owner], rowChange{&rows[i], c, mesh.Tables.Get(table).Option(name), order})
+				} else if table == sqlite.Backends.Name && slices.Contains(tlsOptions, name) {
+					all.byBackend[owner] = append(all.byBackend[owner], rowChange{&rows[i], c, nil, order})
 				}
 			case sqlite.Backends.Name, sqlite.BackendOptions.Name, sqlite.BackendPops.Name:
 				all.byBackend[key] = append(all.byBackend[key], rowChange{&rows[i], c, nil, order})
@@ -54,7 +59,7 @@ func newRecentRows(changes []history.Change, snap *mesh.Snapshot) *recentRows {
 		}
 	}
 	for _, p := range snap.Problems {
-		all.invalid[p.ID] = all.invalid[p.ID] || p.Table == sqlite.Backends.Name
+		all.invalid[p.ID] = all.invalid[p.ID] || p.Table == sqlite.Backends.Name && !p.Part
 	}
 	return all
 }

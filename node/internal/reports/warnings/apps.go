@@ -136,12 +136,13 @@ func strandedBackends(v *view) []api.Warning {
 	return []api.Warning{{Text: text, Command: "edgeproxy backend remove " + shellword.Quote(last)}}
 }
 
-// backendsWithoutPOP warns of backends at a loopback address, which means another machine on each POP.
+// backendsWithoutPOP warns of backends at a loopback address or a socket, which means another machine on each POP.
 // For a directory that is intended.
 func backendsWithoutPOP(v *view) []api.Warning {
 	var ids []string
 	for b := range v.snap.All() {
-		if b.At == "" && b.Files == "" && b.Addr.Addr().IsLoopback() && len(v.pops.Alive) > 0 && !b.Deleted && !v.POP.AllowsBackend(b.Addr.Addr()) {
+		isLocal := b.Addr.Addr().IsLoopback() || b.Transport.IsSocket()
+		if b.At == "" && b.Files == "" && isLocal && len(v.pops.Alive) > 0 && !b.Deleted && !v.POP.AllowsBackend(b.Addr.Addr()) {
 			ids = append(ids, b.ID)
 		}
 	}

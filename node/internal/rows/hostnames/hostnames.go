@@ -130,7 +130,7 @@ func (r *Resolver) setAddrLocked(b *mesh.Backend, inUse *mesh.Snapshot) *mesh.Fi
 		return nil
 	}
 	a, answered := r.answers[b.Host]
-	if old, ok := inUse.Backend(b.ID); ok && !answered && old.At == b.At && old.Addr.IsValid() {
+	if old, ok := inUse.Backend(b.ID); ok && !answered && old.At == b.At && old.Transport == b.Transport && old.Addr.IsValid() {
 		b.Addr = old.Addr
 		return nil
 	}

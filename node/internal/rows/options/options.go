@@ -8,6 +8,7 @@
 package options
 
 import (
+	"cmp"
 	"fmt"
 	"net"
 	"net/netip"
@@ -16,6 +17,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
+	"github.com/edgeproxy/edgeproxy/internal/endpoint"
 	"github.com/edgeproxy/edgeproxy/internal/routes"
 	"github.com/edgeproxy/edgeproxy/internal/schema"
 	"github.com/edgeproxy/edgeproxy/mesh"
@@ -103,7 +105,9 @@ func (change Change) needs(owner sqlite.Table) (all []need) {
 	if owner.Name == sqlite.Tokens.Name && change.Values["role"] == api.RoleRequests {
 		all = append(all, need{string(poplist.Requests), "the role requests"})
 	}
-	if change.hasHostName() {
+	if addr, _ := cmp.Or(change.Values["addr"], change.Values["ip"]).(string); endpoint.HasPrefix(addr) {
+		all = append(all, need{string(poplist.Endpoints), "an address with unix: or https://"})
+	} else if change.hasHostName() {
 		all = append(all, need{string(poplist.HostNames), "a host name as a backend's address"})
 	}
 	text, _ := change.Values["routes"].(string)

@@ -20,6 +20,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/internal/dialer"
 	"github.com/edgeproxy/edgeproxy/internal/endpoint"
 	"github.com/edgeproxy/edgeproxy/internal/loops/ticks"
 	"github.com/edgeproxy/edgeproxy/internal/serverid"
@@ -47,6 +48,8 @@ type Config struct {
 	ConnectTimeout func() time.Duration
 	// CheckDescriptors returns an error if clients have taken the file descriptors that the POP has for them.
 	CheckDescriptors func() error
+	// Sockets decides which Unix sockets may be backends.
+	Sockets dialer.Sockets
 }
 
 // Mesh connects to the other POPs.
@@ -78,7 +81,7 @@ type Tunnels struct {
 // New returns Tunnels without links.
 func New(cfg Config, m Mesh, router *route.Router, guard LoopGuard, log zerolog.Logger) *Tunnels {
 	t := &Tunnels{cfg: cfg, mesh: m, router: router, loopGuard: guard, log: log}
-	t.Tunnels = tunnel.New(tunnel.Config{Open: t.open, Endpoint: t.awaitBackend}, log)
+	t.Tunnels = tunnel.New(tunnel.Config{Open: t.open, Endpoint: t.awaitBackend, Dialer: &dialer.Dialer{Sockets: cfg.Sockets}}, log)
 	return t
 }
 

@@ -1,0 +1,60 @@
+package main
+
+import (
+	"crypto/x509"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+
+	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/internal/endpoint"
+	"github.com/edgeproxy/edgeproxy/internal/text/pasted"
+)
+
+// maxTrustFile is the number of bytes that --trust reads of a file.
+const maxTrustFile = 1 << 20
+
+// readTrust replaces the name of a file in --trust by its certificates, because the other POPs lack the file.
+func readTrust(set *api.Patch) error {
+	if set.Trust == nil || endpoint.IsTrustWord(*set.Trust) {
+		return nil
+	}
+	certificates, err := readCertificates(*set.Trust)
+	if err == nil {
+		_, err = endpoint.ParseTrust(certificates)
+	}
+	if err != nil {
+		return usagef("--trust: %v", err)
+	}
+	set.Trust = &certificates
+	return nil
+}
+
+// readCertificates returns the certificates of a PEM or DER file as PEM. It leaves out all else, such as a private key.
+func readCertificates(name string) (string, error) {
+	const kind, remedy = "CERTIFICATE", "give a PEM file with the certificate of the backend's authority, sha256:FINGERPRINT, or any"
+	f, err := os.Open(name)
+	if err != nil {
+		return "", fmt.Errorf("cannot open %.200s: %w; %s", name, errors.Unwrap(err), remedy)
+	}
+	defer f.Close()
+	data, err := io.ReadAll(io.LimitReader(f, maxTrustFile))
+	if err != nil {
+		return "", fmt.Errorf("%w; %s", err, remedy)
+	}
+	if _, err := x509.ParseCertificate(data); err == nil {
+		data = pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: data})
+	}
+	var all []byte
+	for block, rest := pem.Decode([]byte(pasted.Secret(string(data)))); block != nil; block, rest = pem.Decode(rest) {
+		if block.Type == kind {
+			all = append(all, pem.EncodeToMemory(block)...)
+		}
+	}
+	if all == nil {
+		return "", fmt.Errorf("%s has no certificate; %s", name, remedy)
+	}
+	return string(all), nil
+}
