@@ -54,6 +54,9 @@ func (r *rig) placeWebApp(ctx context.Context, targets []*target) error {
 	}
 	for _, t := range targets {
 		t.backends = []netip.AddrPort{r.webAppAddr}
+		if t.layer == layerToTLS {
+			t.backends[0] = netip.AddrPortFrom(appTLSIP, r.webAppAddr.Port())
+		}
 	}
 	return nil
 }
@@ -68,7 +71,7 @@ func (r *rig) launchWebApp(ctx context.Context) error {
 		return err
 	}
 	var reply backendReply
-	if err := r.webApp.Ask(ctx, askGrace, r.webAppAddr, &reply); err != nil {
+	if err := r.webApp.Ask(ctx, askGrace, webAppJob{r.webAppAddr, r.dir}, &reply); err != nil {
 		return err
 	}
 	if reply.Err != "" {
@@ -77,14 +80,14 @@ func (r *rig) launchWebApp(ctx context.Context) error {
 	return nil
 }
 
-// startWebApp answers every request at addr with a page, until the process ends.
-func startWebApp(addr netip.AddrPort) backendReply {
-	ln, err := net.Listen("tcp", addr.String())
+// startWebApp answers every request with a page, until the process ends.
+func startWebApp(job webAppJob) backendReply {
+	listeners, err := job.listen()
 	if err != nil {
 		return backendReply{Err: err.Error()}
 	}
 	short, long := bytes.Repeat([]byte("x"), pageSize), longPage()
-	go http.Serve(ln, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	app := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		page := short
 		switch r.URL.Path {
 		case longPagePath:
@@ -98,7 +101,10 @@ func startWebApp(addr netip.AddrPort) backendReply {
 		}
 		w.Header().Set("Content-Type", "text/plain")
 		_, _ = w.Write(page) // the client counts what fails
-	}))
+	})
+	for _, ln := range listeners {
+		go http.Serve(ln, app)
+	}
 	return backendReply{}
 }
 

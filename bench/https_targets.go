@@ -68,6 +68,10 @@ func (t *target) addEdgeproxyTwins(ctx context.Context, bin string) {
 		t.addServiceTwin(layerSite, bin, "--website", "--host", siteName)
 		t.addSiteFiles(addDirectory)
 	}
+	if help, _ := exec.CommandContext(ctx, bin, "backend", "add", "--help").Output(); bytes.Contains(help, []byte("unix:")) {
+		t.addEndpointTwin(layerToSocket, bin)
+		t.addEndpointTwin(layerToTLS, bin)
+	}
 	help, _ := exec.CommandContext(ctx, bin, "service", "add", "--help").Output()
 	if bytes.Contains(help, []byte("--cache ")) {
 		t.addServiceTwin(layerCache, bin, "--website", "--cache", "--host", siteName)
@@ -140,6 +144,8 @@ func (t *target) useCaddy(ctx context.Context) error {
 	t.addConfigTwin(layerHTTPS, caddyHTTPS, bin, "run", "--config", "config")
 	t.addConfigTwin(layerSite, strings.Replace(caddyHTTPS, `"routes": [`, caddySiteRoutes, 1), bin, "run", "--config", "config")
 	t.addSiteFiles(nil)
+	t.addConfigTwin(layerToSocket, caddyToSocket, bin, "run", "--config", "config")
+	t.addConfigTwin(layerToTLS, caddyToTLS, bin, "run", "--config", "config")
 	return nil
 }
 

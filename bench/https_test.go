@@ -16,7 +16,7 @@ import (
 func TestHTTPS(t *testing.T) {
 	needs.Declare(t, needs.Machine, needs.Root, needs.Debian("caddy", "haproxy", "libnginx-mod-stream", "nghttp2-client", "nginx-light"))
 	cfg := config{
-		rounds: 1, window: 200 * time.Millisecond, measures: slices.Concat(tlsMeasures(), httpsMeasures(), siteMeasures()),
+		rounds: 1, window: 200 * time.Millisecond, measures: slices.Concat(tlsMeasures(), httpsMeasures(), siteMeasures(), endpointMeasures()),
 		conns: 4, streams: 1, idleConns: 50, targets: []string{edgeproxy, haproxy, nginx, caddy},
 	}
 	dir := t.TempDir()
@@ -40,8 +40,8 @@ func TestHTTPS(t *testing.T) {
 		want := len(targets)
 		if m.layer == layerTLS || m.layer == layerSite {
 			want-- // Caddy, or HAProxy
-		} else if m.layer == layerCache {
-			want = 2 // edgeproxy and nginx
+		} else if m.layer == layerCache || m.layer == layerToSocket || m.layer == layerToTLS {
+			want = 2 // edgeproxy and one peer
 		}
 		for _, f := range m.figures {
 			if rows := res.rows(f); len(rows) != want {
@@ -65,7 +65,7 @@ func TestHTTPS(t *testing.T) {
 			t.Errorf("%s answers %v requests a second, as without a cache", name, rate.Median)
 		}
 	}
-	if notes := res.notes(); len(res.errorCounts) > 0 || strings.Count(notes, "edgeproxy to caddy") != len(httpsMeasures())+len(siteMeasures())-1 { // all but hit
+	if notes := res.notes(); len(res.errorCounts) > 0 || strings.Count(notes, "edgeproxy to caddy") != len(httpsMeasures())+len(siteMeasures())+len(endpointMeasures())-1 { // all but hit
 		t.Errorf("want no errors, and ratios to Caddy:%s", notes)
 	}
 }

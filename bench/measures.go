@@ -29,12 +29,14 @@ type outcome struct {
 type layer string
 
 const (
-	layerTCP   layer = ""
-	layerTLS   layer = "tls"
-	layerHTTPS layer = "https"
-	layerSite  layer = "site"  // HTTPS with compression and files
-	layerCache layer = "cache" // HTTPS with a cache and compression
-	layerQueue layer = "queue" // plain HTTP with a limit; its measure starts the processes
+	layerTCP      layer = ""
+	layerTLS      layer = "tls"
+	layerHTTPS    layer = "https"
+	layerSite     layer = "site"      // HTTPS with compression and files
+	layerCache    layer = "cache"     // HTTPS with a cache and compression
+	layerToSocket layer = "to-socket" // HTTPS, with the backend at a Unix socket
+	layerToTLS    layer = "to-tls"    // HTTPS, with TLS to the backend
+	layerQueue    layer = "queue"     // plain HTTP with a limit; its measure starts the processes
 )
 
 // measure is a kind of measurement. It has either each, which measures one target, or all, which measures all together.
@@ -108,7 +110,7 @@ func allMeasures() []measure {
 				{Key: "start.reply", Title: "  exec to first reply", Unit: "ms", Digits: 1},
 			},
 		},
-	}, tlsMeasures(), httpsMeasures(), siteMeasures(), queueMeasures())
+	}, tlsMeasures(), httpsMeasures(), siteMeasures(), endpointMeasures(), queueMeasures())
 }
 
 func churnFigures(key, title string) []figures.Figure {
