@@ -137,6 +137,7 @@ func (d *deployment) publish() {
 func (d *deployment) prepare(planned *harness.POP, machine int) *pop {
 	p := &pop{POP: planned, name: popNames[machine], machine: machine, fileRoot: d.t.TempDir()}
 	p.SetEnv("EDGEPROXY_FILE_ROOTS", p.fileRoot)
+	p.SetEnv("EDGEPROXY_SOCKET_ROOTS", p.fileRoot)
 	certDir := d.t.TempDir()
 	d.fileCert.Install(d.t, filepath.Join(certDir, "site"))
 	p.SetEnv("EDGEPROXY_CERT_DIR", certDir)

@@ -78,6 +78,7 @@ var groups = map[string][]event{
 	"policies": {
 		{"policies", setPolicies},
 		{"deploy", deployEach},
+		{"sockets and TLS", useSocketsAndTLS},
 		{"upgrade with policies", upgradeEach},
 		{"restart with policies", restartEach},
 		{"crash with policies", crashOne},

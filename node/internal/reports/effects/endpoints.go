@@ -31,17 +31,13 @@ func (s *state) endpointMistakes() (all []mistake) {
 
 // socketRisk returns what the services that lead to an app risk at a Unix socket, or "".
 func (s *state) socketRisk(app string) string {
-	const localUser = "so its server takes every TCP client for the POP's local user; make sure that it asks for a password (in PostgreSQL, not peer or trust)"
-	if slices.ContainsFunc(s.entrances(app), func(p place) bool { return p.isDefault }) {
-		return localUser
-	}
 	for _, name := range append(ways.Senders(s.Snapshot, app), app) {
 		site := s.Service(name)
 		for _, w := range ways.All(s.Snapshot, &site) {
 			switch {
-			case len(site.Listen) == 0 || !slices.Contains(w.Open(), app):
+			case len(s.places(name)) == 0 || !slices.Contains(w.Open(), app):
 			case site.HTTP == "":
-				return localUser
+				return "so its server takes every TCP client for the POP's local user; make sure that it asks for a password (in PostgreSQL, not peer or trust)"
 			case w.Target.HTTP != mesh.H2C && !ways.Options(w.Site, w.Target).Buffer:
 				return "which cannot be reset, so its server may take a cut upload for complete; give the service " + w.Target.App + " --buffer"
 			}

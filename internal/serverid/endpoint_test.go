@@ -1,0 +1,25 @@
+package serverid_test
+
+import (
+	"net/netip"
+	"testing"
+
+	"github.com/edgeproxy/edgeproxy/internal/endpoint"
+	"github.com/edgeproxy/edgeproxy/internal/serverid"
+	"github.com/edgeproxy/edgeproxy/mesh"
+)
+
+func TestOnlyAnotherTransportChangesTheNumber(t *testing.T) {
+	const released = 0x9e171f6602db2147
+	b := &mesh.Backend{Addr: netip.MustParseAddrPort("10.0.0.1:80"), At: "us", Through: "us"}
+	if got := serverid.Of(b); got != released {
+		t.Errorf("plain TCP has the number %#x, but older processes have another", got)
+	}
+	seen := map[uint64]bool{released: true}
+	for _, spec := range []endpoint.Spec{{Socket: "/a"}, {Socket: "/b"}, {TLS: true}, {TLS: true, Name: "a"}, {TLS: true, Trust: "any"}} {
+		if b.Transport = spec.Transport(); seen[serverid.Of(b)] {
+			t.Errorf("%+v has the number of another server", spec)
+		}
+		seen[serverid.Of(b)] = true
+	}
+}
