@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/internal/dialer"
-	"github.com/edgeproxy/edgeproxy/proxy/internal/rawio"
+	"github.com/edgeproxy/edgeproxy/internal/system/rawio"
 )
 
 // Overlay reaches backends that the kernel cannot, through a network stack in this

@@ -8,7 +8,7 @@ import (
 	"syscall"
 
 	"github.com/edgeproxy/edgeproxy/internal/dialer"
-	"github.com/edgeproxy/edgeproxy/proxy/internal/rawio"
+	"github.com/edgeproxy/edgeproxy/internal/system/rawio"
 	"golang.org/x/sys/unix"
 )
 

@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/internal/outcome"
+	"github.com/edgeproxy/edgeproxy/internal/system/rawio"
 	"github.com/edgeproxy/edgeproxy/mesh"
-	"github.com/edgeproxy/edgeproxy/proxy/internal/rawio"
 )
 
 // Certificates provides the certificates of services with mode TLSTerminate. Safe for

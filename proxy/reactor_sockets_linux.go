@@ -7,7 +7,7 @@ import (
 	"syscall"
 	"unsafe"
 
-	"github.com/edgeproxy/edgeproxy/proxy/internal/rawio"
+	"github.com/edgeproxy/edgeproxy/internal/system/rawio"
 	"github.com/edgeproxy/edgeproxy/proxy/reactor"
 	"golang.org/x/sys/unix"
 )

@@ -22,6 +22,12 @@ type KernelConn interface {
 	syscall.Conn
 }
 
+// SilenceReporter is a Conn that a pool can check without a descriptor, and without a goroutine that reads it.
+type SilenceReporter interface {
+	// IsSilent reports at once whether neither data nor an end has arrived. After false, the connection must be closed.
+	IsSilent() bool
+}
+
 // asConn converts the result of a connect.
 func asConn(conn net.Conn, err error) (Conn, error) {
 	if err != nil {

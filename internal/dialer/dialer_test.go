@@ -67,6 +67,23 @@ func TestSessionIsResumedOnlyOnRequest(t *testing.T) {
 	}
 }
 
+func TestIdleTLSConnectionReportsUnreadData(t *testing.T) {
+	server := httptest.NewTLSServer(http.NotFoundHandler())
+	defer server.Close()
+	conn, _, err := new(dialer.Dialer).Dial(t.Context(), dialer.Target{Endpoint: tlsEndpoint(server.Listener, "", endpoint.TrustAny)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close()
+	if !conn.(dialer.SilenceReporter).IsSilent() {
+		t.Fatal("a new connection is not silent")
+	}
+	io.WriteString(conn, "GET / HTTP/1.1\r\nHost: h\r\n\r\n")
+	if _, err := conn.Read(make([]byte, 1)); err != nil || conn.(dialer.SilenceReporter).IsSilent() {
+		t.Errorf("the rest of a response is not noticed: %v", err)
+	}
+}
+
 func TestLinkPassesNoPlainTextToTLS(t *testing.T) {
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

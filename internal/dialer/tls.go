@@ -8,7 +8,10 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/system/rawio"
 )
 
 // The values of Target.Protocol for HTTP.
@@ -24,7 +27,7 @@ var (
 
 // startTLS makes the handshake. It closes conn if that fails.
 func (d *Dialer) startTLS(ctx context.Context, conn Conn, to Target) (Conn, error) {
-	below := &belowTLS{Conn: conn}
+	below := &belowTLS{Conn: rawio.Wrap(conn).(Conn)}
 	secure := tls.Client(below, d.tlsConfigs.get(to, d.ResumesTLS))
 	err := secure.HandshakeContext(ctx)
 	if err == nil && to.Protocol == HTTP2 && secure.ConnectionState().NegotiatedProtocol != HTTP2 {
@@ -34,7 +37,11 @@ func (d *Dialer) startTLS(ctx context.Context, conn Conn, to Target) (Conn, erro
 		conn.Close()
 		return nil, fmt.Errorf("TLS handshake: %w", explainHandshake(err, to))
 	}
-	return &tlsConn{Conn: secure, below: below}, nil
+	c := &tlsConn{Conn: secure, below: below}
+	if socket, ok := below.Conn.(*rawio.Conn); ok {
+		return directTLSConn{c, socket}, nil
+	}
+	return c, nil
 }
 
 // explainHandshake replaces the errors that have a remedy. crypto/tls has no exported type for a received alert.
@@ -108,6 +115,21 @@ func (c *tlsConn) Close() error {
 		return c.below.Close()
 	}
 	return c.Conn.Close()
+}
+
+// directTLSConn is a tlsConn with a socket of the kernel below it. It implements SilenceReporter.
+type directTLSConn struct {
+	*tlsConn
+	socket *rawio.Conn
+}
+
+func (c directTLSConn) IsSilent() (silent bool) {
+	_ = c.socket.WhenReadable(func() error { // fails if the socket is closed
+		_, err := c.Read(make([]byte, 1)) // crypto/tls takes EAGAIN for a temporary error, and keeps its state
+		silent = err == syscall.EAGAIN
+		return nil
+	})
+	return silent
 }
 
 // belowTLS is the connection below a tlsConn. It can ignore the 5 s that crypto/tls allows for a close_notify.

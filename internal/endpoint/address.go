@@ -38,7 +38,7 @@ func Split(addr string) (host string, port int64, err error) {
 	}
 	host, port, ok := splitHostPort(addr)
 	if !ok {
-		return "", 0, fmt.Errorf("%.80q is not host:port, https://host or unix:PATH, such as 10.50.1.1:8080, \"[fd00::1]:8080\" or unix:/run/shop/app.sock", addr)
+		return "", 0, fmt.Errorf("%.80q is not ip:port, host:port, https://host or unix:PATH, such as 10.50.1.1:8080, \"[fd00::1]:8080\" or unix:/run/shop/app.sock", addr)
 	}
 	return cmp.Or(host, "127.0.0.1"), port, nil
 }

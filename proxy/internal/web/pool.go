@@ -11,8 +11,9 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/internal/dialer"
 	"github.com/edgeproxy/edgeproxy/internal/endpoint"
-	"github.com/edgeproxy/edgeproxy/proxy/internal/rawio"
+	"github.com/edgeproxy/edgeproxy/internal/system/rawio"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 )
 
@@ -47,12 +48,13 @@ func (k poolKey) asHost() string {
 // keptConn is an HTTP/1.1 connection with a backend. One request uses it at a time.
 type keptConn struct {
 	net.Conn
-	key    poolKey
-	limit  io.LimitedReader // of Conn, below in
-	in     *bufio.Reader
-	expiry *time.Timer     // runs while it is idle
-	socket syscall.RawConn // nil with TLS, or if it has no descriptor, as through another POP
-	watch  chan error      // without a socket: gets the result of a Peek that began when it became idle
+	key      poolKey
+	limit    io.LimitedReader // of Conn, below in
+	in       *bufio.Reader
+	expiry   *time.Timer            // runs while it is idle
+	socket   syscall.RawConn        // nil with TLS, or if it has no descriptor, as through another POP
+	reporter dialer.SilenceReporter // may be nil
+	watch    chan error             // without a socket or a reporter: gets the result of a Peek that began when it became idle
 }
 
 func newKeptConn(conn net.Conn, key poolKey) *keptConn {
@@ -61,6 +63,7 @@ func newKeptConn(conn net.Conn, key poolKey) *keptConn {
 	if socket, ok := conn.(*backendConn).Conn.(syscall.Conn); ok {
 		c.socket, _ = socket.SyscallConn() // fails only for a nil connection
 	}
+	c.reporter, _ = conn.(*backendConn).Conn.(dialer.SilenceReporter)
 	return c
 }
 
@@ -91,7 +94,7 @@ func (p *pool) put(c *keptConn) {
 		go c.Close()
 		return
 	}
-	if c.socket == nil {
+	if c.socket == nil && c.reporter == nil {
 		watch := make(chan error, 1)
 		c.watch = watch
 		go func() { _, err := c.in.Peek(1); watch <- err }()
@@ -122,6 +125,9 @@ func (p *pool) removeLocked(key poolKey, i int) {
 // isSilent reports whether nothing has arrived since the last answer: no end, and no bytes that the next
 // client would take for its answer.
 func (c *keptConn) isSilent() (silent bool) {
+	if c.reporter != nil {
+		return c.reporter.IsSilent()
+	}
 	if c.socket == nil {
 		return len(c.watch) == 0
 	}

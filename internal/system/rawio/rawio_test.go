@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/proxy/internal/rawio"
+	"github.com/edgeproxy/edgeproxy/internal/system/rawio"
 )
 
 func pair(t *testing.T) (near, far *rawio.Conn) {
