@@ -67,7 +67,7 @@ func TestTLSBackendHasOneNameAndNeedsTrust(t *testing.T) {
 		waitForPage(t, p, "/shop/?to="+url.QueryEscape(location), " "+cmp.Or(want, location)+" got")
 	}
 	for _, version := range []string{"--http", "--http=h2c"} { // a pooled connection must not outlive its trust
-		p.MustRun(t, "service", "set", "web", version)
+		p.MustRun(t, "service", "set", "web", "--mode", "tcp", version)
 		harness.ExpectOutput(t, p, "backend set web-1 --trust any --tls-name=", "not verified")
 		waitForPage(t, p, "/", "at localhost")
 		harness.ExpectOutput(t, p, "backend set web-1 --trust=", "unknown certificate", "sha256:")

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/internal/loops/sleep"
+	"github.com/edgeproxy/edgeproxy/internal/system/rawio"
 )
 
 // Sockets decides which Unix sockets may be used.
@@ -32,7 +33,7 @@ func (d *Dialer) connectSocket(ctx context.Context, path string) (net.Conn, erro
 	for pause := time.Millisecond; ; pause = min(2*pause, maxBacklogPause) {
 		switch err := d.Sockets.WithSocket(path, connect); {
 		case err == nil:
-			return unixConn{conn}, nil
+			return unixConn{rawio.UnixConn{UnixConn: conn}}, nil
 		case !errors.Is(err, syscall.EAGAIN):
 			return nil, err
 		case !sleep.For(ctx, pause):
@@ -41,7 +42,7 @@ func (d *Dialer) connectSocket(ctx context.Context, path string) (net.Conn, erro
 	}
 }
 
-type unixConn struct{ *net.UnixConn }
+type unixConn struct{ rawio.UnixConn }
 
 // SetLinger does nothing: a Unix socket has no reset.
 func (unixConn) SetLinger(int) error { return nil }
