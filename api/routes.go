@@ -102,6 +102,8 @@ func explainAtSite(ctx context.Context, pop POP, client netip.Addr, u *url.URL, 
 	}
 	if b, err := pop.Backend(ctx, e.Chosen); err == nil && b.Files != "" { // it fails if no backend was chosen
 		e.Conditions = append(e.Conditions, fileConditions(routes.NewTable(s.Routes), &d, ways.Host(u), path, b.SPA)...)
+	} else if err == nil {
+		e.Conditions = append(e.Conditions, describeEndpoint(b, &d)...)
 	}
 	return e, nil
 }

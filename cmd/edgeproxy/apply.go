@@ -180,10 +180,25 @@ func (t *target) printApplied(applied api.Applied) error {
 	return t.cli.printResult(applied, func() error { return t.cli.printLines(appliedLines(applied)) })
 }
 
+// isUnusedAddress reports whether a key is the port of a Unix socket, or a part of the address of a new directory.
+func isUnusedAddress(d api.Difference, key string) bool {
+	for _, v := range d.Values {
+		isNewDirectory := v.Key == "files" && d.Action != api.ActionChange
+		isSocket := v.Key == "ip" && namesSocket(v.New)
+		if isNewDirectory && key == "ip" || (isNewDirectory || isSocket) && key == "port" {
+			return true
+		}
+	}
+	return false
+}
+
 func appliedLines(applied api.Applied) (lines []string) {
 	for _, d := range applied.Differences {
 		lines = append(lines, d.Action+" "+d.Section+" "+d.Name)
 		for _, v := range d.Values {
+			if isUnusedAddress(d, v.Key) {
+				continue
+			}
 			if v.Key == "routes" {
 				before, errBefore := routesIn(v.Old)
 				after, errAfter := routesIn(v.New)
@@ -239,7 +254,7 @@ func describeSetting(value any) string {
 	case nil:
 		return "default"
 	case string:
-		if strings.Contains(v, "\n") { // a page
+		if strings.Contains(v, "\n") { // a page, or certificates
 			return fmt.Sprintf("(%d bytes)", len(v))
 		}
 		return v

@@ -4,11 +4,11 @@ import (
 	"bytes"
 	"fmt"
 	"maps"
-	"net"
 	"regexp"
 	"slices"
 	"strings"
 
+	"github.com/edgeproxy/edgeproxy/internal/endpoint"
 	"github.com/edgeproxy/edgeproxy/internal/schema"
 	"go.yaml.in/yaml/v3"
 )
@@ -101,7 +101,7 @@ func (s *section) node(e *entry, short bool) *yaml.Node {
 		case key == "maintenance": // a later apply of this file must not begin it again
 			name.LineComment = "is in maintenance; apply does not change that"
 		case key == "ip":
-			add("addr", scalar(net.JoinHostPort(fmt.Sprint(value), fmt.Sprint(e.values["port"]))))
+			add("addr", scalar(endpoint.Join(fmt.Sprint(value), fmt.Sprint(e.values["port"]))))
 		case key == routesKey && routesOf(value) != nil:
 			add(key, routesNode(routesOf(value)))
 		case short:

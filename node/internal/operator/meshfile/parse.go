@@ -14,6 +14,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"github.com/edgeproxy/edgeproxy/internal/endpoint"
 	"github.com/edgeproxy/edgeproxy/internal/schema"
 	"github.com/edgeproxy/edgeproxy/internal/text/duration"
 	"github.com/edgeproxy/edgeproxy/internal/text/pasted"
@@ -175,9 +176,9 @@ func (s *section) set(e *entry, key, value *yaml.Node) error {
 	case strings.ContainsRune(text, utf8.RuneError):
 		return errors.New("is not UTF-8 text; save the file as UTF-8")
 	case s == backendSection && key.Value == "addr":
-		host, port, err := net.SplitHostPort(strings.TrimSpace(text))
+		host, port, err := splitAddr(text)
 		if err != nil {
-			return fmt.Errorf("%.80q is not host:port, such as 10.50.1.1:8080 or \"[fd00::1]:8080\"", text)
+			return err
 		}
 		return cmp.Or(e.set(s.setting("ip"), host, key.Line), e.set(s.setting("port"), port, key.Line))
 	case s == serviceSection && key.Value == website.Name:
@@ -207,6 +208,16 @@ func (s *section) set(e *entry, key, value *yaml.Node) error {
 
 // freeTexts are the keys with one value that may have commas, so that a list would pass for one name.
 var freeTexts = []string{"app", "fallback", "files", "error_page"}
+
+// splitAddr returns the keys ip and port for the key addr. It keeps the spelling of host:port, so that an export of
+// any row can be applied without a difference.
+func splitAddr(addr string) (host, port string, err error) {
+	if host, port, err := net.SplitHostPort(strings.TrimSpace(addr)); err == nil && host != "" && !strings.Contains(addr, "/") {
+		return host, port, nil
+	}
+	host, number, err := endpoint.Split(addr)
+	return host, strconv.FormatInt(number, 10), err
+}
 
 // needUnits are the times whose flags take no bare number.
 var needUnits = []string{"connect_timeout", "idle_timeout", "keep_alive"}
