@@ -1,6 +1,7 @@
 package proxy
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -9,6 +10,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/internal/dialer"
 	"github.com/edgeproxy/edgeproxy/internal/outcome"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
@@ -176,10 +178,26 @@ func (c *connInfo) countGreeted() {
 	}
 }
 
+// TryConnect connects to a backend as its clients do, and sends nothing. It returns the time until the backend accepted.
+func (s *Server) TryConnect(ctx context.Context, b *mesh.Backend) (time.Duration, error) {
+	to, timeout := dialer.To(b), s.settings.Load().ConnectTimeout
+	if service, ok := s.router.Snapshot().BackendService(b.App); ok {
+		timeout = cmp.Or(service.ConnectTimeout, timeout)
+		if service.HTTP == mesh.H2C {
+			to.Protocol = dialer.HTTP2
+		}
+	}
+	conn, rtt, err := s.dial(ctx, to, timeout)
+	if err == nil {
+		conn.Close()
+	}
+	return rtt, err
+}
+
 // ClosesAtOnce connects to a backend and sends nothing. It reports whether the backend accepts the connection,
 // and closes it within route.EarlyEnd without a byte.
 func (s *Server) ClosesAtOnce(ctx context.Context, b *mesh.Backend) bool {
-	conn, _, err := s.dial(ctx, b, s.settings.Load().ConnectTimeout)
+	conn, _, err := s.dial(ctx, dialer.To(b), s.settings.Load().ConnectTimeout)
 	if err != nil {
 		return errors.Is(err, syscall.ECONNRESET) // it was established before
 	}
@@ -192,7 +210,7 @@ func (s *Server) ClosesAtOnce(ctx context.Context, b *mesh.Backend) bool {
 
 // SpeaksTLS connects to a backend, and reports whether it answers a TLS handshake within route.EarlyEnd.
 func (s *Server) SpeaksTLS(ctx context.Context, b *mesh.Backend) bool {
-	conn, _, err := s.dial(ctx, b, s.settings.Load().ConnectTimeout)
+	conn, _, err := s.dial(ctx, dialer.To(b), s.settings.Load().ConnectTimeout)
 	if err != nil {
 		return false
 	}

@@ -1,21 +1,19 @@
 package checker
 
 import (
-	"cmp"
 	"context"
 	"crypto/tls"
 	"fmt"
 	"io"
 	"net"
 	"net/http"
-	"net/netip"
 	"net/url"
 	"slices"
 	"strings"
 	"sync"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/internal/dialer"
 )
 
 // A socket that is closed with unread data sends a reset, which servers log as an error. So a check
@@ -41,20 +39,20 @@ func connectForRequest(ctx context.Context, _, _ string) (net.Conn, error) {
 	return ctx.Value(connectKey{}).(func() (net.Conn, error))()
 }
 
-// connect connects to the backend for an HTTP check. The connection is closed when ctx ends.
-func (c *Checker) connect(ctx context.Context, addr netip.AddrPort) (net.Conn, error) {
-	conn, err := c.dial(ctx, "tcp", addr.String())
+// connect connects to the backend, and sends its PROXY header. The connection is closed when ctx ends.
+func (c *Checker) connect(ctx context.Context, t Target) (net.Conn, error) {
+	conn, err := c.dial(ctx, t)
 	if err != nil {
 		return nil, err
 	}
 	draining := &drainingConn{Conn: conn}
 	context.AfterFunc(ctx, func() { draining.Close() })
-	return draining, sendHeader(ctx, conn)
+	return draining, sendHeader(conn, t.Proxy)
 }
 
 // drainingConn is a connection whose Close waits in the background until the server has closed too.
 type drainingConn struct {
-	net.Conn
+	dialer.Conn
 	once sync.Once
 }
 
@@ -65,25 +63,21 @@ func (c *drainingConn) Close() error {
 
 func (c *drainingConn) drain() {
 	defer c.Conn.Close()
-	if half, ok := c.Conn.(interface{ CloseWrite() error }); ok && half.CloseWrite() == nil {
+	if c.CloseWrite() == nil {
 		_ = c.SetDeadline(time.Now().Add(maxDrainTime)) // if it fails, so does the read
 		_, _ = io.CopyN(io.Discard, c.Conn, maxDrainBytes)
 	}
 }
 
 // checkHTTP returns no error if the backend answers with an expected status, whatever the body is.
-func (c *Checker) checkHTTP(outer context.Context, addr netip.AddrPort, t Target) (redirect string, err error) {
-	transport := c.http1
-	if t.H2C && addr == t.Addr && t.Proxy == mesh.ProxyOff && t.Check.Kind == mesh.CheckHTTP {
-		transport = c.h2
-	}
+func (c *Checker) checkHTTP(outer context.Context, t Target) (redirect string, err error) {
 	ctx, cancel := context.WithCancel(outer)
 	defer cancel()
-	req, err := newRequest(addr, t)
+	req, err := newRequest(t)
 	if err != nil {
 		return "", err
 	}
-	resp, err := c.send(ctx, transport, addr, req)
+	resp, err := c.send(ctx, t, req)
 	if err != nil {
 		return "", err
 	}
@@ -103,24 +97,33 @@ func (c *Checker) checkHTTP(outer context.Context, addr netip.AddrPort, t Target
 	// A web server often redirects to another name of the service without asking the app.
 	if name := strings.ToLower(to.Hostname()); name != t.Check.Host && slices.Contains(strings.Fields(t.Names), name) {
 		t.Check.Host, t.Names = name, ""
-		return c.checkHTTP(outer, addr, t)
+		return c.checkHTTP(outer, t)
 	}
 	public := url.URL{Scheme: to.Scheme, Host: to.Host, Path: to.Path} // the query may have a token
 	return fmt.Sprintf("%.100s", &public), nil
 }
 
-// send sends a request on a new connection to addr.
-func (c *Checker) send(ctx context.Context, transport *http.Transport, addr netip.AddrPort, req *http.Request) (*http.Response, error) {
-	connect := func() (net.Conn, error) { return c.connect(ctx, addr) }
+// send sends a request on a new connection.
+func (c *Checker) send(ctx context.Context, t Target, req *http.Request) (*http.Response, error) {
+	transport := c.http1
+	switch isHTTP2 := t.protocol() == dialer.HTTP2; {
+	case isHTTP2 && t.Transport.IsTLS():
+		transport, req.URL.Scheme = c.h2InTLS, "https"
+	case isHTTP2:
+		transport = c.h2
+	case t.Transport.IsTLS():
+		req.URL.Scheme = "http" // the dialer makes the handshake, and HTTP/1.1 does not send the scheme
+	}
+	connect := func() (net.Conn, error) { return c.connect(ctx, t) }
 	return transport.RoundTrip(req.WithContext(context.WithValue(ctx, connectKey{}, connect)))
 }
 
-func newRequest(addr netip.AddrPort, t Target) (*http.Request, error) {
+func newRequest(t Target) (*http.Request, error) {
 	u, err := url.ParseRequestURI(t.Check.Path)
 	if err != nil {
 		return nil, err
 	}
-	u.Scheme, u.Host = string(t.Check.Kind), cmp.Or(t.Check.Host, addr.String())
+	u.Scheme, u.Host = string(t.Check.Kind), t.host()
 	req := &http.Request{Method: http.MethodGet, URL: u, Host: t.Check.Host, Header: http.Header{"User-Agent": {"edgeproxy-health"}}}
 	if t.HTTPS {
 		req.Header.Set("X-Forwarded-Proto", "https")

@@ -2,15 +2,18 @@ package web
 
 import (
 	"bufio"
+	"encoding/hex"
+	"fmt"
 	"io"
 	"net"
-	"net/netip"
 	"slices"
 	"sync"
 	"syscall"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/proxy/internal/rawio"
+	"github.com/edgeproxy/edgeproxy/internal/dialer"
+	"github.com/edgeproxy/edgeproxy/internal/endpoint"
+	"github.com/edgeproxy/edgeproxy/internal/system/rawio"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 )
 
@@ -25,31 +28,42 @@ type pool struct {
 	idle map[poolKey][]*keptConn // the latest last
 }
 
-// poolKey identifies a backend and the way to it.
+// poolKey is what connections share if they may replace each other, with HTTP/1.1 and with HTTP/2.
 type poolKey struct {
-	slot    *route.Slot
-	addr    netip.AddrPort
-	through string
-	epoch   epoch
+	slot     *route.Slot
+	endpoint endpoint.Endpoint
+	epoch    epoch
+}
+
+func (to destination) poolKey() poolKey {
+	return poolKey{to.choice.Slot, to.choice.Backend.Endpoint(), to.site.epochOf(to.choice.Backend)}
+}
+
+// asHost returns the key as the host of a URL, by which http.Transport pools its connections.
+func (k poolKey) asHost() string {
+	e := k.endpoint
+	return hex.EncodeToString(fmt.Append(nil, k.slot.ID, "\x00", e.POP, "\x00", e.Addr, e.Transport.Hash(), k.epoch))
 }
 
 // keptConn is an HTTP/1.1 connection with a backend. One request uses it at a time.
 type keptConn struct {
 	net.Conn
-	key    poolKey
-	limit  io.LimitedReader // of Conn, below in
-	in     *bufio.Reader
-	expiry *time.Timer     // runs while it is idle
-	socket syscall.RawConn // nil if it has no descriptor, as through another POP
-	watch  chan error      // without a socket: gets the result of a Peek that began when it became idle
+	key      poolKey
+	limit    io.LimitedReader // of Conn, below in
+	in       *bufio.Reader
+	expiry   *time.Timer            // runs while it is idle
+	socket   syscall.RawConn        // nil with TLS, or if it has no descriptor, as through another POP
+	reporter dialer.SilenceReporter // may be nil
+	watch    chan error             // without a socket or a reporter: gets the result of a Peek that began when it became idle
 }
 
 func newKeptConn(conn net.Conn, key poolKey) *keptConn {
 	c := &keptConn{Conn: conn, key: key, limit: io.LimitedReader{R: conn}}
 	c.in = bufio.NewReader(&c.limit)
-	if tcp, ok := conn.(*backendConn).Conn.(*rawio.Conn); ok {
-		c.socket, _ = tcp.SyscallConn() // fails only for a nil connection
+	if socket, ok := conn.(*backendConn).Conn.(syscall.Conn); ok {
+		c.socket, _ = socket.SyscallConn() // fails only for a nil connection
 	}
+	c.reporter, _ = conn.(*backendConn).Conn.(dialer.SilenceReporter)
 	return c
 }
 
@@ -80,7 +94,7 @@ func (p *pool) put(c *keptConn) {
 		go c.Close()
 		return
 	}
-	if c.socket == nil {
+	if c.socket == nil && c.reporter == nil {
 		watch := make(chan error, 1)
 		c.watch = watch
 		go func() { _, err := c.in.Peek(1); watch <- err }()
@@ -111,6 +125,9 @@ func (p *pool) removeLocked(key poolKey, i int) {
 // isSilent reports whether nothing has arrived since the last answer: no end, and no bytes that the next
 // client would take for its answer.
 func (c *keptConn) isSilent() (silent bool) {
+	if c.reporter != nil {
+		return c.reporter.IsSilent()
+	}
 	if c.socket == nil {
 		return len(c.watch) == 0
 	}

@@ -11,7 +11,6 @@ import (
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
 	"github.com/edgeproxy/edgeproxy/history"
 	"github.com/edgeproxy/edgeproxy/mesh"
-	"github.com/edgeproxy/edgeproxy/node/internal/backends/expiry"
 	"github.com/edgeproxy/edgeproxy/node/internal/rows/backendrows"
 )
 
@@ -62,13 +61,16 @@ func (r *Registry) Register(ctx context.Context, set api.Registration) error {
 		if err != nil {
 			return err
 		}
+		if !b.Transport.IsPlainTCP() {
+			return &mesh.FieldError{Field: "ip", Message: "is not an IP address; only an operator can give a backend a Unix socket or TLS"}
+		}
 		if b.Host != "" {
 			return &mesh.FieldError{Field: "ip", Message: fmt.Sprintf("%q is not an IP address; only an operator can give a backend a host name", b.Host)}
 		}
 		if b.At, err = r.putPOP(tx, set, b.Addr.Addr()); err != nil {
 			return err
 		}
-		if newest := r.newestRegistrations(r.router.Snapshot())[expiry.AddressOf(&b)]; b.Addr != before.Addr || newest.Backend != id { // it is the newest there
+		if newest := r.newestRegistrations(r.router.Snapshot())[b.Endpoint()]; b.Addr != before.Addr || newest.Backend != id { // it is the newest there
 			registration["registered_ms"] = now.at.UnixMilli()
 		}
 		if set.OwnAppOnly && sharesAddr(r.router.Snapshot(), b) {
@@ -138,7 +140,7 @@ func ownNetworks() (networks []netip.Prefix) {
 // sharesAddr reports whether a backend of another app has registered at the address of b.
 func sharesAddr(snap *mesh.Snapshot, b mesh.Backend) bool {
 	for other := range snap.All() {
-		if expiry.AddressOf(other) == expiry.AddressOf(&b) && other.App != b.App && other.Registration != nil {
+		if other.Endpoint() == b.Endpoint() && other.App != b.App && other.Registration != nil {
 			return true
 		}
 	}
