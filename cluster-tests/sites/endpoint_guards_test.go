@@ -56,9 +56,10 @@ func TestTLSBackendHasOneNameAndNeedsTrust(t *testing.T) {
 	harness.ExpectOutput(t, p, "backend add web-1 --app web --health-check off "+address, "valid for "+originName)
 	waitForPage(t, p, "/other", "at other.example.net")
 	for location, want := range map[string]string{
-		"https://" + originName:             "http://localhost/shop/",
-		"//ORIGIN.example.net/a?b":          "http://localhost/shop/a?b",
-		"https://" + originName + "/shop/a": "http://localhost/shop/a",
+		"https://" + originName:                                               "http://localhost/shop/",
+		"https://" + originName + "/shop?a":                                   "http://localhost/shop?a",
+		"//ORIGIN.example.net/a?b":                                            "http://localhost/shop/a?b",
+		"https://" + originName + "/shop/a":                                   "http://localhost/shop/a",
 		fmt.Sprintf("https://%s:%d/a", originName, harness.AddrOf(ln).Port()): "http://localhost/shop/a",
 		"https://" + originName + ":1/a":                                      "",
 		"https://" + originName + "@example.org/":                             "",
@@ -100,4 +101,11 @@ func TestOlderPOPSendsNoPlainText(t *testing.T) {
 	for _, p := range m.POPs {
 		waitForStatus(t, p, "/", http.StatusServiceUnavailable)
 	}
+}
+
+func TestRegisteredBackendGetsNoTLS(t *testing.T) {
+	needs.Declare(t)
+	p, b := harness.StartPOP(t, nil, "EDGEPROXY_ALLOW_BACKENDS=127.0.0.0/8"), harness.StartBackend(t, "web-1", "sa")
+	p.Register(t, b, "")
+	harness.ExpectExit(t, p, fmt.Sprint("backend set web-1 --addr https://", b.Addr), 2, "an agent registers")
 }

@@ -63,8 +63,7 @@ func (c *drainingConn) Close() error {
 
 func (c *drainingConn) drain() {
 	defer c.Conn.Close()
-	if c.CloseWrite() == nil {
-		_ = c.SetDeadline(time.Now().Add(maxDrainTime)) // if it fails, so does the read
+	if c.SetDeadline(time.Now().Add(maxDrainTime)) == nil && c.CloseWrite() == nil {
 		_, _ = io.CopyN(io.Discard, c.Conn, maxDrainBytes)
 	}
 }

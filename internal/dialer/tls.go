@@ -5,6 +5,8 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"io"
+	"runtime"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -12,6 +14,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/internal/system/rawio"
+	"golang.org/x/sys/unix"
 )
 
 // The values of Target.Protocol for HTTP.
@@ -96,8 +99,9 @@ type tlsConn struct {
 // CloseWrite sends a close_notify, and a FIN for the servers that watch only their socket. Like any other write,
 // it waits for a slow backend.
 func (c *tlsConn) CloseWrite() error {
-	c.below.keepsWriteDeadline.Store(true)
-	if err := c.Conn.CloseWrite(); err != nil {
+	c.below.isHalfClosed.Store(true)
+	err := c.Conn.CloseWrite()
+	if hasClosed := errors.Is(err, syscall.EPIPE); err != nil && !hasClosed { // otherwise its last data must still be read
 		return err
 	}
 	_ = c.below.CloseWrite() // fails if the backend has closed already, which the next read reports
@@ -111,7 +115,7 @@ func (c *tlsConn) SetLinger(seconds int) error {
 
 // Close sends no close_notify before a reset: cut data must not look complete.
 func (c *tlsConn) Close() error {
-	if c.resets.Load() || c.below.keepsWriteDeadline.Load() { // tls.Conn would wait for a CloseWrite that blocks
+	if c.resets.Load() || c.below.isHalfClosed.Load() { // tls.Conn would wait for a CloseWrite that blocks
 		return c.below.Close()
 	}
 	return c.Conn.Close()
@@ -135,11 +139,33 @@ func (c directTLSConn) IsSilent() (silent bool) {
 // belowTLS is the connection below a tlsConn. It can ignore the 5 s that crypto/tls allows for a close_notify.
 type belowTLS struct {
 	Conn
-	keepsWriteDeadline atomic.Bool
+	isHalfClosed atomic.Bool
+}
+
+// Read reports a reset whose error a write has taken. crypto/tls would take it for a clean end.
+func (c *belowTLS) Read(b []byte) (int, error) {
+	n, err := c.Conn.Read(b)
+	if err == io.EOF && hasHungUp(c.Conn) && !c.isHalfClosed.Load() {
+		err = syscall.ECONNRESET
+	}
+	return n, err
+}
+
+// hasHungUp reports whether both directions of a TCP socket have ended, and no error waits to be reported.
+func hasHungUp(conn Conn) (hungUp bool) {
+	if socket, ok := conn.(*rawio.Conn); ok && runtime.GOOS == "linux" { // macOS reports POLLHUP for a FIN too
+		raw, _ := socket.SyscallConn()     // fails only for a nil connection
+		_ = raw.Control(func(fd uintptr) { // fails if it is closed
+			events := []unix.PollFd{{Fd: int32(fd)}}
+			_, err := unix.Poll(events, 0)
+			hungUp = err == nil && events[0].Revents == unix.POLLHUP
+		})
+	}
+	return hungUp
 }
 
 func (c *belowTLS) SetWriteDeadline(t time.Time) error {
-	if c.keepsWriteDeadline.Load() {
+	if c.isHalfClosed.Load() {
 		return nil
 	}
 	return c.Conn.SetWriteDeadline(t)

@@ -24,19 +24,28 @@ const (
 // HasPrefix reports whether an address or a value of wg_ip names a Unix socket or TLS.
 func HasPrefix(addr string) bool {
 	addr = strings.TrimSpace(addr)
-	return strings.HasPrefix(addr, SocketPrefix) || strings.HasPrefix(addr, TLSPrefix)
+	return isSocket(addr) || strings.HasPrefix(addr, TLSPrefix)
+}
+
+// isSocket reports whether an address names a Unix socket, and not a port of a host that is called unix.
+func isSocket(addr string) bool {
+	_, _, hasPort := splitHostPort(addr)
+	return strings.HasPrefix(addr, SocketPrefix) && !hasPort
 }
 
 // Split returns the columns wg_ip and port for an address as people write it. Package mesh validates them.
 func Split(addr string) (host string, port int64, err error) {
 	addr = strings.TrimSpace(addr)
 	switch {
-	case strings.HasPrefix(addr, SocketPrefix):
+	case isSocket(addr):
 		return addr, socketPort, nil
 	case strings.HasPrefix(addr, TLSPrefix):
 		return splitURL(addr)
 	}
 	host, port, ok := splitHostPort(addr)
+	if !ok && strings.Contains(addr, "@") { // not quoted, because it may have a password
+		return "", 0, errors.New("the address has a user; give only host:port, https://host or unix:PATH")
+	}
 	if !ok {
 		return "", 0, fmt.Errorf("%.80q is not ip:port, host:port, https://host or unix:PATH, such as 10.50.1.1:8080, \"[fd00::1]:8080\" or unix:/run/shop/app.sock", addr)
 	}

@@ -32,7 +32,7 @@ func (x *exchange) releaseWhenDone(c *keptConn) {
 	x.choice = route.Choice{}
 	cancelled.Add(1)
 	go func() {
-		if closeWrite(c.Conn) == nil && c.SetReadDeadline(time.Now().Add(maxCancelledTime)) == nil {
+		if c.SetDeadline(time.Now().Add(maxCancelledTime)) == nil && closeWrite(c.Conn) == nil { // with TLS, a half-close can block
 			_, _ = c.in.Peek(1) // any result ends the wait
 		}
 		c.Close()

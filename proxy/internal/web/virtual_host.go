@@ -46,7 +46,7 @@ func cutOrigin(location string, e endpoint.Endpoint) (rest string, ok bool) {
 
 // withStrippedPrefix returns a path of the backend as the client must ask for it. Some apps add the prefix themselves.
 func (x *exchange) withStrippedPrefix(path string) string {
-	if !x.rules.Strip || strings.HasPrefix(path, x.rules.Prefix+"/") {
+	if !x.rules.Strip || strings.HasPrefix(withoutQuery(path)+"/", x.rules.Prefix+"/") {
 		return path
 	}
 	return x.rules.Prefix + path

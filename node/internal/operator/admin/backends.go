@@ -182,7 +182,8 @@ func (a *Admin) savePatch(ctx context.Context, id string, set api.Patch, create 
 		if err := options.Put(tx, sqlite.Backends, id, change); err != nil {
 			return err
 		}
-		if err := cmp.Or(a.checkFilesRow(next, set, create), a.checkSocket(next, set, create), a.checkTLS(tx, next, set, create)); err != nil {
+		err = cmp.Or(a.checkFilesRow(next, set, create), a.checkRegistered(next, set, create), a.checkSocket(next, set, create), a.checkTLS(tx, next, set, create))
+		if err != nil {
 			return err
 		}
 		if resolved.IsValid() {

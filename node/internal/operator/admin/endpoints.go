@@ -42,6 +42,17 @@ func (a *Admin) checkSocket(next mesh.Backend, set api.Patch, create bool) error
 	return a.cfg.Files.CheckSocket(&next)
 }
 
+// checkRegistered returns an error if a patch gives a socket or TLS to the backend of an agent. Its next registration
+// would bring plain TCP back.
+func (a *Admin) checkRegistered(next mesh.Backend, set api.Patch, create bool) error {
+	old, ok := a.router.Snapshot().Backend(next.ID)
+	isRegistered := ok && !create && old.Registration != nil
+	if isRegistered && changesEndpoint(set) && !next.Transport.IsPlainTCP() {
+		return &mesh.FieldError{Field: "addr", Message: "cannot be a socket or https://, because an agent registers this backend; stop the agent, and add a new backend"}
+	}
+	return nil
+}
+
 // checkTLS is backendrows.CheckTLS for a patch. One that does not concern TLS passes, so a drain always works.
 func (a *Admin) checkTLS(tx *sqlite.Tx, next mesh.Backend, set api.Patch, create bool) error {
 	if !changesEndpoint(set) && set.App == nil && set.ProxyProtocol == nil {
