@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"net/netip"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -36,6 +37,7 @@ type rig struct {
 	site        *web.Site
 	rested      chan struct{}
 	app         func(conn net.Conn, r *http.Request) // answers one request
+	dialMu      sync.Mutex                           // serializes the writes of early
 	early       web.Early                            // of the last dial
 	dials       atomic.Int64
 	arrived     atomic.Int64
@@ -94,7 +96,9 @@ func (r *rig) LinkID(string) uint32 { return 1 }
 
 func (r *rig) Dial(_ context.Context, _ dialer.Target, _ time.Duration, early web.Early) (net.Conn, time.Duration, error) {
 	r.dials.Add(1)
+	r.dialMu.Lock()
 	r.early = early
+	r.dialMu.Unlock()
 	near, far := net.Pipe()
 	in := bufio.NewReader(io.MultiReader(bytes.NewReader(bytes.Clone(early.Bytes)), far))
 	go func() {
