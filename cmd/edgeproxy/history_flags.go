@@ -36,11 +36,12 @@ func inFlags(cells []api.Cell) (all []api.Cell) {
 	return withoutUnusedAddresses(all)
 }
 
-// withoutUnusedAddresses leaves out the port of a Unix socket, and the address of a new directory.
+// withoutUnusedAddresses leaves out the port of a new Unix socket, and the address of a new directory. A former port stays,
+// because it belongs to the former address.
 func withoutUnusedAddresses(cells []api.Cell) []api.Cell {
 	isSocket, isDirectory := map[string]bool{}, map[string]bool{}
 	for _, c := range cells {
-		isSocket[c.Key] = isSocket[c.Key] || c.Column == "--addr" && namesSocket(c.New)
+		isSocket[c.Key] = isSocket[c.Key] || c.Column == "--addr" && c.Old == nil && namesSocket(c.New)
 		isDirectory[c.Key] = isDirectory[c.Key] || c.Column == "--files" && c.New != nil
 	}
 	return slices.DeleteFunc(cells, func(c api.Cell) bool {

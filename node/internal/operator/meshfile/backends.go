@@ -51,6 +51,7 @@ func (f *File) addForEachPOP(e *entry) {
 func (f *File) checkApps(p *Plan, stored map[string]*entry, force bool) {
 	const risk = "the default listener may serve the backend without the restrictions of any service"
 	var names []string
+	var remedy string // for the first of them
 	for _, e := range f.entries[backendSection] {
 		isNew := stored[e.name] == nil || !stored[e.name].exists
 		switch {
@@ -58,11 +59,11 @@ func (f *File) checkApps(p *Plan, stored map[string]*entry, force bool) {
 		case isNew && e.values["region"] == nil && !e.exported && !force:
 			f.addError(backendSection, e, &mesh.FieldError{Field: "app", Message: "is missing, so " + risk + "; " + e.appRemedy()})
 		default:
-			names = append(names, e.name)
+			names, remedy = append(names, e.name), cmp.Or(remedy, e.appRemedy())
 		}
 	}
 	if names != nil {
-		p.Warnings = append(p.Warnings, fmt.Sprintf("backend %s gets no app, so %s; %s", shortlist.Join(names, maxMistakes), risk, giveApp))
+		p.Warnings = append(p.Warnings, fmt.Sprintf("backend %s gets no app, so %s; %s", shortlist.Join(names, maxMistakes), risk, remedy))
 	}
 }
 
