@@ -175,9 +175,16 @@ func TestReactorAllocatesNothing(t *testing.T) {
 	for range 100 {
 		visit()
 	}
-	if each := testing.AllocsPerRun(500, visit); each > 0.9 {
-		t.Errorf("%.2f allocations for each connection, want none", each)
+	// The count is that of the whole process. An allocation of the relay is in every round, and others are not.
+	var rounds []float64
+	for range 5 {
+		each := testing.AllocsPerRun(500, visit)
+		if each == 0 {
+			return
+		}
+		rounds = append(rounds, each)
 	}
+	t.Errorf("%v allocations for each connection, want none", rounds)
 }
 
 // TestGivenAwayIsNotWatched checks that a draining server does not watch listeners that
