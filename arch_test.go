@@ -67,7 +67,7 @@ var pure = patterns{
 	"internal/outcome", "internal/clientset", "internal/progress", "internal/ratelimit", "internal/routes", "internal/schema", "internal/text/shellword",
 	"internal/endpoint", "internal/occupancy", "internal/text/spelling", "internal/varint", "internal/ways", "internal/text/shortlist",
 	"internal/loops/backoff", "internal/loops/throttle", "internal/loops/wakeup",
-	"node/internal/backends/expiry", "node/internal/members/poplist", "node/internal/members/poptags",
+	"node/internal/backends/expiry", "node/internal/members/poplist", "node/internal/members/poptags", "node/internal/reports/alerts/schedule",
 }
 
 var (

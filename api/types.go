@@ -20,6 +20,7 @@ import (
 	"context"
 	"errors"
 	"net/netip"
+	"slices"
 	"strings"
 	"time"
 
@@ -197,8 +198,9 @@ type Warning struct {
 	App      string `json:"app,omitempty"`      // if it is about one app
 	POP      string `json:"pop,omitempty"`      // the POP that has found it, unless all POPs can
 	Group    string `json:"group,omitempty"`    // the same for the effect and the causes of an app's outage, which people see as one warning
+	Senders  string `json:"senders,omitempty"`  // the services that send clients to App, separated by commas; empty before 0.6
 
-	// If Text or Command has paths of visitors, a token with RoleRead gets these in their place.
+	// If Text or Command has paths or host names that visitors have chosen, a token with RoleRead gets these in their place.
 	PathlessText    string `json:"pathless_text,omitempty"`
 	PathlessCommand string `json:"pathless_command,omitempty"`
 }
@@ -208,6 +210,14 @@ type AppWarning struct {
 	App  string `json:"app"`
 	Lost int    `json:"lost"` // number of serving backends that a change has taken away; 0 for other kinds of warnings
 	Warning
+}
+
+// Concerns reports whether a warning is about one of the apps, or about an app to which they send clients. One that
+// is about no single app concerns all. Without apps, it returns true.
+func (w Warning) Concerns(apps []string) bool {
+	affected := append(strings.Split(w.Senders, ","), w.App)
+	isAffected := func(app string) bool { return app != "" && slices.Contains(affected, app) }
+	return len(apps) == 0 || w.App == "" || slices.ContainsFunc(apps, isAffected)
 }
 
 func (w Warning) String() string {

@@ -9,7 +9,7 @@ import (
 
 // plurals are aliases of the commands that have a list.
 var plurals = map[string]string{
-	"backend": "backends", "cert": "certs", "client": "clients", "peer": "peers", "pop": "pops",
+	"alert": "alerts", "backend": "backends", "cert": "certs", "client": "clients", "peer": "peers", "pop": "pops",
 	"record": "records", "route": "routes", "service": "services", "token": "tokens",
 }
 

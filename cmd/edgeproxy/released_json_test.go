@@ -68,6 +68,8 @@ var exchanges = []exchange{
 	{"POST /api/v1/apply", "/api/v1/apply?dry_run=true", `{"services":{"new":{"hard_limit":7}}}`, nil, api.Applied{}},
 	{"POST /api/v1/services/{app}/accept", "", "", nil, api.Confirmed{}},
 	{"POST /api/v1/undo", "", "", api.Undo{}, api.Undone{}},
+	{"POST /api/v1/alerts", "/api/v1/alerts", `{"name":"a","url":"http://127.0.0.1:9/","after_secs":3600}`, api.Alert{}, api.Alert{}},
+	{"GET /api/v1/alerts", "/api/v1/alerts", "", nil, []api.Alert{}},
 	{"POST /api/v1/tokens", "/api/v1/tokens", `{"name":"a","role":"read"}`, api.Token{}, api.Token{}},
 	{"GET /api/v1/tokens", "/api/v1/tokens", "", nil, []api.Token{}},
 	{"GET /api/v1/certificates", "/api/v1/certificates", "", nil, []api.CertificateState{}},

@@ -18,6 +18,7 @@ import (
 func newStatus(c *cli) *cobra.Command {
 	t := &target{cli: c}
 	var failOn string
+	var apps []string
 	cmd := &cobra.Command{
 		Use:     "status",
 		GroupID: groupAsk,
@@ -34,14 +35,20 @@ digest.
 Exit codes: 0 even in an outage, 1 the POP does not answer, 3 --fail-on has
 found a warning. To test whether one POP is ready, use "edgeproxy healthcheck".` + targetHelp,
 		Example: `  edgeproxy status
-  edgeproxy status --fail-on outage
+  edgeproxy status --fail-on outage --app shop
   edgeproxy status --json --api 10.50.0.1:8180 --token @token`,
 		Args: checkArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if given := cmd.Flags().Changed; given("fail-on") && (failOn != api.Outage && failOn != api.Risk || given("db")) {
 				return usagef("--fail-on takes outage or risk, and needs a running POP instead of --db")
 			}
+			if cmd.Flags().Changed("app") && failOn == "" {
+				return usagef("--app selects the warnings for the exit code; also give --fail-on outage or --fail-on risk")
+			}
 			return t.callPOPOrFile(cmd, false, func(ctx context.Context, pop api.POP) error {
+				if err := checkAppsExist(ctx, pop, apps); err != nil {
+					return err
+				}
 				st, err := pop.Status(ctx)
 				if err != nil {
 					return err
@@ -49,13 +56,35 @@ found a warning. To test whether one POP is ready, use "edgeproxy healthcheck".`
 				err = t.cli.printResult(st, func() error {
 					return cmp.Or(c.print(summary(st)), c.printPairs(statusLines(st, time.Now())))
 				})
-				return cmp.Or(err, checkWarnings(st.Warnings, failOn))
+				selected := slices.DeleteFunc(st.Warnings, func(w api.Warning) bool { return !w.Concerns(apps) })
+				return cmp.Or(err, checkWarnings(selected, failOn))
 			})
 		},
 	}
 	t.addFlags(cmd.Flags())
 	cmd.Flags().StringVar(&failOn, "fail-on", "", "exit with 3 if a warning has at least this `severity`: outage or risk")
+	cmd.Flags().StringSliceVar(&apps, "app", nil, "`names` of the only apps that count for --fail-on, separated by commas; POPs always count")
 	return cmd
+}
+
+// checkAppsExist returns an error for a mistyped app, with which a monitor would never fail.
+func checkAppsExist(ctx context.Context, pop api.POP, apps []string) error {
+	if len(apps) == 0 {
+		return nil
+	}
+	services, servicesErr := pop.Services(ctx)
+	backends, err := pop.Backends(ctx)
+	if err := cmp.Or(servicesErr, err); err != nil {
+		return err
+	}
+	for _, app := range apps {
+		hasService := slices.ContainsFunc(services, func(s api.Service) bool { return s.App == app })
+		hasBackend := slices.ContainsFunc(backends.Backends, func(b api.Backend) bool { return b.App == app })
+		if !hasService && !hasBackend {
+			return usagef(`--app: there is no app %+.80q; "edgeproxy service list" has the names`, app)
+		}
+	}
+	return nil
 }
 
 var errWarned = errors.New("the mesh has a warning")
@@ -91,11 +120,17 @@ func headline(st api.Status) string {
 	if len(st.Warnings) > 0 {
 		return plural(len(groupWarnings(st.Warnings)), "warning") + ":\n"
 	}
-	var closed []string
+	var closed, unserved []string
 	for _, w := range st.Advice {
 		if w.Help == "site-in-maintenance" {
 			closed = append(closed, w.App)
 		}
+		if isWholeSite := w.PathlessText == ""; w.Help == "pages-not-served" && isWholeSite {
+			unserved = append(unserved, w.App)
+		}
+	}
+	if len(unserved) > 0 {
+		return wrap("", "No request has succeeded yet: "+shortlist.Join(unserved, 5)+".", textWidth)
 	}
 	if len(closed) > 0 {
 		return wrap("", "In maintenance: "+shortlist.Join(closed, 5)+".", textWidth)

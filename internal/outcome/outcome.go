@@ -94,7 +94,7 @@ func Cause(name string) string {
 			return t.cause
 		}
 	}
-	return cmp.Or(map[string]string{ByApp: "the app answers", ByPOP: "a route or the POP answers"}[name], name)
+	return cmp.Or(statusCauses[name], name)
 }
 
 // Counts are numbers of clients, by Outcome.

@@ -11,7 +11,7 @@ import (
 const (
 	maxPlaces   = 128 // of a site
 	sparePlaces = 16  // of these are freed each second, so that invented paths cannot keep a real one out
-	minUnserved = 20  // failed requests, from which a site without a good answer is named
+	minUnserved = 20  // logins and handshakes that fail, from which a site without a good answer is named
 
 	needsLogin, notFound = 401, 404
 )
@@ -33,6 +33,8 @@ type Site struct {
 	past           *past  // nil until the first visit
 	now            second // of the last Judge
 	visits, misses uint64 // since the process started
+	hasFailed      bool   // see Visit.showsFault
+	assets         missingAssets
 }
 
 // Add counts a visit. It allocates only for a new place. It never waits: a busy site is judged by a sample.
@@ -49,6 +51,8 @@ func (s *Site) Add(v *Visit) {
 	switch site := s.past.site(); {
 	case v.Method != "":
 		b.known = s.past.Paths.touch(hash, v.Grade == Good)
+		b.lacksAssets = v.IsAsset && s.assets.add(v, hash)
+		s.hasFailed = s.hasFailed || v.showsFault()
 		s.addRequestLocked(v, &b, site)
 	case v.Outcome == Handshake:
 		if p := s.past.place(Place{Name: v.Host, TLS: true}, v.Grade == Good); p != nil {
@@ -96,6 +100,9 @@ func (b *ballot) countsOnNewPath(site, segment *place, name string) bool {
 	if b.Grade == Broken && (!site.exists() || segment.exists() && name != otherPaths) {
 		return true
 	}
+	if b.lacksAssets {
+		return segment.exists()
+	}
 	return b.Status != notFound && b.Status != needsLogin && segment.exists() && segment.hasServed(b.client)
 }
 
@@ -109,8 +116,8 @@ func (s *Site) isGoneLocked(name string, p *place) bool {
 type Outage struct {
 	Place
 	Symptom
-	Since          time.Time
-	Served, Failed uint64 // requests since then
+	Since, Last    time.Time // of the first and the last failure
+	Served, Failed uint64    // requests since then
 }
 
 // Verdict is the state of a site.
@@ -131,7 +138,8 @@ func (s *Site) Judge(at time.Time) Verdict {
 		return Verdict{}
 	}
 	site := s.past.site()
-	v := Verdict{Misses: s.misses, Unserved: !site.exists() && !s.past.Accepted && s.misses >= minUnserved}
+	isNew := !site.exists() && !s.past.Accepted
+	v := Verdict{Misses: s.misses, Unserved: isNew && (s.hasFailed || s.misses >= minUnserved)}
 	for key, p := range s.past.Places {
 		switch r := &p.Run; {
 		case r.Score > 0 && p.isOver(site, now):
@@ -139,7 +147,7 @@ func (s *Site) Judge(at time.Time) Verdict {
 		case s.isGoneLocked(key.Name, p):
 			v.Gone = append(v.Gone, key.Name)
 		case r.Warns:
-			v.Outages = append(v.Outages, Outage{key, r.Symptom, time.Unix(int64(r.Since), 0), r.Served, r.Failed})
+			v.Outages = append(v.Outages, Outage{key, r.Symptom, time.Unix(int64(r.Since), 0), time.Unix(int64(r.Last), 0), r.Served, r.Failed})
 		case fades:
 			p.Refused, p.All = p.Refused*23/24, p.All*23/24
 		}

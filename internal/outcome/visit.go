@@ -1,6 +1,7 @@
 package outcome
 
 import (
+	"cmp"
 	"math/bits"
 	"net/netip"
 	"strings"
@@ -19,13 +20,17 @@ const (
 
 // Symptom describes the answer that a visitor has got.
 type Symptom struct {
-	Outcome Outcome // Served for a refusal of the app, Stranger for one of the POP
+	Outcome Outcome // Served for a refusal of the app, Stranger for one of the POP, NoData if the client has given up
 	Status  int     // 0 for a connection
 	App     string  // that the request was for: the site, or the target of a route
 }
 
 // The reasons of failures that only their status shows.
-const ByApp, ByPOP = "app_status", "pop_status"
+const ByApp, ByPOP, GaveUp = "app_status", "pop_status", "gave_up"
+
+var statusCauses = map[string]string{
+	ByApp: "the app answers", ByPOP: "a route or the POP answers", GaveUp: "the clients give up before the app responds",
+}
 
 // Reason returns the name of a failure, for Cause.
 func (s Symptom) Reason() string {
@@ -34,6 +39,8 @@ func (s Symptom) Reason() string {
 		return ByApp
 	case Stranger:
 		return ByPOP
+	case NoData:
+		return GaveUp
 	}
 	return s.Outcome.String()
 }
@@ -46,6 +53,30 @@ type Visit struct {
 	Client             netip.Addr
 	Host, Method, Path string // a handshake has only a host
 	HasQuery, HasLogin bool
+	IsAsset            bool // a page of the site has asked for it as a script or a style sheet
+}
+
+// showsFault reports whether a request has failed, other than by a password or a client rule.
+func (v *Visit) showsFault() bool {
+	isKeptOut := v.Status == needsLogin || v.Outcome.isRefusal()
+	return v.Grade >= Refused && !isKeptOut
+}
+
+// missingAssets follows the scripts and style sheets that were not found since the last one was served.
+type missingAssets struct {
+	first   uint64 // the hash of its path
+	several bool
+}
+
+// add reports whether the asset is one of several that are missing. Many sites work well without a single one.
+func (m *missingAssets) add(v *Visit, hash uint64) bool {
+	if v.Grade == Good {
+		*m = missingAssets{}
+	} else if v.Status == notFound {
+		m.first = cmp.Or(m.first, hash)
+		m.several = m.several || hash != m.first
+	}
+	return v.Status == notFound && m.several
 }
 
 // ballot is a visit as its places see it.
@@ -54,6 +85,8 @@ type ballot struct {
 	Grade  Grade
 	client uint16
 	known  bool // its path was served before
+
+	lacksAssets bool // see missingAssets
 }
 
 // clientID returns a short hash of the address, or with IPv6 of its network. It is never 0.

@@ -14,6 +14,8 @@ const (
 	minWait    = 5 * time.Second // while it lasts
 	minLeft    = time.Second     // if the client has given up
 
+	longPoll = 15 * time.Second // a kind with such a usual wait may wait on purpose
+
 	learnInterval = 250 * time.Millisecond // for one kind, so that a busy app rarely writes
 	learnPeriod   = 30 * time.Minute       // the usual wait is the longest of the last two periods with an answer
 	maxKindAge    = 48                     // periods without an answer, after which a kind is no longer judged
@@ -184,6 +186,14 @@ func (c *Counter) Left(w Wait) Outcome {
 		h.learn(w)
 	}
 	return c.judge(w, minLeft)
+}
+
+// LostPatience reports whether a client that has left had waited long, for a kind that is no long poll. Unlike Left,
+// it also holds if the app has become slow step by step.
+func (c *Counter) LostPatience(w Wait) bool {
+	h := c.find(w.Kind)
+	isLongPoll := h != nil && w.Kind.mayPoll() && h.usual() >= longPoll
+	return w.Length >= minLeft && c.Judges(w) && !isLongPoll
 }
 
 func (c *Counter) judge(w Wait, least time.Duration) Outcome {

@@ -72,6 +72,9 @@ func (s *scenario) runStep(ctx context.Context, step Step) error {
 func (s *scenario) execute(ctx context.Context, step Step) (what string, err error) {
 	switch step.Verb {
 	case "kill":
+		if p := s.testbed.pop(step.arg(0)); p != nil {
+			return s.killPOP(ctx, p)
+		}
 		return s.kill(ctx, step.arg(0))
 	case "revive":
 		return s.revive(ctx, step.arg(0))

@@ -28,6 +28,7 @@ type verb struct {
 
 var verbs = []verb{
 	{"kill", "[BACKEND]", 1, "kill a backend; its clients must not notice"},
+	{"kill", "POP", 1, "lose a POP for a while; the team must get alerts"},
 	{"revive", "[BACKEND]", 1, "restart a killed backend; clients must return to it"},
 	{"cut", "[POP]", 1, "cut a POP off from the mesh; both sides must serve"},
 	{"heal", "[POP]", 1, "reconnect the POP; all writes must reach all POPs"},
@@ -86,7 +87,7 @@ func (s Step) check() error {
 		for i, v := range verbs {
 			names[i] = v.name
 		}
-		return fmt.Errorf("no such step or file; the steps of a lab script are %s", strings.Join(names, ", "))
+		return fmt.Errorf("no such step or file; the steps of a lab script are %s", strings.Join(slices.Compact(names), ", "))
 	}
 	if len(s.Args) > verbs[i].maxArgs {
 		return fmt.Errorf("too many arguments; usage: %s %s", s.Verb, verbs[i].args)

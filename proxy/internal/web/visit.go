@@ -9,12 +9,11 @@ import (
 
 // addVisit tells the site what its visitor has got, from the app or from the POP.
 func (x *exchange) addVisit(o outcome.Outcome) {
-	r, status := x.request, x.response.status
+	status := x.response.status
 	if status == 0 || status == statusClientLeft || o == outcome.NoData || errors.Is(x.err, errMaintenance) { // 0: the cache has asked
 		return
 	}
-	v := outcome.Visit{Symptom: outcome.Symptom{Outcome: o, Status: status, App: x.route.App}, Time: x.started, Client: x.route.Client.Addr(),
-		Host: x.host, Method: r.Method, Path: r.URL.Path, HasQuery: r.URL.RawQuery != "", HasLogin: x.password != nil || r.Header["Authorization"] != nil}
+	v := x.visit(o)
 	switch {
 	case o == outcome.Cut, o == outcome.Redirected, isServerError(status):
 		v.Grade = outcome.Broken
@@ -25,6 +24,32 @@ func (x *exchange) addVisit(o outcome.Outcome) {
 		v.Grade = outcome.Refused
 	}
 	x.entry.outcomes.Site.Add(&v)
+}
+
+// addLeftVisit tells the site if its visitor has given up while the backend worked. A share of these can be usual.
+func (x *exchange) addLeftVisit(w outcome.Wait) {
+	if x.response.status == statusClientLeft && x.site.outcomes.LostPatience(w) {
+		v := x.visit(outcome.NoData)
+		v.Grade = outcome.Refused
+		x.entry.outcomes.Site.Add(&v)
+	}
+}
+
+func (x *exchange) visit(o outcome.Outcome) outcome.Visit {
+	r := x.request
+	return outcome.Visit{
+		Symptom: outcome.Symptom{Outcome: o, Status: x.response.status, App: x.route.App},
+		Time:    x.started, Client: x.route.Client.Addr(), Host: x.host, Method: r.Method, Path: r.URL.Path,
+		HasQuery: r.URL.RawQuery != "", HasLogin: x.password != nil || r.Header["Authorization"] != nil, IsAsset: isAsset(r.Header),
+	}
+}
+
+// isAsset reports whether a browser asks for a script or a style sheet of the site's own page. The ending of the
+// path would also count scanners.
+func isAsset(h http.Header) bool {
+	dest := h["Sec-Fetch-Dest"]
+	isScriptOrStyle := len(dest) == 1 && (dest[0] == "script" || dest[0] == "style")
+	return isScriptOrStyle && h.Get("Sec-Fetch-Site") == "same-origin"
 }
 
 // isServerError reports whether a status is 5xx, but for the two that scanners provoke.

@@ -192,11 +192,19 @@ func (g *Guard) OperatorRefusal(services []mesh.Service, at netip.AddrPort) stri
 // ResolvedRefusal returns the reason why a host name must not lead to this address, or "". It checks
 // more than OperatorRefusal, because the operator may not control the name's zone.
 func (g *Guard) ResolvedRefusal(a netip.Addr) string {
-	danger := unsafeAddress(a)
-	if danger == "" || a.IsLoopback() || g.Allows(a) && !a.IsUnspecified() && !a.IsMulticast() {
+	if danger := g.Danger(a); danger != "" {
+		return fmt.Sprintf("%s is %s; correct the DNS record", a, danger)
+	}
+	return ""
+}
+
+// Danger returns the kind of an address that ResolvedRefusal refuses, such as "a link-local address", or "".
+func (g *Guard) Danger(a netip.Addr) string {
+	isAllowed := g.Allows(a) && !a.IsUnspecified() && !a.IsMulticast()
+	if a.IsLoopback() || isAllowed {
 		return ""
 	}
-	return fmt.Sprintf("%s is %s; correct the DNS record", a, danger)
+	return unsafeAddress(a)
 }
 
 // AgentRefusal returns the reason why an agent cannot register a backend at this address,

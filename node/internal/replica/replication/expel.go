@@ -332,6 +332,7 @@ func newClusterKey() identity.Key {
 var checksAfterExpulsion = []api.Warning{
 	{Text: "Settings: put the new cluster key into the settings of every POP.", Command: "edgeproxy keys show"},
 	{Text: "Tokens: revoke unknown tokens and all used on the expelled POP, also api_token.", Command: "edgeproxy token list"},
+	{Text: "Alerts: the expelled POP knows their URLs. Get new ones, and add each again.", Command: "edgeproxy alert list"},
 	{Text: "WireGuard: remove unknown devices from the overlay.", Command: "edgeproxy wg peer list"},
 	{Text: "History: undo recent changes that you did not make.", Command: "edgeproxy history"},
 	{Text: "Backends and services: check them, because the history can be forged.", Command: "edgeproxy backend list; edgeproxy service list"},

@@ -154,6 +154,9 @@ type loan struct {
 // so the pauses grow to an hour.
 func (k *Keeper) borrow(ctx context.Context, loans map[string]loan, round int) {
 	peers := slices.DeleteFunc(slices.Clone(k.peers.POPs().Alive), func(p poplist.POP) bool { return !k.HadClients(p.Name) })
+	if len(peers) == 0 { // on a quiet site, any POP may have served it
+		peers = k.peers.POPs().Alive
+	}
 	for app, v := range k.Findings().Sites {
 		if l := loans[app]; len(peers) > 0 && v.Misses != l.misses && round >= l.round+l.pause {
 			loans[app] = loan{v.Misses, round, min(2*l.pause+1, int(time.Hour/keepInterval))}

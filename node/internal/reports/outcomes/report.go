@@ -23,6 +23,7 @@ type Failure struct {
 	Status       int
 	Place, Where string // the name of its place, and all places for people
 
+	Last   uint32 // Unix time of the last failure of an outcome.Outage; 0 if unknown
 	Detail string // why clients find no backend, or ""; see Cause
 	target string // the app whose backends have failed a site, or ""; it is not sent
 }
@@ -36,7 +37,7 @@ type report struct {
 // The topics and formats of notes. Later versions may append to the texts.
 const (
 	clientsTopic, clientsFormat = "new", "%d %d"
-	failingTopic, failingFormat = "fail", "%d %d %d %s %d %d %q %q %q" // four values before 0.5, and eight before 0.6
+	failingTopic, failingFormat = "fail", "%d %d %d %s %d %d %q %q %q %d" // four values before 0.5, and eight before 0.6
 
 	maxFailing = 32 // apps in a report
 )
@@ -47,7 +48,8 @@ func (r report) setNotes(router *route.Router) {
 		clients = append(clients, route.Note{Text: fmt.Sprintf(clientsFormat, r.lastSeconds, r.lastMinute)})
 	}
 	for app, f := range r.failing {
-		failing = append(failing, route.Note{App: app, Text: fmt.Sprintf(failingFormat, f.Served, f.Failed, f.Seconds, f.Reason, f.Since, f.Status, f.Place, f.Where, f.Detail)})
+		text := fmt.Sprintf(failingFormat, f.Served, f.Failed, f.Seconds, f.Reason, f.Since, f.Status, f.Place, f.Where, f.Detail, f.Last)
+		failing = append(failing, route.Note{App: app, Text: text})
 	}
 	router.SetNotes(clientsTopic, clients)
 	router.SetNotes(failingTopic, failing)
@@ -61,7 +63,7 @@ func parseReport(peer route.Reported) report {
 	}
 	for _, n := range peer.Notes(failingTopic) {
 		var f Failure
-		values, _ := fmt.Sscanf(n.Text, failingFormat, &f.Served, &f.Failed, &f.Seconds, &f.Reason, &f.Since, &f.Status, &f.Place, &f.Where, &f.Detail)
+		values, _ := fmt.Sscanf(n.Text, failingFormat, &f.Served, &f.Failed, &f.Seconds, &f.Reason, &f.Since, &f.Status, &f.Place, &f.Where, &f.Detail, &f.Last)
 		if values >= 4 && len(r.failing) < maxFailing {
 			r.failing[strings.ToValidUTF8(n.App, "\uFFFD")] = f
 		}

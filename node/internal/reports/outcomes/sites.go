@@ -38,6 +38,7 @@ func (r report) addOutages(sites map[string]outcome.Verdict, now time.Time) {
 		}
 		if f.Reason == o.Reason() {
 			f.Since, f.Status, f.Place, f.Where = uint32(o.Since.Unix()), o.Status, o.Name, where(v.Outages)
+			f.Last = uint32(o.Last.Unix())
 			r.failing[site] = f
 		}
 	}

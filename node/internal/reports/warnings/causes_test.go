@@ -96,7 +96,10 @@ var causes = map[string]func(*fakePOP){
 		p.addService("web", ":80", "http", "1.1", "restrict_routes", "/a status=404")
 		p.addService("side", ":81", "http", "1.1", "restrict_routes", "/web to=web strip")
 	},
-	"changes-conflict":    func(p *fakePOP) { p.facts.Conflicts = map[string][]string{"web": {"route /a keeps user on"}} },
+	"changes-conflict": func(p *fakePOP) { p.facts.Conflicts = map[string][]string{"web": {"route /a keeps user on"}} },
+	"alert-fails": func(p *fakePOP) {
+		p.facts.Alerts = []api.Warning{{Subject: "team", Text: "the alert team is not delivered"}}
+	},
 	"limit-hits-visitors": func(p *fakePOP) { p.facts.RateLimits = []ratelimit.Finding{{Hidden: true}} },
 	"site-in-maintenance": func(p *fakePOP) { p.addService("web", ":80", "http", "1.1", "restrict_maintenance", "on") },
 	"apps-mixed": func(p *fakePOP) {

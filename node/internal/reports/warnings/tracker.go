@@ -5,6 +5,7 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -129,6 +130,9 @@ func (t *Tracker) publish(v *view) []api.Warning {
 	}
 	slices.SortFunc(all, worstFirst)
 	setGroups(all, v.snap)
+	for i, w := range all {
+		all[i].Senders = strings.Join(ways.Senders(v.snap, w.App), ",")
+	}
 	t.feed.SetWarnings(forWatchers(all, v.Losses), v.now)
 	return all
 }

@@ -11,8 +11,13 @@ import (
 	"github.com/edgeproxy/edgeproxy/internal/outcome"
 	"github.com/edgeproxy/edgeproxy/internal/text/shellword"
 	"github.com/edgeproxy/edgeproxy/internal/text/timetext"
+	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/reports/outcomes"
 )
+
+// recentFailure is the age up to which failures seem to go on. A warning names the time of an older one, because
+// it lasts until visitors are served, and none may have come.
+const recentFailure = 10 * time.Second
 
 // failureWarning returns the warning about the sum of an app's failures at these POPs.
 func failureWarning(v *view, f outcomes.Failure, pops []string) api.Warning {
@@ -22,12 +27,27 @@ func failureWarning(v *view, f outcomes.Failure, pops []string) api.Warning {
 		w.Since = time.Unix(int64(f.Since), 0).UTC()
 		began = "; it began at " + timetext.Format(w.Since) + lastChange(v, f.App, w.Since)
 	}
+	if last := time.Unix(int64(f.Last), 0); f.Last != 0 && v.now.Sub(last) > recentFailure {
+		began += "; the last failure was at " + timetext.Format(last)
+	}
 	w.Text = w.Subject + ": " + failureText(v, f, pops) + began
-	if strings.HasPrefix(f.Place, "/") {
-		f.Place, f.Where = "", "some paths"
+	if where := hiddenPlace(v, f); where != "" {
+		f.Place, f.Where = "", where
 		w.PathlessText, w.PathlessCommand = w.Subject+": "+failureText(v, f, pops)+began, failureCommand(v, f)
 	}
 	return w
+}
+
+// hiddenPlace returns the words that replace a place whose name visitors have chosen, or else "".
+func hiddenPlace(v *view, f outcomes.Failure) string {
+	hasName := func(s mesh.Service) bool { return slices.Contains(s.SNI, f.Place) }
+	switch {
+	case strings.HasPrefix(f.Place, "/"):
+		return "some paths"
+	case f.Place != "" && !slices.ContainsFunc(v.snap.Services, hasName):
+		return "one host name"
+	}
+	return ""
 }
 
 func failureText(v *view, f outcomes.Failure, pops []string) string {
@@ -83,6 +103,9 @@ func pagesNotServed(v *view) (all []api.Warning) {
 		isOfApp := func(f outcomes.Failure) bool { return f.App == app }
 		if site.Gone != nil || site.Unserved && !slices.ContainsFunc(v.Outcomes.Failing(v.now), isOfApp) {
 			w.Command = withRequests(v, app, "--status 4xx", acceptCommand(app))
+			if site.Gone == nil { // all its requests have failed, with any status
+				w.Command = "edgeproxy requests --app " + shellword.Quote(app) + "\n" + acceptCommand(app)
+			}
 			all = append(all, w)
 		}
 	}

@@ -1,0 +1,69 @@
+package alerts
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/frontdoor"
+	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/node/internal/members/poplist"
+	"github.com/edgeproxy/edgeproxy/node/internal/reports/alerts/schedule"
+	"github.com/edgeproxy/edgeproxy/node/internal/reports/warnings"
+)
+
+// maxTexts is the number of warnings that a finding quotes: mostly an effect and its cause.
+const maxTexts = 2
+
+// meshState is what gives warnings their meaning at one moment.
+type meshState struct {
+	snap *mesh.Snapshot
+	pops *poplist.List
+	now  time.Time
+}
+
+// findings returns one finding for each topic that an alert wants. list has the worst warning first.
+func (s meshState) findings(list []api.Warning, alert api.Alert) (all []schedule.Finding) {
+	index, texts := map[schedule.Topic]int{}, map[schedule.Topic]int{}
+	for _, w := range list {
+		f := s.finding(w)
+		if !wants(alert, f) || !w.Concerns(alert.Apps) || s.isAboutDrainedPOP(w) {
+			continue
+		}
+		if texts[f.Topic]++; texts[f.Topic] == 1 {
+			index[f.Topic], all = len(all), append(all, f)
+		} else if texts[f.Topic] <= maxTexts {
+			all[index[f.Topic]].Text += "\n" + f.Text
+		}
+	}
+	return all
+}
+
+func wants(alert api.Alert, f schedule.Finding) bool {
+	severity, _ := f.Topic.Split()
+	return alert.Format != heartbeat && (severity == api.Outage || severity == api.Risk && alert.Severity == api.Risk)
+}
+
+func (s meshState) finding(w api.Warning) schedule.Finding {
+	subject, isRisk := warnings.Subject(w, s.snap), w.Severity == api.Risk
+	f := schedule.Finding{
+		Topic:   schedule.NewTopic(w.Severity, subject),
+		Text:    strings.TrimPrefix(cmp.Or(w.PathlessText, w.Text), subject+": "),
+		Command: cmp.Or(w.PathlessCommand, w.Command, "edgeproxy status"),
+		Patient: isRisk,
+		Muted:   isRisk && w.Group != "",
+	}
+	if name := warnings.SilentPOP(w); name != "" { // an outage also without clients, because DNS may still name it
+		p, _ := s.pops.Get(name)
+		f.Topic = schedule.NewTopic(api.Outage, subject)
+		f.Patient = p.State == frontdoor.Stopping || slices.Contains(s.pops.Stopped, name)
+	}
+	return f
+}
+
+func (s meshState) isAboutDrainedPOP(w api.Warning) bool {
+	_, isDrained := s.snap.MaintenanceOf(cmp.Or(warnings.SilentPOP(w), w.POP), s.now)
+	return isDrained
+}
