@@ -36,7 +36,7 @@ func parseRequestQuery(r *http.Request) (*requests.Query, error) {
 	}
 	q, err := requests.ParseQuery(values, time.Now())
 	if t, _ := r.Context().Value(tokenKey{}).(Token); err == nil && t.Role == RoleRead && q.IsPersonal() {
-		return nil, forbiddenError(fmt.Sprintf("the token %s has the role read, which allows only sums by status, backend or minute, and no filter "+
+		return nil, forbiddenError(fmt.Sprintf("the token %s has the role read, which allows only sums by status, backend, time or country, and no filter "+
 			"by ID, host, path or client: use a token with the role requests or admin", t.Name))
 	}
 	return q, err

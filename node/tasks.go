@@ -40,14 +40,17 @@ func (n *Node) runWatchdog(ctx context.Context) {
 	n.db.Current().WaitStopped(n.limits.StopTimeout)
 }
 
-// storeRequests writes failed and slow requests to their file until stop is called. It is not a background task,
+// storeRequests writes requests and their counts to their files until stop is called. It is not a background task,
 // because a process that drains after an upgrade still finishes requests.
 func (n *Node) storeRequests() (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
+		var month sync.WaitGroup
+		month.Go(func() { n.server.RequestLog().Month.Run(ctx) })
 		n.server.RequestLog().Run(ctx, n.upgrader.Retired)
+		month.Wait()
 	}()
 	return func() {
 		cancel()

@@ -36,6 +36,8 @@ func TestWebPageOfSites(t *testing.T) {
 	harness.MustRunAt(t, p, "backend drain next-1")
 	page.WaitFor(unfolded, "web,next")
 
+	harness.MustRunAt(t, p, "backend add db-1 --app db --region eu --addr %s", harness.StartBackendOn(t, "db-1", "eu", "127.0.0.1"))
+	page.WaitFor(`byID('other-apps').hidden`, "false")
 	page.Eval(`byID('filter').focus()`)
 	page.TypeText("sorry-1")
 	waitForText(page, "apps", "sorry")

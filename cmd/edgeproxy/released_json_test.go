@@ -58,6 +58,7 @@ var exchanges = []exchange{
 	{"GET /api/v1/hour", "/api/v1/hour", "", nil, api.Hour{}},
 	{"GET /api/v1/traffic", "/api/v1/traffic", "", nil, api.Traffic{}},
 	{"GET /api/v1/requests", "/api/v1/requests", "", nil, api.Requests{}},
+	{"GET /api/v1/warnings", "/api/v1/warnings", "", nil, api.PastWarnings{}},
 	{"GET /api/v1/clients", "/api/v1/clients", "", nil, api.Connections{}},
 	{"GET /api/v1/clients/limited", "/api/v1/clients/limited", "", nil, api.LimitedClients{}},
 	{"POST /api/v1/clients/unban", "/api/v1/clients/unban", `{"client":"192.0.2.1"}`, nil, api.Unbanned{}},

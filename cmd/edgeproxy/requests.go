@@ -19,6 +19,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/internal/loops/sleep"
 	"github.com/edgeproxy/edgeproxy/internal/requests"
 	"github.com/edgeproxy/edgeproxy/internal/text/duration"
+	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/spf13/cobra"
 )
 
@@ -35,16 +36,16 @@ var requestFlags = []struct{ name, usage string }{
 	{"backend", "only requests for which this backend was tried, an `id`"},
 	{"pop", "only requests that came to this POP, a `name`"},
 	{"slower", "only requests that took at least this `duration`, such as 2s"},
-	{"by", "sum the requests up by this `key`: path, status, client, backend, or minute (the last hour of one --app)"},
+	{"by", "sum the requests up by this `key`: path, status, client or backend; with --app also minute, hour, day or country"},
 	{"limit", "maximum `number` of lines, up to 1000 (default 50)"},
 }
 
 // requestsRun is one run of the command.
 type requestsRun struct {
 	*target
-	failed, slowest, follow bool
-	parameters              url.Values
-	query                   *requests.Query // of the parameters
+	failed, slowest, follow, fold bool
+	parameters                    url.Values
+	query                         *requests.Query // of the parameters
 }
 
 func newRequests(c *cli) *cobra.Command {
@@ -58,11 +59,14 @@ func newRequests(c *cli) *cobra.Command {
 those that failed or took more than 5 s. With a request ID, or its first 8
 digits, it shows what happened to that request.
 
+The counts of each app stay for 30 days: see --by hour, day and country.
+
 A time is 14:03, "2026-12-20 14:03", a time in RFC 3339, or a duration before
 now such as 1h. Times are in the zone of this machine, or in that of TZ.` + runningHelp,
 		Example: `  edgeproxy requests --failed --around 14:03
   edgeproxy requests 6191ca86417e720a758c859b206344b0
   edgeproxy requests --app web --by path --since 1h
+  edgeproxy requests --app web --by day --since 30d
   edgeproxy requests --follow --path /api`,
 		Args: func(cmd *cobra.Command, args []string) error { return checkArgs()(cmd, args[min(len(args), 1):]) },
 		RunE: r.run,
@@ -73,6 +77,7 @@ now such as 1h. Times are in the zone of this machine, or in that of TZ.` + runn
 	}
 	cmd.Flags().BoolVar(&r.failed, "failed", false, "only requests that got a status 5xx, broke off, or whose client gave up waiting")
 	cmd.Flags().BoolVar(&r.slowest, "slowest", false, "list the slowest first; with --by, those with the highest p95")
+	cmd.Flags().BoolVar(&r.fold, "fold", false, "with --by path, write :id for each ID in a path (default true, but false with --json)")
 	cmd.Flags().BoolVarP(&r.follow, "follow", "f", false, "print new requests each second, until Ctrl-C")
 	return cmd
 }
@@ -91,7 +96,7 @@ func (r *requestsRun) run(cmd *cobra.Command, args []string) error {
 		if err != nil {
 			return err
 		}
-		for _, gap := range gapsOf(found) {
+		for _, gap := range r.gapsIn(found) {
 			r.cli.printStderr(gap)
 		}
 		return r.print(found)
@@ -120,6 +125,10 @@ func (r *requestsRun) readFlags(cmd *cobra.Command, args []string) (err error) {
 	}
 	r.setIf(r.failed, "failed", "true")
 	r.setIf(r.slowest, "sort", "slowest")
+	by, foldsByDefault := r.parameters.Get("by"), !r.cli.json && !cmd.Flags().Changed("fold")
+	r.setIf(r.fold || by == "path" && foldsByDefault, "fold", "true")
+	_, offset := time.Now().Zone()
+	r.setIf(by == "day", "utc_offset", strconv.Itoa(offset/3600))
 	if r.follow && slices.ContainsFunc([]string{"id", "by", "until", "around", "sort"}, r.parameters.Has) {
 		return usagef("--follow prints new requests: leave out the ID, --by, --until, --around and --slowest")
 	}
@@ -169,6 +178,10 @@ func timeParameter(text string, now time.Time) (string, error) {
 
 func (r *requestsRun) ask(ctx context.Context, pop *api.Client) (api.Requests, error) {
 	found, err := pop.Requests(ctx, r.parameters)
+	if rejected, ok := errors.AsType[*mesh.FieldError](err); ok && rejected.Field == "fold" && !r.fold { // by a POP before 0.6
+		r.parameters.Del("fold")
+		found, err = pop.Requests(ctx, r.parameters)
+	}
 	if errors.Is(err, api.ErrNotFound) {
 		return found, fmt.Errorf("the POP at %s has a version before 0.4, which remembers no requests: upgrade it, or name another POP with --api", pop.Addr())
 	}
@@ -239,7 +252,7 @@ func (f *follower) printNew(found api.Requests) error {
 			err = f.cli.print(followHeader())
 		}
 	}
-	gaps, now := gapsOf(found), time.Now()
+	gaps, now := f.gapsIn(found), time.Now()
 	if n := len(found.Requests); int64(n) < found.Total && n > 0 && f.printed[found.Requests[n-1].ID].IsZero() {
 		gaps = append(gaps, "there are too many requests to print all; select fewer, for example with --failed or --path")
 	}

@@ -19,13 +19,22 @@ const shortID = 8
 // localTime returns a time in the caller's zone, with that zone.
 func localTime(t time.Time) string { return t.Local().Format(time.DateTime + " MST") }
 
+const keepsNoMonth = "a version before 0.6 keeps only the last hour"
+
+func (r *requestsRun) gapsIn(found api.Requests) []string {
+	if r.query.NeedsMonth() {
+		return gapsOf(found, keepsNoMonth)
+	}
+	return gapsOf(found, "a version before 0.4 remembers no requests")
+}
+
 // gapsOf returns a sentence for each reason why a result may lack requests.
-func gapsOf(found api.Requests) (gaps []string) {
+func gapsOf(found api.Requests, whyOutdated string) (gaps []string) {
 	if len(found.Silent) > 0 {
 		gaps = append(gaps, "no answer from POP "+strings.Join(found.Silent, ", "))
 	}
 	if len(found.Outdated) > 0 {
-		gaps = append(gaps, "POP "+strings.Join(found.Outdated, ", ")+" cannot answer: a version before 0.4 remembers no requests; upgrade it")
+		gaps = append(gaps, "POP "+strings.Join(found.Outdated, ", ")+" cannot answer: "+whyOutdated+"; upgrade it")
 	}
 	for _, p := range found.POPs {
 		if p.Off {
@@ -109,20 +118,15 @@ func followLine(cells []cell) string {
 }
 
 func (c *cli) printSums(found api.Requests, by string) error {
-	columns := []column{{name: by}, {"count", true}, {"errors", true}, {"median", true}, {"p95", true}}
-	if by == "backend" {
-		columns = append(columns, column{"failed attempts", true})
-	}
+	columns, cells := sumTable(by, found.Total)
 	var rows [][]cell
 	for _, s := range found.Sums {
-		if minute, err := time.Parse(time.RFC3339, s.Key); err == nil && by == "minute" {
-			s.Key = minute.Local().Format("15:04")
-		}
-		rows = append(rows, sumCells(s)[:len(columns)])
+		s.Key = stepName(s.Key, by)
+		rows = append(rows, cells(s))
 	}
 	if len(rows) > 0 && found.All != nil && found.All.Count > found.Sums[0].Count {
 		found.All.Key = "(all)"
-		rows = append(rows, sumCells(*found.All)[:len(columns)])
+		rows = append(rows, cells(*found.All))
 	}
 	if err := c.printTable(columns, rows); err != nil {
 		return err
@@ -135,7 +139,7 @@ func sumCells(s requests.Sum) []cell {
 	if s.Count > 0 {
 		median.text, p95.text = s.Median.String(), s.P95.String()
 	}
-	return []cell{{text: s.Key}, {text: formatCount(s.Count)}, failuresCell(s.Errors), median, p95, failuresCell(s.FailedAttempts)}
+	return []cell{{text: s.Key}, {text: formatCount(s.Count)}, failuresCell(s.Errors), median, p95}
 }
 
 func failuresCell(n int64) cell {

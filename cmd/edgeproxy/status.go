@@ -17,7 +17,7 @@ import (
 
 func newStatus(c *cli) *cobra.Command {
 	t := &target{cli: c}
-	var failOn string
+	var failOn, since string
 	var apps []string
 	cmd := &cobra.Command{
 		Use:     "status",
@@ -32,13 +32,19 @@ The details of one POP follow: readiness, addresses, connections, backends,
 certificates, faults and invalid rows. POPs with the same rows print the same
 digest.
 
+With --since, it lists past outages and risks instead, each with its times.
+
 Exit codes: 0 even in an outage, 1 the POP does not answer, 3 --fail-on has
 found a warning. To test whether one POP is ready, use "edgeproxy healthcheck".` + targetHelp,
 		Example: `  edgeproxy status
+  edgeproxy status --since 24h
   edgeproxy status --fail-on outage --app shop
   edgeproxy status --json --api 10.50.0.1:8180 --token @token`,
 		Args: checkArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			if cmd.Flags().Changed("since") {
+				return t.showPastWarnings(cmd, since, apps)
+			}
 			if given := cmd.Flags().Changed; given("fail-on") && (failOn != api.Outage && failOn != api.Risk || given("db")) {
 				return usagef("--fail-on takes outage or risk, and needs a running POP instead of --db")
 			}
@@ -63,7 +69,8 @@ found a warning. To test whether one POP is ready, use "edgeproxy healthcheck".`
 	}
 	t.addFlags(cmd.Flags())
 	cmd.Flags().StringVar(&failOn, "fail-on", "", "exit with 3 if a warning has at least this `severity`: outage or risk")
-	cmd.Flags().StringSliceVar(&apps, "app", nil, "`names` of the only apps that count for --fail-on, separated by commas; POPs always count")
+	cmd.Flags().StringVar(&since, "since", "", "list the past warnings from this `time` on, such as 24h, 7d or 03:00")
+	cmd.Flags().StringSliceVar(&apps, "app", nil, "`names` of the only apps that count for --fail-on or --since, separated by commas; POPs always count")
 	return cmd
 }
 

@@ -109,6 +109,15 @@ func (path file) removeLeftovers() {
 
 // scan calls visit for each record. Its arguments are valid until it returns.
 func (path file) scan(visit func(record, *Request)) error {
+	var r Request
+	return path.scanRecords(maxFile, func(rec record) {
+		rec.decode(&r)
+		visit(rec, &r)
+	})
+}
+
+// scanRecords calls visit for each record in the first bytes of the file, if there is a file.
+func (path file) scanRecords(bytes int64, visit func(record)) error {
 	f, err := os.Open(string(path))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -116,13 +125,11 @@ func (path file) scan(visit func(record, *Request)) error {
 		return err
 	}
 	defer f.Close()
-	in := bufio.NewScanner(io.LimitReader(f, maxFile))
+	in := bufio.NewScanner(io.LimitReader(f, bytes))
 	in.Buffer(make([]byte, blockSize), blockSize)
 	in.Split(splitRecords)
-	var r Request
 	for in.Scan() {
-		record(in.Bytes()).decode(&r)
-		visit(in.Bytes(), &r)
+		visit(in.Bytes())
 	}
 	return in.Err()
 }

@@ -9,8 +9,8 @@
 //	result := requests.Merge(q, parts) // of all POPs
 //
 // The latest requests are in a ring in memory (ring.go). Failed and slow ones also go into a file (file.go), in
-// which a flood displaces only itself (flood.go). The counts of each app's last hour are apart from both
-// (hour.go). All three are bounded. Add waits neither for the disk nor for a search.
+// which a flood displaces only itself (flood.go). The counts of each app and the warnings of 30 days are apart
+// from both (month.go). All three are bounded. Add waits neither for the disk nor for a search.
 //
 // The package neither asks other POPs nor checks who may see a result.
 package requests
@@ -34,9 +34,10 @@ const (
 
 // Log has the requests of one POP. It is safe for concurrent use.
 type Log struct {
+	Month *Month
+
 	keep      atomic.Int64 // a time.Duration
 	ring      *ring
-	hour      hour
 	searching chan struct{} // has an element while a search runs
 	queued    chan struct{} // wakes Run
 	changed   chan struct{} // wakes Run after Configure
@@ -51,7 +52,7 @@ type Log struct {
 // NewLog returns a log that only counts requests until Configure is called.
 func NewLog() *Log {
 	now := time.Now()
-	return &Log{ring: &ring{since: now}, hour: hour{since: now, apps: map[string]*minutes{}},
+	return &Log{ring: &ring{since: now}, Month: newMonth(now),
 		searching: make(chan struct{}, 1), queued: make(chan struct{}, 1), changed: make(chan struct{}, 1)}
 }
 
@@ -72,7 +73,7 @@ func (l *Log) keeps() time.Duration { return time.Duration(l.keep.Load()) }
 // Add records a request. It keeps no reference to r or its texts.
 func (l *Log) Add(r *Request) {
 	end := r.end()
-	if l.hour.add(r, end); l.keeps() == 0 {
+	if l.Month.add(r, end); l.keeps() == 0 {
 		return
 	}
 	if l.ring.add(r, end); r.isStored() {

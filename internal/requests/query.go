@@ -35,7 +35,8 @@ type Query struct {
 	status                       [2]int // lowest and highest
 	client                       netip.Prefix
 	slower                       Millis
-	failed, slowestFirst         bool
+	failed, slowestFirst, fold   bool
+	utcOffset                    int // hours
 	limit                        int
 }
 
@@ -83,7 +84,15 @@ var parameters = map[string]func(q *Query, text string) error{
 	},
 	"by": func(q *Query, text string) error {
 		q.By = text
-		return expect(groupKeys[text] != nil || text == "minute", "one of path, status, client, backend or minute")
+		return expect(groupKeys[text] != nil || q.UsesMonth(), "one of path, status, client, backend, minute, hour, day or country")
+	},
+	"fold": func(q *Query, text string) error {
+		q.fold = true
+		return expect(text == "true", "true; omit the parameter for the real paths")
+	},
+	"utc_offset": func(q *Query, text string) (err error) {
+		q.utcOffset, err = strconv.Atoi(text)
+		return expect(err == nil && -12 <= q.utcOffset && q.utcOffset <= 14, "a number of hours from -12 to 14")
 	},
 	"sort": func(q *Query, text string) error {
 		q.slowestFirst = true
@@ -140,16 +149,19 @@ func (q *Query) set(name string, texts []string) error {
 // complete checks the parameters against each other, and sets those that follow from others.
 func (q *Query) complete() error {
 	switch {
-	case q.By == "minute" && (q.app == "" || q.hasAny("id", "host", "path", "backend", "client", "status", "slower", "failed", "since", "until", "around")):
-		return &mesh.FieldError{Field: "by", Message: "minute counts the whole last hour of one app: give an app, and no other filter than a POP"}
+	case q.fold && q.By != "path":
+		return &mesh.FieldError{Field: "fold", Message: "is only for sums by path"}
+	case q.hasAny("utc_offset") && !q.UsesMonth():
+		return &mesh.FieldError{Field: "utc_offset", Message: "is only for sums by time"}
 	case q.hasAny("around") && q.hasAny("since", "until"):
 		return &mesh.FieldError{Field: "around", Message: "cannot be combined with since or until"}
 	case q.hasAny("until") && q.until.Before(q.since):
 		return &mesh.FieldError{Field: "until", Message: "is before the time of since"}
 	case q.hasAny("around"):
 		q.since, q.until = q.around.Add(-Around), q.around.Add(Around)
-	case q.By == "minute" && !q.hasAny("limit"):
-		q.limit = MaxLimit
+	}
+	if q.UsesMonth() {
+		return q.completeMonth()
 	}
 	return nil
 }
@@ -161,7 +173,7 @@ func (q *Query) hasAny(names ...string) bool {
 // IsPersonal reports whether the result can reveal a path, a host or the address of a client. A count does so if
 // the query selects by one of them.
 func (q *Query) IsPersonal() bool {
-	return q.By != "status" && q.By != "backend" && q.By != "minute" || q.hasAny("id", "host", "path", "client")
+	return q.By != "status" && q.By != "backend" && !q.UsesMonth() || q.hasAny("id", "host", "path", "client")
 }
 
 // SelectsStored reports whether the query selects only requests that are stored.
@@ -172,7 +184,7 @@ func (q *Query) matches(r *Request) bool {
 	return strings.HasPrefix(r.ID, q.id) && (r.Failed || !q.failed) && r.Took >= q.slower &&
 		q.status[0] <= r.Status && r.Status <= q.status[1] &&
 		!r.end().Before(q.since) && (q.until.IsZero() || !r.Time.After(q.until)) &&
-		(q.app == "" || q.app == r.App || q.app == r.Site) && strings.HasPrefix(r.Path, q.path) &&
+		(q.app == "" || q.app == r.App || q.app == r.Site) && q.matchesPath(r.Path) &&
 		(q.host == "" || isHost(r.Host, q.host)) && (!q.client.IsValid() || q.client.Contains(r.Client)) &&
 		(q.backend == "" || q.backend == r.Backend || slices.ContainsFunc(r.GivenUp, func(t Try) bool { return t.Backend == q.backend }))
 }
@@ -194,7 +206,7 @@ func (q *Query) compare(a, b *Request) int {
 	return b.Time.Compare(a.Time)
 }
 
-// groupKeys has the key of a request for each value of the parameter "by", except "minute".
+// groupKeys has the key of a request for each value of the parameter "by", except the monthKeys.
 var groupKeys = map[string]func(*Request) string{
 	"path":    func(r *Request) string { return r.Path },
 	"status":  func(r *Request) string { return strconv.Itoa(r.Status) },

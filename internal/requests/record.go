@@ -26,8 +26,13 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 // appendRecord appends the record of r to b. It does not allocate if b has room for maxRecord bytes.
 func appendRecord(b []byte, r *Request) []byte {
-	start := len(b)
-	b = appendFields(append(b, mark, 0, 0, 0, 0, 0, 0), r)
+	return endRecord(appendFields(beginRecord(b), r), len(b))
+}
+
+func beginRecord(b []byte) []byte { return append(b, mark, 0, 0, 0, 0, 0, 0) }
+
+// endRecord sets the length and the CRC of the last record, which begins at start.
+func endRecord(b []byte, start int) []byte {
 	fields := b[start+headerSize:]
 	binary.LittleEndian.PutUint16(b[start+1:], uint16(len(fields)))
 	binary.LittleEndian.PutUint32(b[start+3:], crc32.Checksum(fields, castagnoli))

@@ -16,14 +16,14 @@ const maxGroups = 10000
 type Result struct {
 	Total    int64     `json:"total"`              // requests that match, also those that are not listed
 	Requests []Request `json:"requests,omitempty"` // the latest first, unless the slowest were asked for
-	Sums     []Sum     `json:"sums,omitempty"`     // the largest first, the slowest, or minutes in their order
+	Sums     []Sum     `json:"sums,omitempty"`     // the largest first, the slowest, or times in their order
 	All      *Sum      `json:"all,omitempty"`      // with sums: of all requests that match
 
 	From     time.Time  `json:"from"` // the time that the result covers
 	To       time.Time  `json:"to"`
 	POPs     []Coverage `json:"pops"`               // that have answered
 	Silent   []string   `json:"silent,omitempty"`   // POPs that did not answer
-	Outdated []string   `json:"outdated,omitempty"` // POPs before 0.4, which remember no requests
+	Outdated []string   `json:"outdated,omitempty"` // POPs whose version cannot answer
 }
 
 // Coverage is the time for which one POP remembers requests.
@@ -46,10 +46,8 @@ type search struct {
 // Search returns the part of the POP self in the result of a query. One search runs at a time. The error is that of ctx.
 func (l *Log) Search(ctx context.Context, self string, q *Query) (Result, error) {
 	s, c := &search{Query: *q, groups: groups{}}, Coverage{POP: self}
-	if q.By == "minute" {
-		s.groups, c.Since = l.hour.of(q.app, q.now)
-		s.result.From, s.result.All = c.Since, s.groups.total()
-		return s.finish(c), nil
+	if q.UsesMonth() {
+		return s.finish(l.Month.search(self, s)), nil
 	}
 	select {
 	case l.searching <- struct{}{}:
@@ -121,7 +119,7 @@ func (s *search) sum(r *Request) {
 		s.result.All = new(Sum)
 	}
 	s.result.All.add(r)
-	s.group(groupKeys[s.By](r)).add(r)
+	s.group(s.keyOf(groupKeys[s.By](r))).add(r)
 	for i, try := range r.GivenUp {
 		if s.By == "backend" && r.hasFailedAt(i) {
 			s.group(try.Backend).FailedAttempts++
@@ -195,19 +193,11 @@ func (q *Query) compareSums(a, b *Sum) int {
 	switch byKey := strings.Compare(a.Key, b.Key); {
 	case q.slowestFirst:
 		return cmp.Or(cmp.Compare(b.P95, a.P95), byKey)
-	case q.By == "minute":
+	case monthKeys[q.By].step > 0:
 		return byKey
 	default:
 		return cmp.Or(cmp.Compare(b.Count, a.Count), byKey)
 	}
-}
-
-func (g groups) total() *Sum {
-	all := new(Sum)
-	for _, s := range g {
-		all.merge(s)
-	}
-	return all
 }
 
 // Halve drops the second half of the lists, for a result that is too large to send.
@@ -221,8 +211,9 @@ func Merge(q *Query, parts []Result) Result {
 	for _, part := range parts {
 		res.add(part)
 		all.merge(cmp.Or(part.All, new(Sum)))
-		for i := range part.Sums {
-			g.merge(&part.Sums[i])
+		for _, s := range part.Sums {
+			s.Key = q.keyOf(s.Key)
+			g.merge(&s)
 		}
 	}
 	slices.SortFunc(res.POPs, func(a, b Coverage) int { return strings.Compare(a.POP, b.POP) })

@@ -7,7 +7,7 @@ import (
 
 // Sum describes a group of requests. Its percentiles are within 5 % of the exact ones.
 type Sum struct {
-	Key     string    `json:"key"` // what the requests have in common; for a minute its start in RFC 3339
+	Key     string    `json:"key"` // what the requests have in common; for a minute, an hour or a day its start in RFC 3339
 	Count   int64     `json:"count"`
 	Errors  int64     `json:"errors"`  // failed requests
 	Classes [5]int64  `json:"classes"` // requests with the status 1xx to 5xx
@@ -17,6 +17,15 @@ type Sum struct {
 
 	// FailedAttempts counts, in sums by backend, the attempts that it has not answered, also if another backend then has.
 	FailedAttempts int64 `json:"failed_attempts,omitempty"`
+
+	// POPs before 0.6 add nothing to these.
+	BytesIn   int64 `json:"bytes_in,omitempty"`
+	BytesOut  int64 `json:"bytes_out,omitempty"`
+	CacheHits int64 `json:"cache_hits,omitempty"`
+
+	// A sum by country has only Count and these.
+	NearestPOP string `json:"nearest_pop,omitempty"`
+	Distance   int    `json:"distance_km,omitempty"`
 }
 
 // Causes of a Try in which the backend has not failed.
@@ -37,19 +46,21 @@ func (s *Sum) add(r *Request) {
 	if r.Failed {
 		s.Errors++
 	}
+	if r.Cache == "hit" {
+		s.CacheHits++
+	}
+	s.BytesIn, s.BytesOut = s.BytesIn+r.BytesIn, s.BytesOut+r.BytesOut
 	s.Classes[min(max(r.Status/100, 1), 5)-1]++
-	s.Times.add(uint32(math.Round(math.Log2(max(float64(r.Took)*1000, 1))*bucketsPerDoubling)), 1)
+	s.Times.add(int64(math.Round(math.Log2(max(float64(r.Took)*1000, 1))*bucketsPerDoubling)), 1)
 }
 
 func (s *Sum) merge(other *Sum) {
-	s.Count, s.Errors = s.Count+other.Count, s.Errors+other.Errors
+	added := other.numbers()
+	for i, n := range s.numbers() {
+		*n += *added[i]
+	}
 	s.FailedAttempts += other.FailedAttempts
-	for i, n := range other.Classes {
-		s.Classes[i] += n
-	}
-	for _, bucket := range other.Times {
-		s.Times.add(bucket[0], bucket[1])
-	}
+	s.Times.merge(other.Times)
 }
 
 // setPercentiles computes Median and P95.
@@ -59,22 +70,28 @@ func (s *Sum) setPercentiles() {
 
 const bucketsPerDoubling = 8
 
-// histogram has the number and the count of each bucket that is not empty, in order. Bucket n has the durations
-// near 2^(n/bucketsPerDoubling) microseconds.
-type histogram [][2]uint32
+// histogram has the number and the count of each bucket that is not empty, in order. For times, bucket n has
+// those near 2^(n/bucketsPerDoubling) microseconds.
+type histogram [][2]int64
 
-func (h *histogram) add(bucket, count uint32) {
-	i, found := slices.BinarySearchFunc(*h, bucket, func(b [2]uint32, n uint32) int { return int(b[0]) - int(n) })
+func (h *histogram) add(bucket, count int64) {
+	i, found := slices.BinarySearchFunc(*h, bucket, func(b [2]int64, n int64) int { return int(b[0]) - int(n) })
 	if !found {
-		*h = slices.Insert(*h, i, [2]uint32{bucket, 0})
+		*h = slices.Insert(*h, i, [2]int64{bucket, 0})
 	}
 	(*h)[i][1] += count
+}
+
+func (h *histogram) merge(other histogram) {
+	for _, bucket := range other {
+		h.add(bucket[0], bucket[1])
+	}
 }
 
 // value returns the duration with this rank, of which 1 is the shortest.
 func (h histogram) value(rank int64) Millis {
 	for _, bucket := range h {
-		if rank -= int64(bucket[1]); rank <= 0 {
+		if rank -= bucket[1]; rank <= 0 {
 			return Millis(math.Round(math.Exp2(float64(bucket[0])/bucketsPerDoubling))) / 1000
 		}
 	}

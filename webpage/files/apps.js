@@ -73,8 +73,9 @@ function countedNote () {
 }
 
 // appColumns are those of an app and of its backends. style.css has their widths.
-const appColumns = ['App or backend', 'State', 'Open', 'Clients', 'Failed', 'Bytes in', 'Bytes out']
-const cells = values => values.map((value, i) => element('span', { 'data-name': appColumns[i] }, value))
+const appColumns = isWeb => ['App or backend', 'State', 'Open', isWeb ? 'Requests' : 'Clients', 'Failed', 'Bytes in', 'Bytes out']
+const cells = (values, isWeb) => values.map((value, i) => element('span', { 'data-name': appColumns(isWeb)[i] }, value))
+const getsRequests = app => last.services.some(s => s.http && (s.app === app || appsBehind(s).includes(app)))
 
 // openAt compares the connections of a backend with its hard limit, for which free streams do not count.
 function openAt (b) {
@@ -82,27 +83,27 @@ function openAt (b) {
   return count(b.connections - free) + (b.hard_limit ? ' of ' + count(b.hard_limit) : '') + (free ? ' + ' + count(free) + ' streams' : '')
 }
 
-function backendRow (b) {
+function backendRow (b, isWeb) {
   const t = own(traffic.backends, b.id)
   const about = element('span', {}, name(b.id), ' ', element('span', { class: 'faint' }, name(b.region), ' · ', name(b.files || b.addr)))
   return element('div', { class: 'row' },
-    ...cells([about, state(b.state, b.state === 'up'), openAt(b), count(t.clients), failed(t.failed), bytes(t.bytes_in), bytes(t.bytes_out)]),
+    ...cells([about, state(b.state, b.state === 'up'), openAt(b), count(t.clients), failed(t.failed), bytes(t.bytes_in), bytes(t.bytes_out)], isWeb),
     b.why ? element('small', {}, b.why) : null)
 }
 
-function appCells (app) {
+function appCells (app, isWeb) {
   const t = own(traffic.apps, app.name)
   const clients = (t.served || 0) + (t.failed || 0) + (t.outcomes?.no_data || 0)
   const ofBackends = app.all.reduce((sum, b) => sum + (own(traffic.backends, b.id).clients || 0), 0) // also through a listener of another app
   return cells([app.name ? name(app.name) : '(no app)', state(`${app.up} of ${app.all.length} up`, app.all.length > 0 && app.up === app.all.length),
-    count(app.connections), count(clients || ofBackends), failed(t.failed), bytes(t.bytes_in), bytes(t.bytes_out)])
+    count(app.connections), count(clients || ofBackends), failed(t.failed), bytes(t.bytes_in), bytes(t.bytes_out)], isWeb)
 }
 
 // failureNote lists why clients of an app have failed, the most frequent reason first.
-function failureNote (app) {
+function failureNote (app, isWeb) {
   const reasons = Object.entries(own(traffic.apps, app.name).outcomes || {}).filter(([reason]) => !['served', 'no_data', 'stranger'].includes(reason))
   if (!reasons.length) return ''
-  return faint('Failed clients: ' + reasons.sort((a, b) => b[1] - a[1]).map(([reason, n]) => `${count(n)} ${reason.replaceAll('_', ' ')}`).join(', '))
+  return faint(`Failed ${isWeb ? 'requests' : 'clients'}: ` + reasons.sort((a, b) => b[1] - a[1]).map(([reason, n]) => `${count(n)} ${reason.replaceAll('_', ' ')}`).join(', '))
 }
 
 // cacheNote says how many requests the caches have answered for an app.
@@ -152,12 +153,13 @@ function matchingApps (wanted) {
 }
 
 function showApp (entry, app, most) {
-  entry.firstChild.replaceChildren(...appCells(app))
+  const isWeb = getsRequests(app.name)
+  entry.firstChild.replaceChildren(...appCells(app, isWeb))
   const sendsTo = last.services.find(s => s.app === app.name)?.send_to
   if (sendsTo && !app.all.length) entry.firstChild.children[1].replaceChildren('to ', name(sendsTo))
   if (!entry.open) return entry.lastChild.replaceChildren()
-  const rows = app.all.sort((a, b) => (a.state === 'up') - (b.state === 'up') || a.id.localeCompare(b.id)).slice(0, most).map(backendRow)
-  entry.lastChild.replaceChildren(...rows, failureNote(app), cacheNote(app),
+  const rows = app.all.sort((a, b) => (a.state === 'up') - (b.state === 'up') || a.id.localeCompare(b.id)).slice(0, most).map(b => backendRow(b, isWeb))
+  entry.lastChild.replaceChildren(...rows, failureNote(app, isWeb), cacheNote(app),
     app.all.length > most ? faint(`${app.all.length - most} more: use “Show only” under “Apps”.`) : '')
 }
 
@@ -171,8 +173,10 @@ function showApps () {
   shown.forEach((app, i) => unfoldIfBroken(next[i], app.broken))
   const share = Math.max(fewBackends, Math.floor(maxRows / Math.max(1, next.filter(e => e.open).length))) // rows of each open app
   shown.forEach((app, i) => showApp(next[i], app, share))
-  byID('app-columns').replaceChildren(...(apps.length ? cells(appColumns) : []))
+  byID('app-columns').replaceChildren(...(apps.length ? cells(appColumns(shown.every(app => getsRequests(app.name)))) : []))
   setChildren(byID('apps'), next)
+  const needsSearch = wanted || document.activeElement === byID('filter') || [...backends.values()].some(all => all.length > fewBackends)
+  byID('other-apps').hidden = !apps.length && !needsSearch
   byID('more-apps').textContent = apps.length > shown.length ? `${apps.length - shown.length} more apps: use “Show only” above.`
     : apps.length ? '' : wanted ? 'Nothing matches.' : backends.size ? 'All apps are inside their sites.' : 'There are no backends.'
 }

@@ -40,12 +40,39 @@ function linksOf (dots, measured) {
   return links.length > maxLinks ? links.filter(l => l.a === dots[0]).sort((l, m) => l.ms - m.ms).slice(0, maxLinks) : links
 }
 
-function drawDot ({ x, y, pops }, width, height) {
-  const label = pops[0].node.slice(0, 16) + (pops.length > 1 ? ` +${pops.length - 1}` : '')
-  const margin = label.length * 4
+function drawDot ({ x, y, pops }) {
   return shape('g', { class: pops.every(p => p.state === 'ready') ? 'good' : 'bad' },
-    shape('title', {}, pops.map(p => `${p.node}: ${p.state}`).join('\n')), shape('circle', { cx: x, cy: y, r: 5 }),
-    shape('text', { x: Math.max(margin, Math.min(width - margin, x)), y: y + (y > height / 2 ? 20 : -11) }, label))
+    shape('title', {}, pops.map(p => `${p.node}: ${p.state}`).join('\n')), shape('circle', { cx: x, cy: y, r: 5 }))
+}
+
+const overlap = (a, b) => a.x < b.x + b.width + 2 && b.x < a.x + a.width + 2 && a.y < b.y + b.height && b.y < a.y + a.height
+
+// addLabel puts a text at the first of the positions at which it covers none of the boxes that are taken, or leaves it out.
+function addLabel (parent, text, positions, taken, width) {
+  const label = parent.appendChild(shape('text', {}, text))
+  const half = label.getBBox().width / 2 + 2
+  for (const [x, y] of positions) {
+    label.setAttribute('x', Math.max(half, Math.min(width - half, x)))
+    label.setAttribute('y', y)
+    const box = label.getBBox()
+    if (!taken.some(other => overlap(box, other))) return taken.push(box)
+  }
+  label.remove()
+}
+
+// addLabels names the dots first, and then the round trips that still have room.
+function addLabels (svg, dots, links, width, height) {
+  const groups = [...svg.querySelectorAll('g')]
+  const taken = groups.map(g => g.getBBox())
+  dots.forEach(({ x, y, pops }, i) => {
+    const text = pops[0].node.slice(0, 16) + (pops.length > 1 ? ` +${pops.length - 1}` : '')
+    const [outward, inward] = y > height / 2 ? [20, -11] : [-11, 20]
+    const beside = text.length * 4.5 + 10
+    addLabel(groups[i], text, [[x, y + outward], [x, y + inward], [x + beside, y + 4], [x - beside, y + 4]], taken, width)
+  })
+  for (const { a, b, ms } of links) {
+    addLabel(svg, Math.ceil(ms) + ' ms', [0.5, 0.35, 0.65].map(part => [a.x + part * (b.x - a.x), a.y + part * (b.y - a.y) + 4]), taken, width)
+  }
 }
 
 // drawMap fills an svg element. measured has the round trips of each POP. It hides the figure if no POP has a position.
@@ -60,6 +87,6 @@ function drawMap (svg, all, measured) {
   svg.replaceChildren(
     shape('image', { href: '/page/land.svg', x: view.x, y: view.y, width: world.width * view.scale, height: world.height * view.scale }),
     ...links.map(({ a, b }) => shape('line', { x1: a.x, y1: a.y, x2: b.x, y2: b.y })),
-    ...links.map(({ a, b, ms }) => shape('text', { x: (a.x + b.x) / 2, y: (a.y + b.y) / 2 + 4 }, Math.ceil(ms) + ' ms')),
-    ...dots.map(dot => drawDot(dot, width, height)))
+    ...dots.map(drawDot))
+  addLabels(svg, dots, links, width, height)
 }

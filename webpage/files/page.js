@@ -35,8 +35,10 @@ const name = text => element('bdi', {}, text) // one that is written from right 
 const dateTime = at => new Date(at).toLocaleString(undefined, { month: 'short', day: 'numeric', hour: '2-digit', minute: '2-digit', timeZoneName: 'short' })
 const clock = at => at.toLocaleTimeString(undefined, { timeZoneName: 'short' })
 
-function age (since) {
-  const seconds = Math.max(0, Math.round((popTime() - new Date(since)) / 1000))
+const age = since => span(popTime() - new Date(since))
+
+function span (ms) {
+  const seconds = Math.max(0, Math.round(ms / 1000))
   if (seconds < 60) return seconds + ' s'
   if (seconds < 3600) return Math.round(seconds / 60) + ' min'
   if (seconds < 48 * 3600) return Math.round(seconds / 3600) + ' h'
@@ -67,6 +69,8 @@ const inMaintenance = () => last.services.filter(s => s.maintenance).map(s => s.
 
 function headline (warnings, backends) {
   if (warnings.length) return warnings.length === 1 ? '1 problem' : warnings.length + ' problems'
+  const unserved = (last.status.advice || []).filter(w => w.help === 'pages-not-served' && !w.pathless_text).map(w => w.app)
+  if (unserved.length) return `No request has succeeded yet: ${some(unserved)}.`
   if (inMaintenance().length) return `In maintenance: ${some(inMaintenance())}.`
   const up = backends.filter(b => b.state === 'up').length
   const apps = new Set(backends.map(b => b.app)).size
@@ -212,7 +216,7 @@ async function refreshSlow () {
   if (Date.now() - slowAsked < quiet - soonest) return
   slowAsked = Infinity
   const began = Date.now()
-  const others = Promise.all([refreshHistory(), refreshSites()])
+  const others = Promise.all([refreshHistory(), refreshSites(), refreshPastWarnings()])
   try {
     traffic = await json('/api/v1/traffic')
     byID('counted').textContent = countedNote()
@@ -333,4 +337,5 @@ window.addEventListener('resize', () => {
   resizeSites()
 })
 document.addEventListener('visibilitychange', look)
+showPeriods()
 look()

@@ -1,13 +1,9 @@
-// Each site with its apps and routes, and its last hour: requests by class of status, response times, and the slowest paths.
+// Each site with its apps and routes, and its slowest paths. graphs.js draws its traffic.
 'use strict'
 
 const sites = new Map() // the elements and charts of each site that was shown
 const fewSites = 6 // so many show their totals while they are folded
 const pathsEvery = 15000 // ms between two questions for the slowest paths, which search all remembered requests
-const chartHeight = 150
-
-// The classes are stacked from the bottom up. index is that in the classes of a sum; 101 counts with 2xx.
-const classes = [{ label: '2xx', index: 1 }, { label: '3xx', index: 2 }, { label: '4xx', index: 3 }, { label: '5xx', index: 4 }]
 
 const duration = ms => ms < 9.95 ? ms.toFixed(1) + ' ms' : ms < 999.5 ? Math.round(ms) + ' ms' : (ms / 1000).toFixed(1) + ' s'
 const hourAndMinute = at => new Date(at).toTimeString().slice(0, 5)
@@ -16,78 +12,41 @@ const findRequests = parameters => json('/api/v1/requests?' + new URLSearchParam
 // coverage says which time the sums of an answer cover, and which POPs they lack.
 function coverage (found) {
   const late = found.pops.filter(p => new Date(p.complete_since) - new Date(found.from) > 60000)
-  return `From ${dateTime(found.from)} until now` + (late.length ? `; ${some(late.map(p => `${p.pop} since ${hourAndMinute(p.complete_since)}`))}.` : '.') + gaps(found)
+  return `From ${dateTime(found.from)} until now` + (late.length ? `; ${some(late.map(p => `${p.pop} since ${dateTime(p.complete_since)}`))}.` : '.') + gaps(found)
 }
 
 function gaps (found) {
   const off = found.pops.filter(p => p.off || p.fault).map(p => p.pop)
   return (found.silent ? ` No answer from ${some(found.silent)}.` : '') +
-    (found.outdated ? ` Too old to remember requests: ${some(found.outdated)}.` : '') +
+    (found.outdated ? ` Too old for these figures: ${some(found.outdated)}.` : '') +
     (off.length ? ` Requests are not kept, or cannot be read, at ${some(off)}.` : '')
 }
 
-// newFigure returns a figure with a chart of the last hour. Each series has a key in the caption, whose colour it takes.
-function newFigure (title, series, formatValue) {
-  const keys = series.map(s => element('span', { class: 'key key-' + s.label }, s.label))
-  const box = element('div', { class: 'chart', 'aria-hidden': 'true' })
-  const stroke = () => getComputedStyle(box).color
-  const colourOf = i => () => getComputedStyle(keys[i], '::before').backgroundColor
-  const chart = new uPlot({
-    width: 200, height: chartHeight, legend: { show: false }, cursor: { show: false }, padding: [10, 16, 0, 0],
-    scales: { x: { range: () => [popTime() / 1000 - 3600, popTime() / 1000 + 60] }, y: { range: (u, min, max) => [0, Math.max(2, max * 1.1)] } },
-    axes: [{ stroke, size: 30, grid: { show: false }, space: 70, values: (u, all) => all.map(at => hourAndMinute(at * 1000)) },
-      { stroke, size: 60, grid: { stroke: 'rgba(127,127,127,.2)', width: 1 }, ticks: { show: false }, values: (u, all) => all.map(formatValue) }],
-    series: [{}, ...series.map((s, i) => s.style(colourOf(i)))]
-  }, [[], ...series.map(() => [])], box)
-  const draw = data => {
-    chart.setSize({ width: Math.max(200, box.clientWidth), height: chartHeight })
-    chart.setData(data || chart.data)
-  }
-  return { draw, figure: element('figure', {}, element('figcaption', {}, title, ...keys.toSorted((a, b) => a.textContent.localeCompare(b.textContent))), box) }
-}
-
-const bars = fill => ({ fill, width: 0, paths: uPlot.paths.bars({ size: [0.85] }), points: { show: false } })
-const dots = fill => ({ paths: () => null, points: { show: true, size: 7, width: 0, fill } })
-const line = stroke => ({ stroke, width: 2, points: { show: true, size: 4, width: 0, fill: stroke } })
-
 function newSite (app, open) {
   const site = {
-    // The highest stack is drawn first. A dot marks a minute with failures, which can be too few to see.
-    statuses: newFigure('Requests per minute', [...classes.toReversed().map(c => ({ label: c.label, style: bars })), { label: 'failed', style: dots }], count),
-    times: newFigure('Response time', [{ label: 'p95', style: line }, { label: 'median', style: line }], ms => ms < 1000 ? ms + ' ms' : ms / 1000 + ' s'),
+    // The highest stack is drawn first. A dot marks a step with failures, which can be too few to see.
+    statuses: newFigure(app, 'Requests per minute', [...classes.toReversed().map(c => ({ label: c.label, style: bars })), { label: 'failed', style: dots }], shortCount),
+    times: newFigure(app, 'Response time', [{ label: 'p95', style: line }, { label: 'median', style: line }], ms => ms < 1000 ? ms + ' ms' : ms / 1000 + ' s'),
     hosts: element('span', { class: 'faint' }), totals: element('span', { class: 'totals' }), covers: faint(''),
-    paths: element('table'), pathsNote: faint(''), pathsAsked: 0,
+    paths: element('table'), pathsNote: faint(''), pathsAsked: 0, countries: element('table'), asked: 0,
     state: element('span'), about: faint(''), targets: element('div'), entries: new Map(), routes: element('table')
   }
   site.entry = element('details', open ? { open: '' } : {},
     element('summary', {}, element('span', {}, name(app)), site.hosts, site.state, site.totals), site.about,
-    element('div', { class: 'row columns', 'aria-hidden': 'true' }, ...cells(appColumns)), site.targets,
+    element('div', { class: 'row columns', 'aria-hidden': 'true' }, ...cells(appColumns(true))), site.targets,
     element('details', {}, element('summary', {}, element('span', {}, 'Routes')), site.routes),
-    element('div', { class: 'figures' }, site.statuses.figure, site.times.figure), site.covers, site.paths, site.pathsNote)
-  site.entry.addEventListener('toggle', () => refreshSite(app))
+    element('div', { class: 'figures' }, site.statuses.figure, site.times.figure), site.covers, site.countries, site.paths, site.pathsNote)
+  site.entry.addEventListener('toggle', () => {
+    site.asked = 0
+    refreshSite(app)
+  })
   return site
-}
-
-function showHour (site, found) {
-  const sums = new Map((found.sums || []).map(s => [Date.parse(s.key) / 1000, s]))
-  const newest = Math.floor(Date.parse(found.to) / 60000) * 60
-  const minutes = Array.from({ length: 60 }, (_, i) => newest - (59 - i) * 60)
-  const series = value => minutes.map(at => sums.has(at) ? value(sums.get(at)) : null)
-  const stacks = classes.toReversed().map(c => series(s => s.classes.slice(0, c.index + 1).reduce((a, b) => a + b)))
-  const middles = minutes.map(at => at + 30)
-  site.statuses.draw([middles, ...stacks, series(s => s.errors ? s.count : null)])
-  site.times.draw([middles, series(s => s.p95_ms), series(s => s.median_ms)])
-  const all = found.all
-  site.totals.replaceChildren(...(all.count
-    ? [`${count(all.count)} ${all.count === 1 ? 'request' : 'requests'} · `, failed(all.errors), ` failed · median ${duration(all.median_ms)} · p95 ${duration(all.p95_ms)}`]
-    : ['no requests']))
-  site.covers.textContent = coverage(found)
 }
 
 async function refreshPaths (site, app) {
   site.pathsAsked = Date.now()
   try {
-    const found = await findRequests({ app, by: 'path', sort: 'slowest', since: '1h', limit: 5 })
+    const found = await findRequests({ app, by: 'path', fold: true, sort: 'slowest', since: '1h', limit: 5 })
     table(site.paths, [
       { name: 'Slowest paths', cell: s => s.key },
       { name: 'Requests', number: true, cell: s => count(s.count) },
@@ -106,10 +65,17 @@ async function refreshPaths (site, app) {
 async function refreshSite (app) {
   const site = sites.get(app)
   if (!site?.entry.open && !site?.hasTotals) return site?.totals.replaceChildren()
+  if (Date.now() - site.asked < period.every) return
+  site.asked = Date.now()
   try {
-    const hour = await findRequests({ app, by: 'minute' })
-    showHour(site, hour)
-    if (!hour.all.count && !site.pathsAsked) return
+    const [asked, since] = [period, periodStart()]
+    const [found, countries] = await Promise.all([
+      findRequests({ app, by: period.by, ...(period.by !== 'minute' && { since, utc_offset: utcOffset() }) }), // older POPs know only the last hour
+      site.entry.open ? findRequests({ app, by: 'country', since }) : {}])
+    if (asked !== period) return
+    showTraffic(site, found)
+    showCountries(site, countries)
+    if (!found.all.count && !site.pathsAsked) return
   } catch (err) {
     site.covers.textContent = 'Cannot update the graphs: ' + err.message
   }

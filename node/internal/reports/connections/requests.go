@@ -21,15 +21,23 @@ const maxRequestsAnswer = gossip.MaxNoteBody - 1<<10
 
 // Requests implements api.RequestSource.
 func (c *Connections) Requests(ctx context.Context, q *requests.Query) (api.Requests, error) {
-	peers, outdated := c.peersFor(q)
+	needed := poplist.Requests
+	if q.NeedsMonth() {
+		needed = poplist.Month
+	}
+	peers, outdated := c.peersWith(needed, q.POP)
 	withSelf := q.POP == "" || q.POP == c.self
 	if !withSelf && len(peers)+len(outdated) == 0 {
 		return api.Requests{}, &mesh.FieldError{Field: "pop", Message: fmt.Sprintf(`the mesh has no POP %+.80q: "edgeproxy pop list" has the names`, q.POP)}
 	}
-	answers, silent := c.askRequests(ctx, peers, q.Values.Encode())
+	allCanFold := len(c.peers.POPs().Lacking(poplist.Month)) == 0
+	answers, silent := c.askRequests(ctx, peers, q.ForPeers(allCanFold).Encode())
 	var parts []requests.Result
 	if withSelf {
-		if parts = c.ownPart(ctx, q); parts == nil {
+		search := func(ctx context.Context) (requests.Result, error) {
+			return c.server.RequestLog().Search(ctx, c.self, q)
+		}
+		if parts = ownPart(ctx, search); parts == nil {
 			silent = append(silent, c.self)
 		}
 	}
@@ -42,29 +50,32 @@ func (c *Connections) Requests(ctx context.Context, q *requests.Query) (api.Requ
 	}
 	found := requests.Merge(q, parts)
 	found.Silent, found.Outdated = slices.Sorted(slices.Values(silent)), slices.Sorted(slices.Values(outdated))
+	if q.By == "country" {
+		setNearestPOPs(found.Sums, c.peers.POPs())
+	}
 	return found, nil
 }
 
 // ownPart returns this POP's part of the result, or nil if that takes longer than other POPs may, as with a disk that hangs.
-func (c *Connections) ownPart(ctx context.Context, q *requests.Query) []requests.Result {
+func ownPart[T any](ctx context.Context, search func(context.Context) (T, error)) []T {
 	ctx, cancel := context.WithTimeout(ctx, questions.Timeout)
 	defer cancel()
-	found := make(chan requests.Result, 1)
+	found := make(chan T, 1)
 	go func() {
-		if own, err := c.server.RequestLog().Search(ctx, c.self, q); err == nil {
+		if own, err := search(ctx); err == nil {
 			found <- own
 		}
 	}()
 	select {
 	case own := <-found:
-		return []requests.Result{own}
+		return []T{own}
 	case <-ctx.Done():
 		return nil
 	}
 }
 
-// peersFor returns the other POPs that a query is for, and apart from them those that remember no requests.
-func (c *Connections) peersFor(q *requests.Query) (peers []poplist.POP, outdated []string) {
+// peersWith returns the other POPs, and apart from them those that lack an ability. only is "", or the name of one.
+func (c *Connections) peersWith(needed poplist.Ability, only string) (peers []poplist.POP, outdated []string) {
 	list := c.peers.POPs()
 	all := slices.Clone(list.Peers)
 	for _, name := range list.Missing {
@@ -72,8 +83,8 @@ func (c *Connections) peersFor(q *requests.Query) (peers []poplist.POP, outdated
 	}
 	for _, p := range all {
 		switch {
-		case q.POP != "" && q.POP != p.Name:
-		case p.Alive && !p.Can(poplist.Requests):
+		case only != "" && only != p.Name:
+		case p.Alive && !p.Can(needed):
 			outdated = append(outdated, p.Name)
 		default:
 			peers = append(peers, p)

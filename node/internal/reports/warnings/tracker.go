@@ -14,6 +14,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/frontdoor"
 	"github.com/edgeproxy/edgeproxy/internal/loops/sleep"
 	"github.com/edgeproxy/edgeproxy/internal/loops/ticks"
+	"github.com/edgeproxy/edgeproxy/internal/requests"
 	"github.com/edgeproxy/edgeproxy/internal/ways"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/rs/zerolog"
@@ -55,6 +56,7 @@ type entry struct {
 	api.Warning
 	kind         *kind
 	began, ended time.Time
+	recorded     time.Time // when the Past last got it
 	logged       bool
 }
 
@@ -68,6 +70,7 @@ func (t *Tracker) Signal() { t.changed.Store(true) }
 
 // Run polls until ctx ends, within a sleep.Budget.
 func (t *Tracker) Run(ctx context.Context) {
+	defer t.recordOngoing(0)
 	budget := sleep.Background(maxPause)
 	for pause := time.Duration(0); ; {
 		if !sleep.For(ctx, ticks.Until(pollInterval)+pause.Truncate(pollInterval)) {
@@ -83,6 +86,7 @@ func (t *Tracker) Run(ctx context.Context) {
 			sent := t.sentKinds()
 			t.update(func(k *kind) bool { return k.polled || sent[k] })
 		}
+		t.recordOngoing(recordInterval)
 		pause = budget.Spend(began, time.Now())
 	}
 }
@@ -225,6 +229,7 @@ func (t *Tracker) endLocked(found map[key]*entry, selected func(*kind) bool, now
 				delete(t.own, id)
 			}
 		case selected(e.kind) && found[id] == nil && !e.began.After(now):
+			t.recordLocked(e, requests.Ended, now)
 			if e.ended = now; e.logged {
 				t.log.Info().Str("id", e.Help).Str("subject", e.Subject).Dur("lasted_ms", now.Sub(e.began)).Msg("warning ends")
 			}
@@ -236,7 +241,7 @@ func (t *Tracker) endLocked(found map[key]*entry, selected func(*kind) bool, now
 func (t *Tracker) beginLocked(found map[key]*entry, log bool) {
 	for id, e := range found {
 		if old := t.own[id]; old != nil && old.ended.IsZero() {
-			e.began, e.logged = old.began, old.logged
+			e.began, e.logged, e.recorded = old.began, old.logged, old.recorded
 		}
 		if t.own[id] = e; e.Since.IsZero() {
 			e.Since = e.began.UTC()

@@ -21,7 +21,7 @@ func buffersFull(v *view) []api.Warning {
 }
 
 func requestsNotStored(v *view) []api.Warning {
-	return warnIf(v.RequestsFault != nil, "%s cannot update its file of failed and slow requests, so a restart loses the new ones: %v", v.Self, v.RequestsFault)
+	return warnIf(v.RequestsFault != nil, "%s cannot update its files of requests and traffic, so a restart loses the new ones: %v", v.Self, v.RequestsFault)
 }
 
 // WebsiteHint returns the command that makes an app a web site, or "" if the app has a service or belongs to one.

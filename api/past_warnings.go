@@ -1,0 +1,40 @@
+package api
+
+import (
+	"cmp"
+	"context"
+	"net/http"
+	"net/url"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/requests"
+	"github.com/edgeproxy/edgeproxy/mesh"
+)
+
+// PastWarnings is the response to GET /api/v1/warnings: the outages and risks of a period, each with its times.
+type PastWarnings = requests.PastWarnings
+
+// WarningSource gathers the past warnings of all POPs. Implementations are safe for concurrent use.
+type WarningSource interface {
+	PastWarnings(ctx context.Context, since time.Time) (PastWarnings, error)
+}
+
+func (s *Server) pastWarnings(w http.ResponseWriter, r *http.Request) {
+	var since time.Time
+	var found PastWarnings
+	err := requests.ParseTime(&since, cmp.Or(r.URL.Query().Get("since"), "24h"), time.Now())
+	switch {
+	case err != nil:
+		err = &mesh.FieldError{Field: "since", Message: "give " + err.Error()}
+	case time.Until(since) > requests.Around:
+		err = &mesh.FieldError{Field: "since", Message: "is in the future"}
+	default:
+		found, err = s.cfg.Warnings.PastWarnings(r.Context(), since)
+	}
+	s.respond(w, http.StatusOK, found, err)
+}
+
+// PastWarnings returns the warnings of all POPs since a time in RFC 3339, or a duration before now such as "24h".
+func (c *Client) PastWarnings(ctx context.Context, since string) (PastWarnings, error) {
+	return call[PastWarnings](ctx, c, http.MethodGet, "/api/v1/warnings", url.Values{"since": {since}}, nil)
+}
