@@ -126,7 +126,7 @@ func TestUnwritableOldDiskStaysClosedAndLosesNoWrite(t *testing.T) {
 	good.WaitFor(t, func() error { return good.CheckBackend("", "app") })
 	good.Stop(t)
 	good.Start(t)
-	if err := bad.CheckNotReady("starting", "cannot be written"); err != nil {
+	if err := errors.Join(bad.CheckNotReady("starting"), bad.CheckNotReady("cannot be written")); err != nil {
 		t.Errorf("after a restart of the other POP: %v", err)
 	}
 
