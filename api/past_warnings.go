@@ -20,18 +20,26 @@ type WarningSource interface {
 }
 
 func (s *Server) pastWarnings(w http.ResponseWriter, r *http.Request) {
-	var since time.Time
 	var found PastWarnings
-	err := requests.ParseTime(&since, cmp.Or(r.URL.Query().Get("since"), "24h"), time.Now())
-	switch {
-	case err != nil:
-		err = &mesh.FieldError{Field: "since", Message: "give " + err.Error()}
-	case time.Until(since) > requests.Around:
-		err = &mesh.FieldError{Field: "since", Message: "is in the future"}
-	default:
+	since, err := parseWarningsSince(r)
+	if err == nil {
 		found, err = s.cfg.Warnings.PastWarnings(r.Context(), since)
 	}
 	s.respond(w, http.StatusOK, found, err)
+}
+
+func parseWarningsSince(r *http.Request) (since time.Time, _ error) {
+	query, err := parseParameters(r, "since")
+	if err != nil {
+		return since, err
+	}
+	if err := requests.ParseTime(&since, cmp.Or(query.Get("since"), "24h"), time.Now()); err != nil {
+		return since, &mesh.FieldError{Field: "since", Message: "give " + err.Error()}
+	}
+	if time.Until(since) > requests.Around {
+		return since, &mesh.FieldError{Field: "since", Message: "is in the future"}
+	}
+	return since, nil
 }
 
 // PastWarnings returns the warnings of all POPs since a time in RFC 3339, or a duration before now such as "24h".

@@ -100,6 +100,10 @@ func TestAlertKeepsItsURLSecret(t *testing.T) {
 	for _, command := range []string{"export", "history --json", "status --json", "alert list --json"} {
 		outputs += peer.MustRun(t, strings.Fields(command)...)
 	}
+	team.Refuses.Store(false)
+	peer.WaitFor(t, func() error { return peer.RunCommand("alert", "test", "team") })
+	harness.WaitForWarning(t, p, false, "alert team")
+	outputs += peer.MustRun(t, "query", "SELECT * FROM alerts") + peer.Log.String()
 	files, _ := filepath.Glob(p.DB + "*")
 	for _, name := range files {
 		content, _ := os.ReadFile(name)
@@ -108,12 +112,9 @@ func TestAlertKeepsItsURLSecret(t *testing.T) {
 	if lines := harness.LinesWith(outputs+p.Log.String(), harness.ReceiverSecret); len(lines) > 0 {
 		t.Errorf("the URL is in %q", lines)
 	}
-	team.Refuses.Store(false)
-	peer.WaitFor(t, func() error { return peer.RunCommand("alert", "test", "team") })
-	harness.WaitForWarning(t, p, false, "alert team")
 
 	p.MustRun(t, "alert", "remove", "team")
-	p.MustRun(t, "undo", p.LatestChange(t).ID, "--yes")
+	p.MustRun(t, "undo", p.LatestChange(t).Change, "--yes")
 	harness.WaitForWarning(t, p, true, "alert team", "lacks its URL")
 }
 

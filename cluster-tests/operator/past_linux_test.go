@@ -100,7 +100,7 @@ func TestWebPageOfAMonth(t *testing.T) {
 	for _, command := range []string{"requests --app web --by day --since 3d", "requests --app web --by country", "status --since 7d"} {
 		t.Log("\n" + s.POPs[0].MustRun(t, strings.Fields(command)...))
 	}
-	const labelsOverlap = `(all => all.length < 3 || all.some(a => all.some(b => a !== b && overlap(a, b))))([...byID('map').querySelectorAll('text')].map(e => e.getBBox()))`
+	const labelsOverlap = `(all => all.length < 3 || all.some(a => all.some(b => a !== b && Math.abs(a.y - b.y) < a.height - 1 && a.x <= b.x && b.x < a.x + a.width)))([...byID('map').querySelectorAll('text')].map(e => e.getBBox()))`
 	for _, width := range []int{1200, 360} {
 		page := harness.OpenBrowser(t, "http://"+s.POPs[0].API+"/", width, width < 500)
 		waitForText(page, "sites", "Requests per minute", "/products/:id")

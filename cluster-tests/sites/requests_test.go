@@ -150,7 +150,7 @@ func TestRequestsThatCannotBeStored(t *testing.T) {
 	harness.Mkdir(t, p.DB+".requests")
 	s.Open(t)
 	waitForOutput(t, p, "requests "+harness.PostTo(t, p, "/checkout"), "502", "cannot read its stored requests")
-	harness.WaitForWarning(t, p, true, "cannot update its file of failed and slow requests")
+	harness.WaitForWarning(t, p, true, "cannot update its files of requests and traffic")
 }
 
 // TestReleasedPOPAndRequests: an older POP is named, and stored requests outlast a rollback.

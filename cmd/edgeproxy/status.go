@@ -52,9 +52,6 @@ found a warning. To test whether one POP is ready, use "edgeproxy healthcheck".`
 				return usagef("--app selects the warnings for the exit code; also give --fail-on outage or --fail-on risk")
 			}
 			return t.callPOPOrFile(cmd, false, func(ctx context.Context, pop api.POP) error {
-				if err := checkAppsExist(ctx, pop, apps); err != nil {
-					return err
-				}
 				st, err := pop.Status(ctx)
 				if err != nil {
 					return err
@@ -63,7 +60,7 @@ found a warning. To test whether one POP is ready, use "edgeproxy healthcheck".`
 					return cmp.Or(c.print(summary(st)), c.printPairs(statusLines(st, time.Now())))
 				})
 				selected := slices.DeleteFunc(st.Warnings, func(w api.Warning) bool { return !w.Concerns(apps) })
-				return cmp.Or(err, checkWarnings(selected, failOn))
+				return cmp.Or(err, checkWarnings(selected, failOn), checkAppsExist(ctx, pop, apps))
 			})
 		},
 	}

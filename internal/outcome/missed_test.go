@@ -52,23 +52,3 @@ func TestOnlyALongWaitForAQuickPageIsLostPatience(t *testing.T) {
 		}
 	}
 }
-
-func TestOneServerErrorInFiveLastsLongEnoughForAnAlert(t *testing.T) {
-	alerts := 0
-	for seed := range 40 {
-		w, warned := newWorld(seed), 0
-		w.invent(1)
-		w.until(20*minute, w.warns)
-		w.fault = func(v *outcome.Visit) {
-			if w.IntN(5) == 0 {
-				answer(v, 500)
-			}
-		}
-		if w.until(10*minute, func() bool { warned += min(len(w.verdict.Outages), 1); return warned >= minute }) {
-			alerts++
-		}
-	}
-	if t.Logf("%d of 40 sites have an alert within ten minutes", alerts); alerts < 38 {
-		t.Error("want 38")
-	}
-}

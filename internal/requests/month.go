@@ -28,13 +28,14 @@ type Month struct {
 	disk    chan struct{} // has an element while records move to the file, or a search reads both
 	retired chan struct{} // wakes Run
 
-	mu      sync.Mutex
-	file    monthFile
-	minute  int64             // Unix time at which the minute of tallies began
-	tallies map[string]*tally // by app
-	unsaved []byte            // records; only appended to or replaced
-	saving  []byte            // records on their way to the file
-	fault   error
+	mu          sync.Mutex
+	file        monthFile
+	minute      int64             // Unix time at which the minute of tallies began
+	tallies     map[string]*tally // by app
+	unsaved     []byte            // records; only appended to or replaced
+	saving      []byte            // records on their way to the file
+	savingSince time.Time
+	fault       error
 }
 
 func newMonth(now time.Time) *Month {
@@ -86,7 +87,7 @@ func (m *Month) appendTalliesLocked(b []byte) []byte {
 
 func (m *Month) setUnsavedLocked(records []byte) {
 	if m.unsaved = records; len(records) > maxUnsavedMonth {
-		m.unsaved = compactInMemory(records, maxUnsavedMonth/2, time.Now())
+		m.unsaved = compactInMemory(records, maxUnsavedMonth/2)
 	}
 }
 
@@ -101,6 +102,9 @@ func (m *Month) AddWarning(w PastWarning) {
 func (m *Month) Fault() error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	if m.saving != nil && time.Since(m.savingSince) > time.Minute {
+		return errSlowDisk
+	}
 	return m.fault
 }
 
@@ -147,7 +151,7 @@ func (m *Month) beginSave() (monthFile, []byte) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.closeMinuteLocked()
-	m.saving, m.unsaved = m.unsaved, nil
+	m.saving, m.savingSince, m.unsaved = m.unsaved, time.Now(), nil
 	return m.file, m.saving
 }
 
@@ -167,7 +171,7 @@ func (m *Month) scan(self string, visit visitor) Coverage {
 		if h.kind == versionKind {
 			since = max(since, h.start)
 		} else if h.isTally() {
-			endOfFirst = min(endOfFirst, h.hour()+3600) // since may be from a clock that was ahead
+			endOfFirst = min(endOfFirst, h.hour()+3600)
 		}
 		visit(h, rec)
 	}
@@ -175,7 +179,10 @@ func (m *Month) scan(self string, visit visitor) Coverage {
 	if err := m.scanAll(noteSince); err != nil {
 		c.Fault = err.Error()
 	}
-	c.Since = time.Unix(min(cmp.Or(since, m.started.Unix()), endOfFirst), 0).UTC()
+	if since = cmp.Or(since, m.started.Unix()); since > time.Now().Unix() { // by a clock that was ahead
+		since = endOfFirst
+	}
+	c.Since = time.Unix(since, 0).UTC()
 	return c
 }
 

@@ -53,14 +53,17 @@ func (path monthFile) append(records []byte, since time.Time) error {
 	defer f.Close()
 	switch {
 	case size == 0:
-		records = append(appendVersion(nil, since.Unix()), records...)
+		first := since.Unix()
+		scanBytes(records, func(h heading, _ record) { first = min(first, cmp.Or(h.start, first)+60) }) // the clock may have been set back
+		records = append(appendVersion(nil, first), records...)
 	case isOfLaterVersion(f):
 		return path.laterVersionError()
 	case size+int64(len(records)) > maxMonthFile:
 		return errFull
 	}
-	if _, err = f.Write(records); err != nil {
-		_ = f.Truncate(size) // they are written again
+	n, err := f.Write(records)
+	if isPartial := err != nil && n > 0; isPartial && f.Truncate(size) != nil {
+		return nil // another attempt would count that part twice
 	}
 	return err
 }
@@ -107,9 +110,10 @@ func (path monthFile) compactTo(size int) error {
 	return atomicfile.Replace(string(path), func(to *os.File) error { return compact(to, path.scan, size, time.Now()) })
 }
 
-func compactInMemory(records []byte, size int, now time.Time) []byte {
+// compactInMemory sums up all minutes, so that the little room holds many hours.
+func compactInMemory(records []byte, size int) []byte {
 	var to bytes.Buffer
-	_ = compact(&to, func(visit visitor) error { scanBytes(records, visit); return nil }, size, now) // memory cannot fail
+	_ = compact(&to, func(visit visitor) error { scanBytes(records, visit); return nil }, size, time.Time{}) // memory cannot fail
 	return to.Bytes()
 }
 

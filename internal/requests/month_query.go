@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"net/url"
+	"strings"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/mesh"
@@ -29,19 +30,20 @@ var monthKeys = map[string]struct {
 // UsesMonth reports whether the query asks for the counts of an app, and not for remembered requests.
 func (q *Query) UsesMonth() bool { return monthKeys[q.By].period > 0 }
 
-// NeedsMonth reports whether a POP before 0.6, which has only the last hour, cannot answer.
+// NeedsMonth reports whether a POP before 0.6, which has only the last hour and folds no paths, cannot answer.
 func (q *Query) NeedsMonth() bool {
-	return q.UsesMonth() && (q.By != "minute" || q.hasAny("since", "until", "around", "utc_offset"))
+	isLastHour := q.By == "minute" && !q.hasAny("since", "until", "around", "utc_offset")
+	return q.UsesMonth() && !isLastHour || strings.Contains(q.path, anyID)
 }
 
 // ForPeers returns the parameters for the other POPs. It fixes the period, so that all count the same steps.
 // If a POP cannot fold paths, Merge does it.
-func (q *Query) ForPeers(allCanFold bool) url.Values {
+func (q *Query) ForPeers(canFold bool) url.Values {
 	values := maps.Clone(q.Values)
-	if !allCanFold {
+	if !canFold {
 		values.Del("fold")
 	}
-	if q.NeedsMonth() {
+	if q.UsesMonth() && q.NeedsMonth() {
 		values.Del("around")
 		values.Set("since", q.since.Format(time.RFC3339Nano))
 		values.Set("until", q.until.Format(time.RFC3339Nano))
@@ -55,7 +57,8 @@ func (q *Query) completeMonth() error {
 	q.since = cmp.Or(q.since, cmp.Or(q.until, q.now).Add(-key.period))
 	q.until = cmp.Or(q.until, q.now.Add(time.Minute)) // the clock of another POP may be ahead
 	finest := time.Minute
-	if q.since.Before(oldestMinute) {
+	needsHours := oldestMinute.Sub(q.since.Truncate(time.Minute)) > Around // other POPs parse the query a little later
+	if needsHours {
 		finest = time.Hour
 	}
 	q.since = q.startOfStep(q.since, cmp.Or(key.step, finest))
@@ -67,7 +70,7 @@ func (q *Query) completeMonth() error {
 		return &mesh.FieldError{Field: "by", Message: q.By + " counts all requests of one app: give an app, and no other filter than a time or a POP"}
 	case q.since.After(q.until):
 		return &mesh.FieldError{Field: "since", Message: "is in the future"}
-	case q.By == "minute" && oldestMinute.Sub(q.since) > Around:
+	case q.By == "minute" && needsHours:
 		return &mesh.FieldError{Field: "by", Message: "minutes are kept for 2 hours: sum up by hour or day"}
 	case key.step > 0 && q.until.Sub(q.since) > maxSteps*key.step:
 		return &mesh.FieldError{Field: "since", Message: fmt.Sprintf("a result has at most %d %ss: give a shorter time, or 30d by day", maxSteps, q.By)}

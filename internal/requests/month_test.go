@@ -57,6 +57,9 @@ func TestCountsAreExactThroughAnUpgradeAndCompactions(t *testing.T) {
 		expectSums(t, "app=web&by=day", "2000-01-01T00:00:00Z=48 2000-01-02T00:00:00Z=13", next.Log)
 		expectSums(t, "app=api&by=day&utc_offset=-3", "1999-12-31T00:00:00-03:00=3 2000-01-01T00:00:00-03:00=24 2000-01-02T00:00:00-03:00=3", next.Log)
 		expectSums(t, "app=web&by=hour&since=2000-01-01T03:10:00Z&until=2000-01-01T04:00:00Z", "2000-01-01T03:00:00Z=2", next.Log)
+		if info, _ := os.Stat(path); info.Size() > 2800 {
+			t.Errorf("%d bytes: the records of both processes are not summed up", info.Size())
+		}
 		expectSums(t, "app=web&by=country", "BR=62 unknown=60", old.Log, next.Log)
 		if all := search(t, "app=web&by=day", next.Log).All; all.BytesOut != 3100 || all.CacheHits != 31 || all.Errors != 30 || all.Classes[4] != 30 {
 			t.Errorf("%+v", all)

@@ -3,6 +3,7 @@ package requests
 import (
 	"cmp"
 	"slices"
+	"strings"
 	"time"
 )
 
@@ -24,7 +25,7 @@ type PastWarning struct {
 	Severity string    `json:"severity"`
 	Subject  string    `json:"subject"` // an app, "POP ams", or a kind of warning
 	App      string    `json:"app,omitempty"`
-	Senders  string    `json:"senders,omitempty"` // the services that send clients to App, separated by commas
+	Senders  string    `json:"senders,omitempty"` // the other apps that it concerns, separated by commas
 	Help     string    `json:"help"`
 	Text     string    `json:"text"` // of the first warning about the subject
 	Began    time.Time `json:"began"`
@@ -110,6 +111,9 @@ func (w *PastWarning) extend(next PastWarning) {
 	knowsMore := next.LastSeen.After(w.LastSeen) || next.LastSeen.Equal(w.LastSeen) && next.State == Ended
 	if next.State == Ongoing || knowsMore && w.State != Ongoing {
 		w.State = next.State
+	}
+	if next.App != w.App && !slices.Contains(strings.Split(w.Senders, ","), next.App) {
+		w.Senders = strings.TrimPrefix(w.Senders+","+next.App, ",")
 	}
 	w.LastSeen, w.POPs = later(w.LastSeen, next.LastSeen), slices.Concat(w.POPs, next.POPs)
 	slices.Sort(w.POPs)

@@ -28,11 +28,10 @@ type chat struct {
 	lines []string
 }
 
-func (c *chat) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (c *chat) ServeHTTP(_ http.ResponseWriter, r *http.Request) {
 	var m struct{ Text, POP string }
 	if json.NewDecoder(r.Body).Decode(&m) != nil || c.scenario.testbed.network.isCut(m.POP) {
-		w.WriteHeader(http.StatusServiceUnavailable)
-		return
+		panic(http.ErrAbortHandler)
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -19,6 +19,7 @@ const periods = [
 ]
 let period = periods[0]
 let pastWarnings = []
+let pastAsked = 0
 
 const utcOffset = () => Math.trunc(-new Date().getTimezoneOffset() / 60)
 const dayAndMonth = at => new Date(at).toLocaleDateString(undefined, { month: 'short', day: 'numeric' })
@@ -105,7 +106,7 @@ function nearestPOP (s, total) {
 function showCountries (site, found) {
   const countries = (found.sums || []).filter(s => /^[A-Z]{2}$/.test(s.key))
   table(site.countries, [
-    { name: 'Visitors by country', cell: s => countryNames.of(s.key) },
+    { name: 'Visitors by country' + (found.outdated ? `, without ${some(found.outdated)}` : ''), cell: s => countryNames.of(s.key) },
     { name: 'Requests', number: true, cell: s => count(s.count) },
     { name: 'Share', number: true, cell: s => percent(s.count, found.total) },
     { name: 'Nearest POP', cell: s => nearestPOP(s, found.total) }
@@ -119,6 +120,8 @@ function lasted (w) {
 }
 
 async function refreshPastWarnings () {
+  if (Date.now() - pastAsked < pathsEvery) return
+  pastAsked = Date.now()
   const asked = period
   const note = byID('past-note')
   try {
@@ -130,14 +133,15 @@ async function refreshPastWarnings () {
       { name: 'Lasted', cell: lasted },
       { name: 'Severity', cell: w => w.severity === 'outage' ? state(w.severity, false) : w.severity },
       { name: 'Warning', cell: w => w.text }
-    ], pastWarnings.toReversed(), 10)
+    ], pastWarnings.toReversed().sort((a, b) => a.severity.localeCompare(b.severity)), 10)
     note.textContent = (more ? `${more} more: “edgeproxy status --since 30d” lists them.` : '') + gaps(found)
-    byID('past').hidden = !pastWarnings.length
     byID('past-title').textContent = 'Warnings of the last ' + period.label.replace(/^1 /, '')
     resizeSites()
   } catch (err) {
     note.textContent = 'Cannot update the past warnings: ' + err.message
   }
+  byID('past-warnings').hidden = !pastWarnings.length
+  byID('past').hidden = !pastWarnings.length && !note.textContent
 }
 
 // showPeriods adds a button for each period.
@@ -147,6 +151,7 @@ function showPeriods () {
     period = periods[i]
     for (const b of buttons) b.ariaPressed = b === pressed
     for (const site of sites.values()) site.asked = 0
+    pastAsked = 0
     refreshPastWarnings()
     refreshSites()
   }))

@@ -2,6 +2,7 @@ package alerts
 
 import (
 	"crypto/ed25519"
+	"errors"
 	"fmt"
 	"io"
 	"log"
@@ -22,8 +23,15 @@ import (
 )
 
 func TestFindings(t *testing.T) {
-	state := meshState{snap: &mesh.Snapshot{NamedBy: map[string]string{"blue": "shop"}}, pops: &poplist.List{Stopped: []string{"bos"}}}
+	snap := &mesh.Snapshot{NamedBy: map[string]string{"blue": "shop", "sorry": "shop"}, Maintenance: map[string]mesh.Maintenance{"dub": {}},
+		Services: []mesh.Service{{App: "shop"}}}
+	snap.Services[0].SendTo, snap.Services[0].Fallback = mesh.Shares{{App: "blue", Parts: mesh.AllParts}}, "sorry"
+	state := meshState{snap: snap, pops: &poplist.List{Stopped: []string{"bos"}}}
 	list := []api.Warning{
+		{Severity: api.Outage, Help: "backends-down", App: "shop", Text: "the old release is stopped"},
+		{Severity: api.Outage, Help: "backends-lost-by-a-change", App: "blue", Senders: "shop", Text: "scaled down"},
+		{Severity: api.Outage, Help: "pop-does-not-answer", Subject: "dub", Text: "drained"},
+		{Severity: api.Outage, App: "sorry", Senders: "shop", Text: "down"},
 		{Severity: api.Outage, App: "shop", Text: "shop: /secret fails", PathlessText: "shop: some paths fail"},
 		{Severity: api.Outage, App: "blue", Senders: "shop", Text: "blue is down"},
 		{Severity: api.Outage, App: "staging", Text: "staging is down"},
@@ -36,11 +44,12 @@ func TestFindings(t *testing.T) {
 	for _, f := range state.findings(list, api.Alert{Apps: []string{"shop"}}) {
 		got = append(got, fmt.Sprintf("%s|%s|%v", f.Topic, f.Text, f.Patient))
 	}
-	want := []string{"outage shop|some paths fail\nblue is down|false", "outage POP ams|dead|false", "outage POP bos|stopped|true"}
+	want := []string{"outage sorry|down|false",
+		"outage shop|some paths fail\nblue is down|false", "outage POP ams|dead|false", "outage POP bos|stopped|true"}
 	if !slices.Equal(got, want) {
 		t.Errorf("got %q", got)
 	}
-	if all := state.findings(list, api.Alert{Severity: api.Risk}); len(all) != 5 {
+	if all := state.findings(list, api.Alert{Severity: api.Risk}); len(all) != 7 {
 		t.Errorf("with risks and all apps: %v", all)
 	}
 }
@@ -97,7 +106,8 @@ func TestFailuresDoNotRepeatTheURL(t *testing.T) {
 	} {
 		to, _ := url.Parse(c.url + "?secret")
 		err := send(t.Context(), c.guard, to, "json", message{})
-		if text := fmt.Sprint(err); !strings.Contains(text, c.want) || strings.Contains(text, "secret") || retryAfter(err) != c.pause {
+		refusal, _ := errors.AsType[statusError](err)
+		if text := fmt.Sprint(err); !strings.Contains(text, c.want) || strings.Contains(text, "secret") || refusal.retryAfter != c.pause {
 			t.Errorf("%s: %v", c.url, err)
 		}
 	}

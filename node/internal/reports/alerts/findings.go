@@ -8,6 +8,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/frontdoor"
+	"github.com/edgeproxy/edgeproxy/internal/ways"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/members/poplist"
 	"github.com/edgeproxy/edgeproxy/node/internal/reports/alerts/schedule"
@@ -47,6 +48,9 @@ func wants(alert api.Alert, f schedule.Finding) bool {
 }
 
 func (s meshState) finding(w api.Warning) schedule.Finding {
+	if w.Severity == api.Outage && s.mayBeADeploy(w) {
+		w.Severity, w.Group = api.Risk, ""
+	}
 	subject, isRisk := warnings.Subject(w, s.snap), w.Severity == api.Risk
 	f := schedule.Finding{
 		Topic:   schedule.NewTopic(w.Severity, subject),
@@ -66,4 +70,11 @@ func (s meshState) finding(w api.Warning) schedule.Finding {
 func (s meshState) isAboutDrainedPOP(w api.Warning) bool {
 	_, isDrained := s.snap.MaintenanceOf(cmp.Or(warnings.SilentPOP(w), w.POP), s.now)
 	return isDrained
+}
+
+// mayBeADeploy reports whether an operator has removed backends, or has stopped those that --to has replaced. If that
+// hurts clients, there is another warning.
+func (s meshState) mayBeADeploy(w api.Warning) bool {
+	isReplaced := w.Senders == "" && len(s.snap.Service(w.App).SendTo) > 0 && !slices.Contains(ways.Own(s.snap, w.App).Open(), w.App)
+	return w.Help == "backends-lost-by-a-change" || w.Help == "backends-down" && isReplaced
 }

@@ -23,6 +23,8 @@ const (
 
 var errNoURL = errors.New("this POP lacks its URL, as after an undo or a restore; remove the alert and add it again")
 
+var errReadOnly = errors.New("a POP with a read-only database has no key for its URL; make the database writable, and restart the POP")
+
 // copyID has the POP's key and not its name, so that a replaced machine gets a new copy.
 func copyID(urlID string, key ed25519.PublicKey) string { return fmt.Sprintf("%s/%x", urlID, key) }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"net/url"
 	"slices"
 	"time"
@@ -30,8 +31,7 @@ func (c *Connections) Requests(ctx context.Context, q *requests.Query) (api.Requ
 	if !withSelf && len(peers)+len(outdated) == 0 {
 		return api.Requests{}, &mesh.FieldError{Field: "pop", Message: fmt.Sprintf(`the mesh has no POP %+.80q: "edgeproxy pop list" has the names`, q.POP)}
 	}
-	allCanFold := len(c.peers.POPs().Lacking(poplist.Month)) == 0
-	answers, silent := c.askRequests(ctx, peers, q.ForPeers(allCanFold).Encode())
+	answers, silent := c.askEachVersion(ctx, peers, q)
 	var parts []requests.Result
 	if withSelf {
 		search := func(ctx context.Context) (requests.Result, error) {
@@ -54,6 +54,18 @@ func (c *Connections) Requests(ctx context.Context, q *requests.Query) (api.Requ
 		setNearestPOPs(found.Sums, c.peers.POPs())
 	}
 	return found, nil
+}
+
+// askEachVersion asks the POPs before 0.6 apart from the others, because they reject unknown parameters.
+func (c *Connections) askEachVersion(ctx context.Context, peers []poplist.POP, q *requests.Query) (map[string]*api.Requests, []string) {
+	byAbility := map[bool][]poplist.POP{}
+	for _, p := range peers {
+		byAbility[p.Can(poplist.Month)] = append(byAbility[p.Can(poplist.Month)], p)
+	}
+	answers, silent := c.askRequests(ctx, byAbility[true], q.ForPeers(true).Encode())
+	olderAnswers, olderSilent := c.askRequests(ctx, byAbility[false], q.ForPeers(false).Encode())
+	maps.Copy(answers, olderAnswers)
+	return answers, append(silent, olderSilent...)
 }
 
 // ownPart returns this POP's part of the result, or nil if that takes longer than other POPs may, as with a disk that hangs.

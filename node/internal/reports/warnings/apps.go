@@ -26,7 +26,7 @@ var appKinds = []kind{
 	{id: "app-closed", severity: outage, command: "edgeproxy check", grouped: true, find: closedApps},
 	{id: "pop-fault", severity: outage, find: popFaults},
 	{id: "fallback-in-use", severity: risk, command: "edgeproxy backend list", aboutBackends: true, find: fallbacksInUse},
-	{id: "certificate", severity: risk, local: true, polled: true, find: func(v *view) []api.Warning { return certificates.Warnings(v.Certificates, v.now) }},
+	{id: "certificate", severity: risk, local: true, polled: true, find: certificateWarnings},
 	{id: "too-many-names", severity: risk, command: "edgeproxy cert list", find: tooManyNames},
 	{id: "buffers-full", severity: risk, local: true, polled: true, find: buffersFull},
 	{id: "requests-not-stored", severity: risk, local: true, polled: true, find: requestsNotStored},
@@ -102,6 +102,31 @@ func popFaults(v *view) (all []api.Warning) {
 		all = append(all, w)
 	}
 	return all
+}
+
+func certificateWarnings(v *view) (all []api.Warning) {
+	for _, c := range v.Certificates {
+		for _, w := range certificates.Warnings([]api.Certificate{c}, v.now) {
+			w.App = onlyAppWith(c.Names, v.snap)
+			all = append(all, w)
+		}
+	}
+	return all
+}
+
+// onlyAppWith returns the app of the one service that has all these host names, or "" if others may need them too.
+func onlyAppWith(names []string, snap *mesh.Snapshot) (app string) {
+	for _, s := range snap.Services {
+		missing := slices.DeleteFunc(slices.Clone(names), func(name string) bool { return slices.Contains(s.SNI, name) && !strings.HasPrefix(name, "*") })
+		if len(missing) == len(names) {
+			continue
+		}
+		if app != "" || len(missing) > 0 {
+			return ""
+		}
+		app = s.App
+	}
+	return app
 }
 
 // tooManyNames warns of services whose certificate cannot be ordered, unless their authority has issued it.

@@ -25,9 +25,12 @@ func (e *entry) isWorthKeeping(now time.Time) bool {
 }
 
 func (t *Tracker) pastWarning(e *entry, state string, now time.Time) requests.PastWarning {
-	snap := t.parts.Router.Snapshot()
+	snap, text := t.parts.Router.Snapshot(), cmp.Or(e.PathlessText, e.Text)
+	if e.Help == "app-opened" { // its text has addresses of clients
+		text = "app " + e.App + " denies all clients, but a rule without --app opens it to some"
+	}
 	return requests.PastWarning{
-		Severity: e.Severity, Subject: Subject(e.Warning, snap), Help: e.Help, Text: clip(cmp.Or(e.PathlessText, e.Text), maxText),
+		Severity: e.Severity, Subject: Subject(e.Warning, snap), Help: e.Help, Text: clip(text, maxText),
 		App: e.App, Senders: strings.Join(ways.Senders(snap, e.App), ","), State: state,
 		Began:    now.Add(-now.Sub(e.began)).UTC().Truncate(time.Second), // the clock may have been set meanwhile
 		LastSeen: now.UTC().Truncate(time.Second),

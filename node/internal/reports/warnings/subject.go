@@ -1,7 +1,6 @@
 package warnings
 
 import (
-	"cmp"
 	"strings"
 
 	"github.com/edgeproxy/edgeproxy/api"
@@ -15,9 +14,22 @@ func Subject(w api.Warning, snap *mesh.Snapshot) string {
 	if name := SilentPOP(w); name != "" {
 		subject = "POP " + name
 	} else if w.App != "" {
-		subject = cmp.Or(snap.NamedBy[w.App], w.App)
+		subject = appSubject(w, snap)
 	}
 	return clip(strings.ToValidUTF8(subject, "?"), maxName)
+}
+
+// appSubject keeps apart what can last for weeks while clients are served: a fallback, and a risk of another kind. It
+// would otherwise hide a new warning about the app.
+func appSubject(w api.Warning, snap *mesh.Snapshot) string {
+	k := kindIndex(w)
+	if isAboutServing := k >= 0 && (kinds[k].grouped || kinds[k].aboutBackends); !isAboutServing && w.Severity != outage {
+		return w.App + " (" + w.Help + ")"
+	}
+	if service := snap.NamedBy[w.App]; service != "" && snap.Service(service).Fallback != w.App {
+		return service
+	}
+	return w.App
 }
 
 // SilentPOP returns the name of the POP if a warning says that it does not answer, or else "".

@@ -3,6 +3,7 @@ package warnings
 import (
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/crdt"
@@ -93,6 +94,23 @@ func TestSilentPOPIsAnOutageIfItLeavesClientsBehind(t *testing.T) {
 		change(us)
 		if w := us.list()[0]; w.Help != "pop-does-not-answer" || (w.Severity == outage) != (name == "crashed") {
 			t.Errorf("%s: %s is %s", name, w.Help, w.Severity)
+		}
+	}
+}
+
+func TestWarningHidesAnInventedHostAndDatesAnOldFailure(t *testing.T) {
+	v := &view{now: time.Unix(1e9+60, 0), snap: &mesh.Snapshot{Services: []mesh.Service{{App: "web", HTTP: "http/1.1", SNI: []string{"*.test"}}}}}
+	w := failureWarning(v, outcomes.Failure{App: "web", Failed: 9, Last: 1e9, Place: "prize.test", Where: "prize.test"}, nil)
+	if !strings.Contains(w.PathlessText, "the last failure was at 2001-09-09 01:46:40") || strings.Contains(w.PathlessText+w.PathlessCommand, "prize") {
+		t.Errorf("got %+v", w)
+	}
+}
+
+func TestCertificateBelongsToAnAppOnlyIfNoOtherNeedsIt(t *testing.T) {
+	snap := &mesh.Snapshot{Services: []mesh.Service{{App: "shop", SNI: []string{"a.test"}}, {App: "staging", SNI: []string{"b.test", "*.test"}}}}
+	for names, want := range map[string]string{"b.test": "staging", "a.test b.test": "", "*.test": "", "": ""} {
+		if got := onlyAppWith(strings.Fields(names), snap); got != want {
+			t.Errorf("%q: %q", names, got)
 		}
 	}
 }

@@ -3,7 +3,7 @@
 //	for _, task := range s.Observe(view) { // every Interval
 //		s.Merge(ledgerOfAPeer, now)
 //		events := s.Untold(task.Receiver, now)
-//		s.Delivered(task.Receiver, events, now) // or Failed
+//		s.Delivered(task.Receiver, events, now) // or Refused, or Failed
 //		s.Done(task.Receiver)
 //	}
 //
@@ -102,8 +102,8 @@ func (s *Schedule) Observe(v View) (tasks []Task) {
 		r.observe(v.Findings[id], elapsed, v.Now)
 		// A message waits at least until the next view, so that it has the topics that come just after the first one.
 		hasTurn := r.dueFor > time.Duration(v.Position)*Turn
-		isDue := s.isDue(r, v.Now)
-		r.advance(elapsed, isDue)
+		isDue := len(s.Untold(id, v.Now)) > 0
+		r.advance(elapsed, isDue, v.Now)
 		mustProbe := v.Alone && !r.connects && !r.Heartbeat
 		if isFree := !r.busy && r.pause == 0; isFree && (mustProbe || isDue && hasTurn) {
 			r.busy = true
@@ -122,18 +122,18 @@ func (r *receiver) rejoin() {
 	r.connects, r.wasOffline = false, false
 }
 
-func (r *receiver) advance(elapsed time.Duration, isDue bool) {
+// advance lets time pass. In the pause of a flicker the turns stand still, or all POPs would send at its end.
+func (r *receiver) advance(elapsed time.Duration, isDue bool, now time.Time) {
 	r.uptime += elapsed
-	r.pause = max(r.pause-elapsed, 0)
-	if r.dueFor += elapsed; !isDue || r.pause > 0 {
+	switch r.pause = max(r.pause-elapsed, 0); {
+	case r.pause > 0, !isDue && !r.hasNews(now):
 		r.dueFor = 0
+	case isDue:
+		r.dueFor += elapsed
 	}
 }
 
-func (s *Schedule) isDue(r *receiver, now time.Time) bool {
-	if !r.Heartbeat {
-		return r.hasNews(now)
-	}
+func (s *Schedule) isHeartbeatDue(r *receiver, now time.Time) bool {
 	for _, other := range s.receivers {
 		if other.failed && other.hasNews(now) { // the monitor must tell what this receiver cannot
 			return false
@@ -145,7 +145,7 @@ func (s *Schedule) isDue(r *receiver, now time.Time) bool {
 // Untold returns the events for a message now. It returns none if another POP has sent them.
 func (s *Schedule) Untold(id string, now time.Time) []Event {
 	r := s.receiver(id)
-	if r.Heartbeat && s.isDue(r, now) {
+	if r.Heartbeat && s.isHeartbeatDue(r, now) {
 		return []Event{{State: Heartbeat}}
 	}
 	events := slices.Concat(r.beginnings(), r.endings(now))
@@ -160,10 +160,16 @@ func (s *Schedule) Delivered(id string, events []Event, now time.Time) {
 	r.failed, r.dueFor = false, 0
 }
 
-// Failed records that a message or a probe has failed. retryAfter is the pause that the receiver has asked for, or 0.
-func (s *Schedule) Failed(id string, retryAfter time.Duration) {
+// Refused records that the receiver has responded with an error. retryAfter is the pause that it asks for, or 0.
+func (s *Schedule) Refused(id string, retryAfter time.Duration) {
 	r := s.receiver(id)
 	r.failed, r.pause = true, max(retryAfter, Turn)
+}
+
+// Failed records that a message or a probe has not reached the receiver.
+func (s *Schedule) Failed(id string) {
+	s.Refused(id, 0)
+	r := s.receiver(id)
 	r.connects, r.wasOffline = false, s.alone
 }
 

@@ -29,6 +29,7 @@ type pop struct {
 	side             int // of a partition
 	dead, noInternet bool
 	hangs            bool // it seems alive, and does nothing
+	probeTime        time.Duration
 	clock            time.Duration
 	own              []schedule.Finding
 	inFlight         []func()
@@ -88,10 +89,12 @@ func (w *world) finish(p *pop, task schedule.Task, events []schedule.Event) {
 	defer p.Done(task.Receiver)
 	switch {
 	case !task.Probe && len(events) == 0:
-	case p.noInternet, w.teamIsDown && task.Receiver == "team":
-		p.Failed(task.Receiver, 0)
+	case p.noInternet:
+		p.Failed(task.Receiver)
+	case w.teamIsDown && task.Receiver == "team":
+		p.Refused(task.Receiver, 0)
 	case task.Probe:
-		p.Connected(task.Receiver, time.Millisecond)
+		p.Connected(task.Receiver, p.probeTime)
 	default:
 		for _, e := range events {
 			if _, subject := e.Topic.Split(); e.State == schedule.Heartbeat {
@@ -257,4 +260,20 @@ func TestManyTopicsAreBoundedAndNotRepeated(t *testing.T) {
 	if n := len(w.pops[1].Ledger()["team"].Topics); n != 128 || len(w.told) != n {
 		t.Errorf("%d topics, %d events", n, len(w.told))
 	}
+}
+
+func TestTurnsStandStillInThePauseOfAFlicker(t *testing.T) {
+	w := newWorld(t, 8)
+	w.expect(outages("shop"), 62*time.Second, "")
+	w.expect(nil, 100*time.Second, "")
+	w.expect(outages("shop"), 5*minute, "begins shop")
+}
+
+func TestNetworkThatReturnsDuringTheProbeTellsNoOldNews(t *testing.T) {
+	w := newWorld(t, 2)
+	p := w.pops[0]
+	p.own, p.probeTime = outages("shop"), 3*time.Second
+	w.expect(nil, 30*time.Second, "")
+	p.side = 1
+	w.expect(nil, 50*time.Second, "")
 }
