@@ -87,11 +87,14 @@ func startWebApp(job webAppJob) backendReply {
 		return backendReply{Err: err.Error()}
 	}
 	short, long := bytes.Repeat([]byte("x"), pageSize), longPage()
+	withLength := map[string][]byte{longPagePath: long, photoPath: long[:fileSize], largePath: pageOf(largeSize)}
 	app := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		page := short
 		switch r.URL.Path {
-		case longPagePath:
-			page = long
+		case chunkedPath:
+			page = long[:fileSize]
+		case longPagePath, photoPath, largePath:
+			page = withLength[r.URL.Path]
 			w.Header().Set("Content-Length", strconv.Itoa(len(page)))
 		case cachedPath:
 			time.Sleep(missTime)

@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 )
@@ -76,11 +77,24 @@ func (t *target) useNginx(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	t.version = versionOf(ctx, bin, "-v")
+	t.useNginxStream(ctx, bin)
+	t.addConfigTwin(layerHTTPS, nginxUser()+nginxHTTPS, bin, "-p", ".", "-c", "config", "-e", "stderr")
+	t.addConfigTwin(layerSite, nginxUser()+strings.Replace(nginxHTTPS, "server {", nginxSite, 1), bin, "-p", ".", "-c", "config", "-e", "stderr")
+	t.addSiteFiles(nil)
+	t.addConfigTwin(layerCache, nginxUser()+strings.Replace(nginxHTTPS, "server {", nginxCache, 1), bin, "-p", ".", "-c", "config", "-e", "stderr")
+	return nil
+}
+
+// useNginxStream makes t a proxy for TCP and TLS, if nginx has the module for them.
+func (t *target) useNginxStream(ctx context.Context, bin string) {
 	module := ""
 	if _, err := os.Stat(nginxStream); err == nil {
 		module = nginxStream
+	} else if built, _ := exec.CommandContext(ctx, bin, "-V").CombinedOutput(); !slices.Contains(strings.Fields(string(built)), "--with-stream") {
+		fmt.Fprintln(os.Stderr, "nginx left out for TCP and TLS: it lacks the module stream; install libnginx-mod-stream")
+		return
 	}
-	t.version = versionOf(ctx, bin, "-v")
 	t.command = func(_ context.Context, dir string, listen netip.AddrPort, backends []netip.AddrPort, _ *ports) (*exec.Cmd, error) {
 		conf := filepath.Join(dir, "nginx.conf")
 		if err := os.WriteFile(conf, []byte(nginxConf(module, dir, listen, backends, 2*maxConns())), 0o644); err != nil {
@@ -89,11 +103,6 @@ func (t *target) useNginx(ctx context.Context) error {
 		return exec.Command(bin, "-p", dir, "-c", conf, "-e", filepath.Join(dir, "error.log")), nil
 	}
 	t.addConfigTwin(layerTLS, nginxLoad(module)+nginxUser()+nginxTLS, bin, "-p", ".", "-c", "config", "-e", "stderr")
-	t.addConfigTwin(layerHTTPS, nginxUser()+nginxHTTPS, bin, "-p", ".", "-c", "config", "-e", "stderr")
-	t.addConfigTwin(layerSite, nginxUser()+strings.Replace(nginxHTTPS, "server {", nginxSite, 1), bin, "-p", ".", "-c", "config", "-e", "stderr")
-	t.addSiteFiles(nil)
-	t.addConfigTwin(layerCache, nginxUser()+strings.Replace(nginxHTTPS, "server {", nginxCache, 1), bin, "-p", ".", "-c", "config", "-e", "stderr")
-	return nil
 }
 
 // nginxLoad returns the line that loads a module, or "" if module is empty.

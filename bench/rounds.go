@@ -62,7 +62,7 @@ func (r *rig) launchAll(ctx context.Context, targets []*target) (map[layer][]*in
 // twinsFor returns the targets as proxies for a layer, and starts the helper that the layer needs.
 func (r *rig) twinsFor(ctx context.Context, l layer, targets []*target) (twins []*target, err error) {
 	if l == layerTCP {
-		return slices.DeleteFunc(slices.Clone(targets), func(t *target) bool { return t.name == caddy }), nil
+		return slices.DeleteFunc(slices.Clone(targets), func(t *target) bool { return t.command == nil && t.name != direct }), nil
 	}
 	for _, t := range targets {
 		if twin := t.twins[l]; twin != nil {

@@ -19,6 +19,10 @@ import (
 const (
 	longPagePath = "/long"
 	longPageSize = 50 << 10
+	photoPath    = "/photo"   // fileSize bytes
+	chunkedPath  = "/chunked" // the same without a length
+	largePath    = "/large"
+	largeSize    = 200 << 10
 	fileName     = "photo.jpg" // is not compressed
 	fileSize     = 30 << 10
 	scriptName   = "app.js"
@@ -28,9 +32,14 @@ const (
 )
 
 func siteMeasures() []measure {
+	plain := []string{"--npn-list=h2"}
 	gzip := []string{"--npn-list=h2", "--header=Accept-Encoding: gzip"}
 	return []measure{
 		h2loadMeasure("gzip", "compressed pages of 50 KB, HTTP/2", layerSite, h2loadJob{longPagePath, gzip}),
+		h2loadMeasure("app", "30 KB from the app, HTTP/2", layerSite, h2loadJob{photoPath, plain}),
+		h2loadMeasure("app1", "30 KB from the app, HTTP/1.1", layerSite, h2loadJob{photoPath, []string{"--h1"}}),
+		h2loadMeasure("chunked", "30 KB in chunks, HTTP/2", layerSite, h2loadJob{chunkedPath, plain}),
+		h2loadMeasure("large", "200 KB from the app, HTTP/2", layerSite, h2loadJob{largePath, plain}),
 		h2loadMeasure("file", "files of 30 KB, HTTP/2", layerSite, h2loadJob{"/static/" + fileName, gzip}),
 		h2loadMeasure("file1", "files of 30 KB, HTTP/1.1", layerSite, h2loadJob{"/static/" + fileName, []string{"--h1"}}),
 		h2loadMeasure("script", "compressed files of 300 KB, HTTP/2", layerSite, h2loadJob{"/static/" + scriptName, gzip}),

@@ -13,33 +13,35 @@ const maxGatherTime = time.Millisecond
 // gatherSize is the most that waits for a later write.
 const gatherSize = 64 << 10
 
-var gathered = sync.Pool{New: func() any { return new([gatherSize]byte) }}
+// gatherBuffer also has room for the TLS record that ends the wait.
+type gatherBuffer [gatherSize + 17<<10]byte
+
+var gathered = sync.Pool{New: func() any { return new(gatherBuffer) }}
 
 // gatherer joins writes into one system call. Go's HTTP/2 server writes the header and the body of an answer
 // separately, and TLS writes each 16 KB.
 type gatherer struct {
-	to       io.Writer
-	expected atomic.Int64 // see Gather
-	due      atomic.Int64 // see GatherAll
+	to  io.Writer
+	due atomic.Int64 // announced bytes that were not written yet; at most 0 if none
 
 	mu    sync.Mutex
-	held  *[gatherSize]byte // nil if no write waits
-	size  int               // of the writes that wait
+	held  *gatherBuffer // nil if no write waits
+	size  int           // of the writes that wait
 	timer *time.Timer
 }
 
-// Gather implements web.Gatherer.
-func (g *gatherer) Gather(n int) { g.expected.Store(int64(n)) }
-
-// GatherAll implements web.Gatherer.
-func (g *gatherer) GatherAll(n int) { g.due.Store(int64(n)) }
+// Gather implements web.Gatherer. It takes no lock, because a write may hold that for long.
+func (g *gatherer) Gather(n int) {
+	for due := g.due.Load(); !g.due.CompareAndSwap(due, max(due, 0)+int64(n)); {
+		due = g.due.Load()
+	}
+}
 
 func (g *gatherer) Write(b []byte) (int, error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	isHeader := int64(len(b)) < g.expected.Swap(0) && g.held == nil
-	switch {
-	case (g.due.Add(-int64(len(b))) > 0 || isHeader) && g.size+len(b) <= gatherSize:
+	switch isMoreDue := g.due.Add(-int64(len(b))) > 0; {
+	case isMoreDue && g.size+len(b) <= gatherSize:
 		g.holdLocked(b)
 		return len(b), nil
 	case g.held == nil:
@@ -56,7 +58,7 @@ func (g *gatherer) holdLocked(b []byte) {
 		g.size += copy(g.held[g.size:], b)
 		return
 	}
-	g.held = gathered.Get().(*[gatherSize]byte)
+	g.held = gathered.Get().(*gatherBuffer)
 	g.size = copy(g.held[:], b)
 	if g.timer != nil {
 		g.timer.Reset(maxGatherTime)

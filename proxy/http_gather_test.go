@@ -30,9 +30,8 @@ func TestGathererJoinsOnlyWhatWasAnnounced(t *testing.T) {
 		write(0, "a", "b")
 		write(4, "c", "body", "d")
 		write(4, "e+body")
-		g.GatherAll(4)
-		write(0, "1", "2", "34", "5")
-		g.GatherAll(40)
+		g.Gather(2) // by another stream
+		write(2, "1", "2", "34", "5")
 		write(40, "f")
 		time.Sleep(maxGatherTime)
 		synctest.Wait()

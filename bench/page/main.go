@@ -39,6 +39,8 @@ type config struct {
 	rounds              int
 	targets             []string
 	edgeproxy, chromium string
+	before              string
+	downloads           bool
 	service             string
 	slow, lossPercent   float64
 	silence             time.Duration
@@ -94,6 +96,8 @@ func parseFlags(args []string) (cfg config, err error) {
 	flags.IntVar(&cfg.rounds, "rounds", 5, "rounds, at most 20; in each every target is started and measured once")
 	targets := flags.String("targets", strings.Join(allTargets, ","), "the proxies")
 	flags.StringVar(&cfg.edgeproxy, "edgeproxy", "", "path of a built edgeproxy (default: build ./cmd/edgeproxy)")
+	flags.StringVar(&cfg.before, "before", "", "path of an earlier build of edgeproxy, to measure beside it")
+	flags.BoolVar(&cfg.downloads, "downloads", false, "measure a download and small requests beside it, instead of the page")
 	flags.StringVar(&cfg.service, "service", "--website --cache --early-hints", "flags of edgeproxy's service")
 	flags.StringVar(&cfg.chromium, "chromium", "chromium", "the browser; empty leaves its row out")
 	flags.Float64Var(&cfg.slow, "slow", 1, "for a busy machine: make the lines so many times slower, and divide the times by it; at most 5")
@@ -113,6 +117,8 @@ func parseFlags(args []string) (cfg config, err error) {
 		return cfg, fmt.Errorf("-slow must be from 1 to %d", maxSlow)
 	case !(cfg.lossPercent >= 0 && cfg.lossPercent <= 10):
 		return cfg, errors.New("-loss must be from 0 to 10")
+	case cfg.downloads && cfg.slow != 1:
+		return cfg, errors.New("-slow does not work with -downloads")
 	case cfg.silence < 0 || cfg.silence > 30*time.Minute:
 		return cfg, errors.New("-silence must be from 0 to 30m")
 	}
@@ -122,14 +128,20 @@ func parseFlags(args []string) (cfg config, err error) {
 		}
 		cfg.targets = append(cfg.targets, name)
 	}
+	if cfg.before != "" {
+		cfg.targets = append(cfg.targets, before)
+	}
+	if cfg.downloads {
+		cfg.chromium = ""
+	}
 	return cfg, nil
 }
 
 // findPrograms returns an error if a program that the run needs is missing.
 func findPrograms(cfg config) error {
-	programs := []string{"ip", cfg.chromium, cfg.edgeproxy}
+	programs := []string{"ip", cfg.chromium, cfg.edgeproxy, cfg.before}
 	for _, name := range cfg.targets {
-		if name != edgeproxy {
+		if name != edgeproxy && name != before {
 			programs = append(programs, strings.TrimSuffix(name, withBBR))
 		}
 	}

@@ -5,6 +5,7 @@ package main
 import (
 	"bytes"
 	"encoding/json"
+	"errors"
 	"io"
 	"path/filepath"
 	"strings"
@@ -73,6 +74,27 @@ func TestBBR(t *testing.T) {
 		if err := hosts.Retry(t.Context(), func() error { return pops.world.near.Shell(check) }); err != nil {
 			t.Error(err)
 		}
+	}
+}
+
+// TestLittleWaitsInTheSocket asks the kernel how much of a download is unsent, while the benchmark measures it.
+func TestLittleWaitsInTheSocket(t *testing.T) {
+	needs.Declare(t, needs.Root, needs.Debian("iproute2"))
+	bin := filepath.Join(t.TempDir(), "edgeproxy")
+	b, err := newBench(config{targets: []string{edgeproxy}, edgeproxy: bin, service: "--website", slow: 1, downloads: true}, t.TempDir(), io.Discard)
+	if err := errors.Join(err, child.BuildEdgeproxy(t.Context(), bin)); err != nil {
+		t.Fatal(err)
+	}
+	pop := &target{name: edgeproxy, world: b.worlds["cubic"]}
+	defer pop.Stop()
+	if err := b.startNear(t.Context(), pop); err != nil {
+		t.Fatal(err)
+	}
+	done := make(chan error, 1)
+	go func() { done <- b.download(t.Context(), pop, downloadTrips[1]) }()
+	afterOneMB := "ss --tcp --info dst " + pop.world.visitor.Addr + " | grep -E 'bytes_acked:[0-9]{7}.* notsent:1?[0-9]{1,5} '"
+	if err := errors.Join(hosts.Retry(t.Context(), func() error { return pop.world.near.Shell(afterOneMB) }), <-done); err != nil {
+		t.Errorf("want less than 200 KB unsent: %v", err)
 	}
 }
 

@@ -83,6 +83,9 @@ func (r report) write(out io.Writer, asJSON bool) error {
 	if asJSON {
 		return figures.WriteJSON(out, r)
 	}
+	if r.Times[rateRow(downloadTrips[0])] != nil {
+		return figures.WriteAligned(out, r.downloadLines())
+	}
 	fmt.Fprintf(out, "A page of %d KB, %d KB with gzip. Service: %s.\n", r.Bytes/1000, r.GzipBytes/1000, r.Service)
 	if r.Slow > 1 {
 		fmt.Fprintf(out, "The lines were %g times slower, and the times are divided by that. So CPU time counts less than it should.\n", r.Slow)

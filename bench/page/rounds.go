@@ -78,6 +78,9 @@ func (b *bench) measure(ctx context.Context) (err error) {
 			err = errors.Join(err, t.Stop())
 		}
 	}()
+	if b.cfg.downloads {
+		return b.measureDownloads(ctx)
+	}
 	for round := range b.cfg.rounds {
 		if err := b.playRound(ctx, round); err != nil {
 			return err

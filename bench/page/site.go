@@ -124,6 +124,8 @@ func (s *site) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case r.Method == http.MethodPost:
 		form, _ := io.ReadAll(r.Body) // the visitor checks the answer
 		_, _ = w.Write(form)
+	case name == downloadName:
+		serveDownload(w)
 	case body == nil:
 		http.NotFound(w, r)
 	default:

@@ -17,6 +17,8 @@ import (
 
 const (
 	edgeproxy, nginx, caddy = "edgeproxy", "nginx", "caddy"
+	before                  = "before" // an earlier build of edgeproxy
+	addBackend              = "backend add web-1 --app web --region eu --addr " + appAddr
 	withBBR                 = "-bbr" // ends the name of a peer on machines whose default is BBR
 )
 
@@ -39,11 +41,10 @@ func (b *bench) start(ctx context.Context, t *target) (err error) {
 	port := hosts.NewPort()
 	t.addr = fmt.Sprintf("%s:%d", t.world.near.Addr, port)
 	switch strings.TrimSuffix(t.name, withBBR) {
-	case edgeproxy:
-		service := fmt.Sprintf("service add web --listen :%d --mode tls-terminate --host %s %s", port, siteName, b.cfg.service)
-		err = t.StartMesh(ctx, b.cfg.edgeproxy, b.certFile(), []hosts.POP{
-			{Name: "near", Host: t.world.near, Commands: []string{service}},
-			{Name: "far", Host: t.world.far, Commands: []string{"backend add web-1 --app web --region eu --addr " + appAddr}},
+	case edgeproxy, before:
+		err = t.StartMesh(ctx, b.program(t), b.certFile(), []hosts.POP{
+			{Name: "near", Host: t.world.near, Commands: []string{b.addService(port)}},
+			{Name: "far", Host: t.world.far, Commands: []string{addBackend}},
 		})
 	case nginx:
 		between := fmt.Sprintf("%s:%d", t.world.far.Addr, hosts.NewPort())
@@ -52,12 +53,27 @@ func (b *bench) start(ctx context.Context, t *target) (err error) {
 			t.startNginx(t.world.near, b.certFile(), fmt.Sprintf(nginxNear, between, t.addr)))
 	case caddy:
 		t.addr = fmt.Sprintf("%s:%d", t.world.far.Addr, port)
-		err = t.startWith(t.world.far, fmt.Sprintf(caddyfile, port, b.certFile(), appAddr), caddy, "run", "--adapter", "caddyfile", "--config", "config")
+		err = t.startCaddy(t.world.far, port, b.certFile())
 	}
 	if err != nil {
 		return err
 	}
 	return hosts.Retry(ctx, func() error { _, err := t.post(ctx); return err })
+}
+
+func (b *bench) program(t *target) string {
+	if t.name == before {
+		return b.cfg.before
+	}
+	return b.cfg.edgeproxy
+}
+
+func (b *bench) addService(port int) string {
+	return fmt.Sprintf("service add web --listen :%d --mode tls-terminate --host %s %s", port, siteName, b.cfg.service)
+}
+
+func (t *target) startCaddy(h *hosts.Host, port int, certFile string) error {
+	return t.startWith(h, fmt.Sprintf(caddyfile, port, certFile, appAddr), caddy, "run", "--adapter", "caddyfile", "--config", "config")
 }
 
 // startWith starts a program in a new directory that has the file "config".

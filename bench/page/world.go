@@ -17,7 +17,10 @@ const (
 )
 
 // world is the three hosts with their lines and the app. The near host is also the router between the others.
-type world struct{ visitor, near, far *hosts.Host }
+type world struct {
+	visitor, near, far *hosts.Host
+	short              *hosts.Line
+}
 
 // newWorld returns a world whose sockets have this congestion control by default, whatever this machine has.
 func newWorld(cfg config, congestion string, app *site) (*world, error) {
@@ -39,9 +42,13 @@ func newWorld(cfg config, congestion string, app *site) (*world, error) {
 		return nil, err
 	}
 	queue := cfg.slowed(hosts.DefaultQueue)
-	hosts.NewLine(ends[0], ends[1], hosts.Quality{RoundTrip: cfg.slowed(shortRoundTrip), Mbit: shortMbit / cfg.slow, Queue: queue, LossPercent: cfg.lossPercent})
+	w.short = hosts.NewLine(ends[0], ends[1], hosts.Quality{RoundTrip: cfg.slowed(shortRoundTrip), Mbit: shortMbit / cfg.slow, Queue: queue, LossPercent: cfg.lossPercent})
 	hosts.NewLine(ends[2], ends[3], hosts.Quality{RoundTrip: cfg.slowed(longRoundTrip), Mbit: longMbit / cfg.slow, Queue: queue})
-	return w, w.far.Do(func() error {
+	appHost := w.far
+	if cfg.downloads {
+		appHost = w.near
+	}
+	return w, appHost.Do(func() error {
 		ln, err := net.Listen("tcp", appAddr)
 		if err == nil {
 			go http.Serve(ln, app)

@@ -36,6 +36,7 @@ func Limit(ctx context.Context, proxy Proxy, override func() (limit, others int6
 			limit, others = sys.limit, max(sys.used()-l.held, 0)
 		}
 		plan := newPlan(limit, others, l)
+		isAmple.Store(plan.isAmple)
 		plan.expiry = time.NewTimer(ticks.Until(time.Second))
 		if proxy.LimitMemory(plan); os.Getenv("GOMEMLIMIT") == "" {
 			debug.SetMemoryLimit(plan.softLimit)

@@ -9,15 +9,20 @@ import (
 	"runtime"
 	"runtime/debug"
 	"runtime/metrics"
+	"sync/atomic"
 	"time"
 )
 
 const (
 	garbage        = 16 << 20               // bytes that a busy process may allocate between two collections
+	ampleGarbage   = 64 << 20               // the same with plenty of memory, if collections are still frequent
 	defaultPercent = 100                    // Go's default for GOGC
 	busyInterval   = 250 * time.Millisecond // two collections within this time make the process busy
 	calmInterval   = 2 * time.Second        // this time without a collection ends that
 )
+
+// isAmple is that of the latest plan. Like the collector, it belongs to the whole process.
+var isAmple atomic.Bool
 
 // Run makes collections rare while the process is busy, until ctx ends. It returns at once if GOGC is set.
 // The runtime still keeps to GOMEMLIMIT. An idle process is not woken up.
@@ -35,13 +40,23 @@ func Run(ctx context.Context) {
 // whileBusy keeps room for garbage until collections have become rare. Then it returns unused memory to the system.
 func whileBusy(ctx context.Context) {
 	sizes := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/gc/scan/stack:bytes"}, {Name: "/gc/scan/globals:bytes"}}
+	allowed, last := uint64(garbage), time.Time{}
 	for busy := true; busy; busy = awaitCollection(ctx, time.After(calmInterval)) {
+		allowed, last = nextGarbage(allowed, time.Since(last), isAmple.Load()), time.Now()
 		metrics.Read(sizes)
 		used := sizes[0].Value.Uint64() + sizes[1].Value.Uint64() + sizes[2].Value.Uint64()
-		debug.SetGCPercent(max(defaultPercent, int(100*garbage/max(used, 4<<20)))) // Go counts a heap as at least 4 MB
+		debug.SetGCPercent(max(defaultPercent, int(100*allowed/max(used, 4<<20)))) // Go counts a heap as at least 4 MB
 	}
 	debug.SetGCPercent(defaultPercent)
 	debug.FreeOSMemory()
+}
+
+// nextGarbage returns the room for garbage, given the time in which the last room was filled.
+func nextGarbage(last uint64, filledIn time.Duration, isAmple bool) uint64 {
+	if isAmple && filledIn < busyInterval*time.Duration(last/garbage) {
+		return ampleGarbage
+	}
+	return garbage
 }
 
 // awaitCollection waits for the end of a garbage collection. It returns false if ctx ends or timeout receives first.

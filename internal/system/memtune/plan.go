@@ -12,6 +12,8 @@ const (
 	connectionCost = 128 << 10 // assumed for a connection until the next collection has measured it
 	minConnections = 32        // are admitted in any case, each with minRequests
 	minRequests    = 6
+	shortQueue     = 100              // requests of one app that may wait while memory is short
+	ampleLimit     = 1800 << 20       // what the kernel leaves of 2 GB
 	maxAge         = 10 * time.Second // of the system's limit, and of a measurement that leaves no cache
 )
 
@@ -21,7 +23,9 @@ type Plan struct {
 	Cache, Buffers int64 // bytes
 	Connections    int64 // open at a time
 	Requests       int   // in flight on one connection
+	Waiting        int64 // requests in the queue of one app; 0: any number
 
+	isAmple   bool        // there is room for ampleGarbage
 	softLimit int64       // for Go
 	halfway   int64       // connections that take half of the room for new ones
 	expiry    *time.Timer // wakes Limit
@@ -49,8 +53,8 @@ type load struct {
 	measuredAt  time.Time
 }
 
-// newPlan divides the share of the limit that others leave. The cache can fill the share to a half, new connections
-// to three quarters, and new requests to seven eighths. The rest is for garbage.
+// newPlan divides the share of the limit that others leave. The cache and long queues can fill the share to a half,
+// new connections to three quarters, and new requests to seven eighths. The rest is for garbage.
 func newPlan(limit, others int64, l load) Plan {
 	if limit == 0 {
 		return NoLimit
@@ -61,6 +65,10 @@ func newPlan(limit, others int64, l load) Plan {
 	p.Connections = max(l.connections+(share*3/4-l.needed)/connectionCost, minConnections)
 	p.halfway = l.connections + max((p.Connections-l.connections)/2, minConnections)
 	p.softLimit = max(share, l.needed*5/4) // without room for garbage, Go would collect all the time
+	p.isAmple = limit >= ampleLimit && p.Cache >= 4*ampleGarbage
+	if p.Cache == 0 {
+		p.Waiting = shortQueue
+	}
 	if l.needed > share*7/8 || l.held > share+reserve/2 && p.Cache == 0 {
 		if p.Connections, p.Requests = minConnections, minRequests; l.connections > minConnections {
 			p.Requests = 0

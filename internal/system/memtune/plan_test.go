@@ -50,6 +50,9 @@ func TestCacheGoesFirstThenConnectionsThenRequests(t *testing.T) {
 	} {
 		needed := test.needed << 20
 		p := newPlan(test.limit<<20, test.others<<20, load{held: needed, needed: needed, connections: test.open})
+		if p.Waiting == 0 != test.cache {
+			t.Errorf("%s: a queue may have %d requests", name, p.Waiting)
+		}
 		if p.Cache > 0 != test.cache || p.Connections > test.open != test.connections || p.Requests > 0 != test.requests || p.softLimit <= needed {
 			t.Errorf("%s: %+v", name, p)
 		}
@@ -104,6 +107,23 @@ func TestOperatorsGOMEMLIMITIsKept(t *testing.T) {
 		Limit(ctx, onePlan(stop), func() (int64, int64) { return 512 << 20, 0 })
 		if got := debug.SetMemoryLimit(-1); got != want {
 			t.Errorf("GOMEMLIMIT=%s: the soft limit is %d, want %d", given, got, want)
+		}
+	}
+}
+
+func TestOnlyABusyProcessWithPlentyOfMemoryKeepsMoreGarbage(t *testing.T) {
+	for name, test := range map[string]struct {
+		limit, others int64
+		filledIn      time.Duration
+		want          uint64
+	}{
+		"2 GB":                {1950, 500, 100 * time.Millisecond, ampleGarbage},
+		"1 GB":                {1024, 0, 100 * time.Millisecond, garbage},
+		"the app needs most":  {4096, 3700, 100 * time.Millisecond, garbage},
+		"collections are few": {4096, 0, time.Second, garbage},
+	} {
+		if got := nextGarbage(garbage, test.filledIn, newPlan(test.limit<<20, test.others<<20, load{}).isAmple); got != test.want {
+			t.Errorf("%s: %d MB", name, got>>20)
 		}
 	}
 }

@@ -12,9 +12,6 @@ import (
 	"github.com/edgeproxy/edgeproxy/proxy/internal/spool"
 )
 
-// maxGathered is the largest answer whose header and body are worth one write.
-const maxGathered = 16 << 10
-
 // answer passes an answer on, and leaves its backend. It returns an error if the client has not got all of it.
 func (x *exchange) answer(res *http.Response) error {
 	if file, isKept := res.Body.(keptFile); isKept {
@@ -26,16 +23,13 @@ func (x *exchange) answer(res *http.Response) error {
 	}
 	pending, arrived := res.ContentLength != 0, res.ContentLength == 0 // none of the body is here, and all of it
 	if kept, isHTTP1 := res.Body.(*keptBody); isHTTP1 {
-		if x.isCompressed() && res.ContentLength <= maxAtOnce && !x.body.isUploading() && kept.hasReachedSocket(res.ContentLength) {
-			return x.compressAtOnce(res)
+		if x.canPassAtOnce(res, kept) {
+			return x.passAtOnce(res)
 		}
 		pending, arrived = pending && kept.isPending(), kept.hasArrived(res.ContentLength)
 	}
 	if !arrived && (x.buffers(res) || x.caching.isFilling()) {
 		return x.answerAhead(res, pending)
-	}
-	if g := x.client.gatherer; g != nil && !pending && res.ContentLength <= maxGathered && x.request.Method != http.MethodHead {
-		g.Gather(int(res.ContentLength))
 	}
 	defer res.Body.Close()
 	if err := x.passBody(res, res.Body, pending, x.releaseUnlessUploading); err != nil {
@@ -132,8 +126,7 @@ func (x *exchange) passBody(res *http.Response, from io.Reader, pending bool, on
 		}
 		x.client.beginWrite()
 		if encoded := x.encode(piece[:n], ended); len(encoded) > 0 {
-			_, writeErr := w.Write(encoded)
-			err = cmp.Or(writeErr, err)
+			err = cmp.Or(x.writePiece(encoded, ended), err)
 		}
 		// HTTP/1 sends trailers only after chunks. gRPC reads a status in the header only if that ends the stream.
 		if !ended || len(res.Trailer) > 0 || x.mustAwaitUpload(res) {

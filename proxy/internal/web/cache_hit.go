@@ -59,9 +59,6 @@ func (x *exchange) serveEntry(e *cache.Entry, now time.Time) {
 	_ = x.writeWhole(status, body, func() []byte { return x.server.Cache.Gzipped(e, x.compressWhole) }) // the client sees a missing rest
 }
 
-// maxInOneWrite is the largest body in memory that fits into a Gatherer with its header.
-const maxInOneWrite = 60 << 10
-
 // writeWhole sends an answer whose header is set, and whose body is in memory.
 func (x *exchange) writeWhole(status int, body []byte, gzipped func() []byte) error {
 	w, h := &x.response, x.response.Header()
@@ -71,15 +68,7 @@ func (x *exchange) writeWhole(status int, body []byte, gzipped func() []byte) er
 		h["Content-Length"] = []string{strconv.Itoa(len(body))}
 	}
 	w.ResponseWriter.WriteHeader(status)
-	if g := x.client.socket; g != nil && len(body) <= maxInOneWrite {
-		g.GatherAll(len(body))
-	}
-	for piece := range slices.Chunk(body, maxAtOnce) { // each one shows that the client still reads
-		if _, err := w.Write(piece); err != nil {
-			return err
-		}
-	}
-	return nil
+	return x.writeBody(body)
 }
 
 // servePart answers a request with a range. It never compresses.

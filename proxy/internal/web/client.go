@@ -35,8 +35,7 @@ type Client struct {
 	peer, local netip.AddrPort
 	secure      bool          // the connection has TLS
 	http1       *http1Conn    // nil if TLS has negotiated HTTP/2
-	gatherer    Gatherer      // nil unless TLS has negotiated HTTP/2
-	socket      Gatherer      // the same also with HTTP/1; nil without TLS
+	gatherer    Gatherer      // nil without TLS
 	idle        time.Duration // Settings.ClientIdle when it connected
 	uploads     atomic.Int32  // requests whose bodies are streamed
 	writes      atomic.Int32  // of pieces, under way
@@ -54,10 +53,8 @@ type clientKey struct{}
 
 // Gatherer is a connection below TLS that can join writes.
 type Gatherer interface {
-	// Gather announces n bytes. If the next write is shorter, it waits a moment for the one after it.
+	// Gather announces n more bytes that are at hand. All writes wait a moment for the one that completes them.
 	Gather(n int)
-	// GatherAll announces at least n bytes that are at hand. All writes wait a moment for the one that completes them.
-	GatherAll(n int)
 }
 
 // NewClient returns the client of a connection from peer to local.
@@ -74,11 +71,9 @@ func (c *Client) Serve(conn net.Conn) {
 	if c.secure = ok; !ok || secure.ConnectionState().NegotiatedProtocol != "h2" { // HTTP/2 needs the bare *tls.Conn
 		c.http1 = &http1Conn{Conn: conn}
 		conn = c.http1
-	} else {
-		c.gatherer, _ = secure.NetConn().(Gatherer)
 	}
 	if secure != nil {
-		c.socket, _ = secure.NetConn().(Gatherer)
+		c.gatherer, _ = secure.NetConn().(Gatherer)
 	}
 	ln := &oneConnListener{ctx: c.ctx, conn: conn}
 	_ = c.listener.httpServer(c.idle).Serve(ln) // returns at its second Accept

@@ -15,6 +15,7 @@ import (
 const (
 	minCompressed = 1 << 10  // bytes of the shortest body that is worth it
 	maxAtOnce     = 64 << 10 // bytes of the longest body that is compressed in one piece
+	usualEncoded  = 16 << 10 // bytes that most of these have afterwards
 )
 
 // compression is the state of a request to a service that compresses.
@@ -122,23 +123,20 @@ func (x *exchange) encode(piece []byte, isLast bool) []byte {
 
 var (
 	wholeBodies   = sync.Pool{New: func() any { return new([maxAtOnce]byte) }}
-	encodedBodies = sync.Pool{New: func() any { return new([maxGathered]byte) }} // smaller, since a slow client holds one
+	encodedBodies = sync.Pool{New: func() any { return new([usualEncoded]byte) }} // smaller, since a slow client holds one
 )
 
 // compressAtOnce passes on a body that can be read without waiting. That takes one write, and the compressor is free
 // before it, so that a few compressors serve all such answers and stay in the CPU's cache.
 func (x *exchange) compressAtOnce(res *http.Response) error {
 	defer res.Body.Close()
-	whole, small := wholeBodies.Get().(*[maxAtOnce]byte), encodedBodies.Get().(*[maxGathered]byte)
+	whole, small := wholeBodies.Get().(*[maxAtOnce]byte), encodedBodies.Get().(*[usualEncoded]byte)
 	n, err := io.ReadFull(res.Body, whole[:res.ContentLength])
 	encoded := append(small[:0], x.encode(whole[:n], err == nil)...)
 	wholeBodies.Put(whole)
 	x.endCompression()
 	x.releaseBackend()
-	if g := x.client.gatherer; g != nil && len(encoded) <= maxGathered {
-		g.Gather(len(encoded))
-	}
-	if _, writeErr := x.response.Write(encoded); err != nil || writeErr != nil {
+	if writeErr := x.writeBody(encoded); err != nil || writeErr != nil {
 		x.progress.cut = true
 		return cmp.Or(x.cause(), writeErr, err)
 	}

@@ -24,3 +24,14 @@ func (m *Memory) Refuses(connections int64, requests int) bool {
 	m.RefusedAt.Store(new(time.Now()))
 	return true
 }
+
+// isQueueTooLong reports whether memory is too short for another request in the queue of its app. Otherwise one slow
+// app would take the room of all sites. The connection is then closed, because it costs more than the request.
+func (x *exchange) isQueueTooLong(now time.Time) bool {
+	plan, queues := x.server.Memory.Plan.Load(), &x.server.queues
+	if plan == nil || plan.Waiting == 0 || queues.Length(x.search.App(queues.Finder, &x.goal, now)) < plan.Waiting {
+		return false
+	}
+	x.closesConnection = true
+	return true
+}

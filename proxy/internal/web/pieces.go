@@ -1,6 +1,8 @@
 package web
 
 import (
+	"cmp"
+	"io"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -9,6 +11,7 @@ import (
 const (
 	pieceSize      = 32 << 10 // the most that is read or written of a body at once
 	smallPieceSize = 4 << 10
+	idleBufferSize = 2 << 10
 	manyWriting    = 64        // with more connections in a write, slow downloads get small pieces
 	maxPage        = 256 << 10 // a longer answer is a download
 	fastClient     = 1 << 20   // bytes a second
@@ -48,10 +51,45 @@ func (x *exchange) isSlow() bool {
 	return float64(x.response.bytes.Load()) < fastClient*(time.Since(x.started).Seconds()+1)
 }
 
+// takeWhole returns a buffer for a body of up to maxAtOnce bytes.
+func takeWhole(length int64) []byte {
+	if length > pieceSize {
+		return wholeBodies.Get().(*[maxAtOnce]byte)[:]
+	}
+	return pieces.Get().(*[pieceSize]byte)[:]
+}
+
 func releasePiece(piece []byte) {
-	if len(piece) == smallPieceSize {
+	switch len(piece) {
+	case smallPieceSize:
 		smallPieces.Put((*[smallPieceSize]byte)(piece))
-	} else {
+	case pieceSize:
 		pieces.Put((*[pieceSize]byte)(piece))
+	case maxAtOnce:
+		wholeBodies.Put((*[maxAtOnce]byte)(piece))
+	}
+}
+
+// copyMessages is io.Copy for a stream that is mostly idle, such as a WebSocket. It waits with a small buffer, and
+// holds a piece only after a read that has filled its buffer.
+func copyMessages(to io.Writer, from io.Reader) error {
+	small := make([]byte, idleBufferSize)
+	for buffer := small; ; {
+		n, err := from.Read(buffer)
+		if n > 0 {
+			_, writeErr := to.Write(buffer[:n])
+			err = cmp.Or(writeErr, err)
+		}
+		releasePiece(buffer)
+		if err == io.EOF {
+			return nil
+		} else if err != nil {
+			return err
+		}
+		if isFull := n == len(buffer); isFull {
+			buffer = pieces.Get().(*[pieceSize]byte)[:]
+		} else {
+			buffer = small
+		}
 	}
 }

@@ -1,0 +1,75 @@
+package web
+
+import (
+	"cmp"
+	"io"
+	"net/http"
+	"slices"
+)
+
+// http2Tail is the end of a body that fits into the buffer of net/http's HTTP/2 server. That sends it together with
+// the end of the stream, which otherwise takes a write of its own.
+const http2Tail = 3 << 10
+
+// canPassAtOnce reports whether a body is short, and can be read without waiting.
+func (x *exchange) canPassAtOnce(res *http.Response, body *keptBody) bool {
+	isShort := body.from != http.NoBody && res.ContentLength > 0 && res.ContentLength <= maxAtOnce
+	return isShort && !x.body.isUploading() && body.hasReachedSocket(res.ContentLength)
+}
+
+// passAtOnce passes on such a body, without a pipe and another goroutine.
+func (x *exchange) passAtOnce(res *http.Response) error {
+	if x.isCompressed() {
+		return x.compressAtOnce(res)
+	}
+	defer res.Body.Close()
+	whole := takeWhole(res.ContentLength)
+	n, err := io.ReadFull(res.Body, whole[:res.ContentLength])
+	x.progress.reading.Store(err != nil)
+	x.releaseBackend()
+	if writeErr := x.writeBody(whole[:n]); err != nil || writeErr != nil {
+		x.progress.cut = true
+		return cmp.Or(x.cause(), writeErr, err)
+	}
+	releasePiece(whole) // after a failed write, HTTP/2 may still read it
+	return nil
+}
+
+// writeBody sends all of a body.
+func (x *exchange) writeBody(body []byte) error {
+	x.client.beginWrite()
+	defer x.client.endWrite()
+	left := len(body)
+	for piece := range slices.Chunk(body, maxAtOnce) { // each one shows that the client still reads
+		left -= len(piece)
+		if err := x.writePiece(piece, left == 0); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// writePiece sends a piece of a body in one system call, with the header before it and the end after it. The next
+// piece, a flush or the end of the response must follow at once.
+func (x *exchange) writePiece(piece []byte, isLast bool) error {
+	w := &x.response
+	if x.gathers(len(piece)) {
+		x.client.gatherer.Gather(len(piece))
+		if head := len(piece) - http2Tail; isLast && head > 0 && x.client.http1 == nil {
+			if _, err := w.Write(piece[:head]); err != nil {
+				return err
+			}
+			piece = piece[head:]
+		}
+	}
+	_, err := w.Write(piece)
+	return err
+}
+
+// gathers reports whether a piece of this size is worth a buffer of the Gatherer, which a slow client holds for long.
+func (x *exchange) gathers(size int) bool {
+	sent := x.response.bytes.Load()
+	isFirstAndSmall := sent == 0 && size <= usualEncoded // the socket takes it at once
+	isPage := sent < maxPage && writing.Load() <= manyWriting
+	return x.client.gatherer != nil && x.request.Method != http.MethodHead && (isFirstAndSmall || isPage)
+}
