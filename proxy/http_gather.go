@@ -18,6 +18,11 @@ type gatherBuffer [gatherSize + 17<<10]byte
 
 var gathered = sync.Pool{New: func() any { return new(gatherBuffer) }}
 
+// maxGatherBuffers limits the buffers that the slow clients of a process can hold.
+const maxGatherBuffers = 64
+
+var gatherBuffersInUse atomic.Int32
+
 // gatherer joins writes into one system call. Go's HTTP/2 server writes the header and the body of an answer
 // separately, and TLS writes each 16 KB.
 type gatherer struct {
@@ -40,8 +45,9 @@ func (g *gatherer) Gather(n int) {
 func (g *gatherer) Write(b []byte) (int, error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+	hasRoom := g.size+len(b) <= gatherSize && (g.held != nil || gatherBuffersInUse.Load() < maxGatherBuffers)
 	switch isMoreDue := g.due.Add(-int64(len(b))) > 0; {
-	case isMoreDue && g.size+len(b) <= gatherSize:
+	case isMoreDue && hasRoom:
 		g.holdLocked(b)
 		return len(b), nil
 	case g.held == nil:
@@ -58,6 +64,7 @@ func (g *gatherer) holdLocked(b []byte) {
 		g.size += copy(g.held[g.size:], b)
 		return
 	}
+	gatherBuffersInUse.Add(1)
 	g.held = gathered.Get().(*gatherBuffer)
 	g.size = copy(g.held[:], b)
 	if g.timer != nil {
@@ -79,6 +86,7 @@ func (g *gatherer) flushLocked(b []byte) error {
 	g.timer.Stop()
 	_, err := g.to.Write(append(g.held[:g.size], b...))
 	gathered.Put(g.held)
+	gatherBuffersInUse.Add(-1)
 	g.held, g.size = nil, 0
 	return err
 }

@@ -34,11 +34,13 @@ var groups = map[string][]event{
 	"cache": {
 		{"cache", setCache},
 		{"sticky session", beginSession},
+		{"alert", addAlert},
 		{"upgrade with a cache", upgradeEach},
 		{"purge after the upgrade", purgeAtEach},
 		{"crash with a cache", crashOne},
 		{"POP added with a cache", addPOP},
 		{"sticky session after the upgrade and the crash", checkSession},
+		{"alert after the upgrade, the crash and a new POP", testAlertAtEach},
 		{"purge after the crash", purgeAtEach},
 		{"purge while cut off", purgeWhileCutOff},
 	},

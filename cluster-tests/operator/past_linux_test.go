@@ -52,6 +52,9 @@ func TestPastSurvivesAnUpgradeAndARestart(t *testing.T) {
 	s.Browse(t, 5)
 	close(s.Release)
 	<-late
+	if err := p.AdoptNewProcess(t); err != nil {
+		t.Fatal(err)
+	}
 	peer.Stop(t)
 	harness.ExpectOutput(t, p, "requests --app web --by day", "no answer from POP "+peer.Node)
 	peer.Start(t)
@@ -93,6 +96,7 @@ func TestWebPageOfAMonth(t *testing.T) {
 	for i, place := range []string{"eu-fra DE DE FR", "us-iad US US BR", "us-sjc US JP"} {
 		words := strings.Fields(place)
 		s.POPs[i].SetEnv("EDGEPROXY_REGION", words[0])
+		s.POPs[i].SetEnv("EDGEPROXY_NODE_ID", words[0])
 		inventMonth(s.POPs[i], words[1:]...)
 	}
 	s.Open(t)

@@ -69,7 +69,7 @@ function showServices () {
 function countedNote () {
   const starts = Object.entries(traffic.pops || {}).filter(([, p]) => p.since).map(([pop, p]) => ({ pop, since: dateTime(p.since) }))
   const times = [...Map.groupBy(starts, s => s.since)].map(([since, pops]) => `${since} (${some(pops.map(s => s.pop))})`)
-  return `Counted since each POP started: ${some(times)}. A client is a connection, or an HTTP request.` + (traffic.silent ? ` No counts from ${traffic.silent.join(', ')}.` : '')
+  return `Apps and backends: counted since each POP started: ${some(times)}. A client is a connection, or an HTTP request.` + (traffic.silent ? ` No counts from ${traffic.silent.join(', ')}.` : '')
 }
 
 // appColumns are those of an app and of its backends. style.css has their widths.

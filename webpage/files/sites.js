@@ -33,7 +33,7 @@ function newSite (app, open) {
   }
   site.entry = element('details', open ? { open: '' } : {},
     element('summary', {}, element('span', {}, name(app)), site.hosts, site.state, site.totals), site.about,
-    element('div', { class: 'row columns', 'aria-hidden': 'true' }, ...cells(appColumns(true))), site.targets,
+    element('div', { class: 'row columns', 'aria-hidden': 'true' }, ...cells(appColumns(true).with(0, 'App or backend, since the POPs started'))), site.targets,
     element('details', {}, element('summary', {}, element('span', {}, 'Routes')), site.routes),
     element('div', { class: 'figures' }, site.statuses.figure, site.times.figure), site.covers, site.countries, site.paths, site.pathsNote)
   site.entry.addEventListener('toggle', () => {

@@ -133,11 +133,11 @@ func (x *exchange) passBody(res *http.Response, from io.Reader, pending bool, on
 			_ = w.control.Flush()
 		}
 		x.client.endWrite()
-		releasePiece(piece)
 		if err != nil {
 			x.progress.cut = true
 			return cmp.Or(x.cause(), fmt.Errorf("the backend's response is incomplete: %w", err))
 		}
+		releasePiece(piece) // after a failed write, HTTP/2 may still read it
 	}
 	if x.isCompressed() {
 		removeDigests(res.Trailer)

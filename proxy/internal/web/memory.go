@@ -25,13 +25,14 @@ func (m *Memory) Refuses(connections int64, requests int) bool {
 	return true
 }
 
-// isQueueTooLong reports whether memory is too short for another request in the queue of its app. Otherwise one slow
-// app would take the room of all sites. The connection is then closed, because it costs more than the request.
+// isQueueTooLong reports whether memory is too short for a new request in the queue of its app. Otherwise one slow
+// app would take the room of all sites.
 func (x *exchange) isQueueTooLong(now time.Time) bool {
 	plan, queues := x.server.Memory.Plan.Load(), &x.server.queues
-	if plan == nil || plan.Waiting == 0 || queues.Length(x.search.App(queues.Finder, &x.goal, now)) < plan.Waiting {
-		return false
-	}
-	x.closesConnection = true
-	return true
+	isLimited := plan != nil && plan.Waiting > 0 && !x.search.Retrying()
+	return isLimited && queues.Length(x.search.App(queues.Finder, &x.goal, now)) >= plan.Waiting
 }
+
+// freesConnection reports whether the connection of such a request is closed, since it costs more than the request.
+// That of a forwarder has other visitors too.
+func (x *exchange) freesConnection() bool { return x.lacksMemory && x.route.Client == x.client.peer }

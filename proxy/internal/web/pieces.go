@@ -12,6 +12,7 @@ const (
 	pieceSize      = 32 << 10 // the most that is read or written of a body at once
 	smallPieceSize = 4 << 10
 	idleBufferSize = 2 << 10
+	tlsRecordSize  = 16 << 10  // the most that one read of TLS returns
 	manyWriting    = 64        // with more connections in a write, slow downloads get small pieces
 	maxPage        = 256 << 10 // a longer answer is a download
 	fastClient     = 1 << 20   // bytes a second
@@ -71,7 +72,7 @@ func releasePiece(piece []byte) {
 }
 
 // copyMessages is io.Copy for a stream that is mostly idle, such as a WebSocket. It waits with a small buffer, and
-// holds a piece only after a read that has filled its buffer.
+// holds a piece only while large reads follow each other.
 func copyMessages(to io.Writer, from io.Reader) error {
 	small := make([]byte, idleBufferSize)
 	for buffer := small; ; {
@@ -86,7 +87,7 @@ func copyMessages(to io.Writer, from io.Reader) error {
 		} else if err != nil {
 			return err
 		}
-		if isFull := n == len(buffer); isFull {
+		if isMoreLikely := n == len(buffer) || n >= tlsRecordSize-idleBufferSize; isMoreLikely {
 			buffer = pieces.Get().(*[pieceSize]byte)[:]
 		} else {
 			buffer = small

@@ -13,7 +13,11 @@ const http2Tail = 3 << 10
 
 // canPassAtOnce reports whether a body is short, and can be read without waiting.
 func (x *exchange) canPassAtOnce(res *http.Response, body *keptBody) bool {
-	isShort := body.from != http.NoBody && res.ContentLength > 0 && res.ContentLength <= maxAtOnce
+	most := int64(maxAtOnce)
+	if mayWait := x.client.writes.Load() > 0 || writing.Load() > manyWriting; mayWait && !x.isCompressed() {
+		most = pieceSize // a write that waits holds the whole body
+	}
+	isShort := body.from != http.NoBody && res.ContentLength > 0 && res.ContentLength <= most
 	return isShort && !x.body.isUploading() && body.hasReachedSocket(res.ContentLength)
 }
 
@@ -26,6 +30,7 @@ func (x *exchange) passAtOnce(res *http.Response) error {
 	whole := takeWhole(res.ContentLength)
 	n, err := io.ReadFull(res.Body, whole[:res.ContentLength])
 	x.progress.reading.Store(err != nil)
+	x.client.setLeftBackend(x)
 	x.releaseBackend()
 	if writeErr := x.writeBody(whole[:n]); err != nil || writeErr != nil {
 		x.progress.cut = true
@@ -53,7 +58,7 @@ func (x *exchange) writeBody(body []byte) error {
 // piece, a flush or the end of the response must follow at once.
 func (x *exchange) writePiece(piece []byte, isLast bool) error {
 	w := &x.response
-	if x.gathers(len(piece)) {
+	if x.gathers() {
 		x.client.gatherer.Gather(len(piece))
 		if head := len(piece) - http2Tail; isLast && head > 0 && x.client.http1 == nil {
 			if _, err := w.Write(piece[:head]); err != nil {
@@ -66,10 +71,7 @@ func (x *exchange) writePiece(piece []byte, isLast bool) error {
 	return err
 }
 
-// gathers reports whether a piece of this size is worth a buffer of the Gatherer, which a slow client holds for long.
-func (x *exchange) gathers(size int) bool {
-	sent := x.response.bytes.Load()
-	isFirstAndSmall := sent == 0 && size <= usualEncoded // the socket takes it at once
-	isPage := sent < maxPage && writing.Load() <= manyWriting
-	return x.client.gatherer != nil && x.request.Method != http.MethodHead && (isFirstAndSmall || isPage)
+// gathers reports whether the next piece gets a buffer of the Gatherer. A slow download would hold one for long.
+func (x *exchange) gathers() bool {
+	return x.client.gatherer != nil && x.request.Method != http.MethodHead && x.response.bytes.Load() < maxPage
 }
