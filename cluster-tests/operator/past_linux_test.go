@@ -65,7 +65,7 @@ func TestPastSurvivesAnUpgradeAndARestart(t *testing.T) {
 		return nil
 	})
 	awaitOutage(requests.Ended)
-	harness.ExpectOutput(t, p, "status --since 24h --app web", "outage of web")
+	harness.ExpectOutput(t, p, "status --since 24h --app web", "outage: web")
 }
 
 // inventMonth gives a POP that has not started 30 days of traffic, with an outage 50 hours ago.

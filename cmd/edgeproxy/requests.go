@@ -181,6 +181,8 @@ func (r *requestsRun) ask(ctx context.Context, pop *api.Client) (api.Requests, e
 	if rejected, ok := errors.AsType[*mesh.FieldError](err); ok && rejected.Field == "fold" && !r.fold { // by a POP before 0.6
 		r.parameters.Del("fold")
 		found, err = pop.Requests(ctx, r.parameters)
+	} else if ok && rejected.Field == "by" && r.query.NeedsMonth() { // this version has accepted it
+		return found, fmt.Errorf("the POP at %s cannot answer: %s; upgrade it", pop.Addr(), keepsNoMonth)
 	}
 	if errors.Is(err, api.ErrNotFound) {
 		return found, fmt.Errorf("the POP at %s has a version before 0.4, which remembers no requests: upgrade it, or name another POP with --api", pop.Addr())

@@ -124,6 +124,9 @@ func (c *cli) printSums(found api.Requests, by string) error {
 		s.Key = stepName(s.Key, by)
 		rows = append(rows, cells(s))
 	}
+	if len(rows) == 0 {
+		defer c.printStderr("no HTTP request matches; a mistyped name, or an app without --http, has none")
+	}
 	if len(rows) > 0 && found.All != nil && found.All.Count > found.Sums[0].Count {
 		found.All.Key = "(all)"
 		rows = append(rows, cells(*found.All))

@@ -49,7 +49,7 @@ found a warning. To test whether one POP is ready, use "edgeproxy healthcheck".`
 				return usagef("--fail-on takes outage or risk, and needs a running POP instead of --db")
 			}
 			if cmd.Flags().Changed("app") && failOn == "" {
-				return usagef("--app selects the warnings for the exit code; also give --fail-on outage or --fail-on risk")
+				return usagef("--app selects warnings; also give --fail-on outage, --fail-on risk or --since 24h")
 			}
 			return t.callPOPOrFile(cmd, false, func(ctx context.Context, pop api.POP) error {
 				st, err := pop.Status(ctx)

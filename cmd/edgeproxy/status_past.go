@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -24,9 +25,6 @@ func (t *target) showPastWarnings(cmd *cobra.Command, since string, apps []strin
 		return usagef("--since: %v", err)
 	}
 	return t.callPOP(cmd, func(ctx context.Context, pop *api.Client) error {
-		if err := checkAppsExist(ctx, pop, apps); err != nil {
-			return err
-		}
 		found, err := pop.PastWarnings(ctx, since)
 		if errors.Is(err, api.ErrNotFound) {
 			return fmt.Errorf("the POP at %s has a version before 0.6, which keeps no past warnings: upgrade it", pop.Addr())
@@ -36,7 +34,10 @@ func (t *target) showPastWarnings(cmd *cobra.Command, since string, apps []strin
 		found.Warnings = slices.DeleteFunc(found.Warnings, func(w requests.PastWarning) bool {
 			return !api.Warning{App: w.App, Senders: w.Senders}.Concerns(apps)
 		})
-		return t.cli.printPastWarnings(found)
+		hasWarning := func(app string) bool { // it may have been removed since
+			return slices.ContainsFunc(found.Warnings, func(w requests.PastWarning) bool { return w.App == app })
+		}
+		return cmp.Or(t.cli.printPastWarnings(found), checkAppsExist(ctx, pop, slices.DeleteFunc(apps, hasWarning)))
 	})
 }
 
@@ -70,7 +71,10 @@ func pastWarningLines(w requests.PastWarning) string {
 	case requests.EndUnknown:
 		lasted = "at least " + lasted
 	}
-	text := wrap("", printable(fmt.Sprintf("%s %s (%s): %s of %s", w.Began.Local().Format(layout), end, lasted, w.Severity, w.Subject)), textWidth)
+	if w.HasPauses {
+		lasted += " with pauses"
+	}
+	text := wrap("", printable(fmt.Sprintf("%s %s (%s), %s: %s", w.Began.Local().Format(layout), end, lasted, w.Severity, w.Subject)), textWidth)
 	cause := strings.TrimPrefix(w.Text, w.Subject+": ") + " (seen by " + shortlist.Join(w.POPs, 5) + ")"
 	for line := range strings.Lines(wrap("", printable(cause), textWidth-2)) {
 		text += "  " + line

@@ -110,26 +110,31 @@ func (path file) removeLeftovers() {
 // scan calls visit for each record. Its arguments are valid until it returns.
 func (path file) scan(visit func(record, *Request)) error {
 	var r Request
-	return path.scanRecords(maxFile, func(rec record) {
+	_, err := path.scanRecords(maxFile, func(rec record) {
 		rec.decode(&r)
 		visit(rec, &r)
 	})
+	return err
 }
 
 // scanRecords calls visit for each record in the first bytes of the file, if there is a file.
-func (path file) scanRecords(bytes int64, visit func(record)) error {
+func (path file) scanRecords(bytes int64, visit func(record)) (hasSkipped bool, _ error) {
 	f, err := os.Open(string(path))
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil
+		return false, nil
 	} else if err != nil {
-		return err
+		return false, err
 	}
 	defer f.Close()
 	in := bufio.NewScanner(io.LimitReader(f, bytes))
 	in.Buffer(make([]byte, blockSize), blockSize)
-	in.Split(splitRecords)
+	in.Split(func(data []byte, atEOF bool) (int, []byte, error) {
+		advance, rec, err := splitRecords(data, atEOF)
+		hasSkipped = hasSkipped || advance > len(rec)
+		return advance, rec, err
+	})
 	for in.Scan() {
 		visit(in.Bytes())
 	}
-	return in.Err()
+	return hasSkipped, in.Err()
 }

@@ -25,7 +25,10 @@ const (
 	keepWarnings = 2000
 )
 
-var errFull = errors.New("the file of past traffic is full")
+var (
+	errFull    = errors.New("the file of past traffic is full")
+	errDamaged = errors.New("a part of its file of past traffic is damaged; the rest is counted")
+)
 
 // monthFile is the path of the file of a Month. It is locked like a file.
 type monthFile string
@@ -83,10 +86,10 @@ func (path monthFile) sync() {
 	}
 }
 
-// scan skips damaged records.
+// scan skips damaged records, and then returns errDamaged.
 func (path monthFile) scan(visit visitor) error {
 	isLater := false
-	err := file(path).scanRecords(maxMonthFile, func(rec record) {
+	hasSkipped, err := file(path).scanRecords(maxMonthFile, func(rec record) {
 		if isLater = isLater || rec.isOfLaterVersion(); !isLater {
 			h, _ := rec.heading()
 			visit(h, rec)
@@ -94,8 +97,17 @@ func (path monthFile) scan(visit visitor) error {
 	})
 	if isLater {
 		return path.laterVersionError()
+	} else if err == nil && hasSkipped {
+		return errDamaged
 	}
 	return err
+}
+
+func (path monthFile) scanIntact(visit visitor) error {
+	if err := path.scan(visit); err != errDamaged {
+		return err
+	}
+	return nil
 }
 
 func (path monthFile) compact() error { return path.compactTo(maxMonthFile - spareBytes) }
@@ -107,7 +119,7 @@ func (path monthFile) compactTo(size int) error {
 	}
 	defer f.Close()
 	file(path).removeLeftovers()
-	return atomicfile.Replace(string(path), func(to *os.File) error { return compact(to, path.scan, size, time.Now()) })
+	return atomicfile.Replace(string(path), func(to *os.File) error { return compact(to, path.scanIntact, size, time.Now()) })
 }
 
 // compactInMemory sums up all minutes, so that the little room holds many hours.

@@ -66,8 +66,10 @@ func (q *Query) completeMonth() error {
 		q.limit = MaxLimit
 	}
 	switch {
-	case q.app == "" || q.hasAny("id", "host", "path", "backend", "client", "status", "slower", "failed"):
-		return &mesh.FieldError{Field: "by", Message: q.By + " counts all requests of one app: give an app, and no other filter than a time or a POP"}
+	case q.app == "":
+		return &mesh.FieldError{Field: "by", Message: q.By + " counts the requests of one app: also give --app"}
+	case q.hasAny("id", "host", "path", "backend", "client", "status", "slower", "failed"):
+		return &mesh.FieldError{Field: "by", Message: q.By + " counts all requests of an app: give no other filter than a time or a POP"}
 	case q.since.After(q.until):
 		return &mesh.FieldError{Field: "since", Message: "is in the future"}
 	case q.By == "minute" && needsHours:

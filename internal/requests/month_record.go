@@ -187,6 +187,11 @@ func appendWarning(b []byte, w PastWarning) []byte {
 	for _, text := range w.texts() {
 		b = appendText(b, *text, maxWarningText)
 	}
+	var pauses int64
+	if w.HasPauses {
+		pauses = 1
+	}
+	b = appendNumbers(b, pauses)
 	return endRecord(b, start)
 }
 
@@ -196,5 +201,6 @@ func (rec record) warning() PastWarning {
 	for _, text := range w.texts() {
 		*text = f.text()
 	}
+	w.HasPauses = f.number() == 1
 	return w
 }

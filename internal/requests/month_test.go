@@ -90,6 +90,9 @@ func TestCountsWaitForTheDiskAndSurviveDamage(t *testing.T) {
 		add(p.Log, visit)
 		p.stop()
 		expectTotal(t, startMonth(t, path).Log, "app=web&by=hour", 10) // one is lost, and one is new
+		if c := search(t, "app=web&by=hour", p.Log).POPs[0]; !strings.Contains(c.Fault, "damaged") {
+			t.Errorf("%+v", c)
+		}
 	})
 }
 

@@ -22,16 +22,17 @@ const (
 
 // PastWarning is an outage or a risk with its times. It has no path and no address of a client.
 type PastWarning struct {
-	Severity string    `json:"severity"`
-	Subject  string    `json:"subject"` // an app, "POP ams", or a kind of warning
-	App      string    `json:"app,omitempty"`
-	Senders  string    `json:"senders,omitempty"` // the other apps that it concerns, separated by commas
-	Help     string    `json:"help"`
-	Text     string    `json:"text"` // of the first warning about the subject
-	Began    time.Time `json:"began"`
-	LastSeen time.Time `json:"last_seen"`
-	State    string    `json:"state"`
-	POPs     []string  `json:"pops"` // that have seen it
+	Severity  string    `json:"severity"`
+	Subject   string    `json:"subject"` // an app, "POP ams", or a kind of warning
+	App       string    `json:"app,omitempty"`
+	Senders   string    `json:"senders,omitempty"` // the other apps that it concerns, separated by commas
+	Help      string    `json:"help"`
+	Text      string    `json:"text"` // of the first warning about the subject
+	Began     time.Time `json:"began"`
+	LastSeen  time.Time `json:"last_seen"`
+	HasPauses bool      `json:"pauses,omitempty"` // it came and went
+	State     string    `json:"state"`
+	POPs      []string  `json:"pops"` // that have seen it
 }
 
 // PastWarnings are the warnings of a period, of one POP or of all.
@@ -108,6 +109,7 @@ func joinWarnings(all []PastWarning) (joined []PastWarning) {
 }
 
 func (w *PastWarning) extend(next PastWarning) {
+	w.HasPauses = w.HasPauses || next.HasPauses || w.State == Ended && next.Began.After(w.LastSeen)
 	knowsMore := next.LastSeen.After(w.LastSeen) || next.LastSeen.Equal(w.LastSeen) && next.State == Ended
 	if next.State == Ongoing || knowsMore && w.State != Ongoing {
 		w.State = next.State

@@ -60,8 +60,8 @@ func (s *scenario) openChat(ctx context.Context, at *pop) (_ *chat, end func(), 
 		return nil, nil, err
 	}
 	c, url := &chat{scenario: s}, "http://"+ln.Addr().String()
-	s.say("%s$ edgeproxy alert add %s %s --after %ds", at.name, alertName, url, alertAfter)
-	if _, err := at.node.Alerts().AddAlert(ctx, api.Alert{Name: alertName, URL: url, After: alertAfter}); err != nil {
+	s.say("%s$ edgeproxy alert add %s %s --app %s --after %ds", at.name, alertName, url, app, alertAfter)
+	if _, err := at.node.Alerts().AddAlert(ctx, api.Alert{Name: alertName, URL: url, Apps: []string{app}, After: alertAfter}); err != nil {
 		return nil, nil, errors.Join(err, ln.Close())
 	}
 	var serving sync.WaitGroup

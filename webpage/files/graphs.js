@@ -115,7 +115,7 @@ function showCountries (site, found) {
 }
 
 function lasted (w) {
-  const text = span(Date.parse(w.last_seen) - Date.parse(w.began))
+  const text = span(Date.parse(w.last_seen) - Date.parse(w.began)) + (w.pauses ? ' with pauses' : '')
   return { ongoing: text + ' so far', unknown: 'at least ' + text }[w.state] || text
 }
 

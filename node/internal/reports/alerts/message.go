@@ -43,7 +43,7 @@ func newMessage(pop string, isAlone bool, events []schedule.Event) message {
 	m := message{POP: pop}
 	for _, e := range events {
 		if e.State == schedule.Ends {
-			e.Text, e.Command = "last seen at "+timetext.Format(e.LastSeen), "edgeproxy status --since 24h"
+			e.Text, e.Command = "it has been over since "+timetext.Format(e.LastSeen), "edgeproxy status --since 24h"
 		}
 		severity, subject := e.Topic.Split()
 		m.Events = append(m.Events, event{State: e.State, Severity: severity, Subject: subject, Text: e.Text, Command: e.Command})
