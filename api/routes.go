@@ -93,7 +93,7 @@ func explainAtSite(ctx context.Context, pop POP, client netip.Addr, u *url.URL, 
 		return withAnswer(e, "503, because "+way.Apps[0].Cause), nil
 	}
 	if e.Path = path; d.Strip {
-		e.Path = cmp.Or(d.Rest, "/")
+		e.Path = d.AppPath()
 	}
 	if d.OtherApp() != "" {
 		e.Conditions = append(e.Conditions, "If the file is missing, or the method is neither GET nor HEAD, the app "+d.IfMissing+" gets the request.")
@@ -125,7 +125,7 @@ func fileConditions(table *routes.Table, d *routes.Decision, host, path string, 
 	}
 	if page := d.OtherPage(); page != "" {
 		add("The route of %s %s.", d.Root()+page[1:])
-	} else if isSPA && d.IfMissing == "" && path != d.Root() {
+	} else if isSPA && d.IfMissing == "" && d.Rewrite == "" && path != d.Root() {
 		add("If the file is missing, --spa leads to %s, which %s.", d.Root()+"index.html")
 	}
 	return all

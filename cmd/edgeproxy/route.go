@@ -84,10 +84,16 @@ must pass every --allow that matches. The value off ends what a shorter path has
 set, and '' removes a setting from this route. --allow, --user and a --status of
 400 or more for /admin also cover /admin.json, /admin.css and /index.php/admin.
 
+A path such as '/uploads/*.php,phar' takes the names with these endings, at any
+depth. Such a route can have --response-header, --allow and a --status of 400 or
+more. Its restrictions also hold below longer routes.
+
 --user asks for the password, or reads one line for each user from the standard
 input. It adds to the route's users, and a header flag adds to its headers.
 'Name:' takes a header off the route. --allow replaces the route's networks.`,
 		Example: `  edgeproxy route set web /api --to api --strip
+  edgeproxy route set web /v1 --to api --rewrite /api/v1
+  edgeproxy route set web '/*.log,sql' --status 404
   edgeproxy route set web /old --redirect /new --permanent
   edgeproxy route set web www.example.com/ --redirect https://example.com
   edgeproxy route set web / --response-header 'Strict-Transport-Security: max-age=31536000'

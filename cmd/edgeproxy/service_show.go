@@ -137,7 +137,7 @@ func (s *shownSite) text() string {
 	}
 	for _, r := range routes.ForPeople(v.Routes) {
 		words := r.String()
-		if w, d := ways.Find(s.snap, &site, r.Host, r.Path); r.Target() == "" && d.Redirect == "" && d.Status == 0 {
+		if w, d := ways.Find(s.snap, &site, r.Host, r.Sample()); r.Target() == "" && d.Redirect == "" && d.Status == 0 {
 			words += " (app " + w.Target.App + ")"
 		}
 		text += fact("route", words)

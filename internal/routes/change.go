@@ -99,7 +99,7 @@ func (l List) Change(m Map) (List, error) {
 // notFound returns the error for a place without a route.
 func (l List) notFound(p Place) error {
 	for _, r := range l {
-		if r.Host == p.Host && slices.Equal(r.segments(), p.segments()) && r.Exact != p.Exact {
+		if r.Host == p.Host && r.Endings == p.Endings && slices.Equal(r.segments(), p.segments()) && r.Exact != p.Exact {
 			remedy := map[bool]string{true: "add --exact", false: "leave out --exact"}[r.Exact]
 			return fmt.Errorf("there is no route %s, but there is %s: %s", p, r.Place, remedy)
 		}
@@ -163,7 +163,7 @@ func (r Route) set(given map[string][]string) (err error) {
 			delete(r.Settings, s.Name)
 		}
 	}
-	return nil
+	return cmp.Or(r.checkEndings(), r.settleRewrite(given))
 }
 
 // merge returns the values of a setting after a change.

@@ -23,6 +23,10 @@ type Decision struct {
 	ResponseHeaders []Header
 	OtherTargets    []string // apps of the other readings; the request is Ambiguous if one of them refuses the client
 
+	// PageHeaders replace ResponseHeaders for a page of an app. The visitor chooses the ending, so in them an ending
+	// can only limit caching. They are nil if no ending changes that.
+	PageHeaders []Header
+
 	hits      []hit
 	pageHits  []hit            // see findPage
 	usersFrom *rule            // the last route that has set Users
@@ -33,6 +37,7 @@ type Decision struct {
 type Action struct {
 	To        string
 	Strip     bool
+	Rewrite   string // with Strip: the path that takes the place of Prefix
 	IfMissing string // see OtherApp and OtherPage
 	StandsIn  bool   // the file is missing, and another app or page answers
 	Prefix    string // the path of the route, without a slash at its end
@@ -60,6 +65,7 @@ type User struct {
 type Header struct {
 	Name, Value string
 	Adds        bool // the earlier values of an answer stay
+	OnlyLimits  bool // only the directives that limit caching count
 	off         bool // it only ends what a shorter path has set: for this name, or without one for all
 }
 
@@ -87,7 +93,7 @@ func newRule(r Route) *rule {
 	if action := r.Value(r.action()); action == Off {
 		c.action = &Action{}
 	} else if action != "" {
-		c.action = &Action{To: r.Value("to"), Strip: r.Value("strip") != "", Prefix: strings.TrimSuffix(r.Path, "/"),
+		c.action = &Action{To: r.Value("to"), Strip: r.NewPrefix() != "", Rewrite: r.Value("rewrite"), Prefix: strings.TrimSuffix(r.Path, "/"),
 			Redirect: r.Value("redirect"), Permanent: r.Value("permanent") != "", Text: r.Value("text"), IfMissing: r.Value("if_missing")}
 		c.action.Status, _ = strconv.Atoi(r.Value("status")) // 0 if there is none
 	}
@@ -118,14 +124,12 @@ func newRule(r Route) *rule {
 // decide merges the routes of a request, of which the later ones count more.
 func decide(hits []hit, path string) Decision {
 	d := Decision{hits: hits}
-	var acting *rule
+	acting, hasEndings := actingRule(hits), false
 	for i, h := range hits {
 		d.addAllow(h)
 		d.addUsers(h, hits[i+1:])
 		d.addLimit(h)
-		if h.replacesAction(acting) {
-			acting = h.rule
-		}
+		hasEndings = hasEndings || h.Endings != ""
 		if h.onlyRestricts {
 			d.RequestHeaders = mergeHeaders(d.RequestHeaders, h.userHeaders())
 			continue
@@ -135,10 +139,13 @@ func decide(hits []hit, path string) Decision {
 		}
 		d.RequestHeaders, d.ResponseHeaders = mergeHeaders(d.RequestHeaders, h.request), mergeHeaders(d.ResponseHeaders, h.response)
 	}
+	if hasEndings {
+		d.addEndings()
+	}
 	if acting != nil {
 		d.Action = *acting.action
 	}
-	if acting != nil && (!acting.Exact || d.Redirect == "") { // the slash at the end of an exact path is no rest
+	if acting != nil && (!acting.Exact || d.Redirect == "" && d.Rewrite == "") { // the slash at the end of an exact path is no rest
 		d.Rest = below(path, acting.depth)
 	}
 	return d
@@ -147,7 +154,7 @@ func decide(hits []hit, path string) Decision {
 // addAllow applies the allow of a route. One that only restricts cannot turn it off.
 func (d *Decision) addAllow(h hit) {
 	switch {
-	case h.allow == nil:
+	case h.allow == nil, h.Endings != "": // see addEndings
 	case len(*h.allow) > 0:
 		d.allows = append(d.allows, *h.allow)
 	case !h.onlyRestricts:
@@ -189,6 +196,22 @@ func (d *Decision) addLimit(h hit) {
 	default:
 		d.Limits = slices.Concat(d.Limits, *h.limits)
 	}
+}
+
+// actingRule returns the route whose action serves a request, or nil. Only an exact route beats the status of an ending.
+func actingRule(hits []hit) *rule {
+	var acting, byEnding *rule
+	for _, h := range hits {
+		if h.Endings != "" && h.action != nil {
+			byEnding = h.rule
+		} else if h.replacesAction(acting) {
+			acting = h.rule
+		}
+	}
+	if byEnding != nil && (acting == nil || !acting.Exact) {
+		return byEnding
+	}
+	return acting
 }
 
 // replacesAction reports whether the action of a route counts more than that of an earlier one, which may be nil.

@@ -63,7 +63,7 @@ func Differences(before, after List) (lines []string) {
 }
 
 // Replacements returns a sentence for each action that another kind of action replaces, and for the headers
-// of the app that get lost.
+// of the app that get lost or stay as they are.
 func Replacements(before, after List) (sentences []string) {
 	for _, old := range before {
 		if was, is := old.action(), after.Find(old.Place).action(); was != "" && is != "" && was != is && old.Value(was) != Off {
@@ -72,18 +72,16 @@ func Replacements(before, after List) (sentences []string) {
 	}
 	for _, r := range after {
 		sentences = append(sentences, lostHeaders(before.Find(r.Place), r)...)
+		if r.givesPagesLifetime() && !before.Find(r.Place).givesPagesLifetime() {
+			sentences = append(sentences, fmt.Sprintf("route %s gives HTML and JSON a lifetime only if a directory sends them; for an app, use a path", r.Place))
+		}
 	}
 	return sentences
 }
 
 // LosesRoute reports whether a route serves the request, and after has no action at its place.
 func (d *Decision) LosesRoute(after List) bool {
-	var acting *rule
-	for _, h := range d.hits {
-		if h.replacesAction(acting) {
-			acting = h.rule
-		}
-	}
+	acting := actingRule(d.hits)
 	return acting != nil && after.Find(acting.Place).action() == ""
 }
 

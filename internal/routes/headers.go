@@ -16,7 +16,7 @@ func headerOf(text string) Header {
 	text, adds := strings.CutPrefix(text, "+")
 	_, value, _ := strings.Cut(text, ": ")
 	name := nameIn(text)
-	return Header{name, value, adds, value == Off && name != "X-Dns-Prefetch-Control"} // for that one, off is a value
+	return Header{Name: name, Value: value, Adds: adds, off: value == Off && name != "X-Dns-Prefetch-Control"} // for that one, off is a value
 }
 
 func (h Header) hasValue() bool { return h.Value != "" && !h.off }

@@ -72,6 +72,7 @@ func Join(oldestFirst []Item, items Items) (text string, notes []string) {
 				notes = append(notes, fmt.Sprintf("route %s lost %s, which needs %s", r.Place, s.Name, s.needs))
 			}
 		}
+		notes = append(notes, r.preferRewrite()...)
 	}
 	text, more := fit(slices.DeleteFunc(all, func(r Route) bool { return len(r.Settings) == 0 }))
 	return text, append(notes, more...)

@@ -1,6 +1,7 @@
 package routes
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -57,4 +58,25 @@ func (l List) Leading() (all []Route) {
 		}
 	}
 	return all
+}
+
+// WithOwnApp returns changes of l in which each if_missing without an action has the site's own app as its to.
+func (l List) WithOwnApp(app string, changes Map) Map {
+	changes = maps.Clone(changes)
+	for place, values := range changes {
+		others := maps.Clone(values)
+		maps.DeleteFunc(others, func(name string, value any) bool {
+			texts, _ := textsOf(value) // the change reports errors
+			return settingOf(name) == settingOf("if_missing") && len(texts) > 0
+		})
+		if len(others) == len(values) {
+			continue
+		}
+		delete(others, "strip") // it needs to as well
+		if r, err := l.changed(place, others); err == nil && cmp.Or(r.Value(r.action()), Off) == Off {
+			changes[place] = maps.Clone(values)
+			changes[place]["to"] = app
+		}
+	}
+	return changes
 }

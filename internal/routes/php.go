@@ -51,10 +51,17 @@ func (d *Decision) addPage(hits []hit) {
 	if page.To == "" || page.To == d.To { // the headers for another app may hold its secrets
 		d.RequestHeaders = mergeHeaders(d.RequestHeaders, page.RequestHeaders)
 	}
-	for _, h := range page.ResponseHeaders {
+	for _, h := range slices.Concat(page.PageHeaders, page.ResponseHeaders) {
 		if h.forbidsSharing() {
-			d.ResponseHeaders = mergeHeaders(d.ResponseHeaders, []Header{h})
+			d.addResponseHeader(h)
 		}
+	}
+}
+
+func (d *Decision) addResponseHeader(h Header) {
+	d.ResponseHeaders = mergeHeaders(d.ResponseHeaders, []Header{h})
+	if d.PageHeaders != nil {
+		d.PageHeaders = mergeHeaders(d.PageHeaders, []Header{h})
 	}
 }
 

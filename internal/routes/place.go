@@ -19,6 +19,8 @@ type Place struct {
 	Host  string // a name, a wildcard for one label, or "" for all hosts
 	Path  string // escaped; it ends with a slash only if it is "/" or Exact
 	Exact bool
+
+	Endings string // only names with one of these; sorted, in lower case, and separated by commas
 }
 
 // String returns the form that ParsePlace reads.
@@ -26,8 +28,14 @@ func (p Place) String() string {
 	if p.Exact {
 		return "=" + p.Host + p.Path
 	}
+	if p.Endings != "" {
+		return p.Host + strings.TrimSuffix(p.Path, "/") + "/*." + p.Endings
+	}
 	return p.Host + p.Path
 }
+
+// Sample returns the path of a request that the place takes.
+func (p Place) Sample() string { return Place{Path: p.Path, Endings: before(p.Endings, ",")}.String() }
 
 func (p Place) compare(q Place) int {
 	return cmp.Or(cmp.Compare(p.Host, q.Host), cmp.Compare(p.Path, q.Path), cmp.Compare(p.String(), q.String()))
@@ -52,19 +60,24 @@ func (p Place) HasHost(host string) bool {
 
 // Contains reports whether all requests for q are also requests for p.
 func (p Place) Contains(q Place) bool {
-	return p == q || !p.Exact && p.HasHost(q.Host) && strings.HasPrefix(q.Path+"/", strings.TrimSuffix(p.Path, "/")+"/")
+	isBelow := p.HasHost(q.Host) && strings.HasPrefix(q.Path+"/", strings.TrimSuffix(p.Path, "/")+"/")
+	return p == q || !p.Exact && isBelow && p.coversEndings(q)
 }
 
 var hostPattern = regexp.MustCompile(`^(\*\.)?([a-z0-9_-]+\.)*[a-z0-9_-]*[a-z][a-z0-9_-]*$`)
 
-// ParsePlace reads [HOST]/PATH. A = before it means Exact.
+// ParsePlace reads [HOST]/PATH, whose last segment may be *.ENDING,ENDING. A = before it means Exact.
 func ParsePlace(text string) (p Place, err error) {
 	rest, exact := strings.CutPrefix(strings.TrimSpace(text), "=")
 	host, path, hasPath := strings.Cut(strings.TrimSpace(rest), "/")
 	p = Place{Host: strings.TrimSuffix(strings.ToLower(host), "."), Exact: exact}
+	path, p.Endings, err = cutEndings(path)
 	switch {
+	case err != nil:
+	case exact && p.Endings != "":
+		err = errors.New("a route with endings cannot be exact")
 	case !hasPath || p.Host != "" && !hostPattern.MatchString(p.Host):
-		err = errors.New("want /PATH or HOST/PATH without a scheme or port, such as /api or www.example.com/")
+		err = errors.New("want /PATH or HOST/PATH without a scheme or port, such as /api, /*.css or www.example.com/")
 	default:
 		p.Path, err = escapePath(path)
 	}
@@ -91,7 +104,7 @@ func (p Place) SlashNotes(text string) []string {
 // escapePath returns a path in its usual spelling. The argument lacks the first slash.
 func escapePath(path string) (escaped string, err error) {
 	if strings.ContainsAny(path, "*?#") {
-		return "", errors.New("a route has no pattern and no query; /api also takes all paths below /api")
+		return "", errors.New("a route has no pattern and no query; /api also takes all paths below /api, and /api/*.js,css those with these endings")
 	}
 	segments := strings.Split(path, "/")
 	for i, raw := range segments {

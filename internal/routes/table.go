@@ -10,6 +10,8 @@ import (
 type Table struct {
 	root     node
 	reserved []Header // removed from each request, unless its routes set them
+
+	restrictsEndings bool
 }
 
 // indexName is the file that web servers send for the path of its directory.
@@ -39,15 +41,23 @@ func NewTable(list List) *Table {
 		}
 		added := newRule(r)
 		t.reserveUserHeaders(added)
+		t.restrictsEndings = t.restrictsEndings || r.Endings != "" && added.restricts
 		n.rules = append(n.rules, added)
-		slices.SortFunc(n.rules, func(a, b *rule) int { return cmp.Compare(rank(a.Place), rank(b.Place)) })
+		slices.SortFunc(n.rules, compareRules)
 	}
 	return t
 }
 
-// rank orders the places with one path: an exact one decides, and then a host before a wildcard before none.
+// compareRules orders the routes of one path. Of two lists of endings the shorter decides, and then the first in the alphabet.
+func compareRules(a, b *rule) int {
+	return cmp.Or(rank(a.Place)-rank(b.Place), strings.Count(b.Endings, ",")-strings.Count(a.Endings, ","), cmp.Compare(b.Endings, a.Endings))
+}
+
+// rank orders the places with one path: an exact one decides, then one with endings, and then a host before a wildcard before none.
 func rank(p Place) (n int) {
 	if p.Exact {
+		n = 6
+	} else if p.Endings != "" {
 		n = 3
 	}
 	switch {
@@ -171,6 +181,10 @@ func (n *node) addHits(hits []hit, host string, rest []string, hasEnding bool) [
 		if !r.HasHost(host) || r.Exact && !isSamePage {
 			continue
 		}
+		if r.Endings != "" {
+			hits = r.addEndingHit(hits, rest)
+			continue
+		}
 		isSamePath := isEnd(rest) && (len(rest) == 1) == strings.HasSuffix(r.Path, "/")
 		onlyRestricts := hasEnding || r.Exact && !isSamePath
 		if !onlyRestricts || r.restricts {
@@ -188,7 +202,7 @@ func (n *node) addIndexHits(hits []hit, host string, onlyClients bool) []hit {
 	}
 	for _, r := range n.rules {
 		counts := !onlyClients || r.allow != nil || r.users != nil
-		if r.HasHost(host) && r.restricts && counts {
+		if r.HasHost(host) && r.restricts && counts && r.Endings == "" {
 			hits = append(hits, hit{rule: r, onlyRestricts: true, isIndex: onlyClients})
 		}
 	}

@@ -25,15 +25,27 @@ func repeatsName(values []string) bool {
 	return len(slices.CompactFunc(slices.Clone(values), func(a, b string) bool { return nameIn(a) == nameIn(b) })) < len(values)
 }
 
-// NewWords returns the names of all that the routes use, and that POPs before version 0.5 cannot read.
-func (l List) NewWords() (names []string) {
+// Word is a part of routes that older POPs cannot read.
+type Word struct {
+	Name  string
+	Since string // the first version that can
+}
+
+// NewWords returns the words that the routes use.
+func (l List) NewWords() (words []Word) {
 	for _, w := range newWords {
 		uses := func(r Route) bool {
 			return r.Value(w.setting) != "" && (w.isIn == nil || w.isIn(r.Settings[w.setting]))
 		}
 		if slices.ContainsFunc(l, uses) {
-			names = append(names, w.name)
+			words = append(words, Word{w.name, "0.5"})
 		}
 	}
-	return slices.Compact(names)
+	if slices.ContainsFunc(l, func(r Route) bool { return r.Endings != "" }) {
+		words = append(words, Word{"an ending", "0.6"})
+	}
+	if slices.ContainsFunc(l, func(r Route) bool { return r.Value("rewrite") != "" }) {
+		words = append(words, Word{"--rewrite", "0.6"})
+	}
+	return slices.Compact(words)
 }

@@ -88,7 +88,7 @@ func (x *exchange) judge(status int, h http.Header) (cache.Policy, cache.Reason)
 		return cache.Policy{}, hasStandIn
 	}
 	byRoutes := http.Header{}
-	x.setAnswerHeaders(byRoutes, http.StatusOK)
+	x.setHeaders(byRoutes, http.StatusOK, x.headersFor(h, x.isFromDirectory()))
 	policy, why := cache.Judge(cache.Answer{Status: status, Header: h, ByRoutes: byRoutes, Logins: c.logins, IsFile: x.isFromDirectory()})
 	if why == "" && c.wanted != nil && c.wanted.Differs(cache.VersionOf(status, h)) {
 		why = notTheSame

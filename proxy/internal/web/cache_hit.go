@@ -37,6 +37,7 @@ func (x *exchange) serveEntry(e *cache.Entry, now time.Time) {
 	if e.IsFile && x.refuseFile(e.Status, e.Header, http.NoBody) {
 		return
 	}
+	x.caching.servesEntry, x.caching.entryIsFile = true, e.IsFile
 	if e.IsLarge() {
 		defer x.server.Cache.Hold(e)()
 	}

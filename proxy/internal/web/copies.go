@@ -78,16 +78,29 @@ func (x *exchange) tryCopy(out *http.Request) (*http.Response, error) {
 // addSlash replaces the index of a directory by a redirect if the request was for a stripped path without a slash,
 // such as /docs. Relative links need the slash, and the directory cannot see that it was missing.
 func (x *exchange) addSlash(res *http.Response) *http.Response {
-	rules := &x.rules
-	if !rules.Strip || rules.Rest != "" || x.files.page != "" || res.StatusCode >= http.StatusBadRequest {
+	if !x.rules.Strip || res.StatusCode >= http.StatusBadRequest {
 		return res
 	}
-	to := url.URL{Path: x.request.URL.Path + "/"}
-	if x.entry.routes.Match(x.host, to.EscapedPath()).Action != rules.Action { // an exact route
+	if isDirectory := strings.HasSuffix(x.rules.AppPath(), "/") || x.redirectsToSlash(res); !isDirectory || !x.lacksSlash() {
 		return res
 	}
 	discard(res)
-	to = url.URL{Path: "./" + path.Base(to.Path) + "/", RawQuery: x.request.URL.RawQuery}
+	return x.slashRedirect()
+}
+
+// redirectsToSlash reports whether a response adds a slash to the path of a rewrite, which the visitor does not know.
+func (x *exchange) redirectsToSlash(res *http.Response) bool {
+	return x.rules.Rewrite != "" && withoutQuery(res.Header.Get("Location")) == "./"+path.Base(x.rules.Rewrite)+"/"
+}
+
+// lacksSlash reports whether the request is for the path of a route that strips it, and that also takes it with a slash.
+func (x *exchange) lacksSlash() bool {
+	rules := &x.rules
+	return rules.Strip && rules.Rest == "" && x.files.page == "" && x.entry.routes.Match(x.host, x.path()+"/").Action == rules.Action
+}
+
+func (x *exchange) slashRedirect() *http.Response {
+	to := url.URL{Path: "./" + path.Base(x.request.URL.Path) + "/", RawQuery: x.request.URL.RawQuery}
 	return &http.Response{StatusCode: http.StatusMovedPermanently, Header: http.Header{"Location": {to.String()}}, Body: http.NoBody}
 }
 

@@ -170,12 +170,14 @@ func (x *exchange) rewrite(out *http.Request) {
 	maps.DeleteFunc(h, func(name string, _ []string) bool { // some frameworks take their path from these
 		return headername.Same(name, "X-Original-Url") || headername.Same(name, "X-Rewrite-Url")
 	})
-	if rules.Strip && rules.Prefix != "" {
+	if rules.Strip && (rules.Prefix != "" || rules.Rewrite != "") {
 		_, query, hasQuery := strings.Cut(out.RequestURI, "?")
-		if out.RequestURI = cmp.Or(rules.Rest, "/"); hasQuery {
+		if out.RequestURI = rules.AppPath(); hasQuery {
 			out.RequestURI += "?" + query
 		}
-		h["X-Forwarded-Prefix"] = []string{rules.Prefix}
+		if rules.Rewrite == "" {
+			h["X-Forwarded-Prefix"] = []string{rules.Prefix}
+		}
 	}
 	for _, set := range rules.RequestHeaders {
 		maps.DeleteFunc(h, func(name string, _ []string) bool { return headername.Same(name, set.Name) })
@@ -189,13 +191,22 @@ func (x *exchange) rewrite(out *http.Request) {
 	}
 }
 
-// setAnswerHeaders applies the routes to the header of an answer. A Cache-Control of theirs is only for pages
-// that are worth keeping, and never makes a private one public.
+// setAnswerHeaders applies the routes to the header of an answer.
 func (x *exchange) setAnswerHeaders(h http.Header, status int) {
+	if x.rules.PageHeaders != nil {
+		x.setHeadersByEnding(h, status)
+	} else {
+		x.setHeaders(h, status, x.rules.ResponseHeaders)
+	}
+}
+
+// setHeaders applies headers of routes. A Cache-Control of theirs is only for pages that are worth keeping, and never
+// makes a private one public.
+func (x *exchange) setHeaders(h http.Header, status int, headers []routes.Header) {
 	isPage := status == http.StatusOK || status == http.StatusPartialContent || status == http.StatusNotModified
-	for _, set := range x.rules.ResponseHeaders {
+	for _, set := range headers {
 		switch {
-		case x.rules.StandsIn && givesLifetime(set.Name):
+		case set.OnlyLimits, x.rules.StandsIn && routes.GivesLifetime(set.Name):
 			addLimits(h, set.Name, set.Value)
 		case set.Name == "Cache-Control" && (!isPage || !set.Adds && cache.WouldPublish(set.Value, h)):
 		case set.Value == "":

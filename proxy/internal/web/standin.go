@@ -50,6 +50,9 @@ func (x *exchange) forwardToOtherApp(res *http.Response) {
 
 // replaceMissing returns the page that stands in for a 404, or else that 404.
 func (x *exchange) replaceMissing(missing *http.Response) *http.Response {
+	if x.rules.Rewrite != "" { // the pages at the top of the directory have no path that routes could guard
+		return missing
+	}
 	page, bySPA := x.rules.OtherPage(), false
 	if page == "" && x.files.isSPA && wantsPage(x.request) {
 		page, bySPA = "/index.html", true
@@ -112,11 +115,6 @@ func (x *exchange) fetchPage(out *http.Request, page string, fetch func(*http.Re
 		discard(res)
 	}
 	return nil
-}
-
-// givesLifetime reports whether a header tells caches how long they may keep an answer.
-func givesLifetime(name string) bool {
-	return strings.HasSuffix(name, "Cache-Control") || name == "Surrogate-Control" || name == "Edge-Control" || name == "Expires" || name == "X-Accel-Expires"
 }
 
 // addLimits adds only the directives of a value that limit keeping to a header.

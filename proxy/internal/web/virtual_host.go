@@ -46,8 +46,20 @@ func cutOrigin(location string, e endpoint.Endpoint) (rest string, ok bool) {
 
 // withStrippedPrefix returns a path of the backend as the client must ask for it. Some apps add the prefix themselves.
 func (x *exchange) withStrippedPrefix(path string) string {
+	if x.rules.Rewrite != "" {
+		return x.withoutRewrite(path)
+	}
 	if !x.rules.Strip || strings.HasPrefix(withoutQuery(path)+"/", x.rules.Prefix+"/") {
 		return path
 	}
 	return x.rules.Prefix + path
+}
+
+// withoutRewrite puts the route's path back if a path of the backend lies below that of its rewrite.
+func (x *exchange) withoutRewrite(path string) string {
+	prefix := strings.TrimSuffix(x.rules.Rewrite, "/")
+	if !strings.HasPrefix(withoutQuery(path)+"/", prefix+"/") {
+		return path
+	}
+	return "/" + strings.TrimPrefix(x.rules.Prefix+path[len(prefix):], "/")
 }

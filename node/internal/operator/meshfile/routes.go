@@ -35,6 +35,7 @@ func (f *File) setRoutes(e *entry, key, mapping *yaml.Node) {
 			}
 			values[setting] = f.routeValues(value, route)
 		}
+		values = routes.List{}.WithOwnApp(e.name, routes.Map{place.Value: values})[place.Value]
 		if r, err := routes.New(place.Value, values); err == nil {
 			all, e.notes = append(all, r), append(e.notes, r.SlashNotes(place.Value)...)
 		} else if len(f.mistakes) == before {

@@ -22,12 +22,12 @@ import (
 // one POP do not lose each other.
 func routesAfter(tx *sqlite.Tx, app string, set api.ServicePatch) (list routes.List, err error) {
 	if set.Routes != nil {
-		list, err = routes.FromMap(*set.Routes)
+		list, err = routes.FromMap(list.WithOwnApp(app, *set.Routes))
 	} else if list, err = storedRoutes(tx, app); err != nil && set.ChangeRoutes == nil {
 		return nil, nil // the app is closed, and its other options can still be changed
 	}
 	if err == nil && set.ChangeRoutes != nil {
-		list, err = list.Change(*set.ChangeRoutes)
+		list, err = list.Change(list.WithOwnApp(app, *set.ChangeRoutes))
 	}
 	if err != nil {
 		return nil, &mesh.FieldError{Field: "routes", Message: err.Error()}

@@ -77,7 +77,7 @@ func (s *state) mistakes(changed map[string]bool) (all []mistake) {
 		}
 		table := routes.NewTable(v.Routes)
 		for _, r := range v.Routes {
-			if d := table.Match(r.Host, r.Path); r.Value("allow") != "" && d.AllowsNoClient() {
+			if d := table.Match(r.Host, r.Sample()); r.Value("allow") != "" && d.AllowsNoClient() {
 				add("", "%s: route %s admits no client, because a client must also pass each --allow of a shorter path; widen that one", v.App, r.Place)
 			}
 			if !hasHost(v, r.Place) {

@@ -41,8 +41,8 @@ func (c *comparison) comparePaths(app string) {
 	var effects []effect
 	paths := map[effect][]routes.Place{}
 	for _, p := range samplePaths(&old, &now) {
-		path := p.Path
-		if !p.Exact {
+		path := p.Sample()
+		if !p.Exact && p.Endings == "" {
 			path = strings.TrimSuffix(path, "/") + "/*" // no route has that path
 		}
 		var from outcome
@@ -78,19 +78,20 @@ func (c *comparison) comparePaths(app string) {
 			continue
 		}
 		if open := openHosts(&now, newTable, r.Place); open != nil {
-			c.say(false, "%s: the path %s stays open at %s; to restrict it at all hosts, set the route without a host", app, r.Path, join(open))
+			c.say(false, "%s: the path %s stays open at %s; to restrict it at all hosts, set the route without a host",
+				app, routes.Place{Path: r.Path, Endings: r.Endings}, join(open))
 		}
 	}
 }
 
 // openHosts returns the hosts of a site at which every client reaches what a route restricts at its own host.
 func openHosts(site *mesh.Service, table *routes.Table, p routes.Place) (open []string) {
-	own, hosts := table.Match(p.Host, p.Path), site.SNI
+	own, hosts := table.Match(p.Host, p.Sample()), site.SNI
 	if len(hosts) == 0 {
 		hosts = []string{"*"}
 	}
 	for _, host := range hosts {
-		d := table.Match(host, p.Path)
+		d := table.Match(host, p.Sample())
 		isSameApp := own.Status != 0 || cmp.Or(d.To, site.App) == cmp.Or(own.To, site.App)
 		switch {
 		case d.Restricts(), d.Redirect != "", d.Status != 0, !isSameApp:
@@ -121,12 +122,12 @@ func samplePaths(old, now *mesh.Service) (all []routes.Place) {
 		all = append(all, routes.Place{Host: host, Path: "/"})
 		for _, r := range list {
 			if r.HasHost(host) {
-				all = append(all, routes.Place{Host: host, Path: r.Path, Exact: r.Exact})
+				all = append(all, routes.Place{Host: host, Path: r.Path, Exact: r.Exact, Endings: r.Endings}.EachEnding()...)
 			}
 		}
 	}
 	slices.SortFunc(all, func(a, b routes.Place) int {
-		return cmp.Or(cmp.Compare(a.Host, b.Host), cmp.Compare(a.Path, b.Path), cmp.Compare(len(a.String()), len(b.String())))
+		return cmp.Or(cmp.Compare(a.Host, b.Host), cmp.Compare(a.Path, b.Path), cmp.Compare(a.Endings, b.Endings), cmp.Compare(len(a.String()), len(b.String())))
 	})
 	return slices.Compact(all)
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
+	"path"
 	"slices"
 	"strings"
 
@@ -72,7 +73,7 @@ func sitesInMaintenance(v *view) (all []api.Warning) {
 // way is a way to an app, with its protection.
 type way struct {
 	ways.Way
-	guards []string // the restricted paths on this way, as the app sees them; "/" if the whole way is restricted
+	guards []routes.Place // the restricted paths on this way, as the app sees them; "/" if the whole way is restricted
 }
 
 // protection is a kind of setting that another way to an app can lack.
@@ -103,7 +104,7 @@ func waysToApps(snap *mesh.Snapshot, p protection) map[string][]way {
 		}
 		table := routes.NewTable(s.Routes)
 		for _, w := range ways.All(snap, s) {
-			if w.Route.Target() == s.App && w.Route.Value("strip") == "" {
+			if w.Route.Target() == s.App && w.Route.NewPrefix() == "" {
 				continue // a part of the site's own way
 			}
 			for _, app := range w.Open() {
@@ -115,34 +116,50 @@ func waysToApps(snap *mesh.Snapshot, p protection) map[string][]way {
 }
 
 // guardsOn returns way.guards for a route of a service.
-func (p protection) guardsOn(s *mesh.Service, table *routes.Table, via routes.Route) (paths []string) {
+func (p protection) guardsOn(s *mesh.Service, table *routes.Table, via routes.Route) (guards []routes.Place) {
 	if d := table.Match(via.Host, cmp.Or(via.Path, "/*")); p.covers(&d) {
-		return []string{"/"}
+		return []routes.Place{{Path: cmp.Or(via.Value("rewrite"), "/")}}
 	}
 	for _, r := range s.Routes {
-		d := table.Match(cmp.Or(r.Host, via.Host), r.Path)
-		below := d.To == via.Target() || d.IfMissing == cmp.Or(via.Target(), s.App) ||
-			d.Status != 0 && strings.HasPrefix(r.Path+"/", strings.TrimSuffix(via.Path, "/")+"/")
-		if p.isOn(r) && below && via.Value("strip") != "" {
-			paths = append(paths, cmp.Or(strings.TrimPrefix(r.Path, strings.TrimSuffix(via.Path, "/")), "/"))
-		} else if p.isOn(r) && below {
-			paths = append(paths, r.Path)
+		guard := routes.Place{Path: r.Path, Endings: r.Endings}
+		if r.Endings != "" && via.Path != "" && isWithin(r.Path, via.Path) { // it holds below longer routes
+			guard.Path = via.Path
 		}
+		d := table.Match(cmp.Or(r.Host, via.Host), guard.Sample())
+		isOnWay := d.To == via.Target() || d.IfMissing == cmp.Or(via.Target(), s.App) || d.Status != 0 && isWithin(via.Path, guard.Path)
+		if !p.isOn(r) || !isOnWay || via.Value("rewrite") != "" && !isWithin(via.Path, guard.Path) {
+			continue
+		}
+		if prefix := via.NewPrefix(); prefix != "" {
+			guard.Path = path.Join(prefix, strings.TrimPrefix(guard.Path, strings.TrimSuffix(via.Path, "/")))
+		}
+		guards = append(guards, guard.EachEnding()...)
 	}
-	return paths
+	return guards
 }
 
-// exposes reports whether a client of the way can reach a path of the app that is guarded elsewhere.
-func (w way) exposes(path string) bool {
-	within := func(outer, inner string) bool {
-		return strings.HasPrefix(inner+"/", strings.TrimSuffix(outer, "/")+"/")
+func isWithin(outer, inner string) bool {
+	return strings.HasPrefix(inner+"/", strings.TrimSuffix(outer, "/")+"/")
+}
+
+// exposes reports whether a client of the way can reach a place of the app that is guarded elsewhere.
+func (w way) exposes(guarded routes.Place) bool {
+	top := cmp.Or(w.Route.NewPrefix(), w.Route.Path, "/")
+	isOnePath := w.Route.Exact && w.Route.Value("rewrite") != ""
+	reached := guarded
+	switch isInside := isWithin(guarded.Path, top); {
+	case isInside && (guarded.Endings == "" || slices.ContainsFunc(strings.Split(top, "/"), guarded.HasEnding)):
+		reached = routes.Place{Path: top}
+	case isOnePath, !isInside && !isWithin(top, guarded.Path):
+		return false
+	case isInside:
+		reached.Path = top
 	}
-	reaches := w.Route.Path == "" || w.Route.Value("strip") != "" || within(w.Route.Path, path) || within(path, w.Route.Path)
-	return reaches && !slices.ContainsFunc(w.guards, func(guard string) bool { return within(guard, path) })
+	return !slices.ContainsFunc(w.guards, func(own routes.Place) bool { return own.Contains(reached) })
 }
 
 // Bypasses returns a warning for each way to an app that lacks the restrictions of another one. Two ways within one
-// service count only if the open one strips its path: otherwise the operator has chosen which paths are open.
+// service count only if the open one changes its path: otherwise the operator has chosen which paths are open.
 func Bypasses(snap *mesh.Snapshot) (all []api.Warning) {
 	if len(snap.Sites) == 0 {
 		return nil
@@ -158,7 +175,7 @@ func (p protection) bypasses(snap *mesh.Snapshot) (all []api.Warning) {
 	for app, list := range waysToApps(snap, p) {
 		for _, open := range list {
 			for _, guarded := range list {
-				isSame := guarded.Site == open.Site && (guarded.Route.Place == open.Route.Place || open.Route.Value("strip") == "")
+				isSame := guarded.Site == open.Site && (guarded.Route.Place == open.Route.Place || open.Route.NewPrefix() == "")
 				if i := slices.IndexFunc(guarded.guards, open.exposes); i >= 0 && !isSame {
 					all = append(all, api.Warning{App: app, Subject: open.String() + " " + app, Text: fmt.Sprintf(
 						"%s leads to the app %s without the %s that %s has for its path %s; restrict that way too, or remove it", open, app, p.name, guarded, guarded.guards[i])})

@@ -41,8 +41,8 @@ func oldPOPs(v *view) []api.Warning {
 // optionsLacking returns a warning for each option that a service sets, and that a POP lacks.
 func optionsLacking(v *view, s *mesh.Service) (all []api.Warning) {
 	for _, word := range s.Routes.NewWords() {
-		if pops := v.pops.Lacking(poplist.RouteWords); len(pops) > 0 {
-			all = append(all, tooOld(pops, word+" in a route", "the service "+s.App))
+		if pops := v.pops.Lacking(poplist.RouteWords[word.Since]); len(pops) > 0 {
+			all = append(all, tooOld(pops, word.Name+" in a route", "the service "+s.App))
 		}
 	}
 	for _, c := range mesh.Tables.Get("services").Options {

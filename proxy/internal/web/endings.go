@@ -1,0 +1,39 @@
+package web
+
+import (
+	"net/http"
+	"strings"
+
+	"github.com/edgeproxy/edgeproxy/internal/routes"
+	"github.com/edgeproxy/edgeproxy/proxy/internal/cache"
+)
+
+// The visitor chooses the ending of a path, and many apps respond to /account/x.css with the user's page. So an ending
+// gives no lifetime to an app's pages, and makes no response to a login public.
+
+// headersFor returns the headers that routes give to a response. isFile says that it comes from a directory.
+func (x *exchange) headersFor(h http.Header, isFile bool) []routes.Header {
+	if x.rules.PageHeaders != nil && !isFile && mayBePage(h) {
+		return x.rules.PageHeaders
+	}
+	return x.rules.ResponseHeaders
+}
+
+func mayBePage(h http.Header) bool {
+	kind := strings.ToLower(strings.Join(h["Content-Type"], ""))
+	return kind == "" || strings.Contains(kind, "html") || strings.Contains(kind, "json")
+}
+
+// setHeadersByEnding is setAnswerHeaders for a request whose ending changes how long responses are kept.
+func (x *exchange) setHeadersByEnding(h http.Header, status int) {
+	isFile, isCached := x.files.asked, x.caching != nil && x.caching.servesEntry
+	if isCached {
+		isFile = x.caching.entryIsFile
+	}
+	isFromApp := !isFile && !isCached && !x.byRoute
+	isPersonal := isFromApp && (h["Set-Cookie"] != nil || x.HasLogin())
+	x.setHeaders(h, status, x.headersFor(h, isFile))
+	if isPersonal {
+		cache.MakePrivate(h)
+	}
+}
