@@ -29,7 +29,7 @@ func (p Patch) Columns() (backend, options map[string]any, err error) {
 
 // canStopServing reports whether the patch can make a serving backend stop taking new connections.
 func (p Patch) canStopServing() bool {
-	return p.App != nil || p.Addr != nil || p.IP != nil || p.Port != nil || p.POP != nil ||
+	return p.App != nil || p.Addr != nil || p.IP != nil || p.Port != nil || p.POP != nil || p.PHP != nil ||
 		p.Healthy != nil || p.Deleted != nil || p.Draining != nil || p.HealthCheck != nil || p.TLSName != nil || p.Trust != nil
 }
 

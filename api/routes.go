@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/edgeproxy/edgeproxy/internal/fileheader"
 	"github.com/edgeproxy/edgeproxy/internal/routes"
 	"github.com/edgeproxy/edgeproxy/internal/text/rawurl"
 	"github.com/edgeproxy/edgeproxy/internal/ways"
@@ -103,12 +104,29 @@ func explainAtSite(ctx context.Context, pop POP, client netip.Addr, u *url.URL, 
 	if ways.Options(s, way.Target).AffinityCookie {
 		e.Conditions = append(e.Conditions, "A browser with the affinity cookie keeps its backend.")
 	}
-	if b, err := pop.Backend(ctx, e.Chosen); err == nil && b.Files != "" { // it fails if no backend was chosen
+	if b, err := pop.Backend(ctx, e.Chosen); err == nil && b.PHP != "" { // it fails if no backend was chosen
+		e.Conditions = append(e.Conditions, phpConditions(routes.NewTable(s.Routes), &d, ways.Host(u), path, b)...)
+	} else if err == nil && b.Files != "" {
 		e.Conditions = append(e.Conditions, fileConditions(routes.NewTable(s.Routes), &d, ways.Host(u), path, b.SPA)...)
 	} else if err == nil {
 		e.Conditions = append(e.Conditions, describeEndpoint(b, &d)...)
 	}
 	return e, nil
+}
+
+// phpConditions says how a PHP site serves a path, and which refusals depend on the file that it chooses.
+func phpConditions(table *routes.Table, d *routes.Decision, host, path string, b Backend) []string {
+	all := []string{fmt.Sprintf("php-fpm at %s runs the scripts of %s, and /index.php if the path names no file.", b.PHP, b.Files)}
+	for _, file := range []string{fileheader.IndexScript, fileheader.IndexPage, fileheader.FrontScript} {
+		switch guard := new(table.MatchImplied(host, path, file, d)).Guard(); {
+		case guard == routes.Guard{}:
+		case file == fileheader.FrontScript:
+			all = append(all, fmt.Sprintf("The route of %s %s.", file, guard))
+		case strings.HasSuffix(path, "/") && (path != d.Root() || file == fileheader.IndexPage):
+			all = append(all, fmt.Sprintf("If %s exists, its route %s.", path+file, guard))
+		}
+	}
+	return all
 }
 
 // fileConditions describes the refusals that depend on which file a directory sends for a path.

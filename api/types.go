@@ -87,6 +87,7 @@ type Backend struct {
 
 	Files string `json:"files,omitempty"` // the directory that its POP serves at Addr
 	SPA   bool   `json:"spa,omitempty"`   // a missing page is answered with /index.html
+	PHP   string `json:"php,omitempty"`   // the address of php-fpm, which runs the scripts in Files
 
 	TLSName string `json:"tls_name,omitempty"` // with https://: replaces the name in Addr
 	Trust   string `json:"trust,omitempty"`    // with https://: certificates as PEM, sha256:FINGERPRINT or any
@@ -143,6 +144,7 @@ type Patch struct {
 
 	Files *string `json:"files,omitempty"` // an absolute path; a new backend without an address gets a free port on loopback
 	SPA   *bool   `json:"spa,omitempty"`
+	PHP   *string `json:"php,omitempty"` // unix:PATH or host:port; empty: no script runs
 
 	TLSName *string `json:"tls_name,omitempty"` // empty: the name in the address
 	Trust   *string `json:"trust,omitempty"`    // certificates as PEM, sha256:FINGERPRINT or any; empty: the public authorities

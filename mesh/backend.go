@@ -47,6 +47,7 @@ type Backend struct {
 	Transport endpoint.Transport // a Unix socket or TLS; zero for plain TCP
 
 	Files string // the directory that its POP serves at Addr; "": another program listens there
+	PHP   string // with Files: the address of php-fpm, as unix:PATH or host:port
 
 	At      string // the only POP that can connect to it, other POPs connect through that one; "": every POP can
 	Through string // At if that is another POP, otherwise ""

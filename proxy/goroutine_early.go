@@ -35,6 +35,9 @@ type firstBytes struct {
 // that is passed through, and all of them if the service has EarlyData.
 func (c *session) dialBackend(b *mesh.Backend, timeout time.Duration, f *firstBytes) (connection, time.Duration, error) {
 	f.sent, f.headerSent = 0, false
+	if b.RunsPHP() { // the client could choose its REMOTE_ADDR
+		return nil, 0, errors.New("a backend with --php needs a service with --website or --http")
+	}
 	to := dialer.To(b)
 	if c.service.tls != nil {
 		to.Protocol = c.hello.alpn // the client speaks what it has agreed on with this POP

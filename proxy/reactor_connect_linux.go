@@ -42,7 +42,7 @@ func (w *worker) resume(c *conn) {
 
 // dial starts to connect to the choice. It returns false if that failed at once.
 func (w *worker) dial(c *conn, choice route.Choice) bool {
-	if b := choice.Backend; b.Through != "" || !b.Transport.IsPlainTCP() { // only package dialer knows these
+	if b := choice.Backend; b.Through != "" || !b.Transport.IsPlainTCP() || b.RunsPHP() { // only dialBackend knows these
 		w.handToGoroutines(c, choice)
 		return true
 	}

@@ -110,6 +110,7 @@ func (c *cli) printBackends(list []api.Backend) error {
 	})
 	columns, rows = withColumn(columns, rows, "streams", func(i int) string { return describeStreams(list[i]) })
 	columns, rows = withColumn(columns, rows, "tls", func(i int) string { return describeTLS(list[i]) })
+	columns, rows = withColumn(columns, rows, "php", func(i int) string { return list[i].PHP })
 	return c.printTable(withWhy(columns, rows, func(i int) string { return list[i].Why }))
 }
 

@@ -39,6 +39,7 @@ The POPs resolve a host name, and resolve it again every 5 seconds.
 
 With --files, that POP serves a directory of its machine, and needs no --addr.
 The directory must be below its setting file_roots: /srv or /var/www by default.
+With --php too, php-fpm runs its .php files, and /index.php for a missing path.
 
 A Unix socket must be in that POP's setting socket_roots, which is empty by
 default. With https://, the POPs use TLS and verify the certificate. For both
@@ -49,6 +50,7 @@ else of the POP that receives this command.` + limitsHelp,
 		Example: `  edgeproxy backend add sa-node-1 --app myapp --region sa --addr 10.50.1.1:8080
   edgeproxy backend add web-us --app web --addr 127.0.0.1:3000 --hard 8
   edgeproxy backend add static-us --app static --files /srv/shop/static
+  edgeproxy backend add blog-us --app blog --files /srv/blog --php unix:/run/php/php-fpm.sock
   edgeproxy backend add api-us --app api --addr unix:/run/shop/app.sock
   edgeproxy backend add media --app media --addr https://bucket.example.net
   edgeproxy backend add us-1 --region us --addr '[fd00::1]:8080' --db routing.db

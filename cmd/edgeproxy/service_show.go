@@ -195,7 +195,8 @@ func (s *shownSite) backendLines(app string) string {
 		if b.App != app {
 			continue
 		}
-		line := fmt.Sprintf("%s: %s, %s%s, %d", b.ID, b.State, cmp.Or(b.Files, b.Addr), around(" at ", b.POP, ""), b.Connections-b.FreeStreams)
+		line := fmt.Sprintf("%s: %s, %s%s, %d", b.ID, b.State, cmp.Or(b.Files, b.Addr)+around(" with PHP (", b.PHP, ")"),
+			around(" at ", b.POP, ""), b.Connections-b.FreeStreams)
 		if b.HardLimit > 0 {
 			line += fmt.Sprint(" of ", b.HardLimit)
 		}

@@ -14,6 +14,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/health"
 	"github.com/edgeproxy/edgeproxy/internal/dialer"
 	"github.com/edgeproxy/edgeproxy/internal/endpoint"
+	"github.com/edgeproxy/edgeproxy/internal/system/exhausted"
 	"github.com/edgeproxy/edgeproxy/mesh"
 )
 
@@ -29,6 +30,13 @@ func (c *Checker) Check(ctx context.Context, t Target) error {
 func (c *Checker) check(ctx context.Context, t Target) (redirect string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, t.Check.Timeout)
 	defer cancel()
+	if t.PHP != "" && c.tryPHP != nil {
+		if err := c.tryPHP(ctx, t.PHP); exhausted.Is(err) {
+			return "", err
+		} else if err != nil {
+			return "", errors.New("PHP: " + errorReason(err))
+		}
+	}
 	switch t = t.atCheckedPort(); {
 	case t.Check.IsHTTP():
 		redirect, err = c.checkHTTP(ctx, t)

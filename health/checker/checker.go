@@ -47,6 +47,9 @@ type Config struct {
 	Dial    func(ctx context.Context, network, addr string) (net.Conn, error) // nil: a net.Dialer with DelayACK
 	Overlay dialer.Overlay                                                    // may be nil
 	Sockets dialer.Sockets                                                    // nil: no Unix socket is allowed
+
+	// TryPHP connects to Target.PHP. If it is nil, php-fpm is not checked.
+	TryPHP func(ctx context.Context, addr string) error
 }
 
 // Target is a backend to check.
@@ -58,6 +61,7 @@ type Target struct {
 	Start health.State
 
 	Transport endpoint.Transport // of the backend's own port
+	PHP       string             // the address of its php-fpm, which must take a connection too
 
 	// For an HTTP check.
 	H2C   bool   // the backend's own port speaks HTTP/2; with TLS, a TCP check asks for that too
@@ -78,6 +82,7 @@ func (t Target) sameAs(other Target) bool {
 // Checker checks backends. Its methods may be called by any goroutine.
 type Checker struct {
 	dialer    *dialer.Dialer
+	tryPHP    func(ctx context.Context, addr string) error
 	http1, h2 *http.Transport
 	h2InTLS   *http.Transport // for connections whose handshake the dialer makes
 	log       zerolog.Logger
@@ -117,7 +122,7 @@ type backend struct {
 // New returns a Checker. It checks nothing until Run.
 func New(cfg Config, log zerolog.Logger) *Checker {
 	c := &Checker{log: log, changed: make(chan struct{}, 1), wakeup: make(chan struct{}, 1), backends: map[string]*backend{}}
-	c.redirects = map[string]string{}
+	c.redirects, c.tryPHP = map[string]string{}, cfg.TryPHP
 	c.dialer = &dialer.Dialer{TCP: cfg.Dial, Overlay: cfg.Overlay, Sockets: cfg.Sockets}
 	if cfg.Dial == nil {
 		c.dialer.TCP = (&net.Dialer{KeepAlive: -1, ControlContext: DelayACK}).DialContext

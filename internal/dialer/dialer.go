@@ -80,7 +80,7 @@ func (d *Dialer) connect(ctx context.Context, to Target) (net.Conn, error) {
 	case to.Through != "":
 		return d.Links.Dial(ctx, to.Through, to.ID)
 	case e.Transport.IsSocket():
-		return d.connectSocket(ctx, e.Transport.Spec().Socket)
+		return d.DialSocket(ctx, e.Transport.Spec().Socket)
 	case d.Overlay != nil && d.Overlay.Reaches(e.Addr.Addr()):
 		return d.Overlay.DialContext(ctx, "tcp", e.Addr.String())
 	case d.TCP != nil:

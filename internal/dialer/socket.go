@@ -20,8 +20,8 @@ type Sockets interface {
 
 const maxBacklogPause = 50 * time.Millisecond
 
-// connectSocket waits while the socket's backlog is full, as TCP does by itself.
-func (d *Dialer) connectSocket(ctx context.Context, path string) (net.Conn, error) {
+// DialSocket connects to a Unix socket. It waits while the socket's backlog is full, as TCP does by itself.
+func (d *Dialer) DialSocket(ctx context.Context, path string) (net.Conn, error) {
 	if d.Sockets == nil {
 		return nil, errors.New("this program allows no Unix sockets as backends")
 	}

@@ -8,3 +8,20 @@ const (
 	// Hidden in the 404 for such a request says why the name is never served.
 	Hidden = "Edgeproxy-Hidden"
 )
+
+// The headers of a directory with PHP. Only the client's POP knows the routes, and only the directory knows the files.
+const (
+	// Closed in a request has a line for each implied script that must not run for this client.
+	Closed = "Edgeproxy-Closed"
+	// Implied in a response names the file that was chosen although the path does not name it.
+	Implied = "Edgeproxy-Implied"
+	// Unsent in a response says why php-fpm has not begun the request, so that it may be sent again.
+	Unsent = "Edgeproxy-Unsent"
+)
+
+// The values of Closed and Implied.
+const (
+	IndexPage   = "index.html" // of the path's directory
+	IndexScript = "index.php"  // of the path's directory, unless that is the top
+	FrontScript = "/index.php" // the front controller
+)

@@ -9,10 +9,11 @@ import (
 
 // Entry is an answer that may be shared. Its exported fields must not be changed. A nil entry serves nothing.
 type Entry struct {
-	Status int
-	Header http.Header
-	Body   []byte
-	IsFile bool // a directory has sent it
+	Status  int
+	Header  http.Header
+	Body    []byte
+	IsFile  bool   // a directory has sent it
+	Implied string // the file that a PHP site has chosen for the path, or ""
 
 	policy  Policy
 	fetched time.Time // when the app was asked

@@ -30,6 +30,8 @@ func (x *exchange) answer(res *http.Response) error {
 			return x.compressAtOnce(res)
 		}
 		pending, arrived = pending && kept.isPending(), kept.hasArrived(res.ContentLength)
+	} else if local, ok := res.Body.(*openFile); ok && local.hasArrived() {
+		pending, arrived = false, true
 	}
 	if !arrived && (x.buffers(res) || x.caching.isFilling()) {
 		return x.answerAhead(res, pending)
@@ -54,7 +56,7 @@ func (x *exchange) buffers(res *http.Response) bool {
 // A buffer would only copy it from one disk to another.
 func (x *exchange) isFromUnlimitedDirectory() bool {
 	b := x.choice.Backend
-	return b != nil && b.Files != "" && b.HardLimit == 0
+	return b != nil && b.IsDirectory() && b.HardLimit == 0
 }
 
 // answerAhead reads an answer ahead of its client, and passes it on as fast as the client takes it.

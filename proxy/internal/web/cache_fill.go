@@ -114,7 +114,7 @@ func (c *caching) admit(why cache.Reason, length int64) bool {
 
 // newEntry returns an entry without a body.
 func (x *exchange) newEntry(status int, h http.Header) *cache.Entry {
-	e := &cache.Entry{Status: status, Header: h.Clone(), IsFile: x.isFromDirectory()}
+	e := &cache.Entry{Status: status, Header: h.Clone(), IsFile: x.isFromDirectory(), Implied: x.files.implied}
 	removeHopByHop(e.Header)
 	if e.Header["Date"] == nil {
 		e.Header.Set("Date", time.Now().UTC().Format(http.TimeFormat))

@@ -43,7 +43,7 @@ func (x *exchange) askOtherCopies(out *http.Request, res *http.Response) *http.R
 		b := x.choice.Backend
 		tried = append(tried, x.choice.Slot)
 		_, _, why := router.Load(b, x.pickedAt)
-		if b.Files == "" || why != route.Included && why != route.Full || b.App == x.site.service.Fallback && b.App != "" {
+		if !b.IsDirectory() || why != route.Included && why != route.Full || b.App == x.site.service.Fallback && b.App != "" {
 			continue
 		}
 		x.giveUp(requests.LacksFile)
@@ -106,7 +106,7 @@ func (x *exchange) slashRedirect() *http.Response {
 
 // isFromDirectory reports whether the reserved backend is a directory.
 func (x *exchange) isFromDirectory() bool {
-	return x.choice.Backend != nil && x.choice.Backend.Files != ""
+	return x.choice.Backend != nil && x.choice.Backend.IsDirectory()
 }
 
 // refuseFile refuses the request if its answer is a file of another name, which routes keep from the client:

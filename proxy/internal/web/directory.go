@@ -22,16 +22,14 @@ type files struct {
 	isSPA  bool   // one has the option spa
 	hidden string // why one never serves the name
 	page   string // the visitor's path of the page that is asked for in place of the file
+
+	implied string // the file that a PHP site has chosen; see fileheader.Implied
 }
 
 func (d directory) send(x *exchange, out *http.Request) (res *http.Response, err error) {
 	b := x.choice.Backend
-	var local http.RoundTripper
-	if find := x.server.cfg.Directory; find != nil && b.Through == "" && out.ContentLength == 0 && !strings.Contains(out.Header.Get("Range"), ",") {
-		local = find(b)
-	}
-	if local != nil {
-		res, err = d.sendInProcess(x, local, out)
+	if local := x.localDirectory(); local != nil && out.ContentLength == 0 && !strings.Contains(out.Header.Get("Range"), ",") {
+		res, err = x.sendInProcess(local, new(*out))
 	} else {
 		res, err = d.sendToPort(x, out)
 	}
@@ -52,16 +50,24 @@ func (directory) sendToPort(x *exchange, out *http.Request) (*http.Response, err
 	return network{}.send(x, out)
 }
 
-func (directory) sendInProcess(x *exchange, local http.RoundTripper, out *http.Request) (*http.Response, error) {
-	target, err := url.ParseRequestURI(out.RequestURI)
-	if err != nil {
-		target = &url.URL{} // it names no file
+// localDirectory returns what serves the reserved backend in this process, or nil.
+func (x *exchange) localDirectory() http.RoundTripper {
+	if find, b := x.server.cfg.Directory, x.choice.Backend; find != nil && b.Through == "" {
+		return find(b)
+	}
+	return nil
+}
+
+// sendInProcess gives a request its URL, and passes it to the result of localDirectory.
+func (x *exchange) sendInProcess(local http.RoundTripper, out *http.Request) (_ *http.Response, err error) {
+	if out.URL, err = url.ParseRequestURI(out.RequestURI); err != nil {
+		out.URL = &url.URL{} // it names no file
 	}
 	dialer, slot := x.server.cfg.Dialer, x.choice.Slot
 	if err := dialer.TakeDescriptor(); err != nil {
 		return nil, dialError{err}
 	}
-	res, err := local.RoundTrip(&http.Request{Method: out.Method, URL: target, Header: out.Header})
+	res, err := local.RoundTrip(out)
 	if err != nil {
 		dialer.ReleaseDescriptor()
 		return nil, err
@@ -98,6 +104,12 @@ type openFile struct {
 	body    io.ReadCloser
 	slot    *route.Slot
 	release func()
+}
+
+// hasArrived reports whether it is the output of a script that has ended.
+func (f *openFile) hasArrived() bool {
+	output, ok := f.body.(interface{ HasArrived() bool })
+	return ok && output.HasArrived()
 }
 
 func (f *openFile) Read(p []byte) (int, error) {

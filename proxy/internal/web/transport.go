@@ -15,8 +15,10 @@ type transport interface {
 
 func transportOf(b *mesh.Backend) transport {
 	switch {
-	case b.Files != "":
+	case b.IsDirectory():
 		return directory{}
+	case b.RunsPHP():
+		return phpSite{}
 	case b.Transport.IsTLS():
 		return virtualHost{}
 	}
@@ -27,9 +29,10 @@ func transportOf(b *mesh.Backend) transport {
 type network struct{}
 
 func (network) send(x *exchange, out *http.Request) (_ *http.Response, err error) {
-	// A PROXY header names one client, and HTTP/2 has no upgrades.
+	// A PROXY header names one client, and HTTP/2 has no upgrades. A cancelled stream would not tell when a script ends.
 	to := destination{x.site, x.choice, x.route.Client}
-	byH2C := x.site.service.HTTP == mesh.H2C && to.choice.Backend.ProxyOut == mesh.ProxyOff && out.Header["Upgrade"] == nil
+	byH2C := x.site.service.HTTP == mesh.H2C && to.choice.Backend.ProxyOut == mesh.ProxyOff && out.Header["Upgrade"] == nil &&
+		!to.choice.Backend.RunsPHP()
 	if out.ContentLength != 0 && (byH2C || x.body.inMemory == nil) {
 		out = new(*out) // an earlier attempt may still read it
 		if out.Body, err = x.body.open(); err != nil {

@@ -8,7 +8,7 @@
 // To the rest of the mesh such a backend is an ordinary one. Its port is closed while its directory cannot be served,
 // so the backend is down, and a fault says why. Package fileserver answers the requests, and checks each of them.
 //
-// The same check of paths decides which Unix sockets may be backends: see sockets.go.
+// The same check of paths decides which Unix sockets may be backends: see sockets.go. Package php serves a directory with scripts.
 package files
 
 import (
@@ -47,14 +47,16 @@ type Servers struct {
 	router           *route.Router
 	checkDescriptors func() error
 	log, sampledLog  zerolog.Logger
+	phpLog           zerolog.Logger // sampled by itself, so that a noisy script hides no other line
 	memory           *fileserver.Memory
 	served           sync.Map // a copy of open for requests, because mu may wait for a file system
 	wakeup           chan struct{}
 	access           atomic.Pointer[fileserver.Access]
 	socketRoots      atomic.Pointer[fileserver.Access]
+	phpSockets       atomic.Pointer[fileserver.Access] // socketRoots and phpRoots
 	faults           atomic.Pointer[[]mesh.Fault]
 	connections      sync.WaitGroup // and the goroutines that accept them
-	descriptors      atomic.Int64   // one for each connection, and one for each request
+	descriptors      atomic.Int64   // one for each connection, and one for each request's file or php-fpm
 
 	mu           sync.Mutex
 	started, cfg *config.Config // at the start, whose database is in use, and at the last reload
@@ -78,6 +80,7 @@ func New(cfg *config.Config, router *route.Router, checkDescriptors func() error
 	s := &Servers{started: cfg, router: router, checkDescriptors: checkDescriptors, log: log.With().Str("component", "files").Logger(),
 		wakeup: make(chan struct{}, 1), open: map[portKey]*port{}, checks: map[string]chan error{}}
 	s.memory, s.sampledLog = fileserver.NewMemory(), s.log.Sample(&zerolog.BurstSampler{Burst: 10, Period: time.Second})
+	s.phpLog = s.log.Sample(&zerolog.BurstSampler{Burst: 10, Period: time.Second})
 	s.faults.Store(new([]mesh.Fault))
 	s.Configure(cfg)
 	return s
@@ -86,6 +89,7 @@ func New(cfg *config.Config, router *route.Router, checkDescriptors func() error
 // Configure applies the settings file_roots and socket_roots.
 func (s *Servers) Configure(cfg *config.Config) {
 	s.socketRoots.Store(fileserver.NewAccess(cfg.SocketRoots))
+	s.phpSockets.Store(fileserver.NewAccess(slices.Concat(cfg.SocketRoots, phpRoots)))
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.cfg, s.roots, s.privateAt = cfg, fileserver.NewAccess(cfg.FileRoots), time.Time{}

@@ -60,15 +60,31 @@ func (s *Servers) serveLocked(b *mesh.Backend, inherited map[string][]*net.TCPLi
 // Directory returns the directory of a backend if its port is open in this process, or else nil. One that may hang
 // is left to its port, because no timeout ends a system call.
 func (s *Servers) Directory(b *mesh.Backend) http.RoundTripper {
-	if p, isOpen := s.served.Load(portKey{b.ID, b.Addr}); isOpen && !p.(*port).mayHang.Load() {
-		return s.dirOf(p.(*port))
+	p, isOpen := s.served.Load(portKey{b.ID, b.Addr})
+	if !isOpen || p.(*port).mayHang.Load() {
+		return nil
+	}
+	if served := p.(*port).backend.Load(); served.PHP == b.PHP { // otherwise the caller would apply the wrong rules
+		return s.handlerOf(served)
 	}
 	return nil
 }
 
-func (s *Servers) dirOf(p *port) fileserver.Dir {
-	b := p.backend.Load()
-	return fileserver.Dir{Path: b.Files, SPA: b.SPA, Access: s.access.Load(), Memory: s.memory, Log: s.sampledLog}
+// handler serves a backend at its port, and within this process.
+type handler interface {
+	http.Handler
+	http.RoundTripper
+}
+
+func (s *Servers) handlerOf(b *mesh.Backend) handler {
+	if b.RunsPHP() {
+		return s.siteOf(b)
+	}
+	return s.dirOf(b)
+}
+
+func (s *Servers) dirOf(b *mesh.Backend) fileserver.Dir {
+	return fileserver.Dir{Path: b.Files, SPA: b.SPA, PHP: b.RunsPHP(), Access: s.access.Load(), Memory: s.memory, Log: s.sampledLog}
 }
 
 func (s *Servers) newServer(p *port) *http.Server {
@@ -81,7 +97,7 @@ func (s *Servers) newServer(p *port) *http.Server {
 			}
 			s.descriptors.Add(1)
 			defer s.descriptors.Add(-1)
-			s.dirOf(p).ServeHTTP(w, r)
+			s.handlerOf(p.backend.Load()).ServeHTTP(w, r)
 		}),
 		ConnState: func(_ net.Conn, state http.ConnState) {
 			switch state {

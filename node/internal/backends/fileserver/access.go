@@ -172,6 +172,13 @@ func (a *Access) checkFile(dir, file *handle) error {
 		return errLinkLeaves
 	case err != nil:
 		return err
+	}
+	return a.checkKind(file)
+}
+
+// checkKind returns errDirectory or errPrivate, unless a file is regular and not the POP's own.
+func (a *Access) checkKind(file *handle) error {
+	switch {
 	case file.info.IsDir():
 		return errDirectory
 	case !file.info.Mode().IsRegular() || a.isPrivate(file.info):

@@ -51,6 +51,7 @@ var (
 type Dir struct {
 	Path   string
 	SPA    bool // index.html is the page of a single-page app
+	PHP    bool // scripts get the missing paths, so NAME.html does not
 	Access *Access
 	Memory *Memory // for RoundTrip
 	Log    zerolog.Logger
@@ -82,8 +83,8 @@ func (d Dir) find(h http.Header, r *http.Request) (*handle, error) {
 		return nil, errMethod
 	}
 	name := r.URL.Path
-	for d.guarded && strings.Contains(name, "//") {
-		name = strings.ReplaceAll(name, "//", "/")
+	if d.guarded {
+		name = mergeSlashes(name)
 	}
 	if err := checkName(name); err != nil {
 		return nil, err
@@ -103,11 +104,22 @@ func (d Dir) find(h http.Header, r *http.Request) (*handle, error) {
 	return file, err
 }
 
+func mergeSlashes(name string) string {
+	for strings.Contains(name, "//") {
+		name = strings.ReplaceAll(name, "//", "/")
+	}
+	return name
+}
+
+func hasEscapedSlash(r *http.Request) bool {
+	return strings.Contains(strings.ToLower(r.URL.RawPath), "%2f")
+}
+
 // findName returns the file of a path, or else the index of its directory, or else NAME.html.
 func (d Dir) findName(h http.Header, r *http.Request, dir *handle, urlPath string) (*handle, error) {
 	name, isPath := strings.CutPrefix(urlPath, "/")
 	// A route may protect /a/b, so no other spelling may lead there.
-	if !isPath || strings.Contains(urlPath, "//") || strings.Contains(strings.ToLower(r.URL.RawPath), "%2f") {
+	if !isPath || strings.Contains(urlPath, "//") || hasEscapedSlash(r) {
 		return nil, fs.ErrNotExist
 	}
 	if strings.HasSuffix(urlPath, "/") {
@@ -120,7 +132,7 @@ func (d Dir) findName(h http.Header, r *http.Request, dir *handle, urlPath strin
 			return nil, errNeedsSlash
 		}
 	}
-	if err == syscall.ENOENT && d.guarded {
+	if err == syscall.ENOENT && d.guarded && !d.PHP {
 		if file, err = d.Access.find(dir, name+".html"); err == nil {
 			h.Set("Content-Location", "./"+url.PathEscape(path.Base(name))+".html")
 		}

@@ -13,16 +13,24 @@ func (d Dir) RoundTrip(r *http.Request) (*http.Response, error) {
 	if res := d.repeat(r); res != nil {
 		return res, nil
 	}
+	return d.respond(r, nil), nil
+}
+
+// respond returns the refusal for err, or if that is nil the file of a request.
+func (d Dir) respond(r *http.Request, err error) *http.Response {
 	d.guarded = true
 	w := &recorder{res: http.Response{ProtoMajor: 1, ProtoMinor: 1, Header: make(http.Header, 8), Body: http.NoBody}}
-	if err := d.record(w, r); err != nil {
+	if err == nil {
+		err = d.record(w, r)
+	}
+	if err != nil {
 		d.refuse(w, r, err)
 	}
 	if w.Len() > 0 {
 		w.Header().Set("Content-Length", strconv.Itoa(w.Len()))
 		w.res.Body, w.res.ContentLength = io.NopCloser(&w.Buffer), int64(w.Len())
 	}
-	return &w.res, nil
+	return &w.res
 }
 
 // record gives w the answer with a file. It lets net/http answer a HEAD, and adds the body that this announces.

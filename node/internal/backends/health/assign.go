@@ -48,7 +48,7 @@ func (m *Monitor) assignChecks(now time.Time) {
 	former := snapshot.Cursor{Snapshot: before}
 	for i := range snap.Backends {
 		b := &snap.Backends[i]
-		if old, ok := former.Backend(b.ID); ok && b.Endpoint() != old.Endpoint() {
+		if old, ok := former.Backend(b.ID); ok && (b.Endpoint() != old.Endpoint() || b.PHP != old.PHP) {
 			m.router.Readmit(b.ID) // the failed connects were to another server
 			if b.Checks != "" {
 				m.movedAt[b.ID] = now
@@ -73,7 +73,7 @@ func (m *Monitor) assignChecks(now time.Time) {
 
 // Target returns how a check is made of a backend: with the host name and the PROXY header that clients bring.
 func Target(snap *mesh.Snapshot, b *mesh.Backend, check mesh.Check) checker.Target {
-	target := checker.Target{ID: b.ID, Addr: b.Addr, Transport: b.Transport, Check: check, Proxy: b.ProxyOut}
+	target := checker.Target{ID: b.ID, Addr: b.Addr, Transport: b.Transport, PHP: b.PHP, Check: check, Proxy: b.ProxyOut}
 	if b.Transport.IsTLS() {
 		s, ok := snap.BackendService(b.App)
 		target.H2C, target.Check.Host = ok && s.HTTP == mesh.H2C, cmp.Or(check.Host, b.Endpoint().HostHeader())

@@ -40,9 +40,10 @@ const updateInterval = route.ReportEvery
 // Config configures a Monitor.
 type Config struct {
 	Self         mesh.POP
-	Incarnation  uint64         // of this process; later processes have greater numbers
-	DefaultCheck mesh.Check     // for backends that have no check of their own
-	Sockets      dialer.Sockets // may be nil
+	Incarnation  uint64                                       // of this process; later processes have greater numbers
+	DefaultCheck mesh.Check                                   // for backends that have no check of their own
+	Sockets      dialer.Sockets                               // may be nil
+	TryPHP       func(ctx context.Context, addr string) error // may be nil
 
 	// OnDoubt is called with backends to which a connect has failed, or whose verdicts have changed. It must not
 	// block. It may be nil.
@@ -97,7 +98,7 @@ func New(cfg Config, router *route.Router, overlay dialer.Overlay, feed EventFee
 	}
 	return &Monitor{
 		self: cfg.Self, incarnation: cfg.Incarnation, defaultCheck: cfg.DefaultCheck, router: router, feed: feed, onDoubt: cfg.OnDoubt,
-		checker: checker.New(checker.Config{Overlay: overlay, Sockets: cfg.Sockets}, log.With().Str("component", "health").Logger()),
+		checker: checker.New(checker.Config{Overlay: overlay, Sockets: cfg.Sockets, TryPHP: cfg.TryPHP}, log.With().Str("component", "health").Logger()),
 		wakeup:  make(chan struct{}, 1), board: health.NewBoard(), reported: map[string]bool{}, suspects: map[string]bool{},
 		judged: map[string]route.HealthStatus{}, movedAt: map[string]time.Time{},
 	}

@@ -182,7 +182,8 @@ func (a *Admin) savePatch(ctx context.Context, id string, set api.Patch, create 
 		if err := options.Put(tx, sqlite.Backends, id, change); err != nil {
 			return err
 		}
-		err = cmp.Or(a.checkFilesRow(next, set, create), a.checkRegistered(next, set, create), a.checkSocket(next, set, create), a.checkTLS(tx, next, set, create))
+		err = cmp.Or(a.checkFilesRow(next, set, create), a.checkPHP(next, set, create), a.checkRegistered(next, set, create),
+			a.checkSocket(next, set, create), a.checkTLS(tx, next, set, create))
 		if err != nil {
 			return err
 		}
@@ -218,6 +219,9 @@ func (a *Admin) savePatch(ctx context.Context, id string, set api.Patch, create 
 	}
 	if changesEndpoint(set) {
 		a.addFirstConnect(ctx, &b)
+	}
+	if set.PHP != nil {
+		a.addFirstPHPConnect(ctx, &b)
 	}
 	if err == nil && (create || set.App != nil) {
 		b.Reach = a.listener().Reach(a.router.Snapshot(), b.App)

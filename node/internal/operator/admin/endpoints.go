@@ -95,8 +95,12 @@ func (a *Admin) addFirstConnect(ctx context.Context, v *api.Backend) {
 		v.Notes = append(v.Notes, keepAliveAdvice(a.router.Snapshot(), b, rtt)...)
 		return
 	}
+	addFailedConnect(v, v.Addr, err)
+}
+
+func addFailedConnect(v *api.Backend, server string, err error) {
 	why := strings.Replace(err.Error(), context.DeadlineExceeded.Error(), "no response in time", 1)
-	v.Warnings = append(v.Warnings, "cannot connect to "+v.Addr+": "+why)
+	v.Warnings = append(v.Warnings, "cannot connect to "+server+": "+why)
 	if v.State == "up" { // no check has run yet
 		v.State, v.Why = string(route.Down), why
 	}

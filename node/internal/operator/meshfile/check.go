@@ -111,7 +111,7 @@ func (c change) checkBackend(all []mesh.Service, cfg Config) error {
 		err = cfg.Files.CheckSocket(&b)
 	}
 	service, _ := (&mesh.Snapshot{Services: all}).BackendService(b.App)
-	return cmp.Or(err, backendrows.CheckTLS(b, v, service))
+	return cmp.Or(err, backendrows.CheckTLS(b, v, service), c.checkPHP(b, all, cfg))
 }
 
 // checkKnown returns an error if the change sets an option that a POP does not know.

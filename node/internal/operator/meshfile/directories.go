@@ -90,3 +90,14 @@ func (p *Plan) checkDirectory(c change, accepted *mesh.Snapshot, cfg Config) err
 	}
 	return cfg.Files.CheckAllowed(&b)
 }
+
+// checkPHP returns an error if "backend add" would refuse the key php of b.
+func (c change) checkPHP(b mesh.Backend, all []mesh.Service, cfg Config) error {
+	v := c.wanted.values
+	b.PHP, b.Files, b.SPA = v.text("php"), v.text("files"), v["spa"] == on
+	moves := v["php"] != c.old.values["php"] || v["pop"] != c.old.values["pop"]
+	if err := files.CheckPHP(&b, all); err != nil || !moves || cfg.Files == nil || cfg.Force {
+		return err
+	}
+	return cfg.Files.CheckPHPSocket(&b)
+}

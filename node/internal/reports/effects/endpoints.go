@@ -8,17 +8,38 @@ import (
 	"github.com/edgeproxy/edgeproxy/mesh"
 )
 
-// endpointMistakes returns what does not work as expected with the Unix sockets and the TLS of backends.
+// risks are the ends of sentences about an app with one kind of backend.
+type risks struct {
+	has                        func(*mesh.Backend) bool
+	withoutHTTP, withoutBuffer string
+}
+
+var endpointRisks = []risks{
+	{
+		func(b *mesh.Backend) bool { return b.Transport.IsSocket() },
+		"has a Unix socket, so its server takes every TCP client for the POP's local user; make sure that it asks for a password (in PostgreSQL, not peer or trust)",
+		"has a Unix socket, which cannot be reset, so its server may take a cut upload for complete",
+	},
+	{
+		(*mesh.Backend).RunsPHP,
+		"has a backend with --php, which takes no TCP clients; it needs a service with --website or --http",
+		"has a backend with --php, which may take a cut upload for complete, and refuses one without a length",
+	},
+}
+
+// endpointMistakes returns what does not work as expected with the Unix sockets, the TLS and the PHP of backends.
 func (s *state) endpointMistakes() (all []mistake) {
-	hasSocket := map[string]bool{}
-	for b := range s.All() {
-		if b.Transport.IsSocket() && !b.Deleted {
-			hasSocket[b.App] = true
+	for _, kind := range endpointRisks {
+		apps := map[string]bool{}
+		for b := range s.All() {
+			if kind.has(b) && !b.Deleted {
+				apps[b.App] = true
+			}
 		}
-	}
-	for _, app := range slices.Sorted(maps.Keys(hasSocket)) {
-		if risk := s.socketRisk(app); risk != "" {
-			all = append(all, mistake{text: subject(app) + " has a Unix socket, " + risk})
+		for _, app := range slices.Sorted(maps.Keys(apps)) {
+			if risk := s.riskOf(app, kind); risk != "" {
+				all = append(all, mistake{text: subject(app) + " " + risk})
+			}
 		}
 	}
 	for _, p := range s.Problems {
@@ -29,17 +50,17 @@ func (s *state) endpointMistakes() (all []mistake) {
 	return all
 }
 
-// socketRisk returns what the services that lead to an app risk at a Unix socket, or "".
-func (s *state) socketRisk(app string) string {
+// riskOf returns what the services that lead to an app risk at a kind of backend, or "".
+func (s *state) riskOf(app string, kind risks) string {
 	for _, name := range append(ways.Senders(s.Snapshot, app), app) {
 		site := s.Service(name)
 		for _, w := range ways.All(s.Snapshot, &site) {
 			switch {
 			case len(s.places(name)) == 0 || !slices.Contains(w.Open(), app):
 			case site.HTTP == "":
-				return "so its server takes every TCP client for the POP's local user; make sure that it asks for a password (in PostgreSQL, not peer or trust)"
+				return kind.withoutHTTP
 			case w.Target.HTTP != mesh.H2C && !ways.Options(w.Site, w.Target).Buffer:
-				return "which cannot be reset, so its server may take a cut upload for complete; give the service " + w.Target.App + " --buffer"
+				return kind.withoutBuffer + "; give the service " + w.Target.App + " --buffer"
 			}
 		}
 	}

@@ -30,6 +30,7 @@ func oldPOPs(v *view) []api.Warning {
 	}
 	check(poplist.Tunnels, "--pop", func(b *mesh.Backend) bool { return b.At != "" })
 	check(poplist.Endpoints, "unix: and https://", func(b *mesh.Backend) bool { return !b.Transport.IsPlainTCP() })
+	check(poplist.PHP, "--php", (*mesh.Backend).RunsPHP)
 	check(poplist.HostNames, "host names", func(b *mesh.Backend) bool { return b.Host != "" })
 	check(poplist.GRPCChecks, "gRPC health checks", func(b *mesh.Backend) bool { return b.Check != nil && b.Check.IsGRPC() })
 	check(poplist.GRPCChecks, "a primary by host name", func(b *mesh.Backend) bool { // the same version brought both

@@ -1,0 +1,154 @@
+// Package php serves a directory whose scripts php-fpm runs.
+//
+//	site := &php.Site{Backend: b, Dir: dir, Dialer: d, Log: log}
+//	res, err := site.RoundTrip(r) // for a client of this process
+//	site.ServeHTTP(w, r)          // at the backend's port
+//
+// Package fileserver chooses the script or the file, and package fastcgi speaks to php-fpm. The client's POP has set
+// the headers that name the client. Package fileheader has the others that the two exchange.
+package php
+
+import (
+	"context"
+	"io"
+	"maps"
+	"net"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/fileheader"
+	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/node/internal/backends/fastcgi"
+	"github.com/edgeproxy/edgeproxy/node/internal/backends/fileserver"
+	"github.com/rs/zerolog"
+)
+
+const (
+	connectTimeout = 2 * time.Second
+	maxAttempts    = 3 // to find a worker that reads the request, while a reload ends the old ones
+)
+
+// Dialer connects to the address of php-fpm.
+type Dialer interface {
+	DialPHP(ctx context.Context, addr string) (net.Conn, error)
+}
+
+// Site serves one backend with the option php.
+type Site struct {
+	Backend *mesh.Backend
+	Dir     fileserver.Dir
+	Dialer  Dialer
+	Log     *zerolog.Logger // for the error output of scripts
+}
+
+// RoundTrip implements http.RoundTripper. An error means that a script may have run. The request needs its RequestURI.
+func (s *Site) RoundTrip(r *http.Request) (*http.Response, error) {
+	script, res := s.Dir.ScriptOrFile(withOneRange(r))
+	if script == nil {
+		if strings.HasSuffix(r.URL.Path, "/") && res.StatusCode < http.StatusBadRequest {
+			res.Header.Set(fileheader.Implied, fileheader.IndexPage)
+		}
+		return res, nil
+	}
+	res, err := s.run(r, script)
+	if err == nil && script.Implied != "" {
+		res.Header.Set(fileheader.Implied, script.Implied)
+	}
+	return res, err
+}
+
+// withOneRange returns a request for the whole file in place of one for several ranges.
+func withOneRange(r *http.Request) *http.Request {
+	if strings.Contains(r.Header.Get("Range"), ",") {
+		r = new(*r)
+		r.Header = maps.Clone(r.Header)
+		delete(r.Header, "Range")
+	}
+	return r
+}
+
+// run returns the response of a script, or a refusal if that has not run.
+func (s *Site) run(r *http.Request, script *fileserver.Script) (*http.Response, error) {
+	head, err := fastcgi.Head(variables(r, script))
+	switch {
+	case slices.Contains(r.Header[fileheader.Closed], script.Implied):
+		return refusal(http.StatusForbidden, "a route closes this script"), nil
+	case r.ContentLength < 0:
+		return refusal(http.StatusLengthRequired, "PHP needs the length of the body; send Content-Length, or give the service --buffer"), nil
+	case err != nil:
+		return refusal(http.StatusRequestHeaderFieldsTooLarge, err.Error()), nil
+	}
+	conn, err := s.begin(r.Context(), head)
+	if err != nil {
+		return unsent(r, err)
+	}
+	if r.ContentLength > 0 {
+		go fastcgi.WriteBody(conn, r.Body)
+	} else {
+		fastcgi.WriteBody(conn, nil)
+	}
+	id := r.Header.Get("X-Request-Id")
+	res, err := fastcgi.ReadResponse(conn, r.Method, func(text string) {
+		s.Log.Warn().Str("backend", s.Backend.ID).Str("request_id", id).Str("text", text).Msg("PHP reports an error")
+	})
+	if err != nil {
+		conn.Close()
+		return nil, err
+	}
+	for _, name := range [...]string{fileheader.Unsent, fileheader.Implied, fileheader.Hidden} {
+		delete(res.Header, name)
+	}
+	return res, nil
+}
+
+// begin returns a connection whose worker has got the head of a request. It is closed when ctx ends.
+func (s *Site) begin(ctx context.Context, head []byte) (net.Conn, error) {
+	for attempt := 1; ; attempt++ {
+		connecting, cancel := context.WithTimeout(ctx, connectTimeout)
+		socket, err := s.Dialer.DialPHP(connecting, s.Backend.PHP)
+		cancel()
+		if err != nil {
+			return nil, err
+		}
+		conn := requestConn{socket, context.AfterFunc(ctx, func() { socket.Close() })}
+		if err = fastcgi.Begin(socket, head); err == nil {
+			return conn, nil
+		}
+		conn.Close()
+		if attempt == maxAttempts || ctx.Err() != nil {
+			return nil, err
+		}
+	}
+}
+
+// requestConn is a connection that ends with the context of its request.
+type requestConn struct {
+	net.Conn
+	detach func() bool
+}
+
+func (c requestConn) Close() error {
+	c.detach()
+	return c.Conn.Close()
+}
+
+// unsent returns the result for a request that php-fpm has not taken.
+func unsent(r *http.Request, cause error) (*http.Response, error) {
+	if err := r.Context().Err(); err != nil {
+		return nil, err
+	}
+	res := refusal(http.StatusServiceUnavailable, "PHP is not available")
+	res.Header.Set(fileheader.Unsent, "php-fpm: "+cause.Error())
+	return res, nil
+}
+
+// refusal returns an error page that no cache keeps.
+func refusal(status int, reason string) *http.Response {
+	text := strconv.Itoa(status) + " " + http.StatusText(status) + ": " + reason + ".\n"
+	h := http.Header{"Cache-Control": {"no-store"}, "Content-Type": {"text/plain; charset=utf-8"}, "Content-Length": {strconv.Itoa(len(text))}}
+	return &http.Response{StatusCode: status, ProtoMajor: 1, ProtoMinor: 1, Header: h,
+		ContentLength: int64(len(text)), Body: io.NopCloser(strings.NewReader(text))}
+}
