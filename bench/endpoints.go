@@ -58,10 +58,14 @@ func (t *target) addEndpointTwin(l layer, bin string) {
 			return nil, err
 		}
 		appDir := filepath.Dir(dir)
-		serve.Env = append(serve.Env, "EDGEPROXY_SOCKET_ROOTS="+appDir)
+		serve.Env = append(serve.Env, "EDGEPROXY_SOCKET_ROOTS="+appDir, "EDGEPROXY_FILE_ROOTS="+appDir)
 		flags := []string{"--addr", "unix:" + filepath.Join(appDir, appSocket)}
 		if l == layerToTLS {
 			flags = []string{"--addr", "https://" + backends[0].String(), "--tls-name", siteName, "--trust", filepath.Join(appDir, "site.pem")}
+		} else if l == layerPHP {
+			if flags, err = phpFlags(appDir, free); err != nil {
+				return nil, err
+			}
 		}
 		set := exec.CommandContext(ctx, bin, append([]string{"backend", "set", "sa-node-1", "--db", filepath.Join(dir, "routing.db")}, flags...)...)
 		set.Env = serve.Env

@@ -71,6 +71,9 @@ func (t *target) addEdgeproxyTwins(ctx context.Context, bin string) {
 	if help, _ := exec.CommandContext(ctx, bin, "backend", "add", "--help").Output(); bytes.Contains(help, []byte("unix:")) {
 		t.addEndpointTwin(layerToSocket, bin)
 		t.addEndpointTwin(layerToTLS, bin)
+		if bytes.Contains(help, []byte("--php ")) && findFPM() != "" {
+			t.addEndpointTwin(layerPHP, bin)
+		}
 	}
 	help, _ := exec.CommandContext(ctx, bin, "service", "add", "--help").Output()
 	if bytes.Contains(help, []byte("--cache ")) {
@@ -146,6 +149,9 @@ func (t *target) useCaddy(ctx context.Context) error {
 	t.addSiteFiles(nil)
 	t.addConfigTwin(layerToSocket, caddyToSocket, bin, "run", "--config", "config")
 	t.addConfigTwin(layerToTLS, caddyToTLS, bin, "run", "--config", "config")
+	if findFPM() != "" {
+		t.addCaddyPHPTwin(bin)
+	}
 	return nil
 }
 

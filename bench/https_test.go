@@ -14,9 +14,9 @@ import (
 
 // TestHTTPS: one tiny round of the measures of TLS and HTTPS has every figure of every proxy, and no errors.
 func TestHTTPS(t *testing.T) {
-	needs.Declare(t, needs.Machine, needs.Root, needs.Debian("caddy", "haproxy", "libnginx-mod-stream", "nghttp2-client", "nginx-light"))
+	needs.Declare(t, needs.Machine, needs.Root, needs.Debian("caddy", "haproxy", "libnginx-mod-stream", "nghttp2-client", "nginx-light", "php-fpm"))
 	cfg := config{
-		rounds: 1, window: 200 * time.Millisecond, measures: slices.Concat(tlsMeasures(), httpsMeasures(), siteMeasures(), endpointMeasures()),
+		rounds: 1, window: 200 * time.Millisecond, measures: slices.Concat(tlsMeasures(), httpsMeasures(), siteMeasures(), endpointMeasures(), phpMeasures()),
 		conns: 4, streams: 1, idleConns: 50, targets: []string{edgeproxy, haproxy, nginx, caddy},
 	}
 	dir := t.TempDir()
@@ -40,7 +40,7 @@ func TestHTTPS(t *testing.T) {
 		want := len(targets)
 		if m.layer == layerTLS || m.layer == layerSite {
 			want-- // Caddy, or HAProxy
-		} else if m.layer == layerCache || m.layer == layerToSocket || m.layer == layerToTLS {
+		} else if m.layer == layerCache || m.layer == layerToSocket || m.layer == layerToTLS || m.layer == layerPHP {
 			want = 2 // edgeproxy and one peer
 		}
 		for _, f := range m.figures {
@@ -65,7 +65,7 @@ func TestHTTPS(t *testing.T) {
 			t.Errorf("%s answers %v requests a second, as without a cache", name, rate.Median)
 		}
 	}
-	if notes := res.notes(); len(res.errorCounts) > 0 || strings.Count(notes, "edgeproxy to caddy") != len(httpsMeasures())+len(siteMeasures())+len(endpointMeasures())-1 { // all but hit
+	if notes := res.notes(); len(res.errorCounts) > 0 || strings.Count(notes, "edgeproxy to caddy") != len(cfg.measures)-len(tlsMeasures())-1 { // all but hit
 		t.Errorf("want no errors, and ratios to Caddy:%s", notes)
 	}
 }

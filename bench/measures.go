@@ -36,6 +36,7 @@ const (
 	layerCache    layer = "cache"     // HTTPS with a cache and compression
 	layerToSocket layer = "to-socket" // HTTPS, with the backend at a Unix socket
 	layerToTLS    layer = "to-tls"    // HTTPS, with TLS to the backend
+	layerPHP      layer = "php"       // HTTPS, with a directory and php-fpm
 	layerQueue    layer = "queue"     // plain HTTP with a limit; its measure starts the processes
 )
 
@@ -110,7 +111,7 @@ func allMeasures() []measure {
 				{Key: "start.reply", Title: "  exec to first reply", Unit: "ms", Digits: 1},
 			},
 		},
-	}, tlsMeasures(), httpsMeasures(), siteMeasures(), endpointMeasures(), queueMeasures())
+	}, tlsMeasures(), httpsMeasures(), siteMeasures(), endpointMeasures(), phpMeasures(), queueMeasures())
 }
 
 func churnFigures(key, title string) []figures.Figure {

@@ -31,8 +31,9 @@ type rig struct {
 	progress   io.Writer
 	load       *child.Helper
 	backend    *child.Helper
-	tlsLoad    *child.Helper // nil without measures of TLS
-	webApp     *child.Helper // nil without measures of HTTPS
+	tlsLoad    *child.Helper  // nil without measures of TLS
+	webApp     *child.Helper  // nil without measures of HTTPS
+	fpm        *child.Process // nil without measures of PHP
 	webAppAddr netip.AddrPort
 	ports      *ports
 	running    []*instance
@@ -83,6 +84,9 @@ func (r *rig) close() {
 	_ = r.backend.Stop()
 	if r.tlsLoad != nil {
 		_ = r.tlsLoad.Stop()
+	}
+	if r.fpm != nil {
+		_ = r.fpm.Stop()
 	}
 	if r.webApp != nil {
 		_ = r.webApp.Stop()
@@ -187,7 +191,7 @@ func (in *instance) awaitReply(ctx context.Context, begin time.Time) error {
 func (t *target) exchange(ctx context.Context, c net.Conn) error {
 	defer c.Close()
 	switch t.layer {
-	case layerHTTPS, layerSite, layerCache, layerToSocket, layerToTLS:
+	case layerHTTPS, layerSite, layerCache, layerToSocket, layerToTLS, layerPHP:
 		return getPage(ctx, c, 1)
 	case layerTLS:
 		return echoByTLS(ctx, c)
