@@ -36,6 +36,7 @@ var guides = map[string]guide{
 	"guides/install.md":         {fresh: true},
 	"guides/deploy.md":          {prepare: (*guideStage).startNextVersion},
 	"guides/from-nginx.md":      {fresh: true, image: needs.WebMachineImage, prepare: (*guideStage).serveWithNginx, check: (*guideStage).removeCertbot},
+	"guides/php.md":             {image: needs.WebMachineImage},
 	"guides/routes.md":          {prepare: func(s *guideStage) { s.startMock("eu", 3001) }},
 	"guides/web-app.md":         {fresh: true, image: needs.WebMachineImage, prepare: (*guideStage).installDjango, check: (*guideStage).logInToDjango},
 	"reference/nginx-apache.md": {image: needs.WebMachineImage, prepare: (*guideStage).configureWebServers, check: (*guideStage).checkWebServers},
