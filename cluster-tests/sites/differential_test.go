@@ -72,12 +72,14 @@ func setUps() map[string][]string {
 		"redirect": {"route set APP /app/old --redirect /new"},
 		"status":   {"route set APP /app/closed --status 404"},
 		"strip":    {"route set APP /outer --to APP-target --strip"},
+		"ending":   {"route set APP /*.bak --status 404", "route set APP /*.woff --response-header Cache-Control:no-store"},
 	}
 	var all []string
 	for _, name := range slices.Sorted(maps.Keys(sites)) {
 		all = append(all, sites[name]...)
 	}
 	sites["all"], sites["http2"] = all, all
+	sites["rewrite"] = []string{"route set APP /outer/app --to APP-target --rewrite /app"}
 	return sites
 }
 
@@ -128,7 +130,7 @@ func compareCorpus(t *testing.T, p *harness.POP, proxied sampleClient, host, set
 	if strings.Contains(settings, "--user") {
 		header += "Authorization: Basic dGVhbTpzZWNyZXQ=|"
 	}
-	if strings.Contains(settings, "--strip") {
+	if strings.Contains(settings, "/outer") {
 		prefix = "/outer"
 	}
 	if strings.Contains(settings, "--cache") {

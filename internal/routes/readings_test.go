@@ -72,7 +72,7 @@ func isSecret(p string) bool {
 // TestNoAppReadsAPathPastItsRule: if the POP passes a request on without a password, no app takes it for a restricted page.
 func TestNoAppReadsAPathPastItsRule(t *testing.T) {
 	table := routes.NewTable(mustParse(t, "/admin user=a:HASH\n/admin/open user=off\n=/x/open status=404\n/strip to=web strip\n/strip/admin status=404\n/strip/x status=404\n"+
-		"/open/index.html user=a:HASH\n/strip/open/index.html allow=DE"))
+		"/open/index.html user=a:HASH\n/strip/open/index.html allow=DE\n/x/*.json status=404\n/x/x to=web\n/new to=web rewrite=/x/x\n/new/*.json allow=DE"))
 	pieces := []string{"/", "/admin", "/open", "/x", "/strip", "admin", "ADMIN", "%61dmin", ".", "..", "%2e", "%2F", `\`, "%5c", ";", "%3b", ".json", "#", "%20", "\xa0"}
 	passed := 0
 	check := func(t interface{ Fatalf(string, ...any) }, p string) {
@@ -82,11 +82,13 @@ func TestNoAppReadsAPathPastItsRule(t *testing.T) {
 		}
 		sent := p
 		if passed++; d.Strip {
-			sent = "/" + strings.TrimPrefix(d.Rest, "/")
+			sent = d.AppPath()
 		}
 		for name, read := range frameworks {
-			if isSecret(read(sent)) {
-				t.Fatalf("%q passes, and %s reads it as %q", p, name, read(sent))
+			got := read(sent)
+			hasEnding := strings.HasPrefix(got, "/x/") && strings.Contains(got+"/", ".json/") && name != "Rails" // it cuts no file's name
+			if leavesPrefix := !strings.HasPrefix(got, d.Rewrite); leavesPrefix || hasEnding || isSecret(got) {
+				t.Fatalf("%q passes, and %s reads it as %q", p, name, got)
 			}
 		}
 	}
@@ -104,6 +106,8 @@ func TestNoAppReadsAPathPastItsRule(t *testing.T) {
 	extend("", 4)
 	extend("//admin.json", 2)
 	extend("/index.php", 3)
+	extend("/new/", 3)
+	extend("/x/x/a", 3)
 	extend("/strip/index.php", 2)
 	if passed < 10_000 {
 		t.Errorf("only %d short paths pass", passed)
@@ -141,9 +145,9 @@ func TestNoSpellingPassesARestriction(t *testing.T) {
 	spellings := rapid.StringMatching("/" + slash + "?(a|A|%61)" + slash + "(b|B)" + oneOf(` / /x ;x %2Fx #x %20 /OPEN /open;x`))
 	for setting, isApplied := range applies {
 		name, _, _ := strings.Cut(setting, "=")
-		table := routes.NewTable(mustParse(t, fmt.Sprintf("/a/b %s\n/a/b/open %s=off\n/s to=api strip\n/s/a/b %[1]s", setting, name)))
+		table := routes.NewTable(mustParse(t, fmt.Sprintf("/a/b %s\n/a/b/open %s=off\n/s to=api strip\n/s/a/b %[1]s\n/r to=api rewrite=/new\n/r/a/b %[1]s", setting, name)))
 		rapid.Check(t, func(t *rapid.T) {
-			order, prefix := rapid.Permutation(steps).Draw(t, "steps"), rapid.SampledFrom([]string{"", "/s"}).Draw(t, "prefix")
+			order, prefix := rapid.Permutation(steps).Draw(t, "steps"), rapid.SampledFrom([]string{"", "/s", "/r"}).Draw(t, "prefix")
 			for _, sent := range rapid.SliceOfN(spellings, 5, 5).Draw(t, "paths") {
 				d, read := table.Match("h", prefix+sent), sent
 				for _, step := range order {

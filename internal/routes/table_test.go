@@ -38,6 +38,8 @@ func describe(table *routes.Table, url, client string) string {
 		words = append(words, d.Location(query))
 	case d.Status != 0:
 		words = append(words, fmt.Sprint(d.Status))
+	case d.Rewrite != "":
+		words = append(words, d.To+" "+d.AppPath())
 	case d.Strip:
 		words = append(words, d.To+" "+d.Prefix+"|"+d.Rest)
 	case d.To != "":
@@ -98,6 +100,15 @@ func TestWhichRouteDecides(t *testing.T) {
 			"/dav.php user=a:HASH\n/dav.php/open user=off", map[string]string{
 			"h/job.php/a/b.css": "403", "h/job.php%2Fa": "400", "h/job.phpx/a": "", "h/a.php/b": "", "h/setup.php/a": "404",
 			"h/db/": "user a", "h/db": "user a", "h/db/a.css": "", "h/install/": "410", "h/": "", "h/dav.php/open": ""}},
+		"restrictions by ending": {"/*.bak,sql.gz status=404\n/f to=f\n/f/*.pdf allow=BR\n/f/open allow=off\n=/f/a.bak to=own\n=/b.bak max_body=1", map[string]string{
+			"h/a/b.BAK": "404", "h/.bak": "404", "h/a%2ebak/x": "404", "h/a.bak.%20": "404", "h/f/a.sql.gz": "404", "h/f/open/a.pdf/": "403",
+			"h/bak": "", "h/a.bak.1": "", "h/a.gz": "", "h/mysql.gz": "", "h/a.pdf": "", "h/f.pdf": "", "h/f/": "f", "h/index.php/f/a.pdf": "403",
+			"h/f/a.bak": "own", "h/f/a.bak/": "404", "h/b.bak": "404, max 1", "h/a.bak;x": "400", "h/a.bak%00.png": "400", "h/F/a.pdf": "400"}},
+		"headers by ending": {"own/ response_header=A:plain\n/*.a,b,c response_header=A:long\n/*.b,c response_header=A:bc\n/*.c,d response_header=A:cd\n" +
+			"own/*.c,e,f response_header=A:host\n/x response_header=A:x\n/y/*.a response_header=off", map[string]string{
+			"own/1.A": "A:long", "h/1.b": "A:bc", "h/1.c": "A:bc", "own/1.c": "A:host", "h/x/1.a": "A:x", "h/y/1.a": "", "h/1.a/": "", "h/1.a;x": ""}},
+		"rewrites": {"/ to=a rewrite=/site\n=/ to=a rewrite=/home.html\n/v1 to=b rewrite=/api/ü/\n/v1/old to=c", map[string]string{
+			"h/": "a /home.html", "h/x/": "a /site/x/", "h/v1": "b /api/%C3%BC/", "h/v%31/a%2Fb": "b /api/%C3%BC/a%2Fb", "h/v1/old": "c", "h/v1/..%2Fx": "400"}},
 		"two readings": {"/metrics status=404\n/Docs to=docs", map[string]string{
 			"h//metrics": "400", "h/METRICS": "400", "h/./metrics": "400", "h/a/%2e%2e/metrics": "400", "h/metrics;x": "400", "h/%2Fmetrics": "400",
 			`h/\metrics`: "400", "h/metrics#x": "400", "h/metrics%20": "400", "h/metrics\xa0": "400", "h//x/metrics": "400", "h/x/..;/y": "400",

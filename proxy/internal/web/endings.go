@@ -33,7 +33,8 @@ func (x *exchange) setHeadersByEnding(h http.Header, status int) {
 	isFromApp := !isFile && !isCached && !x.byRoute
 	isPersonal := isFromApp && (h["Set-Cookie"] != nil || x.HasLogin())
 	x.setHeaders(h, status, x.headersFor(h, isFile))
-	if isPersonal {
+	keepsOldHeader := status == http.StatusNotModified && h["Cache-Control"] == nil // a new one would end the browser's lifetime
+	if isPersonal && !keepsOldHeader {
 		cache.MakePrivate(h)
 	}
 }
