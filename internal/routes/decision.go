@@ -201,14 +201,15 @@ func (d *Decision) addLimit(h hit) {
 // actingRule returns the route whose action serves a request, or nil. Only an exact route beats the status of an ending.
 func actingRule(hits []hit) *rule {
 	var acting, byEnding *rule
+	isExact := false
 	for _, h := range hits {
 		if h.Endings != "" && h.action != nil {
 			byEnding = h.rule
 		} else if h.replacesAction(acting) {
-			acting = h.rule
+			acting, isExact = h.rule, h.Exact && !h.onlyRestricts
 		}
 	}
-	if byEnding != nil && (acting == nil || !acting.Exact) {
+	if byEnding != nil && !isExact {
 		return byEnding
 	}
 	return acting

@@ -100,7 +100,7 @@ func TestWhichRouteDecides(t *testing.T) {
 			"/dav.php user=a:HASH\n/dav.php/open user=off", map[string]string{
 			"h/job.php/a/b.css": "403", "h/job.php%2Fa": "400", "h/job.phpx/a": "", "h/a.php/b": "", "h/setup.php/a": "404",
 			"h/db/": "user a", "h/db": "user a", "h/db/a.css": "", "h/install/": "410", "h/": "", "h/dav.php/open": ""}},
-		"restrictions by ending": {"/*.bak,sql.gz status=404\n/f to=f\n/f/*.pdf allow=BR\n/f/open allow=off\n=/f/a.bak to=own\n=/b.bak max_body=1", map[string]string{
+		"restrictions by ending": {"/*.bak,sql.gz status=404\n/f to=f\n/f/*.pdf allow=BR\n/f/open allow=off\n=/f/a.bak to=own\n=/b.bak max_body=1\n=/b status=410", map[string]string{
 			"h/a/b.BAK": "404", "h/.bak": "404", "h/a%2ebak/x": "404", "h/a.bak.%20": "404", "h/f/a.sql.gz": "404", "h/f/open/a.pdf/": "403",
 			"h/bak": "", "h/a.bak.1": "", "h/a.gz": "", "h/mysql.gz": "", "h/a.pdf": "", "h/f.pdf": "", "h/f/": "f", "h/index.php/f/a.pdf": "403",
 			"h/f/a.bak": "own", "h/f/a.bak/": "404", "h/b.bak": "404, max 1", "h/a.bak;x": "400", "h/a.bak%00.png": "400", "h/F/a.pdf": "400"}},
