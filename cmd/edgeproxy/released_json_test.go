@@ -179,6 +179,7 @@ var printed = map[string]struct {
 	"edgeproxy dns record remove":          {"-", []api.DNSRecord{}},
 	"edgeproxy dns delegation":             {"-", []delegation{}},
 	"edgeproxy status":                     {"", api.Status{}},
+	"edgeproxy expose":                     {"-", exposed{}},
 	"edgeproxy probe":                      {"-", []probe.Result{}},
 	"edgeproxy client list":                {"", api.Connections{}},
 	"edgeproxy requests":                   {"", api.Requests{}},

@@ -61,18 +61,11 @@ type Result struct {
 // Run probes the services that lead to an app, or all if app is "". It calls done with the results of each
 // address and name. The default listeners come last.
 func Run(ctx context.Context, client *api.Client, app string, done func([]Result)) error {
-	pops, popsErr := client.POPs(ctx)
-	services, servicesErr := client.Services(ctx)
-	traffic, trafficErr := client.Traffic(ctx)
-	if err := cmp.Or(popsErr, servicesErr, trafficErr); err != nil {
+	m, services, err := newProber(ctx, client)
+	if err != nil {
 		return err
 	}
-	if len(pops[0].Addrs) == 0 { // it has no mesh
-		host, _, _ := net.SplitHostPort(client.Addr())
-		ips, _ := net.DefaultResolver.LookupNetIP(ctx, "ip", host) // the client has resolved it before
-		pops[0].Addrs = ips[:min(1, len(ips))]
-	}
-	m, apps := &prober{client, pops, traffic.POPs}, []string{app}
+	apps := []string{app}
 	snap := ways.FromAPI(services)
 	for _, s := range services {
 		own := ways.Own(snap, s.App)
@@ -96,7 +89,7 @@ func Run(ctx context.Context, client *api.Client, app string, done func([]Result
 	done(m.probe(ctx, api.Service{App: app, Mode: "tcp"}, "", "", func(p api.POPInfo) string {
 		own, answered := m.traffic[p.Node]
 		if !answered {
-			own = m.traffic[pops[0].Node] // it probably has the same settings
+			own = m.traffic[m.pops[0].Node] // it probably has the same settings
 		}
 		if slices.ContainsFunc(own.DefaultApps, wanted) {
 			return p.Listen
@@ -122,6 +115,8 @@ type prober struct {
 	client  *api.Client
 	pops    []api.POPInfo // first the one that client asks
 	traffic map[string]api.POPTraffic
+
+	skipsDNS bool
 }
 
 // probe connects to one name of a service through each POP, at the port that listen returns for it.
@@ -177,7 +172,7 @@ type attempt struct {
 // run goes on after a name that is not in DNS, because the other steps do not need it.
 func (a *attempt) run(ctx context.Context) {
 	r, s := a.result, a.service
-	if r.Name != "" && !strings.Contains(r.Name, "*") {
+	if !a.skipsDNS && r.Name != "" && !strings.Contains(r.Name, "*") {
 		a.step(ctx, "dns", &r.DNS, a.resolve)
 	}
 	if !a.step(ctx, "connect", &r.Connect, a.connect) {

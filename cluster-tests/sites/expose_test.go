@@ -1,0 +1,120 @@
+package sites
+
+import (
+	"encoding/json"
+	"net/http"
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
+	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
+)
+
+// planExposeMesh returns the POPs eu and us, whose authority does not answer.
+func planExposeMesh(t *testing.T) (m *harness.Mesh, eu, us *harness.POP) {
+	m = harness.PlanMesh(t, 2, "EDGEPROXY_HTTP_ADDR=off", "EDGEPROXY_PROXY_PROTOCOL=off",
+		"EDGEPROXY_ACME_DIRECTORY=https://"+harness.FreeAddress(t)+"/dir")
+	m.POPs[0].SetEnv("EDGEPROXY_NODE_ID", "eu")
+	m.POPs[1].SetEnv("EDGEPROXY_NODE_ID", "us")
+	return m, m.POPs[0], m.POPs[1]
+}
+
+func startEmptyApp(t *testing.T) string {
+	return harness.StartWebApp(t, "web", func(http.ResponseWriter, *http.Request) {})
+}
+
+// expectExpose runs expose, checks its exit code, its words and the width of its sentences, and returns its stdout.
+func expectExpose(t *testing.T, p *harness.POP, args string, want int, words ...string) string {
+	t.Helper()
+	code, out, errs := p.Run(t, strings.Fields("expose "+args)...)
+	t.Logf("expose %s\n%s%s", args, errs, out)
+	if code != want || !harness.ContainsAll(strings.ReplaceAll(errs, "\nedgeproxy: ", " ")+out, words) {
+		t.Errorf("exit code %d, want %d and %q", code, want, words)
+	}
+	for line := range strings.SplitSeq(errs, "\n") {
+		if len(line) > 80 && !strings.HasPrefix(line, "edgeproxy:   ") {
+			t.Errorf("more than 80 columns: %s", line)
+		}
+	}
+	return out
+}
+
+func TestExposeAtTwoPOPs(t *testing.T) {
+	needs.Declare(t)
+	m, eu, us := planExposeMesh(t)
+	eu.Start(t)
+	const host, app = " --host Shop.localhost", "shop-localhost-2"
+	addr := startEmptyApp(t)
+	eu.MustRun(t, "backend", "add", "db", "--app", "shop-localhost", "--addr", addr)
+	var first struct{ App, Change string }
+	out := expectExpose(t, eu, addr+host+" --json --listen "+harness.FreeAddress(t), 0, "self-signed", "served_by")
+	if err := json.Unmarshal([]byte(out), &first); err != nil || first.App != app {
+		t.Fatalf("the app is %q (%v), want an unused name", first.App, err)
+	}
+	eu.MustRun(t, "route", "set", app, "/", "--allow", "192.0.2.1")
+	eu.MustRun(t, "service", "set", app, "--cache")
+
+	us.Start(t)
+	expectExpose(t, us, us.Dir+host, 1, "do not mix", "route set "+app)
+	expectExpose(t, us, startEmptyApp(t)+host+" --no-wait", 0, "added backend "+app+"-us") // eu has the site's port
+	harness.WaitForStateOnAll(t, harness.WaitTimeout, m.POPs, app+"-us", "up")
+	before := eu.MustRun(t, "export")
+	harness.ExpectWords(t, before, "cache: true", "192.0.2.1")
+	expectExpose(t, eu, "http://"+addr+"/"+host, 0, "nothing is changed", "is served by eu and us")
+	expectExpose(t, eu, harness.FreeAddress(t)+host, 1, "on this machine", "backend set "+app+"-eu --addr")
+	expectExpose(t, eu, addr+host+",b.localhost", 1, "--add-host b.localhost")
+	if after := eu.MustRun(t, "export"); after != before {
+		t.Errorf("the rows have changed from\n%s\nto\n%s", before, after)
+	}
+	eu.MustRun(t, "service", "set", app, "--to", "shop-localhost")
+	expectExpose(t, eu, addr+host, 1, "has --to", "backend add")
+
+	out = expectExpose(t, eu, addr+" --json --listen "+harness.FreeAddress(t), 0, `"https://127.`)
+	if err := json.Unmarshal([]byte(out), &first); err != nil {
+		t.Fatal(err)
+	}
+	harness.WaitForStateOnAll(t, harness.WaitTimeout, m.POPs, "site-eu", "up")
+	expectExpose(t, us, addr+" --no-wait", 0)
+	harness.WaitForStateOnAll(t, harness.WaitTimeout, m.POPs, "site-us", "up")
+	for _, yes := range []string{"", " --yes"} {
+		harness.ExpectOutput(t, eu, "undo "+first.Change+yes, "warning: app site is now open at the default listener")
+	}
+}
+
+func TestExposeNamesWhatIsMissing(t *testing.T) {
+	needs.Declare(t, needs.Time)
+	_, p, cutOff := planExposeMesh(t)
+	cutOff.Launch(t)
+	cutOff.WaitFor(t, cutOff.FindAddresses)
+	addr, dir, listen := startEmptyApp(t), t.TempDir(), " --listen "+harness.FreeAddress(t)
+	expectExpose(t, cutOff, addr+listen+" --timeout 1ms", 1, "rows of the mesh", "nothing was written")
+	cutOff.Kill(t)
+
+	p.SetEnv("EDGEPROXY_FILE_ROOTS", dir)
+	p.Start(t)
+	for args, words := range map[string]string{
+		"nonsense": "give a port", dir + "/none": "does not exist", p.DB: "not a directory", p.Dir: "file_roots",
+		addr + " --spa": "for a directory", addr + " --host=": "--host is empty", addr + " --host a/b": "--host: ",
+		addr + " --cert acme": "needs a name",
+	} {
+		expectExpose(t, p, args+listen, 2, words)
+	}
+	expectExpose(t, p, harness.RefusingAddr(t).String()+listen+" --host a.localhost --timeout 1ms", 1, "the app at", "does not answer")
+	expectExpose(t, p, addr+listen+" --host b.localhost --cert acme", 1, "terms of Let's Encrypt", "cert renew b-localhost")
+	expectExpose(t, p, addr+" --host c.localhost --timeout 1ms --listen "+startEmptyApp(t), 1, "cannot listen at")
+	if err := os.WriteFile(dir+"/index.html", []byte("shop"), 0o644); err != nil {
+		t.Fatal(err)
+	}
+	expectExpose(t, p, dir+listen+" --spa --host d.localhost", 0, "is served by eu")
+	expectExpose(t, p, dir+"/ --host d.localhost", 0, "nothing is changed")
+}
+
+func TestExposeAtPOPOfVersion05(t *testing.T) {
+	needs.Declare(t, needs.Time)
+	_, p, _ := planExposeMesh(t)
+	p.Program = harness.BuildCommit(t, "870dd705")
+	p.Start(t)
+	p.Program = harness.Binary
+	expectExpose(t, p, startEmptyApp(t)+" --listen "+harness.FreeAddress(t), 0, "is served by eu")
+}

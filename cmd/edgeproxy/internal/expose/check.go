@@ -1,0 +1,88 @@
+package expose
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"strings"
+
+	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/cmd/edgeproxy/internal/probe"
+	"github.com/edgeproxy/edgeproxy/internal/text/shellword"
+)
+
+// ErrOrderFailed ends the wait for a site, because the next order is at least a minute away.
+var ErrOrderFailed = errors.New("the order of the certificate has failed")
+
+// Check returns nil if the site responds at this POP. Otherwise the error has a line for each missing thing.
+func (p *Plan) Check(ctx context.Context, pop *api.Client) error {
+	err := errors.Join(p.checkApp(ctx, pop), p.checkDNS(ctx), p.checkCertificate(ctx, pop))
+	if err == nil {
+		err = probe.Site(ctx, pop, p.Site.App, p.request.Hosts[0])
+	}
+	return cmp.Or(p.checkPort(ctx, pop), err) // the probe may have reached another program
+}
+
+// checkPort returns this POP's fault at an address of the site. It leaves missing certificates to the other checks.
+func (p *Plan) checkPort(ctx context.Context, pop *api.Client) error {
+	st, err := pop.Status(ctx)
+	for _, f := range st.Faults {
+		isOwn := f.POP == st.Node && f.App == p.Site.App && slices.Contains(p.Site.Listen, f.Listen)
+		if isOwn && !strings.Contains(f.Error, "certificate") {
+			return fmt.Errorf("the POP cannot listen at %s: %s", f.Listen, f.Error)
+		}
+	}
+	return err
+}
+
+// checkApp runs a health check of this machine's backend. A response of the site does not show that it works, because
+// that can come from another machine, or ask for a password.
+func (p *Plan) checkApp(ctx context.Context, pop *api.Client) error {
+	list, checkErr := pop.Connections(ctx, api.ConnectionQuery{Backend: p.Backend, ByPOP: true, Check: true})
+	b, err := pop.Backend(ctx, p.Backend)
+	switch err := cmp.Or(checkErr, err); {
+	case err != nil:
+		return err
+	case len(list.POPs) > 0 && list.POPs[0].CheckError != "" && b.Files != "":
+		return fmt.Errorf("the POP cannot serve %s: %s", b.Files, list.POPs[0].CheckError)
+	case len(list.POPs) > 0 && list.POPs[0].CheckError != "":
+		return fmt.Errorf("the app at %s does not answer (%s); start it, or read its log", b.Addr, list.POPs[0].CheckError)
+	case b.State == "draining" || !b.Healthy:
+		return fmt.Errorf("the backend is drained or disabled; to enable it:\n  edgeproxy backend enable %s", shellword.Quote(b.ID))
+	case !isUp(b):
+		return fmt.Errorf("backend %s is %s; \"edgeproxy backend list\" says why", b.ID, b.State)
+	}
+	return nil
+}
+
+func (p *Plan) checkDNS(ctx context.Context) error {
+	for _, host := range p.request.Hosts {
+		if strings.Contains(host, anyHost) || isLocalhost(host) {
+			continue
+		}
+		if _, err := net.DefaultResolver.LookupHost(ctx, host); err != nil {
+			return fmt.Errorf("DNS has no address for %s; add an A or AAAA record with this machine's public address", host)
+		}
+	}
+	return nil
+}
+
+// checkCertificate returns an error while the ordered certificate lacks a requested host.
+func (p *Plan) checkCertificate(ctx context.Context, pop *api.Client) error {
+	all, err := pop.Certificates(ctx)
+	isRequested := func(host string) bool { return slices.Contains(p.request.Hosts, host) }
+	for _, c := range all {
+		switch isIssued := c.Issuer != "" && !slices.ContainsFunc(c.Missing, isRequested); {
+		case isIssued || !slices.Contains(c.Apps, p.Site.App):
+		case c.Problem != "" && c.Step == "":
+			return fmt.Errorf("%w: %s\nthe name must lead to the POPs, and their ports 80 and 443 must be open; then order again:"+
+				"\n  edgeproxy cert renew %s", ErrOrderFailed, c.Problem, shellword.Quote(p.Site.App))
+		default:
+			return errors.New("the certificate is not issued yet: " + cmp.Or(c.Step, "the order is due"))
+		}
+	}
+	return err
+}
