@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -195,26 +194,7 @@ func isUnusedAddress(d api.Difference, key string) bool {
 func appliedLines(applied api.Applied) (lines []string) {
 	for _, d := range applied.Differences {
 		lines = append(lines, d.Action+" "+d.Section+" "+d.Name)
-		for _, v := range d.Values {
-			if isUnusedAddress(d, v.Key) {
-				continue
-			}
-			if v.Key == "routes" {
-				before, errBefore := routesIn(v.Old)
-				after, errAfter := routesIn(v.New)
-				if err := cmp.Or(errBefore, errAfter); err != nil { // a later version may know more settings
-					lines = append(lines, "  routes: changed, but this program cannot show how: "+err.Error())
-				} else {
-					lines = append(append(lines, "  routes:"), indent("    ", routes.Differences(before, after))...)
-				}
-				continue
-			}
-			change := describeSetting(v.New)
-			if d.Action == api.ActionChange {
-				change = describeSetting(v.Old) + " → " + change
-			}
-			lines = append(lines, "  "+v.Key+": "+change)
-		}
+		lines = append(lines, differenceLines(d)...)
 	}
 	if len(lines) == 0 {
 		lines = append(lines, "no difference")
