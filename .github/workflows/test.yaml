@@ -31,6 +31,18 @@ jobs:
       - name: the slow tests of whole POPs
         run: EDGEPROXY_TEST=local go run ./internal/testaids/retest -count=1 -short -p=16 -timeout=40m ./cluster-tests/...
 
+  race:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 45
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+          fetch-depth: 0 # tests build the released versions
+      - uses: ./.github/actions/setup-go
+      - name: the race detector for packages
+        run: go run ./internal/testaids/retest -count=1 -race -timeout=30m $(go list ./... | grep -v /cluster-tests)
+
   vulnerabilities:
     runs-on: ubuntu-24.04
     timeout-minutes: 15
