@@ -37,7 +37,7 @@ func TestBackendsOfLostPOP(t *testing.T) {
 	}
 	b.Wait(t, harness.WaitTimeout)
 	harness.WaitForWarning(t, a, true, "not in the mesh", b.Node, command)
-	if code, _, errs := a.Run(t, "pop", "forget", b.Node); code != 0 || !strings.Contains(errs, command) {
+	if code, _, errs := a.Run(t, "pop", "forget", b.Node); code != 0 || !harness.ContainsAll(errs, []string{"keep them if", command}) {
 		t.Errorf("forget: exit code %d: %s", code, errs)
 	}
 	harness.WaitForWarning(t, a, true, "not in the mesh", b.Node, command)

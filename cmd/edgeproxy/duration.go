@@ -25,6 +25,9 @@ func addTimeFlag(fs *pflag.FlagSet, c schema.Column) *int64 {
 	if d, err := time.ParseDuration(c.Default + c.Field.Unit); err == nil {
 		c.Default = d.String()
 	}
+	if c.Flag == "idle-timeout" {
+		c.Help += "; 0 means the default, and does not turn the limit off"
+	}
 	name, help := cmp.Or(oldTimeFlags[c.Flag], c.Flag), timeHelp.Replace(c.Description())
 	number, f := fs.Int64(name, 0, help), fs.Lookup(name)
 	value := daysValue{f.Value, c.Field.Unit}

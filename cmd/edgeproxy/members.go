@@ -83,7 +83,9 @@ func (c *cli) warnOfBackends(ctx context.Context, pop *api.Client, gone ...strin
 		}
 	}
 	if ids != nil {
-		c.printStderr("warning: some backends are reachable only through a POP that is leaving the mesh; to remove them, run this on a remaining POP: edgeproxy backend remove " + strings.Join(ids, " "))
+		c.printStderr("warning: some backends are reachable only through a POP that is leaving the mesh")
+		c.printStderr("keep them if a new machine will join under the same name")
+		c.printStderr("otherwise run this on a remaining POP: edgeproxy backend remove " + strings.Join(ids, " "))
 	}
 }
 

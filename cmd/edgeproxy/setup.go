@@ -208,6 +208,8 @@ func (s *setupCommand) start(ctx context.Context, m *setup.Machine, service bool
 			return err
 		}
 		text = fmt.Sprintf("%s serves clients, now and after each boot.\n", m.Config.NodeID)
+	} else if s.file == setup.DefaultFile && setup.CheckService(ctx) == nil {
+		text += "Start the POP: sudo systemctl enable --now edgeproxy\n"
 	} else {
 		text += fmt.Sprintf("Start the POP: edgeproxy serve --config %s\n", shellword.Quote(s.file))
 	}
@@ -224,7 +226,7 @@ func describeAccess(c *config.Config) string {
 	if c.Listen == config.Off {
 		text = "An app is reachable only through a service:\n  edgeproxy service add APP --listen :PORT\n"
 	}
-	text += "To serve a web site by HTTPS:\n  edgeproxy service add APP --website --host NAME --cert acme\n"
+	text += "To serve a web site by HTTPS:\n  edgeproxy expose :PORT --host NAME\n"
 	if c.APIToken == "" {
 		return text + fmt.Sprintf("Every user and program of this machine can change the mesh at %s.\n"+
 			"To prevent that, set api_token. A mesh made with --secure has one.\n", c.APIAddr)

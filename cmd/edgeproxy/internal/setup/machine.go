@@ -227,6 +227,9 @@ func (m *Machine) Firewall() []string {
 			open[p.Purpose] = append(open[p.Purpose], fmt.Sprintf("%d/%s", p.Addr.Port(), p.Network))
 		}
 	}
+	if len(open) > 0 { // not among Ports: the POP listens there only when it has a site
+		open["clients, for web sites"] = []string{"80/tcp", "443/tcp"}
+	}
 	if len(m.Config.PublicZones) > 0 { // not one of Ports: the POP answers beside another DNS server of this machine
 		open["everybody"] = []string{"53/tcp", "53/udp"}
 	}

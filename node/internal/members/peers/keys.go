@@ -32,6 +32,8 @@ type Keys struct {
 	added   map[string]time.Time // when this process first read each key of known
 	unsaved map[string]string    // seen, but not in the table yet
 	missing map[string]time.Time // POPs whose rows have disappeared from the table, and when
+
+	rejected map[string]bool // see Rejected
 }
 
 // forgetAfter is the time after which the POP of a missing row counts as forgotten. If the
@@ -43,7 +45,8 @@ const saveKeyRetry = 10 * time.Second
 
 // NewKeys returns keys that Run saves to the store. None are known until Load is called.
 func NewKeys(store *sqlite.Store, log zerolog.Logger) *Keys {
-	return &Keys{store: store, log: log, wakeup: make(chan struct{}, 1), known: map[string]string{}, unsaved: map[string]string{}, missing: map[string]time.Time{}}
+	return &Keys{store: store, log: log, wakeup: make(chan struct{}, 1), known: map[string]string{},
+		unsaved: map[string]string{}, missing: map[string]time.Time{}, rejected: map[string]bool{}}
 }
 
 // Load updates the keys from the rows of the table.
@@ -123,13 +126,25 @@ func (k *Keys) Verify(h gossip.Hello) error {
 		first, ok = k.unsaved[h.Node]
 	}
 	if ok && first != key {
+		k.rejected[h.Node] = true
 		return fmt.Errorf("the POP name %s is bound to another key: an earlier POP used this name; if its machine was replaced or is gone for good, run on another POP: edgeproxy pop forget %s", h.Node, shellword.Quote(h.Node))
 	}
+	delete(k.rejected, h.Node)
 	if !ok {
 		k.unsaved[h.Node] = key
 		wakeup.Send(k.wakeup)
 	}
 	return nil
+}
+
+// Rejected returns the POPs for which the last call of Verify has failed.
+func (k *Keys) Rejected() (pops []string) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	for node := range k.rejected {
+		pops = append(pops, node)
+	}
+	return pops
 }
 
 // IsKeyMismatch reports whether the text with which another POP rejects this one is the error of its Verify.

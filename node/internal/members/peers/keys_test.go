@@ -52,6 +52,13 @@ func TestAnotherKey(t *testing.T) {
 	if err == nil || !strings.HasSuffix(err.Error(), "edgeproxy pop forget 'us-1; reboot'") {
 		t.Errorf("%v", err)
 	}
+	if got := p.Rejected(); len(got) != 1 || got[0] != name {
+		t.Errorf("rejected are %q", got)
+	}
+	p.Load(nil)
+	if err := p.Verify(gossip.Hello{Node: name}); err != nil || p.Rejected() != nil {
+		t.Errorf("after the name is forgotten: %v, %q", err, p.Rejected())
+	}
 }
 
 func TestAddedAfter(t *testing.T) {

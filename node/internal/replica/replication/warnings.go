@@ -42,6 +42,8 @@ type Condition struct {
 	LostLog      string   // what has happened to the write-ahead log before the start
 	Expelling    []string // the POPs whose expulsion is incomplete
 	Joining      []string // the POPs whose keys are so new that the membership may not know them yet
+	RejectedKeys []string // the POPs whose last connection had another key than their name is bound to
+	Rejection    string   // the POP that rejects this one, and its reason
 	SyncOverdue  bool     // the first sync takes longer than a routine start
 	HubProblems  []string
 	Offset       time.Duration // of mesh time from this machine's clock
@@ -53,6 +55,7 @@ func (r *Replication) Condition() Condition {
 	c := Condition{Unsent: r.records.Unsent(), Expelling: r.expulsion.incomplete(), HubProblems: r.cfg.Overlay.HubProblems(), Offset: r.streams.Offset(), Paths: r.Paths()}
 	c.SyncOverdue = len(r.Waiting()) > 0 && time.Since(r.cfg.Started) > syncTimeout
 	c.Joining = r.db.KnownKeys.AddedAfter(time.Now().Add(-joiningTime))
+	c.RejectedKeys, c.Rejection = r.db.KnownKeys.Rejected(), r.streams.Refusal()
 	c.Paused, c.StoreProblem = r.db.Store.Paused(), r.StoreProblem()
 	if c.StoreProblem != "" {
 		c.Unstored = r.store.Unstored()

@@ -132,7 +132,8 @@ func strandedBackends(v *view) []api.Warning {
 	if names == nil {
 		return nil
 	}
-	text := "these backends are behind a POP that is not in the mesh: " + Names(names) + "; remove them, or give them another --pop"
+	text := "these backends are behind a POP that is not in the mesh: " + Names(names) +
+		"; unless a new machine will join under that name, remove them, or give them another --pop"
 	return []api.Warning{{Text: text, Command: "edgeproxy backend remove " + shellword.Quote(last)}}
 }
 
