@@ -31,7 +31,7 @@ type guide struct {
 
 // guides are the pages in docs that are not in docs/guides, or need more than the zero value.
 var guides = map[string]guide{
-	"../README.md":              {fresh: true, section: "A web site on three machines", prepare: (*guideStage).installShop, check: (*guideStage).visitShop},
+	"../README.md":              {fresh: true, section: readmeSection, prepare: (*guideStage).exposeInTerminal, check: (*guideStage).visitExposedSites},
 	"guides/first-mesh.md":      {fresh: true},
 	"guides/install.md":         {fresh: true},
 	"guides/deploy.md":          {prepare: (*guideStage).startNextVersion},
@@ -147,19 +147,6 @@ func (s *guideStage) installPackages() {
 	s.run(slices.DeleteFunc(steps, func(step harness.GuideStep) bool { return !strings.Contains(step.Command, "dpkg -i") }))
 }
 
-// installShop installs the packages, and the single-page app of the README.
-func (s *guideStage) installShop() {
-	s.installPackages()
-	for _, name := range []string{"eu", "us"} {
-		s.machines[name].run("mkdir /srv/site && echo '<h1>Shop</h1>' >/srv/site/index.html")
-	}
-}
-
-func (s *guideStage) visitShop() {
-	s.expect("a page", "ap", "curl -s https://www.example.com/cart", "<h1>Shop</h1>")
-	s.expect("the API", "ap", "curl -s https://www.example.com/api/info", "{...web-...}")
-}
-
 // startMock starts one more app at a port of 127.0.0.1.
 func (s *guideStage) startMock(machine string, port int) {
 	s.machines[machine].startListener(port, fmt.Sprint("/mnt/mock-backend -addr 127.0.0.1 -port ", port))
@@ -202,7 +189,8 @@ func (s *guideStage) run(steps []harness.GuideStep) {
 	for _, step := range steps {
 		s.t.Logf("%s: %s$ %s", step.Place, step.Machine, step.Command)
 		err := s.try(step)
-		if err != nil && len(step.Output) > 0 {
+		waitsByItself := strings.Contains(step.Command, "edgeproxy expose")
+		if err != nil && len(step.Output) > 0 && !waitsByItself {
 			err = harness.WaitFor(time.Minute, func() error { return s.try(step) })
 		}
 		if err != nil {
