@@ -27,11 +27,12 @@ type guide struct {
 	check   func(s *guideStage) // shows what the commands of the page do not, after the last one
 	image   string              // of the machines; "": needs.MachineImage
 	section string              // the only one whose commands are run; "": all
+	onlyEU  bool                // the authority finds only eu in DNS
 }
 
 // guides are the pages in docs that are not in docs/guides, or need more than the zero value.
 var guides = map[string]guide{
-	"../README.md":              {fresh: true, section: readmeSection, prepare: (*guideStage).exposeInTerminal, check: (*guideStage).visitExposedSites},
+	"../README.md":              {fresh: true, onlyEU: true, section: readmeSection, prepare: (*guideStage).exposeInTerminal, check: (*guideStage).visitExposedSites},
 	"guides/first-mesh.md":      {fresh: true},
 	"guides/install.md":         {fresh: true},
 	"guides/deploy.md":          {prepare: (*guideStage).startNextVersion},
@@ -58,7 +59,7 @@ func TestGuides(t *testing.T) {
 	for page, g := range allGuides(t) {
 		t.Run(strings.TrimSuffix(filepath.Base(page), ".md"), func(t *testing.T) {
 			needs.Declare(t)
-			s := newGuideStage(t, cmp.Or(g.image, needs.MachineImage))
+			s := newGuideStage(t, g)
 			if !g.fresh {
 				s.run(harness.ReadSteps(t, "guides/first-mesh.md", "Start"))
 				// That section writes its last rows at us, and most pages go on at eu.
@@ -103,19 +104,23 @@ type guideStage struct {
 	token    string            // the last join token that a command has printed
 }
 
-func newGuideStage(t *testing.T, image string) *guideStage {
+func newGuideStage(t *testing.T, g guide) *guideStage {
 	t.Helper()
 	s := &guideStage{t: t, machines: map[string]*machine{}}
 	network, gateway := createNetwork(t)
 	var replacements []string
 	var addrs []netip.Addr
 	for _, m := range guideMachines {
-		s.machines[m.name] = startMachine(t, image, network, m.name)
+		s.machines[m.name] = startMachine(t, cmp.Or(g.image, needs.MachineImage), network, m.name)
 		replacements = append(replacements, m.addr, s.machines[m.name].addr)
 		addrs = append(addrs, netip.MustParseAddr(s.machines[m.name].addr))
 	}
 	s.addrs = strings.NewReplacer(replacements...)
-	ca := harness.StartCertAuthority(t, gateway, 80, 443, addrs...)
+	inDNS := addrs
+	if g.onlyEU {
+		inDNS = addrs[:1]
+	}
+	ca := harness.StartCertAuthority(t, gateway, 80, 443, inDNS...)
 	s.roots = ca.Roots
 	serverRoot, err := os.ReadFile(ca.CAFile)
 	if err != nil {

@@ -26,6 +26,7 @@ func (s *guideStage) visitExposedSites() {
 	s.machines["us"].run("mkdir /srv/site && echo '<h1>Shop</h1>' >/srv/site/index.html")
 	s.expect("a directory", "us", "cd /srv && sudo edgeproxy expose site --spa", "https://198.51.100.7 is served by us")
 	s.expect("its page", "ap", "curl -sk https://192.0.2.44/cart", "<h1>Shop</h1>")
+	s.machines["us"].run("echo 'hosts: files' >/etc/nsswitch.conf") // no resolver is asked
 	s.expect("no DNS record", "us", "! sudo edgeproxy expose :3000 --host none.invalid --cert self-signed --timeout 1ms",
 		"DNS has no address for none.invalid;")
 }

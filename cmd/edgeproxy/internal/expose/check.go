@@ -78,8 +78,8 @@ func (p *Plan) checkCertificate(ctx context.Context, pop *api.Client) error {
 		switch isIssued := c.Issuer != "" && !slices.ContainsFunc(c.Missing, isRequested); {
 		case isIssued || !slices.Contains(c.Apps, p.Site.App):
 		case c.Problem != "" && c.Step == "":
-			return fmt.Errorf("%w: %s\nthe name must lead to the POPs, and their ports 80 and 443 must be open; then order again:"+
-				"\n  edgeproxy cert renew %s", ErrOrderFailed, c.Problem, shellword.Quote(p.Site.App))
+			return fmt.Errorf("%w: %s\nwhen you have corrected the cause, order again:\n  edgeproxy cert renew %s",
+				ErrOrderFailed, c.Problem, shellword.Quote(p.Site.App))
 		default:
 			return errors.New("the certificate is not issued yet: " + cmp.Or(c.Step, "the order is due"))
 		}
