@@ -19,6 +19,8 @@ func (s *guideStage) exposeInTerminal() {
 	s.expect("the answer no", "eu", "! "+typing(`no\n`), "edgeproxy init --secure")
 	s.expect("the answer yes", "eu", typing(`yes\nfrankfurt\n\n203.0.113.10\n`),
 		"edgeproxy join TOKEN", "The API needs a token,", "80/tcp 443/tcp", "the terms of", first.Output[0])
+	// The README's join then starts this POP.
+	s.expect("no start", "ap", "sudo edgeproxy join EPX2-… --region ap --public-addr 192.0.2.44 --no-start", "systemctl enable --now edgeproxy")
 }
 
 func (s *guideStage) visitExposedSites() {
