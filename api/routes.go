@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/edgeproxy/edgeproxy/internal/fileheader"
 	"github.com/edgeproxy/edgeproxy/internal/routes"
 	"github.com/edgeproxy/edgeproxy/internal/text/rawurl"
 	"github.com/edgeproxy/edgeproxy/internal/ways"
@@ -93,7 +94,7 @@ func explainAtSite(ctx context.Context, pop POP, client netip.Addr, u *url.URL, 
 		return withAnswer(e, "503, because "+way.Apps[0].Cause), nil
 	}
 	if e.Path = path; d.Strip {
-		e.Path = cmp.Or(d.Rest, "/")
+		e.Path = d.AppPath()
 	}
 	if d.OtherApp() != "" {
 		e.Conditions = append(e.Conditions, "If the file is missing, or the method is neither GET nor HEAD, the app "+d.IfMissing+" gets the request.")
@@ -103,12 +104,29 @@ func explainAtSite(ctx context.Context, pop POP, client netip.Addr, u *url.URL, 
 	if ways.Options(s, way.Target).AffinityCookie {
 		e.Conditions = append(e.Conditions, "A browser with the affinity cookie keeps its backend.")
 	}
-	if b, err := pop.Backend(ctx, e.Chosen); err == nil && b.Files != "" { // it fails if no backend was chosen
+	if b, err := pop.Backend(ctx, e.Chosen); err == nil && b.PHP != "" { // it fails if no backend was chosen
+		e.Conditions = append(e.Conditions, phpConditions(routes.NewTable(s.Routes), &d, ways.Host(u), path, b)...)
+	} else if err == nil && b.Files != "" {
 		e.Conditions = append(e.Conditions, fileConditions(routes.NewTable(s.Routes), &d, ways.Host(u), path, b.SPA)...)
 	} else if err == nil {
 		e.Conditions = append(e.Conditions, describeEndpoint(b, &d)...)
 	}
 	return e, nil
+}
+
+// phpConditions says how a PHP site serves a path, and which refusals depend on the file that it chooses.
+func phpConditions(table *routes.Table, d *routes.Decision, host, path string, b Backend) []string {
+	all := []string{fmt.Sprintf("php-fpm at %s runs the scripts of %s, and /index.php if the path names no file.", b.PHP, b.Files)}
+	for _, file := range []string{fileheader.IndexScript, fileheader.IndexPage, fileheader.FrontScript} {
+		switch guard := new(table.MatchImplied(host, path, file, d)).Guard(); {
+		case guard == routes.Guard{}:
+		case file == fileheader.FrontScript:
+			all = append(all, fmt.Sprintf("The route of %s %s.", file, guard))
+		case strings.HasSuffix(path, "/") && (path != d.Root() || file == fileheader.IndexPage):
+			all = append(all, fmt.Sprintf("If %s exists, its route %s.", path+file, guard))
+		}
+	}
+	return all
 }
 
 // fileConditions describes the refusals that depend on which file a directory sends for a path.
@@ -125,7 +143,7 @@ func fileConditions(table *routes.Table, d *routes.Decision, host, path string, 
 	}
 	if page := d.OtherPage(); page != "" {
 		add("The route of %s %s.", d.Root()+page[1:])
-	} else if isSPA && d.IfMissing == "" && path != d.Root() {
+	} else if isSPA && d.IfMissing == "" && d.Rewrite == "" && path != d.Root() {
 		add("If the file is missing, --spa leads to %s, which %s.", d.Root()+"index.html")
 	}
 	return all

@@ -137,7 +137,7 @@ func (s *shownSite) text() string {
 	}
 	for _, r := range routes.ForPeople(v.Routes) {
 		words := r.String()
-		if w, d := ways.Find(s.snap, &site, r.Host, r.Path); r.Target() == "" && d.Redirect == "" && d.Status == 0 {
+		if w, d := ways.Find(s.snap, &site, r.Host, r.Sample()); r.Target() == "" && d.Redirect == "" && d.Status == 0 {
 			words += " (app " + w.Target.App + ")"
 		}
 		text += fact("route", words)
@@ -195,7 +195,8 @@ func (s *shownSite) backendLines(app string) string {
 		if b.App != app {
 			continue
 		}
-		line := fmt.Sprintf("%s: %s, %s%s, %d", b.ID, b.State, cmp.Or(b.Files, b.Addr), around(" at ", b.POP, ""), b.Connections-b.FreeStreams)
+		line := fmt.Sprintf("%s: %s, %s%s, %d", b.ID, b.State, cmp.Or(b.Files, b.Addr)+around(" with PHP (", b.PHP, ")"),
+			around(" at ", b.POP, ""), b.Connections-b.FreeStreams)
 		if b.HardLimit > 0 {
 			line += fmt.Sprint(" of ", b.HardLimit)
 		}

@@ -88,7 +88,7 @@ func (x *exchange) judge(status int, h http.Header) (cache.Policy, cache.Reason)
 		return cache.Policy{}, hasStandIn
 	}
 	byRoutes := http.Header{}
-	x.setAnswerHeaders(byRoutes, http.StatusOK)
+	x.setHeaders(byRoutes, http.StatusOK, x.headersFor(h, x.isFromDirectory()))
 	policy, why := cache.Judge(cache.Answer{Status: status, Header: h, ByRoutes: byRoutes, Logins: c.logins, IsFile: x.isFromDirectory()})
 	if why == "" && c.wanted != nil && c.wanted.Differs(cache.VersionOf(status, h)) {
 		why = notTheSame
@@ -114,7 +114,7 @@ func (c *caching) admit(why cache.Reason, length int64) bool {
 
 // newEntry returns an entry without a body.
 func (x *exchange) newEntry(status int, h http.Header) *cache.Entry {
-	e := &cache.Entry{Status: status, Header: h.Clone(), IsFile: x.isFromDirectory()}
+	e := &cache.Entry{Status: status, Header: h.Clone(), IsFile: x.isFromDirectory(), Implied: x.files.implied}
 	removeHopByHop(e.Header)
 	if e.Header["Date"] == nil {
 		e.Header.Set("Date", time.Now().UTC().Format(http.TimeFormat))

@@ -30,6 +30,7 @@ func oldPOPs(v *view) []api.Warning {
 	}
 	check(poplist.Tunnels, "--pop", func(b *mesh.Backend) bool { return b.At != "" })
 	check(poplist.Endpoints, "unix: and https://", func(b *mesh.Backend) bool { return !b.Transport.IsPlainTCP() })
+	check(poplist.PHP, "--php", (*mesh.Backend).RunsPHP)
 	check(poplist.HostNames, "host names", func(b *mesh.Backend) bool { return b.Host != "" })
 	check(poplist.GRPCChecks, "gRPC health checks", func(b *mesh.Backend) bool { return b.Check != nil && b.Check.IsGRPC() })
 	check(poplist.GRPCChecks, "a primary by host name", func(b *mesh.Backend) bool { // the same version brought both
@@ -41,8 +42,8 @@ func oldPOPs(v *view) []api.Warning {
 // optionsLacking returns a warning for each option that a service sets, and that a POP lacks.
 func optionsLacking(v *view, s *mesh.Service) (all []api.Warning) {
 	for _, word := range s.Routes.NewWords() {
-		if pops := v.pops.Lacking(poplist.RouteWords); len(pops) > 0 {
-			all = append(all, tooOld(pops, word+" in a route", "the service "+s.App))
+		if pops := v.pops.Lacking(poplist.RouteWords[word.Since]); len(pops) > 0 {
+			all = append(all, tooOld(pops, word.Name+" in a route", "the service "+s.App))
 		}
 	}
 	for _, c := range mesh.Tables.Get("services").Options {
