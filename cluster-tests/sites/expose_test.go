@@ -45,10 +45,10 @@ func TestExposeAtTwoPOPs(t *testing.T) {
 	m, eu, us := planExposeMesh(t)
 	eu.Start(t)
 	const host, app = " --host Shop.localhost", "shop-localhost-2"
-	addr := startEmptyApp(t)
+	addr, listen := startEmptyApp(t), harness.FreeAddress(t) // only eu can listen there, because it starts first
 	eu.MustRun(t, "backend", "add", "db", "--app", "shop-localhost", "--addr", addr)
 	var first struct{ App, Change string }
-	out := expectExpose(t, eu, addr+host+" --json --listen "+harness.FreeAddress(t), 0, "self-signed", "served_by")
+	out := expectExpose(t, eu, addr+host+" --json --listen "+listen, 0, "self-signed", "served_by")
 	if err := json.Unmarshal([]byte(out), &first); err != nil || first.App != app {
 		t.Fatalf("the app is %q (%v), want an unused name", first.App, err)
 	}
@@ -57,7 +57,7 @@ func TestExposeAtTwoPOPs(t *testing.T) {
 
 	us.Start(t)
 	expectExpose(t, us, us.Dir+host, 1, "do not mix", "route set "+app)
-	expectExpose(t, us, startEmptyApp(t)+host+" --no-wait", 0, "added backend "+app+"-us") // eu has the site's port
+	expectExpose(t, us, startEmptyApp(t)+host+" --no-wait", 0, "added backend "+app+"-us")
 	harness.WaitForStateOnAll(t, harness.WaitTimeout, m.POPs, app+"-us", "up")
 	before := eu.MustRun(t, "export")
 	harness.ExpectWords(t, before, "cache: true", "192.0.2.1")
@@ -70,7 +70,7 @@ func TestExposeAtTwoPOPs(t *testing.T) {
 	eu.MustRun(t, "service", "set", app, "--to", "shop-localhost")
 	expectExpose(t, eu, addr+host, 1, "has --to", "backend add")
 
-	out = expectExpose(t, eu, addr+" --json --listen "+harness.FreeAddress(t), 0, `"https://127.`)
+	out = expectExpose(t, eu, addr+" --json --listen "+listen, 0, `"https://127.`)
 	if err := json.Unmarshal([]byte(out), &first); err != nil {
 		t.Fatal(err)
 	}
@@ -108,6 +108,8 @@ func TestExposeNamesWhatIsMissing(t *testing.T) {
 	}
 	expectExpose(t, p, dir+listen+" --spa --host d.localhost", 0, "is served by eu")
 	expectExpose(t, p, dir+"/ --host d.localhost", 0, "nothing is changed")
+	p.MustRun(t, "backend", "set", "d-localhost-eu", "--spa=false", "--php", harness.RefusingAddr(t).String())
+	expectExpose(t, p, p.Dir+" --host d.localhost", 1, "runs PHP", "--php 127.")
 }
 
 func TestExposeAtPOPOfVersion05(t *testing.T) {

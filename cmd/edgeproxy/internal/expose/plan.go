@@ -166,6 +166,8 @@ func (p *Plan) checkBackends(all []api.Backend) error {
 	for _, b := range all {
 		has := fmt.Sprintf("has the backend %s (%s)", b.ID, cmp.Or(b.Files, b.Addr))
 		switch {
+		case b.PHP != "" && r.Files != "":
+			return p.refuse(has+", which runs PHP; name the php-fpm of this machine", add+" --php "+shellword.Quote(b.PHP))
 		case (b.Files == "") != (r.Files == ""):
 			return p.refuse(has+", and servers and directories do not mix; give the new backend a path of its own",
 				"route set "+shellword.Quote(p.Site.App)+" /PATH --to APP", p.addCommand("APP"))
