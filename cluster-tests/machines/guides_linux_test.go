@@ -27,11 +27,12 @@ type guide struct {
 	check   func(s *guideStage) // shows what the commands of the page do not, after the last one
 	image   string              // of the machines; "": needs.MachineImage
 	section string              // the only one whose commands are run; "": all
+	onlyEU  bool                // the authority finds only eu in DNS
 }
 
 // guides are the pages in docs that are not in docs/guides, or need more than the zero value.
 var guides = map[string]guide{
-	"../README.md":              {fresh: true, section: "A web site on three machines", prepare: (*guideStage).installShop, check: (*guideStage).visitShop},
+	"../README.md":              {fresh: true, onlyEU: true, section: readmeSection, prepare: (*guideStage).exposeInTerminal, check: (*guideStage).visitExposedSites},
 	"guides/first-mesh.md":      {fresh: true},
 	"guides/install.md":         {fresh: true},
 	"guides/deploy.md":          {prepare: (*guideStage).startNextVersion},
@@ -59,7 +60,7 @@ func TestGuides(t *testing.T) {
 	for page, g := range allGuides(t) {
 		t.Run(strings.TrimSuffix(filepath.Base(page), ".md"), func(t *testing.T) {
 			needs.Declare(t)
-			s := newGuideStage(t, cmp.Or(g.image, needs.MachineImage))
+			s := newGuideStage(t, g)
 			if !g.fresh {
 				s.run(harness.ReadSteps(t, "guides/first-mesh.md", "Start"))
 				// That section writes its last rows at us, and most pages go on at eu.
@@ -104,19 +105,23 @@ type guideStage struct {
 	token    string            // the last join token that a command has printed
 }
 
-func newGuideStage(t *testing.T, image string) *guideStage {
+func newGuideStage(t *testing.T, g guide) *guideStage {
 	t.Helper()
 	s := &guideStage{t: t, machines: map[string]*machine{}}
 	network, gateway := createNetwork(t)
 	var replacements []string
 	var addrs []netip.Addr
 	for _, m := range guideMachines {
-		s.machines[m.name] = startMachine(t, image, network, m.name)
+		s.machines[m.name] = startMachine(t, cmp.Or(g.image, needs.MachineImage), network, m.name)
 		replacements = append(replacements, m.addr, s.machines[m.name].addr)
 		addrs = append(addrs, netip.MustParseAddr(s.machines[m.name].addr))
 	}
 	s.addrs = strings.NewReplacer(replacements...)
-	ca := harness.StartCertAuthority(t, gateway, 80, 443, addrs...)
+	inDNS := addrs
+	if g.onlyEU {
+		inDNS = addrs[:1]
+	}
+	ca := harness.StartCertAuthority(t, gateway, 80, 443, inDNS...)
 	s.roots = ca.Roots
 	serverRoot, err := os.ReadFile(ca.CAFile)
 	if err != nil {
@@ -146,19 +151,6 @@ setsid /mnt/mock-backend -id web-$(hostname) -region x -addr 127.0.0.1 -port 300
 func (s *guideStage) installPackages() {
 	steps := harness.ReadSteps(s.t, "guides/first-mesh.md", "Start")
 	s.run(slices.DeleteFunc(steps, func(step harness.GuideStep) bool { return !strings.Contains(step.Command, "dpkg -i") }))
-}
-
-// installShop installs the packages, and the single-page app of the README.
-func (s *guideStage) installShop() {
-	s.installPackages()
-	for _, name := range []string{"eu", "us"} {
-		s.machines[name].run("mkdir /srv/site && echo '<h1>Shop</h1>' >/srv/site/index.html")
-	}
-}
-
-func (s *guideStage) visitShop() {
-	s.expect("a page", "ap", "curl -s https://www.example.com/cart", "<h1>Shop</h1>")
-	s.expect("the API", "ap", "curl -s https://www.example.com/api/info", "{...web-...}")
 }
 
 // startMock starts one more app at a port of 127.0.0.1.
@@ -203,7 +195,8 @@ func (s *guideStage) run(steps []harness.GuideStep) {
 	for _, step := range steps {
 		s.t.Logf("%s: %s$ %s", step.Place, step.Machine, step.Command)
 		err := s.try(step)
-		if err != nil && len(step.Output) > 0 {
+		waitsByItself := strings.Contains(step.Command, "edgeproxy expose")
+		if err != nil && len(step.Output) > 0 && !waitsByItself {
 			err = harness.WaitFor(time.Minute, func() error { return s.try(step) })
 		}
 		if err != nil {
