@@ -32,6 +32,7 @@ func TestPHPRequestReachesItsScriptOrFile(t *testing.T) {
 		"GET /picture.php":                {"status 404"},
 		"GET /out.php":                    {"status 404"},
 		"GET /../outside.php":             {"status 404"},
+		"GET /../missing":                 {"status 404"},
 		"GET /.git/a.php":                 {"status 404"},
 		"GET /job.php~":                   {"status 404"},
 		"GET /text.txt":                   {"status 404"},
@@ -80,6 +81,9 @@ func TestPHPIsAnApp(t *testing.T) {
 	hash, _ := bcrypt.GenerateFromPassword([]byte("secret"), bcrypt.MinCost) // the cost is valid
 	s.run(t, "route set web /up/x/index.php --force --user team:"+string(hash))
 	s.expect(t, "GET /up/x/", "status 401")
+	s.run(t, "route set web /index.php --force --user team:"+string(hash))
+	s.expect(t, "GET /post", "status 403")
+	s.expect(t, "GET /a.css", "a style")
 }
 
 func TestEndingsGuardTheScriptThatAPathImplies(t *testing.T) {
@@ -102,6 +106,8 @@ func TestEndingsGuardTheScriptThatAPathImplies(t *testing.T) {
 		s.expect(t, "GET "+path, "SCRIPT_NAME=/index.php;")
 	}
 	s.run(t, "route set web =/up/x/index.php --to web")
+	writeFiles(t, s.dir+"/1", map[string]string{"up/X/index.php": phpScript})
+	s.expect(t, "GET /up/X/?closed", "!status 200")
 	s.expect(t, "GET /up/x/", "SCRIPT_NAME=/up/x/index.php;")
 
 	s.run(t, "route set web /*.php --allow 192.0.2.0/24")
@@ -143,6 +149,21 @@ func TestWaitingRequestsSurviveAReloadAndARestartOfPHP(t *testing.T) {
 		clients.Wait()
 		s.awaitRuns(t, waiting, len(s.pops))
 	}
+}
+
+func TestUploadThatIsCancelledWhileItWaitsNeverRuns(t *testing.T) {
+	s := startPHPSite(t)
+	awaitConnections := func(n int64) { s.near.WaitFor(t, func() error { return s.near.CheckConnections("web-1", n) }) }
+	go sendTo(t.Context(), s.near, "GET /busy?until=free", nil)
+	s.awaitRuns(t, "/busy", 1)
+	ctx, leave := context.WithCancel(t.Context())
+	go sendTo(ctx, s.near, "PUT /cancelled", strings.NewReader("abc"))
+	awaitConnections(2)
+	leave()
+	awaitConnections(1)
+	writeFiles(t, s.dir, map[string]string{"free": ""})
+	s.expect(t, "GET /later", "status 200")
+	s.awaitRuns(t, "/cancelled", 0)
 }
 
 func TestCancelledScriptKeepsItsSlot(t *testing.T) {

@@ -137,10 +137,10 @@ func (r Route) givesPagesLifetime() bool {
 	return slices.ContainsFunc([]string{".html", ".htm", ".json"}, r.HasEnding) && slices.ContainsFunc(r.Settings["response_header"], isLifetime)
 }
 
-// MatchImplied returns the restrictions that endings have for a file which a PHP site chooses for a request. file is
-// an index of the path's directory, or with a slash before it the front controller. No status closes that one.
+// MatchImplied returns the restrictions of a file that a PHP site chooses for a request. file is an index of the
+// path's directory, or with a slash before it the front controller. No route's status closes that one.
 func (t *Table) MatchImplied(host, path, file string, request *Decision) (d Decision) {
-	if !t.restrictsEndings {
+	if !t.restrictsImplied {
 		return d
 	}
 	isFront := strings.HasPrefix(file, "/")
@@ -149,12 +149,26 @@ func (t *Table) MatchImplied(host, path, file string, request *Decision) (d Deci
 	}
 	hits := t.find(nil, host, looseReading(path+"/"+file), true)
 	for _, h := range hits {
-		if h.Endings != "" && h.allow != nil {
+		isMissed := isFront && h.namesIndexScript() && !slices.ContainsFunc(request.hits, h.hasSameRule)
+		if h.allow != nil && (h.Endings != "" || isMissed) {
 			d.allows = append(d.allows, *h.allow)
 		}
+		if users := h.Value("user"); isMissed && users != "" && users != Off { // the request was not asked for that password
+			d.Status = 403
+		}
 	}
-	if acting := actingRule(hits); acting != nil && acting.Endings != "" && !isFront {
+	if acting := actingRule(t.withoutLooseExceptions(hits, host, path+"/"+file)); acting != nil && acting.Endings != "" && !isFront {
 		d.Action = *acting.action
 	}
 	return d
+}
+
+func (p Place) namesIndexScript() bool { return strings.HasSuffix(p.Path, "/"+indexScript) }
+
+func (h hit) hasSameRule(other hit) bool { return h.rule == other.rule }
+
+// withoutLooseExceptions drops the exact routes that match only another spelling of the path, which is another file.
+func (t *Table) withoutLooseExceptions(hits []hit, host, path string) []hit {
+	plain := t.find(nil, host, slices.DeleteFunc(plainReading(path), func(s string) bool { return s == "" }), false)
+	return slices.DeleteFunc(hits, func(h hit) bool { return h.Exact && !slices.ContainsFunc(plain, h.hasSameRule) })
 }

@@ -11,7 +11,7 @@ type Table struct {
 	root     node
 	reserved []Header // removed from each request, unless its routes set them
 
-	restrictsEndings bool
+	restrictsImplied bool
 }
 
 // indexName is the file that web servers send for the path of its directory.
@@ -41,7 +41,7 @@ func NewTable(list List) *Table {
 		}
 		added := newRule(r)
 		t.reserveUserHeaders(added)
-		t.restrictsEndings = t.restrictsEndings || r.Endings != "" && added.restricts
+		t.restrictsImplied = t.restrictsImplied || (r.Endings != "" || r.namesIndexScript()) && added.restricts
 		n.rules = append(n.rules, added)
 		slices.SortFunc(n.rules, compareRules)
 	}

@@ -132,3 +132,6 @@ func (s *Store) useLocked(e *Entry, delta int) {
 		s.used -= e.size
 	}
 }
+
+// IsPersonal reports whether the entry was made for a login.
+func (e *Entry) IsPersonal() bool { return e.policy.personal }

@@ -24,8 +24,9 @@ type caching struct {
 	hit       bool   // the app was not asked
 	showsTags bool   // the answer goes to a trusted forwarder
 
-	servesEntry bool // the client gets a cached response, also an expired or renewed one
-	entryIsFile bool
+	servesEntry   bool // the client gets a cached response, also an expired or renewed one
+	entryIsFile   bool
+	entryIsShared bool
 
 	logins      []string       // names of the headers that may be logins; not set for a fresh hit
 	wanted      *cache.Version // if not nil, the POP asks for what visitors have got, and keeps nothing else

@@ -37,7 +37,7 @@ func (x *exchange) serveEntry(e *cache.Entry, now time.Time) {
 	if e.IsFile && x.refuseFile(e.Status, e.Header, http.NoBody) || x.refuseImplied(e.Implied, http.NoBody) {
 		return
 	}
-	x.caching.servesEntry, x.caching.entryIsFile = true, e.IsFile
+	x.caching.servesEntry, x.caching.entryIsFile, x.caching.entryIsShared = true, e.IsFile, !e.IsPersonal()
 	if e.IsLarge() {
 		defer x.server.Cache.Hold(e)()
 	}

@@ -30,8 +30,8 @@ func (x *exchange) setHeadersByEnding(h http.Header, status int) {
 	if isCached {
 		isFile = x.caching.entryIsFile
 	}
-	isFromApp := !isFile && !isCached && !x.byRoute
-	isPersonal := isFromApp && (h["Set-Cookie"] != nil || x.HasLogin())
+	isFromApp, isShared := !isFile && !x.byRoute, isCached && x.caching.entryIsShared
+	isPersonal := isFromApp && (h["Set-Cookie"] != nil || !isShared && x.HasLogin())
 	x.setHeaders(h, status, x.headersFor(h, isFile))
 	keepsOldHeader := status == http.StatusNotModified && h["Cache-Control"] == nil // a new one would end the browser's lifetime
 	if isPersonal && !keepsOldHeader {

@@ -80,6 +80,17 @@ func Begin(conn net.Conn, head []byte) error {
 	return awaitWorker(conn)
 }
 
+// BeginUpload is Begin for a request with a body. It holds the last record back until a worker is there. Otherwise a
+// request that is cancelled while it waits would still run, with an empty body.
+func BeginUpload(conn net.Conn, head []byte) error {
+	last := len(head) - headerSize
+	if err := Begin(conn, head[:last]); err != nil {
+		return err
+	}
+	_, err := conn.Write(head[last:])
+	return err
+}
+
 // WriteBody sends a body, which may be nil. It closes conn if it cannot read all of it. It ignores a failed write,
 // because a script may respond without reading.
 func WriteBody(conn io.WriteCloser, body io.Reader) {

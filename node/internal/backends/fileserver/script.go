@@ -39,6 +39,9 @@ func (d Dir) findScript(r *http.Request) (*Script, error) {
 	}
 	defer dir.Close()
 	name := mergeSlashes(r.URL.Path)
+	if strings.Contains(name+"/", "/../") { // the result must not show what exists outside
+		return nil, nil
+	}
 	if start, _, isNamed := strings.Cut(name+"/", ".php/"); isNamed {
 		if script := d.scriptAt(dir, start+".php", ""); script != nil {
 			script.PathInfo = name[len(script.Name):]
@@ -73,7 +76,7 @@ func (d Dir) indexScript(r *http.Request, dir *handle, name string) *Script {
 
 // scriptAt returns the script with a path, or nil unless that leads to a .php file which passes the checks of files.
 func (d Dir) scriptAt(dir *handle, name, implied string) *Script {
-	if checkName(name) != errSource { // a dot segment has another error
+	if !isOnlySource(checkName(name)) {
 		return nil
 	}
 	file, err := locate(dir, "./"+name)
@@ -81,8 +84,11 @@ func (d Dir) scriptAt(dir *handle, name, implied string) *Script {
 		return nil
 	}
 	defer file.Close()
-	if d.Access.checkFile(dir, file) != errSource || d.Access.checkKind(file) != nil || path.Ext(file.path) != ".php" {
+	if !isOnlySource(d.Access.checkFile(dir, file)) || d.Access.checkKind(file) != nil || path.Ext(file.path) != ".php" {
 		return nil
 	}
 	return &Script{Root: dir.path, File: file.path, Name: name, Implied: implied}
 }
+
+// isOnlySource reports whether a check has refused a file for no other reason than that it is PHP source.
+func isOnlySource(err error) bool { return err == errSource }

@@ -81,7 +81,7 @@ func (s *Site) run(r *http.Request, script *fileserver.Script) (*http.Response, 
 	case err != nil:
 		return refusal(http.StatusRequestHeaderFieldsTooLarge, err.Error()), nil
 	}
-	conn, err := s.begin(r.Context(), head)
+	conn, err := s.begin(r.Context(), head, r.ContentLength > 0)
 	if err != nil {
 		return unsent(r, err)
 	}
@@ -105,7 +105,11 @@ func (s *Site) run(r *http.Request, script *fileserver.Script) (*http.Response, 
 }
 
 // begin returns a connection whose worker has got the head of a request. It is closed when ctx ends.
-func (s *Site) begin(ctx context.Context, head []byte) (net.Conn, error) {
+func (s *Site) begin(ctx context.Context, head []byte, hasBody bool) (net.Conn, error) {
+	sendHead := fastcgi.Begin
+	if hasBody {
+		sendHead = fastcgi.BeginUpload
+	}
 	for attempt := 1; ; attempt++ {
 		connecting, cancel := context.WithTimeout(ctx, connectTimeout)
 		socket, err := s.Dialer.DialPHP(connecting, s.Backend.PHP)
@@ -114,7 +118,7 @@ func (s *Site) begin(ctx context.Context, head []byte) (net.Conn, error) {
 			return nil, err
 		}
 		conn := requestConn{socket, context.AfterFunc(ctx, func() { socket.Close() })}
-		if err = fastcgi.Begin(socket, head); err == nil {
+		if err = sendHead(socket, head); err == nil {
 			return conn, nil
 		}
 		conn.Close()

@@ -59,6 +59,11 @@ func variables(r *http.Request, script *fileserver.Script) []fastcgi.Variable {
 }
 
 // isPassed reports whether PHP gets a header. It would take X_User and X.User for X-User, and Proxy for its own setting.
+// HTTP/2 can carry a Host beside the name that routes and the cache have seen.
 func isPassed(name string) bool {
-	return !strings.ContainsAny(name, "_. [") && name != "Proxy" && name != prefixHeader && name != fileheader.Closed
+	switch name {
+	case "Proxy", "Host", prefixHeader, fileheader.Closed:
+		return false
+	}
+	return !strings.ContainsAny(name, "_. [")
 }
