@@ -36,7 +36,7 @@ with ~restrict_~ fail closed instead: the POP serves the app at no listener, lea
 In the API, an option has its name without ~restrict_~.
 
 Commands and the API refuse to set an option that a POP of the mesh does not know. ~--force~, or ~"force": true~, sets it
-anyway. Before a rollback, see [Changes by version](changes.md#options-and-rollback).
+anyway. Before a rollback, see [Older POPs and rollbacks](rollback.md).
 `
 
 // TestReference checks that the page about tables is the one that follows from their declarations.

@@ -26,9 +26,9 @@ func TestVersionOfABuild(t *testing.T) {
 }
 
 func TestChangesHaveThisVersion(t *testing.T) {
-	page, err := os.ReadFile("../../docs/reference/changes.md")
+	page, err := os.ReadFile("../../CHANGELOG.md")
 	if first := regexp.MustCompile(`\n## ([0-9.]+)\n`).FindSubmatch(page); err != nil || string(first[1]) != sourceVersion {
-		t.Errorf("the first released version in docs/reference/changes.md must be %s: %v", sourceVersion, err)
+		t.Errorf("the first released version in CHANGELOG.md must be %s: %v", sourceVersion, err)
 	}
 }
 

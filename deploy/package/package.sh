@@ -120,7 +120,7 @@ write_contents() {
 
 # write_manual copies the manual, and the examples that it links to. They keep their paths, so that the links work.
 write_manual() {
-	cp -r --parents --no-preserve=mode README.md CONTRIBUTING.md SECURITY.md docs docker-compose.yaml bench/README.md geo/places.csv \
+	cp -r --parents --no-preserve=mode README.md CHANGELOG.md CONTRIBUTING.md SECURITY.md docs docker-compose.yaml bench/README.md geo/places.csv \
 		deploy/{cloud-init.yaml,fly,lab.yaml,prometheus} deploy/*.service $work/doc
 	find $work/doc -exec touch -d "@$SOURCE_DATE_EPOCH" {} +
 }
@@ -130,7 +130,7 @@ changelog() {
 	cat <<-END
 		edgeproxy ($PACKAGE_VERSION) unstable; urgency=medium
 
-		  * For the changes, see docs/reference/changes.md in this directory.
+		  * For the changes, see CHANGELOG.md in this directory.
 
 		 -- $MAINTAINER  $(date -u -R -d "@$SOURCE_DATE_EPOCH")
 	END
