@@ -51,6 +51,7 @@ var allowances = []allowance{
 	{"--strip", "", `request X-Forwarded-Prefix: none => /outer`, "it is the setting"},
 	{"--request-header", "", `request X-Set: none => 1`, "it is the setting"},
 	{"+Content-Security-Policy", "", `answer Content-Security-Policy: (none => |sandbox => sandbox\|)img-src`, "it is the setting"},
+	{"X-Ending", `/a\.json `, `answer X-Ending: none => 1`, "it is the setting"},
 	{"X-Frame-Options", "", `answer X-Frame-Options: none => DENY`, "it is the setting"},
 }
 
@@ -72,7 +73,7 @@ func setUps() map[string][]string {
 		"redirect": {"route set APP /app/old --redirect /new"},
 		"status":   {"route set APP /app/closed --status 404"},
 		"strip":    {"route set APP /outer --to APP-target --strip"},
-		"ending":   {"route set APP /*.bak --status 404", "route set APP /*.woff --response-header Cache-Control:no-store"},
+		"ending":   {"route set APP /*.bak --status 404", "route set APP /*.json --response-header X-Ending:1"},
 	}
 	var all []string
 	for _, name := range slices.Sorted(maps.Keys(sites)) {

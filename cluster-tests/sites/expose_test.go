@@ -64,12 +64,15 @@ func TestExposeAtTwoPOPs(t *testing.T) {
 	expectExpose(t, eu, "http://"+addr+"/"+host, 0, "nothing is changed", "is served by eu and us")
 	expectExpose(t, eu, harness.FreeAddress(t)+host, 1, "on this machine", "backend set "+app+"-eu --addr")
 	expectExpose(t, eu, addr+host+",b.localhost", 1, "--add-host b.localhost")
+	expectExpose(t, eu, addr+" --listen "+listen, 1, "without the restrictions of "+app)
+	expectExpose(t, us, addr+host+" --listen "+listen+","+harness.FreeAddress(t), 1, "but listens at")
 	if after := eu.MustRun(t, "export"); after != before {
 		t.Errorf("the rows have changed from\n%s\nto\n%s", before, after)
 	}
 	eu.MustRun(t, "service", "set", app, "--to", "shop-localhost")
 	expectExpose(t, eu, addr+host, 1, "has --to", "backend add")
 
+	addr = startEmptyApp(t)
 	out = expectExpose(t, eu, addr+" --json --listen "+listen, 0, `"https://127.`)
 	if err := json.Unmarshal([]byte(out), &first); err != nil {
 		t.Fatal(err)

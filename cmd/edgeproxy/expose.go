@@ -169,7 +169,7 @@ func (e *exposeCommand) expose(cmd *cobra.Command, pop *api.Client) error {
 		return errors.Join(err, e.cli.printText(result, ""))
 	}
 	rows, err := expose.Read(ctx, pop)
-	if err != nil {
+	if err := cmp.Or(err, plan.CheckRows(rows)); err != nil {
 		return err
 	}
 	result.ServedBy = rows.Servers(result.App)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/geo"
 	"github.com/edgeproxy/edgeproxy/geo/mmdb"
+	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 	"github.com/edgeproxy/edgeproxy/internal/testaids/tempdir"
 	"github.com/rs/zerolog"
 	"go.uber.org/goleak"
@@ -206,4 +207,15 @@ func TestTempDirs(t *testing.T) {
 			t.Error(err)
 		}
 	}
+}
+
+func TestKilledPOPIsToldToTheTeam(t *testing.T) {
+	needs.Declare(t, needs.Time)
+	said := ""
+	report, err := Run(t.Context(), Config{Script: mustParse(t, "kill pop-us"), Users: 2, Log: zerolog.Nop(),
+		Say: func(_ time.Duration, line string) { said += line + "\n" }})
+	if err != nil || !strings.Contains(said, "chat> outage begins: POP pop-us") || !strings.Contains(said, "chat> outage ends: POP pop-us") {
+		t.Fatalf("%v:\n%s", err, said)
+	}
+	t.Log(said, report.Verdicts())
 }

@@ -86,3 +86,14 @@ func (p *Plan) checkCertificate(ctx context.Context, pop *api.Client) error {
 	}
 	return err
 }
+
+// CheckRows returns an error if another machine has written the same site in another way at the same time.
+func (p *Plan) CheckRows(rows Rows) error {
+	hasHosts := func(s api.Service) bool { return s.App == p.Site.App && len(p.hostsBeyond(s)) == 0 }
+	isOtherKind := func(b api.Backend) bool { return (b.Files == "") != (p.request.Files == "") }
+	isAsPlanned := slices.ContainsFunc(rows.Services, hasHosts) && !slices.ContainsFunc(rows.backendsOf(p.Site.App), isOtherKind)
+	if p.File == nil || isAsPlanned {
+		return nil
+	}
+	return fmt.Errorf("another change has met this one; check the site's names and backends:\n  edgeproxy service show %s", shellword.Quote(p.Site.App))
+}

@@ -40,8 +40,11 @@ func NewPlan(r Request, rows Rows) (p *Plan, err error) {
 	}
 	p.Backend = unused(p.Site.App+"-"+rows.Status.Node, rows.usesID)
 	if p.IsNew {
-		p.warnOfWildcards()
-	} else if err := p.checkSite(); err != nil {
+		err = p.checkNewSite()
+	} else {
+		err = p.checkSite()
+	}
+	if err != nil {
 		return nil, err
 	}
 	backends := rows.backendsOf(p.Site.App)
@@ -103,6 +106,26 @@ func (p *Plan) warnf(format string, args ...any) {
 	p.Warnings = append(p.Warnings, fmt.Sprintf(format, args...))
 }
 
+// checkNewSite returns an error if the site may exist unseen, or would serve a guarded app without its restrictions.
+func (p *Plan) checkNewSite() error {
+	add := fmt.Sprintf("service add %s --website --host %s --cert %s --listen %s", p.Site.App,
+		shellword.Quote(strings.Join(p.Site.SNI, ",")), p.Site.Cert, shellword.Quote(strings.Join(p.Site.Listen, ",")))
+	if p.rows.isCutOff() {
+		return p.refuse("may exist at the other POPs, and this one reaches none; to add it all the same", add, p.addCommand(p.Site.App))
+	}
+	for _, b := range p.rows.Backends {
+		if b.State == "deleted" || !p.isRequested(b) {
+			continue
+		}
+		if guard := p.rows.guardOf(b.App); guard != "" {
+			return p.refuse("would serve the backend "+b.ID+" without the restrictions of "+guard+"; if you want that", add, p.addCommand(p.Site.App))
+		}
+		p.warnf("the backend %s serves the same; if it is left over, remove it:\n  edgeproxy backend remove %s", b.ID, shellword.Quote(b.ID))
+	}
+	p.warnOfWildcards()
+	return nil
+}
+
 // warnOfWildcards warns if the new site takes a name from a site with routes, which may ask for a password.
 func (p *Plan) warnOfWildcards() {
 	for _, host := range p.request.Hosts {
@@ -122,6 +145,8 @@ func (p *Plan) checkSite() error {
 	switch lacking := strings.Join(p.hostsBeyond(s), ","); {
 	case lacking != "":
 		return p.refuse("has only some of these names; first add the others", set+" --add-host "+shellword.Quote(lacking))
+	case slices.ContainsFunc(p.request.Listen, func(addr string) bool { return !slices.Contains(s.Listen, addr) }):
+		return p.refuse("has this name, but listens at "+strings.Join(s.Listen, ", ")+"; to add a backend to it", p.addCommand(s.App))
 	case s.Private:
 		return p.refuse("is private; first open it", set+" --private=false")
 	case s.SendTo != "":
@@ -194,7 +219,10 @@ func (p *Plan) file(spa bool) ([]byte, error) {
 	backend := object{"app": p.Site.App, "pop": p.rows.Status.Node, "region": p.rows.Status.Region}
 	if p.request.Files == "" {
 		backend["addr"] = p.request.Addr
-	} else if backend["files"] = p.request.Files; spa {
+	} else {
+		backend["files"] = p.request.Files
+	}
+	if spa {
 		backend["spa"] = true
 	}
 	file := object{"backends": object{p.Backend: backend}}

@@ -46,7 +46,8 @@ func (r *Request) Parse(source string) error {
 	if r.Hosts != nil && len(site.SNI) == 0 { // as from an unset variable of a script
 		return errors.New("--host is empty: give a name such as www.example.com, or leave the flag out")
 	}
-	if r.Hosts, r.Listen, r.Cert = site.SNI, site.Listen, site.Cert; len(r.Hosts) == 0 {
+	r.Hosts, r.Listen, r.Cert = site.SNI, site.Listen, site.Cert
+	if len(r.Hosts) == 0 {
 		r.Hosts = []string{anyHost}
 	}
 	if r.Cert == mesh.SourceACME && slices.Contains(r.Hosts, anyHost) {

@@ -35,25 +35,45 @@ func Read(ctx context.Context, pop *api.Client) (Rows, error) {
 // a new POP that reaches no other one stops waiting. A POP that has rows and is cut off passes.
 func (r Rows) CheckComplete() error {
 	st := r.Status
-	expectsPeers := st.Waiting != "" || len(st.Peers) > 0
-	isConnected := slices.ContainsFunc(st.Peers, func(p api.PeerStatus) bool { return p.Connected })
 	const lacks = "this POP does not have the rows of the mesh yet: "
 	switch isEmpty := len(r.Services)+len(r.Backends) == 0; {
 	case st.State == "starting":
 		return errors.New(lacks + strings.Join(st.Reasons, "; "))
-	case isEmpty && expectsPeers && !isConnected:
+	case isEmpty && r.isCutOff():
 		return errors.New(lacks + "it reaches no other POP")
-	case isEmpty && st.Records.Missing > 0:
+	case st.Records.Missing > 0:
 		return errors.New(lacks + "it is catching up")
 	}
 	return nil
 }
 
+func (r Rows) isCutOff() bool {
+	expectsPeers := r.Status.Waiting != "" || len(r.Status.Peers) > 0
+	return expectsPeers && !slices.ContainsFunc(r.Status.Peers, func(p api.PeerStatus) bool { return p.Connected })
+}
+
+// guardOf returns a service that leads to the app and is private, or has a password or allowed clients. Otherwise it returns "".
+func (r Rows) guardOf(app string) string {
+	for _, s := range r.Services {
+		guards := s.Private
+		for _, settings := range s.Routes {
+			guards = guards || settings["user"] != nil || settings["allow"] != nil
+		}
+		if guards && leadsTo(s, app) {
+			return s.App
+		}
+	}
+	return ""
+}
+
+func leadsTo(s api.Service, app string) bool {
+	return s.App == app || slices.ContainsFunc(s.Apps, func(a api.ServiceApp) bool { return a.App == app || a.Target == app })
+}
+
 // usesApp reports whether an app has a service or a backend, or a service sends clients to it.
 func (r Rows) usesApp(app string) bool {
-	leadsThere := func(a api.ServiceApp) bool { return a.App == app || a.Target == app }
 	return slices.ContainsFunc(r.Backends, func(b api.Backend) bool { return b.App == app }) ||
-		slices.ContainsFunc(r.Services, func(s api.Service) bool { return s.App == app || slices.ContainsFunc(s.Apps, leadsThere) })
+		slices.ContainsFunc(r.Services, func(s api.Service) bool { return leadsTo(s, app) })
 }
 
 func (r Rows) usesID(id string) bool {

@@ -26,3 +26,15 @@ func TestReadyPOPMayLackRows(t *testing.T) {
 		}
 	}
 }
+
+func TestSiteThatAnotherPOPMayHaveWritten(t *testing.T) {
+	request := Request{Hosts: []string{"a.test", "www.a.test"}, Addr: "127.0.0.1:3000"}
+	if _, err := NewPlan(request, Rows{Status: api.Status{MeshStatus: api.MeshStatus{Waiting: "no seed answers"}}}); err == nil {
+		t.Error("a POP that is cut off adds a site")
+	}
+	plan, _ := NewPlan(request, Rows{})
+	same, fewer := Rows{Services: []api.Service{plan.Site}}, Rows{Services: []api.Service{{App: plan.Site.App, SNI: request.Hosts[:1]}}}
+	if plan.CheckRows(same) != nil || plan.CheckRows(fewer) == nil {
+		t.Error("want an error only if a name was lost")
+	}
+}

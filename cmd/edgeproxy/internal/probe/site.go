@@ -5,7 +5,9 @@ import (
 	"context"
 	"fmt"
 	"net"
+	"net/netip"
 	"slices"
+	"strings"
 
 	"github.com/edgeproxy/edgeproxy/api"
 )
@@ -35,6 +37,10 @@ func Site(ctx context.Context, client *api.Client, app, name string) error {
 		return cmp.Or(err, fmt.Errorf("no service listens for app %s: see \"edgeproxy history\"", app))
 	}
 	m.pops, m.skipsDNS = m.pops[:1], true
+	own, _ := netip.ParseAddrPort(client.Addr())                                  // a name is no loopback address
+	if strings.HasPrefix(services[i].Listen[0], ":") && own.Addr().IsLoopback() { // behind NAT the public address may not lead back
+		m.pops[0].Addrs = []netip.Addr{own.Addr()}
+	}
 	for _, r := range m.probe(ctx, services[i], name, "", func(api.POPInfo) string { return services[i].Listen[0] }) {
 		if r.Failed != "" {
 			err = fmt.Errorf("a request to %s fails: %s", r.Addr, r.Error)
