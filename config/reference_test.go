@@ -118,6 +118,20 @@ func TestHelp(t *testing.T) {
 	golden(t, "testdata/help.golden", help)
 }
 
+// sharedRules removes from the table what the page says once, above it.
+var sharedRules = strings.NewReplacer(
+	", the host an IP address, localhost or empty, the port 0 to 65535", "",
+	"prefixes or IP addresses, separated by commas; in YAML also a list", "networks",
+	", separated by commas; in YAML also a list", "; a list",
+	", separated by a comma; in YAML also a list", "; a list",
+	", separated by commas, or off; in YAML also a list", " or off; a list",
+	", or @ and the path of a file that holds them", "",
+	", or @ and the path of a file that holds it", "",
+	"; prefer the environment variable, because other users can see flags", "",
+	"(a whole number, ", "(integer, ",
+	", fractions allowed", "",
+)
+
 func TestReferenceInDocument(t *testing.T) {
 	data, err := os.ReadFile(document)
 	if err != nil {
@@ -129,7 +143,7 @@ func TestReferenceInDocument(t *testing.T) {
 	}
 	golden(t, document, marked.ReplaceAllStringFunc(string(data), func(section string) string {
 		m := marked.FindStringSubmatch(section)
-		return m[1] + Reference() + m[2]
+		return m[1] + sharedRules.Replace(Reference()) + m[2]
 	}))
 }
 

@@ -13,7 +13,7 @@ import (
 var filesOptions = []schema.Column{
 	{Name: "files", Flag: "files", Help: "serve the files of this `directory`, which must be below the setting file_roots of the backend's POP",
 		Field: field(convert(anyName, fmt.Sprintf("an absolute path of up to %d bytes", MaxName), parseDirectory), func(b *Backend) *string { return &b.Files })},
-	{Name: "spa", Flag: "spa", Help: "with files, answer a browser's request for a missing page with /index.html, as a single-page app needs", Default: "off",
+	{Name: "spa", Flag: "spa", Help: "with files, respond to a browser's request for a missing page with /index.html, as a single-page app needs", Default: "off",
 		Field: field(onOff, func(b *Backend) *bool { return &b.SPA })},
 	{Name: "restrict_php", Flag: "php", Help: "with files, the `address` of php-fpm, which runs its scripts: unix:PATH or host:port",
 		Field: field(convert(anyName, "unix:PATH or host:port", parsePHP), func(b *Backend) *string { return &b.PHP })},

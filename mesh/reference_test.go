@@ -1,6 +1,7 @@
 package mesh_test
 
 import (
+	"cmp"
 	"flag"
 	"fmt"
 	"os"
@@ -18,6 +19,9 @@ const referenceIntro = `# Tables
 
 These tables of ~routing.db~ are replicated to every POP (point of presence). Commands, the API and ~sqlite3~ all write the
 same rows. The first column of a table is its primary key. ~edgeproxy status~ and ~edgeproxy check~ name invalid values.
+
+A *boolean* is 1, on or true, or else 0, off or false. A *short* text has up to 255 bytes. A *count* is 0 to 2147483647.
+If a flag sets a column, the link leads to the description of that flag. ~--host~ or ~--sni~ sets ~sni~.
 
 This page is generated from the declarations in ~mesh/~: ~go test ./mesh -run TestReference -update~.
 
@@ -49,8 +53,8 @@ func TestReference(t *testing.T) {
 		for _, table := range mesh.Tables {
 			if table.ByPOPs == byPOPs {
 				fmt.Fprintf(&page, "\n### %s\n\n%s\n", table.Name, table.Help)
-				writeColumns(&page, "column", table.Columns)
-				writeColumns(&page, "option", table.Options)
+				writeColumns(&page, table.Name, "column", table.Columns)
+				writeColumns(&page, table.Name, "option", table.Options)
 			}
 		}
 	}
@@ -64,29 +68,48 @@ func TestReference(t *testing.T) {
 	}
 }
 
-func writeColumns(page *strings.Builder, title string, columns []schema.Column) {
+func writeColumns(page *strings.Builder, table, title string, columns []schema.Column) {
 	if len(columns) == 0 {
 		return
 	}
-	rows := [][]string{{title, "type", "meaning", "values", "NULL", "flag"}}
+	rows := [][]string{{title, "type", "meaning", "values", "NULL"}}
 	for _, c := range columns {
-		kind, help, flag := c.Field.Kind.SQL(), strings.NewReplacer("`", "", "*", `\*`).Replace(c.Help), ""
+		kind, help := c.Field.Kind.SQL(), meaning(table, c)
 		if title == "option" {
 			kind = "" // the introduction has it
 		}
-		if c.Flag != "" {
-			flag = "`--" + c.Flag + "`"
-		}
-		if c.Flag != "" && c.New != nil && c.New != "" {
-			flag += fmt.Sprintf(", default %v", c.New)
-		}
-		rows = append(rows, []string{"`" + c.Name + "`", kind, help, c.Field.Limits, c.Default, flag})
+		rows = append(rows, []string{"`" + c.Name + "`", kind, help, values(c.Field.Limits, help), c.Default})
 	}
 	dropEmptyColumns(rows)
 	fmt.Fprintf(page, "\n| %s |\n|%s\n", strings.Join(rows[0], " | "), strings.Repeat("---|", len(rows[0])))
 	for _, row := range rows[1:] {
 		fmt.Fprintf(page, "| %s |\n", strings.Join(row, " | "))
 	}
+}
+
+// meaning returns the help of a column, or a link to the flag that has this help.
+func meaning(table string, c schema.Column) string {
+	if c.Flag == "" || c.Flag == "sni" { // the commands show --host instead, with another text
+		return strings.NewReplacer("`", "", "*", `\*`).Replace(c.Help)
+	}
+	command := "service-add"
+	if strings.HasPrefix(table, "backend") {
+		command = "backend-add"
+	}
+	return fmt.Sprintf("[`--%s`](commands.md#%s)", c.Flag, command)
+}
+
+// values returns the allowed values of a column, without what its help or the introduction says.
+func values(limits, help string) string {
+	if strings.Contains(help, limits) {
+		return ""
+	}
+	terms := map[string]string{
+		"1, on or true; 0, off or false": "boolean",
+		"up to 255 bytes":                "short",
+		"0 to 2147483647":                "count",
+	}
+	return cmp.Or(terms[limits], limits)
 }
 
 // dropEmptyColumns removes the columns that have only a heading, which is in the first row.

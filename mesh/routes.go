@@ -20,7 +20,7 @@ var routeOptions = []schema.Column{
 		Field: field(routeList, func(s *Service) *routes.List { return &s.Routes })},
 	{Name: "restrict_routed", Flag: "routed", Help: "the app is the target of a route, so the default listener does not serve it", Default: "off",
 		Field: field(onOff, func(s *Service) *bool { return &s.Routed })},
-	{Name: "restrict_maintenance", Flag: "maintenance", Help: "with http, answer with status 503, unless a route has a 2xx status", Default: "off",
+	{Name: "restrict_maintenance", Flag: "maintenance", Help: "with http, respond with status 503, unless a route has a 2xx status", Default: "off",
 		Field: field(onOff, func(s *Service) *bool { return &s.Maintenance })},
 	{Name: "maintenance_except", Flag: "maintenance-except", Help: "`networks` or countries that are served during maintenance", Default: "none",
 		Field: field(clientList, func(s *Service) *[]string { return &s.MaintenanceExcept })},

@@ -82,7 +82,7 @@ func TestRequestsKeepSecrets(t *testing.T) {
 	p.ExpectLog(t, "request failed", "203.0.113.7", "POST", "www.example.com", "/checkout", "web-1: the backend closed")
 	p.ExpectLog(t, "tester%C2%9B", `https://search.example/find"`)
 	cut, echo := harness.PostTo(t, p, "/cut"), harness.PostTo(t, p, "/echo?secret")
-	waitForOutput(t, p, "requests "+cut, "200 OK, failed", "the answer broke off")
+	waitForOutput(t, p, "requests "+cut, "200 OK, failed", "the response broke off")
 	p.WaitFor(t, func() error { return checkStored(p, echo) })
 	file, _ := os.ReadFile(p.DB + ".requests")
 	for _, text := range []string{string(file), waitForOutput(t, p, "requests --failed --json", "/checkout/%C2%9B2J%E2%80%AE%FF", echo)} {

@@ -18,10 +18,10 @@ func newCache(c *cli) *cobra.Command {
 		Use:        "cache",
 		GroupID:    groupAsk,
 		SuggestFor: []string{"purge", "flush", "invalidate"},
-		Short:      "Purge the responses that POPs keep",
-		Long: `With "edgeproxy service set APP --cache", each POP keeps the responses that the
+		Short:      "Purge (invalidate) cached responses",
+		Long: `With "edgeproxy service set APP --cache", each POP caches the responses that the
 app marks for shared caches. The header Cache-Status of a response says whether
-it came from the cache, and why it was not kept.` + runningHelp,
+it came from the cache, or why it was not cached.` + runningHelp,
 		Example: `  edgeproxy cache purge web --wait 5s`,
 	})
 	t.addRunningFlags(cmd.PersistentFlags())
@@ -38,7 +38,7 @@ func (t *target) purgeCache() *cobra.Command {
 		Use:        "purge APP",
 		SuggestFor: []string{"clear", "flush", "invalidate"},
 		Short:      "Drop cached responses at all POPs",
-		Long: `Drops the cached responses of an app at all POPs: those with one of the given
+		Long: `Invalidates an app's cached responses at all POPs: those with one of the given
 prefixes or tags, or else all. The app sets tags in the header Cache-Tag or
 Surrogate-Key. A POP that is cut off purges when it is back. One that is
 stopped counts as purged. Each POP repeats the purge after 10 s, in case the app

@@ -124,6 +124,7 @@ func (u firstUses) help(cmd *cobra.Command) string {
 var firstWords = regexp.MustCompile(`\S+( \S+){0,4}`)
 
 // ownExamples returns the examples of cmd, except those that repeat its usage or an example of a subcommand.
+// Flags that the introduction explains do not make an example new.
 func ownExamples(cmd *cobra.Command, usage string) []string {
 	repeated := []string{"  " + usage}
 	for _, sub := range cmd.Commands() {
@@ -131,8 +132,16 @@ func ownExamples(cmd *cobra.Command, usage string) []string {
 			repeated = append(repeated, strings.Split(sub.Example, "\n")...)
 		}
 	}
-	return slices.DeleteFunc(strings.Split(cmd.Example, "\n"), func(line string) bool { return slices.Contains(repeated, line) })
+	var own []string
+	for line := range strings.SplitSeq(cmd.Example, "\n") {
+		if plain := commonFlags.ReplaceAllString(line, ""); !slices.Contains(repeated, plain) && !slices.Contains(repeated, line) {
+			own, repeated = append(own, line), append(repeated, plain)
+		}
+	}
+	return own
 }
+
+var commonFlags = regexp.MustCompile(` --(json|(api|token|db) \S+)`)
 
 // flags returns a table of the flags that are new on the page, and links for the others.
 func (u firstUses) flags(cmd *cobra.Command) (text string) {

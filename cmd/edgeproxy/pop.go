@@ -117,7 +117,7 @@ func (t *target) drainPOP() *cobra.Command {
 		SuggestFor: []string{"disable", "maintenance", "stop"},
 		Short:      "Take a POP out of service",
 		Long: `Takes a POP out of service until "edgeproxy pop enable", or for the time of
---for. Public DNS stops naming the POP, and its /ready answers 503, so load
+--for. Public DNS stops naming the POP, and its /ready returns 503, so load
 balancers send it no new clients. Open connections continue, and clients that
 still arrive are served. A restart does not end this. Run it on any POP.`,
 		Example: `  edgeproxy pop drain us-1

@@ -28,12 +28,12 @@ A POP behind NAT is left out, unless it has a public_addr or is the one asked.
   dns      time to resolve the name; * if the answer lacks this address
   tls      time of the handshake; the certificate must be valid for the name
   backend  the backend that got this connection; needs an admin token
-  answer   the status of GET /, and the time for the whole answer (up to 64 MB).
-           A cut answer, a 400 and a 5xx fail. A TCP backend gets no data:
+  answer   the status of GET /, and the time for the response (up to 64 MB).
+           A cut response, a 400 and a 5xx fail. A TCP backend gets no data:
            "byte" if it speaks first, "silent" if it waits for the client.
 
-For a service with --cache, a line says whether the answer was kept, or why not.
-After a hit, a second request goes past the cache to the app.` + runningHelp,
+For a service with --cache, a line says if the response was cached, or why not.
+After a hit, a second request bypasses the cache to reach the app.` + runningHelp,
 		Example: "  edgeproxy probe\n  edgeproxy probe web --json",
 		Args:    func(cmd *cobra.Command, args []string) error { return checkArgs()(cmd, args[min(1, len(args)):]) },
 		RunE: func(cmd *cobra.Command, args []string) error {

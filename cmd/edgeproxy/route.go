@@ -76,7 +76,7 @@ func newRouteSet(t *target) *cobra.Command {
 		SuggestFor: []string{"add", "create", "update", "change"},
 		Short:      "Add or change a route",
 		Long: `Changes the settings that you give as flags, and creates the route if there is
-none. /api takes /api and /api/x, but not /apiary.
+none. /api matches /api and /api/x, but not /apiary.
 
 For each setting, the route with the longest path that has it decides, and then
 one with a host. Only the redirect of a host goes before all paths. A client
@@ -84,7 +84,7 @@ must pass every --allow that matches. The value off ends what a shorter path has
 set, and '' removes a setting from this route. --allow, --user and a --status of
 400 or more for /admin also cover /admin.json, /admin.css and /index.php/admin.
 
-A path such as '/uploads/*.php,phar' takes the names with these endings, at any
+A path such as '/uploads/*.php,phar' matches names with these endings, at any
 depth. Such a route can have --response-header, --allow and a --status of 400 or
 more. Its restrictions also hold below longer routes.
 

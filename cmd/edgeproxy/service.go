@@ -249,7 +249,7 @@ func serviceCommand(t *target, cmd *cobra.Command, done string, isNew bool) *cob
 	flags.Lookup("http").NoOptDefVal = string(mesh.HTTP1)
 	website := flags.Bool("website", false, "serve a site for browsers: short for --http --buffer --compress --reuse safe --answer-timeout 120s --early-data")
 	errorPage := flags.String("error-page", "", "`file` with up to 8 KB of HTML for maintenance and for the POP's own 502, 503 and 504; '' removes it")
-	hosts := flags.StringArray("host", nil, "host `names` that the service answers for, separated by commas; they replace its names")
+	hosts := flags.StringArray("host", nil, "host `names` that the service serves, separated by commas; they replace its names")
 	addHosts := flags.StringArray("add-host", nil, "host `names` to add to those that the service has")
 	removeHosts := flags.StringArray("remove-host", nil, "host `names` to take off the service")
 	flags.Lookup("sni").Hidden = true // the old name of --host

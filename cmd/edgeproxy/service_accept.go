@@ -12,7 +12,7 @@ func newServiceAccept(t *target) *cobra.Command {
 		Use:   "accept APP",
 		Short: "Accept what the visitors of a site get now as usual",
 		Long: `Ends the warning about an intended change, such as a removed page or a new
-password. All POPs learn anew how the site's visitors usually fare. The warning
+password. All POPs learn a new baseline of the site's usual errors. The warning
 stays while most requests get status 400 or 5xx.`,
 		Example: `  edgeproxy service accept web`,
 		Args:    checkArgs("an APP"),

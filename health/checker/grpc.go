@@ -48,7 +48,7 @@ func (c *Checker) checkGRPC(ctx context.Context, t Target) error {
 	case code != "" && code != "0":
 		return fmt.Errorf("%w %s", errStatus, cmp.Or(grpcCodes[code], fmt.Sprintf("%.8q of gRPC", code)))
 	case code == "" || len(body) < grpcPrefixBytes || body[0] != 0:
-		return errors.New("the answer is not from a gRPC health service")
+		return errors.New("the response is not from a gRPC health service")
 	}
 	return servingError(body[grpcPrefixBytes:])
 }

@@ -153,7 +153,7 @@ func (s *search) finish(c Coverage) Result {
 	for i := range res.Requests {
 		r := &res.Requests[i]
 		if r.POP = c.POP; r.Cause == "" && r.Status >= 500 {
-			r.Cause = fmt.Sprintf("the answer has the status %d", r.Status)
+			r.Cause = fmt.Sprintf("the response has the status %d", r.Status)
 			if r.Backend != "" {
 				r.Cause = fmt.Sprintf("the app itself answered with the status %d", r.Status)
 			}

@@ -14,7 +14,7 @@ import (
 func parseMissing(text string) (string, error) {
 	switch plain := unescape(text); {
 	case text == Off:
-		return "", errors.New(`a longer path with its own to has no stand-in; give "" to remove this one`)
+		return "", errors.New(`a longer path with its own to has no fallback page; give "" to remove this one`)
 	case !strings.ContainsAny(text, "/$@= ") && !strings.HasSuffix(text, ".html") || text[0] != '/' && CheckNoAddress(text) != nil:
 		return parseApp(text)
 	case text[0] == '/' && plain == path.Clean(plain) && !strings.ContainsAny(text, `?#$*{\ `):

@@ -72,7 +72,7 @@ const (
 	isEndless    cache.Reason = "it is a stream, or has trailers"
 	hasNoEnd     cache.Reason = "it has neither a length nor chunks, so a cut would go unnoticed"
 	hasStandIn   cache.Reason = "the file is missing"
-	notTheSame   cache.Reason = "visitors have got another answer"
+	notTheSame   cache.Reason = "visitors have got another response"
 )
 
 // judge returns the policy for an answer of the reserved backend, or why it must not be shared.

@@ -25,7 +25,7 @@ func (x *exchange) serveInPlaceOf(failure error, e *cache.Entry) {
 	now := time.Now()
 	x.err, x.caching.status = failure, "fwd=stale; ttl="+wholeSeconds(e.TTL(now))+`; detail="the app has failed"`
 	x.site.counters.cacheStale.Add(1)
-	x.failureLine(failure).Msg("request failed, serving an expired answer from the cache")
+	x.failureLine(failure).Msg("request failed, serving an expired response from the cache")
 	x.serveEntry(e, now)
 }
 

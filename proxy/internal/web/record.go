@@ -77,15 +77,15 @@ func (x *exchange) verdict() (failed bool, cause string) {
 	case x.err == nil:
 		return failed, ""
 	case status == statusClientLeft:
-		return x.trace.header-x.trace.upload >= patience, "the client closed the connection before the answer began"
+		return x.trace.header-x.trace.upload >= patience, "the client closed the connection before the response began"
 	case !p.cut && status < http.StatusBadRequest:
-		return true, "the cache gave an expired answer, because " + describe(x.err)
+		return true, "the cache gave an expired response, because " + describe(x.err)
 	case !p.cut:
 		return failed, describe(x.err)
 	case errors.Is(x.err, errClientLeft), !p.reading.Load() && !errors.Is(x.err, errEnded):
-		return failed || p.overdue, "the client did not take the whole answer"
+		return failed || p.overdue, "the client did not take the whole response"
 	}
-	return true, "the answer broke off, because " + describe(x.err)
+	return true, "the response broke off, because " + describe(x.err)
 }
 
 // networkCauses has plain words for the errors of connections.

@@ -327,7 +327,7 @@ func (a *attempt) ask(headers string) error {
 	case own && answer.StatusCode >= 400:
 		return fmt.Errorf("the POP answers %s; check: edgeproxy status", text)
 	case strings.HasSuffix(a.result.Cache, `"the app has failed"`):
-		return errors.New("the app has failed, so the POP serves an expired answer from its cache; check: edgeproxy status")
+		return errors.New("the app has failed, so the POP serves an expired response from its cache; check: edgeproxy status")
 	case answer.StatusCode >= 500 && a.service.ErrorPage != "" && answer.Header.Get("Cache-Control") == "no-store":
 		return fmt.Errorf("the POP or the app answers %s; check: edgeproxy status", answer.Status)
 	case answer.StatusCode >= 500:

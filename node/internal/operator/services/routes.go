@@ -149,7 +149,7 @@ func checkLoops(s *mesh.Service) error {
 		staysHere := host == "" || to.Scheme == "https" && to.Port() == "" && slices.Contains(s.SNI, host)
 		next := table.Match(cmp.Or(host, r.Host), cmp.Or(to.EscapedPath(), "/"))
 		if staysHere && next.Redirect == r.Value("redirect") && next.Prefix == strings.TrimSuffix(r.Path, "/") {
-			return fmt.Errorf("route %s also takes the place that it redirects to, so browsers would loop: give the route a host, or --exact", r.Place)
+			return fmt.Errorf("route %s also matches the URL that it redirects to, so browsers would loop: give the route a host, or --exact", r.Place)
 		}
 	}
 	return nil

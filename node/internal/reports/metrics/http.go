@@ -12,7 +12,7 @@ var (
 	descRequestTime = desc("http_request_duration_seconds", "Time from the header of a request to the header of its response.", "app")
 	descRetries     = desc("http_retries_total", "Times that a request was tried again after a backend had failed.", "app")
 	descLimited     = desc("http_limited_total", "Requests that got status 429 from the rate limit or the ban of a route.", "app")
-	descReplays     = desc("http_replays_total", "Requests that were replayed elsewhere because the app answered with the header Fly-Replay.", "app")
+	descReplays     = desc("http_replays_total", "Requests that were replayed elsewhere because the app responded with the header Fly-Replay.", "app")
 
 	descQueued    = desc("http_queued_requests", "Requests that wait for a slot at a backend.", "app")
 	descCancelled = desc("http_cancelled_requests", "Requests whose clients have left, and that hold a slot until their backend has finished.", "app")

@@ -104,7 +104,7 @@ func desc(name, help string, labels ...string) *prometheus.Desc {
 
 var (
 	descBuild    = desc("build_info", "Always 1. The labels give the version, POP name, region and SQLite driver.", "version", "node", "region", "sqlite_driver")
-	descReady    = desc("ready", "1 while GET /ready answers 200.")
+	descReady    = desc("ready", "1 while GET /ready returns 200.")
 	descActive   = desc("connections", "Client connections open now.")
 	descAccepted = desc("connections_accepted_total", "Client connections accepted.")
 	descEnded    = desc("connections_ended_total", "Client connections ended, by reason.", "end")

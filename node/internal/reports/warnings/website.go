@@ -17,7 +17,7 @@ const buffersFullFor = time.Minute
 
 func buffersFull(v *view) []api.Warning {
 	return warnIf(v.BufferFault != nil && v.now.Sub(v.BufferFaultAt) < buffersFullFor,
-		"%s cannot buffer large bodies, so slow clients hold places at backends: %v", v.Self, v.BufferFault)
+		"%s cannot buffer large bodies, so slow clients hold slots at backends: %v", v.Self, v.BufferFault)
 }
 
 func requestsNotStored(v *view) []api.Warning {
