@@ -52,7 +52,7 @@ file_roots: /srv or /var/www by default.
 
 With --host, the certificate comes from Let's Encrypt, and you accept its terms.
 The name must lead to the POPs, and their ports 80 and 443 must be open. Without
---host, the site answers for any name, and its certificate is self-signed.
+--host, the site responds to any name, and its certificate is self-signed.
 
 If a site has that host, the command only adds the backend. So run it on each
 machine that has the app. If you repeat it, nothing changes.
@@ -80,7 +80,7 @@ begin a private mesh.` + runningHelp,
 	flags.StringArrayVar(&e.request.Hosts, "host", nil, "host `names` of the site, separated by commas")
 	flags.StringArrayVar(&e.request.Listen, "listen", nil, "`addresses` of the site at every POP (default :443)")
 	flags.StringVar(&e.request.Cert, "cert", "", "`source` of a new site's certificate: acme or self-signed")
-	flags.BoolVar(&e.request.SPA, "spa", false, "for a directory: answer a missing page with /index.html")
+	flags.BoolVar(&e.request.SPA, "spa", false, "for a directory: replace a missing page by /index.html")
 	flags.DurationVar(&e.timeout, "timeout", time.Minute, "`time` to wait for the mesh, and for the first response")
 	flags.BoolVar(&e.noWait, "no-wait", false, "do not wait for the first response")
 	return cmd
