@@ -22,7 +22,7 @@ import (
 func TestSlowWatchers(t *testing.T) {
 	needs.Declare(t, needs.Time)
 	const backends, slow, rounds = 1000, 40, 12
-	p := harness.NewPOP(t, harness.NoHealthChecks)
+	p := harness.NewPOP(t, harness.NoHealthChecks, harness.LittleGarbage)
 	p.Start(t)
 	insertMany := fmt.Sprintf(`WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i+1 FROM n WHERE i<%d)
 		INSERT INTO backends SELECT printf('b-%%06d', i), 'myapp', 'sa', '10.1.1.1', 80, 1, 1, 100, 0, 0 FROM n`, backends)

@@ -178,7 +178,7 @@ func TestSoak(t *testing.T) {
 		t.Fatalf("this lasts twice %v: give -timeout", lasts)
 	}
 	for _, relay := range relays {
-		t.Run(relay, func(t *testing.T) { testSoak(t, lasts, "EDGEPROXY_RELAY="+relay) })
+		t.Run(relay, func(t *testing.T) { testSoak(t, lasts, "EDGEPROXY_RELAY="+relay, harness.LittleGarbage) })
 	}
 }
 

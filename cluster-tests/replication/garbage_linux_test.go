@@ -169,7 +169,7 @@ func TestGarbage(t *testing.T) {
 	needs.Declare(t, needs.Time)
 	r := harness.NewRand(t)
 	rounds := harness.Rounds(5, 20) // each with about 40 pieces of garbage
-	m := harness.NewMesh(t, 3, harness.LongConnectTimeout)
+	m := harness.NewMesh(t, 3, harness.LongConnectTimeout, harness.LittleGarbage)
 	p, other := m.POPs[0], m.POPs[1]
 	other.SQL(t, harness.InsertSQL(harness.StartBackend(t, "sa-1", "sa").Row(), harness.BackendRow("shared", "us", harness.RefusingAddr(t))))
 	harness.WaitForEqualRows(t, harness.ConvergeTimeout, m.POPs...)

@@ -335,7 +335,7 @@ func fillCache(t *testing.T, queries int) {
 		t.Skip("the race detector multiplies the POP's memory")
 	}
 	const cacheBytes = 64 << 20
-	p, page := startCachingPOP(t), strings.Repeat("a", 3000)
+	p, page := startCachingPOP(t, harness.LittleGarbage), strings.Repeat("a", 3000)
 	serveCached(t, func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Cache-Control", r.URL.Path[1:])
 		fmt.Fprint(w, page[:rand.IntN(len(page))])

@@ -319,3 +319,6 @@ func (p *POP) CheckStartFails(t testing.TB, code int, words ...string) {
 		}
 	}
 }
+
+// LittleGarbage is for a test with a bound on memory. With 2 GB, a busy POP would take 48 MB more at some point.
+const LittleGarbage = "EDGEPROXY_MEMORY_MB=1700"

@@ -19,6 +19,10 @@ const (
 	defaultPercent = 100                    // Go's default for GOGC
 	busyInterval   = 250 * time.Millisecond // two collections within this time make the process busy
 	calmInterval   = 2 * time.Second        // this time without a collection ends that
+	ampleCalm      = time.Minute            // the same with ampleGarbage: fresh memory for each burst would cost more than it saves
+
+	steadyCollections = 3
+	steadyGrowth      = 2 << 20 // bytes
 )
 
 // isAmple is that of the latest plan. Like the collector, it belongs to the whole process.
@@ -40,23 +44,45 @@ func Run(ctx context.Context) {
 // whileBusy keeps room for garbage until collections have become rare. Then it returns unused memory to the system.
 func whileBusy(ctx context.Context) {
 	sizes := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/gc/scan/stack:bytes"}, {Name: "/gc/scan/globals:bytes"}}
-	allowed, last := uint64(garbage), time.Time{}
-	for busy := true; busy; busy = awaitCollection(ctx, time.After(calmInterval)) {
-		allowed, last = nextGarbage(allowed, time.Since(last), isAmple.Load()), time.Now()
+	var r room
+	for busy := true; busy; busy = awaitCollection(ctx, time.After(r.calmTime())) {
 		metrics.Read(sizes)
 		used := sizes[0].Value.Uint64() + sizes[1].Value.Uint64() + sizes[2].Value.Uint64()
+		allowed := r.next(used, time.Now(), isAmple.Load())
 		debug.SetGCPercent(max(defaultPercent, int(100*allowed/max(used, 4<<20)))) // Go counts a heap as at least 4 MB
 	}
 	debug.SetGCPercent(defaultPercent)
 	debug.FreeOSMemory()
 }
 
-// nextGarbage returns the room for garbage, given the time in which the last room was filled.
-func nextGarbage(last uint64, filledIn time.Duration, isAmple bool) uint64 {
-	if isAmple && filledIn < busyInterval*time.Duration(last/garbage) {
+// room chooses how much garbage a busy process may have. Only a steady load gets ampleGarbage: while the heap grows, as
+// in a burst of connections, the memory has a better use.
+type room struct {
+	used        uint64 // after the last collection
+	collectedAt time.Time
+	steady      int // frequent collections in a row that found the heap unchanged, up to steadyCollections
+}
+
+// next is called after each collection.
+func (r *room) next(used uint64, now time.Time, isAmple bool) (bytes uint64) {
+	isSteady := now.Sub(r.collectedAt) < 2*busyInterval && used < r.used+steadyGrowth
+	r.used, r.collectedAt = used, now
+	switch {
+	case isAmple && r.steady == steadyCollections:
 		return ampleGarbage
+	case isAmple && isSteady:
+		r.steady++
+	default:
+		r.steady = 0
 	}
 	return garbage
+}
+
+func (r *room) calmTime() time.Duration {
+	if r.steady == steadyCollections {
+		return ampleCalm
+	}
+	return calmInterval
 }
 
 // awaitCollection waits for the end of a garbage collection. It returns false if ctx ends or timeout receives first.

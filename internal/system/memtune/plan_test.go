@@ -115,14 +115,19 @@ func TestOnlyABusyProcessWithPlentyOfMemoryKeepsMoreGarbage(t *testing.T) {
 	for name, test := range map[string]struct {
 		limit, others int64
 		filledIn      time.Duration
-		want          uint64
+		growth, want  uint64
 	}{
-		"2 GB":                {1950, 500, 100 * time.Millisecond, ampleGarbage},
-		"1 GB":                {1024, 0, 100 * time.Millisecond, garbage},
-		"the app needs most":  {4096, 3700, 100 * time.Millisecond, garbage},
-		"collections are few": {4096, 0, time.Second, garbage},
+		"2 GB":                {1950, 500, 100 * time.Millisecond, 0, ampleGarbage},
+		"1 GB":                {1024, 0, 100 * time.Millisecond, 0, garbage},
+		"the app needs most":  {4096, 3700, 100 * time.Millisecond, 0, garbage},
+		"collections are few": {4096, 0, time.Second, 0, garbage},
+		"connections come":    {4096, 0, 100 * time.Millisecond, 5 << 20, garbage},
 	} {
-		if got := nextGarbage(garbage, test.filledIn, newPlan(test.limit<<20, test.others<<20, load{}).isAmple); got != test.want {
+		r, plan, got := room{}, newPlan(test.limit<<20, test.others<<20, load{}), uint64(0)
+		for range 10 {
+			got = r.next(r.used+test.growth, r.collectedAt.Add(test.filledIn), plan.isAmple)
+		}
+		if got != test.want {
 			t.Errorf("%s: %d MB", name, got>>20)
 		}
 	}

@@ -94,6 +94,7 @@ func (x *exchange) passHeader(res *http.Response) {
 		delete(res.Header, "Content-Length")
 		res.ContentLength = 0
 	}
+	x.response.length = res.ContentLength
 	maps.Copy(h, res.Header)
 	for name := range res.Trailer {
 		h.Add("Trailer", name)

@@ -73,5 +73,6 @@ func (x *exchange) writePiece(piece []byte, isLast bool) error {
 
 // gathers reports whether the next piece gets a buffer of the Gatherer. A slow download would hold one for long.
 func (x *exchange) gathers() bool {
-	return x.client.gatherer != nil && x.request.Method != http.MethodHead && x.response.bytes.Load() < maxPage
+	isPage := max(x.response.length, x.response.bytes.Load()) <= maxPage
+	return isPage && x.client.gatherer != nil && x.request.Method != http.MethodHead
 }
