@@ -58,22 +58,23 @@ func whileBusy(ctx context.Context) {
 // room chooses how much garbage a busy process may have. Only a steady load gets ampleGarbage: while the heap grows, as
 // in a burst of connections, the memory has a better use.
 type room struct {
-	used        uint64 // after the last collection
+	baseline    uint64 // bytes in use before the steady collections
 	collectedAt time.Time
 	steady      int // frequent collections in a row that found the heap unchanged, up to steadyCollections
 }
 
 // next is called after each collection.
 func (r *room) next(used uint64, now time.Time, isAmple bool) (bytes uint64) {
-	isSteady := now.Sub(r.collectedAt) < 2*busyInterval && used < r.used+steadyGrowth
-	r.used, r.collectedAt = used, now
+	isSteady := now.Sub(r.collectedAt) < 2*busyInterval && used < r.baseline+steadyGrowth
+	isAmple = isAmple && used < ampleGarbage/2 // by default, a larger heap has nearly as much garbage
+	r.collectedAt = now
 	switch {
 	case isAmple && r.steady == steadyCollections:
 		return ampleGarbage
 	case isAmple && isSteady:
 		r.steady++
 	default:
-		r.steady = 0
+		r.baseline, r.steady = used, 0
 	}
 	return garbage
 }

@@ -121,11 +121,11 @@ func TestOnlyABusyProcessWithPlentyOfMemoryKeepsMoreGarbage(t *testing.T) {
 		"1 GB":                {1024, 0, 100 * time.Millisecond, 0, garbage},
 		"the app needs most":  {4096, 3700, 100 * time.Millisecond, 0, garbage},
 		"collections are few": {4096, 0, time.Second, 0, garbage},
-		"connections come":    {4096, 0, 100 * time.Millisecond, 5 << 20, garbage},
+		"connections come":    {4096, 0, 100 * time.Millisecond, 1 << 20, garbage},
 	} {
 		r, plan, got := room{}, newPlan(test.limit<<20, test.others<<20, load{}), uint64(0)
-		for range 10 {
-			got = r.next(r.used+test.growth, r.collectedAt.Add(test.filledIn), plan.isAmple)
+		for i := range uint64(10) {
+			got = r.next(i*test.growth, r.collectedAt.Add(test.filledIn), plan.isAmple)
 		}
 		if got != test.want {
 			t.Errorf("%s: %d MB", name, got>>20)
