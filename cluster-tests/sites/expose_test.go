@@ -99,13 +99,18 @@ func TestExposeNamesWhatIsMissing(t *testing.T) {
 	for args, words := range map[string]string{
 		"nonsense": "give a port", dir + "/none": "does not exist", p.DB: "not a directory", p.Dir: "file_roots",
 		addr + " --spa": "for a directory", addr + " --host=": "--host is empty", addr + " --host a/b": "--host: ",
-		addr + " --cert acme": "needs a name",
+		addr + " --cert acme": "needs a name", addr + " --cert foo": "acme or self-signed\n",
 	} {
 		expectExpose(t, p, args+listen, 2, words)
 	}
 	expectExpose(t, p, harness.RefusingAddr(t).String()+listen+" --host a.localhost --timeout 1ms", 1, "the app at", "does not answer")
 	expectExpose(t, p, addr+listen+" --host b.localhost --cert acme", 1, "terms of Let's Encrypt", "cert renew b-localhost")
-	expectExpose(t, p, addr+" --host c.localhost --timeout 1ms --listen "+startEmptyApp(t), 1, "cannot listen at")
+	expectExpose(t, p, addr+" --host c.localhost --timeout 1ms --listen "+startEmptyApp(t), 1, "cannot listen at", "service b-localhost also uses")
+	expectExpose(t, p, dir+listen+" --host empty.localhost --no-wait", 0, "has no index.html")
+	if err := os.WriteFile(dir+"/index.php", nil, 0o644); err != nil {
+		t.Fatal(err)
+	}
+	expectExpose(t, p, dir+listen+" --host d.localhost", 1, "would not run index.php", "service add d-localhost", "--php unix:")
 	if err := os.WriteFile(dir+"/index.html", []byte("shop"), 0o644); err != nil {
 		t.Fatal(err)
 	}

@@ -6,8 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
-	"os"
 	"regexp"
 	"slices"
 	"strings"
@@ -48,11 +46,12 @@ func newExpose(c *cli) *cobra.Command {
 		Long: `Adds a web site with its certificate, and this machine's backend, as one change.
 It is short for "service add --website" and "backend add". ADDRESS is :PORT,
 host:port, https://host or unix:PATH. A DIRECTORY must be below the setting
-file_roots: /srv or /var/www by default.
+file_roots: /srv or /var/www by default. For PHP, use "backend add --php".
 
 With --host, the certificate comes from Let's Encrypt, and you accept its terms.
 The name must lead to the POPs, and their ports 80 and 443 must be open. Without
---host, the site responds to any name, and its certificate is self-signed.
+--host, the site responds to any name, and its certificate is self-signed. So is
+that of a name that ends with .localhost.
 
 If a site has that host, the command only adds the backend. So run it on each
 machine that has the app. If you repeat it, nothing changes.
@@ -93,12 +92,7 @@ func (e *exposeCommand) parse(source string) error {
 	if err := e.request.Parse(source); err != nil || e.request.Files == "" || e.api != "" {
 		return err
 	}
-	if info, err := os.Stat(e.request.Files); errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("the directory %s does not exist: create it first", e.request.Files)
-	} else if err == nil && !info.IsDir() {
-		return fmt.Errorf("%s is not a directory: give the directory of a file, or unix:PATH for a socket", e.request.Files)
-	}
-	return nil
+	return e.request.InspectDirectory()
 }
 
 func (e *exposeCommand) run(cmd *cobra.Command) error {
@@ -195,7 +189,7 @@ func (e *exposeCommand) plan(ctx context.Context, pop *api.Client) (*expose.Plan
 }
 
 // aboutFile matches the words of apply about its file, which the user of expose has not seen.
-var aboutFile = regexp.MustCompile(`(?m)^line \d+: (\w+ \S+: )?|; also add "hard: NUMBER" to the file`)
+var aboutFile = regexp.MustCompile(`(?m)^line \d+: (\w+ \S+: )?(ip: )?|; also add "hard: NUMBER" to the file`)
 
 // inlineCommand matches a command in a note. It gets a line of its own, so that it can be copied.
 var inlineCommand = regexp.MustCompile(`: (edgeproxy [^;]+)(; )?`)
@@ -213,7 +207,7 @@ func (e *exposeCommand) write(cmd *cobra.Command, pop *api.Client, plan *expose.
 	} else if plan.IsNew {
 		e.say("added service "+plan.Site.App, "its certificate is self-signed, so browsers warn of it")
 	}
-	e.say("added backend "+plan.Backend, around("to undo this change: edgeproxy undo ", applied.Change, " --yes"))
+	e.say("added backend "+plan.Backend, around("to undo this change: edgeproxy undo ", applied.Change, ""))
 	for _, line := range slices.Concat(indent("warning: ", applied.Warnings), indent("note: ", applied.Notes)) {
 		e.say(inlineCommand.ReplaceAllString(aboutFile.ReplaceAllString(line, ""), ":\n  $1\n"))
 	}

@@ -11,7 +11,7 @@ import (
 func parseRewrite(text string) (string, error) {
 	path, isPath := strings.CutPrefix(text, "/")
 	if !isPath || strings.ContainsAny(text, "${}*?#") {
-		return "", fmt.Errorf("%.64q is not a path without a query or placeholders, such as /api/v1; the POP adds the rest of the request's path", text)
+		return "", fmt.Errorf("%.64q must begin with / and have no query or placeholders, such as /api/v1; the POP adds the rest of the request's path", text)
 	}
 	escaped, err := escapePath(path)
 	if len(escaped) > maxPlace || strings.Contains(escaped, "$") {

@@ -49,7 +49,7 @@ func (p *Plan) checkApp(ctx context.Context, pop *api.Client) error {
 	case len(list.POPs) > 0 && list.POPs[0].CheckError != "" && b.Files != "":
 		return fmt.Errorf("the POP cannot serve %s: %s", b.Files, list.POPs[0].CheckError)
 	case len(list.POPs) > 0 && list.POPs[0].CheckError != "":
-		return fmt.Errorf("the app at %s does not answer (%s); start it, or read its log", b.Addr, list.POPs[0].CheckError)
+		return fmt.Errorf("the app at %s does not answer (%s); check that it runs at that address", b.Addr, list.POPs[0].CheckError)
 	case b.State == "draining" || !b.Healthy:
 		return fmt.Errorf("the backend is drained or disabled; to enable it:\n  edgeproxy backend enable %s", shellword.Quote(b.ID))
 	case !isUp(b):

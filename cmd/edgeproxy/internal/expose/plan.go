@@ -55,6 +55,9 @@ func NewPlan(r Request, rows Rows) (p *Plan, err error) {
 	if err := p.checkBackends(backends); err != nil {
 		return nil, err
 	}
+	if err := p.checkStartPage(); err != nil {
+		return nil, err
+	}
 	p.File, err = p.file(r.SPA || slices.ContainsFunc(backends, func(b api.Backend) bool { return b.SPA }))
 	return p, err
 }
@@ -108,8 +111,7 @@ func (p *Plan) warnf(format string, args ...any) {
 
 // checkNewSite returns an error if the site may exist unseen, or would serve a guarded app without its restrictions.
 func (p *Plan) checkNewSite() error {
-	add := fmt.Sprintf("service add %s --website --host %s --cert %s --listen %s", p.Site.App,
-		shellword.Quote(strings.Join(p.Site.SNI, ",")), p.Site.Cert, shellword.Quote(strings.Join(p.Site.Listen, ",")))
+	add := p.addSiteCommand()
 	if p.rows.isCutOff() {
 		return p.refuse("may exist at the other POPs, and this one reaches none; to add it all the same", add, p.addCommand(p.Site.App))
 	}
@@ -120,10 +122,20 @@ func (p *Plan) checkNewSite() error {
 		if guard := p.rows.guardOf(b.App); guard != "" {
 			return p.refuse("would serve the backend "+b.ID+" without the restrictions of "+guard+"; if you want that", add, p.addCommand(p.Site.App))
 		}
-		p.warnf("the backend %s serves the same; if it is left over, remove it:\n  edgeproxy backend remove %s", b.ID, shellword.Quote(b.ID))
+		p.warnOfSharedBackend(b)
 	}
 	p.warnOfWildcards()
 	return nil
+}
+
+// warnOfSharedBackend warns that b has the requested address or directory too.
+func (p *Plan) warnOfSharedBackend(b api.Backend) {
+	source := cmp.Or(b.Files, b.Addr)
+	if i := slices.IndexFunc(p.rows.Services, func(s api.Service) bool { return leadsTo(s, b.App) }); i >= 0 {
+		p.warnf(`service %s also uses %s; for one site with several names, use "service set --add-host"`, p.rows.Services[i].App, source)
+		return
+	}
+	p.warnf("backend %s also uses %s; if you no longer need it:\n  edgeproxy backend remove %s", b.ID, source, shellword.Quote(b.ID))
 }
 
 // warnOfWildcards warns if the new site takes a name from a site with routes, which may ask for a password.
@@ -202,6 +214,26 @@ func (p *Plan) checkBackends(all []api.Backend) error {
 		}
 	}
 	return nil
+}
+
+// checkStartPage returns an error for the directory of a PHP app. Its pages would get 404, and its other files be public.
+func (p *Plan) checkStartPage() error {
+	if p.request.isPHP {
+		commands := []string{p.addCommand(p.Site.App) + " --php unix:/run/php/php-fpm.sock"}
+		if p.IsNew {
+			commands = slices.Insert(commands, 0, p.addSiteCommand())
+		}
+		return p.refuse("would not run index.php; read the guide to PHP, and name the socket of php-fpm", commands...)
+	}
+	if p.request.lacksIndex {
+		p.warnf("%s has no index.html, so the start page gets 404", p.request.Files)
+	}
+	return nil
+}
+
+func (p *Plan) addSiteCommand() string {
+	return fmt.Sprintf("service add %s --website --host %s --cert %s --listen %s", p.Site.App,
+		shellword.Quote(strings.Join(p.Site.SNI, ",")), p.Site.Cert, shellword.Quote(strings.Join(p.Site.Listen, ",")))
 }
 
 func (p *Plan) addCommand(app string) string {

@@ -12,6 +12,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
@@ -24,12 +25,17 @@ import (
 
 const anyHost = "*"
 
+// certFilesHint ends the error about a wrong --cert. It does not apply here, where an empty value means the default.
+const certFilesHint = "; leave the value empty to use certificates from files"
+
 // Request is a site and its backend on one machine.
 type Request struct {
 	Hosts, Listen []string
 	Cert          string
 	Addr, Files   string // one of them is set
 	SPA           bool
+
+	lacksIndex, isPHP bool // from InspectDirectory
 }
 
 // Parse sets Addr or Files from source, and validates and normalises the other fields.
@@ -39,7 +45,7 @@ func (r *Request) Parse(source string) error {
 	for _, c := range mesh.Tables.Settings("services") {
 		if value := given[c.Key()]; value != "" {
 			if err := c.Field.Read(&site, value); err != nil {
-				return &mesh.FieldError{Field: c.Key(), Message: err.Error()}
+				return &mesh.FieldError{Field: c.Key(), Message: strings.TrimSuffix(err.Error(), certFilesHint)}
 			}
 		}
 	}
@@ -75,6 +81,20 @@ func (r *Request) parseSource(source string) (err error) {
 	if r.SPA {
 		return errors.New("--spa is for a directory: leave it out for an address")
 	}
+	return nil
+}
+
+// InspectDirectory checks Files and looks for its start page. Call it only on the machine of the POP.
+func (r *Request) InspectDirectory() error {
+	if info, err := os.Stat(r.Files); errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("the directory %s does not exist: create it first", r.Files)
+	} else if err == nil && !info.IsDir() {
+		return fmt.Errorf("%s is not a directory: give the directory of a file, or unix:PATH for a socket", r.Files)
+	}
+	_, htmlErr := os.Stat(filepath.Join(r.Files, "index.html"))
+	_, phpErr := os.Stat(filepath.Join(r.Files, "index.php"))
+	r.lacksIndex = errors.Is(htmlErr, fs.ErrNotExist)
+	r.isPHP = r.lacksIndex && phpErr == nil
 	return nil
 }
 

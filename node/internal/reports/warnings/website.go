@@ -65,7 +65,7 @@ func LimitAdvice(snap *mesh.Snapshot, app, backend string) string {
 	}
 	return "app " + app + " has no hard limit, so a short overload can leave it down for minutes; give the number of requests " +
 		"that one server can serve at once, such as its workers: edgeproxy " + command + " --hard NUMBER; " +
-		"WebSockets in Node or Go also need the service's --free-streams"
+		"with --hard, WebSockets in Node or Go also need the service's --free-streams"
 }
 
 // IneffectiveSwitches warns of the switches of a patch that change nothing for the requests that routes send to an app.
