@@ -200,7 +200,10 @@ type Server struct {
 
 // New returns a server that does nothing until Serve.
 func New(cfg Config, router *route.Router, geo Geo, log zerolog.Logger) *Server {
-	s := &Server{guard: guard.New(time.Now()), router: router, finder: search.NewFinder(router), rights: cfg.Rights, certs: cfg.Certificates, geo: geo, log: log, killed: make(chan struct{}), inspectSlot: make(chan struct{}, 1)}
+	s := &Server{
+		guard: guard.New(time.Now()), router: router, finder: search.NewFinder(router), rights: cfg.Rights, certs: cfg.Certificates,
+		geo: geo, log: log, killed: make(chan struct{}), inspectSlot: make(chan struct{}, 1),
+	}
 	s.reactor, s.otherDescriptors = hasReactor && cfg.Relay != Goroutines, cfg.OtherDescriptors
 	s.sampledLog = log.Sample(&zerolog.BurstSampler{Burst: 10, Period: time.Second})
 	s.dialer = &dialer.Dialer{Overlay: cfg.Overlay, Links: cfg.Tunnels, Sockets: cfg.Sockets, ResumesTLS: true}

@@ -184,7 +184,8 @@ func isUnusedAddress(d api.Difference, key string) bool {
 	for _, v := range d.Values {
 		isNewDirectory := v.Key == "files" && d.Action != api.ActionChange
 		isSocket := v.Key == "ip" && namesSocket(v.New)
-		if isNewDirectory && key == "ip" || (isNewDirectory || isSocket) && key == "port" {
+		isAddress := key == "ip" || key == "port"
+		if isNewDirectory && isAddress || isSocket && key == "port" {
 			return true
 		}
 	}

@@ -270,7 +270,8 @@ func describeRow(cells []api.Cell, asFlags bool) string {
 	if isKey && first.Old == nil {
 		var values []string
 		for _, c := range cells[1:] {
-			if c.New != nil && (len(values) < 5 || first.Table == sqlite.Services.Name || slices.Contains(endpointFlags, c.Column)) {
+			isAlwaysShown := first.Table == sqlite.Services.Name || slices.Contains(endpointFlags, c.Column)
+			if c.New != nil && (len(values) < 5 || isAlwaysShown) {
 				values = append(values, c.Column+" "+formatValue(c.New))
 			}
 		}

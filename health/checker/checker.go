@@ -330,7 +330,8 @@ func (c *Checker) applyResult(b *backend, redirect string, err error, void bool)
 	if !state.Up {
 		e = c.log.Warn().Str("why", state.Why)
 	}
-	e.Str("backend", b.ID).Str("addr", cmp.Or(b.Transport.Spec().Socket, b.Addr.String())).Bool("up", state.Up).Msg("health check result of a backend changed: the field up shows the new result")
+	e.Str("backend", b.ID).Str("addr", cmp.Or(b.Transport.Spec().Socket, b.Addr.String())).Bool("up", state.Up).
+		Msg("health check result of a backend changed: the field up shows the new result")
 }
 
 // queue is a heap of backends, ordered by when they are due.

@@ -145,7 +145,8 @@ func decide(hits []hit, path string) Decision {
 	if acting != nil {
 		d.Action = *acting.action
 	}
-	if acting != nil && (!acting.Exact || d.Redirect == "" && d.Rewrite == "") { // the slash at the end of an exact path is no rest
+	keepsPath := d.Redirect == "" && d.Rewrite == ""
+	if acting != nil && (!acting.Exact || keepsPath) { // the slash at the end of an exact path is no rest
 		d.Rest = below(path, acting.depth)
 	}
 	return d

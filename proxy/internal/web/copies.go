@@ -43,7 +43,9 @@ func (x *exchange) askOtherCopies(out *http.Request, res *http.Response) *http.R
 		b := x.choice.Backend
 		tried = append(tried, x.choice.Slot)
 		_, _, why := router.Load(b, x.pickedAt)
-		if !b.IsDirectory() || why != route.Included && why != route.Full || b.App == x.site.service.Fallback && b.App != "" {
+		isUp := why == route.Included || why == route.Full
+		isFallback := b.App != "" && b.App == x.site.service.Fallback
+		if !b.IsDirectory() || !isUp || isFallback {
 			continue
 		}
 		x.giveUp(requests.LacksFile)

@@ -139,7 +139,8 @@ const allowHint = "add this address to allow_backends (EDGEPROXY_ALLOW_BACKENDS)
 func (g *Guard) ExcludePOPs(snap *mesh.Snapshot) *mesh.Snapshot {
 	index, allowed := g.index(snap.Services, time.Now()), false
 	snap = snap.Without(func(b *mesh.Backend) *mesh.FieldError {
-		if b.Transport.IsSocket() || !index.ports[b.Addr.Port()] || b.At != "" && b.At != g.self { // a backend that only another POP reaches is checked by that POP
+		isAtOtherPOP := b.At != "" && b.At != g.self // that POP checks it
+		if b.Transport.IsSocket() || !index.ports[b.Addr.Port()] || isAtOtherPOP {
 			return nil
 		}
 		if pop := index.internalListener(b.Addr); pop != "" {

@@ -122,8 +122,10 @@ func describeTrust(e endpoint.Endpoint) string {
 // keepAliveAdvice returns a note if requests would often wait for a handshake with a far backend.
 func keepAliveAdvice(snap *mesh.Snapshot, b *mesh.Backend, rtt time.Duration) []string {
 	s, site := snap.Service(b.App), snap.Service(cmp.Or(snap.SiteOf(b.App), snap.NamedBy[b.App], b.App))
-	if !b.Transport.IsTLS() || rtt < farRTT || site.HTTP == "" || ways.Options(&site, &s).KeepAlive != 0 {
+	hasSlowHandshake := b.Transport.IsTLS() && rtt >= farRTT
+	if !hasSlowHandshake || site.HTTP == "" || ways.Options(&site, &s).KeepAlive != 0 {
 		return nil
 	}
-	return []string{fmt.Sprintf("the backend is %s away, and idle connections close after 1s; to save handshakes, give its service --keep-alive 30s", rtt.Round(time.Millisecond))}
+	return []string{fmt.Sprintf("the backend is %s away, and idle connections close after 1s; "+
+		"to save handshakes, give its service --keep-alive 30s", rtt.Round(time.Millisecond))}
 }

@@ -31,7 +31,8 @@ func (a *Admin) checkPHP(next mesh.Backend, set api.Patch, create bool) error {
 // addFirstPHPConnect connects once to the php-fpm of an enabled backend of this POP, and adds the result to v.
 func (a *Admin) addFirstPHPConnect(ctx context.Context, v *api.Backend) {
 	b, ok := a.router.Snapshot().Backend(v.ID)
-	if !ok || a.cfg.Files == nil || !b.RunsPHP() || b.Through != "" || !b.Routable() {
+	runsPHPHere := ok && b.RunsPHP() && b.Through == ""
+	if !runsPHPHere || !b.Routable() || a.cfg.Files == nil {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, firstConnectTimeout)

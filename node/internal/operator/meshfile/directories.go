@@ -96,7 +96,8 @@ func (c change) checkPHP(b mesh.Backend, all []mesh.Service, cfg Config) error {
 	v := c.wanted.values
 	b.PHP, b.Files, b.SPA = v.text("php"), v.text("files"), v["spa"] == on
 	moves := v["php"] != c.old.values["php"] || v["pop"] != c.old.values["pop"]
-	if err := files.CheckPHP(&b, all); err != nil || !moves || cfg.Files == nil || cfg.Force {
+	checksSocket := moves && cfg.Files != nil && !cfg.Force
+	if err := files.CheckPHP(&b, all); err != nil || !checksSocket {
 		return err
 	}
 	return cfg.Files.CheckPHPSocket(&b)

@@ -168,7 +168,8 @@ func backendsWithoutPOP(v *view) []api.Warning {
 	var ids []string
 	for b := range v.snap.All() {
 		isLocal := b.Addr.Addr().IsLoopback() || b.Transport.IsSocket()
-		if b.At == "" && b.Files == "" && isLocal && len(v.pops.Alive) > 0 && !b.Deleted && !v.POP.AllowsBackend(b.Addr.Addr()) {
+		isServerWithoutPOP := b.At == "" && b.Files == "" && !b.Deleted
+		if isServerWithoutPOP && isLocal && len(v.pops.Alive) > 0 && !v.POP.AllowsBackend(b.Addr.Addr()) {
 			ids = append(ids, b.ID)
 		}
 	}

@@ -127,7 +127,8 @@ func (p protection) guardsOn(s *mesh.Service, table *routes.Table, via routes.Ro
 		}
 		d := table.Match(cmp.Or(r.Host, via.Host), guard.Sample())
 		isOnWay := d.To == via.Target() || d.IfMissing == cmp.Or(via.Target(), s.App) || d.Status != 0 && isWithin(via.Path, guard.Path)
-		if !p.isOn(r) || !isOnWay || via.Value("rewrite") != "" && !isWithin(via.Path, guard.Path) {
+		isBesideRewrite := via.Value("rewrite") != "" && !isWithin(via.Path, guard.Path)
+		if !p.isOn(r) || !isOnWay || isBesideRewrite {
 			continue
 		}
 		if prefix := via.NewPrefix(); prefix != "" {

@@ -130,7 +130,9 @@ func (r *Resolver) setAddrLocked(b *mesh.Backend, inUse *mesh.Snapshot) *mesh.Fi
 		return nil
 	}
 	a, answered := r.answers[b.Host]
-	if old, ok := inUse.Backend(b.ID); ok && !answered && old.At == b.At && old.Transport == b.Transport && old.Addr.IsValid() {
+	old, exists := inUse.Backend(b.ID)
+	isReachedAlike := exists && old.At == b.At && old.Transport == b.Transport
+	if !answered && isReachedAlike && old.Addr.IsValid() {
 		b.Addr = old.Addr
 		return nil
 	}
