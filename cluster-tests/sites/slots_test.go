@@ -162,8 +162,10 @@ func TestStreamAndCookieSwitchesNeedForceBeside05(t *testing.T) {
 		current.MustRun(t, "service", "set", "web", flag, "--force")
 	}
 	harness.MustRunAt(t, current, "backend add web-1 --app web --region eu --addr %s --wait 60s", harness.StartWebApp(t, "web-1", serveEvents))
-	harness.ExpectWords(t, current.MustRun(t, "explain", "--json", "--url", "http://"+current.Listen+"/"), "affinity cookie")
 	for _, p := range []*harness.POP{current, current, old} {
 		waitForStatus(t, p, "/events", http.StatusOK)
 	}
+	listen := harness.FreeAddress(t)
+	current.MustRun(t, "service", "set", "web", "--listen", listen, "--force")
+	harness.ExpectWords(t, current.MustRun(t, "explain", "--json", "--url", "http://"+listen+"/"), "affinity cookie")
 }
