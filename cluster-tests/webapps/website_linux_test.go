@@ -182,7 +182,7 @@ func TestSlowClientsDelayNobody(t *testing.T) {
 // TestMemoryOfSlowClients: 1,000 paused uploads and downloads take less than 200 MB.
 func TestMemoryOfSlowClients(t *testing.T) {
 	needs.Declare(t, needs.Root, needs.CPU, needsGunicorn)
-	s := startSite(t, 1, longPauses)
+	s := startSite(t, 1, longPauses, "GOGC=100") // harness.LittleGarbage would also limit the buffer files
 	s.serve("www", fourWorkers(t).addr, "--website", "--hard", "4")
 	before := s.ResidentMemory(t)
 	finish := s.beginSlowClients(850, 150)
