@@ -114,7 +114,7 @@ func explainAtSite(ctx context.Context, pop POP, client netip.Addr, u *url.URL, 
 	return e, nil
 }
 
-// phpConditions says how a PHP site serves a path, and which refusals depend on the file that it chooses.
+// phpConditions returns sentences for explain: where the scripts run, and the refusals that depend on the chosen file.
 func phpConditions(table *routes.Table, d *routes.Decision, host, path string, b Backend) []string {
 	all := []string{fmt.Sprintf("php-fpm at %s runs the scripts of %s, and /index.php if the path names no file.", b.PHP, b.Files)}
 	for _, file := range []string{fileheader.IndexScript, fileheader.IndexPage, fileheader.FrontScript} {

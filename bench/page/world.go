@@ -42,7 +42,9 @@ func newWorld(cfg config, congestion string, app *site) (*world, error) {
 		return nil, err
 	}
 	queue := cfg.slowed(hosts.DefaultQueue)
-	w.short = hosts.NewLine(ends[0], ends[1], hosts.Quality{RoundTrip: cfg.slowed(shortRoundTrip), Mbit: shortMbit / cfg.slow, Queue: queue, LossPercent: cfg.lossPercent})
+	w.short = hosts.NewLine(ends[0], ends[1], hosts.Quality{
+		RoundTrip: cfg.slowed(shortRoundTrip), Mbit: shortMbit / cfg.slow, Queue: queue, LossPercent: cfg.lossPercent,
+	})
 	hosts.NewLine(ends[2], ends[3], hosts.Quality{RoundTrip: cfg.slowed(longRoundTrip), Mbit: longMbit / cfg.slow, Queue: queue})
 	appHost := w.far
 	if cfg.downloads {

@@ -15,7 +15,7 @@ const (
 	Closed = "Edgeproxy-Closed"
 	// Implied in a response names the file that was chosen although the path does not name it.
 	Implied = "Edgeproxy-Implied"
-	// Unsent in a response says why php-fpm has not begun the request, so that it may be sent again.
+	// Unsent in a response has the error of a request that php-fpm has not begun. Such a request is safe to send again.
 	Unsent = "Edgeproxy-Unsent"
 )
 

@@ -149,7 +149,7 @@ func compact(to io.Writer, scan func(visitor) error, size int, now time.Time) er
 	return cmp.Or(scan(keep), out.Flush())
 }
 
-// compaction is what compact learns in its first scan.
+// compaction holds the sums, sizes and warnings from the first scan of compact.
 type compaction struct {
 	now      time.Time
 	since    int64

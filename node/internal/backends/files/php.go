@@ -69,7 +69,8 @@ func CheckPHP(b *mesh.Backend, services []mesh.Service) error {
 	}
 	senders := slices.DeleteFunc(slices.Clone(services), func(s mesh.Service) bool { return !slices.Contains(s.ServingApps(), b.App) })
 	for _, s := range senders {
-		takesClients := len(s.Listen) > 0 || len(senders) == 1 && !s.Routed && !s.Private
+		isOpenByDefault := len(senders) == 1 && !s.Routed && !s.Private
+		takesClients := len(s.Listen) > 0 || isOpenByDefault
 		if takesClients && s.HTTP == "" {
 			return &mesh.FieldError{Field: "php", Message: "the service " + s.App + " does not read requests; give it --website or --http first"}
 		}

@@ -18,7 +18,7 @@ import (
 // maxTexts is the number of warnings that a finding quotes: mostly an effect and its cause.
 const maxTexts = 2
 
-// meshState is what gives warnings their meaning at one moment.
+// meshState holds the rows and POPs of one moment, which are needed to turn warnings into findings.
 type meshState struct {
 	snap *mesh.Snapshot
 	pops *poplist.List
@@ -44,7 +44,8 @@ func (s meshState) findings(list []api.Warning, alert api.Alert) (all []schedule
 
 func wants(alert api.Alert, f schedule.Finding) bool {
 	severity, _ := f.Topic.Split()
-	return alert.Format != heartbeat && (severity == api.Outage || severity == api.Risk && alert.Severity == api.Risk)
+	isWantedRisk := severity == api.Risk && alert.Severity == api.Risk
+	return alert.Format != heartbeat && (severity == api.Outage || isWantedRisk)
 }
 
 func (s meshState) finding(w api.Warning) schedule.Finding {

@@ -14,7 +14,7 @@ const (
 	maxAhead    = time.Minute // a later timestamp is from a wrong clock
 )
 
-// Ledger says what each receiver was told, by its ID. POPs exchange and save it as JSON, so the keys stay.
+// Ledger records the sent messages by receiver ID. POPs exchange and save it as JSON, so the keys must not change.
 type Ledger map[string]Page
 
 // Page is the part of a Ledger for one receiver.

@@ -29,13 +29,13 @@ const (
 	minUptime  = time.Minute // before a heartbeat, so that a POP that keeps crashing sends none
 )
 
-// Receiver says what an alert wants to hear.
+// Receiver holds the settings of an alert that decide when its messages are due.
 type Receiver struct {
 	After     time.Duration // that an outage must last, or between heartbeats
 	Heartbeat bool
 }
 
-// View is what a POP sees at one moment.
+// View is the input of Observe: a POP's findings and its state at one moment.
 type View struct {
 	Now      time.Time
 	Elapsed  time.Duration        // since the last view, by a clock that never jumps
