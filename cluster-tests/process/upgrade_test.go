@@ -159,7 +159,7 @@ func TestUpgradeFails(t *testing.T) {
 	install("exit 3")
 	refused("did not start")
 	install("exec " + harness.Binary + ` "$@" --region ""`)
-	refused("did not start")
+	refused("did not start", "--region")
 	if st := p.Status(t); st.PID != p.PID || !st.Ready {
 		t.Fatalf("process %d serves, ready %v; want %d", st.PID, st.Ready, p.PID)
 	}
@@ -173,9 +173,9 @@ func TestUpgradeFails(t *testing.T) {
 		t.Fatal(err)
 	}
 	install("exec " + harness.Binary + ` "$@" --listen 192.0.2.1:1`)
-	refused("did not start")
+	refused("did not start", "192.0.2.1:1")
 	install("exec " + harness.Binary + ` "$@" --cert-dir no-such-directory`)
-	refused("did not start")
+	refused("did not start", "no-such-directory")
 	if st := p.Status(t); st.PID != p.PID || !st.Ready {
 		t.Fatalf("process %d serves, ready %v; want %d", st.PID, st.Ready, p.PID)
 	}
@@ -205,6 +205,21 @@ func TestUpgradeFails(t *testing.T) {
 	one.CheckAlive(t)
 	if err := end(); err != nil {
 		t.Error(err)
+	}
+}
+
+// TestFailedUpgradeFromVersion05: the old process must not take the cause of the failure for a successful start.
+func TestFailedUpgradeFromVersion05(t *testing.T) {
+	needs.Declare(t, needs.Time)
+	p := harness.NewPOP(t)
+	install := useOwnBinary(t, p)
+	harness.MustRunTool(t, "cp", harness.BuildCommit(t, "870dd705"), p.Program)
+	p.Start(t)
+	install("exec " + harness.Binary + ` "$@" --region ""`)
+	_, _, stderr := (&harness.POP{Dir: p.Dir, Env: p.Env}).Run(t, "upgrade", "--api", p.APIAddr())
+	harness.ExpectWords(t, stderr, "did not start")
+	if st := p.Status(t); st.PID != p.PID || !st.Ready {
+		t.Errorf("process %d serves, ready %v; want %d", st.PID, st.Ready, p.PID)
 	}
 }
 

@@ -165,3 +165,15 @@ func TestHungDiskKeepsSystemdNotified(t *testing.T) {
 	disk.SlowSync(0)
 	p.WaitFor(t, p.CheckReady)
 }
+
+// TestUpgradeNamesAFullDisk: the command must name the cause, because the log is often on the same disk.
+func TestUpgradeNamesAFullDisk(t *testing.T) {
+	needs.Declare(t, needs.Root)
+	p := harness.NewPOP(t)
+	p.MoveToSmallDisk(t)
+	p.Start(t)
+	p.SetDiskFull(t, true)
+	harness.ExpectWords(t, fmt.Sprint(p.RunCommand("pop", "upgrade")), "keeps serving", "not enough disk space")
+	p.SetDiskFull(t, false)
+	p.Upgrade(t)
+}

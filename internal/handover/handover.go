@@ -18,7 +18,7 @@
 //	err = estate.Ready(version)
 //	err = estate.Await(ctx)           // the old process closed the rest
 //	…
-//	err = estate.Serving()
+//	err = estate.Serving()            // or estate.Fail(err) at any step
 //
 // Every socket has a name, and several sockets can share one. Sockets from systemd
 // (LISTEN_FDS, named by FileDescriptorName=) come without an old process. The two
@@ -55,13 +55,17 @@ type Socket struct {
 }
 
 // message is one line between the two processes. Each message sets one of the first
-// four fields.
+// five fields.
 type message struct {
 	Will    json.RawMessage `json:"will,omitempty"`
 	Ready   string          `json:"ready,omitempty"` // version of the new process
 	Yours   bool            `json:"yours,omitempty"`
 	Serving bool            `json:"serving,omitempty"`
+	Failed  string          `json:"failed,omitempty"`  // why the new process exits
 	Without []string        `json:"without,omitempty"` // names of the sockets that the new process does not serve
+
+	// ReadsFailed comes with Will. Before 0.6, the old process takes any first message for Ready.
+	ReadsFailed bool `json:"reads_failed,omitempty"`
 }
 
 // controlConn is one end of the socket pair.
@@ -79,7 +83,10 @@ func newControlConn(f *os.File) (*controlConn, error) {
 	return &controlConn{conn, bufio.NewReaderSize(conn, maxLine)}, nil
 }
 
-const maxLine = 64 << 10
+const (
+	maxLine  = 64 << 10
+	maxCause = 2000 // characters of message.Failed
+)
 
 func (t *controlConn) send(m message) error {
 	line, err := json.Marshal(m)
@@ -112,6 +119,7 @@ var errPeerEnded = errors.New("the other process of the upgrade has exited: see 
 type Estate struct {
 	sockets []Socket
 	control *controlConn // nil if the sockets come from systemd
+	first   message      // of the old process
 }
 
 // Inherit returns the sockets that this process was started with, or nil if there are none.
@@ -138,6 +146,11 @@ func Inherit() (*Estate, error) {
 	if e.control == nil {
 		return nil, fmt.Errorf("the environment variable %s is set, but does not list the socket %s: the variable is only for edgeproxy upgrades, so unset it", Variable, controlSocket)
 	}
+	first, err := e.control.receive(context.Background()) // does not block: Start wrote the message before it started this process
+	if err != nil {
+		return nil, fmt.Errorf("cannot take over from the old process: %w", err)
+	}
+	e.first = first
 	return e, nil
 }
 
@@ -148,12 +161,13 @@ func (e *Estate) Succeeds() bool { return e != nil && e.control != nil }
 func (e *Estate) Ready(version string) error { return e.control.send(message{Ready: version}) }
 
 // Will decodes the state that the old process passed to Start.
-func (e *Estate) Will(state any) error {
-	m, err := e.control.receive(context.Background()) // does not block: Start wrote the message before it started this process
-	if err == nil {
-		err = json.Unmarshal(m.Will, state)
+func (e *Estate) Will(state any) error { return json.Unmarshal(e.first.Will, state) }
+
+// Fail tells the old process why this one is about to exit. It does nothing without an old process, or after Serving.
+func (e *Estate) Fail(cause error) {
+	if e.Succeeds() && e.first.ReadsFailed {
+		_ = e.control.send(message{Failed: fmt.Sprintf("%.*s", maxCause, cause)}) // the log has the cause too
 	}
-	return err
 }
 
 // Await waits until the old process has closed what only one process can have. It also

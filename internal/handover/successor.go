@@ -3,6 +3,7 @@ package handover
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -37,7 +38,7 @@ func Start(cmd *exec.Cmd, sockets []Socket, state any) (*Heir, error) {
 		return nil, err
 	}
 	// Write the state first: if the new process exits early, a later write would fail.
-	if err := control.send(message{Will: body}); err != nil {
+	if err := control.send(message{Will: body, ReadsFailed: true}); err != nil {
 		control.conn.Close()
 		return nil, fmt.Errorf("cannot send this POP's state to the new process: %w", err)
 	}
@@ -83,7 +84,7 @@ func (h *Heir) start(cmd *exec.Cmd) error {
 
 // Ready waits until the new process has started successfully, and returns its version.
 func (h *Heir) Ready(ctx context.Context) (version string, err error) {
-	m, err := h.control.receive(ctx)
+	m, err := h.receive(ctx)
 	if err != nil {
 		return "", fmt.Errorf("the new process (pid %d) did not start: %w", h.PID, err)
 	}
@@ -96,7 +97,7 @@ func (h *Heir) Give() error { return h.control.send(message{Yours: true}) }
 // Serving waits until the new process serves. It returns the names of the sockets that
 // the new process does not serve.
 func (h *Heir) Serving(ctx context.Context) (unserved []string, err error) {
-	m, err := h.control.receive(ctx)
+	m, err := h.receive(ctx)
 	if err == nil && !m.Serving {
 		err = fmt.Errorf("internal error: it sent the unexpected message %+v", m)
 	}
@@ -105,6 +106,21 @@ func (h *Heir) Serving(ctx context.Context) (unserved []string, err error) {
 	}
 	h.control.conn.Close()
 	return m.Without, nil
+}
+
+// exitTimeout is the time that a failed process has to write its log.
+const exitTimeout = 3 * time.Second
+
+// receive returns the next message. If the new process reports a failure, it waits for its exit and returns the cause.
+func (h *Heir) receive(ctx context.Context) (message, error) {
+	m, err := h.control.receive(ctx)
+	if m.Failed == "" {
+		return m, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, exitTimeout)
+	defer cancel()
+	_, _ = h.control.receive(ctx) // returns at its exit, so that Kill does not cut its log short
+	return m, errors.New(m.Failed)
 }
 
 // Kill ends the new process and returns when it has exited.
