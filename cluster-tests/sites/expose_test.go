@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"os"
 	"strings"
+	"sync"
 	"testing"
 
 	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
@@ -31,6 +32,9 @@ func expectExpose(t *testing.T, p *harness.POP, args string, want int, words ...
 	t.Logf("expose %s\n%s%s", args, errs, out)
 	if code != want || !harness.ContainsAll(strings.ReplaceAll(errs, "\nedgeproxy: ", " ")+out, words) {
 		t.Errorf("exit code %d, want %d and %q", code, want, words)
+	}
+	if code != 0 && strings.Contains(errs, "is now open") {
+		t.Error("it fails, but says that the site is open")
 	}
 	for line := range strings.SplitSeq(errs, "\n") {
 		if len(line) > 80 && !strings.HasPrefix(line, "edgeproxy:   ") {
@@ -85,6 +89,23 @@ func TestExposeAtTwoPOPs(t *testing.T) {
 	}
 }
 
+// TestExposeAtTwoPOPsAtOnce: a deploy tool runs the command on all machines in parallel.
+func TestExposeAtTwoPOPsAtOnce(t *testing.T) {
+	needs.Declare(t)
+	m, eu, us := planExposeMesh(t)
+	eu.Start(t)
+	us.Start(t)
+	var commands sync.WaitGroup
+	args := startEmptyApp(t) + " --host shop.localhost --no-wait --listen " + harness.FreeAddress(t)
+	for _, p := range m.POPs {
+		commands.Go(func() { expectExpose(t, p, args, 0) })
+	}
+	commands.Wait()
+	for _, id := range []string{"shop-localhost-eu", "shop-localhost-us"} { // a second site would have a number
+		harness.WaitForStateOnAll(t, harness.WaitTimeout, m.POPs, id, "up")
+	}
+}
+
 func TestExposeNamesWhatIsMissing(t *testing.T) {
 	needs.Declare(t, needs.Time)
 	_, p, cutOff := planExposeMesh(t)
@@ -100,6 +121,7 @@ func TestExposeNamesWhatIsMissing(t *testing.T) {
 		"nonsense": "give a port", dir + "/none": "does not exist", p.DB: "not a directory", p.Dir: "file_roots",
 		addr + " --spa": "for a directory", addr + " --host=": "--host is empty", addr + " --host a/b": "--host: ",
 		addr + " --cert acme": "needs a name", addr + " --cert foo": "acme or self-signed\n",
+		":99999": "1 to 65535", "https://a.localhost:65536": "1 to 65535", "123456.localhost": "is not ip:port",
 	} {
 		expectExpose(t, p, args+listen, 2, words)
 	}

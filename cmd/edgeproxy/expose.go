@@ -194,6 +194,9 @@ var aboutFile = regexp.MustCompile(`(?m)^line \d+: (\w+ \S+: )?(ip: )?|; also ad
 // inlineCommand matches a command in a note. It gets a line of its own, so that it can be copied.
 var inlineCommand = regexp.MustCompile(`: (edgeproxy [^;]+)(; )?`)
 
+// saysSiteIsOpen reports whether a note of apply names a new listener. The POP may still find that its port is taken.
+func saysSiteIsOpen(note string) bool { return strings.Contains(note, " is now open at ") }
+
 // write applies the plan, and returns the ID of the change.
 func (e *exposeCommand) write(cmd *cobra.Command, pop *api.Client, plan *expose.Plan) (string, error) {
 	applied, err := pop.Apply(cmd.Context(), plan.File, api.ApplyOptions{})
@@ -208,7 +211,8 @@ func (e *exposeCommand) write(cmd *cobra.Command, pop *api.Client, plan *expose.
 		e.say("added service "+plan.Site.App, "its certificate is self-signed, so browsers warn of it")
 	}
 	e.say("added backend "+plan.Backend, around("to undo this change: edgeproxy undo ", applied.Change, ""))
-	for _, line := range slices.Concat(indent("warning: ", applied.Warnings), indent("note: ", applied.Notes)) {
+	notes := slices.DeleteFunc(applied.Notes, saysSiteIsOpen)
+	for _, line := range slices.Concat(indent("warning: ", applied.Warnings), indent("note: ", notes)) {
 		e.say(inlineCommand.ReplaceAllString(aboutFile.ReplaceAllString(line, ""), ":\n  $1\n"))
 	}
 	return applied.Change, e.cli.confirm(cmd, pop)

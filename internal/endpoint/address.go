@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"math"
 	"net/netip"
 	"strconv"
 	"strings"
@@ -39,6 +40,8 @@ func Split(addr string) (host string, port int64, err error) {
 	switch {
 	case isSocket(addr):
 		return addr, socketPort, nil
+	case hasPortAboveRange(addr):
+		return "", 0, errors.New("the port is out of range: give 1 to 65535")
 	case strings.HasPrefix(addr, TLSPrefix):
 		return splitURL(addr)
 	}
@@ -50,6 +53,12 @@ func Split(addr string) (host string, port int64, err error) {
 		return "", 0, fmt.Errorf("%.80q is not ip:port, host:port, https://host or unix:PATH, such as 10.50.1.1:8080, \"[fd00::1]:8080\" or unix:/run/shop/app.sock", addr)
 	}
 	return cmp.Or(host, "127.0.0.1"), port, nil
+}
+
+func hasPortAboveRange(addr string) bool {
+	colon := strings.LastIndexByte(addr, ':')
+	port, err := strconv.Atoi(addr[colon+1:])
+	return colon >= 0 && err == nil && port > math.MaxUint16
 }
 
 func splitURL(addr string) (string, int64, error) {
