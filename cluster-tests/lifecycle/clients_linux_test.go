@@ -26,8 +26,8 @@ type client struct {
 	pace      *pace
 
 	// Only for HTTP services.
-	transport  *http.Transport
-	staticFile *atomic.Pointer[string] // that of the deployment
+	transport     *http.Transport
+	directoryPath *atomic.Pointer[string] // that of the deployment
 
 	attempts     atomic.Int64 // that have ended
 	beganAt      atomic.Int64 // unix ns of the end of its last pause; 0 during a pause

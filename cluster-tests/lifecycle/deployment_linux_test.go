@@ -47,7 +47,7 @@ type deployment struct {
 	faultLasts         atomic.Bool  // see playFault
 	newsVersion        atomic.Int64 // the text of the web site's page /news, which POPs may keep for a day
 	session            stickySession
-	staticFile         atomic.Pointer[string] // path of the web site that a directory serves; nil without one
+	directoryPath      atomic.Pointer[string] // path of the web site that a directory serves; nil without one
 	appsDead, appsHang atomic.Bool            // see publishedPort
 
 	closedPage    atomic.Pointer[string] // the path of the staging site that has last got a password

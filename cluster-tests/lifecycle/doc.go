@@ -8,7 +8,7 @@
 // Clients ask fast around an event, and slowly in between (pace_linux_test.go). Limits on time do not
 // count the stalls of a busy machine (clock_linux_test.go).
 //
-// It needs root, iproute2, nftables and sqlite3 on Linux:
+// It needs root, iproute2, nftables, php-fpm and sqlite3 on Linux:
 //
 //	EDGEPROXY_TEST=all go test -v ./cluster-tests/lifecycle
 //	EDGEPROXY_TEST=all go test -v ./cluster-tests/lifecycle -run /expel -events 'upgrade|restart'

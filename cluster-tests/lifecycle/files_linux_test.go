@@ -20,7 +20,7 @@ func serveDirectories(d *deployment) {
 	}
 	d.waitForRows()
 	d.waitUntilSettled()
-	d.staticFile.Store(new("/static/1.txt"))
+	d.directoryPath.Store(new("/static/1.txt"))
 	d.end()
 }
 
@@ -45,7 +45,7 @@ func deployFiles(d *deployment) {
 	for _, p := range d.pops[1:] {
 		d.beginChange(onlyWebsite, "files deployed at", p.name)
 		d.releaseFiles(p, 2)
-		d.staticFile.Store(new("/static/2.txt"))
+		d.directoryPath.Store(new("/static/2.txt"))
 		d.end()
 	}
 }
@@ -59,10 +59,10 @@ func upgradeWithStandIn(d *deployment) {
 		d.end()
 	}
 	setStandIn("/1.txt")
-	file := d.staticFile.Swap(new("/static/gone.txt"))
+	file := d.directoryPath.Swap(new("/static/gone.txt"))
 	upgradeEach(d)
 	d.beginChange(onlyWebsite, "no file is missing")
-	d.staticFile.Store(file)
+	d.directoryPath.Store(file)
 	d.end()
 	setStandIn("")
 }

@@ -20,7 +20,7 @@ import (
 func (d *deployment) newHTTPClients(p *pop, s service) (clients []*client) {
 	for _, kind := range []struct{ keepsOpen, http2 bool }{{false, false}, {true, false}, {true, true}} {
 		c := d.newClient(p, s)
-		c.keepsOpen, c.staticFile = kind.keepsOpen, &d.staticFile
+		c.keepsOpen, c.directoryPath = kind.keepsOpen, &d.directoryPath
 		if kind.http2 {
 			c.tls.CurvePreferences = nil // those of a browser
 		}
@@ -64,7 +64,7 @@ func (c *client) sendRequest() (symptom, error) {
 		body = strings.Repeat(body, 20_000) // it waits in a file, and so does its answer
 	}
 	url := "https://" + c.service.serverName
-	if file := c.staticFile.Load(); file != nil && !c.keepsOpen && c.service.serverName == websiteName && c.attempts.Load()%2 == 0 {
+	if file := c.directoryPath.Load(); file != nil && !c.keepsOpen && c.service.serverName == websiteName && c.attempts.Load()%2 == 0 {
 		url += *file
 	}
 	req, err := http.NewRequestWithContext(ctx, method, url, strings.NewReader(body))

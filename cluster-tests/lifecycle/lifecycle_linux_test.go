@@ -81,6 +81,7 @@ var groups = map[string][]event{
 		{"policies", setPolicies},
 		{"deploy", deployEach},
 		{"sockets and TLS", useSocketsAndTLS},
+		{"PHP", servePHP},
 		{"upgrade with policies", upgradeEach},
 		{"restart with policies", restartEach},
 		{"crash with policies", crashOne},
@@ -117,7 +118,7 @@ func TestMain(m *testing.M) {
 }
 
 func TestLifeCycle(t *testing.T) {
-	needs.Check(t, needs.Root, needs.Debian("iproute2", "nftables", "sqlite3"))
+	needs.Check(t, needs.Root, needs.Debian("iproute2", "nftables", "php-fpm", "sqlite3"))
 	chosen, err := regexp.Compile(*onlyEvents)
 	if err != nil {
 		t.Fatalf("-events: %v", err)

@@ -60,7 +60,7 @@ func TestPHPRequestReachesItsScriptOrFile(t *testing.T) {
 
 func TestPHPIsAnApp(t *testing.T) {
 	s, addr := startPHPSite(t), harness.FreeAddress(t)
-	startFPM(t, "tcp", addr)
+	harness.StartFPM(t, "tcp", addr)
 	s.run(t, s.addBackend(t, "web-2", addr))
 	s.expect(t, "GET /gone?status=404 Accept:text/html", "status 404", "HTTP_ACCEPT=text/html;")
 	s.awaitRuns(t, "/gone", len(s.pops))
@@ -144,7 +144,7 @@ func TestWaitingRequestsSurviveAReloadAndARestartOfPHP(t *testing.T) {
 		}
 		if signal == syscall.SIGTERM {
 			s.near.WaitFor(t, func() error { return s.near.Log.CheckLine("php-fpm: the socket does not exist") })
-			startFPM(t, "unix", s.dir+"/fpm")
+			harness.StartFPM(t, "unix", s.dir+"/fpm")
 		}
 		clients.Wait()
 		s.awaitRuns(t, waiting, len(s.pops))

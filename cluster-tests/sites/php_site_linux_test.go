@@ -2,10 +2,7 @@ package sites
 
 import (
 	"fmt"
-	"net"
 	"os"
-	"os/exec"
-	"path/filepath"
 	"strings"
 	"testing"
 
@@ -44,29 +41,11 @@ func startPHPSite(t *testing.T) *phpSite {
 		"a.css": "a style", "404.html": "a static page", "docs/index.html": "a manual"})
 	m := harness.NewMesh(t, 2, "EDGEPROXY_APP=web", "EDGEPROXY_FILE_ROOTS="+dir, "EDGEPROXY_SOCKET_ROOTS="+dir,
 		"EDGEPROXY_TRUSTED_FORWARDERS=127.0.0.0/8", "EDGEPROXY_BACKEND_WAIT_SECS=30")
-	s := &phpSite{dir: dir, fpm: startFPM(t, "unix", dir+"/fpm"), near: m.POPs[0], far: m.POPs[1], pops: m.POPs}
+	s := &phpSite{dir: dir, fpm: harness.StartFPM(t, "unix", dir+"/fpm"), near: m.POPs[0], far: m.POPs[1], pops: m.POPs}
 	s.run(t, "service add web --website --mode tcp --cache")
 	harness.ExpectOutput(t, s.near, s.addBackend(t, "web-1", "unix:"+dir+"/fpm"), "connected to php-fpm")
 	awaitResponse(t, s.far, "GET /", "status 200")
 	return s
-}
-
-// startFPM starts php-fpm with one worker.
-func startFPM(t *testing.T, network, addr string) *os.Process {
-	dir := t.TempDir()
-	const config = "[global]\nerror_log=%s/log\n[www]\nlisten=%s\npm=static\npm.max_children=1\n"
-	harness.Overwrite(t, dir+"/conf", fmt.Appendf(nil, config, dir, addr))
-	programs, _ := filepath.Glob("/usr/sbin/php-fpm*") // the pattern is valid
-	cmd := exec.Command(programs[0], "--nodaemonize", "--allow-to-run-as-root", "--fpm-config", dir+"/conf")
-	harness.StartServer(t, cmd)
-	harness.Eventually(t, harness.WaitTimeout, func() error {
-		conn, err := net.Dial(network, addr)
-		if err != nil {
-			return err
-		}
-		return conn.Close()
-	})
-	return cmd.Process
 }
 
 // addBackend returns the command for another backend with the site's directory.
