@@ -99,9 +99,13 @@ func (l List) Change(m Map) (List, error) {
 // notFound returns the error for a place without a route.
 func (l List) notFound(p Place) error {
 	for _, r := range l {
-		if r.Host == p.Host && r.Endings == p.Endings && slices.Equal(r.segments(), p.segments()) && r.Exact != p.Exact {
+		switch isSamePath := r.Host == p.Host && slices.Equal(r.segments(), p.segments()); {
+		case !isSamePath:
+		case r.Endings == p.Endings && r.Exact != p.Exact:
 			remedy := map[bool]string{true: "add --exact", false: "leave out --exact"}[r.Exact]
 			return fmt.Errorf("there is no route %s, but there is %s: %s", p, r.Place, remedy)
+		case r.Endings != "" && r.coversEndings(p):
+			return fmt.Errorf("there is no route %s, but there is %s: name all its endings; to keep an ending, first give it its own route", p, r.Place)
 		}
 	}
 	return fmt.Errorf(`there is no route %s: "edgeproxy route list" lists them`, p)

@@ -52,7 +52,7 @@ func (a *Access) explainUnreached(path string, err error) error {
 	case hidden != "" && os.Getenv("INVOCATION_ID") != "":
 		return fmt.Errorf("the socket does not exist for the POP, from which systemd hides %s; put it below /run", hidden)
 	case errors.Is(err, fs.ErrNotExist):
-		return errors.New("the socket does not exist; start the app, or mount its directory if the POP runs in a container")
+		return errors.New("the socket does not exist; start the app or php-fpm, or mount its directory if the POP runs in a container")
 	}
 	closed, info := lastVisible(real)
 	return socketPermission(info, 0o010, "run: chmod o+x "+closed)

@@ -57,14 +57,19 @@ func WebsiteAdvice(snap *mesh.Snapshot, app string) (all []string) {
 // clients have left, and works on them for minutes.
 func NeedsLimit(b *mesh.Backend) bool { return b.HardLimit == 0 && b.Files == "" }
 
-// LimitAdvice returns advice on giving an app of a web site a hard limit. backend is one that needs it.
+// LimitAdvice returns advice on giving an app of a web site a hard limit. backend is one that needs it, or ""
+// if the app has none yet.
 func LimitAdvice(snap *mesh.Snapshot, app, backend string) string {
 	command := "backend set " + shellword.Quote(backend)
 	if s, ok := snap.BackendService(app); ok && s.HardLimit == 0 && (s.App == app || s.Fallback != app) {
 		command = "service set " + shellword.Quote(s.App)
 	}
-	return "app " + app + " has no hard limit, so a short overload can leave it down for minutes; give the number of requests " +
-		"that one server can serve at once, such as its workers: edgeproxy " + command + " --hard NUMBER; " +
+	exception := ""
+	if backend == "" {
+		exception = "unless its backends will have --files or --php, "
+	}
+	return "app " + app + " has no hard limit, so a short overload can leave it down for minutes; " + exception +
+		"give the number of requests that one server can serve at once, such as its workers: edgeproxy " + command + " --hard NUMBER; " +
 		"with --hard, WebSockets in Node or Go also need the service's --free-streams"
 }
 
