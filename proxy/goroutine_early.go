@@ -42,7 +42,7 @@ func (c *session) dialBackend(b *mesh.Backend, timeout time.Duration, f *firstBy
 	if c.service.tls != nil {
 		to.Protocol = c.hello.alpn // the client speaks what it has agreed on with this POP
 	}
-	if !c.server.dialer.CanSendEarly(to) || c.passesPostgres() || !c.hasEarlyData(b) && c.service.Mode != mesh.TLSPassthrough {
+	if !c.server.dialer.CanSendEarly(to) || !c.wantsEarlyData(b) {
 		return c.server.dial(c.listener.cutoff, to, timeout)
 	}
 	ctx, cancel := context.WithTimeout(c.listener.cutoff, timeout)
@@ -134,4 +134,9 @@ func (c *session) relayAfter(f *firstBytes) {
 	default:
 		c.relay(c.withHeader(c.backendProxy, f.received))
 	}
+}
+
+// wantsEarlyData reports whether the client's first bytes may be sent before a backend has accepted the connection.
+func (c *session) wantsEarlyData(b *mesh.Backend) bool {
+	return !c.passesPostgres() && (c.hasEarlyData(b) || c.service.Mode == mesh.TLSPassthrough)
 }

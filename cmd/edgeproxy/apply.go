@@ -184,8 +184,10 @@ func isUnusedAddress(d api.Difference, key string) bool {
 	for _, v := range d.Values {
 		isNewDirectory := v.Key == "files" && d.Action != api.ActionChange
 		isSocket := v.Key == "ip" && namesSocket(v.New)
-		isAddress := key == "ip" || key == "port"
-		if isNewDirectory && isAddress || isSocket && key == "port" {
+		switch {
+		case isNewDirectory:
+			return key == "ip" || key == "port"
+		case isSocket && key == "port":
 			return true
 		}
 	}

@@ -34,7 +34,10 @@ func wholeSeconds(d time.Duration) string { return strconv.FormatInt(int64(d/tim
 // serveEntry sends an entry, or the part of it that the request asks for.
 func (x *exchange) serveEntry(e *cache.Entry, now time.Time) {
 	r, h := x.request, x.response.Header()
-	if e.IsFile && x.refuseFile(e.Status, e.Header, http.NoBody) || x.refuseImplied(e.Implied, http.NoBody) {
+	if e.IsFile && x.refuseFile(e.Status, e.Header, http.NoBody) {
+		return
+	}
+	if x.refuseImplied(e.Implied, http.NoBody) {
 		return
 	}
 	x.caching.servesEntry, x.caching.entryIsFile, x.caching.entryIsShared = true, e.IsFile, !e.IsPersonal()

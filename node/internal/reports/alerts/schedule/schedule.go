@@ -105,7 +105,8 @@ func (s *Schedule) Observe(v View) (tasks []Task) {
 		isDue := len(s.Untold(id, v.Now)) > 0
 		r.advance(elapsed, isDue, v.Now)
 		mustProbe := v.Alone && !r.connects && !r.Heartbeat
-		if isFree := !r.busy && r.pause == 0; isFree && (mustProbe || isDue && hasTurn) {
+		mustSend := isDue && hasTurn
+		if isFree := !r.busy && r.pause == 0; isFree && (mustProbe || mustSend) {
 			r.busy = true
 			tasks = append(tasks, Task{Receiver: id, Probe: mustProbe})
 		}
