@@ -14,9 +14,7 @@ func serveDirectories(d *deployment) {
 	d.beginChange(onlyWebsite, "directories")
 	d.run("route", "set", "website", "/static", "--to", "static", "--strip")
 	for _, p := range d.pops[1:] {
-		id := "static-" + p.name
-		p.backends = append(p.backends, id)
-		d.run("backend", "add", id, "--app", "static", "--pop", p.name, "--files", d.releaseFiles(p, 1))
+		d.addDirectory(p, "static", d.releaseFiles(p, 1))
 	}
 	d.waitForRows()
 	d.waitUntilSettled()
@@ -24,7 +22,15 @@ func serveDirectories(d *deployment) {
 	d.end()
 }
 
-// releaseFiles links a POP's directory to a release, which also has the files of the earlier ones. They say what the app would.
+// addDirectory adds a directory of a POP as a backend of app, which must be in siteOfTarget.
+func (d *deployment) addDirectory(p *pop, app, dir string, flags ...string) {
+	id := app + "-" + p.name
+	p.backends = append(p.backends, id)
+	d.run(append([]string{"backend", "add", id, "--app", app, "--pop", p.name, "--files", dir}, flags...)...)
+}
+
+// releaseFiles links a POP's directory to a release, which also has the files of the earlier ones.
+// Each file has the text that clients expect from a GET to the web site.
 func (d *deployment) releaseFiles(p *pop, release int) (link string) {
 	dir, link := filepath.Join(p.fileRoot, fmt.Sprint(release)), filepath.Join(p.fileRoot, "current")
 	if err := os.Mkdir(dir, 0o755); err != nil {

@@ -7,7 +7,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 )
 
-// frontScript says what the web site's app would.
+// frontScript prints the text that clients expect from a GET to the web site.
 const frontScript = `<?php echo 'website:  by ', $_SERVER['REQUEST_SCHEME'];`
 
 // servePHP gives the web site a PHP app beside each of its apps. From then on, every second GET runs a script.
@@ -15,14 +15,13 @@ func servePHP(d *deployment) {
 	d.beginChange(onlyWebsite, "PHP")
 	d.run("route", "set", "website", "/blog", "--to", "blog")
 	for _, p := range d.pops[1:] {
-		id, dir, socket := "blog-"+p.name, filepath.Join(p.fileRoot, "blog"), filepath.Join(p.fileRoot, "fpm")
+		dir, socket := filepath.Join(p.fileRoot, "blog"), filepath.Join(p.fileRoot, "fpm")
 		if err := os.Mkdir(dir, 0o755); err != nil {
 			d.t.Fatal(err)
 		}
 		harness.Overwrite(d.t, dir+"/index.php", []byte(frontScript))
 		harness.StartFPM(d.t, "unix", socket)
-		p.backends = append(p.backends, id)
-		d.run("backend", "add", id, "--app", "blog", "--pop", p.name, "--files", dir, "--php", "unix:"+socket)
+		d.addDirectory(p, "blog", dir, "--php", "unix:"+socket)
 	}
 	d.waitForRows()
 	d.waitUntilSettled()
