@@ -213,7 +213,7 @@ func TestFailedUpgradeFromVersion05(t *testing.T) {
 	needs.Declare(t, needs.Time)
 	p := harness.NewPOP(t)
 	install := useOwnBinary(t, p)
-	harness.MustRunTool(t, "cp", harness.BuildCommit(t, "870dd705"), p.Program)
+	p.Program = harness.BuildCommit(t, "870dd705") // install replaces this file
 	p.Start(t)
 	install("exec " + harness.Binary + ` "$@" --region ""`)
 	_, _, stderr := (&harness.POP{Dir: p.Dir, Env: p.Env}).Run(t, "upgrade", "--api", p.APIAddr())
