@@ -166,7 +166,7 @@ func (e *Estate) Will(state any) error { return json.Unmarshal(e.first.Will, sta
 // Fail tells the old process why this one is about to exit. It does nothing without an old process, or after Serving.
 func (e *Estate) Fail(cause error) {
 	if e.Succeeds() && e.first.ReadsFailed {
-		_ = e.control.send(message{Failed: fmt.Sprintf("%.*s", maxCause, cause)}) // the log has the cause too
+		_ = e.control.send(message{Failed: fmt.Sprintf("%.*s", maxCause, cause)}) // fails if the upgrade is over; the caller prints the cause too
 	}
 }
 

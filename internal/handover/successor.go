@@ -119,7 +119,8 @@ func (h *Heir) receive(ctx context.Context) (message, error) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, exitTimeout)
 	defer cancel()
-	_, _ = h.control.receive(ctx) // returns at its exit, so that Kill does not cut its log short
+	// Wait, so that Kill does not cut the log short. The error only says that the process has exited or the time is over.
+	_, _ = h.control.receive(ctx)
 	return m, errors.New(m.Failed)
 }
 
