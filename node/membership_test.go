@@ -24,6 +24,19 @@ func TestOwnEchoIsNoNameConflict(t *testing.T) {
 	})
 }
 
+// One POP learns the new address first. Another one asks it to probe the former address, where the moved POP answers too.
+func TestIndirectProbesDoNotKeepAFormerAddress(t *testing.T) {
+	simulate(t, nearby, []string{public, public, public}, func(t *testing.T, m *virtualMesh) {
+		outdated, moved, informed := m.pops[0], m.pops[1], m.pops[2]
+		informed.stop()
+		m.net.Cut(outdated.ip, informed.ip)
+		moved.readvertise()
+		informed.start()
+		m.net.HealAll()
+		m.settle()
+	})
+}
+
 // Packets that report a POP's former process as alive arrive again and again after its restart.
 func TestLateMessagesAreNoNameConflict(t *testing.T) {
 	simulate(t, nearby, []string{public, public}, func(t *testing.T, m *virtualMesh) {
