@@ -28,7 +28,9 @@ func TestBadPeer(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			needs.Declare(t)
 			seed := harness.SeedOf(t)
-			s := harness.NewStage(t, newLoopback(t, seed, false), seed)
+			on := newLoopback(t, seed, false)
+			on.Env = append(on.Env, harness.LittleGarbage)
+			s := harness.NewStage(t, on, seed)
 			s.PlayLines("start 3", "backends", "serving", "writing", "writes 30", "write sa gone", "write us changed",
 				"within 10s has all 'SELECT count(*) FROM backends WHERE id IN (''gone'', ''changed'')' 2")
 			before := latenciesOf(s, time.Second)
