@@ -28,11 +28,23 @@ func TestOwnEchoIsNoNameConflict(t *testing.T) {
 func TestIndirectProbesDoNotKeepAFormerAddress(t *testing.T) {
 	simulate(t, nearby, []string{public, public, public}, func(t *testing.T, m *virtualMesh) {
 		outdated, moved, informed := m.pops[0], m.pops[1], m.pops[2]
+		former := moved.ip
 		informed.stop()
 		m.net.Cut(outdated.ip, informed.ip)
 		moved.readvertise()
 		informed.start()
+		time.Sleep(time.Second)
+		for p, want := range map[*virtualPOP]string{outdated: former, informed: moved.ip} {
+			if seen, _ := p.db.POPs().Get(moved.name); seen.Addr.String() != want {
+				t.Fatalf("%s lists the moved POP at %s, but the test needs %s", p.name, seen.Addr, want)
+			}
+		}
 		m.net.HealAll()
+		m.settle()
+
+		// The POP can return to its former address.
+		m.net.forwarded.Delete(former)
+		moved.restartAt(former)
 		m.settle()
 	})
 }

@@ -6,7 +6,7 @@ import (
 	"github.com/hashicorp/memberlist"
 )
 
-// maxReportedNonces is far more than the members of a mesh.
+// maxReportedNonces is the size at which reportedNonces is cleared. A member rarely has more than two entries.
 const maxReportedNonces = 4096
 
 // reportedNonces has the greatest nonce with which a node was reported alive at an address. It includes the
