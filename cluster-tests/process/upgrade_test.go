@@ -160,6 +160,8 @@ func TestUpgradeFails(t *testing.T) {
 	refused("did not start")
 	install("exec " + harness.Binary + ` "$@" --region ""`)
 	refused("did not start", "--region")
+	install(harness.Binary + ` "$@" --region ""; exec sleep 600`) // reports its failure, but does not exit
+	refused("did not start", "--region")
 	if st := p.Status(t); st.PID != p.PID || !st.Ready {
 		t.Fatalf("process %d serves, ready %v; want %d", st.PID, st.Ready, p.PID)
 	}
