@@ -171,7 +171,7 @@ func TestServedBesideSlowClients(t *testing.T) {
 // test. So it compares with a second relay, which runs at the same time and has none of them.
 func TestSlowloris(t *testing.T) {
 	needs.Declare(t, needs.Machine)
-	needs.Flaky(t, "the reactor's ratio is 1.08 to 1.16, and a p99 on shared cores varies by more than that margin")
+	needs.Flaky(t, "the reactor's ratio is 1.08 to 1.20, depending on the machine, and a p99 on shared cores varies widely")
 	const slow, want = 4000, 1.2
 	for _, impl := range implementations {
 		t.Run(impl.name, func(t *testing.T) {
@@ -205,6 +205,7 @@ func p99Ratio(t *testing.T, a, b netip.AddrPort, want float64) (median float64) 
 // startEchoRelay starts a relay in a child process, with a backend that echoes.
 func startEchoRelay(t *testing.T, impl string) netip.AddrPort {
 	b := newBackend(t, func(c *net.TCPConn) {
+		_ = c.SetDeadline(time.Time{}) // slow clients stay for all rounds, which can take longer than patience
 		var buf [requestSize]byte
 		for n, err := 0, error(nil); err == nil; _, err = c.Write(buf[:n]) {
 			if n, err = c.Read(buf[:]); err != nil {
