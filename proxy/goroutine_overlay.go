@@ -85,7 +85,7 @@ func (w toDestination) Write(b []byte) (int, error) {
 func (d *direction) writeInProcess(b []byte) error {
 	d.phase.Store(writing)
 	defer d.phase.Store(reading)
-	before := d.beginWrite()
+	before := d.beginWrite(len(b))
 	n, err := d.dst.Write(b)
 	d.countDelivered(int64(n), before)
 	if err != nil {

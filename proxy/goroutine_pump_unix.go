@@ -71,7 +71,7 @@ func (d *direction) write(b []byte) error {
 // writeAvailable writes as much of rest as dst accepts for now, and removes that from rest.
 func (d *direction) writeAvailable(rest *[]byte) error {
 	for len(*rest) > 0 {
-		before := d.beginWrite()
+		before := d.beginWrite(len(*rest))
 		n, err := rawio.Write(d.dst.fd, *rest)
 		if err != nil {
 			return err

@@ -49,7 +49,7 @@ type direction struct {
 	session        *session
 	src, dst       *socket
 	phase          atomic.Uint32 // reading, writing or srcEnded
-	begun          atomic.Bool   // see beginWrite
+	offered        atomic.Int32  // bytes, including those of a write that has not returned
 	foundEmpty     atomic.Bool   // a read found nothing since the last sweep
 	endIfSrcBreaks end           // how the session ends if src breaks
 	endIfDstBreaks end           // how the session ends if dst breaks
@@ -85,16 +85,11 @@ func (d *direction) takeUnreported() int64 {
 	return delta
 }
 
-// beginWrite is called before a write to dst. It returns the number of bytes that the opposite direction has
-// written, and 1 if its first write has begun and is not counted yet: the answer can be faster than that.
-func (d *direction) beginWrite() (before int64) {
-	if !d.begun.Load() {
-		d.begun.Store(true)
-	}
-	if before = d.opposite().bytes.Load(); before == 0 && d.opposite().begun.Load() {
-		return 1
-	}
-	return before
+// beginWrite is called before n bytes are written to dst. It returns the number of bytes that the opposite direction
+// has written or is writing: an answer can arrive before the write of its question has returned.
+func (d *direction) beginWrite(n int) (before int64) {
+	d.offered.Store(clip32(d.bytes.Load() + int64(n)))
+	return max(d.opposite().bytes.Load(), int64(d.opposite().offered.Load()))
 }
 
 // countDelivered counts n bytes written to dst. before is the number of bytes that the opposite

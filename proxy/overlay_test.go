@@ -68,6 +68,34 @@ func (h *overlayConn) Read(b []byte) (int, error) {
 	return n, err
 }
 
+// tardyOverlay is a fullOverlay whose writes return long after the backend has got the bytes, as on a busy machine.
+type tardyOverlay struct{ fullOverlay }
+
+func (o tardyOverlay) DialContext(ctx context.Context, network, addr string) (net.Conn, error) {
+	c, err := o.fullOverlay.DialContext(ctx, network, addr)
+	if err != nil {
+		return nil, err
+	}
+	return tardyConn{c.(*overlayConn)}, nil
+}
+
+type tardyConn struct{ *overlayConn }
+
+func (c tardyConn) Write(b []byte) (int, error) {
+	defer time.Sleep(10 * time.Millisecond)
+	return c.overlayConn.Write(b)
+}
+
+// The relay follows a dialogue also if each answer arrives before the write of its question has returned.
+func TestAnswersThatOvertakeTheWrite(t *testing.T) {
+	t.Parallel()
+	newRelay := func(cfg Config, r *route.Router, g Geo, log zerolog.Logger) relayUnderTest {
+		cfg.Relay, cfg.Overlay = Goroutines, tardyOverlay{}
+		return counting{New(cfg, r, g, log)}
+	}
+	caseTurnedAway(t, func(t testing.TB, s setup) *relay { return start(t, newRelay, s) })
+}
+
 // tunnelTo is a Tunnels that reaches one backend.
 type tunnelTo struct{ backend netip.AddrPort }
 

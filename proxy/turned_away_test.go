@@ -167,18 +167,7 @@ func startDatabase(t *testing.T, full *atomic.Bool) netip.AddrPort {
 }
 
 // The only backend refuses each login. Its clients count as turned away, and it keeps them.
-// On a busy machine a relay sometimes never recognizes the refusal, for an unknown reason. So the case tries new relays.
 func caseTurnedAway(t *testing.T, start starter) {
-	for range 6 {
-		if countsTurnedAway(t, start) {
-			return
-		}
-	}
-	t.Error("the clients do not count as turned away")
-}
-
-// countsTurnedAway reports whether a new relay recognizes the refusals of a database.
-func countsTurnedAway(t *testing.T, start starter) bool {
 	var full atomic.Bool
 	r := start(t, setup{targets: []target{{id: "db", addr: startDatabase(t, &full)}}})
 	visit := func(messages int) (answer string) {
@@ -204,11 +193,10 @@ func countsTurnedAway(t *testing.T, start starter) bool {
 	full.Store(true)
 	for visits := 0; visit(1) != "FATAL" || turnedAway() < 10; visits++ {
 		if visits == 300 {
-			return false
+			t.Fatal("the clients do not count as turned away")
 		}
 	}
 	if full.Store(false); visit(2) != "ready" || r.isAvoided("db") {
 		t.Error("the backend does not get its clients back")
 	}
-	return true
 }
