@@ -149,12 +149,21 @@ func (l *labRun) configure(asked bool) error {
 func (l *labRun) finish(r *lab.Report) error {
 	err := l.outputErr
 	if err == nil {
-		err = l.printText(r, r.Table()+r.Verdicts())
+		err = l.printText(r, l.reportText(r))
 	}
 	if err == nil && !r.OK() {
 		err = errors.New("lab: at least one check failed; see the report")
 	}
 	return err
+}
+
+// reportText returns the last report. On a terminal its long lines are folded; a pipe gets them whole.
+func (l *labRun) reportText(r *lab.Report) string {
+	text := r.Table() + r.Verdicts()
+	if l.screen == nil {
+		return text
+	}
+	return strings.Join(foldLines(text, textWidth), "\n") + "\n"
 }
 
 // printEvent prints what happens: below the table on a terminal, as lines in a pipe, on stderr beside JSON.
@@ -226,13 +235,15 @@ func layOutLab(table, events, keys string, width, height int) []string {
 	return slices.Concat(top[:min(len(top), room-eventLines)], []string{""}, middle[len(middle)-eventLines:], []string{""}, bottom)
 }
 
-// foldLines returns the lines of a text. One that is too wide continues on indented lines.
+// foldLines returns the lines of a text, without their ends. One that is too wide continues on indented lines.
 func foldLines(text string, width int) (lines []string) {
 	for line := range strings.Lines(text) {
 		first, rest, _ := strings.Cut(wrap("", strings.TrimSuffix(line, "\n"), width), "\n")
 		lines = append(lines, first)
 		rest = strings.ReplaceAll(strings.TrimSpace(rest), "\n", " ")
-		lines = slices.AppendSeq(lines, strings.Lines(wrap("         ", rest, width)))
+		for continued := range strings.Lines(wrap("         ", rest, width)) {
+			lines = append(lines, strings.TrimSuffix(continued, "\n"))
+		}
 	}
 	return lines
 }

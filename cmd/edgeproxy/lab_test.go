@@ -2,6 +2,7 @@ package main
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -21,7 +22,7 @@ func TestLabScreenCutsNoLineOff(t *testing.T) {
 		width, height := size[0], size[1]
 		lines := layOutLab(report.Table(), events, keyHelp, width, height)
 		for _, line := range lines {
-			if len(strings.TrimSuffix(line, "\n")) > width || len(lines) > height {
+			if len(line) > width || len(lines) > height {
 				t.Errorf("%d x %d: %d lines, with %q", width, height, len(lines), line)
 			}
 		}
@@ -33,4 +34,16 @@ func TestLabScreenCutsNoLineOff(t *testing.T) {
 		}
 	}
 	layOutLab(report.Table(), events, keyHelp, 1, 1) // must not panic
+}
+
+func TestLabReportIsFoldedOnlyOnATerminal(t *testing.T) {
+	report := &lab.Report{Invariants: []lab.Invariant{{Name: strings.Repeat("a long name ", 12), OK: true, Detail: "its result"}}}
+	piped, shown := (&labRun{}).reportText(report), (&labRun{screen: &screen{}}).reportText(report)
+	if !strings.Contains(piped, report.Invariants[0].Name) {
+		t.Errorf("a pipe does not get the whole line:\n%s", piped)
+	}
+	isTooWide := func(line string) bool { return len(line) > textWidth }
+	if slices.ContainsFunc(strings.Split(shown, "\n"), isTooWide) || !slices.Equal(strings.Fields(shown), strings.Fields(piped)) {
+		t.Errorf("a terminal does not get the same words within %d columns:\n%s", textWidth, shown)
+	}
 }
