@@ -67,7 +67,10 @@ func makeCert(t testing.TB, o certOptions, names ...string) pemPair {
 	if o.end.IsZero() {
 		o.end = time.Now().Add(90 * 24 * time.Hour)
 	}
-	template := &x509.Certificate{SerialNumber: big.NewInt(serial.Add(1)), NotBefore: o.start, NotAfter: o.end, DNSNames: names, IPAddresses: o.ips, IsCA: o.ca, BasicConstraintsValid: true}
+	template := &x509.Certificate{
+		SerialNumber: big.NewInt(serial.Add(1)), NotBefore: o.start, NotAfter: o.end,
+		DNSNames: names, IPAddresses: o.ips, IsCA: o.ca, BasicConstraintsValid: true,
+	}
 	der, err := x509.CreateCertificate(rand.Reader, template, template, o.key.Public(), o.key)
 	if err != nil {
 		t.Fatal(err)
