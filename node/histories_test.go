@@ -115,7 +115,7 @@ func (h *inventor) run(t *testing.T, m *virtualMesh) {
 	h.settle()
 	h.await(settleTimeout, h.checkEphemeral)
 	h.await(settleTimeout, h.checkHeads)
-	h.await(settleTimeout, h.checkClocks)
+	h.awaitClocks()
 	h.must(h.clients.check())
 }
 

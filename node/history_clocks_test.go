@@ -39,6 +39,17 @@ func (m *virtualMesh) machineTime() time.Time {
 	return time.Now().Add(time.Duration(m.clockStep.Load()))
 }
 
+// awaitClocks waits until mesh time has followed the correction. A dead POP counts with its last known clock. So if
+// the live POPs are no majority, the dead ones are forgotten first, as the manual advises.
+func (h *inventor) awaitClocks() {
+	if h.correction.by != 0 && len(h.removed) >= len(h.pops) {
+		for _, dead := range h.removed {
+			h.t.Logf("forget %s: error %v", dead.name, h.pops[0].Forget(h.t.Context(), dead.name))
+		}
+	}
+	h.await(settleTimeout, h.checkClocks)
+}
+
 func (m *virtualMesh) checkClocks() (err error) {
 	for _, p := range m.pops {
 		err = errors.Join(err, p.checkClock())
