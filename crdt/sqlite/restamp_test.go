@@ -77,11 +77,14 @@ func TestRestamp(t *testing.T) {
 }
 
 // TestTimeGoesBack: if mesh time goes back, all POPs can still write rows with later
-// timestamps.
+// timestamps, and the history of these writes does not wait either.
 func TestTimeGoesBack(t *testing.T) {
 	now := wall() + hour
 	p, q := newPop(t, newPath(t), "sa"), newPop(t, newPath(t), "us")
-	p.now, q.now = func() int64 { return now }, func() int64 { return now }
+	for _, each := range []*pop{p, q} {
+		each.now, each.history = func() int64 { return now }, true
+		each.begin()
+	}
 	put(t, p.Store, "row", "other")
 	p.takeLocalChanges()
 	q.pull(p, 1<<20)
@@ -92,6 +95,8 @@ func TestTimeGoesBack(t *testing.T) {
 			from, to = q, p
 		}
 		raw(t, from.path, fmt.Sprintf("UPDATE backends SET weight = %d WHERE id = 'row'", i+2), "INSERT INTO backends (id) VALUES ('new-"+fmt.Sprint(i)+"')")
+		from.takeLocalChanges()
+		raw(t, from.path, fmt.Sprintf("UPDATE backends SET weight = %d WHERE id = 'other'", i+2))
 		from.takeLocalChanges()
 		if a := to.pull(from, 1<<20); a.Held > 0 {
 			t.Fatalf("write %d waits", i)
