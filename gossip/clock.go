@@ -140,6 +140,9 @@ func (m *Replicator) correctClockLocked(raw time.Time, peerOffsets []time.Durati
 	for _, p := range m.peers {
 		p.clock.shift(-moved)
 		p.heartbeat.clockOffset -= moved
+		if p.stream != nil && moved.Abs() > clockTolerance {
+			p.stream.reportClockMoved()
+		}
 	}
 	return true
 }

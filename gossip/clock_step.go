@@ -9,8 +9,11 @@ import (
 // together, as by NTP after a power cut, each POP would wait for another one to move first. So a POP that has
 // not followed a step sends its machine's clock to its peers, and two machine clocks that agree count too.
 
-// machineClockKey is the key of a direct message with the sender's machine clock, in µs since 1970.
-const machineClockKey = "machine-clock"
+// Keys of direct messages.
+const (
+	machineClockKey = "machine-clock" // the body is the sender's machine clock, in µs since 1970
+	clockMovedKey   = "clock-moved"   // the sender's steady clock has followed a step
+)
 
 // reportClockStep sends the machine's clock to the peer if the steady clock has not followed it.
 func (s *stream) reportClockStep() {
@@ -33,4 +36,12 @@ func (m *Replicator) handleMachineClock(body []byte) {
 	defer m.mu.Unlock()
 	offset := time.UnixMicro(clampClock(remote)).Sub(time.UnixMicro(m.steadyClock.micros()))
 	m.correctClockLocked(m.cfg.Now(), []time.Duration{offset})
+}
+
+// reportClockMoved makes the peer measure this POP's clock again at once. With the old offset, the peer would give
+// its writes timestamps that this POP puts in quarantine.
+func (s *stream) reportClockMoved() {
+	if s.protocol >= protocolMachineClock {
+		s.sendMessage(DirectMessage{Key: clockMovedKey})
+	}
 }

@@ -45,6 +45,30 @@ func TestMeshTimeFollowsOnlyClocksThatAgree(t *testing.T) {
 	})
 }
 
+// While Span covers the clocks' old time, a POP's writes can keep timestamps of that time.
+func TestSpanEndsSoonAfterClocksGoBack(t *testing.T) {
+	const h = time.Hour
+	var clocks machineClocks
+	bubble(t, memnet.Config{Latency: region}, "a b", clocks.configure, func(t *testing.T, l *lab) {
+		l.startAll()
+		clocks.expectAfter(l, h, h, h)
+		clocks[0].Store(0)
+		clocks[1].Store(0)
+		a, b := l.pops["a"].mesh, l.pops["b"].mesh
+		for began := time.Now(); time.Until(a.Time().Mesh) > time.Second && time.Until(b.Time().Mesh) > time.Second; time.Sleep(10 * time.Millisecond) {
+			if time.Since(began) > time.Minute {
+				t.Fatal("mesh time does not go back")
+			}
+		}
+		time.Sleep(500 * time.Millisecond)
+		for name, p := range l.pops {
+			if got := p.mesh.Time(); got.Span > 100*time.Millisecond || time.Until(got.Mesh) > time.Second {
+				t.Errorf("%s's mesh time is %v ahead, with a span of %v", name, time.Until(got.Mesh), got.Span)
+			}
+		}
+	})
+}
+
 func TestMeshTimeFollowsMostClocksAboveFanoutLimit(t *testing.T) {
 	const h = time.Hour
 	var clocks machineClocks
@@ -63,10 +87,12 @@ func TestOlderPeerGetsNoMachineClock(t *testing.T) {
 		l.startAll()
 		clocks.expectAfter(l, 0)
 		a := l.pops["a"].mesh
-		for protocol, want := range map[uint64]int{protocolEarlyForward: 0, protocolMachineClock: 1} {
+		for protocol, want := range map[uint64]int{protocolEarlyForward: 0, protocolMachineClock: 2} {
 			clocks[0].Store(int64(h))
 			s := &stream{m: a, protocol: protocol}
-			if s.reportClockStep(); len(s.messages.keys) != want {
+			s.reportClockStep()
+			s.reportClockMoved()
+			if len(s.messages.keys) != want {
 				t.Errorf("protocol %d: %d messages, want %d", protocol, len(s.messages.keys), want)
 			}
 		}

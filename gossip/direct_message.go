@@ -133,8 +133,12 @@ func (s *stream) appendMessages(b []byte) []byte {
 // handleDirectMessage passes a message to Config.TookNote. If that returns an error, it logs and
 // counts the message. The error of handleDirectMessage is always nil.
 func (s *stream) handleDirectMessage(msg DirectMessage) error {
-	if msg.Key == machineClockKey {
+	switch msg.Key {
+	case machineClockKey:
 		s.m.handleMachineClock(msg.Body)
+		return nil
+	case clockMovedKey:
+		s.pingNow()
 		return nil
 	}
 	if s.handleNATMessage(msg) || s.m.cfg.TookNote == nil {

@@ -51,6 +51,14 @@ func (p *pinger) answer(id uint64, now time.Time) (rtt time.Duration, ok bool) {
 	return now.Sub(p.sentAt), id == p.lastID
 }
 
+// pingNow makes the next ping due, and does not wait for its answer.
+func (s *stream) pingNow() {
+	s.mu.Lock()
+	s.pings.due = true
+	s.mu.Unlock()
+	wakeup.Send(s.wakeup)
+}
+
 // probe pings the peer and reports whether it answered within probeTimeout, and before ctx ended.
 func (s *stream) probe(ctx context.Context) bool {
 	s.mu.Lock()

@@ -27,7 +27,7 @@ const (
 	protocolEarlyForward = 6
 	// The first one in which a POP knows what the marker of a retirement stands for. No frame is new.
 	protocolRetirements = 7
-	// The first one that knows the direct message machineClockKey.
+	// The first one that knows the direct messages machineClockKey and clockMovedKey.
 	protocolMachineClock = 8
 )
 

@@ -79,6 +79,7 @@ func vocabulary() map[string]word {
 		"held":       {"POP|all N; so many rows wait in its quarantine", 2, 2, (*Stage).checkQuarantine},
 		"never-held": {"; no POP has quarantined a row since its start", 0, 0, (*Stage).checkNeverQuarantined},
 		"beside":     {"POP DURATION; its status says that its clock is so far from the mesh's, to half a second", 2, 2, (*Stage).checkClockOffset},
+		"in-step":    {"; each POP has measured the clocks of its peers as its own, to half a second", 0, 0, (*Stage).checkPeerClocks},
 		"wait":       {"DURATION; six times as long in the long tests", 1, 1, (*Stage).wait},
 		"looking":    {"; from now on what POPs say of each other is noted", 0, 0, (*Stage).startVerdicts},
 		"alive":      {"DURATION; no more, and no POP had another as not alive for longer", 1, 1, (*Stage).aliveWithin},

@@ -1,7 +1,9 @@
 package harness
 
 import (
+	"errors"
 	"fmt"
+	"math"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -60,7 +62,8 @@ func (s *Stage) checkQuarantine(args []string) error {
 	return s.eachPOP(args[:1], func(_ string, p *POP) error {
 		st, err := GetJSON[api.Status](p, "status")
 		if err == nil && st.Records.Quarantined != want {
-			err = fmt.Errorf("%d rows wait, want %d", st.Records.Quarantined, want)
+			held, listErr := GetJSON[[]api.Quarantined](p, "quarantine")
+			err = errors.Join(fmt.Errorf("%d rows wait, want %d: %v", st.Records.Quarantined, want, held), listErr)
 		}
 		return err
 	})
@@ -70,6 +73,21 @@ func (s *Stage) checkNeverQuarantined([]string) error {
 	return s.eachPOP(s.Names(), func(_ string, p *POP) error {
 		if n := p.Metric(s.T, "edgeproxy_records_held_total"); n != 0 {
 			return fmt.Errorf("it has quarantined %g records", n)
+		}
+		return nil
+	})
+}
+
+func (s *Stage) checkPeerClocks([]string) error {
+	return s.eachPOP(s.Names(), func(_ string, p *POP) error {
+		st, err := GetJSON[api.Status](p, "status")
+		if err != nil {
+			return err
+		}
+		for _, peer := range st.Peers {
+			if math.Abs(peer.Offset) > 500 {
+				return fmt.Errorf("the clock of %s is %.0f ms beside its own", peer.Node, peer.Offset)
+			}
 		}
 		return nil
 	})
