@@ -54,7 +54,7 @@ func (b *batch) compareWithLocal(arrived []historyPart) (notes []conflicts.Note,
 			return nil, err
 		}
 		for _, own := range local {
-			if own.Time >= part.stamp.Time && len(notes) < maxFound {
+			if own.Time >= max(part.stamp.Time, remote.Time) && len(notes) < maxFound {
 				notes = append(notes, conflicts.Between(remote, own)...)
 			}
 		}
@@ -86,8 +86,8 @@ func (b *batch) localChangesSince(ms int64) (all []conflicts.Change, err error) 
 // historyPart is a row of the table changes.
 type historyPart struct {
 	id    string
-	rows  []byte // see history.Decode
-	stamp crdt.Stamp
+	rows  []byte     // see history.Decode
+	stamp crdt.Stamp // with the time of its rows if that is later, see partTime
 }
 
 // newParts returns the parts of the history that changes add.
@@ -98,6 +98,8 @@ func newParts(changes []change) (parts []historyPart) {
 		}
 		cell := w.now.Cell("changed")
 		if rows, ok := cell.Value.Any().([]byte); ok {
+			rowTime, _ := w.now.Cell("at_ms").Value.Any().(int64)
+			cell.Stamp.Time = max(cell.Stamp.Time, crdt.At(rowTime))
 			parts = append(parts, historyPart{textKey(w.now.Key), rows, cell.Stamp})
 		}
 	}

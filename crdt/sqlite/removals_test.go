@@ -251,3 +251,19 @@ func TestNotesAreLimited(t *testing.T) {
 		t.Errorf("%d notes", len(b.ConflictNotes(time.UnixMilli(b.now()))))
 	}
 }
+
+func TestRemovalAfterMeshTimeWentBackIsNoConflict(t *testing.T) {
+	now := wall() + hour
+	a, b := newRecordingPop(t, newPath(t), "a"), newRecordingPop(t, newPath(t), "b")
+	a.now, b.now = func() int64 { return now }, func() int64 { return now }
+	a.run(addDB)
+	a.run(updateDB)
+	b.pull(a, 1<<20)
+	now -= hour
+	b.run(removeDB)
+	if held := a.pull(b, 1<<20).Held; held > 0 {
+		t.Errorf("%d records wait", held)
+	}
+	a.wantDB(false)
+	a.wantNotes()
+}
