@@ -92,8 +92,8 @@ func (d *direction) beginWrite(n int) (before int64) {
 	return max(d.opposite().bytes.Load(), int64(d.opposite().offered.Load()))
 }
 
-// countDelivered counts n bytes written to dst. before is the number of bytes that the opposite
-// direction had written until then: dst can answer before countDelivered is called.
+// countDelivered counts n bytes written to dst. before is the result of beginWrite, because
+// dst can answer before countDelivered is called.
 func (d *direction) countDelivered(n, before int64) {
 	if out := d.bytes.Add(n); n > 0 && d == &d.session.down {
 		d.session.onBackendData(before, out)

@@ -133,9 +133,10 @@ func (d *direction) splice() bool {
 // error is a *writeError.
 func (d *direction) flush(p pipe, n int) error {
 	for n > 0 {
+		before := d.beginWrite(n)
 		m, err := unix.Splice(p.r, nil, d.dst.fd, nil, n, unix.SPLICE_F_NONBLOCK|unix.SPLICE_F_MOVE)
 		if m > 0 {
-			d.countDelivered(m, d.opposite().bytes.Load())
+			d.countDelivered(m, before)
 			n -= int(m)
 		}
 		switch err {
@@ -153,9 +154,10 @@ func (d *direction) flush(p pipe, n int) error {
 func (d *direction) flushWhenWritable(p pipe, n int) error {
 	return d.whenWritable(func() error {
 		for n > 0 {
+			before := d.beginWrite(n)
 			m, err := unix.Splice(p.r, nil, d.dst.fd, nil, n, unix.SPLICE_F_NONBLOCK|unix.SPLICE_F_MOVE)
 			if m > 0 {
-				d.countDelivered(m, d.opposite().bytes.Load())
+				d.countDelivered(m, before)
 				n -= int(m)
 			}
 			if err != nil && err != unix.EINTR {
