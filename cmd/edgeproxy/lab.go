@@ -163,7 +163,8 @@ func (l *labRun) reportText(r *lab.Report) string {
 	if l.screen == nil {
 		return text
 	}
-	return strings.Join(foldLines(text, textWidth), "\n") + "\n"
+	width, _ := l.screen.size()
+	return strings.Join(foldLines(text, width), "\n") + "\n"
 }
 
 // printEvent prints what happens: below the table on a terminal, as lines in a pipe, on stderr beside JSON.

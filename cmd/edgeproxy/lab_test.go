@@ -38,7 +38,7 @@ func TestLabScreenCutsNoLineOff(t *testing.T) {
 
 func TestLabReportIsFoldedOnlyOnATerminal(t *testing.T) {
 	report := &lab.Report{Invariants: []lab.Invariant{{Name: strings.Repeat("a long name ", 12), OK: true, Detail: "its result"}}}
-	piped, shown := (&labRun{}).reportText(report), (&labRun{screen: &screen{}}).reportText(report)
+	piped, shown := (&labRun{}).reportText(report), (&labRun{screen: &screen{}}).reportText(report) // of unknown size, so 80 columns
 	if !strings.Contains(piped, report.Invariants[0].Name) {
 		t.Errorf("a pipe does not get the whole line:\n%s", piped)
 	}
