@@ -267,3 +267,23 @@ func TestRemovalAfterMeshTimeWentBackIsNoConflict(t *testing.T) {
 	a.wantDB(false)
 	a.wantNotes()
 }
+
+func TestPOPThatJoinedBeforeMeshTimeWentBackNotesConflicts(t *testing.T) {
+	now := wall() + hour
+	var pops []*pop
+	for _, name := range []string{"a", "b"} {
+		p := &pop{Store: openStore(t, newPath(t)), t: t, life: Life{Node: name}, now: func() int64 { return now }, history: true}
+		p.begin()
+		pops = append(pops, p)
+	}
+	a, b := pops[0], pops[1]
+	now += 5000
+	a.run(addDB)
+	b.pull(a, 1<<20)
+	now -= hour
+	a.run("UPDATE services SET listen = ':1'")
+	a.run("UPDATE services SET listen = ':2'")
+	b.run("UPDATE services SET listen = ':3'")
+	a.pull(b, 1<<20)
+	a.wantNotes("changed at two POPs")
+}
