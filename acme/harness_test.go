@@ -20,6 +20,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/gossip/identity"
+	"github.com/edgeproxy/edgeproxy/internal/testaids/serial"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/certs"
 	"github.com/letsencrypt/pebble/v2/ca"
@@ -198,7 +199,7 @@ func startPebble(t *testing.T, lifetime time.Duration, needsBinding bool) *pebbl
 	quiet := log.New(io.Discard, "", 0)
 	signer := ca.New(quiet, p.MemoryStore, "", "ecdsa", 0, 1, map[string]ca.Profile{"default": {ValidityPeriod: uint64(lifetime.Seconds())}})
 	front := wfe.New(quiet, p.MemoryStore, va.New(quiet, 1, 1, true, "", p.MemoryStore), signer, nil, true, needsBinding, 0, 0)
-	handler := front.Handler()
+	handler := serial.Handler(front.Handler())
 	server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == newOrderPath {
 			p.orders.Add(1)
