@@ -228,6 +228,7 @@ func startPebble(t *testing.T, lifetime time.Duration, needsBinding bool) *pebbl
 const newOrderPath = "/order-plz"
 
 // checkAtOnce makes the authority finish a check that has begun before it answers a question about it.
+// Pebble deadlocks if an authorization is deactivated during its check.
 func (p *pebble) checkAtOnce() {
 	var begun sync.Map // by the path of the authorization
 	p.intercept = func(_ http.ResponseWriter, r *http.Request) bool {

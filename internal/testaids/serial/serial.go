@@ -1,4 +1,4 @@
-// Package serial makes an HTTP handler that is not safe for concurrent use safe.
+// Package serial passes requests to an HTTP handler one at a time.
 //
 // Tests need it for Pebble, the ACME test server: it writes to a new account without a lock, after other
 // requests can find the account. A POP looks up its account for several orders at once.
@@ -13,8 +13,8 @@ import (
 	"sync"
 )
 
-// Handler passes one request at a time to next. A client that stalls does not hold up the others,
-// because it reads and writes outside the lock.
+// Handler returns a handler that calls next under a lock. It reads the request and writes the answer
+// outside the lock, so a client that stalls does not block other clients.
 func Handler(next http.Handler) http.Handler {
 	var mu sync.Mutex
 	record := func(r *http.Request) *httptest.ResponseRecorder {
