@@ -74,10 +74,7 @@ func measureJoin(ctx context.Context, cfg config, network, ended int, record rec
 }
 
 func (m mesh) measureAfterJoin(ctx context.Context, cfg config, record recorder) error {
-	if err := pause(ctx, idleAfter); err != nil {
-		return err
-	}
-	if err := m.measureIdle(ctx, cfg.window, record); err != nil {
+	if err := m.measureIdle(ctx, cfg.idleWindow, record); err != nil {
 		return err
 	}
 	megabytes, err := m[1].anonymousMemory()

@@ -16,6 +16,7 @@ func TestInvalidArguments(t *testing.T) {
 		"-changes x mesh":  `-changes "x"`,
 		"-ended 1 aged":    "-ended 1",
 		"-rows 100 table":  "-rows 100",
+		"-idle 0s mesh":    "-idle 0s",
 		"-window 0s table": "-window 0s",
 	} {
 		if _, err := parseFlags(strings.Fields(args)); err == nil || !strings.Contains(err.Error(), want) {

@@ -8,7 +8,7 @@
 //	go run ./bench/cost -edgeproxy ./older mesh       # any binary
 //	go run ./bench/cost -before ./a,./b mesh          # these too, and the ratio of each figure
 //
-// Each takes two or three minutes. The POPs are processes of the binary. They run in a network namespace of
+// Each takes three to eight minutes. The POPs are processes of the binary. They run in a network namespace of
 // their own, so that its loopback interface counts only their traffic.
 package main
 
@@ -39,17 +39,18 @@ var measures = map[string]func(context.Context, config) (report, error){"mesh": 
 
 // config has the settings of a run.
 type config struct {
-	measure   string   // a key of measures
-	edgeproxy string   // path of the binary
-	before    []string // paths of binaries to compare it with
-	pops      []int    // sizes of the meshes
-	rows      int      // of the large tables
-	ended     int      // POPs of the aged mesh
-	rounds    int      // of each workload in a mesh
-	workloads []workload
-	window    time.Duration
-	json      bool
-	dir       string
+	measure    string   // a key of measures
+	edgeproxy  string   // path of the binary
+	before     []string // paths of binaries to compare it with
+	pops       []int    // sizes of the meshes
+	rows       int      // of the large tables
+	ended      int      // POPs of the aged mesh
+	rounds     int      // of each workload in a mesh
+	workloads  []workload
+	window     time.Duration
+	idleWindow time.Duration // the default includes a check of the tables and a stability round
+	json       bool
+	dir        string
 }
 
 func main() {
@@ -113,7 +114,8 @@ func parseFlags(args []string) (cfg config, err error) {
 	pops := flags.String("pops", "3,10,40", "sizes of the meshes, comma-separated")
 	flags.IntVar(&cfg.rows, "rows", 100_000, "backends, and client rules, in the large tables")
 	flags.IntVar(&cfg.ended, "ended", 100_000, "POPs that the aged mesh has had")
-	flags.DurationVar(&cfg.window, "window", 5*time.Second, "length of one measurement")
+	flags.DurationVar(&cfg.window, "window", 5*time.Second, "length of one measurement under load")
+	flags.DurationVar(&cfg.idleWindow, "idle", 90*time.Second, "length of the measurement of idle POPs")
 	flags.BoolVar(&cfg.json, "json", false, "print JSON with the figures of every round instead of the table")
 	if err := flags.Parse(args); err != nil {
 		return cfg, err
@@ -129,6 +131,8 @@ func parseFlags(args []string) (cfg config, err error) {
 		return cfg, fmt.Errorf("-rounds %d: want 1 to 100", cfg.rounds)
 	case cfg.window < 100*time.Millisecond || cfg.window > 10*time.Minute:
 		return cfg, fmt.Errorf("-window %s: want 100ms to 10m", cfg.window)
+	case cfg.idleWindow < time.Second || cfg.idleWindow > 10*time.Minute:
+		return cfg, fmt.Errorf("-idle %s: want 1s to 10m", cfg.idleWindow)
 	}
 	for text := range strings.SplitSeq(*pops, ",") {
 		n, err := strconv.Atoi(text)

@@ -21,9 +21,7 @@ import (
 const (
 	changesPerSecond = 50
 	singlesPerSecond = 2
-	fanoutLimit      = 32               // the default; a larger mesh closes most streams of its start
-	idleAfter        = 6 * time.Second  // a POP ticks less often 5 s after its last work
-	neighboursAfter  = 32 * time.Second // streams that are not needed end after 30 s
+	idleAfter        = 32 * time.Second // the gossip of the joins has ended, and so have the streams that are not needed
 )
 
 var meshFigures = []figures.Figure{
@@ -67,15 +65,8 @@ func measureMesh(ctx context.Context, cfg config, network, pops int, record reco
 	if err != nil {
 		return err
 	}
-	settle := idleAfter
-	if pops > fanoutLimit {
-		settle = neighboursAfter
-	}
-	if err := pause(ctx, settle); err != nil {
-		return err
-	}
 	progress("%d POPs: idle", pops)
-	if err := m.measureIdle(ctx, cfg.window, record); err != nil {
+	if err := m.measureIdle(ctx, cfg.idleWindow, record); err != nil {
 		return err
 	}
 	weight := firstWeight
@@ -118,7 +109,11 @@ func findWorkloads(keys string) (found []workload, err error) {
 	return found, nil
 }
 
+// measureIdle waits until a mesh that has just started is idle, and measures its cost for the length of window.
 func (m mesh) measureIdle(ctx context.Context, window time.Duration, record recorder) error {
+	if err := pause(ctx, idleAfter); err != nil {
+		return err
+	}
 	before, err := loopbackBytes()
 	if err != nil {
 		return err

@@ -109,7 +109,7 @@ func measureBackends(ctx context.Context, cfg config, few, many tableCase) (err 
 		return err
 	}
 	progress("%d backends: idle", cfg.rows)
-	cpu, err := many.mesh.cpuPercent(func() error { return pause(ctx, cfg.window) })
+	cpu, err := many.mesh.cpuPercent(func() error { return pause(ctx, cfg.idleWindow) })
 	many.record("idle.cpu", cpu)
 	return err
 }
