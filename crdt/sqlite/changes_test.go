@@ -16,7 +16,13 @@ import (
 // newRecordingPop is newPop with a history.
 func newRecordingPop(t *testing.T, path, node string) *pop {
 	t.Helper()
-	p := &pop{Store: openStore(t, path), t: t, life: Life{Node: node}, now: wall, history: true}
+	return newRecordingPopWithClock(t, path, node, wall)
+}
+
+// newRecordingPopWithClock is newRecordingPop with a clock that applies from the start of replication.
+func newRecordingPopWithClock(t *testing.T, path, node string, now func() int64) *pop {
+	t.Helper()
+	p := &pop{Store: openStore(t, path), t: t, life: Life{Node: node}, now: now, history: true}
 	p.begin()
 	return p
 }

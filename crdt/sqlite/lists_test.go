@@ -108,8 +108,7 @@ func TestAJoinInPartsReplaysNoOldChange(t *testing.T) {
 	a, _ := newSite(t)
 	a.setLists("/ to=y", "x.test")
 	later := func() int64 { return wall() + 60_000 }
-	c := &pop{Store: openStore(t, newPath(t)), t: t, life: Life{Node: "c"}, now: later, history: true}
-	c.begin()
+	c := newRecordingPopWithClock(t, newPath(t), "c", later)
 	if c.pull(a, 1); c.replica.listResults != nil {
 		t.Errorf("c has merged %v", c.replica.listResults)
 	}

@@ -270,13 +270,8 @@ func TestRemovalAfterMeshTimeWentBackIsNoConflict(t *testing.T) {
 
 func TestPOPThatJoinedBeforeMeshTimeWentBackNotesConflicts(t *testing.T) {
 	now := wall() + hour
-	var pops []*pop
-	for _, name := range []string{"a", "b"} {
-		p := &pop{Store: openStore(t, newPath(t)), t: t, life: Life{Node: name}, now: func() int64 { return now }, history: true}
-		p.begin()
-		pops = append(pops, p)
-	}
-	a, b := pops[0], pops[1]
+	clock := func() int64 { return now }
+	a, b := newRecordingPopWithClock(t, newPath(t), "a", clock), newRecordingPopWithClock(t, newPath(t), "b", clock)
 	now += 5000
 	a.run(addDB)
 	b.pull(a, 1<<20)
