@@ -3,8 +3,8 @@ package proxy
 import (
 	"context"
 	"net"
+	"net/netip"
 	"os"
-	"path/filepath"
 	"strconv"
 	"strings"
 	"sync"
@@ -14,25 +14,29 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// descriptorsTo returns this process's sockets whose peer has the port.
-func descriptorsTo(t *testing.T, port int) (fds []int) {
+// otherEnd returns the descriptor of the socket, in this process, that c is connected to.
+// It compares both addresses whole, because listeners on different hosts may get the same port.
+func otherEnd(t *testing.T, c *net.TCPConn) int {
 	t.Helper()
 	links, err := os.ReadDir("/proc/self/fd")
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, l := range links {
-		if target, _ := os.Readlink(filepath.Join("/proc/self/fd", l.Name())); !strings.HasPrefix(target, "socket:") {
-			continue
-		}
 		fd, _ := strconv.Atoi(l.Name())
-		if sa, err := unix.Getpeername(fd); err == nil {
-			if in, ok := sa.(*unix.SockaddrInet4); ok && in.Port == port {
-				fds = append(fds, fd)
-			}
+		local, _ := unix.Getsockname(fd)
+		peer, _ := unix.Getpeername(fd)
+		if isSameAddr(local, c.RemoteAddr()) && isSameAddr(peer, c.LocalAddr()) {
+			return fd
 		}
 	}
-	return fds
+	t.Fatalf("no socket from %s to %s", c.RemoteAddr(), c.LocalAddr())
+	return -1
+}
+
+func isSameAddr(sa unix.Sockaddr, addr net.Addr) bool {
+	in, ok := sa.(*unix.SockaddrInet4)
+	return ok && netip.AddrPortFrom(netip.AddrFrom4(in.Addr), uint16(in.Port)).String() == addr.String()
 }
 
 // TestReactorSocketOptions checks that Nagle's algorithm is off and keep-alive on for both
@@ -45,14 +49,10 @@ func TestReactorSocketOptions(t *testing.T) {
 		send(t, client, "x")
 		expect(t, server, "x")
 	}
-	for side, port := range map[string]int{"client": client.LocalAddr().(*net.TCPAddr).Port, "backend": int(b.addr.Port())} {
-		fds := descriptorsTo(t, port)
-		if len(fds) != 1 {
-			t.Fatalf("%d sockets of the relay towards the %s, want 1", len(fds), side)
-		}
+	for side, fd := range map[string]int{"client": otherEnd(t, client), "backend": otherEnd(t, server)} {
 		for _, o := range wantedOptions {
 			eventually(t, o.name+" of the "+side+"'s socket", func() bool {
-				got, err := unix.GetsockoptInt(fds[0], o.level, o.option)
+				got, err := unix.GetsockoptInt(fd, o.level, o.option)
 				return err == nil && got == o.want
 			})
 		}

@@ -33,9 +33,9 @@ func TestHoldOutlastsRepeatedEvents(t *testing.T) {
 			// Both calls wake epoll and change nothing that the relay depends on.
 			var err error
 			if side == "client" {
-				err = unix.Shutdown(descriptorsTo(t, client.LocalAddr().(*net.TCPAddr).Port)[0], unix.SHUT_RD)
+				err = unix.Shutdown(otherEnd(t, client), unix.SHUT_RD)
 			} else {
-				err = unix.SetsockoptInt(descriptorsTo(t, int(b.addr.Port()))[0], unix.IPPROTO_TCP, unix.TCP_NOTSENT_LOWAT, 1<<20)
+				err = unix.SetsockoptInt(otherEnd(t, server), unix.IPPROTO_TCP, unix.TCP_NOTSENT_LOWAT, 1<<20)
 			}
 			if err != nil {
 				t.Fatal(err)
