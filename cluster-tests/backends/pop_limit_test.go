@@ -110,6 +110,27 @@ func TestPOPOfABackendKeepsItsLimitInALargeMesh(t *testing.T) {
 	expectNoFailure(t, m.POPs...)
 }
 
+// stallAfterNextUpgrade returns a function that waits until the current process of a POP drains. It then stops that
+// process for longer than its clients wait for a slot.
+func stallAfterNextUpgrade(t *testing.T, p *harness.POP) func() {
+	const message, stall = "this one drains", 1200 * time.Millisecond
+	pid, earlier := p.PID, len(p.Log.Lines(message))
+	return func() {
+		err := harness.WaitFor(harness.WaitTimeout, func() error {
+			if len(p.Log.Lines(message)) == earlier {
+				return fmt.Errorf("process %d does not drain", pid)
+			}
+			return nil
+		})
+		if err != nil {
+			t.Error(err)
+		} else if syscall.Kill(pid, syscall.SIGSTOP) == nil { // it may have ended already
+			harness.WaitUntil(t.Context(), time.Now().Add(stall))
+			_ = syscall.Kill(pid, syscall.SIGCONT)
+		}
+	}
+}
+
 func TestUpgradesOfTheBackendsPOPAdmitNoFurtherClient(t *testing.T) {
 	needs.Declare(t, needs.Time)
 	m := planLargeMesh(t)
@@ -128,7 +149,10 @@ func TestUpgradesOfTheBackendsPOPAdmitNoFurtherClient(t *testing.T) {
 			}
 		})
 	}
-	for range 2 { // in the second upgrade, the old process has only inherited slots
+	for round := range 2 { // in the second upgrade, the old process has only inherited slots
+		if round == 1 {
+			clients.Go(stallAfterNextUpgrade(t, owner))
+		}
 		owner.Upgrade(t)
 		expectRefusal(t, owner)
 		waitForLinkSlots(t, owner, dbLimit)
