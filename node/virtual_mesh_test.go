@@ -54,7 +54,8 @@ type virtualMesh struct {
 
 	retireAt int // if not 0, POPs retire so few ended origins
 
-	clockStep atomic.Int64 // the time.Duration by which all machine clocks were set forward
+	clockStep      atomic.Int64 // the time.Duration by which all machine clocks were set forward
+	stepPerReading atomic.Int64 // is added to clockStep whenever a POP reads its clock
 }
 
 // virtualPOP is a POP with its files. Node is its latest process.

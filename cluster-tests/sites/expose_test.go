@@ -51,7 +51,7 @@ func TestExposeAtTwoPOPs(t *testing.T) {
 	const host, app = " --host Shop.localhost", "shop-localhost-2"
 	addr, listen := startEmptyApp(t), harness.FreeAddress(t) // only eu can listen there, because it starts first
 	eu.MustRun(t, "backend", "add", "db", "--app", "shop-localhost", "--addr", addr)
-	var first struct{ App, Change string }
+	var first struct{ App string }
 	out := expectExpose(t, eu, addr+host+" --json --listen "+listen, 0, "self-signed", "served_by")
 	if err := json.Unmarshal([]byte(out), &first); err != nil || first.App != app {
 		t.Fatalf("the app is %q (%v), want an unused name", first.App, err)
@@ -78,14 +78,15 @@ func TestExposeAtTwoPOPs(t *testing.T) {
 
 	addr = startEmptyApp(t)
 	out = expectExpose(t, eu, addr+" --json --listen "+listen, 0, `"https://127.`)
-	if err := json.Unmarshal([]byte(out), &first); err != nil {
-		t.Fatal(err)
+	var second struct{ Change string }
+	if err := json.Unmarshal([]byte(out), &second); err != nil || second.Change == "" {
+		t.Fatalf("no change in %s: %v", out, err)
 	}
 	harness.WaitForStateOnAll(t, harness.WaitTimeout, m.POPs, "site-eu", "up")
 	expectExpose(t, us, addr+" --no-wait", 0)
 	harness.WaitForStateOnAll(t, harness.WaitTimeout, m.POPs, "site-us", "up")
 	for _, yes := range []string{"", " --yes"} {
-		harness.ExpectOutput(t, eu, "undo "+first.Change+yes, "warning: app site is now open at the default listener")
+		harness.ExpectOutput(t, eu, "undo "+second.Change+yes, "warning: app site is now open at the default listener")
 	}
 }
 
