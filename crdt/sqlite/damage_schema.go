@@ -78,11 +78,11 @@ func missingColumns(want, have []column) (missing []string) {
 	return missing
 }
 
-// usedByTrigger reports whether one of our triggers uses a column that the table lacks.
-// Then the file is damaged: SQLite would not have let an operator drop the column.
-func usedByTrigger(ctx context.Context, c *conn, table string, missing []string) (bool, error) {
+// usedByTrigger reports whether one of our triggers uses one of the columns. If the table lacks
+// it, the file is damaged: SQLite would not have let an operator drop the column.
+func usedByTrigger(ctx context.Context, c *conn, table string, columns []string) (bool, error) {
 	var n int
-	for _, col := range missing {
+	for _, col := range columns {
 		found, err := c.queryRow(ctx, []any{&n}, `SELECT 1 FROM sqlite_schema WHERE type = 'trigger' AND lower(tbl_name) = ? AND name LIKE 'crdt\_%' ESCAPE '\'
 			AND instr(lower(sql), ?) LIMIT 1`, table, quoteName(col))
 		if found || err != nil {
@@ -90,4 +90,15 @@ func usedByTrigger(ctx context.Context, c *conn, table string, missing []string)
 		}
 	}
 	return false, nil
+}
+
+// hasDamagedKeyType reports whether a table has our triggers, although the type of its key cannot be replicated.
+// Such a table never gets triggers, and SQLite cannot change the type of a column.
+func hasDamagedKeyType(ctx context.Context, c *conn, t Table) (bool, error) {
+	var kind string
+	_, err := c.queryRow(ctx, []any{&kind}, "SELECT type FROM pragma_table_info(?) WHERE pk > 0", t.Name)
+	if err != nil || canBeKey(kind) {
+		return false, err
+	}
+	return usedByTrigger(ctx, c, t.Name, t.Columns[:1])
 }

@@ -34,7 +34,7 @@ func closedDatabase(t *testing.T, rows int) (image []byte, life Life, table stri
 	return image, p.life, table
 }
 
-// TestBitFlips: with one bit changed, Open returns ErrDamaged, or Check restores the
+// TestBitFlips: with one bit changed, Open or Check returns ErrDamaged, or Check restores the
 // original content. Rows that were never written do not appear.
 func TestBitFlips(t *testing.T) {
 	image, life, table := closedDatabase(t, 30)
@@ -62,7 +62,14 @@ func TestBitFlips(t *testing.T) {
 			return
 		}
 		q := &pop{Store: s, t: t, life: life, now: wall}
-		begun, f := q.begin(), q.check()
+		begun := q.begin()
+		f, err := q.Check(t.Context())
+		if errors.Is(err, ErrDamaged) { // as with the page type of an empty table
+			kinds["refused by Check"]++
+			return
+		} else if err != nil {
+			t.Fatalf("byte %d, bit %d: %v", at, bit, err)
+		}
 		if begun.Edited+f.Edited > 0 || len(q.takeLocalChanges()) > 0 || q.table() != table {
 			t.Errorf("byte %d, bit %d: %+v, %+v, table\n%s", at, bit, begun, f, q.table())
 		}
@@ -76,6 +83,8 @@ func TestBitFlips(t *testing.T) {
 		}
 	}
 	flip(47, 7) // the number of the table format, for which SQLite has its own error
+	const beforeKeyType = "TABLE changes (\n    id "
+	flip(strings.LastIndex(string(image), beforeKeyType)+len(beforeKeyType), 0) // SQLite takes an unknown type for a number
 	for range 6 {
 		flip(r.IntN(len(image)), byte(r.IntN(8)))
 	}

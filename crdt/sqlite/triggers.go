@@ -62,6 +62,12 @@ func (t *replicatedTable) selectList() string {
 	return b.String()
 }
 
+// canBeKey reports whether a column of this declared type can be the primary key of a replicated table.
+func canBeKey(kind string) bool {
+	class := affinityOf(kind)
+	return class == affText || class == affBlob
+}
+
 // describeTable reads the columns of a table.
 func describeTable(ctx context.Context, c *conn, table Table) (*replicatedTable, error) {
 	t := &replicatedTable{Table: table, key: quoteName(table.Columns[0])}
@@ -78,16 +84,15 @@ func describeTable(ctx context.Context, c *conn, table Table) (*replicatedTable,
 		if err := rows.Scan(&name, &kind, &pk, &preset); err != nil {
 			return nil, err
 		}
-		class := affinityOf(kind)
 		if pk > 0 {
-			if class != affText && class != affBlob {
+			if !canBeKey(kind) {
 				return nil, fmt.Errorf("cannot replicate table %s: %w: its primary key %s is of type %s and must be TEXT; make the table as in sql/create_routing_db.sql and copy the rows",
 					table.Name, ErrShape, name, kind)
 			}
 			t.key = quoteName(name)
 			continue
 		}
-		f := field{name: strings.ToLower(name), quoted: quoteName(name), affinity: class}
+		f := field{name: strings.ToLower(name), quoted: quoteName(name), affinity: affinityOf(kind)}
 		if probe := (crdt.Record{Key: crdt.Key{Table: table.Name, PK: crdt.PK(crdt.TextValue(""))}, Cells: []crdt.Cell{{Column: f.name, Stamp: crdt.Stamp{Time: 1, Origin: crdt.Origin{Node: "n"}, Seq: 1}}}}); probe.Check() != nil {
 			continue // no peer accepts this name
 		}
