@@ -253,7 +253,7 @@ func (u *userStack) listen(ctx context.Context, addr netip.AddrPort) (net.Listen
 // and resets of open ones. Without these the other side would wait for minutes.
 const (
 	drainTimeout = 100 * time.Millisecond // until the queue is empty, which takes far less unless WireGuard is stuck
-	sendDelay    = 5 * time.Millisecond   // from the queue to the UDP socket
+	sendDelay    = 50 * time.Millisecond  // from the queue to the UDP socket, on a busy machine; WireGuard does not report it
 )
 
 // close resets all open connections.
