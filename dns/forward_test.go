@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/internal/testaids/testhost"
 	"github.com/miekg/dns"
 )
 
@@ -58,14 +59,7 @@ func TestPanicInForwardedAnswer(t *testing.T) {
 // not respond.
 func startResolver(t *testing.T, answer func(q *dns.Msg, tcp bool) *dns.Msg) netip.AddrPort {
 	t.Helper()
-	ln, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	conn, err := net.ListenPacket("udp", ln.Addr().String())
-	if err != nil {
-		t.Fatal(err)
-	}
+	ln, conn := testhost.ListenTCPAndUDP(t)
 	var running sync.WaitGroup
 	for tcp, srv := range map[bool]*dns.Server{true: {Listener: ln}, false: {PacketConn: conn}} {
 		srv.Handler = dns.HandlerFunc(func(w dns.ResponseWriter, q *dns.Msg) {
@@ -199,14 +193,7 @@ func TestForwardClients(t *testing.T) {
 
 // TestForwardLoop checks that a query soon ends if a server forwards to itself.
 func TestForwardLoop(t *testing.T) {
-	ln, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	conn, err := net.ListenPacket("udp", ln.Addr().String())
-	if err != nil {
-		t.Fatal(err)
-	}
+	ln, conn := testhost.ListenTCPAndUDP(t)
 	s := newServer(t, exampleMesh(), netip.MustParseAddrPort(ln.Addr().String()))
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan error, 1)

@@ -37,7 +37,7 @@ func (s *restartable) start(t testing.TB) {
 }
 
 func (s *restartable) stop() {
-	s.ln.Close()
+	testhost.StopListening(s.ln)
 	s.work.Wait()
 }
 

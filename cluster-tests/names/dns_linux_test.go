@@ -2,7 +2,6 @@ package names
 
 import (
 	"fmt"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -74,15 +73,9 @@ func passSockets(t *testing.T, p *harness.POP, names string, sockets ...interfac
 // whatever the setting says.
 func TestDNSSocketActivation(t *testing.T) {
 	needs.Declare(t)
-	ln := harness.Listen(t)
-	defer ln.Close()
-	conn, err := net.ListenPacket("udp", ln.Addr().String())
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer conn.Close()
+	ln, conn := testhost.ListenTCPAndUDP(t)
 	p := harness.NewPOP(t, harness.NoHealthChecks)
-	passSockets(t, p, "dns:dnsudp", ln, conn.(*net.UDPConn))
+	passSockets(t, p, "dns:dnsudp", ln, conn)
 	p.Seed(t, shopRows()...)
 	p.Start(t)
 	if p.DNS != ln.Addr().String() {

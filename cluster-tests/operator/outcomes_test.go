@@ -153,7 +153,7 @@ func TestDeadAppBehindOpenPort(t *testing.T) {
 // TestUnusableServiceIsNamed: without any client, the command and the status warn of rows that let no client in.
 func TestUnusableServiceIsNamed(t *testing.T) {
 	needs.Declare(t, needs.Time)
-	b := harness.StartBackend(t, "b", "us")
+	b := harness.ServeBackend(t, "b", "us", harness.ListenAt(t, "127.0.0.1")) // on another host, it could get a port of the POP
 	p := harness.StartPOP(t, []harness.Row{b.Row().WithApp("db")})
 	step := func(command, says, status string) {
 		t.Helper()

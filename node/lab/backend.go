@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"net"
 	"sync"
+	"sync/atomic"
 	"syscall"
 
 	"github.com/edgeproxy/edgeproxy/geo"
@@ -30,12 +31,20 @@ type backend struct {
 // connects to itself.
 const minPort, maxPort = 20000, 29999
 
+var (
+	firstPort  = rand.Uint32N(maxPort - minPort) // random, because other processes may run labs too
+	portsTaken atomic.Uint32
+)
+
+// nextPort returns the ports in turn, so that no lab of this process gets the port of a dead backend.
+func nextPort() int { return minPort + int((firstPort+portsTaken.Add(1))%(maxPort-minPort)) }
+
 // newBackend creates a backend and starts it on a free port. start is called once for each port
 // that is tried.
 func newBackend(start func(*backend) error, id string, region geo.Region) (*backend, error) {
 	b := &backend{id: id, region: region}
 	for range 200 {
-		b.addr = &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1), Port: minPort + rand.IntN(maxPort-minPort)}
+		b.addr = &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1), Port: nextPort()}
 		err := start(b)
 		if err == nil {
 			return b, nil

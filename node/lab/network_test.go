@@ -8,6 +8,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/testaids/testhost"
 )
 
 // TestCut checks that during a cut no data passes and no side gets an error, and that streams
@@ -17,16 +19,7 @@ func TestCut(t *testing.T) {
 	defer running.Wait()
 	ctx, end := context.WithCancel(t.Context())
 	defer end()
-	tcp, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer tcp.Close()
-	udp, err := net.ListenPacket("udp", tcp.Addr().String())
-	if err != nil {
-		t.Skip("the port is another's in UDP")
-	}
-	defer udp.Close()
+	tcp, udp := testhost.ListenTCPAndUDP(t)
 
 	n := newNetwork(&running)
 	n.setAddrs("us", tcp.Addr().String())

@@ -128,15 +128,6 @@ func ListenAt(t testing.TB, host string) *net.TCPListener {
 	return ln.(*net.TCPListener)
 }
 
-// stopListening closes a TCP listener, so that its address refuses connections and is free at once.
-// Close alone is not enough: a process that another test is just starting has a copy of the socket.
-func stopListening(ln net.Listener) {
-	if raw, err := ln.(*net.TCPListener).SyscallConn(); err == nil {
-		_ = raw.Control(func(fd uintptr) { _ = syscall.Shutdown(int(fd), syscall.SHUT_RD) }) // works only on Linux
-	}
-	ln.Close()
-}
-
 func AddrOf(ln net.Listener) netip.AddrPort { return ln.Addr().(*net.TCPAddr).AddrPort() }
 
 // StartHandler runs a backend that calls do for each connection, and closes the
@@ -246,9 +237,7 @@ func ReadAll(c io.Reader) (string, error) {
 func FreeAddress(t testing.TB) string {
 	t.Helper()
 	for {
-		ln := Listen(t)
-		addr := ln.Addr().String()
-		stopListening(ln)
+		addr := testhost.FreeAddress(t)
 		if _, given := givenAddresses.LoadOrStore(addr, true); !given {
 			return addr
 		}

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"sync"
 	"testing"
+
+	"github.com/edgeproxy/edgeproxy/internal/testaids/testhost"
 )
 
 // StoppableBackend is a backend that can be shut and reopened. While it is shut, its port
@@ -75,7 +77,7 @@ func (d *StoppableBackend) Stop() {
 	d.Mu.Lock()
 	defer d.Mu.Unlock()
 	if d.ln != nil {
-		stopListening(d.ln)
+		testhost.StopListening(d.ln)
 		d.ln = nil
 	}
 	for c := range d.Open {

@@ -2,13 +2,14 @@ package mockbackend
 
 import (
 	"encoding/json"
-	"net"
 	"net/http"
 	"net/http/httptest"
 	"net/netip"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/testaids/testhost"
 )
 
 // TestCall checks the connections and the errors of Call.
@@ -26,12 +27,7 @@ func TestCall(t *testing.T) {
 	if err := (Call{Addr: addr, From: netip.MustParsePrefix("2001:db8::7/128"), N: 1, Timeout: time.Minute}).Do(t.Context(), &out); err == nil || !strings.Contains(err.Error(), "PROXY TCP6 2001:db8::7 ") {
 		t.Errorf("error %v, want the header named", err)
 	}
-	ln, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	ln.Close()
-	if err := (Call{Addr: ln.Addr().String(), N: 1, Timeout: time.Minute}).Do(t.Context(), &out); err == nil {
+	if err := (Call{Addr: testhost.FreeAddress(t), N: 1, Timeout: time.Minute}).Do(t.Context(), &out); err == nil {
 		t.Error("a call to nobody went well")
 	}
 }

@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/internal/testaids/testhost"
 	"github.com/edgeproxy/edgeproxy/internal/testaids/virtualtime"
 	"go.uber.org/goleak"
 )
@@ -31,7 +32,7 @@ type server interface {
 // call end; otherwise it is called after the test.
 func serve(t *testing.T, b server) (addr string, end func()) {
 	t.Helper()
-	ln, err := net.Listen("tcp", "127.0.0.1:0")
+	ln, err := net.Listen("tcp", testhost.New()+":0")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/internal/testaids/testhost"
 )
 
 func TestRemovesOnlyWhatItsEarlierRunLeft(t *testing.T) {
@@ -106,12 +107,11 @@ func TestAppOnlyOnLoopbackOfTheHost(t *testing.T) {
 
 // TestWaitsForTheAppBehindARefusedPort: Docker answers at a published port while the app still starts.
 func TestWaitsForTheAppBehindARefusedPort(t *testing.T) {
-	published, app := listen(t), httptest.NewUnstartedServer(nil)
-	addr := app.Listener.Addr().String()
-	app.Listener.Close()
+	published, addr := listen(t), testhost.FreeAddress(t)
 	m := newMachine(t, func(m *machine) { m.refused = "127.0.0.1:" + published })
-	_, port, _ := net.SplitHostPort(addr)
+	host, port, _ := net.SplitHostPort(addr)
 	a := m.container("a", "port", port)
+	a.NetworkSettings = parseDetails(t, `{"NetworkSettings":{"Networks":{"bridge":{"IPAddress":"`+host+`"}}}}`).NetworkSettings
 	a.NetworkSettings.Ports = map[string][]struct{ HostIP, HostPort string }{port + "/tcp": {{"0.0.0.0", published}}}
 	m.send(a, "start", "")
 	m.await("a refusal", func() bool { return m.refusals > 0 })
