@@ -19,7 +19,7 @@ func sendTo(ctx context.Context, p *harness.POP, request string, body io.Reader)
 	ctx, cancel := context.WithTimeout(ctx, harness.WaitTimeout)
 	defer cancel()
 	words := strings.Fields(request)
-	req, _ := http.NewRequestWithContext(ctx, words[0], "http://"+p.Listen+words[1], body) // the URL is valid
+	req, _ := http.NewRequestWithContext(ctx, words[0], "http://"+p.ListenAddr()+words[1], body) // the URL is valid
 	for _, header := range words[2:] {
 		name, value, _ := strings.Cut(header, ":")
 		req.Header.Add(name, value)

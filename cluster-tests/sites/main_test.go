@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 )
@@ -46,4 +47,18 @@ func waitForPage(t *testing.T, p *harness.POP, path string, words ...string) {
 func waitForHistory(t *testing.T, p *harness.POP) {
 	t.Helper()
 	harness.WaitForResult(t, "SELECT count(*) FROM crdt_inbox", "0", p)
+}
+
+// waitUntilLaterThan waits until a write at any POP counts as later than the writes of writer. The
+// POPs' estimates of mesh time differ by up to a round trip, which is long on a busy machine.
+func waitUntilLaterThan(t *testing.T, writer *harness.POP, pops []*harness.POP) {
+	t.Helper()
+	waitForHistory(t, writer) // its writes have their timestamps
+	offset := func(p *harness.POP) time.Duration {
+		return time.Duration(p.Status(t).Offset * float64(time.Millisecond))
+	}
+	later := time.Now().Add(max(0, offset(writer)) + 2*time.Millisecond) // timestamps and offsets are rounded
+	for _, p := range pops {
+		harness.WaitUntil(t.Context(), later.Add(-offset(p)))
+	}
 }

@@ -43,8 +43,10 @@ func TestRemovalsBesideReleasedPOP(t *testing.T) {
 			harness.WaitForEqualRows(t, harness.ConvergeTimeout, s.POPs...)
 
 			s.cutOffFar(true)
-			writeAndRecord(t, old, "DELETE FROM backends WHERE id = 'revived'")
-			writeAndRecord(t, today, "DELETE FROM backends WHERE id <> 'revived'; DELETE FROM services; UPDATE backends SET weight = 2")
+			old.SQL(t, "DELETE FROM backends WHERE id = 'revived'")
+			waitUntilLaterThan(t, old, s.POPs)
+			today.SQL(t, "DELETE FROM backends WHERE id <> 'revived'; DELETE FROM services; UPDATE backends SET weight = 2")
+			waitUntilLaterThan(t, today, s.POPs)
 			writeAndRecord(t, old, "UPDATE backends SET weight = 3; UPDATE services SET soft_limit = 3")
 			s.cutOffFar(false)
 			harness.WaitForResult(t, rows, "revived|2", s.POPs...)

@@ -75,19 +75,6 @@ func (s splitSite) set(p *harness.POP, place, setting, value string) {
 	}
 }
 
-// waitUntilLaterThan waits until a write at any POP counts as later than the writes of writer. The
-// POPs' estimates of mesh time differ by up to a round trip, which is long on a busy machine.
-func (s splitSite) waitUntilLaterThan(writer *harness.POP) {
-	waitForHistory(s.t, writer) // its writes have their timestamps
-	offset := func(p *harness.POP) time.Duration {
-		return time.Duration(p.Status(s.t).Offset * float64(time.Millisecond))
-	}
-	later := time.Now().Add(max(0, offset(writer)) + 2*time.Millisecond) // timestamps and offsets are rounded
-	for _, p := range s.POPs {
-		harness.WaitUntil(s.t.Context(), later.Add(-offset(p)))
-	}
-}
-
 func (s splitSite) restart(p *harness.POP, program string) {
 	p.Stop(s.t)
 	p.Program = program
@@ -121,7 +108,7 @@ func TestReleasedRandomRouteChangesSurvive(t *testing.T) {
 			written[item] = true
 			p := s.POPs[random.IntN(3)]
 			s.set(p, place, c.setting, c.value)
-			s.waitUntilLaterThan(p)
+			waitUntilLaterThan(t, p, s.POPs)
 		}
 		lines := []string{"/ status=200"}
 		for _, line := range want {
@@ -140,7 +127,7 @@ func TestReleasedRoutesMergeThroughUpgradeAndRollback(t *testing.T) {
 	t.Log("a change that 0.4 has lost stays lost after an upgrade and a join")
 	s.split(0, 1)
 	s.set(p, "/lost", "allow", "off")
-	s.waitUntilLaterThan(p)
+	waitUntilLaterThan(t, p, s.POPs)
 	s.set(old, "/", "text", "home")
 	const home = "/ status=200 text=home"
 	lostAt := time.Now().Unix()

@@ -32,7 +32,7 @@ func startLimitedSite(t *testing.T, hard int, app http.HandlerFunc) (near, far *
 
 // openPath returns the status of a GET, or 0. The response stays open until ctx ends.
 func openPath(ctx context.Context, p *harness.POP, path string) int {
-	req, _ := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+p.Listen+path, nil) // the URL is valid
+	req, _ := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+p.ListenAddr()+path, nil) // the URL is valid
 	res, err := (&http.Transport{DisableKeepAlives: true}).RoundTrip(req)
 	if err != nil {
 		return 0
