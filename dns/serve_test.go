@@ -215,7 +215,7 @@ func TestPanic(t *testing.T) {
 	s := newServer(t, panickingMesh{p})
 	udp, tcp := startServer(t, s, "127.0.0.1")
 	for network, addr := range map[string]string{"udp": udp, "tcp": tcp} {
-		c := dns.Client{Net: network, Timeout: 50 * time.Millisecond}
+		c := dns.Client{Net: network, DialTimeout: testTimeout, WriteTimeout: testTimeout, ReadTimeout: 50 * time.Millisecond}
 		if m, _, err := c.Exchange(newQuery("old.internal", dns.TypeA), addr); err == nil {
 			t.Errorf("%s: %v", network, m)
 		}

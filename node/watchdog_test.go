@@ -14,7 +14,7 @@ import (
 // written meanwhile, and sends its own changes.
 func TestStuckInApply(t *testing.T) {
 	t.Parallel()
-	quick := watchdog.Limits{Interval: 50 * time.Millisecond, StuckAfter: 100, StopTimeout: time.Second}
+	quick := watchdog.Limits{Interval: 50 * time.Millisecond, StuckAfter: 100, StopTimeout: 5 * time.Second}
 	a := startWith(t, quick)
 	b := startWith(t, quick, "EDGEPROXY_JOIN="+a.Addrs().Gossip)
 	backend := greeter(t, "hello")

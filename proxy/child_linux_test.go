@@ -32,12 +32,13 @@ var headerSender = netip.MustParseAddr("127.77.0.2")
 
 // usage is the resource usage that a child reports.
 type usage struct {
-	Sockets, Pipes, PooledPipes, Goroutines int
-	RSS                                     int64 // bytes
-	Live                                    int64 // bytes of reachable objects and of stacks
-	Piped                                   int64 // bytes in pipes
-	Stats                                   Stats
-	Backend                                 route.SlotStats
+	Sockets, Pipes, Goroutines int
+	PooledPipes, BorrowedPipes int
+	RSS                        int64 // bytes
+	Live                       int64 // bytes of reachable objects and of stacks
+	Piped                      int64 // bytes in pipes
+	Stats                      Stats
+	Backend                    route.SlotStats
 }
 
 // TestChild is the child process, not a test. Each line of its input is a command:
@@ -119,7 +120,7 @@ func usageOf(r *relay) usage {
 	debug.FreeOSMemory()
 	u := usage{Goroutines: runtime.NumGoroutine(), Stats: r.Stats(), Backend: r.router.Slots.Stats()[0]}
 	pipes.mu.Lock()
-	u.PooledPipes = len(pipes.idle)
+	u.PooledPipes, u.BorrowedPipes = len(pipes.idle), pipes.borrowed
 	pipes.mu.Unlock()
 	var memory runtime.MemStats
 	runtime.ReadMemStats(&memory)

@@ -125,6 +125,7 @@ func caseDrainDeadline(t *testing.T, start starter) {
 	r := start(t, setup{Config: draining(drain), targets: b.targets()})
 	client, server := pair(t, r, b)
 	send(t, client, "half of an upload")
+	expect(t, server, "half of an upload")
 	began := time.Now()
 	r.end()
 	expectReset(t, client)

@@ -37,13 +37,12 @@ func TestUnsentAfterReset(t *testing.T) {
 		return n
 	}
 
-	_ = writer.SetWriteDeadline(time.Now().Add(100 * time.Millisecond))
-	for err == nil { // until the reader's buffer is full, and this socket's
-		_, err = writer.Write(make([]byte, 1<<20))
-	}
-	if left() == 0 {
-		t.Fatal("everything was sent to a reader that reads nothing")
-	}
+	data := make([]byte, 1<<20)
+	eventually(t, "the reader's buffer is full, and bytes are left in this socket's", func() bool {
+		_ = writer.SetWriteDeadline(time.Now().Add(100 * time.Millisecond))
+		_, err := writer.Write(data)
+		return err != nil && left() > 0
+	})
 	reader.Close() // with unread bytes: a reset
 	for end := time.Now().Add(patience); left() > 0; time.Sleep(time.Millisecond) {
 		if time.Now().After(end) {

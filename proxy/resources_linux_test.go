@@ -49,14 +49,18 @@ func TestIdleConnection(t *testing.T) {
 				}
 				writing.Wait()
 			}
+			idleUsage := func() (u usage) { // the last bytes arrive before their pipe is back in the pool
+				eventually(t, "idle connections hold no pipe", func() bool { u = c.usage(t); return u.BorrowedPipes == 0 })
+				return u
+			}
 			client, server := open()
 			exchange(client, server, size)
-			before := c.usage(t)
+			before := idleUsage()
 			for range connections {
 				client, server := open()
 				exchange(client, server, size)
 			}
-			after := c.usage(t)
+			after := idleUsage()
 			if n := after.Sockets - before.Sockets; n != 2*connections {
 				t.Errorf("%d sockets for %d idle connections, want 2 for each", n, connections)
 			}

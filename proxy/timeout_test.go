@@ -3,42 +3,53 @@ package proxy
 import (
 	"net"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 )
 
 // stalls measures for how long this process got no processor, so that a busy machine
 // does not fail tests of how fast things happen.
-type stalls struct{ worst atomic.Int64 } // ns
+type stalls struct {
+	mu       sync.Mutex
+	lastSeen time.Time
+	longest  time.Duration
+}
+
+const stallInterval = 5 * time.Millisecond
 
 func watchStalls(t testing.TB) *stalls {
-	s := &stalls{}
+	s := &stalls{lastSeen: time.Now()}
 	stop := make(chan struct{})
 	var watching sync.WaitGroup
 	watching.Go(func() {
-		const every = 5 * time.Millisecond
-		tick := time.NewTicker(every)
+		tick := time.NewTicker(stallInterval)
 		defer tick.Stop()
-		for last := time.Now(); ; {
+		for {
 			select {
 			case <-stop:
 				return
 			case <-tick.C:
+				s.worst()
 			}
-			now := time.Now()
-			s.worst.Store(max(s.worst.Load(), int64(now.Sub(last)-every)))
-			last = now
 		}
 	})
 	t.Cleanup(func() { close(stop); watching.Wait() })
 	return s
 }
 
+// worst records that the process runs, and returns its longest stall. That includes one which has just ended.
+func (s *stalls) worst() time.Duration {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	now := time.Now()
+	s.longest, s.lastSeen = max(s.longest, now.Sub(s.lastSeen)-stallInterval), now
+	return s.longest
+}
+
 // checkAtMost checks that something took no longer than limit, apart from the machine's stalls.
 func (s *stalls) checkAtMost(t testing.TB, elapsed, limit time.Duration) {
 	t.Helper()
-	if worst := time.Duration(s.worst.Load()); elapsed > limit+10*worst {
+	if worst := s.worst(); elapsed > limit+10*worst {
 		t.Errorf("took %v, want at most %v; the machine has stalled for %v", elapsed, limit, worst)
 	}
 }
@@ -67,7 +78,7 @@ func (s *stalls) trickle(t testing.TB, from, to *net.TCPConn, every, length time
 		if err == nil {
 			_, err = to.Read(got[:])
 		}
-		switch worst := time.Duration(s.worst.Load()); {
+		switch worst := s.worst(); {
 		case err == nil:
 		case worst > every:
 			t.Skipf("bytes could not be sent every %v: the machine has stalled for %v", every, worst)

@@ -271,8 +271,10 @@ func TestCopiedSlowly(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer f.Close()
-	var known error // from an earlier step, if the test was slow: each Poll repeats it
+	var known error     // from an earlier step, if the test was slow: each Poll repeats it
+	var isReported bool // by a poll after the latest step
 	for part := range slices.Chunk(image, len(image)/20) {
+		isReported = false
 		begun := time.Now()
 		if _, err := f.Write(part); err != nil {
 			t.Fatal(err)
@@ -282,10 +284,12 @@ func TestCopiedSlowly(t *testing.T) {
 			if took := time.Since(begun); (changed || err != known) && took < stableFor {
 				t.Errorf("opened %v after it was written: %v", took, err)
 			}
-			known = err
+			known, isReported = err, isReported || changed
 		}
 	}
-	pollChange(t, s)
+	if !isReported {
+		pollChange(t, s)
+	}
 	wantIDs(t, s, manyIDs("new", 350)...)
 }
 

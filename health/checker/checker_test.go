@@ -285,10 +285,9 @@ func TestGrace(t *testing.T) {
 				}
 			}
 			n.set(managers, syscall.ECONNREFUSED)
-			time.Sleep(3 * time.Second)
-			tc.then(c, n)
-			time.Sleep(tc.upUntil - 3*time.Second)
+			time.Sleep(tc.upUntil)
 			before := c.States()["b1"].Up
+			tc.then(c, n)
 			if time.Sleep(2100 * time.Millisecond); !before || c.States()["b1"].Up {
 				t.Errorf("%s: up after %s: %v, and 2 s later: %v", name, tc.upUntil, before, c.States()["b1"].Up)
 			}
