@@ -233,20 +233,29 @@ func ReadAll(c io.Reader) (string, error) {
 // FreeAddress returns an address where nothing listens now. On Linux no other
 // test gets it meanwhile, and clients that wait for a listener there connect
 // from another address: from the same one the kernel may give them the same
-// port, and they would connect to themselves.
+// port, and they would connect to themselves. The ports of a test's addresses
+// differ, so it may combine the host of one with the port of another.
 func FreeAddress(t testing.TB) string {
 	t.Helper()
 	for {
 		addr := testhost.FreeAddress(t)
-		if _, given := givenAddresses.LoadOrStore(addr, true); !given {
+		if reservePort(t, int(netip.MustParseAddrPort(addr).Port())) {
 			return addr
 		}
 	}
 }
 
-// givenAddresses has what FreeAddress and FreeUDP have returned. Where all tests
-// share 127.0.0.1, the kernel may soon choose a released port again.
-var givenAddresses sync.Map
+// reservedPorts has the ports that FreeAddress and FreeUDP have given to running tests.
+var reservedPorts sync.Map
+
+// reservePort reserves a port until the end of the test. It returns false if the port is reserved already.
+func reservePort(t testing.TB, port int) bool {
+	_, isTaken := reservedPorts.LoadOrStore(port, true)
+	if !isTaken {
+		t.Cleanup(func() { reservedPorts.Delete(port) })
+	}
+	return !isTaken
+}
 
 // StartWithTwoBackends starts a POP with two backends in one region. Without affinity, a
 // client's second connection would go to the other backend, which has none yet.
@@ -269,7 +278,7 @@ func FreeUDP(t testing.TB) int {
 	t.Helper()
 	for {
 		port := 20000 + rand.IntN(12000)
-		if _, given := givenAddresses.LoadOrStore(port, true); given {
+		if !reservePort(t, port) {
 			continue
 		}
 		if c, err := net.ListenPacket("udp", fmt.Sprintf(":%d", port)); err == nil {
