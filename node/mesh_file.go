@@ -20,47 +20,38 @@ func (n *Node) popRegions() map[string]string {
 	return regions
 }
 
-const (
-	// meshTimeSlack covers rounding and the usual corrections of mesh time, by which a write can seem older than its request.
-	meshTimeSlack = time.Second
-	// earlierWritesWait limits the wait until the writes before a request are in the history.
-	earlierWritesWait = 100 * time.Millisecond
-)
+// meshTimeSlack covers rounding and the usual corrections of mesh time, by which a write can seem older than its request.
+const meshTimeSlack = time.Second
 
 // Apply implements api.MeshFile. It returns when the change holds for new connections to this POP.
+// The reply has no change ID if the history cannot be read, or if the author makes another change at the same time.
 func (n *Node) Apply(ctx context.Context, file []byte, opts api.ApplyOptions) (api.Applied, error) {
 	defer n.listeners.CatchUp(ctx)
 	if opts.DryRun {
 		return n.popAdmin.Apply(ctx, file, opts)
 	}
-	since := n.meshTime().Add(-meshTimeSlack).UnixMilli()
-	earlier, historyErr := n.ownChanges(ctx, sqlite.ChangeQuery{Since: since, Wait: earlierWritesWait})
+	since := n.meshTime().Add(-meshTimeSlack)
+	earlier, historyErr := n.ownChangesSince(ctx, since)
 	applied, err := n.popAdmin.Apply(ctx, file, opts)
 	hasWritten := err == nil && !applied.Refused && len(applied.Differences) > 0
-	if hasWritten && historyErr == nil {
-		applied.Change = n.onlyNewChange(ctx, since, earlier)
+	if !hasWritten || historyErr != nil {
+		return applied, err
 	}
-	return applied, err
+	all, historyErr := n.ownChangesSince(ctx, since)
+	added := slices.DeleteFunc(all, func(id string) bool { return slices.Contains(earlier, id) })
+	if historyErr == nil && len(added) == 1 {
+		applied.Change = added[0]
+	}
+	return applied, nil
 }
 
-// onlyNewChange returns the ID of the author's change since a time in milliseconds that is not among earlier.
-// It returns "" if there are several, or if the history cannot be read.
-func (n *Node) onlyNewChange(ctx context.Context, since int64, earlier []string) string {
-	if n.db.Store().UpdateHistory(ctx) != nil {
-		return ""
+// ownChangesSince returns the IDs of the changes that the author in ctx has made at this POP since a mesh time.
+func (n *Node) ownChangesSince(ctx context.Context, since time.Time) (ids []string, err error) {
+	if err := n.db.Store().UpdateHistory(ctx); err != nil {
+		return nil, err
 	}
-	ids, err := n.ownChanges(ctx, sqlite.ChangeQuery{Since: since})
-	ids = slices.DeleteFunc(ids, func(id string) bool { return slices.Contains(earlier, id) })
-	if err != nil || len(ids) != 1 {
-		return ""
-	}
-	return ids[0]
-}
-
-// ownChanges returns the IDs of the selected changes that the author in ctx has made at this POP.
-func (n *Node) ownChanges(ctx context.Context, q sqlite.ChangeQuery) (ids []string, err error) {
 	author, _ := history.AuthorOf(ctx)
-	all, err := n.db.Store().Changes(ctx, q)
+	all, err := n.db.Store().Changes(ctx, sqlite.ChangeQuery{Since: since.UnixMilli()})
 	for _, c := range all {
 		if c.Author == author && c.POP() == n.router.Snapshot().Self.Node {
 			ids = append(ids, c.ID)
