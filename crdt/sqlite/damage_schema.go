@@ -93,7 +93,7 @@ func usedByTrigger(ctx context.Context, c *conn, table string, columns []string)
 }
 
 // hasDamagedKeyType reports whether a table has our triggers, although the type of its key cannot be replicated.
-// Such a table never gets triggers, and SQLite cannot change the type of a column.
+// Such a table never gets triggers, and ALTER TABLE cannot change the type of a column.
 func hasDamagedKeyType(ctx context.Context, c *conn, t Table) (bool, error) {
 	var kind string
 	_, err := c.queryRow(ctx, []any{&kind}, "SELECT type FROM pragma_table_info(?) WHERE pk > 0", t.Name)

@@ -64,8 +64,8 @@ func TestBitFlips(t *testing.T) {
 		q := &pop{Store: s, t: t, life: life, now: wall}
 		begun := q.begin()
 		f, err := q.Check(t.Context())
-		if errors.Is(err, ErrDamaged) { // as with the page type of an empty table
-			kinds["refused by Check"]++
+		if errors.Is(err, ErrDamaged) { // SQLite's integrity check misses a wrong page type of an empty table
+			kinds["reported by Check"]++
 			return
 		} else if err != nil {
 			t.Fatalf("byte %d, bit %d: %v", at, bit, err)
@@ -84,7 +84,11 @@ func TestBitFlips(t *testing.T) {
 	}
 	flip(47, 7) // the number of the table format, for which SQLite has its own error
 	const beforeKeyType = "TABLE changes (\n    id "
-	flip(strings.LastIndex(string(image), beforeKeyType)+len(beforeKeyType), 0) // SQLite takes an unknown type for a number
+	if at := strings.LastIndex(string(image), beforeKeyType); at < 0 {
+		t.Errorf("%q is not in the file", beforeKeyType)
+	} else {
+		flip(at+len(beforeKeyType), 0) // SQLite takes an unknown type for a number
+	}
 	for range 6 {
 		flip(r.IntN(len(image)), byte(r.IntN(8)))
 	}
