@@ -163,12 +163,8 @@ func TestFullDatabase(t *testing.T) {
 	for range 10 { // more than its five connections
 		harness.StartServer(t, full.client(full.addr, "SELECT pg_sleep(600)"))
 	}
-	harness.Eventually(t, harness.WaitTimeout, func() error {
-		if _, err := full.query(full.addr, "SELECT 1"); err == nil {
-			return errors.New("the database is not full")
-		}
-		return nil
-	})
+	// A query to find out would take a connection from these clients, which do not try again.
+	harness.Eventually(t, harness.WaitTimeout, func() error { return full.log.CheckLine("too many clients") })
 	p := harness.StartPOP(t, []harness.Row{full.row("full"), other.row("other")}, harness.ServeAllApps, harness.NoAffinity)
 	var served atomic.Int32
 	var clients sync.WaitGroup
