@@ -12,7 +12,7 @@ import (
 )
 
 // sourceVersion is the version of this source. package.sh and release.sh read this line.
-const sourceVersion = "0.8"
+const sourceVersion = "0.9"
 
 // release replaces that version. The linker sets it: -ldflags "-X main.release=1.2.3".
 var release string
