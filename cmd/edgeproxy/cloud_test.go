@@ -52,7 +52,10 @@ func TestFlyExample(t *testing.T) {
 		}
 		env = append(env, name+"="+value)
 	}
-	checkSettings(t, flagsOfFlyScript(t), env, nil, "eu-fra")
+	cfg := checkSettings(t, flagsOfFlyScript(t), env, nil, "eu-fra")
+	if cfg.NodeID != "" {
+		t.Errorf("the example names the POP %s, which replaces the name on its volume", cfg.NodeID)
+	}
 }
 
 // flagsOfFlyScript runs start.sh with an edgeproxy that prints its arguments.
@@ -72,8 +75,8 @@ func flagsOfFlyScript(t *testing.T) []string {
 	return strings.Fields(flags)
 }
 
-// checkSettings fails unless the settings load without a warning, and give the POP this region.
-func checkSettings(t *testing.T, args, env []string, files map[string]string, region string) {
+// checkSettings returns the settings. It fails unless they load without a warning, and give the POP this region.
+func checkSettings(t *testing.T, args, env []string, files map[string]string, region string) *config.Config {
 	t.Helper()
 	flags := pflag.NewFlagSet("serve", pflag.ContinueOnError)
 	config.AddFlags(flags)
@@ -92,4 +95,5 @@ func checkSettings(t *testing.T, args, env []string, files map[string]string, re
 	if cfg.Region != region {
 		t.Errorf("the region is %s, want %s", cfg.Region, region)
 	}
+	return cfg
 }

@@ -30,6 +30,7 @@ func TestNameOfAnEphemeralPOP(t *testing.T) {
 		{strings.Repeat("x", 63), true, "^x{54}-[0-9a-f]{8}$"},
 		{"edge", false, "^edge$"},
 		{"edge", true, "^edge$"},
+		{"", false, "^edge$"}, // the name stays when the setting goes
 	} {
 		cfg.NodeID, cfg.Ephemeral = step.configured, step.ephemeral
 		if first, second := start(), start(); first != second || !regexp.MustCompile(step.want).MatchString(first) {
