@@ -154,7 +154,7 @@ print_install_command() {
 		echo "  ${sudo}dpkg -i $dir$1"
 	fi
 	if [ ! -e /etc/debian_version ]; then
-		echo "  ${sudo}rpm -U $dir$2"
+		echo "  ${sudo}rpm -U --nosignature $dir$2" # from Fedora 45 on, rpm otherwise refuses an unsigned package
 	fi
 }
 
