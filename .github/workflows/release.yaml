@@ -21,7 +21,9 @@ jobs:
           persist-credentials: false
       - uses: ./.github/actions/setup-go
       - name: Look for known vulnerabilities
-        run: go run golang.org/x/vuln/cmd/govulncheck@latest ./...
+        # The version is fixed, because a newer one may need a newer Go, and because this job can publish.
+        # It still reads the current list of vulnerabilities.
+        run: go run golang.org/x/vuln/cmd/govulncheck@v1.11.0 ./...
       - name: Install the C compiler for arm64
         run: |
           sudo apt-get update
