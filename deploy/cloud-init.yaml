@@ -1,5 +1,5 @@
 #cloud-config
-# A Debian or Ubuntu machine that joins a mesh at its first boot: docs/reference/cloud.md.
+# A Debian or Ubuntu machine that joins a mesh at its first boot: docs/guides/scale-out.md#cloud-machines.
 # Replace the key, the region, the name, the two addresses and the URL of the package.
 # The machine keeps its disk, so the setting ephemeral stays off. For an autoscaler: docs/guides/scale-out.md.
 #
