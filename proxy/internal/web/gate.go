@@ -18,6 +18,7 @@ func (x *exchange) gate() *backlog.Gate {
 }
 
 // awaitTurn waits at the overload gate of the reserved backend. Unless it fails, the caller must call x.turn.Dialed.
+// It fails at once if memory is low. The requests of other POPs are refused for that only at a PHP backend.
 func (x *exchange) awaitTurn() (err error) {
 	gate := x.gate()
 	if gate.IsFull() {

@@ -105,6 +105,7 @@ func (w *watcher) correct(ctx context.Context, pop *api.Client, backends []api.A
 
 // isLeftOver reports whether a backend that no known container has was made for a container of this machine, and
 // Docker says that this does not run. One that runs may belong to an agent with another --label.
+// A backend of --private in a Docker network may be another machine's, so it is left to expire.
 func (w *watcher) isLeftOver(ctx context.Context, b api.AgentBackend) bool {
 	suffix := containerSuffix.FindStringSubmatch(strings.TrimPrefix(b.ID, *w.cfg.Agent.Backend.ID))
 	addr, _ := netip.ParseAddrPort(b.Addr)

@@ -180,6 +180,7 @@ func (t *Tracker) recordDown(in *Input) {
 }
 
 // silenceWhileDown returns for how long a backend has been both down and without a heartbeat.
+// A new process counts that time from zero.
 func (t *Tracker) silenceWhileDown(id string, heartbeat time.Time, in *Input) time.Duration {
 	since, isDown := t.downSince[id]
 	if !isDown {

@@ -77,6 +77,7 @@ func (k *Keeper) Renew(c draining.Client, now time.Time) {
 }
 
 // repeat calls pass whenever a renewal is due, within a sleep.Budget. It looks each second, because a TTL can change.
+// The end of a connection renews nothing, so a binding can expire up to one interval early.
 func (k *Keeper) repeat(ctx context.Context, pass func(now time.Time)) {
 	var last time.Time
 	budget := sleep.Background(sweepInterval)
