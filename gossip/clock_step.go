@@ -8,6 +8,9 @@ import (
 // A steady clock follows a step of the machine's clock only if a peer's clock agrees. If all machines are set
 // together, as by NTP after a power cut, each POP would wait for another one to move first. So a POP that has
 // not followed a step sends its machine's clock to its peers, and two machine clocks that agree count too.
+//
+// While clocks are being set back, a write can still get the old time, and waits in quarantine until then.
+// Changes that were made in turn can then look concurrent.
 
 // Keys of direct messages.
 const (

@@ -15,7 +15,7 @@ import (
 // checkIntegrity returns ErrDamaged if SQLite finds damage in the file. It checks the
 // structure, and that indexes match their tables: a changed key would otherwise be read as
 // a row that was never written. It takes 0.13 s for 100,000 backends, less than reading
-// them.
+// them. SQLite misses a wrong page type in an empty table, so such a file is not moved aside.
 func (s *Store) checkIntegrity(ctx context.Context, c *conn) error {
 	rows, err := c.QueryContext(ctx, "PRAGMA integrity_check(20)")
 	if err != nil {

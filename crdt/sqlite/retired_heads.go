@@ -11,7 +11,7 @@ import (
 )
 
 // The lists of package retirement are records without a table, which POPs before 0.8 store and pass on. They are
-// never deleted. The replica keeps in memory the retired heads of the origins that its records name.
+// never deleted or quarantined. The replica keeps in memory the retired heads of the origins that its records name.
 //
 // A POP has a marker in its heads only if it has all writes of the list. The marker is in its horizon too, so a peer
 // without it gets a snapshot.
@@ -24,6 +24,7 @@ func (p *replica) isInterned(o crdt.Origin) bool { return p.originIDs[o] != 0 }
 
 // announced returns a copy of the heads or the horizon as peers see it. While a list is damaged, the retired heads in
 // memory take the place of the markers. A peer then sends a snapshot, which has the list.
+// Until then, this POP stores nothing from a peer with old origins that it does not know.
 func (p *replica) announced(vector crdt.VersionVector) crdt.VersionVector {
 	vector = vector.Clone()
 	if p.lacksRetirement {

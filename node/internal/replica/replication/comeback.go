@@ -64,6 +64,8 @@ func (s *comebackStore) Apply(ctx context.Context, peer string, d crdt.Delta) (a
 
 // Purge implements gossip.Store. The peer no longer has the deletes, so a forgotten POP finds its key missing or
 // just written. A POP that joins also writes all keys, so an older write counts only if a drain is at stake.
+// After a partition of more than a day, a POP can wrongly conclude that it was forgotten. It then warns, and keeps
+// a drain that was ended in its absence.
 func (s *comebackStore) Purge(ctx context.Context, peer crdt.VersionVector, has func(crdt.Key) bool) (purged int, err error) {
 	_, lastWrite := s.lastChanges()
 	isNewPOP := s.r.cfg.Life.Epoch == 0 && time.Since(s.r.cfg.Started) < comebackTime

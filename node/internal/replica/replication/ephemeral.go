@@ -15,6 +15,7 @@ import (
 
 // An ephemeral POP that has said that it ends is forgotten. A silent one may only be cut off, so it is lost instead:
 // nothing waits for it, but its rows stay for a day, and the membership keeps trying it.
+// If it were reaped, Serf would stop reconnecting, and strict slots that it still uses could be granted again.
 
 const (
 	ephemeralInterval = time.Second

@@ -214,6 +214,7 @@ func (r *Replication) awaitWrites(ctx context.Context, writes []crdt.Range, dead
 }
 
 // mayAdopt reports whether a name in the roster of a peer is that of another POP of the mesh. A forgotten one has no key.
+// The keys cannot replace the roster, because they outlast their POPs.
 func (r *Replication) mayAdopt(name string) bool {
 	return name != r.cfg.Life.Node && r.db.KnownKeys.Contains(name) && !r.expulsion.Excludes(name)
 }
