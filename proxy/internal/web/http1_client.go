@@ -18,6 +18,9 @@ const (
 
 // http1Conn is the connection of an HTTP/1 client. It answers 408 if it is closed in the middle of a request's
 // header. net/http would send nothing.
+//
+// net/http itself refuses a request that it cannot parse, so that page has no request ID. It also refuses an empty
+// line before a request, except after a POST.
 type http1Conn struct {
 	net.Conn
 	state   atomic.Int32
