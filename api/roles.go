@@ -9,7 +9,7 @@ import (
 
 // Roles of tokens. RoleAdmin permits everything, like the token of the POP's settings.
 const (
-	RoleRead  = "read"  // permits to read everything that the web page shows
+	RoleRead  = "read"  // permits to read the state of the mesh, without secrets or the paths and addresses of visitors
 	RoleAgent = "agent" // permits to register backends and to send their heartbeats, for one app if the token has one
 	RolePurge = "purge" // permits to purge the cache, of one app if the token has one
 	RoleAdmin = "admin"
