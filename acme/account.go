@@ -21,7 +21,8 @@ type account struct {
 	retryAt  time.Time
 }
 
-// needsAccount reports whether the account has to be made now, before any order: a binding can expire.
+// needsAccount reports whether the account has to be made now, before any order: a binding can expire,
+// as Google's does after 7 days.
 func (m *Manager) needsAccount(now time.Time) bool {
 	return m.cfg.EABKeyID != "" && m.own != nil && !m.account.exists.Load() && !now.Before(m.account.retryAt)
 }
