@@ -139,6 +139,9 @@ func (c *cli) printUndone(done api.Undone, changes []string, write bool) error {
 		}
 		lines = append(lines, line)
 	}
+	if !write && len(done.Warnings)+len(done.Notes) > 0 { // the POP words them as if the change were made
+		c.printStderr("nothing has changed yet; the warnings and notes describe the mesh after --yes")
+	}
 	c.printWarnings(done.Warnings)
 	lines = append(lines, indent("note: ", done.Notes)...)
 	switch {
