@@ -17,8 +17,19 @@ const commandsPage = "../../docs/reference/commands.md"
 
 const commandsIntro = `# Commands
 
-This page has the text of ~edgeproxy COMMAND --help=all~, which has more examples. If commands share a paragraph or a flag, only the first one describes it.
-The page is generated: ~go test ./cmd/edgeproxy -run TestCommandsPage -update~.
+~serve~ runs a POP. Most other commands call the [API](api.md) of one POP. A command that changes [rows](tables.md) can run at any POP, because
+the rows are replicated to all.
+
+| task | commands |
+|---|---|
+| set up a POP | [init] [join] [keygen] [check] [serve] |
+| publish an app | [expose] [service] [backend] [agent] [route] [cert] [cache] [dns] |
+| monitor | [status] [healthcheck] [top] [watch] [alert] |
+| find a fault | [requests] [explain] [probe] [query] [records] |
+| control access | [client] [token] [keys] |
+| save and revert | [export] [apply] [history] [undo] [backup] [restore] |
+| manage the mesh | [pop] [wg] |
+| other | [lab] [version] [completion] |
 
 A command finds the POP of its machine by ~routing.db.pop~ in the current directory or beside
 ~EDGEPROXY_DB_PATH~, or else at the API of the package's service, ~127.0.0.1:8180~. In a private mesh, run it with ~sudo~.
@@ -32,6 +43,7 @@ Most commands have these flags:
 | ~--config FILE~ | read the [settings](settings.md) from this file |
 | ~--json~ | print JSON |
 
+The exit code is 0 for success, 1 for a failure, and 2 for invalid usage or settings.
 With ~--wait DURATION~, a command exits with 1 if the wait takes longer. Commands that change services, routes or client rules have that flag, and so do
 ~apply~, ~undo~ and ~token revoke~: they wait until [the change applies](rows.md#when-a-change-applies) at all POPs.
 
@@ -41,24 +53,64 @@ To turn off an option that takes no value, add ~=false~, as in ~--cache=false~.
 ~members~, ~leave~ and ~upgrade~ also work without ~pop~ before them. To start, stop, restart or reload the package's POP, use
 ~systemctl~; for its log, ~journalctl -u edgeproxy~.
 
-| command | purpose | subcommands |
-|---|---|---|
+~edgeproxy COMMAND --help=all~ adds examples and details. This page is generated from it: ~go test ./cmd/edgeproxy -run TestCommandsPage -update~.
 `
+
+// topic is the page that explains a command, and the first words of the paragraphs of its help that no other page has.
+type topic struct {
+	link   string
+	unique []string
+}
+
+// topics has the commands whose section leaves out all paragraphs but the first and the unique ones.
+var topics = map[string]topic{
+	"agent":         {"[Docker labels](../guides/docker.md)", []string{"If a POP does not", "Use --private", "The agent reads"}},
+	"alert add":     {"[Alerts](alerts.md)", nil},
+	"apply":         {"[the file's format](rows.md#the-file-of-apply-and-export)", []string{"An invalid file", "Exit codes"}},
+	"backend add":   {"[Backends](backends.md), [sockets and TLS](endpoints.md) and [directories](files.md)", []string{"An address such as", "Without --region"}},
+	"backend drain": {"[deploys](../guides/deploy.md)", nil},
+	"backend set":   {"[Backends](backends.md)", nil},
+	"cert revoke":   {"[the steps](../guides/https.md#revoke-a-certificate)", nil},
+	"client list":   {"[rate limits](../guides/limits.md)", nil},
+	"explain":       {"[the score](backends.md#how-a-backend-is-chosen)", []string{"The states are", "Without a running POP"}},
+	"export":        {"[the file's format](rows.md#the-file-of-apply-and-export)", nil},
+	"expose":        {"[HTTPS](../guides/https.md#one-command)", []string{"With --host", "It waits for"}},
+	"healthcheck":   {"[readiness](mesh.md#readiness)", nil},
+	"init":          {"[private meshes](mesh.md#private-or-open)", []string{"With --place"}},
+	"join":          {"[The mesh](mesh.md)", []string{"With --place", "The token contains"}},
+	"lab":           {"[its keys and steps](mesh.md#the-labs)", []string{"The databases are"}},
+	"pop expel":     {"[a stolen machine](../security.md#a-stolen-machine)", []string{"1. All POPs"}},
+	"pop forget":    {"[removing a POP](mesh.md#removing-a-pop)", nil},
+	"requests":      {"[the guide](../guides/requests.md)", []string{"A time is"}},
+	"route set":     {"[Routes](routes.md)", []string{"--user asks", "--client-ca is"}},
+	"service add":   {"[Services](services.md), [HTTP](http.md) and [health checks](backends.md#health-checks)", []string{"Services with --mode"}},
+	"service list":  {"`--help` for the columns", nil},
+	"service set":   {"[Services](services.md)", nil},
+	"service show":  {"[targets](routes.md#targets)", nil},
+	"status":        {"[the warnings](../troubleshooting.md#warnings)", []string{"The details of", "Exit codes"}},
+	"top":           {"`--help` for the columns of backends", []string{"POPs (the"}},
+	"watch":         {"[the events](watch.md)", nil},
+	"wg peer add":   {"[gateways](wireguard.md#gateways)", nil},
+}
+
+// indexEntry matches a command in the first table of commandsIntro.
+var indexEntry = regexp.MustCompile(`\[(\w+)\] `)
 
 // TestCommandsPage checks that the reference of commands has their help.
 func TestCommandsPage(t *testing.T) {
-	var index, sections strings.Builder
+	var sections strings.Builder
 	seen := firstUses{}
 	commands(func(cmd *cobra.Command) {
 		if !hasSection(cmd) {
 			return
 		}
-		if cmd.Parent() == cmd.Root() {
-			fmt.Fprintf(&index, "| %s | %s | %s |\n", sectionLink(cmd, cmd.Root()), cmd.Short, strings.Join(subcommandLinks(cmd), ", "))
+		if cmd.Parent() == cmd.Root() && !strings.Contains(commandsIntro, "["+cmd.Name()+"] ") {
+			t.Errorf("the index in commandsIntro lacks %s", cmd.Name())
 		}
-		fmt.Fprintf(&sections, "\n## %s\n\n%s%s", nameBelow(cmd, cmd.Root()), seen.help(cmd), seen.flags(cmd))
+		fmt.Fprintf(&sections, "\n## %s\n\n%s%s", sectionName(cmd), seen.help(t, cmd), seen.flags(cmd))
 	})
-	want := strings.ReplaceAll(commandsIntro, "~", "`") + index.String() + sections.String()
+	intro := indexEntry.ReplaceAllString(commandsIntro, "[~$1~](#$1), ")
+	want := strings.NewReplacer("~", "`", ", |", " |").Replace(intro) + sections.String()
 	if *update {
 		if err := os.WriteFile(commandsPage, []byte(want), 0o644); err != nil {
 			t.Fatal(err)
@@ -73,32 +125,31 @@ func hasSection(cmd *cobra.Command) bool {
 	return cmd.HasParent() && cmd.IsAvailableCommand() && !cmd.Parent().Hidden && cmd.Parent().Name() != "completion"
 }
 
-// nameBelow returns the words that follow those of ancestor in a call of cmd.
-func nameBelow(cmd, ancestor *cobra.Command) string {
-	return strings.TrimPrefix(cmd.CommandPath(), ancestor.CommandPath()+" ")
+func sectionName(cmd *cobra.Command) string {
+	return strings.TrimPrefix(cmd.CommandPath(), "edgeproxy ")
 }
 
-func sectionLink(cmd, ancestor *cobra.Command) string {
-	return fmt.Sprintf("[`%s`](#%s)", nameBelow(cmd, ancestor), strings.ReplaceAll(nameBelow(cmd, cmd.Root()), " ", "-"))
+func sectionLink(cmd *cobra.Command) string {
+	return fmt.Sprintf("[`%s`](#%s)", sectionName(cmd), strings.ReplaceAll(sectionName(cmd), " ", "-"))
 }
 
 func subcommandLinks(parent *cobra.Command) (links []string) {
 	for _, cmd := range parent.Commands() {
 		if hasSection(cmd) {
-			links = append(links, sectionLink(cmd, parent))
+			links = append(links, strings.Replace(sectionLink(cmd), sectionName(parent)+" ", "", 1))
 		}
 	}
 	return links
 }
 
-// firstUses maps each paragraph and each row of a flag to a link to the section that has it.
+// firstUses maps each help text and each row of a flag to a link to the section that has it.
 type firstUses map[string]string
 
 // earlier returns the link to an earlier section with this text. If there is none, it records cmd and returns "".
 func (u firstUses) earlier(cmd *cobra.Command, text string) string {
 	link := u[text]
 	if link == "" {
-		u[text] = sectionLink(cmd, cmd.Root())
+		u[text] = sectionLink(cmd)
 	}
 	return link
 }
@@ -106,45 +157,40 @@ func (u firstUses) earlier(cmd *cobra.Command, text string) string {
 // saidBefore removes from a help text what the page's introduction or the manual's index says.
 var saidBefore = strings.NewReplacer(targetHelp, "", runningHelp, "", " (point of presence)", "", " (points of presence)", "")
 
-// help returns the usage, text and one example of cmd, with links in place of repeated paragraphs.
-func (u firstUses) help(cmd *cobra.Command) string {
-	var own []string
-	var links string
-	for paragraph := range strings.SplitSeq(strings.TrimSpace(saidBefore.Replace(cmd.Long)), "\n\n") {
-		if link := u.earlier(cmd, paragraph); link == "" {
-			own = append(own, paragraph)
-		} else if !strings.Contains(links, link) {
-			links += fmt.Sprintf("\nSee also %s, from \"%s …\".\n", link, firstWords.FindString(paragraph))
-		}
+// help returns the usage and the text of cmd, with a link in place of the text that stands elsewhere.
+func (u firstUses) help(t *testing.T, cmd *cobra.Command) string {
+	text := strings.TrimSpace(saidBefore.Replace(cmd.Long))
+	if links := subcommandLinks(cmd); links != nil && !strings.Contains(text, "\n  ") { // without a list, it only introduces them
+		return cmd.Short + ". See " + strings.Join(links, ", ") + ".\n"
 	}
-	if len(own) == 0 {
-		own = []string{cmd.Short + "."}
+	link := u.earlier(cmd, text)
+	if link != "" {
+		text = cmd.Short + "."
+	} else if topic, ok := topics[sectionName(cmd)]; ok {
+		text, link = topic.shorten(t, text), topic.link
 	}
 	if usage := strings.TrimSuffix(cmd.UseLine(), " [flags]"); usage != cmd.CommandPath() { // the heading has the path
-		own = slices.Insert(own, 0, usage)
+		text = usage + "\n\n" + text
 	}
-	if example := flagExample(cmd); example != "" {
-		own = append(own, "Example:\n"+example)
+	if link != "" {
+		link = "\nSee " + link + ".\n"
 	}
-	return "```text\n" + strings.Join(own, "\n\n") + "\n```\n" + links
+	return "```text\n" + text + "\n```\n" + link
 }
 
-var firstWords = regexp.MustCompile(`\S+( \S+){0,4}`)
-
-// flagExample returns the first example of cmd that shows one of its own flags, or "" if none does.
-func flagExample(cmd *cobra.Command) string {
-	if cmd.HasSubCommands() {
-		return ""
-	}
-	for line := range strings.SplitSeq(cmd.Example, "\n") {
-		if strings.Contains(commonFlags.ReplaceAllString(line, ""), " --") {
-			return line
+// shorten returns the first paragraph of a help text, and the unique ones.
+func (p topic) shorten(t *testing.T, help string) string {
+	paragraphs := strings.Split(help, "\n\n")
+	text := paragraphs[0]
+	for _, start := range p.unique {
+		i := slices.IndexFunc(paragraphs, func(s string) bool { return strings.HasPrefix(strings.TrimSpace(s), start) })
+		if i < 0 {
+			t.Fatalf("topics names a paragraph %q, which this help lacks:\n%s", start, help)
 		}
+		text += "\n\n" + paragraphs[i]
 	}
-	return ""
+	return text
 }
-
-var commonFlags = regexp.MustCompile(` --(json|(api|token|db) \S+)`)
 
 // flags returns a table of the flags that are new on the page, and links for the others.
 func (u firstUses) flags(cmd *cobra.Command) (text string) {
