@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// Reference returns the table of all settings in Markdown, for docs/reference/settings.md.
+// Reference returns the table of all settings in Markdown. docs/reference/settings.md has a shorter form.
 func Reference() string {
 	var b strings.Builder
 	b.WriteString("| YAML key | variable | flag | default | meaning | on SIGHUP |\n|---|---|---|---|---|---|\n")

@@ -142,31 +142,42 @@ var sharedRules = strings.NewReplacer(
 	"(seconds, above 0, up to 31536000, fractions allowed)", "(above 0)",
 	" (a mail address)", "",
 	" (an IP address that the other POPs reach)", "",
+	" (the path of a directory)", "",
+	" (an API token or ALGORITHM:NAME:SECRET)", "",
+	"(the path of a PEM file)", "(PEM)",
+	"IP addresses of DNS servers", "IP addresses",
 	" (an IP address and a port that the other POPs reach by UDP, or none)", " (ip:port, or none)",
 )
 
-// withOneName merges the table's columns of keys, variables and flags, because the page gives the rule for their names.
-// It keeps the flags that do not follow that rule.
-func withOneName(table string) string {
-	table = strings.Replace(table, "| YAML key | variable | flag |", "| key |", 1)
-	table = strings.Replace(table, "|---|---", "", 1)
+// pageTable returns the table of the page. It is shorter than Reference, because the page gives the rules for
+// the names of variables and flags.
+func pageTable() string {
+	table := "| key | default | meaning |\n|---|---|---|\n"
 	for _, s := range settings {
-		key, flag := codeCell(s.FileKey()), "–"
-		if s.Flag != "" {
-			flag = codeCell("--" + s.Flag)
+		value, meaning := s.Empty, s.Help+" ("+s.Allowed+")"
+		if s.Default != "" {
+			value = codeCell(s.Default)
 		}
-		name := key
-		switch {
-		case s.FileKey() == "":
-			name = flag + " (not in the file)"
-		case s.Flag == "":
-			name += " (only in the file)"
-		case s.Flag != strings.ReplaceAll(s.Key, "_", "-"):
-			name += ", " + flag
-		}
-		table = strings.Replace(table, "| "+key+" | "+codeCell(s.Env())+" | "+flag+" |", "| "+name+" |", 1)
+		table += "| " + nameCell(s) + " | " + value + " | " + sharedRules.Replace(escapeCell(meaning)) + " |\n"
 	}
 	return table
+}
+
+// nameCell returns the key of a setting, with its flag if that does not follow the page's rule.
+func nameCell(s Setting) string {
+	name, flag := codeCell(s.FileKey()), codeCell("--"+s.Flag)
+	switch {
+	case s.FileKey() == "":
+		name = flag + " (not in the file)"
+	case s.Flag == "":
+		name += " (only in the file)"
+	case s.Flag != strings.ReplaceAll(s.Key, "_", "-"):
+		name += ", " + flag
+	}
+	if s.Live {
+		name += " *live*"
+	}
+	return name
 }
 
 func TestReferenceInDocument(t *testing.T) {
@@ -180,7 +191,7 @@ func TestReferenceInDocument(t *testing.T) {
 	}
 	golden(t, document, marked.ReplaceAllStringFunc(string(data), func(section string) string {
 		m := marked.FindStringSubmatch(section)
-		return m[1] + sharedRules.Replace(withOneName(Reference())) + m[2]
+		return m[1] + pageTable() + m[2]
 	}))
 }
 

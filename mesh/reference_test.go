@@ -17,11 +17,15 @@ var update = flag.Bool("update", false, "rewrite docs/reference/tables.md")
 
 const referenceIntro = `# Tables
 
-Each POP's ~routing.db~ has the configuration of the whole mesh, and [its load and health](#pops-load-and-health).
-Commands, the API and ~sqlite3~ all write the same rows, which are replicated to every POP.
-The first column of a replicated table is its primary key. ~edgeproxy status~ and ~edgeproxy check~ name invalid values.
+Each POP's ~routing.db~ has three kinds of tables:
 
-A *boolean* is 1, on or true, or else 0, off or false. A *short* text has up to 255 bytes. A *count* is 0 to 2147483647.
+* [Operators write](#tables-that-operators-write) the configuration, by commands, the API or ~sqlite3~. It is replicated to every POP.
+* [POPs write](#tables-that-pops-write) their shared state, such as certificates. It is replicated too.
+* [Load and health](#pops-load-and-health) are each POP's own copy, for reading.
+
+The first column of a replicated table is its primary key. Its columns are TEXT, unless a type follows the name. ~edgeproxy status~ and ~edgeproxy check~ name invalid values.
+
+A *boolean* is 1, on or true, or else 0, off or false. A *short* text has up to 255 bytes. A *count* is 0 to 2147483647. A *timestamp* is in milliseconds since 1970.
 If a flag sets a column, the link leads to the description of that flag. ~--host~ or ~--sni~ sets ~sni~.
 
 This page is generated from the declarations in ~mesh/~: ~go test ./mesh -run TestReference -update~.
@@ -29,7 +33,7 @@ This page is generated from the declarations in ~mesh/~: ~go test ./mesh -run Te
 ## How options work
 
 A released table never gets another column. Later settings of services, backends and tokens are rows of the table
-~options~. Their values have the type TEXT. History and undo cover them.
+~options~. History and undo cover them.
 
 ~~~console
 $ sqlite3 -cmd '.timeout 5000' routing.db "REPLACE INTO options VALUES ('services/db/restrict_private', 'on')"
@@ -47,8 +51,11 @@ Commands and the API refuse an option that [an older POP](rollback.md) does not 
 const referenceTelemetry = `
 ## POPs, load and health
 
-Each POP copies [the reports of all POPs](../internals/design.md#health-and-load) into these tables. It writes once a second, and up to 1,000 changed rows at a time.
-They are for reading: the POP overwrites an edit, and leaves their rows out of backups. A POP that stops deletes up to 1,000 rows, first those of ~pops~. After a crash, or with a full disk, all keep their last values, so ask ~edgeproxy healthcheck~ whether the POP works.
+Once a second, each POP copies [the reports of all POPs](../internals/design.md#health-and-load) into these tables, up to 1,000 changed rows at a time.
+It overwrites an edit, and leaves the rows out of backups.
+
+The tables are current only while the POP works, which ~edgeproxy healthcheck~ tells you. After a crash, or with a full disk, they keep their last values.
+A POP that stops deletes up to 1,000 rows, first those of ~pops~.
 
 ~~~console
 $ sqlite3 -cmd '.timeout 5000' routing.db "SELECT id, state, connections FROM mesh_backends WHERE NOT healthy"
@@ -77,7 +84,7 @@ A view with one row for each row of ~backends~. With ~--spread~, the replicas th
 | ~draining~, ~deleted~ | that of the state which the backend would otherwise have. A deleted backend has no health checks |
 | NULL | 0 if the backend is disabled, and otherwise 1 |
 
-A backend with ~--pop~ is ~down~ while that POP does not answer. POPs can differ, because each ejects backends by itself. With ~--pop~, only that POP calls a backend ~unresolved~, and the others ~down~.
+POPs can differ, because each ejects backends by itself. A backend with ~--pop~ is ~down~ at the other POPs while that POP does not answer, or calls it ~unresolved~.
 The state follows a change of a row within about two seconds, and a new row is ~up~ until then. To find the backends that take new clients, select ~state = 'up'~.
 
 ### pops
@@ -90,7 +97,7 @@ This POP, and those that have reported in the last 10 s.
 | ~self~ | 1 for the POP that has this file |
 | ~connections~ | its open connections to all backends |
 | ~incarnation~ | identifies its process; a later process has a greater number |
-| ~seq~, ~seen_ms~ | number and time of the report that last changed the row, in ms since 1970 |
+| ~seq~, ~seen_ms~ | number and timestamp of the report that last changed the row |
 
 ### backend_load
 
@@ -106,7 +113,7 @@ This POP, and those that have reported in the last 10 s.
 |---|---|
 | ~pop~, ~backend~ | a POP and a backend that it checks |
 | ~up~, ~why~ | the result, 0 or 1, and its reason |
-| ~since_ms~ | when the result last changed, in ms since 1970 |
+| ~since_ms~ | timestamp of the result's last change |
 
 ### backend_states
 
@@ -143,15 +150,16 @@ func writeColumns(page *strings.Builder, table, title string, columns []schema.C
 	if len(columns) == 0 {
 		return
 	}
-	rows := [][]string{{title, "type", "meaning", "values", "NULL"}}
+	rows := [][]string{{title, "meaning", "values", "NULL"}}
 	for _, c := range columns {
-		kind, help := c.Field.Kind.SQL(), meaning(table, c)
-		if title == "option" {
-			kind = "" // the introduction has it
+		name, help := "`"+c.Name+"`", meaning(table, c)
+		if kind := c.Field.Kind.SQL(); kind != "TEXT" && title != "option" {
+			name += " " + kind
 		}
-		rows = append(rows, []string{"`" + c.Name + "`", kind, help, values(c.Field.Limits, help), c.Default})
+		rows = append(rows, []string{name, help, values(c.Field.Limits, help), c.Default})
 	}
-	dropEmptyColumns(rows)
+	mergeIfSparse(rows, 2, " (%s)")
+	mergeIfSparse(rows, len(rows[0])-1, "; NULL: %s")
 	fmt.Fprintf(page, "\n| %s |\n|%s\n", strings.Join(rows[0], " | "), strings.Repeat("---|", len(rows[0])))
 	for _, row := range rows[1:] {
 		fmt.Fprintf(page, "| %s |\n", strings.Join(row, " | "))
@@ -161,7 +169,7 @@ func writeColumns(page *strings.Builder, table, title string, columns []schema.C
 // meaning returns the help of a column, or a link to the flag that has this help.
 func meaning(table string, c schema.Column) string {
 	if c.Flag == "" || c.Flag == "sni" { // the commands show --host instead, with another text
-		return strings.NewReplacer("`", "", "*", `\*`).Replace(c.Help)
+		return strings.NewReplacer("`", "", "*", `\*`, ", in ms since 1970", " (timestamp)").Replace(c.Help)
 	}
 	command := "service-add"
 	if strings.HasPrefix(table, "backend") {
@@ -179,18 +187,22 @@ func values(limits, help string) string {
 		"1, on or true; 0, off or false": "boolean",
 		"up to 255 bytes":                "short",
 		"0 to 2147483647":                "count",
+		"ms since 1970":                  "timestamp",
 	}
 	return cmp.Or(terms[limits], limits)
 }
 
-// dropEmptyColumns removes the columns that have only a heading, which is in the first row.
-func dropEmptyColumns(rows [][]string) {
-	for column := len(rows[0]) - 1; column >= 0; column-- {
-		if slices.ContainsFunc(rows[1:], func(row []string) bool { return row[column] != "" }) {
-			continue
-		}
-		for i, row := range rows {
-			rows[i] = slices.Delete(row, column, column+1)
-		}
+// mergeIfSparse removes a column if at least half of its cells are empty, and appends the others to the meaning
+// in this format. The first row has the headings.
+func mergeIfSparse(rows [][]string, column int, format string) {
+	filled := slices.DeleteFunc(slices.Clone(rows[1:]), func(row []string) bool { return row[column] == "" })
+	if 2*len(filled) > len(rows[1:]) {
+		return
+	}
+	for _, row := range filled {
+		row[1] += fmt.Sprintf(format, row[column])
+	}
+	for i, row := range rows {
+		rows[i] = slices.Delete(row, column, column+1)
 	}
 }
