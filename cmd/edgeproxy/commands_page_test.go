@@ -79,7 +79,6 @@ var topics = map[string]topic{
 	"init":          {"[private meshes](mesh.md#private-or-open)", []string{"With --place"}},
 	"join":          {"[The mesh](mesh.md)", []string{"With --place", "The token contains"}},
 	"lab":           {"[its keys and steps](mesh.md#the-labs)", []string{"The databases are"}},
-	"pop expel":     {"[a stolen machine](../security.md#a-stolen-machine)", []string{"1. All POPs"}},
 	"pop forget":    {"[removing a POP](mesh.md#removing-a-pop)", nil},
 	"requests":      {"[the guide](../guides/requests.md)", []string{"A time is"}},
 	"route set":     {"[Routes](routes.md)", []string{"--user asks", "--client-ca is"}},
