@@ -42,9 +42,20 @@ $ sqlite3 -cmd '.timeout 5000' routing.db "DELETE FROM options WHERE id = 'servi
 
 A POP ignores an option that it does not know or whose value is invalid, and names it in ~status~. Options whose name begins
 with ~restrict_~ fail closed instead: the POP serves the app at no listener, leaves the backend out, or rejects the token.
-In the API, an option has its name without ~restrict_~.
 
 Commands and the API refuse an option that [an older POP](rollback.md) does not know, unless you give ~--force~.
+`
+
+// writtenByCommands has the tables whose columns repeat the flags of the command that their help names.
+var writtenByCommands = []string{"alerts", "wg_peers"}
+
+const referenceByPOPs = `
+## Tables that POPs write
+
+Commands such as ~cert list~ and ~history~ show these rows. A column that ends with ~_ms~ is a timestamp. The declarations in [~mesh/~](../../mesh) describe each column.
+
+| table | content | columns |
+|---|---|---|
 `
 
 // referenceTelemetry describes crdt/sqlite/telemetry.sql.
@@ -54,8 +65,7 @@ const referenceTelemetry = `
 Once a second, each POP copies [the reports of all POPs](../internals/design.md#health-and-load) into these tables, up to 1,000 changed rows at a time.
 It overwrites an edit, and leaves the rows out of backups.
 
-The tables are current only while the POP works, which ~edgeproxy healthcheck~ tells you. After a crash, or with a full disk, they keep their last values.
-A POP that stops deletes up to 1,000 rows, first those of ~pops~.
+The tables are current only while the POP works, which ~edgeproxy healthcheck~ tells you. After a crash, or with a full disk, they keep their last values. A POP that stops deletes up to 1,000 rows.
 
 ~~~console
 $ sqlite3 -cmd '.timeout 5000' routing.db "SELECT id, state, connections FROM mesh_backends WHERE NOT healthy"
@@ -125,14 +135,22 @@ func TestReference(t *testing.T) {
 	const path = "../docs/reference/tables.md"
 	var page strings.Builder
 	page.WriteString(strings.ReplaceAll(referenceIntro, "~", "`"))
-	for _, byPOPs := range []bool{false, true} {
-		page.WriteString(map[bool]string{false: "\n## Tables that operators write\n", true: "\n## Tables that POPs write\n"}[byPOPs])
-		for _, table := range mesh.Tables {
-			if table.ByPOPs == byPOPs {
-				fmt.Fprintf(&page, "\n### %s\n\n%s\n", table.Name, table.Help)
-				writeColumns(&page, table.Name, "column", table.Columns)
-				writeColumns(&page, table.Name, "option", table.Options)
+	page.WriteString("\n## Tables that operators write\n")
+	for _, table := range mesh.Tables {
+		if !table.ByPOPs {
+			fmt.Fprintf(&page, "\n### %s\n\n%s\n", table.Name, table.Help)
+			if slices.Contains(writtenByCommands, table.Name) {
+				fmt.Fprintf(&page, "Its columns are %s.\n", columnNames(table.Columns))
+				continue
 			}
+			writeColumns(&page, table.Name, "column", table.Columns)
+			writeOptions(&page, table.Name, table.Options)
+		}
+	}
+	page.WriteString(strings.ReplaceAll(referenceByPOPs, "~", "`"))
+	for _, table := range mesh.Tables {
+		if table.ByPOPs {
+			fmt.Fprintf(&page, "| `%s` | %s | %s |\n", table.Name, table.Help, columnNames(table.Columns))
 		}
 	}
 	page.WriteString(strings.ReplaceAll(referenceTelemetry, "~", "`"))
@@ -146,6 +164,36 @@ func TestReference(t *testing.T) {
 	}
 }
 
+// typedName returns the name of a column, and its type unless that is TEXT.
+func typedName(c schema.Column) string {
+	return strings.TrimSuffix("`"+c.Name+"` "+c.Field.Kind.SQL(), " TEXT")
+}
+
+func columnNames(columns []schema.Column) string {
+	var names []string
+	for _, c := range columns {
+		names = append(names, typedName(c))
+	}
+	return strings.Join(names, ", ")
+}
+
+// writeOptions writes a table of options. Those that are plain switches share one sentence.
+func writeOptions(page *strings.Builder, table string, options []schema.Column) {
+	var switches []string
+	var others []schema.Column
+	for _, c := range options {
+		if c.Flag != "" && c.Default == "off" && values(c.Field.Limits, "") == "boolean" {
+			switches = append(switches, "`"+c.Name+"`")
+		} else {
+			others = append(others, c)
+		}
+	}
+	writeColumns(page, table, "option", others)
+	if switches != nil {
+		fmt.Fprintf(page, "\nThese boolean options are named after their flags, and are off by default: %s.\n", strings.Join(switches, ", "))
+	}
+}
+
 func writeColumns(page *strings.Builder, table, title string, columns []schema.Column) {
 	if len(columns) == 0 {
 		return
@@ -153,8 +201,8 @@ func writeColumns(page *strings.Builder, table, title string, columns []schema.C
 	rows := [][]string{{title, "meaning", "values", "NULL"}}
 	for _, c := range columns {
 		name, help := "`"+c.Name+"`", meaning(table, c)
-		if kind := c.Field.Kind.SQL(); kind != "TEXT" && title != "option" {
-			name += " " + kind
+		if title != "option" {
+			name = typedName(c)
 		}
 		rows = append(rows, []string{name, help, values(c.Field.Limits, help), c.Default})
 	}

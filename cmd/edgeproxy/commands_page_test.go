@@ -81,15 +81,41 @@ var topics = map[string]topic{
 	"lab":           {"[its keys and steps](mesh.md#the-labs)", []string{"The databases are"}},
 	"pop forget":    {"[removing a POP](mesh.md#removing-a-pop)", nil},
 	"requests":      {"[the guide](../guides/requests.md)", []string{"A time is"}},
+	"restore":       {"[backups in a mesh](../guides/backup.md#return-to-a-backup)", []string{"The default is"}},
 	"route set":     {"[Routes](routes.md)", []string{"--user asks", "--client-ca is"}},
 	"service add":   {"[Services](services.md), [HTTP](http.md) and [health checks](backends.md#health-checks)", []string{"Services with --mode"}},
 	"service list":  {"`--help` for the columns", nil},
 	"service set":   {"[Services](services.md)", nil},
 	"service show":  {"[targets](routes.md#targets)", nil},
 	"status":        {"[the warnings](../troubleshooting.md#warnings)", []string{"The details of", "Exit codes"}},
+	"token":         {"[the roles](access.md#tokens)", nil},
 	"top":           {"`--help` for the columns of backends", []string{"POPs (the"}},
 	"watch":         {"[the events](watch.md)", nil},
 	"wg peer add":   {"[gateways](wireguard.md#gateways)", nil},
+}
+
+// flagsInText has the flags that need no row, because the text of their section explains them.
+var flagsInText = map[string][]string{
+	"backend drain":  {"off", "wait"},
+	"backend enable": {"wait"},
+	"client list":    {"by"},
+	"dns delegation": {"servers"},
+	"healthcheck":    {"alive"},
+	"keys remove":    {"force"},
+	"keys use":       {"force"},
+	"pop drain":      {"for"},
+	"undo":           {"yes"},
+	"wg export":      {"running"},
+}
+
+// flagsAsIn has the flags that another command's section describes, although their help has other words.
+var flagsAsIn = map[string]struct {
+	command string
+	flags   []string
+}{
+	"agent":  {"backend add", []string{"app", "country", "hard", "proxy-protocol", "soft", "weight"}},
+	"expose": {"backend add", []string{"spa"}},
+	"join":   {"init", []string{"secure"}},
 }
 
 // indexEntry matches a command in the first table of commandsIntro.
@@ -106,7 +132,13 @@ func TestCommandsPage(t *testing.T) {
 		if cmd.Parent() == cmd.Root() && !strings.Contains(commandsIntro, "["+cmd.Name()+"] ") {
 			t.Errorf("the index in commandsIntro lacks %s", cmd.Name())
 		}
-		fmt.Fprintf(&sections, "\n## %s\n\n%s%s", sectionName(cmd), seen.help(t, cmd), seen.flags(cmd))
+		name, help := sectionName(cmd), seen.help(t, cmd)
+		for _, flag := range flagsInText[name] {
+			if !strings.Contains(help, "--"+flag) {
+				t.Errorf("flagsInText names --%s, which the text of %s lacks", flag, name)
+			}
+		}
+		fmt.Fprintf(&sections, "\n## %s\n\n%s%s", name, help, seen.flags(cmd))
 	})
 	intro := indexEntry.ReplaceAllString(commandsIntro, "[~$1~](#$1), ")
 	want := strings.NewReplacer("~", "`", ", |", " |").Replace(intro) + sections.String()
@@ -128,14 +160,14 @@ func sectionName(cmd *cobra.Command) string {
 	return strings.TrimPrefix(cmd.CommandPath(), "edgeproxy ")
 }
 
-func sectionLink(cmd *cobra.Command) string {
-	return fmt.Sprintf("[`%s`](#%s)", sectionName(cmd), strings.ReplaceAll(sectionName(cmd), " ", "-"))
+func sectionLink(name string) string {
+	return fmt.Sprintf("[`%s`](#%s)", name, strings.ReplaceAll(name, " ", "-"))
 }
 
 func subcommandLinks(parent *cobra.Command) (links []string) {
 	for _, cmd := range parent.Commands() {
 		if hasSection(cmd) {
-			links = append(links, strings.Replace(sectionLink(cmd), sectionName(parent)+" ", "", 1))
+			links = append(links, strings.Replace(sectionLink(sectionName(cmd)), sectionName(parent)+" ", "", 1))
 		}
 	}
 	return links
@@ -148,13 +180,14 @@ type firstUses map[string]string
 func (u firstUses) earlier(cmd *cobra.Command, text string) string {
 	link := u[text]
 	if link == "" {
-		u[text] = sectionLink(cmd)
+		u[text] = sectionLink(sectionName(cmd))
 	}
 	return link
 }
 
 // saidBefore removes from a help text what the page's introduction or the manual's index says.
-var saidBefore = strings.NewReplacer(targetHelp, "", runningHelp, "", " (point of presence)", "", " (points of presence)", "")
+var saidBefore = strings.NewReplacer(targetHelp, "", runningHelp, "", " (point of presence)", "", " (points of presence)", "",
+	" Run it on any POP.", "")
 
 // help returns the usage and the text of cmd, with a link in place of the text that stands elsewhere.
 func (u firstUses) help(t *testing.T, cmd *cobra.Command) string {
@@ -196,19 +229,32 @@ func (u firstUses) flags(cmd *cobra.Command) (text string) {
 	if cmd.Name() == "serve" || cmd.Name() == "check" {
 		return "\nEvery [setting](settings.md#all-settings) with a flag can be given.\n"
 	}
-	inIntro := []string{"api", "token", "db", "config", "json", "help"}
+	explained := append([]string{"api", "token", "db", "config", "json", "help"}, flagsInText[sectionName(cmd)]...)
+	other := flagsAsIn[sectionName(cmd)]
 	shared := map[string][]string{} // names of flags by link
 	cmd.LocalFlags().VisitAll(func(f *pflag.Flag) {
 		confirms := f.Name == "wait" && strings.Contains(f.Usage, "the change applies") // the introduction has it
-		if f.Hidden || confirms || slices.Contains(inIntro, f.Name) {
+		if f.Hidden || confirms || slices.Contains(explained, f.Name) {
 			return
 		}
-		if link := u.earlier(cmd, flagRow(f)); link != "" {
+		var link string
+		switch {
+		case slices.Contains(other.flags, f.Name):
+			link = sectionLink(other.command)
+		case strings.HasPrefix(f.Name, "log-"):
+			link = sectionLink("serve")
+		default:
+			link = u.earlier(cmd, flagRow(f))
+		}
+		if link != "" {
 			shared[link] = append(shared[link], "`--"+f.Name+"`")
 		} else {
 			text += flagRow(f)
 		}
 	})
+	if sectionName(cmd) == "service set" && text == "" {
+		return "\nIt takes the flags of " + sectionLink("service add") + ".\n"
+	}
 	if text != "" {
 		text = "\n| flag | meaning |\n|---|---|\n" + text
 	}

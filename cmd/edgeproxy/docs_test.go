@@ -181,9 +181,9 @@ func parsePage(text string) docPage {
 	return p
 }
 
-// tableKeys returns the name that begins each table row, if it is code.
+// tableKeys returns the name that begins each table row or list item, if it is code.
 func (p docPage) tableKeys() []string {
-	return firstGroups(regexp.MustCompile("\n\\| `(\\w+)[`{]"), p.text)
+	return firstGroups(regexp.MustCompile("\n[|*] `(\\w+)[`{]"), p.text)
 }
 
 func firstGroups(re *regexp.Regexp, text string) (groups []string) {

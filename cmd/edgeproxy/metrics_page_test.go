@@ -18,6 +18,14 @@ const (
 	metricsBegin = "<!-- metrics, written by go test -run TestMetricsPage ./cmd/edgeproxy -update -->\n"
 )
 
+// plainMetrics has the metrics whose help only repeats their name and labels. The page lists them without it.
+var plainMetrics = strings.Fields(`anycast_announced backend_connect_failures_total backends_expired backends_registered build_info
+	certificate_not_after_timestamp_seconds connections_accepted_total connections_ended_total database_reads_total
+	dns_forwarded_total dns_panics_total dns_queries_total health_checks_total http_cache_bytes
+	http_compression_input_bytes_total http_compression_output_bytes_total http_early_hints_total http_queued_requests
+	http_replays_total log_lines_dropped_total records_quarantined registrations_total service_connections
+	wg_bytes_total wg_last_handshake_timestamp_seconds`)
+
 // TestMetricsPage: docs/reference/metrics.md has every metric, as the code describes it, and the alerts that use it.
 func TestMetricsPage(t *testing.T) {
 	p := startPOP(t)
@@ -26,8 +34,9 @@ func TestMetricsPage(t *testing.T) {
 	}
 	_, answer := p.ask(t, http.MethodGet, "/metrics", "")
 	alerts := alertsByMetric(t)
-	var rows []string
+	var rows, plain []string
 	add := func(name, help string, labels []string) {
+		isPlain := slices.Contains(plainMetrics, strings.TrimPrefix(name, "edgeproxy_")) && alerts[name] == nil
 		kind := plainKind(name)
 		if strings.HasSuffix(name, "_duration_seconds") {
 			kind = "histogram"
@@ -45,7 +54,11 @@ func TestMetricsPage(t *testing.T) {
 		if len(labels) > 0 {
 			name += "{" + strings.Join(labels, ",") + "}"
 		}
-		rows = append(rows, fmt.Sprintf("| `%s` | %s |", name, help))
+		if isPlain {
+			plain = append(plain, "* `"+name+"`\n")
+		} else {
+			rows = append(rows, fmt.Sprintf("| `%s` | %s |", name, help))
+		}
 	}
 	inspect(t, "../../node/internal/reports/metrics", func(n ast.Node) {
 		if name, args := calls(n); name == "desc" {
@@ -68,6 +81,8 @@ func TestMetricsPage(t *testing.T) {
 		t.Fatalf("%s has no line %q", metricsPage, metricsBegin)
 	}
 	want := before + metricsBegin + "| metric and labels | meaning |\n|---|---|\n" + strings.Join(rows, "\n") + "\n"
+	slices.Sort(plain)
+	want += "\nThe names of these series say what they measure:\n\n" + strings.Join(plain, "")
 	if want == string(page) {
 		return
 	}
