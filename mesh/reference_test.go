@@ -26,7 +26,7 @@ Each POP's ~routing.db~ has three kinds of tables:
 The first column of a replicated table is its primary key. Its columns are TEXT, unless a type follows the name. ~edgeproxy status~ and ~edgeproxy check~ name invalid values.
 
 A *boolean* is 1, on or true, or else 0, off or false. A *short* text has up to 255 bytes. A *count* is 0 to 2147483647. A *timestamp* is in milliseconds since 1970.
-If a flag sets a column, the link leads to the description of that flag. ~--host~ or ~--sni~ sets ~sni~.
+If a flag sets a column, the link leads to the description of that flag, and NULL means its default unless the row says otherwise. ~--host~ or ~--sni~ sets ~sni~.
 
 This page is generated from the declarations in ~mesh/~: ~go test ./mesh -run TestReference -update~.
 
@@ -47,7 +47,7 @@ Commands and the API refuse an option that [an older POP](rollback.md) does not 
 `
 
 // writtenByCommands has the tables whose columns repeat the flags of the command that their help names.
-var writtenByCommands = []string{"alerts", "wg_peers"}
+var writtenByCommands = []string{"alerts", "tokens", "wg_peers"}
 
 const referenceByPOPs = `
 ## Tables that POPs write
@@ -141,9 +141,9 @@ func TestReference(t *testing.T) {
 			fmt.Fprintf(&page, "\n### %s\n\n%s\n", table.Name, table.Help)
 			if slices.Contains(writtenByCommands, table.Name) {
 				fmt.Fprintf(&page, "Its columns are %s.\n", columnNames(table.Columns))
-				continue
+			} else {
+				writeColumns(&page, table.Name, "column", table.Columns)
 			}
-			writeColumns(&page, table.Name, "column", table.Columns)
 			writeOptions(&page, table.Name, table.Options)
 		}
 	}
@@ -204,7 +204,11 @@ func writeColumns(page *strings.Builder, table, title string, columns []schema.C
 		if title != "option" {
 			name = typedName(c)
 		}
-		rows = append(rows, []string{name, help, values(c.Field.Limits, help), c.Default})
+		null := c.Default
+		if c.Flag != "" && c.New == nil { // the flag's help ends with it
+			null = ""
+		}
+		rows = append(rows, []string{name, help, values(c.Field.Limits, c.Help), null})
 	}
 	mergeIfSparse(rows, 2, " (%s)")
 	mergeIfSparse(rows, len(rows[0])-1, "; NULL: %s")
@@ -232,10 +236,11 @@ func values(limits, help string) string {
 		return ""
 	}
 	terms := map[string]string{
-		"1, on or true; 0, off or false": "boolean",
-		"up to 255 bytes":                "short",
-		"0 to 2147483647":                "count",
-		"ms since 1970":                  "timestamp",
+		"1, on or true; 0, off or false":                        "boolean",
+		"off, tcp, http, https, grpc or grpcs, with parameters": "[a check](backends.md#health-checks)",
+		"up to 255 bytes":                                       "short",
+		"0 to 2147483647":                                       "count",
+		"ms since 1970":                                         "timestamp",
 	}
 	return cmp.Or(terms[limits], limits)
 }

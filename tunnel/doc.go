@@ -8,6 +8,8 @@
 // Two POPs share a link, with a stream for each client. A link works in both directions, whichever
 // POP has dialled it. It begins as one encrypted connection. If large transfers have to wait, they
 // move to further connections, which close again. Streams take turns, and small writes come first.
+// Each piece of a stream has a number, so it can take any connection. The main one carries small writes
+// and window updates, and the others take the next large piece whenever their socket has room.
 // On a long line, padding brings a connection up to speed before clients move to it.
 //
 // A link that does not answer gets no new streams and is dialled anew. All links together hold at

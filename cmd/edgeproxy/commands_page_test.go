@@ -47,7 +47,7 @@ The exit code is 0 for success, 1 for a failure, and 2 for invalid usage or sett
 With ~--wait DURATION~, a command exits with 1 if the wait takes longer. Commands that change services, routes or client rules have that flag, and so do
 ~apply~, ~undo~ and ~token revoke~: they wait until [the change applies](rows.md#when-a-change-applies) at all POPs.
 
-To turn off an option that takes no value, add ~=false~, as in ~--cache=false~.
+To turn off an option that takes no value, add ~=false~, as in ~--cache=false~. Separate the values of a list by commas.
 
 ~ls~ means ~list~, and ~rm~ means ~remove~ or ~forget~. Plurals work too, and a plural alone lists: ~edgeproxy backends~.
 ~members~, ~leave~ and ~upgrade~ also work without ~pop~ before them. To start, stop, restart or reload the package's POP, use
@@ -74,25 +74,29 @@ var topics = map[string]topic{
 	"client list":   {"[rate limits](../guides/limits.md)", nil},
 	"explain":       {"[the score](backends.md#how-a-backend-is-chosen)", []string{"The states are", "Without a running POP"}},
 	"export":        {"[the file's format](rows.md#the-file-of-apply-and-export)", nil},
-	"expose":        {"[HTTPS](../guides/https.md#one-command)", []string{"With --host", "It waits for"}},
+	"expose":        {"[HTTPS](../guides/https.md#one-command)", []string{"It waits for"}},
 	"healthcheck":   {"[readiness](mesh.md#readiness)", nil},
 	"init":          {"[private meshes](mesh.md#private-or-open)", []string{"With --place"}},
 	"join":          {"[The mesh](mesh.md)", []string{"With --place", "The token contains"}},
-	"lab":           {"[its keys and steps](mesh.md#the-labs)", []string{"The databases are"}},
+	"lab":           {"[its keys and steps](mesh.md#the-labs)", nil},
+	"pop":           {"[maintenance](../guides/operate.md#take-a-machine-out-for-an-hour) and [removal](mesh.md#removing-a-pop)", nil},
 	"pop forget":    {"[removing a POP](mesh.md#removing-a-pop)", nil},
 	"requests":      {"[the guide](../guides/requests.md)", []string{"A time is"}},
 	"restore":       {"[backups in a mesh](../guides/backup.md#return-to-a-backup)", []string{"The default is"}},
-	"route set":     {"[Routes](routes.md)", []string{"--user asks", "--client-ca is"}},
+	"route set":     {"[Routes](routes.md)", []string{"--user asks"}},
 	"service add":   {"[Services](services.md), [HTTP](http.md) and [health checks](backends.md#health-checks)", []string{"Services with --mode"}},
 	"service list":  {"`--help` for the columns", nil},
 	"service set":   {"[Services](services.md)", nil},
 	"service show":  {"[targets](routes.md#targets)", nil},
-	"status":        {"[the warnings](../troubleshooting.md#warnings)", []string{"The details of", "Exit codes"}},
+	"status":        {"[the warnings](../troubleshooting.md#warnings)", []string{"Exit codes"}},
 	"token":         {"[the roles](access.md#tokens)", nil},
-	"top":           {"`--help` for the columns of backends", []string{"POPs (the"}},
+	"top":           {"`--help` for the columns", nil},
 	"watch":         {"[the events](watch.md)", nil},
 	"wg peer add":   {"[gateways](wireguard.md#gateways)", nil},
 }
+
+// wholeTopics has the commands whose topic page also has the first paragraph.
+var wholeTopics = []string{"token", "watch"}
 
 // flagsInText has the flags that need no row, because the text of their section explains them.
 var flagsInText = map[string][]string{
@@ -200,6 +204,9 @@ func (u firstUses) help(t *testing.T, cmd *cobra.Command) string {
 		text = cmd.Short + "."
 	} else if topic, ok := topics[sectionName(cmd)]; ok {
 		text, link = topic.shorten(t, text), topic.link
+		if slices.Contains(wholeTopics, sectionName(cmd)) {
+			text = cmd.Short + "."
+		}
 	}
 	if usage := strings.TrimSuffix(cmd.UseLine(), " [flags]"); usage != cmd.CommandPath() { // the heading has the path
 		text = usage + "\n\n" + text
@@ -271,7 +278,8 @@ func flagRow(f *pflag.Flag) string {
 	escape := strings.NewReplacer("|", `\|`, "*", `\*`, "<", `\<`, "\n", " ")
 	value, _ := pflag.UnquoteUsage(f)
 	usage := strings.ReplaceAll(repeatedValue.ReplaceAllString(f.Usage, "$1"), "`", "")
-	usage = strings.TrimSuffix(usage, "; --"+f.Name+"=false turns this off") // the introduction says both
+	usage = strings.TrimSuffix(usage, "; --"+f.Name+"=false turns this off") // the introduction says all three
+	usage = strings.ReplaceAll(usage, ", separated by commas", "")
 	usage, _, _ = strings.Cut(usage, "; fail with exit code 1 if that takes longer")
 	usage = escape.Replace(usage)
 	if !slices.Contains([]string{"", "0", "0s", "false", "[]"}, f.DefValue) {

@@ -26,7 +26,16 @@ type surface struct {
 }
 
 // TestReleased fails where something that a release offered is gone or different,
-// and where something new is not written down yet.
+// and where something new is not written down yet. -update adds new names, and never removes a line.
+//
+// Outside api, config, mesh and node, -update refuses a new exported name: put it under an internal directory.
+// If that cannot work, add its line to go-api.txt by hand, followed by " // " and the reason.
+//
+// New JSON keys and struct fields break nothing, unless == can then no longer compare the struct: add a pointer
+// instead. A new method in an interface breaks the types that implement it: declare another interface.
+//
+// To deprecate a name, document only the new one. An old Go name becomes an alias in the package's deprecated.go.
+// A command keeps it in Aliases, and a flag gets MarkDeprecated. For a route, JSON key, metric or column, serve both.
 func TestReleased(t *testing.T) {
 	t.Parallel()
 	pop := startPOP(t)
