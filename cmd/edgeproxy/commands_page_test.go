@@ -78,7 +78,7 @@ var topics = map[string]topic{
 	"healthcheck":   {"[readiness](mesh.md#readiness)", nil},
 	"init":          {"[private meshes](mesh.md#private-or-open)", []string{"With --place"}},
 	"join":          {"[The mesh](mesh.md)", []string{"With --place", "The token contains"}},
-	"lab":           {"[its keys and steps](mesh.md#the-labs)", nil},
+	"lab":           {"[its screen](mesh.md#the-labs)", nil},
 	"pop":           {"[maintenance](../guides/operate.md#take-a-machine-out-for-an-hour) and [removal](mesh.md#removing-a-pop)", nil},
 	"pop forget":    {"[removing a POP](mesh.md#removing-a-pop)", nil},
 	"requests":      {"[the guide](../guides/requests.md)", []string{"A time is"}},

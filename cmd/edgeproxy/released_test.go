@@ -62,7 +62,7 @@ func (s surface) compare(t *testing.T) {
 	gone, added := s.differences(released)
 	if len(gone) > 0 {
 		t.Errorf("a release has this, and users rely on it, but it is gone or different:\n  %s\n"+
-			"Bring it back beside what is new (docs/internals/compatibility.md shows how to deprecate a name). Lines of testdata/released/%s are never removed.",
+			"Bring it back beside what is new (the comment of TestReleased shows how to deprecate a name). Lines of testdata/released/%s are never removed.",
 			strings.Join(gone, "\n  "), s.file)
 	}
 	added = slices.DeleteFunc(added, func(line string) bool {
