@@ -42,7 +42,7 @@ func decoder(escape string) func(string) string {
 	}
 }
 
-// Limits of the other forms of one path. docs/internals/http.md states them. Together they may cost twice as much as
+// Limits of the other forms of one path. docs/internals/http.md links here. Together they may cost twice as much as
 // the path itself, and spareCost more.
 const (
 	maxForms  = 64

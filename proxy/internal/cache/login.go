@@ -8,7 +8,7 @@ import (
 // AddressHeaders have the address of a client, from the POP or from a CDN before it.
 var AddressHeaders = []string{"X-Forwarded-For", "X-Real-Ip", "True-Client-Ip", "Fastly-Client-Ip", "Cf-Connecting-Ip"}
 
-// harmless are the headers that browsers, tools and CDNs send for everybody. docs/internals/http.md lists them.
+// harmless are the headers that browsers, tools and CDNs send for everybody. docs/reference/cache.md links here.
 // A missing name costs two more requests to the app. A wrong one gives a user's answer to other visitors.
 var harmless = append(strings.Fields(`Accept Accept-Charset Accept-Encoding Accept-Language Cache-Control Pragma Priority
 	Range If-Range If-Match If-None-Match If-Modified-Since If-Unmodified-Since Te Content-Length Content-Type
