@@ -118,7 +118,7 @@ func TestHelp(t *testing.T) {
 	golden(t, "testdata/help.golden", help)
 }
 
-// sharedRules removes from the table what the text above it or a topic page says, and what a row says twice.
+// sharedRules removes from the table the phrases that several settings share, and that the page explains once.
 var sharedRules = strings.NewReplacer(
 	", the host an IP address, localhost or empty, the port 0 to 65535", "",
 	"prefixes or IP addresses, separated by commas; in YAML also a list", "networks",
@@ -128,39 +128,18 @@ var sharedRules = strings.NewReplacer(
 	", or @ and the path of a file that holds them", "",
 	", or @ and the path of a file that holds it", "",
 	"; prefer the environment variable, because other users can see flags", "",
-	" (an API token or ALGORITHM:NAME:SECRET, or @ and the path of a file that holds it)", "",
-	" (full-mesh, hub-spoke or hierarchical)", "",
-	" (auto, reactor or goroutine)", "",
-	" (auto, console or json)", "",
-	"(latitude,longitude in degrees, -90 to 90 and -180 to 180)", "(in degrees, as 50.11,8.68)",
-	" (region codes, each with latitude,longitude in degrees, -90 to 90 and -180 to 180)", " ([example](#a-file))",
-	", such as region us for country MX; overrides the built-in table of countries", "",
-	"off, tcp or http, followed by any of port=8081 interval=5s timeout=2s rise=2 fall=3, with http also path=/health status=200-399 host=name; or https, grpc or grpcs", "[syntax](backends.md#health-checks)",
-	"; without a cluster key, the POP listens only on loopback", "", // security.md
-	"; only for clients with private, loopback, link-local or overlay addresses", "; only for [private clients](dns.md#internal-names)",
-	", which serves the apps that have no listener of their own and are not private; off: no default listener", ", which serves [apps without their own](services.md#who-can-connect)",
-	"; the POP listens on it only if a service has --http or --cert acme", "; see [Port 80](services.md#port-80)",
-	"; elsewhere, the POP refuses listeners of POPs and addresses that may loop back to a POP, and backends cannot register themselves at loopback, link-local or cloud metadata addresses",
-	", despite the rules for [loops](backends.md#loops) and [registrations](backends.md#backends-that-register-themselves)",
-	"; near the limit the cache shrinks, and then new clients are refused", " ([details](../internals/relay.md#memory))",
-	"(a whole number, ", "(integer, ",
-	", fractions allowed", "",
 	"; the same on every POP", "",
 	"; set the same value on every POP", "",
 	"region of 1 to 32 of a-z, 0-9, _ and -", "region",
+	"(a whole number, ", "(integer, ",
+	" (seconds, 0 to 31536000, fractions allowed)", "",
+	"(seconds, above 0, up to 31536000, fractions allowed)", "(above 0)",
+	", fractions allowed", "",
 	" (on or off)", "",
 	" (true or false)", "",
 	" (a path)", "",
 	" (a name)", "",
 	" (text)", "",
-	" (seconds, 0 to 31536000, fractions allowed)", "",
-	"(seconds, above 0, up to 31536000, fractions allowed)", "(above 0)",
-	" (a mail address)", "",
-	" (an IP address that the other POPs reach)", "",
-	" (the path of a directory)", "",
-	"(the path of a PEM file)", "(PEM)",
-	"IP addresses of DNS servers", "IP addresses",
-	" (an IP address and a port that the other POPs reach by UDP, or none)", " (ip:port, or none)",
 )
 
 // pageTable returns the table of the page. It is shorter than Reference, because the page gives the rules for

@@ -208,7 +208,7 @@ func writeColumns(page *strings.Builder, table, title string, columns []schema.C
 		if c.Flag != "" && c.New == nil { // the flag's help ends with it
 			null = ""
 		}
-		rows = append(rows, []string{name, help, values(c.Field.Limits, c.Help), null})
+		rows = append(rows, []string{name, help, values(c.Field.Limits, help), null})
 	}
 	mergeIfSparse(rows, 2, " (%s)")
 	mergeIfSparse(rows, len(rows[0])-1, "; NULL: %s")
@@ -230,17 +230,16 @@ func meaning(table string, c schema.Column) string {
 	return fmt.Sprintf("[`--%s`](commands.md#%s)", c.Flag, command)
 }
 
-// values returns the allowed values of a column, without what its help or the introduction says.
+// values returns the allowed values of a column, without what its row or the introduction says.
 func values(limits, help string) string {
 	if strings.Contains(help, limits) {
 		return ""
 	}
 	terms := map[string]string{
-		"1, on or true; 0, off or false":                        "boolean",
-		"off, tcp, http, https, grpc or grpcs, with parameters": "[a check](backends.md#health-checks)",
-		"up to 255 bytes":                                       "short",
-		"0 to 2147483647":                                       "count",
-		"ms since 1970":                                         "timestamp",
+		"1, on or true; 0, off or false": "boolean",
+		"up to 255 bytes":                "short",
+		"0 to 2147483647":                "count",
+		"ms since 1970":                  "timestamp",
 	}
 	return cmp.Or(terms[limits], limits)
 }

@@ -18,7 +18,7 @@ const commandsPage = "../../docs/reference/commands.md"
 const commandsIntro = `# Commands
 
 ~serve~ runs a POP. Most other commands call the [API](api.md) of one POP. A command that changes [rows](tables.md) can run at any POP, because
-the rows are replicated to all.
+the rows are replicated. A loopback backend then belongs to that POP.
 
 | task | commands |
 |---|---|
@@ -47,7 +47,7 @@ The exit code is 0 for success, 1 for a failure, and 2 for invalid usage or sett
 With ~--wait DURATION~, a command exits with 1 if the wait takes longer. Commands that change services, routes or client rules have that flag, and so do
 ~apply~, ~undo~ and ~token revoke~: they wait until [the change applies](rows.md#when-a-change-applies) at all POPs.
 
-To turn off an option that takes no value, add ~=false~, as in ~--cache=false~. Separate the values of a list by commas.
+To turn off an option that takes no value, add ~=false~, as in ~--cache=false~. A flag with a plural value, such as ~NAMES~, takes commas.
 
 ~ls~ means ~list~, and ~rm~ means ~remove~ or ~forget~. Plurals work too, and a plural alone lists: ~edgeproxy backends~.
 ~members~, ~leave~ and ~upgrade~ also work without ~pop~ before them. To start, stop, restart or reload the package's POP, use
@@ -64,7 +64,7 @@ type topic struct {
 
 // topics has the commands whose section leaves out all paragraphs but the first and the unique ones.
 var topics = map[string]topic{
-	"agent":         {"[Docker labels](../guides/docker.md)", []string{"If a POP does not", "Use --private", "The agent reads"}},
+	"agent":         {"[Docker labels](../guides/docker.md)", []string{"If a POP does not", "Use --private"}},
 	"alert add":     {"[Alerts](alerts.md)", nil},
 	"apply":         {"[the file's format](rows.md#the-file-of-apply-and-export)", []string{"An invalid file", "Exit codes"}},
 	"backend add":   {"[Backends](backends.md), [sockets and TLS](endpoints.md) and [directories](files.md)", []string{"An address such as", "Without --region"}},
@@ -78,9 +78,11 @@ var topics = map[string]topic{
 	"healthcheck":   {"[readiness](mesh.md#readiness)", nil},
 	"init":          {"[private meshes](mesh.md#private-or-open)", []string{"With --place"}},
 	"join":          {"[The mesh](mesh.md)", []string{"With --place", "The token contains"}},
-	"lab":           {"[its screen](mesh.md#the-labs)", nil},
-	"pop":           {"[maintenance](../guides/operate.md#take-a-machine-out-for-an-hour) and [removal](mesh.md#removing-a-pop)", nil},
+	"lab":           {"[the labs](mesh.md#the-labs), and `--help` for the steps", nil},
 	"pop forget":    {"[removing a POP](mesh.md#removing-a-pop)", nil},
+	"pop list":      {"`--help` for the columns", nil},
+	"pop members":   {"`--help` for the columns", nil},
+	"probe":         {"`--help` for the columns", nil},
 	"requests":      {"[the guide](../guides/requests.md)", []string{"A time is"}},
 	"restore":       {"[backups in a mesh](../guides/backup.md#return-to-a-backup)", []string{"The default is"}},
 	"route set":     {"[Routes](routes.md)", []string{"--user asks"}},
@@ -89,62 +91,31 @@ var topics = map[string]topic{
 	"service set":   {"[Services](services.md)", nil},
 	"service show":  {"[targets](routes.md#targets)", nil},
 	"status":        {"[the warnings](../troubleshooting.md#warnings)", []string{"Exit codes"}},
-	"token":         {"[the roles](access.md#tokens)", nil},
+	"token add":     {"[the roles](access.md#tokens)", nil},
 	"top":           {"`--help` for the columns", nil},
+	"undo":          {"[history and undo](rows.md#history-and-undo)", nil},
 	"watch":         {"[the events](watch.md)", nil},
 	"wg peer add":   {"[gateways](wireguard.md#gateways)", nil},
+	"wg status":     {"`--help` for the columns", nil},
 }
-
-// wholeTopics has the commands whose topic page also has the first paragraph.
-var wholeTopics = []string{"token", "watch"}
-
-// flagsInText has the flags that need no row, because the text of their section explains them.
-var flagsInText = map[string][]string{
-	"backend drain":  {"off", "wait"},
-	"backend enable": {"wait"},
-	"client list":    {"by"},
-	"dns delegation": {"servers"},
-	"healthcheck":    {"alive"},
-	"keys remove":    {"force"},
-	"keys use":       {"force"},
-	"pop drain":      {"for"},
-	"undo":           {"yes"},
-	"wg export":      {"running"},
-}
-
-// flagsAsIn has the flags that another command's section describes, although their help has other words.
-var flagsAsIn = map[string]struct {
-	command string
-	flags   []string
-}{
-	"agent":  {"backend add", []string{"app", "country", "hard", "proxy-protocol", "soft", "weight"}},
-	"expose": {"backend add", []string{"spa"}},
-	"join":   {"init", []string{"secure"}},
-}
-
-// indexEntry matches a command in the first table of commandsIntro.
-var indexEntry = regexp.MustCompile(`\[(\w+)\] `)
 
 // TestCommandsPage checks that the reference of commands has their help.
 func TestCommandsPage(t *testing.T) {
 	var sections strings.Builder
-	seen := firstUses{}
+	intro, seen := commandsIntro, firstUses{}
 	commands(func(cmd *cobra.Command) {
 		if !hasSection(cmd) {
 			return
 		}
-		if cmd.Parent() == cmd.Root() && !strings.Contains(commandsIntro, "["+cmd.Name()+"] ") {
-			t.Errorf("the index in commandsIntro lacks %s", cmd.Name())
+		name := sectionName(cmd)
+		group := strings.Fields(name)[0]
+		entry := "[" + group + "] "
+		if !strings.Contains(commandsIntro, entry) {
+			t.Errorf("the index in commandsIntro lacks %s", group)
 		}
-		name, help := sectionName(cmd), seen.help(t, cmd)
-		for _, flag := range flagsInText[name] {
-			if !strings.Contains(help, "--"+flag) {
-				t.Errorf("flagsInText names --%s, which the text of %s lacks", flag, name)
-			}
-		}
-		fmt.Fprintf(&sections, "\n## %s\n\n%s%s", name, help, seen.flags(cmd))
+		intro = strings.Replace(intro, entry, linkTo(group, name)+", ", 1) // to the group's first section
+		fmt.Fprintf(&sections, "\n## %s\n\n%s%s", name, seen.help(t, cmd), seen.flags(cmd))
 	})
-	intro := indexEntry.ReplaceAllString(commandsIntro, "[~$1~](#$1), ")
 	want := strings.NewReplacer("~", "`", ", |", " |").Replace(intro) + sections.String()
 	if *update {
 		if err := os.WriteFile(commandsPage, []byte(want), 0o644); err != nil {
@@ -156,7 +127,11 @@ func TestCommandsPage(t *testing.T) {
 	}
 }
 
+// hasSection reports whether the page describes cmd. It leaves out a group whose help only introduces its subcommands.
 func hasSection(cmd *cobra.Command) bool {
+	if cmd.HasSubCommands() && !slices.Contains([]string{"completion", "dns", "keys"}, cmd.Name()) {
+		return false
+	}
 	return cmd.HasParent() && cmd.IsAvailableCommand() && !cmd.Parent().Hidden && cmd.Parent().Name() != "completion"
 }
 
@@ -165,16 +140,11 @@ func sectionName(cmd *cobra.Command) string {
 }
 
 func sectionLink(name string) string {
-	return fmt.Sprintf("[`%s`](#%s)", name, strings.ReplaceAll(name, " ", "-"))
+	return linkTo(name, name)
 }
 
-func subcommandLinks(parent *cobra.Command) (links []string) {
-	for _, cmd := range parent.Commands() {
-		if hasSection(cmd) {
-			links = append(links, strings.Replace(sectionLink(sectionName(cmd)), sectionName(parent)+" ", "", 1))
-		}
-	}
-	return links
+func linkTo(text, section string) string {
+	return fmt.Sprintf("[`%s`](#%s)", text, strings.ReplaceAll(section, " ", "-"))
 }
 
 // firstUses maps each help text and each row of a flag to a link to the section that has it.
@@ -196,17 +166,11 @@ var saidBefore = strings.NewReplacer(targetHelp, "", runningHelp, "", " (point o
 // help returns the usage and the text of cmd, with a link in place of the text that stands elsewhere.
 func (u firstUses) help(t *testing.T, cmd *cobra.Command) string {
 	text := strings.TrimSpace(saidBefore.Replace(cmd.Long))
-	if links := subcommandLinks(cmd); links != nil && !strings.Contains(text, "\n  ") { // without a list, it only introduces them
-		return cmd.Short + ". See " + strings.Join(links, ", ") + ".\n"
-	}
 	link := u.earlier(cmd, text)
 	if link != "" {
 		text = cmd.Short + "."
 	} else if topic, ok := topics[sectionName(cmd)]; ok {
 		text, link = topic.shorten(t, text), topic.link
-		if slices.Contains(wholeTopics, sectionName(cmd)) {
-			text = cmd.Short + "."
-		}
 	}
 	if usage := strings.TrimSuffix(cmd.UseLine(), " [flags]"); usage != cmd.CommandPath() { // the heading has the path
 		text = usage + "\n\n" + text
@@ -236,21 +200,15 @@ func (u firstUses) flags(cmd *cobra.Command) (text string) {
 	if cmd.Name() == "serve" || cmd.Name() == "check" {
 		return "\nEvery [setting](settings.md#all-settings) with a flag can be given.\n"
 	}
-	explained := append([]string{"api", "token", "db", "config", "json", "help"}, flagsInText[sectionName(cmd)]...)
-	other := flagsAsIn[sectionName(cmd)]
+	common := []string{"api", "token", "db", "config", "json", "help"}
 	shared := map[string][]string{} // names of flags by link
 	cmd.LocalFlags().VisitAll(func(f *pflag.Flag) {
 		confirms := f.Name == "wait" && strings.Contains(f.Usage, "the change applies") // the introduction has it
-		if f.Hidden || confirms || slices.Contains(explained, f.Name) {
+		if f.Hidden || confirms || slices.Contains(common, f.Name) {
 			return
 		}
-		var link string
-		switch {
-		case slices.Contains(other.flags, f.Name):
-			link = sectionLink(other.command)
-		case strings.HasPrefix(f.Name, "log-"):
-			link = sectionLink("serve")
-		default:
+		link := sectionLink("serve")
+		if !strings.HasPrefix(f.Name, "log-") {
 			link = u.earlier(cmd, flagRow(f))
 		}
 		if link != "" {
@@ -277,6 +235,9 @@ var repeatedValue = regexp.MustCompile(", (?:an? )?`[^`]+`($|;| \\()")
 func flagRow(f *pflag.Flag) string {
 	escape := strings.NewReplacer("|", `\|`, "*", `\*`, "<", `\<`, "\n", " ")
 	value, _ := pflag.UnquoteUsage(f)
+	if !strings.Contains(value, "|") { // a placeholder, not the allowed values
+		value = strings.ToUpper(value)
+	}
 	usage := strings.ReplaceAll(repeatedValue.ReplaceAllString(f.Usage, "$1"), "`", "")
 	usage = strings.TrimSuffix(usage, "; --"+f.Name+"=false turns this off") // the introduction says all three
 	usage = strings.ReplaceAll(usage, ", separated by commas", "")
@@ -285,5 +246,5 @@ func flagRow(f *pflag.Flag) string {
 	if !slices.Contains([]string{"", "0", "0s", "false", "[]"}, f.DefValue) {
 		usage += " (default `" + f.DefValue + "`)"
 	}
-	return fmt.Sprintf("| `%s` | %s |\n", strings.TrimSpace("--"+f.Name+" "+strings.ToUpper(escape.Replace(value))), usage)
+	return fmt.Sprintf("| `%s` | %s |\n", strings.TrimSpace("--"+f.Name+" "+escape.Replace(value)), usage)
 }

@@ -20,14 +20,13 @@ const (
 
 // plainMetrics has the metrics whose help only repeats their name and labels. The page lists them without it.
 var plainMetrics = strings.Fields(`
-	anycast_announced backend_connect_failures_total backend_ejections_total backend_last_connect_seconds
-	backends_expired backends_registered build_info certificate_not_after_timestamp_seconds connections_accepted_total
-	connections_ended_total database_reads_total dns_forwarded_total dns_panics_total dns_queries_total
-	geo_built_timestamp_seconds geo_reload_ok health_checks_total http_cache_bytes http_cache_saved_bytes_total
-	http_compression_input_bytes_total http_compression_output_bytes_total http_early_hints_total
-	http_queue_seconds_total http_queued_requests http_replays_total http_retries_total log_lines_dropped_total
-	peer_bytes_total peer_connected peer_detour peer_queue_records peer_records_total records_quarantined
-	registrations_total service_connections wg_bytes_total wg_last_handshake_timestamp_seconds`)
+	anycast_announced backend_connect_failures_total backend_last_connect_seconds backends_registered build_info
+	certificate_not_after_timestamp_seconds connections_accepted_total connections_ended_total database_reads_total
+	dns_forwarded_total dns_panics_total dns_queries_total geo_built_timestamp_seconds geo_reload_ok
+	health_checks_total http_cache_bytes http_cache_saved_bytes_total http_compression_input_bytes_total
+	http_compression_output_bytes_total http_early_hints_total http_queue_seconds_total http_queued_requests
+	http_replays_total http_retries_total log_lines_dropped_total peer_connected peer_queue_records peer_records_total
+	records_quarantined registrations_total service_connections wg_bytes_total wg_last_handshake_timestamp_seconds`)
 
 // TestMetricsPage: docs/reference/metrics.md has every metric, as the code describes it, and the alerts that use it.
 func TestMetricsPage(t *testing.T) {
@@ -85,7 +84,7 @@ func TestMetricsPage(t *testing.T) {
 	}
 	want := before + metricsBegin + "| metric and labels | meaning |\n|---|---|\n" + strings.Join(rows, "\n") + "\n"
 	slices.Sort(plain)
-	want += "\nThe names of these series say what they measure. A `direction` is as seen from this POP.\n\n" + strings.Join(plain, "")
+	want += "\nThe names of these series say what they measure.\n\n" + strings.Join(plain, "")
 	if want == string(page) {
 		return
 	}
