@@ -108,6 +108,9 @@ func (r *results) add(e event) {
 			output = b.String()
 			delete(r.output, key)
 		}
+		if e.Action != "fail" && strings.Contains(output, timedOut) { // go test gives that report to the test that ended last
+			r.addOutput(testID{pkg: e.Package}, output)
+		}
 		r.countEnded(e, output)
 	}
 }
@@ -125,6 +128,9 @@ func (r *results) addAttr(id testID, e event) {
 
 // dataRace is the first line of a report of the race detector.
 const dataRace = "WARNING: DATA RACE"
+
+// timedOut begins the report of a package that has exceeded -timeout.
+const timedOut = "panic: test timed out"
 
 // progressLine matches what -json adds to the output of a test.
 var progressLine = regexp.MustCompile(`^=== (RUN|PAUSE|CONT|NAME|ATTR) `)

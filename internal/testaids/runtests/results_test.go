@@ -38,6 +38,7 @@ func TestEachFailureIsNamed(t *testing.T) {
 		"a race beside a test":    {[]string{"fail a TestSlow ", "output a  WARNING: DATA RACE"}, "a TestSlow\na: WARNING: DATA RACE"},
 		"a race in a passed test": {[]string{"output a TestB WARNING: DATA RACE\n", "pass a TestB ", "fail a TestSlow "}, "a TestSlow\na: WARNING: DATA RACE"},
 		"a panic":                 {[]string{"output a TestSlow panic: nil map", "fail a TestSlow "}, "a TestSlow: panic"},
+		"a timeout after a test":  {[]string{"output a TestB panic: test timed out after 1s\n", "pass a TestB "}, "a: panic"},
 		"a package without tests": {[]string{"output a  goroutines left behind"}, "a\ngoroutines left behind"},
 		"a missing need":          {[]string{"attr a TestB missing=root", "skip a TestB ", "fail a TestSlow "}, "a TestB: it needs root\na TestSlow"},
 	} {
