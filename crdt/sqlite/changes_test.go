@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/history"
@@ -74,6 +75,7 @@ func TestChangesWaitForTheLastWrite(t *testing.T) {
 		us := newRecordingPop(t, filepath.Join(t.TempDir(), "us.db"), "us-1")
 		raw(t, us.path, "INSERT INTO backends (id) VALUES ('a')")
 		time.AfterFunc(2*time.Second, func() { us.takeLocalChanges() })
+		defer synctest.Wait() // the change shows before takeLocalChanges returns, which needs the test's context
 		wantChanges(t, us.changes(ChangeQuery{Wait: time.Second}))
 		began := time.Now()
 		if got := us.changes(ChangeQuery{Wait: time.Hour}); len(got) != 1 || time.Since(began) > 2*time.Second {
