@@ -50,7 +50,7 @@ func (s *Server) authorize(endpoints []endpoint) http.Handler {
 		case !valid:
 			writeUnauthorized(w, reason)
 		case !t.hasRole(role):
-			writeError(w, http.StatusForbidden, "", fmt.Sprintf("the token %s has the role %s, which does not allow this request: use a token with the role admin, or the POP's EDGEPROXY_API_TOKEN", t.Name, t.Role))
+			writeForbidden(w, t, role)
 		default:
 			ctx := context.WithValue(r.Context(), tokenKey{}, t)
 			ctx = context.WithValue(ctx, revokedKey{}, func() bool {
@@ -101,4 +101,14 @@ func writeUnauthorized(w http.ResponseWriter, reason string) {
 		return
 	}
 	writeError(w, http.StatusUnauthorized, "", "missing or wrong token: send Authorization: Bearer with the POP's EDGEPROXY_API_TOKEN")
+}
+
+// writeForbidden answers with status 403. It names RoleAdmin beside the route's role, because a route may permit that role only some requests.
+func writeForbidden(w http.ResponseWriter, t Token, routeRole string) {
+	roles := RoleAdmin
+	if routeRole != RoleAdmin {
+		roles = routeRole + " or " + RoleAdmin
+	}
+	cause := fmt.Sprintf("the token %s has the role %s, which does not allow this request", t.Name, t.Role)
+	writeError(w, http.StatusForbidden, "", cause+": use a token with the role "+roles+", or the POP's EDGEPROXY_API_TOKEN")
 }

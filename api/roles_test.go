@@ -60,6 +60,9 @@ func TestRoles(t *testing.T) {
 			if w.Code != want || passed != (want == http.StatusOK) {
 				t.Errorf("%s with the token %q: %d, want %d", route, token, w.Code, want)
 			}
+			if remedy := "use a token with the role " + e.role; want == http.StatusForbidden && !strings.Contains(w.Body.String(), remedy) {
+				t.Errorf("%s with the token %q: %s, want %q", route, token, w.Body, remedy)
+			}
 		}
 		if method != http.MethodGet && e.role == RoleRead {
 			t.Errorf("%s changes something, and the role read may use it", route)
