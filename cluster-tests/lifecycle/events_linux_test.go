@@ -138,8 +138,9 @@ func crashOne(d *deployment) {
 	d.end()
 }
 
-// silenceNoticedWithin is the time after which a POP sends no client into a cut link: 2 s until it pings, and 1.5 s for the answer.
-const silenceNoticedWithin = 3500 * time.Millisecond
+// silenceNoticedWithin is the time after which a POP sends no client into a cut link. It pings after 2 s, and waits
+// 1 s and four round trips for the answer. Its watch sees each of these up to 250 ms late. That leaves 125 ms for a round trip.
+const silenceNoticedWithin = 4 * time.Second
 
 // cutOff cuts all links of a POP, and waits until the others count it as failed.
 func cutOff(d *deployment, p *pop) {
