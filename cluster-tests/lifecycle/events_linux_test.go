@@ -139,8 +139,8 @@ func crashOne(d *deployment) {
 }
 
 // silenceNoticedWithin is the time after which a POP sends no client into a cut link. It pings after 2 s, and waits
-// 1 s and four round trips for the answer. Its watch sees each of these up to 250 ms late. That leaves 125 ms for a round trip.
-const silenceNoticedWithin = 4 * time.Second
+// 1 s and four round trips for the answer. A link without streams is checked once a second, so each step can be a second late.
+const silenceNoticedWithin = 5500 * time.Millisecond
 
 // cutOff cuts all links of a POP, and waits until the others count it as failed.
 func cutOff(d *deployment, p *pop) {
