@@ -88,6 +88,10 @@ func (n *tally) start() {
 
 // TestCostOfWarmUp counts the padding of a link in its first minute, in KB.
 func TestCostOfWarmUp(t *testing.T) {
+	// The narrow line carries 128 KB in the ten round trips of a warm-up. Two or three pieces of 16 KB follow,
+	// depending on whether a padded ping took some of that time.
+	const narrow = 128 + 2*16
+	const margin = 16 + 12 // one piece, and the padded pings of a minute
 	for _, test := range []struct {
 		name           string
 		roundTrip      time.Duration
@@ -96,7 +100,7 @@ func TestCostOfWarmUp(t *testing.T) {
 		in, out        int64
 	}{
 		{"long line", roundTrip, 100 << 20, true, true, 2048, 256},
-		{"narrow line", roundTrip, 128 << 10, true, true, 170, 170},
+		{"narrow line", roundTrip, 128 << 10, true, true, narrow, narrow},
 		{"short line", time.Millisecond, 100 << 20, true, true, 0, 0},
 		{"without BBR", roundTrip, 100 << 20, false, true, 0, 0},
 		{"not kept warm", roundTrip, 100 << 20, true, false, 0, 0},
@@ -109,7 +113,7 @@ func TestCostOfWarmUp(t *testing.T) {
 				}
 				time.Sleep(time.Second)
 			}
-			isAbout := func(got, want int64) bool { return want <= got>>10 && got>>10 <= want+min(want, 24) }
+			isAbout := func(got, want int64) bool { return want <= got>>10 && got>>10 <= want+min(want, margin) }
 			if c := l.conns()[0]; !isAbout(c.in.padding.Load(), test.in) || !isAbout(c.out.padding.Load(), test.out) {
 				t.Errorf("%s: %d bytes in, %d out", test.name, c.in.padding.Load(), c.out.padding.Load())
 			}
