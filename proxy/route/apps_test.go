@@ -10,6 +10,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/geo"
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/proxy/route/internal/findings"
 )
 
 // routerWith returns a router for the service web with options such as "fallback=sorry" or "sorry/restrict_private=1".
@@ -243,7 +244,7 @@ func TestClientWaitsWhileTheOnlyContainerIsReplaced(t *testing.T) {
 		next.Backends = slices.Clone(next.Backends)
 		c.change(&next)
 		r.Update(&next, noon)
-		if r.MayWait(webClient, noon) != c.waits || r.WorthWaiting(webClient, Only{}, noon) != c.waits || r.MayWait(webClient, noon.Add(workedWithin)) {
+		if r.MayWait(webClient, noon) != c.waits || r.WorthWaiting(webClient, Only{}, noon) != c.waits || r.MayWait(webClient, noon.Add(findings.WorkedWithin)) {
 			t.Errorf("%s: want waiting %v for a minute", name, c.waits)
 		}
 	}
@@ -279,12 +280,12 @@ func TestNoClientWaitsForAnUncheckedBackendThatHasFailedForAMinute(t *testing.T)
 		}
 	}
 	failAfter(time.Hour, true)
-	failAfter(workedWithin/2, true)
-	failAfter(workedWithin/2, false)
+	failAfter(findings.WorkedWithin/2, true)
+	failAfter(findings.WorkedWithin/2, false)
 	r.Update(stopped, now)
 	r.Update(registered, now)
 	failAfter(0, true)
-	failAfter(workedWithin, false)
+	failAfter(findings.WorkedWithin, false)
 	r.judge(now, false, "web-1")
 	failAfter(time.Hour, true)
 }
