@@ -11,10 +11,11 @@ import (
 )
 
 func TestRoutesAreComparedOncePerSnapshot(t *testing.T) {
-	s, b := &Servers{router: route.NewRouter(route.NewAffinity(0, 0))}, &mesh.Backend{App: "web", Files: "/srv"}
+	router := route.NewRouter(route.NewAffinity(0, 0))
+	s, b := &Servers{router: router}, &mesh.Backend{App: "web", Files: "/srv"}
 	s.accepted.Store(new([]string))
 	setRoutes := func(routes string) {
-		s.router.Update(mesh.NewSnapshot(mesh.POP{}, mesh.Rows{
+		router.Update(mesh.NewSnapshot(mesh.POP{}, mesh.Rows{
 			Services:     [][]any{append([]any{"web"}, make([]any, len(mesh.ServiceColumns)-1)...)},
 			NamedOptions: [][]any{{"services/web/http", "1.1"}, {"services/web/restrict_routes", routes}}}, nil), time.Now())
 	}
