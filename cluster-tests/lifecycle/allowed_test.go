@@ -22,7 +22,7 @@ import (
 // POP stops. A request that is sent into a link that has just been cut gets no answer. With early
 // data, which website has, a POST is in that link before the POP can know, and cannot be repeated.
 //
-// "rollback" goes to the last release. "rollback before routes" goes to 0.3, which closes a site that has routes.
+// "rollback" goes to the last release, or to 0.8. "rollback before routes" goes to 0.3, which closes a site that has routes.
 const allowedFailures = `
 event                   | at     | tcp  | passthrough | ordered | files | tunnel | port80 | http | httptunnel | website
 upgrade                 | all    | none | none        | none    | none  | none   | none   | none | none       | none

@@ -100,7 +100,7 @@ func changeEachOption(d *deployment) {
 		c.set(d, c.back)
 		d.end()
 	}
-	d.run("service", "remove", unusedApp) // the last release does not know all its options
+	d.run("service", "remove", unusedApp)
 }
 
 // notOptions are the flags of "service set" that store no option of their own.

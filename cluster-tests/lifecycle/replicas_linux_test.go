@@ -86,6 +86,18 @@ func useReplicasAndRegions(d *deployment) {
 	d.end()
 }
 
+// rollBackBeforeRegions takes us and eu back to a release without replicas and regions, and forward again.
+func rollBackBeforeRegions(d *deployment) {
+	prepareRegionsForRollback(d)
+	released := harness.BuildCommit(d.t, lastReleaseWithoutRegions)
+	for _, p := range d.pops[1:3] {
+		replaceProgram(d, "rollback", p, released)
+	}
+	for _, p := range d.pops[1:3] {
+		replaceProgram(d, "return from rollback", p, harness.Binary)
+	}
+}
+
 // prepareRegionsForRollback takes both options off the backends of eu, as the manual says. It forgets spreadApps, which go on
 // with one replica, and the backends of us, which get no clients until the return.
 func prepareRegionsForRollback(d *deployment) {
