@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/gossip/identity"
+	"github.com/edgeproxy/edgeproxy/gossip/internal/framing"
 )
 
 // ErrNoCalls is returned by Call if the peer runs a version before 0.3.
@@ -42,10 +43,10 @@ func (m *Replicator) Call(ctx context.Context, peer Peer, request func(identity.
 	if err := writeCall(conn, body); err != nil {
 		return err
 	}
-	switch k, answer, err := newFrameReader(conn, maxByeText+frameHeader).next(); {
+	switch k, answer, err := framing.NewReader(conn, framing.MaxByeText+framing.HeaderSize).Next(); {
 	case err != nil:
 		return err
-	case k != kindCall:
+	case k != framing.KindCall:
 		return ErrNoCalls
 	case len(answer) > 0:
 		return fmt.Errorf("the other POP says: %s", answer)
@@ -79,11 +80,11 @@ func (m *Replicator) answerCall(conn net.Conn, id identity.Peer, request []byte)
 	if err := m.cfg.Called(id, request); err != nil {
 		answer = []byte(err.Error())
 	}
-	_ = conn.SetDeadline(time.Now().Add(closeTimeout))
-	_ = writeCall(conn, answer[:min(len(answer), maxByeText)]) // the caller notices a missing answer
+	_ = conn.SetDeadline(time.Now().Add(framing.CloseTimeout))
+	_ = writeCall(conn, answer[:min(len(answer), framing.MaxByeText)]) // the caller notices a missing answer
 }
 
 func writeCall(conn net.Conn, body []byte) error {
-	_, err := conn.Write(appendFrame(nil, kindCall, func(b []byte) []byte { return append(b, body...) }))
+	_, err := conn.Write(appendFrame(nil, framing.KindCall, func(b []byte) []byte { return append(b, body...) }))
 	return err
 }

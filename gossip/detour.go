@@ -14,6 +14,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/crdt"
 	"github.com/edgeproxy/edgeproxy/gossip/identity"
+	"github.com/edgeproxy/edgeproxy/gossip/internal/framing"
 )
 
 const (
@@ -37,7 +38,7 @@ type dialResult struct {
 // discard closes the connection, if any, with a reason that the peer does not log.
 func (r dialResult) discard() {
 	if r.conn != nil {
-		sendBye(r.conn, errDuplicate)
+		framing.SendBye(r.conn, errDuplicate)
 		_ = r.conn.NetConn().Close()
 	}
 }
@@ -112,9 +113,7 @@ func (m *Replicator) chooseThird(node string, tried map[string]time.Time) string
 		return ""
 	}
 	slices.SortFunc(thirds, func(a, b *peer) int {
-		x, _ := a.clock.best()
-		y, _ := b.clock.best()
-		return cmp.Or(cmp.Compare(x.rtt, y.rtt), cmp.Compare(a.node, b.node))
+		return cmp.Or(cmp.Compare(a.clock.RTT(), b.clock.RTT()), cmp.Compare(a.node, b.node))
 	})
 	if len(tried) == 1 {
 		return thirds[0].node

@@ -8,10 +8,12 @@ import (
 	"fmt"
 	"net"
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/gossip/internal/framing"
 )
 
 // A POP behind NAT cannot be dialed, but it keeps a stream to each peer. A peer that needs a connection sends
-// a token on that stream. The POP dials the peer and returns the token in a frame of kindDialBack. Then both
+// a token on that stream. The POP dials the peer and returns the token in a frame of framing.KindDialBack. Then both
 // leave that TLS session, and use the socket as if the peer had dialed it.
 
 const (
@@ -133,7 +135,7 @@ func (m *Replicator) dialBack(ctx context.Context, request dialBackRequest) (net
 	if r.err != nil {
 		return nil, r.err
 	}
-	if _, err := r.conn.Write(appendFrame(nil, kindDialBack, func(b []byte) []byte { return append(b, request.token...) })); err != nil {
+	if _, err := r.conn.Write(appendFrame(nil, framing.KindDialBack, func(b []byte) []byte { return append(b, request.token...) })); err != nil {
 		_ = r.conn.NetConn().Close()
 		return nil, err
 	}

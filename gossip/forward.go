@@ -13,10 +13,11 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/gossip/identity"
+	"github.com/edgeproxy/edgeproxy/gossip/internal/framing"
 	"github.com/edgeproxy/edgeproxy/internal/system/sockopt"
 )
 
-// A detour begins as a TLS connection to the third POP with one frame of kindForward in each
+// A detour begins as a TLS connection to the third POP with one frame of framing.KindForward in each
 // direction. Then both sides leave that TLS session, and the third POP copies the bytes of the socket
 // to and from the target. The two ends do their own TLS handshake, so it sees only ciphertext. It
 // takes no detour to the target, so there are no loops.
@@ -65,11 +66,11 @@ func (m *Replicator) askForForward(conn *tls.Conn, target string) error {
 	if err := m.admitTunnel(conn, id); err != nil {
 		return err
 	}
-	if _, err := conn.Write(appendFrame(nil, kindForward, func(b []byte) []byte { return append(b, target...) })); err != nil {
+	if _, err := conn.Write(appendFrame(nil, framing.KindForward, func(b []byte) []byte { return append(b, target...) })); err != nil {
 		return err
 	}
-	k, body, err := newFrameReader(conn, 2*maxByeText).next()
-	if err != nil || k == kindForward {
+	k, body, err := framing.NewReader(conn, 2*framing.MaxByeText).Next()
+	if err != nil || k == framing.KindForward {
 		return err
 	}
 	_, err = decodeFirstFrame(k, body)
@@ -104,12 +105,12 @@ func (m *Replicator) serveForward(ctx context.Context, req *forwardRequest) {
 	defer runtime.KeepAlive(req.conn) // for Disconnect, see trackTunnel
 	defer m.countForwards(req.from.Node, -1)
 	if m.countForwards(req.from.Node, 1) > maxForwards {
-		sendBye(req.conn, fmt.Errorf("detour refused: the POP that asks for the detour has reached its limit of %d forwarded connections", maxForwards))
+		framing.SendBye(req.conn, fmt.Errorf("detour refused: the POP that asks for the detour has reached its limit of %d forwarded connections", maxForwards))
 		return
 	}
 	far, err := m.dialForwardTarget(ctx, req)
 	if err != nil {
-		sendBye(req.conn, err)
+		framing.SendBye(req.conn, err)
 		return
 	}
 	defer far.Close()
@@ -119,7 +120,7 @@ func (m *Replicator) serveForward(ctx context.Context, req *forwardRequest) {
 		sockopt.LimitUnsent(conn, maxUnsent)
 	}
 	_ = near.SetDeadline(time.Time{}) // if it fails, so does the write
-	if _, err := req.conn.Write(appendFrame(nil, kindForward, nil)); err != nil {
+	if _, err := req.conn.Write(appendFrame(nil, framing.KindForward, nil)); err != nil {
 		return
 	}
 	var wg sync.WaitGroup

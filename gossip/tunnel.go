@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/gossip/identity"
+	"github.com/edgeproxy/edgeproxy/gossip/internal/framing"
 )
 
 // errTunnel means that a connection belongs to Config.Tunnel and not to a stream of records.
@@ -54,15 +55,15 @@ func (m *Replicator) askForTunnel(ctx context.Context, conn *tls.Conn) error {
 	}
 	deadline, _ := ctx.Deadline()
 	_ = conn.SetDeadline(deadline)
-	if _, err := conn.Write(appendFrame(nil, kindTunnel, nil)); err != nil {
+	if _, err := conn.Write(appendFrame(nil, framing.KindTunnel, nil)); err != nil {
 		return err
 	}
-	var answer [frameHeader]byte // not more: what follows belongs to the tunnel
+	var answer [framing.HeaderSize]byte // not more: what follows belongs to the tunnel
 	if _, err := io.ReadFull(conn, answer[:]); err != nil {
 		return err
 	}
-	if kind(answer[4]) != kindTunnel {
-		_, err := readHello(newFrameReader(io.MultiReader(bytes.NewReader(answer[:]), conn), m.cfg.MaxFrame))
+	if kind(answer[4]) != framing.KindTunnel {
+		_, err := readHello(framing.NewReader(io.MultiReader(bytes.NewReader(answer[:]), conn), m.cfg.MaxFrame))
 		return fmt.Errorf("the other POP does not accept links, its version may be too old: %w", err)
 	}
 	return conn.SetDeadline(time.Time{})
@@ -82,7 +83,7 @@ func (m *Replicator) acceptTunnel(conn *tls.Conn, id identity.Peer) error {
 	if err := m.admitTunnel(conn, id); err != nil {
 		return err
 	}
-	if _, err := conn.Write(appendFrame(nil, kindTunnel, nil)); err != nil {
+	if _, err := conn.Write(appendFrame(nil, framing.KindTunnel, nil)); err != nil {
 		return err
 	}
 	if err := conn.SetDeadline(time.Time{}); err != nil {
