@@ -21,7 +21,7 @@ func (c *Clock) AddPeer() *Peer {
 	return p
 }
 
-// Remove is called when the peer has left the mesh.
+// Remove takes the clock out of mesh time.
 func (p *Peer) Remove() {
 	p.clock.mu.Lock()
 	defer p.clock.mu.Unlock()
@@ -29,7 +29,7 @@ func (p *Peer) Remove() {
 }
 
 // Connect replaces the samples by the first one of a new stream. onStep is called when this POP's clock has
-// jumped. It runs under the locks of any caller of Clock.Now, and must not block.
+// jumped. It must neither block nor take gossip's Replicator.mu, which the caller of Clock.Now may hold.
 func (p *Peer) Connect(remote int64, rtt time.Duration, onStep func()) {
 	p.clock.mu.Lock()
 	defer p.clock.mu.Unlock()
