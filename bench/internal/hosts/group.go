@@ -59,10 +59,11 @@ func (g *Group) Stop() (err error) {
 type POP struct {
 	Name     string
 	Host     *Host
+	Settings []string // such as "APP=web"; they replace those of StartMesh
 	Commands []string
 }
 
-// StartMesh starts POPs of the program edgeproxy. They serve the certificate in certFile.
+// StartMesh starts POPs of the program edgeproxy. They serve the certificate in certFile, unless a setting replaces CERT_DIR.
 func (g *Group) StartMesh(ctx context.Context, edgeproxy, certFile string, pops []POP) error {
 	secret := make([]byte, 32)
 	rand.Read(secret)
@@ -77,6 +78,9 @@ func (g *Group) StartMesh(ctx context.Context, edgeproxy, certFile string, pops 
 			"JOIN": seed, "GOSSIP_ADDR": gossip, "SYNC_ADDR": fmt.Sprintf("%s:%d", pop.Host.Addr, NewPort()), "ADVERTISE_ADDR": pop.Host.Addr,
 		} {
 			env = append(env, "EDGEPROXY_"+name+"="+value)
+		}
+		for _, setting := range pop.Settings {
+			env = append(env, "EDGEPROXY_"+setting)
 		}
 		seed = gossip
 		command := func(line string) *exec.Cmd {

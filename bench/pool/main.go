@@ -1,0 +1,157 @@
+//go:build linux
+
+// Command pool measures how long requests wait if several proxies share few workers: POPs, which know the load of
+// the whole mesh, beside HAProxies, which each know their own.
+//
+//	sudo go run ./bench/pool                                     # 3 seeds, 5 minutes
+//	sudo go run ./bench/pool -before ./old -targets hard,spill   # some of it, beside an earlier build
+//
+// Each target gets a farm: a network namespace with four proxies and eight backends. A seed makes a trace of requests,
+// and all farms get that trace at the same time. The proxies are processes; the backends and the clients are in this one.
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"os"
+	"os/signal"
+	"path/filepath"
+	"slices"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/bench/internal/child"
+	"github.com/edgeproxy/edgeproxy/bench/internal/hosts"
+)
+
+const (
+	slowStart = 11 * time.Second      // until a POP gives a new backend its full share
+	stagger   = 13 * time.Millisecond // between the farms, so that they do not need the CPU at the same instant
+)
+
+// config has the command-line flags, and a time that only tests change.
+type config struct {
+	seeds             int
+	window            time.Duration
+	load              float64
+	targets           []target
+	edgeproxy, before string
+	json              bool
+	warmUp            time.Duration
+}
+
+func main() {
+	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP)
+	cfg, err := parseFlags(os.Args[1:])
+	if err == nil {
+		err = run(ctx, cfg, os.Stdout)
+	}
+	stop()
+	if err != nil && !errors.Is(err, flag.ErrHelp) {
+		fmt.Fprintln(os.Stderr, "pool:", err)
+		os.Exit(1)
+	}
+}
+
+func parseFlags(args []string) (config, error) {
+	cfg := config{warmUp: slowStart}
+	flags := flag.NewFlagSet("pool", flag.ContinueOnError)
+	flags.IntVar(&cfg.seeds, "seeds", 3, "number of traces, with the seeds 1, 2 and so on")
+	flags.DurationVar(&cfg.window, "window", 90*time.Second, "length of a trace")
+	flags.Float64Var(&cfg.load, "load", goalLoad, "share of the workers' time that the requests need")
+	names := flags.String("targets", targetNames(), "the proxies")
+	flags.StringVar(&cfg.edgeproxy, "edgeproxy", "", "path of a built edgeproxy (default: build ./cmd/edgeproxy)")
+	flags.StringVar(&cfg.before, "before", "", "path of an earlier build of edgeproxy, to measure beside it")
+	flags.BoolVar(&cfg.json, "json", false, "print JSON with the figures of every seed instead of the table")
+	err := flags.Parse(args)
+	switch {
+	case err != nil:
+	case flags.NArg() > 0:
+		err = fmt.Errorf("unexpected argument %q; run with -help for the flags", flags.Arg(0))
+	case cfg.seeds < 1 || cfg.seeds > 100:
+		err = fmt.Errorf("-seeds %d: want 1 to 100", cfg.seeds)
+	case cfg.window < time.Second || cfg.window > time.Hour:
+		err = fmt.Errorf("-window %s: want 1s to 1h", cfg.window)
+	case !(cfg.load >= 0.1 && cfg.load <= 2): // also NaN
+		err = fmt.Errorf("-load %g: want 0.1 to 2", cfg.load)
+	default:
+		cfg.targets, err = pickTargets(*names)
+	}
+	return cfg, err
+}
+
+// run measures and prints the results. If ctx ends, it prints those of the finished seeds and returns an error.
+func run(ctx context.Context, cfg config, out io.Writer) (err error) {
+	dir, err := os.MkdirTemp("", "edgeproxy-pool-")
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(dir)
+	if cfg.edgeproxy == "" && slices.ContainsFunc(cfg.targets, target.isMesh) {
+		cfg.edgeproxy = filepath.Join(dir, "edgeproxy")
+		if err := child.BuildEdgeproxy(ctx, cfg.edgeproxy); err != nil {
+			return err
+		}
+	}
+	farms := planFarms(cfg)
+	for _, f := range farms {
+		defer func() { err = errors.Join(err, f.stop()) }()
+		if err := f.start(ctx, dir); err != nil {
+			return fmt.Errorf("start the target %s: %w", f.target.name, err)
+		}
+	}
+	hosts.Sleep(ctx, cfg.warmUp)
+	results := measure(ctx, cfg, farms)
+	if len(results[0].seeds) == 0 {
+		return ctx.Err()
+	}
+	if cfg.json {
+		return errors.Join(ctx.Err(), writeJSON(out, results))
+	}
+	return errors.Join(ctx.Err(), writeTable(out, results, cfg.load))
+}
+
+// planFarms returns a farm for each target, and with -before a second one for each mesh.
+func planFarms(cfg config) (farms []*farm) {
+	for _, t := range cfg.targets {
+		farms = append(farms, &farm{target: t, edgeproxy: cfg.edgeproxy})
+		if t.isMesh() && cfg.before != "" {
+			t.name += "-before"
+			farms = append(farms, &farm{target: t, edgeproxy: cfg.before})
+		}
+	}
+	return farms
+}
+
+// measure plays the trace of each seed, and returns a result for each farm.
+func measure(ctx context.Context, cfg config, farms []*farm) (results []result) {
+	for _, f := range farms {
+		results = append(results, result{target: f.target})
+	}
+	for seed := 1; seed <= cfg.seeds; seed++ {
+		fmt.Fprintf(os.Stderr, "seed %d of %d\n", seed, cfg.seeds)
+		outcomes := playAll(ctx, farms, newTrace(seed, cfg.window, cfg.load))
+		if ctx.Err() != nil {
+			break
+		}
+		for i := range results {
+			results[i].seeds = append(results[i].seeds, outcomes[i])
+		}
+	}
+	return results
+}
+
+// playAll sends the trace to all farms at once, and returns the outcomes at each.
+func playAll(ctx context.Context, farms []*farm, trace []request) [][]outcome {
+	outcomes, start := make([][]outcome, len(farms)), time.Now()
+	var playing sync.WaitGroup
+	for i, f := range farms {
+		playing.Go(func() { outcomes[i] = f.play(ctx, trace, start.Add(time.Duration(i)*stagger)) })
+	}
+	playing.Wait()
+	return outcomes
+}

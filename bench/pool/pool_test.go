@@ -1,0 +1,110 @@
+//go:build linux
+
+package main
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
+	"github.com/edgeproxy/edgeproxy/internal/testaids/virtualtime"
+)
+
+func TestTargetsServeTheTrace(t *testing.T) {
+	needs.Declare(t, needs.Root, needs.Debian("haproxy", "iproute2"))
+	cfg, err := parseFlags(strings.Fields("-targets hard,leastconn,spill,central -seeds 1 -window 1s -json"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	cfg.warmUp = 0
+	var out bytes.Buffer
+	if err := run(t.Context(), cfg, &out); err != nil {
+		t.Fatal(err)
+	}
+	var report map[string][]summary
+	if err := json.Unmarshal(out.Bytes(), &report); err != nil {
+		t.Fatal(err)
+	}
+	for _, target := range cfg.targets {
+		if got := report[target.name]; len(got) != 1 || got[0].Failed == got[0].Requests || got[0].Mean <= 0 {
+			t.Errorf("%s: %+v, want the figures of served requests", target.name, got)
+		}
+	}
+}
+
+func TestTraceFollowsItsSeedAndLoad(t *testing.T) {
+	trace := newTrace(1, time.Minute, 0.5)
+	if !slices.Equal(trace, newTrace(1, time.Minute, 0.5)) || trace[0].at == newTrace(2, time.Minute, 0.5)[0].at {
+		t.Error("want the same trace for the same seed, and only for that")
+	}
+	var total, last time.Duration
+	for _, r := range trace {
+		if r.at < last || r.at > time.Minute || r.work < minWork || r.work > maxWork {
+			t.Fatalf("%+v follows a request at %s", r, last)
+		}
+		total, last = total+r.work, r.at
+	}
+	if want := backends * time.Minute / 2; total < want || total > want+maxWork {
+		t.Errorf("the work is %s, want %s", total, want)
+	}
+}
+
+func TestBusyBackendQueuesAndMarksARequest(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
+		b, start := newBackend(), time.Now()
+		wasBusy := func() bool {
+			w := httptest.NewRecorder()
+			b.ServeHTTP(w, httptest.NewRequest(http.MethodPost, "/?work=1s", nil))
+			return w.Header().Get(busyHeader) != ""
+		}
+		go wasBusy()
+		synctest.Wait()
+		if second, third := wasBusy(), wasBusy(); !second || third || time.Since(start) != 3*time.Second {
+			t.Errorf("busy: %t and %t after %s, want true and false after 3s", second, third, time.Since(start))
+		}
+	})
+}
+
+func TestTableJoinsTheSeeds(t *testing.T) {
+	targets, _ := pickTargets("hard,spill")
+	for _, c := range []struct {
+		second       outcome
+		line, remark string
+	}{
+		{outcome{wait: 3 * time.Second, wasBusy: true}, "hard 1000 3000 2000 3000 0 0 1", "is met"},
+		{outcome{wait: 7 * time.Second}, "hard 1000 7000 4000 7000 0 1 0", "is MISSED"},
+		{outcome{err: errors.New("503")}, "hard 1000 0 500 1000 1 0 0", "is MISSED hard: the first failure was: 503"},
+		{outcome{lag: time.Second}, "hard 1000 0 500 1000 0 0 0", "too busy"},
+	} {
+		var out strings.Builder
+		err := writeTable(&out, []result{
+			{targets[0], [][]outcome{{{wait: time.Second}}, {c.second}}},
+			{targets[1], [][]outcome{{{wait: 4 * time.Second}}, {{wait: 4 * time.Second}}}},
+		}, goalLoad)
+		if words := strings.Join(strings.Fields(out.String()), " "); err != nil || !strings.Contains(words, c.line) || !strings.Contains(words, c.remark) {
+			t.Errorf("want %q and %q: %v\n%s", c.line, c.remark, err, &out)
+		}
+	}
+}
+
+func TestInvalidArguments(t *testing.T) {
+	for args, want := range map[string]string{
+		"hard":            `argument "hard"`,
+		"-seeds 0":        "-seeds 0",
+		"-window 0s":      "-window 0s",
+		"-load NaN":       "-load NaN",
+		"-targets hard,x": `target "x"`,
+	} {
+		if _, err := parseFlags(strings.Fields(args)); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%q: %v, want %s", args, err, want)
+		}
+	}
+}

@@ -1,0 +1,130 @@
+//go:build linux
+
+package main
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/bench/internal/figures"
+)
+
+const (
+	longWait = 5 * time.Second // a POP's default backend_wait_secs
+	maxLagMS = 5               // a higher mean lag of the clients makes the figures unreliable
+)
+
+// result has the outcomes of one target, by seed.
+type result struct {
+	target target
+	seeds  [][]outcome
+}
+
+func (r result) total() summary { return summarize(slices.Concat(r.seeds...)) }
+
+// summary has the figures of some requests. Times are in ms.
+type summary struct {
+	Requests   int     `json:"requests"`
+	Mean       float64 `json:"mean_wait_ms"`
+	P99        float64 `json:"p99_wait_ms"`
+	Lag        float64 `json:"mean_lag_ms"`
+	Long       int     `json:"over_5s"`
+	AtBusy     int     `json:"at_busy_backend"`
+	Failed     int     `json:"failed"`
+	FirstError string  `json:"first_error,omitempty"`
+}
+
+// summarize needs at least one outcome.
+func summarize(outcomes []outcome) summary {
+	s := summary{Requests: len(outcomes)}
+	var waits []time.Duration
+	for _, o := range outcomes {
+		waits = append(waits, o.wait)
+		s.Mean += milliseconds(o.wait) / float64(s.Requests)
+		s.Lag += milliseconds(o.lag) / float64(s.Requests)
+		if o.wait > longWait {
+			s.Long++
+		}
+		if o.wasBusy {
+			s.AtBusy++
+		}
+		if o.err != nil {
+			s.Failed, s.FirstError = s.Failed+1, cmp.Or(s.FirstError, o.err.Error())
+		}
+	}
+	slices.Sort(waits)
+	s.P99 = milliseconds(waits[len(waits)*99/100])
+	return s
+}
+
+func milliseconds(d time.Duration) float64 { return d.Seconds() * 1e3 }
+
+// writeJSON prints a summary for each target and seed.
+func writeJSON(out io.Writer, results []result) error {
+	report := map[string][]summary{}
+	for _, r := range results {
+		for _, outcomes := range r.seeds {
+			report[r.target.name] = append(report[r.target.name], summarize(outcomes))
+		}
+	}
+	return figures.WriteJSON(out, report)
+}
+
+// writeTable prints a line for each target, and below them the goals and the errors.
+func writeTable(out io.Writer, results []result, load float64) error {
+	lines := [][]string{{"wait in ms", "mean by seed", "mean", "p99", "failed", "over 5 s", "over limit"}}
+	var notes string
+	var lag float64
+	for _, r := range results {
+		total := r.total()
+		lines, lag = append(lines, r.cells()), lag+total.Lag/float64(len(results))
+		if load == goalLoad {
+			notes += r.goalLine(results)
+		}
+		if total.Failed > 0 {
+			notes += fmt.Sprintf("%s: the first failure was: %s\n", r.target.name, total.FirstError)
+		}
+	}
+	notes += fmt.Sprintf("Each target got %d requests, at a load of %g. The clients were %.1f ms late on average.\n", results[0].total().Requests, load, lag)
+	if lag > maxLagMS {
+		notes += "The machine was too busy: stop other work, or name fewer -targets.\n"
+	}
+	if err := figures.WriteAligned(out, lines); err != nil {
+		return err
+	}
+	_, err := fmt.Fprint(out, "\n", notes)
+	return err
+}
+
+func (r result) cells() []string {
+	var means []string
+	for _, outcomes := range r.seeds {
+		means = append(means, fmt.Sprintf("%4.0f", summarize(outcomes).Mean))
+	}
+	total, overLimit := r.total(), "-"
+	if r.target.limit > 0 {
+		overLimit = fmt.Sprint(total.AtBusy)
+	}
+	return []string{r.target.name, strings.Join(means, " "), fmt.Sprintf("%.0f", total.Mean), fmt.Sprintf("%.0f", total.P99),
+		fmt.Sprint(total.Failed), fmt.Sprint(total.Long), overLimit}
+}
+
+// goalLine compares r with its baseline, or returns "" if that was not measured.
+// A failed request misses the goal, because refusals shorten the wait.
+func (r result) goalLine(results []result) string {
+	i := slices.IndexFunc(results, func(other result) bool { return other.target.name == r.target.baseline })
+	if i < 0 {
+		return ""
+	}
+	total := r.total()
+	ratio, verdict := total.Mean/results[i].total().Mean, "MISSED"
+	if ratio <= r.target.goal && total.Failed == 0 {
+		verdict = "met"
+	}
+	return fmt.Sprintf("%s: %s the mean of %s; the goal of at most %g× without failures is %s\n",
+		r.target.name, figures.Times(ratio), r.target.baseline, r.target.goal, verdict)
+}
