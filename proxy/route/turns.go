@@ -60,6 +60,8 @@ func (d *division) leftByTickets(s limitedSlot) int64 {
 		t, taken := p.tickets[s.ID], p.counts[s.ID]
 		if t.number > 0 && !d.isSilent(p) && (own == 0 || t.number < own || t.number == own && i < d.self) {
 			taken, yields = max(taken, t.places), true
+		} else if i < d.self && p.claims[s.ID] > taken {
+			taken++ // or two POPs would both claim the slot that the ticket leaves, and divide would give them both slots
 		}
 		left -= taken
 	}

@@ -1,0 +1,194 @@
+package route
+
+import (
+	"maps"
+	"math"
+	"slices"
+	"sort"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/mesh"
+)
+
+// party is a POP in the division of one hard limit. Its open connections cannot be taken from it.
+type party struct{ open, wanted int64 }
+
+// divide returns the places that parties[self] gets of the limit. If not all get what they want,
+// they are filled up to the same level (max-min fairness).
+func divide(limit int64, parties []party, self int) int64 {
+	left := func(level int64) int64 {
+		n := limit
+		for _, p := range parties {
+			n -= max(p.open, min(p.wanted, level))
+		}
+		return n
+	}
+	if free := left(limit); free >= 0 {
+		return min(parties[self].wanted, limit) + equalShare(free, int64(len(parties)), int64(self))
+	}
+	level := max(0, int64(sort.Search(int(limit), func(n int) bool { return left(int64(n)) < 0 }))-1)
+	remainder := left(level)
+	for _, p := range parties[:self] {
+		if p.open <= level && level < p.wanted {
+			remainder--
+		}
+	}
+	if remainder > 0 {
+		level++
+	}
+	return min(level, parties[self].wanted)
+}
+
+// division is what one call of Report knows of the POPs that divide the hard limits.
+type division struct {
+	now        time.Time
+	peers      []*peer   // by name; empty if limits are not divided
+	self       int       // index of this POP among them
+	heard      time.Time // all but the silent POPs seem to have this POP's reports up to this time
+	isNumbered bool      // all peers answer questions
+	hasSilent  bool
+	lasting    float64         // places that a waiting client needs: short requests take turns on one
+	claimed    map[string]bool // backends that a POP claims
+	slots      []limitedSlot
+
+	// For this POP's next report.
+	claims           map[string]int64
+	raisesClaim      bool
+	tickets, answers []Note
+}
+
+// limitedSlot is a backend with a hard limit that this POP has used or another one claims.
+type limitedSlot struct {
+	*Slot
+	share *slotShare
+	limit int64
+}
+
+// newDivisionLocked returns the current division. Limits are not divided if a POP makes no claims:
+// it would take the places that the others leave for it, and more.
+func (e *estimate) newDivisionLocked(self string, now time.Time) *division {
+	d := &division{now: now, heard: now, isNumbered: true, lasting: e.openRetention, claimed: map[string]bool{}}
+	for _, name := range slices.Sorted(maps.Keys(e.peers)) {
+		p := e.peers[name]
+		if p.expired || now.Sub(p.at) > Lease {
+			continue
+		}
+		if p.claims[""] == 0 {
+			return &division{}
+		}
+		if d.peers = append(d.peers, p); name < self {
+			d.self++
+		}
+		d.isNumbered = d.isNumbered && p.claims[""] >= repeatsNumbers
+		for id := range p.claims {
+			d.claimed[id] = true
+		}
+		if d.isSilent(p) {
+			d.hasSilent = true
+		} else if heard := p.at.Add(-p.delay - UrgentEvery/2); heard.Before(d.heard) {
+			d.heard = heard
+		}
+	}
+	return d
+}
+
+// addSlots adds the candidates whose limit is divided, and resets the shares of the others. A
+// candidate may be nil or repeated.
+func (d *division) addSlots(candidates []*Slot, snap *mesh.Snapshot) {
+	for _, s := range candidates {
+		if s == nil {
+			continue
+		}
+		h := &s.ensureUsage().share
+		if b, ok := snap.Backend(s.ID); !ok || b.HardLimit == 0 || len(d.peers) == 0 {
+			h.reset()
+		} else if !h.addedAt.Equal(d.now) {
+			h.addedAt, d.slots = d.now, append(d.slots, limitedSlot{s, h, b.HardLimit})
+		}
+	}
+}
+
+func (d *division) isSilent(p *peer) bool { return d.now.Sub(p.at) > silentAfter }
+
+// addClaims renews this POP's claims, and adds as many as fit into a report. sent has the reported counts.
+func (d *division) addClaims(sent map[string]sentCount) {
+	var needed, covered []limitedSlot // a claim that the reported count covers can be left out
+	for _, s := range d.slots {
+		if reported := sent[s.ID].n; d.renewClaim(s, reported) > reported {
+			needed = append(needed, s)
+		} else {
+			covered = append(covered, s)
+		}
+	}
+	for _, s := range append(needed, covered...) {
+		if n := d.claim(s); n > 0 && len(d.claims) < maxClaims {
+			d.claims[s.ID], d.claimed[s.ID] = n, true
+		}
+	}
+}
+
+// renewClaim updates and returns the claim for a backend. A claim begins when a client is turned
+// away, and lasts while the connections exceed what this POP would get without it.
+func (d *division) renewClaim(s limitedSlot, reported int64) int64 {
+	h, limit, own := s.share, s.limit, s.Connections()
+	if !d.now.Before(h.periodEnd) {
+		h.peak, h.lastPeak, h.periodEnd = 0, h.peak, d.now.Add(claimPeriod)
+	}
+	turnedAway := h.turnedAway.Swap(0)
+	d.renewTicket(s, turnedAway > 0)
+	if turnedAway > 0 || h.claim() > 0 && own > min(reported, limit/int64(len(d.peers)+1)) {
+		h.peak = max(h.peak, min(own+int64(math.Ceil(d.lasting*float64(turnedAway))), limit))
+	}
+	return d.claim(s)
+}
+
+// claim returns the claim that this POP reports for a backend.
+func (d *division) claim(s limitedSlot) int64 { return min(s.share.claim(), d.leftByTickets(s)) }
+
+// setCeiling divides the backend's limit if a POP claims places.
+func (d *division) setCeiling(s limitedSlot) {
+	h, limit := s.share, s.limit
+	h.contested.Store(s.Connections()+s.peerConnections.Load() >= limit &&
+		slices.ContainsFunc(d.peers, func(p *peer) bool { return p.claims[s.ID] > p.counts[s.ID] }))
+	if !d.claimed[s.ID] && !d.hasSilent {
+		h.divided.Store(false)
+		return
+	}
+	parties, self, peersWant := d.parties(s)
+	left := d.leftByTickets(s)
+	h.ceiling.Store(min(divide(limit, parties, self), left))
+	parties[self].wanted = limit
+	h.reach.Store(min(divide(limit, parties, self), left))
+	h.divided.Store(true)
+	if soon := d.now.Add(ReportEvery); peersWant+h.claim() > limit && soon.Before(h.periodEnd) {
+		h.periodEnd = soon
+	}
+}
+
+// lowerCeilings divides the limits again for which a peer has reported connections. The answer of one peer to another
+// can show slots in use that this POP has counted on, and the other peer acts on it at once.
+func (d *division) lowerCeilings(counts map[string]int64) {
+	for _, s := range d.slots {
+		if ceiling := s.share.ceiling.Load(); ceiling > 0 && s.share.divided.Load() && counts[s.ID] > 0 {
+			parties, self, _ := d.parties(s)
+			s.share.ceiling.Store(min(ceiling, divide(s.limit, parties, self)))
+		}
+	}
+}
+
+// parties returns all POPs by their rank for a backend, the index of this one, and the slots that the others want.
+// A silent POP may be claiming some behind a partition, so it keeps its share until its lease ends.
+func (d *division) parties(s limitedSlot) (parties []party, self int, peersWant int64) {
+	count := int64(len(d.peers) + 1)
+	parties = make([]party, len(d.peers), count)
+	for i, p := range d.peers {
+		parties[i] = party{p.counts[s.ID], max(p.counts[s.ID], min(p.claims[s.ID], s.limit))}
+		if d.isSilent(p) {
+			parties[i].wanted += s.limit / count
+		}
+		peersWant += parties[i].wanted
+	}
+	parties = slices.Insert(parties, d.self, party{wanted: s.share.settled.Load()})
+	first := count - rankAt(s.Slot, 0, count)
+	return slices.Concat(parties[first:], parties[:first]), int(rankAt(s.Slot, int64(d.self), count)), peersWant
+}
