@@ -50,10 +50,16 @@ type division struct {
 	lasting    float64         // places that a waiting client needs: short requests take turns on one
 	claimed    map[string]bool // backends that a POP claims
 	slots      []limitedSlot
+	lastUsed   map[string]*slotShare // by app, see addWaits
+	awaited    map[string]bool       // apps for which clients of a peer wait
+	isBrisk    bool                  // see briskRate
+	actsAtOnce bool                  // on a freed slot or a new report, while clients wait
 
 	// For this POP's next report.
 	claims           map[string]int64
 	raisesClaim      bool
+	yields           bool     // at some backend
+	waiting          []string // apps for which clients wait, sorted
 	tickets, answers []Note
 }
 
@@ -62,12 +68,13 @@ type limitedSlot struct {
 	*Slot
 	share *slotShare
 	limit int64
+	app   string
 }
 
 // newDivisionLocked returns the current division. Limits are not divided if a POP makes no claims:
 // it would take the places that the others leave for it, and more.
 func (e *estimate) newDivisionLocked(self string, now time.Time) *division {
-	d := &division{now: now, heard: now, isNumbered: true, lasting: e.openRetention, claimed: map[string]bool{}}
+	d := &division{now: now, heard: now, isNumbered: true, lasting: e.openRetention, claimed: map[string]bool{}, awaited: map[string]bool{}}
 	for _, name := range slices.Sorted(maps.Keys(e.peers)) {
 		p := e.peers[name]
 		if p.expired || now.Sub(p.at) > Lease {
@@ -80,6 +87,9 @@ func (e *estimate) newDivisionLocked(self string, now time.Time) *division {
 			d.self++
 		}
 		d.isNumbered = d.isNumbered && p.claims[""] >= repeatsNumbers
+		for app := range p.waitsSince {
+			d.awaited[app] = true
+		}
 		for id := range p.claims {
 			d.claimed[id] = true
 		}
@@ -103,7 +113,7 @@ func (d *division) addSlots(candidates []*Slot, snap *mesh.Snapshot) {
 		if b, ok := snap.Backend(s.ID); !ok || b.HardLimit == 0 || len(d.peers) == 0 {
 			h.reset()
 		} else if !h.addedAt.Equal(d.now) {
-			h.addedAt, d.slots = d.now, append(d.slots, limitedSlot{s, h, b.HardLimit})
+			h.addedAt, d.slots = d.now, append(d.slots, limitedSlot{s, h, b.HardLimit, b.App})
 		}
 	}
 }
@@ -135,60 +145,65 @@ func (d *division) renewClaim(s limitedSlot, reported int64) int64 {
 		h.peak, h.lastPeak, h.periodEnd = 0, h.peak, d.now.Add(claimPeriod)
 	}
 	turnedAway := h.turnedAway.Swap(0)
-	d.renewTicket(s, turnedAway > 0)
+	left, yields := d.leftByWaits(s)
+	d.renewTicket(s, turnedAway > 0, yields)
 	if turnedAway > 0 || h.claim() > 0 && own > min(reported, limit/int64(len(d.peers)+1)) {
 		h.peak = max(h.peak, min(own+int64(math.Ceil(d.lasting*float64(turnedAway))), limit))
+	}
+	if yields && h.claim() > left {
+		d.yields = true
+		h.peak, h.lastPeak = min(h.peak, left), min(h.lastPeak, left) // so that the claim does not come back by itself
 	}
 	return d.claim(s)
 }
 
 // claim returns the claim that this POP reports for a backend.
-func (d *division) claim(s limitedSlot) int64 { return min(s.share.claim(), d.leftByTickets(s)) }
+func (d *division) claim(s limitedSlot) int64 { return min(s.share.claim(), d.left(s)) }
+
+// left returns the slots of a backend that the tickets and the waiting clients of other POPs leave to this one.
+func (d *division) left(s limitedSlot) int64 {
+	left, _ := d.leftByWaits(s)
+	return min(left, d.leftByTickets(s))
+}
 
 // setCeiling divides the backend's limit if a POP claims places.
 func (d *division) setCeiling(s limitedSlot) {
 	h, limit := s.share, s.limit
 	h.contested.Store(s.Connections()+s.peerConnections.Load() >= limit &&
 		slices.ContainsFunc(d.peers, func(p *peer) bool { return p.claims[s.ID] > p.counts[s.ID] }))
+	h.waits.isAwaited.Store(d.isAwaited(s))
 	if !d.claimed[s.ID] && !d.hasSilent {
 		h.divided.Store(false)
 		return
 	}
-	parties, self, peersWant := d.parties(s)
-	left := d.leftByTickets(s)
-	h.ceiling.Store(min(divide(limit, parties, self), left))
+	count := int64(len(d.peers) + 1)
+	parties, beforeRises, wanted := make([]party, count), make([]int64, count), h.claim()
+	for i, p := range d.peers {
+		if i >= d.self {
+			i++
+		}
+		rank := rankAt(s.Slot, int64(i), count)
+		parties[rank], beforeRises[rank] = d.partyOf(p, s), p.countBeforeRise(s.ID, d.now)
+		wanted += parties[rank].wanted
+	}
+	self, left := int(rankAt(s.Slot, int64(d.self), count)), d.left(s)
+	parties[self].wanted = h.settled.Load()
+	h.ceiling.Store(min(divide(limit, parties, self), leftByRises(limit, parties, beforeRises, self), left))
 	parties[self].wanted = limit
 	h.reach.Store(min(divide(limit, parties, self), left))
 	h.divided.Store(true)
-	if soon := d.now.Add(ReportEvery); peersWant+h.claim() > limit && soon.Before(h.periodEnd) {
+	if soon := d.now.Add(ReportEvery); wanted > limit && soon.Before(h.periodEnd) {
 		h.periodEnd = soon
 	}
 }
 
-// lowerCeilings divides the limits again for which a peer has reported connections. The answer of one peer to another
-// can show slots in use that this POP has counted on, and the other peer acts on it at once.
-func (d *division) lowerCeilings(counts map[string]int64) {
-	for _, s := range d.slots {
-		if ceiling := s.share.ceiling.Load(); ceiling > 0 && s.share.divided.Load() && counts[s.ID] > 0 {
-			parties, self, _ := d.parties(s)
-			s.share.ceiling.Store(min(ceiling, divide(s.limit, parties, self)))
-		}
+// partyOf returns a peer's part in the division of a limit. A silent POP may be claiming slots behind a partition, so it
+// keeps its share until its lease ends.
+func (d *division) partyOf(p *peer, s limitedSlot) party {
+	open := p.counts[s.ID]
+	wanted := max(open, min(p.claims[s.ID], s.limit))
+	if d.isSilent(p) {
+		wanted += s.limit / int64(len(d.peers)+1)
 	}
-}
-
-// parties returns all POPs by their rank for a backend, the index of this one, and the slots that the others want.
-// A silent POP may be claiming some behind a partition, so it keeps its share until its lease ends.
-func (d *division) parties(s limitedSlot) (parties []party, self int, peersWant int64) {
-	count := int64(len(d.peers) + 1)
-	parties = make([]party, len(d.peers), count)
-	for i, p := range d.peers {
-		parties[i] = party{p.counts[s.ID], max(p.counts[s.ID], min(p.claims[s.ID], s.limit))}
-		if d.isSilent(p) {
-			parties[i].wanted += s.limit / count
-		}
-		peersWant += parties[i].wanted
-	}
-	parties = slices.Insert(parties, d.self, party{wanted: s.share.settled.Load()})
-	first := count - rankAt(s.Slot, 0, count)
-	return slices.Concat(parties[first:], parties[:first]), int(rankAt(s.Slot, int64(d.self), count)), peersWant
+	return party{open, wanted}
 }

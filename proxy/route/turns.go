@@ -2,6 +2,7 @@ package route
 
 import (
 	"fmt"
+	"slices"
 	"time"
 )
 
@@ -29,10 +30,10 @@ type turn struct {
 }
 
 // renewTicket draws, updates or returns this POP's ticket for a backend.
-func (d *division) renewTicket(s limitedSlot, turnedAway bool) {
+func (d *division) renewTicket(s limitedSlot, turnedAway, yields bool) {
 	t, own, opens := &s.share.turn, s.Connections(), s.opens.Load()
 	switch opened, isDue := opens != t.opens, d.now.Sub(t.since) >= turnTime; {
-	case d.now.Sub(t.wantedAt) > ReportEvery, t.number == 0 && (opened || own >= s.limit), t.hasPlace && (isDue || own < t.places):
+	case yields, d.now.Sub(t.wantedAt) > ReportEvery, t.number == 0 && (opened || own >= s.limit), t.hasPlace && (isDue || own < t.places):
 		t.ticket, t.since, t.hasPlace = ticket{}, d.now, false
 	case t.hasPlace:
 	case opened:
@@ -55,6 +56,9 @@ func (d *division) renewTicket(s limitedSlot, turnedAway bool) {
 
 // leftByTickets returns the places of a backend that this POP may use while others have earlier tickets.
 func (d *division) leftByTickets(s limitedSlot) int64 {
+	if !slices.ContainsFunc(d.peers, func(p *peer) bool { return len(p.tickets) > 0 }) {
+		return s.limit
+	}
 	own, left, yields := s.share.turn.number, s.limit, false
 	for i, p := range d.peers {
 		t, taken := p.tickets[s.ID], p.counts[s.ID]

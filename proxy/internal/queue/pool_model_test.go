@@ -124,7 +124,12 @@ func (m *poolMesh) report(ctx context.Context, self int) {
 		if due {
 			m.send(self, report, arrivals)
 		}
-		time.Sleep(route.UrgentEvery + rand.N(time.Millisecond))
+		router.Waitlist().Serve()
+		select {
+		case <-time.After(route.UrgentEvery + rand.N(time.Millisecond)):
+		case <-router.Waitlist().Nudges():
+			time.Sleep(time.Until(router.Waitlist().Earliest()))
+		}
 	}
 }
 

@@ -1,0 +1,101 @@
+// Package waitlist connects the queues of a POP with the goroutine that reports its load. While a request of any POP
+// waits for a slot, that slot should move by events, not by the ticks of three timers.
+//
+//	list.Add(queue, app) // a queue, for its first request; Remove follows its last
+//	list.Nudge()         // a slot is free, or a report has come
+//
+//	<-list.Nudges()      // the reporter: wait until list.Earliest, call Router.Report, send the report,
+//	list.Serve()         // and let the queues use the new ceilings
+//
+// Package route decides which POP gets a slot, and how often the reporter may be nudged.
+package waitlist
+
+import (
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/loops/wakeup"
+)
+
+// Queue holds requests that wait for a slot.
+type Queue interface {
+	// Serve gives free slots to its requests. It may call the List.
+	Serve()
+}
+
+// List has the queues of a POP that are not empty. It is safe for concurrent use.
+type List struct {
+	nudges      chan struct{}
+	takesNudges atomic.Bool
+
+	mu       sync.Mutex // no other lock is taken under it
+	apps     map[Queue]string
+	earliest time.Time
+}
+
+// New returns an empty list, which ignores nudges until Pace allows them.
+func New() *List { return &List{nudges: make(chan struct{}, 1), apps: map[Queue]string{}} }
+
+// Add records that requests for an app wait in the queue.
+func (l *List) Add(q Queue, app string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.apps[q] = app
+	l.Nudge()
+}
+
+// Remove records that the queue is empty.
+func (l *List) Remove(q Queue) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	delete(l.apps, q)
+	l.Nudge()
+}
+
+// Apps returns the apps for which requests wait, in any order.
+func (l *List) Apps() []string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return slices.Collect(maps.Values(l.apps))
+}
+
+// Serve calls Queue.Serve for each queue, if nudges are allowed. Otherwise each request finds its slot by polling.
+func (l *List) Serve() {
+	if !l.takesNudges.Load() {
+		return
+	}
+	l.mu.Lock()
+	queues := slices.Collect(maps.Keys(l.apps))
+	l.mu.Unlock()
+	for _, q := range queues {
+		q.Serve()
+	}
+}
+
+// Nudge asks for a report before the next tick. It never blocks.
+func (l *List) Nudge() {
+	if l.takesNudges.Load() {
+		wakeup.Send(l.nudges)
+	}
+}
+
+// Nudges returns the channel to which Nudge sends. It is for one receiver.
+func (l *List) Nudges() <-chan struct{} { return l.nudges }
+
+// Pace sets whether nudges are allowed, and the result of Earliest.
+func (l *List) Pace(takesNudges bool, earliest time.Time) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.earliest = earliest
+	l.takesNudges.Store(takesNudges)
+}
+
+// Earliest returns the time before which a nudge must not lead to a report.
+func (l *List) Earliest() time.Time {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.earliest
+}
