@@ -121,11 +121,13 @@ func waitForNewWildcard(t *testing.T, ca *harness.CertAuthority, pops []*harness
 	return serials[0]
 }
 
-// checkRefusalsOfBIND checks that each mistake in the settings has its own message.
+// checkRefusalsOfBIND checks that each mistake in the settings gets its cause and remedy.
 func checkRefusalsOfBIND(t *testing.T, primary, secret string) {
 	for _, test := range []struct{ server, key, zone, want string }{
 		{primary, "edge:" + harness.NewKey(), "example.com", "refuses acme_dns_token (" + primary + " answers BADSIG"},
 		{primary, "other:" + secret, "example.com", "refuses acme_dns_token (" + primary + " answers BADKEY"},
+		{primary, "other:" + secret, "example.com", "allow the key to update"}, // for Knot
+		{primary, "reader:" + secret, "example.com", "secret of the TSIG key"}, // for PowerDNS
 		{primary, "reader:" + secret, "example.com", "allow the key to update"},
 		{primary, "edge:" + secret, "example.org", "has no zone example.org"},
 		{primary + "00", "edge:" + secret, "example.com", "is unreachable"},

@@ -93,8 +93,10 @@ func TestRemedyFitsTheSettings(t *testing.T) {
 	for want, p := range map[string]Provider{
 		"set acme_dns_provider":                {},
 		"name servers of the zone example.org": {Client: c, Zones: org},
-		"add example.org to acme_dns_domains":  {Client: c, Zones: com},
 		"delegate the zone example.org":        {PublicZones: org},
+
+		"acme_dns_domains to [a.test, b.test, example.org], and add": {Client: c, Zones: []string{"a.test", "b.test"}},
+		"acme_dns_domains to [example.com, example.org]":             {Client: c, Zones: org, Domains: com},
 
 		"_acme-challenge.example.org. CNAME _acme-challenge.example.org.example.com.":      {Client: c, Zones: com, Domains: org},
 		"_acme-challenge.example.org. CNAME _acme-challenge.example.org.edge.example.org.": {PublicZones: []string{"edge.example.org"}},
