@@ -170,6 +170,21 @@ func TestHandshakeNamesTheAuthorities(t *testing.T) {
 	b.get(t, "/api").expect(t, 200, "[pump-7]")
 }
 
+func TestHandshakeNamesTheIssuerOfAListedCertificate(t *testing.T) {
+	cert := testcert.New(t, "pump-7", testcert.Authority(t, "Devices", nil), x509.Certificate{})
+	b := startDeviceSite(t, "/api"+clientCA(cert)).browser(t, "HTTP/2.0")
+	b.transport.TLSClientConfig.Certificates = []tls.Certificate{*testcert.Authority(t, "Other", nil), *cert}
+	b.get(t, "/api").expect(t, 200, "[pump-7]")
+}
+
+func TestPreflightWithAWrongCertificateOrHandshakeIsRefused(t *testing.T) {
+	r := startDeviceSite(t, "/api"+anyOrigin+clientCA(testcert.Authority(t, "Devices", nil)))
+	r.device(t, "HTTP/2.0", testcert.Authority(t, "Other", nil)).preflight(t, "/api").expect(t, 403, "")
+	ofBlog := r.device(t, "HTTP/2.0", nil)
+	ofBlog.transport.TLSClientConfig.ServerName = "blog.example"
+	ofBlog.preflight(t, "/api").expect(t, 421, "")
+}
+
 func TestReplacedAuthorityAppliesToConnectionsAndTickets(t *testing.T) {
 	old, next := testcert.Authority(t, "Old", nil), testcert.Authority(t, "Next", nil)
 	cert := testcert.New(t, "pump-7", old, x509.Certificate{})

@@ -52,6 +52,40 @@ func TestLoginServerGetsOnlyWhatItMustJudge(t *testing.T) {
 	}
 }
 
+func TestOnlyTheLoginServerGetsTheSpellingOfTheRoutes(t *testing.T) {
+	_, b := startWithLoginServer(t, func(w http.ResponseWriter, r *http.Request) {
+		h := r.Header
+		w.Header().Set("Remote-User", h.Get("X-Forwarded-Method")+" "+h.Get("X-Forwarded-Host")+h.Get("X-Forwarded-Uri"))
+		if r.Host != h.Get("X-Forwarded-Host") {
+			t.Errorf("Host is %s in %v", r.Host, h)
+		}
+	}, ssoRoute)
+	for _, c := range []struct{ method, host, target, want string }{
+		{"GET", "WEB.example.", "/Wiki", "GET web.example/Wiki"},
+		{"GET", "web.Example.:443", "/", "GET web.example:443/"},
+		{"GET", "web.example:", "/", "GET web.example/"},
+		{"deLete", "web.example", "/", "DELETE web.example/"},
+		{"GET", "web.example", "/%68%52%2d%31/%7Ea%2Eb?%61", "GET web.example/hR-1/~a.b?%61"},
+		{"GET", "web.example", "/a%2fb%3F%2561%40%C3%A4", "GET web.example/a%2fb%3F%2561%40%C3%A4"},
+	} {
+		b.do(t, c.method, c.target, nil, "Host", c.host).expect(t, 200, "Remote-User: "+c.want+"\r").
+			expect(t, 200, c.method+" "+c.target+" ").expect(t, 200, "X-Forwarded-Host: "+c.host+"\r")
+	}
+}
+
+func TestPreflightPassesOnlyARequestToLogIn(t *testing.T) {
+	for status, want := range map[int]int{200: 200, 303: 204, 401: 204, 403: 403, 404: 404, 429: 429, 500: 502} {
+		_, b := startWithLoginServer(t, func(w http.ResponseWriter, _ *http.Request) {
+			w.Header().Set("Set-Cookie", "state=1")
+			w.WriteHeader(status)
+		}, ssoRoute+anyOrigin+" rate_limit=1/1h")
+		if a := b.preflight(t, "/").expect(t, want, ""); want == 204 {
+			a.expectSetCookies(t)
+		}
+		b.preflight(t, "/").expect(t, 429, "")
+	}
+}
+
 func TestAppGetsTheCopiedHeaders(t *testing.T) {
 	_, b := startWithLoginServer(t, sampleLoginServer, ssoRoute+` request_header="X-Name: {user}"`, "/open forward_auth=off")
 	headers := append([]string{"Remote_User", "root", "Remote-Groups", "root", "Connection", "Remote-User"}, asAnn...)

@@ -8,6 +8,8 @@ package rawurl
 import (
 	"cmp"
 	"net/url"
+	"regexp"
+	"strings"
 )
 
 // Target returns the path and the query of a URL that net/http has parsed.
@@ -20,4 +22,25 @@ func Target(u *url.URL) string {
 		return path + "?" + u.RawQuery
 	}
 	return path
+}
+
+// unreserved has the characters that mean the same with and without an escape (RFC 3986, 2.3).
+const unreserved = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-._~"
+
+var escapePattern = regexp.MustCompile(`%[[:xdigit:]]{2}`)
+
+// DecodeUnreserved removes the needless escapes from the path of a Target, so /%61dmin becomes /admin.
+// Other escapes stay, and so does the query.
+func DecodeUnreserved(target string) string {
+	path, _, _ := strings.Cut(target, "?")
+	if !strings.Contains(path, "%") {
+		return target
+	}
+	decode := func(escape string) string {
+		if char, _ := url.PathUnescape(escape); strings.Contains(unreserved, char) {
+			return char
+		}
+		return escape
+	}
+	return escapePattern.ReplaceAllStringFunc(path, decode) + target[len(path):]
 }
