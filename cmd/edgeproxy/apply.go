@@ -100,6 +100,7 @@ Exit codes: 0 done or no difference, 1 failed, 2 the file is invalid or
 			if err != nil {
 				return usageError{err}
 			}
+			c.warnOfRevocationList(string(file))
 			return t.callPOPOrFile(cmd, !opts.DryRun, func(ctx context.Context, pop api.POP) error {
 				applied, err := pop.(api.MeshFile).Apply(ctx, file, opts)
 				if err != nil {
