@@ -27,6 +27,9 @@ type POPTraffic struct {
 	TrustedProxies []netip.Prefix     `json:"trusted_proxies,omitempty"` // clients that must send a PROXY header
 	RoundTrips     map[string]float64 `json:"rtt_ms,omitempty"`          // to the POPs that it has a link with
 	Since          time.Time          `json:"since,omitzero"`            // when its counts began
+
+	Digest  string           `json:"digest,omitempty"` // see RecordStatus; empty without a mesh, and before 1.0
+	Waiting map[string]int64 `json:"waiting,omitzero"` // the HTTP requests that wait there now, by app; nil only before 1.0
 }
 
 // AppTraffic is the traffic of one app.

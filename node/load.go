@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"maps"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
@@ -32,11 +33,28 @@ func (n *Node) Load(ctx context.Context) (api.Load, error) {
 }
 
 // popTraffic describes this POP for the probe and the web page.
-func (n *Node) popTraffic() api.POPTraffic {
+func (n *Node) popTraffic(ctx context.Context) api.POPTraffic {
 	apps := n.defaultListener().Apps(n.router.Snapshot())
 	t := api.POPTraffic{DefaultApps: apps, TrustedProxies: settings.Proxy(n.latest.Load(), 0).Trusted, RoundTrips: map[string]float64{}, Since: n.started.UTC()}
 	for name, path := range n.paths() {
 		t.RoundTrips[name] = *path.RTT
 	}
+	t.Waiting = n.waitingRequests()
+	if m := n.db.Replication(); m != nil {
+		t.Digest = m.Digest(ctx)
+	}
 	return t
+}
+
+// waitingRequests counts the requests in this POP's queues and at its gates. It omits apps that have none.
+func (n *Node) waitingRequests() map[string]int64 {
+	waiting := map[string]int64{}
+	for app, st := range n.server.Requests() {
+		waiting[app] += st.Waiting
+	}
+	for app, o := range n.gates.Overloads(time.Now()) {
+		waiting[app] += int64(o.Waiting)
+	}
+	maps.DeleteFunc(waiting, func(_ string, count int64) bool { return count == 0 })
+	return waiting
 }

@@ -57,6 +57,15 @@ func (r *Replication) Status(ctx context.Context) (api.MeshStatus, error) {
 	return st, nil
 }
 
+// Digest returns the digest of this POP's rows, or "" if the database cannot be read.
+func (r *Replication) Digest(ctx context.Context) string {
+	digest, err := r.db.Store.Digest(ctx)
+	if err != nil {
+		return ""
+	}
+	return digest.Sum.String()
+}
+
 // missingWrites returns the number of writes that a peer has and this POP lacks: the largest gap in the
 // writes of one origin. It leaves out origins that may be retired, so that it need not wait for the disk.
 func (r *Replication) missingWrites() (n uint64) {

@@ -53,7 +53,7 @@ type Connections struct {
 	health   Health
 	draining *draining.Processes
 	peers    poplist.Source
-	describe func() api.POPTraffic // this POP
+	describe func(context.Context) api.POPTraffic // this POP
 	log      zerolog.Logger
 	lastHour lastHour
 
@@ -64,7 +64,7 @@ type Connections struct {
 
 // New returns the connections of the POP self and of its peers.
 func New(self string, server *proxy.Server, router *route.Router, health Health, x *questions.Exchange, processes *draining.Processes,
-	peers poplist.Source, describe func() api.POPTraffic, log zerolog.Logger) *Connections {
+	peers poplist.Source, describe func(context.Context) api.POPTraffic, log zerolog.Logger) *Connections {
 	c := &Connections{self: self, server: server, router: router, health: health, draining: processes, peers: peers, describe: describe, log: log}
 	c.askConnections = questions.Add(x, questions.Whole, questions.Whole, c.answer)
 	c.askTraffic = questions.Add(x, "traffic", "traffic", c.answerTraffic)

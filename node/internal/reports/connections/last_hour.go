@@ -19,16 +19,17 @@ const (
 // per hourStep.
 type lastHour struct {
 	mu     sync.Mutex
-	values []int64 // the newest last
+	values []int64   // the newest last
+	added  time.Time // of the newest value
 }
 
-func (l *lastHour) add(value int64) {
+func (l *lastHour) add(value int64, now time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if len(l.values) == hourValues {
 		l.values = slices.Delete(l.values, 0, 1)
 	}
-	l.values = append(l.values, value)
+	l.values, l.added = append(l.values, value), now
 }
 
 // Record records the number of connections for LastHour every hourStep, until ctx
@@ -37,7 +38,8 @@ func (c *Connections) Record(ctx context.Context) {
 	every := ticks.NewTicker(hourStep)
 	defer every.Stop()
 	for {
-		c.lastHour.add(c.count(time.Now()))
+		now := time.Now()
+		c.lastHour.add(c.count(now), now)
 		select {
 		case <-ctx.Done():
 			return
@@ -58,7 +60,12 @@ func (c *Connections) count(now time.Time) int64 {
 
 // LastHour returns the number of connections of all POPs during the last hour.
 func (c *Connections) LastHour() api.Hour {
+	hour := api.Hour{Step: int64(hourStep / time.Second), Current: c.count(time.Now())}
 	c.lastHour.mu.Lock()
 	defer c.lastHour.mu.Unlock()
-	return api.Hour{Step: int64(hourStep / time.Second), Connections: append([]int64{}, c.lastHour.values...)}
+	hour.Connections = append([]int64{}, c.lastHour.values...)
+	if len(hour.Connections) > 0 {
+		hour.Age = time.Since(c.lastHour.added).Seconds()
+	}
+	return hour
 }

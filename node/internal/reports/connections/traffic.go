@@ -14,14 +14,16 @@ import (
 // maxTrafficBackends is the number of backends in the traffic of one POP.
 const maxTrafficBackends = 1000
 
-func (c *Connections) answerTraffic(context.Context, string, bool) (*api.Traffic, error) {
-	return new(c.ownTraffic()), nil
+func (c *Connections) answerTraffic(ctx context.Context, _ string, _ bool) (*api.Traffic, error) {
+	return new(c.ownTraffic(ctx)), nil
 }
 
 // Traffic implements api.TrafficSource.
 func (c *Connections) Traffic(ctx context.Context) api.Traffic {
-	answers, silent := c.askTraffic(ctx, c.peers.POPs().Peers, true)
-	sum := c.ownTraffic()
+	sum := c.ownTraffic(ctx) // first, so that a silent peer does not make it newer than the answers
+	pops := c.peers.POPs()
+	answers, silent := c.askTraffic(ctx, pops.Peers, true)
+	silent = append(silent, pops.Missing...)
 	for peer, a := range answers {
 		if a == nil { // a POP before 0.3
 			silent = append(silent, peer)
@@ -34,9 +36,9 @@ func (c *Connections) Traffic(ctx context.Context) api.Traffic {
 	return sum
 }
 
-func (c *Connections) ownTraffic() api.Traffic {
+func (c *Connections) ownTraffic(ctx context.Context) api.Traffic {
 	snap := c.router.Snapshot()
-	t := api.Traffic{Apps: map[string]api.AppTraffic{}, Backends: map[string]api.BackendTraffic{}, POPs: map[string]api.POPTraffic{c.self: c.describe()}}
+	t := api.Traffic{Apps: map[string]api.AppTraffic{}, Backends: map[string]api.BackendTraffic{}, POPs: map[string]api.POPTraffic{c.self: c.describe(ctx)}}
 	for app, counts := range outcomes.Totals(c.server, snap) {
 		t.Apps[app] = api.AppTraffic{Served: counts[outcome.Served], Failed: counts.Failed(), Outcomes: counts.ByName()}
 	}

@@ -45,7 +45,7 @@ func TestQuestionsKeepTheirReleasedBytes(t *testing.T) {
 	router := route.NewRouter(route.NewAffinity(0, 0))
 	router.Update(&mesh.Snapshot{Services: []mesh.Service{{App: "web"}}}, time.Now())
 	server := proxy.New(proxy.Config{Relay: proxy.Goroutines}, router, nil, zerolog.Nop())
-	describe := func() api.POPTraffic { return api.POPTraffic{} }
+	describe := func(context.Context) api.POPTraffic { return api.POPTraffic{} }
 	c := connections.New("us", server, router, nil, e.exchange, &draining.Processes{}, e, describe, zerolog.Nop())
 	discard := func(context.Context, func(*sqlite.Tx) error) error { return nil }
 	p := purges.New(purges.Config{Peers: e, Snapshot: router.Snapshot, Now: time.Now, Write: discard}, e.exchange, zerolog.Nop())
