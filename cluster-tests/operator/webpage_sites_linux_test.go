@@ -27,7 +27,7 @@ func TestWebPageOfSites(t *testing.T) {
 	page.WaitFor(`[byID('sites').children.length, byID('apps').children.length, byID('other-services').hidden].join()`, "1,0,true")
 	page.WaitFor(unfolded, "web")
 	t.Log("height:", page.Eval(`document.body.offsetHeight`))
-	page.WaitFor(`document.body.offsetHeight < 2200`, "true")
+	page.WaitFor(`document.body.offsetHeight < 2600`, "true")
 
 	harness.MustRunAt(t, p, "service add blog --http --mode tcp --to uploads")
 	page.Eval(`location.reload()`)

@@ -10,6 +10,7 @@ const own = (object, key) => Object.hasOwn(object, key) ? object[key] : {} // an
 const count = n => (n || 0).toLocaleString('en')
 const plural = (n, noun) => `${count(n)} ${noun}${n === 1 ? '' : 's'}`
 const failed = n => n ? state(count(n), false) : '0'
+const isUp = b => ['up', 'full'].includes(b.state) // with a hard limit of 1, each request fills a backend
 
 function bytes (n = 0) {
   const power = Math.min(5, Math.floor(Math.log10(n || 1) / 3))
@@ -134,7 +135,7 @@ const hasWarning = app => (last.status.warnings || []).some(w =>
 
 // appOf sums up the backends of an app. It is broken if one is not up, or a warning names it.
 function appOf (name, all = []) {
-  const up = all.filter(b => b.state === 'up').length
+  const up = all.filter(isUp).length
   return { name, all, up, connections: all.reduce((sum, b) => sum + b.connections, 0), broken: up < all.length || hasWarning(name) }
 }
 
@@ -148,7 +149,7 @@ function unfoldIfBroken (entry, broken) {
 // matchingApps groups the backends that are to be shown by app, the worst app first. Only a search finds those of sites.
 function matchingApps (wanted) {
   const matches = (...texts) => texts.some(v => v.toLowerCase().includes(wanted))
-  const groups = Map.groupBy(last.backends.backends.filter(b => matches(b.id, b.app, b.region, b.files || b.addr, b.state)), b => b.app)
+  const groups = Map.groupBy(last.load.backends.filter(b => matches(b.id, b.app, b.region, b.files || b.addr, b.state)), b => b.app)
   for (const s of last.services) {
     if (!groups.has(s.app) && !sites.has(s.app) && (s.listen?.length || s.routed) && matches(s.app)) groups.set(s.app, [])
   }
@@ -169,7 +170,7 @@ function showApp (entry, app, most) {
 }
 
 function showApps () {
-  const backends = Map.groupBy(last.backends.backends, b => b.app)
+  const backends = Map.groupBy(last.load.backends, b => b.app)
   for (const site of sites.values()) showTargets(site, backends)
   const wanted = byID('filter').value.trim().toLowerCase()
   const apps = matchingApps(wanted)

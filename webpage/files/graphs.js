@@ -2,6 +2,7 @@
 'use strict'
 
 const chartHeight = 150
+const fewestMinutes = 3 // in the graphs of a young mesh
 
 // The classes are stacked from the bottom up. index is that in the classes of a sum; 101 counts with 2xx.
 const classes = [{ label: '2xx', index: 1 }, { label: '3xx', index: 2 }, { label: '4xx', index: 3 }, { label: '5xx', index: 4 }]
@@ -38,6 +39,21 @@ const hasDates = () => period.steps * period.step > 2 * 86400
 const concerns = (w, app) => !w.app || [w.app, w.subject, ...(w.senders || '').split(',')].includes(app)
 const outagesOf = app => pastWarnings.filter(w => w.severity === 'outage' && concerns(w, app))
 
+// graphStart returns the start of a site's graphs. Those of the last hour omit the minutes before this POP's start,
+// the site's first sum and its first outage. All times are Unix seconds.
+function graphStart (app, sumTimes) {
+  const [first, end] = periodRange()
+  if (period.by !== 'minute') return first
+  const events = [last.status.started, ...outagesOf(app).map(w => w.began)].map(at => Math.floor(Date.parse(at) / 60000) * 60)
+  return Math.max(first, Math.min(end - fewestMinutes * 60, ...events, ...sumTimes))
+}
+
+// stepsRange returns the range of a chart whose values are at the middles of the period's steps.
+const stepsRange = ({ data: [middles] }) => middles.length ? [middles[0] - period.step / 2, middles.at(-1) + period.step / 2] : periodRange()
+
+// tickSpace returns the least pixels between two ticks, so that no date and no minute has two.
+const tickSpace = (u, axis, min, max, width) => hasDates() ? Math.max(60, width / 8) : Math.max(70, Math.floor(width * 60 / (max - min)))
+
 // markOutages draws a band for each outage, wide enough to see a short one in a month.
 function markOutages (chart, outages, colour) {
   const { left, top, height } = chart.bbox
@@ -56,9 +72,9 @@ function newFigure (app, title, series, formatValue) {
   const stroke = () => getComputedStyle(box).color
   const colourOf = i => () => getComputedStyle(keys[i], '::before').backgroundColor
   const chart = new uPlot({
-    width: 200, height: chartHeight, legend: { show: false }, cursor: { show: false }, padding: [10, 16, 0, 0],
-    scales: { x: { range: periodRange }, y: { range: (u, min, max) => [0, Math.max(2, max * 1.1)] } },
-    axes: [{ stroke, size: 30, grid: { show: false }, space: (u, i, min, max, width) => hasDates() ? Math.max(60, width / 8) : 70, values: (u, all) => all.map(at => (hasDates() ? dayAndMonth : hourAndMinute)(at * 1000)) },
+    width: 200, height: chartHeight, legend: { show: false }, cursor: { show: false }, padding: [10, 20, 0, 0],
+    scales: { x: { range: stepsRange }, y: { range: (u, min, max) => [0, Math.max(2, max * 1.1)] } },
+    axes: [{ stroke, size: 30, grid: { show: false }, space: tickSpace, values: (u, all) => all.map(at => (hasDates() ? dayAndMonth : hourAndMinute)(at * 1000)) },
       { stroke, size: 60, grid: { stroke: 'rgba(127,127,127,.2)', width: 1 }, ticks: { show: false }, values: (u, all) => all.map(formatValue) }],
     hooks: { draw: [u => markOutages(u, outagesOf(app), getComputedStyle(outageKey, '::before').backgroundColor)] },
     series: [{}, ...series.map((s, i) => s.style(colourOf(i)))]
@@ -78,8 +94,9 @@ const line = stroke => ({ stroke, width: 2, points: { show: true, size: 4, width
 // showTraffic draws an answer with the sums of the period's steps.
 function showTraffic (site, found) {
   const sums = new Map((found.sums || []).map(s => [Date.parse(s.key) / 1000, s]))
-  const [first] = periodRange()
-  const starts = Array.from({ length: period.steps }, (_, i) => first + i * period.step)
+  const first = graphStart(site.service.app, sums.keys())
+  const [, end] = periodRange()
+  const starts = Array.from({ length: (end - first) / period.step }, (_, i) => first + i * period.step)
   const series = value => starts.map(at => sums.has(at) ? value(sums.get(at)) : null)
   const stacks = classes.toReversed().map(c => series(s => s.classes.slice(0, c.index + 1).reduce((a, b) => a + b)))
   const middles = starts.map(at => at + period.step / 2)

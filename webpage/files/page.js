@@ -72,10 +72,10 @@ function headline (warnings, backends) {
   const unserved = (last.status.advice || []).filter(w => w.help === 'pages-not-served' && !w.pathless_text).map(w => w.app)
   if (unserved.length) return `No request has succeeded yet: ${some(unserved)}.`
   if (inMaintenance().length) return `In maintenance: ${some(inMaintenance())}.`
-  const up = backends.filter(b => b.state === 'up').length
+  const up = backends.filter(isUp).length
   const apps = new Set(backends.map(b => b.app)).size
   if (!backends.length) return 'No backends yet. “edgeproxy backend add” adds one.'
-  if (up < backends.length) return `${count(up)} of ${plural(backends.length, 'backend')} ${up === 1 ? 'takes' : 'take'} new clients.`
+  if (up < backends.length) return `${count(up)} of ${plural(backends.length, 'backend')} ${up === 1 ? 'is' : 'are'} up.`
   return up === 1 ? 'The only backend is up.' : `All ${up} backends of ${plural(apps, 'app')} are up.`
 }
 
@@ -92,11 +92,11 @@ function showProblems () {
   const box = byID('problems')
   const warnings = groupedWarnings()
   const all = warnings.concat(last.status.advice || [])
-  const text = JSON.stringify([headline(warnings, last.backends.backends), all.map(w => [w.text, w.command, w.help, w.severity])])
+  const text = JSON.stringify([headline(warnings, last.load.backends), all.map(w => [w.text, w.command, w.help, w.severity])])
   if (box.dataset.text !== text) {
     box.dataset.text = text
     box.classList.toggle('wrong', warnings.length + inMaintenance().length > 0)
-    box.replaceChildren(element('p', {}, headline(warnings, last.backends.backends)), element('ul', {}, ...all.map(w => element('li', {},
+    box.replaceChildren(element('p', {}, headline(warnings, last.load.backends)), element('ul', {}, ...all.map(w => element('li', {},
       w.text, element('span', { class: 'faint' }), w.command ? element('span', {}, ' — ', element('code', {}, w.command)) : null, ' ', requestsButton(w),
       w.help ? element('small', {}, `See docs/troubleshooting.md#${w.help} (${w.severity})`) : null))))
   }
@@ -135,18 +135,24 @@ function showPOPs () {
 // showChoice fills the list of apps from which "Where does a client go?" takes one.
 function showChoice () {
   const choice = byID('app')
-  const names = ['', ...new Set(last.backends.backends.map(b => b.app).filter(Boolean).sort())]
+  const names = ['', ...new Set(last.load.backends.map(b => b.app).filter(Boolean).sort())]
   if (names.join('\n') === [...choice.options].map(o => o.value).join('\n')) return
   const before = choice.value
   choice.replaceChildren(...names.map(app => element('option', { value: app }, app || 'default listener')))
   if (names.includes(before)) choice.value = before
 }
 
+// timeLabels names the ticks of an axis, with seconds if they are less than a minute apart.
+const timeLabels = (u, ticks, axis, space, step) => ticks.map(at => new Date(at * 1000).toTimeString().slice(0, step < 60 ? 8 : 5))
+
+// showChart draws the connections of the last hour, or since the start of a younger POP.
 function showChart () {
-  const values = last.hour.connections
+  const { connections, current, step_secs: step, age_secs: newestAge } = last.hour
+  const ages = [...connections.map((_, i) => newestAge + (connections.length - 1 - i) * step), 0]
   const now = popTime() / 1000
-  const data = [values.map((_, i) => now - (values.length - 1 - i) * last.hour.step_secs), values]
-  byID('chart-text').textContent = values.length ? `Now ${values.at(-1)}, peak ${Math.max(0, ...values)}.` : ''
+  const data = [ages.map(seconds => now - seconds), [...connections, current]]
+  byID('chart-title').textContent = 'Connections of all POPs in the last ' + (ages[0] < 3600 - step ? span(ages[0] * 1000) : 'hour')
+  byID('chart-text').textContent = `Now ${count(current)}, peak ${count(Math.max(current, ...connections))}.`
   const width = Math.max(200, byID('chart').clientWidth)
   if (chart) {
     if (chart.width !== width) chart.setSize({ width, height: chart.height })
@@ -154,11 +160,10 @@ function showChart () {
     return
   }
   const stroke = () => getComputedStyle(document.body).color // changes with the system's colours
-  const hour = () => [popTime() / 1000 - 3600, popTime() / 1000]
   chart = new uPlot({
-    width, height: 260, legend: { show: false }, cursor: { show: false },
-    scales: { x: { range: hour }, y: { range: (u, min, max) => [0, Math.max(5, max * 1.1)] } },
-    axes: [{ stroke, grid: { show: false }, space: 70, values: (u, all) => all.map(at => new Date(at * 1000).toTimeString().slice(0, 5)) }, { stroke, size: 50 }],
+    width, height: 260, legend: { show: false }, cursor: { show: false }, padding: [null, 30, null, null],
+    scales: { x: { range: (u, min, max) => [Math.min(min, max - step), max] }, y: { range: (u, min, max) => [0, Math.max(5, max * 1.1)] } },
+    axes: [{ stroke, grid: { show: false }, space: 70, values: timeLabels }, { stroke, size: 50 }],
     series: [{}, { stroke, width: 2, fill: 'rgba(127,127,127,.2)', points: { show: false } }]
   }, data, byID('chart'))
 }
@@ -190,9 +195,9 @@ async function refresh () {
   asked = Date.now()
   due = false
   try {
-    const [status, pops, backends, hour, { services }] = await Promise.all([json('/api/v1/status'), json('/api/v1/pops'), json('/api/v1/backends', 60), json('/api/v1/hour'), json('/api/v1/services')])
-    if (!last) for (const b of backends.backends) down.set(b.id, b.state === 'down')
-    last = { status, pops, backends, hour, services, at: new Date() }
+    const [status, pops, load, hour, { services }] = await Promise.all([json('/api/v1/status'), json('/api/v1/pops'), json('/api/v1/load', 60), json('/api/v1/hour'), json('/api/v1/services')])
+    if (!last) for (const b of load.backends) down.set(b.id, b.state === 'down')
+    last = { status, pops, load, hour, services, at: new Date() }
     failures = 0
     const signedIn = !byID('login').hidden
     byID('login').hidden = true
@@ -203,6 +208,7 @@ async function refresh () {
     showProblems()
     showSites()
     showPOPs()
+    showBusiest()
     showServices()
     showApps()
     showChoice()
@@ -227,10 +233,12 @@ async function refreshSlow () {
   try {
     traffic = await json('/api/v1/traffic')
     byID('counted').textContent = countedNote()
+    showQueuesAndRows()
     showPOPs()
     showApps()
   } catch (err) {
     byID('counted').textContent = 'Cannot update the counts: ' + err.message
+    showQueuesFailure(err)
   }
   await others
   slowAsked = began
