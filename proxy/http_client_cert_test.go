@@ -171,8 +171,11 @@ func TestHandshakeNamesTheAuthorities(t *testing.T) {
 }
 
 func TestHandshakeNamesTheIssuerOfAListedCertificate(t *testing.T) {
-	cert := testcert.New(t, "pump-7", testcert.Authority(t, "Devices", nil), x509.Certificate{})
-	b := startDeviceSite(t, "/api"+clientCA(cert)).browser(t, "HTTP/2.0")
+	issuer := testcert.Authority(t, "Devices", nil)
+	cert, unlisted := testcert.New(t, "pump-7", issuer, x509.Certificate{}), testcert.New(t, "pump-8", issuer, x509.Certificate{})
+	r := startDeviceSite(t, "/api"+clientCA(cert))
+	r.device(t, "HTTP/2.0", unlisted).get(t, "/api").expect(t, 403, "")
+	b := r.browser(t, "HTTP/2.0")
 	b.transport.TLSClientConfig.Certificates = []tls.Certificate{*testcert.Authority(t, "Other", nil), *cert}
 	b.get(t, "/api").expect(t, 200, "[pump-7]")
 }

@@ -65,11 +65,30 @@ func TestOnlyTheLoginServerGetsTheSpellingOfTheRoutes(t *testing.T) {
 		{"GET", "web.Example.:443", "/", "GET web.example:443/"},
 		{"GET", "web.example:", "/", "GET web.example/"},
 		{"deLete", "web.example", "/", "DELETE web.example/"},
-		{"GET", "web.example", "/%68%52%2d%31/%7Ea%2Eb?%61", "GET web.example/hR-1/~a.b?%61"},
+		{"GET", "web.example", "/%68%52%2d%31/%7Ea%2Eb?%61", "GET web.example/hR-1/%7Ea.b?%61"},
 		{"GET", "web.example", "/a%2fb%3F%2561%40%C3%A4", "GET web.example/a%2fb%3F%2561%40%C3%A4"},
 	} {
 		b.do(t, c.method, c.target, nil, "Host", c.host).expect(t, 200, "Remote-User: "+c.want+"\r").
 			expect(t, 200, c.method+" "+c.target+" ").expect(t, 200, "X-Forwarded-Host: "+c.host+"\r")
+	}
+}
+
+func TestLoginServerMustAdmitBothSpellings(t *testing.T) {
+	admitted := []string{"OPTIONS /", "GET /public", "delete /", "GET /%61dmin", "GET /%7Eann/a%2Fb%20c?signature=%41"}
+	_, b := startWithLoginServer(t, func(w http.ResponseWriter, r *http.Request) {
+		if line := r.Header.Get("X-Forwarded-Method") + " " + r.Header.Get("X-Forwarded-Uri"); !slices.Contains(admitted, line) {
+			http.Error(w, "log in for "+line, http.StatusUnauthorized)
+		}
+	}, ssoRoute)
+	b.get(t, "/%7Eann/a%2Fb%20c?signature=%41").expect(t, 200, "")
+	for _, c := range []struct{ method, target, refused string }{
+		{"options", "/", "options /"},
+		{"GET", "/%70ublic", "GET /%70ublic"},
+		{"delete", "/", "DELETE /"},
+		{"GET", "/%61dmin", "GET /admin"},
+		{"GET", "/users/a%2Eb", "GET /users/a%2Eb"}, // the page to return to
+	} {
+		b.do(t, c.method, c.target, nil).expect(t, 401, "log in for "+c.refused)
 	}
 }
 

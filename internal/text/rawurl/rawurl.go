@@ -24,20 +24,21 @@ func Target(u *url.URL) string {
 	return path
 }
 
-// unreserved has the characters that mean the same with and without an escape (RFC 3986, 2.3).
-const unreserved = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-._~"
+// plainChars are the unreserved characters of RFC 3986, 2.3, without the tilde. The encoders of Java and PHP escape
+// that, so signed URLs have %7E.
+const plainChars = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-._"
 
 var escapePattern = regexp.MustCompile(`%[[:xdigit:]]{2}`)
 
-// DecodeUnreserved removes the needless escapes from the path of a Target, so /%61dmin becomes /admin.
+// DecodeNeedless decodes the escapes of ASCII letters, digits and "-._" in the path of a Target, so /%61dmin becomes /admin.
 // Other escapes stay, and so does the query.
-func DecodeUnreserved(target string) string {
+func DecodeNeedless(target string) string {
 	path, _, _ := strings.Cut(target, "?")
 	if !strings.Contains(path, "%") {
 		return target
 	}
 	decode := func(escape string) string {
-		if char, _ := url.PathUnescape(escape); strings.Contains(unreserved, char) {
+		if char, _ := url.PathUnescape(escape); strings.Contains(plainChars, char) {
 			return char
 		}
 		return escape
