@@ -84,23 +84,31 @@ func (d *division) leftByWaits(s limitedSlot) (left int64, yields bool) {
 	if !d.isAwaited(s) || slices.Contains(d.waiting, s.app) || s.share.waits.hasTCPClients(d.now) {
 		return s.limit, false
 	}
-	left, besideStandingQueue := s.limit, false
+	left = s.limit
 	for _, p := range d.peers {
 		left -= p.counts[s.ID]
 		since, waits := p.waitsSince[s.app]
 		lacksSlot := waits && p.claims[s.ID] > p.counts[s.ID] && !d.isSilent(p)
 		if lacksSlot && d.now.Sub(since) >= d.yieldAfter(p, s) {
 			left, yields = left-1, true
-			besideStandingQueue = besideStandingQueue || d.now.Sub(since) >= standingAfter
 		}
 	}
-	switch isKept := d.lastUsed[s.app] == s.share && d.now.Sub(s.share.waits.usedAt) < keepTime; {
+	switch {
 	case !yields:
 		return s.limit, false
-	case besideStandingQueue && isKept:
+	case d.keepsSlot(s):
 		return max(left, 1), true
 	}
 	return max(left, 0), true
+}
+
+// keepsSlot reports whether this POP has just used the backend, as the last of its app, and a peer's queue stands.
+func (d *division) keepsSlot(s limitedSlot) bool {
+	isJustUsed := d.lastUsed[s.app] == s.share && d.now.Sub(s.share.waits.usedAt) < keepTime
+	return isJustUsed && slices.ContainsFunc(d.peers, func(p *peer) bool {
+		since, waits := p.waitsSince[s.app]
+		return waits && d.now.Sub(since) >= standingAfter
+	})
 }
 
 // yieldAfter returns how long a peer's clients must have waited before this POP yields. That is about the time that its own
