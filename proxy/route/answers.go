@@ -19,8 +19,8 @@ const (
 	// repeatsNumbers is the claim without an id of a POP that answers questions. POPs before 1.0 send 1.
 	repeatsNumbers = 2
 
-	// Each process starts at a random number, and takes only its latest ones for answers. So an answer needs no name,
-	// and a number does not outlive its process.
+	// Each process starts at a hash of its name and the time, and takes only its latest numbers for answers. So an
+	// answer needs no name, and a number does not outlive its process.
 	firstQuestions  = 1 << 46
 	recentQuestions = 1 << 12
 )
@@ -52,6 +52,13 @@ func (g *dialogue) learn(notes Notes, latest int64) (asks bool) {
 func (g *dialogue) await(question int64, now time.Time) {
 	if g.owed <= g.answered {
 		g.owed, g.owedSince = question, now
+	}
+}
+
+// withdraw records that this POP needs no answer any more. An overdue peer stays so until it answers.
+func (g *dialogue) withdraw(now time.Time) {
+	if !g.isOverdue(now) {
+		g.owed = 0
 	}
 }
 
@@ -138,7 +145,10 @@ func (d *division) settle(rep *Reporter, latest int64) (question []Note) {
 		s.share.settled.Store(max(min(known.guessed, count), known.confirmed))
 		isOpen = isOpen || known.confirmed < claim
 	}
-	if !d.isNumbered || !isOpen && !d.raisesClaim {
+	if asks := d.isNumbered && (isOpen || d.raisesClaim); !asks {
+		for _, p := range d.peers {
+			p.dialogue.withdraw(d.now)
+		}
 		return nil
 	}
 	for _, p := range d.peers {

@@ -69,3 +69,14 @@ func TestExcessOfAPeerIsNotSharedAtOnce(t *testing.T) {
 		t.Errorf("when all know of it, the third POP may take %d, want 1", left)
 	}
 }
+
+func TestWithdrawnQuestionIsNotOverdue(t *testing.T) {
+	m := newSharingMesh(singleWorkers(20)...)
+	m.reporters[0].claims = nil // as in a new process
+	m.tell(0, 1, 2)
+	m.tell(0, 1, 2)
+	m.pass(2 * silentAfter)
+	if open := m.askUnheard(time.Second); open > 12 {
+		t.Errorf("%d of 20 slots are taken without an answer", open)
+	}
+}

@@ -18,9 +18,9 @@ const (
 	standingAfter = time.Second
 	keepTime      = 500 * time.Millisecond
 
-	// tcpKeepTime is how long a POP does not yield after a TCP client has asked for a backend. A full backend refuses
-	// such a client at once, so it needs a slot in reserve.
-	tcpKeepTime = 2 * time.Second
+	// reserveTime is how long a POP does not yield after a client that cannot queue, such as one by TCP, has asked
+	// for a backend. A full backend refuses such a client at once, so it needs a slot in reserve.
+	reserveTime = 2 * time.Second
 
 	// briskRate is the number of requests a second at claimed backends from which a POP is not nudged. A waiting
 	// request then gets the slot of another one before a report could move a slot.
@@ -29,24 +29,24 @@ const (
 
 // slotWaits is what decides whether this POP yields at one backend.
 type slotWaits struct {
-	tcpAt     atomic.Int64 // unix ns when a TCP client last asked for the backend
-	isAwaited atomic.Bool  // a client of another POP waits for its app
-	usedAt    time.Time    // when a report last found the backend in use; guarded by estimate.mu
+	unqueuedAt atomic.Int64 // unix ns when a client that cannot queue last asked for the backend
+	isAwaited  atomic.Bool  // a client of another POP waits for its app
+	usedAt     time.Time    // when a report last found the backend in use; guarded by estimate.mu
 }
 
-// noteTCP records that the client asks for the target, if it is a TCP client and the target's limit is divided.
-func (s *selection) noteTCP(t *Target) {
-	if s.isTCP && t.hardLimit > 0 && s.sharesLimits() {
-		t.Slot.ensureUsage().share.waits.tcpAt.Store(s.now.UnixNano())
+// noteUnqueued records that the client asks for the target, if it cannot queue and the target's limit is divided.
+func (s *selection) noteUnqueued(t *Target) {
+	if s.cannotQueue && t.hardLimit > 0 && s.sharesLimits() {
+		t.Slot.ensureUsage().share.waits.unqueuedAt.Store(s.now.UnixNano())
 	}
 }
 
-func (w *slotWaits) hasTCPClients(now time.Time) bool {
-	return now.UnixNano()-w.tcpAt.Load() < int64(tcpKeepTime)
+func (w *slotWaits) needsReserve(now time.Time) bool {
+	return now.UnixNano()-w.unqueuedAt.Load() < int64(reserveTime)
 }
 
 // addWaits finds the apps for which clients of this POP wait, and the slot of each app that it used last. queued
-// are the apps with requests in a queue.
+// are the apps with requests in a queue. Call it before addClaims, which resets the counters that it reads.
 func (d *division) addWaits(queued []string) {
 	if !d.isNumbered {
 		return // slots that move more often would pass a limit more often
@@ -65,15 +65,14 @@ func (d *division) addWaits(queued []string) {
 			rate += s.readUsage().recent.rate
 		}
 		turnsAway := h.turnedAway.Load() > 0 || d.now.Sub(h.turn.wantedAt) < 2*UrgentEvery
-		tcpClientWaits := turnsAway && h.waits.hasTCPClients(d.now)
-		if tcpClientWaits || slices.Contains(queued, s.app) {
+		waitsOutsideQueue := turnsAway && h.waits.needsReserve(d.now)
+		if waitsOutsideQueue || slices.Contains(queued, s.app) {
 			d.waiting = append(d.waiting, s.app)
 		}
 	}
 	d.isBrisk = rate > briskRate
 	slices.Sort(d.waiting)
 	d.waiting = slices.Compact(d.waiting)
-	d.waiting = d.waiting[:min(len(d.waiting), maxClaims)]
 }
 
 // isAwaited reports whether clients of another POP wait for the backend's app.
@@ -81,7 +80,7 @@ func (d *division) isAwaited(s limitedSlot) bool { return d.isNumbered && d.awai
 
 // leftByWaits returns the slots of a backend that this POP may use while clients of other POPs wait for one.
 func (d *division) leftByWaits(s limitedSlot) (left int64, yields bool) {
-	if !d.isAwaited(s) || slices.Contains(d.waiting, s.app) || s.share.waits.hasTCPClients(d.now) {
+	if !d.isAwaited(s) || slices.Contains(d.waiting, s.app) || s.share.waits.needsReserve(d.now) {
 		return s.limit, false
 	}
 	left = s.limit
@@ -124,7 +123,7 @@ func (d *division) yieldAfter(p *peer, s limitedSlot) time.Duration {
 
 // waitNotes returns the notes that name the apps.
 func waitNotes(apps []string) (notes []Note) {
-	for _, app := range apps {
+	for _, app := range apps[:min(len(apps), maxClaims)] {
 		notes = append(notes, Note{App: app})
 	}
 	return notes

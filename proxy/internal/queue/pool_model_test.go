@@ -22,6 +22,7 @@ type pool struct {
 	pops, backends, workers int  // workers of each backend
 	isLimited               bool // the hard limit equals the workers
 	olderPOPs               int  // so many POPs report as 0.9 does
+	lastHasNoQueue          bool // the last POP has backend_wait_secs: 0
 
 	requests int           // for each seed
 	work     time.Duration // of the shortest request; the longest takes ten times as long
@@ -188,6 +189,9 @@ func (m *poolMesh) request(ctx context.Context, pop int, work time.Duration) tim
 	var s search.Search
 	queues, now := &m.queues[pop], time.Now()
 	goal := &search.Goal{Kind: search.Request, Query: route.Query{App: "web"}, Unbound: true, Attempts: 2, Since: now, Deadline: now.Add(30 * time.Second)}
+	if pop == m.pops-1 && m.lastHasNoQueue {
+		goal.Deadline = now
+	}
 	step := queues.Next(&s, goal, now)
 	if step.IsWait() {
 		step = queues.Await(ctx, &s, goal, step)

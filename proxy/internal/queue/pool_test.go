@@ -90,7 +90,11 @@ func TestSlotsStayIfMovingThemTakesTooLong(t *testing.T) {
 }
 
 func TestFloodAtOnePOPSparesQuickCallsAtAnother(t *testing.T) {
-	for _, p := range []pool{{pops: 2, backends: 1, workers: 4, isLimited: true}, {pops: 3, backends: 2, workers: 3, isLimited: true}} {
+	for _, p := range []pool{
+		{pops: 2, backends: 1, workers: 4, isLimited: true},
+		{pops: 3, backends: 2, workers: 3, isLimited: true},
+		{pops: 2, backends: 1, workers: 4, isLimited: true, lastHasNoQueue: true},
+	} {
 		virtualtime.Test(t, func(t *testing.T) {
 			m := p.start(t, &poolResult{})
 			var crawler sync.WaitGroup
@@ -100,18 +104,20 @@ func TestFloodAtOnePOPSparesQuickCallsAtAnother(t *testing.T) {
 			for range 10 {
 				crawler.Go(func() {
 					for ctx.Err() == nil {
-						m.request(ctx, 0, time.Second)
+						m.request(ctx, 0, job)
 					}
 				})
 			}
 			time.Sleep(2 * time.Second)
 			var waited time.Duration
-			for range 50 {
+			for range 100 {
 				waited += m.request(ctx, 1, page)
 				time.Sleep(page)
 			}
-			if waited > 10*time.Second {
-				t.Errorf("%d POPs: 50 calls have waited for %v, as if each had to ask for its slot", p.pops, waited)
+			m.mu.Lock()
+			defer m.mu.Unlock()
+			if waited > 5*time.Second || m.result.refused > 25 {
+				t.Errorf("%+v: 100 calls have waited for %v, and %d were refused", p, waited, m.result.refused)
 			}
 		})
 	}
