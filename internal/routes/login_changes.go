@@ -1,6 +1,10 @@
 package routes
 
-import "slices"
+import (
+	"net/url"
+	"slices"
+	"strings"
+)
 
 // The methods in this file compare the logins of one request before and after a change of routes.
 
@@ -34,6 +38,31 @@ func (d *Decision) WiderLogin(old *Decision) (_ Place, found bool) {
 		}
 	}
 	return Place{}, false
+}
+
+// DroppedConditions returns the parameters such as allowed_groups that the URL of the same login server and path has lost.
+// oauth2-proxy narrows a login by them. Of other changes to a URL, the POP cannot tell which way they go.
+func (d *Decision) DroppedConditions(old *Decision) (names []string) {
+	oldPath, oldQuery := old.loginURL()
+	path, query := d.loginURL()
+	for name := range oldQuery {
+		if path == oldPath && strings.HasPrefix(name, "allowed_") && !query.Has(name) {
+			names = append(names, name)
+		}
+	}
+	slices.Sort(names)
+	return names
+}
+
+// loginURL returns the app and path of the request's login server, and its parameters. It returns "" if there is none.
+func (d *Decision) loginURL() (string, url.Values) {
+	for _, l := range d.Logins {
+		if _, ok := l.Proof.(*LoginServer); ok {
+			path, query, _ := strings.Cut(l.from.LoginURL(), "?")
+			return path, (&url.URL{RawQuery: query}).Query()
+		}
+	}
+	return "", nil
 }
 
 // sourceOf returns the place of a login. If its route now asks the same login server as before, but at the path of

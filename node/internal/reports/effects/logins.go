@@ -22,6 +22,8 @@ func loginDifferences(site string, old, now *routes.Decision) (all []effect) {
 	servesSame := cmp.Or(old.To, site) == cmp.Or(now.To, site) && old.Status == now.Status && old.Redirect == now.Redirect
 	if route, found := now.WiderLogin(old); found && servesSame {
 		all = append(all, effect{true, "", fmt.Sprintf(" loses its own login, and is now open to all users of the route %s", route)})
+	} else if names := now.DroppedConditions(old); names != nil && servesSame {
+		all = append(all, effect{true, "", " may admit more users, because its --forward-auth loses " + join(names)})
 	}
 	return all
 }

@@ -43,6 +43,8 @@ func TestLostLoginWarnsOnlyIfOthersGetIn(t *testing.T) {
 		"another password":          {"/: {user: ANN}, /hr: {user: ANN2}", "/: {user: ANN}", lost},
 		"another authority":         {"/: {client_ca: CA1}, /hr: {client_ca: CA2}", "/: {client_ca: CA1}", lost},
 		"a lost kind warns once":    {"/: {USERS}, /hr: {STAFF, user: ANN}", "/: {USERS}", "the path /hr of wiki now takes only .*"},
+		"its URL loses the group":   {"/hr: {forward_auth: 'sso/a?rd=x&allowed_groups=hr'}", "/hr: {forward_auth: 'sso/a?rd=x'}", "the path /hr of wiki may admit more users, .* loses allowed_groups"},
+		"its URL keeps a group":     {"/hr: {forward_auth: 'sso/a?rd=x&allowed_groups=hr,it'}", "/hr: {forward_auth: 'sso/a?allowed_groups=hr'}", ""},
 		"fewer users":               {"/: {user: ANN}, /hr: {user: [ANN, BOB]}", "/: {user: ANN}", ""},
 		"the same login":            {"/hr: {client_ca: CA1}", "/: {client_ca: CA1, USERS}", ""},
 		"the path redirects":        {"/: {USERS}, /hr: {STAFF}", "/: {USERS}, /hr: {redirect: /jobs}", ""},
