@@ -57,7 +57,8 @@ func (r *Replication) Status(ctx context.Context) (api.MeshStatus, error) {
 	return st, nil
 }
 
-// Digest returns the digest of this POP's rows, or "" if the database cannot be read.
+// Digest returns the digest of this POP's rows, or "" if the database cannot be read. It waits for the
+// database only while the store has to read its state again.
 func (r *Replication) Digest(ctx context.Context) string {
 	digest, err := r.db.Store.Digest(ctx)
 	if err != nil {
