@@ -41,7 +41,16 @@ func shutPort(d *deployment) {
 		d.t.Fatal(err)
 	}
 	match := fmt.Sprintf("ip saddr %s tcp sport %d", d.network.HostAddr(), b.Port)
-	d.playFault("port shut", d.pops[0], func() { d.dropAt(d.pops[0], "cut", match) }, func() { d.network.Heal(d.t) })
+	var visitors sync.WaitGroup
+	defer visitors.Wait()
+	shut := func() {
+		d.dropAt(d.pops[0], "cut", match)
+		// Both steady clients may be connected just now. They then wait until their timeout, and no connect fails.
+		for range 3 {
+			visitors.Go(func() { _ = d.newClient(d.pops[0], serviceNamed("tcp")).try() })
+		}
+	}
+	d.playFault("port shut", d.pops[0], shut, func() { d.network.Heal(d.t) })
 }
 
 // cutLinks cuts the first POP off from the POPs through which it reaches its apps.
