@@ -36,6 +36,9 @@ func (x *exchange) findSession() {
 	mayHaveSession := rest != nil || x.affinity.cookies != nil || h["Sec-Fetch-Dest"] != nil
 	x.affinity.newToken, x.affinity.returns = "", false
 	x.goal.Session = sticky.Session{Waits: mayHaveSession, ByCookie: x.site.service.AffinityCookie, Token: x.affinity.tokenFor(x.site)}
+	if h["Mcp-Session-Id"] != nil && x.goal.Session.Token == "" { // an MCP client has a session, but keeps no cookies
+		x.goal.Session, x.goal.Unbound = sticky.Session{Waits: true}, false
+	}
 	if x.goal.Session.ByCookie {
 		x.goal.Unbound = false // a CDN sends the requests of many browsers over one connection
 		x.returnIfCrowded()

@@ -43,7 +43,7 @@ func (x *exchange) answer(res *http.Response) error {
 
 // buffers reports whether the option buffer covers an answer.
 func (x *exchange) buffers(res *http.Response) bool {
-	return x.site.service.Buffer && !isStream(res.Header) && !refusesBuffer(res.Header) && !x.isFromUnlimitedDirectory()
+	return x.site.service.Buffer && !isLive(res.Header) && !refusesBuffer(res.Header) && !x.isFromUnlimitedDirectory()
 }
 
 // isFromUnlimitedDirectory reports whether the answer is a file whose backend has room for any number of slow clients.

@@ -19,6 +19,12 @@ func refusesBuffer(h http.Header) bool {
 	return incremental == "?1" || strings.EqualFold(h.Get("X-Accel-Buffering"), "no")
 }
 
+// isLive reports whether a response is a stream or MJPEG, whose client would fall behind in a buffer. MJPEG is no
+// stream for limits and drains: its app works for each viewer, and an <img> does not reconnect.
+func isLive(h http.Header) bool {
+	return isStream(h) || strings.HasPrefix(strings.ToLower(h.Get("Content-Type")), "multipart/x-mixed-replace")
+}
+
 // isResumable reports whether the app keeps a part of this upload, by tus or by the IETF's resumable uploads.
 func isResumable(h http.Header) bool {
 	return h["Tus-Resumable"] != nil || h["Upload-Complete"] != nil || h["Upload-Draft-Interop-Version"] != nil

@@ -210,13 +210,14 @@ func (c *caching) noteFailure() {
 // backendWait returns how long the request may wait for a backend. With an expired entry or another app at hand, it waits
 // only for a backend that is full, and briefly.
 func (x *exchange) backendWait(now time.Time) time.Duration {
+	wait := cmp.Or(x.site.service.QueueTimeout, x.settings.BackendWait)
 	switch {
 	case !x.caching.hasFallback() && x.rules.OtherApp() == "":
-		return x.settings.BackendWait
+		return wait
 	case x.server.cfg.Router.MayWait(x.goal.Query, now):
 		return 0
 	}
-	return min(x.settings.BackendWait, maxWaitWithEntry)
+	return min(wait, maxWaitWithEntry)
 }
 
 func (c *caching) endFill() {

@@ -155,7 +155,7 @@ func (x *exchange) tapBody(out *http.Request, res *http.Response) {
 	policy, why := x.judge(res.StatusCode, res.Header)
 	switch {
 	case why != "" && why != cache.Personal:
-	case isStream(res.Header) || len(res.Trailer) > 0:
+	case isLive(res.Header) || len(res.Trailer) > 0:
 		why = isEndless
 	case res.ProtoMajor == 1 && res.ContentLength < 0 && res.TransferEncoding == nil:
 		why = hasNoEnd

@@ -10,11 +10,12 @@ import (
 // Most workers do not notice that their client has left. If its slot were free at once, cancelled requests would
 // pile up in the app, which a hard limit is meant to prevent.
 
-// maxCancelledTime is how long a request keeps its slot after its client has left.
+// maxCancelledTime is how long a request keeps its slot after its client has left. A job keeps it for the rest of
+// its time if that is longer, and also after its timeout.
 const maxCancelledTime = 30 * time.Second
 
-// cancelledError means that the client has left, and that the backend may still work on the request. Its
-// connection is open, and must be passed to releaseWhenDone.
+// cancelledError means that the client has left or a job has timed out, and that the backend may still work on the
+// request. Its connection is open, and must be passed to releaseWhenDone.
 type cancelledError struct {
 	error
 	conn *keptConn
@@ -32,8 +33,9 @@ func (x *exchange) releaseWhenDone(c *keptConn) {
 	queues, cancelled, choice, pickedAt := &x.server.queues, &x.site.counters.cancelled, x.choice, x.pickedAt
 	x.choice = route.Choice{}
 	cancelled.Add(1)
+	limit := max(maxCancelledTime, x.site.jobTime(x.request)-time.Since(pickedAt))
 	go func() {
-		if c.SetDeadline(time.Now().Add(maxCancelledTime)) == nil && closeWrite(c.Conn) == nil { // with TLS, a half-close can block
+		if c.SetDeadline(time.Now().Add(limit)) == nil && closeWrite(c.Conn) == nil { // with TLS, a half-close can block
 			_, _ = c.in.Peek(1) // any result ends the wait
 		}
 		c.Close()

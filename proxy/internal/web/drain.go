@@ -1,6 +1,7 @@
 package web
 
 import (
+	"cmp"
 	"net/http"
 	"time"
 )
@@ -10,6 +11,10 @@ var errDrained = &failure{http.StatusBadGateway, "the stream was closed because 
 // unaryTime is how long the request or the answer of a call may stay open before the call counts as a stream. The
 // headers of a unary gRPC call look like those of a stream.
 const unaryTime = 3 * time.Second
+
+// resultTime is how long a drain waits for the events of a job, whose client cannot simply ask again. It lets
+// "drain --wait 60s" succeed.
+const resultTime = 45 * time.Second
 
 // statusTime is the time for a client to take the status of its call.
 const statusTime = 2 * time.Second
@@ -27,9 +32,18 @@ const (
 // grpcServerErrors names the statuses that count like a 5xx. Healthy apps send UNKNOWN and DEADLINE_EXCEEDED too.
 var grpcServerErrors = map[string]string{grpcInternal: "INTERNAL", grpcUnavailable: "UNAVAILABLE", grpcDataLoss: "DATA_LOSS"}
 
-// EndStreams is End for WebSockets, event streams and streaming calls. Other requests go on.
+// EndStreams is End for WebSockets, event streams and streaming calls. Other requests go on. The events of a job end
+// only when all calls have matched them for resultTime, so the caller must repeat the call.
 func (c *Client) EndStreams(matches func(Route) bool) []Route {
-	return c.end(errDrained, func(x *exchange) bool { return x.isStreamLocked() && matches(x.route) })
+	return c.end(errDrained, func(x *exchange) bool {
+		if !x.isStreamLocked() || !matches(x.route) {
+			x.progress.drainedAt = time.Time{} // the backend may have been enabled again
+			return false
+		}
+		x.progress.drainedAt = cmp.Or(x.progress.drainedAt, time.Now())
+		isResult := x.site.isJob(x.request) && !x.route.isCall
+		return !isResult || time.Since(x.progress.drainedAt) >= resultTime
+	})
 }
 
 func (x *exchange) isStreamLocked() bool {
