@@ -6,6 +6,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"os"
+	"strings"
 	"sync/atomic"
 	"syscall"
 	"time"
@@ -211,23 +212,51 @@ func (s *Server) TryConnect(ctx context.Context, b *mesh.Backend) (time.Duration
 func (s *Server) ClosesAtOnce(ctx context.Context, b *mesh.Backend) bool {
 	service, exists := s.router.Snapshot().BackendService(b.App)
 	isSite := exists && service.HTTP != ""
-	return s.closesAfter(ctx, b, "") && (!isSite || s.closesAfter(ctx, b, "OPTIONS * HTTP/1.0\r\n\r\n"))
+	closes, _ := s.ProbeSilently(ctx, b)
+	if closes && isSite {
+		closes, _ = s.closesAfter(ctx, b, "OPTIONS * HTTP/1.0\r\n\r\n")
+	}
+	return closes
 }
 
-// closesAfter is ClosesAtOnce for one connection, on which it sends the request unless that is "".
-func (s *Server) closesAfter(ctx context.Context, b *mesh.Backend, request string) bool {
-	conn, _, err := s.dial(ctx, dialer.To(b), s.settings.Load().ConnectTimeout)
-	if err != nil {
-		return errors.Is(err, syscall.ECONNRESET) // it was established before
+// ProbeSilently is ClosesAtOnce without a request. It also reports whether the close came too soon for a server's timeout.
+func (s *Server) ProbeSilently(ctx context.Context, b *mesh.Backend) (closes, atOnce bool) {
+	return s.closesAfter(ctx, b, "")
+}
+
+// forwarderDelay is the time in which a forwarder closes a connection if its app is dead.
+const forwarderDelay = 250 * time.Millisecond
+
+// quickClose returns the time after a connect in which the close of a forwarder arrives, with one round trip to spare.
+func quickClose(b *mesh.Backend, rtt time.Duration) time.Duration {
+	if b.Through != "" { // on a link, the close follows the answer to the connect without another round trip
+		return forwarderDelay + rtt
 	}
+	return forwarderDelay + 2*rtt
+}
+
+// wasReset reports whether a connect has failed after the backend accepted it. A link passes on only the error's text.
+func wasReset(err error) bool {
+	return errors.Is(err, syscall.ECONNRESET) || strings.HasSuffix(err.Error(), "connect: "+syscall.ECONNRESET.Error())
+}
+
+// closesAfter is ProbeSilently, but sends the request unless that is "".
+func (s *Server) closesAfter(ctx context.Context, b *mesh.Backend, request string) (closes, atOnce bool) {
+	conn, rtt, err := s.dial(ctx, dialer.To(b), s.settings.Load().ConnectTimeout)
+	if err != nil {
+		closes = wasReset(err)
+		return closes, closes
+	}
+	connected := time.Now()
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { _ = conn.SetDeadline(pastDeadline) })()
-	_ = conn.SetDeadline(time.Now().Add(route.EarlyEnd)) // if it fails, so does the read
+	_ = conn.SetDeadline(connected.Add(route.EarlyEnd)) // if it fails, so does the read
 	if request != "" {
 		_, _ = conn.Write([]byte(request)) // likewise
 	}
 	n, err := conn.Read(make([]byte, 1))
-	return n == 0 && !errors.Is(err, os.ErrDeadlineExceeded)
+	closes = n == 0 && !errors.Is(err, os.ErrDeadlineExceeded)
+	return closes, closes && time.Since(connected) < quickClose(b, rtt)
 }
 
 // SpeaksTLS connects to a backend, and reports whether it answers a TLS handshake within route.EarlyEnd.

@@ -15,6 +15,7 @@ const needNoTable = `AllowBursts AskPOPs AssumeWorked AwaitsOlder Crowds Down Ej
 	WatchOverloads WhenOpened WhyHangsUp`
 
 func TestZeroRouterDoesNotPanic(t *testing.T) {
+	new(route.Router).BeginProbe("a")(true)
 	for name := range strings.FieldsSeq(needNoTable) {
 		t.Run(name, func(*testing.T) {
 			method := reflect.ValueOf(new(route.Router)).MethodByName(name)

@@ -74,6 +74,29 @@ func TestSteps(t *testing.T) {
 	}
 }
 
+func TestClientTriesAHollowBackendAtTheEndOfItsWait(t *testing.T) {
+	for _, wait := range []time.Duration{0, 3 * time.Second} {
+		service := make([]any, len(mesh.ServiceColumns))
+		service[0] = "web"
+		router := newRouter(false)
+		router.Update(mesh.NewSnapshot(mesh.POP{Node: "eu-1", Region: "eu"}, mesh.Rows{
+			Backends:     [][]any{{"a", "web", "eu", "192.0.2.1", int64(80), nil, nil, nil, nil, nil}},
+			Services:     [][]any{service},
+			NamedOptions: [][]any{{"services/web/fallback", "spare"}},
+		}, nil), start)
+		g := goal(search.Connection)
+		g.Deadline = start.Add(wait)
+		held := router.Pick(g.Query, nil, start, 1)
+		held.Slot.CountUnanswered()
+		held.Slot.CountUnanswered()
+		router.BeginProbe("a")(true)
+		router.BeginProbe("a")(true)
+		if actions, attempts, took := follow(router, g); attempts != 1 || took != wait {
+			t.Errorf("steps %v with %d attempts in %v, want one after %v", actions, attempts, took, wait)
+		}
+	}
+}
+
 func TestWaitingClientTakesTurnsAtARestartingBackend(t *testing.T) {
 	router := newRouter(false, "a")
 	worked := router.Pick(route.Query{App: "web"}, nil, start, 1)

@@ -33,17 +33,36 @@ func (m *Monitor) CheckHollow(ctx context.Context) {
 }
 
 func (m *Monitor) checkBackend(ctx context.Context, id string) {
-	b, found := m.router.Snapshot().Backend(id)
-	hollow := found && b.Healthy && !b.Deleted && m.server.ClosesAtOnce(ctx, b)
-	if found && !hollow {
-		s, ok := m.router.Snapshot().BackendService(b.App)
-		m.router.SetSpeaksTLS(id, ok && s.HTTP != "" && b.ProxyOut == mesh.ProxyOff && m.server.SpeaksTLS(ctx, b))
-	}
-	switch {
-	case ctx.Err() != nil || !m.router.SetHollow(id, hollow):
+	switch hollow, changed := m.probe(ctx, id); {
+	case !changed:
 	case hollow:
 		m.log.Warn().Str("backend", id).Msg("backend accepts connections and closes them without sending data; its clients go to other backends")
 	default:
 		m.log.Info().Str("backend", id).Msg("backend is no longer avoided for closing connections early")
 	}
+}
+
+// probe connects to a suspect, and gives the result to the router.
+func (m *Monitor) probe(ctx context.Context, id string) (hollow, changed bool) {
+	snap := m.router.Snapshot()
+	b, found := snap.Backend(id)
+	if !found {
+		return false, m.router.SetHollow(id, false)
+	}
+	service, exists := snap.BackendService(b.App)
+	isSite := exists && service.HTTP != ""
+	switch {
+	case !b.Healthy || b.Deleted:
+	case isSite: // one probe decides, also for a TCP service that names the site's app
+		hollow = m.server.ClosesAtOnce(ctx, b)
+	default:
+		closed := m.router.BeginProbe(id)
+		if closes, atOnce := m.server.ProbeSilently(ctx, b); closes {
+			return true, ctx.Err() == nil && closed(atOnce)
+		}
+	}
+	if !hollow {
+		m.router.SetSpeaksTLS(id, isSite && b.ProxyOut == mesh.ProxyOff && m.server.SpeaksTLS(ctx, b))
+	}
+	return hollow, ctx.Err() == nil && m.router.SetHollow(id, hollow)
 }
