@@ -86,10 +86,14 @@ func (e *exposeCommand) parse(source string) error {
 	if e.timeout <= 0 {
 		return errors.New("--timeout must be above 0, such as 90s; or give --no-wait")
 	}
-	if err := e.request.Parse(source); err != nil || e.request.Files == "" || e.api != "" {
+	if err := e.request.Parse(source); err != nil || e.api != "" {
 		return err
 	}
-	return e.request.InspectDirectory()
+	if e.request.Files != "" {
+		return e.request.InspectDirectory()
+	}
+	e.request.InspectPort()
+	return nil
 }
 
 func (e *exposeCommand) run(cmd *cobra.Command) error {

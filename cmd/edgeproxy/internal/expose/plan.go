@@ -52,6 +52,7 @@ func NewPlan(r Request, rows Rows) (p *Plan, err error) {
 	backends := rows.backendsOf(p.Site.App)
 	if i := slices.IndexFunc(backends, p.isRequested); i >= 0 {
 		p.Backend = backends[i].ID
+		p.warnOfIPv6()
 		return p, nil
 	}
 	if err := p.checkBackends(backends); err != nil {
@@ -60,6 +61,7 @@ func NewPlan(r Request, rows Rows) (p *Plan, err error) {
 	if err := p.checkStartPage(); err != nil {
 		return nil, err
 	}
+	p.warnOfIPv6()
 	p.File, err = p.file(r.SPA || slices.ContainsFunc(backends, func(b api.Backend) bool { return b.SPA }))
 	return p, err
 }

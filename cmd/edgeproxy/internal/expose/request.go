@@ -35,7 +35,8 @@ type Request struct {
 	Addr, Files   string // one of them is set
 	SPA           bool
 
-	lacksIndex, isPHP bool // from InspectDirectory
+	lacksIndex, isPHP bool   // from InspectDirectory
+	ipv6Addr          string // from InspectPort
 }
 
 // Parse sets Addr or Files from source, and validates and normalises the other fields.
