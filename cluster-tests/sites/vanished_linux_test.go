@@ -2,6 +2,7 @@ package sites
 
 import (
 	"fmt"
+	"io"
 	"net"
 	"net/http"
 	"testing"
@@ -36,6 +37,7 @@ func TestVanishedClientLosesItsSlot(t *testing.T) {
 
 	const drop = "table inet lost {\n chain in {\n type filter hook input priority 0\n tcp sport %d tcp dport 8080 drop\n }\n}\n"
 	network.Nft(t, 0, fmt.Sprintf(drop, phone.LocalAddr().(*net.TCPAddr).Port))
+	t.Run("meanwhile, an h2c connection vanishes", func(t *testing.T) { testVanishedH2C(t, p, network) })
 	select {
 	case path := <-ended:
 		if path != "/phone" {
@@ -45,4 +47,51 @@ func TestVanishedClientLosesItsSlot(t *testing.T) {
 		t.Fatal("the client that has vanished is still served")
 	}
 	p.WaitFor(t, func() error { return p.CheckConnections("web-1", 1) })
+}
+
+// testVanishedH2C: a firewall drops the connection to a backend, on which a stream is open. New requests get another
+// connection, and the stream outlasts the outage.
+func testVanishedH2C(t *testing.T, p *harness.POP, network *harness.Network) {
+	ln, finish := harness.ListenAt(t, network.HostAddr()), make(chan struct{})
+	app := &http.Server{Protocols: new(http.Protocols), Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/stream" {
+			w.Header().Set("Peer", r.RemoteAddr)
+			w.(http.Flusher).Flush()
+			select {
+			case <-finish:
+			case <-r.Context().Done():
+			}
+		}
+	})}
+	app.Protocols.SetUnencryptedHTTP2(true)
+	go app.Serve(ln)
+	defer app.Close()
+	harness.MustRunAt(t, p, "service add feed --http=h2c --mode tcp --listen :8090")
+	harness.MustRunAt(t, p, "backend add feed-1 --app feed --region eu --addr %s --wait 60s", ln.Addr())
+	site, impatient := fmt.Sprintf("http://%s:8090", network.Addr(0)), &http.Client{Transport: new(http.Transport), Timeout: 2 * time.Second}
+	isServed := func() error {
+		res, err := impatient.Head(site)
+		if err == nil && res.StatusCode != http.StatusOK {
+			return fmt.Errorf("status %s", res.Status)
+		}
+		return err
+	}
+	p.WaitFor(t, isServed)
+	stream, err := (&http.Client{Transport: impatient.Transport}).Get(site + "/stream")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer stream.Body.Close()
+
+	_, port, _ := net.SplitHostPort(stream.Header.Get("Peer"))
+	network.Nft(t, 0, "table inet forgot {\n chain in {\n type filter hook input priority 0\n tcp dport "+port+" drop\n }\n}\n")
+	if isServed() == nil {
+		t.Fatal("the request has not used the connection of the stream")
+	}
+	p.WaitFor(t, isServed)
+	network.Nft(t, 0, "delete table inet forgot\n")
+	close(finish)
+	if _, err := io.ReadAll(stream.Body); err != nil {
+		t.Errorf("the stream was cut: %v", err)
+	}
 }

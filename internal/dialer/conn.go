@@ -39,6 +39,19 @@ func CarrierOf(conn net.Conn) string {
 	return ""
 }
 
+// SocketOf returns the socket of a connection that a Dialer has made, or nil if it has none, as through another POP.
+func SocketOf(conn net.Conn) net.Conn {
+	switch c := conn.(type) {
+	case directTLSConn:
+		return c.socket
+	case *tlsConn:
+		return SocketOf(c.below.Conn)
+	case syscall.Conn:
+		return conn
+	}
+	return nil
+}
+
 // asConn converts the result of a connect.
 func asConn(conn net.Conn, err error) (Conn, error) {
 	if err != nil {

@@ -75,6 +75,9 @@ func TestIdleTLSConnectionReportsUnreadData(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer conn.Close()
+	if _, ok := dialer.SocketOf(conn).(dialer.KernelConn); !ok {
+		t.Error("the socket below TLS is not found")
+	}
 	if !conn.(dialer.SilenceReporter).IsSilent() {
 		t.Fatal("a new connection is not silent")
 	}

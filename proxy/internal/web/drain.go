@@ -53,15 +53,3 @@ func (x *exchange) isStreamLocked() bool {
 	}
 	return answers && time.Since(x.route.streamSince) > unaryTime || !x.body.complete.Load() && time.Since(x.started) > unaryTime
 }
-
-// endDrainedCall gives a gRPC stream that a drain has cut the status UNAVAILABLE, at which clients call again.
-// They would take a reset for INTERNAL. It reports whether it has.
-func (x *exchange) endDrainedCall() bool {
-	h := x.response.Header()
-	if x.err != errDrained || !isGRPC(h) {
-		return false
-	}
-	h.Set(http.TrailerPrefix+"Grpc-Status", grpcUnavailable)
-	h.Set(http.TrailerPrefix+"Grpc-Message", errDrained.text)
-	return true
-}

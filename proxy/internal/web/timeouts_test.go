@@ -40,6 +40,7 @@ type rig struct {
 	site        *web.Site
 	rested      chan struct{}
 	app         func(conn net.Conn, r *http.Request) // answers one request
+	serveConn   func(net.Conn)                       // replaces app, unless it is nil
 	dialMu      sync.Mutex                           // serializes the writes of early
 	early       web.Early                            // of the last dial
 	dials       atomic.Int64
@@ -104,6 +105,10 @@ func (r *rig) Dial(_ context.Context, to dialer.Target, _ time.Duration, early w
 	r.early = early
 	r.dialMu.Unlock()
 	near, far := net.Pipe()
+	if r.serveConn != nil {
+		go r.serveConn(far)
+		return backendPipe{near}, 0, nil
+	}
 	in := bufio.NewReader(io.MultiReader(bytes.NewReader(bytes.Clone(early.Bytes)), far))
 	go func() {
 		defer far.Close()
@@ -144,6 +149,12 @@ func (p servedPipe) Close() error      { p.onClose(); return p.Conn.Close() }
 func (r *rig) connect() client { return r.connectFrom("203.0.113.7") }
 
 func (r *rig) connectFrom(address string) client {
+	conn, _ := r.accept(address)
+	return client{r.t, conn, bufio.NewReader(conn)}
+}
+
+// accept returns the client's end of a new connection, and the POP's.
+func (r *rig) accept(address string) (net.Conn, *web.Client) {
 	near, far := net.Pipe()
 	ctx, closed := context.WithCancel(context.Background())
 	c := r.listener.NewClient(netip.MustParseAddrPort(address+":4711"), netip.MustParseAddrPort("192.0.2.2:80"))
@@ -153,7 +164,7 @@ func (r *rig) connectFrom(address string) client {
 			c.Check(time.Now())
 		}
 	}()
-	return client{r.t, near, bufio.NewReader(near)}
+	return near, c
 }
 
 func (c client) send(text string) { fmt.Fprint(c.conn, strings.ReplaceAll(text, "\n", "\r\n")) }
