@@ -43,9 +43,10 @@ func (j webAppJob) listen() ([]net.Listener, error) {
 	}
 	cert, errCert := tls.LoadX509KeyPair(filepath.Join(j.Dir, "site.pem"), filepath.Join(j.Dir, "site.pem"))
 	plain, errPlain := net.Listen("tcp", j.Addr.String())
+	second, errSecond := net.Listen("tcp", netip.AddrPortFrom(appSecondIP, j.Addr.Port()).String())
 	socket, errSocket := net.Listen("unix", filepath.Join(j.Dir, appSocket))
 	secure, errTLS := tls.Listen("tcp", netip.AddrPortFrom(appTLSIP, j.Addr.Port()).String(), &tls.Config{Certificates: []tls.Certificate{cert}})
-	return []net.Listener{plain, socket, secure}, errors.Join(errCert, errPlain, errSocket, errTLS)
+	return []net.Listener{plain, second, socket, secure}, errors.Join(errCert, errPlain, errSecond, errSocket, errTLS)
 }
 
 // addEndpointTwin adds a twin of edgeproxy whose backend has the endpoint of a layer.

@@ -57,6 +57,9 @@ func (r *rig) placeWebApp(ctx context.Context, targets []*target) error {
 		if t.layer == layerToTLS {
 			t.backends[0] = netip.AddrPortFrom(appTLSIP, r.webAppAddr.Port())
 		}
+		if t.layer == layerPair {
+			t.backends = append(t.backends, netip.AddrPortFrom(appSecondIP, r.webAppAddr.Port()))
+		}
 		if t.layer == layerPHP && r.fpm == nil {
 			if err := r.launchFPM(); err != nil {
 				return err

@@ -86,7 +86,7 @@ func (t *target) addEdgeproxyTwins(ctx context.Context, bin string) {
 		t.addServiceTwin(layerHTTPS, bin, "--website", "--host", siteName)
 	} else if bytes.Contains(help, []byte("--http ")) {
 		t.addServiceTwin(layerHTTPS, bin, "--http", "--host", siteName)
-		t.twins[layerQueue] = &target{name: t.name, program: bin}
+		t.addPairAndQueueTwins(bin)
 	}
 }
 

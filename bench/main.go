@@ -26,6 +26,7 @@ import (
 	"fmt"
 	"os"
 	"os/signal"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -39,6 +40,9 @@ type config struct {
 	window        time.Duration // per measure, target and round
 	measures      []measure
 	targets       []string // as given by -targets; empty: all that are installed
+	rows          []string // of the measures overload and outliers; empty: all
+	seeds         int      // in each round of the measure outliers
+	parallel      int      // trials at a time
 	edgeproxy     string   // path of a built binary; empty: build ./cmd/edgeproxy
 	before        string   // path of an earlier build, which is measured too; or empty
 	json          bool
@@ -117,11 +121,14 @@ func parseFlags(args []string) (config, error) {
 	cfg := config{conns: 64, streams: 4, idleConns: 2000, curveConns: 8000, fewBackends: 10, idleTime: 3 * time.Second, settleTime: 400 * time.Millisecond}
 	flags := flag.NewFlagSet("bench", flag.ContinueOnError)
 	var seconds float64
-	var measures, targets string
+	var measures, targets, rows string
 	flags.IntVar(&cfg.rounds, "rounds", 5, "rounds; in each every target is measured once")
 	flags.Float64Var(&seconds, "seconds", 3, "length of one measurement")
 	flags.StringVar(&measures, "measures", "", "comma-separated, default all of: "+measureNames())
 	flags.StringVar(&targets, "targets", "", "comma-separated, default "+strings.Join(defaultTargets, ",")+" as far as installed; direct is the backend without a proxy")
+	flags.StringVar(&rows, "rows", "", "comma-separated rows of overload and outliers, default all of: "+strings.Join(rowNames(), ","))
+	flags.IntVar(&cfg.seeds, "seeds", 3, "sequences of visits in each round of outliers")
+	flags.IntVar(&cfg.parallel, "parallel", 36, "sites that run at the same time in overload and outliers")
 	flags.StringVar(&cfg.edgeproxy, "edgeproxy", "", "path of a built edgeproxy (default: build ./cmd/edgeproxy)")
 	flags.StringVar(&cfg.before, "before", "", "path of an earlier build of edgeproxy, to measure beside it")
 	flags.BoolVar(&cfg.json, "json", false, "print JSON with the figures of every round instead of the table")
@@ -143,8 +150,23 @@ func parseFlags(args []string) (config, error) {
 	if cfg.measures, err = pickMeasures(splitList(measures)); err != nil {
 		return cfg, err
 	}
-	cfg.targets = splitList(targets)
-	return cfg, nil
+	cfg.targets, cfg.rows = splitList(targets), splitList(rows)
+	return cfg, cfg.checkTrials()
+}
+
+func (cfg config) checkTrials() error {
+	if cfg.seeds < 1 || cfg.seeds > 100 {
+		return fmt.Errorf("-seeds %d: want 1 to 100", cfg.seeds)
+	}
+	if cfg.parallel < 1 {
+		return fmt.Errorf("-parallel %d: want at least 1", cfg.parallel)
+	}
+	for _, name := range cfg.rows {
+		if !slices.Contains(rowNames(), name) {
+			return fmt.Errorf("unknown row %q; there are %s", name, strings.Join(rowNames(), ", "))
+		}
+	}
+	return nil
 }
 
 // splitList returns the elements of a comma-separated list, or none if it is empty.
@@ -156,13 +178,14 @@ func splitList(list string) []string {
 func estimateDuration(cfg config, targets int) time.Duration {
 	var round time.Duration
 	for _, m := range cfg.measures {
-		one := time.Second
-		if m.windowed {
-			one = cfg.window + warmUpTime(cfg.window)
-		} else if m.length != nil {
-			one = m.length(cfg.window)
+		switch {
+		case m.windowed:
+			round += (cfg.window + warmUpTime(cfg.window)) * time.Duration(targets)
+		case m.length != nil:
+			round += m.length(cfg, targets)
+		default:
+			round += time.Second * time.Duration(targets)
 		}
-		round += one * time.Duration(targets)
 	}
 	return (round * time.Duration(cfg.rounds)).Round(time.Second)
 }

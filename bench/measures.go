@@ -38,14 +38,15 @@ const (
 	layerToTLS    layer = "to-tls"    // HTTPS, with TLS to the backend
 	layerPHP      layer = "php"       // HTTPS, with a directory and php-fpm
 	layerLogin    layer = "login"     // HTTPS, with forward authentication
+	layerPair     layer = "pair"      // HTTPS, with two backends
 	layerQueue    layer = "queue"     // plain HTTP; its measures start the processes
 )
 
 // measure is a kind of measurement. It has either each, which measures one target, or all, which measures all together.
 type measure struct {
 	name       string
-	windowed   bool                                     // lasts config.window; other measures take about a second
-	length     func(window time.Duration) time.Duration // if it takes much longer than a window; or nil
+	windowed   bool                                        // lasts config.window; other measures take about a second
+	length     func(cfg config, targets int) time.Duration // of a round, if it takes much longer than a window; or nil
 	layer      layer
 	figures    []figures.Figure
 	measureOne func(context.Context, *rig, *instance) (outcome, error)
@@ -113,7 +114,7 @@ func allMeasures() []measure {
 			},
 		},
 		slowMeasure(),
-	}, tlsMeasures(), httpsMeasures(), siteMeasures(), endpointMeasures(), phpMeasures(), forwardAuthMeasures(), queueMeasures())
+	}, tlsMeasures(), httpsMeasures(), pairMeasures(), siteMeasures(), endpointMeasures(), phpMeasures(), forwardAuthMeasures(), queueMeasures())
 }
 
 func churnFigures(key, title string) []figures.Figure {

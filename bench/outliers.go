@@ -3,78 +3,65 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"net"
-	"net/http"
-	"net/netip"
+	"io"
 	"slices"
-	"sync"
-	"sync/atomic"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/bench/internal/child"
 	"github.com/edgeproxy/edgeproxy/bench/internal/figures"
-	"github.com/edgeproxy/edgeproxy/bench/internal/tuning"
-	"golang.org/x/sync/errgroup"
 )
 
-// In the measure outliers, one of a site's two backends accepts connections, and fails each request. Each
-// situation has fresh processes. They mostly wait, so all situations of a target run at the same time.
+// In the measure outliers, one of a site's two backends accepts connections, and fails requests. In some situations
+// both are healthy, and a proxy may only take one for broken.
+
+// scope says which requests fail at the first backend.
+type scope int
 
 const (
-	patienceWindows = 5 // after which a visitor gives up: 15 s
-	siteVisitors    = 20
-	calmWindows     = 4 // in which both backends work before the fault, so that the first health checks have passed: 12 s
-	busyPause       = 250 * time.Millisecond
-	quietPause      = 3 * time.Second
+	noRequests scope = iota
+	allRequests
+	allButRoot // health checks ask for /
+	onlyWrites
+	oneRoute
 )
 
-// sitePages are visited in turn. No proxy may repeat the POST.
-var sitePages = [][2]string{{"GET", "/"}, {"GET", "/products/1"}, {"GET", "/about"}, {"GET", "/products/2"}, {"POST", "/cart"}}
+// situation is a row of the measure.
+type situation struct {
+	Name, Title string
 
-// faultJob has the helper serve two backends, break the first, and visit them through two proxies.
-type faultJob struct {
-	Backends  []string
-	Proxies   []string
-	Window    time.Duration
-	Hangs     bool // otherwise the backend responds with status 500
-	RootWorks bool // the backend still serves /, which health checks ask for
-	IsQuiet   bool
-	IsTuned   bool // the peer has settings against such faults
+	Fails scope
+	Hangs bool // otherwise a failure is the status 500
+
+	IsQuiet      bool
+	IsLoaded     bool // each backend has appWorkers, and the visitors keep them busy
+	HasManyPaths bool
+
+	// Further clients, after the calm.
+	HasCrawler, HasRush, HasExports bool
 }
 
-type faultResult struct {
-	Visits, Failed, Repeated int64
-	Err                      string // why nothing was measured
+var situations = []situation{
+	{Name: "busy.500", Title: "a backend answers 500", Fails: allRequests},
+	{Name: "quiet.500", Title: "  at a quiet site", Fails: allRequests, IsQuiet: true},
+	{Name: "busy.hang", Title: "a backend hangs", Fails: allRequests, Hangs: true},
+	{Name: "quiet.hang", Title: "  at a quiet site", Fails: allRequests, Hangs: true, IsQuiet: true},
+	{Name: "pages.500", Title: "it answers 500, but / works", Fails: allButRoot},
+	{Name: "pages.hang", Title: "it hangs, but / works", Fails: allButRoot, Hangs: true},
+	{Name: "paths", Title: "  with 300 paths", Fails: allButRoot, Hangs: true, HasManyPaths: true},
+	{Name: "writes", Title: "only its writes fail", Fails: onlyWrites},
+	{Name: "route", Title: "one route fails there, both 70 % busy", Fails: oneRoute, IsLoaded: true},
+	{Name: "crawler", Title: "no fault, a crawler's broken URL", HasCrawler: true},
+	{Name: "rush", Title: "no fault, 20 s of overload", IsLoaded: true, HasRush: true},
+	{Name: "export", Title: "no fault, exports of 7 s", HasExports: true},
 }
 
-func faultJobs() (jobs []faultJob) {
-	for _, isQuiet := range []bool{false, true} {
-		for _, hangs := range []bool{false, true} {
-			jobs = append(jobs, faultJob{IsQuiet: isQuiet, Hangs: hangs}, faultJob{IsQuiet: isQuiet, Hangs: hangs, IsTuned: true})
-		}
-	}
-	return append(jobs, faultJob{RootWorks: true}, faultJob{RootWorks: true, IsTuned: true})
-}
-
-// figure returns the figure of a job: a share for the busy site, and a number for the quiet one.
-func (job faultJob) figure() figures.Figure {
-	site, unit, digits, fault, title := "busy", "%", 1, "500", "answers 500"
-	if job.IsQuiet {
-		site, unit, digits = "quiet", "visits", 0
-	}
-	if job.Hangs {
-		fault, title = "hang", "hangs"
-	}
-	if job.RootWorks {
-		fault, title = "pages", "answers 500 except for /"
-	}
-	f := figures.Figure{Key: "outliers." + site + "." + fault, Title: fmt.Sprintf("a backend %s: failed at a %s site", title, site), Unit: unit, Digits: digits}
-	if job.IsTuned {
-		f.Key, f.Title = f.Key+".tuned", "  with tuned peers"
+// figure returns the figure of a situation: a number for the quiet site, and otherwise a share.
+func (s situation) figure() figures.Figure {
+	f := figures.Figure{Key: "outliers." + s.Name, Title: s.Title + ": failed", Unit: "%", Digits: 1}
+	if s.IsQuiet {
+		f.Unit = "visits"
 	}
 	return f
 }
@@ -82,205 +69,93 @@ func (job faultJob) figure() figures.Figure {
 const repeatedKey = "outliers.repeated"
 
 func outliersMeasure() measure {
-	m := measure{name: "outliers", layer: layerQueue, measureOne: measureOutliers, length: faultJobTime}
-	for _, job := range faultJobs() {
-		m.figures = append(m.figures, job.figure())
+	m := measure{name: "outliers", layer: layerQueue, measureAll: measureOutliers, length: outliersTime}
+	for _, s := range situations {
+		m.figures = append(m.figures, s.figure())
 	}
-	m.figures = append(m.figures, figures.Figure{Key: repeatedKey, Title: "  sent to both backends, in all of these", Unit: "visits"})
+	m.figures = append(m.figures, figures.Figure{Key: repeatedKey, Title: "sent twice, in all of these", Unit: "requests"})
 	return m
 }
 
-// faultJobTime returns the longest time from the first visit of a job to the end of its last one.
-func faultJobTime(window time.Duration) time.Duration {
-	return (calmWindows+patienceWindows)*window + faultTime(window)
+func (cfg config) situations() []situation {
+	return slices.DeleteFunc(slices.Clone(situations), func(s situation) bool { return !cfg.hasRow(s.Name) })
 }
 
-func faultTime(window time.Duration) time.Duration { return 40 * window / 3 } // 40 s by default
+func outliersTime(cfg config, targets int) time.Duration {
+	trials := len(cfg.situations()) * cfg.seeds * targets
+	return time.Duration((trials+cfg.parallel-1)/cfg.parallel) * faultJobTime(cfg.window)
+}
 
-func measureOutliers(ctx context.Context, r *rig, in *instance) (outcome, error) {
-	if tuning.IsDefault(in.name) { // the peer's other target has the figures of both
-		return outcome{}, nil
-	}
-	jobs := slices.DeleteFunc(faultJobs(), func(job faultJob) bool { return job.IsTuned && isEdgeproxy(in.name) })
-	results, sites := make([]faultResult, len(jobs)), make([]*faultSite, len(jobs))
-	for i := range jobs {
-		jobs[i].Window = r.cfg.window
-		sites[i] = new(faultSite)
-		defer sites[i].stop()
-		if err := sites[i].start(r, in.target, &jobs[i]); err != nil {
-			return outcome{}, err
+// measureOutliers returns the means over the seeds.
+func measureOutliers(ctx context.Context, r *rig, ins []*instance) (map[string]outcome, error) {
+	var trials []*faultTrial
+	for seed := range r.cfg.seeds {
+		for _, s := range r.cfg.situations() {
+			job := faultJob{situation: s, Seed: uint64(1 + seed), Window: r.cfg.window}
+			for _, in := range ins {
+				trials = append(trials, &faultTrial{processes: processes{target: in.target}, job: job, progress: r.progress})
+			}
 		}
 	}
-	var running errgroup.Group
-	for i, job := range jobs {
-		running.Go(func() error { return sites[i].run(ctx, job, &results[i]) })
+	if err := runTrials(ctx, r, trials); err != nil {
+		return nil, err
 	}
-	if err := running.Wait(); err != nil {
-		return outcome{}, err
+	outs := emptyOutcomes(ins)
+	for _, t := range trials {
+		outs[t.target.name] = t.addTo(outs[t.target.name], r.cfg.seeds)
 	}
-	out := outcome{figures: sample{}}
-	for i, job := range jobs {
-		failed := float64(results[i].Failed)
-		if !job.IsQuiet {
-			failed *= 100 / float64(results[i].Visits)
-		}
-		out.figures[job.figure().Key] = failed
-		out.figures[repeatedKey] += float64(results[i].Repeated)
-	}
-	return out, nil
+	return outs, nil
 }
 
-// faultSite has the processes of one job.
-type faultSite struct {
-	proxies []*child.Process
-	helper  *child.Helper
+type faultTrial struct {
+	processes
+	job      faultJob
+	result   faultResult
+	progress io.Writer
 }
 
-// start starts the processes, and gives the job its addresses.
-func (s *faultSite) start(r *rig, t *target, job *faultJob) error {
+// start starts the backends before the proxies, so that no first health check fails.
+func (t *faultTrial) start(ctx context.Context, r *rig) error {
 	dir, addrs, err := r.takeDirAndAddrs(2 + 2*addrsPerPOP)
 	if err != nil {
 		return err
 	}
-	job.Backends = addrs[:2]
-	commands, err := prepareFaultProxies(t, dir, addrs[2:], job)
+	t.job.Backends = addrs[:2]
+	if t.helper, err = startHelper(roleFault, dir); err != nil {
+		return err
+	}
+	if err := t.helper.Ask(ctx, trialLaunchLimit, t.job, &t.result); err != nil {
+		return err
+	}
+	if t.result.Err != "" {
+		return errors.New(t.result.Err)
+	}
+	commands, err := prepareFaultProxies(t.target, dir, addrs[2:], &t.job)
 	if err != nil {
 		return err
 	}
-	for _, cmd := range commands {
-		proc, err := child.Start(t.name, cmd, dir+"/output.log")
-		if err != nil {
-			return err
-		}
-		s.proxies = append(s.proxies, proc)
-	}
-	s.helper, err = startHelper(roleFault, dir)
-	return err
+	return t.startProxies(dir, commands)
 }
 
-func (s *faultSite) run(ctx context.Context, job faultJob, res *faultResult) error {
-	err := s.helper.Ask(ctx, faultLaunchLimit+faultJobTime(job.Window)+askGrace, job, res)
-	if res.Err != "" {
-		return fmt.Errorf("%s\n%s", res.Err, s.proxies[0].Output())
+func (t *faultTrial) run(ctx context.Context) error {
+	err := t.helper.Ask(ctx, trialLaunchLimit+faultJobTime(t.job.Window)+askGrace, t.job, &t.result)
+	if t.result.Err != "" {
+		return t.errorWithOutput(t.result.Err)
+	}
+	if err == nil {
+		fmt.Fprintf(t.progress, "%-10s %-16s seed %d: %s\n", t.job.Name, t.target.name, t.job.Seed, t.result)
 	}
 	return err
 }
 
-func (s *faultSite) stop() {
-	if s.helper != nil {
-		_ = s.helper.Stop() // first, so that no proxy waits for a request that hangs
+// addTo adds the result of one of the seeds to its target's outcome.
+func (t *faultTrial) addTo(out outcome, seeds int) outcome {
+	failed := float64(t.result.Failed)
+	if !t.job.IsQuiet {
+		failed *= 100 / float64(t.result.Visits)
 	}
-	for _, proc := range s.proxies {
-		_ = proc.Stop() // its visitors have noticed if it has ended before
-	}
-}
-
-// faultLaunchLimit is longer than launchLimit, because many proxies start at the same time.
-const faultLaunchLimit = time.Minute
-
-// faultyApp is the two backends of a job.
-type faultyApp struct {
-	faultJob
-	isBroken atomic.Bool
-	seen     sync.Map // the numbers of the visits that a backend has got
-	repeated atomic.Int64
-}
-
-// serveFault does a job in the helper, which ends after it.
-func serveFault(job faultJob) faultResult {
-	app := &faultyApp{faultJob: job}
-	for i, addr := range job.Backends {
-		ln, err := net.Listen("tcp", addr)
-		if err != nil {
-			return faultResult{Err: err.Error()}
-		}
-		go http.Serve(ln, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			w.Header().Set("Backend", fmt.Sprint(i))
-			app.respond(w, r, i == 0)
-		}))
-	}
-	if err := job.awaitProxies(); err != nil {
-		return faultResult{Err: err.Error()}
-	}
-	job.visitFor(calmWindows*job.Window, busyPause, false)
-	app.isBroken.Store(true)
-	pause := busyPause
-	if job.IsQuiet {
-		pause = quietPause
-	}
-	res := job.visitFor(faultTime(job.Window), pause, true)
-	res.Repeated = app.repeated.Load()
-	return res
-}
-
-func (app *faultyApp) respond(w http.ResponseWriter, r *http.Request, breaks bool) {
-	if number := r.Header.Get("Visit"); number != "" {
-		if _, isRepeat := app.seen.LoadOrStore(number, true); isRepeat {
-			app.repeated.Add(1)
-		}
-	}
-	switch {
-	case !breaks || !app.isBroken.Load():
-	case app.RootWorks && r.URL.Path == "/":
-	case app.Hangs:
-		<-r.Context().Done()
-	default:
-		w.WriteHeader(http.StatusInternalServerError)
-	}
-}
-
-// awaitProxies waits until each proxy has served each page from its own backend.
-func (job faultJob) awaitProxies() error {
-	limit := time.Now().Add(faultLaunchLimit)
-	for n := range len(job.Proxies) * len(sitePages) {
-		near := fmt.Sprint(n % len(job.Proxies))
-		for backend, err := job.visitPage(n, ""); backend != near; backend, err = job.visitPage(n, "") {
-			if time.Sleep(busyPause); time.Now().After(limit) {
-				return cmp.Or(err, errors.New("a proxy does not use its own backend"))
-			}
-		}
-	}
-	return nil
-}
-
-// visitFor begins a visit after each pause, whether or not the earlier ones have ended.
-func (job faultJob) visitFor(length, pause time.Duration, isNumbered bool) (res faultResult) {
-	var visits sync.WaitGroup
-	var failed atomic.Int64
-	start := time.Now()
-	for n := range max(1, int(length/pause)) {
-		time.Sleep(time.Duration(n)*pause - time.Since(start))
-		res.Visits++
-		number := ""
-		if isNumbered {
-			number = fmt.Sprint(n)
-		}
-		visits.Go(func() {
-			if _, err := job.visitPage(n, number); err != nil {
-				failed.Add(1)
-			}
-		})
-	}
-	visits.Wait()
-	res.Failed = failed.Load()
-	return res
-}
-
-// visitPage makes visit n on a new connection. Visitors and proxies take turns.
-func (job faultJob) visitPage(n int, number string) (backend string, _ error) {
-	source := netip.AddrFrom4([4]byte{127, 119, 0, byte(1 + n%siteVisitors)})
-	dialer := &net.Dialer{LocalAddr: &net.TCPAddr{IP: source.AsSlice()}}
-	client := &http.Client{Timeout: patienceWindows * job.Window, Transport: &http.Transport{DialContext: dialer.DialContext, DisableKeepAlives: true}}
-	page := sitePages[(n+n/siteVisitors)%len(sitePages)]
-	req, err := http.NewRequest(page[0], "http://"+job.Proxies[n%len(job.Proxies)]+page[1], nil)
-	if err != nil {
-		return "", err
-	}
-	req.Host = siteName
-	req.Header.Set("Visit", number)
-	res, err := client.Do(req)
-	if err := checkStatus(res, err); err != nil {
-		return "", err
-	}
-	return res.Header.Get("Backend"), nil
+	out.figures[t.job.figure().Key] += failed / float64(seeds)
+	out.figures[repeatedKey] += float64(t.result.Repeated) / float64(seeds)
+	out.errors, out.firstError = out.errors+t.result.RepeatedWrites, "a POST has run twice"
+	return out
 }

@@ -3,34 +3,60 @@
 package main
 
 import (
+	"slices"
 	"testing"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 )
 
-// TestOutliers: a fault of 2 s gives every figure. The peers lose half of their visitors by default. Only they repeat visits.
+// TestOutliers: a fault of 2 s gives the figures of the chosen rows. By default, the peers lose half of their visitors, and no proxy repeats a visit.
 func TestOutliers(t *testing.T) {
 	needs.Declare(t, needs.Root, needs.Debian("haproxy", "nginx-light"))
-	cfg := config{rounds: 1, window: 150 * time.Millisecond, measures: []measure{outliersMeasure()}, targets: []string{edgeproxy, haproxy, nginx}}
+	cfg := config{
+		rounds: 1, seeds: 1, parallel: 12, window: 150 * time.Millisecond, measures: []measure{outliersMeasure()}, rows: []string{"busy.500", "paths"},
+		targets: []string{edgeproxy, edgeproxyRetry, haproxy, haproxyDefault, nginx, nginxDefault},
+	}
 	res := measureAlone(t, cfg)
-	for _, job := range faultJobs() {
-		want := len(cfg.targets)
-		if job.IsTuned {
-			want-- // edgeproxy
+	for _, s := range situations {
+		want := 0
+		if slices.Contains(cfg.rows, s.Name) {
+			want = len(cfg.targets)
 		}
-		if rows := res.rows(job.figure()); len(rows) != want {
-			t.Errorf("%s: %+v, want %d values", job.figure().Key, rows, want)
+		if rows := res.rows(s.figure()); len(rows) != want {
+			t.Fatalf("%s: %+v, want %d values", s.Name, rows, want)
 		}
 	}
-	for _, name := range []string{haproxy, nginx} {
-		if failed := res.values[faultJob{}.figure().Key][name][0]; failed < 25 {
+	for _, name := range []string{haproxyDefault, nginxDefault} {
+		if failed := res.values["outliers.busy.500"][name][0]; failed < 25 {
 			t.Errorf("%s fails only %v %% of the visits", name, failed)
 		}
 	}
-	for _, name := range cfg.targets {
-		if repeated := res.values[repeatedKey][name][0]; (repeated == 0) != (name == edgeproxy) {
+	for name, repeats := range map[string]bool{edgeproxy: false, haproxyDefault: false, nginxDefault: false, haproxy: true, nginx: true} {
+		if repeated := res.values[repeatedKey][name][0]; (repeated > 0) != repeats {
 			t.Errorf("%s repeats %v visits", name, repeated)
+		}
+	}
+	if len(res.errorCounts) > 0 {
+		t.Errorf("errors: %+v", res.errorCounts)
+	}
+}
+
+func TestSeedDecidesTheVisits(t *testing.T) {
+	for _, s := range situations {
+		plan := func(seed uint64) []siteVisit {
+			return faultJob{situation: s, Seed: seed, Window: 3 * time.Second}.plan()
+		}
+		if first := plan(1); !slices.Equal(first, plan(1)) || slices.Equal(first, plan(2)) {
+			t.Errorf("%s: want the same visits for one seed, and others for another", s.Name)
+		}
+	}
+}
+
+func TestTunedPeersAnswerBeforeTheirClientsLeave(t *testing.T) {
+	for _, rush := range rushes {
+		if wait := rush.job().tunedWait(); wait < rushWorkTime || wait+rushWorkTime >= rush.patience {
+			t.Errorf("%s: a wait of %s for a patience of %s", rush.name, wait, rush.patience)
 		}
 	}
 }

@@ -20,35 +20,48 @@ import (
 // app does not notice. The processes are those of the measure queue.
 
 const (
-	rushWorkTime = 500 * time.Millisecond
-	rushCapacity = float64(appWorkers * time.Second / rushWorkTime) // requests per second
-	patience     = 3 * time.Second
-	rushWindows  = 10 // the length of a rush, in windows
-	recoveryTime = 10 * time.Second
+	rushWorkTime  = 500 * time.Millisecond
+	rushCapacity  = float64(appWorkers * time.Second / rushWorkTime) // requests per second
+	patience      = 3 * time.Second
+	shortPatience = 1200 * time.Millisecond
+	rushWindows   = 10 // the length of a rush, in windows
+	recoveryTime  = 10 * time.Second
 )
 
-var rushes = []struct {
-	key, title string
-	pops       int
-	strict     bool
-	unlimited  bool
-}{
-	{"overload.one", "twice the capacity: share that reaches a client", 1, false, false},
-	{"overload.two", "  clients at two POPs", 2, false, false},
-	{"overload.strict", "  with strict limits", 2, true, false},
-	{"overload.unlimited", "  sync workers, no limit unless tuned", 1, false, true},
-	{"overload.unlimited.two", "  the same at two POPs", 2, false, true},
+// rush is a row of the measure.
+type rush struct {
+	name, title string
+	pops        int
+	patience    time.Duration
+	strict      bool
+	unlimited   bool
+}
+
+var rushes = []rush{
+	{name: "one", title: "twice the capacity: share that reaches a client", pops: 1, patience: patience},
+	{name: "two", title: "  clients at two POPs", pops: 2, patience: patience},
+	{name: "strict", title: "  with strict limits", pops: 2, patience: patience, strict: true},
+	{name: "unlimited", title: "  sync workers, no limit unless tuned", pops: 1, patience: patience, unlimited: true},
+	{name: "unlimited.two", title: "  the same at two POPs", pops: 2, patience: patience, unlimited: true},
+	{name: "impatient", title: "  with a limit, and clients that give up after 1.2 s", pops: 1, patience: shortPatience},
+	{name: "impatient.two", title: "  the same at two POPs", pops: 2, patience: shortPatience},
+}
+
+func (r rush) key() string { return "overload." + r.name }
+
+func (r rush) job() crowdJob {
+	return crowdJob{Visitors: make([]int, r.pops), WorkTime: rushWorkTime, Patience: r.patience, Strict: r.strict, Unlimited: r.unlimited}
 }
 
 const recoveryKey = "overload.after"
 
 func overloadMeasure() measure {
-	m := measure{name: "overload", layer: layerQueue, measureOne: measureOverload, length: func(window time.Duration) time.Duration {
-		return time.Duration(len(rushes)) * overloadTime(window)
+	m := measure{name: "overload", layer: layerQueue, measureAll: measureOverload, length: func(cfg config, _ int) time.Duration {
+		return overloadTime(cfg.window)
 	}}
 	for _, rush := range rushes {
-		m.figures = append(m.figures, figures.Figure{Key: rush.key, Title: rush.title, Unit: "%", More: true},
-			figures.Figure{Key: rush.key + ".wait", Title: "    mean time of a served client", Unit: "ms"})
+		m.figures = append(m.figures, figures.Figure{Key: rush.key(), Title: rush.title, Unit: "%", More: true},
+			figures.Figure{Key: rush.key() + ".wait", Title: "    mean time of a served client", Unit: "ms"})
 	}
 	m.figures = append(m.figures, figures.Figure{Key: recoveryKey, Title: "  served 10 s later, worst of these", Unit: "%", More: true})
 	return m
@@ -57,21 +70,35 @@ func overloadMeasure() measure {
 // overloadTime returns the time from the first client of a rush to the last one after it.
 func overloadTime(window time.Duration) time.Duration { return (rushWindows+1)*window + recoveryTime }
 
-func measureOverload(ctx context.Context, r *rig, in *instance) (outcome, error) {
-	out := outcome{figures: sample{recoveryKey: 100}}
+type rushTrial struct {
+	crowdTrial
+	key string // of its figure
+}
+
+func measureOverload(ctx context.Context, r *rig, ins []*instance) (map[string]outcome, error) {
+	var trials []*rushTrial
 	for _, rush := range rushes {
-		if !isEdgeproxy(in.name) && rush.pops > 1 {
-			continue
+		for _, in := range ins {
+			if canRun := rush.pops == 1 || isEdgeproxy(in.name); canRun && r.cfg.hasRow(rush.name) {
+				trials = append(trials, &rushTrial{crowdTrial{processes: processes{target: in.target}, job: rush.job()}, rush.key()})
+			}
 		}
-		job := crowdJob{Visitors: make([]int, rush.pops), WorkTime: rushWorkTime, IsRush: true, Strict: rush.strict, Unlimited: rush.unlimited}
-		res, err := r.runCrowd(ctx, in.target, &job)
-		if err != nil {
-			return out, err
-		}
-		out.figures[rush.key], out.figures[rush.key+".wait"] = 100*res.Useful, res.Wait
-		out.figures[recoveryKey] = min(out.figures[recoveryKey], 100*res.Recovered)
 	}
-	return out, nil
+	if err := runTrials(ctx, r, trials); err != nil {
+		return nil, err
+	}
+	outs := emptyOutcomes(ins)
+	for _, t := range trials {
+		t.addTo(outs[t.target.name].figures)
+	}
+	return outs, nil
+}
+
+func (t *rushTrial) addTo(values sample) {
+	values[t.key], values[t.key+".wait"] = 100*t.result.Useful, t.result.Wait
+	if worst, ok := values[recoveryKey]; !ok || 100*t.result.Recovered < worst {
+		values[recoveryKey] = 100 * t.result.Recovered
+	}
 }
 
 // runSyncWorker accepts a connection only when it is free, as a worker of gunicorn or php-fpm does.
@@ -87,7 +114,7 @@ func (job crowdJob) runSyncWorker(ln net.Listener) {
 
 // rush sends clients to random proxies, at random times that are the same in each run.
 func (job crowdJob) rush(client *http.Client) crowdResult {
-	client.Timeout = patience
+	client.Timeout = job.Patience
 	var clients sync.WaitGroup
 	var useful, waited, late, lateServed atomic.Int64
 	start, length, random := time.Now(), rushWindows*job.Window, rand.New(rand.NewPCG(1, 2))

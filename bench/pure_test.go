@@ -148,6 +148,9 @@ func TestParse(t *testing.T) {
 	}
 	for args, want := range map[string]string{
 		"-measures speed":  `unknown measure "speed"; there are connections,`,
+		"-rows paths,fog":  `unknown row "fog"; there are one,`,
+		"-seeds 0":         "want 1 to 100",
+		"-parallel 0":      "want at least 1",
 		"-rounds 0":        "want 1 to 1000",
 		"-seconds 0.001":   "want 0.05 to 600",
 		"latency":          `unexpected argument "latency"`,

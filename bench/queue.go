@@ -18,7 +18,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/bench/internal/child"
 	"github.com/edgeproxy/edgeproxy/bench/internal/figures"
 	"github.com/edgeproxy/edgeproxy/bench/internal/tuning"
 )
@@ -51,9 +50,9 @@ type crowdJob struct {
 	Visitors  []int // at each POP; a rush uses only the length
 	Window    time.Duration
 	WorkTime  time.Duration
-	IsRush    bool // see the measure overload
-	Strict    bool // the POPs have strict limits
-	Unlimited bool // only a tuned peer has a limit, and the app has sync workers
+	Patience  time.Duration // of the clients in the measure overload; otherwise 0
+	Strict    bool          // the POPs have strict limits
+	Unlimited bool          // only a tuned peer has a limit, and the app has sync workers
 }
 
 // limit returns the proxy's limit for the app, or 0 for none.
@@ -81,50 +80,52 @@ func measureQueue(ctx context.Context, r *rig, in *instance) (outcome, error) {
 		return out, nil
 	}
 	for _, crowd := range crowds {
-		res, err := r.runCrowd(ctx, in.target, &crowdJob{Visitors: crowd, WorkTime: workTime})
-		if err != nil {
+		t := &crowdTrial{processes: processes{target: in.target}, job: crowdJob{Visitors: crowd, WorkTime: workTime}}
+		if err := runTrials(ctx, r, []trial{t}); err != nil {
 			return out, err
 		}
+		res := t.result
 		out.figures[crowdKey(crowd)] = res.P99.Seconds() * 1e3
 		out.errors, out.firstError = out.errors+res.Errors, cmp.Or(out.firstError, res.First)
 	}
 	return out, nil
 }
 
-// runCrowd measures fresh processes of a target.
-func (r *rig) runCrowd(ctx context.Context, t *target, job *crowdJob) (res crowdResult, err error) {
-	dir, addrs, err := r.takeDirAndAddrs(1 + addrsPerPOP*len(job.Visitors))
+type crowdTrial struct {
+	processes
+	job    crowdJob
+	result crowdResult
+}
+
+func (t *crowdTrial) start(_ context.Context, r *rig) error {
+	dir, addrs, err := r.takeDirAndAddrs(1 + addrsPerPOP*len(t.job.Visitors))
 	if err != nil {
-		return res, err
+		return err
 	}
-	job.App, job.Window = addrs[0], r.cfg.window
+	t.job.App, t.job.Window = addrs[0], r.cfg.window
 	prepare := prepareQueuePOPs
-	switch tuning.Peer(t.name) {
+	switch tuning.Peer(t.target.name) {
 	case nginx:
 		prepare = prepareQueueNginx
 	case haproxy:
 		prepare = prepareQueueHAProxy
 	}
-	commands, err := prepare(t, dir, addrs[1:], job)
+	commands, err := prepare(t.target, dir, addrs[1:], &t.job)
 	if err != nil {
-		return res, err
+		return err
 	}
-	var proc *child.Process
-	for _, cmd := range commands {
-		if proc, err = child.Start(t.name, cmd, filepath.Join(dir, "output.log")); err != nil {
-			return res, err
-		}
-		defer proc.Stop()
+	if t.helper, err = startHelper(roleCrowd, dir); err != nil {
+		return err
 	}
-	helper, err := startHelper(roleCrowd, dir)
-	if err != nil {
-		return res, err
+	return t.startProxies(dir, commands)
+}
+
+func (t *crowdTrial) run(ctx context.Context) error {
+	err := t.helper.Ask(ctx, trialLaunchLimit+overloadTime(t.job.Window)+askGrace, t.job, &t.result)
+	if t.result.Err != "" {
+		return t.errorWithOutput(t.result.Err)
 	}
-	defer helper.Stop()
-	if err = helper.Ask(ctx, launchLimit+overloadTime(job.Window)+askGrace, job, &res); res.Err != "" {
-		err = fmt.Errorf("%s\n%s", res.Err, proc.Output())
-	}
-	return res, err
+	return err
 }
 
 // takeDirAndAddrs returns a new directory, and n addresses at which nothing listens.
@@ -141,7 +142,7 @@ func (r *rig) takeDirAndAddrs(n int) (dir string, addrs []string, err error) {
 }
 
 // The tuned peers always have a limit, and a queue that is shorter than the clients' patience. HAProxy's default is its
-// timeout connect, for which Debian sets 5 s. nginx has no queue, so it lets a second of work wait at the app.
+// timeout connect, for which Debian sets 5 s. nginx has no queue, so it lets as much work wait at the app.
 const (
 	haproxyQueue = `global
     nbthread %[1]d
@@ -152,7 +153,7 @@ listen bench
     timeout connect 5s
 -   server app %[3]s maxconn %[4]d
 +   server app %[3]s maxconn %[5]d
-+   timeout queue %[6]s
++   timeout queue %[6]dms
 +   option abortonclose
 `
 	nginxQueue = `%[1]sdaemon off; pid pid; events {}
@@ -165,22 +166,28 @@ http {
 }`
 )
 
-func prepareQueueHAProxy(t *target, dir string, addrs []string, job *crowdJob) ([]*exec.Cmd, error) {
-	wait := 2 * time.Second // the visitors of the measure queue need more than one
-	if job.IsRush {
-		wait = time.Second
+// tunedWait returns how long a tuned peer lets a request wait. Its client must still be there when the work is done.
+func (job crowdJob) tunedWait() time.Duration {
+	const margin = 100 * time.Millisecond
+	if job.Patience == 0 {
+		return 2 * time.Second // the visitors of the measure queue need more than one
 	}
+	return min(time.Second, job.Patience-job.WorkTime-margin)
+}
+
+func prepareQueueHAProxy(t *target, dir string, addrs []string, job *crowdJob) ([]*exec.Cmd, error) {
 	job.Proxies = slices.Repeat(addrs[:1], len(job.Visitors))
 	path := filepath.Join(dir, "config")
 	cmd := exec.Command(t.program, "-db", "-f", path)
-	return []*exec.Cmd{cmd}, t.writeConfig(path, fmt.Sprintf(haproxyQueue, threads, addrs[0], job.App, job.limit(), appWorkers, wait))
+	return []*exec.Cmd{cmd}, t.writeConfig(path, fmt.Sprintf(haproxyQueue, threads, addrs[0], job.App, job.limit(), appWorkers, job.tunedWait().Milliseconds()))
 }
 
 func prepareQueueNginx(t *target, dir string, addrs []string, job *crowdJob) ([]*exec.Cmd, error) {
 	job.Proxies = addrs[:1]
+	waiting := appWorkers * int(job.tunedWait()/job.WorkTime)
 	path := filepath.Join(dir, "config")
 	cmd := exec.Command(t.program, "-p", dir, "-c", path, "-e", "stderr")
-	return []*exec.Cmd{cmd}, t.writeConfig(path, fmt.Sprintf(nginxQueue, nginxUser(), addrs[0], job.App, job.limit(), appWorkers+int(rushCapacity)))
+	return []*exec.Cmd{cmd}, t.writeConfig(path, fmt.Sprintf(nginxQueue, nginxUser(), addrs[0], job.App, job.limit(), appWorkers+waiting))
 }
 
 // addrsPerPOP is the number of a POP's addresses: for clients, the API, gossip and records.
@@ -230,7 +237,7 @@ func prepareQueuePOPs(t *target, dir string, addrs []string, job *crowdJob) ([]*
 	if job.Unlimited { // as on two machines; otherwise each POP dials the app, and its gate opens for the other proxy
 		addBackend = append(addBackend, "--pop", "pop-0")
 	}
-	return serve, runAtFirstPOP(serve[0], dir, addBackend, []string{"service", "set", "bench", "--http", "--mode", "tcp"})
+	return serve, runAtFirstPOP(serve[0], dir, addBackend, t.withOption("service", "set", "bench", "--http", "--mode", "tcp"))
 }
 
 // serveCrowd does a job in the helper, which ends after it.
@@ -240,7 +247,7 @@ func serveCrowd(job crowdJob) crowdResult {
 		return crowdResult{Err: err.Error()}
 	}
 	job.startApp(ln)
-	client, limit := &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: 100}}, time.Now().Add(launchLimit)
+	client, limit := &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: 100}}, time.Now().Add(trialLaunchLimit)
 	for _, proxy := range job.Proxies {
 		for err := visit(client, proxy); err != nil; err = visit(client, proxy) {
 			if time.Sleep(workTime); time.Now().After(limit) {
@@ -249,7 +256,7 @@ func serveCrowd(job crowdJob) crowdResult {
 		}
 	}
 	time.Sleep(1500 * time.Millisecond) // until the POPs have reported to each other
-	if job.IsRush {
+	if job.Patience > 0 {
 		return job.rush(client)
 	}
 	return job.visitAll(client)

@@ -191,7 +191,7 @@ func (in *instance) awaitReply(ctx context.Context, begin time.Time) error {
 func (t *target) exchange(ctx context.Context, c net.Conn) error {
 	defer c.Close()
 	switch t.layer {
-	case layerHTTPS, layerSite, layerCache, layerToSocket, layerToTLS, layerPHP, layerLogin:
+	case layerHTTPS, layerSite, layerCache, layerToSocket, layerToTLS, layerPHP, layerLogin, layerPair:
 		return getPage(ctx, c, 1)
 	case layerTLS:
 		return echoByTLS(ctx, c)

@@ -50,7 +50,8 @@ func runRole(role string) int {
 	case roleCrowd:
 		err = child.AnswerEach(serveCrowd)
 	case roleFault:
-		err = child.AnswerEach(serveFault)
+		runtime.GOMAXPROCS(1) // many run side by side
+		err = child.AnswerEach(new(faultySite).do)
 	default:
 		err = fmt.Errorf("unknown role %q", role)
 	}

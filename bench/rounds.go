@@ -25,7 +25,7 @@ func (r *rig) measure(ctx context.Context, targets []*target) (*results, error) 
 	res := newResults(r.cfg.measures, newEnvironment(r.cfg, targets))
 	for round := range r.cfg.rounds {
 		for _, m := range r.cfg.measures {
-			measured := byLayer[m.layer]
+			measured := m.participants(byLayer[m.layer])
 			if len(measured) == 0 {
 				continue
 			}

@@ -18,7 +18,9 @@ const dripInterval = 4 * time.Second
 func slowMeasure() measure {
 	return measure{
 		name: "slow", measureOne: measureBesideSlowClients,
-		length: func(window time.Duration) time.Duration { return 2 * (window + warmUpTime(window)) },
+		length: func(cfg config, targets int) time.Duration {
+			return time.Duration(2*targets) * (cfg.window + warmUpTime(cfg.window))
+		},
 		figures: []figures.Figure{
 			{Key: "slow.p99", Title: "a client beside 4,000 slow ones: p99", Unit: "µs"},
 			{Key: "slow.times", Title: "  times as long as without them", Digits: 2},

@@ -28,6 +28,8 @@ const (
 	edgeproxyWebsite   = "edgeproxy-website"   // for HTTPS, its service has --website
 	edgeproxyRoutes    = "edgeproxy-routes"    // for HTTPS, its service has 200 routes
 	edgeproxyLimit     = "edgeproxy-limit"     // as edgeproxy-routes, and the page has a rate limit
+	edgeproxyRetry     = "edgeproxy-retry"     // its service has --retry
+	edgeproxyQueue     = "edgeproxy-queue"     // its service has --queue-timeout 1s
 	edgeproxyBefore    = "edgeproxy-before"    // the binary of -before
 	haproxy            = "haproxy"
 	nginx              = "nginx"
@@ -38,7 +40,7 @@ const (
 	direct             = "direct" // no proxy: shows the limit of the load generator and the backends
 )
 
-var defaultTargets = []string{edgeproxy, edgeproxyGoroutine, haproxy, haproxyDefault, nginx, nginxDefault, caddy, caddyDefault}
+var defaultTargets = []string{edgeproxy, edgeproxyGoroutine, edgeproxyRetry, edgeproxyQueue, haproxy, haproxyDefault, nginx, nginxDefault, caddy, caddyDefault}
 
 // threads is the number of threads or workers of each proxy.
 const threads = 2
@@ -92,7 +94,7 @@ func findTargets(ctx context.Context, cfg config, dir string) ([]*target, error)
 		t := &target{name: name, twins: make(map[layer]*target)}
 		var err error
 		switch name {
-		case edgeproxy, edgeproxyWebsite, edgeproxyRoutes, edgeproxyLimit:
+		case edgeproxy, edgeproxyWebsite, edgeproxyRoutes, edgeproxyLimit, edgeproxyRetry, edgeproxyQueue:
 			err = t.useEdgeproxy(ctx, cfg.edgeproxy, dir, "auto")
 		case edgeproxyGoroutine:
 			err = t.useEdgeproxy(ctx, cfg.edgeproxy, dir, "goroutine")
@@ -184,7 +186,9 @@ func (t *target) useEdgeproxy(ctx context.Context, path, dir, relay string) erro
 			fmt.Sprintf("GOMAXPROCS=%d", threads))
 		return cmd, nil
 	}
-	if t.name != edgeproxyGoroutine { // goroutines serve TLS and HTTP with either relay
+	if option, ok := serviceOptions[t.name]; ok {
+		t.addOptionTwins(ctx, bin, option.flags[0])
+	} else if t.name != edgeproxyGoroutine { // goroutines serve TLS and HTTP with either relay
 		t.addEdgeproxyTwins(ctx, bin)
 	}
 	return nil
