@@ -21,9 +21,21 @@ var westernAsia = sync.OnceValue(func() (all []geo.Place) {
 // placeClients prepares the table for regionOf.
 func (t *Table) placeClients(keepsNear bool) {
 	t.keepsNear = keepsNear && t.Snapshot.Self.Position.Known()
+	if t.keepsNear {
+		t.locateRegions()
+	}
 	t.placeWesternAsia()
 	if t.withoutPOPs != nil {
 		t.withoutPOPs.placeClients(keepsNear)
+	}
+}
+
+// locateRegions places the regions as DNS does, so that us-east-1 is at us unless it has a position.
+func (t *Table) locateRegions() {
+	for _, p := range t.allBackends() {
+		for _, g := range p.groups {
+			g.located = g.region.Locate(t.Snapshot.Positions)
+		}
 	}
 }
 
@@ -108,7 +120,9 @@ func (t *Table) isNearFromAbroad(p *appBackends, client *geo.Place) bool {
 	if own == nil {
 		return false
 	}
-	near := p.near(client)
+	near := geo.Near(*client, len(p.groups), func(i int) (geo.Site, bool) {
+		return geo.Site{Region: p.groups[i].region, At: p.groups[i].located}, true
+	})
 	return near.Reaches(own.position) || near.Reaches(t.Snapshot.Self.Position) // DNS goes by the POP, which can be at the region's edge
 }
 

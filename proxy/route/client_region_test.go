@@ -86,6 +86,19 @@ func TestEachAppPlacesWesternAsiaByItsOwnBackends(t *testing.T) {
 	}
 }
 
+func TestKeepsNearPlacesARegionAtItsParent(t *testing.T) {
+	const own, other geo.Region = "us-central1", "sa-east-1"
+	snap := snapshot(own, backend("north", own), backend("south", other))
+	snap.Self.Position, snap.Positions = own.Locate(nil), map[geo.Region]geo.Vector{own: own.Locate(nil)}
+	r := newRouter(snap)
+	r.Tune(Tuning{KeepsNear: true})
+	for country, want := range map[string]string{"VE": "north", "AR": "south"} {
+		if got := r.Pick(from(country), nil, noon, 1).Backend.ID; got != want {
+			t.Errorf("%s goes to %s, want %s", country, got, want)
+		}
+	}
+}
+
 func TestKeepsNear(t *testing.T) {
 	pinned := from("VE")
 	pinned.Place.Pinned = true

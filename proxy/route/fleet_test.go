@@ -11,7 +11,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/mesh"
 )
 
-func replicas(n int, limit int64) (all []mesh.Backend) {
+func equalBackends(n int, limit int64) (all []mesh.Backend) {
 	for i := range n {
 		all = append(all, backend(fmt.Sprint("b", i), "sa", soft(100), hard(limit)))
 	}
@@ -103,7 +103,7 @@ func TestLimitHoldsAtEachReplica(t *testing.T) {
 			if n > maxClaims {
 				needs.Slow(t)
 			}
-			cr := newCrowd(replicas(n, 4), [3]int{3 * n, 3 * n, 3 * n})
+			cr := newCrowd(equalBackends(n, 4), [3]int{3 * n, 3 * n, 3 * n})
 			cr.run(4 * time.Second)
 			t.Logf("%d of %d requests began above the limit", cr.excess, cr.served)
 			if possible := 40 * n; cr.excess > 2+cr.served/500 || cr.served < possible*4/5 {
@@ -114,7 +114,7 @@ func TestLimitHoldsAtEachReplica(t *testing.T) {
 }
 
 func TestRisesNearALimitAreReportedAtOnce(t *testing.T) {
-	m := newSharingMesh(replicas(256, 3)...)
+	m := newSharingMesh(equalBackends(256, 3)...)
 	m.pick(0, 256, true)
 	m.pass(UrgentEvery)
 	if known := m.routers[1].Reported(m.now)[0].Connections(); known != 256 {
@@ -123,7 +123,7 @@ func TestRisesNearALimitAreReportedAtOnce(t *testing.T) {
 }
 
 func TestClaimedPlacesAreNotFreeWhenTheCountFalls(t *testing.T) {
-	m := newSharingMesh(replicas(1, 4)...)
+	m := newSharingMesh(equalBackends(1, 4)...)
 	m.routers[1].Learn(Report{POP: "0", Seq: math.MaxUint64 - 1, At: m.now, Counts: map[string]int64{"b0": 4}}, m.now)
 	notes := Notes{claimTopic: claimNotes(map[string]int64{"": 1, "b0": 4})}
 	m.routers[1].Learn(Report{POP: "0", Seq: math.MaxUint64, At: m.now, Counts: map[string]int64{"b0": 1}, Notes: notes}, m.now)
@@ -133,7 +133,7 @@ func TestClaimedPlacesAreNotFreeWhenTheCountFalls(t *testing.T) {
 }
 
 func TestCountsKeepUpWithTheTable(t *testing.T) {
-	m := newSharingMesh(replicas(600, 3)...)
+	m := newSharingMesh(equalBackends(600, 3)...)
 	m.pick(0, 600, true)
 	m.pass(time.Second)
 	m.closeAll(0)

@@ -1,0 +1,68 @@
+package route
+
+import (
+	"maps"
+	"sync"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/replicas"
+	"github.com/edgeproxy/edgeproxy/proxy/route/internal/findings"
+)
+
+// A replica that is replaced takes its Slot with it. So its row remembers that it has worked, and clients wait for the
+// next replica as they do for a backend that restarts.
+
+// spreadRows remembers when a working replica of each row last failed or left. All tables of a router share it.
+type spreadRows struct {
+	mu          sync.Mutex
+	workedUntil map[string]time.Time // by id of the row
+}
+
+// noteEnd records that a backend has worked until now. It ignores one that is no replica.
+func (rows *spreadRows) noteEnd(id string, now time.Time) {
+	if row, _, isReplica := replicas.ParseID(id); isReplica {
+		rows.mu.Lock()
+		defer rows.mu.Unlock()
+		rows.workedUntil[row] = now
+	}
+}
+
+// workedLately reports whether a row, or the row of a replica, has lost a working replica within the last minute.
+func (rows *spreadRows) workedLately(id string, now time.Time) bool {
+	if row, _, isReplica := replicas.ParseID(id); isReplica {
+		id = row
+	}
+	rows.mu.Lock()
+	defer rows.mu.Unlock()
+	return now.Sub(rows.workedUntil[id]) < findings.WorkedWithin
+}
+
+// update records the working replicas of old that t lacks, and forgets old entries.
+func (rows *spreadRows) update(old, t *Table, now time.Time) {
+	if t.layout == old.layout {
+		return
+	}
+	for i, s := range old.layout.slots {
+		if old.Snapshot.Backends[i].Row == "" {
+			continue
+		}
+		isDownOrLostVerdict := s.health.IsDown() || s.health.UncheckedSince() != 0 // Judge has noted when it last passed
+		if _, stays := t.layout.index(s.ID); !stays && !isDownOrLostVerdict && s.health.WorkedLately(now) {
+			rows.noteEnd(s.ID, now)
+		}
+	}
+	rows.mu.Lock()
+	defer rows.mu.Unlock()
+	maps.DeleteFunc(rows.workedUntil, func(_ string, at time.Time) bool { return now.Sub(at) >= findings.WorkedWithin })
+}
+
+// awaitsReplica reports whether a row that serves the client has no replica, but had a working one within the last minute.
+func (t *Table) awaitsReplica(q Query, now time.Time) bool {
+	for i := range t.Snapshot.Left {
+		row := &t.Snapshot.Left[i]
+		if replicas.Spreads(row) && row.Routable() && t.serves(row, q) && t.spreadRows.workedLately(row.ID, now) {
+			return true
+		}
+	}
+	return false
+}
