@@ -27,12 +27,18 @@ type zone struct {
 	records atomic.Pointer[[]string]
 	passing atomic.Value // string: the addresses that pass their check; unset: all
 	forIPv6 atomic.Value // string: "silence" or "failure" in the place of an answer
+
+	stale   atomic.Pointer[[]string] // replaces records in each fourth lookup, if set
+	lookups atomic.Int32             // questions for IPv4
 }
 
 func (z *zone) ServeDNS(w dns.ResponseWriter, q *dns.Msg) {
 	reply := new(dns.Msg).SetReply(q)
 	reply.RecursionAvailable = true
 	records := *z.records.Load()
+	if q.Question[0].Qtype == dns.TypeA && z.lookups.Add(1)%4 == 0 && z.stale.Load() != nil {
+		records = *z.stale.Load()
+	}
 	if how := z.forIPv6.Load(); how != nil && q.Question[0].Qtype == dns.TypeAAAA {
 		if records = nil; how == "silence" {
 			return

@@ -1,0 +1,45 @@
+package hostnames
+
+import (
+	"net/netip"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/edgeproxy/edgeproxy/internal/replicas"
+	"github.com/edgeproxy/edgeproxy/mesh"
+)
+
+// Docker passes the name of a stopped service to the host's resolver, which may fail instead of denying it. The next
+// container then gets the service's address.
+
+// dockerResolver is the DNS server of containers in a user-defined network.
+const dockerResolver = "127.0.0.11"
+
+// lastingAddrs returns the addresses that a name keeps while its lookups fail. In Docker, dead replicas are not among
+// them. Elsewhere they are, so that an app can restart during an outage of DNS.
+func (r *Resolver) lastingAddrs(name string, old answer) []netip.Addr {
+	if len(old.addrs) == 0 || !r.onlySpreads(name) || !r.isDockerName(name) {
+		return old.addrs
+	}
+	rows := r.rowsOf(name)
+	return slices.DeleteFunc(slices.Clone(old.ofReplicas().addrs), func(addr netip.Addr) bool {
+		// A disabled row keeps no address, because no check would notice its end.
+		mayLive := func(row mesh.Backend) bool { return row.Healthy && !r.cfg.IsDead(replicas.ID(row.ID, addr)) }
+		return !slices.ContainsFunc(rows, mayLive)
+	})
+}
+
+// isDockerName reports whether Docker itself would answer for the name if its container ran.
+func (r *Resolver) isDockerName(name string) bool {
+	if strings.Contains(name, ".") {
+		return false
+	}
+	conf, _ := os.ReadFile(r.resolvConf) // Docker always provides the file, and changes it when the container joins a network
+	for line := range strings.Lines(string(conf)) {
+		if words := strings.Fields(line); len(words) > 1 && words[0] == "nameserver" {
+			return words[1] == dockerResolver
+		}
+	}
+	return false
+}
