@@ -168,7 +168,7 @@ http {
 
 // tunedWait returns how long a tuned peer lets a request wait. Its client must still be there when the work is done.
 func (job crowdJob) tunedWait() time.Duration {
-	const margin = 100 * time.Millisecond
+	const margin = 200 * time.Millisecond
 	if job.Patience == 0 {
 		return 2 * time.Second // the visitors of the measure queue need more than one
 	}
