@@ -13,6 +13,7 @@ func (n *Node) configure() {
 	cfg := n.latest.Load()
 	s := settings.Proxy(cfg, int(n.serviceListeners.Load()))
 	n.server.Configure(s)
+	n.health.SetIdleTimeout(cfg.IdleTimeout)
 	n.gates.Off.Store(!cfg.OverloadGate)
 	n.server.Outliers().SetEnabled(cfg.Outliers)
 	n.server.RequestLog().Configure(n.cfg.DBPath+".requests", cfg.KeepRequests)

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/edgeproxy/edgeproxy/internal/ways"
 	"github.com/edgeproxy/edgeproxy/mesh"
@@ -52,6 +53,7 @@ func TestOptionsOfATarget(t *testing.T) {
 		"web/keep_alive_ms=5 web/reuse=safe api/reuse=always":              "web/keep_alive_ms=5 api/reuse=always",
 		"web/cache=1 web/early_hints=1 api/cache=0":                        "api/cache=false",
 		"web/cache=1 web/early_hints=1 api/early_hints=0":                  "web/cache=true api/early_hints=false",
+		"web/queue_timeout_secs=40":                                        "web/queue_timeout_secs=40",
 		"web/error_page=a api/error_page=b":                                "api/error_page=b",
 		"web/error_page=a api/error_page=b api/http=1.1":                   "web/error_page=a",
 		"web/buffer=1 web/reuse=safe web/compress=1 api/http=h2c":          "web/compress=true",
@@ -95,5 +97,26 @@ func TestMaintenanceAllocatesNothing(t *testing.T) {
 	way := ways.To(snap, new(snap.Service("web")), "api")
 	if n := testing.AllocsPerRun(10, func() { ways.Maintenance(snap, way.Site, way.Target) }); n > 0 {
 		t.Errorf("%v allocations for each request", n)
+	}
+}
+
+func TestJobTime(t *testing.T) {
+	for _, c := range []struct {
+		app, options string
+		seconds      float64
+	}{
+		{"web", "web/answer_timeout_secs=9", 0},
+		{"web", "web/long_jobs=1", 60},
+		{"web", "api/long_jobs=1", 0},
+		{"api", "web/long_jobs=1 web/answer_timeout_secs=9", 9},
+		{"api", "api/long_jobs=1 web/answer_timeout_secs=9", 9},
+		{"api", "web/long_jobs=1 api/long_jobs=0", 0},
+		{"next", "api/long_jobs=1 api/send_to=next api/answer_timeout_secs=7", 7},
+		{"api", "api/long_jobs=1 tcp/http=1.1 tcp/long_jobs=1 tcp/fallback=api tcp/answer_timeout_secs=99", 99},
+		{"tcp", "tcp/long_jobs=1", 0},
+	} {
+		if got := ways.JobTime(snapshotOf(t, c.options), c.app, time.Minute); got.Seconds() != c.seconds {
+			t.Errorf("%s with %s: %v, want %v s", c.app, c.options, got, c.seconds)
+		}
 	}
 }

@@ -143,6 +143,9 @@ func (c *comparer) awaitRounds(ctx context.Context, results <-chan round) (failu
 // playRound asks the suspect. After a failure it holds new visitors, sends to hasFailed, and asks the witness.
 func (c *comparer) playRound(ctx context.Context, r probeRequest, hasFailed chan<- struct{}) round {
 	reply := c.outliers.askWithin(ctx, r, r.roundTime(), nil)
+	if c.outliers.prober.excuses(r.backend, reply) {
+		reply.Outcome = outcome.NoData
+	}
 	if !reply.accuses() {
 		return round{suspect: reply}
 	}

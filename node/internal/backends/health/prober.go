@@ -151,6 +151,9 @@ func (p *Prober) CheckHome(ctx context.Context, page Page) HomeResult {
 			return HomeResult{IsOff: true}
 		}
 		reply, record := p.ask(ctx, r), p.state(b).Record
+		if p.excuses(b, reply) {
+			return HomeResult{IsOff: true}
+		}
 		if reply.Outcome == outcome.Served || !hasFailed {
 			result = HomeResult{Reply: reply, IsUntried: record.Trust == untried, TrialsFailSince: record.FailsSince}
 		}

@@ -220,7 +220,7 @@ func (m *Monitor) probeBackend(ctx context.Context, b *mesh.Backend) error {
 	check, down := m.checkOfLocked(b), m.downLocked(b.ID)
 	m.mu.Unlock()
 	if check.Kind != mesh.CheckOff && b.Through == "" {
-		if err := m.checker.Check(ctx, Target(m.router.Snapshot(), b, probeCheck)); err != nil {
+		if err := m.checkOnce(ctx, Target(m.router.Snapshot(), b, probeCheck)); err != nil {
 			return fmt.Errorf("%s: %w", b.ID, err)
 		}
 	} else if at, failures := m.router.LastConnect(b.ID); down || failures >= lostAfter && time.Since(at) < time.Minute {

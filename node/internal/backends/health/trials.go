@@ -79,10 +79,11 @@ func (t *trials) start(ctx context.Context, b *mesh.Backend, page Page, now time
 		t.room <- struct{}{}
 		reply := p.ask(ctx, r)
 		<-t.room
+		isExcused := p.excuses(b, reply)
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		state.isOnTrial = false
-		if ctx.Err() == nil {
+		if ctx.Err() == nil && !isExcused {
 			p.setLocked(state, state.afterTrial(reply, sinceLast, page, now))
 		}
 	})

@@ -1,0 +1,60 @@
+package health
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/health/checker"
+	"github.com/edgeproxy/edgeproxy/internal/checkerror"
+	"github.com/edgeproxy/edgeproxy/internal/outcome"
+	"github.com/edgeproxy/edgeproxy/internal/ways"
+	"github.com/edgeproxy/edgeproxy/mesh"
+)
+
+// A backend is busy if it gets long jobs and is at its hard limit. Its timeouts then prove nothing. Only the regular
+// checks limit that time, so they are what finds a worker that hangs.
+
+// SetIdleTimeout sets the time of a job whose service has no timeout.
+func (m *Monitor) SetIdleTimeout(d time.Duration) { m.idleTimeout.Store(int64(d)) }
+
+// busy implements checker.Config.Busy. It counts the slots of all POPs, also at a drained backend.
+func (m *Monitor) busy(id string) (jobTime time.Duration, served uint32) {
+	snap := m.router.Snapshot()
+	b, exists := snap.Backend(id)
+	if !exists || b.HardLimit == 0 {
+		return 0, 0
+	}
+	_, clients, _ := m.router.Load(b, time.Now())
+	if _, streams := m.router.Streams(id); clients-streams.Free < b.HardLimit {
+		return 0, 0
+	}
+	return ways.JobTime(snap, b.App, time.Duration(m.idleTimeout.Load())), visitsOf(m.router.Slots.Get(id)).served
+}
+
+// isBusy reports whether a backend is busy, and not down.
+func (m *Monitor) isBusy(id string) bool {
+	jobTime, _ := m.busy(id)
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return jobTime > 0 && !m.downLocked(id)
+}
+
+// checkOnce makes a check that is no verdict. A busy backend passes despite a timeout: a queue fills a new worker
+// before "enable --wait" can check it.
+func (m *Monitor) checkOnce(ctx context.Context, t checker.Target) error {
+	err := m.checker.Check(ctx, t)
+	if !errors.Is(err, checkerror.ErrTimeout) {
+		return err
+	}
+	b, exists := m.router.Snapshot().Backend(t.ID)
+	if isAddrInUse := exists && b.Addr == t.Addr; isAddrInUse && m.isBusy(t.ID) {
+		return nil
+	}
+	return err
+}
+
+// excuses reports whether a probe has timed out at a busy backend.
+func (p *Prober) excuses(b *mesh.Backend, r Reply) bool {
+	return r.Outcome == outcome.Timeout && p.monitor.isBusy(b.ID)
+}
