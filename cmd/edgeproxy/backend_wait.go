@@ -107,7 +107,8 @@ func (w *backendWait) poll(ctx context.Context, pop *api.Client, goal waitGoal, 
 			}
 			return nil
 		case time.Now().After(w.deadline):
-			return fmt.Errorf("backend %s is not %s after %s; gave up waiting for POP %s; %s", id, goal.name, w.limit, pending, goal.afterTimeout(list.POPs))
+			advice := goal.afterTimeout(list.POPs, endsDrained(ctx, pop, id))
+			return fmt.Errorf("backend %s is not %s after %s; gave up waiting for POP %s; %s", id, goal.name, w.limit, pending, advice)
 		case pending != shown && time.Since(shownAt) >= waitShowInterval:
 			shown, shownAt = pending, time.Now()
 			w.cli.printStderr(fmt.Sprintf("waiting until backend %s is %s: %s", id, goal.name, pending))
@@ -119,16 +120,31 @@ func (w *backendWait) poll(ctx context.Context, pop *api.Client, goal waitGoal, 
 }
 
 // afterTimeout returns the end of the timeout error, which says whether the backend was changed.
-func (g waitGoal) afterTimeout(pops []api.BackendAtPOP) string {
+func (g waitGoal) afterTimeout(pops []api.BackendAtPOP, endsStreams bool) string {
 	if g.before {
 		return "nothing was changed"
 	}
 	hasConnections := func(at api.BackendAtPOP) bool { return at.Connections > 0 }
-	if g.name == goalDrained.name && slices.ContainsFunc(pops, hasConnections) {
-		return "the change stays in place; to let a drain end WebSockets, streams and TCP connections, " +
-			"set --end-connections drained on the service of the backend's app (a route's target does not inherit it)"
+	switch {
+	case g.name != goalDrained.name || !slices.ContainsFunc(pops, hasConnections):
+		return "the change stays in place"
+	case endsStreams:
+		return "the change stays in place; a drain lets requests and jobs finish, so give a longer --wait"
 	}
-	return "the change stays in place"
+	return "the change stays in place; to let a drain end WebSockets, streams and TCP connections, " +
+		"set --end-connections drained on the service of the backend's app (a route's target does not inherit it)"
+}
+
+// endsDrained reports whether the service of a backend has --end-connections drained. It returns false if it cannot tell.
+func endsDrained(ctx context.Context, pop *api.Client, id string) bool {
+	b, err := pop.Backend(ctx, id)
+	if err != nil {
+		return false
+	}
+	services, _ := pop.Services(ctx) // none after an error
+	return slices.ContainsFunc(services, func(s api.Service) bool {
+		return s.App == b.App && strings.Contains(s.EndConnections, "drained")
+	})
 }
 
 // pending returns the POPs at which the goal does not hold, each with the reason, or "" if there are none.
