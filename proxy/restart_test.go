@@ -56,12 +56,19 @@ func newRestartable(t testing.TB) *restartable {
 func caseRestart(t *testing.T, start starter) {
 	worked, never := newRestartable(t), refusing()
 	for _, c := range []struct {
-		name   string
-		wait   time.Duration
-		addr   netip.AddrPort
-		served bool
-	}{{"restarted", patience, worked.addr, true}, {"not to be waited for", 0, worked.addr, false}, {"never worked", patience, never, false}} {
-		r := start(t, setup{Config: Config{Settings: Settings{BackendWait: c.wait}}, targets: []target{{id: "b", addr: c.addr}}})
+		name               string
+		wait, queueTimeout time.Duration
+		addr               netip.AddrPort
+		served             bool
+	}{
+		{"restarted", patience, 0, worked.addr, true},
+		{"awaited by its service", 0, patience, worked.addr, true},
+		{"not to be waited for", 0, 0, worked.addr, false},
+		{"never worked", patience, 0, never, false},
+	} {
+		port := App("")
+		port.routes.Load().tcp.QueueTimeout = c.queueTimeout
+		r := start(t, setup{Config: Config{Settings: Settings{BackendWait: c.wait}}, port: port, targets: []target{{id: "b", addr: c.addr}}})
 		if c.addr == worked.addr {
 			expect(t, dial(t, r.addr), "hello")
 			worked.stop()

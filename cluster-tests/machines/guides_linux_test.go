@@ -132,6 +132,7 @@ func allGuides(t *testing.T) map[string]guide {
 	}
 	delete(all, "guides/scale-out.md")  // it needs a Docker engine of its own: see TestScaleOutGuide in ../backends
 	delete(all, "guides/kubernetes.md") // see TestKubernetes in ../networks
+	delete(all, "guides/workers.md")    // see TestWorkersGuide in ../webapps
 	delete(all, "guides/logins.md")     // see TestLoginsGuide in ../webapps
 	return all
 }

@@ -57,6 +57,13 @@ func (r *Receiver) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	}
 }
 
+// Events returns all events so far.
+func (r *Receiver) Events() []string {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return slices.Clone(r.told)
+}
+
 // Await waits for an event, and returns all events and texts so far.
 func (r *Receiver) Await(t testing.TB, event string) (told []string, text string) {
 	t.Helper()

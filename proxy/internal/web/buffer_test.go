@@ -95,6 +95,7 @@ func TestAnswerFreesItsPlaceWhenTheAppHasFinished(t *testing.T) {
 		{"buffering off", "X-Accel-Buffering: No\r\n", 1 << 20, 1},
 		{"buffering on", "X-Accel-Buffering: yes\r\n", 1 << 20, 0},
 		{"short video", "Content-Type: video/mp4\r\n", 1 << 20, 0},
+		{"MJPEG", "Content-Type: Multipart/X-Mixed-Replace; boundary=x\r\n", 1 << 20, 1},
 		{"events", "Content-Type: text/event-stream\r\n", 1 << 20, 1},
 	} {
 		t.Run(c.name, func(t *testing.T) {

@@ -1,0 +1,156 @@
+package webapps
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"net/http"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
+	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
+)
+
+const (
+	workersGuide = "guides/workers.md"
+	// Without --long-jobs, quickCheck would take a busy worker down in 3 s, and the alert would follow within alertTime.
+	quickCheck = "http path=/health interval=200ms timeout=1s"
+	alertTime  = 10 * time.Second
+)
+
+// TestWorkersGuide takes running and waiting jobs of three POPs through the guide's deploy and an upgrade.
+func TestWorkersGuide(t *testing.T) {
+	needs.Declare(t, needs.Root, needsGunicorn, needs.Debian("iproute2", "nftables"))
+	m := newJobMesh(t)
+	blue, green := m.startWorker("3000"), m.startWorker("3001")
+	m.follow(harness.ReadSteps(t, workersGuide, "Add a worker"))
+	m.pops[0].MustRun(t, "service", "set", "jobs", "--health-check", quickCheck, "--end-connections", "drained")
+	team := m.addAlert()
+
+	m.submit(1, "first") // at another POP than the worker's checker
+	m.pops[0].WaitFor(t, func() error { return blue.CheckLine("JOB") })
+	for i := range m.pops {
+		m.submit(i, fmt.Sprint("queued", i))
+	}
+	m.awaitQueue(3)
+	if harness.WaitFor(alertTime, func() error { return m.pops[0].CheckState("jobs-blue", "down") }) == nil {
+		t.Fatal("the busy worker is down")
+	}
+
+	deploy := harness.ReadSteps(t, workersGuide, "Deploy")
+	m.follow(deploy[:1])
+	m.awaitQueue(2)
+	m.pops[0].MustRun(t, "backend", "drain", "jobs-blue") // so that it takes no further job
+	harness.AwaitReason(t, m.pops[0], "backend drain jobs-blue", "give a longer --wait")
+	m.finish("first")
+	m.follow(deploy[1:])
+
+	for _, p := range m.pops {
+		p.Upgrade(t)
+	}
+	m.submit(2, "last")
+	m.finish(m.jobs...)
+	m.clients.Wait()
+	harness.Eventually(t, harness.WaitTimeout, func() error { return m.checkEachRanOnce(blue.String() + green.String()) })
+	if events := team.Events(); len(events) > 0 {
+		t.Errorf("alerts were sent: %q", events)
+	}
+}
+
+// jobMesh is three POPs, each in its own network. The workers are beside the first.
+type jobMesh struct {
+	t       *testing.T
+	pops    []*harness.POP
+	network *harness.Network
+	dir     string // has a file for each job that may end
+	jobs    []string
+	clients sync.WaitGroup
+}
+
+func newJobMesh(t *testing.T) *jobMesh {
+	mesh, network := harness.NewNetMesh(t, 3, harness.LongConnectTimeout)
+	m := &jobMesh{t: t, pops: mesh.POPs, network: network, dir: t.TempDir()}
+	t.Cleanup(m.clients.Wait)
+	return m
+}
+
+// shell returns a command on the machine of the first POP.
+func (m *jobMesh) shell(command string) *exec.Cmd {
+	return exec.Command("ip", "netns", "exec", m.pops[0].Netns, "sh", "-ec", "exec "+command)
+}
+
+func (m *jobMesh) startWorker(port string) *harness.LogBuffer {
+	const gunicorn = "env PYTHONDONTWRITEBYTECODE=1 gunicorn --workers 1 --timeout 600 --chdir testdata jobs:application --bind 127.0.0.1:"
+	log := harness.StartServer(m.t, m.shell(gunicorn+port))
+	m.t.Cleanup(func() { m.finish(m.jobs...) })
+	m.pops[0].WaitFor(m.t, func() error { return log.CheckLine("Booting worker") })
+	return log
+}
+
+func (m *jobMesh) follow(steps []harness.GuideStep) {
+	for _, step := range steps {
+		cmd := m.shell(strings.Replace(step.Command, "sudo edgeproxy", harness.Binary, 1))
+		cmd.Env = m.pops[0].Env
+		mustRun(m.t, cmd)
+	}
+}
+
+func (m *jobMesh) addAlert() *harness.Receiver {
+	ln, err := net.Listen("tcp", m.network.HostAddr()+":0")
+	if err != nil {
+		m.t.Fatal(err)
+	}
+	team := harness.ServeReceiver(m.t, ln)
+	m.pops[0].MustRun(m.t, "alert", "add", "team", team.URL, "--after", "5s", "--app", "jobs")
+	return team
+}
+
+// submit sends a job to a POP. The job works until finish is called.
+func (m *jobMesh) submit(pop int, job string) {
+	m.jobs = append(m.jobs, job)
+	ctx, cancel := context.WithTimeout(m.t.Context(), 5*harness.WaitTimeout)
+	url, file := "http://"+m.network.Addr(pop)+":8000/run", filepath.Join(m.dir, job)
+	req, _ := http.NewRequestWithContext(ctx, http.MethodPost, url, strings.NewReader(file)) // the URL is valid
+	m.clients.Go(func() {
+		defer cancel()
+		res, err := (&http.Transport{DisableKeepAlives: true}).RoundTrip(req)
+		if err != nil || res.StatusCode != http.StatusOK {
+			m.t.Errorf("job %s: %v, %v", job, res, err)
+		}
+	})
+}
+
+func (m *jobMesh) finish(jobs ...string) {
+	for _, job := range jobs {
+		harness.Overwrite(m.t, filepath.Join(m.dir, job), nil)
+	}
+}
+
+// awaitQueue waits until the guide's query has this result.
+func (m *jobMesh) awaitQueue(want float64) {
+	metric, _, _ := strings.Cut(strings.TrimPrefix(harness.ReadBlock(m.t, workersGuide, "promql"), "sum("), "{")
+	m.pops[0].WaitFor(m.t, func() error {
+		sum := 0.0
+		for _, p := range m.pops {
+			sum += p.Metric(m.t, metric, `app="jobs"`)
+		}
+		if sum != want {
+			return fmt.Errorf("%v jobs wait, want %v", sum, want)
+		}
+		return nil
+	})
+}
+
+func (m *jobMesh) checkEachRanOnce(log string) error {
+	for _, job := range m.jobs {
+		if runs := len(harness.LinesWith(log, "JOB", "/"+job)); runs != 1 {
+			return fmt.Errorf("job %s has run %d times", job, runs)
+		}
+	}
+	return nil
+}
