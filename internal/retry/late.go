@@ -1,0 +1,60 @@
+package retry
+
+import "time"
+
+const (
+	// MinLate is the time before which no attempt is late.
+	MinLate = time.Second
+	// MaxQueueTime limits the wait for a slot at another backend.
+	MaxQueueTime = 5 * time.Second
+
+	lateFactor  = 3 // times the recent longest time of a kind
+	minPatience = 5 * time.Second
+	minSlow     = MinLate / 2 // a served request that took longer may have waited in a queue
+)
+
+// span is the time of a served request.
+type span struct{ began, ended time.Time }
+
+// showsQueue reports whether the request was ahead of an attempt, and has only just been served.
+func (s span) showsQueue(a Attempt, now time.Time) bool {
+	return s.began.Before(a.Began) && now.Sub(s.ended) < max(MinLate, s.ended.Sub(s.began)/2)
+}
+
+func (h history) lateAfter() time.Duration { return max(MinLate, lateFactor*h.longest) }
+
+// IsLate reports whether a read has waited so long that it is worth a repeat.
+func (l *Ledger) IsLate(a Attempt, now time.Time) bool {
+	l.lock(now)
+	defer l.mu.Unlock()
+	switch h := l.kinds.historyOf(a); {
+	case now.Sub(a.Began) < h.lateAfter():
+		return false
+	case l.lastSlow[a.Backend].showsQueue(a, now): // repeats would turn an overload into an outage
+		return false
+	default: // a kind that never had content may be an export, or the callback of a login
+		return h.hadContent || l.troubles[a.Backend].isFailing()
+	}
+}
+
+// Pause returns the time after which to ask IsLate again. It grows, so that long polls cost little.
+func (a Attempt) Pause(now time.Time) time.Duration { return now.Sub(a.Began) / 8 }
+
+// Patience returns how long the error of a read waits for its repeat.
+func (l *Ledger) Patience(a Attempt, now time.Time) time.Duration {
+	l.lock(now)
+	defer l.mu.Unlock()
+	return max(minPatience, l.kinds.historyOf(a).lateAfter())
+}
+
+// Abandoned records a read that has ended without a response or a repeat. After a long wait, that is a failure.
+func (l *Ledger) Abandoned(a Attempt, now time.Time) {
+	if now.Sub(a.Began) >= l.Patience(a, now) {
+		l.Failed(a, now)
+	}
+}
+
+// Accepts reports whether the status of a repeat replaces the first attempt.
+func (l *Ledger) Accepts(first Attempt, status int, now time.Time) bool {
+	return HasContent(status) || status < 500 && l.isFailing(first.Backend, now)
+}
