@@ -14,6 +14,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/internal/dialer"
 	"github.com/edgeproxy/edgeproxy/internal/outcome"
 	"github.com/edgeproxy/edgeproxy/internal/outlier"
+	"github.com/edgeproxy/edgeproxy/internal/retry"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 )
@@ -24,6 +25,9 @@ func (s *Server) Outcomes() map[string]outcome.Counts { return s.web.Outcomes.Co
 
 // Outliers returns the state of outlier ejection. Nothing is ejected unless its comparisons have a receiver.
 func (s *Server) Outliers() *outlier.Tracker { return s.web.Outliers }
+
+// Retries returns what the option retry knows about each service.
+func (s *Server) Retries() *retry.Ledgers { return &s.web.Retries }
 
 // Clients returns the source of Outcomes, for the POP that judges them.
 func (s *Server) Clients() *outcome.Apps { return &s.web.Outcomes }

@@ -62,7 +62,7 @@ func (w *statusWatch) run(ctx context.Context, clients []*client) {
 }
 
 // siteOfTarget has the service whose clients a route sends to an app.
-var siteOfTarget = map[string]string{"static": "website", "blog": "website", "stock": "website"}
+var siteOfTarget = map[string]string{"static": "website", "blog": "website", "stock": "website", "prices": "website"}
 
 var numbers = regexp.MustCompile(`[0-9]+`)
 

@@ -56,7 +56,7 @@ func TestProposedCheckTakesAFailingBackendOut(t *testing.T) {
 		}
 	})))
 	check := "http path=" + path + " status=200-499 interval=1s timeout=30s"
-	awaitWarningAfter(t, p, "GET "+path, "the backend near fails visitors", "edgeproxy service set web --health-check '"+check+"'")
+	awaitWarningAfter(t, p, "GET "+path, "the backend near fails visitors", "--retry", "edgeproxy service set web --health-check '"+check+"'")
 	p.MustRun(t, "service", "set", "web", "--health-check", check)
 	awaitResponse(t, p, "GET "+path, "served by far")
 	harness.WaitForWarning(t, p, false, "fails visitors")

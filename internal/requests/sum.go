@@ -32,13 +32,16 @@ type Sum struct {
 const (
 	Replayed  = "it asked for a replay at another backend"
 	LacksFile = "it has not served the file"
+
+	RepeatCancelled = "the repeat was cancelled"
+	RepeatNoBetter  = "the repeat got no better response"
 )
 
 // hasFailedAt reports whether the try with this index is a failure of its backend.
 func (r *Request) hasFailedAt(i int) bool {
 	try := r.GivenUp[i]
 	byClient := r.Status/100 == 4 && r.Cause != "" && !r.Failed && try.Backend == r.Backend && i == len(r.GivenUp)-1
-	return !byClient && try.Cause != Replayed && try.Cause != LacksFile
+	return !byClient && !slices.Contains([]string{Replayed, LacksFile, RepeatCancelled, RepeatNoBetter}, try.Cause)
 }
 
 func (s *Sum) add(r *Request) {

@@ -2,6 +2,7 @@ package retry
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -52,13 +53,17 @@ func (f Finding) WithoutPaths() Finding {
 	return f
 }
 
-// Findings returns those of all services, sorted by backend.
-func (ls *Ledgers) Findings(now time.Time) (all []Finding) {
+// Findings returns those of all services, sorted by backend. If services share a backend, a lasting finding wins.
+func (ls *Ledgers) Findings(now time.Time) []Finding {
+	byBackend := map[string]Finding{}
 	for _, l := range ls.All() {
-		all = append(all, l.findings(now)...)
+		for _, f := range l.findings(now) {
+			if !byBackend[f.Backend].IsLasting {
+				byBackend[f.Backend] = f
+			}
+		}
 	}
-	slices.SortFunc(all, func(a, b Finding) int { return cmp.Or(cmp.Compare(a.Backend, b.Backend), a.Since.Compare(b.Since)) })
-	return slices.CompactFunc(all, func(a, b Finding) bool { return a.Backend == b.Backend }) // services can share an app
+	return slices.SortedFunc(maps.Values(byBackend), func(a, b Finding) int { return cmp.Compare(a.Backend, b.Backend) })
 }
 
 func (l *Ledger) findings(now time.Time) (all []Finding) {
@@ -81,7 +86,7 @@ func (l *Ledger) findings(now time.Time) (all []Finding) {
 func (t *trouble) avoidedKinds(served kinds) (all []Example) {
 	for kind, s := range t.streaks {
 		worksElsewhere := s.risk == proven || served[kind].servedAt.After(s.first) // a success here ends the streak
-		if s.isLasting() && worksElsewhere {
+		if s.isLasting() && s.hasSeveral && worksElsewhere {
 			all = append(all, s.example)
 		}
 	}

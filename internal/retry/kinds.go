@@ -11,7 +11,7 @@ import (
 // folder also share one kind, such as /blog/*.
 
 // minPages is the number of pages with content that make a folder large.
-const minPages = 16
+const minPages = 8
 
 // kinds has the kinds that the app has served.
 type kinds map[outcome.Kind]history

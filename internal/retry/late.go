@@ -10,7 +10,8 @@ const (
 
 	lateFactor  = 3 // times the recent longest time of a kind
 	minPatience = 5 * time.Second
-	minSlow     = MinLate / 2 // a served request that took longer may have waited in a queue
+	minSlow     = MinLate / 2     // a served request that took longer may have waited in a queue
+	maxQueueGap = 5 * time.Second // between two such requests, or one long upload would excuse a hang for minutes
 )
 
 // span is the time of a served request.
@@ -18,7 +19,8 @@ type span struct{ began, ended time.Time }
 
 // showsQueue reports whether the request was ahead of an attempt, and has only just been served.
 func (s span) showsQueue(a Attempt, now time.Time) bool {
-	return s.began.Before(a.Began) && now.Sub(s.ended) < max(MinLate, s.ended.Sub(s.began)/2)
+	gap := min(max(MinLate, s.ended.Sub(s.began)/2), maxQueueGap)
+	return s.began.Before(a.Began) && now.Sub(s.ended) < gap
 }
 
 func (h history) lateAfter() time.Duration { return max(MinLate, lateFactor*h.longest) }
@@ -56,5 +58,6 @@ func (l *Ledger) Abandoned(a Attempt, now time.Time) {
 
 // Accepts reports whether the status of a repeat replaces the first attempt.
 func (l *Ledger) Accepts(first Attempt, status int, now time.Time) bool {
-	return HasContent(status) || status < 500 && l.isFailing(first.Backend, now)
+	isAboutPage := status < 500 && status != 408 && status != 429
+	return HasContent(status) || isAboutPage && l.isFailing(first.Backend, now)
 }

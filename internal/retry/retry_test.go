@@ -83,7 +83,7 @@ func pages(folder string, n int) (all []string) {
 
 func TestWhenAReadIsLate(t *testing.T) {
 	const never = time.Minute
-	largeFolder := func(s *site) { s.serve("a", pages("/blog/", 16)...) }
+	largeFolder := func(s *site) { s.serve("a", pages("/blog/", 8)...) }
 	for name, c := range map[string]struct {
 		before  func(*site)
 		request string
@@ -93,10 +93,11 @@ func TestWhenAReadIsLate(t *testing.T) {
 		"a slow kind":                  {func(s *site) { s.respond("b", cart, 304, 2*second) }, cart, 6 * second},
 		"a kind that was slow once":    {func(s *site) { s.respond("b", cart, 200, 2*second); s.serve("b", slices.Repeat([]string{cart}, 40)...) }, cart, second},
 		"a new kind":                   {func(s *site) { s.serve("a", news) }, cart, never},
+		"after a long upload":          {func(s *site) { s.serve("a", cart); s.respond("a", order, 200, time.Hour) }, cart, 5 * second},
 		"only redirects":               {func(s *site) { s.respond("a", cart, 302, 0) }, cart, never},
 		"a new kind, a burst":          {func(s *site) { s.rescue(news, ms, ms, ms) }, cart, never},
 		"a new kind, a failing one":    {func(s *site) { s.rescue(news, second, second) }, cart, second},
-		"a new page of a small folder": {func(s *site) { s.serve("a", pages("/blog/", 15)...) }, "GET /blog/new", never},
+		"a new page of a small folder": {func(s *site) { s.serve("a", pages("/blog/", 7)...) }, "GET /blog/new", never},
 		"a new page of a large folder": {largeFolder, "GET /blog/new", second},
 		"the same with a query":        {largeFolder, "GET /blog/export?all", never},
 		"beside a large folder":        {largeFolder, "GET /export", never},
@@ -160,7 +161,7 @@ func TestWhichRequestsAvoidABackend(t *testing.T) {
 		"clients leave soon":          {abandon(4 * second), nil},
 		"clients leave late":          {abandon(5 * second), []string{cart}},
 		"two pages of a large folder": {func(s *site) {
-			s.serve("a", pages("/", 16)...)
+			s.serve("a", pages("/", 8)...)
 			s.rescue("GET /one")
 			s.wait(second)
 			s.rescue("GET /two")
@@ -195,7 +196,7 @@ func TestWeakEvidenceUsesOnlySpareSlots(t *testing.T) {
 		if write.MayQueue != isFailing || late.MayQueue != isFailing || late.LeavesSlot == isFailing || !failed.MayQueue || failed.LeavesSlot {
 			t.Errorf("failing %t: a write %+v, a late read %+v, an error %+v", isFailing, write, late, failed)
 		}
-		for status, want := range map[int]bool{200: true, 304: true, 302: isFailing, 404: isFailing, 503: false} {
+		for status, want := range map[int]bool{200: true, 304: true, 302: isFailing, 404: isFailing, 429: false, 503: false} {
 			if s.Accepts(s.at("a", news), status, s.now) != want {
 				t.Errorf("failing %t: a repeat's %d must be accepted: %t", isFailing, status, want)
 			}
@@ -259,14 +260,22 @@ func TestFindings(t *testing.T) {
 		before func(*site)
 		want   string
 	}{
-		"one rescue":             {func(s *site) { s.rescue(cart + "?token=x") }, "a [GET /cart] writes:true lasting:false"},
-		"two kinds":              {func(s *site) { s.rescue(news, second); s.rescue(cart, second) }, "a [GET /cart GET /news] writes:true lasting:true"},
-		"repaired":               {func(s *site) { s.rescue(cart, second); s.serve("a", cart) }, ""},
-		"forgotten":              {func(s *site) { s.rescue(cart, second); s.wait(time.Minute) }, ""},
-		"removed":                {func(s *site) { s.rescue(cart, second); s.all.Keep(nil) }, ""},
-		"a third fails":          {failEvery(3), "a [GET /cart] writes:false lasting:true"},
-		"a hundredth fails":      {failEvery(100), ""},
-		"writes fail":            {func(s *site) { s.failTwice("a", order); s.serve("b", order) }, "a [POST /order] writes:false lasting:true"},
+		"one rescue":        {func(s *site) { s.rescue(cart + "?token=x") }, "a [GET /cart] writes:true lasting:false"},
+		"two kinds":         {func(s *site) { s.rescue(news, second); s.rescue(cart, second) }, "a [GET /cart GET /news] writes:true lasting:true"},
+		"repaired":          {func(s *site) { s.rescue(cart, second); s.serve("a", cart) }, ""},
+		"forgotten":         {func(s *site) { s.rescue(cart, second); s.wait(time.Minute) }, ""},
+		"removed":           {func(s *site) { s.rescue(cart, second); s.all.Keep(nil) }, ""},
+		"a third fails":     {failEvery(3), "a [GET /cart] writes:false lasting:true"},
+		"a hundredth fails": {failEvery(100), ""},
+		"writes fail":       {func(s *site) { s.failTwice("a", order); s.serve("b", order) }, "a [POST /order] writes:false lasting:true"},
+		"one slow write": {func(s *site) {
+			a := s.at("a", order)
+			for range 3 {
+				s.wait(second)
+				s.Failed(a, s.now)
+			}
+			s.serve("b", order)
+		}, ""},
 		"writes fail everywhere": {func(s *site) { s.serve("b", order); s.failTwice("a", order); s.failTwice("b", order) }, ""},
 	} {
 		s, got := newSite(), ""

@@ -9,7 +9,7 @@ import (
 
 const (
 	// A kind avoids a backend for a multiple of the time for which it has failed there. So one error moves no
-	// request of its kind, and a burst moves them for a moment.
+	// request of its kind, a burst moves them for a moment, and a write that hangs moves them until it is served.
 	avoidFactor = 4
 	maxAvoid    = 30 * time.Second
 	testGap     = 2 * time.Second // between the requests that test the backend afterwards
@@ -57,6 +57,9 @@ type streak struct {
 	example Example
 	risk    risk
 	until   time.Time // the kind avoids the backend
+
+	firstBegan time.Time
+	hasSeveral bool // attempts; one write that hangs is recorded again and again
 }
 
 // trouble has the recent failures of one backend.
@@ -64,7 +67,7 @@ type trouble struct {
 	all     failures
 	streaks map[outcome.Kind]*streak
 
-	rescues     failures // that still speak against writes
+	rescues     failures // while there are any, writes avoid the backend
 	rescuedKind outcome.Kind
 	successes   int // since the last rescue
 
@@ -79,10 +82,11 @@ func (t *trouble) addFailure(kinds []Attempt, r risk, now time.Time) {
 	for _, a := range kinds {
 		s := t.streaks[a.Kind]
 		if s == nil {
-			s = &streak{example: exampleOf(a)}
+			s = &streak{example: exampleOf(a), firstBegan: a.Began}
 			put(t.streaks, a.Kind, s)
 		}
 		s.add(now)
+		s.hasSeveral = s.hasSeveral || !a.Began.Equal(s.firstBegan)
 		s.risk, s.until = max(s.risk, r), now.Add(min(avoidFactor*s.length(), maxAvoid))
 	}
 }
@@ -117,7 +121,7 @@ func (t *trouble) expire(now time.Time) bool {
 // sparesWrites reports whether all writes avoid the backend, since no repeat could rescue them.
 func (t *trouble) sparesWrites() bool { return t.rescues.count > 0 }
 
-// isFailing reports whether more than a burst of rescues speaks against the backend. t may be nil.
+// isFailing reports whether the backend has needed more than a burst of rescues. t may be nil.
 func (t *trouble) isFailing() bool {
 	return t != nil && t.rescues.count >= failingAfter && t.rescues.isLasting()
 }

@@ -34,6 +34,9 @@ func (x *exchange) findSession() {
 		}
 	}
 	mayHaveSession := rest != nil || x.affinity.cookies != nil || h["Sec-Fetch-Dest"] != nil
+	if x.site.service.Retry && !x.site.service.AffinityCookie {
+		mayHaveSession = false // any backend can serve any request, so none waits for one that may hang
+	}
 	x.affinity.newToken, x.affinity.returns = "", false
 	x.goal.Session = sticky.Session{Waits: mayHaveSession, ByCookie: x.site.service.AffinityCookie, Token: x.affinity.tokenFor(x.site)}
 	if h["Mcp-Session-Id"] != nil && x.goal.Session.Token == "" { // an MCP client has a session, but keeps no cookies

@@ -31,8 +31,7 @@ func (x *exchange) awaitVerdict() bool {
 		return false
 	}
 	defer hold.End()
-	x.search.Withdraw()
-	x.server.queues.Release(x.choice, 0)
+	withdraw(x, x.choice)
 	x.choice = route.Choice{}
 	began := time.Now()
 	select {
@@ -91,6 +90,7 @@ func (x *exchange) asksForHome() bool {
 
 // noteResponse counts the header of a response for or against its backend.
 func (x *exchange) noteResponse(res *http.Response) {
+	x.site.retry.responded(x, res)
 	switch {
 	case isServerError(res.StatusCode) && res.Header["Retry-After"] == nil:
 		x.doubt(false)
@@ -117,6 +117,7 @@ func (x *exchange) noteCallStatus(h http.Header) {
 	}
 	switch status := h.Get("Grpc-Status"); status {
 	case grpcOK:
+		x.site.retry.served(x, http.StatusOK)
 		x.noteSuccess()
 	case grpcUnknown, grpcDeadlineExceeded, grpcInternal, grpcUnavailable, grpcDataLoss:
 		x.progress.callError = grpcServerErrors[status] // too late for a stream that has begun, which counts as served
@@ -152,6 +153,7 @@ func (x *exchange) doubtAfter(o outcome.Outcome) {
 // doubt starts a comparison of the request's last backend, if it has had one.
 func (x *exchange) doubt(byWait bool) {
 	if c := x.progress.choice; c.Backend != nil {
+		x.site.retry.doubted(x)
 		x.server.Outliers.Doubt(c.Backend, c.Slot, outlier.Cause{Client: x.route.Client.Addr(), ByWait: byWait}, time.Now())
 	}
 }

@@ -16,7 +16,8 @@
 //  4. Take the POP's cookies out. Remove the headers that only a POP may set, and set them (affinity.go, headers.go).
 //  5. If the service has a cache, answer from it, or send hints and go on to fill it (cache*.go, hints.go).
 //  6. Pick a backend and send the request. If that fails and it is safe, try the next (send.go). While a backend
-//     is suspected of failing everybody, wait for the verdict (outliers.go).
+//     is suspected of failing everybody, wait for the verdict (outliers.go). With the option retry, avoid a backend
+//     that fails such requests, and repeat a read that fails or is late (retry.go, repeat.go).
 //  7. If the app asks for it, or a directory lacks the file, send the request to another backend (replay.go, copies.go).
 //  8. Pass the answer on as it arrives; if the service buffers, read ahead of the client (answer.go).
 //  9. If the service compresses, encode each piece of a text on its way (compress.go).
@@ -47,6 +48,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/internal/outlier"
 	"github.com/edgeproxy/edgeproxy/internal/ratelimit"
 	"github.com/edgeproxy/edgeproxy/internal/requests"
+	"github.com/edgeproxy/edgeproxy/internal/retry"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/access"
 	"github.com/edgeproxy/edgeproxy/proxy/guard"
@@ -141,6 +143,7 @@ func (s *Settings) Forwards(addr netip.Addr) bool {
 type Server struct {
 	Outcomes   outcome.Apps // of requests; package proxy adds those of connections
 	Outliers   *outlier.Tracker
+	Retries    retry.Ledgers
 	RateLimits *ratelimit.Table
 	Cache      *cache.Store
 	Requests   *requests.Log

@@ -43,6 +43,7 @@ type rig struct {
 	serveConn   func(net.Conn)                       // replaces app, unless it is nil
 	dialMu      sync.Mutex                           // serializes the writes of early
 	early       web.Early                            // of the last dial
+	refusing    atomic.Pointer[string]               // the id of a backend that refuses connects
 	dials       atomic.Int64
 	arrived     atomic.Int64
 	descriptors atomic.Int64
@@ -101,6 +102,9 @@ func (r *rig) LinkID(string) uint32 { return 1 }
 
 func (r *rig) Dial(_ context.Context, to dialer.Target, _ time.Duration, early web.Early) (net.Conn, time.Duration, error) {
 	r.dials.Add(1)
+	if id := r.refusing.Load(); id != nil && *id == to.ID {
+		return nil, 0, net.ErrClosed
+	}
 	r.dialMu.Lock()
 	r.early = early
 	r.dialMu.Unlock()

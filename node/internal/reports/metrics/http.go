@@ -15,6 +15,9 @@ var (
 	descLimited     = desc("http_limited_total", "Requests that got status 429 from the rate limit or the ban of a route.", "app")
 	descReplays     = desc("http_replays_total", "Requests that were replayed elsewhere because the app responded with the header Fly-Replay.", "app")
 
+	descRepeats = desc("http_repeats_total", "Requests that --retry has repeated at another backend: rescued if the client got that response, otherwise in_vain.", "app", "result")
+	descMoved   = desc("http_moved_total", "Requests that --retry has kept from a backend that fails.", "app")
+
 	descQueued    = desc("http_queued_requests", "Requests that wait for a slot at a backend.", "app")
 	descAtGate    = desc("http_gate_waiting_requests", "Requests of all POPs that wait at this POP for a worker of an overloaded app.", "app")
 	descCancelled = desc("http_cancelled_requests", "Requests whose clients have left, and that hold a slot until their backend has finished.", "app")
@@ -41,6 +44,11 @@ func (c *collector) requests(counter func(*prometheus.Desc, float64, ...string),
 	out <- prometheus.MustNewConstMetric(descCacheSize, prometheus.GaugeValue, float64(c.parts.Server.CacheBytes()))
 	for app, o := range c.parts.Gates.Overloads(time.Now()) {
 		out <- prometheus.MustNewConstMetric(descAtGate, prometheus.GaugeValue, float64(o.Waiting), app)
+	}
+	for app, ledger := range c.parts.Server.Retries().All() {
+		counter(descRepeats, float64(ledger.Counts.Rescued.Load()), app, "rescued")
+		counter(descRepeats, float64(ledger.Counts.InVain.Load()), app, "in_vain")
+		counter(descMoved, float64(ledger.Counts.Moved.Load()), app)
 	}
 	for app, st := range c.parts.Server.Requests() {
 		for i, count := range st.Classes {

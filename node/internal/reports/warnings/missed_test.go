@@ -1,9 +1,11 @@
 package warnings
 
 import (
+	"slices"
 	"strings"
 	"testing"
 
+	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/internal/outcome"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/backends/health"
@@ -33,6 +35,20 @@ func TestMissedBackendRaisesNoAlarmByItself(t *testing.T) {
 		}
 		if got != c.want {
 			t.Errorf("%+v: the severity is %q", c, got)
+		}
+	}
+}
+
+func TestAvoidedBackendIsNamedWithItsKinds(t *testing.T) {
+	for want, isLasting := range map[string]bool{risk: true, advice: false} {
+		us, _ := twoPOPs()
+		causes["retry-hides-failures"](us)
+		us.facts.Avoided[0].IsLasting = isLasting
+		isRight := func(w api.Warning) bool {
+			return w.Severity == want && strings.Contains(w.Text, "(PUT /secret%E2%80%AE)") && strings.Contains(w.PathlessText, "(PUT)")
+		}
+		if all := us.list(); !slices.ContainsFunc(all, isRight) {
+			t.Errorf("no %s names the kind: %+v", want, all)
 		}
 	}
 }

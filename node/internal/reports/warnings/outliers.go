@@ -3,8 +3,11 @@ package warnings
 import (
 	"cmp"
 	"fmt"
+	"slices"
 
 	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/internal/outlier"
+	"github.com/edgeproxy/edgeproxy/internal/requests"
 	"github.com/edgeproxy/edgeproxy/internal/text/shellword"
 )
 
@@ -15,6 +18,26 @@ func ejectedBackends(v *view) (all []api.Warning) {
 		all = append(all, api.Warning{Severity: risk, App: e.Backend.App, Subject: id, Since: e.Since.UTC(),
 			Command: withRequests(v, e.Backend.App, "--backend "+shellword.Quote(id), "edgeproxy backend list"),
 			Text:    fmt.Sprintf("%s: the backend %s is ejected: %s; other backends get its clients until it works again", cmp.Or(e.Backend.App, "(no app)"), id, e.Why())})
+	}
+	return all
+}
+
+// avoidedBackends names each backend whose failures the option retry hides. A single error is only advice.
+func avoidedBackends(v *view) (all []api.Warning) {
+	for _, f := range v.Avoided {
+		b, exists := v.snap.Backend(f.Backend)
+		isEjected := slices.ContainsFunc(v.Outliers, func(e *outlier.Ejection) bool { return e.Backend.ID == f.Backend })
+		if !exists || !b.Routable() || isEjected {
+			continue
+		}
+		subject := fmt.Sprintf("%s: the backend %s ", b.App, b.ID)
+		w := api.Warning{App: b.App, Subject: b.ID, Since: f.Since.UTC(),
+			Text: subject + requests.Escape(f.String()), PathlessText: subject + f.WithoutPaths().String()}
+		w.Command = withRequests(v, b.App, "--backend "+shellword.Quote(b.ID), "edgeproxy backend list")
+		if !f.IsLasting {
+			w.Severity = advice
+		}
+		all = append(all, w)
 	}
 	return all
 }

@@ -70,7 +70,7 @@ func streamsHoldSlots(v *view) (all []api.Warning) {
 
 func streamsWarning(snap *mesh.Snapshot, app string, o occupancy.Sum) api.Warning {
 	text := fmt.Sprintf("%s: WebSockets and event streams hold %d of its %d slots; ", app, o.Streams, o.Slots)
-	if freesStreams(snap, app) {
+	if hasOption(snap, app, func(s mesh.Service) bool { return s.FreeStreams }) {
 		return api.Warning{App: app, Command: "edgeproxy backend list",
 			Text: text + "--free-streams does not reach streams from before an upgrade, so raise --hard until they have ended"}
 	}
@@ -78,9 +78,9 @@ func streamsWarning(snap *mesh.Snapshot, app string, o occupancy.Sum) api.Warnin
 		Text: text + "if they need no worker, as in Node or Go, set --free-streams; otherwise add workers and raise --hard"}
 }
 
-// freesStreams reports whether an app has the option free_streams, or inherits it from each site that leads to it.
-func freesStreams(snap *mesh.Snapshot, app string) bool {
+// hasOption reports whether an app has a switch on, or inherits it from each site that leads to it.
+func hasOption(snap *mesh.Snapshot, app string, isOn func(mesh.Service) bool) bool {
 	target, sites := snap.Service(app), ways.RoutedFrom(snap, app)
-	lacksOption := func(site string) bool { return !ways.Options(new(snap.Service(site)), &target).FreeStreams }
-	return target.FreeStreams || len(sites) > 0 && !slices.ContainsFunc(sites, lacksOption)
+	lacksOption := func(site string) bool { return !isOn(ways.Options(new(snap.Service(site)), &target)) }
+	return isOn(target) || len(sites) > 0 && !slices.ContainsFunc(sites, lacksOption)
 }
