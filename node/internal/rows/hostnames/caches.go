@@ -17,7 +17,7 @@ import (
 
 const (
 	maxRepeats    = 10          // further lookups for a missing replica; all miss one of two caches once in 1,024 times
-	repeatTimeout = time.Second // for all of them
+	repeatTimeout = time.Second // for all of them; only one fits if the server drops questions for IPv6 (see ipv6Wait)
 )
 
 // lookupInCaches is like lookup, but repeats it while a replica that may have sessions is missing. It returns the

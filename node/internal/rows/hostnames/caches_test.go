@@ -33,6 +33,13 @@ func (z *zone) dialPipe(context.Context, string, string) (net.Conn, error) {
 	return client, nil
 }
 
+// lookUpOutsideBubble lets package net make its global channels, which must not belong to a bubble.
+func lookUpOutsideBubble(t *testing.T) {
+	var z zone
+	z.records.Store(&[]string{name + " A 127.0.0.5"})
+	newResolver(t, &z).Resolve(t.Context(), name)
+}
+
 func TestLookupIsRepeatedForAMissingReplicaWithSessions(t *testing.T) {
 	const onlyNew, both = "[127.0.0.5]", "[127.0.0.4 127.0.0.5]"
 	fresh, stale := []string{name + " A 127.0.0.5"}, []string{name + " A 127.0.0.4"}
@@ -40,24 +47,23 @@ func TestLookupIsRepeatedForAMissingReplicaWithSessions(t *testing.T) {
 	other := mesh.Service{App: "shop", HTTP: mesh.HTTP1, AffinityCookie: true}
 	sender := other
 	sender.SendTo = mesh.Shares{{App: "db", Parts: mesh.AllParts}}
-	// Package net makes global channels at its first lookup, which must not belong to a bubble.
-	var first zone
-	first.records.Store(&fresh)
-	newResolver(t, &first).Resolve(t.Context(), name)
+	lookUpOutsideBubble(t)
 	for what, c := range map[string]struct {
 		service         mesh.Service
 		records         []string
 		known, reported string
+		inDoubt         bool
 		want            string
 		lookups         int32
 	}{
-		"in one cache":           {own, fresh, "127.0.0.4", "", both, 4},
-		"in no cache":            {own, fresh, "127.0.0.3", "", both, 1 + maxRepeats},
-		"denied by one cache":    {own, []string{}, "127.0.0.4", "", "[127.0.0.4]", 4},
-		"known to another POP":   {own, fresh, "127.0.0.5", "db@127.0.0.4", both, 4},
-		"none is missing":        {own, fresh, "127.0.0.5", "shop@127.0.0.4", onlyNew, 1},
-		"cookie of another app":  {other, fresh, "127.0.0.4", "", onlyNew, 1},
-		"cookie of a blue-green": {sender, fresh, "127.0.0.4", "", both, 4},
+		"in one cache":           {own, fresh, "127.0.0.4", "", false, both, 4},
+		"in no cache":            {own, fresh, "127.0.0.3", "", false, both, 1 + maxRepeats},
+		"denied by one cache":    {own, []string{}, "127.0.0.4", "", true, "[127.0.0.4]", 4},
+		"known to another POP":   {own, fresh, "127.0.0.5", "db@127.0.0.4", true, both, 4},
+		"other POP, no doubt":    {own, fresh, "127.0.0.5", "db@127.0.0.4", false, onlyNew, 1},
+		"none is missing":        {own, fresh, "127.0.0.5", "shop@127.0.0.4", true, onlyNew, 1},
+		"cookie of another app":  {other, fresh, "127.0.0.4", "", true, onlyNew, 1},
+		"cookie of a blue-green": {sender, fresh, "127.0.0.4", "", false, both, 4},
 	} {
 		virtualtime.Test(t, func(t *testing.T) {
 			var z zone
@@ -70,7 +76,7 @@ func TestLookupIsRepeatedForAMissingReplicaWithSessions(t *testing.T) {
 			}, zerolog.Nop())
 			r.answers[name] = answerWith(c.known)
 			r.Apply(&mesh.Snapshot{Backends: []mesh.Backend{spreadRow("db")}, Services: []mesh.Service{c.service}}, &mesh.Snapshot{})
-			r.refresh(t.Context(), name, true)
+			r.refresh(t.Context(), name, c.inDoubt)
 			if a := r.answer(name); fmt.Sprint(a.addrs) != c.want || a.failure != "" || z.lookups.Load() != c.lookups {
 				t.Errorf("%s: got %+v by %d lookups, want %s by %d", what, a, z.lookups.Load(), c.want, c.lookups)
 			}

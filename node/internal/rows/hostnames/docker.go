@@ -1,11 +1,14 @@
 package hostnames
 
 import (
+	"context"
 	"net/netip"
 	"os"
 	"slices"
 	"strings"
+	"time"
 
+	"github.com/edgeproxy/edgeproxy/internal/loops/sleep"
 	"github.com/edgeproxy/edgeproxy/internal/replicas"
 	"github.com/edgeproxy/edgeproxy/mesh"
 )
@@ -15,6 +18,24 @@ import (
 
 // dockerResolver is the DNS server of containers in a user-defined network.
 const dockerResolver = "127.0.0.11"
+
+// deathPoll is how often a slow lookup looks for dead replicas. Docker answers far sooner for a running container.
+const deathPoll = time.Second
+
+// lookupWhileAlive is lookupInCaches, but fails early if that removes a dead replica. By the end of a lookup that
+// times out, another container could pass the checks at its address.
+func (r *Resolver) lookupWhileAlive(ctx context.Context, name string, old answer, inDoubt bool) ([]netip.Addr, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	go func() {
+		for sleep.For(ctx, deathPoll) {
+			if len(r.lastingAddrs(name, old)) < len(old.ofReplicas().addrs) {
+				cancel()
+			}
+		}
+	}()
+	return r.lookupInCaches(ctx, name, old, inDoubt)
+}
 
 // lastingAddrs returns the addresses that a name keeps while its lookups fail. In Docker, dead replicas are not among
 // them. Elsewhere they are, so that an app can restart during an outage of DNS.

@@ -1,11 +1,17 @@
 package hostnames
 
 import (
+	"context"
 	"fmt"
+	"net"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/testaids/virtualtime"
+	"github.com/rs/zerolog"
 )
 
 func TestDeadReplicaEndsWhileLookupsFailOnlyInDocker(t *testing.T) {
@@ -40,4 +46,30 @@ func TestDeadReplicaEndsWhileLookupsFailOnlyInDocker(t *testing.T) {
 			t.Errorf("%s: got %s, want %s", what, got, c.want)
 		}
 	}
+}
+
+func TestReplicaThatDiesDuringASlowLookupEnds(t *testing.T) {
+	lookUpOutsideBubble(t)
+	virtualtime.Test(t, func(t *testing.T) {
+		start := time.Now()
+		r := New(Config{
+			Dial: func(ctx context.Context, _, _ string) (net.Conn, error) { <-ctx.Done(); return nil, ctx.Err() },
+			// Afterwards, another container passes the check.
+			IsDead: func(id string) bool {
+				return id == "db@10.0.0.1" && time.Since(start).Round(time.Second) == time.Second
+			},
+		}, zerolog.Nop())
+		r.resolvConf = filepath.Join(t.TempDir(), "resolv.conf")
+		if err := os.WriteFile(r.resolvConf, []byte("nameserver "+dockerResolver), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		row := spreadRow("db")
+		row.Host = "stopped"
+		r.answers[row.Host] = answerWith("10.0.0.1", "10.0.0.2")
+		applyRows(r, row)
+		r.refresh(t.Context(), row.Host, true)
+		if a := r.answer(row.Host); fmt.Sprint(a.addrs) != "[10.0.0.2]" || a.failure != errDNS.Error() {
+			t.Errorf("got %+v, want only the living replica", a)
+		}
+	})
 }
