@@ -46,8 +46,7 @@ func (rows *spreadRows) update(old, t *Table, now time.Time) {
 		if old.Snapshot.Backends[i].Row == "" {
 			continue
 		}
-		isDownOrLostVerdict := s.health.IsDown() || s.health.UncheckedSince() != 0 // Judge has noted when it last passed
-		if _, stays := t.layout.index(s.ID); !stays && !isDownOrLostVerdict && s.health.WorkedLately(now) {
+		if _, stays := t.layout.index(s.ID); !stays && s.stillWorks(now) {
 			rows.noteEnd(s.ID, now)
 		}
 	}
@@ -56,11 +55,22 @@ func (rows *spreadRows) update(old, t *Table, now time.Time) {
 	maps.DeleteFunc(rows.workedUntil, func(_ string, at time.Time) bool { return now.Sub(at) >= findings.WorkedWithin })
 }
 
+// stillWorks reports whether a replica has worked lately, and Judge has not noted its end.
+func (s *Slot) stillWorks(now time.Time) bool {
+	if s.health.IsDown() {
+		return false
+	}
+	if since := s.health.UncheckedSince(); since != 0 { // its checks may be off now, so only later clients count
+		return s.health.WorkedAfter(max(since, now.Add(-findings.WorkedWithin).UnixNano()))
+	}
+	return s.health.WorkedLately(now)
+}
+
 // awaitsReplica reports whether a row that serves the client has no replica, but had a working one within the last minute.
-func (t *Table) awaitsReplica(q Query, now time.Time) bool {
+func (w *restarts) awaitsReplica(t *Table, q Query, now time.Time) bool {
 	for i := range t.Snapshot.Left {
 		row := &t.Snapshot.Left[i]
-		if replicas.Spreads(row) && row.Routable() && t.serves(row, q) && t.spreadRows.workedLately(row.ID, now) {
+		if replicas.Spreads(row) && row.Routable() && t.serves(row, q) && w.rowWorkedLately(row.ID, now) {
 			return true
 		}
 	}

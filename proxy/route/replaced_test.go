@@ -40,6 +40,11 @@ func TestClientWaitsForARowWithoutReplicas(t *testing.T) {
 		"never worked": {func(*Router) {}, 0},
 		"passing":      {func(r *Router) { r.judge(noon.Add(-time.Hour), false, replica.ID) }, time.Minute},
 		"unchecked":    {func(r *Router) { r.served(t, webClient) }, time.Minute},
+		"upgraded":     {func(r *Router) { r.AssumeWorked(noon.Add(-15 * time.Second)) }, 45 * time.Second},
+		"checks turned off": {func(r *Router) {
+			r.Judge([]HealthStatus{{Backend: replica.ID, Unknown: true}}, noon.Add(-time.Hour))
+			r.served(t, webClient)
+		}, time.Minute},
 		"down": {func(r *Router) {
 			r.judge(noon.Add(-time.Hour), false, replica.ID)
 			r.judge(noon.Add(-40*time.Second), true, replica.ID)
