@@ -52,9 +52,9 @@ func TestRoundTripsDoNotMakeACloseSlow(t *testing.T) {
 	const ms = time.Millisecond
 	server := New(Config{}, route.NewRouter(route.NewAffinity(0, 0)), nil, zerolog.Nop())
 	for name, c := range map[string]struct {
-		through        string
-		line           closingLine
-		closes, atOnce bool
+		through         string
+		line            closingLine
+		closes, quickly bool
 	}{
 		"near forwarder":          {"", closingLine{lifetime: 240 * ms}, true, true},
 		"near timeout":            {"", closingLine{lifetime: 260 * ms}, true, false},
@@ -68,8 +68,8 @@ func TestRoundTripsDoNotMakeACloseSlow(t *testing.T) {
 	} {
 		virtualtime.Test(t, func(t *testing.T) {
 			server.dialer = &dialer.Dialer{TCP: c.line.Dial, Links: c.line}
-			if closes, atOnce := server.ProbeSilently(t.Context(), &mesh.Backend{Through: c.through}); closes != c.closes || atOnce != c.atOnce {
-				t.Errorf("%s: closes %t, at once %t", name, closes, atOnce)
+			if closes, quickly := server.ProbeSilently(t.Context(), &mesh.Backend{Through: c.through}); closes != c.closes || quickly != c.quickly {
+				t.Errorf("%s: closes %t, at once %t", name, closes, quickly)
 			}
 		})
 	}

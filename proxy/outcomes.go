@@ -223,8 +223,9 @@ func (s *Server) ClosesAtOnce(ctx context.Context, b *mesh.Backend) bool {
 	return closes
 }
 
-// ProbeSilently is ClosesAtOnce without a request. It also reports whether the close came too soon for a server's timeout.
-func (s *Server) ProbeSilently(ctx context.Context, b *mesh.Backend) (closes, atOnce bool) {
+// ProbeSilently is ClosesAtOnce without a request. closes allows the backend all of route.EarlyEnd. quickly means
+// within 250 ms plus round trips, which is too soon for a server's timeout.
+func (s *Server) ProbeSilently(ctx context.Context, b *mesh.Backend) (closes, quickly bool) {
 	return s.closesAfter(ctx, b, "")
 }
 
@@ -245,7 +246,7 @@ func wasReset(err error) bool {
 }
 
 // closesAfter is ProbeSilently, but sends the request unless that is "".
-func (s *Server) closesAfter(ctx context.Context, b *mesh.Backend, request string) (closes, atOnce bool) {
+func (s *Server) closesAfter(ctx context.Context, b *mesh.Backend, request string) (closes, quickly bool) {
 	conn, rtt, err := s.dial(ctx, dialer.To(b), s.settings.Load().ConnectTimeout)
 	if err != nil {
 		closes = wasReset(err)

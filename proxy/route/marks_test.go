@@ -23,7 +23,7 @@ var setMark = map[string]func(*Router){
 	"outlier":        func(r *Router) { r.EjectOutlier(r.table.Load().target("web-1").Backend, noon) },
 	"ends early":     func(r *Router) { r.setTrials(r.Slots.Get("web-1"), trialShare) },
 	"broken":         func(r *Router) { r.SetBroken("web-1", true) },
-	"hollow":         func(r *Router) { r.makeHollow("web-1"); r.Slots.Inherit("web-1", 1) },
+	"hollow":         func(r *Router) { r.Slots.Inherit("web-1", 1); r.makeHollow("web-1") },
 	"deserted":       func(r *Router) { r.makeHollow("web-1") },
 }
 

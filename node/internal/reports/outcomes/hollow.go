@@ -57,8 +57,8 @@ func (m *Monitor) probe(ctx context.Context, id string) (hollow, changed bool) {
 		hollow = m.server.ClosesAtOnce(ctx, b)
 	default:
 		closed := m.router.BeginProbe(id)
-		if closes, atOnce := m.server.ProbeSilently(ctx, b); closes {
-			return true, ctx.Err() == nil && closed(atOnce)
+		if closes, quickly := m.server.ProbeSilently(ctx, b); closes {
+			return true, ctx.Err() == nil && closed(quickly)
 		}
 	}
 	if !hollow {
