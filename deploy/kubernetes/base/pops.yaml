@@ -28,6 +28,14 @@ spec:
           whenUnsatisfiable: ScheduleAnyway
           labelSelector:
             matchLabels: { app.kubernetes.io/name: edgeproxy }
+      affinity: # a spread constraint for zones would turn both off on nodes without that label
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: topology.kubernetes.io/zone
+                labelSelector:
+                  matchLabels: { app.kubernetes.io/name: edgeproxy }
       containers:
         - name: pop
           image: edgeproxy

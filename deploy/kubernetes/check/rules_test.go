@@ -97,6 +97,11 @@ func (m *manifests) checkSelectors() {
 	for _, spread := range m.set.Spec.Template.Spec.TopologySpreadConstraints {
 		m.checkSelector("the spread over "+spread.TopologyKey, spread.LabelSelector)
 	}
+	if affinity := m.set.Spec.Template.Spec.Affinity; affinity != nil && affinity.PodAntiAffinity != nil {
+		for _, preferred := range affinity.PodAntiAffinity.PreferredDuringSchedulingIgnoredDuringExecution {
+			m.checkSelector("the anti-affinity", preferred.PodAffinityTerm.LabelSelector)
+		}
+	}
 	for _, s := range m.services {
 		m.checkSelector("Service "+s.Name, &meta.LabelSelector{MatchLabels: s.Spec.Selector})
 	}

@@ -19,6 +19,15 @@ spec:
       labels:
         app.kubernetes.io/name: edgeproxy
     spec:
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+          - podAffinityTerm:
+              labelSelector:
+                matchLabels:
+                  app.kubernetes.io/name: edgeproxy
+              topologyKey: topology.kubernetes.io/zone
+            weight: 100
       automountServiceAccountToken: false
       containers:
       - args:
