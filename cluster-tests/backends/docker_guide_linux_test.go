@@ -56,7 +56,10 @@ func newComposeStage(t *testing.T, file string) *composeStage {
 }
 
 func startComposeStage(t *testing.T) *composeStage {
-	s := newComposeStage(t, guideBlock(t, "docker.md", "services:"))
+	// The POP's upstream DNS server does not exist. So the name of a stopped service fails, as with systemd-resolved.
+	wait := harness.TimeLimit(t, 13*time.Second)
+	settings := fmt.Sprintf("dns: 127.0.0.1\n    environment: { EDGEPROXY_BACKEND_WAIT_SECS: %.0f,", wait.Seconds())
+	s := newComposeStage(t, strings.Replace(guideBlock(t, "docker.md", "services:"), "environment: {", settings, 1))
 	s.run(`echo "TOKEN=$(./edgeproxy keygen)" >.env && docker compose up -d --scale web=3`)
 	harness.Eventually(t, harness.StartupTimeout, func() error { _, err := s.try("docker compose exec -T pop /edgeproxy healthcheck"); return err })
 	s.run("docker compose exec -T pop /edgeproxy service add web --listen :8000 --mode tcp --http")
@@ -106,27 +109,54 @@ func (s *composeStage) expect(text string) {
 
 // underLoad runs a script, during which no request may fail.
 func (s *composeStage) underLoad(script string) {
+	defer s.startClients(http.MethodPost, "Method Not Allowed")() // the response of the app; a POST is never repeated
+	s.run(script)
+}
+
+// startClients sends requests until stop is called. Each response must contain a text.
+func (s *composeStage) startClients(method, want string) (stop func()) {
 	ctx, cancel := context.WithCancel(s.t.Context())
 	var clients sync.WaitGroup
-	defer clients.Wait()
-	defer cancel()
 	for range 4 {
 		clients.Go(func() {
 			for pace := time.Tick(50 * time.Millisecond); ctx.Err() == nil; <-pace {
-				if err := s.ask(http.MethodPost, "Method Not Allowed"); err != nil { // the answer of the app; a POST is never repeated
+				if err := s.ask(method, want); err != nil {
 					s.t.Error(err)
 					return
 				}
 			}
 		})
 	}
-	s.run(script)
+	return func() {
+		cancel()
+		clients.Wait()
+	}
 }
 
-// TestDockerGuide runs the Compose file and the release script of the guide, and then the other kinds of network
-// and a POP that is not root.
+// restartReplicas serves the app by its name, and stops it for 3 s. Each GET must wait for the app, and the POP must
+// drop the addresses, which Docker can give to other containers.
+func (s *composeStage) restartReplicas(version string) {
+	const pop = "docker compose exec -T pop /edgeproxy "
+	s.run(pop + "backend add named --app named --addr web:3000 --spread --wait 60s && " + pop + "service set web --to named --affinity-ttl 0")
+	defer s.run(pop + "service set web --to ''")
+	containers := s.run("docker compose ps -q web | xargs")
+
+	defer s.startClients(http.MethodGet, version)()
+	s.run("docker stop " + containers + " && sleep 3")
+	harness.Eventually(s.t, harness.WaitTimeout, func() error {
+		if list := s.run(pop + "backend list"); strings.Contains(list, "named@") {
+			return fmt.Errorf("a stopped container is still a replica:\n%s", list)
+		}
+		return nil
+	})
+	s.run("docker start " + containers)
+	s.expect(version)
+}
+
+// TestDockerGuide runs the Compose file and the release script of the guide, and then a restart with --spread,
+// the other kinds of network, and a POP that is not root.
 func TestDockerGuide(t *testing.T) {
-	needs.Declare(t, needs.Root, needs.Docker, needs.Debian("docker-compose"))
+	needs.Declare(t, needs.Root, needs.Docker, needs.Stopwatch, needs.Debian("docker-compose"))
 	s := startComposeStage(t)
 	s.expect("version-one")
 	s.importApp("two")
@@ -138,6 +168,7 @@ func TestDockerGuide(t *testing.T) {
 		until [ $(docker logs $agent 2>&1 | grep -c '"backend registered"') -ge 9 ]; do sleep 0.2; done`)
 	s.run("docker compose restart pop")
 	s.expect("version-two")
+	s.restartReplicas("version-two")
 
 	s.run("docker compose rm -sf web")
 	network := s.run(`docker network ls --format '{{.Name}}' | grep _default`)
