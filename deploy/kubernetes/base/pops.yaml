@@ -28,7 +28,8 @@ spec:
           whenUnsatisfiable: ScheduleAnyway
           labelSelector:
             matchLabels: { app.kubernetes.io/name: edgeproxy }
-      affinity: # a spread constraint for zones would turn both off on nodes without that label
+      # Prefers different zones. A second spread constraint would disable the one above on nodes without a zone label.
+      affinity:
         podAntiAffinity:
           preferredDuringSchedulingIgnoredDuringExecution:
             - weight: 100
