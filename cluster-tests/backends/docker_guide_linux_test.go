@@ -56,7 +56,7 @@ func newComposeStage(t *testing.T, file string) *composeStage {
 }
 
 func startComposeStage(t *testing.T) *composeStage {
-	// The POP's upstream DNS server does not exist. So the name of a stopped service fails, as with systemd-resolved.
+	// The POP's upstream DNS server does not exist. So the name of a stopped service fails, and is not denied.
 	wait := harness.TimeLimit(t, 13*time.Second)
 	settings := fmt.Sprintf("dns: 127.0.0.1\n    environment: { EDGEPROXY_BACKEND_WAIT_SECS: %.0f,", wait.Seconds())
 	s := newComposeStage(t, strings.Replace(guideBlock(t, "docker.md", "services:"), "environment: {", settings, 1))
@@ -133,8 +133,7 @@ func (s *composeStage) startClients(method, want string) (stop func()) {
 	}
 }
 
-// restartReplicas serves the app by its name, and stops it for 3 s. Each GET must wait for the app, and the POP must
-// drop the addresses, which Docker can give to other containers.
+// restartReplicas serves the app by its name, and stops it for 3 s. Each GET must wait for the app.
 func (s *composeStage) restartReplicas(version string) {
 	const pop = "docker compose exec -T pop /edgeproxy "
 	s.run(pop + "backend add named --app named --addr web:3000 --spread --wait 60s && " + pop + "service set web --to named --affinity-ttl 0")
@@ -142,15 +141,18 @@ func (s *composeStage) restartReplicas(version string) {
 	containers := s.run("docker compose ps -q web | xargs")
 
 	defer s.startClients(http.MethodGet, version)()
-	s.run("docker stop " + containers + " && sleep 3")
+	s.run("docker stop " + containers + " && sleep 3 && docker start " + containers)
+	s.expect(version)
+}
+
+// expectNoReplica waits until the POP has dropped the app's addresses, which Docker can give to other containers.
+func (s *composeStage) expectNoReplica() {
 	harness.Eventually(s.t, harness.WaitTimeout, func() error {
-		if list := s.run(pop + "backend list"); strings.Contains(list, "named@") {
+		if list := s.run("docker compose exec -T pop /edgeproxy backend list"); strings.Contains(list, "named@") {
 			return fmt.Errorf("a stopped container is still a replica:\n%s", list)
 		}
 		return nil
 	})
-	s.run("docker start " + containers)
-	s.expect(version)
 }
 
 // TestDockerGuide runs the Compose file and the release script of the guide, and then a restart with --spread,
@@ -171,6 +173,7 @@ func TestDockerGuide(t *testing.T) {
 	s.restartReplicas("version-two")
 
 	s.run("docker compose rm -sf web")
+	s.expectNoReplica()
 	network := s.run(`docker network ls --format '{{.Name}}' | grep _default`)
 	const run = "docker run -d --name app -l edgeproxy.app=web -l edgeproxy.port=3000 "
 	for name, script := range map[string]string{
