@@ -25,8 +25,7 @@ func (c *Checker) checkPatiently(ctx context.Context, b *backend) (redirect stri
 	redirect, err = c.check(ctx, b.Target)
 	if c.busy != nil && errors.Is(err, checkerror.ErrTimeout) {
 		if left := c.jobTimeLeft(b); left > 0 && c.isListening(ctx, b.Target) {
-			redirect, err = c.awaitJob(ctx, b, left)
-			isExcused = err != nil // the next check decides
+			redirect, isExcused, err = c.awaitJob(ctx, b, left)
 		}
 	}
 	if err == nil {
@@ -47,8 +46,9 @@ func (c *Checker) jobTimeLeft(b *backend) time.Duration {
 	return jobTime - time.Since(b.busy.since)
 }
 
-// awaitJob makes a check with a longer timeout. It fails early if the backend is no longer busy.
-func (c *Checker) awaitJob(ctx context.Context, b *backend, timeout time.Duration) (redirect string, err error) {
+// awaitJob makes a check with a longer timeout. It gives up early if the backend is no longer busy.
+// Only that and a timeout are excused: the next check decides then.
+func (c *Checker) awaitJob(ctx context.Context, b *backend, timeout time.Duration) (redirect string, isExcused bool, err error) {
 	c.addRunning(b, -1) // busy backends must not delay the checks of others
 	defer c.addRunning(b, 1)
 	ctx, cancel := context.WithCancel(ctx)
@@ -63,7 +63,9 @@ func (c *Checker) awaitJob(ctx context.Context, b *backend, timeout time.Duratio
 	})
 	patient := b.Target
 	patient.Check.Timeout = timeout
-	return c.check(ctx, patient)
+	redirect, err = c.check(ctx, patient)
+	hasGivenUp := err != nil && ctx.Err() != nil
+	return redirect, hasGivenUp || errors.Is(err, checkerror.ErrTimeout), err
 }
 
 func (c *Checker) addRunning(b *backend, n int) {

@@ -19,7 +19,7 @@ const jobTime = 2 * time.Minute
 
 // worker responds to checks only when a job ends.
 type worker struct {
-	jobEnds             chan struct{}
+	jobEnds             chan string // the status for the check
 	isIdle, hasVanished atomic.Bool
 	served, checks      atomic.Uint32
 }
@@ -44,18 +44,25 @@ func (w *worker) dial(ctx context.Context, _, _ string) (net.Conn, error) {
 		}
 		w.checks.Add(1)
 		select {
-		case <-w.jobEnds:
-			_, _ = io.WriteString(far, "HTTP/1.1 204 OK\r\n\r\n")
+		case status := <-w.jobEnds:
+			_, _ = io.WriteString(far, "HTTP/1.1 "+status+" X\r\n\r\n")
 		case <-ctx.Done():
 		}
 	}()
 	return near, nil
 }
 
+func (w *worker) failBetweenJobs() {
+	for range target(0).Check.Fall {
+		time.Sleep(10 * time.Second)
+		w.jobEnds <- "503"
+	}
+}
+
 // withWorkers checks n backends that all behave like w.
 func withWorkers(t *testing.T, n int, test func(t *testing.T, c *Checker, w *worker)) {
 	virtualtime.Test(t, func(t *testing.T) {
-		w := &worker{jobEnds: make(chan struct{})}
+		w := &worker{jobEnds: make(chan string)}
 		c := New(Config{Dial: w.dial, Busy: w.busy}, zerolog.Nop())
 		for i := range n {
 			b := target(i)
@@ -74,8 +81,9 @@ func TestBusyWorkerIsUpUntil(t *testing.T) {
 		upFor        time.Duration // from then on
 	}{
 		"its job time ends":               {func(*worker) {}, jobTime - time.Minute},
-		"the time of its next job ends":   {func(w *worker) { w.jobEnds <- struct{}{} }, jobTime},
+		"the time of its next job ends":   {func(w *worker) { w.jobEnds <- "204" }, jobTime},
 		"a job time has had no responses": {func(w *worker) { w.served.Add(1) }, 2*jobTime - time.Minute},
+		"it responds with 503":            {(*worker).failBetweenJobs, 0},
 		"it has a free slot":              {func(w *worker) { w.isIdle.Store(true) }, 0},
 		"it accepts no connection":        {func(w *worker) { w.hasVanished.Store(true) }, 0},
 	} {

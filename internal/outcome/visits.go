@@ -7,15 +7,27 @@ import "sync/atomic"
 type Visits struct {
 	served, homePages, failed atomic.Uint32
 	isFresh                   atomic.Bool // Touch was called since Mark
+	hasLostJob                atomic.Bool
 	trouble                   atomic.Pointer[Trouble]
 }
 
 // AddServed counts a status below 400.
 func (v *Visits) AddServed(isHomePage bool) {
+	v.SetLostJob(false)
 	if v.served.Add(1); isHomePage {
 		v.homePages.Add(1)
 	}
 }
+
+// SetLostJob records that a long job has timed out, or with false that the backend responds again.
+func (v *Visits) SetLostJob(isLost bool) {
+	if v.hasLostJob.Load() != isLost { // most calls need no write
+		v.hasLostJob.Store(isLost)
+	}
+}
+
+// HasLostJob reports whether a long job has timed out, and the backend has served nothing since.
+func (v *Visits) HasLostJob() bool { return v.hasLostJob.Load() }
 
 // Touch reports whether this is its first call since Mark.
 func (v *Visits) Touch() bool { return !v.isFresh.Load() && v.isFresh.CompareAndSwap(false, true) }

@@ -1,6 +1,8 @@
 package web
 
 import (
+	"errors"
+	"os"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/internal/backlog"
@@ -30,16 +32,20 @@ func (x *exchange) keepsSlotIfCancelled() bool {
 // block. An app that watches its client sees the half-close.
 func (x *exchange) releaseWhenDone(c *keptConn) {
 	x.reportWaste()
-	queues, cancelled, choice, pickedAt := &x.server.queues, &x.site.counters.cancelled, x.choice, x.pickedAt
+	server, cancelled, choice, pickedAt := x.server, &x.site.counters.cancelled, x.choice, x.pickedAt
 	x.choice = route.Choice{}
 	cancelled.Add(1)
-	limit := max(maxCancelledTime, x.site.jobTime(x.request)-time.Since(pickedAt))
+	jobTime := x.site.jobTime(x.request)
+	limit := max(maxCancelledTime, jobTime-time.Since(pickedAt))
 	go func() {
 		if c.SetDeadline(time.Now().Add(limit)) == nil && closeWrite(c.Conn) == nil { // with TLS, a half-close can block
-			_, _ = c.in.Peek(1) // any result ends the wait
+			_, err := c.in.Peek(1) // any result ends the wait
+			if jobTime > 0 && errors.Is(err, os.ErrDeadlineExceeded) {
+				server.noteLostJob(choice)
+			}
 		}
 		c.Close()
-		queues.Release(choice, time.Since(pickedAt))
+		server.queues.Release(choice, time.Since(pickedAt))
 		cancelled.Add(-1)
 	}()
 }

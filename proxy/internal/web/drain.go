@@ -32,8 +32,10 @@ const (
 // grpcServerErrors names the statuses that count like a 5xx. Healthy apps send UNKNOWN and DEADLINE_EXCEEDED too.
 var grpcServerErrors = map[string]string{grpcInternal: "INTERNAL", grpcUnavailable: "UNAVAILABLE", grpcDataLoss: "DATA_LOSS"}
 
-// EndStreams is End for WebSockets, event streams and streaming calls. Other requests go on. The events of a job end
-// only when all calls have matched them for resultTime, so the caller must repeat the call.
+// EndStreams is End for WebSockets, event streams and streaming calls. Other requests go on.
+//
+// Call it repeatedly during a drain: the event stream of a job ends resultTime after its first match. That time restarts
+// if the stream stops matching. An old process hears of no enable, so a second drain may end its streams sooner.
 func (c *Client) EndStreams(matches func(Route) bool) []Route {
 	return c.end(errDrained, func(x *exchange) bool {
 		if !x.isStreamLocked() || !matches(x.route) {

@@ -4,6 +4,9 @@ import (
 	"cmp"
 	"net/http"
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/outlier"
+	"github.com/edgeproxy/edgeproxy/proxy/route"
 )
 
 // A job is a POST to a service with the option long_jobs. Its wait says nothing about the backend (outcome.go), it keeps
@@ -18,4 +21,11 @@ func (s *Site) jobTime(r *http.Request) time.Duration {
 		return 0
 	}
 	return cmp.Or(s.service.AnswerTimeout, s.service.IdleTimeout, s.server.Settings().IdleTimeout)
+}
+
+// noteLostJob starts a comparison of a backend at which a job has timed out. A queue keeps a hung worker full,
+// so being full no longer excuses its probes.
+func (s *Server) noteLostJob(c route.Choice) {
+	c.Slot.Visits().SetLostJob(true)
+	s.Outliers.Doubt(c.Backend, c.Slot, outlier.Cause{ByWait: true}, time.Now())
 }

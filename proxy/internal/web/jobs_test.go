@@ -16,6 +16,14 @@ const job = "POST /render HTTP/1.1\nHost: h\nContent-Length: 1\n\nx"
 
 func neverRespond(conn net.Conn, _ *http.Request) { _, _ = io.Copy(io.Discard, conn) }
 
+func (r *rig) expectLostJob(want bool) {
+	r.t.Helper()
+	visits := r.router.Slots.Get("a").Visits()
+	if _, _, failed := visits.Counts(); visits.HasLostJob() != want || want && failed == 0 {
+		r.t.Errorf("a job is lost: %v, with %d failures", visits.HasLostJob(), failed)
+	}
+}
+
 func TestSlotOfARequestThatIsGivenUp(t *testing.T) {
 	jobs := mesh.Service{LongJobs: true, AnswerTimeout: 4 * time.Minute}
 	for name, c := range map[string]struct {
@@ -44,8 +52,11 @@ func TestSlotOfARequestThatIsGivenUp(t *testing.T) {
 				}
 				time.Sleep(c.held - time.Second)
 				r.expectPlaces(1)
+				isJob := c.service.LongJobs && c.request == job
+				r.expectLostJob(isJob && !c.leaves)
 				time.Sleep(4 * time.Second)
 				r.expectPlaces(0)
+				r.expectLostJob(isJob)
 			})
 		})
 	}

@@ -12,8 +12,10 @@ import (
 	"github.com/edgeproxy/edgeproxy/mesh"
 )
 
-// A backend is busy if it gets long jobs and is at its hard limit. Its timeouts then prove nothing. Only the regular
-// checks limit that time, so they are what finds a worker that hangs.
+// A backend is busy if it gets long jobs and is at its hard limit. Its timeouts then prove nothing. A worker that hangs
+// is found after the time of one job: by the regular checks, or by the probes once a job has timed out.
+
+var errBusyUnchecked = errors.New("busy with a job, and has passed no check yet")
 
 // SetIdleTimeout sets the time of a job whose service has no timeout.
 func (m *Monitor) SetIdleTimeout(d time.Duration) { m.idleTimeout.Store(int64(d)) }
@@ -40,21 +42,25 @@ func (m *Monitor) isBusy(id string) bool {
 	return jobTime > 0 && !m.downLocked(id)
 }
 
-// checkOnce makes a check that is no verdict. A busy backend passes despite a timeout: a queue fills a new worker
-// before "enable --wait" can check it.
+// checkOnce makes a check that is no verdict. A busy backend that accepts connections passes despite a timeout:
+// a queue fills a worker before "enable --wait" can check it.
 func (m *Monitor) checkOnce(ctx context.Context, t checker.Target) error {
-	err := m.checker.Check(ctx, t)
-	if !errors.Is(err, checkerror.ErrTimeout) {
+	b, exists := m.router.Snapshot().Backend(t.ID)
+	if isAddrInUse := exists && b.Addr == t.Addr; !isAddrInUse || !m.isBusy(t.ID) {
+		return m.checker.Check(ctx, t)
+	}
+	if !t.Transport.IsSocket() { // first, because the check can use up ctx; without TLS, which needs the worker
+		if err := m.checker.Check(ctx, checker.Target{Addr: t.Addr, Proxy: t.Proxy, Check: probeCheck}); err != nil {
+			return err
+		}
+	}
+	if err := m.checker.Check(ctx, t); !errors.Is(err, checkerror.ErrTimeout) {
 		return err
 	}
-	b, exists := m.router.Snapshot().Backend(t.ID)
-	if isAddrInUse := exists && b.Addr == t.Addr; isAddrInUse && m.isBusy(t.ID) {
-		return nil
-	}
-	return err
+	return nil
 }
 
-// excuses reports whether a probe has timed out at a busy backend.
+// excuses reports whether a probe has timed out at a busy backend that has lost no job.
 func (p *Prober) excuses(b *mesh.Backend, r Reply) bool {
-	return r.Outcome == outcome.Timeout && p.monitor.isBusy(b.ID)
+	return r.Outcome == outcome.Timeout && p.monitor.isBusy(b.ID) && !p.router.Slots.Get(b.ID).Visits().HasLostJob()
 }

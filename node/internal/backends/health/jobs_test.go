@@ -1,9 +1,14 @@
 package health_test
 
 import (
+	"context"
+	"net"
 	"testing"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/gossip"
+	"github.com/edgeproxy/edgeproxy/internal/dialer"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/backends/health"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
@@ -44,10 +49,67 @@ func TestOnlyTimeoutsOfABusyWorkerAreExcused(t *testing.T) {
 
 			s.change(func(snap *mesh.Snapshot) { snap.Backends[0].Draining = true })
 			report(3)
-			check := mesh.Check{Kind: mesh.CheckHTTP, Path: "/", From: 200, Below: 400, Timeout: time.Second}
-			monitor := health.New(health.Config{DefaultCheck: check}, s.router, s, nil, zerolog.Nop())
-			if err := monitor.CheckNow(s.t.Context(), s.backend(s.near)); (err == nil) != c.isExcused {
+			if err := s.checkNear(s, true); (err == nil) != c.isExcused {
 				s.t.Errorf("the check for --wait returns %v", err)
+			}
+		})
+	}
+}
+
+type noFeed struct{}
+
+func (noFeed) UpdateHealth([]api.HealthState, time.Time) {}
+
+// checkNear makes the check for --wait. hasPassed means that another POP's verdict is up.
+func (s *shop) checkNear(network dialer.Overlay, hasPassed bool) error {
+	check := mesh.Check{Kind: mesh.CheckHTTP, Path: "/", From: 200, Below: 400, Timeout: time.Second}
+	monitor := health.New(health.Config{DefaultCheck: check}, s.router, network, noFeed{}, zerolog.Nop())
+	if hasPassed {
+		monitor.MergeRemote("us-1", gossip.Load{Seq: 1, Whole: true, Verdicts: map[string]gossip.LoadVerdict{"near": {Up: true}}}, time.Now())
+	}
+	return monitor.CheckNow(s.t.Context(), s.backend(s.near))
+}
+
+func (s *shop) giveNearAJob() {
+	s.change(func(snap *mesh.Snapshot) {
+		snap.Services[0].LongJobs, snap.Services[0].AnswerTimeout, snap.Backends[1].HardLimit = true, time.Hour, 1
+	})
+	s.router.Slots.Inherit("near", 1)
+}
+
+// firewall drops all packets.
+type firewall struct{ *shop }
+
+func (firewall) DialContext(ctx context.Context, _, _ string) (net.Conn, error) {
+	<-ctx.Done()
+	return nil, ctx.Err()
+}
+
+func TestBusyWorkerMustBeReachedAndHavePassed(t *testing.T) {
+	inShop(t, "for --wait", func(s *shop) {
+		s.giveNearAJob()
+		s.near.set(hangs)
+		unchecked, unreached, good := s.checkNear(s, false), s.checkNear(firewall{s}, true), s.checkNear(s, true)
+		if unchecked == nil || unreached == nil || good != nil {
+			s.t.Errorf("without a verdict: %v; behind a firewall: %v; otherwise: %v", unchecked, unreached, good)
+		}
+	})
+}
+
+func TestLostJobEndsTheExcuseUntilAResponse(t *testing.T) {
+	for name, then := range map[string]func(s *shop){
+		"nothing": func(*shop) {},
+		"visitor": func(s *shop) { s.browse("/a") },
+		"probe":   func(s *shop) { s.prober.CheckHome(s.t.Context(), s.page()) },
+	} {
+		inShop(t, name, func(s *shop) {
+			s.browse("/")
+			s.router.Slots.Get("near").Visits().SetLostJob(true)
+			then(s)
+			s.giveNearAJob()
+			s.breakNear(hangs)
+			if isEjected := s.await(true, 20*time.Second) >= 0; isEjected != (name == "nothing") {
+				s.t.Errorf("the worker is ejected: %v", isEjected)
 			}
 		})
 	}

@@ -119,6 +119,8 @@ func (p *Prober) ask(ctx context.Context, r probeRequest) Reply {
 	}
 	if state.passedAt = time.Now(); own.reply.Outcome != outcome.Served {
 		state.passedAt = time.Time{}
+	} else {
+		p.router.Slots.Get(r.backend.ID).Visits().SetLostJob(false)
 	}
 	return own.reply
 }
