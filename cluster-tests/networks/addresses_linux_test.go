@@ -3,8 +3,6 @@ package networks
 import (
 	"fmt"
 	"net/netip"
-	"os/exec"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -105,26 +103,13 @@ func TestAddressFollowsLateSeedName(t *testing.T) {
 	p.SetEnv("EDGEPROXY_JOIN", "lan.test,10.8.0.1")
 	addNetwork(t, p, "vpn", "10.8.0.2/24")
 	mustIP(t, p.Netns, "route replace default dev eth0")
-	hosts := useOnlyHostsFile(t, p)
+	hosts := harness.UseOnlyHostsFile(t, p)
 	observer.Start(t)
 	p.Launch(t)
 	p.WaitFor(t, func() error { return p.CheckMember(p.Node, "alive") })
 	waitForAddress(t, p, "10.8.0.2", harness.WaitTimeout)
 	harness.Overwrite(t, hosts, []byte(net.Addr(0)+" lan.test\n"))
 	waitForAddress(t, observer, net.Addr(1), harness.WaitTimeout)
-}
-
-// useOnlyHostsFile gives a POP an empty /etc/hosts and no name server. It returns the path of that file.
-func useOnlyHostsFile(t *testing.T, p *harness.POP) string {
-	t.Helper()
-	hosts := filepath.Join(p.Dir, "hosts")
-	harness.Overwrite(t, hosts, nil)
-	p.Wrap = func(cmd *exec.Cmd) {
-		const script = `mount --bind "$0" /etc/hosts && mount --bind /dev/null /etc/resolv.conf && exec "$@"`
-		wrapped := exec.Command("unshare", append([]string{"--mount", "sh", "-c", script, hosts}, cmd.Args...)...)
-		cmd.Path, cmd.Args = wrapped.Path, wrapped.Args
-	}
-	return hosts
 }
 
 // TestFloatingSeedIsNotAdvertised: the seed is an address that keepalived moves between the POPs. The default

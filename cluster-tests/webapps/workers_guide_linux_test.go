@@ -32,19 +32,11 @@ func TestWorkersGuide(t *testing.T) {
 	m.pops[0].MustRun(t, "service", "set", "jobs", "--health-check", quickCheck, "--end-connections", "drained")
 	team := m.addAlert()
 
-	m.submit(1, "first") // at another POP than the worker's checker
-	m.pops[0].WaitFor(t, func() error { return blue.CheckLine("JOB") })
-	for i := range m.pops {
-		m.submit(i, fmt.Sprint("queued", i))
-	}
-	m.awaitQueue(3)
-	if harness.WaitFor(alertTime, func() error { return m.pops[0].CheckState("jobs-blue", "down") }) == nil {
-		t.Fatal("the busy worker is down")
-	}
-
+	m.fill(blue, "first", "early")
+	m.finish(m.jobs[1:]...) // the new worker may pass its first check only after a job
 	deploy := harness.ReadSteps(t, workersGuide, "Deploy")
 	m.follow(deploy[:1])
-	m.awaitQueue(2)
+	m.fill(green, "second", "late")
 	m.pops[0].MustRun(t, "backend", "drain", "jobs-blue") // so that it takes no further job
 	harness.AwaitReason(t, m.pops[0], "backend drain jobs-blue", "give a longer --wait")
 	m.finish("first")
@@ -54,12 +46,18 @@ func TestWorkersGuide(t *testing.T) {
 		p.Upgrade(t)
 	}
 	m.submit(2, "last")
+	if harness.WaitFor(alertTime, func() error { return m.pops[0].CheckState("jobs-green", "down") }) == nil {
+		t.Fatal("the busy worker is down")
+	}
 	m.finish(m.jobs...)
 	m.clients.Wait()
 	harness.Eventually(t, harness.WaitTimeout, func() error { return m.checkEachRanOnce(blue.String() + green.String()) })
 	if events := team.Events(); len(events) > 0 {
 		t.Errorf("alerts were sent: %q", events)
 	}
+
+	m.follow([]harness.GuideStep{{Command: "sudo " + harness.ReadBlock(t, workersGuide, "sh")}})
+	harness.WaitForStateOnAll(t, harness.WaitTimeout, m.pops, "jobs@"+m.network.Addr(0), "up")
 }
 
 // jobMesh is three POPs, each in its own network. The workers are beside the first.
@@ -73,7 +71,11 @@ type jobMesh struct {
 }
 
 func newJobMesh(t *testing.T) *jobMesh {
-	mesh, network := harness.NewNetMesh(t, 3, harness.LongConnectTimeout)
+	mesh, network := harness.PlanNetMesh(t, 3, harness.LongConnectTimeout)
+	for _, p := range mesh.POPs {
+		harness.Overwrite(t, harness.UseOnlyHostsFile(t, p), []byte(network.Addr(0)+" worker\n"))
+	}
+	mesh.Start(t)
 	m := &jobMesh{t: t, pops: mesh.POPs, network: network, dir: t.TempDir()}
 	t.Cleanup(m.clients.Wait)
 	return m
@@ -85,7 +87,7 @@ func (m *jobMesh) shell(command string) *exec.Cmd {
 }
 
 func (m *jobMesh) startWorker(port string) *harness.LogBuffer {
-	const gunicorn = "env PYTHONDONTWRITEBYTECODE=1 gunicorn --workers 1 --timeout 600 --chdir testdata jobs:application --bind 127.0.0.1:"
+	const gunicorn = "env PYTHONDONTWRITEBYTECODE=1 gunicorn --workers 1 --timeout 600 --chdir testdata jobs:application --bind 0.0.0.0:"
 	log := harness.StartServer(m.t, m.shell(gunicorn+port))
 	m.t.Cleanup(func() { m.finish(m.jobs...) })
 	m.pops[0].WaitFor(m.t, func() error { return log.CheckLine("Booting worker") })
@@ -108,6 +110,17 @@ func (m *jobMesh) addAlert() *harness.Receiver {
 	team := harness.ServeReceiver(m.t, ln)
 	m.pops[0].MustRun(m.t, "alert", "add", "team", team.URL, "--after", "5s", "--app", "jobs")
 	return team
+}
+
+// fill gives the free worker a job, and then queues one at each POP.
+func (m *jobMesh) fill(worker *harness.LogBuffer, running, queued string) {
+	m.awaitQueue(0)
+	m.submit(1, running) // at another POP than the worker's checker
+	m.pops[0].WaitFor(m.t, func() error { return worker.CheckLine("/" + running) })
+	for i := range m.pops {
+		m.submit(i, fmt.Sprint(queued, i))
+	}
+	m.awaitQueue(3)
 }
 
 // submit sends a job to a POP. The job works until finish is called.
