@@ -36,10 +36,10 @@ func TestRetryAtEachKind(t *testing.T) {
 		serve   backendKind
 		fault   http.HandlerFunc
 	}{
-		"hang by h2c": {"--http=h2c", (*twoRegions).servePlain, hangUntilClientLeaves},
-		"TLS, strict": {"--http --hard 4", (*twoRegions).serveTLS, respondWith500},
-		"PHP":         {"--website", (*twoRegions).servePHP, respondWith500},
-		"behind 0.9":  {"--website --force", (*twoRegions).servePlain, respondWith500},
+		"hang by h2c":    {"--http=h2c", (*twoRegions).servePlain, hangUntilClientLeaves},
+		"TLS and strict": {"--http --hard 4", (*twoRegions).serveTLS, respondWith500},
+		"PHP":            {"--website", (*twoRegions).servePHP, respondWith500},
+		"behind 0.9":     {"--website --force", (*twoRegions).servePlain, respondWith500},
 	} {
 		t.Run(name, func(t *testing.T) {
 			if name == "PHP" {
@@ -49,9 +49,9 @@ func TestRetryAtEachKind(t *testing.T) {
 			s, m := planTwoRegions(t, 2)
 			front, back := s.pops[0], s.pops[1]
 			switch name {
-			case "TLS, strict":
+			case "TLS and strict":
 				for _, p := range s.pops {
-					p.Args = []string{"serve", "--strict-limits"}
+					p.Args = []string{"serve", "--strict-limits=on"}
 				}
 			case "behind 0.9":
 				back.Program = harness.BuildCommit(t, "75009954")
