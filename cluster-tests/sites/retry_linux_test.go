@@ -65,7 +65,7 @@ func TestRetryAtEachKind(t *testing.T) {
 			awaitResponse(t, front, "POST /order", "served by far")
 			awaitWarningAfter(t, front, "GET /stock", "the backend near fails requests", "GET /stock", "all writes")
 			harness.ExpectOutput(t, front, "explain 200.160.2.3 --app web --json", "so --retry sends")
-			harness.ExpectOutput(t, front, "requests --backend near --json", "so the request was repeated")
+			harness.ExpectOutput(t, front, "requests --backend near --limit 1000", "GET /stock (rescued)")
 			front.WaitFor(t, func() error { return front.Log.CheckLine("rescued", "so the request was repeated") })
 
 			s.fault.Store(nil)

@@ -65,8 +65,12 @@ func requestCells(r requests.Request, timeLayout string) []cell {
 	if r.Took > requests.Slow {
 		took.paint = yellow
 	}
+	request := cell{text: r.Method + " " + r.Path}
+	if r.WasRescued() {
+		request.text, request.paint = request.text+" (rescued)", yellow
+	}
 	return []cell{{text: r.Time.Local().Format(timeLayout)}, {text: clip(r.ID, shortID)}, {text: r.POP}, {text: r.Client.String()},
-		{text: r.App}, status, took, {text: r.Method + " " + r.Path}}
+		{text: r.App}, status, took, request}
 }
 
 // printList prints requests as a log has them, the latest last, unless the slowest were asked for.

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"math"
 	"net/netip"
+	"slices"
 	"strings"
 	"time"
 )
@@ -51,6 +52,14 @@ type Try struct {
 	Backend string `json:"backend"`
 	Took    Millis `json:"took_ms"`
 	Cause   string `json:"cause"`
+}
+
+// SoRepeated ends the cause of a Try in whose place the option retry has got another backend's response.
+const SoRepeated = ", so the request was repeated"
+
+// WasRescued reports whether a Try ends with SoRepeated.
+func (r *Request) WasRescued() bool {
+	return slices.ContainsFunc(r.GivenUp, func(t Try) bool { return strings.HasSuffix(t.Cause, SoRepeated) })
 }
 
 // Millis is a duration in milliseconds, with whole microseconds.

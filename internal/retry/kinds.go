@@ -23,6 +23,8 @@ type history struct {
 	pages      int // of a folder
 }
 
+func (h history) isNew() bool { return h.servedAt.IsZero() }
+
 // with returns the history after one more response. The longest time halves within 14 quicker ones.
 func (h history) with(a Attempt, status int, now time.Time) history {
 	h.servedAt = now

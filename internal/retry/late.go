@@ -1,6 +1,10 @@
 package retry
 
-import "time"
+import (
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/outcome"
+)
 
 const (
 	// MinLate is the time before which no attempt is late.
@@ -34,9 +38,28 @@ func (l *Ledger) IsLate(a Attempt, now time.Time) bool {
 		return false
 	case l.lastSlow[a.Backend].showsQueue(a, now): // repeats would turn an overload into an outage
 		return false
-	default: // a kind that never had content may be an export, or the callback of a login
-		return h.hadContent || l.troubles[a.Backend].isFailing()
+	case h.hadContent, l.troubles[a.Backend].isFailing():
+		return true
+	default: // it may be an export, or the callback of a login
+		return h.isNew() && l.waitsBesideOtherKindLocked(a, now)
 	}
+}
+
+// waitingKind is a new kind that has waited for over MinLate, and when it last did.
+type waitingKind struct {
+	kind outcome.Kind
+	at   time.Time
+}
+
+// waitsBesideOtherKindLocked records the long wait of a new kind, and reports whether another one has just had such
+// a wait at the same backend. To a POP that starts during a hang, all kinds are new.
+func (l *Ledger) waitsBesideOtherKindLocked(a Attempt, now time.Time) bool {
+	last := l.lastWaiting[a.Backend]
+	if last.kind != a.Kind && now.Sub(last.at) < minPatience {
+		return true
+	}
+	put(l.lastWaiting, a.Backend, waitingKind{a.Kind, now})
+	return false
 }
 
 // Pause returns the time after which to ask IsLate again. It grows, so that long polls cost little.
@@ -49,10 +72,17 @@ func (l *Ledger) Patience(a Attempt, now time.Time) time.Duration {
 	return max(minPatience, l.kinds.historyOf(a).lateAfter())
 }
 
-// Abandoned records a read that has ended without a response or a repeat. After a long wait, that is a failure.
+// Abandoned records an attempt that has ended without a response or a repeat. After a long wait, that is a failure.
+// A shorter wait counts for writes and new kinds, because no repeat helps their impatient clients.
 func (l *Ledger) Abandoned(a Attempt, now time.Time) {
-	if now.Sub(a.Began) >= l.Patience(a, now) {
-		l.Failed(a, now)
+	l.lock(now)
+	defer l.mu.Unlock()
+	h, least := l.kinds.historyOf(a), minPatience
+	if !a.IsRead || h.isNew() {
+		least = minSlow
+	}
+	if now.Sub(a.Began) >= max(least, lateFactor*h.longest) {
+		l.troubleLocked(a.Backend).addFailure(l.kinds.of(a), unproven, now)
 	}
 }
 

@@ -49,12 +49,13 @@ type Ledger struct {
 	newReads    atomic.Int64 // not yet in budget
 	hasTroubles atomic.Bool
 
-	mu       sync.Mutex
-	kinds    kinds
-	lastSlow map[string]span     // by backend
-	troubles map[string]*trouble // by backend
-	budget   budget
-	agedAt   time.Time
+	mu          sync.Mutex
+	kinds       kinds
+	lastSlow    map[string]span        // by backend
+	lastWaiting map[string]waitingKind // by backend
+	troubles    map[string]*trouble    // by backend
+	budget      budget
+	agedAt      time.Time
 }
 
 // Counts are for metrics. The sender of the requests raises them.
@@ -113,8 +114,8 @@ func (ls *Ledgers) Of(app string) *Ledger {
 		ls.byApp = map[string]*Ledger{}
 	}
 	if ls.byApp[app] == nil {
-		ls.byApp[app] = &Ledger{kinds: kinds{}, lastSlow: map[string]span{}, troubles: map[string]*trouble{},
-			budget: budget{wastedAt: map[netip.Addr]time.Time{}}}
+		ls.byApp[app] = &Ledger{kinds: kinds{}, lastSlow: map[string]span{}, lastWaiting: map[string]waitingKind{},
+			troubles: map[string]*trouble{}, budget: budget{wastedAt: map[netip.Addr]time.Time{}}}
 	}
 	return ls.byApp[app]
 }

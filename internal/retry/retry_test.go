@@ -115,6 +115,21 @@ func TestWhenAReadIsLate(t *testing.T) {
 	}
 }
 
+func TestASecondNewKindThatWaitsIsLate(t *testing.T) {
+	s := newSite()
+	s.respond("a", "GET /callback", 302, 0)
+	first, same, elsewhere, callback, other := s.at("a", cart), s.at("a", cart), s.at("b", news), s.at("a", "GET /callback"), s.at("a", news)
+	s.wait(second)
+	for _, a := range []retry.Attempt{first, same, elsewhere, callback, other} {
+		if got := s.IsLate(a, s.now); got != (a == other) {
+			t.Errorf("%s at %s is late: %t", a.Path, a.Backend, got)
+		}
+	}
+	if s.wait(5 * second); s.IsLate(other, s.now) {
+		t.Error("a wait that has long ended makes it late")
+	}
+}
+
 func TestAQueueThatMovesMakesNoReadLate(t *testing.T) {
 	s := newSite()
 	s.serve("a", cart)
@@ -132,10 +147,11 @@ func TestAQueueThatMovesMakesNoReadLate(t *testing.T) {
 }
 
 func TestWhichRequestsAvoidABackend(t *testing.T) {
-	abandon := func(after time.Duration) func(*site) {
+	abandon := func(request string, after time.Duration) func(*site) {
 		return func(s *site) {
+			s.serve("a", cart, order)
 			for range 2 {
-				a := s.at("a", cart)
+				a := s.at("a", request)
 				s.wait(after)
 				s.Abandoned(a, s.now)
 			}
@@ -158,8 +174,11 @@ func TestWhichRequestsAvoidABackend(t *testing.T) {
 		"one write fails":             {func(s *site) { s.Failed(s.at("a", order), s.now) }, nil},
 		"writes keep failing":         {func(s *site) { s.failTwice("a", order) }, []string{order}},
 		"other writes keep failing":   {func(s *site) { s.failTwice("a", "POST /upload") }, nil},
-		"clients leave soon":          {abandon(4 * second), nil},
-		"clients leave late":          {abandon(5 * second), []string{cart}},
+		"clients leave soon":          {abandon(cart, 4*second), nil},
+		"clients leave late":          {abandon(cart, 5*second), []string{cart}},
+		"clients leave a new kind":    {abandon(news, second), []string{news}},
+		"clients leave a write":       {abandon(order, 500*ms), []string{order}},
+		"they leave it at once":       {abandon(order, 499*ms), nil},
 		"two pages of a large folder": {func(s *site) {
 			s.serve("a", pages("/", 8)...)
 			s.rescue("GET /one")

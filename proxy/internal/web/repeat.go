@@ -18,11 +18,22 @@ import (
 // With the option retry, a read that fails or is late goes once more to another backend (a hedged request). Its first
 // attempt goes on meanwhile, and that result holds unless the repeat brings a better one first.
 
-// try is exchange.try with a repeat.
+// try is exchange.try, with a repeat for a read.
 func (r *retrier) try(x *exchange, out *http.Request) (*http.Response, error) {
-	if !r.mayMove(x) || !isRead(x.request) || x.search.Resent {
+	switch {
+	case !r.mayMove(x), x.search.Resent:
 		return x.try(out)
+	case isRead(x.request):
+		return r.tryRead(x, out)
 	}
+	res, err := x.try(out)
+	if wasAbandoned := err != nil && x.ctx.Err() != nil && x.body.complete.Load(); wasAbandoned {
+		r.ledger.Abandoned(attemptAt(x, x.choice.Backend, x.pickedAt), time.Now())
+	}
+	return res, err
+}
+
+func (r *retrier) tryRead(x *exchange, out *http.Request) (*http.Response, error) {
 	r.ledger.CountRead()
 	first := &firstAttempt{x: x, out: out, backend: x.choice.Backend, began: x.pickedAt, files: x.files}
 	whole := x.ctx
@@ -248,10 +259,10 @@ func (r *repeat) replaceFirst() *http.Response {
 	}
 	if r.first.hasServerError() {
 		x.noteResponse(r.first.res)
-		x.giveUp("status " + strconv.Itoa(r.first.res.StatusCode) + ", so the request was repeated")
+		x.giveUp("status " + strconv.Itoa(r.first.res.StatusCode) + requests.SoRepeated)
 	} else {
 		x.doubt(true)
-		x.giveUp("no response, so the request was repeated")
+		x.giveUp("no response" + requests.SoRepeated)
 	}
 	dropAttempt(x, r.first.res, r.first.err)
 

@@ -314,3 +314,20 @@ func TestNoRequestLeavesItsApp(t *testing.T) {
 		}
 	})
 }
+
+func TestImpatientClientsLeaveABackendThatHangs(t *testing.T) {
+	newKind := strings.Replace(getStock, "/stock", "/new", 1)
+	for request, patience := range map[string]time.Duration{grpcCall: 600 * time.Millisecond, newKind: 2 * time.Second} {
+		withRetry(t, mesh.Service{}, 0, func(p *retryPair) {
+			p.set(hangs, works)
+			for range 2 {
+				c := p.connectFrom(visitor)
+				c.send(request)
+				time.Sleep(patience)
+				c.conn.Close()
+				synctest.Wait()
+			}
+			p.expect(p.start(visitor, request), result{200, true, 0})
+		})
+	}
+}
