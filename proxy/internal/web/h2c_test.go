@@ -1,6 +1,7 @@
 package web_test
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"net"
@@ -11,14 +12,13 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/web"
-	"golang.org/x/net/http2"
 )
 
 // callRig is a rig with a gRPC server behind a link, and a client of HTTP/2.
 type callRig struct {
 	*rig
 	client *web.Client
-	calls  *http2.ClientConn
+	calls  *http.ClientConn
 	lines  chan *line // the server's connections that have got a call, in order
 }
 
@@ -75,7 +75,10 @@ func withCalls(t *testing.T, test func(callRig)) {
 		r.serveConn = r.serveLine
 		conn, client := r.accept("203.0.113.7")
 		defer conn.Close()
-		calls, err := new(http2.Transport).NewClientConn(conn)
+		transport := &http.Transport{Protocols: new(http.Protocols),
+			DialContext: func(context.Context, string, string) (net.Conn, error) { return conn, nil }}
+		transport.Protocols.SetUnencryptedHTTP2(true)
+		calls, err := transport.NewClientConn(context.Background(), "http", "h:80")
 		if err != nil {
 			r.t.Fatal(err)
 		}
