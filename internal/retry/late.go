@@ -41,7 +41,7 @@ func (l *Ledger) IsLate(a Attempt, now time.Time) bool {
 	case h.hadContent, l.troubles[a.Backend].isFailing():
 		return true
 	default: // it may be an export, or the callback of a login
-		return h.isNew() && l.waitsBesideOtherKindLocked(a, now)
+		return h.isNew() && !a.HasQuery && l.waitsBesideOtherKindLocked(a, now)
 	}
 }
 

@@ -29,6 +29,7 @@ const (
 
 // Attempt is a request at one backend.
 type Attempt struct {
+	Request string // id
 	Backend string // id
 	Began   time.Time
 

@@ -37,7 +37,7 @@ func (s *site) wait(d time.Duration) { s.now = s.now.Add(d) }
 func (s *site) at(backend, request string) retry.Attempt {
 	method, uri, _ := strings.Cut(request, " ")
 	path, _, hasQuery := strings.Cut(uri, "?")
-	return retry.Attempt{Backend: backend, Began: s.now, Kind: outcome.KindOf(method, uri),
+	return retry.Attempt{Request: s.now.String(), Backend: backend, Began: s.now, Kind: outcome.KindOf(method, uri),
 		Method: method, Path: path, HasQuery: hasQuery, IsRead: method == "GET"}
 }
 
@@ -119,8 +119,9 @@ func TestASecondNewKindThatWaitsIsLate(t *testing.T) {
 	s := newSite()
 	s.respond("a", "GET /callback", 302, 0)
 	first, same, elsewhere, callback, other := s.at("a", cart), s.at("a", cart), s.at("b", news), s.at("a", "GET /callback"), s.at("a", news)
+	withQuery := s.at("a", "GET /login?code=x")
 	s.wait(second)
-	for _, a := range []retry.Attempt{first, same, elsewhere, callback, other} {
+	for _, a := range []retry.Attempt{first, same, elsewhere, callback, withQuery, other} {
 		if got := s.IsLate(a, s.now); got != (a == other) {
 			t.Errorf("%s at %s is late: %t", a.Path, a.Backend, got)
 		}

@@ -58,8 +58,8 @@ type streak struct {
 	risk    risk
 	until   time.Time // the kind avoids the backend
 
-	firstBegan time.Time
-	hasSeveral bool // attempts; one write that hangs is recorded again and again
+	firstRequest string
+	hasSeveral   bool // requests; one write that hangs is recorded again and again
 }
 
 // trouble has the recent failures of one backend.
@@ -82,11 +82,11 @@ func (t *trouble) addFailure(kinds []Attempt, r risk, now time.Time) {
 	for _, a := range kinds {
 		s := t.streaks[a.Kind]
 		if s == nil {
-			s = &streak{example: exampleOf(a), firstBegan: a.Began}
+			s = &streak{example: exampleOf(a), firstRequest: a.Request}
 			put(t.streaks, a.Kind, s)
 		}
 		s.add(now)
-		s.hasSeveral = s.hasSeveral || !a.Began.Equal(s.firstBegan)
+		s.hasSeveral = s.hasSeveral || a.Request != s.firstRequest
 		s.risk, s.until = max(s.risk, r), now.Add(min(avoidFactor*s.length(), maxAvoid))
 	}
 }

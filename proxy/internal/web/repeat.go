@@ -27,7 +27,8 @@ func (r *retrier) try(x *exchange, out *http.Request) (*http.Response, error) {
 		return r.tryRead(x, out)
 	}
 	res, err := x.try(out)
-	if wasAbandoned := err != nil && x.ctx.Err() != nil && x.body.complete.Load(); wasAbandoned {
+	wasAbandoned := err != nil && x.ctx.Err() != nil && !isUnsent(err) && x.body.complete.Load()
+	if wasAbandoned && !x.site.isJob(x.request) { // users often cancel a job
 		r.ledger.Abandoned(attemptAt(x, x.choice.Backend, x.pickedAt), time.Now())
 	}
 	return res, err

@@ -18,7 +18,7 @@ type retrier struct{ ledger *retry.Ledger }
 // attemptAt describes the request of x at a backend.
 func attemptAt(x *exchange, b *mesh.Backend, began time.Time) retry.Attempt {
 	r := x.request
-	return retry.Attempt{Backend: b.ID, Began: began, Kind: outcome.KindOf(r.Method, r.RequestURI),
+	return retry.Attempt{Request: x.id, Backend: b.ID, Began: began, Kind: outcome.KindOf(r.Method, r.RequestURI),
 		Method: r.Method, Path: x.path(), HasQuery: r.URL.RawQuery != "", IsRead: isRead(r)}
 }
 

@@ -315,19 +315,33 @@ func TestNoRequestLeavesItsApp(t *testing.T) {
 	})
 }
 
+// leaveTwice sends a request from two clients in turn, which leave after this time.
+func (p *retryPair) leaveTwice(request string, patience time.Duration) {
+	for range 2 {
+		c := p.connectFrom(visitor)
+		c.send(request)
+		time.Sleep(patience)
+		c.conn.Close()
+		synctest.Wait()
+	}
+}
+
 func TestImpatientClientsLeaveABackendThatHangs(t *testing.T) {
 	newKind := strings.Replace(getStock, "/stock", "/new", 1)
 	for request, patience := range map[string]time.Duration{grpcCall: 600 * time.Millisecond, newKind: 2 * time.Second} {
 		withRetry(t, mesh.Service{}, 0, func(p *retryPair) {
 			p.set(hangs, works)
-			for range 2 {
-				c := p.connectFrom(visitor)
-				c.send(request)
-				time.Sleep(patience)
-				c.conn.Close()
-				synctest.Wait()
-			}
+			p.leaveTwice(request, patience)
 			p.expect(p.start(visitor, request), result{200, true, 0})
 		})
 	}
+}
+
+func TestCancelledJobsMoveNoOthers(t *testing.T) {
+	withRetry(t, mesh.Service{LongJobs: true}, 0, func(p *retryPair) {
+		p.set(hangs, works)
+		p.leaveTwice(postStock, 10*time.Second)
+		p.set(works, works)
+		p.expect(p.start(visitor, postStock), result{status: 200})
+	})
 }
