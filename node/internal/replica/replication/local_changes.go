@@ -28,8 +28,8 @@ type unsent struct {
 // TakeLocalChanges makes records of the rows that other programs have written, and sends
 // them. It returns true if there were any.
 func (r *records) TakeLocalChanges(ctx context.Context, to sender) (bool, error) {
-	r.sending.Lock()
-	defer r.sending.Unlock()
+	r.sending <- struct{}{}
+	defer func() { <-r.sending }()
 	if started, reopened := r.store.Rebegun(); reopened {
 		r.LogStart(started)
 		if started.TriggersRestored {

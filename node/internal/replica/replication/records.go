@@ -32,7 +32,8 @@ type records struct {
 	damaged      []crdt.Key      // records that the last check could not read
 	agreement    agreement       // which deletes can be purged next
 
-	sending sync.Mutex             // keeps local changes in their order
+	// sending is a lock that keeps local changes in their order. Its holder may sleep, so a mutex would stop virtual time.
+	sending chan struct{}
 	unsent  atomic.Pointer[unsent] // why local changes are not sent
 
 	quarantinedSince atomic.Pointer[time.Time] // nil while the quarantine is empty
@@ -43,7 +44,7 @@ type records struct {
 
 // newRecords returns the records of an open database.
 func newRecords(store *sqlite.Store, log zerolog.Logger) *records {
-	return &records{store: store, log: log}
+	return &records{store: store, log: log, sending: make(chan struct{}, 1)}
 }
 
 // Check compares the rows with their records. Rows that were changed without the triggers
