@@ -16,7 +16,7 @@ import (
 // In the measure outliers, one of a site's two backends accepts connections, and fails requests. In some situations
 // both are healthy, and a proxy may only take one for broken.
 
-// scope says which requests fail at the first backend.
+// scope is the set of requests that fail at the first backend.
 type scope int
 
 const (

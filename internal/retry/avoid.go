@@ -23,7 +23,7 @@ func (l *Ledger) Failed(a Attempt, now time.Time) {
 
 // Rescued records that another backend has responded with this status in the place of the first attempt.
 func (l *Ledger) Rescued(first Attempt, status int, now time.Time) {
-	if !HasContent(status) { // it proves nothing
+	if !hasContent(status) { // it proves nothing
 		return
 	}
 	l.lock(now)

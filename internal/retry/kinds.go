@@ -28,7 +28,7 @@ func (h history) isNew() bool { return h.servedAt.IsZero() }
 // with returns the history after one more response. The longest time halves within 14 quicker ones.
 func (h history) with(a Attempt, status int, now time.Time) history {
 	h.servedAt = now
-	if HasContent(status) {
+	if hasContent(status) {
 		h.hadContent, h.longest = true, max(now.Sub(a.Began), h.longest*19/20)
 	}
 	return h
@@ -38,7 +38,7 @@ func (h history) with(a Attempt, status int, now time.Time) history {
 func (k kinds) learn(a Attempt, status int, now time.Time) {
 	own, isKnown := k[a.Kind]
 	put(k, a.Kind, own.with(a, status, now))
-	if !isKnown && a.isPage() && HasContent(status) {
+	if !isKnown && a.isPage() && hasContent(status) {
 		folder := a.folder().Kind
 		shared := k[folder].with(a, status, now)
 		shared.pages++
@@ -58,7 +58,10 @@ func (k kinds) historyOf(a Attempt) history {
 
 // of returns the attempt as each kind to which it belongs. Its own is the first.
 func (k kinds) of(a Attempt) []Attempt {
-	if folder := a.folder(); a.isPage() && k[folder.Kind].pages >= minPages {
+	if !a.isPage() {
+		return []Attempt{a}
+	}
+	if folder := a.folder(); k[folder.Kind].pages >= minPages {
 		return []Attempt{a, folder}
 	}
 	return []Attempt{a}

@@ -89,5 +89,5 @@ func (l *Ledger) Abandoned(a Attempt, now time.Time) {
 // Accepts reports whether the status of a repeat replaces the first attempt.
 func (l *Ledger) Accepts(first Attempt, status int, now time.Time) bool {
 	isAboutPage := status < 500 && status != 408 && status != 429
-	return HasContent(status) || isAboutPage && l.isFailing(first.Backend, now)
+	return hasContent(status) || isAboutPage && l.isFailing(first.Backend, now)
 }

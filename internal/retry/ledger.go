@@ -39,9 +39,9 @@ type Attempt struct {
 	IsRead       bool // it may be repeated; all others, also gRPC calls and WebSockets, are writes
 }
 
-// HasContent reports whether a status shows that the backend could do the work. A redirect or a 4xx may only mean that
+// hasContent reports whether a status shows that the backend could do the work. A redirect or a 4xx may only mean that
 // the backend lacks the session, or that an earlier attempt has used up a token.
-func HasContent(status int) bool { return status/100 == 2 || status == 304 }
+func hasContent(status int) bool { return status/100 == 2 || status == 304 }
 
 // Ledger has what one POP knows about the requests of one service. It is safe for concurrent use.
 type Ledger struct {

@@ -24,7 +24,7 @@ const (
 	maxDebt    = 10 * rescueDebt
 )
 
-// risk says what is known against sending a request to a backend.
+// risk is the strength of the evidence that a backend will fail a request.
 type risk int
 
 const (

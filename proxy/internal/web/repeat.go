@@ -2,7 +2,6 @@ package web
 
 import (
 	"context"
-	"errors"
 	"net/http"
 	"strconv"
 	"sync"
@@ -52,7 +51,7 @@ func (r *retrier) tryRead(x *exchange, out *http.Request) (*http.Response, error
 	return second().finish()
 }
 
-// firstAttempt is what a repeat knows of its request. It has copies of the fields that x changes meanwhile.
+// firstAttempt is a read at its first backend. It copies the fields of x that can change while the repeat reads them.
 type firstAttempt struct {
 	x       *exchange
 	out     *http.Request
@@ -167,12 +166,6 @@ func (r *repeat) send() {
 	}
 	y.giveUp(r.whyInVain(res, err))
 	dropAttempt(y, res, err)
-}
-
-// isUnsent reports whether an attempt has ended before it reached its backend.
-func isUnsent(err error) bool {
-	_, isOfDial := errors.AsType[dialError](err)
-	return isOfDial || err == errQueueTooLong
 }
 
 func (r *repeat) isBetter(res *http.Response) bool {
