@@ -61,6 +61,7 @@ type farm struct {
 	addrs   []string // of the servers, the same on each host
 	limit   int      // of the requests at each server, as the proxies are told; 0: none
 	chained bool     // only the last HAProxy reaches the servers, and the others send to it
+	apiPort int      // of each POP's admin API, or each HAProxy's runtime API
 	clients []*http.Client
 
 	mu    sync.Mutex
@@ -113,7 +114,7 @@ func newTriangle() (all []*hosts.Host, err error) {
 }
 
 func (w *world) newFarm(name string) *farm {
-	return &farm{pair: pair{port: hosts.NewPort(), Group: hosts.Group{Dir: filepath.Join(w.dir, name)}}}
+	return &farm{apiPort: hosts.NewPort(), pair: pair{port: hosts.NewPort(), Group: hosts.Group{Dir: filepath.Join(w.dir, name)}}}
 }
 
 // startFarm starts the servers, and a proxy on each host. balancer is "edgeproxy", or an algorithm of HAProxy.
@@ -141,8 +142,9 @@ func (w *world) startFarm(ctx context.Context, f *farm, balancer string, all []*
 }
 
 func (f *farm) pops(all []*hosts.Host) (pops []hosts.POP) {
+	settings := []string{fmt.Sprint("API_ADDR=127.0.0.1:", f.apiPort), "API_TOKEN=" + apiToken}
 	for i, h := range all {
-		pops = append(pops, hosts.POP{Name: fmt.Sprint("pop-", i), Host: h})
+		pops = append(pops, hosts.POP{Name: fmt.Sprint("pop-", i), Host: h, Settings: settings})
 	}
 	for i, addr := range f.addrs {
 		pops[0].Commands = append(pops[0].Commands, fmt.Sprintf("backend add web-%d --app web --region eu --pop= --addr %s --hard %d", i, addr, f.limit))
@@ -152,8 +154,9 @@ func (f *farm) pops(all []*hosts.Host) (pops []hosts.POP) {
 }
 
 func (f *farm) startHAProxies(algorithm string, all []*hosts.Host) (err error) {
-	text := fmt.Sprintf("global\n nbthread 2\n maxconn 4000\nlisten web\n mode http\n option abortonclose\n"+
-		" timeout connect 2s\n timeout client 1h\n timeout server 1h\n bind :%d\n balance %s\n", f.port, algorithm)
+	text := fmt.Sprintf("global\n nbthread 2\n maxconn 4000\n stats socket ipv4@:%d level admin\n stats timeout 1h\n"+
+		"listen web\n mode http\n option abortonclose\n"+
+		" timeout connect 2s\n timeout client 1h\n timeout server 1h\n bind :%d\n balance %s\n", f.apiPort, f.port, algorithm)
 	direct, last := text, all[len(all)-1]
 	for i, addr := range f.addrs {
 		direct += fmt.Sprintf(" server web-%d %s maxconn %d\n", i, addr, f.limit)
@@ -208,16 +211,27 @@ func serveOnAll(all []*hosts.Host, addr string, s http.Handler) (err error) {
 	return err
 }
 
+func dialFrom(h *hosts.Host, addr string) (c net.Conn, err error) {
+	err = h.Do(func() error { c, err = net.Dial("tcp", addr); return err })
+	return c, err
+}
+
 func clientOn(h *hosts.Host) *http.Client {
-	dial := func(_ context.Context, network, addr string) (c net.Conn, err error) {
-		err = h.Do(func() error { c, err = net.Dial(network, addr); return err })
-		return c, err
-	}
+	dial := func(_ context.Context, _, addr string) (net.Conn, error) { return dialFrom(h, addr) }
 	return &http.Client{Timeout: answerTimeout, Transport: &http.Transport{DialContext: dial, MaxIdleConnsPerHost: 1000}}
 }
 
 func (f *farm) get(proxy int, query string) error {
-	res, err := f.clients[proxy].Get(fmt.Sprintf("http://127.0.0.1:%d/?%s", f.port, query))
+	req, err := http.NewRequest(http.MethodGet, fmt.Sprintf("http://127.0.0.1:%d/?%s", f.port, query), nil)
+	if err != nil {
+		return err
+	}
+	return do(f.clients[proxy], req)
+}
+
+// do sends a request, and returns an error unless its status is 200.
+func do(client *http.Client, req *http.Request) error {
+	res, err := client.Do(req)
 	if err != nil {
 		return err
 	}

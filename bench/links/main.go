@@ -7,6 +7,7 @@
 //	sudo go run ./bench/links -measures visit,narrow   # some of it
 //	sudo go run ./bench/links -balance                 # short requests beside three HAProxies, 90 s
 //	sudo go run ./bench/links -limit                   # one limit for three proxies, 3 minutes
+//	sudo go run ./bench/links -change -rounds 20       # until a change applies at three proxies, 80 s
 //
 // It makes three network namespaces without names, which end with it:
 //
@@ -45,6 +46,7 @@ type config struct {
 	edgeproxy      string
 	noBBR, json    bool
 	balance, limit bool
+	change         bool
 }
 
 func main() {
@@ -84,6 +86,9 @@ func run(ctx context.Context, args []string) error {
 	if cfg.limit {
 		return w.measureLimit(ctx)
 	}
+	if cfg.change {
+		return w.measureChange(ctx)
+	}
 	values := figures.Values{}
 	err = w.measureAll(ctx, values)
 	if cfg.json {
@@ -107,6 +112,7 @@ func parseFlags(args []string) (cfg config, err error) {
 	flags.BoolVar(&cfg.noBBR, "no-bbr", false, "allow only cubic on the lines, like a kernel without BBR")
 	flags.BoolVar(&cfg.balance, "balance", false, "instead of the measures: how three proxies balance short HTTP requests")
 	flags.BoolVar(&cfg.limit, "limit", false, "instead of the measures: how many requests three proxies admit under one limit")
+	flags.BoolVar(&cfg.change, "change", false, "instead of the measures: how soon a change applies at three proxies")
 	flags.BoolVar(&cfg.json, "json", false, "print JSON with the figures of every round instead of the table")
 	if err := flags.Parse(args); err != nil {
 		return cfg, err
@@ -116,6 +122,9 @@ func parseFlags(args []string) (cfg config, err error) {
 	}
 	if hasOtherMode := cfg.balance || cfg.json; cfg.limit && hasOtherMode {
 		return cfg, errors.New("-limit prints a table of its own: give it without -balance and -json")
+	}
+	if hasOtherMode := cfg.balance || cfg.limit || cfg.json; cfg.change && hasOtherMode {
+		return cfg, errors.New("-change prints a table of its own: give it without -balance, -limit and -json")
 	}
 	for name := range strings.SplitSeq(*names, ",") {
 		i := slices.Index(all, name)
