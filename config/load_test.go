@@ -189,7 +189,7 @@ regions: {eu-west: "53.34,-6.26"}
 	}
 }
 
-// The seed's README documents these five and nothing else.
+// The Rust edgeProxy's README documents these five and nothing else.
 func TestSeedEnvironmentWorksWithoutWarning(t *testing.T) {
 	cfg, warnings, err := load(t, "", nil, "EDGEPROXY_LISTEN_ADDR=0.0.0.0:9000", "EDGEPROXY_DB_PATH=/data/routing.db",
 		"EDGEPROXY_REGION=us", "EDGEPROXY_DB_RELOAD_SECS=2", "EDGEPROXY_BINDING_TTL_SECS=60")

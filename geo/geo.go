@@ -24,7 +24,7 @@ import (
 // Region means none or unknown.
 type Region string
 
-// The regions that countries map to by default. AF has no default position, as in the seed program.
+// The regions that countries map to by default. AF has no default position, as in the Rust edgeProxy.
 const (
 	SA Region = "sa" // South America
 	US Region = "us" // North and Central America

@@ -9,7 +9,7 @@ import (
 )
 
 // wantRegions spells out where every country belongs, independently of the code: the first line of each region is the
-// seed's list, the others are the rest of each continent.
+// Rust edgeProxy's list, the others are the rest of each continent.
 var wantRegions = map[Region]string{
 	SA: `BR AR CL PE CO UY PY BO EC VE
 	     FK GF GY SR`,

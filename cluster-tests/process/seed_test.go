@@ -10,7 +10,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 )
 
-// These are the statements in the seed's README, word for word.
+// These are the statements in the Rust edgeProxy's README, word for word.
 const (
 	seedTable = `CREATE TABLE backends (
     id TEXT PRIMARY KEY,      -- "sa-node-1"
@@ -57,7 +57,7 @@ func waitForBackendsUp(t *testing.T, p *harness.POP, want int) {
 	})
 }
 
-// TestSeedREADME follows the seed's README: a database that exists before edgeproxy first runs, its
+// TestSeedREADME follows the Rust edgeProxy's README: a database that exists before edgeproxy first runs, its
 // variables and its queries.
 func TestSeedREADME(t *testing.T) {
 	needs.Declare(t)
@@ -92,7 +92,7 @@ func TestSeedREADME(t *testing.T) {
 		t.Errorf("a Brazilian goes to %q", got)
 	}
 
-	// The table still has the seed's columns, so the example can be inserted again.
+	// The table still has the Rust edgeProxy's columns, so the example can be inserted again.
 	p.Stop(t)
 	harness.RunScript(t, p.DB, "DELETE FROM backends;\n"+seedExample+seedMocks)
 	harness.ExpectLines(t, "the rows put in again", p.SQL(t, "SELECT * FROM backends"), append([]string{
@@ -121,7 +121,7 @@ func TestSeedMocks(t *testing.T) {
 	harness.Eventually(t, harness.WaitTimeout, func() error { return p.CheckBackend("", "mock-us-1") })
 }
 
-// TestSeedWithCountry: the table of a later seed has a column that edgeproxy does not read. Its values are kept.
+// TestSeedWithCountry: the table of a later Rust edgeProxy has a column that edgeproxy does not read. Its values are kept.
 func TestSeedWithCountry(t *testing.T) {
 	needs.Declare(t, needs.Time)
 	p := harness.NewPOP(t, harness.NoHealthChecks)

@@ -41,7 +41,7 @@ func TestMain(m *testing.M) {
 	}
 }
 
-// seedTable creates the table as in the seed's README.
+// seedTable creates the table as in the Rust edgeProxy's README.
 const seedTable = `CREATE TABLE backends (
     id TEXT PRIMARY KEY,      -- "sa-node-1"
     app TEXT,                 -- "myapp"

@@ -18,7 +18,7 @@ func TestOpenCreatesTheFile(t *testing.T) {
 	if s.ReadOnly() || s.Path() != path {
 		t.Errorf("read-only %v, path %s", s.ReadOnly(), s.Path())
 	}
-	// The positional INSERT from the seed's README.
+	// The positional INSERT from the Rust edgeProxy's README.
 	execElsewhere(t, path, seedRows)
 	pollChange(t, s)
 	wantIDs(t, s, "eu-node-1", "sa-node-1", "us-node-1")

@@ -148,7 +148,7 @@ func (t *testbed) addPOP(p *pop) {
 	t.pops = append(t.pops, p)
 }
 
-// addBackend starts a backend and inserts its row on one POP, with the SQL of the seed.
+// addBackend starts a backend and inserts its row on one POP, with the SQL of the Rust edgeProxy.
 func (t *testbed) addBackend(ctx context.Context, writer *pop, id string, region geo.Region) error {
 	b, err := newBackend(t.startBackend, id, region)
 	if err != nil {

@@ -7,7 +7,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/geo"
 )
 
-// Limits and weights of the seed's lab.
+// Limits and weights of the Rust edgeProxy's lab.
 const (
 	softLimit = 50
 	hardLimit = 100

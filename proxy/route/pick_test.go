@@ -72,7 +72,7 @@ func (a rank) compare(b rank) int {
 	return int(min(1, max(-1, a.n*b.of-b.n*a.of)))
 }
 
-// best are the backends that the seed's formula allows, worked out the long way round.
+// best are the backends that the Rust edgeProxy's formula allows, worked out the long way round.
 func (w *testMesh) best(tried []*Slot) (best []string, tier int) {
 	snap := w.router.Snapshot()
 	clients := snap.Self.Region
@@ -155,7 +155,7 @@ func TestPickIsTheFormula(t *testing.T) {
 }
 
 // TestPickIsTheREADME: without positions, and as long as load/weight stays
-// below 100, the seed's printed sum itself is least for what is picked.
+// below 100, the Rust edgeProxy's printed sum itself is least for what is picked.
 func TestPickMatchesPrintedScore(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		w := drawMesh(t, false, 99)

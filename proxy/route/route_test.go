@@ -93,7 +93,7 @@ func from(country string) Query {
 	return Query{App: "myapp", Client: client, Place: place}
 }
 
-// TestTiers are the seed's: the client's region before the POP's own before
+// TestTiers are the Rust edgeProxy's: the client's region before the POP's own before
 // any other, and there the nearest.
 func TestTiers(t *testing.T) {
 	all := []mesh.Backend{backend("sa-1", "sa"), backend("us-1", "us"), backend("eu-1", "eu"), backend("ap-1", "ap")}

@@ -39,7 +39,7 @@ func vocabulary() map[string]word {
 		"needs":    {"FAULT...; skips the scenario where it cannot be played", 1, -1, (*Stage).needs},
 		"start":    {"N; POPs sa us eu ap af, until they are a mesh", 1, 1, (*Stage).start},
 		"join":     {"", 0, 0, func(s *Stage, _ []string) error { s.addPOP(s.Substrate.add(s.Mesh)); return nil }},
-		"backends": {"; the seed's nine", 0, 0, (*Stage).startBackends},
+		"backends": {"; the Rust edgeProxy's nine", 0, 0, (*Stage).startBackends},
 
 		"backend": {"ID up|down", 2, 2, (*Stage).backend},
 

@@ -18,7 +18,7 @@ const (
 	slowTime          = 100 * time.Millisecond
 )
 
-// HTTP is the backend of the seed's integration tests:
+// HTTP is the backend of the Rust edgeProxy's integration tests:
 //
 //	GET /             text about the backend, and what a proxy says about the client
 //	GET /health       OK - {id} ({region})
