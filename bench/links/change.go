@@ -44,7 +44,8 @@ func (w *world) measureChange(ctx context.Context) (err error) {
 	}
 	pops, haproxies := w.newFarm("edgeproxy"), w.newFarm("leastconn")
 	defer func() { err = errors.Join(err, pops.Stop(), haproxies.Stop()) }()
-	err = errors.Join(w.startFarm(ctx, pops, "edgeproxy", all, newServers()[:1]), w.startFarm(ctx, haproxies, "leastconn", all, newServers()[:1]))
+	first := []http.Handler{make(arrivals, len(all))}
+	err = errors.Join(w.startFarm(ctx, pops, "edgeproxy", all, first), w.startFarm(ctx, haproxies, "leastconn", all, first))
 	if err != nil {
 		return err
 	}
@@ -105,7 +106,8 @@ func (f *farm) timeChange(ctx context.Context, all []*hosts.Host, o operator) (t
 // arrivals is a server that notes, for each proxy, whether a client's request has come through it.
 type arrivals []atomic.Bool
 
-func (a arrivals) ServeHTTP(_ http.ResponseWriter, r *http.Request) {
+func (a arrivals) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	w.Header().Set("Connection", "close") // HAProxy 2.6 can go on using a connection to the old port
 	if proxy, err := strconv.Atoi(r.FormValue("proxy")); err == nil { // a POP's own request names none
 		a[proxy].Store(true)
 	}
