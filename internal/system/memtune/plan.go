@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// docs/internals/relay.md explains these numbers.
+// Numbers by which newPlan divides the memory. docs/internals/relay.md links here.
 const (
 	maxReserve     = 64 << 20  // stays free for the program's code, the kernel and a successor
 	minShare       = 32 << 20  // other processes cannot take this from a POP
@@ -26,7 +26,7 @@ type Plan struct {
 	Waiting        int64 // requests in the queue of one app; 0: any number
 
 	isAmple   bool        // there is room for ampleGarbage
-	softLimit int64       // for Go
+	softLimit int64       // for Go: the default of GOMEMLIMIT
 	halfway   int64       // connections that take half of the room for new ones
 	expiry    *time.Timer // wakes Limit
 }

@@ -62,7 +62,7 @@ import (
 	"github.com/rs/zerolog"
 )
 
-// Limits. docs/reference/http.md states them.
+// Limits. docs/reference/http.md states those that a request can exceed.
 const (
 	maxHeaderBytes   = 32 << 10  // of a request, with its first line
 	maxParsedHeader  = 128 << 10 // net/http reads no more, and may then close an HTTP/2 connection without a 431
