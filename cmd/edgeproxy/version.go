@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+
+	"github.com/edgeproxy/edgeproxy/cmd/edgeproxy/internal/licenses"
 )
 
 // sourceVersion is the version of this source. package.sh and release.sh read this line.
@@ -29,6 +31,8 @@ type buildInfo struct {
 	Go       string `json:"go"`
 	Platform string `json:"platform"`
 	SQLite   string `json:"sqlite"` // module of the driver, and its version
+
+	Licenses string `json:"licenses,omitempty"` // only with --licenses
 }
 
 // sqliteDrivers are the SQLite drivers; a binary holds the one that its build chose.
@@ -38,16 +42,22 @@ var sqliteDrivers = map[string]string{
 }
 
 func newVersion(c *cli) *cobra.Command {
+	var withLicenses bool
 	cmd := &cobra.Command{
 		Use:   "version",
 		Short: "Print the version",
 		Long: `Prints the version of this binary, its commit and commit date, its Go version
 and its SQLite driver. "edgeproxy status" shows the version of a running POP.`,
 		Example: `  edgeproxy version
-  edgeproxy version --json`,
+  edgeproxy version --json
+  edgeproxy version --licenses`,
 		Args: checkArgs(),
 		RunE: func(*cobra.Command, []string) error {
 			b := readBuild()
+			if withLicenses {
+				b.Licenses = licenses.Text
+				return c.printText(b, licenses.Text)
+			}
 			commit := b.Commit
 			if b.Modified {
 				commit += " (modified)"
@@ -56,6 +66,7 @@ and its SQLite driver. "edgeproxy status" shows the version of a running POP.`,
 			return c.printResult(b, func() error { return cmp.Or(c.print("edgeproxy "+b.Version+"\n"), c.printPairs(pairs)) })
 		},
 	}
+	cmd.Flags().BoolVar(&withLicenses, "licenses", false, "print all licences and notices")
 	c.addJSON(cmd.Flags())
 	return cmd
 }
