@@ -61,6 +61,18 @@ func TestPackages(t *testing.T) {
 		eu.run("cd /usr/share/doc/edgeproxy && ls -L troubleshooting.md deploy/prometheus/alerts.yaml " + strings.Join(named, " "))
 	})
 
+	t.Run("examples", func(t *testing.T) {
+		// The files that the manual links to, and those that the manifests and the page on storage name.
+		eu.run(`set -e; cd /usr/share/doc/edgeproxy
+			linked=$(grep -rhoP '\]\((\.\./)*\K(deploy|sql)/[^)#]+' README.md docs)
+			ls $linked deploy/kubernetes/base/pops.yaml deploy/kubernetes/regions/host-ports.yaml sql/create_routing_db.sql
+			test ! -e deploy/kubernetes/check`)
+	})
+
+	t.Run("licences", func(t *testing.T) {
+		eu.run("edgeproxy version --licenses | cmp - /usr/share/doc/edgeproxy/LICENSES.txt")
+	})
+
 	t.Run("private", func(t *testing.T) {
 		if out, err := us.try("curl -s localhost:8080"); err == nil {
 			t.Errorf("the default listener answers: %s", out)

@@ -121,7 +121,8 @@ write_contents() {
 # write_manual copies the manual, and the examples that it links to. They keep their paths, so that the links work.
 write_manual() {
 	cp -r --parents --no-preserve=mode README.md CHANGELOG.md CONTRIBUTING.md SECURITY.md docs docker-compose.yaml bench/README.md geo/places.csv \
-		deploy/{cloud-init.yaml,fly,lab.yaml,prometheus} deploy/*.service $work/doc
+		deploy/{cloud-init.yaml,edgeproxy.env,fly,lab.yaml,prometheus} deploy/*.service \
+		deploy/kubernetes/{kustomization.yaml,base,regions} sql/*.sql $work/doc
 	find $work/doc -exec touch -d "@$SOURCE_DATE_EPOCH" {} +
 }
 

@@ -42,6 +42,7 @@ for arch in amd64 arm64; do
 done
 rm -rf dist/package
 cp LICENSE NOTICE dist # for the bare binaries
+cp cmd/edgeproxy/internal/licenses/all.txt dist/LICENSES.txt
 cd dist
 # Packages of a pre-release have a ~ in their names. GitHub would rename them, and the checksums would miss them.
 for file in *~*; do
