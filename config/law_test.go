@@ -167,7 +167,7 @@ func TestWhatMayChangeOnSIGHUP(t *testing.T) {
 			live = append(live, s.Key)
 		}
 	}
-	want := "binding_ttl_secs file_roots socket_roots php_link_roots php_htaccess php_htaccess_accepted trusted_proxies trusted_forwarders pin_workers max_connections client_max_connections client_max_rate client_prefix allow_clients deny_clients allow_backends heartbeat_ttl_secs drain_secs upgrade_drain_secs connect_timeout_ms connect_attempts backend_wait_secs header_timeout_ms health_check panic_threshold hard_margin outliers overload_gate " +
+	want := "binding_ttl_secs file_roots socket_roots php_link_roots php_htaccess php_htaccess_accepted proxy_protocol trusted_proxies trusted_forwarders pin_workers max_connections client_max_connections client_max_rate client_prefix allow_clients deny_clients allow_backends heartbeat_ttl_secs drain_secs upgrade_drain_secs connect_timeout_ms connect_attempts backend_wait_secs header_timeout_ms health_check panic_threshold hard_margin outliers overload_gate " +
 		"idle_timeout_secs linger_timeout_secs http_idle_timeout_secs http_body_timeout_secs cache_mb memory_mb log_level access_log keep_requests_secs countries regions networks region_order client_region"
 	if got := strings.Join(live, " "); got != want {
 		t.Errorf("live are %s", got)
