@@ -26,6 +26,8 @@ type origin struct {
 	name string // --flag, VARIABLE or YAML key
 	file string // "" for flags and variables
 	line int    // in file, from 1
+
+	shown string // the value without secrets; only in Config.origins
 }
 
 func (o origin) String() string {
