@@ -47,6 +47,15 @@ func start(ctx context.Context, cfg membership.Config, log zerolog.Logger) (*mem
 	return pool, ended, nil
 }
 
+// warnOfDefaultRegion logs a warning if the POP joins other POPs, and no region was chosen for it.
+func warnOfDefaultRegion(settings *config.Config, log zerolog.Logger) {
+	changedByProgram := settings.Region != settings.Text("region")
+	if len(settings.Join) > 0 && !settings.Explicit("region") && !changedByProgram {
+		log.Warn().Str("region", settings.Region).Str("remedy", "set region (--region, EDGEPROXY_REGION) to this machine's, such as us, eu, ap or sa, and restart the POP").
+			Msg("this POP joins a mesh without a region, so it counts as one in South America")
+	}
+}
+
 // parseBind parses the host:port of a setting.
 func parseBind(addr string) (netip.AddrPort, error) {
 	host, port, err := net.SplitHostPort(addr)
