@@ -2,7 +2,9 @@ package node
 
 import (
 	"context"
+	"slices"
 
+	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/config"
 	"github.com/edgeproxy/edgeproxy/node/internal/process/settings"
 )
@@ -21,8 +23,8 @@ func (n *Node) configure() {
 }
 
 // Reload applies the settings that can change while the POP runs, and loads the country
-// database again. It logs which other changed settings need a restart. The caller sets the
-// log level.
+// database again. The log and a warning name the other changed settings, which need a restart.
+// The caller sets the log level.
 func (n *Node) Reload(ctx context.Context, cfg *config.Config) {
 	if n.readiness.Starting() {
 		return // with the old configuration; the caller can repeat the reload
@@ -30,7 +32,7 @@ func (n *Node) Reload(ctx context.Context, cfg *config.Config) {
 	if n.upgrader.Retired() {
 		return
 	}
-	for _, key := range n.cfg.ChangedFrozen(cfg) {
+	for _, key := range n.waitingSettings(cfg) {
 		n.log.Warn().Str("setting", key).Str("from", cfg.Origin(key)).Msg("changed setting needs a restart")
 	}
 	table, err := settings.Countries(cfg)
@@ -78,4 +80,33 @@ func (n *Node) RejectSettings(err error) {
 		n.warnings.Signal()
 	default: // the first poll finds it
 	}
+}
+
+// waitingSettings returns the keys of the settings in next that only a restart would apply.
+func (n *Node) waitingSettings(next *config.Config) []string {
+	return slices.DeleteFunc(n.cfg.ChangedFrozen(next), func(key string) bool {
+		return key == "cluster_key" && n.isRotatedKey(next.ClusterKey)
+	})
+}
+
+// isRotatedKey reports whether a rotation has brought this cluster key already, so that a start with it changes nothing.
+func (n *Node) isRotatedKey(key config.Secret) bool {
+	r := n.db.Replication()
+	return r != nil && n.cfg.ClusterKey != "" && r.KnowsClusterKey(key)
+}
+
+// runningSettings implements api.SettingSource.
+type runningSettings struct{ n *Node }
+
+func (r runningSettings) Settings(context.Context) (list []api.Setting, _ error) {
+	latest := r.n.latest.Load()
+	waiting := r.n.waitingSettings(latest)
+	for _, s := range config.Settings() {
+		cfg := r.n.cfg
+		if s.Live {
+			cfg = latest
+		}
+		list = append(list, api.Setting{Key: s.Key, Value: cfg.Text(s.Key), Origin: cfg.Origin(s.Key), RestartNeeded: slices.Contains(waiting, s.Key)})
+	}
+	return list, nil
 }

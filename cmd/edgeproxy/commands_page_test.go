@@ -22,7 +22,7 @@ the rows are replicated. A loopback backend then belongs to that POP.
 
 | task | commands |
 |---|---|
-| set up a POP | [init] [join] [keygen] [check] [serve] |
+| set up a POP | [init] [join] [keygen] [check] [serve] [settings] |
 | publish an app | [expose] [service] [backend] [agent] [route] [cert] [cache] [dns] |
 | monitor | [status] [healthcheck] [top] [watch] [alert] |
 | find a fault | [requests] [explain] [probe] [query] [records] |

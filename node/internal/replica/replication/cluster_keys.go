@@ -89,6 +89,12 @@ func (k *clusterKeys) load(configured identity.Key) (identity.Keyring, error) {
 	return keys, err
 }
 
+// KnowsClusterKey reports whether the keyring has this value of the setting cluster_key, or has had it.
+func (r *Replication) KnowsClusterKey(text config.Secret) bool {
+	key, err := identity.ParseKey(string(text))
+	return err == nil && r.clusterKeys.Credentials.Keyring().Knows(key.ID())
+}
+
 // IDs returns the ids of the accepted keys, the primary one first.
 func (k *clusterKeys) IDs() (ids []string) {
 	for _, key := range k.Credentials.Keyring().Live() {

@@ -1,0 +1,25 @@
+package api
+
+import (
+	"context"
+	"net/http"
+)
+
+// Setting is a setting with which a POP runs. GET /api/v1/settings lists them all.
+type Setting struct {
+	Key    string `json:"key"`
+	Value  string `json:"value"`  // as it was written; secrets are "(hidden)"
+	Origin string `json:"origin"` // a flag, a variable, "KEY in FILE" or "default"
+	// RestartNeeded is true if a reload has read another value, which applies only after a restart.
+	RestartNeeded bool `json:"restart_needed"`
+}
+
+// SettingSource lists the settings of a running POP, without secrets. Implementations are safe for concurrent use.
+type SettingSource interface {
+	Settings(ctx context.Context) ([]Setting, error)
+}
+
+// Settings returns the settings with which the POP runs. The error of a POP before 1.0 is ErrNotFound.
+func (c *Client) Settings(ctx context.Context) ([]Setting, error) {
+	return call[[]Setting](ctx, c, http.MethodGet, "/api/v1/settings", nil, nil)
+}
