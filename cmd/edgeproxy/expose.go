@@ -51,7 +51,8 @@ First add an A record for the name, and open the ports 80 and 443. Without
 that of a name that ends with .localhost.
 
 If a site has that host, the command only adds the backend. So run it on each
-machine that has the app. If you repeat it, nothing changes.
+machine that has the app. If you repeat it, nothing changes. To take the site
+down, use "service remove APP --with-backends".
 
 It waits for the first response. If there is none, it names what is missing and
 exits with 1, and the site stays. On a machine that is not set up, it offers to

@@ -109,6 +109,7 @@ var exchanges = []exchange{
 	{route: "GET /api/v1/export/short"},
 	{route: "DELETE /api/v1/backends/{id}"},
 	{route: "DELETE /api/v1/services/{app}"},
+	{"DELETE /api/v1/apps/{app}", "", "", nil, api.DeletedApp{}},
 	{route: "DELETE /api/v1/members/{node}"},
 	{route: "DELETE /api/v1/tokens/{name}"},
 	{route: "DELETE /api/v1/alerts/{name}"},

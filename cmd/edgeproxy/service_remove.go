@@ -1,0 +1,61 @@
+package main
+
+import (
+	"context"
+
+	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/internal/text/shellword"
+	"github.com/edgeproxy/edgeproxy/internal/text/shortlist"
+	"github.com/spf13/cobra"
+)
+
+func newServiceRemove(t *target) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:        "remove APP",
+		SuggestFor: []string{"rm", "delete", "del"},
+		Short:      "Remove the service of an app",
+		Long: `Removes a service with its options and routes. The POPs close its listeners.
+Open connections stay open.
+
+To take a site down, give --with-backends. Otherwise the backends stay, and the
+default listener serves them, even if the app was private or had a password.`,
+		Example: `  edgeproxy service remove myapp --with-backends`,
+		Args:    checkArgs("an APP"),
+	}
+	withBackends := cmd.Flags().Bool("with-backends", false, "also remove the app's backends, in the same change")
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		return t.callPOPOrFile(cmd, false, func(ctx context.Context, pop api.POP) error {
+			if *withBackends {
+				return t.removeApp(ctx, pop, args[0])
+			}
+			return t.removeService(ctx, pop, args[0])
+		})
+	}
+	return cmd
+}
+
+func (t *target) removeService(ctx context.Context, pop api.POP, app string) error {
+	printEffects := t.watchEffects(pop)
+	if err := pop.DeleteService(ctx, app); err != nil {
+		return withServiceArgName(err)
+	}
+	printEffects()
+	return t.printDone(app, "removed")
+}
+
+func (t *target) removeApp(ctx context.Context, pop api.POP, app string) error {
+	printEffects := t.watchEffects(pop)
+	deleted, err := pop.(api.AppDeleter).DeleteApp(ctx, app) // both a client and a file implement it
+	if err != nil {
+		return withServiceArgName(err)
+	}
+	printEffects()
+	for _, other := range deleted.Unserved {
+		t.cli.printEffect("note: app " + other + " stays, and no listener serves it; to remove it: edgeproxy service remove " +
+			shellword.Quote(other) + " --with-backends")
+	}
+	if len(deleted.Backends) == 0 {
+		return t.printDone(app, "removed; it had no backends")
+	}
+	return t.printDone(app, "removed with its backends: "+shortlist.Join(deleted.Backends, 10))
+}
