@@ -13,13 +13,19 @@ import (
 	"github.com/spf13/cobra"
 )
 
+// appFlags are the flags whose values name apps.
+var appFlags = []string{"app", "to", "fallback"}
+
+// takesApp reports whether the first argument of a command is an app.
+func takesApp(cmd *cobra.Command) bool { return strings.Contains(cmd.Use, "APP") }
+
 // givenApps returns the apps on a command line: the argument APP, and those in --app, --to and --fallback.
 func givenApps(cmd *cobra.Command) (apps []string) {
-	if strings.Contains(cmd.Use, "APP") {
+	if takesApp(cmd) {
 		apps = append(apps, cmd.Flags().Arg(0))
 	}
 	isSeparator := func(r rune) bool { return strings.ContainsRune(`[],="`, r) }
-	for _, name := range []string{"app", "to", "fallback"} {
+	for _, name := range appFlags {
 		if cmd.Flags().Changed(name) {
 			apps = append(apps, strings.FieldsFunc(cmd.Flag(name).Value.String(), isSeparator)...)
 		}
@@ -28,15 +34,30 @@ func givenApps(cmd *cobra.Command) (apps []string) {
 }
 
 // warnOfHostAsApp names the app of each site whose host the command line has in the place of an app.
+// The corrected command follows at once, or at the end if this one writes rows.
 func (c *cli) warnOfHostAsApp(cmd *cobra.Command, pop api.Services) {
+	apps := map[string]string{}
 	for _, name := range givenApps(cmd) {
-		if u, err := url.Parse(name); err == nil && u.Host != "" {
-			name = u.Hostname()
-		}
+		name = withoutURL(name)
 		if app := appOfHost(cmd.Context(), pop, name); app != "" {
 			c.printStderr(fmt.Sprintf("warning: %s is a host; its site is the app %s", name, app))
+			apps[name] = app
 		}
 	}
+	if len(apps) == 0 {
+		return
+	}
+	if c.correction = c.newAppCorrection(cmd, apps); !c.correction.dependsOnResult() {
+		c.printCorrection(false)
+	}
+}
+
+// withoutURL returns the host of a URL, and any other name as it is.
+func withoutURL(name string) string {
+	if u, err := url.Parse(name); err == nil && u.Host != "" {
+		return u.Hostname()
+	}
+	return name
 }
 
 // appOfHost returns the app of the site that serves the host name. It returns "" if none does, or if name is an app too.
