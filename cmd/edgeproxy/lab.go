@@ -156,7 +156,9 @@ func (l *labRun) finish(r *lab.Report) error {
 		err = l.printText(r, l.reportText(r))
 	}
 	if err == nil && !r.OK() {
-		err = errors.New("lab: at least one check failed; see the report")
+		// On a terminal the error is the last line, so it repeats the verdict.
+		passed := slices.DeleteFunc(slices.Clone(r.Invariants), func(i lab.Invariant) bool { return !i.OK })
+		err = fmt.Errorf("lab: only %d of %d checks passed; see the report", len(passed), len(r.Invariants))
 	}
 	return err
 }

@@ -70,3 +70,14 @@ func TestLabReportIsFoldedOnlyOnATerminal(t *testing.T) {
 		t.Errorf("a terminal does not get the same words within %d columns:\n%s", textWidth, shown)
 	}
 }
+
+func TestFailedLabEndsWithItsVerdict(t *testing.T) {
+	report := &lab.Report{Invariants: []lab.Invariant{{OK: true}, {}, {OK: true}}, NotPlayed: []string{"cut"}, Interrupted: true}
+	for name, terminal := range map[string]*screen{"pipe": nil, "terminal": {}} {
+		var out strings.Builder
+		err := (&labRun{cli: &cli{stdout: &out}, screen: terminal}).finish(report)
+		if !strings.HasSuffix(out.String(), "\n2 of 3 checks passed\n") || !strings.Contains(fmt.Sprint(err), "only 2 of 3 checks passed") {
+			t.Errorf("%s: %v, after:\n%s", name, err, &out)
+		}
+	}
+}

@@ -112,6 +112,7 @@ func (r *Report) backendTable(b *strings.Builder) {
 func (r *Report) regionTable(b *strings.Builder) {
 	fmt.Fprintln(b, "CLIENTS  COUNTRIES  CONNECTIONS  SERVED IN THEIR REGION")
 	for _, region := range r.clientRegions() {
+		isLocal := func(n Backend) bool { return geo.Region(n.Region).Parent() == geo.Region(region) }
 		var countries, all, local int
 		for _, c := range r.Clients {
 			if c.Region != region {
@@ -119,24 +120,32 @@ func (r *Report) regionTable(b *strings.Builder) {
 			}
 			countries, all = countries+1, all+c.Connections
 			for _, n := range r.Backends {
-				if geo.Region(n.Region).Parent() == geo.Region(region) {
+				if isLocal(n) {
 					local += c.Backends[n.ID]
 				}
 			}
 		}
-		fmt.Fprintf(b, "%-7s  %9d  %11d  %20d %%\n", region, countries, all, 100*local/max(1, all))
+		share := "no backend there"
+		if slices.ContainsFunc(r.Backends, isLocal) {
+			share = fmt.Sprintf("%d %%", 100*local/max(1, all))
+		}
+		fmt.Fprintf(b, "%-7s  %9d  %11d  %22s\n", region, countries, all, share)
 	}
 }
 
-// Verdicts returns the totals and the results of all invariants as text.
+// Verdicts returns the totals and the results of all invariants as text. Its last line says how many held.
 func (r *Report) Verdicts() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "\n%d connections in %.1f s, %d failed\n", r.Connections, r.Seconds, r.Failed)
 	fmt.Fprintf(&b, "first connection after %.0f ms; seed %d\n", r.Up, r.Seed)
 	fmt.Fprintf(&b, "latency added by the proxy: p50 %.2f ms, p99 %.2f ms (%d pairs)\npropagation of a write: p50 %.1f ms, p99 %.1f ms (%d)\n",
 		r.Added.P50, r.Added.P99, r.Added.Samples, r.Propagation.P50, r.Propagation.P99, r.Propagation.Samples)
+	passed := 0
 	for _, i := range r.Invariants {
 		writeVerdict(&b, i)
+		if i.OK {
+			passed++
+		}
 	}
 	for _, p := range r.NotPlayed {
 		fmt.Fprintf(&b, "skipped: %s\n", p)
@@ -144,6 +153,7 @@ func (r *Report) Verdicts() string {
 	if r.Interrupted {
 		fmt.Fprintln(&b, "interrupted: the results are incomplete")
 	}
+	fmt.Fprintf(&b, "%d of %d checks passed\n", passed, len(r.Invariants))
 	return b.String()
 }
 
