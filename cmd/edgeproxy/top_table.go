@@ -67,7 +67,7 @@ func backendTable(l api.Load, order string) ([]column, [][]cell) {
 			{text: formatCount(b.SoftLimit)}, {text: formatCount(b.HardLimit)}, room, {text: formatPOPCounts(b.ByPOP)},
 		}
 	}
-	return withWhy(columns, rows, func(i int) string { return list[i].Why })
+	return withWhy(columns, rows, func(i int) string { return describeWhy(list[i].State, list[i].Why) })
 }
 
 // dropMinorColumns makes room for by-pop and why in the table of backends. It keeps the sort column.
