@@ -36,7 +36,9 @@ func newPOP(c *cli) *cobra.Command {
 	for _, sub := range []*cobra.Command{list, drain, enable, forget, expel, fingerprint} {
 		t.addRunningFlags(sub.Flags())
 	}
-	cmd.AddCommand(list, drain, enable, forget, expel, fingerprint, t.members(), newLeave(c), newUpgrade(c))
+	leave, removals := newLeave(c), []string{"remove", "delete", "del"}
+	leave.SuggestFor, forget.SuggestFor = removals, removals
+	cmd.AddCommand(list, drain, enable, forget, expel, fingerprint, t.members(), leave, newUpgrade(c))
 	return cmd
 }
 
