@@ -73,6 +73,11 @@ var (
 	saysGain = regexp.MustCompile(`is (now )?open|are served now|now takes only.*before|now allows|rule that denies .* is gone`)
 )
 
+// tense matches the words and endings in which "would deny" and "now denies" differ.
+var tense = regexp.MustCompile(`( (would|now|be|is|are|has|have)|ies|y|s)\b`)
+
+func withoutTense(text string) string { return tense.ReplaceAllString(text, "") }
+
 // isNamedIn reports whether a line of a change's output is about the client, and has the right direction.
 func (c changedClient) isNamedIn(said string, isGain bool) bool {
 	return slices.ContainsFunc(strings.Split(said, "\n"), func(line string) bool {
@@ -158,7 +163,7 @@ func (m randomChanges) next(t *testing.T, p *harness.POP) (args []string, said s
 	}
 	_, stdout, stderr := p.Run(t, args...)
 	for _, line := range strings.Split(stdout+stderr, "\n") {
-		if dryRun != nil && (saysLoss.MatchString(line) || saysGain.MatchString(line)) && !strings.Contains(foreseen, line) {
+		if dryRun != nil && (saysLoss.MatchString(line) || saysGain.MatchString(line)) && !strings.Contains(withoutTense(foreseen), withoutTense(line)) {
 			t.Fatalf("%q said %q, but its dry run said:\n%s", args, line, foreseen)
 		}
 	}

@@ -59,6 +59,8 @@ func (a *Admin) Apply(ctx context.Context, text []byte, opts api.ApplyOptions) (
 		}
 		applied.Warnings = append(applied.Warnings, plan.Warnings...)
 		if applied.Refused = opts.FailOnWarning && len(applied.Warnings) > 0; applied.Refused || opts.DryRun {
+			report := effects.Report{Warnings: applied.Warnings, Notes: applied.Notes}.AsPreview()
+			applied.Warnings, applied.Notes = report.Warnings, report.Notes
 			return nil
 		}
 		return plan.Write(tx, author.Name, time.Now())
