@@ -47,6 +47,12 @@ func fitTable(columns []column, rows [][]cell, width int) (_ []column, _ [][]cel
 	return columns, rows, notes
 }
 
+// keepsFirstColumn reports whether fitTable leaves the first cell of each row whole.
+func keepsFirstColumn(columns []column, rows [][]cell, width int) bool {
+	_, fitted, _ := fitTable(columns, rows, width)
+	return slices.EqualFunc(rows, fitted, func(whole, shown []cell) bool { return len(shown) > 0 && whole[0] == shown[0] })
+}
+
 // shortenCell cuts a longer text to the width. The ID of a replica loses its middle, because replicas differ at the end.
 func shortenCell(text string, width int) string {
 	runes, end := []rune(text), 0

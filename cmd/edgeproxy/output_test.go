@@ -124,6 +124,20 @@ func TestCertificateWith100NamesTakesOneShortLine(t *testing.T) {
 	}
 }
 
+func TestCertListCutsNoNameOnATerminal(t *testing.T) {
+	const long = "checkout.staging.eu-central.shop.example.com"
+	for names, want := range map[string]string{
+		"example.com":         "\nexample.com  Let's Encrypt  2027-01-02  now",
+		long + ",www." + long: long + "\nwww." + long + "\n  authority   Let's Encrypt\n  ends        2027-01-02\n  next order  now\n",
+	} {
+		var out bytes.Buffer
+		row := []cell{{text: names}, {text: "Let's Encrypt"}, {text: "2027-01-02"}, {text: "now"}, {}}
+		if err := (&cli{stdout: &out}).printCertRows([][]cell{row}, 80); err != nil || !strings.Contains(out.String(), want) {
+			t.Errorf("%v: want %q in:\n%s", err, want, &out)
+		}
+	}
+}
+
 func TestShortenedReplicasStillDiffer(t *testing.T) {
 	if got := shortenCell("web@fdaa:0:3b99:a7b:1a2:c3d4:e5f6:2", 16); got != "web@fda…4:e5f6:2" {
 		t.Errorf("got %q, want the start and the end", got)
