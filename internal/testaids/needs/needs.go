@@ -19,6 +19,7 @@ package needs
 import (
 	"context"
 	"flag"
+	"fmt"
 	"os"
 	"os/exec"
 	"slices"
@@ -49,12 +50,18 @@ const (
 
 var levelNames = []string{"", "local", "all", "variants"}
 
-// chosenLevel takes any other value for "all", such as "netns" in a script for an earlier version.
+// chosenLevel ends the program if the value is unknown, so that a typing error starts no tests that change the machine.
 func chosenLevel() level {
-	if i := slices.Index(levelNames, os.Getenv("EDGEPROXY_TEST")); i >= 0 {
-		return level(i)
+	name := os.Getenv("EDGEPROXY_TEST")
+	if name == "netns" { // in scripts for earlier versions
+		return levelAll
 	}
-	return levelAll
+	i := slices.Index(levelNames, name)
+	if i < 0 {
+		fmt.Fprintf(os.Stderr, "EDGEPROXY_TEST=%q is unknown: use local, all or variants, or unset it for the quick tests\n", name)
+		os.Exit(2)
+	}
+	return level(i)
 }
 
 // Need is something that a test needs.

@@ -2,6 +2,9 @@ package needs
 
 import (
 	"fmt"
+	"os"
+	"os/exec"
+	"strings"
 	"sync/atomic"
 	"testing"
 )
@@ -106,5 +109,13 @@ func TestOnlyVariantsAreTimed(t *testing.T) {
 				t.Errorf("IsTimed is not %v", want)
 			}
 		})
+	}
+}
+
+func TestUnknownLevelIsAnError(t *testing.T) {
+	t.Setenv("EDGEPROXY_TEST", "locl")
+	out, err := exec.Command(os.Args[0], "-test.run=^$").CombinedOutput()
+	if err == nil || !strings.Contains(string(out), `"locl" is unknown: use local, all or variants`) {
+		t.Errorf("%v: %s", err, out)
 	}
 }
