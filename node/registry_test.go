@@ -99,7 +99,7 @@ func FuzzRegister(f *testing.F) {
 // once.
 func TestHeartbeatsAreWrittenSeldom(t *testing.T) {
 	needs.Slow(t)
-	t.Parallel()
+	parallelInRealTime(t)
 	n := start(t, "EDGEPROXY_ALLOW_BACKENDS=127.0.0.0/8", "EDGEPROXY_HEARTBEAT_TTL_SECS=60")
 	for i := range 20 {
 		if code, text := post(t, n, "/api/v1/register", fmt.Sprintf(`{"id":"b-%d","app":"web","region":"sa","ip":"127.0.0.1","port":%d}`, i, 1000+i)); code != 201 {
@@ -201,7 +201,7 @@ func TestRegisterBeforeTheFirstExchange(t *testing.T) {
 
 // TestManyFlips: of many changes of health at the same time, none is lost.
 func TestManyFlips(t *testing.T) {
-	t.Parallel()
+	parallelInRealTime(t)
 	n := start(t, "EDGEPROXY_ALLOW_BACKENDS=127.0.0.0/8")
 	const many = 64
 	for i := range many {

@@ -29,7 +29,7 @@ import (
 
 var popLog = flag.Bool("pop-log", false, "print the logs of POPs in virtual time")
 
-// oneSimulation keeps two meshes from running at once. They would reset each other's timers in package ticks.
+// oneSimulation keeps a test from taking a share of the budget while another simulation holds timersMu.
 var oneSimulation = needs.Exclusive("simulation")
 
 const (
@@ -88,6 +88,8 @@ func simulateWithDay(t *testing.T, day time.Duration, cfg memnet.Config, kinds [
 
 // simulateEmpty calls test with a mesh that has no POP yet.
 func simulateEmpty(t *testing.T, day time.Duration, cfg memnet.Config, test func(*testing.T, *virtualMesh)) {
+	timersMu.Lock()
+	defer timersMu.Unlock()
 	virtualtime.Test(t, func(t *testing.T) {
 		m := &virtualMesh{t: t, day: day, net: &virtualNetwork{Net: memnet.New(cfg)}, key: newClusterKey(), weights: map[string]int{}}
 		defer m.close()

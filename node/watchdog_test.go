@@ -18,7 +18,7 @@ import (
 // written meanwhile, and sends its own changes.
 func TestStuckInApply(t *testing.T) {
 	needs.Slow(t)
-	t.Parallel()
+	parallelInRealTime(t)
 	quick := watchdog.Limits{Interval: 50 * time.Millisecond, StuckAfter: 100, StopTimeout: 5 * time.Second}
 	a := startWith(t, quick)
 	b := startWith(t, quick, "EDGEPROXY_JOIN="+a.Addrs().Gossip)
@@ -55,7 +55,7 @@ func TestStuckInApply(t *testing.T) {
 
 func TestLockTimeoutIsAStepOfALoopThatWaits(t *testing.T) {
 	needs.Slow(t)
-	t.Parallel()
+	parallelInRealTime(t)
 	never := watchdog.Limits{Interval: time.Hour, StuckAfter: 1, StopTimeout: time.Minute}
 	a := startWith(t, never)
 	b := startWith(t, never, "EDGEPROXY_JOIN="+a.Addrs().Gossip)
