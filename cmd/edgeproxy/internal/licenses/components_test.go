@@ -31,10 +31,7 @@ var notModules = []component{
 	{"uPlot", "https://github.com/leeoniya/uPlot", repoRoot + "/webpage/files", []string{"uplot.license.txt"}},
 }
 
-var (
-	noticeName = regexp.MustCompile(`(?i)^((un)?licen[cs]e|notice|copying|copyright|patent|third.?party)s?([-._]|$)`)
-	upperCase  = regexp.MustCompile(`[A-Z]`)
-)
+var noticeName = regexp.MustCompile(`(?i)^((un)?licen[cs]e|notice|copying|copyright|patent|third.?party)s?([-._]|$)`)
 
 // unrelated are files about things that the program does not contain.
 var unrelated = []string{
@@ -127,10 +124,8 @@ func (m goModule) noticesIn(t *testing.T, dirs []string) (files []string) {
 	return files
 }
 
-// sourceURL returns the address of the source of exactly this version. The proxy writes "!a" for "A".
-func (m goModule) sourceURL() string {
-	return "https://proxy.golang.org/" + strings.ToLower(upperCase.ReplaceAllString(m.Path+"/@v/"+m.Version, "!$0")) + ".zip"
-}
+// sourceURL returns the page of this version, which links to its source.
+func (m goModule) sourceURL() string { return "https://pkg.go.dev/" + m.Path + "@" + m.Version }
 
 // read returns one of the component's files. Of Go source it returns only the header.
 func (c component) read(t *testing.T, file string) string {
