@@ -207,7 +207,7 @@ func (s *shownSite) backendLines(app string) string {
 		if b.FreeStreams > 0 {
 			line += ", and " + plural(b.FreeStreams, "stream") + " without slot"
 		}
-		text.WriteString(fact("    backend", line) + fact("", b.Why))
+		text.WriteString(fact("    backend", line) + fact("", describeWhy(b.State, b.Why)))
 	}
 	return text.String()
 }
