@@ -15,7 +15,7 @@ import (
 // commandSurface is every command by each of its names, and its flags once.
 func commandSurface(t *testing.T) surface {
 	s := surface{file: "commands.txt"}
-	upgrading := strings.Join(readLines(t, "../../CHANGELOG.md"), "\n")
+	_, upgrading, _ := strings.Cut(strings.Join(readLines(t, "../../CHANGELOG.md"), "\n"), "\n## 0.9\n")
 	s.has = func(line string) bool {
 		return slices.Contains(s.lines, line) || strings.Contains(upgrading, oldDefault(line))
 	}
@@ -30,7 +30,7 @@ func commandSurface(t *testing.T) surface {
 }
 
 // oldDefault returns the variable that brings back the default in a line such as
-// `edgeproxy --drain-secs default "30"`: a default may change if CHANGELOG.md has that.
+// `edgeproxy --drain-secs default "30"`: before 1.0, a default could change if CHANGELOG.md has that.
 func oldDefault(line string) string {
 	words := strings.Fields(line)
 	flag, value := words[max(0, len(words)-3)], words[len(words)-1]
