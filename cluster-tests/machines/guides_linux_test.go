@@ -192,7 +192,7 @@ func (s *guideStage) resolve(string) []netip.Addr {
 const prepareGuideMachine = `set -e
 useradd --create-home reader
 echo 'reader ALL=(ALL) NOPASSWD: ALL' >/etc/sudoers.d/reader
-ln -s /mnt/*.deb /mnt/SHA256SUMS /home/reader
+ln -s /mnt/*.deb /home/reader
 printf 'force-unsafe-io\npath-exclude=/usr/share/man/*\npath-exclude=/usr/share/doc/*\n' >/etc/dpkg/dpkg.cfg.d/fast
 mkdir -p /etc/systemd/system/edgeproxy.service.d /etc/ssl/certs
 printf '[Service]\nEnvironment=EDGEPROXY_ACME_DIRECTORY=%s EDGEPROXY_ACME_CA=/etc/ssl/acme.pem\n' >/etc/systemd/system/edgeproxy.service.d/acme.conf

@@ -120,7 +120,7 @@ func sharedFiles(t *testing.T) string {
 	t.Helper()
 	dir, packages := harness.Binary+"-machines", builtPackages(t)
 	sharedFilesOnce.Do(func() {
-		const script = `mkdir "$0"; cd "$0"; cp "$@" .; sha256sum *.deb >SHA256SUMS; chmod -R a+rX .`
+		const script = `mkdir "$0"; cd "$0"; cp "$@" .; chmod -R a+rX .`
 		harness.MustRunTool(t, "sh", "-ec", script, dir, packages[0], packages[1])
 		harness.BuildStatic(t, dir, "mock-backend")
 	})

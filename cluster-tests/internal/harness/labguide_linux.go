@@ -18,8 +18,7 @@ func (l *Lab) TestGuide(t *testing.T) {
 	}
 	const project = labProject + "guide"
 	compose, dir := strings.Join(l.compose, " "), t.TempDir()
-	text := regexp.MustCompile(`docker load <.*\n`).ReplaceAllString(string(page), "")
-	text = regexp.MustCompile(`edgeproxy:\d+\.\d+\.\d+`).ReplaceAllString(text, labImage)
+	text := regexp.MustCompile(`edgeproxy:\d+\.\d+\.\d+`).ReplaceAllString(string(page), labImage)
 	text = strings.NewReplacer(
 		"image: my-app", "image: "+labImage+"\n    entrypoint: /mock-backend -port 3000",
 		"agent --docker", "agent --docker --label com.docker.compose.project="+project,
