@@ -9,6 +9,7 @@ const fewBackends = 10 // so many of each open app are always shown
 const own = (object, key) => Object.hasOwn(object, key) ? object[key] : {} // an app can be called "constructor"
 const count = n => (n || 0).toLocaleString('en')
 const plural = (n, noun) => `${count(n)} ${noun}${n === 1 ? '' : 's'}`
+const reason = (state, why) => why || (state === 'unhealthy' ? 'disabled' : '') // that state is no failed check
 const failed = n => n ? state(count(n), false) : '0'
 const isUp = b => ['up', 'full'].includes(b.state) // with a hard limit of 1, each request fills a backend
 
@@ -94,7 +95,8 @@ function backendRow (b, isWeb) {
   const row = cells([about, state(b.state, b.state === 'up'), openAt(b), count(t.clients), failed(t.failed), bytes(t.bytes_in), bytes(t.bytes_out)], isWeb)
   row[3].dataset.name = 'Attempts'
   row[3].classList.add('attempts')
-  return element('div', { class: 'row' }, ...row, b.why ? element('small', {}, b.why) : null)
+  const why = reason(b.state, b.why)
+  return element('div', { class: 'row' }, ...row, why ? element('small', {}, why) : null)
 }
 
 function appCells (app, isWeb) {

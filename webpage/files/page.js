@@ -309,7 +309,7 @@ async function explain (submitted) {
       { name: 'Path', cell: path },
       { name: 'Connections', number: true, cell: c => c.connections },
       { name: 'Score (the lowest wins)', number: true, cell: c => c.score.toFixed(2) },
-      { name: 'Takes new clients', cell: c => c.excluded ? state('no: ' + c.excluded + (c.why ? ', ' + c.why : ''), false) : state('yes', true) }
+      { name: 'Takes new clients', cell: c => c.excluded ? state('no: ' + [c.excluded, reason(c.excluded, c.why)].filter(Boolean).join(', '), false) : state('yes', true) }
     ], e.candidates)
     candidates.replaceChildren(rows, faint((more ? `${more} more. ` : '') + 'As of ' + clock(new Date()) + '.'))
   } catch (err) {
