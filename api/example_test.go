@@ -18,7 +18,7 @@ import (
 func ExampleClient() {
 	addr, stop := startExamplePOP() // an installed POP is at 127.0.0.1:8180
 	defer stop()
-	client, err := api.Dial(addr, "") // a private POP needs a token
+	client, err := api.Dial(addr, "") // a secured POP needs a token
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -115,7 +115,7 @@ func createNetwork(t *testing.T) (network, gateway string) {
 
 var sharedFilesOnce sync.Once
 
-// sharedFiles returns the directory that all machines mount. It has the packages, their checksums and mock-backend.
+// sharedFiles returns the directory that all machines mount. It has the packages and mock-backend.
 func sharedFiles(t *testing.T) string {
 	t.Helper()
 	dir, packages := harness.Binary+"-machines", builtPackages(t)

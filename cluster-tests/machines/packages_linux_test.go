@@ -19,7 +19,7 @@ func TestLintianFindsNoError(t *testing.T) {
 	}
 }
 
-// TestPackages checks the package on two machines: install, init and join of a private mesh,
+// TestPackages checks the package on two machines: install, init and join of a secured mesh,
 // traffic, an upgrade under load, removal.
 func TestPackages(t *testing.T) {
 	needs.Declare(t, needs.Root, needs.Systemd)

@@ -32,7 +32,7 @@ the rows are replicated. A loopback backend then belongs to that POP.
 | other | [lab] [version] [completion] |
 
 A command finds the POP of its machine by ~routing.db.pop~ in the current directory or beside
-~EDGEPROXY_DB_PATH~, or else at the API of the package's service, ~127.0.0.1:8180~. In a private mesh, run it with ~sudo~.
+~EDGEPROXY_DB_PATH~, or else at the API of the package's service, ~127.0.0.1:8180~. In a secured mesh, run it with ~sudo~.
 Most commands have these flags:
 
 | flag | meaning |
@@ -76,7 +76,7 @@ var topics = map[string]topic{
 	"export":        {"[the file's format](rows.md#the-file-of-apply-and-export)", nil},
 	"expose":        {"[HTTPS](../guides/https.md#one-command)", []string{"It waits for"}},
 	"healthcheck":   {"[readiness](mesh.md#readiness)", nil},
-	"init":          {"[private meshes](mesh.md#private-or-open)", []string{"With --place"}},
+	"init":          {"[secured meshes](mesh.md#secured-or-open)", []string{"With --place"}},
 	"join":          {"[The mesh](mesh.md)", []string{"With --place", "The token contains"}},
 	"lab":           {"[the labs](mesh.md#the-labs), and `--help` for the steps", nil},
 	"pop forget":    {"[removing a POP](mesh.md#removing-a-pop)", nil},

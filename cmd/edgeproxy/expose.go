@@ -56,7 +56,7 @@ down, use "service remove APP --with-backends".
 
 It waits for the first response. If there is none, it names what is missing and
 exits with 1, and the site stays. On a machine that is not set up, it offers to
-begin a private mesh.` + runningHelp,
+begin a secured mesh.` + runningHelp,
 		Example: `  edgeproxy expose :3000 --host example.com
   edgeproxy expose /srv/shop --spa --host example.org,www.example.org
   edgeproxy expose :3000 --listen :8443`,

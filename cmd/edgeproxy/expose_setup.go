@@ -17,11 +17,11 @@ func (e *exposeCommand) isNewMachine(cmd *cobra.Command) bool {
 	return !namesPOP && m == nil && err == nil
 }
 
-// offerMesh makes this machine the first POP of a private mesh if the user agrees. It prints to stderr, because stdout
+// offerMesh makes this machine the first POP of a secured mesh if the user agrees. It prints to stderr, because stdout
 // is for the result.
 func (e *exposeCommand) offerMesh(cmd *cobra.Command) error {
 	errNotSetUp := errors.New("this machine is not set up; first run one of these commands:" +
-		"\n  sudo edgeproxy init --secure    # begins a new private mesh" +
+		"\n  sudo edgeproxy init --secure    # begins a new secured mesh" +
 		"\n  sudo edgeproxy join TOKEN       # joins a mesh that you have")
 	if !isTerminal(cmd.InOrStdin()) {
 		return errNotSetUp
@@ -32,7 +32,7 @@ func (e *exposeCommand) offerMesh(cmd *cobra.Command) error {
 		answers: setup.Answers{Secure: true},
 		forSite: true,
 	}
-	const question = "This machine is not set up. Answer yes if it is your first one with edgeproxy.\nBegin a new private mesh? yes or no"
+	const question = "This machine is not set up. Answer yes if it is your first one with edgeproxy.\nBegin a new secured mesh? yes or no"
 	answer := ""
 	err := s.askOne(bufio.NewReader(cmd.InOrStdin()), question, "no", &answer)
 	if isYes := answer != "" && strings.HasPrefix("yes", strings.ToLower(answer)); err != nil || !isYes {

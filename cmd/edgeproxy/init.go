@@ -19,11 +19,11 @@ func newInit(c *cli) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "init",
 		Short: "Make this machine the first POP of a mesh",
-		Long: `Asks for city, name and public address, and whether the mesh is private. Checks
+		Long: `Asks for city, name and public address, and whether the mesh is secured. Checks
 that the ports are free, writes the configuration file and the secret files, and
 starts the service. Then it prints the join command for the next machine.
 
-A private mesh (--secure) has no default listener, so only a service publishes
+A secured mesh (--secure) has no default listener, so only a service publishes
 an app. Its API needs a token that only root and the edgeproxy service can read:
 run commands with sudo.
 

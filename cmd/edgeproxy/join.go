@@ -22,7 +22,7 @@ func newJoin(c *cli) *cobra.Command {
 		Long: `Takes the token that "edgeproxy init" printed on a POP of the mesh. Asks for
 city, name and public address. Checks that a POP named in the token answers by
 TCP and UDP, and that the name is free. Then it writes the configuration file
-and the secret files, and starts the service. A private mesh gets a private POP.
+and the secret files, and starts the service. A secured mesh gets a secured POP.
 
 With --place or --region it asks no questions, which suits scripts. On a POP of
 the same mesh it changes no file and succeeds.

@@ -18,7 +18,7 @@ func newServiceRemove(t *target) *cobra.Command {
 Open connections stay open.
 
 To take a site down, give --with-backends. Otherwise the backends stay, and the
-default listener serves them, even if the app was private or had a password.`,
+default listener serves them, even if the service had --private or a password.`,
 		Example: `  edgeproxy service remove myapp --with-backends`,
 		Args:    checkArgs("an APP"),
 	}

@@ -38,7 +38,7 @@ func (s *setupCommand) addFlags(fs *pflag.FlagSet) {
 	fs.StringVar(&s.answers.PublicAddr, "public-addr", "", "IP `address` at which clients and the other POPs reach this machine; sets advertise_addr, and public_addr unless the machine is behind NAT (default guessed)")
 	fs.StringVar(&s.answers.Listen, "listen", "", "`host:port` of the default listener (default 0.0.0.0:8080)")
 	fs.StringVar(&s.answers.PublicZone, "public-zone", "", "`domain` that you delegate to the POPs, so that clients find the nearest one; the same on every machine")
-	fs.BoolVar(&s.answers.Secure, "secure", false, "make the POP private: no default listener, and the API needs a token, so commands need sudo")
+	fs.BoolVar(&s.answers.Secure, "secure", false, "secure the POP: no default listener, and the API needs a token, so commands need sudo")
 	fs.StringVar(&s.file, "config", setup.DefaultFile, "configuration `file`")
 	fs.BoolVar(&s.noStart, "no-start", false, "do not start the systemd service")
 }
@@ -64,11 +64,11 @@ func (s *setupCommand) configured() (*setup.Machine, error) {
 }
 
 // reportUnchanged says that a configured machine stays as it is, and warns of a name, region or address that it does not
-// get. It returns an error if --secure is given and the POP is not private.
+// get. It returns an error if --secure is given and the POP is not secured.
 func (s *setupCommand) reportUnchanged(m *setup.Machine) error {
 	a, c := s.answers, m.Config
 	if a.Secure && !m.Secure() {
-		return fmt.Errorf("--secure works only for a new POP; this machine is configured already, and its POP is not private: set \"listen_addr: off\" and api_token in %s, and restart the systemd service", s.file)
+		return fmt.Errorf("--secure works only for a new POP; this machine is configured already, and its POP is not secured: set \"listen_addr: off\" and api_token in %s, and restart the systemd service", s.file)
 	}
 	if a.Name != "" && a.Name != c.NodeID || a.RegionCode() != "" && !strings.EqualFold(a.RegionCode(), c.Region) {
 		s.cli.printStderr(fmt.Sprintf("warning: the name or region that you gave is ignored: this POP keeps the name %q and the region %s; edit %s to change them", c.NodeID, c.Region, s.file))
@@ -127,7 +127,7 @@ func (s *setupCommand) ask(cmd *cobra.Command, token setup.Token) error {
 	}
 	listens := a.Listen != "" && a.Listen != config.Off
 	if a.Secure && listens {
-		return usagef("a private POP has no default listener: leave out --listen and publish apps with \"edgeproxy service add\", or give --secure=false")
+		return usagef("a secured POP has no default listener: leave out --listen and publish apps with \"edgeproxy service add\", or give --secure=false")
 	}
 	if a.RegionCode() == "" {
 		if !isTerminal(in) {
@@ -169,8 +169,8 @@ func (s *setupCommand) questions(suggested setup.Answers) []setupQuestion {
 	}
 }
 
-// askSecure asks whether the POP is private, until the answer is yes or no. It suggests yes, unless the
-// machine joins a mesh that is not private.
+// askSecure asks whether the POP is secured, until the answer is yes or no. It suggests yes, unless the
+// machine joins a mesh that is not secured.
 func (s *setupCommand) askSecure(in *bufio.Reader, token setup.Token) error {
 	suggested := "yes"
 	if len(token.Seeds) > 0 && !token.Secure {
@@ -178,7 +178,7 @@ func (s *setupCommand) askSecure(in *bufio.Reader, token setup.Token) error {
 	}
 	for {
 		answer := ""
-		if err := s.askOne(in, "Private POP (apps need a service to be reachable, commands need sudo)", suggested, &answer); err != nil {
+		if err := s.askOne(in, "Secured POP (apps need a service to be reachable, commands need sudo)", suggested, &answer); err != nil {
 			return err
 		}
 		if answer = strings.ToLower(cmp.Or(answer, suggested)); strings.HasPrefix("yes", answer) || strings.HasPrefix("no", answer) {

@@ -18,10 +18,10 @@ const DefaultAPI = "127.0.0.1:8180"
 // apiTokenFile returns the file of the API token beside a configuration file.
 func apiTokenFile(file string) string { return filepath.Join(filepath.Dir(file), "api.token") }
 
-// Secure reports whether the POP is private: it has no default listener, and its API needs a token.
+// Secure reports whether the POP is secured: it has no default listener, and its API needs a token.
 func (m *Machine) Secure() bool { return m.Config.Listen == config.Off && m.Config.APIToken != "" }
 
-// makeSecure changes the settings to those of a private POP. It keeps a token that the settings or the token
+// makeSecure changes the settings to those of a secured POP. It keeps a token that the settings or the token
 // file have already.
 func (m *Machine) makeSecure() error {
 	// If api_addr is not set and its port is taken, the POP moves to another one. Commands would then send the

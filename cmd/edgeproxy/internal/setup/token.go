@@ -22,7 +22,7 @@ import (
 //	EPX2-  key, flags, and for each POP: gossip port, sync port, length of the host, host
 //
 // Versions that know only the first format reject the second and say which version to install. So they
-// cannot join a private mesh as an open POP.
+// cannot join a secured mesh as an open POP.
 const (
 	prefix1 = "EPX1-"
 	prefix2 = "EPX2-"
@@ -45,7 +45,7 @@ var errDamaged = errors.New("the join token is not complete or has a wrong chara
 type Token struct {
 	Key    string // the mesh's secret, in base64 as "edgeproxy keygen" prints it
 	Seeds  []Seed // 1 to MaxSeeds
-	Secure bool   // the mesh is private
+	Secure bool   // the mesh is secured
 }
 
 // Seed is a POP through which a machine can join.
