@@ -107,7 +107,8 @@ func (f *farm) timeChange(ctx context.Context, all []*hosts.Host, o operator) (t
 type arrivals []atomic.Bool
 
 func (a arrivals) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	w.Header().Set("Connection", "close") // HAProxy 2.6 can go on using a connection to the old port
+	// HAProxy 2.6 can go on using a connection to the old port.
+	w.Header().Set("Connection", "close")
 	if proxy, err := strconv.Atoi(r.FormValue("proxy")); err == nil { // a POP's own request names none
 		a[proxy].Store(true)
 	}
