@@ -114,13 +114,15 @@ func (c *comparison) compareListeners(app string) {
 	}
 }
 
+const takeDownAdvice = "; to take it down: edgeproxy service remove "
+
 // removalAdvice returns the end of the warning about an app that loses its service and keeps its backends, or else "".
 func (c *comparison) removalAdvice(app string) string {
 	was, now := c.before.apps[app], c.after.apps[app]
 	if !was.hasService || now.hasService || now.backends == 0 {
 		return ""
 	}
-	return "; to take it down: edgeproxy service remove " + shellword.Quote(app) + " --with-backends"
+	return takeDownAdvice + shellword.Quote(app) + " --with-backends"
 }
 
 // areTakenOver reports whether services have all these places after the change.

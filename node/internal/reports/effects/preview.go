@@ -35,6 +35,7 @@ var conditional = strings.NewReplacer(
 // AsPreview returns the report for a change that was not written: "would be open" instead of "is now open".
 func (r Report) AsPreview() (preview Report) {
 	for _, text := range r.Warnings {
+		text, _, _ = strings.Cut(text, takeDownAdvice) // the site is still intact
 		preview.Warnings = append(preview.Warnings, conditional.Replace(text))
 	}
 	for _, text := range r.Notes {
