@@ -88,25 +88,10 @@ func (t *target) printCerts(all []api.CertificateState) error {
 		}
 		rows = append(rows, []cell{{text: shortNames(x.Names, ",")}, {text: x.Issuer}, end, next, {problem, red}})
 	}
-	return t.cli.printResult(all, func() error { return t.cli.printCertRows(rows, t.cli.terminalWidth()) })
+	return t.cli.printResult(all, func() error { return t.cli.printUncut(certColumns, rows, t.cli.terminalWidth()) })
 }
 
-// printCertRows prints a table, or a paragraph for each certificate if a terminal of this width would cut a name.
-func (c *cli) printCertRows(rows [][]cell, width int) error {
-	columns := []column{{name: "names"}, {name: "authority"}, {name: "ends"}, {name: "next order"}, {name: "error"}}
-	if width == 0 || len(rows) == 0 || keepsFirstColumn(columns, rows, width) {
-		return c.printTable(columns, rows)
-	}
-	paragraphs := make([]string, len(rows))
-	for i, row := range rows {
-		paragraphs[i] = strings.ReplaceAll(printable(row[0].text), ",", "\n") + "\n"
-		for j := 1; j < len(row); j++ {
-			lines := wrap(fmt.Sprintf("  %-12s", columns[j].name), row[j].text, width)
-			paragraphs[i] += colourText(lines, row[j].paint, c.hasColours(c.stdout))
-		}
-	}
-	return c.print(strings.Join(paragraphs, "\n"))
-}
+var certColumns = []column{{name: "names"}, {name: "authority"}, {name: "ends"}, {name: "next order"}, {name: "error"}}
 
 // shortNames joins up to three host names. Of more it returns the first and the number of the others, as in "example.com,+99".
 func shortNames(names []string, separator string) string {

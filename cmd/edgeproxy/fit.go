@@ -1,7 +1,9 @@
 package main
 
 import (
+	"fmt"
 	"slices"
+	"strings"
 	"unicode/utf8"
 
 	"github.com/edgeproxy/edgeproxy/internal/replicas"
@@ -47,10 +49,32 @@ func fitTable(columns []column, rows [][]cell, width int) (_ []column, _ [][]cel
 	return columns, rows, notes
 }
 
-// keepsFirstColumn reports whether fitTable leaves the first cell of each row whole.
-func keepsFirstColumn(columns []column, rows [][]cell, width int) bool {
+// cutsCell reports whether fitTable shortens a text.
+func cutsCell(columns []column, rows [][]cell, width int) bool {
 	_, fitted, _ := fitTable(columns, rows, width)
-	return slices.EqualFunc(rows, fitted, func(whole, shown []cell) bool { return len(shown) > 0 && whole[0] == shown[0] })
+	for i, row := range fitted {
+		if slices.ContainsFunc(row, func(shown cell) bool { return !slices.Contains(rows[i], shown) }) {
+			return true
+		}
+	}
+	return false
+}
+
+// printUncut prints a table, or a paragraph for each row if a terminal of this width would cut a text.
+// The names in a row's first cell head its paragraph.
+func (c *cli) printUncut(columns []column, rows [][]cell, width int) error {
+	if width == 0 || len(rows) == 0 || !cutsCell(columns, rows, width) {
+		return c.printTable(columns, rows)
+	}
+	paragraphs := make([]string, len(rows))
+	for i, row := range rows {
+		paragraphs[i] = strings.ReplaceAll(printable(row[0].text), ",", "\n") + "\n"
+		for j := 1; j < len(row); j++ {
+			lines := wrap(fmt.Sprintf("  %-12s", columns[j].name), row[j].text, width)
+			paragraphs[i] += colourText(lines, row[j].paint, c.hasColours(c.stdout))
+		}
+	}
+	return c.print(strings.Join(paragraphs, "\n"))
 }
 
 // shortenCell cuts a longer text to the width. The ID of a replica loses its middle, because replicas differ at the end.

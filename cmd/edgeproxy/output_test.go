@@ -132,9 +132,18 @@ func TestCertListCutsNoNameOnATerminal(t *testing.T) {
 	} {
 		var out bytes.Buffer
 		row := []cell{{text: names}, {text: "Let's Encrypt"}, {text: "2027-01-02"}, {text: "now"}, {}}
-		if err := (&cli{stdout: &out}).printCertRows([][]cell{row}, 80); err != nil || !strings.Contains(out.String(), want) {
+		if err := (&cli{stdout: &out}).printUncut(certColumns, [][]cell{row}, 80); err != nil || !strings.Contains(out.String(), want) {
 			t.Errorf("%v: want %q in:\n%s", err, want, &out)
 		}
+	}
+}
+
+func TestSettingsCutNoValueOnATerminal(t *testing.T) {
+	const networks = "192.0.2.0/25,198.51.100.0/24,203.0.113.0/24"
+	var out bytes.Buffer
+	row := []cell{{text: "trusted_proxies"}, {text: networks}, {text: "/etc/edgeproxy/edgeproxy.yaml"}, {text: "needed"}}
+	if err := (&cli{stdout: &out}).printUncut(settingColumns, [][]cell{row}, 80); err != nil || !strings.Contains(out.String(), "  value       "+networks+"\n") {
+		t.Errorf("%v: want the whole value on its own line in:\n%s", err, &out)
 	}
 }
 

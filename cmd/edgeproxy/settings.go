@@ -44,6 +44,8 @@ RESTART is "needed" if a reload has read a new value that does not apply yet.
 	return cmd
 }
 
+var settingColumns = []column{{name: "setting"}, {name: "value"}, {name: "origin"}, {name: "restart"}}
+
 func (c *cli) printSettings(list []api.Setting) error {
 	if len(list) == 0 {
 		return c.printText(list, "all settings have their defaults; --all lists them\n")
@@ -56,5 +58,5 @@ func (c *cli) printSettings(list []api.Setting) error {
 		}
 		rows = append(rows, []cell{{text: s.Key}, {text: s.Value}, {text: strings.TrimPrefix(s.Origin, s.Key+" in ")}, restart})
 	}
-	return c.printRows(list, []column{{name: "setting"}, {name: "value"}, {name: "origin"}, {name: "restart"}}, rows)
+	return c.printResult(list, func() error { return c.printUncut(settingColumns, rows, c.terminalWidth()) })
 }

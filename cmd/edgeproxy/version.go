@@ -44,8 +44,9 @@ var sqliteDrivers = map[string]string{
 func newVersion(c *cli) *cobra.Command {
 	var withLicenses bool
 	cmd := &cobra.Command{
-		Use:   "version",
-		Short: "Print the version",
+		Use:        "version",
+		Short:      "Print the version",
+		SuggestFor: []string{"license", "licenses", "licence", "licences"},
 		Long: `Prints the version of this binary, its commit and commit date, its Go version
 and its SQLite driver. "edgeproxy status" shows the version of a running POP.`,
 		Example: `  edgeproxy version
