@@ -21,6 +21,7 @@ import (
 // The apps of httptunnel and website run beside those of tunnel. Their requests end before a
 // POP stops. A request that is sent into a link that has just been cut gets no answer. With early
 // data, which website has, a POST is in that link before the POP can know, and cannot be repeated.
+// The same goes for a POST of httptunnel that gets a pooled connection.
 //
 // "rollback" goes to the last release, or to 0.8. "rollback before routes" goes to 0.3, which closes a site that has routes.
 const allowedFailures = `
@@ -38,7 +39,7 @@ only server cut off     | all    | none | none        | none    | none  | any   
 detour                  | all    | none | none        | none    | none  | none   | none   | none | none       | none
 behind NAT              | all    | none | none        | none    | none  | none   | none   | none | none       | none
 just cut off            | it     | none | none        | none    | none  | any    | none   | none | any        | any
-just cut off            | others | none | none        | none    | none  | none   | none   | none | none       | any
+just cut off            | others | none | none        | none    | none  | none   | none   | none | cut        | any
 cut off                 | it     | none | none        | none    | none  | any    | none   | none | any        | any
 cut off                 | others | none | none        | none    | none  | none   | none   | none | none       | none
 restart while cut off   | it     | down | down        | down    | down  | any    | down   | down | any        | any
