@@ -26,7 +26,9 @@ var listedApp = regexp.MustCompile(`[^,=?]+(\?[^,]*)?`)
 func (a *appCorrection) corrected() typedCommand {
 	line := typedCommand{a.typed.name, slices.Clone(a.typed.words)}
 	for i, w := range line.words {
-		if slices.Contains(appFlags, strings.TrimPrefix(w.flag, "--")) || a.argumentIsHost() && i == line.firstArgument() {
+		isAppFlag := slices.Contains(appFlags, strings.TrimPrefix(w.flag, "--"))
+		isHostArgument := a.argumentIsHost() && i == line.firstArgument()
+		if isAppFlag || isHostArgument {
 			line.words[i].value = listedApp.ReplaceAllStringFunc(w.value, a.appFor)
 		}
 	}
@@ -54,19 +56,21 @@ func (a *appCorrection) dependsOnResult() bool {
 func (a *appCorrection) isMeantLiterally(succeeded bool) bool {
 	removes := a.cmd.Name() == "remove" || a.cmd.Name() == "forget"
 	hasOwnHosts := a.cmd.Flags().Changed("host") || a.cmd.Flags().Changed("sni")
-	return removes && succeeded || a.typed.name == "service add" && a.argumentIsHost() && hasOwnHosts
+	hasRemovedRow := removes && succeeded
+	addsFurtherSite := a.typed.name == "service add" && a.argumentIsHost() && hasOwnHosts
+	return hasRemovedRow || addsFurtherSite
 }
 
 // remover returns the command that frees the name or address that the typed command has taken, or "" if there is none.
 func (a *appCorrection) remover() string {
-	if a.argumentIsHost() && (a.typed.name == "service add" || a.typed.name == "service set") {
+	if writesService := a.typed.name == "service add" || a.typed.name == "service set"; writesService && a.argumentIsHost() {
 		return "service remove"
 	}
 	return map[string]string{"backend add": "backend remove", "token add": "token revoke", "alert add": "alert remove"}[a.typed.name]
 }
 
-// advice returns the lines with the corrected command. After a failure that removes nothing, because a row of that name
-// may have been there before.
+// advice returns the lines with the corrected command. If the typed command has failed, they do not remove its row,
+// because a row of that name may have been there before.
 func (a *appCorrection) advice(shell *shellWriter, succeeded bool) []string {
 	if a.isMeantLiterally(succeeded) {
 		return nil

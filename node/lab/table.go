@@ -133,7 +133,7 @@ func (r *Report) regionTable(b *strings.Builder) {
 	}
 }
 
-// Verdicts returns the totals and the results of all invariants as text. Its last line says how many held.
+// Verdicts returns the totals and the results of all invariants as text. The last line counts the invariants that passed.
 func (r *Report) Verdicts() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "\n%d connections in %.1f s, %d failed\n", r.Connections, r.Seconds, r.Failed)
