@@ -80,3 +80,30 @@ func TestWithdrawnQuestionIsNotOverdue(t *testing.T) {
 		t.Errorf("%d of 20 slots are taken without an answer", open)
 	}
 }
+
+// Each POP resolves the name of a row with --spread by itself, so one can use a replica that the others do not know yet.
+func TestAnswerHoldsForABackendThatAppearsLater(t *testing.T) {
+	for _, limit := range []int{1, 4, 30} {
+		m := newSharingMesh()
+		addBackendAt := func(pop int) {
+			snap := snapshot("sa", backend("web", "sa", hard(int64(limit))))
+			snap.Self.Node = fmt.Sprint(pop)
+			m.routers[pop].Update(snap, m.now)
+		}
+		addBackendAt(0)
+		m.pick(0, limit, true)
+		m.pass(3 * UrgentEvery) // the others answer the claim
+
+		addBackendAt(1)
+		addBackendAt(2)
+		if got := m.burst([3]int{limit, limit, limit}); got[0]+got[1]+got[2] != limit {
+			t.Errorf("%v got in, want %d in all", got, limit)
+		}
+		m.closeAll(0)
+		m.closeAll(2)
+		m.pass(3 * claimPeriod)
+		if got := m.burst([3]int{0, limit, 0}); got[1] != limit {
+			t.Errorf("%v got in after the claim has ended, want %d at the second POP", got, limit)
+		}
+	}
+}
