@@ -12,6 +12,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/internal/dnsprovider"
 	"github.com/edgeproxy/edgeproxy/internal/loops/sleep"
+	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 	"github.com/edgeproxy/edgeproxy/internal/testaids/virtualtime"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/mholt/acmez/v3/acme"
@@ -144,6 +145,7 @@ func TestWaitsGrowWithFailuresAndFitTheOrder(t *testing.T) {
 }
 
 func TestFailedOrderKeepsAnotherPOPsCertificate(t *testing.T) {
+	needs.Slow(t)
 	t.Parallel()
 	other, _ := servingMesh(t, wildcard)
 	for _, during := range []string{newOrderPath, "/finalize-order/"} { // before and after the challenges are written
