@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"testing"
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/mesh"
 )
 
 // tell makes a POP send a regular report at the next tick, only to the named POPs.
@@ -81,29 +83,49 @@ func TestWithdrawnQuestionIsNotOverdue(t *testing.T) {
 	}
 }
 
-// Each POP resolves the name of a row with --spread by itself, so one can use a replica that the others do not know yet.
-func TestAnswerHoldsForABackendThatAppearsLater(t *testing.T) {
-	for _, limit := range []int{1, 4, 30} {
-		m := newSharingMesh()
-		addBackendAt := func(pop int) {
-			snap := snapshot("sa", backend("web", "sa", hard(int64(limit))))
-			snap.Self.Node = fmt.Sprint(pop)
-			m.routers[pop].Update(snap, m.now)
-		}
-		addBackendAt(0)
-		m.pick(0, limit, true)
-		m.pass(3 * UrgentEvery) // the others answer the claim
+// setBackends replaces the backends that one POP knows.
+func (m *sharingMesh) setBackends(pop int, backends ...mesh.Backend) {
+	snap := snapshot("sa", backends...)
+	snap.Self.Node = fmt.Sprint(pop)
+	m.routers[pop].Update(snap, m.now)
+}
 
-		addBackendAt(1)
-		addBackendAt(2)
-		if got := m.burst([3]int{limit, limit, limit}); got[0]+got[1]+got[2] != limit {
-			t.Errorf("%v got in, want %d in all", got, limit)
+// Each POP resolves the name of a row with --spread by itself, so one can use a replica that the others do not know yet.
+func TestAnswerHoldsForALimitThatAppearsLater(t *testing.T) {
+	for name, prepare := range map[string]func(m *sharingMesh, pop int){
+		"new backend":      func(*sharingMesh, int) {},
+		"its slot is kept": func(m *sharingMesh, pop int) { m.routers[pop].Slots.Get("web") },
+		"it had no limit":  func(m *sharingMesh, pop int) { m.setBackends(pop, backend("web", "sa")) },
+	} {
+		for _, limit := range []int{1, 4, 30} {
+			m, web := newSharingMesh(), backend("web", "sa", hard(int64(limit)))
+			prepare(m, 1)
+			prepare(m, 2)
+			m.setBackends(0, web)
+			m.pick(0, limit, true)
+			m.pass(3 * UrgentEvery) // the others answer the claim
+
+			m.setBackends(1, web)
+			m.setBackends(2, web)
+			if got := m.burst([3]int{limit, limit, limit}); got[0]+got[1]+got[2] != limit {
+				t.Errorf("%s: %v got in, want %d in all", name, got, limit)
+			}
 		}
-		m.closeAll(0)
-		m.closeAll(2)
-		m.pass(3 * claimPeriod)
-		if got := m.burst([3]int{0, limit, 0}); got[1] != limit {
-			t.Errorf("%v got in after the claim has ended, want %d at the second POP", got, limit)
-		}
+	}
+}
+
+func TestShareOfANewBackendReturnsWhenTheClaimEnds(t *testing.T) {
+	m, web := newSharingMesh(), backend("web", "sa", hard(30))
+	m.setBackends(0, web)
+	m.pick(0, 30, true)
+	m.pass(3 * UrgentEvery)
+
+	m.setBackends(1, web)
+	m.closeAll(0)
+	m.setBackends(0) // ends the claim before the second POP reports again
+	m.tell(0, 1)
+	m.pass(time.Second)
+	if m.pick(1, 10, false); len(m.open[1]) != 10 {
+		t.Errorf("%d got in without a wait, want the equal share of 10", len(m.open[1]))
 	}
 }
