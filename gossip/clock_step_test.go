@@ -79,30 +79,6 @@ func TestMeshTimeFollowsMostClocksAboveFanoutLimit(t *testing.T) {
 	})
 }
 
-func TestRestartDropsTheClocksOfDeadPOPsAboveFanoutLimit(t *testing.T) {
-	var clocks machineClocks
-	configure := func(c *Config) { clocks.configure(c); c.FanoutLimit = 2 }
-	bubble(t, memnet.Config{Latency: region}, "a b c d", configure, func(t *testing.T, l *lab) {
-		for _, name := range l.names {
-			l.pops[name].start()
-		}
-		clocks.expectAfter(l, 0)
-		for _, name := range l.names[1:] {
-			l.pops[name].stop()
-		}
-		time.Sleep(heartbeatTimeout)
-		clocks[0].Store(int64(time.Hour))
-		clocks[1].Store(int64(time.Hour))
-
-		restarted := l.pops["b"]
-		restarted.start()
-		time.Sleep(20 * time.Second)
-		if offset := restarted.mesh.Offset(); !restarted.mesh.ClockKnown() || offset.Abs() > 100*time.Millisecond {
-			t.Errorf("mesh time is %v off the clocks of both live POPs; a peer's clock is known: %v", offset, restarted.mesh.ClockKnown())
-		}
-	})
-}
-
 // TestOlderPeerGetsNoMachineClock: a POP before 0.8 would reject the message.
 func TestOlderPeerGetsNoMachineClock(t *testing.T) {
 	const h = time.Hour

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -133,6 +134,29 @@ func TestPOPWithRowsServesDespiteItsQuarantine(t *testing.T) {
 		m.when(func() bool { return p.warns(quarantineWarning) })
 		p.restartAt(p.ip)
 		p.expectGuarded(10 * time.Second)
+		m.settle()
+	})
+}
+
+func TestForgetReachesAPOPWhoseMeshTimeLags(t *testing.T) {
+	needs.Declare(t, needs.Time, oneSimulation)
+	simulate(t, nearby, []string{public, public, public, public}, func(t *testing.T, m *virtualMesh) {
+		restarted, lagging := m.pops[0], m.pops[1]
+		for _, dead := range slices.Clone(m.pops[2:]) {
+			m.kill(dead)
+		}
+		m.settle()
+		m.clockStep.Store(int64(72 * time.Hour))
+		restarted.restartAt(restarted.ip) // it loses the clocks of the dead POPs, and its serf their names
+		m.when(restarted.isReady)
+		m.await(settleTimeout, restarted.checkClock)
+		m.must(restarted.update("first"))
+		m.when(func() bool { return lagging.warns(quarantineWarning) })
+
+		for _, dead := range m.removed {
+			m.must(restarted.Forget(t.Context(), dead.name))
+		}
+		m.await(40*time.Second, m.checkClocks)
 		m.settle()
 	})
 }

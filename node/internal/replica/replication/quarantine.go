@@ -8,6 +8,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/crdt"
+	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
 	"github.com/edgeproxy/edgeproxy/node/internal/members/poplist"
 )
 
@@ -39,6 +40,44 @@ func (r *Replication) mostServeBy(ctx context.Context, writes crdt.VersionVector
 	serving := slices.DeleteFunc(slices.Clone(alive), isStarting)
 	agreeing := slices.DeleteFunc(r.cfg.POP.ServingBy(ctx, serving, writes), hasWrongClock)
 	return 2*len(agreeing) > max(r.size().POPs, len(alive)+1)
+}
+
+// releaseForgottenKeys lets "pop forget" reach a POP whose mesh time lags. The last clocks of dead POPs can hold mesh
+// time back after all clocks were corrected. The deletes of their keys would end that, but wait in quarantine.
+// So the record of a silent POP's key is also released when this machine's clock has reached its time.
+func (r *Replication) releaseForgottenKeys(ctx context.Context) error {
+	now := r.streams.Time()
+	if lags := now.Raw.Sub(now.Mesh) > maxClockError; !lags {
+		return nil
+	}
+	silent := r.keysOfSilentPOPs()
+	if len(silent) == 0 {
+		return nil
+	}
+	held, err := r.db.Store.Quarantine(ctx)
+	var due []crdt.Key
+	for _, h := range held {
+		if silent[h.Key] && h.Time.Milli() <= now.Raw.UnixMilli() {
+			due = append(due, h.Key)
+		}
+	}
+	if len(due) == 0 {
+		return err
+	}
+	applied, err := r.db.Store.ReleaseNow(ctx, due)
+	r.onApplied("quarantine", applied)
+	return err
+}
+
+// keysOfSilentPOPs returns the rows in pop_keys of the expected POPs that are not heard.
+func (r *Replication) keysOfSilentPOPs() map[crdt.Key]bool {
+	rows := map[crdt.Key]bool{}
+	for _, name := range r.knownPeers.Names() {
+		if !r.streams.Heard(name) {
+			rows[crdt.Key{Table: sqlite.PopKeys.Name, PK: crdt.PK(crdt.TextValue(name))}] = true
+		}
+	}
+	return rows
 }
 
 // timeQuarantine notes since when the quarantine has not been empty.
