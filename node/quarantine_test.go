@@ -1,6 +1,7 @@
 package node
 
 import (
+	"errors"
 	"slices"
 	"strings"
 	"testing"
@@ -157,6 +158,34 @@ func TestForgetReachesAPOPWhoseMeshTimeLags(t *testing.T) {
 			m.must(restarted.Forget(t.Context(), dead.name))
 		}
 		m.await(40*time.Second, m.checkClocks)
+		m.settle()
+	})
+}
+
+func TestDeleteInQuarantineAtOnePOPHoldsAtTheOthers(t *testing.T) {
+	needs.Declare(t, needs.Time, oneSimulation)
+	simulate(t, nearby, []string{public, public, public}, func(t *testing.T, m *virtualMesh) {
+		all, seed, off, late := m.pops, m.pops[0], m.pops[1], m.pops[2]
+		time.Sleep(2 * time.Second) // until it is no longer new
+		late.stop()
+		m.pops = all[:2]
+		m.setClocks(6 * checkTime)
+		m.must(seed.delete("first"))
+		m.settle()
+		m.setClocks(0)
+		m.pops = all
+		off.stop() // so that no majority releases the delete
+		late.start()
+		m.when(late.isReady)
+		off.start()
+
+		m.when(func() bool { return seed.records().Tombstones == 0 })
+		if late.records().Quarantined == 0 {
+			t.Fatal("the delete was released before its tombstone was purged")
+		}
+		for began := time.Now(); time.Since(began) < 6*checkTime; time.Sleep(time.Second) {
+			m.must(errors.Join(seed.checkWrite("first"), off.checkWrite("first")))
+		}
 		m.settle()
 	})
 }

@@ -139,6 +139,21 @@ func (p *replica) loadQuarantine(ctx context.Context, c *conn) error {
 	return err
 }
 
+// quarantinedDeletes returns the rows that have a delete in the quarantine.
+func (s *Store) quarantinedDeletes(ctx context.Context) (map[crdt.Key]bool, error) {
+	deleted := map[crdt.Key]bool{}
+	err := s.readReplica(ctx, func(p *replica) error {
+		all, err := p.readQuarantine(ctx, s.writer, "")
+		for _, h := range all {
+			if !h.rec.Dead.IsZero() {
+				deleted[h.rec.Key] = true
+			}
+		}
+		return s.explain("read", err)
+	})
+	return deleted, err
+}
+
 // Release merges the changes in the quarantine that are no longer too far ahead. It is
 // cheap if there are none: call it twice a second.
 func (s *Store) Release(ctx context.Context) (a crdt.Applied, err error) {
