@@ -36,7 +36,7 @@ type Store interface {
 	// without tombstones that the horizon covers.
 	States(ctx context.Context, horizon crdt.VersionVector) ([]crdt.Sum, error)
 
-	// Bucket returns the rows of these buckets, including tombstones.
+	// Bucket returns the rows of these buckets, including tombstones. It may leave out rows that it is about to delete.
 	Bucket(ctx context.Context, buckets []int) ([]crdt.Record, error)
 
 	// Purge deletes rows without leaving tombstones: those for which has returns false, although the

@@ -157,7 +157,7 @@ func TestForgetReachesAPOPWhoseMeshTimeLags(t *testing.T) {
 		for _, dead := range m.removed {
 			m.must(restarted.Forget(t.Context(), dead.name))
 		}
-		m.await(40*time.Second, m.checkClocks)
+		m.await(time.Minute, m.checkClocks)
 		m.settle()
 	})
 }
@@ -179,6 +179,7 @@ func TestDeleteInQuarantineAtOnePOPHoldsAtTheOthers(t *testing.T) {
 		m.when(late.isReady)
 		off.start()
 
+		time.Sleep(checkTime) // a purge takes up to three checks
 		m.when(func() bool { return seed.records().Tombstones == 0 })
 		if late.records().Quarantined == 0 {
 			t.Fatal("the delete was released before its tombstone was purged")

@@ -102,8 +102,8 @@ func (e *estimate) newDivisionLocked(self string, now time.Time) *division {
 	return d
 }
 
-// addSlots adds the candidates whose limit is divided, and resets the shares of the others. A
-// candidate may be nil or repeated.
+// addSlots adds the candidates whose limit is divided, and resets the shares of the others, or freezes them
+// if a peer has a claim. A candidate may be nil or repeated.
 func (d *division) addSlots(candidates []*Slot, snap *mesh.Snapshot) {
 	for _, s := range candidates {
 		if s == nil {

@@ -42,10 +42,10 @@ func (r *Replication) mostServeBy(ctx context.Context, writes crdt.VersionVector
 	return 2*len(agreeing) > max(r.size().POPs, len(alive)+1)
 }
 
-// releaseForgottenKeys lets "pop forget" reach a POP whose mesh time lags. The last clocks of dead POPs can hold mesh
-// time back after all clocks were corrected. The deletes of their keys would end that, but wait in quarantine.
-// So the record of a silent POP's key is also released when this machine's clock has reached its time.
-func (r *Replication) releaseForgottenKeys(ctx context.Context) error {
+// releaseKeysOfSilentPOPs releases the changes to these keys once this machine's clock has reached their time.
+// After all clocks were corrected, the last clocks of dead POPs can hold mesh time back. "pop forget" ends that by
+// deleting their keys, so those deletes must not wait for mesh time.
+func (r *Replication) releaseKeysOfSilentPOPs(ctx context.Context) error {
 	now := r.streams.Time()
 	if lags := now.Raw.Sub(now.Mesh) > maxClockError; !lags {
 		return nil
