@@ -86,7 +86,9 @@ type RecordStatus struct {
 	Rows        int    `json:"rows"`
 	Missing     uint64 `json:"missing"` // number of writes that a peer has and this POP has not
 	Quarantined int    `json:"quarantined"`
-	Tombstones  int    `json:"tombstones"`
+	Tombstones  int    `json:"tombstones"` // deleted rows that wait until every POP has seen the deletion
+
+	KeptTombstones int `json:"kept_tombstones,omitempty"` // rows that operators have removed, and that POPs remember after that
 }
 
 // PeerStatus describes the replication to another POP.

@@ -101,9 +101,9 @@ func (m *Replicator) combine(batch []peerDeltas) (peer string, d crdt.Delta) {
 	d = crdt.Delta{Declared: batch[0].from.declaredTables(), Repair: batch[0].items[0].repair, Atomic: true}
 	for _, p := range batch {
 		for _, i := range p.items {
-			d.Records = append(d.Records, i.delta.Records...)
+			records, ranges := m.usablePart(p.from, i)
+			d.Records, d.Ranges = append(d.Records, records...), append(d.Ranges, ranges...)
 			d.Atomic = d.Atomic && i.delta.Atomic
-			d.Ranges = append(d.Ranges, m.usableRanges(p.from, i)...)
 		}
 	}
 	if len(batch) == 1 {
@@ -155,12 +155,12 @@ func (m *Replicator) Unable() string {
 // as long. It grows while a disk hangs without returning errors.
 func (m *Replicator) Lag() time.Duration { return 2 * m.applier.span.Takes(time.Now()) }
 
-// usableRanges returns the ranges of item i that may move heads once its records are stored, see
-// pullState.usableRanges.
-func (m *Replicator) usableRanges(s *stream, i inboxItem) []crdt.Range {
+// usablePart returns the records of item i that can be stored now, and the ranges that may then move heads.
+func (m *Replicator) usablePart(s *stream, i inboxItem) ([]crdt.Record, []crdt.Range) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return s.pulls.usableRanges(i, m.cfg.QueueKeys, time.Now())
+	records := s.pulls.postpone(i)
+	return records, s.pulls.usableRanges(i, m.cfg.QueueKeys, time.Now())
 }
 
 // handleApplyError handles an error of Store.Apply: it schedules a pull of the lost records. Until

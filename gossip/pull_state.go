@@ -15,6 +15,8 @@ type pullState struct {
 	active *pull              // in progress, or nil
 	lastID uint64
 	gap    bool // a delta was lost: ranges do not count until a pull has completed
+
+	strangers *strangers // nil once a pull has completed, or if the peer is no stranger
 }
 
 // pull is a request of this POP for everything that the peer has and it lacks, until it is
@@ -30,6 +32,9 @@ type pull struct {
 
 	snapshot     bool
 	receivedKeys map[crdt.Key]struct{} // of a snapshot; nil if there were more than maxSnapshotKeys
+
+	postponed      []crdt.Record // see pullState.postpone
+	postponedBytes int
 }
 
 // schedule schedules a pull of everything up to these heads of the peer. It returns false if a pull
@@ -69,7 +74,7 @@ func (p *pullState) receive(id uint64, end bool, now time.Time) bool {
 }
 
 // usableRanges returns the ranges of item i that may move heads once its records are stored: none
-// after a lost delta or during a snapshot. It adds the item to the pull in progress, which keeps up
+// after a lost delta or a postponed record, or during a snapshot. It adds the item to the pull in progress, which keeps up
 // to limit ranges of other deltas.
 func (p *pullState) usableRanges(i inboxItem, limit int, now time.Time) []crdt.Range {
 	if i.pull != 0 {
@@ -77,7 +82,7 @@ func (p *pullState) usableRanges(i inboxItem, limit int, now time.Time) []crdt.R
 			return nil
 		}
 		p.active.addPart(i, now)
-		if i.snapshot { // ranges of a snapshot count only when it is complete
+		if i.snapshot || len(p.active.postponed) > 0 { // these ranges count only when the pull is complete
 			return nil
 		}
 		return i.delta.Ranges

@@ -199,6 +199,11 @@ func (b *batch) resolve(d difference, restore bool, begun *Begun) error {
 		begun.Restored++
 		return b.restoreRow(d)
 	}
+	return b.capture(d)
+}
+
+// capture adds a difference to the captured changes, as a trigger would.
+func (b *batch) capture(d difference) error {
 	id, err := rawPrimaryKey(d.key)
 	if err != nil {
 		return err

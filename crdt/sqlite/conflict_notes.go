@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/crdt"
-	"github.com/edgeproxy/edgeproxy/crdt/internal/removals"
 	"github.com/edgeproxy/edgeproxy/internal/conflicts"
 	"github.com/edgeproxy/edgeproxy/internal/same"
 )
@@ -55,7 +54,7 @@ func (b *batch) addNotes(found []conflicts.Note) error {
 	}
 	notes, now := slices.Clone(b.notes), b.Now()
 	for _, n := range found {
-		if _, isRemoved := removals.Removal(records[n.Removed]); n.IsLostUpdate() && !isRemoved {
+		if n.IsLostUpdate() && !isRemoval(records[n.Removed]) {
 			continue
 		}
 		n.Begin(now)

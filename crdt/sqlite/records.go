@@ -25,7 +25,9 @@ func (b *batch) put(w change) {
 	b.repaired = b.repaired || b.damaged[w.now.Key]
 	sum, live, dead := digestPart(w.old)
 	b.sum, b.rows, b.tombstones = b.sum.Minus(sum), b.rows-live, b.tombstones-dead
+	b.removals.remove(w.old)
 	if !w.remove {
+		b.removals.add(w.now, b.Now)
 		sum, live, dead := digestPart(w.now)
 		b.sum, b.rows, b.tombstones = b.sum.Plus(sum), b.rows+live, b.tombstones+dead
 	}

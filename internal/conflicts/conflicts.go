@@ -24,7 +24,7 @@ const (
 
 // Note describes a conflict.
 type Note struct {
-	Removed crdt.Key // the service, backend or token whose update is lost; zero for changes to access
+	Removed crdt.Key // the row whose update, or whose copy in a first file, is lost; zero for changes to access
 	App     string   // "" for a token, and for client rules of all apps
 	Text    string
 
@@ -44,7 +44,7 @@ func (n Note) Subject() string {
 		return nameOf(n.Removed)
 	case n.App != "":
 		return n.App
-	case n.IsLostUpdate():
+	case n.IsLostUpdate() && n.Removed.Table != "client_rules":
 		return "(no app)"
 	}
 	return "all apps"
@@ -61,9 +61,19 @@ func LostUpdate(row crdt.Key, app, removedAt, changedAt string) Note {
 	return Note{Removed: row, App: app, Text: fmt.Sprintf("%s was removed at %s, so its change at %s is lost", nameOf(row), removedAt, changedAt)}
 }
 
-// nameOf returns a text such as "service web".
+// IgnoredRow returns the note about a row that one POP has removed, and that another has in its first file.
+func IgnoredRow(row crdt.Key, app, removedAt, fileAt string) Note {
+	return Note{Removed: row, App: app, Text: fmt.Sprintf(
+		`%s was removed at %s, so its row in the first routing.db of %s is ignored; if you need it, add it again, as by "edgeproxy apply"`,
+		nameOf(row), removedAt, fileAt)}
+}
+
+// nameOf returns a text such as "service web". It leaves out the id of a client rule, which can be a client's address.
 func nameOf(row crdt.Key) string {
-	return strings.TrimSuffix(row.Table, "s") + " " + idOf(row)
+	if row.Table == "client_rules" {
+		return "a client rule"
+	}
+	return strings.ReplaceAll(strings.TrimSuffix(row.Table, "s"), "_", " ") + " " + idOf(row)
 }
 
 // Change is a change of the history, or a part of it, reduced to what can conflict.

@@ -1,6 +1,7 @@
-// Package removals makes the removal of a service, a static backend or a token win over a concurrent update.
+// Package removals marks the deletes that operators make. A marked tombstone is kept long after all POPs have it. That of
+// a service, a static backend or a token also wins over a concurrent update.
 //
-//	rec = removals.Mark(rec)                                  // after this POP has deleted the row
+//	rec = removals.Mark(rec)                                  // after an operator has deleted the row at this POP
 //	rec, changed := removals.Correct(merged, self, nextWrite) // after each merge
 //
 // crdt.Merge lets a later update revive a deleted row, and must stay as POPs before 0.8 have it. So a POP corrects the
@@ -20,7 +21,7 @@ import (
 )
 
 const (
-	removedCell   = "crdt_removed"   // the mark: the latest removal that wins over updates
+	removedCell   = "crdt_removed"   // the mark: the latest removal by an operator
 	correctedCell = "crdt_corrected" // the latest correction
 )
 
@@ -33,13 +34,11 @@ var columns = map[string][]string{
 	"tokens": {"hash", "role", "created_ms", "app", "revoked_ms"},
 }
 
-// Mark returns a deleted record with the mark that makes its delete win. Records of other tables stay as they are.
-func Mark(rec crdt.Record) crdt.Record {
-	if columns[rec.Table] == nil {
-		return rec
-	}
-	return withCell(rec, removedCell, rec.Dead)
-}
+// Mark returns a deleted record with the mark of an operator's removal.
+func Mark(rec crdt.Record) crdt.Record { return withCell(rec, removedCell, rec.Dead) }
+
+// BeatsUpdates reports whether a marked removal in this table wins over a concurrent update.
+func BeatsUpdates(table string) bool { return columns[table] != nil }
 
 // Inserted returns the record of a row that this POP has just inserted. If its table lacks columns that an earlier row
 // had, they get the insert's stamp too.
@@ -86,11 +85,32 @@ func Removal(rec crdt.Record) (crdt.Stamp, bool) {
 	return mark, !mark.IsZero() && !rec.Live()
 }
 
+// Beats returns the stamp of a tombstone's marked removal. It reports whether that is later than a column of a live row
+// which has not met this removal yet.
+func Beats(tombstone, row crdt.Record) (crdt.Stamp, bool) {
+	if tombstone.Dead.IsZero() { // the usual case in a merge
+		return crdt.Stamp{}, false
+	}
+	removal, isRemoved := Removal(tombstone)
+	hasOlderColumn := slices.ContainsFunc(row.Cells, func(c crdt.Cell) bool { return isColumn(c) && c.Stamp.Compare(removal) < 0 })
+	return removal, isRemoved && row.Live() && hasOlderColumn && row.Dead.Compare(removal) < 0
+}
+
+// Adoption returns the stamp with which a POP has adopted a row from its first file. It returns false if no column has one.
+func Adoption(rec crdt.Record) (crdt.Stamp, bool) {
+	for _, c := range rec.Cells {
+		if c.Stamp.Time == crdt.Floor {
+			return c.Stamp, true
+		}
+	}
+	return crdt.Stamp{}, false
+}
+
+func isColumn(c crdt.Cell) bool { return c.Column != removedCell && c.Column != correctedCell }
+
 // LastUpdate returns the latest stamp of a record's columns.
 func LastUpdate(rec crdt.Record) crdt.Stamp {
-	rec.Cells = slices.DeleteFunc(slices.Clone(rec.Cells), func(c crdt.Cell) bool {
-		return c.Column == removedCell || c.Column == correctedCell
-	})
+	rec.Cells = slices.DeleteFunc(slices.Clone(rec.Cells), func(c crdt.Cell) bool { return !isColumn(c) })
 	return rec.Newest()
 }
 

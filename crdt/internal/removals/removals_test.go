@@ -160,9 +160,14 @@ func TestAnInsertBeatsAllOlderColumnsOfItsTable(t *testing.T) {
 	}
 }
 
-func TestOtherTablesGetNoMark(t *testing.T) {
-	rule := crdt.Record{Key: crdt.Key{Table: "client_rules"}, Dead: newPOP("a").stamp(1)}
-	if marked := removals.Mark(rule); !marked.Equal(rule) {
-		t.Errorf("%+v: the removal of a rule would beat a new ban", marked)
+func TestUpdateRevivesAMarkedRowOfAnotherTable(t *testing.T) {
+	a, b := newPOP("a"), newPOP("b")
+	a.record.Table, b.record.Table = "client_rules", "client_rules"
+	a.write(1, "action", "until_ms")
+	b.receive(a.record)
+	a.remove(2)
+	b.write(3, "until_ms")
+	if a.receive(b.record); !a.record.Live() {
+		t.Errorf("%+v: the removal of a rule beats a new ban", a.record)
 	}
 }

@@ -42,8 +42,9 @@ func (r *Replication) Status(ctx context.Context) (api.MeshStatus, error) {
 		Offset: milliseconds(r.streams.Offset()), Repairs: r.records.Repairs(), Error: r.records.Unsent(),
 		Fingerprint: fingerprint(r.key.Public()),
 		Records: api.RecordStatus{
-			Digest: digest.Sum.String(), Rows: digest.Rows, Tombstones: digest.Tombstones, Quarantined: digest.Quarantined,
-			Missing: r.missingWrites(),
+			Digest: digest.Sum.String(), Rows: digest.Rows, Tombstones: digest.Tombstones, KeptTombstones: digest.Kept,
+			Quarantined: digest.Quarantined,
+			Missing:     r.missingWrites(),
 		},
 	}
 	for _, p := range r.streams.Peers() {

@@ -13,6 +13,7 @@ var (
 	descMembers    = desc("members", "POPs of the mesh by status, including this POP.", "status")
 	descRecords    = desc("records", "Number of database rows that are replicated between the POPs.")
 	descTombstones = desc("records_deleted", "Deleted rows (tombstones) that are kept until every POP has seen the deletion.")
+	descKept       = desc("records_kept", "Tombstones of rows that operators have removed. They stay for 30 days, so that no old copy brings a row back.")
 	descQuarantine = desc("records_quarantined", "Replicated changes (records) that are held back in quarantine because their timestamp is in the future.")
 	descMissing    = desc("records_missing", "Writes that other POPs have and this POP has not received yet.")
 	descApplied    = desc("records_applied_total", "Changes (records) from other POPs that changed a row.")
@@ -48,6 +49,7 @@ func (c *collector) mesh(gauge, counter func(*prometheus.Desc, float64, ...strin
 	if d := m.Digest; d != nil {
 		gauge(descRecords, float64(d.Rows))
 		gauge(descTombstones, float64(d.Tombstones))
+		gauge(descKept, float64(d.Kept))
 		gauge(descQuarantine, float64(d.Quarantined))
 	}
 	gauge(descMissing, float64(m.Missing))

@@ -3,6 +3,7 @@ package clientrules
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -173,20 +174,24 @@ func nullIfEmpty(s string) any {
 // keepEnded is the time for which a rule stays in the table after it has ended.
 const keepEnded = time.Hour
 
-// DeleteEnded deletes the rules that ended more than keepEnded ago.
+// DeleteEnded deletes those of the rules that ended more than keepEnded ago. The store dates such a delete so that it
+// loses to a renewal at another POP.
 func DeleteEnded(ctx context.Context, store *sqlite.Store, rules []mesh.ClientRule, now time.Time) error {
-	var ended []string
-	for _, r := range rules {
-		if !r.Until.IsZero() && now.Sub(r.Until) > keepEnded {
-			ended = append(ended, r.ID)
-		}
-	}
+	isOver := func(r mesh.ClientRule) bool { return !r.Until.IsZero() && now.Sub(r.Until) > keepEnded }
+	ended := slices.DeleteFunc(slices.Clone(rules), func(r mesh.ClientRule) bool { return !isOver(r) })
 	if len(ended) == 0 {
 		return nil
 	}
 	return store.Write(history.WithAuthor(ctx, history.Author{Via: history.ViaPOP}), func(tx *sqlite.Tx) error {
-		for _, id := range ended {
-			if _, err := tx.Delete(sqlite.ClientRules, id); err != nil {
+		for _, r := range ended {
+			row, _, err := tx.Get(sqlite.ClientRules, r.ID)
+			if err != nil {
+				return err
+			}
+			if current, invalid := mesh.ParseClientRule(row); invalid != nil || !isOver(current) {
+				continue // deleted or renewed since the caller has read it
+			}
+			if _, err := tx.Delete(sqlite.ClientRules, r.ID); err != nil {
 				return err
 			}
 		}
