@@ -167,11 +167,11 @@ func (p *virtualPOP) awaitBackend(id string) bool {
 	return !slices.ContainsFunc(list.POPs, func(at api.BackendAtPOP) bool { return at.State != "up" })
 }
 
-// excuseForgotten stops expecting a delete if a forgotten POP has a concurrent update: no tombstone stays for that POP.
+// excuseForgotten stops expecting a delete if a forgotten POP has a concurrent update, unless tombstones are kept.
 // An ephemeral POP is forgotten when it stops, but here it can start again.
 func (h *inventor) excuseForgotten() {
 	for _, p := range h.pops {
-		if !slices.Contains(h.stopped, p) {
+		if h.keeps || !slices.Contains(h.stopped, p) {
 			continue
 		}
 		hasForgotten := func(q *virtualPOP) bool {
