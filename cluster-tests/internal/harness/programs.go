@@ -14,7 +14,7 @@ import (
 
 // Releases are the commits of the released versions, the oldest first. Later versions stay
 // compatible with their files, commands and gossip.
-var Releases = []string{"b44e68d", "716e1d9", "a55a30d8", "c6e47cdd", "870dd705", "1175d013", "63c26f2f", "5415f486", "75009954"}
+var Releases = []string{"b44e68d", "716e1d9", "a55a30d8", "c6e47cdd", "870dd705", "1175d013", "63c26f2f", "5415f486", "75009954", "12395739"}
 
 // build runs a script in the repository that brings the program $program up to date, and copies
 // the program to the path to. Programs stay in the directory that all packages share, so each is
