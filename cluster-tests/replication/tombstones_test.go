@@ -2,6 +2,8 @@ package replication
 
 import (
 	"errors"
+	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -10,13 +12,15 @@ import (
 )
 
 // TestAwayForTooLong: a POP is down until the others, one of which was told to
-// forget it, have deleted their tombstones. It comes back with the deleted
-// rows, and they stay deleted. What was written on it meanwhile is kept.
+// forget it, have deleted the tombstones of agents' backends. It comes back with the
+// deleted rows, and they stay deleted. What was written on it meanwhile is kept.
 func TestAwayForTooLong(t *testing.T) {
 	needs.Declare(t, needs.Time)
 	m := harness.NewMesh(t, 3, harness.NoHealthChecks)
 	a, b, c := m.POPs[0], m.POPs[1], m.POPs[2]
 	m.AddRows(t, a, append(numbered("gone", 20), "stays")...)
+	a.SQL(t, `INSERT INTO registrations (id, heartbeat_ms, ttl_secs) SELECT id, unixepoch() * 1000, 3600 FROM backends WHERE id LIKE 'gone-%'`)
+	harness.WaitForEqualRows(t, harness.ConvergeTimeout, m.POPs...)
 	harness.StopAll(t, c)
 	waitForMember(t, c.Node, "failed", a, b)
 	harness.StopAll(t, b)
@@ -32,6 +36,9 @@ func TestAwayForTooLong(t *testing.T) {
 		<-time.After(time.Second) // the POPs look once a minute
 		return errors.Join(a.CheckNoTombstones(), b.CheckNoTombstones())
 	})
+	if kept := a.Metric(t, "edgeproxy_records_kept"); kept != 0 {
+		t.Fatalf("%v tombstones of agents are kept", kept)
+	}
 	t.Logf("no delete is remembered after %s", time.Since(began).Round(time.Second))
 
 	c.SQL(t, harness.InsertSQL(harness.BackendRow("own", "sa", harness.RefusingAddr(t)))+"UPDATE backends SET weight=7 WHERE id='stays'")
@@ -43,4 +50,72 @@ func TestAwayForTooLong(t *testing.T) {
 	harness.WaitForEqualRows(t, harness.ConvergeTimeout, m.POPs...)
 	harness.WaitForResult(t, "SELECT id, weight FROM backends ORDER BY id", "own|1\nstays|7", m.POPs...)
 	harness.CheckReplication(t, "after", m.POPs...)
+}
+
+// TestRemovalBesideAnOlderPOP: a POP of 1.0 purges the tombstone, and then takes the row from a first file. The newer POP
+// never has that row, and its repair removes it everywhere. After a rollback, 1.0 opens the file with the kept tombstone.
+func TestRemovalBesideAnOlderPOP(t *testing.T) {
+	needs.Declare(t, needs.Time)
+	const backends, purgeTimeout = "SELECT group_concat(id) FROM backends", 4 * time.Minute
+	m := harness.PlanMesh(t, 2, harness.NoHealthChecks)
+	old, today := m.POPs[0], m.POPs[1]
+	old.Program, m.NoBarrier = harness.BuildCommit(t, "12395739"), true
+	m.Start(t)
+	m.AddRows(t, today, "gone", "stays")
+	today.SQL(t, "INSERT INTO options VALUES ('backends/gone/spread', 'off')")
+	harness.WaitForResult(t, "SELECT count(*) FROM options", "1", old)
+	today.MustRun(t, "backend", "remove", "gone")
+	harness.WaitForResult(t, backends, "stays", m.POPs...)
+	harness.Eventually(t, purgeTimeout, func() error { return errors.Join(old.CheckNoTombstones(), today.CheckNoTombstones()) })
+	if kept := today.Metric(t, "edgeproxy_records_kept"); kept != 2 {
+		t.Errorf("%v tombstones are kept, want those of the backend and its option", kept)
+	}
+
+	third := m.Add(t)
+	third.Program = old.Program
+	third.Seed(t, harness.BackendRow("gone", "sa", harness.RefusingAddr(t)))
+	third.Start(t)
+	harness.Eventually(t, purgeTimeout, func() error {
+		if err := today.CheckQuery(t, backends, "stays"); err != nil {
+			t.Fatal(err)
+		}
+		return errors.Join(old.CheckQuery(t, backends, "stays"), third.CheckQuery(t, backends, "stays"))
+	})
+
+	today.Stop(t)
+	today.Program = old.Program
+	today.Start(t)
+	today.SQL(t, harness.InsertSQL(harness.BackendRow("gone", "us", harness.RefusingAddr(t))))
+	harness.WaitForResult(t, "SELECT id, region FROM backends WHERE id = 'gone'", "gone|us", m.POPs...)
+	harness.WaitForEqualRows(t, harness.ConvergeTimeout, m.POPs...)
+}
+
+// TestFirstFileAfterRemovals: a script gives each machine a private app with a backend of its own, and a shared backend.
+func TestFirstFileAfterRemovals(t *testing.T) {
+	needs.Declare(t, needs.Time)
+	m := harness.PlanMesh(t, 2, harness.NoHealthChecks)
+	first, next := m.POPs[0], m.POPs[1]
+	addr := harness.RefusingAddr(t).String()
+	for _, p := range m.POPs {
+		p.MustRun(t, "service", "add", "admin", "--private", "--db", p.DB)
+		p.MustRun(t, "backend", "add", "admin-"+p.Node, "--app", "admin", "--region", "eu", "--addr", addr, "--db", p.DB)
+		p.MustRun(t, "backend", "add", "shared", "--app", "web", "--region", "eu", "--addr", addr, "--db", p.DB)
+		p.MustRun(t, "client", "deny", "203.0.113.7", "--db", p.DB)
+	}
+	first.Start(t)
+	first.MustRun(t, "service", "remove", "admin", "--with-backends")
+	first.MustRun(t, "backend", "remove", "shared")
+	first.MustRun(t, "client", "forget", "203.0.113.7")
+
+	next.Start(t)
+	harness.WaitForResult(t, "SELECT id FROM backends UNION ALL SELECT id FROM options UNION ALL SELECT id FROM client_rules",
+		"admin-"+next.Node+"\nservices/admin/restrict_private", m.POPs...)
+	harness.Eventually(t, harness.WaitTimeout, func() error {
+		_, out, _ := next.Run(t, "status", "--json")
+		named := []string{"backend shared was removed at " + first.Node, "a client rule was removed", "edgeproxy apply"}
+		if !harness.ContainsAll(out, named) || strings.Contains(out, "203.0.113.7") {
+			return fmt.Errorf("status must name the ignored rows, but no client: %s", out)
+		}
+		return nil
+	})
 }
