@@ -46,7 +46,7 @@ func (w *logWriter) Write(b []byte) (int, error) {
 		return len(b), nil
 	}
 	if suppressed, ok := w.allow(messageKind(text), time.Now()); ok {
-		event := w.log.Warn().Str("library", component).Str("text", text)
+		event := w.log.Warn().Str("library", component).Str("text", explainKeyQuery(text))
 		if suppressed > 0 {
 			event = event.Int("held_back", suppressed)
 		}
