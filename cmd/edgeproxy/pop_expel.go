@@ -30,9 +30,13 @@ stays in the mesh.
      is removed from the overlay and DNS. ACME certificates get new private
      keys.
 
-A POP that is offline does not get the new key and must join again. All POPs
-that stay must run a version that has this command. The mesh is safe only after
-the command has succeeded. If it fails or is interrupted, run it again.`,
+A POP that is offline does not get the new key and must join again. The mesh is
+safe only after the command has succeeded. If it fails or is interrupted, run it
+again.
+
+If a POP before 1.1 stays, the expelled machine can read the new key from it.
+The command then warns, but continues. Upgrade that POP, and expel the same
+names again.`,
 		Example: `  edgeproxy pop expel us-1
   edgeproxy pop expel us-1 us-2 --yes --json`,
 		Args: checkArgs("a NAME..."),
@@ -41,6 +45,11 @@ the command has succeeded. If it fails or is interrupted, run it again.`,
 				return usagef("cannot ask for confirmation: run this command in a terminal and without --json, or give --yes")
 			}
 			return t.callPOP(cmd, func(ctx context.Context, pop *api.Client) error {
+				members, err := pop.Members(ctx)
+				if err != nil {
+					return err
+				}
+				t.warnOfKeyLeak(members, names)
 				t.cli.printStderr("cutting off " + printable(strings.Join(names, ", ")) + " from the mesh, and asking the other POPs for their identity keys")
 				plan, err := pop.CutOff(ctx, names)
 				if err != nil {
@@ -57,7 +66,7 @@ the command has succeeded. If it fails or is interrupted, run it again.`,
 				if err != nil {
 					return err
 				}
-				return t.printExpelled(done)
+				return t.printExpelled(withKeyLeakCheck(done, members))
 			})
 		},
 	}
