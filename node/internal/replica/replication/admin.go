@@ -58,6 +58,33 @@ func (a *Admin) ForgetAll(ctx context.Context, names []string) error {
 	return nil
 }
 
+// CutOff implements api.Removals.
+func (a *Admin) CutOff(ctx context.Context, names []string) (api.Expulsion, error) {
+	r, err := a.current()
+	if err != nil {
+		return api.Expulsion{}, err
+	}
+	return r.expulsion.CutOff(ctx, names)
+}
+
+// CancelCutOff implements api.Removals.
+func (a *Admin) CancelCutOff(ctx context.Context, names []string) error {
+	r, err := a.current()
+	if err != nil {
+		return err
+	}
+	return r.expulsion.CancelCutOff(ctx, names)
+}
+
+// Expel implements api.Removals.
+func (a *Admin) Expel(ctx context.Context, plan api.Expulsion) (api.Expulsion, error) {
+	r, err := a.current()
+	if err != nil {
+		return api.Expulsion{}, err
+	}
+	return r.expulsion.Expel(ctx, plan)
+}
+
 // Keys implements api.Mesh.
 func (a *Admin) Keys(context.Context) ([]api.ClusterKey, error) {
 	r, err := a.current()

@@ -4,6 +4,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/gossip"
 	"github.com/edgeproxy/edgeproxy/gossip/membership"
 	"github.com/edgeproxy/edgeproxy/internal/loops/wakeup"
+	"github.com/edgeproxy/edgeproxy/node/internal/members/clusterkeys"
 	"github.com/edgeproxy/edgeproxy/node/internal/members/poplist"
 	"github.com/edgeproxy/edgeproxy/node/internal/members/poptags"
 )
@@ -17,14 +18,14 @@ func (r *Replication) admit(peer gossip.Hello) error {
 		return err
 	}
 	for _, x := range r.Membership.pool.Members() {
-		if x.Name == peer.Node && x.Status == membership.StatusAlive && r.clusterKeys.isForeign(x) {
-			return errForeign
+		if x.Name == peer.Node && x.Status == membership.StatusAlive && r.clusterKeys.IsForeign(x) {
+			return clusterkeys.ErrForeign
 		}
 		if x.Name == peer.Node && peer.Nonce != "" && peer.Nonce != x.Tags[membership.NonceTag] && r.Membership.behindNAT.Load() && x.Tags[poptags.NAT] == "" {
 			go r.rejoin(x) // it has restarted, and may not know this POP
 		}
 	}
-	if r.expulsion.isRemoved(peer.Node) {
+	if r.expulsion.IsRemoved(peer.Node) {
 		defer r.Membership.Refresh() // it has joined again
 	}
 	if peer.Nonce != "" {
@@ -40,7 +41,7 @@ func (r *Replication) admit(peer gossip.Hello) error {
 func (r *Replication) screenMembers(members []membership.Member) (screened []membership.Member) {
 	unconfirmed := r.clusterKeys.StoredID() != ""
 	for _, x := range members {
-		if !x.Self && (unconfirmed || r.clusterKeys.isForeign(x)) {
+		if !x.Self && (unconfirmed || r.clusterKeys.IsForeign(x)) {
 			continue
 		}
 		if x.Status == membership.StatusFailed && r.streams.Answers(x.Name, x.Tags[membership.NonceTag]) {

@@ -1,250 +1,125 @@
 package replication
 
 import (
+	"context"
+	"crypto/ed25519"
+	"encoding/base64"
 	"errors"
-	"fmt"
-	"os"
+	"maps"
 	"slices"
-	"strings"
-	"sync"
-	"sync/atomic"
-	"time"
 
-	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/config"
+	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
+	"github.com/edgeproxy/edgeproxy/gossip"
 	"github.com/edgeproxy/edgeproxy/gossip/identity"
-	"github.com/edgeproxy/edgeproxy/mesh"
-	"github.com/rs/zerolog"
+	"github.com/edgeproxy/edgeproxy/gossip/membership"
+	"github.com/edgeproxy/edgeproxy/node/internal/members/clusterkeys"
+	"github.com/edgeproxy/edgeproxy/node/internal/members/poplist"
+	"github.com/edgeproxy/edgeproxy/node/internal/members/poptags"
 )
 
-// keyMembers are the POPs that use the cluster keys.
-type keyMembers interface {
-	// acceptance returns which live POPs accept a key and which do not.
-	acceptance(id string) (yes, no []string)
-	// absent returns the known POPs that are not alive.
-	absent() []string
-	// keysChanged is called after each change, which may come from another POP. It must not wait
-	// for that POP.
-	keysChanged()
-}
-
-// clusterKeys are the keys that let POPs into the mesh. Every change is in the file and in the
-// credentials before it is sent to the members. clusterKeys is safe for concurrent use.
-//
-// In two states the keyring does not change as usual: while the configured key is unconfirmed
-// (unconfirmed_key.go), and while an expulsion has staged the next keyring (staged_keys.go).
-type clusterKeys struct {
-	Credentials *identity.Credentials // of this POP, always with the current keys
-
-	node       string
-	file       string
-	configured identity.Key
-	members    keyMembers
-	log        zerolog.Logger
-
-	mu       sync.Mutex                       // held during a change
-	stored   atomic.Pointer[identity.Keyring] // of the file, while the configured key is unconfirmed; else nil
-	staged   atomic.Pointer[identity.Keyring] // or nil
-	switched atomic.Bool                      // to a staged keyring, by this process
-}
-
-// openClusterKeys returns the keyring in the file, which the mesh may have changed since the key was
-// configured. If the file does not know the configured key, it returns that key alone. own is the key
-// of this POP, node.
-func openClusterKeys(cfg *config.Config, node string, own *identity.Node, members keyMembers, log zerolog.Logger) (*clusterKeys, error) {
-	k := &clusterKeys{node: node, file: cfg.DBPath + ".keys", members: members, log: log}
-	configured := identity.Insecure
-	if cfg.ClusterKey != "" {
-		var err error
-		if configured, err = identity.ParseKey(string(cfg.ClusterKey)); err != nil {
-			return nil, fmt.Errorf("%s: %w", cfg.Origin("cluster_key"), err)
-		}
-	} else if cfg.Insecure {
-		log.Warn().Msg("running with --insecure and no cluster key: anyone who can reach the gossip ports can change routing")
-	}
-	k.configured = configured
-	keys, err := k.load(configured)
-	if err != nil {
-		return nil, err
-	}
-	if k.Credentials, err = identity.NewCredentials(node, own, keys); err != nil {
-		return nil, err
-	}
-	return k, k.loadStaged()
-}
-
-// load returns the keyring to start with.
-func (k *clusterKeys) load(configured identity.Key) (identity.Keyring, error) {
-	if stored, err := identity.LoadKeyring(k.file); err == nil && configured != identity.Insecure && !stored.Knows(configured.ID()) {
-		k.stored.Store(&stored)
-		k.log.Warn().Str("key", configured.ID()).Str("stored", stored.Primary().ID()).Str("remedy", k.unconfirmedRemedy()).
-			Msg("the configured cluster key is not among the keys stored in the data directory: this POP exchanges rows only with POPs that also know its earlier key")
-		return identity.NewKeyring(configured), nil
-	}
-	keys, start, err := identity.OpenKeyring(k.file, configured, time.Now().UnixMilli())
-	if start == identity.StartRemoved {
-		k.log.Warn().Str("key", configured.ID()).Str("in_use", keys.Primary().ID()).
-			Msg("the configured cluster key was removed by a rotation: put the new key into the settings (edgeproxy keys show)")
-	}
-	return keys, err
-}
+// The types in this file implement the interfaces of package clusterkeys. They look up the streams and the membership
+// at each call, because both need the keys first.
 
 // KnowsClusterKey reports whether the keyring has this value of the setting cluster_key, or has had it.
-func (r *Replication) KnowsClusterKey(text config.Secret) bool {
-	key, err := identity.ParseKey(string(text))
-	return err == nil && r.clusterKeys.Credentials.Keyring().Knows(key.ID())
+func (r *Replication) KnowsClusterKey(text config.Secret) bool { return r.clusterKeys.Knows(text) }
+
+// keyUsers implements clusterkeys.Users.
+type keyUsers struct{ r *Replication }
+
+func (u keyUsers) Acceptance(id string) (yes, no []string) {
+	list, local := u.r.POPs(), u.r.clusterKeys.IDs()
+	for _, p := range list.WithSelf(list.Alive) {
+		if poptags.AcceptsKey(p.Tags, id, local) {
+			yes = append(yes, p.Name)
+		} else {
+			no = append(no, p.Name)
+		}
+	}
+	slices.Sort(yes)
+	slices.Sort(no)
+	return yes, no
 }
 
-// IDs returns the ids of the accepted keys, the primary one first.
-func (k *clusterKeys) IDs() (ids []string) {
-	for _, key := range k.Credentials.Keyring().Live() {
-		ids = append(ids, key.ID())
-	}
-	return ids
+func (u keyUsers) Absent() []string {
+	return slices.DeleteFunc(u.r.knownPeers.Names(), u.r.POPs().IsAlive)
 }
 
-// Gossip returns the encryption keys of the membership, that of the primary key first.
-func (k *clusterKeys) Gossip() (keys [][]byte) {
-	for _, key := range k.Credentials.Keyring().Live() {
-		keys = append(keys, key.Gossip())
+func (u keyUsers) KeysChanged() {
+	r := u.r
+	if err := r.Membership.pool.SetKeys(r.clusterKeys.Gossip()); err != nil {
+		r.log.Error().Err(err).Msg("cannot use the new cluster keys for gossip")
 	}
-	if next := k.staged.Load(); next != nil && !k.Credentials.Keyring().Knows(next.Primary().ID()) {
-		keys = append(keys, next.Primary().Gossip())
-	}
-	return keys
+	r.Membership.UpdateTags() // asynchronous, because it takes seconds and a stream may wait
+	r.streams.KeyringChanged()
 }
 
-// Encode returns the keyring for a peer, or nothing while the next one is staged.
-func (k *clusterKeys) Encode() []byte {
-	if k.staged.Load() != nil {
-		return nil
-	}
-	return k.Credentials.Keyring().Encode()
+// meshForExpulsion returns the parts of r that an expulsion may use.
+func meshForExpulsion(r *Replication) clusterkeys.Mesh {
+	n := network{r}
+	return clusterkeys.Mesh{Streams: n, Members: n, Peers: n, Roster: popRoster{r}, Identities: r.db.KnownKeys, Certificates: r.cfg.POP, Clock: r}
 }
 
-// Merge merges the keyring of a peer. It ignores a keyring that has no accepted key, because its sender
-// may have been expelled a moment ago, and all keyrings while the next one is staged.
-func (k *clusterKeys) Merge(doc []byte) error {
-	remote, err := identity.DecodeKeyring(doc)
+// network implements Streams, Members and Peers of package clusterkeys.
+type network struct{ r *Replication }
+
+func (n network) Call(ctx context.Context, peer gossip.Peer, request func(identity.Peer) ([]byte, error)) error {
+	return n.r.streams.Call(ctx, peer, request)
+}
+
+func (n network) Disconnect(match func(identity.Peer) bool) { n.r.streams.Disconnect(match) }
+func (n network) All() []membership.Member                  { return n.r.Membership.pool.Members() }
+func (n network) Forget(name string) error                  { return n.r.Membership.pool.Forget(name) }
+func (n network) Refresh()                                  { n.r.Membership.Refresh() }
+func (n network) Known() []gossip.Peer                      { return n.r.knownPeers.List() }
+func (n network) POPs() *poplist.List                       { return n.r.POPs() }
+func (n network) Paths() map[string]poplist.Path            { return n.r.Paths() }
+
+// popRoster implements clusterkeys.Roster.
+type popRoster struct{ r *Replication }
+
+func (p popRoster) Names() []string {
+	r := p.r
+	names := slices.AppendSeq(r.knownPeers.Names(), maps.Keys(r.db.KnownKeys.PublicKeys()))
+	for _, x := range r.Membership.pool.Members() {
+		names = append(names, x.Name)
+	}
+	for _, pop := range r.cfg.Overlay.POPs() {
+		names = append(names, pop.Name)
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
+func (p popRoster) Remove(ctx context.Context, removed []string, staying map[string]ed25519.PublicKey) error {
+	r := p.r
+	err := r.write(ctx, func(tx *sqlite.Tx) error {
+		return errors.Join(r.forgetter.deleteRows(tx, removed), putKeys(tx, staying))
+	})
+	if err == nil {
+		err = r.db.Loader.Refresh(ctx)
+	}
 	if err != nil {
 		return err
 	}
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	local := k.Credentials.Keyring()
-	shared := slices.ContainsFunc(remote.Live(), func(key identity.Key) bool { return slices.Contains(local.Live(), key) })
-	if !shared || k.frozen() != nil {
-		return nil
-	}
-	return k.updateLocked(local.Merge(remote))
-}
-
-// List returns the accepted keys, and which POPs accept them.
-func (k *clusterKeys) List() []api.ClusterKey {
-	keys := []api.ClusterKey{}
-	for _, info := range k.Credentials.Keyring().List() {
-		if info.Removed {
-			continue
-		}
-		yes, _ := k.members.acceptance(info.ID)
-		key := api.ClusterKey{ID: info.ID, Primary: info.Primary, Members: yes}
-		if at := time.UnixMilli(info.Since).UTC(); at.Unix() != 0 { // zero: the key came with the settings, before all keys that were added later
-			key.Added = at
-		}
-		keys = append(keys, key)
-	}
-	return keys
-}
-
-// Add makes all POPs accept a key. now is mesh time in milliseconds since 1970.
-func (k *clusterKeys) Add(text string, now int64) (api.ClusterKey, error) {
-	key, err := identity.ParseKey(text)
-	if err != nil {
-		return api.ClusterKey{}, &mesh.FieldError{Field: "key", Message: err.Error()}
-	}
-	err = k.change(func(ring identity.Keyring) (identity.Keyring, error) { return ring.Add(key, now) })
-	return api.ClusterKey{ID: key.ID(), Added: time.UnixMilli(now).UTC(), Members: []string{k.node}}, apiError(err)
-}
-
-// Use makes a key the primary one. Unless force is set, every live POP must accept it already.
-func (k *clusterKeys) Use(id string, force bool, now int64) error {
-	if _, lacking := k.members.acceptance(id); len(lacking) > 0 && !force {
-		if _, ok := k.Credentials.Keyring().Key(id); ok {
-			return fmt.Errorf("%w: POP %s does not accept that cluster key yet: wait until \"edgeproxy keys list\" shows that every POP accepts the key, or use --force",
-				api.ErrConflict, strings.Join(lacking, ", "))
-		}
-	}
-	return apiError(k.change(func(ring identity.Keyring) (identity.Keyring, error) { return ring.Use(id, now) }))
-}
-
-// Remove makes all POPs refuse a key. Unless force is set, no POP may be absent.
-func (k *clusterKeys) Remove(id string, force bool, now int64) error {
-	if away := k.members.absent(); len(away) > 0 && !force {
-		return fmt.Errorf("%w: POP %s is absent and may have only the cluster key that you want to remove: wait until that POP is back, remove the POP with \"edgeproxy pop forget\", or use --force",
-			api.ErrConflict, strings.Join(away, ", "))
-	}
-	return apiError(k.change(func(ring identity.Keyring) (identity.Keyring, error) { return ring.Remove(id, now) }))
-}
-
-// change changes the keyring by command.
-func (k *clusterKeys) change(change func(identity.Keyring) (identity.Keyring, error)) error {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if err := k.frozen(); err != nil {
-		return err
-	}
-	next, err := change(k.Credentials.Keyring())
-	if err != nil {
-		return err
-	}
-	return k.updateLocked(next)
-}
-
-// frozen returns an error for clients of the API if the keyring must not change now.
-func (k *clusterKeys) frozen() error {
-	switch {
-	case k.stored.Load() != nil:
-		return fmt.Errorf("%w: %s", api.ErrConflict, k.unconfirmedText())
-	case k.staged.Load() != nil:
-		return fmt.Errorf("%w: an expulsion of a POP from the mesh is incomplete: run \"edgeproxy pop expel\" again", api.ErrConflict)
+	for _, name := range removed {
+		r.db.KnownKeys.Forget(name)
+		_ = r.knownPeers.Remove(name) // Update tries it again, and its error is logged
 	}
 	return nil
 }
 
-// updateLocked calls replaceLocked if the keyring differs from the current one.
-func (k *clusterKeys) updateLocked(next identity.Keyring) error {
-	if next.Equal(k.Credentials.Keyring()) {
-		return nil
-	}
-	return k.replaceLocked(next)
-}
-
-// replaceLocked replaces the keyring everywhere: in the file, in the credentials and at the members. It
-// ends the states "unconfirmed" and "staged".
-func (k *clusterKeys) replaceLocked(next identity.Keyring) error {
-	if !next.Insecure() {
-		if err := next.Save(k.file); err != nil {
+// putKeys writes the rows of pop_keys that differ from these keys.
+func putKeys(tx *sqlite.Tx, keys map[string]ed25519.PublicKey) error {
+	for name, key := range keys {
+		text := base64.RawStdEncoding.EncodeToString(key)
+		row, found, err := tx.Get(sqlite.PopKeys, name)
+		if err == nil && (!found || sqlite.PopKeys.Value(row, "public_key") != text) {
+			err = tx.Put(sqlite.PopKeys, name, map[string]any{"public_key": text})
+		}
+		if err != nil {
 			return err
 		}
 	}
-	_ = os.Remove(k.stagedFile()) // if it stays, loadStaged ignores it
-	if err := k.Credentials.SetKeyring(next); err != nil {
-		return err
-	}
-	k.stored.Store(nil)
-	k.staged.Store(nil) // after SetKeyring, so that Encode never returns the old keyring again
-	k.members.keysChanged()
-	k.log.Info().Strs("keys", k.IDs()).Msg("cluster keys changed")
 	return nil
-}
-
-// apiError converts an error of the keyring to one of the API.
-func apiError(err error) error {
-	switch {
-	case errors.Is(err, identity.ErrUnknownKey):
-		return fmt.Errorf("%w: %w", api.ErrNotFound, err)
-	case errors.Is(err, identity.ErrPrimaryKey), errors.Is(err, identity.ErrInsecure), errors.Is(err, identity.ErrFull):
-		return fmt.Errorf("%w: %w", api.ErrConflict, err)
-	}
-	return err
 }

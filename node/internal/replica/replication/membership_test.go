@@ -10,6 +10,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/frontdoor"
 	"github.com/edgeproxy/edgeproxy/gossip/identity"
 	"github.com/edgeproxy/edgeproxy/gossip/membership"
+	"github.com/edgeproxy/edgeproxy/node/internal/members/clusterkeys"
 	"github.com/edgeproxy/edgeproxy/node/internal/members/poptags"
 	"github.com/edgeproxy/edgeproxy/node/internal/traffic/wgoverlay"
 	"github.com/rs/zerolog"
@@ -26,7 +27,7 @@ func TestContinueFrom(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	keys, err := openClusterKeys(settings, "us", own, &members{}, log)
+	keys, err := clusterkeys.Open(settings, "us", own, nil, log) // the keys do not change
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/gossip/membership"
 	"github.com/edgeproxy/edgeproxy/internal/retirement"
+	"github.com/edgeproxy/edgeproxy/node/internal/members/clusterkeys"
 	"github.com/edgeproxy/edgeproxy/node/internal/members/poptags"
 )
 
@@ -40,7 +41,7 @@ func (r *Replication) Status(ctx context.Context) (api.MeshStatus, error) {
 	st := api.MeshStatus{
 		Members: r.Members(), Peers: []api.PeerStatus{}, Waiting: r.Membership.pool.Waiting(),
 		Offset: milliseconds(r.streams.Offset()), Repairs: r.records.Repairs(), Error: r.records.Unsent(),
-		Fingerprint: fingerprint(r.key.Public()),
+		Fingerprint: clusterkeys.Fingerprint(r.key.Public()),
 		Records: api.RecordStatus{
 			Digest: digest.Sum.String(), Rows: digest.Rows, Tombstones: digest.Tombstones, Quarantined: digest.Quarantined,
 			Missing: r.missingWrites(),

@@ -1,4 +1,4 @@
-package replication
+package clusterkeys
 
 import (
 	"errors"
@@ -9,12 +9,12 @@ import (
 
 // An expulsion stages the next keyring on every POP that stays. The POP then accepts the new key besides
 // its current ones. The key is in no keyring that streams send, and the POP neither sends nor merges
-// keyrings, because the expelled POP can still write them. Switch ends this state.
+// keyrings, because the expelled POP can still write them. switchTo ends this state.
 
-func (k *clusterKeys) stagedFile() string { return k.file + ".next" }
+func (k *Keys) stagedFile() string { return k.file + ".next" }
 
 // loadStaged continues with the keyring that was staged before a restart.
-func (k *clusterKeys) loadStaged() error {
+func (k *Keys) loadStaged() error {
 	current := k.Credentials.Keyring()
 	next, err := identity.LoadKeyring(k.stagedFile())
 	switch {
@@ -29,8 +29,8 @@ func (k *clusterKeys) loadStaged() error {
 	return k.Credentials.SetKeys(current, next.Primary())
 }
 
-// Stage stages a keyring, in the place of one that was staged before.
-func (k *clusterKeys) Stage(next identity.Keyring) error {
+// stage stages a keyring, in the place of one that was staged before.
+func (k *Keys) stage(next identity.Keyring) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if k.Credentials.Keyring().Primary().ID() == next.Primary().ID() {
@@ -46,13 +46,13 @@ func (k *clusterKeys) Stage(next identity.Keyring) error {
 	if err := k.Credentials.SetKeys(k.Credentials.Keyring(), next.Primary()); err != nil {
 		return err
 	}
-	k.members.keysChanged()
+	k.users.KeysChanged()
 	return nil
 }
 
-// Switch replaces the keyring by the staged one if id is that of its key. The connections under all other
+// switchTo replaces the keyring by the staged one if id is that of its key. The connections under all other
 // keys fail from then on.
-func (k *clusterKeys) Switch(id string) error {
+func (k *Keys) switchTo(id string) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if next := k.staged.Load(); next != nil && next.Primary().ID() == id {
@@ -62,5 +62,5 @@ func (k *clusterKeys) Switch(id string) error {
 	return nil
 }
 
-// Revoked reports whether streams under a key must end. Until a Switch they outlast their key.
-func (k *clusterKeys) Revoked(id string) bool { return k.switched.Load() && !k.Credentials.Accepts(id) }
+// Revoked reports whether streams under a key must end. Until the switch to a staged keyring, they outlast their key.
+func (k *Keys) Revoked(id string) bool { return k.switched.Load() && !k.Credentials.Accepts(id) }

@@ -1,4 +1,4 @@
-package replication
+package clusterkeys
 
 import (
 	"errors"
@@ -8,6 +8,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/gossip"
 	"github.com/edgeproxy/edgeproxy/gossip/identity"
 	"github.com/edgeproxy/edgeproxy/gossip/membership"
+	"github.com/edgeproxy/edgeproxy/node/internal/members/poptags"
 )
 
 // A configured cluster key is unconfirmed if the keyring in the data directory does not know it. Either the
@@ -18,11 +19,8 @@ import (
 //   - A member has the same stored key and the same configured key. So the key was changed in the
 //     settings of all POPs.
 
-// storedKeyTag is the membership tag with StoredID.
-const storedKeyTag = "stored"
-
 // StoredID returns the id of the primary key in the file while the configured key is unconfirmed, else "".
-func (k *clusterKeys) StoredID() string {
+func (k *Keys) StoredID() string {
 	if stored := k.stored.Load(); stored != nil {
 		return stored.Primary().ID()
 	}
@@ -31,7 +29,7 @@ func (k *clusterKeys) StoredID() string {
 
 // Confirm returns an error if the configured key is unconfirmed and the peer does not confirm it. If the
 // peer does, its keyring replaces the stored one, whose keys the mesh may have removed.
-func (k *clusterKeys) Confirm(peer gossip.Hello) error {
+func (k *Keys) Confirm(peer gossip.Hello) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	id := k.StoredID()
@@ -45,36 +43,37 @@ func (k *clusterKeys) Confirm(peer gossip.Hello) error {
 	return k.replaceLocked(remote)
 }
 
-// confirmKeyByTags confirms the configured key if a live member has the same stored key.
-func (r *Replication) confirmKeyByTags(members []membership.Member) {
-	k := r.clusterKeys
+// ConfirmByTags confirms the configured key if a live member has the same stored key. now is mesh time in
+// milliseconds since 1970.
+func (k *Keys) ConfirmByTags(members []membership.Member, now int64) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	for _, x := range members {
-		if id := k.StoredID(); id == "" || x.Self || x.Status != membership.StatusAlive || x.Tags[storedKeyTag] != id {
+		if id := k.StoredID(); id == "" || x.Self || x.Status != membership.StatusAlive || x.Tags[poptags.StoredKey] != id {
 			continue
 		}
-		if err := k.replaceLocked(k.stored.Load().Replace(k.Credentials.Keyring().Primary(), r.now())); err != nil {
-			r.log.Error().Err(err).Msg("cannot save the configured cluster key")
+		if err := k.replaceLocked(k.stored.Load().Replace(k.Credentials.Keyring().Primary(), now)); err != nil {
+			k.log.Error().Err(err).Msg("cannot save the configured cluster key")
 		}
 	}
 }
 
-// isForeign reports whether a member has an unconfirmed key and the data of another mesh.
-func (k *clusterKeys) isForeign(x membership.Member) bool {
-	id := x.Tags[storedKeyTag]
+// IsForeign reports whether a member has an unconfirmed key and the data of another mesh.
+func (k *Keys) IsForeign(x membership.Member) bool {
+	id := x.Tags[poptags.StoredKey]
 	return id != "" && !k.Credentials.Keyring().Knows(id)
 }
 
-// errForeign rejects a peer for which isForeign returns true.
-var errForeign = errors.New("a POP was rejected because its data directory belongs to another mesh: run \"edgeproxy status\" on the rejected POP to see what to do")
+// ErrForeign rejects a peer for which IsForeign returns true.
+var ErrForeign = errors.New("a POP was rejected because its data directory belongs to another mesh: run \"edgeproxy status\" on the rejected POP to see what to do")
 
-func (k *clusterKeys) unconfirmedText() string {
+// UnconfirmedText tells an operator what an unconfirmed key means, and what to do.
+func (k *Keys) UnconfirmedText() string {
 	return "the configured cluster key is unknown to the data directory, so this POP exchanges rows only with POPs that know its earlier key. " +
 		"If none does, " + k.unconfirmedRemedy()
 }
 
-func (k *clusterKeys) unconfirmedRemedy() string {
+func (k *Keys) unconfirmedRemedy() string {
 	return fmt.Sprintf("configure the earlier key again; or stop the POP and empty the directory to join another mesh; or delete only %s to bring this POP's rows into the other mesh",
 		filepath.Base(k.file))
 }

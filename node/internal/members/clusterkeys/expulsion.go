@@ -1,24 +1,23 @@
-package replication
+package clusterkeys
 
 import (
 	"context"
 	"crypto/ed25519"
-	"encoding/base64"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
-	"maps"
 	"os"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
+	"github.com/edgeproxy/edgeproxy/config"
 	"github.com/edgeproxy/edgeproxy/gossip/identity"
 	"github.com/edgeproxy/edgeproxy/gossip/membership"
 	"github.com/edgeproxy/edgeproxy/internal/system/atomicfile"
+	"github.com/rs/zerolog"
 )
 
 const (
@@ -70,11 +69,14 @@ func (c *cutOff) activeNames() []string {
 	return c.names
 }
 
-// expulsion is this POP's part in expelling others, whichever POP runs the command. It is safe for
+// Expulsion is this POP's part in expelling others, whichever POP runs the command. It is safe for
 // concurrent use.
-type expulsion struct {
-	r    *Replication
+type Expulsion struct {
+	keys *Keys
+	own  *identity.Node
+	mesh Mesh
 	file string
+	log  zerolog.Logger
 
 	leading atomic.Bool // this POP runs the command now
 	cutOff  atomic.Pointer[cutOff]
@@ -83,8 +85,10 @@ type expulsion struct {
 	record atomic.Pointer[expelRecord] // never nil
 }
 
-func openExpulsion(r *Replication) (*expulsion, error) {
-	e := &expulsion{r: r, file: r.cfg.Settings.DBPath + ".expel"}
+// OpenExpulsion continues with the last expulsion that was staged on this POP, whose identity key is own. It calls
+// nothing in mesh.
+func OpenExpulsion(cfg *config.Config, keys *Keys, own *identity.Node, mesh Mesh, log zerolog.Logger) (*Expulsion, error) {
+	e := &Expulsion{keys: keys, own: own, mesh: mesh, file: cfg.DBPath + ".expel", log: log}
 	record := &expelRecord{Done: true}
 	body, err := os.ReadFile(e.file)
 	if err == nil {
@@ -99,7 +103,7 @@ func openExpulsion(r *Replication) (*expulsion, error) {
 
 // Handle takes a step that another POP asks for. It does not compare the caller's key with pop_keys,
 // which the expelled POP can have changed.
-func (e *expulsion) Handle(caller identity.Peer, body []byte) error {
+func (e *Expulsion) Handle(caller identity.Peer, body []byte) error {
 	var request expelRequest
 	if err := json.Unmarshal(body, &request); err != nil {
 		return err
@@ -112,25 +116,25 @@ func (e *expulsion) Handle(caller identity.Peer, body []byte) error {
 	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if !e.r.clusterKeys.Credentials.Accepts(caller.ClusterKey) { // the handshake may be older than the last switch
+	if !e.keys.Credentials.Accepts(caller.ClusterKey) { // the handshake may be older than the last switch
 		return identity.ErrNoCommonKey
 	}
-	e.r.log.Warn().Str("peer", caller.Node).Str("step", request.Step).Strs("expelled", request.Names).Msg("another POP is expelling POPs from the mesh")
+	e.log.Warn().Str("peer", caller.Node).Str("step", request.Step).Strs("expelled", request.Names).Msg("another POP is expelling POPs from the mesh")
 	return e.takeLocked(request)
 }
 
 // take takes a step for a command on this POP.
-func (e *expulsion) take(request expelRequest) error {
+func (e *Expulsion) take(request expelRequest) error {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return e.takeLocked(request)
 }
 
-func (e *expulsion) takeLocked(request expelRequest) error {
-	if e.r.clusterKeys.StoredID() != "" {
-		return errors.New(e.r.clusterKeys.unconfirmedText())
+func (e *Expulsion) takeLocked(request expelRequest) error {
+	if e.keys.StoredID() != "" {
+		return errors.New(e.keys.UnconfirmedText())
 	}
-	defer e.r.Membership.Refresh()
+	defer e.mesh.Members.Refresh()
 	switch request.Step {
 	case stepCutOff:
 		e.cutOffLocked(request.Names)
@@ -146,18 +150,18 @@ func (e *expulsion) takeLocked(request expelRequest) error {
 	return fmt.Errorf("unknown expulsion step %.32q in a request from another POP: upgrade this POP", request.Step)
 }
 
-func (e *expulsion) cutOffLocked(names []string) {
+func (e *Expulsion) cutOffLocked(names []string) {
 	next := &cutOff{names: names, since: time.Now(), until: time.Now().Add(cutOffDuration)}
 	if last := e.cutOff.Load(); last != nil && slices.Equal(last.activeNames(), names) {
 		next.since = last.since
 	}
 	e.cutOff.Store(next)
-	e.r.streams.Disconnect(func(p identity.Peer) bool { return slices.Contains(names, p.Node) })
-	time.AfterFunc(hubGrace, e.r.Membership.Refresh)
+	e.mesh.Streams.Disconnect(func(p identity.Peer) bool { return slices.Contains(names, p.Node) })
+	time.AfterFunc(hubGrace, e.mesh.Members.Refresh)
 }
 
-func (e *expulsion) stageLocked(request expelRequest) error {
-	doc, err := e.r.key.Unseal(request.Sealed)
+func (e *Expulsion) stageLocked(request expelRequest) error {
+	doc, err := e.own.Unseal(request.Sealed)
 	if err != nil {
 		return err
 	}
@@ -168,11 +172,11 @@ func (e *expulsion) stageLocked(request expelRequest) error {
 	if err := e.saveLocked(&expelRecord{Names: request.Names, Staying: request.Staying, KeyID: next.Primary().ID()}); err != nil {
 		return err
 	}
-	return e.r.clusterKeys.Stage(next)
+	return e.keys.stage(next)
 }
 
 // finishLocked returns when the removed POPs are out of the routing snapshot.
-func (e *expulsion) finishLocked() error {
+func (e *Expulsion) finishLocked() error {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*cleanUpTimeout)
 	defer cancel()
 	if err := e.cleanUpLocked(ctx); err != nil {
@@ -184,7 +188,7 @@ func (e *expulsion) finishLocked() error {
 	return nil
 }
 
-func (e *expulsion) saveLocked(record *expelRecord) error {
+func (e *Expulsion) saveLocked(record *expelRecord) error {
 	err := atomicfile.WriteJSON(e.file, record)
 	if err == nil {
 		e.record.Store(record)
@@ -194,9 +198,9 @@ func (e *expulsion) saveLocked(record *expelRecord) error {
 
 // Admit returns an error if a peer is cut off. Two POPs agree on a staged key only if one of them has
 // switched to it, so this POP then switches too. That completes an expulsion whose POP was killed.
-func (e *expulsion) Admit(name, clusterKey string) error {
+func (e *Expulsion) Admit(name, clusterKey string) error {
 	if record := e.record.Load(); !record.Done && clusterKey == record.KeyID {
-		if err := e.r.clusterKeys.Switch(clusterKey); err != nil {
+		if err := e.keys.switchTo(clusterKey); err != nil {
 			return err
 		}
 		ctx, cancel := context.WithTimeout(context.Background(), cleanUpTimeout)
@@ -210,25 +214,26 @@ func (e *expulsion) Admit(name, clusterKey string) error {
 }
 
 // stagedNames returns the POPs that are expelled by the staged keyring, if there is one.
-func (e *expulsion) stagedNames() []string {
-	if e.r.clusterKeys.staged.Load() == nil {
+func (e *Expulsion) stagedNames() []string {
+	if e.keys.staged.Load() == nil {
 		return nil
 	}
 	return e.record.Load().Names
 }
 
 // Excludes reports whether a POP counts as left: it is cut off, or was removed and has not joined again.
-func (e *expulsion) Excludes(name string) bool {
+func (e *Expulsion) Excludes(name string) bool {
 	c := e.cutOff.Load()
-	return slices.Contains(c.activeNames(), name) && time.Since(c.since) >= hubGrace || slices.Contains(e.stagedNames(), name) || e.isRemoved(name)
+	return slices.Contains(c.activeNames(), name) && time.Since(c.since) >= hubGrace || slices.Contains(e.stagedNames(), name) || e.IsRemoved(name)
 }
 
-func (e *expulsion) isRemoved(name string) bool {
-	return slices.Contains(e.record.Load().Removed, name) && !e.r.db.KnownKeys.Contains(name)
+// IsRemoved reports whether a POP did not get the key of the last expulsion, and has not joined again.
+func (e *Expulsion) IsRemoved(name string) bool {
+	return slices.Contains(e.record.Load().Removed, name) && !e.mesh.Identities.Contains(name)
 }
 
 // CleanUp removes the POPs that did not get the new key, if this POP has switched to it and has not done so.
-func (e *expulsion) CleanUp(ctx context.Context) error {
+func (e *Expulsion) CleanUp(ctx context.Context) error {
 	if e.record.Load().Done {
 		return nil
 	}
@@ -238,78 +243,41 @@ func (e *expulsion) CleanUp(ctx context.Context) error {
 }
 
 // cleanUpLocked runs on every POP, because each can have rows of the expelled POP that the others lack.
-func (e *expulsion) cleanUpLocked(ctx context.Context) error {
-	r, record := e.r, *e.record.Load()
-	if record.Done || !r.clusterKeys.Credentials.Keyring().Knows(record.KeyID) {
+func (e *Expulsion) cleanUpLocked(ctx context.Context) error {
+	record := *e.record.Load()
+	if record.Done || !e.keys.Credentials.Keyring().Knows(record.KeyID) {
 		return nil
 	}
-	r.streams.Disconnect(func(p identity.Peer) bool { return !p.Key.Equal(record.Staying[p.Node]) })
-	record.Removed = slices.DeleteFunc(append(r.allNames(), record.Names...), func(name string) bool { return record.Staying[name] != nil })
+	e.mesh.Streams.Disconnect(func(p identity.Peer) bool { return !p.Key.Equal(record.Staying[p.Node]) })
+	record.Removed = slices.DeleteFunc(append(e.mesh.Roster.Names(), record.Names...), func(name string) bool { return record.Staying[name] != nil })
 	slices.Sort(record.Removed)
 	record.Removed, record.Done = slices.Compact(record.Removed), true
-	err := r.write(ctx, func(tx *sqlite.Tx) error {
-		return errors.Join(r.forgetter.deleteRows(tx, record.Removed), putKeys(tx, record.Staying))
-	})
-	if err == nil {
-		err = r.db.Loader.Refresh(ctx)
-	}
-	if err != nil {
+	if err := e.mesh.Roster.Remove(ctx, record.Removed, record.Staying); err != nil {
 		return err
-	}
-	for _, name := range record.Removed {
-		r.db.KnownKeys.Forget(name)
-		_ = r.knownPeers.Remove(name) // Update tries it again, and its error is logged
 	}
 	if err := e.saveLocked(&record); err != nil {
 		return err
 	}
 	e.cutOff.Store(nil)
-	r.Membership.Refresh()
-	r.log.Warn().Strs("expelled", record.Names).Strs("removed", record.Removed).Str("key", record.KeyID).Msg("POPs expelled, cluster key replaced")
+	e.mesh.Members.Refresh()
+	e.log.Warn().Strs("expelled", record.Names).Strs("removed", record.Removed).Str("key", record.KeyID).Msg("POPs expelled, cluster key replaced")
 	return nil
-}
-
-// putKeys writes the rows of pop_keys that differ from these keys.
-func putKeys(tx *sqlite.Tx, keys map[string]ed25519.PublicKey) error {
-	for name, key := range keys {
-		text := base64.RawStdEncoding.EncodeToString(key)
-		row, found, err := tx.Get(sqlite.PopKeys, name)
-		if err == nil && (!found || sqlite.PopKeys.Value(row, "public_key") != text) {
-			err = tx.Put(sqlite.PopKeys, name, map[string]any{"public_key": text})
-		}
-		if err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// allNames returns the names of all POPs that this one knows of from any source, sorted.
-func (r *Replication) allNames() []string {
-	names := slices.AppendSeq(r.knownPeers.Names(), maps.Keys(r.db.KnownKeys.PublicKeys()))
-	for _, x := range r.Membership.pool.Members() {
-		names = append(names, x.Name)
-	}
-	for _, p := range r.cfg.Overlay.POPs() {
-		names = append(names, p.Name)
-	}
-	slices.Sort(names)
-	return slices.Compact(names)
 }
 
 // ForgetFailed deletes the removed POPs from the membership when that has noticed their silence.
-func (e *expulsion) ForgetFailed(members []membership.Member) {
+func (e *Expulsion) ForgetFailed(members []membership.Member) {
 	var broadcasts sync.WaitGroup
 	defer broadcasts.Wait()
 	for _, x := range members {
-		if !isRunning(x) && e.isRemoved(x.Name) {
-			broadcasts.Go(func() { _ = e.r.Membership.pool.Forget(x.Name) }) // fails if another POP was faster
+		isRunning := x.Status == membership.StatusAlive || x.Status == membership.StatusLeaving
+		if !isRunning && e.IsRemoved(x.Name) {
+			broadcasts.Go(func() { _ = e.mesh.Members.Forget(x.Name) }) // fails if another POP was faster
 		}
 	}
 }
 
-// incomplete returns the names of the POPs whose expulsion has begun and is not complete.
-func (e *expulsion) incomplete() []string {
+// Incomplete returns the names of the POPs whose expulsion has begun and is not complete.
+func (e *Expulsion) Incomplete() []string {
 	if names := e.cutOff.Load().activeNames(); len(names) > 0 {
 		return names
 	}

@@ -1,4 +1,4 @@
-package replication
+package clusterkeys
 
 import (
 	"encoding/base64"
@@ -22,15 +22,15 @@ func TestStagedKeyring(t *testing.T) {
 	}
 	old, next, theirs := newClusterKey(), newClusterKey(), newClusterKey()
 	cfg := &config.Config{DBPath: filepath.Join(dir, "routing.db"), ClusterKey: config.Secret(base64.StdEncoding.EncodeToString(old.Gossip()))}
-	open := func() *clusterKeys {
-		keys, err := openClusterKeys(cfg, "us", own, &members{}, zerolog.Nop())
+	open := func() *Keys {
+		keys, err := Open(cfg, "us", own, &members{}, zerolog.Nop())
 		if err != nil {
 			t.Fatal(err)
 		}
 		return keys
 	}
 	expelled, _ := identity.NewKeyring(old).Add(theirs, 1<<47)
-	expect := func(when string, keys *clusterKeys, acceptsOld, sends bool) {
+	expect := func(when string, keys *Keys, acceptsOld, sends bool) {
 		t.Helper()
 		if err := keys.Merge(expelled.Encode()); err != nil {
 			t.Fatal(err)
@@ -42,7 +42,7 @@ func TestStagedKeyring(t *testing.T) {
 	}
 
 	keys := open()
-	if err := keys.Stage(identity.NewKeyring(theirs).Replace(next, 1000)); err != nil { // it lacks the configured key
+	if err := keys.stage(identity.NewKeyring(theirs).Replace(next, 1000)); err != nil { // it lacks the configured key
 		t.Fatal(err)
 	}
 	expect("staged", keys, true, false)
@@ -51,11 +51,11 @@ func TestStagedKeyring(t *testing.T) {
 	if err := keys.Use(old.ID(), true, 2000); !errors.Is(err, api.ErrConflict) {
 		t.Errorf("a change by command while staged: %v", err)
 	}
-	if err := keys.Switch(next.ID()); err != nil {
+	if err := keys.switchTo(next.ID()); err != nil {
 		t.Fatal(err)
 	}
 	expect("switched", keys, false, true)
-	if err := keys.Stage(keys.Credentials.Keyring()); err != nil {
+	if err := keys.stage(keys.Credentials.Keyring()); err != nil {
 		t.Fatal(err)
 	}
 	expect("staged again by a late request", keys, false, true)

@@ -1,4 +1,4 @@
-package replication
+package clusterkeys
 
 import (
 	"encoding/base64"
@@ -19,9 +19,9 @@ type members struct {
 	changes int
 }
 
-func (m *members) acceptance(string) (yes, no []string) { return []string{"us"}, m.lacking }
-func (m *members) absent() []string                     { return nil }
-func (m *members) keysChanged()                         { m.changes++ }
+func (m *members) Acceptance(string) (yes, no []string) { return []string{"us"}, m.lacking }
+func (m *members) Absent() []string                     { return nil }
+func (m *members) KeysChanged()                         { m.changes++ }
 
 // TestUseWaitsForMembers: a key becomes the primary one only when every live POP accepts it, or by force.
 func TestUseWaitsForMembers(t *testing.T) {
@@ -35,7 +35,7 @@ func TestUseWaitsForMembers(t *testing.T) {
 	}
 	pops := &members{lacking: []string{"eu"}}
 	cfg := &config.Config{DBPath: filepath.Join(dir, "routing.db"), ClusterKey: config.Secret(key("a"))}
-	keys, err := openClusterKeys(cfg, "us", own, pops, zerolog.Nop())
+	keys, err := Open(cfg, "us", own, pops, zerolog.Nop())
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,10 +1,9 @@
-package replication
+package clusterkeys
 
 import (
 	"context"
 	"crypto/ed25519"
 	"crypto/rand"
-	"crypto/sha256"
 	"encoding/base64"
 	"encoding/json"
 	"errors"
@@ -22,6 +21,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/gossip/membership"
 	"github.com/edgeproxy/edgeproxy/internal/loops/sleep"
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/node/internal/members/poplist"
 	"golang.org/x/sync/errgroup"
 )
 
@@ -35,9 +35,11 @@ const (
 )
 
 // expeller runs "edgeproxy pop expel" on this POP. It sends each step to the other POPs on connections of
-// their own, because the expelled POP can write to rows and to the membership. Type expulsion takes the steps.
+// their own, because the expelled POP can write to rows and to the membership. Type Expulsion takes the steps.
 type expeller struct {
-	r     *Replication
+	local *Expulsion
+	mesh  Mesh
+	self  string            // the name of this POP
 	names []string          // of the expelled POPs
 	addrs map[string]string // of the record streams of all other POPs that have one
 	alive map[string]bool   // the POPs that the membership lists as alive
@@ -46,55 +48,62 @@ type expeller struct {
 }
 
 // withExpeller calls do with an expeller for these names. Only one runs at a time.
-func (a *Admin) withExpeller(names []string, do func(*expeller) error) error {
-	r, err := a.current()
-	if err != nil {
-		return err
-	}
-	if r.clusterKeys.Credentials.Keyring().Insecure() {
+func (e *Expulsion) withExpeller(names []string, do func(*expeller) error) error {
+	if e.keys.Credentials.Keyring().Insecure() {
 		return apiError(identity.ErrInsecure)
 	}
-	if slices.Contains(names, r.cfg.Life.Node) {
-		return fmt.Errorf("%w: %s is this POP itself: run \"edgeproxy pop expel\" on a POP that stays in the mesh", api.ErrConflict, r.cfg.Life.Node)
+	if slices.Contains(names, e.keys.node) {
+		return fmt.Errorf("%w: %s is this POP itself: run \"edgeproxy pop expel\" on a POP that stays in the mesh", api.ErrConflict, e.keys.node)
 	}
-	if r.expulsion.leading.Swap(true) {
+	if e.leading.Swap(true) {
 		return fmt.Errorf("%w: \"edgeproxy pop expel\" is running already", api.ErrConflict)
 	}
-	defer r.expulsion.leading.Store(false)
-	e := &expeller{r: r, names: names, addrs: map[string]string{}, alive: map[string]bool{}}
-	members := slices.DeleteFunc(r.Membership.pool.Members(), func(x membership.Member) bool {
-		return r.expulsion.isRemoved(x.Name) || r.clusterKeys.isForeign(x)
-	})
-	alive, list := livePeers(members), r.POPs()
-	for _, p := range append(r.knownPeers.List(), alive...) {
-		if !slices.Contains(names, p.Node) {
-			e.addrs[p.Node], e.alive[p.Node] = p.Addr, slices.Contains(alive, p) || list.IsAlive(p.Node) // the list also knows of streams
-		}
-	}
-	return do(e)
+	defer e.leading.Store(false)
+	return do(e.newExpeller(names))
 }
 
-// CutOff implements api.Removals.
-func (a *Admin) CutOff(ctx context.Context, names []string) (plan api.Expulsion, err error) {
-	err = a.withExpeller(names, func(e *expeller) error {
-		plan, err = e.cutOff(ctx)
+// newExpeller returns an expeller that calls all known POPs and live members, except those with these names.
+func (e *Expulsion) newExpeller(names []string) *expeller {
+	addrs, alive := map[string]string{}, map[string]bool{}
+	list := e.mesh.Peers.POPs() // it also knows of streams
+	for _, p := range e.mesh.Peers.Known() {
+		addrs[p.Node], alive[p.Node] = p.Addr, list.IsAlive(p.Node)
+	}
+	members := slices.DeleteFunc(e.mesh.Members.All(), func(x membership.Member) bool {
+		return e.IsRemoved(x.Name) || e.keys.IsForeign(x)
+	})
+	for _, p := range poplist.New(members, nil, nil).Alive {
+		if p.SyncAddr != "" {
+			addrs[p.Name], alive[p.Name] = p.SyncAddr, true
+		}
+	}
+	for _, name := range names {
+		delete(addrs, name)
+	}
+	return &expeller{local: e, mesh: e.mesh, self: e.keys.node, names: names, addrs: addrs, alive: alive}
+}
+
+// CutOff is api.Removals.CutOff.
+func (e *Expulsion) CutOff(ctx context.Context, names []string) (plan api.Expulsion, err error) {
+	err = e.withExpeller(names, func(x *expeller) error {
+		plan, err = x.cutOff(ctx)
 		return err
 	})
 	return plan, err
 }
 
-// CancelCutOff implements api.Removals.
-func (a *Admin) CancelCutOff(ctx context.Context, names []string) error {
-	return a.withExpeller(names, func(e *expeller) error {
-		e.cancel(ctx)
+// CancelCutOff is api.Removals.CancelCutOff.
+func (e *Expulsion) CancelCutOff(ctx context.Context, names []string) error {
+	return e.withExpeller(names, func(x *expeller) error {
+		x.cancel(ctx)
 		return nil
 	})
 }
 
-// Expel implements api.Removals.
-func (a *Admin) Expel(ctx context.Context, plan api.Expulsion) (done api.Expulsion, err error) {
-	err = a.withExpeller(plan.Nodes, func(e *expeller) error {
-		done, err = e.expel(context.WithoutCancel(ctx), plan.Staying) // each call has a time limit
+// Expel is api.Removals.Expel.
+func (e *Expulsion) Expel(ctx context.Context, plan api.Expulsion) (done api.Expulsion, err error) {
+	err = e.withExpeller(plan.Nodes, func(x *expeller) error {
+		done, err = x.expel(context.WithoutCancel(ctx), plan.Staying) // each call has a time limit
 		return err
 	})
 	return done, err
@@ -102,12 +111,12 @@ func (a *Admin) Expel(ctx context.Context, plan api.Expulsion) (done api.Expulsi
 
 // cutOff makes all POPs reject the expelled ones, and returns the POPs that have answered.
 func (e *expeller) cutOff(ctx context.Context) (api.Expulsion, error) {
-	if lost := lostBehindNAT(e.r.POPs(), e.r.Paths(), e.names); lost != nil {
+	if lost := lostBehindNAT(e.mesh.Peers.POPs(), e.mesh.Peers.Paths(), e.names); lost != nil {
 		return api.Expulsion{}, fmt.Errorf("%w: this POP and %s are behind different NATs, and no public POP would be left to connect them; "+
 			"nothing was changed: add a public POP first, or also expel %[2]s", api.ErrConflict, strings.Join(lost, ", "))
 	}
 	request := expelRequest{Step: stepCutOff, Names: e.names}
-	if err := e.r.expulsion.take(request); err != nil {
+	if err := e.local.take(request); err != nil {
 		return api.Expulsion{}, fmt.Errorf("%w: %w", api.ErrConflict, err)
 	}
 	proved, failed := e.callAll(ctx, request, nil, nil)
@@ -130,14 +139,28 @@ func (e *expeller) cutOff(ctx context.Context) (api.Expulsion, error) {
 			"try again, or also expel each POP that did not confirm",
 			api.ErrConflict, strings.Join(silent, "; "), strings.Join(e.names, ", "), cutOffDuration.Minutes())
 	}
-	proved[e.r.cfg.Life.Node] = e.r.key.Public()
+	proved[e.self] = e.local.own.Public()
 	return e.describe(proved), nil
+}
+
+// lostBehindNAT returns the POPs that this one cannot reach any more if it cuts off the expelled ones.
+func lostBehindNAT(list *poplist.List, paths map[string]poplist.Path, expelled []string) (lost []string) {
+	for _, p := range list.Alive {
+		switch {
+		case slices.Contains(expelled, p.Name):
+		case !p.BehindNAT || !list.Self.BehindNAT: // a public POP stays
+			return nil
+		case slices.Contains(expelled, paths[p.Name].Via):
+			lost = append(lost, p.Name)
+		}
+	}
+	return lost
 }
 
 // cancel ends the cut-off. On POPs that do not answer it ends after cutOffDuration.
 func (e *expeller) cancel(ctx context.Context) {
 	request := expelRequest{Step: stepCancel, Names: e.names}
-	_ = e.r.expulsion.take(request)
+	_ = e.local.take(request)
 	e.callAll(ctx, request, nil, nil)
 }
 
@@ -163,30 +186,30 @@ func (e *expeller) replaceKey(ctx context.Context, staying map[string]ed25519.Pu
 	if err := e.everywhere(ctx, expelRequest{Step: stepCutOff, Names: e.names}, staying, nil); err != nil {
 		return err
 	}
-	next := e.r.clusterKeys.Credentials.Keyring().Replace(key, e.r.now())
+	next := e.local.keys.Credentials.Keyring().Replace(key, e.mesh.Clock.Now().UnixMilli())
 	if err := e.everywhere(ctx, expelRequest{Step: stepStage, Names: e.names, Staying: staying}, staying, next.Encode()); err != nil {
 		return err
 	}
-	if err := e.r.clusterKeys.Switch(key.ID()); err != nil {
+	if err := e.local.keys.switchTo(key.ID()); err != nil {
 		return err
 	}
 	if err := e.everywhere(ctx, expelRequest{Step: stepFinish, Names: e.names}, staying, nil); err != nil {
 		return err
 	}
-	return e.r.cfg.POP.ReplaceCertificates(ctx)
+	return e.mesh.Certificates.ReplaceCertificates(ctx)
 }
 
 // parseStaying returns the keys of the POPs that the operator has confirmed, by name.
 func (e *expeller) parseStaying(confirmed []api.ProvedPOP) (map[string]ed25519.PublicKey, error) {
-	self, staying := e.r.cfg.Life.Node, map[string]ed25519.PublicKey{}
+	staying := map[string]ed25519.PublicKey{}
 	for _, p := range confirmed {
 		key, err := base64.RawStdEncoding.DecodeString(p.PublicKey)
-		if err != nil || len(key) != ed25519.PublicKeySize || p.Node != self && e.addrs[p.Node] == "" {
+		if err != nil || len(key) != ed25519.PublicKeySize || p.Node != e.self && e.addrs[p.Node] == "" {
 			return nil, &mesh.FieldError{Field: "staying", Message: fmt.Sprintf("POP %.64q cannot stay in the mesh, because it is expelled, is unknown or has an invalid identity key: run \"edgeproxy pop expel\" again", p.Node)}
 		}
 		staying[p.Node] = key
 	}
-	if !e.r.key.Public().Equal(staying[self]) {
+	if !e.local.own.Public().Equal(staying[e.self]) {
 		return nil, &mesh.FieldError{Field: "staying", Message: "the list of POPs that stay in the mesh must include this POP and its identity key: run \"edgeproxy pop expel\" again"}
 	}
 	return staying, nil
@@ -195,9 +218,9 @@ func (e *expeller) parseStaying(confirmed []api.ProvedPOP) (map[string]ed25519.P
 // everywhere takes a step on this POP and then on the others that stay. If secret is not nil, each gets it
 // sealed for its key.
 func (e *expeller) everywhere(ctx context.Context, request expelRequest, staying map[string]ed25519.PublicKey, secret []byte) error {
-	local, err := request.sealedFor(e.r.key.Public(), secret)
+	local, err := request.sealedFor(e.local.own.Public(), secret)
 	if err == nil {
-		err = e.r.expulsion.take(local)
+		err = e.local.take(local)
 	}
 	if err != nil {
 		return err
@@ -241,11 +264,11 @@ func (e *expeller) callAll(ctx context.Context, request expelRequest, staying ma
 func (e *expeller) call(ctx context.Context, to gossip.Peer, request expelRequest, confirmed ed25519.PublicKey, secret []byte) (key ed25519.PublicKey, err error) {
 	encode := func(peer identity.Peer) ([]byte, error) {
 		key = peer.Key
-		if err := e.r.expulsion.Admit(peer.Node, peer.ClusterKey); err != nil { // completes an earlier expulsion
+		if err := e.local.Admit(peer.Node, peer.ClusterKey); err != nil { // completes an earlier expulsion
 			return nil, err
 		}
 		if confirmed != nil && !key.Equal(confirmed) {
-			return nil, fmt.Errorf("the POP's identity key is not the key that you confirmed: its fingerprint is now %s", fingerprint(key))
+			return nil, fmt.Errorf("the POP's identity key is not the key that you confirmed: its fingerprint is now %s", Fingerprint(key))
 		}
 		sealed, err := request.sealedFor(key, secret)
 		if err != nil {
@@ -255,13 +278,13 @@ func (e *expeller) call(ctx context.Context, to gossip.Peer, request expelReques
 	}
 	for first := true; ; first = false {
 		key = nil
-		err = e.r.streams.Call(ctx, to, encode)
+		err = e.mesh.Streams.Call(ctx, to, encode)
 		unreached := key == nil && !errors.Is(err, identity.ErrNoCommonKey)
 		if !unreached && !isInterrupted(err) || time.Now().After(e.retryUntil) || !sleep.For(ctx, callPause) {
 			return key, err
 		}
 		if first {
-			e.r.log.Warn().Err(err).Str("peer", to.Node).Str("step", request.Step).Msg("cannot send a step of the expulsion to another POP, retrying")
+			e.local.log.Warn().Err(err).Str("peer", to.Node).Str("step", request.Step).Msg("cannot send a step of the expulsion to another POP, retrying")
 		}
 	}
 }
@@ -282,64 +305,9 @@ func (request expelRequest) sealedFor(key ed25519.PublicKey, secret []byte) (_ e
 	return request, err
 }
 
-// describe returns the expulsion in which the POPs with these keys stay.
-func (e *expeller) describe(staying map[string]ed25519.PublicKey) api.Expulsion {
-	plan := api.Expulsion{Nodes: e.names, Absent: []string{}}
-	pinned, known := e.r.db.KnownKeys.PublicKeys(), e.r.allNames()
-	for _, name := range e.names {
-		if !slices.Contains(known, name) && !slices.Contains(e.r.expulsion.record.Load().Names, name) {
-			plan.Unknown = append(plan.Unknown, name)
-		}
-	}
-	for _, name := range known {
-		key := staying[name]
-		if key == nil {
-			if !slices.Contains(e.names, name) && !e.r.expulsion.isRemoved(name) {
-				plan.Absent = append(plan.Absent, name)
-			}
-			continue
-		}
-		p := api.ProvedPOP{Node: name, PublicKey: base64.RawStdEncoding.EncodeToString(key), Fingerprint: fingerprint(key)}
-		if i := slices.IndexFunc(e.names, func(expelled string) bool { return key.Equal(pinned[expelled]) }); i >= 0 {
-			p.Doubt = "has the key of " + e.names[i]
-		} else if pinned[name] != nil && !key.Equal(pinned[name]) {
-			p.Doubt = "has an identity key that differs from its row in pop_keys"
-		}
-		plan.Staying = append(plan.Staying, p)
-	}
-	return plan
-}
-
-// fingerprint returns the first half of the SHA-256 hash of a key, in groups of four hex digits.
-func fingerprint(key ed25519.PublicKey) string {
-	sum := sha256.Sum256(key)
-	var groups []string
-	for group := range slices.Chunk(sum[:sha256.Size/2], 2) {
-		groups = append(groups, fmt.Sprintf("%x", group))
-	}
-	return strings.Join(groups, "-")
-}
-
 func newClusterKey() identity.Key {
 	var secret [32]byte
 	rand.Read(secret[:])
 	key, _ := identity.ParseKey(base64.StdEncoding.EncodeToString(secret[:])) // 32 random bytes are always valid
 	return key
-}
-
-// checksAfterExpulsion are the things that the expelled POP knew or could change, and that only the operator
-// can judge.
-var checksAfterExpulsion = []api.Warning{
-	{Text: "Settings: put the new cluster key into the settings of every POP.", Command: "edgeproxy keys show"},
-	{Text: "Tokens: revoke unknown tokens and all used on the expelled POP, also api_token.", Command: "edgeproxy token list"},
-	{Text: "Alerts: the expelled POP knows their URLs. Get new ones, and add each again.", Command: "edgeproxy alert list"},
-	{Text: "WireGuard: remove unknown devices from the overlay.", Command: "edgeproxy wg peer list"},
-	{Text: "History: undo recent changes that you did not make.", Command: "edgeproxy history"},
-	{Text: "Backends and services: check them, because the history can be forged.", Command: "edgeproxy backend list; edgeproxy service list"},
-	{Text: "Changes dated in the future: drop them on every POP.", Command: "edgeproxy records quarantine list"},
-	{Text: "DNS delegation: remove the expelled POP at your registrar or DNS provider.", Command: "edgeproxy dns delegation"},
-	{Text: "DNS provider: revoke the DNS token if the expelled POP had acme_dns_token."},
-	{Text: "Old certificates: revoke each when \"edgeproxy cert list\" shows no order and no error.", Command: "edgeproxy cert revoke NAME --previous --compromised --yes"},
-	{Text: "The expelled POP can still order certificates for some weeks: watch for them."},
-	{Text: "Certificates from files: replace and revoke them yourself."},
 }
