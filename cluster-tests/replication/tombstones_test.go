@@ -96,11 +96,11 @@ func TestFirstFileAfterRemovals(t *testing.T) {
 	m := harness.PlanMesh(t, 2, harness.NoHealthChecks)
 	first, next := m.POPs[0], m.POPs[1]
 	addr := harness.RefusingAddr(t).String()
-	for _, p := range m.POPs {
+	for id, p := range map[string]*harness.POP{"admin-1": first, "admin-2": next} {
 		p.MustRun(t, "service", "add", "admin", "--private", "--db", p.DB)
-		p.MustRun(t, "backend", "add", "admin-"+p.Node, "--app", "admin", "--region", "eu", "--addr", addr, "--db", p.DB)
+		p.MustRun(t, "backend", "add", id, "--app", "admin", "--region", "eu", "--addr", addr, "--db", p.DB)
 		p.MustRun(t, "backend", "add", "shared", "--app", "web", "--region", "eu", "--addr", addr, "--db", p.DB)
-		p.MustRun(t, "client", "deny", "203.0.113.7", "--db", p.DB)
+		p.SQL(t, "INSERT INTO client_rules (id, clients, action) VALUES ('203.0.113.7', '203.0.113.7', 'deny')")
 	}
 	first.Start(t)
 	first.MustRun(t, "service", "remove", "admin", "--with-backends")
@@ -109,7 +109,7 @@ func TestFirstFileAfterRemovals(t *testing.T) {
 
 	next.Start(t)
 	harness.WaitForResult(t, "SELECT id FROM backends UNION ALL SELECT id FROM options UNION ALL SELECT id FROM client_rules",
-		"admin-"+next.Node+"\nservices/admin/restrict_private", m.POPs...)
+		"admin-2\nservices/admin/restrict_private", m.POPs...)
 	harness.Eventually(t, harness.WaitTimeout, func() error {
 		_, out, _ := next.Run(t, "status", "--json")
 		named := []string{"backend shared was removed at " + first.Node, "a client rule was removed", "edgeproxy apply"}
