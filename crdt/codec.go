@@ -35,9 +35,13 @@ type Delta struct {
 	// the local one although the heads are equal. It is not encoded.
 	Repair bool
 
-	// Stranger is set if the sender and this POP had no origin in common when they met. It has the sender's heads at
+	// Unrelated is set if the sender and this POP had no origin in common when they met. It has the sender's heads at
 	// that time. Its deletes up to there were not about this POP's rows. It is not encoded.
-	Stranger VersionVector
+	Unrelated VersionVector
+
+	// MayBeOfOtherMesh is true if the sender is such a POP, or is too old to have kept the tombstones of this mesh. So
+	// a row may have only the name of one that was removed here. It is not encoded.
+	MayBeOfOtherMesh bool
 
 	// Atomic is true if the records must become visible together, because they are whole transactions
 	// of a peer. It is not encoded.

@@ -100,6 +100,7 @@ func (m *Replicator) applyDeltas(ctx context.Context, batch ...peerDeltas) {
 func (m *Replicator) combine(batch []peerDeltas) (peer string, d crdt.Delta) {
 	d = crdt.Delta{Declared: batch[0].from.declaredTables(), Repair: batch[0].items[0].repair, Atomic: true}
 	for _, p := range batch {
+		d.MayBeOfOtherMesh = d.MayBeOfOtherMesh || p.from.maySendOtherMesh()
 		for _, i := range p.items {
 			records, ranges := m.usablePart(p.from, i)
 			d.Records, d.Ranges = append(d.Records, records...), append(d.Ranges, ranges...)
@@ -159,7 +160,10 @@ func (m *Replicator) Lag() time.Duration { return 2 * m.applier.span.Takes(time.
 func (m *Replicator) usablePart(s *stream, i inboxItem) ([]crdt.Record, []crdt.Range) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	records := s.pulls.postpone(i)
+	records := i.delta.Records
+	if i.pull != 0 && s.pulls.active != nil && s.peer.unrelated != nil {
+		records = s.pulls.active.postpone(i.delta)
+	}
 	return records, s.pulls.usableRanges(i, m.cfg.QueueKeys, time.Now())
 }
 

@@ -15,8 +15,6 @@ type pullState struct {
 	active *pull              // in progress, or nil
 	lastID uint64
 	gap    bool // a delta was lost: ranges do not count until a pull has completed
-
-	strangers *strangers // nil once a pull has completed, or if the peer is no stranger
 }
 
 // pull is a request of this POP for everything that the peer has and it lacks, until it is
@@ -33,7 +31,7 @@ type pull struct {
 	snapshot     bool
 	receivedKeys map[crdt.Key]struct{} // of a snapshot; nil if there were more than maxSnapshotKeys
 
-	postponed      []crdt.Record // see pullState.postpone
+	postponed      []crdt.Record // see postpone
 	postponedBytes int
 }
 

@@ -46,7 +46,7 @@ func (b *batch) resolveFirstFiles(all []collision, arrived []crdt.Record) (guard
 		if err != nil {
 			return nil, nil, err
 		}
-		isGuard, err := merge.addsWhatIsGuarded(c.firstFile(), owner)
+		isGuard, err := merge.addsWhatIsGuarded(c, owner)
 		switch isOption := owner.merged.Key != c.row.Key; {
 		case err != nil:
 			return nil, nil, err
@@ -98,30 +98,36 @@ func (r pendingRow) app() string {
 	return conflicts.Write{Owner: r.merged}.App()
 }
 
-// isAddedBy reports whether the row will exist, and only the side of this origin has had it.
-func (r pendingRow) isAddedBy(file crdt.Origin) bool {
-	isOnOneSide := r.local.Live() != r.arrived.Live()
-	return r.merged.Live() && isOnOneSide && retirement.Owners(r.merged)[file] > 0
+// isAdded reports whether a row will exist, and is new to the mesh of a collision's removal. It may be from a further
+// new POP, which has met the one with the first file before.
+func (m pendingMerge) isAdded(c collision, r pendingRow) (bool, error) {
+	if isOnOneSide := r.local.Live() != r.arrived.Live(); !isOnOneSide || !r.merged.Live() {
+		return false, nil
+	}
+	if retirement.Owners(r.merged)[c.firstFile()] > 0 { // the heads may have an earlier part of that file
+		return true, nil
+	}
+	isKnown, err := m.b.hasWriter(c.heads, r.merged)
+	return !isKnown, err
 }
 
-// addsWhatIsGuarded reports whether a first file adds what the rows of this owner guard: the owner itself, or the only
+// addsWhatIsGuarded reports whether the merge adds what a row of this owner guards: the owner itself, or the only
 // backends of a service's or a client rule's app.
-func (m pendingMerge) addsWhatIsGuarded(file crdt.Origin, owner pendingRow) (bool, error) {
+func (m pendingMerge) addsWhatIsGuarded(c collision, owner pendingRow) (bool, error) {
 	guardsApp := owner.merged.Table != Backends.Name && owner.app() != ""
-	if isAdded := owner.isAddedBy(file); isAdded || !guardsApp {
-		return isAdded, nil
+	if isAdded, err := m.isAdded(c, owner); isAdded || !guardsApp || err != nil {
+		return isAdded, err
 	}
-	keys, err := m.backendsOf(owner.app())
+	backends, err := m.backendsOf(owner.app())
 	if err != nil {
 		return false, err
 	}
 	adds := false
-	for _, key := range keys {
-		switch backend, err := m.row(key); {
+	for _, backend := range backends {
+		switch isAdded, err := m.isAdded(c, backend); {
 		case err != nil:
 			return false, err
-		case backend.app() != owner.app():
-		case backend.isAddedBy(file):
+		case isAdded:
 			adds = true
 		case takesClients(backend.merged):
 			return false, nil
@@ -130,15 +136,21 @@ func (m pendingMerge) addsWhatIsGuarded(file crdt.Origin, owner pendingRow) (boo
 	return adds, nil
 }
 
-// backendsOf returns the backends that an app has on either side.
-func (m pendingMerge) backendsOf(app string) ([]crdt.Key, error) {
+// backendsOf returns the backends of an app, from both sides.
+func (m pendingMerge) backendsOf(app string) (all []pendingRow, err error) {
 	keys := slices.Clone(m.backends[app])
-	err := m.b.c.eachRow(m.b.ctx, func(rows *sql.Rows) error {
+	err = m.b.c.eachRow(m.b.ctx, func(rows *sql.Rows) error {
 		id, err := scanValue(rows)
 		keys = append(keys, crdt.Key{Table: Backends.Name, PK: crdt.PK(id)})
 		return err
 	}, "SELECT +id FROM backends WHERE app = ?", app)
-	return keys, err
+	for i := 0; i < len(keys) && err == nil; i++ {
+		var backend pendingRow
+		if backend, err = m.row(keys[i]); backend.app() == app {
+			all = append(all, backend)
+		}
+	}
+	return all, err
 }
 
 // takesClients reports whether a backend exists, and is not disabled.

@@ -12,19 +12,25 @@ import (
 // machine joins that mesh later. Such a row stays. crdt.Merge must remain as it is, so the POP merges the tombstone, and
 // then inserts the row again in the same transaction. Both sides do so, whichever gets the other's record first.
 
+// sender has what crdt.Delta tells about the mesh of a peer.
+type sender struct {
+	unrelated        crdt.VersionVector
+	mayBeOfOtherMesh bool
+}
+
 // collision is a live row that a removal would delete, although the mesh of that removal has never heard of the row.
 type collision struct {
 	row     crdt.Record
 	removal crdt.Stamp
+	heads   crdt.VersionVector // of that mesh
 }
 
-// resolveCollisions returns the rows that must outlast the merge of arrived into local, and notes about those that do
-// not. stranger is crdt.Delta.Stranger.
-func (b *batch) resolveCollisions(arrived []crdt.Record, local map[crdt.Key]crdt.Record, stranger crdt.VersionVector) ([]crdt.Record, []conflicts.Note, error) {
+// resolveCollisions returns the rows that must outlast the merge of arrived into local, and notes about those that do not.
+func (b *batch) resolveCollisions(arrived []crdt.Record, local map[crdt.Key]crdt.Record, from sender) ([]crdt.Record, []conflicts.Note, error) {
 	var spared []crdt.Record
 	var ofFirstFiles []collision
 	for _, rec := range arrived {
-		c, collides, err := b.findCollision(rec, local[rec.Key], stranger)
+		c, collides, err := b.findCollision(rec, local[rec.Key], from)
 		switch {
 		case err != nil:
 			return nil, nil, err
@@ -40,48 +46,54 @@ func (b *batch) resolveCollisions(arrived []crdt.Record, local map[crdt.Key]crdt
 }
 
 // findCollision reports whether two records of a row are a collision.
-func (b *batch) findCollision(arrived, local crdt.Record, stranger crdt.VersionVector) (c collision, collides bool, err error) {
+func (b *batch) findCollision(arrived, local crdt.Record, from sender) (c collision, collides bool, err error) {
 	if removal, beats := removals.Beats(local, arrived); beats && b.head(removal.Origin) >= removal.Seq {
-		collides, err = b.isUnheardOf(arrived, local)
-		return collision{arrived, removal}, collides, err
+		c = collision{arrived, removal, b.heads}
+		collides, err = b.isUnheardOf(c, local, from)
+		return c, collides, err
 	}
-	if removal, beats := removals.Beats(arrived, local); beats && stranger != nil {
-		collides, err = b.wasUnknownAt(stranger, local, removal)
-		return collision{local, removal}, collides, err
+	if removal, beats := removals.Beats(arrived, local); beats && from.unrelated != nil {
+		c = collision{local, removal, from.unrelated}
+		collides, err = b.wasUnknownToSender(c)
 	}
-	return c, false, nil
+	return c, collides, err
 }
 
-// wasUnknownAt reports whether a peer with these heads had a removal, but no origin of this POP's row. A new POP
-// can have got the row from an outdated POP of the peer's mesh.
-func (b *batch) wasUnknownAt(heads crdt.VersionVector, row crdt.Record, removal crdt.Stamp) (bool, error) {
-	isLater := heads[removal.Origin] > 0 && !heads.Covered(removal)
-	hasRemoval, err := b.hasOrigin(heads, func(o crdt.Origin) bool { return o == removal.Origin })
-	if err != nil || !hasRemoval || isLater {
-		return false, err
-	}
-	writers := retirement.Owners(row)
-	isKnown, err := b.hasOrigin(heads, func(o crdt.Origin) bool { return writers[o] > 0 })
-	return !isKnown, err
-}
-
-// isUnheardOf reports whether a row that has arrived is from a first file that is new to this POP, or only from POPs that it
-// has never heard of. It goes by names, because a POP of this mesh can get a new origin while it is away.
-func (b *batch) isUnheardOf(row, tombstone crdt.Record) (bool, error) {
-	if adoption, isAdopted := removals.Adoption(row); isAdopted {
+// isUnheardOf reports whether a row that has arrived is from the first file of a new POP, or from another mesh.
+func (b *batch) isUnheardOf(c collision, tombstone crdt.Record, from sender) (bool, error) {
+	if adoption, _ := removals.Adoption(c.row); c.isOfNewPOP(b.Now()) {
 		return b.head(adoption.Origin) < adoption.Seq, nil
 	}
-	if _, isAwaited := b.removals.unconfirmed[row.Key]; isAwaited { // the writer may have joined beyond a partition
+	// While the removal is not confirmed, the row's writer may be a POP of this mesh that has joined beyond a partition.
+	if _, isUnconfirmed := b.removals.unconfirmed[c.row.Key]; isUnconfirmed || !from.mayBeOfOtherMesh {
 		return false, nil
 	}
-	writers := map[string]bool{}
-	for s := range row.Owners {
+	writers := map[string]bool{} // by name, because a POP of this mesh can get a new origin while it is away
+	for s := range c.row.Owners {
 		writers[s.Origin.Node] = true
 	}
 	heard := retirement.Owners(tombstone) // its writes can have overtaken the heads
 	heard.Raise(b.heads)
 	isKnown, err := b.hasOrigin(heard, func(o crdt.Origin) bool { return writers[o.Node] })
 	return !isKnown, err
+}
+
+// wasUnknownToSender reports whether an unrelated peer had the removal when it connected, but no origin of this POP's row.
+// A new POP can have got the row from an outdated POP of the peer's mesh.
+func (b *batch) wasUnknownToSender(c collision) (bool, error) {
+	isLater := c.heads[c.removal.Origin] > 0 && !c.heads.Covered(c.removal)
+	hasRemoval, err := b.hasOrigin(c.heads, func(o crdt.Origin) bool { return o == c.removal.Origin })
+	if err != nil || !hasRemoval || isLater {
+		return false, err
+	}
+	isKnown, err := b.hasWriter(c.heads, c.row)
+	return !isKnown, err
+}
+
+// hasWriter reports whether heads have an origin that has written the row.
+func (b *batch) hasWriter(heads crdt.VersionVector, row crdt.Record) (bool, error) {
+	writers := retirement.Owners(row)
+	return b.hasOrigin(heads, func(o crdt.Origin) bool { return writers[o] > 0 })
 }
 
 // hasOrigin reports whether heads have one of the selected origins, also as a retired one. If a list is missing, they may.

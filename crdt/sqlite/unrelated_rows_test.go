@@ -30,11 +30,11 @@ func (p *pop) firstPull() crdt.Delta {
 	if err != nil {
 		p.t.Fatal(err)
 	}
-	d.Atomic, d.Stranger = true, must(p.Heads(p.t.Context()))
+	d.Atomic, d.MayBeOfOtherMesh, d.Unrelated = true, true, must(p.Heads(p.t.Context()))
 	return d
 }
 
-// meetInEachOrder lets two strangers meet. The POP that pulls first must have the wanted rows at once.
+// meetInEachOrder lets two unrelated POPs meet. The POP that pulls first must have the wanted rows at once.
 func meetInEachOrder(t *testing.T, start func(t *testing.T) (mesh, other *pop), check func(*pop)) {
 	for _, order := range []string{"mesh first", "other first", "both at once"} {
 		t.Run(order, func(t *testing.T) {
@@ -139,7 +139,7 @@ func TestSiteOfAnotherMeshKeepsItsRoutes(t *testing.T) {
 	}
 }
 
-// TestOutdatedRowAtANewPOPIsRemoved: the peer is a stranger, but the row is of its mesh.
+// TestOutdatedRowAtANewPOPIsRemoved: the peer is unrelated to that POP, but the row is of its mesh.
 func TestOutdatedRowAtANewPOPIsRemoved(t *testing.T) {
 	pops := newPOPsWithDB(t, "current", "outdated")
 	current, p := pops[0], newRecordingPop(t, newPath(t), "new")
@@ -149,4 +149,28 @@ func TestOutdatedRowAtANewPOPIsRemoved(t *testing.T) {
 	p.wantDB(true)
 	must(p.Apply(t.Context(), "current", current.firstPull()))
 	p.wantDB(false)
+}
+
+// TestTwoFirstFilesBringTheirGuard: two machines from one script have met each other before the mesh.
+func TestTwoFirstFilesBringTheirGuard(t *testing.T) {
+	meetInEachOrder(t, func(t *testing.T) (mesh, other *pop) {
+		mesh = newPOPWithFirstFile(t, "lisbon", wall, addDB)
+		mesh.run(removeDB)
+		other = newPOPWithFirstFile(t, "denver", wall, addDB, addBackend("a", "db"))
+		other.pull(newPOPWithFirstFile(t, "tokyo", wall, addDB, addBackend("b", "db")), 1<<20)
+		return mesh, other
+	}, func(p *pop) { p.wantDB(true) })
+}
+
+// TestNewNameOfTheSameMeshRevertsNoRemoval: the row is new to this POP, as that of a cloned disk is, but its sender is not.
+func TestNewNameOfTheSameMeshRevertsNoRemoval(t *testing.T) {
+	pops := newPOPsWithDB(t, "a", "clone")
+	a, clone := pops[0], pops[1]
+	clone.run(addPrivate)
+	a.run(addPrivate)
+	a.run("DELETE FROM options")
+	a.confirm()
+	if a.pull(clone, 1<<20); cell(t, a.path, listRows) != "db" {
+		t.Errorf("the rows are %q", cell(t, a.path, listRows))
+	}
 }
