@@ -23,6 +23,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/proxy/access"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/search"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/spool"
+	"github.com/edgeproxy/edgeproxy/proxy/internal/upstream"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/web"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 	"github.com/rs/zerolog"
@@ -42,7 +43,7 @@ type rig struct {
 	app         func(conn net.Conn, r *http.Request) // answers one request
 	serveConn   func(net.Conn)                       // replaces app, unless it is nil
 	dialMu      sync.Mutex                           // serializes the writes of early
-	early       web.Early                            // of the last dial
+	early       upstream.Early                       // of the last dial
 	refusing    atomic.Pointer[string]               // the id of a backend that refuses connects
 	dials       atomic.Int64
 	arrived     atomic.Int64
@@ -100,7 +101,7 @@ func (r *rig) ReleaseDescriptor()    { r.descriptors.Add(-1) }
 
 func (r *rig) LinkID(string) uint32 { return 1 }
 
-func (r *rig) Dial(_ context.Context, to dialer.Target, _ time.Duration, early web.Early) (net.Conn, time.Duration, error) {
+func (r *rig) Dial(_ context.Context, to dialer.Target, _ time.Duration, early upstream.Early) (net.Conn, time.Duration, error) {
 	r.dials.Add(1)
 	if id := r.refusing.Load(); id != nil && *id == to.ID {
 		return nil, 0, net.ErrClosed
