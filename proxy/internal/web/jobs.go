@@ -9,7 +9,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 )
 
-// A job is a POST to a service with the option long_jobs. Its wait says nothing about the backend (outcome.go), it keeps
+// A job is a POST to a service with the option long_jobs. Its wait says nothing about the backend (progress.go), it keeps
 // its slot without a client (cancelled.go), and a drain lets its events finish (drain.go).
 
 // isJob reports whether a request to the site is a job.
