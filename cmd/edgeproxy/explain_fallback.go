@@ -12,11 +12,14 @@ import (
 
 const maxDeadBackends = 10 // lines of explain
 
-// failoverSentence matches route.Explanation.Split, the only field in which a POP names these two apps.
+// failoverSentence matches route.Explanation.Split, the only field in which a POP of 1.0 or older names these two apps.
 var failoverSentence = regexp.MustCompile(`No backend of (.+) is up, so (.+) serves the client`)
 
 // failoverApps returns the client's app and the app that serves in its place, or "" for both if none does.
 func failoverApps(e route.Explanation) (dead, serving string) {
+	if e.DownApp != "" {
+		return e.DownApp, e.ServingApp
+	}
 	if m := failoverSentence.FindStringSubmatch(e.Split); m != nil {
 		return m[1], m[2]
 	}
