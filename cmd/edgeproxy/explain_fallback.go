@@ -16,7 +16,7 @@ const maxDeadBackends = 10 // lines of explain
 var failoverSentence = regexp.MustCompile(`No backend of (.+) is up, so (.+) serves the client`)
 
 // failoverApps returns the client's app and the app that serves in its place, or "" for both if none does.
-func failoverApps(e route.Explanation) (dead, serving string) {
+func failoverApps(e route.Explanation) (down, serving string) {
 	if e.DownApp != "" {
 		return e.DownApp, e.ServingApp
 	}
@@ -28,15 +28,15 @@ func failoverApps(e route.Explanation) (dead, serving string) {
 
 // printDeadApp prints the backends of the client's app while another app serves. They are not among the candidates.
 func (c *cli) printDeadApp(ctx context.Context, pop api.POP, e route.Explanation) error {
-	dead, _ := failoverApps(e)
-	if dead == "" {
+	down, _ := failoverApps(e)
+	if down == "" {
 		return nil
 	}
 	list, _ := pop.Backends(ctx) // the explanation is useful without them
 	var lines []string
 	for _, b := range list.Backends {
-		if b.App == dead {
-			lines = append(lines, fmt.Sprintf("Backend %s of app %s: %s%s", b.ID, dead, b.State, around(", ", describeWhy(b.State, b.Why), "")))
+		if b.App == down {
+			lines = append(lines, fmt.Sprintf("Backend %s of app %s: %s%s", b.ID, down, b.State, around(", ", describeWhy(b.State, b.Why), "")))
 		}
 	}
 	return c.printLines(shortlist.Cut(lines, maxDeadBackends, "backends"))

@@ -13,7 +13,7 @@ import (
 type ResponseBody struct {
 	from   io.Reader
 	conn   *keptConn   // nil after the end
-	pool   *pool       // nil if the connection cannot be kept
+	pool   *pool       // nil if the connection cannot be pooled
 	sent   atomic.Bool // all of the request was written
 	detach func() bool // stops the closing of conn at the end of the request's context
 
@@ -29,7 +29,7 @@ func (b *ResponseBody) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// Close closes the connection, unless it was kept.
+// Close closes the connection, unless it was pooled.
 func (b *ResponseBody) Close() error {
 	if b.conn == nil {
 		return nil
@@ -70,7 +70,7 @@ func (b *ResponseBody) sendMessage(message []byte, out *http.Request) bool {
 	b.conn.gate.Reused() // a new connection has no gate
 	var err error
 	if len(message) > 0 {
-		_, err = b.conn.Write(message) // if it fails, the backend may have answered all the same
+		_, err = b.conn.Write(message) // if it fails, the backend may have responded all the same
 	}
 	b.sent.Store(err == nil && out.Body == nil)
 	return b.sent.Load()
@@ -79,7 +79,7 @@ func (b *ResponseBody) sendMessage(message []byte, out *http.Request) bool {
 // endHeaderWait is called when the header was read, and when the client leaves. It returns true to the first caller.
 func (b *ResponseBody) endHeaderWait() bool { return !b.headerWaitEnded.Swap(true) }
 
-// hangUp closes the connection of the answer. It resets it if a part of the request is unsent: some servers take
+// hangUp closes the connection of the response. It resets it if a part of the request is unsent: some servers take
 // a normal end for the end of the body, whatever its length should be.
 func (b *ResponseBody) hangUp(c *keptConn) {
 	if b.sent.Load() {

@@ -15,6 +15,7 @@ import (
 // forbid makes a system call fail for the rest of the calling test. Its thread ends with the test.
 func forbid(t *testing.T, call uint32, errno syscall.Errno) {
 	t.Helper()
+	mayCallOpenat2() // it must not see this filter
 	runtime.LockOSThread()
 	filter := []unix.SockFilter{
 		{Code: unix.BPF_LD | unix.BPF_W | unix.BPF_ABS}, // the number of the call
@@ -86,6 +87,9 @@ func TestAnswerHoldsUntilItsFileOrPathChanges(t *testing.T) {
 }
 
 func TestPathWithoutLinksIsCheckedWithoutProc(t *testing.T) {
+	if !mayCallOpenat2() {
+		t.Skip("the test runs under a seccomp filter")
+	}
 	fd, err := unix.Openat2(unix.AT_FDCWD, "/", &unix.OpenHow{Flags: unix.O_PATH | unix.O_CLOEXEC})
 	if err != nil {
 		t.Skip("cannot use openat2:", err)
