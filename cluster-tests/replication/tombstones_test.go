@@ -109,7 +109,7 @@ func TestFirstFileAfterRemovals(t *testing.T) {
 		p.MustRun(t, "service", "add", "admin", "--private", "--db", p.DB)
 		p.MustRun(t, "backend", "add", id, "--app", "admin", "--region", "eu", "--addr", addr, "--db", p.DB)
 		p.MustRun(t, "backend", "add", "shared", "--app", "web", "--region", "eu", "--addr", addr, "--db", p.DB)
-		p.SQL(t, "INSERT INTO client_rules (id, clients, action) VALUES ('203.0.113.7', '203.0.113.7', 'deny')")
+		p.SQL(t, "INSERT INTO client_rules (id, clients, action) VALUES ('203.0.113.7/32', '203.0.113.7/32', 'deny')")
 	}
 	first.Start(t)
 	first.MustRun(t, "service", "remove", "admin", "--with-backends")

@@ -34,7 +34,7 @@ type Owner interface {
 	Dial(early Early) (net.Conn, error)
 	// Inform gets each response that precedes the final one, such as 103 Early Hints.
 	Inform(*http.Response)
-	// OverloadGate returns the gate of the backend's backlog, or nil. Call it after Dial, which can wait and then use another backend.
+	// OverloadGate returns the gate of the backend's backlog, or nil. Call it after Dial, because the gate can change while that waits.
 	OverloadGate() *backlog.Gate
 }
 
