@@ -1,6 +1,7 @@
 package queue_test
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"math"
@@ -10,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/geo"
 	"github.com/edgeproxy/edgeproxy/internal/testaids/virtualtime"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/queue"
@@ -23,6 +25,13 @@ type pool struct {
 	isLimited               bool // the hard limit equals the workers
 	olderPOPs               int  // so many POPs report as 0.9 does
 	lastHasNoQueue          bool // the last POP has backend_wait_secs: 0
+	sideApps                int  // further apps, each with three backends without a limit and a light load
+
+	// POPs and backends are dealt out to the regions in turn. With fewer backends than regions, the last regions have none.
+	regions      []float64     // replaces busy: the load of each region's visitors, as a share of the first region's workers
+	apart        time.Duration // the round trip between two regions
+	isUnmeasured bool          // the POPs do not know that round trip, so they send requests on at once, as 1.0 does
+	queueTimeout time.Duration // 0: 30 s
 
 	requests int           // for each seed
 	work     time.Duration // of the shortest request; the longest takes ten times as long
@@ -38,6 +47,8 @@ type pool struct {
 type poolResult struct {
 	waits                       []time.Duration // sorted
 	refused, overLimit, reports int
+	travelled                   int           // requests that another region has served
+	entries                     int           // counts, rates and notes in all reports
 	popTime                     time.Duration // for which all POPs together have run
 }
 
@@ -53,9 +64,12 @@ func (r poolResult) p99() time.Duration { return r.waits[len(r.waits)*99/100] }
 // reportRate returns the reports of one POP in a second.
 func (r poolResult) reportRate() float64 { return float64(r.reports) / r.popTime.Seconds() }
 
+// entryRate returns the entries in those reports.
+func (r poolResult) entryRate() float64 { return float64(r.entries) / r.popTime.Seconds() }
+
 func (r poolResult) String() string {
-	return fmt.Sprintf("mean %d ms, p99 %d ms; of %d requests, %d refused and %d over the limit; %.0f reports a second",
-		r.mean().Milliseconds(), r.p99().Milliseconds(), len(r.waits), r.refused, r.overLimit, r.reportRate())
+	return fmt.Sprintf("mean %d ms, p99 %d ms; of %d requests, %d refused, %d over the limit and %d far; %.0f reports with %.0f entries a second",
+		r.mean().Milliseconds(), r.p99().Milliseconds(), len(r.waits), r.refused, r.overLimit, r.travelled, r.reportRate(), r.entryRate())
 }
 
 // measure plays one trace for each seed. A trace does not depend on the number of POPs.
@@ -70,6 +84,28 @@ func (p pool) measure(t *testing.T, seeds uint64) (result poolResult) {
 	}
 	slices.Sort(result.waits)
 	return result
+}
+
+// regionOf returns the region of the POP or the backend with this index.
+func (p pool) regionOf(i int) geo.Region {
+	return []geo.Region{"eu", "us", "ap", "sa"}[i%max(1, len(p.regions))]
+}
+
+// oneWay returns the time that a packet takes between two regions.
+func (p pool) oneWay(from, to geo.Region) time.Duration {
+	if from == to {
+		return 0
+	}
+	return p.apart / 2
+}
+
+// roundTrips returns what a POP has measured.
+func (p pool) roundTrips(pop int) map[geo.Region]time.Duration {
+	measured := map[geo.Region]time.Duration{}
+	for i := 0; i < len(p.regions) && !p.isUnmeasured; i++ {
+		measured[p.regionOf(i)] = 2 * p.oneWay(p.regionOf(pop), p.regionOf(i))
+	}
+	return measured
 }
 
 // poolMesh is a running pool, with the real routers and queues.
@@ -95,12 +131,16 @@ func (p pool) start(t *testing.T, result *poolResult) *poolMesh {
 	}
 	for i := range p.backends {
 		id := fmt.Sprint("web-", i+1)
-		rows.Backends = append(rows.Backends, []any{id, "web", "eu", "192.0.2.1", int64(80 + i), nil, nil, int64(100), limit, nil})
+		rows.Backends = append(rows.Backends, []any{id, "web", string(p.regionOf(i)), "192.0.2.1", int64(80 + i), nil, nil, int64(100), limit, nil})
 		m.working[id] = make(chan struct{}, p.workers)
+	}
+	for i := range 3 * p.sideApps {
+		rows.Backends = append(rows.Backends, []any{fmt.Sprint("side-", i), fmt.Sprint("side-", i/3), string(p.regionOf(i)), "192.0.2.2", int64(80 + i), nil, nil, int64(100), nil, nil})
 	}
 	for i := range p.pops {
 		router := route.NewRouter(route.NewAffinity(0, 0))
-		router.Update(mesh.NewSnapshot(mesh.POP{Node: fmt.Sprint("pop-", i), Region: "eu"}, rows, nil), time.Now())
+		router.Update(mesh.NewSnapshot(mesh.POP{Node: fmt.Sprint("pop-", i), Region: p.regionOf(i)}, rows, nil), time.Now())
+		router.SetRoundTrips(p.roundTrips(i))
 		m.routers, m.queues[i].Finder = append(m.routers, router), search.NewFinder(router)
 	}
 	t.Cleanup(m.tasks.Wait)
@@ -139,15 +179,19 @@ func (m *poolMesh) send(self int, report route.Report, arrivals []time.Time) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.result.reports++
+	m.result.entries += len(report.Counts) + len(report.Rates)
+	for _, notes := range report.Notes {
+		m.result.entries += len(notes)
+	}
 	report.POP, report.Seq = fmt.Sprint("pop-", self), uint64(m.result.reports)
 	if self < m.olderPOPs {
 		report.Notes = notesOf09(report.Notes)
 	}
-	delay := m.delay + 500*time.Microsecond
 	for i, peer := range m.routers {
 		if i == self {
 			continue
 		}
+		delay := m.delay + 500*time.Microsecond + m.oneWay(m.regionOf(self), m.regionOf(i))
 		takes := max(delay+scale(m.jitter, rand.ExpFloat64()), time.Until(arrivals[i])+1)
 		arrivals[i] = time.Now().Add(takes)
 		received := report
@@ -172,10 +216,13 @@ func (m *poolMesh) play(ctx context.Context, seed uint64) {
 	const shape, meanWork = 1.1, 2.458 // of that distribution from 1 to 10
 	var clients sync.WaitGroup
 	dice := rand.New(rand.NewPCG(seed, 2))
+	sideLoad, stop := context.WithCancel(ctx)
+	defer stop()
+	m.tasks.Go(func() { m.playSideApps(sideLoad, seed) })
 	for range m.requests {
-		time.Sleep(scale(m.work, dice.ExpFloat64()*meanWork/m.busy/float64(m.backends*m.workers)))
+		time.Sleep(scale(m.work, dice.ExpFloat64()*meanWork/m.busyWorkers()))
 		work := scale(m.work, math.Pow(1-dice.Float64()*(1-math.Pow(0.1, shape)), -1/shape))
-		pop := int(dice.Float64() * float64(m.pops))
+		pop := m.popAt(dice.Float64())
 		if dice.Float64() < m.atFirst {
 			pop = 0
 		}
@@ -184,11 +231,53 @@ func (m *poolMesh) play(ctx context.Context, seed uint64) {
 	clients.Wait()
 }
 
-// request sends one request through a POP, and returns how long it has waited there and at its backend.
+// busyWorkers returns the mean number of workers that the requests need.
+func (p pool) busyWorkers() float64 {
+	if p.regions == nil {
+		return p.busy * float64(p.backends*p.workers)
+	}
+	backendsOfFirst := (p.backends + len(p.regions) - 1) / len(p.regions)
+	return sum(p.regions) * float64(backendsOfFirst*p.workers)
+}
+
+// popAt returns the POP for a random number in [0, 1). Each gets requests in proportion to the load of its region.
+func (p pool) popAt(random float64) (pop int) {
+	if p.regions == nil {
+		return int(random * float64(p.pops))
+	}
+	loads := slices.Repeat(p.regions, p.pops/len(p.regions))
+	for sum(loads[:pop+1]) <= random*sum(loads) {
+		pop++
+	}
+	return pop
+}
+
+func sum(numbers []float64) (total float64) {
+	for _, n := range numbers {
+		total += n
+	}
+	return total
+}
+
+// playSideApps sends each side app a quick call through each POP about every three seconds, until ctx ends.
+func (m *poolMesh) playSideApps(ctx context.Context, seed uint64) {
+	dice := rand.New(rand.NewPCG(seed, 3))
+	for m.sideApps > 0 && ctx.Err() == nil {
+		time.Sleep(scale(3*time.Second, dice.ExpFloat64()/float64(m.sideApps*m.pops)))
+		query := route.Query{App: fmt.Sprint("side-", dice.IntN(m.sideApps))}
+		choice := m.routers[dice.IntN(m.pops)].PickUnbound(query, route.Only{}, nil, time.Now(), dice.Uint64())
+		m.tasks.Go(func() {
+			time.Sleep(quickCall)
+			choice.Slot.Release(quickCall)
+		})
+	}
+}
+
+// request sends one request through a POP, and returns its whole time less its work: the waits there and at its backend, and its travel.
 func (m *poolMesh) request(ctx context.Context, pop int, work time.Duration) time.Duration {
 	var s search.Search
 	queues, now := &m.queues[pop], time.Now()
-	goal := &search.Goal{Kind: search.Request, Query: route.Query{App: "web"}, Unbound: true, Attempts: 2, Since: now, Deadline: now.Add(30 * time.Second)}
+	goal := &search.Goal{Kind: search.Request, Query: route.Query{App: "web"}, Unbound: true, Attempts: 2, Since: now, Deadline: now.Add(cmp.Or(m.queueTimeout, 30*time.Second))}
 	if pop == m.pops-1 && m.lastHasNoQueue {
 		goal.Deadline = now
 	}
@@ -199,7 +288,10 @@ func (m *poolMesh) request(ctx context.Context, pop int, work time.Duration) tim
 	s.End(queues.Finder)
 	waited := time.Since(now)
 	if step.Action == search.Connect {
-		held := m.serve(step.Choice.Backend.ID, work)
+		way := m.oneWay(m.regionOf(pop), step.Choice.Backend.Region)
+		time.Sleep(way)
+		held := m.serve(step.Choice.Backend.ID, work) + 2*way
+		time.Sleep(way)
 		queues.Release(step.Choice, held)
 		waited += held - work
 	}
@@ -208,6 +300,8 @@ func (m *poolMesh) request(ctx context.Context, pop int, work time.Duration) tim
 	m.result.waits = append(m.result.waits, waited)
 	if step.Action != search.Connect {
 		m.result.refused++
+	} else if step.Choice.Backend.Region != m.regionOf(pop) {
+		m.result.travelled++
 	}
 	return waited
 }
