@@ -111,10 +111,7 @@ func (d *division) addSlots(candidates []*Slot, snap *mesh.Snapshot) {
 		}
 		h := &s.ensureUsage().share
 		if b, ok := snap.Backend(s.ID); !ok || b.HardLimit == 0 || len(d.peers) == 0 {
-			h.reset()
-			if d.claimed[s.ID] {
-				s.freezeShare() // the answer must still hold when this POP learns the limit
-			}
+			h.reset(d.claimed[s.ID]) // an answer must still hold when this POP learns the limit
 		} else if !h.addedAt.Equal(d.now) {
 			h.addedAt, d.slots = d.now, append(d.slots, limitedSlot{s, h, b.HardLimit, b.App})
 		}
