@@ -87,6 +87,9 @@ func (e *estimate) answersLocked() (notes []Note) {
 
 // answeredQuestion returns the latest question that all peers have answered, except silent and overdue ones.
 func (d *division) answeredQuestion() int64 {
+	if d.lacksReports {
+		return 0
+	}
 	answered := int64(math.MaxInt64)
 	for _, p := range d.peers {
 		if !d.isSilent(p) && !p.dialogue.isOverdue(d.now) {

@@ -41,19 +41,20 @@ func divide(limit int64, parties []party, self int) int64 {
 
 // division is what one call of Report knows of the POPs that divide the hard limits.
 type division struct {
-	now        time.Time
-	peers      []*peer   // by name; empty if limits are not divided
-	self       int       // index of this POP among them
-	heard      time.Time // all but the silent POPs seem to have this POP's reports up to this time
-	isNumbered bool      // all peers answer questions
-	hasSilent  bool
-	lasting    float64         // places that a waiting client needs: short requests take turns on one
-	claimed    map[string]bool // backends that a POP claims
-	slots      []limitedSlot
-	lastUsed   map[string]*slotShare // by app, see addWaits
-	awaited    map[string]bool       // apps for which clients of a peer wait
-	isBrisk    bool                  // see briskRate
-	actsAtOnce bool                  // on a freed slot or a new report, while clients wait
+	now          time.Time
+	peers        []*peer   // by name; empty if limits are not divided
+	self         int       // index of this POP among them
+	heard        time.Time // all but the silent POPs seem to have this POP's reports up to this time
+	isNumbered   bool      // all peers answer questions
+	hasSilent    bool
+	lacksReports bool            // see unheard; no claim settles meanwhile
+	lasting      float64         // places that a waiting client needs: short requests take turns on one
+	claimed      map[string]bool // backends that a POP claims
+	slots        []limitedSlot
+	lastUsed     map[string]*slotShare // by app, see addWaits
+	awaited      map[string]bool       // apps for which clients of a peer wait
+	isBrisk      bool                  // see briskRate
+	actsAtOnce   bool                  // on a freed slot or a new report, while clients wait
 
 	// For this POP's next report.
 	claims           map[string]int64

@@ -1,0 +1,25 @@
+package replication
+
+import (
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/node/internal/members/poplist"
+)
+
+// AwaitCounts makes clients of backends with a hard limit wait until the other POPs have reported their connections.
+// A successor calls it before it accepts clients. A large mesh does not wait, because its POPs divide no limits.
+func (r *Replication) AwaitCounts() {
+	if r.isFullMesh() {
+		r.db.Router.AwaitPeers(r.Peers(), time.Now())
+	}
+}
+
+// failedPeers returns the POPs whose counts are not worth that wait.
+func failedPeers(list *poplist.List) (names []string) {
+	for _, p := range list.Peers {
+		if p.Failed {
+			names = append(names, p.Name)
+		}
+	}
+	return names
+}
