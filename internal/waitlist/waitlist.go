@@ -24,6 +24,8 @@ import (
 type Queue interface {
 	// Serve gives free slots to its requests. It may call the List.
 	Serve()
+	// Len returns the number of its requests. It must take no lock.
+	Len() int
 }
 
 // List has the queues of a POP that are not empty. It is safe for concurrent use.
@@ -60,6 +62,18 @@ func (l *List) Apps() []string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return slices.Collect(maps.Values(l.apps))
+}
+
+// Length returns the number of requests that wait for an app.
+func (l *List) Length(app string) (n int) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for q, name := range l.apps {
+		if name == app {
+			n += q.Len()
+		}
+	}
+	return n
 }
 
 // Serve calls Queue.Serve for each queue, if nudges are allowed. Otherwise each request finds its slot by polling.

@@ -7,6 +7,7 @@ import (
 	"sort"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/geo"
 	"github.com/edgeproxy/edgeproxy/mesh"
 )
 
@@ -67,9 +68,10 @@ type division struct {
 // limitedSlot is a backend with a hard limit that this POP has used or another one claims.
 type limitedSlot struct {
 	*Slot
-	share *slotShare
-	limit int64
-	app   string
+	share  *slotShare
+	limit  int64
+	app    string
+	region geo.Region
 }
 
 // newDivisionLocked returns the current division. Limits are not divided if a POP makes no claims:
@@ -114,7 +116,7 @@ func (d *division) addSlots(candidates []*Slot, snap *mesh.Snapshot) {
 		if b, ok := snap.Backend(s.ID); !ok || b.HardLimit == 0 || len(d.peers) == 0 {
 			h.reset(d.claimed[s.ID]) // an answer must still hold when this POP learns the limit
 		} else if !h.addedAt.Equal(d.now) {
-			h.addedAt, d.slots = d.now, append(d.slots, limitedSlot{s, h, b.HardLimit, b.App})
+			h.addedAt, d.slots = d.now, append(d.slots, limitedSlot{s, h, b.HardLimit, b.App, b.Region})
 		}
 	}
 }

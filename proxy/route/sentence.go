@@ -8,7 +8,7 @@ import (
 
 // Sentence returns the decision in words.
 func (e *Explanation) Sentence() string {
-	text := e.decision() + " " + e.Split
+	text := strings.TrimSpace(e.decision()+" "+e.Travel) + " " + e.Split
 	if e.Answer != "" {
 		text = "The POP answers with " + e.Answer + "."
 	}
@@ -85,6 +85,9 @@ func (e *Explanation) decision() string {
 		}
 		if e.Split != "" && e.Candidates[0].Excluded == Closed { // Split has the cause
 			return from + " cannot be served."
+		}
+		if e.Travel != "" {
+			return fmt.Sprintf("%s has to wait for a %s.", from, which)
 		}
 		return fmt.Sprintf("%s cannot be served: no %s takes new connections.", from, which)
 	}

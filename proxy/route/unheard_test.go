@@ -14,11 +14,7 @@ func (m *sharingMesh) upgradeFirst() *Router {
 	return m.routers[0]
 }
 
-func limitedDB(limit int64) mesh.Backend {
-	db := backend("db", "sa")
-	db.HardLimit = limit
-	return db
-}
+func limitedDB(limit int64) mesh.Backend { return backend("db", "sa", hard(limit)) }
 
 func TestSuccessorTakesNoSlotBeforeAllPeersHaveReported(t *testing.T) {
 	m := newSharingMesh(limitedDB(10))

@@ -11,7 +11,8 @@ import (
 // pollingQueue stands for a queue whose requests the test picks for.
 type pollingQueue struct{}
 
-func (pollingQueue) Serve() {}
+func (pollingQueue) Serve()   {}
+func (pollingQueue) Len() int { return 1 }
 
 func singleWorkers(n int) (backends []mesh.Backend) {
 	for i := range n {

@@ -1,0 +1,146 @@
+package route
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/geo"
+	"github.com/edgeproxy/edgeproxy/internal/waitlist"
+)
+
+// Counts do not show whether a far region can lend slots: they are older than a short request, and they include the
+// requests of other regions. So each POP reports its mean load on its own region: the requests that hold a slot there or
+// wait for one, in per cent of the region's slots. A region is busy if the loads of its POPs add up to busyLoad. Requests
+// from elsewhere make its own ones wait, which raises that sum until they stay away. POPs before 1.1 report no load.
+
+const (
+	loadTopic = "load" // of the notes with an app, and the POP's region and load
+	loadTime  = 2.0    // seconds, for the mean
+	minLoad   = 3      // a lower one is not reported
+	maxLoad   = 200    // of a sample, so that the mean falls soon after a flood
+	busyLoad  = 80
+
+	// costlyTravel is the travel.cost from which busyLoad applies. Below it, the threshold rises with the square: long
+	// jobs waste little of a far slot, and gain much if all regions act as one queue.
+	costlyTravel = 0.35
+)
+
+// regionLoad is the sum of the loads that the peers have reported for one app in one region.
+type regionLoad struct {
+	percent atomic.Int64
+	until   atomic.Int64 // unix ns; the sum ends with the reports
+}
+
+// isBusy reports whether the region has no slots to lend to a request with this travel.cost.
+func (l *regionLoad) isBusy(cost float64, now time.Time) bool {
+	weight := min(1, cost/costlyTravel)
+	return now.UnixNano() < l.until.Load() && float64(l.percent.Load())*weight*weight >= busyLoad
+}
+
+// homeLoads has this POP's load on the backends of its own region. Guarded by Reporter.mu.
+type homeLoads struct {
+	byApp map[string]*homeLoad
+	at    time.Time // of the last samples
+}
+
+type homeLoad struct {
+	mean movingAverage
+	last float64 // counts until the next sample
+}
+
+// measure takes a sample for the apps of the backends that are in use.
+func (h *homeLoads) measure(t *Table, used []limitedSlot, queues *waitlist.List, now time.Time) {
+	for app, load := range h.byApp {
+		load.mean.add(load.last, max(0, now.Sub(h.at).Seconds()), loadTime)
+		if load.last == 0 && load.mean < 1 {
+			delete(h.byApp, app)
+		}
+		load.last = 0
+	}
+	if h.at = now; t.order == nil { // no region is far
+		return
+	}
+	open := map[string]int64{}
+	for _, s := range used {
+		if s.region == t.Snapshot.Self.Region {
+			open[s.app] += s.Connections()
+		}
+	}
+	for app, n := range open {
+		if slots := t.homeSlots(app, now); slots > 0 {
+			h.of(app).last = min(100*float64(n+int64(queues.Length(app)))/slots, maxLoad)
+		}
+	}
+}
+
+func (h *homeLoads) of(app string) *homeLoad {
+	if h.byApp == nil {
+		h.byApp = map[string]*homeLoad{}
+	}
+	if h.byApp[app] == nil {
+		h.byApp[app] = &homeLoad{}
+	}
+	return h.byApp[app]
+}
+
+// homeSlots returns the slots of an app's working backends in this POP's region. It estimates them if there are many.
+func (t *Table) homeSlots(app string, now time.Time) (slots float64) {
+	p := t.apps[app]
+	if p == nil || p.byRegion[t.Snapshot.Self.Region] == nil {
+		return 0
+	}
+	targets := p.byRegion[t.Snapshot.Self.Region].targets
+	s := selection{now: now, trustDownBefore: p.trustDownBefore.Load()}
+	for target := range sample(targets, mix(uint64(now.UnixNano()))) {
+		if !s.unavailable(target.Slot) {
+			slots += float64(target.hardLimit)
+		}
+	}
+	return slots * max(1, float64(len(targets))/sampleSize)
+}
+
+// notes returns the loads that are worth a report.
+func (h *homeLoads) notes(region geo.Region) (notes []Note) {
+	for _, app := range slices.Sorted(maps.Keys(h.byApp)) {
+		if load := int(h.byApp[app].mean); load >= minLoad && len(notes) < maxClaims {
+			notes = append(notes, Note{app, fmt.Sprint(region, " ", load)})
+		}
+	}
+	return notes
+}
+
+// loadsIn returns the loads among the notes of a report.
+func loadsIn(notes Notes) map[AppRegion]int64 {
+	if len(notes[loadTopic]) == 0 {
+		return nil
+	}
+	loads := map[AppRegion]int64{}
+	for _, note := range notes[loadTopic] {
+		region, number, _ := strings.Cut(note.Text, " ")
+		if load, err := strconv.ParseUint(number, 10, 16); err == nil && len(loads) < maxClaims {
+			loads[AppRegion{note.App, geo.Region(region)}] = int64(load)
+		}
+	}
+	return loads
+}
+
+// sumLoadsLocked updates the regionLoad of each app and region that a peer has just reported.
+func (e *estimate) sumLoadsLocked(reported map[AppRegion]int64, now time.Time) {
+	for place := range reported {
+		var sum int64
+		for _, p := range e.peers {
+			if now.Sub(p.at) <= silentAfter {
+				sum += p.loads[place]
+			}
+		}
+		if d := e.demands[place]; d != nil {
+			d.load.percent.Store(sum)
+			d.load.until.Store(now.Add(silentAfter).UnixNano())
+		}
+	}
+}

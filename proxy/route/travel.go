@@ -1,0 +1,96 @@
+package route
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+	"time"
+)
+
+// A request holds its slot while it travels. So a short one takes several times as much from a far region as from its
+// own. That region's requests then find it full and travel too, until all regions are full of each other's requests.
+//
+// Two rules prevent that. A request waits for its nearer region while that is quicker than the travel. And it takes no
+// slot in a busy region (busy.go), as with trunk reservation in a telephone network. Both apply only to requests that can
+// queue, and only after a region with working backends was full. So a region without any gets its share elsewhere.
+
+const (
+	// holdSamples is the number of requests over which the time in a slot is averaged.
+	holdSamples = 16
+	// maxHoldRatio limits a sample to a multiple of the mean, so that a rare long poll does not switch the rules off.
+	maxHoldRatio = 4
+)
+
+// travel is what a search has found out about the way from full regions to a farther one.
+type travel struct {
+	full *Target       // one in the first of those regions, or in the one for which the request should wait
+	stay time.Duration // the longest time of that wait; 0 if the request should go on
+	cost float64       // the further round trip, as a multiple of a request's time in a near slot
+}
+
+// noteHold adds a connection to the mean time for which a slot is held. A race can lose a sample.
+func (u *usage) noteHold(held time.Duration) {
+	switch mean := u.meanHold.Load(); {
+	case held <= 0: // the slot was not used
+	case mean == 0:
+		u.meanHold.Store(int64(held))
+	default:
+		u.meanHold.Store(mean + (min(int64(held), maxHoldRatio*mean)-mean)/holdSamples)
+	}
+}
+
+// weighTravel is called with targets that had no slot for the client, and the further round trip to the next region.
+func (s *selection) weighTravel(full []Target, trip time.Duration) {
+	if trip < 0 { // the client's region was farther from this POP than the next one is
+		s.travel.cost = 0
+	}
+	if trip <= 0 || s.cannotQueue || s.ranking || s.sharers.peers.Load() == 0 {
+		return
+	}
+	var near *Target
+	var slots, freed float64 // freed: during the trip
+	for t := range sample(full, s.random) {
+		if hold := t.Slot.readUsage().meanHold.Load(); hold > 0 && t.hardLimit > 0 && !s.unavailable(t.Slot) && !s.skips(t) {
+			near = t
+			slots += float64(t.hardLimit)
+			freed += float64(t.hardLimit) * float64(trip) / float64(hold)
+		}
+	}
+	if near == nil {
+		return
+	}
+	s.travel.full = cmp.Or(s.travel.full, near)
+	s.travel.cost += freed / slots
+	// The other requests of the queue count twice, because one that leaves also shortens the waits of those behind it.
+	others := max(0, s.waitlist.Length(near.Backend.App)-1)
+	if s.travel.stay == 0 && freed > float64(1+2*others) {
+		s.travel.full, s.travel.stay = near, trip
+	}
+}
+
+// staysNear reports whether the request waits for a nearer region, instead of looking at the next one.
+func (s *selection) staysNear() bool { return s.waitsForRight && s.travel.stay > 0 }
+
+// spares reports whether the request leaves the target to the requests of the target's own region.
+func (s *selection) spares(t *Target) bool {
+	return s.travel.cost > 0 && t.demand.load.isBusy(s.travel.cost, s.now)
+}
+
+// explainTravel returns in words what keeps a request from the farther regions of its app, or "" if nothing does.
+func (s *selection) explainTravel(p *appBackends) string {
+	if s.travel.full == nil {
+		return ""
+	}
+	full := s.travel.full.Backend.Region
+	var sentences []string
+	if s.travel.stay > 0 {
+		const text = "A request first waits up to %d ms for a slot in %s, because a farther backend would not be quicker."
+		sentences = append(sentences, fmt.Sprintf(text, s.travel.stay.Milliseconds(), full))
+	}
+	for _, g := range p.groups {
+		if g.region != full && g.demand.load.isBusy(s.travel.cost, s.now) {
+			sentences = append(sentences, fmt.Sprintf("Region %s needs its slots for its own requests, so it takes none that overflow from %s.", g.region, full))
+		}
+	}
+	return strings.Join(sentences, " ")
+}
