@@ -47,6 +47,7 @@ type division struct {
 	self         int       // index of this POP among them
 	heard        time.Time // all but the silent POPs seem to have this POP's reports up to this time
 	isNumbered   bool      // all peers answer questions
+	keepsRates   bool      // all peers read short reports
 	hasSilent    bool
 	lacksReports bool            // see unheard; no claim settles meanwhile
 	lasting      float64         // places that a waiting client needs: short requests take turns on one
@@ -77,7 +78,7 @@ type limitedSlot struct {
 // newDivisionLocked returns the current division. Limits are not divided if a POP makes no claims:
 // it would take the places that the others leave for it, and more.
 func (e *estimate) newDivisionLocked(self string, now time.Time) *division {
-	d := &division{now: now, heard: now, isNumbered: true, lasting: e.openRetention, claimed: map[string]bool{}, awaited: map[string]bool{}}
+	d := &division{now: now, heard: now, isNumbered: true, keepsRates: true, lasting: e.openRetention, claimed: map[string]bool{}, awaited: map[string]bool{}}
 	for _, name := range slices.Sorted(maps.Keys(e.peers)) {
 		p := e.peers[name]
 		if p.expired || now.Sub(p.at) > Lease {
@@ -90,6 +91,7 @@ func (e *estimate) newDivisionLocked(self string, now time.Time) *division {
 			d.self++
 		}
 		d.isNumbered = d.isNumbered && p.claims[""] >= repeatsNumbers
+		d.keepsRates = d.keepsRates && p.claims[""] >= keepsRates
 		for app := range p.waitsSince {
 			d.awaited[app] = true
 		}

@@ -25,6 +25,7 @@ var poolGoals = []struct {
 	{"no limit", pool{pops: 4, backends: 8, workers: 1, requests: 3000, work: job, busy: 0.7}, 1.3, 1.3, 10},
 	{"one app", pool{pops: 3, backends: 1, workers: 8, isLimited: true, requests: 3000, work: page, busy: 0.8}, 2.5, 2.5, 80},
 	{"single workers", pool{pops: 4, backends: 8, workers: 1, isLimited: true, requests: 2700, work: job, busy: 0.7}, 1.5, 1.3, 25},
+	{"40 apps", pool{pops: 4, backends: 8, workers: 1, isLimited: true, sideApps: 39, requests: 1500, work: job, busy: 0.7}, 1.5, 1.4, 25},
 	{"nearly full", pool{pops: 4, backends: 8, workers: 1, isLimited: true, requests: 1500, work: job, busy: 0.9}, 1.3, 1.6, 35},
 	{"eight POPs", pool{pops: 8, backends: 16, workers: 1, isLimited: true, requests: 1000, work: job, busy: 0.8}, 1.8, 1.8, 50},
 }
