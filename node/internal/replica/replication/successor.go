@@ -1,6 +1,7 @@
 package replication
 
 import (
+	"slices"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/node/internal/members/poplist"
@@ -14,9 +15,9 @@ func (r *Replication) AwaitCounts() {
 	}
 }
 
-// failedPeers returns the POPs whose counts are not worth that wait.
+// failedPeers returns the POPs whose counts are not worth that wait. One that died before the upgrade is only among the absent ones.
 func failedPeers(list *poplist.List) (names []string) {
-	for _, p := range list.Peers {
+	for _, p := range slices.Concat(list.Peers, list.Absent) {
 		if p.Failed {
 			names = append(names, p.Name)
 		}
