@@ -5,12 +5,14 @@
 //
 //	sudo go run ./bench/pool                                     # 3 seeds, 5 minutes
 //	sudo go run ./bench/pool -before ./old -targets hard,spill   # some of it, beside an earlier build
+//	sudo go run ./bench/pool -setup far -load 0.8 -apart 80ms    # three regions
 //
-// Each target gets a farm: a network namespace with four proxies and eight backends. A seed makes a trace of requests,
+// Each target gets a farm: the proxies and backends of the setup, in network namespaces. A seed makes a trace of requests,
 // and all farms get that trace at the same time. The proxies are processes; the backends and the clients are in this one.
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"flag"
@@ -19,6 +21,7 @@ import (
 	"os"
 	"os/signal"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"sync"
 	"syscall"
@@ -36,8 +39,7 @@ const (
 // config has the command-line flags, and a time that only tests change.
 type config struct {
 	seeds             int
-	window            time.Duration
-	load              float64
+	setup             setup
 	targets           []target
 	edgeproxy, before string
 	json              bool
@@ -45,6 +47,7 @@ type config struct {
 }
 
 func main() {
+	runtime.GOMAXPROCS(32) // the lines wait in system calls, and must not hold up each other
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP)
 	cfg, err := parseFlags(os.Args[1:])
 	if err == nil {
@@ -61,25 +64,44 @@ func parseFlags(args []string) (config, error) {
 	cfg := config{warmUp: slowStart}
 	flags := flag.NewFlagSet("pool", flag.ContinueOnError)
 	flags.IntVar(&cfg.seeds, "seeds", 3, "number of traces, with the seeds 1, 2 and so on")
-	flags.DurationVar(&cfg.window, "window", 90*time.Second, "length of a trace")
-	flags.Float64Var(&cfg.load, "load", goalLoad, "share of the workers' time that the requests need")
-	names := flags.String("targets", targetNames(), "the proxies")
+	setupName := flags.String("setup", allSetups[0].name, "one of "+setupNames())
+	window := flags.Duration("window", 0, "length of a trace (default: by the setup)")
+	load := flags.Float64("load", 0, "share of the workers' time that the requests need (default: by the setup)")
+	apart := flags.Duration("apart", 0, "round trip between the regions of a far setup (default 150ms)")
+	names := flags.String("targets", "", "the proxies, some of "+targetNames()+" (default: by the setup)")
 	flags.StringVar(&cfg.edgeproxy, "edgeproxy", "", "path of a built edgeproxy (default: build ./cmd/edgeproxy)")
 	flags.StringVar(&cfg.before, "before", "", "path of an earlier build of edgeproxy, to measure beside it")
 	flags.BoolVar(&cfg.json, "json", false, "print JSON with the figures of every seed instead of the table")
-	err := flags.Parse(args)
-	switch {
+	if err := flags.Parse(args); err != nil {
+		return cfg, err
+	}
+	s, err := pickSetup(*setupName)
+	flags.Visit(func(f *flag.Flag) {
+		switch f.Name {
+		case "window":
+			s.window = *window
+		case "load":
+			s.load = *load
+		case "apart":
+			s.apart = *apart
+		}
+	})
+	switch cfg.setup = s; {
 	case err != nil:
+	case *apart != 0 && s.regions == nil:
+		err = fmt.Errorf("-apart: the setup %s has only one region", s.name)
+	case s.regions != nil && (s.apart < time.Millisecond || s.apart > time.Second):
+		err = fmt.Errorf("-apart %s: want 1ms to 1s", s.apart)
 	case flags.NArg() > 0:
 		err = fmt.Errorf("unexpected argument %q; run with -help for the flags", flags.Arg(0))
 	case cfg.seeds < 1 || cfg.seeds > 100:
 		err = fmt.Errorf("-seeds %d: want 1 to 100", cfg.seeds)
-	case cfg.window < time.Second || cfg.window > time.Hour:
-		err = fmt.Errorf("-window %s: want 1s to 1h", cfg.window)
-	case !(cfg.load >= 0.1 && cfg.load <= 2): // also NaN
-		err = fmt.Errorf("-load %g: want 0.1 to 2", cfg.load)
+	case s.window < time.Second || s.window > time.Hour:
+		err = fmt.Errorf("-window %s: want 1s to 1h", s.window)
+	case !(s.load >= 0.1 && s.load <= 2): // also NaN
+		err = fmt.Errorf("-load %g: want 0.1 to 2", s.load)
 	default:
-		cfg.targets, err = pickTargets(*names)
+		cfg.targets, err = pickTargets(cmp.Or(*names, s.targets))
 	}
 	return cfg, err
 }
@@ -109,19 +131,25 @@ func run(ctx context.Context, cfg config, out io.Writer) (err error) {
 	if len(results[0].seeds) == 0 {
 		return ctx.Err()
 	}
+	results = keepBest(results)
 	if cfg.json {
 		return errors.Join(ctx.Err(), writeJSON(out, results))
 	}
-	return errors.Join(ctx.Err(), writeTable(out, results, cfg.load))
+	return errors.Join(ctx.Err(), writeTable(out, results, cfg.setup))
 }
 
-// planFarms returns a farm for each target, and with -before a second one for each mesh.
+// planFarms returns a farm for each target and threshold, and with -before a second one for each mesh.
 func planFarms(cfg config) (farms []*farm) {
 	for _, t := range cfg.targets {
-		farms = append(farms, &farm{target: t, edgeproxy: cfg.edgeproxy})
+		farms = append(farms, &farm{setup: cfg.setup, target: t, edgeproxy: cfg.edgeproxy})
+		if t.name == "spill" {
+			for _, t.spillAfter = range spillThresholds[1:] {
+				farms = append(farms, &farm{setup: cfg.setup, target: t})
+			}
+		}
 		if t.isMesh() && cfg.before != "" {
 			t.name += "-before"
-			farms = append(farms, &farm{target: t, edgeproxy: cfg.before})
+			farms = append(farms, &farm{setup: cfg.setup, target: t, edgeproxy: cfg.before})
 		}
 	}
 	return farms
@@ -134,7 +162,7 @@ func measure(ctx context.Context, cfg config, farms []*farm) (results []result) 
 	}
 	for seed := 1; seed <= cfg.seeds; seed++ {
 		fmt.Fprintf(os.Stderr, "seed %d of %d\n", seed, cfg.seeds)
-		outcomes := playAll(ctx, farms, newTrace(seed, cfg.window, cfg.load))
+		outcomes := playAll(ctx, farms, newTrace(seed, cfg.setup))
 		if ctx.Err() != nil {
 			break
 		}

@@ -20,7 +20,13 @@ import (
 
 func TestTargetsServeTheTrace(t *testing.T) {
 	needs.Declare(t, needs.Root, needs.Debian("haproxy", "iproute2"))
-	cfg, err := parseFlags(strings.Fields("-targets hard,leastconn,spill,central -seeds 1 -window 1s -json"))
+	for _, args := range []string{"-targets hard,leastconn,spill,central", "-setup cut -apart 10ms -targets hard,spill,central"} {
+		wantServed(t, args+" -seeds 1 -window 1s -json")
+	}
+}
+
+func wantServed(t *testing.T, args string) {
+	cfg, err := parseFlags(strings.Fields(args))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -41,8 +47,10 @@ func TestTargetsServeTheTrace(t *testing.T) {
 }
 
 func TestTraceFollowsItsSeedAndLoad(t *testing.T) {
-	trace := newTrace(1, time.Minute, 0.5)
-	if !slices.Equal(trace, newTrace(1, time.Minute, 0.5)) || trace[0].at == newTrace(2, time.Minute, 0.5)[0].at {
+	const minWork, maxWork = jobWork, workRange * jobWork
+	s := setup{proxies: 4, backends: 4, workers: 2, minWork: minWork, window: time.Minute, load: 0.5}
+	trace := newTrace(1, s)
+	if !slices.Equal(trace, newTrace(1, s)) || trace[0].at == newTrace(2, s)[0].at {
 		t.Error("want the same trace for the same seed, and only for that")
 	}
 	var total, last time.Duration
@@ -52,14 +60,14 @@ func TestTraceFollowsItsSeedAndLoad(t *testing.T) {
 		}
 		total, last = total+r.work, r.at
 	}
-	if want := backends * time.Minute / 2; total < want || total > want+maxWork {
+	if want := 8 * time.Minute / 2; total < want || total > want+maxWork {
 		t.Errorf("the work is %s, want %s", total, want)
 	}
 }
 
 func TestBusyBackendQueuesAndMarksARequest(t *testing.T) {
 	virtualtime.Test(t, func(t *testing.T) {
-		b, start := newBackend(), time.Now()
+		b, start := newBackend(1), time.Now()
 		wasBusy := func() bool {
 			w := httptest.NewRecorder()
 			b.ServeHTTP(w, httptest.NewRequest(http.MethodPost, "/?work=1s", nil))
@@ -88,20 +96,33 @@ func TestTableJoinsTheSeeds(t *testing.T) {
 		err := writeTable(&out, []result{
 			{targets[0], [][]outcome{{{wait: time.Second}}, {c.second}}},
 			{targets[1], [][]outcome{{{wait: 4 * time.Second}}, {{wait: 4 * time.Second}}}},
-		}, goalLoad)
+		}, allSetups[0])
 		if words := strings.Join(strings.Fields(out.String()), " "); err != nil || !strings.Contains(words, c.line) || !strings.Contains(words, c.remark) {
 			t.Errorf("want %q and %q: %v\n%s", c.line, c.remark, err, &out)
 		}
 	}
 }
 
+func TestBestThresholdOfSpillHasTheFewestFailures(t *testing.T) {
+	with := func(after int, o outcome) result {
+		return result{target{name: "spill", spillAfter: after}, [][]outcome{{o}}}
+	}
+	best := keepBest([]result{with(0, outcome{wait: 3 * time.Second}), with(1, outcome{wait: time.Second}), with(2, outcome{err: errors.New("503")})})
+	if len(best) != 1 || best[0].target.spillAfter != 1 {
+		t.Errorf("got %+v, want only the threshold 1", best)
+	}
+}
+
 func TestInvalidArguments(t *testing.T) {
 	for args, want := range map[string]string{
-		"hard":            `argument "hard"`,
-		"-seeds 0":        "-seeds 0",
-		"-window 0s":      "-window 0s",
-		"-load NaN":       "-load NaN",
-		"-targets hard,x": `target "x"`,
+		"hard":                 `argument "hard"`,
+		"-setup x":             `setup "x"`,
+		"-apart 80ms":          "only one region",
+		"-setup far -apart 0s": "-apart 0s",
+		"-seeds 0":             "-seeds 0",
+		"-window 0s":           "-window 0s",
+		"-load NaN":            "-load NaN",
+		"-targets hard,x":      `target "x"`,
 	} {
 		if _, err := parseFlags(strings.Fields(args)); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%q: %v, want %s", args, err, want)

@@ -26,6 +26,19 @@ type result struct {
 
 func (r result) total() summary { return summarize(slices.Concat(r.seeds...)) }
 
+// keepBest keeps one of the results of each target: that with the fewest failures, and then with the lowest mean.
+func keepBest(results []result) (best []result) {
+	for _, r := range results {
+		last := len(best) - 1
+		if last < 0 || best[last].target.name != r.target.name {
+			best = append(best, r)
+		} else if a, b := r.total(), best[last].total(); cmp.Or(cmp.Compare(a.Failed, b.Failed), cmp.Compare(a.Mean, b.Mean)) < 0 {
+			best[last] = r
+		}
+	}
+	return best
+}
+
 // summary has the figures of some requests. Times are in ms.
 type summary struct {
 	Requests   int     `json:"requests"`
@@ -35,6 +48,8 @@ type summary struct {
 	Long       int     `json:"over_5s"`
 	AtBusy     int     `json:"at_busy_backend"`
 	Failed     int     `json:"failed"`
+	MeanAtCut  float64 `json:"mean_wait_at_cut_ms,omitempty"` // of the served requests in the first half of a cut
+	SpillAfter int     `json:"spill_after,omitempty"`
 	FirstError string  `json:"first_error,omitempty"`
 }
 
@@ -42,12 +57,17 @@ type summary struct {
 func summarize(outcomes []outcome) summary {
 	s := summary{Requests: len(outcomes)}
 	var waits []time.Duration
+	var servedAtCut float64
 	for _, o := range outcomes {
 		waits = append(waits, o.wait)
 		s.Mean += milliseconds(o.wait) / float64(s.Requests)
 		s.Lag += milliseconds(o.lag) / float64(s.Requests)
 		if o.wait > longWait {
 			s.Long++
+		}
+		if o.isAtCut && o.err == nil {
+			servedAtCut++
+			s.MeanAtCut += (milliseconds(o.wait) - s.MeanAtCut) / servedAtCut
 		}
 		if o.wasBusy {
 			s.AtBusy++
@@ -68,28 +88,36 @@ func writeJSON(out io.Writer, results []result) error {
 	report := map[string][]summary{}
 	for _, r := range results {
 		for _, outcomes := range r.seeds {
-			report[r.target.name] = append(report[r.target.name], summarize(outcomes))
+			s := summarize(outcomes)
+			s.SpillAfter = r.target.spillAfter
+			report[r.target.name] = append(report[r.target.name], s)
 		}
 	}
 	return figures.WriteJSON(out, report)
 }
 
 // writeTable prints a line for each target, and below them the goals and the errors.
-func writeTable(out io.Writer, results []result, load float64) error {
+func writeTable(out io.Writer, results []result, s setup) error {
 	lines := [][]string{{"wait in ms", "mean by seed", "mean", "p99", "failed", "over 5 s", "over limit"}}
 	var notes string
 	var lag float64
 	for _, r := range results {
 		total := r.total()
 		lines, lag = append(lines, r.cells()), lag+total.Lag/float64(len(results))
-		if load == goalLoad {
+		if s.hasGoals() {
 			notes += r.goalLine(results)
+		}
+		if r.target.name == "spill" {
+			notes += fmt.Sprintf("spill: of the thresholds %v, it was best to spill once %d requests wait\n", spillThresholds, r.target.spillAfter)
+		}
+		if s.hasCut {
+			notes += fmt.Sprintf("%s: in the first half of the cut, the served requests waited %.0f ms\n", r.target.name, total.MeanAtCut)
 		}
 		if total.Failed > 0 {
 			notes += fmt.Sprintf("%s: the first failure was: %s\n", r.target.name, total.FirstError)
 		}
 	}
-	notes += fmt.Sprintf("Each target got %d requests, at a load of %g. The clients were %.1f ms late on average.\n", results[0].total().Requests, load, lag)
+	notes += fmt.Sprintf("Each target got %d requests, at a load of %g. The clients were %.1f ms late on average.\n", results[0].total().Requests, s.load, lag)
 	if lag > maxLagMS {
 		notes += "The machine was too busy: stop other work, or name fewer -targets.\n"
 	}
@@ -106,7 +134,7 @@ func (r result) cells() []string {
 		means = append(means, fmt.Sprintf("%4.0f", summarize(outcomes).Mean))
 	}
 	total, overLimit := r.total(), "-"
-	if r.target.limit > 0 {
+	if r.target.isLimited {
 		overLimit = fmt.Sprint(total.AtBusy)
 	}
 	return []string{r.target.name, strings.Join(means, " "), fmt.Sprintf("%.0f", total.Mean), fmt.Sprintf("%.0f", total.P99),

@@ -18,24 +18,28 @@ const (
 
 // target is one way to set up the proxies.
 type target struct {
-	name  string
-	limit int // of the requests at each backend; 0: none
+	name      string
+	isLimited bool // a backend gets no more requests than it has workers
 
-	affinity, strict bool                          // of a mesh
-	layout           func(proxy, limit int) string // returns the end of an HAProxy's configuration; nil for a mesh
+	affinity, strict bool                                      // of a mesh
+	layout           func(t target, s setup, proxy int) string // returns the end of an HAProxy's configuration; nil for a mesh
+	spillAfter       int                                       // see spillLayout
 
 	baseline string  // the target to compare with, if any
 	goal     float64 // the highest ratio of the mean wait to the baseline's
 }
 
+// spillThresholds are the values of spillAfter that are measured side by side. The best one counts.
+var spillThresholds = []int{0, 1, 2, 4, 8, 16}
+
 var allTargets = []target{
 	{name: "default", affinity: true},
 	{name: "balanced", baseline: "leastconn", goal: 0.4},
-	{name: "hard", limit: 1, baseline: "spill", goal: 0.7},
-	{name: "strict", limit: 1, strict: true},
+	{name: "hard", isLimited: true, baseline: "spill", goal: 0.7},
+	{name: "strict", isLimited: true, strict: true},
 	{name: "leastconn", layout: independentLayout},
-	{name: "spill", limit: 1, layout: spillLayout},
-	{name: "central", limit: 1, layout: centralLayout},
+	{name: "spill", isLimited: true, layout: spillLayout},
+	{name: "central", isLimited: true, layout: centralLayout},
 }
 
 func targetNames() string {
@@ -63,23 +67,35 @@ func pickTargets(names string) (picked []target, err error) {
 
 func (t target) isMesh() bool { return t.layout == nil }
 
+// limit returns the number of requests that a backend may have, or 0 for any.
+func (t target) limit(s setup) int {
+	if t.isLimited {
+		return s.workers
+	}
+	return 0
+}
+
 // pops returns the POPs of a mesh. Each connects to the backends itself.
-func (t target) pops(host *hosts.Host) (pops []hosts.POP) {
-	for i := range proxies {
+func (t target) pops(s setup, at []*hosts.Host) (pops []hosts.POP) {
+	for i, host := range at {
 		pops = append(pops, hosts.POP{Name: fmt.Sprint("pop-", i), Host: host, Commands: []string{"healthcheck"}, Settings: []string{
-			"APP=web", "LISTEN_ADDR=" + loopback(proxyPort+i), "CERT_DIR=",
+			"APP=web", "LISTEN_ADDR=" + s.addr(proxyPort, i), "CERT_DIR=", "REGION=" + s.regionOf(i),
 			fmt.Sprint("BACKEND_WAIT_SECS=", queueSeconds), fmt.Sprint("STRICT_LIMITS=", t.strict),
 		}})
 	}
-	service := "service add web --mode tcp --http"
+	commands := []string{"service add web --mode tcp --http"}
 	if !t.affinity {
-		service += " --affinity-ttl 0"
+		commands[0] += " --affinity-ttl 0"
 	}
-	pops[0].Commands = []string{service}
-	for i := range backends {
-		pops[0].Commands = append(pops[0].Commands,
-			fmt.Sprintf("backend add web-%d --app web --region eu --pop= --addr %s --hard %d", i, loopback(backendPort+i), t.limit))
+	for i := range s.backends {
+		commands = append(commands,
+			fmt.Sprintf("backend add web-%d --app web --region %s --pop= --addr %s --hard %d", i, s.regionOf(s.owner(i)), s.backendAddr(i), t.limit(s)))
 	}
+	for i := range s.sideApps {
+		commands = append(commands, fmt.Sprintf("service add side-%d --mode tcp --http --listen :%d", i, sidePort+i),
+			fmt.Sprintf("backend add side-%[1]d --app side-%[1]d --region eu --pop= --addr %s", i, s.backendAddr(i%s.backends)))
+	}
+	pops[0].Commands = commands
 	return pops
 }
 
@@ -95,44 +111,73 @@ defaults
  timeout client 1h
  timeout server 1h
  timeout queue %ds
-listen web
+%slisten web
  bind %s
 `
 
-func (t target) haproxyConfig(proxy int) string {
-	return fmt.Sprintf(haproxyStart, queueSeconds, loopback(proxyPort+proxy)) + t.layout(proxy, t.limit)
+// farStart lets HAProxy leave a server behind a cut line.
+const farStart = ` timeout connect 2s
+ option redispatch 1
+ option allbackups
+ default-server check inter 1s on-marked-down shutdown-sessions
+`
+
+func (t target) haproxyConfig(s setup, proxy int) string {
+	var farOptions string
+	if s.regions != nil {
+		farOptions = farStart
+	}
+	return fmt.Sprintf(haproxyStart, queueSeconds, farOptions, s.addr(proxyPort, proxy)) + t.layout(t, s, proxy)
 }
 
 // independentLayout balances over all backends. Each proxy has its own order, so that they break ties differently.
-func independentLayout(proxy, limit int) (config string) {
-	for _, i := range rand.New(rand.NewPCG(uint64(proxy), 0)).Perm(backends) {
-		config += serverLine(backendPort+i, limit)
+func independentLayout(t target, s setup, proxy int) (config string) {
+	for _, i := range rand.New(rand.NewPCG(uint64(proxy), 0)).Perm(s.backends) {
+		config += serverLine(s.backendAddr(i), t.limit(s), "")
 	}
 	return config
 }
 
-// spillLayout gives each proxy its own backends. If they are full, it passes a request to a peer, which must keep it.
-func spillLayout(proxy, limit int) string {
-	const owned = backends / proxies
-	config := fmt.Sprintf(" bind %s\n use_backend others if { dst_port %d } { be_conn(web) ge %d }\n", loopback(spillPort+proxy), proxyPort+proxy, owned*limit)
-	for i := range owned {
-		config += serverLine(backendPort+proxy*owned+i, limit)
-	}
-	config += "backend others\n"
-	for i := 1; i < proxies; i++ {
-		config += serverLine(spillPort+(proxy+i)%proxies, 0)
+// spillLayout gives each proxy its own backends. If they are full and spillAfter requests wait, it passes a request to
+// a peer, which must keep it.
+func spillLayout(t target, s setup, proxy int) string {
+	const rule = " bind %s\n use_backend others if { dst_port %d } { be_conn(web) ge %d } { nbsrv(others) gt 0 }\n"
+	config := fmt.Sprintf(rule, s.addr(spillPort, proxy), proxyPort+proxy, s.backends/s.proxies*s.workers+t.spillAfter)
+	config += ownServers(s, proxy, "") + "backend others\n"
+	for i := 1; i < s.proxies; i++ {
+		config += serverLine(s.addr(spillPort, (proxy+i)%s.proxies), 0, "")
 	}
 	return config
 }
 
-// centralLayout passes all requests to the first proxy, which has the only queue.
-func centralLayout(proxy, limit int) string {
-	if proxy == 0 {
-		return independentLayout(proxy, limit)
+// centralLayout passes all requests to the first proxy, which has the only queue. Between regions, that one fills its own
+// backends first, and the others use theirs while they cannot reach it.
+func centralLayout(t target, s setup, proxy int) string {
+	switch isFar := s.regions != nil; {
+	case proxy > 0 && isFar:
+		return serverLine(s.addr(proxyPort, 0), 0, "") + ownServers(s, proxy, "backup")
+	case proxy > 0:
+		return serverLine(s.addr(proxyPort, 0), 0, "")
+	case !isFar:
+		return independentLayout(t, s, proxy)
 	}
-	return serverLine(proxyPort, 0)
+	config := " balance first\n"
+	for owner := range s.proxies {
+		config += ownServers(s, owner, "")
+	}
+	return config
 }
 
-func serverLine(port, limit int) string {
-	return fmt.Sprintf(" server at-%d %s maxconn %d\n", port, loopback(port), limit)
+// ownServers returns the lines for the backends beside a proxy.
+func ownServers(s setup, proxy int, options string) (config string) {
+	for i := range s.backends {
+		if s.owner(i) == proxy {
+			config += serverLine(s.backendAddr(i), s.workers, options)
+		}
+	}
+	return config
+}
+
+func serverLine(addr string, limit int, options string) string {
+	return fmt.Sprintf(" server at-%[1]s %[1]s maxconn %d %s\n", addr, limit, options)
 }

@@ -15,8 +15,7 @@ const (
 	visitorsPerProxy = 25
 
 	// The work of a request has a bounded Pareto distribution: most requests are short, and a few are long.
-	minWork     = 300 * time.Millisecond
-	maxWork     = 3 * time.Second
+	workRange   = 10 // the longest over the shortest
 	paretoShape = 1.1
 )
 
@@ -28,12 +27,15 @@ type request struct {
 	visitor netip.Addr
 }
 
-// newTrace returns Poisson arrivals, in their order, whose work adds up to the share load of the workers' time.
+// newTrace returns Poisson arrivals, in their order, whose work adds up to the load of the setup.
 // Each seed has its own visitors, so that no affinity lasts from one trace to the next.
-func newTrace(seed int, window time.Duration, load float64) (trace []request) {
+func newTrace(seed int, s setup) (trace []request) {
 	random := rand.New(rand.NewPCG(uint64(seed), 0))
-	for left := time.Duration(load * backends * float64(window)); left > 0; {
-		r := request{at: time.Duration(random.Int64N(int64(window))), work: drawWork(random), proxy: random.IntN(proxies)}
+	for left := time.Duration(s.load * float64(s.backends*s.workers) * float64(s.window)); left > 0; {
+		r := request{at: time.Duration(random.Int64N(int64(s.window))), work: drawWork(random, s.minWork), proxy: random.IntN(s.proxies)}
+		if s.atFirst > 0 && random.Float64() < s.atFirst {
+			r.proxy = 0
+		}
 		r.visitor = netip.AddrFrom4([4]byte{127, byte(seed), byte(r.proxy), byte(1 + random.IntN(visitorsPerProxy))})
 		trace, left = append(trace, r), left-r.work
 	}
@@ -41,7 +43,7 @@ func newTrace(seed int, window time.Duration, load float64) (trace []request) {
 	return trace
 }
 
-func drawWork(random *rand.Rand) time.Duration {
-	shareBelowMax := 1 - math.Pow(float64(minWork)/float64(maxWork), paretoShape)
+func drawWork(random *rand.Rand, minWork time.Duration) time.Duration {
+	shareBelowMax := 1 - math.Pow(1.0/workRange, paretoShape)
 	return time.Duration(float64(minWork) / math.Pow(1-random.Float64()*shareBelowMax, 1/paretoShape))
 }
