@@ -30,6 +30,8 @@ type Queue interface {
 
 // List has the queues of a POP that are not empty. It is safe for concurrent use.
 type List struct {
+	Unheard Unheard // makes the clients of a successor wait
+
 	nudges      chan struct{}
 	takesNudges atomic.Bool
 

@@ -48,8 +48,9 @@ type division struct {
 	heard        time.Time // all but the silent POPs seem to have this POP's reports up to this time
 	isNumbered   bool      // all peers answer questions
 	keepsRates   bool      // all peers read short reports
+	endsWait     bool      // the last of those reports has come
 	hasSilent    bool
-	lacksReports bool            // see unheard; no claim settles meanwhile
+	lacksReports bool            // see waitlist.Unheard; no claim settles meanwhile
 	lasting      float64         // places that a waiting client needs: short requests take turns on one
 	claimed      map[string]bool // backends that a POP claims
 	slots        []limitedSlot
@@ -105,6 +106,18 @@ func (e *estimate) newDivisionLocked(self string, now time.Time) *division {
 		}
 	}
 	return d
+}
+
+// checkUnheardLocked records in the division whether a successor still waits for the reports of its peers.
+func (e *estimate) checkUnheardLocked(d *division, now time.Time) {
+	unheard := &e.waitlist.Unheard
+	if !unheard.IsAwaited(now) {
+		return
+	}
+	d.lacksReports = unheard.LacksReports(func(name string) bool { return e.peers[name] != nil }, now)
+	if d.endsWait = !d.lacksReports; d.lacksReports {
+		d.heard = time.Time{}
+	}
 }
 
 // addSlots adds the candidates whose limit is divided, and resets the shares of the others, or freezes them

@@ -10,7 +10,7 @@ import (
 func (m *sharingMesh) upgradeFirst() *Router {
 	m.routers[0], m.reporters[0] = newRouter(m.routers[0].Snapshot()), Reporter{}
 	m.reporters[0].Divides.Store(true)
-	m.routers[0].AwaitPeers([]string{"1", "2"}, m.now)
+	m.routers[0].Waitlist().Unheard.Await([]string{"1", "2"}, m.now)
 	return m.routers[0]
 }
 
@@ -49,7 +49,7 @@ func TestEndOfASuccessorsWait(t *testing.T) {
 	} {
 		m := newSharingMesh(limitedDB(10))
 		m.cutOff = c.cutOff
-		m.upgradeFirst().SetFailedPeers(c.failed)
+		m.upgradeFirst().Waitlist().Unheard.SetFailed(c.failed)
 		if id, waited := m.connect(nthClient(1)); id != "db" || (waited >= silentAfter) != c.isLong {
 			t.Errorf("%s: the client got %q after %v", name, id, waited)
 		}

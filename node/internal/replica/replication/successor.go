@@ -8,10 +8,10 @@ import (
 )
 
 // AwaitCounts makes clients of backends with a hard limit wait until the other POPs have reported their connections.
-// A successor calls it before it accepts clients. A large mesh does not wait, because its POPs divide no limits.
+// A successor calls it before it accepts clients. It does nothing in a large mesh or with strict limits, where POPs divide no limits.
 func (r *Replication) AwaitCounts() {
-	if r.isFullMesh() {
-		r.db.Router.AwaitPeers(r.Peers(), time.Now())
+	if r.isFullMesh() && !r.cfg.Settings.StrictLimits {
+		r.db.Router.Waitlist().Unheard.Await(r.Peers(), time.Now())
 	}
 }
 
