@@ -91,8 +91,8 @@ func (t target) pops(s setup, at []*hosts.Host) (pops []hosts.POP) {
 		commands = append(commands,
 			fmt.Sprintf("backend add web-%d --app web --region %s --pop= --addr %s --hard %d", i, s.regionOf(s.owner(i)), s.backendAddr(i), t.limit(s)))
 	}
-	for i := range s.sideApps {
-		commands = append(commands, fmt.Sprintf("service add side-%d --mode tcp --http --listen :%d", i, sidePort+i),
+	for i := range s.sideApps { // without affinity, because reports have rates only for clients that are not bound
+		commands = append(commands, fmt.Sprintf("service add side-%d --mode tcp --http --affinity-ttl 0 --listen :%d", i, sidePort+i),
 			fmt.Sprintf("backend add side-%[1]d --app side-%[1]d --region eu --pop= --addr %s", i, s.backendAddr(i%s.backends)))
 	}
 	pops[0].Commands = commands
