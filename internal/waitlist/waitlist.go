@@ -24,10 +24,14 @@ import (
 type Queue interface {
 	// Serve gives free slots to its requests. It may call the List.
 	Serve()
+	// Len returns the number of its requests. It must take no lock.
+	Len() int
 }
 
 // List has the queues of a POP that are not empty. It is safe for concurrent use.
 type List struct {
+	Unheard Unheard // makes the clients of a successor wait
+
 	nudges      chan struct{}
 	takesNudges atomic.Bool
 
@@ -60,6 +64,18 @@ func (l *List) Apps() []string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return slices.Collect(maps.Values(l.apps))
+}
+
+// Length returns the number of requests that wait for an app.
+func (l *List) Length(app string) (n int) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for q, name := range l.apps {
+		if name == app {
+			n += q.Len()
+		}
+	}
+	return n
 }
 
 // Serve calls Queue.Serve for each queue, if nudges are allowed. Otherwise each request finds its slot by polling.

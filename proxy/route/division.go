@@ -7,6 +7,7 @@ import (
 	"sort"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/geo"
 	"github.com/edgeproxy/edgeproxy/mesh"
 )
 
@@ -41,19 +42,22 @@ func divide(limit int64, parties []party, self int) int64 {
 
 // division is what one call of Report knows of the POPs that divide the hard limits.
 type division struct {
-	now        time.Time
-	peers      []*peer   // by name; empty if limits are not divided
-	self       int       // index of this POP among them
-	heard      time.Time // all but the silent POPs seem to have this POP's reports up to this time
-	isNumbered bool      // all peers answer questions
-	hasSilent  bool
-	lasting    float64         // places that a waiting client needs: short requests take turns on one
-	claimed    map[string]bool // backends that a POP claims
-	slots      []limitedSlot
-	lastUsed   map[string]*slotShare // by app, see addWaits
-	awaited    map[string]bool       // apps for which clients of a peer wait
-	isBrisk    bool                  // see briskRate
-	actsAtOnce bool                  // on a freed slot or a new report, while clients wait
+	now          time.Time
+	peers        []*peer   // by name; empty if limits are not divided
+	self         int       // index of this POP among them
+	heard        time.Time // all but the silent POPs seem to have this POP's reports up to this time
+	isNumbered   bool      // all peers answer questions
+	keepsRates   bool      // all peers read short reports
+	endsWait     bool      // the last of those reports has come
+	hasSilent    bool
+	lacksReports bool            // see waitlist.Unheard; no claim settles meanwhile
+	lasting      float64         // places that a waiting client needs: short requests take turns on one
+	claimed      map[string]bool // backends that a POP claims
+	slots        []limitedSlot
+	lastUsed     map[string]*slotShare // by app, see addWaits
+	awaited      map[string]bool       // apps for which clients of a peer wait
+	isBrisk      bool                  // see briskRate
+	actsAtOnce   bool                  // on a freed slot or a new report, while clients wait
 
 	// For this POP's next report.
 	claims           map[string]int64
@@ -66,15 +70,16 @@ type division struct {
 // limitedSlot is a backend with a hard limit that this POP has used or another one claims.
 type limitedSlot struct {
 	*Slot
-	share *slotShare
-	limit int64
-	app   string
+	share  *slotShare
+	limit  int64
+	app    string
+	region geo.Region
 }
 
 // newDivisionLocked returns the current division. Limits are not divided if a POP makes no claims:
 // it would take the places that the others leave for it, and more.
 func (e *estimate) newDivisionLocked(self string, now time.Time) *division {
-	d := &division{now: now, heard: now, isNumbered: true, lasting: e.openRetention, claimed: map[string]bool{}, awaited: map[string]bool{}}
+	d := &division{now: now, heard: now, isNumbered: true, keepsRates: true, lasting: e.openRetention, claimed: map[string]bool{}, awaited: map[string]bool{}}
 	for _, name := range slices.Sorted(maps.Keys(e.peers)) {
 		p := e.peers[name]
 		if p.expired || now.Sub(p.at) > Lease {
@@ -87,6 +92,7 @@ func (e *estimate) newDivisionLocked(self string, now time.Time) *division {
 			d.self++
 		}
 		d.isNumbered = d.isNumbered && p.claims[""] >= repeatsNumbers
+		d.keepsRates = d.keepsRates && p.claims[""] >= keepsRates
 		for app := range p.waitsSince {
 			d.awaited[app] = true
 		}
@@ -102,6 +108,18 @@ func (e *estimate) newDivisionLocked(self string, now time.Time) *division {
 	return d
 }
 
+// checkUnheardLocked records in the division whether a successor still waits for the reports of its peers.
+func (e *estimate) checkUnheardLocked(d *division, now time.Time) {
+	unheard := &e.waitlist.Unheard
+	if !unheard.IsAwaited(now) {
+		return
+	}
+	d.lacksReports = unheard.LacksReports(func(name string) bool { return e.peers[name] != nil }, now)
+	if d.endsWait = !d.lacksReports; d.lacksReports {
+		d.heard = time.Time{}
+	}
+}
+
 // addSlots adds the candidates whose limit is divided, and resets the shares of the others, or freezes them
 // if a peer has a claim. A candidate may be nil or repeated.
 func (d *division) addSlots(candidates []*Slot, snap *mesh.Snapshot) {
@@ -111,12 +129,9 @@ func (d *division) addSlots(candidates []*Slot, snap *mesh.Snapshot) {
 		}
 		h := &s.ensureUsage().share
 		if b, ok := snap.Backend(s.ID); !ok || b.HardLimit == 0 || len(d.peers) == 0 {
-			h.reset()
-			if d.claimed[s.ID] {
-				s.freezeShare() // the answer must still hold when this POP learns the limit
-			}
+			h.reset(d.claimed[s.ID]) // an answer must still hold when this POP learns the limit
 		} else if !h.addedAt.Equal(d.now) {
-			h.addedAt, d.slots = d.now, append(d.slots, limitedSlot{s, h, b.HardLimit, b.App})
+			h.addedAt, d.slots = d.now, append(d.slots, limitedSlot{s, h, b.HardLimit, b.App, b.Region})
 		}
 	}
 }
