@@ -42,7 +42,11 @@ func (u *Unheard) SetFailed(names []string) {
 // IsAwaited reports whether picks must take no slot of a shared limit. It takes no lock.
 func (u *Unheard) IsAwaited(now time.Time) bool {
 	until := u.until.Load()
-	return until != 0 && now.UnixNano() < until
+	if until != 0 && now.UnixNano() >= until {
+		u.until.CompareAndSwap(until, 0) // or a clock that goes back would resume the wait
+		return false
+	}
+	return until != 0
 }
 
 // LacksReports reports whether the wait has to go on. hasReported must take no lock.

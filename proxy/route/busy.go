@@ -3,6 +3,7 @@ package route
 import (
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -65,17 +66,29 @@ func (h *homeLoads) measure(t *Table, used []limitedSlot, queues *waitlist.List,
 	if h.at = now; t.order == nil { // no region is far
 		return
 	}
-	open := map[string]int64{}
+	own, ofAll := map[string]int64{}, map[string]int64{}
 	for _, s := range used {
 		if s.region == t.Snapshot.Self.Region {
-			open[s.app] += s.Connections()
+			own[s.app] += s.Connections()
+			ofAll[s.app] += s.Connections() + s.peerConnections.Load()
 		}
 	}
-	for app, n := range open {
-		if slots := t.homeSlots(app, now); slots > 0 {
-			h.of(app).last = min(100*float64(n+int64(queues.Length(app)))/slots, maxLoad)
+	for app, requests := range own {
+		slots := t.homeSlots(app, now)
+		if slots == 0 {
+			continue
 		}
+		if isMostlyHeld := 2*float64(ofAll[app]) > slots; isMostlyHeld { // otherwise they wait for their sessions' backends
+			requests += int64(queues.Length(app))
+		}
+		h.of(app).last = min(100*float64(requests)/slotsForLoad(slots), maxLoad)
 	}
+}
+
+// slotsForLoad returns the slots that count as 100 per cent. A region needs only about twice the square root of its slots in
+// reserve (square-root staffing). So one with over 100 slots gets busy above busyLoad.
+func slotsForLoad(slots float64) float64 {
+	return max(slots, (slots-2*math.Sqrt(slots))*100/busyLoad)
 }
 
 func (h *homeLoads) of(app string) *homeLoad {
@@ -88,7 +101,8 @@ func (h *homeLoads) of(app string) *homeLoad {
 	return h.byApp[app]
 }
 
-// homeSlots returns the slots of an app's working backends in this POP's region. It estimates them if there are many.
+// homeSlots returns the slots of an app's working backends in this POP's region, or 0 if one has no limit. It estimates
+// them if there are many.
 func (t *Table) homeSlots(app string, now time.Time) (slots float64) {
 	p := t.apps[app]
 	if p == nil || p.byRegion[t.Snapshot.Self.Region] == nil {
@@ -97,7 +111,11 @@ func (t *Table) homeSlots(app string, now time.Time) (slots float64) {
 	targets := p.byRegion[t.Snapshot.Self.Region].targets
 	s := selection{now: now, trustDownBefore: p.trustDownBefore.Load()}
 	for target := range sample(targets, mix(uint64(now.UnixNano()))) {
-		if !s.unavailable(target.Slot) {
+		switch {
+		case s.unavailable(target.Slot):
+		case target.hardLimit == 0:
+			return 0
+		default:
 			slots += float64(target.hardLimit)
 		}
 	}

@@ -48,9 +48,9 @@ type division struct {
 	heard        time.Time // all but the silent POPs seem to have this POP's reports up to this time
 	isNumbered   bool      // all peers answer questions
 	keepsRates   bool      // all peers read short reports
-	endsWait     bool      // the last of those reports has come
 	hasSilent    bool
 	lacksReports bool            // see waitlist.Unheard; no claim settles meanwhile
+	endsWait     bool            // the last report that was lacking has come
 	lasting      float64         // places that a waiting client needs: short requests take turns on one
 	claimed      map[string]bool // backends that a POP claims
 	slots        []limitedSlot

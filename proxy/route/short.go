@@ -7,6 +7,7 @@ import (
 
 // Rates are means over seconds, so they are no news between two regular reports. With many apps they are most of a
 // report. So the reports in between are short: a note stands for the rates, and the receiver keeps the last ones.
+// On a slow stream, a short report can replace a regular one that is still queued. The rates then come with a later one.
 //
 // POPs before 1.1 would take the missing rates for 0. Beside one of them, all reports have rates.
 

@@ -17,8 +17,12 @@ import (
 const (
 	// holdSamples is the number of requests over which the time in a slot is averaged.
 	holdSamples = 16
-	// maxHoldRatio limits a sample to a multiple of the mean, so that a rare long poll does not switch the rules off.
+	// A sample counts up to maxHoldRatio times the mean, so that a rare long poll does not switch the rules off. But it
+	// always counts up to jobTime, or an app that mixes jobs with quick calls would seem to have only those.
 	maxHoldRatio = 4
+	jobTime      = 3 * time.Second
+	// stuckAfter is the time for which a request expects a slot of a full backend that frees none for this POP.
+	stuckAfter = time.Second
 )
 
 // travel is what a search has found out about the way from full regions to a farther one.
@@ -30,13 +34,34 @@ type travel struct {
 
 // noteHold adds a connection to the mean time for which a slot is held. A race can lose a sample.
 func (u *usage) noteHold(held time.Duration) {
+	if u.awaitedSince.Load() != 0 {
+		u.awaitedSince.Store(0)
+	}
 	switch mean := u.meanHold.Load(); {
 	case held <= 0: // the slot was not used
 	case mean == 0:
 		u.meanHold.Store(int64(held))
 	default:
-		u.meanHold.Store(mean + (min(int64(held), maxHoldRatio*mean)-mean)/holdSamples)
+		counted := min(int64(held), max(maxHoldRatio*mean, int64(jobTime)))
+		u.meanHold.Store(mean + (counted-mean)/holdSamples)
 	}
+}
+
+// expectedHold returns the mean time for which a slot of a full target is held, or 0 if no free one can be expected.
+// That is so if the backend hangs, or if streams have all its slots.
+func (s *selection) expectedHold(t *Target) time.Duration {
+	u := t.Slot.readUsage()
+	hold := time.Duration(u.meanHold.Load())
+	if hold == 0 || t.hardLimit == 0 || s.unavailable(t.Slot) || s.skips(t) {
+		return 0
+	}
+	switch since := u.awaitedSince.Load(); {
+	case since == 0 && !s.dryRun:
+		u.awaitedSince.Store(s.now.UnixNano())
+	case since != 0 && s.now.Sub(time.Unix(0, since)) > stuckAfter:
+		return 0
+	}
+	return hold
 }
 
 // weighTravel is called with targets that had no slot for the client, and the further round trip to the next region.
@@ -50,7 +75,7 @@ func (s *selection) weighTravel(full []Target, trip time.Duration) {
 	var near *Target
 	var slots, freed float64 // freed: during the trip
 	for t := range sample(full, s.random) {
-		if hold := t.Slot.readUsage().meanHold.Load(); hold > 0 && t.hardLimit > 0 && !s.unavailable(t.Slot) && !s.skips(t) {
+		if hold := s.expectedHold(t); hold > 0 {
 			near = t
 			slots += float64(t.hardLimit)
 			freed += float64(t.hardLimit) * float64(trip) / float64(hold)
@@ -73,7 +98,7 @@ func (s *selection) staysNear() bool { return s.waitsForRight && s.travel.stay >
 
 // spares reports whether the request leaves the target to the requests of the target's own region.
 func (s *selection) spares(t *Target) bool {
-	return s.travel.cost > 0 && t.demand.load.isBusy(s.travel.cost, s.now)
+	return s.travel.cost > 0 && t.hardLimit > 0 && t.demand.load.isBusy(s.travel.cost, s.now)
 }
 
 // explainTravel returns in words what keeps a request from the farther regions of its app, or "" if nothing does.

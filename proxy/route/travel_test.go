@@ -14,18 +14,23 @@ const (
 	shortRequest = 50 * time.Millisecond
 )
 
-// newFullRegion returns a mesh with a POP in sa and two in eu, and four slots in each region. The first POP holds those of sa,
-// and its requests take the given time.
-func newFullRegion(request time.Duration) *sharingMesh {
+// newRegions returns a mesh with a POP in sa and two in eu.
+func newRegions(backends ...mesh.Backend) *sharingMesh {
 	m := &sharingMesh{now: noon}
 	for i, region := range []geo.Region{"sa", "eu", "eu"} {
-		snap := snapshot(region, backend("near", "sa", hard(4)), backend("far", "eu", hard(4)))
+		snap := snapshot(region, backends...)
 		snap.Self.Node, snap.Services = string(rune('0'+i)), []mesh.Service{{App: "myapp", HTTP: mesh.HTTP1}}
 		m.routers[i] = newRouter(snap)
 		m.routers[i].SetRoundTrips(map[geo.Region]time.Duration{"sa": farTrip, "eu": farTrip})
 		m.reporters[i].Divides.Store(true)
 	}
 	m.pass(time.Second)
+	return m
+}
+
+// newFullRegion is newRegions with four slots in each region. The first POP holds those of sa, and its requests take the given time.
+func newFullRegion(request time.Duration) *sharingMesh {
+	m := newRegions(backend("near", "sa", hard(4)), backend("far", "eu", hard(4)))
 	m.routers[0].Pick(Query{App: "myapp"}, nil, m.now, 1).Slot.Release(request)
 	m.burst([3]int{4, 0, 0})
 	return m
@@ -66,6 +71,21 @@ func TestWhenARequestLeavesItsFullRegion(t *testing.T) {
 		"a job beside it":         {time.Second, beside("100"), hasWaited, "far"},
 		"with an invalid load":    {shortRequest, beside("-90"), hasWaited, "far"},
 		"after the reports of eu": {shortRequest, func(m *sharingMesh) { m.reportLoad("50"); m.now = m.now.Add(silentAfter) }, hasWaited, "far"},
+		"if its backend frees no slot": {shortRequest, func(m *sharingMesh) {
+			m.routers[0].Pick(Query{App: "myapp", Waits: true}, nil, m.now, 1)
+			m.pass(2 * stuckAfter)
+			m.reportLoad("50")
+		}, waiting, "far"},
+		"a job among quick calls": {2 * time.Millisecond, func(m *sharingMesh) {
+			for i := range 200 {
+				held := 2 * time.Millisecond
+				if i%10 == 0 {
+					held = time.Second
+				}
+				m.open[0][0].Slot.ensureUsage().noteHold(held)
+			}
+			m.routers[0].Waitlist().Add(longQueue{}, "myapp")
+		}, waiting, "far"},
 		"if its backend is broken": {shortRequest, func(m *sharingMesh) {
 			m.reportLoad("50")
 			m.routers[0].Judge([]HealthStatus{{Backend: "near", Down: true}}, m.now)
@@ -98,6 +118,29 @@ func TestPOPReportsItsLoadOnlyWhileItHasOne(t *testing.T) {
 	m.pass(10 * time.Second)
 	if notes := m.routers[1].PeerNotes(loadTopic, m.now); len(notes) > 0 {
 		t.Errorf("an idle POP reports %v", notes)
+	}
+}
+
+func TestRegionWithRoomIsNotBusy(t *testing.T) {
+	for name, c := range map[string]struct {
+		backends []mesh.Backend
+		held     int
+	}{
+		"180 free slots":             {[]mesh.Backend{backend("large", "sa", hard(1000))}, 820},
+		"a backend without a limit":  {[]mesh.Backend{backend("small", "sa", hard(4)), backend("overflow", "sa", hard(0))}, 40},
+		"a queue beside a free half": {[]mesh.Backend{backend("a", "sa", hard(4)), backend("b", "sa", hard(4))}, 4},
+	} {
+		m := newRegions(append(c.backends, backend("far", "eu", hard(4)))...)
+		for range 20 {
+			m.burst([3]int{c.held - len(m.open[0]), 0, 0})
+		}
+		if c.held == 4 {
+			m.routers[0].Waitlist().Add(longQueue{}, "myapp")
+		}
+		m.pass(10 * time.Second)
+		if load := m.routers[1].peers["0"].loads[AppRegion{"myapp", "sa"}]; load >= busyLoad || len(m.open[0]) != c.held {
+			t.Errorf("%s: the load is %d %% with %d requests", name, load, len(m.open[0]))
+		}
 	}
 }
 

@@ -83,7 +83,7 @@ func TestPoolSendsJobsToFarRegionsAsIfTheyWereNear(t *testing.T) {
 		atOnce := p.measure(t, seeds).mean()
 		t.Logf("at loads of %v: %d ms if jobs travel at once; by the rules: %v", loads, atOnce.Milliseconds(), result)
 		if result.mean() > scale(atOnce, 1.1*chance) {
-			t.Error("jobs wait more than a tenth longer")
+			t.Errorf("jobs wait more than a tenth longer, beyond a margin of %.2f for chance", chance)
 		}
 	}
 }
