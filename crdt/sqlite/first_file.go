@@ -16,7 +16,8 @@ import (
 // Without its service, that backend would be public at the default listener. So the rows that guard it return with it.
 
 // ownMeshAfter is the time for which a POP must have run before a removal, so that its first file counts as another mesh.
-const ownMeshAfter = time.Hour
+// A POP that was started to join has done so by then.
+const ownMeshAfter = time.Minute
 
 // firstFile returns the origin that has adopted the row from its first file.
 func (c collision) firstFile() crdt.Origin {

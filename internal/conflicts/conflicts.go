@@ -63,9 +63,12 @@ func LostUpdate(row crdt.Key, app, removedAt, changedAt string) Note {
 
 // IgnoredRow returns the note about a row that one POP has removed, and that another has in its first file.
 func IgnoredRow(row crdt.Key, app, removedAt, fileAt string) Note {
-	return Note{Removed: row, App: app, Text: fmt.Sprintf(
-		`%s was removed at %s, so its row in the first routing.db of %s is ignored; if you need it, add it again, as by "edgeproxy apply"`,
-		nameOf(row), removedAt, fileAt)}
+	text := fmt.Sprintf(`%s was removed at %s, so its row in the first routing.db of %s is ignored; if you need it, add it again, as by "edgeproxy apply"`,
+		nameOf(row), removedAt, fileAt)
+	if row.Table == "backends" {
+		text += ", but not without the service that guards it"
+	}
+	return Note{Removed: row, App: app, Text: text}
 }
 
 // nameOf returns a text such as "service web". It leaves out the id of a client rule, which can be a client's address.
