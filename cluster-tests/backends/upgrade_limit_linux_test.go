@@ -35,7 +35,7 @@ func TestUpgradeKeepsASharedLimit(t *testing.T) {
 	for range 2 {
 		expectRefusalsDuring(t, far, func() {
 			far.Upgrade(t)
-			far.WaitFor(t, func() error { return far.CheckConnections("db", dbLimit) })
+			waitForAll(t, m.POPs, func(p *harness.POP) error { return p.CheckConnections("db", dbLimit) })
 		})
 	}
 	harness.CloseAll(open)

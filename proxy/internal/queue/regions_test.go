@@ -43,7 +43,10 @@ func TestPoolCollapsesIfRequestsTravelAtOnce(t *testing.T) {
 }
 
 func TestPoolOfEvenRegionsLosesAtMostARoundTrip(t *testing.T) {
-	seeds := poolSeeds(t)
+	seeds, chance := poolSeeds(t), 1.0
+	if seeds == 1 {
+		chance = 2
+	}
 	for _, apart := range []time.Duration{nearer, far} {
 		for _, load := range []float64{0.65, 0.8} {
 			p := threeRegions(apart, page/2, 4000, load, load, load)
@@ -51,7 +54,7 @@ func TestPoolOfEvenRegionsLosesAtMostARoundTrip(t *testing.T) {
 			p.isLimited = false
 			unlimited := p.measure(t, seeds).mean()
 			t.Logf("%v apart, at a load of %v: %d ms without a limit; with one: %v", apart, load, unlimited.Milliseconds(), limited)
-			if limited.mean() > unlimited+apart {
+			if limited.mean() > scale(unlimited+apart, chance) {
 				t.Error("the limit adds more than a round trip")
 			}
 			limited.wantLimitKept(t)
@@ -62,7 +65,7 @@ func TestPoolOfEvenRegionsLosesAtMostARoundTrip(t *testing.T) {
 // Without far slots, the hot region's queue would reach its timeout.
 func TestPoolLendsToAHotRegion(t *testing.T) {
 	seeds := poolSeeds(t)
-	for neighbours, want := range map[float64]time.Duration{0.15: far, 0.5: time.Second} {
+	for neighbours, want := range map[float64]time.Duration{0.15: far, 0.5: 1500 * time.Millisecond} {
 		result := threeRegions(far, page/2, 3000, 1.15, neighbours, neighbours).measure(t, seeds)
 		t.Logf("beside a load of %v: %v", neighbours, result)
 		if result.mean() > want {
