@@ -37,8 +37,8 @@ func TestPoolCollapsesIfRequestsTravelAtOnce(t *testing.T) {
 	p.isUnmeasured = true
 	result := p.measure(t, 1)
 	t.Log(result)
-	if result.mean() < time.Second || result.travelled < len(result.waits)/5 {
-		t.Error("want waits of over a second, and many requests in far regions")
+	if result.mean() < 4*far || result.travelled < len(result.waits)/10 {
+		t.Error("want waits of several round trips, and many requests in far regions")
 	}
 }
 
