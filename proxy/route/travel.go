@@ -71,11 +71,6 @@ func (s *selection) weighTravel(full []Target, trip time.Duration) {
 // staysNear reports whether the request waits for a nearer region, instead of looking at the next one.
 func (s *selection) staysNear() bool { return s.waitsForRight && s.travel.stay > 0 }
 
-// spares reports whether the request leaves the target to the requests of the target's own region.
-func (s *selection) spares(t *Target) bool {
-	return s.travel.cost > 0 && t.demand.load.isBusy(s.travel.cost, s.now)
-}
-
 // explainTravel returns in words what keeps a request from the farther regions of its app, or "" if nothing does.
 func (s *selection) explainTravel(p *appBackends) string {
 	if s.travel.full == nil {
