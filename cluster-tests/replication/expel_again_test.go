@@ -1,11 +1,9 @@
 package replication
 
 import (
-	"encoding/json"
 	"strings"
 	"testing"
 
-	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 )
@@ -34,7 +32,7 @@ func TestExpelWarnsOfKeyLeak(t *testing.T) {
 				called = older
 			}
 
-			first, errs := expelOnce(t, called, thief.Node)
+			first, errs := expelByScript(t, called, thief.Node)
 			warning, _, _ := strings.Cut(errs, "\n")
 			harness.ExpectWords(t, warning, "warning: a version before 1.1 runs on "+older.Node+", so", "upgrade", "expel again")
 			if check := first.Checks[0]; !strings.Contains(check.Text, "Upgrade "+older.Node+" to") || check.Command != "edgeproxy pop expel "+thief.Node {
@@ -50,21 +48,11 @@ func TestExpelWarnsOfKeyLeak(t *testing.T) {
 				thief.Start(t)
 				harness.WaitForMesh(t, m.POPs...)
 			}
-			second, errs := expelOnce(t, called, thief.Node)
+			second, errs := expelByScript(t, called, thief.Node)
 			if strings.Contains(errs, "warning") || len(second.Checks) != len(first.Checks)-1 || second.KeyID == first.KeyID {
 				t.Errorf("the second expulsion must replace the key %s without a warning: %+v\n%s", first.KeyID, second, errs)
 			}
 			checkShutOut(t, second, thief, today, older)
 		})
 	}
-}
-
-// expelOnce runs "pop expel" as a script does, and returns its answer and its standard error.
-func expelOnce(t *testing.T, on *harness.POP, name string) (done api.Expulsion, stderr string) {
-	t.Helper()
-	code, out, stderr := on.Run(t, "pop", "expel", name, "--yes", "--json")
-	if err := json.Unmarshal([]byte(out), &done); code != 0 || err != nil {
-		t.Fatalf("pop expel: exit %d, %v: %s", code, err, stderr)
-	}
-	return done, stderr
 }

@@ -19,16 +19,25 @@ import (
 )
 
 // mustExpel runs "pop expel" until it succeeds, and returns its answer.
-func mustExpel(t *testing.T, on *harness.POP, name string) (done api.Expulsion) {
+func mustExpel(t *testing.T, on *harness.POP, name string) api.Expulsion {
+	t.Helper()
+	done, _ := expelByScript(t, on, name)
+	return done
+}
+
+// expelByScript is mustExpel, and also returns the standard error of the run that has succeeded.
+func expelByScript(t *testing.T, on *harness.POP, name string) (done api.Expulsion, stderr string) {
 	t.Helper()
 	harness.Eventually(t, harness.WaitTimeout, func() error {
 		code, out, errs := on.Run(t, "pop", "expel", name, "--yes", "--json")
 		if code != 0 {
+			t.Logf("a run of pop expel has failed: %s", errs)
 			return fmt.Errorf("pop expel: %s", errs)
 		}
+		stderr = errs
 		return json.Unmarshal([]byte(out), &done)
 	})
-	return done
+	return done, stderr
 }
 
 // checkShutOut checks what must hold as soon as "pop expel" has returned, and that it still holds after
