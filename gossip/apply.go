@@ -75,6 +75,9 @@ func (p peerDeltas) hasRow(key crdt.Key) bool {
 // Config.Applied and forwards what had to wait for that.
 func (m *Replicator) applyDeltas(ctx context.Context, batch ...peerDeltas) {
 	defer m.forgetReceived(batch...)
+	for _, p := range batch {
+		p.from.decideOnPostponing(ctx)
+	}
 	peer, d := m.combine(batch)
 	applied, err := m.cfg.Store.Apply(ctx, peer, d)
 	if err != nil {
@@ -161,7 +164,7 @@ func (m *Replicator) usablePart(s *stream, i inboxItem) ([]crdt.Record, []crdt.R
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	records := i.delta.Records
-	if i.pull != 0 && s.pulls.active != nil && s.peer.unrelated != nil {
+	if i.pull != 0 && s.pulls.active != nil && s.pulls.active.postpones {
 		records = s.pulls.active.postpone(i.delta)
 	}
 	return records, s.pulls.usableRanges(i, m.cfg.QueueKeys, time.Now())

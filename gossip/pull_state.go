@@ -31,6 +31,9 @@ type pull struct {
 	snapshot     bool
 	receivedKeys map[crdt.Key]struct{} // of a snapshot; nil if there were more than maxSnapshotKeys
 
+	// Only the applier uses these.
+	hasParts       bool // see decideOnPostponing
+	postpones      bool
 	postponed      []crdt.Record // see postpone
 	postponedBytes int
 }
@@ -111,7 +114,7 @@ func (p *pullState) isProgressing(now time.Time) bool {
 // addPart updates the pull after a part has been taken from the inbox. For a snapshot it records the
 // rows in it.
 func (p *pull) addPart(i inboxItem, now time.Time) {
-	p.lastPartAt = now
+	p.lastPartAt, p.hasParts = now, true
 	if !i.snapshot {
 		return
 	}

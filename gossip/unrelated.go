@@ -48,6 +48,17 @@ func (s *stream) maySendOtherMesh() bool {
 	return s.peer.unrelated != nil || s.protocol < protocolKeptTombstones
 }
 
+// decideOnPostponing is called before deltas of the peer are stored, and decides before the first part of a pull. A POP
+// without rows postpones nothing, so that it sees progress on a slow line. It may have got rows from a third POP since it connected.
+func (s *stream) decideOnPostponing(ctx context.Context) {
+	s.m.mu.Lock()
+	p, isUnrelated := s.pulls.active, s.peer.unrelated != nil
+	s.m.mu.Unlock()
+	if isUnrelated && p != nil && !p.hasParts {
+		p.postpones = s.m.cfg.HasRows(ctx)
+	}
+}
+
 // postpone keeps the tombstones and the rows of first files in a part of the pull, and returns the other records. Of a
 // pull that fits into one transaction it keeps all rows, so that no backend is stored before its service.
 func (p *pull) postpone(part crdt.Delta) (rest []crdt.Record) {
@@ -93,7 +104,8 @@ func (m *Replicator) applyPostponed(ctx context.Context, s *stream, p *pull, met
 
 // withheldTombstones are those that the answer to a pull leaves out. An unrelated POP before 1.1 would apply them to its
 // own rows before any newer POP has seen these. So it gets the answer of a POP of its own version, which has purged
-// them. A repair later deletes what must go. The zero value withholds nothing.
+// them. A repair later deletes what must go, also in the rare case that a POP which was away brings an older update to
+// that peer. The zero value withholds nothing.
 type withheldTombstones struct {
 	before  crdt.Time
 	horizon crdt.VersionVector // covers them

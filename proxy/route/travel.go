@@ -20,7 +20,7 @@ const (
 	// A sample counts up to maxHoldRatio times the mean, so that a rare long poll does not switch the rules off. But it
 	// always counts up to jobTime, or an app that mixes jobs with quick calls would seem to have only those.
 	maxHoldRatio = 4
-	jobTime      = 3 * time.Second
+	jobTime      = time.Second
 	// stuckAfter is the time for which a request expects a slot of a full backend that frees none for this POP.
 	stuckAfter = time.Second
 )
@@ -55,10 +55,15 @@ func (s *selection) expectedHold(t *Target) time.Duration {
 	if hold == 0 || t.hardLimit == 0 || s.unavailable(t.Slot) || s.skips(t) {
 		return 0
 	}
-	switch since := u.awaitedSince.Load(); {
-	case since == 0 && !s.dryRun:
-		u.awaitedSince.Store(s.now.UnixNano())
-	case since != 0 && s.now.Sub(time.Unix(0, since)) > stuckAfter:
+	now, since := s.now.UnixNano(), u.awaitedSince.Load()
+	if isNewWait := since == 0 || now-u.lastAwaited.Load() > int64(stuckAfter); isNewWait {
+		since = now
+	}
+	if !s.dryRun {
+		u.awaitedSince.Store(since)
+		u.lastAwaited.Store(now)
+	}
+	if now-since > int64(stuckAfter) {
 		return 0
 	}
 	return hold

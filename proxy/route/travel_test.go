@@ -72,10 +72,17 @@ func TestWhenARequestLeavesItsFullRegion(t *testing.T) {
 		"with an invalid load":    {shortRequest, beside("-90"), hasWaited, "far"},
 		"after the reports of eu": {shortRequest, func(m *sharingMesh) { m.reportLoad("50"); m.now = m.now.Add(silentAfter) }, hasWaited, "far"},
 		"if its backend frees no slot": {shortRequest, func(m *sharingMesh) {
-			m.routers[0].Pick(Query{App: "myapp", Waits: true}, nil, m.now, 1)
-			m.pass(2 * stuckAfter)
+			for range 3 {
+				m.reportLoad("50")
+				m.routers[0].Pick(Query{App: "myapp", Waits: true}, nil, m.now, 1)
+				m.pass(stuckAfter / 2)
+			}
 			m.reportLoad("50")
 		}, waiting, "far"},
+		"long after it was last full": {shortRequest, func(m *sharingMesh) {
+			m.routers[0].Pick(Query{App: "myapp", Waits: true}, nil, m.now, 1)
+			m.pass(2 * stuckAfter)
+		}, waiting, "stays"},
 		"a job among quick calls": {2 * time.Millisecond, func(m *sharingMesh) {
 			for i := range 200 {
 				held := 2 * time.Millisecond
