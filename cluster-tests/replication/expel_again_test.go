@@ -1,9 +1,12 @@
 package replication
 
 import (
+	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
+	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 )
@@ -42,6 +45,7 @@ func TestExpelWarnsOfKeyLeak(t *testing.T) {
 			older.Stop(t)
 			older.Start(t)
 			harness.WaitForMesh(t, today, older)
+			waitForNewTags(t, called, older)
 			if c.thiefReturns {
 				thief.Kill(t)
 				thief.SetEnv("EDGEPROXY_CLUSTER_KEY", strings.TrimSpace(today.MustRun(t, "keys", "show")))
@@ -55,4 +59,19 @@ func TestExpelWarnsOfKeyLeak(t *testing.T) {
 			checkShutOut(t, second, thief, today, older)
 		})
 	}
+}
+
+// waitForNewTags waits until a POP lists the level of one that was upgraded. After a quick restart it lists that POP
+// as alive all the time, and gossip brings the new tags a moment after the stream is back.
+func waitForNewTags(t *testing.T, at, upgraded *harness.POP) {
+	t.Helper()
+	const oldLevel = "4"
+	harness.Eventually(t, harness.WaitTimeout, func() error {
+		members, err := harness.GetJSON[[]api.Member](at, "members")
+		isUpgraded := func(m api.Member) bool { return m.Name == upgraded.Node && m.Tags["l"] != oldLevel }
+		if err == nil && !slices.ContainsFunc(members, isUpgraded) {
+			err = fmt.Errorf("%s lists %s with the level of 1.0", at.Node, upgraded.Node)
+		}
+		return err
+	})
 }
