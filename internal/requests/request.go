@@ -31,6 +31,7 @@ type Request struct {
 	Cache   string `json:"cache,omitempty"`   // the start of the POP's Cache-Status
 	Backend string `json:"backend,omitempty"` // the last one that was tried
 	Via     string `json:"via,omitempty"`     // the POP through which Backend was reached
+	Home    string `json:"home,omitempty"`    // the POP of a far region at which the request has waited for its slot
 	Reason  string `json:"reason,omitempty"`  // why Backend was chosen
 	GivenUp []Try  `json:"given_up,omitempty"`
 
@@ -42,7 +43,8 @@ type Request struct {
 
 	Took      Millis `json:"took_ms"` // the sum of the next three; for a stream only until its header
 	ForClient Millis `json:"wait_client_ms"`
-	ForPlace  Millis `json:"wait_place_ms"` // at a backend
+	ForPlace  Millis `json:"wait_place_ms"`          // at a backend
+	AtHome    Millis `json:"wait_home_ms,omitempty"` // the part of ForPlace that it has spent at Home
 	ForApp    Millis `json:"wait_app_ms"`
 	Stream    Millis `json:"stream_ms,omitempty"` // how long a WebSocket, an event stream or a gRPC call went on after Took
 }
