@@ -66,6 +66,7 @@ func requestCells(r requests.Request, timeLayout string) []cell {
 		took.paint = yellow
 	}
 	request := cell{text: r.Method + " " + r.Path}
+	request.text += around(" (waited "+r.AtHome.String()+" at ", r.Home, ")")
 	if r.WasRescued() {
 		request.text, request.paint = request.text+" (rescued)", yellow
 	}
@@ -209,8 +210,9 @@ func story(r requests.Request) [][2]string {
 	if r.Stream > 0 {
 		took += ", then a stream for " + r.Stream.String()
 	}
+	home := around("POP ", r.Home, ", where it waited "+r.AtHome.String()+" for a slot")
 	return append(pairs, [][2]string{
-		{"status", status}, {"cause", r.Cause}, {"took", took},
+		{"home", home}, {"status", status}, {"cause", r.Cause}, {"took", took},
 		{"waited", fmt.Sprintf("%s for the client, %s for a slot, %s for the app", r.ForClient, r.ForPlace, r.ForApp)},
 		{"bytes", formatCount(r.BytesIn) + " in, " + formatCount(r.BytesOut) + " out"},
 	}...)

@@ -2,8 +2,11 @@ package main
 
 import (
 	"net/url"
+	"slices"
 	"testing"
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/requests"
 )
 
 func TestTimesAreInTheCallersZone(t *testing.T) {
@@ -37,5 +40,15 @@ func TestUntilFollowsSince(t *testing.T) {
 		if got, err := timeParameter(c.until, r.latestFor("until", now)); got != c.want {
 			t.Errorf("%+v: %q, %v", c, got, err)
 		}
+	}
+}
+
+func TestRequestNamesItsHome(t *testing.T) {
+	guest := requests.Request{Method: "POST", Path: "/run", Home: "us-1", AtHome: 120}
+	if cells := requestCells(guest, time.TimeOnly); cells[len(cells)-1].text != "POST /run (waited 120ms at us-1)" {
+		t.Errorf("the list has %v", cells)
+	}
+	if got := story(guest); !slices.Contains(got, [2]string{"home", "POP us-1, where it waited 120ms for a slot"}) {
+		t.Errorf("the story is %q", got)
 	}
 }

@@ -119,7 +119,7 @@ func TestInvalidQueries(t *testing.T) {
 func TestTextsAreCutAndHarmless(t *testing.T) {
 	l := start(t, newPath(t), threeDays).Log
 	long := "\x1b[2J\u009b\u202e\xff\x7f" + strings.Repeat("x", 40000)
-	add(l, requests.Request{Status: 502, Method: long, Host: long, Path: long, Cause: long, Backend: long, Site: long, Route: long, Via: long, Cache: long, User: long[20:],
+	add(l, requests.Request{Status: 502, Method: long, Host: long, Path: long, Cause: long, Backend: long, Site: long, Route: long, Via: long, Home: long, Cache: long, User: long[20:],
 		GivenUp: slices.Repeat([]requests.Try{{Backend: long, Cause: long}}, 20)})
 	r := search(t, "", l).Requests[0]
 	if r.User != strings.Repeat("x", 256) {
@@ -128,6 +128,22 @@ func TestTextsAreCutAndHarmless(t *testing.T) {
 	for _, text := range []string{r.Method, r.Host, r.Path, r.Cause, r.GivenUp[4].Cause} {
 		if !strings.HasPrefix(text, "%1B[2J%C2%9B%E2%80%AE%FF%7Fx") || len(text) > 300 {
 			t.Errorf("text %q", text)
+		}
+	}
+}
+
+func TestHomeSurvivesARestart(t *testing.T) {
+	path := newPath(t)
+	old := start(t, path, threeDays)
+	guest := add(old.Log, requests.Request{Status: 502, User: "jane", Home: "us-1", AtHome: 12.5})
+	other := add(old.Log, requests.Request{Status: 502})
+	old.stop()
+	for _, l := range []*requests.Log{old.Log, start(t, path, threeDays).Log} {
+		if r := search(t, "id="+guest, l).Requests[0]; r.User != "jane" || r.Home != "us-1" || r.AtHome != 12.5 {
+			t.Errorf("the guest is %+v", r)
+		}
+		if r := search(t, "id="+other, l).Requests[0]; r.Home != "" || r.AtHome != 0 {
+			t.Errorf("the other request is %+v", r)
 		}
 	}
 }

@@ -59,7 +59,11 @@ func appendFields(b []byte, r *Request) []byte {
 	for _, try := range givenUp {
 		b = binary.AppendUvarint(appendText(appendText(b, try.Backend, maxName), try.Cause, maxText), uint64(try.Took.micros()))
 	}
-	return appendText(b, r.User, maxText)
+	b = appendText(b, r.User, maxText)
+	if r.Home == "" { // most requests have none, and a reader takes missing fields for zero
+		return b
+	}
+	return binary.AppendUvarint(appendText(b, r.Home, maxName), uint64(r.AtHome.micros()))
 }
 
 // names returns the short texts in the order of a record.
@@ -87,7 +91,7 @@ func (rec record) decode(r *Request) {
 	for range givenUp {
 		r.GivenUp = append(r.GivenUp, Try{Backend: f.text(), Cause: Escape(f.text()), Took: f.millis()})
 	}
-	r.User = f.text()
+	r.User, r.Home, r.AtHome = f.text(), f.text(), f.millis()
 }
 
 // fieldReader reads the fields of a record. After their end it returns zero values.
