@@ -20,7 +20,7 @@ type RoundTrips struct {
 }
 
 // Update returns a new map with the round trip to each region that was ever measured and still has a POP. pings is
-// as for List.leastRoundTrips.
+// as for List.LeastRoundTrips.
 func (r *RoundTrips) Update(l *List, pings map[string]time.Duration, now time.Time) map[geo.Region]time.Duration {
 	next := RoundTrips{map[geo.Region]time.Duration{}, map[geo.Region]time.Time{}}
 	for _, p := range l.Peers {
@@ -28,7 +28,7 @@ func (r *RoundTrips) Update(l *List, pings map[string]time.Duration, now time.Ti
 			next.steady[p.Region] = rtt
 		}
 	}
-	for region, rtt := range l.leastRoundTrips(pings) {
+	for region, rtt := range l.LeastRoundTrips(pings) {
 		old, known := r.steady[region]
 		since, differed := r.differsSince[region]
 		switch {
@@ -47,9 +47,9 @@ func (r *RoundTrips) Update(l *List, pings map[string]time.Duration, now time.Ti
 	return r.steady
 }
 
-// leastRoundTrips returns the least round trip to the live POPs of each region. pings has the POPs that this one
+// LeastRoundTrips returns the least round trip to the live POPs of each region. pings has the POPs that this one
 // pings, with 0 if there is no answer yet. For the others, as in a large mesh, the membership's estimate counts.
-func (l *List) leastRoundTrips(pings map[string]time.Duration) map[geo.Region]time.Duration {
+func (l *List) LeastRoundTrips(pings map[string]time.Duration) map[geo.Region]time.Duration {
 	least := map[geo.Region]time.Duration{}
 	for _, p := range l.Alive {
 		rtt, pinged := pings[p.Name]

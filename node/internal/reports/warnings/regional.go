@@ -1,0 +1,122 @@
+package warnings
+
+import (
+	"fmt"
+	"iter"
+	"slices"
+
+	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/internal/replicas"
+	"github.com/edgeproxy/edgeproxy/internal/ways"
+	"github.com/edgeproxy/edgeproxy/mesh"
+)
+
+const noEffect = "%s: --regional-queues has no effect %s, or turn the option off"
+
+// unusedRegionalQueues returns a warning for each service whose option regional_queues cannot work.
+func unusedRegionalQueues(v *view) (all []api.Warning) {
+	cause := settingAgainstGuests(v)
+	if cause == "" {
+		return RegionalQueueMistakes(v.snap)
+	}
+	for i := range v.snap.Services {
+		if s := &v.snap.Services[i]; s.RegionalQueues {
+			all = append(all, api.Warning{App: s.App, Text: fmt.Sprintf(noEffect, s.App, cause)})
+		}
+	}
+	return all
+}
+
+// settingAgainstGuests returns the setting that keeps this POP from sending guests, with the remedy, or "".
+func settingAgainstGuests(v *view) string {
+	switch {
+	case v.StrictLimits:
+		return "with strict limits; set strict_limits: off at all POPs"
+	case v.Size.Excess() > 0:
+		return fmt.Sprintf("with %d POPs, more than fanout_limit (%d); %s", v.Size.POPs, v.Size.FanoutLimit, shrinkRemedy(v))
+	case v.ByDistance:
+		return "while regions are ordered by distance; set region_order: round-trip"
+	}
+	return ""
+}
+
+// RegionalQueueMistakes returns a warning for each service whose rows keep its option regional_queues from working.
+// Apps without any limit count only if the service has no other, because a site passes the option on to all its targets.
+func RegionalQueueMistakes(snap *mesh.Snapshot) (all []api.Warning) {
+	if !slices.ContainsFunc(snap.Services, func(s mesh.Service) bool { return s.RegionalQueues }) {
+		return nil // saves a pass over all backends
+	}
+	backends := backendsInUse(replicas.Collapsed(snap))
+	for i := range snap.Services {
+		if s := &snap.Services[i]; s.RegionalQueues {
+			if cause := rowAgainstGuests(snap, s, backends); cause != "" {
+				all = append(all, api.Warning{App: s.App, Text: fmt.Sprintf(noEffect, s.App, cause)})
+			}
+		}
+	}
+	return all
+}
+
+func rowAgainstGuests(snap *mesh.Snapshot, s *mesh.Service, backends map[string][]*mesh.Backend) string {
+	if s.HTTP == mesh.H2C {
+		return "with --http=h2c; use --http=1.1"
+	}
+	hasLimit := false
+	for _, w := range ways.All(snap, s) {
+		if o := ways.Options(s, w.Target); !o.RegionalQueues || o.HTTP == mesh.H2C {
+			continue
+		}
+		for _, app := range w.Apps {
+			list := backends[app.Name]
+			hasLimit = hasLimit || len(list) == 0 && w.Target.HardLimit > 0
+			if !slices.ContainsFunc(list, func(b *mesh.Backend) bool { return b.HardLimit > 0 }) {
+				continue
+			}
+			hasLimit = true
+			if i := slices.IndexFunc(list, refusesGuests); i >= 0 {
+				return fmt.Sprintf("in region %s, because the backend %s %s", list[i].Region, list[i].ID, whyNoGuests(list[i]))
+			}
+		}
+	}
+	if !hasLimit {
+		return "because no backend has a hard limit; set --hard to the number of a backend's workers"
+	}
+	return ""
+}
+
+func refusesGuests(b *mesh.Backend) bool { return !ways.TakesGuests(b) }
+
+func whyNoGuests(b *mesh.Backend) string {
+	switch {
+	case b.IsDirectory() || b.RunsPHP():
+		return "is a directory or runs PHP; put a web server before it"
+	case b.Transport.IsTLS():
+		return "has TLS; let the POPs of its region reach it by plain HTTP"
+	}
+	return "has no hard limit; give it --hard"
+}
+
+// backendsInUse returns by app the backends whose rows let them get new clients.
+func backendsInUse(all iter.Seq[*mesh.Backend]) map[string][]*mesh.Backend {
+	byApp := map[string][]*mesh.Backend{}
+	for b := range all {
+		if isInUse(b) && !b.Expired {
+			byApp[b.App] = append(byApp[b.App], b)
+		}
+	}
+	return byApp
+}
+
+func hasRegionalQueues(snap *mesh.Snapshot, app string) bool {
+	return hasOption(snap, app, func(s mesh.Service) bool { return s.RegionalQueues })
+}
+
+func speaksH2C(snap *mesh.Snapshot, app string) bool {
+	return hasOption(snap, app, func(s mesh.Service) bool { return s.HTTP == mesh.H2C })
+}
+
+// sendsGuests reports whether the requests of a service to a far backend take their slots in that backend's region.
+func sendsGuests(v *view, service, backend string) bool {
+	b, exists := v.snap.Backend(backend)
+	return exists && ways.TakesGuests(b) && hasRegionalQueues(v.snap, service) && !speaksH2C(v.snap, service) && settingAgainstGuests(v) == ""
+}
