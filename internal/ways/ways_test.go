@@ -100,6 +100,22 @@ func TestMaintenanceAllocatesNothing(t *testing.T) {
 	}
 }
 
+func TestRegionalApps(t *testing.T) {
+	for options, want := range map[string]string{
+		"web/long_jobs=1":                             "",
+		"web/regional_queues=1":                       "api web",
+		"api/regional_queues=1":                       "api",
+		"web/regional_queues=1 api/regional_queues=0": "web",
+		"api/regional_queues=1 api/http=h2c":          "",
+		"api/regional_queues=1 api/send_to=next":      "next",
+		"tcp/regional_queues=1":                       "",
+	} {
+		if got := strings.Join(ways.RegionalApps(snapshotOf(t, options)), " "); got != want {
+			t.Errorf("%s: %q, want %q", options, got, want)
+		}
+	}
+}
+
 func TestJobTime(t *testing.T) {
 	for _, c := range []struct {
 		app, options string
