@@ -9,6 +9,7 @@ import (
 // ended. These get as much time as those of clients.
 func (n *Node) drainTunnels(ctx context.Context) {
 	<-ctx.Done()
+	n.server.Home().Close()
 	cfg := n.latest.Load()
 	limit := cfg.Drain
 	if n.upgrader.Retired() {

@@ -85,14 +85,15 @@ func (e *estimate) answersLocked() (notes []Note) {
 	return notes
 }
 
-// answeredQuestion returns the latest question that all peers have answered, except silent and overdue ones.
-func (d *division) answeredQuestion() int64 {
+// answeredQuestion returns the latest question that all peers have answered, except silent and overdue ones, and those
+// that abstain at the backend.
+func (d *division) answeredQuestion(s limitedSlot) int64 {
 	if d.lacksReports {
 		return 0
 	}
 	answered := int64(math.MaxInt64)
 	for _, p := range d.peers {
-		if !d.isSilent(p) && !p.dialogue.isOverdue(d.now) {
+		if !d.isSilent(p) && !p.dialogue.isOverdue(d.now) && d.needsAnswer(p, s) {
 			answered = min(answered, p.dialogue.answered)
 		}
 	}
@@ -135,12 +136,12 @@ func (s *settlement) confirm(claim, answered, latest int64) {
 
 // settle sets what the peers know of each share, after a report. It returns the note of a question that is still open.
 func (d *division) settle(rep *Reporter, latest int64) (question []Note) {
-	answered, isOpen := d.answeredQuestion(), false
+	isOpen := false
 	for _, s := range d.slots {
 		known, count, claim := &s.share.settlement, rep.sent[s.ID].n, rep.claims[s.ID]
 		known.guess(max(count, claim), d.heard, d.now)
 		if d.isNumbered {
-			known.confirm(claim, answered, latest)
+			known.confirm(claim, d.answeredQuestion(s), latest)
 		} else {
 			known.confirmed = min(known.guessed, claim)
 			known.asked = known.confirmed

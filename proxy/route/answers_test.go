@@ -63,7 +63,7 @@ func TestAnswersToOthersAreIgnored(t *testing.T) {
 
 // TestExcessOfAPeerIsNotSharedAtOnce: the first POP has just opened 6 of 9 slots. The second may not know that, and go by 3.
 func TestExcessOfAPeerIsNotSharedAtOnce(t *testing.T) {
-	parties := []party{{6, 9}, {0, 9}, {0, 9}}
+	parties := []party{{open: 6, wanted: 9}, {wanted: 9}, {wanted: 9}}
 	if left := leftByRises(9, parties, []int64{2, 0, 0}, 2); left != 0 {
 		t.Errorf("the third POP may take %d", left)
 	}

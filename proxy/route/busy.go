@@ -43,19 +43,19 @@ func (l *regionLoad) isBusy(cost float64, now time.Time) bool {
 	return now.UnixNano() < l.until.Load() && float64(l.percent.Load())*weight*weight >= busyLoad
 }
 
-// homeLoads has this POP's load on the backends of its own region. Guarded by Reporter.mu.
-type homeLoads struct {
-	byApp map[string]*homeLoad
+// ownLoads has this POP's load on the backends of its own region. Guarded by Reporter.mu.
+type ownLoads struct {
+	byApp map[string]*ownLoad
 	at    time.Time // of the last samples
 }
 
-type homeLoad struct {
+type ownLoad struct {
 	mean movingAverage
 	last float64 // counts until the next sample
 }
 
 // measure takes a sample for the apps of the backends that are in use.
-func (h *homeLoads) measure(t *Table, used []limitedSlot, queues *waitlist.List, now time.Time) {
+func (h *ownLoads) measure(t *Table, used []limitedSlot, queues *waitlist.List, now time.Time) {
 	for app, load := range h.byApp {
 		load.mean.add(load.last, max(0, now.Sub(h.at).Seconds()), loadTime)
 		if load.last == 0 && load.mean < 1 {
@@ -74,7 +74,7 @@ func (h *homeLoads) measure(t *Table, used []limitedSlot, queues *waitlist.List,
 		}
 	}
 	for app, requests := range own {
-		slots := t.homeSlots(app, now)
+		slots := t.ownSlots(app, now)
 		if slots == 0 {
 			continue
 		}
@@ -91,19 +91,19 @@ func slotsForLoad(slots float64) float64 {
 	return max(slots, (slots-2*math.Sqrt(slots))*100/busyLoad)
 }
 
-func (h *homeLoads) of(app string) *homeLoad {
+func (h *ownLoads) of(app string) *ownLoad {
 	if h.byApp == nil {
-		h.byApp = map[string]*homeLoad{}
+		h.byApp = map[string]*ownLoad{}
 	}
 	if h.byApp[app] == nil {
-		h.byApp[app] = &homeLoad{}
+		h.byApp[app] = &ownLoad{}
 	}
 	return h.byApp[app]
 }
 
-// homeSlots returns the slots of an app's working backends in this POP's region, or 0 if one has no limit. It estimates
+// ownSlots returns the slots of an app's working backends in this POP's region, or 0 if one has no limit. It estimates
 // them if there are many.
-func (t *Table) homeSlots(app string, now time.Time) (slots float64) {
+func (t *Table) ownSlots(app string, now time.Time) (slots float64) {
 	p := t.apps[app]
 	if p == nil || p.byRegion[t.Snapshot.Self.Region] == nil {
 		return 0
@@ -123,7 +123,7 @@ func (t *Table) homeSlots(app string, now time.Time) (slots float64) {
 }
 
 // notes returns the loads that are worth a report.
-func (h *homeLoads) notes(region geo.Region) (notes []Note) {
+func (h *ownLoads) notes(region geo.Region) (notes []Note) {
 	for _, app := range slices.Sorted(maps.Keys(h.byApp)) {
 		if load := int(h.byApp[app].mean); load >= minLoad && len(notes) < maxClaims {
 			notes = append(notes, Note{app, fmt.Sprint(region, " ", load)})

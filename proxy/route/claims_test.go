@@ -266,7 +266,7 @@ func TestDivisionIsExact(t *testing.T) {
 		var open, sum int64
 		for range rapid.IntRange(2, 6).Draw(t, "POPs") {
 			n := rapid.Int64Range(0, 5).Draw(t, "open")
-			parties, open = append(parties, party{n, n + rapid.Int64Range(0, 40).Draw(t, "more")}), open+n
+			parties, open = append(parties, party{open: n, wanted: n + rapid.Int64Range(0, 40).Draw(t, "more")}), open+n
 		}
 		limit := open + rapid.Int64Range(1, 60).Draw(t, "free")
 		for i, p := range parties {

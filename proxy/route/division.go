@@ -8,11 +8,24 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/geo"
+	"github.com/edgeproxy/edgeproxy/internal/homes"
 	"github.com/edgeproxy/edgeproxy/mesh"
 )
 
 // party is a POP in the division of one hard limit. Its open connections cannot be taken from it.
-type party struct{ open, wanted int64 }
+type party struct {
+	open, wanted int64
+	abstains     bool // see homes.Role
+	inherited    homes.Inheritance
+}
+
+// freeShare returns the party's share of the free slots.
+func (p party) freeShare(free, count, rank int64) int64 {
+	if p.abstains {
+		return 0
+	}
+	return equalShare(free, count, rank) + p.inherited.Share(free, count)
+}
 
 // divide returns the places that parties[self] gets of the limit. If not all get what they want,
 // they are filled up to the same level (max-min fairness).
@@ -25,7 +38,7 @@ func divide(limit int64, parties []party, self int) int64 {
 		return n
 	}
 	if free := left(limit); free >= 0 {
-		return min(parties[self].wanted, limit) + equalShare(free, int64(len(parties)), int64(self))
+		return min(parties[self].wanted, limit) + parties[self].freeShare(free, int64(len(parties)), int64(self))
 	}
 	level := max(0, int64(sort.Search(int(limit), func(n int) bool { return left(int64(n)) < 0 }))-1)
 	remainder := left(level)
@@ -190,22 +203,22 @@ func (d *division) setCeiling(s limitedSlot) {
 	h.contested.Store(s.Connections()+s.peerConnections.Load() >= limit &&
 		slices.ContainsFunc(d.peers, func(p *peer) bool { return p.claims[s.ID] > p.counts[s.ID] }))
 	h.waits.isAwaited.Store(d.isAwaited(s))
+	self, heirs, abstains := d.ownRank(s), d.heirsAt(s), h.home.role.Abstains(d.now)
+	h.home.set(abstains, heirs.of(self))
 	if !d.claimed[s.ID] && !d.hasSilent {
 		h.divided.Store(false)
 		return
 	}
-	count := int64(len(d.peers) + 1)
+	count := len(d.peers) + 1
 	parties, beforeRises, wanted := make([]party, count), make([]int64, count), h.claim()
 	for i, p := range d.peers {
-		if i >= d.self {
-			i++
-		}
-		rank := rankAt(s.Slot, int64(i), count)
+		rank := d.peerRank(s, i)
 		parties[rank], beforeRises[rank] = d.partyOf(p, s), p.countBeforeRise(s.ID, d.now)
+		parties[rank].inherited = heirs.of(rank)
 		wanted += parties[rank].wanted
 	}
-	self, left := int(rankAt(s.Slot, int64(d.self), count)), d.left(s)
-	parties[self].wanted = h.settled.Load()
+	left := d.left(s)
+	parties[self] = party{wanted: h.settled.Load(), abstains: abstains, inherited: heirs.of(self)}
 	h.ceiling.Store(min(divide(limit, parties, self), leftByRises(limit, parties, beforeRises, self), left))
 	parties[self].wanted = limit
 	h.reach.Store(min(divide(limit, parties, self), left))
@@ -213,6 +226,18 @@ func (d *division) setCeiling(s limitedSlot) {
 	if soon := d.now.Add(ReportEvery); wanted > limit && soon.Before(h.periodEnd) {
 		h.periodEnd = soon
 	}
+}
+
+func (d *division) ownRank(s limitedSlot) int {
+	return int(rankAt(s.Slot, int64(d.self), int64(len(d.peers)+1)))
+}
+
+// peerRank returns the rank of d.peers[i] at a backend.
+func (d *division) peerRank(s limitedSlot, i int) int {
+	if i >= d.self {
+		i++
+	}
+	return int(rankAt(s.Slot, int64(i), int64(len(d.peers)+1)))
 }
 
 // partyOf returns a peer's part in the division of a limit. A silent POP may be claiming slots behind a partition, so it
@@ -223,5 +248,5 @@ func (d *division) partyOf(p *peer, s limitedSlot) party {
 	if d.isSilent(p) {
 		wanted += s.limit / int64(len(d.peers)+1)
 	}
-	return party{open, wanted}
+	return party{open: open, wanted: wanted}
 }

@@ -74,6 +74,9 @@ func (t *Table) pickIn(q Query, only geo.Region, s *selection) (*Target, int) {
 	}
 	g := p.byRegion[only]
 	s.trustDownBefore = p.trustDownBefore.Load()
+	if s.leavesForRegion(t, g) {
+		return nil, 0
+	}
 	tier, _ := t.regionScore(t.placeOf(&q), only, g.position)
 	return g.plan.choose(s, true), tier
 }

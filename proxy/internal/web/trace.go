@@ -14,12 +14,14 @@ import (
 // trace is what only the record of a request needs. The goroutine of the request writes it.
 type trace struct {
 	via      string // the POP through which the last backend is reached; its region until there is a connection
+	home     string // the POP at which the last attempt has taken its slot as a guest, or ""
 	givenUp  []requests.Try
 	isStream bool // the answer may last for days
 
 	header time.Duration // from the start of the request to the header of its answer
 	upload time.Duration // of that, waiting for the client's body
 	place  time.Duration // of that, waiting for a place at a backend
+	atHome time.Duration // of place, waiting at homes
 	body   time.Duration // after it, waiting for the app's body
 
 	held   time.Duration // lost at other backends: waiting for the verdict on a suspect, or before a rescue

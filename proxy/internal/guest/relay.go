@@ -1,0 +1,37 @@
+package guest
+
+import (
+	"context"
+	"io"
+	"net"
+	"net/http"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/dialer"
+	"github.com/edgeproxy/edgeproxy/proxy/internal/upstream"
+)
+
+// Relay sends a guest's message to its backend, and the response to the stream. It returns at the end of the response,
+// even if the backend keeps the connection open, and closes that. It calls onHeader with the header of the response.
+//
+// client ends when the guest's client has left. Most workers do not notice that, so Relay then half-closes the connection
+// and goes on waiting, as the POP does for its own requests.
+func Relay(client context.Context, r *Request, message []byte, stream dialer.GuestStream, backend net.Conn, onHeader func(*http.Response)) error {
+	began, done := time.Now(), make(chan struct{})
+	defer close(done)
+	defer context.AfterFunc(client, func() {
+		select {
+		case <-done:
+		case <-stream.GivenUp():
+		case <-time.After(max(upstream.MaxCancelledTime, r.JobTime-time.Since(began))):
+		}
+		_ = backend.SetDeadline(began) // fails only if it is closed
+	})()
+	if _, err := backend.Write(message); err != nil { // the backend may have responded all the same
+		defer upstream.Reset(backend)
+	} else {
+		defer backend.Close()
+		defer context.AfterFunc(client, func() { _ = upstream.CloseWrite(backend) })()
+	}
+	return upstream.SkipResponse(io.TeeReader(backend, stream), r.Method, onHeader)
+}

@@ -1,0 +1,154 @@
+package web
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/dialer"
+	"github.com/edgeproxy/edgeproxy/internal/homes"
+	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/proxy/internal/failure"
+	"github.com/edgeproxy/edgeproxy/proxy/internal/guest"
+	"github.com/edgeproxy/edgeproxy/proxy/internal/httpmsg"
+	"github.com/edgeproxy/edgeproxy/proxy/internal/upstream"
+	"github.com/edgeproxy/edgeproxy/proxy/route"
+)
+
+// With the option regional_queues, a request that leaves its region is a guest (package homes). Its travel and its wait at
+// the home are a part of getting its slot. So the backend, its timeout and the option retry begin only with the verdict.
+
+// mayBeGuest reports whether the request can travel in one piece, and ends with its response.
+func (x *outbound) mayBeGuest(out *http.Request) bool {
+	if !x.site.service.RegionalQueues {
+		return false
+	}
+	isWhole := out.ContentLength == 0 || x.body.inMemory != nil
+	return isWhole && x.site.service.HTTP != mesh.H2C && out.Header["Upgrade"] == nil
+}
+
+// visitHome sends a guest to its home, and waits for the verdict. It does nothing for other requests. Without a slot and
+// an error, the request must search again. No backend is to blame in any case.
+func (x *outbound) visitHome(out *http.Request) (hasSlot bool, _ error) {
+	g := x.choice.Guest
+	if g == nil {
+		return true, nil
+	}
+	if x.site.retry != nil && x.site.retry.ledger.HasTroubles() { // the home does not know which backends to avoid
+		g.Bind(homes.Named)
+	}
+	x.site.counters.guests.Add(1)
+	x.progress.isQueued.Store(true)
+	verdict, err := x.askHome(g, out)
+	x.progress.isQueued.Store(false)
+	x.trace.atHome += verdict.Waited
+	if err == nil && verdict.Backend != "" {
+		x.trace.place += verdict.Waited
+		x.choice, x.pickedAt = x.server.cfg.Router.Admitted(x.choice, verdict.Backend), x.pickedAt.Add(verdict.Waited)
+		x.client.setBackend(x)
+		return true, nil
+	}
+	x.site.counters.guestsReturned.Add(1)
+	x.trace.place += time.Since(x.pickedAt)
+	x.goal.MayBeGuest = verdict.IsFull && g.Binding != homes.Named // otherwise it takes the direct way
+	withdraw(x, x.choice)
+	x.choice = route.Choice{}
+	return false, x.afterLoss(g, out, err)
+}
+
+// afterLoss returns the error with which a guest without a slot ends, or nil if it can search again. err is that of askHome.
+func (x *outbound) afterLoss(g *homes.Guest, out *http.Request, err error) error {
+	switch {
+	case x.ctx.Err() != nil:
+		return x.ctx.Err()
+	case err == nil:
+		return nil
+	}
+	x.server.sampledLog.Warn().Err(err).Str("home", g.Home).Msg("cannot send a request to the POP of a far region, so requests take the direct way for a while")
+	switch {
+	case isUnsent(err):
+		return nil
+	case httpmsg.IsSafe(out) && !x.search.Resent:
+		x.search.Resent = true
+		return nil
+	}
+	x.trace.home = g.Home
+	return failure.Broke.Because(fmt.Errorf("POP %s stopped answering, and the request may have run: %w", g.Home, err))
+}
+
+// askHome returns the verdict on a guest. If that names a backend, it sets x.homeConn.
+func (x *outbound) askHome(g *homes.Guest, out *http.Request) (verdict guest.Verdict, err error) {
+	r := x.describeGuest(g, out)
+	conn, err := x.depart(g, guest.Encode(r, upstream.Message(out, x.body.inMemory)), httpmsg.IsSafe(out))
+	if err == nil {
+		verdict, err = awaitVerdict(x.ctx, conn, r.MaxWait+2*r.ConnectTimeout+g.Trip)
+	}
+	if err != nil && x.ctx.Err() == nil {
+		g.Lost(time.Now())
+	}
+	if err == nil && verdict.Backend != "" {
+		x.homeConn = upstream.NewConn(conn, countedAtHome{}, nil)
+	} else if conn != nil {
+		upstream.Reset(conn) // unlike a close, this lets the home keep the slot if the backend has the request
+	}
+	return verdict, err
+}
+
+func (x *outbound) describeGuest(g *homes.Guest, out *http.Request) guest.Request {
+	r := guest.Request{
+		App: x.choice.Backend.App, MayMove: g.Binding == homes.Preferred, Method: out.Method, Client: x.route.Client, Local: x.client.local,
+		Waited: x.pickedAt.Sub(x.goal.Since), MaxWait: g.MaxWait(), ConnectTimeout: x.site.connectTimeout(), JobTime: x.site.jobTime(x.request),
+		FreesStream: x.site.service.FreeStreams && out.Method == http.MethodGet,
+	}
+	if g.Binding != homes.Unbound {
+		r.Backend = x.choice.Backend.ID
+	}
+	return r
+}
+
+// depart sends a guest, and returns when the home has acknowledged it. A long one follows the acknowledgement.
+func (x *outbound) depart(g *homes.Guest, message []byte, isSafe bool) (net.Conn, error) {
+	var early upstream.Early
+	if len(message) <= upstream.MaxEarly {
+		early, message = upstream.Early{Bytes: message, Safe: isSafe}, nil
+	}
+	g.Depart(time.Now())
+	defer g.Arrived()
+	conn, _, err := x.server.cfg.Dialer.Dial(x.ctx, dialer.Target{Through: g.Home, ID: dialer.GuestID}, x.site.connectTimeout(), early)
+	switch {
+	case errors.As(err, new(interface{ MaybeDelivered() })):
+		return nil, err
+	case err != nil:
+		return nil, upstream.Unsent(err)
+	}
+	_, _ = conn.Write(message) // it fits into a new stream's window; if it fails, so does reading the verdict
+	return conn, nil
+}
+
+func awaitVerdict(ctx context.Context, conn net.Conn, timeout time.Duration) (guest.Verdict, error) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	stop := context.AfterFunc(ctx, func() { _ = conn.SetReadDeadline(pastDeadline) })
+	verdict, err := guest.ReadVerdict(conn)
+	if !stop() {
+		return verdict, ctx.Err()
+	}
+	return verdict, err
+}
+
+// countedAtHome is the upstream.Slot of a guest.
+type countedAtHome struct{}
+
+func (countedAtHome) Relayed(_, _ int64) {}
+func (countedAtHome) Answered(bool)      {}
+
+// viaHome is the transport of a guest, which visitHome has sent already.
+type viaHome struct{}
+
+func (viaHome) send(x *outbound, out *http.Request) (*http.Response, error) {
+	attempt := upstream.Attempt{Owner: x, Request: out, Backend: x.choice.Backend, KeepsSlot: true, IsJob: x.site.isJob(out)}
+	return x.site.kept.Receive(x.ctx, &attempt, x.homeConn)
+}

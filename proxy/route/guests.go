@@ -1,0 +1,145 @@
+package route
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/homes"
+	"github.com/edgeproxy/edgeproxy/internal/ways"
+)
+
+// A request with Query.Guest reserves no slot in a far region that has a home. It goes there as a guest, if that is
+// sooner than a slot of its own region. Regions without a home are picked from as usual.
+
+// visit is the far region for which a request would leave.
+type visit struct {
+	request *homes.Request // nil if the client cannot be a guest
+	target  *Target        // its best backend as far as this POP knows
+	binding homes.Binding
+}
+
+// weighHomes offers the regions of a step to the request. It returns a step with those that it has to reach directly, or nil.
+func (s *selection) weighHomes(st *step) *step {
+	if st.trip == 0 {
+		return st
+	}
+	var direct []*regionGroup
+	for _, g := range st.groups {
+		if target, binding := s.bestForGuest(g); target != nil && !s.weighHome(target, binding, st.trip) {
+			direct = append(direct, g)
+		}
+	}
+	switch len(direct) {
+	case 0:
+		return nil
+	case len(st.groups):
+		return st
+	}
+	one := *st // the plan of a step is for all its regions, so chance takes one of these
+	one.groups = direct[s.random%uint64(len(direct)):][:1]
+	return &one
+}
+
+// weighHome offers the region of a far target to the request. It returns false if the request cannot go there as a guest.
+func (s *selection) weighHome(t *Target, binding homes.Binding, trip time.Duration) bool {
+	request := s.visit.request
+	if !request.CanTravel(trip) || !ways.TakesGuests(t.Backend) {
+		return false
+	}
+	outlook, hasHome := s.homes.Outlook(t.Backend.App, t.Backend.Region, trip, s.now)
+	if hasHome && request.Consider(outlook) {
+		s.visit.target, s.visit.binding = t, binding
+	}
+	return hasHome
+}
+
+// bestForGuest returns the least loaded target of a region that the client may use, or nil. The home may choose another
+// one, unless this POP has left out a backend for a reason that the home may not know.
+func (s *selection) bestForGuest(g *regionGroup) (best *Target, binding homes.Binding) {
+	for t := range sample(g.targets, s.random) {
+		switch {
+		case !wasTried(t.Slot, s.tried) && !s.unavailable(t.Slot):
+			if best == nil || t.connections(s)/t.capacity < best.connections(s)/best.capacity {
+				best = t
+			}
+		case !t.Slot.health.IsDown():
+			binding = homes.Named
+		}
+	}
+	return best, binding
+}
+
+// weighStay is called with a step that had no slot. If that is this POP's region, the request may wait for it.
+func (s *selection) weighStay(st *step) {
+	if s.visit.request == nil || st.trip != 0 {
+		return
+	}
+	if target, _ := s.bestForGuest(st.groups[0]); target != nil {
+		s.visit.request.Stay(s.homes.Own(target.Backend.App, s.visit.request.Ahead, s.now))
+	}
+}
+
+// leavesFor reports whether the request goes as a guest to a target that it is bound or directed to.
+func (s *selection) leavesFor(t *Table, target *Target, binding homes.Binding) bool {
+	if s.visit.request == nil || target == nil || t.order == nil {
+		return false
+	}
+	s.visit.request.Reset()
+	trip := t.order.roundTrips[target.Backend.Region]
+	return trip > 0 && s.weighHome(target, binding, trip)
+}
+
+// leavesForRegion is leavesFor for a request that is directed to a region.
+func (s *selection) leavesForRegion(t *Table, g *regionGroup) bool {
+	if s.visit.request == nil {
+		return false
+	}
+	target, binding := s.bestForGuest(g)
+	return s.leavesFor(t, target, binding)
+}
+
+// guestChoice returns the choice of a request that leaves. It reserves nothing, and the home counts the pick.
+func (s *selection) guestChoice(t *Table, q *Query) Choice {
+	target, guest := s.visit.target, s.homes.Send(s.visit.request, s.now)
+	guest.Bind(s.visit.binding)
+	tier, _ := t.regionScore(t.placeOf(q), target.Backend.Region, t.Snapshot.Positions[target.Backend.Region])
+	return Choice{Backend: target.Slot.copyOf(target.Backend), Slot: target.Slot, Tier: tier, Reason: tierReasons[tier], Guest: guest}
+}
+
+// Admitted returns the choice of a guest with the backend that its home has chosen. If this POP does not know
+// that backend yet, the choice stays as it is.
+func (r *Router) Admitted(c Choice, backend string) Choice {
+	t := r.table.Load()
+	i, exists := t.layout.index(backend)
+	if !exists || backend == c.Backend.ID {
+		return c
+	}
+	c.Slot = t.layout.slots[i]
+	c.Backend = c.Slot.copyOf(&t.Snapshot.Backends[i])
+	if c.Reason == ReasonAffinity {
+		c.Reason, c.Spilled = tierReasons[c.Tier], true
+	}
+	return c
+}
+
+// TakesGuests reports whether the requests of other POPs may wait here for an app.
+func (r *Router) TakesGuests(app string) bool { return r.table.Load().isRegional(app) }
+
+// explainVisit adds to e what a request with the option regional_queues does about the far regions. It returns the
+// target for which the request leaves, or nil.
+func (s *selection) explainVisit(e *Explanation) *Target {
+	request := s.visit.request
+	if request.Stays() {
+		e.Travel = "A request waits for a slot in this region, because no other region would respond sooner."
+	}
+	if !request.Leaves() {
+		return nil
+	}
+	home, wait := request.Preview()
+	e.Home, e.HomeWait = home, wait.Milliseconds()
+	e.Travel = fmt.Sprintf("A request takes its slot at POP %s, and is expected to wait %d ms there.", home, e.HomeWait)
+	if s.visit.binding == homes.Unbound {
+		e.Travel += " That POP chooses among the backends of its region."
+	}
+	return s.visit.target
+}

@@ -1,0 +1,194 @@
+package route
+
+import (
+	"maps"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/homes"
+	"github.com/edgeproxy/edgeproxy/internal/ways"
+	"github.com/edgeproxy/edgeproxy/mesh"
+)
+
+// This file applies package homes to reports and to the division of limits, and guests.go applies it to picks.
+
+const (
+	homeTopic = "home" // of the notes with an app and a homes.Load
+	// maxRegionalApps is the number of apps for which the option regional_queues has an effect.
+	maxRegionalApps = 64
+	// A change of load is reported early if requests hold their slots for newsHold. Otherwise it is outdated on arrival.
+	newsHold = 4 * UrgentEvery
+)
+
+// regionalApps returns the sorted apps that take guests.
+func regionalApps(snap *mesh.Snapshot) []string {
+	apps := ways.RegionalApps(snap)
+	return apps[:min(len(apps), maxRegionalApps)]
+}
+
+// isRegional reports whether an app takes guests.
+func (t *Table) isRegional(app string) bool {
+	_, found := slices.BinarySearch(t.regional, app)
+	return found && !t.isByDistance
+}
+
+// regionalSlots returns the slots of the limited backends of all apps that take guests.
+func (t *Table) regionalSlots() (slots []*Slot) {
+	for _, app := range t.regional {
+		t.hasTarget(app, func(target *Target) bool {
+			if target.hardLimit > 0 {
+				slots = append(slots, target.Slot)
+			}
+			return false
+		})
+	}
+	return slots
+}
+
+// UseCarriers makes picks choose among the homes of a region in this order. Call it before the first pick.
+func (e *estimate) UseCarriers(c homes.Carriers) { e.homes.Carriers = c }
+
+// RefuseGuests makes reports say that this POP is no home, or ends that.
+func (e *estimate) RefuseGuests(refuses bool) { e.refusesGuests.Store(refuses) }
+
+// homeShare is what a role means for the picks of this POP at one backend.
+type homeShare struct {
+	abstains  atomic.Bool
+	inherited atomic.Uint64 // a homes.Inheritance
+	role      homes.Role    // guarded by estimate.mu
+}
+
+func (h *homeShare) set(abstains bool, inherited homes.Inheritance) {
+	h.abstains.Store(abstains)
+	h.inherited.Store(uint64(inherited))
+}
+
+// homeReport has this POP's loads on the apps that take guests. Guarded by Reporter.mu.
+type homeReport struct {
+	measured, sent map[string]homes.Load // by app
+	at             time.Time             // of measured
+}
+
+// measureHomesLocked takes the loads for the next report, and renews this POP's roles.
+func (e *estimate) measureHomesLocked(h *homeReport, t *Table, d *division) {
+	if len(t.regional) > 0 || h.measured != nil {
+		var loads map[string]homes.Load
+		if len(d.peers) > 0 && len(t.regional) > 0 && !t.isByDistance {
+			loads = make(map[string]homes.Load, len(t.regional))
+			for _, app := range t.regional {
+				loads[app] = homes.Measure(e.homeLoad(t, d, app), h.measured[app], d.now.Sub(h.at))
+			}
+		}
+		h.measured, h.at = loads, d.now
+		e.homes.SetOwn(loads)
+	}
+	for _, s := range d.slots {
+		own, isReported := h.measured[s.app]
+		isHome := func(p *peer) bool { return p.homeLoads[s.app].IsHomeOf(s.region) }
+		s.share.home.role.Renew(own.IsHomeOf(s.region), isReported && slices.ContainsFunc(d.peers, isHome), d.now)
+	}
+}
+
+// homeLoad returns the present load on an app's working backends in this POP's region.
+func (e *estimate) homeLoad(t *Table, d *division, app string) homes.Load {
+	l := homes.Load{Region: t.Snapshot.Self.Region}
+	p := t.apps[app]
+	if p == nil || p.byRegion[l.Region] == nil {
+		return l
+	}
+	s, allTakeGuests := selection{now: d.now, trustDownBefore: p.trustDownBefore.Load()}, true
+	var holds, measured int64
+	for _, target := range p.byRegion[l.Region].targets {
+		if s.unavailable(target.Slot) {
+			continue
+		}
+		allTakeGuests = allTakeGuests && ways.TakesGuests(target.Backend)
+		l.Slots, l.Busy = l.Slots+target.hardLimit, l.Busy+target.Slot.Connections()
+		l.Foreign += d.foreignConnections(target.Backend)
+		if hold := target.Slot.readUsage().meanHold.Load(); hold > 0 {
+			holds, measured = holds+hold, measured+1
+		}
+	}
+	l.Hold, l.Waiting = time.Duration(holds/max(measured, 1)), int64(e.waitlist.Length(app))
+	l.IsHome = l.Slots > 0 && allTakeGuests && !e.refusesGuests.Load()
+	return l
+}
+
+// foreignConnections returns the slots of a backend that peers hold without having them in their homes.Load.
+func (d *division) foreignConnections(b *mesh.Backend) (n int64) {
+	for _, p := range d.peers {
+		if p.homeLoads[b.App].Region != b.Region {
+			n += p.counts[b.ID]
+		}
+	}
+	return n
+}
+
+// hasNews reports whether the other POPs should hear of the measured loads before the next regular report.
+func (h *homeReport) hasNews() bool {
+	for app, l := range h.measured {
+		last := h.sent[app]
+		hasChanged := l.Busy+l.Waiting+l.Foreign != last.Busy+last.Waiting+last.Foreign
+		if l.IsHome != last.IsHome || hasChanged && l.Hold >= newsHold {
+			return true
+		}
+	}
+	return false
+}
+
+// notes returns the measured loads, and records them as sent.
+func (h *homeReport) notes() (notes []Note) {
+	h.sent = h.measured
+	for _, app := range slices.Sorted(maps.Keys(h.sent)) {
+		notes = append(notes, Note{app, h.sent[app].String()})
+	}
+	return notes
+}
+
+// homeLoadsIn returns the loads among the notes of a report, by app.
+func homeLoadsIn(notes Notes) map[string]homes.Load {
+	if len(notes[homeTopic]) == 0 {
+		return nil
+	}
+	loads := map[string]homes.Load{}
+	for _, note := range notes[homeTopic] {
+		if l, ok := homes.ParseLoad(note.Text); ok && len(loads) < maxRegionalApps {
+			loads[note.App] = l
+		}
+	}
+	return loads
+}
+
+// abstains reports whether this POP can rely on a peer to take no slot of the backend without a claim.
+func (d *division) abstains(p *peer, s limitedSlot) bool {
+	l, isReported := p.homeLoads[s.app]
+	return isReported && !l.IsHomeOf(s.region) && s.share.home.role.Inherits(d.now)
+}
+
+// needsAnswer reports whether a claim of this POP waits for a peer. One that abstains learns of it in the answer to its own.
+func (d *division) needsAnswer(p *peer, s limitedSlot) bool {
+	return !d.abstains(p, s) || p.claims[s.ID] > 0 || p.counts[s.ID] > 0
+}
+
+// heirs has the ranks of the homes of one backend, and those of the POPs whose shares they inherit.
+type heirs struct{ homes, abstainers []int }
+
+// heirsAt returns the heirs at a backend. There are none unless this POP inherits there.
+func (d *division) heirsAt(s limitedSlot) (ranks heirs) {
+	if !s.share.home.role.Inherits(d.now) {
+		return ranks
+	}
+	ranks.homes = []int{d.ownRank(s)}
+	for i, p := range d.peers {
+		if d.abstains(p, s) {
+			ranks.abstainers = append(ranks.abstainers, d.peerRank(s, i))
+		} else if p.homeLoads[s.app].IsHomeOf(s.region) {
+			ranks.homes = append(ranks.homes, d.peerRank(s, i))
+		}
+	}
+	slices.Sort(ranks.homes)
+	return ranks
+}
+
+func (s heirs) of(rank int) homes.Inheritance { return homes.Inherit(rank, s.homes, s.abstainers) }
