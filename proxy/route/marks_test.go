@@ -14,17 +14,17 @@ func (r *Router) failConnects(id string, n int) {
 	}
 }
 
-// setMark has a function for each row of the manual's table. It marks the backend web-1 as its detector would.
+// setMark has a function for each row of the manual's table, or for each of its causes. It marks the backend web-1 as its detector would.
 var setMark = map[string]func(*Router){
-	"none":           func(*Router) {},
-	"down":           func(r *Router) { r.Judge([]HealthStatus{{Backend: "web-1", Down: true}}, noon) },
-	"failed connect": func(r *Router) { r.failConnects("web-1", 1) },
-	"ejected":        func(r *Router) { r.failConnects("web-1", ejectAfter) },
-	"outlier":        func(r *Router) { r.EjectOutlier(r.table.Load().target("web-1").Backend, noon) },
-	"ends early":     func(r *Router) { r.setTrials(r.Slots.Get("web-1"), trialShare) },
-	"broken":         func(r *Router) { r.SetBroken("web-1", true) },
-	"hollow":         func(r *Router) { r.Slots.Inherit("web-1", 1); r.makeHollow("web-1") },
-	"deserted":       func(r *Router) { r.makeHollow("web-1") },
+	"none":                 func(*Router) {},
+	"down":                 func(r *Router) { r.Judge([]HealthStatus{{Backend: "web-1", Down: true}}, noon) },
+	"failed connect":       func(r *Router) { r.failConnects("web-1", 1) },
+	"ejected":              func(r *Router) { r.failConnects("web-1", ejectAfter) },
+	"outlier":              func(r *Router) { r.EjectOutlier(r.table.Load().target("web-1").Backend, noon) },
+	"on trial: ends early": func(r *Router) { r.setTrials(r.Slots.Get("web-1"), trialShare) },
+	"on trial: broken":     func(r *Router) { r.SetBroken("web-1", true) },
+	"hollow":               func(r *Router) { r.Slots.Inherit("web-1", 1); r.makeHollow("web-1") },
+	"deserted":             func(r *Router) { r.makeHollow("web-1") },
 }
 
 // decisionsWith returns the cells of the manual's table for one mark.
@@ -44,9 +44,13 @@ func decisionsWith(t *testing.T, mark func(*Router)) []string {
 		"`" + state + "`",
 		r.clientsOf("web-1"),
 		word[r.HasWitness(other, noon)],
-		word[!r.MayEjectOutlier(other, noon)],
 		word[r.MayWait(webClient, noon)],
-		word[r.Standing("web", "", noon) != standing],
+	}
+	if counts := !r.MayEjectOutlier(other, noon); counts != (state == "ejected") {
+		t.Errorf("in the state %s, it counts towards the ejected half: %v", state, counts)
+	}
+	if shortens := r.Standing("web", "", noon) != standing; shortens != (state == "ejected" || state == "down") {
+		t.Errorf("in the state %s, it shortens the DNS TTL: %v", state, shortens)
 	}
 	r.Judge([]HealthStatus{{Backend: "web-2", Down: true}}, noon)
 	return append(cells, word[r.AppFor(webClient, Only{}, nil, noon) == "sorry"])
@@ -77,6 +81,7 @@ func TestMarksDecideAsTheManualSays(t *testing.T) {
 		t.Fatal(err)
 	}
 	for name, mark := range setMark {
+		name, _, _ = strings.Cut(name, ":")
 		row := "| " + name + " | " + strings.Join(decisionsWith(t, mark), " | ") + " |"
 		if !strings.Contains(string(page), row) {
 			t.Errorf("the router decides as in this row, which health.md lacks:\n%s", row)

@@ -182,7 +182,7 @@ func (r *Router) standing(p *appBackends, only geo.Region, now time.Time) (sum u
 		for i := range g.targets {
 			target := &g.targets[i]
 			s := target.Slot
-			if s.is(notInDNS, now) || !target.strict && s.Connections() >= target.limit(e) {
+			if s.isOut(now) || !target.strict && s.Connections() >= target.limit(e) {
 				continue
 			}
 			sum += mix(mix(fingerprint(s.ID)) ^ fingerprint(string(target.Backend.Addr.Addr().AsSlice())) ^ uint64(target.Backend.Addr.Port()))
