@@ -74,6 +74,9 @@ func (t *Table) pickIn(q Query, only geo.Region, s *selection) (*Target, int) {
 	}
 	g := p.byRegion[only]
 	s.trustDownBefore = p.trustDownBefore.Load()
+	if s.leavesForRegion(t, g) {
+		return nil, 0
+	}
 	tier, _ := t.regionScore(t.placeOf(&q), only, g.position)
 	return g.plan.choose(s, true), tier
 }
@@ -182,7 +185,7 @@ func (r *Router) standing(p *appBackends, only geo.Region, now time.Time) (sum u
 		for i := range g.targets {
 			target := &g.targets[i]
 			s := target.Slot
-			if s.is(notInDNS, now) || !target.strict && s.Connections() >= target.limit(e) {
+			if s.isOut(now) || !target.strict && s.Connections() >= target.limit(e) {
 				continue
 			}
 			sum += mix(mix(fingerprint(s.ID)) ^ fingerprint(string(target.Backend.Addr.Addr().AsSlice())) ^ uint64(target.Backend.Addr.Port()))
