@@ -59,7 +59,8 @@ func (f *farRequests) advice(v *view) (all []api.Warning) {
 }
 
 func mayAdviseRegionalQueues(v *view, service string) bool {
-	return !hasRegionalQueues(v.snap, service) && !speaksH2C(v.snap, service) && settingAgainstGuests(v) == "" && len(v.pops.Lacking(poplist.RegionalQueues)) == 0
+	needsNoAdvice := func(s mesh.Service) bool { return s.RegionalQueues || s.HTTP == mesh.H2C }
+	return !hasOption(v.snap, service, needsNoAdvice) && settingAgainstGuests(v) == "" && len(v.pops.Lacking(poplist.RegionalQueues)) == 0
 }
 
 func (f *farRequests) readLocked(v *view) {

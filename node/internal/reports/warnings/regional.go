@@ -106,17 +106,3 @@ func backendsInUse(all iter.Seq[*mesh.Backend]) map[string][]*mesh.Backend {
 	}
 	return byApp
 }
-
-func hasRegionalQueues(snap *mesh.Snapshot, app string) bool {
-	return hasOption(snap, app, func(s mesh.Service) bool { return s.RegionalQueues })
-}
-
-func speaksH2C(snap *mesh.Snapshot, app string) bool {
-	return hasOption(snap, app, func(s mesh.Service) bool { return s.HTTP == mesh.H2C })
-}
-
-// sendsGuests reports whether the requests of a service to a far backend take their slots in that backend's region.
-func sendsGuests(v *view, service, backend string) bool {
-	b, exists := v.snap.Backend(backend)
-	return exists && ways.TakesGuests(b) && hasRegionalQueues(v.snap, service) && !speaksH2C(v.snap, service) && settingAgainstGuests(v) == ""
-}

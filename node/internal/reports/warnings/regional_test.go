@@ -5,7 +5,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/occupancy"
 	"github.com/edgeproxy/edgeproxy/internal/testaids/virtualtime"
 	"github.com/edgeproxy/edgeproxy/node/internal/members/poplist"
 	"github.com/edgeproxy/edgeproxy/node/internal/members/poptags"
@@ -140,16 +139,4 @@ func TestAdviceOfRegionalQueuesBeginsAndEnds(t *testing.T) {
 		us.setOption("services/web/regional_queues", "1")
 		expect("with the option", 0, 0, false)
 	})
-}
-
-func TestRegionalQueuesNeedNoRoomForTheRoundTrip(t *testing.T) {
-	for option, want := range map[string]string{"0": "it needs --hard 8", "1": "add a backend"} {
-		us, _ := twoPOPs()
-		us.addFarApp("http", "1.1", "regional_queues", option)
-		far := &occupancy.Far{Backend: "far", Limit: 4, Held: 300 * time.Millisecond, Travel: 150 * time.Millisecond, At: time.Now()}
-		us.facts.Requests = map[string]proxy.RequestStats{"web": {Waiting: 3, WaitingSince: time.Now().Add(-longQueue), Far: far}}
-		if got := us.textOf("requests-wait"); !strings.Contains(got, want) {
-			t.Errorf("option %s: got %q, want %q", option, got, want)
-		}
-	}
 }

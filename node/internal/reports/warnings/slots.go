@@ -33,7 +33,7 @@ func waitingRequests(v *view) (all []api.Warning) {
 
 func queueWarning(v *view, app string) api.Warning {
 	st := v.Requests[app]
-	if limit := st.Far.NeededLimit(v.now); limit > 0 && !sendsGuests(v, app, st.Far.Backend) {
+	if limit := st.Far.NeededLimit(v.now); limit > 0 {
 		const text = "%s: requests wait for a slot at POP %s, and hold it for %d ms on the way to %s; " +
 			"if that has %d workers, it needs --hard %d; if its limit already covers the round trip, add workers or a backend"
 		return api.Warning{App: app, Text: fmt.Sprintf(text, app, v.Self, st.Far.Travel.Milliseconds(), st.Far.Backend, st.Far.Limit, limit)}
