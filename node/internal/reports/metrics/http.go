@@ -23,6 +23,10 @@ var (
 	descCancelled = desc("http_cancelled_requests", "Requests whose clients have left, and that hold a slot until their backend has finished.", "app")
 	descQueueTime = desc("http_queue_seconds_total", "Time that requests have waited for a slot at a backend.", "app")
 
+	descGuests         = desc("http_guests_total", "Times that --regional-queues has sent a request to a POP of another region, to take its slot there.", "app")
+	descGuestsReturned = desc("http_guests_returned_total", "Times that such a request got no slot there: that region was full, its POP failed, or the client left.", "app")
+	descHosted         = desc("http_guests_hosted_total", "Requests of other POPs that got a slot at this POP by --regional-queues.", "app")
+
 	descGzipIn      = desc("http_compression_input_bytes_total", "Bytes of responses that the POP has compressed, before compression.", "app")
 	descGzipOut     = desc("http_compression_output_bytes_total", "Bytes of responses that the POP has compressed, after compression.", "app")
 	descGzipSkipped = desc("http_compression_skipped_total", "Always 0 since 0.5, because responses share the compressors.", "app")
@@ -60,6 +64,9 @@ func (c *collector) requests(counter func(*prometheus.Desc, float64, ...string),
 		counter(descRetries, float64(st.Retries), app)
 		counter(descLimited, float64(st.Limited), app)
 		counter(descReplays, float64(st.Replays), app)
+		counter(descGuests, float64(st.Guests), app)
+		counter(descGuestsReturned, float64(st.GuestsReturned), app)
+		counter(descHosted, float64(st.Hosted), app)
 		counter(descGzipIn, float64(st.GzipIn), app)
 		counter(descGzipOut, float64(st.GzipOut), app)
 		counter(descGzipSkipped, float64(st.GzipSkipped), app)
