@@ -102,7 +102,7 @@ func (s *selection) leavesForRegion(t *Table, g *regionGroup) bool {
 func (s *selection) guestChoice(t *Table, q *Query) Choice {
 	target, guest := s.visit.target, s.homes.Send(s.visit.request, s.now)
 	guest.Bind(s.visit.binding)
-	tier, _ := t.regionScore(t.placeOf(q), target.Backend.Region, t.Snapshot.Positions[target.Backend.Region])
+	tier := t.tierOf(q, target)
 	return Choice{Backend: target.Slot.copyOf(target.Backend), Slot: target.Slot, Tier: tier, Reason: tierReasons[tier], Guest: guest}
 }
 
@@ -125,15 +125,14 @@ func (r *Router) Admitted(c Choice, backend string) Choice {
 // TakesGuests reports whether the requests of other POPs may wait here for an app.
 func (r *Router) TakesGuests(app string) bool { return r.table.Load().isRegional(app) }
 
-// explainVisit adds to e what a request with the option regional_queues does about the far regions. It returns the
-// target for which the request leaves, or nil.
-func (s *selection) explainVisit(e *Explanation) *Target {
+// explainVisit adds to e what a request with the option regional_queues does about the far regions.
+func (s *selection) explainVisit(e *Explanation) {
 	request := s.visit.request
 	if request.Stays() {
 		e.Travel = "A request waits for a slot in this region, because no other region would respond sooner."
 	}
 	if !request.Leaves() {
-		return nil
+		return
 	}
 	home, wait := request.Preview()
 	e.Home, e.HomeWait = home, wait.Milliseconds()
@@ -141,5 +140,4 @@ func (s *selection) explainVisit(e *Explanation) *Target {
 	if s.visit.binding == homes.Unbound {
 		e.Travel += " That POP chooses among the backends of its region."
 	}
-	return s.visit.target
 }

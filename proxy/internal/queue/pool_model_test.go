@@ -32,6 +32,9 @@ type pool struct {
 	apart        time.Duration // the round trip between two regions
 	isUnmeasured bool          // the POPs do not know that round trip, so they send requests on at once, as 1.0 does
 	queueTimeout time.Duration // 0: 30 s
+	isRegional   bool          // the service has the option regional_queues
+	switchEvery  time.Duration // the option is turned on and off at this interval, at each POP at another moment
+	popsOf10     int           // so many POPs, the last ones, do not know the option
 
 	requests int           // for each seed
 	work     time.Duration // of the shortest request; the longest takes ten times as long
@@ -48,6 +51,7 @@ type poolResult struct {
 	waits                       []time.Duration // sorted
 	refused, overLimit, reports int
 	travelled                   int           // requests that another region has served
+	guests                      int           // those of them that took their slots there
 	entries                     int           // counts, rates and notes in all reports
 	popTime                     time.Duration // for which all POPs together have run
 }
@@ -68,8 +72,8 @@ func (r poolResult) reportRate() float64 { return float64(r.reports) / r.popTime
 func (r poolResult) entryRate() float64 { return float64(r.entries) / r.popTime.Seconds() }
 
 func (r poolResult) String() string {
-	return fmt.Sprintf("mean %d ms, p99 %d ms; of %d requests, %d refused, %d over the limit and %d far; %.0f reports with %.0f entries a second",
-		r.mean().Milliseconds(), r.p99().Milliseconds(), len(r.waits), r.refused, r.overLimit, r.travelled, r.reportRate(), r.entryRate())
+	return fmt.Sprintf("mean %d ms, p99 %d ms; of %d requests, %d refused, %d over the limit and %d far, with %d guests; %.0f reports with %.0f entries a second",
+		r.mean().Milliseconds(), r.p99().Milliseconds(), len(r.waits), r.refused, r.overLimit, r.travelled, r.guests, r.reportRate(), r.entryRate())
 }
 
 // measure plays one trace for each seed. A trace does not depend on the number of POPs.
@@ -111,6 +115,7 @@ func (p pool) roundTrips(pop int) map[geo.Region]time.Duration {
 // poolMesh is a running pool, with the real routers and queues.
 type poolMesh struct {
 	pool
+	rows    mesh.Rows
 	routers []*route.Router
 	queues  []queue.Set
 	working map[string]chan struct{} // by backend; has an element for each busy worker
@@ -137,11 +142,12 @@ func (p pool) start(t *testing.T, result *poolResult) *poolMesh {
 	for i := range 3 * p.sideApps {
 		rows.Backends = append(rows.Backends, []any{fmt.Sprint("side-", i), fmt.Sprint("side-", i/3), string(p.regionOf(i)), "192.0.2.2", int64(80 + i), nil, nil, int64(100), nil, nil})
 	}
+	m.rows = rows
 	for i := range p.pops {
 		router := route.NewRouter(route.NewAffinity(0, 0))
-		router.Update(mesh.NewSnapshot(mesh.POP{Node: fmt.Sprint("pop-", i), Region: p.regionOf(i)}, rows, nil), time.Now())
-		router.SetRoundTrips(p.roundTrips(i))
 		m.routers, m.queues[i].Finder = append(m.routers, router), search.NewFinder(router)
+		m.setOption(i, p.isRegional)
+		router.SetRoundTrips(p.roundTrips(i))
 	}
 	t.Cleanup(m.tasks.Wait)
 	for i := 0; i < p.pops && p.pops > 1; i++ {
@@ -149,6 +155,12 @@ func (p pool) start(t *testing.T, result *poolResult) *poolMesh {
 		time.Sleep(rand.N(route.ReportEvery))
 	}
 	time.Sleep(time.Second)
+	if p.isRegional {
+		time.Sleep(2 * time.Second) // until the homes inherit
+	}
+	if p.switchEvery > 0 {
+		m.tasks.Go(func() { m.switchOption(t.Context()) })
+	}
 	return m
 }
 
@@ -211,22 +223,38 @@ func notesOf09(notes route.Notes) route.Notes {
 
 func scale(d time.Duration, factor float64) time.Duration { return time.Duration(float64(d) * factor) }
 
-// play sends requests with Poisson arrivals, whose work has a bounded Pareto distribution. It returns after the last response.
-func (m *poolMesh) play(ctx context.Context, seed uint64) {
+// arrival is a request of a trace.
+type arrival struct {
+	at, work time.Duration
+	pop      int
+}
+
+// trace returns requests with Poisson arrivals, whose work has a bounded Pareto distribution.
+func (p pool) trace(seed uint64) (all []arrival) {
 	const shape, meanWork = 1.1, 2.458 // of that distribution from 1 to 10
-	var clients sync.WaitGroup
 	dice := rand.New(rand.NewPCG(seed, 2))
+	var r arrival
+	for range p.requests {
+		r.at += scale(p.work, dice.ExpFloat64()*meanWork/p.busyWorkers())
+		r.work = scale(p.work, math.Pow(1-dice.Float64()*(1-math.Pow(0.1, shape)), -1/shape))
+		if r.pop = p.popAt(dice.Float64()); dice.Float64() < p.atFirst {
+			r.pop = 0
+		}
+		all = append(all, r)
+	}
+	return all
+}
+
+// play sends the requests of a trace, and returns after the last response.
+func (m *poolMesh) play(ctx context.Context, seed uint64) {
+	var clients sync.WaitGroup
 	sideLoad, stop := context.WithCancel(ctx)
 	defer stop()
 	m.tasks.Go(func() { m.playSideApps(sideLoad, seed) })
-	for range m.requests {
-		time.Sleep(scale(m.work, dice.ExpFloat64()*meanWork/m.busyWorkers()))
-		work := scale(m.work, math.Pow(1-dice.Float64()*(1-math.Pow(0.1, shape)), -1/shape))
-		pop := m.popAt(dice.Float64())
-		if dice.Float64() < m.atFirst {
-			pop = 0
-		}
-		clients.Go(func() { m.request(ctx, pop, work) })
+	began := time.Now()
+	for _, r := range m.trace(seed) {
+		time.Sleep(time.Until(began.Add(r.at)))
+		clients.Go(func() { m.request(ctx, r.pop, r.work) })
 	}
 	clients.Wait()
 }
@@ -275,35 +303,46 @@ func (m *poolMesh) playSideApps(ctx context.Context, seed uint64) {
 
 // request sends one request through a POP, and returns its whole time less its work: the waits there and at its backend, and its travel.
 func (m *poolMesh) request(ctx context.Context, pop int, work time.Duration) time.Duration {
-	var s search.Search
-	queues, now := &m.queues[pop], time.Now()
-	goal := &search.Goal{Kind: search.Request, Query: route.Query{App: "web"}, Unbound: true, Attempts: 2, Since: now, Deadline: now.Add(cmp.Or(m.queueTimeout, 30*time.Second))}
+	began := time.Now()
+	goal := &search.Goal{Kind: search.Request, Query: route.Query{App: "web"}, Unbound: true, Attempts: 2, Since: began, Deadline: began.Add(cmp.Or(m.queueTimeout, 30*time.Second))}
 	if pop == m.pops-1 && m.lastHasNoQueue {
-		goal.Deadline = now
+		goal.Deadline = began
 	}
-	step := queues.Next(&s, goal, now)
-	if step.IsWait() {
-		step = queues.Await(ctx, &s, goal, step)
+	goal.MayBeGuest = m.routers[pop].Snapshot().Service("web").RegionalQueues
+	choice := m.reserve(ctx, pop, goal)
+	for choice.Guest != nil && !m.visit(ctx, choice.Guest, goal, work) {
+		choice = m.reserve(ctx, pop, goal)
 	}
-	s.End(queues.Finder)
-	waited := time.Since(now)
-	if step.Action == search.Connect {
-		way := m.oneWay(m.regionOf(pop), step.Choice.Backend.Region)
+	if choice.Backend != nil && choice.Guest == nil {
+		way := m.oneWay(m.regionOf(pop), choice.Backend.Region)
 		time.Sleep(way)
-		held := m.serve(step.Choice.Backend.ID, work) + 2*way
+		held := m.serve(choice.Backend.ID, work) + 2*way
 		time.Sleep(way)
-		queues.Release(step.Choice, held)
-		waited += held - work
+		m.queues[pop].Release(choice, held)
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.result.waits = append(m.result.waits, waited)
-	if step.Action != search.Connect {
+	waited := time.Since(began) - work
+	if choice.Backend == nil {
+		waited += work
 		m.result.refused++
-	} else if step.Choice.Backend.Region != m.regionOf(pop) {
+	} else if choice.Backend.Region != m.regionOf(pop) {
 		m.result.travelled++
 	}
+	m.result.waits = append(m.result.waits, waited)
 	return waited
+}
+
+// reserve returns a choice without a backend if the request has got no slot.
+func (m *poolMesh) reserve(ctx context.Context, pop int, goal *search.Goal) route.Choice {
+	var s search.Search
+	queues := &m.queues[pop]
+	defer s.End(queues.Finder)
+	step := queues.Next(&s, goal, time.Now())
+	if step.IsWait() {
+		step = queues.Await(ctx, &s, goal, step)
+	}
+	return step.Choice
 }
 
 // serve waits for a worker of the backend and for its work, and returns the time of both.
