@@ -27,7 +27,7 @@ const (
 func TestWorkersGuide(t *testing.T) {
 	needs.Declare(t, needs.Root, needsGunicorn, needs.Debian("iproute2", "nftables"))
 	m := newJobMesh(t)
-	blue, green := m.startWorker("3000"), m.startWorker("3001")
+	blue, green := m.startWorker(0, "3000"), m.startWorker(0, "3001")
 	m.follow(harness.ReadSteps(t, workersGuide, "Add a worker"))
 	m.pops[0].MustRun(t, "service", "set", "jobs", "--health-check", quickCheck, "--end-connections", "drained")
 	team := m.addAlert()
@@ -60,12 +60,34 @@ func TestWorkersGuide(t *testing.T) {
 	harness.WaitForStateOnAll(t, harness.WaitTimeout, m.pops, "jobs@"+m.network.Addr(0), "up")
 }
 
-// jobMesh is three POPs, each in its own network. The workers are beside the first.
+// TestWorkersGuideInRegions sends a job from a POP with a busy worker to the worker of a far one.
+func TestWorkersGuideInRegions(t *testing.T) {
+	needs.Declare(t, needs.Root, needsGunicorn, needs.Debian("iproute2", "nftables"))
+	m := newFarJobMesh(t)
+	near, far := m.startWorker(0, "3000"), m.startWorker(1, "3000")
+	m.follow(harness.ReadSteps(t, workersGuide, "Add a worker"))
+	m.submit(0, "first")
+	m.pops[0].WaitFor(t, func() error { return near.CheckLine("/first") })
+
+	steps := harness.ReadSteps(t, workersGuide, "Workers in several regions")
+	m.follow(steps[:len(steps)-1])
+	m.submit(0, "guest")
+	m.pops[1].WaitFor(t, func() error { return far.CheckLine("/guest") })
+	m.finish(m.jobs...)
+	m.follow(steps[len(steps)-1:])
+	sent, hosted := m.pops[0].Metric(t, "edgeproxy_http_guests_total", `app="jobs"`), m.pops[1].Metric(t, "edgeproxy_http_guests_hosted_total", `app="jobs"`)
+	if sent != 1 || hosted != 1 {
+		t.Errorf("the metrics count %v guests at eu and %v at us, want 1 at each", sent, hosted)
+	}
+}
+
+// jobMesh is some POPs, each in its own network.
 type jobMesh struct {
 	t       *testing.T
 	pops    []*harness.POP
-	network *harness.Network
-	dir     string // has a file for each job that may end
+	hosts   []string         // of pops
+	network *harness.Network // nil if the POPs are far apart
+	dir     string           // has a file for each job that may end
 	jobs    []string
 	clients sync.WaitGroup
 }
@@ -76,29 +98,52 @@ func newJobMesh(t *testing.T) *jobMesh {
 		harness.Overwrite(t, harness.UseOnlyHostsFile(t, p), []byte(network.Addr(0)+" worker\n"))
 	}
 	mesh.Start(t)
-	m := &jobMesh{t: t, pops: mesh.POPs, network: network, dir: t.TempDir()}
+	m := &jobMesh{t: t, pops: mesh.POPs, hosts: []string{network.Addr(0), network.Addr(1), network.Addr(2)}, network: network, dir: t.TempDir()}
 	t.Cleanup(m.clients.Wait)
 	return m
 }
 
-// shell returns a command on the machine of the first POP.
-func (m *jobMesh) shell(command string) *exec.Cmd {
-	return exec.Command("ip", "netns", "exec", m.pops[0].Netns, "sh", "-ec", "exec "+command)
+// newFarJobMesh returns the POPs eu and us, 150 ms apart.
+func newFarJobMesh(t *testing.T) *jobMesh {
+	network, mesh := harness.NewNamespaces(t, harness.SeedOf(t), false), harness.PlanMesh(t, 2, harness.LongConnectTimeout)
+	network.Env = []string{"EDGEPROXY_PROXY_PROTOCOL=off"}
+	m := &jobMesh{t: t, pops: mesh.POPs, dir: t.TempDir()}
+	for i, name := range []string{"eu", "us"} {
+		p := mesh.POPs[i]
+		network.Place(p)
+		p.SetEnv("EDGEPROXY_NODE_ID", name)
+		p.SetEnv("EDGEPROXY_REGION", name)
+		host, _, _ := strings.Cut(p.Setting("EDGEPROXY_LISTEN_ADDR"), ":")
+		m.hosts = append(m.hosts, host)
+	}
+	network.SetRoundTrip(0, 1, 150*time.Millisecond)
+	mesh.Start(t)
+	t.Cleanup(m.clients.Wait)
+	return m
 }
 
-func (m *jobMesh) startWorker(port string) *harness.LogBuffer {
+// shell returns a command on the machine of a POP.
+func (m *jobMesh) shell(pop int, command string) *exec.Cmd {
+	return exec.Command("ip", "netns", "exec", m.pops[pop].Netns, "sh", "-ec", "exec "+command)
+}
+
+func (m *jobMesh) startWorker(pop int, port string) *harness.LogBuffer {
 	const gunicorn = "env PYTHONDONTWRITEBYTECODE=1 gunicorn --workers 1 --timeout 600 --chdir testdata jobs:application --bind 0.0.0.0:"
-	log := harness.StartServer(m.t, m.shell(gunicorn+port))
+	log := harness.StartServer(m.t, m.shell(pop, gunicorn+port))
 	m.t.Cleanup(func() { m.finish(m.jobs...) })
 	m.pops[0].WaitFor(m.t, func() error { return log.CheckLine("Booting worker") })
 	return log
 }
 
+// follow runs each step at the first POP, or for the prompt "us" at the second. It repeats one until it has the guide's output.
 func (m *jobMesh) follow(steps []harness.GuideStep) {
 	for _, step := range steps {
-		cmd := m.shell(strings.Replace(step.Command, "sudo edgeproxy", harness.Binary, 1))
-		cmd.Env = m.pops[0].Env
-		mustRun(m.t, cmd)
+		pop := map[string]int{"us": 1}[step.Machine]
+		m.pops[pop].WaitFor(m.t, func() error {
+			cmd := m.shell(pop, strings.Replace(step.Command, "sudo edgeproxy", harness.Binary, 1))
+			cmd.Env = m.pops[pop].Env
+			return harness.CheckOutput(mustRun(m.t, cmd), step.Output)
+		})
 	}
 }
 
@@ -127,7 +172,7 @@ func (m *jobMesh) fill(worker *harness.LogBuffer, running, queued string) {
 func (m *jobMesh) submit(pop int, job string) {
 	m.jobs = append(m.jobs, job)
 	ctx, cancel := context.WithTimeout(m.t.Context(), 5*harness.WaitTimeout)
-	url, file := "http://"+m.network.Addr(pop)+":8000/run", filepath.Join(m.dir, job)
+	url, file := "http://"+m.hosts[pop]+":8000/run", filepath.Join(m.dir, job)
 	req, _ := http.NewRequestWithContext(ctx, http.MethodPost, url, strings.NewReader(file)) // the URL is valid
 	m.clients.Go(func() {
 		defer cancel()
