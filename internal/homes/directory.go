@@ -81,10 +81,11 @@ func (d *Directory) Own(app string, ahead int, now time.Time) Outlook {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	own := d.own[app]
-	o := Outlook{slots: float64(own.Slots), hold: own.Hold, requests: float64(own.Slots) + float64(ahead)}
+	o := Outlook{slots: float64(own.Slots), hold: own.Hold, mean: own.Mean + float64(own.Foreign), requests: float64(own.Slots) + float64(ahead)}
 	for _, p := range d.peers {
 		if l, ok := p.loadIn(place{app, own.Region}, now); ok {
 			o.requests += float64(min(l.Waiting, int64(ahead)+1))
+			o.mean += l.Mean
 		}
 	}
 	return o
@@ -95,7 +96,7 @@ func (d *Directory) Outlook(app string, region geo.Region, trip time.Duration, n
 	order := d.carriersOf(region)
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	o := Outlook{Trip: trip, place: place{app, region}}
+	o := Outlook{trip: trip, place: place{app, region}}
 	if o.home = d.homeLocked(o.place, order, now); o.home == "" {
 		return o, false
 	}
@@ -147,10 +148,7 @@ func (d *Directory) Send(r *Request, now time.Time) *Guest {
 	defer d.mu.Unlock()
 	to := r.best
 	if sent := d.unreported[to.place]; len(sent) < maxUnreported {
-		d.unreported[to.place] = append(sent, now.Add(to.Trip/2))
+		d.unreported[to.place] = append(sent, now.Add(to.trip/2))
 	}
-	return &Guest{Home: to.home, Trip: to.Trip, Stay: r.stay(), directory: d}
+	return &Guest{Home: to.home, Trip: to.trip, stay: r.stay(), directory: d}
 }
-
-// Preview returns the home of a request that leaves, and the wait that it expects there.
-func (r *Request) Preview() (home string, wait time.Duration) { return r.best.home, r.wait(r.best) }

@@ -4,14 +4,15 @@
 // A request that leaves is a guest. It takes no slot at its own POP. A POP of the backend's region, its home, queues and
 // counts it like an own request. So no slot is held during travel, and no claim has to cross between regions.
 //
-//	load := meter.Measure(own, now)         // each POP, for each report
-//	directory.Learn(pop, at, loads)         // each report, also the own one
+//	directory.SetOwn(loads)         // before each report; see Measure
+//	directory.Learn(pop, at, loads) // from the report of another POP
 //
-//	request.Stay(directory.Own(app, region, now))                   // a pick that has found its region full
-//	outlook, ok := directory.Outlook(app, farRegion, trip, now)
-//	request.Consider(outlook)
+//	request.Stay(directory.Own(app, ahead, now), unused) // a pick that has found its region full
+//	if outlook, ok := directory.Outlook(app, farRegion, trip, now); ok {
+//		request.Consider(outlook)
+//	}
 //	if request.Leaves() {
-//		guest := directory.Send(&request, now)
+//		guest := directory.Send(request, now)
 //	}
 //
 // Role says which POPs take the free slots of a backend. Package route applies all this to picks and reports, and

@@ -27,11 +27,11 @@ const (
 type Guest struct {
 	Home    string        // the name of that POP
 	Trip    time.Duration // the round trip to it
-	Stay    time.Duration // the longest wait there
 	Binding Binding
 
 	directory *Directory
-	dueAt     time.Time // of the home's acknowledgement
+	stay      time.Duration // see Request.stay
+	dueAt     time.Time     // of the home's acknowledgement
 }
 
 // Bind sets the guest's binding. g may be nil.
@@ -44,9 +44,9 @@ func (g *Guest) Bind(b Binding) {
 // MaxWait returns the time after which the home sends the guest back.
 func (g *Guest) MaxWait() time.Duration {
 	if g.Binding == Named {
-		return min(g.Stay, namedStay)
+		return min(g.stay, namedStay)
 	}
-	return g.Stay
+	return g.stay
 }
 
 // way is the state of the link to a home. A write that enters a broken link can neither be served nor be repeated. So no

@@ -48,7 +48,7 @@ func ParseLoad(text string) (l Load, ok bool) {
 	return l, err == nil && isInRange && (l.Slots > 0 || !l.IsHome)
 }
 
-// Measure completes a load with its mean. last is the result of the call before, at the time since ago.
+// Measure completes a load with its mean. last is the result of the call before, and since is its age.
 func Measure(l, last Load, since time.Duration) Load {
 	weight := -math.Expm1(-max(0, since.Seconds()) / meanTime.Seconds())
 	l.Mean = last.Mean + weight*(float64(last.Busy+last.Waiting)-last.Mean)
@@ -60,14 +60,13 @@ func Measure(l, last Load, since time.Duration) Load {
 
 // Outlook is what a request can expect of a region.
 type Outlook struct {
-	Trip time.Duration // the round trip to it
-
 	place    place
-	home     string // "" for the request's own region
+	trip     time.Duration // the round trip to it
+	home     string        // "" for the request's own region
 	slots    float64
 	hold     time.Duration
 	requests float64 // that hold a slot or wait for one when the request arrives
-	mean     float64
+	mean     float64 // of requests
 }
 
 // age advances the outlook by a time of which nothing is known. A queue shrinks by the slots that the region usually has

@@ -58,7 +58,7 @@ func (s *selection) weighHome(t *Target, binding homes.Binding, trip time.Durati
 func (s *selection) bestForGuest(g *regionGroup) (best *Target, binding homes.Binding) {
 	for t := range sample(g.targets, s.random) {
 		switch {
-		case !wasTried(t.Slot, s.tried) && !s.unavailable(t.Slot):
+		case s.mayUse(t):
 			if best == nil || t.connections(s)/t.capacity < best.connections(s)/best.capacity {
 				best = t
 			}
@@ -69,14 +69,23 @@ func (s *selection) bestForGuest(g *regionGroup) (best *Target, binding homes.Bi
 	return best, binding
 }
 
+func (s *selection) mayUse(t *Target) bool {
+	return !wasTried(t.Slot, s.tried) && !s.unavailable(t.Slot)
+}
+
 // weighStay is called with a step that had no slot. If that is this POP's region, the request may wait for it.
 func (s *selection) weighStay(st *step) {
 	if s.visit.request == nil || st.trip != 0 {
 		return
 	}
-	if target, _ := s.bestForGuest(st.groups[0]); target != nil {
-		s.visit.request.Stay(s.homes.Own(target.Backend.App, s.visit.request.Ahead, s.now))
+	var app string
+	var unused int64
+	for t := range sample(st.groups[0].targets, s.random) {
+		if s.mayUse(t) {
+			app, unused = t.Backend.App, unused+max(0, t.hardLimit-t.Slot.Connections()-t.Slot.peerConnections.Load())
+		}
 	}
+	s.visit.request.Stay(s.homes.Own(app, s.visit.request.Ahead, s.now), unused)
 }
 
 // leavesFor reports whether the request goes as a guest to a target that it is bound or directed to.
