@@ -139,7 +139,7 @@ func (m *jobMesh) startWorker(pop int, port string) *harness.LogBuffer {
 func (m *jobMesh) follow(steps []harness.GuideStep) {
 	for _, step := range steps {
 		pop := map[string]int{"us": 1}[step.Machine]
-		m.pops[pop].WaitFor(m.t, func() error {
+		harness.Eventually(m.t, harness.WaitTimeout, func() error {
 			cmd := m.shell(pop, strings.Replace(step.Command, "sudo edgeproxy", harness.Binary, 1))
 			cmd.Env = m.pops[pop].Env
 			return harness.CheckOutput(mustRun(m.t, cmd), step.Output)
