@@ -28,6 +28,7 @@ type Directory struct {
 	Carriers Carriers // set it before the first use
 
 	mu         sync.Mutex
+	isFrozen   bool
 	own        map[string]Load // by app
 	peers      map[string]*peer
 	unreported map[place][]time.Time // when the guests arrive that the last report may lack
@@ -56,6 +57,9 @@ func (d *Directory) SetOwn(loads map[string]Load) {
 func (d *Directory) Learn(pop string, at time.Time, loads map[string]Load) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+	if d.isFrozen {
+		return
+	}
 	if len(loads) == 0 {
 		delete(d.peers, pop)
 		return
@@ -69,10 +73,18 @@ func (d *Directory) Learn(pop string, at time.Time, loads map[string]Load) {
 	d.peers[pop].at, d.peers[pop].loads = at, loads
 }
 
-// loadIn returns the peer's load, unless its report is too old or it is in another region.
-func (p *peer) loadIn(at place, now time.Time) (Load, bool) {
+// Freeze keeps the present homes and their last loads, for a process that gets no more reports after an upgrade. Its
+// requests have no share of the far backends, but can still be guests.
+func (d *Directory) Freeze() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.isFrozen = true
+}
+
+// loadLocked returns a peer's load, unless its report is too old or it is in another region.
+func (d *Directory) loadLocked(p *peer, at place, now time.Time) (Load, bool) {
 	l := p.loads[at.app]
-	return l, l.Region == at.region && now.Sub(p.at) <= silentAfter
+	return l, l.Region == at.region && (now.Sub(p.at) <= silentAfter || d.isFrozen)
 }
 
 // Own returns the outlook of a request that waits for this POP's region behind so many others. The POPs of a region
@@ -83,7 +95,7 @@ func (d *Directory) Own(app string, ahead int, now time.Time) Outlook {
 	own := d.own[app]
 	o := Outlook{slots: float64(own.Slots), hold: own.Hold, mean: own.Mean + float64(own.Foreign), requests: float64(own.Slots) + float64(ahead)}
 	for _, p := range d.peers {
-		if l, ok := p.loadIn(place{app, own.Region}, now); ok {
+		if l, ok := d.loadLocked(p, place{app, own.Region}, now); ok {
 			o.requests += float64(min(l.Waiting, int64(ahead)+1))
 			o.mean += l.Mean
 		}
@@ -104,7 +116,7 @@ func (d *Directory) Outlook(app string, region geo.Region, trip time.Duration, n
 	seen := home.loads[app]
 	o.slots, o.hold, o.requests, o.mean = float64(seen.Slots), seen.Hold, float64(seen.Foreign), float64(seen.Foreign)
 	for _, p := range d.peers {
-		if l, ok := p.loadIn(o.place, now); ok {
+		if l, ok := d.loadLocked(p, o.place, now); ok {
 			o.requests, o.mean = o.requests+float64(l.Busy+l.Waiting), o.mean+l.Mean
 		}
 	}
@@ -119,12 +131,10 @@ func (d *Directory) Outlook(app string, region geo.Region, trip time.Duration, n
 }
 
 func (d *Directory) carriersOf(region geo.Region) []string {
-	if d.Carriers != nil {
-		return d.Carriers.CarriersOf(region)
+	if d.Carriers == nil {
+		return nil
 	}
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	return slices.Sorted(maps.Keys(d.peers))
+	return d.Carriers.CarriersOf(region)
 }
 
 // homeLocked returns the first of the POPs that takes guests and answers them, or "".
@@ -132,9 +142,12 @@ func (d *Directory) homeLocked(at place, pops []string, now time.Time) string {
 	if _, takesPart := d.own[at.app]; !takesPart {
 		return ""
 	}
+	if d.Carriers == nil || d.isFrozen && len(pops) == 0 { // such a process has left the membership
+		pops = slices.Sorted(maps.Keys(d.peers))
+	}
 	for _, name := range pops {
 		if p := d.peers[name]; p != nil {
-			if l, ok := p.loadIn(at, now); ok && l.IsHome && p.way.isOpen(now) {
+			if l, ok := d.loadLocked(p, at, now); ok && l.IsHome && p.way.isOpen(now) {
 				return name
 			}
 		}

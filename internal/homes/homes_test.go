@@ -138,13 +138,13 @@ func TestNoGuestFollowsAnUnansweredOne(t *testing.T) {
 }
 
 func TestLoadSurvivesItsNote(t *testing.T) {
-	want := homes.Load{Region: "us-sjc", IsHome: true, Slots: 8, Hold: 740 * time.Millisecond, Foreign: 1, Busy: 7, Waiting: 12, Mean: 9.5}
+	want := homes.Load{Region: "us-sjc", IsHome: true, Sends: true, Slots: 8, Hold: 740 * time.Millisecond, Foreign: 1, Busy: 7, Waiting: 12, Mean: 9.5}
 	for _, text := range []string{want.String(), want.String() + " of a later version"} {
 		if got, ok := homes.ParseLoad(text); !ok || got != want {
 			t.Errorf("%q means %+v, %v", text, got, ok)
 		}
 	}
-	for _, text := range []string{"", "eu", "eu true 0 1 0 0 0 0", "eu true 4 1 0 -1 0 0", "eu true 4 1 0 0 0 NaN", "eu true 4 9999999999 0 0 0 0"} {
+	for _, text := range []string{"", "eu", "eu true true 0 1 0 0 0 0", "eu true true 4 1 0 -1 0 0", "eu true true 4 1 0 0 0 NaN", "eu true true 4 9999999999 0 0 0 0"} {
 		if _, ok := homes.ParseLoad(text); ok {
 			t.Errorf("%q is accepted", text)
 		}
@@ -174,14 +174,14 @@ func TestHomesInheritNoShareTwice(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		count := rapid.IntRange(2, 70).Draw(t, "POPs")
 		free := rapid.Int64Range(0, 200).Draw(t, "free")
-		heirs := slices.Sorted(slices.Values(rapid.SliceOfNDistinct(rapid.IntRange(0, count-1), 1, 2, rapid.ID).Draw(t, "homes")))
+		homeRanks := slices.Sorted(slices.Values(rapid.SliceOfNDistinct(rapid.IntRange(0, count-1), 1, 2, rapid.ID).Draw(t, "homes")))
 		knowsAll := rapid.Bool().Draw(t, "knows all")
 		var inherited, ofOthers int64
 		var taken homes.Inheritance
-		for i, home := range heirs {
+		for i, home := range homeRanks {
 			var known []int
 			for rank := range min(count, 64) {
-				if slices.Contains(heirs, rank) {
+				if slices.Contains(homeRanks, rank) {
 					continue
 				}
 				if knowsAll || rapid.Bool().Draw(t, "known") {
@@ -191,7 +191,7 @@ func TestHomesInheritNoShareTwice(t *testing.T) {
 					ofOthers += (free + int64(count-1-rank)) / int64(count)
 				}
 			}
-			ranks := homes.Inherit(home, heirs, known)
+			ranks := homes.Inherit(home, homeRanks, known)
 			if ranks&taken != 0 {
 				t.Fatalf("the ranks %b go to two homes", ranks&taken)
 			}

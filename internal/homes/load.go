@@ -21,6 +21,7 @@ const (
 type Load struct {
 	Region geo.Region
 	IsHome bool // the POP takes guests for them
+	Sends  bool // it sends guests to the homes of the app, and so abstains from their backends
 
 	Slots   int64         // of those that work
 	Hold    time.Duration // the mean time in a slot
@@ -33,15 +34,18 @@ type Load struct {
 // IsHomeOf reports whether the POP takes guests for the backends of a region.
 func (l Load) IsHomeOf(region geo.Region) bool { return l.IsHome && l.Region == region }
 
+// AbstainsIn reports whether the POP leaves the free slots of a region to its homes.
+func (l Load) AbstainsIn(region geo.Region) bool { return l.Sends && !l.IsHomeOf(region) }
+
 // String returns the text of a note.
 func (l Load) String() string {
-	return fmt.Sprintf("%s %t %d %d %d %d %d %.1f", l.Region, l.IsHome, l.Slots, l.Hold.Milliseconds(), l.Foreign, l.Busy, l.Waiting, l.Mean)
+	return fmt.Sprintf("%s %t %t %d %d %d %d %d %.1f", l.Region, l.IsHome, l.Sends, l.Slots, l.Hold.Milliseconds(), l.Foreign, l.Busy, l.Waiting, l.Mean)
 }
 
 // ParseLoad is the reverse of String. It ignores further fields, which a later version may add.
 func ParseLoad(text string) (l Load, ok bool) {
 	var millis int64
-	_, err := fmt.Sscan(text, &l.Region, &l.IsHome, &l.Slots, &millis, &l.Foreign, &l.Busy, &l.Waiting, &l.Mean)
+	_, err := fmt.Sscan(text, &l.Region, &l.IsHome, &l.Sends, &l.Slots, &millis, &l.Foreign, &l.Busy, &l.Waiting, &l.Mean)
 	l.Hold = time.Duration(max(millis, 1)) * time.Millisecond
 	least, most := min(l.Slots, millis, l.Foreign, l.Busy, l.Waiting), max(l.Slots, millis, l.Foreign, l.Busy, l.Waiting)
 	isInRange := least >= 0 && most <= maxNumber && l.Mean >= 0 && l.Mean <= maxNumber

@@ -13,8 +13,8 @@ import (
 // inherits that much later.
 const grace = 2 * time.Second
 
-// maxHeirs is the number of ranks that an Inheritance can hold. The shares of further ones can only be claimed.
-const maxHeirs = 64
+// maxRanks is the number of ranks that an Inheritance can hold. The shares of further ones can only be claimed.
+const maxRanks = 64
 
 // Role is the part of this POP in the division of one backend's limit. The zero value is that of an equal share.
 type Role struct {
@@ -22,16 +22,16 @@ type Role struct {
 	homeSince     time.Time
 }
 
-// Renew is called before each report. isHome is what that says for the backend's region. hasOtherHome is true if the
-// report has the app, and another POP is a home there.
-func (r *Role) Renew(isHome, hasOtherHome bool, now time.Time) {
+// Renew is called before each report. isHome is what that says for the backend's region. abstains is true if it
+// says that this POP abstains there, and another POP is a home.
+func (r *Role) Renew(isHome, abstains bool, now time.Time) {
 	switch {
 	case !isHome:
 		r.homeSince = time.Time{}
 	case r.homeSince.IsZero():
 		r.homeSince = now
 	}
-	if hasOtherHome && !isHome {
+	if abstains {
 		r.abstainsUntil = now.Add(grace)
 	} else if !r.Abstains(now) {
 		r.abstainsUntil = time.Time{}
@@ -41,7 +41,7 @@ func (r *Role) Renew(isHome, hasOtherHome bool, now time.Time) {
 // Abstains reports whether this POP takes no slot without a claim.
 func (r *Role) Abstains(now time.Time) bool { return now.Before(r.abstainsUntil) }
 
-// Inherits reports whether this POP can rely on the others to abstain, if they report the app and are no home of the backend.
+// Inherits reports whether this POP can rely on the others to abstain, if their reports say so.
 func (r *Role) Inherits(now time.Time) bool {
 	return !r.homeSince.IsZero() && now.Sub(r.homeSince) >= grace
 }
@@ -49,11 +49,12 @@ func (r *Role) Inherits(now time.Time) bool {
 // Inheritance is a set of ranks, whose shares one home gets beside its own.
 type Inheritance uint64
 
-// Inherit returns the part of one home. The ranks of the homes are sorted. The heir of a rank does not depend on the other
-// abstainers, so two homes that know of different ones never get the same share.
+// Inherit returns the part of one home. The ranks of the homes are sorted. The home that gets a rank does not depend on
+// the other abstainers, so two homes that know of different ones never get the same share. When a third home comes or goes,
+// they can for the moment in which only one has heard of it.
 func Inherit(home int, homes, abstainers []int) (ranks Inheritance) {
 	for _, rank := range abstainers {
-		if rank < maxHeirs && homes[rank%len(homes)] == home {
+		if rank < maxRanks && homes[rank%len(homes)] == home {
 			ranks |= 1 << rank
 		}
 	}

@@ -203,8 +203,8 @@ func (d *division) setCeiling(s limitedSlot) {
 	h.contested.Store(s.Connections()+s.peerConnections.Load() >= limit &&
 		slices.ContainsFunc(d.peers, func(p *peer) bool { return p.claims[s.ID] > p.counts[s.ID] }))
 	h.waits.isAwaited.Store(d.isAwaited(s))
-	self, heirs, abstains := d.ownRank(s), d.heirsAt(s), h.home.role.Abstains(d.now)
-	h.home.set(abstains, heirs.of(self))
+	self, ranks, abstains := d.ownRank(s), d.homeRanksAt(s), h.home.role.Abstains(d.now)
+	h.home.set(abstains, ranks.inheritedBy(self))
 	if !d.claimed[s.ID] && !d.hasSilent {
 		h.divided.Store(false)
 		return
@@ -214,11 +214,11 @@ func (d *division) setCeiling(s limitedSlot) {
 	for i, p := range d.peers {
 		rank := d.peerRank(s, i)
 		parties[rank], beforeRises[rank] = d.partyOf(p, s), p.countBeforeRise(s.ID, d.now)
-		parties[rank].inherited = heirs.of(rank)
+		parties[rank].inherited = ranks.inheritedBy(rank)
 		wanted += parties[rank].wanted
 	}
 	left := d.left(s)
-	parties[self] = party{wanted: h.settled.Load(), abstains: abstains, inherited: heirs.of(self)}
+	parties[self] = party{wanted: h.settled.Load(), abstains: abstains, inherited: ranks.inheritedBy(self)}
 	h.ceiling.Store(min(divide(limit, parties, self), leftByRises(limit, parties, beforeRises, self), left))
 	parties[self].wanted = limit
 	h.reach.Store(min(divide(limit, parties, self), left))

@@ -25,7 +25,11 @@ func (s *selection) weighHomes(st *step) *step {
 	}
 	var direct []*regionGroup
 	for _, g := range st.groups {
-		if target, binding := s.bestForGuest(g); target != nil && !s.weighHome(target, binding, st.trip) {
+		target, binding := s.bestForGuest(g)
+		if isDown := target == nil && len(g.targets) <= sampleSize; isDown {
+			continue
+		}
+		if target == nil || !s.weighHome(target, binding, st.trip) {
 			direct = append(direct, g)
 		}
 	}
@@ -56,11 +60,13 @@ func (s *selection) weighHome(t *Target, binding homes.Binding, trip time.Durati
 // bestForGuest returns the least loaded target of a region that the client may use, or nil. The home may choose another
 // one, unless this POP has left out a backend for a reason that the home may not know.
 func (s *selection) bestForGuest(g *regionGroup) (best *Target, binding homes.Binding) {
+	var lowest float64
 	for t := range sample(g.targets, s.random) {
 		switch {
 		case s.mayUse(t):
-			if best == nil || t.connections(s)/t.capacity < best.connections(s)/best.capacity {
-				best = t
+			known := t.connections(s) + float64(t.Slot.readUsage().share.home.recentGuests(s.now))
+			if load := (known + s.uniform()) / t.capacityAt(s.now); best == nil || load < lowest { // chance breaks ties
+				best, lowest = t, load
 			}
 		case !t.Slot.health.IsDown():
 			binding = homes.Named
@@ -111,6 +117,7 @@ func (s *selection) leavesForRegion(t *Table, g *regionGroup) bool {
 func (s *selection) guestChoice(t *Table, q *Query) Choice {
 	target, guest := s.visit.target, s.homes.Send(s.visit.request, s.now)
 	guest.Bind(s.visit.binding)
+	target.Slot.ensureUsage().share.home.addGuest(s.now)
 	tier := t.tierOf(q, target)
 	return Choice{Backend: target.Slot.copyOf(target.Backend), Slot: target.Slot, Tier: tier, Reason: tierReasons[tier], Guest: guest}
 }

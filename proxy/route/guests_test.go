@@ -39,6 +39,7 @@ func newRegionalMesh(options []string, ids ...string) *regionalMesh {
 		r := NewRouter(NewAffinity(time.Hour, 100))
 		r.Update(mesh.NewSnapshot(mesh.POP{Node: string(region), Region: region}, rows, nil), m.now)
 		r.SetRoundTrips(map[geo.Region]time.Duration{"eu": 90 * time.Millisecond, "us": 90 * time.Millisecond, "ap": 150 * time.Millisecond})
+		r.AcceptGuests(true)
 		m.routers[region], m.reporters[region] = r, new(Reporter)
 		m.reporters[region].Divides.Store(true)
 	}
@@ -107,7 +108,7 @@ func TestJobLeavesAFullRegionForTheNearestWithRoom(t *testing.T) {
 
 func TestRegionWithoutAHomeIsReachedDirectly(t *testing.T) {
 	for name, lose := range map[string]func(*regionalMesh){
-		"drained": func(m *regionalMesh) { m.routers["us"].RefuseGuests(true) },
+		"drained": func(m *regionalMesh) { m.routers["us"].AcceptGuests(false) },
 		"dead":    func(m *regionalMesh) { delete(m.routers, "us") },
 	} {
 		m := newRegionalMesh(nil, "web-us-1", "web-us-2", "web-us-3", "web-us-4", "web-us-5", "web-us-6", "web-ap-1")
@@ -160,4 +161,40 @@ func TestReportsHaveNoHomeWithoutTheOption(t *testing.T) {
 	if notes := eu.Whole(reporter, m.now).Notes[homeTopic]; notes != nil {
 		t.Errorf("the report has %v", notes)
 	}
+}
+
+func TestNewSessionsOfAFarPOPSpread(t *testing.T) {
+	m, got := newRegionalMesh(nil, "web-us-1", "web-us-2", "web-us-3", "web-us-4"), map[string]int{}
+	for i := range 12 {
+		q := guestQuery()
+		q.Client = netip.AddrFrom4([4]byte{192, 0, 2, byte(i)})
+		got[m.routers["eu"].PickSession(q, sticky.Session{Waits: true, ByCookie: true}, m.now, uint64(i)).Backend.ID]++
+	}
+	if len(got) != 4 || got["web-us-1"] != 3 || got["web-us-4"] != 3 {
+		t.Errorf("a burst of browsers went to %v", got)
+	}
+}
+
+func TestPOPThatSendsNoGuestsKeepsItsShare(t *testing.T) {
+	m := newRegionalMesh(nil, "web-us-1", "web-us-2", "web-us-3", "web-us-4", "web-us-5", "web-us-6")
+	m.routers["eu"].SetRoundTrips(map[geo.Region]time.Duration{"us": 5 * time.Millisecond})
+	m.run(3 * time.Second)
+	if c := m.routers["eu"].PickUnbound(guestQuery(), Only{}, nil, m.now, 1); c.Guest != nil || c.Backend == nil {
+		t.Errorf("a request to a near region gets %+v", c)
+	}
+}
+
+func TestNewFarBackendIsLeftToItsHome(t *testing.T) {
+	m, later := newRegionalMesh(nil, "web-ap-1"), newRegionalMesh(nil, "web-us-1", "web-us-2", "web-us-3", "web-us-4", "web-us-5", "web-us-6")
+	eu := m.routers["eu"]
+	eu.Update(later.routers["eu"].Snapshot(), m.now)
+	if c := eu.PickUnbound(Query{App: "web", Waits: true}, Only{}, nil, m.now, 1); c.Backend != nil {
+		t.Errorf("before its next report, the POP takes a slot of %s", c.Backend.ID)
+	}
+}
+
+func TestOldProcessStillSendsGuests(t *testing.T) {
+	m := newRegionalMesh(nil, "web-us-1")
+	m.routers["eu"].Retire(m.now)
+	wantGuest(t, m.routers["eu"].PickUnbound(guestQuery(), Only{}, nil, m.now.Add(time.Minute), 1), "us", "web-us-1", homes.Unbound)
 }

@@ -30,7 +30,7 @@ func regionalApps(snap *mesh.Snapshot) []string {
 // isRegional reports whether an app takes guests.
 func (t *Table) isRegional(app string) bool {
 	_, found := slices.BinarySearch(t.regional, app)
-	return found && !t.isByDistance
+	return found
 }
 
 // regionalSlots returns the slots of the limited backends of all apps that take guests.
@@ -49,14 +49,40 @@ func (t *Table) regionalSlots() (slots []*Slot) {
 // UseCarriers makes picks choose among the homes of a region in this order. Call it before the first pick.
 func (e *estimate) UseCarriers(c homes.Carriers) { e.homes.Carriers = c }
 
-// RefuseGuests makes reports say that this POP is no home, or ends that.
-func (e *estimate) RefuseGuests(refuses bool) { e.refusesGuests.Store(refuses) }
+// AcceptGuests sets whether reports may say that this POP is a home. At first they may not.
+func (e *estimate) AcceptGuests(accepts bool) { e.acceptsGuests.Store(accepts) }
 
 // homeShare is what a role means for the picks of this POP at one backend.
 type homeShare struct {
 	abstains  atomic.Bool
 	inherited atomic.Uint64 // a homes.Inheritance
 	role      homes.Role    // guarded by estimate.mu
+
+	guests, guestsSince atomic.Int64 // that this POP has lately sent for the backend, and unix ns of the first
+}
+
+// addGuest counts a guest until a report can have it. A race can lose one.
+func (h *homeShare) addGuest(now time.Time) {
+	if h.recentGuests(now) == 0 {
+		h.guests.Store(0)
+		h.guestsSince.Store(now.UnixNano())
+	}
+	h.guests.Add(1)
+}
+
+func (h *homeShare) recentGuests(now time.Time) int64 {
+	if now.UnixNano()-h.guestsSince.Load() > int64(ReportEvery) {
+		return 0
+	}
+	return h.guests.Load()
+}
+
+// abstainFromNew keeps this POP from a far backend that it has just learned of, until its next report. The home may have
+// had the row for longer, and may use all slots.
+func (t *Table) abstainFromNew(target *Target) {
+	if b := target.Backend; b.HardLimit > 0 && b.Region != t.Snapshot.Self.Region && t.isRegional(b.App) {
+		target.Slot.ensureUsage().share.home.abstains.Store(true)
+	}
 }
 
 func (h *homeShare) set(abstains bool, inherited homes.Inheritance) {
@@ -74,7 +100,7 @@ type homeReport struct {
 func (e *estimate) measureHomesLocked(h *homeReport, t *Table, d *division) {
 	if len(t.regional) > 0 || h.measured != nil {
 		var loads map[string]homes.Load
-		if len(d.peers) > 0 && len(t.regional) > 0 && !t.isByDistance {
+		if len(d.peers) > 0 && len(t.regional) > 0 {
 			loads = make(map[string]homes.Load, len(t.regional))
 			for _, app := range t.regional {
 				loads[app] = homes.Measure(e.homeLoad(t, d, app), h.measured[app], d.now.Sub(h.at))
@@ -84,15 +110,15 @@ func (e *estimate) measureHomesLocked(h *homeReport, t *Table, d *division) {
 		e.homes.SetOwn(loads)
 	}
 	for _, s := range d.slots {
-		own, isReported := h.measured[s.app]
+		own := h.measured[s.app]
 		isHome := func(p *peer) bool { return p.homeLoads[s.app].IsHomeOf(s.region) }
-		s.share.home.role.Renew(own.IsHomeOf(s.region), isReported && slices.ContainsFunc(d.peers, isHome), d.now)
+		s.share.home.role.Renew(own.IsHomeOf(s.region), own.AbstainsIn(s.region) && slices.ContainsFunc(d.peers, isHome), d.now)
 	}
 }
 
 // homeLoad returns the present load on an app's working backends in this POP's region.
 func (e *estimate) homeLoad(t *Table, d *division, app string) homes.Load {
-	l := homes.Load{Region: t.Snapshot.Self.Region}
+	l := homes.Load{Region: t.Snapshot.Self.Region, Sends: t.order != nil}
 	p := t.apps[app]
 	if p == nil || p.byRegion[l.Region] == nil {
 		return l
@@ -111,7 +137,7 @@ func (e *estimate) homeLoad(t *Table, d *division, app string) homes.Load {
 		}
 	}
 	l.Hold, l.Waiting = time.Duration(holds/max(measured, 1)), int64(e.waitlist.Length(app))
-	l.IsHome = l.Slots > 0 && allTakeGuests && !e.refusesGuests.Load()
+	l.IsHome = l.Slots > 0 && allTakeGuests && e.acceptsGuests.Load()
 	return l
 }
 
@@ -162,8 +188,7 @@ func homeLoadsIn(notes Notes) map[string]homes.Load {
 
 // abstains reports whether this POP can rely on a peer to take no slot of the backend without a claim.
 func (d *division) abstains(p *peer, s limitedSlot) bool {
-	l, isReported := p.homeLoads[s.app]
-	return isReported && !l.IsHomeOf(s.region) && s.share.home.role.Inherits(d.now)
+	return p.homeLoads[s.app].AbstainsIn(s.region) && s.share.home.role.Inherits(d.now)
 }
 
 // needsAnswer reports whether a claim of this POP waits for a peer. One that abstains learns of it in the answer to its own.
@@ -171,11 +196,11 @@ func (d *division) needsAnswer(p *peer, s limitedSlot) bool {
 	return !d.abstains(p, s) || p.claims[s.ID] > 0 || p.counts[s.ID] > 0
 }
 
-// heirs has the ranks of the homes of one backend, and those of the POPs whose shares they inherit.
-type heirs struct{ homes, abstainers []int }
+// homeRanks has the ranks of the homes of one backend, and those of the POPs whose shares they inherit.
+type homeRanks struct{ homes, abstainers []int }
 
-// heirsAt returns the heirs at a backend. There are none unless this POP inherits there.
-func (d *division) heirsAt(s limitedSlot) (ranks heirs) {
+// homeRanksAt returns the ranks at a backend. There are none unless this POP inherits there.
+func (d *division) homeRanksAt(s limitedSlot) (ranks homeRanks) {
 	if !s.share.home.role.Inherits(d.now) {
 		return ranks
 	}
@@ -191,4 +216,6 @@ func (d *division) heirsAt(s limitedSlot) (ranks heirs) {
 	return ranks
 }
 
-func (s heirs) of(rank int) homes.Inheritance { return homes.Inherit(rank, s.homes, s.abstainers) }
+func (r homeRanks) inheritedBy(rank int) homes.Inheritance {
+	return homes.Inherit(rank, r.homes, r.abstainers)
+}

@@ -148,6 +148,7 @@ func (p pool) start(t *testing.T, result *poolResult) *poolMesh {
 		m.routers, m.queues[i].Finder = append(m.routers, router), search.NewFinder(router)
 		m.setOption(i, p.isRegional)
 		router.SetRoundTrips(p.roundTrips(i))
+		router.AcceptGuests(true)
 	}
 	t.Cleanup(m.tasks.Wait)
 	for i := 0; i < p.pops && p.pops > 1; i++ {

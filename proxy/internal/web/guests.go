@@ -26,6 +26,9 @@ func (x *outbound) mayBeGuest(out *http.Request) bool {
 	if !x.site.service.RegionalQueues {
 		return false
 	}
+	if plan := x.server.Memory.Plan.Load(); plan != nil && plan.Waiting > 0 && x.site.counters.awaitingHomes.Load() >= plan.Waiting {
+		return false // it takes this POP's queue, whose length is limited too
+	}
 	isWhole := out.ContentLength == 0 || x.body.inMemory != nil
 	return isWhole && x.site.service.HTTP != mesh.H2C && out.Header["Upgrade"] == nil
 }
@@ -81,6 +84,8 @@ func (x *outbound) afterLoss(g *homes.Guest, out *http.Request, err error) error
 
 // askHome returns the verdict on a guest. If that names a backend, it sets x.homeConn.
 func (x *outbound) askHome(g *homes.Guest, out *http.Request) (verdict guest.Verdict, err error) {
+	x.site.counters.awaitingHomes.Add(1)
+	defer x.site.counters.awaitingHomes.Add(-1)
 	r := x.describeGuest(g, out)
 	conn, err := x.depart(g, guest.Encode(r, upstream.Message(out, x.body.inMemory)), httpmsg.IsSafe(out))
 	if err == nil {
