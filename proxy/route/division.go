@@ -241,11 +241,11 @@ func (d *division) peerRank(s limitedSlot, i int) int {
 }
 
 // partyOf returns a peer's part in the division of a limit. A silent POP may be claiming slots behind a partition, so it
-// keeps its share until its lease ends.
+// keeps its share until its lease ends. One that abstains has none, so a cut between regions costs a home no slot.
 func (d *division) partyOf(p *peer, s limitedSlot) party {
 	open := p.counts[s.ID]
 	wanted := max(open, min(p.claims[s.ID], s.limit))
-	if d.isSilent(p) {
+	if d.isSilent(p) && !d.abstains(p, s) {
 		wanted += s.limit / int64(len(d.peers)+1)
 	}
 	return party{open: open, wanted: wanted}

@@ -2,6 +2,7 @@ package route
 
 import (
 	"net/netip"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -197,4 +198,19 @@ func TestOldProcessStillSendsGuests(t *testing.T) {
 	m := newRegionalMesh(nil, "web-us-1")
 	m.routers["eu"].Retire(m.now)
 	wantGuest(t, m.routers["eu"].PickUnbound(guestQuery(), Only{}, nil, m.now.Add(time.Minute), 1), "us", "web-us-1", homes.Unbound)
+}
+
+func TestHomeKeepsAllItsSlotsWhenItIsCutOff(t *testing.T) {
+	m := newRegionalMesh(nil, "web-eu-1")
+	eu, snap := m.routers["eu"], *m.routers["eu"].Snapshot()
+	snap.Backends = slices.Clone(snap.Backends)
+	snap.Backends[0].HardLimit = 6
+	eu.Update(&snap, m.now)
+	m.routers = map[geo.Region]*Router{"eu": eu}
+	m.run(3 * time.Second)
+	for i := range 6 {
+		if c := eu.PickUnbound(guestQuery(), Only{}, nil, m.now, 1); c.Backend == nil {
+			t.Fatalf("request %d gets %+v", i, c)
+		}
+	}
 }
