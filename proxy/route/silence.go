@@ -1,0 +1,67 @@
+package route
+
+import (
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/silence"
+	"github.com/edgeproxy/edgeproxy/mesh"
+)
+
+// Silence is no mark, so picks ignore it. A client that has got a silent backend asks here for another one.
+
+// Silence returns whether packets reach the backend's machine.
+func (s *Slot) Silence() *silence.State { return &s.ensureUsage().silence }
+
+// MayBeGone reports whether the backend is down, or the last connect to it has failed.
+func (s *Slot) MayBeGone() bool { return s.is(restarting, time.Time{}) }
+
+// AlternativeTo returns which other backend could take a client of b. With acceptsDoubt, one that is in doubt counts too.
+func (r *Router) AlternativeTo(b *mesh.Backend, q Query, acceptsDoubt bool, now time.Time) silence.Alternative {
+	t := r.tableFor(q)
+	works := func(other *Target) bool { return other.canReplace(b, now) && (acceptsDoubt || other.answers()) }
+	for _, other := range t.equalsOf(b) {
+		if works(&other) && other.FreeSlots() > 0 {
+			return silence.EqualBackend
+		}
+	}
+	for _, q.App = range t.servingApps(q) {
+		if t.backendsFor(q).hasTarget(works) {
+			return silence.AnyBackend
+		}
+	}
+	return silence.NoAlternative
+}
+
+// PickEqual reserves a working backend of the app and region of b, on another machine. It waits for no right and no claim.
+func (r *Router) PickEqual(b *mesh.Backend, q Query, now time.Time, random uint64) Choice {
+	t, s := r.tableFor(q), r.newSelection(nil, now, random)
+	for _, other := range t.equalsOf(b) {
+		if !other.canReplace(b, now) || !other.answers() {
+			s.tried = append(s.tried, other.Slot)
+		}
+	}
+	q.App, q.Waits, s.cannotQueue = b.App, false, q.IsTCP
+	c := r.reserveBest(t, b.App, &q, Only{Region: b.Region}, &s)
+	if c.Backend != nil && c.Backend.App != b.App { // the table has just changed
+		c.Slot.Release(0)
+		return Choice{}
+	}
+	return c
+}
+
+// equalsOf returns the targets of the app and region of b.
+func (t *Table) equalsOf(b *mesh.Backend) []Target {
+	if p := t.backendsOf(b.App); p != nil && p.byRegion[b.Region] != nil {
+		return p.byRegion[b.Region].targets
+	}
+	return nil
+}
+
+// canReplace reports whether the target is worth a try if the machine of b is lost.
+func (t *Target) canReplace(b *mesh.Backend, now time.Time) bool {
+	other := t.Backend
+	sharesFate := other.Through == b.Through && (b.Through != "" || other.Addr.Addr() == b.Addr.Addr())
+	return !sharesFate && t.isWorthTrying(now)
+}
+
+func (t *Target) answers() bool { return t.Slot.readUsage().silence.Stage() == silence.Answers }
