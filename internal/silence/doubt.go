@@ -9,6 +9,7 @@ import (
 const HarmlessStall = time.Second
 
 const (
+	minRTO            = 200 * time.Millisecond // Linux's first pause before a retransmission
 	probeInterval     = 250 * time.Millisecond
 	lateProbeInterval = time.Second
 	failuresToEject   = 6           // enough for any ejection; later probes have lateProbeInterval
@@ -29,6 +30,7 @@ type Doubt struct {
 	wasAnswered atomic.Bool
 
 	begins           [Lost + 1]time.Duration // the age at which each stage begins
+	probeTime        time.Duration
 	age, nextProbe   time.Duration
 	probes, failures int
 }
@@ -40,17 +42,33 @@ type Step struct {
 	Pause time.Duration // until the next step
 }
 
-// LostAfter returns the length of a silence that is no harmless stall. timeout is that of a connect.
-func (s *State) LostAfter(timeout time.Duration) time.Duration {
-	patience := s.Patience()
-	return max(timeout, 2*patience, HarmlessStall+probeInterval+patience)
+// Path says how a backend is reached.
+type Path struct {
+	Timeout time.Duration // of a connect
+	IsLink  bool          // through another POP
 }
 
-// BeginDoubt is called when a packet has had no answer for the patience. It returns nil if there is a doubt already.
-func (s *State) BeginDoubt(timeout time.Duration) *Doubt {
+// LostAfter returns the length of a silence that is no harmless stall. It is at least the connect timeout.
+func (s *State) LostAfter(p Path) time.Duration {
+	nextPacket := HarmlessStall + probeInterval // the latest time of the first one after such a stall
+	if p.IsLink {                               // its pings wait for TCP, which doubles the pauses between its retransmissions
+		nextPacket = 2*HarmlessStall + minRTO
+	}
 	patience := s.Patience()
-	d := &Doubt{state: s, age: patience}
-	d.begins = [...]time.Duration{Silent: 2 * patience, TimedOut: max(timeout, 2*patience), Lost: s.LostAfter(timeout)}
+	return max(p.Timeout, 2*patience, nextPacket+patience)
+}
+
+// BeginDoubt is called when a packet has had no answer for so long. It returns nil if there is a doubt already.
+func (s *State) BeginDoubt(p Path, unanswered time.Duration) *Doubt {
+	patience := s.Patience()
+	age := min(max(unanswered, patience), patience+TickInterval) // of a longer time, only a part may have been silence
+	silentAt := age + patience
+	lostAt := max(s.LostAfter(p), silentAt)
+	d := &Doubt{state: s, age: age, probeTime: max(p.Timeout, 2*patience)}
+	d.begins = [...]time.Duration{Silent: silentAt, TimedOut: lostAt, Lost: lostAt}
+	if p.Timeout < HarmlessStall {
+		d.begins[TimedOut] = max(p.Timeout, silentAt)
+	}
 	d.stage.Store(int32(InDoubt))
 	if !s.doubt.CompareAndSwap(nil, d) {
 		return nil
@@ -83,7 +101,7 @@ func (d *Doubt) Next() (step Step, goesOn bool) {
 }
 
 func (d *Doubt) probe(stage Stage) Step {
-	step := Step{Probe: d.begins[TimedOut], Fails: stage == Lost}
+	step := Step{Probe: d.probeTime, Fails: stage == Lost}
 	if d.probes++; d.probes > patientProbes {
 		step.Probe = min(step.Probe, maxProbeTime)
 	}

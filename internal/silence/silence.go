@@ -29,8 +29,8 @@ const (
 	Answers  Stage = iota
 	InDoubt        // a client's packet is overdue, and the first probe is on its way
 	Silent         // that probe is overdue too
-	TimedOut       // a connect would have failed by now
-	Lost           // the same, and the silence has outlasted any HarmlessStall
+	TimedOut       // a short connect timeout has passed
+	Lost           // the connect timeout has passed, and so has any HarmlessStall
 )
 
 // State is that of one backend at one POP. The zero value answers. It is safe for concurrent use.

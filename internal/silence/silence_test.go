@@ -36,7 +36,7 @@ type event struct {
 func unanswered(rtt, timeout time.Duration) (events []event) {
 	var s silence.State
 	s.Measure(rtt)
-	doubt, at := s.BeginDoubt(timeout), s.Patience()
+	doubt, at := s.BeginDoubt(silence.Path{Timeout: timeout}, 0), s.Patience()
 	for step, goesOn := doubt.Next(); goesOn; step, goesOn = doubt.Next() {
 		events = append(events, event{step, at, s.Stage()})
 		at += step.Pause
@@ -101,14 +101,30 @@ func TestLawsOfADoubt(t *testing.T) {
 	})
 }
 
+func TestLinkOutlastsTheBackoffOfTCP(t *testing.T) {
+	var s silence.State
+	for _, rtt := range []time.Duration{ms, 80 * ms, 300 * ms} {
+		s.Measure(rtt)
+		for first := 2 * rtt; first < time.Second; first += ms { // the first retransmission
+			sent := first
+			for pause := 200*ms + rtt; sent < silence.HarmlessStall; pause *= 2 {
+				sent += pause
+			}
+			if lostAfter := s.LostAfter(silence.Path{Timeout: 2 * time.Second, IsLink: true}); sent+rtt >= lostAfter {
+				t.Fatalf("at %v, the answer comes after %v, but the link is lost after %v", rtt, sent+rtt, lostAfter)
+			}
+		}
+	}
+}
+
 func TestAnswerEndsOnlyItsDoubt(t *testing.T) {
 	var s silence.State
-	first := s.BeginDoubt(time.Second)
-	if s.BeginDoubt(time.Second) != nil {
+	first := s.BeginDoubt(silence.Path{}, 0)
+	if s.BeginDoubt(silence.Path{}, 0) != nil {
 		t.Error("there are two doubts at a time")
 	}
 	s.Heard()
-	second := s.BeginDoubt(time.Second)
+	second := s.BeginDoubt(silence.Path{}, 0)
 	if _, goesOn := first.Next(); goesOn || first.ShouldReadmit() {
 		t.Error("the first doubt goes on, or readmits a backend that it has not ejected")
 	}
@@ -170,39 +186,31 @@ func TestWhichReadIsRepeated(t *testing.T) {
 // counter counts the calls of one wait.
 type counter struct {
 	silence.Wait
-	began          time.Time
-	isExcused      bool // the backend has answered since
-	looks, reviews int
+	began, reviewed time.Time
+	isExcused       bool // the backend has answered since
+	looks           int
 }
 
-func (c *counter) Announce()             {}
-func (c *counter) Look(time.Time)        { c.looks++ }
-func (c *counter) Review(time.Time) bool { c.reviews++; return false }
+func (c *counter) Announce()                     {}
+func (c *counter) Look(time.Duration, time.Time) { c.looks++ }
+func (c *counter) Review(now time.Time) bool     { c.reviewed = now; return false }
 
-func TestEachWaitGetsOneLookAndAllReviews(t *testing.T) {
+func TestEachWaitGetsOneLookAndAReviewEachSecond(t *testing.T) {
 	const patience = 50 * ms
 	rapid.Check(t, func(t *rapid.T) {
 		var waits silence.Waits
 		var open []*counter
-		var now, lookAt time.Time
-		var isLookDue, isReviewDue bool
-		pass := func(length time.Duration) {
-			for now = now.Add(length); isLookDue && !lookAt.After(now); lookAt = lookAt.Add(patience) {
-				var needsReview bool
-				if isLookDue, needsReview = waits.Look(lookAt, patience); needsReview && isReviewDue {
-					t.Fatal("there are two timers for reviews")
-				}
-				isReviewDue = isReviewDue || needsReview
-			}
-		}
+		var now, tickAt time.Time
+		var isTicking bool
 		t.Repeat(map[string]func(*rapid.T){
 			"add": func(t *rapid.T) {
-				c := &counter{began: now}
+				c := &counter{began: now, reviewed: now}
 				c.Waiter, open = c, append(open, c)
-				if needsLook := waits.Add(&c.Wait, now); needsLook == isLookDue {
-					t.Fatalf("a look is due: %v, but Add returns %v", isLookDue, needsLook)
-				} else if needsLook {
-					isLookDue, lookAt = true, now.Add(patience)
+				waits.Look(now, patience)
+				if needsTicks := waits.Add(&c.Wait, now, patience); needsTicks == isTicking {
+					t.Fatalf("it ticks: %v, but Add returns %v", isTicking, needsTicks)
+				} else if needsTicks {
+					isTicking, tickAt = true, now.Add(silence.TickInterval)
 				}
 			},
 			"remove": func(t *rapid.T) {
@@ -217,24 +225,18 @@ func TestEachWaitGetsOneLookAndAllReviews(t *testing.T) {
 					c.isExcused = c.isExcused || isAnswered && c.looks == 0
 				}
 			},
-			"pass": func(t *rapid.T) { pass(time.Duration(rapid.IntRange(1, 80).Draw(t, "ms")) * ms) },
-			"review": func(t *rapid.T) {
-				if !isReviewDue {
-					return
-				}
-				isReviewDue, _ = waits.Review(now)
-				for _, c := range open {
-					if c.reviews--; c.reviews != 0 {
-						t.Fatal("a review has missed a wait")
-					}
+			"pass": func(t *rapid.T) {
+				now = now.Add(time.Duration(rapid.IntRange(1, 400).Draw(t, "ms")) * ms)
+				for ; isTicking && !tickAt.After(now); tickAt = tickAt.Add(silence.TickInterval) {
+					isTicking = waits.Tick(tickAt, patience)
 				}
 			},
 			"": func(t *rapid.T) {
 				for _, c := range open {
 					age := now.Sub(c.began)
-					mayLook, mustLook := !c.isExcused && age >= patience, !c.isExcused && age >= 2*patience
-					if c.looks > 1 || c.looks == 1 && !mayLook || c.looks == 0 && mustLook || !isLookDue && !isReviewDue {
-						t.Fatalf("after %v: %+v; a review is due: %v", age, c, isReviewDue)
+					mayLook, mustLook := !c.isExcused && age >= patience, !c.isExcused && age >= patience+silence.TickInterval
+					if c.looks > 1 || c.looks == 1 && !mayLook || c.looks == 0 && mustLook || now.Sub(c.reviewed) > time.Second {
+						t.Fatalf("after %v: %+v", age, c)
 					}
 				}
 			},

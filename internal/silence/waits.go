@@ -5,18 +5,26 @@ import (
 	"time"
 )
 
-// Waits has the connects and requests that wait for one backend. They share two timers, so that a request sets none:
+// TickInterval is the time between two calls of Waits.Tick.
+const TickInterval = 250 * time.Millisecond
+
+// ticksPerReview is the number of ticks from one review to the next, unless that is urgent.
+const ticksPerReview = 4
+
+// Waits has the connects and requests that wait for one backend.
 //
-//   - A look examines each wait once, after the patience. Any response of the backend saves the look at all earlier waits.
-//   - A review goes over the waits that outlast their look, for as long as there are any.
+// Each gets one look after the patience, unless the backend responds to any of them before. A request sets no timer
+// for that, because waking the process costs as much as half a request. The look happens when the next client comes,
+// which is the one that it can help, or at the next tick. Later, only reviews visit the wait.
 //
 // The zero value is empty. It is safe for concurrent use.
 type Waits struct {
-	mu          sync.Mutex
-	last        *Wait
-	unseen      *Wait // the oldest that needs a look; all later ones do too
-	isLookDue   bool
-	isReviewDue bool
+	mu            sync.Mutex
+	last          *Wait
+	unseen        *Wait // the oldest that needs a look; all later ones do too
+	announcedAt   time.Time
+	isTicking     bool
+	ticksToReview uint8
 }
 
 // Wait is an element of Waits.
@@ -28,16 +36,16 @@ type Wait struct {
 
 // Waiter is a connect or a request. Waits calls it with its lock held, and never after Remove has returned.
 type Waiter interface {
-	// Announce is called one patience before Look, unless an older wait is also due then.
+	// Announce is called when a wait begins, but for all waits together only once in the patience.
 	Announce()
 	// Look is called at most once, if the wait has lasted the patience.
-	Look(now time.Time)
-	// Review reports whether the next review should come soon.
+	Look(waited time.Duration, now time.Time)
+	// Review reports whether the next review should come with the next tick.
 	Review(now time.Time) (isUrgent bool)
 }
 
-// Add adds a wait. If it returns true, the caller must call Look after the patience.
-func (ws *Waits) Add(w *Wait, now time.Time) (needsLook bool) {
+// Add adds a wait. If it returns true, the caller must begin to call Tick.
+func (ws *Waits) Add(w *Wait, now time.Time, patience time.Duration) (needsTicks bool) {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
 	if w.began, w.prev, w.next = now, ws.last, nil; ws.last != nil {
@@ -46,10 +54,12 @@ func (ws *Waits) Add(w *Wait, now time.Time) (needsLook bool) {
 	if ws.last = w; ws.unseen == nil {
 		ws.unseen = w
 	}
-	if needsLook, ws.isLookDue = !ws.isLookDue, true; needsLook {
+	if now.Sub(ws.announcedAt) >= patience {
+		ws.announcedAt = now
 		w.Waiter.Announce()
 	}
-	return needsLook
+	needsTicks, ws.isTicking = !ws.isTicking, true
+	return needsTicks
 }
 
 // Remove removes a wait. isAnswered says that the backend has ended it.
@@ -72,40 +82,41 @@ func (ws *Waits) Remove(w *Wait, isAnswered bool) {
 	w.prev, w.next = nil, nil
 }
 
-// Look examines the waits that are due. The caller must call it again after the patience if needsLook is true, and
-// must call Review after a while if needsReview is.
-func (ws *Waits) Look(now time.Time, patience time.Duration) (needsLook, needsReview bool) {
+// Look gives the waits their look that are due for it.
+func (ws *Waits) Look(now time.Time, patience time.Duration) {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
 	for ; ws.unseen != nil && now.Sub(ws.unseen.began) >= patience; ws.unseen = ws.unseen.next {
-		ws.unseen.Waiter.Look(now)
+		ws.unseen.Waiter.Look(now.Sub(ws.unseen.began), now)
 	}
-	if ws.isLookDue = ws.unseen != nil; ws.isLookDue {
-		ws.unseen.Waiter.Announce()
-	}
-	needsReview = ws.last != nil && !ws.isReviewDue
-	ws.isReviewDue = ws.isReviewDue || needsReview
-	return ws.isLookDue, needsReview
 }
 
-// Review goes over all waits. The caller must call it again if needsReview is true.
-func (ws *Waits) Review(now time.Time) (needsReview, isUrgent bool) {
+// Tick is Look, and sometimes Review. It returns false if no wait is left, and the caller must stop calling it.
+func (ws *Waits) Tick(now time.Time, patience time.Duration) (needsTicks bool) {
+	ws.Look(now, patience)
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
-	ws.isReviewDue = ws.last != nil
-	return ws.isReviewDue, ws.reviewLocked(now)
+	if ws.ticksToReview > 1 {
+		ws.ticksToReview--
+	} else {
+		ws.reviewLocked(now)
+	}
+	ws.isTicking = ws.last != nil
+	return ws.isTicking
 }
 
-// ReviewNow is an extra review, which leaves the timers as they are.
-func (ws *Waits) ReviewNow(now time.Time) {
+// Review visits all waits.
+func (ws *Waits) Review(now time.Time) {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
 	ws.reviewLocked(now)
 }
 
-func (ws *Waits) reviewLocked(now time.Time) (isUrgent bool) {
+func (ws *Waits) reviewLocked(now time.Time) {
+	ws.ticksToReview = ticksPerReview
 	for w := ws.last; w != nil; w = w.prev {
-		isUrgent = w.Waiter.Review(now) || isUrgent
+		if isUrgent := w.Waiter.Review(now); isUrgent {
+			ws.ticksToReview = 1
+		}
 	}
-	return isUrgent
 }

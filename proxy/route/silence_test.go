@@ -2,7 +2,6 @@ package route
 
 import (
 	"testing"
-	"time"
 
 	"github.com/edgeproxy/edgeproxy/internal/silence"
 	"github.com/edgeproxy/edgeproxy/mesh"
@@ -25,7 +24,7 @@ func TestAlternativesToASilentBackend(t *testing.T) {
 		"on the same machine": {other: row("web", "eu", "192.0.2.1")},
 		"full":                {equal, func(r *Router) { r.Slots.Inherit("other", 1) }, silence.AnyBackend},
 		"failing":             {equal, func(r *Router) { r.failConnects("other", 1) }, silence.NoAlternative},
-		"in doubt":            {equal, func(r *Router) { r.Slots.Get("other").Silence().BeginDoubt(time.Second) }, silence.NoAlternative},
+		"in doubt":            {equal, func(r *Router) { r.Slots.Get("other").Silence().BeginDoubt(silence.Path{}, 0) }, silence.NoAlternative},
 	} {
 		service := make([]any, len(mesh.ServiceColumns))
 		service[0] = "web"
