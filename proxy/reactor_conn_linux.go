@@ -3,7 +3,6 @@ package proxy
 import (
 	"net/netip"
 	"os"
-	"syscall"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/mesh"
@@ -23,6 +22,7 @@ type conn struct {
 	watchesWritable         bool          // epoll also reports when the client's socket is writable
 	halfClosed              bool          // one direction had ended when bytes last moved
 	longTimer               bool          // the timer is set for the idle timeout, not for the next sweep
+	hasDoubted              bool          // the present connect has raised a doubt
 	backendWrites           uint8         // counted up to noDelayWrite
 	reportedIn, reportedOut int64         // bytes already added to the backend's counters
 	lastOut                 int64         // bytes from the backend at the last call of relay
@@ -205,7 +205,7 @@ func (w *worker) expire(c *conn) {
 		w.end(c, c.logIncompletePreread(c.preread, os.ErrDeadlineExceeded), false)
 		return
 	case connecting:
-		w.tryNext(c, syscall.ETIMEDOUT)
+		w.checkConnect(c)
 		return
 	case waitingForRight:
 		return

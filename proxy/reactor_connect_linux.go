@@ -52,10 +52,10 @@ func (w *worker) dial(c *conn, choice route.Choice) bool {
 		c.recordConnectFailure(choice, os.NewSyscallError("connect", err), time.Now())
 		return false
 	}
-	c.phase, c.dialedBackend = connecting, choice.Backend
+	c.phase, c.dialedBackend, c.hasDoubted = connecting, choice.Backend, false
 	c.pair.Join(fd)
 	w.control(unix.EPOLL_CTL_ADD, fd, socketEvents|unix.EPOLLOUT, c.eventData(reactor.Backend))
-	w.setDeadline(c, c.pickedAt.Add(c.service.connectTimeout(w.settings)))
+	w.setDeadline(c, c.pickedAt.Add(w.firstCheck(c, choice)))
 	return true
 }
 
@@ -95,9 +95,14 @@ func (w *worker) onConnectEvent(c *conn, events uint32) {
 // tryNext gives up the current backend and tries the next one.
 func (w *worker) tryNext(c *conn, err error) {
 	choice := c.choice()
+	w.closeBackend(c)
+	c.recordConnectFailure(choice, os.NewSyscallError("connect", err), time.Now())
+	w.choose(c, time.Now())
+}
+
+// closeBackend ends the connect that is on its way.
+func (w *worker) closeBackend(c *conn) {
 	c.dialedBackend = nil
 	closeFD(c.pair.FD(reactor.Backend))
 	c.pair.Join(-1)
-	c.recordConnectFailure(choice, os.NewSyscallError("connect", err), time.Now())
-	w.choose(c, time.Now())
 }

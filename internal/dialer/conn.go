@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 	"syscall"
+	"time"
 )
 
 // Conn is a connection with a backend.
@@ -37,6 +38,24 @@ func CarrierOf(conn net.Conn) string {
 		return c.Peer()
 	}
 	return ""
+}
+
+// LinkConn is a connection through another POP, with the state of its link.
+type LinkConn interface {
+	LinkID() uint32
+	// Ping makes an answer of the other POP due, unless one is. It does not block.
+	Ping()
+	// Unanswered returns for how long an answer has been due, or 0.
+	Unanswered() time.Duration
+}
+
+// LinkOf returns the LinkConn of a connection that a Dialer has made, or nil if it is direct.
+func LinkOf(conn net.Conn) LinkConn {
+	if c, ok := conn.(*tlsConn); ok {
+		conn = c.below.Conn
+	}
+	link, _ := conn.(LinkConn)
+	return link
 }
 
 // SocketOf returns the socket of a connection that a Dialer has made, or nil if it has none, as through another POP.

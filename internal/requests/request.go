@@ -56,7 +56,8 @@ type Try struct {
 	Cause   string `json:"cause"`
 }
 
-// SoRepeated ends the cause of a Try in whose place the option retry has got another backend's response.
+// SoRepeated ends the cause of a Try in whose place the option retry has got another backend's response, or whose
+// machine did not answer.
 const SoRepeated = ", so the request was repeated"
 
 // WasRescued reports whether a Try ends with SoRepeated.

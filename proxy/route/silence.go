@@ -40,7 +40,7 @@ func (r *Router) PickEqual(b *mesh.Backend, q Query, now time.Time, random uint6
 			s.tried = append(s.tried, other.Slot)
 		}
 	}
-	q.App, q.Waits, s.cannotQueue = b.App, false, q.IsTCP
+	q.App, q.Waits, q.Guest, s.cannotQueue = b.App, false, nil, q.IsTCP
 	c := r.reserveBest(t, b.App, &q, Only{Region: b.Region}, &s)
 	if c.Backend != nil && c.Backend.App != b.App { // the table has just changed
 		c.Slot.Release(0)

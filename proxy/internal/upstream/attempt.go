@@ -12,6 +12,7 @@ import (
 // Attempt is one request on its way to one backend by HTTP/1.1.
 type Attempt struct {
 	Owner         Owner
+	Watch         Watch // may be nil
 	Request       *http.Request
 	ShortBody     []byte // goes out in one write with the header, in place of Request.Body
 	Backend       *mesh.Backend

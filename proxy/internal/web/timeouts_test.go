@@ -21,6 +21,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/internal/testaids/virtualtime"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/access"
+	"github.com/edgeproxy/edgeproxy/proxy/internal/overdue"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/search"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/spool"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/upstream"
@@ -67,7 +68,7 @@ func inBubble(t *testing.T, service mesh.Service, through string, test func(*rig
 		snap.Backends[0].Through = through
 		router := route.NewRouter(r.affinity)
 		router.Update(snap, time.Now())
-		server := web.NewServer(web.Config{Router: router, Finder: search.NewFinder(router), Dialer: r, Gate: r,
+		server := web.NewServer(web.Config{Router: router, Overdue: &overdue.Monitor{Router: router}, Finder: search.NewFinder(router), Dialer: r, Gate: r,
 			Store: spool.NewStore(t.TempDir(), limits, r)}, zerolog.Nop())
 		server.Configure(web.Settings{Attempts: 3, IdleTimeout: time.Hour, ClientIdle: 75 * time.Second, BodyTimeout: 30 * time.Second})
 		service.App, service.HTTP = "web", mesh.HTTP1

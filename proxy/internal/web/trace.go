@@ -25,7 +25,7 @@ type trace struct {
 	body   time.Duration // after it, waiting for the app's body
 
 	held   time.Duration // lost at other backends: waiting for the verdict on a suspect, or before a rescue
-	repeat string        // "rescued" or "in_vain" if the option retry has repeated the request
+	repeat string        // "rescued" or "in_vain" if the option retry has repeated the request, and "silence" if its backend's machine was lost
 }
 
 // giveUp records why the reserved backend is left for another, or for an error page.

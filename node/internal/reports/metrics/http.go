@@ -15,8 +15,9 @@ var (
 	descLimited     = desc("http_limited_total", "Requests that got status 429 from the rate limit or the ban of a route.", "app")
 	descReplays     = desc("http_replays_total", "Requests that were replayed elsewhere because the app responded with the header Fly-Replay.", "app")
 
-	descRepeats = desc("http_repeats_total", "Requests that --retry has repeated at another backend: rescued if the client got that response, otherwise in_vain.", "app", "result")
-	descMoved   = desc("http_moved_total", "Requests that --retry has kept from a backend that fails.", "app")
+	descRepeats        = desc("http_repeats_total", "Requests that --retry has repeated at another backend: rescued if the client got that response, otherwise in_vain.", "app", "result")
+	descSilenceRepeats = desc("http_silence_repeats_total", "Reads that were repeated because the machine of their backend, or the link to it, had stopped answering.", "app")
+	descMoved          = desc("http_moved_total", "Requests that --retry has kept from a backend that fails.", "app")
 
 	descQueued    = desc("http_queued_requests", "Requests that wait for a slot at a backend.", "app")
 	descAtGate    = desc("http_gate_waiting_requests", "Requests of all POPs that wait at this POP for a worker of an overloaded app.", "app")
@@ -60,6 +61,7 @@ func (c *collector) requests(counter func(*prometheus.Desc, float64, ...string),
 		counter(descRetries, float64(st.Retries), app)
 		counter(descLimited, float64(st.Limited), app)
 		counter(descReplays, float64(st.Replays), app)
+		counter(descSilenceRepeats, float64(st.SilenceRepeats), app)
 		counter(descGzipIn, float64(st.GzipIn), app)
 		counter(descGzipOut, float64(st.GzipOut), app)
 		counter(descGzipSkipped, float64(st.GzipSkipped), app)

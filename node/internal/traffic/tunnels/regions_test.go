@@ -138,6 +138,22 @@ func TestTimeOfASilentCarrier(t *testing.T) {
 	}
 }
 
+func TestPingReplacesASilentCarrier(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
+		defer time.Sleep(time.Minute) // until the dial of eu1 ends
+		m := &silentFirst{listedPOPs{list: *listOf("eu1 eu2")}, tunnel.New(tunnel.Config{}, zerolog.Nop())}
+		defer m.eu2.Close()
+		links := New(Config{}, m, nil, nil, zerolog.Nop())
+		defer links.Close()
+		links.carriers.of("region:eu", listOf("eu1"))
+		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
+		defer cancel()
+		if err := errors.Join(links.Ping(ctx, "eu2"), links.Ping(ctx, "region:eu")); err != nil || links.Carrier("region:eu") != "eu2" {
+			t.Errorf("%v; the carrier is %s", err, links.Carrier("region:eu"))
+		}
+	})
+}
+
 func TestLinksToRegions(t *testing.T) {
 	list := listOf("us2 eu1 eu2=maintenance eu3=stopping sa1 sa2=maintenance ap1")
 	for regions, want := range map[string]string{

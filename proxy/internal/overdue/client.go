@@ -1,0 +1,67 @@
+package overdue
+
+import (
+	"context"
+	"math/rand/v2"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/loops/sleep"
+	"github.com/edgeproxy/edgeproxy/internal/silence"
+	"github.com/edgeproxy/edgeproxy/proxy/route"
+)
+
+// MaxMoves is how often one client may swap its backend or end a connect early. Then it waits for its timeouts.
+const MaxMoves = 6
+
+// Client is a client with a reserved backend.
+type Client struct {
+	silence.Client
+	Query   route.Query
+	Choice  route.Choice
+	Timeout time.Duration // of a connect
+}
+
+func (c *Client) path() silence.Path {
+	return silence.Path{Timeout: c.Timeout, IsLink: c.Choice.Backend.Through != ""}
+}
+
+// Pause returns the time after which a client that has waited for so long asks again.
+func Pause(waited time.Duration) time.Duration {
+	return min(max(waited/8, 5*time.Millisecond), 50*time.Millisecond)
+}
+
+// advise returns what the client should do if it has sent nothing. It reserves nothing.
+func (m *Monitor) advise(c *Client, now time.Time) silence.Action {
+	stage := c.Choice.Slot.Silence().Stage()
+	if stage == silence.Answers {
+		return silence.Proceed
+	}
+	return c.Advise(stage, m.Router.AlternativeTo(c.Choice.Backend, c.Query, false, now))
+}
+
+// Decide returns what a client does now that has sent nothing. With Swap it has reserved other, and the caller must
+// release the first backend.
+func (m *Monitor) Decide(c *Client, now time.Time) (_ silence.Action, other route.Choice) {
+	if action := m.advise(c, now); action != silence.Swap {
+		return action, other
+	}
+	if other = m.Router.PickEqual(c.Choice.Backend, c.Query, now, rand.Uint64()); other.Backend == nil {
+		return c.Advise(c.Choice.Slot.Silence().Stage(), silence.AnyBackend), route.Choice{}
+	}
+	other.Spilled = c.Choice.Spilled
+	return silence.Swap, other
+}
+
+// Hold is Decide, but waits until the action is not silence.Hold. It returns Proceed if ctx ends.
+func (m *Monitor) Hold(ctx context.Context, c *Client) (_ silence.Action, other route.Choice) {
+	began, limit := time.Now(), 2*c.Choice.Slot.Silence().LostAfter(c.path()) // one doubt can follow another
+	for now := began; now.Sub(began) < limit; now = time.Now() {
+		if action, other := m.Decide(c, now); action != silence.Hold {
+			return action, other
+		}
+		if !sleep.For(ctx, Pause(now.Sub(began))) {
+			break
+		}
+	}
+	return silence.Proceed, other
+}

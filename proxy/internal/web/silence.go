@@ -1,0 +1,109 @@
+package web
+
+import (
+	"context"
+	"net"
+	"net/http"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/dialer"
+	"github.com/edgeproxy/edgeproxy/internal/requests"
+	"github.com/edgeproxy/edgeproxy/internal/silence"
+	"github.com/edgeproxy/edgeproxy/proxy/internal/httpmsg"
+	"github.com/edgeproxy/edgeproxy/proxy/internal/overdue"
+	"github.com/edgeproxy/edgeproxy/proxy/internal/upstream"
+	"github.com/edgeproxy/edgeproxy/proxy/route"
+)
+
+// A request does not enter a connection to a machine that may be dead, and a read leaves one that is. Package overdue
+// finds that out. Guests take no part: their homes connect, and this POP does not know the state of those connections.
+
+var errInterrupted = upstream.Unsent(overdue.ErrInterrupted)
+
+// overdueClient describes the request at its reserved backend. Any returning client may have a session, even without
+// a cookie. With affinity by cookie, the pick has bound a new one too.
+func (x *outbound) overdueClient() overdue.Client {
+	isDirected := x.goal.Only != route.Only{}
+	hasSession := x.choice.Reason == route.ReasonAffinity || x.goal.Session.ByCookie
+	return overdue.Client{
+		Client: silence.Client{
+			IsBound:    hasSession || isDirected || x.moves >= overdue.MaxMoves,
+			HasAttempt: !isDirected && x.search.Attempts() < x.goal.Attempts,
+		},
+		Query: x.goal.Query, Choice: x.choice, Timeout: x.site.connectTimeout(),
+	}
+}
+
+// tryUnlessSilent is retrier.try, but holds the request while its backend is in doubt. It can swap the backend.
+func (x *outbound) tryUnlessSilent(out *http.Request) (*http.Response, error) {
+	for ; x.holdIfInDoubt(); x.moves++ {
+		if res, err := x.site.retry.try(x, out); err != errInterrupted {
+			return res, err
+		}
+	}
+	return nil, upstream.Unsent(overdue.ErrSilent)
+}
+
+// holdIfInDoubt returns false if the request should give its backend up.
+func (x *outbound) holdIfInDoubt() bool {
+	monitor := x.server.cfg.Overdue
+	if isSent := x.choice.Guest != nil; isSent || !monitor.IsInDoubt(x.choice, x.pickedAt) {
+		return true
+	}
+	began := time.Now()
+	action, other := monitor.Hold(x.ctx, new(x.overdueClient()))
+	x.trace.held += time.Since(began)
+	if action == silence.Swap {
+		x.server.queues.Release(x.choice, 0)
+		x.choice, x.pickedAt, x.waitedInTurn = other, time.Now(), false
+		x.moves++
+		x.client.setBackend(x)
+	}
+	return action != silence.GiveUp
+}
+
+// dialWatched connects to the reserved backend. It returns errInterrupted if the request should leave that.
+// One that goes out with the connect cannot, because it may have arrived.
+func (x *outbound) dialWatched(early upstream.Early) (conn net.Conn, err error) {
+	to, monitor := destination{x.site, x.choice, x.route.Client}, x.server.cfg.Overdue
+	if !monitor.Watches(x.choice.Backend) {
+		return x.site.dial(x.ctx, to, dialer.HTTP1, early)
+	}
+	mayAbort := early.Bytes == nil && !x.search.Resent && x.moves < overdue.MaxMoves
+	err = monitor.NewWait(x.overdueClient(), mayAbort).Dial(x.ctx, func(ctx context.Context) (err error) {
+		conn, err = x.site.dial(ctx, to, dialer.HTTP1, early)
+		return err
+	})
+	if err == overdue.ErrInterrupted {
+		return nil, errInterrupted
+	}
+	return conn, err
+}
+
+// watch returns the watch for a request to the reserved backend, or nil. It aborts only a read that can be repeated.
+func (x *outbound) watch(out *http.Request) upstream.Watch {
+	monitor := x.server.cfg.Overdue
+	if !monitor.Watches(x.choice.Backend) {
+		return nil
+	}
+	client := x.overdueClient()
+	return monitor.NewWait(client, httpmsg.IsSafe(out) && !x.search.Resent && client.HasAttempt)
+}
+
+// leaveSilent ends an attempt that its watch has aborted, and reports whether the read may be repeated.
+func (x *outbound) leaveSilent(err error) (mayRepeat bool) {
+	now, cause := time.Now(), describe(err)
+	if mayRepeat = !x.search.Resent; mayRepeat { // otherwise the option retry has repeated it meanwhile
+		x.search.Resent, x.trace.repeat, cause = true, "silence", cause+requests.SoRepeated
+		x.site.counters.silenceRepeats.Add(1)
+	}
+	if x.choice.Slot.Silence().Stage() == silence.Lost { // otherwise only its link was silent
+		x.search.Failed(x.choice)
+	}
+	x.giveUp(cause)
+	x.trace.held += now.Sub(x.pickedAt)
+	x.goal.Deadline = now.Add(x.backendWait(now))
+	dropAttempt(x, nil, err)
+	x.client.forgetWaits(x)
+	return mayRepeat
+}
