@@ -18,6 +18,7 @@ type Connection struct {
 	Server  uint64         // differs between two connections to a backend if its address has changed; 0 if it is not known
 	Country string         // of the client, ISO 3166-1 alpha-2, or ""
 	Reason  route.Reason   // why the client got this backend
+	Key     uint64         // the hash of a request's affinity key, or 0
 	Started time.Time
 	In, Out int64 // bytes from the client and from the backend
 }

@@ -14,7 +14,7 @@ import (
 // overdueClient describes the client of a connection at its reserved backend. One that returns by affinity may have a session.
 func (c *connInfo) overdueClient(choice route.Choice, q route.Query, settings *Settings) overdue.Client {
 	q.IsTCP = true
-	isBound := choice.Reason == route.ReasonAffinity || c.moves >= overdue.MaxMoves
+	isBound := choice.IsBound() || c.moves >= overdue.MaxMoves
 	return overdue.Client{Query: q, Choice: choice, Timeout: c.service.connectTimeout(settings),
 		Client: silence.Client{IsBound: isBound, HasAttempt: c.search.Attempts() < settings.Attempts}}
 }

@@ -8,6 +8,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/affinitykey"
 )
 
 // Key identifies the connections that go to the same backend: those of one client address
@@ -41,6 +43,9 @@ type Bindings interface {
 
 const affinityShards = 64
 
+// bindingsPerKey gives the limit of the affinity keys, which every POP holds, from that of the bindings.
+const bindingsPerKey = 4
+
 // Affinity keeps bindings in memory. They expire some time after the client's last
 // connection. If there are too many, a new one replaces the oldest of a small sample.
 // It is safe for concurrent use.
@@ -51,6 +56,7 @@ type Affinity struct {
 	ttl         atomic.Int64
 	apps        atomic.Pointer[map[string]time.Duration] // apps with their own TTL
 	shards      [affinityShards]affinityShard
+	keys        *affinitykey.Table
 }
 
 type affinityShard struct {
@@ -75,8 +81,18 @@ func NewAffinity(ttl time.Duration, limit int) *Affinity {
 	a := &Affinity{seed: maphash.MakeSeed(), maxPerShard: limit / used, usedShards: uint64(used)}
 	a.apps.Store(&map[string]time.Duration{})
 	a.SetTTL(ttl)
+	a.keys = affinitykey.NewTable(limit/bindingsPerKey, appTTLs{a})
 	return a
 }
+
+// Keys returns the bindings of the option affinity_key, for the POP that shares them. They have the same TTLs, and
+// count in Len and Sweep.
+func (a *Affinity) Keys() *affinitykey.Table { return a.keys }
+
+// appTTLs implements affinitykey.TTLs.
+type appTTLs struct{ affinity *Affinity }
+
+func (t appTTLs) TTLOf(app string) time.Duration { return time.Duration(t.affinity.ttlOf(app)) }
 
 // SetTTL changes how long bindings last, including existing ones.
 func (a *Affinity) SetTTL(ttl time.Duration) { a.ttl.Store(int64(ttl)) }
@@ -188,7 +204,7 @@ func (s *affinityShard) evictLocked() {
 
 // Len implements Bindings. Expired bindings count until Sweep.
 func (a *Affinity) Len() int {
-	n := 0
+	n := a.keys.Len()
 	for i := range a.shards {
 		s := &a.shards[i]
 		s.mu.Lock()
@@ -222,6 +238,7 @@ func (a *Affinity) Each(fn func(k Key, backend string, last time.Time)) {
 
 // Sweep deletes expired bindings.
 func (a *Affinity) Sweep(now time.Time) {
+	a.keys.Sweep(now)
 	for i := range a.shards {
 		s := &a.shards[i]
 		s.mu.Lock()

@@ -65,7 +65,14 @@ func (e *Explanation) decision() string {
 		const text = "%s goes to %s: the client used this backend before (affinity). It has lost %s, and returns if it has to wait while that is far less busy."
 		return fmt.Sprintf(text, from, chosen, e.Lost)
 	}
+	if e.KeyLeaves != "" && e.Chosen != "" {
+		return fmt.Sprintf("%s goes to %s: its key is bound to %s, which takes no clients, so the key moves to the next backend of its hash.", from, chosen, e.KeyLeaves)
+	}
 	switch e.Reason {
+	case ReasonKey:
+		return fmt.Sprintf("%s goes to %s: its key is bound to this backend.", from, chosen)
+	case ReasonHash:
+		return fmt.Sprintf("%s goes to %s: its key is not bound, so the key's hash chooses.", from, chosen)
 	case ReasonAffinity:
 		return fmt.Sprintf("%s goes to %s: the client used this backend before (affinity).", from, chosen)
 	case ReasonClientRegion:

@@ -27,6 +27,8 @@ type Session struct {
 	Waits    bool   // it waits if that backend is full
 	ByCookie bool   // its service has mesh.Service.AffinityCookie
 	Token    string // the value of that cookie, or ""
+
+	Waited time.Duration // set by package search: since the request first looked for a backend
 }
 
 // Name returns the name of a service's cookie. Each target of a site has its own.

@@ -24,7 +24,7 @@ var errInterrupted = upstream.Unsent(overdue.ErrInterrupted)
 // a cookie. With affinity by cookie, the pick has bound a new one too.
 func (x *outbound) overdueClient() overdue.Client {
 	isDirected := x.goal.Only != route.Only{}
-	hasSession := x.choice.Reason == route.ReasonAffinity || x.goal.Session.ByCookie
+	hasSession := x.choice.IsBound() || x.goal.Session.ByCookie
 	return overdue.Client{
 		Client: silence.Client{
 			IsBound:    hasSession || isDirected || x.moves >= overdue.MaxMoves,

@@ -7,8 +7,8 @@ import (
 	"github.com/edgeproxy/edgeproxy/node/internal/members/poplist"
 )
 
-// keyTimeout is how long a POP that has its rows waits for the private keys of ordered certificates, and for the
-// URLs of alerts. After that it is ready without them, because its other services work.
+// keyTimeout is how long a POP that has its rows waits for the private keys of ordered certificates, for the
+// URLs of alerts, and for affinity keys. After that it is ready without them, because its other services work.
 const keyTimeout = 10 * time.Second
 
 // awaitsKeys reports whether a living POP has yet to give this one a private key.

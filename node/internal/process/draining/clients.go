@@ -15,6 +15,7 @@ type Client struct {
 	App     string     `json:"app"`
 	Addr    netip.Addr `json:"addr"`
 	Backend string     `json:"backend"`
+	Key     uint64     `json:"key,omitempty"` // see route.Query; since 1.1
 }
 
 // Bindings keep the affinity of clients.

@@ -1,7 +1,9 @@
 // Package bindings keeps the affinity of clients with open connections, and removes expired bindings.
 //
 // It looks at all connections from time to time, so the relays do no work for it. A lopsided backend renews no
-// binding. Otherwise pools that are never empty would not spread after a failover.
+// binding of an address. Otherwise pools that are never empty would not spread after a failover.
+//
+// A Sharer exchanges the bindings of the option affinity_key with the other POPs.
 package bindings
 
 import (
@@ -69,6 +71,7 @@ func (k *Keeper) Forward(ctx context.Context, send func([]draining.Client)) {
 
 // Renew extends the binding of a client with an open connection.
 func (k *Keeper) Renew(c draining.Client, now time.Time) {
+	k.router.RenewKey(route.Query{App: c.App, Client: c.Addr, Key: c.Key}, c.Backend, now)
 	if (*k.lopsided.Load())[c.Backend] {
 		return
 	}
@@ -95,7 +98,7 @@ func (k *Keeper) repeat(ctx context.Context, pass func(now time.Time)) {
 func (k *Keeper) eachClient(ctx context.Context, fn func(draining.Client)) {
 	k.server.EachConnection(ctx, func(c *proxy.Connection) {
 		if c.Backend != "" && c.Reason != route.ReasonCookie {
-			fn(draining.Client{App: c.App, Addr: c.Client.Addr(), Backend: c.Backend})
+			fn(draining.Client{App: c.App, Addr: c.Client.Addr(), Backend: c.Backend, Key: c.Key})
 		}
 	})
 }

@@ -1,0 +1,17 @@
+// Package affinitykey binds the keys of the option affinity_key to backends, alike at every POP.
+//
+//	source, err := affinitykey.ParseSource("query:room") // where a request has its key
+//	k := affinitykey.Key{Service: "chat", Hash: affinitykey.Hash(value)}
+//
+//	backend := table.Use(k, now)
+//	if backend == "" {
+//		backend = table.Bind(k, "", first, now) // first has the highest Score
+//	}
+//
+//	body := affinitykey.Encode(table.TakeNews(), now) // for the other POPs, which call Decode and Table.Merge
+//
+// A key can be a secret, so only its hash gets here. A new key's backend follows from that hash, so POPs agree without
+// a message. The binding then keeps the key there when backends or loads change. It is a last-writer-wins register, see Merge.
+//
+// Package route chooses the backends, and package bindings sends the messages.
+package affinitykey

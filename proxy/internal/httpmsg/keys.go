@@ -1,0 +1,102 @@
+package httpmsg
+
+import (
+	"net/http"
+	"net/url"
+	"strings"
+
+	"github.com/edgeproxy/edgeproxy/internal/affinitykey"
+)
+
+// KeyOfRequest returns the affinity key of a request, or "". Of several, the first counts. The name of a header must be canonical.
+func KeyOfRequest(r *http.Request, source affinitykey.Source) string {
+	switch source.Kind {
+	case affinitykey.Header:
+		if source.Name == "Host" {
+			return strings.ToLower(r.Host)
+		}
+		return first(r.Header[source.Name])
+	case affinitykey.Query:
+		return parameter(r.URL.RawQuery, source.Name)
+	case affinitykey.Cookie:
+		value, _ := cookieValue(r.Header, source.Name)
+		return value
+	case affinitykey.Path:
+		return segment(r.URL.Path, source.Segment)
+	}
+	return ""
+}
+
+// KeyOfResponse returns the affinity key that a response gives to its client, or "".
+func KeyOfResponse(h http.Header, source affinitykey.Source) (key string) {
+	switch source.Kind {
+	case affinitykey.Header:
+		return first(h[source.Name])
+	case affinitykey.Cookie:
+		for _, line := range h["Set-Cookie"] { // a browser keeps the last
+			pair, _, _ := strings.Cut(line, ";")
+			if value, ok := valueOf(pair, source.Name); ok && !isDeletion(line) {
+				key = value
+			}
+		}
+	}
+	return key
+}
+
+// isDeletion reports whether a Set-Cookie ends its cookie. Some apps give it a value such as "deleted" then.
+func isDeletion(line string) bool {
+	c, err := http.ParseSetCookie(line)
+	return err == nil && c.MaxAge < 0
+}
+
+// cookieValue returns the value of a request's first cookie with this name. Unlike net/http, it accepts any bytes, as browsers do.
+func cookieValue(h http.Header, name string) (value string, exists bool) {
+	for _, line := range h["Cookie"] {
+		for pair := range strings.SplitSeq(line, ";") {
+			if value, exists = valueOf(pair, name); exists {
+				return value, true
+			}
+		}
+	}
+	return "", false
+}
+
+// valueOf returns the value of NAME=VALUE without its quotes, which not all clients send back.
+func valueOf(pair, name string) (value string, hasName bool) {
+	own, value, _ := strings.Cut(pair, "=")
+	return strings.Trim(value, " \t\""), strings.TrimSpace(own) == name
+}
+
+// parameter returns the decoded value of a query's first parameter with this name. One ID can come in two spellings.
+func parameter(query, name string) string {
+	for pair := range strings.SplitSeq(query, "&") {
+		if own, value, _ := strings.Cut(pair, "="); unescape(own) == name {
+			return unescape(value)
+		}
+	}
+	return ""
+}
+
+func unescape(text string) string {
+	if plain, err := url.QueryUnescape(text); err == nil {
+		return plain
+	}
+	return text
+}
+
+// segment returns a segment of a path. The first has the number 1, and empty ones do not count.
+func segment(path string, number int) string {
+	for part := range strings.FieldsFuncSeq(path, func(r rune) bool { return r == '/' }) {
+		if number--; number == 0 {
+			return part
+		}
+	}
+	return ""
+}
+
+func first(values []string) string {
+	if len(values) == 0 {
+		return ""
+	}
+	return values[0]
+}

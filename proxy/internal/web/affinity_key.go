@@ -1,0 +1,49 @@
+package web
+
+import (
+	"net/http"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/affinitykey"
+	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/proxy/internal/httpmsg"
+	"github.com/edgeproxy/edgeproxy/proxy/internal/sticky"
+)
+
+// keySourceOf returns where the requests of a service have their affinity key.
+func keySourceOf(service *mesh.Service) affinitykey.Source {
+	source, _ := affinitykey.ParseSource(service.AffinityKey) // package mesh has checked it
+	if source.Kind == affinitykey.Header {
+		source.Name = http.CanonicalHeaderKey(source.Name)
+	}
+	return source
+}
+
+// findKey applies the option affinity_key to the request. A key in it beats the POP's cookie, which beats the address.
+func (x *outbound) findKey() {
+	source := x.site.keySource
+	if x.goal.Query.Key = 0; source.Kind == "" {
+		return
+	}
+	x.goal.Query.Key = affinitykey.Hash(httpmsg.KeyOfRequest(x.request, source))
+	if x.goal.Query.Key != 0 {
+		x.goal.Session = sticky.Session{}
+	}
+	x.goal.Session.Waits = x.goal.Session.Waits || x.hasKey()
+	x.goal.Unbound = !x.hasKey() // sessions that begin behind one address spread
+}
+
+// hasKey reports whether the option affinity_key binds the request.
+func (x *outbound) hasKey() bool {
+	return x.goal.Query.Key != 0 || x.site.keySource.Kind == affinitykey.Address
+}
+
+// learnKey binds a key that the response gives to the client, before the client can use it.
+func (x *outbound) learnKey(res *http.Response) {
+	if !x.site.keySource.IsInRequest() {
+		return
+	}
+	if key := affinitykey.Hash(httpmsg.KeyOfResponse(res.Header, x.site.keySource)); key != 0 && key != x.goal.Query.Key {
+		x.server.cfg.Router.AssignKey(x.goal.Query, key, x.progress.choice.Backend.ID, time.Now())
+	}
+}

@@ -1,0 +1,271 @@
+package route
+
+import (
+	"cmp"
+	"math"
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/affinitykey"
+	"github.com/edgeproxy/edgeproxy/internal/homes"
+	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/proxy/route/internal/findings"
+)
+
+// With the option affinity_key, all clients with one key get one backend, at every POP (package affinitykey). So nothing
+// that only this POP knows may choose it: not its share of a limit, nor chance. A key moves only if its backend fails or
+// is taken out.
+
+// A new key skips a backend that has more than loadFactor times its share of its region's connections, plus loadMargin.
+const (
+	loadFactor = 1.25
+	loadMargin = 4
+)
+
+// keyedByAddress returns the services whose affinity key is the address, or nil.
+func keyedByAddress(snap *mesh.Snapshot) (services map[string]bool) {
+	for i := range snap.Services {
+		if s := &snap.Services[i]; s.AffinityKey == string(affinitykey.Address) {
+			if services == nil {
+				services = map[string]bool{}
+			}
+			services[s.App] = true
+		}
+	}
+	return services
+}
+
+// keyOf returns the affinity key of a client. Its hash is 0 if the client has none.
+func (t *Table) keyOf(q *Query) affinitykey.Key {
+	if q.Key == 0 && t.byAddress != nil && t.byAddress[q.App] {
+		return affinitykey.Key{Service: q.App, Hash: affinitykey.HashAddress(KeyOf("", q.Client).Client)}
+	}
+	return affinitykey.Key{Service: q.App, Hash: q.Key}
+}
+
+// keySearch is the search for the backend of a key.
+type keySearch struct {
+	table *Table
+	keys  *affinitykey.Table
+	key   affinitykey.Key
+	asked Query
+	query Query // with the app that the key gets unless it is bound
+	s     selection
+
+	bound     string // the backend of the key, or ""
+	skipsFull bool   // the client does not wait for a backend that is full
+}
+
+func (r *Router) newKeySearch(t *Table, q Query, key affinitykey.Key, s selection) *keySearch {
+	k := &keySearch{table: t, keys: r.keys, key: key, asked: q, query: q, s: s}
+	t.begin(&k.query, Only{}, &k.s)
+	return k
+}
+
+// pickByKey is Pick for a client with an affinity key. It binds the key before it has a slot, so that all its clients wait
+// for the same backend. If the service keeps no bindings, a request waits for that only with mayWait.
+func (r *Router) pickByKey(k *keySearch, mayWait bool) Choice {
+	t, q, key, now := k.table, k.asked, k.key, k.s.now
+	k.bound = r.keys.Use(key, now)
+	for {
+		target, reason := k.place()
+		if target == nil {
+			return k.settle(r.reserveBest(t, q.App, &k.query, Only{}, &k.s))
+		}
+		if k.shouldBind(target) && !k.skipsFull {
+			if k.bound = r.keys.Bind(key, k.bound, target.Backend.ID, now); k.bound != target.Backend.ID {
+				continue // another client of the key was faster
+			}
+		}
+		s := k.s
+		c := r.reserveOrAwait(t, q, target, reason, &s)
+		isPatient := !q.IsTCP && (r.keys.Keeps(q.App) || mayWait)
+		if c.Backend != nil || c.Lacks != "" || isPatient {
+			return k.settle(c)
+		}
+		k.s.tried, k.skipsFull = append(slices.Clip(k.s.tried), target.Slot), true
+	}
+}
+
+// settle binds the key to the backend of a choice, if it has none or must move.
+func (k *keySearch) settle(c Choice) Choice {
+	if c.Backend == nil {
+		return c
+	}
+	if target := k.table.target(c.Backend.ID); target != nil && k.shouldBind(target) {
+		k.keys.Bind(k.key, k.bound, c.Backend.ID, k.s.now)
+	}
+	c.Guest.Bind(homes.Named)
+	c.hasKey = true
+	return c
+}
+
+// shouldBind reports whether the key goes to this target for good. One broken response moves no key, since its backend
+// may still have the session. A connection cannot wait, so it takes its key along if its backend is full.
+func (k *keySearch) shouldBind(target *Target) bool {
+	if k.bound == target.Backend.ID {
+		return false
+	}
+	own := k.boundTarget()
+	return own == nil || own.Slot.is(findings.FailedConnect, k.s.now) || k.query.IsTCP && k.skipsFull
+}
+
+// boundTarget returns the target of the key, or nil if it has none that works. A binding beats the percentages of a
+// service, as long as its app has one.
+func (k *keySearch) boundTarget() *Target {
+	if k.bound == "" {
+		return nil
+	}
+	target := k.table.target(k.bound)
+	if target == nil || target.Backend.App != k.query.App && !k.table.splits[k.key.Service].hasShare(target.Backend.App) {
+		return nil
+	}
+	k.s.trustDownBefore = trustAlways // another app goes before panic mode
+	if target.Backend.App == k.query.App {
+		k.s.trustDownBefore = k.table.apps[k.query.App].trustDownBefore.Load()
+	}
+	if k.s.unavailable(target.Slot) {
+		return nil
+	}
+	return target
+}
+
+// place returns the target for the key. It returns nil if a new key finds all backends full, or if none can be tried.
+func (k *keySearch) place() (*Target, Reason) {
+	for {
+		if own := k.boundTarget(); own != nil && !wasTried(own.Slot, k.s.tried) {
+			return own, ReasonKey
+		}
+		if best, hasWorking := k.byHash(); hasWorking || k.s.ignoreEjection {
+			return best, ReasonHash
+		}
+		k.s.ignoreEjection = true // a backend that may fail is better than none
+	}
+}
+
+// byHash returns the target with the key's highest score in the nearest regions that can take it. A key that has lost its
+// backend ignores the load: its clients return through all POPs at once, and these see different loads.
+func (k *keySearch) byHash() (best *Target, hasWorking bool) {
+	p := k.table.backendsFor(k.query)
+	if p == nil {
+		return nil, false
+	}
+	k.s.trustDownBefore = p.trustDownBefore.Load()
+	isNew := k.bound == "" && k.keys.Keeps(k.key.Service)
+	place, nearest, highest := k.table.placeOf(&k.query), math.Inf(1), 0.0
+	for _, g := range p.groups {
+		_, distance := k.table.regionScore(place, g.region, g.position)
+		if distance > nearest {
+			continue
+		}
+		usual := math.Inf(1)
+		if isNew {
+			usual = k.connectionsPerCapacity(g)
+		}
+		for i := range g.targets {
+			t := &g.targets[i]
+			if !k.s.mayUse(t) {
+				continue
+			}
+			hasWorking = true
+			isCrowded := t.connections(&k.s) > loadFactor*usual*t.capacity+loadMargin
+			if isCrowded || (isNew || k.skipsFull) && t.isFullInMesh() {
+				continue
+			}
+			if score := affinitykey.Score(k.key.Hash, t.Backend.ID, t.capacity); distance < nearest || score > highest {
+				best, nearest, highest = t, distance, score
+			}
+		}
+	}
+	return best, hasWorking
+}
+
+// connectionsPerCapacity returns the mean load of a region's working backends.
+func (k *keySearch) connectionsPerCapacity(g *regionGroup) float64 {
+	var connections, capacity float64
+	for i := range g.targets {
+		if t := &g.targets[i]; k.s.mayUse(t) {
+			connections, capacity = connections+t.connections(&k.s), capacity+t.capacity
+		}
+	}
+	return connections / cmp.Or(capacity, 1)
+}
+
+// isFullInMesh reports whether all POPs together have reached the hard limit, whatever the share of this one is.
+func (t *Target) isFullInMesh() bool { return t.Slot.Connections() >= t.limit(1) }
+
+// hasShare reports whether an app gets a percentage of the service's clients. sp may be nil.
+func (sp *split) hasShare(app string) bool {
+	if sp == nil {
+		return false
+	}
+	i := slices.Index(sp.apps[:len(sp.shares)], app)
+	return i >= 0 && sp.shares[i].Parts > 0
+}
+
+// shareFor is shareOf for a query. The clients of one key belong to one share, whatever their addresses.
+func (sp *split) shareFor(q *Query, random uint64) int {
+	if q.Key != 0 {
+		return sp.shareOf(netip.Addr{}, mix(fingerprint(sp.service))^q.Key)
+	}
+	return sp.shareOf(q.Client, random)
+}
+
+// boundApp returns the app of the backend to which the client's key is bound. It returns "" if that does not work, or if
+// the service has only its own app.
+func (r *Router) boundApp(t *Table, q Query, now time.Time) string {
+	if t.splits[q.App] == nil {
+		return ""
+	}
+	key := t.keyOf(&q)
+	if key.Hash == 0 {
+		return ""
+	}
+	k := r.newKeySearch(t, q, key, selection{now: now})
+	k.bound = r.keys.Get(key, now)
+	if own := k.boundTarget(); own != nil {
+		return own.Backend.App
+	}
+	return ""
+}
+
+// UsualApp is ShareOf for a client that may have an affinity key.
+func (r *Router) UsualApp(q Query, now time.Time) string {
+	t := r.table.Load()
+	if sp := t.splits[q.App]; sp != nil {
+		return cmp.Or(r.boundApp(t, q, now), sp.apps[sp.shareFor(&q, 0)])
+	}
+	return q.App
+}
+
+// explainKey sets the backend of a client with an affinity key. It binds nothing.
+func (k *keySearch) explainKey(e *Explanation) {
+	k.bound = k.keys.Get(k.key, k.s.now)
+	target, reason := k.place()
+	if target == nil {
+		return
+	}
+	if e.Chosen, e.Reason = target.Backend.ID, reason; reason == ReasonHash {
+		e.KeyLeaves = k.bound
+	}
+	k.s.leavesFor(k.table, target, homes.Named)
+	k.s.explainVisit(e)
+}
+
+// AssignKey binds a key that a backend has given to its client, unless the key has a backend that works.
+func (r *Router) AssignKey(q Query, hash uint64, backend string, now time.Time) {
+	q.Key = hash
+	t := r.tableFor(q)
+	k := r.newKeySearch(t, q, t.keyOf(&q), selection{now: now})
+	if k.bound = r.keys.Get(k.key, now); k.boundTarget() == nil {
+		r.keys.Assign(k.key, k.bound, backend, now)
+	}
+}
+
+// RenewKey keeps the key of a client with an open connection, if it still leads to that backend.
+func (r *Router) RenewKey(q Query, backend string, now time.Time) {
+	if key := r.table.Load().keyOf(&q); key.Hash != 0 && r.keys.Get(key, now) == backend {
+		r.keys.Use(key, now)
+	}
+}
