@@ -143,7 +143,7 @@ func (s *Server) deleteOperatorsBackend(w http.ResponseWriter, r *http.Request, 
 }
 
 func (s *Server) explain(w http.ResponseWriter, r *http.Request) {
-	query, err := parseParameters(r, "client", "app", "url")
+	query, err := parseParameters(r, "client", "app", "url", "key_hash")
 	if err != nil {
 		s.respond(w, 0, nil, err)
 		return
@@ -153,11 +153,16 @@ func (s *Server) explain(w http.ResponseWriter, r *http.Request) {
 		writeError(w, http.StatusBadRequest, "client", fmt.Sprintf("%q is not an IP address", query.Get("client")))
 		return
 	}
+	hash, err := parseKeyHash(query)
+	if err != nil {
+		s.respond(w, 0, nil, err)
+		return
+	}
 	var e route.Explanation
 	if query.Has("url") {
-		e, err = ExplainURL(r.Context(), s.pop, client, query.Get("url"))
+		e, err = explainURL(r.Context(), s.pop, client, query.Get("url"), hash)
 	} else {
-		e, err = s.pop.Explain(r.Context(), client, query.Get("app"))
+		e, err = explainApp(r.Context(), s.pop, client, query.Get("app"), hash)
 	}
 	e.Text = e.Sentence()
 	s.respond(w, http.StatusOK, e, err)

@@ -35,7 +35,12 @@ func (n *Node) DeleteClientRule(ctx context.Context, id string) error {
 // Explain implements api.POP. It also reports whether this POP refuses the client and, with a public zone, to which
 // POPs DNS sends the client.
 func (n *Node) Explain(ctx context.Context, client netip.Addr, app string) (route.Explanation, error) {
-	e, err := n.popAdmin.Explain(ctx, client, app)
+	return n.ExplainKey(ctx, client, app, 0)
+}
+
+// ExplainKey is Explain for a request whose affinity key has this hash, or 0 for none.
+func (n *Node) ExplainKey(ctx context.Context, client netip.Addr, app string, hash uint64) (route.Explanation, error) {
+	e, err := n.popAdmin.ExplainKey(ctx, client, app, hash)
 	paths := n.paths()
 	for i := range e.Candidates {
 		c := &e.Candidates[i]

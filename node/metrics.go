@@ -15,7 +15,7 @@ func (n *Node) metrics() http.Handler {
 	return metrics.Handler(metrics.Config{
 		Version: n.opts.Version, Node: n.installation.Node, Region: n.cfg.Region, MaxBackends: n.cfg.BackendMetrics, Forwards: len(n.cfg.DNSForward) > 0,
 	}, metrics.Parts{
-		Router: n.router, Server: n.server, Health: n.health, Countries: n.geo, Certificates: n.certs, Events: n.eventFeed, Losses: n.losses, Outcomes: n.outcomes, Warnings: n.warnings, Overlay: n.overlay,
+		Router: n.router, Keys: n.affinity.Keys(), Server: n.server, Health: n.health, Countries: n.geo, Certificates: n.certs, Events: n.eventFeed, Losses: n.losses, Outcomes: n.outcomes, Warnings: n.warnings, Overlay: n.overlay,
 		Tunnels: n.tunnels, Gates: &n.gates, Registrations: &n.registryCounts, Rights: n.rightsClient, DNS: n.dnsServer, Announcer: n.announcer,
 	}, measuredPOP{n}, n.log)
 }

@@ -31,6 +31,7 @@ var httpApps = []string{"http", "httptunnel"}
 // any of these values.
 var optionChanges = []optionChange{
 	{flag: "affinity-ttl", to: "60", back: "-1"},
+	{flag: "affinity-key", to: "address", back: "none"},
 	{flag: "checks", to: "strict", back: ""},
 	{flag: "checks", to: "primary", back: "", apps: []string{"tcp", "http"}},
 	{flag: "fallback", to: "standby", back: ""},

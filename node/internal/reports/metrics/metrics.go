@@ -13,6 +13,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
 	"github.com/edgeproxy/edgeproxy/geo/mmdb"
+	"github.com/edgeproxy/edgeproxy/internal/affinitykey"
 	"github.com/edgeproxy/edgeproxy/internal/backlog"
 	"github.com/edgeproxy/edgeproxy/internal/system/logwriter"
 	"github.com/edgeproxy/edgeproxy/mesh"
@@ -47,6 +48,7 @@ type Config struct {
 // Parts are the parts of a POP that the metrics are read from.
 type Parts struct {
 	Router        *route.Router
+	Keys          *affinitykey.Table
 	Server        *proxy.Server
 	Health        *health.Monitor
 	Countries     *mmdb.Resolver
@@ -114,7 +116,7 @@ var (
 	descAccPause = desc("accept_pauses_total", "Times that the POP paused accepting because it had reached its connection limit.")
 	descRights   = desc("right_waits_total", "With strict_limits: connections that waited until this POP got a connection slot (right) for a backend.")
 	descConnect  = desc("backend_connect_duration_seconds", "Duration of successful connection attempts to backends.")
-	descBindings = desc("bindings", "Clients bound to a backend by affinity. Expired bindings count until the next cleanup.")
+	descBindings = desc("bindings", "Clients and affinity keys that are bound to a backend. Expired bindings count until the next cleanup.")
 	descService  = desc("service_connections", "Client connections open now through this POP's listeners for the service.", "app")
 	descCert     = desc("certificate_not_after_timestamp_seconds", "When the certificate expires.", "file")
 	descCertFrom = desc("certificate_not_before_timestamp_seconds", "When a certificate from ACME became valid.", "file")
@@ -166,6 +168,7 @@ func (c *collector) Collect(out chan<- prometheus.Metric) {
 	out <- histogram(descConnect, proxy.ConnectBounds[:], st.Connects[:], st.ConnectSum)
 	c.requests(counter, out)
 	c.outcomes(gauge, counter)
+	c.affinityKeys(gauge, counter)
 
 	left := map[string]int{sqlite.Backends.Name: 0, sqlite.BackendOptions.Name: 0, sqlite.BackendPops.Name: 0, sqlite.Services.Name: 0, sqlite.PopMaintenance.Name: 0, sqlite.DNSRecords.Name: 0, sqlite.ServiceCerts.Name: 0, sqlite.ServiceOptions.Name: 0, sqlite.Options.Name: 0, sqlite.ClientRules.Name: 0, sqlite.Registrations.Name: 0}
 	last := mesh.Problem{}

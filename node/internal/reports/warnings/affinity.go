@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/internal/affinitykey"
 	"github.com/edgeproxy/edgeproxy/internal/text/shellword"
 	"github.com/edgeproxy/edgeproxy/mesh"
 )
@@ -12,7 +13,7 @@ func affinityQueues(v *view) (all []api.Warning) {
 	const text = "%s: affinity keeps clients waiting at %s, which has %d requests while %s has %d; %s"
 	for _, q := range v.Queues {
 		remedy, command := "set --hard to the number of each backend's workers", setCommand(v.snap, q.Busy)+" --hard WORKERS"
-		if !q.ByCookie { // a cookie has no TTL
+		if !q.ByCookie && v.snap.Service(q.Service).AffinityKey == "" { // a cookie has no TTL, and keys need theirs
 			remedy = "if the app needs no sticky sessions, set --affinity-ttl 0; otherwise " + remedy
 			command = "edgeproxy service set " + shellword.Quote(q.Service) + " --affinity-ttl 0"
 		}
@@ -21,11 +22,47 @@ func affinityQueues(v *view) (all []api.Warning) {
 	return all
 }
 
-// IgnoredTTL returns a note if a change sets an affinity TTL that does not apply at the listener.
-func (d DefaultListener) IgnoredTTL(snap *mesh.Snapshot, app string, set api.ServicePatch) []string {
-	if setsTTL := set.AffinityTTL != nil && *set.AffinityTTL >= 0; !setsTTL || d.App == app || !d.Serves(snap, app) {
+// keysNotMeshWide returns one warning for the services whose affinity keys a large mesh does not share with all POPs.
+func keysNotMeshWide(v *view) []api.Warning {
+	var apps []string
+	for i := range v.snap.Services {
+		if s := &v.snap.Services[i]; s.AffinityKey != "" && !hasNoTTL(s) {
+			apps = append(apps, s.App)
+		}
+	}
+	if len(apps) == 0 || v.Size.Excess() == 0 {
 		return nil
 	}
-	return []string{"--affinity-ttl has no effect at the default listener, which uses the POP's binding_ttl_secs; " +
+	const text = "the mesh has %d POPs, more than fanout_limit (%d), so the affinity keys of %s are shared only within a region of at most that size; %s"
+	return []api.Warning{{Text: fmt.Sprintf(text, v.Size.POPs, v.Size.FanoutLimit, Names(apps), shrinkRemedy(v))}}
+}
+
+func hasNoTTL(s *mesh.Service) bool { return s.AffinityTTL != nil && *s.AffinityTTL == 0 }
+
+// UnlearnedKeys returns a note if a change leaves a service unable to bind the keys that its app assigns.
+func UnlearnedKeys(snap *mesh.Snapshot, app string, set api.ServicePatch) []string {
+	s := snap.Service(app)
+	source, _ := affinitykey.ParseSource(s.AffinityKey) // package mesh has checked it
+	mayBeAssigned := source.Kind == affinitykey.Header || source.Kind == affinitykey.Cookie
+	if !mayBeAssigned || !hasNoTTL(&s) || set.AffinityKey == nil && set.AffinityTTL == nil {
+		return nil
+	}
+	return []string{fmt.Sprintf("with an affinity TTL of 0, the POPs cannot learn a key that the app assigns, so its client may reach another backend; "+
+		"if the app sets the %s %s, give --affinity-ttl the length of a session", source.Kind, source.Name)}
+}
+
+// IgnoredAffinity returns a note if a change sets an affinity TTL or key that does not apply at the listener.
+func (d DefaultListener) IgnoredAffinity(snap *mesh.Snapshot, app string, set api.ServicePatch) []string {
+	setsTTL, setsKey := set.AffinityTTL != nil && *set.AffinityTTL >= 0, set.AffinityKey != nil && snap.Service(app).AffinityKey != ""
+	subject := "--affinity-ttl has"
+	switch {
+	case !setsTTL && !setsKey || d.App == app || !d.Serves(snap, app):
+		return nil
+	case setsTTL && setsKey:
+		subject = "--affinity-key and --affinity-ttl have"
+	case setsKey:
+		subject = "--affinity-key has"
+	}
+	return []string{subject + " no effect at the default listener, which uses the POP's binding_ttl_secs; " +
 		"let clients connect to a --listen address of the service"}
 }

@@ -44,14 +44,14 @@ func (r *Resolver) lookupInCaches(ctx context.Context, name string, old answer, 
 	return addrs, err
 }
 
-// addrsWithSessions returns the addresses of a name that an affinity cookie may point to. Those of other POPs count
+// addrsWithSessions returns the addresses of a name that an affinity cookie or key may point to. Those of other POPs count
 // only if inDoubt is set, as after a new verdict, because their DNS may differ for good.
 func (r *Resolver) addrsWithSessions(name string, old answer, inDoubt bool) []netip.Addr {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	var rows []string
 	for _, row := range r.wanted[name] {
-		if spreadsClients(row) && r.cookieApps[row.App] {
+		if spreadsClients(row) && r.sessionApps[row.App] {
 			rows = append(rows, row.ID)
 		}
 	}
@@ -70,19 +70,21 @@ func (r *Resolver) addrsWithSessions(name string, old answer, inDoubt bool) []ne
 	return addrs
 }
 
-// appsWithCookie returns the apps whose clients can have an affinity cookie, also by a route, --to or --fallback.
-func appsWithCookie(snap *mesh.Snapshot) map[string]bool {
+// appsWithSessions returns the apps whose clients can have an affinity cookie or key, also by a route, --to or --fallback.
+func appsWithSessions(snap *mesh.Snapshot) map[string]bool {
 	apps := map[string]bool{}
 	for i := range snap.Services {
-		if !snap.Services[i].AffinityCookie {
+		if !bindsSessions(snap.Services[i]) {
 			continue
 		}
 		for _, way := range ways.All(snap, &snap.Services[i]) {
-			hasCookie := ways.Options(way.Site, way.Target).AffinityCookie
+			hasSessions := bindsSessions(ways.Options(way.Site, way.Target))
 			for _, app := range way.Apps {
-				apps[app.Name] = apps[app.Name] || hasCookie
+				apps[app.Name] = apps[app.Name] || hasSessions
 			}
 		}
 	}
 	return apps
 }
+
+func bindsSessions(s mesh.Service) bool { return s.AffinityCookie || s.AffinityKey != "" }

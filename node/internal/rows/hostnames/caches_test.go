@@ -63,6 +63,7 @@ func TestLookupIsRepeatedForAMissingReplicaWithSessions(t *testing.T) {
 		"other POP, no doubt":    {own, fresh, "127.0.0.5", "db@127.0.0.4", false, onlyNew, 1},
 		"none is missing":        {own, fresh, "127.0.0.5", "shop@127.0.0.4", true, onlyNew, 1},
 		"cookie of another app":  {other, fresh, "127.0.0.4", "", true, onlyNew, 1},
+		"affinity key":           {mesh.Service{App: "db", AffinityKey: "address"}, fresh, "127.0.0.4", "", false, both, 4},
 		"cookie of a blue-green": {sender, fresh, "127.0.0.4", "", false, both, 4},
 	} {
 		virtualtime.Test(t, func(t *testing.T) {
