@@ -80,6 +80,7 @@ func TestParameters(t *testing.T) {
 		{"GET", "/api/v1/backends?apps=shop", "apps"},
 		{"GET", "/api/v1/backends?app=a;b", ""},
 		{"GET", "/api/v1/explain?client=192.0.2.1&region=us", "region"},
+		{"GET", "/api/v1/explain?client=192.0.2.1&key_hash=lobby", "key_hash"},
 		{"GET", "/api/v1/query?sql=x&limit=5", "limit"},
 		{"GET", "/api/v1/clients?limit=0", "limit"},
 		{"GET", "/api/v1/history?limit=many", "limit"},
