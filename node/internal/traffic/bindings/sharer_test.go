@@ -1,0 +1,182 @@
+package bindings_test
+
+import (
+	"fmt"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/geo"
+	"github.com/edgeproxy/edgeproxy/internal/affinitykey"
+	"github.com/edgeproxy/edgeproxy/internal/testaids/virtualtime"
+	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/node/internal/members/poplist"
+	"github.com/edgeproxy/edgeproxy/node/internal/members/poptags"
+	"github.com/edgeproxy/edgeproxy/node/internal/traffic/bindings"
+	"github.com/edgeproxy/edgeproxy/proxy/route"
+)
+
+// network connects POPs whose names are a region and a number, such as eu1. The number 0 marks one of version 1.0.
+type network struct {
+	t           *testing.T
+	rows        *mesh.Snapshot
+	fanoutLimit int
+
+	mu       sync.Mutex
+	pops     []*pop
+	received map[string]int // messages, by POP
+}
+
+type pop struct {
+	*network
+	*bindings.Sharer
+	name  string
+	table *affinitykey.Table
+	since time.Time // of its streams; zero while it is cut off
+}
+
+func newNetwork(t *testing.T, affinityKey string, fanoutLimit int) *network {
+	rows := &mesh.Snapshot{Services: []mesh.Service{{App: "web", AffinityKey: affinityKey}}}
+	return &network{t: t, rows: rows, fanoutLimit: fanoutLimit, received: map[string]int{}}
+}
+
+func (n *network) Snapshot() *mesh.Snapshot { return n.rows }
+
+func (n *network) start(name string) *pop {
+	p := &pop{network: n, name: name, table: route.NewAffinity(time.Hour, 0).Keys(), since: time.Now()}
+	p.Sharer = bindings.NewSharer(p.table, n, p, p.paths, n.fanoutLimit)
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.pops = append(n.pops, p)
+	go p.Run(n.t.Context())
+	return p
+}
+
+func (p *pop) setStreams(since time.Time) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.since = since
+}
+
+func (p *pop) POPs() *poplist.List {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	list := &poplist.List{Self: poplist.POP{Name: p.name, Region: geo.Region(p.name[:2])}}
+	for _, other := range p.pops {
+		level := map[bool]string{false: "5", true: "4"}[other.name[2:] == "0"]
+		if other != p {
+			list.Alive = append(list.Alive, poplist.POP{Name: other.name, Region: geo.Region(other.name[:2]), Tags: map[string]string{poptags.Level: level}})
+		}
+	}
+	list.Peers = list.Alive
+	return list
+}
+
+func (p *pop) paths() map[string]poplist.Path {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	paths := map[string]poplist.Path{}
+	for _, other := range p.pops {
+		if !p.since.IsZero() && !other.since.IsZero() {
+			paths[other.name] = poplist.Path{Since: slices.MaxFunc([]time.Time{p.since, other.since}, time.Time.Compare)}
+		}
+	}
+	return paths
+}
+
+func (p *pop) Send(peer, key string, body []byte) {
+	if _, hasStream := p.paths()[peer]; !hasStream {
+		return
+	}
+	p.mu.Lock()
+	to := p.pops[slices.IndexFunc(p.pops, func(other *pop) bool { return other.name == peer })]
+	p.received[peer]++
+	p.mu.Unlock()
+	if err := to.Receive(p.name, key, body); err != nil || !bindings.IsMessage(key) {
+		p.t.Errorf("the message %q: %v", key, err)
+	}
+}
+
+func (n *network) messagesAt(pop string) int {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.received[pop]
+}
+
+func room(n int) affinitykey.Key {
+	return affinitykey.Key{Service: "web", Hash: affinitykey.Hash(fmt.Sprint(n))}
+}
+
+func TestNewPOPHasTheTableBeforeItIsReady(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
+		n := newNetwork(t, "address", 16)
+		first := n.start("eu1")
+		if first.AwaitsTable() {
+			t.Error("the first POP waits")
+		}
+		for i := range 2000 {
+			first.table.Bind(room(i), "", "web-1", time.Now())
+		}
+		time.Sleep(time.Minute)
+		second := n.start("us1")
+		if !second.AwaitsTable() {
+			t.Error("the second POP does not wait")
+		}
+		if time.Sleep(10 * time.Millisecond); second.AwaitsTable() || second.table.Len() != 2000 {
+			t.Errorf("it has %d keys", second.table.Len())
+		}
+	})
+}
+
+func TestPOPsAgreeAtOnceAndAfterAPartition(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
+		n := newNetwork(t, "address", 16)
+		eu, us, _ := n.start("eu1"), n.start("us1"), n.start("ap0")
+		time.Sleep(time.Minute)
+		eu.table.Bind(room(0), "", "web-1", time.Now())
+		if time.Sleep(time.Millisecond); us.table.Get(room(0), time.Now()) != "web-1" {
+			t.Error("a new key has not arrived")
+		}
+		us.setStreams(time.Time{})
+		us.table.Bind(room(1), "", "web-2", time.Now())
+		time.Sleep(time.Second)
+		eu.table.Bind(room(1), "", "web-1", time.Now())
+		eu.table.Bind(room(2), "", "web-1", time.Now())
+		time.Sleep(time.Second)
+		us.setStreams(time.Now())
+		time.Sleep(2 * time.Second)
+		if eu.table.Get(room(1), time.Now()) != "web-2" || us.table.Get(room(2), time.Now()) != "web-1" {
+			t.Error("the two sides differ")
+		}
+		settled := n.messagesAt("eu1")
+		if time.Sleep(time.Minute); n.messagesAt("eu1") != settled || n.messagesAt("ap0") != 0 {
+			t.Error("a quiet mesh sends messages, or a POP of 1.0 gets some")
+		}
+	})
+}
+
+func TestKeysStayInTheirRegionInALargeMesh(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
+		n := newNetwork(t, "address", 2)
+		eu1, eu2, us1, us2, _ := n.start("eu1"), n.start("eu2"), n.start("us1"), n.start("us2"), n.start("us3")
+		eu1.table.Bind(room(0), "", "web-1", time.Now())
+		us1.table.Bind(room(1), "", "web-1", time.Now())
+		if time.Sleep(time.Minute); eu2.table.Len() != 1 || us2.table.Len() != 0 {
+			t.Errorf("eu2 has %d keys, and us2, whose region is too large, has %d", eu2.table.Len(), us2.table.Len())
+		}
+	})
+}
+
+func TestNothingIsSentWithoutTheOption(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
+		n := newNetwork(t, "", 16)
+		n.start("eu1")
+		if second := n.start("us1"); second.AwaitsTable() {
+			t.Error("a new POP waits")
+		}
+		if time.Sleep(time.Minute); n.messagesAt("eu1")+n.messagesAt("us1") != 0 {
+			t.Error("the POPs send messages")
+		}
+	})
+}

@@ -1,0 +1,201 @@
+package route
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/affinitykey"
+	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/proxy/internal/sticky"
+)
+
+// keyedPOP is a POP whose service web has an affinity key. Each backend has two slots, and its app is its id without the
+// last two characters.
+type keyedPOP struct {
+	*Router
+	now time.Time
+}
+
+func newKeyedPOP(ttl time.Duration, options []string, ids ...string) *keyedPOP {
+	p := &keyedPOP{NewRouter(NewAffinity(ttl, 0)), time.Unix(1e9, 0)}
+	p.setRows(options, ids...)
+	return p
+}
+
+func (p *keyedPOP) setRows(options []string, ids ...string) {
+	service := make([]any, len(mesh.ServiceColumns))
+	service[0] = "web"
+	rows := mesh.Rows{Services: [][]any{service}}
+	for _, o := range options {
+		name, value, _ := strings.Cut(o, "=")
+		rows.NamedOptions = append(rows.NamedOptions, []any{"services/web/" + name, value})
+	}
+	for _, id := range ids {
+		rows.Backends = append(rows.Backends, []any{id, id[:len(id)-2], "eu", "10.0.0.1", int64(80), nil, nil, int64(100), int64(2), nil})
+	}
+	p.Update(mesh.NewSnapshot(mesh.POP{Node: "eu-1", Region: "eu"}, rows, nil), p.now)
+}
+
+func roomQuery(room int) Query {
+	return Query{App: "web", Key: affinitykey.Hash(fmt.Sprint(room)), Client: netip.MustParseAddr("192.0.2.1"), Waits: true}
+}
+
+// hold picks for a request that has waited for a time, and keeps its slot.
+func (p *keyedPOP) hold(room int, waited time.Duration) Choice {
+	return p.PickSession(roomQuery(room), sticky.Session{Waits: true, Waited: waited}, p.now, uint64(room)+uint64(p.now.UnixNano()))
+}
+
+// visit returns the backends of the rooms 0 to n-1, each for a request that ends at once.
+func (p *keyedPOP) visit(n int) (backends []string) {
+	for room := range n {
+		c := p.hold(room, 0)
+		p.Bind(roomQuery(room), c, p.now)
+		c.Slot.Release(0)
+		backends = append(backends, c.Backend.ID)
+	}
+	return backends
+}
+
+var fourBackends = []string{"web-1", "web-2", "web-3", "web-4"}
+
+func TestPOPsAgreeOnNewKeysAndKeepThemWhenABackendIsAdded(t *testing.T) {
+	a, b := newKeyedPOP(time.Hour, nil, fourBackends...), newKeyedPOP(time.Hour, nil, fourBackends...)
+	b.now = b.now.Add(time.Second)
+	before := a.visit(40)
+	if other := b.visit(40); !slices.Equal(before, other) || len(slices.Compact(slices.Sorted(slices.Values(before)))) != 4 {
+		t.Fatalf("the POPs choose %v and %v", before, other)
+	}
+	a.setRows(nil, "web-1", "web-2", "web-3", "web-4", "web-5")
+	if after := a.visit(80); !slices.Equal(before, after[:40]) || !slices.Contains(after[40:], "web-5") {
+		t.Errorf("%v has become %v", before, after)
+	}
+}
+
+func TestKeyMovesOnlyIfItsBackendFailsOrIsTakenOut(t *testing.T) {
+	for name, c := range map[string]struct {
+		event func(p *keyedPOP, first Choice)
+		moves bool
+	}{
+		"a broken response": {func(p *keyedPOP, first Choice) { p.Pick(roomQuery(1), []*Slot{first.Slot}, p.now, 0).Slot.Release(0) }, false},
+		"a failed connect": {func(p *keyedPOP, first Choice) {
+			p.Failed(first, p.now)
+			p.Pick(roomQuery(1), []*Slot{first.Slot}, p.now, 0).Slot.Release(0)
+		}, true},
+		"a failed connect of another client": {func(p *keyedPOP, first Choice) { p.Failed(first, p.now) }, false},
+		"down":                               {func(p *keyedPOP, first Choice) { p.Judge([]HealthStatus{{Backend: first.Backend.ID, Down: true}}, p.now) }, true},
+		"removed": {func(p *keyedPOP, first Choice) {
+			p.setRows(nil, slices.DeleteFunc(slices.Clone(fourBackends), func(id string) bool { return id == first.Backend.ID })...)
+		}, true},
+	} {
+		p := newKeyedPOP(time.Hour, nil, fourBackends...)
+		first := p.hold(1, 0)
+		first.Slot.Release(0)
+		c.event(p, first)
+		explained, next := p.Explain(roomQuery(1), p.now, 0), p.hold(1, 0)
+		if moved := next.Backend.ID != first.Backend.ID; moved != c.moves || explained.Chosen != next.Backend.ID {
+			t.Errorf("after %s, the key goes from %s to %s, and explain says %s", name, first.Backend.ID, next.Backend.ID, explained.Chosen)
+		}
+	}
+}
+
+func TestKeyAtAFullBackend(t *testing.T) {
+	for name, c := range map[string]struct {
+		ttl, waited time.Duration
+		waits       bool
+	}{
+		"with a TTL":                {time.Hour, time.Minute, true},
+		"without one":               {0, time.Second, true},
+		"without one, after a wait": {0, 2 * time.Second, false},
+	} {
+		p := newKeyedPOP(c.ttl, nil, fourBackends...)
+		first, second, third := p.hold(1, 0), p.hold(1, 0), p.hold(1, c.waited)
+		if waits := third.Backend == nil && third.Awaits == first.Slot; second.Slot != first.Slot || waits != c.waits {
+			t.Errorf("%s: the third request gets %+v", name, third)
+		}
+		if first.Slot.Release(0); p.hold(1, 0).Slot != first.Slot {
+			t.Errorf("%s: the key has moved", name)
+		}
+	}
+}
+
+func TestNewKeysSkipFullBackendsAndWaitIfAllAre(t *testing.T) {
+	p := newKeyedPOP(time.Hour, nil, fourBackends...)
+	var held []Choice
+	for room := range 8 {
+		if held = append(held, p.hold(room, 0)); held[room].Backend == nil {
+			t.Fatalf("room %d waits beside a free slot", room)
+		}
+	}
+	if c := p.hold(8, 0); c.Backend != nil {
+		t.Fatalf("the ninth room gets %s", c.Backend.ID)
+	}
+	if held[3].Slot.Release(0); p.hold(8, 0).Slot != held[3].Slot {
+		t.Error("it does not get the first free slot")
+	}
+}
+
+func TestConnectionTakesItsKeyAlongIfItsBackendIsFull(t *testing.T) {
+	p := newKeyedPOP(time.Hour, []string{"affinity_key=address"}, "web-1", "web-2")
+	connect := func(client string) Choice {
+		return p.Pick(Query{App: "web", Client: netip.MustParseAddr(client), IsTCP: true, Waits: true}, nil, p.now, 0)
+	}
+	first, second, third := connect("2001:db8::1"), connect("2001:db8::2"), connect("2001:db8::3")
+	if first.Slot != second.Slot || third.Backend == nil || third.Slot == first.Slot || !third.IsBound() {
+		t.Fatalf("the connections of one /64 get %+v, %+v and %+v", first, second, third)
+	}
+	if first.Slot.Release(0); connect("2001:db8::4").Slot != third.Slot {
+		t.Error("the key has stayed")
+	}
+	connect("2001:db8::5")
+	if c := connect("2001:db8::6"); c.Backend != nil {
+		t.Errorf("the fifth connection gets %s", c.Backend.ID)
+	}
+}
+
+func TestBindingBeatsPercentagesWhileItsAppHasOne(t *testing.T) {
+	all := []string{"web-1", "web-2", "next-1"}
+	p := newKeyedPOP(time.Hour, nil, all...)
+	before := p.visit(40)
+	p.setRows([]string{"send_to=web=50,next=50"}, all...)
+	if after := p.visit(80); !slices.Equal(before, after[:40]) || !slices.Contains(after[40:], "next-1") || !slices.Contains(after[40:], "web-1") {
+		t.Errorf("beside a canary, %v has become %v", before, after)
+	}
+	for room, backend := range p.visit(80) {
+		if app := p.UsualApp(roomQuery(room), p.now); !strings.HasPrefix(backend, app) || p.AppFor(roomQuery(room), Only{}, nil, p.now) != app {
+			t.Fatalf("room %d is at %s, but the cache or the queue takes it for one of %s", room, backend, app)
+		}
+	}
+	p.setRows([]string{"send_to=web=100,next=0"}, all...)
+	if after := p.visit(80); slices.Contains(after, "next-1") {
+		t.Errorf("after the canary's end, the rooms are at %v", after)
+	}
+}
+
+func TestResponseBindsOnlyAKeyWithoutAWorkingBackend(t *testing.T) {
+	p, q := newKeyedPOP(time.Hour, nil, fourBackends...), roomQuery(0)
+	for _, step := range []struct{ assigner, want string }{{"web-2", "web-2"}, {"web-3", "web-2"}} {
+		if p.AssignKey(Query{App: "web"}, q.Key, step.assigner, p.now); p.visit(1)[0] != step.want {
+			t.Errorf("after a response of %s, the key is not at %s", step.assigner, step.want)
+		}
+	}
+	p.Judge([]HealthStatus{{Backend: "web-2", Down: true}}, p.now)
+	if p.AssignKey(Query{App: "web"}, q.Key, "web-4", p.now); p.Explain(q, p.now, 0).Reason != ReasonKey || p.visit(1)[0] != "web-4" {
+		t.Error("the key of a backend that is down is not assigned anew")
+	}
+}
+
+func TestOpenConnectionRenewsOnlyItsOwnBinding(t *testing.T) {
+	p := newKeyedPOP(time.Minute, nil, fourBackends...)
+	backends := p.visit(2)
+	p.now = p.now.Add(50 * time.Second)
+	p.RenewKey(roomQuery(0), backends[0], p.now)
+	p.RenewKey(roomQuery(1), "another", p.now)
+	p.now = p.now.Add(50 * time.Second)
+	if kept, ended := p.Explain(roomQuery(0), p.now, 0), p.Explain(roomQuery(1), p.now, 0); kept.Reason != ReasonKey || ended.Reason != ReasonHash {
+		t.Errorf("the reasons are %s and %s", kept.Reason, ended.Reason)
+	}
+}
