@@ -49,9 +49,13 @@ func (n *network) start(name string) *pop {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.pops = append(n.pops, p)
-	go p.Run(n.t.Context())
+	if !p.isOld() {
+		go p.Run(n.t.Context())
+	}
 	return p
 }
+
+func (p *pop) isOld() bool { return p.name[2:] == "0" }
 
 func (p *pop) setStreams(since time.Time) {
 	p.mu.Lock()
@@ -64,7 +68,7 @@ func (p *pop) POPs() *poplist.List {
 	defer p.mu.Unlock()
 	list := &poplist.List{Self: poplist.POP{Name: p.name, Region: geo.Region(p.name[:2])}}
 	for _, other := range p.pops {
-		level := map[bool]string{false: "5", true: "4"}[other.name[2:] == "0"]
+		level := map[bool]string{false: "5", true: "4"}[other.isOld()]
 		if other != p {
 			list.Alive = append(list.Alive, poplist.POP{Name: other.name, Region: geo.Region(other.name[:2]), Tags: map[string]string{poptags.Level: level}})
 		}
