@@ -146,7 +146,8 @@ func (t *Table) bind(k Key, from, to string, isAssigned bool, now time.Time) (ba
 func (t *Table) announceLocked(s *shard, k Key, b *stored, ttl time.Duration, now time.Time) {
 	if !t.news.add(k) {
 		s.counts.Unsent++
-		ttl = 0
+		b.LastUse = now.UnixNano()
+		return
 	}
 	b.LastUse = max(b.LastUse, now.Add(ttl/announcementsPerTTL).UnixNano())
 }

@@ -63,18 +63,33 @@ func (r *Router) newKeySearch(t *Table, q Query, key affinitykey.Key, s selectio
 	return k
 }
 
-// pickByKey is Pick for a client with an affinity key. It binds the key before it has a slot, so that all its clients wait
+// findKey returns a search that knows the backend of a client's key, and renews nothing. It returns nil without a key.
+func (r *Router) findKey(q Query, now time.Time) *keySearch {
+	t := r.tableFor(q)
+	key := t.keyOf(&q)
+	if key.Hash == 0 {
+		return nil
+	}
+	k := r.newKeySearch(t, q, key, selection{now: now})
+	k.bound = r.keys.Get(key, now)
+	return k
+}
+
+// pickByKey is Pick for a client with an affinity key. It binds a new key before it has a slot, so that all its clients wait
 // for the same backend. If the service keeps no bindings, a request waits for that only with mayWait.
 func (r *Router) pickByKey(k *keySearch, mayWait bool) Choice {
-	t, q, key, now := k.table, k.asked, k.key, k.s.now
-	k.bound = r.keys.Use(key, now)
+	t, q, now := k.table, k.asked, k.s.now
+	k.bound = r.keys.Use(k.key, now)
+	if trial, tier := k.trialTarget(); trial != nil && k.s.reserve(trial) {
+		return k.settle(r.countPick(trial, tier, ReasonHash))
+	}
 	for {
 		target, reason := k.place()
 		if target == nil {
 			return k.settle(r.reserveBest(t, q.App, &k.query, Only{}, &k.s))
 		}
-		if k.shouldBind(target) && !k.skipsFull {
-			if k.bound = r.keys.Bind(key, k.bound, target.Backend.ID, now); k.bound != target.Backend.ID {
+		if k.bound == "" && !k.skipsFull {
+			if k.bound = r.keys.Bind(k.key, "", target.Backend.ID, now); k.bound != target.Backend.ID {
 				continue // another client of the key was faster
 			}
 		}
@@ -88,27 +103,51 @@ func (r *Router) pickByKey(k *keySearch, mayWait bool) Choice {
 	}
 }
 
-// settle binds the key to the backend of a choice, if it has none or must move.
+// trialTarget returns a backend that hangs up early, if a new key is to find out whether it still does. No other client can.
+func (k *keySearch) trialTarget() (*Target, int) {
+	if k.bound != "" || !k.s.hangsUp {
+		return nil, 0
+	}
+	s := k.s
+	if target, tier := k.table.pick(k.query, &s); target != nil && target.Slot.health.IsMarked(hangingUp) {
+		return target, tier
+	}
+	return nil, 0
+}
+
+// settle completes a choice, and binds a key that has no backend yet. A connection cannot wait, so it takes its key along
+// if its backend is full.
 func (k *keySearch) settle(c Choice) Choice {
 	if c.Backend == nil {
 		return c
 	}
-	if target := k.table.target(c.Backend.ID); target != nil && k.shouldBind(target) {
+	if k.bound == "" || k.asked.IsTCP && k.skipsFull {
 		k.keys.Bind(k.key, k.bound, c.Backend.ID, k.s.now)
 	}
+	if c.Reason != ReasonKey {
+		c.Reason = ReasonHash
+	}
 	c.Guest.Bind(homes.Named)
-	c.hasKey = true
 	return c
 }
 
-// shouldBind reports whether the key goes to this target for good. One broken response moves no key, since its backend
-// may still have the session. A connection cannot wait, so it takes its key along if its backend is full.
-func (k *keySearch) shouldBind(target *Target) bool {
-	if k.bound == target.Backend.ID {
-		return false
+// moveKey is called when a backend has served a client whose key may have another one. The key moves only now, or a POP
+// that reaches no backend would move the keys of all.
+func (r *Router) moveKey(q Query, backend string, now time.Time) {
+	if k := r.findKey(q, now); k != nil && k.bound != "" && k.bound != backend && r.hasLostBackend(k) {
+		r.keys.Bind(k.key, k.bound, backend, now)
 	}
-	own := k.boundTarget()
-	return own == nil || own.Slot.is(findings.FailedConnect, k.s.now) || k.query.IsTCP && k.skipsFull
+}
+
+// hasLostBackend reports whether the backend of a key has failed or was taken out. One broken response is no failure. Nor
+// is a verdict that this POP lacks, or a backend that only a client that is a POP may not use.
+func (r *Router) hasLostBackend(k *keySearch) bool {
+	if own := k.boundTarget(); own != nil {
+		return own.Slot.is(findings.FailedConnect, k.s.now)
+	}
+	all := r.table.Load()
+	isOnlyHidden := k.table.target(k.bound) == nil && all.target(k.bound) != nil
+	return !isOnlyHidden && all.withheld[k.bound] != Unchecked
 }
 
 // boundTarget returns the target of the key, or nil if it has none that works. A binding beats the percentages of a
@@ -122,8 +161,8 @@ func (k *keySearch) boundTarget() *Target {
 		return nil
 	}
 	k.s.trustDownBefore = trustAlways // another app goes before panic mode
-	if target.Backend.App == k.query.App {
-		k.s.trustDownBefore = k.table.apps[k.query.App].trustDownBefore.Load()
+	if p := k.table.backendsFor(k.query); p != nil && target.Backend.App == k.query.App {
+		k.s.trustDownBefore = p.trustDownBefore.Load()
 	}
 	if k.s.unavailable(target.Slot) {
 		return nil
@@ -153,7 +192,7 @@ func (k *keySearch) byHash() (best *Target, hasWorking bool) {
 	}
 	k.s.trustDownBefore = p.trustDownBefore.Load()
 	isNew := k.bound == "" && k.keys.Keeps(k.key.Service)
-	place, nearest, highest := k.table.placeOf(&k.query), math.Inf(1), 0.0
+	place, nearest, highest := k.table.placeOf(&k.query), math.Inf(1), math.Inf(-1)
 	for _, g := range p.groups {
 		_, distance := k.table.regionScore(place, g.region, g.position)
 		if distance > nearest {
@@ -173,12 +212,22 @@ func (k *keySearch) byHash() (best *Target, hasWorking bool) {
 			if isCrowded || (isNew || k.skipsFull) && t.isFullInMesh() {
 				continue
 			}
-			if score := affinitykey.Score(k.key.Hash, t.Backend.ID, t.capacity); distance < nearest || score > highest {
+			if score := k.score(t); distance < nearest || score > highest {
 				best, nearest, highest = t, distance, score
 			}
 		}
 	}
 	return best, hasWorking
+}
+
+// score ranks a target for the key. A key that leaves a backend takes those below it first. Otherwise it would go back and
+// forth between two backends, if two POPs each reach only one of them.
+func (k *keySearch) score(t *Target) float64 {
+	score := affinitykey.Score(k.key.Hash, t.Backend.ID, t.capacity)
+	if left := k.table.target(k.bound); left != nil && score > affinitykey.Score(k.key.Hash, k.bound, left.capacity) {
+		return -1 / score // below all others, in the same order
+	}
+	return score
 }
 
 // connectionsPerCapacity returns the mean load of a region's working backends.
@@ -218,14 +267,8 @@ func (r *Router) boundApp(t *Table, q Query, now time.Time) string {
 	if t.splits[q.App] == nil {
 		return ""
 	}
-	key := t.keyOf(&q)
-	if key.Hash == 0 {
-		return ""
-	}
-	k := r.newKeySearch(t, q, key, selection{now: now})
-	k.bound = r.keys.Get(key, now)
-	if own := k.boundTarget(); own != nil {
-		return own.Backend.App
+	if k := r.findKey(q, now); k != nil && k.boundTarget() != nil {
+		return k.table.target(k.bound).Backend.App
 	}
 	return ""
 }
@@ -233,10 +276,14 @@ func (r *Router) boundApp(t *Table, q Query, now time.Time) string {
 // UsualApp is ShareOf for a client that may have an affinity key.
 func (r *Router) UsualApp(q Query, now time.Time) string {
 	t := r.table.Load()
-	if sp := t.splits[q.App]; sp != nil {
-		return cmp.Or(r.boundApp(t, q, now), sp.apps[sp.shareFor(&q, 0)])
+	sp := t.splits[q.App]
+	if sp == nil {
+		return q.App
 	}
-	return q.App
+	if app := r.boundApp(t, q, now); sp.hasShare(app) { // and is no fallback
+		return app
+	}
+	return sp.apps[sp.shareFor(&q, 0)]
 }
 
 // explainKey sets the backend of a client with an affinity key. It binds nothing.
@@ -256,9 +303,7 @@ func (k *keySearch) explainKey(e *Explanation) {
 // AssignKey binds a key that a backend has given to its client, unless the key has a backend that works.
 func (r *Router) AssignKey(q Query, hash uint64, backend string, now time.Time) {
 	q.Key = hash
-	t := r.tableFor(q)
-	k := r.newKeySearch(t, q, t.keyOf(&q), selection{now: now})
-	if k.bound = r.keys.Get(k.key, now); k.boundTarget() == nil {
+	if k := r.findKey(q, now); k != nil && (k.bound == "" || r.hasLostBackend(k)) {
 		r.keys.Assign(k.key, k.bound, backend, now)
 	}
 }

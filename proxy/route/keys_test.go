@@ -60,6 +60,13 @@ func (p *keyedPOP) visit(n int) (backends []string) {
 	return backends
 }
 
+// retry serves a request of a room by another backend than that of its first attempt.
+func (p *keyedPOP) retry(room int, first Choice) {
+	c := p.Pick(roomQuery(room), []*Slot{first.Slot}, p.now, 0)
+	p.Bind(roomQuery(room), c, p.now)
+	c.Slot.Release(0)
+}
+
 var fourBackends = []string{"web-1", "web-2", "web-3", "web-4"}
 
 func TestPOPsAgreeOnNewKeysAndKeepThemWhenABackendIsAdded(t *testing.T) {
@@ -80,13 +87,21 @@ func TestKeyMovesOnlyIfItsBackendFailsOrIsTakenOut(t *testing.T) {
 		event func(p *keyedPOP, first Choice)
 		moves bool
 	}{
-		"a broken response": {func(p *keyedPOP, first Choice) { p.Pick(roomQuery(1), []*Slot{first.Slot}, p.now, 0).Slot.Release(0) }, false},
+		"a broken response": {func(p *keyedPOP, first Choice) { p.retry(1, first) }, false},
 		"a failed connect": {func(p *keyedPOP, first Choice) {
 			p.Failed(first, p.now)
-			p.Pick(roomQuery(1), []*Slot{first.Slot}, p.now, 0).Slot.Release(0)
+			p.retry(1, first)
 		}, true},
+		"failed connects to all backends": {func(p *keyedPOP, c Choice) {
+			for tried := []*Slot{}; c.Backend != nil; c = p.Pick(roomQuery(1), tried, p.now, 0) {
+				p.Failed(c, p.now)
+				tried = append(tried, c.Slot)
+			}
+		}, false},
 		"a failed connect of another client": {func(p *keyedPOP, first Choice) { p.Failed(first, p.now) }, false},
-		"down":                               {func(p *keyedPOP, first Choice) { p.Judge([]HealthStatus{{Backend: first.Backend.ID, Down: true}}, p.now) }, true},
+		"down": {func(p *keyedPOP, first Choice) {
+			p.Judge([]HealthStatus{{Backend: first.Backend.ID, Down: true}}, p.now)
+		}, true},
 		"removed": {func(p *keyedPOP, first Choice) {
 			p.setRows(nil, slices.DeleteFunc(slices.Clone(fourBackends), func(id string) bool { return id == first.Backend.ID })...)
 		}, true},
@@ -197,5 +212,38 @@ func TestOpenConnectionRenewsOnlyItsOwnBinding(t *testing.T) {
 	p.now = p.now.Add(50 * time.Second)
 	if kept, ended := p.Explain(roomQuery(0), p.now, 0), p.Explain(roomQuery(1), p.now, 0); kept.Reason != ReasonKey || ended.Reason != ReasonHash {
 		t.Errorf("the reasons are %s and %s", kept.Reason, ended.Reason)
+	}
+}
+
+func TestKeySettlesAtABackendThatAllPOPsReach(t *testing.T) {
+	for _, unreached := range [][2]string{{"web-1", "web-2"}, {"web-1", "web-3"}, {"web-2", "web-3"}} {
+		var pops [2]*keyedPOP
+		for i := range pops {
+			pops[i] = newKeyedPOP(time.Hour, nil, "web-1", "web-2", "web-3")
+			c := pops[i].PickUnbound(Query{App: "web"}, Only{Backend: unreached[i]}, nil, pops[i].now, 0)
+			for range ejectAfter {
+				pops[i].Failed(c, pops[i].now)
+			}
+		}
+		pops[1].keys = pops[0].keys
+		var seen []string
+		for turn := range 8 {
+			seen = append(seen, pops[turn%2].visit(1)[0])
+		}
+		if seen[6] != seen[7] {
+			t.Errorf("without %v, the key goes to %v", unreached, seen)
+		}
+	}
+}
+
+func TestConnectionWithAKeyPassesNoLimitInALargeMesh(t *testing.T) {
+	p := newKeyedPOP(time.Hour, []string{"affinity_key=address"}, "web-1", "web-2")
+	p.AskPOPs(func(string) bool { return true })
+	q := Query{App: "web", Client: netip.MustParseAddr("192.0.2.1"), IsTCP: true, Waits: true}
+	first := p.Pick(q, nil, p.now, 0)
+	first.Slot.Release(0)
+	p.Learn(Report{POP: "eu-2", Seq: 1, At: p.now, Counts: map[string]int64{first.Backend.ID: 2}}, p.now)
+	if c := p.Pick(q, nil, p.now, 0); c.Backend == nil || c.Slot == first.Slot {
+		t.Errorf("the connection gets %+v", c.Backend)
 	}
 }

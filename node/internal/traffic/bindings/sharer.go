@@ -2,6 +2,7 @@ package bindings
 
 import (
 	"context"
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"strconv"
@@ -26,6 +27,7 @@ const (
 	askKey     = keyPrefix + "?"     // asks for the whole table
 	partPrefix = keyPrefix + "part/" // of that table
 	endKey     = keyPrefix + "end"   // follows its last part
+	newEndKey  = keyPrefix + "new"   // the same from a POP that may lack keys itself
 	maxWaiting = 256
 )
 
@@ -36,6 +38,8 @@ const (
 	entriesPerMessage = 500
 	// askedPOPs is the number of POPs that are asked for their tables at once. All have nearly the same.
 	askedPOPs = 2
+	// answerPause follows an answer. All POPs ask one that was upgraded, and so share a few copies of its table.
+	answerPause = 500 * time.Millisecond
 )
 
 // Peers are the other POPs.
@@ -55,18 +59,22 @@ type Sharer struct {
 	paths       func() map[string]poplist.Path
 	fanoutLimit int
 
-	hasTable  atomic.Bool // a POP has sent its table, or there was none to wait for
-	look      chan struct{}
-	answering sync.Mutex // so that only one copy of the table is made at a time
+	hasTable atomic.Bool // a POP has sent its table, or there was none to wait for
+	look     chan struct{}
+
+	mu              sync.Mutex
+	askers, newPOPs map[string]bool // that wait for the table, and that have sent newEndKey
 
 	// Only Run uses these.
-	sent  int
-	asked map[string]time.Time // the start of each POP's stream when it was last looked at
+	sent       int
+	answeredAt time.Time
+	asked      map[string]time.Time // the start of each POP's stream when it was last looked at
 }
 
 // NewSharer returns a sharer. paths returns the POPs with a stream, and fanoutLimit is the setting fanout_limit.
 func NewSharer(table *affinitykey.Table, rows current.Rows, peers Peers, paths func() map[string]poplist.Path, fanoutLimit int) *Sharer {
-	return &Sharer{table: table, rows: rows, peers: peers, paths: paths, fanoutLimit: fanoutLimit, look: make(chan struct{}, 1)}
+	return &Sharer{table: table, rows: rows, peers: peers, paths: paths, fanoutLimit: fanoutLimit, look: make(chan struct{}, 1),
+		askers: map[string]bool{}, newPOPs: map[string]bool{}}
 }
 
 // Run sends until ctx ends.
@@ -79,8 +87,10 @@ func (s *Sharer) Run(ctx context.Context) {
 			return
 		case <-every.C:
 			s.ask()
+			s.answer()
 		case <-s.look:
 			s.ask()
+			s.answer()
 		case <-s.table.HasNews():
 			s.sendNews()
 			sleep.For(ctx, newsPause)
@@ -112,48 +122,85 @@ func (s *Sharer) sendNews() {
 	news, audience := s.table.TakeNews(), s.audience()
 	for some := range slices.Chunk(news, entriesPerMessage) {
 		s.sent++
-		key, body := keyPrefix+strconv.Itoa(s.sent%maxWaiting), affinitykey.Encode(some, time.Now())
-		for _, name := range audience {
-			s.peers.Send(name, key, body)
-		}
+		s.send(audience, keyPrefix+strconv.Itoa(s.sent%maxWaiting), affinitykey.Encode(some, time.Now()))
 	}
 }
 
 // ask asks for the tables of POPs whose stream is new. In a large mesh, the first question opens that stream.
+// While this POP has no table, each call asks further ones.
 func (s *Sharer) ask() {
 	if !s.hasKeyedService() {
 		s.asked = nil
 		return
 	}
-	paths, asked := s.paths(), map[string]time.Time{}
+	paths, audience, asked, questions := s.paths(), s.audience(), map[string]time.Time{}, 0
 	opensStreams := len(s.peers.POPs().Peers) >= s.fanoutLimit
-	var due []string
-	for _, name := range s.audience() {
+	for _, i := range rand.Perm(len(audience)) {
+		name := audience[i]
 		before, wasAsked := s.asked[name]
-		switch path, hasStream := paths[name]; {
-		case hasStream && !path.Since.Equal(before), !hasStream && !wasAsked && opensStreams:
-			due, asked[name] = append(due, name), path.Since
+		path, hasStream := paths[name]
+		isDue := hasStream && !path.Since.Equal(before) || !hasStream && !wasAsked && opensStreams
+		switch {
+		case isDue && questions < askedPOPs:
+			s.peers.Send(name, askKey, nil)
+			asked[name], questions = path.Since, questions+1
+		case isDue && s.hasTable.Load():
+			asked[name] = path.Since
 		case wasAsked:
 			asked[name] = before
 		}
 	}
 	s.asked = asked
-	rand.Shuffle(len(due), func(i, j int) { due[i], due[j] = due[j], due[i] })
-	for _, name := range due[:min(len(due), askedPOPs)] {
-		s.peers.Send(name, askKey, nil)
+}
+
+// answer sends the table to the POPs that have asked for it.
+func (s *Sharer) answer() {
+	if time.Since(s.answeredAt) < answerPause {
+		return
+	}
+	s.mu.Lock()
+	askers := slices.Collect(maps.Keys(s.askers))
+	clear(s.askers)
+	s.mu.Unlock()
+	if len(askers) == 0 {
+		return
+	}
+	end, parts := newEndKey, 0
+	if s.hasTable.Load() {
+		end = endKey
+	}
+	for entries := range s.table.All(time.Now()) {
+		for some := range slices.Chunk(entries, entriesPerMessage) {
+			parts++
+			s.send(askers, partPrefix+strconv.Itoa(parts), affinitykey.Encode(some, time.Now()))
+		}
+	}
+	s.send(askers, end, nil)
+	s.answeredAt = time.Now()
+}
+
+func (s *Sharer) send(to []string, key string, body []byte) {
+	for _, name := range to {
+		s.peers.Send(name, key, body)
 	}
 }
 
 // AwaitsTable reports whether this POP has yet to get the keys of the others. Once it has returned false, it always does.
 func (s *Sharer) AwaitsTable() bool {
-	if !s.hasTable.Load() && (!s.hasKeyedService() || len(s.audience()) == 0) {
+	if s.hasTable.Load() || !s.hasKeyedService() || s.areAllNew() {
 		s.hasTable.Store(true)
-	}
-	if s.hasTable.Load() {
 		return false
 	}
 	wakeup.Send(s.look)
 	return true
+}
+
+// areAllNew reports whether no other POP can have more keys than it has sent.
+func (s *Sharer) areAllNew() bool {
+	audience := s.audience()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return !slices.ContainsFunc(audience, func(name string) bool { return !s.newPOPs[name] })
 }
 
 // IsMessage reports whether a message with this key is for Receive.
@@ -163,7 +210,9 @@ func IsMessage(key string) bool { return strings.HasPrefix(key, keyPrefix) }
 func (s *Sharer) Receive(peer, key string, body []byte) error {
 	switch key {
 	case askKey:
-		go s.answer(peer)
+		s.note(s.askers, peer)
+	case newEndKey:
+		s.note(s.newPOPs, peer)
 	case endKey:
 		s.hasTable.Store(true)
 	}
@@ -171,15 +220,10 @@ func (s *Sharer) Receive(peer, key string, body []byte) error {
 	return affinitykey.Decode(body, now, func(e affinitykey.Entry) { s.table.Merge(e, now) })
 }
 
-func (s *Sharer) answer(peer string) {
-	s.answering.Lock()
-	defer s.answering.Unlock()
-	parts := 0
-	for entries := range s.table.All(time.Now()) {
-		for some := range slices.Chunk(entries, entriesPerMessage) {
-			parts++
-			s.peers.Send(peer, partPrefix+strconv.Itoa(parts), affinitykey.Encode(some, time.Now()))
-		}
-	}
-	s.peers.Send(peer, endKey, nil)
+// note adds a POP to a set, and wakes Run.
+func (s *Sharer) note(set map[string]bool, pop string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	set[pop] = true
+	wakeup.Send(s.look)
 }

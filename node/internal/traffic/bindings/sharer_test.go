@@ -123,12 +123,31 @@ func TestNewPOPHasTheTableBeforeItIsReady(t *testing.T) {
 			first.table.Bind(room(i), "", "web-1", time.Now())
 		}
 		time.Sleep(time.Minute)
-		second := n.start("us1")
-		if !second.AwaitsTable() {
-			t.Error("the second POP does not wait")
+		var later []*pop
+		for i := range 8 { // most of those that each can ask are new too
+			later = append(later, n.start(fmt.Sprint("us", i+1)))
 		}
-		if time.Sleep(10 * time.Millisecond); second.AwaitsTable() || second.table.Len() != 2000 {
-			t.Errorf("it has %d keys", second.table.Len())
+		for _, p := range later {
+			if p.awaitTable(t); p.table.Len() != 2000 {
+				t.Errorf("%s is ready with %d keys", p.name, p.table.Len())
+			}
+		}
+	})
+}
+
+func (p *pop) awaitTable(t *testing.T) {
+	for began := time.Now(); p.AwaitsTable(); time.Sleep(10 * time.Millisecond) {
+		if time.Since(began) > 3*time.Second {
+			t.Fatalf("%s still waits", p.name)
+		}
+	}
+}
+
+func TestPOPsThatStartTogetherDoNotWaitForEachOther(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
+		n := newNetwork(t, "address", 16)
+		for _, p := range []*pop{n.start("eu1"), n.start("eu2"), n.start("us1"), n.start("us2")} {
+			p.awaitTable(t)
 		}
 	})
 }
