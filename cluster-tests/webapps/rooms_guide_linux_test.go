@@ -73,8 +73,8 @@ func startMembers(t *testing.T) (meet func(step string, rooms int, hosts []strin
 			t.Fatal(err)
 		}
 		harness.Eventually(t, 2*harness.WaitTimeout, func() error { return log.CheckLine(step + " ended:") })
-		if err := log.CheckLine(step + " ended: all have heard it"); err != nil {
-			t.Fatal(err)
+		if log.CheckLine(step+" ended: all have heard it") != nil {
+			t.Fatalf("the members report:\n%s", log)
 		}
 	}
 }
