@@ -29,6 +29,7 @@ const (
 const (
 	proxyPort   = 8000
 	spillPort   = 8100 // for the requests of other HAProxies
+	pairPort    = 8200 // of the second POP on a host
 	backendPort = 9000
 	sidePort    = 7000 // of the first side app, at each POP
 )
@@ -60,8 +61,10 @@ func (f *farm) start(ctx context.Context, dir string) (err error) {
 	for i := range f.setup.proxies {
 		client := f.newClient(i, netip.MustParseAddr(f.setup.hostAddr(i)))
 		defer client.CloseIdleConnections()
-		if err := hosts.Retry(ctx, func() error { return send(ctx, client, f.setup.addr(proxyPort, i), 0).err }); err != nil {
-			return err
+		for _, port := range f.target.ports() {
+			if err := hosts.Retry(ctx, func() error { return f.send(ctx, client, f.setup.addr(port, i), 0).err }); err != nil {
+				return err
+			}
 		}
 	}
 	return nil
@@ -154,7 +157,7 @@ func (f *farm) play(ctx context.Context, trace []request, start time.Time) []out
 		hosts.Sleep(ctx, r.at-time.Since(start))
 		sending.Go(func() {
 			lag := time.Since(start) - r.at
-			outcomes[i] = send(ctx, client, f.setup.addr(proxyPort, r.proxy), r.work)
+			outcomes[i] = f.send(ctx, client, f.target.addrFor(f.setup, r), r.work)
 			outcomes[i].lag = lag
 			outcomes[i].isAtCut = f.setup.hasCut && cutFrom <= r.at && r.at < (cutFrom+cutTo)/2
 		})
@@ -168,7 +171,7 @@ func (f *farm) playSideApps(ctx context.Context, proxy int, until time.Time) {
 	client := f.newClient(proxy, netip.MustParseAddr(f.setup.hostAddr(proxy)))
 	defer client.CloseIdleConnections()
 	for i := 0; time.Now().Before(until) && ctx.Err() == nil; i++ {
-		if err := send(ctx, client, fmt.Sprint(f.setup.hostAddr(proxy), ":", sidePort+i%f.setup.sideApps), 0).err; err != nil && ctx.Err() == nil {
+		if err := f.send(ctx, client, fmt.Sprint(f.setup.hostAddr(proxy), ":", sidePort+i%f.setup.sideApps), 0).err; err != nil && ctx.Err() == nil {
 			fmt.Fprintf(os.Stderr, "%s: a request for a side app has failed: %v\n", f.target.name, err)
 		}
 		hosts.Sleep(ctx, sidePeriod/time.Duration(f.setup.sideApps))
@@ -189,15 +192,15 @@ func (f *farm) newClient(proxy int, visitor netip.Addr) *http.Client {
 	return &http.Client{Timeout: timeout, Transport: &http.Transport{DialContext: dial, IdleConnTimeout: 30 * time.Second}}
 }
 
-// send makes the request as a POST, so that neither the client nor a proxy repeats it.
-func send(ctx context.Context, client *http.Client, addr string, work time.Duration) outcome {
+// send makes one request. Most targets get a POST, so that neither the client nor a proxy repeats it.
+func (f *farm) send(ctx context.Context, client *http.Client, addr string, work time.Duration) outcome {
 	url := fmt.Sprintf("http://%s/?work=%s", addr, work)
-	post, err := http.NewRequestWithContext(ctx, http.MethodPost, url, nil)
+	req, err := http.NewRequestWithContext(ctx, f.target.method(), url, nil)
 	if err != nil {
 		return outcome{err: err}
 	}
 	began := time.Now()
-	res, err := client.Do(post)
+	res, err := client.Do(req)
 	took := time.Since(began)
 	if err != nil {
 		return outcome{wait: took, err: err}

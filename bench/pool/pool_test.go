@@ -20,7 +20,7 @@ import (
 
 func TestTargetsServeTheTrace(t *testing.T) {
 	needs.Declare(t, needs.Root, needs.Debian("haproxy", "iproute2"))
-	for _, args := range []string{"-targets hard,leastconn,spill,central", "-setup cut -apart 10ms -targets hard,spill,central"} {
+	for _, args := range []string{"-targets hard,leastconn,spill,central", "-setup cut -apart 10ms -targets regional-pairs,spill,central"} {
 		wantServed(t, args+" -seeds 1 -window 1s -json")
 	}
 }
@@ -99,6 +99,28 @@ func TestTableJoinsTheSeeds(t *testing.T) {
 		}, allSetups[0])
 		if words := strings.Join(strings.Fields(out.String()), " "); err != nil || !strings.Contains(words, c.line) || !strings.Contains(words, c.remark) {
 			t.Errorf("want %q and %q: %v\n%s", c.line, c.remark, err, &out)
+		}
+	}
+}
+
+func TestGoalsApplyOnlyToTheirSetups(t *testing.T) {
+	for args, want := range map[string]float64{
+		"-targets hard":                                 0.7,
+		"-targets hard -load 0.9":                       0,
+		"-targets hard -setup far-jobs":                 0,
+		"-targets regional":                             0,
+		"-targets regional -setup far-jobs-hot":         1.1,
+		"-targets regional-get -setup far-hot":          1.2,
+		"-targets regional-pairs -setup far-jobs":       1.25,
+		"-targets regional-pairs -setup cut":            0,
+		"-targets regional -setup far-jobs -apart 80ms": 0,
+	} {
+		cfg, err := parseFlags(strings.Fields(args))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := cfg.setup.goal(cfg.targets[0]); got != want {
+			t.Errorf("%s: the goal is %g, want %g", args, got, want)
 		}
 	}
 }

@@ -104,8 +104,8 @@ func writeTable(out io.Writer, results []result, s setup) error {
 	for _, r := range results {
 		total := r.total()
 		lines, lag = append(lines, r.cells()), lag+total.Lag/float64(len(results))
-		if s.hasGoals() {
-			notes += r.goalLine(results)
+		if goal := s.goal(r.target); goal > 0 {
+			notes += r.goalLine(results, goal)
 		}
 		if r.target.name == "spill" {
 			notes += fmt.Sprintf("spill: of the thresholds %v, it was best to spill once %d requests wait\n", spillThresholds, r.target.spillAfter)
@@ -143,16 +143,16 @@ func (r result) cells() []string {
 
 // goalLine compares r with its baseline, or returns "" if that was not measured.
 // A failed request misses the goal, because refusals shorten the wait.
-func (r result) goalLine(results []result) string {
+func (r result) goalLine(results []result, goal float64) string {
 	i := slices.IndexFunc(results, func(other result) bool { return other.target.name == r.target.baseline })
 	if i < 0 {
 		return ""
 	}
 	total := r.total()
 	ratio, verdict := total.Mean/results[i].total().Mean, "MISSED"
-	if ratio <= r.target.goal && total.Failed == 0 {
+	if ratio <= goal && total.Failed == 0 {
 		verdict = "met"
 	}
 	return fmt.Sprintf("%s: %s the mean of %s; the goal of at most %g× without failures is %s\n",
-		r.target.name, figures.Times(ratio), r.target.baseline, r.target.goal, verdict)
+		r.target.name, figures.Times(ratio), r.target.baseline, goal, verdict)
 }

@@ -24,26 +24,31 @@ type setup struct {
 
 	window  time.Duration // length of a trace
 	targets string
+
+	regionalGoal float64 // the goal of the targets with regional queues; 0: none
 }
 
 const (
 	shortWork, jobWork = 20 * time.Millisecond, 300 * time.Millisecond
-	farTargets         = "balanced,hard,spill,central"
+	nearTargets        = "default,balanced,hard,strict,leastconn,spill,central"
+	farTargets         = "balanced,hard,regional,regional-get,regional-pairs,spill,central"
+	farApart           = 150 * time.Millisecond
 )
 
 var allSetups = []setup{
-	{name: "near", proxies: 4, backends: 8, workers: 1, minWork: jobWork, load: goalLoad, window: 90 * time.Second, targets: targetNames()},
+	{name: "near", proxies: 4, backends: 8, workers: 1, minWork: jobWork, load: goalLoad, window: 90 * time.Second, targets: nearTargets},
 	{name: "apps", proxies: 4, backends: 8, workers: 1, apart: time.Millisecond, sideApps: 39, minWork: jobWork, load: goalLoad, window: 90 * time.Second, targets: "hard,spill,central"},
-	farSetup(setup{name: "far", minWork: shortWork, load: 0.65, window: 40 * time.Second}),
-	farSetup(setup{name: "far-hot", minWork: shortWork, load: 0.47, atFirst: 0.68, window: 40 * time.Second}), // 110, 15 and 15 %
-	farSetup(setup{name: "far-jobs", minWork: jobWork, load: goalLoad, window: 90 * time.Second}),
+	farSetup(setup{name: "far", minWork: shortWork, load: 0.65, window: 40 * time.Second, regionalGoal: 1.2}),
+	farSetup(setup{name: "far-hot", minWork: shortWork, load: 0.47, atFirst: 0.68, window: 40 * time.Second, regionalGoal: 1.2}), // 110, 15 and 15 %
+	farSetup(setup{name: "far-jobs", minWork: jobWork, load: goalLoad, window: 90 * time.Second, regionalGoal: 1.1}),
+	farSetup(setup{name: "far-jobs-hot", minWork: jobWork, load: 0.667, atFirst: 0.55, window: 90 * time.Second, regionalGoal: 1.1}), // 140, 30 and 30 %
 	farSetup(setup{name: "cut", minWork: jobWork, load: goalLoad, hasCut: true, window: 50 * time.Second}),
 }
 
 // farSetup completes a setup with three regions, which each have a proxy and a backend.
 func farSetup(s setup) setup {
 	s.proxies, s.backends, s.workers, s.targets = 3, 3, 4, farTargets
-	s.regions, s.apart = []string{"eu", "us", "ap"}, 150*time.Millisecond
+	s.regions, s.apart = []string{"eu", "us", "ap"}, farApart
 	return s
 }
 
@@ -63,8 +68,19 @@ func pickSetup(name string) (setup, error) {
 	return allSetups[i], nil
 }
 
-// hasGoals reports whether the goals of the targets apply.
-func (s setup) hasGoals() bool { return s.name == "near" && s.load == goalLoad }
+// goal returns the highest ratio of a target's mean wait to its baseline's, or 0 if it has no goal in this setup.
+func (s setup) goal(t target) float64 {
+	standard, _ := pickSetup(s.name)
+	switch {
+	case s.load != standard.load || s.apart != standard.apart:
+		return 0
+	case t.regional && s.regionalGoal > 0:
+		return max(s.regionalGoal, t.goal)
+	case !t.regional && s.name == "near":
+		return t.goal
+	}
+	return 0
+}
 
 // cutTimes returns when the first proxy is cut off from the others, and when the lines heal: 10 and 30 s in a trace of 50.
 func (s setup) cutTimes() (from, to time.Duration) { return s.window / 5, 3 * s.window / 5 }

@@ -5,6 +5,7 @@ package main
 import (
 	"fmt"
 	"math/rand/v2"
+	"net/http"
 	"slices"
 	"strings"
 
@@ -21,22 +22,28 @@ type target struct {
 	name      string
 	isLimited bool // a backend gets no more requests than it has workers
 
-	affinity, strict bool                                      // of a mesh
-	layout           func(t target, s setup, proxy int) string // returns the end of an HAProxy's configuration; nil for a mesh
-	spillAfter       int                                       // see spillLayout
+	affinity, strict, regional bool // of a mesh
+	hasPairs                   bool // each POP has a second one on its host, which takes half of its visitors
+	getsReads                  bool // the requests are GETs, and not POSTs
+
+	layout     func(t target, s setup, proxy int) string // returns the end of an HAProxy's configuration; nil for a mesh
+	spillAfter int                                       // see spillLayout
 
 	baseline string  // the target to compare with, if any
-	goal     float64 // the highest ratio of the mean wait to the baseline's
+	goal     float64 // the highest ratio of the mean wait to the baseline's; see setup.goal
 }
 
 // spillThresholds are the values of spillAfter that are measured side by side. The best one counts.
-var spillThresholds = []int{0, 1, 2, 4, 8, 16}
+var spillThresholds = []int{0, 1, 2, 3, 4, 6, 8, 16}
 
 var allTargets = []target{
 	{name: "default", affinity: true},
 	{name: "balanced", baseline: "leastconn", goal: 0.4},
 	{name: "hard", isLimited: true, baseline: "spill", goal: 0.7},
 	{name: "strict", isLimited: true, strict: true},
+	{name: "regional", isLimited: true, regional: true, baseline: "spill"},
+	{name: "regional-get", isLimited: true, regional: true, getsReads: true, baseline: "spill"},
+	{name: "regional-pairs", isLimited: true, regional: true, hasPairs: true, baseline: "spill", goal: 1.25},
 	{name: "leastconn", layout: independentLayout},
 	{name: "spill", isLimited: true, layout: spillLayout},
 	{name: "central", isLimited: true, layout: centralLayout},
@@ -75,17 +82,43 @@ func (t target) limit(s setup) int {
 	return 0
 }
 
+// ports returns the first port of each set of proxies. A set has one proxy for each of the setup's.
+func (t target) ports() []int {
+	if t.hasPairs {
+		return []int{proxyPort, pairPort}
+	}
+	return []int{proxyPort}
+}
+
+// addrFor returns the address to which a request's visitor connects.
+func (t target) addrFor(s setup, r request) string {
+	ports := t.ports()
+	return s.addr(ports[int(r.visitor.As4()[3])%len(ports)], r.proxy)
+}
+
+func (t target) method() string {
+	if t.getsReads {
+		return http.MethodGet
+	}
+	return http.MethodPost
+}
+
 // pops returns the POPs of a mesh. Each connects to the backends itself.
 func (t target) pops(s setup, at []*hosts.Host) (pops []hosts.POP) {
-	for i, host := range at {
-		pops = append(pops, hosts.POP{Name: fmt.Sprint("pop-", i), Host: host, Commands: []string{"healthcheck"}, Settings: []string{
-			"APP=web", "LISTEN_ADDR=" + s.addr(proxyPort, i), "CERT_DIR=", "REGION=" + s.regionOf(i),
-			fmt.Sprint("BACKEND_WAIT_SECS=", queueSeconds), fmt.Sprint("STRICT_LIMITS=", t.strict),
-		}})
+	for _, port := range t.ports() {
+		for i, host := range at {
+			pops = append(pops, hosts.POP{Name: fmt.Sprint("pop-", len(pops)), Host: host, Commands: []string{"healthcheck"}, Settings: []string{
+				"APP=web", "LISTEN_ADDR=" + s.addr(port, i), "CERT_DIR=", "REGION=" + s.regionOf(i),
+				fmt.Sprint("BACKEND_WAIT_SECS=", queueSeconds), fmt.Sprint("STRICT_LIMITS=", t.strict),
+			}})
+		}
 	}
 	commands := []string{"service add web --mode tcp --http"}
 	if !t.affinity {
 		commands[0] += " --affinity-ttl 0"
+	}
+	if t.regional {
+		commands[0] += " --regional-queues"
 	}
 	for i := range s.backends {
 		commands = append(commands,
