@@ -9,6 +9,7 @@
 //	networks     the ways between POPs: links, NAT, distance, WireGuard and Kubernetes
 //	operator     the API, tokens, status, changes and the web page
 //	process      one POP's start, settings, drain, restart and upgrade
+//	regions      requests that queue at a POP of a far region
 //	replication  members, cluster keys, released versions, and equal rows through faults
 //	services     TCP and TLS services, and which clients they admit
 //	sites        HTTP services: certificates, routes, the cache and limits

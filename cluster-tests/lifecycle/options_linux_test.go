@@ -63,6 +63,7 @@ var optionChanges = []optionChange{
 	{flag: "answer-timeout", to: "1m", back: "0", apps: httpApps},
 	{flag: "retry", to: "true", back: "false", apps: httpApps},
 	{flag: "long-jobs", to: "true", back: "false", apps: httpApps},
+	{flag: "regional-queues", to: "true", back: "false", apps: httpApps},
 	{flag: "queue-timeout", to: "30s", back: "0", apps: httpApps},
 	{flag: "website", to: "false", back: "true", apps: []string{"website"}},
 	{flag: "routed", to: "true", back: "false", apps: []string{unusedApp}},
