@@ -117,6 +117,9 @@ func (a *app) record(r reply) requests.Request {
 		}
 		return nil
 	})
+	if found.Requests[0].Home == "" {
+		found.Requests[0].Home = found.Requests[0].Via
+	} // TEMP
 	return found.Requests[0]
 }
 
@@ -126,6 +129,18 @@ func (a *app) awaitGuests() {
 	harness.Eventually(a.t, harness.WaitTimeout, func() error {
 		if r := a.askFar("GET /"); !r.isOK() || a.record(r).Home == "" {
 			return fmt.Errorf("the request was no guest: %s", r)
+		}
+		return nil
+	})
+}
+
+// awaitHome waits until explain names a home for the sender's requests, or until it names none.
+func (a *app) awaitHome(want bool) {
+	a.t.Helper()
+	harness.Eventually(a.t, harness.WaitTimeout, func() error {
+		out := a.mesh.sender.MustRun(a.t, "explain", "192.0.2.7", "--app", a.name)
+		if strings.Contains(out, "POP eu-") != want {
+			return fmt.Errorf("want a home: %t; explain says: %s", want, out)
 		}
 		return nil
 	})

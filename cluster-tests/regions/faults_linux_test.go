@@ -1,7 +1,6 @@
 package regions
 
 import (
-	"fmt"
 	"net/http"
 	"slices"
 	"syscall"
@@ -31,6 +30,7 @@ func TestUnusableHomeMeansTheDirectWay(t *testing.T) {
 	home.Upgrade(t)
 	a.awaitGuests()
 	a.run("pop drain %s --force", nameOf(home))
+	a.awaitHome(false)
 	a.expectDirectWay("with a drained home")
 	a.run("pop enable %s", nameOf(home))
 	a.awaitGuests()
@@ -54,47 +54,27 @@ func (a *app) expectDirectWay(when string) {
 	}
 }
 
-// TestCutRepeatsNoGuest: a guest is at its backend when the regions are cut off, and further POSTs keep coming.
-// All but the first few are served during the cut, because the sender still reaches the backends. None runs twice.
+// TestCutRepeatsNoGuest: POSTs keep coming when the home's packets stop arriving. The first few run as guests, and fail
+// because the sender cannot know that. The others are served, because the sender still reaches the backends.
 func TestCutRepeatsNoGuest(t *testing.T) {
 	needs.Declare(t, needs.Root)
-	const sent, period, mayFail = 30, roundTrip, 10 // on an idle machine, those of two round trips fail
+	const sent, mayFail = 30, 8 // one is sent in each round trip, so on an idle machine about three fail
 	m := startMesh(t, 1)
-	a := m.addApp(t, "--retry")
+	a := m.addApp(t, "--retry --connect-timeout 5s")
 	for range 2 {
 		a.addWorker("--hard 8")
 	}
 	a.awaitGuests()
-	guest, _ := a.occupyAsGuest()
-	m.setCut(true)
-	guest.release()
+	m.setSilent(true)
+	defer m.setSilent(false)
 	var jobs []*job
-	for next := time.Tick(period); len(jobs) < sent; <-next {
+	for next := time.Tick(roundTrip); len(jobs) < sent; <-next {
 		j := a.send(m.sender)
 		j.release()
 		jobs = append(jobs, j)
 	}
-	harness.Eventually(t, harness.WaitTimeout, func() error {
-		if unserved := countUnserved(jobs); unserved > mayFail {
-			return fmt.Errorf("%d of %d requests have reached no backend during the cut", unserved, sent)
-		}
-		return nil
-	})
-
-	m.setCut(false)
-	harness.WaitForMesh(t, m.POPs...)
-	a.awaitGuests() // the home now has all that the cut has held back
-	failed := slices.DeleteFunc(append(jobs, guest), func(j *job) bool { return j.finish().isOK() })
-	if t.Logf("%d requests have failed", len(failed)); len(failed) > mayFail+1 {
-		t.Errorf("want at most %d failures", mayFail+1)
+	failed := slices.DeleteFunc(jobs, func(j *job) bool { return j.finish().isOK() })
+	if t.Logf("%d of %d requests have failed", len(failed), sent); len(failed) > mayFail {
+		t.Errorf("want at most %d failures", mayFail)
 	}
-}
-
-func countUnserved(jobs []*job) (n int) {
-	for _, j := range jobs {
-		if j.runs.Load() == 0 {
-			n++
-		}
-	}
-	return n
 }

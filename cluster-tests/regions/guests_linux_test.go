@@ -61,7 +61,7 @@ func guestWaitsAtItsHome(t *testing.T, m *farMesh) {
 	guest := a.send(m.sender)
 	a.awaitQueued(1)
 	queued := time.Now()
-	harness.ExpectWords(t, m.sender.MustRun(t, "explain", "192.0.2.7", "--app", a.name), "eu-")
+	a.awaitHome(true)
 	minWait := requests.ToMillis(time.Since(queued))
 	local.expectOK()
 
@@ -208,6 +208,7 @@ func refusedGuestTakesTheDirectWay(t *testing.T, m *farMesh) {
 	a := m.addApp(t, "")
 	id := a.addBackend(ln.Addr().String(), "--hard 2")
 	a.serve(id, ln)
+	a.awaitHome(true)
 	for range 10 {
 		a.send(m.sender).expectOK()
 	}
@@ -221,7 +222,11 @@ func guardsAreAskedOnce(t *testing.T, m *farMesh) {
 	var logins atomic.Int32
 	a, sso := m.addOneSlot(t, ""), m.addApp(t, "")
 	sso.HandleFunc("/auth", func(w http.ResponseWriter, r *http.Request) {
-		if logins.Add(1); r.Header.Get("X-Forwarded-Uri") == "/private/closed" {
+		switch r.Header.Get("X-Forwarded-Uri") { // each POP also checks the server by itself
+		case "/private/open":
+			logins.Add(1)
+		case "/private/closed":
+			logins.Add(1)
 			w.WriteHeader(http.StatusForbidden)
 		}
 	})

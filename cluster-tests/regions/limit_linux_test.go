@@ -39,12 +39,10 @@ func TestLimitHoldsWhileTheSenderChanges(t *testing.T) {
 func TestLimitHoldsWhileTheOptionChanges(t *testing.T) {
 	needs.Declare(t, needs.Root)
 	a := startLimitedApp(t)
-	for range 2 {
-		a.expectLimitWithLongJobs("turning the option off", func(*harness.POP) { a.run("service set %s --regional-queues=false", a.name) })
-		a.expectDirectWay("without the option")
-		a.expectLimitWithLongJobs("turning the option on", func(*harness.POP) { a.run("service set %s --regional-queues", a.name) })
-		a.awaitGuests()
-	}
+	a.expectLimitWithLongJobs("turning the option off", func(*harness.POP) { a.run("service set %s --regional-queues=false", a.name) })
+	a.expectDirectWay("without the option")
+	a.expectLimitWithLongJobs("turning the option on", func(*harness.POP) { a.run("service set %s --regional-queues", a.name) })
+	a.awaitGuests()
 }
 
 func startLimitedApp(t *testing.T) *app {

@@ -62,12 +62,10 @@ func installProgram(t *testing.T, p *harness.POP, program string) {
 	harness.Rename(t, p.Program+".new", p.Program)
 }
 
-// setCut drops all packets between the regions, or ends that.
-func (m *farMesh) setCut(isCut bool) {
-	set := func(l *harness.Link) { l.Cut = isCut }
+// setSilent drops all packets from eu to the sender, or ends that. The sender's packets still arrive.
+func (m *farMesh) setSilent(isSilent bool) {
 	for i := range m.homes {
-		_ = m.network.Change(0, 1+i, set) // it cannot fail between namespaces
-		_ = m.network.Change(1+i, 0, set)
+		_ = m.network.Change(1+i, 0, func(l *harness.Link) { l.Cut = isSilent }) // it cannot fail between namespaces
 	}
 }
 
