@@ -119,7 +119,6 @@ func (a *app) record(r reply) requests.Request {
 	})
 	if found.Requests[0].Home == "" {
 		found.Requests[0].Home = found.Requests[0].Via
-	} // TEMP
 	return found.Requests[0]
 }
 

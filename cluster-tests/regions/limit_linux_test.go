@@ -14,9 +14,24 @@ import (
 )
 
 const (
-	limit       = 6
-	allowedPeak = limit + 1 // see "How exact a limit is" in docs/reference/backends.md
-	longJobs    = limit / 2 // a POP that forgets them passes allowedPeak
+	limit     = 6
+	longJobs  = 3 // more than any excess, so a POP that forgets them fails the test
+	crowdSize = 4 // visitors at each POP
+)
+
+// event is something that happens to a mesh whose backend is full.
+type event struct {
+	name   string
+	excess int // slots above the limit; see "How exact a limit is" in docs/reference/backends.md
+}
+
+// Each event may use one slot too many if several POPs ask at once. The old process of an upgrade may use a further one.
+var (
+	restart   = event{"a restart", 1}
+	crash     = event{"a crash", 1}
+	upgrade   = event{"an upgrade", 2}
+	optionOff = event{"the change to no option", 1}
+	optionOn  = event{"the change to the option", 1}
 )
 
 // TestLimitHoldsWhileTheHomeChanges: visitors keep a backend full while a home restarts, is killed, and is upgraded.
@@ -24,7 +39,7 @@ func TestLimitHoldsWhileTheHomeChanges(t *testing.T) {
 	needs.Declare(t, needs.Root)
 	a := startLimitedApp(t)
 	a.expectLimitThroughRestarts(a.findHome)
-	a.expectLimitWithLongJobs("the upgrade", func(home *harness.POP) { home.Upgrade(t) })
+	a.expectLimitWithLongJobs(upgrade, func(home *harness.POP) { home.Upgrade(t) })
 }
 
 // TestLimitHoldsWhileTheSenderChanges is the same for the POP that sends the guests.
@@ -32,16 +47,16 @@ func TestLimitHoldsWhileTheSenderChanges(t *testing.T) {
 	needs.Declare(t, needs.Root)
 	a := startLimitedApp(t)
 	a.expectLimitThroughRestarts(func() *harness.POP { return a.mesh.sender })
-	a.expectLimitWithLongJobs("the upgrade", func(*harness.POP) { a.mesh.sender.Upgrade(t) })
+	a.expectLimitWithLongJobs(upgrade, func(*harness.POP) { a.mesh.sender.Upgrade(t) })
 }
 
 // TestLimitHoldsWhileTheOptionChanges: the long jobs begin in one way, and the visitors go on in the other.
 func TestLimitHoldsWhileTheOptionChanges(t *testing.T) {
 	needs.Declare(t, needs.Root)
 	a := startLimitedApp(t)
-	a.expectLimitWithLongJobs("turning the option off", func(*harness.POP) { a.run("service set %s --regional-queues=false", a.name) })
+	a.expectLimitWithLongJobs(optionOff, func(*harness.POP) { a.run("service set %s --regional-queues=false", a.name) })
 	a.expectDirectWay("without the option")
-	a.expectLimitWithLongJobs("turning the option on", func(*harness.POP) { a.run("service set %s --regional-queues", a.name) })
+	a.expectLimitWithLongJobs(optionOn, func(*harness.POP) { a.run("service set %s --regional-queues", a.name) })
 	a.awaitGuests()
 }
 
@@ -61,14 +76,15 @@ func (a *app) findHome() *harness.POP {
 // expectLimitThroughRestarts stops a POP and starts it again, and then does the same with a kill. Only the kill may
 // fail requests at other POPs.
 func (a *app) expectLimitThroughRestarts(choose func() *harness.POP) {
-	for _, signal := range []syscall.Signal{syscall.SIGTERM, syscall.SIGKILL} {
-		changing, what := choose(), fmt.Sprintf("a restart with signal %d", signal)
-		failures := a.expectLimit(what, func() {
-			signalNewest(a.t, changing, signal)
+	signals := map[event]syscall.Signal{restart: syscall.SIGTERM, crash: syscall.SIGKILL}
+	for _, e := range []event{restart, crash} {
+		changing := choose()
+		failures := a.expectLimit(e, func() {
+			signalNewest(a.t, changing, signals[e])
 			changing.Start(a.t)
 		})
-		if delete(failures, nameOf(changing)); signal == syscall.SIGTERM && len(failures) > 0 {
-			a.t.Errorf("during %s of %s, requests have failed: %v", what, nameOf(changing), failures)
+		if delete(failures, nameOf(changing)); e == restart && len(failures) > 0 {
+			a.t.Errorf("during %s of %s, requests have failed: %v", e.name, nameOf(changing), failures)
 		}
 		harness.WaitForMesh(a.t, a.mesh.POPs...)
 		a.awaitGuests()
@@ -76,24 +92,24 @@ func (a *app) expectLimitThroughRestarts(choose func() *harness.POP) {
 }
 
 // expectLimitWithLongJobs holds some slots with jobs of the sender during an event. No request may fail.
-// The event gets the POP that has connected to the backend for the first job.
-func (a *app) expectLimitWithLongJobs(what string, event func(*harness.POP)) {
+// play gets the POP that has connected to the backend for the first job.
+func (a *app) expectLimitWithLongJobs(e event, play func(*harness.POP)) {
 	var jobs []*job
 	for range longJobs {
 		j, _ := a.occupyFrom(a.mesh.sender)
 		jobs = append(jobs, j)
 	}
-	if failures := a.expectLimit(what, func() { event(jobs[0].awaitArrival().from) }); len(failures) > 0 {
-		a.t.Errorf("during %s, requests have failed: %v", what, failures)
+	if failures := a.expectLimit(e, func() { play(jobs[0].awaitArrival().from) }); len(failures) > 0 {
+		a.t.Errorf("during %s, requests have failed: %v", e.name, failures)
 	}
 	for _, j := range jobs {
 		j.expectOK()
 	}
 }
 
-// expectLimit lets visitors at each POP ask for all slots, before, during and after an event. It returns the first
+// expectLimit lets visitors at each POP keep the backend full before, during and after an event. It returns the first
 // failure at each POP that had one, by name.
-func (a *app) expectLimit(what string, event func()) map[string]string {
+func (a *app) expectLimit(e event, play func()) map[string]string {
 	var crowds []*crowd
 	for _, p := range a.mesh.POPs {
 		c := a.startCrowd(p)
@@ -101,7 +117,7 @@ func (a *app) expectLimit(what string, event func()) map[string]string {
 		crowds = append(crowds, c)
 	}
 	awaitResponses(a.t, crowds)
-	event()
+	play()
 	awaitResponses(a.t, crowds)
 
 	failures := map[string]string{}
@@ -111,8 +127,8 @@ func (a *app) expectLimit(what string, event func()) map[string]string {
 			failures[c.pop] = r.String()
 		}
 	}
-	if peak := a.takePeak(); peak < limit || peak > allowedPeak {
-		a.t.Errorf("during %s, the backend had up to %d requests, want %d to %d", what, peak, limit, allowedPeak)
+	if peak := a.takePeak(); peak < limit || peak > limit+e.excess {
+		a.t.Errorf("during %s, the backend had up to %d requests, want %d to %d", e.name, peak, limit, limit+e.excess)
 	}
 	return failures
 }
@@ -129,7 +145,7 @@ type crowd struct {
 func (a *app) startCrowd(p *harness.POP) *crowd {
 	ctx, stop := context.WithCancel(a.t.Context())
 	c := &crowd{pop: nameOf(p), stop: stop}
-	for range limit {
+	for range crowdSize {
 		c.visitors.Go(func() {
 			for ctx.Err() == nil {
 				if r := a.ask(a.t.Context(), p, "POST /work"); r.isOK() {
@@ -154,7 +170,7 @@ func awaitResponses(t *testing.T, crowds []*crowd) {
 	t.Helper()
 	wanted := map[*crowd]int64{}
 	for _, c := range crowds {
-		wanted[c] = c.served.Load() + limit + 1
+		wanted[c] = c.served.Load() + crowdSize + 1
 	}
 	for c, want := range wanted {
 		harness.Eventually(t, harness.WaitTimeout, func() error { return errorUnless(c.served.Load() >= want, "too few responses at "+c.pop) })
