@@ -117,8 +117,6 @@ func (a *app) record(r reply) requests.Request {
 		}
 		return nil
 	})
-	if found.Requests[0].Home == "" {
-		found.Requests[0].Home = found.Requests[0].Via
 	return found.Requests[0]
 }
 
