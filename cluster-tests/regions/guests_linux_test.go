@@ -34,7 +34,7 @@ func TestGuests(t *testing.T) {
 		"home cannot connect":         refusedGuestTakesTheDirectWay,
 		"guards":                      guardsAreAskedOnce,
 		"event stream":                eventStreamIsFreed,
-		"backend keeps its end open":  completeResponseFreesTheSlot,
+		"each kind of response":       responsesArriveWhole,
 		"backend breaks its response": cutOffResponseIsNotComplete,
 		"gunicorn":                    servedByGunicorn,
 		"uvicorn":                     servedByUvicorn,
@@ -122,10 +122,13 @@ func cancelledGuestKeepsItsSlot(t *testing.T, m *farMesh) {
 	a.awaitGuests()
 }
 
-// homeChoosesTheBackend: a guest waits for two full backends, and gets the first that is free, whichever that is.
+// homeChoosesTheBackend: a guest waits for full backends, and gets the first that is free, whichever that is.
 func homeChoosesTheBackend(t *testing.T, m *farMesh) {
 	a := m.addApp(t, "")
-	backends := []string{a.addWorker("--hard 1"), a.addWorker("--hard 1")}
+	var backends []string
+	for range 4 { // a sender that names one would rarely guess them all
+		backends = append(backends, a.addWorker("--hard 1"))
+	}
 	a.awaitGuests()
 	for _, free := range backends {
 		holders := a.occupyEach(backends)
@@ -181,17 +184,16 @@ func backendLearnsTheClient(t *testing.T, m *farMesh) {
 	harness.ExpectWords(t, r.body, "proxy="+m.network.Host+":", "to="+a.addrAt(m.sender), "for=["+m.network.Host+"]", "pop=us-1.")
 }
 
-// onlyItsPOPsConnect checks that the guests of a backend with --pop have a home whose name has this prefix.
+// onlyItsPOPsConnect checks that guests reach a backend with --pop from a POP whose name has this prefix. Their home may
+// be another POP of the region.
 func onlyItsPOPsConnect(a *app, pop, prefix string) {
 	a.addWorker("--hard 4 --pop " + pop)
 	a.awaitGuests()
 	for range 4 {
 		j, at := a.occupyAsGuest()
-		defer func() {
-			if home := a.expectGuest(j.expectOK()).Home; home != nameOf(at.from) || !strings.HasPrefix(home, prefix) {
-				a.t.Errorf("the home is %s, and %s has connected; want %s", home, nameOf(at.from), prefix)
-			}
-		}()
+		if a.expectGuest(j.expectOK()); !strings.HasPrefix(nameOf(at.from), prefix) {
+			a.t.Errorf("%s has connected, want %s", nameOf(at.from), prefix)
+		}
 	}
 }
 

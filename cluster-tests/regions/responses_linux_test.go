@@ -39,37 +39,79 @@ func (a *app) respondRaw(request, text string, end func(*net.TCPConn)) {
 
 func closeConn(c *net.TCPConn) { c.Close() }
 
-// completeResponseFreesTheSlot: the backend ignores "Connection: close", and keeps its connections until the test ends.
-// Each response is followed by a request that needs the only slot.
-func completeResponseFreesTheSlot(t *testing.T, m *farMesh) {
+// rawResponse is what a backend writes for a request, and what the client must get.
+type rawResponse struct {
+	request, text string
+	status        int
+	body          string
+}
+
+// framedResponses show by themselves where they end.
+var framedResponses = []rawResponse{
+	{"GET /length", statusOK + "Content-Length: 5\r\n\r\nhello", 200, "hello"},
+	{"GET /empty", statusOK + "Content-Length: 0\r\n\r\n", 200, ""},
+	{"GET /chunks", chunked + "2\r\nhe\r\n3;x=y\r\nllo\r\n0\r\n\r\n", 200, "hello"},
+	{"GET /trailer", chunked + "5\r\nhello\r\n0\r\nX-Sum: 1\r\n\r\n", 200, "hello"},
+	{"HEAD /head", statusOK + "Content-Length: 5\r\n\r\n", 200, ""},
+	{"HEAD /head-of-chunks", chunked, 200, ""},
+	{"GET /204", "HTTP/1.1 204 No Content\r\n\r\n", 204, ""},
+	{"GET /304", "HTTP/1.1 304 Not Modified\r\nContent-Length: 5\r\n\r\n", 304, ""},
+	{"GET /103", "HTTP/1.1 103 Early Hints\r\nLink: </a.css>; rel=preload\r\n\r\n" + statusOK + "Content-Length: 5\r\n\r\nhello", 200, "hello"},
+}
+
+// keepOpen ignores "Connection: close" until the test ends.
+func (a *app) keepOpen(*net.TCPConn) { <-a.t.Context().Done() }
+
+// responsesArriveWhole sends each kind of response through the only slot.
+func responsesArriveWhole(t *testing.T, m *farMesh) {
 	a := m.addOneSlot(t, "--queue-timeout 20s") // shorter than the time for which a cancelled request keeps its slot
-	keepOpen := func(*net.TCPConn) { <-t.Context().Done() }
-	for _, c := range []struct {
-		request, response string
-		end               func(*net.TCPConn)
-		status            int
-		body              string
-	}{
-		{"GET /length", statusOK + "Content-Length: 5\r\n\r\nhello", keepOpen, 200, "hello"},
-		{"GET /empty", statusOK + "Content-Length: 0\r\n\r\n", keepOpen, 200, ""},
-		{"GET /large", fmt.Sprintf("%sContent-Length: %d\r\n\r\n%s", statusOK, len(largeBody), largeBody), keepOpen, 200, largeBody},
-		{"GET /chunks", chunked + "2\r\nhe\r\n3;x=y\r\nllo\r\n0\r\n\r\n", keepOpen, 200, "hello"},
-		{"GET /trailer", chunked + "5\r\nhello\r\n0\r\nX-Sum: 1\r\n\r\n", keepOpen, 200, "hello"},
-		{"HEAD /head", statusOK + "Content-Length: 5\r\n\r\n", keepOpen, 200, ""},
-		{"HEAD /head-of-chunks", chunked, keepOpen, 200, ""},
-		{"GET /204", "HTTP/1.1 204 No Content\r\n\r\n", keepOpen, 204, ""},
-		{"GET /304", "HTTP/1.1 304 Not Modified\r\nContent-Length: 5\r\n\r\n", keepOpen, 304, ""},
-		{"GET /103", "HTTP/1.1 103 Early Hints\r\nLink: </a.css>; rel=preload\r\n\r\n" + statusOK + "Content-Length: 5\r\n\r\nhello", keepOpen, 200, "hello"},
-		{"GET /close", statusOK + "\r\n" + largeBody, closeConn, 200, largeBody},
-	} {
-		a.respondRaw(c.request, c.response, c.end)
+	expect := func(c rawResponse, end func(*net.TCPConn)) {
+		a.respondRaw(c.request, c.text, end)
 		r := a.askFar(c.request)
 		if r.status != c.status || r.body != c.body {
 			t.Fatalf("%s, or the slot of the request before it: %s", c.request, r)
 		}
 		a.expectGuest(r)
 	}
+	for _, c := range framedResponses {
+		expect(c, a.keepOpen)
+	}
+	expect(rawResponse{"GET /large", fmt.Sprintf("%sContent-Length: %d\r\n\r\n%s", statusOK, len(largeBody), largeBody), 200, largeBody}, a.keepOpen)
+	expect(rawResponse{"GET /close", statusOK + "\r\n" + largeBody, 200, largeBody}, closeConn)
 	a.send(m.homes[0]).expectOK()
+}
+
+// TestHomeFreesTheSlotOfACompleteResponse: guests fill a backend that never closes a connection. Their responses do not
+// reach the sender, so only the home can notice their ends. Its own requests then get all slots.
+func TestHomeFreesTheSlotOfACompleteResponse(t *testing.T) {
+	needs.Declare(t, needs.Root)
+	m := startMesh(t, 1)
+	a := m.addApp(t, "--queue-timeout 10s")
+	a.addWorker(fmt.Sprint("--hard ", len(framedResponses)))
+	a.awaitGuests()
+	conns := make(chan *net.TCPConn, len(framedResponses))
+	texts := map[*net.TCPConn]string{}
+	for _, c := range framedResponses {
+		a.respondRaw(c.request, "", func(conn *net.TCPConn) { conns <- conn; a.keepOpen(conn) })
+		go a.askFar(c.request)
+		harness.Eventually(t, harness.WaitTimeout, func() error { return errorUnless(len(conns) > 0, c.request+" has reached no backend") })
+		conn := <-conns
+		if m.popAt(conn.RemoteAddr().String()) == m.sender {
+			t.Fatalf("%s is no guest", c.request)
+		}
+		texts[conn] = c.text
+	}
+
+	m.setSilent(true)
+	defer m.setSilent(false)
+	for conn, text := range texts {
+		if _, err := io.WriteString(conn, text); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for range framedResponses {
+		a.occupyFrom(m.homes[0])
+	}
 }
 
 func cutOffResponseIsNotComplete(t *testing.T, m *farMesh) {
