@@ -10,6 +10,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/internal/dialer"
 	"github.com/edgeproxy/edgeproxy/internal/homes"
+	"github.com/edgeproxy/edgeproxy/internal/requests"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/failure"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/guest"
@@ -18,8 +19,8 @@ import (
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 )
 
-// With the option regional_queues, a request that leaves its region is a guest (package homes). Its travel and its wait at
-// the home are a part of getting its slot. So the backend, its timeout and the option retry begin only with the verdict.
+// With the option regional_queues, a request that leaves its region is a guest (package homes). Its wait at the home is a part
+// of getting its slot. So its backend is known only with the verdict, and the timeout and the option retry begin then.
 
 // mayBeGuest reports whether the request can travel in one piece, and ends with its response.
 func (x *outbound) mayBeGuest(out *http.Request) bool {
@@ -47,15 +48,16 @@ func (x *outbound) visitHome(out *http.Request) (hasSlot bool, _ error) {
 	x.progress.isQueued.Store(true)
 	verdict, err := x.askHome(g, out)
 	x.progress.isQueued.Store(false)
-	x.trace.atHome += verdict.Waited
 	if err == nil && verdict.Backend != "" {
-		x.trace.place += verdict.Waited
+		x.trace.place, x.trace.atHome = x.trace.place+verdict.Waited, verdict.Waited
 		x.choice, x.pickedAt = x.server.cfg.Router.Admitted(x.choice, verdict.Backend), x.pickedAt.Add(verdict.Waited)
 		x.client.setBackend(x)
 		return true, nil
 	}
 	x.site.counters.guestsReturned.Add(1)
-	x.trace.place += time.Since(x.pickedAt)
+	took := time.Since(x.pickedAt)
+	x.trace.place += took
+	x.trace.givenUp = append(x.trace.givenUp, requests.Try{Backend: x.choice.Backend.ID, Took: requests.ToMillis(took), Cause: "no slot at POP " + g.Home})
 	x.goal.MayBeGuest = verdict.IsFull && g.Binding != homes.Named // otherwise it takes the direct way
 	withdraw(x, x.choice)
 	x.choice = route.Choice{}
