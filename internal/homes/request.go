@@ -16,8 +16,10 @@ const (
 const (
 	// handOver is the time within which a POP gets an unused slot from another one of its region.
 	handOver = 100 * time.Millisecond
-	// minStay is the least time that a guest is given at its home, if its deadline allows that.
-	minStay = time.Second
+	// A guest returns after minStay, because another region may have an idle worker by then. Each request before it adds
+	// stayPerPlace, so that a long queue does not travel back and forth all the time.
+	minStay      = 2 * time.Second
+	stayPerPlace = 100 * time.Millisecond
 	// maxWait limits an expected wait, so that it cannot overflow.
 	maxWait = 24 * time.Hour
 )
@@ -91,7 +93,8 @@ func (r *Request) HasRoom() bool { return r.Leaves() && r.best.requests+0.5 < r.
 // Preview returns the home of a request that leaves, and the wait that it expects there.
 func (r *Request) Preview() (home string, wait time.Duration) { return r.best.home, r.wait(r.best) }
 
-// stay returns how long the request may wait at the best region. After that, another one may be better.
+// stay returns how long the request may wait at the best region. It keeps its age if it comes again.
 func (r *Request) stay() time.Duration {
-	return min(r.Left-r.best.trip, max(minStay, 2*(r.wait(r.best)+r.best.hold)))
+	places := max(0, r.best.requests-r.best.slots)
+	return min(r.Left-r.best.trip, minStay+time.Duration(places)*stayPerPlace)
 }

@@ -44,7 +44,7 @@ type Request struct {
 	Took      Millis `json:"took_ms"` // the sum of the next three; for a stream only until its header
 	ForClient Millis `json:"wait_client_ms"`
 	ForPlace  Millis `json:"wait_place_ms"`          // at a backend
-	AtHome    Millis `json:"wait_home_ms,omitempty"` // the part of ForPlace that it has spent at Home
+	AtHome    Millis `json:"wait_home_ms,omitempty"` // the part of ForPlace that it has spent at Home, or at homes that had no slot
 	ForApp    Millis `json:"wait_app_ms"`
 	Stream    Millis `json:"stream_ms,omitempty"` // how long a WebSocket, an event stream or a gRPC call went on after Took
 }

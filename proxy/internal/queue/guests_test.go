@@ -1,8 +1,12 @@
 package queue_test
 
 import (
+	"sync"
 	"testing"
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
+	"github.com/edgeproxy/edgeproxy/internal/testaids/virtualtime"
 )
 
 // regionalGoals has the highest mean delays with the option regional_queues, as ratios to those of bestSpill.
@@ -70,4 +74,41 @@ func TestPoolServesARegionWithoutBackendsAsGuests(t *testing.T) {
 		t.Errorf("want its requests to be guests, and to lose little more than their round trip")
 	}
 	result.wantLimitKept(t)
+}
+
+// By the mean times, the far worker is free first. But this time it is the near one.
+func TestGuestReturnsToAWorkerThatHasBecomeIdle(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
+		p := threeRegions(far, job, 0, 1, 1)
+		p.pops, p.backends, p.workers, p.isRegional, p.queueTimeout = 2, 2, 1, true, time.Hour
+		m := p.start(t, &poolResult{})
+		m.request(t.Context(), 0, 40*time.Second)
+		m.request(t.Context(), 1, 20*time.Second)
+		m.tasks.Go(func() { m.request(t.Context(), 1, 2*time.Minute) })
+		time.Sleep(10 * time.Second)
+		m.tasks.Go(func() { m.request(t.Context(), 0, 4*time.Second) })
+		time.Sleep(time.Second)
+		if waited := m.request(t.Context(), 0, quickCall); waited > 6*time.Second {
+			t.Errorf("the job has waited for %v, although its own worker was free after 3 s", waited)
+		}
+	})
+}
+
+// Each guest returns many times before it gets a slot, and must not lose it by that.
+func TestBatchOfLongJobsKeepsAllRegionsBusy(t *testing.T) {
+	needs.Slow(t)
+	virtualtime.Test(t, func(t *testing.T) {
+		const jobs, work = 18, 10 * time.Second
+		p := threeRegions(far, job, 0, 1, 1, 1)
+		p.workers, p.isRegional, p.queueTimeout = 1, true, time.Hour
+		result := &poolResult{}
+		m, began := p.start(t, result), time.Now()
+		var batch sync.WaitGroup
+		for range jobs {
+			batch.Go(func() { m.request(t.Context(), 0, work) })
+		}
+		if batch.Wait(); time.Since(began) > jobs*work/3+work/4 || result.refused+result.overLimit > 0 {
+			t.Errorf("three workers need %v for %d jobs of %v: %v", time.Since(began), jobs, work, result)
+		}
+	})
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"slices"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/internal/dialer"
@@ -48,20 +49,34 @@ func (x *outbound) visitHome(out *http.Request) (hasSlot bool, _ error) {
 	x.progress.isQueued.Store(true)
 	verdict, err := x.askHome(g, out)
 	x.progress.isQueued.Store(false)
+	x.trace.atHome += verdict.Waited
 	if err == nil && verdict.Backend != "" {
-		x.trace.place, x.trace.atHome = x.trace.place+verdict.Waited, verdict.Waited
+		x.trace.place += verdict.Waited
 		x.choice, x.pickedAt = x.server.cfg.Router.Admitted(x.choice, verdict.Backend), x.pickedAt.Add(verdict.Waited)
 		x.client.setBackend(x)
 		return true, nil
 	}
 	x.site.counters.guestsReturned.Add(1)
-	took := time.Since(x.pickedAt)
-	x.trace.place += took
-	x.trace.givenUp = append(x.trace.givenUp, requests.Try{Backend: x.choice.Backend.ID, Took: requests.ToMillis(took), Cause: "no slot at POP " + g.Home})
+	if err == nil {
+		x.noteReturn("it got no slot at POP " + g.Home)
+	} else {
+		x.noteReturn("there was no answer from POP " + g.Home)
+	}
 	x.goal.MayBeGuest = verdict.IsFull && g.Binding != homes.Named // otherwise it takes the direct way
 	withdraw(x, x.choice)
 	x.choice = route.Choice{}
 	return false, x.afterLoss(g, out, err)
+}
+
+// noteReturn records why a guest has no slot. One that waits long returns many times, so equal causes share a line.
+func (x *outbound) noteReturn(cause string) {
+	t, took := &x.trace, time.Since(x.pickedAt)
+	i := slices.IndexFunc(t.givenUp, func(try requests.Try) bool { return try.Cause == cause })
+	if i < 0 {
+		i, t.givenUp = len(t.givenUp), append(t.givenUp, requests.Try{Backend: x.choice.Backend.ID, Cause: cause})
+	}
+	t.place += took
+	t.givenUp[i].Took += requests.ToMillis(took)
 }
 
 // afterLoss returns the error with which a guest without a slot ends, or nil if it can search again. err is that of askHome.
@@ -72,7 +87,7 @@ func (x *outbound) afterLoss(g *homes.Guest, out *http.Request, err error) error
 	case err == nil:
 		return nil
 	}
-	x.server.sampledLog.Warn().Err(err).Str("home", g.Home).Msg("cannot send a request to the POP of a far region, so requests take the direct way for a while")
+	x.server.sampledLog.Warn().Err(err).Str("home", g.Home).Msg("a POP of a far region does not answer, so --regional-queues sends it no requests for 10 s")
 	switch {
 	case isUnsent(err):
 		return nil
@@ -80,8 +95,7 @@ func (x *outbound) afterLoss(g *homes.Guest, out *http.Request, err error) error
 		x.search.Resent = true
 		return nil
 	}
-	x.trace.home = g.Home
-	return failure.Broke.Because(fmt.Errorf("POP %s stopped answering, and the request may have run: %w", g.Home, err))
+	return failure.Broke.Because(fmt.Errorf("POP %s stopped answering, and the request may have run", g.Home))
 }
 
 // askHome returns the verdict on a guest. If that names a backend, it sets x.homeConn.

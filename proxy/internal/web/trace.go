@@ -21,7 +21,7 @@ type trace struct {
 	header time.Duration // from the start of the request to the header of its answer
 	upload time.Duration // of that, waiting for the client's body
 	place  time.Duration // of that, waiting for a place at a backend
-	atHome time.Duration // of place, waiting at home
+	atHome time.Duration // of place, waiting at homes
 	body   time.Duration // after it, waiting for the app's body
 
 	held   time.Duration // lost at other backends: waiting for the verdict on a suspect, or before a rescue

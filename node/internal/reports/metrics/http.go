@@ -24,7 +24,7 @@ var (
 	descQueueTime = desc("http_queue_seconds_total", "Time that requests have waited for a slot at a backend.", "app")
 
 	descGuests         = desc("http_guests_total", "Times that --regional-queues has sent a request to a POP of another region, to take its slot there.", "app")
-	descGuestsReturned = desc("http_guests_returned_total", "Times that such a request got no slot there: that region was full, its POP failed, or the client left.", "app")
+	descGuestsReturned = desc("http_guests_returned_total", "Times that this POP sent a request to a POP of another region and got no slot: that region was full, its POP failed, or the client left.", "app")
 	descHosted         = desc("http_guests_hosted_total", "Requests of other POPs that got a slot at this POP by --regional-queues.", "app")
 
 	descGzipIn      = desc("http_compression_input_bytes_total", "Bytes of responses that the POP has compressed, before compression.", "app")
