@@ -1,0 +1,80 @@
+package regions
+
+import (
+	"net/http"
+	"slices"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
+	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
+)
+
+// TestUnusableHomeMeansTheDirectWay: the only POP of eu runs 1.0, is drained, and is killed. In each state, the sender
+// connects to the backend itself. The guest that the kill hits fails, although a second backend has room.
+func TestUnusableHomeMeansTheDirectWay(t *testing.T) {
+	needs.Declare(t, needs.Root)
+	m := planMesh(t, 1)
+	home := m.homes[0]
+	installProgram(t, home, harness.BuildCommit(t, "12395739"))
+	m.Start(t)
+	a := m.addApp(t, "--retry --force")
+	for range 2 {
+		a.addWorker("--hard 2")
+	}
+	a.expectDirectWay("beside 1.0")
+	a.send(home).expectOK()
+
+	installProgram(t, home, harness.Binary)
+	home.Upgrade(t)
+	a.awaitGuests()
+	a.run("pop drain %s --force", nameOf(home))
+	a.awaitHome(false)
+	a.expectDirectWay("with a drained home")
+	a.run("pop enable %s", nameOf(home))
+	a.awaitGuests()
+
+	guest, _ := a.occupyAsGuest()
+	signalNewest(t, home, syscall.SIGKILL)
+	if r := <-guest.replies; r.status != http.StatusBadGateway || guest.runs.Load() != 1 {
+		t.Errorf("the guest of a killed home has run %d times, want once and the status 502: %s", guest.runs.Load(), r)
+	}
+	guest.release()
+	a.expectDirectWay("with a dead home")
+}
+
+func (a *app) expectDirectWay(when string) {
+	a.t.Helper()
+	for range 3 {
+		j, at := a.occupyFrom(a.mesh.sender)
+		if j.expectOK(); at.from != a.mesh.sender {
+			a.t.Fatalf("%s, %s has connected to the backend", when, nameOf(at.from))
+		}
+	}
+}
+
+// TestCutRepeatsNoGuest: POSTs keep coming when the home's packets stop arriving. The first few run as guests, and fail
+// because the sender cannot know that. The others are served, because the sender still reaches the backends.
+func TestCutRepeatsNoGuest(t *testing.T) {
+	needs.Declare(t, needs.Root)
+	const sent, mayFail = 30, 8 // one is sent in each round trip, so on an idle machine about three fail
+	m := startMesh(t, 1)
+	a := m.addApp(t, "--retry --connect-timeout 5s")
+	for range 2 {
+		a.addWorker("--hard 8")
+	}
+	a.awaitGuests()
+	m.setSilent(true)
+	defer m.setSilent(false)
+	var jobs []*job
+	for next := time.Tick(roundTrip); len(jobs) < sent; <-next {
+		j := a.send(m.sender)
+		j.release()
+		jobs = append(jobs, j)
+	}
+	failed := slices.DeleteFunc(jobs, func(j *job) bool { return j.finish().isOK() })
+	if t.Logf("%d of %d requests have failed", len(failed), sent); len(failed) > mayFail {
+		t.Errorf("want at most %d failures", mayFail)
+	}
+}
