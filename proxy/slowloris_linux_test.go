@@ -26,7 +26,7 @@ type slowloris struct {
 const actInterval = 4 * time.Second
 
 const (
-	silence = iota
+	saysNothing = iota
 	drip
 	halfHeader
 	behaviours

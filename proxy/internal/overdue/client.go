@@ -52,6 +52,18 @@ func (m *Monitor) Decide(c *Client, now time.Time) (_ silence.Action, other rout
 	return silence.Swap, other
 }
 
+// ProvesSilent raises a doubt, and reports whether it is confirmed. It waits for that at most for the patience.
+func (m *Monitor) ProvesSilent(ctx context.Context, c *Client) bool {
+	state, began := c.Choice.Slot.Silence(), time.Now()
+	m.Doubt(c, 0, began)
+	for limit := state.Patience() + clockSlack; state.Stage() == silence.InDoubt && time.Since(began) < limit; {
+		if !sleep.For(ctx, Pause(time.Since(began))) {
+			break
+		}
+	}
+	return state.Stage() >= silence.Silent
+}
+
 // Hold is Decide, but waits until the action is not silence.Hold. It returns Proceed if ctx ends.
 func (m *Monitor) Hold(ctx context.Context, c *Client) (_ silence.Action, other route.Choice) {
 	began, limit := time.Now(), 2*c.Choice.Slot.Silence().LostAfter(c.path()) // one doubt can follow another

@@ -54,7 +54,7 @@ type Monitor struct {
 	doubts atomic.Int32
 }
 
-// Watches reports whether a backend can fall silent, and may be probed. Doubt, Hold and NewWait need such a backend.
+// Watches reports whether a backend can fall silent, and may be probed. The methods with a Client need such a backend.
 func (m *Monitor) Watches(b *mesh.Backend) bool {
 	isChecked := b.Check == nil && m.ChecksByDefault.Load() || b.Check != nil && b.Check.Kind != mesh.CheckOff
 	if runtime.GOOS != "linux" || !isChecked || b.Checks == mesh.ChecksPrimary {

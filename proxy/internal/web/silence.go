@@ -62,6 +62,12 @@ func (x *outbound) holdIfInDoubt() bool {
 	return action != silence.GiveUp
 }
 
+// provesSilent probes the machine of the reserved backend, and reports whether that does not answer.
+func (x *outbound) provesSilent() bool {
+	monitor := x.server.cfg.Overdue
+	return x.choice.Guest == nil && monitor.Watches(x.choice.Backend) && monitor.ProvesSilent(x.ctx, new(x.overdueClient()))
+}
+
 // dialWatched connects to the reserved backend. It returns errInterrupted if the request should leave that.
 // One that goes out with the connect cannot, because it may have arrived.
 func (x *outbound) dialWatched(early upstream.Early) (conn net.Conn, err error) {
