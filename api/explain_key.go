@@ -8,7 +8,6 @@ import (
 	"net/netip"
 	"net/url"
 	"strconv"
-	"strings"
 
 	"github.com/edgeproxy/edgeproxy/internal/affinitykey"
 	"github.com/edgeproxy/edgeproxy/mesh"
@@ -68,13 +67,5 @@ func parseKeyHash(query url.Values) (uint64, error) {
 // keyInURL returns the affinity key that a URL has for a service, or "".
 func keyInURL(u *url.URL, service *mesh.Service) string {
 	source, _ := affinitykey.ParseSource(service.AffinityKey) // package mesh has checked it
-	segments := strings.FieldsFunc(u.Path, func(r rune) bool { return r == '/' })
-	switch {
-	case source.Kind == affinitykey.Query: // ParseQuery drops a parameter with a semicolon, but the POP does not
-		query, _ := url.ParseQuery(strings.ReplaceAll(u.RawQuery, ";", "%3B"))
-		return query.Get(source.Name)
-	case source.Kind == affinitykey.Path && source.Segment <= len(segments):
-		return segments[source.Segment-1]
-	}
-	return ""
+	return source.InURL(u)
 }

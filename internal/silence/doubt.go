@@ -13,7 +13,7 @@ const (
 	probeInterval     = 250 * time.Millisecond
 	lateProbeInterval = time.Second
 	failuresToEject   = 6           // enough for any ejection; later probes have lateProbeInterval
-	maxLost           = time.Minute // then the health checks decide alone, until a client raises the next doubt
+	maxLost           = time.Minute // then the health checks decide alone, unless a client comes or still waits
 
 	// The first probes may take the connect timeout, for a line with a long queue. The others are
 	// limited, so that at most 17 are open at a time.

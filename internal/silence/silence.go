@@ -20,6 +20,8 @@ const (
 	minPatience = 50 * time.Millisecond  // Linux delays an acknowledgement by 40 ms
 	assumedRTT  = 250 * time.Millisecond // before the first connect
 	maxRTT      = 900 * time.Millisecond // a longer connect has probably lost its first packet
+
+	restTime = 2 * time.Second // see Rest
 )
 
 // Stage says for how long a backend has not answered.
@@ -37,8 +39,9 @@ const (
 type State struct {
 	Waits Waits
 
-	rtt   atomic.Int64
-	doubt atomic.Pointer[Doubt]
+	rtt        atomic.Int64
+	restsUntil atomic.Int64 // unix ns
+	doubt      atomic.Pointer[Doubt]
 }
 
 // Measure records the time of a connect. It takes a higher one at once, and a lower one slowly.
@@ -72,3 +75,9 @@ func (s *State) Heard() {
 		d.End()
 	}
 }
+
+// Rest is called when a doubt has ended. Its cause may last: a backend can be down, and its machine answer.
+func (s *State) Rest(now time.Time) { s.restsUntil.Store(now.Add(restTime).UnixNano()) }
+
+// IsResting reports whether only a new unanswered packet should raise a doubt.
+func (s *State) IsResting(now time.Time) bool { return now.UnixNano() < s.restsUntil.Load() }

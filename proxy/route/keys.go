@@ -18,8 +18,9 @@ import (
 // is taken out.
 
 // A new key skips a backend that has more than loadFactor times its share of its region's connections, plus loadMargin.
+// Rooms grow after they are placed, so the busiest backend ends a tenth higher.
 const (
-	loadFactor = 1.25
+	loadFactor = 1.1
 	loadMargin = 4
 )
 

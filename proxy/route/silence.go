@@ -59,9 +59,26 @@ func (t *Table) equalsOf(b *mesh.Backend) []Target {
 
 // canReplace reports whether the target is worth a try if the machine of b is lost.
 func (t *Target) canReplace(b *mesh.Backend, now time.Time) bool {
-	other := t.Backend
-	sharesFate := other.Through == b.Through && (b.Through != "" || other.Addr.Addr() == b.Addr.Addr())
-	return !sharesFate && t.isWorthTrying(now)
+	return !t.sharesMachine(b) && t.isWorthTrying(now)
+}
+
+// sharesMachine reports whether the target is at the address of b, or behind the same POP.
+func (t *Target) sharesMachine(b *mesh.Backend) bool {
+	return t.Backend.Through == b.Through && (b.Through != "" || t.Backend.Addr.Addr() == b.Addr.Addr())
+}
+
+// OnMachineOf returns the slots of the client's backends that are lost together with b.
+func (r *Router) OnMachineOf(b *mesh.Backend, q Query) (slots []*Slot) {
+	t := r.tableFor(q)
+	for _, q.App = range t.servingApps(q) {
+		t.backendsFor(q).hasTarget(func(other *Target) bool {
+			if other.sharesMachine(b) {
+				slots = append(slots, other.Slot)
+			}
+			return false
+		})
+	}
+	return slots
 }
 
 func (t *Target) answers() bool { return t.Slot.readUsage().silence.Stage() == silence.Answers }

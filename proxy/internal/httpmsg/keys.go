@@ -2,7 +2,6 @@ package httpmsg
 
 import (
 	"net/http"
-	"net/url"
 	"strings"
 
 	"github.com/edgeproxy/edgeproxy/internal/affinitykey"
@@ -16,15 +15,11 @@ func KeyOfRequest(r *http.Request, source affinitykey.Source) string {
 			return strings.ToLower(r.Host)
 		}
 		return first(r.Header[source.Name])
-	case affinitykey.Query:
-		return parameter(r.URL.RawQuery, source.Name)
 	case affinitykey.Cookie:
 		value, _ := cookieValue(r.Header, source.Name)
 		return value
-	case affinitykey.Path:
-		return segment(r.URL.Path, source.Segment)
 	}
-	return ""
+	return source.InURL(r.URL)
 }
 
 // KeyOfResponse returns the affinity key that a response gives to its client, or "".
@@ -65,33 +60,6 @@ func cookieValue(h http.Header, name string) (value string, exists bool) {
 func valueOf(pair, name string) (value string, hasName bool) {
 	own, value, _ := strings.Cut(pair, "=")
 	return strings.Trim(value, " \t\""), strings.TrimSpace(own) == name
-}
-
-// parameter returns the decoded value of a query's first parameter with this name. One ID can come in two spellings.
-func parameter(query, name string) string {
-	for pair := range strings.SplitSeq(query, "&") {
-		if own, value, _ := strings.Cut(pair, "="); unescape(own) == name {
-			return unescape(value)
-		}
-	}
-	return ""
-}
-
-func unescape(text string) string {
-	if plain, err := url.QueryUnescape(text); err == nil {
-		return plain
-	}
-	return text
-}
-
-// segment returns a segment of a path. The first has the number 1, and empty ones do not count.
-func segment(path string, number int) string {
-	for part := range strings.FieldsFuncSeq(path, func(r rune) bool { return r == '/' }) {
-		if number--; number == 0 {
-			return part
-		}
-	}
-	return ""
 }
 
 func first(values []string) string {

@@ -63,11 +63,10 @@ func (l *line) unansweredSinceAsked(now time.Time) time.Duration {
 // Knock is Host.Probe for an address. It resets the connection in the place of the handshake's last packet, so the
 // backend's program does not see it. A refusal is an answer.
 func Knock(ctx context.Context, addr netip.AddrPort) error {
-	conn, err := (&net.Dialer{KeepAlive: -1, Control: sockopt.DelayACK}).DialContext(ctx, "tcp", addr.String())
+	conn, err := (&net.Dialer{KeepAlive: -1, Control: sockopt.HalfOpen}).DialContext(ctx, "tcp", addr.String())
 	netErr, isNet := errors.AsType[net.Error](err)
 	switch {
 	case err == nil:
-		_ = conn.(*net.TCPConn).SetLinger(0) // fails only if it is closed
 		conn.Close()
 	case errors.Is(err, syscall.ECONNREFUSED):
 	case isNet && netErr.Timeout(), errors.Is(err, syscall.EHOSTUNREACH), errors.Is(err, syscall.ENETUNREACH):

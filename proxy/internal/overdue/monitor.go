@@ -8,8 +8,8 @@
 //	wait.Begin(conn, aborter)
 //	wasAborted := wait.End(isAnswered)
 //
-// A request that is not safe is never aborted. The package works only on Linux, and ignores backends on this machine
-// and those behind the overlay in user space.
+// A request that is not safe is never aborted. The package works only on Linux, and ignores backends at loopback addresses and
+// sockets, and those behind the overlay in user space.
 package overdue
 
 import (
@@ -117,6 +117,7 @@ func (m *Monitor) probeUntilAnswered(c route.Choice, doubt *silence.Doubt) {
 	if doubt.ShouldReadmit() && !c.Slot.IsOutlier() {
 		m.Router.Readmit(c.Backend.ID)
 	}
+	c.Slot.Silence().Rest(time.Now())
 	waits.Review(time.Now())
 }
 

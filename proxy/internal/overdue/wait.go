@@ -124,7 +124,8 @@ func (w *waiter) hasNewLink() bool {
 // Review makes no system call unless the backend is silent, so that long polls cost nothing.
 func (w *waiter) Review(now time.Time) (isUrgent bool) {
 	c := &w.client
-	if c.Choice.Slot.MayBeGone() || w.line.link() != nil && w.isOverdue() {
+	isSuspect := c.Choice.Slot.MayBeGone() || w.line.link() != nil && w.isOverdue()
+	if isSuspect && !c.Choice.Slot.Silence().IsResting(now) {
 		w.monitor.Doubt(c, 0, now)
 	}
 	switch {

@@ -55,10 +55,11 @@ func (x *outbound) holdIfInDoubt() bool {
 	x.trace.held += time.Since(began)
 	if action == silence.Swap {
 		x.server.queues.Release(x.choice, 0)
-		x.choice, x.pickedAt, x.waitedInTurn = other, time.Now(), false
+		x.choice, x.waitedInTurn = other, false
 		x.moves++
-		x.client.setBackend(x)
 	}
+	x.pickedAt = time.Now() // the hold is not the backend's time
+	x.client.setBackend(x)
 	return action != silence.GiveUp
 }
 
@@ -105,6 +106,7 @@ func (x *outbound) leaveSilent(err error) (mayRepeat bool) {
 	}
 	if x.choice.Slot.Silence().Stage() == silence.Lost { // otherwise only its link was silent
 		x.search.Failed(x.choice)
+		x.goal.Skipped = x.server.cfg.Router.OnMachineOf(x.choice.Backend, x.goal.Query)
 	}
 	x.giveUp(cause)
 	x.trace.held += now.Sub(x.pickedAt)
