@@ -49,6 +49,7 @@ type deployment struct {
 	faultLasts         atomic.Bool  // see playFault
 	newsVersion        atomic.Int64 // the text of the web site's page /news, which POPs may keep for a day
 	session            stickySession
+	keyBackends        map[string]string      // by affinity key
 	directoryPath      atomic.Pointer[string] // path of the web site that a directory serves; nil without one
 	appsDead, appsHang atomic.Bool            // see publishedPort
 	outlierFails       atomic.Bool

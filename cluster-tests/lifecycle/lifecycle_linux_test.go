@@ -35,6 +35,7 @@ var groups = map[string][]event{
 	"cache": {
 		{"cache", setCache},
 		{"sticky session", beginSession},
+		{"affinity keys", assignKeys},
 		{"alert", addAlert},
 		{"outlier", ejectOutlier},
 		{"retry", hideBrokenBackend},
@@ -44,6 +45,7 @@ var groups = map[string][]event{
 		{"crash with a cache", crashOne},
 		{"POP added with a cache", addPOP},
 		{"sticky session after the upgrade and the crash", checkSession},
+		{"affinity keys after the upgrade, the crash and a new POP", checkKeys},
 		{"retry after the upgrade, the crash and a new POP", checkHiddenBackend},
 		{"alert after the upgrade, the crash and a new POP", testAlertAtEach},
 		{"purge after the crash", purgeAtEach},
