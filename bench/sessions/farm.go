@@ -155,7 +155,7 @@ func (f *farm) killLastProxy() error {
 func (f *farm) addBackend() (err error) {
 	if f.target.isMesh() {
 		cmd := exec.Command(f.cfg.edgeproxy, strings.Fields(addBackendCommand(backends)+" --wait 30s")...)
-		cmd.Env = []string{"EDGEPROXY_API_ADDR=" + addr(adminPort, 0), "EDGEPROXY_API_TOKEN=" + f.clusterKey}
+		cmd.Env = []string{"EDGEPROXY_DB_PATH=" + filepath.Join(f.processes.Dir, "pop-0.db"), "EDGEPROXY_API_TOKEN=" + f.clusterKey}
 		return f.host.Run(cmd)
 	}
 	for i := 0; i < proxies && err == nil; i++ {
