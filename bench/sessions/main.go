@@ -3,7 +3,7 @@
 // Command sessions measures whether clients and rooms keep their backend behind several proxies: POPs with and without
 // --affinity-key, beside HAProxies with a shared stick table or with a hash.
 //
-//	sudo go run ./bench/sessions                         # 3 seeds, 4 minutes
+//	sudo go run ./bench/sessions                         # 3 seeds, 8 minutes
 //	sudo go run ./bench/sessions -targets key -seeds 1   # some of it
 //
 // Each situation gets a new farm for each target: proxies and backends in a network namespace. All targets play a situation
