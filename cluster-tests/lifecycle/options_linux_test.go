@@ -31,6 +31,7 @@ var httpApps = []string{"http", "httptunnel"}
 // any of these values.
 var optionChanges = []optionChange{
 	{flag: "affinity-ttl", to: "60", back: "-1"},
+	{flag: "affinity-key", to: "address", back: "none"},
 	{flag: "checks", to: "strict", back: ""},
 	{flag: "checks", to: "primary", back: "", apps: []string{"tcp", "http"}},
 	{flag: "fallback", to: "standby", back: ""},
@@ -64,6 +65,7 @@ var optionChanges = []optionChange{
 	{flag: "answer-timeout", to: "1m", back: "0", apps: httpApps},
 	{flag: "retry", to: "true", back: "false", apps: httpApps},
 	{flag: "long-jobs", to: "true", back: "false", apps: httpApps},
+	{flag: "regional-queues", to: "true", back: "false", apps: httpApps},
 	{flag: "queue-timeout", to: "30s", back: "0", apps: httpApps},
 	{flag: "website", to: "false", back: "true", apps: []string{"website"}},
 	{flag: "routed", to: "true", back: "false", apps: []string{unusedApp}},

@@ -6,10 +6,12 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"slices"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/internal/dialer"
 	"github.com/edgeproxy/edgeproxy/internal/homes"
+	"github.com/edgeproxy/edgeproxy/internal/requests"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/failure"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/guest"
@@ -18,8 +20,8 @@ import (
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 )
 
-// With the option regional_queues, a request that leaves its region is a guest (package homes). Its travel and its wait at
-// the home are a part of getting its slot. So the backend, its timeout and the option retry begin only with the verdict.
+// With the option regional_queues, a request that leaves its region is a guest (package homes). Its wait at the home is a part
+// of getting its slot. So its backend is known only with the verdict, and the timeout and the option retry begin then.
 
 // mayBeGuest reports whether the request can travel in one piece, and ends with its response.
 func (x *outbound) mayBeGuest(out *http.Request) bool {
@@ -55,11 +57,26 @@ func (x *outbound) visitHome(out *http.Request) (hasSlot bool, _ error) {
 		return true, nil
 	}
 	x.site.counters.guestsReturned.Add(1)
-	x.trace.place += time.Since(x.pickedAt)
+	if err == nil {
+		x.noteReturn("it got no slot at POP " + g.Home)
+	} else {
+		x.noteReturn("there was no answer from POP " + g.Home)
+	}
 	x.goal.MayBeGuest = verdict.IsFull && g.Binding != homes.Named // otherwise it takes the direct way
 	withdraw(x, x.choice)
 	x.choice = route.Choice{}
 	return false, x.afterLoss(g, out, err)
+}
+
+// noteReturn records why a guest has no slot. One that waits long returns many times, so equal causes share a line.
+func (x *outbound) noteReturn(cause string) {
+	t, took := &x.trace, time.Since(x.pickedAt)
+	i := slices.IndexFunc(t.givenUp, func(try requests.Try) bool { return try.Cause == cause })
+	if i < 0 {
+		i, t.givenUp = len(t.givenUp), append(t.givenUp, requests.Try{Backend: x.choice.Backend.ID, Cause: cause})
+	}
+	t.place += took
+	t.givenUp[i].Took += requests.ToMillis(took)
 }
 
 // afterLoss returns the error with which a guest without a slot ends, or nil if it can search again. err is that of askHome.
@@ -70,7 +87,7 @@ func (x *outbound) afterLoss(g *homes.Guest, out *http.Request, err error) error
 	case err == nil:
 		return nil
 	}
-	x.server.sampledLog.Warn().Err(err).Str("home", g.Home).Msg("cannot send a request to the POP of a far region, so requests take the direct way for a while")
+	x.server.sampledLog.Warn().Err(err).Str("home", g.Home).Msg("a POP of a far region does not answer, so --regional-queues sends it no requests for 10 s")
 	switch {
 	case isUnsent(err):
 		return nil
@@ -78,8 +95,7 @@ func (x *outbound) afterLoss(g *homes.Guest, out *http.Request, err error) error
 		x.search.Resent = true
 		return nil
 	}
-	x.trace.home = g.Home
-	return failure.Broke.Because(fmt.Errorf("POP %s stopped answering, and the request may have run: %w", g.Home, err))
+	return failure.Broke.Because(fmt.Errorf("POP %s stopped answering, and the request may have run", g.Home))
 }
 
 // askHome returns the verdict on a guest. If that names a backend, it sets x.homeConn.
