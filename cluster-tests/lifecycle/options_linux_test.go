@@ -58,7 +58,6 @@ var optionChanges = []optionChange{
 	{flag: "compress", to: "true", back: "false", apps: httpApps},
 	{flag: "cache", to: "true", back: "false", apps: httpApps},
 	{flag: "early-hints", to: "true --cache", back: "false --cache=false", apps: httpApps},
-	{flag: "affinity-key", to: "address", back: "none"},
 	{flag: "affinity-cookie", to: "true", back: "false", apps: httpApps},
 	{flag: "free-streams", to: "true", back: "false", apps: httpApps},
 	{flag: "reuse", to: "never", back: "", apps: httpApps},
