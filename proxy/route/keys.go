@@ -71,7 +71,7 @@ func (r *Router) findKey(q Query, now time.Time) *keySearch {
 	if key.Hash == 0 {
 		return nil
 	}
-	k := r.newKeySearch(t, q, key, selection{now: now})
+	k := r.newKeySearch(t, q, key, selection{now: now, hangsUp: true})
 	k.bound = r.keys.Get(key, now)
 	return k
 }
@@ -135,9 +135,17 @@ func (k *keySearch) settle(c Choice) Choice {
 // moveKey is called when a backend has served a client whose key may have another one. The key moves only now, or a POP
 // that reaches no backend would move the keys of all.
 func (r *Router) moveKey(q Query, backend string, now time.Time) {
-	if k := r.findKey(q, now); k != nil && k.bound != "" && k.bound != backend && r.hasLostBackend(k) {
+	if k := r.findKey(q, now); k != nil && k.bound != "" && k.bound != backend && r.mayMove(k, backend) {
 		r.keys.Bind(k.key, k.bound, backend, now)
 	}
+}
+
+// mayMove reports whether a bound key goes to this backend for good. It never goes to a fallback, which the other POPs
+// would leave at once for a backend that lacks its session.
+func (r *Router) mayMove(k *keySearch, backend string) bool {
+	sp, to := k.table.splits[k.key.Service], k.table.target(backend)
+	isFallback := sp != nil && (to == nil || !sp.hasShare(to.Backend.App))
+	return !isFallback && r.hasLostBackend(k)
 }
 
 // hasLostBackend reports whether the backend of a key has failed or was taken out. One broken response is no failure. Nor
@@ -304,7 +312,7 @@ func (k *keySearch) explainKey(e *Explanation) {
 // AssignKey binds a key that a backend has given to its client, unless the key has a backend that works.
 func (r *Router) AssignKey(q Query, hash uint64, backend string, now time.Time) {
 	q.Key = hash
-	if k := r.findKey(q, now); k != nil && (k.bound == "" || r.hasLostBackend(k)) {
+	if k := r.findKey(q, now); k != nil && (k.bound == "" || r.mayMove(k, backend)) {
 		r.keys.Assign(k.key, k.bound, backend, now)
 	}
 }

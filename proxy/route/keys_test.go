@@ -11,6 +11,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/internal/affinitykey"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/sticky"
+	"github.com/edgeproxy/edgeproxy/proxy/route/internal/findings"
 )
 
 // keyedPOP is a POP whose service web has an affinity key. Each backend has two slots, and its app is its id without the
@@ -245,5 +246,29 @@ func TestConnectionWithAKeyPassesNoLimitInALargeMesh(t *testing.T) {
 	p.Learn(Report{POP: "eu-2", Seq: 1, At: p.now, Counts: map[string]int64{first.Backend.ID: 2}}, p.now)
 	if c := p.Pick(q, nil, p.now, 0); c.Backend == nil || c.Slot == first.Slot {
 		t.Errorf("the connection gets %+v", c.Backend)
+	}
+}
+
+func TestFallbackServesAKeyButDoesNotGetIt(t *testing.T) {
+	p := newKeyedPOP(time.Hour, []string{"fallback=sorry"}, "web-1", "web-2", "web-3", "sorry-1")
+	before := p.visit(20)
+	judge := func(isDown bool) {
+		p.Judge([]HealthStatus{{Backend: "web-1", Down: isDown}, {Backend: "web-2", Down: isDown}, {Backend: "web-3", Down: isDown}}, p.now)
+	}
+	if judge(true); slices.ContainsFunc(p.visit(20), func(id string) bool { return id != "sorry-1" }) {
+		t.Fatal("the fallback does not serve the rooms")
+	}
+	if judge(false); !slices.Equal(p.visit(20), before) {
+		t.Error("the rooms have lost their backends")
+	}
+}
+
+func TestKeyLeavesABackendThatHangsUpForGood(t *testing.T) {
+	p := newKeyedPOP(time.Hour, nil, fourBackends...)
+	first := p.Slots.Get(p.visit(1)[0])
+	p.markHangingUp(first, findings.Hollow, true)
+	second := p.visit(1)[0]
+	if p.markHangingUp(first, findings.Hollow, false); second == first.ID || p.visit(1)[0] != second {
+		t.Errorf("the key has gone from %s to %s, and is at %s", first.ID, second, p.visit(1)[0])
 	}
 }

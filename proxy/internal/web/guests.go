@@ -57,10 +57,13 @@ func (x *outbound) visitHome(out *http.Request) (hasSlot bool, _ error) {
 		return true, nil
 	}
 	x.site.counters.guestsReturned.Add(1)
-	if err == nil {
-		x.noteReturn("it got no slot at POP " + g.Home)
-	} else {
+	switch {
+	case x.ctx.Err() != nil:
+		x.noteReturn("it ended while it waited at POP " + g.Home)
+	case err != nil:
 		x.noteReturn("there was no answer from POP " + g.Home)
+	default:
+		x.noteReturn("it got no slot at POP " + g.Home)
 	}
 	x.goal.MayBeGuest = verdict.IsFull && g.Binding != homes.Named // otherwise it takes the direct way
 	withdraw(x, x.choice)

@@ -68,7 +68,7 @@ func rowAgainstGuests(snap *mesh.Snapshot, s *mesh.Service, backends map[string]
 		}
 		for _, app := range w.Apps {
 			list := backends[app.Name]
-			hasLimit = hasLimit || len(list) == 0 && w.Target.HardLimit > 0
+			hasLimit = hasLimit || len(list) == 0 && (w.Target.HardLimit > 0 || hasLimitedRow(snap, app.Name))
 			if !slices.ContainsFunc(list, func(b *mesh.Backend) bool { return b.HardLimit > 0 }) {
 				continue
 			}
@@ -82,6 +82,11 @@ func rowAgainstGuests(snap *mesh.Snapshot, s *mesh.Service, backends map[string]
 		return "because no backend has a hard limit; set --hard to the number of a backend's workers"
 	}
 	return ""
+}
+
+// hasLimitedRow reports whether an app has a backend with a hard limit, even if that is drained or disabled.
+func hasLimitedRow(snap *mesh.Snapshot, app string) bool {
+	return slices.ContainsFunc(snap.Backends, func(b mesh.Backend) bool { return b.App == app && !b.Deleted && b.HardLimit > 0 })
 }
 
 func refusesGuests(b *mesh.Backend) bool { return !ways.TakesGuests(b) }
