@@ -66,7 +66,7 @@ func (e *Explanation) decision() string {
 		return fmt.Sprintf(text, from, chosen, e.Lost)
 	}
 	if e.KeyLeaves != "" && e.Chosen != "" {
-		return fmt.Sprintf("%s goes to %s: its key is bound to %s, which takes no clients, so the key moves to the next backend of its hash.", from, chosen, e.KeyLeaves)
+		return fmt.Sprintf("%s goes to %s: its key is bound to %s, which takes no clients of this service, so the next backend of its hash serves it.", from, chosen, e.KeyLeaves)
 	}
 	switch e.Reason {
 	case ReasonKey:

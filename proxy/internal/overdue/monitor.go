@@ -16,10 +16,12 @@ import (
 	"context"
 	"errors"
 	"runtime"
+	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/internal/dialer"
+	"github.com/edgeproxy/edgeproxy/internal/loops/sleep"
 	"github.com/edgeproxy/edgeproxy/internal/silence"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
@@ -46,12 +48,41 @@ type Host interface {
 type Monitor struct {
 	Router  *route.Router
 	Host    Host
-	Overlay dialer.Overlay  // may be nil
-	Stopped <-chan struct{} // ends the probes; may be nil
+	Overlay dialer.Overlay // may be nil
 
 	ChecksByDefault atomic.Bool // a backend without a health check of its own has one
 
 	doubts atomic.Int32
+
+	mu        sync.Mutex
+	listeners int             // see Attend
+	probing   context.Context // nil until a doubt needs it
+	endProbes context.CancelFunc
+}
+
+// Attend is called when a listener begins to serve, and leave when its last client has gone. All probes end with the
+// last listener.
+func (m *Monitor) Attend() (leave func()) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.listeners++
+	return func() {
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		if m.listeners--; m.listeners == 0 && m.probing != nil {
+			m.endProbes()
+			m.probing = nil
+		}
+	}
+}
+
+func (m *Monitor) probingContext() context.Context {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.probing == nil {
+		m.probing, m.endProbes = context.WithCancel(context.Background())
+	}
+	return m.probing
 }
 
 // Watches reports whether a backend can fall silent, and may be probed. The methods with a Client need such a backend.
@@ -83,7 +114,7 @@ func (m *Monitor) Doubt(c *Client, unanswered time.Duration, now time.Time) {
 	}
 	if m.doubts.Add(1) <= maxDoubts {
 		if doubt := state.BeginDoubt(c.path(), unanswered); doubt != nil {
-			go m.probeUntilAnswered(c.Choice, doubt)
+			go m.probeUntilAnswered(m.probingContext(), c.Choice, doubt)
 			return
 		}
 	}
@@ -97,9 +128,9 @@ func (m *Monitor) isCurrent(b *mesh.Backend) bool {
 }
 
 // probeUntilAnswered follows the steps of a doubt.
-func (m *Monitor) probeUntilAnswered(c route.Choice, doubt *silence.Doubt) {
+func (m *Monitor) probeUntilAnswered(ctx context.Context, c route.Choice, doubt *silence.Doubt) {
 	defer m.doubts.Add(-1)
-	ctx, end := context.WithCancel(context.Background())
+	ctx, end := context.WithCancel(ctx)
 	defer end()
 	waits := &c.Slot.Silence().Waits
 	for step, goesOn := doubt.Next(); goesOn; step, goesOn = doubt.Next() {
@@ -110,7 +141,7 @@ func (m *Monitor) probeUntilAnswered(c route.Choice, doubt *silence.Doubt) {
 			m.Host.ProbeFailed(c)
 		}
 		waits.Review(time.Now())
-		if !m.pause(ctx, step.Pause) || !m.isCurrent(c.Backend) {
+		if !sleep.For(ctx, step.Pause) || !m.isCurrent(c.Backend) {
 			doubt.End()
 		}
 	}
@@ -119,17 +150,6 @@ func (m *Monitor) probeUntilAnswered(c route.Choice, doubt *silence.Doubt) {
 	}
 	c.Slot.Silence().Rest(time.Now())
 	waits.Review(time.Now())
-}
-
-// pause returns false if ctx ends or the monitor stops first.
-func (m *Monitor) pause(ctx context.Context, length time.Duration) bool {
-	select {
-	case <-time.After(length):
-		return true
-	case <-ctx.Done():
-	case <-m.Stopped:
-	}
-	return false
 }
 
 // probe sends one probe, and calls endDoubt unless that shows silence.
