@@ -1,0 +1,27 @@
+package web
+
+import (
+	"net/http"
+	"testing"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/homes"
+	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/proxy/route"
+)
+
+func TestGuestNamesItsBackendOnlyIfItIsBound(t *testing.T) {
+	server := new(Server)
+	server.Configure(Settings{ConnectTimeout: time.Second})
+	request := &http.Request{Method: http.MethodPost}
+	x := &outbound{inbound: inbound{site: &Site{server: server}, client: new(Client), request: request},
+		choice: route.Choice{Backend: &mesh.Backend{ID: "web-1", App: "web"}}}
+	for binding, want := range map[homes.Binding]struct {
+		backend string
+		mayMove bool
+	}{homes.Unbound: {}, homes.Preferred: {"web-1", true}, homes.Named: {"web-1", false}} {
+		if r := x.describeGuest(&homes.Guest{Binding: binding}, request); r.App != "web" || r.Backend != want.backend || r.MayMove != want.mayMove {
+			t.Errorf("with the binding %d, the home gets %+v", binding, r)
+		}
+	}
+}
