@@ -134,6 +134,7 @@ func allGuides(t *testing.T) map[string]guide {
 	delete(all, "guides/kubernetes.md") // see TestKubernetes in ../networks
 	delete(all, "guides/workers.md")    // see TestWorkersGuide in ../webapps
 	delete(all, "guides/logins.md")     // see TestLoginsGuide in ../webapps
+	delete(all, "guides/rooms.md")      // see TestRoomsGuide in ../webapps
 	return all
 }
 
