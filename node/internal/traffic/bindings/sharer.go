@@ -50,7 +50,7 @@ type Peers interface {
 }
 
 // Sharer exchanges the bindings of affinity keys with the other POPs. It sends each change at once, and asks for the
-// whole table when a stream opens. That covers new POPs, restarts and partitions. It sends nothing unless a service has
+// whole table when a stream opens or is replaced. That covers new POPs, restarts and partitions. It sends nothing unless a service has
 // the option. It is safe for concurrent use.
 type Sharer struct {
 	table       *affinitykey.Table
@@ -68,13 +68,28 @@ type Sharer struct {
 	// Only Run uses these.
 	sent       int
 	answeredAt time.Time
-	asked      map[string]time.Time // the start of each POP's stream when it was last looked at
+	asked      map[string]streamID // of each POP, when it was last looked at
+}
+
+// streamID changes whenever messages from a POP may have been lost. It is zero without a stream.
+type streamID struct {
+	sinceNanos int64
+	number     uint64
+}
+
+func streamOf(path poplist.Path, exists bool) streamID {
+	if !exists {
+		return streamID{}
+	}
+	return streamID{path.Since.UnixNano(), path.Streams}
 }
 
 // NewSharer returns a sharer. paths returns the POPs with a stream, and fanoutLimit is the setting fanout_limit.
 func NewSharer(table *affinitykey.Table, rows current.Rows, peers Peers, paths func() map[string]poplist.Path, fanoutLimit int) *Sharer {
-	return &Sharer{table: table, rows: rows, peers: peers, paths: paths, fanoutLimit: fanoutLimit, look: make(chan struct{}, 1),
+	s := &Sharer{table: table, rows: rows, peers: peers, paths: paths, fanoutLimit: fanoutLimit, look: make(chan struct{}, 1),
 		askers: map[string]bool{}, newPOPs: map[string]bool{}}
+	s.hasTable.Store(table.Len() > 0) // that of the old process, after an upgrade
+	return s
 }
 
 // Run sends until ctx ends.
@@ -99,11 +114,11 @@ func (s *Sharer) Run(ctx context.Context) {
 }
 
 // audience returns the POPs that share keys with this one: all. Above the fanout limit they are those of its region, or
-// none if that is too large too.
+// none if that is too large too. It includes the failed ones: their streams can outlast that, and they then ask for no table.
 func (s *Sharer) audience() (names []string) {
 	list := s.peers.POPs()
 	isLarge := len(list.Peers) >= s.fanoutLimit
-	for _, p := range list.Alive {
+	for _, p := range list.Peers {
 		if p.Can(poplist.AffinityKeys) && (!isLarge || p.Region == list.Self.Region) {
 			names = append(names, p.Name)
 		}
@@ -112,6 +127,12 @@ func (s *Sharer) audience() (names []string) {
 		return nil
 	}
 	return names
+}
+
+// liveAudience returns the POPs of the audience that can answer.
+func (s *Sharer) liveAudience() []string {
+	list := s.peers.POPs()
+	return slices.DeleteFunc(s.audience(), func(name string) bool { return !list.IsAlive(name) })
 }
 
 func (s *Sharer) hasKeyedService() bool {
@@ -133,19 +154,20 @@ func (s *Sharer) ask() {
 		s.asked = nil
 		return
 	}
-	paths, audience, asked, questions := s.paths(), s.audience(), map[string]time.Time{}, 0
+	paths, audience, asked, questions := s.paths(), s.liveAudience(), map[string]streamID{}, 0
 	opensStreams := len(s.peers.POPs().Peers) >= s.fanoutLimit
 	for _, i := range rand.Perm(len(audience)) {
 		name := audience[i]
 		before, wasAsked := s.asked[name]
 		path, hasStream := paths[name]
-		isDue := hasStream && !path.Since.Equal(before) || !hasStream && !wasAsked && opensStreams
+		stream := streamOf(path, hasStream)
+		isDue := hasStream && stream != before || !hasStream && !wasAsked && opensStreams
 		switch {
 		case isDue && questions < askedPOPs:
 			s.peers.Send(name, askKey, nil)
-			asked[name], questions = path.Since, questions+1
+			asked[name], questions = stream, questions+1
 		case isDue && s.hasTable.Load():
-			asked[name] = path.Since
+			asked[name] = stream
 		case wasAsked:
 			asked[name] = before
 		}
@@ -197,7 +219,7 @@ func (s *Sharer) AwaitsTable() bool {
 
 // areAllNew reports whether no other POP can have more keys than it has sent.
 func (s *Sharer) areAllNew() bool {
-	audience := s.audience()
+	audience := s.liveAudience()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return !slices.ContainsFunc(audience, func(name string) bool { return !s.newPOPs[name] })

@@ -3,6 +3,7 @@ package bindings_test
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -34,6 +35,10 @@ type pop struct {
 	name  string
 	table *affinitykey.Table
 	since time.Time // of its streams; zero while it is cut off
+
+	replaced  uint64 // how often its streams were
+	losesAll  bool   // that is sent to it, although its streams stay open
+	seemsDead bool   // to the others' membership
 }
 
 func newNetwork(t *testing.T, affinityKey string, fanoutLimit int) *network {
@@ -43,8 +48,12 @@ func newNetwork(t *testing.T, affinityKey string, fanoutLimit int) *network {
 
 func (n *network) Snapshot() *mesh.Snapshot { return n.rows }
 
-func (n *network) start(name string) *pop {
-	p := &pop{network: n, name: name, table: route.NewAffinity(time.Hour, 0).Keys(), since: time.Now()}
+func newTable() *affinitykey.Table { return route.NewAffinity(time.Hour, 0).Keys() }
+
+func (n *network) start(name string) *pop { return n.startWith(name, newTable()) }
+
+func (n *network) startWith(name string, table *affinitykey.Table) *pop {
+	p := &pop{network: n, name: name, table: table, since: time.Now()}
 	p.Sharer = bindings.NewSharer(p.table, n, p, p.paths, n.fanoutLimit)
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -57,10 +66,12 @@ func (n *network) start(name string) *pop {
 
 func (p *pop) isOld() bool { return p.name[2:] == "0" }
 
-func (p *pop) setStreams(since time.Time) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.since = since
+func (p *pop) setStreams(since time.Time) { p.change(func() { p.since = since }) }
+
+func (n *network) change(apply func()) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	apply()
 }
 
 func (p *pop) POPs() *poplist.List {
@@ -70,10 +81,12 @@ func (p *pop) POPs() *poplist.List {
 	for _, other := range p.pops {
 		level := map[bool]string{false: "5", true: "4"}[other.isOld()]
 		if other != p {
-			list.Alive = append(list.Alive, poplist.POP{Name: other.name, Region: geo.Region(other.name[:2]), Tags: map[string]string{poptags.Level: level}})
+			list.Peers = append(list.Peers, poplist.POP{Name: other.name, Region: geo.Region(other.name[:2]), Alive: !other.seemsDead,
+				Tags: map[string]string{poptags.Level: level}})
 		}
 	}
-	list.Peers = list.Alive
+	slices.SortFunc(list.Peers, func(a, b poplist.POP) int { return strings.Compare(a.Name, b.Name) })
+	list.Alive = slices.DeleteFunc(slices.Clone(list.Peers), func(other poplist.POP) bool { return !other.Alive })
 	return list
 }
 
@@ -83,7 +96,7 @@ func (p *pop) paths() map[string]poplist.Path {
 	paths := map[string]poplist.Path{}
 	for _, other := range p.pops {
 		if !p.since.IsZero() && !other.since.IsZero() {
-			paths[other.name] = poplist.Path{Since: slices.MaxFunc([]time.Time{p.since, other.since}, time.Time.Compare)}
+			paths[other.name] = poplist.Path{Since: slices.MaxFunc([]time.Time{p.since, other.since}, time.Time.Compare), Streams: p.replaced + other.replaced}
 		}
 	}
 	return paths
@@ -96,7 +109,11 @@ func (p *pop) Send(peer, key string, body []byte) {
 	p.mu.Lock()
 	to := p.pops[slices.IndexFunc(p.pops, func(other *pop) bool { return other.name == peer })]
 	p.received[peer]++
+	isLost := to.losesAll
 	p.mu.Unlock()
+	if isLost {
+		return
+	}
 	if err := to.Receive(p.name, key, body); err != nil || !bindings.IsMessage(key) {
 		p.t.Errorf("the message %q: %v", key, err)
 	}
@@ -175,6 +192,45 @@ func TestPOPsAgreeAtOnceAndAfterAPartition(t *testing.T) {
 		settled := n.messagesAt("eu1")
 		if time.Sleep(time.Minute); n.messagesAt("eu1") != settled || n.messagesAt("ap0") != 0 {
 			t.Error("a quiet mesh sends messages, or a POP of 1.0 gets some")
+		}
+	})
+}
+
+func TestKeysArriveIfADetourReplacesTheStream(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
+		n := newNetwork(t, "address", 16)
+		eu, us := n.start("eu1"), n.start("us1")
+		time.Sleep(time.Minute)
+		n.change(func() { us.losesAll = true })
+		eu.table.Bind(room(0), "", "web-1", time.Now())
+		time.Sleep(time.Second)
+		n.change(func() { us.losesAll, us.replaced = false, 1 })
+		if time.Sleep(2 * time.Second); us.table.Len() != 1 {
+			t.Error("the key has not arrived")
+		}
+	})
+}
+
+func TestPOPThatOnlySeemsDeadGetsKeys(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
+		n := newNetwork(t, "address", 16)
+		eu, us := n.start("eu1"), n.start("us1")
+		time.Sleep(time.Minute)
+		n.change(func() { us.seemsDead = true })
+		eu.table.Bind(room(0), "", "web-1", time.Now())
+		if time.Sleep(time.Second); us.table.Len() != 1 {
+			t.Error("the key has not arrived")
+		}
+	})
+}
+
+func TestUpgradedPOPDoesNotWaitForATable(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
+		n, inherited := newNetwork(t, "address", 16), newTable()
+		n.start("eu1").setStreams(time.Time{})
+		inherited.Bind(room(0), "", "web-1", time.Now())
+		if n.startWith("us1", inherited).AwaitsTable() || !n.start("us2").AwaitsTable() {
+			t.Error("want only the new POP to wait")
 		}
 	})
 }
