@@ -117,12 +117,13 @@ func (k *keySearch) trialTarget() (*Target, int) {
 }
 
 // settle completes a choice, and binds a key that has no backend yet. A connection cannot wait, so it takes its key along
-// if its backend is full.
+// if its backend is full, but not to a fallback.
 func (k *keySearch) settle(c Choice) Choice {
 	if c.Backend == nil {
 		return c
 	}
-	if k.bound == "" || k.asked.IsTCP && k.skipsFull {
+	takesKeyAlong := k.asked.IsTCP && k.skipsFull && !k.isFallback(c.Backend.ID)
+	if k.bound == "" || takesKeyAlong {
 		k.keys.Bind(k.key, k.bound, c.Backend.ID, k.s.now)
 	}
 	if c.Reason != ReasonKey {
@@ -140,12 +141,16 @@ func (r *Router) moveKey(q Query, backend string, now time.Time) {
 	}
 }
 
-// mayMove reports whether a bound key goes to this backend for good. It never goes to a fallback, which the other POPs
-// would leave at once for a backend that lacks its session.
+// mayMove reports whether a bound key goes to this backend for good.
 func (r *Router) mayMove(k *keySearch, backend string) bool {
+	return !k.isFallback(backend) && r.hasLostBackend(k)
+}
+
+// isFallback reports whether a backend belongs to the service's fallback. A bound key never moves there, because the
+// other POPs would leave it at once for a backend that lacks the key's session.
+func (k *keySearch) isFallback(backend string) bool {
 	sp, to := k.table.splits[k.key.Service], k.table.target(backend)
-	isFallback := sp != nil && (to == nil || !sp.hasShare(to.Backend.App))
-	return !isFallback && r.hasLostBackend(k)
+	return sp != nil && (to == nil || !sp.hasShare(to.Backend.App))
 }
 
 // hasLostBackend reports whether the backend of a key has failed or was taken out. One broken response is no failure. Nor

@@ -263,6 +263,19 @@ func TestFallbackServesAKeyButDoesNotGetIt(t *testing.T) {
 	}
 }
 
+func TestConnectionTakesNoKeyToAFallback(t *testing.T) {
+	p := newKeyedPOP(time.Hour, []string{"affinity_key=address", "fallback=sorry"}, "web-1", "sorry-1", "sorry-2")
+	q := Query{App: "web", Client: netip.MustParseAddr("192.0.2.1"), IsTCP: true, Waits: true}
+	p.Pick(q, nil, p.now, 0)
+	p.Judge([]HealthStatus{{Backend: "web-1", Down: true}}, p.now)
+	for range 3 { // the last one finds a backend of the fallback full
+		p.Pick(q, nil, p.now, 0)
+	}
+	if k := p.findKey(q, p.now); k.bound != "web-1" {
+		t.Errorf("the key is at %s", k.bound)
+	}
+}
+
 func TestKeyLeavesABackendThatHangsUpForGood(t *testing.T) {
 	p := newKeyedPOP(time.Hour, nil, fourBackends...)
 	first := p.Slots.Get(p.visit(1)[0])
