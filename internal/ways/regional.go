@@ -7,6 +7,9 @@ import (
 	"github.com/edgeproxy/edgeproxy/mesh"
 )
 
+// MaxRegionalApps is the number of RegionalApps for which the option has an effect. Each adds a note to every report.
+const MaxRegionalApps = 64
+
 // RegionalApps returns the sorted apps that requests reach by a way with the option regional_queues.
 func RegionalApps(snap *mesh.Snapshot) []string {
 	if !slices.ContainsFunc(snap.Services, func(s mesh.Service) bool { return s.RegionalQueues }) {

@@ -15,8 +15,6 @@ import (
 
 const (
 	homeTopic = "home" // of the notes with an app and a homes.Load
-	// maxRegionalApps is the number of apps for which the option regional_queues has an effect.
-	maxRegionalApps = 64
 	// A change of load is reported early if requests hold their slots for newsHold. Otherwise it is outdated on arrival.
 	newsHold = 4 * UrgentEvery
 )
@@ -24,7 +22,7 @@ const (
 // regionalApps returns the sorted apps that take guests.
 func regionalApps(snap *mesh.Snapshot) []string {
 	apps := ways.RegionalApps(snap)
-	return apps[:min(len(apps), maxRegionalApps)]
+	return apps[:min(len(apps), ways.MaxRegionalApps)]
 }
 
 // isRegional reports whether an app takes guests.
@@ -179,7 +177,7 @@ func homeLoadsIn(notes Notes) map[string]homes.Load {
 	}
 	loads := map[string]homes.Load{}
 	for _, note := range notes[homeTopic] {
-		if l, ok := homes.ParseLoad(note.Text); ok && len(loads) < maxRegionalApps {
+		if l, ok := homes.ParseLoad(note.Text); ok && len(loads) < ways.MaxRegionalApps {
 			loads[note.App] = l
 		}
 	}

@@ -54,6 +54,12 @@ func RegionalQueueMistakes(snap *mesh.Snapshot) (all []api.Warning) {
 			}
 		}
 	}
+	if apps := ways.RegionalApps(snap); len(apps) > ways.MaxRegionalApps {
+		first := apps[ways.MaxRegionalApps]
+		cause := fmt.Sprintf("for it and for the apps with later names, because %d apps have it and the limit is %d; keep it for the busiest",
+			len(apps), ways.MaxRegionalApps)
+		all = append(all, api.Warning{App: first, Text: fmt.Sprintf(noEffect, first, cause)})
+	}
 	return all
 }
 

@@ -1,11 +1,13 @@
 package warnings
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/internal/testaids/virtualtime"
+	"github.com/edgeproxy/edgeproxy/internal/ways"
 	"github.com/edgeproxy/edgeproxy/node/internal/members/poplist"
 	"github.com/edgeproxy/edgeproxy/node/internal/members/poptags"
 	"github.com/edgeproxy/edgeproxy/node/internal/replica/replication"
@@ -54,6 +56,13 @@ func TestWhyRegionalQueuesHaveNoEffect(t *testing.T) {
 		"a drained one":     {func(p *fakePOP) { p.addBackend("b", "web", "healthy", int64(0)) }, ""},
 		"a target has it":   {func(p *fakePOP) { unlimited(p); routeToAPI(p); p.addBackend("a", "api", "hard_limit", int64(1)) }, ""},
 		"a target lacks it": {func(p *fakePOP) { routeToAPI(p); p.addBackend("a", "api") }, ""},
+		"too many apps": {func(p *fakePOP) {
+			for i := range ways.MaxRegionalApps {
+				app := fmt.Sprint("app", i)
+				p.addService(app, fmt.Sprint(":", 9000+i), "http", "1.1", "regional_queues", "1")
+				p.addBackend(app+"-1", app, "hard_limit", int64(4))
+			}
+		}, "web: --regional-queues has no effect for it and for the apps with later names, because 65 apps"},
 		"a directory": {func(p *fakePOP) {
 			p.addBackend("b", "web", "hard_limit", int64(4))
 			p.rows.Pops = append(p.rows.Pops, row("backend_pops", "id", "b", "pop", "us"))
