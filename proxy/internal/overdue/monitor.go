@@ -55,21 +55,23 @@ type Monitor struct {
 	doubts atomic.Int32
 
 	mu        sync.Mutex
-	listeners int             // see Attend
-	probing   context.Context // nil until a doubt needs it
+	listeners int             // see AddListener
+	probing   context.Context // nil without listeners
 	endProbes context.CancelFunc
 }
 
-// Attend is called when a listener begins to serve, and leave when its last client has gone. All probes end with the
-// last listener.
-func (m *Monitor) Attend() (leave func()) {
+// AddListener is called when a listener begins to serve, and remove when its last client has gone. The monitor probes
+// only while it has a listener.
+func (m *Monitor) AddListener() (remove func()) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.listeners++
+	if m.listeners++; m.listeners == 1 {
+		m.probing, m.endProbes = context.WithCancel(context.Background())
+	}
 	return func() {
 		m.mu.Lock()
 		defer m.mu.Unlock()
-		if m.listeners--; m.listeners == 0 && m.probing != nil {
+		if m.listeners--; m.listeners == 0 {
 			m.endProbes()
 			m.probing = nil
 		}
@@ -79,9 +81,6 @@ func (m *Monitor) Attend() (leave func()) {
 func (m *Monitor) probingContext() context.Context {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.probing == nil {
-		m.probing, m.endProbes = context.WithCancel(context.Background())
-	}
 	return m.probing
 }
 
@@ -112,9 +111,9 @@ func (m *Monitor) Doubt(c *Client, unanswered time.Duration, now time.Time) {
 	if state.Stage() != silence.Answers || !m.isCurrent(b) || m.Router.AlternativeTo(b, c.Query, true, now) == silence.NoAlternative {
 		return
 	}
-	if m.doubts.Add(1) <= maxDoubts {
+	if ctx := m.probingContext(); m.doubts.Add(1) <= maxDoubts && ctx != nil {
 		if doubt := state.BeginDoubt(c.path(), unanswered); doubt != nil {
-			go m.probeUntilAnswered(m.probingContext(), c.Choice, doubt)
+			go m.probeUntilAnswered(ctx, c.Choice, doubt)
 			return
 		}
 	}
