@@ -150,7 +150,17 @@ func checkStrictRooms(t *testing.T, m *keyMesh) {
 		for _, member := range members {
 			member.Body.Close()
 		}
+		waitForAll(t, m.POPs, func(p *harness.POP) error { return checkIdle(p, members[0].Header.Get("Server")) })
 	}
+}
+
+// checkIdle returns an error while a POP counts connections at a backend. A new key would skip it only at that POP.
+func checkIdle(p *harness.POP, backend string) error {
+	b, err := p.BackendInfo(backend)
+	if err == nil && b.Connections > 0 {
+		return fmt.Errorf("%s counts %d connections at %s", p.Node, b.Connections, backend)
+	}
+	return err
 }
 
 // checkCachedCanary asks for a cached page with keys of both apps. The percentages then change, but the bindings hold.
