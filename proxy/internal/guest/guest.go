@@ -42,6 +42,7 @@ type Request struct {
 	ConnectTimeout time.Duration `json:"connect_timeout"`
 	JobTime        time.Duration `json:"job_time,omitempty"` // for which it keeps its slot if its client leaves
 	FreesStream    bool          `json:"frees_stream,omitempty"`
+	MayRepeat      bool          `json:"may_repeat,omitempty"` // the home may give it up if the backend's machine falls silent, see IsSilence
 
 	Size int `json:"size"` // of the message
 }

@@ -95,7 +95,7 @@ func TestRelayEndsWithTheResponse(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			var to stream
 			status := 0
-			err := guest.Relay(t.Context(), &guest.Request{Method: c.method}, []byte(message), &to, backend(c.response, c.closes),
+			err := guest.Relay(t.Context(), &guest.Request{Method: c.method}, []byte(message), &to, backend(c.response, c.closes), nil,
 				func(res *http.Response) { status = res.StatusCode })
 			if (err != nil) != c.isCut || to.String() != c.response || status < http.StatusOK {
 				t.Errorf("%s: passed on %.80q with status %d, %v", name, to.String(), status, err)
@@ -117,7 +117,7 @@ func TestRelayOutlastsItsClientWhileTheBackendWorks(t *testing.T) {
 			defer time.AfterFunc(c.givesUpAfter, func() { close(to.givenUp) }).Stop()
 			client, leave := context.WithCancel(t.Context())
 			leave()
-			err := guest.Relay(client, &guest.Request{JobTime: c.jobTime}, []byte(message), to, conn, nil)
+			err := guest.Relay(client, &guest.Request{JobTime: c.jobTime}, []byte(message), to, conn, nil, nil)
 			if <-conn.halfClosed; err == nil || time.Since(began) != c.want {
 				t.Errorf("%s: it has ended after %v with %v, want %v", name, time.Since(began), err, c.want)
 			}

@@ -15,8 +15,9 @@ import (
 // even if the backend keeps the connection open, and closes that. It calls onHeader with the header of the response.
 //
 // client ends when the guest's client has left. Most workers do not notice that, so Relay then half-closes the connection
-// and goes on waiting, as the POP does for its own requests.
-func Relay(client context.Context, r *Request, message []byte, stream dialer.GuestStream, backend net.Conn, onHeader func(*http.Response)) error {
+// and goes on waiting, as the POP does for its own requests. If watch ends the request, Relay tells the guest's POP. watch may be nil.
+func Relay(client context.Context, r *Request, message []byte, stream dialer.GuestStream, backend net.Conn,
+	watch upstream.Watch, onHeader func(*http.Response)) error {
 	began, done := time.Now(), make(chan struct{})
 	defer close(done)
 	defer context.AfterFunc(client, func() {
@@ -27,11 +28,17 @@ func Relay(client context.Context, r *Request, message []byte, stream dialer.Gue
 		}
 		_ = backend.SetDeadline(began) // fails only if it is closed
 	})()
+	response := upstream.NewWatchedReader(backend, watch)
 	if _, err := backend.Write(message); err != nil { // the backend may have responded all the same
 		defer upstream.Reset(backend)
 	} else {
 		defer backend.Close()
 		defer context.AfterFunc(client, func() { _ = upstream.CloseWrite(backend) })()
 	}
-	return upstream.SkipResponse(io.TeeReader(backend, stream), r.Method, onHeader)
+	err := upstream.SkipResponse(io.TeeReader(response, stream), r.Method, onHeader)
+	if upstream.WasAborted(err) {
+		upstream.Reset(backend)
+		return writeSilence(stream)
+	}
+	return err
 }

@@ -53,6 +53,7 @@ type Monitor struct {
 	ChecksByDefault atomic.Bool // a backend without a health check of its own has one
 
 	doubts atomic.Int32
+	guests silence.State // has only the waits of all guests, see GuestWait
 
 	mu        sync.Mutex
 	listeners int             // see AddListener

@@ -3,6 +3,7 @@ package upstream
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net"
 )
 
@@ -16,12 +17,15 @@ type Watch interface {
 
 var errAborted = errors.New("the backend's machine does not answer")
 
+// ErrAbortedAtHome is the error of a guest that the Watch of its home has ended.
+var ErrAbortedAtHome = fmt.Errorf("%w", errAborted)
+
 // WasAborted reports whether its Watch has ended a request. The error may be a CancelledError.
 func WasAborted(err error) bool {
 	if cancelled, ok := err.(CancelledError); ok {
 		err = cancelled.error
 	}
-	return err == errAborted
+	return errors.Is(err, errAborted)
 }
 
 // headerWait is a ResponseBody whose header has not arrived.
@@ -75,3 +79,32 @@ func (w *streamWatch) end(isAnswered bool) (wasAborted bool) {
 }
 
 func (w *streamWatch) Abort() bool { w.cancel(errAborted); return true }
+
+// WatchedReader reads a response that the caller passes on as it is. So its Watch ends with the first byte.
+type WatchedReader struct {
+	conn  net.Conn
+	watch Watch // nil after the first Read
+}
+
+// NewWatchedReader begins a watch, which may be nil. Call it before the request is sent, and then call Read.
+func NewWatchedReader(conn net.Conn, watch Watch) *WatchedReader {
+	if watch != nil {
+		watch.Begin(conn.(*Conn).Conn, deadlineAborter{conn})
+	}
+	return &WatchedReader{conn, watch}
+}
+
+// Read returns no byte and an error for WasAborted if the watch has ended the request.
+func (r *WatchedReader) Read(p []byte) (int, error) {
+	n, err := r.conn.Read(p)
+	if watch := r.watch; watch != nil {
+		if r.watch = nil; watch.End(n > 0) {
+			return 0, errAborted
+		}
+	}
+	return n, err
+}
+
+type deadlineAborter struct{ conn net.Conn }
+
+func (a deadlineAborter) Abort() bool { return a.conn.SetDeadline(pastDeadline) == nil }

@@ -125,7 +125,7 @@ func (x *outbound) describeGuest(g *homes.Guest, out *http.Request) guest.Reques
 	r := guest.Request{
 		App: x.choice.Backend.App, MayMove: g.Binding == homes.Preferred, Method: out.Method, Client: x.route.Client, Local: x.client.local,
 		Waited: x.pickedAt.Sub(x.goal.Since), MaxWait: g.MaxWait(), ConnectTimeout: x.site.connectTimeout(), JobTime: x.site.jobTime(x.request),
-		FreesStream: x.site.service.FreeStreams && out.Method == http.MethodGet,
+		FreesStream: x.site.service.FreeStreams && out.Method == http.MethodGet, MayRepeat: x.mayLeaveSilent(out),
 	}
 	if g.Binding != homes.Unbound {
 		r.Backend = x.choice.Backend.ID
@@ -173,6 +173,11 @@ func (countedAtHome) Answered(bool)      {}
 type viaHome struct{}
 
 func (viaHome) send(x *outbound, out *http.Request) (*http.Response, error) {
-	attempt := upstream.Attempt{Owner: x, Request: out, Backend: x.choice.Backend, KeepsSlot: true, IsJob: x.site.isJob(out)}
-	return x.site.kept.Receive(x.ctx, &attempt, x.homeConn)
+	attempt := upstream.Attempt{Owner: x, Watch: x.watchHome(out), Request: out, Backend: x.choice.Backend, KeepsSlot: true, IsJob: x.site.isJob(out)}
+	res, err := x.site.kept.Receive(x.ctx, &attempt, x.homeConn)
+	if err == nil && guest.IsSilence(res) && x.mayLeaveSilent(out) {
+		res.Body.Close()
+		return nil, upstream.ErrAbortedAtHome
+	}
+	return res, err
 }

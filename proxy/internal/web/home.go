@@ -76,7 +76,12 @@ type hosted struct {
 	choice       route.Choice // the reserved backend, if its Slot is not nil
 	pickedAt     time.Time
 	waitedInTurn bool
+	moves        int // see overdue.MaxMoves
 	turn         backlog.Turn
+}
+
+func (v *hosted) query() route.Query {
+	return route.Query{App: v.request.App, Client: v.request.Client.Addr(), IsHosted: true}
 }
 
 // connect reserves a slot, and connects to its backend. It returns nil if there is none.
@@ -85,11 +90,10 @@ func (v *hosted) connect(ctx context.Context) net.Conn {
 	r, now := &v.request, time.Now()
 	goal := search.Goal{
 		Kind: search.Request, Unbound: true, Attempts: v.server.Settings().Attempts, Since: now.Add(-r.Waited), Deadline: now.Add(r.MaxWait),
-		Query: route.Query{App: r.App, Client: r.Client.Addr(), IsHosted: true},
-		Only:  route.Only{Region: v.server.cfg.Router.Snapshot().Self.Region, Backend: r.Backend},
+		Query: v.query(), Only: route.Only{Region: v.server.cfg.Router.Snapshot().Self.Region, Backend: r.Backend},
 	}
 	for v.reserve(ctx, &goal) && ways.TakesGuests(v.choice.Backend) {
-		if conn, err := v.dial(ctx); err == nil {
+		if conn, err := v.dialUnlessSilent(ctx); err == nil {
 			return conn
 		} else if ctx.Err() != nil {
 			break
@@ -131,7 +135,7 @@ func (v *hosted) dial(ctx context.Context) (_ net.Conn, err error) {
 	if v.turn, err = v.server.cfg.OverloadGates.Of(v.choice.Backend).Enter(ctx, nil); err != nil {
 		return nil, err
 	}
-	conn, err := v.server.dial(ctx, destination{choice: v.choice, client: v.request.Client}, dialer.HTTP1, v.request.ConnectTimeout, upstream.Early{})
+	conn, err := v.dialWatched(ctx)
 	v.turn.Dialed(err)
 	return conn, err
 }
@@ -140,7 +144,7 @@ func (v *hosted) dial(ctx context.Context) (_ net.Conn, err error) {
 func (v *hosted) relay(client context.Context, message []byte, stream dialer.GuestStream, backend net.Conn) error {
 	v.counters.hosted.Add(1)
 	slot, app, hasResponded := v.choice.Slot, v.choice.Backend.App, false
-	err := guest.Relay(client, &v.request, message, stream, backend, func(res *http.Response) {
+	err := guest.Relay(client, &v.request, message, stream, backend, v.watch(), func(res *http.Response) {
 		hasResponded = true
 		slot.Served()
 		v.turn.Responded()

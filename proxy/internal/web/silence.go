@@ -16,23 +16,28 @@ import (
 )
 
 // A request does not enter a connection to a machine that may be dead, and a read leaves one that is. Package overdue
-// finds that out. Guests take no part: their homes connect, and this POP does not know the state of those connections.
+// finds that out. For a guest, this POP watches only the link to its home, and the home does the rest (home_silence.go).
 
 var errInterrupted = upstream.Unsent(overdue.ErrInterrupted)
 
 // overdueClient describes the request at its reserved backend. Any returning client may have a session, even without
 // a cookie. With affinity by cookie, the pick has bound a new one too.
 func (x *outbound) overdueClient() overdue.Client {
-	isDirected := x.goal.Only != route.Only{}
 	hasSession := x.choice.IsBound() || x.goal.Session.ByCookie
 	return overdue.Client{
 		Client: silence.Client{
-			IsBound:    hasSession || isDirected || x.moves >= overdue.MaxMoves,
-			HasAttempt: !isDirected && x.search.Attempts() < x.goal.Attempts,
+			IsBound:    hasSession || x.isDirected() || x.moves >= overdue.MaxMoves,
+			HasAttempt: x.hasAttempt(),
 		},
 		Query: x.goal.Query, Choice: x.choice, Timeout: x.site.connectTimeout(),
 	}
 }
+
+// isDirected reports whether a replay has named the request's backend or region.
+func (x *outbound) isDirected() bool { return x.goal.Only != route.Only{} }
+
+// hasAttempt reports whether the request may try another backend after the reserved one.
+func (x *outbound) hasAttempt() bool { return !x.isDirected() && x.search.Attempts() < x.goal.Attempts }
 
 // tryUnlessSilent is retrier.try, but holds the request while its backend is in doubt. It can swap the backend.
 func (x *outbound) tryUnlessSilent(out *http.Request) (*http.Response, error) {
@@ -58,7 +63,9 @@ func (x *outbound) holdIfInDoubt() bool {
 		x.choice, x.waitedInTurn = other, false
 		x.moves++
 	}
-	x.pickedAt = time.Now() // the hold is not the backend's time
+	if action != silence.GiveUp { // whose record shows how long the request has waited
+		x.pickedAt = time.Now() // the hold is not the backend's time
+	}
 	x.client.setBackend(x)
 	return action != silence.GiveUp
 }
@@ -93,18 +100,36 @@ func (x *outbound) watch(out *http.Request) upstream.Watch {
 	if !monitor.Watches(x.choice.Backend) {
 		return nil
 	}
-	client := x.overdueClient()
-	return monitor.NewWait(client, httpmsg.IsSafe(out) && !x.search.Resent && client.HasAttempt)
+	return monitor.NewWait(x.overdueClient(), x.mayLeaveSilent(out))
+}
+
+// watchHome is watch for a guest.
+func (x *outbound) watchHome(out *http.Request) upstream.Watch {
+	monitor := x.server.cfg.Overdue
+	if !x.mayLeaveSilent(out) || !monitor.Watches(x.choice.Backend) {
+		return nil
+	}
+	return monitor.NewGuestWait(x.site.connectTimeout())
+}
+
+// mayLeaveSilent reports whether the request is a read that can be repeated.
+func (x *outbound) mayLeaveSilent(out *http.Request) bool {
+	return httpmsg.IsSafe(out) && !x.search.Resent && x.hasAttempt()
 }
 
 // leaveSilent ends an attempt that its watch has aborted, and reports whether the read may be repeated.
 func (x *outbound) leaveSilent(err error) (mayRepeat bool) {
 	now, cause := time.Now(), describe(err)
+	if g := x.choice.Guest; g != nil && err != upstream.ErrAbortedAtHome {
+		g.Lost(now)
+		cause = "POP " + g.Home + " does not answer"
+	}
 	if mayRepeat = !x.search.Resent; mayRepeat { // otherwise the option retry has repeated it meanwhile
 		x.search.Resent, x.trace.repeat, cause = true, "silence", cause+requests.SoRepeated
 		x.site.counters.silenceRepeats.Add(1)
 	}
-	if x.choice.Slot.Silence().Stage() == silence.Lost { // otherwise only its link was silent
+	isMachineLost := x.choice.Slot.Silence().Stage() == silence.Lost || err == upstream.ErrAbortedAtHome
+	if isMachineLost { // otherwise only a link was silent
 		x.search.Failed(x.choice)
 		x.goal.Skipped = x.server.cfg.Router.OnMachineOf(x.choice.Backend, x.goal.Query)
 	}
