@@ -50,6 +50,7 @@ var groups = map[string][]event{
 		{"alert after the upgrade, the crash and a new POP", testAlertAtEach},
 		{"purge after the crash", purgeAtEach},
 		{"purge while cut off", purgeWhileCutOff},
+		{"silent machine", silenceMachine},
 	},
 	"expel": {
 		{"POP expelled", expelPOP},
