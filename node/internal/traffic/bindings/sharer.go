@@ -50,8 +50,8 @@ type Peers interface {
 }
 
 // Sharer exchanges the bindings of affinity keys with the other POPs. It sends each change at once, and asks for the
-// whole table when a stream opens or is replaced. That covers new POPs, restarts and partitions. It sends nothing unless a service has
-// the option. It is safe for concurrent use.
+// whole table when a stream opens or is replaced. That covers new POPs, restarts and partitions. It sends nothing unless
+// a service has the option. It is safe for concurrent use.
 type Sharer struct {
 	table       *affinitykey.Table
 	rows        current.Rows
@@ -114,16 +114,20 @@ func (s *Sharer) Run(ctx context.Context) {
 }
 
 // audience returns the POPs that share keys with this one: all. Above the fanout limit they are those of its region, or
-// none if that is too large too. It includes the failed ones: their streams can outlast that, and they then ask for no table.
+// none if that is too large too.
+// It includes failed POPs: one whose stream stays open does not ask for the table when it returns.
 func (s *Sharer) audience() (names []string) {
 	list := s.peers.POPs()
-	isLarge := len(list.Peers) >= s.fanoutLimit
+	isLarge, alive := len(list.Peers) >= s.fanoutLimit, 0
 	for _, p := range list.Peers {
-		if p.Can(poplist.AffinityKeys) && (!isLarge || p.Region == list.Self.Region) {
-			names = append(names, p.Name)
+		if !p.Can(poplist.AffinityKeys) || isLarge && p.Region != list.Self.Region {
+			continue
+		}
+		if names = append(names, p.Name); p.Alive {
+			alive++
 		}
 	}
-	if len(names) >= s.fanoutLimit {
+	if alive >= s.fanoutLimit {
 		return nil
 	}
 	return names
