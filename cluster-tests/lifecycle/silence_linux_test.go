@@ -1,6 +1,7 @@
 package lifecycle
 
 import (
+	"errors"
 	"fmt"
 	"net/http"
 	"sync"
@@ -49,6 +50,12 @@ func silenceMachine(d *deployment) {
 		d.dropAt(p, "cut", "ip saddr "+silent)
 	}
 	reads.Wait()
+	d.waitForAll(func(p *pop) error {
+		if p.Metric(d.t, "edgeproxy_http_silence_repeats_total", `app="search"`) == 0 {
+			return errors.New("no read was repeated for silence")
+		}
+		return nil
+	})
 	d.network.Heal(d.t)
 	d.waitForAll(func(p *pop) error { return checkServing(p, "search-1") })
 	d.end()

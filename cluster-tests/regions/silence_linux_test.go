@@ -69,31 +69,62 @@ func (a *app) addMachine(flags string) (id string, setSilent func(bool)) {
 	}
 }
 
-// TestHomeLeavesASilentMachine: the home gives new guests another backend, and lets the sender repeat a read. A write
-// outlasts the silence.
-func TestHomeLeavesASilentMachine(t *testing.T) {
+// askMany sends requests at once, so that some are picked for each backend. All must succeed.
+func (a *app) askMany() {
+	var asking sync.WaitGroup
+	for range 12 {
+		asking.Go(func() {
+			if r := a.askFar("POST /work"); !r.isOK() {
+				a.t.Errorf("a new request has failed: %s", r)
+			}
+		})
+	}
+	asking.Wait()
+}
+
+// TestNewGuestsLeaveASilentMachine: they do not wait for the connect timeout, which is long here.
+func TestNewGuestsLeaveASilentMachine(t *testing.T) {
 	needs.Declare(t, needs.Root)
 	m := startProbingMesh(t, harness.Binary)
-	a := m.addApp(t, "--connect-timeout 2s")
-	_, setSilent := a.addMachine("--hard 30")
+	a, home := m.addApp(t, ""), m.homes[0]
+	silent, setSilent := a.addMachine("--hard 30")
+	a.addWorker("--hard 30")
+	a.awaitGuests()
+	setSilent(true)
+	picks := func() float64 { return home.Metric(t, "edgeproxy_backend_picks_total", `backend="`+silent+`"`) }
+	before := picks()
+	harness.Eventually(t, harness.WaitTimeout, func() error {
+		a.askMany()
+		return errorUnless(picks() > before, "no guest was picked for the silent backend")
+	})
+	if n := home.Metric(t, "edgeproxy_backend_connect_failures_total"); n != 0 {
+		t.Errorf("%g connects have failed", n)
+	}
+}
+
+// TestHomeGivesUpAReadAtASilentMachine: the sender repeats it, also at a fallback, of which the home knows nothing. The
+// read keeps its first slot, and a write outlasts the silence.
+func TestHomeGivesUpAReadAtASilentMachine(t *testing.T) {
+	needs.Declare(t, needs.Root)
+	m := startProbingMesh(t, harness.Binary)
+	a, spare := m.addApp(t, "--connect-timeout 2s"), m.addApp(t, "--regional-queues=false")
+	spare.workers = a.workers
+	fallback := spare.addWorker("")
+	silent, setSilent := a.addMachine("--hard 30")
+	a.run("service set %s --fallback %s", a.name, spare.name)
 	a.awaitGuests()
 	write, _ := a.occupyAsGuest()
 	held := a.holdRead()
-	other := a.addWorker("--hard 30")
+	a.awaitGuests() // the backend has acknowledged the read before this request
 	setSilent(true)
 	harness.Eventually(t, harness.WaitTimeout, func() error {
-		var asking sync.WaitGroup
-		for range 12 { // so that some are picked for the silent backend, which has two requests already
-			asking.Go(func() {
-				if r := a.askFar("POST /work"); !r.isOK() {
-					t.Errorf("a new request has failed: %s", r)
-				}
-			})
-		}
-		asking.Wait()
+		a.askFar("GET /") // only a new request shows the silence
 		return errorUnless(len(held.replies) > 0, "the read still waits")
 	})
-	a.expectRescue(held, other)
+	if b, err := m.homes[0].BackendInfo(silent); err != nil || b.Own < 2 {
+		t.Errorf("the home holds %d slots for the read and the write, %v", b.Own, err)
+	}
+	a.expectRescue(held, fallback)
 	setSilent(false)
 	write.expectOK()
 }

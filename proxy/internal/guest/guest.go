@@ -42,7 +42,10 @@ type Request struct {
 	ConnectTimeout time.Duration `json:"connect_timeout"`
 	JobTime        time.Duration `json:"job_time,omitempty"` // for which it keeps its slot if its client leaves
 	FreesStream    bool          `json:"frees_stream,omitempty"`
-	MayRepeat      bool          `json:"may_repeat,omitempty"` // the home may give it up if the backend's machine falls silent, see IsSilence
+
+	// These two apply if the backend's machine falls silent.
+	MayRepeat      bool `json:"may_repeat,omitempty"`      // the home may give the request up, see IsSilence
+	HasAlternative bool `json:"has_alternative,omitempty"` // its own POP has another backend for it, such as a fallback
 
 	Size int `json:"size"` // of the message
 }

@@ -15,7 +15,9 @@ import (
 // even if the backend keeps the connection open, and closes that. It calls onHeader with the header of the response.
 //
 // client ends when the guest's client has left. Most workers do not notice that, so Relay then half-closes the connection
-// and goes on waiting, as the POP does for its own requests. If watch ends the request, Relay tells the guest's POP. watch may be nil.
+// and goes on waiting, as the POP does for its own requests.
+//
+// watch may be nil. If it ends the request, Relay tells the guest's POP, and goes on waiting too: the machine may only pause.
 func Relay(client context.Context, r *Request, message []byte, stream dialer.GuestStream, backend net.Conn,
 	watch upstream.Watch, onHeader func(*http.Response)) error {
 	began, done := time.Now(), make(chan struct{})
@@ -36,9 +38,12 @@ func Relay(client context.Context, r *Request, message []byte, stream dialer.Gue
 		defer context.AfterFunc(client, func() { _ = upstream.CloseWrite(backend) })()
 	}
 	err := upstream.SkipResponse(io.TeeReader(response, stream), r.Method, onHeader)
-	if upstream.WasAborted(err) {
-		upstream.Reset(backend)
-		return writeSilence(stream)
+	if !upstream.WasAborted(err) {
+		return err
+	}
+	err = writeSilence(stream)
+	if backend.SetDeadline(time.Now().Add(upstream.MaxCancelledTime)) == nil {
+		_, _ = backend.Read(make([]byte, 1)) // any result ends the wait
 	}
 	return err
 }

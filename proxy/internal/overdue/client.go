@@ -19,6 +19,8 @@ type Client struct {
 	Query   route.Query
 	Choice  route.Choice
 	Timeout time.Duration // of a connect
+
+	HasAlternative bool // it is a guest, and its own POP has a backend for it that Query may not find, such as a fallback
 }
 
 func (c *Client) path() silence.Path {
@@ -30,13 +32,22 @@ func Pause(waited time.Duration) time.Duration {
 	return min(max(waited/8, 5*time.Millisecond), 50*time.Millisecond)
 }
 
+// alternativeFor is Router.AlternativeTo for a client.
+func (m *Monitor) alternativeFor(c *Client, acceptsDoubt bool, now time.Time) silence.Alternative {
+	other := m.Router.AlternativeTo(c.Choice.Backend, c.Query, acceptsDoubt, now)
+	if other == silence.NoAlternative && c.HasAlternative {
+		return silence.AnyBackend
+	}
+	return other
+}
+
 // advise returns what the client should do if it has sent nothing. It reserves nothing.
 func (m *Monitor) advise(c *Client, now time.Time) silence.Action {
 	stage := c.Choice.Slot.Silence().Stage()
 	if stage == silence.Answers {
 		return silence.Proceed
 	}
-	return c.Advise(stage, m.Router.AlternativeTo(c.Choice.Backend, c.Query, false, now))
+	return c.Advise(stage, m.alternativeFor(c, false, now))
 }
 
 // Decide returns what a client does now that has sent nothing. With Swap it has reserved other, and the caller must

@@ -10,32 +10,31 @@ import (
 // GuestWait follows a guest's read while it waits for the header of its response, and aborts it if the link to its home
 // falls silent. That says nothing about the backend, which the home watches.
 type GuestWait struct {
-	state     *silence.State
-	lostAfter time.Duration
+	monitor *Monitor
+	client  Client
 
 	// Between Begin and End, the lock of the state's silence.Waits guards these.
 	entry      silence.Wait
 	line       line
 	aborter    Aborter
+	seemsLost  bool // the link, at the last review
 	wasAborted bool
 }
 
-// NewGuestWait returns a wait. timeout is that of a connect.
-func (m *Monitor) NewGuestWait(timeout time.Duration) *GuestWait {
-	return &GuestWait{state: &m.guests, lostAfter: m.guests.LostAfter(silence.Path{Timeout: timeout, IsLink: true})}
-}
+// NewGuestWait returns a wait.
+func (m *Monitor) NewGuestWait(c Client) *GuestWait { return &GuestWait{monitor: m, client: c} }
 
 // Begin is called with the connection to the home. End must follow.
 func (w *GuestWait) Begin(conn net.Conn, aborter Aborter) {
 	w.entry.Waiter, w.line, w.aborter = (*guestWaiter)(w), line{conn: conn}, aborter
-	if w.state.Waits.Add(&w.entry, time.Now(), w.state.Patience()) {
-		tickLater(w.state)
+	if state := &w.monitor.guests; state.Waits.Add(&w.entry, time.Now(), state.Patience()) {
+		tickLater(state)
 	}
 }
 
 // End reports whether the wait was aborted.
 func (w *GuestWait) End(isAnswered bool) (wasAborted bool) {
-	w.state.Waits.Remove(&w.entry, isAnswered)
+	w.monitor.guests.Waits.Remove(&w.entry, isAnswered)
 	return w.wasAborted
 }
 
@@ -45,13 +44,22 @@ type guestWaiter GuestWait
 func (*guestWaiter) Announce()                     {}
 func (*guestWaiter) Look(time.Duration, time.Time) {}
 
-func (w *guestWaiter) Review(time.Time) (isUrgent bool) {
-	link := w.line.link()
+// Review needs to find the link lost twice in a row. After a stall of this POP, the answer to a ping may still be unread.
+func (w *guestWaiter) Review(now time.Time) (isUrgent bool) {
+	link, state := w.line.link(), &w.monitor.guests
 	if link == nil || w.wasAborted {
 		return false
 	}
-	unanswered := link.Unanswered()
+	unanswered, seemedLost := link.Unanswered(), w.seemsLost
 	link.Ping()
-	w.wasAborted = unanswered >= w.lostAfter && w.aborter.Abort()
-	return !w.wasAborted && unanswered >= w.state.Patience()
+	w.seemsLost = unanswered >= state.LostAfter(silence.Path{Timeout: w.client.Timeout, IsLink: true})
+	w.wasAborted = seemedLost && w.seemsLost && w.hasOtherWay(now) && w.aborter.Abort()
+	return !w.wasAborted && unanswered >= state.Patience()
+}
+
+// hasOtherWay reports whether a repeat would not need the lost link.
+func (w *guestWaiter) hasOtherWay(now time.Time) bool {
+	m, c := w.monitor, &w.client
+	b := c.Choice.Backend
+	return b.Through == "" || m.hasNewLink(b, &w.line) || m.alternativeFor(c, false, now) != silence.NoAlternative
 }

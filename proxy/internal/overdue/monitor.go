@@ -109,7 +109,7 @@ func (m *Monitor) IsInDoubt(c route.Choice, now time.Time) bool {
 // It begins to probe the backend, if another one could take its clients.
 func (m *Monitor) Doubt(c *Client, unanswered time.Duration, now time.Time) {
 	state, b := c.Choice.Slot.Silence(), c.Choice.Backend
-	if state.Stage() != silence.Answers || !m.isCurrent(b) || m.Router.AlternativeTo(b, c.Query, true, now) == silence.NoAlternative {
+	if state.Stage() != silence.Answers || !m.isCurrent(b) || m.alternativeFor(c, true, now) == silence.NoAlternative {
 		return
 	}
 	if ctx := m.probingContext(); m.doubts.Add(1) <= maxDoubts && ctx != nil {

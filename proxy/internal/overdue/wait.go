@@ -8,6 +8,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/internal/loops/ticks"
 	"github.com/edgeproxy/edgeproxy/internal/silence"
+	"github.com/edgeproxy/edgeproxy/mesh"
 )
 
 // clockSlack is the resolution of the kernel's times.
@@ -112,12 +113,15 @@ func (w *waiter) isOverdue() bool {
 	return w.line.unanswered() >= w.client.Choice.Slot.Silence().Patience()-clockSlack && !w.hasNewLink()
 }
 
-func (w *waiter) hasNewLink() bool {
-	link := w.line.link()
+func (w *waiter) hasNewLink() bool { return w.monitor.hasNewLink(w.client.Choice.Backend, &w.line) }
+
+// hasNewLink reports whether new connections to a backend take another link than that of l.
+func (m *Monitor) hasNewLink(b *mesh.Backend, l *line) bool {
+	link := l.link()
 	if link == nil {
 		return false
 	}
-	current := w.monitor.Host.LinkID(w.client.Choice.Backend.Through)
+	current := m.Host.LinkID(b.Through)
 	return current != 0 && current != link.LinkID()
 }
 
@@ -147,7 +151,7 @@ func (w *waiter) reviewRead(now time.Time) bool {
 	if read.Unanswered = w.line.unansweredSinceAsked(now); read.Unanswered == 0 {
 		return false
 	}
-	read.Other, read.HasNewLink = w.monitor.Router.AlternativeTo(c.Choice.Backend, c.Query, false, now), w.hasNewLink()
+	read.Other, read.HasNewLink = w.monitor.alternativeFor(c, false, now), w.hasNewLink()
 	w.abortIf(read.ShouldRepeat(state.LostAfter(c.path())))
 	return !w.wasAborted
 }

@@ -17,7 +17,8 @@ type Watch interface {
 
 var errAborted = errors.New("the backend's machine does not answer")
 
-// ErrAbortedAtHome is the error of a guest that the Watch of its home has ended.
+// ErrAbortedAtHome is the error of a guest that the Watch of its home has ended. It has the text of errAborted, and
+// an identity of its own.
 var ErrAbortedAtHome = fmt.Errorf("%w", errAborted)
 
 // WasAborted reports whether its Watch has ended a request. The error may be a CancelledError.

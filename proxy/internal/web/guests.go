@@ -125,7 +125,8 @@ func (x *outbound) describeGuest(g *homes.Guest, out *http.Request) guest.Reques
 	r := guest.Request{
 		App: x.choice.Backend.App, MayMove: g.Binding == homes.Preferred, Method: out.Method, Client: x.route.Client, Local: x.client.local,
 		Waited: x.pickedAt.Sub(x.goal.Since), MaxWait: g.MaxWait(), ConnectTimeout: x.site.connectTimeout(), JobTime: x.site.jobTime(x.request),
-		FreesStream: x.site.service.FreeStreams && out.Method == http.MethodGet, MayRepeat: x.mayLeaveSilent(out),
+		FreesStream: x.site.service.FreeStreams && out.Method == http.MethodGet,
+		MayRepeat:   x.mayLeaveSilent(out), HasAlternative: x.hasUnequalAlternative(),
 	}
 	if g.Binding != homes.Unbound {
 		r.Backend = x.choice.Backend.ID
@@ -176,6 +177,7 @@ func (viaHome) send(x *outbound, out *http.Request) (*http.Response, error) {
 	attempt := upstream.Attempt{Owner: x, Watch: x.watchHome(out), Request: out, Backend: x.choice.Backend, KeepsSlot: true, IsJob: x.site.isJob(out)}
 	res, err := x.site.kept.Receive(x.ctx, &attempt, x.homeConn)
 	if err == nil && guest.IsSilence(res) && x.mayLeaveSilent(out) {
+		upstream.Reset(x.homeConn) // so that the home keeps the slot, because the backend may only pause
 		res.Body.Close()
 		return nil, upstream.ErrAbortedAtHome
 	}

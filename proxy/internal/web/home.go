@@ -41,6 +41,7 @@ func (h *Home) Serve(client context.Context, stream dialer.GuestStream) error {
 	if err != nil || h.open.Err() != nil || !h.server.cfg.Router.TakesGuests(request.App) {
 		return guest.WriteVerdict(stream, guest.Verdict{})
 	}
+	defer h.server.cfg.Overdue.AddListener()() // a home may have no other
 	began := time.Now()
 	v := &hosted{server: h.server, request: request, counters: h.server.countersOf(request.App)}
 	defer v.release()

@@ -7,6 +7,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/internal/dialer"
 	"github.com/edgeproxy/edgeproxy/internal/silence"
+	"github.com/edgeproxy/edgeproxy/internal/ways"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/overdue"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/upstream"
 )
@@ -18,7 +19,7 @@ import (
 func (v *hosted) overdueClient() overdue.Client {
 	return overdue.Client{
 		Client: silence.Client{IsBound: v.request.Backend != "" || v.moves >= overdue.MaxMoves, HasAttempt: true},
-		Query:  v.query(), Choice: v.choice, Timeout: v.request.ConnectTimeout,
+		Query:  v.query(), Choice: v.choice, Timeout: v.request.ConnectTimeout, HasAlternative: v.request.HasAlternative,
 	}
 }
 
@@ -45,7 +46,7 @@ func (v *hosted) holdIfInDoubt(ctx context.Context) bool {
 		v.moves++
 	}
 	v.pickedAt = time.Now() // the hold is not the backend's time
-	return action != silence.GiveUp
+	return action != silence.GiveUp && ways.TakesGuests(v.choice.Backend)
 }
 
 // dialWatched connects to the reserved backend. It returns errInterrupted if the guest should leave that.

@@ -63,7 +63,7 @@ func (x *outbound) holdIfInDoubt() bool {
 		x.choice, x.waitedInTurn = other, false
 		x.moves++
 	}
-	if action != silence.GiveUp { // whose record shows how long the request has waited
+	if action != silence.GiveUp { // after GiveUp, the record must show the whole wait
 		x.pickedAt = time.Now() // the hold is not the backend's time
 	}
 	x.client.setBackend(x)
@@ -109,7 +109,13 @@ func (x *outbound) watchHome(out *http.Request) upstream.Watch {
 	if !x.mayLeaveSilent(out) || !monitor.Watches(x.choice.Backend) {
 		return nil
 	}
-	return monitor.NewGuestWait(x.site.connectTimeout())
+	return monitor.NewGuestWait(x.overdueClient())
+}
+
+// hasUnequalAlternative reports whether a guest could only leave its backend for one that its home may not find.
+func (x *outbound) hasUnequalAlternative() bool {
+	b := x.choice.Backend
+	return x.server.cfg.Overdue.Watches(b) && x.server.cfg.Router.AlternativeTo(b, x.goal.Query, false, x.pickedAt) == silence.AnyBackend
 }
 
 // mayLeaveSilent reports whether the request is a read that can be repeated.
