@@ -7,14 +7,15 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/internal/homes"
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/proxy/internal/overdue"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 )
 
 func TestGuestNamesItsBackendOnlyIfItIsBound(t *testing.T) {
-	server := new(Server)
+	server := &Server{cfg: Config{Overdue: new(overdue.Monitor)}}
 	server.Configure(Settings{ConnectTimeout: time.Second})
 	request := &http.Request{Method: http.MethodPost}
-	x := &outbound{inbound: inbound{site: &Site{server: server}, client: new(Client), request: request},
+	x := &outbound{inbound: inbound{server: server, site: &Site{server: server}, client: new(Client), request: request},
 		choice: route.Choice{Backend: &mesh.Backend{ID: "web-1", App: "web"}}}
 	for binding, want := range map[homes.Binding]struct {
 		backend string
