@@ -127,7 +127,7 @@ func TestTablesAgreeAfterAnyHistory(t *testing.T) {
 			}
 		}
 		later := t0.Add(ttl / 5)
-		if user := tables[0]; user.Use(k, later) == "" {
+		if user := tables[0]; user.Use(k, later).Backend == "" {
 			user.Bind(k, "", "a", later)
 		}
 		exchange(t, later, tables...)
@@ -183,7 +183,7 @@ func TestKeyInUseIsSentTenTimesInATTLAndEndsEverywhereTogether(t *testing.T) {
 
 func TestServiceWithoutTTLKeepsNothing(t *testing.T) {
 	table, k := newTable(100), key("cache", 1)
-	if table.Bind(k, "", "a", t0) != "a" || table.Use(k, t0) != "" || table.Len() != 0 || table.TakeNews() != nil {
+	if table.Bind(k, "", "a", t0) != "a" || table.Use(k, t0).Backend != "" || table.Len() != 0 || table.TakeNews() != nil {
 		t.Error("the key was kept or sent")
 	}
 }

@@ -30,6 +30,18 @@ func Merge(a, b Binding) Binding {
 	return a
 }
 
+// MaxDelay is the longest time for which a binding is provisional. A later date comes from a clock that is ahead.
+const MaxDelay = time.Second
+
+// Provisional returns for how long a first binding can still lose to one that another POP makes now, or 0. See Table.Propose.
+func (b Binding) Provisional(now time.Time) time.Duration {
+	ahead := -b.Rank - now.UnixMilli()
+	if ahead <= 0 || ahead > MaxDelay.Milliseconds() {
+		return 0
+	}
+	return time.Duration(ahead) * time.Millisecond
+}
+
 // movedTo returns a binding that beats this one, even if that has come from a clock that is ahead.
 func (b Binding) movedTo(backend string, now time.Time) Binding {
 	b.Backend, b.Rank = backend, max(now.UnixMilli(), b.Rank+1)

@@ -3,7 +3,7 @@
 //	source, err := affinitykey.ParseSource("query:room") // where a request has its key
 //	k := affinitykey.Key{Service: "chat", Hash: affinitykey.Hash(value)}
 //
-//	backend := table.Use(k, now)
+//	backend := table.Use(k, now).Backend
 //	if backend == "" {
 //		backend = table.Bind(k, "", first, now) // first has the highest Score
 //	}

@@ -87,15 +87,18 @@ func (s *shard) findLocked(k Key, ttl time.Duration, now time.Time) (stored, boo
 func (t *Table) Keeps(service string) bool { return t.ttls.TTLOf(service) > 0 }
 
 // Get returns the backend of a key, or "". It changes nothing.
-func (t *Table) Get(k Key, now time.Time) (backend string) {
+func (t *Table) Get(k Key, now time.Time) (backend string) { return t.Find(k, now).Backend }
+
+// Find returns the binding of a key, or the zero value. It changes nothing.
+func (t *Table) Find(k Key, now time.Time) Binding {
 	s := t.lock(k)
 	defer s.mu.Unlock()
 	b, _ := s.findLocked(k, t.ttls.TTLOf(k.Service), now)
-	return b.Backend
+	return b.Binding
 }
 
-// Use is Get for a client, which renews the binding.
-func (t *Table) Use(k Key, now time.Time) (backend string) {
+// Use is Find for a client, which renews the binding.
+func (t *Table) Use(k Key, now time.Time) Binding {
 	ttl, s := t.ttls.TTLOf(k.Service), t.lock(k)
 	defer s.mu.Unlock()
 	b, exists := s.findLocked(k, ttl, now)
@@ -105,41 +108,47 @@ func (t *Table) Use(k Key, now time.Time) (backend string) {
 		}
 		s.services[k.Service][k.Hash] = b
 	}
-	return b.Backend
+	return b.Binding
 }
 
 // Bind gives a key the backend to, if it still has from, which is "" for a new key. It returns the backend that the key has then.
 func (t *Table) Bind(k Key, from, to string, now time.Time) (backend string) {
-	return t.bind(k, from, to, false, now)
+	return t.bind(k, from, to, false, 0, now).Backend
+}
+
+// Propose is Bind for a new key for which another POP may choose another backend at the same moment. It dates the binding
+// ahead by delay, so that one with a shorter delay wins. The key's clients must wait while the result is provisional.
+func (t *Table) Propose(k Key, to string, delay time.Duration, now time.Time) Binding {
+	return t.bind(k, "", to, false, min(delay, MaxDelay), now)
 }
 
 // Assign is Bind for a key that the backend to has given to its client. That beats a first binding of another POP,
 // which the client may have reached before the news.
-func (t *Table) Assign(k Key, from, to string, now time.Time) { t.bind(k, from, to, true, now) }
+func (t *Table) Assign(k Key, from, to string, now time.Time) { t.bind(k, from, to, true, 0, now) }
 
-func (t *Table) bind(k Key, from, to string, isAssigned bool, now time.Time) (backend string) {
+func (t *Table) bind(k Key, from, to string, isAssigned bool, delay time.Duration, now time.Time) Binding {
 	ttl := t.ttls.TTLOf(k.Service)
 	if ttl <= 0 {
-		return to
+		return Binding{Backend: to}
 	}
 	s := t.lock(k)
 	defer s.mu.Unlock()
 	b, exists := s.findLocked(k, ttl, now)
 	switch {
 	case exists && (b.Backend != from || from == to):
-		return b.Backend
+		return b.Binding
 	case exists:
 		s.counts.Moves++
 		b.Binding = b.movedTo(to, now)
 	case isAssigned:
 		b.Binding = b.movedTo(to, now)
 	default:
-		b.Binding = Binding{Backend: to, Rank: -now.UnixMilli()}
+		b.Binding = Binding{Backend: to, Rank: -now.Add(delay).UnixMilli()}
 	}
 	b.IsAssigned = b.IsAssigned || isAssigned
 	t.announceLocked(s, k, &b, ttl, now)
 	t.storeLocked(s, k, b)
-	return to
+	return b.Binding
 }
 
 // announceLocked records a use, and queues the key for the other POPs. If that fails, the next use tries again.

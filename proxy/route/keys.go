@@ -14,8 +14,8 @@ import (
 )
 
 // With the option affinity_key, all clients with one key get one backend, at every POP (package affinitykey). So nothing
-// that only this POP knows may choose it: not its share of a limit, nor chance. A key moves only if its backend fails or
-// is taken out.
+// that only this POP knows may choose it: not its share of a limit, nor chance. The load is the exception, see delayFor.
+// A key moves only if its backend fails or is taken out.
 
 // A new key skips a backend that has more than loadFactor times its share of its region's connections, plus loadMargin.
 // Rooms grow after they are placed, so the busiest backend ends a tenth higher.
@@ -23,6 +23,9 @@ const (
 	loadFactor = 1.1
 	loadMargin = 4
 )
+
+// newsTime is the time that a new binding takes to reach another POP and to be answered, besides their round trip.
+const newsTime = 50 * time.Millisecond
 
 // keyedByAddress returns the services whose affinity key is the address, or nil.
 func keyedByAddress(snap *mesh.Snapshot) (services map[string]bool) {
@@ -54,8 +57,10 @@ type keySearch struct {
 	query Query // with the app that the key gets unless it is bound
 	s     selection
 
-	bound     string // the backend of the key, or ""
-	skipsFull bool   // the client does not wait for a backend that is full
+	bound         string // the backend of the key, or ""
+	isProvisional bool   // that binding is
+	passedOver    int    // by byHash: the busy backends that the key would have preferred
+	skipsFull     bool   // the client does not wait for a backend that is full
 }
 
 func (r *Router) newKeySearch(t *Table, q Query, key affinitykey.Key, s selection) *keySearch {
@@ -80,7 +85,7 @@ func (r *Router) findKey(q Query, now time.Time) *keySearch {
 // for the same backend. If the service keeps no bindings, a request waits for that only with mayWait.
 func (r *Router) pickByKey(k *keySearch, mayWait bool) Choice {
 	t, q, now := k.table, k.asked, k.s.now
-	k.bound = r.keys.Use(k.key, now)
+	k.follow(r.keys.Use(k.key, now))
 	if trial, tier := k.trialTarget(); trial != nil && k.s.reserve(trial) {
 		return k.settle(r.countPick(trial, tier, ReasonHash))
 	}
@@ -90,7 +95,7 @@ func (r *Router) pickByKey(k *keySearch, mayWait bool) Choice {
 			return k.settle(r.reserveBest(t, q.App, &k.query, Only{}, &k.s))
 		}
 		if k.bound == "" && !k.skipsFull {
-			if k.bound = r.keys.Bind(k.key, "", target.Backend.ID, now); k.bound != target.Backend.ID {
+			if k.follow(r.keys.Propose(k.key, target.Backend.ID, k.delayFor(target), now)); k.bound != target.Backend.ID {
 				continue // another client of the key was faster
 			}
 		}
@@ -102,6 +107,33 @@ func (r *Router) pickByKey(k *keySearch, mayWait bool) Choice {
 		}
 		k.s.tried, k.skipsFull = append(slices.Clip(k.s.tried), target.Slot), true
 	}
+}
+
+func (k *keySearch) follow(b affinitykey.Binding) {
+	k.bound, k.isProvisional = b.Backend, b.Provisional(k.s.now) > 0
+}
+
+// delayFor returns for how long the binding of a new key is provisional. POPs see different loads, so another one may pass
+// over fewer backends at the same moment. Its choice must arrive before a client uses this one.
+func (k *keySearch) delayFor(target *Target) time.Duration {
+	isShared := k.asked.Key != 0 && !k.s.alone // an address seldom comes to two POPs at once
+	if k.passedOver == 0 || !isShared {
+		return 0
+	}
+	var farthest time.Duration
+	backends := k.table.backendsFor(k.query)
+	for region, roundTrip := range k.table.measured {
+		if sendsHere := region == target.Backend.Region || backends.byRegion[region] == nil; sendsHere {
+			farthest = max(farthest, roundTrip)
+		}
+	}
+	return time.Duration(k.passedOver) * (newsTime + farthest)
+}
+
+// ProvisionalKey returns the backend of a client's key, or "", and for how long that binding is still provisional.
+func (r *Router) ProvisionalKey(q Query, now time.Time) (backend string, remaining time.Duration) {
+	b := r.keys.Find(r.table.Load().keyOf(&q), now)
+	return b.Backend, b.Provisional(now)
 }
 
 // trialTarget returns a backend that hangs up early, if a new key is to find out whether it still does. No other client can.
@@ -130,6 +162,7 @@ func (k *keySearch) settle(c Choice) Choice {
 		c.Reason = ReasonHash
 	}
 	c.Guest.Bind(homes.Named)
+	c.IsProvisional = k.isProvisional && c.Backend.ID == k.bound
 	return c
 }
 
@@ -206,10 +239,11 @@ func (k *keySearch) byHash() (best *Target, hasWorking bool) {
 	}
 	k.s.trustDownBefore = p.trustDownBefore.Load()
 	isNew := k.bound == "" && k.keys.Keeps(k.key.Service)
-	place, nearest, highest := k.table.placeOf(&k.query), math.Inf(1), math.Inf(-1)
+	place, highest := k.table.placeOf(&k.query), keyRank{distance: math.Inf(1), score: math.Inf(-1)}
+	var busy []keyRank
 	for _, g := range p.groups {
 		_, distance := k.table.regionScore(place, g.region, g.position)
-		if distance > nearest {
+		if distance > highest.distance {
 			continue
 		}
 		usual := math.Inf(1)
@@ -223,15 +257,23 @@ func (k *keySearch) byHash() (best *Target, hasWorking bool) {
 			}
 			hasWorking = true
 			isCrowded := t.connections(&k.s) > loadFactor*usual*t.capacity+loadMargin
-			if isCrowded || (isNew || k.skipsFull) && t.isFullInMesh() {
-				continue
-			}
-			if score := k.score(t); distance < nearest || score > highest {
-				best, nearest, highest = t, distance, score
+			isBusy := isCrowded || (isNew || k.skipsFull) && t.isFullInMesh()
+			if rank := (keyRank{distance, k.score(t)}); isBusy {
+				busy = append(busy, rank)
+			} else if rank.beats(highest) {
+				best, highest = t, rank
 			}
 		}
 	}
+	k.passedOver = len(slices.DeleteFunc(busy, highest.beats))
 	return best, hasWorking
+}
+
+// keyRank is the place of a backend in the order of a key.
+type keyRank struct{ distance, score float64 }
+
+func (a keyRank) beats(b keyRank) bool {
+	return a.distance < b.distance || a.distance == b.distance && a.score > b.score
 }
 
 // score ranks a target for the key. A key that leaves a backend takes those below it first. Otherwise it would go back and

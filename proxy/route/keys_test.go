@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/geo"
 	"github.com/edgeproxy/edgeproxy/internal/affinitykey"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/sticky"
@@ -80,6 +81,27 @@ func TestPOPsAgreeOnNewKeysAndKeepThemWhenABackendIsAdded(t *testing.T) {
 	a.setRows(nil, "web-1", "web-2", "web-3", "web-4", "web-5")
 	if after := a.visit(80); !slices.Equal(before, after[:40]) || !slices.Contains(after[40:], "web-5") {
 		t.Errorf("%v has become %v", before, after)
+	}
+}
+
+func TestPOPThatPassesOverABusyBackendYieldsToOneThatDoesNot(t *testing.T) {
+	busy, calm := newKeyedPOP(time.Hour, nil, fourBackends...), newKeyedPOP(time.Hour, nil, fourBackends...)
+	busy.SetRoundTrips(map[geo.Region]time.Duration{"us": 150 * time.Millisecond})
+	calm.now = calm.now.Add(75 * time.Millisecond) // just before the other's binding arrives
+	preferred := calm.hold(1, 0)
+	busy.Learn(Report{POP: "eu-2", Seq: 1, At: busy.now, Counts: map[string]int64{preferred.Backend.ID: 2}}, busy.now)
+	first, second := busy.hold(1, 0), busy.hold(1, 0)
+	_, wait := busy.ProvisionalKey(roomQuery(1), busy.now)
+	if preferred.IsProvisional || first.Slot.ID == preferred.Slot.ID || !first.IsProvisional || !second.IsProvisional || wait != 200*time.Millisecond {
+		t.Fatalf("one POP chooses %+v, and the other %+v and %+v, for %s", preferred, first, second, wait)
+	}
+	ofBusy, ofCalm := busy.keys.TakeNews()[0], calm.keys.TakeNews()[0]
+	busy.keys.Merge(ofCalm, calm.now)
+	calm.keys.Merge(ofBusy, calm.now)
+	for _, p := range []*keyedPOP{busy, calm} {
+		if backend, wait := p.ProvisionalKey(roomQuery(1), calm.now); backend != preferred.Backend.ID || wait != 0 {
+			t.Errorf("the key is at %s, and its clients wait for %s", backend, wait)
+		}
 	}
 }
 

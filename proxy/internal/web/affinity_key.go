@@ -5,9 +5,11 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/internal/affinitykey"
+	"github.com/edgeproxy/edgeproxy/internal/loops/sleep"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/httpmsg"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/sticky"
+	"github.com/edgeproxy/edgeproxy/proxy/route"
 )
 
 // keySourceOf returns where the requests of a service have their affinity key.
@@ -36,6 +38,31 @@ func (x *outbound) findKey() {
 // hasKey reports whether the option affinity_key binds the request.
 func (x *outbound) hasKey() bool {
 	return x.goal.Query.Key != 0 || x.site.keySource.Kind == affinitykey.Address
+}
+
+// awaitKey waits while the binding of the request's key is provisional. If the key then has another backend, it gives
+// the reserved slot back and returns false.
+func (x *outbound) awaitKey() (keepsSlot bool) {
+	if !x.choice.IsProvisional {
+		return true
+	}
+	for {
+		now := time.Now()
+		x.trace.held, x.pickedAt = x.trace.held+now.Sub(x.pickedAt), now // the wait is not the backend's time
+		backend, remaining := x.server.cfg.Router.ProvisionalKey(x.goal.Query, now)
+		if hasMoved := backend != "" && backend != x.choice.Backend.ID; hasMoved {
+			break
+		}
+		if remaining == 0 {
+			return true
+		}
+		if !sleep.For(x.ctx, remaining) {
+			break
+		}
+	}
+	withdraw(x, x.choice)
+	x.choice = route.Choice{}
+	return false
 }
 
 // learnKey binds a key that the response gives to the client, before the client can use it.
