@@ -32,6 +32,18 @@ func (r *Router) AlternativeTo(b *mesh.Backend, q Query, acceptsDoubt bool, now 
 	return silence.NoAlternative
 }
 
+// HasOtherApp reports whether a canary or a fallback could take a client of b.
+func (r *Router) HasOtherApp(b *mesh.Backend, q Query, now time.Time) bool {
+	t := r.tableFor(q)
+	works := func(other *Target) bool { return other.canReplace(b, now) && other.answers() }
+	for _, q.App = range t.servingApps(q) {
+		if q.App != b.App && t.backendsFor(q).hasTarget(works) {
+			return true
+		}
+	}
+	return false
+}
+
 // PickEqual reserves a working backend of the app and region of b, on another machine. It waits for no right and no claim.
 func (r *Router) PickEqual(b *mesh.Backend, q Query, now time.Time, random uint64) Choice {
 	t, s := r.tableFor(q), r.newSelection(nil, now, random)

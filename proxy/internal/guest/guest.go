@@ -44,8 +44,8 @@ type Request struct {
 	FreesStream    bool          `json:"frees_stream,omitempty"`
 
 	// These two apply if the backend's machine falls silent.
-	MayRepeat      bool `json:"may_repeat,omitempty"`      // the home may give the request up, see IsSilence
-	HasAlternative bool `json:"has_alternative,omitempty"` // its own POP has another backend for it, such as a fallback
+	MayRepeat   bool `json:"may_repeat,omitempty"`    // the home may give the request up, see IsSilence
+	HasOtherApp bool `json:"has_other_app,omitempty"` // its own POP has a canary or a fallback for it
 
 	Size int `json:"size"` // of the message
 }

@@ -22,11 +22,12 @@ func Relay(client context.Context, r *Request, message []byte, stream dialer.Gue
 	watch upstream.Watch, onHeader func(*http.Response)) error {
 	began, done := time.Now(), make(chan struct{})
 	defer close(done)
+	mayStillWork := func() time.Duration { return max(upstream.MaxCancelledTime, r.JobTime-time.Since(began)) }
 	defer context.AfterFunc(client, func() {
 		select {
 		case <-done:
 		case <-stream.GivenUp():
-		case <-time.After(max(upstream.MaxCancelledTime, r.JobTime-time.Since(began))):
+		case <-time.After(mayStillWork()):
 		}
 		_ = backend.SetDeadline(began) // fails only if it is closed
 	})()
@@ -42,7 +43,7 @@ func Relay(client context.Context, r *Request, message []byte, stream dialer.Gue
 		return err
 	}
 	err = writeSilence(stream)
-	if backend.SetDeadline(time.Now().Add(upstream.MaxCancelledTime)) == nil {
+	if backend.SetDeadline(time.Now().Add(mayStillWork())) == nil {
 		_, _ = backend.Read(make([]byte, 1)) // any result ends the wait
 	}
 	return err

@@ -20,7 +20,7 @@ type Client struct {
 	Choice  route.Choice
 	Timeout time.Duration // of a connect
 
-	HasAlternative bool // it is a guest, and its own POP has a backend for it that Query may not find, such as a fallback
+	HasOtherApp bool // it is a guest, and its own POP has a canary or a fallback for it, which Query does not find
 }
 
 func (c *Client) path() silence.Path {
@@ -35,7 +35,7 @@ func Pause(waited time.Duration) time.Duration {
 // alternativeFor is Router.AlternativeTo for a client.
 func (m *Monitor) alternativeFor(c *Client, acceptsDoubt bool, now time.Time) silence.Alternative {
 	other := m.Router.AlternativeTo(c.Choice.Backend, c.Query, acceptsDoubt, now)
-	if other == silence.NoAlternative && c.HasAlternative {
+	if other == silence.NoAlternative && c.HasOtherApp {
 		return silence.AnyBackend
 	}
 	return other

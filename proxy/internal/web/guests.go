@@ -126,7 +126,7 @@ func (x *outbound) describeGuest(g *homes.Guest, out *http.Request) guest.Reques
 		App: x.choice.Backend.App, MayMove: g.Binding == homes.Preferred, Method: out.Method, Client: x.route.Client, Local: x.client.local,
 		Waited: x.pickedAt.Sub(x.goal.Since), MaxWait: g.MaxWait(), ConnectTimeout: x.site.connectTimeout(), JobTime: x.site.jobTime(x.request),
 		FreesStream: x.site.service.FreeStreams && out.Method == http.MethodGet,
-		MayRepeat:   x.mayLeaveSilent(out), HasAlternative: x.hasUnequalAlternative(),
+		MayRepeat:   x.mayLeaveSilent(out), HasOtherApp: x.hasOtherApp(),
 	}
 	if g.Binding != homes.Unbound {
 		r.Backend = x.choice.Backend.ID

@@ -19,7 +19,7 @@ import (
 func (v *hosted) overdueClient() overdue.Client {
 	return overdue.Client{
 		Client: silence.Client{IsBound: v.request.Backend != "" || v.moves >= overdue.MaxMoves, HasAttempt: true},
-		Query:  v.query(), Choice: v.choice, Timeout: v.request.ConnectTimeout, HasAlternative: v.request.HasAlternative,
+		Query:  v.query(), Choice: v.choice, Timeout: v.request.ConnectTimeout, HasOtherApp: v.request.HasOtherApp,
 	}
 }
 

@@ -112,10 +112,10 @@ func (x *outbound) watchHome(out *http.Request) upstream.Watch {
 	return monitor.NewGuestWait(x.overdueClient())
 }
 
-// hasUnequalAlternative reports whether a guest could only leave its backend for one that its home may not find.
-func (x *outbound) hasUnequalAlternative() bool {
+// hasOtherApp reports whether a guest could leave a silent backend for a canary or a fallback, of which its home knows nothing.
+func (x *outbound) hasOtherApp() bool {
 	b := x.choice.Backend
-	return x.server.cfg.Overdue.Watches(b) && x.server.cfg.Router.AlternativeTo(b, x.goal.Query, false, x.pickedAt) == silence.AnyBackend
+	return x.server.cfg.Overdue.Watches(b) && x.server.cfg.Router.HasOtherApp(b, x.goal.Query, x.pickedAt)
 }
 
 // mayLeaveSilent reports whether the request is a read that can be repeated.
