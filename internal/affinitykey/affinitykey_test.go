@@ -98,7 +98,7 @@ func TestScoresSpreadKeysByWeight(t *testing.T) {
 func TestLawsOfMerge(t *testing.T) {
 	bindings := rapid.Custom(func(t *rapid.T) affinitykey.Binding {
 		return affinitykey.Binding{Backend: rapid.SampledFrom([]string{"a", "b", "c"}).Draw(t, "backend"), Rank: rapid.Int64Range(-2, 2).Draw(t, "rank"),
-			LastUse: rapid.Int64Range(0, 3).Draw(t, "use"), IsAssigned: rapid.Bool().Draw(t, "assigned")}
+			LastUse: rapid.Int64Range(0, 3).Draw(t, "use"), IsAssigned: rapid.Bool().Draw(t, "assigned"), IsDelayed: rapid.Bool().Draw(t, "delayed")}
 	})
 	rapid.Check(t, func(t *rapid.T) {
 		a, b, c, merge := bindings.Draw(t, "a"), bindings.Draw(t, "b"), bindings.Draw(t, "c"), affinitykey.Merge
@@ -219,7 +219,7 @@ func TestFloodSparesOtherServicesAndSessionsInUse(t *testing.T) {
 }
 
 func FuzzDecode(f *testing.F) {
-	f.Add(affinitykey.Encode([]affinitykey.Entry{{Key: key("web", 1), Binding: affinitykey.Binding{Backend: "web-1", Rank: -5, LastUse: t0.UnixNano(), IsAssigned: true}}}, t0))
+	f.Add(affinitykey.Encode([]affinitykey.Entry{{Key: key("web", 1), Binding: affinitykey.Binding{Backend: "web-1", Rank: -5, LastUse: t0.UnixNano(), IsAssigned: true, IsDelayed: true}}}, t0))
 	f.Add([]byte("\x03web\x05web-1\x01"))
 	f.Fuzz(func(t *testing.T, body []byte) {
 		var first, second []affinitykey.Entry

@@ -12,12 +12,14 @@ type Key struct {
 type Binding struct {
 	Backend string
 	// Rank decides between two bindings. A first one has the negative of its time in unix ms, so the earliest wins: its
-	// backend has the session. A move has its time, so it beats first bindings and earlier moves.
+	// backend has the session. Table.Propose can delay that time. A move has its time, so it beats first bindings and earlier moves.
 	Rank int64
 	// LastUse is in unix ns, and is rounded up, so that most uses need no message.
 	LastUse int64
 	// IsAssigned is set if a backend has made up the key. No hash leads back to that backend.
 	IsAssigned bool
+	// IsDelayed is set if a POP has dated a first binding ahead on purpose, and not by a wrong clock.
+	IsDelayed bool
 }
 
 // Merge returns the binding that holds if a POP knows of both. It is commutative, associative and idempotent, so POPs
@@ -27,16 +29,17 @@ func Merge(a, b Binding) Binding {
 		a.Backend, a.Rank = b.Backend, b.Rank
 	}
 	a.LastUse, a.IsAssigned = max(a.LastUse, b.LastUse), a.IsAssigned || b.IsAssigned
+	a.IsDelayed = a.IsDelayed || b.IsDelayed
 	return a
 }
 
-// MaxDelay is the longest time for which a binding is provisional. A later date comes from a clock that is ahead.
-const MaxDelay = time.Second
+// maxDelay limits the delay of Table.Propose. A date that is twice as far ahead comes from a wrong clock.
+const maxDelay = time.Second
 
 // Provisional returns for how long a first binding can still lose to one that another POP makes now, or 0. See Table.Propose.
 func (b Binding) Provisional(now time.Time) time.Duration {
 	ahead := -b.Rank - now.UnixMilli()
-	if ahead <= 0 || ahead > MaxDelay.Milliseconds() {
+	if !b.IsDelayed || ahead <= 0 || ahead > 2*maxDelay.Milliseconds() {
 		return 0
 	}
 	return time.Duration(ahead) * time.Millisecond

@@ -119,7 +119,7 @@ func (t *Table) Bind(k Key, from, to string, now time.Time) (backend string) {
 // Propose is Bind for a new key for which another POP may choose another backend at the same moment. It dates the binding
 // ahead by delay, so that one with a shorter delay wins. The key's clients must wait while the result is provisional.
 func (t *Table) Propose(k Key, to string, delay time.Duration, now time.Time) Binding {
-	return t.bind(k, "", to, false, min(delay, MaxDelay), now)
+	return t.bind(k, "", to, false, min(delay, maxDelay), now)
 }
 
 // Assign is Bind for a key that the backend to has given to its client. That beats a first binding of another POP,
@@ -143,7 +143,7 @@ func (t *Table) bind(k Key, from, to string, isAssigned bool, delay time.Duratio
 	case isAssigned:
 		b.Binding = b.movedTo(to, now)
 	default:
-		b.Binding = Binding{Backend: to, Rank: -now.Add(delay).UnixMilli()}
+		b.Binding = Binding{Backend: to, Rank: -now.Add(delay).UnixMilli(), IsDelayed: delay > 0}
 	}
 	b.IsAssigned = b.IsAssigned || isAssigned
 	t.announceLocked(s, k, &b, ttl, now)

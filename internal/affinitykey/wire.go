@@ -13,6 +13,7 @@ import (
 
 const (
 	flagAssigned = 1
+	flagDelayed  = 2
 
 	maxName = 1024                 // bytes of a service or a backend
 	maxAge  = 400 * 24 * time.Hour // more than the longest TTL
@@ -32,7 +33,10 @@ func Encode(entries []Entry, now time.Time) (body []byte) {
 		body = binary.AppendVarint(body, (now.UnixNano()-e.LastUse)/int64(time.Millisecond))
 		var flags byte
 		if e.IsAssigned {
-			flags = flagAssigned
+			flags |= flagAssigned
+		}
+		if e.IsDelayed {
+			flags |= flagDelayed
 		}
 		body = append(body, flags)
 	}
@@ -57,7 +61,8 @@ func Decode(body []byte, now time.Time, each func(Entry)) error {
 		if r.Err != nil || !hasValidNames || !isWithin(age, maxAge.Milliseconds()) || !isWithin(rank, maxRank) {
 			return errInvalid
 		}
-		e.Hash, e.Rank, e.IsAssigned = binary.BigEndian.Uint64(hash), rank, flags&flagAssigned != 0
+		e.Hash, e.Rank = binary.BigEndian.Uint64(hash), rank
+		e.IsAssigned, e.IsDelayed = flags&flagAssigned != 0, flags&flagDelayed != 0
 		e.LastUse = now.UnixNano() - age*int64(time.Millisecond)
 		each(e)
 	}

@@ -58,8 +58,8 @@ type keySearch struct {
 	s     selection
 
 	bound         string // the backend of the key, or ""
-	isProvisional bool   // that binding is
-	passedOver    int    // by byHash: the busy backends that the key would have preferred
+	isProvisional bool   // see affinitykey.Binding.Provisional
+	passedOver    int    // the crowded backends that a new key would have preferred; set by byHash
 	skipsFull     bool   // the client does not wait for a backend that is full
 }
 
@@ -85,7 +85,7 @@ func (r *Router) findKey(q Query, now time.Time) *keySearch {
 // for the same backend. If the service keeps no bindings, a request waits for that only with mayWait.
 func (r *Router) pickByKey(k *keySearch, mayWait bool) Choice {
 	t, q, now := k.table, k.asked, k.s.now
-	k.follow(r.keys.Use(k.key, now))
+	k.setBinding(r.keys.Use(k.key, now))
 	if trial, tier := k.trialTarget(); trial != nil && k.s.reserve(trial) {
 		return k.settle(r.countPick(trial, tier, ReasonHash))
 	}
@@ -95,7 +95,7 @@ func (r *Router) pickByKey(k *keySearch, mayWait bool) Choice {
 			return k.settle(r.reserveBest(t, q.App, &k.query, Only{}, &k.s))
 		}
 		if k.bound == "" && !k.skipsFull {
-			if k.follow(r.keys.Propose(k.key, target.Backend.ID, k.delayFor(target), now)); k.bound != target.Backend.ID {
+			if k.setBinding(r.keys.Propose(k.key, target.Backend.ID, k.delayFor(target), now)); k.bound != target.Backend.ID {
 				continue // another client of the key was faster
 			}
 		}
@@ -109,21 +109,23 @@ func (r *Router) pickByKey(k *keySearch, mayWait bool) Choice {
 	}
 }
 
-func (k *keySearch) follow(b affinitykey.Binding) {
+func (k *keySearch) setBinding(b affinitykey.Binding) {
 	k.bound, k.isProvisional = b.Backend, b.Provisional(k.s.now) > 0
 }
 
 // delayFor returns for how long the binding of a new key is provisional. POPs see different loads, so another one may pass
 // over fewer backends at the same moment. Its choice must arrive before a client uses this one.
+//
+// Full backends cause no delay. The client waits with its slot, so that would halt an app that is short of slots.
 func (k *keySearch) delayFor(target *Target) time.Duration {
-	isShared := k.asked.Key != 0 && !k.s.alone // an address seldom comes to two POPs at once
-	if k.passedOver == 0 || !isShared {
+	isAddress := k.asked.Key == 0 // which seldom comes to two POPs at once
+	if k.passedOver == 0 || isAddress || k.s.alone {
 		return 0
 	}
 	var farthest time.Duration
 	backends := k.table.backendsFor(k.query)
 	for region, roundTrip := range k.table.measured {
-		if sendsHere := region == target.Backend.Region || backends.byRegion[region] == nil; sendsHere {
+		if maySendHere := region == target.Backend.Region || backends.byRegion[region] == nil; maySendHere {
 			farthest = max(farthest, roundTrip)
 		}
 	}
@@ -240,7 +242,7 @@ func (k *keySearch) byHash() (best *Target, hasWorking bool) {
 	k.s.trustDownBefore = p.trustDownBefore.Load()
 	isNew := k.bound == "" && k.keys.Keeps(k.key.Service)
 	place, highest := k.table.placeOf(&k.query), keyRank{distance: math.Inf(1), score: math.Inf(-1)}
-	var busy []keyRank
+	var crowded []keyRank
 	for _, g := range p.groups {
 		_, distance := k.table.regionScore(place, g.region, g.position)
 		if distance > highest.distance {
@@ -257,15 +259,16 @@ func (k *keySearch) byHash() (best *Target, hasWorking bool) {
 			}
 			hasWorking = true
 			isCrowded := t.connections(&k.s) > loadFactor*usual*t.capacity+loadMargin
-			isBusy := isCrowded || (isNew || k.skipsFull) && t.isFullInMesh()
-			if rank := (keyRank{distance, k.score(t)}); isBusy {
-				busy = append(busy, rank)
-			} else if rank.beats(highest) {
+			switch rank := (keyRank{distance, k.score(t)}); {
+			case (isNew || k.skipsFull) && t.isFullInMesh():
+			case isCrowded:
+				crowded = append(crowded, rank)
+			case rank.beats(highest):
 				best, highest = t, rank
 			}
 		}
 	}
-	k.passedOver = len(slices.DeleteFunc(busy, highest.beats))
+	k.passedOver = len(slices.DeleteFunc(crowded, highest.beats))
 	return best, hasWorking
 }
 

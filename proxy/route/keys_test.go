@@ -28,7 +28,9 @@ func newKeyedPOP(ttl time.Duration, options []string, ids ...string) *keyedPOP {
 	return p
 }
 
-func (p *keyedPOP) setRows(options []string, ids ...string) {
+func (p *keyedPOP) setRows(options []string, ids ...string) { p.setRowsWithLimit(options, 2, ids...) }
+
+func (p *keyedPOP) setRowsWithLimit(options []string, hardLimit int64, ids ...string) {
 	service := make([]any, len(mesh.ServiceColumns))
 	service[0] = "web"
 	rows := mesh.Rows{Services: [][]any{service}}
@@ -37,7 +39,7 @@ func (p *keyedPOP) setRows(options []string, ids ...string) {
 		rows.NamedOptions = append(rows.NamedOptions, []any{"services/web/" + name, value})
 	}
 	for _, id := range ids {
-		rows.Backends = append(rows.Backends, []any{id, id[:len(id)-2], "eu", "10.0.0.1", int64(80), nil, nil, int64(100), int64(2), nil})
+		rows.Backends = append(rows.Backends, []any{id, id[:len(id)-2], "eu", "10.0.0.1", int64(80), nil, nil, int64(100), hardLimit, nil})
 	}
 	p.Update(mesh.NewSnapshot(mesh.POP{Node: "eu-1", Region: "eu"}, rows, nil), p.now)
 }
@@ -86,10 +88,11 @@ func TestPOPsAgreeOnNewKeysAndKeepThemWhenABackendIsAdded(t *testing.T) {
 
 func TestPOPThatPassesOverABusyBackendYieldsToOneThatDoesNot(t *testing.T) {
 	busy, calm := newKeyedPOP(time.Hour, nil, fourBackends...), newKeyedPOP(time.Hour, nil, fourBackends...)
+	busy.setRowsWithLimit(nil, 100, fourBackends...)
 	busy.SetRoundTrips(map[geo.Region]time.Duration{"us": 150 * time.Millisecond})
 	calm.now = calm.now.Add(75 * time.Millisecond) // just before the other's binding arrives
 	preferred := calm.hold(1, 0)
-	busy.Learn(Report{POP: "eu-2", Seq: 1, At: busy.now, Counts: map[string]int64{preferred.Backend.ID: 2}}, busy.now)
+	busy.Learn(Report{POP: "eu-2", Seq: 1, At: busy.now, Counts: map[string]int64{preferred.Backend.ID: 20}}, busy.now)
 	first, second := busy.hold(1, 0), busy.hold(1, 0)
 	_, wait := busy.ProvisionalKey(roomQuery(1), busy.now)
 	if preferred.IsProvisional || first.Slot.ID == preferred.Slot.ID || !first.IsProvisional || !second.IsProvisional || wait != 200*time.Millisecond {
@@ -162,9 +165,10 @@ func TestKeyAtAFullBackend(t *testing.T) {
 
 func TestNewKeysSkipFullBackendsAndWaitIfAllAre(t *testing.T) {
 	p := newKeyedPOP(time.Hour, nil, fourBackends...)
+	p.Learn(Report{POP: "eu-2", Seq: 1, At: p.now}, p.now)
 	var held []Choice
 	for room := range 8 {
-		if held = append(held, p.hold(room, 0)); held[room].Backend == nil {
+		if held = append(held, p.hold(room, 0)); held[room].Backend == nil || held[room].IsProvisional {
 			t.Fatalf("room %d waits beside a free slot", room)
 		}
 	}

@@ -40,8 +40,8 @@ func (x *outbound) hasKey() bool {
 	return x.goal.Query.Key != 0 || x.site.keySource.Kind == affinitykey.Address
 }
 
-// awaitKey waits while the binding of the request's key is provisional. If the key then has another backend, it gives
-// the reserved slot back and returns false.
+// awaitKey waits while the binding of the request's key is provisional. If the key then has another backend, or
+// the request ends, it gives the reserved slot back and returns false.
 func (x *outbound) awaitKey() (keepsSlot bool) {
 	if !x.choice.IsProvisional {
 		return true

@@ -24,7 +24,7 @@ type trace struct {
 	atHome time.Duration // of place, waiting at homes
 	body   time.Duration // after it, waiting for the app's body
 
-	held   time.Duration // lost at other backends: waiting for the verdict on a suspect, or before a rescue
+	held   time.Duration // not spent at the last backend: waiting for the verdict on a suspect or for a provisional key, or before a rescue
 	repeat string        // "rescued" or "in_vain" if the option retry has repeated the request, and "silence" if its backend's machine was lost
 }
 
