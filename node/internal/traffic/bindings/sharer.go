@@ -71,17 +71,10 @@ type Sharer struct {
 	asked      map[string]streamID // of each POP, when it was last looked at
 }
 
-// streamID changes whenever messages from a POP may have been lost. It is zero without a stream.
+// streamID changes whenever messages from a POP may have been lost.
 type streamID struct {
 	sinceNanos int64
 	number     uint64
-}
-
-func streamOf(path poplist.Path, exists bool) streamID {
-	if !exists {
-		return streamID{}
-	}
-	return streamID{path.Since.UnixNano(), path.Streams}
 }
 
 // NewSharer returns a sharer. paths returns the POPs with a stream, and fanoutLimit is the setting fanout_limit.
@@ -113,30 +106,25 @@ func (s *Sharer) Run(ctx context.Context) {
 	}
 }
 
-// audience returns the POPs that share keys with this one: all. Above the fanout limit they are those of its region, or
-// none if that is too large too.
-// It includes failed POPs: one whose stream stays open does not ask for the table when it returns.
-func (s *Sharer) audience() (names []string) {
+// audience returns the POPs that share keys with this one, and those of them that are alive. Above the fanout limit they are
+// only those of its region, or none if that is too large too. Failed POPs get news too: one whose stream stays open does
+// not ask for the table when it returns.
+func (s *Sharer) audience() (all, alive []string) {
 	list := s.peers.POPs()
-	isLarge, alive := len(list.Peers) >= s.fanoutLimit, 0
+	isLarge := len(list.Peers) >= s.fanoutLimit
 	for _, p := range list.Peers {
-		if !p.Can(poplist.AffinityKeys) || isLarge && p.Region != list.Self.Region {
+		isInReach := !isLarge || p.Region == list.Self.Region
+		if !isInReach || !p.Can(poplist.AffinityKeys) {
 			continue
 		}
-		if names = append(names, p.Name); p.Alive {
-			alive++
+		if all = append(all, p.Name); p.Alive {
+			alive = append(alive, p.Name)
 		}
 	}
-	if alive >= s.fanoutLimit {
-		return nil
+	if len(alive) >= s.fanoutLimit {
+		return nil, nil
 	}
-	return names
-}
-
-// liveAudience returns the POPs of the audience that can answer.
-func (s *Sharer) liveAudience() []string {
-	list := s.peers.POPs()
-	return slices.DeleteFunc(s.audience(), func(name string) bool { return !list.IsAlive(name) })
+	return all, alive
 }
 
 func (s *Sharer) hasKeyedService() bool {
@@ -144,7 +132,8 @@ func (s *Sharer) hasKeyedService() bool {
 }
 
 func (s *Sharer) sendNews() {
-	news, audience := s.table.TakeNews(), s.audience()
+	news := s.table.TakeNews()
+	audience, _ := s.audience()
 	for some := range slices.Chunk(news, entriesPerMessage) {
 		s.sent++
 		s.send(audience, keyPrefix+strconv.Itoa(s.sent%maxWaiting), affinitykey.Encode(some, time.Now()))
@@ -158,14 +147,17 @@ func (s *Sharer) ask() {
 		s.asked = nil
 		return
 	}
-	paths, audience, asked, questions := s.paths(), s.liveAudience(), map[string]streamID{}, 0
+	_, alive := s.audience()
+	paths, asked, questions := s.paths(), map[string]streamID{}, 0
 	opensStreams := len(s.peers.POPs().Peers) >= s.fanoutLimit
-	for _, i := range rand.Perm(len(audience)) {
-		name := audience[i]
+	for _, i := range rand.Perm(len(alive)) {
+		name := alive[i]
 		before, wasAsked := s.asked[name]
 		path, hasStream := paths[name]
-		stream := streamOf(path, hasStream)
-		isDue := hasStream && stream != before || !hasStream && !wasAsked && opensStreams
+		stream := streamID{path.Since.UnixNano(), path.Streams}
+		hasNewStream := hasStream && stream != before
+		needsStream := !hasStream && !wasAsked && opensStreams
+		isDue := hasNewStream || needsStream
 		switch {
 		case isDue && questions < askedPOPs:
 			s.peers.Send(name, askKey, nil)
@@ -223,10 +215,10 @@ func (s *Sharer) AwaitsTable() bool {
 
 // areAllNew reports whether no other POP can have more keys than it has sent.
 func (s *Sharer) areAllNew() bool {
-	audience := s.liveAudience()
+	_, alive := s.audience()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return !slices.ContainsFunc(audience, func(name string) bool { return !s.newPOPs[name] })
+	return !slices.ContainsFunc(alive, func(name string) bool { return !s.newPOPs[name] })
 }
 
 // IsMessage reports whether a message with this key is for Receive.

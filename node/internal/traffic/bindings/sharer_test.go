@@ -196,15 +196,21 @@ func TestPOPsAgreeAtOnceAndAfterAPartition(t *testing.T) {
 	})
 }
 
+// startSettledPair returns two POPs that have exchanged their tables. It needs virtual time.
+func startSettledPair(t *testing.T) (eu, us *pop) {
+	n := newNetwork(t, "address", 16)
+	eu, us = n.start("eu1"), n.start("us1")
+	time.Sleep(time.Minute)
+	return eu, us
+}
+
 func TestKeysArriveIfADetourReplacesTheStream(t *testing.T) {
 	virtualtime.Test(t, func(t *testing.T) {
-		n := newNetwork(t, "address", 16)
-		eu, us := n.start("eu1"), n.start("us1")
-		time.Sleep(time.Minute)
-		n.change(func() { us.losesAll = true })
+		eu, us := startSettledPair(t)
+		us.change(func() { us.losesAll = true })
 		eu.table.Bind(room(0), "", "web-1", time.Now())
 		time.Sleep(time.Second)
-		n.change(func() { us.losesAll, us.replaced = false, 1 })
+		us.change(func() { us.losesAll, us.replaced = false, 1 })
 		if time.Sleep(2 * time.Second); us.table.Len() != 1 {
 			t.Error("the key has not arrived")
 		}
@@ -213,10 +219,8 @@ func TestKeysArriveIfADetourReplacesTheStream(t *testing.T) {
 
 func TestPOPThatOnlySeemsDeadGetsKeys(t *testing.T) {
 	virtualtime.Test(t, func(t *testing.T) {
-		n := newNetwork(t, "address", 16)
-		eu, us := n.start("eu1"), n.start("us1")
-		time.Sleep(time.Minute)
-		n.change(func() { us.seemsDead = true })
+		eu, us := startSettledPair(t)
+		us.change(func() { us.seemsDead = true })
 		eu.table.Bind(room(0), "", "web-1", time.Now())
 		if time.Sleep(time.Second); us.table.Len() != 1 {
 			t.Error("the key has not arrived")
