@@ -13,7 +13,7 @@ type GuestWait struct {
 	monitor *Monitor
 	client  Client
 
-	// Between Begin and End, the lock of the state's silence.Waits guards these.
+	// Between Begin and End, the lock of the silence.Waits in Monitor.guests guards these.
 	entry      silence.Wait
 	line       line
 	aborter    Aborter

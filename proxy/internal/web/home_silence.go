@@ -50,21 +50,15 @@ func (v *hosted) holdIfInDoubt(ctx context.Context) bool {
 }
 
 // dialWatched connects to the reserved backend. It returns errInterrupted if the guest should leave that.
-func (v *hosted) dialWatched(ctx context.Context) (conn net.Conn, err error) {
-	dial := func(ctx context.Context) (err error) {
-		to := destination{choice: v.choice, client: v.request.Client}
-		conn, err = v.server.dial(ctx, to, dialer.HTTP1, v.request.ConnectTimeout, upstream.Early{})
-		return err
+func (v *hosted) dialWatched(ctx context.Context) (net.Conn, error) {
+	to, monitor := destination{choice: v.choice, client: v.request.Client}, v.server.cfg.Overdue
+	dial := func(ctx context.Context) (net.Conn, error) {
+		return v.server.dial(ctx, to, dialer.HTTP1, v.request.ConnectTimeout, upstream.Early{})
 	}
-	if monitor := v.server.cfg.Overdue; monitor.Watches(v.choice.Backend) {
-		err = monitor.NewWait(v.overdueClient(), v.moves < overdue.MaxMoves).Dial(ctx, dial)
-	} else {
-		err = dial(ctx)
+	if !monitor.Watches(v.choice.Backend) {
+		return dial(ctx)
 	}
-	if err == overdue.ErrInterrupted {
-		return nil, errInterrupted
-	}
-	return conn, err
+	return dialDuring(ctx, monitor.NewWait(v.overdueClient(), v.moves < overdue.MaxMoves), dial)
 }
 
 // watch returns the watch for the guest's request, or nil.

@@ -78,14 +78,20 @@ func (x *outbound) provesSilent() bool {
 
 // dialWatched connects to the reserved backend. It returns errInterrupted if the request should leave that.
 // One that goes out with the connect cannot, because it may have arrived.
-func (x *outbound) dialWatched(early upstream.Early) (conn net.Conn, err error) {
+func (x *outbound) dialWatched(early upstream.Early) (net.Conn, error) {
 	to, monitor := destination{x.site, x.choice, x.route.Client}, x.server.cfg.Overdue
+	dial := func(ctx context.Context) (net.Conn, error) { return x.site.dial(ctx, to, dialer.HTTP1, early) }
 	if !monitor.Watches(x.choice.Backend) {
-		return x.site.dial(x.ctx, to, dialer.HTTP1, early)
+		return dial(x.ctx)
 	}
 	mayAbort := early.Bytes == nil && !x.search.Resent && x.moves < overdue.MaxMoves
-	err = monitor.NewWait(x.overdueClient(), mayAbort).Dial(x.ctx, func(ctx context.Context) (err error) {
-		conn, err = x.site.dial(ctx, to, dialer.HTTP1, early)
+	return dialDuring(x.ctx, monitor.NewWait(x.overdueClient(), mayAbort), dial)
+}
+
+// dialDuring calls dial. It returns errInterrupted if the wait ends that.
+func dialDuring(ctx context.Context, wait *overdue.Wait, dial func(context.Context) (net.Conn, error)) (conn net.Conn, err error) {
+	err = wait.Dial(ctx, func(ctx context.Context) (err error) {
+		conn, err = dial(ctx)
 		return err
 	})
 	if err == overdue.ErrInterrupted {
