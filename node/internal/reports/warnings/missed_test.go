@@ -70,3 +70,15 @@ func TestProposedCheck(t *testing.T) {
 		}
 	}
 }
+
+func TestRetryIsNotAdvisedForSessions(t *testing.T) {
+	for option, value := range map[string]string{"compress": "on", "affinity_cookie": "on", "affinity_key": "query:room"} {
+		us, _ := twoPOPs()
+		us.addService("web", ":80", "http", "1.1", option, value)
+		causes["check-misses-failures"](us)
+		isAdvised := slices.ContainsFunc(us.list(), func(w api.Warning) bool { return strings.Contains(w.Text, "so does --retry") })
+		if want := option == "compress"; isAdvised != want {
+			t.Errorf("with %s, --retry is advised: %t", option, isAdvised)
+		}
+	}
+}

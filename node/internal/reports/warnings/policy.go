@@ -1,6 +1,7 @@
 package warnings
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 
@@ -45,11 +46,22 @@ func hollowBackends(v *view) (all []api.Warning) {
 		if !exists || !hasStandIn(b.App) {
 			continue
 		}
-		if _, _, why := v.Router.Load(b, v.now); why == route.HangsUp {
-			all = append(all, api.Warning{App: b.App, Subject: id, Text: fmt.Sprintf("%s: the backend %s is avoided: %s", b.App, id, v.Router.WhyHangsUp(id))})
+		if _, open, why := v.Router.Load(b, v.now); why == route.HangsUp {
+			text := fmt.Sprintf("%s: the backend %s is avoided: %s", b.App, id, v.Router.WhyHangsUp(id))
+			if open > 0 && hasTCPFallback(v.snap, b.App) {
+				text += "; its open connections, even idle ones, keep the fallback from taking over; a health check with expect= does not wait for them"
+			}
+			all = append(all, api.Warning{App: b.App, Subject: id, Text: text})
 		}
 	}
 	return all
+}
+
+// hasTCPFallback reports whether a TCP service sends the clients of an app to another one if the app is down.
+// The fallback of an HTTP service does not wait for idle connections.
+func hasTCPFallback(snap *mesh.Snapshot, app string) bool {
+	s := snap.Service(cmp.Or(snap.NamedBy[app], app))
+	return s.HTTP == "" && s.Fallback != "" && s.Fallback != app
 }
 
 func servicePolicies(v *view) (all []api.Warning) {
