@@ -2,11 +2,15 @@ package config
 
 import (
 	"fmt"
+	"regexp"
 	"unicode/utf8"
 
 	"github.com/edgeproxy/edgeproxy/internal/text/yamldoc"
 	"go.yaml.in/yaml/v3"
 )
+
+// anchorName matches a name in an error of the YAML parser. It may be a secret that begins with * and lacks its quotes.
+var anchorName = regexp.MustCompile(`anchor '.*'`)
 
 // fileLayer reads the YAML file at path. from is the origin of the path. complete is false if the file is unreadable or
 // has so many problems that the rest was skipped.
@@ -22,7 +26,7 @@ func (l *loader) fileLayer(path string, from origin) (layer map[string]raw, comp
 	root, err := parseYAML(data)
 	if err != nil {
 		f := asFault(err)
-		l.problems = append(l.problems, Problem{Key: configKey, Source: path, Message: f.what, Hint: f.hint})
+		l.problems = append(l.problems, Problem{Key: configKey, Source: path, Message: anchorName.ReplaceAllString(f.what, "anchor"), Hint: f.hint})
 		return nil, false
 	}
 	layer = map[string]raw{}
@@ -41,9 +45,10 @@ func (l *loader) fileLayer(path string, from origin) (layer map[string]raw, comp
 // addKey adds one key of the file to layer. lines has the line of each earlier key.
 func (l *loader) addKey(layer map[string]raw, lines map[string]int, path string, key, value *yaml.Node) {
 	at := origin{name: key.Value, file: path, line: key.Line}
+	s, isKnown := byFileKey(key.Value)
 	unusable := func(err error) {
 		f := asFault(err) // without the value: under a misspelt key it may be a secret
-		l.problems = append(l.problems, Problem{Source: at.withLine(), Message: f.what, Hint: f.hint})
+		l.problems = append(l.problems, Problem{Key: s.Key, Source: at.withLine(), Message: f.what, Hint: f.hint})
 	}
 	name, err := yamldoc.Scalar(key)
 	if err != nil {
@@ -56,8 +61,7 @@ func (l *loader) addKey(layer map[string]raw, lines map[string]int, path string,
 		return
 	}
 	lines[name] = key.Line
-	s, ok := byFileKey(name)
-	if !ok {
+	if !isKnown {
 		unusable(fault{what: "unknown key", hint: unknownHint(name, Setting.FileKey)})
 		return
 	}
@@ -75,6 +79,9 @@ func (l *loader) addKey(layer map[string]raw, lines map[string]int, path string,
 	}
 	if err != nil {
 		f := asFault(err)
+		if s.secret { // the error may quote a secret that begins with ! as a tag
+			f = fault{what: "is not plain text", hint: "put the value in quotes"}
+		}
 		l.hasProblem[s.Key] = true
 		l.problems = append(l.problems, Problem{Key: s.Key, Source: at.withLine(), Message: f.what + ", want " + s.Allowed, Hint: f.hint})
 		return

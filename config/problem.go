@@ -95,6 +95,9 @@ func (l *loader) addProblems(s Setting, r raw, err error) {
 			from.line = f.entry.line
 		}
 		p := Problem{Key: s.Key, Source: from.withLine(), Value: quote(text), Message: f.what + ", want " + s.Allowed, Hint: f.hint}
+		if hide := hiders[s.Key]; hide != nil {
+			p.Value, p.Message = quote(hide(text)), hideQuery(p.Message) // the message can quote the path of a check
+		}
 		mayHavePassword := s.Key == "health_check" && strings.Contains(text, "send=")
 		if s.secret || mayHavePassword {
 			p.Value = "the value"

@@ -54,3 +54,36 @@ func TestTextHasNoSecrets(t *testing.T) {
 		}
 	}
 }
+
+func TestProblemsHaveNoSecrets(t *testing.T) {
+	joinToken := "EPX2-" + strings.Repeat("s3cret", 10)
+	invalid := map[string][]string{
+		"acme_directory":    {"http://s3cret:s3cret@ca.example/s3cret?key=s3cret", "ca.example/s3cret", "https://ca.example/s3cret x"},
+		"acme_eab_key_id":   {"s3cret"}, // without its key
+		"acme_dns_provider": {`"rfc2136://key:s3cret@ns.example\e"`},
+		"health_check":      {"http path=/up?key=s3cret fall=0", "http path=up?key=s3cret", "http /up?key=s3cret"},
+		"join":              {joinToken + ":port", joinToken + ",a b"},
+	}
+	for _, s := range settings {
+		if s.secret {
+			invalid[s.Key] = []string{"s3cret s3cret", "*s3cret", "!s3cret"}
+		} else if hiders[s.Key] != nil && invalid[s.Key] == nil {
+			t.Errorf("add an invalid value of %s", s.Key)
+		}
+		for _, value := range invalid[s.Key] {
+			if _, _, err := load(t, s.Key+": "+value, nil); err == nil || strings.Contains(err.Error(), "s3cret") {
+				t.Errorf("%s: %s: want an error without the secret, got %v", s.Key, value, err)
+			}
+		}
+	}
+}
+
+func TestJoinTokenIsNoSeed(t *testing.T) {
+	cfg, _, err := load(t, "join: a.example,EPX2-"+strings.Repeat("s3cret", 10), nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if want := []string{"a.example", joinTokenSeed}; !slices.Equal(cfg.Join, want) {
+		t.Errorf("the seeds are %q, want %q", cfg.Join, want)
+	}
+}
