@@ -204,7 +204,7 @@ func usesDatabase(cmd *cobra.Command, cfg *config.Config) bool {
 // runningPOP returns the status of the POP that runs here, or an empty one if none answers within 2 seconds.
 // If cfg has a database, only the POP on that one counts.
 func (c *cli) runningPOP(cmd *cobra.Command, cfg *config.Config) api.Status {
-	pop, err := (&target{cli: c}).find(cmd)
+	pop, err := (&target{cli: c, hasWarned: true}).find(cmd) // check reports the problems of the settings itself
 	if err != nil {
 		return api.Status{}
 	}

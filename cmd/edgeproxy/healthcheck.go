@@ -8,7 +8,7 @@ import (
 )
 
 func newHealthcheck(c *cli) *cobra.Command {
-	t := &target{cli: c}
+	t := &target{cli: c, needsNoToken: true}
 	var alive bool
 	cmd := &cobra.Command{
 		Use:     "healthcheck",

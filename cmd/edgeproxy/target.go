@@ -26,6 +26,9 @@ import (
 type target struct {
 	cli        *cli
 	api, token string
+
+	needsNoToken bool // the command asks only what the API tells everybody
+	hasWarned    bool // of ignored problems in the settings
 }
 
 const targetHelp = `
@@ -133,7 +136,7 @@ type popClient struct {
 
 // find returns the running POP, without checking that it is the one that is meant. The caller closes it.
 func (t *target) find(cmd *cobra.Command) (*popClient, error) {
-	cfg, err := t.config(cmd)
+	cfg, err := t.configToAsk(cmd)
 	if err != nil {
 		return nil, err
 	}
@@ -257,26 +260,6 @@ func storedName(db string) string {
 func (t *target) printDone(name, what string) error {
 	return t.cli.printText([]string{name}, printable(name+" "+what)+"\n")
 }
-
-// config reads only the settings that are needed to find a POP. Other variables of the environment may
-// be wrong or for another program, and must not keep the command from asking.
-func (t *target) config(cmd *cobra.Command) (*config.Config, error) {
-	environ := t.cli.selectEnviron("EDGEPROXY_CONFIG", "EDGEPROXY_DB_PATH", tokenVariable)
-	if t.token != "" {
-		environ = append(environ, tokenVariable+"="+t.token)
-	}
-	cfg, _, err := config.Load(cmd.Flags(), environ, config.ReadFile)
-	if problems, ok := errors.AsType[config.Problems](err); ok && t.token != "" {
-		for i := range problems {
-			if problems[i].Source == tokenVariable {
-				problems[i].Source = "--token"
-			}
-		}
-	}
-	return cfg, err
-}
-
-const tokenVariable = "EDGEPROXY_API_TOKEN"
 
 var errNoPOP = errors.New("no edgeproxy runs here")
 
