@@ -3,6 +3,7 @@ package health
 import (
 	"context"
 	"math/rand/v2"
+	"strings"
 	"sync"
 	"time"
 
@@ -56,7 +57,7 @@ func (o *Outliers) judge(ctx context.Context, c *outlier.Comparison) {
 	}
 	reason := outlier.Reason{Outcome: failure.Outcome, Status: failure.Status}
 	if check := sides.suspect.ownCheck; check != nil {
-		reason.Path = check.Path
+		reason.Path, _, _ = strings.Cut(check.Path, "?") // a query can have a token, and warnings show the reason
 	}
 	if e := o.tracker.Eject(c, reason, sides.witness.backend, time.Now()); e != nil {
 		o.log.Warn().Str("backend", c.Backend.ID).Str("witness", e.Witness).Stringer("why", failure).

@@ -212,7 +212,7 @@ func TestWhichBackendsAreJudged(t *testing.T) {
 	})
 	inShop(t, "by their own check", func(s *shop) {
 		s.change(func(snap *mesh.Snapshot) {
-			check := &mesh.Check{Kind: mesh.CheckHTTP, Path: "/health", From: 200, Below: 300, Timeout: 2 * time.Second}
+			check := &mesh.Check{Kind: mesh.CheckHTTP, Path: "/health?key=s3cret", From: 200, Below: 300, Timeout: 2 * time.Second}
 			snap.Backends[0].Check, snap.Backends[1].Check = check, check
 		})
 		s.breakNear(byPath("/health", status(200), status(500)))
