@@ -37,7 +37,7 @@ func (m *Manager) makeAccount(ctx context.Context) {
 	a := &m.account
 	a.failures++
 	a.retryAt = m.mesh.Now().Add(max(retryPause(a.failures), ca.retryAfter))
-	if reason := explain(err); a.problem.Swap(reason) != reason {
+	if reason := m.cfg.reason(err); a.problem.Swap(reason) != reason {
 		m.log.Error().Str("reason", reason).Msg("cannot make an account at the certificate authority")
 	}
 }

@@ -21,7 +21,7 @@ func TestExplain(t *testing.T) {
 		}
 	}
 	_, err := http.Get("https://127.0.0.1:1/dir")
-	if got := explain(err); !strings.Contains(got, "connection refused") || !strings.Contains(got, "https://127.0.0.1:1/dir") {
+	if got := explain(err); !strings.Contains(got, "connection refused") || !strings.HasSuffix(got, "https://127.0.0.1:1") {
 		t.Errorf("no network: %s", got)
 	}
 }

@@ -41,7 +41,7 @@ type Issued struct {
 	At        time.Time `json:"at"`
 	Names     string    `json:"names"`     // CertID of the names that it has
 	Key       string    `json:"key"`       // fingerprint of its public key
-	Directory string    `json:"directory"` // URL of the authority
+	Directory string    `json:"directory"` // URL of the authority; only its host and a hash if it may have a token
 }
 
 // maxIssued is the maximum number of certificates in a row.
