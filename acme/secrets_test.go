@@ -78,3 +78,10 @@ func TestUsualDirectoriesAreStoredAsBefore(t *testing.T) {
 		}
 	}
 }
+
+func TestRowsKeepTheURLBesideAnOlderPOP(t *testing.T) {
+	const directory = "https://ca.example/acme/tokenofpath/directory"
+	if got := (Picture{NeedsIssuerURLs: true}).storedIssuer(directory); got != directory {
+		t.Errorf("an older POP would take %q for another authority", got)
+	}
+}

@@ -96,11 +96,11 @@ func checkDialable(addr netip.Addr) error {
 	return nil
 }
 
-// parseSeeds parses a list of hosts, with or without a port. Their names are looked up when they are dialed, not here.
 // joinTokenSeed replaces a join token in the setting join. The token has the cluster key, and seeds appear in
 // logs and warnings. Neither name resolves.
 const joinTokenSeed = "a-join-token-is-not-an-address.invalid."
 
+// parseSeeds parses a list of hosts, with or without a port. Their names are looked up when they are dialed, not here.
 func parseSeeds(r raw) ([]string, error) {
 	out := splitList(joinTokenPattern.ReplaceAllString(r.text, joinTokenSeed))
 	return out, checkSeeds(out)
