@@ -70,7 +70,7 @@ func (l *Ledger) findings(now time.Time) (all []Finding) {
 	l.lock(now)
 	defer l.mu.Unlock()
 	for id, t := range l.troubles {
-		f := Finding{Backend: id, Since: t.all.first, Kinds: t.avoidedKinds(l.kinds), SparesWrites: t.sparesWrites()}
+		f := Finding{Backend: id, Since: t.all.first, Kinds: t.avoidedKinds(l.kinds), SparesWrites: t.hasRescues()}
 		f.IsLasting = f.Kinds != nil || t.isFailing() || t.failsOften()
 		if f.Kinds == nil {
 			f.Kinds = []Example{t.rescued}

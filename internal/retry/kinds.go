@@ -38,6 +38,9 @@ func (h history) with(a Attempt, status int, now time.Time) history {
 func (k kinds) learn(a Attempt, status int, now time.Time) {
 	own, isKnown := k[a.Kind]
 	put(k, a.Kind, own.with(a, status, now))
+	if a.HasQuery && !own.hadContent && hasContent(status) {
+		put(k, a.anyQuery(), history{}.with(a, status, now))
+	}
 	if !isKnown && a.isPage() && hasContent(status) {
 		folder := a.folder().Kind
 		shared := k[folder].with(a, status, now)
@@ -45,6 +48,19 @@ func (k kinds) learn(a Attempt, status int, now time.Time) {
 		put(k, folder, shared)
 	}
 }
+
+// mayWorkOnce reports whether a read whose kind has had no content may carry a code that works only once, as the
+// callback of a login does. Its repeat would find the code used, and redirect to an error.
+func (k kinds) mayWorkOnce(a Attempt) bool {
+	if onlyRedirects := !k[a.Kind].isNew(); onlyRedirects {
+		return a.HasQuery || strings.ContainsAny(a.Path, "0123456789") // otherwise this very URL has redirected before
+	}
+	pathHadContent := k[outcome.KindOf(a.Method, a.Path)].hadContent || k[a.anyQuery()].hadContent
+	return a.HasQuery && !pathHadContent
+}
+
+// anyQuery returns a kind that all queries of the attempt's path share.
+func (a Attempt) anyQuery() outcome.Kind { return outcome.KindOf(a.Method, a.Path+"?") }
 
 // historyOf returns the history of the attempt's own kind, or else that of its large folder.
 func (k kinds) historyOf(a Attempt) history {

@@ -38,9 +38,13 @@ func (l *Ledger) IsLate(a Attempt, now time.Time) bool {
 		return false
 	case l.lastSlow[a.Backend].showsQueue(a, now): // repeats would turn an overload into an outage
 		return false
-	case h.hadContent, l.troubles[a.Backend].isFailing():
+	case h.hadContent:
+		return !l.heavy[a.Kind].explains(a, now)
+	case l.kinds.mayWorkOnce(a):
+		return false
+	case l.troubles[a.Backend].isFailing():
 		return true
-	default: // it may be an export, or the callback of a login
+	default: // it may be an export
 		return h.isNew() && !a.HasQuery && l.waitsBesideOtherKindLocked(a, now)
 	}
 }

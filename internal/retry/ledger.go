@@ -4,6 +4,7 @@
 //	ledger := ledgers.Of(app)
 //	ledger.Assess(attempt, now)            // before it is sent: should it go elsewhere? (avoid.go)
 //	ledger.IsLate(attempt, now)            // while it waits (late.go)
+//	ledger.BeginLate(attempt, now)         // if it is late: it may only be heavy (heavy.go)
 //	ledger.BeginRepeat(client, now)        // if it is late or has failed (budget.go)
 //	ledger.Served(attempt, status, now)    // or Failed, Abandoned or Rescued
 //	ledgers.Findings(now)                  // for the operator (findings.go)
@@ -55,6 +56,8 @@ type Ledger struct {
 	lastSlow    map[string]span        // by backend
 	lastWaiting map[string]waitingKind // by backend
 	troubles    map[string]*trouble    // by backend
+	heavy       map[outcome.Kind]heavyKind
+	lateRepeats map[outcome.Kind]int // in flight
 	budget      budget
 	agedAt      time.Time
 }
@@ -82,6 +85,7 @@ func (l *Ledger) Served(a Attempt, status int, now time.Time) {
 	l.lock(now)
 	defer l.mu.Unlock()
 	l.kinds.learn(a, status, now)
+	l.heavy[a.Kind].noteServed(a)
 	if now.Sub(a.Began) > minSlow {
 		put(l.lastSlow, a.Backend, span{a.Began, now})
 	}
@@ -116,6 +120,7 @@ func (ls *Ledgers) Of(app string) *Ledger {
 	}
 	if ls.byApp[app] == nil {
 		ls.byApp[app] = &Ledger{kinds: kinds{}, lastSlow: map[string]span{}, lastWaiting: map[string]waitingKind{},
+			heavy: map[outcome.Kind]heavyKind{}, lateRepeats: map[outcome.Kind]int{},
 			troubles: map[string]*trouble{}, budget: budget{wastedAt: map[netip.Addr]time.Time{}}}
 	}
 	return ls.byApp[app]

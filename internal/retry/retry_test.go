@@ -84,6 +84,9 @@ func pages(folder string, n int) (all []string) {
 func TestWhenAReadIsLate(t *testing.T) {
 	const never = time.Minute
 	largeFolder := func(s *site) { s.serve("a", pages("/blog/", 8)...) }
+	failingAfter := func(request string, status int) func(*site) {
+		return func(s *site) { s.respond("b", request, status, 0); s.rescue(news, second, second) }
+	}
 	for name, c := range map[string]struct {
 		before  func(*site)
 		request string
@@ -97,6 +100,12 @@ func TestWhenAReadIsLate(t *testing.T) {
 		"only redirects":               {func(s *site) { s.respond("a", cart, 302, 0) }, cart, never},
 		"a new kind, a burst":          {func(s *site) { s.rescue(news, ms, ms, ms) }, cart, never},
 		"a new kind, a failing one":    {func(s *site) { s.rescue(news, second, second) }, cart, second},
+		"a callback at a failing one":  {failingAfter("GET /back?code=a", 302), "GET /back?code=b", never},
+		"the first callback there":     {failingAfter("GET /back", 302), "GET /back?code=b", never},
+		"a link of a mail there":       {failingAfter("GET /confirm/a1", 302), "GET /confirm/b2", never},
+		"a plain redirect there":       {failingAfter("GET /docs", 301), "GET /docs", second},
+		"a page's first query there":   {failingAfter(cart, 200), cart + "?utm_source=mail", second},
+		"another query there":          {failingAfter("GET /find?q=a", 200), "GET /find?q=a&page=2", second},
 		"a new page of a small folder": {func(s *site) { s.serve("a", pages("/blog/", 7)...) }, "GET /blog/new", never},
 		"a new page of a large folder": {largeFolder, "GET /blog/new", second},
 		"the same with a query":        {largeFolder, "GET /blog/export?all", never},
@@ -112,6 +121,48 @@ func TestWhenAReadIsLate(t *testing.T) {
 		if got := s.now.Sub(a.Began); got != c.want {
 			t.Errorf("%s: late after %v, want %v", name, got, c.want)
 		}
+	}
+}
+
+func TestWhenAReadOfAHeavyKindIsLate(t *testing.T) {
+	for name, c := range map[string]struct {
+		markAge time.Duration
+		serving string // the backend that serves a younger read
+		want    time.Duration
+	}{
+		"its backend serves":  {0, "a", 12 * second},
+		"only another serves": {0, "b", second},
+		"the mark is old":     {10 * time.Minute, "a", second},
+	} {
+		s := newSite()
+		s.serve("a", cart)
+		heavy := s.at("a", cart)
+		s.wait(6 * second)
+		s.WasHeavy(heavy, s.now)
+		s.wait(c.markAge)
+		a := s.at("a", cart)
+		s.wait(100 * ms)
+		s.serve(c.serving, cart)
+		for !s.IsLate(a, s.now) {
+			s.wait(100 * ms)
+		}
+		if got := s.now.Sub(a.Began); got != c.want {
+			t.Errorf("%s: late after %v, want %v", name, got, c.want)
+		}
+	}
+}
+
+func TestLateRepeatsOfAKindTakeTurnsUntilARescue(t *testing.T) {
+	s := newSite()
+	begins := func(request string) bool { return s.BeginLate(s.at("a", request), s.now) }
+	if !begins(cart) || begins(cart) || !begins(news) {
+		t.Error("want one late repeat of each kind")
+	}
+	if s.EndLate(s.at("a", cart).Kind, s.now); !begins(cart) {
+		t.Error("a repeat that has ended keeps the turn")
+	}
+	if s.rescue(news); !begins(cart) {
+		t.Error("repeats take turns after a rescue")
 	}
 }
 

@@ -118,8 +118,9 @@ func (t *trouble) expire(now time.Time) bool {
 	return t.all.isOld(now)
 }
 
-// sparesWrites reports whether all writes avoid the backend, since no repeat could rescue them.
-func (t *trouble) sparesWrites() bool { return t.rescues.count > 0 }
+// hasRescues reports whether the backend has needed a rescue, and has not recovered. Then all writes avoid it, since no
+// repeat could rescue them. t may be nil.
+func (t *trouble) hasRescues() bool { return t != nil && t.rescues.count > 0 }
 
 // isFailing reports whether the backend has needed more than a burst of rescues. t may be nil.
 func (t *trouble) isFailing() bool {
@@ -128,7 +129,7 @@ func (t *trouble) isFailing() bool {
 
 // riskOf returns the highest risk among the kinds of a request.
 func (t *trouble) riskOf(kinds []Attempt, now time.Time) (r risk) {
-	if !kinds[0].IsRead && t.sparesWrites() {
+	if !kinds[0].IsRead && t.hasRescues() {
 		return proven
 	}
 	for _, a := range kinds {

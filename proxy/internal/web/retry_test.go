@@ -135,6 +135,31 @@ func TestWhichAttemptWins(t *testing.T) {
 	}
 }
 
+func TestHeavyReadsAreRepeatedOnce(t *testing.T) {
+	heavy := reply{200, 6 * time.Second}
+	withRetry(t, mesh.Service{}, 0, func(p *retryPair) {
+		p.set(heavy, heavy)
+		dashboard := []<-chan result{p.start(visitor, getStock), p.start(visitor, getStock), p.start(visitor, getStock)}
+		time.Sleep(5 * time.Second)
+		if got := p.set(works, works); got != "aaab" {
+			t.Errorf("a dashboard has arrived at %q", got)
+		}
+		for _, report := range dashboard {
+			p.expect(report, result{200, false, heavy.after})
+		}
+		for range 60 { // the kind's usual time becomes short again
+			p.expect(p.start(visitor, getStock), result{status: 200})
+		}
+		time.Sleep(time.Minute)
+		p.set(heavy, works)
+		report := p.start(visitor, getStock)
+		time.Sleep(time.Millisecond)
+		p.set(works, works)
+		p.expect(p.start(visitor, getStock), result{status: 200})
+		p.expect(report, result{200, false, heavy.after})
+	})
+}
+
 func TestTwoResponsesAtOnceGiveOneWinner(t *testing.T) {
 	for range 20 {
 		withRetry(t, mesh.Service{}, 2, func(p *retryPair) {

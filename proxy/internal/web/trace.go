@@ -24,8 +24,9 @@ type trace struct {
 	atHome time.Duration // of place, waiting at homes
 	body   time.Duration // after it, waiting for the app's body
 
-	held   time.Duration // not spent at the last backend: waiting for the verdict on a suspect or for a provisional key, or before a rescue
-	repeat string        // "rescued" or "in_vain" if the option retry has repeated the request, and "silence" if its backend's machine was lost
+	held    time.Duration // not spent at the last backend: waiting for the verdict on a suspect or for a provisional key, or before a rescue
+	repeats int           // attempts that the option retry has added
+	repeat  string        // "rescued" or "in_vain" if the option retry has repeated the request, and "silence" if its backend's machine was lost
 }
 
 // giveUp records why the reserved backend is left for another, or for an error page.
