@@ -74,6 +74,36 @@ func TestWaitsAreComparedWithEarlierOnes(t *testing.T) {
 	}
 }
 
+func TestBriefWaitsFailOnlyIfTheyAreOfSeveralKinds(t *testing.T) {
+	cart, jobs := outcome.KindOf("GET", "/cart"), outcome.KindOf("GET", "/jobs")
+	for name, c := range map[string]struct {
+		kinds    []outcome.Kind
+		gap      time.Duration
+		failures int // of 10
+	}{
+		"two kinds":              {[]outcome.Kind{cart, jobs}, time.Second, 5},
+		"a poll":                 {[]outcome.Kind{jobs}, time.Second, 0},
+		"a burst":                {[]outcome.Kind{cart, jobs}, 100 * time.Millisecond, 0},
+		"a kind that is unknown": {[]outcome.Kind{cart, outcome.KindOf("GET", "/poll")}, time.Second, 0},
+	} {
+		var counter outcome.Counter
+		w := outcome.Wait{Client: client, Backend: new(outcome.Streak), Began: time.Unix(1e9, 0)}
+		for _, w.Kind = range []outcome.Kind{cart, jobs} {
+			counter.Answered(w)
+		}
+		failures := 0
+		for i := range 10 {
+			w.Kind, w.Began, w.Length = c.kinds[i%len(c.kinds)], w.Began.Add(c.gap), 300*time.Millisecond
+			if counter.LeftWithoutResponse(w) != outcome.NoData {
+				failures++
+			}
+		}
+		if failures != c.failures {
+			t.Errorf("%s: %d failures, want %d", name, failures, c.failures)
+		}
+	}
+}
+
 func TestStreakCountsAStrangerOnce(t *testing.T) {
 	var c outcome.Counter
 	var s outcome.Streak

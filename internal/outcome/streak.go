@@ -21,11 +21,13 @@ type Streak struct {
 	failures  atomic.Uint32 // ever
 	served    atomic.Uint32 // ever
 	refusal   atomic.Uint32 // of the last client that was turned away, until a client gets further
+	abandoned abandoned
 }
 
 // Served records that a client was served.
 func (s *Streak) Served() {
 	s.served.Add(1)
+	s.abandoned.reset()
 	if lead := s.lead.Load(); lead > 1 {
 		s.lead.Store(lead - 1)
 		s.breaks.Store(0)
@@ -36,6 +38,7 @@ func (s *Streak) Served() {
 
 // endBreaks records an answer that is no success.
 func (s *Streak) endBreaks() {
+	s.abandoned.reset()
 	if s.breaks.Load() == 0 {
 		return
 	}

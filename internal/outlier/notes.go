@@ -33,7 +33,7 @@ func (t *Tracker) followNotes(snap *mesh.Snapshot, now time.Time) {
 		for _, note := range notes[:min(len(notes), maxNotes)] {
 			b, exists := snap.Backend(note.Text)
 			if usedAt, _ := t.router.LastConnect(note.Text); exists && now.Sub(usedAt) < usedWithin {
-				t.compare(b, t.router.Slots.Get(b.ID), Cause{ByWait: true}, now)
+				t.Compare(b, t.router.Slots.Get(b.ID), Cause{ByWait: true}, now)
 			}
 		}
 	}

@@ -88,10 +88,11 @@ type Cause struct {
 // Doubt counts a failed visitor and starts a comparison, unless one runs, has just ended, or could not eject.
 func (t *Tracker) Doubt(b *mesh.Backend, slot *route.Slot, cause Cause, now time.Time) {
 	slot.Visits().AddFailed()
-	t.compare(b, slot, cause, now)
+	t.Compare(b, slot, cause, now)
 }
 
-func (t *Tracker) compare(b *mesh.Backend, slot *route.Slot, cause Cause, now time.Time) {
+// Compare is Doubt for a backend at which no visitor is known to have failed.
+func (t *Tracker) Compare(b *mesh.Backend, slot *route.Slot, cause Cause, now time.Time) {
 	if t.comparisonOf(slot) != nil || slot.IsOutlier() || !t.MayJudge(b, now) || !t.router.MayEjectOutlier(b, now) {
 		return
 	}

@@ -31,7 +31,8 @@ const (
 type pair struct {
 	*rig
 	outliers *outlier.Tracker
-	response string // of a; empty: it hangs
+	response string        // of a; empty: it hangs
+	delay    time.Duration // of each response
 }
 
 func withPair(t *testing.T, service mesh.Service, test func(*pair)) {
@@ -43,7 +44,7 @@ func withPair(t *testing.T, service mesh.Service, test func(*pair)) {
 		}}, nil), time.Now())
 		r.app = func(conn net.Conn, req *http.Request) {
 			_, _ = io.Copy(io.Discard, req.Body)
-			if req.RemoteAddr == "b" {
+			if time.Sleep(p.delay); req.RemoteAddr == "b" {
 				client{conn: conn}.send("HTTP/1.1 200 OK\nServer: b\nContent-Length: 0\n\n")
 			} else if response, closes := strings.CutSuffix(p.response, "EOF"); closes {
 				client{conn: conn}.send(response)
@@ -325,4 +326,53 @@ func TestWhichVisitorsNeverTestAnOutlier(t *testing.T) {
 			p.t.Errorf("a new visitor gets the cookie %s; disproved: %v", cookie, e.IsDisproved())
 		}
 	})
+}
+
+func TestImpatientCallersStartAComparison(t *testing.T) {
+	for name, c := range map[string]struct {
+		request     string
+		usual       time.Duration // of the response before the backend freezes
+		deadline    time.Duration
+		servesAfter int // callers, again and again
+		want        bool
+	}{
+		"HTTP":                  {getStock, 0, 300 * time.Millisecond, 99, true},
+		"a body":                {postStock, 0, 300 * time.Millisecond, 99, true},
+		"gRPC":                  {grpcCall, 0, 300 * time.Millisecond, 99, true},
+		"after a slow response": {getStock, 20 * time.Second, 3 * time.Second, 99, true},
+		"a visitor who types":   {getStock, 0, 300 * time.Millisecond, 4, false},
+		"instant cancels":       {getStock, 0, 50 * time.Millisecond, 99, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withPair(t, mesh.Service{}, func(p *pair) {
+				p.serveAfter(c.usual, c.request)
+				for i := 1; i <= 10; i++ {
+					p.abandonAfter(c.deadline, c.request)
+					if time.Sleep(time.Second); i%c.servesAfter == 0 {
+						p.serveAfter(0, c.request)
+					}
+				}
+				if got := p.comparison() != nil; got != c.want {
+					t.Errorf("a comparison has started: %t", got)
+				}
+			})
+		})
+	}
+}
+
+// serveAfter lets the backend a serve a request in the given time.
+func (p *pair) serveAfter(delay time.Duration, request string) {
+	p.response, p.delay = served, delay
+	p.expect(p.start(visitor, request), result{200, false, delay})
+	synctest.Wait()
+}
+
+// abandonAfter lets the backend a hang, and a client leave its request.
+func (p *pair) abandonAfter(deadline time.Duration, request string) {
+	p.response, p.delay = "", 0
+	c := p.connectFrom(visitor)
+	c.send(request)
+	time.Sleep(deadline)
+	c.conn.Close()
+	synctest.Wait()
 }

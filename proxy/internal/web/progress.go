@@ -18,6 +18,7 @@ type progress struct {
 	isQueued   atomic.Bool   // it waits for a slot or a restart
 	cut        bool          // exchange.err is from the answer, not from an error page
 	headerWait time.Duration // 0 for a request with a body, whose upload takes time
+	afterBody  time.Duration // headerWait for a request with a body: since all of it came, and a backend was picked
 	callError  string        // see grpcServerErrors
 
 	// Guarded by client.mu.
@@ -33,6 +34,15 @@ type progress struct {
 func (x *outbound) wait(length time.Duration) outcome.Wait {
 	r := x.request
 	return outcome.Wait{Kind: outcome.KindOf(r.Method, r.RequestURI), Client: x.route.Client.Addr(), Backend: x.progress.backend, Began: x.started, Length: length}
+}
+
+// noteHeaderWait records how long the request has waited for the header, which came at the given time since its start.
+func (x *outbound) noteHeaderWait(took time.Duration) {
+	if x.request.ContentLength == 0 {
+		x.progress.headerWait = took - x.trace.held // or it would become the usual wait
+	} else if bodyEnd := time.Duration(x.body.endedAt.Load()); bodyEnd != 0 {
+		x.progress.afterBody = took - max(bodyEnd, x.pickedAt.Sub(x.started))
+	}
 }
 
 // checkWaitLocked counts the client as failed if it has waited far too long for its backend. The time in which
