@@ -1,6 +1,7 @@
 package queue_test
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"testing"
@@ -51,7 +52,7 @@ func (p *pop) askSince(ctx context.Context, app, backend string, since time.Time
 }
 
 func (p *pop) askFor(ctx context.Context, g *search.Goal) <-chan search.Step {
-	g.Kind, g.Attempts, g.Deadline = search.Request, 2, g.Since.Add(5*time.Second)
+	g.Kind, g.Attempts, g.Deadline = search.Request, 2, cmp.Or(g.Deadline, g.Since.Add(5*time.Second))
 	result := make(chan search.Step, 1)
 	go func() {
 		var s search.Search
@@ -108,6 +109,38 @@ func TestPlaceThatIsFreedElsewhereGoesToTheOldest(t *testing.T) {
 		p.b.Slot.Release(0)
 		time.Sleep(100 * time.Millisecond)
 		want(t, "the second", second, "b")
+	})
+}
+
+// queueJobs starts requests that may wait for an hour, and lets them wait for ten seconds.
+func (p *pop) queueJobs(ctx context.Context, count int) (all []<-chan search.Step) {
+	for range count {
+		all = append(all, p.askFor(ctx, &search.Goal{Query: route.Query{App: "web"}, Unbound: true, Since: time.Now(), Deadline: time.Now().Add(time.Hour)}))
+	}
+	time.Sleep(10 * time.Second)
+	return all
+}
+
+func TestOldestOfManyJobsSoonFindsAPlaceThatIsFreedElsewhere(t *testing.T) {
+	withPOP(t, func(t *testing.T, p *pop) {
+		jobs := p.queueJobs(t.Context(), 100)
+		p.a.Slot.Release(0)
+		time.Sleep(200 * time.Millisecond)
+		want(t, "the oldest", jobs[0], "a")
+	})
+}
+
+func TestWaitingJobsAreNoNewDemand(t *testing.T) {
+	withPOP(t, func(t *testing.T, p *pop) {
+		p.queueJobs(t.Context(), 20)
+		var rates map[route.AppRegion]float64
+		for range 50 {
+			time.Sleep(route.ReportEvery)
+			rates = p.router.Rates(time.Now())
+		}
+		if rate := rates[route.AppRegion{App: "web", Region: "eu"}]; rate > 1 {
+			t.Errorf("%.0f new clients a second", rate)
+		}
 	})
 }
 
