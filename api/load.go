@@ -21,6 +21,7 @@ type POPLoad struct {
 	Connections int64    `json:"connections"` // to backends, including those that are being opened
 	Rate        float64  `json:"rate"`        // new connections per second
 	LastMinute  uint64   `json:"last_minute"` // new connections and HTTP requests in the last minute; 0 if the POP is too old to count them
+	Waiting     *int64   `json:"waiting"`     // HTTP requests that wait for a slot; null: the POP is too old to report them, or silent
 }
 
 // BackendLoad is a backend with its connections by POP.

@@ -4,7 +4,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
-	"net/url"
 	"os/exec"
 	"path/filepath"
 	"strings"
@@ -18,9 +17,8 @@ import (
 // Grafana dashboard finds metrics of the POPs.
 func TestMonitoring(t *testing.T) {
 	needs.Declare(t, needs.Debian("prometheus"))
-	files := filepath.Join(harness.RepoRoot, "deploy/prometheus")
 	rules := exec.Command("promtool", "test", "rules", "alerts-test.yaml")
-	rules.Dir = files
+	rules.Dir = filepath.Join(harness.RepoRoot, "deploy/prometheus")
 	if out, err := rules.CombinedOutput(); err != nil {
 		t.Errorf("%v: %s", err, out)
 	}
@@ -31,19 +29,12 @@ func TestMonitoring(t *testing.T) {
 	m.POPs[0].SQL(t, harness.InsertSQL(append(harness.StartBackends(t, "sa", "us"), odd)...))
 	site := harness.FreeAddress(t)
 	m.POPs[0].MustRun(t, "service", "add", "web", "--http", "--mode", "tcp", "--listen", site) // its answer, 503, counts too
-	var targets []string
-	for _, p := range m.POPs {
-		targets = append(targets, "'"+p.API+"'")
-	}
-	dir, addr := t.TempDir(), harness.FreeAddress(t)
-	harness.Overwrite(t, dir+"/prometheus.yml", fmt.Appendf(nil, "global: { scrape_interval: 1s, evaluation_interval: 1s }\nrule_files: ['%s/alerts.yaml']\nscrape_configs: [{ job_name: edgeproxy, static_configs: [{ targets: [%s] }] }]\n",
-		files, strings.Join(targets, ", ")))
-	harness.StartServer(t, exec.Command("prometheus", "--config.file="+dir+"/prometheus.yml", "--storage.tsdb.path="+dir+"/data", "--web.listen-address="+addr))
+	prometheus := harness.StartPrometheus(t, m.POPs)
 
 	harness.Eventually(t, harness.WaitTimeout, func() error { // Prometheus reads all metrics, also those whose labels need escaping
-		n, err := countSamples(addr, `edgeproxy_backend_last_connect_seconds{backend="quote\" and \\ and ü"}`)
-		if err == nil && n != len(m.POPs) {
-			err = fmt.Errorf("%d samples of the backend", n)
+		samples, err := prometheus.Query(`edgeproxy_backend_last_connect_seconds{backend="quote\" and \\ and ü"}`)
+		if err == nil && len(samples) != len(m.POPs) {
+			err = fmt.Errorf("%d samples of the backend", len(samples))
 		}
 		return err
 	})
@@ -72,36 +63,12 @@ func TestMonitoring(t *testing.T) {
 					}
 					_, _ = p.QueryDNS(harness.Lookup{Name: "pops.internal", Qtype: "A"})
 				}
-				n, err := countSamples(addr, strings.ReplaceAll(target.Expr, "$__rate_interval", "10s"))
-				if err == nil && n == 0 {
+				samples, err := prometheus.Query(strings.ReplaceAll(target.Expr, "$__rate_interval", "10s"))
+				if err == nil && len(samples) == 0 {
 					err = fmt.Errorf("%s: no sample for %s", panel.Title, target.Expr)
 				}
 				return err
 			})
 		}
 	}
-}
-
-// countSamples returns the number of samples that Prometheus has for a query. NaN does not count.
-func countSamples(addr, query string) (n int, err error) {
-	answer, err := harness.HTTPClient.Get("http://" + addr + "/api/v1/query?query=" + url.QueryEscape(query))
-	if err != nil {
-		return 0, err
-	}
-	defer answer.Body.Close()
-	var got struct {
-		Error string
-		Data  struct {
-			Result []struct{ Value [2]any }
-		}
-	}
-	if err := json.NewDecoder(answer.Body).Decode(&got); err != nil || got.Error != "" {
-		return 0, fmt.Errorf("%s: %s, %v", query, got.Error, err)
-	}
-	for _, r := range got.Data.Result {
-		if r.Value[1] != "NaN" {
-			n++
-		}
-	}
-	return n, nil
 }

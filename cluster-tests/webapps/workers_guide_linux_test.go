@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -58,6 +59,35 @@ func TestWorkersGuide(t *testing.T) {
 
 	m.follow([]harness.GuideStep{{Command: "sudo " + harness.ReadBlock(t, workersGuide, "sh")}})
 	harness.WaitForStateOnAll(t, harness.WaitTimeout, m.pops, "jobs@"+m.network.Addr(0), "up")
+}
+
+// TestWaitingJobsAreSeen asks the guide's query for autoscalers, and the commands of an operator.
+func TestWaitingJobsAreSeen(t *testing.T) {
+	needs.Declare(t, needs.Root, needsGunicorn, needs.Debian("iproute2", "nftables", "prometheus"))
+	m := newJobMesh(t)
+	prometheus, worker := harness.StartPrometheus(t, m.pops), m.startWorker(0, "3000")
+	m.follow(harness.ReadSteps(t, workersGuide, "Add a worker"))
+	awaitJobs := func(want string) {
+		m.pops[0].WaitFor(t, func() error {
+			got, err := prometheus.Query(harness.ReadBlock(t, workersGuide, "promql"))
+			if err == nil && !slices.Equal(got, []string{want}) {
+				err = fmt.Errorf("the query gives %q, want %s", got, want)
+			}
+			return err
+		})
+	}
+	awaitJobs("0")
+	m.fill(worker, "running", "queued")
+	m.submit(2, "another")
+	awaitJobs("5")
+	last := m.pops[2].Node
+	m.follow([]harness.GuideStep{
+		{Command: "sudo edgeproxy pop list", Output: []string{"NAME REGION STATE CLIENTS NEW/MIN WAITING ...", last + " ... ready 0 0 2 ..."}},
+		{Command: "sudo edgeproxy top", Output: []string{last + " ... 0 0.0 2"}},
+		{Command: "sudo edgeproxy status", Output: []string{"... 1 of them now at POP ... and 4 in the whole mesh ..."}},
+	})
+	m.finish(m.jobs...)
+	awaitJobs("0")
 }
 
 // TestWorkersGuideInRegions sends a job from a POP with a busy worker to the worker of a far one.
@@ -189,13 +219,12 @@ func (m *jobMesh) finish(jobs ...string) {
 	}
 }
 
-// awaitQueue waits until the guide's query has this result.
+// awaitQueue waits until so many jobs wait in the mesh.
 func (m *jobMesh) awaitQueue(want float64) {
-	metric, _, _ := strings.Cut(strings.TrimPrefix(harness.ReadBlock(m.t, workersGuide, "promql"), "sum("), "{")
 	m.pops[0].WaitFor(m.t, func() error {
 		sum := 0.0
 		for _, p := range m.pops {
-			sum += p.Metric(m.t, metric, `app="jobs"`)
+			sum += p.Metric(m.t, "edgeproxy_http_queued_requests", `app="jobs"`)
 		}
 		if sum != want {
 			return fmt.Errorf("%v jobs wait, want %v", sum, want)

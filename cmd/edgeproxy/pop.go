@@ -55,6 +55,7 @@ func (t *target) listPOPs() *cobra.Command {
            silent       does not answer
   clients  open connections
   new/min  new connections and HTTP requests in the last minute
+  waiting  HTTP requests that wait for a slot; - for a POP before 1.1
   path     round-trip time from this POP; "via NAME" means that the direct path
            is down, and traffic takes a detour through that POP`,
 		Example: `  edgeproxy pop list
@@ -75,7 +76,7 @@ func (t *target) listPOPs() *cobra.Command {
 var popColours = map[string]colour{"ready": green, "maintenance": yellow, "starting": yellow, "stopping": yellow, "failing": red, "silent": red}
 
 func (t *target) popTable(all []api.POPInfo) error {
-	columns := []column{{name: "name"}, {name: "region"}, {name: "state"}, {"clients", true}, {"new/min", true}, {name: "version"}, {name: "path"}}
+	columns := []column{{name: "name"}, {name: "region"}, {name: "state"}, {"clients", true}, {"new/min", true}, {"waiting", true}, {name: "version"}, {name: "path"}}
 	rows := make([][]cell, len(all))
 	for i, p := range all {
 		state := p.State
@@ -90,9 +91,20 @@ func (t *target) popTable(all []api.POPInfo) error {
 			path.text = strings.TrimSpace(path.text + " (NAT)")
 		}
 		rows[i] = []cell{{text: p.Node}, {text: p.Region}, {text: state, paint: popColours[p.State]}, {text: fmt.Sprint(p.Connections)},
-			{text: fmt.Sprint(cmp.Or(p.LastMinute, uint64(math.Round(60*p.Rate))))}, {text: p.Version}, path}
+			{text: fmt.Sprint(cmp.Or(p.LastMinute, uint64(math.Round(60*p.Rate))))}, waitingCell(p.Waiting), {text: p.Version}, path}
 	}
 	return t.cli.printTable(columns, rows)
+}
+
+// waitingCell shows the waiting requests of a POP, if it reports them.
+func waitingCell(count *int64) (c cell) {
+	if count == nil {
+		return c
+	}
+	if c.text = formatCount(*count); *count > 0 {
+		c.paint = yellow
+	}
+	return c
 }
 
 // pathCell shows a round trip in milliseconds and the third POP of a detour. Both may be missing.

@@ -18,7 +18,7 @@ const staleAfter = 3 * time.Second
 
 // popTable returns the POPs as a table.
 func popTable(l api.Load) ([]column, [][]cell) {
-	columns := []column{{name: "pop"}, {name: "region"}, {name: "state"}, {"rtt", true}, {"report-age", true}, {"connections", true}, {"new/s", true}}
+	columns := []column{{name: "pop"}, {name: "region"}, {name: "state"}, {"rtt", true}, {"report-age", true}, {"connections", true}, {"new/s", true}, {"waiting", true}}
 	rows := make([][]cell, len(l.POPs))
 	for i, p := range l.POPs {
 		row := []cell{{text: p.Node}, {text: p.Region}, popState(p), {text: formatMilliseconds(p.RTT)}, {text: formatMilliseconds(p.Lag)}}
@@ -27,7 +27,7 @@ func popTable(l api.Load) ([]column, [][]cell) {
 		} else {
 			row = append(row, cell{}, cell{})
 		}
-		rows[i] = row
+		rows[i] = append(row, waitingCell(p.Waiting))
 	}
 	return columns, rows
 }

@@ -124,6 +124,7 @@ function showPOPs () {
     { name: 'State', cell: p => state(p.state + (p.until ? ' until ' + dateTime(p.until) : ''), p.state === 'ready') },
     { name: 'Connections', number: true, cell: p => p.connections },
     { name: 'New per minute', number: true, cell: p => count(p.last_minute || Math.round(p.rate * 60)) },
+    { name: 'Waiting', number: true, cell: p => p.waiting === null ? '' : count(p.waiting) },
     { name: 'Last report', number: true, cell: p => p.node === last.status.node ? 'this POP' : p.lag_ms === null ? 'none' : (p.lag_ms / 1000).toFixed(1) + ' s ago' },
     { name: 'Round trip', number: true, cell: path },
     { name: 'Version', cell: p => p.version }

@@ -109,6 +109,19 @@ func TestReportsCarryFailuresAndNothingIfIdle(t *testing.T) {
 	}
 }
 
+func TestGuestsWaitAtTheirPOPAndCountOnceInTheMesh(t *testing.T) {
+	receiver := newRouter()
+	m := New("us", nil, receiver, zerolog.Nop())
+	send(report{queues: queuesOf(map[string]proxy.RequestStats{"jobs": {Waiting: 2, AwaitingHomes: 3}, "web": {Waiting: 1}})}, "eu", 1, newRouter(), receiver)
+	send(report{queues: queuesOf(map[string]proxy.RequestStats{"jobs": {Waiting: 3}})}, "ap", 1, newRouter(), receiver)
+	if got := m.QueuedAtPeers("jobs", time.Now()); got != 5 {
+		t.Errorf("%d jobs are queued, want 5", got)
+	}
+	if got := m.reports(time.Now())["eu"].queues.length(); got != 6 {
+		t.Errorf("%d requests of eu wait, want 6", got)
+	}
+}
+
 func TestWarningLastsWhileClientsStillWait(t *testing.T) {
 	before := map[string]Failure{"db": {Reason: "stuck", Failed: 3}}
 	for want, s := range map[int][]outcome.Sample{1: {{Waiting: 3}}, 0: {{}, {Waiting: 3, Counts: outcome.Counts{outcome.Served: 1}}}} {

@@ -40,6 +40,7 @@ func extent(mostFail bool) string {
 type report struct {
 	lastSeconds, lastMinute uint64             // new clients in the two windows
 	failing                 map[string]Failure // by app; without POP and App
+	queues                  queues
 }
 
 // The topics and formats of notes. Later versions may append to the texts.
@@ -61,11 +62,12 @@ func (r report) setNotes(router *route.Router) {
 	}
 	router.SetNotes(clientsTopic, clients)
 	router.SetNotes(failingTopic, failing)
+	router.SetNotes(queueTopic, r.queues.notes())
 }
 
 // parseReport returns the report in the notes of a peer. It ignores invalid notes.
 func parseReport(peer route.Reported) report {
-	r := report{failing: map[string]Failure{}}
+	r := report{failing: map[string]Failure{}, queues: parseQueues(peer.Notes(queueTopic))}
 	for _, n := range peer.Notes(clientsTopic) {
 		_, _ = fmt.Sscanf(n.Text, clientsFormat, &r.lastSeconds, &r.lastMinute) // invalid numbers stay 0
 	}

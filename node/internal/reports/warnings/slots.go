@@ -38,8 +38,12 @@ func queueWarning(v *view, app string) api.Warning {
 			"if that has %d workers, it needs --hard %d; if its limit already covers the round trip, add workers or a backend"
 		return api.Warning{App: app, Text: fmt.Sprintf(text, app, v.Self, st.Far.Travel.Milliseconds(), st.Far.Backend, st.Far.Limit, limit)}
 	}
-	const text = "%s: requests wait for a slot at a full backend, %d of them now at POP %s; add a backend, or more workers and a higher --hard"
-	return api.Warning{App: app, Text: fmt.Sprintf(text, app, st.Waiting, v.Self)}
+	const text = "%s: requests wait for a slot at a full backend, %d of them now at POP %s%s; add a backend, or more workers and a higher --hard"
+	inMesh := ""
+	if atPeers := v.Outcomes.QueuedAtPeers(app, v.now); atPeers > 0 {
+		inMesh = fmt.Sprintf(" and %d in the whole mesh", st.Waiting+atPeers)
+	}
+	return api.Warning{App: app, Text: fmt.Sprintf(text, app, st.Waiting, v.Self, inMesh)}
 }
 
 func overloadedApps(v *view) (all []api.Warning) {

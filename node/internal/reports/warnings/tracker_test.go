@@ -62,6 +62,7 @@ func (p *fakePOP) LastHeard(string) (time.Time, bool)          { return time.Tim
 func (p *fakePOP) Unreached() []mesh.Fault                     { return p.unreached }
 func (p *fakePOP) State() frontdoor.State                      { return p.state }
 func (p *fakePOP) NotReady() []string                          { return []string{"the disk is full"} }
+func (p *fakePOP) QueuedAtPeers(string, time.Time) int64       { return 0 }
 func (p *fakePOP) Failing(time.Time) []outcomes.Failure        { return p.failing }
 func (p *fakePOP) Findings() outcomes.Findings                 { return p.findings }
 func (p *fakePOP) HadClients(string) bool                      { return p.hadClients }
