@@ -65,10 +65,17 @@ func parseParameters(r *http.Request, allowed ...string) (url.Values, error) {
 	}
 	for _, name := range slices.Sorted(maps.Keys(query)) {
 		if !slices.Contains(allowed, name) {
-			return nil, &mesh.FieldError{Field: name, Message: "unknown parameter in the URL; allowed parameters: " + cmp.Or(strings.Join(allowed, ", "), "none")}
+			return nil, &mesh.FieldError{Field: name, Message: unknownParameter + "; allowed parameters: " + cmp.Or(strings.Join(allowed, ", "), "none")}
 		}
 	}
 	return query, nil
+}
+
+const unknownParameter = "unknown parameter in the URL"
+
+// isUnknownParameter reports whether parseParameters has returned the error, perhaps at an older POP.
+func isUnknownParameter(fe *mesh.FieldError) bool {
+	return strings.Contains(fe.Message, unknownParameter)
 }
 
 func (s *Server) getBackend(w http.ResponseWriter, r *http.Request) {
@@ -143,7 +150,7 @@ func (s *Server) deleteOperatorsBackend(w http.ResponseWriter, r *http.Request, 
 }
 
 func (s *Server) explain(w http.ResponseWriter, r *http.Request) {
-	query, err := parseParameters(r, "client", "app", "url", "key_hash")
+	query, err := parseParameters(r, "client", "app", "url", "key_hash", "method", "header")
 	if err != nil {
 		s.respond(w, 0, nil, err)
 		return
@@ -153,16 +160,16 @@ func (s *Server) explain(w http.ResponseWriter, r *http.Request) {
 		writeError(w, http.StatusBadRequest, "client", fmt.Sprintf("%q is not an IP address", query.Get("client")))
 		return
 	}
-	hash, err := parseKeyHash(query)
+	details, err := parseRequestDetails(query)
 	if err != nil {
 		s.respond(w, 0, nil, err)
 		return
 	}
 	var e route.Explanation
 	if query.Has("url") {
-		e, err = explainURL(r.Context(), s.pop, client, query.Get("url"), hash)
+		e, err = explainURL(r.Context(), s.pop, client, query.Get("url"), details)
 	} else {
-		e, err = explainApp(r.Context(), s.pop, client, query.Get("app"), hash)
+		e, err = explainApp(r.Context(), s.pop, client, query.Get("app"), details)
 	}
 	e.Text = e.Sentence()
 	s.respond(w, http.StatusOK, e, err)

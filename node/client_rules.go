@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"net/netip"
 	"slices"
@@ -35,12 +36,12 @@ func (n *Node) DeleteClientRule(ctx context.Context, id string) error {
 // Explain implements api.POP. It also reports whether this POP refuses the client and, with a public zone, to which
 // POPs DNS sends the client.
 func (n *Node) Explain(ctx context.Context, client netip.Addr, app string) (route.Explanation, error) {
-	return n.ExplainKey(ctx, client, app, 0)
+	return n.ExplainRequest(ctx, client, app, api.RequestDetails{})
 }
 
-// ExplainKey is Explain for a request whose affinity key has this hash, or 0 for none.
-func (n *Node) ExplainKey(ctx context.Context, client netip.Addr, app string, hash uint64) (route.Explanation, error) {
-	e, err := n.popAdmin.ExplainKey(ctx, client, app, hash)
+// ExplainRequest is Explain for a request with details.
+func (n *Node) ExplainRequest(ctx context.Context, client netip.Addr, app string, r api.RequestDetails) (route.Explanation, error) {
+	e, err := n.popAdmin.ExplainRequest(ctx, client, app, r)
 	paths := n.paths()
 	for i := range e.Candidates {
 		c := &e.Candidates[i]
@@ -51,12 +52,26 @@ func (n *Node) ExplainKey(ctx context.Context, client netip.Addr, app string, ha
 		client = client.Unmap()
 		e.POPs = n.dnsServer.Choose(e.App, client)
 	}
-	if err == nil && n.server.Denies(client) {
-		e.Chosen, e.Reason = "", route.ReasonDenied
-	} else if rule := n.clientRules.Find(client, e.App); err == nil && rule != nil {
-		if e.Rule = clientrules.Text(rule); !rule.Allow {
-			e.Chosen, e.Reason = "", route.ReasonDenied
-		}
+	if err == nil {
+		n.explainClientRules(&e, client)
 	}
 	return e, err
+}
+
+// explainClientRules adds the client rule of the service, or that of the app of a rule of --match if it refuses the client.
+func (n *Node) explainClientRules(e *route.Explanation, client netip.Addr) {
+	if n.server.Denies(client) {
+		e.Chosen, e.Reason = "", route.ReasonDenied
+		return
+	}
+	rule := n.clientRules.Find(client, e.App)
+	if passesService := rule == nil || rule.Allow; passesService && e.MatchedApp != "" {
+		rule = cmp.Or(n.clientRules.Find(client, e.MatchedApp), rule)
+	}
+	if rule == nil {
+		return
+	}
+	if e.Rule = clientrules.Text(rule); !rule.Allow {
+		e.Chosen, e.Reason, e.Answer = "", route.ReasonDenied, ""
+	}
 }

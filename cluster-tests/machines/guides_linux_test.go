@@ -48,7 +48,7 @@ var guides = map[string]guide{
 	"../README.md":         {joins: true, fresh: true, section: readmeSection, prepare: (*guideStage).exposeInTerminal, check: (*guideStage).checkReadme},
 	"guides/first-mesh.md": {joins: true},
 	"guides/web-app.md":    {joins: true, fresh: true, image: needs.WebMachineImage, prepare: (*guideStage).installDjango, check: (*guideStage).logInToDjango},
-	"guides/deploy.md":     {meshFrom: "On several machines", prepare: (*guideStage).startNextVersions},
+	"guides/deploy.md":     {meshFrom: "On several machines", prepare: (*guideStage).startNextVersions, check: (*guideStage).tryCanaryInBrowser},
 	"guides/operate.md":    {meshFrom: "Take a machine out for an hour"},
 	"guides/upgrade.md":    {meshFrom: "On several machines"},
 	"guides/nat.md":        {mesh: true},

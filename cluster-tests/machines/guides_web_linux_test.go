@@ -53,6 +53,20 @@ func (s *guideStage) logInToDjango() {
 	}
 }
 
+// tryCanaryInBrowser begins another canary as the guide to deploys does, and reaches it through each POP by the guide's cookie.
+func (s *guideStage) tryCanaryInBrowser() {
+	const page, reachesCanary = "guides/deploy.md", "document.readyState + ' ' + document.body.innerText.includes('Port: 3002')"
+	s.run(harness.ReadSteps(s.t, page, "Try a new version yourself"))
+	for _, name := range []string{"eu", "us"} {
+		s.t.Run(name, func(t *testing.T) {
+			b := s.browse(t, s.machines[name], "https://example.com/")
+			b.WaitFor("document.body.innerText.includes('Port: ') + ' ' + "+reachesCanary, "true complete false")
+			b.Eval(harness.ReadBlock(t, page, "js") + "; location.reload()")
+			b.WaitFor(reachesCanary, "complete true")
+		})
+	}
+}
+
 // browse opens a page in Chromium, which reaches only one machine and trusts its certificate for example.com.
 func (s *guideStage) browse(t *testing.T, m *machine, url string) *harness.Browser {
 	conn, err := tls.Dial("tcp", m.addr+":443", &tls.Config{ServerName: "example.com", RootCAs: s.roots})

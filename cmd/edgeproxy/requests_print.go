@@ -67,6 +67,7 @@ func requestCells(r requests.Request, timeLayout string) []cell {
 	}
 	request := cell{text: r.Method + " " + r.Path}
 	request.text += around(" (waited "+r.AtHome.String()+" at ", r.Home, ")")
+	request.text += around(" (", r.Match, ")")
 	if r.WasRescued() {
 		request.text, request.paint = request.text+" (rescued)", yellow
 	}
@@ -222,7 +223,7 @@ func describeRequestRoute(r requests.Request) string {
 	if r.App == "" {
 		return "no site serves this request"
 	}
-	return "site " + cmp.Or(r.Site, r.App) + around(", route ", r.Route, "") + ", app " + r.App
+	return "site " + cmp.Or(r.Site, r.App) + around(", route ", r.Route, "") + ", app " + r.App + around(", rule '", r.Match, "'")
 }
 
 // around returns text between before and after, or "" if text is empty.

@@ -181,6 +181,9 @@ func (s *shownSite) targetText(t shownTarget) string {
 			text += fact("  maintenance", maintenanceText(s.services[m.App]))
 		}
 	}
+	for _, r := range ways.ActiveRules(t.way.Target) {
+		text += fact("  match", r.Text)
+	}
 	for _, app := range t.way.Apps {
 		if app.IsFallback {
 			text += fact("  fallback", app.Name)

@@ -60,10 +60,11 @@ func appendFields(b []byte, r *Request) []byte {
 		b = binary.AppendUvarint(appendText(appendText(b, try.Backend, maxName), try.Cause, maxText), uint64(try.Took.micros()))
 	}
 	b = appendText(b, r.User, maxText)
-	if r.Home == "" { // most requests have none, and a reader takes missing fields for zero
+	if r.Home == "" && r.Match == "" { // most requests have neither, and a reader takes missing fields for zero
 		return b
 	}
-	return binary.AppendUvarint(appendText(b, r.Home, maxName), uint64(r.AtHome.micros()))
+	b = binary.AppendUvarint(appendText(b, r.Home, maxName), uint64(r.AtHome.micros()))
+	return appendText(b, r.Match, maxName)
 }
 
 // names returns the short texts in the order of a record.
@@ -91,7 +92,7 @@ func (rec record) decode(r *Request) {
 	for range givenUp {
 		r.GivenUp = append(r.GivenUp, Try{Backend: f.text(), Cause: Escape(f.text()), Took: f.millis()})
 	}
-	r.User, r.Home, r.AtHome = f.text(), f.text(), f.millis()
+	r.User, r.Home, r.AtHome, r.Match = f.text(), f.text(), f.millis(), f.text()
 }
 
 // fieldReader reads the fields of a record. After their end it returns zero values.

@@ -28,6 +28,7 @@ type Request struct {
 	Site    string `json:"site,omitempty"`    // the service of the host, if a route has named another app
 	Route   string `json:"route,omitempty"`   // the longest path of the routes that match
 	App     string `json:"app,omitempty"`     // empty if no site has served the host
+	Match   string `json:"match,omitempty"`   // the rule of --match that the request has met
 	Cache   string `json:"cache,omitempty"`   // the start of the POP's Cache-Status
 	Backend string `json:"backend,omitempty"` // the last one that was tried
 	Via     string `json:"via,omitempty"`     // the POP through which Backend was reached

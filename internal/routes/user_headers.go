@@ -52,3 +52,9 @@ func (r *rule) userHeaders() (list []Header) {
 func (d *Decision) ReplacesHeader(name string) bool {
 	return slices.ContainsFunc(d.RequestHeaders, func(h Header) bool { return h.Name == name })
 }
+
+// ReplacesHeader reports whether a route sets or removes a request header on some path.
+func (l List) ReplacesHeader(name string) bool {
+	hasName := func(header string) bool { return strings.EqualFold(nameIn(header), name) }
+	return slices.ContainsFunc(l, func(r Route) bool { return slices.ContainsFunc(r.Settings["request_header"], hasName) })
+}

@@ -16,6 +16,11 @@ type UserHeaders struct {
 	UnlessInner []string
 }
 
+// Has reports whether one of the lists has the name.
+func (u UserHeaders) Has(name string) bool {
+	return slices.Contains(u.Always, name) || slices.Contains(u.UnlessInner, name)
+}
+
 // UserHeadersOf returns the headers of all sites that lead to one of the apps. For a way, pass the ServingApps of its
 // target, because headers are removed before a backend is chosen.
 func UserHeadersOf(snap *mesh.Snapshot, apps ...string) UserHeaders {

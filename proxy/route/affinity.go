@@ -92,7 +92,12 @@ func (a *Affinity) Keys() *affinitykey.Table { return a.keys }
 // appTTLs implements affinitykey.TTLs.
 type appTTLs struct{ affinity *Affinity }
 
-func (t appTTLs) TTLOf(app string) time.Duration { return time.Duration(t.affinity.ttlOf(app)) }
+func (t appTTLs) TTLOf(app string) time.Duration {
+	if app == unboundService {
+		return 0
+	}
+	return time.Duration(t.affinity.ttlOf(app))
+}
 
 // SetTTL changes how long bindings last, including existing ones.
 func (a *Affinity) SetTTL(ttl time.Duration) { a.ttl.Store(int64(ttl)) }

@@ -42,6 +42,9 @@ func keyedByAddress(snap *mesh.Snapshot) (services map[string]bool) {
 
 // keyOf returns the affinity key of a client. Its hash is 0 if the client has none.
 func (t *Table) keyOf(q *Query) affinitykey.Key {
+	if q.Key == 0 && q.matched.hashesAddress {
+		return affinitykey.Key{Service: unboundService, Hash: affinitykey.HashAddress(KeyOf("", q.Client).Client)}
+	}
 	if q.Key == 0 && t.byAddress != nil && t.byAddress[q.App] {
 		return affinitykey.Key{Service: q.App, Hash: affinitykey.HashAddress(KeyOf("", q.Client).Client)}
 	}
@@ -101,7 +104,7 @@ func (r *Router) pickByKey(k *keySearch, mayWait bool) Choice {
 		}
 		s := k.s
 		c := r.reserveOrAwait(t, q, target, reason, &s)
-		isPatient := !q.IsTCP && (r.keys.Keeps(q.App) || mayWait)
+		isPatient := !q.IsTCP && (r.keys.Keeps(k.key.Service) || mayWait)
 		if c.Backend != nil || c.Lacks != "" || isPatient {
 			return k.settle(c)
 		}
@@ -184,7 +187,7 @@ func (r *Router) mayMove(k *keySearch, backend string) bool {
 // isFallback reports whether a backend belongs to the service's fallback. A bound key never moves there, because the
 // other POPs would leave it at once for a backend that lacks the key's session.
 func (k *keySearch) isFallback(backend string) bool {
-	sp, to := k.table.splits[k.key.Service], k.table.target(backend)
+	sp, to := k.table.splitFor(&k.asked), k.table.target(backend)
 	return sp != nil && (to == nil || !sp.hasShare(to.Backend.App))
 }
 
@@ -206,7 +209,7 @@ func (k *keySearch) boundTarget() *Target {
 		return nil
 	}
 	target := k.table.target(k.bound)
-	if target == nil || target.Backend.App != k.query.App && !k.table.splits[k.key.Service].hasShare(target.Backend.App) {
+	if target == nil || target.Backend.App != k.query.App && !k.table.splitFor(&k.asked).hasShare(target.Backend.App) {
 		return nil
 	}
 	k.s.trustDownBefore = trustAlways // another app goes before panic mode
@@ -335,7 +338,7 @@ func (r *Router) boundApp(t *Table, q Query, now time.Time) string {
 // UsualApp is ShareOf for a client that may have an affinity key.
 func (r *Router) UsualApp(q Query, now time.Time) string {
 	t := r.table.Load()
-	sp := t.splits[q.App]
+	sp := q.matched.narrowed(t.splits[q.App])
 	if sp == nil {
 		return q.App
 	}
@@ -361,7 +364,7 @@ func (k *keySearch) explainKey(e *Explanation) {
 
 // AssignKey binds a key that a backend has given to its client, unless the key has a backend that works.
 func (r *Router) AssignKey(q Query, hash uint64, backend string, now time.Time) {
-	q.Key = hash
+	q.Key = q.matched.ownKey(hash)
 	if k := r.findKey(q, now); k != nil && (k.bound == "" || r.mayMove(k, backend)) {
 		r.keys.Assign(k.key, k.bound, backend, now)
 	}

@@ -72,6 +72,9 @@ func (e *Explanation) decision() string {
 	case ReasonKey:
 		return fmt.Sprintf("%s goes to %s: its key is bound to this backend.", from, chosen)
 	case ReasonHash:
+		if e.Match != "" {
+			return fmt.Sprintf("%s goes to %s: a hash of its key or address chooses.", from, chosen)
+		}
 		return fmt.Sprintf("%s goes to %s: its key is not bound, so the key's hash chooses.", from, chosen)
 	case ReasonAffinity:
 		return fmt.Sprintf("%s goes to %s: the client used this backend before (affinity).", from, chosen)

@@ -81,6 +81,7 @@ function story (r) {
     ['Route', r.app ? `site ${r.site || r.app}${r.route ? ', route ' + r.route : ''}, app ${r.app}` : 'no site serves this request'], ['Cache', r.cache],
     ...givenUp.map(t => ['Backend', `${t.backend}, given up after ${duration(t.took_ms)}: ${t.cause}`]),
     ['Backend', answered && r.backend + (r.via ? ' through POP ' + r.via : '')],
+    ['Rule', r.match],
     ['Home', r.home && `POP ${r.home}, where it waited ${duration(r.wait_home_ms || 0)} for a slot`],
     ['Status', statusOf(r)], ['Cause', r.cause],
     ['Took', duration(r.took_ms) + (r.stream_ms ? ', then a stream for ' + duration(r.stream_ms) : '')],

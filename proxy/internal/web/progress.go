@@ -59,8 +59,8 @@ func (x *outbound) checkWaitLocked(now time.Time) {
 		p.length = min(p.length, now.Sub(p.since))
 	}
 	p.longest = max(p.longest, p.length)
-	p.overdue = p.overdue || x.site.outcomes.Waits(x.wait(p.length))
-	if !begun && x.site.outcomes.IsLate(x.wait(p.length)) {
+	p.overdue = p.overdue || x.outcomes().Waits(x.wait(p.length))
+	if !begun && x.outcomes().IsLate(x.wait(p.length)) {
 		x.doubt(true)
 	}
 	if !begun {
@@ -76,7 +76,7 @@ func (x *outbound) blame(err error) *failure.Error {
 	if !x.body.broken.Load() && !errors.Is(err, errBodyGone) {
 		w := x.wait(0)
 		w.Backend = slot.Streak()
-		x.site.outcomes.AddBreak(w)
+		x.outcomes().AddBreak(w)
 		x.doubt(false)
 	}
 	if slot.SpeaksTLS() || strings.Contains(err.Error(), `"\x15\x03`) { // a TLS alert, as http1.Reader.peekHead quotes it

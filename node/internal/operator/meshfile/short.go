@@ -89,7 +89,13 @@ func (c *setting) flagValue(value any) *yaml.Node {
 			return scalar(duration.FromUnits(v, c.Field.Unit))
 		}
 	case string:
-		if items := strings.Split(v, ","); c.Field.List && len(items) > 1 && !strings.Contains(v, " ") {
+		switch items := strings.Split(v, ","); {
+		case !c.Field.List || len(items) == 1:
+		case c.Name == "match":
+			list := flowList(items)
+			list.Style = 0 // a line for each rule
+			return list
+		case !strings.Contains(v, " "):
 			return flowList(items)
 		}
 	}

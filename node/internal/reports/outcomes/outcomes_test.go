@@ -217,7 +217,7 @@ func TestOutageOfASiteDoublesNoOtherFailure(t *testing.T) {
 	o := outcome.Outage{Place: outcome.Place{Name: "/api"}, Symptom: outcome.Symptom{Outcome: outcome.ServerError, App: "api"}}
 	sites := map[string]outcome.Verdict{"web": {Outages: []outcome.Outage{o, {Place: outcome.Place{Name: "/api/v1"}}, {}}}}
 	for app, failing := range map[string]map[string]Failure{"web": {}, "api": {"api": {Reason: "http_error"}}} {
-		if (report{failing: failing}).addOutages(sites, time.Now()); len(failing) != 1 || failing[app].Where != "/api" {
+		if (report{failing: failing}).addOutages(sites, new(mesh.Snapshot), time.Now()); len(failing) != 1 || failing[app].Where != "/api" {
 			t.Errorf("want only %s, got %+v", app, failing)
 		}
 	}

@@ -109,7 +109,8 @@ func PolicyMistakes(snap *mesh.Snapshot, service string) (all []PolicyMistake) {
 	}
 	for _, a := range ways.To(snap, &s, "").Apps {
 		switch app := a.Name; {
-		case app == service || a.Parts == 0 && !a.IsFallback:
+		case app == service || a.Parts == 0 && !a.IsFallback && !s.Match.Names(app):
+		case a.Cause != "" && a.Parts == 0 && !a.IsFallback: // BrokenRules has it
 		case a.Cause != "":
 			add("", "app %s gets no clients from this service: %s", app, a.Block)
 		case !slices.ContainsFunc(snap.Backends, func(b mesh.Backend) bool { return b.App == app && !b.Deleted }):

@@ -6,6 +6,8 @@ import (
 	"net/netip"
 	"strings"
 	"testing"
+
+	"github.com/edgeproxy/edgeproxy/internal/affinitykey"
 )
 
 func TestExplainKeySendsOnlyTheHashAndRecognisesAnOlderPOP(t *testing.T) {
@@ -15,7 +17,7 @@ func TestExplainKeySendsOnlyTheHashAndRecognisesAnOlderPOP(t *testing.T) {
 		writeError(w, http.StatusBadRequest, "key_hash", "unknown parameter in the URL")
 	}))
 	defer older.Close()
-	_, err := ExplainKey(t.Context(), dialTest(t, older.URL, ""), netip.IPv4Unspecified(), "chat", "", "abc")
+	_, err := ExplainRequest(t.Context(), dialTest(t, older.URL, ""), netip.IPv4Unspecified(), "chat", "", RequestDetails{KeyHash: affinitykey.Hash("abc")})
 	if err == nil || !strings.Contains(err.Error(), "upgrade it") {
 		t.Errorf("the error is %v", err)
 	}

@@ -1,0 +1,76 @@
+package route
+
+import (
+	"cmp"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/ways"
+	"github.com/edgeproxy/edgeproxy/mesh"
+)
+
+// A rule of the option match can choose the app of a request (package match). The request then gets that app or the
+// fallback, and no other: a test must never pass against the old version.
+
+// matched is the part of a Query that a rule has decided. It is zero for all other clients.
+type matched struct {
+	app           string
+	isDiverted    bool // see Query.IsDiverted
+	hashesAddress bool // its address chooses its backend, without a binding
+}
+
+// unboundService is the service of the keys of such addresses. It has no TTL, so nothing is stored or shared.
+const unboundService = "\x00"
+
+// matchedSplits returns the splits of the apps that the rules of a service name, or nil.
+func matchedSplits(snap *mesh.Snapshot, way ways.Way) (splits map[string]*split) {
+	for _, r := range ways.ActiveRules(way.Target) {
+		if splits == nil {
+			splits = map[string]*split{}
+		}
+		if splits[r.App] == nil {
+			splits[r.App] = splitOf(ways.Matched(snap, way, r.App))
+		}
+	}
+	return splits
+}
+
+// Match returns the query of a request that a rule sends to an app. token is its affinity cookie or "", and byCookie
+// tells whether the service has that option.
+func (r *Router) Match(q Query, app, token string, byCookie bool, now time.Time) Query {
+	usual := cmp.Or(r.AppOfToken(q, token, now), r.UsualApp(q, now))
+	q.matched = matched{app: app, isDiverted: app != usual}
+	q.matched.hashesAddress = q.matched.isDiverted && (byCookie || r.keys.Keeps(q.App))
+	q.Key = q.matched.ownKey(q.Key)
+	return q
+}
+
+// IsDiverted reports whether a rule sends the request to another app than its client usually gets. It then neither
+// reads nor changes the binding of its address, cookie or key. Otherwise one tester would move a whole office.
+func (q Query) IsDiverted() bool { return q.matched.isDiverted }
+
+// Unmatched returns the query without the decision of a rule, and without its key.
+func (q Query) Unmatched() Query {
+	q.matched, q.Key = matched{}, 0
+	return q
+}
+
+// ownKey returns the key under which a request's affinity key is bound. So the testers of a room meet at the canary.
+func (m matched) ownKey(hash uint64) uint64 {
+	if hash == 0 || !m.isDiverted {
+		return hash
+	}
+	return mix(hash^fingerprint(m.app)) | 1 // never 0
+}
+
+// admitsCookie reports whether the request may follow its affinity cookie to a backend.
+func (m matched) admitsCookie(b *mesh.Backend) bool {
+	return m.app == "" || !m.isDiverted && m.app == b.App
+}
+
+// narrowed returns the split for the request. If its rule has just lost its effect, that is sp, which may be nil.
+func (m matched) narrowed(sp *split) *split {
+	if m.app == "" || sp == nil {
+		return sp
+	}
+	return cmp.Or(sp.matched[m.app], sp)
+}
