@@ -121,12 +121,28 @@ func (p *pop) queueJobs(ctx context.Context, count int) (all []<-chan search.Ste
 	return all
 }
 
-func TestOldestOfManyJobsSoonFindsAPlaceThatIsFreedElsewhere(t *testing.T) {
+func TestAllJobsSoonFindANewBackend(t *testing.T) {
 	withPOP(t, func(t *testing.T, p *pop) {
 		jobs := p.queueJobs(t.Context(), 100)
+		unlimited := []any{"d", "web", "eu", "192.0.2.1", int64(80), nil, nil, nil, nil, nil}
+		p.router.Update(mesh.NewSnapshot(mesh.POP{Node: "eu-1", Region: "eu"}, mesh.Rows{Backends: [][]any{unlimited}}, nil), time.Now())
+		time.Sleep(100 * time.Millisecond)
+		for i, job := range jobs {
+			want(t, fmt.Sprint("job ", i), job, "d")
+		}
+	})
+}
+
+func TestJobThatIsLeftAloneSoonFindsAPlace(t *testing.T) {
+	withPOP(t, func(t *testing.T, p *pop) {
+		others, leave := context.WithCancel(t.Context())
+		p.queueJobs(others, 100)
+		last := p.queueJobs(t.Context(), 1)[0]
+		leave()
+		synctest.Wait()
 		p.a.Slot.Release(0)
-		time.Sleep(200 * time.Millisecond)
-		want(t, "the oldest", jobs[0], "a")
+		time.Sleep(100 * time.Millisecond)
+		want(t, "the last job", last, "a")
 	})
 }
 
