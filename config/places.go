@@ -97,7 +97,7 @@ func checkDialable(addr netip.Addr) error {
 }
 
 // joinTokenSeed replaces a join token in the setting join. The token has the cluster key, and seeds appear in
-// logs and warnings. Neither name resolves.
+// logs and warnings. Like a token, this name does not resolve.
 const joinTokenSeed = "a-join-token-is-not-an-address.invalid."
 
 // parseSeeds parses a list of hosts, with or without a port. Their names are looked up when they are dialed, not here.
