@@ -10,6 +10,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/internal/match"
 	"github.com/edgeproxy/edgeproxy/internal/outcome"
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/proxy/access"
 )
 
 var asTester = []string{"X-Canary", "1"}
@@ -84,6 +85,34 @@ func TestAMatchedRequestGetsOnlyItsAppOrTheFallback(t *testing.T) {
 	service.Fallback = "web"
 	r.setServices(nil, service)
 	b.get(t, "/", asTester...).expect(t, 200, "web-1")
+}
+
+func TestAnAppThatOnlyRulesReachStandsInForNoOther(t *testing.T) {
+	_, b := startWithRules(t, append(namedBackends(t, "next-1"), deadBackend(t, "web-1")), withCanary(t, site("web")))
+	b.get(t, "/").expect(t, 503, "")
+	b.get(t, "/", asTester...).expect(t, 200, "next-1")
+}
+
+func TestATestersSessionOutlastsAHigherShare(t *testing.T) {
+	service := withCanary(t, site("web"))
+	service.AffinityKey = "query:room"
+	r, b := startWithRules(t, namedBackends(t, "web-1", "next-1", "next-2", "next-3"), service)
+	var before []string
+	for i := range 12 {
+		before = append(before, b.get(t, fmt.Sprint("/?room=", i), asTester...).text)
+	}
+	service.SendTo = mesh.Shares{{App: "web"}, {App: "next", Parts: mesh.AllParts}}
+	r.setServices(nil, service)
+	for i, backend := range before {
+		b.get(t, fmt.Sprint("/?room=", i), asTester...).expect(t, 200, backend)
+	}
+}
+
+func TestClientRulesOfTheChosenAppApply(t *testing.T) {
+	r, b := startWithRules(t, namedBackends(t, "web-1", "next-1"), withCanary(t, site("web")))
+	r.server.SetAccess(access.New([]mesh.ClientRule{{ID: "all", App: "next"}}, time.Now()))
+	b.get(t, "/", asTester...).expect(t, 403, "")
+	b.get(t, "/").expect(t, 200, "web-1")
 }
 
 func TestMaintenanceOfTheChosenAppApplies(t *testing.T) {

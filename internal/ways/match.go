@@ -18,6 +18,11 @@ func ActiveRules(s *mesh.Service) match.Rules {
 	})
 }
 
+// OnlyByRule reports whether an app gets no other clients of a service than those that meet a rule.
+func OnlyByRule(s *mesh.Service, app string) bool {
+	return s.Match.Names(app) && s.Fallback != app && slices.Contains(s.SendTo, mesh.Share{App: app})
+}
+
 // Matched returns the way of the requests that a rule sends to an app of w. It has that app, and then only the fallback.
 // If the app is blocked, so is the whole way.
 func Matched(snap *mesh.Snapshot, w Way, name string) Way {
@@ -25,7 +30,7 @@ func Matched(snap *mesh.Snapshot, w Way, name string) Way {
 	if opensNothing := name == w.Target.App || app.Parts == mesh.AllParts; app.Cause == "" && !opensNothing {
 		app.Block = skippedRestriction(snap, w.Target, name)
 	}
-	app.Parts = mesh.AllParts
+	app.Parts, app.OnlyByRule = mesh.AllParts, false
 	w.Apps = []App{app}
 	if fallback := w.Target.Fallback; fallback != "" && fallback != name && app.Cause == "" {
 		w.Apps = append(w.Apps, App{Name: fallback, IsFallback: true, Block: w.blockOf(snap, fallback)})
@@ -61,7 +66,11 @@ func (w Way) overlaps(r routes.Route) bool {
 // guardsAllOf reports whether each request to the service via passes the route r of a site.
 func guardsAllOf(snap *mesh.Snapshot, via, site *mesh.Service, r routes.Route) bool {
 	hasOneEntrance := slices.Equal(snap.Sites[via.App], []string{site.App}) && (via.App == site.App || len(via.Listen) == 0)
-	return hasOneEntrance && r.Place == routes.Place{Path: "/"} && !slices.ContainsFunc(site.Routes, routes.Route.Opens)
+	weakens := func(other routes.Route) bool {
+		mayReplaceLogin := other.Place != r.Place && other.Sets(routes.LogsIn) && r.Has(routes.LogsIn)
+		return mayReplaceLogin || other.Opens()
+	}
+	return hasOneEntrance && r.Place == routes.Place{Path: "/"} && !slices.ContainsFunc(site.Routes, weakens)
 }
 
 // IsInMaintenanceFor reports whether the maintenance of an app keeps a client away that a rule sends there.

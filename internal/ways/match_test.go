@@ -22,6 +22,7 @@ func TestARuleLeadsAroundNoRestriction(t *testing.T) {
 		"on another host":             {shop: "a.example/ to=next\nb.example/" + office, want: open},
 		"the whole site's":            {shop: "/" + office + "\n/beta to=next", want: open},
 		"the same with an exception":  {shop: "/ forward_auth=sso/\n/beta to=next\n/public forward_auth=off", want: blocked},
+		"the same with another login": {shop: "/ forward_auth=sso/\n/beta to=next\n/buy forward_auth=customers/", want: blocked},
 		"the same with a second site": {shop: "/" + office + "\n/beta to=next", other: "/ to=shop", want: blocked},
 		"the app's own site":          {next: "/" + office, want: blocked},
 		"the route of another site":   {other: "/x to=next" + office, want: blocked},

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/internal/affinitykey"
 	"github.com/edgeproxy/edgeproxy/internal/ways"
 	"github.com/edgeproxy/edgeproxy/mesh"
 )
@@ -38,10 +39,26 @@ func matchedSplits(snap *mesh.Snapshot, way ways.Way) (splits map[string]*split)
 // tells whether the service has that option.
 func (r *Router) Match(q Query, app, token string, byCookie bool, now time.Time) Query {
 	usual := cmp.Or(r.AppOfToken(q, token, now), r.UsualApp(q, now))
-	q.matched = matched{app: app, isDiverted: app != usual}
+	q.matched = matched{app: app, isDiverted: true}
+	ownKey := affinitykey.Key{Service: q.App, Hash: q.matched.ownKey(q.Key)}
+	hasOwnBinding := q.Key != 0 && r.keys.Get(ownKey, now) != "" // its session has begun while it was diverted
+	q.matched.isDiverted = app != usual || hasOwnBinding
 	q.matched.hashesAddress = q.matched.isDiverted && (byCookie || r.keys.Keeps(q.App))
 	q.Key = q.matched.ownKey(q.Key)
 	return q
+}
+
+// RuleNeedsFallback is NeedsFallback for the requests that meet one of the service's rules.
+func (r *Router) RuleNeedsFallback(service string, now time.Time) bool {
+	t := r.table.Load()
+	if sp := t.splits[service]; sp != nil {
+		for _, ofRule := range sp.matched {
+			if t.needsFallback(ofRule, now) {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 // IsDiverted reports whether a rule sends the request to another app than its client usually gets. It then neither

@@ -4,6 +4,7 @@ import (
 	"strings"
 
 	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/internal/ways"
 	"github.com/edgeproxy/edgeproxy/mesh"
 )
 
@@ -19,15 +20,16 @@ func Subject(w api.Warning, snap *mesh.Snapshot) string {
 	return clip(strings.ToValidUTF8(subject, "?"), maxName)
 }
 
-// appSubject keeps apart what can last for weeks while clients are served: a fallback, and a risk of another kind. It
-// would otherwise hide a new warning about the app.
+// appSubject keeps apart what can last for weeks while clients are served: a fallback, a canary for testers, and a risk
+// of another kind. It would otherwise hide a new warning about the app.
 func appSubject(w api.Warning, snap *mesh.Snapshot) string {
 	k := kindIndex(w)
 	if isAboutServing := k >= 0 && (kinds[k].grouped || kinds[k].aboutBackends); !isAboutServing && w.Severity != outage {
 		return w.App + " (" + w.Help + ")"
 	}
-	if service := snap.NamedBy[w.App]; service != "" && snap.Service(service).Fallback != w.App {
-		return service
+	s := snap.Service(snap.NamedBy[w.App])
+	if hasRegularClients := s.Fallback != w.App && !ways.OnlyByRule(&s, w.App); s.App != "" && hasRegularClients {
+		return s.App
 	}
 	return w.App
 }
