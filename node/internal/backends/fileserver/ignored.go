@@ -9,7 +9,7 @@ import (
 // Apps write .htaccess files while they run, so no survey finds all. This file remembers those that a request has
 // passed although they have a line that is not obeyed.
 
-// maxIgnored is the number of such files that are remembered for a site. docs/reference/php.md states it.
+// maxIgnored is the number of such files that are remembered for a site.
 const maxIgnored = 1000
 
 // ignoredFiles is safe for concurrent use.
