@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// Limits. docs/reference/files.md states them.
+// Limits of Memory.
 const (
 	maxMemory   = 16 << 20
 	maxKeptFile = 2 << 20
