@@ -70,43 +70,42 @@ func IsJudged(name string) bool {
 	return name == "Cache-Control" || name == "Cdn-Cache-Control" || name == "Vary" || slices.Contains(TagHeaders[:], name)
 }
 
-// Judge returns the policy of an answer, and why it must not be kept. The numbers are those of the rules in
-// docs/reference/cache.md.
+// Judge returns the policy of an answer, and why it must not be kept. docs/reference/cache.md states the rules.
 func Judge(a Answer) (Policy, Reason) {
 	isPart := a.Status == http.StatusPartialContent || a.Status == http.StatusNotModified
 	mark, routesMark := parseControl(a.Header["Cache-Control"]), parseControl(a.ByRoutes["Cache-Control"])
-	// 2. If the app gives shared caches no lifetime, a route's mark counts.
+	// If the app gives shared caches no lifetime, a route's mark counts.
 	byRoute := (!mark.isMark() || mark.policy().lifetime == 0) && routesMark.isMark() && (a.Status == http.StatusOK || isPart)
 	if byRoute {
 		mark = routesMark
 	}
 	p := mark.policy()
-	if forCDNs := a.control("CDN-Cache-Control"); forCDNs.has("max-age") { // it marks nothing
+	if forCDNs := a.control("CDN-Cache-Control"); forCDNs.has("max-age") { // it marks nothing, and can only shorten a lifetime
 		p.lifetime = min(p.lifetime, forCDNs["max-age"])
 	}
 	age, _, _ := strings.Cut(a.Header.Get("Age"), ",") // RFC 9111, 5.1
 	p.age, p.tags = seconds(age), a.words(TagHeaders[:]...)
-	p.vary = a.vary()                           // 6. Everybody gets what is kept, subject to Vary.
-	p.personal = len(a.Logins) > 0 && !a.IsFile // 7. Such an answer never replaces that of the guests.
+	p.vary = a.vary()                           // Everybody gets what is kept, subject to Vary.
+	p.personal = len(a.Logins) > 0 && !a.IsFile // Such an answer never replaces that of the guests.
 
 	switch veto := cmp.Or(a.veto("Cache-Control"), a.veto("CDN-Cache-Control")); {
-	case veto != "": // 3. private, no-store, no-cache and s-maxage=0 forbid keeping.
+	case veto != "": // private, no-store, no-cache and s-maxage=0 forbid keeping.
 		return p, veto
 	case hasInvalidName(a.Header): // that line may have said "private"
 		return p, Unreadable
 	case !isPart && !slices.Contains([]int{200, 301, 308, 404, 410}, a.Status):
 		return p, BadStatus
-	case !mark.isMark(): // 1. An answer is marked by s-maxage, or by public with max-age.
+	case !mark.isMark(): // An answer is marked by s-maxage, or by public with max-age.
 		return p, Unmarked
-	case a.Header["Set-Cookie"] != nil: // 3. Set-Cookie forbids keeping.
+	case a.Header["Set-Cookie"] != nil: // Set-Cookie forbids keeping.
 		return p, SetsCookie
 	case p.lifetime <= p.age:
 		return p, NoLifetime
 	case slices.Contains(p.vary, "*"):
 		return p, VariesByAll
-	case p.personal && (byRoute || !p.separates(a.Logins)): // 4. An answer to a login needs the app's own mark, and Vary.
+	case p.personal && (byRoute || !p.separates(a.Logins)): // An answer to a login needs the app's own mark, and Vary.
 		return p, Personal
-	case isPart: // 5. In these last two cases, the POP asks once more as a stranger.
+	case isPart: // In these last two cases, the POP asks once more as a stranger.
 		return p, Partial
 	}
 	return p, ""
