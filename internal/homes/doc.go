@@ -3,6 +3,8 @@
 //
 // A request that leaves is a guest. It takes no slot at its own POP. A POP of the backend's region, its home, queues and
 // counts it like an own request. So no slot is held during travel, and no claim has to cross between regions.
+// The home serves guests from its own part of the region's slots. So in an overload, its own clients wait longer than
+// those of the region's other POPs.
 //
 //	directory.SetOwn(loads)         // before each report; see Measure
 //	directory.Learn(pop, at, loads) // from the report of another POP
