@@ -82,6 +82,7 @@ func (j *joiner) liveAddrs() map[netip.AddrPort]bool {
 }
 
 // recordAttempt records a join with the error of serf.
+// The pause before the next join at that address grows up to maxRejoinPause.
 func (j *joiner) recordAttempt(t target, err error) {
 	a := j.attempts[t.addr]
 	a.source, a.joined = t.source, err == nil
