@@ -66,7 +66,7 @@ func (n *Node) explainClientRules(e *route.Explanation, client netip.Addr) {
 	}
 	rule := n.clientRules.Find(client, e.App)
 	if passesService := rule == nil || rule.Allow; passesService && e.MatchedApp != "" {
-		rule = cmp.Or(n.clientRules.Find(client, e.MatchedApp), rule)
+		rule = cmp.Or(n.server.AccessRule(client, e.MatchedApp), rule)
 	}
 	if rule == nil {
 		return

@@ -93,6 +93,9 @@ func (t *target) popTable(all []api.POPInfo) error {
 		rows[i] = []cell{{text: p.Node}, {text: p.Region}, {text: state, paint: popColours[p.State]}, {text: fmt.Sprint(p.Connections)},
 			{text: fmt.Sprint(cmp.Or(p.LastMinute, uint64(math.Round(60*p.Rate))))}, waitingCell(p.Waiting), {text: p.Version}, path}
 	}
+	if width := t.cli.terminalWidth(); width > 0 {
+		columns, rows = dropColumns(columns, rows, width, "region", "version")
+	}
 	return t.cli.printTable(columns, rows)
 }
 

@@ -46,10 +46,11 @@ func TestInvalidRulesAreRefusedWithAnExample(t *testing.T) {
 	for text, cause := range map[string]string{
 		"next":                                    "want an app",
 		"next if query beta":                      "want an app",
-		"next if header Accept=a,b":               "without a comma",
+		"next if header Accept=a,b":               "a comma begins",
 		"next if header A,":                       "want an app",
 		"next if header X-Canary: 1":              "colons",
-		"next if header A and cookie b":           "one header",
+		"next if header A and cookie b":           "only one condition",
+		"next if header cookie=beta":              "for a cookie",
 		"next if header X-Canary=":                "want a value",
 		"next if cookie beta='yes'":               "want a value",
 		"next if cookie beta=“yes”":               "want a value",

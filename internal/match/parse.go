@@ -50,7 +50,7 @@ func Parse(text string) (all Rules, err error) {
 func parseRule(text string) (Rule, error) {
 	found := rulePattern.FindStringSubmatch(text)
 	if found == nil {
-		return Rule{}, errors.New("want an app, \"if\" and one condition, without a comma")
+		return Rule{}, errors.New(`want an app, "if", and then header, cookie or method; a comma begins the next rule`)
 	}
 	value, hasValue := strings.CutPrefix(found[4], "=")
 	r := Rule{App: found[1], Kind: Kind(found[2]), Name: found[3], Value: value}
@@ -71,12 +71,16 @@ func (r Rule) check(hasValue bool) error {
 	switch {
 	case len(r.App) > maxApp, len(r.Name) > maxName, len(r.Value) > maxValue:
 		return fmt.Errorf("an app has at most %d bytes, a name %d, and a value %d", maxApp, maxName, maxValue)
+	case strings.Contains(r.Name+r.Value, " and "):
+		return errors.New("a rule has only one condition")
 	case !tokenPattern.MatchString(r.Name):
 		return fmt.Errorf("want the name of one %s, without blanks, colons or quotes", r.Kind)
 	case hasValue && r.Kind == Method:
 		return errors.New("a method has no value")
 	case hasValue && !valuePattern.MatchString(r.Value):
 		return errors.New(`want a value without blanks, semicolons, quotes or "=", or no "=" for any value`)
+	case r.Kind == Header && hasValue && strings.EqualFold(r.Name, "Cookie"):
+		return errors.New(`for a cookie, write "cookie" in the place of "header Cookie="`)
 	case r.Kind == Header && strings.EqualFold(r.Name, "Host"):
 		return errors.New("a route chooses by the host, as in \"route set SITE HOST/ --to APP\"")
 	case r.Kind == Header && ownPattern.MatchString(r.Name):

@@ -82,3 +82,8 @@ func IsInMaintenanceFor(snap *mesh.Snapshot, app string, client netip.Addr, coun
 	why, _ := new(routes.Decision).Refusal(client, country, []routes.Maintenance{{App: app, Except: s.MaintenanceExcept}})
 	return why != routes.Admitted
 }
+
+// HasRule reports whether a rule of any service leads to an app, so that the app's client rules apply.
+func HasRule(snap *mesh.Snapshot, app string) bool {
+	return snap.NamedBy[app] != "" && slices.ContainsFunc(snap.Services, func(s mesh.Service) bool { return ActiveRules(&s).Names(app) })
+}

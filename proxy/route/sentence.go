@@ -1,6 +1,7 @@
 package route
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -47,7 +48,7 @@ func (e *Explanation) decision() string {
 	}
 	which := "backend"
 	if e.App != "" {
-		which = fmt.Sprintf("backend of app %q", e.App)
+		which = fmt.Sprintf("backend of app %q", cmp.Or(e.MatchedApp, e.App))
 	}
 	chosen := e.Chosen
 	for _, b := range e.Candidates {

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"net/url"
 	"os/exec"
-	"strings"
 	"testing"
 )
 
@@ -14,16 +13,13 @@ type Prometheus struct{ addr string }
 
 // StartPrometheus needs the Debian package prometheus.
 func StartPrometheus(t *testing.T, pops []*POP) Prometheus {
-	const config = `global: { scrape_interval: 1s, evaluation_interval: 1s }
-rule_files: ['%s/deploy/prometheus/alerts.yaml']
-scrape_configs: [{ job_name: edgeproxy, static_configs: [{ targets: [%s] }] }]
-`
-	var targets []string
-	for _, p := range pops {
-		targets = append(targets, "'"+p.API+"'")
+	const job = "- { job_name: %s, bearer_token: '%s', static_configs: [{ targets: ['%s'], labels: { job: edgeproxy } }] }\n"
+	config := fmt.Appendf(nil, "global: { scrape_interval: 1s, evaluation_interval: 1s }\nrule_files: ['%s/deploy/prometheus/alerts.yaml']\nscrape_configs:\n", RepoRoot)
+	for _, p := range pops { // each has its own token
+		config = fmt.Appendf(config, job, p.Node, p.Token, p.API)
 	}
 	dir, addr := t.TempDir(), FreeAddress(t)
-	Overwrite(t, dir+"/prometheus.yml", fmt.Appendf(nil, config, RepoRoot, strings.Join(targets, ", ")))
+	Overwrite(t, dir+"/prometheus.yml", config)
 	StartServer(t, exec.Command("prometheus", "--config.file="+dir+"/prometheus.yml", "--storage.tsdb.path="+dir+"/data", "--web.listen-address="+addr))
 	return Prometheus{addr}
 }
