@@ -22,7 +22,7 @@ const (
 // event is something that happens to a mesh whose backend is full.
 type event struct {
 	name   string
-	excess int // slots above the limit; see "How exact a limit is" in docs/reference/backends.md
+	excess int // slots above the limit; see "How exact a limit is" in docs/reference/hard-limits.md
 }
 
 // Each event may use one slot too many if several POPs ask at once. The old process of an upgrade may use a further one.

@@ -86,7 +86,7 @@ var topics = map[string]topic{
 	"requests":      {"[the guide](../guides/requests.md)", []string{"A time is"}},
 	"restore":       {"[backups in a mesh](../guides/backup.md#return-to-a-backup)", []string{"The default is"}},
 	"route set":     {"[Routes](routes.md)", []string{"--user asks"}},
-	"service add":   {"[Services](services.md), [HTTP](http.md) and [health checks](backends.md#health-checks)", []string{"Services with --mode"}},
+	"service add":   {"[Services](services.md), [HTTP](http.md) and [health checks](health-checks.md#health-checks)", []string{"Services with --mode"}},
 	"service list":  {"`--help` for the columns", nil},
 	"service set":   {"[Services](services.md)", nil},
 	"service show":  {"[targets](routes.md#targets)", nil},
