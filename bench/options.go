@@ -5,6 +5,7 @@ package main
 import (
 	"bytes"
 	"context"
+	"fmt"
 	"net/netip"
 	"os/exec"
 	"slices"
@@ -14,6 +15,17 @@ import (
 var serviceOptions = map[string]struct{ flags, measures []string }{
 	edgeproxyRetry: {[]string{"--retry"}, []string{"outliers", "pair1", "pair2"}},
 	edgeproxyQueue: {[]string{"--queue-timeout", "1s"}, []string{"overload"}},
+	edgeproxyMatch: {matchFlags(), []string{"pair1", "pair2"}},
+}
+
+// matchFlags returns 16 rules that no request meets, so that each request is compared with all.
+func matchFlags() []string {
+	flags := []string{"--to", "bench=100,next=0", "--match", "next if method PUT"}
+	for i := range 15 {
+		kind := []string{"header", "header", "cookie"}[i%3]
+		flags = append(flags, "--match", fmt.Sprintf("next if %s X-Canary-%d=1", kind, i))
+	}
+	return flags
 }
 
 // withOption returns the arguments of "service set" with the target's option, if it has one.

@@ -30,6 +30,7 @@ const (
 	edgeproxyLimit     = "edgeproxy-limit"     // as edgeproxy-routes, and the page has a rate limit
 	edgeproxyRetry     = "edgeproxy-retry"     // its service has --retry
 	edgeproxyQueue     = "edgeproxy-queue"     // its service has --queue-timeout 1s
+	edgeproxyMatch     = "edgeproxy-match"     // its service has 16 rules of --match
 	edgeproxyBefore    = "edgeproxy-before"    // the binary of -before
 	haproxy            = "haproxy"
 	nginx              = "nginx"
@@ -94,7 +95,7 @@ func findTargets(ctx context.Context, cfg config, dir string) ([]*target, error)
 		t := &target{name: name, twins: make(map[layer]*target)}
 		var err error
 		switch name {
-		case edgeproxy, edgeproxyWebsite, edgeproxyRoutes, edgeproxyLimit, edgeproxyRetry, edgeproxyQueue:
+		case edgeproxy, edgeproxyWebsite, edgeproxyRoutes, edgeproxyLimit, edgeproxyRetry, edgeproxyQueue, edgeproxyMatch:
 			err = t.useEdgeproxy(ctx, cfg.edgeproxy, dir, "auto")
 		case edgeproxyGoroutine:
 			err = t.useEdgeproxy(ctx, cfg.edgeproxy, dir, "goroutine")
