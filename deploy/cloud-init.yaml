@@ -25,7 +25,7 @@ write_files:
       listen_addr: "off"
       api_token: "@/etc/edgeproxy/api.token"
 runcmd:
-  - curl -fsSLo /run/edgeproxy.deb https://packages.example.com/edgeproxy_1.0.0_amd64.deb
+  - curl -fsSLo /run/edgeproxy.deb https://packages.example.com/edgeproxy_1.1.0_amd64.deb
   - dpkg -i /run/edgeproxy.deb
   - (umask 027; edgeproxy keygen >/etc/edgeproxy/api.token)
   - chgrp -R edgeproxy /etc/edgeproxy
