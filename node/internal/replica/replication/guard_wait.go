@@ -15,6 +15,7 @@ import (
 
 // guardWait keeps a new POP from serving while guards are in its quarantine. Any other POP serves by the earlier
 // values of these rows, but a new one has none, and would admit all clients.
+// A POP does not wait if it has served rows before it reached a peer, or has started with a read-only database.
 type guardWait struct {
 	isNew  atomic.Bool            // the POP began with an empty disk, and has not served any rows yet
 	reason atomic.Pointer[string] // nil unless it waits
