@@ -4,6 +4,7 @@ import "maps"
 
 // withRequiredLimit returns the columns of a backend with a value for hard_limit, if the operator's table forbids NULL
 // there. NULL becomes the current limit of the app's service, or 0. Without the column, the row keeps its limit.
+// The stored value is a copy: it ignores later changes of the service, and the limit of a service whose --to names the app.
 func (tx *Tx) withRequiredLimit(id string, set map[string]any) (map[string]any, error) {
 	const query = `SELECT COALESCE((SELECT hard_limit FROM backends WHERE id = ?1 AND NOT ?2),
 		(SELECT hard_limit FROM services WHERE app = COALESCE(?3, (SELECT app FROM backends WHERE id = ?1))), 0)
