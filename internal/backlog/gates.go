@@ -8,6 +8,7 @@
 //
 // Package pace decides how many requests pass, package order which ones, and package pooling whether their
 // connections may stay open. Only Linux tells the length of a listen queue. On other systems all gates stay open.
+// A large PHP upload may run although its client has left.
 package backlog
 
 import (

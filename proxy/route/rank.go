@@ -164,7 +164,7 @@ func exclusionClass(b *mesh.Backend, why Exclusion) int {
 }
 
 // Standing returns a fingerprint of the backends that take connections and their
-// addresses, for an app in one region or in all.
+// addresses, for an app in one region or in all. DNS shortens its TTL after a change, such as an ejection.
 func (r *Router) Standing(app string, only geo.Region, now time.Time) (sum uint64) {
 	t := r.table.Load()
 	for _, app := range t.servingApps(Query{App: app}) {

@@ -28,6 +28,7 @@ func (r probeRequest) roundTime() time.Duration { return max(minRoundTime, slowF
 
 // mayAccuse reports whether failed requests for / say something about a backend, which may fail only those of the POP.
 // streak is the verdict on its latest visitors, in which a stranger counts once.
+// So a backend that has never passed must first fail four clients.
 func mayAccuse(t trust, sinceServed time.Duration, streak outcome.Outcome) bool {
 	switch t {
 	case passed:

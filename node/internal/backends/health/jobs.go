@@ -14,6 +14,7 @@ import (
 
 // A backend is busy if it gets long jobs and is at its hard limit. Its timeouts then prove nothing. A worker that hangs
 // is found after the time of one job: by the regular checks, or by the probes once a job has timed out.
+// A worker that streams for longer than that, and answers no check, goes down too.
 
 var errBusyUnchecked = errors.New("busy with a job, and has passed no check yet")
 

@@ -30,7 +30,7 @@ func (r *Registry) deleteExpired(ctx context.Context) {
 
 // deleteBackends deletes all rows of the given backends in one transaction, except those for which
 // check returns false. It returns the ids of the deleted backends, which are none if there was an
-// error.
+// error. A row that another POP writes at the same time stays, as a static backend.
 func (r *Registry) deleteBackends(ctx context.Context, backends []expiry.Deletable, check func(*sqlite.Tx, expiry.Deletable) (bool, error)) (deleted []string) {
 	if len(backends) == 0 {
 		return nil
