@@ -78,7 +78,8 @@ type claims struct {
 // Settle resolves conflicting claims to keys, addresses and networks. It returns the roster
 // and the problems that it found. Of two claims a POP wins over a plain device, then the
 // earlier claim wins, then the name that sorts first, so all POPs get the same result. A
-// key stays with its holder in the previous roster, whatever time another claim has.
+// key stays with its holder in the previous roster, whatever time another claim has. An address
+// does not, so a holder of the cluster key can take another POP's IPv4 address by backdating a claim.
 //
 // A POP or device with the current key of another one is left out. If it claims another
 // one's address it only loses that address. Settle does not change the given slices.

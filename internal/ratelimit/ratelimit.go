@@ -43,7 +43,7 @@ type Limit struct {
 	Ban      time.Duration `json:"ban,omitempty"`     // 0: none
 }
 
-// counts reports whether requests with a method count. It ignores case, as some apps do.
+// counts reports whether requests with a method count. It ignores case, as some apps do. GET includes HEAD.
 func (l *Limit) counts(method string) bool {
 	for counted := range strings.SplitSeq(l.Methods, ",") {
 		if counted == "" || strings.EqualFold(counted, method) || counted == "GET" && strings.EqualFold(method, "HEAD") {

@@ -80,6 +80,7 @@ func (q *Query) completeMonth() error {
 	return nil
 }
 
+// startOfStep uses one offset of whole hours for the whole period, so days do not follow daylight saving time.
 func (q *Query) startOfStep(t time.Time, step time.Duration) time.Time {
 	offset := time.Duration(q.utcOffset) * time.Hour
 	return t.Add(offset).Truncate(step).Add(-offset).In(time.FixedZone("", int(offset.Seconds())))

@@ -150,6 +150,7 @@ func (s *search) list(rec record) {
 }
 
 // finish returns the result, with more sums than the limit: a key that is rare here may be frequent at other POPs.
+// A key that is not among the MaxLimit best of each POP is still undercounted.
 func (s *search) finish(c Coverage) Result {
 	res := s.result
 	res.Requests, res.Sums = s.best(res.Requests), s.bestSums(s.groups, MaxLimit)

@@ -24,7 +24,7 @@ func (s *Servers) siteOf(b *mesh.Backend) *php.Site {
 		Gate: s.gates.Of(b), Log: &s.phpLog, Descriptors: &s.descriptors}
 }
 
-// DialPHP connects to the value of the option php.
+// DialPHP connects to the value of the option php. A host name is resolved for each connection, and so for each request.
 func (s *Servers) DialPHP(ctx context.Context, addr string) (net.Conn, error) {
 	if path, isSocket := socketOf(addr); isSocket {
 		return (&dialer.Dialer{Sockets: s.phpSockets.Load()}).DialSocket(ctx, path)
