@@ -55,7 +55,8 @@ func (t *target) configToAsk(cmd *cobra.Command) (*config.Config, error) {
 // affectsRequest reports whether a problem is about the POP to ask or the token to send. api_addr does not count,
 // because dialConfigured checks which POP answers there.
 func (t *target) affectsRequest(p config.Problem) bool {
-	return p.Key == "db_path" || p.Key == "api_token" && !t.needsNoToken
+	isAboutToken := p.Key == "api_token" && !t.needsNoToken
+	return p.Key == "db_path" || isAboutToken
 }
 
 // namesPOP reports whether --api, db_path or the address file in the working directory names the POP. Otherwise

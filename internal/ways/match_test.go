@@ -5,10 +5,24 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/edgeproxy/edgeproxy/internal/match"
 	"github.com/edgeproxy/edgeproxy/internal/routes"
 	"github.com/edgeproxy/edgeproxy/internal/ways"
 	"github.com/edgeproxy/edgeproxy/mesh"
 )
+
+func TestAnAppThatOnlyRulesReachServesNoOtherClient(t *testing.T) {
+	snap := snapshotOf(t, "api/send_to=next=0,api=100,spare=0")
+	api := snap.Service("api")
+	api.Match = match.Rules{{App: "next"}}
+	way := ways.To(snap, &api, "")
+	if got := fmt.Sprint(way.Regular(), way.OpenToAll(), way.Open()); got != "[api spare] [api spare] [next api spare]" {
+		t.Errorf("the apps are %s", got)
+	}
+	if app, isServed := way.Serving(func(app string) bool { return app == "next" }); isServed {
+		t.Errorf("%s serves the clients", app.Name)
+	}
+}
 
 func TestARuleLeadsAroundNoRestriction(t *testing.T) {
 	const office, open, blocked = " allow=192.0.2.0/24", "[next old]", "[]"

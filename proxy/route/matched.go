@@ -39,11 +39,9 @@ func matchedSplits(snap *mesh.Snapshot, way ways.Way) (splits map[string]*split)
 // tells whether the service has that option.
 func (r *Router) Match(q Query, app, token string, byCookie bool, now time.Time) Query {
 	usual := cmp.Or(r.AppOfToken(q, token, now), r.UsualApp(q, now))
-	q.matched = matched{app: app, isDiverted: true}
-	ownKey := affinitykey.Key{Service: q.App, Hash: q.matched.ownKey(q.Key)}
-	hasOwnBinding := q.Key != 0 && r.keys.Get(ownKey, now) != "" // its session has begun while it was diverted
-	q.matched.isDiverted = app != usual || hasOwnBinding
-	q.matched.hashesAddress = q.matched.isDiverted && (byCookie || r.keys.Keeps(q.App))
+	beganDiverted := q.Key != 0 && r.keys.Get(affinitykey.Key{Service: q.App, Hash: divertedKey(app, q.Key)}, now) != ""
+	isDiverted, hasAffinity := app != usual || beganDiverted, byCookie || r.keys.Keeps(q.App)
+	q.matched = matched{app: app, isDiverted: isDiverted, hashesAddress: isDiverted && hasAffinity}
 	q.Key = q.matched.ownKey(q.Key)
 	return q
 }
@@ -61,8 +59,9 @@ func (r *Router) RuleNeedsFallback(service string, now time.Time) bool {
 	return false
 }
 
-// IsDiverted reports whether a rule sends the request to another app than its client usually gets. It then neither
-// reads nor changes the binding of its address, cookie or key. Otherwise one tester would move a whole office.
+// IsDiverted reports whether a rule sends the request to another app than its client usually gets, or did so when
+// its key was bound. It then neither reads nor changes the usual binding of its address, cookie or key. Otherwise one
+// tester would move a whole office.
 func (q Query) IsDiverted() bool { return q.matched.isDiverted }
 
 // Unmatched returns the query without the decision of a rule, and without its key.
@@ -76,12 +75,16 @@ func (m matched) ownKey(hash uint64) uint64 {
 	if hash == 0 || !m.isDiverted {
 		return hash
 	}
-	return mix(hash^fingerprint(m.app)) | 1 // never 0
+	return divertedKey(m.app, hash)
 }
+
+// divertedKey never returns 0.
+func divertedKey(app string, hash uint64) uint64 { return mix(hash^fingerprint(app)) | 1 }
 
 // admitsCookie reports whether the request may follow its affinity cookie to a backend.
 func (m matched) admitsCookie(b *mesh.Backend) bool {
-	return m.app == "" || !m.isDiverted && m.app == b.App
+	isUsualApp := !m.isDiverted && m.app == b.App
+	return m.app == "" || isUsualApp
 }
 
 // narrowed returns the split for the request. If its rule has just lost its effect, that is sp, which may be nil.

@@ -29,7 +29,7 @@ func (q *queue) extraPauseLocked(t *turn) time.Duration {
 	longest := length * pausePerTurn
 	ofJob := min(length*pausePerJob, (time.Since(t.goal.Since)-jobWait)/2, maxJobPause)
 	if isOldest := t.at.Prev() == nil; ofJob > longest && !isOldest {
-		longest, t.isNext = ofJob, make(chan struct{}, 1)
+		longest, t.becameOldest = ofJob, make(chan struct{}, 1)
 	}
 	return min(rand.N(longest), t.goal.Deadline.Sub(t.step.Until))
 }
@@ -43,7 +43,7 @@ func (t *turn) pause(ctx context.Context, step search.Step, extra time.Duration,
 	}
 	select {
 	case <-ctx.Done():
-	case <-t.isNext:
+	case <-t.becameOldest:
 	case <-time.After(time.Until(step.Until)):
 	}
 }

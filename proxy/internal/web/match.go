@@ -32,7 +32,7 @@ func newMatcher(service *mesh.Service) *matcher {
 // findMatch looks for the request's rule, after all guards of its path. It returns why the app of that rule refuses
 // the client, or nil.
 func (x *exchange) findMatch() *failure.Error {
-	if x.rule = nil; x.site.matcher == nil {
+	if x.site.matcher == nil {
 		return nil
 	}
 	if x.rule = x.site.matcher.rules.Find(x.request.Method, x.request.Header, x.replacesHeader); x.rule == nil {

@@ -42,7 +42,7 @@ func (s *Server) updateUnserved(now time.Time) {
 	serves := func(app string) bool { return states[app].Serving > 0 }
 	isDown := func(app string) bool { return len(states[app].Down) > 0 }
 	for app := range states {
-		from := ways.Own(snap, app).Open()
+		from := ways.Own(snap, app).OpenToAll()
 		if app == "" || slices.ContainsFunc(from, serves) || !slices.ContainsFunc(from, isDown) {
 			continue
 		}

@@ -59,7 +59,7 @@ func (m *Monitor) whyNoBackend(app string, snap *mesh.Snapshot, now time.Time) s
 	var down, drained bool
 	full, hasRoom := map[string]bool{}, map[string]bool{} // by app
 	service := snap.Service(app)
-	apps := service.ServingApps()
+	apps := slices.DeleteFunc(service.ServingApps(), func(other string) bool { return ways.OnlyByRule(&service, other) })
 	for b := range snap.All() {
 		if serves := slices.Contains(apps, b.App) || app == "" && ways.AtDefault(snap, "", b.App); !serves {
 			continue

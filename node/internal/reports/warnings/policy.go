@@ -108,9 +108,10 @@ func PolicyMistakes(snap *mesh.Snapshot, service string) (all []PolicyMistake) {
 		add("", "--checks %s needs a health check, or no backend gets clients; set --health-check", s.Checks)
 	}
 	for _, a := range ways.To(snap, &s, "").Apps {
+		isSpare := a.Parts == 0 && !a.IsFallback && !a.OnlyByRule
 		switch app := a.Name; {
-		case app == service || a.Parts == 0 && !a.IsFallback && !s.Match.Names(app):
-		case a.Cause != "" && a.Parts == 0 && !a.IsFallback: // BrokenRules has it
+		case app == service, isSpare:
+		case a.Cause != "" && a.OnlyByRule: // BrokenRules has it
 		case a.Cause != "":
 			add("", "app %s gets no clients from this service: %s", app, a.Block)
 		case !slices.ContainsFunc(snap.Backends, func(b mesh.Backend) bool { return b.App == app && !b.Deleted }):
