@@ -16,7 +16,8 @@ type trace struct {
 	via      string // the POP through which the last backend is reached; its region until there is a connection
 	home     string // the POP at which the last attempt has taken its slot as a guest, or ""
 	givenUp  []requests.Try
-	isStream bool // the answer may last for days
+	isStream bool  // the answer may last for days
+	repeats  int32 // attempts that the option retry has added
 
 	header time.Duration // from the start of the request to the header of its answer
 	upload time.Duration // of that, waiting for the client's body
@@ -24,9 +25,8 @@ type trace struct {
 	atHome time.Duration // of place, waiting at homes
 	body   time.Duration // after it, waiting for the app's body
 
-	held    time.Duration // not spent at the last backend: waiting for the verdict on a suspect or for a provisional key, or before a rescue
-	repeats int           // attempts that the option retry has added
-	repeat  string        // "rescued" or "in_vain" if the option retry has repeated the request, and "silence" if its backend's machine was lost
+	held   time.Duration // not spent at the last backend: waiting for the verdict on a suspect or for a provisional key, or before a rescue
+	repeat string        // "rescued" or "in_vain" if the option retry has repeated the request, and "silence" if its backend's machine was lost
 }
 
 // giveUp records why the reserved backend is left for another, or for an error page.
