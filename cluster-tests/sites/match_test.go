@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -49,6 +50,12 @@ func TestOperatorSeesWhatBecomesOfATester(t *testing.T) {
 	awaitTestersResponse(t, p, "/", "200 next-1")
 	waitForOutput(t, p, "requests", "("+canaryRule+")")
 	p.WaitFor(t, func() error { return p.Log.CheckLine(`"match":"` + canaryRule) })
+
+	p.MustRun(t, "service", "set", "web", "--match", "")
+	awaitTestersResponse(t, p, "/", "200 web-1")
+	change := regexp.MustCompile(p.Node + `:\d+`).FindString(p.MustRun(t, "history", "--limit", "1", "--json"))
+	p.MustRun(t, "undo", change, "--yes")
+	awaitTestersResponse(t, p, "/", "200 next-1")
 
 	p.MustRun(t, "backend", "drain", "next-1")
 	for range 5 {
