@@ -19,6 +19,18 @@ func TestDemandsDoNotGrow(t *testing.T) {
 	}
 }
 
+func TestClientThatHasWaitedForAFarRegionCountsWithItsSlot(t *testing.T) {
+	r := newRouter(snapshot("sa", backend("a", "eu")))
+	q := from("BR")
+	q.HasWaited = true
+	if c := r.Pick(q, nil, noon, 1); c.Backend == nil {
+		t.Fatal("the client got no slot")
+	}
+	if picks := r.estimate.demands[AppRegion{"myapp", "eu"}].picks.Load(); picks != 1 {
+		t.Errorf("it counts %d times", picks)
+	}
+}
+
 // TestOlderTimeIsIgnored: an update with an earlier time than the last one does not age the estimate.
 func TestOlderTimeIsIgnored(t *testing.T) {
 	r := newRouter(snapshot("sa", backend("a", "sa")))

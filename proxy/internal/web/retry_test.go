@@ -160,6 +160,25 @@ func TestHeavyReadsAreRepeatedOnce(t *testing.T) {
 	})
 }
 
+func TestRepeatThatFailsAtOnceMakesNoReadHeavy(t *testing.T) {
+	slow := reply{200, 6 * time.Second}
+	withRetry(t, mesh.Service{}, 0, func(p *retryPair) {
+		p.set(slow, fails)
+		p.expect(p.start(visitor, getStock), result{200, false, slow.after})
+		p.set(works, works)
+		for range 60 { // the kind's usual time becomes short again
+			p.expect(p.start(visitor, getStock), result{status: 200})
+		}
+		time.Sleep(time.Minute)
+		p.set(slow, works)
+		late := p.start(visitor, getStock)
+		time.Sleep(time.Millisecond)
+		p.set(works, works)
+		p.expect(p.start(visitor, getStock), result{status: 200})
+		p.expect(late, result{200, true, time.Second})
+	})
+}
+
 func TestTwoResponsesAtOnceGiveOneWinner(t *testing.T) {
 	for range 20 {
 		withRetry(t, mesh.Service{}, 2, func(p *retryPair) {
