@@ -13,7 +13,8 @@ const (
 //
 // The oldest is first, until that wastes a slot: a request has waited its turn, and its client leaves while the backend
 // works. Each waste earns credits, and each credit gives one slot to the newest request. Nothing else earns any, or
-// the order would never change back. docs/internals/decisions/0013-overload.md has the alternatives.
+// the order would never change back. In particular, a few clients that leave while they wait must not reverse it.
+// docs/internals/decisions/0013-overload.md has the alternatives.
 type Order struct {
 	credits  int
 	wastedAt time.Time

@@ -14,7 +14,7 @@ const (
 )
 
 // depth decides how many connections may wait in a listen queue. A deep queue lets an app see that it needs more
-// workers, as uWSGI does. A short one wastes less work on clients that leave.
+// workers, as uWSGI does. But with impatient clients, it wastes up to a tenth of the capacity.
 type depth struct {
 	accepts [deepWindow / Tick]int // at the last looks, the oldest first
 	losses  int                    // it no longer falls once it has reached maxLosses

@@ -6,6 +6,8 @@
 //
 // So a Rule needs evidence. The caller runs trials: after a response, it checks whether a queue stands still for
 // TrialTime. An app that stalls fails a trial too, so the Rule also needs a sign that the app had time to accept.
+//
+// The pools of other POPs stay open, because a link cannot tell an idle connection from a pause in a response.
 package pooling
 
 import "time"
