@@ -37,7 +37,7 @@ var optionChanges = []optionChange{
 	{flag: "fallback", to: "standby", back: ""},
 	{flag: "to", to: "tcp=50,next=50", back: "", apps: []string{"tcp"}},
 	{flag: "to", to: "http=1,next=99", back: "", apps: []string{"http"}},
-	{flag: "match", to: "next if method GET,http if method POST --to=http=100,next=0", back: " --to=", apps: []string{"http"}},
+	{flag: "match", to: "http if method GET,next if header X-Canary --to=http=100,next=0", back: " --to=", apps: []string{"http"}},
 	{flag: "connect-timeout", to: "4s", back: "0"},
 	{flag: "access-log", to: "true", back: "false"},
 	{flag: "early-data", to: "true", back: "false"},
