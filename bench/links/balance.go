@@ -114,7 +114,8 @@ func newTriangle() (all []*hosts.Host, err error) {
 }
 
 func (w *world) newFarm(name string) *farm {
-	return &farm{apiPort: hosts.NewPort(), pair: pair{port: hosts.NewPort(), Group: hosts.Group{Dir: filepath.Join(w.dir, name)}}}
+	dir := filepath.Join(w.dir, "farm-"+name) // w.dir also has the program "edgeproxy"
+	return &farm{apiPort: hosts.NewPort(), pair: pair{port: hosts.NewPort(), Group: hosts.Group{Dir: dir}}}
 }
 
 // startFarm starts the servers, and a proxy on each host. balancer is "edgeproxy", or an algorithm of HAProxy.
