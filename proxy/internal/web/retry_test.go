@@ -135,6 +135,21 @@ func TestWhichAttemptWins(t *testing.T) {
 	}
 }
 
+// startAmongQuickReads starts a read that is slow at a, while that backend serves others of its kind at once.
+// Both backends must work when it is called.
+func (p *retryPair) startAmongQuickReads(slow reply) <-chan result {
+	for range 60 { // the kind's usual time becomes short again
+		p.expect(p.start(visitor, getStock), result{status: 200})
+	}
+	time.Sleep(time.Minute)
+	p.set(slow, works)
+	read := p.start(visitor, getStock)
+	time.Sleep(time.Millisecond)
+	p.set(works, works)
+	p.expect(p.start(visitor, getStock), result{status: 200})
+	return read
+}
+
 func TestHeavyReadsAreRepeatedOnce(t *testing.T) {
 	heavy := reply{200, 6 * time.Second}
 	withRetry(t, mesh.Service{}, 0, func(p *retryPair) {
@@ -147,16 +162,7 @@ func TestHeavyReadsAreRepeatedOnce(t *testing.T) {
 		for _, report := range dashboard {
 			p.expect(report, result{200, false, heavy.after})
 		}
-		for range 60 { // the kind's usual time becomes short again
-			p.expect(p.start(visitor, getStock), result{status: 200})
-		}
-		time.Sleep(time.Minute)
-		p.set(heavy, works)
-		report := p.start(visitor, getStock)
-		time.Sleep(time.Millisecond)
-		p.set(works, works)
-		p.expect(p.start(visitor, getStock), result{status: 200})
-		p.expect(report, result{200, false, heavy.after})
+		p.expect(p.startAmongQuickReads(heavy), result{200, false, heavy.after})
 	})
 }
 
@@ -166,16 +172,7 @@ func TestRepeatThatFailsAtOnceMakesNoReadHeavy(t *testing.T) {
 		p.set(slow, fails)
 		p.expect(p.start(visitor, getStock), result{200, false, slow.after})
 		p.set(works, works)
-		for range 60 { // the kind's usual time becomes short again
-			p.expect(p.start(visitor, getStock), result{status: 200})
-		}
-		time.Sleep(time.Minute)
-		p.set(slow, works)
-		late := p.start(visitor, getStock)
-		time.Sleep(time.Millisecond)
-		p.set(works, works)
-		p.expect(p.start(visitor, getStock), result{status: 200})
-		p.expect(late, result{200, true, time.Second})
+		p.expect(p.startAmongQuickReads(slow), result{200, true, time.Second})
 	})
 }
 
