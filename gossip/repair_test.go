@@ -44,6 +44,74 @@ func TestDigestRepairs(t *testing.T) {
 	})
 }
 
+// TestComparisonsTakeTurns: one POP alone can repair the others, as among POPs of 1.0. It needs one comparison for each.
+func TestComparisonsTakeTurns(t *testing.T) {
+	t.Parallel()
+	bubble(t, memnet.Config{Latency: region}, "a b c d e f g", func(c *Config) { c.Digest = time.Hour }, func(t *testing.T, l *lab) {
+		healthy := l.pops["c"]
+		healthy.write("row", 1)
+		l.startAll()
+		l.within(5*time.Second, "equal", l.equal())
+		for _, p := range l.pops {
+			if p != healthy {
+				p.store.tamper(backend("row"), func(r crdt.Record) (crdt.Record, bool) { return r, false })
+			}
+		}
+		for range len(l.pops) - 1 {
+			time.Sleep(time.Second) // for the announcement of heads, or the end of the last comparison
+			healthy.mesh.Compare(t.Context())
+		}
+		l.within(time.Second, "repaired", l.equal())
+	})
+}
+
+// TestOlderPeersAreRepairedTogether: if rows differ at an older peer, the POP compares with the other older one at once.
+func TestOlderPeersAreRepairedTogether(t *testing.T) {
+	t.Parallel()
+	bubble(t, memnet.Config{Latency: region}, "a new old1 old2", nil, func(t *testing.T, l *lab) {
+		a := l.pops["a"]
+		a.start()
+		const older = protocolKeptTombstones - 1
+		peers := map[string]*rawPeer{}
+		for name, protocol := range map[string]uint64{"new": protocolMax, "old1": older, "old2": older} {
+			h := validHello()
+			h.node, h.max = name, protocol
+			peers[name] = connectAs(l, l.pops[name], h)
+		}
+		l.within(time.Second, "connected", func() bool { return l.connected() == len(peers) })
+		differsAt := func(name string, wantInAll uint64) {
+			t.Helper()
+			peers[name].send(appendFrame(nil, kindRows, rowsFrame{buckets: []int{0}}.append))
+			time.Sleep(time.Second)
+			if got := a.mesh.Stats().Digests; got != wantInAll {
+				t.Fatalf("%d comparisons after a difference at %s, want %d", got, name, wantInAll)
+			}
+		}
+		differsAt("new", 0)
+		differsAt("old1", 1)
+		if peers["old2"].readUntil(kindDigest) == nil {
+			t.Fatal("old2 got no digest")
+		}
+		differsAt("old2", 1) // or a lasting difference would keep them comparing
+	})
+}
+
+// TestOneComparisonAtATime: the answer to a second digest would count as one that was not requested, and end the stream.
+func TestOneComparisonAtATime(t *testing.T) {
+	t.Parallel()
+	bubble(t, memnet.Config{Latency: region}, "a b", nil, func(t *testing.T, l *lab) {
+		l.startAll()
+		a := l.pops["a"].mesh
+		s := a.streams()[0]
+		s.requestComparison()
+		s.requestComparison()
+		time.Sleep(time.Second)
+		if stats := a.Stats(); stats.Digests != 1 || stats.Garbage != 0 {
+			t.Errorf("%d comparisons and %d bad frames, want 1 and 0", stats.Digests, stats.Garbage)
+		}
+	})
+}
+
 // TestDigestLeavesGrowthAlone checks that POPs with different heads are not compared.
 func TestDigestLeavesGrowthAlone(t *testing.T) {
 	t.Parallel()
