@@ -15,7 +15,7 @@ type job struct {
 }
 
 // maxJobs is more than a correct peer can cause at a time: a pull, a digest from each side, its sums
-// and its rows.
+// and its rows. It leaves room for this POP's own requests to compare.
 const maxJobs = 8
 
 // enqueueJob adds a job for runJobs. It never blocks, so that a peer cannot stop frames from being

@@ -68,7 +68,8 @@ func TestComparisonsTakeTurns(t *testing.T) {
 // TestOlderPeersAreRepairedTogether: if rows differ at an older peer, the POP compares with the other older one at once.
 func TestOlderPeersAreRepairedTogether(t *testing.T) {
 	t.Parallel()
-	bubble(t, memnet.Config{Latency: region}, "a new old1 old2", nil, func(t *testing.T, l *lab) {
+	noTurnFor11s := func(c *Config) { c.Digest, c.Rand = 8*time.Second, func() float64 { return 0.9 } }
+	bubble(t, memnet.Config{Latency: region}, "a new old1 old2", noTurnFor11s, func(t *testing.T, l *lab) {
 		a := l.pops["a"]
 		a.start()
 		const older = protocolKeptTombstones - 1
@@ -93,6 +94,8 @@ func TestOlderPeersAreRepairedTogether(t *testing.T) {
 			t.Fatal("old2 got no digest")
 		}
 		differsAt("old2", 1) // or a lasting difference would keep them comparing
+		time.Sleep(a.cfg.Digest / 2)
+		differsAt("old2", 2)
 	})
 }
 

@@ -35,10 +35,11 @@ func (m *Replicator) compareNextPeer(context.Context) {
 }
 
 // repairOlderPeersTogether is called when a peer's rows differ from this POP's. If it is a POP before 1.1, comparisons
-// with all other such peers start at once. They may share an old copy of a removed row. A repaired one purges the
-// tombstone within a minute or so, and would then take the row back from another.
+// with the other such peers start at once. They may share an old copy of a removed row. A repaired one purges the
+// tombstone within a minute or so, and would then take the row back from another. A peer whose heads differ at that
+// moment is left out. If it keeps the row, its next comparison starts all this again.
 //
-// These comparisons find differences too, and some of those last, so this happens at most twice per Config.Digest.
+// These comparisons can find differences that no repair removes, so they start at most twice per Config.Digest.
 func (m *Replicator) repairOlderPeersTogether(differing *stream) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -59,5 +60,5 @@ func (m *Replicator) comparableStreamsLocked() []*stream {
 	})
 }
 
-// requestComparison does not block. If the stream has too many jobs, its next turn will do.
+// requestComparison does not block. If the stream has too many jobs, the peer waits for its next turn.
 func (s *stream) requestComparison() { _ = s.enqueueJob(job{compare: true}) }

@@ -1,4 +1,4 @@
-// Package throttle keeps a message that repeats from filling the log.
+// Package throttle keeps a message that repeats from filling the log, and limits other repeated work likewise.
 package throttle
 
 import "time"
