@@ -16,6 +16,9 @@ import (
 // compatible with their files, commands and gossip.
 var Releases = []string{"b44e68d", "716e1d9", "a55a30d8", "c6e47cdd", "870dd705", "1175d013", "63c26f2f", "5415f486", "75009954", "12395739"}
 
+// LastRelease is the commit of the release before this one, 1.1. A POP works beside it, and can be rolled back to it.
+const LastRelease = "a4bf1a98"
+
 // build runs a script in the repository that brings the program $program up to date, and copies
 // the program to the path to. Programs stay in the directory that all packages share, so each is
 // linked once.

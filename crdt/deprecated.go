@@ -1,6 +1,0 @@
-package crdt
-
-// Heads is a version vector.
-//
-// Deprecated: use VersionVector.
-type Heads = VersionVector
