@@ -22,12 +22,14 @@ var (
 )
 
 const (
-	wholeMachine = 1 << 20 // a weight above any budget
+	wholeMachine  = 1 << 20 // a weight above any budget
+	quietMachine  = 1 << 16 // the weight of a test that needs Quiet; it too keeps all ordinary tests waiting
+	maxQuietTests = 4       // at the same time
 	// sampleTime is also the pause between two starts, in which the earlier test creates its POPs.
 	sampleTime = 250 * time.Millisecond
-	spareShare = 0.3 // idle share of the CPUs that lets another test start
-	quietShare = 0.7 // idle share that a test waits for if it needs the machine
-	maxSamples = 480 // ends that wait, because other programs may never stop
+	spareShare = 0.15 // idle share of the CPUs that lets another test start
+	quietShare = 0.7  // idle share that a test waits for if it needs Machine or Quiet
+	maxSamples = 480  // ends that wait, because other programs may never stop
 )
 
 // Dir returns the directory that the user's test programs share. It is safe to delete between runs.
@@ -63,10 +65,11 @@ func locked(f *os.File) (*os.File, error) {
 }
 
 // takeTicket waits until a test of this weight may start. Closing the ticket gives its share back.
-// Ordinary tests wait in a queue. The others run one at a time anyway, and would make the run longer there.
+// Ordinary tests wait in a queue, and those that need Quiet in another. The others run one at a time anyway,
+// and would make the run longer there.
 func takeTicket(weight int) (*os.File, error) {
-	if weight == 0 {
-		queue, err := Lock("queue")
+	if weight == 0 || weight == quietMachine {
+		queue, err := Lock(fmt.Sprint("queue-", weight))
 		if err != nil {
 			return nil, err
 		}
@@ -81,25 +84,40 @@ func takeTicket(weight int) (*os.File, error) {
 	}
 }
 
+// running describes the tests that have a ticket.
+type running struct {
+	pops         int // the sum of all tickets
+	tests, quiet int // all tests, and those among them that need Quiet
+}
+
 // waiter is a test that waits for a ticket.
 type waiter struct {
 	weight       int
 	idle         float64 // share of the CPUs in the last sample
-	emptySamples int     // in a row, in which no test ran
+	emptySamples int     // in a row, in which no test ran that this one cannot run beside
 }
 
-// mayStart reports whether the test fits beside this many POPs.
-func (w *waiter) mayStart(pops int) bool {
+// mayStart reports whether the test fits beside the running ones.
+func (w *waiter) mayStart(r running) bool {
 	switch w.weight {
 	case 0:
-		return pops < minimum || pops < budget && w.idle >= spareShare
+		return r.pops < minimum || r.pops < budget && w.idle >= spareShare
+	case quietMachine:
+		return w.hasSettled(r.tests == r.quiet && r.quiet < maxQuietTests)
 	case wholeMachine:
-		if w.emptySamples++; pops > 0 {
-			w.emptySamples = 0
-		}
-		return w.emptySamples > 2 && w.idle >= quietShare || w.emptySamples > maxSamples
+		return w.hasSettled(r.tests == 0)
 	}
-	return pops < budget
+	return r.pops < budget
+}
+
+// hasSettled counts a sample. It reports whether the machine has been free for some samples, and its CPUs are idle.
+func (w *waiter) hasSettled(isFree bool) bool {
+	if !isFree {
+		w.emptySamples = 0
+		return false
+	}
+	w.emptySamples++
+	return w.emptySamples > 2 && w.idle >= quietShare || w.emptySamples > maxSamples
 }
 
 // try returns a ticket, or nil if the test must wait.
@@ -110,7 +128,7 @@ func (w *waiter) try() (*os.File, error) {
 	}
 	defer lock.Close()
 	dir := filepath.Dir(lock.Name())
-	if !w.mayStart(runningPOPs(dir)) {
+	if !w.mayStart(runningTests(dir)) {
 		return nil, nil
 	}
 	ticket, err := os.CreateTemp(dir, "*.ticket")
@@ -124,8 +142,8 @@ func (w *waiter) try() (*os.File, error) {
 	return locked(ticket)
 }
 
-// runningPOPs adds up the tickets, and removes those of tests that have ended. The caller holds the lock "tickets".
-func runningPOPs(dir string) (pops int) {
+// runningTests adds up the tickets, and removes those of tests that have ended. The caller holds the lock "tickets".
+func runningTests(dir string) (r running) {
 	names, _ := filepath.Glob(filepath.Join(dir, "*.ticket"))
 	for _, name := range names {
 		ticket, err := os.Open(name)
@@ -135,11 +153,15 @@ func runningPOPs(dir string) (pops int) {
 		if syscall.Flock(int(ticket.Fd()), syscall.LOCK_EX|syscall.LOCK_NB) == nil {
 			_ = os.Remove(name)
 		} else if info, err := ticket.Stat(); err == nil {
-			pops += int(info.Size())
+			r.pops += int(info.Size())
+			r.tests++
+			if info.Size() == quietMachine {
+				r.quiet++
+			}
 		}
 		ticket.Close()
 	}
-	return pops
+	return r
 }
 
 // idleShare waits for sampleTime, and returns the share of it in which the CPUs were idle. It

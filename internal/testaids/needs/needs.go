@@ -53,9 +53,6 @@ var levelNames = []string{"", "local", "all", "variants"}
 // chosenLevel ends the program if the value is unknown, so that a typing error starts no tests that change the machine.
 func chosenLevel() level {
 	name := os.Getenv("EDGEPROXY_TEST")
-	if name == "netns" { // in scripts for earlier versions
-		return levelAll
-	}
 	i := slices.Index(levelNames, name)
 	if i < 0 {
 		fmt.Fprintf(os.Stderr, "EDGEPROXY_TEST=%q is unknown: use local, all or variants, or unset it for the quick tests\n", name)
@@ -79,7 +76,10 @@ var (
 	Time = Need{name: "time", level: levelLocal}
 	// CPU is for a test that keeps a core busy. Such tests run one at a time, beside fewer others.
 	CPU = Need{name: "much CPU", level: levelLocal, lock: "cpu", weight: budget / 3}
-	// Machine is for a test with an upper bound on time. It runs alone.
+	// Quiet is for a test that mostly waits, but fails if a POP misses one of its own short timeouts.
+	// It runs on an idle machine, beside a few others of its kind.
+	Quiet = Need{name: "a quiet machine", level: levelAll, weight: quietMachine}
+	// Machine is for a test that loads the machine, and has an upper bound on time. It runs alone.
 	Machine = Need{name: "the machine for itself", level: levelAll, lock: "machine", weight: wholeMachine}
 	// Variant is for a further form of a test, which runs before a release.
 	Variant = Need{name: "a run of the variants", level: levelVariants, variant: true}
@@ -139,7 +139,7 @@ func succeeds(program string, args ...string) func() bool {
 // Declare takes the place of t.Parallel. It skips the test unless its needs are met, and then waits
 // for the test's turn.
 //
-// A subtest may declare needs too. If its parent has POPs or needs CPU, Machine or Exclusive, it
+// A subtest may declare needs too. If its parent has POPs or needs CPU, Quiet, Machine or Exclusive, it
 // starts at once and counts as a part of the parent. Otherwise it waits for a turn of its own.
 func Declare(t *testing.T, needs ...Need) {
 	t.Helper()

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -34,7 +35,7 @@ func TestTicketCountsThePOPsOfSubtests(t *testing.T) {
 				t.Fatal(err)
 			}
 			CountPOP(t)
-			if got := runningPOPs(dir); got != budget+1 {
+			if got := runningTests(dir).pops; got != budget+1 {
 				t.Errorf("%d POPs, want %d", got, budget+1)
 			}
 		})
@@ -42,7 +43,7 @@ func TestTicketCountsThePOPsOfSubtests(t *testing.T) {
 			t.Errorf("a test gets the whole machine beside another: %v", err)
 		}
 	})
-	if got := runningPOPs(dir); got != 0 {
+	if got := runningTests(dir).pops; got != 0 {
 		t.Errorf("%d POPs after the test's end", got)
 	}
 }
@@ -69,6 +70,38 @@ func TestNoTestStartsWhileTheBudgetIsUsedUp(t *testing.T) {
 		if <-overlaps {
 			t.Error("two tests had the whole budget at the same time")
 		}
+	}
+}
+
+func TestQuietTestRunsOnlyBesideItsKind(t *testing.T) {
+	for _, c := range []struct {
+		name    string
+		weight  int
+		idle    float64
+		running []int // the weights of the running tests
+		want    bool
+	}{
+		{"beside a quiet test", quietMachine, 1, []int{quietMachine}, true},
+		{"on busy CPUs", quietMachine, 0.5, []int{quietMachine}, false},
+		{"beside an ordinary test", quietMachine, 1, []int{0}, false},
+		{"beside too many quiet tests", quietMachine, 1, slices.Repeat([]int{quietMachine}, maxQuietTests), false},
+		{"an ordinary test waits for it", 0, 1, []int{quietMachine}, false},
+		{"a test that runs alone waits for it", wholeMachine, 1, []int{quietMachine}, false},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			ownBudget(t)
+			for _, weight := range c.running {
+				ticket, err := (&waiter{weight: weight, emptySamples: maxSamples}).try()
+				if ticket == nil {
+					t.Fatalf("a running test got no ticket: %v", err)
+				}
+				defer ticket.Close()
+			}
+			ticket, err := (&waiter{weight: c.weight, idle: c.idle, emptySamples: 3}).try()
+			if starts := ticket != nil; starts != c.want || err != nil {
+				t.Errorf("starts: %v, want %v; error: %v", starts, c.want, err)
+			}
+		})
 	}
 }
 

@@ -14,7 +14,7 @@ import (
 type turn struct {
 	ticket   *os.File
 	weight   int  // of its needs
-	hasLocks bool // it needs CPU, Machine or Exclusive
+	reserves bool // it needs CPU, Quiet, Machine or Exclusive
 
 	mu      sync.Mutex
 	pops    int
@@ -24,7 +24,7 @@ type turn struct {
 var (
 	// turns has the *turn of each running test of this program, by name.
 	turns sync.Map
-	// queueMu lets only one test without locks stand in the queue, so that the programs take turns.
+	// queueMu lets only one ordinary test stand in the queue, so that the programs take turns.
 	queueMu sync.Mutex
 )
 
@@ -41,9 +41,10 @@ func turnOf(name string) *turn {
 // waitForTurn takes the test's locks and its ticket, and holds them until the test ends.
 func waitForTurn(t *testing.T, needs []Need) error {
 	locks, weight := reservations(needs)
+	reserves := len(locks) > 0 || weight > 0
 	if parent := turnOf(t.Name()); parent != nil && !parent.yield() {
-		if len(locks) > 0 && parent.weight < wholeMachine {
-			return errors.New("the subtest is a part of its parent, so the parent must declare CPU, Machine and Exclusive")
+		if reserves && parent.weight < wholeMachine {
+			return errors.New("the subtest is a part of its parent, so the parent must declare CPU, Quiet, Machine and Exclusive")
 		}
 		return nil
 	}
@@ -54,7 +55,7 @@ func waitForTurn(t *testing.T, needs []Need) error {
 		}
 		t.Cleanup(func() { lock.Close() })
 	}
-	if len(locks) == 0 {
+	if !reserves {
 		queueMu.Lock()
 		defer queueMu.Unlock()
 	}
@@ -62,7 +63,7 @@ func waitForTurn(t *testing.T, needs []Need) error {
 	if err != nil {
 		return err
 	}
-	(&turn{ticket: ticket, weight: weight, hasLocks: len(locks) > 0}).begin(t)
+	(&turn{ticket: ticket, weight: weight, reserves: reserves}).begin(t)
 	return nil
 }
 
@@ -87,10 +88,12 @@ func (u *turn) begin(t *testing.T) {
 	}
 	t.Cleanup(func() {
 		turns.Delete(t.Name())
-		if !u.yielded {
-			t.Attr(AttrRan, time.Since(began).Round(time.Second).String())
-			u.ticket.Close()
+		if u.yielded {
+			t.Attr(AttrRan, "0s") // its subtests report their times
+			return
 		}
+		t.Attr(AttrRan, time.Since(began).Round(time.Second).String())
+		u.ticket.Close()
 	})
 }
 
@@ -98,7 +101,7 @@ func (u *turn) begin(t *testing.T) {
 func (u *turn) yield() bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	if !u.yielded && u.pops == 0 && !u.hasLocks {
+	if !u.yielded && u.pops == 0 && !u.reserves {
 		u.yielded = true
 		u.ticket.Close()
 	}

@@ -17,7 +17,10 @@ import (
 )
 
 // event is a line of go test -json; see go doc test2json.
-type event struct{ Action, Package, Test, Output, Key, Value string }
+type event struct {
+	Action, Package, Test, Output, Key, Value string
+	Elapsed                                   float64 // seconds
+}
 
 // testID names a test or a subtest, or with test "" a package.
 type testID struct{ pkg, test string }
@@ -112,6 +115,7 @@ func (r *results) add(e event) {
 			r.addOutput(testID{pkg: e.Package}, output)
 		}
 		r.countEnded(e, output)
+		r.addDuration(key, e.Elapsed)
 	}
 }
 
@@ -124,6 +128,14 @@ func (r *results) addAttr(id testID, e event) {
 	case needs.AttrMissing:
 		r.missing = append(r.missing, id.String()+": it needs "+e.Value)
 	}
+}
+
+// addDuration records the time of a top-level test. A test that waited for its turn has reported its own time already.
+func (r *results) addDuration(id testID, seconds float64) {
+	if _, reported := r.ran[id]; reported || id.test == "" || strings.Contains(id.test, "/") {
+		return
+	}
+	r.ran[id] = time.Duration(seconds * float64(time.Second)).Round(100 * time.Millisecond)
 }
 
 // dataRace is the first line of a report of the race detector.
@@ -223,10 +235,10 @@ func (r *results) timeAlone() string {
 	return fmt.Sprintf("\n%d tests ran alone, for %s.\n", len(r.alone), total)
 }
 
-// slowest returns a line for each of the fifteen slowest tests that declare their needs.
+// slowest returns a line for each of the 20 slowest tests.
 func (r *results) slowest() (text string) {
 	ids := slices.SortedFunc(maps.Keys(r.ran), func(a, b testID) int { return cmp.Compare(r.ran[b], r.ran[a]) })
-	for i, id := range ids[:min(len(ids), 15)] {
+	for i, id := range ids[:min(len(ids), 20)] {
 		if i == 0 {
 			text = "\nThe slowest tests:\n"
 		}

@@ -16,7 +16,7 @@ func played(t *testing.T, out *strings.Builder, events ...string) *results {
 	for _, e := range events {
 		f := strings.SplitN(e, " ", 4)
 		key, value, _ := strings.Cut(f[3], "=")
-		if err := json.NewEncoder(&lines).Encode(event{f[0], f[1], f[2], f[3], key, value}); err != nil {
+		if err := json.NewEncoder(&lines).Encode(event{f[0], f[1], f[2], f[3], key, value, 0}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -88,6 +88,16 @@ func TestTimeAloneLeavesOutOtherTests(t *testing.T) {
 	r := played(t, new(strings.Builder), "attr a TestA alone=true", "attr a TestA ran=9s", "attr a TestB ran=1m",
 		"attr b TestA alone=true", "attr b TestA ran=2s")
 	if got, want := r.timeAlone(), "\n2 tests ran alone, for 11s.\n"; got != want {
+		t.Errorf("%q, want %q", got, want)
+	}
+}
+
+func TestSlowestHasTheTimeOfATestWithoutItsWait(t *testing.T) {
+	r := played(t, new(strings.Builder), "attr a TestWaits ran=2s")
+	r.add(event{Action: "pass", Package: "a", Test: "TestWaits", Elapsed: 60})
+	r.add(event{Action: "pass", Package: "a", Test: "TestPlain/case", Elapsed: 3})
+	r.add(event{Action: "pass", Package: "a", Test: "TestPlain", Elapsed: 3.14})
+	if got, want := r.slowest(), "\nThe slowest tests:\n    3.1s  a TestPlain\n      2s  a TestWaits\n"; got != want {
 		t.Errorf("%q, want %q", got, want)
 	}
 }
